@@ -134,7 +134,6 @@ func TestStrangersTable(t *testing.T) {
 		{"expired", with(ca.Member("dmutex", "n02", transporttest.Expired)), asMember, mtls.ReasonExpired},
 		{"not valid yet", with(ca.Member("dmutex", "n02", transporttest.NotYetValid)), asMember, mtls.ReasonExpired},
 		{"member as another", with(ca.Member("dmutex", "n03")), asMember, mtls.ReasonWrongName},
-		{"member off the list", with(ca.Member("dmutex", "z")), rawHello(1, "z", "n01"), mtls.ReasonWrongName},
 		{"client as member", with(ca.Client("dmutex", "")), asMember, mtls.ReasonWrongRole},
 		{"client as another", with(ca.Client("dmutex", "y")), asClient, mtls.ReasonWrongName},
 		{"client under a member's name", with(ca.Client("dmutex", "")), rawHello(2, "n02", "n01"), mtls.ReasonWrongName},

@@ -48,19 +48,20 @@ func (t *TCP) accepted(conn net.Conn) {
 // serveInbound exchanges hellos with a node that has dialed, and then serves the connection.
 func (t *TCP) serveInbound(conn net.Conn) {
 	br := bufio.NewReaderSize(conn, readBuffer)
-	name, err := t.welcome(conn, br)
+	got, err := t.welcome(conn, br)
 	t.mu.Lock()
 	delete(t.pending, conn)
 	t.mu.Unlock()
 	if err != nil {
 		_ = conn.Close()
-		t.refused(err, name, conn.RemoteAddr())
+		t.refused(err, got.name, conn.RemoteAddr())
 		return
 	}
 	if c, ok := conn.(*portConn); ok {
 		c.settle()
 	}
-	l := newLink(t, conn, br, name, true, newQueue(&t.limits, &t.count))
+	l := newLink(t, conn, br, got.name, true, newQueue(&t.limits, &t.count))
+	l.client = got.role == roleClient
 	t.serve(l)
 	t.count.add(&t.count.DroppedBroken, l.q.discard())
 }
@@ -81,27 +82,51 @@ func (t *TCP) refused(err error, name string, addr net.Addr) {
 	t.handler.PeerMismatch(mismatch)
 }
 
-// peer is a node that this one dials. Its goroutine dials when there is something
-// to send and writes; the queue outlives the connections.
+// peer is a node that this one dials, at one address. Its goroutine dials when there is
+// something to send and writes; the queue outlives the connections.
 type peer struct {
 	t    *TCP
 	name string
+	addr string
 	q    *queue
 	rng  *rand.Rand // for the jitter; used by run only
+
+	ctx    context.Context //nolint:containedctx // ends with the address or the transport, not with a call
+	retire context.CancelFunc
+
+	seen   chan struct{} // of one: it has dialed this node, so it is up
+	seenAt time.Time     // when that was last signaled; t.mu guards it
 
 	failures int // attempts in a row that brought no lasting connection
 }
 
-func newPeer(t *TCP, name string) *peer {
+func newPeer(t *TCP, name, addr string, q *queue) *peer {
 	h := fnv.New64a()
 	_, _ = h.Write([]byte(name)) // a hash never fails
+	ctx, retire := context.WithCancel(t.hard)
 	return &peer{
-		t: t, name: name, q: newQueue(&t.limits, &t.count),
+		t: t, name: name, addr: addr, q: q, ctx: ctx, retire: retire, seen: make(chan struct{}, 1),
 		rng: rand.New(rand.NewPCG(t.cfg.Seed, h.Sum64())), //nolint:gosec // jitter, not secrets
 	}
 }
 
-// run keeps a connection while it is wanted, until the transport closes.
+// hurry cuts the current or next back-off short, at most once in BackoffMax: two nodes whose
+// connections keep breaking would otherwise drive each other without a pause. t.mu is held.
+func (p *peer) hurry() {
+	if time.Since(p.seenAt) < p.t.limits.BackoffMax {
+		return
+	}
+	p.seenAt = time.Now()
+	select {
+	case p.seen <- struct{}{}:
+	default:
+	}
+}
+
+// ended says that the peer was retired or the transport closes.
+func (p *peer) ended() bool { return p.ctx.Err() != nil || isClosed(p.t.closing) }
+
+// run keeps a connection while it is wanted, until the peer has ended.
 func (p *peer) run() {
 	for p.wait() {
 		l, err := p.dial()
@@ -111,7 +136,9 @@ func (p *peer) run() {
 		}
 		for l != nil {
 			since, next := time.Now(), p.relieve(l)
+			stop := context.AfterFunc(p.ctx, l.close)
 			p.t.serve(l)
+			stop()
 			if time.Since(since) >= p.t.limits.BackoffMax {
 				p.failures = 0 // it was a good one: dial again at once
 			} else {
@@ -144,7 +171,7 @@ func (p *peer) relieve(l *link) <-chan *link {
 			next, err := p.dial()
 			switch {
 			case err != nil: // no way is open
-			case l.unanswered() < silence, isClosed(p.t.closing):
+			case l.unanswered() < silence, p.ended():
 				next.close()
 			default:
 				relief <- next
@@ -157,13 +184,16 @@ func (p *peer) relieve(l *link) <-chan *link {
 }
 
 // wait returns true when it is time to dial: something was sent recently, and the
-// wait after the last failure is over. It returns false when the transport closes.
+// wait after the last failure is over. It returns false when the peer has ended.
 func (p *peer) wait() bool {
 	if p.failures > 0 {
 		pause := time.NewTimer(p.backoff())
 		defer pause.Stop()
 		select {
 		case <-pause.C:
+		case <-p.seen:
+		case <-p.ctx.Done():
+			return false
 		case <-p.t.closing:
 			return false
 		}
@@ -171,11 +201,13 @@ func (p *peer) wait() bool {
 	for !p.q.usedSince(time.Now().Add(-redial)) {
 		select {
 		case <-p.q.ready:
+		case <-p.ctx.Done():
+			return false
 		case <-p.t.closing:
 			return false
 		}
 	}
-	return !isClosed(p.t.closing)
+	return !p.ended()
 }
 
 // backoff draws the wait before the next attempt: anything up to a bound that
@@ -193,22 +225,18 @@ func (p *peer) backoff() time.Duration {
 func (p *peer) dial() (*link, error) {
 	t := p.t
 	t.count.add(&t.count.Dials, 1)
-	addr, ok := t.addrOf(p.name)
-	if !ok {
-		return nil, fmt.Errorf("transport: peer %q has no address any more", p.name)
-	}
-	conn, err := t.cfg.Resolver.Dial(t.hard, addr, t.limits.Dial, t.connect)
+	conn, err := t.cfg.Resolver.Dial(p.ctx, p.addr, t.limits.Dial, t.connect)
 	if err != nil {
 		return nil, fmt.Errorf("transport: dial peer %q: %w", p.name, err)
 	}
-	stop := context.AfterFunc(t.hard, func() { _ = conn.Close() })
+	stop := context.AfterFunc(p.ctx, func() { _ = conn.Close() })
 	l, err := p.introduce(conn)
 	if !stop() && err == nil {
 		err = context.Canceled
 	}
 	if err != nil {
 		_ = conn.Close()
-		if !isClosed(t.closing) {
+		if !p.ended() {
 			t.cfg.Watch.Refused(err, p.name, conn.RemoteAddr(), false)
 		}
 		return nil, err
@@ -224,7 +252,7 @@ func (p *peer) introduce(conn net.Conn) (*link, error) {
 	}
 	if t.cfg.TLS != nil {
 		want := mtls.Identity{Cluster: t.cfg.Cluster, Role: mtls.RoleMember, Name: p.name}
-		secure, err := t.cfg.TLS.Client(t.hard, conn, mtls.ProtocolLock, want)
+		secure, err := t.cfg.TLS.Client(p.ctx, conn, mtls.ProtocolLock, want)
 		if err != nil {
 			return nil, fmt.Errorf("%w: with peer %q: %w", ErrHandshake, p.name, err)
 		}
@@ -241,7 +269,7 @@ func (p *peer) introduce(conn net.Conn) (*link, error) {
 func (p *peer) failed(err error) {
 	p.failures++
 	t := p.t
-	if isClosed(t.closing) {
+	if p.ended() {
 		return
 	}
 	mismatch, differs := errors.AsType[MismatchError](err)
@@ -283,6 +311,7 @@ type link struct {
 	br      *bufio.Reader
 	peer    string // the name at the other end
 	inbound bool   // the other end dialed
+	client  bool   // it dialed, and its hello has the role of a client
 	q       *queue // what this end sends; an outbound link's is its peer's
 	once    sync.Once
 	dead    chan struct{} // closed by close
@@ -533,6 +562,16 @@ func (q *queue) discard() int {
 	q.buf, q.frames = nil, nil
 	q.head, q.first = 0, 0
 	return n
+}
+
+// moveTo empties q into a new queue that nobody uses yet, and returns that one.
+func (q *queue) moveTo(next *queue) *queue {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	next.buf, next.frames, next.lastPut = q.buf[q.head:], q.frames[q.first:], q.lastPut
+	q.buf, q.frames = nil, nil
+	q.head, q.first = 0, 0
+	return next
 }
 
 // waits says whether something is in the queue.

@@ -18,6 +18,11 @@
 // receiver's process has spoken, or else to the newest that its name has dialed;
 // everything else goes to a connection that is dialed on demand.
 //
+// A peer that cannot be reached is dialed again after a growing wait, which is cut short when
+// that peer dials this node. [TCP.SetPeers] changes the addresses while the node runs: a name
+// that has moved is dialed at its new address at once, and one that is gone loses its
+// outbound connection, queue and goroutines. It can still ask and be answered.
+//
 // # Wire
 //
 // A connection starts with the four bytes of the preamble, then both sides send
@@ -34,8 +39,9 @@
 //
 // With TLS ([TCPConfig].TLS) all this goes through mutual TLS 1.3, see package mtls. The
 // name in a hello is then bound to the certificate: a member speaks under its own
-// name only, and must be one that has an address here; a client under the name of its
-// certificate, or any that is no member's. A message under another name than the
+// name only, whether it is listed here or not; a client under the name of its certificate, or
+// any if that has none, but never under a listed one: its connection ends when SetPeers lists
+// its name. A message under another name than the
 // hello's is dropped and counted, with TLS or without. The connection stays: its node is
 // known, each such message costs no more than a proper one, and it would dial again.
 //

@@ -74,54 +74,62 @@ func (t *TCP) lateError(err error) error {
 
 // welcome reads the hello of a node that has dialed, and answers it. The answer goes out even
 // when the two do not match, so that the other end can say what differs; but not to one whose
-// certificate is for somebody else. It ends the deadline that was set for that. The name is
+// certificate is for somebody else. It ends the deadline that was set for that. The hello is
 // also returned with an error, once it was read.
-func (t *TCP) welcome(conn net.Conn, br *bufio.Reader) (name string, err error) {
+func (t *TCP) welcome(conn net.Conn, br *bufio.Reader) (hello, error) {
 	if err := readPreamble(br); err != nil {
-		return "", err
+		return hello{}, err
 	}
 	got, err := readHello(br)
 	if err != nil {
-		return "", err
+		return hello{}, err
 	}
 	if got.name == t.cfg.Name {
-		return "", fmt.Errorf("%w: %v claims this node's own name", ErrHandshake, conn.RemoteAddr())
+		return hello{}, fmt.Errorf("%w: %v claims this node's own name", ErrHandshake, conn.RemoteAddr())
 	}
 	if err := t.checkClaim(conn, &got); err != nil {
-		return got.name, err
+		return got, err
 	}
 	out, err := t.own.appendFrame(nil)
 	if err != nil {
-		return "", err
+		return hello{}, err
 	}
 	if _, err := conn.Write(out); err != nil {
-		return "", err
+		return hello{}, err
 	}
 	if err := got.compare(&t.own, "", conn.RemoteAddr()); err != nil {
-		return got.name, err
+		return got, err
 	}
-	return got.name, conn.SetDeadline(time.Time{})
+	return got, conn.SetDeadline(time.Time{})
 }
 
 // checkClaim compares what a node that dialed says of itself with what its
 // certificate proves. Without it any client could speak as a member, and any member
-// for another.
+// for another. A member need not be listed: a newcomer talks to members that have not heard of it.
 func (t *TCP) checkClaim(conn net.Conn, h *hello) error {
 	if t.cfg.TLS == nil {
 		return nil
 	}
 	id := conn.(*mtls.Conn).Peer() // the Port has the same TLS, and passes on no other
-	_, listed := t.addrOf(h.name)
 	switch {
 	case (h.role == roleMember) != (id.Role == mtls.RoleMember):
 		return mtls.Refusalf(mtls.ReasonWrongRole, "it speaks as another than its certificate allows, which is for %s: "+
 			"set Client on that node as the certificate has it", id)
 	case id.Name != "" && id.Name != h.name:
 		return mtls.Refusalf(mtls.ReasonWrongName, "it speaks as %.130q, and its certificate is for %s: give each node its own", h.name, id)
-	case id.Role == mtls.RoleMember && !listed:
-		return mtls.Refusalf(mtls.ReasonWrongName, "%s is not on the list of peers here: compare both lists", id)
-	case id.Role == mtls.RoleClient && listed:
-		return mtls.Refusalf(mtls.ReasonWrongName, "a client speaks as the member %.130q: give it another name", h.name)
+	}
+	return t.checkName(h.name, h.role == roleClient)
+}
+
+// checkName refuses a client under a member's name. Without TLS a role proves nothing.
+func (t *TCP) checkName(name string, client bool) error {
+	if t.cfg.TLS == nil || !client {
+		return nil
+	}
+	t.mu.RLock()
+	defer t.mu.RUnlock()
+	if _, listed := t.addrs[name]; listed {
+		return mtls.Refusalf(mtls.ReasonWrongName, "a client speaks as the member %.130q: give it another name", name)
 	}
 	return nil
 }
@@ -148,14 +156,20 @@ func (t *TCP) recheckAll() {
 }
 
 // recheck closes a connection whose certificate is over. New ones are looked at too,
-// once recheckAll can see them: the credentials may have been replaced during their
-// handshake.
+// once recheckAll can see them: the credentials or the peers may have been replaced during
+// their handshake.
 func (t *TCP) recheck(l *link, now time.Time) {
 	secure, ok := l.conn.(*mtls.Conn)
 	if !ok {
 		return
 	}
-	if err := secure.Recheck(now); err != nil {
+	t.expel(l, secure.Recheck(now))
+	t.expel(l, t.checkName(l.peer, l.client))
+}
+
+// expel closes a connection because of err, unless that is nil.
+func (t *TCP) expel(l *link, err error) {
+	if err != nil {
 		l.once.Do(func() {
 			t.count.add(&t.count.Expelled, 1)
 			t.cfg.Watch.Refused(err, l.peer, l.conn.RemoteAddr(), l.inbound)

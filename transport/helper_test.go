@@ -388,16 +388,17 @@ func (f *tcpFabric) prepare(t *testing.T, name string, client bool) {
 	f.creds[name] = f.ca.Credentials(issue("test", name))
 }
 
-func (f *tcpFabric) addrOf(name string) (string, bool) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	addr, ok := f.addrs[name]
-	return addr, ok
+// list gives a name an address, on all nodes.
+func (f *tcpFabric) list(name, addr string) {
+	f.addrs[name] = addr
+	for _, tr := range f.live {
+		tr.SetPeers(f.addrs)
+	}
 }
 
 func (f *tcpFabric) start(t *testing.T, name string, client bool, h Handler) Transport {
 	t.Helper()
-	cfg := TCPConfig{Name: name, Cluster: "test", Resolver: f.hosts, Seed: f.seed, Limits: f.lim}
+	cfg := TCPConfig{Name: name, Cluster: "test", Peers: f.addrs, Resolver: f.hosts, Seed: f.seed, Limits: f.lim}
 	f.seed++
 	f.prepare(t, name, client)
 	cfg.TLS, cfg.Watch = f.creds[name], f.watch[name]
@@ -405,11 +406,10 @@ func (f *tcpFabric) start(t *testing.T, name string, client bool, h Handler) Tra
 		p := f.listen(t, PortConfig{Handshake: f.lim.Handshake, TLS: cfg.TLS, Watch: cfg.Watch})
 		cfg.Port = p
 		f.mu.Lock()
-		f.addrs[name], f.ports[name] = p.Addr().String(), p
+		f.ports[name] = p
 		f.mu.Unlock()
 	}
 	tr := NewTCP(cfg)
-	tr.addrOf = f.addrOf
 	if f.dial != nil {
 		tr.connect = f.dial
 	}
@@ -417,6 +417,9 @@ func (f *tcpFabric) start(t *testing.T, name string, client bool, h Handler) Tra
 		t.Fatal(err)
 	}
 	f.live[name] = tr
+	if !client {
+		f.list(name, cfg.Port.Addr().String())
+	}
 	t.Cleanup(func() { f.stop(t, name) })
 	return tr
 }

@@ -104,6 +104,9 @@ func (m *memoryNode) Start(h Handler) error {
 	return nil
 }
 
+// SetPeers implements [Transport]. It does nothing: a Network needs no addresses.
+func (m *memoryNode) SetPeers(map[string]string) {}
+
 // Send implements [Transport].
 func (m *memoryNode) Send(msg node.Message) {
 	m.mu.Lock()

@@ -3,6 +3,7 @@ package transport
 import (
 	"context"
 	"errors"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -12,6 +13,9 @@ import (
 
 const (
 	maxAddresses = 4 // used of one host name
+	// maxHosts bounds the names that are remembered as peers come and go: several times the
+	// largest cluster. Age alone forgets none, as it may be needed while the name server is away.
+	maxHosts = 1024
 	// lookupPatience is how long a look-up may hold up a dial, from its start on. A name server
 	// that answers does so sooner, and a dial then goes where the name leads now.
 	lookupPatience = 250 * time.Millisecond
@@ -30,7 +34,8 @@ type Lookup func(ctx context.Context, addr string) ([]netip.AddrPort, error)
 
 // Resolver finds where the host names of peers lead, and remembers it. A name server that is
 // slow or gone keeps nobody from a peer whose address was known before. Look-ups run beside
-// those who want an address, one at a time for each peer, and at most one a second.
+// those who want an address, one at a time for each peer, and at most one a second. A name
+// that nobody asks for is not looked up.
 //
 // All methods may be called by several goroutines. A nil Resolver knows IP addresses only.
 type Resolver struct {
@@ -48,6 +53,7 @@ type host struct {
 	known []netip.AddrPort // where the name led last, the best first; empty: nowhere yet
 	err   error            // of the last look-up
 	lost  time.Time        // with err: when the first look-up that failed since one did not began
+	asked time.Time        // when somebody last wanted it
 	began time.Time        // the last look-up
 	ended time.Time        // the same
 	busy  chan struct{}    // closed when the look-up under way ends; nil: none is
@@ -202,6 +208,7 @@ func errUnknown(addr string) error {
 func (r *Resolver) refresh(addr string, age time.Duration) *host {
 	h := r.hosts[addr]
 	if h == nil {
+		r.makeRoom()
 		h = &host{}
 		r.hosts[addr] = h
 	}
@@ -209,12 +216,23 @@ func (r *Resolver) refresh(addr string, age time.Duration) *host {
 		age = freshFor
 	}
 	now := time.Now()
+	h.asked = now
 	if h.busy != nil || r.ctx.Err() != nil || !h.ended.IsZero() && now.Sub(h.ended) < age {
 		return h
 	}
 	h.began, h.busy = now, make(chan struct{})
 	r.wg.Go(func() { r.look(addr, h) })
 	return h
+}
+
+// makeRoom forgets the name that was wanted longest ago, if the table is full. r.mu is held.
+func (r *Resolver) makeRoom() {
+	if len(r.hosts) < maxHosts {
+		return
+	}
+	delete(r.hosts, slices.MinFunc(slices.Collect(maps.Keys(r.hosts)), func(a, b string) int {
+		return r.hosts[a].asked.Compare(r.hosts[b].asked)
+	}))
 }
 
 // look looks a name up and keeps what it finds.
@@ -253,7 +271,7 @@ func (r *Resolver) prefer(addr string, to netip.AddrPort) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	h := r.hosts[addr]
-	if h == nil { // an IP address
+	if h == nil { // an IP address, or forgotten
 		return
 	}
 	if i := slices.Index(h.known, to); i > 0 {

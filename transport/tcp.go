@@ -97,7 +97,7 @@ type TCPConfig struct {
 	// Cluster must be the same text at both ends of a connection; it may be empty.
 	Cluster string
 	// Peers gives the address ("host:port") of each node that can be dialed. NewTCP
-	// copies the map. A name that is not listed can only be answered.
+	// copies the map, SetPeers replaces it. A name that is not listed can only be answered.
 	Peers map[string]string
 	// Resolver knows where the host names of peers lead. Its owner closes it, after the
 	// transport. Nil: peers must have IP addresses.
@@ -121,7 +121,6 @@ type TCPConfig struct {
 type TCP struct {
 	cfg     TCPConfig
 	limits  Limits
-	addrOf  func(name string) (addr string, ok bool)                       // by cfg.Peers, but where tests move nodes
 	connect func(ctx context.Context, to netip.AddrPort) (net.Conn, error) // DialTCP, but in virtual time
 	own     hello
 	count   counters
@@ -133,6 +132,7 @@ type TCP struct {
 
 	mu      sync.RWMutex
 	handler Handler            // nil before Start
+	addrs   map[string]string  // of the members
 	peers   map[string]*peer   // dialed by this node
 	inbound map[string][]*link // accepted, by the name of their hello; the newest last
 	links   map[*link]struct{} // all live ones
@@ -143,10 +143,9 @@ var _ Transport = (*TCP)(nil)
 
 // NewTCP returns a transport that does nothing until Start. It copies cfg.
 func NewTCP(cfg TCPConfig) *TCP {
-	peers := maps.Clone(cfg.Peers)
 	t := &TCP{
 		cfg: cfg, limits: cfg.Limits.withDefaults(), connect: DialTCP,
-		addrOf:  func(name string) (string, bool) { addr, ok := peers[name]; return addr, ok },
+		addrs:   maps.Clone(cfg.Peers),
 		own:     hello{version: node.ProtocolVersion, role: roleMember, cluster: cfg.Cluster, name: cfg.Name},
 		closing: make(chan struct{}),
 		peers:   make(map[string]*peer),
@@ -230,21 +229,51 @@ func linkTo(links []*link, process node.Incarnation) *link {
 
 // newPeer starts to dial a name, when it has an address.
 func (t *TCP) newPeer(name string) *queue {
-	if _, ok := t.addrOf(name); !ok {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if _, listed := t.addrs[name]; !listed || isClosed(t.closing) {
 		return nil
 	}
+	if t.peers[name] == nil {
+		t.startPeer(name, newQueue(&t.limits, &t.count))
+	}
+	return t.peers[name].q
+}
+
+// startPeer starts the goroutine that sends q to a listed name. t.mu is held.
+func (t *TCP) startPeer(name string, q *queue) {
+	p := newPeer(t, name, t.addrs[name], q)
+	t.peers[name] = p
+	t.wg.Go(p.run)
+}
+
+// SetPeers implements [Transport].
+func (t *TCP) SetPeers(addrs map[string]string) {
+	t.setAddrs(addrs)
+	for _, l := range t.allLinks() {
+		t.expel(l, t.checkName(l.peer, l.client))
+	}
+}
+
+// setAddrs ends the peers whose address is no longer right. One that has moved starts afresh,
+// so that no dial, back-off or write of the old address holds it up.
+func (t *TCP) setAddrs(addrs map[string]string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if isClosed(t.closing) {
-		return nil
+		return
 	}
-	p, ok := t.peers[name]
-	if !ok {
-		p = newPeer(t, name)
-		t.peers[name] = p
-		t.wg.Go(p.run)
+	t.addrs = maps.Clone(addrs)
+	for name, p := range t.peers {
+		switch addr, listed := addrs[name]; {
+		case !listed:
+			delete(t.peers, name)
+			p.retire()
+		case addr != p.addr:
+			t.startPeer(name, p.q.moveTo(newQueue(&t.limits, &t.count)))
+			p.retire()
+		}
 	}
-	return p.q
 }
 
 // Stats implements [Transport].
@@ -325,6 +354,9 @@ func (t *TCP) addLink(l *link) bool {
 	t.links[l] = struct{}{}
 	if !l.inbound {
 		return true
+	}
+	if p := t.peers[l.peer]; p != nil && !l.client {
+		p.hurry()
 	}
 	same := append(t.inbound[l.peer], l)
 	if len(same) > connsPerPeer {

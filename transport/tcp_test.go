@@ -32,7 +32,7 @@ func TestMismatch(t *testing.T) {
 	}{
 		"cluster": {MismatchCluster, func(_ *tcpFabric, b *TCP) { b.own.cluster = "prod" }, [2]string{"test", "prod"}, [2]string{"prod", "test"}},
 		"version": {MismatchVersion, func(_ *tcpFabric, b *TCP) { b.own.version = 2 }, [2]string{"1", "2"}, [2]string{"2", "1"}},
-		"name":    {MismatchName, func(f *tcpFabric, _ *TCP) { f.addrs["c"] = f.addrs["b"] }, [2]string{"c", "b"}, [2]string{"b", "c"}},
+		"name":    {MismatchName, func(f *tcpFabric, _ *TCP) { f.list("c", f.addrs["b"]) }, [2]string{"c", "b"}, [2]string{"b", "c"}},
 	}
 	for name, c := range cases {
 		t.Run(name, func(t *testing.T) {
@@ -111,7 +111,7 @@ func TestPeerGone(t *testing.T) {
 func TestBackoff(t *testing.T) {
 	draw := func(seed uint64, failures int) time.Duration {
 		tr := NewTCP(TCPConfig{Name: "a", Seed: seed})
-		p := newPeer(tr, "b")
+		p := newPeer(tr, "b", "", nil)
 		p.failures = failures
 		return p.backoff()
 	}
@@ -190,8 +190,8 @@ func TestCloseIsPrompt(t *testing.T) {
 	f := newFabric(t)
 	hb := newRecorder()
 	f.start(t, "b", false, hb)
-	f.addrs["hole"] = blackHole(t)
-	f.addrs["down"] = "127.0.0.1:1"
+	f.list("hole", blackHole(t))
+	f.list("down", "127.0.0.1:1")
 	a := f.start(t, "a", false, newRecorder())
 	for _, to := range []string{"b", "hole", "down"} {
 		a.Send(request("a", to, 1))

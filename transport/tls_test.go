@@ -47,7 +47,7 @@ func TestClaims(t *testing.T) {
 	f := newSecureFabric(t)
 	hb := newRecorder()
 	f.start(t, "b", false, hb)
-	f.addrs["a"] = "127.0.0.1:1" // listed
+	f.list("a", "127.0.0.1:1")
 	ca := f.ca
 	for name, c := range map[string]struct {
 		pair transporttest.Pair
@@ -58,7 +58,7 @@ func TestClaims(t *testing.T) {
 		"client":                     {ca.Client("test", "x"), helloOf(roleClient, "x"), ""},
 		"client of any name":         {ca.Client("test", ""), helloOf(roleClient, "y"), ""},
 		"member for another":         {ca.Member("test", "c"), helloOf(roleMember, "a"), mtls.ReasonWrongName},
-		"member off the list":        {ca.Member("test", "z"), helloOf(roleMember, "z"), mtls.ReasonWrongName},
+		"member off the list":        {ca.Member("test", "z"), helloOf(roleMember, "z"), ""},
 		"client as member":           {ca.Client("test", "a"), helloOf(roleMember, "a"), mtls.ReasonWrongRole},
 		"any client as member":       {ca.Client("test", ""), helloOf(roleMember, "a"), mtls.ReasonWrongRole},
 		"client under member's name": {ca.Client("test", ""), helloOf(roleClient, "a"), mtls.ReasonWrongName},

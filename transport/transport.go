@@ -62,6 +62,11 @@ type Transport interface {
 	// gone, a name without an address) m is lost. Before Start and after Close
 	// every message is lost.
 	Send(m node.Message)
+	// SetPeers replaces the addresses ("host:port") of the members, by name, from the next
+	// Send on. It copies the map, never blocks, and may be called at any time. What is queued
+	// for a name follows it to a new address, and is lost when the name is gone. Connections
+	// that others have dialed stay, except with TLS those of clients under a listed name.
+	SetPeers(addrs map[string]string)
 	// Stats returns the counters since Start. It does not block.
 	Stats() Stats
 	// Close sends what is queued on live connections, for as long as ctx allows
@@ -93,7 +98,7 @@ type Stats struct {
 	Damaged          uint64 // frames whose checksum was wrong; each ends its connection, too
 	Misaddressed     uint64 // messages with another sender or receiver than the hello, or of the wrong direction
 	Replaced         uint64 // accepted connections closed because their peer has too many
-	Expelled         uint64 // live connections closed because the certificate behind them is over
+	Expelled         uint64 // live connections closed because the certificate behind them is over, or a client's name became a member's
 
 	Inbound, Outbound int64 // gauges: live connections accepted and dialed
 }
