@@ -19,8 +19,9 @@ import (
 // keep what a stranger can cost small.
 const (
 	maxPeers       = 127
-	maxStreams     = 64        // inbound connections open at once
-	maxStreamBytes = 256 << 10 // read from one connection; a full view of 127 members is well below
+	maxNodes       = 3 * maxPeers // in one push/pull: peers, former peers, and those that died a moment ago
+	maxStreams     = 64           // inbound connections open at once
+	maxStreamBytes = 256 << 10    // read from one connection; a full view of maxNodes is well below
 	streamTimeout  = 5 * time.Second
 	dialTimeout    = 2 * time.Second
 	leaveTimeout   = 400 * time.Millisecond
@@ -52,7 +53,7 @@ type Config struct {
 	Cluster string
 
 	// Peers gives the address ("host:port") of each member of the cluster, this node
-	// included. It must not change.
+	// included. It may be the only one. [Gossip.SetPeers] replaces them.
 	Peers map[string]string
 
 	// Conns brings inbound gossip connections, nothing read from them yet. The
@@ -70,7 +71,7 @@ type Config struct {
 	// 32 random bytes, at most 8. The first seals, all open. Nil: gossip is plain.
 	Keys [][]byte
 
-	// TLS carries streams, to and from members of the list only. What comes in through
+	// TLS carries streams, to and from members of the cluster only. What comes in through
 	// Conns must then be [mtls.Conn]. Nil: no TLS.
 	TLS *mtls.Credentials
 

@@ -9,7 +9,7 @@
 //
 // Members are known by name. The configured list of peers says where a name
 // lives; a [transport.Resolver] looks host names up again all the time, so a member may
-// move. A name that is not on the list is never dialed, never sent a packet and
+// move. A name that was never on the list is never dialed, never sent a packet and
 // never becomes a member.
 //
 // memberlist itself gossips IP addresses and takes a changed address for a
@@ -17,6 +17,19 @@
 // placeholder (an address reserved for documentation), and the transport of
 // this package looks up the name instead. A member that comes back at another
 // address is then nothing special.
+//
+// # Lists that differ
+//
+// [Gossip.SetPeers] changes the list, and nodes may have different ones for a long time.
+// That makes nobody look dead:
+//
+//   - A member sends no packets to a newcomer that it does not list, but answers its streams
+//     (with TLS: those of every member of the cluster). The newcomer's probes fall back to TCP
+//     and succeed. [TroubleUDP] is reported only when both ends have to fall back.
+//   - A name that is taken off the list is no longer joined or reported. But memberlist can
+//     forget a node only by telling everybody that it is dead, so it is probed and answered at
+//     its last address until it stops, or a listed name gets that address. From then on it is
+//     a stranger.
 //
 // # The shared port
 //

@@ -35,11 +35,12 @@ type Gossip struct {
 func Start(cfg Config) (*Gossip, error) {
 	logTo := newLogWriter(cfg.Logger, cfg.Trouble)
 	v := newView(cfg.Name, cfg.Peers, logTo)
+	logTo.udpFailed = v.udpFailed
 	keys, err := newRing(cfg.Keys)
 	if err != nil {
 		return nil, err
 	}
-	t := newTransport(&cfg, logTo)
+	t := newTransport(&cfg, v, logTo)
 	t.ring = keys
 	settings, joinEvery := cfg.memberlistConfig(t, v, logTo)
 	list, err := memberlist.Create(settings)
@@ -52,7 +53,7 @@ func Start(cfg Config) (*Gossip, error) {
 	ctx, stop := context.WithCancel(context.Background())
 	g := &Gossip{view: v, list: list, transport: t, log: logTo, stop: stop, closed: make(chan struct{})}
 	j := &joiner{
-		view: v, peers: cfg.Peers, log: logTo, interval: joinEvery,
+		view: v, log: logTo, interval: joinEvery,
 		random: rand.New(rand.NewPCG(cfg.Seed, uint64(len(cfg.Peers)))), // jitter, not a secret
 		join: func(name string) error {
 			_, err := list.Join([]string{fmt.Sprintf("%s/%s:%d", joinAlias(name), placeholderIP, placeholderPort)})
@@ -66,6 +67,11 @@ func Start(cfg Config) (*Gossip, error) {
 
 // Members returns the names of the members that seem to be up, this node included, sorted.
 func (g *Gossip) Members() []string { return g.view.members(true) }
+
+// SetPeers replaces [Config].Peers while the gossip runs. It copies the map and does not block.
+// A new name is admitted at once and joined in the next round. A name that is gone is no longer
+// joined or reported, not even as dead.
+func (g *Gossip) SetPeers(addrs map[string]string) { g.view.setPeers(addrs) }
 
 // SetKeys replaces [Config].Keys while the gossip runs. Rotate in three steps, each
 // on every member before the next: add the new key behind the others, make it first,
@@ -134,7 +140,6 @@ func (g *Gossip) shutdown(goodbye time.Duration) {
 // alone for ever.
 type joiner struct {
 	view     *view
-	peers    map[string]string
 	log      *logWriter
 	join     func(name string) error
 	interval time.Duration
@@ -169,13 +174,14 @@ func (j *joiner) round(ctx context.Context) {
 		if ctx.Err() != nil {
 			return
 		}
-		if j.view.alive(name) { // another peer of this round told us of it
+		addr, err := j.view.addr(name)
+		if err != nil || j.view.alive(name) { // it was removed, or another peer of this round told us of it
 			continue
 		}
 		if err := j.join(name); err != nil {
 			failed++
 			if first == nil {
-				first = fmt.Errorf("%q at %s: %w", name, j.peers[name], err)
+				first = fmt.Errorf("%q at %s: %w", name, addr, err)
 			}
 		}
 	}
@@ -217,8 +223,9 @@ const (
 // memberlist warns of each packet that is late, and the locks go on without it. What somebody
 // has to mend is told as a [Trouble].
 type logWriter struct {
-	to      logrus.FieldLogger    // nil: silent
-	trouble func(Trouble, string) // never nil
+	to        logrus.FieldLogger    // nil: silent
+	trouble   func(Trouble, string) // never nil
+	udpFailed func(name string)     // set before memberlist writes
 
 	mu      sync.Mutex // leaf
 	began   time.Time  // of the current period
@@ -241,7 +248,7 @@ func (w *logWriter) Write(line []byte) (int, error) {
 	}
 	if _, rest, ok := strings.Cut(text, "Was able to connect to "); ok {
 		if name, _, ok := strings.Cut(rest, " over TCP but UDP probes failed"); ok {
-			w.trouble(TroubleUDP, name)
+			w.udpFailed(name)
 		}
 	}
 	w.debugf("%s", text)

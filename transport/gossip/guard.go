@@ -248,8 +248,8 @@ func (s scanner) text(n uint64) (int64, string, error) {
 	return -1, string(b), err
 }
 
-// fields walks over a map and calls f for each field that is an integer, or -1.
-func (s scanner) fields(f func(key string, value int64) error) error {
+// fields walks over a map and calls f for each field, with what value returns.
+func (s scanner) fields(f func(key string, value int64, text string) error) error {
 	n, err := s.mapHead()
 	if err != nil {
 		return err
@@ -259,11 +259,11 @@ func (s scanner) fields(f func(key string, value int64) error) error {
 		if err != nil {
 			return err
 		}
-		value, _, err := s.value()
+		value, text, err := s.value()
 		if err != nil {
 			return err
 		}
-		if err := f(key, value); err != nil {
+		if err := f(key, value, text); err != nil {
 			return err
 		}
 	}
@@ -281,7 +281,7 @@ func findInt(b []byte, key string) (int64, error) {
 		b = b[n:]
 		return head, nil
 	}}
-	err := s.fields(func(k string, v int64) error {
+	err := s.fields(func(k string, v int64, _ string) error {
 		if k == key {
 			found = v
 		}

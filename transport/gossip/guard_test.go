@@ -108,9 +108,9 @@ func TestStreamHead(t *testing.T) {
 		b       []byte
 		want    error
 	}{
-		{"push/pull", true, labeled("L", pushPull(maxPeers, 0)...), nil},
+		{"push/pull", true, labeled("L", pushPull(maxNodes, 0)...), nil},
 		{"push/pull answered", false, pushPull(maxPeers, 0), nil},
-		{"ping", true, labeled("L", msgPing), nil},
+		{"ping", true, labeled("L", msgPing, 0x80), nil},
 		{"ack", false, []byte{msgAck}, nil},
 		{"error", false, []byte{msgError}, nil},
 		{"nothing", true, nil, nil},
@@ -118,7 +118,7 @@ func TestStreamHead(t *testing.T) {
 		{"other label", true, labeled("M", msgPing), errLabel},
 		{"cut label", true, []byte{msgLabel, 1}, io.ErrUnexpectedEOF},
 		{"cut head", true, labeled("L", pushPull(1, 0)[:20]...), io.ErrUnexpectedEOF},
-		{"many nodes", true, labeled("L", pushPull(maxPeers+1, 0)...), errTooBig},
+		{"many nodes", true, labeled("L", pushPull(maxNodes+1, 0)...), errTooBig},
 		{"a million nodes answered", false, pushPull(1<<20, 0), errTooBig},
 		{"user state", true, labeled("L", pushPull(1, 1)...), errRefused},
 		{"head as array", true, labeled("L", array...), errRefused},
@@ -186,7 +186,7 @@ func TestStreamClosesItselfAfterAFailedWrite(t *testing.T) {
 }
 
 func TestStreamsAtOnceAreLimited(t *testing.T) {
-	tr := newTransport(&Config{}, newLogWriter(nil, nil))
+	tr := newTransport(&Config{}, newView("a", nil, nil), newLogWriter(nil, nil))
 	var open []net.Conn
 	adopt := func(inbound bool) error {
 		here, there := net.Pipe()

@@ -309,8 +309,8 @@ func secureStart(t *testing.T, dir *directory, creds *mtls.Credentials, key []by
 }
 
 // TestStreamsOverTLS: members find one another. A member of the same authority that is
-// not on their list, and knows the key, gets no stream through; nor does one whose
-// address leads to another member.
+// not on their list, and knows the key, is answered but not admitted. No stream gets through
+// to an address that leads to another member.
 func TestStreamsOverTLS(t *testing.T) {
 	dir, ca := newDirectory(), transporttest.NewCA(t)
 	creds := func(name string) *mtls.Credentials { return ca.Credentials(ca.Member("test", name)) }
@@ -321,13 +321,14 @@ func TestStreamsOverTLS(t *testing.T) {
 		t.Errorf("a refused %+v among proper members", got)
 	}
 	x, _ := secureStart(t, dir, creds("x"), testKey(1), "a", "b", "x")
-	eventually(t, "a to refuse x", func() bool { return watchA.Stats()[mtls.ReasonWrongName] > 0 })
+	eventually(t, "x to see a and b", func() bool { return len(x.up()) == 2 })
+	if refused := watchA.Stats(); len(refused) > 0 || slices.Contains(a.up(), "x") {
+		t.Errorf("a refused %v and sees %v, want x to be neither refused nor seen", refused, a.up())
+	}
 	dir.set(addrOf("c"), dir.addrs[addrOf("b")])
 	y, watchY := secureStart(t, dir, creds("y"), testKey(1), "c", "y")
 	eventually(t, "y to refuse b as c", func() bool { return watchY.Stats()[mtls.ReasonWrongName] > 0 })
-	for name, m := range map[string]*member{"x": x, "y": y} {
-		if got := m.up(); len(got) > 0 {
-			t.Errorf("%s sees %v", name, got)
-		}
+	if got := y.up(); len(got) > 0 {
+		t.Errorf("y sees %v", got)
 	}
 }

@@ -47,7 +47,7 @@ type netTransport struct {
 	watch   *mtls.Watcher
 	packets net.PacketConn
 	inbound <-chan net.Conn
-	peers   map[string]string
+	view    *view
 	hosts   *transport.Resolver
 	dial    func(ctx context.Context, to netip.AddrPort) (net.Conn, error)
 	log     *logWriter
@@ -71,14 +71,14 @@ type netTransport struct {
 
 var _ memberlist.NodeAwareTransport = (*netTransport)(nil)
 
-func newTransport(cfg *Config, logTo *logWriter) *netTransport {
+func newTransport(cfg *Config, v *view, logTo *logWriter) *netTransport {
 	ctx, cancel := context.WithCancel(context.Background())
 	dial := cfg.dial
 	if dial == nil {
 		dial = transport.DialTCP
 	}
 	return &netTransport{
-		label: cfg.Cluster, tls: cfg.TLS, watch: cfg.Watch, packets: cfg.Packets, inbound: cfg.Conns, peers: cfg.Peers,
+		label: cfg.Cluster, tls: cfg.TLS, watch: cfg.Watch, packets: cfg.Packets, inbound: cfg.Conns, view: v,
 		hosts: cfg.Resolver, dial: dial, log: logTo,
 		packetCh: make(chan *memberlist.Packet), streamCh: make(chan net.Conn),
 		ctx: ctx, cancel: cancel, streams: make(map[*stream]struct{}),
@@ -126,11 +126,8 @@ func (t *netTransport) find(name string) (own, addr string, err error) {
 	if alias, ok := strings.CutPrefix(name, aliasMark); ok {
 		name, _ = url.PathUnescape(alias)
 	}
-	addr, ok := t.peers[name]
-	if !ok {
-		return "", "", fmt.Errorf("%w: %.80q", errNotListed, name)
-	}
-	return name, addr, nil
+	addr, err = t.view.addr(name)
+	return name, addr, err
 }
 
 // remoteFault dresses an error so that memberlist counts it as a fault of the
@@ -202,16 +199,11 @@ func (t *netTransport) prove(ctx context.Context, conn net.Conn, name string) (n
 // adopt puts a connection on the books, so that Shutdown can close it, and gives
 // it a deadline until memberlist sets one.
 func (t *netTransport) adopt(conn net.Conn, inbound bool) (net.Conn, error) {
-	outer := conn
 	if t.ring != nil && t.tls == nil {
 		conn = &sealedConn{Conn: conn, ring: t.ring, label: t.label, inbound: inbound}
 	}
 	s := newStream(conn, t.label, inbound, t.release)
-	if err := t.checkPeer(outer, inbound); err != nil {
-		_ = conn.Close() // it was never used
-		t.watch.Refused(err, "", outer.RemoteAddr(), inbound)
-		return nil, err
-	}
+	s.pingedBy = t.view.pingedBy
 	if err := t.book(s); err != nil {
 		_ = conn.Close() // it was never used
 		return nil, err
@@ -221,19 +213,6 @@ func (t *netTransport) adopt(conn net.Conn, inbound bool) (net.Conn, error) {
 		return nil, err
 	}
 	return s, nil
-}
-
-// checkPeer refuses inbound streams that do not come from a member of the list. With TLS only
-// members ask for gossip, see [mtls.Credentials.Server].
-func (t *netTransport) checkPeer(conn net.Conn, inbound bool) error {
-	if t.tls == nil || !inbound {
-		return nil
-	}
-	id := conn.(*mtls.Conn).Peer() // see Config.TLS
-	if _, listed := t.peers[id.Name]; !listed {
-		return mtls.Refusalf(mtls.ReasonWrongName, "%s is not on the list of peers here: compare both lists", id)
-	}
-	return nil
 }
 
 func (t *netTransport) book(s *stream) error {
@@ -436,10 +415,11 @@ func (t *netTransport) takePacket(sealed []byte, from net.Addr) {
 // Only one goroutine reads; Close may be called at any time by others.
 type stream struct {
 	net.Conn
-	label   string // inbound: the label that must come first
-	inbound bool
-	release func(*stream)
-	once    sync.Once
+	label    string // inbound: the label that must come first
+	inbound  bool
+	release  func(*stream)
+	pingedBy func(name string) // hears who sent an inbound ping; may be nil
+	once     sync.Once
 
 	checked bool
 	failed  error
@@ -522,7 +502,7 @@ func (s *stream) checkHead() error {
 	case kind[0] == msgPushPull:
 		return s.checkPushPull()
 	case s.inbound && kind[0] == msgPing:
-		return nil
+		return s.checkPing()
 	case !s.inbound && (kind[0] == msgAck || kind[0] == msgError):
 		return nil
 	}
@@ -547,11 +527,20 @@ func (s *stream) checkLabel() error {
 	return nil
 }
 
+func (s *stream) checkPing() error {
+	return scanner{next: s.take}.fields(func(key string, _ int64, text string) error {
+		if key == "SourceNode" && s.pingedBy != nil {
+			s.pingedBy(text)
+		}
+		return nil
+	})
+}
+
 func (s *stream) checkPushPull() error {
-	return scanner{next: s.take}.fields(func(key string, value int64) error {
+	return scanner{next: s.take}.fields(func(key string, value int64, _ string) error {
 		switch {
-		case key == "Nodes" && (value < 0 || value > maxPeers):
-			return fmt.Errorf("%w: push/pull of %d nodes, at most %d are allowed", errTooBig, value, maxPeers)
+		case key == "Nodes" && (value < 0 || value > maxNodes):
+			return fmt.Errorf("%w: push/pull of %d nodes, at most %d are allowed", errTooBig, value, maxNodes)
 		case key == "UserStateLen" && value != 0:
 			return fmt.Errorf("%w: push/pull with user state", errRefused)
 		}

@@ -10,6 +10,9 @@ import (
 
 // entry is what is known of one peer.
 type entry struct {
+	addr   string // empty: it is neither admitted nor sent anything
+	listed bool   // false: a former peer, which is kept only while it is alive
+	pinged bool   // it has pinged this node over TCP since udpFailed last looked
 	alive  bool
 	told   bool // what Changed was told last
 	queued bool // name is in view.changed
@@ -22,12 +25,12 @@ type entry struct {
 // The callbacks come under memberlist's node lock: they only take the view's own
 // lock, for moments, and never call out.
 type view struct {
-	self    string
-	log     *logWriter
-	entries map[string]*entry // of all peers; only what is in them changes
+	self string
+	log  *logWriter
 
 	mu      sync.Mutex // leaf
-	changed []string   // in the order of change; each name at most once
+	entries map[string]*entry
+	changed []string // in the order of change; each name at most once
 	closed  bool
 	wake    chan struct{}
 }
@@ -40,18 +43,77 @@ var (
 
 func newView(self string, peers map[string]string, logTo *logWriter) *view {
 	v := &view{self: self, log: logTo, entries: make(map[string]*entry, len(peers)), wake: make(chan struct{}, 1)}
-	for name := range peers {
-		v.entries[name] = &entry{}
-	}
+	v.setPeers(peers)
 	return v
 }
 
-// NotifyAlive refuses names that are not on the list.
-func (v *view) NotifyAlive(n *memberlist.Node) error {
-	if v.entries[n.Name] == nil {
-		return fmt.Errorf("%w: %.80q", errNotListed, n.Name)
+// setPeers replaces the list. A former peer keeps its address while it is alive, because
+// memberlist goes on probing it, and would tell everybody that it is dead if it could not.
+func (v *view) setPeers(peers map[string]string) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	taken := make(map[string]bool, len(peers))
+	for name, addr := range peers {
+		v.entry(name).addr, taken[addr] = addr, true
 	}
-	return nil
+	former := 0
+	for name, e := range v.entries {
+		_, e.listed = peers[name]
+		if !e.listed && e.alive && e.addr != "" {
+			if former++; former > maxPeers || taken[e.addr] {
+				e.addr = ""
+			}
+		}
+		v.update(name, e)
+	}
+}
+
+// entry finds or makes the entry of a name. v.mu is held.
+func (v *view) entry(name string) *entry {
+	if v.entries[name] == nil {
+		v.entries[name] = &entry{}
+	}
+	return v.entries[name]
+}
+
+// addr returns where a name lives, or errNotListed.
+func (v *view) addr(name string) (string, error) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if e := v.entries[name]; e != nil && e.addr != "" {
+		return e.addr, nil
+	}
+	return "", fmt.Errorf("%w: %.80q", errNotListed, name)
+}
+
+// pingedBy notes a ping over TCP, which a peer sends when its packets bring no answer.
+func (v *view) pingedBy(name string) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	if e := v.entries[name]; e != nil {
+		e.pinged = true
+	}
+}
+
+// udpFailed hears that a peer has answered over TCP only. So does one that does not list this
+// node, but that one never pings it: it is trouble only when both ends fall back to TCP.
+func (v *view) udpFailed(name string) {
+	v.mu.Lock()
+	e := v.entries[name]
+	both := e != nil && e.listed && e.pinged
+	if both {
+		e.pinged = false
+	}
+	v.mu.Unlock()
+	if both {
+		v.log.trouble(TroubleUDP, name)
+	}
+}
+
+// NotifyAlive refuses names that have no address here.
+func (v *view) NotifyAlive(n *memberlist.Node) error {
+	_, err := v.addr(n.Name)
+	return err
 }
 
 // NotifyJoin takes note of a member that is up.
@@ -74,12 +136,25 @@ func (v *view) NotifyConflict(existing, other *memberlist.Node) {
 func (v *view) set(name string, alive bool) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	e, ok := v.entries[name]
-	if !ok || v.closed {
+	if v.closed {
 		return
 	}
+	e := v.entry(name) // the list may have changed since NotifyAlive admitted it
 	e.alive = alive
-	if name == v.self || e.queued {
+	v.update(name, e)
+}
+
+// update queues what there is to report about a peer, or forgets a former one. v.mu is held.
+func (v *view) update(name string, e *entry) {
+	if !e.listed {
+		e.told, e.queued = false, false
+		v.changed = slices.DeleteFunc(v.changed, func(other string) bool { return other == name })
+		if !e.alive {
+			delete(v.entries, name)
+		}
+		return
+	}
+	if name == v.self || e.queued || e.alive == e.told {
 		return
 	}
 	e.queued = true
@@ -135,7 +210,7 @@ func (v *view) members(alive bool) []string {
 	defer v.mu.Unlock()
 	var names []string
 	for name, e := range v.entries {
-		if e.alive == alive {
+		if e.listed && e.alive == alive {
 			names = append(names, name)
 		}
 	}
@@ -146,5 +221,6 @@ func (v *view) members(alive bool) []string {
 func (v *view) alive(name string) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	return v.entries[name].alive
+	e := v.entries[name]
+	return e != nil && e.alive
 }
