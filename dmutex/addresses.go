@@ -128,7 +128,7 @@ func (c *Config) ListenAddr(ctx context.Context) (addr, warning string) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookupTime)
 	defer cancel()
-	addr = cmp.Or(c.Listen, c.addresses()[c.Name])
+	addr = cmp.Or(c.Listen, c.ownAddr())
 	host, port, _ := net.SplitHostPort(addr) // Validate has checked it
 	if _, noIP := netip.ParseAddr(host); c.Listen == "" && c.TLS != nil && noIP != nil && !IsLoopback(addr) {
 		return ":" + port, ""

@@ -46,11 +46,10 @@ const (
 // keeps a lock. Take one of the default configs and set Name and Peers; Start
 // copies what it needs and never writes to it.
 //
-// Cluster, the names (not the addresses) of Peers, LeaseTTL, MaxClockDrift,
-// DisableRotation and TreeOnly must be the same on all nodes. A node that differs
-// is refused and gets ErrPeersDiffer. To change them, stop all nodes for
-// LeaseTTL x (1 + MaxClockDrift). Peers alone can be changed by restarting nodes one by one:
-// nobody gets a new lock from the first restart until that long after the last.
+// Cluster, LeaseTTL, MaxClockDrift, DisableRotation and TreeOnly must be the same on all nodes. A node
+// that differs is refused and gets ErrPeersDiffer. LeaseTTL and MaxClockDrift can be changed by restarting
+// nodes one by one, though locks may be lost meanwhile. For the others stop all nodes for
+// LeaseTTL x (1 + MaxClockDrift). Peers change while locks go on: by restarts, or by [Node.SetPeers].
 type Config struct {
 	// Name of this node, 1 to 128 bytes of UTF-8. At most one process may run
 	// under a name at a time.
@@ -72,6 +71,14 @@ type Config struct {
 	// before, start it as Standalone only when all of them have been down for that long:
 	// otherwise two may hold one lock.
 	Standalone bool
+	// StateDir is a folder for this node alone, made if need be. A member keeps a small file there
+	// ([ListFile]) with the Peers and the LeaseTTL that it had before. Empty: none. Without it, two nodes
+	// may hold one lock if several names change at once, or LeaseTTL is lowered, and a majority restarts
+	// for that while it is cut off from the rest. With it, only if new names are a majority of the new list.
+	//
+	// A member that finds its file may start with Peers that leave it out. It then grants nothing, and
+	// tells those who still ask it where the members are.
+	StateDir string
 
 	// LeaseTTL (T) is how long a holder that falls silent keeps its lock at
 	// most, 200 ms to 5 min. A short one frees locks of crashed holders sooner; a
@@ -148,9 +155,10 @@ func DefaultLocalConfig() Config {
 	return c
 }
 
-// Validate reports all faults of c at once, each with what to do about it. Start
-// calls it.
+// Validate reports all faults of c at once, each with what to do about it. It reads the
+// list file, if there is one. Start calls it.
 func (c *Config) Validate() error {
+	_, fileErr := c.readListFile()
 	errs := []error{
 		checkText("node name", c.Name, MaxNodeNameBytes),
 		checkText("cluster name", c.Cluster, MaxClusterBytes),
@@ -159,6 +167,7 @@ func (c *Config) Validate() error {
 		c.validatePeers(),
 		c.validateTLS(),
 		validateGossipKeys(c.GossipKeys),
+		fileErr,
 	}
 	if c.Logger == (*logrus.Logger)(nil) || c.Logger == (*logrus.Entry)(nil) {
 		errs = append(errs, fmt.Errorf("dmutex: Logger is a nil %T: leave it unset for no log", c.Logger))
@@ -221,7 +230,7 @@ func (c *Config) validatePeers() error {
 	switch {
 	case c.Client && seen[c.Name]:
 		errs = append(errs, fmt.Errorf("dmutex: client %q is on the list of peers: unset Client, or take another name", c.Name))
-	case !c.Client && !seen[c.Name] && len(c.Peers) > 0:
+	case !c.Client && !seen[c.Name] && len(c.Peers) > 0 && c.ownAddr() == "":
 		errs = append(errs, fmt.Errorf("dmutex: %q is not on its own list of peers (%s): add it, or set Client", c.Name, strings.Join(slices.Sorted(maps.Keys(seen)), ", ")))
 	}
 	return errors.Join(errs...)
@@ -249,6 +258,20 @@ func (c *Config) addresses() map[string]string {
 		addrs[p.Name] = p.Addr
 	}
 	return addrs
+}
+
+// isListed reports whether this node is one of its Peers.
+func (c *Config) isListed() bool {
+	return slices.ContainsFunc(c.Peers, func(p Peer) bool { return p.Name == c.Name })
+}
+
+// ownAddr is this node's address among Peers, or the one that it had when it last was a member.
+func (c *Config) ownAddr() string {
+	if c.isListed() {
+		return c.addresses()[c.Name]
+	}
+	former, _ := c.readListFile() // Validate reports what is wrong with it
+	return former.Addr
 }
 
 // checkText refuses what would break logs, metrics or other people's screens.

@@ -175,30 +175,21 @@ func (e *LostError) Is(target error) bool { return target == ErrLost }
 // matches ErrPeersDiffer, and the context's error when a context ended the wait.
 type PeersDifferError struct {
 	Peers []string // sorted
-	Lists bool     // what differs is the list of members
 	cause error
 }
 
 // Error names the peers and says what to do.
 func (e *PeersDifferError) Error() string {
-	if e.Lists {
-		return withCause("dmutex: "+otherList(e.Peers), e.cause)
-	}
-	return withCause(fmt.Sprintf("dmutex: %s with another configuration than this node: peers, cluster name, lease TTL, "+
-		"clock drift, rotation and tree-only must be the same on every node", run(e.Peers)), e.cause)
+	return withCause(fmt.Sprintf("dmutex: %s with another configuration than this node: cluster name, lease TTL, "+
+		"clock drift, rotation and tree-only must be the same on every node, and with tree-only the peers", subject(e.Peers, "runs", "run")), e.cause)
 }
 
-// otherList says what follows from another list of members on these nodes, and what to do.
-func otherList(names []string) string {
-	return run(names) + " with another list of members than this node, which gets no new lock until all have the same: " +
-		"give all nodes the same peers, and restart those that differ; if one of them is gone for good, restart the others"
-}
-
-func run(names []string) string {
+// subject puts names before the words for one of them, or for several.
+func subject(names []string, one, several string) string {
 	if len(names) == 1 {
-		return names[0] + " runs"
+		return names[0] + " " + one
 	}
-	return strings.Join(names, ", ") + " run"
+	return strings.Join(names, ", ") + " " + several
 }
 
 // Is reports whether target is ErrPeersDiffer.

@@ -342,7 +342,7 @@ func outcomeOf(f node.Failure) Outcome {
 		return OutcomeBusy
 	case node.FailNoQuorum:
 		return OutcomeNoQuorum
-	case node.FailDiffers, node.FailLists:
+	case node.FailDiffers:
 		return OutcomePeersDiffer
 	case node.FailOverloaded:
 		return OutcomeOverloaded

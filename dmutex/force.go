@@ -85,7 +85,7 @@ func (n *Node) ForceUnlock(ctx context.Context, name, who string, opts ...ForceO
 
 // force names the hold again and again until its node has answered.
 func (n *Node) force(ctx context.Context, name, who string, h hold) (Forced, error) {
-	round, answers, ok := n.rounds.open(ctx, n.rounds.forces, n.stopping, len(n.cfg.Peers)+4)
+	round, answers, ok := n.rounds.open(ctx, n.rounds.forces, n.stopping, int(n.members.Load())+4)
 	if !ok {
 		if ctx.Err() != nil {
 			return Forced{}, n.silent(ctx, name)

@@ -18,6 +18,7 @@ import (
 type ClusterInfo struct {
 	Node       string       // that asked
 	Members    []MemberInfo // by name
+	Lists      ListsStatus  // see [Node.Lists]
 	Locks      []LockInfo   // that somebody holds or waits for, by name
 	Truncated  bool         // there are more locks than are listed
 	Obtainable bool         // those members that count as up suffice for every lock
@@ -109,7 +110,7 @@ func (n *Node) Inspect(ctx context.Context) (ClusterInfo, error) {
 	if !n.cfg.TreeOnly {
 		info.Majority = all.status.Majority
 	}
-	info.Locks = mergeAll(all)
+	info.Locks, info.Lists = mergeAll(all), change{all.status}.status()
 	return info, n.prospect(all, info.Locks)
 }
 
@@ -248,7 +249,7 @@ func (all *answers) truncated() bool {
 
 // survey asks all members, and this node itself, for one lock or all.
 func (n *Node) survey(ctx context.Context, lock string) (*answers, error) {
-	round, came, ok := n.rounds.open(ctx, n.rounds.inspects, n.stopping, 4*(len(n.cfg.Peers)+4))
+	round, came, ok := n.rounds.open(ctx, n.rounds.inspects, n.stopping, 4*(int(n.members.Load())+4))
 	if !ok {
 		if ctx.Err() != nil {
 			return nil, fmt.Errorf("dmutex: inspect: not asked: %w", contextError(ctx))
@@ -408,7 +409,7 @@ func (all *answers) memberInfo() []MemberInfo {
 // reachable are the members that answered and may grant, missing the others.
 func (all *answers) reachable() (reachable, missing []string) {
 	for _, p := range all.status.Peers {
-		if all.answered(p.Name) && !all.of(p.Name).report.Quarantined && !p.Differs {
+		if all.answered(p.Name) && !all.of(p.Name).report.Quarantined && !p.Differs && !p.Client {
 			reachable = append(reachable, p.Name)
 		} else {
 			missing = append(missing, p.Name)
@@ -626,10 +627,12 @@ func holderOf(all *answers, w *candidate) *Holder {
 		h.Holds, h.KnownFrom = true, KnownFromHolder
 		h.Remaining, h.Token, h.Rule, lease = time.Duration(own.Remaining), own.Token, own.Rule.String(), own.Lease
 		h.Kept = time.Duration(own.Kept)
-		h.Granted = nil
-		for i, member := range all.members {
-			if own.Granting[i/64]&(1<<(i%64)) != 0 {
-				h.Granted = append(h.Granted, member)
+		if !all.of(w.Node).report.Changing && len(all.status.Lists) <= 1 { // else the two number the members differently
+			h.Granted = nil
+			for i, member := range all.members {
+				if own.Granting[i/64]&(1<<(i%64)) != 0 {
+					h.Granted = append(h.Granted, member)
+				}
 			}
 		}
 		if len(own.Callers) > 0 {

@@ -213,7 +213,7 @@ func (l *holding) Token(ctx context.Context) (uint64, error) {
 
 // noToken says whom the fencing token may be waiting for.
 func (l *holding) noToken(ctx context.Context) error {
-	err := &NoQuorumError{Lock: l.name, Members: len(l.node.cfg.Peers), held: true, cause: contextError(ctx)}
+	err := &NoQuorumError{Lock: l.name, Members: int(l.node.members.Load()), held: true, cause: contextError(ctx)}
 	for _, m := range l.node.Members() {
 		switch {
 		case m.Starting:

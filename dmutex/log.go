@@ -1,12 +1,15 @@
 package dmutex
 
 import (
+	"cmp"
 	"errors"
+	"maps"
 	"math"
 	"net"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/sirupsen/logrus"
@@ -26,9 +29,9 @@ const logQueue = 256
 // line may be called by any goroutine.
 type logger struct {
 	*outlet
-	to     *logrus.Entry // nil: silent
-	own    string        // this node's name
-	others []Peer
+	to    *logrus.Entry                     // nil: silent
+	own   string                            // this node's name
+	addrs atomic.Pointer[map[string]string] // of all members, by name
 
 	mu       sync.Mutex
 	troubles map[string]*trouble // by what is wrong
@@ -42,13 +45,9 @@ type logLine struct {
 	fields logrus.Fields
 }
 
-func newLogger(to logrus.FieldLogger, name string, peers []Peer) *logger {
+func newLogger(to logrus.FieldLogger, name string, addrs map[string]string) *logger {
 	l := &logger{outlet: newOutlet(logQueue), own: name, troubles: make(map[string]*trouble)}
-	for _, p := range peers {
-		if p.Name != name {
-			l.others = append(l.others, p)
-		}
-	}
+	l.addrs.Store(&addrs)
 	if to != nil {
 		l.to = to.WithField(logfield.Node, name)
 	}
@@ -100,10 +99,7 @@ func (l *logger) wants(level logrus.Level) bool {
 func (l *logger) event(e *node.Event) {
 	switch e.Type {
 	case node.EventPeerDiffers:
-		switch {
-		case e.OK:
-			l.unlisted(e.Peer)
-		case l.listed(e.Peer) == "": // else the loop's look reports it
+		if l.listed(e.Peer) == "" { // else the loop's look reports it
 			l.differs(e.Peer, 0)
 		}
 	case node.EventReplaced:
@@ -250,7 +246,7 @@ func (l *loop) lookAround(now node.Instant) {
 	status := l.core.Status(now)
 	l.absent = nil
 	for _, p := range status.Peers {
-		if !p.Up && !p.Starting && !p.Self && !p.Differs {
+		if !p.Up && !p.Starting && !p.Self && !p.Differs && !p.Client {
 			l.absent = append(l.absent, p.Name)
 		}
 	}
@@ -263,6 +259,7 @@ func (l *loop) lookAround(now node.Instant) {
 		lasting = never // that line names them
 	}
 	l.lookForTokens(now, lasting)
+	l.lookAtLists(change{status}.status())
 	for i := range status.Peers {
 		log.member(&status.Peers[i], lasting)
 	}
@@ -295,10 +292,30 @@ func (l *loop) lookForQuorum(status *node.Status, lasting time.Duration) bool {
 	return true
 }
 
+// others returns the other members, by name.
+func (l *logger) others() []Peer {
+	var others []Peer
+	addrs := *l.addrs.Load()
+	for _, name := range slices.Sorted(maps.Keys(addrs)) {
+		if name != l.own {
+			others = append(others, Peer{name, addrs[name]})
+		}
+	}
+	return others
+}
+
+// lookAtLists logs each step of a change of the members.
+func (l *loop) lookAtLists(s ListsStatus) {
+	if s.Summary != l.lists {
+		l.lists = s.Summary
+		l.n.log.line(logrus.InfoLevel, cmp.Or(s.Summary, "1 list in force: the change of members is over"), logrus.Fields{})
+	}
+}
+
 // addresses are where members are dialed.
 func (l *logger) addresses(members []string) string {
 	var all []string
-	for _, p := range l.others {
+	for _, p := range l.others() {
 		if slices.Contains(members, p.Name) {
 			all = append(all, p.Addr)
 		}
@@ -320,7 +337,7 @@ func (l *loop) lookForTokens(now node.Instant, lasting time.Duration) {
 // member notes one that does not answer, or is refused.
 func (l *logger) member(p *node.PeerStatus, lasting time.Duration) {
 	switch {
-	case p.Self || p.Up || p.Starting || p.OtherList:
+	case p.Self || p.Up || p.Starting || p.Client:
 	case p.Differs:
 		l.differs(p.Name, lasting)
 	default:
@@ -339,20 +356,10 @@ func (l *logger) differs(name string, lasting time.Duration) {
 		logrus.Fields{logfield.Peer: name})
 }
 
-// unlisted notes a node that is not a member here, and has another list. It may have left the cluster
-// and still hold locks by the former list: those that have left cannot keep others from locks (R37).
-func (l *logger) unlisted(name string) {
-	l.trouble("unlisted", 0, "node with another list of members connects, and is not on the list of this node; no locks pass between them: "+
-		"if it has left the cluster, stop it, since it may hold locks that others can get here; else give both the same peers",
-		"no node with another list of members connects any more", logrus.Fields{logfield.Peer: name})
-}
-
 // listed returns the name of a member, and nothing for any other.
 func (l *logger) listed(name string) string {
-	for _, p := range l.others {
-		if p.Name == name {
-			return name
-		}
+	if _, ok := (*l.addrs.Load())[name]; ok && name != l.own {
+		return name
 	}
 	return ""
 }
@@ -365,7 +372,7 @@ const unfoundFor = 20 * time.Second
 func (l *logger) names(lost func(addr string) (since time.Time, err error)) {
 	var names []string
 	var why error
-	for _, p := range l.others {
+	for _, p := range l.others() {
 		if since, err := lost(p.Addr); err != nil && time.Since(since) >= unfoundFor {
 			names, why = append(names, p.Name), err
 		}

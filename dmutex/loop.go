@@ -49,6 +49,7 @@ type loop struct {
 	timer  *time.Timer
 	fires  node.Instant // the timer; zero: it has
 	absent []string     // members that did not answer at the last look
+	lists  string       // what the log last said of them
 	meter  meter
 }
 
@@ -309,7 +310,9 @@ func (l *loop) event(e *node.Event) {
 		l.n.rounds.answered(e)
 	case node.EventReplaced:
 		l.n.replaced = true
-	case node.EventPeerUp, node.EventPeerDown, node.EventPeerStarting, node.EventPeerDiffers, node.EventLists:
+	case node.EventPeerUp, node.EventPeerDown, node.EventPeerStarting, node.EventPeerDiffers:
+	case node.EventLists:
+		l.n.talkTo(e.Lists)
 	case node.EventDropped:
 		l.meter.dropped++
 	case node.EventAsked, node.EventWithdrawn, node.EventGranted, node.EventQueued, node.EventEnded, node.EventQuarantineOver:

@@ -156,12 +156,10 @@ func (m *Mutex) failure(e *node.Event, cause error) error {
 		return &BusyError{Waiting: waitingOf(m.node.cfg.Name, e), cause: cause}
 	case node.FailNoQuorum:
 		return &NoQuorumError{
-			Lock: m.name, Missing: e.Facts.Missing, Starting: e.Facts.Starting, Members: len(m.node.cfg.Peers), cause: cause,
+			Lock: m.name, Missing: e.Facts.Missing, Starting: e.Facts.Starting, Members: int(m.node.members.Load()), cause: cause,
 		}
 	case node.FailDiffers:
 		return &PeersDifferError{Peers: e.Facts.Differs, cause: cause}
-	case node.FailLists:
-		return &PeersDifferError{Peers: e.Facts.Lists, Lists: true, cause: cause}
 	case node.FailOverloaded:
 		return fmt.Errorf("%w: lock %q: too many wait for it, or too many locks are in use; try again later", ErrOverloaded, m.name)
 	case node.FailClosed:
@@ -328,7 +326,6 @@ type Waiting struct {
 	Since    time.Duration // for how long
 	Missing  []string      // members that do not answer, sorted
 	Starting []string      // members that answer, but were started too recently to grant, sorted
-	Lists    []string      // members with another list of members, because of which nobody gets a new lock, sorted
 }
 
 // String says why the call waits, in words for people.
@@ -346,9 +343,6 @@ func (w Waiting) String() string {
 	if len(w.Starting) > 0 {
 		why = append(why, justStarted(w.Starting))
 	}
-	if len(w.Lists) > 0 {
-		why = append(why, otherList(w.Lists))
-	}
 	if len(why) == 0 {
 		why = append(why, "not granted yet")
 	}
@@ -360,7 +354,7 @@ func waitingOf(own string, e *node.Event) Waiting {
 	f := &e.Facts
 	w := Waiting{
 		Lock: e.Lock, ID: requestName(own, e.ID), Ahead: f.Ahead, Holder: f.Owner, Holds: f.Holds, Since: time.Duration(f.Since),
-		Missing: f.Missing, Starting: f.Starting, Lists: f.Lists,
+		Missing: f.Missing, Starting: f.Starting,
 	}
 	w.Label, w.PID = splitLabel(f.Label)
 	return w

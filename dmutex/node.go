@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -28,8 +27,11 @@ const closeTime = 2 * time.Second
 // by several goroutines. Those that tell its state ask its own goroutine, and wait
 // for that and not for the network.
 type Node struct {
-	cfg Config // copied, with the defaults filled in
+	cfg Config // copied, with the defaults filled in; Peers are those of the start
 	log *logger
+
+	members   atomic.Int32 // on all lists that it knows
+	relisting sync.Mutex   // keeps the list file and the core in step
 
 	watch     *mtls.Watcher       // of what is refused because of TLS
 	resolver  *transport.Resolver // nil: it does without addresses
@@ -38,7 +40,7 @@ type Node struct {
 	gossip    *gossip.Gossip
 
 	events   *events
-	telling  sync.WaitGroup // goroutines that call OnWaiting and OnLosing, and that mark work as done
+	telling  sync.WaitGroup // goroutines that call OnWaiting and OnLosing, mark work as done, or tidy the list file
 	rounds   *rounds
 	loop     *loop // its own goroutine's: others go through query
 	lastCall atomic.Uint64
@@ -69,16 +71,23 @@ func Start(cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("dmutex: %w", err)
 	}
-	n.log = newLogger(cfg.Logger, cfg.Name, n.cfg.Peers)
+	n.log = newLogger(cfg.Logger, cfg.Name, cfg.addresses())
+	n.members.Store(int32(len(cfg.Peers)))
 	n.events = newEvents(cfg.Name, cfg.Events)
 	n.watch = mtls.NewWatcher(n.log.refused)
-	if err := n.connect(); err != nil {
+	if err = n.connect(); err == nil { // first: a second process of this name fails there, and leaves the file alone
+		err = n.cfg.writeListFile(core.Record())
+	}
+	if err != nil {
 		close(n.stopping) // no loop will take what connections deliver, and disconnect waits for them
 		n.disconnect(context.Background(), false)
 		n.closeObservers()
 		return nil, err
 	}
 	n.loop = newLoop(n, core)
+	if cfg.listPath() != "" {
+		n.telling.Go(n.tidyListFile)
+	}
 	go n.run(n.loop)
 	return n, nil
 }
@@ -107,10 +116,14 @@ func defaults(h testhook.Hooks) testhook.Hooks {
 func (n *Node) now() node.Instant { return node.Instant(n.cfg.hooks.Now()) }
 
 func (n *Node) newCore() (*node.Node, error) {
-	addrs := n.cfg.addresses()
+	former, err := n.cfg.readListFile()
+	if err != nil {
+		return nil, err
+	}
+	members, addrs := n.cfg.members()
 	wall := n.cfg.hooks.Wall().UnixNano()
 	cfg := node.Config{
-		Name: n.cfg.Name, Members: slices.Sorted(maps.Keys(addrs)), Addrs: addrs, Cluster: n.cfg.Cluster,
+		Name: n.cfg.Name, Members: members, Addrs: addrs, Record: former.record(), Cluster: n.cfg.Cluster,
 		LeaseTTL: node.Duration(n.cfg.LeaseTTL), Drift: int64(n.cfg.MaxClockDrift*1e6 + 0.5),
 		NoRotation: n.cfg.DisableRotation, TreeOnly: n.cfg.TreeOnly, Standalone: n.cfg.Standalone,
 		Incarnation: node.Incarnation{Start: wall, Random: n.cfg.hooks.Seed}, Version: Version(),
@@ -172,7 +185,7 @@ func connectionLimits(ttl time.Duration) transport.Limits {
 }
 
 func (n *Node) startGossip() error {
-	if n.cfg.Client || len(n.cfg.Peers) == 1 {
+	if !n.cfg.isListed() {
 		return nil
 	}
 	cfg := gossip.Config{

@@ -31,13 +31,12 @@ type Stats struct {
 type MemberStatus struct {
 	Name     string
 	Self     bool
-	Up       bool // answers in time, so that it is asked for locks
-	Starting bool // answers, but was started too recently to grant
-	Differs  bool // runs with another configuration
-	// OtherList says that what differs is its list of members, so that nobody gets a new lock.
-	OtherList bool
-	RTT       time.Duration // measured round trip; zero: not yet, this node itself, or it does not answer
-	Vote      string        // tree, majority or none; empty: it does not answer
+	Up       bool          // answers in time, so that it is asked for locks
+	Starting bool          // answers, but was started too recently to grant
+	Differs  bool          // runs with another configuration
+	Left     bool          // runs with Peers that leave it out, and grants nothing
+	RTT      time.Duration // measured round trip; zero: not yet, this node itself, or it does not answer
+	Vote     string        // tree, majority or none; empty: it does not answer
 	// NoAnswerAt is where the member asks this node and gets no answer, though it answers
 	// itself: an old address, a firewall, NAT. Empty: it gets them.
 	NoAnswerAt string
@@ -95,7 +94,7 @@ func (n *Node) around(s *Stats) {
 	s.Refused = n.watch.Stats()
 }
 
-// Members returns all members by name; nil after the node has stopped.
+// Members returns the members of all lists that this node knows, by name; nil after the node has stopped.
 func (n *Node) Members() []MemberStatus {
 	var status node.Status
 	if !n.query(func(c *node.Node, now node.Instant) { status = c.Status(now) }) {
@@ -109,7 +108,7 @@ func (n *Node) Members() []MemberStatus {
 }
 
 func memberStatus(p *node.PeerStatus) MemberStatus {
-	m := MemberStatus{Name: p.Name, Self: p.Self, Up: p.Up, Starting: p.Starting, Differs: p.Differs, OtherList: p.OtherList}
+	m := MemberStatus{Name: p.Name, Self: p.Self, Up: p.Up, Starting: p.Starting, Differs: p.Differs, Left: p.Client}
 	if m.answers() { // what was so before it fell silent would look as if it were so still
 		m.RTT, m.Vote, m.NoAnswerAt = time.Duration(p.RoundTrip), p.Vote.String(), p.NoAnswerAt
 	}
@@ -138,11 +137,10 @@ func (n *Node) Ready() error {
 
 // quorumError says what keeps locks from this node, or from those that ask it.
 func quorumError(status *node.Status) error {
-	var lists, differs, missing, starting []string
+	var differs, missing, starting []string
 	for _, p := range status.Peers {
 		switch {
-		case p.OtherList:
-			lists = append(lists, p.Name)
+		case p.Client:
 		case p.Differs:
 			differs = append(differs, p.Name)
 			missing = append(missing, p.Name)
@@ -153,8 +151,9 @@ func quorumError(status *node.Status) error {
 		}
 	}
 	switch {
-	case len(lists) > 0:
-		return &PeersDifferError{Peers: lists, Lists: true}
+	case status.Refusing:
+		return fmt.Errorf("%w: this member grants nothing, because too many lists of peers are in force, or a member with another list "+
+			"runs an older version: give all members the same peers", ErrPeersDiffer)
 	case !status.Enough && len(differs) > 0:
 		return &PeersDifferError{Peers: differs}
 	case status.Quarantined:

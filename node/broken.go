@@ -45,7 +45,7 @@ func (n *member) breakSilence(l *lockState) bool {
 func (n *requester) breakCounts(a *ask, p *peer) (Instant, bool) {
 	switch {
 	case n.broken.Has(breakage.NoSessionNumbers) && a.inc == p.inc, n.broken.Has(breakage.FormerRenewed) && a.inc != p.inc:
-		return p.freshUntil, true
+		return p.fresh.until(anyLists), true
 	}
 	return 0, false
 }
@@ -89,7 +89,7 @@ func (n *frame) breakVote(p *peer, m *Message) (Vote, Instant) {
 	if vote == VoteNone {
 		vote = p.vote
 	}
-	return vote, p.freshUntil.Add(-n.tm.fresh)
+	return vote, p.fresh.until(anyLists).Add(-n.tm.fresh)
 }
 
 // breakUnlock forgets to say that a request is over.
@@ -97,4 +97,15 @@ func (n *requester) breakUnlock(r *request) {
 	if n.broken.Has(breakage.RenewAfterUnlock) {
 		r.asked = quorum.Set{}
 	}
+}
+
+// breakLists returns which lists an answer may name for its grant, and its vote, to count under s.
+func (n *frame) breakLists(s listSet) (grants, votes listSet) {
+	switch {
+	case n.broken.Has(breakage.AnyList):
+		return anyLists, anyLists
+	case n.broken.Has(breakage.VotesOfAnyList):
+		return s, anyLists
+	}
+	return s, s
 }

@@ -1,5 +1,7 @@
 package node
 
+import "github.com/treequorum/dmutex/quorum"
+
 // Requests are served in the order of their timestamps, so that nobody waits for ever. For
 // that each node's clock follows all that it hears. One that is decades off, because a board
 // has no battery or a node lies, must not leave the others without a time to follow:
@@ -42,7 +44,7 @@ func (n *requester) agree() {
 		}
 	}
 	was := n.agreed
-	n.agreed = kthLargest(n.values, n.majority)
+	n.agreed = kthLargest(n.values, quorum.Majority(len(n.peers)))
 	if off := Duration(n.agreed - was); -n.tm.ttl <= off && off <= n.tm.ttl {
 		return
 	}

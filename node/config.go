@@ -28,12 +28,13 @@ func DefaultLimits() Limits {
 	return Limits{Queue: 4096, Locks: 1_000_000, Clients: 10_000, Floors: 100_000, Calls: 100_000}
 }
 
-// Config sets up a Node. All but Name, Addrs, Incarnation, Version, Standalone and
-// Limits must be equal in a cluster; the fingerprint sees to it, and the hash of the list.
+// Config sets up a Node. Cluster, LeaseTTL, Drift, NoRotation and TreeOnly must be equal in a
+// cluster; the fingerprint sees to it.
 type Config struct {
 	Name        string
-	Members     []string          // all members, in any order; a node whose name is not among them is a client
-	Addrs       map[string]string // where this node asks them, by name, as far as people are to be told
+	Members     []string          // its own list, in any order; a node whose name is not among them is a client
+	Addrs       map[string]string // where this node asks them, by name; it tells others, too
+	Record      Record            // of its former process; zero: there is none
 	Cluster     string
 	LeaseTTL    Duration // T
 	Drift       int64    // d in parts per million: how far any clock's rate may be off
@@ -49,23 +50,22 @@ type Config struct {
 	Breakage breakage.Set
 }
 
-// maxDrift is d = 20 % in parts per million.
-const maxDrift = 200_000
+const (
+	maxTTL        = 300 * Second
+	maxDrift      = 200_000 // d = 20 % in parts per million
+	maxQuarantine = maxTTL + maxTTL*maxDrift/million
+)
 
 func (c *Config) validate() error {
 	var errs []error
 	if c.Name == "" {
 		errs = append(errs, errors.New("node: no name"))
 	}
-	if len(c.Members) < 1 || len(c.Members) > quorum.MaxMembers {
-		errs = append(errs, fmt.Errorf("node: %d members: 1 to %d are possible", len(c.Members), quorum.MaxMembers))
+	errs = append(errs, checkMembers(c.Members))
+	if len(c.Record.Lists.Names) > 0 && !c.Record.Valid() {
+		errs = append(errs, errors.New("node: the record of the former process is damaged"))
 	}
-	sorted := slices.Clone(c.Members)
-	slices.Sort(sorted)
-	if len(slices.Compact(sorted)) != len(c.Members) {
-		errs = append(errs, errors.New("node: a member is listed twice"))
-	}
-	if c.LeaseTTL < Millisecond || c.LeaseTTL > 1000*Second {
+	if c.LeaseTTL < Millisecond || c.LeaseTTL > maxTTL {
 		errs = append(errs, fmt.Errorf("node: lease TTL of %d ns is out of range", int64(c.LeaseTTL)))
 	}
 	if c.Drift < 0 || c.Drift > maxDrift {
@@ -79,6 +79,19 @@ func (c *Config) validate() error {
 	}
 	return errors.Join(errs...)
 }
+
+func checkMembers(names []string) error {
+	switch {
+	case len(names) < 1 || len(names) > quorum.MaxMembers:
+		return fmt.Errorf("node: %d members: 1 to %d are possible", len(names), quorum.MaxMembers)
+	case len(slices.Compact(slices.Sorted(slices.Values(names)))) != len(names):
+		return errors.New("node: a member is listed twice")
+	}
+	return nil
+}
+
+// list returns the own list, once Members are sorted.
+func (c *Config) list() *Lists { return &Lists{Names: [][]string{c.Members}, Addrs: c.Addrs} }
 
 func (l Limits) orDefault() Limits {
 	def := DefaultLimits()
@@ -95,9 +108,9 @@ func (l Limits) orDefault() Limits {
 }
 
 // fingerprint hashes the settings that must be equal in a cluster. The list of members
-// has a hash of its own; with TreeOnly it counts here, too, because quorums of two trees
+// is one of them only with TreeOnly, because quorums of two trees
 // need not meet.
-func (c *Config) fingerprint(list uint64) uint64 {
+func (c *Config) fingerprint() uint64 {
 	h := newHash()
 	h.number(ProtocolVersion)
 	h.text(c.Cluster)
@@ -106,17 +119,7 @@ func (c *Config) fingerprint(list uint64) uint64 {
 	h.flag(c.NoRotation)
 	h.flag(c.TreeOnly)
 	if c.TreeOnly {
-		h.number(list)
-	}
-	return uint64(h)
-}
-
-// listHash hashes the sorted names of all members.
-func listHash(sorted []string) uint64 {
-	h := newHash()
-	h.number(uint64(len(sorted)))
-	for _, name := range sorted {
-		h.text(name)
+		h.number(c.list().hash())
 	}
 	return uint64(h)
 }

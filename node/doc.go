@@ -11,14 +11,14 @@
 // ([quorum.Tree]), and a majority of members each grant or vote for the tree (rule T).
 // When no quorum of the tree is left, members vote for the majority instead, and any
 // majority of grants with such votes holds (rule M). A
-// member is a requester too; a node that is not on the list of members is a client,
+// member is a requester too; a node that is not on its own list of members is a client,
 // a requester only. T is the lease TTL, d the bound on the drift of clocks.
 //
 // # Messages
 //
 // Every message carries sender and incarnation, the receiver and its incarnation as
-// far as known, the fingerprint of the settings, the hash of the list of members, and a
-// timestamp. Messages to a
+// far as known, the fingerprint of the settings, a hash of the lists of members that the
+// sender names, and a timestamp. Messages to a
 // member carry their send time. Answers carry the echo (the latest send time
 // received), the session number and the member's vote.
 //
@@ -32,8 +32,7 @@
 //	ValidateReply  to member     the answer; also sent when the lock passes to another caller of the holder
 //	KeepAlive      to member     renews the session
 //	KeepAliveAck   to requester  the answer; names a higher incarnation that runs beside the
-//	                             requester, where the member asks it in vain, and who has
-//	                             another list
+//	                             requester, where the member asks it in vain, and its highest floor
 //	Commit         to member     fixes a fencing token
 //	Committed      to requester  taken, or the floor that forbids it
 //	ReadFloors     to member     of a restarted member: which tokens were taken?
@@ -117,8 +116,26 @@
 //	    life, and are answered at most 32 times a second and node, a Force 16 times
 //	    besides: inspections do not use up its share. A probe is an Inspect that asks for
 //	    nothing: it is always answered, and the answer is a sign of life.
-//	R37 A member that has heard a node of its own list with another list grants nothing new,
-//	    but to holders, until T(1+d) after that node has answered it with the same list.
+//	R37 Every message of a member names lists: its own, and those that it took up; and says
+//	    whether it is young. It spells them out for a node that may not know their hash.
+//	R38 A requester holds, and fixes a token, when there is a set of lists under each of which
+//	    R19 or R34, or R27, is satisfied by answers that name no list outside the set. Answers in
+//	    a quarantine renew nothing. It learns lists from answers, asks all members while it knows
+//	    several, and forgets one that nobody has named for 2T.
+//	R39 A member takes up the own list of another member that does not name its own, unless only
+//	    that one is young. While it cannot, it refuses everybody.
+//	R40 A member that is not young, and knows its floors, drops a list that it took up once every
+//	    majority of it has a member that has left: one that is not young, and has another own
+//	    list, which this member names. Clients count only when all others have left.
+//	R41 It takes the floors of those that have left. R28 must hold under each list that it names,
+//	    by a majority while it knows several; 4T after its youth its own list suffices.
+//	R42 A member that starts names the lists of its record, too: the own lists of its former
+//	    process, as far as that still named them.
+//	R43 A member that gets another own list while it runs takes up the former one, and is young
+//	    again. It grants and votes as ever.
+//	R44 A client that is asked as a member says so, and which lists members named in the last T.
+//	R45 The quarantine lasts by the longest T(1+d) that the member hears of, also from nodes that
+//	    it refuses, or finds in its record.
 //
 // # Words
 //
@@ -130,6 +147,8 @@
 //	request    of a requester: what it asks the members for, on behalf of one local
 //	ask        of a requester: what it knows of one request at one member
 //	peer       of the frame: what this node has heard of one member
+//	own list   of a node: the members in its configuration
+//	young      a node is for T(1+d) after it has started, or got another own list
 //
 // # Invariants
 //

@@ -15,8 +15,8 @@ const (
 	EventDeadline                          // Call's deadline moved to Deadline, earlier or later
 	EventToken                             // Call's fencing token is fixed: Token
 	EventWaiting                           // Call, which asked to be told, waits as Facts say
-	EventPeerDiffers                       // Peer runs with another configuration; OK: only with another list of members, and is not on this node's
-	EventLists                             // Peer, a member, has another list of members than this node; OK: the same again
+	EventPeerDiffers                       // Peer runs with another configuration
+	EventLists                             // Lists are all that this node knows now; it talks to their members
 	EventPeerUp                            // Peer counts as up
 	EventPeerDown                          // Peer counts as not up
 	EventPeerStarting                      // the same, because it was started recently and is quarantined
@@ -55,7 +55,6 @@ const (
 	FailBusy       Failure = iota + 1 // somebody else has the lock, or stands first
 	FailNoQuorum                      // too few members answer
 	FailDiffers                       // members run with other settings
-	FailLists                         // members have different lists of members
 	FailOverloaded                    // a queue is full
 	FailClosed                        // the node is shut down
 )
@@ -63,7 +62,7 @@ const (
 // String says the failure in words.
 func (f Failure) String() string {
 	return nameOf(f, []string{
-		FailBusy: "busy", FailNoQuorum: "no quorum", FailDiffers: "other configuration", FailLists: "lists differ",
+		FailBusy: "busy", FailNoQuorum: "no quorum", FailDiffers: "other configuration",
 		FailOverloaded: "queue full", FailClosed: "shut down",
 	})
 }
@@ -98,7 +97,6 @@ type Facts struct {
 	Missing  []string // members that do not count as up, those in Starting left out, sorted
 	Starting []string // members that answer, but were started recently and are quarantined, sorted
 	Differs  []string // members with other settings, sorted
-	Lists    []string // members with another list of members, sorted
 }
 
 // Event tells the driver what happened. Fields that do not belong to the type
@@ -120,6 +118,7 @@ type Event struct {
 	Round    uint64
 	OK       bool
 	Report   *Report
+	Lists    *Lists
 
 	// Of EventAcquired.
 	Grants     int      // members whose grants count

@@ -16,11 +16,18 @@ func (n *Node) Twin(breakage.Key) *Node {
 	*c = *n
 	c.member.frame, c.requester.frame = &c.frame, &c.frame
 	c.out, c.inbox, c.free, c.marked = Output{}, nil, nil, nil
-	c.trees = slices.Clone(n.trees)
+	c.lists, c.both = slices.Clone(n.lists), slices.Clone(n.both)
+	for i := range c.lists {
+		c.lists[i].trees = slices.Clone(c.lists[i].trees)
+	}
 	c.bestFirst, c.values, c.votes = slices.Clone(n.bestFirst), slices.Clone(n.values), slices.Clone(n.votes)
 	c.peers = slices.Clone(n.peers)
 	for i := range c.peers {
-		c.peers[i].former = slices.Clone(c.peers[i].former)
+		p := &c.peers[i]
+		p.former, p.fresh, p.tree, p.majority = slices.Clone(p.former), slices.Clone(p.fresh), slices.Clone(p.tree), slices.Clone(p.majority)
+		for j := range p.former {
+			p.former[j].fresh = slices.Clone(p.former[j].fresh)
+		}
 	}
 	c.timers.heap = make([]*timer, len(n.timers.heap))
 	c.moved(&c.peerTimer)
@@ -94,7 +101,7 @@ func (n *Node) twinRequester(from *Node) {
 		}
 		r := new(request)
 		*r = *l.req
-		r.local, r.asks = d, slices.Clone(l.req.asks)
+		r.local, r.asks, r.yields = d, slices.Clone(l.req.asks), twins(l.req.yields, same)
 		n.moved(r)
 		d.req, n.requests[r.index] = r, r
 		return d

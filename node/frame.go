@@ -11,14 +11,16 @@ import (
 // has heard of each member, and what it leaves to send, to tell and to do later. It knows
 // neither what the node has granted nor what it wants.
 type frame struct {
-	cfg         Config // the members sorted: their index is their number; the limits with defaults
+	cfg         Config // the members sorted, the limits with defaults
 	tm          timing
 	fingerprint uint64
-	list        uint64 // hash of the members
-	index       map[string]int
-	self        int // own number, -1 for a client
-	majority    int
-	trees       []*quorum.Tree // by rotation, made when first needed
+
+	lists      []list  // that it knows; never empty
+	own        listSet // that of its configuration; none for a client
+	names      listSet // those that it names as member (R37)
+	spelled    *Lists  // the same in full
+	list       uint64  // and their hash
+	youngUntil Instant
 
 	inc     Incarnation
 	now     Instant
@@ -28,7 +30,9 @@ type frame struct {
 	closed  bool
 	stopped bool // says nothing more: replaced, or shut down while it kept a lease
 
-	peers     []peer // by member number
+	peers     []peer // the members of all known lists, by name: the index is their number
+	index     map[string]int
+	self      int // own number; -1: it is on no list
 	peerTimer peerTimer
 	review    bool // a member's state changed: look at all requests again
 
@@ -42,34 +46,23 @@ type frame struct {
 	stats    Stats
 }
 
-// startFrame sets up what the roles share. The Config is copied.
+// startFrame sets up what the roles share, but for the lists. The Config is copied.
 func (n *frame) startFrame(cfg *Config, now Instant, wall int64) {
-	sorted := slices.Sorted(slices.Values(cfg.Members))
 	*n = frame{
 		cfg: *cfg, broken: cfg.Breakage, tm: newTiming(cfg.LeaseTTL, cfg.Drift),
-		list: listHash(sorted), index: make(map[string]int, len(sorted)), self: -1,
-		majority: quorum.Majority(len(sorted)), trees: make([]*quorum.Tree, len(sorted)),
 		inc: cfg.Incarnation, now: now,
 		wall: wall - int64(now), agreed: wall - int64(now),
-		peers: make([]peer, len(sorted)),
 	}
-	n.cfg.Members, n.cfg.Limits = sorted, cfg.Limits.orDefault()
-	n.fingerprint = cfg.fingerprint(n.list)
+	n.cfg.Members, n.cfg.Limits = slices.Sorted(slices.Values(cfg.Members)), cfg.Limits.orDefault()
+	n.fingerprint = n.cfg.fingerprint()
 	n.tm.breakTiming(cfg.Breakage)
-	for i, name := range sorted {
-		n.index[name] = i
-		n.peers[i] = peer{name: name, id: i, heard: now, roundTrip: n.tm.answer, up: true}
-		if name == cfg.Name {
-			n.self = i
-			n.peers[i].inc, n.peers[i].roundTrip = n.inc, 0
-		}
-	}
 }
 
 // send completes the header and queues the message, or puts it into the node's
 // own inbox.
 func (n *frame) send(m Message) {
-	m.From, m.FromIncarnation, m.Fingerprint, m.List, m.Timestamp = n.cfg.Name, n.inc, n.fingerprint, n.list, n.stamp()
+	m.From, m.FromIncarnation, m.Fingerprint, m.Timestamp = n.cfg.Name, n.inc, n.fingerprint, n.stamp()
+	m.List, m.Young = n.list, n.young() // R37
 	if m.To == n.cfg.Name {
 		n.inbox = append(n.inbox, m)
 		return
@@ -89,7 +82,7 @@ func (n *frame) peer(name string) *peer {
 // grantsTo reports whether this node is a member for that one. A standalone one is for itself
 // only: others could not know what it granted before it was restarted (R13).
 func (n *frame) grantsTo(name string) bool {
-	return n.self >= 0 && (!n.cfg.Standalone || name == n.cfg.Name)
+	return n.isMember() && (!n.cfg.Standalone || name == n.cfg.Name)
 }
 
 func (n *frame) emit(e Event) { n.out.Events = append(n.out.Events, e) }
@@ -101,46 +94,56 @@ func (n *frame) observe(e Event) {
 	}
 }
 
-// tree returns the layout for a lock: each name has its own rotation.
-func (n *frame) tree(lock string) *quorum.Tree {
+// tree returns the layout of a list for a lock: each name has its own rotation.
+func (n *frame) tree(l *list, lock string) *quorum.Tree {
 	rotation := 0
 	if !n.cfg.NoRotation {
-		rotation = quorum.Rotation(lock, len(n.cfg.Members))
+		rotation = quorum.Rotation(lock, len(l.names))
 	}
-	return n.rotated(rotation)
+	return l.rotated(rotation)
 }
 
-func (n *frame) rotated(rotation int) *quorum.Tree {
-	if n.trees[rotation] == nil {
-		// New cannot fail: the number of members was checked, the rotation is in range.
-		n.trees[rotation], _ = quorum.New(len(n.cfg.Members), rotation)
+// anyTree reports whether ok is true of the layout for some lock. Without TreeOnly one stands for
+// all: it is for questions of who is enough.
+func (n *frame) anyTree(l *list, ok func(*quorum.Tree) bool) bool {
+	rotations := len(l.names)
+	if n.cfg.NoRotation || !n.cfg.TreeOnly {
+		rotations = 1
 	}
-	return n.trees[rotation]
+	for rotation := range rotations {
+		if ok(l.rotated(rotation)) {
+			return true
+		}
+	}
+	return false
 }
 
-// otherConfiguration refuses a message of a node with other settings, or another list
-// (R29). A member of this node's own list that differs is not up.
+// otherConfiguration refuses a message of a node with other settings (R29). A member that
+// differs is not up.
 func (n *frame) otherConfiguration(p *peer, m *Message) {
 	n.fired(29)
-	switch {
-	case p == nil || p.id == n.self:
-		n.emit(Event{Type: EventPeerDiffers, Peer: m.From, OK: p == nil && m.Fingerprint == n.fingerprint})
-	case m.Fingerprint != n.fingerprint:
+	if p == nil || p.id == n.self {
+		n.emit(Event{Type: EventPeerDiffers, Peer: m.From})
+	} else {
 		n.setDiffers(p, true)
 	}
 	n.refuse(m, ReasonFingerprint)
 }
 
 // path returns whom to ask for a lock of that tree (R21): a quorum of members that are up, the
-// own one and the nearest first; without a quorum all members. It overwrites costs.
+// own one and the nearest first; without a quorum, or with several lists (R38), all members. It
+// overwrites costs.
 func (n *frame) path(tree *quorum.Tree, up quorum.Set, costs []int64) quorum.Set {
+	if n.changing() {
+		return quorum.All(len(n.peers))
+	}
 	for i := range costs {
 		costs[i] = int64(n.peers[i].roundTrip)
 	}
 	if path, ok := tree.Select(up, n.self, costs); ok {
 		return path
 	}
-	return quorum.All(len(n.cfg.Members))
+	return quorum.All(len(n.peers))
 }
 
 // opens reports whether a message of this type opens a session.
@@ -148,7 +151,24 @@ func (t MessageType) opens() bool { return t == MsgRequest || t == MsgKeepAlive 
 
 // refuse answers a message that would open a session, or asks for anything.
 func (n *frame) refuse(m *Message, reason NotReadyReason) {
-	if m.Type.opens() || m.Type == MsgInspect {
-		n.send(Message{Type: MsgNotReady, To: m.From, ToIncarnation: m.FromIncarnation, Lock: m.Lock, ID: m.ID, Reason: reason})
+	if !m.Type.opens() && m.Type != MsgInspect {
+		return
 	}
+	answer := Message{
+		Type: MsgNotReady, To: m.From, ToIncarnation: m.FromIncarnation, Echo: m.Sent, Lock: m.Lock, ID: m.ID,
+		Reason: reason, Quarantine: n.tm.quarantine, Lists: n.spelledFor(m.List),
+	}
+	named := n.known() &^ n.unnamedSince(n.now.Add(-n.tm.ttl))
+	if !n.isMember() && answer.fromClient() && named != 0 && !n.broken.Has(breakage.ClientsSilent) { // R44
+		answer.Lists = n.spell(named)
+	}
+	n.send(answer)
+}
+
+// spelledFor returns the lists that this member names, for a node that knows another hash (R37).
+func (n *frame) spelledFor(hash uint64) *Lists {
+	if hash == n.list || !n.isMember() {
+		return nil
+	}
+	return n.spelled
 }

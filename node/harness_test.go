@@ -326,7 +326,7 @@ func holds(n *Node, lock string, now Instant) bool {
 	}
 	saved := n.now
 	n.now = max(now, saved)
-	until := n.deadline(l.req).until()
+	until := n.deadline(l.req).until
 	n.now = saved
 	return until > now
 }

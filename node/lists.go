@@ -1,118 +1,451 @@
 package node
 
 import (
-	"math"
 	"slices"
 
 	"github.com/treequorum/dmutex/node/internal/breakage"
 	"github.com/treequorum/dmutex/quorum"
 )
 
-// All nodes must have the same list of members. Two lists can have majorities that share
-// nobody, and each would hold the same lock. So a member that knows of a second list grants
-// nothing new (R37).
+// While the members change, several lists are in force. This file is about the lists that a node
+// knows, and by which of them it may hold a lock (R38); change.go is about those that a member names.
 
-// forever is after every instant that comes.
-const forever = Instant(math.MaxInt64)
+// What a node knows at one time is bounded.
+const (
+	MaxLists   = 16
+	MaxMembers = quorum.MaxMembers // on all lists together
+)
 
-// heardList notes which list a member of this node's own list has. Its silence changes
-// nothing: it may be cut off, and others that have its list with it. Nor does the same list in
-// a message that may come late, from the process that it was before: only one that has heard
-// what this node said since is there now.
-func (n *frame) heardList(p *peer, m *Message) {
-	switch {
-	case m.List != n.list:
-		n.heardIncarnation(p, m.FromIncarnation)
-		p.otherListAt = n.now
-		if !p.hasOtherList() {
-			p.otherListUntil = forever
-			n.emit(Event{Type: EventLists, Peer: p.name})
-			n.updateUp(p)
+// Lists are lists of members. They are never written once they were made, so they may be shared.
+type Lists struct {
+	Names [][]string        // each list, sorted
+	Addrs map[string]string // by name, as far as known
+}
+
+// hash identifies the lists and their order. Addresses do not count.
+func (ls *Lists) hash() uint64 {
+	h := newHash()
+	for _, names := range ls.Names {
+		h.number(uint64(len(names)))
+		for _, name := range names {
+			h.text(name)
 		}
-	case p.hasOtherList() && m.ToIncarnation == n.inc && m.Echo > p.otherListAt:
-		// What its former process granted under the other list may count for so long.
-		p.otherListUntil = n.now.Add(n.tm.quarantine)
-		if n.broken.Has(breakage.ListsAtOnce) {
-			p.otherListUntil = n.now
+	}
+	return uint64(h)
+}
+
+// has reports whether that list is one of them.
+func (ls *Lists) has(names []string) bool {
+	return slices.ContainsFunc(ls.Names, func(o []string) bool { return slices.Equal(o, names) })
+}
+
+// Everybody returns the names that are on any of the lists, sorted.
+func (ls *Lists) Everybody() []string {
+	names := slices.Concat(ls.Names...)
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// fit reports whether a node has room for all of them.
+func (ls *Lists) fit() bool {
+	return len(ls.Names) <= MaxLists && len(ls.Everybody()) <= MaxMembers
+}
+
+// valid reports whether there is a list, and each is sorted and has each of its names once.
+func (ls *Lists) valid() bool {
+	wrong := func(names []string) bool { return checkMembers(names) != nil || !slices.IsSorted(names) }
+	return len(ls.Names) > 0 && !slices.ContainsFunc(ls.Names, wrong) && ls.fit()
+}
+
+// list is a list of members that this node knows.
+type list struct {
+	names   []string       // sorted; the place of a name is its rank in the trees
+	bit     listSet        // stands for it
+	members quorum.Set     // by their numbers among the peers
+	trees   []*quorum.Tree // by rotation, made when first needed
+	named   Instant        // when a member last named it in an answer
+	old     bool           // it was in force before this member's own list; for people
+}
+
+// listSet is a set of the lists that this node knows.
+type listSet uint16
+
+// anyLists includes whatever an answer names.
+const anyLists = ^listSet(0)
+
+func (s listSet) has(l *list) bool { return s&l.bit != 0 }
+
+func (s listSet) includes(o listSet) bool { return o&^s == 0 }
+
+func (l *list) majority() int { return quorum.Majority(len(l.names)) }
+
+// blocking is how many members it takes for every majority to have one of them.
+func (l *list) blocking() int { return len(l.names) - l.majority() + 1 }
+
+func (l *list) rotated(rotation int) *quorum.Tree {
+	if l.trees[rotation] == nil {
+		// New cannot fail: the number of members was checked, the rotation is in range.
+		l.trees[rotation], _ = quorum.New(len(l.names), rotation)
+	}
+	return l.trees[rotation]
+}
+
+// ranks returns those of some peers that are on the list, as its trees number them.
+func (l *list) ranks(peers quorum.Set) quorum.Set {
+	if l.members == quorum.All(len(l.names)) {
+		return peers.Intersect(l.members)
+	}
+	var ranks quorum.Set
+	rank := 0
+	for i := range l.members.All() {
+		if peers.Has(i) {
+			ranks = ranks.With(rank)
 		}
-		n.emit(Event{Type: EventLists, Peer: p.name, OK: true})
+		rank++
+	}
+	return ranks
+}
+
+// terms say until when a member's grants, or its votes, count: one time for each set of lists
+// that its answers named (R38).
+type terms []term
+
+type term struct {
+	lists listSet
+	until Instant
+}
+
+// renew takes an answer that named these lists.
+func (ts *terms) renew(lists listSet, until, now Instant) {
+	if len(*ts) > 1 {
+		*ts = slices.DeleteFunc(*ts, func(t term) bool { return t.until <= now })
+	}
+	for i := range *ts {
+		if t := &(*ts)[i]; t.lists == lists {
+			t.until = max(t.until, until)
+			return
+		}
+	}
+	if len(*ts) < MaxLists { // R32
+		*ts = append(*ts, term{lists, until})
 	}
 }
 
-// hasOtherList reports whether the member has another list, as far as this node has heard.
-func (p *peer) hasOtherList() bool { return p.otherListUntil == forever }
+// until returns until when answers count that named no list outside s.
+func (ts terms) until(s listSet) Instant {
+	var until Instant
+	for _, t := range ts {
+		if s.includes(t.lists) {
+			until = max(until, t.until)
+		}
+	}
+	return until
+}
 
-// listsDiffer reports whether some member has another list, or had one until recently.
-func (n *frame) listsDiffer() bool {
+// changing reports whether this node knows several lists.
+func (n *frame) changing() bool { return len(n.lists) > 1 }
+
+// known returns the set of all lists that this node knows.
+func (n *frame) known() listSet {
+	var s listSet
+	for i := range n.lists {
+		s |= n.lists[i].bit
+	}
+	return s
+}
+
+// find returns the list with these names, nil when it is not known.
+func (n *frame) find(names []string) *list {
+	for i := range n.lists {
+		if slices.Equal(n.lists[i].names, names) {
+			return &n.lists[i]
+		}
+	}
+	return nil
+}
+
+// spell returns some lists in full, this member's own one first.
+func (n *frame) spell(s listSet) *Lists {
+	ls := &Lists{Addrs: make(map[string]string)}
+	for i := range n.lists {
+		l := &n.lists[i]
+		if !s.has(l) {
+			continue
+		}
+		at := len(ls.Names)
+		if n.own.has(l) {
+			at = 0
+		}
+		ls.Names = slices.Insert(ls.Names, at, l.names)
+		for i := range l.members.All() {
+			if p := &n.peers[i]; p.addr != "" {
+				ls.Addrs[p.name] = p.addr
+			}
+		}
+	}
+	return ls
+}
+
+// candidates appends the sets of lists by which a lock may be held (R38): all that are known, and
+// what each member names, or named in an answer that still counts. None is empty, for no list at
+// all would satisfy every rule.
+func (n *frame) candidates(sets []listSet) []listSet {
+	add := func(s listSet) {
+		if s != 0 && !slices.Contains(sets, s) {
+			sets = append(sets, s)
+		}
+	}
+	add(n.known())
+	if n.broken.Has(breakage.AllListsOnly) {
+		return sets
+	}
 	for i := range n.peers {
-		if n.peers[i].otherListUntil > n.now {
+		add(n.peers[i].names)
+		for _, t := range n.peers[i].fresh {
+			if t.until > n.now {
+				add(t.lists)
+			}
+		}
+	}
+	return sets
+}
+
+// underEach reports whether ok is true of every list of s.
+func (n *frame) underEach(s listSet, ok func(*list) bool) bool {
+	for i := range n.lists {
+		if l := &n.lists[i]; s.has(l) && !ok(l) {
+			return false
+		}
+	}
+	return true
+}
+
+// underSome reports whether there is a set of lists for each of which ok is true (R38). It gives ok
+// the ranks of those members of up that name no list outside the set.
+func (n *frame) underSome(up quorum.Set, ok func(l *list, up quorum.Set) bool) bool {
+	if !n.changing() {
+		return ok(&n.lists[0], up)
+	}
+	return slices.ContainsFunc(n.candidates(make([]listSet, 0, MaxLists)), func(s listSet) bool {
+		within := up
+		for i := range up.All() {
+			if !s.includes(n.peers[i].names) {
+				within = within.Without(i)
+			}
+		}
+		return n.underEach(s, func(l *list) bool { return ok(l, l.ranks(within)) })
+	})
+}
+
+// hearLists notes which lists an answer names, and returns its sender. It returns nil when the
+// lists are not known: then the answer counts for nothing (R38).
+func (n *Node) hearLists(p *peer, m *Message) *peer {
+	if m.fromClient() {
+		p.names, p.own, p.hash = 0, 0, 0
+		if m.Lists != nil { // R44: no member has named them to this node, so it does not pass them on
+			n.fired(44)
+			n.learn(m.Lists, n.now.Add(-n.tm.ttl))
+		}
+		return n.peer(m.From)
+	}
+	if m.Lists != nil || m.List != p.hash || p.names == 0 {
+		return n.readLists(p, m)
+	}
+	for i := range n.lists {
+		if l := &n.lists[i]; p.names.has(l) {
+			l.named = n.now
+		}
+	}
+	return p
+}
+
+// readLists is hearLists for an answer whose hash alone does not tell.
+func (n *Node) readLists(p *peer, m *Message) *peer {
+	ls := m.Lists
+	if ls == nil && m.List == n.list {
+		ls = n.spelled
+	}
+	if ls == nil || ls.hash() != m.List {
+		if m.Type != MsgKeepAliveAck && m.Type != MsgNotReady && !n.closed { // those would come back for ever
+			n.keepAliveTo(p, n.saidNeed)
+		}
+		return nil
+	}
+	names := n.learn(ls, n.now)
+	if p = n.peer(m.From); p == nil || names == 0 {
+		return nil
+	}
+	own := n.find(ls.Names[0]).bit
+	if own != p.own {
+		p.settled = 0
+	}
+	n.review = n.review || names != p.names && n.changing()
+	p.names, p.own, p.hash = names, own, m.List
+	return p
+}
+
+// learn makes lists known, and returns their set; zero when there is no room for them. The peers
+// may have other numbers and places after it.
+func (n *Node) learn(ls *Lists, named Instant) listSet {
+	unknown := slices.ContainsFunc(ls.Names, func(names []string) bool { return n.find(names) == nil })
+	if unknown && !n.makeRoom(ls) {
+		n.fired(32)
+		return 0
+	}
+	var s listSet
+	for _, names := range ls.Names {
+		if n.find(names) == nil {
+			free := ^n.known()
+			n.lists = append(n.lists, list{names: names, bit: free & -free, trees: make([]*quorum.Tree, len(names)), named: named})
+		}
+		l := n.find(names)
+		l.named, s = max(l.named, named), s|l.bit
+	}
+	if unknown {
+		n.renumber()
+		n.keepAliveSoon()
+	}
+	if moved := n.learnAddrs(ls); moved || unknown {
+		n.tellLists()
+	}
+	return s
+}
+
+// learnAddrs takes addresses, and reports whether one is new. One of the configuration stands before
+// what others tell, and so does one at which the member answers.
+func (n *frame) learnAddrs(ls *Lists) bool {
+	moved := false
+	for i := range n.peers {
+		p := &n.peers[i]
+		addr, configured := n.cfg.Addrs[p.name]
+		if !configured && (p.addr == "" || n.mute(p)) {
+			addr = ls.Addrs[p.name]
+		}
+		if addr != "" && addr != p.addr {
+			p.addr, moved = addr, true
+		}
+	}
+	return moved
+}
+
+func (n *frame) tellLists() { n.emit(Event{Type: EventLists, Lists: n.spell(anyLists)}) }
+
+// makeRoom reports whether there is room for more lists (R32). If need be it forgets those by which
+// nothing counts any more; renumber must follow then.
+func (n *frame) makeRoom(more *Lists) bool {
+	for _, spare := range [...]listSet{0, n.unnamedSince(n.now.Add(-n.tm.ttl))} {
+		all := n.spell(^spare)
+		all.Names = append(slices.DeleteFunc(all.Names, more.has), more.Names...)
+		if all.fit() {
+			n.forget(spare)
 			return true
 		}
 	}
 	return false
 }
 
-// isStarting reports whether the member grants nothing yet, or keeps others from it,
-// because it was started recently.
-func (n *frame) isStarting(p *peer) bool {
-	return p.starting || p.otherListUntil > n.now && !p.hasOtherList()
+// unnamedSince returns the lists that no member has named since then, this one included.
+func (n *frame) unnamedSince(then Instant) listSet {
+	var s listSet
+	for i := range n.lists {
+		if n.lists[i].named <= then {
+			s |= n.lists[i].bit
+		}
+	}
+	return s &^ n.names
 }
 
-// otherLists returns the members with another list, because of which this node gets no new lock:
-// it has heard them itself, or others have, and refuse it.
-func (n *frame) otherLists() []string {
-	var names []string
+func (n *frame) forget(s listSet) {
+	n.lists = slices.DeleteFunc(n.lists, func(l list) bool { return s.has(&l) })
 	for i := range n.peers {
-		p := &n.peers[i]
-		if p.hasOtherList() {
-			names = append(names, p.name)
-		}
-		if p.otherList != "" && !n.mute(p) {
-			names = append(names, p.otherList)
+		if p := &n.peers[i]; p.names&s != 0 {
+			p.names, p.own, p.hash = 0, 0, 0
 		}
 	}
-	if len(names) == 0 || n.enoughForAll(n.granting(n.upSet())) {
-		return nil
-	}
-	slices.Sort(names)
-	return slices.Compact(names)
 }
 
-// otherList returns a member that has another list, as this node has heard itself; empty: none.
-func (n *frame) otherList() string {
-	for i := range n.peers {
-		if n.peers[i].hasOtherList() {
-			return n.peers[i].name
-		}
+// forgetLists forgets the lists that nobody has named for 2T while others were named (R38). A client
+// that hears nobody for as long tries its own list again.
+func (n *Node) forgetLists() {
+	latest := n.lists[0].named
+	for i := range n.lists {
+		latest = max(latest, n.lists[i].named)
 	}
-	return ""
+	if over := n.unnamedSince(latest.Add(-n.tm.unnamed)); over != 0 {
+		n.forget(over)
+		n.renumber()
+		n.tellLists()
+	}
+	if n.now >= latest.Add(n.tm.unnamed) {
+		n.learn(n.spelled, latest)
+	}
 }
 
-// granting returns those of some members whose grants this node can get, as far as lists go.
-func (n *frame) granting(members quorum.Set) quorum.Set {
-	if n.listsDiffer() {
-		return quorum.Set{}
-	}
-	for i := range n.peers {
-		if n.peers[i].otherList != "" {
-			members = members.Without(i)
+// numbering says, by the number that a peer has now, which it had before; -1: it is new.
+type numbering []int
+
+// of returns a set of before by the numbers of now.
+func (was numbering) of(before quorum.Set) quorum.Set {
+	var s quorum.Set
+	for i, j := range was {
+		if before.Has(j) {
+			s = s.With(i)
 		}
 	}
-	return members
+	return s
 }
 
-// refuseNew takes all requests out of the queue but those of holders, while lists differ
-// (R37). Their nodes ask again.
-func (n *member) refuseNew(l *lockState) {
-	if !n.listsDiffer() || n.broken.Has(breakage.ListsMixed) {
-		return
+// renumber makes the members of all known lists the peers, in the order of their names. So with one
+// list a peer's number is its rank, and locks pay nothing for the lists that there were.
+func (n *Node) renumber() {
+	var all Lists
+	for i := range n.lists {
+		all.Names = append(all.Names, n.lists[i].names)
 	}
-	other := n.otherList()
-	for _, e := range slices.Clone(l.queue) {
-		if !e.holding {
-			n.fired(37)
-			n.takeOut(l, e)
-			n.reply(e.session, Message{Type: MsgNotReady, Lock: l.name, ID: e.requestID(), Reason: ReasonLists, Owner: other})
+	var was numbering
+	var peers []peer
+	index := make(map[string]int)
+	n.self = -1
+	for i, name := range all.Everybody() {
+		p := peer{name: name, id: -1, heard: n.now, roundTrip: n.tm.answer, up: true}
+		if known := n.peer(name); known != nil {
+			p = *known
+		}
+		if name == n.cfg.Name {
+			n.self, p.inc, p.roundTrip = i, n.inc, 0
+		}
+		was, p.id, index[name] = append(was, p.id), i, i
+		peers = append(peers, p)
+	}
+	before := n.peers
+	n.peers, n.index, n.review = peers, index, true
+	for i := range n.lists {
+		n.lists[i].members = n.numbersOf(n.lists[i].names)
+	}
+	n.floors.answers, n.floors.knowing = was.of(n.floors.answers), was.of(n.floors.knowing)
+	n.bestFirst, n.values, n.votes = make([]int, len(peers)), make([]int64, len(peers)), make([]int64, len(peers))
+	n.both, n.free = make([]int64, len(peers)), nil
+	for _, r := range n.requests {
+		r.renumber(was, before, peers)
+	}
+}
+
+// renumber follows the peers. One that goes gets no Release, which might come after a new Request
+// should it be back; it ends the session. For that case the request keeps what it yielded (R18).
+func (r *request) renumber(was numbering, before, peers []peer) {
+	for i, a := range r.asks {
+		if a.yielded != 0 && !slices.Contains(was, i) {
+			if r.yields == nil {
+				r.yields = make(map[string]ask)
+			}
+			r.yields[before[i].name] = ask{yielded: a.yielded, yieldedInc: a.yieldedInc}
 		}
 	}
+	asks := make([]ask, len(peers))
+	for i, j := range was {
+		if asks[i] = r.yields[peers[i].name]; j >= 0 {
+			asks[i] = r.asks[j]
+		}
+	}
+	r.asks, r.asked, r.want, r.dead = asks, was.of(r.asked), was.of(r.want), was.of(r.dead)
 }

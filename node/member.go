@@ -22,6 +22,11 @@ type member struct {
 	grantNumber   uint64 // highest given
 	quarantined   bool
 	quarantine    quarantineTimer
+	started       Instant
+
+	former       listSet // those of the lists that it names which were its own (R42)
+	tookUp       Instant // when it last took one up (R41)
+	refusesUntil Instant // because it cannot take one up (R39)
 
 	voted   Vote // latest vote given
 	votedAt Instant
@@ -34,6 +39,23 @@ type member struct {
 }
 
 type quarantineTimer struct{ timer }
+
+// quarantineFor has the quarantine last so long from the start, at least: the former process may
+// have answered under a longer T (R45).
+func (n *member) quarantineFor(d Duration) {
+	until := n.started.Add(d)
+	if !n.isMember() || n.cfg.Standalone || until <= max(n.now, n.quarantine.at) {
+		return
+	}
+	if d > n.tm.quarantine {
+		if n.broken.Has(breakage.OwnTTLOnly) {
+			return
+		}
+		n.fired(45)
+	}
+	n.quarantined, n.youngUntil = true, max(n.youngUntil, until)
+	n.timers.set(&n.quarantine, until)
+}
 
 func (n *member) endQuarantine() {
 	n.quarantined = false
@@ -61,6 +83,8 @@ type session struct {
 	proved  Instant // on this clock: its requester has heard what this member said then
 	gone    bool    // its connection has ended since: the process may be dead
 	goodbye bool    // over; what still comes is ignored (R15)
+	client  bool    // its node was on no list when it began
+	list    uint64  // the hash of lists that its requester knows
 	wish    bool    // asks for majority mode
 	entries map[string]*entry
 	ended   [2]map[string]uint64 // latest ended id by lock; the second is the older half (R3)
@@ -113,42 +137,48 @@ func (n *member) startMember(wall int64) {
 	n.named = make(map[string][]*session)
 	n.locks = make(map[string]*lockState)
 	n.startFloorState(wall)
-	if n.self < 0 {
-		return
-	}
-	if n.cfg.Standalone {
-		n.startFloors()
-		return
-	}
-	n.quarantined = true
-	if n.broken.Has(breakage.FloorsInQuarantine) {
+	n.started = n.now
+	if n.cfg.Standalone || n.isMember() && n.broken.Has(breakage.FloorsInQuarantine) {
 		n.startFloors()
 	}
-	n.timers.set(&n.quarantine, n.now.Add(n.tm.quarantine))
+	n.quarantineFor(n.tm.quarantine) // R13
+	n.quarantineFor(n.cfg.Record.Quarantine)
 }
 
-// serve handles a message from a requester.
-func (n *member) serve(m *Message) {
-	if !n.grantsTo(m.From) {
+// renewSession returns the session of a message's sender, nil when the message is refused or dropped.
+func (n *member) renewSession(m *Message) *session {
+	switch {
+	case !n.grantsTo(m.From):
 		n.refuse(m, ReasonNotMember)
-		return
-	}
-	if !m.Type.opens() && !n.addressed(m) && !n.broken.Has(breakage.FormerIncarnation) { // R11
+		return nil
+	case n.now < n.refusesUntil: // R39
+		n.refuse(m, ReasonLists)
+		return nil
+	case !m.Type.opens() && !n.addressed(m) && !n.broken.Has(breakage.FormerIncarnation): // R11
 		n.fired(11)
-		return
+		return nil
 	}
 	s := n.session(m)
 	if s == nil {
 		n.refuse(m, ReasonTooManySessions)
-		return
+		return nil
 	}
 	if s.goodbye { // R15
 		n.fired(15)
-		return
+		return nil
 	}
 	s.heard, s.gone = n.now, false
 	if m.Sent >= s.sent || n.now >= s.sentAt.Add(n.tm.lapse) { // a wrong time must not stay for ever
 		s.sent, s.sentAt = m.Sent, n.now
+	}
+	return s
+}
+
+// serve handles a message from a requester.
+func (n *member) serve(m *Message) {
+	s := n.renewSession(m)
+	if s == nil {
+		return
 	}
 	switch m.Type {
 	case MsgKeepAlive:
@@ -189,6 +219,8 @@ func (n *member) addressed(m *Message) bool {
 func (n *member) reply(s *session, m Message) {
 	m.To, m.ToIncarnation = s.key.name, s.key.inc
 	m.Session, m.Echo, m.Vote = s.number, s.sent, n.vote()
+	m.Lists, s.list = n.spelledFor(s.list), n.list
+	m.Quarantined = n.quarantined && !n.broken.Has(breakage.QuarantineHolding) && !n.broken.Has(breakage.QuarantineRenews)
 	n.send(m)
 }
 
@@ -217,10 +249,13 @@ func (n *member) session(m *Message) *session {
 		return nil
 	}
 	n.sessionNumber++
-	s := &session{key: key, number: n.sessionNumber, heard: n.now, began: n.now, entries: make(map[string]*entry)}
+	s := &session{
+		key: key, number: n.sessionNumber, heard: n.now, began: n.now, entries: make(map[string]*entry),
+		client: n.peer(key.name) == nil, list: m.List,
+	}
 	n.sessions[key] = s
 	n.named[key.name] = append(n.named[key.name], s)
-	if n.peer(key.name) == nil {
+	if s.client {
 		n.clients++
 	}
 	n.timers.set(s, n.now.Add(n.tm.session))
@@ -288,7 +323,7 @@ func (n *member) checkSession(s *session) {
 
 func (n *member) forgetSession(s *session) {
 	delete(n.sessions, s.key)
-	if n.peer(s.key.name) == nil {
+	if s.client {
 		n.clients--
 	}
 	same := n.named[s.key.name]
@@ -316,8 +351,10 @@ func (n *member) handleKeepAlive(s *session, m *Message) {
 	if m.ToIncarnation == n.inc {
 		s.proved = m.Echo
 	}
+	s.list = m.List // the answer that spelled the lists may have been lost
 	n.reply(s, Message{
-		Type: MsgKeepAliveAck, Other: n.other(s), NoAnswerAt: n.askedInVain(m.From), Owner: n.otherList(), Sent: n.now, Wall: n.wallTime(),
+		Type: MsgKeepAliveAck, Other: n.other(s), NoAnswerAt: n.askedInVain(m.From), Sent: n.now, Wall: n.wallTime(),
+		OK: n.floors.known, Floor: n.floors.highest,
 	})
 }
 
@@ -339,7 +376,7 @@ func (n *member) askedInVain(from string) string {
 	if p.inVain < n.tm.inVain {
 		return ""
 	}
-	return cmp.Or(n.cfg.Addrs[from], from)
+	return cmp.Or(p.addr, from)
 }
 
 func (n *member) setWish(s *session, wish bool) {
@@ -445,7 +482,6 @@ func (n *member) admit(l *lockState, s *session, m *Message) {
 		n.validateSoon(l)
 	}
 	switch {
-	case l.grant == nil: // R37
 	case l.grant != e:
 		n.observe(Event{
 			Type: EventQueued, Peer: s.key.name, Lock: l.name, ID: e.requestID(),
@@ -556,13 +592,11 @@ func (n *member) hintGone(name string) {
 	}
 }
 
-// grantHead gives the consent to the next in the queue, under a new number (R1), unless
-// lists of members differ (R37).
+// grantHead gives the consent to the next in the queue, under a new number (R1).
 func (n *member) grantHead(l *lockState) {
 	if l.grant != nil {
 		return
 	}
-	n.refuseNew(l)
 	if len(l.queue) == 0 {
 		n.timers.stop(l)
 		delete(n.locks, l.name)
@@ -792,6 +826,9 @@ type floor struct {
 // of returns the floor of a lock.
 func (f *floors) of(lock string) uint64 { return max(f.base, f.byLock[lock].token) }
 
+// raise takes the highest floor of another member.
+func (f *floors) raise(floor uint64) { f.base, f.highest = max(f.base, floor), max(f.highest, floor) }
+
 // startFloorState starts the floors at the wall clock in microseconds: with it
 // alone tokens rise even when all members have lost their memory, as long as
 // clocks are right.
@@ -804,14 +841,15 @@ func (n *member) startFloorState(wall int64) {
 // until then a token may still be fixed that counts on the former incarnation.
 func (n *member) startFloors() {
 	n.floors.round++
-	n.floors.known = len(n.cfg.Members) == 1 || n.broken.Has(breakage.FloorsNotRead)
+	n.floors.answers, n.floors.knowing = quorum.Set{}, quorum.Set{}
+	n.floors.known = n.broken.Has(breakage.FloorsNotRead)
 	n.readFloors()
 }
 
 // readFloors asks all other members, each T/4, until enough have answered. One
 // that does not know its own floors may know them later, and is asked again.
 func (n *member) readFloors() {
-	if n.floors.known {
+	if n.checkFloors(); n.floors.known {
 		return
 	}
 	for i := range n.peers {
@@ -822,28 +860,49 @@ func (n *member) readFloors() {
 	n.timers.set(&n.floors, n.now.Add(n.tm.repeat))
 }
 
-// handleFloors takes a floor read (R28). It is enough to hear n - majority + 1
-// members that know theirs, which meet every majority that fixed a token, or all.
+// handleFloors takes a floor read (R28).
 func (n *member) handleFloors(p *peer, m *Message) {
-	f := &n.floors
-	if f.known || m.Round != f.round || f.round == 0 {
-		return
+	if f := &n.floors; !f.known && m.Round == f.round && f.round != 0 {
+		f.raise(m.Floor)
+		n.floorsHeard(p, m.OK)
 	}
-	f.base, f.highest = max(f.base, m.Floor), max(f.highest, m.Floor)
+}
+
+// floorsHeard notes that a peer has told its floors, or that it knows none.
+func (n *member) floorsHeard(p *peer, knows bool) {
+	f := &n.floors
 	f.answers = f.answers.With(p.id)
-	if m.OK {
+	if knows {
 		f.knowing = f.knowing.With(p.id)
 	}
-	others := len(n.cfg.Members) - 1
-	enough := len(n.cfg.Members) - n.majority + 1
-	if n.broken.Has(breakage.FloorsOfOneFewer) {
-		enough--
+	n.checkFloors()
+}
+
+// checkFloors ends the reading once it is done under each list that this member names; after a
+// long time under its own one, for members of the others may be dead for good (R41).
+func (n *member) checkFloors() {
+	f, lists := &n.floors, n.names
+	if n.now >= n.youngUntil.Add(n.tm.ownFloors) {
+		lists = n.own
 	}
-	if f.knowing.Len() >= enough || f.answers.Len() == others {
+	if !f.known && f.round != 0 && n.underEach(lists, n.floorsRead) {
 		f.known = true
 		n.fired(28)
 		n.timers.stop(f)
 	}
+}
+
+// floorsRead reports whether all other members of a list were heard, or so many that know their
+// floors that they meet every majority that fixed a token (R28).
+func (n *member) floorsRead(l *list) bool {
+	enough := l.blocking()
+	if n.changing() && !n.broken.Has(breakage.FloorsOfHalf) { // R41: it may have been fixed under a list with one name less
+		enough = l.majority()
+	}
+	if n.broken.Has(breakage.FloorsOfOneFewer) {
+		enough--
+	}
+	return n.floors.knowing.Intersect(l.members).Len() >= enough || l.members.Without(n.self).Minus(n.floors.answers).Empty()
 }
 
 // handleCommit takes a token above the floor, or the same one again from the same

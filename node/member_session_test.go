@@ -215,8 +215,8 @@ func TestR11_LowerSessionStartsStale(t *testing.T) {
 	s.sessions["a"] = 1
 	s.waitWith(s.n.tm.lapse+oneT/100, "b", "c")
 	s.answer("a", Message{Type: MsgKeepAliveAck, Echo: until.Add(-s.n.tm.fresh)}) // late
-	if p := &s.n.peers[0]; p.session != 1 || p.freshUntil != until {
-		t.Errorf("want session 1 to count until %d, got session %d until %d", until, p.session, p.freshUntil)
+	if p := &s.n.peers[0]; p.session != 1 || p.fresh.until(anyLists) != until {
+		t.Errorf("want session 1 to count until %d, got session %d until %d", until, p.session, p.fresh.until(anyLists))
 	}
 }
 
@@ -366,7 +366,7 @@ func TestR14_VoteCountsFromItsEcho(t *testing.T) {
 	s.ack("a")
 	s.answer("a", Message{Type: MsgKeepAliveAck, Vote: VoteMajority})
 	const counts = 300_000_000 // T/3 x (1 - d)
-	if until := s.n.peers[0].treeUntil; until != sent.Add(counts) {
+	if until := s.n.peers[0].tree.until(anyLists); until != sent.Add(counts) {
 		t.Errorf("want the vote to count for %d from its echo, got %d", int64(counts), until.Sub(sent))
 	}
 }

@@ -1,10 +1,16 @@
 package node
 
-import "fmt"
+import (
+	"fmt"
+	"math"
+)
 
 // Instant is a moment on one machine's CLOCK_BOOTTIME, in nanoseconds. Instants
 // of different machines must never be compared.
 type Instant int64
+
+// forever is after every instant that comes.
+const forever = Instant(math.MaxInt64)
 
 // Duration is a length of time in nanoseconds, on the clock of whoever
 // measures it.
@@ -182,11 +188,11 @@ type NotReadyReason uint8
 const (
 	ReasonQuarantined     NotReadyReason = iota + 1 // restarted less than T(1+d) ago
 	ReasonShuttingDown                              // said goodbye, or about to
-	ReasonNotMember                                 // the receiver answers nobody
+	ReasonNotMember                                 // the node is a client; Lists say whom to ask (R44)
 	ReasonFingerprint                               // another configuration
 	ReasonQueueFull                                 // the lock's queue, or the number of locks, is at its limit
 	ReasonTooManySessions                           // the member serves as many nodes as it may
-	ReasonLists                                     // members run with different lists (R37); Owner names one that differs
+	ReasonLists                                     // the member hears of a list that it cannot name (R39)
 	maxNotReadyReason
 )
 
@@ -195,7 +201,7 @@ func (r NotReadyReason) String() string {
 	return nameOf(r, []string{
 		ReasonQuarantined: "quarantined", ReasonShuttingDown: "shutting down", ReasonNotMember: "not a member",
 		ReasonFingerprint: "other fingerprint", ReasonQueueFull: "queue full", ReasonTooManySessions: "too many sessions",
-		ReasonLists: "lists of members differ",
+		ReasonLists: "cannot name a list",
 	})
 }
 
@@ -211,14 +217,17 @@ type Message struct {
 	FromIncarnation Incarnation // the sender's incarnation
 	ToIncarnation   Incarnation // the receiver's, as the sender knows it; zero: not known yet
 	Fingerprint     uint64      // hash of the settings that must be equal in a cluster
-	List            uint64      // hash of the names of all members
+	List            uint64      // hash of the lists that the sender names (R37)
+	Lists           *Lists      // the same in full, its own first, when the receiver may not know the hash
+	Young           bool        // the sender got its own list less than T(1+d) ago
 	Timestamp       Timestamp   // the sender's hybrid logical clock
 
 	Sent Instant // to members, and KeepAliveAck: send time on the sender's clock
 
-	Echo    Instant // answers: the latest send time received in this session; KeepAlive: that of the member
-	Session uint64  // answers: session number; 0 when there is none
-	Vote    Vote    // answers: the member's vote
+	Echo        Instant // answers: the latest send time received in this session; KeepAlive: that of the member
+	Session     uint64  // answers: session number; 0 when there is none
+	Vote        Vote    // answers: the member's vote
+	Quarantined bool    // answers: the member is, so that this one renews nothing (R38)
 
 	Lock         string         // the lock's name
 	ID           RequestID      // the request that this message is about
@@ -227,10 +236,10 @@ type Message struct {
 	Label        string         // Request, ValidateReply: the caller's, for people; Queued, Inquire: that of Owner's caller; Force, Relay: who wants it
 	Number       uint64         // Grant, Inquire, Yield, Validate, ValidateReply: grant number; Force, Relay: the lease, or 0
 	Token        uint64         // Commit, Committed: the proposed fencing token
-	Floor        uint64         // Grant, Committed: highest token taken; Floors: the highest of all
-	OK           bool           // Committed: taken; Floors: the sender knows its floors; Forced, Relayed: ended; Relay: end the hold
+	Floor        uint64         // Grant, Committed: highest token taken; Floors, KeepAliveAck: the highest of all
+	OK           bool           // Committed: taken; Floors, KeepAliveAck: the sender knows its floors; Forced, Relayed: ended; Relay: end the hold
 	Ahead        uint32         // Queued: requests before this one, the granted one counted
-	Owner        string         // Queued: whom the member has granted; Inquire: who is to have the grant; NotReady, KeepAliveAck: who has another list; Force: who holds; Relay, Relayed: who asks; Forced: who answers
+	Owner        string         // Queued: whom the member has granted; Inquire: who is to have the grant; Force: who holds; Relay, Relayed: who asks; Forced: who answers
 	OwnerHolds   bool           // Queued: Validate said that the owner holds
 	OwnerGone    bool           // Queued: the owner has lost its connection, and may be dead
 	Since        Duration       // Request, ValidateReply: for how long the caller has held; Queued: the same of Owner's, or for how long it has had the grant; Inquire: has waited
@@ -241,9 +250,13 @@ type Message struct {
 	Wall         Timestamp      // KeepAliveAck: the member's wall clock
 	Round        uint64         // ReadFloors, Floors: tells apart the attempts to read; those aside: the asks
 	Reason       NotReadyReason // NotReady
+	Quarantine   Duration       // KeepAlive, Inspect, NotReady: the sender's T(1+d) (R45)
 	After        string         // Inspect: the list goes on after this lock
 	Report       *Report        // Inspection, Relayed; never written any more
 }
+
+// fromClient reports whether the message is the answer of a client that was taken for a member.
+func (m *Message) fromClient() bool { return m.Type == MsgNotReady && m.Reason == ReasonNotMember }
 
 // String shows what matters of a message of its type, for people.
 func (m *Message) String() string {

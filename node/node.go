@@ -32,6 +32,9 @@ func New(cfg Config, now Instant, wall int64) (*Node, error) {
 	n := new(Node)
 	n.startFrame(&cfg, now, wall)
 	n.member.frame, n.requester.frame = &n.frame, &n.frame
+	if err := n.startLists(); err != nil {
+		return nil, err
+	}
 	n.startRequester()
 	n.startMember(wall)
 	n.settle(now)
@@ -116,7 +119,7 @@ func (n *Node) Deadline(now Instant, call CallID) (Instant, bool) {
 	if c == nil {
 		return 0, false
 	}
-	until := n.deadline(c.local.req).until()
+	until := n.deadline(c.local.req).until
 	return until, until > n.now
 }
 
@@ -186,7 +189,7 @@ func (n *Node) advance(now Instant) {
 }
 
 // What is due is done by the role that has set the timer.
-func (t *peerTimer) due(n *Node)       { n.peersDue() }
+func (t *peerTimer) due(n *Node)       { n.forgetLists(); n.peersDue() }
 func (t *quarantineTimer) due(n *Node) { n.endQuarantine() }
 func (f *floors) due(n *Node)          { n.readFloors() }
 func (s *session) due(n *Node)         { n.checkSession(s) }
@@ -202,11 +205,12 @@ func (n *Node) receive(m *Message) {
 		n.emit(Event{Type: EventDropped, Peer: m.From, Text: text})
 		return
 	}
-	p := n.peer(m.From)
-	if p != nil && p.id != n.self {
-		n.heardList(p, m)
+	if m.Lists != nil { // also of a node that is refused: somebody may hold by its list
+		n.takeUp(m)
 	}
-	if m.Fingerprint != n.fingerprint || m.List != n.list {
+	p := n.peer(m.From)
+	if m.Fingerprint != n.fingerprint {
+		n.quarantineFor(m.Quarantine)
 		n.otherConfiguration(p, m)
 		return
 	}
@@ -232,13 +236,17 @@ func (n *Node) receive(m *Message) {
 }
 
 // outOfRange says what is wrong with the numbers of a message that others must be able to
-// go beyond: a timestamp (R31), a token (R27).
+// go beyond: a timestamp (R31), a token (R27); or with its T or its lists.
 func outOfRange(m *Message) string {
 	switch {
 	case m.Timestamp < 0 || m.Timestamp > MaxTimestamp || m.RequestTime < 0 || m.RequestTime > MaxTimestamp:
 		return "timestamp out of range"
 	case m.Token > MaxToken || m.Floor > MaxToken:
 		return "token out of range"
+	case m.Quarantine > maxQuarantine:
+		return "lease TTL out of range"
+	case m.Lists != nil && !m.Lists.valid():
+		return "invalid list of members"
 	}
 	return ""
 }
@@ -249,10 +257,25 @@ func (n *Node) answer(p *peer, m *Message) {
 	if p == nil || m.ToIncarnation != n.inc && !n.broken.Has(breakage.FormerIncarnation) { // R11
 		return
 	}
+	if m.FromIncarnation != p.inc && !n.broken.Has(breakage.FormerIncarnation) { // R11: of a former incarnation
+		n.fired(11)
+		return
+	}
+	if m.Reason == ReasonFingerprint { // with the same settings: a version that refuses other lists, and does not spell its own
+		n.cannotName()
+	}
+	if p = n.hearLists(p, m); p == nil || !n.answered(p, m) {
+		return
+	}
+	if n.names != n.own {
+		n.hearSettled(p, m)
+		n.dropLists()
+	}
 	switch {
-	case !n.answered(p, m):
 	case m.Type == MsgFloors:
 		n.handleFloors(p, m)
+	case m.fromClient():
+		n.floorsHeard(p, false) // R41
 	default:
 		n.handleAnswer(p, m)
 	}

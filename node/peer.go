@@ -11,15 +11,22 @@ import (
 type peer struct {
 	name string
 	id   int
+	addr string // empty: not known
 
-	inc           Incarnation // the highest that is heard
-	spoke         Instant     // when it last said anything
-	session       uint64      // the highest of that incarnation
-	freshUntil    Instant     // grants of that incarnation count until then (R17)
-	former        []formerPeer
-	treeUntil     Instant // the member's vote for the tree counts until then (R14)
-	majorityUntil Instant // its vote for the majority does (R14)
-	vote          Vote    // its latest
+	names   listSet // what its latest answer named (R37); none: not known, or a client
+	own     listSet // the first of these
+	hash    uint64  // of these
+	client  bool    // it says that it is no member
+	settled Instant // it was past its youth then, and this member has its floors of then (R40); zero: not known
+
+	inc      Incarnation // the highest that is heard
+	spoke    Instant     // when it last said anything
+	session  uint64      // the highest of that incarnation
+	fresh    terms       // until when grants of that incarnation count (R17)
+	former   []formerPeer
+	tree     terms // until when the member's vote for the tree counts (R14)
+	majority terms // its vote for the majority does (R14)
+	vote     Vote  // its latest
 
 	noAnswerAt string   // where it asks this node and gets no answer; empty: it does
 	asked      Instant  // when its last KeepAlive came
@@ -35,17 +42,14 @@ type peer struct {
 	said         Instant // when it sent its latest KeepAliveAck, on its clock
 	saysReplaced bool    // it says that a later process runs under this node's name (R30)
 
-	failed         bool // did not answer in time, or refused the connection
-	notReady       bool // said NotReady
-	starting       bool // because it is quarantined
-	gossipDead     bool
-	gossipSays     bool // that it is dead, whatever it answers
-	differs        bool // runs with other settings (R29)
-	up             bool // what requests were last told
-	differedAt     Instant
-	otherListUntil Instant // until then this node grants nothing new (R37); forever: the member has another list
-	otherListAt    Instant // when it was last heard with another list
-	otherList      string  // who has another list, as it says, so that it grants nothing new (R37); empty: nobody
+	failed     bool // did not answer in time, or refused the connection
+	notReady   bool // said NotReady
+	starting   bool // because it is quarantined
+	gossipDead bool
+	gossipSays bool // that it is dead, whatever it answers
+	differs    bool // runs with other settings (R29)
+	up         bool // what requests were last told
+	differedAt Instant
 }
 
 type peerTimer struct{ timer }
@@ -53,9 +57,9 @@ type peerTimer struct{ timer }
 // formerPeer is what still counts of an incarnation that is over: what it
 // granted stays valid until it is stale, not less and not longer (R17).
 type formerPeer struct {
-	inc        Incarnation
-	session    uint64
-	freshUntil Instant
+	inc     Incarnation
+	session uint64
+	fresh   terms
 }
 
 // maxFormer bounds the former incarnations that are kept of one member. Only
@@ -64,17 +68,17 @@ type formerPeer struct {
 const maxFormer = 4
 
 // countsUntil returns until when a grant of that incarnation and session counts
-// (R17); zero when it does not.
-func (p *peer) countsUntil(inc Incarnation, session uint64) Instant {
+// (R17), by answers that named no list outside s; zero when it does not.
+func (p *peer) countsUntil(inc Incarnation, session uint64, s listSet) Instant {
 	if inc == p.inc {
 		if session != p.session {
 			return 0
 		}
-		return p.freshUntil
+		return p.fresh.until(s)
 	}
 	for _, f := range p.former {
 		if f.inc == inc && f.session == session {
-			return f.freshUntil
+			return f.fresh.until(s)
 		}
 	}
 	return 0
@@ -82,7 +86,7 @@ func (p *peer) countsUntil(inc Incarnation, session uint64) Instant {
 
 // isUp says whether the member can be asked (R21).
 func (n *frame) isUp(p *peer) bool {
-	return !p.failed && !p.notReady && !p.gossipDead && !p.differs && !p.hasOtherList() && !n.mute(p)
+	return !p.failed && !p.notReady && !p.gossipDead && !p.differs && !n.mute(p)
 }
 
 // mute reports whether nothing may be said to the member that renews this node's session there
@@ -166,9 +170,11 @@ func (n *frame) toMember(p *peer, m Message) {
 // keepAliveTo renews the session at a member. One that is mute gets a probe instead (R22).
 func (n *frame) keepAliveTo(p *peer, needMajority bool) {
 	if n.mute(p) && !n.broken.Has(breakage.NoProbes) {
-		n.send(Message{Type: MsgInspect, To: p.name, ToIncarnation: p.inc})
+		n.send(Message{Type: MsgInspect, To: p.name, ToIncarnation: p.inc, Lists: n.spelledFor(0), Quarantine: n.tm.quarantine})
 	}
-	n.toMember(p, Message{Type: MsgKeepAlive, Echo: p.said, NeedMajority: needMajority})
+	n.toMember(p, Message{
+		Type: MsgKeepAlive, Echo: p.said, NeedMajority: needMajority, Lists: n.spelledFor(p.hash), Quarantine: n.tm.quarantine,
+	})
 }
 
 // await notes that the member has to answer what was sent then.
@@ -177,30 +183,35 @@ func (n *frame) await(p *peer, sent Instant) {
 	n.timers.setEarlier(&n.peerTimer, n.answerBy(p))
 }
 
+// outlived reports whether an incarnation of the member is a former one (R11). A lower one may also
+// be a new process whose clock was set back: then the higher one says nothing any more.
+func (n *frame) outlived(p *peer, inc Incarnation) bool {
+	return inc.Compare(p.inc) < 0 && n.now < p.spoke.Add(n.tm.lapse)
+}
+
 // heardIncarnation notes the incarnation of a member that sent any message. A
-// new one is not mute: it has nothing of the former one's sessions. A lower one is a
-// former process, or a new one whose clock was set back: then the higher one says nothing
-// any more.
+// new one is not mute: it has nothing of the former one's sessions.
 func (n *frame) heardIncarnation(p *peer, inc Incarnation) {
-	if inc.Compare(p.inc) < 0 && n.now < p.spoke.Add(n.tm.lapse) {
+	if inc != p.inc && n.outlived(p, inc) {
 		return
 	}
 	p.spoke = n.now
 	if inc == p.inc {
 		return
 	}
-	if !p.inc.IsZero() && p.freshUntil > n.now {
-		p.former = append(p.former, formerPeer{p.inc, p.session, p.freshUntil})
+	if !p.inc.IsZero() && p.fresh.until(anyLists) > n.now {
+		p.former = append(p.former, formerPeer{p.inc, p.session, p.fresh})
 		if len(p.former) > maxFormer {
 			p.former = p.former[1:]
 		}
 	}
-	p.inc, p.session, p.freshUntil = inc, 0, 0
+	p.inc, p.session, p.fresh = inc, 0, nil
 	if i := slices.IndexFunc(p.former, func(f formerPeer) bool { return f.inc == inc }); i >= 0 { // it is not over
-		p.session, p.freshUntil = p.former[i].session, p.former[i].freshUntil
+		p.session, p.fresh = p.former[i].session, p.former[i].fresh
 		p.former = slices.Delete(p.former, i, i+1)
 	}
-	p.heard, p.awaiting, p.said, p.noAnswerAt, p.otherList = n.now, 0, 0, "", ""
+	p.heard, p.awaiting, p.said, p.noAnswerAt = n.now, 0, 0, ""
+	p.names, p.own, p.hash, p.client, p.settled = 0, 0, 0, false, 0
 	p.failed, p.notReady, p.starting, p.gossipDead = false, false, false, false
 	n.review = true
 	n.updateUp(p)
@@ -209,10 +220,6 @@ func (n *frame) heardIncarnation(p *peer, inc Incarnation) {
 // answered takes from an answer what all answers carry. It reports whether the
 // message is to be handled further.
 func (n *frame) answered(p *peer, m *Message) bool {
-	if m.FromIncarnation != p.inc && !n.broken.Has(breakage.FormerIncarnation) { // R11: of a former incarnation
-		n.fired(11)
-		return false
-	}
 	if m.Session != 0 {
 		if !n.inSession(p, m.Session) { // R11: of a former session
 			n.fired(11)
@@ -220,9 +227,9 @@ func (n *frame) answered(p *peer, m *Message) bool {
 		}
 		n.echoed(p, m)
 	}
-	p.heard = n.now
+	p.heard, p.client = n.now, m.fromClient()
 	switch {
-	case m.Type == MsgNotReady && m.Reason != ReasonQueueFull && m.Reason != ReasonLists:
+	case m.Type == MsgNotReady && m.Reason != ReasonQueueFull:
 		p.notReady, p.starting = true, m.Reason == ReasonQuarantined
 	case m.Type == MsgGrant || m.Type == MsgQueued || m.Vote != VoteNone:
 		// A quarantined member answers KeepAlives too; only a vote or an answer
@@ -245,7 +252,7 @@ func (n *frame) inSession(p *peer, session uint64) bool {
 		if n.now < p.heard.Add(n.tm.lapse) {
 			return false
 		}
-		p.freshUntil = 0 // what was heard in a later session says nothing about this one
+		p.fresh = nil // what was heard in a later session says nothing about this one
 	}
 	n.review = n.review || p.session != 0
 	p.session = session
@@ -258,17 +265,19 @@ func (n *frame) echoed(p *peer, m *Message) {
 	if m.Echo <= 0 || m.Echo > n.now {
 		return
 	}
-	p.freshUntil = max(p.freshUntil, m.Echo.Add(n.tm.fresh))
-	if n.broken.Has(breakage.FreshFromReceipt) {
-		p.freshUntil = n.now.Add(n.tm.fresh)
+	switch {
+	case n.broken.Has(breakage.FreshFromReceipt):
+		p.fresh.renew(p.names, n.now.Add(n.tm.fresh), n.now)
+	case !m.Quarantined: // R38: else its first grant would count by lists from before it heard the others
+		p.fresh.renew(p.names, m.Echo.Add(n.tm.fresh), n.now)
 	}
 	vote, echo := n.breakVote(p, m)
 	p.vote = vote
 	switch vote { // other answers never move these times
 	case VoteTree:
-		p.treeUntil = max(p.treeUntil, echo.Add(n.tm.vote))
+		p.tree.renew(p.names, echo.Add(n.tm.vote), n.now)
 	case VoteMajority:
-		p.majorityUntil = max(p.majorityUntil, echo.Add(n.tm.vote))
+		p.majority.renew(p.names, echo.Add(n.tm.vote), n.now)
 	case VoteNone:
 	}
 	if sample := n.now.Sub(m.Echo); m.Type == MsgKeepAliveAck && sample < n.tm.fresh { // else somebody stood still
@@ -366,7 +375,7 @@ func (n *frame) hinted(p *peer, kind HintKind) {
 // setDiffers notes whether the member runs with other settings (R29).
 func (n *frame) setDiffers(p *peer, differs bool) {
 	if differs {
-		p.differedAt = n.now
+		p.differedAt, p.hash = n.now, 0 // it may have other lists, too
 	}
 	if differs == p.differs {
 		return

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 
@@ -17,7 +18,7 @@ type Stats struct {
 }
 
 // LastRule is the number of the last rule of doc.go.
-const LastRule = 37
+const LastRule = 45
 
 // fired counts that a rule decided something: a simulator shows with it what its
 // runs have covered.
@@ -29,17 +30,27 @@ func (n *Node) Stats() Stats { return n.stats }
 // PeerStatus is a member as this node sees it.
 type PeerStatus struct {
 	Name        string
+	Addr        string
 	Self        bool
 	Up          bool
 	Starting    bool   // it answers, but is quarantined
-	Differs     bool   // runs with other settings, or another list of members
-	OtherList   bool   // has another list of members, so that nobody gets a new lock (R37)
+	Differs     bool   // runs with other settings
+	Client      bool   // it says that it is no member any more
 	GossipDead  bool   // gossip says so, whatever it answers
 	NoAnswerAt  string // it answers, but gets no answer from this node at this address
 	Incarnation Incarnation
 	Session     uint64
 	RoundTrip   Duration // zero: not measured yet
 	Vote        Vote     // latest
+}
+
+// ListStatus is a list of members as this node sees it. It tells of members that answer only.
+type ListStatus struct {
+	Members []string // sorted; not to be written
+	Own     bool     // that of this node's configuration
+	Old     bool     // it was in force when this member got its own one
+	NamedBy []string // members whose answers count only for who satisfies it (R38)
+	OwnOf   []string // those of them whose own list it is
 }
 
 // Status is what a node knows of itself and its peers.
@@ -50,9 +61,11 @@ type Status struct {
 	QuarantineLeft Duration
 	FloorsKnown    bool
 	Stopped        bool
-	Majority       int
+	Majority       int          // of its own list
+	Lists          []ListStatus // all that it knows
+	Refusing       bool         // it hears of a list that it cannot name (R39)
 	Enough         bool         // the members that are up suffice for locks
-	Peers          []PeerStatus // by name
+	Peers          []PeerStatus // the members of all lists, by name
 	Locks          int          // with state at this member
 	Sessions       int          // at this member
 	Requests       int          // of this node
@@ -64,20 +77,24 @@ func (n *Node) Status(now Instant) Status {
 	n.settle(now)
 	s := Status{
 		Incarnation: n.inc, Quarantined: n.quarantined, FloorsKnown: n.floors.known, Stopped: n.stopped,
-		Majority: n.majority, Locks: len(n.locks), Sessions: len(n.sessions), Requests: len(n.requests),
+		Majority: n.mainList().majority(), Refusing: n.isMember() && n.now < n.refusesUntil,
+		Locks: len(n.locks), Sessions: len(n.sessions), Requests: len(n.requests),
 	}
 	if s.Quarantined {
 		s.QuarantineLeft = n.quarantine.at.Sub(n.now)
 	}
 	s.Queued = n.entries - len(n.locks) // each of which is granted to one of them
-	s.Enough = n.enoughForAll(n.granting(n.upSet()))
-	lists := n.otherLists()
+	s.Enough = n.underSome(n.upSet(), func(l *list, up quorum.Set) bool {
+		return !n.anyTree(l, func(tree *quorum.Tree) bool { return !n.enoughOf(tree, up) })
+	})
+	for i := range n.lists {
+		s.Lists = append(s.Lists, n.listStatus(&n.lists[i]))
+	}
 	for i := range n.peers {
 		p := &n.peers[i]
-		otherList := slices.Contains(lists, p.name)
 		status := PeerStatus{
-			Name: p.name, Self: i == n.self, Up: n.isUp(p), Starting: n.isStarting(p),
-			Differs: p.differs || otherList, OtherList: otherList,
+			Name: p.name, Addr: p.addr, Self: i == n.self, Up: n.isUp(p), Starting: p.starting,
+			Differs: p.differs, Client: p.client && !n.mute(p),
 			GossipDead: p.gossipSays, Incarnation: p.inc, Session: p.session, Vote: p.vote,
 		}
 		if !n.mute(p) {
@@ -91,20 +108,22 @@ func (n *Node) Status(now Instant) Status {
 	return s
 }
 
-// enoughForAll reports whether these members suffice for every lock, whichever its
-// rotation. Without TreeOnly all rotations are alike in that.
-func (n *frame) enoughForAll(up quorum.Set) bool {
-	rotations := len(n.cfg.Members)
-	if n.cfg.NoRotation || !n.cfg.TreeOnly {
-		rotations = 1
-	}
-	for rotation := range rotations {
-		if !n.enough(n.rotated(rotation), up) {
-			return false
+func (n *frame) listStatus(l *list) ListStatus {
+	s := ListStatus{Members: l.names, Own: slices.Equal(l.names, n.cfg.Members), Old: l.old}
+	for i := range n.peers {
+		if p := &n.peers[i]; p.names.has(l) && !n.mute(p) {
+			s.NamedBy = append(s.NamedBy, p.name)
+			if p.own.has(l) {
+				s.OwnOf = append(s.OwnOf, p.name)
+			}
 		}
 	}
-	return true
+	return s
 }
+
+// mainList returns the list that people are shown: the own one, or for a client that has forgotten
+// it the one that it learned last.
+func (n *frame) mainList() *list { return cmp.Or(n.find(n.cfg.Members), &n.lists[len(n.lists)-1]) }
 
 // Unreached returns which members get no answer from this one, which has theirs, and where they
 // ask; none unless they are two at least, and more than half of those that answer: what
@@ -131,7 +150,10 @@ func (n *Node) Unreached(now Instant) (by []string, at string) {
 }
 
 // Tree returns the layout of a lock and the members' names by number.
-func (n *Node) Tree(lock string) (*quorum.Tree, []string) { return n.tree(lock), n.cfg.Members }
+func (n *Node) Tree(lock string) (*quorum.Tree, []string) {
+	l := n.mainList()
+	return n.tree(l, lock), l.names
+}
 
 // Limits of a Report, so that it fits one frame whatever the texts in it are.
 const (
@@ -149,6 +171,7 @@ type Report struct {
 	Incarnation Incarnation
 	Version     string // of its program
 	Member      bool   // false for a client, which has no part in what others hold
+	Changing    bool   // it knows several lists, so that only it can read Granting
 
 	Quarantined    bool
 	QuarantineLeft Duration
@@ -211,7 +234,7 @@ func (n *Node) Report(now Instant, lock, after string) *Report {
 
 func (n *Node) report(lock, after string) *Report {
 	r := &Report{
-		Node: n.cfg.Name, Incarnation: n.inc, Version: n.cfg.Version, Member: n.self >= 0, Quarantined: n.quarantined,
+		Node: n.cfg.Name, Incarnation: n.inc, Version: n.cfg.Version, Member: n.isMember(), Changing: n.changing(), Quarantined: n.quarantined,
 		FloorsKnown: n.floors.known, Vote: n.voted, Sessions: uint32(len(n.sessions)), Locks: uint32(len(n.locks)),
 		Requests: uint32(len(n.requests)),
 	}
@@ -290,7 +313,7 @@ func (n *requester) ownReport(r *LockReport, l *local) {
 		if limit.tree <= n.now {
 			r.Rule = VoteMajority
 		}
-		r.Remaining = max(0, limit.until().Sub(n.now))
+		r.Remaining = max(0, limit.until.Sub(n.now))
 		r.Kept = max(0, c.kept.Sub(n.now))
 		if l.commit.done {
 			r.Token = l.commit.token
@@ -312,35 +335,42 @@ type Outlook struct {
 
 // Outlook says what becomes of a lock when just these members answer.
 func (n *Node) Outlook(lock string, there []string) Outlook {
-	var up quorum.Set
-	for _, name := range there {
-		if p := n.peer(name); p != nil {
-			up = up.With(p.id)
-		}
+	up := n.numbersOf(there)
+	suffice := func(up quorum.Set) bool {
+		return n.underSome(up, func(l *list, up quorum.Set) bool { return n.enoughOf(n.tree(l, lock), up) })
 	}
-	tree, all := n.tree(lock), quorum.All(len(n.cfg.Members))
-	enough := n.enough(tree, up)
-	o := Outlook{Path: n.namesOf(n.path(tree, up, n.values)), Obtainable: n.enough(tree, n.granting(up))}
+	tree := n.tree(n.mainList(), lock)
+	o := Outlook{Path: n.namesOf(n.path(tree, up, n.values)), Obtainable: suffice(up)}
 	switch {
 	case o.Obtainable:
-		return o
-	case enough:
-		o.Enough = n.otherLists() // R37: which keep everybody from it
-		return o
-	}
-	if n.cfg.TreeOnly {
+	case n.cfg.TreeOnly && !n.changing():
 		o.Enough = n.namesOf(tree.Missing(up))
-		return o
+	default:
+		more := quorum.All(len(n.peers)).Minus(up)
+		for i := range slices.Backward(n.peers) {
+			if suffice(up.Union(more.Without(i))) {
+				more = more.Without(i)
+			}
+		}
+		o.Enough = n.namesOf(more)
 	}
-	missing := n.namesOf(all.Minus(up))
-	o.Enough = missing[:min(len(missing), n.majority-up.Len())]
 	return o
+}
+
+func (n *frame) numbersOf(names []string) quorum.Set {
+	var s quorum.Set
+	for _, name := range names {
+		if p := n.peer(name); p != nil {
+			s = s.With(p.id)
+		}
+	}
+	return s
 }
 
 func (n *frame) namesOf(s quorum.Set) []string {
 	var names []string
 	for i := range s.All() {
-		names = append(names, n.cfg.Members[i])
+		names = append(names, n.peers[i].name)
 	}
 	return names
 }
@@ -461,6 +491,7 @@ func (n *Node) takesAside(m *Message) bool {
 		return n.peer(m.From) != nil && m.ToIncarnation == n.inc
 	}
 	if !n.grantsTo(m.From) {
+		n.refuse(m, ReasonNotMember) // R44
 		return false
 	}
 	if probe := m.Type == MsgInspect && m.Round == 0; !probe && n.tooMany(m) {

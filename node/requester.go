@@ -26,6 +26,7 @@ type requester struct {
 	bestFirst []int      // scratch of byCost
 	values    []int64    // scratch of deadline
 	votes     []int64    // scratch of deadline
+	both      []int64    // scratch of deadline
 	counter   uint64     // of request ids
 	// firstLoss is not after the deadline of anything held. A deadline moves back only
 	// in a step that looks at its request.
@@ -76,7 +77,7 @@ type request struct {
 	index  int  // in Node.requests
 	marked bool // to be worked in this step
 	local  *local
-	tree   *quorum.Tree
+	tree   *quorum.Tree // that treeOf returned last
 	state  requestState
 	id     RequestID
 	time   Timestamp
@@ -84,6 +85,9 @@ type request struct {
 	asked  quorum.Set // every member that was ever sent this id
 	want   quorum.Set // those whose grants are wanted now
 	dead   quorum.Set // those that have granted the lock to one that may be dead: nobody gets it there for long
+
+	by     listSet        // under which it holds, or came closest (R38)
+	yields map[string]ask // what it yielded to members that are on no list any more
 
 	need         bool    // asks for votes for the majority (R33)
 	byMajority   bool    // has held under M only, since it last held under T by grants alone
@@ -129,9 +133,6 @@ type ask struct {
 func (n *requester) startRequester() {
 	n.locals = make(map[string]*local)
 	n.calls = make(map[CallID]*caller)
-	n.bestFirst = make([]int, len(n.cfg.Members))
-	n.values = make([]int64, len(n.cfg.Members))
-	n.votes = make([]int64, len(n.cfg.Members))
 	n.keepAlive()
 	n.timers.set(&n.peerTimer, n.now.Add(n.tm.keepIdle))
 }
@@ -182,6 +183,12 @@ func (n *requester) keepAlive() {
 	}
 }
 
+// keepAliveSoon has KeepAlives sent before this step ends.
+func (n *requester) keepAliveSoon() {
+	n.keptAlive = n.now.Add(-n.tm.keepIdle)
+	n.timers.setEarlier(&n.peerTimer, n.now)
+}
+
 // probed takes the answer to a probe: both ways to the member are open again (R22).
 func (n *requester) probed(p *peer) {
 	if n.mute(p) && !n.closed && !n.stopped {
@@ -200,7 +207,7 @@ func (n *requester) expire() {
 		if r.state != requestHolding {
 			continue
 		}
-		if until := n.deadline(r).until(); until <= n.now && !n.broken.Has(breakage.LossForgiven) {
+		if until := n.deadline(r).until; until <= n.now && !n.broken.Has(breakage.LossForgiven) {
 			lost = append(lost, r)
 		} else {
 			n.firstLoss = min(n.firstLoss, until)
@@ -245,11 +252,11 @@ func (n *requester) newRequest(l *local) {
 	if k := len(n.free); k > 0 {
 		r, n.free = n.free[k-1], n.free[:k-1]
 	} else {
-		r = &request{asks: make([]ask, len(n.cfg.Members))}
+		r = &request{asks: make([]ask, len(n.peers))}
 	}
 	clear(r.asks)
 	n.counter++
-	*r = request{asks: r.asks, local: l, tree: n.tree(l.name), time: n.stamp(), id: RequestID{n.inc, n.counter}, index: len(n.requests)}
+	*r = request{asks: r.asks, local: l, tree: n.tree(&n.lists[0], l.name), time: n.stamp(), id: RequestID{n.inc, n.counter}, index: len(n.requests)}
 	l.req = r
 	n.observe(Event{Type: EventAsked, Lock: l.name, ID: r.id})
 	n.requests = append(n.requests, r)
@@ -510,11 +517,7 @@ func (n *requester) failure(r *request) Failure {
 	if c := r.local.lease; c != nil && !c.pending {
 		return FailBusy
 	}
-	held := slices.ContainsFunc(r.asks, func(a ask) bool { return a.queued && a.holds })
-	switch {
-	case len(n.otherLists()) > 0 && !held: // whoever is first in line does not get it either
-		return FailLists
-	case r.state == requestWaiting && r.below == 0 && r.queued():
+	if r.state == requestWaiting && r.below == 0 && r.queued() {
 		return FailBusy
 	}
 	return FailNoQuorum
@@ -527,12 +530,12 @@ func (r *request) queued() bool {
 
 // facts collects what is known of a lock that this node does not have.
 func (n *requester) facts(l *local) Facts {
-	f := Facts{Lists: n.otherLists()}
+	var f Facts
 	for i := range n.peers {
 		p := &n.peers[i]
 		switch {
-		case p.hasOtherList(): // in Lists
-		case n.isStarting(p) && !p.failed && !n.mute(p):
+		case p.client: // it has left
+		case p.starting && !p.failed && !n.mute(p):
 			f.Starting = append(f.Starting, p.name)
 		case n.isUp(p):
 		default:
@@ -581,7 +584,7 @@ func (n *requester) tellWaiting(r *request) {
 
 func sameFacts(a, b Facts) bool {
 	return a.Queued == b.Queued && a.Owner == b.Owner && a.Holds == b.Holds && a.Label == b.Label && a.Ahead == b.Ahead &&
-		slices.Equal(a.Missing, b.Missing) && slices.Equal(a.Starting, b.Starting) && slices.Equal(a.Differs, b.Differs) && slices.Equal(a.Lists, b.Lists)
+		slices.Equal(a.Missing, b.Missing) && slices.Equal(a.Starting, b.Starting) && slices.Equal(a.Differs, b.Differs)
 }
 
 // work decides what becomes of a request: whom to ask, whether the lock is held, lost or
@@ -604,7 +607,7 @@ func (n *requester) work(r *request) {
 			n.choose(r, free)
 		}
 		n.askMissing(r, n.repeatAfter(r))
-		if limits := n.deadline(r); limits.until() > n.now { // R19, R34
+		if limits := n.deadline(r); limits.until > n.now { // R19, R34
 			if limits.tree > n.now {
 				n.fired(19)
 			} else {
@@ -622,7 +625,7 @@ func (n *requester) work(r *request) {
 // that a half-connected node with a low timestamp does not block the others, and
 // makes it again when enough are up (R23).
 func (n *requester) updateBelow(r *request, up quorum.Set) {
-	enough := n.enough(r.tree, up)
+	enough := n.enough(r, up)
 	switch {
 	case !enough && n.differing():
 		n.fail(r.local, func(*caller) Failure { return FailDiffers }) // R29
@@ -637,7 +640,7 @@ func (n *requester) updateBelow(r *request, up quorum.Set) {
 	if r.state != requestWithdrawn {
 		return
 	}
-	if !r.want.Empty() {
+	if !r.want.Union(r.asked).Empty() {
 		n.releaseAll(r)
 		r.want = quorum.Set{}
 		if !enough {
@@ -656,17 +659,30 @@ func (n *requester) askAgain(r *request) {
 	n.counter++
 	r.state, r.id = requestWaiting, RequestID{n.inc, n.counter}
 	clear(r.asks)
+	clear(r.yields)
 	r.below, r.want, r.dead, r.passed = 0, quorum.Set{}, quorum.Set{}, 0
 	n.observe(Event{Type: EventAsked, Lock: r.local.name, ID: r.id, Other: former})
 }
 
-// enough reports whether these members suffice for a lock of that tree: a majority,
-// or with TreeOnly a quorum of the tree.
-func (n *frame) enough(tree *quorum.Tree, up quorum.Set) bool {
+// treeOf returns the layout of a list for the request's lock.
+func (n *frame) treeOf(r *request, l *list) *quorum.Tree {
+	if r.tree.Size() != len(l.names) { // nothing else of a list matters
+		r.tree = n.tree(l, r.local.name)
+	}
+	return r.tree
+}
+
+// enough reports whether these members suffice for the request's lock.
+func (n *frame) enough(r *request, up quorum.Set) bool {
+	return n.underSome(up, func(l *list, up quorum.Set) bool { return n.enoughOf(n.treeOf(r, l), up) })
+}
+
+// enoughOf reports whether these members of a tree suffice: a majority, or with TreeOnly a quorum.
+func (n *frame) enoughOf(tree *quorum.Tree, up quorum.Set) bool {
 	if n.cfg.TreeOnly {
 		return tree.Contains(up)
 	}
-	return up.Len() >= n.majority
+	return up.Len() >= quorum.Majority(tree.Size())
 }
 
 func (n *frame) differing() bool {
@@ -681,28 +697,29 @@ func (n *frame) differing() bool {
 // suffices reports whether it is enough to ask those that are asked: all up, a quorum,
 // and a majority together with those that vote for the tree.
 func (n *requester) suffices(r *request, up quorum.Set) bool {
-	return r.want.Minus(up).Empty() && r.tree.Contains(r.want) && (n.cfg.TreeOnly || n.withVotes(r.want) >= n.majority)
+	return !n.changing() && r.want.Minus(up).Empty() && n.treeOf(r, &n.lists[0]).Contains(r.want) && n.votesSuffice(r.want)
 }
 
-// withVotes counts the members of s and those whose vote for the tree counts now.
-func (n *frame) withVotes(s quorum.Set) int {
+// votesSuffice reports whether the members of s and those whose vote for the tree counts now are a
+// majority, or need not be.
+func (n *frame) votesSuffice(s quorum.Set) bool {
 	for i := range n.peers {
-		if n.peers[i].treeUntil > n.now {
+		if n.peers[i].tree.until(anyLists) > n.now {
 			s = s.With(i)
 		}
 	}
-	return s.Len()
+	return n.cfg.TreeOnly || s.Len() >= quorum.Majority(len(n.peers))
 }
 
 // choose selects whom to ask: a path, and as many others, the nearest first, as votes for the
 // tree are missing. Grants in hand are kept.
 func (n *requester) choose(r *request, up quorum.Set) {
-	r.want = n.path(r.tree, up, n.values)
-	if n.cfg.TreeOnly || n.withVotes(r.want) >= n.majority {
+	r.want = n.path(n.treeOf(r, &n.lists[0]), up, n.values)
+	if n.votesSuffice(r.want) {
 		return
 	}
 	for _, i := range n.byCost() {
-		if up.Has(i) && n.peers[i].treeUntil <= n.now && n.withVotes(r.want) < n.majority {
+		if up.Has(i) && n.peers[i].tree.until(anyLists) <= n.now && !n.votesSuffice(r.want) {
 			r.want = r.want.With(i)
 		}
 	}
@@ -710,7 +727,10 @@ func (n *requester) choose(r *request, up quorum.Set) {
 
 // granted returns until when the grant of member i counts (R17); zero when there
 // is none.
-func (n *requester) granted(r *request, i int) Instant {
+func (n *requester) granted(r *request, i int) Instant { return n.grantedUnder(r, i, anyLists) }
+
+// grantedUnder is granted by answers that named no list outside s (R38).
+func (n *requester) grantedUnder(r *request, i int, s listSet) Instant {
 	a := &r.asks[i]
 	if a.number == 0 {
 		return 0
@@ -718,7 +738,7 @@ func (n *requester) granted(r *request, i int) Instant {
 	if until, broken := n.breakCounts(a, &n.peers[i]); broken {
 		return until
 	}
-	until := n.peers[i].countsUntil(a.inc, a.session)
+	until := n.peers[i].countsUntil(a.inc, a.session, s)
 	if until <= n.now {
 		n.fired(17)
 	}
@@ -804,7 +824,7 @@ func kthLargest(values []int64, k int) int64 {
 // workHolding checks the deadline and repairs the quorum.
 func (n *requester) workHolding(r *request) {
 	limit := n.deadline(r)
-	until := limit.until()
+	until := limit.until
 	// With the fault LossForgiven the lease lives on past its deadline, for as long as it was told.
 	if until <= n.now && n.broken.Has(breakage.LossForgiven) && r.toldDeadline.Add(n.tm.repeat) > n.now {
 		n.timers.set(r, r.toldDeadline.Add(n.tm.repeat))
@@ -823,13 +843,13 @@ func (n *requester) workHolding(r *request) {
 		r.toldDeadline = until
 		n.emit(Event{Type: EventDeadline, Call: r.local.lease.id, Lock: r.local.name, Deadline: until})
 	}
-	all := quorum.All(len(n.cfg.Members))
+	all := quorum.All(len(n.peers))
 	r.byMajority = r.byMajority || limit.tree <= n.now
 	n.updateNeed(r, up)
 	late := !n.cfg.TreeOnly && limit.votes < n.now.Add(n.tm.margin)
 	switch {
 	case r.want == all:
-	case r.need, r.local.lease.longHold, late, n.now >= r.heldSince.Add(n.tm.spread):
+	case r.need, r.local.lease.longHold, late, n.changing(), n.now >= r.heldSince.Add(n.tm.spread):
 		r.want = all // R24
 		n.fired(24)
 	case !r.want.Minus(up).Empty():
@@ -849,7 +869,7 @@ func (n *requester) scheduleHolder(r *request, until, votes Instant) {
 	if r.local.commit.active {
 		next = min(next, n.now.Add(n.tm.holderRepeat))
 	}
-	if r.want != quorum.All(len(n.cfg.Members)) {
+	if r.want != quorum.All(len(n.peers)) {
 		next = min(next, r.heldSince.Add(n.tm.spread))
 		if !n.cfg.TreeOnly {
 			next = min(next, max(n.now+1, votes.Add(-n.tm.margin)))
@@ -1056,7 +1076,7 @@ func (n *requester) handleValidate(p *peer, m *Message) {
 }
 
 func (n *requester) handleKeepAliveAck(p *peer, m *Message) {
-	p.noAnswerAt, p.otherList, p.said, p.saysReplaced = m.NoAnswerAt, m.Owner, m.Sent, m.Other.Compare(n.inc) > 0
+	p.noAnswerAt, p.said, p.saysReplaced = m.NoAnswerAt, m.Sent, m.Other.Compare(n.inc) > 0
 	if n.now < m.Echo.Add(n.tm.lapse) { // else it may have been said long ago
 		p.wall = int64(m.Wall) - int64(n.now)
 		n.agree()
@@ -1069,7 +1089,7 @@ func (n *requester) handleKeepAliveAck(p *peer, m *Message) {
 // isReplaced reports whether a later process runs under this node's name (R30). The word of
 // one member is enough only where there is no other that could say so.
 func (n *requester) isReplaced() bool {
-	say, could := 0, len(n.cfg.Members)
+	say, could := 0, len(n.peers)
 	if n.self >= 0 {
 		could--
 	}
@@ -1091,21 +1111,12 @@ func (n *requester) stopReplaced() {
 	n.emit(Event{Type: EventReplaced})
 }
 
+// handleNotReady takes the word that a queue is full; answered has noted all other reasons.
 func (n *requester) handleNotReady(p *peer, m *Message) {
-	r := n.current(m)
-	if r == nil || r.state != requestWaiting {
-		return
+	if r := n.current(m); r != nil && r.state == requestWaiting && m.Reason == ReasonQueueFull {
+		r.asks[p.id].full = true
+		n.mark(r)
 	}
-	a := &r.asks[p.id]
-	switch m.Reason {
-	case ReasonQueueFull:
-		a.full = true
-	case ReasonLists:
-		a.queued, p.otherList = false, m.Owner
-	default:
-		return // answered has noted it
-	}
-	n.mark(r)
 }
 
 // othersWait starts the bound on local hand-overs (R25).
@@ -1118,39 +1129,69 @@ func (r *request) othersWait(now Instant) {
 // holdLimits are until when a request satisfies the rules of holding if nothing more is
 // heard. A time that is not after now means that the rule is not satisfied.
 type holdLimits struct {
-	tree     Instant // rule T (R19)
-	majority Instant // rule M (R34)
-	votes    Instant // of rule T, the majority that grants or votes for the tree
+	tree  Instant // rule T (R19)
+	until Instant // the deadline: rule T or rule M (R34), whichever lasts longer; both run from now on
+	votes Instant // of rule T, the majority that grants or votes for the tree
 }
 
-// until is the deadline: whichever rule lasts longer. Both run from now on, so
-// there is no gap between them.
-func (l holdLimits) until() Instant { return max(l.tree, l.majority) }
-
-// deadline returns until when the grants that count suffice (R19, R34).
+// deadline returns until when the grants that count suffice under every list of a set, for the set
+// that lasts longest (R38).
 func (n *requester) deadline(r *request) holdLimits {
-	for i := range n.values {
-		n.values[i] = math.MinInt64
-		if until := n.granted(r, i); until > n.now {
-			n.values[i] = int64(until)
+	if !n.changing() {
+		r.by = n.lists[0].bit
+		return n.deadlineUnder(r, &n.lists[0], r.by)
+	}
+	n.fired(38)
+	sets := make([]listSet, 0, MaxLists)
+	if by := r.by & n.known(); by != 0 && !n.broken.Has(breakage.AllListsOnly) { // no member may name just these any more
+		sets = append(sets, by)
+	}
+	var best holdLimits
+	for _, s := range n.candidates(sets) {
+		least := holdLimits{forever, forever, forever}
+		if n.underEach(s, func(l *list) bool {
+			limits := n.deadlineUnder(r, l, s)
+			least = holdLimits{min(least.tree, limits.tree), min(least.until, limits.until), min(least.votes, limits.votes)}
+			return least.until > best.until
+		}) {
+			best, r.by = least, s
 		}
-		n.votes[i] = max(n.values[i], int64(n.peers[i].treeUntil))
 	}
-	tree := Instant(r.tree.Bottleneck(n.values))
+	return best
+}
+
+// deadlineUnder returns until when rule T or M is satisfied under one list (R19, R34), by answers that
+// named no list outside s.
+func (n *requester) deadlineUnder(r *request, l *list, s listSet) holdLimits {
+	ofGrants, ofVotes := n.breakLists(s)
+	grants, forTree, forMajority := n.values[:0], n.votes[:0], n.both[:0]
+	for i := range l.members.All() {
+		p, grant := &n.peers[i], n.grantedUnder(r, i, ofGrants)
+		if grant <= n.now {
+			grant = math.MinInt64
+		}
+		grants = append(grants, int64(grant))
+		forTree = append(forTree, int64(max(grant, p.tree.until(ofVotes))))
+		if both := min(grant, p.majority.until(ofVotes)); both > n.now {
+			forMajority = append(forMajority, int64(both))
+		}
+	}
+	tree := Instant(n.treeOf(r, l).Bottleneck(grants))
 	if n.broken.Has(breakage.MajorityOfGrants) {
-		tree = max(tree, Instant(kthLargest(slices.Clone(n.values), n.majority)))
+		tree = max(tree, Instant(kthLargest(grants, l.majority())))
 	}
-	if n.cfg.TreeOnly {
-		return holdLimits{tree: tree, votes: tree}
+	switch {
+	case n.cfg.TreeOnly:
+		return holdLimits{tree: tree, until: tree, votes: tree}
+	case n.broken.Has(breakage.NoVotes):
+		return holdLimits{tree: tree, until: max(tree, Instant(kthLargest(grants, l.majority()))), votes: tree}
 	}
-	if n.broken.Has(breakage.NoVotes) {
-		return holdLimits{tree: tree, votes: tree, majority: Instant(kthLargest(n.values, n.majority))}
+	votes := Instant(kthLargest(forTree, l.majority()))
+	limits := holdLimits{tree: min(tree, votes), until: min(tree, votes), votes: votes}
+	if len(forMajority) >= l.majority() {
+		limits.until = max(limits.until, Instant(kthLargest(forMajority, l.majority())))
 	}
-	votes := Instant(kthLargest(n.votes, n.majority))
-	for i := range n.values {
-		n.values[i] = min(n.values[i], int64(n.peers[i].majorityUntil))
-	}
-	return holdLimits{tree: min(tree, votes), majority: Instant(kthLargest(n.values, n.majority)), votes: votes}
+	return limits
 }
 
 // updateNeed notes whether the request asks for votes for the majority (R33): while
@@ -1159,7 +1200,7 @@ func (n *requester) deadline(r *request) holdLimits {
 func (n *requester) updateNeed(r *request, up quorum.Set) {
 	switch {
 	case n.cfg.TreeOnly:
-	case !r.tree.Contains(up):
+	case !n.underSome(up, func(l *list, up quorum.Set) bool { return n.treeOf(r, l).Contains(up) }):
 		r.lacked, n.lacked = n.now, n.now
 		n.need(r)
 	case !r.need:
@@ -1180,11 +1221,13 @@ func (n *requester) holdsByTree(r *request, up quorum.Set) bool {
 	grants := n.counted(r, n.now).Intersect(up)
 	all := grants
 	for i := range up.All() {
-		if p := &n.peers[i]; !r.byMajority && p.vote == VoteTree && p.treeUntil > n.now {
+		if p := &n.peers[i]; !r.byMajority && p.vote == VoteTree && p.tree.until(anyLists) > n.now {
 			all = all.With(i)
 		}
 	}
-	return r.tree.Contains(grants) && all.Len() >= n.majority
+	return n.underSome(all, func(l *list, all quorum.Set) bool {
+		return n.treeOf(r, l).Contains(all.Intersect(l.ranks(grants))) && all.Len() >= l.majority()
+	})
 }
 
 func (n *requester) endNeed(r *request) {
@@ -1268,7 +1311,7 @@ func (n *requester) counted(r *request, now Instant) quorum.Set {
 func (n *requester) lose(r *request) {
 	n.fired(20)
 	l, loss := r.local, LossExpired
-	if !n.stood && !n.enough(r.tree, n.upSet()) { // of one that stood still, nobody has been asked
+	if !n.stood && !n.enough(r, n.upSet()) { // of one that stood still, nobody has been asked
 		loss = LossCutOff
 	}
 	n.endLease(l, loss, "")
@@ -1353,7 +1396,7 @@ func (n *requester) workCommit(r *request) {
 	if !c.active {
 		return
 	}
-	if took := n.took(r); took.Len() >= n.majority || n.breakCommit(r, took) {
+	if n.isFixed(r) {
 		c.active, c.done = false, true
 		n.fired(27)
 		n.emit(Event{Type: EventToken, Call: r.local.lease.id, Lock: r.local.name, Token: c.token})
@@ -1362,7 +1405,7 @@ func (n *requester) workCommit(r *request) {
 	chosen := 0
 	for _, granting := range [2]bool{true, false} {
 		for _, i := range n.byCost() {
-			if chosen < n.majority && (n.granted(r, i) > n.now) == granting && n.canCommit(r, i) {
+			if (n.changing() || chosen < n.lists[0].majority()) && (n.granted(r, i) > n.now) == granting && n.canCommit(r, i) {
 				chosen++
 				n.sendCommit(r, i)
 			}
@@ -1378,27 +1421,30 @@ func (n *requester) canCommit(r *request, i int) bool {
 // sendCommit sends the Commit unless the member took it, or was sent it recently.
 func (n *requester) sendCommit(r *request, i int) {
 	p, c, token := &n.peers[i], &r.asks[i].commit, r.local.commit.token
-	if n.tookToken(r, i) || c.sentToken == token && n.now < c.sent.Add(n.tm.holderRepeat) {
+	if n.tookToken(r, i, anyLists) || c.sentToken == token && n.now < c.sent.Add(n.tm.holderRepeat) {
 		return
 	}
 	c.sent, c.sentToken, c.unable = n.now, token, 0
 	n.toMember(p, Message{Type: MsgCommit, Lock: r.local.name, ID: r.id, Token: token})
 }
 
-func (n *requester) tookToken(r *request, i int) bool {
+func (n *requester) tookToken(r *request, i int, s listSet) bool {
 	c := &r.asks[i].commit
-	return c.took == r.local.commit.token && n.peers[i].countsUntil(c.inc, c.session) > n.now
+	return c.took == r.local.commit.token && n.peers[i].countsUntil(c.inc, c.session, s) > n.now
 }
 
-// took returns the members that took the token, and whose answers are fresh.
-func (n *requester) took(r *request) quorum.Set {
-	var took quorum.Set
-	for i := range r.asks {
-		if n.tookToken(r, i) {
-			took = took.With(i)
+// isFixed reports whether a majority of each list of some set took the token, by answers that are
+// fresh and named no other list (R27, R38).
+func (n *requester) isFixed(r *request) bool {
+	return slices.ContainsFunc(n.candidates(make([]listSet, 0, MaxLists)), func(s listSet) bool {
+		var took quorum.Set
+		for i := range r.asks {
+			if n.tookToken(r, i, s) {
+				took = took.With(i)
+			}
 		}
-	}
-	return took
+		return n.breakCommit(r, took) || n.underEach(s, func(l *list) bool { return took.Intersect(l.members).Len() >= l.majority() })
+	})
 }
 
 func (n *requester) handleCommitted(p *peer, m *Message) {

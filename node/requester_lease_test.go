@@ -168,7 +168,7 @@ func TestR19_ALockThatIsToldLastsForARoundTrip(t *testing.T) {
 	for i := range near.All() {
 		s.grant(s.n.peers[i].name, uint64(i+1))
 	}
-	if until := s.n.deadline(s.n.locals["L"].req).until(); s.acquired(1) || until > s.now.Add(oneT/10) {
+	if until := s.n.deadline(s.n.locals["L"].req).until; s.acquired(1) || until > s.now.Add(oneT/10) {
 		t.Fatalf("told %v with %v ns left; want it not told, and votes that are over within a round trip", s.acquired(1), until.Sub(s.now))
 	}
 	s.wait(oneT / 25)

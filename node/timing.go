@@ -34,6 +34,8 @@ type timing struct {
 	margin       Duration // a holder whose votes last for less asks all members
 	tell         Duration // a deadline that moved on by so much is told; the driver asks as often itself
 	forget       Duration // an ended id is remembered for so long at least
+	unnamed      Duration // a list that nobody has named for so long is forgotten
+	ownFloors    Duration // so long after its quarantine a member reads floors under its own list only
 }
 
 const million = 1_000_000
@@ -67,6 +69,8 @@ func newTiming(ttl Duration, drift int64) timing {
 		margin:       ttl / 6, // votes last T/3, KeepAlives come each T/8: less is left only when one is late
 		tell:         ttl / 16,
 		forget:       ttl / 4,
+		unnamed:      2 * ttl,
+		ownFloors:    4 * ttl,
 	}
 }
 

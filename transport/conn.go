@@ -407,6 +407,9 @@ func (l *link) deliver(m node.Message) {
 		process := m.FromIncarnation
 		l.process.Store(&process)
 	}
+	if l.client { // members take up the list of who is on it: a client must not make itself a member so
+		m.Lists = nil
+	}
 	l.t.handler.Deliver(m)
 }
 

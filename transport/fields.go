@@ -3,6 +3,8 @@ package transport
 import (
 	"fmt"
 	"math"
+	"math/bits"
+	"slices"
 
 	"github.com/treequorum/dmutex/node"
 )
@@ -28,6 +30,7 @@ func (c *coder) message(m *node.Message) {
 	fields := c.begin("fields")
 	c.body(m)
 	c.end(fields)
+	c.trailer(m)
 	c.end(outer)
 }
 
@@ -47,6 +50,72 @@ func (c *coder) header(m *node.Message) {
 	num(c, "echo", &m.Echo, 0, math.MaxInt64)
 	num(c, "session", &m.Session, 0, math.MaxUint64)
 	num(c, "vote", &m.Vote, 0, math.MaxUint8) // a later version may have more
+}
+
+// trailer passes the part of the header that is about changes: in most messages an empty array.
+func (c *coder) trailer(m *node.Message) {
+	outer := c.begin("trailer")
+	if m.Young || m.Quarantined || m.Lists != nil || c.array.values > 0 {
+		c.flag("young", &m.Young)
+		c.flag("quarantined", &m.Quarantined)
+		c.lists(&m.Lists)
+	}
+	c.end(outer)
+}
+
+// listed is a member and the lists that it is on: bit i stands for the i-th. With each name once,
+// all lists that a node can know fit one frame.
+type listed struct {
+	name, addr string
+	on         uint32
+}
+
+// lists passes lists of members, an empty array where there are none.
+func (c *coder) lists(lists **node.Lists) {
+	var members []listed
+	if *lists != nil {
+		members = membersOf(*lists)
+	}
+	list(c, "members", &members, node.MaxMembers, func(m *listed) {
+		c.text("member", &m.name, 1, MaxNodeName)
+		c.text("member's address", &m.addr, 0, MaxAddr)
+		num(c, "member's lists", &m.on, 1, 1<<node.MaxLists-1)
+	})
+	if c.enc == nil && len(members) > 0 {
+		*lists = listsOf(members)
+	}
+}
+
+func membersOf(lists *node.Lists) []listed {
+	var members []listed
+	for _, name := range lists.Everybody() {
+		m := listed{name: name, addr: lists.Addrs[name]}
+		for i, names := range lists.Names {
+			if slices.Contains(names, name) {
+				m.on |= 1 << i
+			}
+		}
+		members = append(members, m)
+	}
+	return members
+}
+
+func listsOf(members []listed) *node.Lists {
+	lists := &node.Lists{Addrs: make(map[string]string)}
+	for _, m := range members {
+		if m.addr != "" {
+			lists.Addrs[m.name] = m.addr
+		}
+		for i := range bits.Len32(m.on) {
+			if i == len(lists.Names) {
+				lists.Names = append(lists.Names, nil)
+			}
+			if m.on&(1<<i) != 0 {
+				lists.Names[i] = append(lists.Names[i], m.name)
+			}
+		}
+	}
+	return lists
 }
 
 // body passes the fields of the message's own type.
@@ -83,6 +152,7 @@ func (c *coder) question(m *node.Message) {
 	case node.MsgKeepAlive:
 		c.flag("need majority", &m.NeedMajority)
 		num(c, "echo", &m.Echo, 0, math.MaxInt64)
+		c.quarantine(m)
 	case node.MsgReadFloors:
 		c.round(m)
 	case node.MsgGoodbye: // has none
@@ -116,7 +186,9 @@ func (c *coder) answer(m *node.Message) {
 		c.text("no answer at", &m.NoAnswerAt, 0, MaxAddr)
 		num(c, "send time", &m.Sent, 0, math.MaxInt64)
 		c.timestamp("wall clock", &m.Wall)
-		c.text("owner", &m.Owner, 0, MaxNodeName)
+		c.text("owner", &m.Owner, 0, MaxNodeName) // no longer used
+		c.flag("floors known", &m.OK)
+		num(c, "highest floor", &m.Floor, 0, math.MaxUint64)
 	case node.MsgCommitted:
 		c.lockAndID(m)
 		num(c, "token", &m.Token, 0, math.MaxUint64)
@@ -131,7 +203,8 @@ func (c *coder) answer(m *node.Message) {
 		c.text("lock", &m.Lock, 0, MaxLockName)
 		c.id(&m.ID)
 		num(c, "reason", &m.Reason, 0, math.MaxUint8)
-		c.text("owner", &m.Owner, 0, MaxNodeName)
+		c.text("owner", &m.Owner, 0, MaxNodeName) // no longer used
+		c.quarantine(m)
 	default:
 		c.aside(m)
 	}
@@ -144,6 +217,7 @@ func (c *coder) aside(m *node.Message) {
 		c.text("lock", &m.Lock, 0, MaxLockName)
 		c.text("after", &m.After, 0, MaxLockName)
 		c.round(m)
+		c.quarantine(m)
 	case node.MsgForce:
 		c.lockAndID(m)
 		c.round(m)
@@ -202,6 +276,10 @@ func (c *coder) number(m *node.Message) {
 	num(c, "grant number", &m.Number, 0, math.MaxUint64)
 }
 
+func (c *coder) quarantine(m *node.Message) {
+	num(c, "quarantine", &m.Quarantine, 0, math.MaxInt64)
+}
+
 func (c *coder) round(m *node.Message) {
 	num(c, "round", &m.Round, 0, math.MaxUint64)
 }
@@ -247,6 +325,7 @@ func (c *coder) reportFields(v *node.Report) {
 	list(c, "list", &v.List, node.MaxReportLocks, c.lockReport)
 	c.flag("more", &v.More)
 	c.text("version", &v.Version, 0, MaxVersion)
+	c.flag("changing", &v.Changing)
 }
 
 func (c *coder) lockReport(l *node.LockReport) {

@@ -106,7 +106,7 @@ func (n libraryNode) Status() Status {
 
 func memberOf(m dmutex.MemberStatus) Member {
 	return Member{
-		Name: m.Name, Up: m.Up, Self: m.Self, Starting: m.Starting, Differs: m.Differs, OtherList: m.OtherList,
+		Name: m.Name, Up: m.Up, Self: m.Self, Starting: m.Starting, Differs: m.Differs,
 		RTTMS: float64(m.RTT) / float64(time.Millisecond), Vote: m.Vote, NoAnswerAt: m.NoAnswerAt,
 	}
 }
@@ -203,7 +203,7 @@ func lockOf(l *dmutex.LockInfo) Lock {
 func waitingFacts(w dmutex.Waiting) Facts {
 	return Facts{
 		Lock: w.Lock, ID: w.ID, Ahead: w.Ahead, Holder: w.Holder, Holds: w.Holds, Label: w.Label, PID: w.PID, SinceMS: w.Since.Milliseconds(),
-		Missing: w.Missing, Starting: w.Starting, Lists: w.Lists,
+		Missing: w.Missing, Starting: w.Starting,
 	}
 }
 
@@ -232,7 +232,7 @@ func ErrorOf(err error) *Error {
 		failure.Code = CodeNotHeld
 	case errors.As(err, &differ):
 		failure.Code = CodePeersDiffer
-		failure.Message = (&dmutex.PeersDifferError{Peers: differ.Peers, Lists: differ.Lists}).Error()
+		failure.Message = (&dmutex.PeersDifferError{Peers: differ.Peers}).Error()
 	case errors.Is(err, dmutex.ErrOverloaded):
 		failure.Code = CodeOverloaded
 	case errors.Is(err, dmutex.ErrInvalidName):

@@ -135,7 +135,7 @@ func hinders(f api.Facts) bool {
 
 func waitingText(f api.Facts) string {
 	return plainText(dmutex.Waiting{
-		Holder: f.Holder, Holds: f.Holds, Label: f.Label, PID: f.PID, Missing: f.Missing, Starting: f.Starting, Lists: f.Lists,
+		Holder: f.Holder, Holds: f.Holds, Label: f.Label, PID: f.PID, Missing: f.Missing, Starting: f.Starting,
 	}.String())
 }
 

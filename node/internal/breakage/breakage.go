@@ -12,54 +12,65 @@ type Fault uint8
 
 // The faults, in the order of the rules that they break (node's package comment).
 const (
-	ManyGrants         Fault = iota + 1 // R1: a member grants whoever asks
-	NoInquire                           // R6: a member never asks for a grant back
-	LatestFirst                         // R2: the latest request is served first
-	DeadServed                          // R2: the dead are served, too
-	NoYieldNumbers                      // R7: a Yield with any number takes the grant back
-	NoVoteSilence                       // R14: a member gives the other vote at once
-	LongVotes                           // R14: a vote counts as long as a grant
-	VoteFromOtherEcho                   // R14: a vote counts from the echo of any later answer
-	QuarantineVotes                     // R14: a member votes in quarantine
-	NoVotes                             // R14, R19, R34: votes do not matter
-	ReleaseEndsAny                      // R8: a Release ends whatever its sender has
-	SilenceFrees                        // R9: a Validate that is not answered within T/4 frees
-	ShortLease                          // R10: a member ends a session after 0.9 T
-	NoSessionNumbers                    // R10, R11: grants of an ended session count again
-	FormerIncarnation                   // R11: messages to a former incarnation are taken
-	NoQuarantine                        // R13: a member that restarts grants at once
-	ShortQuarantine                     // R13: the quarantine lasts 0.7 T
-	QuarantineHolding                   // R13: a holder's Request is granted in quarantine
-	OneRequest                          // R16: a Request is sent once only
-	QueuedIsAnswer                      // R16: a Request is not repeated once it was queued
-	FreshFromReceipt                    // R17: a grant counts from when an answer came
-	FormerRenewed                       // R17: a restarted member renews what its former incarnation granted
-	YieldForgotten                      // R18: a grant that was yielded counts when it comes again
-	YieldOnlyNamed                      // R18: Inquire gives up only the grant of that very number
-	YieldNotRepeated                    // R18: a grant that was yielded is ignored when it comes again
-	MajorityOfGrants                    // R19: any majority of grants holds, no quorum of the tree is needed
-	InputBeforeTime                     // R20: input is looked at before the deadline
-	LossForgiven                        // R20: an answer up to T/4 after the deadline brings the lock back
-	NoDetour                            // R21: who waits behind a dead one goes on waiting
-	NoSilence                           // R22: a requester that hears nothing goes on talking
-	NoProbes                            // R22: it never asks whether the member can be heard again
-	NoWithdrawal                        // R23: a half-connected requester keeps its place
-	HandOverForever                     // R25: local callers go first for ever
-	RenewAfterUnlock                    // a holder keeps its grants after Unlock, and says that it holds
-	PastIsOther                         // R30: a member takes the past of a node for another process
-	OwnTimeOnly                         // R31: timestamps do not follow those of others
-	NotReplaced                         // R30: a node goes on though another process has its name
-	NoReleaseOfFormer                   // "to all that were asked": Release goes only to those wanted now
-	TokenWithoutCommit                  // R27: the first proposal is the token
-	TokenByOne                          // R27: one member that takes the token is enough
-	TokenByGranters                     // R27: a token is fixed by the members that grant
-	FloorsNotRead                       // R28: a restarted member starts from its wall clock alone
-	FloorsInQuarantine                  // R28: floors are read at the start
-	FloorsOfOneFewer                    // R28: floors are read from one member too few
-	ForceFrees                          // R35: a member takes its grant back from a hold that is to end by force
-	ListsMixed                          // R37: a member that knows of another list goes on granting
-	ListsAtOnce                         // R37: it grants again as soon as all say the same list
-	WallClock                           // the driver tells the time of the wall clock, which jumps
+	ManyGrants          Fault = iota + 1 // R1: a member grants whoever asks
+	NoInquire                            // R6: a member never asks for a grant back
+	LatestFirst                          // R2: the latest request is served first
+	DeadServed                           // R2: the dead are served, too
+	NoYieldNumbers                       // R7: a Yield with any number takes the grant back
+	NoVoteSilence                        // R14: a member gives the other vote at once
+	LongVotes                            // R14: a vote counts as long as a grant
+	VoteFromOtherEcho                    // R14: a vote counts from the echo of any later answer
+	QuarantineVotes                      // R14: a member votes in quarantine
+	NoVotes                              // R14, R19, R34: votes do not matter
+	ReleaseEndsAny                       // R8: a Release ends whatever its sender has
+	SilenceFrees                         // R9: a Validate that is not answered within T/4 frees
+	ShortLease                           // R10: a member ends a session after 0.9 T
+	NoSessionNumbers                     // R10, R11: grants of an ended session count again
+	FormerIncarnation                    // R11: messages to a former incarnation are taken
+	NoQuarantine                         // R13: a member that restarts grants at once
+	ShortQuarantine                      // R13: the quarantine lasts 0.7 T
+	QuarantineHolding                    // R13: a holder's Request is granted in quarantine
+	OneRequest                           // R16: a Request is sent once only
+	QueuedIsAnswer                       // R16: a Request is not repeated once it was queued
+	FreshFromReceipt                     // R17: a grant counts from when an answer came
+	FormerRenewed                        // R17: a restarted member renews what its former incarnation granted
+	YieldForgotten                       // R18: a grant that was yielded counts when it comes again
+	YieldOnlyNamed                       // R18: Inquire gives up only the grant of that very number
+	YieldNotRepeated                     // R18: a grant that was yielded is ignored when it comes again
+	MajorityOfGrants                     // R19: any majority of grants holds, no quorum of the tree is needed
+	InputBeforeTime                      // R20: input is looked at before the deadline
+	LossForgiven                         // R20: an answer up to T/4 after the deadline brings the lock back
+	NoDetour                             // R21: who waits behind a dead one goes on waiting
+	NoSilence                            // R22: a requester that hears nothing goes on talking
+	NoProbes                             // R22: it never asks whether the member can be heard again
+	NoWithdrawal                         // R23: a half-connected requester keeps its place
+	HandOverForever                      // R25: local callers go first for ever
+	RenewAfterUnlock                     // a holder keeps its grants after Unlock, and says that it holds
+	PastIsOther                          // R30: a member takes the past of a node for another process
+	OwnTimeOnly                          // R31: timestamps do not follow those of others
+	NotReplaced                          // R30: a node goes on though another process has its name
+	NoReleaseOfFormer                    // "to all that were asked": Release goes only to those wanted now
+	TokenWithoutCommit                   // R27: the first proposal is the token
+	TokenByOne                           // R27: one member that takes the token is enough
+	TokenByGranters                      // R27: a token is fixed by the members that grant
+	FloorsNotRead                        // R28: a restarted member starts from its wall clock alone
+	FloorsInQuarantine                   // R28: floors are read at the start
+	FloorsOfOneFewer                     // R28: floors are read from one member too few
+	ForceFrees                           // R35: a member takes its grant back from a hold that is to end by force
+	AnyList                              // R38: grants and votes count whatever lists their answers name
+	VotesOfAnyList                       // R38: votes do
+	AllListsOnly                         // R38: a lock is held only by all known lists together
+	QuarantineRenews                     // R38: a first grant counts by answers from the quarantine
+	NotTakenUp                           // R39: a member names its own list only
+	LeftByFewer                          // R40: a list is dropped when one member too few has left it
+	YoungHasLeft                         // R40: young members count as having left
+	FloorsNotCarried                     // R41: a list is dropped without the floors of its members
+	FloorsOfHalf                         // R41: the floors of half of a list suffice while lists change
+	RecordIgnored                        // R42: a member that starts does not name the lists of its record
+	FormerListForgotten                  // R43: a member that gets another list forgets the former one
+	ClientsSilent                        // R44: a client does not say whom to ask
+	OwnTTLOnly                           // R45: the quarantine goes by the own T alone
+	WallClock                            // the driver tells the time of the wall clock, which jumps
 	endOfFaults
 )
 

@@ -92,10 +92,32 @@ func (f Fault) name() string {
 		return "FloorsOfOneFewer"
 	case ForceFrees:
 		return "ForceFrees"
-	case ListsMixed:
-		return "ListsMixed"
-	case ListsAtOnce:
-		return "ListsAtOnce"
+	case AnyList:
+		return "AnyList"
+	case VotesOfAnyList:
+		return "VotesOfAnyList"
+	case AllListsOnly:
+		return "AllListsOnly"
+	case QuarantineRenews:
+		return "QuarantineRenews"
+	case NotTakenUp:
+		return "NotTakenUp"
+	case LeftByFewer:
+		return "LeftByFewer"
+	case YoungHasLeft:
+		return "YoungHasLeft"
+	case FloorsNotCarried:
+		return "FloorsNotCarried"
+	case FloorsOfHalf:
+		return "FloorsOfHalf"
+	case RecordIgnored:
+		return "RecordIgnored"
+	case FormerListForgotten:
+		return "FormerListForgotten"
+	case ClientsSilent:
+		return "ClientsSilent"
+	case OwnTTLOnly:
+		return "OwnTTLOnly"
 	case WallClock:
 		return "WallClock"
 	case endOfFaults:

@@ -1,0 +1,133 @@
+package dmutex
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+	"time"
+
+	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/dmutex/logfield"
+	"github.com/treequorum/dmutex/node"
+)
+
+// ListFile is the name of the file in [Config].StateDir in which a member keeps its lists.
+const ListFile = "lists.json"
+
+// listFile is a [node.Record] on disk. Later versions may add fields.
+type listFile struct {
+	Name       string            `json:"name"`
+	Addr       string            `json:"addr"` // where it goes on listening once it is off the list
+	Lists      [][]string        `json:"lists"`
+	Addrs      map[string]string `json:"addrs"`
+	Quarantine node.Duration     `json:"quarantine_ns"`
+}
+
+func (f *listFile) record() node.Record {
+	return node.Record{Lists: node.Lists{Names: f.Lists, Addrs: f.Addrs}, Quarantine: f.Quarantine}
+}
+
+// listPath returns where the list file is; empty: this node has none.
+func (c *Config) listPath() string {
+	if c.StateDir == "" || c.Client || c.Standalone {
+		return ""
+	}
+	return filepath.Join(c.StateDir, ListFile)
+}
+
+// readListFile returns what the former process wrote; nothing when there was none.
+func (c *Config) readListFile() (listFile, error) {
+	var f listFile
+	path := c.listPath()
+	if path == "" {
+		return f, nil
+	}
+	text, err := os.ReadFile(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return f, nil
+	case err != nil:
+		return f, fmt.Errorf("dmutex: cannot read the list file: %w", err)
+	case json.Unmarshal(text, &f) != nil || !f.record().Valid():
+		return listFile{}, fmt.Errorf("dmutex: the list file %s is damaged: remove it, and start this node while it reaches the other members", path)
+	case f.Name != c.Name:
+		return listFile{}, fmt.Errorf("dmutex: the list file %s belongs to %q, and this node is %q: give each node a folder of its own, "+
+			"or remove the file if it was copied here", path, f.Name, c.Name)
+	}
+	return f, nil
+}
+
+// writeListFile leaves a file alone that says the same, so that a restart needs no room on the disk.
+func (c *Config) writeListFile(r node.Record) error {
+	path := c.listPath()
+	if path == "" || !c.isListed() {
+		return nil
+	}
+	text, err := json.MarshalIndent(listFile{c.Name, c.ownAddr(), r.Lists.Names, r.Lists.Addrs, r.Quarantine}, "", "  ")
+	text = append(text, '\n')
+	if was, _ := os.ReadFile(path); err == nil && !bytes.Equal(was, text) {
+		err = replaceFile(path, text)
+	}
+	if err != nil {
+		return fmt.Errorf("dmutex: cannot write the list file: %w: let this user write to %s, and see that there is room", err, c.StateDir)
+	}
+	return nil
+}
+
+// replaceFile leaves the old content or the new one, whenever the power fails.
+func replaceFile(path string, text []byte) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o750); err != nil {
+		return err
+	}
+	next, err := os.Create(path + ".next")
+	if err != nil {
+		return err
+	}
+	_, err = next.Write(text)
+	if err := errors.Join(err, next.Sync(), next.Close()); err != nil {
+		return err
+	}
+	if err := os.Rename(next.Name(), path); err != nil || runtime.GOOS == "windows" { // which cannot sync a folder
+		return err
+	}
+	dir, err := os.Open(filepath.Dir(path))
+	if err != nil {
+		return err
+	}
+	return errors.Join(dir.Sync(), dir.Close())
+}
+
+// record asks the loop for what is to be written down; false: the node has stopped.
+func (n *Node) record() (r node.Record, ok bool) {
+	ok = n.query(func(core *node.Node, _ node.Instant) { r = core.Record() })
+	return r, ok
+}
+
+// tidyListFile takes out of the file what is over, until the node stops. The loop must not wait for a disk.
+func (n *Node) tidyListFile() {
+	tick := time.NewTicker(n.cfg.LeaseTTL / 4)
+	defer tick.Stop()
+	for runs := true; runs; {
+		select {
+		case <-tick.C:
+		case <-n.stopping:
+		}
+		n.relisting.Lock()
+		var r node.Record
+		if r, runs = n.record(); !runs {
+			r = n.loop.core.Record() // which the loop has left
+		}
+		err := n.cfg.writeListFile(r)
+		n.relisting.Unlock()
+		if err != nil {
+			n.log.trouble("list file", 0, "the list file is out of date; locks keep working", "the list file is up to date again",
+				logrus.Fields{logfield.Error: err.Error()})
+		}
+	}
+}

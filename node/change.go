@@ -1,0 +1,223 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/treequorum/dmutex/node/internal/breakage"
+	"github.com/treequorum/dmutex/quorum"
+)
+
+// Two lists can have majorities that share nobody. So a member names every list by which somebody
+// may hold a lock, and its answers count only for a requester that satisfies them all (R37, R38).
+// This file says when it takes a list up, and when it drops one:
+//
+//	d and e start with abcde, and hear a, b and c       they name abcde and abc
+//	c gets the new list, then b                         so do these
+//	T(1+d) later no majority of abc is left             all but a name abcde alone
+
+// Record is what a member's next process should know of this one (R42).
+type Record struct {
+	Lists      Lists    // its own list first, then former own ones that it still names
+	Quarantine Duration // the longest T(1+d) by which its answers may still count
+}
+
+// Valid reports whether a member can have written it.
+func (r Record) Valid() bool { return r.Lists.valid() && r.Quarantine <= maxQuarantine }
+
+// Record returns what a member's driver writes down for [Config].Record, if it has a disk, before it
+// sends the first message. But for SetMembers lists only leave it, so it may be written late from then on.
+func (n *Node) Record() Record {
+	r := Record{Lists: *n.spell(n.own | n.former), Quarantine: n.tm.quarantine}
+	if n.quarantined {
+		r.Quarantine = n.quarantine.at.Sub(n.started)
+	}
+	return r
+}
+
+// RecordWith returns what to write down before SetMembers is called with these arguments, or why that
+// would fail. It changes nothing.
+func (n *Node) RecordWith(members []string, addrs map[string]string) (Record, error) {
+	next, err := n.configWith(members, addrs)
+	r := n.Record()
+	r.Lists.Names = slices.Insert(slices.DeleteFunc(r.Lists.Names, next.list().has), 0, next.Members)
+	for _, name := range sortedKeys(addrs) {
+		r.Lists.Addrs[name] = addrs[name]
+	}
+	if err == nil && !r.Lists.fit() {
+		err = errNoRoom()
+	}
+	return r, err
+}
+
+// configWith returns the configuration with another own list, and whether a running node can take it.
+func (n *frame) configWith(members []string, addrs map[string]string) (Config, error) {
+	next := n.cfg
+	next.Members, next.Addrs = slices.Sorted(slices.Values(members)), addrs
+	switch {
+	case slices.Contains(members, next.Name) != n.isMember():
+		return next, errors.New("node: a node that joins or leaves the members needs a restart")
+	case next.fingerprint() != n.fingerprint:
+		return next, errors.New("node: with tree-only, another list of members needs a restart")
+	}
+	return next, next.validate()
+}
+
+// startLists has the node know its own list, and a member name those of its record, too (R42).
+func (n *Node) startLists() error {
+	own := n.learn(n.cfg.list(), n.now)
+	if slices.Contains(n.cfg.Members, n.cfg.Name) {
+		n.own = own
+	}
+	if recorded := &n.cfg.Record.Lists; n.isMember() && len(recorded.Names) > 0 && !n.broken.Has(breakage.RecordIgnored) {
+		lists := n.learn(recorded, n.now)
+		if lists == 0 {
+			return errNoRoom()
+		}
+		if n.former = lists &^ own; n.former != 0 {
+			n.fired(42)
+		}
+	}
+	if !n.cfg.Standalone {
+		n.youngUntil = n.now.Add(n.tm.quarantine)
+	}
+	n.name(n.own | n.former)
+	return nil
+}
+
+func errNoRoom() error {
+	return fmt.Errorf("node: at most %d lists with %d names in all can be in force: finish the change that is under way, "+
+		"or remove members before you add others", MaxLists, quorum.MaxMembers)
+}
+
+// SetMembers gives the node another own list, or other addresses, and keeps the map. A member
+// goes on naming the former list, and is young again (R43). After an error nothing has changed.
+func (n *Node) SetMembers(now Instant, members []string, addrs map[string]string) error {
+	n.settle(now)
+	defer n.settle(now)
+	next, err := n.configWith(members, addrs)
+	if err != nil {
+		return err
+	}
+	was := n.cfg
+	n.cfg = next
+	own := n.learn(next.list(), n.now)
+	if own == 0 {
+		n.cfg = was
+		return errNoRoom()
+	}
+	if n.isMember() && own != n.own {
+		n.fired(43)
+		if n.broken.Has(breakage.FormerListForgotten) {
+			n.names, n.own = 0, 0
+		}
+		n.own, n.former, n.tookUp = own, (n.former|n.own)&^own, n.now
+		n.youngUntil = max(n.youngUntil, n.now.Add(n.tm.quarantine))
+	}
+	n.name(n.names | n.own)
+	return nil
+}
+
+// isMember reports whether this node is on its own list.
+func (n *frame) isMember() bool { return n.own != 0 }
+
+// young reports whether answers may still count that did not name this node's own list.
+func (n *frame) young() bool { return n.now < n.youngUntil }
+
+// name has a member name these lists from its next message on (R37). A client names none; its
+// messages have the hash of its own list, which members then need not spell out.
+func (n *Node) name(s listSet) {
+	n.fired(37)
+	n.names, n.former, n.spelled = s, n.former&s, n.cfg.list()
+	if n.isMember() {
+		n.spelled = n.spell(s)
+	}
+	n.list = n.spelled.hash()
+	for i := range n.lists {
+		if l := &n.lists[i]; s.has(l) && n.young() {
+			l.old = !n.own.has(l)
+		}
+	}
+	n.keepAliveSoon()
+}
+
+// takeUp has this member name the own list of another one that may not know of its own (R39). A young
+// one will take up this member's list instead, so that a wrong list burdens only the node that has it.
+func (n *Node) takeUp(m *Message) {
+	theirs := m.Lists.Names[0]
+	switch {
+	case !n.grantsTo(m.From), m.fromClient(), !slices.Contains(theirs, m.From), n.fromFormer(m):
+	case m.Young && !n.young(), m.Lists.has(n.cfg.Members), n.spelled.has(theirs):
+	case n.broken.Has(breakage.NotTakenUp):
+	default:
+		n.fired(39)
+		l := n.learn(&Lists{Names: [][]string{theirs}, Addrs: m.Lists.Addrs}, n.now)
+		if l == 0 {
+			n.cannotName()
+			return
+		}
+		n.tookUp = n.now
+		n.name(n.names | l)
+	}
+}
+
+// fromFormer reports whether a later process of the message's sender is heard (R11).
+func (n *Node) fromFormer(m *Message) bool {
+	if p := n.peer(m.From); p != nil {
+		return n.outlived(p, m.FromIncarnation)
+	}
+	return m.From == n.cfg.Name || n.Replaced(m.From, m.FromIncarnation)
+}
+
+// cannotName has a member refuse everybody while it hears of a list that it cannot take up (R39).
+func (n *member) cannotName() { n.refusesUntil = n.now.Add(n.tm.session) }
+
+// hearSettled notes whether a peer is past its youth, and takes its floors (R41). A client has none.
+func (n *Node) hearSettled(p *peer, m *Message) {
+	switch {
+	case m.Young && !n.broken.Has(breakage.YoungHasLeft):
+		p.settled = 0
+	case m.Echo > n.now:
+	case m.fromClient(), n.broken.Has(breakage.FloorsNotCarried):
+		p.settled = m.Echo
+	case m.Type == MsgKeepAliveAck && m.OK:
+		n.fired(41)
+		p.settled = m.Echo
+		n.floors.raise(m.Floor)
+	}
+}
+
+// dropLists drops the lists by which nobody can hold any more without another one that this member
+// names (R40).
+func (n *Node) dropLists() {
+	if n.young() || !n.floors.known {
+		return
+	}
+	for i := range n.lists {
+		if l := &n.lists[i]; (n.names &^ n.own).has(l) && n.isLeft(l) {
+			n.fired(40)
+			n.name(n.names &^ l.bit)
+		}
+	}
+}
+
+// isLeft reports whether so many have left a list that the rest cannot grant a lock (R40). Clients
+// have no floors to pass on, so they count only when nobody else could have any.
+func (n *member) isLeft(l *list) bool {
+	rest, clients := l.members.Without(n.self), quorum.Set{}
+	for i := range rest.All() {
+		switch p := &n.peers[i]; {
+		case p.settled < n.tookUp || p.settled == 0 || n.now >= p.settled.Add(n.tm.ttl):
+		case p.client:
+			clients = clients.With(i)
+		case p.own&n.names&^l.bit != 0:
+			rest = rest.Without(i)
+		}
+	}
+	if n.broken.Has(breakage.LeftByFewer) {
+		return rest.Len() <= l.majority()
+	}
+	grants := func(tree *quorum.Tree) bool { return n.enoughOf(tree, l.ranks(rest)) }
+	return rest == clients || rest.Len() < l.majority() && !n.anyTree(l, grants)
+}
