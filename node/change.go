@@ -24,7 +24,9 @@ type Record struct {
 }
 
 // Valid reports whether a member can have written it.
-func (r Record) Valid() bool { return r.Lists.valid() && r.Quarantine <= maxQuarantine }
+func (r Record) Valid() bool {
+	return r.Lists.valid() && r.Lists.fit() && r.Quarantine <= maxQuarantine
+}
 
 // Record returns what a member's driver writes down for [Config].Record, if it has a disk, before it
 // sends the first message. But for SetMembers lists only leave it, so it may be written late from then on.
@@ -60,6 +62,8 @@ func (n *frame) configWith(members []string, addrs map[string]string) (Config, e
 		return next, errors.New("node: a node that joins or leaves the members needs a restart")
 	case next.fingerprint() != n.fingerprint:
 		return next, errors.New("node: with tree-only, another list of members needs a restart")
+	case len(n.lists) >= MaxLists/2 && n.find(next.Members) == nil: // R32: the rest of the room is for those of others
+		return next, errNoRoom()
 	}
 	return next, next.validate()
 }
@@ -87,8 +91,8 @@ func (n *Node) startLists() error {
 }
 
 func errNoRoom() error {
-	return fmt.Errorf("node: at most %d lists with %d names in all can be in force: finish the change that is under way, "+
-		"or remove members before you add others", MaxLists, quorum.MaxMembers)
+	return fmt.Errorf("node: too many lists of members are in force, or they have more than %d names in all: "+
+		"keep the last list until the change is over, and remove members before you add others", MaxMembers)
 }
 
 // SetMembers gives the node another own list, or other addresses, and keeps the map. A member

@@ -61,7 +61,14 @@ func (c *Config) validate() error {
 	if c.Name == "" {
 		errs = append(errs, errors.New("node: no name"))
 	}
-	errs = append(errs, checkMembers(c.Members))
+	if len(c.Members) < 1 || len(c.Members) > quorum.MaxMembers {
+		errs = append(errs, fmt.Errorf("node: %d members: 1 to %d are possible", len(c.Members), quorum.MaxMembers))
+	}
+	sorted := slices.Clone(c.Members)
+	slices.Sort(sorted)
+	if len(slices.Compact(sorted)) != len(c.Members) {
+		errs = append(errs, errors.New("node: a member is listed twice"))
+	}
 	if len(c.Record.Lists.Names) > 0 && !c.Record.Valid() {
 		errs = append(errs, errors.New("node: the record of the former process is damaged"))
 	}
@@ -78,16 +85,6 @@ func (c *Config) validate() error {
 		errs = append(errs, errors.New("node: a standalone node is its only member"))
 	}
 	return errors.Join(errs...)
-}
-
-func checkMembers(names []string) error {
-	switch {
-	case len(names) < 1 || len(names) > quorum.MaxMembers:
-		return fmt.Errorf("node: %d members: 1 to %d are possible", len(names), quorum.MaxMembers)
-	case len(slices.Compact(slices.Sorted(slices.Values(names)))) != len(names):
-		return errors.New("node: a member is listed twice")
-	}
-	return nil
 }
 
 // list returns the own list, once Members are sorted.

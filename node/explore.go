@@ -158,3 +158,6 @@ func (n *Node) Ends(breakage.Key) Instant {
 	}
 	return end
 }
+
+// Named returns the lists that this member names (R37).
+func (n *Node) Named(breakage.Key) *Lists { return n.spelled }

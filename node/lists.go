@@ -1,6 +1,7 @@
 package node
 
 import (
+	"fmt"
 	"slices"
 
 	"github.com/treequorum/dmutex/node/internal/breakage"
@@ -21,6 +22,9 @@ type Lists struct {
 	Names [][]string        // each list, sorted
 	Addrs map[string]string // by name, as far as known
 }
+
+// String shows the names, for people.
+func (ls *Lists) String() string { return fmt.Sprint(ls.Names) }
 
 // hash identifies the lists and their order. Addresses do not count.
 func (ls *Lists) hash() uint64 {
@@ -53,8 +57,17 @@ func (ls *Lists) fit() bool {
 
 // valid reports whether there is a list, and each is sorted and has each of its names once.
 func (ls *Lists) valid() bool {
-	wrong := func(names []string) bool { return checkMembers(names) != nil || !slices.IsSorted(names) }
-	return len(ls.Names) > 0 && !slices.ContainsFunc(ls.Names, wrong) && ls.fit()
+	for _, names := range ls.Names {
+		if len(names) == 0 {
+			return false
+		}
+		for i := range names[1:] {
+			if names[i] >= names[i+1] {
+				return false
+			}
+		}
+	}
+	return len(ls.Names) > 0
 }
 
 // list is a list of members that this node knows.
@@ -265,7 +278,7 @@ func (n *Node) readLists(p *peer, m *Message) *peer {
 	if ls == nil && m.List == n.list {
 		ls = n.spelled
 	}
-	if ls == nil || ls.hash() != m.List {
+	if ls == nil || ls.hash() != m.List { // the answer to a KeepAlive spells them
 		if m.Type != MsgKeepAliveAck && m.Type != MsgNotReady && !n.closed { // those would come back for ever
 			n.keepAliveTo(p, n.saidNeed)
 		}

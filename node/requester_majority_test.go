@@ -143,7 +143,7 @@ func TestR34_HoldsByAMajorityOfGrantsWithVotes(t *testing.T) {
 		if l := s.n.locals["L"]; l != nil && l.req != nil {
 			limit = s.n.deadline(l.req)
 		}
-		if got := limit.until > s.now && !test.treeOnly; got != test.want {
+		if got := limit.until > max(s.now, limit.tree) && !test.treeOnly; got != test.want {
 			t.Errorf("grants of %s, votes of %s, TreeOnly %v: holds by M %v, want %v", test.grants, test.votes, test.treeOnly, got, test.want)
 		}
 		if test.want && !s.acquired(1) {

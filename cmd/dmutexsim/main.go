@@ -7,9 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"os"
 	"os/signal"
 	"runtime"
+	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -60,8 +63,33 @@ func newRoot() *cobra.Command {
 	return root
 }
 
+// aim is the flag that names one of [nodetest.Aims].
+type aim string
+
+func aimUsage() string {
+	return "make one kind of trouble come often:" + strings.Join(slices.Sorted(maps.Keys(nodetest.Aims())), " ")
+}
+
+func (a *aim) String() string { return string(*a) }
+func (a *aim) Type() string   { return "name" }
+
+func (a *aim) Set(name string) error {
+	if nodetest.Aims()[name] == nil {
+		return errors.New("there is no such aim: --help lists them")
+	}
+	*a = aim(name)
+	return nil
+}
+
+func (a *aim) draw(seed uint64) nodetest.Options {
+	o := nodetest.Draw(seed)
+	nodetest.Aims()[string(*a)](&o)
+	return o
+}
+
 // settings of a run.
 type settings struct {
+	aim     aim
 	seeds   uint64
 	first   uint64
 	workers int
@@ -73,12 +101,13 @@ func newRunCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "run",
 		Short:   "Run many seeds",
-		Example: "  dmutexsim run --seeds 20000\n  dmutexsim run --seeds 1000 --first 1",
+		Example: "  dmutexsim run --seeds 20000\n  dmutexsim run --seeds 1000 --first 1\n  dmutexsim run --aim lists",
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return runSeeds(cmd.Context(), cmd.OutOrStdout(), s) },
 	}
 	cmd.Flags().Uint64Var(&s.seeds, "seeds", 1000, "how many seeds to run")
 	cmd.Flags().Uint64Var(&s.first, "first", 0, "the first seed; 0: by the clock, so that they are new")
+	cmd.Flags().Var(&s.aim, "aim", aimUsage())
 	cmd.Flags().IntVar(&s.workers, "workers", runtime.GOMAXPROCS(0), "how many to run at a time")
 	cmd.Flags().DurationVar(&s.every, "progress", 10*time.Second, "how often to print a line")
 	return cmd
@@ -149,7 +178,7 @@ func work(ctx context.Context, t *tally, s settings) {
 		if _, _, failed := t.snapshot(); i >= s.seeds || failed != nil {
 			return
 		}
-		t.add(nodetest.Run(nodetest.Draw(s.first+i), 0))
+		t.add(nodetest.Run(s.aim.draw(s.first+i), 0))
 	}
 }
 
@@ -170,7 +199,7 @@ func summary(ctx context.Context, out io.Writer, t *tally, took time.Duration) e
 		return err
 	}
 	if silent := stats.Silent(); len(silent) > 0 {
-		fmt.Fprintf(out, "rules that never decided anything: %v; with more seeds none should be left\n", silent)
+		fmt.Fprintf(out, "rules that never decided anything: %v; those from 38 on need --aim lists, the others more seeds\n", silent)
 	}
 	fmt.Fprintln(out, "PASS: no promise was broken")
 	return nil

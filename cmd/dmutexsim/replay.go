@@ -17,6 +17,7 @@ const reportLines = 200
 
 // replay is what the command of that name was asked for.
 type replay struct {
+	aim     aim
 	seed    uint64
 	trace   bool
 	lines   int
@@ -53,6 +54,7 @@ passes. Times count from the start of the run.`,
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	flags.Uint64Var(&r.seed, "seed", 0, "the seed")
+	flags.Var(&r.aim, "aim", aimUsage())
 	flags.BoolVar(&r.trace, "trace", false, "draw what happened, also when no promise was broken")
 	flags.DurationVar(&r.begin, "from", 0, "draw from this time on")
 	flags.DurationVar(&r.end, "to", 0, "draw to this time; 0: to the end")
@@ -77,7 +79,7 @@ const (
 )
 
 func (r *replay) run(out io.Writer) error {
-	o := nodetest.Draw(r.seed)
+	o := r.aim.draw(r.seed)
 	if err := r.check(o); err != nil {
 		return err
 	}
@@ -119,7 +121,11 @@ func (r *replay) showFailure(out io.Writer, full *nodetest.Result) error {
 	}
 	r.show(out, shown)
 	if !r.trace {
-		fmt.Fprintf(out, "draw it: go run ./cmd/dmutexsim replay --seed %d --trace\n", full.Options.Seed)
+		seed := fmt.Sprint(full.Options.Seed)
+		if full.Options.Aim != "" {
+			seed += " --aim " + full.Options.Aim
+		}
+		fmt.Fprintf(out, "draw it: go run ./cmd/dmutexsim replay --seed %s --trace\n", seed)
 	}
 	return errFailed
 }

@@ -1,7 +1,23 @@
 package nodetest
 
+import (
+	"math/rand/v2"
+	"slices"
+
+	"github.com/treequorum/dmutex/node"
+)
+
 // The aims change what a seed decides so that one kind of trouble comes often. They
 // serve faults of the core that random options meet once in thousands of seeds.
+
+// Aims returns all aims by name. That without a name changes nothing.
+func Aims() map[string]func(*Options) {
+	return map[string]func(*Options){
+		"": func(*Options) {}, "tokens": AimAtTokens, "restarts": AimAtRestarts, "votes": AimAtVotes,
+		"pauses": AimAtPauses, "delays": AimAtDelays, "tries": AimAtTries, "crowds": AimAtCrowds,
+		"seconds": AimAtSeconds, "reboots": AimAtReboots, "force": AimAtForce, "lists": AimAtLists,
+	}
+}
 
 // AimAtTokens has members lose their memory one at a time, with wall clocks that
 // may fall behind, while everybody wants a fencing token.
@@ -134,16 +150,48 @@ func AimAtCrowds(o *Options) {
 	o.Faults = FaultOptions{}
 }
 
-// AimAtLists gives the nodes new lists of members all the time, while nobody is cut off.
+// AimAtLists has operators change a list of 1 to 7 members all the time. Each is a quarter of the seeds: under the
+// faults that were drawn; under splits and crashes; with tokens and wrong wall clocks; and in good order.
 func AimAtLists(o *Options) {
 	o.Aim = "lists"
-	ttl := o.TTL
-	o.Members, o.Clients, o.Locks, o.Half, o.Busy = 3+o.Members%4, 2+o.Clients%3, 1, HealAll, 0
-	o.Faulty = 60 * ttl
-	o.Net = NetOptions{Delay: ttl / 1000, Jitter: ttl / 200, Loss: o.Net.Loss / 10}
-	o.Calls = CallOptions{Slots: 1, Think: ttl / 16, Hold: ttl / 2, LongHold: 0.3, Spread: 0.2}
-	o.Faults = FaultOptions{
-		Every: ttl, Lasts: ttl / 2, Walls: o.Faults.Walls, Extreme: o.Faults.Extreme,
-		Kinds: []FaultKind{FaultLists, FaultLists, FaultCrash, FaultShutdown, FaultRate},
+	r, ttl := rand.New(rand.NewPCG(o.Seed, 3)), o.TTL
+	o.Change = drawChange(r, ttl)
+	o.Members, o.Clients = pick(r, 1, 2, 3, 3, 3, 3, 4, 5, 5, 6, 7), 1+o.Change.Spares
+	o.Half, o.Busy, o.Faulty = HealAll, 0, 24*ttl
+	o.TreeOnly = false
+	o.Faults.Kinds = slices.DeleteFunc(o.Faults.Kinds, func(k FaultKind) bool { return k == FaultSecond })
+	if o.Seed%4 == 0 {
+		return
 	}
+	o.Locks, o.Net = 1, NetOptions{Delay: ttl / 1000, Jitter: ttl / 200}
+	o.Calls = CallOptions{Slots: 1, Think: ttl * pick[node.Duration](r, 1, 16, 64) / 16, Hold: ttl / 2, LongHold: 0.1, Spread: 0.2, Token: 0.3}
+	switch o.Seed % 4 {
+	case 1:
+		o.Faults = FaultOptions{
+			Every: ttl, Lasts: 2 * ttl, Extreme: true,
+			Kinds: []FaultKind{FaultSplit, FaultSplit, FaultPath, FaultIsolate, FaultCutTwoWay, FaultCutOneWay, FaultCrash, FaultPause},
+		}
+	case 2:
+		o.Calls.Token, o.Calls.LongHold, o.Change.Gap, o.Change.Burst = 1, 0, 2*ttl, 0
+		o.Faults = FaultOptions{Every: 2 * ttl, Lasts: ttl, Walls: true, Kinds: []FaultKind{FaultSplit, FaultCutTwoWay, FaultIsolate}}
+	case 3:
+		o.Faults = FaultOptions{Extreme: o.Faults.Extreme}
+		o.Change = ChangeOptions{Spares: o.Change.Spares, Records: o.Change.Records, Every: ttl / 2, Gap: ttl / 4, Orderly: true, Wide: 0.5}
+		if o.Members < 3 || chance(r, 0.6) {
+			o.Change.Reload, o.Change.Dead, o.Change.Burst = 1, 0.5, pick(r, 0, 0.8)
+		} else {
+			o.Change.Least = 3 // two cannot do without one that restarts
+		}
+	}
+}
+
+func drawChange(r *rand.Rand, ttl node.Duration) ChangeOptions {
+	c := ChangeOptions{
+		Spares: 1 + r.IntN(3), Every: ttl / 2, Gap: ttl / pick[node.Duration](r, 1, 2, 8), Records: chance(r, 0.6),
+		Back: pick(r, 0, 0.5), Hasty: pick(r, 0, 0.1, 0.5), Split: pick(r, 0, 0.5), Reload: pick(r, 0, 0.5, 1), Burst: pick(r, 0, 0.5),
+	}
+	if c.Records {
+		c.Wide, c.TTL = 0.8, pick(r, 0, 0, 0.5)
+	}
+	return c
 }

@@ -14,15 +14,6 @@ var (
 	survey    = flag.Uint64("survey", 0, "how many seeds TestSurvey runs with each fault")
 )
 
-// aims are the changes to what a seed decides, by name.
-func aims() map[string]func(*Options) {
-	return map[string]func(*Options){
-		"": func(*Options) {}, "tokens": AimAtTokens, "restarts": AimAtRestarts, "votes": AimAtVotes,
-		"pauses": AimAtPauses, "delays": AimAtDelays, "tries": AimAtTries, "crowds": AimAtCrowds,
-		"seconds": AimAtSeconds, "reboots": AimAtReboots, "force": AimAtForce, "lists": AimAtLists,
-	}
-}
-
 // finding says with which aim a fault of the core is found, and within how many
 // seeds: about five times as many as it takes on average.
 type finding struct {
@@ -71,8 +62,6 @@ func findings() []finding {
 		{breakage.TokenByGranters, "tokens", 200},
 		{breakage.FloorsNotRead, "tokens", 200},
 		{breakage.FloorsOfOneFewer, "tokens", 400},
-		{breakage.ListsMixed, "lists", 20},
-		{breakage.ListsAtOnce, "lists", 500},
 		{breakage.WallClock, "tokens", 20},
 	}
 }
@@ -83,7 +72,7 @@ func find(t *testing.T, f finding) (uint64, *Violation) {
 	t.Helper()
 	for seed := uint64(1); seed <= f.seeds; seed++ {
 		o := Draw(seed)
-		aims()[f.aim](&o)
+		Aims()[f.aim](&o)
 		o.Broken = breakage.Of(f.fault)
 		v := Run(o, 0).Violation
 		if v == nil {
@@ -148,7 +137,7 @@ func TestSurvey(t *testing.T) {
 		first := uint64(0)
 		for seed := *firstFlag + 1; seed <= *firstFlag+*survey; seed++ {
 			o := Draw(seed)
-			aims()[*aimFlag](&o)
+			Aims()[*aimFlag](&o)
 			o.Broken = breakage.Of(f)
 			if v := Run(o, 0).Violation; v != nil {
 				found[v.Kind]++

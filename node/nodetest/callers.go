@@ -246,6 +246,7 @@ func (s *callers) callEvent(p *process, c *call, e *node.Event) {
 		s.over(c)
 	case node.EventLost:
 		s.stats.Lost++
+		s.judgeLoss(c, e)
 		s.endClaim(c)
 		s.over(c)
 	case node.EventToken:

@@ -7,8 +7,11 @@ import (
 )
 
 // leftover is the promise that no member keeps a grant or a queue, and no node a
-// request, once all calls are over and sessions of the dead have ended.
+// request or a second list, once all calls are over and sessions of the dead have ended.
 func leftover(name string, s node.Status) *Violation {
+	if len(s.Lists) > 1 {
+		return &Violation{Kind: "leftover", Text: fmt.Sprintf("%s knows several lists though all members have one: %+v", name, s.Lists)}
+	}
 	if s.Locks == 0 && s.Requests == 0 {
 		return nil
 	}

@@ -2,17 +2,19 @@ package nodetest
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/quorum"
 )
 
 // tokens is the promise that fencing tokens of one lock rise with each lease that
 // has one (I3), whatever restarts. There is one exception: when a majority of the
-// members has lost its memory, and wall clocks are wrong as well.
+// members of a list has lost its memory, or was given up on (R41), and wall clocks are wrong as well.
 type tokens struct {
-	members  int
-	walls    bool   // wall clocks are wrong
-	knows    []bool // by member: it runs and knows its floors
+	lists    func() []quorum.Set // of members, that may be in force
+	walls    bool                // wall clocks are wrong
+	knows    quorum.Set          // members that run and know their floors
 	locks    map[string]*lockTokens
 	excused  uint64
 	doubting func() bool // whether two members of one name run, or ran recently; nil: never
@@ -33,7 +35,8 @@ type leasedToken struct {
 }
 
 func newTokens(members int, walls bool) *tokens {
-	return &tokens{members: members, walls: walls, knows: make([]bool, members), locks: make(map[string]*lockTokens)}
+	only := []quorum.Set{quorum.All(members)}
+	return &tokens{lists: func() []quorum.Set { return only }, walls: walls, locks: make(map[string]*lockTokens)}
 }
 
 func (t *tokens) lock(name string) *lockTokens {
@@ -55,8 +58,10 @@ func (t *tokens) lease(lock string) int {
 
 // memory notes whether a member runs and knows its floors.
 func (t *tokens) memory(member int, knows bool) {
-	if member < t.members && t.knows[member] != knows {
-		t.knows[member] = knows
+	if t.knows.Has(member) != knows {
+		if t.knows = t.knows.Without(member); knows {
+			t.knows = t.knows.With(member)
+		}
 		t.excuse()
 	}
 }
@@ -69,15 +74,13 @@ func (t *tokens) excuse() {
 			l.doubted = l.leases
 		}
 	}
-	lost := 0
-	for _, knows := range t.knows {
-		if !knows {
-			lost++
-		}
+	if t.walls && slices.ContainsFunc(t.lists(), func(l quorum.Set) bool { return l.Minus(t.knows).Len() > l.Len()/2 }) {
+		t.forget()
 	}
-	if !t.walls || lost <= t.members/2 {
-		return
-	}
+}
+
+// forget notes that the leases so far prove nothing about later ones.
+func (t *tokens) forget() {
 	for _, l := range t.locks {
 		l.excused = l.leases
 	}
@@ -115,8 +118,13 @@ func (t *tokens) fixed(lock string, lease int, token uint64, who string) *Violat
 // watchMemory notes which members know their floors. It asks each T/8: to learn of it
 // late can only excuse a little more.
 func (s *sim) watchMemory(p *process, now node.Instant) {
-	if p.place < s.opt.Members && !s.tokens.knows[p.place] && now >= p.asked.Add(s.opt.TTL/8) {
-		p.asked = now
-		s.tokens.memory(p.place, p.core.Status(now).FloorsKnown)
+	if s.tokens.knows.Has(p.place) || now < p.asked.Add(s.opt.TTL/8) || !slices.Contains(p.runs.list, p.name) {
+		return
+	}
+	p.asked = now
+	status := p.core.Status(now)
+	s.tokens.memory(p.place, status.FloorsKnown)
+	if s.tokens.walls && len(status.Lists) > 1 && s.now.sub(p.began) > 4*p.runs.ttl { // R41: it gives up on the others
+		s.tokens.forget()
 	}
 }

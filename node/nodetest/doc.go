@@ -30,7 +30,7 @@
 //	process.go         one process: a core and its driver, paused, stopped, started
 //	callers.go         those who lock, hold, give up and unlock
 //	faults.go          which faults there are; targets.go: whom they hit
-//	lists.go           another list of members for all, one after the other
+//	lists.go           operators who change the list of members
 //	seconds.go         two processes under one name, and what is demanded then
 //	heal.go            what stays broken for a while when the faults end
 //	aim.go             options for rare trouble

@@ -35,7 +35,6 @@ const (
 	FaultStall                          // streams of one stand still, and bring all at once, as TCP does after a cut
 	FaultForget                         // a firewall forgets the connections of one; new ones come after T/4
 	FaultLoop                           // one starts and crashes again and again
-	FaultLists                          // all get another list of members, one after the other (see rollout); only by aim
 	endOfFaultKinds
 )
 
@@ -48,7 +47,7 @@ func (k FaultKind) String() string {
 		FaultDeaf: "deaf", FaultDumb: "dumb", FaultSplit: "split", FaultBridge: "bridge",
 		FaultPath: "path", FaultSlow: "slow", FaultStorm: "storm", FaultRate: "rate",
 		FaultWall: "wall", FaultHint: "hint", FaultSwizzle: "swizzle", FaultSecond: "second",
-		FaultStall: "stall", FaultForget: "forget", FaultLoop: "loop", FaultLists: "lists",
+		FaultStall: "stall", FaultForget: "forget", FaultLoop: "loop",
 	}[k]
 }
 
@@ -109,8 +108,6 @@ func (s *faults) inject(kind FaultKind) {
 		s.loop(s.target())
 	case FaultStall:
 		s.stall(s.target())
-	case FaultLists:
-		s.rollout()
 	case FaultCutOneWay, FaultCutTwoWay, FaultIsolate, FaultForget, FaultDeaf, FaultDumb, FaultSplit, FaultBridge, FaultPath:
 		s.injectCut(kind)
 	case endOfFaultKinds:
@@ -362,7 +359,6 @@ func (s *faults) mislead(p *process) {
 			// Somebody started a process under that name with other settings.
 			p.core.Step(now, node.Message{
 				Type: node.MsgKeepAlive, From: about.name, To: p.name, FromIncarnation: node.Incarnation{Start: 1}, Sent: 1,
-				List: p.listHash,
 			})
 		}
 	})

@@ -16,7 +16,7 @@ type Options struct {
 	Seed       uint64
 	Aim        string // what the options were changed for, to replay them
 	Members    int    // 1 to 15
-	Clients    int    // 0 to 3
+	Clients    int    // 0 to 3, and the spares of Change
 	Locks      int
 	TTL        node.Duration // T
 	Drift      int64         // d in parts per million
@@ -29,6 +29,7 @@ type Options struct {
 	Net        NetOptions
 	Calls      CallOptions
 	Faults     FaultOptions
+	Change     ChangeOptions
 	Broken     breakage.Set
 
 	scene *Scene // that is played, instead of what the seed brings
@@ -156,7 +157,7 @@ func drawFaults(r *rand.Rand, ttl node.Duration) FaultOptions {
 		f.Lazy = ttl / pick[node.Duration](r, 1000, 100, 20)
 	}
 	share := pick(r, 0.15, 0.3, 0.6, 1)
-	for k := FaultKind(1); k < FaultLists; k++ {
+	for k := FaultKind(1); k < endOfFaultKinds; k++ {
 		if chance(r, share) {
 			f.Kinds = append(f.Kinds, k)
 		}
@@ -212,6 +213,9 @@ func (o Options) String() string {
 		o.Calls.Spread)
 	if o.Calls.Force > 0 {
 		fmt.Fprintf(&b, " force %g", o.Calls.Force)
+	}
+	if o.Change.Every > 0 {
+		fmt.Fprintf(&b, "; lists change: %+v", o.Change)
 	}
 	return b.String()
 }

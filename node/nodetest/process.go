@@ -14,10 +14,11 @@ type process struct {
 	name    string
 	clock   clock
 	wallOff node.Duration // how far its wall clock is off
+	config  settings      // with which it starts next
+	record  node.Record   // on its disk
 
 	core        *node.Node       // nil while it does not run
-	list        []string         // of members, with which it was started
-	listHash    uint64           // of that, as its messages say
+	runs        settings         // with which it runs, or ran last
 	incarnation node.Incarnation // of its latest message
 	down        bool             // must not start
 	life        int              // counts the starts and ends; what belongs to a former life is void
@@ -56,7 +57,7 @@ func (s *sim) launch(p *process) {
 	p.life++
 	now := p.now()
 	core, err := node.New(node.Config{
-		Name: p.name, Members: s.members, Cluster: "sim", LeaseTTL: s.opt.TTL, Drift: s.opt.Drift,
+		Name: p.name, Members: p.config.list, Record: p.record, Cluster: "sim", LeaseTTL: p.config.ttl, Drift: s.opt.Drift,
 		NoRotation: s.opt.NoRotation, TreeOnly: s.opt.TreeOnly,
 		Standalone:  s.opt.Members == 1 && s.opt.Clients == 0,
 		Incarnation: node.Incarnation{Start: p.wall(), Random: s.rand.Uint64() | 1},
@@ -66,9 +67,10 @@ func (s *sim) launch(p *process) {
 		s.fail("%s does not start: %v", p.name, err)
 		return
 	}
-	p.list = s.members
 	p.core, p.paused, p.replaced, p.acquired, p.wakeAt, p.touched, p.asked = core, false, false, false, never, now, now
-	p.began = s.now
+	s.changes.noteLists()
+	p.began, p.runs = s.now, p.config
+	p.writeRecord()
 	s.trace("%s starts, clock %d, %+d ppm", p.name, now, p.clock.ppm)
 	s.tokens.memory(p.place, false)
 	p.collect(now)
@@ -83,6 +85,7 @@ func (s *sim) stop(p *process, why string) {
 	}
 	s.trace("%s %s", p.name, why)
 	s.countRules(p)
+	p.writeRecord()
 	p.core, p.paused, p.ended = nil, false, s.now
 	p.life++
 	s.disconnect(p)
@@ -96,9 +99,7 @@ func (s *sim) stop(p *process, why string) {
 	}
 	p.claims = p.claims[:0]
 	s.callers.dropCalls(p)
-	if p.place < s.opt.Members {
-		s.tokens.memory(p.place, false)
-	}
+	s.tokens.memory(p.place, false)
 }
 
 // awake runs f now, or when the pause is over; not at all in another life.
@@ -214,7 +215,7 @@ func (p *process) takeOutput() {
 	s := p.sim
 	out := p.core.Take()
 	for i := range out.Messages {
-		p.incarnation, p.listHash = out.Messages[i].FromIncarnation, out.Messages[i].List
+		p.incarnation = out.Messages[i].FromIncarnation
 		s.digest(uint64(out.Messages[i].Type), out.Messages[i].Number, uint64(out.Messages[i].Timestamp))
 		s.send(p, &out.Messages[i])
 	}

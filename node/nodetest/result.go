@@ -9,7 +9,7 @@ import (
 
 // Violation is a promise that was broken.
 type Violation struct {
-	Kind string // the checker: exclusion, revived, told, tokens, served, replaced, overtaken, leftover, driver
+	Kind string // the checker: exclusion, revived, told, tokens, served, kept, replaced, overtaken, leftover, driver
 	At   node.Duration
 	Text string
 }
@@ -32,6 +32,7 @@ type Stats struct {
 	TokensDoubted uint64 // fell while two members of one name ran
 	HoldsDoubted  uint64 // two held while two members of one name ran
 	Replaced      uint64 // stopped because of a higher incarnation of their name
+	Lists         uint64 // of members, that operators began to roll out
 	Faults        [endOfFaultKinds]uint64
 	Rules         [node.LastRule + 1]uint64 // how often each rule of the core decided something
 	LeftBefore    uint64                    // members that kept a grant of a lost Release until somebody asked
@@ -54,6 +55,7 @@ func (s *Stats) Add(o Stats) {
 	s.TokensExcused += o.TokensExcused
 	s.TokensDoubted += o.TokensDoubted
 	s.HoldsDoubted += o.HoldsDoubted
+	s.Lists += o.Lists
 	s.Replaced += o.Replaced
 	s.LeftBefore += o.LeftBefore
 	for i, n := range o.Faults {
@@ -102,10 +104,10 @@ func (s *sim) countRules(p *process) {
 func (s Stats) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s of cluster time, %d messages (%d lost), %d acquired, %d failed, %d lost, %d canceled, "+
-		"%d tokens (%d excused, %d doubted), %d holds doubted, %d replaced, %d kept a grant, "+
+		"%d tokens (%d excused, %d doubted), %d holds doubted, %d replaced, %d new lists, %d kept a grant, "+
 		"longest wait %.1fT, for a token %.1fT, longest pair %.1fT\nfaults:",
 		seconds(s.Virtual), s.Messages, s.LostMessages, s.Acquired, s.Failed, s.Lost, s.Canceled, s.Tokens,
-		s.TokensExcused, s.TokensDoubted, s.HoldsDoubted, s.Replaced, s.LeftBefore,
+		s.TokensExcused, s.TokensDoubted, s.HoldsDoubted, s.Replaced, s.Lists, s.LeftBefore,
 		s.LongestWait, s.LongestToken, s.LongestPair)
 	for k := FaultKind(1); k < endOfFaultKinds; k++ {
 		fmt.Fprintf(&b, " %v %d", k, s.Faults[k])

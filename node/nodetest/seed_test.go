@@ -36,7 +36,7 @@ func TestSeed(t *testing.T) {
 		t.Skip("no -seed")
 	}
 	o := Draw(*seedFlag)
-	aims()[*aimFlag](&o)
+	Aims()[*aimFlag](&o)
 	if f, ok := breakage.Named(*faultFlag); ok {
 		o.Broken = breakage.Of(f)
 	}
@@ -67,7 +67,7 @@ func TestFresh(t *testing.T) {
 		wg.Go(func() {
 			for i := next.Add(1) - 1; i < count; i = next.Add(1) - 1 {
 				o := Draw(first + i)
-				aims()[*aimFlag](&o)
+				Aims()[*aimFlag](&o)
 				results[i] = run(t, o)
 			}
 		})
@@ -95,7 +95,7 @@ func TestRegressions(t *testing.T) {
 	for seed := uint64(1); seed <= 30 && !underRace; seed++ {
 		run(t, Draw(seed))
 	}
-	for name, aim := range aims() {
+	for name, aim := range Aims() {
 		for seed := uint64(1); seed <= 3; seed++ {
 			o := Draw(seed)
 			aim(&o)

@@ -10,17 +10,17 @@ import (
 
 // sim is one run.
 type sim struct {
-	opt     Options
-	rand    *rand.Rand
-	now     moment
-	events  events
-	net     *network
-	procs   []*process
-	byName  map[string]*process
-	members []string // the list that who starts now gets
+	opt    Options
+	rand   *rand.Rand
+	now    moment
+	events events
+	net    *network
+	procs  []*process
+	byName map[string]*process
 
 	callers callers
 	faults  faults
+	changes changes
 
 	calm       bool // no more faults come
 	calmAt     moment
@@ -48,8 +48,9 @@ type sim struct {
 // bounds of the second phase, in T: how long anybody may wait once the faults are
 // over (with clocks that run at 1-d), and how long grants of the dead may last.
 const (
-	servedWithin = 9
-	settleTime   = 3
+	servedWithin   = 9
+	settleTime     = 3
+	listsEndWithin = 3 // more, until old lists are dropped and forgotten
 )
 
 // Run runs a cluster as the options say, until its first violation or its end.
@@ -96,11 +97,12 @@ func newSim(o Options, lines int) *sim {
 	}
 	s.callers = callers{sim: s, calls: make(map[node.CallID]*call)}
 	s.faults = faults{s}
+	s.changes = changes{sim: s, goal: settings{o.Names()[:o.Members], o.TTL}}
+	if o.Change.Spares > 0 {
+		s.tokens.lists = s.changes.places
+	}
 	for i := range nodes {
 		name := o.nodeName(i)
-		if i < o.Members {
-			s.members = append(s.members, name)
-		}
 		s.byName[name] = s.newMachine(name, i)
 	}
 	s.exclusion.doubt = s.doubtful
@@ -110,7 +112,7 @@ func newSim(o Options, lines int) *sim {
 
 // newMachine adds a machine on which a process of that name may run.
 func (s *sim) newMachine(name string, place int) *process {
-	p := &process{sim: s, index: len(s.procs), place: place, name: name}
+	p := &process{sim: s, index: len(s.procs), place: place, name: name, config: s.changes.goal}
 	p.clock = clock{base: s.now, local: node.Instant(1 + upTo(s.rand, 1_000_000*node.Second)), ppm: s.faults.rate()}
 	if s.opt.Faults.Walls {
 		p.wallOff = s.faults.wallOffset()
@@ -146,6 +148,7 @@ func (s *sim) begin() {
 		s.after(upTo(s.rand, s.opt.TTL/2), func() { s.start(p) })
 	}
 	s.faults.next()
+	s.changes.next()
 	if s.opt.Busy > 0 {
 		s.after(s.opt.Faulty, s.calmDown)
 	}
@@ -181,7 +184,6 @@ func (s *sim) calmDown() {
 func (s *sim) revive(p *process) bool {
 	d, runs := upTo(s.rand, s.opt.TTL/8), p.core != nil
 	s.after(d, func() {
-		s.faults.readList(p)
 		if runs {
 			s.resume(p)
 		} else {
@@ -200,6 +202,7 @@ func (s *sim) heal() {
 	}
 	s.healed, s.healedAt, s.served.since = true, s.now, s.now
 	s.net.calm()
+	s.changes.finish()
 	s.faults.healHalf()
 	for _, p := range s.procs {
 		if !s.revive(p) {
@@ -236,7 +239,11 @@ func (s *sim) judge() {
 		s.after(s.opt.TTL/4, s.judge)
 		return
 	}
-	s.after(settleTime*s.opt.TTL, s.probe)
+	wait := settleTime * s.opt.TTL
+	if s.stats.Lists > 0 {
+		wait += listsEndWithin * s.opt.TTL
+	}
+	s.after(wait, s.probe)
 }
 
 // probe has each lock taken once more, from all members. A member keeps a grant

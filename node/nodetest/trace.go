@@ -120,7 +120,7 @@ func tell(e *node.Event, now node.Instant) string {
 	case node.EventPeerDiffers:
 		return "peer differs: " + e.Peer
 	case node.EventLists:
-		return fmt.Sprintf("list of members of %s is the same: %v", e.Peer, e.OK)
+		return "knows the lists " + e.Lists.String()
 	case node.EventPeerUp:
 		return "peer up: " + e.Peer
 	case node.EventPeerDown:

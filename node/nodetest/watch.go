@@ -58,7 +58,13 @@ func (o Options) Names() []string {
 	return names
 }
 
+// isSpare reports whether that node is one of the clients that may become members: the last ones.
+func (o Options) isSpare(i int) bool { return i >= o.Members+max(0, o.Clients-o.Change.Spares) }
+
 func (o Options) nodeName(i int) string {
+	if o.isSpare(i) { // between those of the members, which get other ranks by it
+		return fmt.Sprintf("m%02dx", o.Members+o.Clients-1-i)
+	}
 	if i >= o.Members {
 		return fmt.Sprintf("client%d", i-o.Members)
 	}

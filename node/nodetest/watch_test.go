@@ -67,7 +67,7 @@ func TestWatchSeesTheRun(t *testing.T) {
 // The last that one sees of a run that fails is what was broken.
 func TestWatchSeesTheViolation(t *testing.T) {
 	o := Draw(1)
-	aims()["restarts"](&o)
+	Aims()["restarts"](&o)
 	o.Broken = breakage.Of(breakage.ManyGrants)
 	w, r := watch(o)
 	if r.Violation == nil || !strings.HasPrefix(w.last.Text, "VIOLATION exclusion") || w.last.At != r.Violation.At {
