@@ -109,3 +109,8 @@ func (n *frame) breakLists(s listSet) (grants, votes listSet) {
 	}
 	return s, s
 }
+
+// breakQuarantined reports whether answers in a quarantine renew grants: the first two faults need that to do harm.
+func (n *frame) breakQuarantined() bool {
+	return n.broken.Has(breakage.QuarantineHolding) || n.broken.Has(breakage.FormerRenewed) || n.broken.Has(breakage.QuarantineRenews)
+}

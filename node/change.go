@@ -146,13 +146,14 @@ func (n *Node) name(s listSet) {
 	n.keepAliveSoon()
 }
 
-// takeUp has this member name the own list of another one that may not know of its own (R39). A young
-// one will take up this member's list instead, so that a wrong list burdens only the node that has it.
+// takeUp has this member name the own list of another one with which it has no list in common (R39). It is
+// enough that one of the two does. Where it can, the rule leaves that to the one that is young or
+// has retired, so that a wrong or an old list burdens only the node that has it.
 func (n *Node) takeUp(m *Message) {
 	theirs := m.Lists.Names[0]
 	switch {
 	case !n.grantsTo(m.From), m.fromClient(), !slices.Contains(theirs, m.From), n.fromFormer(m):
-	case m.Young && !n.young(), m.Lists.has(n.cfg.Members), n.spelled.has(theirs):
+	case slices.ContainsFunc(m.Lists.Names, n.spelled.has), m.Young && !n.young(), !n.heeds(m.From):
 	case n.broken.Has(breakage.NotTakenUp):
 	default:
 		n.fired(39)
@@ -164,6 +165,14 @@ func (n *Node) takeUp(m *Message) {
 		n.tookUp = n.now
 		n.name(n.names | l)
 	}
+}
+
+// heeds reports whether that node is on a list that this member names. One that has just started with
+// what may be a new list heeds everybody: those that leave may be the only ones to tell it of the old one.
+func (n *member) heeds(name string) bool {
+	on := func(names []string) bool { return slices.Contains(names, name) }
+	return slices.ContainsFunc(n.spelled.Names, on) || n.quarantined && !n.cfg.Record.Lists.has(n.cfg.Members) ||
+		n.broken.Has(breakage.RetiredHeeded)
 }
 
 // fromFormer reports whether a later process of the message's sender is heard (R11).
@@ -195,7 +204,7 @@ func (n *Node) hearSettled(p *peer, m *Message) {
 // dropLists drops the lists by which nobody can hold any more without another one that this member
 // names (R40).
 func (n *Node) dropLists() {
-	if n.young() || !n.floors.known {
+	if n.young() || !n.floors.known || n.now < n.tookUp.Add(n.tm.repeat) { // each turn costs a round of KeepAlives
 		return
 	}
 	for i := range n.lists {
@@ -207,19 +216,25 @@ func (n *Node) dropLists() {
 }
 
 // isLeft reports whether so many have left a list that the rest cannot grant a lock (R40). Clients
-// have no floors to pass on, so they count only when nobody else could have any.
+// have no floors to pass on, so they count only when nobody else could have any. A majority must
+// be heard: else each half of the list could leave it for a list of its own.
 func (n *member) isLeft(l *list) bool {
-	rest, clients := l.members.Without(n.self), quorum.Set{}
+	rest := l.members.Without(n.self)
+	var clients, unheard quorum.Set
 	for i := range rest.All() {
 		switch p := &n.peers[i]; {
-		case p.settled < n.tookUp || p.settled == 0 || n.now >= p.settled.Add(n.tm.ttl):
+		case p.settled < max(n.tookUp, n.started), n.now >= p.settled.Add(n.tm.ttl), !p.client && p.own&n.names == 0:
+			unheard = unheard.With(i)
 		case p.client:
 			clients = clients.With(i)
-		case p.own&n.names&^l.bit != 0:
+		case !p.own.has(l):
 			rest = rest.Without(i)
 		}
 	}
-	if n.broken.Has(breakage.LeftByFewer) {
+	switch {
+	case unheard.Len() >= l.blocking() && !n.broken.Has(breakage.LeftByHalf):
+		return false
+	case n.broken.Has(breakage.LeftByFewer):
 		return rest.Len() <= l.majority()
 	}
 	grants := func(tree *quorum.Tree) bool { return n.enoughOf(tree, l.ranks(rest)) }

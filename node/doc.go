@@ -122,11 +122,13 @@
 //	    R19 or R34, or R27, is satisfied by answers that name no list outside the set. Answers in
 //	    a quarantine renew nothing. It learns lists from answers, asks all members while it knows
 //	    several, and forgets one that nobody has named for 2T.
-//	R39 A member takes up the own list of another member that does not name its own, unless only
-//	    that one is young. While it cannot, it refuses everybody.
+//	R39 A member takes up the own list of another member with which it names no list in common,
+//	    unless only that one is young. It heeds a node that is on none of its lists only in a
+//	    quarantine, and only if its record lacks its own list. Without room it refuses everybody.
 //	R40 A member that is not young, and knows its floors, drops a list that it took up once every
 //	    majority of it has a member that has left: one that is not young, and has another own
-//	    list, which this member names. Clients count only when all others have left.
+//	    list, which this member names. Clients count only when all others have left. It must hear
+//	    a majority of the list, each a client or with an own list that it names.
 //	R41 It takes the floors of those that have left. R28 must hold under each list that it names,
 //	    by a majority while it knows several; 4T after its youth its own list suffices.
 //	R42 A member that starts names the lists of its record, too: the own lists of its former

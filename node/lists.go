@@ -11,7 +11,7 @@ import (
 // While the members change, several lists are in force. This file is about the lists that a node
 // knows, and by which of them it may hold a lock (R38); change.go is about those that a member names.
 
-// What a node knows at one time is bounded.
+// What a node knows at a time is bounded.
 const (
 	MaxLists   = 16
 	MaxMembers = quorum.MaxMembers // on all lists together

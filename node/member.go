@@ -220,7 +220,7 @@ func (n *member) reply(s *session, m Message) {
 	m.To, m.ToIncarnation = s.key.name, s.key.inc
 	m.Session, m.Echo, m.Vote = s.number, s.sent, n.vote()
 	m.Lists, s.list = n.spelledFor(s.list), n.list
-	m.Quarantined = n.quarantined && !n.broken.Has(breakage.QuarantineHolding) && !n.broken.Has(breakage.QuarantineRenews)
+	m.Quarantined = n.quarantined && !n.breakQuarantined()
 	n.send(m)
 }
 

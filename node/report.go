@@ -44,7 +44,7 @@ type PeerStatus struct {
 	Vote        Vote     // latest
 }
 
-// ListStatus is a list of members as this node sees it. It tells of members that answer only.
+// ListStatus is a list of members as this node sees it. Members that do not answer are left out.
 type ListStatus struct {
 	Members []string // sorted; not to be written
 	Own     bool     // that of this node's configuration

@@ -158,7 +158,7 @@ func AimAtLists(o *Options) {
 	o.Change = drawChange(r, ttl)
 	o.Members, o.Clients = pick(r, 1, 2, 3, 3, 3, 3, 4, 5, 5, 6, 7), 1+o.Change.Spares
 	o.Half, o.Busy, o.Faulty = HealAll, 0, 24*ttl
-	o.TreeOnly = false
+	o.TreeOnly = o.TreeOnly && o.Change.Records && o.Seed%4 < 2
 	o.Faults.Kinds = slices.DeleteFunc(o.Faults.Kinds, func(k FaultKind) bool { return k == FaultSecond })
 	if o.Seed%4 == 0 {
 		return
@@ -167,8 +167,9 @@ func AimAtLists(o *Options) {
 	o.Calls = CallOptions{Slots: 1, Think: ttl * pick[node.Duration](r, 1, 16, 64) / 16, Hold: ttl / 2, LongHold: 0.1, Spread: 0.2, Token: 0.3}
 	switch o.Seed % 4 {
 	case 1:
+		o.Change.Divide, o.Change.Hasty, o.Calls.Think = 0.8, o.Change.Hasty/10, ttl/4
 		o.Faults = FaultOptions{
-			Every: ttl, Lasts: 2 * ttl, Extreme: true,
+			Every: ttl * pick[node.Duration](r, 1, 4, 8), Lasts: ttl, Extreme: true,
 			Kinds: []FaultKind{FaultSplit, FaultSplit, FaultPath, FaultIsolate, FaultCutTwoWay, FaultCutOneWay, FaultCrash, FaultPause},
 		}
 	case 2:

@@ -261,8 +261,7 @@ func (s *faults) shutdown(p *process) {
 	if alone := s.opt.Members+s.opt.Clients == 1; chance(s.rand, 0.3) && !alone { // nobody would remember
 		s.keepAll(p, now)
 	}
-	p.core.Shutdown(now)
-	p.collect(now)
+	p.sayGoodbye()
 	s.stop(p, "ends")
 	s.after(s.lasts(), func() { s.start(p) })
 }

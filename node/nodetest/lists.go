@@ -24,6 +24,7 @@ type ChangeOptions struct {
 	Dead    float64       // share of orderly changes in which those that leave have died before
 	TTL     float64       // share of changes that change T as well
 	Reload  float64       // share of nodes that take the list without a restart
+	Divide  float64       // share of changes that stop half way for a while, and the network splits between the lists
 	Burst   float64       // share of nodes that get it together with the one before
 }
 
@@ -44,6 +45,7 @@ type changes struct {
 	before []string   // the list before that
 	todo   []*process // that have yet to get the goal
 	inUse  []usedList
+	died   moment // when a member last did so in an orderly change
 }
 
 // usedList is a list that some member has, or had so recently that somebody may hold by it.
@@ -64,8 +66,8 @@ func (s *changes) next() {
 		}
 		s.noteLists()
 		if len(s.todo) == 0 && (!opt.Orderly || s.settled()) || chance(s.rand, opt.Hasty) {
-			for range 4 {
-				if list := s.draw(); s.promised(list) {
+			for try := range 12 { // lists that need not meet are rare, and the hard ones
+				if list := s.draw(); s.promised(list) && (try > 7 || !meet(list, s.goal.list)) {
 					s.rollOut(list)
 					break
 				}
@@ -115,21 +117,26 @@ func (s *changes) draw() []string {
 // an orderly one to lose no lock.
 func (s *changes) promised(list []string) bool {
 	opt := &s.opt.Change
-	if len(list) < max(1, opt.Least) || len(list) > mostListed || len(s.places()) > node.MaxLists*2/3 {
+	if len(list) < max(1, opt.Least) || len(list) > mostListed || len(s.places(true)) > node.MaxLists*2/3 {
 		return false
 	}
 	if opt.Orderly {
 		return len(without(s.goal.list, list)) < quorum.Majority(len(s.goal.list))
 	}
 	return !slices.ContainsFunc(s.inUse, func(u usedList) bool {
+		if s.opt.TreeOnly { // two may be a quorum
+			return len(list) < 3 || s.strangers(list, u.names) > 1
+		}
 		return !meet(u.names, list) && (!opt.Records || s.strangers(list, u.names) >= quorum.Majority(len(list)))
 	})
 }
 
-// strangers counts those on a list that have never run as members of another one, as far as records tell.
+// strangers counts those on a list that are not on another one, or have no list in use in their record.
 func (s *changes) strangers(list, other []string) int {
 	return len(slices.DeleteFunc(slices.Clone(list), func(name string) bool {
-		return slices.ContainsFunc(s.byName[name].record.Lists.Names, func(l []string) bool { return slices.Equal(l, other) })
+		return slices.Contains(other, name) && slices.ContainsFunc(s.byName[name].record.Lists.Names, func(l []string) bool {
+			return slices.ContainsFunc(s.inUse, func(u usedList) bool { return slices.Equal(u.names, l) })
+		})
 	}))
 }
 
@@ -156,6 +163,9 @@ func (s *changes) rollOut(list []string) {
 	s.rand.Shuffle(len(s.todo), func(i, j int) { s.todo[i], s.todo[j] = s.todo[j], s.todo[i] })
 	switch {
 	case opt.Orderly:
+		s.plan()
+		s.kill()
+	case opt.Divide > 0:
 		s.plan()
 	case chance(s.rand, opt.Split):
 		s.split()
@@ -184,8 +194,13 @@ func (s *changes) plan() {
 		return 0
 	}
 	slices.SortStableFunc(s.todo, func(p, q *process) int { return turn(p) - turn(q) })
+}
+
+// kill has those that are to leave die, now and then, if a majority is left.
+func (s *changes) kill() {
 	if leave := without(s.before, s.goal.list); 2*len(leave) < len(s.before) && chance(s.rand, s.opt.Change.Dead) {
 		for _, name := range leave {
+			s.died = s.now
 			s.switchOff(s.byName[name])
 		}
 	}
@@ -205,6 +220,43 @@ func (s *changes) split() {
 	}
 }
 
+// tips reports whether one more member with the goal makes a majority of it.
+func (s *changes) tips() bool {
+	have := slices.DeleteFunc(slices.Clone(s.goal.list), func(name string) bool { return !s.byName[name].runs.equal(s.goal) })
+	return len(have)+1 == quorum.Majority(len(s.goal.list))
+}
+
+// divide brings the goal to one more node. At once or later it cuts those that have it off from those that
+// have not. Some clients are on both sides.
+func (s *changes) divide(change uint64, last *process) {
+	cut := func() {
+		if s.calm {
+			return
+		}
+		side, lasts := make([]int, len(s.procs)), upTo(s.rand, 4*s.opt.TTL)
+		for i, p := range s.procs {
+			switch {
+			case p == last:
+				side[i] = 1
+			case !slices.Contains(p.runs.list, p.name):
+				side[i] = pick(s.rand, -1, 0, 1)
+			case p.runs.equal(s.goal):
+				side[i] = 1
+			default:
+				side[i] = -1
+			}
+		}
+		s.faults.cutFor(lasts, func(from, to *process) bool { return side[from.index]*side[to.index] < 0 })
+		s.after(lasts, func() { s.proceed(change) })
+	}
+	if chance(s.rand, 0.5) {
+		s.after(upTo(s.rand, 3*s.opt.TTL), cut)
+	} else {
+		cut()
+	}
+	s.bring(last)
+}
+
 // proceed brings the list of that change to the next node after a while, and so on.
 func (s *changes) proceed(change uint64) {
 	opt := &s.opt.Change
@@ -219,9 +271,14 @@ func (s *changes) proceed(change uint64) {
 		switch p := s.todo[0]; {
 		case !opt.Orderly, s.ready() && slices.Contains(s.goal.list, p.name):
 			p.down, s.todo = false, s.todo[1:]
+			if s.tips() && chance(s.rand, opt.Divide) {
+				s.divide(change, p)
+				return
+			}
 			s.bring(p)
 		case s.settled():
 			s.todo = s.todo[1:]
+			p.sayGoodbye()
 			s.switchOff(p)
 		}
 		s.proceed(change)
@@ -249,19 +306,19 @@ func (s *changes) bring(p *process) { s.give(p, s.goal, chance(s.rand, s.opt.Cha
 func (s *changes) give(p *process, c settings, reload bool) {
 	s.noteLists()
 	p.config = c
-	if p.core != nil && !p.paused && !p.runs.equal(c) {
+	if reload && p.core != nil && !p.paused && c.ttl == p.runs.ttl {
 		now := p.now()
-		switch {
-		case reload && c.ttl == p.runs.ttl && p.core.SetMembers(now, c.list, nil) == nil:
+		if p.core.SetMembers(now, c.list, nil) == nil {
 			s.trace("%s RELOADS with %v", p.name, c.list)
 			p.runs = c
 			p.writeRecord()
-		case s.opt.Change.Orderly || chance(s.rand, 0.5):
-			p.core.Shutdown(now)
 		}
 		p.collect(now)
 	}
 	if !p.runs.equal(c) {
+		if s.opt.Change.Orderly || chance(s.rand, 0.5) {
+			p.sayGoodbye()
+		}
 		s.stop(p, fmt.Sprint("RESTARTS with ", c.list))
 	}
 	s.start(p)
@@ -280,6 +337,14 @@ func (s *changes) finish() {
 	}
 }
 
+// sayGoodbye shuts the core down, if it can act.
+func (p *process) sayGoodbye() {
+	if now := p.now(); p.core != nil && !p.paused {
+		p.core.Shutdown(now)
+		p.collect(now)
+	}
+}
+
 // writeRecord has a member with a disk write down what its next process should know.
 func (p *process) writeRecord() {
 	if p.sim.opt.Change.Records && slices.Contains(p.runs.list, p.name) {
@@ -287,13 +352,16 @@ func (p *process) writeRecord() {
 	}
 }
 
-// places returns the members of each list that is in use, or still named.
-func (s *changes) places() []quorum.Set {
+// places returns the members of each list that is in use, or still named, or if asked in a record.
+func (s *changes) places(recorded bool) []quorum.Set {
 	lists := [][]string{s.goal.list}
 	for _, u := range s.inUse {
 		lists = append(lists, u.names)
 	}
 	for _, p := range s.procs {
+		if recorded {
+			lists = append(lists, p.record.Lists.Names...)
+		}
 		if p.core != nil && slices.Contains(p.runs.list, p.name) {
 			lists = append(lists, p.core.Named(breakage.Key{}).Names...)
 		}

@@ -14,12 +14,13 @@ type Scene struct {
 	fault  breakage.Fault // of the core, which the scene makes visible; 0: none
 	kind   string         // the checker that sees the fault
 	length node.Duration  // in T
+	spares int            // more nodes, which may become members
 	plays  func(*script)
 }
 
 // Scenes returns all scenes: first those that show how locks work.
 func Scenes() []Scene {
-	return []Scene{
+	return append([]Scene{
 		{Name: "handover", Shows: "two clients want the lock; the second one gets it when the first unlocks", length: 1, plays: handOver},
 		{Name: "deadline", Shows: "a holder is cut off; it loses the lock at its deadline, and only then another gets it", length: 3, plays: holderIsCutOff},
 		{
@@ -50,7 +51,7 @@ func Scenes() []Scene {
 			Name: "detour", Shows: "a leaf has granted the lock to a client that crashed; the next one goes by the other leaf", length: 1,
 			fault: breakage.NoDetour, kind: "driver", plays: grantedCrashes,
 		},
-	}
+	}, listScenes()...)
 }
 
 // Fault names the fault of the core that the scene makes visible, empty when it shows none.
@@ -64,8 +65,8 @@ func (sc *Scene) Fault() string {
 // Options are those of a run of the scene, with its fault or without.
 func (sc *Scene) Options(broken bool) Options {
 	o := Options{
-		Seed: 1, Members: 3, Clients: 2, Locks: 1, TTL: node.Second, NoRotation: true, Net: NetOptions{Delay: node.Millisecond},
-		Faulty: sc.length * node.Second, scene: sc,
+		Seed: 1, Members: 3, Clients: 2 + sc.spares, Locks: 1, TTL: node.Second, NoRotation: true, Net: NetOptions{Delay: node.Millisecond},
+		Faulty: sc.length * node.Second, Change: ChangeOptions{Spares: sc.spares}, scene: sc,
 	}
 	if broken && sc.fault != 0 {
 		o.Broken = breakage.Of(sc.fault)
@@ -80,6 +81,8 @@ const (
 	leafC
 	firstClient
 	secondClient
+	newA // spares
+	newB
 	inScene
 )
 
@@ -241,7 +244,7 @@ func membersCutInTurn(s *script) {
 	s.lock(100, firstClient)
 	for i, member := range []int{leafA, root, leafC, root} {
 		from := node.Duration(500 + 1100*i)
-		for other := range inScene {
+		for other := range s.procs {
 			if other != member {
 				s.cut(from, from+1100, member, other, true)
 			}

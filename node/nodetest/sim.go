@@ -99,7 +99,7 @@ func newSim(o Options, lines int) *sim {
 	s.faults = faults{s}
 	s.changes = changes{sim: s, goal: settings{o.Names()[:o.Members], o.TTL}}
 	if o.Change.Spares > 0 {
-		s.tokens.lists = s.changes.places
+		s.tokens.lists = func() []quorum.Set { return s.changes.places(false) }
 	}
 	for i := range nodes {
 		name := o.nodeName(i)

@@ -62,6 +62,8 @@ const (
 	AllListsOnly                         // R38: a lock is held only by all known lists together
 	QuarantineRenews                     // R38: a first grant counts by answers from the quarantine
 	NotTakenUp                           // R39: a member names its own list only
+	RetiredHeeded                        // R39: it takes up the list of whoever comes
+	LeftByHalf                           // R40: half of a list drops it without hearing the other half
 	LeftByFewer                          // R40: a list is dropped when one member too few has left it
 	YoungHasLeft                         // R40: young members count as having left
 	FloorsNotCarried                     // R41: a list is dropped without the floors of its members
@@ -102,16 +104,16 @@ func Named(name string) (Fault, bool) {
 }
 
 // Set is a set of faults. The zero Set breaks nothing.
-type Set struct{ bits uint64 }
+type Set struct{ bits [2]uint64 }
 
 // Of returns the set of the given faults.
 func Of(faults ...Fault) Set {
 	var s Set
 	for _, f := range faults {
-		s.bits |= 1 << f
+		s.bits[f/64] |= 1 << (f % 64)
 	}
 	return s
 }
 
 // Has reports whether f is in s.
-func (s Set) Has(f Fault) bool { return s.bits&(1<<f) != 0 }
+func (s *Set) Has(f Fault) bool { return s.bits[f/64]&(1<<(f%64)) != 0 }

@@ -102,6 +102,10 @@ func (f Fault) name() string {
 		return "QuarantineRenews"
 	case NotTakenUp:
 		return "NotTakenUp"
+	case RetiredHeeded:
+		return "RetiredHeeded"
+	case LeftByHalf:
+		return "LeftByHalf"
 	case LeftByFewer:
 		return "LeftByFewer"
 	case YoungHasLeft:

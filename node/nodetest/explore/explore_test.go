@@ -129,6 +129,7 @@ func findings() []finds {
 		{fault: breakage.InputBeforeTime, scenario: "late2", kind: Revived},
 		{fault: breakage.LossForgiven, scenario: "late1", kind: Revived},
 		{fault: breakage.TokenWithoutCommit, scenario: "tokens3", kind: Tokens},
+		{fault: breakage.AnyList, scenario: "leave2", kind: TwoHolders},
 		{fault: breakage.TokenByOne, scenario: "tokens3", kind: Tokens},
 		{fault: breakage.FloorsNotRead, scenario: "floors3", kind: Tokens},
 		{fault: breakage.FloorsOfOneFewer, scenario: "floors3", kind: Tokens},

@@ -69,7 +69,7 @@ func (h *hasher) world(w *world) uint64 {
 		}
 	}
 	for _, n := range [...]int{
-		w.cut, w.left.Wakes, w.left.Sleeps, w.left.Lost, w.left.Doubled, w.left.Restarts, w.left.Cuts, w.left.Cancels,
+		w.cut, w.left.Wakes, w.left.Sleeps, w.left.Lost, w.left.Doubled, w.left.Restarts, w.left.Cuts, w.left.Cancels, w.left.Relists,
 	} {
 		h.add(uint64(n))
 	}
@@ -229,6 +229,9 @@ func clock(h *hasher, v reflect.Value) {
 	}
 }
 
+// ahead is for an instant that means nothing once it is more than 4T ago.
+func ahead(h *hasher, v reflect.Value) { h.add(uint64(max(v.Int()-int64(h.now), -4*int64(ttl)))) }
+
 // days is for wall clocks: all that show the same day agree.
 func days(h *hasher, v reflect.Value) { h.add(uint64(v.Int() / day)) }
 
@@ -262,17 +265,22 @@ func hashRules() map[string]visit {
 		"Message.NoAnswerAt":  nil,
 		"requester.free":      nil, // cleared before use
 		"requester.marked":    nil, // empty between steps
-		"requester.bestFirst": nil, // scratch, as the next two
+		"requester.bestFirst": nil, // scratch, as the next three
 		"requester.values":    nil,
 		"requester.votes":     nil,
+		"requester.both":      nil,
+		"list.trees":          nil,
+		"list.old":            nil, // told to people only
+		"member.started":      nil, // for another T, which no world has
+		"frame.youngUntil":    ahead,
 		"frame.stats":         nil, // decides nothing
 		"request.tree":        nil, // follows from the name
 		"member.frame":        nil, // that of the node
 		"requester.frame":     nil,
 		"frame.out":           nil, // was taken
 	}
-	// What a node is given at its start and never changes.
-	for _, field := range [...]string{"cfg", "tm", "fingerprint", "list", "index", "self", "majority", "trees"} {
+	// What a node is given at its start, and what follows from its lists.
+	for _, field := range [...]string{"cfg", "tm", "fingerprint", "index", "self", "spelled"} {
 		rules["frame."+field] = nil
 	}
 	// Timers are hashed in the heap.

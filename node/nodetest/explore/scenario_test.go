@@ -67,6 +67,8 @@ type Scenario struct {
 	Doubled  int // messages
 	Restarts int // with nothing in memory
 	Cuts     int // of one node from all others, for as long as it likes
+	Relists  int // nodes that get the list Next: while they run, unless they join or leave by it
+	Next     []string
 	Cancels  int // callers that give up
 
 	Sleepers []int              // who may sleep, -1: nobody does while time goes on; nil: all
@@ -190,6 +192,11 @@ func Scenarios() []Scenario {
 			Name: "waits1", Members: 1, Clients: 2, Requesters: []int{1, 2}, Locks: 1, Wakes: 1, Sleeps: 1, Restarts: 1,
 			Sleepers: []int{-1}, Victims: []int{0}, Always: talk, Depth: 7,
 		},
+		// Each node gets another list when it likes.
+		{Name: "join3", Members: 3, Clients: 1, Requesters: members, Locks: 1, Next: strings.Fields("a b c d"), Relists: 3, Sleeps: 1, Sleepers: []int{-1}, Always: talk, Depth: 4},
+		{Name: "leave2", Members: 2, Requesters: []int{0, 1}, Locks: 1, Next: []string{"a"}, Relists: 1, Sleeps: 2, Sleepers: []int{-1}, Always: talk, Depth: 6},
+		{Name: "leave4", Members: 4, Requesters: []int{0, 3}, Locks: 1, Next: strings.Fields("a b c"), Relists: 2, Cuts: 1, Always: talk, Depth: 4},
+		{Name: "replace3", Members: 3, Clients: 1, Requesters: members, Locks: 1, Next: strings.Fields("b c d"), Relists: 3, Sleeps: 1, Sleepers: []int{-1}, Always: talk, Depth: 4},
 		// KeepAlives and their answers in every order.
 		{
 			Name: "late1", Members: 1, Clients: 1, Requesters: []int{1}, Locks: 1, KeepAlives: true, Wakes: 3, Sleeps: 1,

@@ -27,6 +27,7 @@ const (
 	actLose
 	actDouble
 	actCancel
+	actRelist
 )
 
 // choice is something that can happen in a world.
@@ -67,6 +68,9 @@ func (w *world) choices() []choice {
 	for i := range w.nodes {
 		if w.sc.Victims != nil && !slices.Contains(w.sc.Victims, i) {
 			continue
+		}
+		if w.left.Relists > 0 && !w.places[i].relisted {
+			cs = append(cs, choice{act: actRelist, who: i})
 		}
 		if w.left.Restarts > 0 {
 			cs = append(cs, choice{act: actRestart, who: i})
@@ -135,6 +139,9 @@ func (w *world) do(c choice) {
 		w.left.Restarts--
 		w.start(c.who)
 		w.judge()
+	case actRelist:
+		w.left.Relists--
+		w.relist(c.who)
 	case actCut:
 		w.left.Cuts--
 		w.cut = c.who

@@ -32,9 +32,10 @@ const (
 
 // place is a node and its caller.
 type place struct {
-	core *node.Node // shared with other worlds unless own
-	own  bool
-	life int64 // counts the starts
+	core     *node.Node // shared with other worlds unless own
+	own      bool
+	life     int64 // counts the starts
+	relisted bool  // has the list Next
 
 	want     want
 	left     int // how often it will ask
@@ -96,8 +97,12 @@ func (w *world) start(i int) {
 	if p.life > 1 && w.sc.WallBack {
 		wall, start = wall-day, 100-p.life
 	}
+	members := w.names[:w.sc.Members]
+	if p.relisted {
+		members = w.sc.Next
+	}
 	core, err := node.New(node.Config{
-		Name: w.names[i], Members: w.names[:w.sc.Members], Cluster: "explore", LeaseTTL: ttl, Drift: drift,
+		Name: w.names[i], Members: members, Cluster: "explore", LeaseTTL: ttl, Drift: drift,
 		NoRotation: true, TreeOnly: w.sc.TreeOnly, Incarnation: node.Incarnation{Start: start, Random: uint64(i + 1)}, Breakage: w.sc.Fault,
 	}, w.now, wall)
 	if err != nil {
@@ -107,6 +112,16 @@ func (w *world) start(i int) {
 	p.core, p.own, p.sumAt = core, true, 0
 	p.want, p.deadline = idle, 0
 	w.collect(i)
+}
+
+// relist gives a node the list Next.
+func (w *world) relist(i int) {
+	w.places[i].relisted = true
+	var err error
+	w.call(i, func(c *node.Node) { err = c.SetMembers(w.now, w.sc.Next, nil) })
+	if err != nil {
+		w.start(i)
+	}
 }
 
 // fork returns a copy that shares the cores until they are called.
@@ -263,7 +278,7 @@ func (w *world) judgePair(p, q *place, first, second string) {
 	if p.want == holding && q.want == holding && p.deadline > w.now && q.deadline > w.now {
 		w.fail(TwoHolders, "%s holds until %v and %s until %v", first, moment(p.deadline), second, moment(q.deadline))
 	}
-	if p.want == idle || q.want == idle {
+	if p.want == idle || q.want == idle || w.sc.Next != nil { // with other lists nodes number the members differently
 		return
 	}
 	a, _ := p.core.Counted(breakage.Key{}, w.now, lockName)
