@@ -25,35 +25,36 @@ func sample(typ node.MessageType) node.Message {
 		RequestTime: 70000, Holding: true, Label: "me", Number: 1 << 40, Token: 13, Floor: 14, OK: true,
 		Ahead: 15, Owner: "c", OwnerHolds: true, Since: 16, State: node.StateHolding, NeedMajority: true,
 		Other: node.Incarnation{Start: 17, Random: 18}, Round: 19, Wall: 20, Reason: node.ReasonQueueFull, After: "k", NoAnswerAt: "h:1", Report: sampleReport(),
+		Quarantine: 21,
 	})
 }
 
 // TestGolden pins the bytes of every type: fields may be appended, and all else is a new
-// protocol version.
+// protocol version. Each ends with an empty trailer; TestGoldenTrailer has the others.
 func TestGolden(t *testing.T) {
 	golden := map[node.MessageType]string{
-		node.MsgRequest:       "9c01a161a162010203040537060798a46c6f636b0a0bcd012cce00011170c3a26d6510",
-		node.MsgGrant:         "9e02a161a1620102030405370608090196a46c6f636b0a0bcd012ccf00000100000000000e",
-		node.MsgQueued:        "9e03a161a162010203040537060809019ba46c6f636b0a0bcd012c0fc3a163ce00011170a26d6510c2",
-		node.MsgInquire:       "9e04a161a1620102030405370608090199a46c6f636b0a0bcd012ccf0000010000000000a163ce00011170a26d6510",
-		node.MsgYield:         "9c05a161a162010203040537060795a46c6f636b0a0bcd012ccf0000010000000000",
-		node.MsgRelease:       "9c06a161a162010203040537060794a46c6f636b0a0bcd012c",
-		node.MsgValidate:      "9e07a161a1620102030405370608090195a46c6f636b0a0bcd012ccf0000010000000000",
-		node.MsgValidateReply: "9c08a161a162010203040537060799a46c6f636b0a0bcd012ccf000001000000000003a26d6510ce00011170",
-		node.MsgKeepAlive:     "9c09a161a162010203040537060792c308",
-		node.MsgKeepAliveAck:  "9e0aa161a16201020304053706080901961112a3683a310714a163",
-		node.MsgCommit:        "9c0ba161a162010203040537060795a46c6f636b0a0bcd012c0d",
-		node.MsgCommitted:     "9e0ca161a1620102030405370608090197a46c6f636b0a0bcd012c0dc30e",
-		node.MsgReadFloors:    "9c0da161a16201020304053706079113",
-		node.MsgFloors:        "9e0ea161a162010203040537060809019313c30e",
-		node.MsgNotReady:      "9e0fa161a1620102030405370608090196a46c6f636b0a0bcd012c05a163",
-		node.MsgGoodbye:       "9c10a161a162010203040537060790",
-		node.MsgInspect:       "9c11a161a162010203040537060793a46c6f636ba16b13",
-		node.MsgInspection:    "9e12a161a162010203040537060809019213" + goldenReport,
-		node.MsgForce:         "9c13a161a162010203040537060798a46c6f636b0a0bcd012c13cf0000010000000000a26d65a163",
-		node.MsgForced:        "9e14a161a1620102030405370608090197a46c6f636b0a0bcd012c13c3a163",
-		node.MsgRelay:         "9e15a161a162010203040537060809019ba46c6f636b0a0bcd012c13cf0000010000000000a26d65c3a1631112",
-		node.MsgRelayed:       "9c16a161a16201020304053706079aa46c6f636b0a0bcd012c13c3a1631112" + goldenReport,
+		node.MsgRequest:       "9d01a161a162010203040537060798a46c6f636b0a0bcd012cce00011170c3a26d6510",
+		node.MsgGrant:         "9f02a161a1620102030405370608090196a46c6f636b0a0bcd012ccf00000100000000000e",
+		node.MsgQueued:        "9f03a161a162010203040537060809019ba46c6f636b0a0bcd012c0fc3a163ce00011170a26d6510c2",
+		node.MsgInquire:       "9f04a161a1620102030405370608090199a46c6f636b0a0bcd012ccf0000010000000000a163ce00011170a26d6510",
+		node.MsgYield:         "9d05a161a162010203040537060795a46c6f636b0a0bcd012ccf0000010000000000",
+		node.MsgRelease:       "9d06a161a162010203040537060794a46c6f636b0a0bcd012c",
+		node.MsgValidate:      "9f07a161a1620102030405370608090195a46c6f636b0a0bcd012ccf0000010000000000",
+		node.MsgValidateReply: "9d08a161a162010203040537060799a46c6f636b0a0bcd012ccf000001000000000003a26d6510ce00011170",
+		node.MsgKeepAlive:     "9d09a161a162010203040537060793c30815",
+		node.MsgKeepAliveAck:  "9f0aa161a16201020304053706080901981112a3683a310714a163c30e",
+		node.MsgCommit:        "9d0ba161a162010203040537060795a46c6f636b0a0bcd012c0d",
+		node.MsgCommitted:     "9f0ca161a1620102030405370608090197a46c6f636b0a0bcd012c0dc30e",
+		node.MsgReadFloors:    "9d0da161a16201020304053706079113",
+		node.MsgFloors:        "9f0ea161a162010203040537060809019313c30e",
+		node.MsgNotReady:      "9f0fa161a1620102030405370608090197a46c6f636b0a0bcd012c05a16315",
+		node.MsgGoodbye:       "9d10a161a162010203040537060790",
+		node.MsgInspect:       "9d11a161a162010203040537060794a46c6f636ba16b1315",
+		node.MsgInspection:    "9f12a161a162010203040537060809019213" + goldenReport,
+		node.MsgForce:         "9d13a161a162010203040537060798a46c6f636b0a0bcd012c13cf0000010000000000a26d65a163",
+		node.MsgForced:        "9f14a161a1620102030405370608090197a46c6f636b0a0bcd012c13c3a163",
+		node.MsgRelay:         "9f15a161a162010203040537060809019ba46c6f636b0a0bcd012c13cf0000010000000000a26d65c3a1631112",
+		node.MsgRelayed:       "9d16a161a16201020304053706079aa46c6f636b0a0bcd012c13c3a1631112" + goldenReport,
 	}
 	for _, typ := range allTypes() {
 		m := sample(typ)
@@ -62,7 +63,7 @@ func TestGolden(t *testing.T) {
 			t.Errorf("%v: %v", typ, err)
 			continue
 		}
-		if want := golden[typ]; hex.EncodeToString(got) != want {
+		if want := golden[typ] + "90"; hex.EncodeToString(got) != want {
 			t.Errorf("%v encodes as\n%x, want\n%s", typ, got, want)
 		}
 		back, err := new(decoder).message(got)
@@ -179,7 +180,7 @@ func TestDecodeRefuses(t *testing.T) {
 		payload    []byte
 	}{
 		{"trailing byte", "behind the value", append(bytes.Clone(request), 0)},
-		{"cut", "bytes", request[:len(request)-2]},
+		{"cut", "bytes", request[:len(request)-3]},
 		{"type 0", "type is 0", typ(0)},
 		{"not an array", "array", []byte{0x01}},
 		{"empty array", "type", []byte{0x90}},
@@ -314,6 +315,10 @@ func FuzzDecode(f *testing.F) {
 		f.Add(transporttest.LaterMessage(p))
 	}
 	f.Add(transporttest.UnknownMessage())
+	f.Add(withLists(f, goldenLists))
+	for _, lists := range hostileLists() {
+		f.Add(withLists(f, lists))
+	}
 	for _, value := range hostileValues() {
 		f.Add(value)
 		f.Add(append([]byte{0x92}, value...))
@@ -382,19 +387,15 @@ func BenchmarkDecode(b *testing.B) {
 	}
 }
 
-// same compares messages, and what their reports say.
-func same(a, b node.Message) bool {
-	ra, rb := a.Report, b.Report
-	a.Report, b.Report = nil, nil
-	return a == b && reflect.DeepEqual(ra, rb)
-}
+// same compares messages, and what their reports and lists say.
+func same(a, b node.Message) bool { return reflect.DeepEqual(a, b) }
 
 // sampleReport is a report with small, distinct values.
 func sampleReport() *node.Report {
 	id := node.RequestID{Incarnation: node.Incarnation{Start: 20, Random: 21}, Counter: 22}
 	return &node.Report{
 		Node: "c", Incarnation: node.Incarnation{Start: 23, Random: 24}, Member: true, Quarantined: true, QuarantineLeft: 25,
-		FloorsKnown: true, Vote: node.VoteTree, Sessions: 26, Locks: 27, Requests: 28, More: true, Version: "v1",
+		FloorsKnown: true, Vote: node.VoteTree, Sessions: 26, Locks: 27, Requests: 28, More: true, Version: "v1", Changing: true,
 		List: []node.LockReport{{Name: "free"}, {
 			Name: "lock", Granted: node.WaitReport{Node: "d", ID: id, Label: "x", Time: 29, Since: 30}, GrantedHolds: true,
 			Floor: 31, FloorGranted: true, Queue: []node.WaitReport{{Node: "e", ID: id, Label: "y", Time: 32, Since: 33}},
@@ -449,7 +450,7 @@ func genReport() *rapid.Generator[*node.Report] {
 			QuarantineLeft: node.Duration(rapid.Int64Min(0).Draw(t, "left")), FloorsKnown: rapid.Bool().Draw(t, "floors"),
 			Vote: node.Vote(rapid.Uint8Max(2).Draw(t, "vote")), Sessions: rapid.Uint32().Draw(t, "sessions"),
 			Locks: rapid.Uint32().Draw(t, "locks"), Requests: rapid.Uint32().Draw(t, "requests"), More: rapid.Bool().Draw(t, "more"),
-			Version: genText(0, MaxVersion).Draw(t, "version"),
+			Version: genText(0, MaxVersion).Draw(t, "version"), Changing: rapid.Bool().Draw(t, "changing"),
 		}
 		for range rapid.IntRange(0, 3).Draw(t, "list") {
 			r.List = append(r.List, genLockReport().Draw(t, "lock"))
@@ -459,8 +460,8 @@ func genReport() *rapid.Generator[*node.Report] {
 }
 
 // goldenReport is how sampleReport is encoded.
-const goldenReport = "9ea1631718c3c319c3011a1b1c92dc0014a46672656590c200c2900000000000000000000000009000dc0014a46c6f636b91" +
-	"97a164141516a1781d1ec31fc39197a165141516a179202122031415162302242a2526279192a17a2829c3a27631"
+const goldenReport = "9fa1631718c3c319c3011a1b1c92dc0014a46672656590c200c2900000000000000000000000009000dc0014a46c6f636b91" +
+	"97a164141516a1781d1ec31fc39197a165141516a179202122031415162302242a2526279192a17a2829c3a27631c3"
 
 // TestReportLimits: what goes beyond the limits of a report does not leave.
 func TestReportLimits(t *testing.T) {
@@ -537,6 +538,8 @@ func TestEarlierFieldsReadAsZero(t *testing.T) {
 	m := sample(node.MsgQueued)
 	m.OwnerGone = true // the last, one byte
 	p := encode(t, m)
+	p[0]-- // no trailer
+	p = p[:len(p)-1]
 	count := strings.Index(string(p), "\xa4lock") - 1 // of the type's own fields
 	p[count]--
 	m.OwnerGone = false

@@ -76,13 +76,21 @@ func (c *coder) lists(lists **node.Lists) {
 	if *lists != nil {
 		members = membersOf(*lists)
 	}
+	var last string
 	list(c, "members", &members, node.MaxMembers, func(m *listed) {
 		c.text("member", &m.name, 1, MaxNodeName)
+		if c.err == nil && m.name <= last {
+			c.fail("member", "is out of order, or there twice")
+		}
+		last = m.name
 		c.text("member's address", &m.addr, 0, MaxAddr)
 		num(c, "member's lists", &m.on, 1, 1<<node.MaxLists-1)
 	})
 	if c.enc == nil && len(members) > 0 {
 		*lists = listsOf(members)
+		if c.err == nil && slices.ContainsFunc((*lists).Names, func(names []string) bool { return len(names) == 0 }) {
+			c.fail("members", "leave a list empty")
+		}
 	}
 }
 

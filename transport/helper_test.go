@@ -238,6 +238,10 @@ func genMessage(typ node.MessageType) *rapid.Generator[node.Message] {
 			Reason:       node.NotReadyReason(rapid.Uint8Range(1, 7).Draw(t, "reason")),
 			After:        genText(0, MaxLockName).Draw(t, "after"),
 			Report:       genReport().Draw(t, "report"),
+			Quarantine:   node.Duration(rapid.Int64Min(0).Draw(t, "quarantine")),
+			Young:        rapid.Bool().Draw(t, "young"),
+			Quarantined:  rapid.Bool().Draw(t, "quarantined"),
+			Lists:        rapid.Ptr(rapid.Custom(drawLists), true).Draw(t, "lists"),
 		}
 		return onlyFieldsOf(full)
 	})
@@ -250,6 +254,7 @@ func onlyFieldsOf(m node.Message) node.Message {
 	out := node.Message{
 		Type: m.Type, From: m.From, To: m.To, FromIncarnation: m.FromIncarnation,
 		ToIncarnation: m.ToIncarnation, Fingerprint: m.Fingerprint, List: m.List, Timestamp: m.Timestamp,
+		Young: m.Young, Quarantined: m.Quarantined, Lists: m.Lists,
 	}
 	if m.Type.FromMember() {
 		out.Echo, out.Session, out.Vote = m.Echo, m.Session, m.Vote
@@ -258,10 +263,11 @@ func onlyFieldsOf(m node.Message) node.Message {
 	}
 	switch m.Type {
 	case node.MsgKeepAlive:
-		out.Echo, out.NeedMajority = m.Echo, m.NeedMajority
+		out.Echo, out.NeedMajority, out.Quarantine = m.Echo, m.NeedMajority, m.Quarantine
 		return out
 	case node.MsgKeepAliveAck:
 		out.Other, out.NoAnswerAt, out.Sent, out.Wall, out.Owner = m.Other, m.NoAnswerAt, m.Sent, m.Wall, m.Owner
+		out.OK, out.Floor = m.OK, m.Floor
 		return out
 	case node.MsgReadFloors:
 		out.Round = m.Round
@@ -272,7 +278,7 @@ func onlyFieldsOf(m node.Message) node.Message {
 	case node.MsgGoodbye:
 		return out
 	case node.MsgInspect:
-		out.Lock, out.Round, out.After = m.Lock, m.Round, m.After
+		out.Lock, out.Round, out.After, out.Quarantine = m.Lock, m.Round, m.After, m.Quarantine
 		return out
 	case node.MsgInspection:
 		out.Round, out.Report = m.Round, m.Report
@@ -298,7 +304,7 @@ func onlyFieldsOf(m node.Message) node.Message {
 	case node.MsgCommitted:
 		out.Token, out.OK, out.Floor = m.Token, m.OK, m.Floor
 	case node.MsgNotReady:
-		out.Reason, out.Owner = m.Reason, m.Owner
+		out.Reason, out.Owner, out.Quarantine = m.Reason, m.Owner, m.Quarantine
 	case node.MsgForce:
 		out.Round, out.Number, out.Label, out.Owner = m.Round, m.Number, m.Label, m.Owner
 	case node.MsgForced:
