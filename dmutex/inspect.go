@@ -422,7 +422,7 @@ func (all *answers) reachable() (reachable, missing []string) {
 // know of a holder.
 func (all *answers) tooFew() error {
 	reachable, missing := all.reachable()
-	if len(reachable) >= all.status.Majority {
+	if len(reachable) >= all.status.Majority && (len(all.status.Lists) <= 1 || all.status.Enough) { // of each list that counts
 		return nil
 	}
 	err := &NoQuorumError{Lock: all.lock, Members: len(all.members)}
@@ -627,7 +627,7 @@ func holderOf(all *answers, w *candidate) *Holder {
 		h.Holds, h.KnownFrom = true, KnownFromHolder
 		h.Remaining, h.Token, h.Rule, lease = time.Duration(own.Remaining), own.Token, own.Rule.String(), own.Lease
 		h.Kept = time.Duration(own.Kept)
-		if !all.of(w.Node).report.Changing && len(all.status.Lists) <= 1 { // else the two number the members differently
+		if !all.of(w.Node).report.Changing && !all.of(all.self).report.Changing && len(all.status.Lists) <= 1 { // else the two number the members differently
 			h.Granted = nil
 			for i, member := range all.members {
 				if own.Granting[i/64]&(1<<(i%64)) != 0 {

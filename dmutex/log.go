@@ -224,6 +224,13 @@ func (l *logger) trouble(key string, lasting time.Duration, text, over string, f
 	l.queue(logLine{now, logrus.WarnLevel, text, fields})
 }
 
+// forget ends a trouble without a line.
+func (l *logger) forget(key string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.troubles, key)
+}
+
 // tellOver logs which troubles are over.
 func (l *logger) tellOver() {
 	l.mu.Lock()
@@ -244,12 +251,7 @@ func (l *logger) tellOver() {
 // lookAround notes what keeps this node from its members, and so its callers from locks.
 func (l *loop) lookAround(now node.Instant) {
 	status := l.core.Status(now)
-	l.absent = nil
-	for _, p := range status.Peers {
-		if !p.Up && !p.Starting && !p.Self && !p.Differs && !p.Client {
-			l.absent = append(l.absent, p.Name)
-		}
-	}
+	l.absent = change{status}.silent()
 	log := l.n.log
 	if log.to == nil {
 		return
@@ -259,9 +261,15 @@ func (l *loop) lookAround(now node.Instant) {
 		lasting = never // that line names them
 	}
 	l.lookForTokens(now, lasting)
-	l.lookAtLists(change{status}.status())
+	lists := change{status}.status()
+	l.lookAtLists(lists)
 	for i := range status.Peers {
-		log.member(&status.Peers[i], lasting)
+		p := &status.Peers[i]
+		if slices.ContainsFunc(lists.Lists, func(l List) bool { return l.InForce && slices.Contains(l.Members, p.Name) }) {
+			log.member(p, lasting)
+		} else {
+			log.forget("silent " + p.Name) // it may be switched off, and will not answer again
+		}
 	}
 	log.names(l.n.resolver.Lost)
 	by, at := l.core.Unreached(now)

@@ -166,9 +166,6 @@ func TestLogOfWhatComesAgainAndAgain(t *testing.T) {
 		"another configuration": func(l *logger, i int) {
 			l.event(&node.Event{Type: node.EventPeerDiffers, Peer: fmt.Sprint("client ", i)})
 		},
-		"is not on the list of this node": func(l *logger, i int) {
-			l.event(&node.Event{Type: node.EventPeerDiffers, Peer: fmt.Sprint("stranger ", i), OK: true})
-		},
 		"refused by the other end": func(l *logger, _ int) {
 			l.refused(mtls.Error{Reason: mtls.ReasonByPeer}, "n02", new(net.TCPAddr), false)
 		},

@@ -163,6 +163,7 @@ func (l *loop) memberMetrics(status *node.Status, stats *node.Stats) []metric {
 		{"dmutex_member_round_trip_seconds", "gauge", []string{"member"}, "Round trip to the member as measured last; 0 until it was.", roundTrip},
 		{"dmutex_member_votes", "gauge", []string{"vote"}, "Members by their latest vote.", each([]node.Vote{node.VoteNone, node.VoteTree, node.VoteMajority}, votes)},
 		{"dmutex_majority_members", "gauge", nil, "Members that make a majority.", one(status.Majority)},
+		{"dmutex_lists_in_force", "gauge", nil, "Lists of members in force, as this node sees it; more than 1 while the members change.", one(change{*status}.status().InForce)},
 		{"dmutex_quorum_up", "gauge", nil, "1 while the members that are up suffice for every lock.", yes(status.Enough)},
 		{"dmutex_quarantined", "gauge", nil, "1 while this member was started too recently to grant.", yes(status.Quarantined)},
 		{"dmutex_sessions", "gauge", nil, "Nodes that this member hears from.", one(status.Sessions)},

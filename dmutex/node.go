@@ -185,7 +185,7 @@ func connectionLimits(ttl time.Duration) transport.Limits {
 }
 
 func (n *Node) startGossip() error {
-	if !n.cfg.isListed() {
+	if !n.cfg.isListed() || n.cfg.TLS != nil && len(n.cfg.GossipKeys) == 0 { // a sole member needs no key, and must not gossip without
 		return nil
 	}
 	cfg := gossip.Config{
