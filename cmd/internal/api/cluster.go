@@ -28,8 +28,9 @@ type Snapshot struct {
 	Alone      bool      `json:"alone,omitempty"`  // the asked node is one for development, and its locks count on its machine only
 	Expires    time.Time `json:"expires,omitzero"` // the certificate of the asked node
 	Members    []Member  `json:"members"`
+	Lists      Lists     `json:"lists"`
 	Silent     []string  `json:"silent"`     // members that did not answer in time
-	Majority   int       `json:"majority"`   // so many members have to be up; 0 with tree-only, where it matters which
+	Majority   int       `json:"majority"`   // so many of the asked node's list have to be up; 0 with tree-only, where it matters which
 	Locks      []Lock    `json:"locks"`      // that somebody holds or waits for, by name
 	Truncated  bool      `json:"truncated"`  // there are more locks than are listed
 	Obtainable bool      `json:"obtainable"` // the members that count as up suffice for every lock
@@ -111,8 +112,25 @@ type Members struct {
 	Node    string   `json:"node"`    // that was asked
 	Health  string   `json:"health"`  // as in [Snapshot]
 	Summary string   `json:"summary"` // the same
-	Members []Member `json:"members"`
+	Members []Member `json:"members"` // of all lists
+	Lists   Lists    `json:"lists"`
 	Silent  []string `json:"silent"` // members that did not answer in time
+}
+
+// Lists says how far a change of the members has come, as the asked node sees it.
+type Lists struct {
+	InForce int    `json:"in_force"` // the change is over at 1
+	Summary string `json:"summary"`  // for people; empty when all is as usual
+	Advice  string `json:"advice"`   // for people: what is left to do; empty: nothing
+	Lists   []List `json:"lists"`    // that the asked node knows
+}
+
+// List is a list of members.
+type List struct {
+	Members []string `json:"members"`
+	Own     bool     `json:"own"`      // it is the asked node's peers
+	InForce bool     `json:"in_force"` // locks may still need a majority of it
+	Nodes   []string `json:"nodes"`    // the members that answer and have it as their peers
 }
 
 // Member is what a node knows of one member. What stands behind Vote comes from an
@@ -124,10 +142,10 @@ type Member struct {
 	Self     bool    `json:"self,omitempty"`
 	Starting bool    `json:"starting,omitempty"` // answers, but was started too recently to grant
 	Differs  bool    `json:"differs,omitempty"`  // runs with another configuration
+	Left     bool    `json:"left,omitempty"`     // runs with peers that leave it out, and grants nothing
 	RTTMS    float64 `json:"rtt_ms"`
 	Vote     string  `json:"vote,omitempty"`
 
-	OtherList  bool   `json:"other_list,omitempty"`   // it differs in its list of members, so that nobody gets a new lock
 	NoAnswerAt string `json:"no_answer_at,omitempty"` // where it asks the asked node in vain, though it answers itself
 
 	GossipDead bool   `json:"gossip_dead,omitempty"` // gossip calls it dead
@@ -157,6 +175,7 @@ type Tree struct {
 const (
 	StateUp       = "up"
 	StateDown     = "down"
+	StateLeft     = "left"     // answers, but is no longer a member
 	StateStarting = "starting" // answers, but was started too recently to grant
 )
 
@@ -164,7 +183,7 @@ const (
 type TreeMember struct {
 	Name   string `json:"name"`
 	Parent string `json:"parent,omitempty"` // absent at the root
-	State  string `json:"state"`            // up, down or starting
+	State  string `json:"state"`            // up, down, starting or left
 	OnPath bool   `json:"on_path"`          // it would be asked for the lock now
 }
 

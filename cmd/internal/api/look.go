@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
-	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -106,7 +105,7 @@ func (s *Server) oneLock(w http.ResponseWriter, r *http.Request) {
 // members answers GET /v1/members.
 func (s *Server) members(ctx context.Context, _ url.Values) (any, error) {
 	all, err := s.inspect(ctx)
-	return Members{Version: Version, Node: all.Node, Health: all.Health, Summary: all.Summary, Members: all.Members, Silent: all.Silent}, err
+	return Members{Version: Version, Node: all.Node, Health: all.Health, Summary: all.Summary, Members: all.Members, Lists: all.Lists, Silent: all.Silent}, err
 }
 
 // events answers GET /v1/events.
@@ -196,6 +195,8 @@ func treeOf(places []TreeMember, s *Snapshot) []TreeMember {
 // State says in one word whether the member can grant, for people.
 func (m *Member) State() string {
 	switch {
+	case m.Left:
+		return StateLeft
 	case m.Quarantined, m.Starting:
 		return StateStarting
 	case m.Up:
@@ -251,11 +252,8 @@ func (s *Server) post(w http.ResponseWriter, r *http.Request) {
 
 // WhyNot says in one sentence why nobody can lock it; empty when somebody can.
 func (l *Lock) WhyNot() string {
-	switch {
-	case l.Obtainable:
+	if l.Obtainable {
 		return ""
-	case len(l.Enough) > 0 && !slices.Contains(l.Missing, l.Enough[0]):
-		return fmt.Sprintf("cannot be locked: %s %s another list of peers", strings.Join(l.Enough, ", "), verb(len(l.Enough), "has", "have"))
 	}
 	text := fmt.Sprintf("cannot be locked: %s %s missing", strings.Join(l.Missing, ", "), verb(len(l.Missing), "is", "are"))
 	if n := len(l.Enough); 0 < n && n < len(l.Missing) {

@@ -18,7 +18,7 @@ type Node interface {
 	// Ready returns nil when the node can get locks, else why not. It does not
 	// block.
 	Ready() error
-	// Status fills in all but Version, Ready, Reason and Holds. It does not block.
+	// Status fills in all but Version, Ready, Reason, Settings and Holds. It does not block.
 	Status() Status
 	// Inspect asks all members, until ctx ends at the latest. It fills in all but
 	// Summary, Lock and Tree. The caller owns the result.
@@ -90,7 +90,7 @@ func (n libraryNode) Lock(ctx context.Context, name string, hello Hello, waiting
 func (n libraryNode) Status() Status {
 	status := Status{
 		Name: n.Name(), Address: n.Addr(), TTLMS: n.cfg.LeaseTTL.Milliseconds(),
-		Members: []Member{},
+		Members: []Member{}, Lists: listsOf(n.Lists()),
 	}
 	for _, m := range n.Members() {
 		status.Members = append(status.Members, memberOf(m))
@@ -106,9 +106,17 @@ func (n libraryNode) Status() Status {
 
 func memberOf(m dmutex.MemberStatus) Member {
 	return Member{
-		Name: m.Name, Up: m.Up, Self: m.Self, Starting: m.Starting, Differs: m.Differs,
+		Name: m.Name, Up: m.Up, Self: m.Self, Starting: m.Starting, Differs: m.Differs, Left: m.Left,
 		RTTMS: float64(m.RTT) / float64(time.Millisecond), Vote: m.Vote, NoAnswerAt: m.NoAnswerAt,
 	}
+}
+
+func listsOf(s dmutex.ListsStatus) Lists {
+	lists := Lists{InForce: s.InForce, Summary: s.Summary, Advice: s.Advice, Lists: []List{}}
+	for _, l := range s.Lists {
+		lists.Lists = append(lists.Lists, List{Members: l.Members, Own: l.Own, InForce: l.InForce, Nodes: append([]string{}, l.Nodes...)})
+	}
+	return lists
 }
 
 // Inspect implements Node.
@@ -118,7 +126,7 @@ func (n libraryNode) Inspect(ctx context.Context) (Snapshot, error) {
 		return Snapshot{}, err
 	}
 	s := Snapshot{
-		Version: Version, Node: info.Node, Members: []Member{}, Silent: []string{}, Locks: []Lock{},
+		Version: Version, Node: info.Node, Members: []Member{}, Silent: []string{}, Locks: []Lock{}, Lists: listsOf(info.Lists),
 		Truncated: info.Truncated, Obtainable: info.Obtainable, Majority: info.Majority, Alone: n.cfg.Standalone,
 	}
 	if n.cfg.TLS != nil {

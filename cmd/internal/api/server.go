@@ -13,6 +13,7 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/sirupsen/logrus"
@@ -56,6 +57,8 @@ type Server struct {
 	watch   *watch
 	pulse   pulse // of the node
 
+	settings atomic.Pointer[Settings]
+
 	mu    sync.Mutex // none enters once closing is closed
 	holds int
 	left  sync.WaitGroup // those holds
@@ -81,6 +84,9 @@ func NewServer(cfg ServerConfig) *Server {
 
 // SetToken changes the token that requests must carry. Holds that are there go on.
 func (s *Server) SetToken(token string) { s.door.setToken(token) }
+
+// SetSettings changes the settings that GET /v1/status shows. The server keeps them.
+func (s *Server) SetSettings(settings *Settings) { s.settings.Store(settings) }
 
 // Handler returns the handler of all requests.
 func (s *Server) Handler() http.Handler {
@@ -279,7 +285,7 @@ func firstLineError(err error) *Error {
 
 func (s *Server) status(w http.ResponseWriter, _ *http.Request) {
 	status := s.cfg.Node.Status()
-	status.Version = Version
+	status.Version, status.Settings = Version, s.settings.Load()
 	if err := s.cfg.Node.Ready(); err != nil {
 		status.Reason = err.Error()
 	} else {
@@ -307,22 +313,32 @@ func (s *Server) health(w http.ResponseWriter, _ *http.Request) {
 	answer(w, http.StatusOK, map[string]string{"status": "ok"})
 }
 
-// ready answers 503 while the node cannot get locks, with the reason, which names
-// members, for those who have the token.
+// ready answers 503 while the node cannot get locks. The reason, and how far a change of the
+// members has come, name members, and so are for those who have the token.
 func (s *Server) ready(w http.ResponseWriter, r *http.Request) {
 	err := s.cfg.Node.Ready()
 	if s.isClosing() {
 		err = errClosing()
 	}
+	code, said := http.StatusOK, readiness{Status: "ready"}
 	if err != nil {
-		said := map[string]string{"status": "not ready"}
-		if s.door.opens(r) {
-			said["reason"] = err.Error()
-		}
-		answer(w, http.StatusServiceUnavailable, said)
+		code, said = http.StatusServiceUnavailable, readiness{Status: "not ready", Reason: err.Error()}
+	}
+	if !s.door.opens(r) {
+		answer(w, code, readiness{Status: said.Status})
 		return
 	}
-	answer(w, http.StatusOK, map[string]string{"status": "ready"})
+	lists := s.cfg.Node.Status().Lists
+	said.Lists, said.Advice = lists.Summary, lists.Advice
+	answer(w, code, said)
+}
+
+// readiness is the answer of GET /readyz.
+type readiness struct {
+	Status string `json:"status"`
+	Reason string `json:"reason,omitempty"`
+	Lists  string `json:"lists,omitempty"`
+	Advice string `json:"advice,omitempty"`
 }
 
 // writeError answers a request that gets nothing else.

@@ -13,7 +13,7 @@ type tally struct {
 	down     []string // silent
 	young    []string // may not grant yet
 	settings []string // refused, because their settings differ
-	lists    []string // have another list of members, which stops all new locks
+	left     []string // run, but are no longer members
 	deaf     []string // besides: get no answer from the asked node
 }
 
@@ -28,8 +28,8 @@ func tallyOf(members []Member) tally {
 			t.deaf = append(t.deaf, m.Name)
 		}
 		switch {
-		case m.OtherList:
-			t.lists = append(t.lists, m.Name)
+		case m.Left:
+			t.left = append(t.left, m.Name)
 		case m.Differs:
 			t.settings = append(t.settings, m.Name)
 		case m.State() == StateStarting:
@@ -84,7 +84,7 @@ func (s *Snapshot) summarize() {
 		{t.down, "is down", "are down"},
 		{t.young, "has just started", "have just started"},
 		{t.settings, "has other settings than this agent", "have other settings than this agent"},
-		{t.lists, "has another list of peers than this agent", "have another list of peers than this agent"},
+		{t.left, "has left", "have left"},
 	} {
 		if len(missing.names) > 0 {
 			say("%s %s", list(missing.names, "and"), verb(len(missing.names), missing.one, missing.many))
@@ -126,8 +126,6 @@ func (s *Snapshot) outlook(t *tally) (health, text string) {
 		spare-- // for those, the asked node is down
 	}
 	switch {
-	case len(t.lists) > 0:
-		return HealthCritical, "no lock can be taken until all have the same list"
 	case s.Majority == 0 && !s.Obtainable: // it matters which members fail, and not how many
 		return HealthCritical, "not every lock can be taken"
 	case s.Majority == 0:

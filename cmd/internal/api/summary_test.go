@@ -7,7 +7,7 @@ import (
 )
 
 // clusterOf reads members like "a+ b- c~": + up, - down, ~ just started, s with other
-// settings, l with another list of members, ! up, and unable to reach the first, which is the
+// settings, l left the members, ! up, and unable to reach the first, which is the
 // one that is asked. A "client:" before them is none of them.
 func clusterOf(text string) *Snapshot {
 	text, client := strings.CutPrefix(text, "client: ")
@@ -23,7 +23,7 @@ func clusterOf(text string) *Snapshot {
 		case 's':
 			m.Differs = true
 		case 'l':
-			m.Differs, m.OtherList = true, true
+			m.Left = true
 		case '!':
 			m.Up, m.NoAnswerAt = true, "10.0.0.1:7946"
 		}
@@ -33,7 +33,7 @@ func clusterOf(text string) *Snapshot {
 		s.Members = append(s.Members, m)
 	}
 	s.Majority = len(s.Members)/2 + 1
-	s.Obtainable = up >= s.Majority && !strings.Contains(text, "l") || strings.Count(text, "~") == len(s.Members) // nobody has heard yet
+	s.Obtainable = up >= s.Majority || strings.Count(text, "~") == len(s.Members) // nobody has heard yet
 	return s
 }
 
@@ -81,7 +81,6 @@ func TestSummary(t *testing.T) {
 
 			"a+ bs cs": "3 members, 1 up; b and c have other settings than this agent; no lock can be taken here until all have the same settings",
 			"a+ bs c-": "3 members, 1 up; b has other settings than this agent; no lock can be taken here until c is up",
-			"a+ b+ cl": "3 members, 2 up; c has another list of peers than this agent; no lock can be taken until all have the same list",
 		},
 	} {
 		for members, want := range sentences {

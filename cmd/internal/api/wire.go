@@ -135,7 +135,6 @@ type Facts struct {
 	SinceMS  int64    `json:"since_ms,omitempty"` // for how long it has had it; losing and lost: since when it is not renewed
 	Missing  []string `json:"missing,omitempty"`  // members that do not answer
 	Starting []string `json:"starting,omitempty"` // members that were started too recently to grant
-	Lists    []string `json:"lists,omitempty"`    // members with another list of members, because of which nobody gets a new lock
 }
 
 // State is one line of a response.
@@ -220,13 +219,22 @@ func notALock() *Error {
 
 // Status is the answer of GET /v1/status: what the node knows without asking others.
 type Status struct {
-	Version int               `json:"version"`
-	Name    string            `json:"name"`
-	Address string            `json:"address,omitempty"`
-	Ready   bool              `json:"ready"`
-	Reason  string            `json:"reason,omitempty"` // why it is not ready
-	TTLMS   int64             `json:"ttl_ms"`
-	Members []Member          `json:"members"`
-	Stats   map[string]uint64 `json:"stats"`
-	Holds   int               `json:"holds"` // holds and waits of this interface
+	Version  int               `json:"version"`
+	Name     string            `json:"name"`
+	Address  string            `json:"address,omitempty"`
+	Ready    bool              `json:"ready"`
+	Reason   string            `json:"reason,omitempty"` // why it is not ready
+	TTLMS    int64             `json:"ttl_ms"`
+	Members  []Member          `json:"members"`
+	Lists    Lists             `json:"lists"`
+	Settings *Settings         `json:"settings,omitempty"`
+	Stats    map[string]uint64 `json:"stats"`
+	Holds    int               `json:"holds"` // holds and waits of this interface
+}
+
+// Settings are those of a running agent that "dmutex agent --check" compares with new ones.
+type Settings struct {
+	Peers         map[string]string `json:"peers"` // addresses by name, as of the last reload
+	State         string            `json:"state,omitempty"`
+	MaxClockDrift float64           `json:"max_clock_drift"`
 }

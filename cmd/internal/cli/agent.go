@@ -46,8 +46,11 @@ and be the same on all hosts: "dmutex keygen" makes a folder of keys for each no
 the certificate in it says which node it is. Without keys an agent listens on loopback
 addresses only, unless it is told --insecure. It reads keys and the token again at
 SIGHUP, and certificates within a minute after they have changed; keys that cannot be
-used change nothing but the log. SIGHUP also takes a new log-level from the file of
---config; the log names what else has changed there and needs a restart.
+used change nothing but the log. SIGHUP also takes new peers and a new log-level from
+the file of --config; the log names what else has changed there and needs a restart.
+
+To change the members, start the new ones with the new peers, then give those that stay
+the same peers and SIGHUP. Locks stay held. "dmutex members" says what is left to do.
 
 --check prints each setting with its value and where it is from (default, profile,
 certificate, FILE:LINE, variable, flag), contents of secret files left out, and ends:
@@ -107,7 +110,7 @@ func (o *agentOptions) run(cmd *cobra.Command, streams Streams) error {
 	}
 	read := func() (*agentConfig, error) { return readSettings(cmd.Flags(), os.Getenv, o.file, o.dev) }
 	c, err := read()
-	err = errors.Join(err, c.complete(o.dev))
+	err = errors.Join(err, c.complete(cmd.Context(), o.dev))
 	if o.check {
 		return c.check(cmd.Context(), streams, o.asJSON, err)
 	}
@@ -128,7 +131,7 @@ func noMorePeers(cmd *cobra.Command, args []string) error {
 
 // complete fills in what follows from the rest, and checks all. It reports all
 // faults at once, each with where the settings that it is about were found.
-func (c *agentConfig) complete(dev bool) error {
+func (c *agentConfig) complete(ctx context.Context, dev bool) error {
 	if dev {
 		c.node.Name = devName
 		c.node.Peers = []dmutex.Peer{{Name: devName}}
@@ -152,7 +155,7 @@ func (c *agentConfig) complete(dev bool) error {
 	if c.node.Name != "" && len(c.node.Peers) > 0 { // else the reason is said
 		fault(inFlags(c.node.Validate()), "name", "peers", "client", "cluster")
 	}
-	fault(c.checkExposed(), "listen", "peers")
+	fault(c.checkExposed(ctx), "listen", "peers")
 	return errors.Join(append(errs, c.completeAccess())...)
 }
 
@@ -245,9 +248,8 @@ func runAgent(ctx context.Context, c *agentConfig, stderr io.Writer) error {
 		Clock: dmutex.BootNow, BootID: runner.BootID(), Processes: runner.Processes{}, Log: log.WithField(logfield.Node, c.node.Name),
 		Token: c.token, AnyHost: !loopback, Metrics: metricsHandler(node), Events: events.list,
 	})
-	if c.node.Standalone {
-		log.WithField(logfield.Node, node.Name()).Warn("this agent runs alone (--dev): its locks count on this machine only")
-	}
+	server.SetSettings(c.shown())
+	c.warnOfRole(log.WithField(logfield.Node, node.Name()))
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
 	defer signal.Stop(signals)
@@ -273,6 +275,17 @@ func runAgent(ctx context.Context, c *agentConfig, stderr io.Writer) error {
 	}
 	manager.stopping()
 	return closeAgent(context.WithoutCancel(ctx), node, server, c.node.LeaseTTL, signals, failure)
+}
+
+// warnOfRole says when an agent is neither a member of a cluster nor a client.
+func (c *agentConfig) warnOfRole(log logrus.FieldLogger) {
+	switch {
+	case c.node.Standalone:
+		log.Warn("this agent runs alone (--dev): its locks count on this machine only")
+	case c.hasLeft():
+		log.Warn("this agent is no longer on its list of peers: it grants nothing, and tells others where the members are; " +
+			`stop it once "dmutex members" shows that the change is over`)
+	}
 }
 
 // startError gives what kept a node from starting its exit status.

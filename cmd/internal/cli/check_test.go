@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/dmutex"
 )
 
 // checkAgent runs agent --check with a file of settings, and returns what it printed.
@@ -210,7 +212,7 @@ func TestHangUpTakesTheLogLevel(t *testing.T) {
 	c.reread, c.node.Name = read, "a"
 	var out bytes.Buffer
 	log := newLogger(c, &out)
-	k := &keyKeeper{log: log, settings: c.takeChanges(log)}
+	k := &keyKeeper{log: log, settings: c.takeChanges(log, func([]dmutex.Peer) {})}
 	for _, step := range []struct {
 		file  string
 		level logrus.Level

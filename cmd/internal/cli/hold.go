@@ -130,7 +130,7 @@ func (h *holder) sayWaiting(lock, why string) {
 // hinders reports whether something is wrong that keeps a lock from those who wait for it: more
 // than that somebody has it, or that members have just started and will soon grant.
 func hinders(f api.Facts) bool {
-	return len(f.Lists) > 0 || f.Holder == "" && len(f.Missing) > 0 && len(f.Starting) == 0
+	return f.Holder == "" && len(f.Missing) > 0 && len(f.Starting) == 0
 }
 
 func waitingText(f api.Facts) string {

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -99,7 +100,7 @@ func anyOf(peers []dmutex.Peer) string {
 
 // checkExposed refuses a node without keys on a network that is not said to be
 // trusted: whoever reaches a member can take every lock.
-func (c *agentConfig) checkExposed() error {
+func (c *agentConfig) checkExposed(ctx context.Context) error {
 	if c.keys.dir != "" || c.keys.insecure || c.node.Standalone || c.faulty["listen"] || c.faulty["peers"] {
 		return nil // what is wrong with keys and addresses is said elsewhere
 	}
@@ -111,6 +112,9 @@ func (c *agentConfig) checkExposed() error {
 		}
 	}
 	listen := cmp.Or(c.node.Listen, c.ownAddress())
+	if c.hasLeft() { // its list file says where it listens
+		listen, _ = c.node.ListenAddr(ctx)
+	}
 	if listen != "" && !c.node.Client && !dmutex.IsLoopback(listen) { // without an address another check says what is missing
 		return fmt.Errorf("this node would listen on %s without keys, and whoever reaches that can take every lock: %s", listen, remedy)
 	}

@@ -107,7 +107,7 @@ func TestWrongKeysSayWhatToDo(t *testing.T) {
 			peers := "--peers=a=10.0.0.1:1,b=10.0.0.2:1"
 			c, err := settingsFrom(t, append([]string{peers, "--keys", test.keys}, test.flags...), nil, "", false)
 			if err == nil {
-				err = c.complete(false)
+				err = c.complete(t.Context(), false)
 			}
 			if len(test.want) == 0 {
 				if err != nil || c.node.Name != test.as || c.node.TLS == nil {
@@ -164,7 +164,7 @@ func TestNoKeysNoNetwork(t *testing.T) {
 	for _, test := range tests {
 		c, err := settingsFrom(t, test.flags, nil, "", false)
 		if err == nil {
-			err = c.complete(false)
+			err = c.complete(t.Context(), false)
 		}
 		switch {
 		case test.want == "" && err != nil:

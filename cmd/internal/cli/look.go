@@ -134,14 +134,17 @@ A holder in brackets may not have the lock: the members only say that it is firs
 func newMembersCommand(streams Streams) *cobra.Command {
 	l := &looker{look: func(ctx context.Context, client *api.Client, _ string) (any, string, error) {
 		answer, err := client.Members(ctx)
-		return answer, plainText(answer.Summary) + "\n\n" + membersText(answer.Members), err
+		return answer, summaryText(answer.Summary, &answer.Lists) + membersText(answer.Members), err
 	}}
 	return l.command(&cobra.Command{
 		Use:   "members",
 		Short: "Show which members are up",
 		Long: `members says whether all is well, and shows the members as one agent sees them, with what
 they say of themselves. A member that is starting takes part in locks in a moment. VOTE is
-how it votes for locks: by the tree, or by the majority of members.`,
+how it votes for locks: by the tree, or by the majority of members.
+
+While the members change, it shows those of all lists, and says who still has the old list
+and what is left to do.`,
 		Example: `  dmutex members
   dmutex members --api 127.0.0.1:7981 --watch`,
 	}, 0, streams)
@@ -176,7 +179,7 @@ func newStatusCommand(streams Streams) *cobra.Command {
 			return nil, "", err
 		}
 		s, err := client.Snapshot(ctx, "", shownLocks)
-		text := plainText(s.Summary) + "\n\n" + locksText(s.Locks, s.Truncated, s.Silent) + "\n" + membersText(s.Members) + "\n" +
+		text := summaryText(s.Summary, &s.Lists) + locksText(s.Locks, s.Truncated, s.Silent) + "\n" + membersText(s.Members) + "\n" +
 			treeText(s.Tree) + "\n" + nodeText(&status)
 		return statusAnswer{Version: api.Version, Status: status, Snapshot: s}, text, err
 	}}

@@ -133,6 +133,18 @@ func lockText(l *api.Lock) string {
 	return b.String()
 }
 
+// summaryText says whether all is well, how far a change of the members has come, and what to do.
+func summaryText(summary string, lists *api.Lists) string {
+	text := plainText(summary) + "\n"
+	if lists.Summary != "" {
+		text += plainText(lists.Summary) + "\n"
+	}
+	if lists.Advice != "" {
+		text += "To do: " + plainText(lists.Advice) + "\n"
+	}
+	return text + "\n"
+}
+
 func membersText(members []api.Member) string {
 	rows := [][]string{{"MEMBER", "STATE", "VOTE", "SESSION", "ROUND TRIP", "GOSSIP", "STARTED", "VERSION"}}
 	for i := range members {
@@ -141,9 +153,7 @@ func membersText(members []api.Member) string {
 		if m.QuarantineLeftMS > 0 {
 			state += ", ready in " + spell(m.QuarantineLeftMS)
 		}
-		if m.OtherList {
-			state = "[x] another list of peers"
-		} else if m.Differs {
+		if m.Differs {
 			state = "[x] other settings"
 		}
 		if m.NoAnswerAt != "" {
@@ -151,6 +161,8 @@ func membersText(members []api.Member) string {
 		}
 		gossip := "agrees"
 		switch {
+		case m.Left: // it does not gossip
+			gossip = "-"
 		case m.GossipDead && m.Up:
 			gossip = "says dead: UDP blocked?"
 		case m.GossipDead:
@@ -173,7 +185,7 @@ func membersText(members []api.Member) string {
 
 // stateSign is a state as sign and word, for those who see no colours.
 func stateSign(state string) string {
-	signs := map[string]string{api.StateUp: "[+]", api.StateDown: "[x]", api.StateStarting: "[~]"}
+	signs := map[string]string{api.StateUp: "[+]", api.StateDown: "[x]", api.StateStarting: "[~]", api.StateLeft: "[-]"}
 	return signs[state] + " " + state
 }
 

@@ -57,7 +57,7 @@ type keyKeeper struct {
 func keepKeys(ctx context.Context, c *agentConfig, node *dmutex.Node, server *api.Server, log *logrus.Logger) (stop func()) {
 	keeper := &keyKeeper{log: log.WithField(logfield.Node, node.Name()), token: c.tokenFile, setToken: server.SetToken, setGossip: node.SetGossipKeys}
 	if c.file != "" {
-		keeper.settings = c.takeChanges(log)
+		keeper.settings = c.takeChanges(log, c.takePeers(ctx, node, server, keeper.log))
 	}
 	if c.node.TLS != nil {
 		keeper.tls, keeper.tlsFiles, keeper.seen = c.node.TLS, mtls.Files(c.keys.dir), c.keys.loaded
@@ -125,9 +125,9 @@ func (k *keyKeeper) reloadAll() {
 	}
 }
 
-// takeChanges returns what SIGHUP does with the file of settings: the log level is
+// takeChanges returns what SIGHUP does with the file of settings: the log level and the peers are
 // taken, and all else that has changed is named.
-func (c *agentConfig) takeChanges(log *logrus.Logger) func() {
+func (c *agentConfig) takeChanges(log *logrus.Logger, takePeers func([]dmutex.Peer)) func() {
 	return func() {
 		entry := log.WithField(logfield.Node, c.node.Name)
 		var next *agentConfig
@@ -141,7 +141,7 @@ func (c *agentConfig) takeChanges(log *logrus.Logger) func() {
 		}
 		var restart []string
 		for _, s := range agentSettings() {
-			if s.name != logLevelSetting && next.asked[s.name] != c.asked[s.name] {
+			if s.name != logLevelSetting && s.name != "peers" && next.asked[s.name] != c.asked[s.name] {
 				restart = append(restart, s.name)
 			}
 		}
@@ -151,6 +151,7 @@ func (c *agentConfig) takeChanges(log *logrus.Logger) func() {
 			entry.WithField(logfield.Level, next.logLevel.String()).Info("took the new log level")
 			log.SetLevel(next.logLevel)
 		}
+		takePeers(next.node.Peers)
 		if len(restart) > 0 {
 			entry.WithField(logfield.Settings, strings.Join(restart, ", ")).
 				Warnf("needs a restart: %s changed in the file, and this agent keeps what it had", strings.Join(restart, ", "))

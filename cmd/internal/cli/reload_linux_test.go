@@ -19,6 +19,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
+	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
@@ -303,7 +304,7 @@ func TestHangUpDoesNotWaitForPipes(t *testing.T) {
 		return readSettings(flagsOfAgent(t), func(string) string { return "" }, file, false)
 	}
 	log := newLogger(c, &out)
-	k := &keyKeeper{log: log, settings: c.takeChanges(log), tls: &fakeCertificates{}, tlsFiles: []string{file}, gossip: file, token: file}
+	k := &keyKeeper{log: log, settings: c.takeChanges(log, func([]dmutex.Peer) {}), tls: &fakeCertificates{}, tlsFiles: []string{file}, gossip: file, token: file}
 	done := make(chan struct{})
 	go func() { defer close(done); k.reloadAll() }()
 	select {

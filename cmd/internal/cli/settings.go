@@ -25,6 +25,9 @@ const envPrefix = "DMUTEX_"
 // logLevelSetting can change while an agent runs.
 const logLevelSetting = "log-level"
 
+// stateVariable is where systemd names the folders of StateDirectory=, with colons between them.
+const stateVariable = "STATE_DIRECTORY"
+
 // agentConfig is what the settings of an agent come to.
 type agentConfig struct {
 	node      dmutex.Config
@@ -93,6 +96,8 @@ func agentSettings() []setting {
 		textSetting("keys", "folder with this node's keys, as dmutex keygen makes it", false, func(c *agentConfig) *string { return &c.keys.dir }),
 		switchSetting("insecure", "without keys, on a network that you trust: let everybody there take locks",
 			func(c *agentConfig) *bool { return &c.keys.insecure }),
+		textSetting("state", "folder in which a member remembers its peers and T, so that they can be changed safely; default: systemd's $"+stateVariable, false,
+			func(c *agentConfig) *string { return &c.node.StateDir }),
 		textSetting("api", "address of the HTTP API (host:port), a loopback one unless there is a token; default "+defaultAPI, true,
 			func(c *agentConfig) *string { return &c.api }),
 		textSetting(tokenFileSetting, "file with the token that requests to the API must carry", true,
@@ -342,6 +347,9 @@ func lookUp(s setting, flags *pflag.FlagSet, getenv func(string) string, fromFil
 		return given{values: []string{text}, source: env}, true, nil
 	}
 	value, ok := fromFile[s.name]
+	if dir, _, _ := strings.Cut(getenv(stateVariable), ":"); !ok && s.name == "state" && dir != "" {
+		return given{values: []string{dir}, source: stateVariable}, true, nil
+	}
 	return value, ok, nil
 }
 

@@ -212,7 +212,7 @@ func TestDevIgnoresTheEnvironmentOfACluster(t *testing.T) {
 	env := map[string]string{"DMUTEX_PEERS": "a=h:1,b=h:2", "DMUTEX_NAME": "a", "DMUTEX_CLIENT": "true", "DMUTEX_API": "127.0.0.1:9"}
 	c, err := settingsFrom(t, []string{"--ttl", "500ms"}, env, "", true)
 	if err == nil {
-		err = c.complete(true)
+		err = c.complete(t.Context(), true)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -244,7 +244,7 @@ func TestNameFollowsFromTheAddress(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		err = c.complete(false)
+		err = c.complete(t.Context(), false)
 		switch {
 		case test.err == "" && (err != nil || c.node.Name != test.name):
 			t.Errorf("%q: name %q, %v; want %q", test.flags, c.node.Name, err, test.name)

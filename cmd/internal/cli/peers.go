@@ -1,0 +1,61 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"maps"
+
+	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/cmd/internal/api"
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/logfield"
+)
+
+// hasLeft reports whether this node's peers leave it out, though it is not a client. Only a former
+// member may start that way.
+func (c *agentConfig) hasLeft() bool {
+	return !c.node.Client && !c.node.Standalone && c.node.Name != "" && len(c.node.Peers) > 0 && c.ownAddress() == ""
+}
+
+// shown returns the settings that the API shows.
+func (c *agentConfig) shown() *api.Settings {
+	peers := make(map[string]string, len(c.node.Peers))
+	for _, p := range c.node.Peers {
+		peers[p.Name] = p.Addr
+	}
+	return &api.Settings{Peers: peers, State: c.node.StateDir, MaxClockDrift: c.node.MaxClockDrift}
+}
+
+// takePeers returns what SIGHUP does with the peers that it has read. They are checked against
+// the settings that the agent runs with, whatever else has changed in the file.
+func (c *agentConfig) takePeers(ctx context.Context, node *dmutex.Node, server *api.Server, log logrus.FieldLogger) func([]dmutex.Peer) {
+	current := *c // a copy, since other goroutines read c
+	return func(peers []dmutex.Peer) {
+		next := current
+		next.node.Peers = peers
+		if maps.Equal(next.shown().Peers, current.shown().Peers) {
+			return
+		}
+		warnings, err := next.node.CheckHosts(ctx)
+		if err = errors.Join(err, next.checkExposed(ctx)); err == nil {
+			err = node.SetPeers(peers)
+		}
+		if err != nil {
+			log.WithError(inFlags(err)).Error("cannot use the new peers; went on with the old")
+			return
+		}
+		current = next
+		server.SetSettings(next.shown())
+		log.WithField(logfield.Members, len(peers)).Info("took the new peers")
+		listens, _ := c.node.ListenAddr(ctx)
+		if addr, warning := next.node.ListenAddr(ctx); addr != listens {
+			warnings = append(warnings, "needs a restart: this agent still listens on "+listens+", not on "+addr)
+		} else if warning != "" {
+			warnings = append(warnings, warning)
+		}
+		for _, warning := range warnings {
+			log.Warn(warning)
+		}
+	}
+}
