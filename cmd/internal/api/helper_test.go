@@ -227,6 +227,7 @@ type fakeCall struct {
 
 type fakeNode struct {
 	calls    chan *fakeCall
+	lists    Lists
 	notReady error
 	late     Lease // comes when a context ends
 	forceErr error
@@ -292,7 +293,9 @@ func (n *fakeNode) show(change func(s *Snapshot)) {
 func (n *fakeNode) Ready() error { return n.notReady }
 
 func (n *fakeNode) Status() Status {
-	return Status{Name: "a", TTLMS: testTTL.Milliseconds(), Members: []Member{{Name: "a", Up: true}}, Stats: map[string]uint64{"acquired": 7}}
+	return Status{
+		Name: "a", Lists: n.lists, TTLMS: testTTL.Milliseconds(), Members: []Member{{Name: "a", Up: true}}, Stats: map[string]uint64{"acquired": 7},
+	}
 }
 
 // world is a server and a client in one bubble.

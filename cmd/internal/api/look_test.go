@@ -196,7 +196,6 @@ func TestWhyNot(t *testing.T) {
 		"cannot be locked: b, c, d are missing; it is enough if b and c come back": {Missing: []string{"b", "c", "d"}, Enough: []string{"b", "c"}},
 		"cannot be locked: b, c are missing":                                       {Missing: []string{"b", "c"}, Enough: []string{"b", "c"}},
 		"cannot be locked: b is missing":                                           {Missing: []string{"b"}},
-		"cannot be locked: c has another list of peers":                            {Missing: []string{"b"}, Enough: []string{"c"}},
 	} {
 		if got := l.WhyNot(); got != want {
 			t.Errorf("%q, want %q", got, want)

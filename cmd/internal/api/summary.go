@@ -2,6 +2,7 @@ package api
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 )
@@ -43,6 +44,28 @@ func tallyOf(members []Member) tally {
 	return t
 }
 
+// on returns the members that are on one of some lists.
+func (s *Snapshot) on(lists ...List) []Member {
+	return slices.DeleteFunc(slices.Clone(s.Members), func(m Member) bool {
+		return !slices.ContainsFunc(lists, func(l List) bool { return slices.Contains(l.Members, m.Name) })
+	})
+}
+
+// counted returns the members of the lists in force, and the lists of which a lock may need a
+// majority: those in force, and any other that one of these members still has.
+func (s *Snapshot) counted() ([]Member, []List) {
+	members := s.on(slices.DeleteFunc(slices.Clone(s.Lists.Lists), func(l List) bool { return !l.InForce })...)
+	if len(members) == 0 {
+		return s.Members, nil
+	}
+	return members, slices.DeleteFunc(slices.Clone(s.Lists.Lists), func(l List) bool {
+		return !l.InForce && !slices.ContainsFunc(members, func(m Member) bool { return slices.Contains(l.Nodes, m.Name) })
+	})
+}
+
+// spare is how many more members are up than a majority needs.
+func (t *tally) spare() int { return t.up - (t.all/2 + 1) }
+
 // summarize answers "is all well?": in one word, and in one sentence that says first what is wrong
 // with the asked node itself, then who is missing, last what follows from it.
 func (s *Snapshot) summarize() {
@@ -50,7 +73,8 @@ func (s *Snapshot) summarize() {
 		s.Health, s.Summary = HealthPassing, "This agent runs alone (--dev): its locks count on this machine only"
 		return
 	}
-	t := tallyOf(s.Members)
+	members, lists := s.counted()
+	t := tallyOf(members)
 	var parts []string
 	say := func(format string, args ...any) { parts = append(parts, fmt.Sprintf(format, args...)) }
 	expiry := s.expiry()
@@ -73,7 +97,7 @@ func (s *Snapshot) summarize() {
 	default:
 		say("%d members, %d up", t.all, t.up)
 	}
-	health, outlook := s.outlook(&t)
+	health, outlook := s.outlook(&t, lists)
 	if alone || len(t.young) == t.all { // which is said
 		t.down, t.young = nil, nil
 	}
@@ -93,7 +117,7 @@ func (s *Snapshot) summarize() {
 	if outlook != "" {
 		say("%s", outlook)
 	}
-	if expiry != "" && health == HealthPassing {
+	if (expiry != "" || s.Lists.Summary != "") && health == HealthPassing {
 		health = HealthWarning
 	}
 	text := strings.Join(parts, "; ")
@@ -116,12 +140,15 @@ func (s *Snapshot) expiry() string {
 }
 
 // outlook says what follows for locks. When it names who is down, it takes them out of the tally.
-func (s *Snapshot) outlook(t *tally) (health, text string) {
+func (s *Snapshot) outlook(t *tally, lists []List) (health, text string) {
 	health, more := HealthWarning, " more"
 	if t.up == t.all && len(t.deaf) == 0 {
 		health, more = HealthPassing, ""
 	}
-	spare := t.up - s.Majority
+	spare, soon := t.spare(), true
+	if len(lists) > 1 {
+		spare, soon = s.weakest(lists)
+	}
 	if len(t.deaf) > 0 {
 		spare-- // for those, the asked node is down
 	}
@@ -130,8 +157,14 @@ func (s *Snapshot) outlook(t *tally) (health, text string) {
 		return HealthCritical, "not every lock can be taken"
 	case s.Majority == 0:
 		return health, ""
-	case !s.Obtainable || t.up < s.Majority:
-		return s.until(t)
+	case len(lists) > 1 && !s.Obtainable && soon:
+		return HealthWarning, inAMoment
+	case len(lists) > 1 && !s.Obtainable:
+		return HealthCritical, noLock + "a majority of each list is up"
+	case len(lists) > 1 && spare <= 0: // it depends on which one
+		return health, fmt.Sprintf("if one%s fails, locks may stop", more)
+	case len(lists) <= 1 && (!s.Obtainable || t.spare() < 0):
+		return t.until()
 	case t.all == 1:
 		return health, ""
 	case spare <= 0:
@@ -142,13 +175,28 @@ func (s *Snapshot) outlook(t *tally) (health, text string) {
 	return health, fmt.Sprintf("locks keep working even if %d%s fail", spare, more)
 }
 
+// weakest returns how many members each of the lists can spare, and whether each has a majority once
+// those that have just started grant.
+func (s *Snapshot) weakest(lists []List) (spare int, soon bool) {
+	spare, soon = len(s.Members), true
+	for _, l := range lists {
+		t := tallyOf(s.on(l))
+		spare, soon = min(spare, t.spare()), soon && t.spare()+len(t.young) >= 0
+	}
+	return spare, soon
+}
+
+const (
+	noLock    = "no lock can be taken here until "
+	inAMoment = "locks can be taken in a moment"
+)
+
 // until says what has to happen before there are locks again.
-func (s *Snapshot) until(t *tally) (health, text string) {
-	const noLock = "no lock can be taken here until "
-	down, missing := t.down, s.Majority-t.up-len(t.young)
+func (t *tally) until() (health, text string) {
+	down, missing := t.down, -t.spare()-len(t.young)
 	switch {
 	case missing <= 0:
-		return HealthWarning, "locks can be taken in a moment"
+		return HealthWarning, inAMoment
 	case missing > len(down):
 		return HealthCritical, noLock + "all have the same settings"
 	case len(down) > mostNamed:

@@ -128,3 +128,28 @@ func TestSummaryTreeOnly(t *testing.T) {
 		s.Obtainable = false
 	}
 }
+
+// While the members change, what can fail is counted list by list.
+func TestSummaryOfSeveralLists(t *testing.T) {
+	inForce := func(names string) List { return List{Members: strings.Split(names, ""), InForce: true} }
+	over := func(names, node string) List { return List{Members: strings.Split(names, ""), Nodes: []string{node}} }
+	for _, c := range []struct {
+		members    string
+		old, next  List
+		obtainable bool
+		want       string
+	}{
+		{"a+ b+ c+ d+ e+", inForce("abc"), inForce("abcde"), true, "warning: All 5 members are up; locks keep working even if one fails"},
+		{"a+ b+ c+ d+ e+", over("abc", "c"), inForce("abcde"), true, "warning: All 5 members are up; locks keep working even if one fails"},
+		{"a+ b+ c+ d+ e-", over("abcde", "d"), inForce("abc"), true, "warning: All 3 members are up; locks keep working even if one fails"},
+		{"a+ b+ c- d+", inForce("abc"), inForce("abd"), true, "warning: 4 members, 3 up; c is down; if one more fails, locks may stop"},
+		{"a+ b~ cl d+", inForce("abc"), inForce("abd"), false, "warning: 4 members, 2 up; b has just started; c has left; " + inAMoment},
+		{"a+ b- c- d+ e+", inForce("abc"), inForce("ade"), false, "critical: 5 members, 3 up; b and c are down; " + noLock + "a majority of each list is up"},
+	} {
+		s := clusterOf(c.members)
+		s.Obtainable, s.Lists = c.obtainable, Lists{Summary: "a change", Lists: []List{c.old, c.next}}
+		if s.summarize(); s.Health+": "+s.Summary != c.want {
+			t.Errorf("%s:\n got %s: %s\nwant %s", c.members, s.Health, s.Summary, c.want)
+		}
+	}
+}

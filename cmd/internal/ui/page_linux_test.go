@@ -34,7 +34,7 @@ func TestPage(t *testing.T) {
 	browser := startBrowser(t)
 	for name, test := range map[string]func(t testing.TB, browser chromium){
 		"words": testWords, "first": testFirst, "times": testTimes, "hostile": testHostile, "token": testDoor, "keyboard": testKeyboard, "many": testMany, "events": testEvents, "full": testFull,
-		"narrow": testNarrow, "address": testAddress, "accessible": testAccessible,
+		"narrow": testNarrow, "address": testAddress, "accessible": testAccessible, "change": testChange,
 	} {
 		t.Run(name, func(t *testing.T) {
 			still.Try(t, func(t testing.TB) {
@@ -346,4 +346,19 @@ func testAccessible(t testing.TB, browser chromium) {
 		p.scheme(scheme)
 		p.wantAccessible(source, scheme+", without news")
 	}
+}
+
+// The page says how far a change of the members has come, for as long as it lasts.
+func testChange(t testing.TB, browser chromium) {
+	node := cluster(7)
+	p := open(t, browser, serve(t, node, ""), wide, high)
+	p.await("it is live", isLive)
+	node.change(func(s *api.Snapshot) {
+		s.Lists = api.Lists{Summary: "2 lists in force: n2 still has the old one", Advice: "give n2 the same peers as n1, then reload or restart"}
+		s.Members[6].Up, s.Members[6].Left = false, true
+	})
+	p.shows("#change", "n2 still has the old one\nTo do: give n2")
+	p.shows("#members tr[data-key=n7]", "left")
+	node.change(func(s *api.Snapshot) { s.Lists = api.Lists{} })
+	p.await("the change is over", `document.querySelector("#change").hidden`)
 }

@@ -3,7 +3,7 @@
 
 import { Drawing } from "./draw.js";
 import { Feed } from "./feed.js";
-import { ago, count, doneJob, holderName, hostOf, placeOf, plain, some, spell, stateText, whyNot } from "./words.js";
+import { ago, changeText, count, doneJob, holderName, hostOf, placeOf, plain, some, spell, stateText, whyNot } from "./words.js";
 
 const MOST_LOCKS = 100; // rows
 const FEW_LOCKS = 9; // below, nobody has to search
@@ -325,6 +325,9 @@ function showHealth() {
   $("health").dataset.health = trouble || !live ? "" : shown.health;
   const text = trouble?.why ?? { locked: "This agent wants its token", wrong: feed.text }[feed.kind] ?? (live ? shown.summary : "Asking the agent …");
   setText($("health-text"), plain(text));
+  const change = live && !trouble ? changeText(shown.lists) : "";
+  setText($("change"), change);
+  $("change").hidden = !change;
   $("health-more").hidden = !trouble;
   $("retry").hidden = trouble?.state !== "gone";
   if (trouble) setText($("health-more"), sinceWhen(trouble, now));

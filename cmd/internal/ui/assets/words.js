@@ -30,9 +30,6 @@ export function whyNot(lock) {
   if (lock.obtainable) return "";
   const missing = names(lock.missing);
   const enough = names(lock.enough);
-  if (enough.length && !missing.includes(enough[0])) {
-    return `cannot be locked: ${enough.join(", ")} ${enough.length === 1 ? "has" : "have"} another list of peers`;
-  }
   const some = enough.length && enough.length < missing.length;
   return `cannot be locked: ${missing.join(", ")} ${missing.length === 1 ? "is" : "are"} missing` +
     (some ? `; it is enough if ${enough.join(" and ")} ${enough.length === 1 ? "comes" : "come"} back` : "");
@@ -57,22 +54,27 @@ export function names(list) {
 
 /** stateOf says in one word whether a member can grant. */
 export function stateOf(member) {
+  if (member.left) return "left";
   if (member.quarantined || member.starting) return "starting";
   return member.up ? "up" : "down";
 }
 
 /** signOf is a state for those who see no colours. */
 export function signOf(state) {
-  return { up: "+", down: "×", starting: "~" }[state] ?? "?";
+  return { up: "+", down: "×", starting: "~", left: "−" }[state] ?? "?";
 }
 
 /** stateText says what a member does, and what is wrong with it. */
 export function stateText(m) {
-  if (m.other_list) return "another list of peers";
   if (m.differs) return "other settings";
   if (m.no_answer_at) return "cannot reach this agent at " + plain(m.no_answer_at);
   if (m.up && m.gossip_dead) return "no gossip from it: is UDP blocked?";
   return stateOf(m);
+}
+
+/** changeText says how far a change of the members has come, and what is left to do. */
+export function changeText(lists) {
+  return [lists?.summary, lists?.advice && "To do: " + lists.advice].filter(Boolean).map(plain).join("\n");
 }
 
 /** hostOf returns what shortens names by the domain that all of them share. */
