@@ -10,9 +10,17 @@
 #
 # ca.key makes members: it stays where it was made. Programs use the API of the agent in
 # their own pod (a container more), or are clients of their own (dmutex agent with a client's
-# keys, or the library). Another number of members is another list of peers: scale to 0, wait
-# T x 1.1, change list and replicas together. A rolling update would stop at its first pod:
-# no member is ready while lists differ.
+# keys, or the library).
+#
+# From 3 members to 5: make keys and secrets for dmutex-3 and dmutex-4 as above. Add both to
+# peers, volumeMounts and volumes, set replicas to 5, and apply. The new pods start, and a rolling
+# update gives the others the new list. Locks keep working, except those held in a pod that restarts.
+#
+# Back to 3: take the two out of peers, change nothing else, and apply. Delete the pods dmutex-0,
+# dmutex-1 and dmutex-2 one by one, each when the one before is ready again. Once "dmutex members"
+# shows 1 list in force, set replicas to 3, take their volumes out, and apply.
+# "kubectl rollout restart" in place of the deletions is safe, too, but may cost locks: it begins with
+# the two that leave, so the old list has no majority while the third pod restarts.
 apiVersion: v1
 kind: Service
 metadata:
@@ -35,6 +43,7 @@ data:
     peers          = ["dmutex-0=dmutex-0.dmutex", "dmutex-1=dmutex-1.dmutex", "dmutex-2=dmutex-2.dmutex"]
     api            = "0.0.0.0:7980" # for the probes; all else wants the token
     api-token-file = "/keys/api/api.token"
+    state          = "/state"
     log-format     = "json"
 ---
 apiVersion: policy/v1
@@ -73,7 +82,7 @@ spec:
         runAsNonRoot: true
         runAsUser: 10001
         runAsGroup: 10001
-        fsGroup: 10001 # reads the keys
+        fsGroup: 10001 # reads the keys, writes the state
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: agent
@@ -111,6 +120,7 @@ spec:
             capabilities: {drop: ["ALL"]}
           volumeMounts:
             - {name: config, mountPath: /config, readOnly: true}
+            - {name: state, mountPath: /state}
             - {name: dmutex-0, mountPath: /keys/dmutex-0, readOnly: true}
             - {name: dmutex-1, mountPath: /keys/dmutex-1, readOnly: true}
             - {name: dmutex-2, mountPath: /keys/dmutex-2, readOnly: true}
@@ -123,3 +133,11 @@ spec:
         - {name: dmutex-1, secret: {secretName: dmutex-1, defaultMode: 0440}}
         - {name: dmutex-2, secret: {secretName: dmutex-2, defaultMode: 0440}}
         - {name: api, secret: {secretName: dmutex-api, defaultMode: 0440}}
+  # A member remembers its peers and T here. An emptyDir would be lost in a rolling update.
+  volumeClaimTemplates:
+    - metadata: {name: state}
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 1Gi} # one small file; take the least that your storage class allows
+  persistentVolumeClaimRetentionPolicy: {whenScaled: Delete} # a pod that joins later must not find an old list

@@ -50,7 +50,7 @@ func testUnit(t testing.TB, bin string) {
 	for key, want := range map[string]string{
 		"[Service]Type": "notify", "[Service]NotifyAccess": "main", "[Service]ExecReload": `/bin/sh -c 'kill -HUP "$MAINPID"'`,
 		"[Service]RestartPreventExitStatus": "64", "[Service]NoNewPrivileges": "yes", "[Service]ProtectSystem": "strict",
-		"[Install]WantedBy": "multi-user.target",
+		"[Install]WantedBy": "multi-user.target", "[Service]StateDirectory": "dmutex",
 	} {
 		if keys[key] != want {
 			t.Errorf("%s is %q, want %q", key, keys[key], want)
@@ -138,6 +138,7 @@ func testKubernetes(t testing.TB, bin string) {
 	for _, want := range []string{
 		"podManagementPolicy: Parallel", "clusterIP: None", "publishNotReadyAddresses: true", "kind: PodDisruptionBudget",
 		"path: /healthz", "path: /readyz", "defaultMode: 0440", "terminationGracePeriodSeconds: 43",
+		"volumeClaimTemplates:", "mountPath: /state", `= "/state"`,
 	} {
 		if !strings.Contains(text, want) {
 			t.Errorf("it lacks %q", want)

@@ -192,6 +192,7 @@ func testCommands(t *testing.T, bin string) {
 			}
 		}
 	}
+	scripts["OPERATING.md"], scripts["OPERATING.md with dead hosts"] = operating(t)
 	for file, script := range scripts {
 		if file != "README.md" && file != "START.md" {
 			script = start + script
@@ -201,6 +202,31 @@ func testCommands(t *testing.T, bin string) {
 			still.Try(t, func(t testing.TB) { checkScript(t, bin, script) })
 		})
 	}
+}
+
+// operating returns the commands of OPERATING.md, with what the guide takes for granted between
+// them: hosts die, and a lock is held.
+func operating(t testing.TB) (alive, dead string) {
+	t.Helper()
+	var steps []string
+	for _, b := range blocksOf("", read(t, "docs/OPERATING.md")) {
+		if b.script() != "" {
+			steps = append(steps, b.script())
+		}
+	}
+	sameName, newName, last := steps[0], steps[1], len(steps)-1
+	dies := func(host string) string {
+		return "ssh " + host + " 'systemctl kill -s KILL dmutex-agent; rm -r /var/lib/dmutex /etc/dmutex/*'\n" +
+			"until ssh h1 dmutex members | grep '^" + host + ".* down'; do sleep 0.1; done\n"
+	}
+	const hold = `until ssh h1 dmutex members | grep 'All 3 members are up'; do sleep 0.1; done
+ssh h1 "cd $PWD; dmutex lock long -- sh -c 'touch held; while [ -e held ]; do sleep 0.1; done'" & holder=$!
+until [ -e held ]; do sleep 0.1; done
+`
+	const release = "ssh h1 dmutex members | grep 'All 3 members are up'\nrm held\nwait $holder\n"
+	const advised = "ssh h1 dmutex members\n# prints: if a majority is gone for good\n"
+	return hold + strings.Join(steps[:last], "") + release,
+		hold + dies("h3") + sameName + dies("h3") + newName + release + dies("h2") + dies("h4") + advised + steps[last]
 }
 
 func needMachines(t testing.TB) {
@@ -243,7 +269,7 @@ func checkScript(t testing.TB, bin, script string) {
 	}
 }
 
-// machines returns a command that runs a script on a workstation with three machines,
+// machines returns a command that runs a script on a workstation with six machines,
 // which end with it.
 func machines(t testing.TB, bin, script string) *exec.Cmd {
 	t.Helper()

@@ -1,11 +1,11 @@
-# Runs a script on a workstation from which three machines are reached: h1, h2 and h3 of
-# example.net. Each has a network, a name and an /etc of its own; all end with this script.
+# Runs a script on a workstation from which six machines are reached: h1 to h6 of
+# example.net. Each has a network, a name, an /etc and a /var/lib of its own; all end with this script.
 # Usage: unshare --fork --pid --mount-proc --mount --net --kill-child bash machines.sh SCRIPT
 set -euo pipefail
 
 export MACHINES=$PWD
 hosts="127.0.0.1 localhost"
-for i in 1 2 3; do hosts+=$'\n'"10.0.0.$i h$i.example.net h$i"; done
+for i in {1..6}; do hosts+=$'\n'"10.0.0.$i h$i.example.net h$i"; done
 
 # ownEtc has what a machine changes in /etc stay its own.
 ownEtc() { # NAME
@@ -18,6 +18,7 @@ ownEtc() { # NAME
 machine() { # NUMBER
 	ownEtc "h$1"
 	hostname "h$1.example.net"
+	mount -t tmpfs tmpfs /var/lib
 	mkdir -m 2750 /etc/dmutex
 	until ip link set eth0 up 2>/dev/null; do sleep 0.01; done
 	ip addr add "10.0.0.$1/24" dev eth0
@@ -31,7 +32,7 @@ ownEtc workstation
 ip link add br0 type bridge
 ip link set br0 up
 ip addr add 10.0.0.254/24 dev br0
-for i in 1 2 3; do
+for i in {1..6}; do
 	unshare --mount --net --uts bash -euc "machine $i" &
 	echo $! >"h$i.pid"
 	until [ "$(readlink /proc/$!/ns/net)" != "$(readlink /proc/self/ns/net)" ]; do sleep 0.01; done
