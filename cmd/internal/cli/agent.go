@@ -56,7 +56,8 @@ the same peers and SIGHUP. Locks stay held. "dmutex members" says what is left t
 certificate, FILE:LINE, variable, flag), contents of secret files left out, and ends:
 with status 0, or with 64 and all faults at once. An agent ends with 64 as well when its
 settings are wrong, with 69 when the host that it is to listen on cannot be looked up,
-and with 1 when it has to stop for another reason.
+and with 1 when it has to stop for another reason. If this node's agent is running,
+--check also says what new peers or a new T would change, and in which order to go.
 
 With --api-token-file, requests to the API must carry the token of that file, and the
 API may listen where other machines reach it; what it says is not encrypted. It
@@ -112,7 +113,13 @@ func (o *agentOptions) run(cmd *cobra.Command, streams Streams) error {
 	c, err := read()
 	err = errors.Join(err, c.complete(cmd.Context(), o.dev))
 	if o.check {
-		return c.check(cmd.Context(), streams, o.asJSON, err)
+		running := c.askRunning(cmd.Context())
+		if c.borrowsState(running) { // and what is wrong may depend on the list file
+			c, err = read()
+			c.node.StateDir, c.sources["state"] = running.Settings.State, "running agent"
+			err = errors.Join(err, c.complete(cmd.Context(), o.dev))
+		}
+		return c.check(cmd.Context(), streams, o.asJSON, running, err)
 	}
 	if err != nil {
 		return usageErrorf("%w", err)

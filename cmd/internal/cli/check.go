@@ -22,6 +22,7 @@ type checkReport struct {
 	Version  int              `json:"version"`
 	Settings []checkedSetting `json:"settings"`
 	Expires  time.Time        `json:"expires,omitzero"` // the certificate
+	Change   *peerChange      `json:"change,omitempty"` // absent: the running agent has these peers, or none answers
 	Warnings []string         `json:"warnings"`
 	Hints    []string         `json:"hints"` // what is right, and would be better otherwise
 	Faults   []string         `json:"faults"`
@@ -34,8 +35,8 @@ type checkedSetting struct {
 	Source string `json:"source"` // default, profile, FILE:LINE, variable, flag or what it follows from
 }
 
-// check prints the configuration, and what is wrong with it.
-func (c *agentConfig) check(ctx context.Context, streams Streams, asJSON bool, fault error) error {
+// check prints the configuration, and what is wrong with it. running is nil when no agent answers.
+func (c *agentConfig) check(ctx context.Context, streams Streams, asJSON bool, running *api.Status, fault error) error {
 	listen, warning := c.node.ListenAddr(ctx)
 	unfound, wrongHost := c.node.CheckHosts(ctx)
 	fault = errors.Join(fault, inFlags(wrongHost))
@@ -44,6 +45,9 @@ func (c *agentConfig) check(ctx context.Context, streams Streams, asJSON bool, f
 		report.Warnings = append(report.Warnings, warning)
 	}
 	report.Warnings = append(report.Warnings, unfound...)
+	if running != nil && fault == nil {
+		report.compare(c, running)
+	}
 	if c.node.TLS != nil {
 		report.Expires = c.node.TLS.Expires()
 		if time.Until(report.Expires) < api.ExpiresSoon {
@@ -76,7 +80,7 @@ func (r *checkReport) print(out, stderr io.Writer) error {
 	for _, s := range r.Settings {
 		rows = append(rows, []string{s.Name, cmp.Or(s.Value, "-"), s.Source})
 	}
-	if _, err := io.WriteString(out, table(rows)); err != nil {
+	if _, err := io.WriteString(out, table(rows)+r.Change.text()); err != nil {
 		return err
 	}
 	for _, w := range r.Warnings {

@@ -158,7 +158,7 @@ func newTreeCommand(streams Streams) *cobra.Command {
 	return l.command(&cobra.Command{
 		Use:   "tree [NAME]",
 		Short: "Draw the tree of members",
-		Long: `tree draws the members as the tree of the lock NAME: [+] up, [x] down, [~] starting.
+		Long: `tree draws the members as the tree of the lock NAME: [+] up, [x] down, [~] starting, [-] left.
 Members that would be asked for that lock now are marked with "<- asked".`,
 		Example: `  dmutex tree
   dmutex tree nightly --watch`,

@@ -18,13 +18,18 @@ func (c *agentConfig) hasLeft() bool {
 	return !c.node.Client && !c.node.Standalone && c.node.Name != "" && len(c.node.Peers) > 0 && c.ownAddress() == ""
 }
 
-// shown returns the settings that the API shows.
-func (c *agentConfig) shown() *api.Settings {
+// addresses returns those of the peers, by name.
+func (c *agentConfig) addresses() map[string]string {
 	peers := make(map[string]string, len(c.node.Peers))
 	for _, p := range c.node.Peers {
 		peers[p.Name] = p.Addr
 	}
-	return &api.Settings{Peers: peers, State: c.node.StateDir, MaxClockDrift: c.node.MaxClockDrift}
+	return peers
+}
+
+// shown returns the settings that the API shows.
+func (c *agentConfig) shown() *api.Settings {
+	return &api.Settings{Peers: c.addresses(), State: c.node.StateDir, MaxClockDrift: c.node.MaxClockDrift}
 }
 
 // takePeers returns what SIGHUP does with the peers that it has read. They are checked against
@@ -34,7 +39,7 @@ func (c *agentConfig) takePeers(ctx context.Context, node *dmutex.Node, server *
 	return func(peers []dmutex.Peer) {
 		next := current
 		next.node.Peers = peers
-		if maps.Equal(next.shown().Peers, current.shown().Peers) {
+		if maps.Equal(next.addresses(), current.addresses()) {
 			return
 		}
 		warnings, err := next.node.CheckHosts(ctx)

@@ -1,0 +1,184 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/api"
+	"github.com/treequorum/dmutex/dmutex"
+)
+
+// runningTime is how long --check waits for the running agent.
+const runningTime = time.Second
+
+// askRunning returns the status of this node's agent; nil when none answers, or that of another node.
+func (c *agentConfig) askRunning(ctx context.Context) *api.Status {
+	addr, _, err := apiAddress(c.api, c.token != "")
+	if err != nil || c.node.Standalone {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, runningTime)
+	defer cancel()
+	status, err := (&apiAccess{addr: pageHost(addr), token: c.token}).client().Status(ctx)
+	if err != nil || status.Name != c.node.Name || status.Settings == nil {
+		return nil
+	}
+	return &status
+}
+
+// borrowsState reports whether --check takes the state folder of the running agent: systemd names
+// it to the service, but not to a shell. It is no fault of the settings if this user cannot read it.
+func (c *agentConfig) borrowsState(running *api.Status) bool {
+	if running == nil || running.Settings.State == "" || c.sources["state"] != "" {
+		return false
+	}
+	_, err := os.ReadFile(filepath.Join(running.Settings.State, dmutex.ListFile))
+	return !errors.Is(err, os.ErrPermission)
+}
+
+// peerChange is how new peers differ from those of the running agent.
+type peerChange struct {
+	Joining []string `json:"joining"`
+	Leaving []string `json:"leaving"`
+	Moving  []move   `json:"moving"`
+	Reload  bool     `json:"reload"` // is enough for this agent
+	Steps   []string `json:"steps"`
+
+	staying []string
+}
+
+// move is a member's change of address.
+type move struct {
+	Name string `json:"name"`
+	From string `json:"from"`
+	To   string `json:"to"`
+}
+
+// compare adds what the settings would change for the running agent.
+func (r *checkReport) compare(c *agentConfig, running *api.Status) {
+	was := running.Settings
+	if c.node.LeaseTTL.Milliseconds() != running.TTLMS || c.node.MaxClockDrift != was.MaxClockDrift {
+		r.Warnings = append(r.Warnings, fmt.Sprintf("the running agent has T = %v and a clock drift of %v: to change them, restart all agents "+
+			"one after the other; locks may be lost until all have the same values", time.Duration(running.TTLMS)*time.Millisecond, was.MaxClockDrift))
+	}
+	if maps.Equal(was.Peers, c.addresses()) {
+		return
+	}
+	r.Change = changeOf(was.Peers, c.addresses())
+	r.Change.plan(c)
+	if r.Change.names() > 0 && !c.node.Client && !c.node.TreeOnly {
+		r.Warnings = append(r.Warnings, r.Change.risks(running)...)
+	}
+}
+
+func changeOf(old, next map[string]string) *peerChange {
+	p := &peerChange{Joining: []string{}, Leaving: []string{}, Moving: []move{}}
+	for _, name := range slices.Sorted(maps.Keys(next)) {
+		if old[name] == "" {
+			p.Joining = append(p.Joining, name)
+			continue
+		}
+		p.staying = append(p.staying, name)
+		if old[name] != next[name] {
+			p.Moving = append(p.Moving, move{name, old[name], next[name]})
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(old)) {
+		if next[name] == "" {
+			p.Leaving = append(p.Leaving, name)
+		}
+	}
+	return p
+}
+
+// names is how many names change.
+func (p *peerChange) names() int { return len(p.Joining) + len(p.Leaving) }
+
+// plan fills in Reload and Steps.
+func (p *peerChange) plan(c *agentConfig) {
+	if c.node.TreeOnly && p.names() > 0 {
+		p.Steps = []string{
+			"stop all agents: with tree-only, nodes with different lists refuse each other",
+			"remove their list files (" + dmutex.ListFile + "), wait T x 1.1, and start them with the new list",
+		}
+		return
+	}
+	fromFile := c.file != "" && strings.HasPrefix(c.sources["peers"], c.file+":")
+	moves := c.node.Listen == "" && slices.ContainsFunc(p.Moving, func(m move) bool { return m.Name == c.node.Name })
+	p.Reload = fromFile && !moves && !slices.Contains(slices.Concat(p.Joining, p.Leaving), c.node.Name)
+	step := func(format string, names []string) {
+		if len(names) > 0 {
+			p.Steps = append(p.Steps, fmt.Sprintf(format, strings.Join(names, ", ")))
+		}
+	}
+	step("start %s with the new list", p.Joining)
+	if fromFile {
+		step("give %s the new list, and reload", p.staying)
+	} else { // SIGHUP cannot change a flag or a variable
+		step("restart %s with the new list, one after the other", p.staying)
+	}
+	for _, m := range p.Moving {
+		step("restart %s, unless it already listens at its new address", []string{m.Name})
+	}
+	if p.names() > 0 {
+		p.Steps = append(p.Steps, `wait until "dmutex members" no longer shows several lists in force`)
+	}
+	step("stop %s", p.Leaving)
+}
+
+// risks says what could give a lock two holders, or keep the change from ending.
+func (p *peerChange) risks(running *api.Status) []string {
+	var risks []string
+	if p.names() > 1 && running.Settings.State == "" {
+		risks = append(risks, "several names change, and the running agent has no state folder: if members restart while they are cut off, "+
+			"two nodes may hold one lock; add or remove one name at a time, or first restart all members with --state and the old list")
+	}
+	if len(p.Joining) > len(p.staying) {
+		risks = append(risks, "the new names are a majority of the new list: if they start while they are cut off from the others, "+
+			"two nodes may hold one lock; add fewer at a time")
+	}
+	if len(p.Leaving) > len(p.staying) {
+		risks = append(risks, "too few members stay to end the old list, since those that leave are a majority of it: "+
+			"go in steps, such as 7, 5, 3, or restart those that leave with the new list, too")
+	}
+	next := slices.Sorted(slices.Values(slices.Concat(p.staying, p.Joining)))
+	if slices.ContainsFunc(running.Lists.Lists, func(l api.List) bool { return l.InForce && !l.Own && !slices.Equal(l.Members, next) }) {
+		risks = append(risks, "another change is still under way ("+running.Lists.Summary+`): finish it first; "dmutex members" says how`)
+	}
+	return risks
+}
+
+// text is the change for people; empty for nil.
+func (p *peerChange) text() string {
+	if p == nil {
+		return ""
+	}
+	var b strings.Builder
+	line := func(start string, items ...string) {
+		if len(items) > 0 {
+			b.WriteString("  " + start + plainText(strings.Join(items, ", ")) + "\n")
+		}
+	}
+	b.WriteString("\nCompared with the running agent:\n")
+	line("joining: ", p.Joining...)
+	line("leaving: ", p.Leaving...)
+	for _, m := range p.Moving {
+		line("moving: ", m.Name+" from "+m.From+" to "+m.To)
+	}
+	enough := "not enough"
+	if p.Reload {
+		enough = "enough"
+	}
+	b.WriteString("For this agent a reload is " + enough + ". Go in this order:\n")
+	for i, step := range p.Steps {
+		line(fmt.Sprintf("%d. ", i+1), step)
+	}
+	return b.String() + "\n"
+}

@@ -1,0 +1,59 @@
+package cli
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/api"
+	"github.com/treequorum/dmutex/dmutex"
+)
+
+// agentAmong is the agent a with a peer for each letter.
+func agentAmong(letters string) *agentConfig {
+	c := &agentConfig{node: dmutex.DefaultLANConfig(), file: "a.toml", sources: map[string]string{"peers": "a.toml:1: peers"}}
+	c.node.Name, c.node.StateDir = "a", "state"
+	for name := range strings.SplitSeq(letters, "") {
+		c.node.Peers = append(c.node.Peers, dmutex.Peer{Name: name, Addr: name + ":1"})
+	}
+	return c
+}
+
+func TestCheckComparesWithTheRunningAgent(t *testing.T) {
+	usual := func(*agentConfig, *api.Status) {}
+	noState := func(_ *agentConfig, s *api.Status) { s.Settings.State = "" }
+	dJoins := func(_ *agentConfig, s *api.Status) {
+		s.Lists.Lists = []api.List{{Members: []string{"a", "b", "c", "d"}, InForce: true}}
+	}
+	for _, test := range []struct {
+		old, next     string
+		but           func(*agentConfig, *api.Status)
+		text, warning string
+	}{
+		{"abc", "cba", usual, "", ""},
+		{"abc", "abd", usual, "is enough. Go in this order:\n  1. start d with the new list\n  2. give a, b the new list, and reload\n  3. wait", ""},
+		{"abc", "abd", noState, "4. stop c", "no state folder"},
+		{"abc", "abcd", noState, "joining: d", ""},
+		{"abc", "bc", usual, "not enough", ""},
+		{"bc", "abc", usual, "not enough", ""},
+		{"abc", "abcdef", usual, "joining: d, e, f", ""},
+		{"abc", "abcdefg", usual, "joining", "majority of the new list"},
+		{"abcdef", "abc", usual, "leaving: d, e, f", ""},
+		{"abcdefg", "abc", usual, "leaving", "too few members stay"},
+		{"abc", "abcd", dJoins, "joining", ""},
+		{"abc", "abce", dJoins, "joining", "still under way"},
+		{"abc", "abcd", func(c *agentConfig, _ *api.Status) { c.node.TreeOnly = true }, "1. stop all agents", ""},
+		{"abc", "abcd", func(c *agentConfig, _ *api.Status) { c.sources["peers"] = "--peers" }, "2. restart a, b, c", ""},
+		{"abc", "abc", func(c *agentConfig, _ *api.Status) { c.node.Peers[0].Addr = "x:1" }, "a from a:1 to x:1\nFor this agent a reload is not", ""},
+		{"abc", "abc", func(c *agentConfig, _ *api.Status) { c.node.LeaseTTL = time.Second }, "", "locks may be lost"},
+	} {
+		c, running := agentAmong(test.next), &api.Status{TTLMS: 3000, Settings: agentAmong(test.old).shown()}
+		test.but(c, running)
+		var r checkReport
+		r.compare(c, running)
+		says := func(got, want string) bool { return strings.Contains(got, want) && (want != "" || got == "") }
+		if !says(r.Change.text(), test.text) || !says(strings.Join(r.Warnings, "\n"), test.warning) || len(r.Warnings) > 1 {
+			t.Errorf("%s to %s: %s%q\nwant %q and %q", test.old, test.next, r.Change.text(), r.Warnings, test.text, test.warning)
+		}
+	}
+}

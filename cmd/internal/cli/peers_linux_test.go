@@ -1,0 +1,72 @@
+package cli
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+)
+
+func writePeers(t testing.TB, file, peers string) {
+	t.Helper()
+	if err := os.WriteFile(file, fmt.Appendf(nil, "name = \"a\"\npeers = %q\n", peers), 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestHangUpTakesThePeers(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "a.toml")
+	writePeers(t, file, "b=127.0.0.1:1")
+	p, address := startAgent(t, "--config", file, "--client")
+	for _, step := range []struct{ peers, says, bAt string }{
+		{"b=127.0.0.1:2", "took the new peers", "127.0.0.1:2"},
+		{"b=192.0.2.1:1", "without keys", "127.0.0.1:2"},
+		{"b=127.0.0.1:3,a=127.0.0.1:4", "is on the list of peers", "127.0.0.1:2"},
+		{"b=127.0.0.1:1", "took the new peers", "127.0.0.1:1"}, // those of the start
+	} {
+		seen := len(p.stderr.String())
+		writePeers(t, file, step.peers)
+		p.signal(syscall.SIGHUP)
+		eventually(t, step.says, func() bool { return strings.Contains(p.stderr.String()[seen:], step.says) })
+		status, err := (&apiAccess{addr: address}).client().Status(t.Context())
+		if err != nil || status.Settings.Peers["b"] != step.bAt || strings.Contains(p.stderr.String(), "needs a restart") {
+			t.Errorf("%s: %+v, %v; want b at %s, without a restart", step.peers, status.Settings, err, step.bAt)
+		}
+	}
+}
+
+// A member is taken off its own list: --check knows the state folder from the running agent.
+func TestFormerMemberStarts(t *testing.T) {
+	still.Try(t, func(t testing.TB) {
+		state, file := t.TempDir(), filepath.Join(t.TempDir(), "a.toml")
+		writePeers(t, file, "b=127.0.0.1:1,a="+freeAddresses(t, 1)[0])
+		p, address := startAgent(t, "--config", file, "--state", state)
+		writePeers(t, file, "b=127.0.0.1:1")
+		eventually(t, "--check says that a leaves", func() bool {
+			var out buffer
+			Run(t.Context(), []string{"agent", "--check", "--json", "--config", file, "--api", address}, Streams{Out: &out, Err: &out})
+			return strings.Contains(strings.Join(strings.Fields(out.String()), ""), `"leaving":["a"],"moving":[],"reload":false`)
+		})
+		p.signal(syscall.SIGTERM)
+		p.want(exitOK)
+		p, _ = startAgent(t, "--config", file, "--state", state)
+		p.wantMessage("no longer on its list of peers")
+	})
+}
+
+// A former member listens where its list file says, and needs keys there like any other.
+func TestFormerMemberIsNotExposed(t *testing.T) {
+	state := t.TempDir()
+	t.Setenv(stateVariable, state+":/another")
+	if err := os.WriteFile(filepath.Join(state, dmutex.ListFile), []byte(`{"name":"a","addr":"192.0.2.1:1","lists":[["a","b"]]}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if status, _, stderr := checkAgent(t, "", "--name", "a", "--peers", "b=127.0.0.1:1"); !strings.Contains(stderr, "192.0.2.1:1 without keys") {
+		t.Errorf("status %d: %s", status, stderr)
+	}
+}
