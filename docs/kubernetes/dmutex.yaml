@@ -18,7 +18,7 @@
 #
 # Back to 3: take the two out of peers, change nothing else, and apply. Delete the pods dmutex-0,
 # dmutex-1 and dmutex-2 one by one, each when the one before is ready again. Once "dmutex members"
-# shows 1 list in force, set replicas to 3, take their volumes out, and apply.
+# says to stop the two, set replicas to 3, take their volumes out, and apply.
 # "kubectl rollout restart" in place of the deletions is safe, too, but may cost locks: it begins with
 # the two that leave, so the old list has no majority while the third pod restarts.
 apiVersion: v1

@@ -119,7 +119,7 @@ type Members struct {
 
 // Lists says how far a change of the members has come, as the asked node sees it.
 type Lists struct {
-	InForce int    `json:"in_force"` // the change is over at 1
+	InForce int    `json:"in_force"` // a change is over once only the new one is
 	Summary string `json:"summary"`  // for people; empty when all is as usual
 	Advice  string `json:"advice"`   // for people: what is left to do; empty: nothing
 	Lists   []List `json:"lists"`    // that the asked node knows

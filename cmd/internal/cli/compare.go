@@ -128,7 +128,7 @@ func (p *peerChange) plan(c *agentConfig) {
 		step("restart %s, unless it already listens at its new address", []string{m.Name})
 	}
 	if p.names() > 0 {
-		p.Steps = append(p.Steps, `wait until "dmutex members" no longer shows several lists in force`)
+		p.Steps = append(p.Steps, `wait until "dmutex members" shows nothing to do, or says whom to stop`)
 	}
 	step("stop %s", p.Leaving)
 }
@@ -146,7 +146,7 @@ func (p *peerChange) risks(running *api.Status) []string {
 	}
 	if len(p.Leaving) > len(p.staying) {
 		risks = append(risks, "too few members stay to end the old list, since those that leave are a majority of it: "+
-			"go in steps, such as 7, 5, 3, or restart those that leave with the new list, too")
+			"go in steps, such as 7, 5, 3, or restart those that leave with the new list, too, which can cost locks")
 	}
 	next := slices.Sorted(slices.Values(slices.Concat(p.staying, p.Joining)))
 	if slices.ContainsFunc(running.Lists.Lists, func(l api.List) bool { return l.InForce && !l.Own && !slices.Equal(l.Members, next) }) {

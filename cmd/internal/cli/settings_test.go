@@ -67,6 +67,7 @@ func TestFlagsWinOverEnvironmentOverFile(t *testing.T) {
 			[4]any{defaultAPI, "127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"},
 		},
 		{"keys", `"x"`, "y", "z", func(c *agentConfig) any { return c.keys.dir }, [4]any{"", "x", "y", "z"}},
+		{"state", `"x"`, "y", "z", func(c *agentConfig) any { return c.node.StateDir }, [4]any{"", "x", "y", "z"}},
 		{"insecure", "true", "false", "true", func(c *agentConfig) any { return c.keys.insecure }, [4]any{false, true, false, true}},
 		{"api-token-file", `"x"`, "y", "z", func(c *agentConfig) any { return c.tokenFile }, [4]any{"", "x", "y", "z"}},
 		{

@@ -223,8 +223,8 @@ func operating(t testing.TB) (alive, dead string) {
 ssh h1 "cd $PWD; dmutex lock long -- sh -c 'touch held; while [ -e held ]; do sleep 0.1; done'" & holder=$!
 until [ -e held ]; do sleep 0.1; done
 `
-	const release = "ssh h1 dmutex members | grep 'All 3 members are up'\nrm held\nwait $holder\n"
-	const advised = "ssh h1 dmutex members\n# prints: if a majority is gone for good\n"
+	const release = "until ssh h1 dmutex members | grep 'All 3 members are up'; do sleep 0.1; done\nrm held\nwait $holder\n"
+	const advised = "until ssh h1 dmutex members | grep 'gone for good'; do sleep 0.1; done\n"
 	return hold + strings.Join(steps[:last], "") + release,
 		hold + dies("h3") + sameName + dies("h3") + newName + release + dies("h2") + dies("h4") + advised + steps[last]
 }
