@@ -137,6 +137,7 @@ type LossReason string
 const (
 	LossExpired  LossReason = "expired"  // the deadline passed while members answered, or while this process was paused
 	LossCutOff   LossReason = "cut off"  // too few members could be reached to keep the lock
+	LossGivenUp  LossReason = "given up" // its holder stopped working because the deadline was near, see Lease.GiveUp
 	LossForced   LossReason = "forced"   // an operator ended the hold, see Node.ForceUnlock
 	LossOverdue  LossReason = "overdue"  // it was held for longer than WithMaxHold allows
 	LossClosed   LossReason = "closed"   // the node was closed
@@ -148,7 +149,7 @@ type LostError struct {
 	Lock    string
 	ID      string // of the request, as Lease.ID
 	Reason  LossReason
-	Since   time.Duration // expired or cut off: how long before the loss it was last renewed
+	Since   time.Duration // expired, cut off or given up: how long before the loss it was last renewed
 	Missing []string      // members that did not answer then, sorted; as a rule none in a process that was paused
 	By      string        // forced: who asked, in the words of the operator, at most 128 bytes
 }

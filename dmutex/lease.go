@@ -254,6 +254,18 @@ func (l *holding) Unlock() error {
 	return l.endError()
 }
 
+// GiveUp is Unlock for a holder that has broken off its work because the deadline was near.
+// Events, metrics and the log count the lease as lost, reason LossGivenUp, unless it was over
+// before. It does not wait for the network.
+func (l *holding) GiveUp() {
+	l.node.query(func(*node.Node, node.Instant) {
+		if loop := l.node.loop; loop.leases[l.id] != nil {
+			loop.lose(l, loop.lost(l, LossGivenUp))
+		}
+	})
+	_ = l.Unlock() // its error is the loss
+}
+
 // end closes the lease. It reports whether it was the first to do so: the first
 // cause stays.
 func (l *holding) end(cause error) bool {
@@ -390,9 +402,9 @@ func (l *loop) warn(lease *holding, state *Losing, told Losing) {
 }
 
 // lost says why a lease ended, and since when it was not renewed.
-func (l *loop) lost(lease *holding, loss node.Loss) *LostError {
-	err := &LostError{Lock: lease.name, ID: lease.ID(), Reason: lossReason(loss)}
-	if err.Reason != LossExpired && err.Reason != LossCutOff {
+func (l *loop) lost(lease *holding, reason LossReason) *LostError {
+	err := &LostError{Lock: lease.name, ID: lease.ID(), Reason: reason}
+	if reason != LossExpired && reason != LossCutOff && (reason != LossGivenUp || lease.losing == nil) {
 		return err
 	}
 	err.Since = time.Duration(l.n.now().Sub(lease.renewal.at))

@@ -78,6 +78,32 @@ func TestLosingIsToldBeforeTheLoss(t *testing.T) {
 	}
 }
 
+// A lease that is given up counts as lost, once, and its lock is free at once.
+func TestGiveUpIsALoss(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3).startAll()
+		defer w.close()
+		lease := mustLock(t, w.node(1).Mutex("x", LongHold()))
+		w.net.Isolate("n01", true)
+		time.Sleep(2 * time.Second)
+		w.net.Isolate("n01", false)
+		lease.GiveUp()
+		lease.GiveUp()
+		lost, ok := errors.AsType[*LostError](context.Cause(lease.Context()))
+		if !ok || lost.Reason != LossGivenUp || !slices.Equal(lost.Missing, []string{"n02", "n03"}) {
+			t.Errorf("the loss is %v, want it given up, with no answer from the others", lost)
+		}
+		if stats, metric := w.node(1).Stats().Lost, readMetrics(t, w.node(1))["dmutex_losses_total{given up}"]; stats != 1 || metric != 1 {
+			t.Errorf("Stats counts %d losses and the metric %v, want 1", stats, metric)
+		}
+		began := time.Now()
+		mustUnlock(t, mustLock(t, w.node(2).Mutex("x")))
+		if took := time.Since(began); took > 500*time.Millisecond {
+			t.Errorf("the next holder came after %v", took)
+		}
+	})
+}
+
 // A cut that heals in time is told as over, and the lease goes on.
 func TestLosingIsTakenBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -168,7 +168,7 @@ func (l *logger) loss(e LostEvent) {
 		logfield.Lock: e.Lock, logfield.ID: e.ID, logfield.Hold: e.Hold, logfield.Reason: string(e.Reason), logfield.Held: e.Held.String(),
 	}
 	switch e.Reason {
-	case LossExpired, LossCutOff:
+	case LossExpired, LossCutOff, LossGivenUp:
 		fields[logfield.Since], fields[logfield.Missing] = e.Since.String(), e.Missing
 	case LossForced: // an auditor finds it by these, as where it was asked for
 		fields[logfield.Audit], fields[logfield.Holder], fields[logfield.Who] = true, l.own, e.By

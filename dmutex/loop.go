@@ -283,7 +283,7 @@ func (l *loop) event(e *node.Event) {
 	case node.EventLost:
 		if lease := l.leases[e.Call]; lease != nil {
 			delete(l.leases, e.Call)
-			lost := l.lost(lease, e.Loss)
+			lost := l.lost(lease, lossReason(e.Loss))
 			lost.By = e.Text
 			l.lose(lease, lost)
 		}

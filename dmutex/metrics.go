@@ -129,7 +129,7 @@ func (l *loop) lockMetrics(status *node.Status, stats *node.Stats) []metric {
 		{"dmutex_hold_seconds", "histogram", nil, "From the lease to its unlock or loss.", m.hold.value()},
 		{"dmutex_handover_seconds", "histogram", nil, "At the node that gets a lock that another node had, or stood before it for: from the first grant of a member that had put the request into its queue, to the lease. The way of the former holder's release to that member, and of that grant, are before it; local hand-overs are not counted.", m.handOver.value()},
 		{"dmutex_quorum_members", "histogram", nil, "Members whose grants counted when a lease began: how large its quorum was.", m.quorum.value()},
-		{"dmutex_losses_total", "counter", []string{"reason"}, "Leases that ended before they were unlocked, by reason.", each([]LossReason{LossExpired, LossCutOff, LossClosed, LossReplaced, LossForced, LossOverdue}, m.losses)},
+		{"dmutex_losses_total", "counter", []string{"reason"}, "Leases that ended before they were unlocked, by reason.", each([]LossReason{LossExpired, LossCutOff, LossGivenUp, LossClosed, LossReplaced, LossForced, LossOverdue}, m.losses)},
 		{"dmutex_tokens_total", "counter", nil, "Fencing tokens that were fixed for a lease.", one(m.tokens)},
 		{"dmutex_leases", "gauge", nil, "Locks that callers of this node hold.", one(len(l.leases))},
 		{"dmutex_waiting_callers", "gauge", nil, "Calls of Lock and TryLock of this node that wait.", one(len(l.calls))},

@@ -59,7 +59,10 @@ func (n *Node) query(f func(core *node.Node, now node.Instant)) bool {
 // Stats returns the counters; all zero after the node has stopped.
 func (n *Node) Stats() Stats {
 	var core node.Stats
-	if !n.query(func(c *node.Node, _ node.Instant) { core = c.Stats() }) {
+	if !n.query(func(c *node.Node, _ node.Instant) {
+		core = c.Stats()
+		core.Lost += n.loop.meter.losses[LossGivenUp] // the core takes these for unlocked
+	}) {
 		return Stats{}
 	}
 	s := Stats{Acquired: core.Acquired, Lost: core.Lost, SentByType: make(map[string]uint64)}

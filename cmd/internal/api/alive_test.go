@@ -108,8 +108,8 @@ func TestStoppedCallerWithoutACommandLosesItsHold(t *testing.T) {
 			t.Fatal("unlocked though the caller pinged less than T ago")
 		}
 		w.sleep(testTTL/16 + time.Millisecond)
-		if !lease.isUnlocked() {
-			t.Fatal("still locked T after the last ping")
+		if !lease.isGivenUp() {
+			t.Fatal("not given up T after the last ping")
 		}
 		if state := c.await(KindLost); state.Reason != "caller is stopped, and its command is over" {
 			t.Errorf("lost is %+v, want that it is stopped", state)

@@ -207,6 +207,15 @@ func (l *fakeLease) Unlock() error {
 	return nil
 }
 
+func (l *fakeLease) GiveUp() {
+	l.end(dmutex.ErrLost)
+	_ = l.Unlock()
+}
+
+func (l *fakeLease) isGivenUp() bool {
+	return l.isUnlocked() && errors.Is(context.Cause(l.ctx), dmutex.ErrLost)
+}
+
 func (l *fakeLease) isUnlocked() bool {
 	select {
 	case <-l.unlocked:

@@ -36,7 +36,8 @@ type Hold struct {
 	pings    uint64
 	sent     [pingsKept]time.Duration // when ping n was sent, at n modulo the length
 	deadline time.Duration
-	lease    State // the newest KindHeld
+	warnedOf time.Duration // the deadline at the newest KindLosing
+	lease    State         // the newest KindHeld
 	last     State
 	err      error
 }
@@ -186,6 +187,8 @@ func (h *Hold) next() (State, error) {
 		return State{}, err
 	case state.State == KindHeld:
 		h.renewLocked(state)
+	case state.State == KindLosing:
+		h.warnedOf = h.deadline
 	case state.State == KindGrouped: // says nothing of the lock
 		return state, nil
 	}
@@ -250,6 +253,14 @@ func (h *Hold) Deadline() time.Duration {
 // over.
 func (h *Hold) Remaining() time.Duration { return h.Deadline() - h.client.clock() }
 
+// RenewedLate reports whether the agent has warned of a deadline that is still to come, and has
+// moved it since: a caller that had begun to end its work by then has lost the lock all the same.
+func (h *Hold) RenewedLate() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.client.clock() < h.warnedOf && h.warnedOf < h.deadline
+}
+
 // TTL returns T, for which a lease is renewed; 0 before the lock is held.
 func (h *Hold) TTL() time.Duration { return time.Duration(h.newestLease().TTLMS) * time.Millisecond }
 
@@ -295,6 +306,9 @@ func (h *Hold) Group(g Group) error {
 // done, for patience at most: an agent that does not answer sees later that this process is
 // gone.
 func (h *Hold) Release(patience time.Duration) { h.end(Update{Release: true}, patience) }
+
+// GiveUp is Release after work that was broken off, see [Update].Lost.
+func (h *Hold) GiveUp(patience time.Duration) { h.end(Update{Release: true, Lost: true}, patience) }
 
 // Finish is Release after work that is done, see [Update].Done. It reports whether the
 // agent has answered, or is gone: Last says which.

@@ -169,7 +169,7 @@ func (h *hold) update(u Update) bool {
 				released.Message = err.Error()
 			}
 		}
-		h.unlock(h.lease)
+		h.end(u.Lost)
 		h.out.write(released)
 		return true
 	case u.Ping != 0:
@@ -183,6 +183,15 @@ func (h *hold) update(u Update) bool {
 		h.out.write(State{State: KindGrouped, Watched: h.watched})
 	}
 	return false
+}
+
+// end frees the lock, and has the node count it as lost or as released.
+func (h *hold) end(lost bool) {
+	if lost {
+		h.lease.GiveUp()
+	} else {
+		h.unlock(h.lease)
+	}
 }
 
 // markDone has the node remember that the work is done.
@@ -275,7 +284,8 @@ func (h *hold) endIfOver() bool {
 	default:
 		return false
 	}
-	h.unlock(h.lease) // first: others wait for it, and a log may be slow
+	// A caller that was warned, or is stopped, has ended by its deadline and could not say so.
+	h.end(h.warned || stopped) // first: others wait for it, and a log may be slow
 	h.log.WithField(logfield.Reason, reason).Info("hold ended")
 	h.out.write(State{State: KindLost, Reason: reason})
 	return true

@@ -155,6 +155,42 @@ func TestHoldWarnsWhenNothingIsRenewed(t *testing.T) {
 	})
 }
 
+// Work that ends well after a warning has lost nothing. A caller that only vanishes then has.
+func TestWhatCountsAsLostAfterAWarning(t *testing.T) {
+	for _, last := range []Update{{Release: true}, {Release: true, Lost: true}, {}} {
+		inWorld(t, 0, func(t *testing.T, w *world) {
+			c, lease := w.held(watched())
+			c.want(KindLosing)
+			c.hold.end(last, time.Millisecond)
+			c.hold.Close()
+			w.processes.kill(watched().PID)
+			w.sleep(2 * watchEvery)
+			if want := last.Lost || !last.Release; !lease.isUnlocked() || lease.isGivenUp() != want {
+				t.Errorf("after %+v: free %v, lost %v, want free, lost %v", last, lease.isUnlocked(), lease.isGivenUp(), want)
+			}
+		})
+	}
+}
+
+// A warning explains an end only until the deadline that it was about.
+func TestLateRenewalIsForgotten(t *testing.T) {
+	inWorld(t, 0, func(t *testing.T, w *world) {
+		c, lease := w.held(watched())
+		left := time.Duration(c.want(KindLosing).RemainingNS)
+		warned := c.hold.RenewedLate()
+		lease.renew(w.clock() + testTTL)
+		c.ping()
+		c.want(KindHeld)
+		renewed := c.hold.RenewedLate()
+		w.sleep(left)
+		if later := c.hold.RenewedLate(); warned || !renewed || later {
+			t.Errorf("renewed late: %v when warned, %v when renewed, %v later; want only the second", warned, renewed, later)
+		}
+		lease.lose("enough")
+		c.await(KindLost)
+	})
+}
+
 // A lease that depends on votes never lasts long, and is renewed often: that is
 // told soon, and is nothing to warn of.
 func TestShortLeasesAreToldSoon(t *testing.T) {

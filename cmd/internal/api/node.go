@@ -44,6 +44,7 @@ type Lease interface {
 	WasDone(ctx context.Context) (bool, error)
 	MarkDone(w, took time.Duration) error
 	Unlock() error
+	GiveUp()
 }
 
 // Processes tells whether a caller's processes live.

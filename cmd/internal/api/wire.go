@@ -71,6 +71,8 @@ type Update struct {
 	// Done, with Release, says that the work is done: the agent remembers it for
 	// Hello.OnceMS from the group's start on.
 	Done bool `json:"done,omitempty"`
+	// Lost, with Release, says that the work was broken off because the lock was about to be lost.
+	Lost bool `json:"lost,omitempty"`
 
 	fault *Error // what is wrong with the line; nothing comes after it
 }
@@ -84,8 +86,8 @@ func (u Update) check() error {
 		}
 	}
 	switch {
-	case u.Done && !u.Release:
-		return badRequest("done is told with release")
+	case (u.Done || u.Lost) && !u.Release:
+		return badRequest("done and lost are told with release")
 	case parts > 1:
 		return badRequest("a line must hold one of group, ping and release, not %d", parts)
 	case u.ID < 0 || u.ID == 1, u.ID == 0 && u.LeaderStart != 0:

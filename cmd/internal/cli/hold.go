@@ -229,6 +229,8 @@ func (h *holder) lostError() error {
 		reason = "the agent is shutting down"
 	case err != nil:
 		reason = "the agent is gone"
+	case h.RenewedLate():
+		reason = "not renewed in time: the members answered too late"
 	case last.State != api.KindLosing:
 		reason = "not renewed: the agent did not answer in time, or this process was stopped"
 	}
@@ -259,7 +261,7 @@ func (h *holder) holdOpen(ctx context.Context) error {
 			return h.lostError()
 		case <-h.Closing():
 			lost := h.lostError()
-			h.Release(releaseTime)
+			h.GiveUp(releaseTime)
 			return lost
 		case state := <-h.Losing():
 			h.warn(state)
@@ -324,7 +326,7 @@ func (h *holder) runCommand() error {
 		lost := h.lostError() // what comes after the release is no reason
 		// Nothing of the command runs any more: others need not wait for the lease's
 		// end. As a rule the agent does not answer here.
-		h.Release(100 * time.Millisecond)
+		h.GiveUp(100 * time.Millisecond)
 		return lost
 	case errors.Is(err, runner.ErrNotAnnounced):
 		h.Release(releaseTime)

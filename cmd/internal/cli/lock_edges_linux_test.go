@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"errors"
 	"io"
 	"net"
 	"os"
@@ -234,6 +235,32 @@ func TestLossTellsItsReason(t *testing.T) {
 		if text := p.stderr.String(); !strings.Contains(text, "(not renewed: too few members answered)") && !strings.Contains(text, "(cut off") {
 			t.Errorf("it wrote %q, want the reason", text)
 		}
+	})
+}
+
+// The members answer again when the command has been told to end: the lock counts as lost, and
+// the agent is not blamed.
+func TestRenewalComesTooLate(t *testing.T) {
+	t.Parallel()
+	still.Try(t, func(t testing.TB) {
+		f := startMembers(t, fleet.Config{Members: fleet.Names(3), Flags: func(string) []string { return []string{"--ttl", "3s"} }})
+		others := func(do func(name string) error) {
+			if err := errors.Join(do("n1"), do("n2")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		p := launch(t, f.API("n3"), "lock", "a", "--wait", "20s", "--grace", "500ms", "--", "sh", "-c",
+			"trap 'echo told' TERM; echo in; while :; do sleep 0.05; done")
+		p.wantLine("in")
+		others(f.Stop)
+		p.wantLine("told")
+		others(f.Continue)
+		p.want(exitLost)
+		p.wantMessage("lost a (not renewed in time: the members answered too late)")
+		eventually(t, "the loss among the events", func() bool {
+			events, _ := f.On("n3", "events").Output()
+			return strings.Contains(string(events), "was lost: given up")
+		})
 	})
 }
 
