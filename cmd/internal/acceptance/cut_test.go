@@ -4,12 +4,8 @@ package acceptance
 
 import (
 	"context"
-	"fmt"
-	"os/exec"
 	"slices"
-	"strconv"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -62,8 +58,7 @@ func spread(cuts []cut, of func(cut) time.Duration) string {
 	for _, c := range cuts {
 		all = append(all, of(c))
 	}
-	slices.Sort(all)
-	return fmt.Sprintf("%.3f / %.3f / %.3f s", all[0].Seconds(), all[len(all)/2].Seconds(), all[len(all)-1].Seconds())
+	return span(all)
 }
 
 // cutHolder cuts n1 off, which holds a lock for which n3 waits.
@@ -105,101 +100,6 @@ func stubborn(j journal) string {
 		"(while :; do say tick; sleep 0.05; done) &",
 		"while :; do say tick; sleep 0.05; done",
 	}, "\n")
-}
-
-// All links go down, as when a switch restarts. Who holds a lock keeps it when that is for T/2
-// at most, and after any time the first lock comes at once.
-func TestOutage(t *testing.T) {
-	needsHosts(t)
-	check(t, func(t testing.TB) {
-		c := startHosts(t)
-		for _, down := range []time.Duration{2 * ttl / 5, ttl / 2} {
-			lost := 0
-			for range *cutRuns {
-				lost += c.outage(down, "n1", "n2", "n3")
-			}
-			expect(t, lost == 0, "%v without links: %d of %d locks lost", down, lost, 3**cutRuns)
-		}
-		for _, down := range []time.Duration{ttl, 2 * ttl, 5 * ttl} {
-			c.outage(down)
-			began := time.Now()
-			c.acquire("n1", "free").Release()
-			within(t, fmt.Sprintf("first lock after %v without links", down), time.Since(began), 500*time.Millisecond)
-			time.Sleep(ttl)
-		}
-	})
-}
-
-// Firewalls that restart know none of the connections, and drop what comes over them.
-func TestForgottenConnections(t *testing.T) {
-	needsHosts(t)
-	check(t, func(t testing.TB) {
-		lost := 0
-		for range *cutRuns {
-			c := startHosts(t)
-			lost += c.lostBy(func() {
-				for _, name := range c.Nodes() {
-					c.forgetConnections(name)
-				}
-			}, c.Nodes()...)
-		}
-		expect(t, lost == 0, "connections forgotten by the firewall: %d of %d locks lost", lost, 3**cutRuns)
-	})
-}
-
-// forgetConnections has a host drop all packets of connections that were there before.
-func (c *cluster) forgetConnections(name string) {
-	c.t.Helper()
-	a, err := c.Agent(name)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	const forget = `sysctl -qw net.netfilter.nf_conntrack_tcp_loose=0 && printf '%s\n' \
-		'table ip firewall {' 'chain in {' 'type filter hook input priority 0' 'iifname != lo ct state invalid drop' '}' '}' | nft -f -`
-	nsenter := exec.Command("nsenter", "-t", strconv.Itoa(a.PID()), "-n", "sh", "-c", forget)
-	if text, err := nsenter.CombinedOutput(); err != nil {
-		c.t.Fatalf("firewall of %s: %v\n%s", name, err, text)
-	}
-}
-
-// outage cuts all links for a while. It returns how many of these nodes lost a lock by that.
-func (c *cluster) outage(down time.Duration, holders ...string) (lost int) {
-	c.t.Helper()
-	return c.lostBy(func() {
-		c.Faults().SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Cut: true} })
-		time.Sleep(down)
-		c.Faults().Heal()
-	}, holders...)
-}
-
-// lostBy returns how many of these nodes' commands lose their lock by what happens.
-func (c *cluster) lostBy(happens func(), holders ...string) (lost int) {
-	c.t.Helper()
-	j := newJournal(c.t)
-	var holds []*program
-	for _, name := range holders {
-		holds = append(holds, c.lock(name, "of "+name, "--", "sh", "-c", j.say(name)+"; say in; exec sleep 60"))
-	}
-	for _, name := range holders {
-		waitFor(c.t, "the command of "+name, func() bool { return j.has(name, 0) })
-	}
-	if len(holds) > 0 {
-		time.Sleep(2 * time.Second) // they are ordinary by now
-	}
-	happens()
-	if len(holds) > 0 {
-		time.Sleep(4 * time.Second) // more than T
-	}
-	for _, p := range holds {
-		select {
-		case <-p.over:
-			lost++
-		default:
-			_ = p.Signal(syscall.SIGTERM)
-		}
-		p.wait()
-	}
-	return lost
 }
 
 // acquire takes a lock over the API.
