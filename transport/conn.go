@@ -97,7 +97,8 @@ type peer struct {
 	seen   chan struct{} // of one: it has dialed this node, so it is up
 	seenAt time.Time     // when that was last signaled; t.mu guards it
 
-	failures int // attempts in a row that brought no lasting connection
+	failures int       // attempts in a row that brought no lasting connection
+	tried    time.Time // when the last one began
 }
 
 func newPeer(t *TCP, name, addr string, q *queue) *peer {
@@ -129,6 +130,7 @@ func (p *peer) ended() bool { return p.ctx.Err() != nil || isClosed(p.t.closing)
 // run keeps a connection while it is wanted, until the peer has ended.
 func (p *peer) run() {
 	for p.wait() {
+		p.tried = time.Now()
 		l, err := p.dial()
 		if err != nil {
 			p.failed(err)
@@ -187,7 +189,7 @@ func (p *peer) relieve(l *link) <-chan *link {
 // wait after the last failure is over. It returns false when the peer has ended.
 func (p *peer) wait() bool {
 	if p.failures > 0 {
-		pause := time.NewTimer(p.backoff())
+		pause := time.NewTimer(p.backoff() - time.Since(p.tried)) // an attempt that timed out has waited enough
 		defer pause.Stop()
 		select {
 		case <-pause.C:

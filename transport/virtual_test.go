@@ -215,6 +215,31 @@ func TestNameServerGoesAway(t *testing.T) {
 	})
 }
 
+// TestAttemptsGoOnThroughALongCut: whenever it ends, the next attempt is near.
+func TestAttemptsGoOnThroughALongCut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newVirtualFabric()
+		f.lim.Dial, f.lim.BackoffMax = 1500*time.Millisecond, 750*time.Millisecond
+		attempts := make(chan time.Time, 1000)
+		f.dial = func(ctx context.Context, _ netip.AddrPort) (net.Conn, error) {
+			attempts <- time.Now()
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}
+		f.start(t, "b", false, newRecorder())
+		client := f.start(t, "c", true, newRecorder())
+		last, longest := time.Now(), time.Duration(0)
+		for range 100 {
+			client.Send(request("c", "b", 1))
+			at := <-attempts
+			last, longest = at, max(longest, at.Sub(last))
+		}
+		if want := f.lim.Dial / maxAddresses; longest > want {
+			t.Errorf("no attempt for %v, want one each %v", longest, want)
+		}
+	})
+}
+
 // TestGossipStreamMayBeQuiet: the deadline of the first byte does not stay on.
 func TestGossipStreamMayBeQuiet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
