@@ -318,7 +318,7 @@ type Losing struct {
 	Renewed   bool          // it was renewed after all: the warning before is over
 }
 
-// OnLosing has f called once when a lease has not been renewed for T/4, the time of two
+// OnLosing has f called once when a lease has not been renewed for T/4, the time of four
 // keep-alives, and once more if it is renewed after all (Renewed). A hold that depends on
 // votes, which last only T/3 (see [LongHold]), is warned of when an eighth of that is left.
 // The loss itself ends the lease's context. It may come without a warning, as after a pause
@@ -346,7 +346,7 @@ func (r *renewal) renewed(until, now node.Instant) bool {
 }
 
 // warnAt is when no renewal has come for too long under a lease TTL of ttl. A deadline
-// is moved on every T/8 as a rule.
+// is moved on every T/16 as a rule.
 func (r *renewal) warnAt(ttl time.Duration) node.Instant {
 	return r.until.Add(-max(r.span-node.Duration(ttl/4), r.span/8))
 }

@@ -123,8 +123,8 @@ func TestCost_KeepAlivesDoNotGrowWithLocks(t *testing.T) {
 			keep++
 		}
 	}
-	if total != 0 || keep != 2*8 {
-		t.Errorf("want 8 KeepAlives a T to each of 2 others and nothing else, got %d and %d others", keep, total)
+	if total != 0 || keep != 2*16 {
+		t.Errorf("want 16 KeepAlives a T to each of 2 others and nothing else, got %d and %d others", keep, total)
 	}
 }
 

@@ -166,6 +166,8 @@ func (n *requester) keepEvery() Duration {
 	switch {
 	case n.holding > 0 && n.saidNeed:
 		return n.tm.keepMajority
+	case n.holding > 0:
+		return n.tm.keepHolding
 	case len(n.requests) > 0:
 		return n.tm.keepBusy
 	}

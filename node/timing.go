@@ -20,7 +20,8 @@ type timing struct {
 	repeat       Duration // unanswered messages, Validate and Inquire
 	holderRepeat Duration // a holder's unanswered messages
 	keepIdle     Duration // between KeepAlives
-	keepBusy     Duration // the same while waiting or holding
+	keepBusy     Duration // the same while waiting
+	keepHolding  Duration // the same while holding: a cut finds the lease so old at most
 	keepMajority Duration // the same while holding and asking for votes for the majority, which last T/3 only
 	need         Duration // one that does not hold asks for them so long after it last lacked a tree quorum
 	answer       Duration // longest time for an answer, unless the round trip is longer
@@ -56,6 +57,7 @@ func newTiming(ttl Duration, drift int64) timing {
 		holderRepeat: ttl / 8,
 		keepIdle:     ttl / 4,
 		keepBusy:     ttl / 8,
+		keepHolding:  ttl / 16,
 		keepMajority: ttl / 24,
 		need:         2 * ttl,
 		answer:       ttl / 24,
@@ -66,7 +68,7 @@ func newTiming(ttl Duration, drift int64) timing {
 		spread:       ttl / 3,
 		tellBy:       ttl / 8,
 		settled:      ttl / 2,
-		margin:       ttl / 6, // votes last T/3, KeepAlives come each T/8: less is left only when one is late
+		margin:       ttl / 6, // votes last T/3, KeepAlives come each T/8 at least: less is left only when one is late
 		tell:         ttl / 16,
 		forget:       ttl / 4,
 		unnamed:      2 * ttl,

@@ -22,17 +22,13 @@ import (
 func TestOutageTakesNoLock(t *testing.T) {
 	needsHosts(t)
 	t.Parallel()
-	for _, down := range []time.Duration{2 * ttl / 5, ttl / 2, 3 * ttl / 5} {
+	for _, down := range []time.Duration{2 * ttl / 5, 3 * ttl / 5} {
 		t.Run(down.String(), func(t *testing.T) {
 			t.Parallel()
 			hosts := startHosts(t)
 			countLosses(t, fmt.Sprintf("%v without links", down), func(t testing.TB) losses {
 				c := &cluster{Fleet: hosts.Fleet, t: t}
-				lost := c.lostBy(func() { c.outage(down) })
-				if lost.leases > 0 || lost.commands > 0 && down <= ttl/2 {
-					t.Errorf("FAIL lost: %+v", lost)
-				}
-				return lost
+				return c.lostBy(func() { c.outage(down) })
 			})
 		})
 	}
@@ -44,15 +40,11 @@ func TestOutageOfFirewalls(t *testing.T) {
 	t.Parallel()
 	countLosses(t, "connections forgotten", func(t testing.TB) losses {
 		c := startHosts(t) // new ones, whose kernel has not tracked any connection yet
-		lost := c.lostBy(func() {
+		return c.lostBy(func() {
 			for _, name := range c.Nodes() {
 				c.forgetConnections(name)
 			}
 		})
-		if lost != (losses{}) {
-			t.Errorf("FAIL lost: %+v", lost)
-		}
-		return lost
 	})
 }
 
@@ -105,7 +97,7 @@ func span(all []time.Duration) string {
 // losses counts lost locks: those held over the API, and those of commands under dmutex lock.
 type losses struct{ leases, commands int }
 
-// countLosses repeats a fault of three hosts, and prints what was lost. Runs that a busy machine
+// countLosses repeats a fault of three hosts, which must take no lock. Runs that a busy machine
 // excuses are counted too, so that the figures hide nothing.
 func countLosses(t *testing.T, what string, run func(t testing.TB) losses) {
 	t.Helper()
@@ -113,6 +105,9 @@ func countLosses(t *testing.T, what string, run func(t testing.TB) losses) {
 	for range *cutRuns {
 		still.Try(t, func(t testing.TB) {
 			lost := run(t)
+			if lost != (losses{}) {
+				t.Errorf("FAIL lost: %+v", lost)
+			}
 			runs, leases, commands = runs+1, leases+lost.leases, commands+lost.commands
 		})
 	}
