@@ -100,8 +100,6 @@ func (c change) underOneList(l node.ListStatus) string {
 	case c.Enough || isMajority(without(l.Members, silent), l):
 	case len(among(silent, heard)) == 0 || len(l.OwnOf) == 0: // a first start, or a client that reaches nobody
 		return "waiting for " + commas(silent) + " to answer"
-	case !isMajority(silent, l): // one half can end a list
-		return "bring back " + commas(silent) + "; if they are gone for good, and not just cut off, take them off the peers, then reload or restart"
 	default:
 		return c.gone(l)
 	}
@@ -155,6 +153,8 @@ func (c change) toEnd(l, goal node.ListStatus) (step string, ends bool) {
 	rest := without(l.Members, without(goal.Members, c.silent()))
 	leavers := without(rest, slices.Concat(c.silent(), c.left()))
 	switch tooMany := len(rest) - len(l.Members)/2; {
+	case !isMajority(without(l.Members, c.silent()), l):
+		return "", false
 	case tooMany <= 0:
 	case tooMany <= len(leavers): // restarting them all off the list would end it, too, but stop the locks
 		between := slices.Sorted(slices.Values(slices.Concat(goal.Members, leavers[:tooMany])))

@@ -14,7 +14,7 @@ import (
 // SetPeers on those that stay, in any order. Stop those that leave once [Node.Lists] shows one list in force,
 // some LeaseTTL x 1.4 after the last call, and before the next change. Clients learn the new list by themselves.
 //
-// One name more or less at a time is safe whatever fails; for more see [Config].StateDir. At least half of
+// One name more or less at a time is safe whatever fails, if all get the same list; for more see [Config].StateDir. At least half of
 // the members must stay, or the former list does not end: go from seven to five, and then to three.
 //
 // It copies peers, and waits for the disk but not for the network. The node goes on listening where it

@@ -167,9 +167,14 @@ func (n *Node) takeUp(m *Message) {
 	}
 }
 
-// heeds reports whether that node is on a list that this member names. One that has just started with
-// what may be a new list heeds everybody: those that leave may be the only ones to tell it of the old one.
+// heeds reports whether that node is on a list that this member names, or whether this member may be the
+// one that is out of date: it has just started with what may be a new list, or one of its list has retired.
 func (n *member) heeds(name string) bool {
+	for _, member := range n.cfg.Members {
+		if n.peer(member).client {
+			return true
+		}
+	}
 	on := func(names []string) bool { return slices.Contains(names, name) }
 	return slices.ContainsFunc(n.spelled.Names, on) || n.quarantined && !n.cfg.Record.Lists.has(n.cfg.Members) ||
 		n.broken.Has(breakage.RetiredHeeded)
@@ -210,6 +215,7 @@ func (n *Node) dropLists() {
 	for i := range n.lists {
 		if l := &n.lists[i]; (n.names &^ n.own).has(l) && n.isLeft(l) {
 			n.fired(40)
+			n.floors.raise(n.wallFloor()) // R41: those that took the last token may all be clients now
 			n.name(n.names &^ l.bit)
 		}
 	}

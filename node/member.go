@@ -132,11 +132,12 @@ func (n *member) before(e, f *entry) bool {
 
 func (e *entry) requestID() RequestID { return RequestID{e.session.key.inc, e.id} }
 
-func (n *member) startMember(wall int64) {
+func (n *member) startMember() {
 	n.sessions = make(map[sessionKey]*session)
 	n.named = make(map[string][]*session)
 	n.locks = make(map[string]*lockState)
-	n.startFloorState(wall)
+	n.floors.byLock = make(map[string]floor)
+	n.floors.raise(n.wallFloor())
 	n.started = n.now
 	if n.cfg.Standalone || n.isMember() && n.broken.Has(breakage.FloorsInQuarantine) {
 		n.startFloors()
@@ -829,13 +830,9 @@ func (f *floors) of(lock string) uint64 { return max(f.base, f.byLock[lock].toke
 // raise takes the highest floor of another member.
 func (f *floors) raise(floor uint64) { f.base, f.highest = max(f.base, floor), max(f.highest, floor) }
 
-// startFloorState starts the floors at the wall clock in microseconds: with it
-// alone tokens rise even when all members have lost their memory, as long as
-// clocks are right.
-func (n *member) startFloorState(wall int64) {
-	micros := uint64(max(wall, 0) / 1000)
-	n.floors = floors{base: micros, highest: micros, byLock: make(map[string]floor)}
-}
+// wallFloor is the wall clock in microseconds: with it alone tokens rise even when all members have
+// lost their memory, as long as clocks are right.
+func (n *member) wallFloor() uint64 { return uint64(n.wallTime() / 1000) }
 
 // startFloors begins to read the floors, after the quarantine and not before:
 // until then a token may still be fixed that counts on the former incarnation.

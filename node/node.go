@@ -36,7 +36,7 @@ func New(cfg Config, now Instant, wall int64) (*Node, error) {
 		return nil, err
 	}
 	n.startRequester()
-	n.startMember(wall)
+	n.startMember()
 	n.settle(now)
 	return n, nil
 }

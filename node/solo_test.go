@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"slices"
 	"testing"
 )
@@ -84,7 +85,7 @@ func (s *solo) inc(name string) Incarnation {
 
 // fill completes the header of a message to the node from another one.
 func (s *solo) fill(name string, m Message) Message {
-	m.From, m.To, m.Fingerprint, m.List = name, s.n.cfg.Name, s.n.fingerprint, s.n.list
+	m.From, m.To, m.Fingerprint, m.List = name, s.n.cfg.Name, s.n.fingerprint, cmp.Or(m.List, s.n.list)
 	if m.FromIncarnation.IsZero() {
 		m.FromIncarnation = s.inc(name)
 	}

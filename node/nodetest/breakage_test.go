@@ -62,6 +62,8 @@ func findings() []finding {
 		{breakage.TokenByGranters, "tokens", 200},
 		{breakage.FloorsNotRead, "tokens", 200},
 		{breakage.FloorsOfOneFewer, "tokens", 400},
+		{breakage.AnyList, "lists", 300},
+		{breakage.NotTakenUp, "lists", 200},
 		{breakage.WallClock, "tokens", 20},
 	}
 }

@@ -9,9 +9,7 @@ import (
 // play runs what plays writes down, for so many T, with the sound core.
 func play(length node.Duration, plays func(*script)) *sim {
 	sc := &Scene{length: length, plays: plays}
-	o := sc.Options(false)
-	o.Seed = 12 // TestOthersGoOnBesideAPair holds for only two seeds in three
-	s := newSim(o, 0)
+	s := newSim(sc.Options(false), 0)
 	s.run()
 	return s
 }

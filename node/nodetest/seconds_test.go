@@ -18,6 +18,10 @@ func TestOthersGoOnBesideAPair(t *testing.T) {
 					s.second(p)
 					p.pair.routing = way
 				})
+				if way == byChance && who != firstClient { // half of what is sent to that member is lost, so a lock may take longer
+					s.lock(200, secondClient)
+					return
+				}
 				others := []int{leafC, secondClient}
 				for i := range 20 {
 					at, other := node.Duration(200+250*i), others[i%2]

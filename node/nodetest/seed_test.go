@@ -68,6 +68,9 @@ func TestFresh(t *testing.T) {
 			for i := next.Add(1) - 1; i < count; i = next.Add(1) - 1 {
 				o := Draw(first + i)
 				Aims()[*aimFlag](&o)
+				if *aimFlag == "" && o.Seed%3 == 0 {
+					AimAtLists(&o)
+				}
 				results[i] = run(t, o)
 			}
 		})

@@ -194,7 +194,7 @@ func Scenarios() []Scenario {
 		},
 		// Each node gets another list when it likes.
 		{Name: "join3", Members: 3, Clients: 1, Requesters: members, Locks: 1, Next: strings.Fields("a b c d"), Relists: 3, Sleeps: 1, Sleepers: []int{-1}, Always: talk, Depth: 4},
-		{Name: "leave2", Members: 2, Requesters: []int{0, 1}, Locks: 1, Next: []string{"a"}, Relists: 1, Sleeps: 2, Sleepers: []int{-1}, Always: talk, Depth: 6},
+		{Name: "leave2", Members: 2, Requesters: []int{0, 1}, Locks: 1, Next: []string{"a"}, Relists: 1, Victims: []int{0}, Sleeps: 2, Sleepers: []int{-1}, Always: talk, Depth: 6},
 		{Name: "leave4", Members: 4, Requesters: []int{0, 3}, Locks: 1, Next: strings.Fields("a b c"), Relists: 2, Cuts: 1, Always: talk, Depth: 4},
 		{Name: "replace3", Members: 3, Clients: 1, Requesters: members, Locks: 1, Next: strings.Fields("b c d"), Relists: 3, Sleeps: 1, Sleepers: []int{-1}, Always: talk, Depth: 4},
 		// KeepAlives and their answers in every order.
