@@ -120,8 +120,8 @@
 //	    whether it is young. It spells them out for a node that may not know their hash.
 //	R38 A requester holds, and fixes a token, when there is a set of lists under each of which
 //	    R19 or R34, or R27, is satisfied by answers that name no list outside the set. Answers in
-//	    a quarantine renew nothing. It learns lists from answers, asks all members while it knows
-//	    several, and forgets one that nobody has named for 2T.
+//	    a quarantine, or with an unknown hash, renew nothing. It learns lists from answers, asks all
+//	    members while it knows several, and forgets one that nobody has named for 2T.
 //	R39 A member takes up the own list of another member with which it names no list in common,
 //	    unless only that one is young. It heeds a node that is on none of its lists only in a
 //	    quarantine whose list is not in its record, or while one of its own list is a client.

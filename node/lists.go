@@ -250,43 +250,31 @@ func (n *frame) underSome(up quorum.Set, ok func(l *list, up quorum.Set) bool) b
 	})
 }
 
-// hearLists notes which lists an answer names, and returns its sender. It returns nil when the
-// lists are not known: then the answer counts for nothing (R38).
-func (n *Node) hearLists(p *peer, m *Message) *peer {
+// hearLists notes which lists an answer names, and reports whether they are known (R38). The peers may
+// have other numbers and places after it.
+func (n *Node) hearLists(p *peer, m *Message) bool {
 	if m.fromClient() {
 		p.names, p.own, p.hash = 0, 0, 0
 		if m.Lists != nil { // R44: no member has named them to this node, so it does not pass them on
 			n.fired(44)
 			n.learn(m.Lists, n.now.Add(-n.tm.ttl))
 		}
-		return n.peer(m.From)
+		return true
 	}
-	if m.Lists != nil || m.List != p.hash || p.names == 0 {
-		return n.readLists(p, m)
-	}
-	for i := range n.lists {
-		if l := &n.lists[i]; p.names.has(l) {
-			l.named = n.now
-		}
-	}
-	return p
-}
-
-// readLists is hearLists for an answer whose hash alone does not tell.
-func (n *Node) readLists(p *peer, m *Message) *peer {
 	ls := m.Lists
 	if ls == nil && m.List == n.list {
 		ls = n.spelled
 	}
-	if ls == nil || ls.hash() != m.List { // the answer to a KeepAlive spells them
-		if m.Type != MsgKeepAliveAck && m.Type != MsgNotReady && !n.closed { // those would come back for ever
+	if ls == nil || ls.hash() != m.List {
+		if p.unknown != m.List && m.Type != MsgKeepAliveAck && !n.closed { // which spells them
+			p.unknown = m.List
 			n.keepAliveTo(p, n.saidNeed)
 		}
-		return nil
+		return false
 	}
 	names := n.learn(ls, n.now)
 	if p = n.peer(m.From); p == nil || names == 0 {
-		return nil
+		return false
 	}
 	own := n.find(ls.Names[0]).bit
 	if own != p.own {
@@ -294,7 +282,20 @@ func (n *Node) readLists(p *peer, m *Message) *peer {
 	}
 	n.review = n.review || names != p.names && n.changing()
 	p.names, p.own, p.hash = names, own, m.List
-	return p
+	return true
+}
+
+// namesAgain is hearLists for nearly all answers: it reports whether this one names what the last one did.
+func (n *frame) namesAgain(p *peer, m *Message) bool {
+	if m.Lists != nil || m.List != p.hash || p.names == 0 {
+		return false
+	}
+	for i := range n.lists {
+		if l := &n.lists[i]; p.names.has(l) {
+			l.named = n.now
+		}
+	}
+	return true
 }
 
 // learn makes lists known, and returns their set; zero when there is no room for them. The peers

@@ -53,24 +53,27 @@ func TestR37_ListsAreSpelledOnlyForWhoMayNotKnowThem(t *testing.T) {
 		t.Errorf("under one list: lists %v, young %v, want neither", m.Lists, m.Young)
 	}
 	s.setMembers("abd")
-	for i, spelled := range []bool{true, false} {
-		if m := s.one(s.request("x", 1, 1), "x", MsgGrant); (m.Lists != nil) != spelled || !m.Young || m.List != listsOf("abd abc").hash() {
-			t.Errorf("answer %d: lists %v, young %v, want it young, and spelled: %v", i, m.Lists, m.Young, spelled)
-		}
+	if m := s.one(s.request("x", 1, 1), "x", MsgGrant); m.Lists != nil || !m.Young || m.List != listsOf("abd abc").hash() {
+		t.Errorf("lists %v, young %v, want it young, and only the hash of both lists", m.Lists, m.Young)
 	}
-	s.ask("x", Message{Type: MsgKeepAlive, List: old})
-	if s.one(s.all, "x", MsgKeepAliveAck).Lists == nil {
-		t.Error("want the lists again for a KeepAlive with another hash")
+	for hash, spelled := range map[uint64]bool{old: true, s.n.list: false} {
+		s.ask("x", Message{Type: MsgKeepAlive, List: hash})
+		if m := s.one(s.all, "x", MsgKeepAliveAck); (m.Lists != nil) != spelled {
+			t.Errorf("lists %v, want them spelled: %v", m.Lists, spelled)
+		}
 	}
 }
 
-func TestR38_AnAnswerWithAnUnknownHashCountsForNothing(t *testing.T) {
-	s := newClient(t, 3, nil)
+func TestR38_AnAnswerWithAnUnknownHashRenewsNothing(t *testing.T) {
+	s := newSolo(t, "x", 3, nil)
 	s.lock(1, CallOptions{})
 	s.grant("a", 1)
-	s.answer("b", Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, List: 4711})
+	s.answer("b", Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, List: listsOf("ab abc").hash()})
 	if s.one(s.all, "b", MsgKeepAlive); s.acquired(1) {
-		t.Error("want no lock")
+		t.Error("want no lock before the lists are known")
+	}
+	if s.settled("ab abc", "b"); !s.acquired(1) {
+		t.Error("want the lock once they are, without asking again")
 	}
 }
 

@@ -84,7 +84,6 @@ type session struct {
 	gone    bool    // its connection has ended since: the process may be dead
 	goodbye bool    // over; what still comes is ignored (R15)
 	client  bool    // its node was on no list when it began
-	list    uint64  // the hash of lists that its requester knows
 	wish    bool    // asks for majority mode
 	entries map[string]*entry
 	ended   [2]map[string]uint64 // latest ended id by lock; the second is the older half (R3)
@@ -220,7 +219,6 @@ func (n *member) addressed(m *Message) bool {
 func (n *member) reply(s *session, m Message) {
 	m.To, m.ToIncarnation = s.key.name, s.key.inc
 	m.Session, m.Echo, m.Vote = s.number, s.sent, n.vote()
-	m.Lists, s.list = n.spelledFor(s.list), n.list
 	m.Quarantined = n.quarantined && !n.breakQuarantined()
 	n.send(m)
 }
@@ -252,7 +250,7 @@ func (n *member) session(m *Message) *session {
 	n.sessionNumber++
 	s := &session{
 		key: key, number: n.sessionNumber, heard: n.now, began: n.now, entries: make(map[string]*entry),
-		client: n.peer(key.name) == nil, list: m.List,
+		client: n.peer(key.name) == nil,
 	}
 	n.sessions[key] = s
 	n.named[key.name] = append(n.named[key.name], s)
@@ -352,10 +350,9 @@ func (n *member) handleKeepAlive(s *session, m *Message) {
 	if m.ToIncarnation == n.inc {
 		s.proved = m.Echo
 	}
-	s.list = m.List // the answer that spelled the lists may have been lost
 	n.reply(s, Message{
 		Type: MsgKeepAliveAck, Other: n.other(s), NoAnswerAt: n.askedInVain(m.From), Sent: n.now, Wall: n.wallTime(),
-		OK: n.floors.known, Floor: n.floors.highest,
+		OK: n.floors.known, Floor: n.floors.highest, Lists: n.spelledFor(m.List),
 	})
 }
 

@@ -218,7 +218,7 @@ type Message struct {
 	ToIncarnation   Incarnation // the receiver's, as the sender knows it; zero: not known yet
 	Fingerprint     uint64      // hash of the settings that must be equal in a cluster
 	List            uint64      // hash of the lists that the sender names (R37)
-	Lists           *Lists      // the same in full, its own first, when the receiver may not know the hash
+	Lists           *Lists      // KeepAlive, its answer, probes and refusals: the same in full, its own first, when the receiver may not know the hash
 	Young           bool        // the sender got its own list less than T(1+d) ago
 	Timestamp       Timestamp   // the sender's hybrid logical clock
 

@@ -264,7 +264,13 @@ func (n *Node) answer(p *peer, m *Message) {
 	if m.Reason == ReasonFingerprint { // with the same settings: a version that refuses other lists, and does not spell its own
 		n.cannotName()
 	}
-	if p = n.hearLists(p, m); p == nil || !n.answered(p, m) {
+	if !n.namesAgain(p, m) {
+		if !n.hearLists(p, m) {
+			m.Echo = 0 // R38: it renews nothing
+		}
+		p = n.peer(m.From)
+	}
+	if p == nil || !n.answered(p, m) {
 		return
 	}
 	if n.names != n.own {

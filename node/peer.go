@@ -16,6 +16,7 @@ type peer struct {
 	names   listSet // what its latest answer named (R37); none: not known, or a client
 	own     listSet // the first of these
 	hash    uint64  // of these
+	unknown uint64  // the last hash that this node did not know, and asked it about
 	client  bool    // it says that it is no member
 	settled Instant // it was past its youth then, and this member has its floors of then (R40); zero: not known
 

@@ -39,7 +39,7 @@ func listScenes() []Scene {
 			fault: breakage.QuarantineRenews, kind: "exclusion", plays: heardLate,
 		},
 		{
-			Name: "record", Shows: "a member restarts with a new list, cut off; only its record tells of the old one", length: 6,
+			Name: "record", Shows: "a member restarts with a new list, cut off; only its record has the old one", length: 6,
 			fault: breakage.RecordIgnored, kind: "exclusion", plays: func(s *script) { changedApart(s, restarts) },
 		},
 		{
