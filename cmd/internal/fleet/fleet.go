@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -43,9 +44,15 @@ type Config struct {
 	// Flags returns the flags of an agent beside --name, --peers and --api, at each of its
 	// starts; nil: there are none.
 	Flags func(name string) []string
+	// NoPeers leaves out --peers, which would win over a file that Flags names.
+	NoPeers bool
 	// Network is how the members reach each other. Seed decides what relays lose.
 	Network Network
 	Seed    uint64
+	// Delay is how long a packet takes from one of [Hosts] to another; it needs [TapDevice].
+	Delay time.Duration
+	// HostsFile is what [Hosts] have for /etc/hosts; empty: that of this machine. Change it in place.
+	HostsFile string
 	// Logs is a folder for what the agents say; empty: only the end of it is kept.
 	Logs string
 }
@@ -149,6 +156,11 @@ func (f *Fleet) Peers(name string) []dmutex.Peer { return f.net.peers(name) }
 // Client returns a client of an agent's API.
 func (f *Fleet) Client(name string) *api.Client {
 	return api.NewClient(f.net.api(name), dmutex.BootNow, runner.BootID()).WithDial(f.net.dial(name))
+}
+
+// HTTP returns a plain client on an agent's host.
+func (f *Fleet) HTTP(name string) *http.Client {
+	return &http.Client{Timeout: answerTime, Transport: &http.Transport{DialContext: f.net.dial(name), DisableKeepAlives: true}}
 }
 
 // Faults is the network between the members; nil when it is [Direct].
@@ -280,7 +292,10 @@ func (f *Fleet) flags(name string) []string {
 	for _, p := range f.net.peers(name) {
 		peers = append(peers, p.Name+"="+p.Addr)
 	}
-	flags := []string{"--name", name, "--peers", strings.Join(peers, ","), "--api", f.net.api(name)}
+	flags := []string{"--name", name, "--api", f.net.api(name)}
+	if !f.cfg.NoPeers {
+		flags = append(flags, "--peers", strings.Join(peers, ","))
+	}
 	if f.cfg.Flags != nil {
 		flags = append(flags, f.cfg.Flags(name)...)
 	}

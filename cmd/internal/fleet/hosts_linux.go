@@ -36,11 +36,13 @@ const (
 // hosts are network namespaces of the kernel, whose packet filter cuts what runs between them.
 // A cut is a real one: no packet passes, nothing is answered, no connection is refused. Each
 // host has one address on a bridge, which lives in a namespace of its own: no packet can
-// leave for the machine's own networks. Packets cannot be delayed, bits not turned over, and
-// no host gets another address.
+// leave for the machine's own networks. All links have the same delay, bits are not turned over,
+// and no host gets another address.
 type hosts struct {
 	id    string
 	names []string
+	file  string              // stands for /etc/hosts; empty: nothing does
+	taps  []*os.File          // the ends of links with a delay
 	force map[string][]string // the rules of each host's packet filter
 	wake  chan struct{}       // links or resets have changed
 	quit  context.CancelFunc
@@ -81,21 +83,21 @@ func capable(capability int) bool {
 	return err == nil && data[capability/32].Effective&(1<<(capability%32)) != 0
 }
 
-func newHosts(names []string) (network, error) {
+func newHosts(cfg *Config) (network, error) {
 	ctx, quit := context.WithCancel(context.Background())
-	h, err := makeHosts(ctx, names)
+	h, err := makeHosts(ctx, cfg.Members, cfg.Delay)
 	if err != nil {
 		quit()
 		return nil, fmt.Errorf("hosts of our own: %w", err)
 	}
-	h.quit = quit
+	h.quit, h.file = quit, cfg.HostsFile
 	go h.keepCutting(ctx)
 	return h, nil
 }
 
 // makeHosts makes a host for each name, all connected. Namespaces that a process which is
 // dead has left are removed.
-func makeHosts(ctx context.Context, names []string) (*hosts, error) {
+func makeHosts(ctx context.Context, names []string, delay time.Duration) (*hosts, error) {
 	if err := HostsAvailable(); err != nil {
 		return nil, err
 	}
@@ -117,24 +119,27 @@ func makeHosts(ctx context.Context, names []string) (*hosts, error) {
 			}
 		}
 	}
-	if err := h.build(ctx); err != nil {
+	if err := h.build(ctx, delay); err != nil {
 		return nil, errors.Join(err, h.remove())
 	}
 	return h, nil
 }
 
-func (h *hosts) build(ctx context.Context) error {
+func (h *hosts) build(ctx context.Context, delay time.Duration) error {
 	center := h.id + hub
+	if err := ip(ctx, "", "netns", "add", center); err != nil {
+		return err
+	}
 	script := []string{
-		"netns add " + center,
 		"-n " + center + " link add br0 type bridge",
 		"-n " + center + " link set br0 up",
 	}
 	for i := range h.names {
 		port, ns := fmt.Sprintf("p%d", i), h.space(i)
+		if err := h.addHost(ctx, ns, port, delay); err != nil {
+			return err
+		}
 		script = append(script,
-			"netns add "+ns,
-			fmt.Sprintf("link add %s netns %s type veth peer name %s netns %s", hostLink, ns, port, center),
 			fmt.Sprintf("-n %s link set %s master br0", center, port),
 			fmt.Sprintf("-n %s link set %s up", center, port),
 			fmt.Sprintf("-n %s addr add %s/24 dev %s", ns, address(i), hostLink),
@@ -147,6 +152,17 @@ func (h *hosts) build(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// addHost makes a namespace, and its link to a port in that of the bridge.
+func (h *hosts) addHost(ctx context.Context, ns, port string, delay time.Duration) error {
+	if err := ip(ctx, "", "netns", "add", ns); err != nil {
+		return err
+	}
+	if delay > 0 {
+		return h.addSlowLink(ns, port, delay)
+	}
+	return ip(ctx, "", "link", "add", hostLink, "netns", ns, "type", "veth", "peer", "name", port, "netns", h.id+hub)
 }
 
 // space is the namespace of a host.
@@ -170,6 +186,9 @@ func (h *hosts) api(string) string { return hostAPI }
 
 // on has the process be that of the program itself.
 func (h *hosts) on(name string, command []string) []string {
+	if h.file != "" { // ip gives each command mounts of its own
+		command = append([]string{"sh", "-c", `mount --bind "$0" /etc/hosts && exec "$@"`, h.file}, command...)
+	}
 	return append([]string{"ip", "netns", "exec", h.spaceOf(name)}, command...)
 }
 
@@ -225,6 +244,9 @@ func (h *hosts) remove() error {
 	defer cancel()
 	all, err := spaces(ctx)
 	errs := []error{err}
+	for _, tap := range h.taps {
+		errs = append(errs, tap.Close())
+	}
 	for _, ns := range all {
 		if strings.HasPrefix(ns, h.id) {
 			errs = append(errs, ip(ctx, "", "netns", "del", ns))

@@ -30,7 +30,7 @@ func makeTestHosts(t *testing.T, names ...string) *hosts {
 	if err := HostsAvailable(); err != nil {
 		t.Skipf("no hosts of our own: %v", err)
 	}
-	h, err := makeHosts(t.Context(), names)
+	h, err := makeHosts(t.Context(), names, 0)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,6 +95,22 @@ func reach(t *testing.T, h *hosts, name, addr string, within time.Duration) bool
 	}
 	conn.Close()
 	return true
+}
+
+func TestDelay(t *testing.T) {
+	const delay = 50 * time.Millisecond
+	_, err := os.Stat(TapDevice)
+	if err := errors.Join(err, HostsAvailable()); err != nil {
+		t.Skip(err)
+	}
+	h := NewForTest(t, Config{Members: []string{"a", "b"}, Network: Hosts, Delay: delay}).net.(*hosts)
+	tcp, _, _ := listen(t, h, "a")
+	for range 2 { // the first one waits for ARP, too
+		began := time.Now()
+		if ok := reach(t, h, "b", tcp, patience); !ok || time.Since(began) < 2*delay {
+			t.Errorf("connected: %v, after %v; want a round trip of %v", ok, time.Since(began), 2*delay)
+		}
+	}
 }
 
 func TestCuts(t *testing.T) {
@@ -255,7 +271,7 @@ func TestCloseRemoves(t *testing.T) {
 	if err := ip(t.Context(), "", "netns", "add", left); err != nil {
 		t.Fatal(err)
 	}
-	h, err := makeHosts(t.Context(), []string{"a", "b"})
+	h, err := makeHosts(t.Context(), []string{"a", "b"}, 0)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,7 +8,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest/chaos"
 )
 
-func newHosts([]string) (network, error) {
+func newHosts(*Config) (network, error) {
 	return nil, errors.New("hosts in network namespaces need Linux")
 }
 

@@ -43,7 +43,7 @@ type network interface {
 func newNetwork(cfg *Config) (network, error) {
 	switch cfg.Network {
 	case Hosts:
-		return newHosts(cfg.Members)
+		return newHosts(cfg)
 	case Relays:
 		links, err := dmutextest.NewLinks(dmutextest.LinksConfig{Members: cfg.Members, Seed: cfg.Seed})
 		return &loopback{cfg: cfg, links: links}, err
