@@ -9,7 +9,8 @@
 //
 // A test fails when a promise of safety is broken: two commands at once, a late writer that is
 // not refused, a wrong exit status, a waiter that is never served. Times are printed next to
-// their bounds. A busy machine may exceed these, so LATE alone fails nothing.
+// their bounds. A busy machine may exceed these, so LATE alone fails nothing. Only a
+// wait while the members change has to keep its bound.
 package acceptance
 
 import (
@@ -26,6 +27,8 @@ import (
 const (
 	// ttl is T of the default profile.
 	ttl = 3 * time.Second
+	// shortTTL is T where only safety is the question.
+	shortTTL = time.Second
 	// bound is how soon the next holder comes after a crash: T(1+d) + 2 s.
 	bound = ttl*11/10 + 2*time.Second
 	// patience is for what has to come, and how soon is not the question.
@@ -37,6 +40,9 @@ var (
 	cutTTL     = flag.Duration("cut-ttl", ttl, "T of its agents")
 	blockedFor = flag.Duration("blocked-for", 12*time.Second, "how long the callers of TestBlocked wait without a quorum")
 	logs       = flag.String("logs", "", "a folder for what the agents say")
+	roundTrip  = flag.Duration("round-trip", 40*time.Millisecond, "between hosts whose list of members changes")
+	orders     = flag.Uint64("orders", 30, "in how many random orders the steps of a change are done")
+	firstSeed  = flag.Uint64("seed", 0, "of the first order; 0: a random one")
 )
 
 func TestMain(m *testing.M) {

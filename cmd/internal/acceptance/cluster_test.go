@@ -5,6 +5,8 @@ package acceptance
 import (
 	"bytes"
 	"context"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -52,7 +54,12 @@ func startMembers(t testing.TB, n int) *cluster {
 // newCluster returns a cluster of which nothing runs yet.
 func newCluster(t testing.TB, cfg fleet.Config) *cluster {
 	t.Helper()
-	cfg.Logs = *logs
+	if *logs != "" { // tests run side by side, with the same names of agents
+		cfg.Logs = filepath.Join(*logs, t.Name())
+		if err := os.MkdirAll(cfg.Logs, 0o750); err != nil {
+			t.Fatal(err)
+		}
+	}
 	return &cluster{Fleet: fleet.NewForTest(t, cfg), t: t}
 }
 

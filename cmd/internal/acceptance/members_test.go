@@ -4,15 +4,12 @@ package acceptance
 
 import (
 	"fmt"
-	"io"
-	"net/http"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
-	"github.com/treequorum/dmutex/transport/transporttest"
 )
 
 // Each of five members is killed and restarted in turn, once the one before is out of its
@@ -110,39 +107,5 @@ func TestConfigs(t *testing.T) {
 			status := p.wait()
 			expect(t, status != 0 && strings.Contains(p.said(), try.want), "%s: exit %d: %s", try.what, status, p.said())
 		}
-	})
-}
-
-// An agent with another list of members is refused, and the others keep working.
-func TestOddList(t *testing.T) {
-	check(t, func(t testing.TB) {
-		own, err := transporttest.FreeAddrs(1)
-		if err != nil {
-			t.Fatal(err)
-		}
-		c := start(t, fleet.Config{Members: fleet.Names(3), Others: []string{"odd"}, Flags: func(name string) []string {
-			if name == "odd" {
-				return []string{"--peers", "odd=" + own[0]} // after those of the others
-			}
-			return nil
-		}})
-		c.launch("odd")
-		const reason = "another list of members"
-		var said string
-		waitFor(t, "the odd agent to see that it differs", func() bool {
-			resp, err := http.Get("http://" + c.API("odd") + "/readyz")
-			if err != nil {
-				return false
-			}
-			defer resp.Body.Close()
-			text, err := io.ReadAll(resp.Body)
-			said = strings.TrimSpace(string(text))
-			return err == nil && resp.StatusCode == http.StatusServiceUnavailable && strings.Contains(said, reason)
-		})
-		t.Logf("ok   /readyz of an agent with another list: 503, %s", said)
-		refused := c.lock("odd", "x", "--wait", "1s", "--", "true") // there is nothing to come
-		refused.want(69)
-		expect(t, strings.Contains(refused.said(), reason), "it says why")
-		c.lock("n1", "x", "--", "true").want(0)
 	})
 }

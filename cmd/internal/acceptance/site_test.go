@@ -1,0 +1,220 @@
+//go:build acceptance && linux
+
+package acceptance
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/api"
+	"github.com/treequorum/dmutex/cmd/internal/fleet"
+)
+
+const (
+	client = "app"   // the host whose agent is never a member
+	spare  = "spare" // the host that can take the name of h3
+)
+
+// setup is what the agents of a site are started with.
+type setup struct {
+	ttl       time.Duration
+	state     bool // they have state folders
+	roundTrip time.Duration
+}
+
+// site is hosts as operators have them: each with a host name, keys and a configuration file.
+type site struct {
+	*cluster
+	setup
+
+	dir  string
+	jobs *jobs
+}
+
+// hosts returns the names h1 to hN.
+func hosts(n int) []string {
+	var names []string
+	for i := range n {
+		names = append(names, fmt.Sprint("h", i+1))
+	}
+	return names
+}
+
+// startSite makes the hosts h1 to h8, client and spare, and starts the members of the first list.
+func startSite(t testing.TB, with setup, list []string) *site {
+	t.Helper()
+	if _, err := os.Stat(fleet.TapDevice); err != nil && with.roundTrip > 0 {
+		t.Skip(err)
+	}
+	s := &site{setup: with, dir: t.TempDir()}
+	s.cluster = newCluster(t, fleet.Config{
+		Members: append(hosts(8), client, spare), Network: fleet.Hosts, Delay: with.roundTrip / 2, HostsFile: s.path("hosts"),
+		Hello: api.Hello{Token: true}, NoPeers: true, Flags: s.flags,
+	})
+	s.jobs = newJobs(s.cluster)
+	s.publish(hosts(8))
+	if p := s.dmutex("", "keygen", "--ca", s.path("keys"), "--member", strings.Join(hosts(8), ","), "--client", client); p.wait() != 0 {
+		t.Fatalf("%v: %s", p, p.said())
+	}
+	s.start(list, list...)
+	s.awaitReadyz(list...)
+	return s
+}
+
+func (s *site) path(parts ...string) string { return filepath.Join(s.dir, filepath.Join(parts...)) }
+
+func (s *site) must(err error) {
+	s.t.Helper()
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+func (s *site) flags(host string) []string {
+	name := strings.Replace(host, spare, "h3", 1)
+	flags := []string{"--name", name, "--keys", s.path("keys", name), "--config", s.path(host + ".toml"), "--ttl", s.ttl.String()}
+	if *logs != "" {
+		flags = append(flags, "--log-level", "debug")
+	}
+	if host == client {
+		return append(flags, "--client")
+	}
+	if s.state {
+		flags = append(flags, "--state", s.path(host))
+	}
+	return flags
+}
+
+// publish has the host names h1, h2 and so on stand for these hosts.
+func (s *site) publish(at []string) {
+	var text []byte
+	for i, name := range hosts(len(at)) {
+		ip, _, _ := net.SplitHostPort(s.address(at[i]))
+		text = fmt.Appendln(text, ip, name)
+	}
+	s.must(os.WriteFile(s.path("hosts"), text, 0o600))
+}
+
+func (s *site) configure(list []string, host string) {
+	s.must(os.WriteFile(s.path(host+".toml"), []byte(`peers = ["`+strings.Join(list, `", "`)+`"]`), 0o600))
+}
+
+// start starts agents with a list, and does not wait until they are ready.
+func (s *site) start(list []string, names ...string) {
+	for _, name := range names {
+		s.configure(list, name)
+		s.launch(name)
+	}
+}
+
+// stop asks agents to end, which costs their own jobs.
+func (s *site) stop(names ...string) {
+	for _, name := range names {
+		s.jobs.excuse(name)
+		s.must(s.Shutdown(s.t.Context(), name))
+	}
+}
+
+// restart and reload are the two ways to give a list to an agent that runs.
+func (s *site) restart(list []string, name string) {
+	s.stop(name)
+	s.start(list, name)
+}
+
+func (s *site) reload(list []string, name string) {
+	s.configure(list, name)
+	agent, err := s.Agent(name)
+	s.must(err)
+	s.must(agent.Signal(syscall.SIGHUP))
+}
+
+// die ends a host so that not even its kernel answers. Its short jobs end first: the lock of a
+// dead holder comes free after T, whatever the lists.
+func (s *site) die(name string) {
+	s.jobs.excuse(name)
+	time.Sleep(longestWait)
+	s.Faults().Isolate(name)
+	time.Sleep(s.ttl / 10) // until the cut keeps back the ends of its connections
+	s.kill(name)
+}
+
+// await waits until an agent says what is wanted, and prints its last words if it never does.
+func (s *site) await(what string, ask func() (said string, ok bool)) string {
+	s.t.Helper()
+	for began := time.Now(); ; time.Sleep(50 * time.Millisecond) {
+		said, ok := ask()
+		if ok {
+			return said
+		}
+		if time.Since(began) > patience/4 {
+			s.t.Fatalf("FAIL waited %v for %s: %s", patience/4, what, said)
+		}
+	}
+}
+
+func (s *site) readyz(name string) (said string, ok bool) {
+	resp, err := s.HTTP(name).Get("http://" + s.API(name) + "/readyz")
+	if err != nil {
+		return err.Error(), false
+	}
+	defer resp.Body.Close()
+	text, _ := io.ReadAll(resp.Body)
+	return strings.TrimSpace(string(text)), resp.StatusCode == http.StatusOK
+}
+
+func (s *site) awaitReadyz(names ...string) {
+	s.t.Helper()
+	for _, name := range names {
+		s.await("/readyz of "+name, func() (string, bool) { return s.readyz(name) })
+	}
+}
+
+func (s *site) awaitOneList(names ...string) {
+	s.t.Helper()
+	for _, name := range names {
+		s.await("one list in force at "+name, func() (string, bool) {
+			m, err := s.Client(name).Members(s.t.Context())
+			return fmt.Sprintf("%+v, %v", m.Lists, err), err == nil && m.Lists.InForce == 1
+		})
+	}
+}
+
+func (s *site) awaitAllUp(name string) {
+	s.t.Helper()
+	s.await("all members to be up at "+name, func() (string, bool) {
+		m, err := s.Client(name).Members(s.t.Context())
+		return m.Summary, err == nil && !slices.ContainsFunc(m.Members, func(m api.Member) bool { return !m.Up })
+	})
+}
+
+// awaitMembers waits until "dmutex members" has these words, and prints all of it.
+func (s *site) awaitMembers(name, words string) {
+	s.t.Helper()
+	s.t.Logf("ok   dmutex members at %s:\n%s", name, s.await(words, func() (string, bool) {
+		p := s.dmutex(name, "members")
+		p.wait()
+		return p.said(), strings.Contains(strings.Join(strings.Fields(p.said()), " "), words)
+	}))
+}
+
+// serve gives jobs to agents once they are ready, as a load balancer would.
+func (s *site) serve(names ...string) {
+	s.t.Helper()
+	for _, name := range names {
+		s.awaitReadyz(name)
+		s.jobs.serve(name)
+	}
+}
+
+func without(names, others []string) []string {
+	return slices.DeleteFunc(slices.Clone(names), func(name string) bool { return slices.Contains(others, name) })
+}
