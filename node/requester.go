@@ -107,6 +107,7 @@ type ask struct {
 	sentInc     Incarnation
 	sentSession uint64
 	said        string // the label that the member was told last
+	early       bool   // the member refused that Request in its quarantine
 
 	number  uint64 // of the grant in hand; zero: none
 	inc     Incarnation
@@ -748,7 +749,7 @@ func (n *requester) grantedUnder(r *request, i int, s listSet) Instant {
 }
 
 // askMissing repeats the Request to every wanted member whose grant is lacking,
-// Queued or not, and at once to one whose session or incarnation changed (R16).
+// Queued or not, and at once to one whose session or incarnation changed, or whose quarantine is over (R16).
 func (n *requester) askMissing(r *request, repeat Duration) {
 	for i := range r.want.All() {
 		p, a := &n.peers[i], &r.asks[i]
@@ -761,14 +762,15 @@ func (n *requester) askMissing(r *request, repeat Duration) {
 		if a.sentSession == 0 && a.sentInc == p.inc {
 			a.sentSession = p.session
 		}
-		if r.asked.Has(i) && a.sentInc == p.inc && a.sentSession == p.session && n.now < a.sent.Add(repeat) {
+		due := n.now >= a.sent.Add(repeat) || a.early && !p.notReady
+		if r.asked.Has(i) && a.sentInc == p.inc && a.sentSession == p.session && !due {
 			continue
 		}
 		if r.asked.Has(i) && (a.sentInc != p.inc || a.sentSession != p.session) {
 			n.fired(16)
 		}
 		r.asked = r.asked.With(i)
-		a.sent, a.sentInc, a.sentSession, a.said = n.now, p.inc, p.session, r.label()
+		a.sent, a.sentInc, a.sentSession, a.said, a.early = n.now, p.inc, p.session, r.label(), false
 		n.breakRepeat(a, breakage.OneRequest)
 		n.toMember(p, Message{
 			Type: MsgRequest, Lock: r.local.name, ID: r.id, RequestTime: r.time,
@@ -1113,9 +1115,13 @@ func (n *requester) stopReplaced() {
 	n.emit(Event{Type: EventReplaced})
 }
 
-// handleNotReady takes the word that a queue is full; answered has noted all other reasons.
+// handleNotReady takes the word that a queue is full, or that a Request came too early; answered has noted the rest.
 func (n *requester) handleNotReady(p *peer, m *Message) {
-	if r := n.current(m); r != nil && r.state == requestWaiting && m.Reason == ReasonQueueFull {
+	switch r := n.current(m); {
+	case r == nil:
+	case m.Reason == ReasonQuarantined:
+		r.asks[p.id].early = true
+	case r.state == requestWaiting && m.Reason == ReasonQueueFull:
 		r.asks[p.id].full = true
 		n.mark(r)
 	}

@@ -43,6 +43,18 @@ func TestR16_RequestIsRepeatedAtOnceToANewSessionOrIncarnation(t *testing.T) {
 	s.none(s.out, "b", MsgRequest)
 }
 
+// And when a member that refused it in its quarantine takes part again.
+func TestR16_RequestIsRepeatedAtOnceAfterAQuarantine(t *testing.T) {
+	s := newClient(t, 1, nil)
+	s.lock(1, CallOptions{})
+	s.answer("a", Message{Type: MsgNotReady, Lock: "L", ID: s.id(), Reason: ReasonQuarantined})
+	s.none(s.out, "a", MsgRequest)
+	s.answer("a", Message{Type: MsgKeepAliveAck, Vote: VoteTree})
+	s.one(s.out, "a", MsgRequest)
+	s.ack("a")
+	s.none(s.out, "a", MsgRequest)
+}
+
 // A node sends KeepAlive to every member each T/4 while it runs, each T/8 while it waits or
 // holds.
 func TestR16_KeepAlivesComeMoreOftenWhileWaiting(t *testing.T) {
