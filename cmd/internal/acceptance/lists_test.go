@@ -86,7 +86,7 @@ func TestReplaceDeadHost(t *testing.T) {
 	bothWays(t, func(t testing.TB, give way) {
 		s := startBusy(t, true, hosts(7))
 		s.die("h7")
-		s.change(hosts(6), append(hosts(6), "h8"), give)
+		s.change(hosts(6), append(hosts(6), "h8"), give) // there is no h7 to stop
 		s.jobs.expectUndisturbed()
 	})
 }

@@ -178,12 +178,14 @@ func (s *site) awaitReadyz(names ...string) {
 	}
 }
 
+// awaitOneList waits until nothing is left to do but to stop those that leave.
 func (s *site) awaitOneList(names ...string) {
 	s.t.Helper()
 	for _, name := range names {
 		s.await("one list in force at "+name, func() (string, bool) {
 			m, err := s.Client(name).Members(s.t.Context())
-			return fmt.Sprintf("%+v, %v", m.Lists, err), err == nil && m.Lists.InForce == 1
+			over := m.Lists.Advice == "" || strings.Contains(m.Lists.Advice, ": stop ")
+			return fmt.Sprintf("%+v, %v", m.Lists, err), err == nil && m.Lists.InForce == 1 && over
 		})
 	}
 }
