@@ -1,7 +1,9 @@
 package node
 
 import (
+	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 )
 
@@ -12,6 +14,8 @@ type hostile struct {
 	data []byte
 	call CallID
 	last []Message // Requests sent recently, to be granted
+
+	changes bool // other lists of members come, too; then few locks are to be had
 }
 
 // next returns a number below n, 0 when the data are used up.
@@ -75,6 +79,57 @@ func (h *hostile) instant() Instant {
 	}
 }
 
+// list is mostly some of a few names; or so long that two do not fit, or not valid.
+func (h *hostile) list() []string {
+	switch h.next(16) {
+	case 0:
+		return manyNames(h.pick("m", "n"), MaxMembers/2+h.next(MaxMembers))
+	case 1:
+		return []string{h.pick("a", "b", ""), h.pick("a", "b")}
+	default:
+		bits := h.next(64)
+		return slices.DeleteFunc([]string{"a", "b", "c", "d", "x", "y"}, func(string) bool {
+			out := bits&1 == 0
+			bits >>= 1
+			return out
+		})
+	}
+}
+
+// manyNames is a list of "a" and so many others.
+func manyNames(prefix string, count int) []string {
+	names := []string{"a"}
+	for i := range count {
+		names = append(names, fmt.Sprintf("%s%03d", prefix, i))
+	}
+	return names
+}
+
+// lists are some that the node knows, and others; now and then none, or too many.
+func (h *hostile) lists() *Lists {
+	ls := &Lists{Addrs: map[string]string{h.pick("a", "d", "nobody"): h.pick("here", "there", "")}}
+	for range []int{1, 1, 1, 2, 2, 3, 0, MaxLists + 1}[h.next(8)] {
+		names := h.n.lists[h.next(len(h.n.lists))].names
+		if h.next(2) == 0 {
+			names = h.list()
+		}
+		ls.Names = append(ls.Names, names)
+	}
+	return ls
+}
+
+// reload gives the node another list. What a member would write down, its next process must be able to read.
+func (h *hostile) reload() {
+	members, was := h.list(), h.n.cfg.Members
+	record, foreseen := h.n.RecordWith(members, nil)
+	if foreseen == nil && h.n.isMember() && !record.Valid() {
+		h.tb.Fatalf("the record with %v is not valid: %v", members, &record.Lists)
+	}
+	if err := h.n.SetMembers(h.now, members, nil); err != nil && !slices.Equal(h.n.cfg.Members, was) {
+		h.tb.Fatalf("it has taken %v in spite of: %v", members, err)
+	}
+}
+
 func (h *hostile) message() Message {
 	m := Message{
 		Type: MessageType(h.next(int(maxMessageType) + 1)), From: h.pick("a", "b", "c", "x", "y", h.n.cfg.Name),
@@ -84,12 +139,18 @@ func (h *hostile) message() Message {
 		Holding: h.next(4) == 0, Number: h.number(), Token: h.number(), Floor: h.number(), OK: h.next(2) == 0,
 		Ahead: uint32(h.next(256)), Owner: "y", OwnerHolds: h.next(2) == 0, State: RequestState(h.next(5)),
 		NeedMajority: h.next(2) == 0, Round: uint64(h.next(3)), Reason: NotReadyReason(h.next(int(maxNotReadyReason) + 1)),
+		Young: h.next(4) == 0, Quarantined: h.next(8) == 0,
+	}
+	if h.changes && h.next(3) == 0 {
+		m.Lists = h.lists()
+		m.List = m.Lists.hash()
 	}
 	switch h.next(16) {
 	case 0:
 		m.ToIncarnation = h.incarnation()
 	case 1:
 		m.Fingerprint++
+		m.Quarantine = []Duration{0, oneT, 2 * oneT, 3 * oneT, maxQuarantine, maxQuarantine + 1, -1 << 63, 1<<63 - 1}[h.next(8)]
 	case 2:
 		m.Timestamp = MaxTimestamp + Timestamp(h.next(2))
 	case 3:
@@ -109,6 +170,9 @@ func (h *hostile) grantLast() {
 	}
 	m := h.last[0]
 	h.last = h.last[1:]
+	if h.n.peer(m.To) == nil { // it is on no list any more
+		return
+	}
 	h.answer(m.To, Message{
 		Type: []MessageType{MsgGrant, MsgGrant, MsgGrant, MsgQueued, MsgInquire}[h.next(5)],
 		Lock: m.Lock, ID: m.ID, Number: uint64(h.next(8)), Vote: VoteTree, FromIncarnation: h.n.peers[h.n.index[m.To]].inc,
@@ -144,6 +208,14 @@ func (h *hostile) do() {
 		}
 	case 11, 12, 13, 14:
 		h.grantLast()
+	case 15:
+		if h.changes {
+			h.reload()
+		}
+	case 16: // a member that is past its youth: so lists are dropped
+		if p := &h.n.peers[h.next(len(h.n.peers))]; h.changes {
+			h.answer(p.name, Message{Type: MsgKeepAliveAck, OK: true, FromIncarnation: p.inc, Session: p.session})
+		}
 	default:
 		h.n.Step(h.now, h.message())
 	}
@@ -153,6 +225,7 @@ func (h *hostile) do() {
 func play(t *testing.T, data []byte) {
 	t.Helper()
 	h := &hostile{data: data}
+	h.changes = h.next(2) == 0
 	limits := func(c *Config) {
 		c.Limits = Limits{Queue: 3, Locks: 3, Clients: 3, Floors: 2, Calls: 8}
 		c.TreeOnly = h.next(4) == 0
@@ -200,7 +273,7 @@ func randomBytes(seed uint64, n int) []byte {
 // The same with random bytes, in every run.
 func TestAnySequenceKeepsTheInvariants(t *testing.T) {
 	acquired, lost, tokens := 0, 0, 0
-	for seed := range uint64(50) {
+	for seed := range uint64(100) {
 		func() {
 			defer func() {
 				if p := recover(); p != nil {

@@ -321,3 +321,39 @@ func TestS15_RequestsWithoutEnd(t *testing.T) {
 	}
 	s.one(s.release("y", 1), "x", MsgGrant)
 }
+
+func TestR37_ListsAndTimesOutOfRangeAreDropped(t *testing.T) {
+	for what, m := range map[string]Message{
+		"no list":       {Lists: &Lists{}},
+		"an empty list": {Lists: &Lists{Names: [][]string{{"a"}, {}}}},
+		"not sorted":    {Lists: listsOf("da")},
+		"a name twice":  {Lists: listsOf("aad")},
+		"too long a T":  {Quarantine: maxQuarantine + 1},
+	} {
+		s := newMember(t, nil)
+		m.Type = MsgKeepAlive
+		if s.ask("a", m); len(s.all) > 0 || findEvent(s.events, EventDropped, 0) == nil {
+			t.Errorf("%s: want it dropped and told, got %v", what, shows(s.all))
+		}
+		s.wantNamed("abc")
+	}
+}
+
+// A member names new lists without end, short and long ones: they stay within the limits, cost no
+// lock that others grant, and are forgotten.
+func TestR32_ListsWithoutEnd(t *testing.T) {
+	s := newHolder(t)
+	for i := range 500 {
+		if i < 400 {
+			ls := &Lists{Names: [][]string{manyNames(fmt.Sprint("m", i), 1+i/200*(i%150))}}
+			s.answer("c", Message{Type: MsgKeepAliveAck, Lists: ls, List: ls.hash()})
+		}
+		s.settled("abc", "a", "b")
+		if s.wait(oneT / 32); !s.n.spell(anyLists).fit() || s.lost(1) {
+			t.Fatalf("round %d: %d lists, %d peers, lock lost: %v", i, len(s.n.lists), len(s.n.peers), s.lost(1))
+		}
+	}
+	if len(s.n.peers) != 3 {
+		t.Errorf("it knows %v, want abc alone", s.n.spell(anyLists))
+	}
+}

@@ -5,11 +5,38 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+
+	"github.com/treequorum/dmutex/quorum"
 )
 
 // checkInvariants checks what must be true of a node between any two calls.
 func checkInvariants(n *Node) error {
-	return errors.Join(checkTimers(n), checkLocks(n), checkSessions(n), checkFloors(n), checkRequests(n), checkIdle(n))
+	return errors.Join(checkTimers(n), checkLocks(n), checkSessions(n), checkFloors(n), checkRequests(n), checkLists(n), checkIdle(n))
+}
+
+// checkLists: the peers are the members of the known lists, and nothing refers to another list or peer.
+func checkLists(n *Node) error {
+	var known listSet
+	var listed quorum.Set
+	for i := range n.lists {
+		l := &n.lists[i]
+		if l.bit == 0 || known.has(l) || l.members.Len() != len(l.names) || l.members != n.numbersOf(l.names) {
+			return fmt.Errorf("list %v has bit %b beside %b, and the members %v", l.names, l.bit, known, l.members)
+		}
+		known, listed = known|l.bit, listed.Union(l.members)
+	}
+	if known == 0 || listed.Len() != len(n.peers) || !known.includes(n.names) || !n.names.includes(n.own|n.former) {
+		return fmt.Errorf("%d of %d peers are listed; lists known %b, named %b, recorded %b", listed.Len(), len(n.peers), known, n.names, n.own|n.former)
+	}
+	for i := range n.peers {
+		if p := &n.peers[i]; p.id != i || !known.includes(p.names) || p.fresh.until(anyLists) > max(n.now, p.fresh.until(known)) {
+			return fmt.Errorf("peer %d has number %d, names %b and counts by %v; known are %b", i, p.id, p.names, p.fresh, known)
+		}
+	}
+	if slices.ContainsFunc(n.requests, func(r *request) bool { return len(r.asks) != len(n.peers) }) {
+		return errors.New("a request has not followed the peers")
+	}
+	return nil
 }
 
 func checkIdle(n *Node) error {
@@ -219,6 +246,7 @@ func TestInvariantsAreChecked(t *testing.T) {
 		"position": func(n *Node) { n.requests[0].index = 3 },
 		"lease":    func(n *Node) { n.requests[0].state = requestHolding },
 		"calls":    func(n *Node) { n.calls[99] = &caller{} },
+		"lists":    func(n *Node) { n.peers[0].names = anyLists },
 		"inbox":    func(n *Node) { n.inbox = append(n.inbox, Message{}) },
 	}
 	for name, damage := range breaks {

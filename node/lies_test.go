@@ -3,6 +3,7 @@ package node
 import (
 	"flag"
 	"math/rand/v2"
+	"strings"
 	"testing"
 )
 
@@ -49,6 +50,12 @@ func (l *liar) timestamp(right Timestamp) Timestamp {
 	return lie(l, right, 0, 1, MaxTimestamp, MaxTimestamp-1, MaxTimestamp+1, Timestamp(l.Int64()))
 }
 
+// lists are any but such that others take up, which may stop all by rule (R39).
+func (l *liar) lists() *Lists {
+	right := strings.Join(l.c.members, "")
+	return listsOf(pick(l.Rand, right, right+" xyz", "bcx "+right, right+" "+right, "xyz", "", "ba", "aa"))
+}
+
 // message is one to a node, about a request that it makes, or that the liar might make.
 func (l *liar) message(to *Node) Message {
 	now, wall := l.c.clock(to.cfg.Name), Timestamp(l.c.now)
@@ -61,9 +68,12 @@ func (l *liar) message(to *Node) Message {
 		Owner: pick(l.Rand, l.c.names...), OwnerHolds: l.IntN(2) == 0, Since: Duration(l.Int64()), State: RequestState(l.IntN(5)),
 		NeedMajority: l.IntN(2) == 0, Other: l.incarnation(Incarnation{}), Wall: l.timestamp(wall),
 		Round: l.number(to.floors.round), Reason: NotReadyReason(l.IntN(int(maxNotReadyReason))),
+		Young: l.IntN(4) == 0, Quarantined: lie(l, false, true),
+		Quarantine: lie(l, to.tm.quarantine, 0, -1<<63, 2*oneT, maxQuarantine+1, 1<<63-1), // a long one stops all by rule (R45)
 	}
-	if _, member := to.index[l.name]; member {
-		m.List = to.list // with another one it stops all by rule, and for longer than 2T (R37)
+	if l.IntN(12) == 0 {
+		m.Lists = l.lists()
+		m.List = l.number(m.Lists.hash())
 	}
 	if !m.Type.FromMember() {
 		m.Sent, m.Echo = l.instant(l.c.clock(l.name)), l.instant(now)
