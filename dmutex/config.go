@@ -73,8 +73,8 @@ type Config struct {
 	Standalone bool
 	// StateDir is a folder for this node alone, made if need be. A member keeps a small file there
 	// ([ListFile]) with the Peers and the LeaseTTL that it had before. Empty: none. Without it, two nodes
-	// may hold one lock if several names change at once, or LeaseTTL is lowered, and a majority restarts
-	// for that while it is cut off from the rest. With it, only if new names are a majority of the new list.
+	// may hold one lock if several names change at once, or LeaseTTL is lowered, and members restart while
+	// the network is split. docs/GUARANTEES.md has the cases.
 	//
 	// A member that finds its file may start with Peers that leave it out. It then grants nothing, and
 	// tells those who still ask it where the members are.

@@ -18,8 +18,9 @@ import (
 // the members must stay, or the former list does not end: go from seven to five, and then to three.
 //
 // It copies peers, and waits for the disk but not for the network. The node goes on listening where it
-// does. After an error nothing has changed: peers are not valid, the list file cannot be written, the node
-// is closed, or the change needs a restart: this node itself joins or leaves, or TreeOnly is set.
+// does. After an error nothing has changed: peers are not valid, half of them are new and not heard, eight lists are in
+// force, the list file cannot be written, the node is closed, or
+// the change needs a restart: this node itself joins or leaves, or TreeOnly is set.
 func (n *Node) SetPeers(peers []Peer) error {
 	next := n.cfg
 	next.Peers = peers

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/treequorum/dmutex/node/internal/breakage"
 	"github.com/treequorum/dmutex/quorum"
@@ -33,7 +34,7 @@ func (r Record) Valid() bool {
 func (n *Node) Record() Record {
 	r := Record{Lists: *n.spell(n.own | n.former), Quarantine: n.tm.quarantine}
 	if n.quarantined {
-		r.Quarantine = n.quarantine.at.Sub(n.started)
+		r.Quarantine = max(r.Quarantine, n.cfg.Record.Quarantine)
 	}
 	return r
 }
@@ -54,14 +55,20 @@ func (n *Node) RecordWith(members []string, addrs map[string]string) (Record, er
 }
 
 // configWith returns the configuration with another own list, and whether a running node can take it.
-func (n *frame) configWith(members []string, addrs map[string]string) (Config, error) {
+func (n *member) configWith(members []string, addrs map[string]string) (Config, error) {
 	next := n.cfg
 	next.Members, next.Addrs = slices.Sorted(slices.Values(members)), addrs
+	unheard := slices.DeleteFunc(slices.Clone(next.Members), func(name string) bool {
+		return slices.Contains(n.spelled.Everybody(), name) || len(n.named[name]) > 0
+	})
 	switch {
 	case slices.Contains(members, next.Name) != n.isMember():
 		return next, errors.New("node: a node that joins or leaves the members needs a restart")
 	case next.fingerprint() != n.fingerprint:
 		return next, errors.New("node: with tree-only, another list of members needs a restart")
+	case n.isMember() && 2*len(unheard) >= len(members): // R43: locks would stop, and going back would not end this list
+		return next, fmt.Errorf("node: the new list has no majority without %s, which this node does not hear: start new members first",
+			strings.Join(unheard, ", "))
 	case len(n.lists) >= MaxLists/2 && n.find(next.Members) == nil: // R32: the rest of the room is for those of others
 		return next, errNoRoom()
 	}
@@ -137,7 +144,7 @@ func (n *Node) name(s listSet) {
 	if n.isMember() {
 		n.spelled = n.spell(s)
 	}
-	n.list = n.spelled.hash()
+	n.list, n.namedAt = n.spelled.hash(), n.now
 	for i := range n.lists {
 		if l := &n.lists[i]; s.has(l) && n.young() {
 			l.old = !n.own.has(l)
@@ -147,13 +154,13 @@ func (n *Node) name(s listSet) {
 }
 
 // takeUp has this member name the own list of another one with which it has no list in common (R39). It is
-// enough that one of the two does. Where it can, the rule leaves that to the one that is young or
-// has retired, so that a wrong or an old list burdens only the node that has it.
+// enough that one of the two does. Where it can, the rule leaves that to the one that is young, or
+// alone with its list: a wrong or an old list should burden only the node that has it.
 func (n *Node) takeUp(m *Message) {
 	theirs := m.Lists.Names[0]
 	switch {
 	case !n.grantsTo(m.From), m.fromClient(), !slices.Contains(theirs, m.From), n.fromFormer(m):
-	case slices.ContainsFunc(m.Lists.Names, n.spelled.has), m.Young && !n.young(), !n.heeds(m.From):
+	case slices.ContainsFunc(m.Lists.Names, n.spelled.has), m.Young && !n.young(), n.letsGoFirst(m):
 	case n.broken.Has(breakage.NotTakenUp):
 	default:
 		n.fired(39)
@@ -167,17 +174,19 @@ func (n *Node) takeUp(m *Message) {
 	}
 }
 
-// heeds reports whether that node is on a list that this member names, or whether this member may be the
-// one that is out of date: it has just started with what may be a new list, or one of its list has retired.
-func (n *member) heeds(name string) bool {
-	for _, member := range n.cfg.Members {
-		if n.peer(member).client {
-			return true
+// letsGoFirst reports whether this member leaves it to the sender, for now: a majority of its own list has that
+// list, too, and the sender may not have heard yet what this member names.
+func (n *member) letsGoFirst(m *Message) bool {
+	if n.young() || m.Type.FromMember() && m.Echo >= n.namedAt || n.broken.Has(breakage.TakenUpAtOnce) {
+		return false
+	}
+	alike := 0
+	for i := range n.peers {
+		if p := &n.peers[i]; p.own == n.own && !n.mute(p) {
+			alike++
 		}
 	}
-	on := func(names []string) bool { return slices.Contains(names, name) }
-	return slices.ContainsFunc(n.spelled.Names, on) || n.quarantined && !n.cfg.Record.Lists.has(n.cfg.Members) ||
-		n.broken.Has(breakage.RetiredHeeded)
+	return alike >= quorum.Majority(len(n.cfg.Members))
 }
 
 // fromFormer reports whether a later process of the message's sender is heard (R11).

@@ -123,19 +123,19 @@
 //	    a quarantine, or with an unknown hash, renew nothing. It learns lists from answers, asks all
 //	    members while it knows several, and forgets one that nobody has named for 2T.
 //	R39 A member takes up the own list of another member with which it names no list in common,
-//	    unless only that one is young. It heeds a node that is on none of its lists only in a
-//	    quarantine whose list is not in its record, or while one of its own list is a client.
-//	    Without room it refuses everybody.
+//	    unless only that one is young. If it is not young, and a majority has its own list, it does
+//	    so only when the other one answers what it names now. Without room it refuses everybody.
 //	R40 A member that is not young, and knows its floors, drops a list that it took up once every
 //	    majority of it has a member that has left: one that is not young, and has another own
 //	    list, which this member names. Clients count only when all others have left. It must hear
 //	    a majority of the list, each a client or with an own list that it names.
 //	R41 It takes the floors of those that have left, and of its wall clock. R28 must hold under each
-//	    list that it names, by a majority while it knows several; 4T after its youth its own one suffices.
+//	    list that it names, by a majority while it knows several. While it names several,
+//	    those who could fix a token suffice, too; and 4T after its youth any majority of its own list.
 //	R42 A member that starts names the lists of its record, too: the own lists of its former
 //	    process, as far as that still named them.
 //	R43 A member that gets another own list while it runs takes up the former one, and is young
-//	    again. It grants and votes as ever.
+//	    again. It grants and votes as ever. It refuses a list of which half are new and not heard.
 //	R44 A client that is asked as a member says so, and which lists members named in the last T.
 //	R45 The quarantine lasts by the longest T(1+d) that the member hears of, also from nodes that
 //	    it refuses, or finds in its record.

@@ -60,15 +60,15 @@ func (n *frame) startFrame(cfg *Config, now Instant, wall int64) {
 
 // send completes the header and queues the message, or puts it into the node's
 // own inbox.
-func (n *frame) send(m Message) {
+func (n *frame) send(m *Message) {
 	m.From, m.FromIncarnation, m.Fingerprint, m.Timestamp = n.cfg.Name, n.inc, n.fingerprint, n.stamp()
 	m.List, m.Young = n.list, n.young() // R37
 	if m.To == n.cfg.Name {
-		n.inbox = append(n.inbox, m)
+		n.inbox = append(n.inbox, *m)
 		return
 	}
 	n.stats.Sent[m.Type]++
-	n.out.Messages = append(n.out.Messages, m)
+	n.out.Messages = append(n.out.Messages, *m)
 }
 
 // peer returns the member of that name, nil when there is none.
@@ -162,7 +162,7 @@ func (n *frame) refuse(m *Message, reason NotReadyReason) {
 	if !n.isMember() && answer.fromClient() && named != 0 && !n.broken.Has(breakage.ClientsSilent) { // R44
 		answer.Lists = n.spell(named)
 	}
-	n.send(answer)
+	n.send(&answer)
 }
 
 // spelledFor returns the lists that this member names, for a node that knows another hash (R37).

@@ -121,7 +121,7 @@ func TestR38_ListsAreForgottenAndYieldsAreNot(t *testing.T) {
 func TestR39_WhoTakesUpWhichList(t *testing.T) {
 	for _, test := range []struct {
 		name, from, lists, want string
-		young, starts, recorded bool
+		young, starts           bool
 	}{
 		{name: "of a member", from: "a", lists: "abd", want: "abc abd"},
 		{name: "only its own one", from: "a", lists: "abd ade", want: "abc abd"},
@@ -129,17 +129,11 @@ func TestR39_WhoTakesUpWhichList(t *testing.T) {
 		{name: "not of a young one", from: "a", lists: "abd", young: true, want: "abc"},
 		{name: "unless both are", from: "a", lists: "abd", young: true, starts: true, want: "abc abd"},
 		{name: "not of a client", from: "a", lists: "bcd", want: "abc"},
-		{name: "not of a retired one", from: "d", lists: "abd", want: "abc"},
-		{name: "but at a start", from: "d", lists: "abd", starts: true, want: "abc abd"},
-		{name: "unless its list is not new", from: "d", lists: "abd", starts: true, recorded: true, want: "abc"},
+		{name: "of one that is not on its list", from: "d", lists: "abd", want: "abc abd"},
 	} {
 		for _, refused := range []bool{false, true} {
 			t.Run(test.name, func(t *testing.T) {
-				s := newSolo(t, "b", 3, func(c *Config) {
-					if test.recorded {
-						c.Record.Lists = *listsOf("abc")
-					}
-				})
+				s := newSolo(t, "b", 3, nil)
 				if !test.starts {
 					s.wait(2 * oneT)
 				}
@@ -154,19 +148,22 @@ func TestR39_WhoTakesUpWhichList(t *testing.T) {
 	}
 }
 
-func TestR39_ARetiredMemberIsToldByAClient(t *testing.T) {
+// Beside a majority with its own list, a member waits for the other one to have had its turn.
+func TestR39_WhoGoesFirst(t *testing.T) {
 	s := newMember(t, nil)
-	s.answer("a", naming("def", Message{Type: MsgNotReady, Reason: ReasonNotMember}))
+	s.setMembers("abc")
+	s.ask("d", naming("abd", Message{Type: MsgKeepAlive}))
+	s.answer("a", naming("abd", Message{Type: MsgKeepAliveAck, Echo: s.now - 1}))
 	s.wantNamed("abc")
-	s.settled("def", "d")
-	s.wantNamed("abc def")
+	s.settled("abd", "a")
+	s.wantNamed("abc abd")
 }
 
 func TestR39_WithoutRoomAMemberRefuses(t *testing.T) {
 	s := newMember(t, nil)
 	for i := range MaxLists {
 		s.one(s.request("x", 1, 1), "x", MsgGrant)
-		s.ask("a", naming(fmt.Sprintf("a%c", 'd'+i), Message{Type: MsgKeepAlive}))
+		s.settled(fmt.Sprintf("a%c", 'd'+i), "a")
 	}
 	if m := s.one(s.request("x", 1, 1), "x", MsgNotReady); m.Reason != ReasonLists {
 		t.Errorf("refused for %v, want %v", m.Reason, ReasonLists)
@@ -219,7 +216,7 @@ func TestR41_DeadMembersOfAnOldListAreGivenUpOn(t *testing.T) {
 	s := newSolo(t, "b", 3, func(c *Config) { c.Record.Lists = *listsOf("abd") })
 	s.wait(s.n.tm.quarantine)
 	for _, name := range []string{"a", "c"} {
-		s.answer(name, Message{Type: MsgFloors, Round: 1, OK: true})
+		s.answer(name, Message{Type: MsgFloors, Round: 1, OK: name == "a"})
 	}
 	if s.wait(4*oneT - 1); s.n.floors.known {
 		t.Error("want it to wait 4T for d")
@@ -252,9 +249,12 @@ func TestR43_AMemberKeepsItsGrantsAndItsFormerList(t *testing.T) {
 	if err := s.n.SetMembers(s.now, []string{"a", "d"}, nil); err == nil {
 		t.Error("want an error for a list that leaves it out")
 	}
+	if err := s.n.SetMembers(s.now, []string{"b", "z"}, nil); err == nil {
+		t.Error("want an error for a list that needs a node which is not heard")
+	}
 	var err error
 	for i := 0; err == nil; i++ {
-		err = s.n.SetMembers(s.now, []string{"b", fmt.Sprint(i)}, nil)
+		err = s.n.SetMembers(s.now, []string{"a", "b", fmt.Sprint(i)}, nil)
 	}
 	if len(s.n.lists) != MaxLists/2 {
 		t.Errorf("it took %d lists in a row, want %d", len(s.n.lists), MaxLists/2)
@@ -280,14 +280,36 @@ func TestR45_TheQuarantineLastsByTheLongestT(t *testing.T) {
 	m := heard.fill("x", Message{Type: MsgKeepAlive, Quarantine: 5 * oneT})
 	m.Fingerprint++
 	heard.n.Step(heard.now, m)
-	for _, s := range []*solo{recorded, heard} {
+	for s, long := range map[*solo]Duration{recorded: 5 * oneT, heard: heard.n.tm.quarantine} {
 		s.wait(3*oneT - 1)
 		s.one(s.request("y", 1, 1), "y", MsgNotReady)
 		during := s.n.Record().Quarantine
 		s.wait(1)
 		s.one(s.request("y", 1, 1), "y", MsgGrant)
-		if got, want := []Duration{during, s.n.Record().Quarantine}, []Duration{5 * oneT, s.n.tm.quarantine}; !slices.Equal(got, want) {
+		if got, want := []Duration{during, s.n.Record().Quarantine}, []Duration{long, s.n.tm.quarantine}; !slices.Equal(got, want) {
 			t.Errorf("recorded %v, want %v", got, want)
+		}
+	}
+}
+
+func TestR45_AMemberWithARecordGoesOnGranting(t *testing.T) {
+	s := newMember(t, func(c *Config) { c.Record.Quarantine = oneT })
+	m := s.fill("x", Message{Type: MsgKeepAlive, Quarantine: 5 * oneT})
+	m.Fingerprint++
+	s.n.Step(s.now, m)
+	s.one(s.request("y", 1, 1), "y", MsgGrant)
+}
+
+func TestR41_NewMembersJoinBesideADeadOne(t *testing.T) {
+	for lists, want := range map[string]bool{"abc": true, "abcde abc": false} {
+		s := newSolo(t, "d", 5, nil)
+		s.settled("abc", "a")
+		s.wait(s.n.tm.quarantine)
+		for _, name := range []string{"a", "c"} {
+			s.answer(name, naming(lists, Message{Type: MsgFloors, Round: 1, OK: true}))
+		}
+		if s.n.floors.known != want {
+			t.Errorf("a and c name %s: floors known %v, want %v", lists, !want, want)
 		}
 	}
 }

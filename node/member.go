@@ -25,6 +25,7 @@ type member struct {
 	started       Instant
 
 	former       listSet // those of the lists that it names which were its own (R42)
+	namedAt      Instant // when it began to name what it does
 	tookUp       Instant // when it last took one up (R41)
 	refusesUntil Instant // because it cannot take one up (R39)
 
@@ -55,6 +56,14 @@ func (n *member) quarantineFor(d Duration) {
 	}
 	n.quarantined, n.youngUntil = true, max(n.youngUntil, until)
 	n.timers.set(&n.quarantine, until)
+}
+
+// heardQuarantine takes the T(1+d) of a node that is refused. A member that grants already stops for it only if
+// no record has told it the T of its former process (R45).
+func (n *member) heardQuarantine(d Duration) {
+	if n.quarantined || n.cfg.Record.Quarantine == 0 {
+		n.quarantineFor(d)
+	}
 }
 
 func (n *member) endQuarantine() {
@@ -220,7 +229,7 @@ func (n *member) reply(s *session, m Message) {
 	m.To, m.ToIncarnation = s.key.name, s.key.inc
 	m.Session, m.Echo, m.Vote = s.number, s.sent, n.vote()
 	m.Quarantined = n.quarantined && !n.breakQuarantined()
-	n.send(m)
+	n.send(&m)
 }
 
 // session finds the session of a message's sender, or opens one with a new
@@ -872,18 +881,29 @@ func (n *member) floorsHeard(p *peer, knows bool) {
 	n.checkFloors()
 }
 
-// checkFloors ends the reading once it is done under each list that this member names; after a
-// long time under its own one, for members of the others may be dead for good (R41).
+// checkFloors ends the reading once it is done under each list that this member names (R28, R41).
 func (n *member) checkFloors() {
-	f, lists := &n.floors, n.names
-	if n.now >= n.youngUntil.Add(n.tm.ownFloors) {
-		lists = n.own
-	}
-	if !f.known && f.round != 0 && n.underEach(lists, n.floorsRead) {
+	if f := &n.floors; !f.known && f.round != 0 && (n.underEach(n.names, n.floorsRead) || n.names != n.own && n.floorsReadInChange()) {
 		f.known = true
 		n.fired(28)
 		n.timers.stop(f)
 	}
+}
+
+// floorsReadInChange lets new members join beside dead ones (R41). Those that know their floors suffice if they
+// could fix a token themselves. After a long time any majority of the own list does, and the wall clocks.
+func (n *member) floorsReadInChange() bool {
+	f, own := &n.floors, n.mainList()
+	if n.now >= n.youngUntil.Add(n.tm.ownFloors) && f.answers.With(n.self).Intersect(own.members).Len() >= own.majority() {
+		return true
+	}
+	knowing := f.knowing
+	for i := range knowing.All() {
+		if n.peers[i].names == 0 {
+			knowing = knowing.Without(i)
+		}
+	}
+	return n.underSome(knowing, func(l *list, knowing quorum.Set) bool { return n.names.has(l) && knowing.Len() >= l.majority() })
 }
 
 // floorsRead reports whether all other members of a list were heard, or so many that know their

@@ -212,6 +212,7 @@ func (r NotReadyReason) String() string {
 // Goodbye, Inspect (Lock only) and Inspection. All other fields are zero.
 type Message struct {
 	Type            MessageType
+	Young           bool        // the sender got its own list less than T(1+d) ago
 	From            string      // the sender's name
 	To              string      // the receiver's name
 	FromIncarnation Incarnation // the sender's incarnation
@@ -219,7 +220,6 @@ type Message struct {
 	Fingerprint     uint64      // hash of the settings that must be equal in a cluster
 	List            uint64      // hash of the lists that the sender names (R37)
 	Lists           *Lists      // KeepAlive, its answer, probes and refusals: the same in full, its own first, when the receiver may not know the hash
-	Young           bool        // the sender got its own list less than T(1+d) ago
 	Timestamp       Timestamp   // the sender's hybrid logical clock
 
 	Sent Instant // to members, and KeepAliveAck: send time on the sender's clock

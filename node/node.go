@@ -210,7 +210,7 @@ func (n *Node) receive(m *Message) {
 	}
 	p := n.peer(m.From)
 	if m.Fingerprint != n.fingerprint {
-		n.quarantineFor(m.Quarantine)
+		n.heardQuarantine(m.Quarantine)
 		n.otherConfiguration(p, m)
 		return
 	}
@@ -278,6 +278,7 @@ func (n *Node) answer(p *peer, m *Message) {
 		n.dropLists()
 	}
 	switch {
+	case m.Type == MsgFloors && m.Echo == 0: // what it names matters (R41); it is asked again
 	case m.Type == MsgFloors:
 		n.handleFloors(p, m)
 	case m.fromClient():

@@ -46,6 +46,7 @@ type peer struct {
 	failed     bool // did not answer in time, or refused the connection
 	notReady   bool // said NotReady
 	starting   bool // because it is quarantined
+	noFloors   bool // could not take a token, and has not said since that it can
 	gossipDead bool
 	gossipSays bool // that it is dead, whatever it answers
 	differs    bool // runs with other settings (R29)
@@ -165,13 +166,13 @@ func (n *frame) toMember(p *peer, m Message) {
 			n.await(p, n.now)
 		}
 	}
-	n.send(m)
+	n.send(&m)
 }
 
 // keepAliveTo renews the session at a member. One that is mute gets a probe instead (R22).
 func (n *frame) keepAliveTo(p *peer, needMajority bool) {
 	if n.mute(p) && !n.broken.Has(breakage.NoProbes) {
-		n.send(Message{Type: MsgInspect, To: p.name, ToIncarnation: p.inc, Lists: n.spelledFor(0), Quarantine: n.tm.quarantine})
+		n.send(&Message{Type: MsgInspect, To: p.name, ToIncarnation: p.inc, Sent: n.now, Lists: n.spelledFor(0), Quarantine: n.tm.quarantine})
 	}
 	n.toMember(p, Message{
 		Type: MsgKeepAlive, Echo: p.said, NeedMajority: needMajority, Lists: n.spelledFor(p.hash), Quarantine: n.tm.quarantine,

@@ -413,7 +413,7 @@ func (n *Node) Inspect(now Instant, member string, round uint64, lock, after str
 	n.settle(now)
 	defer n.settle(now)
 	if p := n.peer(member); p != nil && !n.stopped {
-		n.send(Message{Type: MsgInspect, To: member, ToIncarnation: p.inc, Round: round, Lock: lock, After: after})
+		n.send(&Message{Type: MsgInspect, To: member, ToIncarnation: p.inc, Round: round, Lock: lock, After: after})
 	}
 }
 
@@ -432,7 +432,7 @@ func (n *Node) Force(now Instant, round uint64, lock, holder string, id RequestI
 		return
 	}
 	for i := range n.peers {
-		n.send(Message{
+		n.send(&Message{
 			Type: MsgForce, To: n.peers[i].name, ToIncarnation: n.peers[i].inc, Round: round,
 			Lock: lock, Owner: holder, ID: id, Number: uint64(lease), Label: who,
 		})
@@ -458,10 +458,10 @@ func (n *Node) handleAside(m *Message) {
 	switch m.Type {
 	case MsgInspect:
 		if m.Round == 0 { // a probe (R22)
-			n.send(Message{Type: MsgInspection, To: m.From, ToIncarnation: m.FromIncarnation})
+			n.send(&Message{Type: MsgInspection, To: m.From, ToIncarnation: m.FromIncarnation})
 			return
 		}
-		n.send(Message{
+		n.send(&Message{
 			Type: MsgInspection, To: m.From, ToIncarnation: m.FromIncarnation, Round: m.Round, Report: n.report(m.Lock, m.After),
 		})
 		if s := n.grantedClient(m.Lock); s != nil {
@@ -537,7 +537,7 @@ func (n *member) grantedClient(lock string) *session {
 // only on the connection that it dialed, and one member may not reach another. It carries
 // who asked, so that this member has nothing to remember, and is not passed on.
 func (n *Node) relay(m *Message, s *session, id RequestID, force bool) {
-	n.send(Message{
+	n.send(&Message{
 		Type: MsgRelay, To: s.key.name, ToIncarnation: s.key.inc, Round: m.Round, Lock: m.Lock, ID: id,
 		Number: m.Number, Label: m.Label, OK: force, Owner: m.From, Other: m.FromIncarnation,
 	})
@@ -547,7 +547,7 @@ func (n *Node) relay(m *Message, s *session, id RequestID, force bool) {
 // hold is named, as long as it has a session here. The grant itself stays (R35).
 func (n *Node) handleForce(m *Message) {
 	if m.ID.Incarnation == n.inc {
-		n.send(Message{
+		n.send(&Message{
 			Type: MsgForced, To: m.From, ToIncarnation: m.FromIncarnation, Round: m.Round, Lock: m.Lock, ID: m.ID,
 			OK: n.endForced(m.Lock, m.ID, CallID(m.Number), m.Label), Owner: n.cfg.Name,
 		})
@@ -574,7 +574,7 @@ func (n *Node) handleRelayed(m *Message) {
 		}
 		answer = Message{Type: MsgInspection, To: m.Owner, ToIncarnation: m.Other, Round: m.Round, Report: m.Report}
 	}
-	n.send(answer)
+	n.send(&answer)
 }
 
 // handleRelay answers, through the member that passed it on, an ask that cannot reach this
@@ -589,7 +589,7 @@ func (n *Node) handleRelay(m *Message) {
 	} else {
 		answer.Report = n.report(m.Lock, "")
 	}
-	n.send(answer)
+	n.send(&answer)
 }
 
 // forcedHold is a hold that was ended by force.

@@ -2,7 +2,6 @@ package node
 
 import (
 	"cmp"
-	"math"
 	"slices"
 
 	"github.com/treequorum/dmutex/node/internal/breakage"
@@ -1085,6 +1084,9 @@ func (n *requester) handleKeepAliveAck(p *peer, m *Message) {
 		p.wall = int64(m.Wall) - int64(n.now)
 		n.agree()
 	}
+	if p.noFloors && m.OK {
+		p.noFloors, n.review = false, true
+	}
 	if p.saysReplaced {
 		n.timers.setEarlier(&n.peerTimer, n.now)
 	}
@@ -1174,9 +1176,9 @@ func (n *requester) deadlineUnder(r *request, l *list, s listSet) holdLimits {
 	ofGrants, ofVotes := n.breakLists(s)
 	grants, forTree, forMajority := n.values[:0], n.votes[:0], n.both[:0]
 	for i := range l.members.All() {
-		p, grant := &n.peers[i], n.grantedUnder(r, i, ofGrants)
-		if grant <= n.now {
-			grant = math.MinInt64
+		p, grant := &n.peers[i], Instant(0)
+		if r.asks[i].number != 0 {
+			grant = n.grantedUnder(r, i, ofGrants)
 		}
 		grants = append(grants, int64(grant))
 		forTree = append(forTree, int64(max(grant, p.tree.until(ofVotes))))
@@ -1189,10 +1191,10 @@ func (n *requester) deadlineUnder(r *request, l *list, s listSet) holdLimits {
 		tree = max(tree, Instant(kthLargest(grants, l.majority())))
 	}
 	switch {
-	case n.cfg.TreeOnly:
-		return holdLimits{tree: tree, until: tree, votes: tree}
 	case n.broken.Has(breakage.NoVotes):
 		return holdLimits{tree: tree, until: max(tree, Instant(kthLargest(grants, l.majority()))), votes: tree}
+	case n.cfg.TreeOnly, tree <= n.now && len(forMajority) < l.majority(): // votes change nothing
+		return holdLimits{tree: tree, until: tree, votes: tree}
 	}
 	votes := Instant(kthLargest(forTree, l.majority()))
 	limits := holdLimits{tree: min(tree, votes), until: min(tree, votes), votes: votes}
@@ -1423,7 +1425,7 @@ func (n *requester) workCommit(r *request) {
 
 func (n *requester) canCommit(r *request, i int) bool {
 	p, c := &n.peers[i], &r.asks[i].commit
-	return n.isUp(p) && !p.inc.IsZero() && (c.unable == 0 || n.now >= c.unable.Add(n.tm.repeat))
+	return n.isUp(p) && !p.inc.IsZero() && (c.unable == 0 || !p.noFloors || n.now >= c.unable.Add(n.tm.repeat))
 }
 
 // sendCommit sends the Commit unless the member took it, or was sent it recently.
@@ -1467,7 +1469,7 @@ func (n *requester) handleCommitted(p *peer, m *Message) {
 	case m.Floor >= m.Token:
 		n.propose(r, m.Floor)
 	default:
-		c.unable = n.now // it does not know its floors yet
+		c.unable, c.sentToken, p.noFloors = n.now, 0, true // it does not know its floors yet
 	}
 	n.mark(r)
 }

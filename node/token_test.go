@@ -255,3 +255,12 @@ func TestR28_FloorsStartAtTheWallClock(t *testing.T) {
 		t.Errorf("want the base floor 3000000000, got %d", n.floors.base)
 	}
 }
+
+func TestR27_CommitIsRepeatedOnceTheMemberKnowsItsFloors(t *testing.T) {
+	s := newHolder(t)
+	s.n.WantToken(s.now, 1)
+	token := s.one(s.take(), "a", MsgCommit).Token
+	s.answer("a", Message{Type: MsgCommitted, Lock: "L", ID: s.id(), Token: token})
+	s.none(s.answer("a", Message{Type: MsgKeepAliveAck}), "a", MsgCommit)
+	s.one(s.answer("a", Message{Type: MsgKeepAliveAck, OK: true}), "a", MsgCommit)
+}

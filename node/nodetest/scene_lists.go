@@ -28,7 +28,7 @@ func listScenes() []Scene {
 		},
 		{
 			Name: "back", Shows: "a retired machine is switched on with its old list, and off again; nobody misses it", length: 13,
-			fault: breakage.RetiredHeeded, kind: "driver", plays: retiredComesBack,
+			fault: breakage.TakenUpAtOnce, kind: "driver", plays: retiredComesBack,
 		},
 		{
 			Name: "young", Shows: "a holder by the old list is cut off just before a majority has left it", length: 8,

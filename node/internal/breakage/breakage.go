@@ -62,7 +62,7 @@ const (
 	AllListsOnly                         // R38: a lock is held only by all known lists together
 	QuarantineRenews                     // R38: a first grant counts by answers from the quarantine
 	NotTakenUp                           // R39: a member names its own list only
-	RetiredHeeded                        // R39: it takes up the list of whoever comes
+	TakenUpAtOnce                        // R39: it does not let the other one go first
 	LeftByHalf                           // R40: half of a list drops it without hearing the other half
 	LeftByFewer                          // R40: a list is dropped when one member too few has left it
 	YoungHasLeft                         // R40: young members count as having left

@@ -102,8 +102,8 @@ func (f Fault) name() string {
 		return "QuarantineRenews"
 	case NotTakenUp:
 		return "NotTakenUp"
-	case RetiredHeeded:
-		return "RetiredHeeded"
+	case TakenUpAtOnce:
+		return "TakenUpAtOnce"
 	case LeftByHalf:
 		return "LeftByHalf"
 	case LeftByFewer:
