@@ -41,13 +41,9 @@ func (n *member) breakSilence(l *lockState) bool {
 	return true
 }
 
-// breakCounts says until when a grant counts that should not.
-func (n *requester) breakCounts(a *ask, p *peer) (Instant, bool) {
-	switch {
-	case n.broken.Has(breakage.NoSessionNumbers) && a.inc == p.inc, n.broken.Has(breakage.FormerRenewed) && a.inc != p.inc:
-		return p.fresh.until(anyLists), true
-	}
-	return 0, false
+// breakCounts reports whether a grant counts that should not.
+func (n *requester) breakCounts(a *ask, p *peer) bool {
+	return n.broken.Has(breakage.NoSessionNumbers) && a.inc == p.inc || n.broken.Has(breakage.FormerRenewed) && a.inc != p.inc
 }
 
 // breakRepeat puts off the next Request for ever.

@@ -16,7 +16,7 @@ func (n *Node) Twin(breakage.Key) *Node {
 	*c = *n
 	c.member.frame, c.requester.frame = &c.frame, &c.frame
 	c.out, c.inbox, c.free, c.marked = Output{}, nil, nil, nil
-	c.lists, c.both = slices.Clone(n.lists), slices.Clone(n.both)
+	c.lists = slices.Clone(n.lists)
 	c.bestFirst, c.values, c.votes = slices.Clone(n.bestFirst), slices.Clone(n.values), slices.Clone(n.votes)
 	c.peers = slices.Clone(n.peers)
 	for i := range c.peers {

@@ -75,6 +75,7 @@ type list struct {
 	names   []string       // sorted; the place of a name is its rank in the trees
 	bit     listSet        // stands for it
 	members quorum.Set     // by their numbers among the peers
+	peers   []int          // the same by rank
 	trees   []*quorum.Tree // by rotation, made when first needed
 	named   Instant        // when a member last named it in an answer
 	old     bool           // it was in force before this member's own list; for people
@@ -109,12 +110,10 @@ func (l *list) ranks(peers quorum.Set) quorum.Set {
 		return peers.Intersect(l.members)
 	}
 	var ranks quorum.Set
-	rank := 0
-	for i := range l.members.All() {
+	for rank, i := range l.peers {
 		if peers.Has(i) {
 			ranks = ranks.With(rank)
 		}
-		rank++
 	}
 	return ranks
 }
@@ -434,11 +433,13 @@ func (n *Node) renumber() {
 	before := n.peers
 	n.peers, n.index, n.review = peers, index, true
 	for i := range n.lists {
-		n.lists[i].members = n.numbersOf(n.lists[i].names)
+		l := &n.lists[i]
+		l.members = n.numbersOf(l.names)
+		l.peers = slices.Collect(l.members.All())
 	}
 	n.floors.answers, n.floors.knowing = was.of(n.floors.answers), was.of(n.floors.knowing)
 	n.bestFirst, n.values, n.votes = make([]int, len(peers)), make([]int64, len(peers)), make([]int64, len(peers))
-	n.both, n.free = make([]int64, len(peers)), nil
+	n.free = nil
 	for _, r := range n.requests {
 		r.renumber(was, before, peers)
 	}

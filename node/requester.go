@@ -25,7 +25,6 @@ type requester struct {
 	bestFirst []int      // scratch of byCost
 	values    []int64    // scratch of deadline
 	votes     []int64    // scratch of deadline
-	both      []int64    // scratch of deadline
 	counter   uint64     // of request ids
 	// firstLoss is not after the deadline of anything held. A deadline moves back only
 	// in a step that looks at its request.
@@ -705,12 +704,13 @@ func (n *requester) suffices(r *request, up quorum.Set) bool {
 // votesSuffice reports whether the members of s and those whose vote for the tree counts now are a
 // majority, or need not be.
 func (n *frame) votesSuffice(s quorum.Set) bool {
-	for i := range n.peers {
-		if n.peers[i].tree.until(anyLists) > n.now {
-			s = s.With(i)
+	missing := quorum.Majority(len(n.peers)) - s.Len()
+	for i := 0; i < len(n.peers) && missing > 0; i++ {
+		if !s.Has(i) && n.peers[i].tree.until(anyLists) > n.now {
+			missing--
 		}
 	}
-	return n.cfg.TreeOnly || s.Len() >= quorum.Majority(len(n.peers))
+	return n.cfg.TreeOnly || missing <= 0
 }
 
 // choose selects whom to ask: a path, and as many others, the nearest first, as votes for the
@@ -737,8 +737,8 @@ func (n *requester) grantedUnder(r *request, i int, s listSet) Instant {
 	if a.number == 0 {
 		return 0
 	}
-	if until, broken := n.breakCounts(a, &n.peers[i]); broken {
-		return until
+	if n.breakCounts(a, &n.peers[i]) {
+		return n.peers[i].fresh.until(s)
 	}
 	until := n.peers[i].countsUntil(a.inc, a.session, s)
 	if until <= n.now {
@@ -1174,34 +1174,30 @@ func (n *requester) deadline(r *request) holdLimits {
 // named no list outside s.
 func (n *requester) deadlineUnder(r *request, l *list, s listSet) holdLimits {
 	ofGrants, ofVotes := n.breakLists(s)
-	grants, forTree, forMajority := n.values[:0], n.votes[:0], n.both[:0]
-	for i := range l.members.All() {
-		p, grant := &n.peers[i], Instant(0)
-		if r.asks[i].number != 0 {
-			grant = n.grantedUnder(r, i, ofGrants)
-		}
-		grants = append(grants, int64(grant))
-		forTree = append(forTree, int64(max(grant, p.tree.until(ofVotes))))
-		if both := min(grant, p.majority.until(ofVotes)); both > n.now {
-			forMajority = append(forMajority, int64(both))
+	grants, votes, count := n.values[:len(l.peers)], n.votes[:len(l.peers)], 0
+	for rank, i := range l.peers {
+		if grants[rank] = 0; r.asks[i].number != 0 {
+			grants[rank], count = int64(n.grantedUnder(r, i, ofGrants)), count+1
 		}
 	}
 	tree := Instant(n.treeOf(r, l).Bottleneck(grants))
 	if n.broken.Has(breakage.MajorityOfGrants) {
-		tree = max(tree, Instant(kthLargest(grants, l.majority())))
+		tree = max(tree, Instant(kthLargest(slices.Clone(grants), l.majority())))
 	}
 	switch {
+	case n.cfg.TreeOnly, tree <= n.now && count < l.majority(): // votes change nothing
+		return holdLimits{tree: tree, until: tree, votes: tree}
 	case n.broken.Has(breakage.NoVotes):
 		return holdLimits{tree: tree, until: max(tree, Instant(kthLargest(grants, l.majority()))), votes: tree}
-	case n.cfg.TreeOnly, tree <= n.now && len(forMajority) < l.majority(): // votes change nothing
-		return holdLimits{tree: tree, until: tree, votes: tree}
 	}
-	votes := Instant(kthLargest(forTree, l.majority()))
-	limits := holdLimits{tree: min(tree, votes), until: min(tree, votes), votes: votes}
-	if len(forMajority) >= l.majority() {
-		limits.until = max(limits.until, Instant(kthLargest(forMajority, l.majority())))
+	for rank, i := range l.peers {
+		p := &n.peers[i]
+		votes[rank] = max(grants[rank], int64(p.tree.until(ofVotes)))
+		grants[rank] = min(grants[rank], int64(p.majority.until(ofVotes)))
 	}
-	return limits
+	forTree := Instant(kthLargest(votes, l.majority()))
+	tree = min(tree, forTree)
+	return holdLimits{tree: tree, until: max(tree, Instant(kthLargest(grants, l.majority()))), votes: forTree}
 }
 
 // updateNeed notes whether the request asks for votes for the majority (R33): while

@@ -265,10 +265,9 @@ func hashRules() map[string]visit {
 		"Message.NoAnswerAt":  nil,
 		"requester.free":      nil, // cleared before use
 		"requester.marked":    nil, // empty between steps
-		"requester.bestFirst": nil, // scratch, as the next three
+		"requester.bestFirst": nil, // scratch, as the next two
 		"requester.values":    nil,
 		"requester.votes":     nil,
-		"requester.both":      nil,
 		"list.trees":          nil,
 		"list.old":            nil, // told to people only
 		"member.started":      nil, // for another T, which no world has
