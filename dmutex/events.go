@@ -48,7 +48,7 @@ type EventListener struct {
 
 	// Of the cluster, as this node sees it.
 	MemberUp       func(MemberEvent) // it answers, and counts as up
-	MemberDown     func(MemberEvent) // it does not answer in time, or may not grant yet
+	MemberDown     func(MemberEvent) // it does not answer in time, may not grant yet, or has left (see [Node.Members])
 	QuarantineOver func(QuarantineOverEvent)
 	Forced         func(ForcedEvent) // a [Node.ForceUnlock] of this node that named a hold has ended
 }

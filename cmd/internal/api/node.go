@@ -145,7 +145,7 @@ func (n libraryNode) Inspect(ctx context.Context) (Snapshot, error) {
 		if !m.Started.IsZero() {
 			member.StartedAt = m.Started.UTC().Format(time.RFC3339)
 		}
-		if !m.Answered {
+		if !m.Answered && (!m.Left || err != nil) { // one that has left knows of no lock, which matters only without a majority
 			s.Silent = append(s.Silent, m.Name)
 		}
 		s.Members = append(s.Members, member)

@@ -250,6 +250,7 @@ func runAgent(ctx context.Context, c *agentConfig, stderr io.Writer) error {
 		_ = listener.Close()
 		return startError(err)
 	}
+	events.node.Store(node)
 	server := api.NewServer(api.ServerConfig{
 		Node: api.NodeOf(node, &c.node), TTL: c.node.LeaseTTL,
 		Clock: dmutex.BootNow, BootID: runner.BootID(), Processes: runner.Processes{}, Log: log.WithField(logfield.Node, c.node.Name),

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/sirupsen/logrus"
@@ -26,7 +27,8 @@ const (
 // eventLog keeps what happened at a node in the last hour, for people. It hears of locks and
 // members from the library's events, and of all else from the lines of the log.
 type eventLog struct {
-	met time.Time // until then members find each other, which is no news
+	met  time.Time                   // until then members find each other, which is no news
+	node atomic.Pointer[dmutex.Node] // nil until it has started
 
 	mu     sync.Mutex
 	events []event // the latest last
@@ -105,14 +107,20 @@ func (l *eventLog) listener() dmutex.EventListener {
 			what, more, _ := strings.Cut(ownWords(lost.Error()), ": ")
 			l.add(event{last: e.Time, what: what, more: ": " + more, warning: true})
 		},
-		MemberUp: func(e dmutex.MemberEvent) { l.member(e, " is up", false) },
-		MemberDown: func(e dmutex.MemberEvent) {
-			if e.Starting {
-				l.member(e, " has just started", false)
-				return
-			}
-			l.member(e, " is down", true)
-		},
+		MemberUp:   func(e dmutex.MemberEvent) { l.member(e, " is up", false) },
+		MemberDown: l.memberDown,
+	}
+}
+
+func (l *eventLog) memberDown(e dmutex.MemberEvent) {
+	left := func(m dmutex.MemberStatus) bool { return m.Name == e.Name && m.Left }
+	switch node := l.node.Load(); {
+	case e.Starting:
+		l.member(e, " has just started", false)
+	case node != nil && slices.ContainsFunc(node.Members(), left):
+		l.member(e, " has left", false)
+	default:
+		l.member(e, " is down", true)
 	}
 }
 

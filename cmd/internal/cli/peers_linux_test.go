@@ -70,3 +70,31 @@ func TestFormerMemberIsNotExposed(t *testing.T) {
 		t.Errorf("status %d: %s", status, stderr)
 	}
 }
+
+func TestMemberThatHasLeftIsNeitherDownNorSilent(t *testing.T) {
+	still.Try(t, func(t testing.TB) {
+		state, addrs := t.TempDir(), freeAddresses(t, 3)
+		two := "a=" + addrs[0] + ",b=" + addrs[1]
+		three := two + ",c=" + addrs[2]
+		_, address := startAgent(t, "--name", "a", "--peers", three)
+		b, _ := startAgent(t, "--name", "b", "--peers", three)
+		c, _ := startAgent(t, "--name", "c", "--peers", three, "--state", state)
+		says := func(command, want string) {
+			t.Helper()
+			eventually(t, command+" says "+want, func() bool {
+				var out buffer
+				Run(t.Context(), []string{command, "--api", address}, Streams{Out: &out, Err: &out})
+				return strings.Contains(out.String(), want)
+			})
+		}
+		says("status", "All 3 members are up")
+		c.signal(syscall.SIGTERM)
+		c.want(exitOK)
+		startAgent(t, "--name", "c", "--peers", two, "--state", state)
+		says("events", "  c has left") // a line of its own, not the one about lists
+		says("status", "nobody holds a lock")
+		b.signal(syscall.SIGTERM)
+		says("events", "b is down")
+		says("status", "nobody is known to hold a lock")
+	})
+}
