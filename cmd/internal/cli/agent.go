@@ -49,8 +49,9 @@ SIGHUP, and certificates within a minute after they have changed; keys that cann
 used change nothing but the log. SIGHUP also takes new peers and a new log-level from
 the file of --config; the log names what else has changed there and needs a restart.
 
-To change the members, start the new ones with the new peers, then give those that stay
-the same peers and SIGHUP. Locks stay held. "dmutex members" says what is left to do.
+To change the members, start the new ones with the new peers. Once they are ready, give
+those that stay the same peers and SIGHUP. Locks stay held. "dmutex members" says what is
+left to do.
 
 --check prints each setting with its value and where it is from (default, profile,
 certificate, FILE:LINE, variable, flag), contents of secret files left out, and ends:

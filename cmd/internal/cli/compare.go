@@ -128,7 +128,7 @@ func (p *peerChange) plan(c *agentConfig) {
 		step("restart %s, unless it already listens at its new address", []string{m.Name})
 	}
 	if p.names() > 0 {
-		p.Steps = append(p.Steps, `wait until "dmutex members" shows nothing to do, or says whom to stop`)
+		p.Steps = append(p.Steps, `wait until "dmutex members" no longer says "2 lists in force"`)
 	}
 	step("stop %s", p.Leaving)
 }
