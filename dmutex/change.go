@@ -22,7 +22,7 @@ func (c change) status() ListsStatus {
 	base := c.base()
 	var inForce []node.ListStatus
 	for _, l := range c.Lists {
-		counts := sameList(l, base) || len(among(l.NamedBy, base.Members)) > 0
+		counts := sameList(l, base) || overlap(l.NamedBy, base.Members)
 		s.Lists = append(s.Lists, List{Members: slices.Clone(l.Members), Own: l.Own, InForce: counts, Nodes: l.OwnOf})
 		if counts {
 			inForce = append(inForce, l)
@@ -33,7 +33,7 @@ func (c change) status() ListsStatus {
 	if s.InForce > 1 {
 		s.Summary = fmt.Sprintf("%d lists in force: %s", s.InForce, cmp.Or(facts, "all members that answer have the new one"))
 		goal := newest(inForce, base)
-		if len(among(c.left(), c.self())) > 0 && len(base.OwnOf) > 0 { // it was restarted off its former list, so its own is the newer one
+		if overlap(c.left(), c.self()) && len(base.OwnOf) > 0 { // it was restarted off its former list, so its own is the newer one
 			goal = base
 		}
 		s.Advice = c.duringChange(goal, inForce)
@@ -98,7 +98,7 @@ func (c change) underOneList(l node.ListStatus) string {
 	case len(left) > 0:
 		return fmt.Sprintf("take %[1]s off the peers of the others, or restart %[1]s with the same peers as they have", commas(left))
 	case c.Enough || isMajority(without(l.Members, silent), l):
-	case len(among(silent, heard)) == 0 || len(l.OwnOf) == 0: // a first start, or a client that reaches nobody
+	case !overlap(silent, heard) || len(l.OwnOf) == 0: // a first start, or a client that reaches nobody
 		return "waiting for " + commas(silent) + " to answer"
 	default:
 		return c.gone(l)
@@ -141,7 +141,7 @@ func (c change) duringChange(goal node.ListStatus, inForce []node.ListStatus) st
 		return "wait, and stop nobody yet: the old list ends by itself"
 	}
 	back, _ := c.toEnd(goal, from)
-	if back == "" || len(among(from.Members, goal.NamedBy)) == 0 { // else locks need those that have the goal
+	if back == "" || !overlap(from.Members, goal.NamedBy) { // else locks need those that have the goal
 		back = "correct them"
 	}
 	return fmt.Sprintf("if the peers of %s are right (%s), %s; if not, %s", commas(goal.OwnOf), difference(from.Members, goal.Members), step, back)
@@ -159,7 +159,7 @@ func (c change) toEnd(l, goal node.ListStatus) (step string, ends bool) {
 	case tooMany <= len(leavers): // restarting them all off the list would end it, too, but stop the locks
 		between := slices.Sorted(slices.Values(slices.Concat(goal.Members, leavers[:tooMany])))
 		return "stop nobody yet: too many leave at once, so first set the peers to " + commas(between) + " on each of these", true
-	case len(among(rest, c.silent())) > 0:
+	case overlap(rest, c.silent()):
 		return "", false
 	case len(leavers) > 0:
 		return "restart " + commas(leavers) + " with the peers " + commas(goal.Members), true
@@ -178,11 +178,13 @@ func (c change) gone(l node.ListStatus) string {
 		"remove their list files (%s), and only then start them with the new list", commas(l.Members), commas(among(l.Members, c.silent())), stop, ListFile)
 }
 
-// lacking returns the members that have another list than l, sorted.
+// lacking returns the members whose own list is not l, sorted.
 func (c change) lacking(l node.ListStatus) []string {
 	var names []string
 	for _, other := range c.Lists {
-		names = append(names, without(other.OwnOf, l.OwnOf)...)
+		if !sameList(other, l) {
+			names = append(names, other.OwnOf...)
+		}
 	}
 	slices.Sort(names)
 	return names
@@ -231,3 +233,7 @@ func without(names, others []string) []string {
 }
 
 func among(names, others []string) []string { return without(names, without(names, others)) }
+
+func overlap(names, others []string) bool {
+	return slices.ContainsFunc(names, func(name string) bool { return slices.Contains(others, name) })
+}

@@ -190,7 +190,7 @@ func subject(names []string, one, several string) string {
 	if len(names) == 1 {
 		return names[0] + " " + one
 	}
-	return strings.Join(names, ", ") + " " + several
+	return commas(names) + " " + several
 }
 
 // Is reports whether target is ErrPeersDiffer.
