@@ -49,7 +49,7 @@ const (
 // Cluster, LeaseTTL, MaxClockDrift, DisableRotation and TreeOnly must be the same on all nodes. A node
 // that differs is refused and gets ErrPeersDiffer. LeaseTTL and MaxClockDrift can be changed by restarting
 // nodes one by one, though locks may be lost meanwhile. For the others stop all nodes for
-// LeaseTTL x (1 + MaxClockDrift). Peers change while locks go on: by restarts, or by [Node.SetPeers].
+// LeaseTTL x (1 + MaxClockDrift). Peers can change while locks stay held: by restarts, or by [Node.SetPeers].
 type Config struct {
 	// Name of this node, 1 to 128 bytes of UTF-8. At most one process may run
 	// under a name at a time.
@@ -71,7 +71,7 @@ type Config struct {
 	// before, start it as Standalone only when all of them have been down for that long:
 	// otherwise two may hold one lock.
 	Standalone bool
-	// StateDir is a folder for this node alone, made if need be. A member keeps a small file there
+	// StateDir is a folder for this node alone, created if needed. A member keeps a small file there
 	// ([ListFile]) with the Peers and the LeaseTTL that it had before. Empty: none. Without it, two nodes
 	// may hold one lock if several names change at once, or LeaseTTL is lowered, and members restart while
 	// the network is split. docs/GUARANTEES.md has the cases.
@@ -83,7 +83,7 @@ type Config struct {
 	// LeaseTTL (T) is how long a holder that falls silent keeps its lock at
 	// most, 200 ms to 5 min. A short one frees locks of crashed holders sooner; a
 	// long one lets holders live through longer pauses and cuts. Each node sends
-	// a keep-alive to each member every T/4, and every T/8 while it holds or waits.
+	// a keep-alive to each member every T/4, every T/8 while it waits, and every T/16 while it holds.
 	// It should be eight times the longest round trip between two nodes or more:
 	// above a sixth of T, votes (see TreeOnly) end before they can be renewed.
 	LeaseTTL time.Duration

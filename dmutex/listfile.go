@@ -63,7 +63,7 @@ func (c *Config) readListFile() (listFile, error) {
 	return f, nil
 }
 
-// writeListFile leaves a file alone that says the same, so that a restart needs no room on the disk.
+// writeListFile does not rewrite an unchanged file, so that a restart needs no room on the disk.
 func (c *Config) writeListFile(r node.Record) error {
 	path := c.listPath()
 	if path == "" || !c.isListed() {
@@ -109,7 +109,7 @@ func (n *Node) record() (r node.Record, ok bool) {
 	return r, ok
 }
 
-// tidyListFile takes out of the file what is over, until the node stops. The loop must not wait for a disk.
+// tidyListFile removes lists that have ended from the file, until the node stops. The loop must not wait for a disk.
 func (n *Node) tidyListFile() {
 	tick := time.NewTicker(n.cfg.LeaseTTL / 4)
 	defer tick.Stop()

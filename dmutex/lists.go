@@ -12,13 +12,14 @@ import (
 // SetPeers replaces [Config].Peers while the node runs: other members, or other addresses. Locks stay
 // held, and new ones are granted all the while. Start the new members first; once they are [Node.Ready], call
 // SetPeers on those that stay, in any order. Stop those that leave once [Node.Lists] shows one list in force,
-// some LeaseTTL x 1.4 after the last call, and before the next change. Clients learn the new list by themselves.
+// about LeaseTTL x 1.4 after the last call, and before the next change. Clients learn the new list by themselves.
 //
-// One name more or less at a time is safe whatever fails, if all get the same list; for more see [Config].StateDir. At least half of
-// the members must stay, or the former list does not end: go from seven to five, and then to three.
+// Adding or removing one name at a time is safe whatever fails, if all get the same list; for more see
+// [Config].StateDir. At least half of the members must stay, or the former list does not end:
+// go from seven to five, and then to three.
 //
-// It copies peers, and waits for the disk but not for the network. The node goes on listening where it
-// does. After an error nothing has changed: peers are not valid, half of them are new and not heard, eight lists are in
+// It copies peers, and waits for the disk but not for the network. The node keeps its listening
+// address. After an error nothing has changed: peers are not valid, half of them are new and not heard, eight lists are in
 // force, the list file cannot be written, the node is closed, or
 // the change needs a restart: this node itself joins or leaves, or TreeOnly is set.
 func (n *Node) SetPeers(peers []Peer) error {
@@ -72,7 +73,7 @@ func (n *Node) talkTo(lists *node.Lists) {
 // ListsStatus says how far a change of the members has come, as one node sees it.
 type ListsStatus struct {
 	Lists   []List // that this node knows
-	InForce int    // how many of them are; the change is over at 1
+	InForce int    // how many of them are in force; the change is over at 1
 	Summary string // for people: "2 lists in force: h5 still has the old one"; empty when all is as usual
 	Advice  string // for people: what is left to do; empty: nothing
 }

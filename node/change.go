@@ -24,13 +24,13 @@ type Record struct {
 	Quarantine Duration // the longest T(1+d) by which its answers may still count
 }
 
-// Valid reports whether a member can have written it.
+// Valid reports whether a member could have written it.
 func (r Record) Valid() bool {
 	return r.Lists.valid() && r.Lists.fit() && r.Quarantine <= maxQuarantine
 }
 
 // Record returns what a member's driver writes down for [Config].Record, if it has a disk, before it
-// sends the first message. But for SetMembers lists only leave it, so it may be written late from then on.
+// sends the first message. Only SetMembers adds lists to it, so other updates may be written late.
 func (n *Node) Record() Record {
 	r := Record{Lists: *n.spell(n.own | n.former), Quarantine: n.tm.quarantine}
 	if n.quarantined {

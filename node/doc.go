@@ -151,7 +151,7 @@
 //	ask        of a requester: what it knows of one request at one member
 //	peer       of the frame: what this node has heard of one member
 //	own list   of a node: the members in its configuration
-//	young      a node is for T(1+d) after it has started, or got another own list
+//	young      of a node: for T(1+d) after it starts, or its own list changes
 //
 // # Invariants
 //

@@ -17,7 +17,7 @@ const (
 	MaxMembers = quorum.MaxMembers // on all lists together
 )
 
-// Lists are lists of members. They are never written once they were made, so they may be shared.
+// Lists are lists of members. They never change once made, so they may be shared.
 type Lists struct {
 	Names [][]string        // each list, sorted
 	Addrs map[string]string // by name, as far as known
@@ -324,8 +324,8 @@ func (n *Node) learn(ls *Lists, named Instant) listSet {
 	return s
 }
 
-// learnAddrs takes addresses, and reports whether one is new. One of the configuration stands before
-// what others tell, and so does one at which the member answers.
+// learnAddrs takes addresses, and reports whether one is new. A configured one takes precedence over
+// what others say, and so does one at which the member answers.
 func (n *frame) learnAddrs(ls *Lists) bool {
 	moved := false
 	for i := range n.peers {
@@ -397,7 +397,7 @@ func (n *Node) forgetLists() {
 // numbering says, by the number that a peer has now, which it had before; -1: it is new.
 type numbering []int
 
-// of returns a set of before by the numbers of now.
+// of translates a set from the old numbers to the new ones.
 func (was numbering) of(before quorum.Set) quorum.Set {
 	var s quorum.Set
 	for i, j := range was {
@@ -409,7 +409,7 @@ func (was numbering) of(before quorum.Set) quorum.Set {
 }
 
 // renumber makes the members of all known lists the peers, in the order of their names. So with one
-// list a peer's number is its rank, and locks pay nothing for the lists that there were.
+// list a peer's number is its rank, and locks pay nothing for earlier lists.
 func (n *Node) renumber() {
 	var all Lists
 	for i := range n.lists {

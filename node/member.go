@@ -41,7 +41,7 @@ type member struct {
 
 type quarantineTimer struct{ timer }
 
-// quarantineFor has the quarantine last so long from the start, at least: the former process may
+// quarantineFor makes the quarantine last at least this long from the start: the former process may
 // have answered under a longer T (R45).
 func (n *member) quarantineFor(d Duration) {
 	until := n.started.Add(d)
@@ -910,7 +910,7 @@ func (n *member) floorsReadInChange() bool {
 // floors that they meet every majority that fixed a token (R28).
 func (n *member) floorsRead(l *list) bool {
 	enough := l.blocking()
-	if n.changing() && !n.broken.Has(breakage.FloorsOfHalf) { // R41: it may have been fixed under a list with one name less
+	if n.changing() && !n.broken.Has(breakage.FloorsOfHalf) { // R41: it may have been fixed under a list with one name fewer
 		enough = l.majority()
 	}
 	if n.broken.Has(breakage.FloorsOfOneFewer) {

@@ -227,7 +227,7 @@ type Message struct {
 	Echo        Instant // answers: the latest send time received in this session; KeepAlive: that of the member
 	Session     uint64  // answers: session number; 0 when there is none
 	Vote        Vote    // answers: the member's vote
-	Quarantined bool    // answers: the member is, so that this one renews nothing (R38)
+	Quarantined bool    // answers: the member is quarantined, so this one renews nothing (R38)
 
 	Lock         string         // the lock's name
 	ID           RequestID      // the request that this message is about

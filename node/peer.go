@@ -17,7 +17,7 @@ type peer struct {
 	own     listSet // the first of these
 	hash    uint64  // of these
 	unknown uint64  // the last hash that this node did not know, and asked it about
-	client  bool    // it says that it is no member
+	client  bool    // it says that it is not a member
 	settled Instant // it was past its youth then, and this member has its floors of then (R40); zero: not known
 
 	inc      Incarnation // the highest that is heard

@@ -35,7 +35,7 @@ type PeerStatus struct {
 	Up          bool
 	Starting    bool   // it answers, but is quarantined
 	Differs     bool   // runs with other settings
-	Client      bool   // it says that it is no member any more
+	Client      bool   // it says that it is no longer a member
 	GossipDead  bool   // gossip says so, whatever it answers
 	NoAnswerAt  string // it answers, but gets no answer from this node at this address
 	Incarnation Incarnation
@@ -49,7 +49,7 @@ type ListStatus struct {
 	Members []string // sorted; not to be written
 	Own     bool     // that of this node's configuration
 	Old     bool     // it was in force when this member got its own one
-	NamedBy []string // members whose answers count only for who satisfies it (R38)
+	NamedBy []string // members whose answers count only for a requester that satisfies it (R38)
 	OwnOf   []string // those of them whose own list it is
 }
 

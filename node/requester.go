@@ -1117,7 +1117,7 @@ func (n *requester) stopReplaced() {
 	n.emit(Event{Type: EventReplaced})
 }
 
-// handleNotReady takes the word that a queue is full, or that a Request came too early; answered has noted the rest.
+// handleNotReady notes that a queue is full, or that a Request came too early; answered has noted the rest.
 func (n *requester) handleNotReady(p *peer, m *Message) {
 	switch r := n.current(m); {
 	case r == nil:

@@ -21,7 +21,7 @@ type timing struct {
 	holderRepeat Duration // a holder's unanswered messages
 	keepIdle     Duration // between KeepAlives
 	keepBusy     Duration // the same while waiting
-	keepHolding  Duration // the same while holding: a cut finds the lease so old at most
+	keepHolding  Duration // the same while holding: the lease is at most this old when a cut begins
 	keepMajority Duration // the same while holding and asking for votes for the majority, which last T/3 only
 	need         Duration // one that does not hold asks for them so long after it last lacked a tree quorum
 	answer       Duration // longest time for an answer, unless the round trip is longer
@@ -35,8 +35,8 @@ type timing struct {
 	margin       Duration // a holder whose votes last for less asks all members
 	tell         Duration // a deadline that moved on by so much is told; the driver asks as often itself
 	forget       Duration // an ended id is remembered for so long at least
-	unnamed      Duration // a list that nobody has named for so long is forgotten
-	ownFloors    Duration // so long after its quarantine a member reads floors under its own list only
+	unnamed      Duration // a list that nobody has named for this long is forgotten
+	ownFloors    Duration // this long after its quarantine a member reads floors under its own list only
 }
 
 const million = 1_000_000

@@ -409,7 +409,7 @@ func (l *link) deliver(m node.Message) {
 		process := m.FromIncarnation
 		l.process.Store(&process)
 	}
-	if l.client { // members take up the list of who is on it: a client must not make itself a member so
+	if l.client { // members take up a list that includes its sender: a client must not become a member that way
 		m.Lists = nil
 	}
 	l.t.handler.Deliver(m)
