@@ -15,7 +15,7 @@ type hostile struct {
 	call CallID
 	last []Message // Requests sent recently, to be granted
 
-	changes bool // other lists of members come, too; then few locks are to be had
+	changes bool // other lists of members come, too; then few locks can be had
 }
 
 // next returns a number below n, 0 when the data are used up.

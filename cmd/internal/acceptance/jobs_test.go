@@ -34,7 +34,7 @@ type job struct {
 // jobs takes locks at the agents of a cluster, and judges what became of them.
 type jobs struct {
 	c       *cluster
-	over    context.Context //nolint:containedctx // of all jobs
+	over    context.Context // of all jobs
 	end     func()          // ends them, and waits
 	running sync.WaitGroup
 
