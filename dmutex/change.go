@@ -141,7 +141,7 @@ func (c change) duringChange(goal node.ListStatus, inForce []node.ListStatus) st
 		return "wait, and stop nobody yet: the old list ends by itself"
 	}
 	back, _ := c.toEnd(goal, from)
-	if back == "" || !overlap(from.Members, goal.NamedBy) { // else locks need those that have the goal
+	if back == "" || back == step || !overlap(from.Members, goal.NamedBy) { // else locks need those that have the goal
 		back = "correct them"
 	}
 	return fmt.Sprintf("if the peers of %s are right (%s), %s; if not, %s", commas(goal.OwnOf), difference(from.Members, goal.Members), step, back)
@@ -156,6 +156,8 @@ func (c change) toEnd(l, goal node.ListStatus) (step string, ends bool) {
 	case !isMajority(without(l.Members, c.silent()), l):
 		return "", false
 	case tooMany <= 0:
+	case tooMany <= len(among(rest, goal.Members)):
+		return "bring back " + commas(among(rest, goal.Members)), true
 	case tooMany <= len(leavers): // restarting them all off the list would end it, too, but stop the locks
 		between := slices.Sorted(slices.Values(slices.Concat(goal.Members, leavers[:tooMany])))
 		return "stop nobody yet: too many leave at once, so first set the peers to " + commas(between) + " on each of these", true
@@ -175,7 +177,7 @@ func (c change) gone(l node.ListStatus) string {
 		stop = commas(l.NamedBy)
 	}
 	return fmt.Sprintf("too few of the list %s answer: bring back %s; if they are gone for good, and not just cut off, stop %s, "+
-		"remove their list files (%s), and only then start them with the new list", commas(l.Members), commas(among(l.Members, c.silent())), stop, ListFile)
+		"remove the list file (%s) of each agent that you stop, and only then start them with the new list", commas(l.Members), commas(among(l.Members, c.silent())), stop, ListFile)
 }
 
 // lacking returns the members whose own list is not l, sorted.

@@ -18,10 +18,12 @@ import (
 // [Config].StateDir. At least half of the members must stay, or the former list does not end:
 // go from seven to five, and then to three.
 //
-// It copies peers, and waits for the disk but not for the network. The node keeps its listening
-// address. After an error nothing has changed: peers are not valid, half of them are new and not heard, eight lists are in
-// force, the list file cannot be written, the node is closed, or
-// the change needs a restart: this node itself joins or leaves, or TreeOnly is set.
+// It copies peers, and waits for the disk. If the new list would stop the locks, because no majority of it is
+// ready, it waits for that, too, for twice LeaseTTL at most. The node keeps its listening address.
+//
+// After an error nothing has changed: peers are not valid, no majority got ready (ErrNoQuorum), eight lists are in
+// force, the list file cannot be written, the node is closed, or the change needs a restart: this node itself
+// joins or leaves, or TreeOnly is set.
 func (n *Node) SetPeers(peers []Peer) error {
 	next := n.cfg
 	next.Peers = peers
@@ -34,9 +36,7 @@ func (n *Node) SetPeers(peers []Peer) error {
 	members, addrs := next.members()
 	n.relisting.Lock()
 	defer n.relisting.Unlock()
-	var record node.Record
-	err := n.closedError() // unless the loop answers
-	n.query(func(core *node.Node, _ node.Instant) { record, err = core.RecordWith(members, addrs) })
+	record, err := n.prepare(members, addrs)
 	if err != nil {
 		return fmt.Errorf("dmutex: peers not changed: %w", err)
 	}
@@ -46,6 +46,28 @@ func (n *Node) SetPeers(peers []Peer) error {
 	err = n.closedError()
 	n.query(func(core *node.Node, now node.Instant) { err = core.SetMembers(now, members, addrs) })
 	return err
+}
+
+// prepare waits until the core can take a list without harm, and returns what to write down first.
+func (n *Node) prepare(members []string, addrs map[string]string) (record node.Record, err error) {
+	const looks = 32
+	var lacking []string
+	for range looks {
+		if !n.query(func(core *node.Node, now node.Instant) {
+			if lacking = nil; core.Status(now).Enough { // else there is nothing to lose
+				lacking = core.Lacking(members)
+			}
+			record, err = core.RecordWith(members, addrs)
+		}) {
+			return record, n.closedError()
+		}
+		if err != nil || lacking == nil {
+			return record, err
+		}
+		within(2*n.cfg.LeaseTTL/looks, n.stopping)
+	}
+	return record, fmt.Errorf("the new list would stop all locks: check its names, start new members first, and take dead ones off (%w)",
+		&NoQuorumError{Missing: lacking, Members: len(members)})
 }
 
 // members returns Peers for the core, which tells others their addresses.

@@ -98,6 +98,7 @@ func TestSetPeersThatFailsChangesNothing(t *testing.T) {
 			{"a", "address of peer", append(peersOf("abc"), Peer{"d", "no port"})},
 			{"a", "not on the new list", peersOf("bc")},
 			{"a", "remove members before", many},
+			{"a", "would stop all locks", peersOf("abyz")},
 			{"b", "cannot write the list file", peersOf("abcd")},
 			{"x", "is on the list of peers", peersOf("abcx")},
 			{"r", "needs a restart", peersOf("abcr")},
@@ -115,6 +116,21 @@ func TestSetPeersThatFailsChangesNothing(t *testing.T) {
 			if after := state(); !reflect.DeepEqual(after, before) {
 				t.Errorf("%s: now %v, want %v", c.want, after, before)
 			}
+		}
+	})
+}
+
+// A tool that brings the list to all hosts at once does not wait for the new ones.
+func TestSetPeersWaitsForAMajorityOfTheNewList(t *testing.T) {
+	atSite(t, "run abc abc, wait, stop c", func(t *testing.T, s *site) {
+		lease := mustLock(t, s.nodes["a"].Mutex("job"))
+		if err := s.nodes["a"].SetPeers(peersOf("ac")); !errors.Is(err, ErrNoQuorum) {
+			t.Errorf("a list that needs the dead member: %v, want ErrNoQuorum", err)
+		}
+		s.do("run d abcd, set ab abcd, wait, wait")
+		mustUnlock(t, lease)
+		if lists := s.nodes["d"].Lists(); lists.InForce != 1 {
+			t.Errorf("%s, want the change to be over", lists.Summary)
 		}
 	})
 }

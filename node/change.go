@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/treequorum/dmutex/node/internal/breakage"
 	"github.com/treequorum/dmutex/quorum"
@@ -55,24 +54,36 @@ func (n *Node) RecordWith(members []string, addrs map[string]string) (Record, er
 }
 
 // configWith returns the configuration with another own list, and whether a running node can take it.
-func (n *member) configWith(members []string, addrs map[string]string) (Config, error) {
+func (n *frame) configWith(members []string, addrs map[string]string) (Config, error) {
 	next := n.cfg
 	next.Members, next.Addrs = slices.Sorted(slices.Values(members)), addrs
-	unheard := slices.DeleteFunc(slices.Clone(next.Members), func(name string) bool {
-		return slices.Contains(n.spelled.Everybody(), name) || len(n.named[name]) > 0
-	})
 	switch {
 	case slices.Contains(members, next.Name) != n.isMember():
 		return next, errors.New("node: a node that joins or leaves the members needs a restart")
 	case next.fingerprint() != n.fingerprint:
 		return next, errors.New("node: with tree-only, another list of members needs a restart")
-	case n.isMember() && 2*len(unheard) >= len(members): // R43: locks would stop, and going back would not end this list
-		return next, fmt.Errorf("node: the new list has no majority without %s, which this node does not hear: start new members first",
-			strings.Join(unheard, ", "))
 	case len(n.lists) >= MaxLists/2 && n.find(next.Members) == nil: // R32: the rest of the room is for those of others
 		return next, errNoRoom()
 	}
 	return next, next.validate()
+}
+
+// Lacking returns those of a new list that are not ready to grant, if it has no majority without them. A driver
+// should then hold the list back: locks would stop, and going back would not end it (R40).
+func (n *Node) Lacking(members []string) []string {
+	if !n.isMember() || n.spelled.has(slices.Sorted(slices.Values(members))) {
+		return nil
+	}
+	lacking := slices.DeleteFunc(slices.Clone(members), func(name string) bool {
+		if p := n.peer(name); p != nil {
+			return n.isUp(p) && p.vote != VoteNone
+		}
+		return slices.ContainsFunc(n.named[name], func(s *session) bool { return !s.young && !s.gone && !s.goodbye })
+	})
+	if len(members)-len(lacking) >= quorum.Majority(len(members)) {
+		return nil
+	}
+	return lacking
 }
 
 // startLists has the node know its own list, and a member name those of its record, too (R42).
@@ -147,7 +158,7 @@ func (n *Node) name(s listSet) {
 	n.list, n.namedAt = n.spelled.hash(), n.now
 	for i := range n.lists {
 		if l := &n.lists[i]; s.has(l) && n.young() {
-			l.old = !n.own.has(l)
+			l.old = n.former.has(l) || !n.own.has(l) && !n.cfg.Record.Lists.has(n.cfg.Members)
 		}
 	}
 	n.keepAliveSoon()

@@ -135,7 +135,7 @@
 //	R42 A member that starts names the lists of its record, too: the own lists of its former
 //	    process, as far as that still named them.
 //	R43 A member that gets another own list while it runs takes up the former one, and is young
-//	    again. It grants and votes as ever. It refuses a list of which half are new and not heard.
+//	    again. It grants and votes as ever.
 //	R44 A client that is asked as a member says so, and which lists members named in the last T.
 //	R45 The quarantine lasts by the longest T(1+d) that the member hears of, also from nodes that
 //	    it refuses, or finds in its record.

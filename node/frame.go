@@ -158,9 +158,10 @@ func (n *frame) refuse(m *Message, reason NotReadyReason) {
 		Type: MsgNotReady, To: m.From, ToIncarnation: m.FromIncarnation, Echo: m.Sent, Lock: m.Lock, ID: m.ID,
 		Reason: reason, Quarantine: n.tm.quarantine, Lists: n.spelledFor(m.List),
 	}
-	named := n.known() &^ n.unnamedSince(n.now.Add(-n.tm.ttl))
-	if !n.isMember() && answer.fromClient() && named != 0 && !n.broken.Has(breakage.ClientsSilent) { // R44
-		answer.Lists = n.spell(named)
+	if !n.isMember() && answer.fromClient() && !n.broken.Has(breakage.ClientsSilent) { // R44
+		if named := n.known() &^ n.unnamedSince(n.now.Add(-n.tm.ttl)); named != 0 {
+			answer.Lists = n.spell(named)
+		}
 	}
 	n.send(&answer)
 }

@@ -208,7 +208,7 @@ func (n *frame) candidates(sets []listSet) []listSet {
 		}
 	}
 	add(n.known())
-	if n.broken.Has(breakage.AllListsOnly) {
+	if !n.changing() || n.broken.Has(breakage.AllListsOnly) {
 		return sets
 	}
 	for i := range n.peers {

@@ -249,9 +249,6 @@ func TestR43_AMemberKeepsItsGrantsAndItsFormerList(t *testing.T) {
 	if err := s.n.SetMembers(s.now, []string{"a", "d"}, nil); err == nil {
 		t.Error("want an error for a list that leaves it out")
 	}
-	if err := s.n.SetMembers(s.now, []string{"b", "z"}, nil); err == nil {
-		t.Error("want an error for a list that needs a node which is not heard")
-	}
 	var err error
 	for i := 0; err == nil; i++ {
 		err = s.n.SetMembers(s.now, []string{"a", "b", fmt.Sprint(i)}, nil)

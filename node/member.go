@@ -91,6 +91,7 @@ type session struct {
 	began   Instant // on this clock
 	proved  Instant // on this clock: its requester has heard what this member said then
 	gone    bool    // its connection has ended since: the process may be dead
+	young   bool    // its node was then
 	goodbye bool    // over; what still comes is ignored (R15)
 	client  bool    // its node was on no list when it began
 	wish    bool    // asks for majority mode
@@ -176,7 +177,7 @@ func (n *member) renewSession(m *Message) *session {
 		n.fired(15)
 		return nil
 	}
-	s.heard, s.gone = n.now, false
+	s.heard, s.gone, s.young = n.now, false, m.Young
 	if m.Sent >= s.sent || n.now >= s.sentAt.Add(n.tm.lapse) { // a wrong time must not stay for ever
 		s.sent, s.sentAt = m.Sent, n.now
 	}

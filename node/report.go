@@ -30,7 +30,6 @@ func (n *Node) Stats() Stats { return n.stats }
 // PeerStatus is a member as this node sees it.
 type PeerStatus struct {
 	Name        string
-	Addr        string
 	Self        bool
 	Up          bool
 	Starting    bool   // it answers, but is quarantined
@@ -93,7 +92,7 @@ func (n *Node) Status(now Instant) Status {
 	for i := range n.peers {
 		p := &n.peers[i]
 		status := PeerStatus{
-			Name: p.name, Addr: p.addr, Self: i == n.self, Up: n.isUp(p), Starting: p.starting,
+			Name: p.name, Self: i == n.self, Up: n.isUp(p), Starting: p.starting,
 			Differs: p.differs, Client: p.client && !n.mute(p),
 			GossipDead: p.gossipSays, Incarnation: p.inc, Session: p.session, Vote: p.vote,
 		}

@@ -137,7 +137,7 @@ func TestStatefulSet(t *testing.T) {
 // Three of five are gone. Nothing tells that from a cut, behind which they go on locking: so they
 // do here while the operator tries what must not work.
 func TestMajorityGone(t *testing.T) {
-	const advice = "stop all agents that are left, remove their list files"
+	const advice = "stop all agents that are left, remove the list file"
 	needsHosts(t)
 	check(t, func(t testing.TB) {
 		left, gone, list := hosts(2), hosts(5)[2:], append(hosts(2), "h6")
