@@ -118,13 +118,13 @@ func (n *Node) tidyListFile() {
 		case <-tick.C:
 		case <-n.stopping:
 		}
-		n.relisting.Lock()
+		n.relisting <- struct{}{}
 		var r node.Record
 		if r, runs = n.record(); !runs {
 			r = n.loop.core.Record() // which the loop has left
 		}
 		err := n.cfg.writeListFile(r)
-		n.relisting.Unlock()
+		<-n.relisting
 		if err != nil {
 			n.log.trouble("list file", 0, "the list file is out of date; locks keep working", "the list file is up to date again",
 				logrus.Fields{logfield.Error: err.Error()})

@@ -34,8 +34,8 @@ func (n *Node) SetPeers(peers []Peer) error {
 		return err
 	}
 	members, addrs := next.members()
-	n.relisting.Lock()
-	defer n.relisting.Unlock()
+	n.relisting <- struct{}{}
+	defer func() { <-n.relisting }()
 	record, err := n.prepare(members, addrs)
 	if err != nil {
 		return fmt.Errorf("dmutex: peers not changed: %w", err)

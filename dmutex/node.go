@@ -31,7 +31,7 @@ type Node struct {
 	log *logger
 
 	members   atomic.Int32 // on all lists that it knows
-	relisting sync.Mutex   // keeps the list file and the core in step
+	relisting slots        // of one: keeps the list file and the core in step; a mutex would stop virtual time
 
 	watch     *mtls.Watcher       // of what is refused because of TLS
 	resolver  *transport.Resolver // nil: it does without addresses
@@ -62,7 +62,7 @@ func Start(cfg Config) (*Node, error) {
 		return nil, err
 	}
 	n := &Node{
-		cfg: cfg, rounds: newRounds(),
+		cfg: cfg, rounds: newRounds(), relisting: make(slots, 1),
 		inbound: make(chan node.Message, 1024), commands: make(chan command, 64), hints: make(chan node.Hint, 256),
 		quit: make(chan struct{}), stopping: make(chan struct{}), done: make(chan struct{}),
 	}
