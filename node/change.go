@@ -188,7 +188,8 @@ func (n *Node) takeUp(m *Message) {
 // letsGoFirst reports whether this member leaves it to the sender, for now: a majority of its own list has that
 // list, too, and the sender may not have heard yet what this member names.
 func (n *member) letsGoFirst(m *Message) bool {
-	if n.young() || m.Type.FromMember() && m.Echo >= n.namedAt || n.broken.Has(breakage.TakenUpAtOnce) {
+	told := m.Type.FromMember() && m.Echo >= n.namedAt.Add(n.tm.answer) // a KeepAlive of the same moment may be from before
+	if n.young() || told || n.broken.Has(breakage.TakenUpAtOnce) {
 		return false
 	}
 	alike := 0

@@ -153,8 +153,9 @@ func TestR39_WhoGoesFirst(t *testing.T) {
 	s := newMember(t, nil)
 	s.setMembers("abc")
 	s.ask("d", naming("abd", Message{Type: MsgKeepAlive}))
-	s.answer("a", naming("abd", Message{Type: MsgKeepAliveAck, Echo: s.now - 1}))
+	s.settled("abd", "a")
 	s.wantNamed("abc")
+	s.wait(s.n.tm.answer)
 	s.settled("abd", "a")
 	s.wantNamed("abc abd")
 }
@@ -163,6 +164,7 @@ func TestR39_WithoutRoomAMemberRefuses(t *testing.T) {
 	s := newMember(t, nil)
 	for i := range MaxLists {
 		s.one(s.request("x", 1, 1), "x", MsgGrant)
+		s.wait(s.n.tm.answer)
 		s.settled(fmt.Sprintf("a%c", 'd'+i), "a")
 	}
 	if m := s.one(s.request("x", 1, 1), "x", MsgNotReady); m.Reason != ReasonLists {
