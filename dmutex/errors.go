@@ -201,7 +201,8 @@ func (e *PeersDifferError) Unwrap() error { return e.cause }
 
 // QuarantineError says that this member was started recently and grants nothing yet:
 // locks that its previous process granted may still be held, and it does not know of them.
-// The quarantine ends by itself, and other members grant locks meanwhile.
+// The quarantine ends by itself, and other members grant locks meanwhile. It counts as over once
+// the member has asked the others which fencing tokens were given: a round trip later, T/8 at most.
 type QuarantineError struct {
 	For time.Duration // how long it still takes
 }

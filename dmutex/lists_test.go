@@ -135,6 +135,18 @@ func TestSetPeersWaitsForAMajorityOfTheNewList(t *testing.T) {
 	})
 }
 
+// A rolling restart stops the next member at the moment at which this one is ready.
+func TestReadyMemberTakesTokens(t *testing.T) {
+	atSite(t, "run abc abc, wait, run a abc", func(t *testing.T, s *site) {
+		for s.nodes["a"].Ready() != nil {
+			time.Sleep(time.Millisecond)
+		}
+		if !statusOf(s.nodes["a"]).FloorsKnown {
+			t.Error("ready, want it to have read the floors by then")
+		}
+	})
+}
+
 // Whichever comes first, the file has what SetPeers has answered.
 func TestSetPeersBesideClose(t *testing.T) {
 	for i := range 20 {

@@ -132,6 +132,9 @@ func (n *Node) Ready() error {
 	}) {
 		return n.closedError()
 	}
+	if status.Enough && status.FloorsDue > 0 { // else a rolling restart stops the next member before it has told its floors
+		return &QuarantineError{For: time.Duration(status.FloorsDue)}
+	}
 	if err := quorumError(&status); err != nil || len(unreached.By) == 0 {
 		return err
 	}

@@ -59,6 +59,7 @@ type Status struct {
 	// QuarantineLeft is how much of the quarantine is still to come.
 	QuarantineLeft Duration
 	FloorsKnown    bool
+	FloorsDue      Duration // after the quarantine: within so long the answers to its first ReadFloors may still come
 	Stopped        bool
 	Majority       int          // of its own list
 	Lists          []ListStatus // all that it knows
@@ -81,6 +82,9 @@ func (n *Node) Status(now Instant) Status {
 	}
 	if s.Quarantined {
 		s.QuarantineLeft = n.quarantine.at.Sub(n.now)
+	}
+	if n.isMember() && !s.Quarantined && !s.FloorsKnown {
+		s.FloorsDue = max(0, n.quarantine.at.Add(n.tm.holderRepeat).Sub(n.now))
 	}
 	s.Queued = n.entries - len(n.locks) // each of which is granted to one of them
 	s.Enough = n.underSome(n.upSet(), func(l *list, up quorum.Set) bool {

@@ -207,6 +207,7 @@ func (j *jobs) expectUndisturbed() {
 		switch {
 		case r.failure != "" && r.excused:
 			excused++
+			continue // a call to an agent that stops may run into the time limit of the API
 		case r.failure != "":
 			if failed++; failed <= 3 { // the rest mostly follows from these
 				t.Logf("     %s: %s", j.describe(r), r.failure)
