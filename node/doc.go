@@ -138,7 +138,7 @@
 //	    again. It grants and votes as ever.
 //	R44 A client that is asked as a member says so, and which lists members named in the last T.
 //	R45 The quarantine lasts by the longest T(1+d) that the member hears of, also from nodes that
-//	    it refuses, or finds in its record.
+//	    it refuses, or finds in its record. So does its youth, and that of a client.
 //
 // # Words
 //

@@ -312,3 +312,11 @@ func TestR41_NewMembersJoinBesideADeadOne(t *testing.T) {
 		}
 	}
 }
+
+func TestR45_AFormerMemberIsYoungByItsFormerT(t *testing.T) {
+	s := newSolo(t, "x", 3, func(c *Config) { c.Record.Quarantine = 5 * oneT })
+	s.wait(5*oneT - 1)
+	if !s.one(s.ask("a", Message{Type: MsgKeepAlive}), "a", MsgNotReady).Young {
+		t.Error("want it young: what it granted as a member may still count")
+	}
+}

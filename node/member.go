@@ -41,11 +41,11 @@ type member struct {
 
 type quarantineTimer struct{ timer }
 
-// quarantineFor makes the quarantine last at least this long from the start: the former process may
-// have answered under a longer T (R45).
+// quarantineFor has the quarantine and the youth last so long from the start, at least: the former process
+// may have answered under a longer T (R45). So may that of a client, which others take to have left (R40).
 func (n *member) quarantineFor(d Duration) {
 	until := n.started.Add(d)
-	if !n.isMember() || n.cfg.Standalone || until <= max(n.now, n.quarantine.at) {
+	if n.cfg.Standalone || until <= max(n.now, n.quarantine.at) {
 		return
 	}
 	if d > n.tm.quarantine {
@@ -54,8 +54,10 @@ func (n *member) quarantineFor(d Duration) {
 		}
 		n.fired(45)
 	}
-	n.quarantined, n.youngUntil = true, max(n.youngUntil, until)
-	n.timers.set(&n.quarantine, until)
+	if n.youngUntil = max(n.youngUntil, until); n.isMember() {
+		n.quarantined = true
+		n.timers.set(&n.quarantine, until)
+	}
 }
 
 // heardQuarantine takes the T(1+d) of a node that is refused. A member that grants already stops for it only if
