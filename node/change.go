@@ -19,7 +19,7 @@ import (
 
 // Record is what a member's next process should know of this one (R42).
 type Record struct {
-	Lists      Lists    // its own list first, then former own ones that it still names
+	Lists      Lists    // its own list first, then former own ones, or their heirs, that it still names
 	Quarantine Duration // the longest T(1+d) by which its answers may still count
 }
 
@@ -29,7 +29,7 @@ func (r Record) Valid() bool {
 }
 
 // Record returns what a member's driver writes down for [Config].Record, if it has a disk, before it
-// sends the first message. Only SetMembers adds lists to it, so other updates may be written late.
+// sends the first message. From then on an older one is as safe, and it may be written late; but see RecordWith.
 func (n *Node) Record() Record {
 	r := Record{Lists: *n.spell(n.own | n.former), Quarantine: n.tm.quarantine}
 	if n.quarantined {
@@ -237,7 +237,18 @@ func (n *Node) dropLists() {
 		if l := &n.lists[i]; (n.names &^ n.own).has(l) && n.isLeft(l) {
 			n.fired(40)
 			n.floors.raise(n.wallFloor()) // R41: those that took the last token may all be clients now
+			n.recordHeirs(l)
 			n.name(n.names &^ l.bit)
+		}
+	}
+}
+
+// recordHeirs has the lists for which members have left a list take its place in the record (R42): it is safe to
+// drop only for a member that names these, also after a restart.
+func (n *member) recordHeirs(l *list) {
+	if n.former.has(l) && !n.broken.Has(breakage.HeirsNotRecorded) {
+		for _, i := range l.peers {
+			n.former |= n.peers[i].own & n.names &^ n.own
 		}
 	}
 }

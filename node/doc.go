@@ -133,7 +133,7 @@
 //	    list that it names, by a majority while it knows several. While it names several,
 //	    those who could fix a token suffice, too; and 4T after its youth any majority of its own list.
 //	R42 A member that starts names the lists of its record, too: the own lists of its former
-//	    process, as far as that still named them.
+//	    process, as far as that still named them; for one that it dropped, those that members left it for.
 //	R43 A member that gets another own list while it runs takes up the former one, and is young
 //	    again. It grants and votes as ever.
 //	R44 A client that is asked as a member says so, and which lists members named in the last T.

@@ -24,7 +24,7 @@ type member struct {
 	quarantine    quarantineTimer
 	started       Instant
 
-	former       listSet // those of the lists that it names which were its own (R42)
+	former       listSet // those of the lists that it names which were its own, or their heirs (R42)
 	namedAt      Instant // when it began to name what it does
 	tookUp       Instant // when it last took one up (R41)
 	refusesUntil Instant // because it cannot take one up (R39)

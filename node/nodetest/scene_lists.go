@@ -43,6 +43,10 @@ func listScenes() []Scene {
 			fault: breakage.RecordIgnored, kind: "exclusion", plays: func(s *script) { changedApart(s, restarts) },
 		},
 		{
+			Name: "heirs", Shows: "two operators roll out two lists; those with the one that lost restart, cut off", length: 9,
+			fault: breakage.HeirsNotRecorded, kind: "exclusion", plays: losersRestart,
+		},
+		{
 			Name: "reload", Shows: "a member reloads a new list, cut off; it goes on naming the old one", length: 6,
 			fault: breakage.FormerListForgotten, kind: "exclusion", plays: func(s *script) { changedApart(s, reloads) },
 		},
@@ -213,6 +217,18 @@ func changedApart(s *script, how bool) {
 	s.lock(2000, firstClient)
 	s.lock(2500, newA)
 	s.unlock(3900, firstClient)
+}
+
+func losersRestart(s *script) {
+	s.opt.Change.Records = true
+	s.give(0, s.list(leafA, root, newA), reloads, leafA, newA)
+	s.give(100, s.list(root, leafC, newB), reloads, root, leafC, newB)
+	s.split(4000, 7000, leafA, newA)
+	s.restart(4100, leafA, 0)
+	s.restart(4100, newA, 0)
+	s.lock(5000, root)
+	s.lock(5500, leafA)
+	s.unlock(6900, root)
 }
 
 func tokenOfOldList(s *script) {

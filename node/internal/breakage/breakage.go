@@ -69,6 +69,7 @@ const (
 	FloorsNotCarried                     // R41: a list is dropped without the floors of its members
 	FloorsOfHalf                         // R41: the floors of half of a list suffice while lists change
 	RecordIgnored                        // R42: a member that starts does not name the lists of its record
+	HeirsNotRecorded                     // R42: a list leaves the record, and those that it was left for do not enter it
 	FormerListForgotten                  // R43: a member that gets another list forgets the former one
 	ClientsSilent                        // R44: a client does not say whom to ask
 	OwnTTLOnly                           // R45: the quarantine goes by the own T alone

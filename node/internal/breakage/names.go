@@ -116,6 +116,8 @@ func (f Fault) name() string {
 		return "FloorsOfHalf"
 	case RecordIgnored:
 		return "RecordIgnored"
+	case HeirsNotRecorded:
+		return "HeirsNotRecorded"
 	case FormerListForgotten:
 		return "FormerListForgotten"
 	case ClientsSilent:
