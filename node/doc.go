@@ -92,7 +92,8 @@
 //	    probes it, which renews no session, until it answers.
 //	R23 A requester that sees fewer than a majority up for T/2 withdraws, and asks again
 //	    with its old timestamp and a new id.
-//	R24 A holder replaces members of its quorum that are not up; after T/3 it asks all.
+//	R24 A holder replaces members of its quorum that are not up; after T/3 it asks all, and at
+//	    once when the votes that it holds by end within T/6.
 //	R25 Once others wait, at most 8 local hand-overs, or T/4, then Release.
 //	R26 TryLock takes at most two round trips and T/24. It asks twice, to know who has
 //	    the lock by then.

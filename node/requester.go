@@ -105,7 +105,7 @@ type ask struct {
 	sentInc     Incarnation
 	sentSession uint64
 	said        string // the label that the member was told last
-	early       bool   // the member refused that Request in its quarantine
+	early       bool   // that Request came in the member's quarantine, or before the lock was held: it is repeated at once
 
 	number  uint64 // of the grant in hand; zero: none
 	inc     Incarnation
@@ -307,7 +307,12 @@ func (n *requester) releaseAll(r *request) {
 }
 
 // hold makes the request a holder and the first caller its lease.
-func (n *requester) hold(r *request) {
+func (n *requester) hold(r *request, limits holdLimits) {
+	if limits.votes < n.now.Add(n.tm.margin) { // R24: it needs more grants soon, and as a holder it stands first
+		for i := range r.asks {
+			r.asks[i].early = true
+		}
+	}
 	r.state, r.heldSince = requestHolding, n.now
 	n.holding++
 	n.timers.setEarlier(&n.peerTimer, n.keptAlive.Add(n.keepEvery()))
@@ -614,7 +619,7 @@ func (n *requester) work(r *request) {
 			} else {
 				n.fired(34)
 			}
-			n.hold(r)
+			n.hold(r, limits)
 			return
 		}
 	}

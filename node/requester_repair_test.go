@@ -291,3 +291,13 @@ func TestR24_HolderWhoseVotesRunOutAsksAll(t *testing.T) {
 		t.Error("want the lock kept by a majority of grants")
 	}
 }
+
+// Of two members the leaf alone is a quorum, so a request may hold while it is queued at the root.
+func TestR24_AHolderWhoseVotesEndSoonSaysAtOnceThatItHolds(t *testing.T) {
+	s := newClient(t, 2, nil)
+	s.wait(oneT / 5)
+	s.lock(1, CallOptions{})
+	if m := s.one(s.grant("b", 1), "a", MsgRequest); !m.Holding {
+		t.Error("want the Request of a holder")
+	}
+}
