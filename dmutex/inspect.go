@@ -25,6 +25,9 @@ type ClusterInfo struct {
 	Majority   int          // so many members have to be up; zero with TreeOnly, where it matters which
 }
 
+// CleanStart is the Start of a member that went on from where its last process stopped.
+const CleanStart = "clean"
+
 // MemberInfo is a member, as this node sees it and as it says of itself.
 type MemberInfo struct {
 	MemberStatus
@@ -35,6 +38,7 @@ type MemberInfo struct {
 	// What the member says, zero when it has not answered.
 	Answered       bool
 	Version        string // of dmutex in its program, see [Version]
+	Start          string // [CleanStart], or why its last start was not a clean restart; empty from older versions
 	Quarantined    bool   // restarted too recently to grant
 	QuarantineLeft time.Duration
 	FloorsKnown    bool // it takes fencing tokens
@@ -399,7 +403,7 @@ func (all *answers) memberInfo() []MemberInfo {
 			r := &all.of(p.Name).report
 			info.Answered, info.Quarantined, info.QuarantineLeft = true, r.Quarantined, time.Duration(r.QuarantineLeft)
 			info.FloorsKnown, info.Sessions, info.Locks = r.FloorsKnown, int(r.Sessions), int(r.Locks)
-			info.Vote, info.Version = r.Vote.String(), r.Version
+			info.Vote, info.Version, info.Start = r.Vote.String(), r.Version, r.Start
 		}
 		infos = append(infos, info)
 	}

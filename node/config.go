@@ -43,6 +43,7 @@ type Config struct {
 	Standalone  bool     // a single member that serves only its own process: no quarantine
 	Incarnation Incarnation
 	Version     string // of the program, for people; at most 128 bytes
+	Start       string // how this process started, for people; at most 128 bytes
 	Limits      Limits // zero fields take the default
 
 	// Breakage takes rules out, for tests of the checkers. Only packages below node

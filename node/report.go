@@ -173,6 +173,7 @@ type Report struct {
 	Node        string
 	Incarnation Incarnation
 	Version     string // of its program
+	Start       string // how its process started
 	Member      bool   // false for a client, which has no part in what others hold
 	Changing    bool   // it knows several lists, so that only it can read Granting
 
@@ -239,7 +240,7 @@ func (n *Node) report(lock, after string) *Report {
 	r := &Report{
 		Node: n.cfg.Name, Incarnation: n.inc, Version: n.cfg.Version, Member: n.isMember(), Changing: n.changing(), Quarantined: n.quarantined,
 		FloorsKnown: n.floors.known, Vote: n.voted, Sessions: uint32(len(n.sessions)), Locks: uint32(len(n.locks)),
-		Requests: uint32(len(n.requests)),
+		Requests: uint32(len(n.requests)), Start: n.cfg.Start,
 	}
 	if n.quarantined {
 		r.Vote = VoteNone

@@ -395,7 +395,7 @@ func sampleReport() *node.Report {
 	id := node.RequestID{Incarnation: node.Incarnation{Start: 20, Random: 21}, Counter: 22}
 	return &node.Report{
 		Node: "c", Incarnation: node.Incarnation{Start: 23, Random: 24}, Member: true, Quarantined: true, QuarantineLeft: 25,
-		FloorsKnown: true, Vote: node.VoteTree, Sessions: 26, Locks: 27, Requests: 28, More: true, Version: "v1", Changing: true,
+		FloorsKnown: true, Vote: node.VoteTree, Sessions: 26, Locks: 27, Requests: 28, More: true, Version: "v1", Changing: true, Start: "s",
 		List: []node.LockReport{{Name: "free"}, {
 			Name: "lock", Granted: node.WaitReport{Node: "d", ID: id, Label: "x", Time: 29, Since: 30}, GrantedHolds: true,
 			Floor: 31, FloorGranted: true, Queue: []node.WaitReport{{Node: "e", ID: id, Label: "y", Time: 32, Since: 33}},
@@ -451,6 +451,7 @@ func genReport() *rapid.Generator[*node.Report] {
 			Vote: node.Vote(rapid.Uint8Max(2).Draw(t, "vote")), Sessions: rapid.Uint32().Draw(t, "sessions"),
 			Locks: rapid.Uint32().Draw(t, "locks"), Requests: rapid.Uint32().Draw(t, "requests"), More: rapid.Bool().Draw(t, "more"),
 			Version: genText(0, MaxVersion).Draw(t, "version"), Changing: rapid.Bool().Draw(t, "changing"),
+			Start: genText(0, MaxStart).Draw(t, "start"),
 		}
 		for range rapid.IntRange(0, 3).Draw(t, "list") {
 			r.List = append(r.List, genLockReport().Draw(t, "lock"))
@@ -460,8 +461,8 @@ func genReport() *rapid.Generator[*node.Report] {
 }
 
 // goldenReport is how sampleReport is encoded.
-const goldenReport = "9fa1631718c3c319c3011a1b1c92dc0014a46672656590c200c2900000000000000000000000009000dc0014a46c6f636b91" +
-	"97a164141516a1781d1ec31fc39197a165141516a179202122031415162302242a2526279192a17a2829c3a27631c3"
+const goldenReport = "dc0010a1631718c3c319c3011a1b1c92dc0014a46672656590c200c2900000000000000000000000009000dc0014a46c6f636b91" +
+	"97a164141516a1781d1ec31fc39197a165141516a179202122031415162302242a2526279192a17a2829c3a27631c3a173"
 
 // TestReportLimits: what goes beyond the limits of a report does not leave.
 func TestReportLimits(t *testing.T) {

@@ -334,6 +334,7 @@ func (c *coder) reportFields(v *node.Report) {
 	c.flag("more", &v.More)
 	c.text("version", &v.Version, 0, MaxVersion)
 	c.flag("changing", &v.Changing)
+	c.text("start", &v.Start, 0, MaxStart)
 }
 
 func (c *coder) lockReport(l *node.LockReport) {

@@ -20,6 +20,7 @@ const (
 	MaxLockName = 255        // bytes of a lock name
 	MaxLabel    = 128        // bytes of a label
 	MaxVersion  = 128        // bytes of the version of a program
+	MaxStart    = 128        // bytes that say how a process started
 	MaxAddr     = 300        // bytes of a host:port
 	maxDepth    = 16         // nesting of arrays that the checker follows
 )

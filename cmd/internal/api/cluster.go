@@ -153,6 +153,7 @@ type Member struct {
 	StartedAt  string `json:"started_at,omitempty"`  // by its own wall clock (RFC 3339); absent: not known
 
 	Version          string `json:"version,omitempty"` // of its program
+	Start            string `json:"start,omitempty"`   // "clean", or why its last start was not a clean restart
 	Answered         bool   `json:"answered,omitempty"`
 	Quarantined      bool   `json:"quarantined,omitempty"` // may not grant yet
 	QuarantineLeftMS int64  `json:"quarantine_left_ms,omitempty"`

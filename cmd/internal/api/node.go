@@ -138,7 +138,7 @@ func (n libraryNode) Inspect(ctx context.Context) (Snapshot, error) {
 		member := memberOf(m.MemberStatus)
 		member.GossipDead, member.Answered, member.FloorsKnown = m.GossipDead, m.Answered, m.FloorsKnown
 		member.Quarantined, member.QuarantineLeftMS = m.Quarantined, m.QuarantineLeft.Milliseconds()
-		member.Sessions, member.Locks, member.Version = m.Sessions, m.Locks, m.Version
+		member.Sessions, member.Locks, member.Version, member.Start = m.Sessions, m.Locks, m.Version, m.Start
 		if m.Session != 0 {
 			member.Session = strconv.FormatUint(m.Session, 10)
 		}

@@ -134,14 +134,16 @@ A holder in brackets may not have the lock: the members only say that it is firs
 func newMembersCommand(streams Streams) *cobra.Command {
 	l := &looker{look: func(ctx context.Context, client *api.Client, _ string) (any, string, error) {
 		answer, err := client.Members(ctx)
-		return answer, summaryText(answer.Summary, &answer.Lists) + membersText(answer.Members), err
+		return answer, summaryText(answer.Summary, &answer.Lists) + membersText(answer.Members) + startsText(answer.Members), err
 	}}
 	return l.command(&cobra.Command{
 		Use:   "members",
 		Short: "Show which members are up",
 		Long: `members says whether all is well, and shows the members as one agent sees them, with what
 they say of themselves. A member that is starting takes part in locks in a moment. VOTE is
-how it votes for locks: by the tree, or by the majority of members.
+how it votes for locks: by the tree, or by the majority of members. The last lines say whose
+start was a clean restart, and why the others started from scratch. A clean restart does not
+change STARTED.
 
 While the members change, it shows those of all lists, and says who still has the old list
 and what is left to do.`,

@@ -2,11 +2,13 @@ package cli
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/api"
+	"github.com/treequorum/dmutex/dmutex"
 )
 
 // table writes rows of cells in columns. All that others have named is made plain here.
@@ -181,6 +183,26 @@ func membersText(members []api.Member) string {
 		})
 	}
 	return table(rows)
+}
+
+// startsText says how the members last started, in one line for all that say the same.
+func startsText(members []api.Member) string {
+	names := make(map[string][]string)
+	for i := range members {
+		if m := &members[i]; m.Start != "" {
+			names[m.Start] = append(names[m.Start], m.Name)
+		}
+	}
+	var lines []string
+	for start, who := range names {
+		how := "from scratch (" + start + ")"
+		if start == dmutex.CleanStart {
+			how = "a clean restart"
+		}
+		lines = append(lines, plainText("last start of "+strings.Join(who, ", ")+": "+how)+"\n")
+	}
+	slices.Sort(lines)
+	return strings.Join(lines, "")
 }
 
 // stateSign is a state as sign and word, for those who see no colours.

@@ -59,6 +59,12 @@ c               [x] down                    -     -        -           says dead
 d               [x] other settings  -  -        -           says dead: UDP blocked?  -  -
 e               [+] up, cannot reach this agent at 10.0.0.1:7946  -  -  -  agrees  -  -
 `},
+		"starts": {startsText([]api.Member{
+			{Name: "a", Start: "clean"}, {Name: "b", Start: "it crashed\x1b"}, {Name: "c", Start: "clean"}, {Name: "older"},
+		}), `
+last start of a, c: a clean restart
+last start of b: from scratch (it crashed\x1b)
+`},
 		"tree": {treeText([]api.TreeMember{
 			{Name: "a", State: "up", OnPath: true},
 			{Name: "b", Parent: "a", State: "down"},

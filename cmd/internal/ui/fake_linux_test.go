@@ -155,6 +155,7 @@ func cluster(n int) *fakeNode {
 	if n >= 7 {
 		s.Members[2].Up, s.Members[2].Quarantined, s.Members[2].Starting, s.Members[2].QuarantineLeftMS = false, true, true, 1700
 		s.Members[3].GossipDead = true
+		s.Members[0].Start, s.Members[1].Start, s.Members[2].Start = "clean", "clean", "it did not stop cleanly"
 		s.Members[5].Differs, s.Members[5].Up = true, false
 		missing = []string{s.Members[2].Name, down(4), down(6)}
 	}

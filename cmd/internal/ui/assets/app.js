@@ -3,7 +3,7 @@
 
 import { Drawing } from "./draw.js";
 import { Feed } from "./feed.js";
-import { ago, changeText, count, doneJob, holderName, hostOf, placeOf, plain, some, spell, stateText, whyNot } from "./words.js";
+import { ago, changeText, count, doneJob, holderName, hostOf, placeOf, plain, some, spell, startsText, stateText, whyNot } from "./words.js";
 
 const MOST_LOCKS = 100; // rows
 const FEW_LOCKS = 9; // below, nobody has to search
@@ -276,6 +276,7 @@ function showMembers(s) {
     return row;
   };
   sync($("members").tBodies[0], s.members, (m) => m.name, fresh, update);
+  setText($("starts"), startsText(s.members));
 }
 
 // speak tells screen readers who has the chosen lock, but not of each hand-over of a busy one.

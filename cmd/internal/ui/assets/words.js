@@ -64,6 +64,16 @@ export function signOf(state) {
   return { up: "+", down: "×", starting: "~", left: "−" }[state] ?? "?";
 }
 
+/** startsText says how the members last started, in one sentence for all that say the same. */
+export function startsText(members) {
+  const sentence = (start) => {
+    const who = members.filter((m) => m.start === start).map((m) => plain(m.name));
+    const how = start === "clean" ? "a clean restart" : `from scratch (${plain(start)})`;
+    return `Last start of ${who.join(", ")}: ${how}.`;
+  };
+  return [...new Set(members.map((m) => m.start).filter(Boolean))].map(sentence).join(" ");
+}
+
 /** stateText says what a member does, and what is wrong with it. */
 export function stateText(m) {
   if (m.differs) return "other settings";
