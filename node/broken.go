@@ -3,6 +3,8 @@
 package node
 
 import (
+	"slices"
+
 	"github.com/treequorum/dmutex/node/internal/breakage"
 	"github.com/treequorum/dmutex/quorum"
 )
@@ -109,4 +111,49 @@ func (n *frame) breakLists(s listSet) (grants, votes listSet) {
 // breakQuarantined reports whether answers in a quarantine renew grants: the first two faults need that to do harm.
 func (n *frame) breakQuarantined() bool {
 	return n.broken.Has(breakage.QuarantineHolding) || n.broken.Has(breakage.FormerRenewed) || n.broken.Has(breakage.QuarantineRenews)
+}
+
+// breakMemory takes out of a Memory what a fault forgets.
+func (n *frame) breakMemory(m *Memory, members []string) {
+	switch {
+	case n.broken.Has(breakage.GrantsNotSaved):
+		m.Member.Sessions = nil
+	case n.broken.Has(breakage.VotesNotSaved):
+		m.Member.Voted = VoteNone
+	case n.broken.Has(breakage.FloorsNotSaved):
+		m.Member.Floor = 0
+	case n.broken.Has(breakage.QuarantineNotSaved):
+		m.Member.Quarantine = min(m.Member.Quarantine, m.Stopped+1)
+	case n.broken.Has(breakage.IDsNotSaved):
+		m.Counter = 0
+	case n.broken.Has(breakage.ResumedWithNewList) && !slices.Equal(members, m.Members):
+		n.broken = breakage.Of(breakage.FormerListForgotten)
+	case n.broken.Has(breakage.EchoesFresh):
+		for _, p := range m.Peers {
+			for i := range p.Fresh {
+				p.Fresh[i].Until += n.now - m.Stopped
+			}
+		}
+	}
+	for i := range m.Requests {
+		n.breakSaved(&m.Requests[i], n.now.Sub(m.Stopped))
+	}
+}
+
+func (n *frame) breakSaved(r *savedRequest, away Duration) {
+	switch {
+	case n.broken.Has(breakage.PlaceNotSaved):
+		r.Time = n.wallTime()
+	case r.Hold == nil:
+	case n.broken.Has(breakage.StepSkipped):
+		r.Hold.Until = r.Hold.Until.Add(away)
+	case n.broken.Has(breakage.ProposalNotSaved):
+		r.Hold.Proposed = 0
+	case n.broken.Has(breakage.YieldsNotSaved):
+		for _, name := range sortedKeys(r.Hold.Asks) {
+			a := r.Hold.Asks[name]
+			a.Yielded = 0
+			r.Hold.Asks[name] = a
+		}
+	}
 }

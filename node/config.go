@@ -40,7 +40,7 @@ type Config struct {
 	Drift       int64    // d in parts per million: how far any clock's rate may be off
 	NoRotation  bool     // all locks have the same root
 	TreeOnly    bool     // no votes, no majority fallback
-	Standalone  bool     // a single member that serves only its own process: no quarantine
+	Standalone  bool     // a single member that serves only its own process: no quarantine but that of its Record
 	Incarnation Incarnation
 	Version     string // of the program, for people; at most 128 bytes
 	Start       string // how this process started, for people; at most 128 bytes

@@ -140,6 +140,15 @@
 //	R44 A client that is asked as a member says so, and which lists members named in the last T.
 //	R45 The quarantine lasts by the longest T(1+d) that the member hears of, also from nodes that
 //	    it refuses, or finds in its record. So does its youth, and that of a client.
+//	R46 A node that stops cleanly, and has a disk, says no Goodbye and leaves a Memory: its numbers, grants,
+//	    vote, floor and lists, and the calls of those who live on. It does not release their leases.
+//	R47 One process may go on from it, with the same settings and clock, within T(1-d): as the same
+//	    incarnation after a pause. It Validates its grants, and takes another own list by R43.
+//	R48 Before it stops, holders ask all members. It waits until the leases that live on are claimed and good
+//	    for T(1-d) - T/16: for T/8 at most, or for T while fewer than a majority are up.
+//	R49 Until its caller claims it, such a lease lasts until the deadline that it had at the stop, not
+//	    longer and not less. A Force gets no answer, and no stop releases it.
+//	R50 Who waited keeps its place: among the callers of its node, and by the timestamp of its request.
 //
 // # Words
 //
@@ -153,6 +162,7 @@
 //	peer       of the frame: what this node has heard of one member
 //	own list   of a node: the members in its configuration
 //	young      of a node: for T(1+d) after it starts, or its own list changes
+//	absent     of a caller: it called the former process, and has not claimed its call in this one
 //
 // # Invariants
 //

@@ -23,7 +23,7 @@ func (n *Node) Twin(breakage.Key) *Node {
 		p := &c.peers[i]
 		p.former, p.fresh, p.tree, p.majority = slices.Clone(p.former), slices.Clone(p.fresh), slices.Clone(p.tree), slices.Clone(p.majority)
 		for j := range p.former {
-			p.former[j].fresh = slices.Clone(p.former[j].fresh)
+			p.former[j].Fresh = slices.Clone(p.former[j].Fresh)
 		}
 	}
 	c.timers.heap = make([]*timer, len(n.timers.heap))

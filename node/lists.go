@@ -81,6 +81,10 @@ type list struct {
 	old     bool           // it was in force before this member's own list; for people
 }
 
+func newList(names []string, bit listSet, named Instant) list {
+	return list{names: names, bit: bit, trees: make([]*quorum.Tree, len(names)), named: named}
+}
+
 // listSet is a set of the lists that this node knows.
 type listSet uint16
 
@@ -122,19 +126,20 @@ func (l *list) ranks(peers quorum.Set) quorum.Set {
 // that its answers named (R38).
 type terms []term
 
+// term is part of the format of a Memory.
 type term struct {
-	lists listSet
-	until Instant
+	Lists listSet
+	Until Instant
 }
 
 // renew takes an answer that named these lists.
 func (ts *terms) renew(lists listSet, until, now Instant) {
 	if len(*ts) > 1 {
-		*ts = slices.DeleteFunc(*ts, func(t term) bool { return t.until <= now })
+		*ts = slices.DeleteFunc(*ts, func(t term) bool { return t.Until <= now })
 	}
 	for i := range *ts {
-		if t := &(*ts)[i]; t.lists == lists {
-			t.until = max(t.until, until)
+		if t := &(*ts)[i]; t.Lists == lists {
+			t.Until = max(t.Until, until)
 			return
 		}
 	}
@@ -147,8 +152,8 @@ func (ts *terms) renew(lists listSet, until, now Instant) {
 func (ts terms) until(s listSet) Instant {
 	var until Instant
 	for _, t := range ts {
-		if s.includes(t.lists) {
-			until = max(until, t.until)
+		if s.includes(t.Lists) {
+			until = max(until, t.Until)
 		}
 	}
 	return until
@@ -214,8 +219,8 @@ func (n *frame) candidates(sets []listSet) []listSet {
 	for i := range n.peers {
 		add(n.peers[i].names)
 		for _, t := range n.peers[i].fresh {
-			if t.until > n.now {
-				add(t.lists)
+			if t.Until > n.now {
+				add(t.Lists)
 			}
 		}
 	}
@@ -309,7 +314,7 @@ func (n *Node) learn(ls *Lists, named Instant) listSet {
 	for _, names := range ls.Names {
 		if n.find(names) == nil {
 			free := ^n.known()
-			n.lists = append(n.lists, list{names: names, bit: free & -free, trees: make([]*quorum.Tree, len(names)), named: named})
+			n.lists = append(n.lists, newList(names, free&-free, named))
 		}
 		l := n.find(names)
 		l.named, s = max(l.named, named), s|l.bit

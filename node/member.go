@@ -45,7 +45,7 @@ type quarantineTimer struct{ timer }
 // may have answered under a longer T (R45). So may that of a client, which others take to have left (R40).
 func (n *member) quarantineFor(d Duration) {
 	until := n.started.Add(d)
-	if n.cfg.Standalone || until <= max(n.now, n.quarantine.at) {
+	if until <= max(n.now, n.quarantine.at) {
 		return
 	}
 	if d > n.tm.quarantine {
@@ -63,7 +63,7 @@ func (n *member) quarantineFor(d Duration) {
 // heardQuarantine takes the T(1+d) of a node that is refused. A member that grants already stops for it only if
 // no record has told it the T of its former process (R45).
 func (n *member) heardQuarantine(d Duration) {
-	if n.quarantined || n.cfg.Record.Quarantine == 0 {
+	if !n.cfg.Standalone && (n.quarantined || n.cfg.Record.Quarantine == 0) {
 		n.quarantineFor(d)
 	}
 }
@@ -95,6 +95,7 @@ type session struct {
 	gone    bool    // its connection has ended since: the process may be dead
 	young   bool    // its node was then
 	goodbye bool    // over; what still comes is ignored (R15)
+	resumed bool    // it is from the Memory, and has sent no KeepAlive since: a Release may have been missed
 	client  bool    // its node was on no list when it began
 	wish    bool    // asks for majority mode
 	entries map[string]*entry
@@ -144,16 +145,14 @@ func (n *member) before(e, f *entry) bool {
 func (e *entry) requestID() RequestID { return RequestID{e.session.key.inc, e.id} }
 
 func (n *member) startMember() {
-	n.sessions = make(map[sessionKey]*session)
-	n.named = make(map[string][]*session)
-	n.locks = make(map[string]*lockState)
-	n.floors.byLock = make(map[string]floor)
 	n.floors.raise(n.wallFloor())
 	n.started = n.now
 	if n.cfg.Standalone || n.isMember() && n.broken.Has(breakage.FloorsInQuarantine) {
 		n.startFloors()
 	}
-	n.quarantineFor(n.tm.quarantine) // R13
+	if !n.cfg.Standalone {
+		n.quarantineFor(n.tm.quarantine) // R13
+	}
 	n.quarantineFor(n.cfg.Record.Quarantine)
 }
 
@@ -246,7 +245,7 @@ func (n *member) session(m *Message) *session {
 	}
 	full := len(n.named[key.name]) >= maxIncarnations
 	for _, s := range slices.Clone(n.named[key.name]) {
-		if full && !n.hasGrant(s) {
+		if full && n.grantedTo(s) == nil {
 			n.endSession(s, EndSuperseded)
 			s.goodbye = true
 		}
@@ -260,8 +259,12 @@ func (n *member) session(m *Message) *session {
 		return nil
 	}
 	n.sessionNumber++
+	return n.openSession(key, n.sessionNumber, n.now)
+}
+
+func (n *member) openSession(key sessionKey, number uint64, heard Instant) *session {
 	s := &session{
-		key: key, number: n.sessionNumber, heard: n.now, began: n.now, entries: make(map[string]*entry),
+		key: key, number: number, heard: heard, began: heard, entries: make(map[string]*entry),
 		client: n.peer(key.name) == nil,
 	}
 	n.sessions[key] = s
@@ -269,7 +272,7 @@ func (n *member) session(m *Message) *session {
 	if s.client {
 		n.clients++
 	}
-	n.timers.set(s, n.now.Add(n.tm.session))
+	n.timers.set(s, heard.Add(n.tm.session))
 	return s
 }
 
@@ -301,8 +304,15 @@ func (n *member) other(s *session) Incarnation {
 	return highest
 }
 
-func (n *member) hasGrant(s *session) bool {
-	return slices.ContainsFunc(sortedKeys(s.entries), func(lock string) bool { return n.locks[lock].grant == s.entries[lock] })
+// grantedTo returns the locks whose grant a session has, by name.
+func (n *member) grantedTo(s *session) []*lockState {
+	var locks []*lockState
+	for _, lock := range sortedKeys(s.entries) {
+		if l := n.locks[lock]; l.grant.session == s {
+			locks = append(locks, l)
+		}
+	}
+	return locks
 }
 
 // maxIncarnations bounds the sessions of one node name: so many of its processes may die with a
@@ -366,6 +376,12 @@ func (n *member) handleKeepAlive(s *session, m *Message) {
 		Type: MsgKeepAliveAck, Other: n.other(s), NoAnswerAt: n.askedInVain(m.From), Sent: n.now, Wall: n.wallTime(),
 		OK: n.floors.known, Floor: n.floors.highest, Lists: n.spelledFor(m.List),
 	})
+	if s.resumed { // R47
+		s.resumed = false
+		for _, l := range n.grantedTo(s) {
+			n.validate(l)
+		}
+	}
 }
 
 // askedInVain returns where this node asks the sender of a KeepAlive, when it has had no answer
@@ -594,8 +610,8 @@ func (n *member) next(l *lockState) int {
 func (n *member) hintGone(name string) {
 	for _, s := range n.named[name] {
 		s.gone = true
-		for _, lock := range sortedKeys(s.entries) {
-			if l := n.locks[lock]; l.grant == s.entries[lock] && len(l.queue) > 0 {
+		for _, l := range n.grantedTo(s) {
+			if len(l.queue) > 0 {
 				n.sendQueued(l, l.queue[max(0, n.next(l))])
 			}
 		}

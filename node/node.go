@@ -26,18 +26,31 @@ type Node struct {
 // New returns a node that starts at now; wall is the wall clock in nanoseconds.
 // The Config is copied.
 func New(cfg Config, now Instant, wall int64) (*Node, error) {
-	if err := cfg.validate(); err != nil {
+	n, err := newNode(&cfg, now, wall)
+	if err != nil {
 		return nil, err
 	}
-	n := new(Node)
-	n.startFrame(&cfg, now, wall)
-	n.member.frame, n.requester.frame = &n.frame, &n.frame
 	if err := n.startLists(); err != nil {
 		return nil, err
 	}
 	n.startRequester()
 	n.startMember()
 	n.settle(now)
+	return n, nil
+}
+
+// newNode returns a node that knows nothing yet, not even a list.
+func newNode(cfg *Config, now Instant, wall int64) (*Node, error) {
+	if err := cfg.validate(); err != nil {
+		return nil, err
+	}
+	n := new(Node)
+	n.startFrame(cfg, now, wall)
+	n.requester = requester{frame: &n.frame, locals: make(map[string]*local), calls: make(map[CallID]*caller)}
+	n.member = member{
+		frame: &n.frame, sessions: make(map[sessionKey]*session), named: make(map[string][]*session),
+		locks: make(map[string]*lockState), floors: floors{byLock: make(map[string]floor)},
+	}
 	return n, nil
 }
 
@@ -119,20 +132,20 @@ func (n *Node) Deadline(now Instant, call CallID) (Instant, bool) {
 	if c == nil {
 		return 0, false
 	}
-	until := n.deadline(c.local.req).until
+	until := n.held(c.local.req).until
 	return until, until > n.now
 }
 
 // Keep notes that the driver will hold a call's lease until then, whatever becomes of its
-// caller, and since when it is held, as told to others. The lock outlives Shutdown.
+// caller, and since when it is held, as told to others. The lock outlives Shutdown and Suspend.
 func (n *Node) Keep(now Instant, call CallID, since, until Instant) {
 	n.settle(now)
 	if c := n.lease(call); c != nil {
-		c.since, c.kept = since, until
+		c.since, c.kept, c.livesOn = since, until, true
 	}
 }
 
-// Shutdown releases everything but leases that are kept, says goodbye to all members and
+// Shutdown releases everything but leases that are kept or unclaimed, says goodbye to all members and
 // refuses all that comes later.
 func (n *Node) Shutdown(now Instant) {
 	n.settle(now)

@@ -57,11 +57,11 @@ type peer struct {
 type peerTimer struct{ timer }
 
 // formerPeer is what still counts of an incarnation that is over: what it
-// granted stays valid until it is stale, not less and not longer (R17).
+// granted stays valid until it is stale, not less and not longer (R17). It is part of the format of a Memory.
 type formerPeer struct {
-	inc     Incarnation
-	session uint64
-	fresh   terms
+	Inc     Incarnation
+	Session uint64
+	Fresh   terms
 }
 
 // maxFormer bounds the former incarnations that are kept of one member. Only
@@ -79,8 +79,8 @@ func (p *peer) countsUntil(inc Incarnation, session uint64, s listSet) Instant {
 		return p.fresh.until(s)
 	}
 	for _, f := range p.former {
-		if f.inc == inc && f.session == session {
-			return f.fresh.until(s)
+		if f.Inc == inc && f.Session == session {
+			return f.Fresh.until(s)
 		}
 	}
 	return 0
@@ -208,8 +208,8 @@ func (n *frame) heardIncarnation(p *peer, inc Incarnation) {
 		}
 	}
 	p.inc, p.session, p.fresh = inc, 0, nil
-	if i := slices.IndexFunc(p.former, func(f formerPeer) bool { return f.inc == inc }); i >= 0 { // it is not over
-		p.session, p.fresh = p.former[i].session, p.former[i].fresh
+	if i := slices.IndexFunc(p.former, func(f formerPeer) bool { return f.Inc == inc }); i >= 0 { // it is not over
+		p.session, p.fresh = p.former[i].Session, p.former[i].Fresh
 		p.former = slices.Delete(p.former, i, i+1)
 	}
 	p.heard, p.awaiting, p.said, p.noAnswerAt = n.now, 0, 0, ""

@@ -18,7 +18,7 @@ type Stats struct {
 }
 
 // LastRule is the number of the last rule of doc.go.
-const LastRule = 45
+const LastRule = 50
 
 // fired counts that a rule decided something: a simulator shows with it what its
 // runs have covered.
@@ -312,7 +312,7 @@ func (n *requester) ownReport(r *LockReport, l *local) {
 		r.Granting[i/64] |= 1 << uint(i%64)
 	}
 	if c := l.lease; c != nil {
-		limit := n.deadline(l.req)
+		limit := n.held(l.req)
 		r.State, r.Lease, r.Rule = StateHolding, c.id, VoteTree
 		if limit.tree <= n.now {
 			r.Rule = VoteMajority
@@ -427,6 +427,9 @@ func (n *Node) Inspect(now Instant, member string, round uint64, lock, after str
 func (n *Node) Force(now Instant, round uint64, lock, holder string, id RequestID, lease CallID, who string) {
 	n.settle(now)
 	defer n.settle(now)
+	if n.putsOffForce(lock, id) {
+		return
+	}
 	if id.Incarnation == n.inc {
 		ended := n.endForced(lock, id, lease, who)
 		n.emit(Event{Type: EventForced, Peer: n.cfg.Name, Lock: lock, Round: round, OK: ended})
@@ -456,7 +459,7 @@ func (n *Node) Replaced(name string, inc Incarnation) bool {
 // handleAside handles a message that stands aside (R36): what is asked of this node as a
 // member, and what members answer or pass on.
 func (n *Node) handleAside(m *Message) {
-	if !n.takesAside(m) {
+	if force := m.Type == MsgForce || m.Type == MsgRelay && m.OK; !n.takesAside(m) || force && n.putsOffForce(m.Lock, m.ID) {
 		return
 	}
 	switch m.Type {

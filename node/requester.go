@@ -13,6 +13,7 @@ type requester struct {
 	*frame
 
 	keptAlive Instant // when KeepAlives were last sent
+	bracedAt  Instant // when it began to prepare for a clean stop (R48); zero: it has not
 	locals    map[string]*local
 	calls     map[CallID]*caller
 	requests  []*request // all that wait, hold or are withdrawn
@@ -52,6 +53,8 @@ type caller struct {
 	tryUntil  Instant
 	longHold  bool
 	watch     bool
+	livesOn   bool    // beyond this process
+	absent    bool    // it called the former process, and is not back yet
 	toldFacts Facts   // what EventWaiting last said
 	since     Instant // when it got the lock
 	came      Instant // when it called
@@ -130,8 +133,6 @@ type ask struct {
 }
 
 func (n *requester) startRequester() {
-	n.locals = make(map[string]*local)
-	n.calls = make(map[CallID]*caller)
 	n.keepAlive()
 	n.timers.set(&n.peerTimer, n.now.Add(n.tm.keepIdle))
 }
@@ -208,7 +209,7 @@ func (n *requester) expire() {
 		if r.state != requestHolding {
 			continue
 		}
-		if until := n.deadline(r).until; until <= n.now && !n.broken.Has(breakage.LossForgiven) {
+		if until := n.held(r).until; until <= n.now && !n.broken.Has(breakage.LossForgiven) {
 			lost = append(lost, r)
 		} else {
 			n.firstLoss = min(n.firstLoss, until)
@@ -340,6 +341,7 @@ type CallOptions struct {
 	Try      bool   // fail when the lock cannot be had at once
 	LongHold bool   // ask all members once the lock is held, to keep it through failures
 	Watch    bool   // emit EventWaiting whenever what is known changes
+	LivesOn  bool   // the caller outlives this process: Suspend passes the call on to the next one
 }
 
 func (n *requester) startCall(call CallID, lock string, opt CallOptions) {
@@ -357,7 +359,7 @@ func (n *requester) startCall(call CallID, lock string, opt CallOptions) {
 		l = &local{name: lock}
 		n.locals[lock] = l
 	}
-	c := &caller{id: call, label: opt.Label, try: opt.Try, longHold: opt.LongHold, watch: opt.Watch, came: n.now, local: l}
+	c := &caller{id: call, label: opt.Label, try: opt.Try, longHold: opt.LongHold, watch: opt.Watch, livesOn: opt.LivesOn, came: n.now, local: l}
 	n.calls[call] = c
 	l.queue = append(l.queue, c)
 	switch {
@@ -431,10 +433,12 @@ func (n *requester) lease(call CallID) *caller {
 	return nil
 }
 
-// shutdown releases everything. When a lease is kept, it releases the others only and says
+// shutdown releases everything. When a lease is kept, or unclaimed (R49), it releases the others only and says
 // nothing more: the members hold on to that one until the session ends (R10).
 func (n *requester) shutdown() {
-	keeps := n.leaveGrants(func(c *caller) bool { return c.kept > n.now })
+	keeps := n.leaveGrants(func(c *caller) bool {
+		return c.kept > n.now || c.unclaimed() && !n.broken.Has(breakage.UnclaimedReleased)
+	})
 	n.endAll(FailClosed, LossClosed)
 	for i := range n.peers {
 		if i != n.self && !keeps {
@@ -581,7 +585,7 @@ func (n *requester) tellWaiting(r *request) {
 	}
 	f := n.facts(r.local)
 	for _, c := range r.local.queue {
-		if c.watch && !sameFacts(c.toldFacts, f) {
+		if c.watch && !c.absent && !sameFacts(c.toldFacts, f) {
 			c.toldFacts = f
 			n.emit(Event{Type: EventWaiting, Call: c.id, Lock: r.local.name, ID: r.id, Facts: f})
 		}
@@ -831,7 +835,7 @@ func kthLargest(values []int64, k int) int64 {
 
 // workHolding checks the deadline and repairs the quorum.
 func (n *requester) workHolding(r *request) {
-	limit := n.deadline(r)
+	limit := n.held(r)
 	until := limit.until
 	// With the fault LossForgiven the lease lives on past its deadline, for as long as it was told.
 	if until <= n.now && n.broken.Has(breakage.LossForgiven) && r.toldDeadline.Add(n.tm.repeat) > n.now {
@@ -857,7 +861,7 @@ func (n *requester) workHolding(r *request) {
 	late := !n.cfg.TreeOnly && limit.votes < n.now.Add(n.tm.margin)
 	switch {
 	case r.want == all:
-	case r.need, r.local.lease.longHold, late, n.changing(), n.now >= r.heldSince.Add(n.tm.spread):
+	case r.need, r.local.lease.longHold, late, n.changing(), n.bracedAt != 0, n.now >= r.heldSince.Add(n.tm.spread):
 		r.want = all // R24
 		n.fired(24)
 	case !r.want.Minus(up).Empty():
@@ -1284,7 +1288,7 @@ func (n *requester) handOver(l *local) {
 // alone its command would have to be ended whenever a KeepAlive is late. Both wait for T/8 at most.
 func (n *requester) tellAcquired(r *request, until Instant, up quorum.Set) {
 	c := r.local.lease
-	if !c.pending {
+	if !c.pending || c.absent {
 		return
 	}
 	least := n.patience(n.farthest(up))

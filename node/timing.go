@@ -36,6 +36,7 @@ type timing struct {
 	tell         Duration // a deadline that moved on by so much is told; the driver asks as often itself
 	forget       Duration // an ended id is remembered for so long at least
 	unnamed      Duration // a list that nobody has named for this long is forgotten
+	brace        Duration // a clean stop waits for longer deadlines for so long
 	ownFloors    Duration // this long after its quarantine a member reads floors under its own list only
 }
 
@@ -72,6 +73,7 @@ func newTiming(ttl Duration, drift int64) timing {
 		tell:         ttl / 16,
 		forget:       ttl / 4,
 		unnamed:      2 * ttl,
+		brace:        ttl / 8,
 		ownFloors:    4 * ttl,
 	}
 }

@@ -73,6 +73,25 @@ const (
 	FormerListForgotten                  // R43: a member that gets another list forgets the former one
 	ClientsSilent                        // R44: a client does not say whom to ask
 	OwnTTLOnly                           // R45: the quarantine goes by the own T alone
+	GrantsNotSaved                       // R46: the Memory has no grants
+	VotesNotSaved                        // R46: nor the latest vote
+	FloorsNotSaved                       // R46: nor the floors
+	QuarantineNotSaved                   // R46: nor what is left of a quarantine
+	IDsNotSaved                          // R46: request ids begin anew
+	ProposalNotSaved                     // R46: the highest token proposed is forgotten
+	YieldsNotSaved                       // R46: what was yielded is forgotten
+	ReleasedAndSaved                     // R46: a lease is released, and goes on in the next process
+	MemoryUsedTwice                      // R47: the driver does not remove a Memory that it uses
+	OtherClock                           // R47: it uses one from before a reboot
+	OldMemory                            // R47: a Memory of any age is used
+	EchoesFresh                          // R47: grants count as if no time had passed since the stop
+	StepSkipped                          // R47: so do deadlines
+	ResumedWithNewList                   // R47: a member that resumes with another list forgets the former one
+	NotBraced                            // R48: the driver stops without asking all members
+	UnclaimedRenewed                     // R49: a lease whose caller is absent is renewed
+	UnclaimedForced                      // R49: a Force ends it
+	UnclaimedReleased                    // R49: a stop without a Memory releases it
+	PlaceNotSaved                        // R50: who waited stands last
 	WallClock                            // the driver tells the time of the wall clock, which jumps
 	endOfFaults
 )

@@ -124,6 +124,44 @@ func (f Fault) name() string {
 		return "ClientsSilent"
 	case OwnTTLOnly:
 		return "OwnTTLOnly"
+	case GrantsNotSaved:
+		return "GrantsNotSaved"
+	case VotesNotSaved:
+		return "VotesNotSaved"
+	case FloorsNotSaved:
+		return "FloorsNotSaved"
+	case QuarantineNotSaved:
+		return "QuarantineNotSaved"
+	case IDsNotSaved:
+		return "IDsNotSaved"
+	case ProposalNotSaved:
+		return "ProposalNotSaved"
+	case YieldsNotSaved:
+		return "YieldsNotSaved"
+	case ReleasedAndSaved:
+		return "ReleasedAndSaved"
+	case MemoryUsedTwice:
+		return "MemoryUsedTwice"
+	case OtherClock:
+		return "OtherClock"
+	case OldMemory:
+		return "OldMemory"
+	case EchoesFresh:
+		return "EchoesFresh"
+	case StepSkipped:
+		return "StepSkipped"
+	case ResumedWithNewList:
+		return "ResumedWithNewList"
+	case NotBraced:
+		return "NotBraced"
+	case UnclaimedRenewed:
+		return "UnclaimedRenewed"
+	case UnclaimedForced:
+		return "UnclaimedForced"
+	case UnclaimedReleased:
+		return "UnclaimedReleased"
+	case PlaceNotSaved:
+		return "PlaceNotSaved"
 	case WallClock:
 		return "WallClock"
 	case endOfFaults:

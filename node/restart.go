@@ -1,0 +1,164 @@
+package node
+
+import (
+	"errors"
+	"slices"
+
+	"github.com/treequorum/dmutex/node/internal/breakage"
+	"github.com/treequorum/dmutex/quorum"
+)
+
+// A clean restart is a pause. The rules allow one of any length at any moment, so all that a
+// node must do is to come back with what it knew:
+//
+//	Brace    gets the longest deadlines that it can for callers who live on (R48)
+//	Suspend  returns its Memory, and falls silent without a Goodbye (R46)
+//	Resume   goes on from there in the next process (R47); those callers are absent (R49, R50)
+//	Claim    one of them is back
+
+// Brace prepares for Suspend: it renews all sessions, and from now on holders ask all members (R48).
+func (n *Node) Brace(now Instant) {
+	n.settle(now)
+	n.fired(48)
+	n.bracedAt, n.review = n.now, true
+	n.keepAlive()
+	n.settle(now)
+}
+
+// Braced reports whether it is time for Suspend: nothing is to gain, or it has waited for long enough (R48).
+func (n *Node) Braced(now Instant) bool {
+	n.settle(now)
+	waited := n.now.Sub(n.bracedAt)
+	return !slices.ContainsFunc(n.requests, func(r *request) bool {
+		c := r.local.lease
+		if c == nil || !c.livesOn || !c.absent && n.held(r).until >= n.now.Add(n.tm.fresh-n.tm.keepHolding) {
+			return false
+		}
+		return waited < n.tm.brace || waited < n.tm.ttl && !n.enough(r, n.upSet())
+	})
+}
+
+// Suspend ends the calls of those who do not live on, and returns what the next process needs (R46).
+// Of the other calls it tells nothing more; their leases last until [Memory.Deadlines], whatever
+// becomes of the Memory. Only Take and Record may follow.
+func (n *Node) Suspend(now Instant) *Memory {
+	n.settle(now)
+	n.fired(46)
+	var requests []savedRequest
+	for _, r := range n.requests {
+		if saved := n.takeOutLiving(r); saved.Hold != nil || saved.Queue != nil {
+			requests = append(requests, saved)
+		}
+	}
+	n.endAll(FailClosed, LossClosed)
+	n.settle(now) // its own member takes the Releases
+	n.closed, n.stopped = true, true
+	m := n.saveFrame()
+	m.Counter, m.Requests, m.Member = n.counter, requests, n.saveMember()
+	return m
+}
+
+// takeOutLiving takes the callers who live on out of a request. Members get no Release for a lease among them.
+func (n *requester) takeOutLiving(r *request) savedRequest {
+	l := r.local
+	saved := savedRequest{Lock: l.name, Time: r.time}
+	switch c := l.lease; {
+	case c == nil:
+	case c.pending || !c.livesOn:
+		n.endLease(l, LossClosed, "")
+	default:
+		saved.Hold = n.saveHold(r)
+		if l.lease = nil; !n.broken.Has(breakage.ReleasedAndSaved) {
+			r.asked = quorum.Set{}
+		}
+		delete(n.calls, c.id)
+	}
+	l.queue = slices.DeleteFunc(l.queue, func(c *caller) bool {
+		if !c.livesOn || c.try {
+			return false
+		}
+		saved.Queue = append(saved.Queue, c.save())
+		delete(n.calls, c.id)
+		return true
+	})
+	return saved
+}
+
+// Resume is New for a node that goes on from a Memory, which it keeps (R47). The driver sees to it that now is
+// of the clock that Suspend had, and that no Memory is used twice. The error says, for people, why the
+// node has to start with New instead.
+func Resume(cfg Config, m *Memory, now Instant, wall int64) (*Node, error) {
+	former := cfg
+	former.Members, former.Incarnation = m.Members, m.Incarnation
+	n, err := newNode(&former, now, wall)
+	if err != nil || !m.valid() {
+		return nil, errors.New("its memory is damaged")
+	}
+	if err := n.mayResume(m); err != nil {
+		return nil, err
+	}
+	n.fired(47)
+	n.breakMemory(m, cfg.Members)
+	n.loadFrame(m)
+	n.loadMember(&m.Member, m.Stopped)
+	n.counter = m.Counter
+	for i := range m.Requests {
+		n.loadRequest(&m.Requests[i])
+	}
+	n.stood = true
+	n.expire()
+	if n.SetMembers(now, cfg.Members, cfg.Addrs) != nil { // R43
+		return nil, errors.New("its list of members has changed in a way that needs a fresh start")
+	}
+	return n, nil
+}
+
+// mayResume says why a Memory is not for this node, or no longer (R47). Another process may have had the name
+// since, and left it alone: an older version, or one without a disk. But that one is still quarantined T(1-d) later.
+func (n *frame) mayResume(m *Memory) error {
+	switch {
+	case m.Name != n.cfg.Name:
+		return errors.New("its memory is that of another node")
+	case m.Fingerprint != n.fingerprint || m.Standalone != n.cfg.Standalone:
+		return errors.New("its settings have changed")
+	case m.Stopped > n.now:
+		return errors.New("its clock has gone back")
+	case n.now >= m.Stopped.Add(n.tm.fresh) && !n.broken.Has(breakage.OldMemory):
+		return errors.New("it was stopped for too long")
+	}
+	return nil
+}
+
+// Claim says that the caller of a call from the Memory is back, and reports whether it still waits or holds.
+// The driver cancels those that wait and stay away; a lease that nobody claims ends by itself (R49).
+func (n *Node) Claim(now Instant, call CallID) bool {
+	n.settle(now)
+	defer n.settle(now)
+	c := n.calls[call]
+	if c == nil || c.unclaimed() && n.deadline(c.local.req).until <= n.now {
+		return false
+	}
+	c.absent = false
+	n.mark(c.local.req)
+	return true
+}
+
+// unclaimed reports whether the caller relies on a lease and cannot be told anything (R49).
+func (c *caller) unclaimed() bool { return c.absent && c.local.lease == c && !c.pending }
+
+// held is deadline for a request that holds. An unclaimed lease lasts until the deadline that its
+// caller knows: not longer, for that may be dead, and not less, for it may not be (R49).
+func (n *requester) held(r *request) holdLimits {
+	limits := n.deadline(r)
+	if r.local.lease.unclaimed() && !n.broken.Has(breakage.UnclaimedRenewed) {
+		n.fired(49)
+		limits.until = r.toldDeadline
+	}
+	return limits
+}
+
+// putsOffForce reports whether a Force of that request gets no answer for now: it is asked again (R49).
+func (n *requester) putsOffForce(lock string, id RequestID) bool {
+	l := n.locals[lock]
+	return l != nil && l.req.id == id && l.lease != nil && l.lease.unclaimed() && !n.broken.Has(breakage.UnclaimedForced)
+}
