@@ -69,10 +69,17 @@ type Config struct {
 	// its own agent. It listens on nothing, and grants locks as soon as it has started,
 	// without waiting for LeaseTTL x (1 + MaxClockDrift). If the node served clients
 	// before, start it as Standalone only when all of them have been down for that long:
-	// otherwise two may hold one lock.
+	// otherwise two may hold one lock. With a StateDir it does wait after a crash, which is
+	// needed when its callers outlive it.
 	Standalone bool
-	// StateDir is a folder for this node alone, created if needed. A member keeps a small file there
-	// ([ListFile]) with the Peers and the LeaseTTL that it had before. Empty: none. Without it, two nodes
+	// StateDir is a folder for this node alone, created if needed; never copy it or restore it. Empty: none.
+	//
+	// With it a restart is only a pause, on Linux: [Node.Close] writes what the node knows ([MemoryFile]), and
+	// a Start within LeaseTTL x (1 - MaxClockDrift) goes on from there, and grants at once. A node that cannot
+	// use the folder warns, and runs as if it had none. [Node.Restart] says which it is.
+	//
+	// A member also keeps a small file there
+	// ([ListFile]) with the Peers and the LeaseTTL that it had before. Without it, two nodes
 	// may hold one lock if several names change at once, or LeaseTTL is lowered, and members restart while
 	// the network is split. docs/GUARANTEES.md has the cases.
 	//
@@ -158,7 +165,6 @@ func DefaultLocalConfig() Config {
 // Validate reports all faults of c at once, each with what to do about it. It reads the
 // list file, if there is one. Start calls it.
 func (c *Config) Validate() error {
-	_, fileErr := c.readListFile()
 	errs := []error{
 		checkText("node name", c.Name, MaxNodeNameBytes),
 		checkText("cluster name", c.Cluster, MaxClusterBytes),
@@ -167,7 +173,9 @@ func (c *Config) Validate() error {
 		c.validatePeers(),
 		c.validateTLS(),
 		validateGossipKeys(c.GossipKeys),
-		fileErr,
+	}
+	if _, err := c.readListFile(); errors.Is(err, errDamaged) {
+		errs = append(errs, err)
 	}
 	if c.Logger == (*logrus.Logger)(nil) || c.Logger == (*logrus.Entry)(nil) {
 		errs = append(errs, fmt.Errorf("dmutex: Logger is a nil %T: leave it unset for no log", c.Logger))
@@ -270,7 +278,7 @@ func (c *Config) ownAddr() string {
 	if c.isListed() {
 		return c.addresses()[c.Name]
 	}
-	former, _ := c.readListFile() // Validate reports what is wrong with it
+	former, _ := c.readListFile() // Start reports what is wrong with it
 	return former.Addr
 }
 

@@ -24,6 +24,8 @@ var (
 	ErrNotHeld = errors.New("dmutex: lock is not held")
 	// ErrClosed says that the node is closed, or had to stop.
 	ErrClosed = errors.New("dmutex: node is closed")
+	// ErrSuspended ends a lease that Close has passed on to the next process, see [WithTicket]. It matches ErrClosed.
+	ErrSuspended = fmt.Errorf("%w, and has left the lock to its next process", ErrClosed)
 	// ErrPeersDiffer says that other members run with a different configuration.
 	// Granting locks together with them would not be safe.
 	ErrPeersDiffer = errors.New("dmutex: peers have a different configuration")

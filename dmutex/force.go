@@ -46,6 +46,8 @@ func IfHold(hold string) ForceOption { return func(o *forceOptions) { o.hold = &
 // A hold that was ended by force recently counts as ended when it is named again: whoever
 // got no answer may ask once more.
 //
+// While the holder's node restarts, and until its caller is back, there is no answer: nobody could tell the holder.
+//
 // Without IfHold it looks first who has the lock, and ends that hold and no other. It
 // blocks until the holder's node has confirmed or ctx ends; four are under way at a node at
 // a time, others wait. Errors: ErrNotHeld when nobody has the lock, or that hold is over;
@@ -124,7 +126,7 @@ func (n *Node) force(ctx context.Context, name, who string, h hold) (Forced, err
 
 func (n *Node) silent(ctx context.Context, name string) error {
 	atMost := time.Duration(float64(n.cfg.LeaseTTL) * (1 + n.cfg.MaxClockDrift))
-	return fmt.Errorf("%w: if it is gone or cut off, its hold of %q ends by itself %v after its members last heard of it: %w",
+	return fmt.Errorf("%w: if it is restarting, ask again; if it is gone or cut off, its hold of %q ends by itself %v after its members last heard of it: %w",
 		ErrHolderSilent, name, atMost, contextError(ctx))
 }
 

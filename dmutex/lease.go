@@ -35,6 +35,7 @@ type holding struct {
 	id      node.CallID
 	name    string
 	label   string
+	ticket  string
 	request node.RequestID
 
 	since      node.Instant // when it was acquired
@@ -58,8 +59,14 @@ type holding struct {
 	cause   error   // set once the lease is over
 	release bool    // Unlock was called
 	losing  *Losing // written on the loop only
+	note    []byte
 	token   uint64
 	fixed   chan struct{} // closed with token; made when first asked for
+}
+
+// belongsTo takes what the call wants to be told. Only the loop has the lease yet.
+func (l *holding) belongsTo(c *call) {
+	l.values, l.onWaiting, l.onLosing = c.values, c.mutex.opts.onWaiting, newTeller(c.mutex.opts.onLosing, &l.node.telling)
 }
 
 // hand returns the Lease for the caller. With a log it also sees to it that the loop learns
@@ -198,7 +205,7 @@ func (l *holding) Token(ctx context.Context) (uint64, error) {
 	if isClosed(fixed) { // a token stays right after the lease
 		return l.token, nil
 	}
-	if !l.node.submit(command{kind: commandToken, id: l.id}) {
+	if !l.node.submit(command{kind: commandToken, id: l.id}) && !l.over() {
 		return 0, l.node.closedError()
 	}
 	select {
@@ -450,9 +457,9 @@ func WithMaxHold(d time.Duration) Option { return func(o *lockOptions) { o.maxHo
 
 // Keep has the node itself hold the lock for another d, whatever becomes of the caller, and
 // unlock it then; d counts on while the machine sleeps. Keep may be called again to change the
-// time, and Unlock ends it. [Node.Close] does not give such a lock back: it is free LeaseTTL x
-// (1 + MaxClockDrift) later, as when the process dies. With [Config].Standalone (dmutex agent
-// --dev) nobody else knows of it, and the lock is free as soon as the node starts again. Keep does
+// time, and Unlock ends it. [Node.Close] does not give such a lock back. After a clean restart (see
+// [Config].StateDir) the next process holds it until the time is over. Otherwise it is free LeaseTTL x
+// (1 + MaxClockDrift) later, as when the process dies; with [Config].Standalone, as soon as the node grants again. Keep does
 // not wait for the network. The error is that of Unlock, when the lease is over.
 func (l *holding) Keep(d time.Duration) error { return l.keep(l.since, d) }
 

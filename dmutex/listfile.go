@@ -9,7 +9,6 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-	"time"
 
 	"github.com/sirupsen/logrus"
 
@@ -35,11 +34,14 @@ func (f *listFile) record() node.Record {
 
 // listPath returns where the list file is; empty: this node has none.
 func (c *Config) listPath() string {
-	if c.StateDir == "" || c.Client || c.Standalone {
+	if c.StateDir == "" || c.Client {
 		return ""
 	}
 	return filepath.Join(c.StateDir, ListFile)
 }
+
+// errDamaged is the one fault of a list file that keeps a node from starting.
+var errDamaged = errors.New("damaged")
 
 // readListFile returns what the former process wrote; nothing when there was none.
 func (c *Config) readListFile() (listFile, error) {
@@ -53,11 +55,11 @@ func (c *Config) readListFile() (listFile, error) {
 	case errors.Is(err, fs.ErrNotExist):
 		return f, nil
 	case err != nil:
-		return f, fmt.Errorf("dmutex: cannot read the list file: %w", err)
+		return f, needsRoom(err, c.StateDir)
 	case json.Unmarshal(text, &f) != nil || !f.record().Valid():
-		return listFile{}, fmt.Errorf("dmutex: the list file %s is damaged: remove it, and start this node while it reaches the other members", path)
+		return listFile{}, fmt.Errorf("dmutex: the list file %s is %w: remove it, and start this node while it reaches the other members", path, errDamaged)
 	case f.Name != c.Name:
-		return listFile{}, fmt.Errorf("dmutex: the list file %s belongs to %q, and this node is %q: give each node a folder of its own, "+
+		return listFile{}, fmt.Errorf("%s belongs to %q, and this node is %q: give each node a folder of its own, "+
 			"or remove the file if it was copied here", path, f.Name, c.Name)
 	}
 	return f, nil
@@ -75,7 +77,7 @@ func (c *Config) writeListFile(r node.Record) error {
 		err = replaceFile(path, text)
 	}
 	if err != nil {
-		return fmt.Errorf("dmutex: cannot write the list file: %w: let this user write to %s, and see that there is room", err, c.StateDir)
+		return fmt.Errorf("dmutex: cannot write the list file: %w", needsRoom(err, c.StateDir))
 	}
 	return nil
 }
@@ -93,41 +95,39 @@ func replaceFile(path string, text []byte) error {
 	if err := errors.Join(err, next.Sync(), next.Close()); err != nil {
 		return err
 	}
-	if err := os.Rename(next.Name(), path); err != nil || runtime.GOOS == "windows" { // which cannot sync a folder
+	if err := os.Rename(next.Name(), path); err != nil {
 		return err
 	}
-	dir, err := os.Open(filepath.Dir(path))
+	return syncFolder(filepath.Dir(path))
+}
+
+func syncFolder(path string) error {
+	if runtime.GOOS == "windows" { // which cannot
+		return nil
+	}
+	dir, err := os.Open(path)
 	if err != nil {
 		return err
 	}
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// record asks the loop for what is to be written down; false: the node has stopped.
-func (n *Node) record() (r node.Record, ok bool) {
-	ok = n.query(func(core *node.Node, _ node.Instant) { r = core.Record() })
-	return r, ok
-}
-
 // tidyListFile removes lists that have ended from the file, until the node stops. The loop must not wait for a disk.
 func (n *Node) tidyListFile() {
-	tick := time.NewTicker(n.cfg.LeaseTTL / 4)
-	defer tick.Stop()
-	for runs := true; runs; {
-		select {
-		case <-tick.C:
-		case <-n.stopping:
-		}
+	for !within(n.cfg.LeaseTTL/4, n.stopping) {
 		n.relisting <- struct{}{}
 		var r node.Record
-		if r, runs = n.record(); !runs {
-			r = n.loop.core.Record() // which the loop has left
+		if n.query(func(core *node.Node, _ node.Instant) { r = core.Record() }) {
+			n.updateListFile(r)
 		}
-		err := n.cfg.writeListFile(r)
 		<-n.relisting
-		if err != nil {
-			n.log.trouble("list file", 0, "the list file is out of date; locks keep working", "the list file is up to date again",
-				logrus.Fields{logfield.Error: err.Error()})
-		}
+	}
+}
+
+// updateListFile is writeListFile where nobody could take an error.
+func (n *Node) updateListFile(r node.Record) {
+	if err := n.cfg.writeListFile(r); err != nil {
+		n.log.trouble("list file", 0, "the list file is out of date; locks keep working", "the list file is up to date again",
+			logrus.Fields{logfield.Error: err.Error()})
 	}
 }

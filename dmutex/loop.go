@@ -41,30 +41,40 @@ const batch = 256
 
 // loop is what the one goroutine that owns the core works on.
 type loop struct {
-	n      *Node
-	core   *node.Node
-	calls  map[node.CallID]*call    // that wait
-	leases map[node.CallID]*holding // that are held
-	alarms alarms
-	timer  *time.Timer
-	fires  node.Instant // the timer; zero: it has
-	absent []string     // members that did not answer at the last look
-	lists  string       // what the log last said of them
-	meter  meter
+	n        *Node
+	core     *node.Node
+	calls    map[node.CallID]*call    // that wait
+	leases   map[node.CallID]*holding // that are held
+	tickets  map[ticket]node.CallID   // of those of them that are from the former process, and not claimed
+	marks    map[*marker]bool
+	lastCall node.CallID
+	alarms   alarms
+	timer    *time.Timer
+	fires    node.Instant // the timer; zero: it has
+	absent   []string     // members that did not answer at the last look
+	lists    string       // what the log last said of them
+	meter    meter
+
+	closeBy node.Instant // set once the node is closing: what is still held then is given up
 }
 
 // alarms are when the loop has something to do, beside what the core wants; zero: it has not.
 type alarms struct {
-	look  node.Instant // at members and leases: every T/16, when a lease ends, and when one may have gone without renewal for too long
-	renew node.Instant // deadlines that are near: an answer may have moved them
-	close node.Instant // set once the node is closing: what is still held is given up
+	look   node.Instant // at members and leases: every T/16, when a lease ends, and when one may have gone without renewal for too long
+	renew  node.Instant // deadlines that are near: an answer may have moved them
+	places node.Instant // those who waited in the former process have had their time to come back
 }
 
-func newLoop(n *Node, core *node.Node) *loop {
-	return &loop{
+// newLoop returns the loop of a core; left is what the former process left, or nil.
+func newLoop(n *Node, core *node.Node, left *memoryFile) *loop {
+	l := &loop{
 		n: n, core: core, calls: make(map[node.CallID]*call), leases: make(map[node.CallID]*holding),
-		meter: newMeter(n.cfg.MetricsPerLock),
+		tickets: make(map[ticket]node.CallID), marks: make(map[*marker]bool), meter: newMeter(n.cfg.MetricsPerLock),
 	}
+	if left != nil {
+		l.resume(left)
+	}
+	return l
 }
 
 // run serves until the node is closed or has to stop. It reports whether a test crashed it.
@@ -96,11 +106,20 @@ func (l *loop) run() (crashed bool) {
 		l.flush()
 		l.setTimer()
 	}
-	if !l.n.replaced {
+	return false
+}
+
+// stop ends the core. It returns what the next process needs; nil: it starts afresh.
+func (l *loop) stop() *memoryFile {
+	switch {
+	case l.n.replaced:
+	case l.n.restart.Suspends:
+		return l.suspend()
+	default:
 		l.core.Shutdown(l.n.now())
 	}
 	l.flush()
-	return false
+	return nil
 }
 
 func (l *loop) step(m node.Message) {
@@ -112,20 +131,28 @@ func (l *loop) step(m node.Message) {
 	l.core.Step(now, m)
 }
 
-// startClosing ends all calls, and tells all holders. What they hold is released
+// startClosing ends all calls and tells all holders, but those that live on. What they hold is released
 // once they have unlocked it, so that nobody else gets in while they stop.
 func (l *loop) startClosing() {
 	now := l.n.now()
-	l.alarms.close = now.Add(node.Duration(min(l.n.cfg.LeaseTTL/4, maxFarewell)))
-	for id := range l.calls {
-		l.core.Cancel(now, id)
+	l.closeBy = now.Add(node.Duration(min(l.n.cfg.LeaseTTL/4, maxFarewell)))
+	l.lookBy(l.closeBy)
+	for id, c := range l.calls {
+		if !l.n.livesOn(c.mutex.opts.ticket) {
+			l.core.Cancel(now, id)
+		}
+	}
+	if l.n.restart.Suspends {
+		l.core.Brace(now)
 	}
 	l.flush() // a call that was ended may have passed its lock on to the next one
 	for id, lease := range l.leases {
-		if lease.kept { // nobody will unlock it: it runs out
+		switch {
+		case lease.livesOn():
+		case lease.kept: // nobody will unlock it: it runs out
 			lease.end(lease.closed())
 			delete(l.leases, id)
-		} else {
+		default:
 			l.lose(lease, lease.closed())
 		}
 	}
@@ -157,7 +184,17 @@ func (l *loop) endLeases() {
 
 // closed reports whether the loop has nothing left to wait for.
 func (l *loop) closed() bool {
-	return l.alarms.close != 0 && (len(l.leases) == 0 || l.n.now() >= l.alarms.close)
+	if l.closeBy == 0 {
+		return false
+	}
+	now := l.n.now()
+	for _, lease := range l.leases {
+		if now < l.closeBy && !lease.livesOn() {
+			return false
+		}
+	}
+	defer l.flush()
+	return !l.n.restart.Suspends || l.core.Braced(now)
 }
 
 // more takes what else has come, so that many messages leave in one write.
@@ -177,7 +214,7 @@ func (l *loop) more() {
 // setTimer wakes the loop for the next alarm.
 func (l *loop) setTimer() {
 	next := l.core.Wake()
-	for _, at := range [...]node.Instant{l.alarms.look, l.alarms.renew, l.alarms.close} {
+	for _, at := range [...]node.Instant{l.alarms.look, l.alarms.renew, l.alarms.places} {
 		if at != 0 {
 			next = min(next, at)
 		}
@@ -198,6 +235,9 @@ func (l *loop) ring() {
 	if l.alarms.renew != 0 && now >= l.alarms.renew {
 		l.renewNear(now)
 	}
+	if l.alarms.places != 0 && now >= l.alarms.places {
+		l.dropPlaces(now)
+	}
 }
 
 // look checks what goes wrong slowly. It comes every T/16 at least, because Go's timers
@@ -207,6 +247,9 @@ func (l *loop) look(now node.Instant) {
 	l.observe()
 	l.core.SetWall(now, l.n.cfg.hooks.Wall().UnixNano())
 	l.lookAround(now)
+	if now < l.closeBy {
+		l.lookBy(l.closeBy)
+	}
 	for _, lease := range l.leases {
 		if lease.dropped.CompareAndSwap(true, false) && !lease.kept {
 			l.n.log.abandoned(lease)
@@ -224,21 +267,10 @@ func (l *loop) command(c command) {
 	now := l.n.now()
 	switch c.kind {
 	case commandLock:
-		c.call.asked = now
-		l.calls[c.id] = c.call
-		if l.alarms.close != 0 {
-			l.failed(&node.Event{Call: c.id, Lock: c.call.mutex.name})
-			return
-		}
-		o := &c.call.mutex.opts
-		l.core.Lock(now, c.id, c.call.mutex.name, node.CallOptions{
-			Label: o.wireLabel(), Try: c.try, LongHold: o.longHold, Watch: c.call.waits != nil,
-		})
+		l.lock(c.call, c.try, now)
 	case commandCancel:
-		if call := l.calls[c.id]; call != nil {
-			call.cancelled = true
-		}
-		l.core.Cancel(now, c.id)
+		c.call.cancelled = true
+		l.core.Cancel(now, c.call.id)
 	case commandUnlock:
 		held := l.core.Unlock(now, c.id)
 		if !held {
@@ -258,6 +290,22 @@ func (l *loop) command(c command) {
 		l.flush() // who asked sees what the step brought, a loss first of all
 		close(c.done)
 	}
+}
+
+func (l *loop) lock(c *call, try bool, now node.Instant) {
+	o := &c.mutex.opts
+	if c.asked = now; o.ticket != "" && l.claim(c, try, now) {
+		return
+	}
+	l.lastCall++
+	c.id, l.calls[l.lastCall] = l.lastCall, c
+	if l.closeBy != 0 {
+		l.failed(&node.Event{Call: c.id, Lock: c.mutex.name})
+		return
+	}
+	l.core.Lock(now, c.id, c.mutex.name, node.CallOptions{
+		Label: o.wireLabel(), Try: try, LongHold: o.longHold, Watch: c.waits != nil, LivesOn: o.ticket != "",
+	})
 }
 
 // flush tells and sends what the core has left, in this order: who loses a lock must know before
@@ -328,7 +376,7 @@ func (l *loop) failed(e *node.Event) {
 	}
 	delete(l.calls, e.Call)
 	failed := *e // which is the core's
-	if l.alarms.close != 0 {
+	if l.closeBy != 0 {
 		failed.Failure = node.FailClosed
 	}
 	outcome := outcomeOf(failed.Failure)
@@ -355,16 +403,10 @@ func (l *loop) acquired(e *node.Event) {
 	now := l.n.now()
 	waited := time.Duration(now.Sub(c.asked))
 	l.meter.lease(e, waited)
-	lease := &holding{
-		node: l.n, id: e.Call, name: e.Lock, label: c.mutex.opts.label, request: e.ID, since: now, values: c.values,
-		onWaiting: c.mutex.opts.onWaiting, onLosing: newTeller(c.mutex.opts.onLosing, &l.n.telling), reply: make(chan bool, 1), ended: make(chan struct{}),
-	}
-	lease.deadline.Store(int64(e.Deadline))
-	lease.renewal.renewed(e.Deadline, now)
+	lease := l.newLease(c, e.ID, e.Deadline, now)
 	if c.mutex.opts.maxHold > 0 {
 		l.endAt(lease, now, c.mutex.opts.maxHold)
 	}
-	l.leases[e.Call] = lease
 	send(l.n.events, l.n.events.log.Acquired, l.n.events.to.Acquired, func(at time.Time) AcquiredEvent {
 		return AcquiredEvent{
 			Time: at, Lock: lease.name, ID: lease.ID(), Hold: lease.Hold(), Label: lease.label, Waited: waited,
@@ -372,6 +414,18 @@ func (l *loop) acquired(e *node.Event) {
 		}
 	})
 	c.result <- result{lease: lease}
+}
+
+func (l *loop) newLease(c *call, request node.RequestID, until, now node.Instant) *holding {
+	lease := &holding{
+		node: l.n, id: c.id, name: c.mutex.name, label: c.mutex.opts.label, ticket: c.mutex.opts.ticket, request: request, since: now,
+		reply: make(chan bool, 1), ended: make(chan struct{}),
+	}
+	lease.belongsTo(c)
+	lease.deadline.Store(int64(until))
+	lease.renewal.renewed(until, now)
+	l.leases[c.id] = lease
+	return lease
 }
 
 // released notes that a lease was unlocked.

@@ -33,6 +33,9 @@ func (n *Node) Mutex(name string, opts ...Option) *Mutex {
 	if m.err == nil && m.opts.label != "" {
 		m.err = checkText("label", m.opts.label, MaxLabelBytes)
 	}
+	if m.err == nil && m.opts.ticket != "" {
+		m.err = checkText("ticket", m.opts.ticket, MaxLabelBytes)
+	}
 	return m
 }
 
@@ -58,13 +61,13 @@ func (m *Mutex) TryLock(ctx context.Context) (*Lease, error) { return m.lock(ctx
 
 // call is one Lock or TryLock under way, and the way back from the loop.
 type call struct {
-	id     node.CallID
 	mutex  *Mutex
 	values context.Context //nolint:containedctx // only its values go into the lease's context
 	result chan result     // holds one
 	waits  *teller[Waiting]
 
 	// The loop's.
+	id        node.CallID
 	asked     node.Instant
 	cancelled bool // by its caller's context
 }
@@ -98,8 +101,8 @@ func (m *Mutex) ask(ctx context.Context, try bool, waits *teller[Waiting]) (*hol
 	if ctx.Err() != nil {
 		return nil, fmt.Errorf("dmutex: lock %q: the context ended before the lock was requested: %w", m.name, contextError(ctx))
 	}
-	c := &call{id: m.node.nextCall(), mutex: m, values: ctx, result: make(chan result, 1), waits: waits}
-	if !m.node.submit(command{kind: commandLock, call: c, id: c.id, try: try}) {
+	c := &call{mutex: m, values: ctx, result: make(chan result, 1), waits: waits}
+	if !m.node.submit(command{kind: commandLock, call: c, try: try}) {
 		return nil, m.node.closedError()
 	}
 	select {
@@ -110,7 +113,7 @@ func (m *Mutex) ask(ctx context.Context, try bool, waits *teller[Waiting]) (*hol
 		return nil, m.node.closedError()
 	}
 	// The loop answers each call exactly once. It may have got the lock meanwhile.
-	if !m.node.submit(command{kind: commandCancel, id: c.id}) {
+	if !m.node.submit(command{kind: commandCancel, call: c}) {
 		return nil, m.node.closedError()
 	}
 	select {
@@ -254,6 +257,7 @@ type Option func(*lockOptions)
 type lockOptions struct {
 	label     string
 	pid       int
+	ticket    string
 	longHold  bool
 	maxHold   time.Duration // 0 or less: none
 	onWaiting func(Waiting)

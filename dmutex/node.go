@@ -30,6 +30,9 @@ type Node struct {
 	cfg Config // copied, with the defaults filled in; Peers are those of the start
 	log *logger
 
+	restart     RestartStatus
+	unlockState func() // nil: it has not locked a state folder
+
 	members   atomic.Int32 // on all lists that it knows
 	relisting slots        // of one: keeps the list file and the core in step; a mutex would stop virtual time
 
@@ -43,7 +46,6 @@ type Node struct {
 	telling  sync.WaitGroup // goroutines that call OnWaiting and OnLosing, mark work as done, or tidy the list file
 	rounds   *rounds
 	loop     *loop // its own goroutine's: others go through query
-	lastCall atomic.Uint64
 	inbound  chan node.Message
 	commands chan command
 	hints    chan node.Hint
@@ -67,25 +69,22 @@ func Start(cfg Config) (*Node, error) {
 		quit: make(chan struct{}), stopping: make(chan struct{}), done: make(chan struct{}),
 	}
 	n.cfg.Peers, n.cfg.hooks = slices.Clone(cfg.Peers), defaults(cfg.hooks)
-	core, err := n.newCore()
-	if err != nil {
-		return nil, fmt.Errorf("dmutex: %w", err)
-	}
 	n.log = newLogger(cfg.Logger, cfg.Name, cfg.addresses())
 	n.members.Store(int32(len(cfg.Peers)))
 	n.events = newEvents(cfg.Name, cfg.Events)
 	n.watch = mtls.NewWatcher(n.log.refused)
-	if err = n.connect(); err == nil { // first: a second process of this name fails there, and leaves the file alone
-		err = n.cfg.writeListFile(core.Record())
+	err := n.connect() // first: a second process of this name fails there, and leaves the files alone
+	if err == nil {
+		n.loop, err = n.startLoop()
 	}
 	if err != nil {
+		n.closeState()
 		close(n.stopping) // no loop will take what connections deliver, and disconnect waits for them
 		n.disconnect(context.Background(), false)
 		n.closeObservers()
 		return nil, err
 	}
-	n.loop = newLoop(n, core)
-	if cfg.listPath() != "" {
+	if n.cfg.listPath() != "" {
 		n.telling.Go(n.tidyListFile)
 	}
 	go n.run(n.loop)
@@ -115,11 +114,8 @@ func defaults(h testhook.Hooks) testhook.Hooks {
 // now reads the clock by which leases end.
 func (n *Node) now() node.Instant { return node.Instant(n.cfg.hooks.Now()) }
 
-func (n *Node) newCore() (*node.Node, error) {
-	former, err := n.cfg.readListFile()
-	if err != nil {
-		return nil, err
-	}
+// coreConfig returns the configuration of a core that starts now.
+func (n *Node) coreConfig(former listFile) (node.Config, error) {
 	members, addrs := n.cfg.members()
 	wall := n.cfg.hooks.Wall().UnixNano()
 	cfg := node.Config{
@@ -128,10 +124,11 @@ func (n *Node) newCore() (*node.Node, error) {
 		NoRotation: n.cfg.DisableRotation, TreeOnly: n.cfg.TreeOnly, Standalone: n.cfg.Standalone,
 		Incarnation: node.Incarnation{Start: wall, Random: n.cfg.hooks.Seed}, Version: Version(),
 	}
-	if err := breakCore(&cfg); err != nil {
-		return nil, err
+	if cfg.Standalone { // it has nobody to ask whether they have ended
+		cfg.Record.Lists = node.Lists{}
 	}
-	return node.New(cfg, n.now(), wall)
+	err := breakCore(&cfg)
+	return cfg, err
 }
 
 // connect opens what the node talks over.
@@ -214,16 +211,29 @@ func (n *Node) startGossip() error {
 // run is the node's life: serve, then close everything.
 func (n *Node) run(l *loop) {
 	crashed := l.run()
+	var left *memoryFile
+	if !crashed {
+		left = l.stop()
+	}
 	close(n.stopping) // from here on whoever hands something to the loop is let go
-	ctx, cancel := context.WithTimeout(context.Background(), closeTime)
-	defer cancel()
 	if crashed {
 		l.endLeases() // at once: in a process that died nothing goes on
+	} else {
+		n.leaveState(l.core, left)
 	}
+	n.closeState() // before the port: whoever gets that finds the files complete
+	ctx, cancel := context.WithTimeout(context.Background(), closeTime)
+	defer cancel()
 	n.disconnect(ctx, crashed)
 	l.endLeases()
 	n.closeObservers()
 	close(n.done)
+}
+
+func (n *Node) closeState() {
+	if n.unlockState != nil {
+		n.unlockState()
+	}
 }
 
 // closeObservers has the log and the listener get what is left for them.
@@ -281,6 +291,10 @@ func (n *Node) disconnect(ctx context.Context, crashed bool) {
 // stops. It returns when no goroutine of the node is left (except those that the Logger, a
 // listener, an [OnWaiting] or an [OnLosing] blocks), after at most 5 seconds, or with ctx's
 // error when that comes first; the node then keeps closing. A second Close waits for the first.
+//
+// With [Config].StateDir it says no goodbye, and writes what the next process needs. Leases that have a
+// ticket ([WithTicket]) or are kept ([Lease.Keep]) stay held. It renews these first, which adds a round trip
+// or two, and up to LeaseTTL while fewer than a majority of the members answer.
 func (n *Node) Close(ctx context.Context) error {
 	n.close.Do(func() { close(n.quit) })
 	select {
@@ -334,8 +348,6 @@ func (n *Node) Addr() string {
 	}
 	return n.port.Addr().String()
 }
-
-func (n *Node) nextCall() node.CallID { return node.CallID(n.lastCall.Add(1)) }
 
 // submit hands a command to the loop. It reports false when the loop has ended.
 func (n *Node) submit(c command) bool {

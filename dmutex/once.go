@@ -37,7 +37,7 @@ var ErrNotMarked = errors.New("dmutex: done, but another node may do it again")
 // The node that did the work remembers it, by the lock NAME:done, for w from the call of f. After
 // the end of f it does so for at least w or a minute, whichever is shorter, and 2 x LeaseTTL, so
 // that all who are in line find it. While that node lives and is connected, the work is done
-// once. When it is closed, dies, stands still or is cut off, others remember it for LeaseTTL;
+// once, also across a restart with [Config].StateDir. When it stays closed, dies, stands still or is cut off, others remember it for LeaseTTL;
 // whoever asks after that does it again. So a program that ends soon after should leave this to
 // an agent (dmutex lock --once).
 //
@@ -101,13 +101,13 @@ func (l *Lease) MarkDone(w, took time.Duration) error {
 		return fmt.Errorf("%w: %w", ErrNotMarked, l.endError())
 	}
 	marked := make(chan struct{})
-	m := marker{node: l.node, name: l.name + DoneSuffix, marked: sync.OnceFunc(func() { close(marked) })}
+	m := &marker{Lock: l.name + DoneSuffix, marked: sync.OnceFunc(func() { close(marked) })}
 	atLeast := 2*l.node.cfg.LeaseTTL + min(max(0, w), time.Minute)
 	if !l.node.query(func(_ *node.Node, now node.Instant) {
-		m.since, m.until = now, now.Add(node.Duration(max(w-took, atLeast)))
-		l.node.telling.Go(m.run)
+		m.Since, m.Until = now, now.Add(node.Duration(max(w-took, atLeast)))
+		l.node.loop.mark(m)
 	}) {
-		return fmt.Errorf("%w: %w", ErrNotMarked, l.node.closedError())
+		return fmt.Errorf("%w: %w", ErrNotMarked, errors.Join(l.node.closedError(), l.endError()))
 	}
 	timer := time.NewTimer(2 * l.node.cfg.LeaseTTL)
 	defer timer.Stop()
@@ -117,23 +117,33 @@ func (l *Lease) MarkDone(w, took time.Duration) error {
 	case <-l.ended:
 		return fmt.Errorf("%w: %w", ErrNotMarked, l.endError())
 	case <-timer.C:
-		return fmt.Errorf("%w: somebody else has the lock %q", ErrNotMarked, m.name)
+		return fmt.Errorf("%w: somebody else has the lock %q", ErrNotMarked, m.Lock)
 	}
 }
 
 // marker holds the lock that says that some work is done.
 type marker struct {
+	Lock  string       `json:"lock"`
+	Since node.Instant `json:"since"` // when it was done
+	Until node.Instant `json:"until"`
+
 	node   *Node
-	name   string
-	since  node.Instant // when it was done
-	until  node.Instant
 	marked func() // others know it
+}
+
+// mark runs a marker, and remembers it for the next process until it ends.
+func (l *loop) mark(m *marker) {
+	m.node, l.marks[m] = l.n, true
+	l.n.telling.Go(func() {
+		m.run()
+		l.n.query(func(*node.Node, node.Instant) { delete(l.marks, m) })
+	})
 }
 
 // run holds the lock until its time is over, or somebody ends the hold by force. After a loss it
 // takes it again. When another node did the work, too, it waits behind that: its time may end later.
 func (m *marker) run() {
-	mutex := m.node.Mutex(m.name, WithLabel(DoneLabel), LongHold(), OnWaiting(func(w Waiting) {
+	mutex := m.node.Mutex(m.Lock, WithLabel(DoneLabel), WithTicket(fmt.Sprint(m.Since, m.Until)), LongHold(), OnWaiting(func(w Waiting) {
 		if w.Label == DoneLabel {
 			m.marked()
 		}
@@ -148,7 +158,7 @@ func (m *marker) run() {
 			}
 			continue
 		}
-		if lease.keep(m.since, m.left()) == nil {
+		if lease.keep(m.Since, m.left()) == nil {
 			m.marked()
 		}
 		<-lease.ended
@@ -169,4 +179,4 @@ func (l *loop) done() []string {
 	return locks
 }
 
-func (m *marker) left() time.Duration { return time.Duration(m.until.Sub(m.node.now())) }
+func (m *marker) left() time.Duration { return time.Duration(m.Until.Sub(m.node.now())) }

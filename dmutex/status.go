@@ -227,7 +227,11 @@ func TreeOf(cfg Config, lock string) (root, drawn string, err error) {
 	}
 	cfg.hooks = defaults(cfg.hooks)
 	n := &Node{cfg: cfg}
-	core, err := n.newCore()
+	var core *node.Node
+	fresh, err := n.coreConfig(listFile{})
+	if err == nil {
+		core, err = node.New(fresh, n.now(), fresh.Incarnation.Start)
+	}
 	if err != nil {
 		return "", "", fmt.Errorf("dmutex: %w", err)
 	}
