@@ -15,7 +15,6 @@ import (
 // orders are the first argument of a guard, in JSON. The command's path and its argv follow.
 type orders struct {
 	Control, Events              int // pipes from the program that started the guard, and to it
-	Connection                   int // that program's to the agent; -1: none
 	Grace, Limit, Tick, Deadline time.Duration
 }
 
@@ -36,6 +35,8 @@ type guard struct {
 	over      bool // and so is all that it started: its numbers may be given to others
 	goodbye   bool
 	unsent    []record // at most one of each kind
+
+	connection []int // that program's to the agent, while it is suspended
 }
 
 // runGuard runs the command named by args as its parent, until the caller says
@@ -69,9 +70,6 @@ func runGuard(args []string, stderr io.Writer) int {
 func (g *guard) settle() error {
 	unix.CloseOnExec(g.Control)
 	unix.CloseOnExec(g.Events)
-	if g.Connection >= 0 {
-		unix.CloseOnExec(g.Connection)
-	}
 	if err := errors.Join(unix.SetNonblock(g.Control, true), unix.SetNonblock(g.Events, true), becomeSubreaper()); err != nil {
 		return err
 	}
@@ -122,7 +120,7 @@ func (g *guard) loop() {
 // hear reads all that the caller has said.
 func (g *guard) hear(readable *readiness) {
 	for !g.orphaned {
-		r, err := receiveRecord(g.Control)
+		r, passed, err := receiveRecord(g.Control)
 		switch {
 		case errors.Is(err, unix.EAGAIN):
 			readable.again()
@@ -131,11 +129,17 @@ func (g *guard) hear(readable *readiness) {
 			g.onOrphaned()
 			return
 		}
-		g.onRecord(r)
+		g.onRecord(r, passed)
 	}
 }
 
-func (g *guard) onRecord(r record) {
+// setSuspended lets go of the former connection: the agent must see it end when its caller dies.
+func (g *guard) setSuspended(suspended bool, connection []int) {
+	closeAll(g.connection...)
+	g.suspended, g.connection = suspended, connection
+}
+
+func (g *guard) onRecord(r record, passed []int) {
 	switch r.kind {
 	case sayDeadline:
 		g.Deadline = time.Duration(r.value)
@@ -151,9 +155,9 @@ func (g *guard) onRecord(r record) {
 	case sayClear:
 		g.clearAt = Now() + spread
 	case saySuspended:
-		g.suspended = true
+		g.setSuspended(true, passed)
 	case sayResumed:
-		g.suspended = false
+		g.setSuspended(false, nil)
 		g.relay.witness(unix.SIGCONT, Now(), false) // the caller has got one, too
 		g.child.signal(unix.SIGCONT)
 	case sayGoodbye:
@@ -166,9 +170,8 @@ func (g *guard) onRecord(r record) {
 // be told that the lock is lost.
 func (g *guard) onOrphaned() {
 	g.orphaned = true
-	g.suspended = false
+	g.setSuspended(false, nil)
 	if !g.goodbye {
-		_ = unix.Shutdown(g.Connection, unix.SHUT_RDWR) // the agent is to see that its caller is gone
 		g.end(min(Now()+g.watch.grace, g.Deadline-g.watch.grace), 0)
 	}
 }
@@ -232,15 +235,12 @@ func (g *guard) paused() bool { return g.suspended && !g.watch.ending }
 // lookSuspended lets a command that is stopped be: whoever continues it asks the clock
 // first. At the limit the guard does: the program hears whether the lock is still held, and
 // then the command ends as any other. What runs on nevertheless must not do so under a lock
-// that is lost. When the agent has ended the hold meanwhile, by force, somebody else may have
-// the lock, and one signal would set the command going again.
+// that is lost. The program is also woken when its connection ends. Either the agent restarts, and
+// the hold must be claimed; or it was ended by force, and one signal would set the command going
+// under somebody else's lock.
 func (g *guard) lookSuspended() {
-	if g.watch.limit != 0 && Now() >= g.watch.limit {
+	if g.watch.limit != 0 && Now() >= g.watch.limit || hasEnded(g.connection) {
 		wake(os.Getppid())
-	}
-	if g.holdIsOver() {
-		g.watch.over(Now())
-		return // the next look kills
 	}
 	if Now() < g.Deadline-g.watch.grace {
 		return
@@ -251,13 +251,6 @@ func (g *guard) lookSuspended() {
 			return // the next look kills
 		}
 	}
-}
-
-// holdIsOver reports whether the agent has closed its end of the connection.
-func (g *guard) holdIsOver() bool {
-	fds := []unix.PollFd{{Fd: int32(g.Connection), Events: unix.POLLRDHUP}} // the kernel skips -1
-	n, err := unix.Poll(fds, 0)
-	return err == nil && n > 0
 }
 
 // wait returns for how long nothing has to be looked at.

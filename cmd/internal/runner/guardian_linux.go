@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"syscall"
 	"time"
 
@@ -22,7 +23,7 @@ type guardian struct {
 
 // startGuard starts the guard, which starts the command behind its gate.
 func startGuard(cfg *Config) (*guardian, error) {
-	control, events, err := pipes()
+	control, events, err := guardPipes()
 	if err != nil {
 		return nil, fmt.Errorf("cannot make a pipe for the command: %w", err)
 	}
@@ -30,9 +31,9 @@ func startGuard(cfg *Config) (*guardian, error) {
 	err = errors.Join(unix.SetNonblock(control[1], true), unix.SetNonblock(events[0], true))
 	if err == nil {
 		var pid int
-		passed := append([]int{control[0], events[1]}, duplicate(cfg.Connection)...)
+		passed := []int{control[0], events[1]}
 		text, _ := json.Marshal(orders{ // of plain fields: it cannot fail
-			Control: passed[0], Events: passed[1], Connection: append(passed, -1)[2], // -1 where there is none
+			Control: passed[0], Events: passed[1],
 			Grace: cfg.Grace, Limit: cfg.Limit, Tick: cfg.Tick, Deadline: cfg.Lease.Deadline(),
 		})
 		pid, err = spawn(append([]string{guardArgument, string(text), cfg.Path}, cfg.Args...), cfg.Env,
@@ -50,6 +51,25 @@ func startGuard(cfg *Config) (*guardian, error) {
 	}
 	closeAll(control[1], events[0])
 	return nil, fmt.Errorf("cannot start this program again to run the command: %w", err)
+}
+
+// guardPipes is like pipes, but the first can carry descriptors.
+func guardPipes() (control, events [2]int, err error) {
+	if control, err = unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0); err != nil {
+		return control, events, err
+	}
+	if err = unix.Pipe2(events[:], unix.O_CLOEXEC); err != nil {
+		closeAll(control[:]...)
+	}
+	return control, events, err
+}
+
+// hasEnded reports whether there is a connection, and the agent has closed its end of it.
+func hasEnded(connection []int) bool {
+	return slices.ContainsFunc(connection, func(fd int) bool {
+		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}, 0)
+		return err == nil && n > 0
+	})
 }
 
 // duplicate returns a descriptor of the connection, none when there is no connection.
@@ -131,6 +151,13 @@ func wake(pid int) {
 // say tells the guard something, and reports whether it will get it.
 func (g *guardian) say(kind recordKind, value time.Duration) bool {
 	return sendRecord(g.control, record{kind: kind, value: uint64(value)}) == nil
+}
+
+// suspended has the guard watch the connection, if there is one, while this program is stopped.
+func (g *guardian) suspended(connection []int) {
+	if len(connection) == 0 || unix.Sendmsg(g.control, record{kind: saySuspended}.bytes(), unix.UnixRights(connection...), nil, 0) != nil {
+		g.say(saySuspended, 0)
+	}
 }
 
 // dismiss ends the guard, and leaves alone what still runs. It must be called

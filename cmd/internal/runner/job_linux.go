@@ -108,27 +108,23 @@ func (r *run) hangUp() {
 // it. While the command is stopped there is time to hear whether the lease was
 // renewed meanwhile; the clock decides before it may go on.
 func (r *run) suspend(target int, sig unix.Signal) {
-	const stopTime = 250 * time.Millisecond // this process has stopped by then
 	r.lentUntil = 0
 	r.terminal.take(r.guard.group.ID)
 	if shellWatches() {
 		continued := make(chan os.Signal, 1)
 		signal.Notify(continued, unix.SIGCONT)
 		defer signal.Stop(continued)
-		r.guard.say(saySuspended, 0)
 		if sig == unix.SIGTTIN || sig == unix.SIGTTOU {
 			defer setDefault(sig)() // a dmutex lock above this one must see that the terminal is wanted
 		} else {
 			sig = unix.SIGSTOP
 		}
-		_ = unix.Kill(target, sig)
-		timer := time.NewTimer(stopTime)
-		defer timer.Stop()
-		select {
-		case <-continued:
-		case <-timer.C:
+		for r.sleep(target, sig, continued) {
+			target = os.Getpid() // the rest of the job was not woken
 		}
-		r.hearNews()
+	}
+	if isClosed(r.lost) {
+		r.watch.over(Now())
 	}
 	if r.look() || r.watch.ending {
 		return
@@ -136,6 +132,48 @@ func (r *run) suspend(target int, sig unix.Signal) {
 	r.tellDeadline()
 	r.terminal.give(r.guard.group.ID)
 	r.guard.say(sayResumed, 0)
+}
+
+// sleep stops target until it is continued. It reports whether that was the guard's doing,
+// because the connection has ended: the command is to stay suspended then.
+func (r *run) sleep(target int, sig unix.Signal, continued <-chan os.Signal) bool {
+	const stopTime = 250 * time.Millisecond // this process has stopped by then
+	connection, ok := r.awaitAgent(continued)
+	if !ok {
+		return false
+	}
+	r.guard.suspended(connection)
+	_ = unix.Kill(target, sig)
+	select {
+	case <-continued:
+	case <-time.After(stopTime):
+		select { // the timer ran on during the stop, and may be ahead of the signal
+		case <-continued:
+		case <-time.After(stopTime):
+		}
+	}
+	ended := hasEnded(connection)
+	closeAll(connection...)
+	r.hearNews()
+	return ended
+}
+
+// awaitAgent returns a descriptor of a live connection: a process that stopped without one could
+// not claim its hold. It gives up when the command is continued, or has to end.
+func (r *run) awaitAgent(continued <-chan os.Signal) (connection []int, ok bool) {
+	const pause = 20 * time.Millisecond
+	if r.cfg.Connection == nil {
+		return nil, true
+	}
+	for len(continued) == 0 && !isClosed(r.cfg.Lease.Lost()) && Now() < r.watch.due(r.cfg.Lease.Deadline()) {
+		r.tellDeadline()
+		if connection = duplicate(r.cfg.Connection()); len(connection) > 0 && !hasEnded(connection) {
+			return connection, true
+		}
+		closeAll(connection...)
+		time.Sleep(pause)
+	}
+	return nil, false
 }
 
 // hearNews gives what came while this process was stopped time to be read. The command

@@ -18,7 +18,7 @@ const (
 	sayEnd                             // value: the deadline by which the command is to be over
 	sayPass                            // value: a signal that this program got, for the command
 	sayClear                           // have what the command has left end
-	saySuspended                       // this program is about to be stopped, like its command
+	saySuspended                       // this program is about to be stopped, like its command; with its connection to the agent
 	sayResumed                         // and goes on; so is the command to
 	sayGoodbye                         // all is over; whatever still runs may go on
 )
@@ -66,20 +66,24 @@ func sendRecord(fd int, r record) error {
 	}
 }
 
-// receiveRecord reads from a pipe that does not block: unix.EAGAIN says that
-// there is nothing, io.EOF that the writer is gone.
-func receiveRecord(fd int) (record, error) {
+// receiveRecord reads a record, and the descriptors that come with it, from a socket that does
+// not block: unix.EAGAIN says that there is nothing, io.EOF that the writer is gone.
+func receiveRecord(fd int) (r record, passed []int, err error) {
 	var b [recordSize]byte
+	rights := make([]byte, unix.CmsgSpace(4))
 	for {
-		n, err := unix.Read(fd, b[:])
+		n, size, _, _, err := unix.Recvmsg(fd, b[:], rights, unix.MSG_CMSG_CLOEXEC)
 		switch {
 		case errors.Is(err, unix.EINTR):
 		case err != nil:
-			return record{}, err
+			return record{}, nil, err
 		case n != len(b):
-			return record{}, io.EOF
+			return record{}, nil, io.EOF
 		default:
-			return parseRecord(b[:]), nil
+			if messages, _ := unix.ParseSocketControlMessage(rights[:size]); len(messages) > 0 {
+				passed, _ = unix.ParseUnixRights(&messages[0])
+			}
+			return parseRecord(b[:]), passed, nil
 		}
 	}
 }

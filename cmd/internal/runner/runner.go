@@ -54,9 +54,10 @@ type Config struct {
 	Env                   []string
 	Stdin, Stdout, Stderr *os.File // passed to the command untouched
 	Lease                 Lease
-	// Connection is that to the agent, which ends when the lock is over; it may be nil.
-	// The guard looks at it while this program is stopped together with the command.
-	Connection syscall.RawConn
+	// Connection returns the newest one to the agent, which ends when the lock is over or the
+	// agent restarts; it may be nil. The guard looks at it while this program is stopped together
+	// with the command.
+	Connection func() syscall.RawConn
 	// Grace (G): TERM at the deadline - 2G, KILL at the deadline - G.
 	Grace time.Duration
 	// Limit is when the command has run for long enough, whatever the lease: TERM then, and
