@@ -43,17 +43,17 @@ func (e *UnreachableError) Unwrap() error { return e.Err }
 // as readings of clock, whose boot has bootID (empty: unknown).
 func NewClient(addr string, clock func() time.Duration, bootID string) *Client {
 	const dialTimeout = 5 * time.Second
-	return &Client{
+	c := &Client{
 		addr: addr, clock: clock, bootID: bootID,
 		http: &http.Client{
 			Transport: &http.Transport{ // no proxy: the agent is on this machine
-				DialContext:        (&net.Dialer{Timeout: dialTimeout}).DialContext,
 				DisableKeepAlives:  true,
 				DisableCompression: true,
 			},
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		},
 	}
+	return c.WithDial((&net.Dialer{Timeout: dialTimeout}).DialContext)
 }
 
 // WithToken makes the client send a token, unless that is empty, and returns it. It
@@ -67,7 +67,14 @@ func (c *Client) WithToken(token string) *Client {
 // the other methods.
 func (c *Client) WithDial(dial func(ctx context.Context, network, addr string) (net.Conn, error)) *Client {
 	if transport, ok := c.http.Transport.(*http.Transport); ok {
-		transport.DialContext = dial
+		transport.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := dial(ctx, network, addr)
+			if err != nil {
+				return nil, err
+			}
+			closed, tell := context.WithCancel(context.Background())
+			return &watchedConn{Conn: conn, closed: closed, tell: tell}, nil
+		}
 	}
 	return c
 }

@@ -18,6 +18,21 @@
 // Versions mix: either side skips the fields that it does not know. So a later wish
 // that must not be skipped gets a path of its own.
 //
+// # A restart of the agent
+//
+// A caller whose hello has a secret lives through a clean restart of an agent with a state
+// folder; "held" then says "resumable". All others are asked to end, and hold up the stop until they do.
+//
+// A wait fails with the code "closed". The caller keeps its place if it sends the same hello to
+// the next agent within T/4 of its start.
+//
+// A hold ends with "restarting" and a deadline, or with no last line if the agent is killed. The
+// caller works on, and sends the same hello to POST /v1/locks/{name}/claim every 100 ms while
+// nobody answers, or the code is "closed" or "overloaded". Then the stream goes on with "held";
+// pings count from 1 again, and the caller repeats its group and its release, if it has sent them.
+// Any other refusal, "not_held" as a rule, is final: the lock is held until the deadline, and no
+// longer. A claim never gets a new hold.
+//
 // # Looking at the cluster
 //
 // GET /v1/locks, /v1/locks/{name}, /v1/members, /v1/tree and /v1/snapshot ask all

@@ -145,6 +145,8 @@ type fakeLease struct {
 	unknown  bool          // WasDone waits for the end of its context
 	marked   time.Duration // as done
 	unmarked error
+	note     []byte
+	lookErr  error // of WasDone
 }
 
 func newFakeLease(deadline time.Duration) *fakeLease {
@@ -185,6 +187,12 @@ func (l *fakeLease) Token(ctx context.Context) (uint64, error) {
 	}
 }
 
+func (l *fakeLease) SetNote(note []byte) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.note = note
+}
+
 func (l *fakeLease) ID() string   { return "a.1.2.3" }
 func (l *fakeLease) Hold() string { return "a.1.2.3.4" }
 
@@ -193,7 +201,7 @@ func (l *fakeLease) WasDone(ctx context.Context) (bool, error) {
 		<-ctx.Done()
 		return false, &Error{Code: CodeBusy, Message: "somebody looks"}
 	}
-	return l.was, nil
+	return l.was, l.lookErr
 }
 
 func (l *fakeLease) MarkDone(w, took time.Duration) error {
@@ -202,6 +210,9 @@ func (l *fakeLease) MarkDone(w, took time.Duration) error {
 }
 
 func (l *fakeLease) Unlock() error {
+	if suspended(l) {
+		return dmutex.ErrSuspended
+	}
 	close(l.unlocked) // twice would panic
 	l.end(dmutex.ErrUnlocked)
 	return nil
@@ -243,9 +254,10 @@ type fakeNode struct {
 
 	mu     sync.Mutex
 	shows  Snapshot
-	looks  atomic.Int64 // calls of Inspect
-	slow   bool         // Inspect waits for the end of its context
-	forces []string     // what Force was given
+	looks  atomic.Int64          // calls of Inspect
+	slow   bool                  // Inspect waits for the end of its context
+	left   map[string]*fakeLease // by the former process, by ticket
+	forces []string              // what Force was given
 }
 
 func (n *fakeNode) Lock(ctx context.Context, name string, hello Hello, waiting func(dmutex.Waiting)) (Lease, error) {
@@ -260,6 +272,26 @@ func (n *fakeNode) Lock(ctx context.Context, name string, hello Hello, waiting f
 		}
 		return nil, &Error{Code: CodeBusy, Message: ctx.Err().Error()}
 	}
+}
+
+func (n *fakeNode) Claim(_ context.Context, _, ticket string) (Lease, error) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	lease, ok := n.left[ticket]
+	if !ok {
+		return nil, dmutex.ErrNotHeld
+	}
+	delete(n.left, ticket)
+	return lease, nil
+}
+
+func (n *fakeNode) Unclaimed() (all []dmutex.Unclaimed) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for ticket, lease := range n.left {
+		all = append(all, dmutex.Unclaimed{Lock: "nightly", Ticket: ticket, Note: lease.note})
+	}
+	return all
 }
 
 func (n *fakeNode) Inspect(ctx context.Context) (Snapshot, error) {
@@ -338,11 +370,11 @@ func inWorld(t *testing.T, maxHolds int, f func(t *testing.T, w *world)) {
 		served := make(chan error, 1)
 		go func() { served <- w.server.Serve(w.listener) }()
 		w.client = NewClient("127.0.0.1:7980", w.clock, testBoot)
-		w.client.http.Transport.(*http.Transport).DialContext = w.listener.dial
+		w.client.WithDial(w.listener.dial)
 		f(t, w)
 		ctx, cancel := context.WithTimeout(t.Context(), 2*testTTL)
 		defer cancel()
-		if err := w.server.Shutdown(ctx); err != nil {
+		if err := w.server.Shutdown(ctx, keepNode); err != nil {
 			t.Errorf("Shutdown: %v", err)
 		}
 		if err := <-served; err != nil {
@@ -366,6 +398,14 @@ func (w *world) sleep(d time.Duration) {
 
 // watched is a hello of a process that the fake table has.
 func watched() Hello { return Hello{PID: 100, PIDStart: 1, BootID: testBoot} }
+
+func keepNode() error { return nil }
+
+func (h *Hold) send(v any) error {
+	h.sending.Lock()
+	defer h.sending.Unlock()
+	return h.write(v)
+}
 
 // caller is a client's hold with its states collected.
 type caller struct {

@@ -1,25 +1,21 @@
 package api
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
-	"io"
-	"net/http"
 	"sync"
 	"time"
 )
 
 // Hold is a lock that an agent holds for this process, or a wait for it. From [Client.Lock]
 // on it reads what the agent says, and pings the agent while the lock is held, until the
-// connection ends. Its methods may be called by several goroutines; a value of a channel
-// goes to one of them.
+// connection ends; with [Hello].Secret a held lock goes on with the next agent after a restart.
+// Its methods may be called by several goroutines; a value of a channel goes to one of them.
 type Hold struct {
+	*link // follow replaces it, under sending and mu
+
 	client *Client
-	cancel context.CancelFunc
-	answer *http.Response
-	lines  *lineReader
+	stop   context.CancelFunc // ends the search for the next agent
 
 	waiting chan Facts // this and the next three keep the newest value
 	held    chan struct{}
@@ -30,7 +26,7 @@ type Hold struct {
 	over    chan struct{} // closed
 
 	sending sync.Mutex // one line at a time
-	body    *io.PipeWriter
+	wishes  []Update   // the group and the release, once they were sent
 
 	mu       sync.Mutex
 	pings    uint64
@@ -40,6 +36,8 @@ type Hold struct {
 	lease    State         // the newest KindHeld
 	last     State
 	err      error
+	away     bool          // the agent has left, and no other has taken the hold
+	backAt   time.Duration // when one last did
 }
 
 // pingsKept bounds the pings that are not answered yet. One that is answered
@@ -55,46 +53,24 @@ func (c *Client) Lock(ctx context.Context, name string, hello Hello) (*Hold, err
 	if err != nil {
 		return nil, err
 	}
-	go h.follow()
+	ctx, h.stop = context.WithCancel(ctx)
+	go h.follow(func() bool { return h.comeBack(ctx, name, hello) })
 	return h, nil
 }
 
 // open is Lock for a caller that reads and pings by itself.
 func (c *Client) open(ctx context.Context, name string, hello Hello) (*Hold, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	reader, writer := io.Pipe()
-	request, err := c.request(ctx, http.MethodPost, c.lockURL(name, ""), reader)
+	l, err := c.connect(ctx, c.lockURL(name, ""), hello, answerTimeout(hello))
 	if err != nil {
-		cancel()
 		return nil, err
 	}
 	h := &Hold{
-		client: c, cancel: cancel, body: writer,
+		link: l, client: c, stop: func() {},
 		waiting: make(chan Facts, 1), held: make(chan struct{}, 1), losing: make(chan State, 1), grouped: make(chan struct{}, 1),
 		closing: make(chan struct{}), lost: make(chan struct{}), over: make(chan struct{}),
 	}
-	h.sent[0] = c.clock()
-	go func() { _ = h.send(hello) }() // if it fails, so does the request
-	silence := answerTimeout(hello)
-	timer := time.AfterFunc(silence, cancel)
-	// A request that ends waits for whoever writes its body.
-	context.AfterFunc(ctx, func() { _ = reader.CloseWithError(context.Canceled) })
-	h.answer, err = c.http.Do(request) // Close closes its body
-	if err == nil {
-		h.lines = newLineReader(h.answer.Body, MaxResponseLine)
-		if h.answer.StatusCode == http.StatusOK && timer.Stop() {
-			return h, nil
-		}
-		text, _ := io.ReadAll(io.LimitReader(h.answer.Body, MaxResponseLine)) // the timer still bounds that
-		err = readError(h.answer.Status, text)
-		_ = h.answer.Body.Close()
-	}
-	onTime := timer.Stop()
-	cancel()
-	if _, said := errors.AsType[*Error](err); !said && !onTime {
-		return nil, &UnreachableError{Addr: c.addr, Silent: silence}
-	}
-	return nil, c.failure(err)
+	h.sent[0] = l.opened
+	return h, nil
 }
 
 // LateAnswer is how long after a limited wait an agent has answered, unless it hangs: it ends
@@ -113,17 +89,24 @@ func answerTimeout(hello Hello) time.Duration {
 	return longest
 }
 
-// follow reads what the agent says, until the connection ends.
-func (h *Hold) follow() {
+// follow reads what the agent says, until the connection ends for good.
+func (h *Hold) follow(comeBack func() bool) {
 	defer close(h.over)
 	startPings := sync.OnceFunc(func() { go h.keepPinging() })
 	closeClosing := sync.OnceFunc(func() { close(h.closing) })
 	for {
 		state, err := h.next()
-		if err != nil {
-			return
+		if err != nil { // the agent may have saved the hold, and died before it could say so
+			state.State = KindRestarting
 		}
 		switch state.State {
+		case KindRestarting:
+			if h.TTL() > 0 {
+				newest(h.held, struct{}{}) // the deadline may have moved
+			}
+			if !comeBack() {
+				return
+			}
 		case KindWaiting:
 			newest(h.waiting, state.Facts)
 		case KindHeld:
@@ -165,7 +148,8 @@ func newest[T any](c chan T, v T) {
 func (h *Hold) keepPinging() {
 	ticker := time.NewTicker(h.TTL() / 8)
 	defer ticker.Stop()
-	for h.ping() == nil {
+	for {
+		_ = h.ping() // it fails while the agent is away
 		select {
 		case <-ticker.C:
 		case <-h.over:
@@ -186,6 +170,10 @@ func (h *Hold) next() (State, error) {
 		h.err = err
 		return State{}, err
 	case state.State == KindHeld:
+		state.Token = max(state.Token, h.lease.Token) // the next agent tells it a little later
+		h.lease = state
+		h.renewLocked(state)
+	case state.State == KindRestarting:
 		h.renewLocked(state)
 	case state.State == KindLosing:
 		h.warnedOf = h.deadline
@@ -200,7 +188,6 @@ func (h *Hold) next() (State, error) {
 // the same one; that also shows in the agent having written it after the ping
 // that it names and before now. Otherwise the time left counts from that ping.
 func (h *Hold) renewLocked(state State) {
-	h.lease = state
 	now := h.client.clock()
 	if state.Ping > h.pings || state.Ping+pingsKept <= h.pings {
 		return // a ping that was never sent, or so old that its time is gone
@@ -285,15 +272,13 @@ func (h *Hold) ping() error {
 	n := h.pings
 	h.sent[n%pingsKept] = h.client.clock()
 	h.mu.Unlock()
-	return h.sendLocked(Update{Ping: n})
+	return h.write(Update{Ping: n})
 }
 
 // Group names the process group that will work under the lock. The group must
 // not start before Group has returned nil: only then has the agent taken note.
 func (h *Hold) Group(g Group) error {
-	if err := h.send(Update{Group: g}); err != nil {
-		return err
-	}
+	h.wish(Update{Group: g})
 	select {
 	case <-h.grouped:
 		return nil
@@ -317,7 +302,7 @@ func (h *Hold) Finish(patience time.Duration) bool {
 }
 
 func (h *Hold) end(u Update, patience time.Duration) bool {
-	go func() { _ = h.send(u) }() // Close ends it at the latest
+	go h.wish(u) // Close ends it at the latest
 	timer := time.NewTimer(patience)
 	defer timer.Stop()
 	select {
@@ -330,22 +315,9 @@ func (h *Hold) end(u Update, patience time.Duration) bool {
 
 // Close ends the connection, which releases nothing by itself.
 func (h *Hold) Close() {
-	h.cancel()
-	_ = h.body.Close()
-	_ = h.answer.Body.Close()
-}
-
-func (h *Hold) send(v any) error {
-	h.sending.Lock()
-	defer h.sending.Unlock()
-	return h.sendLocked(v)
-}
-
-func (h *Hold) sendLocked(v any) error {
-	var line bytes.Buffer
-	if err := json.NewEncoder(&line).Encode(v); err != nil {
-		return err
-	}
-	_, err := h.body.Write(line.Bytes())
-	return err
+	h.stop()
+	h.mu.Lock()
+	l := h.link
+	h.mu.Unlock()
+	l.hangUp()
 }

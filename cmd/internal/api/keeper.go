@@ -47,6 +47,7 @@ func newHold(s *session, lease Lease) *hold {
 func (h *hold) keep() {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
+	h.updateNote()
 	if h.hello.Token {
 		go h.fetchToken(ctx)
 	}
@@ -62,7 +63,7 @@ func (h *hold) keep() {
 		timer.Reset(h.pause())
 		select {
 		case <-h.lease.Context().Done():
-			h.out.write(lostState(h.lease))
+			h.out.write(h.lastState())
 			return
 		case <-timer.C:
 		case h.token = <-h.tokens:
@@ -128,10 +129,7 @@ func (h *hold) tell() {
 	switch {
 	case (deadline > h.toldDeadline || h.newToken) && deadline > now:
 		h.toldDeadline, h.toldSpan, h.newToken, h.warned = deadline, deadline-now, false, false
-		h.out.write(State{
-			State: KindHeld, Facts: Facts{ID: h.lease.ID()}, Hold: h.lease.Hold(), DeadlineNS: int64(deadline), RemainingNS: int64(deadline - now), BootID: h.cfg.BootID,
-			TTLMS: h.cfg.TTL.Milliseconds(), Ping: h.ping, Token: h.token,
-		})
+		h.out.write(h.until(KindHeld, now, deadline))
 	case !h.warned && h.toldDeadline-now < h.toldSpan/2:
 		h.warned = true
 		losing, _ := h.lease.Losing()
@@ -140,6 +138,22 @@ func (h *hold) tell() {
 			Facts: Facts{SinceMS: losing.Since.Milliseconds(), Missing: losing.Missing},
 		})
 	}
+}
+
+// until is a state that tells a deadline.
+func (h *hold) until(kind Kind, now, deadline time.Duration) State {
+	return State{
+		State: kind, Facts: Facts{ID: h.lease.ID()}, Hold: h.lease.Hold(), DeadlineNS: int64(deadline), RemainingNS: int64(deadline - now),
+		BootID: h.cfg.BootID, TTLMS: h.cfg.TTL.Milliseconds(), Ping: h.ping, Token: h.token, Resumable: h.resumable,
+	}
+}
+
+// lastState says what has become of a lease that has ended in this process.
+func (h *hold) lastState() State {
+	if suspended(h.lease) {
+		return h.until(KindRestarting, h.cfg.Clock(), h.lease.BootDeadline())
+	}
+	return lostState(h.lease)
 }
 
 // lostState says why a lease has ended.
@@ -155,7 +169,8 @@ func lostState(lease Lease) State {
 
 // update takes a line of the caller, and reports whether it ended the hold.
 func (h *hold) update(u Update) bool {
-	if u.ID != 0 && h.group.ID != 0 {
+	repeated := h.hello.Secret != "" && u.Group == h.group // as after a restart
+	if u.ID != 0 && h.group.ID != 0 && !repeated {
 		u.fault = badRequest("the group was told before")
 	}
 	switch {
@@ -163,35 +178,54 @@ func (h *hold) update(u Update) bool {
 		h.out.write(u.fault.state())
 		h.disconnect("wrong line")
 	case u.Release:
-		released := State{State: KindReleased}
-		if u.Done {
-			if err := h.markDone(); err != nil {
-				released.Message = err.Error()
-			}
-		}
-		h.end(u.Lost)
-		h.out.write(released)
-		return true
+		return h.release(u)
 	case u.Ping != 0:
 		h.pinged(u.Ping)
 	default:
-		h.began = h.cfg.Clock()
-		h.group = u.Group
-		if h.watched && !h.groupSeen() {
-			h.watched = false // only pings tell that it lives
-		}
-		h.out.write(State{State: KindGrouped, Watched: h.watched})
+		h.noteGroup(u.Group)
 	}
 	return false
 }
 
-// end frees the lock, and has the node count it as lost or as released.
-func (h *hold) end(lost bool) {
-	if lost {
-		h.lease.GiveUp()
-	} else {
-		h.unlock(h.lease)
+// noteGroup takes note of the processes that will work under the lock.
+func (h *hold) noteGroup(g Group) {
+	if h.group.ID == 0 {
+		h.began, h.group = h.cfg.Clock(), g
+		h.watched = h.watched && h.groupSeen() // else only pings tell that it lives
+		h.updateNote()
 	}
+	// If the note may have come too late, the command must wait for the next agent: not knowing
+	// the group, that one would free the lock as soon as the caller dies.
+	if !h.saving.Load() {
+		h.out.write(State{State: KindGrouped, Watched: h.watched})
+	}
+}
+
+// release reports false if a restart has come between: the caller hears of that when the lease ends.
+func (h *hold) release(u Update) bool {
+	released := State{State: KindReleased}
+	if u.Done {
+		if err := h.markDone(); h.interrupted(err) {
+			return false
+		} else if err != nil {
+			released.Message = err.Error()
+		}
+	}
+	if !h.end(u.Lost) {
+		return false
+	}
+	h.out.write(released)
+	return true
+}
+
+// end frees the lock, and has the node count it as lost or as released. It reports false if the
+// lease is left to the next agent instead.
+func (h *hold) end(lost bool) bool {
+	if !lost {
+		return h.unlock(h.lease)
+	}
+	h.lease.GiveUp()
+	return !suspended(h.lease)
 }
 
 // markDone has the node remember that the work is done.
@@ -226,6 +260,7 @@ func (h *hold) disconnect(why string) {
 	}
 	h.disconnected = true
 	h.out.broken = true
+	h.updateNote()
 	log := h.log.WithFields(logrus.Fields{logfield.PID: h.hello.PID, logfield.Group: h.group.ID, logfield.Reason: why})
 	if h.needsPings() {
 		log.Info("the connection of a hold has ended; the lock stays held until the lease's length after the last ping")

@@ -50,7 +50,7 @@ func TestLastLineReachesWhoSends(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		if err := server.Shutdown(ctx); err != nil {
+		if err := server.Shutdown(ctx, keepNode); err != nil {
 			t.Error(err)
 		}
 		if err := <-served; err != nil {

@@ -243,11 +243,15 @@ func (s *Server) force(w http.ResponseWriter, r *http.Request) {
 // post tells the requests that a path of locks takes apart: the name is one segment, so
 // what follows it is no part of it.
 func (s *Server) post(w http.ResponseWriter, r *http.Request) {
-	if strings.HasSuffix(r.URL.EscapedPath(), forceSuffix) && strings.Count(strings.TrimPrefix(r.URL.EscapedPath(), locksPath), "/") == 1 {
+	_, action, _ := strings.Cut(strings.TrimPrefix(r.URL.EscapedPath(), locksPath), "/")
+	switch "/" + action {
+	case forceSuffix:
 		s.force(w, r)
-		return
+	case claimSuffix:
+		s.lock(w, r, claimSuffix)
+	default:
+		s.lock(w, r, "")
 	}
-	s.lock(w, r)
 }
 
 // WhyNot says in one sentence why nobody can lock it; empty when somebody can.

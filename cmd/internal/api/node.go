@@ -15,6 +15,10 @@ type Node interface {
 	// Lock waits for the lock until ctx ends; with hello.Try it gives up once somebody else is
 	// known to have it. It calls waiting, which does not block, when its place in the queue changes.
 	Lock(ctx context.Context, name string, hello Hello, waiting func(dmutex.Waiting)) (Lease, error)
+	// Claim returns the lease that the former process has left under a ticket, once.
+	Claim(ctx context.Context, name, ticket string) (Lease, error)
+	// Unclaimed lists the leases that Claim can return. The caller owns the result.
+	Unclaimed() []dmutex.Unclaimed
 	// Ready returns nil when the node can get locks, else why not. It does not
 	// block.
 	Ready() error
@@ -45,6 +49,7 @@ type Lease interface {
 	MarkDone(w, took time.Duration) error
 	Unlock() error
 	GiveUp()
+	SetNote(note []byte)
 }
 
 // Processes tells whether a caller's processes live.
@@ -75,12 +80,24 @@ func (n libraryNode) Lock(ctx context.Context, name string, hello Hello, waiting
 	if !hello.Brief {
 		opts = append(opts, dmutex.LongHold())
 	}
+	if ticket := ticketOf(name, hello); ticket != "" {
+		opts = append(opts, dmutex.WithTicket(ticket))
+	}
 	mutex := n.Mutex(name, opts...)
 	lock := mutex.Lock
 	if hello.Try {
 		lock = mutex.TryLock
 	}
 	lease, err := lock(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return lease, nil
+}
+
+// Claim implements Node.
+func (n libraryNode) Claim(ctx context.Context, name, ticket string) (Lease, error) {
+	lease, err := n.Mutex(name, dmutex.WithTicket(ticket)).Claim(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -46,6 +46,8 @@ type ServerConfig struct {
 	// reach by names of their own. It counts only while there is a token, which
 	// web pages do not have.
 	AnyHost bool
+	// Suspends says that the node, when it closes, leaves the calls that have a ticket to its next process.
+	Suspends bool
 }
 
 // Server is the HTTP interface of one node.
@@ -57,11 +59,14 @@ type Server struct {
 	watch   *watch
 	pulse   pulse // of the node
 
+	notes  map[string]note // of the former agent, by ticket; read only
+	saving atomic.Bool     // the node may have written its leases
+
 	settings atomic.Pointer[Settings]
 
-	mu    sync.Mutex // none enters once closing is closed
+	mu    sync.Mutex // left does not grow once closing is closed
 	holds int
-	left  sync.WaitGroup // those holds
+	left  sync.WaitGroup // the holds that end with this agent
 }
 
 // NewServer returns a server that serves nothing yet.
@@ -69,7 +74,7 @@ func NewServer(cfg ServerConfig) *Server {
 	if cfg.MaxHolds == 0 {
 		cfg.MaxHolds = MaxHolds
 	}
-	s := &Server{cfg: cfg, door: &door{log: cfg.Log}, closing: make(chan struct{})}
+	s := &Server{cfg: cfg, door: &door{log: cfg.Log}, closing: make(chan struct{}), notes: readNotes(cfg.Node)}
 	s.watch = newWatch(s)
 	s.SetToken(cfg.Token)
 	s.http = &http.Server{
@@ -129,6 +134,7 @@ func (s *Server) Serve(listener net.Listener) error {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
 	go s.pulse.take(ctx, s.cfg.Node.Ready)
+	go s.adoptOrphans(ctx)
 	err := s.http.Serve(limitConns(listener, s.cfg.MaxHolds+maxExtraConns))
 	if errors.Is(err, http.ErrServerClosed) {
 		return nil
@@ -138,9 +144,10 @@ func (s *Server) Serve(listener net.Listener) error {
 
 // Shutdown takes no new holds, asks the callers to end, and blocks until each
 // hold was released, its processes are dead, or the deadline that its caller was
-// told last has passed; that is a lease's length at most. Then it ends all
-// connections. The end of ctx cuts that short, for locks that may still be in use.
-func (s *Server) Shutdown(ctx context.Context) error {
+// told last has passed; that is a lease's length at most. Resumable holds and waits
+// go on meanwhile. Then it calls closeNode, and ends all connections. The end of ctx cuts
+// the wait short, and leaves the node open: its locks may still be in use.
+func (s *Server) Shutdown(ctx context.Context, closeNode func() error) error {
 	s.mu.Lock()
 	if !s.isClosing() {
 		close(s.closing)
@@ -154,10 +161,15 @@ func (s *Server) Shutdown(ctx context.Context) error {
 	var err error
 	select {
 	case <-idle:
+		s.saving.Store(true)
+		err = closeNode()
 	case <-ctx.Done():
-		err = fmt.Errorf("holds were still there when the time for closing was over: %w", ctx.Err())
+		err = fmt.Errorf("holds were still there when the time for closing was over: %w; members keep its locks until their leases are over", ctx.Err())
 	}
-	const lastAnswers = time.Second
+	lastAnswers := time.Second
+	if s.cfg.Suspends { // jobs are waiting for the next agent
+		lastAnswers = 100 * time.Millisecond
+	}
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), lastAnswers)
 	defer cancel()
 	if s.http.Shutdown(last) != nil { // some client does not read its answer
@@ -177,18 +189,14 @@ func (s *Server) isClosing() bool {
 
 func errClosing() *Error { return &Error{Code: CodeClosed, Message: "the agent is shutting down"} }
 
-// enter counts a hold in, unless there are too many or the server shuts down.
+// enter counts a hold in, unless there are too many.
 func (s *Server) enter() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch {
-	case s.isClosing():
-		return errClosing()
-	case s.holds >= s.cfg.MaxHolds:
+	if s.holds >= s.cfg.MaxHolds {
 		return &Error{Code: CodeOverloaded, Message: fmt.Sprintf("the agent has %d holds and waits, its limit; try again later", s.holds)}
 	}
 	s.holds++
-	s.left.Add(1)
 	return nil
 }
 
@@ -196,8 +204,25 @@ func (s *Server) leave() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.holds--
-	s.left.Done()
 }
+
+// admit makes Shutdown wait for done, or refuses a hold that comes too late for that. A resumable
+// one is not waited for, and it is up to the node to refuse it.
+func (s *Server) admit(resumable bool) (done func(), err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case resumable:
+		return func() {}, nil
+	case s.isClosing():
+		return nil, errClosing()
+	}
+	s.left.Add(1)
+	return s.left.Done, nil
+}
+
+// resumable reports whether a call outlives a restart.
+func (s *Server) resumable(hello Hello) bool { return s.cfg.Suspends && hello.Secret != "" }
 
 // lockName returns the lock that a path with this suffix names. It reads the path as it came: the
 // wildcard of a pattern does not tell "%2F" from "/", and a name may be just that.
@@ -207,9 +232,9 @@ func lockName(r *http.Request, suffix string) (string, bool) {
 	return name, err == nil && name != "" && !strings.Contains(segment, "/")
 }
 
-// lock serves one hold.
-func (s *Server) lock(w http.ResponseWriter, r *http.Request) {
-	name, ok := lockName(r, "")
+// lock serves one hold: a new one, or with claimSuffix one of the former agent.
+func (s *Server) lock(w http.ResponseWriter, r *http.Request, suffix string) {
+	name, ok := lockName(r, suffix)
 	if !ok {
 		writeError(w, notALock())
 		return
@@ -218,42 +243,58 @@ func (s *Server) lock(w http.ResponseWriter, r *http.Request) {
 		writeError(w, err)
 		return
 	}
-	if session := s.serve(w, r, name); session != nil {
-		session.linger()
+	session, err := s.serve(w, r, name, suffix == claimSuffix)
+	if err != nil {
+		writeError(w, err)
+		return
 	}
+	session.linger()
 }
 
-// serve serves one hold from its first line to its last. It returns nil when the caller
-// was turned away before.
-func (s *Server) serve(w http.ResponseWriter, r *http.Request, name string) *session {
+// serve serves one hold from its first line to its last, or returns why the caller is turned away.
+func (s *Server) serve(w http.ResponseWriter, r *http.Request, name string, claims bool) (*session, error) {
 	defer s.leave()
-	control := http.NewResponseController(w)
-	err := errors.Join(control.EnableFullDuplex(), control.SetWriteDeadline(time.Now().Add(helloTimeout+headerTimeout)))
+	control, lines := http.NewResponseController(w), newLineReader(r.Body, MaxRequestLine)
+	hello, err := readHello(control, lines)
 	if err != nil {
-		writeError(w, &Error{Code: CodeInternal, Message: err.Error()})
-		return nil
+		return nil, err
+	}
+	done, err := s.admit(s.resumable(hello))
+	if err != nil {
+		return nil, err
+	}
+	defer done()
+	var lease Lease
+	ticket := ticketOf(name, hello)
+	if claims {
+		if lease, err = s.claim(r.Context(), name, ticket); err != nil {
+			return nil, err
+		}
 	}
 	w.Header().Set("Connection", "close")
-	lines := newLineReader(r.Body, MaxRequestLine)
-	var hello Hello
-	if err = lines.next(&hello); err == nil {
-		err = hello.check()
-	}
-	if err != nil {
-		writeError(w, firstLineError(err))
-		return nil
-	}
-	if control.SetReadDeadline(time.Time{}) != nil {
-		return nil // the connection is gone
-	}
 	header(w, "application/x-ndjson")
 	w.WriteHeader(http.StatusOK)
-	if control.Flush() != nil {
-		return nil
+	gone := control.SetReadDeadline(time.Time{}) != nil || control.Flush() != nil
+	session := newSession(s, r, name, hello, lines, &lineWriter{w: w, control: control, broken: gone})
+	switch {
+	case claims: // with or without a connection: work goes on under it
+		session.resume(lease, s.notes[ticket])
+	case !gone:
+		session.run(r.Context())
 	}
-	session := newSession(s, r, name, hello, lines, &lineWriter{w: w, control: control})
-	session.run(r.Context())
-	return session
+	return session, nil
+}
+
+// readHello opens the connection in both directions, and reads the first line.
+func readHello(control *http.ResponseController, lines *lineReader) (hello Hello, err error) {
+	err = errors.Join(control.EnableFullDuplex(), control.SetWriteDeadline(time.Now().Add(helloTimeout+headerTimeout)))
+	if err != nil {
+		return hello, err
+	}
+	if err = lines.next(&hello); err != nil {
+		return hello, firstLineError(err)
+	}
+	return hello, hello.check()
 }
 
 // check reports a wish that cannot be meant.
@@ -265,6 +306,8 @@ func (h *Hello) check() error {
 		return badRequest("try and wait_ms exclude each other")
 	case h.OnceMS < 0:
 		return badRequest("once_ms is %d; a time cannot be negative", h.OnceMS)
+	case h.Secret != "" && len(h.Secret) < minSecret:
+		return badRequest("the secret is too short: use at least %d random bytes", minSecret)
 	case h.PID < 0:
 		return badRequest("pid is %d; it cannot be negative", h.PID)
 	}

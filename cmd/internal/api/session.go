@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"github.com/sirupsen/logrus"
@@ -23,7 +24,10 @@ type session struct {
 
 	updates <-chan Update   // what the caller says
 	gone    <-chan struct{} // closed when the connection has ended
-	closing <-chan struct{} // closed when the server shuts down
+	closing <-chan struct{} // closed when the server shuts down; nil if resumable
+
+	resumable bool         // it outlives a restart
+	saving    *atomic.Bool // see Server
 
 	inputEnded <-chan struct{} // closed when the caller sends nothing more
 
@@ -55,9 +59,13 @@ func newSession(s *Server, r *http.Request, name string, hello Hello, lines *lin
 		<-r.Context().Done() // a body that ends leaves the connection open
 		close(gone)
 	}()
+	closing := s.closing
+	if s.resumable(hello) {
+		closing = nil
+	}
 	return &session{
 		cfg: &s.cfg, log: s.cfg.Log.WithField(logfield.Lock, name), name: name, hello: hello, out: out,
-		updates: updates, gone: gone, inputEnded: inputEnded, closing: s.closing,
+		updates: updates, gone: gone, inputEnded: inputEnded, closing: closing, resumable: s.resumable(hello), saving: &s.saving,
 		watched: s.sees(hello), lastPing: s.cfg.Clock(),
 	}
 }
@@ -162,8 +170,12 @@ func (s *session) acquire(ctx context.Context) Lease {
 // lock gets the lock, unless the work under it was done already.
 func (s *session) lock(ctx context.Context, waiting func(dmutex.Waiting)) outcome {
 	lease, err := s.cfg.Node.Lock(ctx, s.name, s.hello, waiting)
-	if err != nil || s.hello.OnceMS == 0 {
-		return outcome{lease: lease, err: err}
+	if err != nil {
+		return outcome{err: err}
+	}
+	s.leaveNote(lease, note{})
+	if s.hello.OnceMS == 0 {
+		return outcome{lease: lease}
 	}
 	if s.hello.Try { // who looked, and died, is in the way for T(1+d)
 		const atMost = 10 * time.Second // the caller of a try does not wait for long
@@ -172,9 +184,18 @@ func (s *session) lock(ctx context.Context, waiting func(dmutex.Waiting)) outcom
 		defer cancel()
 	}
 	done, err := lease.WasDone(ctx)
+	if s.interrupted(err) && !s.hello.Try { // the caller keeps its turn, and the next agent looks again
+		select {
+		case <-lease.Context().Done():
+		case <-ctx.Done():
+		}
+	}
 	select {
-	case <-lease.Context().Done(): // the caller hears that as if it had just got it
-		return outcome{lease: lease}
+	case <-lease.Context().Done():
+		if suspended(lease) {
+			return outcome{err: errClosing()}
+		}
+		return outcome{lease: lease} // the caller hears of the loss as if it had just got the lock
 	default:
 	}
 	if done || err != nil {
@@ -235,8 +256,14 @@ func (s *session) acquired(out outcome, last *State) Lease {
 	return out.lease
 }
 
-func (s *session) unlock(lease Lease) {
-	if err := lease.Unlock(); err != nil {
+// unlock reports false if the lease is left to the next agent instead.
+func (s *session) unlock(lease Lease) bool {
+	err := lease.Unlock()
+	if errors.Is(err, dmutex.ErrSuspended) {
+		return false
+	}
+	if err != nil {
 		s.log.WithError(err).Info("the lock was over before it was released")
 	}
+	return true
 }

@@ -18,7 +18,7 @@ func TestShutdownWaitsForTheProcessesOfHolds(t *testing.T) {
 		waiter := w.ask("other", watched())
 		<-w.node.calls
 		done := make(chan error, 1)
-		go func() { done <- w.server.Shutdown(t.Context()) }()
+		go func() { done <- w.server.Shutdown(t.Context(), keepNode) }()
 		if state := waiter.want(KindFailed); state.Code != CodeClosed {
 			t.Errorf("a waiter got %+v, want code %q", state, CodeClosed)
 		}
@@ -54,7 +54,7 @@ func TestShutdownIsOverWhenTheToldDeadlineIs(t *testing.T) {
 		}
 		w.sleep(time.Second / 2)
 		told := c.hold.Deadline()
-		if err := w.server.Shutdown(t.Context()); err != nil {
+		if err := w.server.Shutdown(t.Context(), keepNode); err != nil {
 			t.Fatal(err)
 		}
 		if end := w.clock(); end < told || end > told+testTTL/16+time.Second {
@@ -85,7 +85,7 @@ func TestShutdownLeavesTheLockToLivingProcesses(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), 20*testTTL)
 				defer cancel()
 				done := make(chan error, 1)
-				go func() { done <- w.server.Shutdown(ctx) }()
+				go func() { done <- w.server.Shutdown(ctx, keepNode) }()
 				w.sleep(5 * testTTL)
 				end := w.processes.killAllBut(last)
 				w.sleep(5 * testTTL)
@@ -111,7 +111,7 @@ func TestShutdownDoesNotWaitForAStoppedCaller(t *testing.T) {
 		began := w.clock()
 		ctx, cancel := context.WithTimeout(t.Context(), 5*testTTL)
 		defer cancel()
-		if err := w.server.Shutdown(ctx); err != nil || !lease.isUnlocked() {
+		if err := w.server.Shutdown(ctx, keepNode); err != nil || !lease.isUnlocked() {
 			t.Errorf("Shutdown: %v, unlocked: %v; want the end", err, lease.isUnlocked())
 		}
 		if took := w.clock() - began; took > testTTL+testTTL/8+time.Second { // a second for what the caller still says
@@ -127,7 +127,7 @@ func TestShutdownGivesUpOnLivingProcesses(t *testing.T) {
 		_ = c.hold.body.Close() // its process speaks for it
 		ctx, cancel := context.WithTimeout(t.Context(), 5*testTTL)
 		defer cancel()
-		if err := w.server.Shutdown(ctx); err == nil || lease.isUnlocked() {
+		if err := w.server.Shutdown(ctx, keepNode); err == nil || lease.isUnlocked() {
 			t.Errorf("Shutdown: %v, unlocked: %v; want an error and the lock left to the lease", err, lease.isUnlocked())
 		}
 		stop()

@@ -11,12 +11,16 @@ const (
 	MaxRequestLine  = 4 << 10  // bytes of one line of a request's body
 	MaxResponseLine = 64 << 10 // bytes of one line of a response
 	MaxHolds        = 10_000   // holds and waits at a time
+	minSecret       = 16       // bytes
 	maxHeaderBytes  = 16 << 10
 	maxExtraConns   = 256 // connections beside those of holds
 )
 
 // locksPath is the path of holds, to be followed by the escaped name.
 const locksPath = "/v1/locks/"
+
+// claimSuffix follows the name when a caller comes back for its hold.
+const claimSuffix = "/claim"
 
 // Paths beside those of /v1.
 const (
@@ -48,6 +52,9 @@ type Hello struct {
 	// OnceMS says that the work under the lock is to be done once within that time: if it
 	// was, the answer is KindDone. Absent: each time.
 	OnceMS int64 `json:"once_ms,omitempty"`
+	// Secret says that the caller comes back after a restart of the agent, and is what it is
+	// known by then: random text of 16 bytes or more, new for each hold.
+	Secret string `json:"secret,omitempty"`
 }
 
 // Group is a process group that works under a lock and, when Guard is not 0, the process that
@@ -101,16 +108,19 @@ func (u Update) check() error {
 // Kind names a state of a hold.
 type Kind string
 
-// The kinds of states. Failed, Lost, Released and Done are the last line of a response.
+// The kinds of states. Failed, Lost, Released, Done and Restarting are the last line of a response.
 const (
 	KindWaiting  Kind = "waiting"  // Facts
-	KindHeld     Kind = "held"     // Hold, DeadlineNS, RemainingNS, BootID, TTLMS, Ping, Token; again at each renewal
+	KindHeld     Kind = "held"     // Hold, DeadlineNS, RemainingNS, BootID, TTLMS, Ping, Token, Resumable; again at each renewal
 	KindGrouped  Kind = "grouped"  // the group was noted; Watched says whether it can be seen
 	KindLosing   Kind = "losing"   // Reason, RemainingNS, SinceMS and Missing as far as they are known
 	KindLost     Kind = "lost"     // Reason, SinceMS and Missing
 	KindReleased Kind = "released" // the lock is free for others; Message when it is not remembered that the work is done
 	KindDone     Kind = "done"     // the work was done already, so there was no hold
 	KindFailed   Kind = "failed"   // Code, Message, Facts
+
+	// KindRestarting has a deadline like KindHeld: go on until then, and claim the hold from the next agent.
+	KindRestarting Kind = "restarting"
 )
 
 // The reasons of KindLosing.
@@ -155,6 +165,8 @@ type State struct {
 	TTLMS       int64  `json:"ttl_ms,omitempty"`
 	Ping        uint64 `json:"ping,omitempty"`
 	Token       uint64 `json:"token,omitempty"`
+	// Resumable says that the hold outlives a clean restart of the agent.
+	Resumable bool `json:"resumable,omitempty"`
 
 	Watched bool   `json:"watched,omitempty"`
 	Reason  string `json:"reason,omitempty"`

@@ -78,6 +78,12 @@ func (n *fakeNode) Force(context.Context, string, string, string) (api.Forced, e
 	return api.Forced{}, errors.New("the page ends no holds")
 }
 
+func (n *fakeNode) Claim(context.Context, string, string) (api.Lease, error) {
+	return nil, dmutex.ErrNotHeld
+}
+
+func (n *fakeNode) Unclaimed() []dmutex.Unclaimed { return nil }
+
 func (n *fakeNode) Ready() error { return nil }
 
 // Events are what a test has put there, the latest first.
@@ -123,7 +129,7 @@ func serveUntil(t testing.TB, node *fakeNode, token string) (url string, stop fu
 	return "http://" + listener.Addr().String() + "/ui", func() {
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		defer cancel()
-		if err := errors.Join(server.Shutdown(ctx), <-served); err != nil {
+		if err := errors.Join(server.Shutdown(ctx, func() error { return nil }), <-served); err != nil {
 			t.Error(err)
 		}
 	}
