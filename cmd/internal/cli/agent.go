@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
@@ -33,7 +34,7 @@ func newAgentCommand(streams Streams) *cobra.Command {
 		Long: `agent runs one member of the cluster, or with --client a node that only asks, until
 SIGINT or SIGTERM. A second signal ends it at once. Members may be started in any
 order; after its start a member grants nothing for about T, because it cannot know
-what it granted before.
+what it granted before, unless it was stopped cleanly and has a state folder.
 
 Each flag can also be set by the environment (DMUTEX_ and its name, as in
 DMUTEX_MAX_CLOCK_DRIFT) and in the file of --config (TOML, the names of the flags
@@ -66,8 +67,13 @@ answers GET /readyz (200 when this node can get locks, else 503 and why),
 /healthz (503 when it hangs), /v1/status (what it knows of the members) and, for
 browsers, /ui: a page with the tree, the locks and who holds and waits.
 
-When it is told to end while commands run under its locks, it asks "dmutex lock" to
-end them, and waits until they are dead. Those that are not, T and half a minute
+With a state folder (--state, on Linux) a clean stop is only a pause. Commands under its
+locks run on and waiters keep their places, if the agent is back within about 0.8 T. If
+not, "dmutex lock" ends the commands before their leases are over. --dev has a folder for
+each API address, in $XDG_RUNTIME_DIR/dmutex or else in the user's cache.
+
+Without a state folder, or under an older "dmutex lock", it asks the commands to end when
+it stops, and waits until they are dead. Those that are not, T and half a minute
 later, keep their locks until the leases are over.`,
 		Example: `  dmutex agent --dev
   dmutex agent --name a --peers a=127.0.0.1:7946,b=127.0.0.1:7947,c=127.0.0.1:7948
@@ -246,6 +252,9 @@ func runAgent(ctx context.Context, c *agentConfig, stderr io.Writer) error {
 		log.WithField(logfield.API, listener.Addr().String()).Warn("other machines can reach the API, and the token crosses the network as it is: " +
 			"use a network that you trust, or a tunnel")
 	}
+	if c.node.Standalone {
+		c.node.StateDir = devState(c.api)
+	}
 	node, err := dmutex.Start(c.node)
 	if err != nil {
 		_ = listener.Close()
@@ -255,7 +264,7 @@ func runAgent(ctx context.Context, c *agentConfig, stderr io.Writer) error {
 	server := api.NewServer(api.ServerConfig{
 		Node: api.NodeOf(node, &c.node), TTL: c.node.LeaseTTL,
 		Clock: dmutex.BootNow, BootID: runner.BootID(), Processes: runner.Processes{}, Log: log.WithField(logfield.Node, c.node.Name),
-		Token: c.token, AnyHost: !loopback, Metrics: metricsHandler(node), Events: events.list,
+		Token: c.token, AnyHost: !loopback, Metrics: metricsHandler(node), Events: events.list, Suspends: node.Restart().Suspends,
 	})
 	server.SetSettings(c.shown())
 	c.warnOfRole(log.WithField(logfield.Node, node.Name()))
@@ -284,6 +293,22 @@ func runAgent(ctx context.Context, c *agentConfig, stderr io.Writer) error {
 	}
 	manager.stopping()
 	return closeAgent(context.WithoutCancel(ctx), node, server, c.node.LeaseTTL, signals, failure)
+}
+
+// devState is the state folder of --dev, where the next agent at this address learns that commands
+// may still be running. It is empty if the port is left to chance, or the user has no home.
+func devState(address string) string {
+	addr, err := net.ResolveTCPAddr("tcp", address)
+	if err != nil || addr.Port == 0 {
+		return ""
+	}
+	base := os.Getenv("XDG_RUNTIME_DIR")
+	if _, err := os.ReadDir(base); err != nil { // unset, or another user's after su
+		if base, err = os.UserCacheDir(); err != nil {
+			return ""
+		}
+	}
+	return filepath.Join(base, "dmutex", "dev-"+strings.ReplaceAll(addr.String(), ":", "-"))
 }
 
 // warnOfRole says when an agent is neither a member of a cluster nor a client.
@@ -327,25 +352,23 @@ func stopError(node *dmutex.Node) error {
 	return fmt.Errorf("node %q had to stop: %w", node.Name(), err)
 }
 
-// closeAgent ends the API, which waits for those who hold locks, then the node.
+// closeAgent waits for the holders that cannot outlive this agent, then ends node and API.
 // Locks under which processes still run when that takes too long are not released:
 // a node that ends without a word keeps them for T.
 func closeAgent(ctx context.Context, node *dmutex.Node, server *api.Server, ttl time.Duration, signals <-chan os.Signal, failure error) error {
 	const (
-		nodeTime  = 5 * time.Second
+		nodeTime  = 5 * time.Second  // beyond T, for which it may try to renew what it leaves to the next agent
 		holdsTime = 30 * time.Second // beyond T, for those that do not end when they are told to
 	)
 	done := make(chan error, 1)
 	go func() {
 		holds, cancel := context.WithTimeout(ctx, ttl+holdsTime)
 		defer cancel()
-		if err := server.Shutdown(holds); err != nil {
-			done <- fmt.Errorf("%w; members keep its locks until their leases are over", err)
-			return
-		}
-		last, cancelLast := context.WithTimeout(ctx, nodeTime)
-		defer cancelLast()
-		done <- node.Close(last)
+		done <- server.Shutdown(holds, func() error {
+			last, cancelLast := context.WithTimeout(ctx, ttl+nodeTime)
+			defer cancelLast()
+			return node.Close(last)
+		})
 	}()
 	const together = 500 * time.Millisecond // who ends a whole group often sends two signals at once
 	first := time.Now()

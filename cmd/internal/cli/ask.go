@@ -3,10 +3,10 @@ package cli
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
-	"net/http/httptrace"
 	"os"
 	"slices"
 	"strings"
@@ -19,6 +19,7 @@ import (
 
 // getLock asks for the lock until something can begin under it, or an error ends that.
 func (h *holder) getLock(ctx context.Context) error {
+	h.secret = rand.Text()
 	for {
 		err := h.ask(ctx)
 		if err == nil {
@@ -35,6 +36,10 @@ func (h *holder) getLock(ctx context.Context) error {
 			h.Release(patience)
 			h.Close()
 			<-h.Over()
+			h.heard = time.Now()
+			if h.TTL() > 0 { // that hold is over; a wait goes on under its secret
+				h.secret = rand.Text()
+			}
 		}
 		if err = h.another(ctx, err); err != nil {
 			return err
@@ -54,11 +59,6 @@ func (h *holder) settle(ctx context.Context) error {
 
 // ask sends the request to the agent.
 func (h *holder) ask(ctx context.Context) error {
-	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
-		if conn, ok := info.Conn.(syscall.Conn); ok {
-			h.connection, _ = conn.SyscallConn() // nil when that fails
-		}
-	}})
 	type answer struct {
 		hold *api.Hold
 		err  error
@@ -85,7 +85,7 @@ func (h *holder) request(ctx context.Context) (*api.Hold, error) {
 		return nil, err
 	}
 	hello := api.Hello{
-		Try: h.o.try, Label: h.o.label, Token: true,
+		Try: h.o.try, Label: h.o.label, Token: true, Secret: h.secret,
 		PID: os.Getpid(), PIDStart: runner.Processes{}.StartTime(os.Getpid()), BootID: runner.BootID(),
 	}
 	if h.o.once > 0 {
@@ -129,6 +129,9 @@ func (h *holder) checkOuter(ctx context.Context, client *api.Client) error {
 // left is how much is left of a limited wait.
 func (h *holder) left() time.Duration { return max(0, *h.o.wait-time.Since(h.began)) }
 
+// restartTime is how long an agent may be away before that is worth a word.
+const restartTime = 10 * time.Second
+
 // another returns nil when another request is worth a try after one that brought no lock,
 // else how this call ends.
 func (h *holder) another(ctx context.Context, err error) error {
@@ -140,7 +143,9 @@ func (h *holder) another(ctx context.Context, err error) error {
 	case !h.waitsForAgent(err):
 		return err
 	}
-	h.sayWaiting(h.o.name, err.Error())
+	if time.Since(h.heard) >= restartTime || isTerminal(h.files.err) { // cron mails whatever is printed
+		h.sayWaiting(h.o.name, err.Error())
+	}
 	timer := time.NewTimer(pause)
 	defer timer.Stop()
 	select {

@@ -112,7 +112,7 @@ func TestChaosProgram(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r, status := runChaosProgram(t, exe, programEnvironment(""), "--nodes", "3", "--for", "8s", "--seed", "1", "--svg", picture)
+		r, status := runChaosProgram(t, exe, programEnvironment(t, ""), "--nodes", "3", "--for", "8s", "--seed", "1", "--svg", picture)
 		if r.Overlaps != 0 || r.TokenFaults != 0 {
 			still.Broken(t, "want no overlap, no token out of order; got %+v", r)
 		}

@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/api"
@@ -30,8 +29,9 @@ type holder struct {
 	began    time.Time // of the wait
 	reported string    // what was said last of the wait
 
-	connection syscall.RawConn // to the agent
-	program    string          // the command's path; empty without a command
+	heard   time.Time // when the last request that an agent had accepted ended
+	secret  string    // by which the next agent knows this call
+	program string    // the command's path; empty without a command
 }
 
 // runLock gets the lock, does what is to be done under it, and releases it.
@@ -147,6 +147,8 @@ func (h *holder) endedEarly(ctx context.Context) error {
 		return failedError(last.Failure())
 	case api.KindLost:
 		return &exitError{status: exitLost, err: fmt.Errorf("lost %s: %s", h.o.name, last.Reason)}
+	case api.KindRestarting:
+		return failedError(&api.Error{Code: api.CodeClosed, Message: "the agent is shutting down"})
 	case api.KindDone:
 		return h.doneBefore(ctx)
 	case api.KindWaiting, api.KindHeld, api.KindGrouped, api.KindLosing, api.KindReleased:
@@ -167,15 +169,7 @@ const (
 func (h *holder) waitForToken(ctx context.Context) error {
 	ttl := h.TTL()
 	patience := min(time.Second, ttl/4)
-	var late <-chan time.Time
-	if !h.o.requireToken || h.o.try || h.o.wait != nil {
-		if h.o.requireToken && h.o.wait != nil {
-			patience = max(h.left(), patience)
-		}
-		timer := time.NewTimer(patience)
-		defer timer.Stop()
-		late = timer.C
-	}
+	late := h.tokenTimeout(patience)
 	say := time.NewTimer(sayAfter)
 	defer say.Stop()
 	tick := time.NewTicker(ttl / 16)
@@ -184,13 +178,10 @@ func (h *holder) waitForToken(ctx context.Context) error {
 		select {
 		case <-h.Held(): // perhaps with a token
 		case <-late:
-			if h.o.requireToken {
-				return &exitError{status: exitUnavailable, err: fmt.Errorf(noToken, h.o.name)}
+			if !h.Interrupted(patience) {
+				return h.withoutToken()
 			}
-			if isTerminal(h.files.err) { // cron would mail it, and most commands need no token
-				h.say(noToken+"; DMUTEX_TOKEN is empty (--require-token waits for one)", h.o.name)
-			}
-			return nil
+			late = time.After(patience) // the next agent gets its moment, too
 		case <-say.C:
 			h.say("holding %s, waiting for its fencing token: "+tokenWait, h.o.name)
 		case <-h.Lost():
@@ -206,6 +197,28 @@ func (h *holder) waitForToken(ctx context.Context) error {
 		case sig := <-h.signals:
 			return endedBy(sig)
 		}
+	}
+	return nil
+}
+
+// tokenTimeout tells when the wait for the token is over; nil: never.
+func (h *holder) tokenTimeout(atLeast time.Duration) <-chan time.Time {
+	switch {
+	case !h.o.requireToken, h.o.try:
+		return time.After(atLeast)
+	case h.o.wait != nil:
+		return time.After(max(h.left(), atLeast))
+	}
+	return nil
+}
+
+// withoutToken returns nil if the command may begin without a token.
+func (h *holder) withoutToken() error {
+	if h.o.requireToken {
+		return &exitError{status: exitUnavailable, err: fmt.Errorf(noToken, h.o.name)}
+	}
+	if isTerminal(h.files.err) { // cron would mail it, and most commands need no token
+		h.say(noToken+"; DMUTEX_TOKEN is empty (--require-token waits for one)", h.o.name)
 	}
 	return nil
 }
@@ -227,6 +240,8 @@ func (h *holder) lostError() error {
 		}
 	case last.Reason == api.ReasonClosing:
 		reason = "the agent is shutting down"
+	case last.State == api.KindRestarting:
+		reason = "the agent was stopped, and did not come back with the lock in time"
 	case err != nil:
 		reason = "the agent is gone"
 	case h.RenewedLate():
@@ -315,12 +330,12 @@ func (h *holder) runCommand() error {
 	go h.passWarnings(done)
 	result, err := runner.Run(&runner.Config{
 		Path: h.program, Args: h.o.command, Env: h.environment(), Stdin: h.files.in, Stdout: h.files.out, Stderr: h.files.err,
-		Lease: h.Hold, Grace: h.grace, Limit: h.limit(), Tick: h.TTL() / 16, Signals: h.signals, Connection: h.connection,
+		Lease: h.Hold, Grace: h.grace, Limit: h.limit(), Tick: h.TTL() / 16, Signals: h.signals, Connection: h.Socket,
 		Announce: func(g runner.Group) error { return h.Group(api.Group(g)) },
 	})
 	switch {
 	case result.Overdue:
-		h.Release(releaseTime)
+		h.release()
 		return &exitError{status: exitOverdue, err: fmt.Errorf("%s was ended after %v (--max-hold)", h.o.name, h.o.maxHold)}
 	case result.Lost:
 		lost := h.lostError() // what comes after the release is no reason
@@ -339,8 +354,17 @@ func (h *holder) runCommand() error {
 		h.finish()
 		return nil
 	}
-	h.Release(releaseTime)
+	h.release()
 	return &exitError{status: result.Status, err: err, death: result.Death}
+}
+
+// release gives the lock back after a command. It waits for an agent that restarts, until the
+// deadline at most.
+func (h *holder) release() {
+	h.Release(releaseTime)
+	if h.Interrupted(releaseTime) {
+		h.Release(h.Remaining())
+	}
 }
 
 func (h *holder) passWarnings(done <-chan struct{}) {

@@ -56,7 +56,7 @@ func startDev(t testing.TB, log *logrus.Logger) string {
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), patience)
 		defer cancel()
-		if err := server.Shutdown(ctx); err != nil {
+		if err := server.Shutdown(ctx, func() error { return nil }); err != nil {
 			t.Error(err)
 		}
 		<-served

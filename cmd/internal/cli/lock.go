@@ -70,6 +70,11 @@ does it if lock itself is stopped or killed. If somebody ends the lock by force 
 unlock), it is SIGKILL at once. A job that is suspended (Ctrl-Z) keeps its lock until it
 is continued or ended, also by --max-hold; a lock command that is stopped alone loses it.
 
+A restart of an agent with a state folder goes unnoticed: CMD runs on, and a lock command
+that waits keeps its place. The agent must be back before the deadline - 2G, which is
+about 0.8 T after its stop. If CMD ends meanwhile, lock waits to tell the agent, until
+the deadline at most.
+
 After the lock is lost, these may still run:
 
   - processes that left CMD's process group (setsid, timeout, set -m), if lock and guard

@@ -59,7 +59,7 @@ func launchWith(t testing.TB, stderr *os.File, address string, args ...string) (
 		t.Fatal(err)
 	}
 	cmd := exec.Command(exe, args...)
-	cmd.Env = programEnvironment(address)
+	cmd.Env = programEnvironment(t, address)
 	cmd.Stderr = stderr
 	out, err := cmd.StdoutPipe()
 	if err == nil {
@@ -385,7 +385,6 @@ func TestForcedUnlockEndsASuspendedJob(t *testing.T) {
 		eventually(t, "the job is suspended", func() bool { return stopped(t, p.cmd.Process.Pid) && stopped(t, pid) })
 		launch(t, address, "unlock", "--force", "--yes", "a").want(0)
 		eventually(t, "the command is dead", func() bool { return !runs(pid) })
-		p.signal(syscall.SIGCONT)
 		p.want(exitLost)
 	})
 }

@@ -59,7 +59,7 @@ func (o *lockOptions) whenBusy(err error) error {
 // takes care that others know.
 func (h *holder) finish() {
 	if h.o.once == 0 {
-		h.Release(releaseTime)
+		h.release()
 		return
 	}
 	why := "the agent does not answer"

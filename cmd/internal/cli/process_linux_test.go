@@ -10,6 +10,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"sync"
@@ -70,8 +71,9 @@ type process struct {
 
 // programEnvironment makes this test binary the program. The race detector waits a
 // second at the end of a process unless it is told not to.
-func programEnvironment(api string) []string {
-	return append(os.Environ(), fleet.ProgramVariable+"=1", "DMUTEX_API="+api, "GORACE=atexit_sleep_ms=0")
+func programEnvironment(t testing.TB, api string) []string {
+	own := filepath.Dir(t.TempDir()) // the same for all processes of a test: --dev keeps its state there
+	return append(os.Environ(), fleet.ProgramVariable+"=1", "DMUTEX_API="+api, "GORACE=atexit_sleep_ms=0", "XDG_RUNTIME_DIR="+own)
 }
 
 // launch starts the program. An api that is not empty goes into DMUTEX_API.
@@ -93,7 +95,7 @@ func launchAs(t testing.TB, attr *syscall.SysProcAttr, api string, args ...strin
 		t.Fatal(err)
 	}
 	p := &process{t: t, cmd: exec.Command(exe, args...), exit: make(chan int, 1)}
-	p.cmd.Env, p.cmd.SysProcAttr = programEnvironment(api), attr
+	p.cmd.Env, p.cmd.SysProcAttr = programEnvironment(t, api), attr
 	p.cmd.Stderr = &p.stderr
 	p.cmd.WaitDelay = 5 * time.Second // what a failed test leaves behind may hold the pipes
 	if p.stdin, err = p.cmd.StdinPipe(); err != nil {
@@ -132,7 +134,7 @@ func atTerminal(t testing.TB, api string, args ...string) string {
 		t.Fatal(err)
 	}
 	cmd := exec.Command("script", "--quiet", "--return", "--command", strings.Join(append([]string{exe}, args...), " "), os.DevNull)
-	cmd.Env = programEnvironment(api)
+	cmd.Env = programEnvironment(t, api)
 	text, err := cmd.Output()
 	if errors.Is(err, exec.ErrNotFound) {
 		t.Skip(err)

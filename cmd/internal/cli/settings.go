@@ -96,7 +96,7 @@ func agentSettings() []setting {
 		textSetting("keys", "folder with this node's keys, as dmutex keygen makes it", false, func(c *agentConfig) *string { return &c.keys.dir }),
 		switchSetting("insecure", "without keys, on a network that you trust: let everybody there take locks",
 			func(c *agentConfig) *bool { return &c.keys.insecure }),
-		textSetting("state", "folder in which a member remembers its peers and T, so that they can be changed safely; default: systemd's $"+stateVariable, false,
+		textSetting("state", "folder in which the agent keeps its locks during a restart, and its peers and T so that they can be changed safely; default: systemd's $"+stateVariable, false,
 			func(c *agentConfig) *string { return &c.node.StateDir }),
 		textSetting("api", "address of the HTTP API (host:port), a loopback one unless there is a token; default "+defaultAPI, true,
 			func(c *agentConfig) *string { return &c.api }),

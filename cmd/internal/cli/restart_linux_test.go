@@ -1,0 +1,84 @@
+package cli
+
+import (
+	"path/filepath"
+	"syscall"
+	"testing"
+
+	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+)
+
+// restartable starts an agent with a state folder, whose leases outlast any restart.
+func restartable(t testing.TB) (address string, restart func(meanwhile func())) {
+	t.Helper()
+	address = freeAddresses(t, 1)[0]
+	args := []string{"--dev", "--api", address, "--ttl", "1m"}
+	agent, _ := startAgent(t, args...)
+	return address, func(meanwhile func()) {
+		agent.signal(syscall.SIGTERM)
+		agent.want(0)
+		meanwhile()
+		agent, _ = startAgent(t, args...)
+	}
+}
+
+func TestCallersDoNotNoticeARestart(t *testing.T) {
+	t.Parallel()
+	still.Try(t, func(t testing.TB) {
+		address, restart := restartable(t)
+		job := launch(t, address, "lock", "a", "--once", "1h", "--", "sh", "-c", "echo $$; exec cat")
+		pid := job.number()
+		first := launch(t, address, "lock", "a", "--wait", "1m", "--", "sh", "-c", "echo first; cat")
+		awaitWaiters(t, address, 1)
+		second := launch(t, address, "lock", "a", "--once", "1h", "--", "false")
+		awaitWaiters(t, address, 2)
+		restart(func() {})
+		restart(func() {
+			_ = job.stdin.Close()
+			eventually(t, "the job is over", func() bool { return !runs(pid) })
+		})
+		first.wantLine("first")
+		awaitWaiters(t, address, 1)
+		_ = first.stdin.Close()
+		for _, p := range []*process{job, first, second} {
+			p.want(0)
+			if text := p.stderr.String(); text != "" {
+				t.Errorf("cron would mail %q", text)
+			}
+		}
+	})
+}
+
+func TestSuspendedJobOutlivesARestart(t *testing.T) {
+	t.Parallel()
+	still.Try(t, func(t testing.TB) {
+		address, restart := restartable(t)
+		p := launchJob(t, address, "lock", "a", "--", "sh", "-c", "echo $$; exec sleep 60")
+		pid := p.number()
+		suspended := func() bool { return stopped(t, p.cmd.Process.Pid) && stopped(t, pid) }
+		p.signal(syscall.SIGTSTP)
+		eventually(t, "the job is suspended", suspended)
+		restart(func() { eventually(t, "lock looks for its agent", func() bool { return !suspended() }) })
+		eventually(t, "the job is suspended again", suspended)
+		launch(t, address, "unlock", "--force", "--yes", "a").want(0)
+		p.want(exitLost)
+		if runs(pid) {
+			t.Error("the command has outlived its lock")
+		}
+	})
+}
+
+func TestJobCleansUpBeforeACrashedDevAgentGrantsAgain(t *testing.T) {
+	t.Parallel()
+	still.Try(t, func(t testing.TB) {
+		agent, address := startAgent(t, "--dev", "--api", freeAddresses(t, 1)[0])
+		mark := filepath.Join(t.TempDir(), "clean")
+		p := launch(t, address, "lock", "a", "--grace", "400ms", "--", "sh", "-c", `trap ': > "$0"; exit' TERM; echo in; read x`, mark)
+		p.wantLine("in")
+		agent.signal(syscall.SIGKILL)
+		agent.status()
+		startAgent(t, "--dev", "--api", address)
+		launch(t, address, "lock", "a", "--", "test", "-e", mark).want(0)
+		p.want(exitLost)
+	})
+}
