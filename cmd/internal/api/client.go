@@ -73,7 +73,7 @@ func (c *Client) WithDial(dial func(ctx context.Context, network, addr string) (
 				return nil, err
 			}
 			closed, tell := context.WithCancel(context.Background())
-			return &watchedConn{Conn: conn, closed: closed, tell: tell}, nil
+			return &watchedConn{Conn: conn, closed: closed.Done(), tell: tell}, nil
 		}
 	}
 	return c

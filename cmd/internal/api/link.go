@@ -60,7 +60,10 @@ func (l *link) gotConn(info httptrace.GotConnInfo) {
 	conn := info.Conn
 	if watched, ok := conn.(*watchedConn); ok {
 		conn = watched.Conn
-		context.AfterFunc(watched.closed, func() { _ = l.body.Close() })
+		go func() {
+			<-watched.closed
+			_ = l.body.Close()
+		}()
 	}
 	if socket, ok := conn.(syscall.Conn); ok {
 		l.socket, _ = socket.SyscallConn() // nil when that fails
@@ -73,7 +76,7 @@ func (l *link) gotConn(info httptrace.GotConnInfo) {
 type watchedConn struct {
 	net.Conn
 
-	closed context.Context
+	closed <-chan struct{}
 	tell   context.CancelFunc
 }
 

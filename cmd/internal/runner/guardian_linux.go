@@ -23,7 +23,7 @@ type guardian struct {
 
 // startGuard starts the guard, which starts the command behind its gate.
 func startGuard(cfg *Config) (*guardian, error) {
-	control, events, err := guardPipes()
+	control, events, err := pipes()
 	if err != nil {
 		return nil, fmt.Errorf("cannot make a pipe for the command: %w", err)
 	}
@@ -51,17 +51,6 @@ func startGuard(cfg *Config) (*guardian, error) {
 	}
 	closeAll(control[1], events[0])
 	return nil, fmt.Errorf("cannot start this program again to run the command: %w", err)
-}
-
-// guardPipes is like pipes, but the first can carry descriptors.
-func guardPipes() (control, events [2]int, err error) {
-	if control, err = unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0); err != nil {
-		return control, events, err
-	}
-	if err = unix.Pipe2(events[:], unix.O_CLOEXEC); err != nil {
-		closeAll(control[:]...)
-	}
-	return control, events, err
 }
 
 // hasEnded reports whether there is a connection, and the agent has closed its end of it.

@@ -28,9 +28,10 @@ func spawn(args, env []string, streams [3]uintptr, fds []int, attr syscall.SysPr
 	})
 }
 
-// pipes makes two pipes and returns their ends; none is inherited as it is.
+// pipes makes two pipes and returns their ends; none is inherited as it is. The first is a pair
+// of sockets, so that it can carry descriptors.
 func pipes() (first, second [2]int, err error) {
-	if err = unix.Pipe2(first[:], unix.O_CLOEXEC); err != nil {
+	if first, err = unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0); err != nil {
 		return first, second, err
 	}
 	if err = unix.Pipe2(second[:], unix.O_CLOEXEC); err != nil {
