@@ -259,10 +259,10 @@ func (n *Node) awaitTelling() {
 // disconnect closes what connect opened. Goodbyes that are queued get half a
 // second to leave, unless the node has crashed. Gossip leaves at the same time.
 func (n *Node) disconnect(ctx context.Context, crashed bool) {
+	ended, cancel := context.WithCancel(ctx)
+	cancel()
 	farewell := ctx
 	if crashed {
-		ended, cancel := context.WithCancel(ctx)
-		cancel()
 		farewell = ended
 		if n.port != nil {
 			_ = n.port.Close() // first, so that none gets out
@@ -271,6 +271,9 @@ func (n *Node) disconnect(ctx context.Context, crashed bool) {
 	var wg sync.WaitGroup
 	if n.gossip != nil {
 		wg.Go(func() {
+			if n.restart.Suspends { // a pause is no leaving, and jobs need the time that a farewell takes
+				_ = n.gossip.Close(ended)
+			}
 			_ = n.gossip.Close(farewell)
 			_ = n.gossip.Close(ctx) // waits for the first one
 		})
