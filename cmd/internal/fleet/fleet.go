@@ -37,10 +37,14 @@ type Config struct {
 	Members, Others []string
 	// Program is the dmutex program, with the arguments that come before "agent".
 	Program []string
+	// ProgramOn returns what one host has instead of Program at the moment, or nil. It may be nil.
+	ProgramOn func(name string) []string
 	// Env is added to the environment of what the fleet starts.
 	Env []string
 	// Hello is how [Fleet.Acquire] asks for a lock.
 	Hello api.Hello
+	// Resume has its holds live through clean restarts of their agents.
+	Resume bool
 	// Flags returns the flags of an agent beside --name, --peers and --api, at each of its
 	// starts; nil: there are none.
 	Flags func(name string) []string
@@ -132,9 +136,25 @@ func (f *Fleet) Command(args ...string) *exec.Cmd {
 
 // On is Command on the host of a member, whose agent it asks.
 func (f *Fleet) On(name string, args ...string) *exec.Cmd {
-	cmd := f.command(f.net.on(name, slices.Concat(f.cfg.Program, args)))
+	cmd := f.commandOn(name, args)
 	cmd.Env = append(cmd.Env, "DMUTEX_API="+f.API(name))
 	return cmd
+}
+
+// AgentCommand is what [Fleet.Start] runs. The fleet does not look after an agent that is run otherwise.
+func (f *Fleet) AgentCommand(name string) *exec.Cmd {
+	return f.commandOn(name, append([]string{"agent"}, f.flags(name)...))
+}
+
+func (f *Fleet) commandOn(name string, args []string) *exec.Cmd {
+	var program []string
+	if f.cfg.ProgramOn != nil {
+		program = f.cfg.ProgramOn(name)
+	}
+	if program == nil {
+		program = f.cfg.Program
+	}
+	return f.command(f.net.on(name, slices.Concat(program, args)))
 }
 
 func (f *Fleet) command(line []string) *exec.Cmd {
@@ -214,8 +234,7 @@ func (f *Fleet) start(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
-	line := slices.Concat(f.cfg.Program, []string{"agent"}, f.flags(name))
-	cmd := f.command(f.net.on(name, line))
+	cmd := f.AgentCommand(name)
 	if _, err := cmd.StdinPipe(); err != nil { // open for as long as this process lives: a sign to those that read it
 		return err
 	}

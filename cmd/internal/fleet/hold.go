@@ -3,6 +3,7 @@ package fleet
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"syscall"
@@ -27,7 +28,11 @@ func (f *Fleet) Acquire(ctx context.Context, node, lock string) (chaos.Lease, er
 	// The hold outlives the wait, but a wait that ends early ends the request.
 	request, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	stop := context.AfterFunc(ctx, cancel)
-	hold, err := f.Client(node).Lock(request, lock, f.cfg.Hello)
+	hello := f.cfg.Hello
+	if f.cfg.Resume {
+		hello.Secret = rand.Text()
+	}
+	hold, err := f.Client(node).Lock(request, lock, hello)
 	if !stop() && err == nil { // ctx has ended
 		hold.Close()
 		err = ctx.Err()
