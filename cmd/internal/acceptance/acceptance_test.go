@@ -42,7 +42,12 @@ var (
 	logs       = flag.String("logs", "", "a folder for what the agents say")
 	roundTrip  = flag.Duration("round-trip", 40*time.Millisecond, "between hosts whose list of members changes")
 	orders     = flag.Uint64("orders", 30, "in how many random orders the steps of a change are done")
-	firstSeed  = flag.Uint64("seed", 0, "of the first order; 0: a random one")
+	firstSeed  = flag.Uint64("seed", 0, "of the first order, and of the moments of kills; 0: a random one")
+	kills      = flag.Int("kills", 30, "how many restarts are cut short by kill -9")
+	jobFor     = flag.Duration("job-for", time.Minute, "how long the jobs of TestUpgrade run")
+	awayFor    = flag.Duration("away-for", ttl*6/10, "how long the agent of TestRestartSlowly is stopped")
+	older      = flag.String("older", "", "the program that TestUpgrade begins with; empty: this build")
+	forgetful  = flag.String("forgetful", "", "a program from before clean restarts, for TestRollback")
 )
 
 func TestMain(m *testing.M) {

@@ -32,7 +32,11 @@ func bothWays(t *testing.T, f func(t testing.TB, give way)) {
 // One is a client, which keeps the first list and its lock to the end.
 func startBusy(t testing.TB, state bool, list []string) *site {
 	t.Helper()
-	s := startSite(t, setup{ttl: ttl, state: state, roundTrip: *roundTrip}, list)
+	return startSite(t, setup{ttl: ttl, state: state, roundTrip: *roundTrip}, list).busy(list)
+}
+
+func (s *site) busy(list []string) *site {
+	s.t.Helper()
 	s.start(list, client)
 	s.serve(client)
 	s.jobs.awaitMore(0, client)

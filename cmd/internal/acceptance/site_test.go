@@ -29,6 +29,7 @@ type setup struct {
 	ttl       time.Duration
 	state     bool // they have state folders
 	roundTrip time.Duration
+	programs  map[string][]string // of the hosts that do not run this build as it is
 }
 
 // site is hosts as operators have them: each with a host name, keys and a configuration file.
@@ -49,8 +50,17 @@ func hosts(n int) []string {
 	return names
 }
 
-// startSite makes the hosts h1 to h8, client and spare, and starts the members of the first list.
+// startSite makes a site, and starts the members of the first list.
 func startSite(t testing.TB, with setup, list []string) *site {
+	t.Helper()
+	s := newSite(t, with)
+	s.start(list, list...)
+	s.awaitReadyz(list...)
+	return s
+}
+
+// newSite makes the hosts h1 to h8, client and spare.
+func newSite(t testing.TB, with setup) *site {
 	t.Helper()
 	if _, err := os.Stat(fleet.TapDevice); err != nil && with.roundTrip > 0 {
 		t.Skip(err)
@@ -59,14 +69,13 @@ func startSite(t testing.TB, with setup, list []string) *site {
 	s.cluster = newCluster(t, fleet.Config{
 		Members: append(hosts(8), client, spare), Network: fleet.Hosts, Delay: with.roundTrip / 2, HostsFile: s.path("hosts"),
 		Hello: api.Hello{Token: true}, NoPeers: true, Flags: s.flags,
+		ProgramOn: func(host string) []string { return s.programs[host] },
 	})
 	s.jobs = newJobs(s.cluster)
 	s.publish(hosts(8))
 	if p := s.dmutex("", "keygen", "--ca", s.path("keys"), "--member", strings.Join(hosts(8), ","), "--client", client); p.wait() != 0 {
 		t.Fatalf("%v: %s", p, p.said())
 	}
-	s.start(list, list...)
-	s.awaitReadyz(list...)
 	return s
 }
 
@@ -116,7 +125,7 @@ func (s *site) start(list []string, names ...string) {
 	}
 }
 
-// stop asks agents to end, which costs their own jobs.
+// stop asks agents to end, which may cost their own jobs.
 func (s *site) stop(names ...string) {
 	for _, name := range names {
 		s.jobs.excuse(name)

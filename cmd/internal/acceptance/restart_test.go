@@ -1,0 +1,284 @@
+//go:build acceptance && linux
+
+package acceptance
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/api"
+	"github.com/treequorum/dmutex/cmd/internal/fleet"
+	"github.com/treequorum/dmutex/dmutex"
+)
+
+// queue is a job under "dmutex lock" that runs until it is told to end, and those that wait for its lock.
+type queue struct {
+	lock     string
+	journal  journal
+	programs []*program // in the order in which they asked
+}
+
+// lineUp starts the job at the first agent, and a waiter at each of the others, in this order.
+func (c *cluster) lineUp(lock string, agents ...string) *queue {
+	c.t.Helper()
+	q := &queue{lock: lock, journal: newJournal(c.t)}
+	for i, agent := range agents {
+		// It ignores SIGTERM, so that it writes for as long as anybody lets it.
+		script := fmt.Sprintf(`%s; trap '' TERM; say in; while sleep 0.1; [ ! -e %s.end ]; do say tick; done; say out`,
+			q.journal.say(fmt.Sprint(i)), q.journal)
+		q.programs = append(q.programs, c.lock(agent, lock, "--wait", "10m", "--", "sh", "-c", script))
+		waitFor(c.t, fmt.Sprint("place ", i, " in the queue of ", lock), func() bool {
+			answer, err := c.Client(agents[0]).OneLock(c.t.Context(), lock)
+			return err == nil && answer.Lock.Waiting == i && q.journal.has("0", 0)
+		})
+	}
+	return q
+}
+
+// end lets the job end, and waits for all. It returns their exit statuses and what they wrote.
+func (q *queue) end(t testing.TB) (statuses []int, entries []entry) {
+	t.Helper()
+	if err := os.WriteFile(string(q.journal)+".end", nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, p := range q.programs {
+		statuses = append(statuses, p.wait())
+	}
+	return statuses, q.journal.entries(t)
+}
+
+// expectServed expects that the jobs outlive any deadline that they have now, and that all come in their turn.
+func (s *site) expectServed(queues ...*queue) {
+	s.t.Helper()
+	time.Sleep(s.ttl)
+	for _, q := range queues {
+		statuses, entries := q.end(s.t)
+		var turns []string
+		for _, e := range entries {
+			if e.word == "out" {
+				turns = append(turns, e.who)
+			}
+		}
+		var said string
+		for _, p := range q.programs {
+			if p.Status() != 0 {
+				said += "\n" + p.said()
+			}
+		}
+		job := by(entries, "0")
+		always(s.t, overlaps(entries) == 0, "%s: %d overlaps", q.lock, overlaps(entries))
+		expect(s.t, said == "" && len(turns) == len(statuses) && slices.IsSorted(turns), "%s: the job ran for %.1f s; turns %v, exit statuses %v%s",
+			q.lock, job[len(job)-1].at.Sub(job[0].at).Seconds(), turns, statuses, said)
+	}
+}
+
+// self is what a member says of itself.
+func (s *site) self(host string) api.Member {
+	s.t.Helper()
+	answer, err := s.Client(host).Members(s.t.Context())
+	s.must(err)
+	return answer.Members[slices.IndexFunc(answer.Members, func(m api.Member) bool { return m.Self })]
+}
+
+func (s *site) expectClean(names ...string) {
+	s.t.Helper()
+	for _, name := range names {
+		m := s.self(name)
+		expect(s.t, m.Start == dmutex.CleanStart && !m.Quarantined, "start of %s: %q, quarantine %v", name, m.Start, m.Quarantined)
+	}
+}
+
+// roll restarts agents with this build, each as soon as the one before is ready.
+func (s *site) roll(names ...string) {
+	s.t.Helper()
+	for _, name := range names {
+		asked := time.Now()
+		s.stop(name)
+		delete(s.programs, name)
+		began := time.Now()
+		s.launch(name)
+		s.jobs.running.Go(func() { // beside the next restart, which must not wait for it
+			if lease, err := s.Acquire(s.jobs.over, name, "first of "+name); err != nil {
+				s.t.Errorf("FAIL first lock of %s: %v", name, err)
+			} else {
+				what := fmt.Sprintf("%s stopped in %.3f s; first lock after its start", name, began.Sub(asked).Seconds())
+				within(s.t, what, time.Since(began), time.Second/2)
+				lease.Release()
+			}
+		})
+		s.serve(name)
+	}
+}
+
+// A restart ends no job and no wait, and a job that was done stays done.
+func TestRestart(t *testing.T) {
+	needsHosts(t)
+	check(t, func(t testing.TB) {
+		s, once := startSite(t, setup{ttl: ttl, state: true}, hosts(3)), newJournal(t)
+		runOnce := func(agent string) {
+			s.lock(agent, "nightly", append([]string{"--once", "1h"}, once.worker(agent, 0)...)...).want(0)
+		}
+		runOnce("h1")
+		here, there := s.lineUp("here", "h1", "h2"), s.lineUp("there", "h2", "h1", "h3")
+		s.restart(hosts(3), "h1")
+		s.expectClean("h1")
+		s.awaitMembers("h2", "h1: a clean restart")
+		s.expectServed(here, there)
+		runOnce("h2")
+		expect(t, !once.has("h2", 0), "the job with --once ran once")
+	})
+}
+
+// Jobs live through two restarts in a row, and through one that takes most of T.
+func TestRestartSlowly(t *testing.T) {
+	alone(t, func(t testing.TB) {
+		s := startSite(t, setup{ttl: ttl, state: true}, hosts(3))
+		here, there := s.lineUp("here", "h1", "h2"), s.lineUp("there", "h2", "h1", "h3")
+		s.restart(hosts(3), "h1")
+		s.restart(hosts(3), "h1")
+		time.Sleep(ttl/3 + rand.N(ttl/4)) // how long ago the hold was renewed counts, too
+		began := time.Now()
+		s.stop("h1")
+		expect(t, time.Since(began) < ttl/16, "stopped in %.3f s", time.Since(began).Seconds())
+		time.Sleep(*awayFor - time.Since(began))
+		s.launch("h1")
+		s.expectClean("h1")
+		s.expectServed(here, there)
+	})
+}
+
+// A job with --once that runs during the restart is not run again by the host that waits for it.
+func TestRestartUnderOnce(t *testing.T) {
+	needsHosts(t)
+	check(t, func(t testing.TB) {
+		s, j := startSite(t, setup{ttl: ttl, state: true}, hosts(3)), newJournal(t)
+		var locks []*program
+		for _, agent := range hosts(3) {
+			locks = append(locks, s.lock(agent, "nightly", append([]string{"--once", "1h"}, j.worker(agent, 250)...)...))
+			waitFor(t, "the job", func() bool { return j.has("h1", 10) })
+		}
+		s.roll(hosts(3)...)
+		for _, lock := range locks {
+			lock.want(0)
+		}
+		expect(t, !j.has("h2", 0) && !j.has("h3", 0), "the job ran once")
+	})
+}
+
+// lineUpFive gives each of five agents a job and three waiters. Those of h1 wait for its own job.
+func (s *site) lineUpFive() []*queue {
+	s.t.Helper()
+	queues, others := []*queue{s.lineUp("job of h1", "h1", "h1", "h1", "h1")}, hosts(5)[1:]
+	for i, name := range others {
+		queues = append(queues, s.lineUp("job of "+name, slices.Concat(others[i:], others[:i])...))
+	}
+	return queues
+}
+
+// Five busy agents are upgraded one after the other. Their jobs keep the older "dmutex lock".
+func TestUpgrade(t *testing.T) {
+	alone(t, func(t testing.TB) {
+		list, programs := hosts(5), make(map[string][]string)
+		for _, name := range list {
+			if *older != "" {
+				programs[name] = []string{*older}
+			}
+		}
+		s := startSite(t, setup{ttl: ttl, state: true, roundTrip: *roundTrip, programs: programs}, list).busy(list)
+		queues := s.lineUpFive()
+		began := time.Now()
+		s.roll(list...)
+		t.Logf("     all upgraded in %.1f s", time.Since(began).Seconds())
+		s.expectClean(list...)
+		time.Sleep(*jobFor - ttl - time.Since(began))
+		s.expectServed(queues...)
+		s.jobs.expectUndisturbed()
+	})
+}
+
+// All agents are restarted at one moment.
+func TestRestartAll(t *testing.T) {
+	alone(t, func(t testing.TB) {
+		list := hosts(5)
+		s := startSite(t, setup{ttl: ttl, state: true, roundTrip: *roundTrip}, list)
+		queues := s.lineUpFive()
+		began := time.Now()
+		errs := make([]error, len(list))
+		var all sync.WaitGroup
+		for i, name := range list {
+			all.Go(func() { errs[i] = errors.Join(s.Shutdown(t.Context(), name), s.Start(t.Context(), name)) })
+		}
+		all.Wait()
+		s.must(errors.Join(errs...))
+		s.awaitReadyz(list...)
+		t.Logf("     all ready %.3f s after SIGTERM", time.Since(began).Seconds())
+		s.expectClean(list...)
+		s.expectServed(queues...)
+	})
+}
+
+// Three members become five and three again by restarts, under jobs.
+func TestRestartWithNewPeers(t *testing.T) {
+	alone(t, func(t testing.TB) {
+		s := startBusy(t, true, hosts(3))
+		first, last := s.lineUp("first", "h1", "h2", "h3"), s.lineUp("last", "h3", "h2", "h1")
+		s.change(hosts(3), hosts(5), (*site).restart)
+		s.expectClean(hosts(3)...)
+		s.change(hosts(5), hosts(3), (*site).restart)
+		s.expectServed(first, last)
+		s.jobs.expectUndisturbed()
+	})
+}
+
+// h3 runs a build without clean restarts all the while. h1 goes back to it, and forward again: it
+// must not go on from the file that the older build has left lying.
+func TestRollback(t *testing.T) {
+	if *forgetful == "" {
+		t.Skip("needs -forgetful")
+	}
+	alone(t, func(t testing.TB) {
+		list, old := hosts(3), []string{*forgetful}
+		s := startSite(t, setup{ttl: ttl, state: true, programs: map[string][]string{"h3": old}}, list).busy(list)
+		q := s.lineUp("beside", "h2", "h3")
+		s.roll("h1", "h2")
+		s.expectClean("h1", "h2")
+		s.awaitMembers("h3", "members are up")
+		ended := s.lineUp("rolled back", "h1", "h2")
+		s.programs["h1"] = old
+		s.restart(list, "h1")
+		s.serve("h1")
+		statuses, entries := ended.end(t)
+		always(t, overlaps(entries) == 0, "%s: %d overlaps, exit statuses %v", ended.lock, overlaps(entries), statuses)
+		delete(s.programs, "h1")
+		s.restart(list, "h1")
+		s.expectQuarantine("h1", "too long")
+		s.serve("h1")
+		s.expectServed(q)
+		s.jobs.expectSafe()
+	})
+}
+
+// An agent with --dev grants at once, but not after a crash: the job of the last one may still run.
+func TestDevAfterCrash(t *testing.T) {
+	check(t, func(t testing.TB) {
+		c := newCluster(t, fleet.Config{Members: []string{"dev"}, Env: []string{"XDG_RUNTIME_DIR=" + t.TempDir()}})
+		agent := c.dmutex("dev", "agent", "--dev")
+		q := c.lineUp("job", "dev")
+		if err := agent.Kill(); err != nil {
+			t.Fatal(err)
+		}
+		killed := time.Now()
+		c.dmutex("dev", "agent", "--dev")
+		c.lock("dev", "job", q.journal.worker("next", 50)...).want(0)
+		q.programs[0].want(70)
+		entries := q.journal.entries(t)
+		expect(t, overlaps(entries) == 0, "%d overlaps; the next job began %.1f s after the crash",
+			overlaps(entries), by(entries, "next")[0].at.Sub(killed).Seconds())
+	})
+}
