@@ -77,7 +77,7 @@
 //	    T/3(1+d) after its last answer with the old one.
 //	R15 Goodbye ends the session at once; what comes after it is ignored for T/2.
 //	R16 A requester repeats its Request to all whose grants it lacks, at once when the
-//	    session or the incarnation changed, or a quarantine is over.
+//	    session or the incarnation changed, a quarantine is over, or the member has resumed.
 //	R17 A grant counts for T(1-d) from the latest echo of the incarnation and session that
 //	    gave it.
 //	R18 A requester that does not hold yields all grants up to the number inquired for,

@@ -245,6 +245,9 @@ func (n *Node) receive(m *Message) {
 		n.answer(p, m)
 	default:
 		n.serve(m)
+		if m.Type == MsgKeepAlive && p != nil {
+			n.welcomeBack(p, m)
+		}
 	}
 }
 

@@ -108,7 +108,7 @@ type ask struct {
 	sentInc     Incarnation
 	sentSession uint64
 	said        string // the label that the member was told last
-	early       bool   // that Request came in the member's quarantine, or before the lock was held: it is repeated at once
+	early       bool   // that Request came in the member's quarantine, before a restart, or before the lock was held: it is repeated at once
 
 	number  uint64 // of the grant in hand; zero: none
 	inc     Incarnation

@@ -129,6 +129,18 @@ func (n *frame) mayResume(m *Memory) error {
 	return nil
 }
 
+// welcomeBack asks a member again at once that has resumed (R16): it has lost its queues, and the next one may
+// stop in a moment. Its first KeepAlive shows that: it knows this node, and has answered it, but echoes nothing.
+func (n *requester) welcomeBack(p *peer, m *Message) {
+	if m.Echo != 0 || m.ToIncarnation != n.inc || p.said == 0 || m.Sent <= p.said || n.closed {
+		return
+	}
+	n.keepAliveTo(p, n.saidNeed)
+	for _, r := range n.requests {
+		r.asks[p.id].early, n.review = true, true
+	}
+}
+
 // Claim says that the caller of a call from the Memory is back, and reports whether it still waits or holds.
 // The driver cancels those that wait and stay away; a lease that nobody claims ends by itself (R49).
 func (n *Node) Claim(now Instant, call CallID) bool {

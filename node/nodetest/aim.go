@@ -15,7 +15,7 @@ func Aims() map[string]func(*Options) {
 	return map[string]func(*Options){
 		"": func(*Options) {}, "tokens": AimAtTokens, "restarts": AimAtRestarts, "votes": AimAtVotes,
 		"pauses": AimAtPauses, "delays": AimAtDelays, "tries": AimAtTries, "crowds": AimAtCrowds,
-		"seconds": AimAtSeconds, "reboots": AimAtReboots, "force": AimAtForce, "lists": AimAtLists,
+		"seconds": AimAtSeconds, "reboots": AimAtReboots, "force": AimAtForce, "lists": AimAtLists, "clean": AimAtCleanRestarts,
 	}
 }
 
@@ -195,4 +195,29 @@ func drawChange(r *rand.Rand, ttl node.Duration) ChangeOptions {
 		c.Wide, c.TTL = 0.8, pick(r, 0, 0, 0.5)
 	}
 	return c
+}
+
+// AimAtCleanRestarts adds clean restarts, with callers that live on, to another aim: in half of the seeds to lists that
+// change. In one of twelve there are no faults, and nodes restart one after the other.
+func AimAtCleanRestarts(o *Options) {
+	r, ttl := rand.New(rand.NewPCG(o.Seed, 4)), o.TTL
+	o.Members, o.Clients = min(o.Members, 7), max(o.Clients, 1)
+	o.Restart = RestartOptions{
+		Every: ttl / 4 * pick[node.Duration](r, 1, 2, 8), Away: ttl / 64 * pick[node.Duration](r, 1, 8, 32, 96),
+		LivesOn: pick(r, 0.3, 1), Many: pick(r, 0, 0.3), Mishap: pick(r, 0, 0.02, 0.1),
+	}
+	switch share := r.IntN(12); {
+	case share < 6:
+		AimAtLists(o)
+		if o.Change.Records = true; o.Change.Orderly {
+			o.Restart = RestartOptions{Away: ttl / 8, LivesOn: 1}
+		}
+	case share < 11:
+		Aims()[pick(r, "", "", "", "tokens", "restarts", "votes", "pauses", "delays", "force", "reboots")](o)
+	default:
+		o.Members, o.Half, o.TreeOnly, o.Faults = pick(r, 3, 5, 7), HealAll, false, FaultOptions{Extreme: true}
+		o.Net, o.Calls.Force = NetOptions{Delay: ttl / 1000, Jitter: ttl / 200}, 0
+		o.Restart = RestartOptions{Every: ttl / 8, Away: ttl / 2, LivesOn: 1, Orderly: true}
+	}
+	o.Aim, o.Faulty, o.Busy = "clean", min(o.Faulty, 24*ttl), 0
 }

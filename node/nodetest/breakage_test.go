@@ -10,7 +10,7 @@ import (
 
 var (
 	faultFlag = flag.String("fault", "", "the fault of the core with which TestSeed and TestSurvey run")
-	aimFlag   = flag.String("aim", "", "the aim of TestSurvey and TestSeed: tokens, restarts, votes, pauses, delays, tries, crowds, seconds, force, lists, reboots")
+	aimFlag   = flag.String("aim", "", "the aim of TestSurvey and TestSeed: tokens, restarts, votes, pauses, delays, tries, crowds, seconds, force, lists, reboots, clean")
 	survey    = flag.Uint64("survey", 0, "how many seeds TestSurvey runs with each fault")
 )
 

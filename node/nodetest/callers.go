@@ -26,6 +26,9 @@ type call struct {
 	token    uint64
 	lease    int // number of this lease among those of its lock, from 1
 	claim    *claim
+	livesOn  bool   // when its process ends
+	absent   bool   // it has, and the next one has not heard of the caller
+	untold   *claim // meanwhile
 }
 
 // callers are those who ask the nodes for locks: they think, lock, hold, unlock, and so on.
@@ -70,6 +73,7 @@ func (s *callers) lock(p *process, i int) {
 	opt := &s.opt.Calls
 	c := s.newCall(p, i, s.someLock())
 	c.wants = chance(s.rand, opt.Token)
+	c.livesOn = s.opt.Restart.LivesOn > 0 && chance(s.rand, s.opt.Restart.LivesOn)
 	s.ask(c, node.CallOptions{
 		Try: chance(s.rand, opt.Try), LongHold: chance(s.rand, opt.Spread), Watch: chance(s.rand, 0.1), Label: "x",
 	})
@@ -96,6 +100,7 @@ func (s *callers) newCall(p *process, slot int, lock string) *call {
 }
 
 func (s *callers) ask(c *call, options node.CallOptions) {
+	options.LivesOn = c.livesOn
 	wants := "wants"
 	if options.Try {
 		wants = "tries"
@@ -147,7 +152,7 @@ func (s *callers) keep(c *call) {
 }
 
 func (s *callers) wantToken(c *call) {
-	if s.calls[c.id] != c || !c.holds || c.asked != 0 {
+	if s.calls[c.id] != c || !c.holds || c.absent || c.asked != 0 {
 		return
 	}
 	c.asked = s.now
@@ -159,7 +164,7 @@ func (s *callers) wantToken(c *call) {
 // unlock ends a lease. After all faults one that wants a token waits for it: it
 // must come.
 func (s *callers) unlock(c *call) {
-	if s.calls[c.id] != c || !c.holds {
+	if s.calls[c.id] != c || !c.holds || c.absent {
 		return
 	}
 	if s.healed && !s.half && c.wants && c.token == 0 {
@@ -200,6 +205,9 @@ func (s *callers) dropCalls(p *process) {
 			delete(s.calls, c.id)
 			s.served.ends(c)
 			p.slots[i].call = nil
+			if c.livesOn {
+				s.restarter.outlive(c)
+			}
 		}
 	}
 }

@@ -244,7 +244,7 @@ func (s *faults) reboot(p *process) {
 		return
 	}
 	s.stop(p, "REBOOTS")
-	p.clock = clock{base: s.now, local: node.Instant(1 + upTo(s.rand, s.opt.TTL)), ppm: p.clock.ppm}
+	p.setClock(node.Instant(1 + upTo(s.rand, s.opt.TTL)))
 	if s.opt.Faults.Walls {
 		p.wallOff = s.wallOffset()
 	}

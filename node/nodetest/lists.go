@@ -209,7 +209,7 @@ func (s *changes) kill() {
 // switchOff ends a machine. If its name comes back, it is a new one.
 func (s *changes) switchOff(p *process) {
 	s.stop(p, "IS SWITCHED OFF")
-	p.down, p.record, p.config, p.runs = true, node.Record{}, s.goal, s.goal
+	p.down, p.record, p.saved, p.config, p.runs = true, node.Record{}, nil, s.goal, s.goal
 }
 
 func (s *changes) split() {
@@ -288,7 +288,7 @@ func (s *changes) proceed(change uint64) {
 // ready reports whether all machines that are on have been out of quarantine for long enough to be heard.
 func (s *changes) ready() bool {
 	wait := s.opt.TTL*node.Duration(1_000_000+s.opt.Drift)/node.Duration(1_000_000-s.opt.Drift) + s.opt.TTL/2
-	return !slices.ContainsFunc(s.procs, func(p *process) bool { return !p.down && (p.core == nil || s.now < p.began.add(wait)) })
+	return !slices.ContainsFunc(s.procs, func(p *process) bool { return !p.down && (p.core == nil || p.stopping || s.now < p.began.add(wait)) })
 }
 
 // settled reports whether all members of the goal are ready, and name nothing else.
@@ -316,12 +316,23 @@ func (s *changes) give(p *process, c settings, reload bool) {
 		p.collect(now)
 	}
 	if !p.runs.equal(c) {
+		if s.restartsCleanly(p) {
+			return
+		}
 		if s.opt.Change.Orderly || chance(s.rand, 0.5) {
 			p.sayGoodbye()
 		}
 		s.stop(p, fmt.Sprint("RESTARTS with ", c.list))
 	}
 	s.start(p)
+}
+
+// restartsCleanly begins that, most of the time, for a node that can go on with its next settings; and
+// now and then for one that cannot.
+func (s *changes) restartsCleanly(p *process) bool {
+	can := slices.Contains(p.runs.list, p.name) == slices.Contains(p.config.list, p.name)
+	away := s.opt.Restart.Away
+	return away > 0 && !s.calm && can != s.restarter.mishap() && s.restarter.restart(p, upTo(s.rand, away))
 }
 
 // finish brings the last list to all who need it, when the faults end.

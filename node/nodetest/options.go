@@ -30,6 +30,7 @@ type Options struct {
 	Calls      CallOptions
 	Faults     FaultOptions
 	Change     ChangeOptions
+	Restart    RestartOptions
 	Broken     breakage.Set
 
 	scene *Scene // that is played, instead of what the seed brings
@@ -216,6 +217,9 @@ func (o Options) String() string {
 	}
 	if o.Change.Every > 0 {
 		fmt.Fprintf(&b, "; lists change: %+v", o.Change)
+	}
+	if o.Restart.Away > 0 {
+		fmt.Fprintf(&b, "; clean restarts: %+v", o.Restart)
 	}
 	return b.String()
 }

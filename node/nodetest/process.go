@@ -16,6 +16,8 @@ type process struct {
 	wallOff node.Duration // how far its wall clock is off
 	config  settings      // with which it starts next
 	record  node.Record   // on its disk
+	saved   *saved        // the same
+	untold  []*claim      // of callers that have outlived a process
 
 	core        *node.Node       // nil while it does not run
 	runs        settings         // with which it runs, or ran last
@@ -25,6 +27,9 @@ type process struct {
 	began       moment           // when its latest process started
 	ended       moment           // and the one before it ended
 	paused      bool
+	stopping    bool   // cleanly
+	born        moment // when its incarnation began
+	superseded  bool   // another process of this machine has run since
 	resumeAt    moment
 	inbox       []int32  // messages that came while paused
 	waiting     []func() // what callers asked for meanwhile
@@ -52,30 +57,40 @@ func (s *sim) start(p *process) {
 	}
 }
 
-// launch runs a new core with nothing in memory.
+// launch runs a new core, with what its machine has saved or with nothing in memory.
 func (s *sim) launch(p *process) {
 	p.life++
 	now := p.now()
-	core, err := node.New(node.Config{
+	cfg := node.Config{
 		Name: p.name, Members: p.config.list, Record: p.record, Cluster: "sim", LeaseTTL: p.config.ttl, Drift: s.opt.Drift,
 		NoRotation: s.opt.NoRotation, TreeOnly: s.opt.TreeOnly,
 		Standalone:  s.opt.Members == 1 && s.opt.Clients == 0,
 		Incarnation: node.Incarnation{Start: p.wall(), Random: s.rand.Uint64() | 1},
 		Limits:      node.Limits{Floors: s.opt.Floors}, Breakage: s.opt.Broken,
-	}, now, p.wall())
-	if err != nil {
-		s.fail("%s does not start: %v", p.name, err)
-		return
 	}
+	core, left := s.restarter.resume(p, &cfg)
+	if left == nil {
+		var err error
+		if core, err = node.New(cfg, now, p.wall()); err != nil {
+			s.fail("%s does not start: %v", p.name, err)
+			return
+		}
+		p.born = s.now
+	}
+	p.superseded = left != nil && (p.superseded || left.skipped)
 	p.core, p.paused, p.replaced, p.acquired, p.wakeAt, p.touched, p.asked = core, false, false, false, never, now, now
 	s.changes.noteLists()
 	p.began, p.runs = s.now, p.config
 	p.writeRecord()
 	s.trace("%s starts, clock %d, %+d ppm", p.name, now, p.clock.ppm)
-	s.tokens.memory(p.place, false)
-	p.collect(now)
-	s.tickWall(p)
 	s.callers.start(p)
+	if left != nil {
+		s.restarter.awaitCallers(p, left.calls)
+	} else {
+		s.tokens.memory(p.place, false)
+	}
+	s.tickWall(p)
+	p.collect(now)
 }
 
 // stop ends the process at once: it knows nothing any more and holds nothing.
@@ -86,7 +101,7 @@ func (s *sim) stop(p *process, why string) {
 	s.trace("%s %s", p.name, why)
 	s.countRules(p)
 	p.writeRecord()
-	p.core, p.paused, p.ended = nil, false, s.now
+	p.core, p.paused, p.stopping, p.ended = nil, false, false, s.now
 	p.life++
 	s.disconnect(p)
 	s.pairEnds(p)
@@ -99,7 +114,9 @@ func (s *sim) stop(p *process, why string) {
 	}
 	p.claims = p.claims[:0]
 	s.callers.dropCalls(p)
-	s.tokens.memory(p.place, false)
+	if p.saved == nil || p.saved.skipped {
+		s.tokens.memory(p.place, false)
+	}
 }
 
 // awake runs f now, or when the pause is over; not at all in another life.

@@ -34,6 +34,8 @@ type Stats struct {
 	Replaced      uint64 // stopped because of a higher incarnation of their name
 	Lists         uint64 // of members, that operators began to roll out
 	LossesExcused uint64 // in orderly changes, because a node had just died
+	Resumed       uint64 // processes that went on after a clean stop
+	Claimed       uint64 // leases that did
 	Faults        [endOfFaultKinds]uint64
 	Rules         [node.LastRule + 1]uint64 // how often each rule of the core decided something
 	LeftBefore    uint64                    // members that kept a grant of a lost Release until somebody asked
@@ -56,6 +58,8 @@ func (s *Stats) Add(o Stats) {
 	s.TokensExcused += o.TokensExcused
 	s.TokensDoubted += o.TokensDoubted
 	s.HoldsDoubted += o.HoldsDoubted
+	s.Resumed += o.Resumed
+	s.Claimed += o.Claimed
 	s.Lists += o.Lists
 	s.LossesExcused += o.LossesExcused
 	s.Replaced += o.Replaced
@@ -107,10 +111,10 @@ func (s Stats) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s of cluster time, %d messages (%d lost), %d acquired, %d failed, %d lost, %d canceled, "+
 		"%d tokens (%d excused, %d doubted), %d holds doubted, %d replaced, %d new lists (%d losses excused), %d kept a grant, "+
-		"longest wait %.1fT, for a token %.1fT, longest pair %.1fT\nfaults:",
+		"%d clean restarts (%d leases claimed), longest wait %.1fT, for a token %.1fT, longest pair %.1fT\nfaults:",
 		seconds(s.Virtual), s.Messages, s.LostMessages, s.Acquired, s.Failed, s.Lost, s.Canceled, s.Tokens,
 		s.TokensExcused, s.TokensDoubted, s.HoldsDoubted, s.Replaced, s.Lists, s.LossesExcused, s.LeftBefore,
-		s.LongestWait, s.LongestToken, s.LongestPair)
+		s.Resumed, s.Claimed, s.LongestWait, s.LongestToken, s.LongestPair)
 	for k := FaultKind(1); k < endOfFaultKinds; k++ {
 		fmt.Fprintf(&b, " %v %d", k, s.Faults[k])
 	}

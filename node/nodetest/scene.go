@@ -1,6 +1,8 @@
 package nodetest
 
 import (
+	"slices"
+
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/internal/breakage"
 )
@@ -20,7 +22,7 @@ type Scene struct {
 
 // Scenes returns all scenes: first those that show how locks work.
 func Scenes() []Scene {
-	return append([]Scene{
+	return slices.Concat([]Scene{
 		{Name: "handover", Shows: "two clients want the lock; the second one gets it when the first unlocks", length: 1, plays: handOver},
 		{Name: "deadline", Shows: "a holder is cut off; it loses the lock at its deadline, and only then another gets it", length: 3, plays: holderIsCutOff},
 		{
@@ -51,7 +53,7 @@ func Scenes() []Scene {
 			Name: "detour", Shows: "a leaf has granted the lock to a client that crashed; the next one goes by the other leaf", length: 1,
 			fault: breakage.NoDetour, kind: "driver", plays: grantedCrashes,
 		},
-	}, listScenes()...)
+	}, listScenes(), restartScenes())
 }
 
 // Fault names the fault of the core that the scene makes visible, empty when it shows none.
@@ -124,7 +126,7 @@ func (s *script) lock(when node.Duration, who int) {
 		p := s.procs[who]
 		p.slots = append(p.slots, slot{last: true})
 		c := s.callers.newCall(p, len(p.slots)-1, lockName(0))
-		c.scripted = true
+		c.scripted, c.livesOn = true, s.opt.Restart.LivesOn > 0
 		s.made[who] = c
 		s.callers.ask(c, node.CallOptions{})
 	})

@@ -145,9 +145,9 @@ func (s *sim) judgePairs() {
 // judgeReplaced looks whether a process that is told of another one has had one beside it:
 // its own past is none.
 func (s *sim) judgeReplaced(p *process) {
-	if t := p.twin(); t == nil || t.core == nil && t.ended < p.began {
+	if t := p.twin(); !p.superseded && (t == nil || t.core == nil && t.ended < p.born) {
 		s.report(&Violation{Kind: "replaced", Text: fmt.Sprintf("%s is told of another process, and none has run since it started, %s",
-			p.name, seconds(node.Duration(p.began)))})
+			p.name, seconds(node.Duration(p.born)))})
 	}
 }
 

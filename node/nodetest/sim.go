@@ -18,9 +18,10 @@ type sim struct {
 	procs  []*process
 	byName map[string]*process
 
-	callers callers
-	faults  faults
-	changes changes
+	callers   callers
+	faults    faults
+	changes   changes
+	restarter restarter
 
 	calm       bool // no more faults come
 	calmAt     moment
@@ -96,7 +97,7 @@ func newSim(o Options, lines int) *sim {
 		tracing:    lines > 0, keepLines: lines, hash: 14695981039346656037,
 	}
 	s.callers = callers{sim: s, calls: make(map[node.CallID]*call)}
-	s.faults = faults{s}
+	s.faults, s.restarter = faults{s}, restarter{s}
 	s.changes = changes{sim: s, goal: settings{o.Names()[:o.Members], o.TTL}}
 	if o.Change.Spares > 0 {
 		s.tokens.lists = func() []quorum.Set { return s.changes.places(false) }
@@ -149,6 +150,7 @@ func (s *sim) begin() {
 	}
 	s.faults.next()
 	s.changes.next()
+	s.restarter.next()
 	if s.opt.Busy > 0 {
 		s.after(s.opt.Faulty, s.calmDown)
 	}
