@@ -149,11 +149,5 @@ func (n *frame) breakSaved(r *savedRequest, away Duration) {
 		r.Hold.Until = r.Hold.Until.Add(away)
 	case n.broken.Has(breakage.ProposalNotSaved):
 		r.Hold.Proposed = 0
-	case n.broken.Has(breakage.YieldsNotSaved):
-		for _, name := range sortedKeys(r.Hold.Asks) {
-			a := r.Hold.Asks[name]
-			a.Yielded = 0
-			r.Hold.Asks[name] = a
-		}
 	}
 }

@@ -862,6 +862,7 @@ func (n *member) wallFloor() uint64 { return uint64(n.wallTime() / 1000) }
 // startFloors begins to read the floors, after the quarantine and not before:
 // until then a token may still be fixed that counts on the former incarnation.
 func (n *member) startFloors() {
+	n.floors.raise(n.wallFloor()) // again: the wall clock that placed the last token may have been a little ahead
 	n.floors.round++
 	n.floors.answers, n.floors.knowing = quorum.Set{}, quorum.Set{}
 	n.floors.known = n.broken.Has(breakage.FloorsNotRead)

@@ -15,7 +15,8 @@ func Aims() map[string]func(*Options) {
 	return map[string]func(*Options){
 		"": func(*Options) {}, "tokens": AimAtTokens, "restarts": AimAtRestarts, "votes": AimAtVotes,
 		"pauses": AimAtPauses, "delays": AimAtDelays, "tries": AimAtTries, "crowds": AimAtCrowds,
-		"seconds": AimAtSeconds, "reboots": AimAtReboots, "force": AimAtForce, "lists": AimAtLists, "clean": AimAtCleanRestarts,
+		"seconds": AimAtSeconds, "reboots": AimAtReboots, "force": AimAtForce, "lists": AimAtLists,
+		"clean": AimAtCleanRestarts, "clean-votes": AimAtSavedVotes,
 	}
 }
 
@@ -220,4 +221,10 @@ func AimAtCleanRestarts(o *Options) {
 		o.Restart = RestartOptions{Every: ttl / 8, Away: ttl / 2, LivesOn: 1, Orderly: true}
 	}
 	o.Aim, o.Faulty, o.Busy = "clean", min(o.Faulty, 24*ttl), 0
+}
+
+// AimAtSavedVotes is AimAtVotes with members that restart cleanly all the time, and are back at once.
+func AimAtSavedVotes(o *Options) {
+	AimAtVotes(o)
+	o.Aim, o.Faulty, o.Restart = "clean-votes", 24*o.TTL, RestartOptions{Every: o.TTL / 8, Away: o.TTL / 256, LivesOn: 1, Many: 1}
 }

@@ -10,7 +10,7 @@ import (
 
 var (
 	faultFlag = flag.String("fault", "", "the fault of the core with which TestSeed and TestSurvey run")
-	aimFlag   = flag.String("aim", "", "the aim of TestSurvey and TestSeed: tokens, restarts, votes, pauses, delays, tries, crowds, seconds, force, lists, reboots, clean")
+	aimFlag   = flag.String("aim", "", "the aim of TestSurvey and TestSeed, one of Aims")
 	survey    = flag.Uint64("survey", 0, "how many seeds TestSurvey runs with each fault")
 )
 
@@ -64,6 +64,14 @@ func findings() []finding {
 		{breakage.FloorsOfOneFewer, "tokens", 400},
 		{breakage.AnyList, "lists", 300},
 		{breakage.NotTakenUp, "lists", 200},
+		{breakage.GrantsNotSaved, "clean", 50},
+		{breakage.VotesNotSaved, "clean-votes", 200},
+		{breakage.FloorsNotSaved, "clean", 25},
+		{breakage.IDsNotSaved, "clean", 250},
+		{breakage.ReleasedAndSaved, "clean", 10},
+		{breakage.StepSkipped, "clean", 400},
+		{breakage.UnclaimedRenewed, "clean", 300},
+		{breakage.UnclaimedForced, "clean", 600},
 		{breakage.WallClock, "tokens", 20},
 	}
 }

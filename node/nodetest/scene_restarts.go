@@ -31,6 +31,26 @@ func restartScenes() []Scene {
 			Name: "unclaimed", Shows: "a node shuts down before the holder is back from its restart; the lock stays held", length: 2,
 			fault: breakage.UnclaimedReleased, kind: "exclusion", plays: stoppedAgain,
 		},
+		{
+			Name: "twice", Shows: "a member crashes soon after a clean restart; it finds no memory, and is quarantined", length: 3,
+			fault: breakage.MemoryUsedTwice, kind: "exclusion", plays: crashAfterRestart,
+		},
+		{
+			Name: "quarantined", Shows: "a member restarts cleanly in its quarantine; that goes on", length: 3,
+			fault: breakage.QuarantineNotSaved, kind: "exclusion", plays: restartInQuarantine,
+		},
+		{
+			Name: "reboot", Shows: "a machine reboots after a clean stop; its memory is of another clock", length: 3,
+			fault: breakage.OtherClock, kind: "exclusion", plays: rebootAfterStop,
+		},
+		{
+			Name: "away", Shows: "a holder's node comes back cut off; its time away counts", length: 2,
+			fault: breakage.EchoesFresh, kind: "exclusion", plays: backAndCutOff,
+		},
+		{
+			Name: "heir", Shows: "the lock passes to the next caller of a node that has restarted; its token is higher", length: 1,
+			fault: breakage.ProposalNotSaved, kind: "tokens", plays: tokenAfterRestart,
+		},
 	}
 }
 
@@ -63,18 +83,59 @@ func waiterRestarts(s *script) {
 	s.unlock(800, firstClient)
 }
 
-// The two clients share the root only.
+// onlyRootKnows has the first client get the lock and be cut off. Then the second one asks. Of the members that it
+// reaches only the root knows of the first.
+func (s *script) onlyRootKnows(when node.Duration) {
+	s.cut(-500, 3000, firstClient, leafC, true)
+	s.cut(-500, 3000, secondClient, leafA, true)
+	s.lock(when, firstClient)
+	s.split(when+50, 3000, firstClient)
+	s.restart(when+200, secondClient, 0) // so it has not heard a later process of the root
+	s.lock(when+300, secondClient)
+}
+
+func crashAfterRestart(s *script) {
+	s.restartCleanly(0, 50, root)
+	s.onlyRootKnows(300)
+	s.restart(400, root, 0)
+}
+
+func restartInQuarantine(s *script) {
+	s.onlyRootKnows(0)
+	s.restart(100, root, 0)
+	s.restartCleanly(150, 10, root)
+}
+
+func rebootAfterStop(s *script) {
+	s.onlyRootKnows(0)
+	s.restartCleanly(100, 50, root)
+	s.at(120, func() { s.procs[root].setClock(s.procs[root].now().Add(s.opt.TTL / 2)) })
+}
+
 func rolledBack(s *script) {
-	s.cut(0, 3000, firstClient, leafC, true)
-	s.cut(0, 3000, secondClient, leafA, true)
 	s.restartCleanly(0, 100, root)
 	s.at(99, func() { s.opt.Restart.Mishap = 1 })
 	s.at(101, func() { s.opt.Restart.Mishap = 0 })
-	s.lock(1500, firstClient)
-	s.split(1600, 3000, firstClient)
+	s.onlyRootKnows(1500)
 	s.restart(1600, root, 0)
-	s.restart(1600, secondClient, 0)
-	s.lock(1700, secondClient)
+}
+
+func backAndCutOff(s *script) {
+	s.lock(100, firstClient)
+	s.lock(200, secondClient)
+	s.restartCleanly(300, 500, firstClient)
+	s.split(400, 2000, firstClient)
+}
+
+func tokenAfterRestart(s *script) {
+	var first *call
+	s.lock(100, firstClient)
+	s.token(440, firstClient) // it has the grants of all by then
+	s.at(450, func() { first = s.made[firstClient] })
+	s.lock(460, firstClient)
+	s.restartCleanly(500, 100, firstClient)
+	s.at(700, func() { s.callers.unlock(first) })
+	s.token(800, firstClient)
 }
 
 func stoppedAgain(s *script) {

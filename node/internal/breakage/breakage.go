@@ -79,7 +79,6 @@ const (
 	QuarantineNotSaved                   // R46: nor what is left of a quarantine
 	IDsNotSaved                          // R46: request ids begin anew
 	ProposalNotSaved                     // R46: the highest token proposed is forgotten
-	YieldsNotSaved                       // R46: what was yielded is forgotten
 	ReleasedAndSaved                     // R46: a lease is released, and goes on in the next process
 	MemoryUsedTwice                      // R47: the driver does not remove a Memory that it uses
 	OtherClock                           // R47: it uses one from before a reboot

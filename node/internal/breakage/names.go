@@ -136,8 +136,6 @@ func (f Fault) name() string {
 		return "IDsNotSaved"
 	case ProposalNotSaved:
 		return "ProposalNotSaved"
-	case YieldsNotSaved:
-		return "YieldsNotSaved"
 	case ReleasedAndSaved:
 		return "ReleasedAndSaved"
 	case MemoryUsedTwice:
