@@ -63,14 +63,10 @@ func TestListFileKeepsTheOldListInForce(t *testing.T) {
 }
 
 func TestListFileKeepsFromStarting(t *testing.T) {
-	for text, want := range map[string]string{
-		``:                                 "is damaged",
-		`{"name":"a","lists":[["a",`:       "is damaged",
-		`{"name":"a"}`:                     "is damaged",
-		`{"name":"a","lists":[["b","a"]]}`: "is damaged",
-		`{"name":"a","lists":[["a"]],"quarantine_ns":9000000000000000000}`: "is damaged",
-		`{"name":"b","lists":[["a","b"]]}`:                                 `belongs to "b"`,
-		`{"name":"a","lists":[["a"]],"later":1}`:                           "cannot write the list file",
+	const want = "is damaged"
+	for _, text := range []string{
+		``, `{"name":"a","lists":[["a",`, `{"name":"a"}`, `{"name":"a","lists":[["b","a"]]}`,
+		`{"name":"a","lists":[["a"]],"quarantine_ns":9000000000000000000}`,
 	} {
 		atSite(t, "", func(t *testing.T, s *site) {
 			s.block("a")
@@ -108,7 +104,7 @@ func TestListFileThatCannotBeWrittenStopsNoLock(t *testing.T) {
 func TestListFileKeepsALongerFormerTTL(t *testing.T) {
 	atSite(t, "run a a, wait", func(t *testing.T, s *site) {
 		for i, ttl := range []time.Duration{lanTTL, lanTTL, time.Second} {
-			s.stop("a")
+			crash(s.nodes["a"])
 			n := s.start("a", func(c *Config) {
 				c.Peers, c.StateDir, c.LeaseTTL = peersOf("a"), filepath.Dir(s.file("a")), time.Second
 			})

@@ -228,7 +228,7 @@ func TestR28_RestartedMemberReadsFloorsFirst(t *testing.T) {
 func TestR28_AllOthersAreEnoughThoughNobodyKnows(t *testing.T) {
 	s := newSolo(t, "c", 3, func(c *Config) { c.Members = []string{"a", "b", "c"} })
 	s.wait(s.n.tm.quarantine)
-	s.answer("a", Message{Type: MsgFloors, Round: s.n.floors.round, Floor: 7777})
+	s.answer("a", Message{Type: MsgFloors, Round: s.n.floors.round, Floor: 7777777})
 	if s.n.Status(s.now).FloorsKnown {
 		t.Error("known after one of two answers")
 	}
@@ -237,11 +237,11 @@ func TestR28_AllOthersAreEnoughThoughNobodyKnows(t *testing.T) {
 		t.Error("known by an answer to another attempt")
 	}
 	s.answer("b", Message{Type: MsgFloors, Round: s.n.floors.round, Floor: 6666})
-	if !s.n.Status(s.now).FloorsKnown || s.n.floors.base != 7777 {
-		t.Errorf("want the floors known, at 7777, got %v, %d", s.n.Status(s.now).FloorsKnown, s.n.floors.base)
+	if !s.n.Status(s.now).FloorsKnown || s.n.floors.base != 7777777 {
+		t.Errorf("want the floors known, at 7777777, got %v, %d", s.n.Status(s.now).FloorsKnown, s.n.floors.base)
 	}
-	if m := s.one(s.ask("x", Message{Type: MsgReadFloors, Round: 9}), "x", MsgFloors); !m.OK || m.Floor != 7777 || m.Round != 9 {
-		t.Errorf("want Floors 7777 of round 9, got %+v", m)
+	if m := s.one(s.ask("x", Message{Type: MsgReadFloors, Round: 9}), "x", MsgFloors); !m.OK || m.Floor != 7777777 || m.Round != 9 {
+		t.Errorf("want Floors 7777777 of round 9, got %+v", m)
 	}
 }
 
@@ -263,4 +263,12 @@ func TestR27_CommitIsRepeatedOnceTheMemberKnowsItsFloors(t *testing.T) {
 	s.answer("a", Message{Type: MsgCommitted, Lock: "L", ID: s.id(), Token: token})
 	s.none(s.answer("a", Message{Type: MsgKeepAliveAck}), "a", MsgCommit)
 	s.one(s.answer("a", Message{Type: MsgKeepAliveAck, OK: true}), "a", MsgCommit)
+}
+
+// All members restart at once, just after a token was placed by a wall clock that was a little ahead.
+func TestR28_FloorIsTheWallClockAfterTheQuarantine(t *testing.T) {
+	s := newMember(t, nil)
+	if got, want := s.n.floors.of("L"), uint64(s.now/1000); got != want {
+		t.Errorf("the floor is %d, want %d", got, want)
+	}
 }

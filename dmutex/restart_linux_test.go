@@ -1,0 +1,191 @@
+package dmutex
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+)
+
+// run starts a member of abc, or restarts it, and lets no more time pass than that takes.
+func (s *site) run(name string) *Node {
+	_ = s.step("run", name, peersOf("abc")) // which has no error
+	return s.nodes[name]
+}
+
+func (s *site) wantBusy(lock string, busy bool) {
+	s.t.Helper()
+	lease, err := s.nodes["c"].Mutex(lock).TryLock(s.t.Context())
+	if errors.Is(err, ErrBusy) != busy || !busy && (err != nil || lease.Unlock() != nil) {
+		s.t.Errorf("%s: got %v, want busy: %v", lock, err, busy)
+	}
+}
+
+func TestLeaseWithTicketLivesThroughRestarts(t *testing.T) {
+	atSite(t, "run abc abc, wait", func(t *testing.T, s *site) {
+		before, plain := mustLock(t, s.nodes["a"].Mutex("l", WithTicket("t"))), mustLock(t, s.nodes["a"].Mutex("plain"))
+		token, _ := before.Token(t.Context())
+		before.SetNote([]byte("note"))
+		s.run("a")
+		if err := before.Unlock(); !errors.Is(err, ErrSuspended) || !errors.Is(plain.Unlock(), ErrLost) {
+			t.Errorf("got %v, want ErrSuspended, and a loss without a ticket", err)
+		}
+		a := s.run("a")
+		if got := a.Unclaimed(); len(got) != 1 || got[0].Ticket != "t" || string(got[0].Note) != "note" || a.Ready() != nil {
+			t.Errorf("got %q, %v; want the lease with its note, at a node that is ready", got, a.Ready())
+		}
+		after, err := a.Mutex("l", WithTicket("t")).Claim(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if again, _ := after.Token(t.Context()); again != token || after.Hold() != before.Hold() {
+			t.Errorf("got %v with token %d, want %v with %d", after, again, before, token)
+		}
+		if _, err := a.Mutex("l", WithTicket("t")).Claim(t.Context()); !errors.Is(err, ErrNotHeld) {
+			t.Errorf("a second claim: got %v, want ErrNotHeld", err)
+		}
+		mustUnlock(t, mustLock(t, a.Mutex("plain")))
+		s.do("run bc abc, wait")
+		s.wantBusy("l", true)
+		mustUnlock(t, after)
+	})
+}
+
+func TestUnclaimedLeaseEndsAtItsDeadline(t *testing.T) {
+	atSite(t, "run abc abc, wait", func(t *testing.T, s *site) {
+		lease := mustLock(t, s.nodes["a"].Mutex("l", WithTicket("t")))
+		s.run("a")
+		go func() { _, _ = s.nodes["b"].ForceUnlock(t.Context(), "l", "operator") }()
+		mustUnlock(t, mustLock(t, s.nodes["c"].Mutex("l")))
+		if late := time.Duration(s.nodes["c"].now()) - lease.BootDeadline(); late < 0 || late > lanTTL/100 {
+			t.Errorf("the next one has it %v after the deadline, want a round trip", late)
+		}
+	})
+}
+
+func TestWaitersWithTicketsKeepTheirPlaces(t *testing.T) {
+	atSite(t, "run abc abc, wait", func(t *testing.T, s *site) {
+		lease, served := mustLock(t, s.nodes["b"].Mutex("l")), make(chan string, 8)
+		wait := func(name string, tickets ...string) {
+			for _, ticket := range tickets {
+				n := s.nodes[name]
+				go func() {
+					_ = n.Do(t.Context(), "l", func(context.Context) error { served <- ticket; return nil }, WithTicket(ticket))
+				}()
+				time.Sleep(lanTTL / 100)
+			}
+		}
+		wait("a", "1", "2", "dead")
+		wait("c", "3")
+		s.run("a")
+		wait("a", "2", "1")
+		mustUnlock(t, lease)
+		if got := receive(t, served) + receive(t, served) + receive(t, served); got != "123" {
+			t.Errorf("served %s, want 123", got)
+		}
+	})
+}
+
+func TestWhatTheNodeHoldsItselfStays(t *testing.T) {
+	atSite(t, "run abc abc, wait", func(t *testing.T, s *site) {
+		once := func(name string, want bool) {
+			t.Helper()
+			if ran, err := s.nodes[name].DoOnce(t.Context(), "job", time.Hour, func(context.Context) error { return nil }); ran != want || err != nil {
+				t.Errorf("ran %v, %v; want %v", ran, err, want)
+			}
+		}
+		once("a", true)
+		_ = mustLock(t, s.nodes["a"].Mutex("kept")).Keep(8 * lanTTL)
+		s.do("run a abc, run a abc, wait")
+		once("b", false)
+		s.wantBusy("kept", true)
+		s.do("wait")
+		s.wantBusy("kept", false)
+		s.do("stop a, wait, run a abc, wait") // too long for a clean start
+		once("b", false)
+		if _, err := s.nodes["b"].ForceUnlock(t.Context(), "job"+DoneSuffix, "operator"); err != nil {
+			t.Fatal(err)
+		}
+		s.do("wait, run a abc")
+		once("b", true)
+	})
+}
+
+// mishap is what becomes of a memory file between a stop and the start.
+type mishap func(s *site, path string, text []byte) error
+
+func edited(old, with string) mishap {
+	return func(_ *site, path string, text []byte) error {
+		return os.WriteFile(path, bytes.Replace(text, []byte(old), []byte(with), 1), 0o600)
+	}
+}
+
+// mishaps are listed by what the node says of them.
+func mishaps() map[string]mishap {
+	return map[string]mishap{
+		"":                     edited(`"node":{`, `"later":[1],"node":{"Later":{},`),
+		"later version":        edited(`"format":1`, `"format":2`),
+		"before the last boot": edited(`"clock":"`, `"clock":"0`),
+		"incomplete":           func(_ *site, path string, text []byte) error { return os.Truncate(path, int64(len(text)/2)) },
+		"too long":             func(s *site, _ string, _ []byte) error { s.do("wait"); return nil },
+		"not stop cleanly":     func(s *site, _ string, _ []byte) error { crash(s.run("a")); return nil },
+		"no list file":         func(s *site, _ string, _ []byte) error { return os.Remove(s.file("a")) },
+		"a copy":               func(_ *site, path string, text []byte) error { return replaceFile(path, text) },
+		"cannot use":           func(s *site, _ string, _ []byte) error { return os.Rename(s.file("b"), s.file("a")) },
+		"cannot write": func(_ *site, path string, _ []byte) error {
+			return errors.Join(os.Remove(path), os.MkdirAll(filepath.Join(path, "in the way"), 0o700))
+		},
+		"cannot use its": func(s *site, path string, _ []byte) error {
+			unlock, err := lockFolder(filepath.Dir(path))
+			s.t.Cleanup(unlock)
+			return err
+		},
+	}
+}
+
+func TestStartSaysWhyItIsNotClean(t *testing.T) {
+	for why, happen := range mishaps() {
+		atSite(t, "run ab abc, wait, stop a", func(t *testing.T, s *site) {
+			path := filepath.Join(s.dir, "a", MemoryFile)
+			text, err := os.ReadFile(path)
+			if err := errors.Join(err, happen(s, path, text)); err != nil {
+				t.Fatal(err)
+			}
+			a := s.run("a")
+			got := a.Restart()
+			if got.Clean != (why == "") || statusOf(a).Quarantined == got.Clean || got.Suspends == strings.HasPrefix(why, "cannot") {
+				t.Errorf("%q: got %+v, quarantined: %v", why, got, statusOf(a).Quarantined)
+			}
+			if mustUnlock(t, mustLock(t, a.Mutex("l"))); !strings.Contains(got.Why, why) || !strings.Contains(s.log.String(), got.Why) {
+				t.Errorf("got %q, want %q, also in the log", got.Why, why)
+			}
+		})
+	}
+}
+
+func TestStandaloneWaitsOnlyWhenCallersMayLive(t *testing.T) {
+	atSite(t, "", func(t *testing.T, s *site) {
+		start := func(ttl, want time.Duration) *Node {
+			t.Helper()
+			s.stop("a")
+			n := s.start("a", func(c *Config) { c.Peers, c.Standalone, c.StateDir, c.LeaseTTL = peersOf("a"), true, s.dir, ttl })
+			if got := time.Duration(statusOf(n).QuarantineLeft); got != want {
+				t.Errorf("it waits for %v, want %v", got, want)
+			}
+			return n
+		}
+		const quarantine = lanTTL * 11 / 10
+		start(lanTTL, 0)
+		s.do("stop a, wait")
+		crash(start(lanTTL, 0))
+		start(lanTTL, quarantine)
+		s.do("stop a, wait")
+		mustLock(t, start(lanTTL, quarantine).Mutex("l", WithTicket("t")))
+		start(lanTTL, 0)
+		start(time.Second, quarantine)
+	})
+}

@@ -1,0 +1,238 @@
+package node
+
+import (
+	"bytes"
+	"encoding/json"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// suspend returns the node's Memory as the next process reads it.
+func (s *solo) suspend() *Memory {
+	s.tb.Helper()
+	text, err := json.Marshal(s.n.Suspend(s.now))
+	var m Memory
+	if err != nil || json.Unmarshal(text, &m) != nil {
+		s.tb.Fatalf("the memory is no JSON: %v", err)
+	}
+	s.take()
+	return &m
+}
+
+// restart returns all that the node sends as it stops.
+func (s *solo) restart(away Duration) []Message {
+	s.tb.Helper()
+	m, last := s.suspend(), s.all
+	s.now = s.now.Add(away)
+	var err error
+	if s.n, err = Resume(s.n.cfg, m, s.now, int64(s.now)); err != nil {
+		s.tb.Fatal(err)
+	}
+	s.take()
+	return last
+}
+
+// livingHolder is newHolder with a caller that lives on.
+func livingHolder(tb testing.TB) *solo {
+	tb.Helper()
+	s := newHolder(tb)
+	s.n.calls[1].livesOn = true
+	return s
+}
+
+func TestR46_OnlyLeasesThatLiveOnStay(t *testing.T) {
+	s := livingHolder(t)
+	if out := s.restart(0); len(out) > 0 || s.lost(1) {
+		t.Errorf("want no message and no loss, got %v", shows(out))
+	}
+	s = newHolder(t)
+	out := s.restart(0)
+	s.one(out, "a", MsgRelease)
+	s.none(out, "a", MsgGoodbye)
+	if !s.lost(1) || s.n.Claim(s.now, 1) {
+		t.Error("want that the lease of a caller in the process ends with it")
+	}
+}
+
+func TestR46_WhatWasYieldedNeverCountsAgain(t *testing.T) {
+	s := newClient(t, 3, nil)
+	s.lock(1, CallOptions{LivesOn: true})
+	s.answer("a", Message{Type: MsgInquire, Lock: "L", ID: s.id(), Number: 5})
+	s.n.Hint(s.now, Hint{Kind: HintRefused, Peer: "a"})
+	s.grant("b", 1)
+	s.grant("c", 1)
+	s.restart(Millisecond)
+	s.one(s.grant("a", 5), "a", MsgYield)
+}
+
+func TestR47_MemberGoesOn(t *testing.T) {
+	s := newMember(t, nil)
+	first := s.one(s.request("x", 1, 1), "x", MsgGrant)
+	end := s.now.Add(s.n.tm.session)
+	s.restart(oneT / 2)
+	s.one(s.all, "a", MsgKeepAlive)
+	if m := s.one(s.request("y", 1, 2), "y", MsgQueued); m.FromIncarnation != first.FromIncarnation || m.Session <= first.Session {
+		t.Errorf("want the same incarnation and a higher session than in %v, got %v", show(&first), show(&m))
+	}
+	s.none(s.wait(end.Sub(s.now)-1), "y", MsgGrant)
+	if m := s.one(s.wait(1), "y", MsgGrant); m.Number != first.Number+1 {
+		t.Errorf("got grant %d, want %d", m.Number, first.Number+1)
+	}
+}
+
+// A Release may have come while the member was away.
+func TestR47_GrantsAreValidatedOnce(t *testing.T) {
+	s := newMember(t, nil)
+	s.request("x", 1, 1)
+	s.restart(Millisecond)
+	s.one(s.ask("x", Message{Type: MsgKeepAlive}), "x", MsgValidate)
+	s.none(s.ask("x", Message{Type: MsgKeepAlive}), "x", MsgValidate)
+}
+
+func TestR47_AnotherListMakesItYoung(t *testing.T) {
+	s := newMember(t, nil)
+	n, err := Resume(testConfig("b", letters(4)), s.suspend(), s.now, 0)
+	if err != nil || n.spelled.String() != "[[a b c d] [a b c]]" || n.youngUntil != s.now.Add(n.tm.quarantine) || n.quarantined {
+		t.Errorf("want both lists, a new youth and no quarantine, got %v, %+v", err, n.Status(s.now))
+	}
+}
+
+func TestR47_MemoryIsRefused(t *testing.T) {
+	fresh := newTiming(testTTL, testDrift).fresh
+	for want, change := range map[string]func(*Config, *Memory){
+		"another node": func(c *Config, _ *Memory) { c.Name = "a" },
+		"settings":     func(c *Config, _ *Memory) { c.Drift++ },
+		"fresh start":  func(c *Config, _ *Memory) { c.Members = []string{"a", "c"} },
+		"gone back":    func(_ *Config, m *Memory) { m.Stopped++ },
+		"too long":     func(_ *Config, m *Memory) { m.Stopped = m.Stopped.Add(-fresh) },
+		"damaged":      func(_ *Config, m *Memory) { m.Peers = nil },
+	} {
+		s := newMember(t, nil)
+		cfg, m := s.n.cfg, s.suspend()
+		change(&cfg, m)
+		if _, err := Resume(cfg, m, s.now, 0); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+	newMember(t, nil).restart(fresh - 1)
+}
+
+func TestR16_MemberThatHasResumedIsAskedAtOnce(t *testing.T) {
+	s := newMember(t, nil)
+	s.answer("a", Message{Type: MsgKeepAliveAck, Sent: 1})
+	s.one(s.lock(1, CallOptions{}), "a", MsgRequest)
+	s.none(s.ask("a", Message{Type: MsgKeepAlive, Echo: 1}), "a", MsgRequest)
+	s.one(s.ask("a", Message{Type: MsgKeepAlive}), "a", MsgRequest)
+	s.one(s.all, "a", MsgKeepAlive)
+}
+
+func TestR48_HowLongAStopWaits(t *testing.T) {
+	for _, tt := range []struct {
+		name      string
+		answering []string
+		want      Duration
+	}{
+		{"until the lease is renewed", []string{"a", "b"}, 0},
+		{"T/8 for a grant that does not come", []string{"b", "c"}, oneT / 8},
+		{"without a majority, until the lease is over", []string{"b"}, newTiming(testTTL, testDrift).fresh - oneT/10},
+	} {
+		s := livingHolder(t)
+		s.now = s.now.Add(oneT / 10)
+		s.n.Brace(s.now)
+		s.one(s.take(), "c", MsgRequest)
+		if tt.want > 0 {
+			s.ack(tt.answering...)
+			s.waitWith(tt.want-1, tt.answering...)
+		}
+		early := s.n.Braced(s.now)
+		if s.ack(tt.answering...); early || !s.n.Braced(s.now+1) {
+			t.Errorf("%s: want that it waits for %d ns; too short: %v", tt.name, tt.want, early)
+		}
+	}
+}
+
+func TestR49_UnclaimedLeaseEndsAtItsDeadline(t *testing.T) {
+	s := livingHolder(t)
+	until, _ := s.n.Deadline(s.now, 1)
+	for range 2 {
+		s.restart(oneT / 8)
+		s.waitWith(oneT/8, "a", "b", "c")
+	}
+	s.n.Force(s.now, 1, "L", "x", s.id(), 0, "operator")
+	s.none(s.answer("a", Message{Type: MsgRelay, Lock: "L", ID: s.id(), OK: true}), "a", MsgRelayed)
+	if s.waitWith(until.Sub(s.now)-1, "a", "b", "c"); s.lost(1) {
+		t.Fatal("lost before its deadline")
+	}
+	if s.one(s.wait(1), "a", MsgRelease); s.n.Claim(s.now, 1) {
+		t.Error("claimed after its deadline")
+	}
+}
+
+func TestR49_ClaimedLeaseGoesOn(t *testing.T) {
+	s := livingHolder(t)
+	s.restart(oneT / 2)
+	claimed := s.n.Claim(s.now, 1)
+	if s.waitWith(2*oneT, "a", "b"); !claimed || s.lost(1) {
+		t.Errorf("claimed %v, lost %v", claimed, s.lost(1))
+	}
+}
+
+func TestR50_WaitersKeepTheirPlaces(t *testing.T) {
+	s := newClient(t, 3, nil)
+	before := s.one(s.lock(1, CallOptions{LivesOn: true}), "b", MsgRequest)
+	s.lock(2, CallOptions{LivesOn: true})
+	s.one(s.restart(oneT/8), "b", MsgRelease)
+	if m := s.one(s.out, "b", MsgRequest); m.RequestTime != before.RequestTime || m.ID.Counter <= before.ID.Counter {
+		t.Errorf("got %v, want the time of %v and a higher id", show(&m), show(&before))
+	}
+	s.n.Claim(s.now, 2)
+	s.grant("a", 1)
+	if s.grant("b", 1); s.acquired(1) || s.acquired(2) {
+		t.Error("want that the lock waits for the first caller")
+	}
+	s.n.Claim(s.now, 1)
+	if s.take(); !s.acquired(1) {
+		t.Error("want that the first caller has the lock once it is back")
+	}
+}
+
+// resumeFile starts b from a Memory in JSON.
+func resumeFile(text []byte) (*Node, error) {
+	var m Memory
+	if err := json.Unmarshal(text, &m); err != nil {
+		return nil, err
+	}
+	return Resume(testConfig("b", letters(3)), &m, max(m.Stopped, 1), 0)
+}
+
+// The file is from the first version with a Memory. Never write it anew.
+func TestMemoryOfTheFirstVersionIsRead(t *testing.T) {
+	text, _ := os.ReadFile("testdata/memory.json")
+	strict := json.NewDecoder(bytes.NewReader(text))
+	strict.DisallowUnknownFields()
+	if err := strict.Decode(new(Memory)); err != nil {
+		t.Fatal(err)
+	}
+	if n, err := resumeFile(text); err != nil || !n.Claim(n.now, 1) || !n.Unlock(n.now, 1) || !n.Claim(n.now, 2) {
+		t.Errorf("want a holder and one who waits, got %v", err)
+	}
+}
+
+func TestNoMemoryMakesANodePanic(t *testing.T) {
+	text, err := os.ReadFile("testdata/memory.json")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, at := range regexp.MustCompile(`"\w*"|\d+`).FindAllIndex(text, -1) {
+		for _, wrong := range []string{`0`, `2`, `-1`, `4611686018427387904`, `"a"`, `"L"`, `""`} {
+			if n, err := resumeFile(slices.Concat(text[:at[0]], []byte(wrong), text[at[1]:])); err == nil {
+				n.Claim(n.now, 1)
+				n.Report(n.now.Add(oneT/4), "", "")
+				n.Suspend(n.now.Add(2 * oneT))
+			}
+		}
+	}
+}
