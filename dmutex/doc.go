@@ -33,7 +33,8 @@
 // A member keeps its state in memory. After a start it grants nothing for
 // LeaseTTL x (1 + MaxClockDrift), because it cannot know what it granted before; the
 // others keep working meanwhile. In a cluster that starts as a whole, Lock waits for that
-// time.
+// time. With [Config].StateDir a restart by Close and Start is only a pause: the member
+// goes on where it stopped.
 //
 // # Strangers
 //
@@ -56,5 +57,5 @@
 // # In one process
 //
 // Several nodes can live in one process. The package starts no process, writes to
-// nothing but [Config].Logger and reads no environment.
+// nothing but [Config].Logger and StateDir, and reads no environment.
 package dmutex

@@ -118,6 +118,10 @@ func errNoRoom() error {
 func (n *Node) SetMembers(now Instant, members []string, addrs map[string]string) error {
 	n.settle(now)
 	defer n.settle(now)
+	return n.setMembers(members, addrs)
+}
+
+func (n *Node) setMembers(members []string, addrs map[string]string) error {
 	next, err := n.configWith(members, addrs)
 	if err != nil {
 		return err

@@ -107,9 +107,10 @@ func Resume(cfg Config, m *Memory, now Instant, wall int64) (*Node, error) {
 	}
 	n.stood = true
 	n.expire()
-	if n.SetMembers(now, cfg.Members, cfg.Addrs) != nil { // R43
+	if n.setMembers(cfg.Members, cfg.Addrs) != nil { // R43
 		return nil, errors.New("its list of members has changed in a way that needs a fresh start")
 	}
+	n.settle(now)
 	return n, nil
 }
 

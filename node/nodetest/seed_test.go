@@ -68,8 +68,8 @@ func TestFresh(t *testing.T) {
 			for i := next.Add(1) - 1; i < count; i = next.Add(1) - 1 {
 				o := Draw(first + i)
 				Aims()[*aimFlag](&o)
-				if *aimFlag == "" && o.Seed%3 == 0 {
-					AimAtLists(&o)
+				if *aimFlag == "" {
+					Aims()[[...]string{"", "", "lists", "clean"}[o.Seed%4]](&o)
 				}
 				results[i] = run(t, o)
 			}

@@ -68,7 +68,7 @@ answers GET /readyz (200 when this node can get locks, else 503 and why),
 browsers, /ui: a page with the tree, the locks and who holds and waits.
 
 With a state folder (--state, on Linux) a clean stop is only a pause. Commands under its
-locks run on and waiters keep their places, if the agent is back within about 0.8 T. If
+locks run on and waiters keep their places, if the agent is back within about 2/3 T. If
 not, "dmutex lock" ends the commands before their leases are over. --dev has a folder for
 each API address, in $XDG_RUNTIME_DIR/dmutex or else in the user's cache.
 

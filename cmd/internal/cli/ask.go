@@ -176,8 +176,10 @@ func (h *holder) waitsForAgent(err error) bool {
 	_, unreachable := errors.AsType[*api.UnreachableError](err)
 	refusal, refused := errors.AsType[*api.Error](err)
 	switch {
-	case !unreachable && !(refused && (refusal.Code == api.CodeClosed || refusal.Code == api.CodeOverloaded)), h.o.try:
+	case !unreachable && !(refused && (refusal.Code == api.CodeClosed || refusal.Code == api.CodeOverloaded)):
 		return false
+	case h.o.try: // it does not wait for the lock, but a restart must not cost a run
+		return time.Since(h.began) < patience/2 && (unreachable || refusal.Code == api.CodeClosed)
 	case h.o.wait != nil:
 		return h.left() > 0
 	case unreachable && h.Hold == nil:

@@ -72,7 +72,7 @@ is continued or ended, also by --max-hold; a lock command that is stopped alone 
 
 A restart of an agent with a state folder goes unnoticed: CMD runs on, and a lock command
 that waits keeps its place. The agent must be back before the deadline - 2G, which is
-about 0.8 T after its stop. If CMD ends meanwhile, lock waits to tell the agent, until
+about 2/3 T after its stop. If CMD ends meanwhile, lock waits to tell the agent, until
 the deadline at most.
 
 After the lock is lost, these may still run:
