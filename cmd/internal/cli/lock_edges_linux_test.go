@@ -342,8 +342,7 @@ func TestRequiredTokenIsNotWaitedForForEver(t *testing.T) {
 	})
 }
 
-// An agent that is started together with lock is waited for, unless nothing is to
-// be waited for.
+// An agent that is started together with lock is waited for; by --try for as long as a restart takes.
 func TestLockWaitsForTheAgentToListen(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
@@ -353,8 +352,8 @@ func TestLockWaitsForTheAgentToListen(t *testing.T) {
 		p.want(exitUnavailable)
 		p = launch(t, address, "lock", "a", "--wait", "0s", "--", "true")
 		p.want(exitUnavailable)
-		if took := time.Since(began); took > 2*time.Second {
-			t.Errorf("both took %v though nothing was to be waited for", took)
+		if took := time.Since(began); took < 2*time.Second || took > 4*time.Second {
+			t.Errorf("both took %v, want a second each", took)
 		}
 		began = time.Now()
 		launch(t, address, "lock", "a", "--wait", "3s", "--", "true").want(exitUnavailable)
