@@ -78,8 +78,8 @@ type Config struct {
 	// a Start within LeaseTTL x (1 - MaxClockDrift) goes on from there, and grants at once. A node that cannot
 	// use the folder warns, and runs as if it had none. [Node.Restart] says which it is.
 	//
-	// A member also keeps a small file there
-	// ([ListFile]) with the Peers and the LeaseTTL that it had before. Without it, two nodes
+	// A member also keeps a small file there ([ListFile]) with the Peers and the LeaseTTL that it had
+	// before, and does not start with new ones if it cannot update that file. Without it, two nodes
 	// may hold one lock if several names change at once, or LeaseTTL is lowered, and members restart while
 	// the network is split. docs/GUARANTEES.md has the cases.
 	//
@@ -266,6 +266,11 @@ func (c *Config) addresses() map[string]string {
 		addrs[p.Name] = p.Addr
 	}
 	return addrs
+}
+
+// quarantine is T(1+d).
+func (c *Config) quarantine() time.Duration {
+	return time.Duration(float64(c.LeaseTTL) * (1 + c.MaxClockDrift))
 }
 
 // isListed reports whether this node is one of its Peers.

@@ -125,9 +125,8 @@ func (n *Node) force(ctx context.Context, name, who string, h hold) (Forced, err
 }
 
 func (n *Node) silent(ctx context.Context, name string) error {
-	atMost := time.Duration(float64(n.cfg.LeaseTTL) * (1 + n.cfg.MaxClockDrift))
 	return fmt.Errorf("%w: if it is restarting, ask again; if it is gone or cut off, its hold of %q ends by itself %v after its members last heard of it: %w",
-		ErrHolderSilent, name, atMost, contextError(ctx))
+		ErrHolderSilent, name, n.cfg.quarantine(), contextError(ctx))
 }
 
 // requestName writes a request's id in its one form, the same on all nodes, in their logs,

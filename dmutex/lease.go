@@ -124,7 +124,7 @@ func (l *holding) closed() *LostError {
 func (l *holding) String() string { return fmt.Sprintf("lock %q, hold %s", l.name, l.Hold()) }
 
 // Context returns a context that ends with the lease; context.Cause then returns a
-// [LostError], or ErrUnlocked. It has the values of the context that Lock was called with,
+// [LostError], ErrUnlocked or ErrSuspended. It has the values of the context that Lock was called with,
 // but not its deadline or cancellation.
 //
 // If the lease expired while this process was paused, the returned context has already
@@ -234,7 +234,7 @@ func (l *holding) noToken(ctx context.Context) error {
 
 // Unlock ends the lease. It does not wait for the network, and returns nil when the lock
 // was held at the call. It returns a [LostError] when the lock was lost before, and
-// ErrNotHeld from the second call on.
+// ErrNotHeld from the second call on. After ErrSuspended the lock is still held: Close has passed it on.
 func (l *holding) Unlock() error {
 	l.mu.Lock()
 	second := l.release

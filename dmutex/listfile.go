@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 
 	"github.com/sirupsen/logrus"
 
@@ -17,6 +18,7 @@ import (
 )
 
 // ListFile is the name of the file in [Config].StateDir in which a member keeps its lists.
+// A standalone node leaves it as a sign that its locks may be in use.
 const ListFile = "lists.json"
 
 // listFile is a [node.Record] on disk. Later versions may add fields.
@@ -32,6 +34,12 @@ func (f *listFile) record() node.Record {
 	return node.Record{Lists: node.Lists{Names: f.Lists, Addrs: f.Addrs}, Quarantine: f.Quarantine}
 }
 
+// misleads reports whether there is a file, and it lacks what r must pass on.
+func (f *listFile) misleads(r node.Record) bool {
+	isOwn := func(list []string) bool { return slices.Equal(list, r.Lists.Names[0]) }
+	return f.Name != "" && (f.Quarantine < r.Quarantine || !slices.ContainsFunc(f.Lists, isOwn))
+}
+
 // listPath returns where the list file is; empty: this node has none.
 func (c *Config) listPath() string {
 	if c.StateDir == "" || c.Client {
@@ -40,7 +48,7 @@ func (c *Config) listPath() string {
 	return filepath.Join(c.StateDir, ListFile)
 }
 
-// errDamaged is the one fault of a list file that keeps a node from starting.
+// errDamaged is the one fault in reading a list file that keeps a node from starting.
 var errDamaged = errors.New("damaged")
 
 // readListFile returns what the former process wrote; nothing when there was none.

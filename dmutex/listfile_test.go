@@ -63,10 +63,14 @@ func TestListFileKeepsTheOldListInForce(t *testing.T) {
 }
 
 func TestListFileKeepsFromStarting(t *testing.T) {
-	const want = "is damaged"
-	for _, text := range []string{
-		``, `{"name":"a","lists":[["a",`, `{"name":"a"}`, `{"name":"a","lists":[["b","a"]]}`,
-		`{"name":"a","lists":[["a"]],"quarantine_ns":9000000000000000000}`,
+	for text, want := range map[string]string{
+		``:                                 "is damaged",
+		`{"name":"a","lists":[["a",`:       "is damaged",
+		`{"name":"a"}`:                     "is damaged",
+		`{"name":"a","lists":[["b","a"]]}`: "is damaged",
+		`{"name":"a","lists":[["a"]],"quarantine_ns":9000000000000000000}`:  "is damaged",
+		`{"name":"a","lists":[["a"]],"quarantine_ns":3300000000,"later":1}`: "cannot write the list file",
+		`{"name":"a","lists":[["a","b"]],"quarantine_ns":1100000000}`:       "cannot write the list file",
 	} {
 		atSite(t, "", func(t *testing.T, s *site) {
 			s.block("a")

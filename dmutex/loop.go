@@ -45,7 +45,7 @@ type loop struct {
 	core     *node.Node
 	calls    map[node.CallID]*call    // that wait
 	leases   map[node.CallID]*holding // that are held
-	tickets  map[ticket]node.CallID   // of those of them that are from the former process, and not claimed
+	tickets  map[ticket]node.CallID   // of the unclaimed calls and leases of the former process
 	marks    map[*marker]bool
 	lastCall node.CallID
 	alarms   alarms
@@ -131,7 +131,7 @@ func (l *loop) step(m node.Message) {
 	l.core.Step(now, m)
 }
 
-// startClosing ends all calls and tells all holders, but those that live on. What they hold is released
+// startClosing ends all calls and tells all holders, except those that live on. What they hold is released
 // once they have unlocked it, so that nobody else gets in while they stop.
 func (l *loop) startClosing() {
 	now := l.n.now()
@@ -294,7 +294,8 @@ func (l *loop) command(c command) {
 
 func (l *loop) lock(c *call, try bool, now node.Instant) {
 	o := &c.mutex.opts
-	if c.asked = now; o.ticket != "" && l.claim(c, try, now) {
+	c.asked = now
+	if o.ticket != "" && l.claim(c, try, now) {
 		return
 	}
 	l.lastCall++

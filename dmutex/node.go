@@ -271,10 +271,11 @@ func (n *Node) disconnect(ctx context.Context, crashed bool) {
 	var wg sync.WaitGroup
 	if n.gossip != nil {
 		wg.Go(func() {
-			if n.restart.Suspends { // a pause is no leaving, and jobs need the time that a farewell takes
-				_ = n.gossip.Close(ended)
+			leave := farewell
+			if n.restart.Suspends { // it only pauses, and a farewell would use up the jobs' time
+				leave = ended
 			}
-			_ = n.gossip.Close(farewell)
+			_ = n.gossip.Close(leave)
 			_ = n.gossip.Close(ctx) // waits for the first one
 		})
 	}

@@ -37,9 +37,9 @@ var ErrNotMarked = errors.New("dmutex: done, but another node may do it again")
 // The node that did the work remembers it, by the lock NAME:done, for w from the call of f. After
 // the end of f it does so for at least w or a minute, whichever is shorter, and 2 x LeaseTTL, so
 // that all who are in line find it. While that node lives and is connected, the work is done
-// once, also across a restart with [Config].StateDir. When it stays closed, dies, stands still or is cut off, others remember it for LeaseTTL;
-// whoever asks after that does it again. So a program that ends soon after should leave this to
-// an agent (dmutex lock --once).
+// once, also across a restart with [Config].StateDir. When it stays closed, dies, stands still or
+// is cut off, others remember it for LeaseTTL; whoever asks after that does it again. So a program
+// that ends soon after should leave this to an agent (dmutex lock --once).
 //
 // The error is that of f, or of Do. After ErrNotMarked f has succeeded, but the lock was lost,
 // or no quorum was there to remember it. The name has at most [MaxOnceNameBytes].
@@ -105,9 +105,11 @@ func (l *Lease) MarkDone(w, took time.Duration) error {
 	atLeast := 2*l.node.cfg.LeaseTTL + min(max(0, w), time.Minute)
 	if !l.node.query(func(_ *node.Node, now node.Instant) {
 		m.Since, m.Until = now, now.Add(node.Duration(max(w-took, atLeast)))
-		l.node.loop.mark(m)
+		if l.node.loop.closeBy == 0 || !l.livesOn() { // else its caller tells the next process
+			l.node.loop.mark(m)
+		}
 	}) {
-		return fmt.Errorf("%w: %w", ErrNotMarked, errors.Join(l.node.closedError(), l.endError()))
+		return fmt.Errorf("%w: %w", ErrNotMarked, l.node.closedError())
 	}
 	timer := time.NewTimer(2 * l.node.cfg.LeaseTTL)
 	defer timer.Stop()

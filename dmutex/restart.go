@@ -28,11 +28,11 @@ func (n *Node) Restart() RestartStatus { return n.restart }
 
 // WithTicket is for a program that locks on behalf of others, as the agent does: the caller lives on when this
 // process ends. If the node suspends (see [RestartStatus]), [Node.Close] passes the call on to the next process.
-// The ticket names the call there: 1 to 128 bytes of text, another one for each call. It is written to the disk.
+// The ticket names the call there: 1 to 128 bytes of text, unique to each call. It is written to the disk.
 //
 // A lease ends with ErrSuspended then, but the lock stays held until [Lease.BootDeadline]: its caller may
 // go on until then, and [Mutex.Claim] gets it back. A call that waits ends with ErrClosed. Lock with the same
-// ticket takes its place in the queue again, if it comes within T/4 of the start, or half a second.
+// ticket takes its place in the queue again, if it comes within T/4 of the start or half a second, whichever is longer.
 func WithTicket(ticket string) Option { return func(o *lockOptions) { o.ticket = ticket } }
 
 // Claim returns the lease that the former process had under this Mutex's ticket, with the same ID and token, see
@@ -59,7 +59,8 @@ func (m *Mutex) Claim(ctx context.Context) (*Lease, error) {
 func (l *holding) SetNote(note []byte) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.note = nil; len(note) <= MaxNoteBytes {
+	l.note = nil
+	if len(note) <= MaxNoteBytes {
 		l.note = slices.Clone(note)
 	}
 }
@@ -121,7 +122,10 @@ func (l *loop) suspend() *memoryFile {
 			lease.deadline.Store(int64(until))
 			lease.end(ErrSuspended)
 			lease.mu.Lock()
-			f.Calls = append(f.Calls, savedCall{id, lease.name, lease.ticket, lease.request, lease.label, lease.note, lease.since, lease.ends, lease.kept})
+			f.Calls = append(f.Calls, savedCall{
+				ID: id, Lock: lease.name, Ticket: lease.ticket, Request: lease.request, Label: lease.label, Note: lease.note,
+				Since: lease.since, Ends: lease.ends, Kept: lease.kept,
+			})
 			lease.mu.Unlock()
 		}
 	}
@@ -152,7 +156,8 @@ func (l *loop) resume(f *memoryFile) {
 			continue
 		}
 		lease := l.newLease(c, s.Request, deadlines[s.ID], now)
-		if lease.note, lease.since, lease.ends, lease.kept = s.Note, s.Since, s.Ends, s.Kept; s.Kept {
+		lease.note, lease.since, lease.ends, lease.kept = s.Note, s.Since, s.Ends, s.Kept
+		if s.Kept {
 			l.core.Claim(now, s.ID)
 		}
 	}

@@ -25,7 +25,7 @@ const (
 // memoryFile is what a clean stop leaves. Later versions may add fields.
 type memoryFile struct {
 	Format   int          `json:"format"`
-	Clock    string       `json:"clock"` // that all its times are of
+	Clock    string       `json:"clock"` // the one that its times refer to
 	File     string       `json:"file"`  // tells it from a copy
 	Node     *node.Memory `json:"node"`
 	LastCall node.CallID  `json:"last_call"`
@@ -43,7 +43,7 @@ type startError struct {
 func (e *startError) Error() string { return e.why }
 
 // startLoop makes the core and its loop: from what the former process left, if that can be used.
-// Whatever is wrong with the state folder costs a quarantine, and nothing more.
+// A node that cannot use its state folder starts as if it had none.
 func (n *Node) startLoop() (*loop, error) {
 	former, left, unclean := n.openState()
 	cfg, err := n.coreConfig(former)
@@ -59,16 +59,19 @@ func (n *Node) startLoop() (*loop, error) {
 	}
 	if unclean != nil {
 		if cfg.Standalone && unclean.fault != nil { // it cannot know whether callers of a former process live
-			cfg.Record.Quarantine = max(cfg.Record.Quarantine, node.Duration(float64(n.cfg.LeaseTTL)*(1+n.cfg.MaxClockDrift)))
+			cfg.Record.Quarantine = max(cfg.Record.Quarantine, node.Duration(n.cfg.quarantine()))
 		}
 		cfg.Start, n.restart.Why = unclean.why, unclean.why
 		if core, err = node.New(cfg, n.now(), cfg.Incarnation.Start); err != nil {
 			return nil, err
 		}
 	}
+	// A list file without the new peers or T would mislead the next process, which is worse than none (R42, R45).
+	if err := n.cfg.writeListFile(core.Record()); err != nil && former.misleads(core.Record()) {
+		return nil, err
+	}
 	n.restart.Clean = unclean == nil
 	n.logStart(unclean)
-	n.updateListFile(core.Record())
 	return newLoop(n, core, left), nil
 }
 
@@ -123,7 +126,7 @@ func (n *Node) openState() (listFile, *memoryFile, *startError) {
 func (n *Node) memoryPath() string { return filepath.Join(n.cfg.StateDir, MemoryFile) }
 
 func needsRoom(err error, dir string) error {
-	return fmt.Errorf("%w: let this user write to %s, and see that there is room", err, dir)
+	return fmt.Errorf("%w: let this user read and write %s, and check for free space", err, dir)
 }
 
 // tryWriting finds at the start what would fail at the stop, when callers count on it.
@@ -150,7 +153,7 @@ func takeMemory(path string) (*memoryFile, *startError) {
 	var f memoryFile
 	switch err := json.Unmarshal(text, &f); {
 	case f.Format > memoryFormat:
-		return nil, &startError{why: "its memory file is of a later version"}
+		return nil, &startError{why: "its memory file is from a later version"}
 	case err != nil || f.Node == nil:
 		return nil, &startError{"its memory file is incomplete or damaged", fmt.Errorf("%s: the disk was full, or the node was killed while it stopped", path)}
 	case f.Clock != clockName():
@@ -161,7 +164,7 @@ func takeMemory(path string) (*memoryFile, *startError) {
 	return &f, nil
 }
 
-// writeMemory does not wait for the disk: the file is of no use after a reboot, and half of it is no JSON.
+// writeMemory does not wait for the disk: the file is of no use after a reboot, and a partial one is not valid JSON.
 func writeMemory(path string, f *memoryFile) error {
 	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {

@@ -18,7 +18,7 @@ func lockFolder(path string) (unlock func(), err error) {
 	if err != nil {
 		return nil, needsRoom(err, path)
 	}
-	// Some file systems have no locks. Only one process can remove the memory file there, too.
+	// Some file systems have no locks. Even there, only one process can remove the memory file.
 	if errors.Is(unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK) {
 		_ = dir.Close()
 		return nil, fmt.Errorf("another node runs with %s: give each node a folder of its own", path)

@@ -148,7 +148,7 @@
 //	    for T(1-d) - T/16: for T/8 at most, or for T while fewer than a majority are up.
 //	R49 Until its caller claims it, such a lease lasts until the deadline that it had at the stop, not
 //	    longer and not less. A Force gets no answer, and no stop releases it.
-//	R50 Who waited keeps its place: among the callers of its node, and by the timestamp of its request.
+//	R50 A waiter keeps its place: among the callers of its node, and by the timestamp of its request.
 //
 // # Words
 //

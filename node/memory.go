@@ -171,7 +171,10 @@ func (n *frame) saveFrame() *Memory {
 	}
 	for i := range n.peers {
 		p := &n.peers[i]
-		m.Peers = append(m.Peers, savedPeer{p.name, p.addr, p.inc, p.session, p.fresh, p.tree, p.majority, p.former, p.roundTrip, p.wall})
+		m.Peers = append(m.Peers, savedPeer{
+			Name: p.name, Addr: p.addr, Inc: p.inc, Session: p.session, Fresh: p.fresh, Tree: p.tree, Majority: p.majority,
+			Former: p.former, RoundTrip: p.roundTrip, Wall: p.wall,
+		})
 	}
 	return m
 }
@@ -208,10 +211,14 @@ func (n *member) saveMember() savedMember {
 		for _, s := range n.named[name] {
 			var grants []savedGrant
 			for _, l := range n.grantedTo(s) {
-				grants = append(grants, savedGrant{l.name, l.grant.label, l.grant.id, l.number, l.grant.time, l.grant.holding, l.since})
+				e := l.grant
+				grants = append(grants, savedGrant{Lock: l.name, Label: e.label, ID: e.id, Number: l.number, Time: e.time, Holding: e.holding, Since: l.since})
 			}
 			if grants != nil {
-				m.Sessions = append(m.Sessions, savedSession{name, s.key.inc, s.number, s.sent, s.heard, s.began, s.proved, s.wish, grants})
+				m.Sessions = append(m.Sessions, savedSession{
+					Name: name, Inc: s.key.inc, Number: s.number, Sent: s.sent, Heard: s.heard, Began: s.began, Proved: s.proved,
+					Wish: s.wish, Grants: grants,
+				})
 			}
 		}
 	}
@@ -245,11 +252,12 @@ func (n *requester) saveHold(r *request) *savedHold {
 	h := &savedHold{
 		ID: r.id.Counter, Lease: r.local.lease.save(), Until: n.held(r).until, Proposed: r.proposed, Asks: make(map[string]savedAsk),
 	}
-	if h.By = r.by; r.local.commit.done {
+	h.By = r.by // which held has set
+	if r.local.commit.done {
 		h.Token = r.local.commit.token
 	}
 	save := func(name string, a ask) {
-		h.Asks[name] = savedAsk{a.number, a.session, a.floor, a.yielded, a.inc, a.yieldedInc}
+		h.Asks[name] = savedAsk{Number: a.number, Session: a.session, Floor: a.floor, Yielded: a.yielded, Inc: a.inc, YieldedInc: a.yieldedInc}
 	}
 	for _, name := range sortedKeys(r.yields) {
 		save(name, r.yields[name])
@@ -260,7 +268,7 @@ func (n *requester) saveHold(r *request) *savedHold {
 	return h
 }
 
-// loadRequest makes a request that waited anew, with its old timestamp (R50), and takes one that held as it was.
+// loadRequest restores a request. One that was waiting gets a new id, and keeps its timestamp (R50).
 func (n *requester) loadRequest(saved *savedRequest) {
 	l := &local{name: saved.Lock}
 	n.locals[l.name] = l
@@ -269,7 +277,8 @@ func (n *requester) loadRequest(saved *savedRequest) {
 	}
 	n.newRequest(l)
 	r, h := l.req, saved.Hold
-	if r.time = saved.Time; h == nil {
+	r.time = saved.Time
+	if h == nil {
 		n.fired(50)
 		return
 	}
@@ -290,7 +299,7 @@ func (n *requester) loadRequest(saved *savedRequest) {
 }
 
 func (c *caller) save() savedCaller {
-	return savedCaller{c.id, c.label, c.longHold, c.watch, c.came, c.since, c.kept}
+	return savedCaller{ID: c.id, Label: c.label, LongHold: c.longHold, Watch: c.watch, Came: c.came, Since: c.since, Kept: c.kept}
 }
 
 func (n *requester) loadCaller(s savedCaller, l *local) *caller {

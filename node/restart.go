@@ -25,7 +25,7 @@ func (n *Node) Brace(now Instant) {
 	n.settle(now)
 }
 
-// Braced reports whether it is time for Suspend: nothing is to gain, or it has waited for long enough (R48).
+// Braced reports whether it is time for Suspend: there is nothing to gain, or it has waited long enough (R48).
 func (n *Node) Braced(now Instant) bool {
 	n.settle(now)
 	waited := n.now.Sub(n.bracedAt)
@@ -68,7 +68,8 @@ func (n *requester) takeOutLiving(r *request) savedRequest {
 		n.endLease(l, LossClosed, "")
 	default:
 		saved.Hold = n.saveHold(r)
-		if l.lease = nil; !n.broken.Has(breakage.ReleasedAndSaved) {
+		l.lease = nil
+		if !n.broken.Has(breakage.ReleasedAndSaved) {
 			r.asked = quorum.Set{}
 		}
 		delete(n.calls, c.id)
@@ -130,8 +131,8 @@ func (n *frame) mayResume(m *Memory) error {
 	return nil
 }
 
-// welcomeBack asks a member again at once that has resumed (R16): it has lost its queues, and the next one may
-// stop in a moment. Its first KeepAlive shows that: it knows this node, and has answered it, but echoes nothing.
+// welcomeBack repeats Requests at once to a member that has resumed (R16): it has lost its queues, and another
+// member may stop next. Its first KeepAlive shows that: it knows this node, and has answered it, but echoes nothing.
 func (n *requester) welcomeBack(p *peer, m *Message) {
 	if m.Echo != 0 || m.ToIncarnation != n.inc || p.said == 0 || m.Sent <= p.said || n.closed {
 		return
@@ -160,7 +161,7 @@ func (n *Node) Claim(now Instant, call CallID) bool {
 func (c *caller) unclaimed() bool { return c.absent && c.local.lease == c && !c.pending }
 
 // held is deadline for a request that holds. An unclaimed lease lasts until the deadline that its
-// caller knows: not longer, for that may be dead, and not less, for it may not be (R49).
+// caller knows: no longer, as the caller may be dead, and no shorter, as it may be alive (R49).
 func (n *requester) held(r *request) holdLimits {
 	limits := n.deadline(r)
 	if r.local.lease.unclaimed() && !n.broken.Has(breakage.UnclaimedRenewed) {
@@ -171,6 +172,7 @@ func (n *requester) held(r *request) holdLimits {
 }
 
 // putsOffForce reports whether a Force of that request gets no answer for now: it is asked again (R49).
+// Older versions would take a refusal to mean that the hold is over.
 func (n *requester) putsOffForce(lock string, id RequestID) bool {
 	l := n.locals[lock]
 	return l != nil && l.req.id == id && l.lease != nil && l.lease.unclaimed() && !n.broken.Has(breakage.UnclaimedForced)

@@ -313,7 +313,7 @@ func (h *Hold) end(u Update, patience time.Duration) bool {
 	}
 }
 
-// Close ends the connection, which releases nothing by itself.
+// Close ends the connection and stops looking for the next agent. It releases nothing.
 func (h *Hold) Close() {
 	h.stop()
 	h.mu.Lock()

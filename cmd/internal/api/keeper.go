@@ -118,10 +118,10 @@ func (h *hold) fetchToken(ctx context.Context) {
 
 // tell sends the deadline when it has moved on, or warns that it does not.
 func (h *hold) tell() {
-	if h.frozen || h.disconnected {
+	now, deadline := h.cfg.Clock(), h.lease.BootDeadline()
+	if h.frozen || h.disconnected || h.isStopped(now) { // unread lines would keep the end of the connection from its guard
 		return
 	}
-	now, deadline := h.cfg.Clock(), h.lease.BootDeadline()
 	if h.needsPings() {
 		// Without pings the hold ends then, so that is all the caller may count on.
 		deadline = min(deadline, h.lastPing+h.cfg.TTL)
@@ -138,6 +138,11 @@ func (h *hold) tell() {
 			Facts: Facts{SinceMS: losing.Since.Milliseconds(), Missing: losing.Missing},
 		})
 	}
+}
+
+// isStopped reports whether a caller with a guard has fallen silent, as after Ctrl-Z.
+func (h *hold) isStopped(now time.Duration) bool {
+	return h.group.Guard != 0 && now >= h.lastPing+h.cfg.TTL
 }
 
 // until is a state that tells a deadline.
@@ -201,7 +206,7 @@ func (h *hold) noteGroup(g Group) {
 	}
 }
 
-// release reports false if a restart has come between: the caller hears of that when the lease ends.
+// release reports false if a restart interrupted it: the caller hears of that when the lease ends.
 func (h *hold) release(u Update) bool {
 	released := State{State: KindReleased}
 	if u.Done {
@@ -297,7 +302,7 @@ func (h *hold) endIfOver() bool {
 	h.forgive(now)
 	pingOverdue := now >= h.lastPing+h.cfg.TTL
 	// A caller that is stopped cannot say that its guard has ended its command.
-	stopped := pingOverdue && h.group.Guard != 0
+	stopped := h.isStopped(now)
 	var reason string
 	switch {
 	case pingOverdue && h.needsPings():

@@ -205,10 +205,11 @@ func TestShortLeasesAreToldSoon(t *testing.T) {
 		for range 100 {
 			renewed := w.clock()
 			lease.renew(renewed + span)
-			for w.sleep(time.Millisecond); c.hold.Deadline() < renewed+span && lag < testTTL; {
+			for w.sleep(time.Millisecond); c.hold.Deadline() < renewed+span && w.clock() < renewed+testTTL; {
 				w.sleep(time.Millisecond)
 			}
 			lag = max(lag, w.clock()-renewed)
+			_ = c.hold.ping()
 			w.sleep(testTTL / 24)
 		}
 		if lag > testTTL/64+2*time.Millisecond {

@@ -154,7 +154,7 @@ func (h *Hold) Interrupted(within time.Duration) bool {
 	return h.away || h.backAt != 0 && h.client.clock()-h.backAt < within
 }
 
-// Socket returns the newest connection to the agent, which may have ended; nil if it is no socket.
+// Socket returns the newest connection to the agent, which may have ended; nil if it is not a socket.
 func (h *Hold) Socket() syscall.RawConn {
 	h.mu.Lock()
 	defer h.mu.Unlock()

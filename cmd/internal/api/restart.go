@@ -30,6 +30,7 @@ type note struct {
 
 	PID          int           `json:"pid,omitempty"`
 	PIDStart     uint64        `json:"pid_start,omitempty"`
+	InitStart    uint64        `json:"init_start,omitempty"` // of process 1: in another container these ids are other processes
 	Watched      bool          `json:"watched,omitempty"`
 	Disconnected bool          `json:"disconnected,omitempty"`
 	Began        time.Duration `json:"began_ns,omitempty"`
@@ -38,7 +39,7 @@ type note struct {
 // leaveNote adds the caller to n, and has it written with the lease if the agent stops.
 func (s *session) leaveNote(lease Lease, n note) {
 	if s.resumable {
-		n.PID, n.PIDStart, n.Watched = s.hello.PID, s.hello.PIDStart, s.watched
+		n.PID, n.PIDStart, n.InitStart, n.Watched = s.hello.PID, s.hello.PIDStart, s.cfg.Processes.StartTime(1), s.watched
 		text, _ := json.Marshal(n) // of plain fields: it cannot fail
 		lease.SetNote(text)
 	}
@@ -49,11 +50,12 @@ func (h *hold) updateNote() {
 }
 
 // readNotes returns the notes of the former agent by ticket.
-func readNotes(node Node) map[string]note {
+func readNotes(node Node, processes Processes) map[string]note {
 	notes := map[string]note{}
 	for _, u := range node.Unclaimed() {
 		var n note
 		if json.Unmarshal(u.Note, &n) == nil {
+			n.Watched = n.Watched && n.InitStart == processes.StartTime(1)
 			notes[u.Ticket] = n
 		}
 	}
@@ -124,14 +126,9 @@ func (s *Server) adopt(ctx context.Context, name, ticket string) {
 	n, silent := s.notes[ticket], make(chan struct{})
 	close(silent)
 	session := &session{
-		cfg: &s.cfg, log: s.cfg.Log.WithField(logfield.Lock, name), name: name, resumable: s.cfg.Suspends,
+		cfg: &s.cfg, log: s.cfg.Log.WithField(logfield.Lock, name), name: name, resumable: true,
 		hello: Hello{PID: n.PID, PIDStart: n.PIDStart}, out: &lineWriter{broken: true}, inputEnded: silent, watched: true,
 	}
-	done, err := s.admit(session.resumable)
-	if err != nil {
-		return
-	}
-	defer done()
 	if lease, err := s.cfg.Node.Claim(ctx, name, ticket); err == nil {
 		session.resume(lease, n)
 	}

@@ -242,3 +242,34 @@ func TestClaimNeedsTheSecret(t *testing.T) {
 		}
 	})
 }
+
+// An agent in another container does not see the caller, which does not mean that it is dead.
+func TestCallerThatCannotBeSeenIsNotTakenForDead(t *testing.T) {
+	withAgents(t, func(t *testing.T, a *agents) {
+		a.work()
+		a.stop(a.hold.Close)
+		a.processes.killAllBut("caller")()
+		a.processes.mu.Lock()
+		a.processes.starts[1] = 99
+		a.processes.mu.Unlock()
+		a.start()
+		if a.sleep(testTTL / 2); len(a.node.Unclaimed()) != 1 {
+			t.Error("want that the lease is left to its deadline")
+		}
+	})
+}
+
+func TestStoppedCallerIsToldNothingUntilItPings(t *testing.T) {
+	inWorld(t, 0, func(t *testing.T, w *world) {
+		c, lease := w.held(watched())
+		defer w.renewing(lease)()
+		w.grouped(c)
+		w.sleep(3 * testTTL)
+		before := c.hold.Remaining()
+		_ = c.hold.ping()
+		if synctest.Wait(); before > 0 || c.hold.Remaining() < testTTL/2 {
+			t.Errorf("%v left before the ping, want nothing; %v after it", before, c.hold.Remaining())
+		}
+		lease.lose("enough")
+	})
+}

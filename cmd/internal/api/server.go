@@ -74,7 +74,7 @@ func NewServer(cfg ServerConfig) *Server {
 	if cfg.MaxHolds == 0 {
 		cfg.MaxHolds = MaxHolds
 	}
-	s := &Server{cfg: cfg, door: &door{log: cfg.Log}, closing: make(chan struct{}), notes: readNotes(cfg.Node)}
+	s := &Server{cfg: cfg, door: &door{log: cfg.Log}, closing: make(chan struct{}), notes: readNotes(cfg.Node, cfg.Processes)}
 	s.watch = newWatch(s)
 	s.SetToken(cfg.Token)
 	s.http = &http.Server{
@@ -145,7 +145,8 @@ func (s *Server) Serve(listener net.Listener) error {
 // Shutdown takes no new holds, asks the callers to end, and blocks until each
 // hold was released, its processes are dead, or the deadline that its caller was
 // told last has passed; that is a lease's length at most. Resumable holds and waits
-// go on meanwhile. Then it calls closeNode, and ends all connections. The end of ctx cuts
+// go on meanwhile, new ones too: they lose nothing by the stop.
+// Then it calls closeNode, and ends all connections. The end of ctx cuts
 // the wait short, and leaves the node open: its locks may still be in use.
 func (s *Server) Shutdown(ctx context.Context, closeNode func() error) error {
 	s.mu.Lock()

@@ -69,7 +69,8 @@ browsers, /ui: a page with the tree, the locks and who holds and waits.
 
 With a state folder (--state, on Linux) a clean stop is only a pause. Commands under its
 locks run on and waiters keep their places, if the agent is back within about 2/3 T. If
-not, "dmutex lock" ends the commands before their leases are over. --dev has a folder for
+not, "dmutex lock" ends the commands before their leases are over. With members down the
+time can be as short as T/6, so restart one agent at a time. --dev has a folder for
 each API address, in $XDG_RUNTIME_DIR/dmutex or else in the user's cache.
 
 Without a state folder, or under an older "dmutex lock", it asks the commands to end when
@@ -149,7 +150,7 @@ func (c *agentConfig) complete(ctx context.Context, dev bool) error {
 	if dev {
 		c.node.Name = devName
 		c.node.Peers = []dmutex.Peer{{Name: devName}}
-		c.node.Standalone = true
+		c.node.Standalone, c.node.StateDir = true, devState(c.api)
 		return errors.Join(inFlags(c.node.Validate()), c.completeAccess())
 	}
 	var errs []error
@@ -251,9 +252,6 @@ func runAgent(ctx context.Context, c *agentConfig, stderr io.Writer) error {
 	if !loopback {
 		log.WithField(logfield.API, listener.Addr().String()).Warn("other machines can reach the API, and the token crosses the network as it is: " +
 			"use a network that you trust, or a tunnel")
-	}
-	if c.node.Standalone {
-		c.node.StateDir = devState(c.api)
 	}
 	node, err := dmutex.Start(c.node)
 	if err != nil {

@@ -129,8 +129,8 @@ func (h *holder) checkOuter(ctx context.Context, client *api.Client) error {
 // left is how much is left of a limited wait.
 func (h *holder) left() time.Duration { return max(0, *h.o.wait-time.Since(h.began)) }
 
-// restartTime is how long an agent may be away before that is worth a word.
-const restartTime = 10 * time.Second
+// quietTime is how long an agent may be away before that is worth a word.
+const quietTime = 10 * time.Second
 
 // another returns nil when another request is worth a try after one that brought no lock,
 // else how this call ends.
@@ -143,7 +143,7 @@ func (h *holder) another(ctx context.Context, err error) error {
 	case !h.waitsForAgent(err):
 		return err
 	}
-	if time.Since(h.heard) >= restartTime || isTerminal(h.files.err) { // cron mails whatever is printed
+	if time.Since(h.heard) >= quietTime || isTerminal(h.files.err) { // cron mails whatever is printed
 		h.sayWaiting(h.o.name, err.Error())
 	}
 	timer := time.NewTimer(pause)
@@ -179,7 +179,7 @@ func (h *holder) waitsForAgent(err error) bool {
 	case !unreachable && !(refused && (refusal.Code == api.CodeClosed || refusal.Code == api.CodeOverloaded)):
 		return false
 	case h.o.try: // it does not wait for the lock, but a restart must not cost a run
-		return time.Since(h.began) < patience/2 && (unreachable || refusal.Code == api.CodeClosed)
+		return time.Since(h.began) < time.Second && (unreachable || refusal.Code == api.CodeClosed)
 	case h.o.wait != nil:
 		return h.left() > 0
 	case unreachable && h.Hold == nil:

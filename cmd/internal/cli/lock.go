@@ -129,7 +129,7 @@ func newLockCommand(streams Streams) *cobra.Command {
 	flags.SortFlags = false
 	flags.DurationVar(&wait, "wait", 0, "give up after this time, like 30s; default: wait for ever, "+
 		"but no more than 2s for an agent that has not answered yet")
-	flags.BoolVar(&o.try, "try", false, "give up at once when somebody has the lock; wait a second for an agent that restarts")
+	flags.BoolVar(&o.try, "try", false, "give up at once when somebody has the lock; wait a second if no agent answers")
 	flags.BoolVar(&o.requireToken, "require-token", false, "start CMD only once there is a fencing token")
 	flags.StringVar(&o.label, "label", "", "text that all nodes show for the holder, at most 128 bytes; default: the first three words of CMD")
 	flags.DurationVar(&o.grace, "grace", 0, "G, time between SIGTERM and SIGKILL when the lock is lost, at most T/4; default T/12")

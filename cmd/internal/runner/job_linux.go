@@ -134,8 +134,8 @@ func (r *run) suspend(target int, sig unix.Signal) {
 	r.guard.say(sayResumed, 0)
 }
 
-// sleep stops target until it is continued. It reports whether that was the guard's doing,
-// because the connection has ended: the command is to stay suspended then.
+// sleep stops target until it is continued. It reports whether the connection has ended: then the guard
+// has probably woken it, and the command stays suspended.
 func (r *run) sleep(target int, sig unix.Signal, continued <-chan os.Signal) bool {
 	const stopTime = 250 * time.Millisecond // this process has stopped by then
 	connection, ok := r.awaitAgent(continued)
