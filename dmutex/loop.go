@@ -46,7 +46,7 @@ type loop struct {
 	calls    map[node.CallID]*call    // that wait
 	leases   map[node.CallID]*holding // that are held
 	tickets  map[ticket]node.CallID   // of the unclaimed calls and leases of the former process
-	marks    map[*marker]bool
+	marks    map[string]*marker       // by hold
 	lastCall node.CallID
 	alarms   alarms
 	timer    *time.Timer
@@ -69,7 +69,7 @@ type alarms struct {
 func newLoop(n *Node, core *node.Node, left *memoryFile) *loop {
 	l := &loop{
 		n: n, core: core, calls: make(map[node.CallID]*call), leases: make(map[node.CallID]*holding),
-		tickets: make(map[ticket]node.CallID), marks: make(map[*marker]bool), meter: newMeter(n.cfg.MetricsPerLock),
+		tickets: make(map[ticket]node.CallID), marks: make(map[string]*marker), meter: newMeter(n.cfg.MetricsPerLock),
 	}
 	if left != nil {
 		l.resume(left)

@@ -298,7 +298,7 @@ func (n *Node) disconnect(ctx context.Context, crashed bool) {
 //
 // With [Config].StateDir it says no goodbye, and writes what the next process needs. Leases that have a
 // ticket ([WithTicket]) or are kept ([Lease.Keep]) stay held. It renews these first, which adds a round trip
-// or two, and up to LeaseTTL while fewer than a majority of the members answer.
+// or two, and up to T/3 while fewer than a majority of the members answer.
 func (n *Node) Close(ctx context.Context) error {
 	n.close.Do(func() { close(n.quit) })
 	select {

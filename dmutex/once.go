@@ -95,19 +95,15 @@ func (l *Lease) WasDone(ctx context.Context) (bool, error) {
 // [Node.DoOnce], which does all of this. Call it before Unlock. It returns once that is
 // sure, after a round trip as a rule, or with ErrNotMarked when the lease is lost before, or
 // after 2 x LeaseTTL: then the node still marks it as soon as it can. What ended when the
-// lock was lost already is not marked.
+// lock was lost already is not marked. A second call, also after [Mutex.Claim], only waits for the first.
 func (l *Lease) MarkDone(w, took time.Duration) error {
 	if !l.sync() {
 		return fmt.Errorf("%w: %w", ErrNotMarked, l.endError())
 	}
-	marked := make(chan struct{})
-	m := &marker{Lock: l.name + DoneSuffix, marked: sync.OnceFunc(func() { close(marked) })}
+	var marked <-chan struct{}
 	atLeast := 2*l.node.cfg.LeaseTTL + min(max(0, w), time.Minute)
 	if !l.node.query(func(_ *node.Node, now node.Instant) {
-		m.Since, m.Until = now, now.Add(node.Duration(max(w-took, atLeast)))
-		if l.node.loop.closeBy == 0 || !l.livesOn() { // else its caller tells the next process
-			l.node.loop.mark(m)
-		}
+		marked = l.node.loop.mark(&marker{Lock: l.name + DoneSuffix, Hold: l.Hold(), Since: now, Until: now.Add(node.Duration(max(w-took, atLeast)))})
 	}) {
 		return fmt.Errorf("%w: %w", ErrNotMarked, l.node.closedError())
 	}
@@ -119,27 +115,34 @@ func (l *Lease) MarkDone(w, took time.Duration) error {
 	case <-l.ended:
 		return fmt.Errorf("%w: %w", ErrNotMarked, l.endError())
 	case <-timer.C:
-		return fmt.Errorf("%w: somebody else has the lock %q", ErrNotMarked, m.Lock)
+		return fmt.Errorf("%w: somebody else has the lock %q", ErrNotMarked, l.name+DoneSuffix)
 	}
 }
 
 // marker holds the lock that says that some work is done.
 type marker struct {
 	Lock  string       `json:"lock"`
+	Hold  string       `json:"hold"`  // under which the work was done
 	Since node.Instant `json:"since"` // when it was done
 	Until node.Instant `json:"until"`
 
 	node   *Node
-	marked func() // others know it
+	marked func()        // others know it
+	known  chan struct{} // closed by marked
 }
 
-// mark runs a marker, and remembers it for the next process until it ends.
-func (l *loop) mark(m *marker) {
-	m.node, l.marks[m] = l.n, true
+// mark runs a marker, unless its hold has one, and remembers it for the next process until it ends.
+func (l *loop) mark(m *marker) (known <-chan struct{}) {
+	if first := l.marks[m.Hold]; first != nil {
+		return first.known
+	}
+	l.marks[m.Hold] = m
+	m.node, m.known, m.marked = l.n, make(chan struct{}), sync.OnceFunc(func() { close(m.known) })
 	l.n.telling.Go(func() {
 		m.run()
-		l.n.query(func(*node.Node, node.Instant) { delete(l.marks, m) })
+		l.n.query(func(*node.Node, node.Instant) { delete(l.marks, m.Hold) })
 	})
+	return m.known
 }
 
 // run holds the lock until its time is over, or somebody ends the hold by force. After a loss it

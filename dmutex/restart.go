@@ -112,7 +112,7 @@ func (l *holding) livesOn() bool {
 
 // suspend stops the core, and returns what the next process needs.
 func (l *loop) suspend() *memoryFile {
-	f := &memoryFile{Node: l.core.Suspend(l.n.now()), LastCall: l.lastCall, Marks: slices.Collect(maps.Keys(l.marks))}
+	f := &memoryFile{Node: l.core.Suspend(l.n.now()), LastCall: l.lastCall, Marks: slices.Collect(maps.Values(l.marks))}
 	l.flush() // what is left after that lives on
 	for id, c := range l.calls {
 		f.Calls = append(f.Calls, savedCall{ID: id, Lock: c.mutex.name, Ticket: c.mutex.opts.ticket})
@@ -136,7 +136,6 @@ func (l *loop) suspend() *memoryFile {
 func (l *loop) resume(f *memoryFile) {
 	for _, m := range f.Marks { // also after a start that is not clean: the work is still done
 		if m != nil && f.Node.Name == l.n.cfg.Name {
-			m.marked = func() {}
 			l.mark(m)
 		}
 	}

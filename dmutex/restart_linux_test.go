@@ -115,6 +115,20 @@ func TestWhatTheNodeHoldsItselfStays(t *testing.T) {
 	})
 }
 
+// A caller that has missed the answer says it again, to the next process.
+func TestWorkThatIsMarkedTwiceHasOneMark(t *testing.T) {
+	atSite(t, "run abc abc, wait", func(t *testing.T, s *site) {
+		for range 2 {
+			if err := mustLock(t, s.run("a").Mutex("job", WithTicket("t"))).MarkDone(time.Hour, 0); err != nil {
+				t.Fatal(err)
+			}
+		}
+		_, _ = s.nodes["b"].ForceUnlock(t.Context(), "job"+DoneSuffix, "operator")
+		s.do("wait")
+		s.wantBusy("job"+DoneSuffix, false)
+	})
+}
+
 // mishap is what becomes of a memory file between a stop and the start.
 type mishap func(s *site, path string, text []byte) error
 
@@ -135,6 +149,7 @@ func mishaps() map[string]mishap {
 		"not stop cleanly":     func(s *site, _ string, _ []byte) error { crash(s.run("a")); return nil },
 		"no list file":         func(s *site, _ string, _ []byte) error { return os.Remove(s.file("a")) },
 		"a copy":               func(_ *site, path string, text []byte) error { return replaceFile(path, text) },
+		"is a copy":            func(_ *site, path string, _ []byte) error { return os.Link(path, path+".saved") },
 		"cannot use":           func(s *site, _ string, _ []byte) error { return os.Rename(s.file("b"), s.file("a")) },
 		"cannot write": func(_ *site, path string, _ []byte) error {
 			return errors.Join(os.Remove(path), os.MkdirAll(filepath.Join(path, "in the way"), 0o700))

@@ -40,11 +40,11 @@ func clockName() string {
 	return strings.Join(strings.Fields(string(boot)+string(offsets)), " ")
 }
 
-// fileIdentity tells a file from its copies; empty: it is not this user's. The number of an inode
+// fileIdentity tells a file from its copies; empty: it is not this user's, or has a second name. The number of an inode
 // may come back, but not with the same time of birth.
 func fileIdentity(path string) string {
 	var stat unix.Stat_t
-	if unix.Lstat(path, &stat) != nil || int(stat.Uid) != os.Geteuid() {
+	if unix.Lstat(path, &stat) != nil || int(stat.Uid) != os.Geteuid() || stat.Nlink != 1 {
 		return ""
 	}
 	var more unix.Statx_t

@@ -34,7 +34,7 @@ func (n *Node) Braced(now Instant) bool {
 		if c == nil || !c.livesOn || !c.absent && n.held(r).until >= n.now.Add(n.tm.fresh-n.tm.keepHolding) {
 			return false
 		}
-		return waited < n.tm.brace || waited < n.tm.ttl && !n.enough(r, n.upSet())
+		return waited < n.tm.brace || waited < n.tm.braceAlone && !n.enough(r, n.upSet())
 	})
 }
 

@@ -137,7 +137,7 @@ func TestR48_HowLongAStopWaits(t *testing.T) {
 	}{
 		{"until the lease is renewed", []string{"a", "b"}, 0},
 		{"T/8 for a grant that does not come", []string{"b", "c"}, oneT / 8},
-		{"without a majority, until the lease is over", []string{"b"}, newTiming(testTTL, testDrift).fresh - oneT/10},
+		{"T/3 without a majority", []string{"b"}, oneT / 3},
 	} {
 		s := livingHolder(t)
 		s.now = s.now.Add(oneT / 10)

@@ -37,6 +37,7 @@ type timing struct {
 	forget       Duration // an ended id is remembered for so long at least
 	unnamed      Duration // a list that nobody has named for this long is forgotten
 	brace        Duration // a clean stop waits for longer deadlines for so long
+	braceAlone   Duration // the same without a majority; the others may be waiting for this stop before they start
 	ownFloors    Duration // this long after its quarantine a member reads floors under its own list only
 }
 
@@ -74,6 +75,7 @@ func newTiming(ttl Duration, drift int64) timing {
 		forget:       ttl / 4,
 		unnamed:      2 * ttl,
 		brace:        ttl / 8,
+		braceAlone:   ttl / 3,
 		ownFloors:    4 * ttl,
 	}
 }

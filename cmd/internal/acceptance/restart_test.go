@@ -267,7 +267,7 @@ func TestRollback(t *testing.T) {
 // An agent with --dev grants at once, but not after a crash: the job of the last one may still run.
 func TestDevAfterCrash(t *testing.T) {
 	check(t, func(t testing.TB) {
-		c := newCluster(t, fleet.Config{Members: []string{"dev"}, Env: []string{"XDG_RUNTIME_DIR=" + t.TempDir()}})
+		c := newCluster(t, fleet.Config{Members: []string{"dev"}, Env: []string{"TMPDIR=" + t.TempDir()}})
 		agent := c.dmutex("dev", "agent", "--dev")
 		q := c.lineUp("job", "dev")
 		if err := agent.Kill(); err != nil {

@@ -8,7 +8,6 @@ import (
 	"net"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"strings"
 	"syscall"
 	"time"
@@ -71,7 +70,7 @@ With a state folder (--state, on Linux) a clean stop is only a pause. Commands u
 locks run on and waiters keep their places, if the agent is back within about 2/3 T. If
 not, "dmutex lock" ends the commands before their leases are over. With members down the
 time can be as short as T/6, so restart one agent at a time. --dev has a folder for
-each API address, in $XDG_RUNTIME_DIR/dmutex or else in the user's cache.
+each API address, in /tmp or $TMPDIR.
 
 Without a state folder, or under an older "dmutex lock", it asks the commands to end when
 it stops, and waits until they are dead. Those that are not, T and half a minute
@@ -132,6 +131,11 @@ func (o *agentOptions) run(cmd *cobra.Command, streams Streams) error {
 	if err != nil {
 		return usageErrorf("%w", err)
 	}
+	if o.dev {
+		if c.node.StateDir, err = devState(c.api); err != nil {
+			return startError(err)
+		}
+	}
 	c.reread, c.hangups = read, hangups
 	return runAgent(cmd.Context(), c, streams.Err)
 }
@@ -150,7 +154,7 @@ func (c *agentConfig) complete(ctx context.Context, dev bool) error {
 	if dev {
 		c.node.Name = devName
 		c.node.Peers = []dmutex.Peer{{Name: devName}}
-		c.node.Standalone, c.node.StateDir = true, devState(c.api)
+		c.node.Standalone = true
 		return errors.Join(inFlags(c.node.Validate()), c.completeAccess())
 	}
 	var errs []error
@@ -253,6 +257,9 @@ func runAgent(ctx context.Context, c *agentConfig, stderr io.Writer) error {
 		log.WithField(logfield.API, listener.Addr().String()).Warn("other machines can reach the API, and the token crosses the network as it is: " +
 			"use a network that you trust, or a tunnel")
 	}
+	signals := make(chan os.Signal, 2)
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM) // before Start removes the memory file: only a clean stop writes it again
+	defer signal.Stop(signals)
 	node, err := dmutex.Start(c.node)
 	if err != nil {
 		_ = listener.Close()
@@ -266,9 +273,6 @@ func runAgent(ctx context.Context, c *agentConfig, stderr io.Writer) error {
 	})
 	server.SetSettings(c.shown())
 	c.warnOfRole(log.WithField(logfield.Node, node.Name()))
-	signals := make(chan os.Signal, 2)
-	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
-	defer signal.Stop(signals)
 	defer keepKeys(ctx, c, node, server, log)()
 	manager := notifySystemd(ctx, os.Getenv, node, log)
 	defer manager.end()
@@ -291,22 +295,6 @@ func runAgent(ctx context.Context, c *agentConfig, stderr io.Writer) error {
 	}
 	manager.stopping()
 	return closeAgent(context.WithoutCancel(ctx), node, server, c.node.LeaseTTL, signals, failure)
-}
-
-// devState is the state folder of --dev, where the next agent at this address learns that commands
-// may still be running. It is empty if the port is left to chance, or the user has no home.
-func devState(address string) string {
-	addr, err := net.ResolveTCPAddr("tcp", address)
-	if err != nil || addr.Port == 0 {
-		return ""
-	}
-	base := os.Getenv("XDG_RUNTIME_DIR")
-	if _, err := os.ReadDir(base); err != nil { // unset, or another user's after su
-		if base, err = os.UserCacheDir(); err != nil {
-			return ""
-		}
-	}
-	return filepath.Join(base, "dmutex", "dev-"+strings.ReplaceAll(addr.String(), ":", "-"))
 }
 
 // warnOfRole says when an agent is neither a member of a cluster nor a client.
@@ -355,7 +343,7 @@ func stopError(node *dmutex.Node) error {
 // a node that ends without a word keeps them for T.
 func closeAgent(ctx context.Context, node *dmutex.Node, server *api.Server, ttl time.Duration, signals <-chan os.Signal, failure error) error {
 	const (
-		nodeTime  = 5 * time.Second  // beyond T, for which it may try to renew what it leaves to the next agent
+		nodeTime  = 5 * time.Second  // beyond T/3, for which it may try to renew what it leaves to the next agent
 		holdsTime = 30 * time.Second // beyond T, for those that do not end when they are told to
 	)
 	done := make(chan error, 1)
@@ -363,7 +351,7 @@ func closeAgent(ctx context.Context, node *dmutex.Node, server *api.Server, ttl 
 		holds, cancel := context.WithTimeout(ctx, ttl+holdsTime)
 		defer cancel()
 		done <- server.Shutdown(holds, func() error {
-			last, cancelLast := context.WithTimeout(ctx, ttl+nodeTime)
+			last, cancelLast := context.WithTimeout(ctx, ttl/3+nodeTime)
 			defer cancelLast()
 			return node.Close(last)
 		})

@@ -241,7 +241,7 @@ func (h *holder) lostError() error {
 	case last.Reason == api.ReasonClosing:
 		reason = "the agent is shutting down"
 	case last.State == api.KindRestarting:
-		reason = "the agent was stopped, and did not come back with the lock in time"
+		reason = "the agent was stopped, and no agent took the lock over in time; if one runs, its log says why"
 	case err != nil:
 		reason = "the agent is gone"
 	case h.RenewedLate():

@@ -73,7 +73,7 @@ type process struct {
 // second at the end of a process unless it is told not to.
 func programEnvironment(t testing.TB, api string) []string {
 	own := filepath.Dir(t.TempDir()) // the same for all processes of a test: --dev keeps its state there
-	return append(os.Environ(), fleet.ProgramVariable+"=1", "DMUTEX_API="+api, "GORACE=atexit_sleep_ms=0", "XDG_RUNTIME_DIR="+own)
+	return append(os.Environ(), fleet.ProgramVariable+"=1", "DMUTEX_API="+api, "GORACE=atexit_sleep_ms=0", "TMPDIR="+own)
 }
 
 // launch starts the program. An api that is not empty goes into DMUTEX_API.

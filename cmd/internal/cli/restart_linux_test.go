@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"errors"
+	"os"
 	"path/filepath"
 	"syscall"
 	"testing"
@@ -81,4 +83,16 @@ func TestJobCleansUpBeforeACrashedDevAgentGrantsAgain(t *testing.T) {
 		launch(t, address, "lock", "a", "--", "test", "-e", mark).want(0)
 		p.want(exitLost)
 	})
+}
+
+func TestDevFolderIsNotOneThatSomebodyHasPlanted(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir())
+	dir, _ := devState("127.0.0.1:1")
+	t.Setenv("HOME", "")
+	if again, err := devState("127.0.0.1:1"); again != dir || errors.Join(err, os.Remove(dir), os.Symlink(t.TempDir(), dir)) != nil {
+		t.Fatalf("got %q, %v; want the folder %q again", again, err, dir)
+	}
+	if _, err := devState("127.0.0.1:1"); err == nil {
+		t.Error("it follows a link")
+	}
 }

@@ -286,7 +286,7 @@ func machines(t testing.TB, bin, script string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "unshare", "--fork", "--pid", "--mount-proc", "--mount", "--net", "--kill-child",
 		"bash", filepath.Join(data, "machines.sh"), file)
 	cmd.Dir = t.TempDir()
-	cmd.Env = append(os.Environ(), "PATH="+filepath.Join(data, "bin")+":"+bin+":"+os.Getenv("PATH"), "XDG_RUNTIME_DIR="+t.TempDir())
+	cmd.Env = append(os.Environ(), "PATH="+filepath.Join(data, "bin")+":"+bin+":"+os.Getenv("PATH"), "TMPDIR="+t.TempDir())
 	cmd.WaitDelay = 5 * time.Second
 	return cmd
 }

@@ -152,7 +152,7 @@ func (r *run) sleep(target int, sig unix.Signal, continued <-chan os.Signal) boo
 		case <-time.After(stopTime):
 		}
 	}
-	ended := hasEnded(connection)
+	ended := hasEnded(connection) && !r.terminal.isOurs() // fg hands the terminal over
 	closeAll(connection...)
 	r.hearNews()
 	return ended
