@@ -79,11 +79,10 @@ func (k *killer) upTo(d time.Duration) time.Duration { return time.Duration(k.ra
 func (k *killer) inStop(host string, after time.Duration, aim ...string) string {
 	agent, err := k.Agent(host)
 	k.must(err)
-	stopped := make(chan error, 1)
-	go func() { stopped <- k.Shutdown(k.t.Context(), host) }()
+	k.must(agent.Signal(syscall.SIGTERM))
 	spin(after, func() bool { return slices.Contains(aim, k.memory(host)) })
 	k.must(agent.Kill())
-	if <-stopped == nil {
+	if agent.Status() == 0 {
 		return ""
 	}
 	return "in the stop"
@@ -104,7 +103,7 @@ func (k *killer) inStart(host, aim string, after time.Duration) string {
 func (k *killer) strike(host string, way int) string {
 	switch way % 6 {
 	case 0:
-		return k.inStop(host, k.upTo(k.stopFor))
+		return k.inStop(host, k.upTo(k.stopFor>>k.random.IntN(10))) // most of a stop comes after the file
 	case 1:
 		return k.inStop(host, k.ttl, halfFile, wholeFile)
 	case 2:
