@@ -141,12 +141,12 @@ func (c *chaosRun) run(ctx context.Context) error {
 
 // hurt runs the agents, and what is done to them.
 func (c *chaosRun) hurt(ctx context.Context, options chaos.Options, faults int) (report *chaos.Report, err error) {
-	keys, err := os.MkdirTemp("", "dmutex-chaos-")
+	dir, err := os.MkdirTemp("", "dmutex-chaos-")
 	if err != nil {
-		return nil, fmt.Errorf("chaos: make a folder for keys: %w", err)
+		return nil, fmt.Errorf("chaos: make a folder for keys and state: %w", err)
 	}
-	defer func() { _ = os.RemoveAll(keys) }()
-	f, err := c.fleet(keys)
+	defer func() { _ = os.RemoveAll(dir) }()
+	f, err := c.fleet(dir)
 	if err != nil {
 		return nil, fmt.Errorf("chaos: %w", err)
 	}
@@ -227,8 +227,8 @@ func needsRelays(k chaos.Kind) bool {
 	return k == chaos.Slow || k == chaos.Ripple || k == chaos.Flip || k == chaos.Move
 }
 
-// fleet readies the agents, with keys that are made for this run alone.
-func (c *chaosRun) fleet(keys string) (*fleet.Fleet, error) {
+// fleet readies the agents, with keys and state folders that are made for this run alone.
+func (c *chaosRun) fleet(dir string) (*fleet.Fleet, error) {
 	program, err := os.Executable()
 	if err != nil {
 		return nil, err
@@ -240,7 +240,7 @@ func (c *chaosRun) fleet(keys string) (*fleet.Fleet, error) {
 		for _, name := range names {
 			nodes = append(nodes, keygen.Node{Member: true, Name: name})
 		}
-		if _, err := keygen.Make(keygen.Config{Dir: keys, Cluster: cluster, Nodes: nodes, Days: days, Now: time.Now()}); err != nil {
+		if _, err := keygen.Make(keygen.Config{Dir: dir, Cluster: cluster, Nodes: nodes, Days: days, Now: time.Now()}); err != nil {
 			return nil, fmt.Errorf("make keys: %w", err)
 		}
 	}
@@ -250,12 +250,12 @@ func (c *chaosRun) fleet(keys string) (*fleet.Fleet, error) {
 	}
 	return fleet.New(fleet.Config{
 		Members: names, Program: []string{program}, Network: network, Seed: c.seed, Logs: c.logs,
-		Hello: api.Hello{Token: true, Label: "chaos"},
+		Hello: api.Hello{Token: true, Label: "chaos"}, Resume: true,
 		Flags: func(name string) []string {
-			flags := []string{"--profile", string(dmutex.ProfileLocal), "--cluster", cluster}
+			flags := []string{"--profile", string(dmutex.ProfileLocal), "--cluster", cluster, "--state", filepath.Join(dir, "state", name)}
 			switch {
 			case !c.plain:
-				flags = append(flags, "--keys", filepath.Join(keys, name))
+				flags = append(flags, "--keys", filepath.Join(dir, name))
 			case c.kernel:
 				flags = append(flags, "--insecure") // nobody else is on that network
 			}
