@@ -49,7 +49,7 @@ demo: ## seven processes hand a lock to each other
 $(NFPM): Makefile
 	GOBIN=$(CURDIR)/bin go install github.com/goreleaser/nfpm/v2/cmd/nfpm@$(NFPM_VERSION)
 
-release: build $(NFPM) ## archives, Debian packages and checksums, in dist/
+release: $(NFPM) ## archives, Debian packages and checksums, in dist/
 	packaging/release
 
 deb: export SYSTEMS = linux/$(shell go env GOARCH)
