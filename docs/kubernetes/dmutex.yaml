@@ -63,7 +63,7 @@ spec:
   serviceName: dmutex
   replicas: 3
   podManagementPolicy: Parallel # members wait for each other
-  minReadySeconds: 5 # a member that was started grants nothing for T x 1.1 = 3.3 s
+  minReadySeconds: 5 # a member that starts from scratch grants nothing for T x 1.1 = 3.3 s
   selector:
     matchLabels: {app: dmutex}
   template:
@@ -134,10 +134,11 @@ spec:
         - {name: dmutex-2, secret: {secretName: dmutex-2, defaultMode: 0440}}
         - {name: api, secret: {secretName: dmutex-api, defaultMode: 0440}}
   # A member remembers its peers and T here. An emptyDir would be lost in a rolling update.
+  # A restart is clean only if the new pod runs on the same machine within 0.9 T: do not count on it.
   volumeClaimTemplates:
     - metadata: {name: state}
       spec:
         accessModes: [ReadWriteOnce]
         resources:
-          requests: {storage: 1Gi} # one small file; take the least that your storage class allows
+          requests: {storage: 1Gi} # two small files; take the least that your storage class allows
   persistentVolumeClaimRetentionPolicy: {whenScaled: Delete} # a pod that joins later must not find an old list
