@@ -144,7 +144,7 @@
 //	    vote, floor and lists, and the calls of those who live on. It does not release their leases.
 //	R47 One process may go on from it, with the same settings and clock, within T(1-d): as the same
 //	    incarnation after a pause. It Validates its grants, and takes another own list by R43.
-//	R48 Before it stops, holders ask all members. It waits until the leases that live on are claimed and good
+//	R48 Before it stops, holders ask all members. It waits until the leases that live on are claimed, renewed and good
 //	    for T(1-d) - T/16: for T/8 at most, or for T/3 while fewer than a majority are up.
 //	R49 Until its caller claims it, such a lease lasts until the deadline that it had at the stop, not
 //	    longer and not less. A Force gets no answer, and no stop releases it.

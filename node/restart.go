@@ -29,9 +29,10 @@ func (n *Node) Brace(now Instant) {
 func (n *Node) Braced(now Instant) bool {
 	n.settle(now)
 	waited := n.now.Sub(n.bracedAt)
+	renewed := max(n.bracedAt, n.now.Add(-n.tm.keepHolding)).Add(n.tm.fresh) // by the KeepAlives of Brace, or later ones
 	return !slices.ContainsFunc(n.requests, func(r *request) bool {
 		c := r.local.lease
-		if c == nil || !c.livesOn || !c.absent && n.held(r).until >= n.now.Add(n.tm.fresh-n.tm.keepHolding) {
+		if c == nil || !c.livesOn || !c.absent && n.held(r).until >= renewed {
 			return false
 		}
 		return waited < n.tm.brace || waited < n.tm.braceAlone && !n.enough(r, n.upSet())

@@ -140,7 +140,7 @@ func TestR48_HowLongAStopWaits(t *testing.T) {
 		{"T/3 without a majority", []string{"b"}, oneT / 3},
 	} {
 		s := livingHolder(t)
-		s.now = s.now.Add(oneT / 10)
+		s.now = s.now.Add(oneT / 32) // even a lease that was renewed a moment ago gains by the answers
 		s.n.Brace(s.now)
 		s.one(s.take(), "c", MsgRequest)
 		if tt.want > 0 {
