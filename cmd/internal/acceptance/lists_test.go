@@ -144,7 +144,7 @@ func TestMajorityGone(t *testing.T) {
 	const advice = "stop all agents that are left, remove the list file"
 	needsHosts(t)
 	check(t, func(t testing.TB) {
-		left, gone, list := hosts(2), hosts(5)[2:], append(hosts(2), "h6")
+		gone, list := hosts(5)[2:], append(hosts(2), "h6")
 		s := startSite(t, setup{ttl: shortTTL, state: true}, hosts(5))
 		s.Faults().Isolate(gone...)
 		s.awaitMembers("h1", advice)
@@ -166,7 +166,7 @@ func TestMajorityGone(t *testing.T) {
 		s.kill(gone...)
 		began := time.Now()
 		s.stop(list...)
-		for _, name := range left {
+		for _, name := range list {
 			s.must(os.Remove(s.path(name, dmutex.ListFile)))
 		}
 		s.start(list, list...)
