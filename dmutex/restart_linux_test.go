@@ -35,8 +35,8 @@ func TestLeaseWithTicketLivesThroughRestarts(t *testing.T) {
 			t.Errorf("got %v, want ErrSuspended, and a loss without a ticket", err)
 		}
 		a := s.run("a")
-		if got := a.Unclaimed(); len(got) != 1 || got[0].Ticket != "t" || string(got[0].Note) != "note" || a.Ready() != nil {
-			t.Errorf("got %q, %v; want the lease with its note, at a node that is ready", got, a.Ready())
+		if got := a.Unclaimed(); len(got) != 1 || got[0].Ticket != "t" || string(got[0].Note) != "note" {
+			t.Errorf("got %q, want the lease with its note", got)
 		}
 		after, err := a.Mutex("l", WithTicket("t")).Claim(t.Context())
 		if err != nil {
@@ -52,6 +52,19 @@ func TestLeaseWithTicketLivesThroughRestarts(t *testing.T) {
 		s.do("run bc abc, wait")
 		s.wantBusy("l", true)
 		mustUnlock(t, after)
+	})
+}
+
+func TestResumedMemberIsReadyOnceItIsInTouch(t *testing.T) {
+	atSite(t, "run abc abc, wait, cut a", func(t *testing.T, s *site) {
+		if err := s.run("a").Ready(); !errors.Is(err, ErrNoQuorum) {
+			t.Errorf("cut off: got %v, want ErrNoQuorum", err)
+		}
+		s.do("mend a")
+		a := s.run("a")
+		if time.Sleep(lanTTL / 100); a.Ready() != nil {
+			t.Errorf("after a round trip: %v", a.Ready())
+		}
 	})
 }
 

@@ -135,10 +135,15 @@ func (n *Node) Ready() error {
 	if status.Enough && status.FloorsDue > 0 { // else a rolling restart stops the next member before it has told its floors
 		return &QuarantineError{For: time.Duration(status.FloorsDue)}
 	}
-	if err := quorumError(&status); err != nil || len(unreached.By) == 0 {
+	switch err := quorumError(&status); {
+	case err != nil:
 		return err
+	case len(unreached.By) > 0:
+		return &unreached
+	case len(status.Unheard) > 0: // else a rolling restart stops the next member before the others have found this one
+		return &NoQuorumError{Missing: status.Unheard, Members: len(status.Peers)}
 	}
-	return &unreached
+	return nil
 }
 
 // quorumError says what keeps locks from this node, or from those that ask it.

@@ -22,13 +22,14 @@ type frame struct {
 	list       uint64  // and their hash
 	youngUntil Instant
 
-	inc     Incarnation
-	now     Instant
-	wall    int64 // wall clock minus now
-	agreed  int64 // the same of the time that the wall clocks of a majority of members have reached (R31)
-	clock   Timestamp
-	closed  bool
-	stopped bool // says nothing more: replaced, or shut down while it kept a lease
+	inc       Incarnation
+	now       Instant
+	resumedAt Instant // from a Memory; zero: it has started afresh
+	wall      int64   // wall clock minus now
+	agreed    int64   // the same of the time that the wall clocks of a majority of members have reached (R31)
+	clock     Timestamp
+	closed    bool
+	stopped   bool // says nothing more: replaced, or shut down while it kept a lease
 
 	peers     []peer // the members of all known lists, by name: the index is their number
 	index     map[string]int

@@ -65,6 +65,7 @@ type Status struct {
 	Lists          []ListStatus // all that it knows
 	Refusing       bool         // it hears of a list that it cannot name (R39)
 	Enough         bool         // the members that are up suffice for locks
+	Unheard        []string     // just after a clean restart: members that it needs, and is not in touch with yet
 	Peers          []PeerStatus // the members of all lists, by name
 	Locks          int          // with state at this member
 	Sessions       int          // at this member
@@ -87,9 +88,7 @@ func (n *Node) Status(now Instant) Status {
 		s.FloorsDue = max(0, n.quarantine.at.Add(n.tm.holderRepeat).Sub(n.now))
 	}
 	s.Queued = n.entries - len(n.locks) // each of which is granted to one of them
-	s.Enough = n.underSome(n.upSet(), func(l *list, up quorum.Set) bool {
-		return !n.anyTree(l, func(tree *quorum.Tree) bool { return !n.enoughOf(tree, up) })
-	})
+	s.Enough, s.Unheard = n.enoughForAll(n.upSet()), n.unheard()
 	for i := range n.lists {
 		s.Lists = append(s.Lists, n.listStatus(&n.lists[i]))
 	}
@@ -109,6 +108,13 @@ func (n *Node) Status(now Instant) Status {
 		s.Peers = append(s.Peers, status)
 	}
 	return s
+}
+
+// enoughForAll reports whether these members suffice for every lock.
+func (n *frame) enoughForAll(up quorum.Set) bool {
+	return n.underSome(up, func(l *list, up quorum.Set) bool {
+		return !n.anyTree(l, func(tree *quorum.Tree) bool { return !n.enoughOf(tree, up) })
+	})
 }
 
 func (n *frame) listStatus(l *list) ListStatus {

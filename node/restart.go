@@ -107,7 +107,7 @@ func Resume(cfg Config, m *Memory, now Instant, wall int64) (*Node, error) {
 	for i := range m.Requests {
 		n.loadRequest(&m.Requests[i])
 	}
-	n.stood = true
+	n.stood, n.resumedAt = true, now
 	n.expire()
 	if n.setMembers(cfg.Members, cfg.Addrs) != nil { // R43
 		return nil, errors.New("its list of members has changed in a way that needs a fresh start")
@@ -142,6 +142,24 @@ func (n *requester) welcomeBack(p *peer, m *Message) {
 	for _, r := range n.requests {
 		r.asks[p.id].early, n.review = true, true
 	}
+}
+
+// unheard returns the members that have yet to answer this one and to reach it since it resumed, unless the others
+// suffice. It may have come back at an address that nobody knows; within a quarantine's time it is told so.
+func (n *frame) unheard() []string {
+	if n.resumedAt == 0 || n.now >= n.resumedAt.Add(n.tm.quarantine) || !n.isMember() {
+		return nil
+	}
+	var heard quorum.Set
+	for i := range n.peers {
+		if p := &n.peers[i]; i == n.self || p.said != 0 && p.asked != 0 {
+			heard = heard.With(i)
+		}
+	}
+	if n.enoughForAll(heard) {
+		return nil
+	}
+	return n.namesOf(quorum.All(len(n.peers)).Minus(heard))
 }
 
 // Claim says that the caller of a call from the Memory is back, and reports whether it still waits or holds.
