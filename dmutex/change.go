@@ -136,7 +136,7 @@ func (c change) duringChange(goal node.ListStatus, inForce []node.ListStatus) st
 	case len(left) > 0: // no reload makes a member
 		step = "restart " + commas(left) + " with them"
 	case len(behind) > 0:
-		step = "give them to " + commas(behind) + ", then reload or restart"
+		step = "give them to " + commas(behind) + ", then reload"
 	default:
 		return "wait, and stop nobody yet: the old list ends by itself"
 	}

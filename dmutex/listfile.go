@@ -68,9 +68,16 @@ func (c *Config) readListFile() (listFile, error) {
 		return listFile{}, fmt.Errorf("dmutex: the list file %s is %w: remove it, and start this node while it reaches the other members", path, errDamaged)
 	case f.Name != c.Name:
 		return listFile{}, fmt.Errorf("%s belongs to %q, and this node is %q: give each node a folder of its own, "+
-			"or remove the file if it was copied here", path, f.Name, c.Name)
+			"or remove the file if it was copied here, then restart", path, f.Name, c.Name)
 	}
 	return f, nil
+}
+
+// CheckStateDir returns why a node would leave StateDir alone, as far as reading shows: its list file
+// is another node's, or cannot be read. It changes nothing. Start logs the same as a warning.
+func (c *Config) CheckStateDir() error {
+	_, err := c.readListFile()
+	return err
 }
 
 // writeListFile does not rewrite an unchanged file, so that a restart needs no room on the disk.

@@ -78,7 +78,7 @@ func (n *Node) startLoop() (*loop, error) {
 func (n *Node) logStart(unclean *startError) {
 	switch {
 	case unclean == nil:
-		n.log.line(logrus.InfoLevel, "clean start: this node goes on where it stopped", logrus.Fields{})
+		n.log.line(logrus.InfoLevel, "clean start: this node resumes where it left off", logrus.Fields{})
 	case unclean.fault != nil:
 		n.log.line(logrus.WarnLevel, "no clean start: "+unclean.why, logrus.Fields{logfield.Error: unclean.fault.Error()})
 	case n.cfg.StateDir != "" && !n.cfg.Standalone:

@@ -45,6 +45,9 @@ func (c *agentConfig) check(ctx context.Context, streams Streams, asJSON bool, r
 		report.Warnings = append(report.Warnings, warning)
 	}
 	report.Warnings = append(report.Warnings, unfound...)
+	if err := c.node.CheckStateDir(); err != nil && fault == nil {
+		report.Warnings = append(report.Warnings, "an agent of this user cannot use the state folder, so restarts would end its jobs: "+err.Error())
+	}
 	if running != nil && fault == nil {
 		report.compare(c, running)
 	}

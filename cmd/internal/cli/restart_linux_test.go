@@ -4,6 +4,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -94,5 +95,16 @@ func TestDevFolderIsNotOneThatSomebodyHasPlanted(t *testing.T) {
 	}
 	if _, err := devState("127.0.0.1:1"); err == nil {
 		t.Error("it follows a link")
+	}
+}
+
+func TestCheckWarnsOfACopiedStateFolder(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(dir+"/lists.json", []byte(`{"name":"b","lists":[["a","b"]]}`), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	status, _, stderr := run(t, "agent", "--check", "--name", "a", "--peers", "a=127.0.0.1:1", "--api", "127.0.0.1:2", "--state", dir)
+	if status != 0 || !strings.Contains(stderr, `belongs to "b"`) {
+		t.Errorf("got %d, %q; want a warning", status, stderr)
 	}
 }

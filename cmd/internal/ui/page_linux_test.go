@@ -355,7 +355,7 @@ func testChange(t testing.TB, browser chromium) {
 	p := open(t, browser, serve(t, node, ""), wide, high)
 	p.await("it is live", isLive)
 	node.change(func(s *api.Snapshot) {
-		s.Lists = api.Lists{Summary: "2 lists in force: n2 still has the old one", Advice: "give n2 the same peers as n1, then reload or restart"}
+		s.Lists = api.Lists{Summary: "2 lists in force: n2 still has the old one", Advice: "give n2 the same peers as n1, then reload"}
 		s.Members[6].Up, s.Members[6].Left = false, true
 	})
 	p.shows("#change", "n2 still has the old one\nTo do: give n2")
