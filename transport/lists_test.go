@@ -23,7 +23,7 @@ func TestFramesBeforeLists(t *testing.T) {
 			want.OK, want.Floor = false, 0
 		}
 		if want.Report != nil {
-			want.Report.Changing = false
+			want.Report.Changing, want.Report.Start = false, ""
 		}
 		p, _ := hex.DecodeString(frame)
 		if got, err := new(decoder).message(p); err != nil || !same(got, want) {
