@@ -393,7 +393,7 @@ func (n *member) askedInVain(from string) string {
 	}
 	since := n.now.Sub(p.asked)
 	switch {
-	case p.heard > p.asked, p.heard == p.asked && p.said != 0: // without delays an answer comes in the same instant
+	case p.heard > p.asked, p.heard == p.asked && (p.said != 0 || p.client): // without delays an answer comes in the same instant
 		p.inVain = 0
 	case since <= 2*n.tm.keepIdle: // else it was cut off
 		p.inVain += min(since, n.tm.keepIdle) // more is a KeepAlive that was lost, as those of this node may have been
