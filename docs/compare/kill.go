@@ -1,0 +1,82 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"time"
+)
+
+const (
+	renewal = ttl / 3 // as etcd's client does it
+	kills   = 3       // for each system, in each round
+)
+
+// killHolders runs all systems at once, as they mostly wait. The wait depends on the age of
+// the last renewal, so the kills are spread over the time between two renewals.
+func killHolders(ctx context.Context, set []*cluster, t *table) error {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	waits := make([]time.Duration, len(set)*kills)
+	first := renewal + rand.N(renewal/kills)
+	err := together(ctx, len(waits), func(ctx context.Context, i int) (err error) {
+		c := set[i/kills]
+		if waits[i], err = killHolder(ctx, c, first+time.Duration(i%kills)*renewal/kills); err != nil {
+			return fmt.Errorf("%s, kill -9: %w", c.title, err)
+		}
+		return nil
+	})
+	for i, wait := range waits {
+		t.add(set[i/kills].title, 0, figure{fmt.Sprintf("after kill -9 of the holder, TTL %g s", ttl.Seconds()), wait.Seconds(), showTime})
+	}
+	return err
+}
+
+func killHolder(ctx context.Context, c *cluster, after time.Duration) (time.Duration, error) {
+	name := newName()
+	cmd := command(ctx, "", append([]string{"holder", c.title, name}, c.addrs...)...)
+	cmd.Stderr = os.Stderr
+	out, err := cmd.StdoutPipe()
+	if err != nil {
+		return 0, err
+	}
+	if err := cmd.Start(); err != nil {
+		return 0, err
+	}
+	if _, err := out.Read(make([]byte, 1)); err != nil {
+		return 0, fmt.Errorf("the holder got no lock: %w", cmd.Wait())
+	}
+	return timeWaiter(ctx, c.clients[0], name, after, func() error {
+		err := cmd.Process.Kill()
+		_ = cmd.Wait() // "killed", if all is well
+		if cmd.ProcessState.Exited() {
+			return fmt.Errorf("the holder ended too early: %v", cmd.ProcessState)
+		}
+		return err
+	})
+}
+
+// runHolder takes a lock, prints a line, and holds on until it is killed.
+func runHolder(ctx context.Context, title, name string, addrs []string) error {
+	i := slices.IndexFunc(allSystems(), func(s system) bool { return s.title == title })
+	if i < 0 {
+		return fmt.Errorf("no system %q", title)
+	}
+	lock, err := allSystems()[i].dial(ctx, addrs)
+	if err != nil {
+		return err
+	}
+	h, err := lock(ctx, name)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintln(os.Stdout, "held")
+	for err == nil && sleep(ctx, renewal) == nil {
+		if h.renew != nil {
+			err = h.renew()
+		}
+	}
+	return err
+}

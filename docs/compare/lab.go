@@ -1,0 +1,130 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"os"
+	"os/exec"
+	"sync"
+	"time"
+)
+
+// A lab owns the servers of a run, with their folders and ports.
+type lab struct {
+	dir     string
+	port    int
+	fail    context.CancelCauseFunc // ends the run, and with it all servers
+	servers sync.WaitGroup
+}
+
+// A cluster is a system that runs.
+type cluster struct {
+	system
+	delay   time.Duration
+	addrs   []string
+	clients []client
+}
+
+func newLab(fail context.CancelCauseFunc) (*lab, error) {
+	dir, err := os.MkdirTemp("", "dmutex-compare-")
+	// Below the ports of outgoing connections, which could take one before its server does.
+	return &lab{dir: dir, fail: fail, port: 20000 + rand.N(10000)}, err
+}
+
+func (l *lab) close() {
+	l.fail(nil)
+	l.servers.Wait()
+	os.RemoveAll(l.dir)
+}
+
+func (l *lab) startAll(ctx context.Context, systems []system, delay time.Duration) ([]*cluster, error) {
+	var set []*cluster
+	for _, s := range systems {
+		clients, err1 := l.ports(ctx, s.servers, delay)
+		peers, err2 := l.ports(ctx, s.servers, delay)
+		if err := errors.Join(err1, err2); err != nil {
+			return nil, err
+		}
+		for i := range s.servers {
+			l.servers.Go(func() { l.fail(fmt.Errorf("%s: %w", s.title, l.serve(ctx, s.program, s.args(i, clients, peers)))) })
+		}
+		set = append(set, &cluster{system: s, delay: delay, addrs: clients.reach})
+	}
+	// New members of dmutex grant nothing for 1.1 TTL. The other servers start meanwhile.
+	if err := sleep(ctx, ttl*3/2); err != nil {
+		return nil, err
+	}
+	for _, c := range set {
+		if err := c.connect(ctx); err != nil {
+			return nil, fmt.Errorf("%s: %w", c.title, err)
+		}
+	}
+	return set, nil
+}
+
+// connect also uses each client, so that no measurement pays for a new connection.
+func (c *cluster) connect(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	c.clients = make([]client, fighters)
+	err := together(ctx, fighters, func(ctx context.Context, i int) (err error) {
+		if c.clients[i], err = c.dial(ctx, c.addrs); err != nil {
+			return err
+		}
+		return pair(ctx, c.clients[i], newName(), nil)
+	})
+	if err == nil {
+		_, err = manyLocks(ctx, c.clients, 200*time.Millisecond)
+	}
+	return err
+}
+
+// serve runs a server in a new folder, and returns why it ended.
+func (l *lab) serve(ctx context.Context, program string, args []string) (err error) {
+	cmd := command(ctx, program, args...)
+	if cmd.Dir, err = os.MkdirTemp(l.dir, ""); err != nil {
+		return err
+	}
+	out, err := cmd.CombinedOutput()
+	return errors.Join(fmt.Errorf("a server ended: %s", bytes.TrimSpace(out)), err)
+}
+
+// command prepares a child that ends with ctx. Without a name it runs this program.
+func command(ctx context.Context, program string, args ...string) *exec.Cmd {
+	if program == "" {
+		program, _ = os.Executable() // if that fails, so does Start
+	}
+	cmd := exec.CommandContext(ctx, program, args...)
+	dieWithParent(cmd)
+	return cmd
+}
+
+func (l *lab) ports(ctx context.Context, n int, delay time.Duration) (p ports, err error) {
+	for range n {
+		addr := l.freeAddr()
+		reach := addr
+		if delay > 0 {
+			reach = l.freeAddr()
+			err = errors.Join(err, startProxy(ctx, reach, addr, delay))
+		}
+		p.listen, p.reach = append(p.listen, addr), append(p.reach, reach)
+	}
+	return p, err
+}
+
+// freeAddr returns its last try if it finds no free port: whoever listens there reports the error.
+func (l *lab) freeAddr() (addr string) {
+	for range 100 {
+		l.port++
+		addr = fmt.Sprintf("127.0.0.1:%d", l.port)
+		if ln, err := net.Listen("tcp", addr); err == nil {
+			ln.Close()
+			break
+		}
+	}
+	return addr
+}

@@ -1,0 +1,74 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"net"
+	"time"
+)
+
+// startProxy passes on to target what comes to addr, and adds half of roundTrip each way.
+// It listens until ctx ends.
+func startProxy(ctx context.Context, addr, target string, roundTrip time.Duration) error {
+	ln, err := net.Listen("tcp", addr)
+	if err != nil {
+		return err
+	}
+	context.AfterFunc(ctx, func() { ln.Close() })
+	go func() {
+		for {
+			in, err := ln.Accept()
+			if err != nil {
+				return
+			}
+			out, err := net.Dial("tcp", target)
+			if err != nil {
+				_ = in.Close()
+				continue
+			}
+			go copyLate(out, in, roundTrip/2)
+			go copyLate(in, out, roundTrip/2)
+		}
+	}()
+	return relayPackets(ctx, addr, target, roundTrip/2)
+}
+
+// relayPackets is for the gossip of dmutex. One way is enough: answers go to the other member's proxy.
+func relayPackets(ctx context.Context, addr, target string, delay time.Duration) error {
+	in, err := net.ListenPacket("udp", addr)
+	if err != nil {
+		return err
+	}
+	context.AfterFunc(ctx, func() { _ = in.Close() })
+	out, err := net.Dial("udp", target)
+	if err == nil {
+		go copyLate(out, in.(*net.UDPConn), delay)
+	}
+	return err
+}
+
+// copyLate reads on while earlier data waits, as a long cable does: delays do not add up.
+func copyLate(to io.WriteCloser, from io.Reader, delay time.Duration) {
+	type chunk struct {
+		due  time.Time
+		data []byte
+	}
+	queue := make(chan chunk, 1024)
+	defer close(queue)
+	go func() {
+		for c := range queue {
+			time.Sleep(time.Until(c.due))
+			_, _ = to.Write(c.data) // the copy in the other direction sees a broken connection, and ends this one
+		}
+		_ = to.Close()
+	}()
+	buf := make([]byte, 64<<10)
+	for {
+		n, err := from.Read(buf)
+		if err != nil {
+			return
+		}
+		queue <- chunk{time.Now().Add(delay), bytes.Clone(buf[:n])}
+	}
+}

@@ -1,0 +1,62 @@
+package main
+
+import (
+	"io"
+	"net"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestProxyDelaysBothWays(t *testing.T) {
+	const roundTrip = 40 * time.Millisecond
+	echo, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer echo.Close()
+	go func() {
+		if conn, err := echo.Accept(); err == nil {
+			io.Copy(conn, conn)
+			conn.Close()
+		}
+	}()
+	addr := (&lab{port: 20000}).freeAddr()
+	if err := startProxy(t.Context(), addr, echo.Addr().String(), roundTrip); err != nil {
+		t.Fatal(err)
+	}
+	conn, err := net.Dial("tcp", addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer conn.Close()
+	conn.SetDeadline(time.Now().Add(patience))
+	best := patience // of several, as a busy machine makes some late
+	for range 10 {
+		start := time.Now()
+		conn.Write([]byte{1})
+		if _, err := conn.Read(make([]byte, 1)); err != nil {
+			t.Fatal(err)
+		}
+		best = min(best, time.Since(start))
+	}
+	if best < roundTrip || best >= roundTrip*3/2 {
+		t.Errorf("a round trip takes %v, want %v", best, roundTrip)
+	}
+}
+
+func TestDelaysDoNotAddUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		from, sender := io.Pipe()
+		receiver, to := io.Pipe()
+		go copyLate(to, from, time.Second)
+		start := time.Now()
+		for _, s := range []string{"a", "b", "c"} {
+			io.WriteString(sender, s)
+		}
+		sender.Close()
+		if got, _ := io.ReadAll(receiver); string(got) != "abc" || time.Since(start) != time.Second {
+			t.Errorf("got %q after %v, want abc after 1s", got, time.Since(start))
+		}
+	})
+}

@@ -1,0 +1,83 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"os/exec"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/treequorum/dmutex/dmutex"
+)
+
+// A system is a column of the table.
+type system struct {
+	title   string
+	servers int
+	program string // empty: this program
+	// args are those of server i. Each server has a port for clients, and may use one for its peers.
+	args func(i int, clients, peers ports) []string
+	dial func(ctx context.Context, addrs []string) (client, error)
+}
+
+// ports says where each server listens, and where others reach it: at a proxy, if there is a delay.
+type ports struct{ listen, reach []string }
+
+func allSystems() []system {
+	return []system{
+		{"dmutex, 3 members", 3, "", memberArgs, dialDmutex},
+		{"redsync, 1 Redis", 1, "redis-server", redisArgs, dialRedsync},
+		{"redsync, 3 Redis", 3, "redis-server", redisArgs, dialRedsync},
+		{"redislock, 1 Redis", 1, "redis-server", redisArgs, dialRedislock},
+		{"etcd, 3 members", 3, "etcd", etcdArgs, dialEtcd},
+	}
+}
+
+// installed returns the systems that can run here, and says how to get the others.
+func installed(w io.Writer) []system {
+	return slices.DeleteFunc(allSystems(), func(s system) bool {
+		if _, err := exec.LookPath(s.program); s.program == "" || err == nil {
+			return false
+		}
+		name := strings.TrimSuffix(s.program, "-server")
+		fmt.Fprintf(w, "leaving out %q: %s is not on PATH; try \"apt install %s-server\" or \"brew install %[3]s\"\n", s.title, s.program, name)
+		return true
+	})
+}
+
+func redisArgs(i int, clients, _ ports) []string {
+	host, port, _ := strings.Cut(clients.listen[i], ":")
+	return []string{"--bind", host, "--port", port, "--save", "", "--appendonly", "no"}
+}
+
+func etcdArgs(i int, clients, peers ports) []string {
+	var all []string
+	for j, addr := range peers.reach {
+		all = append(all, fmt.Sprintf("%d=http://%s", j, addr))
+	}
+	return []string{
+		"--name", strconv.Itoa(i), "--initial-cluster", strings.Join(all, ","), "--logger", "zap", "--log-level", "error",
+		"--listen-client-urls", "http://" + clients.listen[i], "--advertise-client-urls", "http://" + clients.reach[i],
+		"--listen-peer-urls", "http://" + peers.listen[i], "--initial-advertise-peer-urls", "http://" + peers.reach[i],
+	}
+}
+
+func memberArgs(i int, clients, _ ports) []string {
+	return append([]string{"member", strconv.Itoa(i), clients.listen[i]}, clients.reach...)
+}
+
+func runMember(ctx context.Context, name, listen string, addrs []string) error {
+	cfg := dmutexConfig(name, addrs)
+	cfg.Listen = listen
+	node, err := dmutex.Start(cfg)
+	if err != nil {
+		return err
+	}
+	select {
+	case <-ctx.Done():
+	case <-node.Done():
+	}
+	return node.Err()
+}

@@ -1,0 +1,175 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"runtime"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+)
+
+const (
+	goroutines = 64
+	fighters   = 8
+)
+
+var errOverlap = errors.New("two clients held one lock at once")
+
+// A workload measures for about d.
+type workload func(ctx context.Context, clients []client, d time.Duration) ([]figure, error)
+
+// freeLock also times Lock alone, because pairs favor an Unlock that does not wait for an answer.
+func freeLock(ctx context.Context, clients []client, d time.Duration) ([]figure, error) {
+	var waits []float64
+	pairs, seconds, err := repeat(ctx, 1, d, func(ctx context.Context, _ int) error {
+		start := time.Now()
+		return pair(ctx, clients[0], newName(), func() { waits = append(waits, time.Since(start).Seconds()) })
+	})
+	return []figure{
+		{"a free lock: time to get it", median(waits), showTime},
+		{"a free lock: lock and unlock", pairs / seconds, showRate},
+	}, err
+}
+
+func sameLock(ctx context.Context, clients []client, d time.Duration) ([]figure, error) {
+	name := newName()
+	pairs, seconds, err := repeat(ctx, 1, d, func(ctx context.Context, _ int) error { return pair(ctx, clients[0], name, nil) })
+	return []figure{{"the same lock again and again", pairs / seconds, showRate}}, err
+}
+
+// manyLocks takes new names, or dmutex would keep its locks and send nothing.
+func manyLocks(ctx context.Context, clients []client, d time.Duration) ([]figure, error) {
+	pairs, seconds, err := repeat(ctx, goroutines, d, func(ctx context.Context, _ int) error { return pair(ctx, clients[0], newName(), nil) })
+	return []figure{{fmt.Sprintf("%d goroutines take free locks", goroutines), pairs / seconds, showRate}}, err
+}
+
+// fight keeps its start and its end from hurting those who poll: clients that start together
+// poll in step, and the last few leave the lock idle for longer.
+func fight(ctx context.Context, clients []client, d time.Duration) ([]figure, error) {
+	name, start := newName(), time.Now()
+	if err := pair(ctx, clients[0], name, nil); err != nil {
+		return nil, err
+	}
+	gap := time.Since(start) / time.Duration(len(clients))
+	r := referee{end: time.Now().Add(d)}
+	err := together(ctx, len(clients), func(ctx context.Context, i int) error {
+		time.Sleep(time.Duration(i) * gap)
+		_, _, err := repeat(ctx, 1, d, func(ctx context.Context, _ int) error {
+			var overlap error
+			err := pair(ctx, clients[i], name, func() { overlap = r.turn(i) })
+			return errors.Join(overlap, err)
+		})
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	n := len(r.changes) - 1
+	rate := float64(n) / r.changes[n].Sub(r.changes[0]).Seconds()
+	return []figure{{fmt.Sprintf("%d clients, one lock: hand-overs", len(clients)), rate, showRate}}, nil
+}
+
+// A referee sees each turn of a fight.
+type referee struct {
+	inside  sync.Mutex
+	holder  int
+	changes []time.Time // of the holder, up to the first one after end; at least two
+	end     time.Time
+}
+
+func (r *referee) turn(holder int) error {
+	if !r.inside.TryLock() {
+		return errOverlap
+	}
+	defer r.inside.Unlock()
+	if n := len(r.changes); n == 0 || holder != r.holder && (n == 1 || r.changes[n-1].Before(r.end)) {
+		r.holder, r.changes = holder, append(r.changes, time.Now())
+	}
+	runtime.Gosched() // gives a second holder the chance to show up
+	return nil
+}
+
+func handOver(ctx context.Context, clients []client, d time.Duration) ([]figure, error) {
+	var waits []float64
+	_, _, err := repeat(ctx, 1, d, func(ctx context.Context, _ int) error {
+		name, start := newName(), time.Now()
+		h, err := clients[0](ctx, name)
+		if err != nil {
+			return err
+		}
+		// The waiter needs time to join the queue: etcd's makes three calls, and then its watch
+		// may take 100 ms to catch up. The random part keeps us out of step with those who poll.
+		settle := 4*time.Since(start) + 110*time.Millisecond + rand.N(40*time.Millisecond)
+		wait, err := timeWaiter(ctx, clients[1], name, settle, h.unlock)
+		waits = append(waits, wait.Seconds())
+		return err
+	})
+	return []figure{{"from unlock until a waiter has it", median(waits), showTime}}, err
+}
+
+// timeWaiter lets c wait for a held lock, calls free after a while, and returns how long c waits from then on.
+func timeWaiter(ctx context.Context, c client, name string, after time.Duration, free func() error) (time.Duration, error) {
+	var got time.Time
+	g, ctx := errgroup.WithContext(ctx)
+	g.Go(func() error { return pair(ctx, c, name, func() { got = time.Now() }) })
+	_ = sleep(ctx, after) // the waiter reports the same error
+	freed := time.Now()
+	if err := errors.Join(free(), g.Wait()); err != nil {
+		return 0, err
+	}
+	if got.Before(freed) {
+		return 0, errOverlap
+	}
+	return got.Sub(freed), nil
+}
+
+// pair locks, calls inside if there is one, and unlocks.
+func pair(ctx context.Context, c client, name string, inside func()) error {
+	h, err := c(ctx, name)
+	if err != nil {
+		return err
+	}
+	if inside != nil {
+		inside()
+	}
+	return h.unlock()
+}
+
+// repeat calls f on n goroutines until d is over. The last calls finish, and count with their time.
+func repeat(ctx context.Context, n int, d time.Duration, f func(context.Context, int) error) (calls, seconds float64, err error) {
+	var count atomic.Int64
+	start := time.Now()
+	err = together(ctx, n, func(ctx context.Context, i int) error {
+		for {
+			count.Add(1)
+			if err := f(ctx, i); err != nil || time.Since(start) >= d {
+				return err
+			}
+		}
+	})
+	return float64(count.Load()), time.Since(start).Seconds(), err
+}
+
+func together(ctx context.Context, n int, f func(context.Context, int) error) error {
+	g, ctx := errgroup.WithContext(ctx)
+	for i := range n {
+		g.Go(func() error { return f(ctx, i) })
+	}
+	return g.Wait()
+}
+
+func newName() string { return strconv.FormatUint(rand.Uint64(), 36) }
+
+func sleep(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err()
+}
