@@ -9,7 +9,7 @@ import (
 	"github.com/treequorum/dmutex/quorum"
 )
 
-// breakTiming shortens the spans that a fault is about.
+// breakTiming changes the spans that a fault is about.
 func (tm *timing) breakTiming(b breakage.Set) {
 	if b.Has(breakage.ShortLease) {
 		tm.session = tm.ttl * 9 / 10
@@ -22,6 +22,24 @@ func (tm *timing) breakTiming(b breakage.Set) {
 	}
 	if b.Has(breakage.NoQuarantine) {
 		tm.quarantine = 1
+	}
+	if b.Has(breakage.Eager) {
+		tm.kept = tm.ttl / 4
+	}
+	if b.Has(breakage.KeptForever) {
+		tm.kept = 1000 * tm.ttl
+	}
+}
+
+// breakKept has grants and votes count as if all members had just answered.
+func (n *requester) breakKept() {
+	if !n.broken.Has(breakage.KeptBlindly) {
+		return
+	}
+	for i := range n.peers {
+		p := &n.peers[i]
+		p.fresh.renew(p.names, n.now.Add(n.tm.fresh), n.now)
+		p.tree.renew(p.names, n.now.Add(n.tm.vote), n.now)
 	}
 }
 

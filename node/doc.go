@@ -62,7 +62,7 @@
 //	R4  A repeated Request gets the same answer again.
 //	R5  A later id of a requester ends its earlier one for that lock.
 //	R6  A member Inquires while a request stands before the one it granted.
-//	R7  A Yield counts only with the number of the current grant.
+//	R7  A Yield counts only with the number of the current grant. It is answered by Queued.
 //	R8  A Release ends its id, and no other, whatever the number of its grant.
 //	R9  A member Validates while somebody waits; "over" ends the id, silence does not.
 //	R10 A session ends after T(1+d) of silence: its grants and requests go, and the next
@@ -149,6 +149,13 @@
 //	R49 Until its caller claims it, such a lease lasts until the deadline that it had at the stop, not
 //	    longer and not less. A Force gets no answer, and no stop releases it.
 //	R50 A waiter keeps its place: among the callers of its node, and by the timestamp of its request.
+//	R51 At an Unlock that leaves no caller, a request is kept for T/24 if it is the eighth in a row of which
+//	    no member has said that another node wants the lock, and none was told that it holds; 64 at most, and no
+//	    long hold. The next caller has the lock at once if R19 or R34 is satisfied then; else it is asked for anew.
+//	R52 A kept request is released as soon as a member says that another node wants the lock. The count of R51
+//	    begins anew whenever a member says so, and when a request was kept in vain.
+//	R53 A waiter that is queued repeats its Request after T/4, T/2, then each T; after T/4 again when a Grant
+//	    may have been lost. A node whose requests have all come so far, behind more than 8, sends KeepAlives as if idle.
 //
 // # Words
 //
@@ -162,6 +169,7 @@
 //	peer       of the frame: what this node has heard of one member
 //	own list   of a node: the members in its configuration
 //	young      of a node: for T(1+d) after it starts, or its own list changes
+//	kept       of a request: it has its grants, and no caller; a lease that the driver holds by Keep is not meant
 //	absent     of a caller: it called the former process, and has not claimed its call in this one
 //
 // # Invariants
@@ -173,7 +181,7 @@
 //
 // # The driver's duties
 //
-// One goroutine owns a Node. It passes the time of one clock that also runs while the
+// One goroutine at a time uses a Node. The driver passes the time of one clock that also runs while the
 // machine sleeps, calls [Node.Tick] at [Node.Wake] and at least each T/16, sends the
 // messages of [Node.Take] in order, and may lose any of them. It calls [Node.SetWall]
 // now and then.

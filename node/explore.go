@@ -84,7 +84,7 @@ func (n *Node) twinMember(from *Node) {
 
 func (n *Node) twinRequester(from *Node) {
 	n.calls = make(map[CallID]*caller, len(from.calls))
-	n.requests = slices.Clone(from.requests)
+	n.requests, n.streaks = slices.Clone(from.requests), twins(from.streaks, same)
 	n.locals = twins(from.locals, func(l *local) *local {
 		d := new(local)
 		*d = *l
@@ -120,8 +120,7 @@ func twins[V any](m map[string]V, twin func(V) V) map[string]V {
 func same[V any](v V) V { return v }
 
 // Counted returns the members whose grants for the lock this node would count at now,
-// and the timestamp of its request. It is zero when the node has no request that waits
-// or holds.
+// and the timestamp of its request. It is zero when the node has no request.
 func (n *Node) Counted(_ breakage.Key, now Instant, lock string) (quorum.Set, Timestamp) {
 	l := n.locals[lock]
 	if l == nil || l.req == nil {

@@ -176,8 +176,9 @@ func checkRequests(n *Node) error {
 	if len(n.requests) != len(n.locals) || len(n.calls) > n.cfg.Limits.Calls {
 		return fmt.Errorf("%d requests for %d locks, %d calls", len(n.requests), len(n.locals), len(n.calls))
 	}
-	calls := 0
+	calls, states := 0, map[requestState]int{}
 	for i, r := range n.requests {
+		states[r.state]++
 		l := r.local
 		if r.index != i || l == nil || l.req != r || n.locals[l.name] != l {
 			return fmt.Errorf("request %d says that it is %d, local %v", i, r.index, l)
@@ -189,6 +190,9 @@ func checkRequests(n *Node) error {
 		if err := checkRequest(n, r); err != nil {
 			return fmt.Errorf("request for %q: %w", l.name, err)
 		}
+	}
+	if states[requestHolding] != n.holding || states[requestKept] != n.kept || n.kept > maxKept || len(n.streaks) > maxStreaks {
+		return fmt.Errorf("requests by state: %v; counted %d that hold, %d kept, %d streaks", states, n.holding, n.kept, len(n.streaks))
 	}
 	if calls != len(n.calls) {
 		return fmt.Errorf("%d callers, %d calls", calls, len(n.calls))
@@ -206,8 +210,10 @@ func checkRequest(n *Node, r *request) error {
 	switch {
 	case (l.lease != nil) != (r.state == requestHolding):
 		return fmt.Errorf("state %d, lease %v", r.state, l.lease != nil)
-	case l.lease == nil && len(l.queue) == 0:
-		return errors.New("nobody wants it")
+	case (l.lease == nil && len(l.queue) == 0) != (r.state == requestKept):
+		return fmt.Errorf("state %d, %d callers wait", r.state, len(l.queue))
+	case r.state == requestKept && (r.contested || r.saidHolding):
+		return errors.New("R51: kept from others")
 	case l.lease != nil && !holds(n, l.name, n.now):
 		return errors.New("I2: a lease is kept after its deadline")
 	case l.lease != nil && n.calls[l.lease.id] != l.lease:

@@ -591,14 +591,14 @@ func (n *member) place(l *lockState, e *entry, time Timestamp, holding bool) {
 }
 
 // next returns who is served next: the first in the queue that seems to live, for a grant to one
-// that has died would block the lock until its session ends (R2). Who waits says so each T/8. It
+// that has died would block the lock until its session ends (R2). Who waits says so each T/4 at least. It
 // returns -1 when there is none.
 func (n *member) next(l *lockState) int {
 	if n.broken.Has(breakage.DeadServed) {
 		return 0
 	}
 	for i, e := range l.queue {
-		if !e.session.gone && n.now < e.session.heard.Add(n.tm.repeat+n.tm.answer) {
+		if !e.session.gone && n.now < e.session.heard.Add(n.tm.unheard) {
 			return i
 		}
 	}
@@ -710,10 +710,13 @@ func (n *member) handleYield(s *session, m *Message) {
 		return
 	}
 	n.fired(7)
-	n.tellEnded(l, l.grant, EndYielded)
-	n.insert(l, l.grant)
+	e := l.grant
+	n.tellEnded(l, e, EndYielded)
+	n.insert(l, e)
 	l.grant = nil
-	n.grantHead(l)
+	if n.grantHead(l); l.grant != e { // the one that the Inquire named may not be the first any more
+		n.sendQueued(l, e)
+	}
 }
 
 // handleRelease ends the id for ever, whatever its grant's number (R8). A Request

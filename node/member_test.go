@@ -53,10 +53,10 @@ func TestR2_SilentWaitersArePassedOver(t *testing.T) {
 	s.request("x", 1, 1)
 	s.request("y", 1, 20)
 	s.request("z", 1, 30)
-	s.wait(s.n.tm.repeat + s.n.tm.answer)
+	s.wait(s.n.tm.unheard)
 	s.keepAlive("z")
 	s.one(s.release("x", 1), "z", MsgGrant)
-	s.wait(s.n.tm.repeat + s.n.tm.answer)
+	s.wait(s.n.tm.unheard)
 	s.one(s.release("z", 1), "y", MsgGrant)
 }
 
@@ -282,5 +282,17 @@ func TestR9_OnlyTheReplyOverEndsTheID(t *testing.T) {
 	s.one(s.ask("x", reply), "y", MsgGrant)
 	if out := s.request("x", 1, 10); len(out) > 0 {
 		t.Errorf("a Request of the id that is over: want silence, got %v", shows(out))
+	}
+}
+
+// In a race of three, the grant goes to another one than the Inquire has named.
+func TestR7_WhoYieldsIsToldWhomItWaitsFor(t *testing.T) {
+	s := newMember(t, nil)
+	granted := s.one(s.request("x", 1, 30), "x", MsgGrant)
+	s.one(s.request("y", 1, 20), "x", MsgInquire)
+	s.request("z", 1, 10)
+	out := s.ask("x", Message{Type: MsgYield, Lock: "L", ID: granted.ID, Number: granted.Number})
+	if m := s.one(out, "x", MsgQueued); m.Owner != "z" || m.Ahead != 2 {
+		t.Errorf("x hears of %q and %d before it, want z and 2", m.Owner, m.Ahead)
 	}
 }

@@ -283,8 +283,8 @@ func (n *requester) loadRequest(saved *savedRequest) {
 		return
 	}
 	l.lease, l.commit = n.loadCaller(h.Lease, l), commit{done: h.Token != 0, token: h.Token}
-	r.state, r.id.Counter, r.toldDeadline, r.by, r.proposed = requestHolding, h.ID, h.Until, h.By, h.Proposed
-	n.holding++
+	r.id.Counter, r.toldDeadline, r.by, r.proposed, r.saidHolding = h.ID, h.Until, h.By, h.Proposed, true
+	n.setState(r, requestHolding)
 	r.yields = make(map[string]ask)
 	for _, name := range sortedKeys(h.Asks) {
 		s := h.Asks[name]

@@ -46,7 +46,7 @@ func newNode(cfg *Config, now Instant, wall int64) (*Node, error) {
 	}
 	n := new(Node)
 	n.startFrame(cfg, now, wall)
-	n.requester = requester{frame: &n.frame, locals: make(map[string]*local), calls: make(map[CallID]*caller)}
+	n.requester = requester{frame: &n.frame, locals: make(map[string]*local), calls: make(map[CallID]*caller), streaks: make(map[string]uint8)}
 	n.member = member{
 		frame: &n.frame, sessions: make(map[sessionKey]*session), named: make(map[string][]*session),
 		locks: make(map[string]*lockState), floors: floors{byLock: make(map[string]floor)},

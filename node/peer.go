@@ -48,9 +48,10 @@ type peer struct {
 	starting   bool // because it is quarantined
 	noFloors   bool // could not take a token, and has not said since that it can
 	gossipDead bool
-	gossipSays bool // that it is dead, whatever it answers
-	differs    bool // runs with other settings (R29)
-	up         bool // what requests were last told
+	gossipSays bool    // that it is dead, whatever it answers
+	differs    bool    // runs with other settings (R29)
+	up         bool    // what requests were last told
+	changed    Instant // when that last changed
 	differedAt Instant
 }
 
@@ -134,7 +135,7 @@ func (n *frame) updateUp(p *peer) {
 	if up == p.up {
 		return
 	}
-	p.up = up
+	p.up, p.changed = up, n.now
 	n.review = true
 	if p.id == n.self {
 		return

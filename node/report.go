@@ -18,7 +18,7 @@ type Stats struct {
 }
 
 // LastRule is the number of the last rule of doc.go.
-const LastRule = 50
+const LastRule = 53
 
 // fired counts that a rule decided something: a simulator shows with it what its
 // runs have covered.
@@ -296,7 +296,7 @@ func (n *Node) lockReport(name string) (LockReport, int) {
 			r.Floor, r.FloorGranted = f.token, f.id == l.grant.requestID()
 		}
 	}
-	if l := n.locals[name]; l != nil {
+	if l := n.locals[name]; l != nil && l.req.state != requestKept { // to people a kept lock is free
 		n.ownReport(&r, l)
 		for _, c := range r.Callers {
 			size += waitBytes + len(c.Label)

@@ -16,9 +16,10 @@ type requester struct {
 	bracedAt  Instant // when it began to prepare for a clean stop (R48); zero: it has not
 	locals    map[string]*local
 	calls     map[CallID]*caller
-	requests  []*request // all that wait, hold or are withdrawn
+	requests  []*request // all, in whatever state
 	marked    []*request // those of them to work in this step
 	holding   int        // of these, how many hold
+	kept      int        // how many are kept (R51)
 	needing   int        // and how many need votes for the majority (R33)
 	lacked    Instant    // when a request last saw no quorum of the tree up
 	saidNeed  bool       // what the latest KeepAlives said
@@ -30,6 +31,8 @@ type requester struct {
 	// firstLoss is not after the deadline of anything held. A deadline moves back only
 	// in a step that looks at its request.
 	firstLoss Instant
+
+	streaks map[string]uint8 // by lock: requests in a row that met no other node (R51)
 
 	forced     [forcedAtATime]forcedHold // ended recently (R35)
 	forcedNext int
@@ -70,7 +73,24 @@ const (
 	requestWaiting   requestState = iota
 	requestHolding                // the lock is held: its local has a lease
 	requestWithdrawn              // its id is over (R18, R23); the next one keeps its timestamp
+	requestKept                   // it has its grants, and no caller (R51)
 )
+
+// setState moves a request to another state, and counts those that hold or are kept.
+func (n *requester) setState(r *request, state requestState) {
+	count := func(by int) {
+		switch r.state {
+		case requestHolding:
+			n.holding += by
+		case requestKept:
+			n.kept += by
+		case requestWaiting, requestWithdrawn:
+		}
+	}
+	count(-1)
+	r.state = state
+	count(+1)
+}
 
 // request is what this node asks the members for one lock.
 type request struct {
@@ -100,6 +120,12 @@ type request struct {
 	handed       int     // local hand-overs since then
 	proposed     uint64  // highest fencing token proposed under this id
 	passed       Instant // first grant of a member that had queued it; zero: none since it last yielded
+
+	// These decide whether it is kept (R51).
+	contested   bool // a member has sent Queued, Inquire or Validate
+	saidHolding bool // a member was told that it holds
+	reused      bool // it was kept, and a caller came
+	keptUntil   Instant
 }
 
 // ask is what passed between this node and one member about one request.
@@ -109,6 +135,7 @@ type ask struct {
 	sentSession uint64
 	said        string // the label that the member was told last
 	early       bool   // that Request came in the member's quarantine, before a restart, or before the lock was held: it is repeated at once
+	backOff     uint8  // how often the time until the next one has doubled (R53)
 
 	number  uint64 // of the grant in hand; zero: none
 	inc     Incarnation
@@ -160,15 +187,14 @@ func (n *requester) peersDue() {
 	n.timers.setEarlier(&n.peerTimer, next)
 }
 
-// keepEvery is the time between KeepAlives: shorter while this node waits or
-// holds.
+// keepEvery is the time between KeepAlives: shorter while this node holds, or may hold soon.
 func (n *requester) keepEvery() Duration {
 	switch {
 	case n.holding > 0 && n.saidNeed:
 		return n.tm.keepMajority
 	case n.holding > 0:
 		return n.tm.keepHolding
-	case len(n.requests) > 0:
+	case slices.ContainsFunc(n.requests, (*request).mayHoldSoon): // R53
 		return n.tm.keepBusy
 	}
 	return n.tm.keepIdle
@@ -275,9 +301,7 @@ func (n *requester) endRequest(r *request) {
 	n.timers.stop(r)
 	r.marked = false
 	n.endNeed(r)
-	if r.state == requestHolding {
-		n.holding--
-	}
+	n.setState(r, requestWithdrawn)
 	last := len(n.requests) - 1
 	n.requests[r.index] = n.requests[last]
 	n.requests[r.index].index = r.index
@@ -294,7 +318,7 @@ func (n *requester) endRequest(r *request) {
 	}
 }
 
-// maxFree bounds the requests that are kept for use again.
+// maxFree bounds the requests that are put aside for use again.
 const maxFree = 1024
 
 func (n *requester) releaseAll(r *request) {
@@ -314,8 +338,8 @@ func (n *requester) hold(r *request, limits holdLimits) {
 			r.asks[i].early = true
 		}
 	}
-	r.state, r.heldSince = requestHolding, n.now
-	n.holding++
+	n.setState(r, requestHolding)
+	r.heldSince = n.now
 	n.timers.setEarlier(&n.peerTimer, n.keptAlive.Add(n.keepEvery()))
 	n.handOver(r.local)
 	n.fail(r.local, tries) // R26; later ones fail as they come
@@ -367,7 +391,7 @@ func (n *requester) startCall(call CallID, lock string, opt CallOptions) {
 		n.fail(l, tries)
 	case l.req == nil:
 		n.newRequest(l)
-	case opt.Try || opt.Watch:
+	case opt.Try, opt.Watch, l.req.state == requestKept:
 		n.mark(l.req)
 	}
 }
@@ -403,7 +427,11 @@ func (n *requester) unlock(call CallID) bool {
 	}
 	c.local.lease = nil
 	delete(n.calls, call)
-	n.passOn(c.local)
+	if r := c.local.req; !c.longHold && n.mayKeep(r) {
+		n.keep(r)
+	} else {
+		n.passOn(c.local)
+	}
 	return true
 }
 
@@ -597,13 +625,20 @@ func sameFacts(a, b Facts) bool {
 		slices.Equal(a.Missing, b.Missing) && slices.Equal(a.Starting, b.Starting) && slices.Equal(a.Differs, b.Differs)
 }
 
-// work decides what becomes of a request: whom to ask, whether the lock is held, lost or
-// hopeless, and when to look again.
+// work decides what becomes of a request, and when to look again.
 func (n *requester) work(r *request) {
-	if r.state == requestHolding {
+	switch r.state {
+	case requestHolding:
 		n.workHolding(r)
-		return
+	case requestKept:
+		n.workKept(r)
+	case requestWaiting, requestWithdrawn:
+		n.workWaiting(r)
 	}
+}
+
+// workWaiting decides whom to ask, and whether the lock is held or hopeless.
+func (n *requester) workWaiting(r *request) {
 	up := n.upSet()
 	n.updateBelow(r, up)
 	n.failCallers(r)
@@ -616,7 +651,7 @@ func (n *requester) work(r *request) {
 		if free := up.Minus(r.dead); !n.suffices(r, free) { // R21
 			n.choose(r, free)
 		}
-		n.askMissing(r, n.repeatAfter(r))
+		n.askMissing(r)
 		if limits := n.deadline(r); limits.until > n.now { // R19, R34
 			if limits.tree > n.now {
 				n.fired(19)
@@ -758,7 +793,7 @@ func (n *requester) grantedUnder(r *request, i int, s listSet) Instant {
 
 // askMissing repeats the Request to every wanted member whose grant is lacking,
 // Queued or not, and at once to one whose session or incarnation changed, or whose quarantine is over (R16).
-func (n *requester) askMissing(r *request, repeat Duration) {
+func (n *requester) askMissing(r *request) {
 	for i := range r.want.All() {
 		p, a := &n.peers[i], &r.asks[i]
 		if n.granted(r, i) > n.now || n.mute(p) { // R22: it is asked at once when it is heard again
@@ -770,14 +805,15 @@ func (n *requester) askMissing(r *request, repeat Duration) {
 		if a.sentSession == 0 && a.sentInc == p.inc {
 			a.sentSession = p.session
 		}
-		due := n.now >= a.sent.Add(repeat) || a.early && !p.notReady
+		due := n.now >= n.repeatAt(r, i) || a.early && !p.notReady
 		if r.asked.Has(i) && a.sentInc == p.inc && a.sentSession == p.session && !due {
 			continue
 		}
 		if r.asked.Has(i) && (a.sentInc != p.inc || a.sentSession != p.session) {
 			n.fired(16)
 		}
-		r.asked = r.asked.With(i)
+		n.backOff(a)
+		r.asked, r.saidHolding = r.asked.With(i), r.saidHolding || r.state == requestHolding
 		a.sent, a.sentInc, a.sentSession, a.said, a.early = n.now, p.inc, p.session, r.label(), false
 		n.breakRepeat(a, breakage.OneRequest)
 		n.toMember(p, Message{
@@ -811,7 +847,7 @@ func (n *requester) tellHolder(r *request) {
 	label := r.label()
 	for i := range r.asks {
 		if a := &r.asks[i]; a.number != 0 && a.said != label {
-			a.said = label
+			a.said, r.saidHolding = label, true
 			n.toMember(&n.peers[i], Message{
 				Type: MsgValidateReply, Lock: r.local.name, ID: r.id, RequestTime: r.time, Number: a.number,
 				State: StateHolding, Label: label, Since: r.heldFor(n.now),
@@ -868,13 +904,13 @@ func (n *requester) workHolding(r *request) {
 		n.choose(r, up) // R24
 		n.fired(24)
 	}
-	n.askMissing(r, n.tm.holderRepeat)
+	n.askMissing(r)
 	n.workCommit(r)
 	n.scheduleHolder(r, until, limit.votes)
 }
 
 func (n *requester) scheduleHolder(r *request, until, votes Instant) {
-	next := n.nextAsk(r, n.tm.holderRepeat, until)
+	next := n.nextAsk(r, until)
 	if r.need {
 		next = min(next, n.now.Add(n.tm.holderRepeat))
 	}
@@ -892,26 +928,17 @@ func (n *requester) scheduleHolder(r *request, until, votes Instant) {
 
 // nextAsk returns when the first Request must be repeated, however many answers of
 // other members come until then, or next when that is earlier.
-func (n *requester) nextAsk(r *request, repeat Duration, next Instant) Instant {
+func (n *requester) nextAsk(r *request, next Instant) Instant {
 	for i := range r.want.All() {
 		if n.granted(r, i) <= n.now && !n.mute(&n.peers[i]) {
-			next = min(next, r.asks[i].sent.Add(repeat))
+			next = min(next, n.repeatAt(r, i))
 		}
 	}
 	return next
 }
 
-// repeatAfter is how long a waiting request has for its answer. A caller that tries asks
-// twice: by the second answer it is known who has the lock (R26).
-func (n *requester) repeatAfter(r *request) Duration {
-	if slices.ContainsFunc(r.local.queue, func(c *caller) bool { return c.try }) {
-		return min(n.tm.repeat, n.farthest(r.want)+n.tm.answer/2)
-	}
-	return n.tm.repeat
-}
-
 func (n *requester) schedule(r *request) {
-	next := n.nextAsk(r, n.repeatAfter(r), n.now.Add(n.tm.repeat))
+	next := n.nextAsk(r, n.now.Add(n.tm.repeat))
 	if r.below != 0 && r.state == requestWaiting {
 		next = min(next, r.below.Add(n.tm.withdraw))
 	}
@@ -1020,7 +1047,7 @@ func (a *ask) standsBehind(m *Message, now Instant) {
 
 func (n *requester) handleQueued(p *peer, m *Message) {
 	r := n.currentOrRelease(p, m)
-	if r == nil {
+	if r == nil || !n.contest(r) {
 		return
 	}
 	a := &r.asks[p.id]
@@ -1045,7 +1072,7 @@ func (a *ask) yieldsTo(inc Incarnation) bool { return a.yieldedInc.IsZero() || a
 func (n *requester) handleInquire(p *peer, m *Message) {
 	r := n.currentOrRelease(p, m)
 	switch {
-	case r == nil:
+	case r == nil, !n.contest(r):
 	case r.state == requestHolding:
 		r.othersWait(n.now)
 	case !r.asks[p.id].yieldsTo(m.FromIncarnation):
@@ -1073,13 +1100,16 @@ func (n *requester) handleValidate(p *peer, m *Message) {
 	r := n.current(m)
 	reply := Message{Type: MsgValidateReply, Lock: m.Lock, ID: m.ID, Number: m.Number, State: StateOver}
 	if r != nil {
-		if n.yieldedAgain(p, r, m) {
+		if !n.contest(r) || n.yieldedAgain(p, r, m) {
 			return
 		}
 		reply.State, reply.RequestTime = StateWaiting, r.time
 		if r.state == requestHolding {
 			reply.State, reply.Label, reply.Since = StateHolding, r.label(), r.heldFor(n.now)
 			r.othersWait(n.now)
+		} else if a := &r.asks[p.id]; a.queued { // R53: it has the grant, so that was lost
+			a.backOff = 0
+			n.mark(r)
 		}
 	} else if n.broken.Has(breakage.RenewAfterUnlock) {
 		reply.State = StateHolding

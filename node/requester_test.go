@@ -1,6 +1,8 @@
 package node
 
 import (
+	"fmt"
+	"slices"
 	"testing"
 )
 
@@ -313,5 +315,96 @@ func TestR18_YieldsToEachIncarnationAreKept(t *testing.T) {
 		if s.acquired(1) {
 			t.Errorf("%s: holds by a grant that it yielded", name)
 		}
+	}
+}
+
+// askedAt returns when a node sends Requests to the root during d, in eighths of T from now.
+func (c *cluster) askedAt(name string, d Duration) []Duration {
+	c.tb.Helper()
+	began := c.clock(name)
+	c.run(d)
+	var times []Duration
+	for _, m := range to(c.sent, "b", MsgRequest) {
+		if m.From == name && m.Sent > began {
+			times = append(times, m.Sent.Sub(began)/(oneT/8))
+		}
+	}
+	return times
+}
+
+// queueUp has a hold the lock, and so many clients wait for it: w0, w1 and so on.
+func queueUp(t *testing.T, waiters int) (c *cluster, holder CallID) {
+	t.Helper()
+	c = readyCluster(t, 3, nil)
+	holder = c.lock("a", "L")
+	for i := range waiters {
+		c.start(fmt.Sprint("w", i))
+		c.run(oneT / 100)
+		c.lock(fmt.Sprint("w", i), "L")
+	}
+	return c, holder
+}
+
+func TestR53_QueuedWaiterAsksLessOften(t *testing.T) {
+	c, _ := queueUp(t, 1)
+	if got, want := c.askedAt("w0", 4*oneT), []Duration{2, 6, 14, 22, 30}; !slices.Equal(got, want) {
+		t.Errorf("asks again after %v eighths of T, want %v", got, want)
+	}
+	c.filter = losing(MsgQueued)
+	if got, want := c.askedAt("w0", oneT*11/8), []Duration{6, 8, 10}; !slices.Equal(got, want) {
+		t.Errorf("without answers it asks after %v eighths of T, want %v", got, want)
+	}
+}
+
+// losing is a network that loses all messages of some types.
+func losing(types ...MessageType) func(*Message) verdict {
+	return func(m *Message) verdict {
+		if slices.Contains(types, m.Type) {
+			return drop
+		}
+		return pass
+	}
+}
+
+func TestR53_LostGrantComesAgain(t *testing.T) {
+	for name, tc := range map[string]struct {
+		waiters int
+		lost    []MessageType
+		within  Duration
+	}{
+		"alone":                           {1, []MessageType{MsgGrant}, oneT},
+		"a Validate shows it":             {2, []MessageType{MsgGrant}, oneT * 3 / 10},
+		"the members were not heard, too": {1, []MessageType{MsgGrant, MsgKeepAliveAck}, oneT * 3 / 10},
+	} {
+		c, holder := queueUp(t, tc.waiters)
+		c.run(oneT * 18 / 10) // it has just asked, and has T until the next time
+		c.filter = losing(tc.lost...)
+		c.unlock("a", holder)
+		c.run(oneT / 6)
+		c.filter = nil
+		c.run(tc.within - oneT/6)
+		if c.event("w0", EventAcquired, holder+1) == nil {
+			t.Errorf("%s: want the lock within %.1f T", name, float64(tc.within)/float64(oneT))
+		}
+	}
+}
+
+// What a member pays for is each time that it is woken.
+func TestR53_FarBackAWaiterCostsWhatAnIdleNodeDoes(t *testing.T) {
+	c, _ := queueUp(t, front+1)
+	c.run(2 * oneT)
+	c.reset()
+	c.run(4 * oneT)
+	times := map[Instant]bool{}
+	near := 0
+	for _, m := range c.sent {
+		if m.From == fmt.Sprint("w", front) {
+			times[m.Sent] = true
+		} else if m.From == fmt.Sprint("w", front-1) && m.To == "b" && m.Type == MsgKeepAlive {
+			near++
+		}
+	}
+	if len(times) != 16 || near != 32 {
+		t.Errorf("in 4 T the ninth speaks %d times, and the eighth sends %d KeepAlives; want 16 and 32", len(times), near)
 	}
 }

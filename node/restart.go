@@ -41,7 +41,7 @@ func (n *Node) Braced(now Instant) bool {
 
 // Suspend ends the calls of those who do not live on, and returns what the next process needs (R46).
 // Of the other calls it tells nothing more; their leases last until [Memory.Deadlines], whatever
-// becomes of the Memory. Only Take and Record may follow.
+// becomes of the Memory. Only Take, Record and Status may follow.
 func (n *Node) Suspend(now Instant) *Memory {
 	n.settle(now)
 	n.fired(46)

@@ -23,12 +23,15 @@ type timing struct {
 	keepBusy     Duration // the same while waiting
 	keepHolding  Duration // the same while holding: the lease is at most this old when a cut begins
 	keepMajority Duration // the same while holding and asking for votes for the majority, which last T/3 only
+	unheard      Duration // member: a waiter is passed over once its KeepAlive is late, however clocks drift
+	beat         Duration // waiters far back speak at multiples of this on the wall clock
 	need         Duration // one that does not hold asks for them so long after it last lacked a tree quorum
 	answer       Duration // longest time for an answer, unless the round trip is longer
 	excuse       Duration // more for an answer when this node was late itself
 	inVain       Duration // a member that was asked in vain for so long, while it asks itself, is told
 	withdraw     Duration // below a majority for so long: take requests back
 	handOver     Duration // local hand-overs once others wait
+	kept         Duration // a lock without a caller stays with its node for so long
 	spread       Duration // a holder asks all members after so long
 	tellBy       Duration // a long hold is told at the latest so long after it began
 	settled      Duration // or once its deadline is so far away
@@ -61,12 +64,15 @@ func newTiming(ttl Duration, drift int64) timing {
 		keepBusy:     ttl / 8,
 		keepHolding:  ttl / 16,
 		keepMajority: ttl / 24,
+		unheard:      Duration(ceilDiv(t*(million+d), 4*(million-d))) + ttl/24,
+		beat:         ttl / 64,
 		need:         2 * ttl,
 		answer:       ttl / 24,
 		excuse:       ttl / 96,
 		inVain:       ttl / 8 * 5, // three KeepAlives: who has started is told before its quarantine is over
 		withdraw:     ttl / 2,
 		handOver:     ttl / 4,
+		kept:         ttl / 24,
 		spread:       ttl / 3,
 		tellBy:       ttl / 8,
 		settled:      ttl / 2,

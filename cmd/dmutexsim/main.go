@@ -199,7 +199,7 @@ func summary(ctx context.Context, out io.Writer, t *tally, took time.Duration) e
 		return err
 	}
 	if silent := stats.Silent(); len(silent) > 0 {
-		fmt.Fprintf(out, "rules that never decided anything: %v; those from 38 on need --aim lists or clean, the others more seeds\n", silent)
+		fmt.Fprintf(out, "rules that never decided anything: %v; those from 38 on need --aim lists, clean or kept, the others more seeds\n", silent)
 	}
 	fmt.Fprintln(out, "PASS: no promise was broken")
 	return nil

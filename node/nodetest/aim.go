@@ -16,7 +16,7 @@ func Aims() map[string]func(*Options) {
 		"": func(*Options) {}, "tokens": AimAtTokens, "restarts": AimAtRestarts, "votes": AimAtVotes,
 		"pauses": AimAtPauses, "delays": AimAtDelays, "tries": AimAtTries, "crowds": AimAtCrowds,
 		"seconds": AimAtSeconds, "reboots": AimAtReboots, "force": AimAtForce, "lists": AimAtLists,
-		"clean": AimAtCleanRestarts, "clean-votes": AimAtSavedVotes,
+		"clean": AimAtCleanRestarts, "clean-votes": AimAtSavedVotes, "kept": AimAtKept,
 	}
 }
 
@@ -227,4 +227,25 @@ func AimAtCleanRestarts(o *Options) {
 func AimAtSavedVotes(o *Options) {
 	AimAtVotes(o)
 	o.Aim, o.Faulty, o.Restart = "clean-votes", 24*o.TTL, RestartOptions{Every: o.TTL / 8, Away: o.TTL / 256, LivesOn: 1, Many: 1}
+}
+
+// AimAtKept has one caller of another aim lock all the time, and the others now and then, so that nodes keep
+// locks (R51): in half of the seeds eagerly.
+func AimAtKept(o *Options) {
+	r, ttl := rand.New(rand.NewPCG(o.Seed, 5)), o.TTL
+	o.Members = min(o.Members, 7)
+	Aims()[pick(r, "", "", "", "lists", "lists", "clean", "clean", "tokens", "restarts", "restarts", "votes", "pauses", "force", "reboots", "seconds")](o)
+	if o.Aim == "restarts" { // who has asked all members has nothing to repair, and goes on keeping the lock in a cut
+		o.Members, o.Faults.Every, o.Faults.Lasts = 1+r.IntN(2), 2*ttl, 2*ttl
+		o.Faults.Kinds = []FaultKind{FaultIsolate, FaultCutTwoWay, FaultCutOneWay, FaultCrash}
+	}
+	o.Aim, o.Eager, o.Faulty = "kept", chance(r, 0.5), min(o.Faulty, 24*ttl)
+	o.Net.Jitter, o.Net.Late = min(o.Net.Jitter, ttl/200), o.Net.Late/4
+	c := &o.Calls
+	c.Think = ttl / 2 * node.Duration((o.Members+o.Clients)*c.Slots) * pick[node.Duration](r, 1, 2, 4)
+	c.Hold, c.LongHold, c.Spread, c.Force = ttl/pick[node.Duration](r, 16, 64, 256), pick(r, 0, 0.005), c.Spread/10, c.Force/4
+	c.Regular, c.Again, c.Pause = r.IntN(o.Members+o.Clients), pick(r, 0.1, 0.1, 0.9), ttl/23 // now and then a little too late
+	if o.Eager {
+		c.LongHold, c.Pause = 10*c.LongHold, ttl/pick[node.Duration](r, 3, 4, 16)
+	}
 }

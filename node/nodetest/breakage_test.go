@@ -72,6 +72,7 @@ func findings() []finding {
 		{breakage.StepSkipped, "clean", 400},
 		{breakage.UnclaimedRenewed, "clean", 300},
 		{breakage.UnclaimedForced, "clean", 600},
+		{breakage.KeptBlindly, "kept", 400},
 		{breakage.WallClock, "tokens", 20},
 	}
 }

@@ -1,12 +1,17 @@
 package nodetest
 
-import "github.com/treequorum/dmutex/node"
+import (
+	"cmp"
+
+	"github.com/treequorum/dmutex/node"
+)
 
 // slot is one caller of a process.
 type slot struct {
-	call *call // nil while it thinks
-	turn int   // counts its thoughts; a later one takes the place of an earlier one
-	last bool  // its last call, made after the faults, is over or under way
+	call  *call  // nil while it thinks
+	again string // the lock that it will ask for next; empty: any
+	turn  int    // counts its thoughts; a later one takes the place of an earlier one
+	last  bool   // its last call, made after the faults, is over or under way
 }
 
 // call is one call of Lock or TryLock, and the lease that comes of it.
@@ -50,6 +55,9 @@ func (s *callers) start(p *process) {
 // makes one more.
 func (s *callers) think(p *process, i int) {
 	life, wait := p.life, around(s.rand, s.opt.Calls.Think)
+	if p.slots[i].again != "" {
+		wait = upTo(s.rand, s.opt.Calls.Pause)
+	}
 	if s.healed {
 		if p.slots[i].last || s.now.sub(s.healedAt) > s.opt.TTL {
 			return
@@ -71,7 +79,10 @@ func (s *callers) think(p *process, i int) {
 // lock makes a call.
 func (s *callers) lock(p *process, i int) {
 	opt := &s.opt.Calls
-	c := s.newCall(p, i, s.someLock())
+	c := s.newCall(p, i, cmp.Or(p.slots[i].again, s.someLock()))
+	if p.slots[i].again = ""; opt.Again > 0 && (p.place == opt.Regular && i == 0 || chance(s.rand, opt.Again)) {
+		p.slots[i].again = c.lock
+	}
 	c.wants = chance(s.rand, opt.Token)
 	c.livesOn = s.opt.Restart.LivesOn > 0 && chance(s.rand, s.opt.Restart.LivesOn)
 	s.ask(c, node.CallOptions{

@@ -22,6 +22,7 @@ type Options struct {
 	Drift      int64         // d in parts per million
 	NoRotation bool
 	TreeOnly   bool
+	Eager      bool          // nodes keep locks from the first Unlock on, and for T/4 (R51)
 	Floors     int           // how many fencing tokens a member remembers one by one; 0: the default
 	Faulty     node.Duration // length of the first phase
 	Busy       node.Duration // a time after it without faults, in which callers go on as before
@@ -70,6 +71,9 @@ type CallOptions struct {
 	Token    float64       // share of holders that want a fencing token
 	Spread   float64       // share of holders that ask all members at once
 	Force    float64       // share of holds that an operator ends by force, or tries to
+	Again    float64       // share of callers that want the same lock again within Pause
+	Pause    node.Duration
+	Regular  int // with Again: the node whose first caller always does
 }
 
 // FaultOptions say which faults come, and how often.
@@ -191,6 +195,7 @@ func (o Options) String() string {
 	}{
 		{"no rotation", o.NoRotation},
 		{"tree only", o.TreeOnly},
+		{"eager", o.Eager},
 		{"walls off", o.Faults.Walls},
 		{"extreme clocks", o.Faults.Extreme},
 	} {
@@ -214,6 +219,9 @@ func (o Options) String() string {
 		o.Calls.Spread)
 	if o.Calls.Force > 0 {
 		fmt.Fprintf(&b, " force %g", o.Calls.Force)
+	}
+	if o.Calls.Again > 0 {
+		fmt.Fprintf(&b, " again %g within %.3fT", o.Calls.Again, float64(o.Calls.Pause)/t)
 	}
 	if o.Change.Every > 0 {
 		fmt.Fprintf(&b, "; lists change: %+v", o.Change)

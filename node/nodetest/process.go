@@ -2,6 +2,7 @@ package nodetest
 
 import (
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/internal/breakage"
 )
 
 // process is one name of the cluster: a core and the driver that owns it while it
@@ -67,6 +68,9 @@ func (s *sim) launch(p *process) {
 		Standalone:  s.opt.Members == 1 && s.opt.Clients == 0,
 		Incarnation: node.Incarnation{Start: p.wall(), Random: s.rand.Uint64() | 1},
 		Limits:      node.Limits{Floors: s.opt.Floors}, Breakage: s.opt.Broken,
+	}
+	if s.opt.Eager {
+		cfg.Breakage = cfg.Breakage.With(breakage.Eager)
 	}
 	core, left := s.restarter.resume(p, &cfg)
 	if left == nil {

@@ -53,7 +53,7 @@ func Scenes() []Scene {
 			Name: "detour", Shows: "a leaf has granted the lock to a client that crashed; the next one goes by the other leaf", length: 1,
 			fault: breakage.NoDetour, kind: "driver", plays: grantedCrashes,
 		},
-	}, listScenes(), restartScenes())
+	}, listScenes(), restartScenes(), speedScenes())
 }
 
 // Fault names the fault of the core that the scene makes visible, empty when it shows none.
@@ -121,14 +121,16 @@ func (s *script) at(when node.Duration, f func()) {
 }
 
 // lock has a node ask for the lock; it holds it until unlock.
-func (s *script) lock(when node.Duration, who int) {
+func (s *script) lock(when node.Duration, who int) { s.lockWith(when, who, node.CallOptions{}) }
+
+func (s *script) lockWith(when node.Duration, who int, opt node.CallOptions) {
 	s.at(when, func() {
 		p := s.procs[who]
 		p.slots = append(p.slots, slot{last: true})
 		c := s.callers.newCall(p, len(p.slots)-1, lockName(0))
 		c.scripted, c.livesOn = true, s.opt.Restart.LivesOn > 0
 		s.made[who] = c
-		s.callers.ask(c, node.CallOptions{})
+		s.callers.ask(c, opt)
 	})
 }
 

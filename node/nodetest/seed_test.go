@@ -69,7 +69,7 @@ func TestFresh(t *testing.T) {
 				o := Draw(first + i)
 				Aims()[*aimFlag](&o)
 				if *aimFlag == "" {
-					Aims()[[...]string{"", "", "lists", "clean"}[o.Seed%4]](&o)
+					Aims()[[...]string{"", "", "lists", "clean", "kept"}[o.Seed%5]](&o)
 				}
 				results[i] = run(t, o)
 			}

@@ -91,9 +91,19 @@ const (
 	UnclaimedForced                      // R49: a Force ends it
 	UnclaimedReleased                    // R49: a stop without a Memory releases it
 	PlaceNotSaved                        // R50: who waited stands last
+	KeptBlindly                          // R51: a caller gets a kept lock as if all members had just answered
+	KeptForever                          // R51: a kept lock is released only when another node asks
+	KeptFromOthers                       // R51: a lock is kept though another node waits
+	KeptAsHeld                           // R51: a lock is kept though members were told that it is held
+	NotGivenBack                         // R52: a kept lock is released only when its time is up
+	EndlessBackOff                       // R53: a queued waiter doubles its pause without end
 	WallClock                            // the driver tells the time of the wall clock, which jumps
 	endOfFaults
 )
+
+// Eager breaks no promise: nodes keep a lock from its first Unlock on, and for T/4 (R51), so that
+// tests meet kept locks all the time.
+const Eager = endOfFaults
 
 // All returns every fault.
 func All() []Fault {
@@ -126,12 +136,15 @@ func Named(name string) (Fault, bool) {
 type Set struct{ bits [2]uint64 }
 
 // Of returns the set of the given faults.
-func Of(faults ...Fault) Set {
-	var s Set
+func Of(faults ...Fault) Set { return new(Set).With(faults...) }
+
+// With returns s and the given faults.
+func (s *Set) With(faults ...Fault) Set {
+	more := *s
 	for _, f := range faults {
-		s.bits[f/64] |= 1 << (f % 64)
+		more.bits[f/64] |= 1 << (f % 64)
 	}
-	return s
+	return more
 }
 
 // Has reports whether f is in s.

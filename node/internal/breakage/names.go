@@ -160,6 +160,18 @@ func (f Fault) name() string {
 		return "UnclaimedReleased"
 	case PlaceNotSaved:
 		return "PlaceNotSaved"
+	case KeptBlindly:
+		return "KeptBlindly"
+	case KeptForever:
+		return "KeptForever"
+	case KeptFromOthers:
+		return "KeptFromOthers"
+	case KeptAsHeld:
+		return "KeptAsHeld"
+	case NotGivenBack:
+		return "NotGivenBack"
+	case EndlessBackOff:
+		return "EndlessBackOff"
 	case WallClock:
 		return "WallClock"
 	case endOfFaults:

@@ -99,6 +99,7 @@ const (
 // finds is a fault of the core, where it is found, by which check, and how deep.
 type finds struct {
 	fault    breakage.Fault
+	with     breakage.Set // other faults that it needs to do harm
 	scenario string
 	kind     Kind
 	skip     Kind // a check that would find it earlier
@@ -113,7 +114,7 @@ func findings() []finds {
 		{fault: breakage.ReleaseEndsAny, scenario: "again3", kind: TwoHolders},
 		{fault: breakage.SilenceFrees, scenario: "sleep2", kind: TwoGrants},
 		{fault: breakage.SilenceFrees, scenario: "quarantine3", kind: TwoHolders, skip: TwoGrants},
-		{fault: breakage.NoSessionNumbers, scenario: "cut3", kind: TwoHolders},
+		{fault: breakage.NoSessionNumbers, scenario: "cut3", kind: TwoHolders, skip: TwoGrants},
 		{fault: breakage.NoSessionNumbers, scenario: "quarantine3", kind: TwoHolders, skip: TwoGrants},
 		{fault: breakage.NoQuarantine, scenario: "restart2", kind: TwoHolders},
 		{fault: breakage.NoQuarantine, scenario: "quarantine3", kind: TwoHolders, skip: TwoGrants},
@@ -129,6 +130,7 @@ func findings() []finds {
 		{fault: breakage.InputBeforeTime, scenario: "late2", kind: Revived},
 		{fault: breakage.LossForgiven, scenario: "late1", kind: Revived},
 		{fault: breakage.TokenWithoutCommit, scenario: "tokens3", kind: Tokens},
+		{fault: breakage.KeptBlindly, with: breakage.Of(breakage.KeptForever), scenario: "keptSleep1", kind: TwoHolders, skip: TwoGrants},
 		{fault: breakage.AnyList, scenario: "leave2", kind: TwoHolders},
 		{fault: breakage.TokenByOne, scenario: "tokens3", kind: Tokens},
 		{fault: breakage.FloorsNotRead, scenario: "floors3", kind: Tokens},
@@ -143,7 +145,7 @@ func TestFaultsAreFound(t *testing.T) {
 			break
 		}
 		sc := scenario(t, f.scenario)
-		sc.Fault, sc.Skip = breakage.Of(f.fault), f.skip
+		sc.Fault, sc.Skip = f.with.With(f.fault), f.skip
 		start := time.Now()
 		r := Search(sc, faultDepth, faultLimit)
 		switch {

@@ -57,6 +57,7 @@ type Scenario struct {
 	Depth      int   // how many things happen on one path, without -depth
 
 	TreeOnly   bool
+	Eager      bool // locks are kept from the first Unlock on (R51)
 	Tokens     bool // every holder asks for one
 	KeepAlives bool // KeepAlives and answers are delivered in every order too
 	WallBack   bool // the wall clock of a member that restarts is a day behind, so it is below its former incarnation
@@ -197,6 +198,22 @@ func Scenarios() []Scenario {
 		{Name: "leave2", Members: 2, Requesters: []int{0, 1}, Locks: 1, Next: []string{"a"}, Relists: 1, Victims: []int{0}, Sleeps: 2, Sleepers: []int{-1}, Always: talk, Depth: 6},
 		{Name: "leave4", Members: 4, Requesters: []int{0, 3}, Locks: 1, Next: strings.Fields("a b c"), Relists: 2, Cuts: 1, Always: talk, Depth: 4},
 		{Name: "replace3", Members: 3, Clients: 1, Requesters: members, Locks: 1, Next: strings.Fields("b c d"), Relists: 3, Sleeps: 1, Sleepers: []int{-1}, Always: talk, Depth: 4},
+		// Nodes keep the lock between their callers.
+		{Name: "kept3", Members: 3, Requesters: members, Locks: 2, Eager: true, Depth: 11},
+		{Name: "keptFaults3", Members: 3, Requesters: members, Locks: 2, Eager: true, Lost: 1, Doubled: 1, Wakes: 1, Depth: 6},
+		{Name: "keptTokens3", Members: 3, Requesters: members, Locks: 2, Eager: true, Tokens: true, Depth: 10},
+		{
+			Name: "keptCut1", Members: 1, Clients: 2, Requesters: []int{1, 2}, Locks: 2, Eager: true, Wakes: 1, Sleeps: 1, Cuts: 1,
+			Sleepers: []int{-1, 1}, Victims: []int{1}, Depth: 6,
+		},
+		{
+			Name: "keptSleep1", Members: 1, Clients: 2, Requesters: []int{1, 2}, Locks: 2, Eager: true, Sleeps: 1,
+			Sleepers: []int{1}, Always: talk, Depth: 9,
+		},
+		{
+			Name: "keptRestart1", Members: 1, Clients: 2, Requesters: []int{1, 2}, Locks: 2, Eager: true, Sleeps: 1, Restarts: 1,
+			Sleepers: []int{-1}, Victims: []int{0}, Always: talk, Depth: 8,
+		},
 		// KeepAlives and their answers in every order.
 		{
 			Name: "late1", Members: 1, Clients: 1, Requesters: []int{1}, Locks: 1, KeepAlives: true, Wakes: 3, Sleeps: 1,

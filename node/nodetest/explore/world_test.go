@@ -73,6 +73,9 @@ type world struct {
 // begin returns a cluster that has run for long enough: nobody is quarantined, and all
 // know each other's votes and floors.
 func begin(sc Scenario) *world {
+	if sc.Eager {
+		sc.Fault = sc.Fault.With(breakage.Eager)
+	}
 	w := &world{sc: &sc, nodes: sc.Members + sc.Clients, now: startOfTime, left: sc, cut: -1, asleep: -1}
 	for i := range w.nodes {
 		w.names[i] = string(rune('a' + i))
@@ -278,7 +281,7 @@ func (w *world) judgePair(p, q *place, first, second string) {
 	if p.want == holding && q.want == holding && p.deadline > w.now && q.deadline > w.now {
 		w.fail(TwoHolders, "%s holds until %v and %s until %v", first, moment(p.deadline), second, moment(q.deadline))
 	}
-	if p.want == idle || q.want == idle || w.sc.Next != nil { // with other lists nodes number the members differently
+	if w.sc.Next != nil { // with other lists nodes number the members differently
 		return
 	}
 	a, _ := p.core.Counted(breakage.Key{}, w.now, lockName)

@@ -1,0 +1,181 @@
+package node
+
+import (
+	"fmt"
+	"testing"
+)
+
+// take has a node lock and unlock, so many times, and returns how many messages that took.
+func (c *cluster) take(name, lock string, times int, opt CallOptions) int {
+	c.tb.Helper()
+	c.reset()
+	for range times {
+		call := c.lockWith(name, lock, opt)
+		for range 4 {
+			if c.event(name, EventAcquired, call) == nil {
+				c.run(c.delay)
+			}
+		}
+		if !c.unlock(name, call) {
+			c.tb.Fatalf("%s did not have the lock within two round trips", name)
+		}
+	}
+	total, _ := c.count()
+	return total
+}
+
+// keeper returns a cluster of three in which a has just begun to keep L.
+func keeper(t *testing.T) *cluster {
+	t.Helper()
+	c := readyCluster(t, 3, nil)
+	if got := c.take("a", "L", 8, CallOptions{}); got != 8*3-1 {
+		t.Fatalf("8 locks took %d messages, want 3 each but for the last Release", got)
+	}
+	return c
+}
+
+func TestR51_KeptLockTakesNoMessage(t *testing.T) {
+	c := keeper(t)
+	for i := range 100 {
+		c.run(oneT/24 - 1)
+		if got := c.take("a", "L", 1, CallOptions{Try: i%2 == 0}); got != 0 {
+			t.Fatalf("lock %d took %d messages, want none", i, got)
+		}
+	}
+	if list := c.nodes["a"].Report(c.clock("a"), "L", "").List; list[0].State != 0 {
+		t.Errorf("its node reports a request: %+v", list[0])
+	}
+	c.run(oneT / 24)
+	if total, by := c.count(); total != 1 || by[MsgRelease] != 1 {
+		t.Errorf("after T/24: %v, want a Release", by)
+	}
+	if got := c.take("a", "L", 5, CallOptions{}); got != 2 {
+		t.Errorf("the next burst took %d messages, want Request and Grant", got)
+	}
+}
+
+func TestR51_EachCallerGetsAHigherToken(t *testing.T) {
+	c := keeper(t)
+	var last uint64
+	for range 3 {
+		call := c.lock("a", "L")
+		token := c.token("a", call, 2*c.delay)
+		if c.unlock("a", call); token <= last || c.nodes["a"].kept != 1 {
+			t.Fatalf("token %d after %d, %d kept", token, last, c.nodes["a"].kept)
+		}
+		last = token
+	}
+}
+
+func TestR51_GrantsMustStillCount(t *testing.T) {
+	s := newHolder(t)
+	s.n.streaks["L"] = keepAfter
+	s.n.Unlock(s.now, 1)
+	s.none(s.take(), "b", MsgRelease)
+	s.sessions["b"] = 2
+	s.ack("b")
+	out := s.lock(2, CallOptions{})
+	if s.acquired(2) || s.one(out, "b", MsgRelease).ID == s.one(out, "b", MsgRequest).ID {
+		t.Error("want the lock asked for anew: the session of a grant is over")
+	}
+}
+
+func TestR51_LongHoldsAlwaysAsk(t *testing.T) {
+	c := readyCluster(t, 2, nil) // it has asked all members by the time it holds
+	c.take("a", "L", 8, CallOptions{})
+	if got := c.take("a", "L", 20, CallOptions{LongHold: true}); got != 1+20*3 {
+		t.Errorf("%d messages, want a Release and 3 a lock", got)
+	}
+}
+
+func TestR51_Limits(t *testing.T) {
+	c := readyCluster(t, 1, nil)
+	for i := range 1100 {
+		c.take("a", fmt.Sprint("once", i), 1, CallOptions{})
+	}
+	for i := range 70 {
+		c.take("a", fmt.Sprint("often", i), 8, CallOptions{})
+	}
+	if n := c.nodes["a"]; n.kept != 64 || len(n.streaks) > 1024 {
+		t.Errorf("%d locks kept and %d counted, want 64 and at most 1024", n.kept, len(n.streaks))
+	}
+}
+
+func TestR51_StopsRelease(t *testing.T) {
+	for name, stop := range map[string]func(*Node, Instant){
+		"Shutdown": (*Node).Shutdown, "Suspend": func(n *Node, now Instant) { n.Suspend(now) },
+	} {
+		c := keeper(t)
+		stop(c.nodes["a"], c.clock("a"))
+		if out := c.nodes["a"].Take().Messages; len(to(out, "b", MsgRelease)) != 1 {
+			t.Errorf("%s sends %v, want a Release", name, shows(out))
+		}
+	}
+}
+
+// 3 for each other member of the path, as without the rule.
+func TestR51_NodesThatLockOncePayNothing(t *testing.T) {
+	c := readyCluster(t, 7, nil)
+	for i := range 20 {
+		c.start(fmt.Sprint("x", i))
+	}
+	c.run(oneT)
+	for _, name := range c.names {
+		want := 9
+		if c.nodes[name].isMember() {
+			want = 6
+		}
+		if got := c.take(name, "L", 1, CallOptions{}); got != want {
+			t.Errorf("%s: %d messages, want %d", name, got, want)
+		}
+		c.run(c.delay)
+	}
+}
+
+func TestR52_KeptLockGoesToWhoAsks(t *testing.T) {
+	for name, tc := range map[string]struct {
+		lost  []MessageType
+		after Duration
+	}{
+		"asked back":       {nil, 4 * Millisecond},
+		"Validate is lost": {[]MessageType{MsgValidate}, oneT/24 + 2*Millisecond},
+	} {
+		for _, try := range []bool{false, true} {
+			c := keeper(t)
+			c.filter = losing(tc.lost...)
+			call := c.lockWith("c", "L", CallOptions{Try: try})
+			c.run(tc.after - 1)
+			early := c.event("c", EventAcquired, call)
+			if c.run(1); early != nil || c.event("c", EventAcquired, call) == nil {
+				t.Errorf("%s, try %v: want the lock after exactly %d ns", name, try, tc.after)
+			}
+		}
+	}
+}
+
+func TestR52_AnyWordOfOthersEndsIt(t *testing.T) {
+	for _, word := range []MessageType{MsgQueued, MsgInquire, MsgValidate} {
+		s := newHolder(t)
+		s.n.streaks["L"] = keepAfter
+		s.n.Unlock(s.now, 1)
+		s.take()
+		out := s.answer("a", Message{Type: word, Lock: "L", ID: s.id(), Number: 11})
+		if len(out) != 2 || s.one(out, "a", MsgRelease).ID != s.one(out, "b", MsgRelease).ID {
+			t.Errorf("%v is answered by %v, want only Releases", word, shows(out))
+		}
+	}
+}
+
+func TestR52_CountBeginsAnew(t *testing.T) {
+	for name, end := range map[string]func(*cluster){
+		"kept in vain": func(*cluster) {},
+		"asked back":   func(c *cluster) { c.take("c", "L", 1, CallOptions{}) },
+	} {
+		c := keeper(t)
+		end(c)
+		c.run(oneT)
+		if got := c.take("a", "L", 20, CallOptions{}); got != 8*3-1 {
+			t.Errorf("%s: %d messages, want those of 8 locks but for the last Release", name, got)
+		}
+	}
+}

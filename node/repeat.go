@@ -1,0 +1,63 @@
+package node
+
+import (
+	"slices"
+
+	"github.com/treequorum/dmutex/node/internal/breakage"
+)
+
+// A Request is repeated until it is granted (R16). Once it is queued, that only serves to bring a lost
+// Grant again and news of the queue, so a crowd that waits says little (R53).
+const (
+	maxBackOff = 2 // T/4, T/2, T
+	front      = 8 // places of a queue that are near the lock
+)
+
+// repeatAt is when the Request to member i is sent again.
+func (n *requester) repeatAt(r *request, i int) Instant {
+	a := &r.asks[i]
+	switch {
+	case r.state == requestHolding:
+		return a.sent.Add(n.tm.holderRepeat)
+	case slices.ContainsFunc(r.local.queue, func(c *caller) bool { return c.try }): // R26: the second answer says who has the lock
+		return a.sent.Add(min(n.tm.repeat, n.farthest(r.want)+n.tm.answer/2))
+	case !a.inLine(), a.at < n.peers[i].changed: // a Grant may have been lost while the member was not up
+		return a.sent.Add(n.tm.repeat)
+	}
+	at := a.sent.Add(n.tm.repeat << a.backOff)
+	if a.farBack() { // waking up costs a member more than a message does, so many speak at once
+		at -= Instant(uint64(int64(at)+n.wall) % uint64(n.tm.beat))
+	}
+	return at
+}
+
+// backOff doubles the time after the Request that is about to go, if the last one was queued (R53).
+func (n *requester) backOff(a *ask) {
+	if !a.inLine() {
+		a.backOff = 0
+		return
+	}
+	n.fired(53)
+	if a.backOff < maxBackOff || n.broken.Has(breakage.EndlessBackOff) {
+		a.backOff++
+	}
+	if a.farBack() && len(n.requests) == 1 && n.keptAlive < n.now { // KeepAlives fall into step with it
+		n.keepAliveSoon()
+	}
+}
+
+// inLine reports whether the member has answered the last Request by a place in its queue.
+func (a *ask) inLine() bool { return a.queued && a.at >= a.sent }
+
+// farBack reports whether the request has been queued there for a while, behind many others.
+func (a *ask) farBack() bool { return a.queued && a.backOff == maxBackOff && a.ahead > front }
+
+// mayHoldSoon reports whether the request is near the lock at all members that it asks.
+func (r *request) mayHoldSoon() bool {
+	for i := range r.want.All() {
+		if r.asks[i].farBack() {
+			return false
+		}
+	}
+	return true
+}
