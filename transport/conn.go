@@ -320,10 +320,13 @@ type link struct {
 	began   time.Time
 	asked   atomic.Int64                     // how long after began it first wrote since it read; 0: not since then
 	process atomic.Pointer[node.Incarnation] // that sent the latest message; nil: none yet
+
+	writing chan struct{} // of one: who has it may write; a mutex would stop virtual time
+	batch   []byte        // for that
 }
 
 func newLink(t *TCP, conn net.Conn, br *bufio.Reader, name string, inbound bool, q *queue) *link {
-	return &link{t: t, conn: conn, br: br, peer: name, inbound: inbound, q: q, dead: make(chan struct{}), began: time.Now()}
+	return &link{t: t, conn: conn, br: br, peer: name, inbound: inbound, q: q, dead: make(chan struct{}), writing: make(chan struct{}, 1), began: time.Now()}
 }
 
 // unanswered returns for how long nothing has come since something was sent.
@@ -388,10 +391,21 @@ func (l *link) read() {
 		if !count.received(payload, err) {
 			return
 		}
+		l.q.corked.Store(l.inbound)
 		if err == nil {
 			l.deliver(m)
 		}
+		if l.inbound && !frameBuffered(l.br) && !l.answer() {
+			return
+		}
 	}
+}
+
+// answer writes what the messages of one read have brought, in one go: waking the writer would take longer.
+// Only the end that accepted does so, or both could wait for the other to read.
+func (l *link) answer() bool {
+	l.q.corked.Store(false)
+	return l.flush()
 }
 
 // deliver hands a message over when it is one that this connection may carry: the
@@ -419,9 +433,8 @@ func (l *link) deliver(m node.Message) {
 // transport closes, the queue is empty and the other end has read it all.
 func (l *link) write() {
 	defer l.close()
-	var batch []byte
 	for {
-		if !l.flush(&batch) {
+		if !l.flush() {
 			return
 		}
 		select {
@@ -429,7 +442,7 @@ func (l *link) write() {
 		case <-l.dead:
 			return
 		case <-l.t.closing:
-			l.finish(&batch)
+			l.finish()
 			return
 		}
 	}
@@ -437,7 +450,9 @@ func (l *link) write() {
 
 // flush writes all that is queued now, many messages in one write. It returns
 // false when the connection is broken.
-func (l *link) flush(batch *[]byte) bool {
+func (l *link) flush() bool {
+	l.writing <- struct{}{}
+	defer func() { <-l.writing }()
 	count := &l.t.count
 	for {
 		if !l.inbound && l.unanswered() >= l.t.limits.Silence && !isClosed(l.t.closing) {
@@ -445,23 +460,23 @@ func (l *link) flush(batch *[]byte) bool {
 		}
 		var frames int
 		now := time.Now()
-		*batch, frames = l.q.take((*batch)[:0], now)
+		l.batch, frames = l.q.take(l.batch[:0], now)
 		if frames == 0 {
-			if cap(*batch) > keepBuffer {
-				*batch = nil
+			if cap(l.batch) > keepBuffer {
+				l.batch = nil
 			}
 			return true
 		}
 		l.asked.CompareAndSwap(0, int64(now.Sub(l.began))+1)
 		err := l.conn.SetWriteDeadline(now.Add(l.t.limits.Write))
 		if err == nil {
-			_, err = l.conn.Write(*batch)
+			_, err = l.conn.Write(l.batch)
 		}
 		if err != nil {
 			count.add(&count.DroppedBroken, frames)
 			return false
 		}
-		count.sent(frames, len(*batch))
+		count.sent(frames, len(l.batch))
 	}
 }
 
@@ -469,8 +484,8 @@ func (l *link) flush(batch *[]byte) bool {
 // does when it has read everything. A full close at once could reach it as a reset
 // that throws away the goodbye in its buffer. Close of the transport bounds the
 // wait by closing the link.
-func (l *link) finish(batch *[]byte) {
-	if !l.flush(batch) || closeWrite(l.conn) != nil {
+func (l *link) finish() {
+	if !l.flush() || closeWrite(l.conn) != nil {
 		return
 	}
 	<-l.dead
@@ -485,6 +500,7 @@ type queue struct {
 	maxAge      time.Duration
 	count       *counters
 	ready       chan struct{} // of one: something may be in the queue
+	corked      atomic.Bool   // the reader will write what is put, so the writer can sleep on
 
 	mu      sync.Mutex
 	enc     encoder
@@ -526,7 +542,9 @@ func (q *queue) put(m *node.Message, now time.Time) {
 		q.count.add(&q.count.DroppedFull, 1)
 	}
 	q.compact()
-	q.wake()
+	if !q.corked.Load() || len(q.buf)-q.head > keepBuffer { // one message may bring more answers than fit
+		q.wake()
+	}
 }
 
 func (q *queue) wake() {

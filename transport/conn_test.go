@@ -331,6 +331,32 @@ type echo struct {
 
 func (e *echo) Deliver(m node.Message) { e.tr.Send(grant(m.To, m.From, int(m.ID.Counter))) }
 
+// talker answers a request 500 times before it records it.
+type talker struct {
+	*recorder
+	tr chan Transport
+}
+
+func (h *talker) Deliver(m node.Message) {
+	tr := <-h.tr
+	for i := range 500 {
+		tr.Send(grant(m.To, m.From, i+1))
+	}
+	h.recorder.Deliver(m)
+}
+
+// Answers wait until Deliver returns, unless they are so many that the queue might overflow.
+func TestManyAnswersToOneMessage(t *testing.T) {
+	f := newFabric(t)
+	asker, h := newRecorder(), &talker{newRecorder(), make(chan Transport, 1)}
+	h.tr <- f.start(t, "b", false, h)
+	release := h.stick(t)
+	f.start(t, "x", true, asker).Send(request("x", "b", 1))
+	asker.waitCount(t, 1)
+	release()
+	asker.waitCount(t, 500)
+}
+
 // signal counts deliveries and reports each.
 type signal struct {
 	*recorder

@@ -45,6 +45,8 @@
 // hello's is dropped and counted, with TLS or without. The connection stays: its node is
 // known, each such message costs no more than a proper one, and it would dial again.
 //
+// The reader of an accepted connection writes the answers to what it has read by itself.
+//
 // # Goroutines
 //
 // [TCP] has one goroutine for each peer that it dials, which dials and writes; one more

@@ -34,7 +34,7 @@ var (
 // goroutines, several at a time; after Close has returned nil there are none.
 type Handler interface {
 	// Deliver hands over a message that arrived. It may block: that is the
-	// back-pressure, the connection is not read meanwhile. It must return once
+	// back-pressure, the connection is not read meanwhile, and answers on it may wait. It must return once
 	// the handler's owner closes, or Close cannot end.
 	Deliver(m node.Message)
 	// PeerRefused says that a connection to the named peer was refused, reset or
