@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strconv"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -49,7 +50,7 @@ func startSteadyWith(b *testing.B, members int, change func(*Config)) []*Node {
 	return nodes
 }
 
-func lockUnlock(b *testing.B, m *Mutex) {
+func lockUnlock(b testing.TB, m *Mutex) {
 	ctx := context.Background()
 	lease, err := m.Lock(ctx)
 	if err != nil {
@@ -58,6 +59,21 @@ func lockUnlock(b *testing.B, m *Mutex) {
 	if err := lease.Unlock(); err != nil {
 		b.Fatal(err)
 	}
+}
+
+// freeName is a new name each time: the same lock again and again would be kept.
+func freeName(i int) string { return "bench-" + strconv.Itoa(i) }
+
+// BenchmarkKept locks and unlocks a lock that stays with its node.
+func BenchmarkKept(b *testing.B) {
+	nodes := startSteady(b, 3)
+	defer closeAll(b, nodes)
+	m, before := nodes[0].Mutex("bench"), lockMessages(nodes)
+	b.ReportAllocs()
+	for b.Loop() {
+		lockUnlock(b, m)
+	}
+	b.ReportMetric(float64(lockMessages(nodes)-before)/float64(b.N), "msgs/op")
 }
 
 // BenchmarkLockUnlock locks and unlocks a free lock over real TCP on loopback.
@@ -69,12 +85,11 @@ func BenchmarkLockUnlock(b *testing.B) {
 		b.Run(fmt.Sprintf("n=%d", members), func(b *testing.B) {
 			nodes := startSteady(b, members)
 			defer closeAll(b, nodes)
-			m := nodes[0].Mutex("bench")
 			before := lockMessages(nodes)
 			b.ReportAllocs()
 			b.ResetTimer()
-			for range b.N {
-				lockUnlock(b, m)
+			for i := range b.N {
+				lockUnlock(b, nodes[0].Mutex(freeName(i)))
 			}
 			b.StopTimer()
 			b.ReportMetric(float64(lockMessages(nodes)-before)/float64(b.N), "msgs/op")
@@ -93,10 +108,9 @@ func BenchmarkLockUnlock64Names(b *testing.B) {
 	b.ReportAllocs()
 	b.ResetTimer()
 	b.RunParallel(func(pb *testing.PB) {
-		i := int(next.Add(1))
-		m := nodes[i%len(nodes)].Mutex(fmt.Sprintf("bench-%d", i%64))
 		for pb.Next() {
-			lockUnlock(b, m)
+			i := int(next.Add(1))
+			lockUnlock(b, nodes[i%len(nodes)].Mutex(freeName(i)))
 		}
 	})
 	b.StopTimer()
@@ -116,10 +130,10 @@ func BenchmarkTLS(b *testing.B) {
 			defer closeAll(b, secured)
 			var took [2][]time.Duration
 			b.ResetTimer()
-			for range b.N {
+			for round := range b.N {
 				for i, nodes := range [][]*Node{plain, secured} {
 					began := time.Now()
-					lockUnlock(b, nodes[0].Mutex("bench"))
+					lockUnlock(b, nodes[0].Mutex(freeName(round)))
 					took[i] = append(took[i], time.Since(began))
 				}
 			}
@@ -141,10 +155,9 @@ func BenchmarkLockUnlockTLS(b *testing.B) {
 	ca := transporttest.NewCA(b)
 	nodes := startSteadyWith(b, 7, func(c *Config) { secure(b, ca, c) })
 	defer closeAll(b, nodes)
-	m := nodes[0].Mutex("bench")
 	b.ReportAllocs()
 	b.ResetTimer()
-	for range b.N {
-		lockUnlock(b, m)
+	for i := range b.N {
+		lockUnlock(b, nodes[0].Mutex(freeName(i)))
 	}
 }

@@ -99,7 +99,7 @@ func (n *Node) force(ctx context.Context, name, who string, h hold) (Forced, err
 	defer again.Stop()
 	for {
 		replaced := false
-		if !n.query(func(core *node.Node, now node.Instant) {
+		if !n.step(func(core *node.Node, now node.Instant) {
 			if replaced = core.Replaced(h.node, h.id.Incarnation); !replaced {
 				core.Force(now, round, name, h.node, h.id, h.lease, who)
 			}

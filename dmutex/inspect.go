@@ -284,7 +284,7 @@ func (n *Node) survey(ctx context.Context, lock string) (*answers, error) {
 			s.take(&e)
 		case <-tick.C:
 			s.ticks++
-			if !n.query(func(core *node.Node, now node.Instant) { s.status = core.Status(now) }) { // who is up may have changed
+			if !n.step(func(core *node.Node, now node.Instant) { s.status = core.Status(now) }) { // who is up may have changed
 				return nil, n.closedError()
 			}
 		case <-ctx.Done():
@@ -318,11 +318,11 @@ func (s *survey) begin() bool {
 	own := new(answer)
 	s.by[s.self] = own
 	for !own.done { // a page at a time: each looks at all locks, and the loop has other work
-		if !s.node.query(func(core *node.Node, now node.Instant) { own.take(core.Report(now, s.lock, own.last())) }) {
+		if !s.node.step(func(core *node.Node, now node.Instant) { own.take(core.Report(now, s.lock, own.last())) }) {
 			return false
 		}
 	}
-	return s.node.query(func(core *node.Node, now node.Instant) {
+	return s.node.step(func(core *node.Node, now node.Instant) {
 		s.status = core.Status(now)
 		for _, p := range s.status.Peers {
 			s.members = append(s.members, p.Name)
@@ -359,7 +359,7 @@ func (s *survey) proceed() (waits, ok bool) {
 			next = append(next, p.Name)
 		}
 	}
-	if len(next) > 0 && !s.node.query(func(core *node.Node, now node.Instant) {
+	if len(next) > 0 && !s.node.step(func(core *node.Node, now node.Instant) {
 		for _, member := range next {
 			core.Inspect(now, member, s.round, s.lock, s.of(member).last())
 		}
@@ -446,7 +446,7 @@ func (n *Node) prospect(all *answers, locks []LockInfo) error {
 	for len(locks) > 0 {
 		some := locks[:min(len(locks), prospectBatch)]
 		locks = locks[len(some):]
-		if !n.query(func(core *node.Node, _ node.Instant) {
+		if !n.step(func(core *node.Node, _ node.Instant) {
 			for i := range some {
 				l := &some[i]
 				o := core.Outlook(l.Name, reachable)

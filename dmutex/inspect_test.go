@@ -244,7 +244,7 @@ func TestInspectFloodIsLimited(t *testing.T) {
 			}
 		})
 		for range 400 {
-			w.node(1).query(func(core *node.Node, now node.Instant) { core.Inspect(now, "n02", 1<<40, "", "") })
+			w.node(1).step(func(core *node.Node, now node.Instant) { core.Inspect(now, "n02", 1<<40, "", "") })
 		}
 		time.Sleep(4 * oneWay)
 		w.tap.watch(nil)

@@ -1,6 +1,7 @@
 package dmutex
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
@@ -46,7 +47,6 @@ type holding struct {
 	tokenAsked node.Instant // the loop's: when its fencing token was asked for; zero: not, or it has one
 	onLosing   *teller[Losing]
 	onWaiting  func(Waiting) // of the call that got it
-	reply      chan bool     // of Unlock, holds one
 	ended      chan struct{} // closed with cause
 
 	dropped atomic.Bool // nobody has the Lease any more
@@ -109,7 +109,7 @@ func (l *holding) Name() string { return l.name }
 
 // ID identifies the request that acquired the lock. Logs, events and inspections on all
 // nodes use the same ID. Callers of this node share it when they get the lock one after the
-// other by one request.
+// other by one request, or the node has kept it.
 func (l *holding) ID() string { return requestName(l.node.cfg.Name, l.request) }
 
 // Hold names this very lease, for [IfHold]. It begins with ID.
@@ -167,7 +167,7 @@ func (l *holding) Remaining() time.Duration {
 // run since this process was paused. It reports whether the lease is held.
 func (l *holding) sync() bool {
 	if l.untilDeadline() <= 0 {
-		l.node.query(func(core *node.Node, now node.Instant) {
+		l.node.step(func(core *node.Node, now node.Instant) {
 			if until, ok := core.Deadline(now, l.id); ok {
 				l.deadline.Store(int64(until))
 			}
@@ -205,7 +205,10 @@ func (l *holding) Token(ctx context.Context) (uint64, error) {
 	if isClosed(fixed) { // a token stays right after the lease
 		return l.token, nil
 	}
-	if !l.node.submit(command{kind: commandToken, id: l.id}) && !l.over() {
+	if !l.node.step(func(core *node.Node, now node.Instant) {
+		l.tokenAsked = cmp.Or(l.tokenAsked, now)
+		core.WantToken(now, l.id)
+	}) && !l.over() {
 		return 0, l.node.closedError()
 	}
 	select {
@@ -247,16 +250,12 @@ func (l *holding) Unlock() error {
 		}
 		return fmt.Errorf("%w: %q was unlocked before", ErrNotHeld, l.name)
 	}
-	if !l.node.submit(command{kind: commandUnlock, id: l.id, lease: l}) {
-		<-l.node.Done() // the loop ends all leases on its way out
-		return l.endError()
+	held := false
+	if !l.node.step(func(*node.Node, node.Instant) { held = l.node.loop.unlock(l) }) {
+		<-l.node.done // the node ends all leases on its way out
 	}
-	select {
-	case held := <-l.reply:
-		if held && l.end(ErrUnlocked) {
-			return nil
-		}
-	case <-l.node.done:
+	if held {
+		return nil
 	}
 	return l.endError()
 }
@@ -265,7 +264,7 @@ func (l *holding) Unlock() error {
 // Events, metrics and the log count the lease as lost, reason LossGivenUp, unless it was over
 // before. It does not wait for the network.
 func (l *holding) GiveUp() {
-	l.node.query(func(*node.Node, node.Instant) {
+	l.node.step(func(*node.Node, node.Instant) {
 		if loop := l.node.loop; loop.leases[l.id] != nil {
 			loop.lose(l, loop.lost(l, LossGivenUp))
 		}
@@ -335,7 +334,7 @@ type Losing struct {
 // it ran it is told only the latest, and nothing once the lease is over.
 func OnLosing(f func(Losing)) Option { return func(o *lockOptions) { o.onLosing = f } }
 
-// renewal follows how a lease's deadline moves on. Only the loop's goroutine uses it.
+// renewal follows how a lease's deadline moves on. Only the loop uses it.
 type renewal struct {
 	until node.Instant // the deadline that was seen last
 	at    node.Instant // when it was last seen to move on
@@ -414,7 +413,7 @@ func (l *loop) lost(lease *holding, reason LossReason) *LostError {
 	if reason != LossExpired && reason != LossCutOff && (reason != LossGivenUp || lease.losing == nil) {
 		return err
 	}
-	err.Since = time.Duration(l.n.now().Sub(lease.renewal.at))
+	err.Since = time.Duration(l.now.Sub(lease.renewal.at))
 	if lease.losing != nil {
 		err.Missing = lease.losing.Missing
 	}
@@ -465,7 +464,7 @@ func (l *holding) Keep(d time.Duration) error { return l.keep(l.since, d) }
 
 // keep is Keep of a lock that is shown as held since then: it may have been lost meanwhile.
 func (l *holding) keep(since node.Instant, d time.Duration) error {
-	if !l.node.query(func(core *node.Node, now node.Instant) {
+	if !l.node.step(func(core *node.Node, now node.Instant) {
 		l.kept = true
 		l.node.loop.endAt(l, now, d)
 		core.Keep(now, l.id, since, l.ends)
@@ -492,12 +491,7 @@ func (l *loop) endOverdue(lease *holding, now node.Instant) {
 		l.endAt(lease, now, l.n.cfg.LeaseTTL)
 		return
 	}
-	if l.core.Unlock(now, lease.id) { // else it was lost, which flush tells
-		delete(l.leases, lease.id)
-		if lease.end(ErrUnlocked) {
-			l.released(lease, now)
-		}
-	}
+	l.unlock(lease)
 }
 
 // lookBy has the leases looked at by then; zero: whenever.

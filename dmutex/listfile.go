@@ -132,7 +132,7 @@ func (n *Node) tidyListFile() {
 	for !within(n.cfg.LeaseTTL/4, n.stopping) {
 		n.relisting <- struct{}{}
 		var r node.Record
-		if n.query(func(core *node.Node, _ node.Instant) { r = core.Record() }) {
+		if n.step(func(core *node.Node, _ node.Instant) { r = core.Record() }) {
 			n.updateListFile(r)
 		}
 		<-n.relisting

@@ -44,7 +44,7 @@ func (n *Node) SetPeers(peers []Peer) error {
 		return err
 	}
 	err = n.closedError()
-	n.query(func(core *node.Node, now node.Instant) { err = core.SetMembers(now, members, addrs) })
+	n.step(func(core *node.Node, now node.Instant) { err = core.SetMembers(now, members, addrs) })
 	return err
 }
 
@@ -53,7 +53,7 @@ func (n *Node) prepare(members []string, addrs map[string]string) (record node.R
 	const looks = 32
 	var lacking []string
 	for range looks {
-		if !n.query(func(core *node.Node, now node.Instant) {
+		if !n.step(func(core *node.Node, now node.Instant) {
 			if lacking = nil; core.Status(now).Enough { // else there is nothing to lose
 				lacking = core.Lacking(members)
 			}
@@ -112,6 +112,6 @@ type List struct {
 // one; nothing after the node has stopped. It does not wait for the network.
 func (n *Node) Lists() ListsStatus {
 	var s ListsStatus
-	n.query(func(c *node.Node, now node.Instant) { s = change{c.Status(now)}.status() })
+	n.step(func(c *node.Node, now node.Instant) { s = change{c.Status(now)}.status() })
 	return s
 }

@@ -1,6 +1,8 @@
 package dmutex
 
 import (
+	"fmt"
+	"runtime/debug"
 	"slices"
 	"time"
 
@@ -10,39 +12,15 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// commandKind says what a caller wants of the loop.
-type commandKind uint8
-
-const (
-	commandLock commandKind = iota + 1
-	commandCancel
-	commandUnlock
-	commandToken
-	commandQuery
-)
-
-// command is a caller's wish. It goes by value, so that locking allocates nothing
-// for it.
-type command struct {
-	kind  commandKind
-	id    node.CallID
-	call  *call
-	lease *holding
-	try   bool
-	query func(core *node.Node, now node.Instant)
-	done  chan struct{} // of query
-}
-
 // maxFarewell bounds how long Close waits for holders to unlock.
 const maxFarewell = 2 * time.Second
 
-// batch is how many inputs are handled at most before their output is sent.
-const batch = 256
-
-// loop is what the one goroutine that owns the core works on.
+// loop is the core and all that goes with it. Whoever has an input, be it a caller, a connection or the timer,
+// takes a turn and works on it: to hand it to another goroutine would take longer than the work.
 type loop struct {
 	n        *Node
 	core     *node.Node
+	now      node.Instant             // of this turn: reading the clock is a system call
 	calls    map[node.CallID]*call    // that wait
 	leases   map[node.CallID]*holding // that are held
 	tickets  map[ticket]node.CallID   // of the unclaimed calls and leases of the former process
@@ -56,6 +34,8 @@ type loop struct {
 	meter    meter
 
 	closeBy node.Instant // set once the node is closing: what is still held then is given up
+	crashed bool         // by a test
+	left    *memoryFile  // by the last turn, for the next process; nil: that starts afresh
 }
 
 // alarms are when the loop has something to do, beside what the core wants; zero: it has not.
@@ -70,71 +50,91 @@ func newLoop(n *Node, core *node.Node, left *memoryFile) *loop {
 	l := &loop{
 		n: n, core: core, calls: make(map[node.CallID]*call), leases: make(map[node.CallID]*holding),
 		tickets: make(map[ticket]node.CallID), marks: make(map[string]*marker), meter: newMeter(n.cfg.MetricsPerLock),
+		now: n.now(), timer: time.NewTimer(0),
 	}
 	if left != nil {
 		l.resume(left)
 	}
+	l.observe()
+	l.alarms.look = l.now.Add(node.Duration(n.cfg.LeaseTTL / 16))
+	l.flush()
 	return l
 }
 
-// run serves until the node is closed or has to stop. It reports whether a test crashed it.
-func (l *loop) run() (crashed bool) {
-	l.observe()
-	l.alarms.look = l.n.now().Add(node.Duration(l.n.cfg.LeaseTTL / 16))
-	l.timer = time.NewTimer(0)
-	defer l.timer.Stop()
-	quit := l.n.quit
+// step waits for a turn, calls f with the time, and tells and sends what comes of it. f must not block.
+// It reports false, without calling f, when the node has stopped.
+func (n *Node) step(f func(core *node.Node, now node.Instant)) bool {
+	n.turn.Lock()
+	defer n.turn.Unlock()
+	defer crashOnPanic()
+	if isClosed(n.stopping) {
+		return false
+	}
+	l := n.loop
+	l.now = n.now()
+	f(l.core, l.now)
 	l.flush()
-	for !l.n.replaced && !l.closed() {
-		select {
-		case m := <-l.n.inbound:
-			l.step(m)
-		case c := <-l.n.commands:
-			l.command(c)
-		case h := <-l.n.hints:
-			l.core.Hint(l.n.now(), h)
-		case <-l.timer.C:
-			l.fires = 0
-			l.ring()
-		case <-quit:
-			quit = nil
-			l.startClosing()
-		case <-l.n.cfg.hooks.Crash:
-			return true
-		}
-		l.more()
-		l.flush()
+	if l.crashed || n.replaced || l.closed() {
+		l.stop()
+	} else {
 		l.setTimer()
 	}
-	return false
+	return true
 }
 
-// stop ends the core. It returns what the next process needs; nil: it starts afresh.
-func (l *loop) stop() *memoryFile {
-	switch {
-	case l.n.replaced:
-	case l.n.restart.Suspends:
-		return l.suspend()
-	default:
-		l.core.Shutdown(l.n.now())
+// crashOnPanic ends the program. A caller might recover, as net/http does, and then nobody would tell
+// holders of their loss.
+func crashOnPanic() {
+	if p := recover(); p != nil {
+		go panic(fmt.Sprintf("%v\n\n%s", p, debug.Stack()))
+		select {}
 	}
-	l.flush()
-	return nil
 }
 
-func (l *loop) step(m node.Message) {
-	now := l.n.now()
+// run takes the inputs that come without a goroutine of their own, until the node stops.
+func (l *loop) run() {
+	defer l.timer.Stop()
+	for quit := l.n.quit; ; {
+		select {
+		case h := <-l.n.hints:
+			l.n.step(func(core *node.Node, now node.Instant) { core.Hint(now, h) })
+		case <-l.timer.C:
+			l.n.step(l.ring)
+		case <-quit:
+			quit = nil
+			l.n.step(l.startClosing)
+		case <-l.n.cfg.hooks.Crash:
+			l.n.step(func(*node.Node, node.Instant) { l.crashed = true })
+		case <-l.n.stopping:
+			return
+		}
+	}
+}
+
+// stop ends the core, in the last turn. From then on the loop belongs to [Node.run].
+func (l *loop) stop() {
+	switch {
+	case l.crashed, l.n.replaced:
+	case l.n.restart.Suspends:
+		l.left = l.suspend()
+	default:
+		l.core.Shutdown(l.now)
+		l.flush()
+	}
+	close(l.n.stopping)
+}
+
+func (l *loop) receive(m *node.Message) {
 	if l.alarms.renew == 0 && len(l.leases) > 0 {
-		l.alarms.renew = now.Add(node.Duration(l.n.cfg.LeaseTTL / 96)) // many answers may come at once
+		l.alarms.renew = l.now.Add(node.Duration(l.n.cfg.LeaseTTL / 96)) // many answers may come at once
 	}
 	l.meter.message(m.Type)
-	l.core.Step(now, m)
+	l.core.Step(l.now, *m)
 }
 
 // startClosing ends all calls and tells all holders, except those that live on. What they hold is released
 // once they have unlocked it, so that nobody else gets in while they stop.
-func (l *loop) startClosing() {
-	now := l.n.now()
+func (l *loop) startClosing(_ *node.Node, now node.Instant) {
 	l.closeBy = now.Add(node.Duration(min(l.n.cfg.LeaseTTL/4, maxFarewell)))
 	l.lookBy(l.closeBy)
 	for id, c := range l.calls {
@@ -164,7 +164,7 @@ func (l *loop) lose(lease *holding, lost *LostError) {
 	if !lease.end(lost) {
 		return
 	}
-	held := time.Duration(l.n.now().Sub(lease.since))
+	held := time.Duration(l.now.Sub(lease.since))
 	l.meter.loss(lost.Lock, lost.Reason, held)
 	l.n.log.ended(lease)
 	send(l.n.events, l.n.events.log.Lost, l.n.events.to.Lost, func(at time.Time) LostEvent {
@@ -187,7 +187,7 @@ func (l *loop) closed() bool {
 	if l.closeBy == 0 {
 		return false
 	}
-	now := l.n.now()
+	now := l.now
 	for _, lease := range l.leases {
 		if now < l.closeBy && !lease.livesOn() {
 			return false
@@ -195,20 +195,6 @@ func (l *loop) closed() bool {
 	}
 	defer l.flush()
 	return !l.n.restart.Suspends || l.core.Braced(now)
-}
-
-// more takes what else has come, so that many messages leave in one write.
-func (l *loop) more() {
-	for range batch {
-		select {
-		case m := <-l.n.inbound:
-			l.step(m)
-		case c := <-l.n.commands:
-			l.command(c)
-		default:
-			return
-		}
-	}
 }
 
 // setTimer wakes the loop for the next alarm.
@@ -221,13 +207,13 @@ func (l *loop) setTimer() {
 	}
 	if l.fires == 0 || next < l.fires {
 		l.fires = next
-		l.timer.Reset(max(0, time.Duration(next.Sub(l.n.now()))))
+		l.timer.Reset(max(0, time.Duration(next.Sub(l.now))))
 	}
 }
 
 // ring does what is due.
-func (l *loop) ring() {
-	now := l.n.now()
+func (l *loop) ring(_ *node.Node, now node.Instant) {
+	l.fires = 0
 	l.core.Tick(now)
 	if now >= l.alarms.look {
 		l.look(now)
@@ -263,33 +249,17 @@ func (l *loop) look(now node.Instant) {
 	}
 }
 
-func (l *loop) command(c command) {
-	now := l.n.now()
-	switch c.kind {
-	case commandLock:
-		l.lock(c.call, c.try, now)
-	case commandCancel:
-		c.call.cancelled = true
-		l.core.Cancel(now, c.call.id)
-	case commandUnlock:
-		held := l.core.Unlock(now, c.id)
-		if !held {
-			l.flush() // tells the loss first, so that Unlock can say why
-		} else if !c.lease.over() { // else it was told to be lost, and had time to stop
-			l.released(c.lease, now)
-		}
-		delete(l.leases, c.id)
-		c.lease.reply <- held
-	case commandToken:
-		if lease := l.leases[c.id]; lease != nil && lease.tokenAsked == 0 {
-			lease.tokenAsked = now
-		}
-		l.core.WantToken(now, c.id)
-	case commandQuery:
-		c.query(l.core, now)
-		l.flush() // who asked sees what the step brought, a loss first of all
-		close(c.done)
+// unlock ends a lease, and reports whether it was held until now.
+func (l *loop) unlock(lease *holding) bool {
+	if !l.core.Unlock(l.now, lease.id) { // it was lost, which flush tells
+		return false
 	}
+	delete(l.leases, lease.id)
+	if !lease.end(ErrUnlocked) { // it was told to be lost, and had time to stop
+		return false
+	}
+	l.released(lease, l.now)
+	return true
 }
 
 func (l *loop) lock(c *call, try bool, now node.Instant) {
@@ -388,7 +358,7 @@ func (l *loop) failed(e *node.Event) {
 	send(l.n.events, l.n.events.log.Failed, l.n.events.to.Failed, func(at time.Time) FailedEvent {
 		label, _ := splitLabel(failed.Facts.Label)
 		return FailedEvent{
-			Time: at, Lock: failed.Lock, ID: requestName(l.n.cfg.Name, failed.ID), Outcome: outcome, Waited: time.Duration(l.n.now().Sub(c.asked)),
+			Time: at, Lock: failed.Lock, ID: requestName(l.n.cfg.Name, failed.ID), Outcome: outcome, Waited: time.Duration(l.now.Sub(c.asked)),
 			Holder: failed.Facts.Owner, Label: label, Missing: slices.Clone(failed.Facts.Missing),
 		}
 	})
@@ -401,7 +371,7 @@ func (l *loop) acquired(e *node.Event) {
 		return
 	}
 	delete(l.calls, e.Call)
-	now := l.n.now()
+	now := l.now
 	waited := time.Duration(now.Sub(c.asked))
 	l.meter.lease(e, waited)
 	lease := l.newLease(c, e.ID, e.Deadline, now)
@@ -420,7 +390,7 @@ func (l *loop) acquired(e *node.Event) {
 func (l *loop) newLease(c *call, request node.RequestID, until, now node.Instant) *holding {
 	lease := &holding{
 		node: l.n, id: c.id, name: c.mutex.name, label: c.mutex.opts.label, ticket: c.mutex.opts.ticket, request: request, since: now,
-		reply: make(chan bool, 1), ended: make(chan struct{}),
+		ended: make(chan struct{}),
 	}
 	lease.belongsTo(c)
 	lease.deadline.Store(int64(until))

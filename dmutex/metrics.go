@@ -27,7 +27,7 @@ func (n *Node) Collector() prometheus.Collector {
 }
 
 // collector turns the loop's counts into metrics. Nothing is counted in metrics themselves:
-// plain numbers of the loop's goroutine cost a lock nothing.
+// plain numbers of the loop cost a lock nothing.
 type collector struct {
 	n     *Node
 	descs map[string]*prometheus.Desc
@@ -43,7 +43,7 @@ func (c *collector) Describe(to chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector.
 func (c *collector) Collect(to chan<- prometheus.Metric) {
 	var all []metric
-	if !c.n.query(func(core *node.Node, now node.Instant) {
+	if !c.n.step(func(core *node.Node, now node.Instant) {
 		status, stats := core.Status(now), core.Stats()
 		all = append(c.n.loop.lockMetrics(&status, &stats), c.n.loop.memberMetrics(&status, &stats)...)
 	}) {
@@ -250,7 +250,7 @@ func (h *histogram) value() []value {
 	return []value{v}
 }
 
-// meter counts what the core does not. Only the loop's goroutine uses it.
+// meter counts what the core does not. Only the loop uses it.
 type meter struct {
 	outcomes                map[Outcome]uint64
 	losses                  map[LossReason]uint64

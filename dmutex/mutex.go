@@ -47,6 +47,10 @@ func (m *Mutex) Name() string { return m.name }
 // earlier request comes first. While other nodes wait, a node passes the lock on to its own
 // callers at most eight more times, and for at most T/4; then it makes a new request.
 //
+// A node that has taken a lock eight times in a row, with no other node in sight, keeps it for T/24
+// after each Unlock: the next Lock needs no message. Another node that asks waits one round trip
+// longer, or T x (1 + MaxClockDrift) if this one dies just then. [LongHold] turns that off.
+//
 // When ctx ends, Lock returns at once with an error that matches ctx's error and
 // says why it had to wait: a [BusyError] when somebody has the lock, a
 // [NoQuorumError] when too few members answer. It fails early with
@@ -102,7 +106,7 @@ func (m *Mutex) ask(ctx context.Context, try bool, waits *teller[Waiting]) (*hol
 		return nil, fmt.Errorf("dmutex: lock %q: the context ended before the lock was requested: %w", m.name, contextError(ctx))
 	}
 	c := &call{mutex: m, values: ctx, result: make(chan result, 1), waits: waits}
-	if !m.node.submit(command{kind: commandLock, call: c, try: try}) {
+	if !m.node.step(func(_ *node.Node, now node.Instant) { m.node.loop.lock(c, try, now) }) {
 		return nil, m.node.closedError()
 	}
 	select {
@@ -113,7 +117,10 @@ func (m *Mutex) ask(ctx context.Context, try bool, waits *teller[Waiting]) (*hol
 		return nil, m.node.closedError()
 	}
 	// The loop answers each call exactly once. It may have got the lock meanwhile.
-	if !m.node.submit(command{kind: commandCancel, call: c}) {
+	if !m.node.step(func(core *node.Node, now node.Instant) {
+		c.cancelled = true
+		core.Cancel(now, c.id)
+	}) {
 		return nil, m.node.closedError()
 	}
 	select {
@@ -309,7 +316,8 @@ func splitLabel(text string) (label string, pid int) {
 
 // LongHold makes the node ask all members for their grants as soon as it holds the lock,
 // and not only after a third of the lease TTL. This takes more messages, but already after
-// one round trip the hold has spare grants, should members fail.
+// one round trip the hold has spare grants, should members fail. Such a lock is never kept after Unlock,
+// see [Mutex.Lock].
 func LongHold() Option { return func(o *lockOptions) { o.longHold = true } }
 
 // OnWaiting tells f what is known of the lock while a call waits for it, each

@@ -24,8 +24,7 @@ import (
 const closeTime = 2 * time.Second
 
 // Node is one node of a cluster, running until Close. All methods may be called
-// by several goroutines. Those that tell its state ask its own goroutine, and wait
-// for that and not for the network.
+// by several goroutines. Those that tell its state do not wait for the network.
 type Node struct {
 	cfg Config // copied, with the defaults filled in; Peers are those of the start
 	log *logger
@@ -45,15 +44,14 @@ type Node struct {
 	events   *events
 	telling  sync.WaitGroup // goroutines that call OnWaiting and OnLosing, mark work as done, or tidy the list file
 	rounds   *rounds
-	loop     *loop // its own goroutine's: others go through query
-	inbound  chan node.Message
-	commands chan command
+	loop     *loop // for who has the turn, see step
+	turn     sync.Locker
 	hints    chan node.Hint
 	quit     chan struct{} // Close was called
 	stopping chan struct{} // the loop has ended
 	done     chan struct{} // nothing runs any more
 	close    sync.Once
-	replaced bool // only the loop's goroutine uses it, and who waited for stopping
+	replaced bool // only the loop uses it, and who waited for stopping
 }
 
 // Start starts a node: it listens, unless the node is a client or standalone, and
@@ -65,21 +63,17 @@ func Start(cfg Config) (*Node, error) {
 	}
 	n := &Node{
 		cfg: cfg, rounds: newRounds(), relisting: make(slots, 1),
-		inbound: make(chan node.Message, 1024), commands: make(chan command, 64), hints: make(chan node.Hint, 256),
-		quit: make(chan struct{}), stopping: make(chan struct{}), done: make(chan struct{}),
+		hints: make(chan node.Hint, 256),
+		quit:  make(chan struct{}), stopping: make(chan struct{}), done: make(chan struct{}),
 	}
 	n.cfg.Peers, n.cfg.hooks = slices.Clone(cfg.Peers), defaults(cfg.hooks)
+	n.turn = n.cfg.hooks.Turn()
 	n.log = newLogger(cfg.Logger, cfg.Name, cfg.addresses())
 	n.members.Store(int32(len(cfg.Peers)))
 	n.events = newEvents(cfg.Name, cfg.Events)
 	n.watch = mtls.NewWatcher(n.log.refused)
-	err := n.connect() // first: a second process of this name fails there, and leaves the files alone
-	if err == nil {
-		n.loop, err = n.startLoop()
-	}
-	if err != nil {
+	if err := n.open(); err != nil {
 		n.closeState()
-		close(n.stopping) // no loop will take what connections deliver, and disconnect waits for them
 		n.disconnect(context.Background(), false)
 		n.closeObservers()
 		return nil, err
@@ -89,6 +83,20 @@ func Start(cfg Config) (*Node, error) {
 	}
 	go n.run(n.loop)
 	return n, nil
+}
+
+// open connects and makes the loop. Messages wait for their turn meanwhile.
+func (n *Node) open() error {
+	n.turn.Lock()
+	defer n.turn.Unlock()
+	err := n.connect() // first: a second process of this name fails there, and leaves the files alone
+	if err == nil {
+		n.loop, err = n.startLoop()
+	}
+	if err != nil {
+		close(n.stopping)
+	}
+	return err
 }
 
 // defaults fills in what no test has replaced.
@@ -104,6 +112,9 @@ func defaults(h testhook.Hooks) testhook.Hooks {
 	}
 	if h.Seed == 0 {
 		h.Seed = rand.Uint64() //nolint:gosec // decides between incarnations, keeps no secret
+	}
+	if h.Turn == nil {
+		h.Turn = func() sync.Locker { return new(sync.Mutex) }
 	}
 	if h.Crash == nil {
 		h.Crash = make(chan struct{})
@@ -210,21 +221,16 @@ func (n *Node) startGossip() error {
 
 // run is the node's life: serve, then close everything.
 func (n *Node) run(l *loop) {
-	crashed := l.run()
-	var left *memoryFile
-	if !crashed {
-		left = l.stop()
-	}
-	close(n.stopping) // from here on whoever hands something to the loop is let go
-	if crashed {
+	l.run()
+	if l.crashed {
 		l.endLeases() // at once: in a process that died nothing goes on
 	} else {
-		n.leaveState(l.core, left)
+		n.leaveState(l.core, l.left)
 	}
 	n.closeState() // before the port: whoever gets that finds the files complete
 	ctx, cancel := context.WithTimeout(context.Background(), closeTime)
 	defer cancel()
-	n.disconnect(ctx, crashed)
+	n.disconnect(ctx, l.crashed)
 	l.endLeases()
 	n.closeObservers()
 	close(n.done)
@@ -353,25 +359,6 @@ func (n *Node) Addr() string {
 	return n.port.Addr().String()
 }
 
-// submit hands a command to the loop. It reports false when the loop has ended.
-func (n *Node) submit(c command) bool {
-	select {
-	case n.commands <- c:
-		return true
-	case <-n.stopping:
-		return false
-	}
-}
-
-// deliver hands a message to the loop, which may be behind: then the connection is
-// not read meanwhile.
-func (n *Node) deliver(m node.Message) {
-	select {
-	case n.inbound <- m:
-	case <-n.stopping:
-	}
-}
-
 func (n *Node) hint(h node.Hint) {
 	select {
 	case n.hints <- h:
@@ -386,7 +373,9 @@ type listener struct{ n *Node }
 var _ transport.Handler = listener{}
 
 // Deliver implements transport.Handler.
-func (l listener) Deliver(m node.Message) { l.n.deliver(m) }
+func (l listener) Deliver(m node.Message) {
+	l.n.step(func(*node.Node, node.Instant) { l.n.loop.receive(&m) })
+}
 
 // PeerRefused implements transport.Handler.
 func (l listener) PeerRefused(name string) { l.n.hint(node.Hint{Kind: node.HintRefused, Peer: name}) }

@@ -102,7 +102,7 @@ func (l *Lease) MarkDone(w, took time.Duration) error {
 	}
 	var marked <-chan struct{}
 	atLeast := 2*l.node.cfg.LeaseTTL + min(max(0, w), time.Minute)
-	if !l.node.query(func(_ *node.Node, now node.Instant) {
+	if !l.node.step(func(_ *node.Node, now node.Instant) {
 		marked = l.node.loop.mark(&marker{Lock: l.name + DoneSuffix, Hold: l.Hold(), Since: now, Until: now.Add(node.Duration(max(w-took, atLeast)))})
 	}) {
 		return fmt.Errorf("%w: %w", ErrNotMarked, l.node.closedError())
@@ -140,7 +140,7 @@ func (l *loop) mark(m *marker) (known <-chan struct{}) {
 	m.node, m.known, m.marked = l.n, make(chan struct{}), sync.OnceFunc(func() { close(m.known) })
 	l.n.telling.Go(func() {
 		m.run()
-		l.n.query(func(*node.Node, node.Instant) { delete(l.marks, m.Hold) })
+		l.n.step(func(*node.Node, node.Instant) { delete(l.marks, m.Hold) })
 	})
 	return m.known
 }

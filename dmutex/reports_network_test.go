@@ -128,7 +128,7 @@ func TestB22WaitingWithoutQuorumIsIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 7)
 		defer w.close()
-		var reads atomic.Int64 // of the clock: each turn of the loop reads it some times
+		var reads atomic.Int64 // of the clock: each turn of the loop reads it
 		for _, p := range w.peers {
 			w.start(p.Name, func(c *Config) {
 				if now := c.hooks.Now; p.Name == "n01" {

@@ -168,12 +168,12 @@ func lostAt(t *testing.T, l *Lease, reason LossReason) time.Time {
 	return at
 }
 
-// pause has the one goroutine of a node stand still, as a stopped process does: it
+// pause has a node stand still, as a stopped process does: it
 // sends nothing, and what comes waits. The channel is closed when it goes on.
 func pause(n *Node, d time.Duration) <-chan struct{} {
 	resumed := make(chan struct{})
 	go func() {
-		n.query(func(*node.Node, node.Instant) { time.Sleep(d) })
+		n.step(func(*node.Node, node.Instant) { time.Sleep(d) })
 		close(resumed)
 	}()
 	return resumed
@@ -181,7 +181,7 @@ func pause(n *Node, d time.Duration) <-chan struct{} {
 
 // statusOf returns what the core of a node knows.
 func statusOf(n *Node) (s node.Status) {
-	n.query(func(c *node.Node, now node.Instant) { s = c.Status(now) })
+	n.step(func(c *node.Node, now node.Instant) { s = c.Status(now) })
 	return s
 }
 

@@ -43,7 +43,7 @@ func (m *Mutex) Claim(ctx context.Context) (*Lease, error) {
 		return nil, m.err
 	}
 	var lease *holding
-	if !m.node.query(func(_ *node.Node, now node.Instant) {
+	if !m.node.step(func(_ *node.Node, now node.Instant) {
 		lease = m.node.loop.claimLease(&call{mutex: m, values: ctx}, now)
 	}) {
 		return nil, m.node.closedError()
@@ -76,7 +76,7 @@ type Unclaimed struct {
 // call first; nil after the node has stopped. It does not wait for the network.
 func (n *Node) Unclaimed() []Unclaimed {
 	var all []Unclaimed
-	n.query(func(*node.Node, node.Instant) {
+	n.step(func(*node.Node, node.Instant) {
 		for _, id := range slices.Sorted(maps.Values(n.loop.tickets)) {
 			if lease := n.loop.leases[id]; lease != nil && !lease.kept {
 				all = append(all, Unclaimed{lease.name, lease.ticket, slices.Clone(lease.note)})
@@ -112,7 +112,7 @@ func (l *holding) livesOn() bool {
 
 // suspend stops the core, and returns what the next process needs.
 func (l *loop) suspend() *memoryFile {
-	f := &memoryFile{Node: l.core.Suspend(l.n.now()), LastCall: l.lastCall, Marks: slices.Collect(maps.Values(l.marks))}
+	f := &memoryFile{Node: l.core.Suspend(l.now), LastCall: l.lastCall, Marks: slices.Collect(maps.Values(l.marks))}
 	l.flush() // what is left after that lives on
 	for id, c := range l.calls {
 		f.Calls = append(f.Calls, savedCall{ID: id, Lock: c.mutex.name, Ticket: c.mutex.opts.ticket})
@@ -143,7 +143,7 @@ func (l *loop) resume(f *memoryFile) {
 		return
 	}
 	l.lastCall = f.LastCall
-	now, deadlines := l.n.now(), f.Node.Deadlines()
+	now, deadlines := l.now, f.Node.Deadlines()
 	l.alarms.places = now.Add(node.Duration(max(l.n.cfg.LeaseTTL/4, time.Second/2)))
 	for _, s := range f.Calls {
 		if s.Ticket != "" {

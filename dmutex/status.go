@@ -42,24 +42,10 @@ type MemberStatus struct {
 	NoAnswerAt string
 }
 
-// query runs f on the loop. It reports false when the node has stopped.
-func (n *Node) query(f func(core *node.Node, now node.Instant)) bool {
-	done := make(chan struct{})
-	if !n.submit(command{kind: commandQuery, query: f, done: done}) {
-		return false
-	}
-	select {
-	case <-done:
-		return true
-	case <-n.stopping:
-		return isClosed(done)
-	}
-}
-
 // Stats returns the counters; all zero after the node has stopped.
 func (n *Node) Stats() Stats {
 	var core node.Stats
-	if !n.query(func(c *node.Node, _ node.Instant) {
+	if !n.step(func(c *node.Node, _ node.Instant) {
 		core = c.Stats()
 		core.Lost += n.loop.meter.losses[LossGivenUp] // the core takes these for unlocked
 	}) {
@@ -100,7 +86,7 @@ func (n *Node) around(s *Stats) {
 // Members returns the members of all lists that this node knows, by name; nil after the node has stopped.
 func (n *Node) Members() []MemberStatus {
 	var status node.Status
-	if !n.query(func(c *node.Node, now node.Instant) { status = c.Status(now) }) {
+	if !n.step(func(c *node.Node, now node.Instant) { status = c.Status(now) }) {
 		return nil
 	}
 	members := make([]MemberStatus, 0, len(status.Peers))
@@ -126,7 +112,7 @@ func (m *MemberStatus) answers() bool { return m.Up || m.Starting }
 func (n *Node) Ready() error {
 	var status node.Status
 	var unreached UnreachedError
-	if !n.query(func(c *node.Node, now node.Instant) {
+	if !n.step(func(c *node.Node, now node.Instant) {
 		status = c.Status(now)
 		unreached.By, unreached.Addr = c.Unreached(now)
 	}) {
@@ -179,7 +165,7 @@ func quorumError(status *node.Status) error {
 // the node has stopped.
 func (n *Node) Tree(lock string) string {
 	var text string
-	n.query(func(c *node.Node, _ node.Instant) {
+	n.step(func(c *node.Node, _ node.Instant) {
 		tree, members := c.Tree(lock)
 		text = tree.Draw(func(member int) string { return members[member] })
 	})
@@ -196,7 +182,7 @@ type TreeMember struct {
 // it, left before right; nil after the node has stopped.
 func (n *Node) TreeMembers(lock string) []TreeMember {
 	var places []TreeMember
-	n.query(func(c *node.Node, _ node.Instant) {
+	n.step(func(c *node.Node, _ node.Instant) {
 		tree, members := c.Tree(lock)
 		var walk func(member int, parent string)
 		walk = func(member int, parent string) {
@@ -217,7 +203,7 @@ func (n *Node) TreeMembers(lock string) []TreeMember {
 // stopped.
 func (n *Node) Root(lock string) string {
 	var root string
-	n.query(func(c *node.Node, _ node.Instant) {
+	n.step(func(c *node.Node, _ node.Instant) {
 		tree, members := c.Tree(lock)
 		root = members[tree.Root()]
 	})

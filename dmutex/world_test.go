@@ -3,6 +3,7 @@ package dmutex
 import (
 	"context"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -45,6 +46,7 @@ func (w *world) start(name string, change func(*Config)) *Node {
 	cfg.hooks = testhook.Hooks{
 		Now:       func() time.Duration { return time.Since(w.epoch) + time.Hour + time.Duration(w.jump.Load()) },
 		Transport: w.tap.on(w.net.Join(name)), Seed: uint64(len(w.nodes) + 1),
+		Turn: func() sync.Locker { return make(pausable, 1) },
 	}
 	if change != nil {
 		change(&cfg)
@@ -56,6 +58,12 @@ func (w *world) start(name string, change func(*Config)) *Node {
 	w.nodes[name] = n
 	return n
 }
+
+// pausable is a mutex that lets virtual time go on while somebody waits for it, see pause.
+type pausable chan struct{}
+
+func (p pausable) Lock()   { p <- struct{}{} }
+func (p pausable) Unlock() { <-p }
 
 // startAll starts all members and waits until their quarantine is over.
 func (w *world) startAll() *world { return w.startEach(nil) }

@@ -3,6 +3,7 @@
 package testhook
 
 import (
+	"sync"
 	"time"
 
 	"github.com/treequorum/dmutex/transport"
@@ -15,6 +16,7 @@ type Hooks struct {
 	Wall      func() time.Time
 	Transport transport.Transport // instead of TCP and gossip; the node closes it
 	Lookup    transport.Lookup    // of host names
+	Turn      func() sync.Locker  // makes what guards the core: a mutex that is held for long stops virtual time
 	Seed      uint64              // must differ between any two starts
 	// Crash, once it is closed, ends the node as the death of its process would, as far as
 	// others can see: nothing is released, nobody is told, what is queued is lost. In this
