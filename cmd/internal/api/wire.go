@@ -47,7 +47,8 @@ type Hello struct {
 	// Token asks for a fencing token, which comes with a later "held".
 	Token bool `json:"token,omitempty"`
 	// Brief says that the lock is held for a moment only: no more grants than it takes are
-	// asked for. Others cost messages, and keep a hold through failures.
+	// asked for. Others cost messages, and keep a hold through failures. The agent may keep such a lock
+	// for its next caller, see [dmutex.Mutex.Lock].
 	Brief bool `json:"brief,omitempty"`
 	// OnceMS says that the work under the lock is to be done once within that time: if it
 	// was, the answer is KindDone. Absent: each time.

@@ -43,6 +43,7 @@ type chaosRun struct {
 	plain   bool // no TLS and no gossip key; then bits are not flipped
 	workers int
 	locks   int
+	kept    bool
 	json    bool
 	plan    bool
 	svg     string
@@ -101,6 +102,7 @@ it does after a restart. The exit status is 0 then, 1 when not, 130 when interru
 	flags.BoolVar(&c.plain, "plain", false, "no TLS and no gossip key; then bits are not flipped")
 	flags.IntVar(&c.workers, "workers", chaos.DefaultWorkers, "workers at each agent")
 	flags.IntVar(&c.locks, "locks", chaos.DefaultLocks, "locks that they fight for")
+	flags.BoolVar(&c.kept, "kept", false, "add a lock that one worker takes again and again, so that its agent keeps it")
 	flags.BoolVar(&c.kernel, "netns", false, "hosts in network namespaces, cut off in the kernel (root; needs ip and nft)")
 	flags.BoolVar(&c.json, "json", false, "print the report as one JSON object, and nothing else")
 	flags.BoolVar(&c.plan, "plan", false, "print the schedule as one JSON object, and do nothing")
@@ -188,7 +190,7 @@ func (c *chaosRun) options() (chaos.Options, *chaos.Plan, error) {
 	if err != nil {
 		return o, nil, err
 	}
-	o = chaos.Options{For: c.span, TTL: dmutex.DefaultLocalConfig().LeaseTTL, Seed: c.seed, Kinds: kinds, Workers: c.workers, Locks: c.locks, RTT: c.rtt}
+	o = chaos.Options{For: c.span, TTL: dmutex.DefaultLocalConfig().LeaseTTL, Seed: c.seed, Kinds: kinds, Workers: c.workers, Locks: c.locks, Kept: c.kept, RTT: c.rtt}
 	plan, err := chaos.NewPlan(chaos.PlanOptions{Nodes: fleet.Names(c.nodes), For: o.For, TTL: o.TTL, Seed: o.Seed, Kinds: o.Kinds})
 	if err == nil {
 		err = o.Validate()
@@ -250,7 +252,7 @@ func (c *chaosRun) fleet(dir string) (*fleet.Fleet, error) {
 	}
 	return fleet.New(fleet.Config{
 		Members: names, Program: []string{program}, Network: network, Seed: c.seed, Logs: c.logs,
-		Hello: api.Hello{Token: true, Label: "chaos"}, Resume: true,
+		Hello: api.Hello{Token: true, Label: "chaos", Brief: c.kept}, Resume: true,
 		Flags: func(name string) []string {
 			flags := []string{"--profile", string(dmutex.ProfileLocal), "--cluster", cluster, "--state", filepath.Join(dir, "state", name)}
 			switch {

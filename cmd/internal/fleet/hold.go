@@ -6,6 +6,8 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"path"
+	"strings"
 	"syscall"
 	"time"
 
@@ -90,6 +92,9 @@ func (l *lease) awaitLoss() {
 	}
 	close(l.lost)
 }
+
+// Request implements chaos.RequestLease: the name of a hold is that of its request, a dot, and a number.
+func (l *lease) Request() string { return strings.TrimSuffix(l.Mark(), path.Ext(l.Mark())) }
 
 // Lost implements chaos.Lease.
 func (l *lease) Lost() <-chan struct{} { return l.lost }

@@ -39,6 +39,7 @@ type Report struct {
 	Skipped int          `json:"faults_skipped"` // a node that they were to hit was not back yet from an earlier one
 
 	Counts
+	Reused uint64 `json:"reused,omitempty"` // with Options.Kept: holds that needed no new request
 
 	Availability Availability   `json:"availability"`
 	Healing      Healing        `json:"healing"`
@@ -82,7 +83,7 @@ func (r *Report) fail(format string, args ...any) {
 func (r *run) report(i *injector, h Healing) *Report {
 	rep := &Report{
 		Version: 1, OK: true, Failures: []string{}, Seed: r.Seed, Nodes: len(r.plan.Nodes), TTL: r.ttl, RTT: r.RTT, For: r.For,
-		Workers: len(r.workers), Locks: len(r.locks),
+		Workers: len(r.workers), Locks: len(r.locks), Reused: r.reused.Load(),
 		Faults: i.count(), Total: len(i.done), Skipped: i.skipped,
 		Availability: r.services.availability(i.weather.fair, int(r.For/time.Second)),
 		Healing:      h,
@@ -100,6 +101,9 @@ func (r *run) report(i *injector, h Healing) *Report {
 	}
 	if rep.Acquisitions == 0 || rep.Tokens == 0 {
 		rep.fail("%d locks and %d fencing tokens were acquired: without any there is nothing to judge", rep.Acquisitions, rep.Tokens)
+	}
+	if r.Kept && rep.Reused == 0 {
+		rep.fail("no node kept a lock: run for longer")
 	}
 	if a := rep.Availability; a.Ratio < MinRatio {
 		rep.fail("a lock was held in %d of the %d seconds in which a connected majority was there, want %.0f %%", a.Served, a.Fair, 100*MinRatio)
@@ -194,6 +198,9 @@ func (r *Report) Text() string {
 		row("faults", "%d of %d (%s); %d skipped: %s", r.Total, r.Total+r.Skipped, strings.Join(kinds, ", "), r.Skipped, skipReason)
 	}
 	row("locks", "%d acquired, %d hand-overs, %d ended late, %d tokens", r.Acquisitions, r.Handovers, r.Expired, r.Tokens)
+	if r.Reused > 0 {
+		row("kept", "%d holds needed no new request", r.Reused)
+	}
 	row("overlaps", "%d", r.Overlaps)
 	row("token order", "%d faults", r.TokenFaults)
 	a := r.Availability

@@ -32,6 +32,9 @@ type Options struct {
 	Workers int           // at each node; 0: DefaultWorkers
 	Locks   int           // that they fight for; 0: DefaultLocks
 	RTT     time.Duration // between all nodes, all the time; at most TTL/20
+	// Kept adds a lock that one worker at a time takes again and again, and the others now and then, so
+	// that nodes keep it between their callers. The target's leases must then be [RequestLease]s.
+	Kept bool
 	// Settle is for how long a node must have run without its quarantine, and two
 	// have reached each other, before they count as part of a connected majority. 0:
 	// TTL/2. Negative: not at all. The protocol promises a lock within 2.5 TTL.
@@ -87,6 +90,7 @@ type run struct {
 	workers []*worker
 	begun   time.Duration // when the plan began
 	healed  atomic.Int64  // when all was healed, 0 before
+	reused  atomic.Uint64 // holds of keptLock by the request of the hold before
 	cancel  context.CancelCauseFunc
 
 	mu       sync.Mutex
@@ -131,8 +135,12 @@ func newRun(target Target, o Options, plan *Plan, cancel context.CancelCauseFunc
 		judges: make(map[string]*Judge), troubles: make(map[string]int),
 	}
 	for i := range o.Locks {
-		lock := fmt.Sprintf("chaos-%d", i+1)
-		r.locks = append(r.locks, lock)
+		r.locks = append(r.locks, fmt.Sprintf("chaos-%d", i+1))
+	}
+	if o.Kept {
+		r.locks = append([]string{keptLock}, r.locks...) // first: faults aim at its holder
+	}
+	for _, lock := range r.locks {
 		r.judges[lock] = NewJudge(func(h Hold) { r.over(lock, h) })
 	}
 	for range o.Workers {
@@ -181,7 +189,7 @@ func (r *run) conduct(ctx context.Context) (*Report, error) {
 // heal waits until each worker has had a lock since all is healed.
 func (r *run) heal(ctx context.Context) Healing {
 	r.healed.Store(int64(r.target.Now()))
-	perLock := time.Duration(len(r.workers)/len(r.locks) + 1)
+	perLock := time.Duration(len(r.workers)/r.Locks + 1)
 	bound := 9*r.ttl + perLock*(r.ttl/50+4*r.RTT)
 	h := Healing{BoundMS: ms(bound)}
 	r.note("all healed: each of %d workers has to get a lock within %.1f s", len(r.workers), bound.Seconds())
@@ -322,11 +330,13 @@ func (r *run) holder() (string, bool) {
 
 // worker wants one lock after the other at one node, again and again.
 type worker struct {
-	run    *run
-	number int
-	node   string
-	rand   *rand.Rand
-	seq    uint64
+	run     *run
+	number  int
+	node    string
+	rand    *rand.Rand
+	seq     uint64
+	visitAt time.Duration // when it next wants keptLock
+	request string        // of its last hold
 
 	// Guarded by the run's mutex.
 	had     time.Duration // when it last got a lock
@@ -336,17 +346,40 @@ type worker struct {
 // work goes on until ctx ends.
 func (w *worker) work(ctx context.Context) {
 	for ctx.Err() == nil {
-		lock := w.run.locks[w.rand.IntN(len(w.run.locks))]
+		lock := w.nextLock()
 		call := w.run.target.Now()
 		lease, err := w.acquire(ctx, lock)
 		switch {
 		case err == nil:
+			w.countReuse(lock, lease)
 			w.hold(ctx, lock, call, lease)
 			w.pause(ctx, 0, w.run.ttl/32)
 		case ctx.Err() == nil:
 			w.run.troubled(err)
 			w.pause(ctx, w.run.ttl/64, w.run.ttl/8)
 		}
+	}
+}
+
+// keptLock is the lock of Options.Kept.
+const keptLock = "chaos-kept"
+
+// nextLock draws a lock. Workers take turns of 8 T with keptLock, and one of the others visits it about each 4 T.
+func (w *worker) nextLock() string {
+	r, workers := w.run, time.Duration(len(w.run.workers))
+	if now := r.target.Now(); r.Kept && (int(now/(8*r.ttl)%workers) == w.number || now >= w.visitAt) {
+		w.visitAt = now + w.between(0, 8*r.ttl*workers)
+		return keptLock
+	}
+	return r.locks[len(r.locks)-r.Locks+w.rand.IntN(r.Locks)]
+}
+
+func (w *worker) countReuse(lock string, lease Lease) {
+	if l, ok := lease.(RequestLease); ok && lock == keptLock {
+		if l.Request() == w.request {
+			w.run.reused.Add(1)
+		}
+		w.request = l.Request()
 	}
 }
 

@@ -58,6 +58,12 @@ type Lease interface {
 	Release()
 }
 
+// RequestLease is a Lease that names the request by which its node has the lock, as dmutex.Lease.ID does.
+type RequestLease interface {
+	Lease
+	Request() string
+}
+
 // Usage is what a process uses.
 type Usage struct {
 	Bytes       uint64 `json:"bytes"` // of memory (resident set)

@@ -1,0 +1,85 @@
+//go:build acceptance && linux
+
+package acceptance
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/treequorum/dmutex/dmutex"
+)
+
+// 1,000 nodes that wait for one lock cost a member a tenth of a core at most, and all get it.
+// It runs alone: other tests would be in its figures.
+func TestCrowd(t *testing.T) {
+	const waiters = 1000
+	c := startMembers(t, 3)
+	first, err := c.client("first").Mutex("door").Lock(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	var served atomic.Int32
+	var wg sync.WaitGroup
+	for i := range waiters {
+		n := c.client(fmt.Sprint("w", i))
+		wg.Go(func() {
+			if err := n.Do(t.Context(), "door", func(context.Context) error { served.Add(1); return nil }); err != nil {
+				t.Error(err)
+			}
+		})
+		time.Sleep(ttl / waiters) // they come one by one
+	}
+	time.Sleep(2 * ttl)
+	for i, busy := range c.busy(5 * ttl) {
+		within(t, "processor time a second of "+c.Nodes()[i], busy, time.Second/10)
+	}
+	began := time.Now()
+	expect(t, first.Unlock() == nil, "the holder had its lock all the time")
+	wg.Wait()
+	t.Logf("     a hand-over took %.2f ms on average", ms(time.Since(began)/waiters))
+	expect(t, served.Load() == waiters, "%d of %d had the lock", served.Load(), waiters)
+}
+
+// client starts a node in this process that is no member.
+func (c *cluster) client(name string) *dmutex.Node {
+	c.t.Helper()
+	cfg := dmutex.DefaultLANConfig()
+	cfg.Name, cfg.Peers, cfg.Client = name, c.Peers(c.Nodes()[0]), true
+	n, err := dmutex.Start(cfg)
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.t.Cleanup(func() { _ = n.Close(context.Background()) })
+	return n
+}
+
+// busy watches the members for a while, and returns how much processor time each uses in a second.
+func (c *cluster) busy(d time.Duration) []time.Duration {
+	var used []time.Duration
+	for _, name := range c.Nodes() {
+		used = append(used, c.processorTime(name))
+	}
+	time.Sleep(d)
+	for i, name := range c.Nodes() {
+		used[i] = time.Duration(float64(c.processorTime(name)-used[i]) / d.Seconds())
+	}
+	return used
+}
+
+func (c *cluster) processorTime(name string) time.Duration {
+	var used unix.Timespec
+	agent, err := c.Agent(name)
+	if err == nil {
+		err = unix.ClockGettime(int32(^agent.PID()<<3|2), &used) // the clock that clock_getcpuclockid(3) returns
+	}
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return time.Duration(used.Nano())
+}
