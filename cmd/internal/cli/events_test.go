@@ -45,6 +45,7 @@ func TestEventsOfACluster(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			t.Cleanup(func() { _ = lease.Unlock() }) // a Lease that is dropped gets a warning, whenever the collector runs
 			return lease
 		}
 		lease := lock("n01", "nightly")
