@@ -97,9 +97,9 @@ func BenchmarkLockUnlock(b *testing.B) {
 	}
 }
 
-// BenchmarkLockUnlock64Names has 64 goroutines lock 64 names from 7 members at a
+// BenchmarkLockUnlockParallel has 64 goroutines take free locks from 7 members at a
 // time: no contention for a lock, all of it for the connections.
-func BenchmarkLockUnlock64Names(b *testing.B) {
+func BenchmarkLockUnlockParallel(b *testing.B) {
 	nodes := startSteady(b, 7)
 	defer closeAll(b, nodes)
 	before := lockMessages(nodes)

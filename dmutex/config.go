@@ -90,7 +90,8 @@ type Config struct {
 	// LeaseTTL (T) is how long a holder that falls silent keeps its lock at
 	// most, 200 ms to 5 min. A short one frees locks of crashed holders sooner; a
 	// long one lets holders live through longer pauses and cuts. Each node sends
-	// a keep-alive to each member every T/4, every T/8 while it waits, and every T/16 while it holds.
+	// a keep-alive to each member every T/4, every T/8 while it waits near the front of a queue,
+	// and every T/16 while it holds.
 	// It should be eight times the longest round trip between two nodes or more:
 	// above a sixth of T, votes (see TreeOnly) end before they can be renewed.
 	LeaseTTL time.Duration

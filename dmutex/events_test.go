@@ -239,7 +239,7 @@ func TestEventsCostNothingUnheard(t *testing.T) {
 	if underRace {
 		t.Skip("the race detector allocates")
 	}
-	const before = 13 // Lock and Unlock of a standalone node
+	const before = 12 // Lock and Unlock of a standalone node
 	for name, events := range map[string]EventListener{"none": {}, "of members": {MemberUp: func(MemberEvent) {}}} {
 		cfg := DefaultLocalConfig()
 		cfg.Name, cfg.Peers, cfg.Standalone, cfg.Events = "a", []Peer{{Name: "a"}}, true, events
@@ -248,7 +248,7 @@ func TestEventsCostNothingUnheard(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		m := n.Mutex("x")
+		m := n.Mutex("x", LongHold()) // a kept lock has fewer events
 		if got := testing.AllocsPerRun(1000, func() { mustUnlock(t, mustLockNow(t, m)) }); got > before {
 			t.Errorf("listener %s: %v allocations, want at most %d", name, got, before)
 		}

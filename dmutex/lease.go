@@ -43,7 +43,7 @@ type holding struct {
 	deadline   atomic.Int64 // CLOCK_BOOTTIME; written on the loop only
 	renewal    renewal      // the loop's
 	ends       node.Instant // the loop's: when it ends by itself; zero: never
-	kept       bool         // the loop's: the node itself holds it until then
+	pinned     bool         // the loop's: the node itself holds it until then, see Keep
 	tokenAsked node.Instant // the loop's: when its fencing token was asked for; zero: not, or it has one
 	onLosing   *teller[Losing]
 	onWaiting  func(Waiting) // of the call that got it
@@ -465,7 +465,7 @@ func (l *holding) Keep(d time.Duration) error { return l.keep(l.since, d) }
 // keep is Keep of a lock that is shown as held since then: it may have been lost meanwhile.
 func (l *holding) keep(since node.Instant, d time.Duration) error {
 	if !l.node.step(func(core *node.Node, now node.Instant) {
-		l.kept = true
+		l.pinned = true
 		l.node.loop.endAt(l, now, d)
 		core.Keep(now, l.id, since, l.ends)
 	}) {
@@ -486,7 +486,7 @@ func (l *loop) endAt(lease *holding, now node.Instant, d time.Duration) {
 // endOverdue ends a lease whose time is up. Whoever works under it is told, and has T to unlock
 // it before somebody else gets the lock.
 func (l *loop) endOverdue(lease *holding, now node.Instant) {
-	if !lease.kept && !lease.over() {
+	if !lease.pinned && !lease.over() {
 		l.lose(lease, &LostError{Lock: lease.name, ID: lease.ID(), Reason: LossOverdue})
 		l.endAt(lease, now, l.n.cfg.LeaseTTL)
 		return

@@ -149,7 +149,7 @@ func (l *loop) startClosing(_ *node.Node, now node.Instant) {
 	for id, lease := range l.leases {
 		switch {
 		case lease.livesOn():
-		case lease.kept: // nobody will unlock it: it runs out
+		case lease.pinned: // nobody will unlock it: it runs out
 			lease.end(lease.closed())
 			delete(l.leases, id)
 		default:
@@ -237,7 +237,7 @@ func (l *loop) look(now node.Instant) {
 		l.lookBy(l.closeBy)
 	}
 	for _, lease := range l.leases {
-		if lease.dropped.CompareAndSwap(true, false) && !lease.kept {
+		if lease.dropped.CompareAndSwap(true, false) && !lease.pinned {
 			l.n.log.abandoned(lease)
 		}
 		if lease.ends != 0 && now >= lease.ends {

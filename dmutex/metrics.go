@@ -15,8 +15,8 @@ import (
 // Collector returns the node's metrics, for a registry of the caller's own. The library
 // registers nothing itself, and Close does not unregister: pass the collector to Unregister
 // before you register that of a new node. For several nodes in one process register each with
-// a label of its own, by [prometheus.WrapRegistererWith]. Collecting asks
-// the node's own goroutine and does not wait for the network; a node that has stopped
+// a label of its own, by [prometheus.WrapRegistererWith]. Collecting
+// does not wait for the network; a node that has stopped
 // gives no metrics. docs/METRICS.md lists them.
 func (n *Node) Collector() prometheus.Collector {
 	c := &collector{n: n, descs: make(map[string]*prometheus.Desc)}

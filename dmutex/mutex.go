@@ -47,7 +47,7 @@ func (m *Mutex) Name() string { return m.name }
 // earlier request comes first. While other nodes wait, a node passes the lock on to its own
 // callers at most eight more times, and for at most T/4; then it makes a new request.
 //
-// A node that has taken a lock eight times in a row, with no other node in sight, keeps it for T/24
+// A node that has taken a lock eight times in a row while no other node asked for it may keep it for T/24
 // after each Unlock: the next Lock needs no message. Another node that asks waits one round trip
 // longer, or T x (1 + MaxClockDrift) if this one dies just then. [LongHold] turns that off.
 //

@@ -44,7 +44,7 @@ type Node struct {
 	events   *events
 	telling  sync.WaitGroup // goroutines that call OnWaiting and OnLosing, mark work as done, or tidy the list file
 	rounds   *rounds
-	loop     *loop // for who has the turn, see step
+	loop     *loop // guarded by turn, see step
 	turn     sync.Locker
 	hints    chan node.Hint
 	quit     chan struct{} // Close was called
@@ -303,7 +303,7 @@ func (n *Node) disconnect(ctx context.Context, crashed bool) {
 // error when that comes first; the node then keeps closing. A second Close waits for the first.
 //
 // With [Config].StateDir it says no goodbye, and writes what the next process needs. Leases that have a
-// ticket ([WithTicket]) or are kept ([Lease.Keep]) stay held. It renews these first, which adds a round trip
+// ticket ([WithTicket]) or got [Lease.Keep] stay held. It renews these first, which adds a round trip
 // or two, and up to T/3 while fewer than a majority of the members answer.
 func (n *Node) Close(ctx context.Context) error {
 	n.close.Do(func() { close(n.quit) })

@@ -78,7 +78,7 @@ func (n *Node) Unclaimed() []Unclaimed {
 	var all []Unclaimed
 	n.step(func(*node.Node, node.Instant) {
 		for _, id := range slices.Sorted(maps.Values(n.loop.tickets)) {
-			if lease := n.loop.leases[id]; lease != nil && !lease.kept {
+			if lease := n.loop.leases[id]; lease != nil && !lease.pinned {
 				all = append(all, Unclaimed{lease.name, lease.ticket, slices.Clone(lease.note)})
 			}
 		}
@@ -107,7 +107,7 @@ func (n *Node) livesOn(ticket string) bool { return ticket != "" && n.restart.Su
 
 // livesOn reports whether Close passes the lease on.
 func (l *holding) livesOn() bool {
-	return l.node.restart.Suspends && (l.kept || l.ticket != "") && !l.over()
+	return l.node.restart.Suspends && (l.pinned || l.ticket != "") && !l.over()
 }
 
 // suspend stops the core, and returns what the next process needs.
@@ -124,7 +124,7 @@ func (l *loop) suspend() *memoryFile {
 			lease.mu.Lock()
 			f.Calls = append(f.Calls, savedCall{
 				ID: id, Lock: lease.name, Ticket: lease.ticket, Request: lease.request, Label: lease.label, Note: lease.note,
-				Since: lease.since, Ends: lease.ends, Kept: lease.kept,
+				Since: lease.since, Ends: lease.ends, Kept: lease.pinned,
 			})
 			lease.mu.Unlock()
 		}
@@ -155,7 +155,7 @@ func (l *loop) resume(f *memoryFile) {
 			continue
 		}
 		lease := l.newLease(c, s.Request, deadlines[s.ID], now)
-		lease.note, lease.since, lease.ends, lease.kept = s.Note, s.Since, s.Ends, s.Kept
+		lease.note, lease.since, lease.ends, lease.pinned = s.Note, s.Since, s.Ends, s.Kept
 		if s.Kept {
 			l.core.Claim(now, s.ID)
 		}

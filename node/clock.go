@@ -49,7 +49,7 @@ func (n *requester) agree() {
 		return
 	}
 	for _, r := range n.requests {
-		if r.state != requestHolding {
+		if r.state == requestWaiting || r.state == requestWithdrawn {
 			r.time = n.stamp()
 			n.withdraw(r)
 		}

@@ -149,13 +149,14 @@
 //	R49 Until its caller claims it, such a lease lasts until the deadline that it had at the stop, not
 //	    longer and not less. A Force gets no answer, and no stop releases it.
 //	R50 A waiter keeps its place: among the callers of its node, and by the timestamp of its request.
-//	R51 At an Unlock that leaves no caller, a request is kept for T/24 if it is the eighth in a row of which
-//	    no member has said that another node wants the lock, and none was told that it holds; 64 at most, and no
-//	    long hold. The next caller has the lock at once if R19 or R34 is satisfied then; else it is asked for anew.
-//	R52 A kept request is released as soon as a member says that another node wants the lock. The count of R51
-//	    begins anew whenever a member says so, and when a request was kept in vain.
-//	R53 A waiter that is queued repeats its Request after T/4, T/2, then each T; after T/4 again when a Grant
-//	    may have been lost. A node whose requests have all come so far, behind more than 8, sends KeepAlives as if idle.
+//	R51 At an Unlock that leaves no caller, the eighth uncontested request in a row is kept for T/24, and so are
+//	    later ones: 64 at most, no long hold, and none that told a member that it holds. The next caller has the
+//	    lock at once if R19 or R34 is satisfied then; else, or for a long hold, it is asked for anew.
+//	R52 Queued, Inquire and Validate contest a request: a kept one is released at once. The count of R51
+//	    begins anew then, and when a request was kept and never used.
+//	R53 A queued waiter repeats its Request after T/4, T/2, then each T; after T/4 again when a Grant may have
+//	    been lost. Once at T, with more than 8 ahead, it is far back: it speaks at multiples of T/64, and its
+//	    node sends KeepAlives as if idle. A member tells it when only 8 are left.
 //
 // # Words
 //
@@ -169,7 +170,8 @@
 //	peer       of the frame: what this node has heard of one member
 //	own list   of a node: the members in its configuration
 //	young      of a node: for T(1+d) after it starts, or its own list changes
-//	kept       of a request: it has its grants, and no caller; a lease that the driver holds by Keep is not meant
+//	kept       of a request: it has its grants, and no caller
+//	pinned     of a lease: the driver holds it until a set time, see Keep
 //	absent     of a caller: it called the former process, and has not claimed its call in this one
 //
 // # Invariants

@@ -179,3 +179,16 @@ func TestR52_CountBeginsAnew(t *testing.T) {
 		}
 	}
 }
+
+// Requests that wait are made anew then (R31); a kept one has no place to lose.
+func TestR51_KeptThroughAJumpOfWallClocks(t *testing.T) {
+	s := newHolder(t)
+	s.n.streaks["L"] = keepAfter
+	s.n.Unlock(s.now, 1)
+	for _, name := range letters(3) {
+		s.answer(name, Message{Type: MsgKeepAliveAck, Wall: Timestamp(100 * oneT)})
+	}
+	if out := s.lock(2, CallOptions{}); !s.acquired(2) {
+		t.Errorf("want the lock at once, got %v", shows(out))
+	}
+}

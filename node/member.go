@@ -112,6 +112,7 @@ type entry struct {
 	holding bool
 	label   string
 	came    Instant // when it was first queued
+	ahead   int     // what Queued said last
 }
 
 // before orders requests (R2): those of holders that repair their quorum first,
@@ -591,14 +592,14 @@ func (n *member) place(l *lockState, e *entry, time Timestamp, holding bool) {
 }
 
 // next returns who is served next: the first in the queue that seems to live, for a grant to one
-// that has died would block the lock until its session ends (R2). Who waits says so each T/4 at least. It
+// that has died would block the lock until its session ends (R2). Who waits near the front says so each T/8. It
 // returns -1 when there is none.
 func (n *member) next(l *lockState) int {
 	if n.broken.Has(breakage.DeadServed) {
 		return 0
 	}
 	for i, e := range l.queue {
-		if !e.session.gone && n.now < e.session.heard.Add(n.tm.unheard) {
+		if !e.session.gone && n.now < e.session.heard.Add(n.tm.repeat+n.tm.answer) {
 			return i
 		}
 	}
@@ -650,8 +651,9 @@ func (n *member) sendGrant(l *lockState) {
 }
 
 func (n *member) sendQueued(l *lockState, e *entry) {
+	e.ahead = slices.Index(l.queue, e) + 1
 	n.reply(e.session, Message{
-		Type: MsgQueued, Lock: l.name, ID: e.requestID(), Ahead: uint32(slices.Index(l.queue, e) + 1),
+		Type: MsgQueued, Lock: l.name, ID: e.requestID(), Ahead: uint32(e.ahead),
 		Owner: l.grant.session.key.name, RequestTime: l.grant.time, OwnerHolds: l.holds, Label: l.grant.label, Since: n.now.Sub(l.since),
 		OwnerGone: l.grant.session.gone,
 	})
@@ -757,6 +759,7 @@ func (n *member) endEntry(l *lockState, e *entry, end End) {
 	n.tellEnded(l, e, end)
 	n.takeOut(l, e)
 	n.grantHead(l)
+	n.callForward(l)
 	if len(l.queue) == 0 {
 		n.timers.stop(l)
 	}

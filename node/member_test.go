@@ -53,10 +53,10 @@ func TestR2_SilentWaitersArePassedOver(t *testing.T) {
 	s.request("x", 1, 1)
 	s.request("y", 1, 20)
 	s.request("z", 1, 30)
-	s.wait(s.n.tm.unheard)
+	s.wait(s.n.tm.repeat + s.n.tm.answer)
 	s.keepAlive("z")
 	s.one(s.release("x", 1), "z", MsgGrant)
-	s.wait(s.n.tm.unheard)
+	s.wait(s.n.tm.repeat + s.n.tm.answer)
 	s.one(s.release("z", 1), "y", MsgGrant)
 }
 

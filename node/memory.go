@@ -299,12 +299,12 @@ func (n *requester) loadRequest(saved *savedRequest) {
 }
 
 func (c *caller) save() savedCaller {
-	return savedCaller{ID: c.id, Label: c.label, LongHold: c.longHold, Watch: c.watch, Came: c.came, Since: c.since, Kept: c.kept}
+	return savedCaller{ID: c.id, Label: c.label, LongHold: c.longHold, Watch: c.watch, Came: c.came, Since: c.since, Kept: c.pinned}
 }
 
 func (n *requester) loadCaller(s savedCaller, l *local) *caller {
 	n.calls[s.ID] = &caller{
-		id: s.ID, label: s.Label, longHold: s.LongHold, watch: s.Watch, came: s.Came, since: s.Since, kept: s.Kept,
+		id: s.ID, label: s.Label, longHold: s.LongHold, watch: s.Watch, came: s.Came, since: s.Since, pinned: s.Kept,
 		livesOn: true, absent: true, local: l,
 	}
 	return n.calls[s.ID]

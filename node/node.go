@@ -141,11 +141,11 @@ func (n *Node) Deadline(now Instant, call CallID) (Instant, bool) {
 func (n *Node) Keep(now Instant, call CallID, since, until Instant) {
 	n.settle(now)
 	if c := n.lease(call); c != nil {
-		c.since, c.kept, c.livesOn = since, until, true
+		c.since, c.pinned, c.livesOn = since, until, true
 	}
 }
 
-// Shutdown releases everything but leases that are kept or unclaimed, says goodbye to all members and
+// Shutdown releases everything but leases that are held by Keep or unclaimed, says goodbye to all members and
 // refuses all that comes later.
 func (n *Node) Shutdown(now Instant) {
 	n.settle(now)

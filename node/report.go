@@ -324,7 +324,7 @@ func (n *requester) ownReport(r *LockReport, l *local) {
 			r.Rule = VoteMajority
 		}
 		r.Remaining = max(0, limit.until.Sub(n.now))
-		r.Kept = max(0, c.kept.Sub(n.now))
+		r.Kept = max(0, c.pinned.Sub(n.now))
 		if l.commit.done {
 			r.Token = l.commit.token
 		}

@@ -62,7 +62,7 @@ type caller struct {
 	since     Instant // when it got the lock
 	came      Instant // when it called
 	pending   bool    // has the lock, and has not been told yet
-	kept      Instant // until when the node itself will hold it (Keep); zero: as long as its caller wants
+	pinned    Instant // until when the node itself will hold it (Keep); zero: as long as its caller wants
 	local     *local
 }
 
@@ -270,7 +270,7 @@ func (n *requester) nextMarked() *request {
 
 // withdraw has a request taken back before this step ends, and made anew once enough members are up.
 func (n *requester) withdraw(r *request) {
-	r.state = requestWithdrawn
+	n.setState(r, requestWithdrawn)
 	n.mark(r)
 }
 
@@ -461,11 +461,11 @@ func (n *requester) lease(call CallID) *caller {
 	return nil
 }
 
-// shutdown releases everything. When a lease is kept, or unclaimed (R49), it releases the others only and says
+// shutdown releases everything. When a lease is pinned, or unclaimed (R49), it releases the others only and says
 // nothing more: the members hold on to that one until the session ends (R10).
 func (n *requester) shutdown() {
 	keeps := n.leaveGrants(func(c *caller) bool {
-		return c.kept > n.now || c.unclaimed() && !n.broken.Has(breakage.UnclaimedReleased)
+		return c.pinned > n.now || c.unclaimed() && !n.broken.Has(breakage.UnclaimedReleased)
 	})
 	n.endAll(FailClosed, LossClosed)
 	for i := range n.peers {
@@ -680,7 +680,7 @@ func (n *requester) updateBelow(r *request, up quorum.Set) {
 		r.below = n.now
 	case r.state == requestWaiting && n.now >= r.below.Add(n.tm.withdraw):
 		n.fired(23)
-		r.state = requestWithdrawn
+		n.setState(r, requestWithdrawn)
 	}
 	if r.state != requestWithdrawn {
 		return
@@ -702,7 +702,8 @@ func (n *requester) updateBelow(r *request, up quorum.Set) {
 func (n *requester) askAgain(r *request) {
 	former := r.id
 	n.counter++
-	r.state, r.id = requestWaiting, RequestID{n.inc, n.counter}
+	n.setState(r, requestWaiting)
+	r.id = RequestID{n.inc, n.counter}
 	clear(r.asks)
 	clear(r.yields)
 	r.below, r.want, r.dead, r.passed = 0, quorum.Set{}, quorum.Set{}, 0
@@ -1051,6 +1052,9 @@ func (n *requester) handleQueued(p *peer, m *Message) {
 		return
 	}
 	a := &r.asks[p.id]
+	if a.farBack() { // it may not be any more
+		n.timers.setEarlier(&n.peerTimer, n.now)
+	}
 	a.standsBehind(m, n.now)
 	r.dead = r.dead.Without(p.id)
 	if m.OwnerGone && !n.broken.Has(breakage.NoDetour) {

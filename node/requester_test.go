@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// It repeats its Request each T/4 to every member whose grant it lacks, Queued or not.
+// It repeats its Request to every member whose grant it lacks, Queued or not.
 func TestR16_RequestIsRepeatedUntilGranted(t *testing.T) {
 	s := newClient(t, 3, nil)
 	out := s.lock(1, CallOptions{})
@@ -333,9 +333,9 @@ func (c *cluster) askedAt(name string, d Duration) []Duration {
 }
 
 // queueUp has a hold the lock, and so many clients wait for it: w0, w1 and so on.
-func queueUp(t *testing.T, waiters int) (c *cluster, holder CallID) {
+func queueUp(t *testing.T, members, waiters int) (c *cluster, holder CallID) {
 	t.Helper()
-	c = readyCluster(t, 3, nil)
+	c = readyCluster(t, members, nil)
 	holder = c.lock("a", "L")
 	for i := range waiters {
 		c.start(fmt.Sprint("w", i))
@@ -346,7 +346,7 @@ func queueUp(t *testing.T, waiters int) (c *cluster, holder CallID) {
 }
 
 func TestR53_QueuedWaiterAsksLessOften(t *testing.T) {
-	c, _ := queueUp(t, 1)
+	c, _ := queueUp(t, 3, 1)
 	if got, want := c.askedAt("w0", 4*oneT), []Duration{2, 6, 14, 22, 30}; !slices.Equal(got, want) {
 		t.Errorf("asks again after %v eighths of T, want %v", got, want)
 	}
@@ -376,7 +376,7 @@ func TestR53_LostGrantComesAgain(t *testing.T) {
 		"a Validate shows it":             {2, []MessageType{MsgGrant}, oneT * 3 / 10},
 		"the members were not heard, too": {1, []MessageType{MsgGrant, MsgKeepAliveAck}, oneT * 3 / 10},
 	} {
-		c, holder := queueUp(t, tc.waiters)
+		c, holder := queueUp(t, 3, tc.waiters)
 		c.run(oneT * 18 / 10) // it has just asked, and has T until the next time
 		c.filter = losing(tc.lost...)
 		c.unlock("a", holder)
@@ -391,7 +391,7 @@ func TestR53_LostGrantComesAgain(t *testing.T) {
 
 // What a member pays for is each time that it is woken.
 func TestR53_FarBackAWaiterCostsWhatAnIdleNodeDoes(t *testing.T) {
-	c, _ := queueUp(t, front+1)
+	c, _ := queueUp(t, 3, front+1)
 	c.run(2 * oneT)
 	c.reset()
 	c.run(4 * oneT)
@@ -406,5 +406,22 @@ func TestR53_FarBackAWaiterCostsWhatAnIdleNodeDoes(t *testing.T) {
 	}
 	if len(times) != 16 || near != 32 {
 		t.Errorf("in 4 T the ninth speaks %d times, and the eighth sends %d KeepAlives; want 16 and 32", len(times), near)
+	}
+}
+
+// With old votes each holder would ask all members (R24), and some would have to wait for them.
+func TestR53_WhoWasFarBackIsReadyByItsTurn(t *testing.T) {
+	const waiters = 2 * front
+	c, holder := queueUp(t, 7, waiters)
+	c.run(2*oneT + oneT/8)
+	c.reset()
+	c.unlock("a", holder)
+	for i := range waiters {
+		if c.run(2 * c.delay); !c.unlock(fmt.Sprint("w", i), holder+1+CallID(i)) {
+			t.Fatalf("waiter %d does not have the lock after two one-way delays", i)
+		}
+	}
+	if i := slices.IndexFunc(c.sent, func(m Message) bool { return m.Holding }); i >= 0 {
+		t.Errorf("a holder needed more grants: %s", show(&c.sent[i]))
 	}
 }

@@ -322,7 +322,7 @@ type link struct {
 	process atomic.Pointer[node.Incarnation] // that sent the latest message; nil: none yet
 
 	writing chan struct{} // of one: who has it may write; a mutex would stop virtual time
-	batch   []byte        // for that
+	batch   []byte        // guarded by writing
 }
 
 func newLink(t *TCP, conn net.Conn, br *bufio.Reader, name string, inbound bool, q *queue) *link {

@@ -33,7 +33,7 @@ func freeLock(ctx context.Context, clients []client, d time.Duration) ([]figure,
 	})
 	return []figure{
 		{"a free lock: time to get it", median(waits), showTime},
-		{"a free lock: lock and unlock", pairs / seconds, showRate},
+		{"a free lock: lock and unlock (dmutex unlocks without waiting)", pairs / seconds, showRate},
 	}, err
 }
 

@@ -29,7 +29,7 @@ func speedScenes() []Scene {
 			fault: breakage.KeptAsHeld, kind: "driver", plays: triedAfterOtherLabel,
 		},
 		{
-			Name: "patient", Shows: "a client has waited for long, and its Grants are lost; it has the lock within T", length: 6,
+			Name: "patient", Shows: "a client has waited a long time, and its Grants are lost; it has the lock within T", length: 6,
 			fault: breakage.EndlessBackOff, kind: "driver", plays: grantsLostLate,
 		},
 	}

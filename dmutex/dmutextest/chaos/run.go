@@ -364,11 +364,13 @@ func (w *worker) work(ctx context.Context) {
 // keptLock is the lock of Options.Kept.
 const keptLock = "chaos-kept"
 
-// nextLock draws a lock. Workers take turns of 8 T with keptLock, and one of the others visits it about each 4 T.
+// nextLock draws a lock. Nodes take turns of 8 T with keptLock, and one of the others visits it about each 4 T.
+// Only their first workers do: a second one could get it by a local hand-over, which would count as kept.
 func (w *worker) nextLock() string {
-	r, workers := w.run, time.Duration(len(w.run.workers))
-	if now := r.target.Now(); r.Kept && (int(now/(8*r.ttl)%workers) == w.number || now >= w.visitAt) {
-		w.visitAt = now + w.between(0, 8*r.ttl*workers)
+	r, nodes := w.run, time.Duration(len(w.run.plan.Nodes))
+	now := r.target.Now()
+	if r.Kept && w.number < len(r.plan.Nodes) && (int(now/(8*r.ttl)%nodes) == w.number || now >= w.visitAt) {
+		w.visitAt = now + w.between(0, 8*r.ttl*nodes)
 		return keptLock
 	}
 	return r.locks[len(r.locks)-r.Locks+w.rand.IntN(r.Locks)]

@@ -15,6 +15,6 @@ func (s *sim) judgeLoss(c *call, e *node.Event) {
 	case died != 0 && died < c.acquired.add(s.opt.TTL/2) && c.acquired < died.add(s.opt.TTL*3/2):
 		s.stats.LossesExcused++
 	default:
-		s.report(&Violation{Kind: "kept", Text: fmt.Sprintf("%s call %d has lost %s in an orderly change or restart: %v", c.who.name, c.id, c.lock, e.Loss)})
+		s.report(&Violation{Kind: "lost", Text: fmt.Sprintf("%s call %d has lost %s in an orderly change or restart: %v", c.who.name, c.id, c.lock, e.Loss)})
 	}
 }
