@@ -254,11 +254,18 @@ func (l *holding) Unlock() error {
 	if !l.node.step(func(*node.Node, node.Instant) { held = l.node.loop.unlock(l) }) {
 		<-l.node.done // the node ends all leases on its way out
 	}
+	if l.id%yieldEvery == 0 {
+		runtime.Gosched()
+	}
 	if held {
 		return nil
 	}
 	return l.endError()
 }
+
+// yieldEvery is after how many locks a caller lets other goroutines run. With a kept lock it never has to
+// wait, and such callers would crowd out the connection that says that another node wants the lock.
+const yieldEvery = 8
 
 // GiveUp is Unlock for a holder that has broken off its work because the deadline was near.
 // Events, metrics and the log count the lease as lost, reason LossGivenUp, unless it was over

@@ -3,6 +3,7 @@ package dmutex
 import (
 	"os"
 	"os/exec"
+	"runtime"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -64,6 +65,24 @@ func TestBusyCallerLetsOthersIn(t *testing.T) {
 			t.Fatal("the other node has waited for a minute")
 		}
 	}
+}
+
+// Go's scheduler alone would let each such caller run for 10 ms.
+func TestBusyCallerYields(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1).startAll()
+		defer w.close()
+		synctest.Wait()
+		other := make(chan struct{})
+		go close(other)
+		for range 100 {
+			lockUnlock(t, w.node(1).Mutex("L"))
+		}
+		if !isClosed(other) {
+			t.Error("no other goroutine ran during 100 locks")
+		}
+	})
 }
 
 func TestPanicInATurnEndsTheProgram(t *testing.T) {

@@ -156,7 +156,7 @@
 //	    begins anew then, and when a request was kept and never used.
 //	R53 A queued waiter repeats its Request after T/4, T/2, then each T; after T/4 again when a Grant may have
 //	    been lost. Once at T, with more than 8 ahead, it is far back: it speaks at multiples of T/64, and its
-//	    node sends KeepAlives as if idle. A member tells it when only 8 are left.
+//	    node sends KeepAlives as if idle while a tree quorum is up. A member tells it when only 8 are left.
 //
 // # Words
 //

@@ -52,11 +52,11 @@ func (a *ask) inLine() bool { return a.queued && a.at >= a.sent }
 // farBack reports whether the request has been queued there for a while, behind many others.
 func (a *ask) farBack() bool { return a.queued && a.backOff == maxBackOff && a.ahead > front }
 
-// mayHoldSoon reports whether the request is near the lock at all members that it asks.
-func (r *request) mayHoldSoon() bool {
+// busy reports whether the request needs KeepAlives each T/8: it may hold soon, or misses members.
+func (r *request) busy() bool {
 	for i := range r.want.All() {
 		if r.asks[i].farBack() {
-			return false
+			return r.need || r.below != 0
 		}
 	}
 	return true

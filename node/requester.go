@@ -194,7 +194,7 @@ func (n *requester) keepEvery() Duration {
 		return n.tm.keepMajority
 	case n.holding > 0:
 		return n.tm.keepHolding
-	case slices.ContainsFunc(n.requests, (*request).mayHoldSoon): // R53
+	case slices.ContainsFunc(n.requests, (*request).busy): // R53
 		return n.tm.keepBusy
 	}
 	return n.tm.keepIdle

@@ -400,6 +400,9 @@ func TestR53_FarBackAWaiterCostsWhatAnIdleNodeDoes(t *testing.T) {
 	for _, m := range c.sent {
 		if m.From == fmt.Sprint("w", front) {
 			times[m.Sent] = true
+			if wall := c.when(m.From, m.Sent); Duration(wall)%(oneT/64) != 0 {
+				t.Fatalf("%s at %d on the wall clock, want a multiple of T/64", show(&m), wall)
+			}
 		} else if m.From == fmt.Sprint("w", front-1) && m.To == "b" && m.Type == MsgKeepAlive {
 			near++
 		}
@@ -423,5 +426,16 @@ func TestR53_WhoWasFarBackIsReadyByItsTurn(t *testing.T) {
 	}
 	if i := slices.IndexFunc(c.sent, func(m Message) bool { return m.Holding }); i >= 0 {
 		t.Errorf("a holder needed more grants: %s", show(&c.sent[i]))
+	}
+}
+
+// Otherwise it would find the members again too late, and lose its place in a short cut (R23).
+func TestR53_FarBackInACutItKeepsTrying(t *testing.T) {
+	c, _ := queueUp(t, 3, front+1)
+	c.run(2 * oneT)
+	c.filter = losing(MsgKeepAliveAck, MsgQueued)
+	c.run(oneT / 3)
+	if got := c.nodes[fmt.Sprint("w", front)].keepEvery(); got != oneT/8 {
+		t.Errorf("KeepAlives each %d ns, want T/8", got)
 	}
 }

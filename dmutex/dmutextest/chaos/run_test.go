@@ -91,12 +91,13 @@ func TestRunFailsWhatIsBroken(t *testing.T) {
 		"tokens":        "fencing tokens",
 		"stuck":         "had no lock within",
 		"rare":          "a lock was held in",
+		"keeps nothing": "no node kept",
 		"leak":          "goroutines",
 	} {
 		t.Run(broken, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newFakeCluster(5, broken)
-				r := runFake(t, f, Options{For: time.Minute, TTL: f.ttl, Seed: 3})
+				r := runFake(t, f, Options{For: time.Minute, TTL: f.ttl, Seed: 3, Kept: broken == "keeps nothing"})
 				err := r.Err()
 				if !errors.Is(err, ErrVerdict) || !strings.Contains(err.Error(), says) || len(r.Failures) != 1 {
 					t.Errorf("the verdict is %v, want one failure that says %q", err, says)
