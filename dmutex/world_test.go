@@ -46,7 +46,7 @@ func (w *world) start(name string, change func(*Config)) *Node {
 	cfg.hooks = testhook.Hooks{
 		Now:       func() time.Duration { return time.Since(w.epoch) + time.Hour + time.Duration(w.jump.Load()) },
 		Transport: w.tap.on(w.net.Join(name)), Seed: uint64(len(w.nodes) + 1),
-		Turn: func() sync.Locker { return make(pausable, 1) },
+		Turn: newPausable,
 	}
 	if change != nil {
 		change(&cfg)
@@ -61,6 +61,8 @@ func (w *world) start(name string, change func(*Config)) *Node {
 
 // pausable is a mutex that lets virtual time go on while somebody waits for it, see pause.
 type pausable chan struct{}
+
+func newPausable() sync.Locker { return make(pausable, 1) }
 
 func (p pausable) Lock()   { p <- struct{}{} }
 func (p pausable) Unlock() { <-p }
