@@ -59,6 +59,7 @@ func (t *tokens) lease(lock string) int {
 // memory notes whether a member runs and knows its floors.
 func (t *tokens) memory(member int, knows bool) {
 	if t.knows.Has(member) != knows {
+		t.excuse() // the lists may have changed since the last look
 		if t.knows = t.knows.Without(member); knows {
 			t.knows = t.knows.With(member)
 		}

@@ -1,6 +1,10 @@
 package nodetest
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/treequorum/dmutex/quorum"
+)
 
 // knowing is a checker of three members that all run and know their floors.
 func knowing(walls bool) *tokens {
@@ -54,5 +58,17 @@ func TestTokensMayFallOnce(t *testing.T) {
 				wantKind(t, k.fixed("L", k.lease("L"), 4, "c"), "tokens") // once is enough
 			}
 		})
+	}
+}
+
+// A list may come into use while its members know nothing, and no lease need begin meanwhile. Seed 105013578
+// of the aim lists: the only member of a new list has never heard of the former one's tokens.
+func TestTokensMayFallUnderAListOfNewcomers(t *testing.T) {
+	for walls, kind := range map[bool]string{true: "", false: "tokens"} {
+		k := knowing(walls)
+		wantKind(t, k.fixed("L", k.lease("L"), 10, "a"), "")
+		k.lists = func() []quorum.Set { return []quorum.Set{quorum.Set{}.With(3)} }
+		k.memory(3, true)
+		wantKind(t, k.fixed("L", k.lease("L"), 5, "d"), kind)
 	}
 }
