@@ -10,7 +10,7 @@ import (
 	"github.com/treequorum/dmutex/transport"
 )
 
-// flooded is a transport that fails to start after a peer has sent more than a node queues.
+// flooded is a transport that fails to start after a peer has sent many messages.
 type flooded struct {
 	transport.Transport
 	delivered chan struct{}

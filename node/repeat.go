@@ -13,13 +13,13 @@ const (
 	front      = 8 // places of a queue that are near the lock
 )
 
-// repeatAt is when the Request to member i is sent again.
-func (n *requester) repeatAt(r *request, i int) Instant {
+// repeatAt is when the Request to member i is sent again; tried: a TryLock waits for it.
+func (n *requester) repeatAt(r *request, i int, tried bool) Instant {
 	a := &r.asks[i]
 	switch {
 	case r.state == requestHolding:
 		return a.sent.Add(n.tm.holderRepeat)
-	case slices.ContainsFunc(r.local.queue, func(c *caller) bool { return c.try }): // R26: the second answer says who has the lock
+	case tried: // R26: the second answer says who has the lock
 		return a.sent.Add(min(n.tm.repeat, n.farthest(r.want)+n.tm.answer/2))
 	case !a.inLine(), a.at < n.peers[i].changed: // a Grant may have been lost while the member was not up
 		return a.sent.Add(n.tm.repeat)
@@ -29,6 +29,11 @@ func (n *requester) repeatAt(r *request, i int) Instant {
 		at -= Instant(uint64(int64(at)+n.wall) % uint64(n.tm.beat))
 	}
 	return at
+}
+
+// tried reports whether a TryLock waits for a request that does not hold yet.
+func (r *request) tried() bool {
+	return r.state != requestHolding && slices.ContainsFunc(r.local.queue, func(c *caller) bool { return c.try })
 }
 
 // backOff doubles the time after the Request that is about to go, if the last one was queued (R53).
