@@ -138,7 +138,7 @@ func TestLogTellsOfNamesOnce(t *testing.T) {
 		})
 		defer hosts.Close()
 		logger, lines := test.NewNullLogger()
-		log := newLogger(logger, "a", map[string]string{"a": "hunt1:1", "b": "hunt2:1", "c": "hunt3:1", "d": "10.0.0.4:1"})
+		log := newLogger(&Config{Logger: logger, Name: "a", Peers: []Peer{{"a", "hunt1:1"}, {"b", "hunt2:1"}, {"c", "hunt3:1"}, {"d", "10.0.0.4:1"}}})
 		defer log.close()
 		pass := func(d time.Duration) (texts []string) {
 			for began := time.Now(); time.Since(began) < d; time.Sleep(100 * time.Millisecond) {

@@ -3,6 +3,7 @@ package dmutex
 import (
 	"errors"
 	"fmt"
+	"log/slog"
 	"maps"
 	"slices"
 	"strings"
@@ -126,6 +127,8 @@ type Config struct {
 	// Logger gets the log. Unset: nothing is logged, not even that a peer's address
 	// leads nowhere. Info is quiet in the normal case; warnings say what to do.
 	Logger logrus.FieldLogger
+	// Slog takes the place of Logger in programs that use log/slog: the same lines, with the same fields.
+	Slog *slog.Logger
 	// Events are functions that are told what happens at this node, on a goroutine of
 	// their own. By default there are none.
 	Events EventListener
@@ -180,6 +183,9 @@ func (c *Config) Validate() error {
 	}
 	if c.Logger == (*logrus.Logger)(nil) || c.Logger == (*logrus.Entry)(nil) {
 		errs = append(errs, fmt.Errorf("dmutex: Logger is a nil %T: leave it unset for no log", c.Logger))
+	}
+	if c.Logger != nil && c.Slog != nil {
+		errs = append(errs, errors.New("dmutex: Logger and Slog are both set: set only one of them"))
 	}
 	if c.Client && c.Standalone {
 		errs = append(errs, errors.New("dmutex: Client and Standalone exclude each other: a client needs members to ask"))

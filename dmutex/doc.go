@@ -57,5 +57,5 @@
 // # In one process
 //
 // Several nodes can live in one process. The package starts no process, writes to
-// nothing but [Config].Logger and StateDir, and reads no environment.
+// nothing but its log and [Config].StateDir, and reads no environment.
 package dmutex

@@ -91,6 +91,43 @@ func ExampleWithMaxHold() {
 	// dmutex: lock "report" was lost: overdue
 }
 
+// A loop that comes round again soon need not wait in line.
+func ExampleNode_TryDo() {
+	ctx := context.Background()
+	n := startStandalone()
+	defer n.Close(ctx)
+
+	other, _ := n.Mutex("sweep").Lock(ctx)
+	for range 2 {
+		err := n.TryDo(ctx, "sweep", func(context.Context) error {
+			fmt.Println("sweeping")
+			return nil
+		})
+		if errors.Is(err, dmutex.ErrBusy) {
+			fmt.Println("somebody else is sweeping")
+			other.Unlock()
+		}
+	}
+	// Output:
+	// somebody else is sweeping
+	// sweeping
+}
+
+func ExampleWithMaxWait() {
+	ctx := context.Background()
+	n := startStandalone()
+	defer n.Close(ctx)
+
+	other, _ := n.Mutex("backup").Lock(ctx)
+	defer other.Unlock()
+	err := n.Do(ctx, "backup", func(context.Context) error {
+		return nil // this may take hours
+	}, dmutex.WithMaxWait(20*time.Millisecond))
+	fmt.Println("gave up:", errors.Is(err, context.DeadlineExceeded))
+	// Output:
+	// gave up: true
+}
+
 // A mail of this kind is sent once an hour at most, by whichever node.
 func ExampleLease_Keep() {
 	ctx := context.Background()

@@ -223,6 +223,12 @@ func (l *holding) Token(ctx context.Context) (uint64, error) {
 
 // noToken says whom the fencing token may be waiting for.
 func (l *holding) noToken(ctx context.Context) error {
+	l.mu.Lock() // waits for an end that is under way
+	over := l.cause != nil
+	l.mu.Unlock()
+	if over { // ctx has ended with the lease: that is the reason
+		return l.endError()
+	}
 	err := &NoQuorumError{Lock: l.name, Members: int(l.node.members.Load()), held: true, cause: contextError(ctx)}
 	for _, m := range l.node.Members() {
 		switch {

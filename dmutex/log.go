@@ -3,6 +3,7 @@ package dmutex
 import (
 	"cmp"
 	"errors"
+	"log/slog"
 	"maps"
 	"math"
 	"net"
@@ -30,6 +31,7 @@ const logQueue = 256
 type logger struct {
 	*outlet
 	to    *logrus.Entry                     // nil: silent
+	slog  *slog.Logger                      // where to leads, if Config.Slog is set
 	own   string                            // this node's name
 	addrs atomic.Pointer[map[string]string] // of all members, by name
 
@@ -45,11 +47,15 @@ type logLine struct {
 	fields logrus.Fields
 }
 
-func newLogger(to logrus.FieldLogger, name string, addrs map[string]string) *logger {
-	l := &logger{outlet: newOutlet(logQueue), own: name, troubles: make(map[string]*trouble)}
-	l.addrs.Store(&addrs)
+func newLogger(cfg *Config) *logger {
+	l := &logger{outlet: newOutlet(logQueue), slog: cfg.Slog, own: cfg.Name, troubles: make(map[string]*trouble)}
+	l.addrs.Store(new(cfg.addresses()))
+	to := cfg.Logger
+	if cfg.Slog != nil {
+		to = forwardTo(cfg.Slog)
+	}
 	if to != nil {
-		l.to = to.WithField(logfield.Node, name)
+		l.to = to.WithField(logfield.Node, cfg.Name)
 	}
 	return l
 }
@@ -92,7 +98,10 @@ func (l *logger) queue(line logLine) {
 
 // wants reports whether lines of a level are written, as far as this is known now.
 func (l *logger) wants(level logrus.Level) bool {
-	return l.to != nil && l.to.Logger != nil && l.to.Logger.IsLevelEnabled(level)
+	if l.to == nil || l.to.Logger == nil {
+		return false
+	}
+	return l.to.Logger.IsLevelEnabled(level) && (l.slog == nil || slogHook{l.slog}.wants(level))
 }
 
 // event logs what is wrong, and no event for listeners.

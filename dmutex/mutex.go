@@ -87,6 +87,11 @@ func (m *Mutex) lock(ctx context.Context, try bool) (*Lease, error) {
 	if m.err != nil {
 		return nil, m.err
 	}
+	if m.opts.maxWait > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, m.opts.maxWait)
+		defer cancel()
+	}
 	waits := newTeller(m.opts.onWaiting, &m.node.telling)
 	defer waits.end()
 	for {
@@ -181,26 +186,45 @@ func (m *Mutex) failure(e *node.Event, cause error) error {
 // Do runs f while holding the lock of that name. The context that f gets is
 // derived from ctx and ends when the lock is lost; f must stop then. [LeaseFrom] returns
 // the lease from it, for instance for its fencing token. The lock is held until f returns,
-// also after the end of ctx, unless [WithMaxHold] sets a limit. Do returns
-// f's error, joined with a [LostError] when the lock was lost before f returned, or
-// the error of [Mutex.Lock] without having called f.
+// also after the end of ctx, unless [WithMaxHold] sets a limit. [WithMaxWait] limits the wait alone.
+//
+// Do returns the error of [Mutex.Lock] without having called f, or f's error. If the lock was lost before f
+// returned, the error names the loss once, and matches a [LostError] as well.
 func (n *Node) Do(ctx context.Context, name string, f func(ctx context.Context) error, opts ...Option) error {
 	lease, err := n.Mutex(name, opts...).Lock(ctx)
 	if err != nil {
 		return err
 	}
-	held, stop := context.WithCancelCause(context.WithValue(ctx, leaseKey{}, lease))
+	return lease.do(ctx, f)
+}
+
+// TryDo is [Node.Do] with [Mutex.TryLock]: when somebody has the lock, it returns a [BusyError] and does not call f.
+func (n *Node) TryDo(ctx context.Context, name string, f func(ctx context.Context) error, opts ...Option) error {
+	lease, err := n.Mutex(name, opts...).TryLock(ctx)
+	if err != nil {
+		return err
+	}
+	return lease.do(ctx, f)
+}
+
+// do runs f and unlocks, also when f panics.
+func (l *Lease) do(ctx context.Context, f func(ctx context.Context) error) (err error) {
+	held, stop := context.WithCancelCause(context.WithValue(ctx, leaseKey{}, l))
 	defer stop(nil)
-	defer context.AfterFunc(lease.Context(), func() { stop(context.Cause(lease.Context())) })()
-	unlocked := false
-	defer func() {
-		if !unlocked { // f panicked
-			_ = lease.Unlock()
-		}
-	}()
-	err = f(held)
-	unlocked = true
-	return errors.Join(err, lease.Unlock())
+	defer context.AfterFunc(l.Context(), func() { stop(context.Cause(l.Context())) })()
+	defer func() { err = withLoss(err, l.Unlock()) }()
+	return f(held)
+}
+
+// withLoss adds the error of Unlock to that of the work, which often has it already: from context.Cause, or from Token.
+func withLoss(err, loss error) error {
+	switch {
+	case loss == nil, errors.Is(err, loss):
+		return err
+	case err == nil:
+		return loss
+	}
+	return fmt.Errorf("%w (%w)", loss, err)
 }
 
 // Locker returns the lock of that name as a sync.Locker, for code that requires one. Its
@@ -209,7 +233,9 @@ func (n *Node) Do(ctx context.Context, name string, f func(ctx context.Context) 
 // too, the next user of this Locker gets in only once the one before has called Unlock; other
 // nodes wait for that as well. Unlock panics when the Locker is not locked.
 func (n *Node) Locker(name string, opts ...Option) sync.Locker {
-	return &locker{mutex: n.Mutex(name, opts...), inside: make(chan *Lease, 1)}
+	m := n.Mutex(name, opts...)
+	m.opts.maxWait = 0 // it has no way to give up
+	return &locker{mutex: m, inside: make(chan *Lease, 1)}
 }
 
 type locker struct {
@@ -266,10 +292,16 @@ type lockOptions struct {
 	pid       int
 	ticket    string
 	longHold  bool
-	maxHold   time.Duration // 0 or less: none
+	maxWait   time.Duration // 0 or less: none
+	maxHold   time.Duration // the same
 	onWaiting func(Waiting)
 	onLosing  func(Losing)
 }
+
+// WithMaxWait ends the wait for the lock after d, as a deadline of the context would: the error is a [BusyError]
+// or a [NoQuorumError] as a rule, and matches context.DeadlineExceeded. Unlike such a deadline, it does not limit the function
+// of [Node.Do]. A d of 0 or less sets no limit; [Node.TryDo] does not wait at all. [Node.Locker] ignores it.
+func WithMaxWait(d time.Duration) Option { return func(o *lockOptions) { o.maxWait = d } }
 
 // WithLabel attaches a text for people, at most 128 bytes, that those who wait
 // and operators are shown.

@@ -68,7 +68,7 @@ func Start(cfg Config) (*Node, error) {
 	}
 	n.cfg.Peers, n.cfg.hooks = slices.Clone(cfg.Peers), defaults(cfg.hooks)
 	n.turn = n.cfg.hooks.Turn()
-	n.log = newLogger(cfg.Logger, cfg.Name, cfg.addresses())
+	n.log = newLogger(&cfg)
 	n.members.Store(int32(len(cfg.Peers)))
 	n.events = newEvents(cfg.Name, cfg.Events)
 	n.watch = mtls.NewWatcher(n.log.refused)

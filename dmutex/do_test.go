@@ -1,0 +1,90 @@
+package dmutex_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
+)
+
+// withTwo runs a test in virtual time with two members of three.
+func withTwo(t *testing.T, test func(t *testing.T, c *dmutextest.Cluster, a, b *dmutex.Node)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		c := dmutextest.NewMemory(t, dmutextest.Options{Nodes: 3})
+		test(t, c, c.Node(c.Names()[0]), c.Node(c.Names()[1]))
+	})
+}
+
+func workForAMinute(ctx context.Context) error {
+	time.Sleep(time.Minute)
+	return ctx.Err()
+}
+
+func TestMaxWaitLimitsOnlyTheWait(t *testing.T) {
+	withTwo(t, func(t *testing.T, _ *dmutextest.Cluster, a, b *dmutex.Node) {
+		began, limit := time.Now(), dmutex.WithMaxWait(2*time.Second)
+		first := make(chan error)
+		go func() { first <- a.Do(t.Context(), "x", workForAMinute, limit) }()
+		time.Sleep(time.Second)
+		err := b.Do(t.Context(), "x", workForAMinute, limit)
+		if !errors.Is(err, dmutex.ErrBusy) || !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != 3*time.Second {
+			t.Errorf("at %v: %v, want busy at 3s", time.Since(began), err)
+		}
+		locker := b.Locker("x", limit) // would panic if it gave up
+		locker.Lock()
+		defer locker.Unlock()
+		if err := <-first; err != nil {
+			t.Errorf("work that takes longer than the limit: %v", err)
+		}
+	})
+}
+
+func TestTryDoDoesNotWait(t *testing.T) {
+	withTwo(t, func(t *testing.T, _ *dmutextest.Cluster, a, b *dmutex.Node) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		began := time.Now()
+		err := a.TryDo(ctx, "x", func(context.Context) error { return b.TryDo(ctx, "x", workForAMinute) })
+		if busy, ok := errors.AsType[*dmutex.BusyError](err); !ok || busy.Holder != a.Name() || time.Since(began) > time.Second {
+			t.Errorf("after %v: %v, want to hear at once that %s has it", time.Since(began), err, a.Name())
+		}
+		time.Sleep(time.Second) // the Release is on its way
+		if err := b.TryDo(t.Context(), "x", workForAMinute); err != nil {
+			t.Errorf("of a free lock: %v", err)
+		}
+	})
+}
+
+func TestDoReportsALossOnce(t *testing.T) {
+	for name, result := range map[string]func(context.Context) error{
+		"nothing":   func(context.Context) error { return nil },
+		"its error": context.Context.Err,
+		"its cause": context.Cause,
+		"no token": func(ctx context.Context) error {
+			lease, _ := dmutex.LeaseFrom(ctx)
+			_, err := lease.Token(ctx)
+			return fmt.Errorf("write: %w", err)
+		},
+	} {
+		withTwo(t, func(t *testing.T, c *dmutextest.Cluster, a, _ *dmutex.Node) {
+			var own error
+			err := a.Do(t.Context(), "x", func(ctx context.Context) error {
+				c.Links().Isolate(a.Name())
+				<-ctx.Done()
+				own = result(ctx)
+				return own
+			})
+			if !errors.Is(err, dmutex.ErrLost) || own != nil && !errors.Is(err, own) ||
+				strings.Count(err.Error(), "was lost") != 1 || strings.Contains(err.Error(), "\n") {
+				t.Errorf("%s: %q, want one line with the loss and %v", name, err, own)
+			}
+		})
+	}
+}
