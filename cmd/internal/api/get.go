@@ -20,8 +20,8 @@ const (
 // Locks returns the locks of the cluster, limit at most, as the agent sees them. It
 // blocks for 8 s at most, as all that look; their errors are an *UnreachableError, or an
 // *Error of the agent.
-func (c *Client) Locks(ctx context.Context, limit int) (Locks, error) {
-	return getJSON[Locks](ctx, c, "/v1/locks", url.Values{"limit": {fmt.Sprint(limit)}})
+func (c *Client) Locks(ctx context.Context, prefix string, limit int) (Locks, error) {
+	return getJSON[Locks](ctx, c, "/v1/locks", url.Values{"prefix": {prefix}, "limit": {fmt.Sprint(limit)}})
 }
 
 // OneLock returns what is known of one lock.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -86,6 +87,7 @@ func (s *Server) locks(ctx context.Context, query url.Values) (any, error) {
 		return Locks{Version: Version, Node: s.cfg.Node.Status().Name, Locks: []Lock{lock}, Silent: lock.Missing}, err
 	}
 	all, err := s.inspect(ctx)
+	all.Locks = slices.DeleteFunc(slices.Clone(all.Locks), func(l Lock) bool { return !strings.HasPrefix(l.Name, query.Get("prefix")) })
 	all.cut(limit, "")
 	return Locks{Version: Version, Node: all.Node, Locks: all.Locks, Truncated: all.Truncated, Silent: all.Silent}, err
 }

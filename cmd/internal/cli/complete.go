@@ -51,7 +51,7 @@ func lockNames(ctx context.Context, flags *pflag.FlagSet, begun string) []string
 	}
 	ctx, cancel := context.WithTimeout(ctx, completionTime)
 	defer cancel()
-	locks, err := access.client().Locks(ctx, completionLocks)
+	locks, err := access.client().Locks(ctx, "", completionLocks)
 	if err != nil {
 		return nil
 	}

@@ -103,9 +103,13 @@ func (l *looker) once(ctx context.Context, client *api.Client, name string) (str
 
 func newLocksCommand(streams Streams) *cobra.Command {
 	l := &looker{look: func(ctx context.Context, client *api.Client, name string) (any, string, error) {
-		if name == "" {
-			answer, err := client.Locks(ctx, api.MaxLocks)
-			return answer, locksText(answer.Locks, answer.Truncated, answer.Silent) + silentText(answer.Silent), err
+		if name == "" || strings.HasSuffix(name, "/") {
+			answer, err := client.Locks(ctx, name, api.MaxLocks)
+			text := locksText(answer.Locks, answer.Truncated, answer.Silent)
+			if name != "" && len(answer.Locks) == 0 {
+				text = "under " + plainText(name) + " " + text
+			}
+			return answer, text + silentText(answer.Silent), err
 		}
 		answer, err := client.OneLock(ctx, name)
 		text := lockText(&answer.Lock)
@@ -117,16 +121,17 @@ func newLocksCommand(streams Streams) *cobra.Command {
 		return answer, text, err
 	}}
 	return l.command(&cobra.Command{
-		Use:   "locks [NAME]",
+		Use:   "locks [NAME | PREFIX/]",
 		Short: "Show who holds which lock, and who waits",
 		Long: `locks shows the locks that somebody holds or waits for, and the jobs that are done ("dmutex
 lock --once"). It asks all members, through any agent, and takes 2 s at most. With NAME it
 shows everybody who waits for that lock and, if nobody can lock it, which members are
-missing.
+missing. A name that ends in a slash shows all locks that begin with it.
 
 A holder in brackets may not have the lock: the members only say that it is first in line.`,
 		Example: `  dmutex locks
   dmutex locks nightly --watch
+  dmutex locks down/
   dmutex locks --json | jq -r '.locks[] | .name + " " + .holder.node'`,
 	}, 1, streams)
 }

@@ -144,3 +144,19 @@ func TestLookAtWhatIsBroken(t *testing.T) {
 		}
 	})
 }
+
+func TestLocksWithAPrefix(t *testing.T) {
+	t.Parallel()
+	still.Try(t, func(t testing.TB) {
+		_, apis := startThree(t, t.TempDir())
+		for _, name := range []string{"down/www/a", "shutdown/db"} {
+			launch(t, apis[0], "lock", name, "--", "sh", "-c", `echo $DMUTEX_TOKEN; cat`).number()
+		}
+		if text := shown(t, apis[1], "locks", "down/"); !strings.Contains(text, "down/www/a") || strings.Contains(text, "shutdown") {
+			t.Errorf("under down/: %s", text)
+		}
+		if text := shown(t, apis[1], "locks", "up/"); text != "under up/ nobody holds a lock, or waits for one\n" {
+			t.Errorf("under up/: %s", text)
+		}
+	})
+}
