@@ -64,6 +64,10 @@ linters:
           allow: # more precise than what is denied
             - github.com/treequorum/dmutex/transport/mtls # its files
             - github.com/treequorum/dmutex/transport/transporttest
+        example: # people copy it
+          files: ["**/cmd/dmutex-failover/*.go"]
+          deny:
+            - {pkg: github.com/treequorum/dmutex/cmd, desc: it uses only what other programs can}
         gossip-only:
           files: ["!**/transport/gossip/*.go"]
           deny:
@@ -120,7 +124,7 @@ linters:
     rules:
       - path: _test\.go
         linters: [funlen, gochecknoglobals, exhaustive, errcheck, unparam, containedctx, forbidigo]
-      - path: cmd/(dmutex|dmutexsim)/main\.go
+      - path: cmd/(dmutex|dmutex-failover|dmutexsim)/main\.go
         linters: [forbidigo]
       - path: node/nodetest/
         linters: [forbidigo]

@@ -9,8 +9,8 @@ NFPM := bin/nfpm
 
 all: vet test build
 
-build: ## the dmutex program, in bin/
-	go build -o bin/dmutex ./cmd/dmutex
+build: ## the programs, in bin/
+	go build -o bin/ ./cmd/dmutex ./cmd/dmutex-failover
 
 test: ## all tests
 	go test ./...

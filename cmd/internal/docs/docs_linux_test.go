@@ -72,6 +72,7 @@ func TestProgram(t *testing.T) {
 	if _, err := fleet.Build(t.Context(), bin); err != nil {
 		t.Fatal(err)
 	}
+	run(t, root, "go", "build", "-o", bin, "./cmd/dmutex-failover")
 	t.Run("commands of documents work", func(t *testing.T) { testCommands(t, bin) })
 	t.Run("the program in Go works", testProgramInGo)
 	t.Run("mistakes are told", func(t *testing.T) { testMistakes(t, bin) })
@@ -194,7 +195,7 @@ func testCommands(t *testing.T, bin string) {
 	}
 	scripts["OPERATING.md"], scripts["OPERATING.md with dead hosts"] = operating(t)
 	for file, script := range scripts {
-		if file != "README.md" && file != "START.md" {
+		if file != "README.md" && file != "START.md" && file != "FAILOVER.md" {
 			script = start + script
 		}
 		t.Run(file, func(t *testing.T) {
