@@ -1,7 +1,13 @@
 // Package api is the local HTTP interface of an agent: the server in the agent,
 // the client in dmutex lock, and the lines that they exchange.
 //
-// # One hold
+// # Three calls
+//
+// POST /v1/locks/{name}/acquire, /renew and /release are for programs in any language; docs/HTTP.md
+// describes them. Such a hold needs no connection: the node keeps it until a set time, also
+// through a clean restart. Unlike the stream below, they refuse fields that they do not know.
+//
+// # One hold as a stream
 //
 // POST /v1/locks/{name}, with the name escaped as one path segment, is one hold
 // from the wish to the end. The body is a stream of lines of JSON: a [Hello],

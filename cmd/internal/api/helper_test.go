@@ -135,6 +135,8 @@ func (p *fakeProcesses) killGroup(group int) {
 
 // fakeLease is a lease that a test moves.
 type fakeLease struct {
+	Lease // nil: what only timed holds need is tested on real nodes
+
 	mu       sync.Mutex
 	deadline time.Duration
 	ctx      context.Context

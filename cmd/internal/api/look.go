@@ -251,6 +251,12 @@ func (s *Server) post(w http.ResponseWriter, r *http.Request) {
 		s.force(w, r)
 	case claimSuffix:
 		s.lock(w, r, claimSuffix)
+	case acquireSuffix:
+		serveCall(w, r, acquireSuffix, acquireRequest{TTLMS: s.cfg.TTL.Milliseconds()}, s.acquire)
+	case renewSuffix:
+		serveCall(w, r, renewSuffix, secretRequest{}, s.renew)
+	case releaseSuffix:
+		serveCall(w, r, releaseSuffix, secretRequest{}, s.release)
 	default:
 		s.lock(w, r, "")
 	}

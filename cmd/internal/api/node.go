@@ -13,7 +13,7 @@ import (
 // Node is what the server needs of a node of the cluster.
 type Node interface {
 	// Lock waits for the lock until ctx ends; with hello.Try it gives up once somebody else is
-	// known to have it. It calls waiting, which does not block, when its place in the queue changes.
+	// known to have it. It calls waiting, which does not block and may be nil, when its place in the queue changes.
 	Lock(ctx context.Context, name string, hello Hello, waiting func(dmutex.Waiting)) (Lease, error)
 	// Claim returns the lease that the former process has left under a ticket, once.
 	Claim(ctx context.Context, name, ticket string) (Lease, error)
@@ -44,6 +44,8 @@ type Lease interface {
 	Context() context.Context
 	Losing() (dmutex.Losing, bool)
 	BootDeadline() time.Duration
+	Remaining() time.Duration
+	Keep(d time.Duration) error
 	Token(ctx context.Context) (uint64, error)
 	WasDone(ctx context.Context) (bool, error)
 	MarkDone(w, took time.Duration) error

@@ -33,6 +33,7 @@ const (
 type ServerConfig struct {
 	Node      Node
 	TTL       time.Duration        // T, the length of a lease
+	Drift     float64              // how far the rate of a clock may be off, see dmutex.Config.MaxClockDrift
 	Clock     func() time.Duration // the clock of Lease.BootDeadline
 	BootID    string               // of that clock; empty: unknown
 	Processes Processes
@@ -58,6 +59,7 @@ type Server struct {
 	closing chan struct{} // closed when the server shuts down
 	watch   *watch
 	pulse   pulse // of the node
+	timed   timedHolds
 
 	notes  map[string]note // of the former agent, by ticket; read only
 	saving atomic.Bool     // the node may have written its leases
@@ -115,7 +117,18 @@ func (s *Server) Handler() http.Handler {
 	}
 	mux.HandleFunc("GET "+healthPath, s.health)
 	mux.HandleFunc("GET "+readyPath, s.ready)
-	return limitBody(checkOrigin(s.door.checkToken(mux), func() bool { return s.cfg.AnyHost && s.door.wantsToken() }))
+	return limitBody(checkOrigin(s.door.checkToken(needName(mux)), func() bool { return s.cfg.AnyHost && s.door.wantsToken() }))
+}
+
+// needName refuses an empty name, which the mux would redirect: //acquire to the lock "acquire".
+func needName(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.EscapedPath(), locksPath+"/") {
+			writeError(w, notALock())
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
 }
 
 // limitBody bounds for how long a body is waited for, whoever sends it: net/http reads what a

@@ -201,6 +201,7 @@ const (
 type Error struct {
 	Code    Code   `json:"code"`
 	Message string `json:"message"`
+	Reason  string `json:"reason,omitempty"` // why the hold that a renew or release names is over
 	Facts
 
 	status int // of HTTP; 0: that of the code
@@ -229,7 +230,7 @@ func (f *Error) with(status int) *Error {
 }
 
 func notALock() *Error {
-	return badRequest("the path must be %s and the name of a lock, as one escaped segment", locksPath).with(http.StatusNotFound)
+	return badRequest("the path must be %s and the name of a lock, as one escaped segment (write / as %%2F)", locksPath).with(http.StatusNotFound)
 }
 
 // Status is the answer of GET /v1/status: what the node knows without asking others.

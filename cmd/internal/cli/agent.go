@@ -267,7 +267,7 @@ func runAgent(ctx context.Context, c *agentConfig, stderr io.Writer) error {
 	}
 	events.node.Store(node)
 	server := api.NewServer(api.ServerConfig{
-		Node: api.NodeOf(node, &c.node), TTL: c.node.LeaseTTL,
+		Node: api.NodeOf(node, &c.node), TTL: c.node.LeaseTTL, Drift: c.node.MaxClockDrift,
 		Clock: dmutex.BootNow, BootID: runner.BootID(), Processes: runner.Processes{}, Log: log.WithField(logfield.Node, c.node.Name),
 		Token: c.token, AnyHost: !loopback, Metrics: metricsHandler(node), Events: events.list, Suspends: node.Restart().Suspends,
 	})

@@ -75,6 +75,7 @@ func TestProgram(t *testing.T) {
 	run(t, root, "go", "build", "-o", bin, "./cmd/dmutex-failover")
 	t.Run("commands of documents work", func(t *testing.T) { testCommands(t, bin) })
 	t.Run("the program in Go works", testProgramInGo)
+	t.Run("clients over HTTP work", func(t *testing.T) { testClients(t, bin) })
 	t.Run("mistakes are told", func(t *testing.T) { testMistakes(t, bin) })
 	t.Run("unit of systemd", func(t *testing.T) { testUnit(t, bin) })
 	t.Run("file for Kubernetes", func(t *testing.T) { testKubernetes(t, bin) })
@@ -97,7 +98,7 @@ func TestEveryBlockOfShellIsRunOrSaysWhyNot(t *testing.T) {
 	for _, b := range blocks(t) {
 		reason, skipped := strings.CutPrefix(b.info, "sh skip: ")
 		switch {
-		case b.script() != "":
+		case b.script() != "", b.file == "HTTP.md" && clientNeeds()[b.info] != nil:
 			ran++
 		case b.info == "text", b.info == "go", b.info == "toml", skipped && len(reason) > 5:
 		default:

@@ -1,0 +1,126 @@
+package api
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path"
+	"reflect"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+)
+
+// specPart is any object of docs/openapi.json.
+type specPart map[string]any
+
+func document(t *testing.T, name string) string {
+	t.Helper()
+	text, err := os.ReadFile("../../../docs/" + name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return string(text)
+}
+
+func readSpec(t *testing.T) (spec specPart) {
+	t.Helper()
+	if err := json.Unmarshal([]byte(document(t, "openapi.json")), &spec); err != nil {
+		t.Fatal(err)
+	}
+	return spec
+}
+
+// at follows keys and references; nil: nothing is there.
+func (s specPart) at(keys ...string) specPart {
+	part := s
+	for _, key := range keys {
+		part, _ = part[key].(map[string]any)
+		if ref, ok := part["$ref"].(string); ok {
+			part = s.at(strings.Split(ref, "/")[1:]...)
+		}
+	}
+	return part
+}
+
+func (s specPart) call(suffix string, keys ...string) specPart {
+	return s.at(append([]string{"paths", locksPath + "{name}" + suffix, "post"}, keys...)...)
+}
+
+// lists reports whether the call at the end of a path may fail like that.
+func (s specPart) lists(target string, status int, code Code) bool {
+	said := s.call("/"+path.Base(target), "responses", strconv.Itoa(status))["description"]
+	return strings.Contains(fmt.Sprint(said), "`"+string(code)+"`")
+}
+
+func checkSchema(t *testing.T, schema specPart, value any) {
+	t.Helper()
+	types := map[reflect.Kind]string{
+		reflect.String: "string", reflect.Bool: "boolean", reflect.Slice: "array",
+		reflect.Int: "integer", reflect.Int64: "integer", reflect.Uint64: "integer",
+	}
+	required, _ := schema["required"].([]any)
+	var names []string
+	for _, field := range reflect.VisibleFields(reflect.TypeOf(value)) {
+		name, options, _ := strings.Cut(field.Tag.Get("json"), ",")
+		if name == "" {
+			continue
+		}
+		names = append(names, name)
+		want := types[field.Type.Kind()]
+		if strings.Contains(options, "string") {
+			want = "string"
+		}
+		if schema.at("properties", name)["type"] != want || slices.Contains(required, any(name)) != (options == "") {
+			t.Errorf("%T has %s (%s, %q), but openapi.json has %v and requires %v", value, name, want, options, schema.at("properties", name), required)
+		}
+	}
+	if len(names) != len(schema.at("properties")) {
+		t.Errorf("%T has %v, but openapi.json has %v", value, names, schema.at("properties"))
+	}
+	if r, ok := value.(request); ok && r.fields() != strings.Join(names, ", ") {
+		t.Errorf("%T has %v, but its errors name %s", value, names, r.fields())
+	}
+}
+
+func TestOpenAPIHasTheRealFields(t *testing.T) {
+	spec := readSpec(t)
+	for suffix, bodies := range map[string][2]any{
+		acquireSuffix: {acquireRequest{}, acquireAnswer{}},
+		renewSuffix:   {secretRequest{}, renewAnswer{}},
+		releaseSuffix: {secretRequest{}, releaseAnswer{}},
+	} {
+		checkSchema(t, spec.call(suffix, "requestBody", "content", "application/json", "schema"), bodies[0])
+		for status := range spec.call(suffix, "responses") {
+			body := bodies[1]
+			if status != "200" {
+				body = Error{}
+			}
+			checkSchema(t, spec.call(suffix, "responses", status, "content", "application/json", "schema"), body)
+		}
+	}
+	for field, limits := range map[string][2]float64{"wait_ms": {0, maxWaitMS}, "ttl_ms": {minTTLMS, maxTTLMS}} {
+		if said := spec.at("components", "schemas", "AcquireRequest", "properties", field); said["minimum"] != limits[0] || said["maximum"] != limits[1] {
+			t.Errorf("%s has the limits %v, but openapi.json has %v", field, limits, said)
+		}
+	}
+}
+
+// The tests of the calls also check each error that they get against openapi.json.
+func TestOpenAPIAndGuideHaveTheRealErrors(t *testing.T) {
+	spec := readSpec(t)
+	rows := regexp.MustCompile(`(?m)^\| (\d+) \| .(\w+)`).FindAllStringSubmatch(document(t, "HTTP.md"), -1)
+	if listed := strings.Count(fmt.Sprint(spec.at("components", "responses")), "`") / 2; listed != len(rows) {
+		t.Errorf("openapi.json has %d errors, HTTP.md %d", listed, len(rows))
+	}
+	for _, row := range rows {
+		status, _ := strconv.Atoi(row[1])
+		code := Code(row[2])
+		ownStatus := code == CodeBadRequest || code == CodeBusy
+		if !spec.lists(acquireSuffix, status, code) || !ownStatus && statusOf(code) != status {
+			t.Errorf("HTTP.md has %d %s, but openapi.json or the agent does not", status, code)
+		}
+	}
+}
