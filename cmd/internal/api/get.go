@@ -17,7 +17,7 @@ const (
 	maxAnswer = 64 << 20                  // bytes
 )
 
-// Locks returns the locks of the cluster, limit at most, as the agent sees them. It
+// Locks returns the locks that begin with prefix, limit at most, as the agent sees them. It
 // blocks for 8 s at most, as all that look; their errors are an *UnreachableError, or an
 // *Error of the agent.
 func (c *Client) Locks(ctx context.Context, prefix string, limit int) (Locks, error) {
