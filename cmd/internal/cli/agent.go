@@ -66,6 +66,9 @@ answers GET /readyz (200 when this node can get locks, else 503 and why),
 /healthz (503 when it hangs), /v1/status (what it knows of the members) and, for
 browsers, /ui: a page with the tree, the locks and who holds and waits.
 
+With --redis, programs that lock through Redis can lock here instead, with the client
+that they have. docs/REDIS.md says what they can count on.
+
 With a state folder (--state, on Linux) a clean stop is only a pause. Commands under its
 locks run on and waiters keep their places, if the agent is back within about 2/3 T. If
 not, "dmutex lock" ends the commands before their leases are over. With members down the
@@ -187,7 +190,7 @@ func (c *agentConfig) noPeers() error {
 	return fmt.Errorf(`no peers: list all members in %s, as in peers = ["h1.example.net", "h2.example.net", "h3.example.net"]`, c.file)
 }
 
-// completeAccess reads the API's token and checks the API's address.
+// completeAccess reads the API's token and checks the API's address and the Redis door.
 func (c *agentConfig) completeAccess() error {
 	var errs []error
 	token, err := apiToken(c.tokenFile, os.Getenv)
@@ -198,6 +201,9 @@ func (c *agentConfig) completeAccess() error {
 	}
 	if _, _, err := apiAddress(c.api, given); err != nil {
 		errs = append(errs, c.withSources(err, []string{"api"}))
+	}
+	for _, fault := range splitFaults(c.redis.check()) {
+		errs = append(errs, c.withSources(fault, []string{"redis"}))
 	}
 	return errors.Join(errs...)
 }
@@ -249,6 +255,11 @@ func runAgent(ctx context.Context, c *agentConfig, stderr io.Writer) error {
 	for _, name := range unknownVariables(os.Environ()) {
 		log.WithField(logfield.Variable, name).Warn("this environment variable is not a setting, and is ignored" + nearestVariable(name))
 	}
+	door, err := c.redis.listen()
+	if err != nil {
+		return err
+	}
+	defer door.close()
 	listener, loopback, err := listenAPI(c.api, c.token != "")
 	if err != nil {
 		return err
@@ -273,7 +284,8 @@ func runAgent(ctx context.Context, c *agentConfig, stderr io.Writer) error {
 	})
 	server.SetSettings(c.shown())
 	c.warnOfRole(log.WithField(logfield.Node, node.Name()))
-	defer keepKeys(ctx, c, node, server, log)()
+	door.serve(ctx, node, &c.node, log.WithField(logfield.Node, node.Name()))
+	defer keepKeys(ctx, c, node, server, door, log)()
 	manager := notifySystemd(ctx, os.Getenv, node, log)
 	defer manager.end()
 	served := make(chan error, 1)

@@ -23,12 +23,13 @@ const (
 
 // Config is what a door needs of its agent.
 type Config struct {
-	Node    *dmutex.Node
-	TTL     time.Duration        // the cluster's T
-	Drift   float64              // and its d
-	Clock   func() time.Duration // dmutex.BootNow
-	Machine string               // tells this machine from others
-	Log     logrus.FieldLogger
+	Node     *dmutex.Node
+	TTL      time.Duration        // the cluster's T
+	Drift    float64              // and its d
+	Clock    func() time.Duration // dmutex.BootNow
+	Machine  string               // tells this machine from others
+	Password func() string        // what AUTH must say now; empty: nothing
+	Log      logrus.FieldLogger
 }
 
 // Server is a door. Its methods may be called by several goroutines.
@@ -36,7 +37,6 @@ type Server struct {
 	store       *store
 	scripts     *scripts
 	commands    map[string]command
-	password    atomic.Pointer[[sha256.Size]byte] // its hash; nil: none
 	connections atomic.Int64
 }
 
@@ -45,29 +45,27 @@ func NewServer(ctx context.Context, cfg Config) *Server {
 	return &Server{store: newStore(ctx, cfg), scripts: newScripts(), commands: allCommands()}
 }
 
-// SetPassword sets what AUTH must say from now on. Whoever has logged in stays so.
-func (s *Server) SetPassword(password string) { s.password.Store(new(sha256.Sum256([]byte(password)))) }
-
 func (s *Server) accepts(password string) bool {
-	want, got := s.password.Load(), sha256.Sum256([]byte(password))
-	return want == nil || subtle.ConstantTimeCompare(want[:], got[:]) == 1
+	want, got := sha256.Sum256([]byte(s.store.Password())), sha256.Sum256([]byte(password)) // hashes hide the length
+	return s.store.Password() == "" || subtle.ConstantTimeCompare(want[:], got[:]) == 1
 }
 
-// Serve answers until ctx ends, and closes the listener and all connections then. Keys stay with the node.
+// Serve answers until the listener is closed, and closes all connections then. Keys stay with the node.
 func (s *Server) Serve(ctx context.Context, listener net.Listener) {
-	context.AfterFunc(ctx, func() { _ = listener.Close() })
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	for id := int64(1); ctx.Err() == nil; id++ {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	for id := int64(1); ; id++ {
 		conn, err := listener.Accept()
-		if err != nil { // out of files, as a rule
-			sleep(ctx, 100*time.Millisecond)
-			continue
+		if errors.Is(err, net.ErrClosed) {
+			return
 		}
-		switch n := s.connections.Add(1); {
-		case n > maxConnections+maxConnections/100: // even to say no takes a handshake of TLS
+		if err != nil { // out of files, as a rule
+			time.Sleep(100 * time.Millisecond)
+		} else if n := s.connections.Add(1); n > maxConnections+maxConnections/100 { // even to say no takes a handshake of TLS
 			s.hangUp(conn)
-		default:
+		} else {
 			wg.Go(func() { s.serve(ctx, conn, id, n > maxConnections) })
 		}
 	}
@@ -81,7 +79,7 @@ func (s *Server) hangUp(conn net.Conn) {
 func (s *Server) serve(ctx context.Context, conn net.Conn, id int64, tooMany bool) {
 	defer s.hangUp(conn)
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
-	c := &session{Server: s, id: id, client: client{addr: conn.RemoteAddr().String()}, loggedIn: s.password.Load() == nil}
+	c := &session{Server: s, id: id, client: client{addr: conn.RemoteAddr().String()}, loggedIn: s.accepts("")}
 	r, w := bufio.NewReaderSize(conn, bufferBytes), bufio.NewWriterSize(conn, bufferBytes)
 	_ = conn.SetDeadline(time.Now().Add(patience))
 	if c.over = tooMany; tooMany {
@@ -115,11 +113,4 @@ func (c *session) next(conn net.Conn, r *bufio.Reader) ([]string, error) {
 		_ = conn.SetReadDeadline(time.Now().Add(patience))
 	}
 	return readCommand(r)
-}
-
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }

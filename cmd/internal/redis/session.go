@@ -142,7 +142,7 @@ func (c *session) auth(args []string) any {
 }
 
 func (c *session) reset([]string) any {
-	c.client, c.resp3, c.loggedIn = client{addr: c.addr}, false, c.password.Load() == nil
+	c.client, c.resp3, c.loggedIn = client{addr: c.addr}, false, c.accepts("")
 	return status("RESET")
 }
 

@@ -223,7 +223,7 @@ func (t *transaction) cover(ctx context.Context, d *draft) error {
 		ttl = s.TTL / 2
 	}
 	// A lease does not announce its renewals. The first comes a round trip after the lock, the others each T/16.
-	for pause := 100 * time.Microsecond; ; pause = min(pause+pause/2, s.TTL/256) {
+	for pause := 100 * time.Microsecond; ; pause = min(pause+pause/2, 10*time.Millisecond) {
 		waited := (s.now() - t.now).duration()
 		switch left := d.lease.Remaining(); {
 		case left == 0:
@@ -233,7 +233,7 @@ func (t *transaction) cover(ctx context.Context, d *draft) error {
 		case waited > s.TTL/2 || ctx.Err() != nil:
 			return errorf("CLUSTERDOWN dmutex: no quorum for lock %q: too few members answer to keep it for that long", d.lock)
 		}
-		sleep(ctx, pause)
+		time.Sleep(pause)
 	}
 }
 
