@@ -223,7 +223,7 @@ func TestTheNextSiteFinishes(t *testing.T) {
 
 // Each of these happens while the sites wait for the lock.
 func TestAllIsDecidedAgainUnderTheLock(t *testing.T) {
-	for name, meanwhile := range map[string]func(w *world){
+	for name, happen := range map[string]func(w *world){
 		"it has become the last address": func(w *world) { w.fail(2, 5); w.do(func() { w.addrs = w.addrs[:1] }); time.Sleep(2 * time.Second) },
 		"too few votes are left":         func(w *world) { w.fail(1, 2); time.Sleep(2 * time.Second) },
 		"no site knows that it is back":  func(w *world) { w.fail(1, 0) },
@@ -236,7 +236,7 @@ func TestAllIsDecidedAgainUnderTheLock(t *testing.T) {
 				}
 				w.fail(1, 5)
 				w.want(5*time.Second, "")
-				meanwhile(w)
+				happen(w)
 				_ = lease.Unlock()
 				w.want(time.Minute, "")
 			})

@@ -31,10 +31,8 @@ func (a *agent) look(ctx context.Context, s *service, addr netip.Addr) (seen ver
 // newCheck makes the check for a URL. Its host is only a name for TLS and HTTP, and is never looked up: that
 // would find only the addresses that are in the DNS.
 func newCheck(s *service) (check, error) {
-	u, err := url.Parse(s.Check)
-	if err != nil {
-		u = new(url.URL)
-	}
+	u, _ := url.Parse(s.Check)
+	u = cmp.Or(u, new(url.URL)) // what is no URL has no scheme
 	usual, known := map[string]string{"tcp": "", "tls": "443", "http": "80", "https": "443"}[u.Scheme]
 	port, err := strconv.ParseUint(cmp.Or(u.Port(), usual), 10, 16)
 	if !known || err != nil || port == 0 {
@@ -61,12 +59,9 @@ func newCheck(s *service) (check, error) {
 
 // checkStatus follows no redirect, which would lead to another server.
 func checkStatus(ctx context.Context, conn net.Conn, u *url.URL, want int) error {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, u.String(), nil)
-	if err != nil {
-		return err
-	}
+	request := http.Request{Method: http.MethodGet, URL: u, Header: http.Header{}}
 	once := http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) { return conn, nil }}
-	response, err := once.RoundTrip(request)
+	response, err := once.RoundTrip(request.WithContext(ctx))
 	if err != nil {
 		return err
 	}

@@ -133,19 +133,21 @@ func (a *agent) act(ctx context.Context, s *service, agreed verdicts, c change) 
 		a.decided(s, "skipped", "action", c.action(), "address", c.addr, "why", why)
 		return nil
 	}
+	read := meanwhile(func() (state, error) { return s.read(ctx) })
+	look := meanwhile(func() (verdict, string) { return a.look(ctx, s, c.addr) })
 	lease, _ := dmutex.LeaseFrom(ctx)
 	token, err := lease.Token(ctx)
 	if err != nil {
 		return fmt.Errorf("get a fencing token: %w", err)
 	}
-	now, err := s.read(ctx)
+	now, err := read()
 	if err != nil {
 		return err
 	}
 	if !c.isDue(s, agreed, now) {
 		return skip("the record has changed")
 	}
-	if seen, _ := a.look(ctx, s, c.addr); seen != c.seen {
+	if seen, _ := look(); seen != c.seen {
 		return skip("this site no longer finds it " + string(c.seen))
 	}
 	all, err := a.count(ctx)

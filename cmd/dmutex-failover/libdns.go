@@ -40,9 +40,8 @@ func newHostedRecord(s *service, name, settings string) (record, error) {
 func (r *hostedRecord) read(ctx context.Context) (now state, err error) {
 	all, err := r.provider.GetRecords(ctx, r.Zone+".")
 	for _, one := range all {
-		rr := one.RR()
-		parsed, _ := rr.Parse() // what fails is no address
-		if a, ok := parsed.(libdns.Address); ok && rr.Type == r.kind() && strings.EqualFold(libdns.AbsoluteName(a.Name, r.Zone), r.Name) {
+		parsed, _ := one.RR().Parse() // what fails is no address
+		if a, ok := parsed.(libdns.Address); ok && a.RR().Type == r.kind() && strings.EqualFold(libdns.AbsoluteName(a.Name, r.Zone), r.Name) {
 			now.addrs, now.ttl = append(now.addrs, a.IP), a.TTL
 		}
 	}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"errors"
@@ -36,26 +37,21 @@ func newDynamicRecord(s *service, server, key string) (record, error) {
 }
 
 func (r *dynamicRecord) read(ctx context.Context) (now state, err error) {
-	for _, like := range []dns.RR{r.fence(0), r.address(r.Addresses[0], 0)} {
-		answer, err := r.exchange(ctx, new(dns.Msg).SetQuestion(like.Header().Name, like.Header().Rrtype))
+	question := new(dns.Msg).SetQuestion(r.fence(0).Header().Name, dns.TypeTXT)
+	fence := meanwhile(func() ([]dns.RR, error) { return r.exchange(ctx, question) })
+	answer, err := r.exchange(ctx, new(dns.Msg).SetQuestion(dns.Fqdn(r.Name), dns.StringToType[r.kind()]))
+	for _, rr := range answer {
+		addr, err := netip.ParseAddr(dns.Field(rr, 1))
 		if err != nil {
-			return now, err
+			return now, fmt.Errorf("found %s: use the name that has the addresses", rr)
 		}
-		for _, rr := range answer {
-			switch rr.(type) {
-			case *dns.TXT:
-				now.token, err = strconv.ParseUint(dns.Field(rr, 1), 10, 64)
-			default:
-				var addr netip.Addr
-				addr, err = netip.ParseAddr(dns.Field(rr, 1))
-				now.addrs, now.ttl = append(now.addrs, addr), time.Duration(rr.Header().Ttl)*time.Second
-			}
-			if err != nil {
-				return now, fmt.Errorf("want an address or a token, found %s", rr)
-			}
-		}
+		now.addrs, now.ttl = append(now.addrs, addr), time.Duration(rr.Header().Ttl)*time.Second
 	}
-	return now, nil
+	answer, fenceErr := fence()
+	for _, rr := range answer { // before the first write, a wildcard may answer with something else
+		now.token, _ = strconv.ParseUint(dns.Field(rr, 1), 10, 64)
+	}
+	return now, cmp.Or(err, fenceErr)
 }
 
 // write sends one update, which the server applies only if addresses and token are still as they were read.

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
 	"net/netip"
 	"strconv"
 	"strings"
@@ -24,7 +23,7 @@ const (
 
 // ballot is the name of a vote's lock, without the site.
 func ballot(v verdict, s *service, addr netip.Addr) string {
-	return fmt.Sprintf("%s/%s/%s", v, s.Name, addr)
+	return string(v) + "/" + s.Name + "/" + addr.String()
 }
 
 // watch checks one address again and again. It votes after enough equal results in a row, and takes the
@@ -132,4 +131,11 @@ func wait(ctx context.Context, until <-chan time.Time) bool {
 	case <-ctx.Done():
 	}
 	return ctx.Err() == nil
+}
+
+// meanwhile starts f, and returns a function that waits for its results. Between distant sites, round trips add up.
+func meanwhile[A, B any](f func() (A, B)) func() (A, B) {
+	results := sync.OnceValues(f)
+	go results()
+	return results
 }
