@@ -104,8 +104,8 @@ func (r *dynamicRecord) exchange(ctx context.Context, m *dns.Msg) ([]dns.RR, err
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })() // the client heeds only deadlines
 	answer, _, err := client.ExchangeWithConnContext(ctx, m.SetTsig(r.key, r.algorithm, 300, time.Now().Unix()), conn)
 	switch {
-	case answer != nil && answer.Rcode == dns.RcodeNotAuth:
-		return nil, fmt.Errorf("%s answers NOTAUTH: check the key, what it may update, the zone and the clocks", r.server)
+	case answer != nil && (answer.Rcode == dns.RcodeNotAuth || answer.Rcode == dns.RcodeRefused):
+		return nil, fmt.Errorf("%s answers %s: check the key, what it may update, the zone and the clocks", r.server, dns.RcodeToString[answer.Rcode])
 	case err != nil:
 		return nil, err
 	case answer.Rcode == dns.RcodeNXRrset, answer.Rcode == dns.RcodeYXRrset:

@@ -1,0 +1,83 @@
+package main
+
+import (
+	"context"
+	"encoding/pem"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+)
+
+func lookAt(ctx context.Context, t *testing.T, l net.Listener, url string, status int, timeout time.Duration) string {
+	at := netip.MustParseAddrPort(l.Addr().String())
+	s := &service{Name: "example.com", Check: strings.Replace(url, "PORT", fmt.Sprint(at.Port()), 1), Status: status}
+	var err error
+	s.check, err = newCheck(s)
+	must(t, err)
+	seen, why := (&agent{config: &config{Timeout: timeout}}).look(ctx, s, at.Addr())
+	return string(seen) + ": " + why
+}
+
+func TestChecks(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("it needs SSL_CERT_FILE")
+	}
+	pages := http.NewServeMux()
+	pages.HandleFunc("example.com/ok", func(http.ResponseWriter, *http.Request) {})
+	pages.Handle("/moved", http.RedirectHandler("/missing", http.StatusFound))
+	plain, secure, closed := httptest.NewServer(pages), httptest.NewTLSServer(pages), httptest.NewServer(pages)
+	defer plain.Close()
+	defer secure.Close()
+	dir := t.TempDir()
+	writeFiles(t, dir, map[string]string{"ca": string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: secure.Certificate().Raw}))})
+	t.Setenv("SSL_CERT_FILE", filepath.Join(dir, "ca"))
+	closed.Close()
+	for _, tt := range []struct {
+		server *httptest.Server
+		url    string
+		status int
+		want   string
+	}{
+		{closed, "tcp://:PORT", 0, "down: dial"},
+		{plain, "tcp://:PORT", 0, "up"},
+		{secure, "tls://:PORT", 0, "up"},
+		{secure, "tls://other.invalid:PORT", 0, "down: tls: failed to verify"},
+		{plain, "tls://:PORT", 0, "down: tls"},
+		{plain, "http://:PORT/ok", 0, "up"},
+		{plain, "http://other.invalid:PORT/ok", 0, "down: status 404"},
+		{plain, "http://:PORT/missing", 404, "up"},
+		{plain, "http://:PORT/moved", 0, "up"},
+		{plain, "http://:PORT/moved", 200, "down: status 302"},
+		{secure, "http://:PORT/ok", 0, "down: status 400"},
+		{secure, "https://:PORT/ok", 0, "up"},
+		{secure, "https://:PORT", 0, "down: status 404"},
+		{secure, "https://other.invalid:PORT/ok", 0, "down: tls: failed to verify"},
+	} {
+		if got := lookAt(t.Context(), t, tt.server.Listener, tt.url, tt.status, patience); !strings.HasPrefix(got, tt.want) {
+			t.Errorf("%s, status %d: %q, want %q", tt.url, tt.status, got, tt.want)
+		}
+	}
+}
+
+func TestChecksOfASilentServer(t *testing.T) {
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	defer silent.Close()
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	for _, url := range []string{"tls://:PORT", "http://:PORT", "https://:PORT"} {
+		if got := lookAt(t.Context(), t, silent, url, 0, 30*time.Millisecond); !strings.HasPrefix(got, "down") {
+			t.Errorf("%s: %q, want down", url, got)
+		}
+		if got := lookAt(ended, t, silent, url, 0, patience); got != ": " {
+			t.Errorf("%s: %q, but a site that stops has seen nothing", url, got)
+		}
+	}
+}

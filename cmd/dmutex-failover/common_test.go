@@ -1,0 +1,63 @@
+package main
+
+import (
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/transport/transporttest"
+)
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// wantError wants one with these words, or without words none.
+func wantError(t *testing.T, err error, words string) {
+	t.Helper()
+	if (err == nil) != (words == "") || !strings.Contains(fmt.Sprint(err), words) {
+		t.Errorf("the error is %v, want %q", err, words)
+	}
+}
+
+func writeFiles(t *testing.T, dir string, files map[string]string) {
+	t.Helper()
+	for name, text := range files {
+		must(t, os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600))
+	}
+}
+
+func freeAddr(t *testing.T) string {
+	addrs, err := transporttest.FreeAddrs(1)
+	must(t, err)
+	return addrs[0]
+}
+
+// named is a service with an address and the next one.
+func named(name string, first netip.Addr) *service {
+	return &service{Name: name, Zone: "example.com", Addresses: []netip.Addr{first, first.Next()}}
+}
+
+// fourServices are A and AAAA, at the top of the zone and below it.
+func fourServices() []*service {
+	six := netip.MustParseAddr("2001:db8::1")
+	return []*service{named("example.com", server(1)), named("example.com", six), named("www.example.com", server(1)), named("www.example.com", six)}
+}
+
+func wantState(t *testing.T, r record, ttl time.Duration, token uint64, addrs ...netip.Addr) state {
+	t.Helper()
+	got, err := r.read(t.Context())
+	must(t, err)
+	if slices.SortFunc(got.addrs, netip.Addr.Compare); !slices.Equal(got.addrs, addrs) || got.ttl != ttl || got.token != token {
+		t.Fatalf("the record has %v, TTL %v, token %d; want %v, %v, %d", got.addrs, got.ttl, got.token, addrs, ttl, token)
+	}
+	return got
+}

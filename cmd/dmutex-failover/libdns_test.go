@@ -1,0 +1,74 @@
+package main
+
+import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"path"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/libdns/cloudflare"
+)
+
+type entry struct {
+	ID, Type, Name, Content string
+	TTL                     int
+}
+
+// standIn answers as much of Cloudflare's API as the provider asks for, for the zone example.com.
+type standIn struct{ entries []entry }
+
+func (s *standIn) Do(r *http.Request) (*http.Response, error) {
+	w := httptest.NewRecorder()
+	differs := func(key, value string) bool { return r.URL.Query().Has(key) && r.URL.Query().Get(key) != value }
+	var result any
+	switch last := path.Base(r.URL.Path); {
+	case r.Header.Get("Authorization") != "Bearer good":
+		w.WriteHeader(http.StatusForbidden)
+	case last == "zones":
+		result = []entry{{ID: "zone", Name: strings.TrimSuffix(r.FormValue("name"), ".")}}
+	case r.Method == http.MethodGet:
+		result = slices.DeleteFunc(slices.Clone(s.entries), func(e entry) bool {
+			return differs("type", e.Type) || differs("name", e.Name) || differs("content.exact", e.Content)
+		})
+	case r.Method == http.MethodPost:
+		var e entry
+		json.NewDecoder(r.Body).Decode(&e)
+		e.Name = strings.TrimPrefix(e.Name+".example.com", "@.")
+		result, s.entries = e, append(s.entries, e)
+	case r.Method == http.MethodDelete:
+		i := slices.IndexFunc(s.entries, func(e entry) bool { return e.ID == last })
+		result = s.entries[i]
+		s.entries = slices.Delete(s.entries, i, i+1)
+	}
+	err := json.NewEncoder(w).Encode(map[string]any{"result": result, "result_info": map[string]int{"per_page": 100}})
+	return w.Result(), err
+}
+
+func (s *standIn) record(t *testing.T, service *service, token string) record {
+	r, err := newHostedRecord(service, "cloudflare", `{"api_token": "`+token+`"}`)
+	must(t, err)
+	r.(*hostedRecord).provider.(*cloudflare.Provider).HTTPClient = s
+	return r
+}
+
+func TestCloudflare(t *testing.T) {
+	api := &standIn{[]entry{{"text", "TXT", "example.com", "hello", 60}}}
+	for _, s := range fourServices() {
+		for _, addr := range s.Addresses {
+			api.entries = append(api.entries, entry{s.Name + addr.String(), s.kind(), s.Name, addr.String(), 77})
+		}
+	}
+	for _, s := range fourServices() {
+		r, first := api.record(t, s, "good"), s.Addresses[0]
+		must(t, r.write(t.Context(), wantState(t, r, zoneTTL, 0, s.Addresses...), change{first, down}, 1))
+		must(t, r.write(t.Context(), wantState(t, r, zoneTTL, 0, s.Addresses[1]), change{first, up}, 2))
+		wantState(t, r, zoneTTL, 0, s.Addresses...)
+	}
+	r := api.record(t, named("example.com", server(1)), "bad")
+	_, err := r.read(t.Context())
+	wantError(t, err, "403")
+	wantError(t, r.write(t.Context(), state{}, change{server(1), up}, 1), "403")
+}

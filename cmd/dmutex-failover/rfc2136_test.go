@@ -1,0 +1,150 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/miekg/dns"
+)
+
+const (
+	secret  = "b25seSBmb3IgdGVzdHM="
+	goodKey = "hmac-sha256:failover:" + secret
+	zoneTTL = 77 * time.Second
+	zone    = `$TTL 77
+@ SOA ns admin 0 60 60 60 60
+@ NS ns.example.net.
+alias CNAME www
+other A 192.0.2.1
+* CNAME www ; these two answer for tokens that are not there yet
+*.www TXT "v=spf1 -all"
+`
+	knotConfig = `
+server:
+  rundir: %[1]s
+  listen: %[2]s
+database:
+  storage: %[1]s
+key:
+  - id: failover
+    algorithm: hmac-sha256
+    secret: ` + secret + `
+acl:
+  - id: failover
+    key: failover
+    action: update
+    update-owner: name
+    update-owner-match: equal
+    update-owner-name: [www, _dmutex-a.www, _dmutex-aaaa.www, example.com., _dmutex-a, _dmutex-aaaa]
+zone:
+  - domain: example.com
+    storage: %[1]s
+    acl: failover
+`
+)
+
+// startKnot serves fourServices, and returns where.
+func startKnot(t *testing.T) string {
+	if _, err := exec.LookPath("knotd"); err != nil {
+		t.Skip("the program knotd is missing: install knot")
+	}
+	dir, err := os.MkdirTemp("", "knot") //nolint:usetesting // the path of its socket must be short
+	must(t, err)
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	at, records := freeAddr(t), []byte(zone)
+	for _, s := range fourServices() {
+		for _, addr := range s.Addresses {
+			records = fmt.Appendln(records, s.Name+".", s.kind(), addr)
+		}
+	}
+	writeFiles(t, dir, map[string]string{"example.com.zone": string(records), "conf": fmt.Sprintf(knotConfig, dir, strings.Replace(at, ":", "@", 1))})
+	knot := exec.CommandContext(t.Context(), "knotd", "-c", filepath.Join(dir, "conf"))
+	knot.Stderr = t.Output()
+	must(t, knot.Start())
+	t.Cleanup(func() { knot.Wait() })
+	for began := time.Now(); time.Since(began) < patience; time.Sleep(10 * time.Millisecond) {
+		if answer, err := dns.Exchange(new(dns.Msg).SetQuestion("example.com.", dns.TypeSOA), at); err == nil && answer.Authoritative {
+			return at
+		}
+	}
+	t.Fatal("knotd does not answer")
+	return ""
+}
+
+func dynamic(t *testing.T, s *service, at, key string) record {
+	r, err := newDynamicRecord(s, at, key)
+	must(t, err)
+	return r
+}
+
+func TestUpdatesRefuseLateWriters(t *testing.T) {
+	at := startKnot(t)
+	for _, s := range fourServices() {
+		r, ctx := dynamic(t, s, at, goodKey), t.Context()
+		first, second := s.Addresses[0], s.Addresses[1]
+		for _, token := range []uint64{0, 2} { // without a TXT record, and with one
+			old := wantState(t, r, zoneTTL, token, first, second)
+			must(t, r.write(ctx, old, change{first, down}, token+1))
+			wantError(t, r.write(ctx, old, change{second, down}, 9), "somebody has changed")
+			must(t, r.write(ctx, wantState(t, r, zoneTTL, token+1, second), change{first, up}, token+2))
+			wantError(t, r.write(ctx, old, change{second, down}, 9), "somebody has changed") // and changed back
+		}
+		now := wantState(t, r, zoneTTL, 4, first, second)
+		wantError(t, r.write(ctx, now, change{first, down}, 3), "too old")
+		wantError(t, r.write(ctx, now, change{first, down}, 4), "too old")
+		now.addrs = append(now.addrs, second.Next()) // as if removed by hand since, which leaves the token
+		wantError(t, r.write(ctx, now, change{first, down}, 9), "somebody has changed")
+		wantState(t, r, zoneTTL, 4, first, second)
+	}
+}
+
+func TestUpdateErrors(t *testing.T) {
+	at := startKnot(t)
+	for _, tt := range []struct{ name, key, read, write string }{
+		{"www.example.com", "hmac-sha256:failover:AAAA", "check the key", "check the key"},
+		{"www.example.com", "hmac-sha256:stranger:" + secret, "check the key", "check the key"},
+		{"other.example.com", goodKey, "", "what it may update"},
+		{"alias.example.com", goodKey, "CNAME", "what it may update"},
+		{"typo.other.example.com", goodKey, "it has no address", "what it may update"},
+	} {
+		s := named(tt.name, server(1))
+		s.record = dynamic(t, s, at, tt.key)
+		now, err := s.read(t.Context())
+		wantError(t, err, tt.read)
+		wantError(t, s.record.write(t.Context(), now, change{server(3), up}, 1), tt.write)
+	}
+}
+
+// fakeDNS returns a record at a server that does what knotd does not.
+func fakeDNS(t *testing.T, serve dns.HandlerFunc) record {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	t.Cleanup(func() { l.Close() })
+	go dns.ActivateAndServe(l, nil, serve)
+	return dynamic(t, named("example.com", server(1)), l.Addr().String(), goodKey)
+}
+
+func TestServerErrors(t *testing.T) {
+	for code, want := range map[int]string{dns.RcodeSuccess: "has not signed", dns.RcodeRefused: "what it may update", dns.RcodeServerFailure: "SERVFAIL"} {
+		_, err := fakeDNS(t, func(w dns.ResponseWriter, m *dns.Msg) { w.WriteMsg(new(dns.Msg).SetRcode(m, code)) }).read(t.Context())
+		wantError(t, err, want)
+	}
+}
+
+func TestAnExchangeEndsWithTheLock(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	_, err := fakeDNS(t, func(_ dns.ResponseWriter, m *dns.Msg) {
+		if m.Question[0].Qtype == dns.TypeA {
+			cancel()
+		}
+	}).read(ctx)
+	wantError(t, err, net.ErrClosed.Error())
+}
