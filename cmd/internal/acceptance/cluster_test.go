@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"context"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -97,6 +98,25 @@ func (c *cluster) kill(names ...string) {
 			c.t.Fatal(err)
 		}
 	}
+}
+
+func (c *cluster) must(err error) {
+	c.t.Helper()
+	if err != nil {
+		c.t.Fatal(err)
+	}
+}
+
+// daemon runs a program until the test ends, and prints its last words if that fails.
+func (c *cluster) daemon(name string, cmd *exec.Cmd) *fleet.Process {
+	p, err := c.Run(cmd)
+	c.must(err)
+	c.t.Cleanup(func() {
+		if _ = p.Kill(); c.t.Failed() {
+			c.t.Logf("%s wrote: %s", name, p.Said())
+		}
+	})
+	return p
 }
 
 // address is where a member listens.

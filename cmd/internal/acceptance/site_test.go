@@ -81,13 +81,6 @@ func newSite(t testing.TB, with setup) *site {
 
 func (s *site) path(parts ...string) string { return filepath.Join(s.dir, filepath.Join(parts...)) }
 
-func (s *site) must(err error) {
-	s.t.Helper()
-	if err != nil {
-		s.t.Fatal(err)
-	}
-}
-
 func (s *site) flags(host string) []string {
 	name := strings.Replace(host, spare, "h3", 1)
 	flags := []string{"--name", name, "--keys", s.path("keys", name), "--config", s.path(host + ".toml"), "--ttl", s.ttl.String()}

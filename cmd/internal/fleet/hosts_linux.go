@@ -203,6 +203,19 @@ func (h *hosts) dial(name string) func(context.Context, string, string) (net.Con
 	}
 }
 
+// Listen lets this process serve a TCP port of one of [Hosts]. The caller closes the listener.
+func (f *Fleet) Listen(name string, port int) (l net.Listener, err error) {
+	h, ok := f.net.(*hosts)
+	if !ok {
+		return nil, errors.New("this fleet has no hosts: set Network to Hosts")
+	}
+	err = inside(h.spaceOf(name), func() error {
+		l, err = net.Listen("tcp4", ":"+strconv.Itoa(port))
+		return err
+	})
+	return l, err
+}
+
 // inside runs do on a thread that is in the namespace: a socket belongs for ever to
 // the one in which it was made. The thread ends with its goroutine, which nothing
 // else can use it after.

@@ -1,0 +1,294 @@
+//go:build acceptance && linux
+
+package acceptance
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/miekg/dns"
+
+	"github.com/treequorum/dmutex/cmd/internal/fleet"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
+)
+
+const (
+	watchers, agree, failures = 5, 3, 3
+
+	interval = 500 * time.Millisecond
+	oneWay   = 40 * time.Millisecond
+	// tooRecent is the age of news that cannot stop an update. An answer goes to a site, its vote to the site that
+	// acts, and the update takes three trips with TCP's handshake. The rest is for the processes to run.
+	tooRecent = 5*oneWay + 100*time.Millisecond
+
+	failoverConfig = `
+peers = ["%s"]
+keys = %q
+ttl = "%v"
+interval = "%v"
+failures = %d
+metrics = "127.0.0.1:9100"
+dns = {server = %q, secret-file = "tsig"}
+service = [{name = "www.example.com", zone = "example.com", addresses = ["%s"], check = "http://:80/"}]
+`
+)
+
+func TestFailoverRemoves(t *testing.T) {
+	withFailover(t, func(t testing.TB, f *failover) {
+		var took []time.Duration
+		for i := range *deaths {
+			if i > 0 {
+				f.revive()
+			}
+			died := f.die()
+			took = append(took, f.awaitRecord(f.addrs[1:]).done.Sub(died))
+			time.Sleep(2 * time.Second) // for the others in line
+			f.wantUpdates(2*i+1, 0)
+		}
+		within(t, "the address is gone", slices.Max(took), failures*interval+time.Second)
+		expect(t, slices.Min(took) > (failures-1)*interval && slices.Min(took) <= failures*interval+time.Second,
+			"%d deaths: gone after %s (least, median, most)", len(took), span(took))
+	})
+}
+
+// The site that acts is hurt while its update is under way.
+func TestFailoverIsFinished(t *testing.T) {
+	for name, hurt := range map[string]func(*failover, string){"killed": (*failover).killSite, "cut off": (*failover).cutSite} {
+		t.Run(name+", and its update comes late", func(t *testing.T) {
+			withFailover(t, func(t testing.TB, f *failover) {
+				first := f.holdRemoval()
+				hurt(f, first.from)
+				next := f.awaitRecord(f.addrs[1:])
+				within(t, "the address is gone", next.done.Sub(first.came), *cutTTL*11/10+3*time.Second)
+				expect(t, next.from != first.from, "%s began, %s finished", first.from, next.from)
+				expect(t, len(first.gaveUp) > 0 && next.came.After(<-first.gaveUp), "the first had given up by then")
+				f.deliver(first)
+				f.wantUpdates(1, 1)
+				f.revive() // now the addresses are as the first site has read them
+				f.deliver(first)
+				f.wantUpdates(2, 2)
+			})
+		})
+		t.Run(name+", and its update comes in time", func(t *testing.T) {
+			withFailover(t, func(_ testing.TB, f *failover) {
+				first := f.holdRemoval()
+				hurt(f, first.from)
+				f.deliver(first)
+				time.Sleep(*cutTTL*11/10 + 5*time.Second) // for the others in line
+				f.wantUpdates(1, 0)
+				f.revive()
+				f.wantUpdates(2, 0)
+			})
+		})
+	}
+}
+
+func TestFailoverFlaps(t *testing.T) {
+	seed := cmp.Or(*firstSeed, rand.Uint64())
+	withFailover(t, func(t testing.TB, f *failover) {
+		t.Logf("     the same flaps again: .ci/acceptance -run FailoverFlaps -flap-for %v -seed %d", *flapFor, seed)
+		var wg sync.WaitGroup
+		for i, addr := range f.addrs {
+			wg.Go(func() { f.flap(f.servers[addr], rand.New(rand.NewPCG(seed, uint64(i)))) })
+		}
+		wg.Wait()
+		f.awaitAllUp()
+		time.Sleep(tooRecent)
+		f.awaitRecord(f.addrs)
+		updates, gap, fewest := f.ns.passed(), patience, len(f.addrs)
+		for i, u := range updates {
+			if fewest = min(fewest, len(u.left)); i > 0 {
+				gap = min(gap, u.came.Sub(updates[i-1].done))
+			}
+		}
+		f.wantUpdates(len(updates), 0)
+		// With less than that, one was sent before the answer to the other had arrived.
+		expect(t, gap > 2*oneWay, "one update at a time: %.3f s between the closest two", gap.Seconds())
+		always(t, fewest > 0, "fewest addresses in the record: %d", fewest)
+		f.judgeRemovals(updates)
+	})
+}
+
+// flap has a server go down, mostly for all sites, and come back. The times are around what a removal takes.
+func (f *failover) flap(w *webserver, r *rand.Rand) {
+	pause := func() { time.Sleep(interval + time.Duration(r.Int64N(int64(10*interval)))) }
+	for began := time.Now(); time.Since(began) < *flapFor; {
+		sites := slices.Clone(f.sites)
+		r.Shuffle(watchers, func(i, j int) { sites[i], sites[j] = sites[j], sites[i] })
+		w.failFor(sites[:min(watchers, 1+r.IntN(2*watchers))])
+		pause()
+		w.failFor(sites[:r.IntN(agree)]) // these still find it down, and have to heed the others
+		pause()
+	}
+	w.failFor(nil)
+}
+
+// judgeRemovals goes by what the servers have answered, and asks no site.
+func (f *failover) judgeRemovals(updates []update) {
+	var removals, crossed, wrong int
+	var late []time.Duration
+	before := f.addrs
+	for _, u := range updates {
+		for _, addr := range without(before, u.left) {
+			removals++
+			w := f.servers[addr]
+			if back := w.backFor(u.done); back > 0 {
+				late = append(late, back.Round(time.Millisecond))
+			}
+			if arrived := u.done.Add(-oneWay); w.toldUp(u.came.Add(-tooRecent), u.came) >= agree {
+				wrong++
+			} else if w.toldUp(arrived, arrived) >= agree {
+				crossed++
+			}
+		}
+		before = u.left
+	}
+	slices.Sort(late)
+	expect(f.t, removals > 0 && wrong == 0, "%d removals, %d of a server that %d sites had seen up for %v", removals, wrong, agree, tooRecent)
+	f.t.Logf("     %d of a server that as many had only just seen up", crossed)
+	f.t.Logf("     %d came after the server was back, by %v", len(late), late)
+}
+
+// failover is five dmutex-failover, two web servers and a name server, each on a host of its own.
+type failover struct {
+	*cluster
+
+	sites, addrs []string // the IP addresses of the sites, and of the web servers
+	processes    map[string]*fleet.Process
+	servers      map[string]*webserver
+	ns           *nameserver
+}
+
+func withFailover(t *testing.T, test func(t testing.TB, f *failover)) {
+	if _, err := os.Stat(fleet.TapDevice); err != nil {
+		t.Skip(err)
+	}
+	if _, err := exec.LookPath("knotd"); err != nil {
+		t.Skip("the program knotd is missing: install knot")
+	}
+	path := filepath.Join(t.TempDir(), "dmutex-failover")
+	if said, err := exec.Command("go", "build", "-o", path, "../../dmutex-failover").CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, said)
+	}
+	alone(t, func(t testing.TB) { test(t, startFailover(t, path)) })
+}
+
+func startFailover(t testing.TB, program string) *failover {
+	f := &failover{processes: map[string]*fleet.Process{}, servers: map[string]*webserver{}}
+	dir, names, webs := t.TempDir(), hosts(watchers), []string{"web1", "web2"}
+	f.cluster = newCluster(t, fleet.Config{
+		Members: slices.Concat(names, webs, []string{"ns"}), Network: fleet.Hosts, Delay: oneWay,
+		ProgramOn: func(string) []string { return []string{program} },
+	})
+	for _, host := range webs {
+		addr := ipOf(f.address(host))
+		f.addrs, f.servers[addr] = append(f.addrs, addr), f.startWebserver(host)
+	}
+	f.ns = f.startNameserver("ns", f.addrs)
+	if p := f.dmutex("", "keygen", "--ca", filepath.Join(dir, "keys"), "--member", strings.Join(names, ",")); p.wait() != 0 {
+		t.Fatalf("%v: %s", p, p.said())
+	}
+	f.must(os.WriteFile(filepath.Join(dir, "tsig"), []byte("hmac-sha256:failover:"+tsigSecret), 0o600))
+	var peers []string
+	for _, name := range names {
+		f.sites, peers = append(f.sites, ipOf(f.address(name))), append(peers, name+"="+f.address(name))
+	}
+	for i, name := range names {
+		config := fmt.Appendf(nil, failoverConfig,
+			strings.Join(peers, `", "`), "keys/"+name, *cutTTL, interval, failures, ipOf(f.address("ns")), strings.Join(f.addrs, `", "`))
+		f.must(os.WriteFile(filepath.Join(dir, name+".toml"), config, 0o600))
+		cmd := f.On(name, "--config", name+".toml")
+		cmd.Dir = dir
+		f.processes[f.sites[i]] = f.daemon(name, cmd)
+	}
+	f.awaitAllUp()
+	return f
+}
+
+// awaitAllUp waits until each site votes for each server.
+func (f *failover) awaitAllUp() {
+	all := regexp.MustCompile(fmt.Sprintf(`dmutex_failover_votes.*"up"} %d`, watchers))
+	waitFor(f.t, "the votes of all sites", func() bool {
+		time.Sleep(interval / 5)
+		resp, err := f.HTTP("h1").Get("http://127.0.0.1:9100/metrics")
+		if err != nil {
+			return false
+		}
+		defer resp.Body.Close()
+		text, _ := io.ReadAll(resp.Body)
+		return len(all.FindAll(text, -1)) == len(f.addrs)
+	})
+}
+
+// die has the first server fail at the worst moment: the sites started together, and most have just checked it.
+func (f *failover) die() time.Time {
+	w := f.servers[f.addrs[0]]
+	most := func() bool { return w.checkedSince(time.Now().Add(-interval/2)) >= agree }
+	waitFor(f.t, "a pause between checks", func() bool { return !most() })
+	waitFor(f.t, "checks", most)
+	w.failFor(f.sites)
+	return time.Now()
+}
+
+func (f *failover) revive() {
+	f.servers[f.addrs[0]].failFor(nil)
+	f.awaitRecord(f.addrs)
+	time.Sleep(2 * time.Second) // for the others in line
+}
+
+// holdRemoval lets the first server die, and returns the update, which knotd has not seen.
+func (f *failover) holdRemoval() *message {
+	f.ns.trap <- struct{}{}
+	f.die()
+	waitFor(f.t, "an update", func() bool { return len(f.ns.held) > 0 })
+	return <-f.ns.held
+}
+
+func (f *failover) deliver(m *message) {
+	_, err := f.ns.pass(m)
+	f.must(err)
+}
+
+func (f *failover) killSite(site string) { f.must(f.processes[site].Kill()) }
+
+// cutSite leaves it the web servers and the name server.
+func (f *failover) cutSite(site string) {
+	f.Faults().SetAll(func(from, to string) dmutextest.Link {
+		ends := []string{ipOf(f.address(from)), ipOf(f.address(to))}
+		return dmutextest.Link{Cut: slices.Contains(ends, site) && len(without(ends, f.sites)) == 0}
+	})
+}
+
+// awaitRecord waits until the latest update has left these addresses.
+func (f *failover) awaitRecord(addrs []string) (last update) {
+	waitFor(f.t, fmt.Sprint("the record to be ", addrs), func() bool {
+		if all := f.ns.passed(); len(all) > 0 {
+			last = all[len(all)-1]
+		}
+		return slices.Equal(last.left, addrs)
+	})
+	return last
+}
+
+// wantUpdates accounts for all that knotd has got. Only a record that has changed is a reason to refuse one.
+func (f *failover) wantUpdates(applied, refused int) {
+	f.t.Helper()
+	all, serial, got := f.ns.passed(), f.ns.serial(), map[int]int{}
+	for _, u := range all {
+		got[u.rcode]++
+	}
+	stale := got[dns.RcodeNXRrset] + got[dns.RcodeYXRrset]
+	expect(f.t, serial == fmt.Sprint(applied) && stale == refused && len(all) == applied+refused,
+		"%d updates: zone serial %s, %d refused; want %d and %d", len(all), serial, stale, applied, refused)
+}
