@@ -16,6 +16,7 @@ const (
 	maxRunTime     = 100 * time.Millisecond
 	untimedSteps   = 200 // so that a lock script does not fail because the agent stood still
 	maxStringBytes = 8 << 10
+	maxStepBytes   = 128 << 10
 	maxRunBytes    = 16 << 20
 	maxReplyBytes  = 64 << 10
 )
@@ -33,17 +34,18 @@ func newSandbox() *sandbox {
 	if lua.MaxArrayIndex != maxWords+1 {
 		lua.MaxArrayIndex = maxWords + 1
 	}
-	l := lua.NewState(lua.Options{SkipOpenLibs: true, CallStackSize: 64, RegistrySize: 1024})
+	l := lua.NewState(lua.Options{SkipOpenLibs: true, CallStackSize: 64, RegistrySize: 128, RegistryMaxSize: 1024})
 	for _, open := range []lua.LGFunction{lua.OpenBase, lua.OpenTable, lua.OpenMath, lua.OpenString} {
 		open(l)
 	}
 	s := &sandbox{state: l}
-	// Nothing that reaches a metatable, and nothing that can take long or much in one step, as a search for a pattern can.
+	// Nothing that reaches a metatable, and nothing that can take long or much in one step, as a sort or a search for a pattern can.
 	globals := s.pick("_G", "assert error ipairs next pairs pcall rawequal rawget rawset select tonumber tostring type unpack xpcall")
+	table := s.pick("table", "concat getn insert maxn remove")
 	text := s.pick("string", "len sub lower upper byte char format")
 	text.RawSetString("format", l.NewFunction(limitedFormat(text.RawGetString("format"))))
 	l.SetMetatable(lua.LString(""), s.readsFrom(text))
-	for name, library := range map[string]lua.LValue{"string": text, "table": l.GetGlobal("table"), "math": l.GetGlobal("math"), "redis": s.redis()} {
+	for name, library := range map[string]lua.LValue{"string": text, "table": table, "math": l.GetGlobal("math"), "redis": s.redis()} {
 		globals.RawSetString(name, &lua.LUserData{Metatable: s.readsFrom(library)}) // unlike a table, this cannot be written to
 	}
 	s.globals = s.readsFrom(globals)
@@ -112,8 +114,13 @@ func (s *sandbox) redis() *lua.LTable {
 }
 
 // run returns a script's reply.
-func (s *sandbox) run(script *lua.FunctionProto, keys, argv []string, call func([]string) any) any {
-	l := s.state
+func (s *sandbox) run(script *lua.FunctionProto, keys, argv []string, call func([]string) any) (reply any) {
+	defer func() {
+		if fault := recover(); fault != nil { // the interpreter can panic while it describes an error
+			reply = errorf("ERR the script broke the interpreter: %.512v", fault)
+		}
+	}()
+	l, _ := s.state.NewThread() // a stack that has overflowed stays larger
 	s.call, s.resp3 = call, false
 	main := l.NewFunctionFromProto(script)
 	main.Env = s.field("KEYS", list(s, keys))
@@ -122,9 +129,7 @@ func (s *sandbox) run(script *lua.FunctionProto, keys, argv []string, call func(
 	meter := newMeter(l)
 	defer meter.stop(nil)
 	l.SetContext(meter)
-	defer l.SetTop(0)
 	room := maxReplyBytes
-	var reply any
 	switch failure, failed := errors.AsType[*lua.ApiError](l.CallByParam(lua.P{Fn: main, NRet: 1, Protect: true})); {
 	case meter.Err() != nil:
 		return context.Cause(meter.Context)
@@ -214,13 +219,13 @@ func newMeter(l *lua.LState) *meter {
 
 // Done charges a step with all that is in the registers: whatever it makes, it makes of that.
 func (m *meter) Done() <-chan struct{} {
-	longest := 0
+	before, longest := m.bytes, 0
 	for i := range m.state.GetTop() {
 		text, _ := m.state.Get(i + 1).(lua.LString)
 		m.bytes, longest = m.bytes+32+len(text), max(longest, len(text))
 	}
 	switch m.steps++; {
-	case m.bytes > maxRunBytes || longest > maxStringBytes:
+	case m.bytes > maxRunBytes || m.bytes-before > maxStepBytes || longest > maxStringBytes:
 		m.stop(errorf("ERR the script needs too much memory; a string has at most %d bytes", maxStringBytes))
 	case m.steps > maxSteps || m.steps > untimedSteps && time.Since(m.began) > maxRunTime:
 		m.stop(errorf("ERR the script takes too long: it has %d steps and %v", maxSteps, maxRunTime))

@@ -15,6 +15,7 @@ import (
 // Limits of scripts. Beyond maxScripts or maxAllScriptBytes all are forgotten, and clients send them again.
 const (
 	maxScriptBytes    = 16 << 10
+	maxScriptTokens   = 1500 // the time to compile grows with their square
 	maxScriptKeys     = 16
 	maxScripts        = 1000
 	maxAllScriptBytes = 512 << 10
@@ -76,6 +77,12 @@ func compile(text string) (_ *lua.FunctionProto, err error) {
 			err = fmt.Errorf("%v", fault)
 		}
 	}()
+	scanner, lexer := parse.NewScanner(strings.NewReader(text), "script"), &parse.Lexer{}
+	for n := 0; lexer.Token.Type != parse.EOF && err == nil; n++ { // Parse finds the same error
+		if lexer.Token, err = scanner.Scan(lexer); n > maxScriptTokens {
+			return nil, fmt.Errorf("a script has at most %d words and symbols", maxScriptTokens)
+		}
+	}
 	chunk, err := parse.Parse(strings.NewReader(text), "script")
 	if err != nil {
 		return nil, err

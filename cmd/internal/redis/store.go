@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	maxKeys = 100_000
+	maxKeys = 10_000  // with 47,000 an agent on two cores fell behind, and lost locks
 	ticket  = "redis" // of all leases: the door has one of each lock at most
 )
 

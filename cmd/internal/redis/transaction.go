@@ -63,6 +63,7 @@ type facts struct {
 	lease  *dmutex.Lease   // this door has the lock; if was does not exist, only for this transaction
 	holder *dmutex.Waiting // somebody else has it
 	free   bool            // nobody had it
+	dated  bool            // the holder was asked when it ends
 }
 
 func (t *transaction) key(name string) *draft {
@@ -110,7 +111,7 @@ func (t *transaction) begin() {
 	t.now, t.wall = t.store.now(), micros(time.Now().UnixMicro())
 	for i := range t.drafts {
 		f := t.drafts[i].facts
-		if f.lease != nil && (f.was.exists() && f.was.end <= t.now || f.lease.Remaining() == 0) {
+		if f.lease != nil && (f.was.exists() && f.was.end <= t.now || f.lease.Context().Err() != nil) { // after a pause Remaining may be zero, and rise again
 			if f.was.end <= t.now { // the node may not have noticed yet
 				_ = f.lease.Unlock()
 			}
@@ -139,6 +140,10 @@ func (t *transaction) commit(ctx context.Context, failed bool) error {
 			if err := t.ask(ctx, d); err != nil {
 				return err
 			}
+		}
+		if d.holder != nil && d.timed && !d.dated {
+			d.was.end, d.dated = t.endElsewhere(ctx, d.lock), true
+			return dmutex.ErrBusy
 		}
 		if d.written {
 			changed = append(changed, d)
@@ -180,7 +185,7 @@ func (t *transaction) ask(ctx context.Context, d *draft) error {
 	case isBusy && mark != "" && strings.HasSuffix(busy.Label, mark) && busy.Holder != t.store.Node.Name():
 		return t.severalAgents(busy)
 	case isBusy:
-		d.holder, d.was = &busy.Waiting, content{"dmutex:" + busy.Holder, t.endElsewhere(ctx, d)}
+		d.holder, d.was = &busy.Waiting, content{"dmutex:" + busy.Holder, never}
 	case d.lease != nil && !d.written:
 		_ = d.lease.Unlock()
 		d.lease, d.free = nil, true
@@ -198,15 +203,13 @@ func tryLock(ctx context.Context, m *dmutex.Mutex) (*dmutex.Lease, error) {
 	}
 }
 
-// endElsewhere asks the holder's agent when a key ends, if the client wants to know.
-func (t *transaction) endElsewhere(ctx context.Context, d *draft) micros {
+// endElsewhere asks the holder's agent when a key ends.
+func (t *transaction) endElsewhere(ctx context.Context, lock string) micros {
 	const century = 100 * 365 * 24 * time.Hour // how nodes hold a key without an end
-	if d.timed {
-		ctx, cancel := context.WithTimeout(ctx, t.store.TTL/8)
-		defer cancel()
-		if info, _ := t.store.Node.InspectLock(ctx, d.lock); info.Holder != nil && info.Holder.Kept > 0 && info.Holder.Kept < century {
-			return t.store.now() + micros(info.Holder.Kept.Microseconds())
-		}
+	ctx, cancel := context.WithTimeout(ctx, t.store.TTL/8)
+	defer cancel()
+	if info, _ := t.store.Node.InspectLock(ctx, lock); info.Holder != nil && info.Holder.Kept > 0 && info.Holder.Kept < century {
+		return t.store.now() + micros(info.Holder.Kept.Microseconds())
 	}
 	return never
 }

@@ -204,3 +204,35 @@ func TestACleanRestartKeepsKeys(t *testing.T) {
 		a.says("TTL k -> :40\nTTL long -> :-1\n" + release + "k \xff -> :1")
 	})
 }
+
+func TestAScriptLearnsWhenABusyKeyEnds(t *testing.T) {
+	inCluster(t, 3, func(c *cluster) {
+		c.dial("n01").says("SET k v EX 60 -> +OK")
+		c.dial("n02").says(`EVAL "return redis.call('set', KEYS[1], 'w', 'nx') or redis.call('ttl', KEYS[1])" 1 k -> :60`)
+	})
+}
+
+func TestReadersDoNotMakeAFreeLockBusy(t *testing.T) {
+	for _, members := range []int{3, 15} {
+		inCluster(t, members, func(c *cluster) {
+			var wg sync.WaitGroup
+			for _, name := range c.Names()[1:] {
+				reader := c.dial(name)
+				wg.Go(func() {
+					for range 20 {
+						reader.says("GET free -> nil")
+					}
+				})
+				other := c.dial(name)
+				wg.Go(func() {
+					for range 100 {
+						other.do("GET k")
+						time.Sleep(time.Millisecond)
+					}
+				})
+			}
+			c.dial("n01").says(strings.Repeat("SETNX k v -> :1\nDEL k -> :1\n", 20))
+			wg.Wait()
+		})
+	}
+}
