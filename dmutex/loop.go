@@ -236,6 +236,8 @@ func (l *loop) look(now node.Instant) {
 	if now < l.closeBy {
 		l.lookBy(l.closeBy)
 	}
+	// A look visits all leases, so with thousands of them one look must do for the ends that are close together.
+	rested := now.Add(node.Duration(len(l.leases)/100) * node.Duration(time.Millisecond/2))
 	for _, lease := range l.leases {
 		if lease.dropped.CompareAndSwap(true, false) && !lease.pinned {
 			l.n.log.abandoned(lease)
@@ -244,7 +246,9 @@ func (l *loop) look(now node.Instant) {
 			l.endOverdue(lease, now)
 		} else {
 			l.lookBy(l.renew(lease, now))
-			l.lookBy(lease.ends)
+			if lease.ends != 0 {
+				l.lookBy(max(lease.ends, rested))
+			}
 		}
 	}
 }
