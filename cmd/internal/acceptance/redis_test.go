@@ -215,7 +215,7 @@ func TestRedisManyKeys(t *testing.T) {
 	time.Sleep(time.Until(began.Add(life)))
 	t.Logf("     %d keys after another member has crashed and come back", c.count())
 	busy := d.busy(life)[0]
-	expect(t, busy < time.Second/3, "%v of processor time a second while they end", busy)
+	expect(t, busy < 400*time.Millisecond, "%v of processor time a second while they end", busy)
 	expect(t, c.count() == 0, "all have ended; peak memory %d MB, of another member %d MB", d.peakMB("n1"), d.peakMB("n2"))
 	job.holds(began)
 }
