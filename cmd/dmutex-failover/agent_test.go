@@ -202,6 +202,17 @@ func TestTheLastAddressStays(t *testing.T) {
 	})
 }
 
+// Or an address that the DNS refuses would keep a dead one in the record.
+func TestRemovingDoesNotWaitForAdding(t *testing.T) {
+	s := &service{Addresses: []netip.Addr{server(1), server(2), server(3)}}
+	for second, want := range map[verdict]change{up: {server(1), down}, unsure: {server(3), up}, down: {server(3), up}} {
+		got, due := plan(s, verdicts{server(1): down, server(2): second, server(3): up}, state{addrs: s.Addresses[:2]})
+		if got != want || !due {
+			t.Errorf("the other address is %q: the plan is %v, due %v; want %v", second, got, due, want)
+		}
+	}
+}
+
 func TestTheNextSiteFinishes(t *testing.T) {
 	for name, tt := range map[string]struct {
 		hurt  func(w *world, writer string)

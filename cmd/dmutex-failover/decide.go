@@ -59,16 +59,18 @@ func (a *agent) agreed(s *service, all votes) verdicts {
 	return agreed
 }
 
-// plan returns the next change, if one is due. Adding comes first, because the last address stays.
+// plan returns the next change. The removal of the last address is not due. While an address in the record is
+// up, removing comes first, so that it does not depend on an add that may fail.
 func plan(s *service, agreed verdicts, now state) (c change, due bool) {
-	for _, addr := range s.Addresses {
-		if agreed[addr] == up && !slices.Contains(now.addrs, addr) {
-			return change{addr, up}, true
-		}
+	order := []verdict{up, down}
+	if slices.ContainsFunc(now.addrs, func(addr netip.Addr) bool { return agreed[addr] == up }) {
+		slices.Reverse(order)
 	}
-	for _, addr := range s.Addresses {
-		if agreed[addr] == down && slices.Contains(now.addrs, addr) {
-			return change{addr, down}, slices.ContainsFunc(now.addrs, func(other netip.Addr) bool { return other != addr })
+	for _, seen := range order {
+		for _, addr := range s.Addresses {
+			if agreed[addr] == seen && slices.Contains(now.addrs, addr) == (seen == down) {
+				return change{addr, seen}, seen == up || slices.ContainsFunc(now.addrs, func(other netip.Addr) bool { return other != addr })
+			}
 		}
 	}
 	return change{}, false

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"os"
@@ -40,5 +41,9 @@ func (r *scriptedRecord) run(ctx context.Context, token uint64, args ...string) 
 	cmd := exec.CommandContext(ctx, "sh", append([]string{"-c", r.command + ` "$@"`, "sh"}, args...)...)
 	cmd.Env, cmd.Stderr, cmd.WaitDelay = append(os.Environ(), fmt.Sprint("DMUTEX_TOKEN=", token)), os.Stderr, time.Second
 	killWithChildren(cmd)
-	return cmd.Output()
+	out, err := cmd.Output()
+	if errors.Is(err, exec.ErrWaitDelay) { // status 0, and a child in the background still has its output
+		return out, nil
+	}
+	return out, err
 }

@@ -35,6 +35,10 @@ func TestExecErrors(t *testing.T) {
 	wantError(t, script(t, "exit 3").write(t.Context(), state{}, change{server(1), down}, 1), "status 3")
 }
 
+func TestExecMayLeaveAChildBehind(t *testing.T) {
+	must(t, script(t, "sleep 3 2>&- &").write(t.Context(), state{}, change{server(1), down}, 1))
+}
+
 func TestExecChildrenDieWithTheLock(t *testing.T) {
 	r := script(t, "(sleep 20; echo late) >pipe & wait")
 	must(t, syscall.Mkfifo("pipe", 0o600))
