@@ -106,8 +106,8 @@ func TestEventsOfAStory(t *testing.T) {
 			node, id string
 			want     []string
 		}{
-			{"n01", "", []string{"n01 quarantine over", "n01 asked x", "n01 acquired x \"one\" after 20ms, handed over false", "n01 released x after 1s"}},
-			{"n01", first.ID(), []string{"n01 asked x", "n01 acquired x \"one\" after 20ms, handed over false", "n01 released x after 1s"}},
+			{"n01", "", []string{"n01 quarantine over", "n01 asked x", "n01 acquired x \"one\" after 20ms, handed over false", "n01 released x after 1.01s"}},
+			{"n01", first.ID(), []string{"n01 asked x", "n01 acquired x \"one\" after 20ms, handed over false", "n01 released x after 1.01s"}},
 			{"n03", next.ID(), []string{"n03 asked x", "n03 failed x busy \"n01\"", "n03 released x after 0s"}},
 			{"n02", first.ID(), []string{"n02 granted x to n01", "n02 ended x of n01 released true"}},
 			{"n02", next.ID(), []string{"n02 queued x of n03 behind n01", "n02 granted x to n03", "n02 ended x of n03 released true"}},

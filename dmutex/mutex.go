@@ -60,7 +60,8 @@ func (m *Mutex) Lock(ctx context.Context) (*Lease, error) { return m.lock(ctx, f
 
 // TryLock acquires the lock only if that takes no longer than two round trips to its quorum
 // plus a twenty-fourth of the lease TTL. Otherwise it returns a [BusyError] or a
-// [NoQuorumError], or another of Lock's errors.
+// [NoQuorumError], or another of Lock's errors. If another node holds the lock, it waits 10 ms at
+// most for a release that may be on its way.
 func (m *Mutex) TryLock(ctx context.Context) (*Lease, error) { return m.lock(ctx, true) }
 
 // call is one Lock or TryLock under way, and the way back from the loop.

@@ -54,6 +54,7 @@ type caller struct {
 	label     string
 	try       bool
 	tryUntil  Instant
+	busyAt    Instant // when its try fails, if a member still says that another holds; zero: none says so
 	longHold  bool
 	watch     bool
 	livesOn   bool    // beyond this process
@@ -65,6 +66,8 @@ type caller struct {
 	pinned    Instant // until when the node itself will hold it (Keep); zero: as long as its caller wants
 	local     *local
 }
+
+func (c *caller) triesUntil() Instant { return min(c.tryUntil, cmp.Or(c.busyAt, c.tryUntil)) }
 
 // requestState is where a request stands.
 type requestState uint8
@@ -533,11 +536,18 @@ func (n *requester) failCallers(r *request) {
 	}
 	behind := false // another caller of this node
 	n.fail(r.local, func(c *caller) Failure {
+		if !held {
+			c.busyAt = 0
+		} else if c.busyAt == 0 { // R26: the holder may have unlocked before this call began
+			if c.busyAt = n.now; !n.broken.Has(breakage.NoGrace) {
+				c.busyAt = n.now.Add(n.tm.grace)
+			}
+		}
 		switch {
 		case full:
 			n.fired(32)
 			return FailOverloaded
-		case c.try && (held || c.tryUntil != 0 && n.now >= c.tryUntil):
+		case c.try && c.tryUntil != 0 && n.now >= c.triesUntil():
 			n.fired(26)
 			if failure := n.failure(r); failure != FailNoQuorum || !behind && !r.queued() {
 				return failure
@@ -952,7 +962,7 @@ func (n *requester) schedule(r *request) {
 		if c.tryUntil == 0 { // R26
 			c.tryUntil = n.now.Add(2*n.farthest(r.want) + n.tm.answer)
 		}
-		next = min(next, c.tryUntil)
+		next = min(next, c.triesUntil())
 	}
 	n.timers.set(r, max(next, n.now+1))
 }

@@ -80,7 +80,7 @@ func TestR26_TryLockTakesTwoRoundTripsAtMost(t *testing.T) {
 	}
 }
 
-// It is busy when a local caller holds the lock, when some Queued says ownerHolds, or when the
+// It is busy when a local caller holds the lock, soon after some Queued says ownerHolds, or when the
 // time is over and anybody queued it.
 func TestR26_TryLockIsBusy(t *testing.T) {
 	queued := func(s *solo, holds bool) {
@@ -89,9 +89,14 @@ func TestR26_TryLockIsBusy(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{Try: true})
 	queued(s, true)
+	s.waitWith(10*Millisecond-1, "a", "b", "c")
+	if _, ok := s.failed(1); ok {
+		t.Error("failed though a Release may be on its way")
+	}
+	s.waitWith(1, "a", "b", "c")
 	e := findEvent(s.events, EventFailed, 1)
-	if e == nil || e.Failure != FailBusy || e.Facts.Owner != "y" || !e.Facts.Holds || e.Facts.Since != 5 {
-		t.Errorf("want busy by y at once, got %+v", e)
+	if e == nil || e.Failure != FailBusy || e.Facts.Owner != "y" || !e.Facts.Holds || e.Facts.Since != 5+10*Millisecond {
+		t.Errorf("want busy by y after 10 ms, got %+v", e)
 	}
 	s.one(s.out, "b", MsgRelease)
 
@@ -240,6 +245,7 @@ func TestR26_TryLockAsksTwice(t *testing.T) {
 		t.Errorf("want the same request again, got %+v", again)
 	}
 	s.answer("a", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "z", RequestTime: 4, OwnerHolds: true, Ahead: 1})
+	s.waitWith(10*Millisecond, "a", "b", "c")
 	if e := findEvent(s.events, EventFailed, 1); e == nil || e.Failure != FailBusy || e.Facts.Owner != "z" || !e.Facts.Holds {
 		t.Errorf("want busy by z, which holds, got %+v", e)
 	}

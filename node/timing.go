@@ -2,7 +2,7 @@ package node
 
 import "container/heap"
 
-// timing holds every span of time that the rules use, all derived from T (the
+// timing holds every span of time that the rules use, derived from T (the
 // lease TTL) and d (the drift bound). The fractions stand here and nowhere else.
 //
 // Spans that a requester relies on are rounded down and those a member waits for
@@ -26,6 +26,7 @@ type timing struct {
 	beat         Duration // waiters far back speak at multiples of this on the wall clock
 	need         Duration // one that does not hold asks for them so long after it last lacked a tree quorum
 	answer       Duration // longest time for an answer, unless the round trip is longer
+	grace        Duration // a Release may lag so long behind its Unlock, beside its way through the network
 	excuse       Duration // more for an answer when this node was late itself
 	inVain       Duration // a member that was asked in vain for so long, while it asks itself, is told
 	withdraw     Duration // below a majority for so long: take requests back
@@ -66,6 +67,7 @@ func newTiming(ttl Duration, drift int64) timing {
 		beat:         ttl / 64,
 		need:         2 * ttl,
 		answer:       ttl / 24,
+		grace:        min(ttl/96, 10*Millisecond), // it is for busy processors, which a long T does not slow down
 		excuse:       ttl / 96,
 		inVain:       ttl / 8 * 5, // three KeepAlives: who has started is told before its quarantine is over
 		withdraw:     ttl / 2,

@@ -29,6 +29,10 @@ func speedScenes() []Scene {
 			fault: breakage.KeptAsHeld, kind: "driver", plays: triedAfterOtherLabel,
 		},
 		{
+			Name: "grace", Shows: "a TryLock reaches the members just before the holder's Release, and gets the lock", length: 1,
+			fault: breakage.NoGrace, kind: "driver", plays: triedBeforeRelease,
+		},
+		{
 			Name: "patient", Shows: "a client has waited a long time, and its Grants are lost; it has the lock within T", length: 6,
 			fault: breakage.EndlessBackOff, kind: "driver", plays: grantsLostLate,
 		},
@@ -77,8 +81,19 @@ func wantedWhileHeld(s *script) {
 func triedAfterOtherLabel(s *script) {
 	locksOften(s, "other")
 	s.unlock(185, firstClient)
+	for member := range firstClient { // no Validate calls it back in time
+		s.cut(190, 200, member, firstClient, false)
+	}
 	s.lockWith(190, secondClient, node.CallOptions{Try: true})
-	s.holds(195, secondClient)
+	s.holds(232, secondClient)
+}
+
+func triedBeforeRelease(s *script) {
+	s.lock(100, firstClient)
+	s.lockWith(110, secondClient, node.CallOptions{Try: true}) // members learn that the first one holds
+	s.lockWith(200, secondClient, node.CallOptions{Try: true})
+	s.unlock(202, firstClient)
+	s.holds(206, secondClient)
 }
 
 // The cut is so short that nothing else is lost.

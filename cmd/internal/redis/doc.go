@@ -8,11 +8,11 @@
 // that were only read. If somebody has one of them, the command runs again and finds it there. So a lock costs one round trip, whichever
 // script asks for it, and a command that fails has changed nothing.
 //
-//	server.go    connections, and who may speak
-//	resp.go      the wire format, and its limits
-//	session.go   commands about the connection and the server
-//	commands.go  commands about keys, on drafts
-//	script.go    scripts, and what they may call
+//	server.go       connections, and who may speak
+//	resp.go         the wire format, and its limits
+//	session.go      commands about the connection and the server
+//	commands.go     commands about keys, on drafts
+//	script.go       scripts, and what they may call
 //	sandbox.go      the Lua interpreter, and its limits
 //	transaction.go  from drafts to leases: when the door may say OK
 //	store.go        the keys that this door has

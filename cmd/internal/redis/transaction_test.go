@@ -128,6 +128,24 @@ func TestOfThoseWhoTryOnceOneWins(t *testing.T) {
 	}
 }
 
+// The answer to a release is with its client before the members have heard of it.
+func TestAReleasedKeyIsFreeAtAllAgents(t *testing.T) {
+	for _, members := range []int{3, 7} {
+		inCluster(t, members, func(c *cluster) {
+			a := c.dial("n01")
+			for _, name := range c.Names()[1:] {
+				b := c.dial(name)
+				for _, next := range []string{"GET k -> nil", "SETNX k w -> :1\nDEL k -> :1"} {
+					a.says("SETNX k v -> :1")
+					b.says("SETNX k w -> :0")
+					a.says(release + "k v -> :1")
+					b.says(next)
+				}
+			}
+		})
+	}
+}
+
 func TestAKeptLockIsFree(t *testing.T) {
 	inCluster(t, 3, func(c *cluster) {
 		c.dial("n01").says(strings.Repeat("GET k -> nil\n", 20))
@@ -139,14 +157,15 @@ func TestACrowdSharesAnAnswer(t *testing.T) {
 	inCluster(t, 3, func(c *cluster) {
 		c.dial("n01").says("SETNX k v -> :1")
 		c.dial("n02").says("SETNX k v -> :0")
+		const one = roundTrip + 10*time.Millisecond // for a Release that may be on its way
 		began := time.Now()
 		var wg sync.WaitGroup
 		for range 100 {
 			conn := c.dial("n02")
 			wg.Go(func() { conn.says("SETNX k w -> :0") })
 		}
-		if wg.Wait(); time.Since(began) > 2*roundTrip {
-			c.t.Errorf("100 clients took %v to hear that it is busy, want two round trips", time.Since(began))
+		if wg.Wait(); time.Since(began) > 2*one {
+			c.t.Errorf("100 clients took %v to hear that it is busy, want twice as long as one (%v)", time.Since(began), one)
 		}
 	})
 }

@@ -97,6 +97,7 @@ const (
 	KeptAsHeld                           // R51: a lock is kept though members were told that it is held
 	NotGivenBack                         // R52: a kept lock is released only when its time is up
 	EndlessBackOff                       // R53: a queued waiter doubles its pause without end
+	NoGrace                              // R26: a TryLock fails at the first word that another holds
 	WallClock                            // the driver tells the time of the wall clock, which jumps
 	endOfFaults
 )

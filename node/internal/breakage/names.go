@@ -170,6 +170,8 @@ func (f Fault) name() string {
 		return "KeptAsHeld"
 	case NotGivenBack:
 		return "NotGivenBack"
+	case NoGrace:
+		return "NoGrace"
 	case EndlessBackOff:
 		return "EndlessBackOff"
 	case WallClock:
