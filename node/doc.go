@@ -95,9 +95,9 @@
 //	R24 A holder replaces members of its quorum that are not up; after T/3 it asks all, and at
 //	    once when the votes that it holds by end within T/6.
 //	R25 Once others wait, at most 8 local hand-overs, or T/4, then Release.
-//	R26 TryLock takes at most two round trips and T/24. It asks twice, to know who has
-//	    the lock by then. Once a member says that another holds, it waits only for a Release
-//	    that is on its way: for 10 ms, or T/96 if that is less.
+//	R26 TryLock takes at most two round trips and T/24. It asks again, to know who has the lock by
+//	    then: after pauses that double up to T/48. Once a member says that another holds, it waits
+//	    only for a Release that is on its way: for 10 ms, or T/96 if that is less.
 //	R27 A fencing token is fixed by a majority whose answers are all fresh.
 //	R28 A restarted member takes tokens only once it has read the floors of the others.
 //	R29 Nodes of different configurations refuse each other.

@@ -1,8 +1,6 @@
 package node
 
 import (
-	"slices"
-
 	"github.com/treequorum/dmutex/node/internal/breakage"
 )
 
@@ -13,14 +11,16 @@ const (
 	front      = 8 // places of a queue that are near the lock
 )
 
-// repeatAt is when the Request to member i is sent again; tried: a TryLock waits for it.
-func (n *requester) repeatAt(r *request, i int, tried bool) Instant {
+// repeatAt is when the Request to member i is sent again; try is a TryLock that waits for it, or nil.
+func (n *requester) repeatAt(r *request, i int, try *caller) Instant {
 	a := &r.asks[i]
 	switch {
 	case r.state == requestHolding:
 		return a.sent.Add(n.tm.holderRepeat)
-	case tried: // R26: the second answer says who has the lock
-		return a.sent.Add(min(n.tm.repeat, n.farthest(r.want)+n.tm.answer/2))
+	case try != nil: // R26: a later answer says who has the lock, once the member has heard from its owner
+		trip := n.farthest(r.want)
+		pause := n.tm.grace + trip + max(0, a.sent.Sub(try.came))
+		return a.sent.Add(min(n.tm.repeat, trip+min(pause, n.tm.answer/2)))
 	case !a.inLine(), a.at < n.peers[i].changed: // a Grant may have been lost while the member was not up
 		return a.sent.Add(n.tm.repeat)
 	}
@@ -31,9 +31,16 @@ func (n *requester) repeatAt(r *request, i int, tried bool) Instant {
 	return at
 }
 
-// tried reports whether a TryLock waits for a request that does not hold yet.
-func (r *request) tried() bool {
-	return r.state != requestHolding && slices.ContainsFunc(r.local.queue, func(c *caller) bool { return c.try })
+// firstTry returns the first TryLock that waits for a request, or nil.
+func (r *request) firstTry() *caller {
+	if r.state != requestHolding {
+		for _, c := range r.local.queue {
+			if c.try {
+				return c
+			}
+		}
+	}
+	return nil
 }
 
 // backOff doubles the time after the Request that is about to go, if the last one was queued (R53).

@@ -805,7 +805,7 @@ func (n *requester) grantedUnder(r *request, i int, s listSet) Instant {
 // askMissing repeats the Request to every wanted member whose grant is lacking,
 // Queued or not, and at once to one whose session or incarnation changed, or whose quarantine is over (R16).
 func (n *requester) askMissing(r *request) {
-	tried := r.tried()
+	try := r.firstTry()
 	for i := range r.want.All() {
 		p, a := &n.peers[i], &r.asks[i]
 		if n.granted(r, i) > n.now || n.mute(p) { // R22: it is asked at once when it is heard again
@@ -817,7 +817,7 @@ func (n *requester) askMissing(r *request) {
 		if a.sentSession == 0 && a.sentInc == p.inc {
 			a.sentSession = p.session
 		}
-		due := n.now >= n.repeatAt(r, i, tried) || a.early && !p.notReady
+		due := n.now >= n.repeatAt(r, i, try) || a.early && !p.notReady
 		if r.asked.Has(i) && a.sentInc == p.inc && a.sentSession == p.session && !due {
 			continue
 		}
@@ -941,10 +941,10 @@ func (n *requester) scheduleHolder(r *request, until, votes Instant) {
 // nextAsk returns when the first Request must be repeated, however many answers of
 // other members come until then, or next when that is earlier.
 func (n *requester) nextAsk(r *request, next Instant) Instant {
-	tried := r.tried()
+	try := r.firstTry()
 	for i := range r.want.All() {
 		if n.granted(r, i) <= n.now && !n.mute(&n.peers[i]) {
-			next = min(next, n.repeatAt(r, i, tried))
+			next = min(next, n.repeatAt(r, i, try))
 		}
 	}
 	return next

@@ -234,13 +234,28 @@ func TestQueuedTellsTheCallerThatHolds(t *testing.T) {
 	busy("second", oneT, oneT+oneT/2)
 }
 
-// It asks twice, to know who has the lock by then.
-func TestR26_TryLockAsksTwice(t *testing.T) {
+// However long T is, it learns soon that somebody holds. A member that does not know is asked less and less often.
+func TestR26_TryLockAsksAgainAfterPausesThatDouble(t *testing.T) {
+	s := newClient(t, 3, func(c *Config) { c.LeaseTTL = 48 * Second })
+	s.ack("a", "b", "c")
+	s.lock(1, CallOptions{Try: true})
+	s.grant("b", 1)
+	for _, ms := range []Duration{10, 20, 40, 80, 160, 320, 640} {
+		s.answer("a", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y", RequestTime: 5, Ahead: 1})
+		if early := s.wait(ms*Millisecond - 1); len(early) > 0 {
+			t.Fatalf("want a pause of %d ms, got %v", ms, shows(early))
+		}
+		s.one(s.wait(1), "a", MsgRequest)
+	}
+}
+
+// It asks again, to know who has the lock by then.
+func TestR26_TryLockAsksAgain(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.ack("a", "b", "c")
 	first := s.one(s.lock(1, CallOptions{Try: true}), "a", MsgRequest)
 	s.answer("a", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y", RequestTime: 5, Ahead: 1})
-	again := s.one(s.waitWith(oneT/48, "a", "b", "c"), "a", MsgRequest)
+	again := s.one(s.waitWith(10*Millisecond, "a", "b", "c"), "a", MsgRequest)
 	if again.ID != first.ID {
 		t.Errorf("want the same request again, got %+v", again)
 	}
