@@ -86,6 +86,7 @@ const likeRedis = `ping -> +PONG
 	EVAL "return {type(redis.call('get', KEYS[1])), redis.call('ping').ok, type(redis.pcall('get').err)}" 1 k -> *3 'boolean' 'PONG' 'string'
 	EVAL "redis.log(redis.LOG_DEBUG, 'x') return {redis.replicate_commands(), redis.sha1hex(''):sub(1, 4):upper()}" 0 -> *2 :1 'DA39'
 	EVAL "return string.format('%s %03d %.1f', table.concat(ARGV, '-'), math.max(1, 2), 0.5)" 0 a b -> 'a-b 002 0.5'
+	EVAL "local a, b = 1, 2 local function f() a, b = b, a + b end f() a, b = b, a return {a, b}" 0 -> *2 :3 :2
 	EVAL "redis.call('auth', 'x')" 0 -> -ERR ...
 	EVAL_RO "redis.call('set', KEYS[1], 1)" 1 k -> -ERR Write commands are not allowed from read-only scripts...
 	QUIT -> +OK

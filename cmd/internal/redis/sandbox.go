@@ -21,6 +21,9 @@ const (
 	maxReplyBytes  = 64 << 10
 )
 
+// valuesName is that of a function which returns its arguments. No script can spell it.
+const valuesName = "(values)"
+
 // sandbox is an interpreter in which a script can leave nothing behind for the next.
 type sandbox struct {
 	state   *lua.LState
@@ -41,6 +44,7 @@ func newSandbox() *sandbox {
 	s := &sandbox{state: l}
 	// Nothing that reaches a metatable, and nothing that can take long or much in one step, as a sort or a search for a pattern can.
 	globals := s.pick("_G", "assert error ipairs next pairs pcall rawequal rawget rawset select tonumber tostring type unpack xpcall")
+	globals.RawSetString(valuesName, l.NewFunction((*lua.LState).GetTop))
 	table := s.pick("table", "concat getn insert maxn remove")
 	text := s.pick("string", "len sub lower upper byte char format")
 	text.RawSetString("format", l.NewFunction(limitedFormat(text.RawGetString("format"))))

@@ -4,11 +4,13 @@ import (
 	"context"
 	"crypto/sha1"
 	"fmt"
+	"reflect"
 	"slices"
 	"strings"
 	"sync"
 
 	lua "github.com/yuin/gopher-lua"
+	"github.com/yuin/gopher-lua/ast"
 	"github.com/yuin/gopher-lua/parse"
 )
 
@@ -87,7 +89,28 @@ func compile(text string) (_ *lua.FunctionProto, err error) {
 	if err != nil {
 		return nil, err
 	}
+	mendAssignments(reflect.ValueOf(chunk))
 	return lua.Compile(chunk, "script")
+}
+
+// mendAssignments turns a, b = b, a into a, b = valuesName(b, a). The compiler would set a before it has read it.
+func mendAssignments(v reflect.Value) {
+	switch kind := v.Kind(); {
+	case !v.IsValid() || !v.CanInterface():
+	case kind == reflect.Pointer || kind == reflect.Interface:
+		mendAssignments(v.Elem())
+	case kind == reflect.Slice:
+		for i := range v.Len() {
+			mendAssignments(v.Index(i))
+		}
+	case kind == reflect.Struct:
+		for _, field := range v.Fields() {
+			mendAssignments(field)
+		}
+		if s, is := v.Addr().Interface().(*ast.AssignStmt); is && len(s.Rhs) > 1 {
+			s.Rhs = []ast.Expr{&ast.FuncCallExpr{Func: &ast.IdentExpr{Value: valuesName}, Args: s.Rhs}}
+		}
+	}
 }
 
 func (c *session) script(args []string) any {

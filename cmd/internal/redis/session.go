@@ -21,6 +21,7 @@ type session struct {
 	client
 	id                    int64
 	loggedIn, resp3, over bool
+	inMulti               bool // MULTI was refused, and what the client has sent behind it must not run
 }
 
 // command has one of onKeys and onSession. Scripts may call the former.
@@ -96,6 +97,9 @@ func (c *session) execute(ctx context.Context, words []string) any {
 	case name == "POST" || name == "HOST:": // a web page can have a browser send commands in the body of a request
 		c.over = true
 		return errProtocol()
+	case name == "MULTI" || c.inMulti && name != "RESET" && name != "QUIT":
+		c.inMulti = name != "EXEC" && name != "DISCARD"
+		return errorf("%v; nothing runs between MULTI and EXEC or DISCARD", unknown("command", "MULTI"))
 	case err != nil:
 		return err
 	case !c.loggedIn && name != "AUTH" && name != "HELLO" && name != "QUIT" && name != "RESET":
@@ -142,7 +146,7 @@ func (c *session) auth(args []string) any {
 }
 
 func (c *session) reset([]string) any {
-	c.client, c.resp3, c.loggedIn = client{addr: c.addr}, false, c.accepts("")
+	*c = session{Server: c.Server, id: c.id, client: client{addr: c.addr}, loggedIn: c.accepts("")}
 	return status("RESET")
 }
 

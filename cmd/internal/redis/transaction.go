@@ -19,9 +19,11 @@ import (
 const (
 	// lookLabel is that of a door which takes a lock only to see that it is free. Members answer too few inspections for that.
 	lookLabel = "redis: looks whether it is free"
-	// maxTries is how often a lock is asked for while somebody is before us who may not hold it. After that it counts
-	// as busy: its holder may have died before it could tell.
-	maxTries = 3
+	// maxDoubts is how often a lock is asked for again when somebody is before us who may not hold it, or a try was spent on
+	// finding a member silent. After that the answer stands: a holder may have died before it could tell.
+	maxDoubts = 2
+	// errAgain ends a run whose facts are out of date. A client sees it only when no time is left for another.
+	errAgain = replyError("TRYAGAIN the command could not be done within the cluster's ttl")
 )
 
 // client is whom a command is for.
@@ -93,15 +95,17 @@ func (s *store) transact(ctx context.Context, c client, keys []string, run func(
 		t.drafts = append(t.drafts, draft{facts: f})
 	}
 	defer t.giveBack()
-	for { // each round has learned of a holder, or of the end of a lease
+	for { // each round has learned of a holder, or has seen a lease begin or end
 		t.begin()
 		reply := run(t)
 		_, failed := reply.(error)
 		switch err := t.commit(ctx, failed); {
 		case err == nil:
 			return reply
-		case ctx.Err() != nil || !errors.Is(err, dmutex.ErrBusy) && !ended(err):
+		case !errors.Is(err, errAgain) && !errors.Is(err, dmutex.ErrBusy) && !ended(err):
 			return refusal(err)
+		case ctx.Err() != nil:
+			return errAgain
 		}
 	}
 }
@@ -140,10 +144,13 @@ func (t *transaction) commit(ctx context.Context, failed bool) error {
 			if err := t.ask(ctx, d); err != nil {
 				return err
 			}
+			if d.written && t.store.now()-t.now > (d.end-t.now)/10 { // its TTL must not be used up before the client hears OK
+				return errAgain
+			}
 		}
 		if d.holder != nil && d.timed && !d.dated {
 			d.was.end, d.dated = t.endElsewhere(ctx, d.lock), true
-			return dmutex.ErrBusy
+			return errAgain
 		}
 		if d.written {
 			changed = append(changed, d)
@@ -179,7 +186,7 @@ func (t *transaction) ask(ctx context.Context, d *draft) error {
 	}
 	if d.turn.refused == nil || d.turn.asked <= t.came {
 		d.turn.asked = t.store.now()
-		d.lease, d.turn.refused = tryLock(ctx, t.store.Node.Mutex(d.lock, options...))
+		d.lease, d.turn.refused = t.store.tryLock(ctx, t.store.Node.Mutex(d.lock, options...))
 	}
 	switch busy, isBusy := errors.AsType[*dmutex.BusyError](d.turn.refused); {
 	case isBusy && mark != "" && strings.HasSuffix(busy.Label, mark) && busy.Holder != t.store.Node.Name():
@@ -193,11 +200,21 @@ func (t *transaction) ask(ctx context.Context, d *draft) error {
 	return d.turn.refused
 }
 
-// tryLock says busy only once that is sure: of those who try once, one must win.
-func tryLock(ctx context.Context, m *dmutex.Mutex) (*dmutex.Lease, error) {
-	for try := 1; ; try++ {
+// tryLock says no only once that is sure: of those who try once, one must win.
+func (s *store) tryLock(ctx context.Context, m *dmutex.Mutex) (*dmutex.Lease, error) {
+	for doubts := 0; ; {
 		lease, err := m.TryLock(ctx)
-		if busy, isBusy := errors.AsType[*dmutex.BusyError](err); !isBusy || busy.Holds && busy.Label != lookLabel || try == maxTries {
+		busy, isBusy := errors.AsType[*dmutex.BusyError](err)
+		few, tooFew := errors.AsType[*dmutex.NoQuorumError](err)
+		switch {
+		case ctx.Err() != nil:
+			return lease, err
+		case isBusy && busy.Label == lookLabel && busy.Holder != s.Node.Name(): // another door will give it back at once
+		case isBusy && !busy.Holds, tooFew && 2*(len(few.Missing)+len(few.Starting)) < few.Members:
+			if doubts++; doubts > maxDoubts {
+				return nil, err
+			}
+		default:
 			return lease, err
 		}
 	}

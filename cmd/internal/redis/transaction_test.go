@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
 func TestAKeyIsALockOfTheCluster(t *testing.T) {
@@ -144,6 +145,35 @@ func TestAReleasedKeyIsFreeAtAllAgents(t *testing.T) {
 			}
 		})
 	}
+}
+
+// A try is spent on finding the member silent, and that takes longer than the key is to live.
+func TestASilentMemberCostsNeitherTheLockNorItsTTL(t *testing.T) {
+	inCluster(t, 3, func(c *cluster) {
+		c.Links().SetAll(func(from, to string) dmutextest.Link { // a little slower than the nodes expect
+			return dmutextest.Link{Delay: 2 * roundTrip, Cut: from == "n03" || to == "n03"}
+		})
+		var wg sync.WaitGroup
+		for key := range 20 {
+			a := c.dial("n01")
+			wg.Go(func() {
+				a.says(fmt.Sprintf("SET k%d v NX PX 100 -> +OK", key))
+				time.Sleep(90 * time.Millisecond)
+				a.says(fmt.Sprintf("GET k%d -> 'v'", key))
+			})
+		}
+		wg.Wait()
+	})
+}
+
+// Clients send all of a transaction before they read the first reply.
+func TestNothingRunsBehindMULTI(t *testing.T) {
+	inCluster(t, 1, func(c *cluster) {
+		const refused = " -> -ERR unknown command 'MULTI'...\n"
+		for _, end := range []string{"EXEC" + refused, "DISCARD" + refused, "RESET -> +RESET\n"} {
+			c.dial("n01").says("MULTI" + refused + "SET k v NX" + refused + end + "EXISTS k -> :0")
+		}
+	})
 }
 
 func TestAKeptLockIsFree(t *testing.T) {
