@@ -25,8 +25,17 @@ type lab struct {
 type cluster struct {
 	system
 	delay   time.Duration
-	addrs   []string
+	ports   ports // for clients
+	peers   ports
 	clients []client
+}
+
+// addrs are those that client i dials.
+func (c *cluster) addrs(i int) []string {
+	if c.beside {
+		return []string{c.ports.listen[i%c.servers]}
+	}
+	return c.ports.reach
 }
 
 func newLab(fail context.CancelCauseFunc) (*lab, error) {
@@ -49,10 +58,12 @@ func (l *lab) startAll(ctx context.Context, systems []system, delay time.Duratio
 		if err := errors.Join(err1, err2); err != nil {
 			return nil, err
 		}
-		for i := range s.servers {
-			l.servers.Go(func() { l.fail(fmt.Errorf("%s: %w", s.title, l.serve(ctx, s.program, s.args(i, clients, peers)))) })
+		set = append(set, &cluster{system: s, delay: delay, ports: clients, peers: peers})
+	}
+	for _, c := range set { // only now: a child that is just starting would hold on to a port that freeAddr is trying
+		for i := range c.servers {
+			l.servers.Go(func() { l.fail(fmt.Errorf("%s: %w", c.title, l.serve(ctx, c.program, c.args(i, c.ports, c.peers)))) })
 		}
-		set = append(set, &cluster{system: s, delay: delay, addrs: clients.reach})
 	}
 	// New members of dmutex grant nothing for 1.1 TTL. The other servers start meanwhile.
 	if err := sleep(ctx, ttl*3/2); err != nil {
@@ -72,7 +83,7 @@ func (c *cluster) connect(ctx context.Context) error {
 	defer cancel()
 	c.clients = make([]client, fighters)
 	err := together(ctx, fighters, func(ctx context.Context, i int) (err error) {
-		if c.clients[i], err = c.dial(ctx, c.addrs); err != nil {
+		if c.clients[i], err = c.dial(ctx, c.addrs(i)); err != nil {
 			return err
 		}
 		return pair(ctx, c.clients[i], newName(), nil)
