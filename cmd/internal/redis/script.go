@@ -107,7 +107,7 @@ func mendAssignments(v reflect.Value) {
 		for _, field := range v.Fields() {
 			mendAssignments(field)
 		}
-		if s, is := v.Addr().Interface().(*ast.AssignStmt); is && len(s.Rhs) > 1 {
+		if s, is := reflect.TypeAssert[*ast.AssignStmt](v.Addr()); is && len(s.Rhs) > 1 {
 			s.Rhs = []ast.Expr{&ast.FuncCallExpr{Func: &ast.IdentExpr{Value: valuesName}, Args: s.Rhs}}
 		}
 	}
