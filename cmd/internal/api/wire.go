@@ -230,7 +230,7 @@ func (f *Error) with(status int) *Error {
 }
 
 func notALock() *Error {
-	return badRequest("the path must be %s and the name of a lock, as one escaped segment (write / as %%2F)", locksPath).with(http.StatusNotFound)
+	return badRequest("the path must be %s and the name of a lock, as one escaped segment (write / as %%2F); in a POST, /acquire, /renew or /release may follow", locksPath).with(http.StatusNotFound)
 }
 
 // Status is the answer of GET /v1/status: what the node knows without asking others.
