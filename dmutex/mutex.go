@@ -60,8 +60,8 @@ func (m *Mutex) Lock(ctx context.Context) (*Lease, error) { return m.lock(ctx, f
 
 // TryLock acquires the lock only if that takes no longer than two round trips to its quorum
 // plus a twenty-fourth of the lease TTL. Otherwise it returns a [BusyError] or a
-// [NoQuorumError], or another of Lock's errors. If another node holds the lock, it waits 10 ms at
-// most for a release that may be on its way.
+// [NoQuorumError], or another of Lock's errors. Once it learns that another node holds the lock, it waits
+// up to 10 ms more for a release that may be on its way.
 func (m *Mutex) TryLock(ctx context.Context) (*Lease, error) { return m.lock(ctx, true) }
 
 // call is one Lock or TryLock under way, and the way back from the loop.
@@ -301,7 +301,7 @@ type lockOptions struct {
 
 // WithMaxWait ends the wait for the lock after d, as a deadline of the context would: the error is a [BusyError]
 // or a [NoQuorumError] as a rule, and matches context.DeadlineExceeded. Unlike such a deadline, it does not limit the function
-// of [Node.Do]. A d of 0 or less sets no limit; [Node.TryDo] does not wait at all. [Node.Locker] ignores it.
+// of [Node.Do]. A d of 0 or less sets no limit; [Node.TryDo] does not wait in line. [Node.Locker] ignores it.
 func WithMaxWait(d time.Duration) Option { return func(o *lockOptions) { o.maxWait = d } }
 
 // WithLabel attaches a text for people, at most 128 bytes, that those who wait

@@ -19,7 +19,7 @@ func (n *requester) repeatAt(r *request, i int, try *caller) Instant {
 		return a.sent.Add(n.tm.holderRepeat)
 	case try != nil: // R26: a later answer says who has the lock, once the member has heard from its owner
 		trip := n.farthest(r.want)
-		pause := n.tm.grace + trip + max(0, a.sent.Sub(try.came))
+		pause := n.tm.grace + trip + max(0, a.sent.Sub(try.came)) // a trip for its Validate; the time so far makes pauses double
 		return a.sent.Add(min(n.tm.repeat, trip+min(pause, n.tm.answer/2)))
 	case !a.inLine(), a.at < n.peers[i].changed: // a Grant may have been lost while the member was not up
 		return a.sent.Add(n.tm.repeat)

@@ -536,12 +536,8 @@ func (n *requester) failCallers(r *request) {
 	}
 	behind := false // another caller of this node
 	n.fail(r.local, func(c *caller) Failure {
-		if !held {
-			c.busyAt = 0
-		} else if c.busyAt == 0 { // R26: the holder may have unlocked before this call began
-			if c.busyAt = n.now; !n.broken.Has(breakage.NoGrace) {
-				c.busyAt = n.now.Add(n.tm.grace)
-			}
+		if c.try {
+			n.noteHeld(c, held)
 		}
 		switch {
 		case full:
@@ -557,6 +553,18 @@ func (n *requester) failCallers(r *request) {
 		behind = true
 		return 0
 	})
+}
+
+// noteHeld gives a try its grace: the holder may have unlocked before the call began (R26).
+func (n *requester) noteHeld(c *caller, held bool) {
+	switch {
+	case !held:
+		c.busyAt = 0
+	case n.broken.Has(breakage.NoGrace):
+		c.busyAt = n.now
+	case c.busyAt == 0:
+		c.busyAt = n.now.Add(n.tm.grace)
+	}
 }
 
 // failure says why a request has not got its lock yet: too few members, or

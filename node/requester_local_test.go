@@ -118,6 +118,22 @@ func TestR26_TryLockIsBusy(t *testing.T) {
 	}
 }
 
+// The Release came in time, so the try has all its time for the other members.
+func TestR26_TryLockGoesOnAfterARelease(t *testing.T) {
+	s := newClient(t, 3, nil)
+	s.ack("a", "b", "c")
+	s.lock(1, CallOptions{Try: true})
+	s.answer("a", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y", OwnerHolds: true, Ahead: 1})
+	s.grant("a", 1)
+	s.wait(20 * Millisecond)
+	if failure, failed := s.failed(1); failed {
+		t.Fatalf("failed with %v, though nobody holds the lock any more", failure)
+	}
+	if s.grant("b", 1); !s.acquired(1) {
+		t.Error("want the lock")
+	}
+}
+
 // A caller that tries behind another local one is busy once that one has the lock.
 func TestR26_TryLockBehindALocalCaller(t *testing.T) {
 	s := newClient(t, 3, nil)

@@ -26,7 +26,7 @@ type timing struct {
 	beat         Duration // waiters far back speak at multiples of this on the wall clock
 	need         Duration // one that does not hold asks for them so long after it last lacked a tree quorum
 	answer       Duration // longest time for an answer, unless the round trip is longer
-	grace        Duration // a Release may lag so long behind its Unlock, beside its way through the network
+	grace        Duration // how long a Release may lag behind its Unlock, on top of the network's delay
 	excuse       Duration // more for an answer when this node was late itself
 	inVain       Duration // a member that was asked in vain for so long, while it asks itself, is told
 	withdraw     Duration // below a majority for so long: take requests back
@@ -67,7 +67,7 @@ func newTiming(ttl Duration, drift int64) timing {
 		beat:         ttl / 64,
 		need:         2 * ttl,
 		answer:       ttl / 24,
-		grace:        min(ttl/96, 10*Millisecond), // it is for busy processors, which a long T does not slow down
+		grace:        min(ttl/96, 10*Millisecond), // it covers busy processors, so it does not grow with T
 		excuse:       ttl / 96,
 		inVain:       ttl / 8 * 5, // three KeepAlives: who has started is told before its quarantine is over
 		withdraw:     ttl / 2,
