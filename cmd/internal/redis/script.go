@@ -93,7 +93,8 @@ func compile(text string) (_ *lua.FunctionProto, err error) {
 	return lua.Compile(chunk, "script")
 }
 
-// mendAssignments turns a, b = b, a into a, b = valuesName(b, a). The compiler would set a before it has read it.
+// mendAssignments turns a, b = b, a into a, b = valuesName(b, a). The compiler of gopher-lua 1.1.2
+// would set a before it has read it.
 func mendAssignments(v reflect.Value) {
 	switch kind := v.Kind(); {
 	case !v.IsValid() || !v.CanInterface():

@@ -21,7 +21,7 @@ type session struct {
 	client
 	id                    int64
 	loggedIn, resp3, over bool
-	inMulti               bool // MULTI was refused, and what the client has sent behind it must not run
+	inMulti               bool // between MULTI and its end
 }
 
 // command has one of onKeys and onSession. Scripts may call the former.
@@ -97,9 +97,8 @@ func (c *session) execute(ctx context.Context, words []string) any {
 	case name == "POST" || name == "HOST:": // a web page can have a browser send commands in the body of a request
 		c.over = true
 		return errProtocol()
-	case name == "MULTI" || c.inMulti && name != "RESET" && name != "QUIT":
-		c.inMulti = name != "EXEC" && name != "DISCARD"
-		return errorf("%v; nothing runs between MULTI and EXEC or DISCARD", unknown("command", "MULTI"))
+	case c.loggedIn && name == "MULTI", c.inMulti && name != "RESET" && name != "QUIT":
+		return c.refuseTransaction(name)
 	case err != nil:
 		return err
 	case !c.loggedIn && name != "AUTH" && name != "HELLO" && name != "QUIT" && name != "RESET":
@@ -108,6 +107,18 @@ func (c *session) execute(ctx context.Context, words []string) any {
 		return cmd.onSession(ctx, c, args)
 	}
 	return c.store.transact(ctx, c.client, cmd.keys(args), func(t *transaction) any { return cmd.onKeys(t, args) })
+}
+
+// refuseTransaction fails as Redis does for a faulty one. Many clients send all of it before they read a reply, so an error to
+// MULTI alone would let the commands behind it run.
+func (c *session) refuseTransaction(name string) any {
+	switch c.inMulti = name != "EXEC" && name != "DISCARD"; name {
+	case "MULTI", "DISCARD":
+		return ok
+	case "EXEC":
+		return replyError("EXECABORT a dmutex agent has no transactions: use a script")
+	}
+	return unknown("command", "MULTI")
 }
 
 func (c *session) hello(args []string) any {

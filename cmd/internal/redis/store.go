@@ -176,7 +176,13 @@ func ended(err error) bool {
 func starting(err error) bool {
 	few, tooFew := errors.AsType[*dmutex.NoQuorumError](err)
 	_, quarantined := errors.AsType[*dmutex.QuarantineError](err)
-	return quarantined || tooFew && len(few.Starting) > 0 && 2*len(few.Missing) < few.Members
+	return quarantined || tooFew && len(few.Starting) > 0 && mostAreUp(err)
+}
+
+// mostAreUp reports whether err is a lack of answers though fewer than half of the members are missing.
+func mostAreUp(err error) bool {
+	few, tooFew := errors.AsType[*dmutex.NoQuorumError](err)
+	return tooFew && 2*len(few.Missing) < few.Members
 }
 
 // refusal gives an error the code that makes clients do the right thing.

@@ -95,7 +95,7 @@ func (s *store) transact(ctx context.Context, c client, keys []string, run func(
 		t.drafts = append(t.drafts, draft{facts: f})
 	}
 	defer t.giveBack()
-	for { // each round has learned of a holder, or has seen a lease begin or end
+	for { // a round ends early when it learns of a holder or of the end of a lease, or has had to wait for the cluster
 		t.begin()
 		reply := run(t)
 		_, failed := reply.(error)
@@ -137,6 +137,7 @@ func (t *transaction) giveBack() {
 // commit checks what a run took for granted and, unless the run has failed, makes its changes.
 func (t *transaction) commit(ctx context.Context, failed bool) error {
 	var changed []*draft
+	asked := false
 	for i := range t.drafts {
 		d := &t.drafts[i]
 		d.written = d.written && !failed && (d.exists() || d.was.exists())
@@ -144,9 +145,7 @@ func (t *transaction) commit(ctx context.Context, failed bool) error {
 			if err := t.ask(ctx, d); err != nil {
 				return err
 			}
-			if d.written && t.store.now()-t.now > (d.end-t.now)/10 { // its TTL must not be used up before the client hears OK
-				return errAgain
-			}
+			asked = true
 		}
 		if d.holder != nil && d.timed && !d.dated {
 			d.was.end, d.dated = t.endElsewhere(ctx, d.lock), true
@@ -157,6 +156,9 @@ func (t *transaction) commit(ctx context.Context, failed bool) error {
 		}
 	}
 	for _, d := range changed {
+		if asked && d.exists() && t.store.now()-t.now > (d.end-t.now)/10 { // its TTL must not be used up before the client hears OK
+			return errAgain
+		}
 		if err := t.cover(ctx, d); err != nil {
 			return err
 		}
@@ -200,17 +202,16 @@ func (t *transaction) ask(ctx context.Context, d *draft) error {
 	return d.turn.refused
 }
 
-// tryLock says no only once that is sure: of those who try once, one must win.
+// tryLock asks again while a no is in doubt: of those who try once, one must win.
 func (s *store) tryLock(ctx context.Context, m *dmutex.Mutex) (*dmutex.Lease, error) {
 	for doubts := 0; ; {
 		lease, err := m.TryLock(ctx)
 		busy, isBusy := errors.AsType[*dmutex.BusyError](err)
-		few, tooFew := errors.AsType[*dmutex.NoQuorumError](err)
 		switch {
 		case ctx.Err() != nil:
 			return lease, err
-		case isBusy && busy.Label == lookLabel && busy.Holder != s.Node.Name(): // another door will give it back at once
-		case isBusy && !busy.Holds, tooFew && 2*(len(few.Missing)+len(few.Starting)) < few.Members:
+		case isBusy && busy.Label == lookLabel && busy.Holder != s.Node.Name() && busy.Since < s.TTL/8: // that door gives it back, unless it has died
+		case isBusy && !busy.Holds, mostAreUp(err) && !starting(err):
 			if doubts++; doubts > maxDoubts {
 				return nil, err
 			}

@@ -166,12 +166,32 @@ func TestASilentMemberCostsNeitherTheLockNorItsTTL(t *testing.T) {
 	})
 }
 
+func TestLooksAtOtherKeysDoNotUseUpATTL(t *testing.T) {
+	inCluster(t, 3, func(c *cluster) {
+		c.dial("n01").says(`EVAL "redis.call('exists', unpack(KEYS)) return redis.call('set', KEYS[1], 'v', 'px', 110)" 12 a b c d e f g h i j k l -> +OK
+			PTTL a -> :110`)
+	})
+}
+
+func TestADoorThatDiesWhileItLooksStallsNoCommand(t *testing.T) {
+	inCluster(t, 3, func(c *cluster) {
+		lease, err := c.Node("n02").Mutex("k", dmutex.WithLabel(lookLabel)).Lock(c.t.Context())
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		defer lease.Unlock()
+		began := time.Now()
+		if c.dial("n01").says("SETNX k v -> :0"); time.Since(began) > leaseTTL/4 {
+			c.t.Errorf("it took %v, want about T/8", time.Since(began))
+		}
+	})
+}
+
 // Clients send all of a transaction before they read the first reply.
 func TestNothingRunsBehindMULTI(t *testing.T) {
 	inCluster(t, 1, func(c *cluster) {
-		const refused = " -> -ERR unknown command 'MULTI'...\n"
-		for _, end := range []string{"EXEC" + refused, "DISCARD" + refused, "RESET -> +RESET\n"} {
-			c.dial("n01").says("MULTI" + refused + "SET k v NX" + refused + end + "EXISTS k -> :0")
+		for _, end := range []string{"EXEC -> -EXECABORT...", "DISCARD -> +OK", "RESET -> +RESET"} {
+			c.dial("n01").says("MULTI -> +OK\nSET k v NX -> -ERR unknown command 'MULTI'...\n" + end + "\nEXISTS k -> :0")
 		}
 	})
 }
