@@ -130,6 +130,8 @@ func TestRefusals(t *testing.T) {
 			EVAL "redis.call('mset', 'j', 1, 'k', 1) error('no')" 2 j k -> -ERR ...no
 			EVAL "redis.pcall('mset', 'j', 1, 'k', ARGV[1])" 2 j k v` + value + ` -> nil
 			MGET j k -> *2 nil 'v'
+			EVAL "local t = {} for i = 1, 9 do t[i] = ARGV[1] end table.concat(t)" 0 ` + value + ` -> -ERR ...a string has at most 8192 bytes
+			EVAL "return 0.` + strings.Repeat("1", 63) + `" 0 -> -ERR ...a number has at most 64 digits
 			EVAL "" 17` + strings.Repeat(" k", 17) + ` -> -ERR the number of keys is 0 to 16...
 			SET j v` + value + ` -> -ERR the value of a lock has at most 1024 bytes
 			SET ` + name + " " + value + ` -> +OK`)

@@ -46,6 +46,7 @@ func newSandbox() *sandbox {
 	globals := s.pick("_G", "assert error ipairs next pairs pcall rawequal rawget rawset select tonumber tostring type unpack xpcall")
 	globals.RawSetString(valuesName, l.NewFunction((*lua.LState).GetTop))
 	table := s.pick("table", "concat getn insert maxn remove")
+	table.RawSetString("concat", l.NewFunction(limitedConcat(table.RawGetString("concat"))))
 	text := s.pick("string", "len sub lower upper byte char format")
 	text.RawSetString("format", l.NewFunction(limitedFormat(text.RawGetString("format"))))
 	l.SetMetatable(lua.LString(""), s.readsFrom(text))
@@ -79,10 +80,28 @@ func limitedFormat(format lua.LValue) lua.LGFunction {
 		if !valid.MatchString(arguments(l)[0]) {
 			l.ArgError(1, "invalid format")
 		}
-		l.Insert(format, 1)
-		l.Call(l.GetTop()-1, 1)
-		return 1
+		return passOn(l, format)
 	}
+}
+
+// limitedConcat looks at the size first. The meter does not look into tables, and would let each step make megabytes.
+func limitedConcat(concat lua.LValue) lua.LGFunction {
+	return func(l *lua.LState) int {
+		items, between, size := l.CheckTable(1), len(l.OptString(2, "")), 0
+		for i := range items.Len() {
+			size += between + len(lua.LVAsString(items.RawGetInt(i+1)))
+		}
+		if size-between > maxStringBytes {
+			l.RaiseError("a string has at most %d bytes", maxStringBytes)
+		}
+		return passOn(l, concat)
+	}
+}
+
+func passOn(l *lua.LState, to lua.LValue) int {
+	l.Insert(to, 1)
+	l.Call(l.GetTop()-1, 1)
+	return 1
 }
 
 // arguments are one or more strings or numbers.

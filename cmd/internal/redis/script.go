@@ -17,7 +17,8 @@ import (
 // Limits of scripts. Beyond maxScripts or maxAllScriptBytes all are forgotten, and clients send them again.
 const (
 	maxScriptBytes    = 16 << 10
-	maxScriptTokens   = 1500 // the time to compile grows with their square
+	maxScriptTokens   = 1000 // the time to compile grows with their square
+	maxNumberBytes    = 64   // the compiler reads a number again for each term of its sum
 	maxScriptKeys     = 16
 	maxScripts        = 1000
 	maxAllScriptBytes = 512 << 10
@@ -83,6 +84,9 @@ func compile(text string) (_ *lua.FunctionProto, err error) {
 	for n := 0; lexer.Token.Type != parse.EOF && err == nil; n++ { // Parse finds the same error
 		if lexer.Token, err = scanner.Scan(lexer); n > maxScriptTokens {
 			return nil, fmt.Errorf("a script has at most %d words and symbols", maxScriptTokens)
+		}
+		if lexer.Token.Type == parse.TNumber && len(lexer.Token.Str) > maxNumberBytes {
+			return nil, fmt.Errorf("a number has at most %d digits", maxNumberBytes)
 		}
 	}
 	chunk, err := parse.Parse(strings.NewReader(text), "script")
