@@ -54,7 +54,7 @@ func TestEventsOfACluster(t *testing.T) {
 			t.Error(err)
 		}
 		c.Kill("n03")
-		time.Sleep(2 * time.Second)
+		time.Sleep(2*time.Second + 7*time.Millisecond) // not at the very moment of a dial, whose refusal could come after its first word
 		if _, err := c.Restart("n03"); err != nil {
 			t.Fatal(err)
 		}
