@@ -80,9 +80,8 @@ type Config struct {
 	// use the folder warns, and runs as if it had none. [Node.Restart] says which it is.
 	//
 	// A member also keeps a small file there ([ListFile]) with the Peers and the LeaseTTL that it had
-	// before, and does not start with new ones if it cannot update that file. Without it, two nodes
-	// may hold one lock if several names change at once, or LeaseTTL is lowered, and members restart while
-	// the network is split. docs/GUARANTEES.md has the cases.
+	// before, and does not start with new ones if it cannot update that file. Without the file, two
+	// nodes may hold one lock if LeaseTTL is lowered and members restart during a partition.
 	//
 	// A member that finds its file may start with Peers that leave it out. It then grants nothing, and
 	// tells those who still ask it where the members are.

@@ -1,8 +1,9 @@
 // Package dmutex is a distributed mutex that needs nothing but its own peers.
 //
 // Every node of a cluster lists the same members. To lock a name, a node asks one
-// root-to-leaf path of the members, laid out as a binary tree: log n messages each
-// way and one round trip. Members that fail are replaced by the paths below them.
+// root-to-leaf path of the members, laid out as a binary tree. A short lock without a fencing token
+// takes one round trip and log n messages each way. A lease that lasts longer than a third of the
+// lease TTL contacts all members. Members that fail are replaced by the paths below them.
 //
 //	n, err := dmutex.Start(cfg)
 //	defer n.Close(context.Background()) // a context that has ended would not wait
@@ -13,11 +14,13 @@
 //
 //   - At most one node of the cluster holds a lock at a time, through crashes,
 //     restarts, pauses, partitions, and lost, late and doubled messages, as long as
-//     the rate of every clock stays within [Config].MaxClockDrift of real time and at most
-//     one process runs under a node name.
+//     the rate of every clock stays within [Config].MaxClockDrift of real time, at most one process
+//     runs under a node name, and members are added or removed one at a time. The clock of a paused
+//     virtual machine may stop, which violates the first condition.
 //   - A holder keeps its lock for as long as its node runs and can reach a quorum.
 //     When it cannot, the lease's context ends before anybody else gets the lock.
-//   - [Lease.Token] is a fencing token, higher for each lease of a lock.
+//   - [Lease.Token] returns a fencing token that rises from lease to lease. Its documentation
+//     describes two limits that apply after members have restarted.
 //   - No waiter is starved. Requests of nodes are served by their timestamps; the
 //     callers of one node stand behind one request, first come first served.
 //
@@ -33,8 +36,8 @@
 // A member keeps its state in memory. After a start it grants nothing for
 // LeaseTTL x (1 + MaxClockDrift), because it cannot know what it granted before; the
 // others keep working meanwhile. In a cluster that starts as a whole, Lock waits for that
-// time. With [Config].StateDir a restart by Close and Start is only a pause: the member
-// goes on where it stopped.
+// time. On Linux, with [Config].StateDir, a member that is closed and started again within 0.9 times
+// the lease TTL continues where it stopped.
 //
 // # Strangers
 //

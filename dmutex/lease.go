@@ -183,14 +183,16 @@ func (l *holding) untilDeadline() time.Duration {
 	return time.Duration(l.deadline.Load() - int64(l.node.now()))
 }
 
-// Token returns the fencing token of this lease: a number that is higher than
-// that of every earlier lease of this lock. It waits for a majority of the
-// members, one round trip as a rule, and longer while members have recently been
-// restarted. After a start of the whole cluster, or the restart of a majority, it
-// waits until every member has answered once: what was forgotten must be found
-// where it may still be known. One member that stays down then keeps it waiting, with the
-// lock held, so give ctx a limit. Call it early, in a goroutine of its own, to overlap
-// it with work.
+// Token returns the fencing token of this lease, a number that is higher than the tokens of earlier
+// leases of this lock. It blocks until a majority of the members has accepted the token, which
+// usually takes one round trip. Call it early in a separate goroutine to overlap it with other work.
+//
+// Members keep tokens in memory, which has two consequences. First, if no majority remembers the
+// previous tokens, Token blocks until every member has answered. That happens after the first start
+// of a cluster, and when a member restarts while another member is down. The lock stays held in
+// the meantime, so give ctx a deadline. Second, after a majority has forgotten the tokens, new
+// tokens continue from the members' wall clocks. A token can then be lower than an earlier one if
+// those clocks are behind, or if one of them was ahead at an earlier start.
 //
 // It fails with a [NoQuorumError] when ctx ends, which names the members that do not answer,
 // with a [LostError] or ErrNotHeld when the lease ends first, and with ErrClosed when the node

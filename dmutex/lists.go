@@ -14,9 +14,8 @@ import (
 // SetPeers on those that stay, in any order. Stop those that leave once [Node.Lists] shows one list in force,
 // about LeaseTTL x 1.4 after the last call, and before the next change. Clients learn the new list by themselves.
 //
-// Adding or removing one name at a time is safe whatever fails, if all get the same list; for more see
-// [Config].StateDir. At least half of the members must stay, or the former list does not end:
-// go from seven to five, and then to three.
+// Add or remove one name at a time, and give every member the same list. Such a change is safe
+// whatever fails. Changing several names at once can cause two holders.
 //
 // It copies peers, and waits for the disk. If the new list would stop the locks, because no majority of it is
 // ready, it waits for that, too, for twice LeaseTTL at most. The node keeps its listening address.

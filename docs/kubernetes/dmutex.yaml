@@ -12,15 +12,17 @@
 # their own pod (a container more), or are clients of their own (dmutex agent with a client's
 # keys, or the library).
 #
-# From 3 members to 5: make keys and secrets for dmutex-3 and dmutex-4 as above. Add both to
-# peers, volumeMounts and volumes, set replicas to 5, and apply. The new pods start, and a rolling
-# update gives the others the new list. Locks keep working, except those held in a pod that restarts.
+# Add or remove one member at a time. Changing several at once can cause two holders of a lock.
 #
-# Back to 3: take the two out of peers, change nothing else, and apply. Delete the pods dmutex-0,
-# dmutex-1 and dmutex-2 one by one, each when the one before is ready again. Once "dmutex members"
-# says to stop the two, set replicas to 3, take their volumes out, and apply.
-# "kubectl rollout restart" in place of the deletions is safe, too, but may cost locks: it begins with
-# the two that leave, so the old list has no majority while the third pod restarts.
+# To add dmutex-3, create its keys and its secret as above. Add it to peers, volumeMounts and volumes,
+# set replicas to 4, and apply. The new pod starts, and a rolling update gives the other pods the new
+# list. Wait until "dmutex members" shows one list before you add dmutex-4. Locks that are held in a
+# restarting pod are lost. Other locks can be lost as well if the cluster's DNS caches the old address
+# of a restarted pod.
+#
+# To remove the last member, take it out of peers, change nothing else, and apply. Delete the pods that
+# stay one by one, and wait until each is ready again. When "dmutex members" tells you to stop the
+# removed member, lower replicas by one, take its volume out, and apply.
 apiVersion: v1
 kind: Service
 metadata:

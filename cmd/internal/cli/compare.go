@@ -136,17 +136,8 @@ func (p *peerChange) plan(c *agentConfig) {
 // risks says what could give a lock two holders, or keep the change from ending.
 func (p *peerChange) risks(running *api.Status) []string {
 	var risks []string
-	if p.names() > 1 && running.Settings.State == "" {
-		risks = append(risks, "several names change, and the running agent has no state folder: if members restart while they are cut off, "+
-			"two nodes may hold one lock; add or remove one name at a time, or first restart all members with --state and the old list")
-	}
-	if len(p.Joining) > len(p.staying) {
-		risks = append(risks, "the new names are a majority of the new list: if they start while they are cut off from the others, "+
-			"two nodes may hold one lock; add fewer at a time")
-	}
-	if len(p.Leaving) > len(p.staying) {
-		risks = append(risks, "too few members stay to end the old list, since those that leave are a majority of it: "+
-			"go in steps, such as 7, 5, 3, or restart those that leave with the new list, too, which can cost locks")
+	if p.names() > 1 {
+		risks = append(risks, "changing several names at once can cause two holders of a lock: add or remove one name at a time")
 	}
 	next := slices.Sorted(slices.Values(slices.Concat(p.staying, p.Joining)))
 	if slices.ContainsFunc(running.Lists.Lists, func(l api.List) bool { return l.InForce && !l.Own && !slices.Equal(l.Members, next) }) {

@@ -20,8 +20,8 @@ func agentAmong(letters string) *agentConfig {
 }
 
 func TestCheckComparesWithTheRunningAgent(t *testing.T) {
+	const oneAtATime = "add or remove one name at a time"
 	usual := func(*agentConfig, *api.Status) {}
-	noState := func(_ *agentConfig, s *api.Status) { s.Settings.State = "" }
 	dJoins := func(_ *agentConfig, s *api.Status) {
 		s.Lists.Lists = []api.List{{Members: []string{"a", "b", "c", "d"}, InForce: true}}
 	}
@@ -31,15 +31,14 @@ func TestCheckComparesWithTheRunningAgent(t *testing.T) {
 		text, warning string
 	}{
 		{"abc", "cba", usual, "", ""},
-		{"abc", "abd", usual, "is enough. Go in this order:\n  1. start d with the new list\n  2. give a, b the new list, and reload\n  3. wait", ""},
-		{"abc", "abd", noState, "4. stop c", "no state folder"},
-		{"abc", "abcd", noState, "joining: d", ""},
+		{"abc", "abd", usual, "is enough. Go in this order:\n  1. start d with the new list\n  2. give a, b the new list, and reload\n  3. wait", oneAtATime},
+		{"abc", "abd", usual, "4. stop c", oneAtATime},
+		{"abc", "abcd", usual, "joining: d", ""},
 		{"abc", "bc", usual, "not enough", ""},
 		{"bc", "abc", usual, "not enough", ""},
-		{"abc", "abcdef", usual, "joining: d, e, f", ""},
-		{"abc", "abcdefg", usual, "joining", "majority of the new list"},
-		{"abcdef", "abc", usual, "leaving: d, e, f", ""},
-		{"abcdefg", "abc", usual, "leaving", "too few members stay"},
+		{"abc", "abcdef", usual, "joining: d, e, f", oneAtATime},
+		{"abcdef", "abc", usual, "leaving: d, e, f", oneAtATime},
+		{"abcdefg", "abc", usual, "leaving", oneAtATime},
 		{"abc", "abcd", dJoins, "joining", ""},
 		{"abc", "abce", dJoins, "joining", "still under way"},
 		{"abc", "abcd", func(c *agentConfig, _ *api.Status) { c.node.TreeOnly = true }, "1. stop all agents", ""},

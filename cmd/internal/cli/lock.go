@@ -40,21 +40,23 @@ output and signals untouched, and
   DMUTEX_LOCK    the name of the lock
   DMUTEX_LOCKS   all locks that CMD runs under, each on a line with its hold in front:
                  CMD cannot take these again
-  DMUTEX_TOKEN   the fencing token, a number that is higher for each holder; it can be
-                 empty after members were restarted, unless you give --require-token
+  DMUTEX_TOKEN   the fencing token, a number that rises from holder to holder. After
+                 members restart it can be empty, unless you pass --require-token, and
+                 it can be lower than before if their wall clocks were wrong
 
 For a job that runs on one of many machines, put the same line with --once into the cron
 of each. One machine runs CMD. The others wait until it has succeeded, then exit with 0
-and print nothing. If it fails, or its machine dies, the next one runs it, so CMD must be
-safe to run again. The agent that ran it remembers this, while it runs and is connected:
+and print nothing. If CMD fails or is interrupted, or its machine dies, the next machine
+runs it. Only the agent that ran CMD remembers the success, and only while that agent runs
+and is connected. CMD can therefore run more than once, and must be safe to repeat.
 
   dmutex locks NAME:done                  did it run, where, and when?
   dmutex unlock --force --yes NAME:done   let it run again
 
 Give --once less than the time between two runs, and more than the machines' clocks may
-differ: 12h for a job that runs each night, 20s for one that runs each minute. So that all
-who wait find out, a job also counts as done for a while after its end: for 2 T, and the
-time of --once or a minute, whichever is shorter.
+differ, such as 12h for a nightly job. A job also counts as done for a while after its end:
+for 2 T, plus the time of --once or a minute, whichever is shorter. A run that is due
+within that time is skipped.
 
 Without CMD, lock holds the lock until its standard input is closed or a signal comes.
 (Background jobs in scripts often have /dev/null there, which is closed at once.)
@@ -70,10 +72,10 @@ does it if lock itself is stopped or killed. If somebody ends the lock by force 
 unlock), it is SIGKILL at once. A job that is suspended (Ctrl-Z) keeps its lock until it
 is continued or ended, also by --max-hold; a lock command that is stopped alone loses it.
 
-A restart of an agent with a state folder goes unnoticed: CMD runs on, and a lock command
-that waits keeps its place. The agent must be back before the deadline - 2G, which is
-about 2/3 T after its stop. If CMD ends meanwhile, lock waits to tell the agent, until
-the deadline at most.
+On Linux, CMD survives a quick restart of an agent that has a state directory, and a lock
+command that waits keeps its place. The agent must be back within about 2 seconds (2/3 of
+the lease TTL). If CMD exits during the restart, lock waits for the agent in order to
+release the lock, but not beyond the deadline.
 
 After the lock is lost, these may still run:
 
@@ -103,7 +105,8 @@ const lockExamples = `  dmutex lock nightly -- ./backup.sh
   dmutex lock nightly --wait 30s -- sh -c 'echo "token $DMUTEX_TOKEN"'
   dmutex lock nightly --try -- true || echo "busy: $?"
 
-  # /etc/cron.d/backup, the same on each machine: one of them runs it each night
+  # /etc/cron.d/backup, the same on each machine
+  PATH=/usr/local/bin:/usr/bin:/bin
   0 3 * * *  root  dmutex lock nightly --once 12h -- /usr/local/bin/backup`
 
 func newLockCommand(streams Streams) *cobra.Command {

@@ -1,0 +1,62 @@
+package docs
+
+import (
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// installDirs lists the directories in which the README and the Debian package install dmutex.
+var installDirs = []string{"/usr/local/bin", "/usr/bin"}
+
+// examples returns every match of the pattern in the documents and help texts, by file name.
+func examples(t *testing.T, pattern string) map[string][][]string {
+	t.Helper()
+	all := make(map[string][][]string)
+	for file, text := range texts(t, ".md", ".go") {
+		found := regexp.MustCompile(pattern).FindAllStringSubmatch(text, -1)
+		if found != nil && !strings.HasSuffix(file, "_test.go") {
+			all[file] = found
+		}
+	}
+	if len(all) == 0 {
+		t.Fatalf("no document matches %q", pattern)
+	}
+	return all
+}
+
+func TestCronExamplesFindTheProgramWhereverItIsInstalled(t *testing.T) {
+	for file, found := range examples(t, `(?m)(?:^ *PATH=(.*)\n)?^ *(?:[0-9*/]+ ){5} *root +(\S*dmutex) `) {
+		for _, example := range found {
+			searched, program := strings.Split(example[1], ":"), example[2]
+			if example[1] == "" {
+				searched = []string{"/usr/bin", "/bin"} // This is the default PATH of cron.
+			}
+			if path.IsAbs(program) {
+				searched = []string{path.Dir(program)}
+			}
+			for _, dir := range installDirs {
+				if !slices.Contains(searched, dir) {
+					t.Errorf("%s: cron does not find dmutex in %s:\n%s", file, dir, example[0])
+				}
+			}
+		}
+	}
+}
+
+func TestServiceExamplesFindTheProgramAndStopBeforeTheAgent(t *testing.T) {
+	for file, found := range examples(t, "(?s)# /etc/systemd/system/[^`]*") {
+		for _, example := range found {
+			keys := unitKeys(t, example[0])
+			// systemd looks up a bare program name in all of installDirs.
+			if start := keys["[Service]ExecStart"]; !strings.HasPrefix(start, "dmutex ") {
+				t.Errorf("%s: ExecStart is %q, want the program dmutex without a directory", file, start)
+			}
+			if after := keys["[Unit]After"]; after != "dmutex-agent.service" {
+				t.Errorf("%s: After is %q, want dmutex-agent.service", file, after)
+			}
+		}
+	}
+}
