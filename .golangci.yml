@@ -68,10 +68,6 @@ linters:
           files: ["**/cmd/dmutex-failover/*.go"]
           deny:
             - {pkg: github.com/treequorum/dmutex/cmd, desc: it uses only what other programs can}
-        door-only: # what embeds dmutex must not carry it
-          files: ["!**/cmd/internal/redis/*.go"]
-          deny:
-            - {pkg: github.com/yuin/gopher-lua, desc: only the Redis door runs scripts}
         gossip-only:
           files: ["!**/transport/gossip/*.go"]
           deny:

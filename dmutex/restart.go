@@ -72,13 +72,13 @@ type Unclaimed struct {
 	Note   []byte // see [Lease.SetNote]
 }
 
-// Unclaimed returns the leases that end at their deadline unless somebody calls [Mutex.Claim], and those with a note that
-// [Lease.Keep] holds, the oldest call first; nil after the node has stopped. It does not wait for the network.
+// Unclaimed returns the leases that end at their deadline unless somebody calls [Mutex.Claim], the oldest
+// call first; nil after the node has stopped. It does not wait for the network.
 func (n *Node) Unclaimed() []Unclaimed {
 	var all []Unclaimed
 	n.step(func(*node.Node, node.Instant) {
 		for _, id := range slices.Sorted(maps.Values(n.loop.tickets)) {
-			if lease := n.loop.leases[id]; lease != nil && (!lease.pinned || lease.note != nil) {
+			if lease := n.loop.leases[id]; lease != nil && !lease.pinned {
 				all = append(all, Unclaimed{lease.name, lease.ticket, slices.Clone(lease.note)})
 			}
 		}

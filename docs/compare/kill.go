@@ -36,7 +36,7 @@ func killHolders(ctx context.Context, set []*cluster, t *table) error {
 
 func killHolder(ctx context.Context, c *cluster, after time.Duration) (time.Duration, error) {
 	name := newName()
-	cmd := command(ctx, "", append([]string{"holder", c.title, name}, c.addrs(1)...)...)
+	cmd := command(ctx, "", append([]string{"holder", c.title, name}, c.ports.reach...)...)
 	cmd.Stderr = os.Stderr
 	out, err := cmd.StdoutPipe()
 	if err != nil {

@@ -30,14 +30,6 @@ type cluster struct {
 	clients []client
 }
 
-// addrs are those that client i dials.
-func (c *cluster) addrs(i int) []string {
-	if c.beside {
-		return []string{c.ports.listen[i%c.servers]}
-	}
-	return c.ports.reach
-}
-
 func newLab(fail context.CancelCauseFunc) (*lab, error) {
 	dir, err := os.MkdirTemp("", "dmutex-compare-")
 	// Below the ports of outgoing connections, which could take one before its server does.
@@ -83,7 +75,7 @@ func (c *cluster) connect(ctx context.Context) error {
 	defer cancel()
 	c.clients = make([]client, fighters)
 	err := together(ctx, fighters, func(ctx context.Context, i int) (err error) {
-		if c.clients[i], err = c.dial(ctx, c.addrs(i)); err != nil {
+		if c.clients[i], err = c.dial(ctx, c.ports.reach); err != nil {
 			return err
 		}
 		return pair(ctx, c.clients[i], newName(), nil)

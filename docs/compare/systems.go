@@ -20,8 +20,6 @@ type system struct {
 	// args are those of server i. Each server has a port for clients, and may use one for its peers.
 	args func(i int, clients, peers ports) []string
 	dial func(ctx context.Context, addrs []string) (client, error)
-	// beside means that each client uses one server, on its own machine: no delay lies between them.
-	beside bool
 }
 
 // ports says where each server listens, and where others reach it: at a proxy, if there is a delay.
@@ -29,12 +27,11 @@ type ports struct{ listen, reach []string }
 
 func allSystems() []system {
 	return []system{
-		{"dmutex, 3 members", 3, "", memberArgs, dialDmutex, false},
-		{"redsync, 3 dmutex agents", 3, "dmutex", agentArgs, dialRedsync, true},
-		{"redsync, 1 Redis", 1, "redis-server", redisArgs, dialRedsync, false},
-		{"redsync, 3 Redis", 3, "redis-server", redisArgs, dialRedsync, false},
-		{"redislock, 1 Redis", 1, "redis-server", redisArgs, dialRedislock, false},
-		{"etcd, 3 members", 3, "etcd", etcdArgs, dialEtcd, false},
+		{"dmutex, 3 members", 3, "", memberArgs, dialDmutex},
+		{"redsync, 1 Redis", 1, "redis-server", redisArgs, dialRedsync},
+		{"redsync, 3 Redis", 3, "redis-server", redisArgs, dialRedsync},
+		{"redislock, 1 Redis", 1, "redis-server", redisArgs, dialRedislock},
+		{"etcd, 3 members", 3, "etcd", etcdArgs, dialEtcd},
 	}
 }
 
@@ -63,18 +60,6 @@ func etcdArgs(i int, clients, peers ports) []string {
 		"--name", strconv.Itoa(i), "--initial-cluster", strings.Join(all, ","), "--logger", "zap", "--log-level", "error",
 		"--listen-client-urls", "http://" + clients.listen[i], "--advertise-client-urls", "http://" + clients.reach[i],
 		"--listen-peer-urls", "http://" + peers.listen[i], "--initial-advertise-peer-urls", "http://" + peers.reach[i],
-	}
-}
-
-// agentArgs sets T to what docs/REDIS.md advises for the clients' TTL.
-func agentArgs(i int, clients, peers ports) []string {
-	var all []string
-	for j, addr := range peers.reach {
-		all = append(all, fmt.Sprintf("%d=%s", j, addr))
-	}
-	return []string{
-		"agent", "--name", strconv.Itoa(i), "--listen", peers.listen[i], "--peers", strings.Join(all, ","),
-		"--ttl", (ttl * 13 / 10).String(), "--api", "127.0.0.1:0", "--redis", clients.listen[i],
 	}
 }
 

@@ -48,8 +48,6 @@ var (
 	awayFor    = flag.Duration("away-for", ttl*6/10, "how long the agent of TestRestartSlowly is stopped")
 	deaths     = flag.Int("deaths", 1, "how often the server of TestFailoverRemoves dies")
 	flapFor    = flag.Duration("flap-for", time.Minute, "how long the servers of TestFailoverFlaps come and go")
-	fightFor   = flag.Duration("fight-for", 30*time.Second, "how long the clients of TestRedisFight fight")
-	realRedis  = flag.Bool("real-redis", false, "TestRedisSameValue, Scripts, Secrets and Floods ask redis-server instead, to compare; it fails some")
 	older      = flag.String("older", "", "the program that TestUpgrade begins with; empty: this build")
 	forgetful  = flag.String("forgetful", "", "a program from before clean restarts, for TestRollback")
 )

@@ -49,9 +49,9 @@ SIGHUP, and certificates within a minute after they have changed; keys that cann
 used change nothing but the log. SIGHUP also takes new peers and a new log-level from
 the file of --config; the log names what else has changed there and needs a restart.
 
-To change the members, start the new ones with the new peers. Once they are ready, give
-those that stay the same peers and SIGHUP. Locks stay held. "dmutex members" says what is
-left to do.
+Add or remove one member at a time: changing several at once can cause two holders. To add
+a member, start it with the new peers. Once it is ready, give the other members the same
+peers and send them SIGHUP. Locks stay held. "dmutex members" shows the remaining steps.
 
 --check prints each setting with its value and where it is from (default, profile,
 certificate, FILE:LINE, variable, flag), contents of secret files left out, and ends:
@@ -65,9 +65,6 @@ API may listen where other machines reach it; what it says is not encrypted. It
 answers GET /readyz (200 when this node can get locks, else 503 and why),
 /healthz (503 when it hangs), /v1/status (what it knows of the members) and, for
 browsers, /ui: a page with the tree, the locks and who holds and waits.
-
-With --redis, programs that lock through Redis can lock here instead, with the client
-that they have. docs/REDIS.md says what they can count on.
 
 With a state folder (--state, on Linux) a clean stop is only a pause. Commands under its
 locks run on and waiters keep their places, if the agent is back within about 2/3 T. If
@@ -190,7 +187,7 @@ func (c *agentConfig) noPeers() error {
 	return fmt.Errorf(`no peers: list all members in %s, as in peers = ["h1.example.net", "h2.example.net", "h3.example.net"]`, c.file)
 }
 
-// completeAccess reads the API's token and checks the API's address and the Redis door.
+// completeAccess reads the API's token and checks the API's address.
 func (c *agentConfig) completeAccess() error {
 	var errs []error
 	token, err := apiToken(c.tokenFile, os.Getenv)
@@ -201,9 +198,6 @@ func (c *agentConfig) completeAccess() error {
 	}
 	if _, _, err := apiAddress(c.api, given); err != nil {
 		errs = append(errs, c.withSources(err, []string{"api"}))
-	}
-	for _, fault := range splitFaults(c.redis.check()) {
-		errs = append(errs, c.withSources(fault, []string{"redis"}))
 	}
 	return errors.Join(errs...)
 }
@@ -255,11 +249,6 @@ func runAgent(ctx context.Context, c *agentConfig, stderr io.Writer) error {
 	for _, name := range unknownVariables(os.Environ()) {
 		log.WithField(logfield.Variable, name).Warn("this environment variable is not a setting, and is ignored" + nearestVariable(name))
 	}
-	door, err := c.redis.listen()
-	if err != nil {
-		return err
-	}
-	defer door.close()
 	listener, loopback, err := listenAPI(c.api, c.token != "")
 	if err != nil {
 		return err
@@ -284,8 +273,7 @@ func runAgent(ctx context.Context, c *agentConfig, stderr io.Writer) error {
 	})
 	server.SetSettings(c.shown())
 	c.warnOfRole(log.WithField(logfield.Node, node.Name()))
-	door.serve(ctx, node, &c.node, log.WithField(logfield.Node, node.Name()))
-	defer keepKeys(ctx, c, node, server, door, log)()
+	defer keepKeys(ctx, c, node, server, log)()
 	manager := notifySystemd(ctx, os.Getenv, node, log)
 	defer manager.end()
 	served := make(chan error, 1)

@@ -43,11 +43,6 @@ func TestCheckNamesFaults(t *testing.T) {
 		want       []string
 	}{
 		{"unknown key", peers + "\nclutser = \"a\"\n", nil, []string{"--name", "a"}, []string{"a.toml:3: clutser: no such setting (did you mean cluster?)"}},
-		{"Redis without a port", peers + `redis = "localhost"`, nil, nil, []string{"a.toml:2", "write it as host:port"}},
-		{"Redis for all", peers, nil, []string{"--redis", ":6379"}, []string{"not a loopback address", "--redis-password-file"}},
-		{"Redis with an open password", peers, nil, []string{"--redis", ":6379", "--redis-password-file", open}, []string{"--redis-password-file: ", "chmod"}},
-		{"Redis without a key", peers, nil, []string{"--redis", "127.0.0.1:6379", "--redis-tls-cert", open}, []string{"give both --redis-tls-cert"}},
-		{"Redis with no certificate", peers, nil, []string{"--redis", "127.0.0.1:6379", "--redis-tls-cert", "gone.pem", "--redis-tls-key", open}, []string{"--redis-tls-key: ", "gone.pem"}},
 		{"underscores", peers + "tree_only = true", nil, []string{"--name", "a"}, []string{"a.toml:2: tree_only", "did you mean tree-only?"}},
 		{"a number for a time", peers + "ttl = 3", nil, nil, []string{"a.toml:2: ttl", "write it like 3s"}},
 		{"a switch for a text", peers + "name = true", nil, nil, []string{"a.toml:2: name", `write it in quotes, like "true"`}},

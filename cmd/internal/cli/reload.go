@@ -46,8 +46,7 @@ type keyKeeper struct {
 	setGossip func([][]byte) error
 	token     string // file; empty: none
 	setToken  func(string)
-	redis     func() error // reads the secrets of that door again; nil: it has none
-	settings  func()       // takes the file of settings again; nil: there is none
+	settings  func() // takes the file of settings again; nil: there is none
 
 	seen   string    // the state of tlsFiles just before they were read last, so that no change is missed
 	warned time.Time // of the certificate's end
@@ -55,13 +54,10 @@ type keyKeeper struct {
 
 // keepKeys reads the files of keys again at SIGHUP, and certificates when they have
 // changed, until stop is called.
-func keepKeys(ctx context.Context, c *agentConfig, node *dmutex.Node, server *api.Server, door *redisDoor, log *logrus.Logger) (stop func()) {
+func keepKeys(ctx context.Context, c *agentConfig, node *dmutex.Node, server *api.Server, log *logrus.Logger) (stop func()) {
 	keeper := &keyKeeper{log: log.WithField(logfield.Node, node.Name()), token: c.tokenFile, setToken: server.SetToken, setGossip: node.SetGossipKeys}
 	if c.file != "" {
 		keeper.settings = c.takeChanges(log, c.takePeers(ctx, node, server, keeper.log))
-	}
-	if door.hasSecrets() {
-		keeper.redis = door.reload
 	}
 	if c.node.TLS != nil {
 		keeper.tls, keeper.tlsFiles, keeper.seen = c.node.TLS, mtls.Files(c.keys.dir), c.keys.loaded
@@ -100,7 +96,7 @@ func (k *keyKeeper) reloadAll() {
 	if k.settings != nil {
 		k.settings()
 	}
-	if k.tls == nil && k.gossip == "" && k.token == "" && k.redis == nil {
+	if k.tls == nil && k.gossip == "" && k.token == "" {
 		if k.settings == nil {
 			k.log.Info("SIGHUP: this agent has no file of settings and no files of keys to read again")
 		}
@@ -119,9 +115,6 @@ func (k *keyKeeper) reloadAll() {
 			fields[logfield.Keys] = len(keys)
 		}
 		k.tell("gossip keys", err, fields)
-	}
-	if k.redis != nil {
-		k.tell("secrets of the Redis door", k.redis(), nil)
 	}
 	if k.token != "" {
 		token, err := readAgain(k.token, keygen.ReadToken)

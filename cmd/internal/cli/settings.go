@@ -36,7 +36,6 @@ type agentConfig struct {
 	keys      keySettings
 	tokenFile string
 	token     string // of the API; empty: none
-	redis     redisSettings
 	logLevel  logrus.Level
 	logFormat string
 
@@ -103,11 +102,6 @@ func agentSettings() []setting {
 			func(c *agentConfig) *string { return &c.api }),
 		textSetting(tokenFileSetting, "file with the token that requests to the API must carry", true,
 			func(c *agentConfig) *string { return &c.tokenFile }),
-		textSetting("redis", "address at which Redis clients can lock (host:port), a loopback one unless there is a password; default: none", true,
-			func(c *agentConfig) *string { return &c.redis.addr }),
-		textSetting("redis-password-file", "file with the password of Redis clients", true, func(c *agentConfig) *string { return &c.redis.passwordFile }),
-		textSetting("redis-tls-cert", "file with the certificate that Redis clients see (PEM)", true, func(c *agentConfig) *string { return &c.redis.certFile }),
-		textSetting("redis-tls-key", "file with its private key", true, func(c *agentConfig) *string { return &c.redis.keyFile }),
 		{
 			logLevelSetting, kindText, "error, warn, info or debug; default info", true,
 			setLogLevel, func(c *agentConfig) string { return c.logLevel.String() },

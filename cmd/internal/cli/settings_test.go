@@ -70,10 +70,6 @@ func TestFlagsWinOverEnvironmentOverFile(t *testing.T) {
 		{"state", `"x"`, "y", "z", func(c *agentConfig) any { return c.node.StateDir }, [4]any{"", "x", "y", "z"}},
 		{"insecure", "true", "false", "true", func(c *agentConfig) any { return c.keys.insecure }, [4]any{false, true, false, true}},
 		{"api-token-file", `"x"`, "y", "z", func(c *agentConfig) any { return c.tokenFile }, [4]any{"", "x", "y", "z"}},
-		{"redis", `"x"`, "y", "z", func(c *agentConfig) any { return c.redis.addr }, [4]any{"", "x", "y", "z"}},
-		{"redis-password-file", `"x"`, "y", "z", func(c *agentConfig) any { return c.redis.passwordFile }, [4]any{"", "x", "y", "z"}},
-		{"redis-tls-cert", `"x"`, "y", "z", func(c *agentConfig) any { return c.redis.certFile }, [4]any{"", "x", "y", "z"}},
-		{"redis-tls-key", `"x"`, "y", "z", func(c *agentConfig) any { return c.redis.keyFile }, [4]any{"", "x", "y", "z"}},
 		{
 			"log-level", `"error"`, "warn", "debug", func(c *agentConfig) any { return c.logLevel },
 			[4]any{logrus.InfoLevel, logrus.ErrorLevel, logrus.WarnLevel, logrus.DebugLevel},

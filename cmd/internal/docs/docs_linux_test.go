@@ -196,14 +196,11 @@ func testCommands(t *testing.T, bin string) {
 	}
 	scripts["OPERATING.md"], scripts["OPERATING.md with dead hosts"] = operating(t)
 	for file, script := range scripts {
-		if !slices.Contains([]string{"README.md", "START.md", "FAILOVER.md", "REDIS.md"}, file) {
+		if !slices.Contains([]string{"README.md", "START.md", "FAILOVER.md"}, file) {
 			script = start + script
 		}
 		t.Run(file, func(t *testing.T) {
 			t.Parallel()
-			if _, err := exec.LookPath("redis-cli"); err != nil && file == "REDIS.md" {
-				t.Skip("no redis-cli here; the package redis-tools has it")
-			}
 			still.Try(t, func(t testing.TB) { checkScript(t, bin, script) })
 		})
 	}

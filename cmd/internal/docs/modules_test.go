@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// Whoever imports the library must not compile what only the programs need, such as a Lua interpreter.
+// Whoever imports the library must not compile what only the programs need, such as a DNS provider.
 func TestTheLibraryNeedsNoNewModule(t *testing.T) {
 	const self = "github.com/treequorum/dmutex"
 	allowed := strings.Fields(`
