@@ -101,7 +101,7 @@ func (c change) underOneList(l node.ListStatus) string {
 	case !overlap(silent, heard) || len(l.OwnOf) == 0: // a first start, or a client that reaches nobody
 		return "waiting for " + commas(silent) + " to answer"
 	default:
-		return c.gone(l)
+		return c.unreachable(l)
 	}
 	switch leavers := c.lacking(l); {
 	case len(leavers) > 0 && c.self() != nil: // to a client, those that have just come look the same
@@ -122,7 +122,7 @@ func (c change) duringChange(goal node.ListStatus, inForce []node.ListStatus) st
 		}
 		next, ends := c.toEnd(l, goal)
 		if !ends {
-			return c.gone(l)
+			return c.unreachable(l)
 		}
 		if step = cmp.Or(step, next); len(l.OwnOf) >= len(from.OwnOf) {
 			from = l
@@ -169,15 +169,12 @@ func (c change) toEnd(l, goal node.ListStatus) (step string, ends bool) {
 	return "", true
 }
 
-// gone says how to get rid of a list of which too few answer. Doing so beside members that are only
-// cut off makes two clusters.
-func (c change) gone(l node.ListStatus) string {
-	stop := "all agents that are left"
-	if c.Enough { // the others do without that list
-		stop = commas(l.NamedBy)
-	}
-	return fmt.Sprintf("too few of the list %s answer: bring back %s; if they are gone for good, and not just cut off, stop %s, "+
-		"remove the list file (%s) of each agent that you stop, and only then start them with the new list", commas(l.Members), commas(among(l.Members, c.silent())), stop, ListFile)
+// unreachable returns the advice for a list whose majority does not answer. A node cannot
+// distinguish dead members from partitioned ones, and disaster recovery during a partition creates
+// a second cluster. The advice therefore never suggests recovery.
+func (c change) unreachable(l node.ListStatus) string {
+	return fmt.Sprintf("too few of the members %s answer: check the agents on %s and the network to them; "+
+		"they may be partitioned from this node and still grant locks", commas(l.Members), commas(among(l.Members, c.silent())))
 }
 
 // lacking returns the members whose own list is not l, sorted.

@@ -54,7 +54,7 @@ func TestRolling(t *testing.T) {
 func TestSee(t *testing.T) {
 	check(t, func(t testing.TB) {
 		c := startContest(t, 100_000)
-		see := func(agent string, words []string, args ...string) (said string) {
+		see := func(agent string, want int, words []string, args ...string) (said string) {
 			waitFor(t, fmt.Sprintf("%q in %v at %s", words, args, agent), func() bool {
 				p := c.dmutex(agent, args...)
 				status := p.wait()
@@ -64,21 +64,21 @@ func TestSee(t *testing.T) {
 						return false
 					}
 				}
-				return status == 0
+				return status == want
 			})
 			return said
 		}
 		began := time.Now()
 		for _, agent := range c.Nodes() {
-			see(agent, []string{"n1 ", "n7 ", fmt.Sprint(c.holder.PID()), fmt.Sprint(c.waiter.PID())}, "locks", "job")
+			see(agent, 0, []string{"n1 ", "n7 ", fmt.Sprint(c.holder.PID()), fmt.Sprint(c.waiter.PID())}, "locks", "job")
 		}
 		t.Logf("ok   holder and waiter, with node and pid, seen from each of %d nodes in %.2f s", len(c.Nodes()), time.Since(began).Seconds())
 		killed := time.Now()
 		c.kill("n3")
-		see("n1", []string{"n3 [x] down"}, "tree", "job")
+		see("n1", 0, []string{"n3 [x] down"}, "tree", "job")
 		within(t, "kill -9 of a member shows in tree", time.Since(killed), 2*time.Second)
 		c.kill("n2", "n4", "n5", "n6")
-		said := see("n1", []string{"cannot be locked: n2, n3, n4, n5, n6 are missing; it is enough if "}, "locks", "job")
+		said := see("n1", 69, []string{"cannot be locked: n2, n3, n4, n5, n6 are missing; it is enough if "}, "locks", "job")
 		t.Logf("ok   %s", said[strings.LastIndex(said, "\n")+1:])
 	})
 }

@@ -30,6 +30,7 @@ type Snapshot struct {
 	Members    []Member  `json:"members"`
 	Lists      Lists     `json:"lists"`
 	Silent     []string  `json:"silent"`     // members that did not answer in time
+	NoQuorum   bool      `json:"no_quorum"`  // too few members answered, so held locks may be missing from Locks
 	Majority   int       `json:"majority"`   // so many of the asked node's list have to be up; 0 with tree-only, where it matters which
 	Locks      []Lock    `json:"locks"`      // that somebody holds or waits for, by name
 	Truncated  bool      `json:"truncated"`  // there are more locks than are listed
@@ -55,6 +56,7 @@ type Locks struct {
 	Locks     []Lock   `json:"locks"`
 	Truncated bool     `json:"truncated"` // there are more than are listed
 	Silent    []string `json:"silent"`    // members that did not answer in time
+	NoQuorum  bool     `json:"no_quorum"` // too few members answered, so held locks may be missing from Locks
 }
 
 // LockAnswer is the answer of GET /v1/locks/{name}. Lock.Missing says who did not

@@ -84,12 +84,12 @@ func (s *Server) locks(ctx context.Context, query url.Values) (any, error) {
 	}
 	if name := query.Get("name"); name != "" {
 		lock, err := s.cfg.Node.InspectLock(ctx, name)
-		return Locks{Version: Version, Node: s.cfg.Node.Status().Name, Locks: []Lock{lock}, Silent: lock.Missing}, err
+		return Locks{Version: Version, Node: s.cfg.Node.Status().Name, Locks: []Lock{lock}, Silent: lock.Missing, NoQuorum: !lock.Obtainable}, err
 	}
 	all, err := s.inspect(ctx)
 	all.Locks = slices.DeleteFunc(slices.Clone(all.Locks), func(l Lock) bool { return !strings.HasPrefix(l.Name, query.Get("prefix")) })
 	all.cut(limit, "")
-	return Locks{Version: Version, Node: all.Node, Locks: all.Locks, Truncated: all.Truncated, Silent: all.Silent}, err
+	return Locks{Version: Version, Node: all.Node, Locks: all.Locks, Truncated: all.Truncated, Silent: all.Silent, NoQuorum: all.NoQuorum}, err
 }
 
 // oneLock answers GET /v1/locks/{name}.

@@ -24,7 +24,7 @@ func TestLooks(t *testing.T) {
 		w.node.show(threeMembers)
 		for path, want := range map[string]string{
 			"/v1/locks":         `{"version":1,"node":"a","locks":[{"name":"x"`,
-			"/v1/locks?limit=1": `"truncated":true,"silent":["c"]}`,
+			"/v1/locks?limit=1": `"truncated":true,"silent":["c"],"no_quorum":false}`,
 			"/v1/locks?name=z":  `"locks":[{"name":"z","waiters":null,"waiting":0,"missing":["c"],"obtainable":true`,
 			"/v1/locks/dns%2Fz": `{"version":1,"node":"a","lock":{"name":"dns/z"`,
 			"/v1/members":       `"members":[{"name":"a","up":true`,

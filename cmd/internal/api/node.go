@@ -142,12 +142,13 @@ func listsOf(s dmutex.ListsStatus) Lists {
 // Inspect implements Node.
 func (n libraryNode) Inspect(ctx context.Context) (Snapshot, error) {
 	info, err := n.Node.Inspect(ctx)
-	if err != nil && !errors.Is(err, dmutex.ErrNoQuorum) { // Silent and Obtainable say that
+	if err != nil && !errors.Is(err, dmutex.ErrNoQuorum) { // Snapshot.NoQuorum reports that error.
 		return Snapshot{}, err
 	}
 	s := Snapshot{
 		Version: Version, Node: info.Node, Members: []Member{}, Silent: []string{}, Locks: []Lock{}, Lists: listsOf(info.Lists),
 		Truncated: info.Truncated, Obtainable: info.Obtainable, Majority: info.Majority, Alone: n.cfg.Standalone,
+		NoQuorum: err != nil,
 	}
 	if n.cfg.TLS != nil {
 		s.Expires = n.cfg.TLS.Expires()
@@ -164,7 +165,7 @@ func (n libraryNode) Inspect(ctx context.Context) (Snapshot, error) {
 		if !m.Started.IsZero() {
 			member.StartedAt = m.Started.UTC().Format(time.RFC3339)
 		}
-		if !m.Answered && (!m.Left || err != nil) { // one that has left knows of no lock, which matters only without a majority
+		if !m.Answered && (!m.Left || s.NoQuorum) { // one that has left knows of no lock, which matters only without a majority
 			s.Silent = append(s.Silent, m.Name)
 		}
 		s.Members = append(s.Members, member)

@@ -255,9 +255,9 @@ func logText(fields logrus.Fields, name string) string {
 }
 
 func newEventsCommand(streams Streams) *cobra.Command {
-	l := &looker{look: func(ctx context.Context, client *api.Client, _ string) (any, string, error) {
+	l := &looker{look: func(ctx context.Context, client *api.Client, _ string) (view, error) {
 		answer, err := client.Events(ctx)
-		return answer, eventsText(answer.Events), err
+		return view{answer: answer, text: eventsText(answer.Events)}, err
 	}}
 	return l.command(&cobra.Command{
 		Use:   "events",

@@ -29,8 +29,15 @@ type looker struct {
 	watch bool
 	out   io.Writer
 
-	// look asks for what text shows.
-	look func(ctx context.Context, client *api.Client, name string) (answer any, text string, err error)
+	// look queries the agent.
+	look func(ctx context.Context, client *api.Client, name string) (view, error)
+}
+
+// view is the result of one query.
+type view struct {
+	answer   any    // the output with --json
+	text     string // the output without --json
+	noQuorum bool   // whether the command exits with exitUnavailable after printing the output
 }
 
 // command returns the command. most is how many names it takes.
@@ -65,17 +72,28 @@ func (a *apiAccess) client() *api.Client {
 // sees an agent come back.
 func (l *looker) run(ctx context.Context, name string) error {
 	client := l.agent.client()
-	text, err := l.once(ctx, client, name)
+	v, err := l.once(ctx, client, name)
 	if err != nil {
 		return agentError(err)
 	}
+	if l.watch {
+		return l.repeat(ctx, client, name, v.text)
+	}
+	if _, err := io.WriteString(l.out, v.text); err != nil || !v.noQuorum {
+		return err
+	}
+	return &exitError{status: exitUnavailable}
+}
+
+// repeat prints text, and then the result of a new query every second until ctx ends.
+func (l *looker) repeat(ctx context.Context, client *api.Client, name, text string) error {
 	ticker := time.NewTicker(watchEach)
 	defer ticker.Stop()
 	for {
-		if l.watch && !l.json && isTerminal(l.out) {
+		if !l.json && isTerminal(l.out) {
 			text = "\x1b[H\x1b[2J" + text // home, and clear
 		}
-		if _, err := io.WriteString(l.out, text); err != nil || !l.watch {
+		if _, err := io.WriteString(l.out, text); err != nil {
 			return err
 		}
 		select {
@@ -83,33 +101,37 @@ func (l *looker) run(ctx context.Context, name string) error {
 		case <-ctx.Done():
 			return nil
 		}
-		if text, err = l.once(ctx, client, name); err != nil {
-			if l.json {
-				return agentError(err)
-			}
+		switch v, err := l.once(ctx, client, name); {
+		case err == nil:
+			text = v.text
+		case l.json:
+			return agentError(err)
+		default:
 			text = plainText(err.Error()) + "\n"
 		}
 	}
 }
 
-func (l *looker) once(ctx context.Context, client *api.Client, name string) (string, error) {
-	answer, text, err := l.look(ctx, client, name)
+// once queries the agent. With --json, it replaces the text of the view by the encoded answer.
+func (l *looker) once(ctx context.Context, client *api.Client, name string) (view, error) {
+	v, err := l.look(ctx, client, name)
 	if err != nil || !l.json {
-		return text, err
+		return v, err
 	}
-	line, err := json.Marshal(answer)
-	return string(line) + "\n", err
+	line, err := json.Marshal(v.answer)
+	v.text = string(line) + "\n"
+	return v, err
 }
 
 func newLocksCommand(streams Streams) *cobra.Command {
-	l := &looker{look: func(ctx context.Context, client *api.Client, name string) (any, string, error) {
+	l := &looker{look: func(ctx context.Context, client *api.Client, name string) (view, error) {
 		if name == "" || strings.HasSuffix(name, "/") {
 			answer, err := client.Locks(ctx, name, api.MaxLocks)
-			text := locksText(answer.Locks, answer.Truncated, answer.Silent)
+			text := locksText(answer.Locks, answer.Truncated, answer.NoQuorum)
 			if name != "" && len(answer.Locks) == 0 {
 				text = "under " + plainText(name) + " " + text
 			}
-			return answer, text + silentText(answer.Silent), err
+			return view{answer: answer, text: text + silentText(answer.Silent), noQuorum: answer.NoQuorum}, err
 		}
 		answer, err := client.OneLock(ctx, name)
 		text := lockText(&answer.Lock)
@@ -118,7 +140,7 @@ func newLocksCommand(streams Streams) *cobra.Command {
 				text += lockText(&mark.Lock)
 			}
 		}
-		return answer, text, err
+		return view{answer: answer, text: text, noQuorum: !answer.Lock.Obtainable}, err
 	}}
 	return l.command(&cobra.Command{
 		Use:   "locks [NAME | PREFIX/]",
@@ -128,7 +150,9 @@ lock --once"). It asks all members, through any agent, and takes 2 s at most. Wi
 shows everybody who waits for that lock and, if nobody can lock it, which members are
 missing. A name that ends in a slash shows all locks that begin with it.
 
-A holder in brackets may not have the lock: the members only say that it is first in line.`,
+A holder in brackets may not have the lock: the members only say that it is first in line.
+
+If the agent has no quorum, holders may be missing from the output, and the exit status is 69.`,
 		Example: `  dmutex locks
   dmutex locks nightly --watch
   dmutex locks down/
@@ -137,9 +161,10 @@ A holder in brackets may not have the lock: the members only say that it is firs
 }
 
 func newMembersCommand(streams Streams) *cobra.Command {
-	l := &looker{look: func(ctx context.Context, client *api.Client, _ string) (any, string, error) {
+	l := &looker{look: func(ctx context.Context, client *api.Client, _ string) (view, error) {
 		answer, err := client.Members(ctx)
-		return answer, summaryText(answer.Summary, &answer.Lists) + membersText(answer.Members) + startsText(answer.Members), err
+		text := summaryText(answer.Summary, &answer.Lists) + membersText(answer.Members) + startsText(answer.Members)
+		return view{answer: answer, text: text}, err
 	}}
 	return l.command(&cobra.Command{
 		Use:   "members",
@@ -158,9 +183,9 @@ and what is left to do.`,
 }
 
 func newTreeCommand(streams Streams) *cobra.Command {
-	l := &looker{look: func(ctx context.Context, client *api.Client, name string) (any, string, error) {
+	l := &looker{look: func(ctx context.Context, client *api.Client, name string) (view, error) {
 		answer, err := client.Tree(ctx, name)
-		return answer, treeText(answer.Members) + silentText(answer.Silent), err
+		return view{answer: answer, text: treeText(answer.Members) + silentText(answer.Silent)}, err
 	}}
 	return l.command(&cobra.Command{
 		Use:   "tree [NAME]",
@@ -180,22 +205,26 @@ type statusAnswer struct {
 }
 
 func newStatusCommand(streams Streams) *cobra.Command {
-	l := &looker{look: func(ctx context.Context, client *api.Client, _ string) (any, string, error) {
+	l := &looker{look: func(ctx context.Context, client *api.Client, _ string) (view, error) {
 		status, err := client.Status(ctx)
 		if err != nil {
-			return nil, "", err
+			return view{}, err
 		}
 		s, err := client.Snapshot(ctx, "", shownLocks)
-		text := summaryText(s.Summary, &s.Lists) + locksText(s.Locks, s.Truncated, s.Silent) + "\n" + membersText(s.Members) + "\n" +
+		text := summaryText(s.Summary, &s.Lists) + locksText(s.Locks, s.Truncated, s.NoQuorum) + "\n" + membersText(s.Members) + "\n" +
 			treeText(s.Tree) + "\n" + nodeText(&status)
-		return statusAnswer{Version: api.Version, Status: status, Snapshot: s}, text, err
+		answer := statusAnswer{Version: api.Version, Status: status, Snapshot: s}
+		return view{answer: answer, text: text, noQuorum: s.NoQuorum || s.Health == api.HealthCritical}, err
 	}}
 	return l.command(&cobra.Command{
 		Use:   "status",
 		Short: "Show whether all is well, who holds which lock, and the members",
 		Long: fmt.Sprintf(`status says in its first line whether all is well, and how many more members can fail before
 locks stop. Then come the first %d locks, each member, their tree, and the agent that was
-asked.`, shownLocks),
+asked.
+
+The exit status is 0 if the agent can acquire locks, and 69 if it has no quorum or does not
+answer.`, shownLocks),
 		Example: `  dmutex status
   dmutex status --watch`,
 	}, 0, streams)

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"encoding/json"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -135,6 +136,14 @@ func TestLookAtWhatIsBroken(t *testing.T) {
 		const alone = "This agent reaches no other member; no lock can be taken here until b or c is up\n"
 		if text := shown(t, apis[0], "members"); strings.Count(text, "[x] down") != 2 || !strings.HasPrefix(text, alone) {
 			t.Errorf("members: %s", text)
+		}
+		for _, args := range [][]string{{"status"}, {"locks"}, {"locks", "nightly"}, {"locks", "nightly:done"}} {
+			// From here, dead members look the same as members that grant locks behind a partition.
+			status, text, _ := run(t, append(args, "--api", apis[0])...)
+			if status != exitUnavailable || !strings.Contains(text, "unknown: no quorum") ||
+				regexp.MustCompile(`nobody|runs it|lists\.json`).MatchString(text) {
+				t.Errorf("dmutex %q: status %d, want %d, an unknown holder and no advice to recover:\n%s", args, status, exitUnavailable, text)
+			}
 		}
 		dead := launch(t, "127.0.0.1:1", "locks", "--watch")
 		dead.want(exitUnavailable)

@@ -46,7 +46,7 @@ func dash(known bool, format string, args ...any) string {
 	return fmt.Sprintf(format, args...)
 }
 
-func locksText(locks []api.Lock, truncated bool, silent []string) string {
+func locksText(locks []api.Lock, truncated, noQuorum bool) string {
 	rows := [][]string{{"LOCK", "HOLDER", "FOR", "WAITING", "PID", "TOKEN", "LABEL"}}
 	var done [][]string
 	var notes strings.Builder
@@ -66,11 +66,12 @@ func locksText(locks []api.Lock, truncated bool, silent []string) string {
 	}
 	text := table(rows)
 	switch {
-	case len(rows) > 1:
-	case len(silent) > 0: // they may know of some
-		text = "nobody is known to hold a lock, or to wait for one\n"
-	default:
+	case len(rows) == 1 && noQuorum:
+		text = "the holders of locks are unknown: no quorum\n"
+	case len(rows) == 1:
 		text = "nobody holds a lock, or waits for one\n"
+	case noQuorum:
+		text += "the holders of other locks are unknown: no quorum\n"
 	}
 	if len(done) > 0 {
 		text += "\n" + table(done)
@@ -107,9 +108,11 @@ func lockText(l *api.Lock) string {
 	if h := l.Holder; doneJob(l) != "" {
 		// That is all there is to say of its holder.
 	} else if h != nil {
-		b.WriteString(locksText([]api.Lock{{Name: l.Name, Holder: h, Waiting: l.Waiting, Obtainable: true}}, false, nil))
+		b.WriteString(locksText([]api.Lock{{Name: l.Name, Holder: h, Waiting: l.Waiting, Obtainable: true}}, false, false))
 		b.WriteString(plainText(fmt.Sprintf("hold %s, granted by %s", h.Hold, strings.Join(h.Granted, ", "))) + "\n")
-	} else if l.Obtainable && l.Waiting == 0 {
+	} else if !l.Obtainable {
+		b.WriteString("the holder of " + plainText(l.Name) + " is unknown: no quorum\n")
+	} else if l.Waiting == 0 {
 		b.WriteString(plainText(l.Name) + " is free\n")
 	} else {
 		b.WriteString(plainText(l.Name) + ": nobody is known to hold it\n")

@@ -17,7 +17,7 @@ func TestLookTexts(t *testing.T) {
 	byHand := api.Lock{Name: "report:done", Holder: &api.Holder{Node: "h2", Holds: true, Label: "done", SinceMS: 5000}}
 	stuck := api.Lock{Name: "other", Missing: []string{"b", "c"}, Enough: []string{"b"}, Holder: &api.Holder{Node: "c", KnownFrom: "members"}}
 	for name, test := range map[string]struct{ got, want string }{
-		"locks": {locksText([]api.Lock{done, held, stuck, byHand}, true, nil), `
+		"locks": {locksText([]api.Lock{done, held, stuck, byHand}, true, false), `
 LOCK     HOLDER  FOR   WAITING  PID  TOKEN  LABEL
 nightly  a       1m1s  3        7    5      x\x1b[2J
 other    (c)     0s    0        -    -      -
@@ -27,15 +27,15 @@ report  done by h2  5s ago
 other cannot be locked: b, c are missing; it is enough if b comes back
 there are more locks than are shown; name one
 `},
-		"only done": {locksText([]api.Lock{done}, false, nil), `
+		"only done": {locksText([]api.Lock{done}, false, false), `
 nobody holds a lock, or waits for one
 
 backup  done by h1  12m0s ago  counts for another 11h0m0s
 `},
-		"none":         {locksText(nil, false, nil), "\nnobody holds a lock, or waits for one\n"},
-		"none known":   {locksText(nil, false, []string{"b"}), "\nnobody is known to hold a lock, or to wait for one\n"},
+		"none":         {locksText(nil, false, false), "\nnobody holds a lock, or waits for one\n"},
+		"no quorum":    {locksText(nil, false, true), "\nthe holders of locks are unknown: no quorum\n"},
 		"free":         {lockText(&api.Lock{Name: "a", Obtainable: true, Missing: []string{"b"}}), "\na is free\ndown, or just started: b\n"},
-		"free or held": {lockText(&api.Lock{Name: "a", Missing: []string{"b", "c"}}), "\na: nobody is known to hold it\na cannot be locked: b, c are missing\n"},
+		"free or held": {lockText(&api.Lock{Name: "a", Missing: []string{"b", "c"}}), "\nthe holder of a is unknown: no quorum\na cannot be locked: b, c are missing\n"},
 		"lock": {lockText(&held), `
 LOCK     HOLDER  FOR   WAITING  PID  TOKEN  LABEL
 nightly  a       1m1s  3        7    5      x\x1b[2J

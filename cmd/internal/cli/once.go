@@ -120,7 +120,7 @@ func doneText(l *api.Lock, now time.Time) string {
 	job := strings.TrimSuffix(l.Name, dmutex.DoneSuffix)
 	h := l.Holder
 	switch {
-	case job == l.Name:
+	case job == l.Name, l.Holder == nil && !l.Obtainable:
 		return ""
 	case doneJob(l) == "":
 		return job + " is not known to be done: the next lock --once runs it"

@@ -14,7 +14,8 @@ func TestDidItRun(t *testing.T) {
 		want string
 	}{
 		{api.Lock{Name: "nightly", Holder: &api.Holder{Node: "h2", Label: "done"}}, ""},
-		{api.Lock{Name: "nightly:done"}, "nightly is not known to be done: the next lock --once runs it"},
+		{api.Lock{Name: "nightly:done", Obtainable: true}, "nightly is not known to be done: the next lock --once runs it"},
+		{api.Lock{Name: "nightly:done"}, ""}, // Without a quorum, the agent cannot know.
 		{api.Lock{Name: "nightly:done", Holder: &api.Holder{Node: "h2", Label: "looks"}}, "nightly is not known to be done: the next lock --once runs it"},
 		{
 			api.Lock{Name: "nightly:done", Holder: &api.Holder{Node: "h2", Label: "done", KnownFrom: "members"}},

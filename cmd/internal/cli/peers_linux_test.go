@@ -95,6 +95,6 @@ func TestMemberThatHasLeftIsNeitherDownNorSilent(t *testing.T) {
 		says("status", "nobody holds a lock")
 		b.signal(syscall.SIGTERM)
 		says("events", "b is down")
-		says("status", "nobody is known to hold a lock")
+		says("status", "unknown: no quorum")
 	})
 }

@@ -111,7 +111,7 @@ dmutex agent --check --config /etc/dmutex/agent.toml
 # prints: warning: the certificate of this node, or of its authority, expires soon
 # prints: the configuration is valid, and the certificate until 2
 systemctl enable --now dmutex-agent
-until dmutex status; do sleep 0.1; done
+until dmutex status | grep expires; do sleep 0.1; done
 # prints: The certificate of this agent expires in 8 days; 
 END
 `)

@@ -127,7 +127,7 @@ func TestPageOfAgents(t *testing.T) {
 		p.text(`location.hash = "#lock=a%07name"`)
 		p.shows("#lock-why", "has the control or invisible character U+0007: leave it out")
 		p.text(`location.hash = "#lock=nightly"`)
-		p.shows("#holder", "nobody, as far as is known")
+		p.shows("#holder", "nobody")
 		names := [2]string{"a", "b"}
 		holders := [2]*holder{f.lock("a", "nightly", "the first")}
 		holders[0].held()

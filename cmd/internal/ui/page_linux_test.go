@@ -33,7 +33,7 @@ const (
 func TestPage(t *testing.T) {
 	browser := startBrowser(t)
 	for name, test := range map[string]func(t testing.TB, browser chromium){
-		"words": testWords, "first": testFirst, "times": testTimes, "hostile": testHostile, "token": testDoor, "keyboard": testKeyboard, "many": testMany, "events": testEvents, "full": testFull,
+		"words": testWords, "first": testFirst, "times": testTimes, "hostile": testHostile, "token": testDoor, "keyboard": testKeyboard, "many": testMany, "no quorum": testNoQuorum, "events": testEvents, "full": testFull,
 		"narrow": testNarrow, "address": testAddress, "accessible": testAccessible, "change": testChange,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -225,7 +225,23 @@ func testMany(t testing.TB, browser chromium) {
 	p.shows("#locks-note", "No lock in use has “e/012x” in its name")
 	p.keys(kb.Enter)
 	p.shows("#lock-title", "e/012x")
-	p.shows("#holder", "nobody, as far as is known")
+	p.shows("#holder", "nobody")
+}
+
+// An agent without a quorum cannot know whether a lock is held on the other side of a partition.
+func testNoQuorum(t testing.TB, browser chromium) {
+	node := cluster(3)
+	node.change(func(s *api.Snapshot) {
+		s.NoQuorum, s.Obtainable = true, false
+		s.Locks = []api.Lock{{Name: "nightly", Missing: []string{"n2", "n3"}}}
+	})
+	p := open(t, browser, serve(t, node, "")+"#lock=nightly", wide, high)
+	for _, element := range []string{"#holder", "#locks", "#locks-note", "#spoken"} {
+		p.shows(element, "unknown: no quorum")
+	}
+	if text := p.text(`document.body.innerText`); strings.Contains(strings.ToLower(text), "nobody") {
+		t.Errorf("the page claims that nobody holds the lock or waits for it:\n%s", text)
+	}
 }
 
 // What the agent saw is listed, as soon as the page shows what came of it; screen readers hear

@@ -12,6 +12,7 @@ const MOST_EVENTS = 1000;
 const TYPING = 300; // ms after the last key
 const SPEAK_EACH = 3000; // ms
 const EVENTS_EACH = 5000; // ms
+const UNKNOWN = "unknown: no quorum";
 
 const $ = (id) => document.getElementById(id);
 const drawing = new Drawing($("tree"));
@@ -161,7 +162,7 @@ function showLocks(s) {
     setText(bad, lock.obtainable ? "" : "cannot be locked");
     const h = lock.holder;
     const [node, label] = row.cells[1].children;
-    setText(node, holderName(h));
+    setText(node, h || lock.obtainable ? holderName(h) : UNKNOWN);
     setText(label, h?.label ? plain(h.label) : "");
     if (h) setClock(row.cells[2], h.since_ms);
     else setPlain(row.cells[2], "");
@@ -185,9 +186,10 @@ function showLocks(s) {
 function locksNote(s) {
   const notes = [];
   const part = $("filter").value;
-  if (s.locks.length === 0) {
-    const nobody = s.silent.length ? "Nobody is known to hold a lock" : "Nobody holds a lock";
-    notes.push(part ? `No lock in use has “${plain(part)}” in its name` : nobody);
+  if (s.no_quorum) {
+    notes.push(`The holders of ${s.locks.length ? "other " : ""}locks are ${UNKNOWN}`);
+  } else if (s.locks.length === 0) {
+    notes.push(part ? `No lock in use has “${plain(part)}” in its name` : "Nobody holds a lock");
   }
   const more = (s.total ?? 0) - s.locks.length - s.done.length;
   if (more > 0) notes.push(`${s.incomplete ? "At least " : ""}${count(more, "more lock is", "more locks are")} not shown; give a part of the name`);
@@ -231,7 +233,7 @@ function terms(list, items) {
 function showHolder(lock) {
   const h = lock.holder;
   if (!h) {
-    terms($("holder"), [["Held by", "nobody, as far as is known"]]);
+    terms($("holder"), [["Held by", lock.obtainable ? "nobody" : UNKNOWN]]);
     return;
   }
   terms($("holder"), [
@@ -254,7 +256,7 @@ function showWaiters(lock) {
   sync($("waiters").tBodies[0], lock.waiters, (w) => String(w.position), () => cells("td", "name", "", "num"), update);
   $("waiters").hidden = lock.waiters.length === 0;
   const more = lock.waiting - lock.waiters.length;
-  setText($("waiters-note"), lock.waiting === 0 ? "Nobody waits for it" : more > 0 ? `and ${more} more` : "");
+  setText($("waiters-note"), lock.waiting === 0 && lock.obtainable ? "Nobody waits for it" : more > 0 ? `and ${more} more` : "");
 }
 
 function showMembers(s) {
@@ -282,7 +284,7 @@ function showMembers(s) {
 // speak tells screen readers who has the chosen lock, but not of each hand-over of a busy one.
 function speak(now) {
   const lock = shown?.lock;
-  const text = lock ? `${plain(lock.name)}: ${lock.holder ? "held by " + holderName(lock.holder) : "nobody is known to hold it"}` : "";
+  const text = lock ? `${plain(lock.name)}: ${lock.holder || lock.obtainable ? "held by " + holderName(lock.holder) : "the holder is " + UNKNOWN}` : "";
   if (text === said || now - saidAt < SPEAK_EACH) return;
   said = text;
   saidAt = now;
