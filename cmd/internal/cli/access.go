@@ -55,10 +55,11 @@ func apiToken(file string, getenv func(string) string) (string, error) {
 		}
 		return token, err
 	}
-	token := getenv(tokenVariable)
-	if token == "" {
+	if getenv(tokenVariable) == "" {
 		return "", nil
 	}
+	// A variable that is filled from a file, such as a Kubernetes secret, includes the final newline.
+	token := strings.TrimSpace(getenv(tokenVariable))
 	if err := keygen.CheckToken(token); err != nil {
 		return "", fmt.Errorf("%s: %w", tokenVariable, err)
 	}

@@ -53,6 +53,15 @@ func TestWrongTokensSayWhatToDo(t *testing.T) {
 	}
 }
 
+func TestTokenVariableAcceptsTheContentsOfATokenFile(t *testing.T) {
+	want := keygen.NewSecret()
+	for _, newline := range []string{"\n", "\r\n"} {
+		if got, err := apiToken("", func(string) string { return want + newline }); got != want || err != nil {
+			t.Errorf("with the suffix %q: token %q, error %v, want %q", newline, got, err, want)
+		}
+	}
+}
+
 // An agent with a token serves those who have it, in each of the three ways, and
 // nobody else; on all addresses when it is told to.
 func TestTokenOpensTheAPI(t *testing.T) {
