@@ -88,3 +88,57 @@ func TestDoReportsALossOnce(t *testing.T) {
 		})
 	}
 }
+
+func TestNestedDoOfTheSameLockReturnsErrDeadlock(t *testing.T) {
+	for _, test := range []struct {
+		locks []string
+		want  error
+	}{
+		{[]string{"a", "a"}, dmutex.ErrDeadlock},
+		{[]string{"a", "b", "a"}, dmutex.ErrDeadlock},
+		{[]string{"a", "b", "c"}, nil},
+	} {
+		withTwo(t, func(t *testing.T, _ *dmutextest.Cluster, a, _ *dmutex.Node) {
+			var nest func(ctx context.Context, locks []string) error
+			nest = func(ctx context.Context, locks []string) error {
+				if len(locks) == 0 {
+					return nil
+				}
+				inner := func(ctx context.Context) error { return nest(ctx, locks[1:]) }
+				return a.Do(ctx, locks[0], inner, dmutex.WithMaxWait(time.Minute))
+			}
+			if err := nest(t.Context(), test.locks); !errors.Is(err, test.want) {
+				t.Errorf("nested locks %v: %v, want %v", test.locks, err, test.want)
+			}
+		})
+	}
+}
+
+func TestContextOfAReleasedLeaseMayLockAgain(t *testing.T) {
+	withTwo(t, func(t *testing.T, _ *dmutextest.Cluster, a, _ *dmutex.Node) {
+		lease, err := a.Mutex("x").Lock(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx := context.WithoutCancel(lease.Context())
+		if err := errors.Join(lease.Unlock(), a.Do(ctx, "x", workForAMinute)); err != nil {
+			t.Errorf("locking again after Unlock: %v, want nil", err)
+		}
+	})
+}
+
+func TestDoOnceDoesNotCountInterruptedWorkAsDone(t *testing.T) {
+	withTwo(t, func(t *testing.T, _ *dmutextest.Cluster, a, b *dmutex.Node) {
+		ctx, cancel := context.WithCancel(t.Context())
+		_, err := a.DoOnce(ctx, "x", time.Hour, func(context.Context) error {
+			cancel()
+			return nil
+		})
+		if !errors.Is(err, dmutex.ErrNotMarked) || !errors.Is(err, context.Canceled) {
+			t.Errorf("the interrupted run returned %v, want ErrNotMarked and context.Canceled", err)
+		}
+		if ran, err := b.DoOnce(t.Context(), "x", time.Hour, workForAMinute); !ran || err != nil {
+			t.Errorf("the next node: ran = %v, err = %v, want true and nil", ran, err)
+		}
+	})
+}

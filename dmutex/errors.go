@@ -22,6 +22,9 @@ var (
 	// ErrNotHeld says that the lock is not held: the lease was unlocked before, or
 	// [Node.ForceUnlock] found no such hold.
 	ErrNotHeld = errors.New("dmutex: lock is not held")
+	// ErrDeadlock means that Lock was called with the context of a lease of the same lock on the
+	// same node. Locks are not reentrant, so the call would wait for its own caller.
+	ErrDeadlock = errors.New("dmutex: deadlock")
 	// ErrClosed says that the node is closed, or had to stop.
 	ErrClosed = errors.New("dmutex: node is closed")
 	// ErrSuspended ends a lease that Close has passed on to the next process, see [WithTicket]. It matches ErrClosed.

@@ -56,7 +56,27 @@ func (m *Mutex) Name() string { return m.name }
 // [NoQuorumError] when too few members answer. It fails early with
 // ErrInvalidName, ErrClosed, ErrPeersDiffer or ErrOverloaded. After an error
 // nothing is held, and the members forget the request.
-func (m *Mutex) Lock(ctx context.Context) (*Lease, error) { return m.lock(ctx, false) }
+//
+// Locks are not reentrant. If ctx is derived from the context of a lease that holds this lock on
+// this node, as in a nested call of [Node.Do], Lock returns ErrDeadlock.
+func (m *Mutex) Lock(ctx context.Context) (*Lease, error) {
+	if m.heldIn(ctx) {
+		return nil, fmt.Errorf("%w: the context of this call belongs to a lease that already holds lock %q; "+
+			"locks are not reentrant, so continue without locking again", ErrDeadlock, m.name)
+	}
+	return m.lock(ctx, false)
+}
+
+// heldIn reports whether ctx is derived from the context of a lease that still holds this lock.
+// Each lease keeps the context of its own Lock call, which leads to the enclosing leases.
+func (m *Mutex) heldIn(ctx context.Context) bool {
+	for lease, ok := LeaseFrom(ctx); ok; lease, ok = LeaseFrom(lease.values) {
+		if lease.node == m.node && lease.name == m.name && !lease.over() {
+			return true
+		}
+	}
+	return false
+}
 
 // TryLock acquires the lock only if that takes no longer than two round trips to its quorum
 // plus a twenty-fourth of the lease TTL. Otherwise it returns a [BusyError] or a

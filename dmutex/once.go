@@ -41,8 +41,10 @@ var ErrNotMarked = errors.New("dmutex: done, but another node may do it again")
 // is cut off, others remember it for LeaseTTL; whoever asks after that does it again. So a program
 // that ends soon after should leave this to an agent (dmutex lock --once).
 //
-// The error is that of f, or of Do. After ErrNotMarked f has succeeded, but the lock was lost,
-// or no quorum was there to remember it. The name has at most [MaxOnceNameBytes].
+// The error is that of f, or of Do. ErrNotMarked means that f returned nil, but the work does not
+// count as done. That happens if ctx ended before f returned, because f may have stopped early. It
+// also happens if the lock was lost, or if no quorum recorded the result. The name has at most
+// [MaxOnceNameBytes].
 func (n *Node) DoOnce(ctx context.Context, name string, w time.Duration, f func(ctx context.Context) error, opts ...Option) (ran bool, err error) {
 	if err := checkText("lock name", name, MaxOnceNameBytes); err != nil {
 		return false, err
@@ -56,6 +58,9 @@ func (n *Node) DoOnce(ctx context.Context, name string, w time.Duration, f func(
 		ran = true
 		if err := f(held); err != nil {
 			return err
+		}
+		if ctx.Err() != nil {
+			return fmt.Errorf("%w: it may have been interrupted: %w", ErrNotMarked, contextError(ctx))
 		}
 		return lease.MarkDone(w, time.Duration(n.now().Sub(began)))
 	}, opts...)

@@ -349,6 +349,11 @@ func (h *holder) runCommand() error {
 	case err != nil && result.Status == 0:
 		h.Release(releaseTime)
 		return &exitError{status: exitFailure, err: err}
+	case result.Status == 0 && result.Interrupt != nil && h.o.once > 0:
+		h.release()
+		exit := endedBy(result.Interrupt)
+		exit.err = fmt.Errorf("%s was interrupted by a signal (%v), so it does not count as done", h.o.name, result.Interrupt)
+		return exit
 	}
 	if result.Status == 0 {
 		h.finish()

@@ -91,7 +91,8 @@ After the lock is lost, these may still run:
 
 If NAME begins with -, write one more -- before it: dmutex lock -- -x -- CMD
 
-Exit status: that of CMD, 128 + n if signal n ended it, or
+Exit status: that of CMD, or 128 + n if signal n ended CMD. With --once it is also 128 + n if
+lock received signal n (HUP, INT, QUIT or TERM) and CMD then exited with 0. Otherwise:
 
   64    wrong usage
   69    no quorum, or no agent answers

@@ -153,6 +153,31 @@ func TestOncePassesTheStatusOn(t *testing.T) {
 	})
 }
 
+// A job that handles a signal can exit with 0 before its work is complete (hashicorp/nomad#3691).
+func TestInterruptedJobDoesNotCountAsDone(t *testing.T) {
+	t.Parallel()
+	still.Try(t, func(t testing.TB) {
+		_, api := startAgent(t, "--dev")
+		const job = "trap 'exit 0' TERM INT HUP USR1; echo started; while :; do sleep 0.05; done"
+		for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP} {
+			p := launch(t, api, "lock", "a", "--once", "1h", "--", "sh", "-c", job)
+			p.wantLine("started")
+			p.signal(sig)
+			p.want(-int(sig))
+			p.wantMessage("does not count as done")
+		}
+		p := launch(t, api, "lock", "a", "--once", "1h", "--", "sh", "-c", job)
+		p.wantLine("started")
+		p.signal(syscall.SIGUSR1) // SIGUSR1 is not a request to terminate.
+		p.want(0)
+
+		service := launch(t, api, "lock", "a", "--", "sh", "-c", job)
+		service.wantLine("started")
+		service.signal(syscall.SIGTERM)
+		service.want(0) // Without --once, the exit status is that of the command.
+	})
+}
+
 // A job that hangs is ended after --max-hold, with all that it has started, also when lock
 // itself is stopped, and when both are suspended.
 func TestMaxHoldEndsTheJob(t *testing.T) {

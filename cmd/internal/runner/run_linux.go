@@ -2,7 +2,6 @@ package runner
 
 import (
 	"fmt"
-	"os/signal"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -20,14 +19,13 @@ type run struct {
 	told      time.Duration // the deadline that the guard knows
 	failure   error         // why the command was killed, or never ran, within its lease
 	passed    uint64        // one bit for each signal that this program got, for the command
-	death     Death         // as the command died
 	stopAsked bool          // a stop was passed on to the command
 	lentUntil time.Duration // until then the command may still stop for want of the terminal that it has
 	hungUp    bool          // the command was told that there is no terminal for it
 	exited    bool          // the command itself is over
 	cleared   bool          // and what it left is being ended, all within the lease
 	overdue   bool          // the guard has ended it because of its limit
-	status    int
+	result    Result
 }
 
 // Run runs a command under a lease and blocks until it is over; after a loss,
@@ -52,7 +50,6 @@ func Run(cfg *Config) (Result, error) {
 	}
 	defer r.guard.dismiss()
 	catchMore(cfg.Signals)
-	defer signal.Stop(cfg.Signals)
 	r.terminal = controllingTerminal(cfg.Stdin)
 	if r.terminal != nil && r.terminal.input && !sharesJob() {
 		r.terminal.lend(r.guard.group.ID)
@@ -60,13 +57,11 @@ func Run(cfg *Config) (Result, error) {
 	defer r.terminal.take(r.guard.group.ID)
 	r.announce()
 	r.loop()
-	if r.failure != nil {
-		return Result{Status: r.status}, r.failure
+	r.result.stopSignals(cfg.Signals)
+	if r.failure == nil && r.watch.ending && !r.cleared {
+		r.result.Lost, r.result.Overdue = !r.overdue, r.overdue
 	}
-	if r.watch.ending && !r.cleared {
-		return Result{Status: r.status, Lost: !r.overdue, Overdue: r.overdue}, nil
-	}
-	return Result{Status: r.status, Death: r.death}, nil
+	return r.result, r.failure
 }
 
 // announce tells the agent of the group.
@@ -95,6 +90,7 @@ func (r *run) loop() {
 		case err := <-r.announced:
 			r.onAnnounced(err)
 		case sig := <-r.cfg.Signals:
+			r.result.noteSignal(sig)
 			r.onSignal(sig)
 		case <-r.lost:
 			r.lost = nil
@@ -181,14 +177,14 @@ func (r *run) onGuard(event record, open bool) {
 		}
 	case tellExited:
 		r.exited = true
-		r.status = int(event.value)
+		r.result.Status = int(event.value)
 		// Only what ended by itself, within the lease, ended well.
 		switch {
 		case r.watch.ending:
 		case isClosed(r.lost) || Now() >= r.cfg.Lease.Deadline():
 			r.watch.over(Now())
 		case event.more == 1:
-			r.death = r.deathBy(unix.Signal(r.status - statusSignal))
+			r.result.Death = r.deathBy(unix.Signal(r.result.Status - statusSignal))
 			r.clear()
 		}
 	case tellStarted, tellFailed, sayDeadline, sayOpen, sayEnd, sayPass, sayClear, saySuspended, sayResumed, sayGoodbye:
@@ -212,7 +208,7 @@ func (r *run) onGuardGone() {
 		return
 	}
 	r.exited = true
-	r.status = statusSignal + int(unix.SIGKILL)
+	r.result.Status = statusSignal + int(unix.SIGKILL)
 	if !r.watch.ending {
 		r.failure = ErrGuardGone
 	}

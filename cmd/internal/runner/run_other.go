@@ -7,7 +7,6 @@ import (
 	"io"
 	"os"
 	"os/exec"
-	"os/signal"
 	"time"
 )
 
@@ -21,7 +20,6 @@ func Run(cfg *Config) (Result, error) {
 	if err := cmd.Start(); err != nil {
 		return Result{Status: statusCannotExecute}, fmt.Errorf("command %q cannot be executed: %w", cfg.Args[0], err)
 	}
-	defer signal.Stop(cfg.Signals)
 	exited := make(chan int, 1)
 	go func() {
 		_ = cmd.Wait() // the state says it all
@@ -32,6 +30,7 @@ func Run(cfg *Config) (Result, error) {
 
 // attend watches the lease until the command is over.
 func attend(cfg *Config, process *os.Process, exited <-chan int) Result {
+	var result Result
 	w := watch{grace: cfg.Grace, limit: cfg.Limit}
 	lost, closing := cfg.Lease.Lost(), cfg.Lease.Closing()
 	timer := time.NewTimer(0)
@@ -48,8 +47,12 @@ func attend(cfg *Config, process *os.Process, exited <-chan int) Result {
 		select {
 		case <-timer.C:
 		case status := <-exited:
-			return Result{Status: status, Lost: !w.overdue && (w.ending || Now() >= cfg.Lease.Deadline()), Overdue: w.overdue}
+			result.Status, result.Overdue = status, w.overdue
+			result.Lost = !w.overdue && (w.ending || Now() >= cfg.Lease.Deadline())
+			result.stopSignals(cfg.Signals)
+			return result
 		case sig := <-cfg.Signals:
+			result.noteSignal(sig)
 			_ = process.Signal(sig)
 		case <-lost:
 			lost = nil

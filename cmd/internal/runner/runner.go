@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"errors"
 	"os"
 	"os/signal"
@@ -85,6 +86,9 @@ type Result struct {
 	// Overdue says that the command was ended because of Config.Limit. Nothing of it runs any
 	// more.
 	Overdue bool
+	// Interrupt is the first signal that asked this program to terminate while the command ran, or
+	// nil if there was none. The command may have stopped early even if Status is 0.
+	Interrupt os.Signal
 	// Death says that this program is to end as the command did, once the lock is
 	// released.
 	Death Death
@@ -103,3 +107,21 @@ type Death struct {
 // instead of ending this process. Programs that it starts are ended as usual: what
 // is caught, and not ignored, is not inherited.
 func SurviveBrokenPipes() { signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) }
+
+// noteSignal records sig as the Interrupt if it is the first request to terminate.
+func (r *Result) noteSignal(sig os.Signal) {
+	switch sig {
+	case syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP, syscall.SIGQUIT:
+		r.Interrupt = cmp.Or(r.Interrupt, sig)
+	}
+}
+
+// stopSignals stops the delivery of signals and records those that are still in the channel.
+// When a service manager signals all processes at once, the command can exit before this
+// program has read its own signal.
+func (r *Result) stopSignals(signals chan os.Signal) {
+	signal.Stop(signals)
+	for len(signals) > 0 {
+		r.noteSignal(<-signals)
+	}
+}
