@@ -46,7 +46,6 @@ func (n *requester) breakKept() {
 // breakGrant drops the grant in favor of whoever stands first in the queue.
 func (n *member) breakGrant(l *lockState) {
 	if n.broken.Has(breakage.ManyGrants) && l.grant != nil {
-		n.entries--
 		delete(l.grant.session.entries, l.name)
 		l.grant = nil
 	}

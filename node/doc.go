@@ -55,8 +55,9 @@
 // a test that fails without it.
 //
 //	R1  A member has one grant for a lock at a time; each has a higher number.
-//	R2  Queues are ordered by (holding first, timestamp, hash of the id). Who was not heard for
-//	    more than T/4, or has lost its connection, is passed over while others wait.
+//	R2  Queues are ordered by (holding first, timestamp, hash of the id). A node that was not heard for
+//	    more than T/4, or has lost its connection, is suspected. A member grants to the first request
+//	    whose node is not suspected. If there is none, it grants nothing until it hears from one.
 //	R3  A Request whose id has ended is ignored. One lower than a known one is answered with
 //	    the known one's state, and its node releases that if it is over.
 //	R4  A repeated Request gets the same answer again.
@@ -158,6 +159,8 @@
 //	R53 A queued waiter repeats its Request after T/4, T/2, then each T; after T/4 again when a Grant may have
 //	    been lost. Once at T, with more than 8 ahead, it is far back: it speaks at multiples of T/64, and its
 //	    node sends KeepAlives as if idle while a tree quorum is up. A member tells it when only 8 are left.
+//	R54 Deadlines never move back. The deadline of a lease is the highest one that R19 or R34 has
+//	    given it so far, even if the requester has since discarded the answers behind it.
 //
 // # Words
 //
@@ -181,6 +184,8 @@
 //	I2 A holder is told of its loss before another node is granted the lock.
 //	I3 Tokens of one lock rise with each lease that has one.
 //	I4 A member's grant belongs to a live session, and its request is not in the queue.
+//	I5 A lease does not expire, and is not released, before the highest deadline reported for it.
+//	   Only Unlock, a Force and the shutdown of its node release it earlier.
 //
 // # The driver's duties
 //

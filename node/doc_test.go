@@ -14,7 +14,7 @@ import (
 // The last rule and the last invariant of doc.go.
 const (
 	lastRule      = LastRule
-	lastInvariant = 4
+	lastInvariant = 5
 )
 
 // source reads the package's files, by name.

@@ -193,6 +193,7 @@ func TestI4_GrantsAndRequestsGoWithTheSession(t *testing.T) {
 	s.wait(s.n.tm.session / 2)
 	s.keepAlive("y")
 	s.wait(s.n.tm.session - s.n.tm.session/2)
+	s.keepAlive("y")
 	for _, lock := range []string{"1", "2", "3", "4"} {
 		l := s.n.locks[lock]
 		if l == nil || l.grant.session.key.name != "y" || len(l.queue) != 0 {

@@ -68,10 +68,15 @@ func checkLocks(n *Node) error {
 	if len(n.locks) > n.cfg.Limits.Locks {
 		return fmt.Errorf("%d locks, limit %d", len(n.locks), n.cfg.Limits.Locks)
 	}
+	queued := 0
 	for name, l := range n.locks {
 		if err := checkLock(n, name, l); err != nil {
 			return fmt.Errorf("lock %q: %w", name, err)
 		}
+		queued += len(l.queue)
+	}
+	if queued != n.queued {
+		return fmt.Errorf("%d requests are queued, counted %d", queued, n.queued)
 	}
 	return nil
 }
@@ -80,7 +85,7 @@ func checkLocks(n *Node) error {
 func holders(l *lockState) int {
 	count := 0
 	for _, e := range append([]*entry{l.grant}, l.queue...) {
-		if e.holding {
+		if e != nil && e.holding {
 			count++
 		}
 	}
@@ -91,19 +96,20 @@ func checkLock(n *Node, name string, l *lockState) error {
 	switch {
 	case l.name != name:
 		return fmt.Errorf("called %q", l.name)
-	case l.grant == nil:
-		return fmt.Errorf("kept without a grant, %d in the queue", len(l.queue))
-	case l.number == 0 || l.number > n.grantNumber:
+	case l.grant == nil && (len(l.queue) == 0 || n.next(l) >= 0):
+		return fmt.Errorf("no grant, though the %d requests in the queue are not all suspected", len(l.queue))
+	case l.grant != nil && (l.number == 0 || l.number > n.grantNumber):
 		return fmt.Errorf("grant number %d of %d", l.number, n.grantNumber)
 	case slices.Contains(l.queue, l.grant):
 		return errors.New("I4: the granted request is in the queue")
 	case len(l.queue)-holders(l) > n.cfg.Limits.Queue:
 		return fmt.Errorf("%d in the queue, %d requests of holders, limit %d", len(l.queue), holders(l), n.cfg.Limits.Queue)
-	case len(l.queue) > 0 != (l.pos > 0):
+	case (l.grant != nil && len(l.queue) > 0) != (l.pos > 0):
 		return fmt.Errorf("%d wait, timer set: %v", len(l.queue), l.pos > 0)
 	}
 	for i, e := range append([]*entry{l.grant}, l.queue...) {
 		switch {
+		case e == nil:
 		case n.sessions[e.session.key] != e.session || e.session.goodbye:
 			return fmt.Errorf("I4: request %d of %s has no live session", e.id, e.session.key.name)
 		case e.session.entries[name] != e:

@@ -16,7 +16,7 @@ type member struct {
 	named    map[string][]*session // the same by node name, in the order in which they began
 	clients  int                   // sessions of nodes that are no members
 	locks    map[string]*lockState
-	entries  int // granted and queued requests of all sessions
+	queued   int // requests in the queues of all locks
 
 	sessionNumber uint64 // highest given
 	grantNumber   uint64 // highest given
@@ -94,6 +94,7 @@ type session struct {
 	proved  Instant // on this clock: its requester has heard what this member said then
 	gone    bool    // its connection has ended since: the process may be dead
 	young   bool    // its node was then
+	skipped bool    // a lock was left without a grant because this requester was suspected (R2)
 	goodbye bool    // over; what still comes is ignored (R15)
 	resumed bool    // it is from the Memory, and has sent no KeepAlive since: a Release may have been missed
 	client  bool    // its node was on no list when it began
@@ -214,6 +215,12 @@ func (n *member) serve(m *Message) {
 	case MsgGrant, MsgQueued, MsgInquire, MsgValidate, MsgKeepAliveAck, MsgCommitted, MsgFloors, MsgNotReady,
 		MsgInspect, MsgInspection, MsgForce, MsgForced, MsgRelay, MsgRelayed, maxMessageType:
 	}
+	if s.skipped { // R2: the requester is no longer suspected.
+		s.skipped = false
+		for _, lock := range sortedKeys(s.entries) {
+			n.grantHead(n.locks[lock])
+		}
+	}
 }
 
 // addressed reports whether a message is for this incarnation (R11). A sender that
@@ -309,7 +316,7 @@ func (n *member) other(s *session) Incarnation {
 func (n *member) grantedTo(s *session) []*lockState {
 	var locks []*lockState
 	for _, lock := range sortedKeys(s.entries) {
-		if l := n.locks[lock]; l.grant.session == s {
+		if l := n.locks[lock]; l.grant == s.entries[lock] {
 			locks = append(locks, l)
 		}
 	}
@@ -497,7 +504,6 @@ func (n *member) handleRequest(s *session, m *Message) {
 func (n *member) admit(l *lockState, s *session, m *Message) {
 	e := &entry{session: s, id: m.ID.Counter, time: m.RequestTime, holding: m.Holding, label: m.Label, came: n.now}
 	s.entries[m.Lock] = e
-	n.entries++
 	n.insert(l, e)
 	if l.queue[len(l.queue)-1] != e { // R2
 		n.fired(2)
@@ -529,6 +535,9 @@ func (n *member) repeated(l *lockState, e *entry, m *Message) {
 	} else { // R4
 		n.fired(4)
 		n.place(l, e, m.RequestTime, m.Holding || e.holding && e.time == m.RequestTime)
+	}
+	if l.grant == nil {
+		return // The requester was suspected, and serve grants the lock next.
 	}
 	if l.grant != e {
 		n.sendQueued(l, e)
@@ -573,6 +582,15 @@ func (n *member) insert(l *lockState, e *entry) {
 		return 1
 	})
 	l.queue = slices.Insert(l.queue, i, e)
+	n.queued++
+}
+
+// dequeue removes the request at index i from the queue of a lock, and returns it.
+func (n *member) dequeue(l *lockState, i int) *entry {
+	e := l.queue[i]
+	l.queue = slices.Delete(l.queue, i, i+1)
+	n.queued--
+	return e
 }
 
 // place puts a request where its node says that it stands: it has become a holder's, or what
@@ -583,7 +601,7 @@ func (n *member) place(l *lockState, e *entry, time Timestamp, holding bool) {
 	}
 	i := slices.Index(l.queue, e)
 	if i >= 0 {
-		l.queue = slices.Delete(l.queue, i, i+1)
+		n.dequeue(l, i)
 	}
 	e.time, e.holding = time, holding
 	if i >= 0 {
@@ -619,7 +637,9 @@ func (n *member) hintGone(name string) {
 	}
 }
 
-// grantHead gives the consent to the next in the queue, under a new number (R1).
+// grantHead grants the lock to the next request in the queue, under a new number (R1). If all
+// waiting nodes are suspected, the lock stays without a grant until one of them is heard or
+// another request arrives (R2).
 func (n *member) grantHead(l *lockState) {
 	if l.grant != nil {
 		return
@@ -629,9 +649,19 @@ func (n *member) grantHead(l *lockState) {
 		delete(n.locks, l.name)
 		return
 	}
-	next := max(0, n.next(l))
-	l.grant = l.queue[next] // before Delete clears its place
-	l.queue = slices.Delete(l.queue, next, next+1)
+	next := n.next(l)
+	if n.broken.Has(breakage.SuspectGranted) {
+		next = max(0, next)
+	}
+	if next < 0 {
+		n.timers.stop(l)
+		l.granted = granted{}
+		for _, e := range l.queue {
+			e.session.skipped = true
+		}
+		return
+	}
+	l.grant = n.dequeue(l, next)
 	n.grantNumber++
 	n.fired(1)
 	l.granted = granted{number: n.grantNumber, since: n.now, holds: l.grant.holding}
@@ -707,7 +737,7 @@ func (n *member) askOwner(l *lockState) {
 // of the current grant counts: a late Yield is harmless (R7).
 func (n *member) handleYield(s *session, m *Message) {
 	l := n.locks[m.Lock]
-	if l == nil || l.grant.session != s || l.grant.requestID() != m.ID ||
+	if l == nil || l.grant == nil || l.grant.session != s || l.grant.requestID() != m.ID ||
 		l.number != m.Number && !n.broken.Has(breakage.NoYieldNumbers) {
 		return
 	}
@@ -772,14 +802,12 @@ func (n *member) tellEnded(l *lockState, e *entry, end End) {
 
 // takeOut removes a request, granted or queued, and grants nothing yet.
 func (n *member) takeOut(l *lockState, e *entry) {
-	n.entries--
 	delete(e.session.entries, l.name)
 	if l.grant == e {
 		l.grant = nil
 		return
 	}
-	i := slices.Index(l.queue, e)
-	l.queue = slices.Delete(l.queue, i, i+1)
+	n.dequeue(l, slices.Index(l.queue, e))
 }
 
 // over reports whether that id of this session's requester is over.

@@ -47,7 +47,8 @@ func TestR2_QueueIsOrderedByHoldingTimestampName(t *testing.T) {
 	}
 }
 
-// A node that has died while it waited does not get the lock. When all are silent the first does.
+// A node that has died while it waited does not get the lock. If all waiters are silent, the
+// first one that is heard again gets the lock.
 func TestR2_SilentWaitersArePassedOver(t *testing.T) {
 	s := newMember(t, nil)
 	s.request("x", 1, 1)
@@ -57,7 +58,27 @@ func TestR2_SilentWaitersArePassedOver(t *testing.T) {
 	s.keepAlive("z")
 	s.one(s.release("x", 1), "z", MsgGrant)
 	s.wait(s.n.tm.repeat + s.n.tm.answer)
-	s.one(s.release("z", 1), "y", MsgGrant)
+	if out := s.release("z", 1); len(out) > 0 {
+		t.Errorf("y is silent: want no grant, got %v", shows(out))
+	}
+	s.one(s.ask("y", Message{Type: MsgKeepAlive}), "y", MsgGrant)
+}
+
+func TestR2_NewRequestIsGrantedAtOnceWhenAllWaitersAreSuspected(t *testing.T) {
+	s := newMember(t, nil)
+	s.request("x", 1, 1)
+	s.request("y", 1, 20)
+	s.n.Hint(s.now, Hint{HintGone, "y"})
+	s.release("x", 1)
+	if got := s.n.Status(s.now).Queued; got != 1 {
+		t.Errorf("%d requests are queued, want that of y", got)
+	}
+	if list := s.n.Report(s.now, "L", "").List; len(list) != 1 || list[0].Granted.Node != "" || list[0].Queued != 1 {
+		t.Errorf("the report has %+v, want one lock without a grant and with one waiter", list)
+	}
+	s.one(s.request("z", 1, 30), "z", MsgGrant)
+	s.keepAlive("y")
+	s.one(s.release("z", 1), "y", MsgGrant) // y was alive after all, and has kept its place.
 }
 
 // The system closes the connections of a process that dies.

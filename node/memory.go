@@ -242,7 +242,6 @@ func (n *member) loadMember(m *savedMember, stopped Instant) {
 		for _, g := range saved.Grants {
 			e := &entry{session: s, id: g.ID, time: g.Time, holding: g.Holding, label: g.Label, came: g.Since}
 			s.entries[g.Lock] = e
-			n.entries++
 			n.locks[g.Lock] = &lockState{name: g.Lock, grant: e, granted: granted{number: g.Number, since: g.Since}}
 		}
 	}
@@ -283,7 +282,8 @@ func (n *requester) loadRequest(saved *savedRequest) {
 		return
 	}
 	l.lease, l.commit = n.loadCaller(h.Lease, l), commit{done: h.Token != 0, token: h.Token}
-	r.id.Counter, r.toldDeadline, r.by, r.proposed, r.saidHolding = h.ID, h.Until, h.By, h.Proposed, true
+	r.id.Counter, r.by, r.proposed, r.saidHolding = h.ID, h.By, h.Proposed, true
+	r.promised, r.toldDeadline = h.Until, h.Until
 	n.setState(r, requestHolding)
 	r.yields = make(map[string]ask)
 	for _, name := range sortedKeys(h.Asks) {

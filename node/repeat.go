@@ -77,7 +77,7 @@ func (r *request) busy() bool {
 // callForward tells a request that may be far back that it has reached the front (R53): its node needs
 // fresh votes by its turn.
 func (n *member) callForward(l *lockState) {
-	if len(l.queue) < front {
+	if l.grant == nil || len(l.queue) < front {
 		return
 	}
 	if e := l.queue[front-1]; e.ahead > front && n.now > e.came.Add(n.tm.repeat) {

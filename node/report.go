@@ -18,7 +18,7 @@ type Stats struct {
 }
 
 // LastRule is the number of the last rule of doc.go.
-const LastRule = 53
+const LastRule = 54
 
 // fired counts that a rule decided something: a simulator shows with it what its
 // runs have covered.
@@ -87,7 +87,7 @@ func (n *Node) Status(now Instant) Status {
 	if n.isMember() && !s.Quarantined && !s.FloorsKnown {
 		s.FloorsDue = max(0, n.quarantine.at.Add(n.tm.holderRepeat).Sub(n.now))
 	}
-	s.Queued = n.entries - len(n.locks) // each of which is granted to one of them
+	s.Queued = n.queued
 	s.Enough, s.Unheard = n.enoughForAll(n.upSet()), n.unheard()
 	for i := range n.lists {
 		s.Lists = append(s.Lists, n.listStatus(&n.lists[i]))
@@ -267,7 +267,7 @@ func (n *Node) report(lock, after string) *Report {
 			r.More = true
 			break
 		}
-		if l.Granted.Node != "" || l.State != 0 {
+		if l.Granted.Node != "" || l.Queued > 0 || l.State != 0 {
 			r.List = append(r.List, l)
 		}
 	}
@@ -285,7 +285,9 @@ func (n *Node) lockReport(name string) (LockReport, int) {
 	r := LockReport{Name: name}
 	size := lockBytes + len(name)
 	if l := n.locks[name]; l != nil {
-		r.Granted, r.GrantedHolds = n.waitReport(l.grant, l.since), l.holds
+		if l.grant != nil {
+			r.Granted, r.GrantedHolds = n.waitReport(l.grant, l.since), l.holds
+		}
 		size += len(r.Granted.Node) + len(r.Granted.Label)
 		for _, e := range l.queue[:min(len(l.queue), MaxReportQueue)] {
 			r.Queue = append(r.Queue, n.waitReport(e, e.came))
@@ -293,7 +295,7 @@ func (n *Node) lockReport(name string) (LockReport, int) {
 		}
 		r.Queued = uint32(len(l.queue))
 		if f, ok := n.floors.byLock[name]; ok {
-			r.Floor, r.FloorGranted = f.token, f.id == l.grant.requestID()
+			r.Floor, r.FloorGranted = f.token, l.grant != nil && f.id == l.grant.requestID()
 		}
 	}
 	if l := n.locals[name]; l != nil && l.req.state != requestKept { // to people a kept lock is free
@@ -540,7 +542,7 @@ func (n *Node) tooMany(m *Message) bool {
 // nil when nobody or a member has it: members are asked themselves.
 func (n *member) grantedClient(lock string) *session {
 	l := n.locks[lock]
-	if l == nil || n.peer(l.grant.session.key.name) != nil {
+	if l == nil || l.grant == nil || n.peer(l.grant.session.key.name) != nil {
 		return nil
 	}
 	return l.grant.session
@@ -571,7 +573,7 @@ func (n *Node) handleForce(m *Message) {
 		return
 	}
 	n.relay(m, s, m.ID, true)
-	if l := n.locks[m.Lock]; l != nil && l.grant.requestID() == m.ID && n.broken.Has(breakage.ForceFrees) {
+	if l := n.locks[m.Lock]; n.broken.Has(breakage.ForceFrees) && l != nil && l.grant != nil && l.grant.requestID() == m.ID {
 		n.endEntry(l, l.grant, EndReleased)
 	}
 }

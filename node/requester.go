@@ -28,8 +28,7 @@ type requester struct {
 	values    []int64    // scratch of deadline
 	votes     []int64    // scratch of deadline
 	counter   uint64     // of request ids
-	// firstLoss is not after the deadline of anything held. A deadline moves back only
-	// in a step that looks at its request.
+	// firstLoss is a lower bound on the deadlines of all held locks.
 	firstLoss Instant
 
 	streaks map[string]uint8 // by lock: requests in a row that met no other node (R51)
@@ -118,6 +117,7 @@ type request struct {
 	lacked       Instant // when it last saw no quorum of the tree up
 	below        Instant // since when fewer than a majority are up; zero: enough are
 	heldSince    Instant
+	promised     Instant // the highest deadline computed while the request held the lock (R54)
 	toldDeadline Instant // what EventDeadline last said
 	others       Instant // since when others are known to wait; zero: none known
 	handed       int     // local hand-overs since then
@@ -238,7 +238,11 @@ func (n *requester) expire() {
 		if r.state != requestHolding {
 			continue
 		}
-		if until := n.held(r).until; until <= n.now && !n.broken.Has(breakage.LossForgiven) {
+		until := r.promised
+		if until <= n.now {
+			until = n.held(r).until
+		}
+		if until <= n.now && !n.broken.Has(breakage.LossForgiven) {
 			lost = append(lost, r)
 		} else {
 			n.firstLoss = min(n.firstLoss, until)
@@ -907,7 +911,7 @@ func (n *requester) workHolding(r *request) {
 	n.tellHolder(r)
 	n.tellAcquired(r, until, up)
 	n.tellWaiting(r)
-	if !r.local.lease.pending && (until < r.toldDeadline || until >= r.toldDeadline.Add(n.tm.tell)) {
+	if !r.local.lease.pending && until >= r.toldDeadline.Add(n.tm.tell) {
 		r.toldDeadline = until
 		n.emit(Event{Type: EventDeadline, Call: r.local.lease.id, Lock: r.local.name, Deadline: until})
 	}
@@ -1205,6 +1209,28 @@ type holdLimits struct {
 	tree  Instant // rule T (R19)
 	until Instant // the deadline: rule T or rule M (R34), whichever lasts longer; both run from now on
 	votes Instant // of rule T, the majority that grants or votes for the tree
+}
+
+// held returns the limits of a request that holds its lock. The deadline never moves back (R54).
+//
+// A late message can make the requester discard the answers from which it computed an earlier
+// deadline. That deadline is still safe, because members keep their grants until then even if
+// they never hear from this node again.
+//
+// The deadline of an unclaimed lease does not move forward either, because its caller may be
+// dead (R49).
+func (n *requester) held(r *request) holdLimits {
+	limits := n.deadline(r)
+	switch {
+	case r.local.lease.unclaimed() && !n.broken.Has(breakage.UnclaimedRenewed):
+		n.fired(49)
+	case limits.until >= r.promised, n.broken.Has(breakage.DeadlineRetracted):
+		r.promised = limits.until
+	default:
+		n.fired(54)
+	}
+	limits.until = r.promised
+	return limits
 }
 
 // deadline returns until when the grants that count suffice under every list of a set, for the set

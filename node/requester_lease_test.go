@@ -1,6 +1,9 @@
 package node
 
-import "testing"
+import (
+	"slices"
+	"testing"
+)
 
 // When the deadline passes, the lock is lost for good, and Release goes to all that were asked.
 // A later answer does not bring it back: the time is checked first, then the input.
@@ -197,5 +200,40 @@ func TestR25_LockOfCanceledCallerPassesOn(t *testing.T) {
 	}
 	if out := s.take(); len(to(out, "a", MsgRelease)) != 0 || !s.acquired(2) {
 		t.Errorf("want the lock passed on and nothing released, got %v", shows(out))
+	}
+}
+
+// holdUntilLateAnswer returns a client that holds a lock with the returned deadline. After T/2 of
+// silence, the client has received an answer from an earlier session of the only member.
+func holdUntilLateAnswer(t *testing.T) (*solo, Instant) {
+	t.Helper()
+	s := newClient(t, 1, nil)
+	s.answer("a", Message{Type: MsgKeepAliveAck, Session: 2})
+	s.lock(1, CallOptions{})
+	s.answer("a", Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, Session: 2})
+	deadline, held := s.n.Deadline(s.now, 1)
+	if !held {
+		t.Fatal("the client did not acquire the lock")
+	}
+	s.wait(s.n.tm.lapse)
+	s.answer("a", Message{Type: MsgKeepAliveAck, Session: 1, Echo: 1})
+	return s, deadline
+}
+
+func TestR54_AnswerOfAnEarlierSessionDoesNotMoveTheDeadlineBack(t *testing.T) {
+	s, want := holdUntilLateAnswer(t)
+	if got, held := s.n.Deadline(s.now, 1); got != want || !held {
+		t.Errorf("the deadline is %d (held: %v), want %d", got, held, want)
+	}
+}
+
+func TestI5_LeaseIsReleasedExactlyAtItsDeadline(t *testing.T) {
+	s, deadline := holdUntilLateAnswer(t)
+	isRelease := func(m Message) bool { return m.Type == MsgRelease }
+	if out := s.wait(deadline.Sub(s.now) - 1); s.lost(1) || slices.ContainsFunc(out, isRelease) {
+		t.Errorf("before the deadline: lost = %v, sent %v; want the lease to be held", s.lost(1), shows(out))
+	}
+	if out := s.wait(1); !s.lost(1) || !slices.ContainsFunc(out, isRelease) {
+		t.Errorf("at the deadline: lost = %v, sent %v; want a loss and a Release", s.lost(1), shows(out))
 	}
 }

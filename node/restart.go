@@ -168,7 +168,7 @@ func (n *Node) Claim(now Instant, call CallID) bool {
 	n.settle(now)
 	defer n.settle(now)
 	c := n.calls[call]
-	if c == nil || c.unclaimed() && n.deadline(c.local.req).until <= n.now {
+	if c == nil {
 		return false
 	}
 	c.absent = false
@@ -178,17 +178,6 @@ func (n *Node) Claim(now Instant, call CallID) bool {
 
 // unclaimed reports whether the caller relies on a lease and cannot be told anything (R49).
 func (c *caller) unclaimed() bool { return c.absent && c.local.lease == c && !c.pending }
-
-// held is deadline for a request that holds. An unclaimed lease lasts until the deadline that its
-// caller knows: no longer, as the caller may be dead, and no shorter, as it may be alive (R49).
-func (n *requester) held(r *request) holdLimits {
-	limits := n.deadline(r)
-	if r.local.lease.unclaimed() && !n.broken.Has(breakage.UnclaimedRenewed) {
-		n.fired(49)
-		limits.until = r.toldDeadline
-	}
-	return limits
-}
 
 // putsOffForce reports whether a Force of that request gets no answer for now: it is asked again (R49).
 // Older versions would take a refusal to mean that the hold is over.

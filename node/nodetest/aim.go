@@ -16,7 +16,7 @@ func Aims() map[string]func(*Options) {
 		"": func(*Options) {}, "tokens": AimAtTokens, "restarts": AimAtRestarts, "votes": AimAtVotes,
 		"pauses": AimAtPauses, "delays": AimAtDelays, "tries": AimAtTries, "crowds": AimAtCrowds,
 		"seconds": AimAtSeconds, "reboots": AimAtReboots, "force": AimAtForce, "lists": AimAtLists,
-		"clean": AimAtCleanRestarts, "clean-votes": AimAtSavedVotes, "kept": AimAtKept,
+		"clean": AimAtCleanRestarts, "clean-votes": AimAtSavedVotes, "kept": AimAtKept, "late": AimAtLateMessages,
 	}
 }
 
@@ -100,6 +100,28 @@ func AimAtDelays(o *Options) {
 	o.Net = NetOptions{Delay: ttl / 1000, Jitter: ttl / 20, Loss: 0.1, Duplicate: 0.2, Late: 0.2, MostLate: 4 * ttl}
 	o.Calls = CallOptions{Slots: 2, Think: ttl / 64, Hold: ttl / 16, Patience: 0.3, Try: 0.2}
 	o.Faults.Extreme = true
+}
+
+// AimAtLateMessages delays some messages by up to 20 T, while partitions end sessions and leases
+// last for a long time. Answers from earlier sessions and incarnations then reach a holder. Half of
+// the seeds add such messages to the faults of another profile.
+func AimAtLateMessages(o *Options) {
+	r, ttl := rand.New(rand.NewPCG(o.Seed, 6)), o.TTL
+	if chance(r, 0.5) {
+		o.Members = min(o.Members, 7)
+		Aims()[pick(r, "", "", "lists", "clean", "kept", "reboots", "votes", "force")](o)
+		o.Change.Orderly, o.Restart.Orderly = false, false
+	} else {
+		o.Members, o.Clients, o.Locks = pick(r, 1, 3, 3, 5), 1+r.IntN(2), 1
+		o.Faulty = 60 * ttl
+		o.Net = NetOptions{Delay: ttl / 1000, Jitter: ttl / 100, Duplicate: 0.2}
+		o.Calls = CallOptions{Slots: 1, Think: ttl / 16, Hold: 2 * ttl, LongHold: 0.3, Token: 0.3}
+		o.Faults = FaultOptions{
+			Every: ttl, Lasts: ttl, Extreme: true,
+			Kinds: []FaultKind{FaultIsolate, FaultCutTwoWay, FaultDeaf, FaultPause, FaultCrash},
+		}
+	}
+	o.Aim, o.Net.Late, o.Net.MostLate = "late", pick(r, 0.02, 0.2), 20*ttl
 }
 
 // AimAtTries has requests overtaken on their way, Yields lost, and callers that give up

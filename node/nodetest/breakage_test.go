@@ -73,6 +73,7 @@ func findings() []finding {
 		{breakage.UnclaimedRenewed, "clean", 300},
 		{breakage.UnclaimedForced, "clean", 600},
 		{breakage.KeptBlindly, "kept", 400},
+		{breakage.DeadlineRetracted, "late", 200},
 		{breakage.WallClock, "tokens", 20},
 	}
 }

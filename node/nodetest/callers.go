@@ -191,6 +191,7 @@ func (s *callers) unlock(c *call) {
 		s.fail("%s call %d unlocks at %d, deadline %d, held %v", p.name, c.id, now, c.claim.deadline, held)
 	}
 	if held {
+		p.endPromise(c.id)
 		s.endClaim(c)
 	}
 	p.collect(now) // its token may be among what comes

@@ -109,6 +109,7 @@ func (s *sim) endClaim(c *call) {
 func (s *sim) watchClaims(p *process, now node.Instant) {
 	for _, c := range p.claims {
 		if until, held := p.core.Deadline(now, c.call); held && until != c.deadline {
+			p.reportedDeadline(c.call, until)
 			s.report(s.exclusion.renewed(s.now, c, until))
 		}
 	}

@@ -8,17 +8,18 @@ import (
 // process is one name of the cluster: a core and the driver that owns it while it
 // runs. Its machine's clock outlives it.
 type process struct {
-	sim     *sim
-	index   int   // members first, then clients, then further machines
-	place   int   // of its name: that of the first machine
-	pair    *pair // nil: no other machine has this name
-	name    string
-	clock   clock
-	wallOff node.Duration // how far its wall clock is off
-	config  settings      // with which it starts next
-	record  node.Record   // on its disk
-	saved   *saved        // the same
-	untold  []*claim      // of callers that have outlived a process
+	sim      *sim
+	index    int   // members first, then clients, then further machines
+	place    int   // of its name: that of the first machine
+	pair     *pair // nil: no other machine has this name
+	name     string
+	clock    clock
+	wallOff  node.Duration // how far its wall clock is off
+	config   settings      // with which it starts next
+	record   node.Record   // on its disk
+	saved    *saved        // the same
+	promises promises      // deadlines that were reported on this machine and have not passed
+	untold   []*claim      // of callers that have outlived a process
 
 	core        *node.Node       // nil while it does not run
 	runs        settings         // with which it runs, or ran last
@@ -235,6 +236,7 @@ func (p *process) collect(now node.Instant) {
 func (p *process) takeOutput() {
 	s := p.sim
 	out := p.core.Take()
+	p.checkPromises(&out)
 	for i := range out.Messages {
 		p.incarnation = out.Messages[i].FromIncarnation
 		s.digest(uint64(out.Messages[i].Type), out.Messages[i].Number, uint64(out.Messages[i].Timestamp))

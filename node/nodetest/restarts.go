@@ -118,6 +118,7 @@ func (p *process) setClock(reading node.Instant) {
 	for _, c := range p.untold {
 		s.exclusion.end(c)
 	}
+	p.promises = nil
 	if p.untold = nil; !s.opt.Broken.Has(breakage.OtherClock) {
 		p.saved = nil
 	}

@@ -9,7 +9,7 @@ import (
 
 // Violation is a promise that was broken.
 type Violation struct {
-	Kind string // the checker: exclusion, revived, told, tokens, served, kept, replaced, overtaken, leftover, driver
+	Kind string // the checker: exclusion, revived, told, deadline, tokens, served, kept, replaced, overtaken, leftover, driver
 	At   node.Duration
 	Text string
 }

@@ -50,6 +50,10 @@ func Scenes() []Scene {
 			fault: breakage.DeadServed, kind: "driver", plays: waiterCrashes,
 		},
 		{
+			Name: "deadwaiter", Shows: "the only waiter dies; a client that asks after the holder has unlocked waits for one round trip", length: 1,
+			fault: breakage.SuspectGranted, kind: "driver", plays: onlyWaiterDies,
+		},
+		{
 			Name: "detour", Shows: "a leaf has granted the lock to a client that crashed; the next one goes by the other leaf", length: 1,
 			fault: breakage.NoDetour, kind: "driver", plays: grantedCrashes,
 		},
@@ -276,4 +280,14 @@ func grantedCrashes(s *script) {
 	s.restart(300, secondClient, 0)
 	s.lock(600, leafC)
 	s.unlock(900, firstClient)
+}
+
+// The members know that the waiter is dead when the holder unlocks (olric-data/olric#253).
+func onlyWaiterDies(s *script) {
+	s.lockWith(100, firstClient, node.CallOptions{LongHold: true})
+	s.lock(200, secondClient)
+	s.restart(300, secondClient, 0)
+	s.unlock(400, firstClient)
+	s.lock(450, firstClient)
+	s.holds(453, firstClient)
 }

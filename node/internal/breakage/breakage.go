@@ -98,6 +98,8 @@ const (
 	NotGivenBack                         // R52: a kept lock is released only when its time is up
 	EndlessBackOff                       // R53: a queued waiter doubles its pause without end
 	NoGrace                              // R26: a TryLock fails at the first word that another holds
+	DeadlineRetracted                    // R54: a deadline moves back when the answers behind it are discarded
+	SuspectGranted                       // R2: a suspected node gets the grant if no other node waits
 	WallClock                            // the driver tells the time of the wall clock, which jumps
 	endOfFaults
 )

@@ -174,6 +174,10 @@ func (f Fault) name() string {
 		return "NoGrace"
 	case EndlessBackOff:
 		return "EndlessBackOff"
+	case DeadlineRetracted:
+		return "DeadlineRetracted"
+	case SuspectGranted:
+		return "SuspectGranted"
 	case WallClock:
 		return "WallClock"
 	case endOfFaults:
