@@ -161,6 +161,8 @@
 //	    node sends KeepAlives as if idle while a tree quorum is up. A member tells it when only 8 are left.
 //	R54 Deadlines never move back. The deadline of a lease is the highest one that R19 or R34 has
 //	    given it so far, even if the requester has since discarded the answers behind it.
+//	    The only exception is proof that a clock has violated the drift bound: a member has ended a
+//	    session whose grant still counts. The deadline then depends on the other grants alone.
 //
 // # Words
 //

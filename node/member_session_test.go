@@ -12,6 +12,7 @@ func TestR10_SessionEndsAfterSilence(t *testing.T) {
 	s.wait(session / 2)
 	s.request("y", 1, 20) // heard later than the others
 	s.none(s.wait(session-session/2-1), "y", MsgGrant)
+	s.keepAlive("y")
 	out := s.wait(1)
 	s.one(out, "y", MsgGrant)
 	if len(s.n.locks["L"].queue) != 0 || len(s.n.sessions) != 2 { // its own, and that of y

@@ -286,6 +286,9 @@ func (n *Node) answer(p *peer, m *Message) {
 		}
 		p = n.peer(m.From)
 	}
+	if p != nil && m.Session > p.session {
+		n.sessionEnded(p)
+	}
 	if p == nil || !n.answered(p, m) {
 		return
 	}

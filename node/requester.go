@@ -28,7 +28,8 @@ type requester struct {
 	values    []int64    // scratch of deadline
 	votes     []int64    // scratch of deadline
 	counter   uint64     // of request ids
-	// firstLoss is a lower bound on the deadlines of all held locks.
+	// firstLoss is not after the deadline of anything held. A deadline moves back only
+	// in a step that looks at its request.
 	firstLoss Instant
 
 	streaks map[string]uint8 // by lock: requests in a row that met no other node (R51)
@@ -911,7 +912,7 @@ func (n *requester) workHolding(r *request) {
 	n.tellHolder(r)
 	n.tellAcquired(r, until, up)
 	n.tellWaiting(r)
-	if !r.local.lease.pending && until >= r.toldDeadline.Add(n.tm.tell) {
+	if !r.local.lease.pending && (until < r.toldDeadline || until >= r.toldDeadline.Add(n.tm.tell)) {
 		r.toldDeadline = until
 		n.emit(Event{Type: EventDeadline, Call: r.local.lease.id, Lock: r.local.name, Deadline: until})
 	}
@@ -1231,6 +1232,21 @@ func (n *requester) held(r *request) holdLimits {
 	}
 	limits.until = r.promised
 	return limits
+}
+
+// sessionEnded handles the news that a member has ended this node's session. If grants of that
+// session still count, a clock has violated the drift bound, for example because this virtual
+// machine was paused. Another node may hold those locks already, so their deadlines are computed
+// anew (R54).
+func (n *requester) sessionEnded(p *peer) {
+	if p.fresh.until(anyLists) <= n.now {
+		return
+	}
+	for _, r := range n.requests {
+		if a := &r.asks[p.id]; a.number != 0 && a.inc == p.inc && a.session == p.session {
+			r.promised = 0
+		}
+	}
 }
 
 // deadline returns until when the grants that count suffice under every list of a set, for the set

@@ -78,6 +78,7 @@ func TestR47_MemberGoesOn(t *testing.T) {
 		t.Errorf("want the same incarnation and a higher session than in %v, got %v", show(&first), show(&m))
 	}
 	s.none(s.wait(end.Sub(s.now)-1), "y", MsgGrant)
+	s.keepAlive("y")
 	if m := s.one(s.wait(1), "y", MsgGrant); m.Number != first.Number+1 {
 		t.Errorf("got grant %d, want %d", m.Number, first.Number+1)
 	}
