@@ -1,6 +1,8 @@
 package cli
 
 import (
+	"cmp"
+	"container/list"
 	"context"
 	"fmt"
 	"slices"
@@ -30,8 +32,11 @@ type eventLog struct {
 	met  time.Time                   // until then members find each other, which is no news
 	node atomic.Pointer[dmutex.Node] // nil until it has started
 
-	mu     sync.Mutex
-	events []event // the latest last
+	mu       sync.Mutex
+	warnings list.List // of *event, oldest first
+	others   list.List // of *event, oldest first; these are discarded before any warning
+	latest   map[eventKey]*list.Element
+	added    uint64 // number of events added so far
 }
 
 // event is something that happened once, or again and again.
@@ -42,47 +47,93 @@ type event struct {
 	warning     bool
 	first, last time.Time
 	times       int
+	order       uint64 // position among all events that were added
 }
 
-// add takes an event, and joins it with the one before it that was the same, if that was recent.
+// eventKey identifies the events that can be merged. Exactly one of its fields is set.
+type eventKey struct{ lock, what string }
+
+func (e *event) key() eventKey {
+	if e.lock != "" {
+		return eventKey{lock: e.lock}
+	}
+	return eventKey{what: e.what}
+}
+
+// add records an event, and merges it with the previous equal event if that one is recent. The
+// agent calls add twice for every lock, so it runs in constant time.
 func (l *eventLog) add(e event) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	e.first, e.times = e.last, 1
-	if old, ok := l.take(e.last, func(old *event) bool { return e.lock == "" && old.lock == "" && old.what == e.what }); ok {
-		e.first, e.times = old.first, old.times+1
-	}
-	l.events = append(l.events, e)
-	if len(l.events) > api.MaxEvents { // news of a thousand locks are worth less than a member that is down
-		oldest := max(0, slices.IndexFunc(l.events, func(e event) bool { return !e.warning }))
-		l.events = slices.Delete(l.events, oldest, oldest+1)
-	}
-}
-
-// take removes the latest event of a kind, if it was recent.
-func (l *eventLog) take(now time.Time, is func(*event) bool) (event, bool) {
-	for i := len(l.events) - 1; i >= 0 && now.Sub(l.events[i].last) < eventsJoined; i-- {
-		if e := l.events[i]; is(&e) {
-			l.events = slices.Delete(l.events, i, i+1)
-			return e, true
+	l.added++
+	e.first, e.times, e.order = e.last, 1, l.added
+	if e.lock == "" {
+		if old := l.take(e.key(), e.last); old != nil {
+			e.first, e.times = old.first, old.times+1
 		}
 	}
-	return event{}, false
+	if l.latest == nil {
+		l.latest = make(map[eventKey]*list.Element)
+	}
+	l.latest[e.key()] = l.listOf(&e).PushBack(&e)
+	if l.warnings.Len()+l.others.Len() > api.MaxEvents {
+		l.remove(cmp.Or(l.others.Front(), l.warnings.Front()))
+	}
 }
 
-// taken removes the event that a caller has a lock, since its end says more.
-func (l *eventLog) taken(lock string, now time.Time) (event, bool) {
+func (l *eventLog) listOf(e *event) *list.List {
+	if e.warning {
+		return &l.warnings
+	}
+	return &l.others
+}
+
+// remove deletes an event from the log and returns it.
+func (l *eventLog) remove(element *list.Element) *event {
+	e := element.Value.(*event)
+	l.listOf(e).Remove(element)
+	if l.latest[e.key()] == element {
+		delete(l.latest, e.key())
+	}
+	return e
+}
+
+// take removes and returns the latest event with the given key. It returns nil if there is no
+// recent one.
+func (l *eventLog) take(key eventKey, now time.Time) *event {
+	element := l.latest[key]
+	if element == nil || now.Sub(element.Value.(*event).last) >= eventsJoined {
+		return nil
+	}
+	return l.remove(element)
+}
+
+// taken removes and returns the event that a lock was acquired, so that the event of its release
+// can replace it. It returns nil if there is no recent one.
+func (l *eventLog) taken(lock string, now time.Time) *event {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.take(now, func(e *event) bool { return e.lock == lock })
+	return l.take(eventKey{lock: lock}, now)
+}
+
+// newestFirst returns all events. The caller must not modify them.
+func (l *eventLog) newestFirst() []*event {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	var all []*event
+	for _, events := range []*list.List{&l.warnings, &l.others} {
+		for element := events.Front(); element != nil; element = element.Next() {
+			all = append(all, element.Value.(*event))
+		}
+	}
+	slices.SortFunc(all, func(a, b *event) int { return cmp.Compare(b.order, a.order) })
+	return all
 }
 
 // list returns the events as the API tells them, the latest first.
 func (l *eventLog) list() []api.Event {
-	l.mu.Lock()
-	defer l.mu.Unlock()
 	events := []api.Event{}
-	for _, e := range slices.Backward(l.events) {
+	for _, e := range l.newestFirst() {
 		ago := time.Since(e.last)
 		if ago > eventsKept {
 			break
@@ -138,9 +189,8 @@ func (l *eventLog) acquired(e dmutex.AcquiredEvent) {
 }
 
 func (l *eventLog) released(e dmutex.ReleasedEvent) {
-	taken, recent := l.taken(e.Lock, e.Time)
-	switch {
-	case recent:
+	switch taken := l.taken(e.Lock, e.Time); {
+	case taken != nil:
 		l.add(event{last: e.Time, what: taken.what + " and released", more: after(e.Held)})
 	case e.Held >= eventsJoined && !strings.HasSuffix(e.Lock, dmutex.DoneSuffix):
 		l.add(event{last: e.Time, what: e.Lock + " released", more: after(e.Held)})

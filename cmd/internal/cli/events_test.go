@@ -161,3 +161,17 @@ func TestEventsAreJoined(t *testing.T) {
 		}
 	})
 }
+
+func TestCostOfAnEventDoesNotDependOnTheSizeOfTheLog(t *testing.T) {
+	events, locks := new(eventLog), 0
+	lockAndUnlock := func() {
+		locks++
+		name := fmt.Sprint(locks)
+		events.acquired(dmutex.AcquiredEvent{Time: time.Now(), Lock: name})
+		events.released(dmutex.ReleasedEvent{Time: time.Now(), Lock: name})
+	}
+	testing.AllocsPerRun(api.MaxEvents, lockAndUnlock)
+	if got := testing.AllocsPerRun(100, lockAndUnlock); got > 12 {
+		t.Errorf("a lock allocates %v times in a full log, want at most 12", got)
+	}
+}
