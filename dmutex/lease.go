@@ -145,19 +145,22 @@ func (l *Lease) Context() context.Context {
 // Deadline returns the time at which the lock will be lost if no member answers from now
 // on. It moves forward while members answer, and no longer changes once the lease has ended.
 func (l *holding) Deadline() time.Time {
-	l.sync()
+	l.refresh()
 	return time.Now().Add(l.untilDeadline())
 }
 
 // BootDeadline is Deadline as a reading of [BootNow], for comparison by another
-// process on this machine. It does not block.
-func (l *holding) BootDeadline() time.Duration { return time.Duration(l.deadline.Load()) }
+// process on this machine. It does not wait for the network.
+func (l *holding) BootDeadline() time.Duration {
+	l.refresh()
+	return time.Duration(l.deadline.Load())
+}
 
 // Remaining returns the time left until [Lease.Deadline], or zero when the lock is no
 // longer held. It reads the clock on each call, so it is also right just after this process
 // was paused.
 func (l *holding) Remaining() time.Duration {
-	if l.over() {
+	if l.refresh(); l.over() {
 		return 0
 	}
 	return max(0, l.untilDeadline())
@@ -167,13 +170,22 @@ func (l *holding) Remaining() time.Duration {
 // run since this process was paused. It reports whether the lease is held.
 func (l *holding) sync() bool {
 	if l.untilDeadline() <= 0 {
-		l.node.step(func(core *node.Node, now node.Instant) {
-			if until, ok := core.Deadline(now, l.id); ok {
-				l.deadline.Store(int64(until))
-			}
-		})
+		l.refresh()
 	}
 	return !l.over()
+}
+
+// refresh reads the current deadline from the core, unless the lease has ended. Reading deadlines
+// on demand keeps the cost of an idle lease low.
+func (l *holding) refresh() {
+	if l.over() {
+		return
+	}
+	l.node.step(func(core *node.Node, now node.Instant) {
+		if until, ok := core.Deadline(now, l.id); ok {
+			l.deadline.Store(int64(until))
+		}
+	})
 }
 
 // over reports whether the lease has ended, as far as the loop knows.
@@ -435,18 +447,6 @@ func (l *loop) lost(lease *holding, reason LossReason) *LostError {
 	return err
 }
 
-// renewNear tells deadlines that are near as soon as an answer may have moved them:
-// a hold by votes is renewed every T/24 and never further than T/3 away.
-func (l *loop) renewNear(now node.Instant) {
-	l.alarms.renew = 0
-	near := int64(now.Add(node.Duration(l.n.cfg.LeaseTTL / 2)))
-	for _, lease := range l.leases {
-		if lease.deadline.Load() < near {
-			l.renew(lease, now)
-		}
-	}
-}
-
 // renew tells a lease its deadline. It returns when the lease has to be looked at
 // again, 0 when nothing has to be.
 func (l *loop) renew(lease *holding, now node.Instant) node.Instant {
@@ -495,7 +495,28 @@ func (l *holding) keep(since node.Instant, d time.Duration) error {
 // endAt sets the end of a lease.
 func (l *loop) endAt(lease *holding, now node.Instant, d time.Duration) {
 	lease.ends = now.Add(node.Duration(min(max(d, 0), math.MaxInt64/2)))
-	l.lookBy(lease.ends)
+	l.endBy(lease.ends)
+}
+
+// endBy schedules endDue for that time at the latest.
+func (l *loop) endBy(at node.Instant) {
+	l.alarms.ends = min(cmp.Or(l.alarms.ends, at), at)
+}
+
+// endDue ends the leases that have reached their time limit. It visits all leases, so a node with
+// many leases waits up to 50 ms between two calls.
+func (l *loop) endDue(now node.Instant) {
+	l.alarms.ends = 0
+	rested := now.Add(node.Duration(len(l.leases)/100) * node.Duration(time.Millisecond/2))
+	for _, lease := range l.leases {
+		switch {
+		case lease.ends == 0:
+		case now >= lease.ends:
+			l.endOverdue(lease, now)
+		default:
+			l.endBy(max(lease.ends, rested))
+		}
+	}
 }
 
 // endOverdue ends a lease whose time is up. Whoever works under it is told, and has T to unlock

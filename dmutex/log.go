@@ -266,10 +266,9 @@ func (l *loop) lookAround(now node.Instant) {
 		return
 	}
 	lasting := min(l.n.cfg.LeaseTTL, restart)
-	if l.lookForQuorum(&status, lasting) {
+	if l.noQuorum = l.lookForQuorum(&status, lasting); l.noQuorum {
 		lasting = never // that line names them
 	}
-	l.lookForTokens(now, lasting)
 	lists := change{status}.status()
 	l.lookAtLists(lists)
 	for i := range status.Peers {
@@ -340,14 +339,15 @@ func (l *logger) addresses(members []string) string {
 	return strings.Join(all, ", ")
 }
 
-// lookForTokens notes when a lease waits for its fencing token, and members do not answer.
-func (l *loop) lookForTokens(now node.Instant, lasting time.Duration) {
-	for _, lease := range l.leases {
-		if len(l.absent) > 0 && lease.tokenAsked != 0 && time.Duration(now.Sub(lease.tokenAsked)) >= lasting {
-			l.n.log.trouble("no tokens", 0, "no fencing tokens: "+tokenWait, "no lock waits for its fencing token any more",
-				logrus.Fields{logfield.Missing: slices.Clone(l.absent), logfield.Addr: l.n.log.addresses(l.absent)})
-			return
-		}
+// checkToken logs a warning if a lease has waited for its fencing token for a long time while
+// members are unreachable. Without a quorum, the warning about the quorum names those members.
+func (l *loop) checkToken(lease *holding, now node.Instant) {
+	if lease.tokenAsked == 0 || len(l.absent) == 0 || l.noQuorum {
+		return
+	}
+	if time.Duration(now.Sub(lease.tokenAsked)) >= min(l.n.cfg.LeaseTTL, restart) {
+		l.n.log.trouble("no tokens", 0, "no fencing tokens: "+tokenWait, "no lock waits for its fencing token any more",
+			logrus.Fields{logfield.Missing: slices.Clone(l.absent), logfield.Addr: l.n.log.addresses(l.absent)})
 	}
 }
 

@@ -2,6 +2,7 @@ package dmutex
 
 import (
 	"fmt"
+	"maps"
 	"runtime/debug"
 	"slices"
 	"time"
@@ -18,20 +19,22 @@ const maxFarewell = 2 * time.Second
 // loop is the core and all that goes with it. Whoever has an input, be it a caller, a connection or the timer,
 // takes a turn and works on it: to hand it to another goroutine would take longer than the work.
 type loop struct {
-	n        *Node
-	core     *node.Node
-	now      node.Instant             // of this turn: reading the clock is a system call
-	calls    map[node.CallID]*call    // that wait
-	leases   map[node.CallID]*holding // that are held
-	tickets  map[ticket]node.CallID   // of the unclaimed calls and leases of the former process
-	marks    map[string]*marker       // by hold
-	lastCall node.CallID
-	alarms   alarms
-	timer    *time.Timer
-	fires    node.Instant // the timer; zero: it has
-	absent   []string     // members that did not answer at the last look
-	lists    string       // what the log last said of them
-	meter    meter
+	n         *Node
+	core      *node.Node
+	now       node.Instant             // of this turn: reading the clock is a system call
+	calls     map[node.CallID]*call    // that wait
+	leases    map[node.CallID]*holding // that are held
+	tickets   map[ticket]node.CallID   // of the unclaimed calls and leases of the former process
+	marks     map[string]*marker       // by hold
+	lastCall  node.CallID
+	unchecked []node.CallID // leases that the current round of checkLeases has not reached yet
+	alarms    alarms
+	timer     *time.Timer
+	fires     node.Instant // the timer; zero: it has
+	absent    []string     // members that did not answer at the last look
+	noQuorum  bool         // whether this node had no quorum at the last look
+	lists     string       // what the log last said of them
+	meter     meter
 
 	closeBy node.Instant // set once the node is closing: what is still held then is given up
 	crashed bool         // by a test
@@ -40,8 +43,8 @@ type loop struct {
 
 // alarms are when the loop has something to do, beside what the core wants; zero: it has not.
 type alarms struct {
-	look   node.Instant // at members and leases: every T/16, when a lease ends, and when one may have gone without renewal for too long
-	renew  node.Instant // deadlines that are near: an answer may have moved them
+	look   node.Instant // every T/16, and when a lease may have gone without renewal for too long
+	ends   node.Instant // the first lease with a time limit may have reached it
 	places node.Instant // those who waited in the former process have had their time to come back
 }
 
@@ -125,9 +128,6 @@ func (l *loop) stop() {
 }
 
 func (l *loop) receive(m *node.Message) {
-	if l.alarms.renew == 0 && len(l.leases) > 0 {
-		l.alarms.renew = l.now.Add(node.Duration(l.n.cfg.LeaseTTL / 96)) // many answers may come at once
-	}
 	l.meter.message(m.Type)
 	l.core.Step(l.now, *m)
 }
@@ -200,7 +200,7 @@ func (l *loop) closed() bool {
 // setTimer wakes the loop for the next alarm.
 func (l *loop) setTimer() {
 	next := l.core.Wake()
-	for _, at := range [...]node.Instant{l.alarms.look, l.alarms.renew, l.alarms.places} {
+	for _, at := range [...]node.Instant{l.alarms.look, l.alarms.ends, l.alarms.places} {
 		if at != 0 {
 			next = min(next, at)
 		}
@@ -218,8 +218,8 @@ func (l *loop) ring(_ *node.Node, now node.Instant) {
 	if now >= l.alarms.look {
 		l.look(now)
 	}
-	if l.alarms.renew != 0 && now >= l.alarms.renew {
-		l.renewNear(now)
+	if l.alarms.ends != 0 && now >= l.alarms.ends {
+		l.endDue(now)
 	}
 	if l.alarms.places != 0 && now >= l.alarms.places {
 		l.dropPlaces(now)
@@ -236,20 +236,30 @@ func (l *loop) look(now node.Instant) {
 	if now < l.closeBy {
 		l.lookBy(l.closeBy)
 	}
-	// A look visits all leases, so with thousands of them one look must do for the ends that are close together.
-	rested := now.Add(node.Duration(len(l.leases)/100) * node.Duration(time.Millisecond/2))
-	for _, lease := range l.leases {
+	l.checkLeases(now)
+}
+
+// checkLeases warns about leases that are not renewed, have no token, or were dropped without
+// Unlock. Renewal itself does not depend on these checks.
+//
+// Checking a lease costs far more than holding it. A node with many leases therefore checks a
+// quarter of them per call, which delays a warning by at most T/4.
+func (l *loop) checkLeases(now node.Instant) {
+	const leastBatch = 256
+	if len(l.unchecked) == 0 {
+		l.unchecked = slices.Sorted(maps.Keys(l.leases)) // This order is also the order in memory.
+	}
+	for left := max(leastBatch, len(l.leases)/4+1); left > 0 && len(l.unchecked) > 0; {
+		lease := l.leases[l.unchecked[0]]
+		if l.unchecked = l.unchecked[1:]; lease == nil {
+			continue
+		}
+		left--
 		if lease.dropped.CompareAndSwap(true, false) && !lease.pinned {
 			l.n.log.abandoned(lease)
 		}
-		if lease.ends != 0 && now >= lease.ends {
-			l.endOverdue(lease, now)
-		} else {
-			l.lookBy(l.renew(lease, now))
-			if lease.ends != 0 {
-				l.lookBy(max(lease.ends, rested))
-			}
-		}
+		l.checkToken(lease, now)
+		l.lookBy(l.renew(lease, now))
 	}
 }
 
@@ -309,10 +319,6 @@ func (l *loop) event(e *node.Event) {
 			lost := l.lost(lease, lossReason(e.Loss))
 			lost.By = e.Text
 			l.lose(lease, lost)
-		}
-	case node.EventDeadline:
-		if lease := l.leases[e.Call]; lease != nil {
-			lease.deadline.Store(int64(e.Deadline))
 		}
 	case node.EventToken:
 		if lease := l.leases[e.Call]; lease != nil {

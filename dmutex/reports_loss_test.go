@@ -22,8 +22,8 @@ func TestB04WaiterWhoseSessionEndedIsNotGranted(t *testing.T) {
 		after   time.Duration // from then on to the unlock of the holder
 		granted bool          // members still count the waiter, and grant it
 	}{
-		{"counts itself no more", 0, ttl * 95 / 100, true},
-		{"stopped, too", ttl, ttl * 95 / 100, true},
+		{"reads its grants too late", ttl * 95 / 100, ttl / 16, true},
+		{"suspected by the members", 0, ttl * 95 / 100, false},
 		{"forgotten by the members", 0, 4 * ttl, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {

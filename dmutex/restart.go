@@ -144,6 +144,7 @@ func (l *loop) resume(f *memoryFile) {
 	}
 	l.lastCall = f.LastCall
 	now, deadlines := l.now, f.Node.Deadlines()
+	l.alarms.ends = now
 	l.alarms.places = now.Add(node.Duration(max(l.n.cfg.LeaseTTL/4, time.Second/2)))
 	for _, s := range f.Calls {
 		if s.Ticket != "" {

@@ -25,7 +25,7 @@ type Limits struct {
 
 // DefaultLimits returns the limits that a zero field of Limits takes.
 func DefaultLimits() Limits {
-	return Limits{Queue: 4096, Locks: 1_000_000, Clients: 10_000, Floors: 100_000, Calls: 100_000}
+	return Limits{Queue: 4096, Locks: 1_000_000, Clients: 10_000, Floors: 100_000, Calls: 10_000}
 }
 
 // Config sets up a Node. Cluster, LeaseTTL, Drift, NoRotation and TreeOnly must be equal in a

@@ -163,6 +163,8 @@
 //	    given it so far, even if the requester has since discarded the answers behind it.
 //	    The only exception is proof that a clock has violated the drift bound: a member has ended a
 //	    session whose grant still counts. The deadline then depends on the other grants alone.
+//	R55 Flow control. On behalf of held locks, a requester has at most 256 unanswered Requests at
+//	    one member. Further Requests wait until the member answers.
 //
 // # Words
 //

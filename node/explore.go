@@ -22,6 +22,7 @@ func (n *Node) Twin(breakage.Key) *Node {
 	for i := range c.peers {
 		p := &c.peers[i]
 		p.former, p.fresh, p.tree, p.majority = slices.Clone(p.former), slices.Clone(p.fresh), slices.Clone(p.tree), slices.Clone(p.majority)
+		p.window.backlog = slices.Clone(p.window.backlog)
 		for j := range p.former {
 			p.former[j].Fresh = slices.Clone(p.former[j].Fresh)
 		}

@@ -324,7 +324,7 @@ func reach(t *testing.T, seed uint64) (acquired, lost, tokens int) {
 			lost++
 		case EventToken:
 			tokens++
-		case EventFailed, EventDeadline, EventWaiting, EventPeerDiffers, EventPeerUp, EventPeerDown, EventReplaced, EventDropped:
+		case EventFailed, EventWaiting, EventPeerDiffers, EventPeerUp, EventPeerDown, EventReplaced, EventDropped:
 		}
 	}
 	return acquired, lost, tokens

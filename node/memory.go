@@ -282,8 +282,7 @@ func (n *requester) loadRequest(saved *savedRequest) {
 		return
 	}
 	l.lease, l.commit = n.loadCaller(h.Lease, l), commit{done: h.Token != 0, token: h.Token}
-	r.id.Counter, r.by, r.proposed, r.saidHolding = h.ID, h.By, h.Proposed, true
-	r.promised, r.toldDeadline = h.Until, h.Until
+	r.id.Counter, r.promised, r.by, r.proposed, r.saidHolding = h.ID, h.Until, h.By, h.Proposed, true
 	n.setState(r, requestHolding)
 	r.yields = make(map[string]ask)
 	for _, name := range sortedKeys(h.Asks) {

@@ -43,6 +43,8 @@ type peer struct {
 	said         Instant // when it sent its latest KeepAliveAck, on its clock
 	saysReplaced bool    // it says that a later process runs under this node's name (R30)
 
+	window window // limits the Requests of held locks (R55)
+
 	failed     bool // did not answer in time, or refused the connection
 	notReady   bool // said NotReady
 	starting   bool // because it is quarantined

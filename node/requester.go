@@ -113,17 +113,16 @@ type request struct {
 	by     listSet        // under which it holds, or came closest (R38)
 	yields map[string]ask // what it yielded to members that are on no list any more
 
-	need         bool    // asks for votes for the majority (R33)
-	byMajority   bool    // has held under M only, since it last held under T by grants alone
-	lacked       Instant // when it last saw no quorum of the tree up
-	below        Instant // since when fewer than a majority are up; zero: enough are
-	heldSince    Instant
-	promised     Instant // the highest deadline computed while the request held the lock (R54)
-	toldDeadline Instant // what EventDeadline last said
-	others       Instant // since when others are known to wait; zero: none known
-	handed       int     // local hand-overs since then
-	proposed     uint64  // highest fencing token proposed under this id
-	passed       Instant // first grant of a member that had queued it; zero: none since it last yielded
+	need       bool    // asks for votes for the majority (R33)
+	byMajority bool    // has held under M only, since it last held under T by grants alone
+	lacked     Instant // when it last saw no quorum of the tree up
+	below      Instant // since when fewer than a majority are up; zero: enough are
+	heldSince  Instant
+	promised   Instant // the highest deadline computed while the request held the lock (R54)
+	others     Instant // since when others are known to wait; zero: none known
+	handed     int     // local hand-overs since then
+	proposed   uint64  // highest fencing token proposed under this id
+	passed     Instant // first grant of a member that had queued it; zero: none since it last yielded
 
 	// These decide whether it is kept (R51).
 	contested   bool // a member has sent Queued, Inquire or Validate
@@ -139,6 +138,7 @@ type ask struct {
 	sentSession uint64
 	said        string // the label that the member was told last
 	early       bool   // that Request came in the member's quarantine, before a restart, or before the lock was held: it is repeated at once
+	deferred    bool   // the next Request waits in the backlog of the member (R55)
 	backOff     uint8  // how often the time until the next one has doubled (R53)
 
 	number  uint64 // of the grant in hand; zero: none
@@ -834,6 +834,9 @@ func (n *requester) askMissing(r *request) {
 		if r.asked.Has(i) && a.sentInc == p.inc && a.sentSession == p.session && !due {
 			continue
 		}
+		if r.state == requestHolding && !n.enterWindow(r, p) {
+			continue
+		}
 		if r.asked.Has(i) && (a.sentInc != p.inc || a.sentSession != p.session) {
 			n.fired(16)
 		}
@@ -899,8 +902,8 @@ func (n *requester) workHolding(r *request) {
 	limit := n.held(r)
 	until := limit.until
 	// With the fault LossForgiven the lease lives on past its deadline, for as long as it was told.
-	if until <= n.now && n.broken.Has(breakage.LossForgiven) && r.toldDeadline.Add(n.tm.repeat) > n.now {
-		n.timers.set(r, r.toldDeadline.Add(n.tm.repeat))
+	if until <= n.now && n.broken.Has(breakage.LossForgiven) && r.promised.Add(n.tm.repeat) > n.now {
+		n.timers.set(r, r.promised.Add(n.tm.repeat))
 		return
 	}
 	if until <= n.now { // R20
@@ -912,10 +915,6 @@ func (n *requester) workHolding(r *request) {
 	n.tellHolder(r)
 	n.tellAcquired(r, until, up)
 	n.tellWaiting(r)
-	if !r.local.lease.pending && (until < r.toldDeadline || until >= r.toldDeadline.Add(n.tm.tell)) {
-		r.toldDeadline = until
-		n.emit(Event{Type: EventDeadline, Call: r.local.lease.id, Lock: r.local.name, Deadline: until})
-	}
 	all := quorum.All(len(n.peers))
 	r.byMajority = r.byMajority || limit.tree <= n.now
 	n.updateNeed(r, up)
@@ -956,7 +955,7 @@ func (n *requester) scheduleHolder(r *request, until, votes Instant) {
 func (n *requester) nextAsk(r *request, next Instant) Instant {
 	try := r.firstTry()
 	for i := range r.want.All() {
-		if n.granted(r, i) <= n.now && !n.mute(&n.peers[i]) {
+		if n.granted(r, i) <= n.now && !n.mute(&n.peers[i]) && !r.asks[i].deferred {
 			next = min(next, n.repeatAt(r, i, try))
 		}
 	}
@@ -982,6 +981,7 @@ func (n *requester) schedule(r *request) {
 
 // handleAnswer handles what a member answers to a request, or asks about it.
 func (n *requester) handleAnswer(p *peer, m *Message) {
+	n.advanceWindow(p, m)
 	switch m.Type {
 	case MsgGrant:
 		n.handleGrant(p, m)
@@ -1395,7 +1395,6 @@ func (n *requester) tellAcquired(r *request, until Instant, up quorum.Set) {
 		return
 	}
 	c.pending = false
-	r.toldDeadline = until
 	n.stats.Acquired++
 	e := Event{Type: EventAcquired, Call: c.id, Lock: r.local.name, ID: r.id, Deadline: until, Grants: n.counted(r, n.now).Len()}
 	if r.passed != 0 {

@@ -63,7 +63,7 @@ func TestR20_NoDeadlineBeforeTheLease(t *testing.T) {
 	s.n.review = true
 	s.n.settle(s.now)
 	s.take()
-	if e := findEvent(s.events, EventDeadline, 1); e != nil {
-		t.Errorf("want no deadline yet, got %+v", *e)
+	if until, held := s.n.Deadline(s.now, 1); held {
+		t.Errorf("want no deadline yet, got %d", until)
 	}
 }

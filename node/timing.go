@@ -36,7 +36,6 @@ type timing struct {
 	tellBy       Duration // a long hold is told at the latest so long after it began
 	settled      Duration // or once its deadline is so far away
 	margin       Duration // a holder whose votes last for less asks all members
-	tell         Duration // a deadline that moved on by so much is told; the driver asks as often itself
 	forget       Duration // an ended id is remembered for so long at least
 	unnamed      Duration // a list that nobody has named for this long is forgotten
 	brace        Duration // a clean stop waits for longer deadlines for so long
@@ -77,7 +76,6 @@ func newTiming(ttl Duration, drift int64) timing {
 		tellBy:       ttl / 8,
 		settled:      ttl / 2,
 		margin:       ttl / 6, // votes last T/3, KeepAlives come each T/8 at least: less is left only when one is late
-		tell:         ttl / 16,
 		forget:       ttl / 4,
 		unnamed:      2 * ttl,
 		brace:        ttl / 8,

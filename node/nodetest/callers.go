@@ -229,7 +229,7 @@ func (s *callers) dropCalls(p *process) {
 func (s *callers) happened(p *process, e *node.Event) {
 	s.traceEvent(p, e)
 	switch e.Type {
-	case node.EventAcquired, node.EventFailed, node.EventLost, node.EventToken, node.EventDeadline:
+	case node.EventAcquired, node.EventFailed, node.EventLost, node.EventToken:
 		c := s.calls[e.Call]
 		if c == nil || c.who != p {
 			s.fail("%s reports call %d, which it does not have: %s", p.name, e.Call, tell(e, p.now()))
@@ -276,6 +276,6 @@ func (s *callers) callEvent(p *process, c *call, e *node.Event) {
 			s.stats.LongestToken = max(s.stats.LongestToken, float64(s.now.sub(max(c.asked, s.healedAt)))/float64(s.opt.TTL))
 		}
 		s.report(s.tokens.fixed(c.lock, c.lease, c.token, p.name))
-	default: // a new deadline, which watchClaims asks for
+	default:
 	}
 }

@@ -26,8 +26,6 @@ func (p *process) checkPromises(out *node.Output) {
 		switch e := &out.Events[i]; e.Type {
 		case node.EventAcquired:
 			p.promises = append(p.promises, promise{e.Call, e.ID, e.Deadline})
-		case node.EventDeadline:
-			p.reportedDeadline(e.Call, e.Deadline)
 		case node.EventLost:
 			p.checkLoss(e)
 		default:

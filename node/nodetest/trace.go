@@ -47,7 +47,7 @@ func (s *sim) traceEvent(p *process, e *node.Event) {
 // minor tells the events that say little each: they are most of them.
 func minor(t node.EventType) bool {
 	switch t {
-	case node.EventDeadline, node.EventWaiting, node.EventPeerUp, node.EventPeerDown, node.EventPeerStarting:
+	case node.EventWaiting, node.EventPeerUp, node.EventPeerDown, node.EventPeerStarting:
 		return true
 	default:
 		return false
@@ -111,8 +111,6 @@ func tell(e *node.Event, now node.Instant) string {
 		return fmt.Sprintf("FAILED call %d %s: %v", e.Call, e.Lock, e.Failure)
 	case node.EventLost:
 		return fmt.Sprintf("LOST call %d %s: %v", e.Call, e.Lock, e.Loss)
-	case node.EventDeadline:
-		return fmt.Sprintf("deadline of call %d %s is in %s", e.Call, e.Lock, seconds(e.Deadline.Sub(now)))
 	case node.EventToken:
 		return fmt.Sprintf("TOKEN call %d %s is %d", e.Call, e.Lock, e.Token)
 	case node.EventWaiting:

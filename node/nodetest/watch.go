@@ -30,7 +30,7 @@ type Mark struct {
 	Event   node.EventType
 	Lock    string // that it is about; "": of no lock, or of all
 	Text    string
-	Minor   bool // one of the many that tell little: keep-alives, deadlines that move, peers that come and go
+	Minor   bool // one of the many that tell little: keep-alives, peers that come and go
 }
 
 // Lane is the state of one process.

@@ -48,13 +48,16 @@ var (
 	awayFor    = flag.Duration("away-for", ttl*6/10, "how long the agent of TestRestartSlowly is stopped")
 	deaths     = flag.Int("deaths", 1, "how often the server of TestFailoverRemoves dies")
 	flapFor    = flag.Duration("flap-for", time.Minute, "how long the servers of TestFailoverFlaps come and go")
-	older      = flag.String("older", "", "the program that TestUpgrade begins with; empty: this build")
+	older      = flag.String("older", "", "the program that TestUpgrade begins with, and that TestHTTPRate compares with; empty: this build")
 	forgetful  = flag.String("forgetful", "", "a program from before clean restarts, for TestRollback")
 )
 
 func TestMain(m *testing.M) {
 	if os.Getenv(fleet.ProgramVariable) != "" {
 		os.Exit(cli.Main())
+	}
+	if peers := os.Getenv(holderVariable); peers != "" {
+		os.Exit(runHolder(peers))
 	}
 	os.Exit(m.Run())
 }

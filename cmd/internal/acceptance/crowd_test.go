@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/dmutex"
 )
 
@@ -73,13 +74,17 @@ func (c *cluster) busy(d time.Duration) []time.Duration {
 }
 
 func (c *cluster) processorTime(name string) time.Duration {
-	var used unix.Timespec
 	agent, err := c.Agent(name)
-	if err == nil {
-		err = unix.ClockGettime(int32(^agent.PID()<<3|2), &used) // the clock that clock_getcpuclockid(3) returns
-	}
-	if err != nil {
-		c.t.Fatal(err)
+	c.must(err)
+	return cpuTime(c.t, agent)
+}
+
+// cpuTime returns the CPU time that a process has used.
+func cpuTime(t testing.TB, p *fleet.Process) time.Duration {
+	var used unix.Timespec
+	clock := int32(^p.PID()<<3 | 2) // This is the clock that clock_getcpuclockid(3) returns.
+	if err := unix.ClockGettime(clock, &used); err != nil {
+		t.Fatal(err)
 	}
 	return time.Duration(used.Nano())
 }

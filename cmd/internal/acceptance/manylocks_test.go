@@ -1,0 +1,165 @@
+//go:build acceptance && linux
+
+package acceptance
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"os/exec"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/fleet"
+	"github.com/treequorum/dmutex/dmutex"
+)
+
+const (
+	// holderVariable makes the test binary run runHolder. Its value lists the peers.
+	holderVariable = "DMUTEX_TEST_HOLDER"
+	// maxLocks is the documented limit of locks that one node holds or waits for.
+	maxLocks = 10_000
+)
+
+// The tests in this file do not run in parallel with others, which would distort their results.
+
+func TestManyLocksCostLittleCPU(t *testing.T) {
+	const period = 4 * ttl
+	_, h := startHolder(t)
+	var base time.Duration
+	for _, locks := range []int{1, 1000, maxLocks} {
+		h.wantHeld(locks, locks)
+		time.Sleep(ttl) // The holder requests the grants of all members after a third of the TTL.
+		before := cpuTime(t, h.Process)
+		time.Sleep(period)
+		perSecond := (cpuTime(t, h.Process) - before) / (period / time.Second)
+		t.Logf("     %d held locks: %.2f %% of a core", locks, 100*perSecond.Seconds())
+		if locks == 1 {
+			base = perSecond
+			continue
+		}
+		what := fmt.Sprintf("CPU time per second for %d locks, beyond that for one", locks)
+		within(t, what, perSecond-base, time.Duration(locks)*5*time.Microsecond)
+	}
+	h.wantHeld(maxLocks+1, maxLocks)
+}
+
+func TestManyLocksSurviveOnATenthOfACore(t *testing.T) {
+	c, h := startHolder(t)
+	h.wantHeld(maxLocks, maxLocks)
+	time.Sleep(ttl)
+	defer h.throttle()()
+	time.Sleep(4 * ttl)
+	h.wantHeld(0, maxLocks)
+
+	t.Log("     n1 crashes and restarts")
+	c.kill("n1")
+	time.Sleep(ttl)
+	c.launch("n1")
+	c.awaitReady("n1")
+	time.Sleep(4 * ttl)
+	h.wantHeld(0, maxLocks)
+
+	t.Log("     n2 crashes, so every lock depends on a new grant from n1")
+	c.kill("n2")
+	time.Sleep(3 * ttl)
+	h.wantHeld(0, maxLocks)
+}
+
+// lockHolder is a process that embeds the member n3 and holds many locks.
+type lockHolder struct {
+	*fleet.Process
+
+	t   testing.TB
+	in  io.Writer
+	out *bufio.Reader
+}
+
+// startHolder starts the agents n1 and n2, and a lockHolder as the third member.
+func startHolder(t testing.TB) (*cluster, *lockHolder) {
+	t.Helper()
+	c := newCluster(t, fleet.Config{Members: fleet.Names(3)})
+	c.launch("n1")
+	c.launch("n2")
+	var peers []string
+	for _, p := range c.Peers("n3") {
+		peers = append(peers, p.Name+"="+p.Addr)
+	}
+	cmd := exec.Command(os.Args[0])
+	cmd.Env = append(os.Environ(), holderVariable+"="+strings.Join(peers, ","), "GOMAXPROCS=1")
+	in, inErr := cmd.StdinPipe()
+	out, outErr := cmd.StdoutPipe()
+	c.must(errors.Join(inErr, outErr))
+	h := &lockHolder{Process: c.daemon("the holder", cmd), t: t, in: in, out: bufio.NewReader(out)}
+	c.awaitReady("n1", "n2")
+	return c, h
+}
+
+// wantHeld makes the holder request locks until it has requested total of them, and checks how many
+// it holds afterwards.
+func (h *lockHolder) wantHeld(total, want int) {
+	h.t.Helper()
+	var held int
+	fmt.Fprintln(h.in, total)
+	if _, err := fmt.Fscanln(h.out, &held); err != nil {
+		h.t.Fatalf("the holder does not answer: %v", err)
+	}
+	expect(h.t, held == want, "the holder has %d locks, want %d", held, want)
+}
+
+// throttle lets the holder run for 10 ms in every 100 ms, as a container with a CPU limit of 0.1
+// does. It returns a function that ends the throttling.
+func (h *lockHolder) throttle() (stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for ctx.Err() == nil {
+			_ = h.Signal(syscall.SIGSTOP)
+			time.Sleep(90 * time.Millisecond)
+			_ = h.Signal(syscall.SIGCONT)
+			time.Sleep(10 * time.Millisecond)
+		}
+	})
+	return func() { cancel(); wg.Wait() }
+}
+
+// runHolder is the main function of a lockHolder. For each number on standard input, it requests
+// locks up to that total and prints how many it holds.
+func runHolder(peers string) int {
+	cfg := dmutex.DefaultLANConfig()
+	cfg.Name, cfg.Slog = "n3", slog.Default()
+	cfg.Peers, _ = dmutex.ParsePeers(strings.Split(peers, ",")) // Start rejects an empty list.
+	node, err := dmutex.Start(cfg)
+	if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		return 1
+	}
+	var leases []*dmutex.Lease
+	for total := 0; ; {
+		if _, err := fmt.Scanln(&total); err != nil {
+			return 0
+		}
+		for len(leases) < total {
+			lease, err := node.Mutex(fmt.Sprint("lock-", len(leases))).Lock(context.Background())
+			if err != nil {
+				fmt.Fprintln(os.Stderr, err)
+				break
+			}
+			leases = append(leases, lease)
+		}
+		held := 0
+		for _, lease := range leases {
+			if lease.Remaining() > 0 {
+				held++
+			}
+		}
+		fmt.Println(held)
+	}
+}

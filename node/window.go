@@ -1,0 +1,66 @@
+package node
+
+// windowSize is the number of unanswered Requests that a node may have at one member on behalf of
+// held locks. It is well below the capacity of a connection's send queue.
+const windowSize = 256
+
+// window is the flow control for the Requests that held locks send to one member (R55).
+//
+// When a member restarts, every held lock needs a new grant from it. Without flow control,
+// thousands of Requests would overflow the send queue and displace the KeepAlives that renew
+// those same locks. Repeating the Requests to a member that is down would also waste CPU time.
+type window struct {
+	inFlight int      // number of Requests that are neither answered nor known to be lost
+	lastSent Instant  // when the latest Request was sent
+	backlog  []string // names of the locks that wait for room in the window, oldest first
+}
+
+// enterWindow reports whether a held lock may send its Request to a member now. If not, the lock
+// joins the member's backlog, and advanceWindow marks its request when there is room.
+func (n *requester) enterWindow(r *request, p *peer) bool {
+	w, a := &p.window, &r.asks[p.id]
+	switch {
+	case a.deferred:
+		return false
+	case w.inFlight < windowSize:
+		w.inFlight, w.lastSent = w.inFlight+1, n.now
+		return true
+	case len(w.backlog) >= 2*n.cfg.Limits.Calls:
+		n.compactBacklog(p)
+	}
+	n.fired(55)
+	a.deferred, w.backlog = true, append(w.backlog, r.local.name)
+	return false
+}
+
+// compactBacklog rebuilds a member's backlog without the locks that have been released since they
+// joined it. This bounds the backlog of a member that stays down (R32).
+func (n *requester) compactBacklog(p *peer) {
+	p.window.backlog = nil
+	for _, r := range n.requests {
+		if r.asks[p.id].deferred {
+			p.window.backlog = append(p.window.backlog, r.local.name)
+		}
+	}
+}
+
+// advanceWindow makes room in a member's window when the member answers, and marks as many
+// deferred requests as now fit.
+func (n *requester) advanceWindow(p *peer, m *Message) {
+	w := &p.window
+	switch {
+	case m.Type == MsgGrant, m.Type == MsgQueued:
+		w.inFlight = max(0, w.inFlight-1)
+	case m.Type == MsgKeepAliveAck && m.Echo > w.lastSent:
+		w.inFlight = 0 // The member has refused the remaining Requests, or they were lost.
+	default:
+		return
+	}
+	for room := windowSize - w.inFlight; room > 0 && len(w.backlog) > 0; w.backlog = w.backlog[1:] {
+		if l := n.locals[w.backlog[0]]; l != nil && l.req.asks[p.id].deferred {
+			l.req.asks[p.id].deferred = false
+			n.mark(l.req)
+			room--
+		}
+	}
+}

@@ -1,0 +1,68 @@
+package node
+
+import (
+	"fmt"
+	"testing"
+)
+
+// holdMany returns a client that holds the given number of locks at the root b and the leaf a. The
+// client has sent its first Requests for them to the leaf c, which has not answered yet.
+func holdMany(t *testing.T, locks int, change func(*Config)) (s *solo, toC []Message) {
+	t.Helper()
+	s = newClient(t, 3, change)
+	s.ack("a", "b", "c")
+	for i := range locks {
+		toC = append(toC, holdOneMore(s, CallID(i+1))...)
+	}
+	return s, toC
+}
+
+// holdOneMore acquires a new lock from a and b, and returns the Requests that were sent to c.
+func holdOneMore(s *solo, call CallID) (toC []Message) {
+	lock := fmt.Sprint(call)
+	s.n.Lock(s.now, call, lock, CallOptions{LongHold: true})
+	toC = to(s.take(), "c", MsgRequest)
+	for _, name := range []string{"a", "b"} {
+		out := s.answer(name, Message{Type: MsgGrant, Lock: lock, ID: s.n.locals[lock].req.id, Number: uint64(call)})
+		toC = append(toC, to(out, "c", MsgRequest)...)
+	}
+	return toC
+}
+
+func TestR55_EachAnswerAdmitsOneMoreRequest(t *testing.T) {
+	const locks = windowSize + 10
+	s, sent := holdMany(t, locks, nil)
+	if len(sent) != windowSize {
+		t.Fatalf("%d Requests went to c before its first answer, want %d", len(sent), windowSize)
+	}
+	for i := 0; i < len(sent); i++ {
+		m := sent[i]
+		more := to(s.answer("c", Message{Type: MsgGrant, Lock: m.Lock, ID: m.ID, Number: 1}), "c", MsgRequest)
+		if want := min(1, locks-len(sent)); len(more) != want {
+			t.Fatalf("answer %d admitted %d Requests, want %d", i+1, len(more), want)
+		}
+		sent = append(sent, more...)
+	}
+}
+
+func TestR55_RequestsToASilentMemberWaitUntilItAnswersAKeepAlive(t *testing.T) {
+	s, _ := holdMany(t, windowSize+10, nil)
+	if got := to(s.waitWith(oneT/2, "a", "b"), "c", MsgRequest); len(got) != 0 {
+		t.Errorf("%d Requests were repeated to the silent member, want 0", len(got))
+	}
+	if got := to(s.answer("c", Message{Type: MsgKeepAliveAck}), "c", MsgRequest); len(got) != windowSize {
+		t.Errorf("%d Requests went to c after its answer, want %d", len(got), windowSize)
+	}
+}
+
+func TestR55_BacklogIsBounded(t *testing.T) {
+	const calls = 4
+	s, _ := holdMany(t, 0, func(c *Config) { c.Limits.Calls = calls })
+	for call := CallID(1); call <= windowSize+100; call++ {
+		holdOneMore(s, call)
+		s.n.Unlock(s.now, call)
+	}
+	if got := len(s.n.peer("c").window.backlog); got == 0 || got > 2*calls {
+		t.Errorf("the backlog has %d entries, want 1 to %d", got, 2*calls)
+	}
+}
