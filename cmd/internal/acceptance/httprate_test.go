@@ -23,7 +23,8 @@ func TestHTTPRate(t *testing.T) {
 	const rounds = 5
 	clusters := []*cluster{startMembers(t, 3)}
 	if *older != "" {
-		clusters = append(clusters, start(t, fleet.Config{Members: fleet.Names(3), Program: []string{*older}}))
+		program := func(string) []string { return []string{*older} }
+		clusters = append(clusters, start(t, fleet.Config{Members: fleet.Names(3), ProgramOn: program}))
 	}
 	for _, callers := range []int{1, 64} {
 		rates := make([][]float64, len(clusters))
