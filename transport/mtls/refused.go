@@ -1,6 +1,7 @@
 package mtls
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -26,7 +27,7 @@ const (
 	ReasonPlain         Reason = "plain connection where TLS is wanted"
 	ReasonTLS           Reason = "TLS connection where none is wanted"
 	ReasonByPeer        Reason = "refused by the other end" // which was dialed, and broke off
-	ReasonOther         Reason = "TLS handshake failed"     // not TLS 1.3, no protocol in common, broken off
+	ReasonOther         Reason = "TLS handshake failed"     // not TLS 1.3, no protocol in common, an alert, a timeout
 )
 
 // maxText bounds the text of an Error that is told, in bytes: strangers have a say in it.
@@ -107,8 +108,8 @@ func chainError(err error, id string) *Error {
 	return Refusalf(reason, "%s: %v; %s", id, err, todo)
 }
 
-// handshakeError sorts what a handshake ended with. The text of an error of the
-// standard library says what the other end did, and holds nothing that it chose.
+// handshakeError classifies the error of a handshake. It returns an [Error] only if the error
+// indicates a problem with TLS. The errors of crypto/tls contain no text that the peer chose.
 func handshakeError(err error, dialed bool) error {
 	if dialed {
 		err = LateError(err)
@@ -119,16 +120,27 @@ func handshakeError(err error, dialed bool) error {
 	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
 		return Refusalf(ReasonPlain, "the other end does not speak TLS: set it on both ends or on none")
 	}
+	// A node that stops or cancels a dial closes the connection without an alert. A node that
+	// rejects a certificate sends an alert first.
+	if errors.Is(err, net.ErrClosed) || errors.Is(err, context.Canceled) || closedByPeer(err) {
+		return err
+	}
 	return Refusalf(ReasonOther, "%v", err)
 }
 
-// LateError makes a refusal of the error with which a dialed node broke off, with a reason or
-// without, and leaves any other as it is.
+// LateError returns an [Error] if err means that a dialed node sent an alert or closed the
+// connection. It returns any other error unchanged.
 func LateError(err error) error {
 	op, ok := errors.AsType[*net.OpError](err)
-	alert := ok && op.Op == "remote error" // how crypto/tls reports one
-	if alert || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) {
+	alert := ok && op.Op == "remote error" // This is how crypto/tls reports an alert.
+	if alert || closedByPeer(err) {
 		return Refusalf(ReasonByPeer, "%v: it is stopping, does not accept this node's certificate, or has no TLS set: see its log", err)
 	}
 	return err
+}
+
+// closedByPeer reports whether err means that the other end closed the connection.
+func closedByPeer(err error) bool {
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
+		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
