@@ -240,6 +240,16 @@ func (l *logger) forget(key string) {
 	delete(l.troubles, key)
 }
 
+// resetDuration records that a condition is absent now. If the condition returns, its earlier
+// occurrences do not count toward the time after which it is logged.
+func (l *logger) resetDuration(key string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if t := l.troubles[key]; t != nil {
+		t.first = time.Now()
+	}
+}
+
 // tellOver logs which troubles are over.
 func (l *logger) tellOver() {
 	l.mu.Lock()
@@ -354,7 +364,9 @@ func (l *loop) checkToken(lease *holding, now node.Instant) {
 // member notes one that does not answer, or is refused.
 func (l *logger) member(p *node.PeerStatus, lasting time.Duration) {
 	switch {
-	case p.Self || p.Up || p.Starting || p.Client:
+	case p.Self || p.Client:
+	case p.Up || p.Starting:
+		l.resetDuration(refusalKey(mtls.ReasonByPeer, p.Name))
 	case p.Differs:
 		l.differs(p.Name, lasting)
 	default:
@@ -444,15 +456,21 @@ func (l *logger) gossip(kind gossip.Trouble, about string) {
 // refused notes a connection that was refused because of TLS. Who dials can claim any name.
 func (l *logger) refused(e mtls.Error, peer string, addr net.Addr, inbound bool) {
 	reason := string(e.Reason)
-	key, direction, lasting := "refused "+reason, "in", time.Duration(0)
+	key, direction, lasting := refusalKey(e.Reason, ""), "in", time.Duration(0)
 	if !inbound {
-		key, direction = key+" "+peer, "out"
+		key, direction = refusalKey(e.Reason, peer), "out"
 	}
 	if e.Reason == mtls.ReasonByPeer {
 		lasting = restart // a member that stops refuses as well
 	}
 	l.trouble(key, lasting, "connection refused: "+e.Error(), "no connection is refused any more: "+reason,
 		logrus.Fields{logfield.Peer: peer, logfield.Addr: addr.String(), logfield.Direction: direction})
+}
+
+// refusalKey identifies the condition that connections are refused. dialed is the name of the
+// member that this node dialed, or empty for inbound connections.
+func refusalKey(reason mtls.Reason, dialed string) string {
+	return "refused " + string(reason) + " " + dialed
 }
 
 // losing notes a lease that is not renewed.

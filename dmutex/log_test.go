@@ -205,6 +205,26 @@ func TestNothingIsLoggedOfARestart(t *testing.T) {
 	})
 }
 
+// A member closes a connection each time that it restarts. Separate restarts do not add up to one
+// lasting refusal, because the member answers between them.
+func TestRepeatedRestartsAreNotALastingRefusal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3)
+		defer w.close()
+		out := startLogged(w, "n01")
+		w.start("n02", nil)
+		w.start("n03", nil)
+		time.Sleep(time.Minute)
+		for range 10 {
+			w.nodes["n01"].log.refused(mtls.Error{Reason: mtls.ReasonByPeer}, "n02", new(net.TCPAddr), false)
+			time.Sleep(12 * time.Second)
+		}
+		if got := out.take(); len(got) > 0 {
+			t.Errorf("logged %q, want nothing", got)
+		}
+	})
+}
+
 // Of three programs that are started by hand, the first says whom it waits for, and soon. For the
 // others nothing is wrong: they get locks as soon as members may grant.
 func TestLogOfAStartOneByOne(t *testing.T) {
