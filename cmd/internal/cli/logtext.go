@@ -12,6 +12,9 @@ import (
 	"github.com/sirupsen/logrus"
 )
 
+// logTimeFormat is RFC 3339 with milliseconds. The width is fixed so that log lines sort by time.
+const logTimeFormat = "2006-01-02T15:04:05.000Z07:00"
+
 // newQueuedLogger returns a logger that does not wait for who reads it, and what waits
 // a moment for the last lines.
 func newQueuedLogger(c *agentConfig, w io.Writer) (log *logrus.Logger, end func()) {
@@ -30,7 +33,7 @@ func newLogger(c *agentConfig, w io.Writer) *logrus.Logger {
 		log.SetFormatter(plainFormatter{&logrus.JSONFormatter{TimestampFormat: time.RFC3339Nano}})
 	} else {
 		log.SetFormatter(plainFormatter{&logrus.TextFormatter{
-			FullTimestamp: true, TimestampFormat: "15:04:05.000", ForceColors: isTerminal(w) && runtime.GOOS != "windows",
+			FullTimestamp: true, TimestampFormat: logTimeFormat, ForceColors: isTerminal(w) && runtime.GOOS != "windows",
 			DisableTimestamp: isJournal(w, os.Getenv), // which has its own
 		}})
 	}
