@@ -21,42 +21,72 @@ const DefaultPort = 7946
 
 // ParsePeers reads peers written as "host", "host:port", "name=host" or "name=host:port". A
 // host is a name or an IP address; one of IPv6 stands in brackets when a port follows.
-// Without a port it is [DefaultPort]. Without a name, a peer is called by its host, and
-// its port if that is another one: "h1.example.net" and "h1.example.net:7946" are the same.
+// The default port is [DefaultPort].
+//
+// A peer without an explicit name is named after its host, whatever its port is: the name of
+// "h1:22946" is "h1". If several such peers have the same host, each of them is named "host:port"
+// instead. To add or remove a peer on a host without renaming another one, use explicit names.
 //
 // It refuses addresses that others cannot reach: of all interfaces ("0.0.0.0", "[::]:7946",
 // ":7946"), which are for [Config].Listen, and with the port 0.
 func ParsePeers(list []string) ([]Peer, error) {
 	var peers []Peer
 	var errs []error
+	unnamed := make(map[string][]int) // The indexes in peers of the peers without a name, by host.
 	for _, text := range list {
 		text = strings.TrimSpace(text)
-		peer, err := parsePeer(text)
+		peer, named, err := parsePeer(text)
 		if err != nil {
 			errs = append(errs, fmt.Errorf("dmutex: peer %q: %w", text, err))
 			continue
 		}
+		if !named {
+			unnamed[peer.Name] = append(unnamed[peer.Name], len(peers))
+		}
 		peers = append(peers, peer)
+	}
+	for _, sameHost := range unnamed {
+		if len(sameHost) > 1 {
+			for _, i := range sameHost {
+				peers[i].Name = peers[i].Addr
+			}
+		}
 	}
 	return peers, errors.Join(errs...)
 }
 
-func parsePeer(text string) (Peer, error) {
+// parsePeer parses one peer. If the text has no explicit name, the peer is named after its host.
+func parsePeer(text string) (p Peer, named bool, err error) {
 	name, addr, named := strings.Cut(text, "=")
 	if !named {
 		addr = name
 	}
 	host, port, err := splitPeer(strings.TrimSpace(addr))
 	if err != nil {
-		return Peer{}, err
+		return Peer{}, false, err
 	}
-	p := Peer{Name: strings.TrimSpace(name), Addr: net.JoinHostPort(host, port)}
 	if !named {
-		if p.Name = p.Addr; port == strconv.Itoa(DefaultPort) {
-			p.Name = host
+		name = host
+	}
+	p = Peer{Name: strings.TrimSpace(name), Addr: net.JoinHostPort(host, port)}
+	return p, named, checkReachable(p.Addr)
+}
+
+// checkDerivedNames is for a member whose name is not among Peers. It returns an error if the
+// member is probably listed under the other name that [ParsePeers] can derive from an address.
+func (c *Config) checkDerivedNames() error {
+	if c.Client || c.isListed() {
+		return nil
+	}
+	for _, p := range c.Peers {
+		host, _, _ := net.SplitHostPort(p.Addr)
+		if p.Name == p.Addr && c.Name == host || p.Name == host && c.Name == p.Addr {
+			return fmt.Errorf("dmutex: this node is named %q, but the peer at %s is named %q: a peer is named after its host, "+
+				"or HOST:PORT if several peers share the host; to choose this node's name, write its entry as NAME=ADDRESS, like %q, on all nodes",
+				c.Name, p.Addr, p.Name, c.Name+"="+p.Addr)
 		}
 	}
-	return p, checkReachable(p.Addr)
+	return nil
 }
 
 // splitPeer takes an address apart whose port may be left out.

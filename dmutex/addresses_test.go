@@ -296,14 +296,14 @@ func TestParsePeers(t *testing.T) {
 	for text, want := range map[string]Peer{
 		"h1.example.net":         {"h1.example.net", "h1.example.net:7946"},
 		"h1.example.net:7946":    {"h1.example.net", "h1.example.net:7946"},
-		"h1.example.net:7947":    {"h1.example.net:7947", "h1.example.net:7947"},
+		"h1.example.net:7947":    {"h1.example.net", "h1.example.net:7947"},
 		" h1 ":                   {"h1", "h1:7946"},
 		"10.0.0.1":               {"10.0.0.1", "10.0.0.1:7946"},
-		"127.0.0.1:7947":         {"127.0.0.1:7947", "127.0.0.1:7947"},
+		"127.0.0.1:7947":         {"127.0.0.1", "127.0.0.1:7947"},
 		"2001:db8::1":            {"2001:db8::1", "[2001:db8::1]:7946"},
 		"[2001:db8::1]":          {"2001:db8::1", "[2001:db8::1]:7946"},
 		"[2001:db8::1]:7946":     {"2001:db8::1", "[2001:db8::1]:7946"},
-		"[2001:db8::1]:7947":     {"[2001:db8::1]:7947", "[2001:db8::1]:7947"},
+		"[2001:db8::1]:7947":     {"2001:db8::1", "[2001:db8::1]:7947"},
 		"fe80::1%eth0":           {"fe80::1%eth0", "[fe80::1%eth0]:7946"},
 		"a=h1.example.net":       {"a", "h1.example.net:7946"},
 		"a = h1.example.net:1":   {"a", "h1.example.net:1"},
@@ -312,6 +312,41 @@ func TestParsePeers(t *testing.T) {
 	} {
 		if peers, err := ParsePeers([]string{text}); err != nil || len(peers) != 1 || peers[0] != want {
 			t.Errorf("%q: %q, %v; want %q", text, peers, err, want)
+		}
+	}
+}
+
+func TestPeersThatShareAHostAreNamedByTheirAddresses(t *testing.T) {
+	for list, want := range map[string]string{
+		"h1:1 h2:1":                "h1 h2",
+		"127.0.0.1:1 127.0.0.1:2":  "127.0.0.1:1 127.0.0.1:2",
+		"[::1]:1 [::1]:2 h2:1":     "[::1]:1 [::1]:2 h2",
+		"h1 h1:2":                  "h1:7946 h1:2",
+		"h1:1 second=h1:2":         "h1 second",
+		"h1:1=h1:1 h2:1 h2=h3:123": "h1:1 h2 h2",
+	} {
+		peers, err := ParsePeers(strings.Fields(list))
+		var names []string
+		for _, p := range peers {
+			names = append(names, p.Name)
+		}
+		if got := strings.Join(names, " "); got != want || err != nil {
+			t.Errorf("%q: got the names %q, %v; want %q", list, got, err, want)
+		}
+	}
+}
+
+func TestNameThatMatchesOnlyAnAddressGetsAdvice(t *testing.T) {
+	for _, test := range []struct{ name, peers, want string }{
+		{"h1", "h1:1 h1:2 h2", `write its entry as NAME=ADDRESS, like "h1=h1:1"`},
+		{"h1:1", "h1:1 h2", `write its entry as NAME=ADDRESS, like "h1:1=h1:1"`},
+		{"h3", "h1:1 h2", "(h1, h2): add it"},
+	} {
+		cfg := DefaultLANConfig()
+		cfg.Name = test.name
+		cfg.Peers, _ = ParsePeers(strings.Fields(test.peers))
+		if err := cfg.Validate(); err == nil || !strings.Contains(err.Error(), test.want) {
+			t.Errorf("%s among %s: got %v, want %q", test.name, test.peers, err, test.want)
 		}
 	}
 }

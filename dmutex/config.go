@@ -241,7 +241,9 @@ func (c *Config) validatePeers() error {
 		}
 		owner[p.Addr] = p.Name
 	}
-	switch {
+	switch misnamed := c.checkDerivedNames(); {
+	case misnamed != nil:
+		errs = append(errs, misnamed)
 	case c.Client && seen[c.Name]:
 		errs = append(errs, fmt.Errorf("dmutex: client %q is on the list of peers: unset Client, or take another name", c.Name))
 	case !c.Client && !seen[c.Name] && len(c.Peers) > 0 && c.ownAddr() == "":

@@ -252,7 +252,7 @@ func ExampleParsePeers() {
 	fmt.Println(err)
 	// Output:
 	// h1.example.net h1.example.net:7946
-	// h2.example.net:7950 h2.example.net:7950
+	// h2.example.net h2.example.net:7950
 	// c 10.0.0.3:7946
 	// <nil>
 }

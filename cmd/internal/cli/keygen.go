@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -73,7 +74,7 @@ the folders again, and agents take them within a minute, or at SIGHUP.`,
 	flags.StringVar(&o.out, "out", "", "write the secret to this new file, for its owner only, instead of printing it")
 	flags.StringVar(&o.dir, "ca", "", "directory of the authority and of all that it makes; made when it is not there")
 	flags.StringVar(&o.cluster, "cluster", "", "name of the cluster; default that of the authority, or dmutex")
-	flags.StringArrayVar(&o.members, "member", nil, "a member's name, mostly its host as in --peers; repeated or with commas")
+	flags.StringArrayVar(&o.members, "member", nil, "a member's name, usually its host in --peers without the port; repeated or with commas")
 	flags.StringArrayVar(&o.clients, "client", nil, "a client's name; repeated or with commas")
 	flags.BoolVar(&o.anyClient, "client-any", false, "one certificate for clients of any name")
 	flags.IntVar(&o.days, "days", keygen.DefaultDays, "for how long certificates are valid; the authority is for 10 years")
@@ -126,12 +127,8 @@ func (o *keygenOptions) nodes() ([]keygen.Node, error) {
 		nodes = append(nodes, keygen.Node{Name: name})
 	}
 	for _, n := range nodes {
-		alone, _, _ := strings.Cut(n.Name, "=")
-		if peers, err := dmutex.ParsePeers([]string{alone}); err == nil {
-			alone = peers[0].Name // as agents call it
-		}
-		if alone != n.Name {
-			return nil, usageErrorf("%q: give the name alone, %q", n.Name, alone)
+		if name, _, named := strings.Cut(n.Name, "="); named {
+			return nil, usageErrorf("%q: give the name alone, %q", n.Name, name)
 		}
 		if err := checkName("node name", n.Name, 1, dmutex.MaxNodeNameBytes); err != nil {
 			return nil, err
@@ -140,7 +137,28 @@ func (o *keygenOptions) nodes() ([]keygen.Node, error) {
 	if o.anyClient {
 		nodes = append(nodes, keygen.Node{})
 	}
-	return nodes, nil
+	return nodes, o.checkMemberNames()
+}
+
+// checkMemberNames rejects a --member that an agent would name differently if it were in --peers.
+// The certificate of such a member would match no peer.
+func (o *keygenOptions) checkMemberNames() error {
+	if o.renew { // The names are those of existing certificates.
+		return nil
+	}
+	var addrs []string
+	for _, name := range splitLists(o.members) {
+		if _, err := dmutex.ParsePeers([]string{name}); err == nil && strings.Contains(name, ":") && !slices.Contains(addrs, name) {
+			addrs = append(addrs, name)
+		}
+	}
+	peers, err := dmutex.ParsePeers(addrs)
+	for i, p := range peers {
+		if p.Name != addrs[i] {
+			return usageErrorf("%q: give the name alone, %q; if several members share this host, list all of them as HOST:PORT", addrs[i], p.Name)
+		}
+	}
+	return err
 }
 
 // printKeys says what was made, and how it comes to its hosts.

@@ -87,6 +87,7 @@ func TestWrongKeygen(t *testing.T) {
 		{[]string{"--ca", dir, "x"}, exitUsage, "x"},
 		{[]string{"--ca", dir, "--member", "a=10.0.0.1:7946"}, exitUsage, `the name alone, "a"`},
 		{[]string{"--ca", dir, "--member", "h1.example.net:7946"}, exitUsage, `the name alone, "h1.example.net"`},
+		{[]string{"--ca", dir, "--member", "h1:22946,h2:22946"}, exitUsage, `the name alone, "h1"`},
 		{[]string{"--ca", dir, "--member", "a\u202eb"}, exitUsage, "U+202E"},
 		{[]string{"--ca", dir, "--member", strings.Repeat("x", 129)}, exitUsage, "129 bytes"},
 		{[]string{"--ca", dir, "--cluster", "a b", "--member", "a"}, exitUsage, "cluster name"},
@@ -109,6 +110,25 @@ func TestWordsAreQuotedForAShell(t *testing.T) {
 	} {
 		if got := shellWord(word); got != want {
 			t.Errorf("%q became %s, want %s", word, got, want)
+		}
+	}
+}
+
+// keygen and the agent derive the same name from a peer, and --check prints the peers as given.
+func TestCertificatesMatchPeersWithPorts(t *testing.T) {
+	for _, test := range []struct{ members, directory, peers string }{
+		{"localhost", "localhost", "localhost:22946"},
+		{"127.0.0.1,127.0.0.2", "127.0.0.1", "127.0.0.1:22946,127.0.0.2:22946"},
+		{"127.0.0.1:1,127.0.0.1:2", "127.0.0.1+3*1", "127.0.0.1:1,127.0.0.1:2"},
+	} {
+		dir := t.TempDir()
+		if status, _, stderr := run(t, "keygen", "--ca", dir, "--member", test.members); status != 0 {
+			t.Fatalf("keygen for %s: status %d, %s", test.members, status, stderr)
+		}
+		keys, _ := filepath.Glob(filepath.Join(dir, test.directory))
+		status, stdout, stderr := run(t, "agent", "--check", "--api", "127.0.0.1:2", "--keys", keys[0], "--peers", test.peers)
+		if status != 0 || !strings.Contains(stdout, " "+test.peers+" ") {
+			t.Errorf("peers %s: got status %d, want 0 and these peers:\n%s%s", test.peers, status, stdout, stderr)
 		}
 	}
 }

@@ -3,6 +3,7 @@ package cli
 import (
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"slices"
 	"strconv"
@@ -123,17 +124,25 @@ func switchSetting(name, usage string, field func(*agentConfig) *bool) setting {
 	return setting{name, kindSwitch, usage, false, setBool(field), func(c *agentConfig) string { return strconv.FormatBool(*field(c)) }}
 }
 
-// showPeers writes the peers as --peers takes them.
+// showPeers formats the peers as --peers accepts them. It omits the names and ports that are
+// defaults, unless that would change the name of a peer.
 func showPeers(c *agentConfig) string {
-	peers := make([]string, 0, len(c.node.Peers))
+	var short, full []string
 	for _, p := range c.node.Peers {
-		text := p.Name
-		if alone, err := dmutex.ParsePeers([]string{text}); err != nil || alone[0] != p {
-			text += "=" + p.Addr
+		text := p.Name + "=" + p.Addr
+		full = append(full, text)
+		switch host, port, _ := net.SplitHostPort(p.Addr); {
+		case p.Name == host && port == strconv.Itoa(dmutex.DefaultPort):
+			text = host
+		case p.Name == host || p.Name == p.Addr:
+			text = p.Addr
 		}
-		peers = append(peers, text)
+		short = append(short, text)
 	}
-	return strings.Join(peers, ",")
+	if parsed, _ := dmutex.ParsePeers(short); slices.Equal(parsed, c.node.Peers) {
+		return strings.Join(short, ",")
+	}
+	return strings.Join(full, ",")
 }
 
 func setProfile(c *agentConfig, v []string) error {
