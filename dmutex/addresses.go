@@ -14,6 +14,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/treequorum/dmutex/internal/addrcache"
 )
 
 // DefaultPort is the port of members, TCP and UDP, whose address is written without one.
@@ -151,7 +153,8 @@ const lookupTime = 2 * time.Second
 // loopback address (127.0.1.1 on Debian), where no other reaches it, and not all members are
 // on loopback.
 //
-// It resolves host names, for 2 seconds at most. Start does the same and logs the warning.
+// It uses the addresses that are saved in StateDir. It resolves other host names, for 2 seconds at
+// most. Start does the same and logs the warning.
 func (c *Config) ListenAddr(ctx context.Context) (addr, warning string) {
 	if c.Client || c.Standalone {
 		return "", ""
@@ -163,11 +166,12 @@ func (c *Config) ListenAddr(ctx context.Context) (addr, warning string) {
 	if _, noIP := netip.ParseAddr(host); c.Listen == "" && c.TLS != nil && noIP != nil && !IsLoopback(addr) {
 		return ":" + port, ""
 	}
-	if !c.isLoopback(ctx, addr) {
+	saved := c.savedAddresses()
+	if !c.isLoopback(ctx, saved, addr) {
 		return addr, ""
 	}
 	for _, p := range c.Peers {
-		if p.Name == c.Name || c.isLoopback(ctx, p.Addr) {
+		if p.Name == c.Name || c.isLoopback(ctx, saved, p.Addr) {
 			continue
 		}
 		if c.Listen != "" || IsLoopback(addr) {
@@ -183,12 +187,15 @@ func (c *Config) ListenAddr(ctx context.Context) (addr, warning string) {
 
 // isLoopback reports whether only this machine reaches an address. One that cannot be
 // looked up is elsewhere: a machine knows its own names.
-func (c *Config) isLoopback(ctx context.Context, addr string) bool {
+func (c *Config) isLoopback(ctx context.Context, saved addrcache.Cache, addr string) bool {
 	if IsLoopback(addr) {
 		return true
 	}
-	found, err := defaults(c.hooks).Lookup(ctx, addr)
-	return err == nil && len(found) > 0 && found[0].Addr().IsLoopback()
+	found, ok := saved[addr]
+	if !ok {
+		found, _ = defaults(c.hooks).Lookup(ctx, addr)
+	}
+	return len(found) > 0 && found[0].Addr().IsLoopback()
 }
 
 // checkListen refuses an address on which nothing can listen.
@@ -233,6 +240,7 @@ func (e *WrongHostError) Error() string {
 // CheckHosts looks up the hosts of all Peers, for 2 seconds at most in all. It warns of those that
 // are not found, which may be spelled wrong, and returns a [WrongHostError] when this machine has the
 // address of another member and not that of Name. Start does the same and logs the warnings.
+// If StateDir has saved addresses, Start does not wait for this check, and only logs the error.
 func (c *Config) CheckHosts(ctx context.Context) (warnings []string, err error) {
 	if c.Standalone {
 		return nil, nil

@@ -127,13 +127,15 @@ func syncFolder(path string) error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// tidyListFile removes lists that have ended from the file, until the node stops. The loop must not wait for a disk.
+// tidyListFile removes lists that have ended from the list file and updates the address file, until
+// the node stops. It has its own goroutine because the loop must not wait for a disk.
 func (n *Node) tidyListFile() {
 	for !within(n.cfg.LeaseTTL/4, n.stopping) {
 		n.relisting <- struct{}{}
 		var r node.Record
 		if n.step(func(core *node.Node, _ node.Instant) { r = core.Record() }) {
 			n.updateListFile(r)
+			n.saveAddresses()
 		}
 		<-n.relisting
 	}

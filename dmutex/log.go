@@ -84,6 +84,15 @@ func (l *logger) line(level logrus.Level, text string, fields logrus.Fields) {
 	l.queue(logLine{time.Now(), level, text, fields})
 }
 
+// warn logs each text that is not empty as a warning.
+func (l *logger) warn(texts ...string) {
+	for _, text := range texts {
+		if text != "" {
+			l.line(logrus.WarnLevel, text, logrus.Fields{})
+		}
+	}
+}
+
 // queue is line under the lock.
 func (l *logger) queue(line logLine) {
 	if fields := line.fields; l.lost > 0 {

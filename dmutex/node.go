@@ -10,8 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/sirupsen/logrus"
-
 	"github.com/treequorum/dmutex/dmutex/internal/testhook"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport"
@@ -78,7 +76,7 @@ func Start(cfg Config) (*Node, error) {
 		n.closeObservers()
 		return nil, err
 	}
-	if n.cfg.listPath() != "" {
+	if n.cfg.StateDir != "" {
 		n.telling.Go(n.tidyListFile)
 	}
 	go n.run(n.loop)
@@ -151,24 +149,8 @@ func (n *Node) connect() error {
 	case n.cfg.Standalone:
 		return nil
 	}
-	warnings, err := n.cfg.CheckHosts(context.Background())
-	if err != nil {
+	if err := n.startResolver(); err != nil {
 		return err
-	}
-	for _, warning := range warnings {
-		n.log.line(logrus.WarnLevel, warning, logrus.Fields{})
-	}
-	n.resolver = transport.NewResolver(n.cfg.hooks.Lookup)
-	if !n.cfg.Client {
-		addr, warning := n.cfg.ListenAddr(context.Background())
-		if warning != "" {
-			n.log.line(logrus.WarnLevel, warning, logrus.Fields{})
-		}
-		port, err := transport.Listen(addr, transport.PortConfig{TLS: n.cfg.credentials(), Watch: n.watch, Failed: n.log.deaf})
-		if err != nil {
-			return fmt.Errorf("dmutex: %w", err)
-		}
-		n.port = port
 	}
 	tcp := transport.NewTCP(transport.TCPConfig{
 		Name: n.cfg.Name, Cluster: n.cfg.Cluster, Peers: n.cfg.addresses(), Port: n.port, Seed: n.cfg.hooks.Seed,

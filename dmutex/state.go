@@ -182,6 +182,7 @@ func (n *Node) leaveState(core *node.Node, left *memoryFile) {
 	n.relisting <- struct{}{}
 	defer func() { <-n.relisting }()
 	n.updateListFile(core.Record())
+	n.saveAddresses()
 	// The list file of a standalone node is the mark that somebody may still rely on its locks.
 	if n.cfg.Standalone && n.cfg.StateDir != "" && (left == nil || left.Node.Grants() == 0) && !core.Status(n.now()).Quarantined {
 		_ = os.Remove(n.cfg.listPath()) // else the next process waits without need

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/treequorum/dmutex/internal/addrcache"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
@@ -62,6 +63,8 @@ type PortConfig struct {
 	// Failed hears why a connection could not be accepted, as when this process has no file
 	// descriptors left: each time. It must not block. Nil: nobody does.
 	Failed func(error)
+	// Lookup resolves a host name in the address to listen on. Nil means the system's resolver.
+	Lookup Lookup
 }
 
 // PortStats are the counters of a Port. Open is a gauge.
@@ -105,6 +108,17 @@ type Port struct {
 // started on the Port. The caller closes the Port, after the transport and the
 // gossip that use it.
 func Listen(addr string, cfg PortConfig) (*Port, error) {
+	if cfg.Lookup != nil && addrcache.NeedsLookup(addr) {
+		ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
+		defer cancel()
+		found, err := cfg.Lookup(ctx, addr)
+		if err != nil {
+			return nil, addressError(addr, err)
+		}
+		if len(found) > 0 {
+			addr = found[0].String()
+		}
+	}
 	tcp, udp, err := ListenBoth(addr)
 	if err != nil {
 		return nil, err

@@ -66,6 +66,25 @@ func NewResolver(lookup Lookup) *Resolver {
 	return r
 }
 
+// Restore adds addresses that an earlier process has resolved, by "host:port". They are used
+// without any wait until a lookup replaces them. Call Restore before the other methods.
+func (r *Resolver) Restore(saved map[string][]netip.AddrPort) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for addr, known := range saved {
+		r.makeRoom()
+		r.hosts[addr] = &host{known: slices.Clone(known[:min(len(known), maxAddresses)])}
+	}
+}
+
+// Known returns the last known addresses of a host name, the preferred one first. It starts a
+// lookup if they are out of date, but it never waits.
+func (r *Resolver) Known(addr string) []netip.AddrPort {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Clone(r.refresh(addr, packetsFor).known)
+}
+
 // Close ends all look-ups and waits for them.
 func (r *Resolver) Close() {
 	if r == nil {
@@ -84,7 +103,7 @@ func (r *Resolver) Close() {
 func (r *Resolver) Dial(ctx context.Context, addr string, timeout time.Duration,
 	dial func(ctx context.Context, to netip.AddrPort) (net.Conn, error),
 ) (net.Conn, error) {
-	known, err := r.find(ctx, addr)
+	known, answered, err := r.find(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
@@ -118,6 +137,12 @@ func (r *Resolver) Dial(ctx context.Context, addr string, timeout time.Duration,
 				known = append(known[1:], known[0])
 				turn.Reset(timeout / maxAddresses)
 			}
+		case <-answered:
+			answered = nil
+			if fresh := r.Known(addr); len(fresh) > 0 && !slices.Contains(known, fresh[0]) {
+				known, tries = fresh, 0
+				turn.Reset(0)
+			}
 		case a := <-ended:
 			if a.err == nil {
 				r.prefer(addr, a.to)
@@ -131,17 +156,21 @@ func (r *Resolver) Dial(ctx context.Context, addr string, timeout time.Duration,
 	return nil, failed
 }
 
-// find returns the addresses for a dial.
-func (r *Resolver) find(ctx context.Context, addr string) ([]netip.AddrPort, error) {
+// find returns the addresses for a dial. If they are restored addresses, find does not wait for
+// the lookup that is running, and returns a channel that is closed when that lookup ends.
+func (r *Resolver) find(ctx context.Context, addr string) (known []netip.AddrPort, answered <-chan struct{}, err error) {
 	if to, err := netip.ParseAddrPort(addr); err == nil {
-		return []netip.AddrPort{to}, nil
+		return []netip.AddrPort{to}, nil, nil
 	}
 	if r == nil {
-		return nil, errUnknown(addr)
+		return nil, nil, errUnknown(addr)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	h := r.refresh(addr, freshFor)
+	if restored := h.ended.IsZero() && len(h.known) > 0; restored {
+		return slices.Clone(h.known), h.busy, nil
+	}
 	if busy, left := h.busy, time.Until(h.began.Add(lookupPatience)); busy != nil && left > 0 {
 		r.mu.Unlock()
 		timer := time.NewTimer(left)
@@ -153,7 +182,7 @@ func (r *Resolver) find(ctx context.Context, addr string) ([]netip.AddrPort, err
 		timer.Stop()
 		r.mu.Lock()
 	}
-	return slices.Clone(h.known), h.fault(addr)
+	return slices.Clone(h.known), nil, h.fault(addr)
 }
 
 // Packets returns the address for packets to a peer. It never waits: what is known serves

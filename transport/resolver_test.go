@@ -128,6 +128,22 @@ func TestPeerMoves(t *testing.T) {
 	})
 }
 
+func TestRestoredAddressIsDialedWithoutWaiting(t *testing.T) {
+	scene(t, func(t *testing.T, s *server, r *Resolver) {
+		s.delay = time.Hour
+		r.Restore(map[string][]netip.AddrPort{namedPeer: {at(2)}})
+		wantDial(t, s, r, "no answer", false, 0, at(2))
+	})
+}
+
+func TestNewAnswerRedirectsTheDialOfARestoredAddress(t *testing.T) {
+	scene(t, func(t *testing.T, s *server, r *Resolver) {
+		s.delay, s.dead = 10*time.Millisecond, []netip.AddrPort{at(2)}
+		r.Restore(map[string][]netip.AddrPort{namedPeer: {at(2)}})
+		wantDial(t, s, r, "the peer has moved", false, s.delay, at(2), at(1))
+	})
+}
+
 // TestNotFoundYet: nobody is held up for long by a name that leads nowhere.
 func TestNotFoundYet(t *testing.T) {
 	scene(t, func(t *testing.T, s *server, r *Resolver) {

@@ -1,0 +1,142 @@
+package dmutex
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/sirupsen/logrus"
+)
+
+// nameServer resolves the hosts of a table. While it is down, it does not answer.
+type nameServer struct {
+	hosts    atomic.Pointer[map[string]string]
+	down     atomic.Bool
+	timeouts atomic.Int32 // The number of lookups that waited until their deadline.
+}
+
+func newNameServer(hosts map[string]string) *nameServer {
+	s := new(nameServer)
+	s.hosts.Store(&hosts)
+	return s
+}
+
+func (s *nameServer) lookup(ctx context.Context, addr string) ([]netip.AddrPort, error) {
+	if to, err := netip.ParseAddrPort(addr); err == nil {
+		return []netip.AddrPort{to}, nil
+	}
+	if s.down.Load() {
+		if <-ctx.Done(); errors.Is(ctx.Err(), context.DeadlineExceeded) {
+			s.timeouts.Add(1)
+		}
+		return nil, ctx.Err()
+	}
+	host, port, _ := net.SplitHostPort(addr)
+	ip, ok := (*s.hosts.Load())[host]
+	if !ok {
+		return nil, &net.DNSError{Err: "no such host", Name: host, IsNotFound: true}
+	}
+	return []netip.AddrPort{netip.MustParseAddrPort(net.JoinHostPort(ip, port))}, nil
+}
+
+// awaitSaved waits until the state directory of cfg contains the address.
+func awaitSaved(t *testing.T, cfg *Config, addr string) {
+	t.Helper()
+	eventually(t, addr+" to be saved", func() bool {
+		text, _ := os.ReadFile(filepath.Join(cfg.StateDir, "addresses.json"))
+		return strings.Contains(string(text), addr)
+	})
+}
+
+func restartNode(t *testing.T, n *Node, cfg Config) *Node {
+	t.Helper()
+	if err := n.Close(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	n, err := Start(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return n
+}
+
+// All hosts have names, including the one that the member listens on. One name does not exist.
+func TestRestartNeedsNoNameServer(t *testing.T) {
+	t.Parallel()
+	dns := newNameServer(map[string]string{"n01.example": "127.0.0.1", "n02.example": "127.0.0.1"})
+	var configs []Config
+	var other string
+	nodes := startTCPWith(t, 2, func(c *Config) {
+		other = c.Peers[1].Addr
+		named := []Peer{{"n03", "gone.example:1"}}
+		for _, p := range c.Peers {
+			named = append(named, Peer{p.Name, strings.Replace(p.Addr, "127.0.0.1", p.Name+".example", 1)})
+		}
+		c.Peers, c.StateDir, c.hooks.Lookup = named, t.TempDir(), dns.lookup
+		configs = append(configs, *c)
+	})
+	defer func() { closeAll(t, nodes) }()
+	dns.down.Store(true)
+	nodes[0] = restartNode(t, nodes[0], configs[0])
+	if got := dns.timeouts.Load(); got != 0 {
+		t.Errorf("Start waited for %d lookups, want 0", got)
+	}
+	eventually(t, "n01 to reach n02 at "+other, func() bool { m := nodes[0].Members()[1]; return m.answers() })
+}
+
+// The saved addresses belong to this machine and to another member by now. They must neither
+// prevent the start nor outlive a new answer.
+func TestNewAnswerReplacesSavedAddress(t *testing.T) {
+	t.Parallel()
+	addr := freePeers(t, 1)[0].Addr
+	_, port, _ := net.SplitHostPort(addr)
+	cfg := DefaultLocalConfig()
+	cfg.Name, cfg.Peers, cfg.StateDir = "a", []Peer{{"a", "h1.example:" + port}, {"b", "h2.example:1"}}, t.TempDir()
+	cfg.hooks.Lookup = newNameServer(map[string]string{"h1.example": "127.0.0.1", "h2.example": "127.0.0.3"}).lookup
+	stale := `{"h1.example:` + port + `": ["192.0.2.1:` + port + `"], "h2.example:1": ["127.0.0.1:1"]}`
+	if err := os.WriteFile(filepath.Join(cfg.StateDir, "addresses.json"), []byte(stale), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	n, err := Start(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer closeAll(t, []*Node{n})
+	if n.Addr() != addr {
+		t.Errorf("the member listens on %s, want %s", n.Addr(), addr)
+	}
+	awaitSaved(t, &cfg, addr)
+	awaitSaved(t, &cfg, "127.0.0.3:1")
+}
+
+func TestRestartWarnsOfHostNamesInTheBackground(t *testing.T) {
+	t.Parallel()
+	addr := freePeers(t, 1)[0].Addr
+	_, port, _ := net.SplitHostPort(addr)
+	dns := newNameServer(map[string]string{"h1.example": "127.0.0.1"})
+	cfg := DefaultLocalConfig()
+	cfg.Name, cfg.Peers, cfg.StateDir = "a", []Peer{{"a", "h1.example:" + port}}, t.TempDir()
+	cfg.Listen, cfg.hooks.Lookup = cfg.Peers[0].Addr, dns.lookup
+	n, err := Start(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	awaitSaved(t, &cfg, addr)
+	dns.hosts.Store(&map[string]string{"h1.example": "127.0.0.2"})
+	log, out := logrus.New(), new(lockedBuffer)
+	log.SetOutput(out)
+	cfg.Logger, cfg.Peers = log, append(cfg.Peers, Peer{"b", "typo.example:1"})
+	n = restartNode(t, n, cfg)
+	defer closeAll(t, []*Node{n})
+	var lines string
+	eventually(t, "the warnings about typo.example and the new listen address", func() bool {
+		lines += strings.Join(out.take(), "\n")
+		return strings.Contains(lines, "typo.example cannot be found") && strings.Contains(lines, "now resolves to 127.0.0.2:"+port)
+	})
+}
