@@ -18,6 +18,7 @@ type Client struct {
 	bootID string
 	token  string
 	http   *http.Client
+	dialer *agentDialer
 }
 
 // UnreachableError says that no agent answers at an address.
@@ -42,9 +43,8 @@ func (e *UnreachableError) Unwrap() error { return e.Err }
 // NewClient returns a client of the agent at addr (host:port). Deadlines are told
 // as readings of clock, whose boot has bootID (empty: unknown).
 func NewClient(addr string, clock func() time.Duration, bootID string) *Client {
-	const dialTimeout = 5 * time.Second
 	c := &Client{
-		addr: addr, clock: clock, bootID: bootID,
+		addr: addr, clock: clock, bootID: bootID, dialer: &agentDialer{connect: new(net.Dialer).DialContext},
 		http: &http.Client{
 			Transport: &http.Transport{ // no proxy: the agent is on this machine
 				DisableKeepAlives:  true,
@@ -53,7 +53,16 @@ func NewClient(addr string, clock func() time.Duration, bootID string) *Client {
 			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 		},
 	}
-	return c.WithDial((&net.Dialer{Timeout: dialTimeout}).DialContext)
+	return c.WithDial(c.dialer.dial)
+}
+
+// WithResolved gives the client the IP address and port that its address resolves to, and returns
+// the client. An empty address has no effect. Call WithResolved before the other methods.
+func (c *Client) WithResolved(addr string) *Client {
+	if addr != "" {
+		c.dialer.known.Store(&addr)
+	}
+	return c
 }
 
 // WithToken makes the client send a token, unless that is empty, and returns it. It

@@ -23,6 +23,7 @@ const tokenFileSetting = "api-token-file"
 // apiAccess is where a command finds its agent, and what it shows there.
 type apiAccess struct {
 	addr      string
+	resolved  string // The IP address and port of addr, or empty.
 	tokenFile string
 	token     string // empty: none
 }
@@ -41,7 +42,10 @@ func (a *apiAccess) complete(getenv func(string) string) (err error) {
 	if a.token, err = apiToken(a.tokenFile, getenv); err != nil {
 		return usageErrorf("%w", err)
 	}
-	_, _, err = apiAddress(a.addr, a.token != "")
+	resolved, loopback, err := apiAddress(a.addr, a.token != "")
+	if err == nil && !loopback { // A dial of localhost has to try both 127.0.0.1 and ::1.
+		a.resolved = resolved.String()
+	}
 	return err
 }
 

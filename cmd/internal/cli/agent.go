@@ -196,7 +196,7 @@ func (c *agentConfig) completeAccess() error {
 	if err != nil {
 		errs = append(errs, c.withSources(err, []string{tokenFileSetting}))
 	}
-	if _, _, err := apiAddress(c.api, given); err != nil {
+	if _, _, err := apiAddress(c.savedAPI(), given); err != nil {
 		errs = append(errs, c.withSources(err, []string{"api"}))
 	}
 	return errors.Join(errs...)
@@ -249,7 +249,7 @@ func runAgent(ctx context.Context, c *agentConfig, stderr io.Writer) error {
 	for _, name := range unknownVariables(os.Environ()) {
 		log.WithField(logfield.Variable, name).Warn("this environment variable is not a setting, and is ignored" + nearestVariable(name))
 	}
-	listener, loopback, err := listenAPI(c.api, c.token != "")
+	listener, loopback, err := c.listenAPI()
 	if err != nil {
 		return err
 	}
@@ -266,6 +266,7 @@ func runAgent(ctx context.Context, c *agentConfig, stderr io.Writer) error {
 		return startError(err)
 	}
 	events.node.Store(node)
+	defer c.keepAPIAddress(ctx, node, listener, log)()
 	server := api.NewServer(api.ServerConfig{
 		Node: api.NodeOf(node, &c.node), TTL: c.node.LeaseTTL, Drift: c.node.MaxClockDrift,
 		Clock: dmutex.BootNow, BootID: runner.BootID(), Processes: runner.Processes{}, Log: log.WithField(logfield.Node, c.node.Name),

@@ -108,3 +108,23 @@ func TestCheckWarnsOfACopiedStateFolder(t *testing.T) {
 		t.Errorf("got %d, %q; want a warning", status, stderr)
 	}
 }
+
+// The saved address differs from the real one, which shows that the agent did not wait for a lookup.
+func TestAgentListensOnTheSavedAPIAddress(t *testing.T) {
+	t.Parallel()
+	still.Try(t, func(t testing.TB) {
+		dir := t.TempDir()
+		file := filepath.Join(dir, "api-address.json")
+		if err := os.WriteFile(file, []byte(`{"localhost:0": ["127.0.0.2:0"]}`), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		agent, address := startAgent(t, "--name", "a", "--peers", "a="+freeAddresses(t, 1)[0], "--state", dir, "--api", "localhost:0")
+		if !strings.HasPrefix(address, "127.0.0.2:") {
+			t.Fatalf("the API is at %s, want the saved address 127.0.0.2", address)
+		}
+		eventually(t, "the new answer is saved and logged", func() bool {
+			text, _ := os.ReadFile(file)
+			return strings.Contains(string(text), "127.0.0.1:0") && strings.Contains(agent.stderr.String(), "now resolves to 127.0.0.1")
+		})
+	})
+}
