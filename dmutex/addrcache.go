@@ -12,6 +12,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/logfield"
 	"github.com/treequorum/dmutex/internal/addrcache"
+	"github.com/treequorum/dmutex/internal/advice"
 	"github.com/treequorum/dmutex/transport"
 )
 
@@ -46,7 +47,7 @@ func (n *Node) saveAddresses() {
 	}
 	if err := n.knownAddresses().Save(filepath.Join(n.cfg.StateDir, addressFile)); err != nil {
 		n.log.trouble("address file", 0, "cannot save the addresses of host names; the next start may have to wait for a name server",
-			"the addresses of host names are saved again", logrus.Fields{logfield.Error: err.Error()})
+			"the addresses of host names are saved again", logrus.Fields{logfield.Error: advice.Add(err).Error()})
 	}
 }
 

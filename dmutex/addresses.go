@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/internal/addrcache"
+	"github.com/treequorum/dmutex/internal/advice"
 )
 
 // DefaultPort is the port of members, TCP and UDP, whose address is written without one.
@@ -264,7 +265,8 @@ func (c *Config) CheckHosts(ctx context.Context) (warnings []string, err error) 
 		}
 	}
 	if len(silent) > 0 {
-		warnings = append(warnings, fmt.Sprintf("%s cannot be looked up: check the spelling, and the name server (%v)", strings.Join(silent, ", "), why))
+		remedy := cmp.Or(advice.For(why), "check the spelling, and the name server")
+		warnings = append(warnings, fmt.Sprintf("%s cannot be looked up: %s (%v)", strings.Join(silent, ", "), remedy, why))
 	}
 	return warnings, c.wrongHost(found)
 }

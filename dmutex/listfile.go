@@ -14,6 +14,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/logfield"
+	"github.com/treequorum/dmutex/internal/advice"
 	"github.com/treequorum/dmutex/node"
 )
 
@@ -63,7 +64,7 @@ func (c *Config) readListFile() (listFile, error) {
 	case errors.Is(err, fs.ErrNotExist):
 		return f, nil
 	case err != nil:
-		return f, needsRoom(err, c.StateDir)
+		return f, advice.Add(err)
 	case json.Unmarshal(text, &f) != nil || !f.record().Valid():
 		return listFile{}, fmt.Errorf("dmutex: the list file %s is %w: remove it, and start this node while it reaches the other members", path, errDamaged)
 	case f.Name != c.Name:
@@ -92,7 +93,7 @@ func (c *Config) writeListFile(r node.Record) error {
 		err = replaceFile(path, text)
 	}
 	if err != nil {
-		return fmt.Errorf("dmutex: cannot write the list file: %w", needsRoom(err, c.StateDir))
+		return fmt.Errorf("dmutex: cannot write the list file: %w", advice.Add(err))
 	}
 	return nil
 }

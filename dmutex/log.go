@@ -16,6 +16,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/logfield"
+	"github.com/treequorum/dmutex/internal/advice"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport"
 	"github.com/treequorum/dmutex/transport/gossip"
@@ -417,7 +418,7 @@ func (l *logger) names(lost func(addr string) (since time.Time, err error)) {
 	}
 	if len(names) > 0 {
 		l.trouble("names", 0, "host names of members cannot be resolved: they are dialed at their last known addresses, if there are any",
-			"the host names of all members are resolved again", logrus.Fields{logfield.Peer: strings.Join(names, ", "), logfield.Error: why.Error()})
+			"the host names of all members are resolved again", logrus.Fields{logfield.Peer: strings.Join(names, ", "), logfield.Error: advice.Add(why).Error()})
 	}
 }
 
@@ -439,8 +440,8 @@ func (l *logger) mismatch(m transport.MismatchError) {
 
 // deaf notes that no connection can be accepted.
 func (l *logger) deaf(err error) {
-	l.trouble("deaf", 0, "no connection can be accepted, so that others take this node for down: raise the limit of open files, or see the error",
-		"connections are accepted again", logrus.Fields{logfield.Error: err.Error()})
+	l.trouble("deaf", 0, "no connection can be accepted, so that others take this node for down",
+		"connections are accepted again", logrus.Fields{logfield.Error: advice.Add(err).Error()})
 }
 
 // gossip notes what is wrong in the gossip of members.

@@ -11,6 +11,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/logfield"
+	"github.com/treequorum/dmutex/internal/advice"
 	"github.com/treequorum/dmutex/node"
 )
 
@@ -107,7 +108,7 @@ func (n *Node) openState() (listFile, *memoryFile, *startError) {
 	left, unclean := takeMemory(n.memoryPath())
 	if unclean != nil || left == nil {
 		if err := tryWriting(n.memoryPath()); err != nil {
-			return former, nil, &startError{"it cannot write to its state folder", needsRoom(err, dir)}
+			return former, nil, &startError{"it cannot write to its state folder", advice.Add(err)}
 		}
 	}
 	n.restart.Suspends = true
@@ -124,10 +125,6 @@ func (n *Node) openState() (listFile, *memoryFile, *startError) {
 }
 
 func (n *Node) memoryPath() string { return filepath.Join(n.cfg.StateDir, MemoryFile) }
-
-func needsRoom(err error, dir string) error {
-	return fmt.Errorf("%w: let this user read and write %s, and check for free space", err, dir)
-}
 
 // tryWriting finds at the start what would fail at the stop, when callers count on it.
 func tryWriting(path string) error {
@@ -148,7 +145,7 @@ func takeMemory(path string) (*memoryFile, *startError) {
 		return nil, nil
 	}
 	if err := errors.Join(err, os.Remove(path), syncFolder(filepath.Dir(path))); err != nil {
-		return nil, &startError{"it cannot read and remove its memory file", needsRoom(err, filepath.Dir(path))}
+		return nil, &startError{"it cannot read and remove its memory file", advice.Add(err)}
 	}
 	var f memoryFile
 	switch err := json.Unmarshal(text, &f); {
@@ -195,7 +192,7 @@ func (n *Node) leaveMemory(left *memoryFile) {
 	if grants := left.Node.Grants(); grants > maxSavedGrants {
 		err = fmt.Errorf("it has granted %d locks, and saves %d at most", grants, maxSavedGrants)
 	} else if err = writeMemory(n.memoryPath(), left); err != nil {
-		err = needsRoom(err, n.cfg.StateDir)
+		err = advice.Add(err)
 	}
 	if err != nil {
 		n.log.line(logrus.WarnLevel, "no clean stop: this node's locks end at their deadlines, and it starts with a quarantine",

@@ -7,16 +7,18 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/treequorum/dmutex/internal/advice"
 )
 
 // lockFolder creates a folder if needed, and keeps other nodes out of it until unlock.
 func lockFolder(path string) (unlock func(), err error) {
 	if err := os.MkdirAll(path, 0o750); err != nil {
-		return nil, needsRoom(err, path)
+		return nil, advice.Add(err)
 	}
 	dir, err := os.Open(path)
 	if err != nil {
-		return nil, needsRoom(err, path)
+		return nil, advice.Add(err)
 	}
 	// Some file systems have no locks. Even there, only one process can remove the memory file.
 	if errors.Is(unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK) {

@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
+	"github.com/treequorum/dmutex/internal/advice"
 )
 
 // tokenVariable holds the token of the API itself. There is no flag for it: flags
@@ -77,6 +78,9 @@ func apiAddress(addr string, token bool) (resolved *net.TCPAddr, loopback bool, 
 		return nil, false, usageErrorf("--api %q: --api is host:port, without http://, like %s", addr, defaultAPI)
 	}
 	resolved, err = net.ResolveTCPAddr("tcp", addr)
+	if advice.For(err) != "" {
+		return nil, false, fmt.Errorf("--api %q: %w", addr, err)
+	}
 	if lookUp, ok := errors.AsType[*net.DNSError](err); ok && lookUp.Name == host {
 		return nil, false, usageErrorf("--api %q: the host %s cannot be looked up: %w; give an IP address, like %s", addr, host, err, defaultAPI)
 	}

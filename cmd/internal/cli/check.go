@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/api"
+	"github.com/treequorum/dmutex/internal/advice"
 )
 
 // checkVersion is that of the JSON of agent --check.
@@ -186,7 +187,7 @@ func splitFaults(err error) []error {
 func faultsOf(err error) []string {
 	texts := []string{}
 	for _, fault := range splitFaults(err) {
-		texts = append(texts, ownWords(fault.Error()))
+		texts = append(texts, ownWords(advice.Add(fault).Error()))
 	}
 	return texts
 }

@@ -10,6 +10,8 @@ import (
 	"unicode"
 
 	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/internal/advice"
 )
 
 // logTimeFormat is RFC 3339 with milliseconds. The width is fixed so that log lines sort by time.
@@ -54,7 +56,7 @@ func (f plainFormatter) Format(entry *logrus.Entry) ([]byte, error) {
 		case string:
 			value = plainText(v)
 		case error:
-			value = plainText(v.Error())
+			value = plainText(advice.Add(v).Error())
 		}
 		escaped.Data[plainText(key)] = value
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/treequorum/dmutex/cmd/internal/runner"
+	"github.com/treequorum/dmutex/internal/advice"
 )
 
 // The exit statuses that are not those of a command that was run. They follow
@@ -115,7 +116,7 @@ func knownCommand(root *cobra.Command, args []string) error {
 // printError prints an error, and joined errors one a line.
 func printError(w io.Writer, err error) {
 	for _, fault := range splitFaults(err) {
-		for line := range strings.Lines(fault.Error()) {
+		for line := range strings.Lines(advice.Add(fault).Error()) {
 			_, _ = fmt.Fprintln(w, errorPrefix+plainText(ownWords(strings.TrimSpace(line))))
 		}
 	}

@@ -1,0 +1,99 @@
+// Package advice adds to an error of the operating system what an operator can do about it. The
+// advice depends only on the error, so callers do not guess at the cause.
+package advice
+
+import (
+	"errors"
+	"io/fs"
+	"net"
+	"strings"
+	"syscall"
+)
+
+// RaiseFileLimit is the advice for a process that has too few file descriptors.
+const RaiseFileLimit = "raise the limit of open files (ulimit -n, or LimitNOFILE for systemd)"
+
+// advisedError is an error with its advice.
+type advisedError struct {
+	error
+
+	advice string
+}
+
+func (e *advisedError) Error() string { return e.error.Error() + ": " + e.advice }
+func (e *advisedError) Unwrap() error { return e.error }
+
+// Add appends the advice for err to its message. It returns err unchanged if there is no advice,
+// or if err already contains advice.
+func Add(err error) error {
+	if _, advised := errors.AsType[*advisedError](err); advised {
+		return err
+	}
+	if text := For(err); text != "" {
+		return &advisedError{err, text}
+	}
+	return err
+}
+
+// For returns the advice for err, or the empty string if there is none.
+func For(err error) string {
+	switch {
+	case is(err, syscall.EMFILE):
+		return RaiseFileLimit
+	case is(err, syscall.ENFILE):
+		return "the whole system has too many open files: stop the process that uses them, or raise the system's limit"
+	case is(err, syscall.ENOMEM), is(err, syscall.ENOBUFS):
+		return "free some memory, or raise the memory limit of this process"
+	}
+	if path, ok := errors.AsType[*fs.PathError](err); ok && path.Op == "fork/exec" {
+		return forExec(err)
+	}
+	if op, ok := errors.AsType[*net.OpError](err); ok {
+		return forSocket(op)
+	}
+	return forFile(err)
+}
+
+// is reports whether err was caused by errno. A [net.DNSError] keeps only the text of its cause.
+func is(err error, errno syscall.Errno) bool {
+	lookup, ok := errors.AsType[*net.DNSError](err)
+	return errors.Is(err, errno) || ok && strings.HasSuffix(lookup.Err, errno.Error())
+}
+
+func forExec(err error) string {
+	if errors.Is(err, syscall.EAGAIN) {
+		return "raise the limit of processes (ulimit -u, or TasksMax for systemd)"
+	}
+	return ""
+}
+
+func forSocket(err *net.OpError) string {
+	switch listens := err.Op == "listen"; {
+	case listens && errors.Is(err, syscall.EACCES):
+		return "choose a port above 1023, or allow this user to listen on this port"
+	case listens && errors.Is(err, syscall.EADDRNOTAVAIL):
+		return "choose an address that belongs to this machine"
+	}
+	return ""
+}
+
+func forFile(err error) string {
+	switch {
+	case errors.Is(err, syscall.ENOSPC):
+		return "free some space or inodes on that file system"
+	case errors.Is(err, syscall.EDQUOT):
+		return "raise the disk quota of this user, or remove some of the user's files"
+	case errors.Is(err, syscall.EFBIG):
+		return "raise the limit of the file size (ulimit -f)"
+	case errors.Is(err, syscall.EROFS):
+		return "mount that file system read-write, or choose a directory on another one"
+	case errors.Is(err, syscall.EIO):
+		return "check the disk and the kernel log"
+	case errors.Is(err, syscall.ENOTDIR):
+		return "a part of that path is a file: remove the file, or choose another path"
+	}
+	if _, ok := errors.AsType[*fs.PathError](err); ok && errors.Is(err, fs.ErrPermission) {
+		return "give this user access to that path and to the directories above it"
+	}
+	return ""
+}
