@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/internal/addrcache"
+	"github.com/treequorum/dmutex/internal/advice"
+	"github.com/treequorum/dmutex/internal/fdlimit"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
@@ -45,7 +47,8 @@ type PortConfig struct {
 	// included (default 5 s).
 	Handshake time.Duration
 	// MaxConns is how many accepted connections may be open, lock connections and
-	// gossip streams together (default 16,384). One more is closed at once.
+	// gossip streams together (default 16,384). One more is closed at once. A Port never uses
+	// more than a quarter of the process's limit of open files.
 	MaxConns int
 	// GossipBacklog is how many gossip streams may wait to be taken from
 	// GossipConns (default 64). One more is closed at once.
@@ -176,6 +179,8 @@ func addressError(addr string, err error) error {
 	host, port, split := net.SplitHostPort(addr)
 	lookUp, ok := errors.AsType[*net.DNSError](err)
 	switch {
+	case advice.For(err) != "":
+		return fmt.Errorf("transport: listen address %q: %w", addr, advice.Add(err))
 	case split != nil || !ok:
 		return fmt.Errorf("transport: listen address %q: %w: write it as host:port", addr, err)
 	case lookUp.Name == host:
@@ -191,7 +196,7 @@ func listenError(network, addr string, err error) error {
 		return fmt.Errorf("%w: %s %s: another process listens there, perhaps a second agent: "+
 			"stop it or choose another address: %w", ErrPortTaken, network, addr, err)
 	}
-	return fmt.Errorf("transport: listen on %s %s: %w: check that the address belongs to this machine and may be used", network, addr, err)
+	return fmt.Errorf("transport: listen on %s %s: %w", network, addr, advice.Add(err))
 }
 
 // Addr returns the TCP address, with the port that was picked for port 0; UDP has
@@ -277,13 +282,16 @@ func (p *Port) accept() {
 	}
 }
 
-// admit counts a connection in, or closes it when there are too many.
+// admit counts a connection, or closes it if there are too many. A low limit of open files also
+// lowers the limits for unauthenticated connections, so that they cannot take every place.
 func (p *Port) admit(raw net.Conn) {
 	c := &portConn{Conn: raw, port: p, addr: addrOf(raw)}
+	files := fdlimit.Peers()
 	p.mu.Lock()
 	p.stats.Accepted++
-	full := p.closed || len(p.conns) >= p.cfg.MaxConns
-	crowded := p.pending >= p.cfg.MaxPending || p.fromAddr[c.addr] >= p.cfg.MaxFromAddr
+	noFiles := len(p.conns) >= files
+	full := p.closed || len(p.conns) >= p.cfg.MaxConns || noFiles
+	crowded := p.pending >= min(p.cfg.MaxPending, files*3/4) || p.fromAddr[c.addr] >= min(p.cfg.MaxFromAddr, files/2)
 	switch {
 	case full:
 		p.stats.Rejected++
@@ -293,6 +301,9 @@ func (p *Port) admit(raw net.Conn) {
 	if full || crowded {
 		p.mu.Unlock()
 		_ = raw.Close()
+		if noFiles && p.cfg.Failed != nil {
+			p.cfg.Failed(fmt.Errorf("other nodes have %d connections, a quarter of the open files allowed: %s", files, advice.RaiseFileLimit))
+		}
 		return
 	}
 	p.conns[c] = struct{}{}

@@ -1,0 +1,13 @@
+//go:build unix
+
+package fdlimit
+
+import "syscall"
+
+func openFiles() int {
+	var limit syscall.Rlimit
+	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) != nil {
+		return unlimited
+	}
+	return int(min(limit.Cur, unlimited))
+}
