@@ -132,7 +132,7 @@ func (s *Server) acquire(ctx context.Context, name string, wish acquireRequest) 
 	}
 	defer done()
 	hello := Hello{Try: wish.WaitMS == 0, Label: wish.Label, Secret: newSecret(wish.TTLMS)}
-	h, err := s.newTimed(name, hello.Secret, func() (Lease, error) {
+	h, err := s.newTimed(name, hello.Secret, false, func() (Lease, error) {
 		wait := ctx
 		if !hello.Try {
 			var cancel context.CancelFunc

@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
-	"sync"
 
 	"github.com/treequorum/dmutex/cmd/internal/ui"
 )
@@ -54,44 +53,4 @@ func loopbackHost(host string) bool {
 	}
 	ip := net.ParseIP(host)
 	return ip != nil && ip.IsLoopback()
-}
-
-// limitConns closes connections beyond limit at once: one that waited to be
-// accepted would look to its client like an agent that hangs.
-func limitConns(listener net.Listener, limit int) net.Listener {
-	return &limitedListener{Listener: listener, free: make(chan struct{}, limit)}
-}
-
-type limitedListener struct {
-	net.Listener
-
-	free chan struct{} // holds one token for each open connection
-}
-
-// Accept returns the next connection within the limit.
-func (l *limitedListener) Accept() (net.Conn, error) {
-	for {
-		conn, err := l.Listener.Accept()
-		if err != nil {
-			return nil, err
-		}
-		select {
-		case l.free <- struct{}{}:
-			return &countedConn{Conn: conn, done: sync.OnceFunc(func() { <-l.free })}, nil
-		default:
-			_ = conn.Close()
-		}
-	}
-}
-
-type countedConn struct {
-	net.Conn
-
-	done func()
-}
-
-// Close closes the connection and makes room for another.
-func (c *countedConn) Close() error {
-	c.done()
-	return c.Conn.Close()
 }

@@ -119,7 +119,7 @@ func (s *Server) adoptOrphans(ctx context.Context) {
 }
 
 func (s *Server) adopt(ctx context.Context, name, ticket string) {
-	if s.enter() != nil {
+	if s.enter(true) != nil {
 		return
 	}
 	defer s.leave()

@@ -19,6 +19,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/cmd/internal/ui"
+	"github.com/treequorum/dmutex/internal/fdlimit"
 )
 
 // How long a client may take for what it sends at once.
@@ -49,6 +50,9 @@ type ServerConfig struct {
 	AnyHost bool
 	// Suspends says that the node, when it closes, leaves the calls that have a ticket to its next process.
 	Suspends bool
+	// MaxConns returns how many connections may be open. Nil means the API's share of the limit of
+	// open files. A low value also lowers MaxHolds.
+	MaxConns func() int
 }
 
 // Server is the HTTP interface of one node.
@@ -64,11 +68,15 @@ type Server struct {
 	notes  map[string]note // of the former agent, by ticket; read only
 	saving atomic.Bool     // the node may have written its leases
 
+	unclaimed atomic.Bool // Leases of the previous agent may still be unclaimed.
+
 	settings atomic.Pointer[Settings]
 
 	mu    sync.Mutex // left does not grow once closing is closed
 	holds int
 	left  sync.WaitGroup // the holds that end with this agent
+
+	overloaded rareWarning // It is guarded by mu.
 }
 
 // NewServer returns a server that serves nothing yet.
@@ -76,7 +84,11 @@ func NewServer(cfg ServerConfig) *Server {
 	if cfg.MaxHolds == 0 {
 		cfg.MaxHolds = MaxHolds
 	}
+	if cfg.MaxConns == nil {
+		cfg.MaxConns = fdlimit.API
+	}
 	s := &Server{cfg: cfg, door: &door{log: cfg.Log}, closing: make(chan struct{}), notes: readNotes(cfg.Node, cfg.Processes)}
+	s.unclaimed.Store(true)
 	s.watch = newWatch(s)
 	s.SetToken(cfg.Token)
 	s.http = &http.Server{
@@ -148,7 +160,9 @@ func (s *Server) Serve(listener net.Listener) error {
 	defer stop()
 	go s.pulse.take(ctx, s.cfg.Node.Ready)
 	go s.adoptOrphans(ctx)
-	err := s.http.Serve(limitConns(listener, s.cfg.MaxHolds+maxExtraConns))
+	limiter := newConnLimiter(listener, func() int { return s.limits().conns }, s.cfg.Log)
+	s.http.ConnState = limiter.track
+	err := s.http.Serve(limiter)
 	if errors.Is(err, http.ErrServerClosed) {
 		return nil
 	}
@@ -203,23 +217,6 @@ func (s *Server) isClosing() bool {
 
 func errClosing() *Error { return &Error{Code: CodeClosed, Message: "the agent is shutting down"} }
 
-// enter counts a hold in, unless there are too many.
-func (s *Server) enter() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.holds >= s.cfg.MaxHolds {
-		return &Error{Code: CodeOverloaded, Message: fmt.Sprintf("the agent has %d holds and waits, its limit; try again later", s.holds)}
-	}
-	s.holds++
-	return nil
-}
-
-func (s *Server) leave() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.holds--
-}
-
 // admit makes Shutdown wait for done, or refuses a hold that comes too late for that. A resumable
 // one is not waited for, and it is up to the node to refuse it.
 func (s *Server) admit(resumable bool) (done func(), err error) {
@@ -253,7 +250,7 @@ func (s *Server) lock(w http.ResponseWriter, r *http.Request, suffix string) {
 		writeError(w, notALock())
 		return
 	}
-	if err := s.enter(); err != nil {
+	if err := s.enter(suffix == claimSuffix); err != nil {
 		writeError(w, err)
 		return
 	}
@@ -401,7 +398,10 @@ type readiness struct {
 // writeError answers a request that gets nothing else.
 func writeError(w http.ResponseWriter, err error) {
 	failure := ErrorOf(err)
-	w.Header().Set("Connection", "close") // what is left of the body is not read
+	w.Header().Set("Connection", "close")
+	// net/http reads the rest of the body before it closes the connection. A caller that keeps its
+	// body open must not occupy the connection for long.
+	_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(drainTimeout))
 	answer(w, cmp.Or(failure.status, statusOf(failure.Code)), failure)
 }
 

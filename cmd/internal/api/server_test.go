@@ -219,46 +219,6 @@ func TestStatusAndHealth(t *testing.T) {
 	})
 }
 
-func TestConnectionsAreLimited(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		pipes := newPipeListener()
-		listener := limitConns(pipes, 1)
-		accepted := make(chan net.Conn)
-		go func() {
-			for {
-				conn, err := listener.Accept()
-				if err != nil {
-					return
-				}
-				accepted <- conn
-			}
-		}()
-		dial := func() net.Conn {
-			conn, err := pipes.dial(t.Context(), "", "")
-			if err != nil {
-				t.Fatal(err)
-			}
-			return conn
-		}
-		dial()
-		first := <-accepted
-		second := dial()
-		if _, err := second.Read(make([]byte, 1)); err == nil {
-			t.Error("a connection over the limit was not closed")
-		}
-		_ = first.Close()
-		_ = first.Close() // a second one must not make room twice
-		dial()
-		third := <-accepted
-		fourth := dial()
-		if _, err := fourth.Read(make([]byte, 1)); err == nil {
-			t.Error("a connection over the limit was not closed after one was closed twice")
-		}
-		_ = third.Close()
-		_ = listener.Close()
-	})
-}
-
 func TestClientTellsWhoDoesNotAnswer(t *testing.T) {
 	inWorld(t, 0, func(t *testing.T, w *world) {
 		w.client.http.Transport.(*http.Transport).DialContext = func(context.Context, string, string) (net.Conn, error) {

@@ -59,8 +59,8 @@ func ttlOf(secret string) time.Duration {
 }
 
 // newTimed makes a hold of the lease that get returns, if the server has room for one.
-func (s *Server) newTimed(name, secret string, get func() (Lease, error)) (*timedHold, error) {
-	if err := s.enter(); err != nil {
+func (s *Server) newTimed(name, secret string, claims bool, get func() (Lease, error)) (*timedHold, error) {
+	if err := s.enter(claims); err != nil {
 		return nil, err
 	}
 	done, err := s.admit(s.cfg.Suspends)
@@ -122,7 +122,7 @@ func (s *Server) findTimed(ctx context.Context, name, secret string) (*timedHold
 	if h, ok := found.(*timedHold); ok {
 		return h, nil
 	}
-	h, err := s.newTimed(name, secret, func() (Lease, error) { return s.claim(ctx, name, ticket) })
+	h, err := s.newTimed(name, secret, true, func() (Lease, error) { return s.claim(ctx, name, ticket) })
 	if errors.Is(err, dmutex.ErrNotHeld) {
 		return nil, &Error{
 			Code: CodeNotHeld, Reason: reasonUnknown,

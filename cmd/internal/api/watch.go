@@ -131,8 +131,8 @@ func (w *watch) add(l *listener) error {
 	switch {
 	case w.server.isClosing():
 		return errClosing()
-	case len(w.listeners) >= maxListeners:
-		return &Error{Code: CodeOverloaded, Message: fmt.Sprintf("%d watch this agent already, the limit; close one", maxListeners)}
+	case len(w.listeners) >= w.server.limits().watchers:
+		return &Error{Code: CodeOverloaded, Message: fmt.Sprintf("%d watch this agent already, the limit; close one", len(w.listeners))}
 	case len(chosen) > maxChosen+1:
 		return &Error{Code: CodeOverloaded, Message: fmt.Sprintf("those who watch look at %d different locks already, the limit; choose one of them, or none", maxChosen)}
 	}

@@ -1,0 +1,102 @@
+package cli
+
+import (
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+)
+
+// limitOpenFiles changes the soft limit of a running process.
+func limitOpenFiles(t testing.TB, p *process, files uint64) {
+	t.Helper()
+	var limit unix.Rlimit
+	if err := unix.Prlimit(p.cmd.Process.Pid, unix.RLIMIT_NOFILE, nil, &limit); err != nil {
+		t.Fatal(err)
+	}
+	limit.Cur = files
+	if err := unix.Prlimit(p.cmd.Process.Pid, unix.RLIMIT_NOFILE, &limit, nil); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// openConns opens n connections, sends text on each, and leaves them open until the test ends.
+func openConns(t testing.TB, address string, n int, text string) {
+	t.Helper()
+	for range n {
+		conn, err := net.Dial("tcp", address)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { _ = conn.Close() })
+		_, _ = io.WriteString(conn, text) // The agent may have closed the connection.
+	}
+}
+
+func TestCallersCannotUseUpTheFileDescriptors(t *testing.T) {
+	t.Parallel()
+	still.Try(t, func(t testing.TB) {
+		address := freeAddresses(t, 1)[0]
+		agent, _ := startAgent(t, "--dev", "--api", address, "--ttl", "1m")
+		limitOpenFiles(t, agent, 100)
+		job := launch(t, address, "lock", "a", "--", "sh", "-c", "echo in; cat")
+		job.wantLine("in")
+		openConns(t, address, 150, "POST /v1/locks/a HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n3\r\n{}\n\r\n")
+		client := http.Client{Timeout: patience, Transport: &http.Transport{DisableKeepAlives: true}}
+		for _, path := range []string{"/readyz", "/healthz"} {
+			response, err := client.Get(fmt.Sprint("http://", address, path))
+			if err != nil || response.StatusCode != http.StatusOK {
+				t.Fatalf("%s: got %v, %v; want status 200", path, response, err)
+			}
+			_ = response.Body.Close()
+		}
+		excess := launch(t, address, "lock", "b", "--try", "--", "true")
+		excess.want(exitBusy)
+		excess.wantMessage("limit of open files")
+		eventually(t, "the agent logs the limit", func() bool { return strings.Contains(agent.stderr.String(), "limit of open files") })
+		_ = job.stdin.Close()
+		job.want(0)
+		if text := agent.stderr.String(); strings.Contains(text, syscall.EMFILE.Error()) {
+			t.Errorf("the agent ran out of file descriptors: %s", text)
+		}
+	})
+}
+
+func TestPeerConnectionsCannotUseUpTheFileDescriptors(t *testing.T) {
+	t.Parallel()
+	still.Try(t, func(t testing.TB) {
+		port := freeAddresses(t, 1)[0]
+		agent, address := startAgent(t, "--name", "a", "--peers", "a="+port, "--ttl", "200ms")
+		limitOpenFiles(t, agent, 100)
+		openConns(t, port, 150, "")
+		launch(t, address, "status").want(0)
+		if text := agent.stderr.String(); strings.Contains(text, syscall.EMFILE.Error()) {
+			t.Errorf("the agent ran out of file descriptors: %s", text)
+		}
+	})
+}
+
+func TestAdviceFollowsFromTheError(t *testing.T) {
+	t.Parallel()
+	still.Try(t, func(t testing.TB) {
+		agent, address := startAgent(t, "--name", "a", "--peers", "a="+freeAddresses(t, 1)[0], "--state", t.TempDir())
+		limitOpenFiles(t, agent, 3)
+		openConns(t, address, 1, "")
+		eventually(t, "the agent logs the failures", func() bool {
+			text := agent.stderr.String()
+			return strings.Contains(text, "the list file is out of date") && strings.Contains(text, "the API cannot accept")
+		})
+		for line := range strings.Lines(agent.stderr.String()) {
+			if strings.Contains(line, syscall.EMFILE.Error()) && strings.Count(line, "raise the limit of open files") != 1 {
+				t.Errorf("got %s; want the advice to raise the limit of open files, once", line)
+			}
+		}
+	})
+}
