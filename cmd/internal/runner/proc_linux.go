@@ -51,20 +51,21 @@ func (Processes) GroupAlive(group int, leaderStart uint64) bool {
 		}
 	}
 	seen, alive := false, false
-	scanProcesses(func(s procStat) {
+	complete := scanProcesses(func(s procStat) {
 		if s.pgrp == group {
 			seen = true
 			alive = alive || s.running()
 		}
 	})
-	return alive || !seen // not seen: hidden from this user, but the kernel says it is there
+	return alive || !complete || !seen // not seen: hidden from this user, but the kernel says it is there
 }
 
-// HasChild reports whether any child of process pid still runs. Zombies do not.
+// HasChild reports whether any child of process pid still runs. Zombies do not. It also returns
+// true if this process lacks the resources to find out.
 func (Processes) HasChild(pid int) bool {
 	found := false
-	scanProcesses(func(s procStat) { found = found || s.ppid == pid && s.running() })
-	return found
+	complete := scanProcesses(func(s procStat) { found = found || s.ppid == pid && s.running() })
+	return found || !complete
 }
 
 // procStat is the part of /proc/PID/stat that is used here.
@@ -90,12 +91,12 @@ func (s procStat) running() bool {
 func otherThreads(pid int) bool {
 	tasks, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
 	if err != nil {
-		return false
+		return outOfResources(err)
 	}
 	for _, task := range tasks {
 		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%s/stat", pid, task.Name()))
-		if err != nil {
-			continue
+		if outOfResources(err) {
+			return true
 		}
 		if s, err := parseStat(text); err == nil && s.state != 'Z' && s.state != 'X' && s.state != 'x' {
 			return true
@@ -135,24 +136,31 @@ func parseStat(text []byte) (procStat, error) {
 }
 
 // scanProcesses calls f for each process that can be seen. Those that end
-// meanwhile are left out.
-func scanProcesses(f func(procStat)) {
+// meanwhile are left out. It returns false if it may have missed a process for lack of resources.
+func scanProcesses(f func(procStat)) (complete bool) {
 	dir, err := os.Open("/proc")
 	if err != nil {
-		return
+		return !outOfResources(err)
 	}
 	defer func() { _ = dir.Close() }()
 	names, err := dir.Readdirnames(-1)
-	if err != nil && len(names) == 0 {
-		return
-	}
+	complete = !outOfResources(err)
 	for _, name := range names {
 		pid, err := strconv.Atoi(name)
 		if err != nil {
 			continue
 		}
-		if s, err := readStat(pid); err == nil {
+		s, err := readStat(pid)
+		if err == nil {
 			f(s)
 		}
+		complete = complete && !outOfResources(err)
 	}
+	return complete
+}
+
+// outOfResources reports whether a read of /proc failed for lack of file descriptors or memory.
+// Such an error says nothing about the process that was read.
+func outOfResources(err error) bool {
+	return errors.Is(err, unix.EMFILE) || errors.Is(err, unix.ENFILE) || errors.Is(err, unix.ENOMEM)
 }
