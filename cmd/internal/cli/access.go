@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/treequorum/dmutex/cmd/internal/api"
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/internal/advice"
 )
@@ -27,6 +28,8 @@ type apiAccess struct {
 	resolved  string // The IP address and port of addr, or empty.
 	tokenFile string
 	token     string // empty: none
+
+	shared *api.Client // All requests use this client, because it remembers the agent's IP address.
 }
 
 // define adds the flags.

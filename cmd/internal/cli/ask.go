@@ -135,7 +135,10 @@ const quietTime = 10 * time.Second
 // another returns nil when another request is worth a try after one that brought no lock,
 // else how this call ends.
 func (h *holder) another(ctx context.Context, err error) error {
-	const pause = 100 * time.Millisecond
+	pause := 100 * time.Millisecond
+	if refusal, ok := errors.AsType[*api.Error](err); ok && refusal.Code == api.CodeOverloaded {
+		h.refused, pause = true, 500*time.Millisecond // Frequent tries would add to the agent's load.
+	}
 	switch {
 	case h.missed(err):
 		h.say("%v before anything began under it, as when this process is suspended; asking again", err)
@@ -182,7 +185,7 @@ func (h *holder) waitsForAgent(err error) bool {
 		return time.Since(h.began) < time.Second && (unreachable || refusal.Code == api.CodeClosed)
 	case h.o.wait != nil:
 		return h.left() > 0
-	case unreachable && h.Hold == nil:
+	case unreachable && h.Hold == nil && !h.refused:
 		return time.Since(h.began) < patience
 	}
 	return true

@@ -30,6 +30,7 @@ type holder struct {
 	reported string    // what was said last of the wait
 
 	heard   time.Time // when the last request that an agent had accepted ended
+	refused bool      // An overloaded agent has refused a request, so an agent exists.
 	secret  string    // by which the next agent knows this call
 	program string    // the command's path; empty without a command
 }

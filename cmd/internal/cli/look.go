@@ -65,7 +65,10 @@ func (l *looker) command(cmd *cobra.Command, most int, streams Streams) *cobra.C
 
 // client returns a client of the agent.
 func (a *apiAccess) client() *api.Client {
-	return api.NewClient(a.addr, runner.Now, runner.BootID()).WithToken(a.token).WithResolved(a.resolved)
+	if a.shared == nil {
+		a.shared = api.NewClient(a.addr, runner.Now, runner.BootID()).WithToken(a.token).WithResolved(a.resolved)
+	}
+	return a.shared
 }
 
 // run shows once, or again and again. Only the first look must succeed: one that watches
