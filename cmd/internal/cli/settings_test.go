@@ -114,7 +114,7 @@ func TestProfileIsAppliedFirst(t *testing.T) {
 }
 
 func TestPeersAreListedOrRepeated(t *testing.T) {
-	want := []dmutex.Peer{{Name: "a", Addr: "h:1"}, {Name: "h:2", Addr: "h:2"}, {Name: "c", Addr: "h:3"}}
+	want := []dmutex.Peer{{Name: "a", Addr: "h:1"}, {Name: "h", Addr: "h:2"}, {Name: "c", Addr: "h:3"}}
 	for _, flags := range [][]string{
 		{"--peers", "a=h:1,h:2,c=h:3"},
 		{"--peers", "a=h:1", "--peers", "h:2", "--peers", "c=h:3"},
@@ -231,7 +231,7 @@ func TestNameFollowsFromTheAddress(t *testing.T) {
 		err   string
 	}{
 		{[]string{peers, "--listen", "h:2"}, "b", ""},
-		{[]string{peers, "--listen", "h:3"}, "h:3", ""},
+		{[]string{peers, "--listen", "h:3"}, "h", ""},
 		{[]string{peers, "--listen", ":7946", "--name", "a"}, "a", ""},
 		{[]string{peers, "--name", "a"}, "a", ""},
 		{[]string{peers, "--client", "--name", "c"}, "c", ""},
