@@ -109,7 +109,7 @@ func TestCheckWarnsOfACopiedStateFolder(t *testing.T) {
 	}
 }
 
-// The saved address differs from the real one, which shows that the agent did not wait for a lookup.
+// The saved address differs from the real one, which shows that the agent waited for no lookup.
 func TestAgentListensOnTheSavedAPIAddress(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
