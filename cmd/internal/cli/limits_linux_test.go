@@ -8,6 +8,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -76,7 +77,17 @@ func TestPeerConnectionsCannotUseUpTheFileDescriptors(t *testing.T) {
 		agent, address := startAgent(t, "--name", "a", "--peers", "a="+port, "--ttl", "200ms")
 		limitOpenFiles(t, agent, 100)
 		openConns(t, port, 150, "")
-		launch(t, address, "status").want(0)
+		// The agent accepts connections in order. When it closes this one, it has seen all others.
+		last, err := net.Dial("tcp", port)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = last.Close() }()
+		_ = last.SetReadDeadline(time.Now().Add(2 * time.Second))
+		_, _ = io.Copy(io.Discard, last)
+		if _, err := (&apiAccess{addr: address}).client().Status(t.Context()); err != nil {
+			t.Errorf("got %v, want the agent's status", err)
+		}
 		if text := agent.stderr.String(); strings.Contains(text, syscall.EMFILE.Error()) {
 			t.Errorf("the agent ran out of file descriptors: %s", text)
 		}
