@@ -135,7 +135,12 @@ func wait(ctx context.Context, until <-chan time.Time) bool {
 
 // meanwhile starts f, and returns a function that waits for its results. Between distant sites, round trips add up.
 func meanwhile[A, B any](f func() (A, B)) func() (A, B) {
-	results := sync.OnceValues(f)
-	go results()
-	return results
+	var a A
+	var b B
+	var wg sync.WaitGroup
+	wg.Go(func() { a, b = f() })
+	return func() (A, B) {
+		wg.Wait() // Unlike waiting for a sync.Once, this lets virtual time advance in tests.
+		return a, b
+	}
 }
