@@ -19,17 +19,19 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
-// world is five sites, 40 ms apart, that watch the servers 1 and 2, in virtual time.
+// world is five sites, 40 ms apart, that watch one service in virtual time.
 type world struct {
 	*dmutextest.Cluster
 	t      *testing.T
 	agents []*agent
 
 	mu      sync.Mutex
-	downFor map[netip.Addr][]string // the sites whose checks fail
-	addrs   []netip.Addr            // in the record
-	slow    time.Duration           // how long a write takes
-	deaf    bool                    // writes succeed, and change nothing
+	downFor map[netip.Addr][]string      // the sites whose checks fail
+	addrs   []netip.Addr                 // in the record
+	slow    time.Duration                // how long a write takes
+	deaf    bool                         // writes succeed, and change nothing
+	latency map[netip.Addr]time.Duration // how long a check of each server takes
+	failure error                        // the error of a failed check
 	reads   int
 	writes  []string
 	writer  string // the site that is at it
@@ -37,17 +39,35 @@ type world struct {
 
 func server(n byte) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, n}) }
 
+func servers(numbers ...byte) (addrs []netip.Addr) {
+	for _, n := range numbers {
+		addrs = append(addrs, server(n))
+	}
+	return addrs
+}
+
+// inWorld runs test with a service that consists of the servers 1 and 2.
 func inWorld(t *testing.T, cfg config, test func(w *world)) {
 	t.Helper()
+	withService(t, cfg, service{Addresses: servers(1, 2)}, test)
+}
+
+// withService runs test after the sites have watched s for ten seconds. All servers are up at
+// first, and the record contains s.Addresses.
+func withService(t *testing.T, cfg config, s service, test func(w *world)) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		w := &world{t: t, downFor: map[netip.Addr][]string{}, addrs: []netip.Addr{server(1), server(2)}}
+		w := &world{t: t, downFor: map[netip.Addr][]string{}, addrs: slices.Clone(s.Addresses)}
+		w.latency = map[netip.Addr]time.Duration{}
+		w.failure = errors.New(strings.Repeat("ü\n", 100)) // This text is not a valid lock label.
 		w.Cluster = dmutextest.NewMemory(t, dmutextest.Options{Nodes: 5, Config: func(string) dmutex.Config { return dmutex.DefaultWANConfig() }})
 		w.Links().SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: 40 * time.Millisecond} })
 		var wg sync.WaitGroup
 		t.Cleanup(wg.Wait)
 		for _, name := range w.Names() {
-			own, here := cfg, site{w, name}
-			own.Services = []*service{{Name: "www", Addresses: []netip.Addr{server(1), server(2)}, check: here.check, record: here}}
+			own, www, here := cfg, s, site{w, name}
+			www.Name, www.check, www.record = "www", here.check, here
+			own.Services = []*service{&www}
 			a := newAgent(&own, w.Node(name), slog.New(slog.NewTextHandler(t.Output(), nil)))
 			w.agents = append(w.agents, a)
 			wg.Go(func() { a.run(t.Context()) })
@@ -69,6 +89,27 @@ func (w *world) do(f func()) {
 
 // fail has so many sites find a server down, and the others up.
 func (w *world) fail(n byte, sites int) { w.do(func() { w.downFor[server(n)] = w.Names()[:sites] }) }
+
+// failAll makes the checks of the given servers fail at all sites.
+func (w *world) failAll(numbers ...byte) {
+	for _, n := range numbers {
+		w.fail(n, len(w.Names()))
+	}
+}
+
+// restore makes the checks of the given servers succeed at all sites.
+func (w *world) restore(numbers ...byte) {
+	for _, n := range numbers {
+		w.fail(n, 0)
+	}
+}
+
+// delay makes each check of the given servers report its result after latency.
+func (w *world) delay(latency time.Duration, numbers ...byte) {
+	for _, n := range numbers {
+		w.do(func() { w.latency[server(n)] = latency })
+	}
+}
 
 // want lets time pass, and compares the writes since its last call.
 func (w *world) want(after time.Duration, writes string) {
@@ -104,12 +145,17 @@ type site struct {
 	name string
 }
 
-func (s site) check(_ context.Context, addr netip.Addr) (err error) {
+func (s site) check(ctx context.Context, addr netip.Addr) (err error) {
+	var latency time.Duration
 	s.do(func() {
+		latency = s.latency[addr]
 		if slices.Contains(s.downFor[addr], s.name) {
-			err = errors.New(strings.Repeat("ü\n", 100)) // no label as it is
+			err = s.failure
 		}
 	})
+	if !wait(ctx, time.After(latency)) {
+		return ctx.Err()
+	}
 	return err
 }
 
@@ -131,9 +177,9 @@ func (s site) write(ctx context.Context, _ state, c change, _ uint64) error {
 		return ctx.Err()
 	}
 	s.do(func() {
-		switch s.writes = append(s.writes, fmt.Sprint(c.action(), " ", c.addr.As4()[3])); {
+		switch s.writes = append(s.writes, fmt.Sprint(c.action, " ", c.addr.As4()[3])); {
 		case s.deaf:
-		case c.seen == up:
+		case c.action == add:
 			s.addrs = append(s.addrs, c.addr)
 		default:
 			s.addrs = slices.DeleteFunc(s.addrs, func(addr netip.Addr) bool { return addr == c.addr })
@@ -194,9 +240,9 @@ func TestFailuresCountOnlyInARow(t *testing.T) {
 func TestTheLastAddressStays(t *testing.T) {
 	inWorld(t, usual(), func(w *world) {
 		w.fail(1, 5)
-		time.Sleep(time.Second)
-		w.fail(2, 5)
 		w.want(time.Minute, "remove 1")
+		w.fail(2, 5)
+		w.want(time.Minute, "")
 		w.fail(1, 0)
 		w.want(time.Minute, "add 1, remove 2")
 	})
@@ -205,9 +251,10 @@ func TestTheLastAddressStays(t *testing.T) {
 // Or an address that the DNS refuses would keep a dead one in the record.
 func TestRemovingDoesNotWaitForAdding(t *testing.T) {
 	s := &service{Addresses: []netip.Addr{server(1), server(2), server(3)}}
-	for second, want := range map[verdict]change{up: {server(1), down}, unsure: {server(3), up}, down: {server(3), up}} {
+	removal, addition := change{action: remove, addr: server(1)}, change{action: add, addr: server(3)}
+	for second, want := range map[verdict]change{up: removal, unsure: addition, down: addition} {
 		got, due := plan(s, verdicts{server(1): down, server(2): second, server(3): up}, state{addrs: s.Addresses[:2]})
-		if got != want || !due {
+		if got.action != want.action || got.addr != want.addr || !due {
 			t.Errorf("the other address is %q: the plan is %v, due %v; want %v", second, got, due, want)
 		}
 	}

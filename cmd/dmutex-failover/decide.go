@@ -32,13 +32,7 @@ type state struct {
 	token uint64 // of the last writer; zero: not known
 }
 
-// change adds an address that is up, or removes one that is down.
-type change struct {
-	addr netip.Addr
-	seen verdict
-}
-
-func (c change) action() string { return map[verdict]string{up: "add", down: "remove"}[c.seen] }
+func (s state) has(addr netip.Addr) bool { return slices.Contains(s.addrs, addr) }
 
 // verdicts are what enough sites say of each address.
 type verdicts map[netip.Addr]verdict
@@ -57,28 +51,6 @@ func (a *agent) agreed(s *service, all votes) verdicts {
 		}
 	}
 	return agreed
-}
-
-// plan returns the next change. The removal of the last address is not due. While an address in the record is
-// up, removing comes first, so that it does not depend on an add that may fail.
-func plan(s *service, agreed verdicts, now state) (c change, due bool) {
-	order := []verdict{up, down}
-	if slices.ContainsFunc(now.addrs, func(addr netip.Addr) bool { return agreed[addr] == up }) {
-		slices.Reverse(order)
-	}
-	for _, seen := range order {
-		for _, addr := range s.Addresses {
-			if agreed[addr] == seen && slices.Contains(now.addrs, addr) == (seen == down) {
-				return change{addr, seen}, seen == up || slices.ContainsFunc(now.addrs, func(other netip.Addr) bool { return other != addr })
-			}
-		}
-	}
-	return change{}, false
-}
-
-func (c change) isDue(s *service, agreed verdicts, now state) bool {
-	next, due := plan(s, agreed, now)
-	return due && next == c
 }
 
 // follow keeps a record in line with the votes, until no more are counted.
@@ -114,29 +86,30 @@ func (a *agent) reconcile(ctx context.Context, s *service, agreed verdicts) (boo
 	}
 	c, due := plan(s, agreed, now)
 	if !due {
-		if c.seen == down {
-			a.decided(s, "kept", "address", c.addr, "why", "it is down, but the last address")
+		if addr, found := firstPublished(s, agreed, now, down); found {
+			a.decided(s, "kept", "address", addr,
+				"why", "the address is down, but no other address in the record is agreed to be up")
 		}
 		return true, nil
 	}
 	if a.dryRun {
-		a.decided(s, "would "+c.action(), "address", c.addr)
+		a.decided(s, "would "+string(c.action), "address", c.addr, "why", c.reason())
 		return true, nil
 	}
 	// All who agree wait in line, so the next one takes over as soon as the first has died.
 	return false, a.node.Do(ctx, s.lock(), func(ctx context.Context) error { return a.act(ctx, s, agreed, c) },
-		dmutex.WithLabel(c.action()+" "+c.addr.String()), dmutex.WithMaxWait(patience), dmutex.WithMaxHold(patience), dmutex.LongHold())
+		dmutex.WithLabel(string(c.action)+" "+c.addr.String()), dmutex.WithMaxWait(patience), dmutex.WithMaxHold(patience), dmutex.LongHold())
 }
 
-// act runs under the lock. What this site knew before is as old as the wait was long, so it reads the record,
-// checks the address and counts the votes again. The votes come last: they are to be the freshest.
+// act runs under the lock. The wait for the lock may have been long, so act reads the record,
+// checks the servers and counts the votes again. It counts last, so that the votes are recent.
 func (a *agent) act(ctx context.Context, s *service, agreed verdicts, c change) error {
 	skip := func(why string) error {
-		a.decided(s, "skipped", "action", c.action(), "address", c.addr, "why", why)
+		a.decided(s, "skipped", "action", c.action, "address", c.addr, "why", why)
 		return nil
 	}
 	read := meanwhile(func() (state, error) { return s.read(ctx) })
-	look := meanwhile(func() (verdict, string) { return a.look(ctx, s, c.addr) })
+	confirmed := a.confirm(ctx, s, c.conditions)
 	lease, _ := dmutex.LeaseFrom(ctx)
 	token, err := lease.Token(ctx)
 	if err != nil {
@@ -149,8 +122,8 @@ func (a *agent) act(ctx context.Context, s *service, agreed verdicts, c change) 
 	if !c.isDue(s, agreed, now) {
 		return skip("the record has changed")
 	}
-	if seen, _ := look(); seen != c.seen {
-		return skip("this site no longer finds it " + string(c.seen))
+	if err := confirmed(); err != nil {
+		return skip(err.Error())
 	}
 	all, err := a.count(ctx)
 	if err != nil {
@@ -163,14 +136,38 @@ func (a *agent) act(ctx context.Context, s *service, agreed verdicts, c change) 
 		return err
 	}
 	if err := s.record.write(ctx, now, c, token); err != nil {
-		return fmt.Errorf("%s %s: %w", c.action(), c.addr, err)
+		return fmt.Errorf("%s %s: %w", c.action, c.addr, err)
 	}
-	a.decided(s, map[verdict]string{up: "added", down: "removed"}[c.seen], "address", c.addr, "votes", all[ballot(c.seen, s, c.addr)], "token", token)
+	cause := c.conditions[0]
+	a.decided(s, map[action]string{add: "added", remove: "removed"}[c.action], "address", c.addr,
+		"why", c.reason(), "votes", all[ballot(cause.verdict, s, cause.addr)], "token", token)
 	if now, err = s.read(ctx); err == nil && c.isDue(s, agreed, now) { // or all sites would write without a pause
-		return fmt.Errorf("%s %s: the record does not show it", c.action(), c.addr)
+		return fmt.Errorf("%s %s: the record does not show it", c.action, c.addr)
 	}
 	a.countNow() // the next change may be due
 	return err
+}
+
+// confirm starts a check of the server in each condition. It returns a function that waits for the
+// results and reports the first condition that this site could not confirm.
+//
+// Votes alone are not enough, because a vote stands until the next check ends. When all servers
+// fail together, one of them can be agreed to be down while another is still agreed to be up.
+func (a *agent) confirm(ctx context.Context, s *service, conditions []condition) func() error {
+	var results []func() (verdict, string)
+	for _, cond := range conditions {
+		check := func() (verdict, string) { return a.look(ctx, s, cond.addr) }
+		results = append(results, meanwhile(check))
+	}
+	return func() error {
+		for i, cond := range conditions {
+			if seen, why := results[i](); seen != cond.verdict {
+				return fmt.Errorf("a new check did not confirm that %s is %s (result: %s)",
+					cond.addr, cond.verdict, why)
+			}
+		}
+		return nil
+	}
 }
 
 func (s *service) read(ctx context.Context) (state, error) {

@@ -33,7 +33,7 @@ func (r *scriptedRecord) read(ctx context.Context) (now state, err error) {
 }
 
 func (r *scriptedRecord) write(ctx context.Context, _ state, c change, token uint64) error {
-	_, err := r.run(ctx, token, c.action(), r.Name, r.kind(), c.addr.String())
+	_, err := r.run(ctx, token, string(c.action), r.Name, r.kind(), c.addr.String())
 	return err
 }
 

@@ -19,8 +19,8 @@ func script(t *testing.T, text string) record {
 func TestExecGetsArgumentsAndToken(t *testing.T) {
 	r := script(t, `echo "$* $DMUTEX_TOKEN" >>calls; echo 192.0.2.1; echo 192.0.2.2`)
 	was := wantState(t, r, 0, 0, server(1), server(2))
-	must(t, r.write(t.Context(), was, change{server(1), down}, 7))
-	must(t, r.write(t.Context(), was, change{server(3), up}, 8))
+	must(t, r.write(t.Context(), was, change{action: remove, addr: server(1)}, 7))
+	must(t, r.write(t.Context(), was, change{action: add, addr: server(3)}, 8))
 	want := "list www.example.com A 0\nremove www.example.com A 192.0.2.1 7\nadd www.example.com A 192.0.2.3 8\n"
 	if got, _ := os.ReadFile("calls"); string(got) != want {
 		t.Errorf("the calls are %q, want %q", got, want)
@@ -32,11 +32,11 @@ func TestExecErrors(t *testing.T) {
 		_, err := script(t, text).read(t.Context())
 		wantError(t, err, want)
 	}
-	wantError(t, script(t, "exit 3").write(t.Context(), state{}, change{server(1), down}, 1), "status 3")
+	wantError(t, script(t, "exit 3").write(t.Context(), state{}, change{action: remove, addr: server(1)}, 1), "status 3")
 }
 
 func TestExecMayLeaveAChildBehind(t *testing.T) {
-	must(t, script(t, "sleep 3 2>&- &").write(t.Context(), state{}, change{server(1), down}, 1))
+	must(t, script(t, "sleep 3 2>&- &").write(t.Context(), state{}, change{action: remove, addr: server(1)}, 1))
 }
 
 func TestExecChildrenDieWithTheLock(t *testing.T) {
@@ -44,7 +44,7 @@ func TestExecChildrenDieWithTheLock(t *testing.T) {
 	must(t, syscall.Mkfifo("pipe", 0o600))
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error)
-	go func() { ended <- r.write(ctx, state{}, change{server(1), down}, 1) }()
+	go func() { ended <- r.write(ctx, state{}, change{action: remove, addr: server(1)}, 1) }()
 	pipe, err := os.Open("pipe") // waits for the child
 	cancel()
 	must(t, err)

@@ -50,7 +50,7 @@ func (r *hostedRecord) read(ctx context.Context) (now state, err error) {
 
 func (r *hostedRecord) write(ctx context.Context, was state, c change, _ uint64) error {
 	address, apply := libdns.Address{Name: libdns.RelativeName(r.Name, r.Zone), IP: c.addr}, r.provider.DeleteRecords
-	if c.seen == up {
+	if c.action == add {
 		address.TTL, apply = was.ttl, r.provider.AppendRecords
 	}
 	_, err := apply(ctx, r.Zone+".", []libdns.Record{address})

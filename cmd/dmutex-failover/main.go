@@ -5,7 +5,8 @@
 //
 //	check.go    is this address up?
 //	votes.go    a site says what it sees by holding a lock, and counts the locks of all
-//	decide.go   what is to change, and how one site changes it under a lock
+//	plan.go     which change the votes call for
+//	decide.go   how one site makes that change under a lock
 //	rfc2136.go  a record in a DNS server, which refuses late writers
 //	libdns.go   a record at a DNS provider
 //	exec.go     a record behind a command

@@ -71,7 +71,7 @@ func (r *dynamicRecord) write(ctx context.Context, was state, c change, token ui
 	}
 	update.RemoveRRset([]dns.RR{r.fence(0)})
 	update.Insert([]dns.RR{r.fence(token)})
-	if c.seen == up {
+	if c.action == add {
 		update.Insert([]dns.RR{r.address(c.addr, was.ttl)})
 	} else {
 		update.Remove([]dns.RR{r.address(c.addr, 0)})

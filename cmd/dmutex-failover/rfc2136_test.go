@@ -91,16 +91,16 @@ func TestUpdatesRefuseLateWriters(t *testing.T) {
 		first, second := s.Addresses[0], s.Addresses[1]
 		for _, token := range []uint64{0, 2} { // without a TXT record, and with one
 			old := wantState(t, r, zoneTTL, token, first, second)
-			must(t, r.write(ctx, old, change{first, down}, token+1))
-			wantError(t, r.write(ctx, old, change{second, down}, 9), "somebody has changed")
-			must(t, r.write(ctx, wantState(t, r, zoneTTL, token+1, second), change{first, up}, token+2))
-			wantError(t, r.write(ctx, old, change{second, down}, 9), "somebody has changed") // and changed back
+			must(t, r.write(ctx, old, change{action: remove, addr: first}, token+1))
+			wantError(t, r.write(ctx, old, change{action: remove, addr: second}, 9), "somebody has changed")
+			must(t, r.write(ctx, wantState(t, r, zoneTTL, token+1, second), change{action: add, addr: first}, token+2))
+			wantError(t, r.write(ctx, old, change{action: remove, addr: second}, 9), "somebody has changed") // and changed back
 		}
 		now := wantState(t, r, zoneTTL, 4, first, second)
-		wantError(t, r.write(ctx, now, change{first, down}, 3), "too old")
-		wantError(t, r.write(ctx, now, change{first, down}, 4), "too old")
+		wantError(t, r.write(ctx, now, change{action: remove, addr: first}, 3), "too old")
+		wantError(t, r.write(ctx, now, change{action: remove, addr: first}, 4), "too old")
 		now.addrs = append(now.addrs, second.Next()) // as if removed by hand since, which leaves the token
-		wantError(t, r.write(ctx, now, change{first, down}, 9), "somebody has changed")
+		wantError(t, r.write(ctx, now, change{action: remove, addr: first}, 9), "somebody has changed")
 		wantState(t, r, zoneTTL, 4, first, second)
 	}
 }
@@ -118,7 +118,7 @@ func TestUpdateErrors(t *testing.T) {
 		s.record = dynamic(t, s, at, tt.key)
 		now, err := s.read(t.Context())
 		wantError(t, err, tt.read)
-		wantError(t, s.record.write(t.Context(), now, change{server(3), up}, 1), tt.write)
+		wantError(t, s.record.write(t.Context(), now, change{action: add, addr: server(3)}, 1), tt.write)
 	}
 }
 

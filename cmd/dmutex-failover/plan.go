@@ -1,0 +1,87 @@
+package main
+
+import (
+	"net/netip"
+	"slices"
+	"strings"
+)
+
+// action is what a change does with an address.
+type action string
+
+const (
+	add    action = "add"
+	remove action = "remove"
+)
+
+// change adds an address to a record or removes an address from it.
+type change struct {
+	action action
+	addr   netip.Addr
+	// conditions must all be true for the change to be correct. The first one is its cause.
+	conditions []condition
+}
+
+// condition states that the server at an address is up, or that it is down.
+type condition struct {
+	addr    netip.Addr
+	verdict verdict
+}
+
+// reason describes the conditions of the change for the log.
+func (c change) reason() string {
+	var parts []string
+	for _, cond := range c.conditions {
+		parts = append(parts, cond.addr.String()+" is "+string(cond.verdict))
+	}
+	return strings.Join(parts, ", ")
+}
+
+// isDue reports whether c is still the next change, with the same conditions.
+func (c change) isDue(s *service, agreed verdicts, now state) bool {
+	next, due := plan(s, agreed, now)
+	return due && next.action == c.action && next.addr == c.addr &&
+		slices.Equal(next.conditions, c.conditions)
+}
+
+// plan returns the next change to the record, if one is due. Removals come first, so that they do
+// not depend on an addition that may fail.
+func plan(s *service, agreed verdicts, now state) (c change, due bool) {
+	if c, due = planRemoval(s, agreed, now); due {
+		return c, true
+	}
+	return planAddition(s, agreed, now)
+}
+
+// planRemoval removes an address only while another address in the record is up. The record
+// therefore never becomes empty, and it does not shrink when all servers fail together.
+func planRemoval(s *service, agreed verdicts, now state) (c change, due bool) {
+	healthy, found := firstPublished(s, agreed, now, up)
+	if !found {
+		return change{}, false
+	}
+	if addr, found := firstPublished(s, agreed, now, down); found {
+		return change{remove, addr, []condition{{addr, down}, {healthy, up}}}, true
+	}
+	return change{}, false
+}
+
+// planAddition adds an address that is up.
+func planAddition(s *service, agreed verdicts, now state) (c change, due bool) {
+	for _, addr := range s.Addresses {
+		if agreed[addr] == up && !now.has(addr) {
+			return change{add, addr, []condition{{addr, up}}}, true
+		}
+	}
+	return change{}, false
+}
+
+// firstPublished returns the first address of s that is in the record and has the verdict v.
+func firstPublished(s *service, agreed verdicts, now state, v verdict) (netip.Addr, bool) {
+	for _, addr := range s.Addresses {
+		if agreed[addr] == v && now.has(addr) {
+			return addr, true
+		}
+	}
+	return netip.Addr{}, false
+}
