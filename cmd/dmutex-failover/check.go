@@ -4,28 +4,64 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"crypto/x509"
+	"errors"
 	"fmt"
 	"net"
 	"net/http"
 	"net/netip"
 	"net/url"
+	"os"
 	"strconv"
+	"syscall"
 )
 
-// check returns why the server at addr is down, or nil.
+// check returns nil if the server at addr is up, and otherwise the reason for the failure.
 type check func(ctx context.Context, addr netip.Addr) error
 
-// look runs a service's check once.
+// look runs a service's check once. The verdict is unsure if the check was canceled, or if it
+// failed because of a problem at this site.
 func (a *agent) look(ctx context.Context, s *service, addr netip.Addr) (seen verdict, why string) {
 	limited, cancel := context.WithTimeout(ctx, a.Timeout)
 	defer cancel()
 	switch err := s.check(limited, addr); {
 	case ctx.Err() != nil:
 		return unsure, ""
-	case err != nil:
+	case err == nil:
+		return up, "ok"
+	case isLocalFailure(err, addr):
+		return unsure, err.Error()
+	default:
 		return down, err.Error()
 	}
-	return up, "ok"
+}
+
+// isLocalFailure reports whether a check of addr failed because of a problem at this site. Such a
+// failure says nothing about the server.
+func isLocalFailure(err error, addr netip.Addr) bool {
+	if call, ok := errors.AsType[*os.SyscallError](err); ok && call.Syscall == "socket" {
+		return true // For example, the process has no free file descriptors.
+	}
+	switch errno, _ := errors.AsType[syscall.Errno](err); errno {
+	case syscall.EADDRNOTAVAIL, syscall.ENOBUFS, syscall.ENOMEM, syscall.EPERM:
+		return true
+	case syscall.ENETUNREACH, syscall.EHOSTUNREACH:
+		// A remote router causes the same errors when the server or its network is down.
+		return !hasRoute(addr)
+	default:
+		return errors.As(err, new(x509.SystemRootsError))
+	}
+}
+
+// hasRoute reports whether this host has a route to addr. Connecting a UDP socket looks up the
+// route without sending a packet, so the port does not matter.
+func hasRoute(addr netip.Addr) bool {
+	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(addr, 9)))
+	if err != nil {
+		return false
+	}
+	_ = conn.Close()
+	return true
 }
 
 // newCheck makes the check for a URL. Its host is only a name for TLS and HTTP, and is never looked up: that

@@ -2,15 +2,19 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/pem"
 	"fmt"
 	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"os"
 	"path/filepath"
 	"runtime"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 )
@@ -78,6 +82,44 @@ func TestChecksOfASilentServer(t *testing.T) {
 		}
 		if got := lookAt(ended, t, silent, url, 0, patience); got != ": " {
 			t.Errorf("%s: %q, but a site that stops has seen nothing", url, got)
+		}
+	}
+}
+
+func dialError(call string, errno syscall.Errno) error {
+	return &net.OpError{Op: "dial", Net: "tcp", Err: os.NewSyscallError(call, errno)}
+}
+
+func TestLocalFailuresAreNotVotesAgainstTheServer(t *testing.T) {
+	if runtime.GOOS != "linux" {
+		t.Skip("the test uses the error numbers and the routing rules of Linux")
+	}
+	// A link-local address without a zone has no route.
+	routed, unrouted := netip.MustParseAddr("127.0.0.1"), netip.MustParseAddr("fe80::1")
+	for _, tt := range []struct {
+		addr netip.Addr
+		err  error
+		want verdict
+	}{
+		{routed, dialError("socket", syscall.EMFILE), unsure},
+		{routed, dialError("socket", syscall.ENFILE), unsure},
+		{routed, dialError("socket", syscall.EAFNOSUPPORT), unsure},
+		{routed, dialError("connect", syscall.EADDRNOTAVAIL), unsure},
+		{routed, dialError("connect", syscall.EPERM), unsure},
+		{routed, dialError("write", syscall.ENOBUFS), unsure},
+		{routed, dialError("write", syscall.ENOMEM), unsure},
+		{routed, &tls.CertificateVerificationError{Err: x509.SystemRootsError{}}, unsure},
+		{unrouted, dialError("connect", syscall.ENETUNREACH), unsure},
+		{routed, dialError("connect", syscall.ENETUNREACH), down},
+		{routed, dialError("connect", syscall.EHOSTUNREACH), down},
+		{routed, dialError("connect", syscall.ECONNREFUSED), down},
+		{routed, dialError("read", syscall.ECONNRESET), down},
+		{routed, context.DeadlineExceeded, down},
+	} {
+		s := &service{check: func(context.Context, netip.Addr) error { return tt.err }}
+		a := &agent{config: &config{Timeout: patience}}
+		if got, _ := a.look(t.Context(), s, tt.addr); got != tt.want {
+			t.Errorf("%s: %v: the verdict is %q, want %q", tt.addr, tt.err, got, tt.want)
 		}
 	}
 }

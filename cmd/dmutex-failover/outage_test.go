@@ -1,6 +1,7 @@
 package main
 
 import (
+	"syscall"
 	"testing"
 	"time"
 )
@@ -81,6 +82,14 @@ func TestRemovalRequiresAgreementThatAnotherAddressIsUp(t *testing.T) {
 func TestAnUncheckedAddressDoesNotAllowARemoval(t *testing.T) {
 	withService(t, usual(), service{Addresses: servers(1)}, func(w *world) {
 		w.do(func() { w.addrs = servers(1, 9) })
+		w.failAll(1)
+		w.want(time.Minute, "")
+	})
+}
+
+func TestSitesWithoutFileDescriptorsDoNotRemoveAnAddress(t *testing.T) {
+	inWorld(t, usual(), func(w *world) {
+		w.do(func() { w.failure = dialError("socket", syscall.EMFILE) })
 		w.failAll(1)
 		w.want(time.Minute, "")
 	})

@@ -43,6 +43,10 @@ func (a *agent) watch(ctx context.Context, s *service, addr netip.Addr) {
 			a.log.Info("votes "+string(seen), "service", s.Name, "address", addr, "check", why)
 			withdraw = a.vote(ctx, ballot(seen, s, addr), why)
 		}
+		if seen == unsure && inARow == 1 && ctx.Err() == nil {
+			a.log.Warn("abstains", "service", s.Name, "address", addr, "error", why,
+				"why", "the check failed locally: fix the error at this site")
+		}
 		if !wait(ctx, ticker.C) {
 			withdraw()
 			return
