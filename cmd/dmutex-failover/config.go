@@ -39,11 +39,15 @@ type config struct {
 type service struct {
 	Name, Zone, Check string
 	Status            int
-	Addresses         []netip.Addr
+	Addresses         []netip.Addr // Addresses are the primary addresses.
+	Standby           []netip.Addr // Standby addresses are published only while no primary is up.
 
 	check  check
 	record record
 }
+
+// all returns the addresses that the sites check: first the primaries, then the standbys.
+func (s *service) all() []netip.Addr { return slices.Concat(s.Addresses, s.Standby) }
 
 func (s *service) kind() string {
 	return map[bool]string{true: "A", false: "AAAA"}[s.Addresses[0].Is4()]
@@ -94,7 +98,7 @@ func (c *config) makeServices() error {
 		if slices.ContainsFunc(c.Services[:i], func(other *service) bool { return other.lock() == s.lock() }) {
 			return fmt.Errorf("service %q is there twice: list its addresses in one place", s.Name)
 		}
-		votes += sites * len(s.Addresses)
+		votes += sites * len(s.all())
 	}
 	switch c.Agree = cmp.Or(c.Agree, sites/2+1); {
 	case votes == 0 || votes > maxVotes:
@@ -111,16 +115,17 @@ func (c *config) makeServices() error {
 
 func (c *config) makeService(s *service) (err error) {
 	s.Name, s.Zone = strings.ToLower(strings.TrimSuffix(s.Name, ".")), strings.ToLower(strings.TrimSuffix(s.Zone, "."))
-	for i, addr := range s.Addresses {
-		if !addr.IsValid() || addr.Is4In6() || addr.Is4() != s.Addresses[0].Is4() || slices.Contains(s.Addresses[:i], addr) {
+	if s.Name == "" || len(s.Addresses) == 0 {
+		return errors.New("it needs a name and addresses")
+	}
+	all := s.all()
+	for i, addr := range all {
+		if !addr.IsValid() || addr.Is4In6() || addr.Is4() != all[0].Is4() || slices.Contains(all[:i], addr) {
 			return fmt.Errorf("address %s: list each once, and IPv4 and IPv6 as two services", addr)
 		}
 		if err := dmutex.CheckName("the name of its vote", ballot(down, s, addr)+"/"+c.node.Name, 1, dmutex.MaxLockNameBytes); err != nil {
 			return err
 		}
-	}
-	if s.Name == "" || len(s.Addresses) == 0 {
-		return errors.New("it needs a name and addresses")
 	}
 	if s.check, err = newCheck(s); err == nil {
 		s.record, err = c.newRecord(s)

@@ -40,7 +40,7 @@ type verdicts map[netip.Addr]verdict
 // agreed returns the verdicts that this site shares. If enough say up and enough say down, it is up.
 func (a *agent) agreed(s *service, all votes) verdicts {
 	agreed := verdicts{}
-	for _, addr := range s.Addresses {
+	for _, addr := range s.all() {
 		for _, v := range []verdict{up, down} {
 			if sites := all[ballot(v, s, addr)]; len(sites) >= a.Agree {
 				if slices.Contains(sites, a.node.Name()) {

@@ -27,11 +27,29 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 )
 
+const usage = `Usage: dmutex-failover [flags]
+
+Run dmutex-failover at several sites to keep failed servers out of a DNS record.
+The sites check each address and vote on the result.
+
+  - An address that is down is removed only while another address in the record
+    is up. If all servers fail together, the record does not change.
+  - An address under "addresses" is a primary. It is added when it is up.
+  - An address under "standby" is added only when every primary is down. It is
+    removed when a primary is up and in the record.
+
+Flags:
+`
+
 func main() {
 	path := flag.String("config", "/etc/dmutex/failover.toml", "the configuration `file`, see docs/FAILOVER.md")
 	name := flag.String("name", "", "this site's `name` among the peers; default: the one in its keys")
 	command := flag.String("exec", "", "run this `command` to read and change records, instead of what the file says")
 	dryRun := flag.Bool("dry-run", false, "check and vote, but only log what this site would change")
+	flag.Usage = func() {
+		fmt.Fprint(flag.CommandLine.Output(), usage)
+		flag.PrintDefaults()
+	}
 	flag.Parse()
 	cfg, err := readConfig(*path, *name, *command)
 	if flag.NArg() > 0 {
@@ -91,7 +109,7 @@ func (a *agent) run(ctx context.Context) {
 	var wg sync.WaitGroup
 	var counts []chan votes
 	for _, s := range a.Services {
-		for _, addr := range s.Addresses {
+		for _, addr := range s.all() {
 			wg.Go(func() { a.watch(ctx, s, addr) })
 		}
 		counted := make(chan votes, 1)

@@ -63,22 +63,37 @@ func planRemoval(s *service, agreed verdicts, now state) (c change, due bool) {
 	if addr, found := firstPublished(s, agreed, now, down); found {
 		return change{remove, addr, []condition{{addr, down}, {healthy, up}}}, true
 	}
-	return change{}, false
-}
-
-// planAddition adds an address that is up.
-func planAddition(s *service, agreed verdicts, now state) (c change, due bool) {
-	for _, addr := range s.Addresses {
-		if agreed[addr] == up && !now.has(addr) {
-			return change{add, addr, []condition{{addr, up}}}, true
-		}
+	// Primaries are listed first, so healthy is a primary if any primary in the record is up.
+	if i := slices.IndexFunc(s.Standby, now.has); i >= 0 && slices.Contains(s.Addresses, healthy) {
+		return change{remove, s.Standby[i], []condition{{healthy, up}}}, true
 	}
 	return change{}, false
 }
 
+// planAddition adds an address that is up. It adds a standby only if every primary is down. A
+// primary without a verdict may be up, for example just after the sites have started.
+func planAddition(s *service, agreed verdicts, now state) (c change, due bool) {
+	missing := func(addr netip.Addr) bool { return agreed[addr] == up && !now.has(addr) }
+	if i := slices.IndexFunc(s.Addresses, missing); i >= 0 {
+		return change{add, s.Addresses[i], []condition{{s.Addresses[i], up}}}, true
+	}
+	i := slices.IndexFunc(s.Standby, missing)
+	if i < 0 {
+		return change{}, false
+	}
+	conditions := []condition{{s.Standby[i], up}}
+	for _, primary := range s.Addresses {
+		if agreed[primary] != down {
+			return change{}, false
+		}
+		conditions = append(conditions, condition{primary, down})
+	}
+	return change{add, s.Standby[i], conditions}, true
+}
+
 // firstPublished returns the first address of s that is in the record and has the verdict v.
 func firstPublished(s *service, agreed verdicts, now state, v verdict) (netip.Addr, bool) {
-	for _, addr := range s.Addresses {
+	for _, addr := range s.all() {
 		if agreed[addr] == v && now.has(addr) {
 			return addr, true
 		}

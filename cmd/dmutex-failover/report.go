@@ -35,7 +35,7 @@ func newMetrics() metrics {
 
 func (m metrics) showVotes(services []*service, all votes) {
 	for _, s := range services {
-		for _, addr := range s.Addresses {
+		for _, addr := range s.all() {
 			for _, v := range []verdict{up, down} {
 				m.votes.WithLabelValues(s.Name, addr.String(), string(v)).Set(float64(len(all[ballot(v, s, addr)])))
 			}
