@@ -153,7 +153,8 @@ func (s site) check(ctx context.Context, addr netip.Addr) (err error) {
 			err = s.failure
 		}
 	})
-	if !wait(ctx, time.After(latency)) {
+	// Avoid zero-duration timers, which can crash the race detector (go.dev/issue/78156).
+	if latency > 0 && !wait(ctx, time.After(latency)) {
 		return ctx.Err()
 	}
 	return err
