@@ -62,6 +62,9 @@ linters:
             - {pkg: github.com/treequorum/dmutex/transport, desc: use package dmutex}
             - {pkg: github.com/treequorum/dmutex/quorum, desc: use package dmutex}
           allow: # more precise than what is denied
+            - github.com/treequorum/dmutex/transport/addrcache
+            - github.com/treequorum/dmutex/transport/advice
+            - github.com/treequorum/dmutex/transport/fdlimit
             - github.com/treequorum/dmutex/transport/mtls # its files
             - github.com/treequorum/dmutex/transport/transporttest
         example: # people copy it

@@ -11,9 +11,9 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/logfield"
-	"github.com/treequorum/dmutex/internal/addrcache"
-	"github.com/treequorum/dmutex/internal/advice"
 	"github.com/treequorum/dmutex/transport"
+	"github.com/treequorum/dmutex/transport/addrcache"
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
 // addressFile is the file in the state directory that holds the last known addresses of hosts.

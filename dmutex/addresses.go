@@ -15,8 +15,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/treequorum/dmutex/internal/addrcache"
-	"github.com/treequorum/dmutex/internal/advice"
+	"github.com/treequorum/dmutex/transport/addrcache"
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
 // DefaultPort is the port of members, TCP and UDP, whose address is written without one.

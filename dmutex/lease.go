@@ -355,7 +355,7 @@ type Losing struct {
 // keep-alives, and once more if it is renewed after all (Renewed). A hold that depends on
 // votes, which last only T/3 (see [LongHold]), is warned of when an eighth of that is left.
 // The loss itself ends the lease's context. It may come without a warning, as after a pause
-// of the process.
+// of the process. On a node with more than 256 leases, the warning can be up to T/4 late.
 //
 // f is called on a goroutine of its own, for one lease once at a time. Of what changed while
 // it ran it is told only the latest, and nothing once the lease is over.

@@ -14,8 +14,8 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/logfield"
-	"github.com/treequorum/dmutex/internal/advice"
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
 // ListFile is the name of the file in [Config].StateDir in which a member keeps its lists.

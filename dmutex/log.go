@@ -16,9 +16,9 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/logfield"
-	"github.com/treequorum/dmutex/internal/advice"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport"
+	"github.com/treequorum/dmutex/transport/advice"
 	"github.com/treequorum/dmutex/transport/gossip"
 	"github.com/treequorum/dmutex/transport/mtls"
 )

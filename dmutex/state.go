@@ -11,8 +11,8 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/logfield"
-	"github.com/treequorum/dmutex/internal/advice"
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
 // MemoryFile is the name of the file in [Config].StateDir that Close writes, and the next Start removes.

@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/treequorum/dmutex/internal/advice"
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
 // lockFolder creates a folder if needed, and keeps other nodes out of it until unlock.

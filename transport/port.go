@@ -13,9 +13,9 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/treequorum/dmutex/internal/addrcache"
-	"github.com/treequorum/dmutex/internal/advice"
-	"github.com/treequorum/dmutex/internal/fdlimit"
+	"github.com/treequorum/dmutex/transport/addrcache"
+	"github.com/treequorum/dmutex/transport/advice"
+	"github.com/treequorum/dmutex/transport/fdlimit"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/treequorum/dmutex/internal/addrcache"
+	"github.com/treequorum/dmutex/transport/addrcache"
 )
 
 const (

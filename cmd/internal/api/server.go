@@ -19,7 +19,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/cmd/internal/ui"
-	"github.com/treequorum/dmutex/internal/fdlimit"
+	"github.com/treequorum/dmutex/transport/fdlimit"
 )
 
 // How long a client may take for what it sends at once.

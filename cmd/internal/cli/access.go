@@ -12,7 +12,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/api"
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
-	"github.com/treequorum/dmutex/internal/advice"
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
 // tokenVariable holds the token of the API itself. There is no flag for it: flags

@@ -10,7 +10,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/internal/addrcache"
+	"github.com/treequorum/dmutex/transport/addrcache"
 )
 
 // apiAddressFile is the file in the state directory that holds the IP address of --api, if --api

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/api"
-	"github.com/treequorum/dmutex/internal/advice"
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
 // checkVersion is that of the JSON of agent --check.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/sirupsen/logrus"
 
-	"github.com/treequorum/dmutex/internal/advice"
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
 // logTimeFormat is RFC 3339 with milliseconds. The width is fixed so that log lines sort by time.
