@@ -28,9 +28,9 @@ func (c *Config) savedAddresses() addrcache.Cache {
 	return addrcache.Load(filepath.Join(c.StateDir, addressFile))
 }
 
-// knownAddresses returns the current addresses of all host names that this node uses. It starts
-// lookups for those that are out of date, but it does not wait for them.
-func (n *Node) knownAddresses() addrcache.Cache {
+// refreshAddresses starts lookups for the host names that are out of date, and returns the last
+// known addresses of all host names that this node uses. It does not wait.
+func (n *Node) refreshAddresses() addrcache.Cache {
 	known := make(addrcache.Cache)
 	for _, addr := range append(slices.Collect(maps.Values(*n.log.addrs.Load())), n.cfg.Listen, n.cfg.ownAddr()) {
 		if addrcache.NeedsLookup(addr) {
@@ -45,7 +45,7 @@ func (n *Node) saveAddresses() {
 	if n.cfg.StateDir == "" || n.resolver == nil {
 		return
 	}
-	if err := n.knownAddresses().Save(filepath.Join(n.cfg.StateDir, addressFile)); err != nil {
+	if err := n.refreshAddresses().Save(filepath.Join(n.cfg.StateDir, addressFile)); err != nil {
 		n.log.trouble("address file", 0, "cannot save the addresses of host names; the next start may have to wait for a name server",
 			"the addresses of host names are saved again", logrus.Fields{logfield.Error: advice.Add(err).Error()})
 	}
@@ -57,7 +57,7 @@ func (n *Node) startResolver() error {
 	saved := n.cfg.savedAddresses()
 	n.resolver = transport.NewResolver(n.cfg.hooks.Lookup)
 	n.resolver.Restore(saved)
-	n.knownAddresses() // This starts the lookups.
+	n.refreshAddresses()
 	if saved == nil {
 		warnings, err := n.cfg.CheckHosts(context.Background())
 		if err != nil {
@@ -92,8 +92,8 @@ func (n *Node) listen(addr string, saved []netip.AddrPort) (err error) {
 	return err
 }
 
-// recheckHosts logs what current answers of the name server reveal after a start with saved
-// addresses. listen is the result of [Config.ListenAddr].
+// recheckHosts resolves the host names after a start with saved addresses, and logs any problems.
+// listen is the result of [Config.ListenAddr].
 func (n *Node) recheckHosts(cfg *Config, listen string) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()

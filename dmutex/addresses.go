@@ -75,8 +75,8 @@ func parsePeer(text string) (p Peer, named bool, err error) {
 	return p, named, checkReachable(p.Addr)
 }
 
-// checkDerivedNames is for a member whose name is not among Peers. It returns an error if the
-// member is probably listed under the other name that [ParsePeers] can derive from an address.
+// checkDerivedNames returns an error if this member is missing from Peers only because [ParsePeers]
+// derived a different name from its address.
 func (c *Config) checkDerivedNames() error {
 	if c.Client || c.isListed() {
 		return nil

@@ -79,7 +79,8 @@ type Config struct {
 	// a Start within LeaseTTL x (1 - MaxClockDrift) goes on from there, and grants at once. A node that cannot
 	// use the folder warns, and runs as if it had none. [Node.Restart] says which it is.
 	//
-	// The node also saves the addresses of host names there, so that a restart needs no name server.
+	// The node also saves the addresses of host names there, so that a restart needs no name
+	// server.
 	//
 	// A member also keeps a small file there ([ListFile]) with the Peers and the LeaseTTL that it had
 	// before, and does not start with new ones if it cannot update that file. Without the file, two

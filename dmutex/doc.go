@@ -36,8 +36,8 @@
 // A member keeps its state in memory. After a start it grants nothing for
 // LeaseTTL x (1 + MaxClockDrift), because it cannot know what it granted before; the
 // others keep working meanwhile. In a cluster that starts as a whole, Lock waits for that
-// time. On Linux, with [Config].StateDir, a member that is closed and started again within 0.9 times
-// the lease TTL continues where it stopped.
+// time. On Linux, with [Config].StateDir, a member that is closed and started again within 0.9
+// times the lease TTL continues where it stopped.
 //
 // # Strangers
 //

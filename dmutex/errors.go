@@ -32,9 +32,9 @@ var (
 	// ErrPeersDiffer says that other members run with a different configuration.
 	// Granting locks together with them would not be safe.
 	ErrPeersDiffer = errors.New("dmutex: peers have a different configuration")
-	// ErrOverloaded means that a limit has been reached, and that the caller should try again later.
-	// At most 10,000 calls of one node can hold or wait for locks, and at most 4,096 nodes can wait
-	// for one lock.
+	// ErrOverloaded means that a limit has been reached, and that the caller should try again
+	// later. At most 10,000 calls of one node can hold or wait for locks, and at most 4,096 nodes
+	// can wait for one lock.
 	ErrOverloaded = errors.New("dmutex: overloaded")
 	// ErrInvalidName says that the name of a lock, a node, a peer or a cluster, or a
 	// label, cannot be used.

@@ -158,7 +158,7 @@ func (l *holding) BootDeadline() time.Duration {
 
 // Remaining returns the time left until [Lease.Deadline], or zero when the lock is no
 // longer held. It reads the clock on each call, so it is also right just after this process
-// was paused.
+// was paused. It briefly takes the node's internal lock, and does not wait for the network.
 func (l *holding) Remaining() time.Duration {
 	if l.refresh(); l.over() {
 		return 0
@@ -197,7 +197,8 @@ func (l *holding) untilDeadline() time.Duration {
 
 // Token returns the fencing token of this lease, a number that is higher than the tokens of earlier
 // leases of this lock. It blocks until a majority of the members has accepted the token, which
-// usually takes one round trip. Call it early in a separate goroutine to overlap it with other work.
+// usually takes one round trip. Call it early in a separate goroutine to overlap it with other
+// work.
 //
 // Members keep tokens in memory, which has two consequences. First, if no majority remembers the
 // previous tokens, Token blocks until every member has answered. That happens after the first start
@@ -355,7 +356,8 @@ type Losing struct {
 // keep-alives, and once more if it is renewed after all (Renewed). A hold that depends on
 // votes, which last only T/3 (see [LongHold]), is warned of when an eighth of that is left.
 // The loss itself ends the lease's context. It may come without a warning, as after a pause
-// of the process. On a node with more than 256 leases, the warning can be up to T/4 late.
+// of the process. On a node with more than 256 leases, the warning can be late by up to a
+// quarter of the lease TTL.
 //
 // f is called on a goroutine of its own, for one lease once at a time. Of what changed while
 // it ran it is told only the latest, and nothing once the lease is over.
@@ -447,9 +449,9 @@ func (l *loop) lost(lease *holding, reason LossReason) *LostError {
 	return err
 }
 
-// renew tells a lease its deadline. It returns when the lease has to be looked at
-// again, 0 when nothing has to be.
-func (l *loop) renew(lease *holding, now node.Instant) node.Instant {
+// checkDeadline stores the current deadline of a lease and warns if the lease is not being renewed.
+// It returns the time of the next check, or 0 if none is needed.
+func (l *loop) checkDeadline(lease *holding, now node.Instant) node.Instant {
 	until, ok := l.core.Deadline(now, lease.id)
 	if !ok {
 		return 0
@@ -498,23 +500,23 @@ func (l *loop) endAt(lease *holding, now node.Instant, d time.Duration) {
 	l.endBy(lease.ends)
 }
 
-// endBy schedules endDue for that time at the latest.
+// endBy schedules a call of endDue no later than at.
 func (l *loop) endBy(at node.Instant) {
 	l.alarms.ends = min(cmp.Or(l.alarms.ends, at), at)
 }
 
-// endDue ends the leases that have reached their time limit. It visits all leases, so a node with
-// many leases waits up to 50 ms between two calls.
+// endDue ends the leases that have reached their time limit. It visits all leases, so consecutive
+// calls are 0.5 ms apart for every 100 leases.
 func (l *loop) endDue(now node.Instant) {
 	l.alarms.ends = 0
-	rested := now.Add(node.Duration(len(l.leases)/100) * node.Duration(time.Millisecond/2))
+	earliest := now.Add(node.Duration(len(l.leases)/100) * node.Duration(time.Millisecond/2))
 	for _, lease := range l.leases {
 		switch {
 		case lease.ends == 0:
 		case now >= lease.ends:
 			l.endOverdue(lease, now)
 		default:
-			l.endBy(max(lease.ends, rested))
+			l.endBy(max(lease.ends, earliest))
 		}
 	}
 }

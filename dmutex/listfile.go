@@ -128,9 +128,9 @@ func syncFolder(path string) error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// tidyListFile removes lists that have ended from the list file and updates the address file, until
-// the node stops. It has its own goroutine because the loop must not wait for a disk.
-func (n *Node) tidyListFile() {
+// updateStateFiles removes lists that have ended from the list file and updates the address file,
+// until the node stops. It has its own goroutine because the loop must not wait for a disk.
+func (n *Node) updateStateFiles() {
 	for !within(n.cfg.LeaseTTL/4, n.stopping) {
 		n.relisting <- struct{}{}
 		var r node.Record

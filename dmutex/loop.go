@@ -32,7 +32,7 @@ type loop struct {
 	timer     *time.Timer
 	fires     node.Instant // the timer; zero: it has
 	absent    []string     // members that did not answer at the last look
-	noQuorum  bool         // whether this node had no quorum at the last look
+	noQuorum  bool         // whether the last periodic check found no quorum
 	lists     string       // what the log last said of them
 	meter     meter
 
@@ -43,8 +43,8 @@ type loop struct {
 
 // alarms are when the loop has something to do, beside what the core wants; zero: it has not.
 type alarms struct {
-	look   node.Instant // every T/16, and when a lease may have gone without renewal for too long
-	ends   node.Instant // the first lease with a time limit may have reached it
+	look   node.Instant // time of the next periodic check of members and leases
+	ends   node.Instant // earliest time at which a lease may reach its time limit
 	places node.Instant // those who waited in the former process have had their time to come back
 }
 
@@ -243,11 +243,12 @@ func (l *loop) look(now node.Instant) {
 // Unlock. Renewal itself does not depend on these checks.
 //
 // Checking a lease costs far more than holding it. A node with many leases therefore checks a
-// quarter of them per call, which delays a warning by at most T/4.
+// quarter of them per call, which delays a warning by at most a quarter of the lease TTL.
 func (l *loop) checkLeases(now node.Instant) {
 	const leastBatch = 256
 	if len(l.unchecked) == 0 {
-		l.unchecked = slices.Sorted(maps.Keys(l.leases)) // This order is also the order in memory.
+		// Leases are allocated in this order, so visiting them in it reduces cache misses.
+		l.unchecked = slices.Sorted(maps.Keys(l.leases))
 	}
 	for left := max(leastBatch, len(l.leases)/4+1); left > 0 && len(l.unchecked) > 0; {
 		lease := l.leases[l.unchecked[0]]
@@ -259,7 +260,7 @@ func (l *loop) checkLeases(now node.Instant) {
 			l.n.log.abandoned(lease)
 		}
 		l.checkToken(lease, now)
-		l.lookBy(l.renew(lease, now))
+		l.lookBy(l.checkDeadline(lease, now))
 	}
 }
 

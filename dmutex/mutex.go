@@ -197,7 +197,7 @@ func (m *Mutex) failure(e *node.Event, cause error) error {
 	case node.FailDiffers:
 		return &PeersDifferError{Peers: e.Facts.Differs, cause: cause}
 	case node.FailOverloaded:
-		return fmt.Errorf("%w: lock %q: this node has reached its limit of %d held and awaited locks, "+
+		return fmt.Errorf("%w: lock %q: this node has reached its limit of %d calls that hold or wait for a lock, "+
 			"or too many nodes wait for this lock; try again later", ErrOverloaded, m.name, node.DefaultLimits().Calls)
 	case node.FailClosed:
 		return m.node.closedError()

@@ -77,7 +77,7 @@ func Start(cfg Config) (*Node, error) {
 		return nil, err
 	}
 	if n.cfg.StateDir != "" {
-		n.telling.Go(n.tidyListFile)
+		n.telling.Go(n.updateStateFiles)
 	}
 	go n.run(n.loop)
 	return n, nil

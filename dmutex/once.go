@@ -22,8 +22,8 @@ const (
 // MaxOnceNameBytes is the longest name of a lock for [Node.DoOnce].
 const MaxOnceNameBytes = MaxLockNameBytes - len(DoneSuffix)
 
-// ErrNotMarked says that the work is done, and that another node may do it again.
-var ErrNotMarked = errors.New("dmutex: done, but another node may do it again")
+// ErrNotMarked means that the work was not recorded as done, so another node may repeat it.
+var ErrNotMarked = errors.New("dmutex: the work was not recorded as done, so another node may do it again")
 
 // DoOnce is [Node.Do] for a schedule that several nodes follow, such as a nightly report that one
 // of them is to write. It is not for work that can be needed again at any time, such as a
@@ -60,7 +60,7 @@ func (n *Node) DoOnce(ctx context.Context, name string, w time.Duration, f func(
 			return err
 		}
 		if ctx.Err() != nil {
-			return fmt.Errorf("%w: it may have been interrupted: %w", ErrNotMarked, contextError(ctx))
+			return fmt.Errorf("%w: the context ended before the function returned: %w", ErrNotMarked, contextError(ctx))
 		}
 		return lease.MarkDone(w, time.Duration(n.now().Sub(began)))
 	}, opts...)

@@ -72,8 +72,8 @@ type Unclaimed struct {
 	Note   []byte // see [Lease.SetNote]
 }
 
-// Unclaimed returns the leases that end at their deadline unless somebody calls [Mutex.Claim], the oldest
-// call first; nil after the node has stopped. It does not wait for the network.
+// Unclaimed returns the leases that end at their deadline unless somebody calls [Mutex.Claim], the
+// oldest call first; nil after the node has stopped. It does not wait for the network.
 func (n *Node) Unclaimed() []Unclaimed {
 	var all []Unclaimed
 	n.step(func(*node.Node, node.Instant) {
@@ -185,7 +185,7 @@ func (l *loop) claimLease(c *call, now node.Instant) *holding {
 	}
 	delete(l.tickets, c.ticket())
 	lease.belongsTo(c)
-	l.renew(lease, now)
+	l.checkDeadline(lease, now)
 	return lease
 }
 

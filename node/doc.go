@@ -55,9 +55,10 @@
 // a test that fails without it.
 //
 //	R1  A member has one grant for a lock at a time; each has a higher number.
-//	R2  Queues are ordered by (holding first, timestamp, hash of the id). A node that was not heard for
-//	    more than T/4, or has lost its connection, is suspected. A member grants to the first request
-//	    whose node is not suspected. If there is none, it grants nothing until it hears from one.
+//	R2  Queue order. Queues are ordered by (holding first, timestamp, hash of the id). A member
+//	    suspects a node that has been silent for more than T/4. It also suspects a node whose
+//	    connection has ended. It grants to the first request whose node is not suspected. If all
+//	    are suspected, it grants nothing until it hears from one of them or a new request arrives.
 //	R3  A Request whose id has ended is ignored. One lower than a known one is answered with
 //	    the known one's state, and its node releases that if it is over.
 //	R4  A repeated Request gets the same answer again.
@@ -160,7 +161,7 @@
 //	    been lost. Once at T, with more than 8 ahead, it is far back: it speaks at multiples of T/64, and its
 //	    node sends KeepAlives as if idle while a tree quorum is up. A member tells it when only 8 are left.
 //	R54 Deadlines never move back. The deadline of a lease is the highest one that R19 or R34 has
-//	    given it so far, even if the requester has since discarded the answers behind it.
+//	    given it so far, even if the requester has since discarded the answers that gave it.
 //	    The only exception is proof that a clock has violated the drift bound: a member has ended a
 //	    session whose grant still counts. The deadline then depends on the other grants alone.
 //	R55 Flow control. On behalf of held locks, a requester has at most 256 unanswered Requests at

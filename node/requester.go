@@ -1234,10 +1234,10 @@ func (n *requester) held(r *request) holdLimits {
 	return limits
 }
 
-// sessionEnded handles the news that a member has ended this node's session. If grants of that
-// session still count, a clock has violated the drift bound, for example because this virtual
-// machine was paused. Another node may hold those locks already, so their deadlines are computed
-// anew (R54).
+// sessionEnded is called when a member reports that it has ended this node's session. If grants of
+// that session still count, a clock has violated the drift bound, for example because this virtual
+// machine was paused. Another node may hold those locks already, so their deadlines are recomputed
+// (R54).
 func (n *requester) sessionEnded(p *peer) {
 	if p.fresh.until(anyLists) <= n.now {
 		return

@@ -16,7 +16,7 @@ type window struct {
 }
 
 // enterWindow reports whether a held lock may send its Request to a member now. If not, the lock
-// joins the member's backlog, and advanceWindow marks its request when there is room.
+// joins the member's backlog, and advanceWindow schedules its request when there is room.
 func (n *requester) enterWindow(r *request, p *peer) bool {
 	w, a := &p.window, &r.asks[p.id]
 	switch {
@@ -44,7 +44,7 @@ func (n *requester) compactBacklog(p *peer) {
 	}
 }
 
-// advanceWindow makes room in a member's window when the member answers, and marks as many
+// advanceWindow makes room in a member's window when the member answers, and schedules as many
 // deferred requests as now fit.
 func (n *requester) advanceWindow(p *peer, m *Message) {
 	w := &p.window

@@ -283,7 +283,7 @@ func (p *Port) accept() {
 }
 
 // admit counts a connection, or closes it if there are too many. A low limit of open files also
-// lowers the limits for unauthenticated connections, so that they cannot take every place.
+// lowers the limits for unauthenticated connections, so that they cannot use all connections.
 func (p *Port) admit(raw net.Conn) {
 	c := &portConn{Conn: raw, port: p, addr: addrOf(raw)}
 	files := fdlimit.Peers()
@@ -302,7 +302,7 @@ func (p *Port) admit(raw net.Conn) {
 		p.mu.Unlock()
 		_ = raw.Close()
 		if noFiles && p.cfg.Failed != nil {
-			p.cfg.Failed(fmt.Errorf("other nodes have %d connections, a quarter of the open files allowed: %s", files, advice.RaiseFileLimit))
+			p.cfg.Failed(fmt.Errorf("%d inbound connections are open, which is a quarter of the limit of open files: %s", files, advice.RaiseFileLimit))
 		}
 		return
 	}

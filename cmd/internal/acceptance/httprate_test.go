@@ -44,7 +44,8 @@ func TestHTTPRate(t *testing.T) {
 	}
 }
 
-// httpRate acquires and releases locks with new names for a period, and returns the rate per second.
+// httpRate acquires and releases locks with new names for a period, and returns the rate per
+// second.
 func (c *cluster) httpRate(callers int, period time.Duration) float64 {
 	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: callers}}
 	defer client.CloseIdleConnections()

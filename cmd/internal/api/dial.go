@@ -16,6 +16,7 @@ const (
 
 // agentDialer dials the agent at the IP address at which it was last found. A holder has only
 // seconds to reconnect after a restart of the agent, so it must not wait for a name server.
+// It does not use transport.Resolver, because commands do not import package transport.
 type agentDialer struct {
 	connect    func(ctx context.Context, network, addr string) (net.Conn, error)
 	known      atomic.Pointer[string] // The IP address and port of the agent, or nil.

@@ -38,13 +38,13 @@ func (s *Server) limits() limits {
 	return limits{conns: conns, holds: holds, watchers: min(maxListeners, (conns-holds)/4), byFiles: holds < s.cfg.MaxHolds}
 }
 
-// enter counts a caller that holds a lock or waits for one, unless there are too many. It keeps a
-// place free for each lease of the previous agent, which only a caller with claims may take.
-func (s *Server) enter(claims bool) error {
+// enter admits a caller that holds a lock or waits for one, unless the limit is reached. It
+// reserves one slot for each unclaimed lease of the previous agent. Only a caller that claims a
+// lease may use a reserved slot.
+func (s *Server) enter(claiming bool) error {
 	limit, reserved := s.limits(), 0
-	if !claims && s.unclaimed.Load() {
-		reserved = len(s.cfg.Node.Unclaimed())
-		s.unclaimed.Store(reserved > 0)
+	if !claiming {
+		reserved = s.reserved(limit.holds)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -58,6 +58,18 @@ func (s *Server) enter(claims bool) error {
 	}
 	s.overloaded.warn(s.cfg.Log, "callers are refused: "+text)
 	return &Error{Code: CodeOverloaded, Message: text}
+}
+
+// reserved returns an upper bound on the number of unclaimed leases. Counting them is expensive,
+// so reserved counts them again only if the previous bound would cause a refusal.
+func (s *Server) reserved(limit int) int {
+	s.mu.Lock()
+	holds := s.holds
+	s.mu.Unlock()
+	if bound := int(s.unclaimed.Load()); bound > 0 && holds+bound >= limit {
+		s.unclaimed.Store(int64(len(s.cfg.Node.Unclaimed())))
+	}
+	return int(s.unclaimed.Load())
 }
 
 func (s *Server) leave() {
@@ -84,8 +96,8 @@ type connLimiter struct {
 
 	limit  func() int
 	log    logrus.FieldLogger
-	failed rareWarning   // Only Accept uses it.
-	freed  chan struct{} // It receives a value when a connection ends.
+	failed rareWarning   // Used only by Accept.
+	freed  chan struct{} // Signaled when a connection ends.
 	closed chan struct{}
 	once   sync.Once
 

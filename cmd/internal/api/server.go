@@ -68,7 +68,7 @@ type Server struct {
 	notes  map[string]note // of the former agent, by ticket; read only
 	saving atomic.Bool     // the node may have written its leases
 
-	unclaimed atomic.Bool // Leases of the previous agent may still be unclaimed.
+	unclaimed atomic.Int64 // Upper bound on the unclaimed leases of the previous agent.
 
 	settings atomic.Pointer[Settings]
 
@@ -76,7 +76,7 @@ type Server struct {
 	holds int
 	left  sync.WaitGroup // the holds that end with this agent
 
-	overloaded rareWarning // It is guarded by mu.
+	overloaded rareWarning // Guarded by mu.
 }
 
 // NewServer returns a server that serves nothing yet.
@@ -88,7 +88,7 @@ func NewServer(cfg ServerConfig) *Server {
 		cfg.MaxConns = fdlimit.API
 	}
 	s := &Server{cfg: cfg, door: &door{log: cfg.Log}, closing: make(chan struct{}), notes: readNotes(cfg.Node, cfg.Processes)}
-	s.unclaimed.Store(true)
+	s.unclaimed.Store(int64(cfg.MaxHolds))
 	s.watch = newWatch(s)
 	s.SetToken(cfg.Token)
 	s.http = &http.Server{

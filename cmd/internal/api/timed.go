@@ -59,8 +59,8 @@ func ttlOf(secret string) time.Duration {
 }
 
 // newTimed makes a hold of the lease that get returns, if the server has room for one.
-func (s *Server) newTimed(name, secret string, claims bool, get func() (Lease, error)) (*timedHold, error) {
-	if err := s.enter(claims); err != nil {
+func (s *Server) newTimed(name, secret string, claiming bool, get func() (Lease, error)) (*timedHold, error) {
+	if err := s.enter(claiming); err != nil {
 		return nil, err
 	}
 	done, err := s.admit(s.cfg.Suspends)

@@ -66,7 +66,8 @@ func apiToken(file string, getenv func(string) string) (string, error) {
 	if getenv(tokenVariable) == "" {
 		return "", nil
 	}
-	// A variable that is filled from a file, such as a Kubernetes secret, includes the final newline.
+	// A variable that is filled from a file, such as a Kubernetes secret, includes the final
+	// newline.
 	token := strings.TrimSpace(getenv(tokenVariable))
 	if err := keygen.CheckToken(token); err != nil {
 		return "", fmt.Errorf("%s: %w", tokenVariable, err)

@@ -162,7 +162,7 @@ func TestEventsAreJoined(t *testing.T) {
 	})
 }
 
-func TestCostOfAnEventDoesNotDependOnTheSizeOfTheLog(t *testing.T) {
+func TestEventInAFullLogAllocatesLittle(t *testing.T) {
 	events, locks := new(eventLog), 0
 	lockAndUnlock := func() {
 		locks++

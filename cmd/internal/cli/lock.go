@@ -41,8 +41,8 @@ output and signals untouched, and
   DMUTEX_LOCKS   all locks that CMD runs under, each on a line with its hold in front:
                  CMD cannot take these again
   DMUTEX_TOKEN   the fencing token, a number that rises from holder to holder. After
-                 members restart it can be empty, unless you pass --require-token, and
-                 it can be lower than before if their wall clocks were wrong
+                 members start or restart it can be empty, unless you pass
+                 --require-token, and it can be lower if their wall clocks were wrong
 
 For a job that runs on one of many machines, put the same line with --once into the cron
 of each. One machine runs CMD. The others wait until it has succeeded, then exit with 0
@@ -54,9 +54,9 @@ and is connected. CMD can therefore run more than once, and must be safe to repe
   dmutex unlock --force --yes NAME:done   let it run again
 
 Give --once less than the time between two runs, and more than the machines' clocks may
-differ, such as 12h for a nightly job. A job also counts as done for a while after its end:
-for 2 T, plus the time of --once or a minute, whichever is shorter. A run that is due
-within that time is skipped.
+differ, such as 12h for a nightly job. A job also counts as done for a while after it ends.
+That period is --once or one minute, whichever is shorter, plus 6 seconds (twice --ttl). A run
+that is due in that period is skipped.
 
 Without CMD, lock holds the lock until its standard input is closed or a signal comes.
 (Background jobs in scripts often have /dev/null there, which is closed at once.)

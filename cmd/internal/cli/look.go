@@ -37,7 +37,7 @@ type looker struct {
 type view struct {
 	answer   any    // the output with --json
 	text     string // the output without --json
-	noQuorum bool   // whether the command exits with exitUnavailable after printing the output
+	noQuorum bool   // whether the agent has no quorum, so that the command exits with exitUnavailable
 }
 
 // command returns the command. most is how many names it takes.

@@ -124,7 +124,6 @@ function choose() {
 // ---- what came
 
 function snapshot(s) {
-  s.silent ??= [];
   for (const lock of [s.lock, ...s.locks]) {
     for (const list of ["waiters", "missing", "enough", "path"]) if (lock) lock[list] ??= [];
   }
