@@ -25,22 +25,21 @@ const (
 // limits divide the connections of a server. Long requests cannot use all connections, so that
 // probes and refusals are always answered.
 type limits struct {
-	conns    int  // All connections.
-	holds    int  // Callers that hold a lock or wait for one.
-	watchers int  // Streams of snapshots.
-	byFiles  bool // The limit of open files has lowered holds.
+	conns    int // All connections.
+	holds    int // Callers that keep a connection open while they hold a lock or wait for one.
+	watchers int // Streams of snapshots.
 }
 
 // limits returns the current limits.
 func (s *Server) limits() limits {
 	conns := max(1, min(s.cfg.MaxConns(), s.cfg.MaxHolds+maxExtraConns))
 	holds := min(s.cfg.MaxHolds, conns-min(maxExtraConns, conns/3))
-	return limits{conns: conns, holds: holds, watchers: min(maxListeners, (conns-holds)/4), byFiles: holds < s.cfg.MaxHolds}
+	return limits{conns: conns, holds: holds, watchers: min(maxListeners, (conns-holds)/4)}
 }
 
-// enter admits a caller that holds a lock or waits for one, unless the limit is reached. It
-// reserves one slot for each unclaimed lease of the previous agent. Only a caller that claims a
-// lease may use a reserved slot.
+// enter admits a caller that holds a lock or waits for one, unless a limit is reached. It reserves
+// one slot for each unclaimed lease of the previous agent. A caller that claims a lease was
+// admitted before, so only MaxHolds applies to it.
 func (s *Server) enter(claiming bool) error {
 	limit, reserved := s.limits(), 0
 	if !claiming {
@@ -48,16 +47,27 @@ func (s *Server) enter(claiming bool) error {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.holds+reserved < limit.holds {
+	var text string
+	switch {
+	case s.holds+reserved >= s.cfg.MaxHolds:
+		text = fmt.Sprintf("the agent has reached its limit of %d callers that hold a lock or wait for one; "+
+			"try again later", s.cfg.MaxHolds)
+	case !claiming && s.holds-s.detached+reserved >= limit.holds:
+		text = fmt.Sprintf("the agent has reached its limit of %d callers with an open connection; "+
+			"try again later, or %s for the agent", limit.holds, advice.RaiseFileLimit)
+	default:
 		s.holds++
 		return nil
 	}
-	text := fmt.Sprintf("the agent has reached its limit of %d callers that hold a lock or wait for one; try again later", limit.holds)
-	if limit.byFiles {
-		text += ", or " + advice.RaiseFileLimit + " for the agent"
-	}
 	s.overloaded.warn(s.cfg.Log, "callers are refused: "+text)
 	return &Error{Code: CodeOverloaded, Message: text}
+}
+
+// countDetached adds delta to the number of admitted callers that hold a lock without a connection.
+func (s *Server) countDetached(delta int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.detached += delta
 }
 
 // reserved returns an upper bound on the number of unclaimed leases. Counting them is expensive,
@@ -155,6 +165,20 @@ func (l *connLimiter) makeRoom() bool {
 		}
 	}
 	return false
+}
+
+// closeWhenFull disables keep-alive for responses while all connections are in use. Clients that
+// reuse their connections quickly are never idle for long, and would otherwise keep others out.
+func (l *connLimiter) closeWhenFull(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		l.mu.Lock()
+		open := l.open
+		l.mu.Unlock()
+		if open >= l.limit() {
+			w.Header().Set("Connection", "close")
+		}
+		next.ServeHTTP(w, r)
+	})
 }
 
 // track follows the state of a connection.

@@ -4,8 +4,10 @@ import (
 	"errors"
 	"io"
 	"net"
+	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -62,6 +64,44 @@ func TestNewCallersLeaveRoomForClaims(t *testing.T) {
 		}
 		if err := w.server.enter(true); err != nil {
 			t.Errorf("the claim got %v, want the reserved place", err)
+		}
+	})
+}
+
+func TestBusyKeepAliveClientsDoNotKeepOthersOut(t *testing.T) {
+	withConns(t, func(t *testing.T, w *world) {
+		done := make(chan struct{})
+		for range 12 {
+			client := &http.Client{Transport: &http.Transport{DialContext: w.listener.dial}}
+			go func() {
+				defer func() { done <- struct{}{} }()
+				defer client.CloseIdleConnections()
+				for range 30 {
+					if response, err := client.Get("http://localhost/healthz"); err == nil {
+						_, _ = io.Copy(io.Discard, response.Body)
+						_ = response.Body.Close()
+					}
+					time.Sleep(100 * time.Millisecond)
+				}
+			}()
+		}
+		w.sleep(time.Second / 2)
+		began := time.Now()
+		if _, err := w.client.Status(t.Context()); err != nil || time.Since(began) > time.Second {
+			t.Errorf("got %v after %v, want an answer within 1s", err, time.Since(began))
+		}
+		for range 12 {
+			<-done
+		}
+	})
+}
+
+func TestLocksHeldOverHTTPDoNotCountAsConnections(t *testing.T) {
+	atSite(t, 1, false, func(_ *testing.T, s *site) {
+		synctest.Wait()
+		s.server.cfg.MaxConns = func() int { return 3 } // Two callers may keep a connection open.
+		for _, name := range []string{"x", "y", "z"} {
+			s.want("200", name+"/acquire", "")
 		}
 	})
 }

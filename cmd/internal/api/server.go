@@ -72,9 +72,10 @@ type Server struct {
 
 	settings atomic.Pointer[Settings]
 
-	mu    sync.Mutex // left does not grow once closing is closed
-	holds int
-	left  sync.WaitGroup // the holds that end with this agent
+	mu       sync.Mutex // left does not grow once closing is closed
+	holds    int
+	detached int            // number of holds that have no connection
+	left     sync.WaitGroup // the holds that end with this agent
 
 	overloaded rareWarning // Guarded by mu.
 }
@@ -161,7 +162,7 @@ func (s *Server) Serve(listener net.Listener) error {
 	go s.pulse.take(ctx, s.cfg.Node.Ready)
 	go s.adoptOrphans(ctx)
 	limiter := newConnLimiter(listener, func() int { return s.limits().conns }, s.cfg.Log)
-	s.http.ConnState = limiter.track
+	s.http.ConnState, s.http.Handler = limiter.track, limiter.closeWhenFull(s.http.Handler)
 	err := s.http.Serve(limiter)
 	if errors.Is(err, http.ErrServerClosed) {
 		return nil

@@ -76,8 +76,10 @@ func (s *Server) newTimed(name, secret string, claiming bool, get func() (Lease,
 	}
 	h, ticket := &timedHold{lease: lease, ttl: ttlOf(secret)}, ticketOf(name, Hello{Secret: secret})
 	s.timed.byTicket.Store(ticket, h)
+	s.countDetached(+1)
 	go func() {
 		s.awaitEnd(h)
+		s.countDetached(-1)
 		free()
 		s.timed.retire(ticket)
 		if h.whyOver().Reason == reasonTTL { // to the node that is an unlock like any other
