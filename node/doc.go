@@ -163,7 +163,8 @@
 //	R54 Deadlines never move back. The deadline of a lease is the highest one that R19 or R34 has
 //	    given it so far, even if the requester has since discarded the answers that gave it.
 //	    The only exception is proof that a clock has violated the drift bound: a member has ended a
-//	    session whose grant still counts. The deadline then depends on the other grants alone.
+//	    session whose grant still counts. The deadline then depends on the other grants alone,
+//	    unless the lease is unclaimed (R49).
 //	R55 Flow control. On behalf of held locks, a requester has at most 256 unanswered Requests at
 //	    one member. Further Requests wait until the member answers.
 //

@@ -1243,6 +1243,9 @@ func (n *requester) sessionEnded(p *peer) {
 		return
 	}
 	for _, r := range n.requests {
+		if c := r.local.lease; c != nil && c.unclaimed() {
+			continue // Its caller cannot be notified, so releasing the other grants would only do harm.
+		}
 		if a := &r.asks[p.id]; a.number != 0 && a.inc == p.inc && a.session == p.session {
 			r.promised = 0
 		}

@@ -237,3 +237,17 @@ func TestI5_LeaseIsReleasedExactlyAtItsDeadline(t *testing.T) {
 		t.Errorf("at the deadline: lost = %v, sent %v; want a loss and a Release", s.lost(1), shows(out))
 	}
 }
+
+func TestR54_UnclaimedLeaseKeepsItsDeadlineWhenAMemberEndsTheSessionEarly(t *testing.T) {
+	s := newClient(t, 3, nil)
+	s.lock(1, CallOptions{LongHold: true, LivesOn: true})
+	for _, name := range letters(3) {
+		s.grant(name, 1)
+	}
+	s.restart(Millisecond)
+	s.sessions["c"] = 2
+	s.ack("c")
+	if s.lost(1) {
+		t.Errorf("the unclaimed lease was lost and the node sent %v, want it to last until its deadline", shows(s.out))
+	}
+}

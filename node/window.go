@@ -12,6 +12,8 @@ const windowSize = 256
 type window struct {
 	inFlight int      // number of Requests that are neither answered nor known to be lost
 	lastSent Instant  // when the latest Request was sent
+	checked  Instant  // when the window was last checked for lost Requests
+	recent   int      // number of Requests sent since that check
 	backlog  []string // names of the locks that wait for room in the window, oldest first
 }
 
@@ -23,7 +25,7 @@ func (n *requester) enterWindow(r *request, p *peer) bool {
 	case a.deferred:
 		return false
 	case w.inFlight < windowSize:
-		w.inFlight, w.lastSent = w.inFlight+1, n.now
+		w.inFlight, w.recent, w.lastSent = w.inFlight+1, w.recent+1, n.now
 		return true
 	case len(w.backlog) >= 2*n.cfg.Limits.Calls:
 		n.compactBacklog(p)
@@ -51,8 +53,12 @@ func (n *requester) advanceWindow(p *peer, m *Message) {
 	switch {
 	case m.Type == MsgGrant, m.Type == MsgQueued:
 		w.inFlight = max(0, w.inFlight-1)
-	case m.Type == MsgKeepAliveAck && m.Echo > w.lastSent:
-		w.inFlight = 0 // The member has refused the remaining Requests, or they were lost.
+	case m.Type == MsgKeepAliveAck && m.Echo > w.checked:
+		// Unanswered Requests that were sent before the echoed message were refused or lost.
+		if m.Echo > w.lastSent {
+			w.recent = 0
+		}
+		w.inFlight, w.recent, w.checked = min(w.inFlight, w.recent), 0, n.now
 	default:
 		return
 	}

@@ -66,3 +66,16 @@ func TestR55_BacklogIsBounded(t *testing.T) {
 		t.Errorf("the backlog has %d entries, want 1 to %d", got, 2*calls)
 	}
 }
+
+func TestR55_WindowRecoversFromLostRequestsWhileOthersAreAnswered(t *testing.T) {
+	s, sent := holdMany(t, 3*windowSize, nil)
+	last := sent[0] // All other Requests are lost.
+	for range 2 {
+		s.waitWith(oneT/16, "a", "b")
+		last = s.one(s.answer("c", Message{Type: MsgGrant, Lock: last.Lock, ID: last.ID, Number: 1}), "c", MsgRequest)
+		sent = to(s.answer("c", Message{Type: MsgKeepAliveAck, Echo: s.now - 1}), "c", MsgRequest)
+	}
+	if want := windowSize - 1; len(sent) != want {
+		t.Errorf("the second KeepAliveAck admitted %d Requests, want %d", len(sent), want)
+	}
+}
