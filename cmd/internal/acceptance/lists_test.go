@@ -141,7 +141,7 @@ func TestStatefulSet(t *testing.T) {
 // Three of five are gone. Nothing tells that from a cut, behind which they go on locking: so they
 // do here while the operator tries what must not work.
 func TestMajorityGone(t *testing.T) {
-	const advice = "stop all agents that are left, remove the list file"
+	const advice = "they may be partitioned from this node and still grant locks"
 	needsHosts(t)
 	check(t, func(t testing.TB) {
 		gone, list := hosts(5)[2:], append(hosts(2), "h6")
