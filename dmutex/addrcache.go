@@ -68,7 +68,7 @@ func (n *Node) startResolver() error {
 	addr, warning := n.cfg.ListenAddr(context.Background())
 	n.log.warn(warning)
 	if !n.cfg.Client {
-		if err := n.listen(addr, saved[addr]); err != nil {
+		if err := n.listen(addr, saved); err != nil {
 			return fmt.Errorf("dmutex: %w", err)
 		}
 	}
@@ -79,12 +79,12 @@ func (n *Node) startResolver() error {
 	return nil
 }
 
-// listen opens the port at the saved address of addr. It resolves addr only if there is no saved
-// address, or if this machine cannot listen on the saved address any more.
-func (n *Node) listen(addr string, saved []netip.AddrPort) (err error) {
+// listen opens the port. If addr has a saved address, listen waits only briefly for a name server,
+// because the leases of the previous process are running out.
+func (n *Node) listen(addr string, saved addrcache.Cache) (err error) {
 	cfg := transport.PortConfig{TLS: n.cfg.credentials(), Watch: n.watch, Failed: n.log.deaf, Lookup: n.cfg.hooks.Lookup}
-	if len(saved) > 0 {
-		if n.port, err = transport.Listen(saved[0].String(), cfg); err == nil {
+	if known := saved.ListenAddr(context.Background(), addr, n.cfg.hooks.Lookup, n.cfg.LeaseTTL/32); known != addr {
+		if n.port, err = transport.Listen(known, cfg); err == nil {
 			return nil
 		}
 	}

@@ -10,15 +10,16 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/sirupsen/logrus"
 )
 
 // nameServer resolves the hosts of a table. While it is down, it does not answer.
 type nameServer struct {
-	hosts    atomic.Pointer[map[string]string]
-	down     atomic.Bool
-	timeouts atomic.Int32 // The number of lookups that waited until their deadline.
+	hosts   atomic.Pointer[map[string]string]
+	down    atomic.Bool
+	longest atomic.Int64 // The longest timeout among the lookups that waited until their deadline.
 }
 
 func newNameServer(hosts map[string]string) *nameServer {
@@ -32,8 +33,10 @@ func (s *nameServer) lookup(ctx context.Context, addr string) ([]netip.AddrPort,
 		return []netip.AddrPort{to}, nil
 	}
 	if s.down.Load() {
+		deadline, _ := ctx.Deadline()
+		timeout := time.Until(deadline)
 		if <-ctx.Done(); errors.Is(ctx.Err(), context.DeadlineExceeded) {
-			s.timeouts.Add(1)
+			s.longest.Store(max(s.longest.Load(), int64(timeout)))
 		}
 		return nil, ctx.Err()
 	}
@@ -84,8 +87,8 @@ func TestRestartNeedsNoNameServer(t *testing.T) {
 	defer func() { closeAll(t, nodes) }()
 	dns.down.Store(true)
 	nodes[0] = restartNode(t, nodes[0], configs[0])
-	if got := dns.timeouts.Load(); got != 0 {
-		t.Errorf("Start waited for %d lookups, want 0", got)
+	if got := dns.longest.Load(); time.Duration(got) > configs[0].LeaseTTL/32 {
+		t.Errorf("Start waited for a lookup with a timeout of %v, want at most LeaseTTL/32", time.Duration(got))
 	}
 	eventually(t, "n01 to reach n02 at "+other, func() bool { m := nodes[0].Members()[1]; return m.answers() })
 }
@@ -115,7 +118,7 @@ func TestNewAnswerReplacesSavedAddress(t *testing.T) {
 	awaitSaved(t, &cfg, "127.0.0.3:1")
 }
 
-func TestRestartWarnsOfHostNamesInTheBackground(t *testing.T) {
+func TestRestartFollowsAMovedNameAndWarnsOfUnknownHosts(t *testing.T) {
 	t.Parallel()
 	addr := freePeers(t, 1)[0].Addr
 	_, port, _ := net.SplitHostPort(addr)
@@ -134,9 +137,12 @@ func TestRestartWarnsOfHostNamesInTheBackground(t *testing.T) {
 	cfg.Logger, cfg.Peers = log, append(cfg.Peers, Peer{"b", "typo.example:1"})
 	n = restartNode(t, n, cfg)
 	defer closeAll(t, []*Node{n})
+	if want := "127.0.0.2:" + port; n.Addr() != want {
+		t.Errorf("the member listens on %s, want %s", n.Addr(), want)
+	}
 	var lines string
-	eventually(t, "the warnings about typo.example and the new listen address", func() bool {
+	eventually(t, "the warning about typo.example", func() bool {
 		lines += strings.Join(out.take(), "\n")
-		return strings.Contains(lines, "typo.example cannot be found") && strings.Contains(lines, "now resolves to 127.0.0.2:"+port)
+		return strings.Contains(lines, "typo.example cannot be found")
 	})
 }

@@ -167,6 +167,8 @@
 //	    unless the lease is unclaimed (R49).
 //	R55 Flow control. On behalf of held locks, a requester has at most 256 unanswered Requests at
 //	    one member. Further Requests wait until the member answers.
+//	R56 Pacing. A timer or a change of a member's state makes a requester re-examine its held locks.
+//	    The requester re-examines at most 256 of them in each T/512. Pacing never delays a loss (R20).
 //
 // # Words
 //

@@ -92,8 +92,8 @@ type savedHold struct {
 }
 
 type savedAsk struct {
-	Number, Session, Floor, Yielded uint64
-	Inc, YieldedInc                 Incarnation
+	Number, Session, Floor, Yielded uint64      `json:",omitzero"`
+	Inc, YieldedInc                 Incarnation `json:",omitzero"`
 }
 
 type savedCaller struct {

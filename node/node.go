@@ -176,7 +176,7 @@ func (n *Node) settle(now Instant) {
 		if n.review {
 			n.review = false
 			for _, r := range n.requests {
-				n.mark(r)
+				n.markPaced(r)
 			}
 		}
 		if t := n.timers.pop(n.now); t != nil {
@@ -207,7 +207,8 @@ func (t *quarantineTimer) due(n *Node) { n.endQuarantine() }
 func (f *floors) due(n *Node)          { n.readFloors() }
 func (s *session) due(n *Node)         { n.checkSession(s) }
 func (l *lockState) due(n *Node)       { n.askOwner(l) }
-func (r *request) due(n *Node)         { n.mark(r) }
+func (r *request) due(n *Node)         { n.markPaced(r) }
+func (p *pacer) due(n *Node)           { n.markNextBatch() }
 
 // receive checks what all messages have in common and passes them on.
 func (n *Node) receive(m *Message) {

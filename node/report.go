@@ -18,7 +18,7 @@ type Stats struct {
 }
 
 // LastRule is the number of the last rule of doc.go.
-const LastRule = 55
+const LastRule = 56
 
 // fired counts that a rule decided something: a simulator shows with it what its
 // runs have covered.

@@ -18,6 +18,7 @@ type requester struct {
 	calls     map[CallID]*caller
 	requests  []*request // all, in whatever state
 	marked    []*request // those of them to work in this step
+	pacer     pacer      // postpones work for held locks when there are many (R56)
 	holding   int        // of these, how many hold
 	kept      int        // how many are kept (R51)
 	needing   int        // and how many need votes for the majority (R33)
@@ -98,17 +99,18 @@ func (n *requester) setState(r *request, state requestState) {
 // request is what this node asks the members for one lock.
 type request struct {
 	timer
-	index  int  // in Node.requests
-	marked bool // to be worked in this step
-	local  *local
-	tree   *quorum.Tree // that treeOf returned last
-	state  requestState
-	id     RequestID
-	time   Timestamp
-	asks   []ask      // by member number
-	asked  quorum.Set // every member that was ever sent this id
-	want   quorum.Set // those whose grants are wanted now
-	dead   quorum.Set // those that have granted the lock to one that may be dead: nobody gets it there for long
+	index     int  // in Node.requests
+	marked    bool // to be worked in this step
+	postponed bool // waits in the backlog of the pacer (R56)
+	local     *local
+	tree      *quorum.Tree // that treeOf returned last
+	state     requestState
+	id        RequestID
+	time      Timestamp
+	asks      []ask      // by member number
+	asked     quorum.Set // every member that was ever sent this id
+	want      quorum.Set // those whose grants are wanted now
+	dead      quorum.Set // those that have granted the lock to one that may be dead: nobody gets it there for long
 
 	by     listSet        // under which it holds, or came closest (R38)
 	yields map[string]ask // what it yielded to members that are on no list any more
@@ -307,7 +309,7 @@ func (n *requester) endRequest(r *request) {
 	l := r.local
 	n.releaseAll(r)
 	n.timers.stop(r)
-	r.marked = false
+	r.marked, r.postponed = false, false
 	n.endNeed(r)
 	n.setState(r, requestWithdrawn)
 	last := len(n.requests) - 1
@@ -1248,6 +1250,7 @@ func (n *requester) sessionEnded(p *peer) {
 		}
 		if a := &r.asks[p.id]; a.number != 0 && a.inc == p.inc && a.session == p.session {
 			r.promised = 0
+			n.mark(r)
 		}
 	}
 }

@@ -23,6 +23,7 @@ type timing struct {
 	keepBusy     Duration // the same while waiting
 	keepHolding  Duration // the same while holding: the lease is at most this old when a cut begins
 	keepMajority Duration // the same while holding and asking for votes for the majority, which last T/3 only
+	pace         Duration // interval between two batches of work for held locks
 	beat         Duration // waiters far back speak at multiples of this on the wall clock
 	need         Duration // one that does not hold asks for them so long after it last lacked a tree quorum
 	answer       Duration // longest time for an answer, unless the round trip is longer
@@ -63,6 +64,7 @@ func newTiming(ttl Duration, drift int64) timing {
 		keepBusy:     ttl / 8,
 		keepHolding:  ttl / 16,
 		keepMajority: ttl / 24,
+		pace:         ttl / 512,
 		beat:         ttl / 64,
 		need:         2 * ttl,
 		answer:       ttl / 24,

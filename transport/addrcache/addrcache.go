@@ -4,11 +4,13 @@ package addrcache
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"net"
 	"net/netip"
 	"os"
 	"slices"
+	"time"
 )
 
 // Cache maps "host:port" to the addresses that it last resolved to, the preferred one first. An
@@ -52,4 +54,24 @@ func (c Cache) Save(path string) error {
 		return err
 	}
 	return os.Rename(path+".next", path)
+}
+
+// Lookup resolves "host:port" and returns the preferred address first.
+type Lookup = func(ctx context.Context, addr string) ([]netip.AddrPort, error)
+
+// ListenAddr returns the address on which a restarting process should listen for addr. That is the
+// result of lookup if it arrives within the timeout, and the saved address otherwise. ListenAddr
+// returns addr itself without a lookup if the cache has no address for it.
+func (c Cache) ListenAddr(ctx context.Context, addr string, lookup Lookup, timeout time.Duration) string {
+	saved := c[addr]
+	if len(saved) == 0 {
+		return addr
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	found, _ := lookup(ctx, addr) // Without an answer the saved address is the best choice.
+	if len(found) == 0 || slices.ContainsFunc(found, func(a netip.AddrPort) bool { return a.Addr() == saved[0].Addr() }) {
+		return saved[0].String()
+	}
+	return found[0].String()
 }

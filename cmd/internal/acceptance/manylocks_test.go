@@ -32,7 +32,7 @@ const (
 
 func TestManyLocksCostLittleCPU(t *testing.T) {
 	const period = 4 * ttl
-	_, h := startHolder(t)
+	_, h := startHolder(t, 3)
 	var base time.Duration
 	for _, locks := range []int{1, 1000, maxLocks} {
 		h.wantHeld(locks, locks)
@@ -52,7 +52,7 @@ func TestManyLocksCostLittleCPU(t *testing.T) {
 }
 
 func TestManyLocksSurviveOnATenthOfACore(t *testing.T) {
-	c, h := startHolder(t)
+	c, h := startHolder(t, 3)
 	h.wantHeld(maxLocks, maxLocks)
 	time.Sleep(ttl)
 	defer h.throttle()()
@@ -73,7 +73,27 @@ func TestManyLocksSurviveOnATenthOfACore(t *testing.T) {
 	h.wantHeld(0, maxLocks)
 }
 
-// lockHolder is a process that embeds the member n3 and holds many locks.
+func TestManyLocksSurviveWhenSeveralMembersFail(t *testing.T) {
+	c, h := startHolder(t, 7)
+	h.wantHeld(maxLocks, maxLocks)
+	time.Sleep(ttl)
+	defer h.throttle()()
+	for _, victims := range [][]string{{"n1", "n3", "n5"}, {"n2", "n4", "n6"}} {
+		t.Logf("     %v crash and restart", victims)
+		for _, name := range victims {
+			c.kill(name)
+		}
+		time.Sleep(2 * ttl)
+		for _, name := range victims {
+			c.launch(name)
+		}
+		c.awaitReady(victims...)
+		time.Sleep(4 * ttl)
+		h.wantHeld(0, maxLocks)
+	}
+}
+
+// lockHolder is a process that embeds the last member and holds many locks.
 type lockHolder struct {
 	*fleet.Process
 
@@ -82,14 +102,17 @@ type lockHolder struct {
 	out *bufio.Reader
 }
 
-// startHolder starts the agents n1 and n2, and a lockHolder as the third member.
-func startHolder(t testing.TB) (*cluster, *lockHolder) {
+// startHolder starts a cluster of the given size. The last member is a lockHolder, and the other
+// members are agents.
+func startHolder(t testing.TB, members int) (*cluster, *lockHolder) {
 	t.Helper()
-	c := newCluster(t, fleet.Config{Members: fleet.Names(3)})
-	c.launch("n1")
-	c.launch("n2")
+	names := fleet.Names(members)
+	c, agents := newCluster(t, fleet.Config{Members: names}), names[:members-1]
+	for _, name := range agents {
+		c.launch(name)
+	}
 	var peers []string
-	for _, p := range c.Peers("n3") {
+	for _, p := range c.Peers(names[members-1]) {
 		peers = append(peers, p.Name+"="+p.Addr)
 	}
 	cmd := exec.Command(os.Args[0])
@@ -98,7 +121,7 @@ func startHolder(t testing.TB) (*cluster, *lockHolder) {
 	out, outErr := cmd.StdoutPipe()
 	c.must(errors.Join(inErr, outErr))
 	h := &lockHolder{Process: c.daemon("the holder", cmd), t: t, in: in, out: bufio.NewReader(out)}
-	c.awaitReady("n1", "n2")
+	c.awaitReady(agents...)
 	return c, h
 }
 
@@ -134,8 +157,8 @@ func (h *lockHolder) throttle() (stop func()) {
 // locks up to that total and prints how many it holds.
 func runHolder(peers string) int {
 	cfg := dmutex.DefaultLANConfig()
-	cfg.Name, cfg.Slog = "n3", slog.Default()
 	cfg.Peers, _ = dmutex.ParsePeers(strings.Split(peers, ",")) // Start rejects an empty list.
+	cfg.Name, cfg.Slog = fmt.Sprint("n", len(cfg.Peers)), slog.Default()
 	node, err := dmutex.Start(cfg)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)

@@ -155,7 +155,7 @@ func (c *agentConfig) complete(ctx context.Context, dev bool) error {
 		c.node.Name = devName
 		c.node.Peers = []dmutex.Peer{{Name: devName}}
 		c.node.Standalone = true
-		return errors.Join(inFlags(c.node.Validate()), c.completeAccess())
+		return errors.Join(inFlags(c.node.Validate()), c.completeAccess(ctx))
 	}
 	var errs []error
 	fault := func(err error, about ...string) {
@@ -175,7 +175,7 @@ func (c *agentConfig) complete(ctx context.Context, dev bool) error {
 		fault(inFlags(c.node.Validate()), "name", "peers", "client", "cluster")
 	}
 	fault(c.checkExposed(ctx), "listen", "peers")
-	return errors.Join(append(errs, c.completeAccess())...)
+	return errors.Join(append(errs, c.completeAccess(ctx))...)
 }
 
 // noPeers says where to write the members down.
@@ -188,7 +188,7 @@ func (c *agentConfig) noPeers() error {
 }
 
 // completeAccess reads the API's token and checks the API's address.
-func (c *agentConfig) completeAccess() error {
+func (c *agentConfig) completeAccess(ctx context.Context) error {
 	var errs []error
 	token, err := apiToken(c.tokenFile, os.Getenv)
 	c.token = token
@@ -196,7 +196,7 @@ func (c *agentConfig) completeAccess() error {
 	if err != nil {
 		errs = append(errs, c.withSources(err, []string{tokenFileSetting}))
 	}
-	if _, _, err := apiAddress(c.savedAPI(), given); err != nil {
+	if _, _, err := apiAddress(c.savedAPI(ctx), given); err != nil {
 		errs = append(errs, c.withSources(err, []string{"api"}))
 	}
 	return errors.Join(errs...)
@@ -249,7 +249,7 @@ func runAgent(ctx context.Context, c *agentConfig, stderr io.Writer) error {
 	for _, name := range unknownVariables(os.Environ()) {
 		log.WithField(logfield.Variable, name).Warn("this environment variable is not a setting, and is ignored" + nearestVariable(name))
 	}
-	listener, loopback, err := c.listenAPI()
+	listener, loopback, err := c.listenAPI(ctx)
 	if err != nil {
 		return err
 	}

@@ -5,11 +5,12 @@ import (
 	"net"
 	"net/netip"
 	"path/filepath"
-	"slices"
+	"time"
 
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/transport"
 	"github.com/treequorum/dmutex/transport/addrcache"
 )
 
@@ -17,22 +18,24 @@ import (
 // has a host name. With this file a restart does not wait for a name server.
 const apiAddressFile = "api-address.json"
 
-// savedAPI returns the saved IP address and port of --api. It returns --api itself if there is no
-// saved address that this agent may use.
-func (c *agentConfig) savedAPI() string {
+// savedAPI returns the IP address and port of --api after a restart. It waits only briefly for a
+// name server. It returns --api itself if there is no saved address that this agent may use.
+func (c *agentConfig) savedAPI(ctx context.Context) string {
 	if c.node.StateDir == "" {
 		return c.api
 	}
-	saved := addrcache.Load(filepath.Join(c.node.StateDir, apiAddressFile))[c.api]
-	if len(saved) == 0 || c.token == "" && !saved[0].Addr().IsLoopback() {
+	saved := addrcache.Load(filepath.Join(c.node.StateDir, apiAddressFile))
+	addr := saved.ListenAddr(ctx, c.api, transport.SystemLookup, c.node.LeaseTTL/32)
+	if c.token == "" && !dmutex.IsLoopback(addr) {
 		return c.api
 	}
-	return saved[0].String()
+	return addr
 }
 
-// listenAPI opens the API's port. It resolves --api only if the saved address cannot be used.
-func (c *agentConfig) listenAPI() (listener net.Listener, loopback bool, err error) {
-	if saved := c.savedAPI(); saved != c.api {
+// listenAPI opens the API's port. It waits for a slow name server only if the saved address cannot
+// be used.
+func (c *agentConfig) listenAPI(ctx context.Context) (listener net.Listener, loopback bool, err error) {
+	if saved := c.savedAPI(ctx); saved != c.api {
 		if listener, loopback, err = listenAPI(saved, c.token != ""); err == nil {
 			return listener, loopback, nil
 		}
@@ -42,24 +45,21 @@ func (c *agentConfig) listenAPI() (listener net.Listener, loopback bool, err err
 
 // saveAPIAddress saves the address on which the API listens. It then resolves --api. If the name
 // has moved, it saves the new address for the next start instead.
-func (c *agentConfig) saveAPIAddress(ctx context.Context, bound netip.Addr, log logrus.FieldLogger) {
-	host, service, _ := net.SplitHostPort(c.api)
-	port, _ := net.DefaultResolver.LookupPort(ctx, "tcp", service) // The agent listens there.
-	save := func(ip netip.Addr) {
-		cache := addrcache.Cache{c.api: {netip.AddrPortFrom(ip.Unmap(), uint16(port))}}
+func (c *agentConfig) saveAPIAddress(ctx context.Context, bound netip.AddrPort, log logrus.FieldLogger) {
+	cache := addrcache.Cache{c.api: {netip.AddrPortFrom(bound.Addr().Unmap(), bound.Port())}}
+	save := func() {
 		if err := cache.Save(filepath.Join(c.node.StateDir, apiAddressFile)); err != nil {
 			log.WithError(err).Warn("cannot save the address of the API; the next start may have to wait for a name server")
 		}
 	}
-	save(bound)
-	found, _ := net.DefaultResolver.LookupNetIP(ctx, "ip", host) // The saved address stays without an answer.
-	if len(found) == 0 || slices.ContainsFunc(found, func(ip netip.Addr) bool { return ip.Unmap() == bound.Unmap() }) {
-		return
+	save()
+	current := netip.MustParseAddrPort(cache.ListenAddr(ctx, c.api, transport.SystemLookup, time.Minute))
+	if saved := cache[c.api][0]; current != saved {
+		cache[c.api][0] = current
+		save()
+		log.Warnf("the API listens on the saved address %s, but %s now resolves to %s: restart the agent to use the new address",
+			saved, c.api, current)
 	}
-	// Like net.ResolveTCPAddr, prefer IPv4.
-	current := found[max(0, slices.IndexFunc(found, func(ip netip.Addr) bool { return ip.Unmap().Is4() }))].Unmap()
-	save(current)
-	log.Warnf("the API listens on the saved address %s, but %s now resolves to %s: restart the agent to use the new address", bound.Unmap(), host, current)
 }
 
 // keepAPIAddress runs saveAPIAddress in the background if --api has a host name and the node
@@ -73,7 +73,7 @@ func (c *agentConfig) keepAPIAddress(ctx context.Context, node *dmutex.Node, lis
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		c.saveAPIAddress(ctx, bound.AddrPort().Addr(), log)
+		c.saveAPIAddress(ctx, bound.AddrPort(), log)
 	}()
 	return func() {
 		cancel()

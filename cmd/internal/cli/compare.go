@@ -20,7 +20,7 @@ const runningTime = time.Second
 
 // askRunning returns the status of this node's agent; nil when none answers, or that of another node.
 func (c *agentConfig) askRunning(ctx context.Context) *api.Status {
-	addr, _, err := apiAddress(c.savedAPI(), c.token != "")
+	addr, _, err := apiAddress(c.savedAPI(ctx), c.token != "")
 	if err != nil || c.node.Standalone {
 		return nil
 	}

@@ -109,22 +109,20 @@ func TestCheckWarnsOfACopiedStateFolder(t *testing.T) {
 	}
 }
 
-// The saved address differs from the real one, which shows that the agent waited for no lookup.
-func TestAgentListensOnTheSavedAPIAddress(t *testing.T) {
+func TestAgentUsesTheSavedAPIAddressOnlyWithoutAnAnswer(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
-		dir := t.TempDir()
-		file := filepath.Join(dir, "api-address.json")
-		if err := os.WriteFile(file, []byte(`{"localhost:0": ["127.0.0.2:0"]}`), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		agent, address := startAgent(t, "--name", "a", "--peers", "a="+freeAddresses(t, 1)[0], "--state", dir, "--api", "localhost:0")
-		if !strings.HasPrefix(address, "127.0.0.2:") {
-			t.Fatalf("the API is at %s, want the saved address 127.0.0.2", address)
-		}
-		eventually(t, "the new answer is saved and logged", func() bool {
-			text, _ := os.ReadFile(file)
-			return strings.Contains(string(text), "127.0.0.1:0") && strings.Contains(agent.stderr.String(), "now resolves to 127.0.0.1")
+	// The resolver rejects a name with an empty label without contacting a name server.
+	for host, want := range map[string]string{"localhost": "127.0.0.1:", "no..answer": "127.0.0.2:"} {
+		still.Try(t, func(t testing.TB) {
+			dir := t.TempDir()
+			saved := `{"` + host + `:0": ["127.0.0.2:0"]}`
+			if err := os.WriteFile(filepath.Join(dir, "api-address.json"), []byte(saved), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			_, address := startAgent(t, "--name", "a", "--peers", "a="+freeAddresses(t, 1)[0], "--state", dir, "--api", host+":0")
+			if !strings.HasPrefix(address, want) {
+				t.Errorf("the API for %s is at %s, want %s", host, address, want)
+			}
 		})
-	})
+	}
 }

@@ -1,0 +1,65 @@
+package node
+
+// batchSize is the number of held locks that a node re-examines in one pacing interval.
+const batchSize = 256
+
+// pacer spreads the periodic work for held locks over time (R56).
+//
+// When a member fails or returns, every held lock must be re-examined. Doing that for thousands of
+// locks in one step would delay KeepAlives and their answers. More members would then look failed,
+// which causes more of the same work, until the leases expire.
+type pacer struct {
+	timer
+	intervalEnd Instant    // when the current pacing interval ends
+	used        int        // number of held locks that were scheduled in the current interval
+	backlog     []*request // requests that wait for a later interval, oldest first
+}
+
+// markPaced schedules a request like mark. If the request holds its lock and the current interval
+// is used up, markPaced postpones the request to a later interval.
+func (n *requester) markPaced(r *request) {
+	p := &n.pacer
+	switch {
+	case r.postponed, r.marked:
+	case r.state != requestHolding || len(p.backlog) == 0 && n.takeFromBatch():
+		n.mark(r)
+	default:
+		n.fired(56)
+		r.postponed, p.backlog = true, append(p.backlog, r)
+		n.schedulePacer()
+	}
+}
+
+// takeFromBatch reports whether the current interval has room for one more lock, and counts it.
+func (n *requester) takeFromBatch() bool {
+	p := &n.pacer
+	if n.now >= p.intervalEnd {
+		p.intervalEnd, p.used = n.now.Add(n.tm.pace), 0
+	}
+	p.used++
+	return p.used <= batchSize
+}
+
+// markNextBatch schedules as many postponed requests as the current interval allows.
+func (n *requester) markNextBatch() {
+	p := &n.pacer
+	for ; len(p.backlog) > 0 && n.takeFromBatch(); p.backlog = p.backlog[1:] {
+		if r := p.backlog[0]; r.postponed { // Otherwise the request has ended in the meantime.
+			r.postponed = false
+			n.mark(r)
+		}
+	}
+	if len(p.backlog) > 0 {
+		n.schedulePacer()
+	}
+}
+
+// schedulePacer sets the timer for the next batch. A postponed request may have no timer of its
+// own, so the pacer also wakes the node when the first lease expires (R20).
+func (n *requester) schedulePacer() {
+	next := n.pacer.intervalEnd
+	if n.firstLoss > n.now {
+		next = min(next, n.firstLoss)
+	}
+	n.timers.setEarlier(&n.pacer, next)
+}

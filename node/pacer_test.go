@@ -1,0 +1,54 @@
+package node
+
+import (
+	"fmt"
+	"testing"
+)
+
+// holdAtAll returns a client that holds the given number of locks with grants from all members.
+func holdAtAll(t *testing.T, locks int) *solo {
+	t.Helper()
+	s, _ := holdMany(t, 0, nil)
+	for call := CallID(1); call <= CallID(locks); call++ {
+		holdOneMore(s, call)
+		lock := fmt.Sprint(call)
+		s.answer("c", Message{Type: MsgGrant, Lock: lock, ID: s.n.locals[lock].req.id, Number: uint64(call)})
+	}
+	return s
+}
+
+func TestR56_HeldLocksAreReexaminedInBatches(t *testing.T) {
+	s := holdAtAll(t, 2*batchSize+10)
+	s.waitWith(oneT/16, "a", "b", "c")
+	s.n.Hint(s.now, Hint{Kind: HintRefused, Peer: "c"})
+	for _, want := range []int{batchSize + 10, 10, 0} {
+		if got := len(s.n.pacer.backlog); got != want {
+			t.Fatalf("%d locks are postponed, want %d", got, want)
+		}
+		s.now = s.now.Add(oneT / 512)
+		s.n.Tick(s.now)
+	}
+}
+
+func TestR56_PostponedLocksAreLostExactlyAtTheirDeadline(t *testing.T) {
+	const locks = 4 * batchSize
+	s := holdAtAll(t, locks)
+	deadline, _ := s.n.Deadline(s.now, locks)
+	s.now = deadline - 1
+	s.n.Tick(s.now)
+	s.n.review = true
+	s.n.Tick(s.now)
+	if len(s.n.pacer.backlog) == 0 {
+		t.Fatal("no lock is postponed")
+	}
+	for _, r := range s.n.requests { // A request whose timer has fired has no timer while it is postponed.
+		s.n.timers.stop(r)
+	}
+	if got := s.n.Wake(); got != deadline {
+		t.Fatalf("the node wakes at %d, want the deadline %d", got, deadline)
+	}
+	s.n.Tick(deadline)
+	if got := s.n.stats.Lost; got != locks {
+		t.Errorf("%d locks are lost at the deadline, want %d", got, locks)
+	}
+}
