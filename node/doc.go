@@ -165,8 +165,8 @@
 //	    The only exception is proof that a clock has violated the drift bound: a member has ended a
 //	    session whose grant still counts. The deadline then depends on the other grants alone,
 //	    unless the lease is unclaimed (R49).
-//	R55 Flow control. On behalf of held locks, a requester has at most 256 unanswered Requests at
-//	    one member. Further Requests wait until the member answers.
+//	R55 Flow control. On behalf of held locks, a requester has 64 to 256 unanswered Requests at
+//	    one member at most, depending on the round trip. Further Requests wait for an answer.
 //	R56 Pacing. A timer or a change of a member's state makes a requester re-examine its held locks.
 //	    The requester re-examines at most 256 of them in each T/512. Pacing never delays a loss (R20).
 //

@@ -1,8 +1,12 @@
 package node
 
-// windowSize is the number of unanswered Requests that a node may have at one member on behalf of
-// held locks. It is well below the capacity of a connection's send queue.
-const windowSize = 256
+// A window admits one Request for each millisecond of the shortest round trip, within these bounds.
+// The lower bound keeps the answers of a near member from monopolizing a slow processor. The upper
+// bound is well below the capacity of a connection's send queue.
+const (
+	minWindow = 64
+	maxWindow = 256
+)
 
 // window is the flow control for the Requests that held locks send to one member (R55).
 //
@@ -14,8 +18,12 @@ type window struct {
 	lastSent Instant  // when the latest Request was sent
 	checked  Instant  // when the window was last checked for lost Requests
 	recent   int      // number of Requests sent since that check
+	fastest  Duration // shortest round trip of a KeepAlive, or zero before the first answer
 	backlog  []string // names of the locks that wait for room in the window, oldest first
 }
+
+// size returns the number of Requests that may be in flight.
+func (w *window) size() int { return min(max(int(w.fastest/Millisecond), minWindow), maxWindow) }
 
 // enterWindow reports whether a held lock may send its Request to a member now. If not, the lock
 // joins the member's backlog, and advanceWindow schedules its request when there is room.
@@ -24,7 +32,7 @@ func (n *requester) enterWindow(r *request, p *peer) bool {
 	switch {
 	case a.deferred:
 		return false
-	case w.inFlight < windowSize:
+	case w.inFlight < w.size():
 		w.inFlight, w.recent, w.lastSent = w.inFlight+1, w.recent+1, n.now
 		return true
 	case len(w.backlog) >= 2*n.cfg.Limits.Calls:
@@ -54,6 +62,9 @@ func (n *requester) advanceWindow(p *peer, m *Message) {
 	case m.Type == MsgGrant, m.Type == MsgQueued:
 		w.inFlight = max(0, w.inFlight-1)
 	case m.Type == MsgKeepAliveAck && m.Echo > w.checked:
+		if trip := max(1, n.now.Sub(m.Echo)); w.fastest == 0 || trip < w.fastest {
+			w.fastest = trip
+		}
 		// Unanswered Requests that were sent before the echoed message were refused or lost.
 		if m.Echo > w.lastSent {
 			w.recent = 0
@@ -62,7 +73,7 @@ func (n *requester) advanceWindow(p *peer, m *Message) {
 	default:
 		return
 	}
-	for room := windowSize - w.inFlight; room > 0 && len(w.backlog) > 0; w.backlog = w.backlog[1:] {
+	for room := w.size() - w.inFlight; room > 0 && len(w.backlog) > 0; w.backlog = w.backlog[1:] {
 		if l := n.locals[w.backlog[0]]; l != nil && l.req.asks[p.id].deferred {
 			l.req.asks[p.id].deferred = false
 			n.mark(l.req)

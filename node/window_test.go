@@ -30,10 +30,10 @@ func holdOneMore(s *solo, call CallID) (toC []Message) {
 }
 
 func TestR55_EachAnswerAdmitsOneMoreRequest(t *testing.T) {
-	const locks = windowSize + 10
+	const locks = minWindow + 10
 	s, sent := holdMany(t, locks, nil)
-	if len(sent) != windowSize {
-		t.Fatalf("%d Requests went to c before its first answer, want %d", len(sent), windowSize)
+	if len(sent) != minWindow {
+		t.Fatalf("%d Requests went to c before its first answer, want %d", len(sent), minWindow)
 	}
 	for i := 0; i < len(sent); i++ {
 		m := sent[i]
@@ -46,19 +46,19 @@ func TestR55_EachAnswerAdmitsOneMoreRequest(t *testing.T) {
 }
 
 func TestR55_RequestsToASilentMemberWaitUntilItAnswersAKeepAlive(t *testing.T) {
-	s, _ := holdMany(t, windowSize+10, nil)
+	s, _ := holdMany(t, minWindow+10, nil)
 	if got := to(s.waitWith(oneT/2, "a", "b"), "c", MsgRequest); len(got) != 0 {
 		t.Errorf("%d Requests were repeated to the silent member, want 0", len(got))
 	}
-	if got := to(s.answer("c", Message{Type: MsgKeepAliveAck}), "c", MsgRequest); len(got) != windowSize {
-		t.Errorf("%d Requests went to c after its answer, want %d", len(got), windowSize)
+	if got := to(s.answer("c", Message{Type: MsgKeepAliveAck}), "c", MsgRequest); len(got) != minWindow {
+		t.Errorf("%d Requests went to c after its answer, want %d", len(got), minWindow)
 	}
 }
 
 func TestR55_BacklogIsBounded(t *testing.T) {
 	const calls = 4
 	s, _ := holdMany(t, 0, func(c *Config) { c.Limits.Calls = calls })
-	for call := CallID(1); call <= windowSize+100; call++ {
+	for call := CallID(1); call <= minWindow+100; call++ {
 		holdOneMore(s, call)
 		s.n.Unlock(s.now, call)
 	}
@@ -68,14 +68,28 @@ func TestR55_BacklogIsBounded(t *testing.T) {
 }
 
 func TestR55_WindowRecoversFromLostRequestsWhileOthersAreAnswered(t *testing.T) {
-	s, sent := holdMany(t, 3*windowSize, nil)
+	s, sent := holdMany(t, 3*minWindow, nil)
 	last := sent[0] // All other Requests are lost.
 	for range 2 {
 		s.waitWith(oneT/16, "a", "b")
 		last = s.one(s.answer("c", Message{Type: MsgGrant, Lock: last.Lock, ID: last.ID, Number: 1}), "c", MsgRequest)
 		sent = to(s.answer("c", Message{Type: MsgKeepAliveAck, Echo: s.now - 1}), "c", MsgRequest)
 	}
-	if want := windowSize - 1; len(sent) != want {
+	if want := minWindow - 1; len(sent) != want {
 		t.Errorf("the second KeepAliveAck admitted %d Requests, want %d", len(sent), want)
+	}
+}
+
+func TestR55_WindowGrowsWithTheShortestRoundTrip(t *testing.T) {
+	for trip, want := range map[Duration]int{Millisecond: 64, 100 * Millisecond: 100, 300 * Millisecond: 256} {
+		s := newClient(t, 3, nil)
+		for _, sample := range []Duration{trip, 2 * trip} {
+			sent := s.now + 1
+			s.now = sent.Add(sample)
+			s.answer("c", Message{Type: MsgKeepAliveAck, Echo: sent})
+		}
+		if got := s.n.peer("c").window.size(); got != want {
+			t.Errorf("the window for a round trip of %v has size %d, want %d", trip, got, want)
+		}
 	}
 }

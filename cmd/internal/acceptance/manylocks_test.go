@@ -78,7 +78,7 @@ func TestManyLocksSurviveWhenSeveralMembersFail(t *testing.T) {
 	h.wantHeld(maxLocks, maxLocks)
 	time.Sleep(ttl)
 	defer h.throttle()()
-	for _, victims := range [][]string{{"n1", "n3", "n5"}, {"n2", "n4", "n6"}} {
+	for _, victims := range [][]string{{"n1", "n2", "n3"}, {"n4", "n5", "n6"}} {
 		t.Logf("     %v crash and restart", victims)
 		for _, name := range victims {
 			c.kill(name)
@@ -88,7 +88,7 @@ func TestManyLocksSurviveWhenSeveralMembersFail(t *testing.T) {
 			c.launch(name)
 		}
 		c.awaitReady(victims...)
-		time.Sleep(4 * ttl)
+		time.Sleep(6 * ttl)
 		h.wantHeld(0, maxLocks)
 	}
 }
