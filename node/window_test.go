@@ -83,6 +83,7 @@ func TestR55_WindowRecoversFromLostRequestsWhileOthersAreAnswered(t *testing.T) 
 func TestR55_WindowGrowsWithTheShortestRoundTrip(t *testing.T) {
 	for trip, want := range map[Duration]int{Millisecond: 64, 100 * Millisecond: 100, 300 * Millisecond: 256} {
 		s := newClient(t, 3, nil)
+		s.n.peer("c").window = window{} // Discard the round trip of the first KeepAlive.
 		for _, sample := range []Duration{trip, 2 * trip} {
 			sent := s.now + 1
 			s.now = sent.Add(sample)
