@@ -1,6 +1,6 @@
 version: "2"
 run:
-  build-tags: [acceptance]
+  build-tags: [acceptance, slow]
 linters:
   default: none
   # contextcheck is left out: a node, a hold and a child outlive the call that made

@@ -19,7 +19,7 @@ race: ## all tests with the race detector
 	go test -race ./...
 
 vet:
-	go vet -tags acceptance ./...
+	go vet -tags acceptance,slow ./...
 	GOOS=darwin go vet ./...
 	GOOS=windows go vet ./...
 
@@ -50,7 +50,7 @@ $(NFPM): Makefile
 	GOBIN=$(CURDIR)/bin go install github.com/goreleaser/nfpm/v2/cmd/nfpm@$(NFPM_VERSION)
 
 release: $(NFPM) ## archives, Debian packages and checksums, in dist/
-	packaging/release
+	cmd/dmutex/packaging/release
 
 deb: export SYSTEMS = linux/$(shell go env GOARCH)
 deb: release ## only the Debian package and the archive for machines like this one

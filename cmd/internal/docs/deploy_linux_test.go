@@ -45,7 +45,7 @@ func unitKeys(t testing.TB, text string) map[string]string {
 
 func testUnit(t testing.TB, bin string) {
 	t.Helper()
-	text := read(t, "packaging/dmutex-agent.service")
+	text := read(t, "cmd/dmutex/packaging/dmutex-agent.service")
 	keys := unitKeys(t, text)
 	for key, want := range map[string]string{
 		"[Service]Type": "notify", "[Service]NotifyAccess": "main", "[Service]ExecReload": `/bin/sh -c 'kill -HUP "$MAINPID"'`,
@@ -122,7 +122,7 @@ func packagedSettings(t testing.TB, bin string) string {
 	t.Helper()
 	dir := t.TempDir()
 	run(t, dir, filepath.Join(bin, "dmutex"), "keygen", "--ca", "keys", "--member", "h1.example.net")
-	text := strings.NewReplacer("#peers", "peers", "/etc/dmutex", dir+"/keys/h1.example.net").Replace(read(t, "packaging/agent.toml"))
+	text := strings.NewReplacer("#peers", "peers", "/etc/dmutex", dir+"/keys/h1.example.net").Replace(read(t, "cmd/dmutex/packaging/agent.toml"))
 	config := filepath.Join(dir, "agent.toml")
 	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
 		t.Fatal(err)

@@ -1,4 +1,4 @@
-# The Debian package. packaging/release sets the variables.
+# The Debian package. cmd/dmutex/packaging/release sets the variables.
 name: dmutex
 version: ${VERSION}
 arch: ${ARCH}
@@ -13,9 +13,9 @@ description: |
   needed. "dmutex lock NAME -- COMMAND" runs a command while holding a lock.
 depends: [adduser]
 scripts:
-  postinstall: packaging/postinst
-  preremove: packaging/prerm
-  postremove: packaging/postrm
+  postinstall: cmd/dmutex/packaging/postinst
+  preremove: cmd/dmutex/packaging/prerm
+  postremove: cmd/dmutex/packaging/postrm
 contents:
   - { src: "${FILES}/dmutex", dst: /usr/bin/dmutex, expand: true }
   - { src: "${FILES}/man/*", dst: /usr/share/man/man1/, expand: true }
@@ -24,6 +24,6 @@ contents:
   - { src: "${FILES}/completions/dmutex.fish", dst: /usr/share/fish/vendor_completions.d/dmutex.fish, expand: true }
   - { src: "${FILES}/CHANGELOG.md.gz", dst: /usr/share/doc/dmutex/CHANGELOG.md.gz, expand: true }
   - { src: "${FILES}/THIRD-PARTY-LICENSES", dst: /usr/share/doc/dmutex/THIRD-PARTY-LICENSES, expand: true }
-  - { src: packaging/copyright, dst: /usr/share/doc/dmutex/copyright, file_info: { mode: 0644 } }
-  - { src: packaging/dmutex-agent.service, dst: /usr/lib/systemd/system/dmutex-agent.service, file_info: { mode: 0644 } }
-  - { src: packaging/agent.toml, dst: /etc/dmutex/agent.toml, type: config, file_info: { mode: 0644 } }
+  - { src: cmd/dmutex/packaging/copyright, dst: /usr/share/doc/dmutex/copyright, file_info: { mode: 0644 } }
+  - { src: cmd/dmutex/packaging/dmutex-agent.service, dst: /usr/lib/systemd/system/dmutex-agent.service, file_info: { mode: 0644 } }
+  - { src: cmd/dmutex/packaging/agent.toml, dst: /etc/dmutex/agent.toml, type: config, file_info: { mode: 0644 } }
