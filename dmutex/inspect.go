@@ -392,7 +392,7 @@ func (all *answers) memberInfo() []MemberInfo {
 	infos := make([]MemberInfo, 0, len(all.status.Peers))
 	for i := range all.status.Peers {
 		p := &all.status.Peers[i]
-		info := MemberInfo{MemberStatus: memberStatus(p), GossipDead: p.GossipDead}
+		info := MemberInfo{MemberStatus: memberStatus(p)}
 		if info.answers() {
 			info.Session = p.Session
 		}

@@ -180,7 +180,7 @@ func TestR32_FullQueueLetsAHolderIn(t *testing.T) {
 	for _, name := range []string{"x", "y"} { // x has c's grant and waits at b; y fills the queue of c
 		c.start(name)
 		c.run(30 * Millisecond)
-		c.nodes[name].Hint(c.clock(name), Hint{HintDead, "a"})
+		c.nodes[name].Hint(c.clock(name), Hint{HintRefused, "a"})
 		c.lock(name, "L")
 		c.run(10 * Millisecond)
 	}

@@ -45,12 +45,10 @@ type peer struct {
 
 	window window // limits the Requests of held locks (R55)
 
-	failed     bool // did not answer in time, or refused the connection
-	notReady   bool // said NotReady
-	starting   bool // because it is quarantined
-	noFloors   bool // could not take a token, and has not said since that it can
-	gossipDead bool
-	gossipSays bool    // that it is dead, whatever it answers
+	failed     bool    // did not answer in time, or refused the connection
+	notReady   bool    // said NotReady
+	starting   bool    // because it is quarantined
+	noFloors   bool    // could not take a token, and has not said since that it can
 	differs    bool    // runs with other settings (R29)
 	up         bool    // what requests were last told
 	changed    Instant // when that last changed
@@ -91,7 +89,7 @@ func (p *peer) countsUntil(inc Incarnation, session uint64, s listSet) Instant {
 
 // isUp says whether the member can be asked (R21).
 func (n *frame) isUp(p *peer) bool {
-	return !p.failed && !p.notReady && !p.gossipDead && !p.differs && !n.mute(p)
+	return !p.failed && !p.notReady && !p.differs && !n.mute(p)
 }
 
 // mute reports whether nothing may be said to the member that renews this node's session there
@@ -217,7 +215,7 @@ func (n *frame) heardIncarnation(p *peer, inc Incarnation) {
 	}
 	p.heard, p.awaiting, p.said, p.noAnswerAt = n.now, 0, 0, ""
 	p.names, p.own, p.hash, p.client, p.settled = 0, 0, 0, false, 0
-	p.failed, p.notReady, p.starting, p.gossipDead = false, false, false, false
+	p.failed, p.notReady, p.starting = false, false, false
 	n.review = true
 	n.updateUp(p)
 }
@@ -241,7 +239,6 @@ func (n *frame) answered(p *peer, m *Message) bool {
 		// to a request shows that it takes part again.
 		p.notReady, p.starting = false, false
 	}
-	p.gossipDead = false
 	n.updateUp(p)
 	return true
 }
@@ -348,8 +345,7 @@ const (
 	HintRefused HintKind = iota // the transport: the connection was refused
 	HintGone                    // the transport: all its connections to this node have ended
 	HintDiffers                 // the transport: it runs with another configuration (R29)
-	HintDead                    // gossip: it does not answer others either
-	HintAlive                   // gossip: it is there (again)
+	HintDead                    // gossip: no member reaches it, so it is probed at once
 )
 
 // Hint takes a hint. Those about this node itself, or about nobody it knows, change nothing.
@@ -363,16 +359,18 @@ func (n *Node) Hint(now Instant, h Hint) {
 	n.settle(now)
 }
 
-func (n *frame) hinted(p *peer, kind HintKind) {
+func (n *Node) hinted(p *peer, kind HintKind) {
 	switch kind {
 	case HintGone: // of a requester, not of a member
 	case HintRefused:
 		p.failed = true
 	case HintDiffers:
 		n.setDiffers(p, true)
-	case HintDead, HintAlive:
-		p.gossipSays = kind == HintDead
-		p.gossipDead = p.gossipSays
+	case HintDead:
+		// Gossip can be wrong, so only the member's own answer or silence decides (R21).
+		if !n.closed {
+			n.keepAliveTo(p, n.saidNeed)
+		}
 	}
 	n.updateUp(p)
 }

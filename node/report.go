@@ -35,7 +35,6 @@ type PeerStatus struct {
 	Starting    bool   // it answers, but is quarantined
 	Differs     bool   // runs with other settings
 	Client      bool   // it says that it is no longer a member
-	GossipDead  bool   // gossip says so, whatever it answers
 	NoAnswerAt  string // it answers, but gets no answer from this node at this address
 	Incarnation Incarnation
 	Session     uint64
@@ -97,7 +96,7 @@ func (n *Node) Status(now Instant) Status {
 		status := PeerStatus{
 			Name: p.name, Self: i == n.self, Up: n.isUp(p), Starting: p.starting,
 			Differs: p.differs, Client: p.client && !n.mute(p),
-			GossipDead: p.gossipSays, Incarnation: p.inc, Session: p.session, Vote: p.vote,
+			Incarnation: p.inc, Session: p.session, Vote: p.vote,
 		}
 		if !n.mute(p) {
 			status.NoAnswerAt = p.noAnswerAt

@@ -42,8 +42,6 @@ func TestR21_SlowMemberIsGivenItsRoundTrip(t *testing.T) {
 	}
 }
 
-// Nor is one up that refuses the connection, says NotReady (but for a full queue), or is called
-// dead by gossip and has not been heard since; until its next answer.
 // A member that stood still answers what it had not read yet, the oldest first. It is up from
 // then on: one pause is one outage.
 func TestR21_MemberThatStoodStillIsUpFromItsFirstAnswer(t *testing.T) {
@@ -68,10 +66,11 @@ func TestR21_MemberThatStoodStillIsUpFromItsFirstAnswer(t *testing.T) {
 	}
 }
 
-func TestR21_RefusedNotReadyAndDeadMembersAreSubstituted(t *testing.T) {
+// A member that refuses the connection, or replies NotReady for any reason but a full queue, is
+// down until its next answer.
+func TestR21_RefusedAndNotReadyMembersAreSubstituted(t *testing.T) {
 	down := map[string]func(s *solo){
 		"refused": func(s *solo) { s.n.Hint(s.now, Hint{HintRefused, "a"}) },
-		"dead":    func(s *solo) { s.n.Hint(s.now, Hint{HintDead, "a"}) },
 		"differs": func(s *solo) { s.n.Hint(s.now, Hint{HintDiffers, "a"}) },
 		"quarantined": func(s *solo) {
 			s.n.Step(s.now, s.fill("a", Message{Type: MsgNotReady, Lock: "L", Reason: ReasonQuarantined, Session: 1, Echo: s.now}))
@@ -97,12 +96,28 @@ func TestR21_RefusedNotReadyAndDeadMembersAreSubstituted(t *testing.T) {
 			t.Errorf("%s: want it up after its next answer", name)
 		}
 	}
-	s := newClient(t, 3, nil)
-	s.n.Hint(s.now, Hint{HintDead, "a"})
-	s.n.Hint(s.now, Hint{HintAlive, "a"})
-	s.n.Hint(s.now, Hint{HintDead, "nobody"})
-	if s.take(); !s.n.Status(s.now).Peers[0].Up {
-		t.Error("want a member up that gossip calls alive again")
+}
+
+// Gossip can be wrong. A "dead" hint triggers a probe, and only a missing answer marks the member
+// as down.
+func TestR21_DeadHintProbesTheMember(t *testing.T) {
+	for _, answers := range []bool{true, false} {
+		s := newClient(t, 3, nil)
+		s.ack("a", "b", "c")
+		s.take()
+		s.n.Hint(s.now, Hint{HintDead, "nobody"})
+		s.n.Hint(s.now, Hint{HintDead, "a"})
+		s.take()
+		if len(to(s.all, "a", MsgKeepAlive)) != 1 || !s.n.Status(s.now).Peers[0].Up {
+			t.Fatalf("want one probe of a member that is still up, got %v", s.all)
+		}
+		if answers {
+			s.ack("a")
+		}
+		s.wait(s.n.tm.answer)
+		if up := s.n.Status(s.now).Peers[0].Up; up != answers {
+			t.Errorf("answered the probe: %v, up: %v", answers, up)
+		}
 	}
 }
 

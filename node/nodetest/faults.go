@@ -348,13 +348,15 @@ func (s *faults) wallOffset() node.Duration {
 	return upTo(s.rand, 2*most) - most
 }
 
-// mislead gives a hint that may be wrong.
+// mislead gives a process a hint that may be wrong, or a message from an impostor.
 func (s *faults) mislead(p *process) {
-	about, kind := s.aMember(), pick(s.rand, node.HintDead, node.HintRefused, node.HintGone, node.HintAlive)
-	s.trace("%s is told about %s: %d", p.name, about.name, kind)
+	hints := []node.HintKind{node.HintDead, node.HintRefused, node.HintGone}
+	about, choice := s.aMember(), s.rand.IntN(len(hints)+1)
+	s.trace("%s is told about %s: %d", p.name, about.name, choice)
 	p.hint(p.life, func(now node.Instant) {
-		p.core.Hint(now, node.Hint{Kind: kind, Peer: about.name})
-		if kind == node.HintAlive && about != p {
+		if choice < len(hints) {
+			p.core.Hint(now, node.Hint{Kind: hints[choice], Peer: about.name})
+		} else if about != p {
 			// Somebody started a process under that name with other settings.
 			p.core.Step(now, node.Message{
 				Type: node.MsgKeepAlive, From: about.name, To: p.name, FromIncarnation: node.Incarnation{Start: 1}, Sent: 1,
