@@ -12,7 +12,7 @@ import (
 // tag "breakage" have this.
 func breakCore(c *node.Config) error {
 	if fault := os.Getenv("BREAKAGE"); fault != "" {
-		return c.Break(fault)
+		return c.Mutate(fault)
 	}
 	return nil
 }

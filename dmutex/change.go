@@ -97,7 +97,7 @@ func (c change) underOneList(l node.ListStatus) string {
 	switch {
 	case len(left) > 0:
 		return fmt.Sprintf("take %[1]s off the peers of the others, or restart %[1]s with the same peers as they have", commas(left))
-	case c.Enough || isMajority(without(l.Members, silent), l):
+	case c.HasQuorum || isMajority(without(l.Members, silent), l):
 	case !overlap(silent, heard) || len(l.OwnOf) == 0: // a first start, or a client that reaches nobody
 		return "waiting for " + commas(silent) + " to answer"
 	default:
@@ -190,7 +190,7 @@ func (c change) lacking(l node.ListStatus) []string {
 }
 
 func (c change) silent() []string {
-	return c.peers(func(p node.PeerStatus) bool { return !p.Up && !p.Starting && !p.Self && !p.Client && !p.Differs })
+	return c.peers(func(p node.PeerStatus) bool { return !p.Up && !p.Starting && !p.Self && !p.Client && !p.Mismatch })
 }
 
 // self returns the name of this node if it is on a list.

@@ -100,7 +100,7 @@ func (s *site) words() string {
 		lists := s.nodes[name].Lists()
 		by["say: "+lists.Summary] += name
 		by["advise: "+lists.Advice] += name
-		if !statusOf(s.nodes[name]).Enough {
+		if !statusOf(s.nodes[name]).HasQuorum {
 			by["get no locks"] += name
 		}
 		if slices.ContainsFunc(log, func(l string) bool { return !strings.HasPrefix(l, "info") && strings.Contains(l, "node="+name) }) {

@@ -299,9 +299,9 @@ func send[E any](e *events, log, to func(E), event func(at time.Time) E) {
 // core passes on what the core says about requests and members.
 func (e *events) core(c *node.Event) {
 	switch c.Type {
-	case node.EventAsked:
+	case node.EventRequested:
 		send(e, e.log.Asked, e.to.Asked, func(at time.Time) AskedEvent {
-			return AskedEvent{Time: at, Lock: c.Lock, ID: requestName(e.own, c.ID), Former: requestName(e.own, c.Other)}
+			return AskedEvent{Time: at, Lock: c.Lock, ID: requestName(e.own, c.ID), Former: requestName(e.own, c.Previous)}
 		})
 	case node.EventWithdrawn:
 		send(e, e.log.Withdrawn, e.to.Withdrawn, func(at time.Time) WithdrawnEvent {
@@ -313,12 +313,12 @@ func (e *events) core(c *node.Event) {
 		})
 	case node.EventQueued:
 		send(e, e.log.Queued, e.to.Queued, func(at time.Time) QueuedEvent {
-			return QueuedEvent{Time: at, Lock: c.Lock, ID: requestName(c.Peer, c.ID), Node: c.Peer, Behind: requestName(c.Text, c.Other)}
+			return QueuedEvent{Time: at, Lock: c.Lock, ID: requestName(c.Peer, c.ID), Node: c.Peer, Behind: requestName(c.Owner, c.OwnerID)}
 		})
 	case node.EventEnded:
 		send(e, e.log.Ended, e.to.Ended, func(at time.Time) EndedEvent {
 			return EndedEvent{
-				Time: at, Lock: c.Lock, ID: requestName(c.Peer, c.ID), Node: c.Peer, Granted: c.OK, Reason: endReason(c.End),
+				Time: at, Lock: c.Lock, ID: requestName(c.Peer, c.ID), Node: c.Peer, Granted: c.WasGranted, Reason: endReason(c.End),
 			}
 		})
 	case node.EventPeerUp:
@@ -336,13 +336,13 @@ func (e *events) core(c *node.Event) {
 // unknown is for what the core has, and this package no name for.
 const unknown = "unknown"
 
-func outcomeOf(f node.Failure) Outcome {
+func outcomeOf(f node.FailureReason) Outcome {
 	switch f {
 	case node.FailBusy:
 		return OutcomeBusy
 	case node.FailNoQuorum:
 		return OutcomeNoQuorum
-	case node.FailDiffers:
+	case node.FailMismatch:
 		return OutcomePeersDiffer
 	case node.FailOverloaded:
 		return OutcomeOverloaded
@@ -352,11 +352,11 @@ func outcomeOf(f node.Failure) Outcome {
 	return unknown
 }
 
-func lossReason(loss node.Loss) LossReason {
+func lossReason(loss node.LossReason) LossReason {
 	switch loss {
 	case node.LossExpired:
 		return LossExpired
-	case node.LossCutOff:
+	case node.LossPartitioned:
 		return LossCutOff
 	case node.LossClosed:
 		return LossClosed
@@ -368,19 +368,19 @@ func lossReason(loss node.Loss) LossReason {
 	return unknown
 }
 
-func endReason(end node.End) EndReason {
+func endReason(end node.EndReason) EndReason {
 	switch end {
 	case node.EndReleased:
 		return EndReleased
-	case node.EndOver:
+	case node.EndStale:
 		return EndOver
 	case node.EndYielded:
 		return EndYielded
 	case node.EndSuperseded:
 		return EndSuperseded
-	case node.EndSilent:
+	case node.EndExpired:
 		return EndSilent
-	case node.EndGoodbye:
+	case node.EndShutdown:
 		return EndGoodbye
 	}
 	return unknown

@@ -268,7 +268,7 @@ func mustLockNow(t *testing.T, m *Mutex) *Lease {
 
 // What the core may have one day is not taken for something else.
 func TestUnknownReasons(t *testing.T) {
-	if e, l, o := endReason(99), lossReason(99), outcomeOf(99); e != unknown || l != unknown || o != unknown {
+	if e, l, o := endReason("new"), lossReason("new"), outcomeOf("new"); e != unknown || l != unknown || o != unknown {
 		t.Errorf("got %q, %q and %q, want all unknown", e, l, o)
 	}
 }

@@ -111,7 +111,7 @@ func (n *Node) force(ctx context.Context, name, who string, h hold) (Forced, err
 		}
 		select {
 		case e := <-answers:
-			if !e.OK {
+			if !e.Ended {
 				return Forced{}, fmt.Errorf("%w: that hold of %q by %q is over", ErrNotHeld, name, e.Peer)
 			}
 			return Forced{Lock: name, Node: e.Peer, ID: h.request(), Hold: h.String()}, nil

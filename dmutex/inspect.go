@@ -110,7 +110,7 @@ func (n *Node) Inspect(ctx context.Context) (ClusterInfo, error) {
 	if err != nil {
 		return ClusterInfo{}, err
 	}
-	info := ClusterInfo{Node: n.cfg.Name, Members: all.memberInfo(), Truncated: all.truncated(), Obtainable: all.status.Enough}
+	info := ClusterInfo{Node: n.cfg.Name, Members: all.memberInfo(), Truncated: all.truncated(), Obtainable: all.status.HasQuorum}
 	if !n.cfg.TreeOnly {
 		info.Majority = all.status.Majority
 	}
@@ -402,8 +402,8 @@ func (all *answers) memberInfo() []MemberInfo {
 		if all.answered(p.Name) {
 			r := &all.of(p.Name).report
 			info.Answered, info.Quarantined, info.QuarantineLeft = true, r.Quarantined, time.Duration(r.QuarantineLeft)
-			info.FloorsKnown, info.Sessions, info.Locks = r.FloorsKnown, int(r.Sessions), int(r.Locks)
-			info.Vote, info.Version, info.Start = r.Vote.String(), r.Version, r.Start
+			info.FloorsKnown, info.Sessions, info.Locks = r.HighWaterKnown, int(r.Sessions), int(r.Locks)
+			info.Vote, info.Version, info.Start = r.Vote.String(), r.Version, r.StartMode
 		}
 		infos = append(infos, info)
 	}
@@ -413,7 +413,7 @@ func (all *answers) memberInfo() []MemberInfo {
 // reachable are the members that answered and may grant, missing the others.
 func (all *answers) reachable() (reachable, missing []string) {
 	for _, p := range all.status.Peers {
-		if all.answered(p.Name) && !all.of(p.Name).report.Quarantined && !p.Differs && !p.Client {
+		if all.answered(p.Name) && !all.of(p.Name).report.Quarantined && !p.Mismatch && !p.Client {
 			reachable = append(reachable, p.Name)
 		} else {
 			missing = append(missing, p.Name)
@@ -426,7 +426,7 @@ func (all *answers) reachable() (reachable, missing []string) {
 // know of a holder.
 func (all *answers) tooFew() error {
 	reachable, missing := all.reachable()
-	if len(reachable) >= all.status.Majority && (len(all.status.Lists) <= 1 || all.status.Enough) { // of each list that counts
+	if len(reachable) >= all.status.Majority && (len(all.status.Lists) <= 1 || all.status.HasQuorum) { // of each list that counts
 		return nil
 	}
 	err := &NoQuorumError{Lock: all.lock, Members: len(all.members)}
@@ -449,8 +449,8 @@ func (n *Node) prospect(all *answers, locks []LockInfo) error {
 		if !n.step(func(core *node.Node, _ node.Instant) {
 			for i := range some {
 				l := &some[i]
-				o := core.Outlook(l.Name, reachable)
-				l.Missing, l.Obtainable, l.Enough, l.Path = missing, o.Obtainable, o.Enough, o.Path
+				o := core.Availability(l.Name, reachable)
+				l.Missing, l.Obtainable, l.Enough, l.Path = missing, o.Available, o.Needed, o.Quorum
 			}
 		}) {
 			return n.closedError()
@@ -541,8 +541,8 @@ func requestsOf(all *answers, name string) []*candidate {
 		if l.Granted.Node != "" {
 			w := request(l.Granted)
 			w.grants, w.holds = append(w.grants, member), w.holds || l.GrantedHolds
-			if l.FloorGranted {
-				w.token = max(w.token, l.Floor)
+			if l.HighWaterFromGrant {
+				w.token = max(w.token, l.HighWater)
 			}
 		}
 		for _, r := range l.Queue {
@@ -625,12 +625,12 @@ func holderOf(all *answers, w *candidate) *Holder {
 		Node: w.Node, Holds: w.holds || len(w.grants) > len(all.members)/2, Since: time.Duration(w.Since), Token: w.token,
 		Granted: w.grants, KnownFrom: KnownFromMembers,
 	}
-	h.Label, h.PID = splitLabel(w.Label)
+	h.Label, h.PID = w.Label, w.PID
 	var lease node.CallID
 	if own := w.own; own != nil {
 		h.Holds, h.KnownFrom = true, KnownFromHolder
 		h.Remaining, h.Token, h.Rule, lease = time.Duration(own.Remaining), own.Token, own.Rule.String(), own.Lease
-		h.Kept = time.Duration(own.Kept)
+		h.Kept = time.Duration(own.Detached)
 		if !all.of(w.Node).report.Changing && !all.of(all.self).report.Changing && len(all.status.Lists) <= 1 { // else the two number the members differently
 			h.Granted = nil
 			for i, member := range all.members {
@@ -640,7 +640,7 @@ func holderOf(all *answers, w *candidate) *Holder {
 			}
 		}
 		if len(own.Callers) > 0 {
-			h.Label, h.PID = splitLabel(own.Callers[0].Label)
+			h.Label, h.PID = own.Callers[0].Label, own.Callers[0].PID
 			h.Since = time.Duration(own.Callers[0].Since)
 		}
 	}
@@ -650,7 +650,7 @@ func holderOf(all *answers, w *candidate) *Holder {
 
 // waitersOf are the callers behind one request, but for the one that holds.
 func waitersOf(w *candidate, holds bool) []Waiter {
-	callers := []node.CallerReport{{Label: w.Label, Since: w.Since}}
+	callers := []node.CallerReport{{Label: w.Label, PID: w.PID, Since: w.Since}}
 	if w.own != nil {
 		callers = w.own.Callers
 	}
@@ -659,8 +659,7 @@ func waitersOf(w *candidate, holds bool) []Waiter {
 		if holds && i == 0 {
 			continue
 		}
-		label, pid := splitLabel(c.Label)
-		waiters = append(waiters, Waiter{Node: w.Node, Label: label, PID: pid, Since: time.Duration(c.Since), Local: i > 0, ID: requestName(w.Node, w.ID)})
+		waiters = append(waiters, Waiter{Node: w.Node, Label: c.Label, PID: c.PID, Since: time.Duration(c.Since), Local: i > 0, ID: requestName(w.Node, w.ID)})
 	}
 	return waiters
 }
@@ -670,7 +669,7 @@ func callersOf(w *candidate) int {
 	if w.own == nil {
 		return 1
 	}
-	return int(w.own.Calling)
+	return int(w.own.CallerCount)
 }
 
 // unlisted is how many requests the member with the longest queue did not list.

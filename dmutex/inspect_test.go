@@ -257,33 +257,6 @@ func TestInspectFloodIsLimited(t *testing.T) {
 	})
 }
 
-func TestWireLabel(t *testing.T) {
-	long := string(slices.Repeat([]byte("é"), 64))
-	for _, c := range []struct {
-		label, wire, back string
-		pid               int
-	}{
-		{"", "", "", 0},
-		{"backup", "backup", "backup", 0},
-		{"", "pid 7", "", 7},
-		{"backup: all", "pid 7: backup: all", "backup: all", 7},
-		{long, "pid 4194304: " + long[:114], long[:114], 4194304},
-	} {
-		o := lockOptions{label: c.label, pid: c.pid}
-		if wire := o.wireLabel(); wire != c.wire || len(wire) > MaxLabelBytes {
-			t.Errorf("%q, pid %d: got %q, want %q", c.label, c.pid, wire, c.wire)
-		}
-		if label, pid := splitLabel(c.wire); label != c.back || pid != c.pid {
-			t.Errorf("%q: got %q, pid %d, want %q, %d", c.wire, label, pid, c.back, c.pid)
-		}
-	}
-	for _, text := range []string{"pid 0", "pid 07: x", "pid x", "pid -1: y", "pid 99999999999999999999: z"} {
-		if label, pid := splitLabel(text); label != text || pid != 0 {
-			t.Errorf("%q: got %q, pid %d, want the text as it is", text, label, pid)
-		}
-	}
-}
-
 func FuzzParseHold(f *testing.F) {
 	f.Add("1.2.3.4")
 	f.Add("a.2.3.4") // the id of a request
@@ -311,7 +284,7 @@ func reqOf(counter uint64) node.RequestID {
 }
 
 func waits(who string, counter uint64, at node.Timestamp, since time.Duration) node.WaitReport {
-	return node.WaitReport{Node: who, ID: reqOf(counter), Time: at, Since: node.Duration(since), Label: "pid 7: " + who}
+	return node.WaitReport{Node: who, ID: reqOf(counter), Time: at, Since: node.Duration(since), Label: who, PID: 7}
 }
 
 // says is what one node answers of the lock "L"; nothing when l has no name.
@@ -348,14 +321,14 @@ func grants(to node.WaitReport, queue ...node.WaitReport) node.LockReport {
 // holds is a holder's own word.
 func holds(l node.LockReport, counter uint64, remaining time.Duration, granting uint64) node.LockReport {
 	l.State, l.ID, l.Lease, l.Rule, l.Remaining = node.StateHolding, reqOf(counter), 5, node.VoteTree, node.Duration(remaining)
-	l.Granting, l.Calling = [2]uint64{granting}, 1
+	l.Granting, l.CallerCount = [2]uint64{granting}, 1
 	l.Callers = []node.CallerReport{{Label: "own", Since: node.Duration(time.Minute)}}
 	return l
 }
 
 // waitsHere is a waiting node's own word, with so many callers.
 func waitsHere(l node.LockReport, counter uint64, callers int) node.LockReport {
-	l.State, l.ID, l.Calling = node.StateWaiting, reqOf(counter), uint32(callers)
+	l.State, l.ID, l.CallerCount = node.StateWaiting, reqOf(counter), uint32(callers)
 	for range min(callers, 2) {
 		l.Callers = append(l.Callers, node.CallerReport{Label: "own"})
 	}
@@ -433,11 +406,11 @@ func TestMergeOfReports(t *testing.T) {
 // Facts of the holder are from its own node where it answered, else from members.
 func TestMergeOfTheHoldersFacts(t *testing.T) {
 	granted := grants(waits("b", 2, 20, time.Second))
-	granted.Floor, granted.FloorGranted = 40, true
+	granted.HighWater, granted.HighWaterFromGrant = 40, true
 	other := grants(waits("b", 2, 20, 3*time.Second))
-	other.Floor, other.FloorGranted = 41, true
+	other.HighWater, other.HighWaterFromGrant = 41, true
 	foreign := other
-	foreign.Floor, foreign.FloorGranted = 99, false // taken from another request
+	foreign.HighWater, foreign.HighWaterFromGrant = 99, false // taken from another request
 	h := mergeLock(answersOf(says{who: "a", l: granted}, says{who: "c", l: other}), "L").Holder
 	want := Holder{
 		Node: "b", Holds: true, Label: "b", PID: 7, Since: 3 * time.Second, Token: 41, Granted: []string{"a", "c"},

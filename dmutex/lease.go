@@ -222,7 +222,7 @@ func (l *holding) Token(ctx context.Context) (uint64, error) {
 	}
 	if !l.node.step(func(core *node.Node, now node.Instant) {
 		l.tokenAsked = cmp.Or(l.tokenAsked, now)
-		core.WantToken(now, l.id)
+		core.RequestToken(now, l.id)
 	}) && !l.over() {
 		return 0, l.node.closedError()
 	}
@@ -484,7 +484,7 @@ func (l *holding) keep(since node.Instant, d time.Duration) error {
 	if !l.node.step(func(core *node.Node, now node.Instant) {
 		l.pinned = true
 		l.node.loop.endAt(l, now, d)
-		core.Keep(now, l.id, since, l.ends)
+		core.Detach(now, l.id, since, l.ends)
 	}) {
 		return l.node.closedError()
 	}

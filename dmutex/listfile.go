@@ -31,12 +31,12 @@ type listFile struct {
 	Quarantine node.Duration     `json:"quarantine_ns"`
 }
 
-func (f *listFile) record() node.Record {
-	return node.Record{Lists: node.Lists{Names: f.Lists, Addrs: f.Addrs}, Quarantine: f.Quarantine}
+func (f *listFile) record() node.PersistentState {
+	return node.PersistentState{Lists: node.Lists{Names: f.Lists, Addrs: f.Addrs}, Quarantine: f.Quarantine}
 }
 
 // misleads reports whether there is a file, and it lacks what r must pass on.
-func (f *listFile) misleads(r node.Record) bool {
+func (f *listFile) misleads(r node.PersistentState) bool {
 	isOwn := func(list []string) bool { return slices.Equal(list, r.Lists.Names[0]) }
 	return f.Name != "" && (f.Quarantine < r.Quarantine || !slices.ContainsFunc(f.Lists, isOwn))
 }
@@ -82,7 +82,7 @@ func (c *Config) CheckStateDir() error {
 }
 
 // writeListFile does not rewrite an unchanged file, so that a restart needs no room on the disk.
-func (c *Config) writeListFile(r node.Record) error {
+func (c *Config) writeListFile(r node.PersistentState) error {
 	path := c.listPath()
 	if path == "" || !c.isListed() {
 		return nil
@@ -133,8 +133,8 @@ func syncFolder(path string) error {
 func (n *Node) updateStateFiles() {
 	for !within(n.cfg.LeaseTTL/4, n.stopping) {
 		n.relisting <- struct{}{}
-		var r node.Record
-		if n.step(func(core *node.Node, _ node.Instant) { r = core.Record() }) {
+		var r node.PersistentState
+		if n.step(func(core *node.Node, _ node.Instant) { r = core.PersistentState() }) {
 			n.updateListFile(r)
 			n.saveAddresses()
 		}
@@ -143,7 +143,7 @@ func (n *Node) updateStateFiles() {
 }
 
 // updateListFile is writeListFile where nobody could take an error.
-func (n *Node) updateListFile(r node.Record) {
+func (n *Node) updateListFile(r node.PersistentState) {
 	if err := n.cfg.writeListFile(r); err != nil {
 		n.log.trouble("list file", 0, "the list file is out of date; locks keep working", "the list file is up to date again",
 			logrus.Fields{logfield.Error: err.Error()})

@@ -143,7 +143,7 @@ func (l *loop) startClosing(_ *node.Node, now node.Instant) {
 		}
 	}
 	if l.n.restart.Suspends {
-		l.core.Brace(now)
+		l.core.Drain(now)
 	}
 	l.flush() // a call that was ended may have passed its lock on to the next one
 	for id, lease := range l.leases {
@@ -194,12 +194,12 @@ func (l *loop) closed() bool {
 		}
 	}
 	defer l.flush()
-	return !l.n.restart.Suspends || l.core.Braced(now)
+	return !l.n.restart.Suspends || l.core.Drained(now)
 }
 
 // setTimer wakes the loop for the next alarm.
 func (l *loop) setTimer() {
-	next := l.core.Wake()
+	next := l.core.NextTick()
 	for _, at := range [...]node.Instant{l.alarms.look, l.alarms.ends, l.alarms.places} {
 		if at != 0 {
 			next = min(next, at)
@@ -231,7 +231,7 @@ func (l *loop) ring(_ *node.Node, now node.Instant) {
 func (l *loop) look(now node.Instant) {
 	l.alarms.look = now.Add(node.Duration(l.n.cfg.LeaseTTL / 16))
 	l.observe()
-	l.core.SetWall(now, l.n.cfg.hooks.Wall().UnixNano())
+	l.core.SetWallClock(now, l.n.cfg.hooks.Wall().UnixNano())
 	l.lookAround(now)
 	if now < l.closeBy {
 		l.lookBy(l.closeBy)
@@ -290,14 +290,14 @@ func (l *loop) lock(c *call, try bool, now node.Instant) {
 		return
 	}
 	l.core.Lock(now, c.id, c.mutex.name, node.CallOptions{
-		Label: o.wireLabel(), Try: try, LongHold: o.longHold, Watch: c.waits != nil, LivesOn: o.ticket != "",
+		Label: o.label, PID: o.pid, Try: try, LongHold: o.longHold, Watch: c.waits != nil, Resumable: o.ticket != "",
 	})
 }
 
 // flush tells and sends what the core has left, in this order: who loses a lock must know before
 // the Release gives it to somebody else.
 func (l *loop) flush() {
-	out := l.core.Take()
+	out := l.core.TakeOutput()
 	for i := range out.Events {
 		l.event(&out.Events[i])
 	}
@@ -318,7 +318,7 @@ func (l *loop) event(e *node.Event) {
 		if lease := l.leases[e.Call]; lease != nil {
 			delete(l.leases, e.Call)
 			lost := l.lost(lease, lossReason(e.Loss))
-			lost.By = e.Text
+			lost.By = e.ForcedBy
 			l.lose(lease, lost)
 		}
 	case node.EventToken:
@@ -340,12 +340,12 @@ func (l *loop) event(e *node.Event) {
 		l.n.rounds.answered(e)
 	case node.EventReplaced:
 		l.n.replaced = true
-	case node.EventPeerUp, node.EventPeerDown, node.EventPeerStarting, node.EventPeerDiffers:
+	case node.EventPeerUp, node.EventPeerDown, node.EventPeerStarting, node.EventPeerMismatch:
 	case node.EventLists:
 		l.n.talkTo(e.Lists)
 	case node.EventDropped:
 		l.meter.dropped++
-	case node.EventAsked, node.EventWithdrawn, node.EventGranted, node.EventQueued, node.EventEnded, node.EventQuarantineOver:
+	case node.EventRequested, node.EventWithdrawn, node.EventGranted, node.EventQueued, node.EventEnded, node.EventQuarantineOver:
 	}
 	l.n.log.event(e)
 	l.n.events.core(e)
@@ -367,10 +367,9 @@ func (l *loop) failed(e *node.Event) {
 	}
 	l.meter.outcomes[outcome]++
 	send(l.n.events, l.n.events.log.Failed, l.n.events.to.Failed, func(at time.Time) FailedEvent {
-		label, _ := splitLabel(failed.Facts.Label)
 		return FailedEvent{
 			Time: at, Lock: failed.Lock, ID: requestName(l.n.cfg.Name, failed.ID), Outcome: outcome, Waited: time.Duration(l.now.Sub(c.asked)),
-			Holder: failed.Facts.Owner, Label: label, Missing: slices.Clone(failed.Facts.Missing),
+			Holder: failed.Wait.Owner, Label: failed.Wait.Label, Missing: slices.Clone(failed.Wait.Unreachable),
 		}
 	})
 	c.result <- result{failed: &failed}
@@ -392,7 +391,7 @@ func (l *loop) acquired(e *node.Event) {
 	send(l.n.events, l.n.events.log.Acquired, l.n.events.to.Acquired, func(at time.Time) AcquiredEvent {
 		return AcquiredEvent{
 			Time: at, Lock: lease.name, ID: lease.ID(), Hold: lease.Hold(), Label: lease.label, Waited: waited,
-			Members: e.Grants, HandedOver: e.HandedOver, HandOver: time.Duration(e.HandOver),
+			Members: e.Grants, HandedOver: e.HandedOff, HandOver: time.Duration(e.HandoffTime),
 		}
 	})
 	c.result <- result{lease: lease}

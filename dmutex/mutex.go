@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strconv"
 	"strings"
 	"sync"
 	"time"
-	"unicode/utf8"
 
 	"github.com/treequorum/dmutex/node"
 )
@@ -192,17 +190,17 @@ func (m *Mutex) failure(e *node.Event, cause error) error {
 		return &BusyError{Waiting: waitingOf(m.node.cfg.Name, e), cause: cause}
 	case node.FailNoQuorum:
 		return &NoQuorumError{
-			Lock: m.name, Missing: e.Facts.Missing, Starting: e.Facts.Starting, Members: int(m.node.members.Load()), cause: cause,
+			Lock: m.name, Missing: e.Wait.Unreachable, Starting: e.Wait.Starting, Members: int(m.node.members.Load()), cause: cause,
 		}
-	case node.FailDiffers:
-		return &PeersDifferError{Peers: e.Facts.Differs, cause: cause}
+	case node.FailMismatch:
+		return &PeersDifferError{Peers: e.Wait.Mismatched, cause: cause}
 	case node.FailOverloaded:
 		return fmt.Errorf("%w: lock %q: this node has reached its limit of %d calls that hold or wait for a lock, "+
 			"or too many nodes wait for this lock; try again later", ErrOverloaded, m.name, node.DefaultLimits().Calls)
 	case node.FailClosed:
 		return m.node.closedError()
 	}
-	return fmt.Errorf("dmutex: lock %q: unknown failure %d", m.name, e.Failure)
+	return fmt.Errorf("dmutex: lock %q: unknown failure %q", m.name, e.Failure)
 }
 
 // Do runs f while holding the lock of that name. The context that f gets is
@@ -333,41 +331,6 @@ func WithLabel(label string) Option { return func(o *lockOptions) { o.label = la
 // which need not be this one. It is shown on all nodes.
 func WithPID(pid int) Option { return func(o *lockOptions) { o.pid = pid } }
 
-// pidPrefix marks the process in the label that goes out, so that no message has to grow
-// for it, and whoever prints labels shows it.
-const pidPrefix = "pid "
-
-// wireLabel joins label and process. What is too long then loses the end of the label.
-func (o *lockOptions) wireLabel() string {
-	if o.pid <= 0 {
-		return o.label
-	}
-	text := pidPrefix + strconv.Itoa(o.pid)
-	if o.label == "" {
-		return text
-	}
-	text += ": " + o.label
-	for len(text) > MaxLabelBytes {
-		_, size := utf8.DecodeLastRuneInString(text)
-		text = text[:len(text)-size]
-	}
-	return text
-}
-
-// splitLabel undoes wireLabel.
-func splitLabel(text string) (label string, pid int) {
-	rest, found := strings.CutPrefix(text, pidPrefix)
-	if !found {
-		return text, 0
-	}
-	number, label, _ := strings.Cut(rest, ": ")
-	pid, err := strconv.Atoi(number)
-	if err != nil || pid <= 0 || strconv.Itoa(pid) != number {
-		return text, 0
-	}
-	return label, pid
-}
-
 // LongHold makes the node ask all members for their grants as soon as it holds the lock,
 // and not only after a third of the lease TTL. This takes more messages, but already after
 // one round trip the hold has spare grants, should members fail. Such a lock is never kept after Unlock,
@@ -417,11 +380,11 @@ func (w Waiting) String() string {
 
 // waitingOf is what an event of the core says of a call on the node own.
 func waitingOf(own string, e *node.Event) Waiting {
-	f := &e.Facts
+	f := &e.Wait
 	w := Waiting{
-		Lock: e.Lock, ID: requestName(own, e.ID), Ahead: f.Ahead, Holder: f.Owner, Holds: f.Holds, Since: time.Duration(f.Since),
-		Missing: f.Missing, Starting: f.Starting,
+		Lock: e.Lock, ID: requestName(own, e.ID), Ahead: f.Ahead, Holder: f.Owner, Holds: f.OwnerHolds, Since: time.Duration(f.Since),
+		Missing: f.Unreachable, Starting: f.Starting,
 	}
-	w.Label, w.PID = splitLabel(f.Label)
+	w.Label, w.PID = f.Label, f.PID
 	return w
 }

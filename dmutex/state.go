@@ -25,13 +25,13 @@ const (
 
 // memoryFile is what a clean stop leaves. Later versions may add fields.
 type memoryFile struct {
-	Format   int          `json:"format"`
-	Clock    string       `json:"clock"` // the one that its times refer to
-	File     string       `json:"file"`  // tells it from a copy
-	Node     *node.Memory `json:"node"`
-	LastCall node.CallID  `json:"last_call"`
-	Calls    []savedCall  `json:"calls"`
-	Marks    []*marker    `json:"marks"`
+	Format   int              `json:"format"`
+	Clock    string           `json:"clock"` // the one that its times refer to
+	File     string           `json:"file"`  // tells it from a copy
+	Node     *node.Checkpoint `json:"node"`
+	LastCall node.CallID      `json:"last_call"`
+	Calls    []savedCall      `json:"calls"`
+	Marks    []*marker        `json:"marks"`
 }
 
 // startError says why a start is not clean.
@@ -53,22 +53,22 @@ func (n *Node) startLoop() (*loop, error) {
 	}
 	var core *node.Node
 	if unclean == nil {
-		cfg.Start = CleanStart
+		cfg.StartMode = CleanStart
 		if core, err = node.Resume(cfg, left.Node, n.now(), cfg.Incarnation.Start); err != nil {
 			unclean = &startError{why: err.Error()}
 		}
 	}
 	if unclean != nil {
 		if cfg.Standalone && unclean.fault != nil { // it cannot know whether callers of a former process live
-			cfg.Record.Quarantine = max(cfg.Record.Quarantine, node.Duration(n.cfg.quarantine()))
+			cfg.PersistentState.Quarantine = max(cfg.PersistentState.Quarantine, node.Duration(n.cfg.quarantine()))
 		}
-		cfg.Start, n.restart.Why = unclean.why, unclean.why
+		cfg.StartMode, n.restart.Why = unclean.why, unclean.why
 		if core, err = node.New(cfg, n.now(), cfg.Incarnation.Start); err != nil {
 			return nil, err
 		}
 	}
 	// A list file without the new peers or T would mislead the next process, which is worse than none (R42, R45).
-	if err := n.cfg.writeListFile(core.Record()); err != nil && former.misleads(core.Record()) {
+	if err := n.cfg.writeListFile(core.PersistentState()); err != nil && former.misleads(core.PersistentState()) {
 		return nil, err
 	}
 	n.restart.Clean = unclean == nil
@@ -178,7 +178,7 @@ func (n *Node) leaveState(core *node.Node, left *memoryFile) {
 	}
 	n.relisting <- struct{}{}
 	defer func() { <-n.relisting }()
-	n.updateListFile(core.Record())
+	n.updateListFile(core.PersistentState())
 	n.saveAddresses()
 	// The list file of a standalone node is the mark that somebody may still rely on its locks.
 	if n.cfg.Standalone && n.cfg.StateDir != "" && (left == nil || left.Node.Grants() == 0) && !core.Status(n.now()).Quarantined {

@@ -35,11 +35,11 @@ func newLoopback(b *testing.B, n int) *loopback {
 
 // settle delivers what the node left and all that comes of it. Events are dropped.
 func (l *loopback) settle(n *Node) {
-	l.queue = append(l.queue[:0], n.Take().Messages...)
+	l.queue = append(l.queue[:0], n.TakeOutput().Messages...)
 	for i := 0; i < len(l.queue); i++ {
 		to := l.nodes[l.queue[i].To]
 		to.Step(l.now, l.queue[i])
-		l.queue = append(l.queue, to.Take().Messages...)
+		l.queue = append(l.queue, to.TakeOutput().Messages...)
 	}
 	l.sent += len(l.queue)
 }
@@ -80,6 +80,6 @@ func BenchmarkKeepAlive(b *testing.B) {
 	b.ReportAllocs()
 	for b.Loop() {
 		member.Step(l.now, m)
-		member.Take()
+		member.TakeOutput()
 	}
 }

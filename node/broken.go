@@ -66,7 +66,7 @@ func (n *requester) breakCounts(a *ask, p *peer) bool {
 }
 
 // breakRepeat puts off the next Request for ever.
-func (n *requester) breakRepeat(a *ask, f breakage.Fault) {
+func (n *requester) breakRepeat(a *ask, f breakage.Mutant) {
 	if n.broken.Has(f) {
 		a.sent = n.now.Add(1000 * n.tm.ttl)
 	}
@@ -131,7 +131,7 @@ func (n *frame) breakQuarantined() bool {
 }
 
 // breakMemory takes out of a Memory what a fault forgets.
-func (n *frame) breakMemory(m *Memory, members []string) {
+func (n *frame) breakMemory(m *Checkpoint, members []string) {
 	switch {
 	case n.broken.Has(breakage.GrantsNotSaved):
 		m.Member.Sessions = nil

@@ -17,32 +17,32 @@ import (
 //	c gets the new list, then b                         so do these
 //	T(1+d) later no majority of abc is left             all but a name abcde alone
 
-// Record is what a member's next process should know of this one (R42).
-type Record struct {
+// PersistentState is what a member's next process should know of this one (R42).
+type PersistentState struct {
 	Lists      Lists    // its own list first, then former own ones, or their heirs, that it still names
 	Quarantine Duration // the longest T(1+d) by which its answers may still count
 }
 
 // Valid reports whether a member could have written it.
-func (r Record) Valid() bool {
+func (r PersistentState) Valid() bool {
 	return r.Lists.valid() && r.Lists.fit() && r.Quarantine <= maxQuarantine
 }
 
-// Record returns what a member's driver writes down for [Config].Record, if it has a disk, before it
+// PersistentState returns what a member's driver writes down for [Config].Record, if it has a disk, before it
 // sends the first message. From then on an older one is as safe, and it may be written late; but see RecordWith.
-func (n *Node) Record() Record {
-	r := Record{Lists: *n.spell(n.own | n.former), Quarantine: n.tm.quarantine}
+func (n *Node) PersistentState() PersistentState {
+	r := PersistentState{Lists: *n.spell(n.own | n.former), Quarantine: n.tm.quarantine}
 	if n.quarantined {
-		r.Quarantine = max(r.Quarantine, n.cfg.Record.Quarantine)
+		r.Quarantine = max(r.Quarantine, n.cfg.PersistentState.Quarantine)
 	}
 	return r
 }
 
-// RecordWith returns what to write down before SetMembers is called with these arguments, or why that
+// PersistentStateWith returns what to write down before SetMembers is called with these arguments, or why that
 // would fail. It changes nothing.
-func (n *Node) RecordWith(members []string, addrs map[string]string) (Record, error) {
+func (n *Node) PersistentStateWith(members []string, addrs map[string]string) (PersistentState, error) {
 	next, err := n.configWith(members, addrs)
-	r := n.Record()
+	r := n.PersistentState()
 	r.Lists.Names = slices.Insert(slices.DeleteFunc(r.Lists.Names, next.list().has), 0, next.Members)
 	for _, name := range sortedKeys(addrs) {
 		r.Lists.Addrs[name] = addrs[name]
@@ -92,7 +92,7 @@ func (n *Node) startLists() error {
 	if slices.Contains(n.cfg.Members, n.cfg.Name) {
 		n.own = own
 	}
-	if recorded := &n.cfg.Record.Lists; n.isMember() && len(recorded.Names) > 0 && !n.broken.Has(breakage.RecordIgnored) {
+	if recorded := &n.cfg.PersistentState.Lists; n.isMember() && len(recorded.Names) > 0 && !n.broken.Has(breakage.RecordIgnored) {
 		lists := n.learn(recorded, n.now)
 		if lists == 0 {
 			return errNoRoom()
@@ -162,7 +162,7 @@ func (n *Node) name(s listSet) {
 	n.list, n.namedAt = n.spelled.hash(), n.now
 	for i := range n.lists {
 		if l := &n.lists[i]; s.has(l) && n.young() {
-			l.old = n.former.has(l) || !n.own.has(l) && !n.cfg.Record.Lists.has(n.cfg.Members)
+			l.old = n.former.has(l) || !n.own.has(l) && !n.cfg.PersistentState.Lists.has(n.cfg.Members)
 		}
 	}
 	n.keepAliveSoon()
@@ -224,10 +224,10 @@ func (n *Node) hearSettled(p *peer, m *Message) {
 	case m.Echo > n.now:
 	case m.fromClient(), n.broken.Has(breakage.FloorsNotCarried):
 		p.settled = m.Echo
-	case m.Type == MsgKeepAliveAck && m.OK:
+	case m.Type == MsgKeepAliveAck && m.HighWaterKnown:
 		n.fired(41)
 		p.settled = m.Echo
-		n.floors.raise(m.Floor)
+		n.floors.raise(m.HighWater)
 	}
 }
 

@@ -6,7 +6,7 @@ import "testing"
 // when clocks agree. One above 2^62 ns is an error.
 func TestR31_TimestampsFollowThoseSeen(t *testing.T) {
 	s := newClient(t, 3, nil)
-	s.n.SetWall(s.now, 5_000_000)
+	s.n.SetWallClock(s.now, 5_000_000)
 	first := s.one(s.lock(1, CallOptions{}), "a", MsgRequest)
 	if first.RequestTime < 5_000_000 || first.RequestTime > 5_000_100 {
 		t.Errorf("want a timestamp close to the wall clock, got %d", first.RequestTime)
@@ -27,7 +27,7 @@ func TestR31_TimestampsFollowThoseSeen(t *testing.T) {
 		s.take()
 	}
 	last := s.n.clock
-	s.n.SetWall(s.now, 5) // set back
+	s.n.SetWallClock(s.now, 5) // set back
 	if got := s.n.stamp(); got <= last {
 		t.Errorf("want a timestamp above %d though the wall clock was set back, got %d", last, got)
 	}

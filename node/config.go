@@ -16,39 +16,39 @@ const ProtocolVersion = 1
 // Limits bound what one node keeps. Over a limit the one who asks gets an
 // explicit refusal; the others go on.
 type Limits struct {
-	Queue   int // waiting requests of one lock at a member
-	Locks   int // locks with state at a member
-	Clients int // that a member serves at a time; members come on top
-	Floors  int // fencing tokens that a member remembers one by one
-	Calls   int // callers that wait or hold at this node
+	Queue          int // waiting requests of one lock at a member
+	Locks          int // locks with state at a member
+	Clients        int // that a member serves at a time; members come on top
+	HighWaterMarks int // fencing tokens that a member remembers one by one
+	Calls          int // callers that wait or hold at this node
 }
 
 // DefaultLimits returns the limits that a zero field of Limits takes.
 func DefaultLimits() Limits {
-	return Limits{Queue: 4096, Locks: 1_000_000, Clients: 10_000, Floors: 100_000, Calls: 10_000}
+	return Limits{Queue: 4096, Locks: 1_000_000, Clients: 10_000, HighWaterMarks: 100_000, Calls: 10_000}
 }
 
 // Config sets up a Node. Cluster, LeaseTTL, Drift, NoRotation and TreeOnly must be equal in a
 // cluster; the fingerprint sees to it.
 type Config struct {
-	Name        string
-	Members     []string          // its own list, in any order; a node whose name is not among them is a client
-	Addrs       map[string]string // where this node asks them, by name; it tells others, too
-	Record      Record            // of its former process; zero: there is none
-	Cluster     string
-	LeaseTTL    Duration // T
-	Drift       int64    // d in parts per million: how far any clock's rate may be off
-	NoRotation  bool     // all locks have the same root
-	TreeOnly    bool     // no votes, no majority fallback
-	Standalone  bool     // a single member that serves only its own process: no quarantine but that of its Record
-	Incarnation Incarnation
-	Version     string // of the program, for people; at most 128 bytes
-	Start       string // how this process started, for people; at most 128 bytes
-	Limits      Limits // zero fields take the default
+	Name            string
+	Members         []string          // its own list, in any order; a node whose name is not among them is a client
+	Addrs           map[string]string // where this node asks them, by name; it tells others, too
+	PersistentState PersistentState   // of its former process; zero: there is none
+	Cluster         string
+	LeaseTTL        Duration // T
+	Drift           int64    // d in parts per million: how far any clock's rate may be off
+	NoRotation      bool     // all locks have the same root
+	TreeOnly        bool     // no votes, no majority fallback
+	Standalone      bool     // a single member that serves only its own process: no quarantine but that of its Record
+	Incarnation     Incarnation
+	Version         string // of the program, for people; at most 128 bytes
+	StartMode       string // how this process started, for people; at most 128 bytes
+	Limits          Limits // zero fields take the default
 
 	// Breakage takes rules out, for tests of the checkers. Only packages below node
 	// can make one that is not zero.
-	Breakage breakage.Set
+	Mutants breakage.Set
 }
 
 const (
@@ -70,7 +70,7 @@ func (c *Config) validate() error {
 	if len(slices.Compact(sorted)) != len(c.Members) {
 		errs = append(errs, errors.New("node: a member is listed twice"))
 	}
-	if len(c.Record.Lists.Names) > 0 && !c.Record.Valid() {
+	if len(c.PersistentState.Lists.Names) > 0 && !c.PersistentState.Valid() {
 		errs = append(errs, errors.New("node: the record of the former process is damaged"))
 	}
 	if c.LeaseTTL < Millisecond || c.LeaseTTL > maxTTL {
@@ -101,7 +101,7 @@ func (l Limits) orDefault() Limits {
 	}
 	return Limits{
 		Queue: pick(l.Queue, def.Queue), Locks: pick(l.Locks, def.Locks), Clients: pick(l.Clients, def.Clients),
-		Floors: pick(l.Floors, def.Floors), Calls: pick(l.Calls, def.Calls),
+		HighWaterMarks: pick(l.HighWaterMarks, def.HighWaterMarks), Calls: pick(l.Calls, def.Calls),
 	}
 }
 

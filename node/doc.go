@@ -35,8 +35,8 @@
 //	                             requester, where the member asks it in vain, and its highest floor
 //	Commit         to member     fixes a fencing token
 //	Committed      to requester  taken, or the floor that forbids it
-//	ReadFloors     to member     of a restarted member: which tokens were taken?
-//	Floors         to requester  the answer
+//	ReadHighWater  to member     of a restarted member: which tokens were taken?
+//	HighWater      to requester  the answer
 //	NotReady       to requester  refused, and why
 //	Goodbye        to member     a clean shutdown
 //

@@ -1,133 +1,184 @@
 package node
 
-// CallID names one call of Lock or TryLock, and the lease that comes of it. The
-// caller of the core chooses it and never uses one twice.
+// CallID identifies one call of [Node.Lock] and the lease that results from it. The driver chooses
+// the ID and must never reuse it.
 type CallID uint64
 
-// EventType is the kind of an Event.
+// EventType is the kind of an [Event].
 type EventType uint8
 
-// The events.
+// The event types. Each comment names the fields of [Event] that the type sets.
 const (
-	EventAcquired     EventType = iota + 1 // Call has the lock until Deadline, if nothing more is heard
-	EventFailed                            // Call ends without the lock; Failure and Facts say why
-	EventLost                              // Call's lease is lost for good; Loss says why
-	EventToken                             // Call's fencing token is fixed: Token
-	EventWaiting                           // Call, which asked to be told, waits as Facts say
-	EventPeerDiffers                       // Peer runs with another configuration
-	EventLists                             // Lists are all that this node knows now; it talks to their members
-	EventPeerUp                            // Peer counts as up
-	EventPeerDown                          // Peer counts as not up
-	EventPeerStarting                      // the same, because it was started recently and is quarantined
-	EventReplaced                          // another process runs under this node's name: stop
-	EventDropped                           // a message of Peer was dropped as invalid; Text says why
-	EventInspection                        // Report answers the Inspect of that Round; Peer passed it on, or is its node
-	EventForced                            // Peer answers the Force of that Round; OK: the hold was ended by it
+	// EventAcquired reports that Call holds Lock. The lease lasts until Deadline even if the node
+	// receives no further message.
+	EventAcquired EventType = iota + 1
+	// EventFailed reports that Call ended without the lock. Failure and Wait explain why.
+	EventFailed
+	// EventLost reports that the lease of Call is permanently lost. Loss explains why.
+	EventLost
+	// EventToken delivers the committed fencing Token of Call.
+	EventToken
+	// EventWaiting reports a change of Wait to a Call that set [CallOptions].Watch.
+	EventWaiting
+	// EventPeerMismatch reports that Peer runs with incompatible settings.
+	EventPeerMismatch
+	// EventLists reports the Lists that the node knows now. The node talks to all their members.
+	EventLists
+	// EventPeerUp reports that Peer is now considered up.
+	EventPeerUp
+	// EventPeerDown reports that Peer is no longer considered up.
+	EventPeerDown
+	// EventPeerStarting reports that Peer is not considered up because it is in quarantine.
+	EventPeerStarting
+	// EventReplaced reports that a newer process runs under this node's name. The driver must stop.
+	EventReplaced
+	// EventDropped reports that an invalid message from Peer was dropped. Text gives the reason.
+	EventDropped
+	// EventInspection delivers a Report that answers the Inspect call with the same Round. Peer
+	// either wrote the report or relayed it.
+	EventInspection
+	// EventForced delivers the reply of Peer to the Force call with the same Round. Ended reports
+	// whether the lease was ended by force.
+	EventForced
 
-	// Those below are emitted only while Observe is on.
-	EventAsked          // this node asks members for Lock by the request ID; Other: what it took back before (R23)
-	EventWithdrawn      // this node withdrew the request: fewer than a majority are up (R23)
-	EventGranted        // as member it granted Lock to the request ID of Peer
-	EventQueued         // as member it put the request ID of Peer behind Other, of the node Text, which it has granted
-	EventEnded          // as member it ended the request ID of Peer as End says; OK: that had its grant
-	EventQuarantineOver // as member it may grant from now on
+	// The remaining events are emitted only while [Node.Observe] is on.
+
+	// EventRequested reports that this node started to request Lock under ID. If the request
+	// replaces a withdrawn one (R23), Previous is the ID of the withdrawn request.
+	EventRequested
+	// EventWithdrawn reports that this node withdrew request ID because fewer than a majority of
+	// members are up (R23).
+	EventWithdrawn
+	// EventGranted reports that this member granted Lock to request ID of Peer.
+	EventGranted
+	// EventQueued reports that this member queued request ID of Peer. The grant belongs to request
+	// OwnerID of the node Owner.
+	EventQueued
+	// EventEnded reports that this member ended request ID of Peer for the reason End. WasGranted
+	// reports whether the request had the grant.
+	EventEnded
+	// EventQuarantineOver reports that this member may grant locks from now on.
+	EventQuarantineOver
 )
 
-// End says how a request, or only its grant, ended at a member.
-type End uint8
+// FailureReason explains why a call ended without the lock. The values are public: they appear
+// in metrics and in the HTTP API.
+type FailureReason string
 
-// The ends.
+// The reasons why a call can fail.
 const (
-	EndReleased   End = iota + 1 // its node released or withdrew it
-	EndOver                      // its node says that it is over: the Release was lost
-	EndYielded                   // its node gave the grant back, and waits on
-	EndSuperseded                // a later request of its node for this lock came, or too many later processes (R32)
-	EndSilent                    // its node was not heard for T(1+d)
-	EndGoodbye                   // its node shut down
+	FailBusy       FailureReason = "busy"            // Another caller holds the lock or is ahead.
+	FailNoQuorum   FailureReason = "no_quorum"       // Too few members respond.
+	FailMismatch   FailureReason = "config_mismatch" // Members run with incompatible settings.
+	FailOverloaded FailureReason = "overloaded"      // A queue is full.
+	FailClosed     FailureReason = "closed"          // The node was shut down.
 )
 
-// Failure says why a call ended without the lock.
-type Failure uint8
+// LossReason explains why a lease was lost. The values are public: they appear in metrics and in
+// the HTTP API.
+type LossReason string
 
-// The failures.
+// The reasons why a lease can be lost.
 const (
-	FailBusy       Failure = iota + 1 // somebody else has the lock, or stands first
-	FailNoQuorum                      // too few members answer
-	FailDiffers                       // members run with other settings
-	FailOverloaded                    // a queue is full
-	FailClosed                        // the node is shut down
+	// LossExpired means that the deadline passed although enough members were up, or that it
+	// passed while this process was stalled.
+	LossExpired LossReason = "expired"
+	// LossPartitioned means that the deadline passed while too few members were up.
+	LossPartitioned LossReason = "partitioned"
+	// LossClosed means that the node was shut down.
+	LossClosed LossReason = "closed"
+	// LossReplaced means that a newer process runs under this node's name.
+	LossReplaced LossReason = "replaced"
+	// LossForced means that an operator ended the lease with [Node.Force].
+	LossForced LossReason = "forced"
 )
 
-// String says the failure in words.
-func (f Failure) String() string {
-	return nameOf(f, []string{
-		FailBusy: "busy", FailNoQuorum: "no quorum", FailDiffers: "other configuration",
-		FailOverloaded: "queue full", FailClosed: "shut down",
-	})
+// EndReason explains why a member ended a request or took back its grant. The values are public:
+// they appear in events and logs.
+type EndReason string
+
+// The reasons why a request or a grant can end at a member.
+const (
+	// EndReleased means that the requester released or withdrew the request.
+	EndReleased EndReason = "released"
+	// EndStale means that the Release was lost, and a Validate revealed that the request had ended.
+	EndStale EndReason = "stale"
+	// EndYielded means that the requester returned the grant and continues to wait.
+	EndYielded EndReason = "yielded"
+	// EndSuperseded means that the same node sent a newer request for the lock, or that too many
+	// newer processes of the node have opened sessions (R32).
+	EndSuperseded EndReason = "superseded"
+	// EndExpired means that the requester's session timed out (R10).
+	EndExpired EndReason = "session_expired"
+	// EndShutdown means that the requester shut down.
+	EndShutdown EndReason = "shutdown"
+)
+
+// WaitInfo describes what a call is waiting for, or what it was waiting for when it failed.
+type WaitInfo struct {
+	// Queued reports whether at least one member has queued the request behind Owner.
+	Queued bool
+	// Owner is the node that holds the lock. If no holder is known, Owner is the node with the
+	// earliest request among those that members have reported.
+	Owner string
+	// OwnerHolds reports whether Owner is known to hold the lock.
+	OwnerHolds bool
+	// Label is the label of Owner's caller.
+	Label string
+	// PID is the process ID of Owner's caller, or zero if it is unknown.
+	PID int
+	// Since is how long Owner's caller has held the lock, or how long Owner has had the grant.
+	Since Duration
+	// Ahead is the number of requests ahead of this one at the member where the most are ahead.
+	Ahead int
+	// Unreachable lists the members that are neither up nor starting, in sorted order.
+	Unreachable []string
+	// Starting lists the members that respond but are still in quarantine, in sorted order.
+	Starting []string
+	// Mismatched lists the members with incompatible settings, in sorted order.
+	Mismatched []string
 }
 
-// Loss says why a lease was lost.
-type Loss uint8
-
-// The losses.
-const (
-	LossExpired  Loss = iota + 1 // the deadline passed though enough members are up, or while this process stood still
-	LossCutOff                   // the deadline passed with too few members up
-	LossClosed                   // the node was shut down
-	LossReplaced                 // another process runs under this name
-	LossForced                   // a Force named it; Text of the event says who asked
-)
-
-// String says the loss in words.
-func (l Loss) String() string {
-	return nameOf(l, []string{
-		LossExpired: "expired", LossCutOff: "cut off", LossClosed: "shut down", LossReplaced: "replaced", LossForced: "forced",
-	})
-}
-
-// Facts say what a call knows of its lock while it waits, and when it fails.
-type Facts struct {
-	Queued   bool     // some member has queued the request behind Owner
-	Owner    string   // the node that holds, else the one with the earliest request among those that members named
-	Holds    bool     // Owner is known to hold
-	Label    string   // of its caller
-	Since    Duration // for how long that has held, or Owner has had the grant
-	Ahead    int      // requests before this one at the member with the most
-	Missing  []string // members that do not count as up, those in Starting left out, sorted
-	Starting []string // members that answer, but were started recently and are quarantined, sorted
-	Differs  []string // members with other settings, sorted
-}
-
-// Event tells the driver what happened. Fields that do not belong to the type
-// are zero.
+// Event notifies the driver of something that happened. The comment of each [EventType] explains
+// the fields that it uses. All other fields are zero.
 type Event struct {
-	Type     EventType
-	Call     CallID
-	Lock     string
-	ID       RequestID // of the call's request, or what the type says; zero: there was none
-	Other    RequestID
-	End      End
-	Deadline Instant
-	Token    uint64
-	Failure  Failure
-	Loss     Loss
-	Facts    Facts
-	Peer     string
-	Text     string
-	Round    uint64
-	OK       bool
-	Report   *Report
-	Lists    *Lists
+	Type EventType
+	Call CallID
+	Lock string
+	ID   RequestID // The request that the event concerns, or zero if there was none.
+	Peer string
 
-	// Of EventAcquired.
-	Grants     int      // members whose grants count
-	HandedOver bool     // the request had been queued behind another
-	HandOver   Duration // from the first grant of a member that had queued it
+	// These fields belong to EventAcquired.
+	Deadline    Instant
+	Grants      int      // The number of members whose grants are valid.
+	HandedOff   bool     // The request had been queued behind another request.
+	HandoffTime Duration // The time since the first grant from a member that had queued the request.
+
+	// These fields belong to the other events about calls.
+	Token    uint64
+	Failure  FailureReason
+	Wait     WaitInfo
+	Loss     LossReason
+	ForcedBy string // With LossForced, the operator who ended the lease.
+
+	// These fields belong to the events that Observe enables.
+	Previous   RequestID
+	Owner      string
+	OwnerID    RequestID
+	End        EndReason
+	WasGranted bool
+
+	// These fields belong to the remaining events.
+	Text   string
+	Round  uint64
+	Ended  bool
+	Report *Report
+	Lists  *Lists
 }
 
-// Output is what a step leaves for the driver. Both slices belong to the node
-// and are valid until the next call of any of its methods.
+// Output is the work that the node leaves for the driver. Both slices belong to the node, and are
+// valid only until the next call of any of its methods.
 type Output struct {
-	Messages []Message // to send, in this order
-	Events   []Event   // to tell, in this order
+	Messages []Message // The messages to send, in order.
+	Events   []Event   // The events to deliver, in order.
 }

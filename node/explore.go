@@ -8,10 +8,10 @@ import (
 	"github.com/treequorum/dmutex/quorum"
 )
 
-// Twin returns a deep copy, for a search that follows several futures of one node.
+// Clone returns a deep copy, for a search that follows several futures of one node.
 // What the last calls left to send must have been taken. Only packages below node can
 // make a Key.
-func (n *Node) Twin(breakage.Key) *Node {
+func (n *Node) Clone(breakage.Key) *Node {
 	c := new(Node)
 	*c = *n
 	c.member.frame, c.requester.frame = &c.frame, &c.frame
@@ -120,9 +120,9 @@ func twins[V any](m map[string]V, twin func(V) V) map[string]V {
 
 func same[V any](v V) V { return v }
 
-// Counted returns the members whose grants for the lock this node would count at now,
+// ValidGrants returns the members whose grants for the lock this node would count at now,
 // and the timestamp of its request. It is zero when the node has no request.
-func (n *Node) Counted(_ breakage.Key, now Instant, lock string) (quorum.Set, Timestamp) {
+func (n *Node) ValidGrants(_ breakage.Key, now Instant, lock string) (quorum.Set, Timestamp) {
 	l := n.locals[lock]
 	if l == nil || l.req == nil {
 		return quorum.Set{}, 0
@@ -130,9 +130,9 @@ func (n *Node) Counted(_ breakage.Key, now Instant, lock string) (quorum.Set, Ti
 	return n.counted(l.req, now), l.req.time
 }
 
-// Knows reports whether this member has a request of that node and timestamp for the
+// HasRequest reports whether this member has a request of that node and timestamp for the
 // lock, granted or queued.
-func (n *Node) Knows(_ breakage.Key, lock, name string, time Timestamp) bool {
+func (n *Node) HasRequest(_ breakage.Key, lock, name string, time Timestamp) bool {
 	l := n.locks[lock]
 	if l == nil {
 		return false
@@ -141,9 +141,9 @@ func (n *Node) Knows(_ breakage.Key, lock, name string, time Timestamp) bool {
 	return l.grant != nil && is(l.grant) || slices.ContainsFunc(l.queue, is)
 }
 
-// Ends returns when this member will next end a session, or its quarantine, if it hears
+// NextExpiry returns when this member will next end a session, or its quarantine, if it hears
 // nothing more.
-func (n *Node) Ends(breakage.Key) Instant {
+func (n *Node) NextExpiry(breakage.Key) Instant {
 	end := Instant(math.MaxInt64)
 	if n.quarantined {
 		end = n.quarantine.at

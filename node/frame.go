@@ -50,13 +50,13 @@ type frame struct {
 // startFrame sets up what the roles share, but for the lists. The Config is copied.
 func (n *frame) startFrame(cfg *Config, now Instant, wall int64) {
 	*n = frame{
-		cfg: *cfg, broken: cfg.Breakage, tm: newTiming(cfg.LeaseTTL, cfg.Drift),
+		cfg: *cfg, broken: cfg.Mutants, tm: newTiming(cfg.LeaseTTL, cfg.Drift),
 		inc: cfg.Incarnation, now: now,
 		wall: wall - int64(now), agreed: wall - int64(now),
 	}
 	n.cfg.Members, n.cfg.Limits = slices.Sorted(slices.Values(cfg.Members)), cfg.Limits.orDefault()
 	n.fingerprint = n.cfg.fingerprint()
-	n.tm.breakTiming(cfg.Breakage)
+	n.tm.breakTiming(cfg.Mutants)
 }
 
 // send completes the header and queues the message, or puts it into the node's
@@ -124,7 +124,7 @@ func (n *frame) anyTree(l *list, ok func(*quorum.Tree) bool) bool {
 func (n *frame) otherConfiguration(p *peer, m *Message) {
 	n.fired(29)
 	if p == nil || p.id == n.self {
-		n.emit(Event{Type: EventPeerDiffers, Peer: m.From})
+		n.emit(Event{Type: EventPeerMismatch, Peer: m.From})
 	} else {
 		n.setDiffers(p, true)
 	}
@@ -148,7 +148,9 @@ func (n *frame) path(tree *quorum.Tree, up quorum.Set, costs []int64) quorum.Set
 }
 
 // opens reports whether a message of this type opens a session.
-func (t MessageType) opens() bool { return t == MsgRequest || t == MsgKeepAlive || t == MsgReadFloors }
+func (t MessageType) opens() bool {
+	return t == MsgRequest || t == MsgKeepAlive || t == MsgReadHighWater
+}
 
 // refuse answers a message that would open a session, or asks for anything.
 func (n *frame) refuse(m *Message, reason NotReadyReason) {

@@ -121,7 +121,7 @@ func (h *hostile) lists() *Lists {
 // reload gives the node another list. What a member would write down, its next process must be able to read.
 func (h *hostile) reload() {
 	members, was := h.list(), h.n.cfg.Members
-	record, foreseen := h.n.RecordWith(members, nil)
+	record, foreseen := h.n.PersistentStateWith(members, nil)
 	if foreseen == nil && h.n.isMember() && !record.Valid() {
 		h.tb.Fatalf("the record with %v is not valid: %v", members, &record.Lists)
 	}
@@ -130,17 +130,26 @@ func (h *hostile) reload() {
 	}
 }
 
+// fillAlternatives copies random values into the fields that other message types use, so that one
+// draw serves every type.
+func fillAlternatives(m *Message) {
+	m.HighWaterKnown, m.Force, m.Ended = m.Accepted, m.Accepted, m.Accepted
+	m.Contender, m.Holder, m.Responder, m.Origin = m.Owner, m.Owner, m.Owner, m.Owner
+	m.Lease, m.OriginIncarnation = CallID(m.Number), m.Rival
+}
+
 func (h *hostile) message() Message {
 	m := Message{
 		Type: MessageType(h.next(int(maxMessageType) + 1)), From: h.pick("a", "b", "c", "x", "y", h.n.cfg.Name),
 		To: h.n.cfg.Name, FromIncarnation: h.incarnation(), ToIncarnation: h.n.inc, Fingerprint: h.n.fingerprint, List: h.n.list,
 		Timestamp: Timestamp(h.next(256)), Sent: h.instant(), Echo: h.instant(), Session: uint64(h.next(4)),
 		Vote: Vote(h.next(4)), Lock: h.pick("L", "L", "M", "N", ""), ID: h.id(), RequestTime: Timestamp(h.next(8)),
-		Holding: h.next(4) == 0, Number: h.number(), Token: h.number(), Floor: h.number(), OK: h.next(2) == 0,
+		Holding: h.next(4) == 0, Number: h.number(), Token: h.number(), HighWater: h.number(), Accepted: h.next(2) == 0,
 		Ahead: uint32(h.next(256)), Owner: "y", OwnerHolds: h.next(2) == 0, State: RequestState(h.next(5)),
 		NeedMajority: h.next(2) == 0, Round: uint64(h.next(3)), Reason: NotReadyReason(h.next(int(maxNotReadyReason) + 1)),
 		Young: h.next(4) == 0, Quarantined: h.next(8) == 0,
 	}
+	fillAlternatives(&m)
 	if h.changes && h.next(3) == 0 {
 		m.Lists = h.lists()
 		m.List = m.Lists.hash()
@@ -154,7 +163,8 @@ func (h *hostile) message() Message {
 	case 2:
 		m.Timestamp = MaxTimestamp + Timestamp(h.next(2))
 	case 3:
-		m.Other = h.incarnation()
+		m.Rival = h.incarnation()
+		m.OriginIncarnation = m.Rival
 	case 4:
 		m.To = "somebody else"
 	case 5:
@@ -176,7 +186,7 @@ func (h *hostile) grantLast() {
 	h.answer(m.To, Message{
 		Type: []MessageType{MsgGrant, MsgGrant, MsgGrant, MsgQueued, MsgInquire}[h.next(5)],
 		Lock: m.Lock, ID: m.ID, Number: uint64(h.next(8)), Vote: VoteTree, FromIncarnation: h.n.peers[h.n.index[m.To]].inc,
-		Session: max(1, h.n.peers[h.n.index[m.To]].session), Floor: h.number() % MaxToken,
+		Session: max(1, h.n.peers[h.n.index[m.To]].session), HighWater: h.number() % MaxToken,
 	})
 }
 
@@ -197,11 +207,11 @@ func (h *hostile) do() {
 	case 6:
 		h.n.Cancel(h.now, h.someCall())
 	case 7:
-		h.n.WantToken(h.now, h.someCall())
+		h.n.RequestToken(h.now, h.someCall())
 	case 8:
 		h.n.Hint(h.now, Hint{HintKind(h.next(4)), h.pick("a", "b", "c", "x")})
 	case 9:
-		h.n.SetWall(h.now, int64(h.next(256)-128)<<40)
+		h.n.SetWallClock(h.now, int64(h.next(256)-128)<<40)
 	case 10:
 		if h.next(64) == 0 {
 			h.n.Shutdown(h.now)
@@ -214,7 +224,7 @@ func (h *hostile) do() {
 		}
 	case 16: // a member that is past its youth: so lists are dropped
 		if p := &h.n.peers[h.next(len(h.n.peers))]; h.changes {
-			h.answer(p.name, Message{Type: MsgKeepAliveAck, OK: true, FromIncarnation: p.inc, Session: p.session})
+			h.answer(p.name, Message{Type: MsgKeepAliveAck, HighWaterKnown: true, FromIncarnation: p.inc, Session: p.session})
 		}
 	default:
 		h.n.Step(h.now, h.message())
@@ -227,7 +237,7 @@ func play(t *testing.T, data []byte) {
 	h := &hostile{data: data}
 	h.changes = h.next(2) == 0
 	limits := func(c *Config) {
-		c.Limits = Limits{Queue: 3, Locks: 3, Clients: 3, Floors: 2, Calls: 8}
+		c.Limits = Limits{Queue: 3, Locks: 3, Clients: 3, HighWaterMarks: 2, Calls: 8}
 		c.TreeOnly = h.next(4) == 0
 	}
 	h.solo = newSolo(t, h.pick("b", "b", "a", "x"), 3, limits)
@@ -310,7 +320,7 @@ func reach(t *testing.T, seed uint64) (acquired, lost, tokens int) {
 				h.last = append(h.last, m)
 			case m.Type == MsgCommit:
 				h.answer(m.To, Message{
-					Type: MsgCommitted, Lock: m.Lock, ID: m.ID, Token: m.Token, OK: true, FromIncarnation: m.ToIncarnation,
+					Type: MsgCommitted, Lock: m.Lock, ID: m.ID, Token: m.Token, Accepted: true, FromIncarnation: m.ToIncarnation,
 					Session: h.n.peers[h.n.index[m.To]].session,
 				})
 			}
@@ -324,7 +334,7 @@ func reach(t *testing.T, seed uint64) (acquired, lost, tokens int) {
 			lost++
 		case EventToken:
 			tokens++
-		case EventFailed, EventWaiting, EventPeerDiffers, EventPeerUp, EventPeerDown, EventReplaced, EventDropped:
+		case EventFailed, EventWaiting, EventPeerMismatch, EventPeerUp, EventPeerDown, EventReplaced, EventDropped:
 		}
 	}
 	return acquired, lost, tokens

@@ -141,7 +141,7 @@ func (c *cluster) reset() { c.sent = nil }
 func (c *cluster) collect(name string) {
 	c.tb.Helper()
 	n := c.nodes[name]
-	out := n.Take()
+	out := n.TakeOutput()
 	c.events[name] = append(c.events[name], slices.Clone(out.Events)...)
 	for i := range out.Messages {
 		c.post(out.Messages[i])
@@ -219,7 +219,7 @@ func (c *cluster) next() (at Instant, name string) {
 	}
 	for _, other := range c.names {
 		if n := c.nodes[other]; n != nil {
-			if wake := c.when(other, n.Wake()); wake < at {
+			if wake := c.when(other, n.NextTick()); wake < at {
 				at, name = wake, other
 			}
 		}
@@ -250,7 +250,7 @@ func (c *cluster) unlock(name string, call CallID) bool {
 // token asks for the fencing token of a lease, waits up to d, and returns it.
 func (c *cluster) token(name string, call CallID, d Duration) uint64 {
 	c.tb.Helper()
-	c.nodes[name].WantToken(c.clock(name), call)
+	c.nodes[name].RequestToken(c.clock(name), call)
 	c.collect(name)
 	c.run(d)
 	e := c.event(name, EventToken, call)

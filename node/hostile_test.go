@@ -88,7 +88,7 @@ func TestS09_ValidateAnsweredByAnother(t *testing.T) {
 	s := newMember(t, nil)
 	s.one(s.request("x", 5, 50), "x", MsgGrant)
 	s.one(s.request("z", 1, 60), "z", MsgQueued)
-	over := Message{Type: MsgValidateReply, Lock: "L", ID: RequestID{s.inc("x"), 5}, Number: s.n.grantNumber, State: StateOver}
+	over := Message{Type: MsgValidateReply, Lock: "L", ID: RequestID{s.inc("x"), 5}, Number: s.n.grantNumber, State: StateEnded}
 	s.ask("y", over)
 	s.ask("z", over)
 	if s.granted() != "x" {
@@ -242,8 +242,8 @@ func TestS12_HighestToken(t *testing.T) {
 		t.Error("the lock was lost")
 	}
 	for _, m := range c.sent {
-		if m.Token > MaxToken || m.Floor > MaxToken {
-			t.Fatalf("a number out of range was sent: %s, token %d, floor %d", show(&m), m.Token, m.Floor)
+		if m.Token > MaxToken || m.HighWater > MaxToken {
+			t.Fatalf("a number out of range was sent: %s, token %d, floor %d", show(&m), m.Token, m.HighWater)
 		}
 	}
 	if e := findEvent(c.events["a"], EventDropped, 0); e == nil {
@@ -275,11 +275,11 @@ func (s *solo) churn(from string, first, count uint64, name func(uint64) string)
 		s.n.Step(s.now, m)
 		m.Type = MsgRelease
 		s.n.Step(s.now, m)
-		s.n.Take()
+		s.n.TakeOutput()
 		if i%1000 == 0 {
 			s.now++
 			s.n.Tick(s.now)
-			s.n.Take()
+			s.n.TakeOutput()
 		}
 	}
 }

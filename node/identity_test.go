@@ -14,7 +14,7 @@ func TestR29_OtherConfigurationIsRefused(t *testing.T) {
 		return s.take()
 	}
 	id := RequestID{s.inc("a"), 1}
-	for _, which := range []MessageType{MsgRequest, MsgKeepAlive, MsgReadFloors, MsgInspect} {
+	for _, which := range []MessageType{MsgRequest, MsgKeepAlive, MsgReadHighWater, MsgInspect} {
 		m := s.one(send(Message{Type: which, Lock: "L", ID: id}), "a", MsgNotReady)
 		if m.Reason != ReasonFingerprint || m.Lock != "L" || m.ID != id || m.ToIncarnation != s.inc("a") {
 			t.Errorf("%v: want NotReady for another fingerprint, got %+v", which, m)
@@ -33,15 +33,15 @@ func TestR29_OtherConfigurationIsRefused(t *testing.T) {
 	}
 	told := 0
 	for _, e := range s.events {
-		if e.Type == EventPeerDiffers && e.Peer == "a" {
+		if e.Type == EventPeerMismatch && e.Peer == "a" {
 			told++
 		}
 	}
-	if told != 1 || !s.n.Status(s.now).Peers[0].Differs || s.n.Status(s.now).Peers[0].Up {
+	if told != 1 || !s.n.Status(s.now).Peers[0].Mismatch || s.n.Status(s.now).Peers[0].Up {
 		t.Errorf("want to be told once that a differs, and a not up; told %d times, %+v", told, s.n.Status(s.now).Peers[0])
 	}
 	s.keepAlive("a")
-	if s.n.Status(s.now).Peers[0].Differs {
+	if s.n.Status(s.now).Peers[0].Mismatch {
 		t.Error("want a to be one of us again when it says so")
 	}
 }
@@ -50,19 +50,19 @@ func TestR29_OtherConfigurationIsRefused(t *testing.T) {
 func TestR29_LockFailsAmongOthers(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{})
-	s.n.Hint(s.now, Hint{HintDiffers, "a"})
+	s.n.Hint(s.now, Hint{HintMismatch, "a"})
 	s.take()
 	if _, ok := s.failed(1); ok {
 		t.Error("failed though a majority is of this configuration")
 	}
-	s.n.Hint(s.now, Hint{HintDiffers, "b"})
+	s.n.Hint(s.now, Hint{HintMismatch, "b"})
 	s.take()
 	e := findEvent(s.events, EventFailed, 1)
-	if e == nil || e.Failure != FailDiffers || len(e.Facts.Differs) != 2 {
+	if e == nil || e.Failure != FailMismatch || len(e.Wait.Mismatched) != 2 {
 		t.Errorf("want the call failed, a and b differing, got %+v", e)
 	}
 	s.lock(2, CallOptions{})
-	if failure, ok := s.failed(2); !ok || failure != FailDiffers {
+	if failure, ok := s.failed(2); !ok || failure != FailMismatch {
 		t.Errorf("want the next call failed at once, got %v, %v", failure, ok)
 	}
 }
@@ -108,9 +108,9 @@ func TestR29_FingerprintSeesEachSetting(t *testing.T) {
 func TestR30_TwoMembersStopTheFormerProcess(t *testing.T) {
 	s := newHolder(t)
 	s.lock(2, CallOptions{})
-	later := Message{Type: MsgKeepAliveAck, Other: Incarnation{Start: 1 << 60}}
+	later := Message{Type: MsgKeepAliveAck, Rival: Incarnation{Start: 1 << 60}}
 	s.answer("c", later)
-	s.answer("a", Message{Type: MsgKeepAliveAck, Other: Incarnation{Start: 1}}) // a former one, which will hear of this one
+	s.answer("a", Message{Type: MsgKeepAliveAck, Rival: Incarnation{Start: 1}}) // a former one, which will hear of this one
 	if s.lost(1) {
 		t.Fatal("stopped by one member")
 	}
@@ -141,17 +141,17 @@ func TestR30_WhoseWordCounts(t *testing.T) {
 	s := newMember(t, nil)
 	for range 100 {
 		s.ask("x", Message{Type: MsgKeepAlive, ToIncarnation: high})
-		s.ask("y", Message{Type: MsgKeepAlive, ToIncarnation: high, Other: high})
-		s.answer("x", Message{Type: MsgKeepAliveAck, Other: high})
-		s.answer("y", Message{Type: MsgKeepAliveAck, Other: high})
-		s.answer("c", Message{Type: MsgKeepAliveAck, Other: high, ToIncarnation: s.n.inc})
+		s.ask("y", Message{Type: MsgKeepAlive, ToIncarnation: high, Rival: high})
+		s.answer("x", Message{Type: MsgKeepAliveAck, Rival: high})
+		s.answer("y", Message{Type: MsgKeepAliveAck, Rival: high})
+		s.answer("c", Message{Type: MsgKeepAliveAck, Rival: high, ToIncarnation: s.n.inc})
 		s.ask("b", Message{Type: MsgKeepAlive, FromIncarnation: high})
 	}
 	if s.n.stopped {
 		t.Error("a member stopped by the word of one other, and of clients")
 	}
 	s = newClient(t, 1, nil)
-	if s.answer("a", Message{Type: MsgKeepAliveAck, Other: high}); !s.n.stopped {
+	if s.answer("a", Message{Type: MsgKeepAliveAck, Rival: high}); !s.n.stopped {
 		t.Error("want a client to believe its only member")
 	}
 }
@@ -163,7 +163,7 @@ func TestR30_AFormerProcessIsNoOther(t *testing.T) {
 	later := Incarnation{Start: 9, Random: 1}
 	other := func(inc Incarnation, echo Instant) Incarnation {
 		s.ask("x", Message{Type: MsgKeepAlive, FromIncarnation: inc, Echo: echo})
-		return s.one(s.all, "x", MsgKeepAliveAck).Other
+		return s.one(s.all, "x", MsgKeepAliveAck).Rival
 	}
 	before := s.now
 	other(later, 0)
@@ -239,7 +239,7 @@ func TestR30_OtherProcessUnderTheName(t *testing.T) {
 
 func TestClientRefuses(t *testing.T) {
 	s := newClient(t, 3, nil)
-	for _, which := range []MessageType{MsgRequest, MsgKeepAlive, MsgReadFloors} {
+	for _, which := range []MessageType{MsgRequest, MsgKeepAlive, MsgReadHighWater} {
 		if m := s.one(s.ask("y", Message{Type: which}), "y", MsgNotReady); m.Reason != ReasonNotMember {
 			t.Errorf("want a client to refuse %v, got %v", which, m.Reason)
 		}
@@ -299,6 +299,6 @@ func TestR29_AnotherFingerprintLongAgo(t *testing.T) {
 	c.filter = nil
 	c.run(oneT)
 	if e := c.event("a", EventFailed, call); e != nil {
-		t.Errorf("Lock without a time limit failed: failure %d, want it to wait on", e.Failure)
+		t.Errorf("Lock without a time limit failed: failure %s, want it to wait on", e.Failure)
 	}
 }

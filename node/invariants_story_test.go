@@ -36,7 +36,7 @@ func lossBeforeGrant(t *testing.T, drift int64) {
 		}
 	}
 	c.mustAcquire("c", waiting)
-	if e := c.event("a", EventLost, held); e == nil || e.Loss != LossCutOff {
+	if e := c.event("a", EventLost, held); e == nil || e.Loss != LossPartitioned {
 		t.Errorf("drift %d: want a told that it was cut off before c has the lock, got %+v", drift, e)
 	}
 }
@@ -110,7 +110,7 @@ func story(t *testing.T, seed uint64) {
 				switch n := c.nodes[name]; {
 				case n == nil:
 				case e.Type == EventAcquired && rng.IntN(2) == 0:
-					n.WantToken(c.clock(name), e.Call)
+					n.RequestToken(c.clock(name), e.Call)
 					c.collect(name)
 					acquired++
 				case e.Type == EventAcquired:

@@ -164,8 +164,8 @@ func checkSessions(n *Node) error {
 
 func checkFloors(n *Node) error {
 	f := &n.floors
-	if len(f.byLock) > n.cfg.Limits.Floors || len(f.order) != len(f.byLock) {
-		return fmt.Errorf("%d floors of %d, %d in order", len(f.byLock), n.cfg.Limits.Floors, len(f.order))
+	if len(f.byLock) > n.cfg.Limits.HighWaterMarks || len(f.order) != len(f.byLock) {
+		return fmt.Errorf("%d floors of %d, %d in order", len(f.byLock), n.cfg.Limits.HighWaterMarks, len(f.order))
 	}
 	for _, lock := range f.order {
 		if floor, ok := f.byLock[lock]; !ok || floor.token > f.highest {

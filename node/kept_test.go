@@ -107,7 +107,7 @@ func TestR51_StopsRelease(t *testing.T) {
 	} {
 		c := keeper(t)
 		stop(c.nodes["a"], c.clock("a"))
-		if out := c.nodes["a"].Take().Messages; len(to(out, "b", MsgRelease)) != 1 {
+		if out := c.nodes["a"].TakeOutput().Messages; len(to(out, "b", MsgRelease)) != 1 {
 			t.Errorf("%s sends %v, want a Release", name, shows(out))
 		}
 	}

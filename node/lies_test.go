@@ -64,13 +64,14 @@ func (l *liar) message(to *Node) Message {
 		ToIncarnation: l.incarnation(to.inc), Fingerprint: l.number(to.fingerprint), List: l.number(to.list),
 		Timestamp: l.timestamp(wall), Vote: pick(l.Rand, VoteTree, VoteTree, VoteMajority, VoteNone),
 		Lock: pick(l.Rand, "L", "M"), ID: RequestID{l.incarnation(l.own), l.number(l.Uint64N(9))}, RequestTime: l.timestamp(wall),
-		Holding: l.IntN(4) == 0, Number: l.number(l.Uint64N(9)), OK: l.IntN(2) == 0, Ahead: l.Uint32(),
+		Holding: l.IntN(4) == 0, Number: l.number(l.Uint64N(9)), Accepted: l.IntN(2) == 0, Ahead: l.Uint32(),
 		Owner: pick(l.Rand, l.c.names...), OwnerHolds: l.IntN(2) == 0, Since: Duration(l.Int64()), State: RequestState(l.IntN(5)),
-		NeedMajority: l.IntN(2) == 0, Other: l.incarnation(Incarnation{}), Wall: l.timestamp(wall),
+		NeedMajority: l.IntN(2) == 0, Rival: l.incarnation(Incarnation{}), Wall: l.timestamp(wall),
 		Round: l.number(to.floors.round), Reason: NotReadyReason(l.IntN(int(maxNotReadyReason))),
 		Young: l.IntN(4) == 0, Quarantined: lie(l, false, true),
 		Quarantine: lie(l, to.tm.quarantine, 0, -1<<63, 2*oneT, maxQuarantine+1, 1<<63-1), // a long one stops all by rule (R45)
 	}
+	fillAlternatives(&m)
 	if l.IntN(12) == 0 {
 		m.Lists = l.lists()
 		m.List = l.number(m.Lists.hash())

@@ -121,7 +121,7 @@ func TestR32_SessionsOfOneNameHaveALimit(t *testing.T) {
 // counts for all locks not listed. So tokens rise, whichever floors are dropped.
 func TestR32_FloorsHaveALimitAndTokensRise(t *testing.T) {
 	const limit, locks, rounds = 8, 50, 4
-	s := newMember(t, func(c *Config) { c.Limits.Floors = limit })
+	s := newMember(t, func(c *Config) { c.Limits.HighWaterMarks = limit })
 	taken := map[string]uint64{}
 	id := uint64(0)
 	for range rounds {
@@ -130,12 +130,12 @@ func TestR32_FloorsHaveALimitAndTokensRise(t *testing.T) {
 			id++
 			commit := Message{Type: MsgCommit, Lock: lock, ID: RequestID{Counter: id}, Token: taken[lock]}
 			m := s.one(s.ask("x", commit), "x", MsgCommitted)
-			if m.OK || m.Floor < taken[lock] {
-				t.Fatalf("%s: token %d taken twice, floor %d", lock, taken[lock], m.Floor)
+			if m.Accepted || m.HighWater < taken[lock] {
+				t.Fatalf("%s: token %d taken twice, floor %d", lock, taken[lock], m.HighWater)
 			}
-			commit.Token = m.Floor + 1
-			if m = s.one(s.ask("x", commit), "x", MsgCommitted); !m.OK {
-				t.Fatalf("%s: want token %d taken, got floor %d", lock, commit.Token, m.Floor)
+			commit.Token = m.HighWater + 1
+			if m = s.one(s.ask("x", commit), "x", MsgCommitted); !m.Accepted {
+				t.Fatalf("%s: want token %d taken, got floor %d", lock, commit.Token, m.HighWater)
 			}
 			taken[lock] = commit.Token
 		}

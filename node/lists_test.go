@@ -27,7 +27,7 @@ func naming(lists string, m Message) Message {
 func (s *solo) settled(lists string, names ...string) {
 	s.tb.Helper()
 	for _, name := range names {
-		s.answer(name, naming(lists, Message{Type: MsgKeepAliveAck, OK: true}))
+		s.answer(name, naming(lists, Message{Type: MsgKeepAliveAck, HighWaterKnown: true}))
 	}
 }
 
@@ -175,7 +175,7 @@ func TestR39_WithoutRoomAMemberRefuses(t *testing.T) {
 }
 
 func TestR40_WhoHasLeft(t *testing.T) {
-	ack, client := Message{Type: MsgKeepAliveAck, OK: true}, Message{Type: MsgNotReady, Reason: ReasonNotMember}
+	ack, client := Message{Type: MsgKeepAliveAck, HighWaterKnown: true}, Message{Type: MsgNotReady, Reason: ReasonNotMember}
 	for name, test := range map[string]struct {
 		from, want string
 		m          Message
@@ -184,9 +184,9 @@ func TestR40_WhoHasLeft(t *testing.T) {
 		"with the old one":      {"ac", "abd abc", naming("abc abd", ack)},
 		"with a third one":      {"a", "abd abc", naming("abe abc", ack)},
 		"not of the old one":    {"d", "abd abc", naming("abd abc", ack)},
-		"young":                 {"a", "abd abc", naming("abd abc", Message{Type: MsgKeepAliveAck, OK: true, Young: true})},
+		"young":                 {"a", "abd abc", naming("abd abc", Message{Type: MsgKeepAliveAck, HighWaterKnown: true, Young: true})},
 		"without floors":        {"a", "abd abc", naming("abd abc", Message{Type: MsgKeepAliveAck})},
-		"long ago":              {"a", "abd abc", naming("abd abc", Message{Type: MsgKeepAliveAck, OK: true, Echo: 2_000_000})},
+		"long ago":              {"a", "abd abc", naming("abd abc", Message{Type: MsgKeepAliveAck, HighWaterKnown: true, Echo: 2_000_000})},
 		"one client":            {"c", "abd abc", client},
 		"all others as clients": {"ac", "abd", client},
 	} {
@@ -207,7 +207,7 @@ func TestR41_FloorsOutliveTheirList(t *testing.T) {
 		s := newMember(t, nil)
 		s.setMembers("abd")
 		s.wait(s.n.tm.quarantine)
-		s.answer("a", naming("abd abc", Message{Type: MsgKeepAliveAck, OK: true, Floor: floor}))
+		s.answer("a", naming("abd abc", Message{Type: MsgKeepAliveAck, HighWaterKnown: true, HighWater: floor}))
 		if got, want := s.n.floors.of("L"), max(floor, uint64(s.now)/1000); got != want {
 			t.Errorf("floor %d, want %d: that of who has left, or the wall clock", got, want)
 		}
@@ -215,10 +215,10 @@ func TestR41_FloorsOutliveTheirList(t *testing.T) {
 }
 
 func TestR41_DeadMembersOfAnOldListAreGivenUpOn(t *testing.T) {
-	s := newSolo(t, "b", 3, func(c *Config) { c.Record.Lists = *listsOf("abd") })
+	s := newSolo(t, "b", 3, func(c *Config) { c.PersistentState.Lists = *listsOf("abd") })
 	s.wait(s.n.tm.quarantine)
 	for _, name := range []string{"a", "c"} {
-		s.answer(name, Message{Type: MsgFloors, Round: 1, OK: name == "a"})
+		s.answer(name, Message{Type: MsgHighWater, Round: 1, HighWaterKnown: name == "a"})
 	}
 	if s.wait(4*oneT - 1); s.n.floors.known {
 		t.Error("want it to wait 4T for d")
@@ -231,13 +231,13 @@ func TestR41_DeadMembersOfAnOldListAreGivenUpOn(t *testing.T) {
 func TestR42_TheRecordHasOwnListsOnly(t *testing.T) {
 	s := newMember(t, nil)
 	s.settled("abe", "a")
-	before, err := s.n.RecordWith([]string{"d", "b", "a"}, nil)
+	before, err := s.n.PersistentStateWith([]string{"d", "b", "a"}, nil)
 	s.setMembers("abd")
-	record := s.n.Record()
+	record := s.n.PersistentState()
 	if want := listsOf("abd abc"); err != nil || before.Lists.hash() != want.hash() || record.Lists.hash() != want.hash() {
 		t.Errorf("recorded %v before (%v) and %v after, want %v", &before.Lists, err, &record.Lists, want)
 	}
-	newSolo(t, "b", 4, func(c *Config) { c.Record = record }).wantNamed("abcd abd abc")
+	newSolo(t, "b", 4, func(c *Config) { c.PersistentState = record }).wantNamed("abcd abd abc")
 }
 
 func TestR43_AMemberKeepsItsGrantsAndItsFormerList(t *testing.T) {
@@ -272,7 +272,7 @@ func TestR44_AClientTellsWhatMembersSaidAndNoHearsay(t *testing.T) {
 }
 
 func TestR45_TheQuarantineLastsByTheLongestT(t *testing.T) {
-	recorded := newSolo(t, "b", 3, func(c *Config) { c.Record.Quarantine = 5 * oneT })
+	recorded := newSolo(t, "b", 3, func(c *Config) { c.PersistentState.Quarantine = 5 * oneT })
 	recorded.wait(2 * oneT)
 	heard := newSolo(t, "b", 3, nil)
 	heard.wait(2 * oneT)
@@ -282,17 +282,17 @@ func TestR45_TheQuarantineLastsByTheLongestT(t *testing.T) {
 	for s, long := range map[*solo]Duration{recorded: 5 * oneT, heard: heard.n.tm.quarantine} {
 		s.wait(3*oneT - 1)
 		s.one(s.request("y", 1, 1), "y", MsgNotReady)
-		during := s.n.Record().Quarantine
+		during := s.n.PersistentState().Quarantine
 		s.wait(1)
 		s.one(s.request("y", 1, 1), "y", MsgGrant)
-		if got, want := []Duration{during, s.n.Record().Quarantine}, []Duration{long, s.n.tm.quarantine}; !slices.Equal(got, want) {
+		if got, want := []Duration{during, s.n.PersistentState().Quarantine}, []Duration{long, s.n.tm.quarantine}; !slices.Equal(got, want) {
 			t.Errorf("recorded %v, want %v", got, want)
 		}
 	}
 }
 
 func TestR45_AMemberWithARecordGoesOnGranting(t *testing.T) {
-	s := newMember(t, func(c *Config) { c.Record.Quarantine = oneT })
+	s := newMember(t, func(c *Config) { c.PersistentState.Quarantine = oneT })
 	m := s.fill("x", Message{Type: MsgKeepAlive, Quarantine: 5 * oneT})
 	m.Fingerprint++
 	s.n.Step(s.now, m)
@@ -305,7 +305,7 @@ func TestR41_NewMembersJoinBesideADeadOne(t *testing.T) {
 		s.settled("abc", "a")
 		s.wait(s.n.tm.quarantine)
 		for _, name := range []string{"a", "c"} {
-			s.answer(name, naming(lists, Message{Type: MsgFloors, Round: 1, OK: true}))
+			s.answer(name, naming(lists, Message{Type: MsgHighWater, Round: 1, HighWaterKnown: true}))
 		}
 		if s.n.floors.known != want {
 			t.Errorf("a and c name %s: floors known %v, want %v", lists, !want, want)
@@ -314,7 +314,7 @@ func TestR41_NewMembersJoinBesideADeadOne(t *testing.T) {
 }
 
 func TestR45_AFormerMemberIsYoungByItsFormerT(t *testing.T) {
-	s := newSolo(t, "x", 3, func(c *Config) { c.Record.Quarantine = 5 * oneT })
+	s := newSolo(t, "x", 3, func(c *Config) { c.PersistentState.Quarantine = 5 * oneT })
 	s.wait(5*oneT - 1)
 	if !s.one(s.ask("a", Message{Type: MsgKeepAlive}), "a", MsgNotReady).Young {
 		t.Error("want it young: what it granted as a member may still count")

@@ -63,7 +63,7 @@ func (n *member) quarantineFor(d Duration) {
 // heardQuarantine takes the T(1+d) of a node that is refused. A member that grants already stops for it only if
 // no record has told it the T of its former process (R45).
 func (n *member) heardQuarantine(d Duration) {
-	if !n.cfg.Standalone && (n.quarantined || n.cfg.Record.Quarantine == 0) {
+	if !n.cfg.Standalone && (n.quarantined || n.cfg.PersistentState.Quarantine == 0) {
 		n.quarantineFor(d)
 	}
 }
@@ -111,7 +111,7 @@ type entry struct {
 	id      uint64
 	time    Timestamp
 	holding bool
-	label   string
+	info    callerInfo
 	came    Instant // when it was first queued
 	ahead   int     // what Queued said last
 }
@@ -155,7 +155,7 @@ func (n *member) startMember() {
 	if !n.cfg.Standalone {
 		n.quarantineFor(n.tm.quarantine) // R13
 	}
-	n.quarantineFor(n.cfg.Record.Quarantine)
+	n.quarantineFor(n.cfg.PersistentState.Quarantine)
 }
 
 // renewSession returns the session of a message's sender, nil when the message is refused or dropped.
@@ -206,13 +206,13 @@ func (n *member) serve(m *Message) {
 		n.handleValidateReply(s, m)
 	case MsgCommit:
 		n.handleCommit(s, m)
-	case MsgReadFloors:
-		n.reply(s, Message{Type: MsgFloors, Round: m.Round, OK: n.floors.known, Floor: n.floors.highest})
+	case MsgReadHighWater:
+		n.reply(s, Message{Type: MsgHighWater, Round: m.Round, HighWaterKnown: n.floors.known, HighWater: n.floors.highest})
 	case MsgGoodbye:
-		n.endSession(s, EndGoodbye)
+		n.endSession(s, EndShutdown)
 		s.goodbye = true
 		n.timers.set(s, n.now.Add(n.tm.lapse))
-	case MsgGrant, MsgQueued, MsgInquire, MsgValidate, MsgKeepAliveAck, MsgCommitted, MsgFloors, MsgNotReady,
+	case MsgGrant, MsgQueued, MsgInquire, MsgValidate, MsgKeepAliveAck, MsgCommitted, MsgHighWater, MsgNotReady,
 		MsgInspect, MsgInspection, MsgForce, MsgForced, MsgRelay, MsgRelayed, maxMessageType:
 	}
 	if s.skipped { // R2: the requester is no longer suspected.
@@ -345,7 +345,7 @@ func (n *member) checkSession(s *session) {
 			return
 		}
 		n.fired(10)
-		n.endSession(s, EndSilent)
+		n.endSession(s, EndExpired)
 	}
 	n.forgetSession(s)
 }
@@ -365,7 +365,7 @@ func (n *member) forgetSession(s *session) {
 }
 
 // endSession drops all that the session stands for.
-func (n *member) endSession(s *session, end End) {
+func (n *member) endSession(s *session, end EndReason) {
 	for _, lock := range sortedKeys(s.entries) {
 		n.endEntry(n.locks[lock], s.entries[lock], end)
 	}
@@ -381,8 +381,8 @@ func (n *member) handleKeepAlive(s *session, m *Message) {
 		s.proved = m.Echo
 	}
 	n.reply(s, Message{
-		Type: MsgKeepAliveAck, Other: n.other(s), NoAnswerAt: n.askedInVain(m.From), Sent: n.now, Wall: n.wallTime(),
-		OK: n.floors.known, Floor: n.floors.highest, Lists: n.spelledFor(m.List),
+		Type: MsgKeepAliveAck, Rival: n.other(s), UnreachableAt: n.askedInVain(m.From), Sent: n.now, Wall: n.wallTime(),
+		HighWaterKnown: n.floors.known, HighWater: n.floors.highest, Lists: n.spelledFor(m.List),
 	})
 	if s.resumed { // R47
 		s.resumed = false
@@ -502,7 +502,7 @@ func (n *member) handleRequest(s *session, m *Message) {
 
 // admit puts a new request into the queue, and grants it when nobody has the grant.
 func (n *member) admit(l *lockState, s *session, m *Message) {
-	e := &entry{session: s, id: m.ID.Counter, time: m.RequestTime, holding: m.Holding, label: m.Label, came: n.now}
+	e := &entry{session: s, id: m.ID.Counter, time: m.RequestTime, holding: m.Holding, info: m.callerInfo(), came: n.now}
 	s.entries[m.Lock] = e
 	n.insert(l, e)
 	if l.queue[len(l.queue)-1] != e { // R2
@@ -518,7 +518,7 @@ func (n *member) admit(l *lockState, s *session, m *Message) {
 	case l.grant != e:
 		n.observe(Event{
 			Type: EventQueued, Peer: s.key.name, Lock: l.name, ID: e.requestID(),
-			Other: l.grant.requestID(), Text: l.grant.session.key.name,
+			OwnerID: l.grant.requestID(), Owner: l.grant.session.key.name,
 		})
 		n.sendQueued(l, e)
 		n.inquire(l, e)
@@ -571,7 +571,7 @@ func (n *member) lockState(name string) *lockState {
 // noteHolder takes down what the owner of the grant says of its hold: the lock may have passed
 // from one caller to the next within its node.
 func (n *member) noteHolder(l *lockState, m *Message) {
-	l.holds, l.grant.label, l.since = true, m.Label, max(0, n.now.Add(-m.Since))
+	l.holds, l.grant.info, l.since = true, m.callerInfo(), max(0, n.now.Add(-m.Since))
 }
 
 func (n *member) insert(l *lockState, e *entry) {
@@ -676,7 +676,7 @@ func (n *member) grantHead(l *lockState) {
 
 func (n *member) sendGrant(l *lockState) {
 	n.reply(l.grant.session, Message{
-		Type: MsgGrant, Lock: l.name, ID: l.grant.requestID(), Number: l.number, Floor: n.floors.of(l.name),
+		Type: MsgGrant, Lock: l.name, ID: l.grant.requestID(), Number: l.number, HighWater: n.floors.of(l.name),
 	})
 }
 
@@ -684,8 +684,9 @@ func (n *member) sendQueued(l *lockState, e *entry) {
 	e.ahead = slices.Index(l.queue, e) + 1
 	n.reply(e.session, Message{
 		Type: MsgQueued, Lock: l.name, ID: e.requestID(), Ahead: uint32(e.ahead),
-		Owner: l.grant.session.key.name, RequestTime: l.grant.time, OwnerHolds: l.holds, Label: l.grant.label, Since: n.now.Sub(l.since),
-		OwnerGone: l.grant.session.gone,
+		Owner: l.grant.session.key.name, RequestTime: l.grant.time, OwnerHolds: l.holds,
+		Label: l.grant.info.label, PID: l.grant.info.pid, Since: n.now.Sub(l.since),
+		OwnerDisconnected: l.grant.session.gone,
 	})
 }
 
@@ -698,7 +699,8 @@ func (n *member) inquire(l *lockState, e *entry) {
 	n.fired(6)
 	n.reply(l.grant.session, Message{
 		Type: MsgInquire, Lock: l.name, ID: l.grant.requestID(), Number: l.number,
-		Owner: e.session.key.name, RequestTime: e.time, Label: e.label, Since: n.now.Sub(e.came),
+		Contender: e.session.key.name, RequestTime: e.time,
+		Label: e.info.label, PID: e.info.pid, Since: n.now.Sub(e.came),
 	})
 }
 
@@ -772,9 +774,9 @@ func (n *member) handleValidateReply(s *session, m *Message) {
 		return
 	}
 	switch m.State {
-	case StateOver:
+	case StateEnded:
 		s.end(n, m.Lock, e.id)
-		n.endEntry(l, e, EndOver)
+		n.endEntry(l, e, EndStale)
 	case StateHolding:
 		if l.grant == e && l.number == m.Number {
 			n.noteHolder(l, m)
@@ -785,7 +787,7 @@ func (n *member) handleValidateReply(s *session, m *Message) {
 }
 
 // endEntry takes a request out; when it was granted, the next one is.
-func (n *member) endEntry(l *lockState, e *entry, end End) {
+func (n *member) endEntry(l *lockState, e *entry, end EndReason) {
 	n.tellEnded(l, e, end)
 	n.takeOut(l, e)
 	n.grantHead(l)
@@ -796,8 +798,8 @@ func (n *member) endEntry(l *lockState, e *entry, end End) {
 }
 
 // tellEnded reports a request, or a grant, that is about to end.
-func (n *member) tellEnded(l *lockState, e *entry, end End) {
-	n.observe(Event{Type: EventEnded, Peer: e.session.key.name, Lock: l.name, ID: e.requestID(), End: end, OK: l.grant == e})
+func (n *member) tellEnded(l *lockState, e *entry, end EndReason) {
+	n.observe(Event{Type: EventEnded, Peer: e.session.key.name, Lock: l.name, ID: e.requestID(), End: end, WasGranted: l.grant == e})
 }
 
 // takeOut removes a request, granted or queued, and grants nothing yet.
@@ -911,7 +913,7 @@ func (n *member) readFloors() {
 	}
 	for i := range n.peers {
 		if i != n.self && !n.floors.knowing.Has(i) {
-			n.toMember(&n.peers[i], Message{Type: MsgReadFloors, Round: n.floors.round})
+			n.toMember(&n.peers[i], Message{Type: MsgReadHighWater, Round: n.floors.round})
 		}
 	}
 	n.timers.set(&n.floors, n.now.Add(n.tm.repeat))
@@ -920,8 +922,8 @@ func (n *member) readFloors() {
 // handleFloors takes a floor read (R28).
 func (n *member) handleFloors(p *peer, m *Message) {
 	if f := &n.floors; !f.known && m.Round == f.round && f.round != 0 {
-		f.raise(m.Floor)
-		n.floorsHeard(p, m.OK)
+		f.raise(m.HighWater)
+		n.floorsHeard(p, m.HighWaterKnown)
 	}
 }
 
@@ -983,8 +985,8 @@ func (n *member) handleCommit(s *session, m *Message) {
 	answer := Message{Type: MsgCommitted, Lock: m.Lock, ID: m.ID, Token: m.Token}
 	if n.floors.known {
 		base := n.floors.base
-		answer.OK = n.floors.take(m.Lock, floor{m.Token, m.From, m.ID}, n.cfg.Limits.Floors)
-		answer.Floor = n.floors.of(m.Lock)
+		answer.Accepted = n.floors.take(m.Lock, floor{m.Token, m.From, m.ID}, n.cfg.Limits.HighWaterMarks)
+		answer.HighWater = n.floors.of(m.Lock)
 		if n.floors.base > base { // R32: one had to be dropped
 			n.fired(32)
 		}

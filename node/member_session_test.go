@@ -33,7 +33,7 @@ func TestR10_EveryMessageToAMemberRenewsTheSession(t *testing.T) {
 		{Type: MsgRelease, Lock: "M", ID: RequestID{Counter: 2}},
 		{Type: MsgValidateReply, Lock: "M", ID: RequestID{Counter: 2}, State: StateWaiting},
 		{Type: MsgCommit, Lock: "M", ID: RequestID{Counter: 2}, Token: 1},
-		{Type: MsgReadFloors, Round: 1},
+		{Type: MsgReadHighWater, Round: 1},
 	} {
 		s := newMember(t, nil)
 		s.request("x", 1, 10)
@@ -77,7 +77,7 @@ func TestR11_MemberDropsWhatIsForAFormerIncarnation(t *testing.T) {
 	for _, m := range []Message{
 		{Type: MsgYield, Number: granted.Number},
 		{Type: MsgRelease},
-		{Type: MsgValidateReply, Number: granted.Number, State: StateOver},
+		{Type: MsgValidateReply, Number: granted.Number, State: StateEnded},
 		{Type: MsgCommit, Token: 5000},
 		{Type: MsgGoodbye},
 	} {
@@ -88,7 +88,7 @@ func TestR11_MemberDropsWhatIsForAFormerIncarnation(t *testing.T) {
 	}
 	s.ask("x", Message{Type: MsgKeepAlive, ToIncarnation: former})
 	s.one(s.all, "x", MsgKeepAliveAck)
-	s.one(s.ask("x", Message{Type: MsgReadFloors, ToIncarnation: former}), "x", MsgFloors)
+	s.one(s.ask("x", Message{Type: MsgReadHighWater, ToIncarnation: former}), "x", MsgHighWater)
 }
 
 // The receiver's incarnation may be "0: not known yet". A Release or Goodbye ends what
@@ -322,7 +322,7 @@ func TestR14_NoOtherVoteBeforeTheSilence(t *testing.T) {
 		}
 	}
 	const silence = 366_666_667 // T/3 x (1 + d), rounded up
-	s.n.endSession(s.n.sessions[sessionKey{"b", s.n.inc}], EndSilent)
+	s.n.endSession(s.n.sessions[sessionKey{"b", s.n.inc}], EndExpired)
 	vote("x", false)
 	s.wait(silence / 2) // in which b itself gets votes from b
 	last := s.n.votedAt
@@ -435,7 +435,7 @@ func TestR10_KeptLeasesOutliveShutdown(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	kept, other := c.lock("a", "kept"), c.lock("a", "other")
 	c.run(oneT) // a member that heard of neither would grant them to anybody once a is down
-	c.nodes["a"].Keep(c.clock("a"), kept, c.clock("a"), c.clock("a").Add(100*oneT))
+	c.nodes["a"].Detach(c.clock("a"), kept, c.clock("a"), c.clock("a").Add(100*oneT))
 	c.mustAcquire("a", other)
 	waits, free := c.lock("b", "kept"), c.lock("b", "other")
 	c.run(5 * Millisecond)

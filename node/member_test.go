@@ -68,7 +68,7 @@ func TestR2_NewRequestIsGrantedAtOnceWhenAllWaitersAreSuspected(t *testing.T) {
 	s := newMember(t, nil)
 	s.request("x", 1, 1)
 	s.request("y", 1, 20)
-	s.n.Hint(s.now, Hint{HintGone, "y"})
+	s.n.Hint(s.now, Hint{HintDisconnected, "y"})
 	s.release("x", 1)
 	if got := s.n.Status(s.now).Queued; got != 1 {
 		t.Errorf("%d requests are queued, want that of y", got)
@@ -88,8 +88,8 @@ func TestR2_WaitersWithoutAConnectionArePassedOver(t *testing.T) {
 	s.request("w", 1, 10)
 	s.request("y", 1, 20)
 	s.request("z", 1, 30)
-	s.n.Hint(s.now, Hint{HintGone, "w"})
-	s.n.Hint(s.now, Hint{HintGone, "y"})
+	s.n.Hint(s.now, Hint{HintDisconnected, "w"})
+	s.n.Hint(s.now, Hint{HintDisconnected, "y"})
 	s.keepAlive("y") // it has dialed again
 	s.one(s.release("x", 1), "y", MsgGrant)
 }
@@ -297,7 +297,7 @@ func TestR9_OnlyTheReplyOverEndsTheID(t *testing.T) {
 	if m := s.one(s.request("y", 1, 20), "y", MsgQueued); !m.OwnerHolds || m.Owner != "x" || m.Label != "job" || m.Since != 2*oneT {
 		t.Errorf("want Queued that says that a job of x holds since 2 T, got %q %q %v since %d", m.Owner, m.Label, m.OwnerHolds, m.Since)
 	}
-	reply.ID.Counter, reply.State = 7, StateOver
+	reply.ID.Counter, reply.State = 7, StateEnded
 	s.none(s.ask("x", reply), "y", MsgGrant)
 	reply.ID.Counter = 1
 	s.one(s.ask("x", reply), "y", MsgGrant)

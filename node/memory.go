@@ -5,12 +5,12 @@ import (
 	"slices"
 )
 
-// Memory is what a node needs to go on in another process as if it had only stood still (R46).
+// Checkpoint is what a node needs to go on in another process as if it had only stood still (R46).
 // restart.go has the rules; this file has the format.
 //
 // A driver stores it as JSON, and other versions read it. So the name of a field, and its meaning,
 // never change, and a new field must be one that a reader can do without.
-type Memory struct {
+type Checkpoint struct {
 	Name        string
 	Fingerprint uint64
 	Standalone  bool
@@ -69,6 +69,7 @@ type savedSession struct {
 
 type savedGrant struct {
 	Lock, Label string
+	PID         int `json:",omitzero"`
 	ID, Number  uint64
 	Time        Timestamp
 	Holding     bool
@@ -99,12 +100,13 @@ type savedAsk struct {
 type savedCaller struct {
 	ID                CallID
 	Label             string
+	PID               int `json:",omitzero"`
 	LongHold, Watch   bool
 	Came, Since, Kept Instant
 }
 
 // Grants returns how many grants of its member it has.
-func (m *Memory) Grants() int {
+func (m *Checkpoint) Grants() int {
 	count := 0
 	for _, s := range m.Member.Sessions {
 		count += len(s.Grants)
@@ -113,7 +115,7 @@ func (m *Memory) Grants() int {
 }
 
 // Deadlines returns the leases that it has, and until when each of them lasts (R49).
-func (m *Memory) Deadlines() map[CallID]Instant {
+func (m *Checkpoint) Deadlines() map[CallID]Instant {
 	deadlines := make(map[CallID]Instant)
 	for _, r := range m.Requests {
 		if r.Hold != nil {
@@ -124,7 +126,7 @@ func (m *Memory) Deadlines() map[CallID]Instant {
 }
 
 // valid reports whether a node can be built from it.
-func (m *Memory) valid() bool {
+func (m *Checkpoint) valid() bool {
 	var all Lists
 	var known listSet
 	for _, l := range m.Lists {
@@ -139,7 +141,7 @@ func (m *Memory) valid() bool {
 }
 
 // distinct reports whether it has each session, grant, request and call once.
-func (m *Memory) distinct() bool {
+func (m *Checkpoint) distinct() bool {
 	type granted string
 	seen, count := make(map[any]bool), 0
 	add := func(key any) { seen[key], count = true, count+1 }
@@ -161,8 +163,8 @@ func (m *Memory) distinct() bool {
 	return len(seen) == count
 }
 
-func (n *frame) saveFrame() *Memory {
-	m := &Memory{
+func (n *frame) saveFrame() *Checkpoint {
+	m := &Checkpoint{
 		Name: n.cfg.Name, Fingerprint: n.fingerprint, Standalone: n.cfg.Standalone, Members: n.cfg.Members,
 		Incarnation: n.inc, Stopped: n.now, Clock: n.clock, Agreed: n.agreed,
 	}
@@ -179,7 +181,7 @@ func (n *frame) saveFrame() *Memory {
 	return m
 }
 
-func (n *Node) loadFrame(m *Memory) {
+func (n *Node) loadFrame(m *Checkpoint) {
 	n.clock, n.agreed = m.Clock, m.Agreed
 	for _, saved := range m.Lists {
 		l := newList(saved.Names, saved.Bit, saved.Named)
@@ -212,7 +214,7 @@ func (n *member) saveMember() savedMember {
 			var grants []savedGrant
 			for _, l := range n.grantedTo(s) {
 				e := l.grant
-				grants = append(grants, savedGrant{Lock: l.name, Label: e.label, ID: e.id, Number: l.number, Time: e.time, Holding: e.holding, Since: l.since})
+				grants = append(grants, savedGrant{Lock: l.name, Label: e.info.label, PID: e.info.pid, ID: e.id, Number: l.number, Time: e.time, Holding: e.holding, Since: l.since})
 			}
 			if grants != nil {
 				m.Sessions = append(m.Sessions, savedSession{
@@ -240,7 +242,7 @@ func (n *member) loadMember(m *savedMember, stopped Instant) {
 		s.sent, s.sentAt, s.began, s.proved, s.resumed = saved.Sent, saved.Heard, saved.Began, saved.Proved, true
 		n.setWish(s, saved.Wish)
 		for _, g := range saved.Grants {
-			e := &entry{session: s, id: g.ID, time: g.Time, holding: g.Holding, label: g.Label, came: g.Since}
+			e := &entry{session: s, id: g.ID, time: g.Time, holding: g.Holding, info: callerInfo{g.Label, g.PID}, came: g.Since}
 			s.entries[g.Lock] = e
 			n.locks[g.Lock] = &lockState{name: g.Lock, grant: e, granted: granted{number: g.Number, since: g.Since}}
 		}
@@ -298,12 +300,12 @@ func (n *requester) loadRequest(saved *savedRequest) {
 }
 
 func (c *caller) save() savedCaller {
-	return savedCaller{ID: c.id, Label: c.label, LongHold: c.longHold, Watch: c.watch, Came: c.came, Since: c.since, Kept: c.pinned}
+	return savedCaller{ID: c.id, Label: c.info.label, PID: c.info.pid, LongHold: c.longHold, Watch: c.watch, Came: c.came, Since: c.since, Kept: c.pinned}
 }
 
 func (n *requester) loadCaller(s savedCaller, l *local) *caller {
 	n.calls[s.ID] = &caller{
-		id: s.ID, label: s.Label, longHold: s.LongHold, watch: s.Watch, came: s.Came, since: s.Since, pinned: s.Kept,
+		id: s.ID, info: callerInfo{s.Label, s.PID}, longHold: s.LongHold, watch: s.Watch, came: s.Came, since: s.Since, pinned: s.Kept,
 		livesOn: true, absent: true, local: l,
 	}
 	return n.calls[s.ID]

@@ -68,8 +68,8 @@ func (n *Node) Step(now Instant, m Message) {
 // Tick does what is due.
 func (n *Node) Tick(now Instant) { n.settle(now) }
 
-// Take returns what the calls since the last Take left to send and to tell.
-func (n *Node) Take() Output {
+// TakeOutput returns what the calls since the last Take left to send and to tell.
+func (n *Node) TakeOutput() Output {
 	out := n.out
 	// The arrays are used again by the next call, which is why the result is
 	// valid only until then.
@@ -77,17 +77,17 @@ func (n *Node) Take() Output {
 	return out
 }
 
-// Wake returns when Tick must be called next, if nothing else happens.
-func (n *Node) Wake() Instant {
+// NextTick returns when Tick must be called next, if nothing else happens.
+func (n *Node) NextTick() Instant {
 	if at, ok := n.timers.next(); ok {
 		return at
 	}
 	return n.now.Add(n.tm.keepIdle)
 }
 
-// SetWall tells the wall clock, which places timestamps and the first floor and
+// SetWallClock tells the wall clock, which places timestamps and the first floor and
 // nothing else. Call it now and then.
-func (n *Node) SetWall(now Instant, wall int64) {
+func (n *Node) SetWallClock(now Instant, wall int64) {
 	n.settle(now)
 	n.wall = wall - int64(n.now)
 }
@@ -116,9 +116,9 @@ func (n *Node) Unlock(now Instant, call CallID) bool {
 	return n.unlock(call)
 }
 
-// WantToken asks for the fencing token of the call's lease. It ends with
+// RequestToken asks for the fencing token of the call's lease. It ends with
 // EventToken, or with the loss of the lease.
-func (n *Node) WantToken(now Instant, call CallID) {
+func (n *Node) RequestToken(now Instant, call CallID) {
 	n.settle(now)
 	n.wantToken(call)
 	n.settle(now)
@@ -136,9 +136,9 @@ func (n *Node) Deadline(now Instant, call CallID) (Instant, bool) {
 	return until, until > n.now
 }
 
-// Keep notes that the driver will hold a call's lease until then, whatever becomes of its
+// Detach notes that the driver will hold a call's lease until then, whatever becomes of its
 // caller, and since when it is held, as told to others. The lock outlives Shutdown and Suspend.
-func (n *Node) Keep(now Instant, call CallID, since, until Instant) {
+func (n *Node) Detach(now Instant, call CallID, since, until Instant) {
 	n.settle(now)
 	if c := n.lease(call); c != nil {
 		c.since, c.pinned, c.livesOn = since, until, true
@@ -258,7 +258,7 @@ func outOfRange(m *Message) string {
 	switch {
 	case m.Timestamp < 0 || m.Timestamp > MaxTimestamp || m.RequestTime < 0 || m.RequestTime > MaxTimestamp:
 		return "timestamp out of range"
-	case m.Token > MaxToken || m.Floor > MaxToken:
+	case m.Token > MaxToken || m.HighWater > MaxToken:
 		return "token out of range"
 	case m.Quarantine > maxQuarantine:
 		return "lease TTL out of range"
@@ -298,8 +298,8 @@ func (n *Node) answer(p *peer, m *Message) {
 		n.dropLists()
 	}
 	switch {
-	case m.Type == MsgFloors && m.Echo == 0: // what it names matters (R41); it is asked again
-	case m.Type == MsgFloors:
+	case m.Type == MsgHighWater && m.Echo == 0: // what it names matters (R41); it is asked again
+	case m.Type == MsgHighWater:
 		n.handleFloors(p, m)
 	case m.fromClient():
 		n.floorsHeard(p, false) // R41

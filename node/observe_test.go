@@ -8,12 +8,12 @@ import (
 // story is what the members say about one request, in the order of the members' names.
 func (c *cluster) story(id RequestID) []string {
 	names := map[EventType]string{
-		EventAsked: "asked", EventWithdrawn: "withdrawn", EventGranted: "granted", EventQueued: "queued",
+		EventRequested: "asked", EventWithdrawn: "withdrawn", EventGranted: "granted", EventQueued: "queued",
 		EventAcquired: "acquired", EventLost: "lost", EventFailed: "failed",
 	}
-	ends := map[End]string{
-		EndReleased: "released", EndOver: "over", EndYielded: "yielded", EndSuperseded: "superseded", EndSilent: "silent",
-		EndGoodbye: "goodbye",
+	ends := map[EndReason]string{
+		EndReleased: "released", EndStale: "over", EndYielded: "yielded", EndSuperseded: "superseded", EndExpired: "silent",
+		EndShutdown: "goodbye",
 	}
 	var story []string
 	for _, name := range sortedKeys(c.nodes) {
@@ -24,7 +24,7 @@ func (c *cluster) story(id RequestID) []string {
 			what := names[e.Type]
 			if e.Type == EventEnded {
 				what = ends[e.End]
-				if e.OK {
+				if e.WasGranted {
 					what += " its grant"
 				}
 			}
@@ -74,13 +74,13 @@ func TestAcquiredTellsOfTheHandOver(t *testing.T) {
 	c.run(10 * Millisecond)
 	second := c.lock("b", "L")
 	c.run(10 * Millisecond)
-	if e := c.event("a", EventAcquired, first); e == nil || e.HandedOver || e.Grants < 2 {
+	if e := c.event("a", EventAcquired, first); e == nil || e.HandedOff || e.Grants < 2 {
 		t.Errorf("a free lock: %+v", e)
 	}
 	c.unlock("a", first)
 	c.run(10 * Millisecond)
 	e := c.event("b", EventAcquired, second)
-	if e == nil || !e.HandedOver || e.HandOver < 0 || e.HandOver > 2*c.delay || e.Grants < 2 {
+	if e == nil || !e.HandedOff || e.HandoffTime < 0 || e.HandoffTime > 2*c.delay || e.Grants < 2 {
 		t.Errorf("a lock that was handed over: %+v, delay %v", e, c.delay)
 	}
 }
@@ -93,7 +93,7 @@ func TestObserveIsOffByDefault(t *testing.T) {
 	c.run(10 * Millisecond)
 	for name, events := range c.events {
 		for _, e := range events {
-			if e.Type >= EventAsked {
+			if e.Type >= EventRequested {
 				t.Errorf("%s tells %+v, which nobody asked for", name, e)
 			}
 		}
@@ -144,7 +144,7 @@ func TestObserveARequestThatIsMadeAnew(t *testing.T) {
 	c.filter = nil
 	c.run(2 * oneT)
 	second := c.hold("a")
-	asked := slices.ContainsFunc(c.events["a"], func(e Event) bool { return e.Type == EventAsked && e.ID == second && e.Other == first })
+	asked := slices.ContainsFunc(c.events["a"], func(e Event) bool { return e.Type == EventRequested && e.ID == second && e.Previous == first })
 	if first == second || !asked || !slices.Contains(c.story(first), "a withdrawn") || !slices.Contains(c.story(second), "a acquired") {
 		t.Errorf("first %q, second %q, made anew from the first: %v", c.story(first), c.story(second), asked)
 	}

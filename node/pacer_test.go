@@ -44,7 +44,7 @@ func TestR56_PostponedLocksAreLostExactlyAtTheirDeadline(t *testing.T) {
 	for _, r := range s.n.requests { // A request whose timer has fired has no timer while it is postponed.
 		s.n.timers.stop(r)
 	}
-	if got := s.n.Wake(); got != deadline {
+	if got := s.n.NextTick(); got != deadline {
 		t.Fatalf("the node wakes at %d, want the deadline %d", got, deadline)
 	}
 	s.n.Tick(deadline)

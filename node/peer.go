@@ -342,16 +342,16 @@ type HintKind uint8
 
 // Who says what of the node.
 const (
-	HintRefused HintKind = iota // the transport: the connection was refused
-	HintGone                    // the transport: all its connections to this node have ended
-	HintDiffers                 // the transport: it runs with another configuration (R29)
-	HintDead                    // gossip: no member reaches it, so it is probed at once
+	HintRefused      HintKind = iota // the transport: the connection was refused
+	HintDisconnected                 // the transport: all its connections to this node have ended
+	HintMismatch                     // the transport: it runs with another configuration (R29)
+	HintDead                         // gossip: no member reaches it, so it is probed at once
 )
 
 // Hint takes a hint. Those about this node itself, or about nobody it knows, change nothing.
 func (n *Node) Hint(now Instant, h Hint) {
 	n.settle(now)
-	if h.Kind == HintGone {
+	if h.Kind == HintDisconnected {
 		n.hintGone(h.Peer)
 	} else if p := n.peer(h.Peer); p != nil && p.id != n.self && !n.stopped {
 		n.hinted(p, h.Kind)
@@ -361,10 +361,10 @@ func (n *Node) Hint(now Instant, h Hint) {
 
 func (n *Node) hinted(p *peer, kind HintKind) {
 	switch kind {
-	case HintGone: // of a requester, not of a member
+	case HintDisconnected: // of a requester, not of a member
 	case HintRefused:
 		p.failed = true
-	case HintDiffers:
+	case HintMismatch:
 		n.setDiffers(p, true)
 	case HintDead:
 		// Gossip can be wrong, so only the member's own answer or silence decides (R21).
@@ -385,7 +385,7 @@ func (n *frame) setDiffers(p *peer, differs bool) {
 	}
 	p.differs, n.review = differs, true
 	if differs {
-		n.emit(Event{Type: EventPeerDiffers, Peer: p.name})
+		n.emit(Event{Type: EventPeerMismatch, Peer: p.name})
 	}
 	n.updateUp(p)
 }

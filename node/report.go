@@ -29,17 +29,17 @@ func (n *Node) Stats() Stats { return n.stats }
 
 // PeerStatus is a member as this node sees it.
 type PeerStatus struct {
-	Name        string
-	Self        bool
-	Up          bool
-	Starting    bool   // it answers, but is quarantined
-	Differs     bool   // runs with other settings
-	Client      bool   // it says that it is no longer a member
-	NoAnswerAt  string // it answers, but gets no answer from this node at this address
-	Incarnation Incarnation
-	Session     uint64
-	RoundTrip   Duration // zero: not measured yet
-	Vote        Vote     // latest
+	Name          string
+	Self          bool
+	Up            bool
+	Starting      bool   // it answers, but is quarantined
+	Mismatch      bool   // runs with other settings
+	Client        bool   // it says that it is no longer a member
+	UnreachableAt string // it answers, but gets no answer from this node at this address
+	Incarnation   Incarnation
+	Session       uint64
+	RoundTrip     Duration // zero: not measured yet
+	Vote          Vote     // latest
 }
 
 // ListStatus is a list of members as this node sees it. Members that do not answer are left out.
@@ -56,38 +56,38 @@ type Status struct {
 	Incarnation Incarnation
 	Quarantined bool
 	// QuarantineLeft is how much of the quarantine is still to come.
-	QuarantineLeft Duration
-	FloorsKnown    bool
-	FloorsDue      Duration // after the quarantine: within so long the answers to its first ReadFloors may still come
-	Stopped        bool
-	Majority       int          // of its own list
-	Lists          []ListStatus // all that it knows
-	Refusing       bool         // it hears of a list that it cannot name (R39)
-	Enough         bool         // the members that are up suffice for locks
-	Unheard        []string     // just after a clean restart: members that it needs, and is not in touch with yet
-	Peers          []PeerStatus // the members of all lists, by name
-	Locks          int          // with state at this member
-	Sessions       int          // at this member
-	Requests       int          // of this node
-	Queued         int          // requests that wait at this member for its grant
+	QuarantineLeft  Duration
+	HighWaterKnown  bool
+	HighWaterDue    Duration // after the quarantine: within so long the answers to its first ReadFloors may still come
+	Stopped         bool
+	Majority        int          // of its own list
+	Lists           []ListStatus // all that it knows
+	Refusing        bool         // it hears of a list that it cannot name (R39)
+	HasQuorum       bool         // the members that are up suffice for locks
+	AwaitingContact []string     // just after a clean restart: members that it needs, and is not in touch with yet
+	Peers           []PeerStatus // the members of all lists, by name
+	Locks           int          // with state at this member
+	Sessions        int          // at this member
+	Requests        int          // of this node
+	Queued          int          // requests that wait at this member for its grant
 }
 
 // Status returns a copy of what the node knows now.
 func (n *Node) Status(now Instant) Status {
 	n.settle(now)
 	s := Status{
-		Incarnation: n.inc, Quarantined: n.quarantined, FloorsKnown: n.floors.known, Stopped: n.stopped,
+		Incarnation: n.inc, Quarantined: n.quarantined, HighWaterKnown: n.floors.known, Stopped: n.stopped,
 		Majority: n.mainList().majority(), Refusing: n.isMember() && n.now < n.refusesUntil,
 		Locks: len(n.locks), Sessions: len(n.sessions), Requests: len(n.requests),
 	}
 	if s.Quarantined {
 		s.QuarantineLeft = n.quarantine.at.Sub(n.now)
 	}
-	if n.isMember() && !s.Quarantined && !s.FloorsKnown {
-		s.FloorsDue = max(0, n.quarantine.at.Add(n.tm.holderRepeat).Sub(n.now))
+	if n.isMember() && !s.Quarantined && !s.HighWaterKnown {
+		s.HighWaterDue = max(0, n.quarantine.at.Add(n.tm.holderRepeat).Sub(n.now))
 	}
 	s.Queued = n.queued
-	s.Enough, s.Unheard = n.enoughForAll(n.upSet()), n.unheard()
+	s.HasQuorum, s.AwaitingContact = n.enoughForAll(n.upSet()), n.unheard()
 	for i := range n.lists {
 		s.Lists = append(s.Lists, n.listStatus(&n.lists[i]))
 	}
@@ -95,11 +95,11 @@ func (n *Node) Status(now Instant) Status {
 		p := &n.peers[i]
 		status := PeerStatus{
 			Name: p.name, Self: i == n.self, Up: n.isUp(p), Starting: p.starting,
-			Differs: p.differs, Client: p.client && !n.mute(p),
+			Mismatch: p.differs, Client: p.client && !n.mute(p),
 			Incarnation: p.inc, Session: p.session, Vote: p.vote,
 		}
 		if !n.mute(p) {
-			status.NoAnswerAt = p.noAnswerAt
+			status.UnreachableAt = p.noAnswerAt
 		}
 		if p.measured {
 			status.RoundTrip = p.roundTrip
@@ -133,10 +133,10 @@ func (n *frame) listStatus(l *list) ListStatus {
 // it the one that it learned last.
 func (n *frame) mainList() *list { return cmp.Or(n.find(n.cfg.Members), &n.lists[len(n.lists)-1]) }
 
-// Unreached returns which members get no answer from this one, which has theirs, and where they
+// UnreachableFrom returns which members get no answer from this one, which has theirs, and where they
 // ask; none unless they are two at least, and more than half of those that answer: what
 // one member cannot reach may be that member's own trouble.
-func (n *Node) Unreached(now Instant) (by []string, at string) {
+func (n *Node) UnreachableFrom(now Instant) (by []string, at string) {
 	n.settle(now)
 	var answering int
 	var addrs []string
@@ -178,13 +178,13 @@ type Report struct {
 	Node        string
 	Incarnation Incarnation
 	Version     string // of its program
-	Start       string // how its process started
+	StartMode   string // how its process started
 	Member      bool   // false for a client, which has no part in what others hold
 	Changing    bool   // it knows several lists, so that only it can read Granting
 
 	Quarantined    bool
 	QuarantineLeft Duration
-	FloorsKnown    bool
+	HighWaterKnown bool
 	Vote           Vote // latest given
 	Sessions       uint32
 	Locks          uint32 // with state at this member
@@ -199,24 +199,24 @@ type LockReport struct {
 	Name string
 
 	// As member.
-	Granted      WaitReport // has this member's consent; no Node: nobody has
-	GrantedHolds bool       // Validate, or its own Request, said that it holds
-	Floor        uint64     // highest token taken; zero: none was listed by itself
-	FloorGranted bool       // it was taken from the granted request
-	Queue        []WaitReport
-	Queued       uint32 // how many wait, those that are not listed counted
+	Granted            WaitReport // has this member's consent; no Node: nobody has
+	GrantedHolds       bool       // Validate, or its own Request, said that it holds
+	HighWater          uint64     // highest token taken; zero: none was listed by itself
+	HighWaterFromGrant bool       // it was taken from the granted request
+	Queue              []WaitReport
+	Queued             uint32 // how many wait, those that are not listed counted
 
 	// As requester.
-	State     RequestState // zero: this node makes no request
-	ID        RequestID
-	Lease     CallID // that holds; zero: none
-	Rule      Vote   // by which it holds
-	Remaining Duration
-	Kept      Duration  // for so long the node itself will hold it; zero: as long as its caller wants
-	Token     uint64    // zero: none is fixed
-	Granting  [2]uint64 // members whose grants count: bit i%64 of word i/64 is the i-th by name
-	Callers   []CallerReport
-	Calling   uint32 // how many wait or hold at this node, those that are not listed counted
+	State       RequestState // zero: this node makes no request
+	ID          RequestID
+	Lease       CallID // that holds; zero: none
+	Rule        Vote   // by which it holds
+	Remaining   Duration
+	Detached    Duration  // for so long the node itself will hold it; zero: as long as its caller wants
+	Token       uint64    // zero: none is fixed
+	Granting    [2]uint64 // members whose grants count: bit i%64 of word i/64 is the i-th by name
+	Callers     []CallerReport
+	CallerCount uint32 // how many wait or hold at this node, those that are not listed counted
 }
 
 // WaitReport is a request at a member.
@@ -224,6 +224,7 @@ type WaitReport struct {
 	Node  string
 	ID    RequestID
 	Label string
+	PID   int
 	Time  Timestamp // its place in the order
 	Since Duration  // for how long it has been granted, or queued
 }
@@ -231,6 +232,7 @@ type WaitReport struct {
 // CallerReport is a caller in the process of the node that reports.
 type CallerReport struct {
 	Label string
+	PID   int
 	Since Duration // for how long it has held, or waited
 }
 
@@ -244,8 +246,8 @@ func (n *Node) Report(now Instant, lock, after string) *Report {
 func (n *Node) report(lock, after string) *Report {
 	r := &Report{
 		Node: n.cfg.Name, Incarnation: n.inc, Version: n.cfg.Version, Member: n.isMember(), Changing: n.changing(), Quarantined: n.quarantined,
-		FloorsKnown: n.floors.known, Vote: n.voted, Sessions: uint32(len(n.sessions)), Locks: uint32(len(n.locks)),
-		Requests: uint32(len(n.requests)), Start: n.cfg.Start,
+		HighWaterKnown: n.floors.known, Vote: n.voted, Sessions: uint32(len(n.sessions)), Locks: uint32(len(n.locks)),
+		Requests: uint32(len(n.requests)), StartMode: n.cfg.StartMode,
 	}
 	if n.quarantined {
 		r.Vote = VoteNone
@@ -275,8 +277,8 @@ func (n *Node) report(lock, after string) *Report {
 
 // The most that values take on the wire, apart from the bytes of their texts.
 const (
-	lockBytes = 201
-	waitBytes = 64
+	lockBytes = 210
+	waitBytes = 73
 )
 
 // lockReport says what is known of one lock, and how many bytes that takes at most.
@@ -290,11 +292,11 @@ func (n *Node) lockReport(name string) (LockReport, int) {
 		size += len(r.Granted.Node) + len(r.Granted.Label)
 		for _, e := range l.queue[:min(len(l.queue), MaxReportQueue)] {
 			r.Queue = append(r.Queue, n.waitReport(e, e.came))
-			size += waitBytes + len(e.session.key.name) + len(e.label)
+			size += waitBytes + len(e.session.key.name) + len(e.info.label)
 		}
 		r.Queued = uint32(len(l.queue))
 		if f, ok := n.floors.byLock[name]; ok {
-			r.Floor, r.FloorGranted = f.token, l.grant != nil && f.id == l.grant.requestID()
+			r.HighWater, r.HighWaterFromGrant = f.token, l.grant != nil && f.id == l.grant.requestID()
 		}
 	}
 	if l := n.locals[name]; l != nil && l.req.state != requestKept { // to people a kept lock is free
@@ -308,13 +310,13 @@ func (n *Node) lockReport(name string) (LockReport, int) {
 
 func (n *member) waitReport(e *entry, since Instant) WaitReport {
 	return WaitReport{
-		Node: e.session.key.name, ID: e.requestID(), Label: e.label, Time: e.time, Since: n.now.Sub(since),
+		Node: e.session.key.name, ID: e.requestID(), Label: e.info.label, PID: e.info.pid, Time: e.time, Since: n.now.Sub(since),
 	}
 }
 
 // ownReport says what this node's own callers do with a lock.
 func (n *requester) ownReport(r *LockReport, l *local) {
-	r.State, r.ID, r.Calling = StateWaiting, l.req.id, uint32(len(l.queue))
+	r.State, r.ID, r.CallerCount = StateWaiting, l.req.id, uint32(len(l.queue))
 	for i := range n.counted(l.req, n.now).All() {
 		r.Granting[i/64] |= 1 << uint(i%64)
 	}
@@ -325,37 +327,37 @@ func (n *requester) ownReport(r *LockReport, l *local) {
 			r.Rule = VoteMajority
 		}
 		r.Remaining = max(0, limit.until.Sub(n.now))
-		r.Kept = max(0, c.pinned.Sub(n.now))
+		r.Detached = max(0, c.pinned.Sub(n.now))
 		if l.commit.done {
 			r.Token = l.commit.token
 		}
-		r.Calling++
-		r.Callers = append(r.Callers, CallerReport{Label: c.label, Since: n.now.Sub(c.since)})
+		r.CallerCount++
+		r.Callers = append(r.Callers, CallerReport{Label: c.info.label, PID: c.info.pid, Since: n.now.Sub(c.since)})
 	}
 	for _, c := range l.queue[:min(len(l.queue), MaxReportCallers-len(r.Callers))] {
-		r.Callers = append(r.Callers, CallerReport{Label: c.label, Since: n.now.Sub(c.came)})
+		r.Callers = append(r.Callers, CallerReport{Label: c.info.label, PID: c.info.pid, Since: n.now.Sub(c.came)})
 	}
 }
 
-// Outlook is what a set of members would do for a lock.
-type Outlook struct {
-	Path       []string // whom this node would ask: a quorum of those that are there, or all members
-	Obtainable bool     // those that are there suffice
-	Enough     []string // if not: one smallest set of others that would make them suffice
+// Availability is what a set of members would do for a lock.
+type Availability struct {
+	Quorum    []string // whom this node would ask: a quorum of those that are there, or all members
+	Available bool     // those that are there suffice
+	Needed    []string // if not: one smallest set of others that would make them suffice
 }
 
-// Outlook says what becomes of a lock when just these members answer.
-func (n *Node) Outlook(lock string, there []string) Outlook {
+// Availability says what becomes of a lock when just these members answer.
+func (n *Node) Availability(lock string, there []string) Availability {
 	up := n.numbersOf(there)
 	suffice := func(up quorum.Set) bool {
 		return n.underSome(up, func(l *list, up quorum.Set) bool { return n.enoughOf(n.tree(l, lock), up) })
 	}
 	tree := n.tree(n.mainList(), lock)
-	o := Outlook{Path: n.namesOf(n.path(tree, up, n.values)), Obtainable: suffice(up)}
+	o := Availability{Quorum: n.namesOf(n.path(tree, up, n.values)), Available: suffice(up)}
 	switch {
-	case o.Obtainable:
+	case o.Available:
 	case n.cfg.TreeOnly && !n.changing():
-		o.Enough = n.namesOf(tree.Missing(up))
+		o.Needed = n.namesOf(tree.Missing(up))
 	default:
 		more := quorum.All(len(n.peers)).Minus(up)
 		for i := range slices.Backward(n.peers) {
@@ -363,7 +365,7 @@ func (n *Node) Outlook(lock string, there []string) Outlook {
 				more = more.Without(i)
 			}
 		}
-		o.Enough = n.namesOf(more)
+		o.Needed = n.namesOf(more)
 	}
 	return o
 }
@@ -439,7 +441,7 @@ func (n *Node) Force(now Instant, round uint64, lock, holder string, id RequestI
 	}
 	if id.Incarnation == n.inc {
 		ended := n.endForced(lock, id, lease, who)
-		n.emit(Event{Type: EventForced, Peer: n.cfg.Name, Lock: lock, Round: round, OK: ended})
+		n.emit(Event{Type: EventForced, Peer: n.cfg.Name, Lock: lock, Round: round, Ended: ended})
 		return
 	}
 	if n.stopped {
@@ -448,7 +450,7 @@ func (n *Node) Force(now Instant, round uint64, lock, holder string, id RequestI
 	for i := range n.peers {
 		n.send(&Message{
 			Type: MsgForce, To: n.peers[i].name, ToIncarnation: n.peers[i].inc, Round: round,
-			Lock: lock, Owner: holder, ID: id, Number: uint64(lease), Label: who,
+			Lock: lock, Holder: holder, ID: id, Lease: lease, ForcedBy: who,
 		})
 	}
 }
@@ -466,7 +468,7 @@ func (n *Node) Replaced(name string, inc Incarnation) bool {
 // handleAside handles a message that stands aside (R36): what is asked of this node as a
 // member, and what members answer or pass on.
 func (n *Node) handleAside(m *Message) {
-	if force := m.Type == MsgForce || m.Type == MsgRelay && m.OK; !n.takesAside(m) || force && n.putsOffForce(m.Lock, m.ID) {
+	if force := m.Type == MsgForce || m.Type == MsgRelay && m.Force; !n.takesAside(m) || force && n.putsOffForce(m.Lock, m.ID) {
 		return
 	}
 	switch m.Type {
@@ -488,7 +490,7 @@ func (n *Node) handleAside(m *Message) {
 	case MsgRelay:
 		n.handleRelay(m)
 	case MsgForced:
-		n.emit(Event{Type: EventForced, Peer: m.Owner, Lock: m.Lock, Round: m.Round, OK: m.OK})
+		n.emit(Event{Type: EventForced, Peer: m.Responder, Lock: m.Lock, Round: m.Round, Ended: m.Ended})
 	case MsgInspection:
 		if m.Round == 0 {
 			n.probed(n.peer(m.From))
@@ -553,7 +555,7 @@ func (n *member) grantedClient(lock string) *session {
 func (n *Node) relay(m *Message, s *session, id RequestID, force bool) {
 	n.send(&Message{
 		Type: MsgRelay, To: s.key.name, ToIncarnation: s.key.inc, Round: m.Round, Lock: m.Lock, ID: id,
-		Number: m.Number, Label: m.Label, OK: force, Owner: m.From, Other: m.FromIncarnation,
+		Lease: m.Lease, ForcedBy: m.ForcedBy, Force: force, Origin: m.From, OriginIncarnation: m.FromIncarnation,
 	})
 }
 
@@ -563,11 +565,11 @@ func (n *Node) handleForce(m *Message) {
 	if m.ID.Incarnation == n.inc {
 		n.send(&Message{
 			Type: MsgForced, To: m.From, ToIncarnation: m.FromIncarnation, Round: m.Round, Lock: m.Lock, ID: m.ID,
-			OK: n.endForced(m.Lock, m.ID, CallID(m.Number), m.Label), Owner: n.cfg.Name,
+			Ended: n.endForced(m.Lock, m.ID, m.Lease, m.ForcedBy), Responder: n.cfg.Name,
 		})
 		return
 	}
-	s := n.sessions[sessionKey{m.Owner, m.ID.Incarnation}]
+	s := n.sessions[sessionKey{m.Holder, m.ID.Incarnation}]
 	if s == nil || s.goodbye {
 		return
 	}
@@ -580,13 +582,14 @@ func (n *Node) handleForce(m *Message) {
 // handleRelayed passes an answer back to who asked.
 func (n *Node) handleRelayed(m *Message) {
 	answer := Message{
-		Type: MsgForced, To: m.Owner, ToIncarnation: m.Other, Round: m.Round, Lock: m.Lock, ID: m.ID, OK: m.OK, Owner: m.From,
+		Type: MsgForced, To: m.Origin, ToIncarnation: m.OriginIncarnation, Round: m.Round, Lock: m.Lock, ID: m.ID,
+		Ended: m.Ended, Responder: m.From,
 	}
 	if m.Report != nil {
 		if m.Report.Member || m.Report.Node != m.From { // a client speaks for itself
 			return
 		}
-		answer = Message{Type: MsgInspection, To: m.Owner, ToIncarnation: m.Other, Round: m.Round, Report: m.Report}
+		answer = Message{Type: MsgInspection, To: m.Origin, ToIncarnation: m.OriginIncarnation, Round: m.Round, Report: m.Report}
 	}
 	n.send(&answer)
 }
@@ -596,10 +599,10 @@ func (n *Node) handleRelayed(m *Message) {
 func (n *Node) handleRelay(m *Message) {
 	answer := Message{
 		Type: MsgRelayed, To: m.From, ToIncarnation: m.FromIncarnation, Round: m.Round, Lock: m.Lock, ID: m.ID,
-		Owner: m.Owner, Other: m.Other,
+		Origin: m.Origin, OriginIncarnation: m.OriginIncarnation,
 	}
-	if m.OK {
-		answer.OK = n.endForced(m.Lock, m.ID, CallID(m.Number), m.Label)
+	if m.Force {
+		answer.Ended = n.endForced(m.Lock, m.ID, m.Lease, m.ForcedBy)
 	} else {
 		answer.Report = n.report(m.Lock, "")
 	}

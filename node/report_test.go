@@ -43,11 +43,11 @@ func TestR35_ForceEndsTheNamedHold(t *testing.T) {
 		}
 		c.run(1)
 		e := c.event(holder, EventLost, call)
-		if e == nil || e.Loss != LossForced || e.Text != "ops" {
+		if e == nil || e.Loss != LossForced || e.ForcedBy != "ops" {
 			t.Fatalf("%s: want the lease lost by force after %d delays, got %+v", holder, delays, e)
 		}
 		c.run(5 * c.delay)
-		if f := c.forced("y", 7); f == nil || !f.OK || f.Peer != holder {
+		if f := c.forced("y", 7); f == nil || !f.Ended || f.Peer != holder {
 			t.Errorf("%s: want it confirmed by its node, got %+v", holder, f)
 		}
 		c.mustAcquire("a", next)
@@ -66,20 +66,20 @@ func TestR35_ForceLeavesOtherHoldsAlone(t *testing.T) {
 	c.run(10 * Millisecond)
 	c.force("a", 1, "c", c.hold("c"), 0)
 	c.run(10 * Millisecond)
-	if f := c.forced("a", 1); f == nil || f.OK || c.event("c", EventLost, waiting) != nil || c.event("c", EventFailed, waiting) != nil {
+	if f := c.forced("a", 1); f == nil || f.Ended || c.event("c", EventLost, waiting) != nil || c.event("c", EventFailed, waiting) != nil {
 		t.Errorf("want one that waits left alone, got %+v", f)
 	}
 	c.unlock("b", first)
 	c.mustAcquire("b", second)
 	c.force("a", 2, "b", id, first)
 	c.run(10 * Millisecond)
-	if f := c.forced("a", 2); f == nil || f.OK || c.event("b", EventLost, second) != nil {
+	if f := c.forced("a", 2); f == nil || f.Ended || c.event("b", EventLost, second) != nil {
 		t.Errorf("want the next local caller left alone, got %+v", f)
 	}
 	for round := uint64(3); round < 5; round++ {
 		c.force("a", round, "b", id, second)
 		c.run(10 * Millisecond)
-		if f := c.forced("a", round); f == nil || !f.OK {
+		if f := c.forced("a", round); f == nil || !f.Ended {
 			t.Errorf("round %d: want it confirmed, got %+v", round, f)
 		}
 	}
@@ -113,7 +113,7 @@ func TestR35_ForceOfAClientsHoldThatIsOver(t *testing.T) {
 		round++
 		c.force("a", round, "x", id, call)
 		c.run(10 * Millisecond)
-		if f := c.forced("a", round); f == nil || f.OK != forced || f.Peer != "x" {
+		if f := c.forced("a", round); f == nil || f.Ended != forced || f.Peer != "x" {
 			t.Errorf("ended by force %v: want the client's own answer, got %+v", forced, f)
 		}
 	}
@@ -131,7 +131,7 @@ func TestR35_ForceOfAnEarlierHoldOfTheSameNode(t *testing.T) {
 	c.mustAcquire("b", again)
 	c.force("a", 1, "b", id, 0)
 	c.run(10 * Millisecond)
-	if f := c.forced("a", 1); f == nil || f.OK || c.event("b", EventLost, again) != nil {
+	if f := c.forced("a", 1); f == nil || f.Ended || c.event("b", EventLost, again) != nil {
 		t.Errorf("want the later hold left alone, got %+v", f)
 	}
 }
@@ -152,7 +152,7 @@ func TestR35_TokensRiseThroughAForce(t *testing.T) {
 		case 0:
 			last = c.token(holder, call, 10*Millisecond)
 		case 1:
-			c.nodes[holder].WantToken(c.clock(holder), call)
+			c.nodes[holder].RequestToken(c.clock(holder), call)
 			c.collect(holder)
 		}
 		c.force(other, round, holder, c.hold(holder), call)
@@ -173,7 +173,7 @@ func TestR35_TokensRiseThroughAForce(t *testing.T) {
 func TestR36_AsideChangesNoSession(t *testing.T) {
 	s := newMember(t, nil)
 	for _, which := range []MessageType{MsgInspect, MsgForce, MsgRelayed} {
-		s.ask("x", Message{Type: which, Lock: "L", ID: RequestID{Counter: 1}, Owner: "y"})
+		s.ask("x", Message{Type: which, Lock: "L", ID: RequestID{Counter: 1}, Holder: "y", Responder: "y", Origin: "y"})
 	}
 	if len(s.n.sessions) != 1 { // its own
 		t.Errorf("want no session opened, got %d", len(s.n.sessions))
@@ -196,7 +196,7 @@ func TestR36_AsideChangesNoSession(t *testing.T) {
 	heard := c.n.peers[0].heard
 	c.wait(oneT / 2)
 	for _, which := range []MessageType{MsgInspection, MsgForced, MsgRelay} {
-		c.answer("a", Message{Type: which, Lock: "L", Owner: "y", Report: &Report{Node: "a"}})
+		c.answer("a", Message{Type: which, Lock: "L", Holder: "y", Responder: "y", Origin: "y", Report: &Report{Node: "a"}})
 	}
 	if c.n.peers[0].heard != heard {
 		t.Error("want the member not heard of by what stands aside")
@@ -257,7 +257,7 @@ func TestR36_AForceIsNotStarvedByLists(t *testing.T) {
 	if n := count("x", 1000, force, MsgForced, "x"); n < forcesASecond || n > forcesASecond+1 {
 		t.Errorf("%d of 1000 forced unlocks answered, want %d", n, forcesASecond)
 	}
-	passed := Message{Type: MsgRelayed, Lock: "L", ID: RequestID{s.n.inc, 99}, Owner: "y", Other: s.inc("y")}
+	passed := Message{Type: MsgRelayed, Lock: "L", ID: RequestID{s.n.inc, 99}, Origin: "y", OriginIncarnation: s.inc("y")}
 	if n := count("z", 1000, passed, MsgForced, "y"); n < forcesASecond || n > forcesASecond+1 {
 		t.Errorf("%d of 1000 answers to a forced unlock passed back, want %d", n, forcesASecond)
 	}
@@ -321,12 +321,12 @@ func TestOutlook(t *testing.T) {
 		{4, 1, true, []string{"a"}},
 	} {
 		n := newSolo(t, "x", c.size, func(cfg *Config) { cfg.TreeOnly = c.tree }).n
-		o := n.Outlook("L", c.there)
-		if o.Obtainable != (c.enough == 0) || len(o.Enough) != c.enough {
+		o := n.Availability("L", c.there)
+		if o.Available != (c.enough == 0) || len(o.Needed) != c.enough {
 			t.Errorf("%d members, tree only %v, there %v: want %d more, got %+v", c.size, c.tree, c.there, c.enough, o)
 		}
-		if again := n.Outlook("L", append(c.there, o.Enough...)); !again.Obtainable {
-			t.Errorf("%v do not suffice with %v", o.Enough, c.there)
+		if again := n.Availability("L", append(c.there, o.Needed...)); !again.Available {
+			t.Errorf("%v do not suffice with %v", o.Needed, c.there)
 		}
 	}
 }

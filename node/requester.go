@@ -52,19 +52,19 @@ type local struct {
 // caller is one call of Lock or TryLock, and its lease.
 type caller struct {
 	id        CallID
-	label     string
+	info      callerInfo
 	try       bool
 	tryUntil  Instant
 	busyAt    Instant // when its try fails, if a member still says that another holds; zero: none says so
 	longHold  bool
 	watch     bool
-	livesOn   bool    // beyond this process
-	absent    bool    // it called the former process, and is not back yet
-	toldFacts Facts   // what EventWaiting last said
-	since     Instant // when it got the lock
-	came      Instant // when it called
-	pending   bool    // has the lock, and has not been told yet
-	pinned    Instant // until when the node itself will hold it (Keep); zero: as long as its caller wants
+	livesOn   bool     // beyond this process
+	absent    bool     // it called the former process, and is not back yet
+	toldFacts WaitInfo // what EventWaiting last said
+	since     Instant  // when it got the lock
+	came      Instant  // when it called
+	pending   bool     // has the lock, and has not been told yet
+	pinned    Instant  // until when the node itself will hold it (Keep); zero: as long as its caller wants
 	local     *local
 }
 
@@ -138,10 +138,10 @@ type ask struct {
 	sent        Instant // last Request
 	sentInc     Incarnation
 	sentSession uint64
-	said        string // the label that the member was told last
-	early       bool   // that Request came in the member's quarantine, before a restart, or before the lock was held: it is repeated at once
-	deferred    bool   // the next Request waits in the backlog of the member (R55)
-	backOff     uint8  // how often the time until the next one has doubled (R53)
+	said        callerInfo // the label that the member was told last
+	early       bool       // that Request came in the member's quarantine, before a restart, or before the lock was held: it is repeated at once
+	deferred    bool       // the next Request waits in the backlog of the member (R55)
+	backOff     uint8      // how often the time until the next one has doubled (R53)
 
 	number  uint64 // of the grant in hand; zero: none
 	inc     Incarnation
@@ -155,8 +155,8 @@ type ask struct {
 	queued    bool // Queued, or Inquire, is the member's latest word
 	full      bool // the member's queue is full
 	owner     string
-	ownerTime Timestamp // the owner's place in the order
-	label     string    // of the owner's caller
+	ownerTime Timestamp  // the owner's place in the order
+	ownerInfo callerInfo // of the owner's caller
 	holds     bool
 	since     Duration
 	at        Instant // when the member said so
@@ -296,7 +296,7 @@ func (n *requester) newRequest(l *local) {
 	n.counter++
 	*r = request{asks: r.asks, local: l, tree: n.tree(&n.lists[0], l.name), time: n.stamp(), id: RequestID{n.inc, n.counter}, index: len(n.requests)}
 	l.req = r
-	n.observe(Event{Type: EventAsked, Lock: l.name, ID: r.id})
+	n.observe(Event{Type: EventRequested, Lock: l.name, ID: r.id})
 	n.requests = append(n.requests, r)
 	n.timers.setEarlier(&n.peerTimer, n.keptAlive.Add(n.tm.keepBusy))
 	n.mark(r)
@@ -371,11 +371,12 @@ const handOvers = 8
 
 // CallOptions are what a caller asks for besides the lock.
 type CallOptions struct {
-	Label    string // for people, shown to those who wait
-	Try      bool   // fail when the lock cannot be had at once
-	LongHold bool   // ask all members once the lock is held, to keep it through failures
-	Watch    bool   // emit EventWaiting whenever what is known changes
-	LivesOn  bool   // the caller outlives this process: Suspend passes the call on to the next one
+	Label     string // for people, shown to those who wait
+	PID       int    // of the caller, for people
+	Try       bool   // fail when the lock cannot be had at once
+	LongHold  bool   // ask all members once the lock is held, to keep it through failures
+	Watch     bool   // emit EventWaiting whenever what is known changes
+	Resumable bool   // the caller outlives this process: Suspend passes the call on to the next one
 }
 
 func (n *requester) startCall(call CallID, lock string, opt CallOptions) {
@@ -393,7 +394,7 @@ func (n *requester) startCall(call CallID, lock string, opt CallOptions) {
 		l = &local{name: lock}
 		n.locals[lock] = l
 	}
-	c := &caller{id: call, label: opt.Label, try: opt.Try, longHold: opt.LongHold, watch: opt.Watch, livesOn: opt.LivesOn, came: n.now, local: l}
+	c := &caller{id: call, info: callerInfo{opt.Label, max(0, opt.PID)}, try: opt.Try, longHold: opt.LongHold, watch: opt.Watch, livesOn: opt.Resumable, came: n.now, local: l}
 	n.calls[call] = c
 	l.queue = append(l.queue, c)
 	switch {
@@ -416,11 +417,11 @@ func (n *requester) cancel(call CallID) bool {
 	if has {
 		l.lease, l.queue = nil, slices.Insert(l.queue, 0, c)
 	}
-	n.fail(l, func(o *caller) Failure {
+	n.fail(l, func(o *caller) FailureReason {
 		if o == c {
 			return failure
 		}
-		return 0
+		return ""
 	})
 	if has {
 		n.passOn(l)
@@ -499,37 +500,37 @@ func (n *requester) leaveGrants(which func(*caller) bool) bool {
 }
 
 // endAll ends every call of this node.
-func (n *requester) endAll(failure Failure, loss Loss) {
+func (n *requester) endAll(failure FailureReason, loss LossReason) {
 	for len(n.requests) > 0 {
 		l := n.requests[0].local
 		if l.lease != nil {
 			n.endLease(l, loss, "")
 		}
-		n.fail(l, func(*caller) Failure { return failure })
+		n.fail(l, func(*caller) FailureReason { return failure })
 		n.endRequest(l.req)
 	}
 }
 
 // fail ends the calls that wait for the lock and for which why has a failure, not zero. A lease
 // is left alone.
-func (n *requester) fail(l *local, why func(*caller) Failure) {
+func (n *requester) fail(l *local, why func(*caller) FailureReason) {
 	l.queue = slices.DeleteFunc(l.queue, func(c *caller) bool {
 		failure := why(c)
-		if failure == 0 {
+		if failure == "" {
 			return false
 		}
-		n.emit(Event{Type: EventFailed, Call: c.id, Lock: l.name, ID: l.req.id, Failure: failure, Facts: n.facts(l)})
+		n.emit(Event{Type: EventFailed, Call: c.id, Lock: l.name, ID: l.req.id, Failure: failure, Wait: n.facts(l)})
 		delete(n.calls, c.id)
 		return true
 	})
 }
 
 // tries is why calls that try end once a caller of this node has the lock (R26).
-func tries(c *caller) Failure {
+func tries(c *caller) FailureReason {
 	if c.try {
 		return FailBusy
 	}
-	return 0
+	return ""
 }
 
 // failCallers fails those whose time to try is over, or all when a member's queue
@@ -542,7 +543,7 @@ func (n *requester) failCallers(r *request) {
 		held = held || a.queued && a.holds && n.granted(r, i) <= n.now
 	}
 	behind := false // another caller of this node
-	n.fail(r.local, func(c *caller) Failure {
+	n.fail(r.local, func(c *caller) FailureReason {
 		if c.try {
 			n.noteHeld(c, held)
 		}
@@ -558,7 +559,7 @@ func (n *requester) failCallers(r *request) {
 			return FailBusy
 		}
 		behind = true
-		return 0
+		return ""
 	})
 }
 
@@ -576,7 +577,7 @@ func (n *requester) noteHeld(c *caller, held bool) {
 
 // failure says why a request has not got its lock yet: too few members, or
 // somebody before it.
-func (n *requester) failure(r *request) Failure {
+func (n *requester) failure(r *request) FailureReason {
 	if c := r.local.lease; c != nil && !c.pending {
 		return FailBusy
 	}
@@ -592,8 +593,8 @@ func (r *request) queued() bool {
 }
 
 // facts collects what is known of a lock that this node does not have.
-func (n *requester) facts(l *local) Facts {
-	var f Facts
+func (n *requester) facts(l *local) WaitInfo {
+	var f WaitInfo
 	for i := range n.peers {
 		p := &n.peers[i]
 		switch {
@@ -602,14 +603,15 @@ func (n *requester) facts(l *local) Facts {
 			f.Starting = append(f.Starting, p.name)
 		case n.isUp(p):
 		default:
-			f.Missing = append(f.Missing, p.name)
+			f.Unreachable = append(f.Unreachable, p.name)
 		}
 		if p.differs {
-			f.Differs = append(f.Differs, p.name)
+			f.Mismatched = append(f.Mismatched, p.name)
 		}
 	}
 	if l.lease != nil {
-		f.Owner, f.Holds, f.Label, f.Since, f.Queued = n.cfg.Name, true, l.lease.label, n.now.Sub(l.lease.since), true
+		f.Owner, f.OwnerHolds, f.Since, f.Queued = n.cfg.Name, true, n.now.Sub(l.lease.since), true
+		f.Label, f.PID = l.lease.info.label, l.lease.info.pid
 		return f
 	}
 	var first Timestamp // of the owner
@@ -620,9 +622,10 @@ func (n *requester) facts(l *local) Facts {
 		}
 		// Members may have granted several nodes: the one that holds has the lock, else the
 		// earliest request gets it.
-		if !f.Queued || a.holds && !f.Holds || a.holds == f.Holds && a.ownerTime < first {
+		if !f.Queued || a.holds && !f.OwnerHolds || a.holds == f.OwnerHolds && a.ownerTime < first {
 			first = a.ownerTime
-			f.Owner, f.Holds, f.Label, f.Since = a.owner, a.holds, a.label, a.since+n.now.Sub(a.at)
+			f.Owner, f.OwnerHolds, f.Since = a.owner, a.holds, a.since+n.now.Sub(a.at)
+			f.Label, f.PID = a.ownerInfo.label, a.ownerInfo.pid
 		}
 		f.Queued = true
 		f.Ahead = max(f.Ahead, a.ahead)
@@ -640,14 +643,14 @@ func (n *requester) tellWaiting(r *request) {
 	for _, c := range r.local.queue {
 		if c.watch && !c.absent && !sameFacts(c.toldFacts, f) {
 			c.toldFacts = f
-			n.emit(Event{Type: EventWaiting, Call: c.id, Lock: r.local.name, ID: r.id, Facts: f})
+			n.emit(Event{Type: EventWaiting, Call: c.id, Lock: r.local.name, ID: r.id, Wait: f})
 		}
 	}
 }
 
-func sameFacts(a, b Facts) bool {
-	return a.Queued == b.Queued && a.Owner == b.Owner && a.Holds == b.Holds && a.Label == b.Label && a.Ahead == b.Ahead &&
-		slices.Equal(a.Missing, b.Missing) && slices.Equal(a.Starting, b.Starting) && slices.Equal(a.Differs, b.Differs)
+func sameFacts(a, b WaitInfo) bool {
+	return a.Queued == b.Queued && a.Owner == b.Owner && a.OwnerHolds == b.OwnerHolds && a.Label == b.Label && a.PID == b.PID && a.Ahead == b.Ahead &&
+		slices.Equal(a.Unreachable, b.Unreachable) && slices.Equal(a.Starting, b.Starting) && slices.Equal(a.Mismatched, b.Mismatched)
 }
 
 // work decides what becomes of a request, and when to look again.
@@ -698,7 +701,7 @@ func (n *requester) updateBelow(r *request, up quorum.Set) {
 	enough := n.enough(r, up)
 	switch {
 	case !enough && n.differing():
-		n.fail(r.local, func(*caller) Failure { return FailDiffers }) // R29
+		n.fail(r.local, func(*caller) FailureReason { return FailMismatch }) // R29
 	case enough, n.broken.Has(breakage.NoWithdrawal):
 		r.below = 0
 	case r.below == 0:
@@ -732,7 +735,7 @@ func (n *requester) askAgain(r *request) {
 	clear(r.asks)
 	clear(r.yields)
 	r.below, r.want, r.dead, r.passed = 0, quorum.Set{}, quorum.Set{}, 0
-	n.observe(Event{Type: EventAsked, Lock: r.local.name, ID: r.id, Other: former})
+	n.observe(Event{Type: EventRequested, Lock: r.local.name, ID: r.id, Previous: former})
 }
 
 // treeOf returns the layout of a list for the request's lock.
@@ -844,23 +847,23 @@ func (n *requester) askMissing(r *request) {
 		}
 		n.backOff(a)
 		r.asked, r.saidHolding = r.asked.With(i), r.saidHolding || r.state == requestHolding
-		a.sent, a.sentInc, a.sentSession, a.said, a.early = n.now, p.inc, p.session, r.label(), false
+		a.sent, a.sentInc, a.sentSession, a.said, a.early = n.now, p.inc, p.session, r.callerInfo(), false
 		n.breakRepeat(a, breakage.OneRequest)
 		n.toMember(p, Message{
 			Type: MsgRequest, Lock: r.local.name, ID: r.id, RequestTime: r.time,
-			Holding: r.state == requestHolding, Label: a.said, Since: r.heldFor(n.now),
+			Holding: r.state == requestHolding, Label: a.said.label, PID: a.said.pid, Since: r.heldFor(n.now),
 		})
 	}
 }
 
-func (r *request) label() string {
+func (r *request) callerInfo() callerInfo {
 	switch {
 	case r.local.lease != nil:
-		return r.local.lease.label
+		return r.local.lease.info
 	case len(r.local.queue) > 0:
-		return r.local.queue[0].label
+		return r.local.queue[0].info
 	}
-	return ""
+	return callerInfo{}
 }
 
 // heldFor is for how long the caller that has the lock has had it.
@@ -874,13 +877,13 @@ func (r *request) heldFor(now Instant) Duration {
 // tellHolder tells the members that have granted the lock which caller of this node holds it,
 // when that is not the one that they were told: it has passed on here.
 func (n *requester) tellHolder(r *request) {
-	label := r.label()
+	info := r.callerInfo()
 	for i := range r.asks {
-		if a := &r.asks[i]; a.number != 0 && a.said != label {
-			a.said, r.saidHolding = label, true
+		if a := &r.asks[i]; a.number != 0 && a.said != info {
+			a.said, r.saidHolding = info, true
 			n.toMember(&n.peers[i], Message{
 				Type: MsgValidateReply, Lock: r.local.name, ID: r.id, RequestTime: r.time, Number: a.number,
-				State: StateHolding, Label: label, Since: r.heldFor(n.now),
+				State: StateHolding, Label: info.label, PID: info.pid, Since: r.heldFor(n.now),
 			})
 		}
 	}
@@ -999,7 +1002,7 @@ func (n *requester) handleAnswer(p *peer, m *Message) {
 		n.handleNotReady(p, m)
 	case MsgKeepAliveAck:
 		n.handleKeepAliveAck(p, m)
-	case MsgRequest, MsgYield, MsgRelease, MsgValidateReply, MsgKeepAlive, MsgCommit, MsgReadFloors, MsgFloors, MsgGoodbye,
+	case MsgRequest, MsgYield, MsgRelease, MsgValidateReply, MsgKeepAlive, MsgCommit, MsgReadHighWater, MsgHighWater, MsgGoodbye,
 		MsgInspect, MsgInspection, MsgForce, MsgForced, MsgRelay, MsgRelayed, maxMessageType:
 	}
 }
@@ -1035,7 +1038,7 @@ func (n *requester) handleGrant(p *peer, m *Message) {
 	if a.queued && r.passed == 0 && r.state == requestWaiting {
 		r.passed = n.now
 	}
-	a.number, a.inc, a.session, a.floor = m.Number, m.FromIncarnation, m.Session, m.Floor
+	a.number, a.inc, a.session, a.floor = m.Number, m.FromIncarnation, m.Session, m.HighWater
 	a.queued, a.full, a.refused = false, false, 0
 	r.dead = r.dead.Without(p.id)
 	n.mark(r)
@@ -1068,9 +1071,9 @@ func (n *requester) yield(p *peer, m *Message, number uint64) {
 }
 
 // standsBehind notes who is before the request, as Queued or Inquire says.
-func (a *ask) standsBehind(m *Message, now Instant) {
-	a.queued, a.full, a.owner, a.ownerTime, a.holds = true, false, m.Owner, m.RequestTime, m.OwnerHolds
-	a.label, a.since, a.at, a.ahead, a.refused = m.Label, m.Since, now, max(1, int(m.Ahead)), 0
+func (a *ask) standsBehind(owner string, m *Message, now Instant) {
+	a.queued, a.full, a.owner, a.ownerTime, a.holds = true, false, owner, m.RequestTime, m.OwnerHolds
+	a.ownerInfo, a.since, a.at, a.ahead, a.refused = m.callerInfo(), m.Since, now, max(1, int(m.Ahead)), 0
 }
 
 func (n *requester) handleQueued(p *peer, m *Message) {
@@ -1082,9 +1085,9 @@ func (n *requester) handleQueued(p *peer, m *Message) {
 	if a.farBack() { // it may not be any more
 		n.timers.setEarlier(&n.peerTimer, n.now)
 	}
-	a.standsBehind(m, n.now)
+	a.standsBehind(m.Owner, m, n.now)
 	r.dead = r.dead.Without(p.id)
-	if m.OwnerGone && !n.broken.Has(breakage.NoDetour) {
+	if m.OwnerDisconnected && !n.broken.Has(breakage.NoDetour) {
 		r.dead = r.dead.With(p.id)
 	}
 	n.breakRepeat(a, breakage.QueuedIsAnswer)
@@ -1120,7 +1123,7 @@ func (n *requester) handleInquire(p *peer, m *Message) {
 		n.fired(18)
 		r.passed = 0
 		if a.number == 0 {
-			a.standsBehind(m, n.now)
+			a.standsBehind(m.Contender, m, n.now)
 		}
 		n.yield(p, m, m.Number)
 		n.mark(r)
@@ -1129,14 +1132,15 @@ func (n *requester) handleInquire(p *peer, m *Message) {
 
 func (n *requester) handleValidate(p *peer, m *Message) {
 	r := n.current(m)
-	reply := Message{Type: MsgValidateReply, Lock: m.Lock, ID: m.ID, Number: m.Number, State: StateOver}
+	reply := Message{Type: MsgValidateReply, Lock: m.Lock, ID: m.ID, Number: m.Number, State: StateEnded}
 	if r != nil {
 		if !n.contest(r) || n.yieldedAgain(p, r, m) {
 			return
 		}
 		reply.State, reply.RequestTime = StateWaiting, r.time
 		if r.state == requestHolding {
-			reply.State, reply.Label, reply.Since = StateHolding, r.label(), r.heldFor(n.now)
+			info := r.callerInfo()
+			reply.State, reply.Label, reply.PID, reply.Since = StateHolding, info.label, info.pid, r.heldFor(n.now)
 			r.othersWait(n.now)
 		} else if a := &r.asks[p.id]; a.queued { // R53: it has the grant, so that was lost
 			a.backOff = 0
@@ -1149,12 +1153,12 @@ func (n *requester) handleValidate(p *peer, m *Message) {
 }
 
 func (n *requester) handleKeepAliveAck(p *peer, m *Message) {
-	p.noAnswerAt, p.said, p.saysReplaced = m.NoAnswerAt, m.Sent, m.Other.Compare(n.inc) > 0
+	p.noAnswerAt, p.said, p.saysReplaced = m.UnreachableAt, m.Sent, m.Rival.Compare(n.inc) > 0
 	if n.now < m.Echo.Add(n.tm.lapse) { // else it may have been said long ago
 		p.wall = int64(m.Wall) - int64(n.now)
 		n.agree()
 	}
-	if p.noFloors && m.OK {
+	if p.noFloors && m.HighWaterKnown {
 		p.noFloors, n.review = false, true
 	}
 	if p.saysReplaced {
@@ -1404,7 +1408,7 @@ func (n *requester) tellAcquired(r *request, until Instant, up quorum.Set) {
 	n.stats.Acquired++
 	e := Event{Type: EventAcquired, Call: c.id, Lock: r.local.name, ID: r.id, Deadline: until, Grants: n.counted(r, n.now).Len()}
 	if r.passed != 0 {
-		e.HandedOver, e.HandOver = true, n.now.Sub(r.passed)
+		e.HandedOff, e.HandoffTime = true, n.now.Sub(r.passed)
 		r.passed = 0
 	}
 	n.emit(e)
@@ -1428,7 +1432,7 @@ func (n *requester) lose(r *request) {
 	n.fired(20)
 	l, loss := r.local, LossExpired
 	if !n.stood && !n.enough(r, n.upSet()) { // of one that stood still, nobody has been asked
-		loss = LossCutOff
+		loss = LossPartitioned
 	}
 	n.endLease(l, loss, "")
 	n.endRequest(r)
@@ -1436,7 +1440,7 @@ func (n *requester) lose(r *request) {
 
 // endLease ends the lease. A caller that has not been told of it goes back to the head of the
 // queue. Who forced the loss is named by who, which is otherwise empty.
-func (n *requester) endLease(l *local, loss Loss, who string) {
+func (n *requester) endLease(l *local, loss LossReason, who string) {
 	c := l.lease
 	l.lease = nil
 	if c.pending {
@@ -1444,7 +1448,7 @@ func (n *requester) endLease(l *local, loss Loss, who string) {
 		return
 	}
 	n.stats.Lost++
-	n.emit(Event{Type: EventLost, Call: c.id, Lock: l.name, ID: l.req.id, Loss: loss, Text: who})
+	n.emit(Event{Type: EventLost, Call: c.id, Lock: l.name, ID: l.req.id, Loss: loss, ForcedBy: who})
 	delete(n.calls, c.id)
 }
 
@@ -1570,10 +1574,10 @@ func (n *requester) handleCommitted(p *peer, m *Message) {
 	}
 	c := &r.asks[p.id].commit
 	switch {
-	case m.OK:
+	case m.Accepted:
 		c.took, c.inc, c.session = m.Token, m.FromIncarnation, m.Session
-	case m.Floor >= m.Token:
-		n.propose(r, m.Floor)
+	case m.HighWater >= m.Token:
+		n.propose(r, m.HighWater)
 	default:
 		c.unable, c.sentToken, p.noFloors = n.now, 0, true // it does not know its floors yet
 	}

@@ -18,7 +18,7 @@ func TestR20_LostForGoodAtTheDeadline(t *testing.T) {
 	s.answer("a", Message{Type: MsgKeepAliveAck})
 	s.answer("b", Message{Type: MsgKeepAliveAck})
 	e := findEvent(s.events, EventLost, 1)
-	if e == nil || e.Loss != LossCutOff {
+	if e == nil || e.Loss != LossPartitioned {
 		t.Fatalf("want the lease lost at its deadline as cut off, got %+v", e)
 	}
 	if _, ok := s.n.Deadline(s.now, 1); ok {
@@ -51,7 +51,7 @@ func TestR20_EveryCallChecksTheTimeFirst(t *testing.T) {
 			}
 		},
 		"Deadline":  func(s *solo) { s.n.Deadline(s.now, 1) },
-		"WantToken": func(s *solo) { s.n.WantToken(s.now, 1) },
+		"WantToken": func(s *solo) { s.n.RequestToken(s.now, 1) },
 		"Lock":      func(s *solo) { s.n.Lock(s.now, 2, "M", CallOptions{}) },
 		"Tick":      func(s *solo) { s.n.Tick(s.now) },
 	}
@@ -240,7 +240,7 @@ func TestI5_LeaseIsReleasedExactlyAtItsDeadline(t *testing.T) {
 
 func TestR54_UnclaimedLeaseKeepsItsDeadlineWhenAMemberEndsTheSessionEarly(t *testing.T) {
 	s := newClient(t, 3, nil)
-	s.lock(1, CallOptions{LongHold: true, LivesOn: true})
+	s.lock(1, CallOptions{LongHold: true, Resumable: true})
 	for _, name := range letters(3) {
 		s.grant(name, 1)
 	}

@@ -95,7 +95,7 @@ func TestR26_TryLockIsBusy(t *testing.T) {
 	}
 	s.waitWith(1, "a", "b", "c")
 	e := findEvent(s.events, EventFailed, 1)
-	if e == nil || e.Failure != FailBusy || e.Facts.Owner != "y" || !e.Facts.Holds || e.Facts.Since != 5+10*Millisecond {
+	if e == nil || e.Failure != FailBusy || e.Wait.Owner != "y" || !e.Wait.OwnerHolds || e.Wait.Since != 5+10*Millisecond {
 		t.Errorf("want busy by y after 10 ms, got %+v", e)
 	}
 	s.one(s.out, "b", MsgRelease)
@@ -187,7 +187,7 @@ func TestFactsOfACallThatGivesUp(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{Watch: true})
 	s.answer("b", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y", OwnerHolds: true, Ahead: 2})
-	if e := findEvent(s.events, EventWaiting, 1); e == nil || e.Facts.Owner != "y" || e.Facts.Ahead != 2 {
+	if e := findEvent(s.events, EventWaiting, 1); e == nil || e.Wait.Owner != "y" || e.Wait.Ahead != 2 {
 		t.Errorf("want to be told of y, got %+v", e)
 	}
 	before := len(s.events)
@@ -200,7 +200,7 @@ func TestFactsOfACallThatGivesUp(t *testing.T) {
 	s.n.Cancel(s.now, 1)
 	s.take()
 	e := findEvent(s.events, EventFailed, 1)
-	if e == nil || e.Failure != FailBusy || e.Facts.Owner != "y" || len(e.Facts.Missing) != 1 || e.Facts.Missing[0] != "c" {
+	if e == nil || e.Failure != FailBusy || e.Wait.Owner != "y" || len(e.Wait.Unreachable) != 1 || e.Wait.Unreachable[0] != "c" {
 		t.Errorf("want busy by y, c missing, got %+v", e)
 	}
 }
@@ -229,7 +229,7 @@ func TestQueuedTellsTheCallerThatHolds(t *testing.T) {
 		if e == nil || e.Failure != FailBusy {
 			t.Fatalf("want busy, got %+v", e)
 		}
-		if f := e.Facts; f.Owner != "a" || f.Label != label || f.Since < atLeast || f.Since > atMost {
+		if f := e.Wait; f.Owner != "a" || f.Label != label || f.Since < atLeast || f.Since > atMost {
 			t.Errorf("want %q of a for %d to %d, got %q of %s for %d", label, atLeast, atMost, f.Label, f.Owner, f.Since)
 		}
 	}
@@ -277,7 +277,7 @@ func TestR26_TryLockAsksAgain(t *testing.T) {
 	}
 	s.answer("a", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "z", RequestTime: 4, OwnerHolds: true, Ahead: 1})
 	s.waitWith(10*Millisecond, "a", "b", "c")
-	if e := findEvent(s.events, EventFailed, 1); e == nil || e.Failure != FailBusy || e.Facts.Owner != "z" || !e.Facts.Holds {
+	if e := findEvent(s.events, EventFailed, 1); e == nil || e.Failure != FailBusy || e.Wait.Owner != "z" || !e.Wait.OwnerHolds {
 		t.Errorf("want busy by z, which holds, got %+v", e)
 	}
 }
@@ -288,10 +288,10 @@ func TestR26_TryLockThatYieldedIsBusy(t *testing.T) {
 	s.ack("a", "b", "c")
 	s.lock(1, CallOptions{Try: true})
 	s.grant("a", 1)
-	s.answer("a", Message{Type: MsgInquire, Lock: "L", ID: s.id(), Number: 1, Owner: "y", RequestTime: 5})
+	s.answer("a", Message{Type: MsgInquire, Lock: "L", ID: s.id(), Number: 1, Contender: "y", RequestTime: 5})
 	s.answer("b", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "z", RequestTime: 6, Ahead: 1})
 	s.waitWith(oneT/24, "a", "b", "c")
-	if e := findEvent(s.events, EventFailed, 1); e == nil || e.Failure != FailBusy || e.Facts.Owner != "y" || e.Facts.Holds {
+	if e := findEvent(s.events, EventFailed, 1); e == nil || e.Failure != FailBusy || e.Wait.Owner != "y" || e.Wait.OwnerHolds {
 		t.Errorf("want busy, with y first in line, got %+v", e)
 	}
 }

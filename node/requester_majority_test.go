@@ -102,7 +102,7 @@ func TestR33_HolderByMajorityKeepsItsVotesFresh(t *testing.T) {
 	}
 	begin, count := s.now, 0
 	for s.now < begin.Add(s.n.tm.ttl) {
-		s.wait(s.n.Wake().Sub(s.now))
+		s.wait(s.n.NextTick().Sub(s.now))
 		if _, said := says(s.all, "c"); said {
 			count++
 			s.ack("c", "e", "f", "g")

@@ -71,7 +71,7 @@ func TestR21_MemberThatStoodStillIsUpFromItsFirstAnswer(t *testing.T) {
 func TestR21_RefusedAndNotReadyMembersAreSubstituted(t *testing.T) {
 	down := map[string]func(s *solo){
 		"refused": func(s *solo) { s.n.Hint(s.now, Hint{HintRefused, "a"}) },
-		"differs": func(s *solo) { s.n.Hint(s.now, Hint{HintDiffers, "a"}) },
+		"differs": func(s *solo) { s.n.Hint(s.now, Hint{HintMismatch, "a"}) },
 		"quarantined": func(s *solo) {
 			s.n.Step(s.now, s.fill("a", Message{Type: MsgNotReady, Lock: "L", Reason: ReasonQuarantined, Session: 1, Echo: s.now}))
 		},
@@ -134,7 +134,7 @@ func TestR22_ProbesAfterT(t *testing.T) {
 	}
 	toA := func(d Duration) (probes, others int) {
 		for end := s.now.Add(d); s.now < end; {
-			s.now = min(end, max(s.n.Wake(), s.now+1))
+			s.now = min(end, max(s.n.NextTick(), s.now+1))
 			s.n.Tick(s.now)
 			s.take()
 			for _, m := range s.all {

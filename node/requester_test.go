@@ -219,7 +219,7 @@ func TestR18_HolderDoesNotYield(t *testing.T) {
 		}
 	}
 	m = s.one(s.answer("b", Message{Type: MsgValidate, Lock: "L", ID: old, Number: 12}), "b", MsgValidateReply)
-	if m.State != StateOver {
+	if m.State != StateEnded {
 		t.Errorf("Validate of what is over: want over, got %v", m.State)
 	}
 }

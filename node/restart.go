@@ -16,8 +16,8 @@ import (
 //	Resume   goes on from there in the next process (R47); those callers are absent (R49, R50)
 //	Claim    one of them is back
 
-// Brace prepares for Suspend: it renews all sessions, and from now on holders ask all members (R48).
-func (n *Node) Brace(now Instant) {
+// Drain prepares for Suspend: it renews all sessions, and from now on holders ask all members (R48).
+func (n *Node) Drain(now Instant) {
 	n.settle(now)
 	n.fired(48)
 	n.bracedAt, n.review = n.now, true
@@ -25,8 +25,8 @@ func (n *Node) Brace(now Instant) {
 	n.settle(now)
 }
 
-// Braced reports whether it is time for Suspend: there is nothing to gain, or it has waited long enough (R48).
-func (n *Node) Braced(now Instant) bool {
+// Drained reports whether it is time for Suspend: there is nothing to gain, or it has waited long enough (R48).
+func (n *Node) Drained(now Instant) bool {
 	n.settle(now)
 	waited := n.now.Sub(n.bracedAt)
 	renewed := max(n.bracedAt, n.now.Add(-n.tm.keepHolding)).Add(n.tm.fresh) // by the KeepAlives of Brace, or later ones
@@ -42,7 +42,7 @@ func (n *Node) Braced(now Instant) bool {
 // Suspend ends the calls of those who do not live on, and returns what the next process needs (R46).
 // Of the other calls it tells nothing more; their leases last until [Memory.Deadlines], whatever
 // becomes of the Memory. Only Take, Record and Status may follow.
-func (n *Node) Suspend(now Instant) *Memory {
+func (n *Node) Suspend(now Instant) *Checkpoint {
 	n.settle(now)
 	n.fired(46)
 	var requests []savedRequest
@@ -89,7 +89,7 @@ func (n *requester) takeOutLiving(r *request) savedRequest {
 // Resume is New for a node that goes on from a Memory, which it keeps (R47). The driver sees to it that now is
 // of the clock that Suspend had, and that no Memory is used twice. The error says, for people, why the
 // node has to start with New instead.
-func Resume(cfg Config, m *Memory, now Instant, wall int64) (*Node, error) {
+func Resume(cfg Config, m *Checkpoint, now Instant, wall int64) (*Node, error) {
 	former := cfg
 	former.Members, former.Incarnation = m.Members, m.Incarnation
 	n, err := newNode(&former, now, wall)
@@ -118,7 +118,7 @@ func Resume(cfg Config, m *Memory, now Instant, wall int64) (*Node, error) {
 
 // mayResume says why a Memory is not for this node, or no longer (R47). Another process may have had the name
 // since, and left it alone: an older version, or one without a disk. But that one is still quarantined T(1-d) later.
-func (n *frame) mayResume(m *Memory) error {
+func (n *frame) mayResume(m *Checkpoint) error {
 	switch {
 	case m.Name != n.cfg.Name:
 		return errors.New("its memory is that of another node")

@@ -11,10 +11,10 @@ import (
 )
 
 // suspend returns the node's Memory as the next process reads it.
-func (s *solo) suspend() *Memory {
+func (s *solo) suspend() *Checkpoint {
 	s.tb.Helper()
 	text, err := json.Marshal(s.n.Suspend(s.now))
-	var m Memory
+	var m Checkpoint
 	if err != nil || json.Unmarshal(text, &m) != nil {
 		s.tb.Fatalf("the memory is no JSON: %v", err)
 	}
@@ -59,7 +59,7 @@ func TestR46_OnlyLeasesThatLiveOnStay(t *testing.T) {
 
 func TestR46_WhatWasYieldedNeverCountsAgain(t *testing.T) {
 	s := newClient(t, 3, nil)
-	s.lock(1, CallOptions{LivesOn: true})
+	s.lock(1, CallOptions{Resumable: true})
 	s.answer("a", Message{Type: MsgInquire, Lock: "L", ID: s.id(), Number: 5})
 	s.n.Hint(s.now, Hint{Kind: HintRefused, Peer: "a"})
 	s.grant("b", 1)
@@ -103,13 +103,13 @@ func TestR47_AnotherListMakesItYoung(t *testing.T) {
 
 func TestR47_MemoryIsRefused(t *testing.T) {
 	fresh := newTiming(testTTL, testDrift).fresh
-	for want, change := range map[string]func(*Config, *Memory){
-		"another node": func(c *Config, _ *Memory) { c.Name = "a" },
-		"settings":     func(c *Config, _ *Memory) { c.Drift++ },
-		"fresh start":  func(c *Config, _ *Memory) { c.Members = []string{"a", "c"} },
-		"gone back":    func(_ *Config, m *Memory) { m.Stopped++ },
-		"too long":     func(_ *Config, m *Memory) { m.Stopped = m.Stopped.Add(-fresh) },
-		"damaged":      func(_ *Config, m *Memory) { m.Peers = nil },
+	for want, change := range map[string]func(*Config, *Checkpoint){
+		"another node": func(c *Config, _ *Checkpoint) { c.Name = "a" },
+		"settings":     func(c *Config, _ *Checkpoint) { c.Drift++ },
+		"fresh start":  func(c *Config, _ *Checkpoint) { c.Members = []string{"a", "c"} },
+		"gone back":    func(_ *Config, m *Checkpoint) { m.Stopped++ },
+		"too long":     func(_ *Config, m *Checkpoint) { m.Stopped = m.Stopped.Add(-fresh) },
+		"damaged":      func(_ *Config, m *Checkpoint) { m.Peers = nil },
 	} {
 		s := newMember(t, nil)
 		cfg, m := s.n.cfg, s.suspend()
@@ -142,14 +142,14 @@ func TestR48_HowLongAStopWaits(t *testing.T) {
 	} {
 		s := livingHolder(t)
 		s.now = s.now.Add(oneT / 32) // even a lease that was renewed a moment ago gains by the answers
-		s.n.Brace(s.now)
+		s.n.Drain(s.now)
 		s.one(s.take(), "c", MsgRequest)
 		if tt.want > 0 {
 			s.ack(tt.answering...)
 			s.waitWith(tt.want-1, tt.answering...)
 		}
-		early := s.n.Braced(s.now)
-		if s.ack(tt.answering...); early || !s.n.Braced(s.now+1) {
+		early := s.n.Drained(s.now)
+		if s.ack(tt.answering...); early || !s.n.Drained(s.now+1) {
 			t.Errorf("%s: want that it waits for %d ns; too short: %v", tt.name, tt.want, early)
 		}
 	}
@@ -163,7 +163,7 @@ func TestR49_UnclaimedLeaseEndsAtItsDeadline(t *testing.T) {
 		s.waitWith(oneT/8, "a", "b", "c")
 	}
 	s.n.Force(s.now, 1, "L", "x", s.id(), 0, "operator")
-	s.none(s.answer("a", Message{Type: MsgRelay, Lock: "L", ID: s.id(), OK: true}), "a", MsgRelayed)
+	s.none(s.answer("a", Message{Type: MsgRelay, Lock: "L", ID: s.id(), Force: true}), "a", MsgRelayed)
 	if s.waitWith(until.Sub(s.now)-1, "a", "b", "c"); s.lost(1) {
 		t.Fatal("lost before its deadline")
 	}
@@ -183,8 +183,8 @@ func TestR49_ClaimedLeaseGoesOn(t *testing.T) {
 
 func TestR50_WaitersKeepTheirPlaces(t *testing.T) {
 	s := newClient(t, 3, nil)
-	before := s.one(s.lock(1, CallOptions{LivesOn: true}), "b", MsgRequest)
-	s.lock(2, CallOptions{LivesOn: true})
+	before := s.one(s.lock(1, CallOptions{Resumable: true}), "b", MsgRequest)
+	s.lock(2, CallOptions{Resumable: true})
 	s.one(s.restart(oneT/8), "b", MsgRelease)
 	if m := s.one(s.out, "b", MsgRequest); m.RequestTime != before.RequestTime || m.ID.Counter <= before.ID.Counter {
 		t.Errorf("got %v, want the time of %v and a higher id", show(&m), show(&before))
@@ -202,7 +202,7 @@ func TestR50_WaitersKeepTheirPlaces(t *testing.T) {
 
 // resumeFile starts b from a Memory in JSON.
 func resumeFile(text []byte) (*Node, error) {
-	var m Memory
+	var m Checkpoint
 	if err := json.Unmarshal(text, &m); err != nil {
 		return nil, err
 	}
@@ -214,7 +214,7 @@ func TestMemoryOfTheFirstVersionIsRead(t *testing.T) {
 	text, _ := os.ReadFile("testdata/memory.json")
 	strict := json.NewDecoder(bytes.NewReader(text))
 	strict.DisallowUnknownFields()
-	if err := strict.Decode(new(Memory)); err != nil {
+	if err := strict.Decode(new(Checkpoint)); err != nil {
 		t.Fatal(err)
 	}
 	if n, err := resumeFile(text); err != nil || !n.Claim(n.now, 1) || !n.Unlock(n.now, 1) || !n.Claim(n.now, 2) {

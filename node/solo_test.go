@@ -41,18 +41,18 @@ func newMember(tb testing.TB, change func(*Config)) *solo {
 	s := newSolo(tb, "b", 3, change)
 	s.wait(s.n.tm.quarantine)
 	for _, name := range []string{"a", "c"} {
-		s.answer(name, Message{Type: MsgFloors, Round: s.n.floors.round, OK: true})
+		s.answer(name, Message{Type: MsgHighWater, Round: s.n.floors.round, HighWaterKnown: true})
 	}
 	return s
 }
 
 func (s *solo) take() []Message {
 	s.tb.Helper()
-	out := s.n.Take()
+	out := s.n.TakeOutput()
 	s.events = append(s.events, slices.Clone(out.Events)...)
 	s.out, s.all = nil, slices.Clone(out.Messages)
 	for i := range s.all {
-		if t := s.all[i].Type; t != MsgKeepAlive && t != MsgKeepAliveAck && t != MsgReadFloors {
+		if t := s.all[i].Type; t != MsgKeepAlive && t != MsgKeepAliveAck && t != MsgReadHighWater {
 			s.out = append(s.out, s.all[i])
 		}
 	}
@@ -67,7 +67,7 @@ func (s *solo) wait(d Duration) []Message {
 	s.tb.Helper()
 	var out, all []Message
 	for end := s.now.Add(d); s.now < end; {
-		s.now = min(end, max(s.n.Wake(), s.now+1))
+		s.now = min(end, max(s.n.NextTick(), s.now+1))
 		s.n.Tick(s.now)
 		out = append(out, s.take()...)
 		all = append(all, s.all...)
@@ -223,7 +223,7 @@ func (s *solo) waitWith(d Duration, names ...string) []Message {
 	s.tb.Helper()
 	var out []Message
 	for end := s.now.Add(d); s.now < end; {
-		s.now = min(end, max(s.n.Wake(), s.now+1))
+		s.now = min(end, max(s.n.NextTick(), s.now+1))
 		s.n.Tick(s.now)
 		out = append(out, s.take()...)
 		for _, m := range s.all {
@@ -266,9 +266,9 @@ func newHolder(tb testing.TB) *solo {
 	return s
 }
 
-func (s *solo) failed(call CallID) (Failure, bool) {
+func (s *solo) failed(call CallID) (FailureReason, bool) {
 	if e := findEvent(s.events, EventFailed, call); e != nil {
 		return e.Failure, true
 	}
-	return 0, false
+	return "", false
 }

@@ -5,7 +5,7 @@ import "testing"
 // committed answers the Commit of the node.
 func (s *solo) committed(name string, token, floor uint64, ok bool) []Message {
 	s.tb.Helper()
-	return s.answer(name, Message{Type: MsgCommitted, Lock: "L", ID: s.id(), Token: token, Floor: floor, OK: ok})
+	return s.answer(name, Message{Type: MsgCommitted, Lock: "L", ID: s.id(), Token: token, HighWater: floor, Accepted: ok})
 }
 
 func (s *solo) token(call CallID) uint64 {
@@ -21,9 +21,9 @@ func (s *solo) token(call CallID) uint64 {
 func TestR27_TokenIsFixedByAMajority(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{})
-	s.answer("a", Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, Floor: 10})
-	s.answer("b", Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, Floor: 20})
-	s.n.WantToken(s.now, 1)
+	s.answer("a", Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, HighWater: 10})
+	s.answer("b", Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, HighWater: 20})
+	s.n.RequestToken(s.now, 1)
 	out := s.take()
 	for _, name := range []string{"a", "b"} {
 		if m := s.one(out, name, MsgCommit); m.Token != 21 || m.ToIncarnation != s.inc(name) {
@@ -53,7 +53,7 @@ func TestR27_TokenIsFixedByAMajority(t *testing.T) {
 		t.Fatalf("want token 31, got %d", got)
 	}
 	s.events = nil
-	s.n.WantToken(s.now, 1)
+	s.n.RequestToken(s.now, 1)
 	if out := s.take(); s.token(1) != 31 || len(out) > 0 {
 		t.Errorf("want the same token again, got %d, %v", s.token(1), shows(out))
 	}
@@ -64,12 +64,12 @@ func TestR27_TokenIsFixedByAMajority(t *testing.T) {
 func TestR27_NextLeaseNeedsAHigherToken(t *testing.T) {
 	s := newHolder(t)
 	s.lock(2, CallOptions{})
-	s.n.WantToken(s.now, 1)
+	s.n.RequestToken(s.now, 1)
 	s.take()
 	s.committed("a", 1, 1, true)
 	s.n.Unlock(s.now, 1)
 	s.take()
-	s.n.WantToken(s.now, 2)
+	s.n.RequestToken(s.now, 2)
 	if m := s.one(s.take(), "b", MsgCommit); m.Token != 2 {
 		t.Errorf("want token 2 proposed, got %d", m.Token)
 	}
@@ -82,7 +82,7 @@ func TestR27_NextLeaseNeedsAHigherToken(t *testing.T) {
 	if s.token(2) != 2 {
 		t.Errorf("want token 2, got %d", s.token(2))
 	}
-	s.n.WantToken(s.now, 1) // over
+	s.n.RequestToken(s.now, 1) // over
 	if out := s.take(); len(out) > 0 {
 		t.Errorf("want no Commit for a lease that is over, got %v", shows(out))
 	}
@@ -93,7 +93,7 @@ func TestR27_OnlyFreshAnswersCount(t *testing.T) {
 	s := newHolder(t)
 	s.waitWith(oneT/2, "a", "b", "c")
 	s.grant("c", 1)
-	s.n.WantToken(s.now, 1)
+	s.n.RequestToken(s.now, 1)
 	s.take()
 	s.committed("a", 1, 1, true)
 	out := s.waitWith(oneT, "b", "c") // a is cut off
@@ -115,7 +115,7 @@ func TestR27_AnswerOfAFormerSessionDoesNotCount(t *testing.T) {
 	s := newHolder(t)
 	s.waitWith(oneT/2, "a", "b", "c")
 	s.grant("c", 1)
-	s.n.WantToken(s.now, 1)
+	s.n.RequestToken(s.now, 1)
 	s.take()
 	s.committed("a", 1, 1, true)
 	s.sessions["a"] = 2
@@ -152,18 +152,18 @@ func TestR27_MemberTakesRisingTokens(t *testing.T) {
 		{"y", "L", 1, base + 6, true, base + 6},
 	} {
 		m := commit(test.name, test.lock, test.id, test.token)
-		if m.OK != test.ok || m.Floor != test.floor || m.Token != test.token {
-			t.Errorf("%+v: got %v, floor %d, token %d", test, m.OK, m.Floor, m.Token)
+		if m.Accepted != test.ok || m.HighWater != test.floor || m.Token != test.token {
+			t.Errorf("%+v: got %v, floor %d, token %d", test, m.Accepted, m.HighWater, m.Token)
 		}
 	}
-	if m := s.one(s.request("z", 1, 1), "z", MsgGrant); m.Floor != base+6 {
-		t.Errorf("want the floor %d in the Grant, got %d", base+6, m.Floor)
+	if m := s.one(s.request("z", 1, 1), "z", MsgGrant); m.HighWater != base+6 {
+		t.Errorf("want the floor %d in the Grant, got %d", base+6, m.HighWater)
 	}
 }
 
 func TestR27_TokensAndFloorsHaveARange(t *testing.T) {
 	s := newHolder(t)
-	s.n.WantToken(s.now, 1)
+	s.n.RequestToken(s.now, 1)
 	s.take()
 	if out := s.committed("a", 1, MaxToken+1, false); len(out) > 0 {
 		t.Errorf("a floor out of range: want it dropped, got %v", shows(out))
@@ -184,63 +184,63 @@ func TestR28_RestartedMemberReadsFloorsFirst(t *testing.T) {
 		return s.one(s.ask("x", m), "x", MsgCommitted)
 	}
 	floors := func(name string, floor uint64, known bool) {
-		s.answer(name, Message{Type: MsgFloors, Round: s.n.floors.round, Floor: floor, OK: known})
+		s.answer(name, Message{Type: MsgHighWater, Round: s.n.floors.round, HighWater: floor, HighWaterKnown: known})
 	}
 	s.wait(s.n.tm.quarantine - 1)
-	if len(to(s.all, "a", MsgReadFloors)) > 0 {
+	if len(to(s.all, "a", MsgReadHighWater)) > 0 {
 		t.Fatal("asks before the end of its quarantine")
 	}
 	floors("a", 90, true)
 	floors("b", 90, true)
 	floors("d", 90, true)
 	s.wait(1)
-	s.one(s.all, "a", MsgReadFloors)
+	s.one(s.all, "a", MsgReadHighWater)
 	s.wait(s.n.tm.repeat)
-	s.one(s.all, "a", MsgReadFloors)
-	if m := commit(); m.OK || m.Floor != 0 {
+	s.one(s.all, "a", MsgReadHighWater)
+	if m := commit(); m.Accepted || m.HighWater != 0 {
 		t.Errorf("want Commit refused before the floors are read, got %+v", m)
 	}
 	floors("a", 100, true)
 	floors("b", 5000, false)
 	floors("d", 1<<39, true)
 	floors("d", 1<<39, true) // doubled
-	if commit().OK {
+	if commit().Accepted {
 		t.Error("want Commit refused: 2 of 5 know their floors, 3 must")
 	}
 	s.wait(s.n.tm.repeat)
-	s.one(s.all, "b", MsgReadFloors) // it may know them later
-	if len(to(s.all, "a", MsgReadFloors)) > 0 {
+	s.one(s.all, "b", MsgReadHighWater) // it may know them later
+	if len(to(s.all, "a", MsgReadHighWater)) > 0 {
 		t.Error("asks a again")
 	}
 	floors("b", 5000, true)
-	if m := commit(); !m.OK {
+	if m := commit(); !m.Accepted {
 		t.Errorf("want Commit taken after 3 of 5, got %+v", m)
 	}
-	if m := s.one(s.request("x", 1, 1), "x", MsgGrant); m.Floor != 1<<40 {
-		t.Errorf("want the floor %d, got %d", uint64(1<<40), m.Floor)
+	if m := s.one(s.request("x", 1, 1), "x", MsgGrant); m.HighWater != 1<<40 {
+		t.Errorf("want the floor %d, got %d", uint64(1<<40), m.HighWater)
 	}
 	s.ask("x", Message{Type: MsgRequest, Lock: "M", ID: RequestID{Counter: 1}, RequestTime: 1})
-	if m := s.one(s.out, "x", MsgGrant); m.Floor != 1<<39 {
-		t.Errorf("want the highest floor read, %d, for all locks, got %d", uint64(1<<39), m.Floor)
+	if m := s.one(s.out, "x", MsgGrant); m.HighWater != 1<<39 {
+		t.Errorf("want the highest floor read, %d, for all locks, got %d", uint64(1<<39), m.HighWater)
 	}
 }
 
 func TestR28_AllOthersAreEnoughThoughNobodyKnows(t *testing.T) {
 	s := newSolo(t, "c", 3, func(c *Config) { c.Members = []string{"a", "b", "c"} })
 	s.wait(s.n.tm.quarantine)
-	s.answer("a", Message{Type: MsgFloors, Round: s.n.floors.round, Floor: 7777777})
-	if s.n.Status(s.now).FloorsKnown {
+	s.answer("a", Message{Type: MsgHighWater, Round: s.n.floors.round, HighWater: 7777777})
+	if s.n.Status(s.now).HighWaterKnown {
 		t.Error("known after one of two answers")
 	}
-	s.answer("b", Message{Type: MsgFloors, Round: s.n.floors.round + 1, Floor: 8888}) // of another attempt
-	if s.n.Status(s.now).FloorsKnown {
+	s.answer("b", Message{Type: MsgHighWater, Round: s.n.floors.round + 1, HighWater: 8888}) // of another attempt
+	if s.n.Status(s.now).HighWaterKnown {
 		t.Error("known by an answer to another attempt")
 	}
-	s.answer("b", Message{Type: MsgFloors, Round: s.n.floors.round, Floor: 6666})
-	if !s.n.Status(s.now).FloorsKnown || s.n.floors.base != 7777777 {
-		t.Errorf("want the floors known, at 7777777, got %v, %d", s.n.Status(s.now).FloorsKnown, s.n.floors.base)
+	s.answer("b", Message{Type: MsgHighWater, Round: s.n.floors.round, HighWater: 6666})
+	if !s.n.Status(s.now).HighWaterKnown || s.n.floors.base != 7777777 {
+		t.Errorf("want the floors known, at 7777777, got %v, %d", s.n.Status(s.now).HighWaterKnown, s.n.floors.base)
 	}
-	if m := s.one(s.ask("x", Message{Type: MsgReadFloors, Round: 9}), "x", MsgFloors); !m.OK || m.Floor != 7777777 || m.Round != 9 {
+	if m := s.one(s.ask("x", Message{Type: MsgReadHighWater, Round: 9}), "x", MsgHighWater); !m.HighWaterKnown || m.HighWater != 7777777 || m.Round != 9 {
 		t.Errorf("want Floors 7777777 of round 9, got %+v", m)
 	}
 }
@@ -258,11 +258,11 @@ func TestR28_FloorsStartAtTheWallClock(t *testing.T) {
 
 func TestR27_CommitIsRepeatedOnceTheMemberKnowsItsFloors(t *testing.T) {
 	s := newHolder(t)
-	s.n.WantToken(s.now, 1)
+	s.n.RequestToken(s.now, 1)
 	token := s.one(s.take(), "a", MsgCommit).Token
 	s.answer("a", Message{Type: MsgCommitted, Lock: "L", ID: s.id(), Token: token})
 	s.none(s.answer("a", Message{Type: MsgKeepAliveAck}), "a", MsgCommit)
-	s.one(s.answer("a", Message{Type: MsgKeepAliveAck, OK: true}), "a", MsgCommit)
+	s.one(s.answer("a", Message{Type: MsgKeepAliveAck, HighWaterKnown: true}), "a", MsgCommit)
 }
 
 // All members restart at once, just after a token was placed by a wall clock that was a little ahead.

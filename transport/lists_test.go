@@ -18,12 +18,14 @@ import (
 func TestFramesBeforeLists(t *testing.T) {
 	for typ, frame := range framesBeforeLists() {
 		want := sample(typ)
-		want.Quarantine = 0
+		want.Quarantine, want.PID = 0, 0
 		if typ == node.MsgKeepAliveAck {
-			want.OK, want.Floor = false, 0
+			want.HighWaterKnown, want.HighWater = false, 0
 		}
 		if want.Report != nil {
-			want.Report.Changing, want.Report.Start = false, ""
+			want.Report.Changing, want.Report.StartMode = false, ""
+			lock := &want.Report.List[1]
+			lock.Granted.PID, lock.Queue[0].PID, lock.Callers[0].PID = 0, 0, 0
 		}
 		p, _ := hex.DecodeString(frame)
 		if got, err := new(decoder).message(p); err != nil || !same(got, want) {
@@ -45,12 +47,12 @@ func framesBeforeLists() map[node.MessageType]string {
 		node.MsgValidate:      "9e07a161a1620102030405370608090195a46c6f636b0a0bcd012ccf0000010000000000",
 		node.MsgValidateReply: "9c08a161a162010203040537060799a46c6f636b0a0bcd012ccf000001000000000003a26d6510ce00011170",
 		node.MsgKeepAlive:     "9c09a161a162010203040537060792c308",
-		node.MsgKeepAliveAck:  "9e0aa161a16201020304053706080901961112a3683a310714a163",
+		node.MsgKeepAliveAck:  "9e0aa161a16201020304053706080901951112a3683a310714",
 		node.MsgCommit:        "9c0ba161a162010203040537060795a46c6f636b0a0bcd012c0d",
 		node.MsgCommitted:     "9e0ca161a1620102030405370608090197a46c6f636b0a0bcd012c0dc30e",
-		node.MsgReadFloors:    "9c0da161a16201020304053706079113",
-		node.MsgFloors:        "9e0ea161a162010203040537060809019313c30e",
-		node.MsgNotReady:      "9e0fa161a1620102030405370608090196a46c6f636b0a0bcd012c05a163",
+		node.MsgReadHighWater: "9c0da161a16201020304053706079113",
+		node.MsgHighWater:     "9e0ea161a162010203040537060809019313c30e",
+		node.MsgNotReady:      "9e0fa161a1620102030405370608090195a46c6f636b0a0bcd012c05",
 		node.MsgGoodbye:       "9c10a161a162010203040537060790",
 		node.MsgInspect:       "9c11a161a162010203040537060793a46c6f636ba16b13",
 		node.MsgInspection:    "9e12a161a162010203040537060809019213" + report,

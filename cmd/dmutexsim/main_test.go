@@ -128,7 +128,7 @@ func TestSceneIsDrawn(t *testing.T) {
 		status int
 	}{
 		{[]string{"scene"}, "deadline ", 0},
-		{[]string{"scene", "deadline"}, "LOST call 1 lock0: cut off", 0},
+		{[]string{"scene", "deadline"}, "LOST call 1 lock0: partitioned", 0},
 		{[]string{"scene", "deaf", "--broken"}, "FAIL, as it must", 0},
 		{[]string{"scene", "handover", "--broken"}, "leave out --broken", 64},
 		{[]string{"scene", "dead"}, "dmutexsim scene lists them", 64},

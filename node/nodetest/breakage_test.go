@@ -17,7 +17,7 @@ var (
 // finding says with which aim a fault of the core is found, and within how many
 // seeds: about five times as many as it takes on average.
 type finding struct {
-	fault breakage.Fault
+	fault breakage.Mutant
 	aim   string
 	seeds uint64
 }
@@ -119,7 +119,7 @@ func TestBreakages(t *testing.T) {
 
 // TestEveryBreakageIsListed keeps a new fault from being forgotten.
 func TestEveryBreakageIsListed(t *testing.T) {
-	listed := make(map[breakage.Fault]bool)
+	listed := make(map[breakage.Mutant]bool)
 	for _, f := range findings() {
 		listed[f.fault] = true
 	}

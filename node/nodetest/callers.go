@@ -111,7 +111,7 @@ func (s *callers) newCall(p *process, slot int, lock string) *call {
 }
 
 func (s *callers) ask(c *call, options node.CallOptions) {
-	options.LivesOn = c.livesOn
+	options.Resumable = c.livesOn
 	wants := "wants"
 	if options.Try {
 		wants = "tries"
@@ -168,7 +168,7 @@ func (s *callers) wantToken(c *call) {
 	}
 	c.asked = s.now
 	now := c.who.now()
-	c.who.core.WantToken(now, c.id)
+	c.who.core.RequestToken(now, c.id)
 	c.who.collect(now)
 }
 
@@ -242,8 +242,8 @@ func (s *callers) happened(p *process, e *node.Event) {
 		s.judgeReplaced(p)
 	case node.EventDropped:
 		s.fail("%s: %s", p.name, tell(e, p.now()))
-	case node.EventWaiting, node.EventPeerUp, node.EventPeerDown, node.EventPeerStarting, node.EventPeerDiffers, node.EventLists,
-		node.EventInspection, node.EventForced, node.EventAsked, node.EventWithdrawn, node.EventGranted, node.EventQueued,
+	case node.EventWaiting, node.EventPeerUp, node.EventPeerDown, node.EventPeerStarting, node.EventPeerMismatch, node.EventLists,
+		node.EventInspection, node.EventForced, node.EventRequested, node.EventWithdrawn, node.EventGranted, node.EventQueued,
 		node.EventEnded, node.EventQuarantineOver:
 	}
 }

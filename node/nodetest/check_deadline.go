@@ -51,7 +51,7 @@ func releases(m *node.Message, request node.RequestID) bool {
 	case node.MsgRelease:
 		return m.ID == request
 	case node.MsgValidateReply:
-		return m.ID == request && m.State == node.StateOver
+		return m.ID == request && m.State == node.StateEnded
 	case node.MsgGoodbye:
 		return m.FromIncarnation == request.Incarnation
 	default:
@@ -77,7 +77,7 @@ func (p *process) checkLoss(e *node.Event) {
 	case node.LossReplaced:
 		// The node stops and notifies its holders at once (R30). The promise still applies, so the
 		// node must not release the lock.
-	case node.LossExpired, node.LossCutOff:
+	case node.LossExpired, node.LossPartitioned:
 		for _, x := range p.promises {
 			if x.call == e.Call && p.now() < x.deadline {
 				p.brokePromise(x, "reports the lease as lost")

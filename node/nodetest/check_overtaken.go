@@ -118,7 +118,7 @@ func (s *sim) watchOvertaking(c *call) {
 	if s.opt.Busy == 0 || s.healed {
 		return
 	}
-	_, time := c.who.core.Counted(breakage.Key{}, c.who.now(), c.lock)
+	_, time := c.who.core.ValidGrants(breakage.Key{}, c.who.now(), c.lock)
 	t := o.takes(s.now, c.who.index, c.lock, time)
 	if o.since != never && s.pairsRun() {
 		o.since = s.now.add(settledAfter * s.opt.TTL)
@@ -165,7 +165,7 @@ func (p *process) waitsWith(lock string) node.Timestamp {
 	if !waits || p.core == nil {
 		return 0
 	}
-	_, time := p.core.Counted(breakage.Key{}, p.now(), lock)
+	_, time := p.core.ValidGrants(breakage.Key{}, p.now(), lock)
 	return time
 }
 
@@ -174,7 +174,7 @@ func (p *process) waitsWith(lock string) node.Timestamp {
 func (s *sim) knownToEnough(name, lock string, time node.Timestamp) bool {
 	var without quorum.Set
 	for i, p := range s.procs[:s.opt.Members] {
-		if p = p.running(); p.core == nil || !p.core.Knows(breakage.Key{}, lock, name, time) {
+		if p = p.running(); p.core == nil || !p.core.HasRequest(breakage.Key{}, lock, name, time) {
 			without = without.With(i)
 		}
 	}

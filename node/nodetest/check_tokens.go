@@ -124,7 +124,7 @@ func (s *sim) watchMemory(p *process, now node.Instant) {
 	}
 	p.asked = now
 	status := p.core.Status(now)
-	s.tokens.memory(p.place, status.FloorsKnown)
+	s.tokens.memory(p.place, status.HighWaterKnown)
 	if s.tokens.walls && len(status.Lists) > 1 && s.now.sub(p.born) > 4*p.runs.ttl { // R41: it gives up on the others
 		s.tokens.forget()
 	}

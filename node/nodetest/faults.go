@@ -269,13 +269,13 @@ func (s *faults) shutdown(p *process) {
 // keepAll has a node that shuts down keep what it holds: nobody else gets that before the
 // deadline that it knew last.
 func (s *faults) keepAll(p *process, now node.Instant) {
-	core, clock := p.core.Twin(breakage.Key{}), p.clock // which grants would still count, had it gone on
+	core, clock := p.core.Clone(breakage.Key{}), p.clock // which grants would still count, had it gone on
 	for _, c := range p.claims {
-		p.core.Keep(now, c.call, now, now.Add(s.opt.TTL))
+		p.core.Detach(now, c.call, now, now.Add(s.opt.TTL))
 		kept := *c
 		kept.clock, kept.late = &clock, func() bool { return true }
 		kept.counts = func() quorum.Set {
-			members, _ := core.Counted(breakage.Key{}, clock.read(s.now), kept.lock)
+			members, _ := core.ValidGrants(breakage.Key{}, clock.read(s.now), kept.lock)
 			return members
 		}
 		s.exclusion.claims[c.lock] = append(s.exclusion.claims[c.lock], &kept)
@@ -350,7 +350,7 @@ func (s *faults) wallOffset() node.Duration {
 
 // mislead gives a process a hint that may be wrong, or a message from an impostor.
 func (s *faults) mislead(p *process) {
-	hints := []node.HintKind{node.HintDead, node.HintRefused, node.HintGone}
+	hints := []node.HintKind{node.HintDead, node.HintRefused, node.HintDisconnected}
 	about, choice := s.aMember(), s.rand.IntN(len(hints)+1)
 	s.trace("%s is told about %s: %d", p.name, about.name, choice)
 	p.hint(p.life, func(now node.Instant) {

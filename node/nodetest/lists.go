@@ -209,7 +209,7 @@ func (s *changes) kill() {
 // switchOff ends a machine. If its name comes back, it is a new one.
 func (s *changes) switchOff(p *process) {
 	s.stop(p, "IS SWITCHED OFF")
-	p.down, p.record, p.saved, p.config, p.runs = true, node.Record{}, nil, s.goal, s.goal
+	p.down, p.record, p.saved, p.config, p.runs = true, node.PersistentState{}, nil, s.goal, s.goal
 }
 
 func (s *changes) split() {
@@ -359,7 +359,7 @@ func (p *process) sayGoodbye() {
 // writeRecord has a member with a disk write down what its next process should know.
 func (p *process) writeRecord() {
 	if p.sim.opt.Change.Records && slices.Contains(p.runs.list, p.name) {
-		p.record = p.core.Record()
+		p.record = p.core.PersistentState()
 	}
 }
 

@@ -114,7 +114,7 @@ func (s *sim) disconnect(p *process) {
 		}
 		life := other.life
 		s.after(s.net.opt.Delay, func() {
-			other.hint(life, func(now node.Instant) { other.core.Hint(now, node.Hint{Kind: node.HintGone, Peer: p.name}) })
+			other.hint(life, func(now node.Instant) { other.core.Hint(now, node.Hint{Kind: node.HintDisconnected, Peer: p.name}) })
 		})
 	}
 }

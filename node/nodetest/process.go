@@ -14,12 +14,12 @@ type process struct {
 	pair     *pair // nil: no other machine has this name
 	name     string
 	clock    clock
-	wallOff  node.Duration // how far its wall clock is off
-	config   settings      // with which it starts next
-	record   node.Record   // on its disk
-	saved    *saved        // the same
-	promises promises      // deadlines that were reported on this machine and have not passed
-	untold   []*claim      // of callers that have outlived a process
+	wallOff  node.Duration        // how far its wall clock is off
+	config   settings             // with which it starts next
+	record   node.PersistentState // on its disk
+	saved    *saved               // the same
+	promises promises             // deadlines that were reported on this machine and have not passed
+	untold   []*claim             // of callers that have outlived a process
 
 	core        *node.Node       // nil while it does not run
 	runs        settings         // with which it runs, or ran last
@@ -64,14 +64,14 @@ func (s *sim) launch(p *process) {
 	p.life++
 	now := p.now()
 	cfg := node.Config{
-		Name: p.name, Members: p.config.list, Record: p.record, Cluster: "sim", LeaseTTL: p.config.ttl, Drift: s.opt.Drift,
+		Name: p.name, Members: p.config.list, PersistentState: p.record, Cluster: "sim", LeaseTTL: p.config.ttl, Drift: s.opt.Drift,
 		NoRotation: s.opt.NoRotation, TreeOnly: s.opt.TreeOnly,
 		Standalone:  s.opt.Members == 1 && s.opt.Clients == 0,
 		Incarnation: node.Incarnation{Start: p.wall(), Random: s.rand.Uint64() | 1},
-		Limits:      node.Limits{Floors: s.opt.Floors}, Breakage: s.opt.Broken,
+		Limits:      node.Limits{HighWaterMarks: s.opt.Floors}, Mutants: s.opt.Broken,
 	}
 	if s.opt.Eager {
-		cfg.Breakage = cfg.Breakage.With(breakage.Eager)
+		cfg.Mutants = cfg.Mutants.With(breakage.Eager)
 	}
 	core, left := s.restarter.resume(p, &cfg)
 	if left == nil {
@@ -235,7 +235,7 @@ func (p *process) collect(now node.Instant) {
 
 func (p *process) takeOutput() {
 	s := p.sim
-	out := p.core.Take()
+	out := p.core.TakeOutput()
 	p.checkPromises(&out)
 	for i := range out.Messages {
 		p.incarnation = out.Messages[i].FromIncarnation
@@ -251,7 +251,7 @@ func (p *process) takeOutput() {
 // schedule has the core ticked when it wants to be, and at least each T/16.
 func (p *process) schedule(now node.Instant) {
 	s := p.sim
-	at := p.clock.when(min(p.core.Wake(), now.Add(s.opt.TTL/16)))
+	at := p.clock.when(min(p.core.NextTick(), now.Add(s.opt.TTL/16)))
 	if at >= p.wakeAt {
 		return
 	}
@@ -274,7 +274,7 @@ func (s *sim) wake(p *process, e *event) {
 	if p.paused {
 		return // resume ticks
 	}
-	if now := p.now(); now < p.core.Wake() && now < p.touched.Add(s.opt.TTL/16) {
+	if now := p.now(); now < p.core.NextTick() && now < p.touched.Add(s.opt.TTL/16) {
 		p.schedule(p.touched)
 		return
 	}
@@ -290,7 +290,7 @@ func (s *sim) tickWall(p *process) {
 		}
 		p.awake(life, func() {
 			now := p.now()
-			p.core.SetWall(now, p.wall())
+			p.core.SetWallClock(now, p.wall())
 			p.collect(now)
 		})
 		s.tickWall(p)

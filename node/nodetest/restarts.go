@@ -70,11 +70,11 @@ func (s *restarter) restart(p *process, away node.Duration) bool {
 	p.stopping = true
 	life, braces := p.life, !s.opt.Broken.Has(breakage.NotBraced)
 	if braces {
-		p.hint(life, p.core.Brace)
+		p.hint(life, p.core.Drain)
 	}
 	var look func()
 	look = func() {
-		if now := p.now(); braces && !p.core.Braced(now) {
+		if now := p.now(); braces && !p.core.Drained(now) {
 			p.collect(now)
 			s.after(s.opt.TTL/128, func() { p.awake(life, look) })
 			return
@@ -151,7 +151,7 @@ func (s *restarter) resume(p *process, cfg *node.Config) (*node.Node, *saved) {
 	if !s.opt.Broken.Has(breakage.MemoryUsedTwice) || left.calls != nil {
 		p.saved = nil
 	}
-	var memory node.Memory
+	var memory node.Checkpoint
 	if err := json.Unmarshal(left.memory, &memory); err != nil {
 		s.fail("%s cannot read its memory: %v", p.name, err)
 	}

@@ -13,10 +13,10 @@ type Scene struct {
 	Name  string
 	Shows string
 
-	fault  breakage.Fault // of the core, which the scene makes visible; 0: none
-	kind   string         // the checker that sees the fault
-	length node.Duration  // in T
-	spares int            // more nodes, which may become members
+	fault  breakage.Mutant // of the core, which the scene makes visible; 0: none
+	kind   string          // the checker that sees the fault
+	length node.Duration   // in T
+	spares int             // more nodes, which may become members
 	plays  func(*script)
 }
 

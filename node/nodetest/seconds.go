@@ -202,6 +202,6 @@ func (p *process) counts(lock string) quorum.Set {
 	if p.core == nil {
 		return quorum.Set{}
 	}
-	members, _ := p.core.Counted(breakage.Key{}, p.now(), lock)
+	members, _ := p.core.ValidGrants(breakage.Key{}, p.now(), lock)
 	return members
 }

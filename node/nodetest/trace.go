@@ -55,7 +55,7 @@ func minor(t node.EventType) bool {
 }
 
 func (s *sim) traceSent(from *process, m *node.Message) {
-	if s.tracing && !m.Type.KeepsAlive() {
+	if s.tracing && !m.Type.IsHeartbeat() {
 		s.keepLine(fmt.Sprintf("%s -> %s %s", from.name, m.To, describe(m)))
 	}
 }
@@ -64,12 +64,12 @@ func (s *sim) traceTaken(p *process, m *node.Message, sent moment) {
 	if !s.tracing {
 		return
 	}
-	if !m.Type.KeepsAlive() {
+	if !m.Type.IsHeartbeat() {
 		s.keepLine(fmt.Sprintf("    %s <- %s %v", p.name, m.From, m.Type))
 	}
 	s.mark(Mark{
 		Kind: MarkTaken, Who: p.place, From: s.byName[m.From].index, Message: m, Lock: m.Lock,
-		Age: s.now.sub(sent), Minor: m.Type.KeepsAlive(),
+		Age: s.now.sub(sent), Minor: m.Type.IsHeartbeat(),
 	})
 }
 
@@ -77,7 +77,7 @@ func (s *sim) traceTaken(p *process, m *node.Message, sent moment) {
 func (s *sim) traceLost(from, to *process, m *node.Message, where string) {
 	if s.tracing {
 		s.mark(Mark{
-			Kind: MarkLost, Who: to.place, From: from.place, Message: m, Lock: m.Lock, Text: where, Minor: m.Type.KeepsAlive(),
+			Kind: MarkLost, Who: to.place, From: from.place, Message: m, Lock: m.Lock, Text: where, Minor: m.Type.IsHeartbeat(),
 		})
 	}
 }
@@ -114,8 +114,8 @@ func tell(e *node.Event, now node.Instant) string {
 	case node.EventToken:
 		return fmt.Sprintf("TOKEN call %d %s is %d", e.Call, e.Lock, e.Token)
 	case node.EventWaiting:
-		return fmt.Sprintf("call %d %s waits behind %d of %s", e.Call, e.Lock, e.Facts.Ahead, e.Facts.Owner)
-	case node.EventPeerDiffers:
+		return fmt.Sprintf("call %d %s waits behind %d of %s", e.Call, e.Lock, e.Wait.Ahead, e.Wait.Owner)
+	case node.EventPeerMismatch:
 		return "peer differs: " + e.Peer
 	case node.EventLists:
 		return "knows the lists " + e.Lists.String()
@@ -132,8 +132,8 @@ func tell(e *node.Event, now node.Instant) string {
 	case node.EventInspection:
 		return "inspection by " + e.Peer
 	case node.EventForced:
-		return fmt.Sprintf("forced %s: %v, says %s", e.Lock, e.OK, e.Peer)
-	case node.EventAsked, node.EventWithdrawn, node.EventGranted, node.EventQueued, node.EventEnded, node.EventQuarantineOver:
+		return fmt.Sprintf("forced %s: %v, says %s", e.Lock, e.Ended, e.Peer)
+	case node.EventRequested, node.EventWithdrawn, node.EventGranted, node.EventQueued, node.EventEnded, node.EventQuarantineOver:
 	} // nobody observes the nodes of a run: its trace has their messages
 	return "unknown event"
 }

@@ -1,6 +1,6 @@
 package breakage
 
-func (f Fault) name() string {
+func (f Mutant) name() string {
 	switch f {
 	case ManyGrants:
 		return "ManyGrants"

@@ -26,7 +26,7 @@ func scenario(t *testing.T, name string) Scenario {
 		if sc.Name != name {
 			continue
 		}
-		var faults []breakage.Fault
+		var faults []breakage.Mutant
 		for text := range strings.SplitSeq(*faultFlag, ",") {
 			if f, ok := breakage.Named(text); ok {
 				faults = append(faults, f)
@@ -98,7 +98,7 @@ const (
 
 // finds is a fault of the core, where it is found, by which check, and how deep.
 type finds struct {
-	fault    breakage.Fault
+	fault    breakage.Mutant
 	with     breakage.Set // other faults that it needs to do harm
 	scenario string
 	kind     Kind

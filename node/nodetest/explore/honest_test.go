@@ -112,7 +112,7 @@ func TestTwinSharesNothing(t *testing.T) {
 		w.do(cs[(step*7)%len(cs)])
 		for i := range w.nodes {
 			core := w.places[i].core
-			twin := core.Twin(breakage.Key{})
+			twin := core.Clone(breakage.Key{})
 			a, b := map[uintptr]string{}, map[uintptr]string{}
 			pointers(reflect.ValueOf(core), "Node", a)
 			pointers(reflect.ValueOf(twin), "Node", b)

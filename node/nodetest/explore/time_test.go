@@ -163,7 +163,7 @@ func (w *world) lock(i int) {
 	p.call, p.want = w.calls, waiting
 	w.call(i, func(c *node.Node) {
 		c.Lock(w.now, p.call, lockName, node.CallOptions{})
-		if _, at := c.Counted(breakage.Key{}, w.now, lockName); at != 0 {
+		if _, at := c.ValidGrants(breakage.Key{}, w.now, lockName); at != 0 {
 			k, _ := slices.BinarySearch(w.times, at)
 			w.times = slices.Insert(w.times, k, at)
 		}
@@ -181,7 +181,7 @@ func (w *world) nextWake() node.Instant {
 	next := node.Instant(math.MaxInt64)
 	for i := range w.nodes {
 		if i != w.asleep {
-			next = min(next, w.places[i].core.Wake())
+			next = min(next, w.places[i].core.NextTick())
 		}
 	}
 	return next
@@ -239,7 +239,7 @@ func (w *world) nextEnd() node.Instant {
 	next := node.Instant(math.MaxInt64)
 	for i := range w.nodes {
 		if i != w.asleep {
-			next = min(next, w.places[i].core.Ends(breakage.Key{}))
+			next = min(next, w.places[i].core.NextExpiry(breakage.Key{}))
 		}
 	}
 	return next

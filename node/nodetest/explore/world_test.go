@@ -106,7 +106,7 @@ func (w *world) start(i int) {
 	}
 	core, err := node.New(node.Config{
 		Name: w.names[i], Members: members, Cluster: "explore", LeaseTTL: ttl, Drift: drift,
-		NoRotation: true, TreeOnly: w.sc.TreeOnly, Incarnation: node.Incarnation{Start: start, Random: uint64(i + 1)}, Breakage: w.sc.Fault,
+		NoRotation: true, TreeOnly: w.sc.TreeOnly, Incarnation: node.Incarnation{Start: start, Random: uint64(i + 1)}, Mutants: w.sc.Fault,
 	}, w.now, wall)
 	if err != nil {
 		w.fail(Panic, "%s does not start: %v", w.names[i], err)
@@ -150,7 +150,7 @@ func (w *world) call(i int, f func(c *node.Node)) {
 	}()
 	p := &w.places[i]
 	if !p.own {
-		p.core, p.own = p.core.Twin(breakage.Key{}), true
+		p.core, p.own = p.core.Clone(breakage.Key{}), true
 	}
 	p.sumAt = 0
 	f(p.core)
@@ -165,7 +165,7 @@ func (w *world) collect(i int) {
 		if p.want == holding {
 			w.renew(p, w.names[i])
 		}
-		out := p.core.Take()
+		out := p.core.TakeOutput()
 		for j := range out.Messages {
 			m := out.Messages[j]
 			w.post(&m)
@@ -194,7 +194,7 @@ func (w *world) happened(p *place, name string, e *node.Event) bool {
 		w.tell("    %s HOLDS until %v", name, moment(e.Deadline))
 		p.want, p.deadline = holding, e.Deadline
 		if w.sc.Tokens {
-			p.core.WantToken(w.now, p.call)
+			p.core.RequestToken(w.now, p.call)
 		}
 		return true // the deadline may have moved since
 	case node.EventLost, node.EventFailed:
@@ -213,7 +213,7 @@ func (w *world) happened(p *place, name string, e *node.Event) bool {
 
 // post puts a message under way, or onto the list of those that arrive at once.
 func (w *world) post(m *node.Message) {
-	keeps := m.Type.KeepsAlive()
+	keeps := m.Type.IsHeartbeat()
 	from, to := w.index(m.From), w.index(m.To)
 	if w.cut >= 0 && (w.cut == to || w.cut == from) || keeps && to == w.asleep ||
 		!w.over && slices.Contains(w.sc.Always, m.Type) {
@@ -259,7 +259,7 @@ func (w *world) tell(format string, args ...any) {
 
 // tellMessage leaves out KeepAlives that arrive at once.
 func (w *world) tellMessage(what string, m *node.Message) {
-	if w.log != nil && (w.sc.KeepAlives || !m.Type.KeepsAlive()) {
+	if w.log != nil && (w.sc.KeepAlives || !m.Type.IsHeartbeat()) {
 		w.log("%s%s", what, describe(m))
 	}
 }
@@ -284,8 +284,8 @@ func (w *world) judgePair(p, q *place, first, second string) {
 	if w.sc.Next != nil { // with other lists nodes number the members differently
 		return
 	}
-	a, _ := p.core.Counted(breakage.Key{}, w.now, lockName)
-	b, _ := q.core.Counted(breakage.Key{}, w.now, lockName)
+	a, _ := p.core.ValidGrants(breakage.Key{}, w.now, lockName)
+	b, _ := q.core.ValidGrants(breakage.Key{}, w.now, lockName)
 	if both := a.Minus(a.Minus(b)); !both.Empty() {
 		w.fail(TwoGrants, "%s counts grants of the members %v, and so does %s, of %v", first, a, second, b)
 	}
