@@ -56,13 +56,14 @@ linters:
             - {pkg: github.com/treequorum/dmutex/cmd, desc: a public package cannot need a program}
         cmd:
           list-mode: lax
-          files: ["**/cmd/**/*.go", "!**/cmd/dmutexsim/*.go"] # the simulator knows node/nodetest
+          files: ["**/cmd/**/*.go"]
           deny:
             - {pkg: github.com/treequorum/dmutex/node, desc: use package dmutex}
             - {pkg: github.com/treequorum/dmutex/transport, desc: use package dmutex}
             - {pkg: github.com/treequorum/dmutex/quorum, desc: use package dmutex}
           allow: # more precise than what is denied
             - github.com/treequorum/dmutex/transport/addrcache
+            - github.com/treequorum/dmutex/node/simcmd
             - github.com/treequorum/dmutex/transport/advice
             - github.com/treequorum/dmutex/transport/fdlimit
             - github.com/treequorum/dmutex/transport/mtls # its files
@@ -127,12 +128,10 @@ linters:
     rules:
       - path: _test\.go
         linters: [funlen, gochecknoglobals, exhaustive, errcheck, unparam, containedctx, forbidigo]
-      - path: cmd/(dmutex|dmutex-failover|dmutexsim)/main\.go
+      - path: cmd/(dmutex|dmutex-failover|dmutexlab)/main\.go
         linters: [forbidigo]
-      - path: node/nodetest/
+      - path: node/internal/sim/
         linters: [forbidigo]
-      - path: node/internal/breakage/ # one case for each breakage
-        linters: [funlen]
 formatters:
   enable: [gofumpt, gci]
   settings:

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/treequorum/dmutex/node/internal/breakage"
+	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -92,7 +92,7 @@ func (n *Node) startLists() error {
 	if slices.Contains(n.cfg.Members, n.cfg.Name) {
 		n.own = own
 	}
-	if recorded := &n.cfg.PersistentState.Lists; n.isMember() && len(recorded.Names) > 0 && !n.broken.Has(breakage.RecordIgnored) {
+	if recorded := &n.cfg.PersistentState.Lists; n.isMember() && len(recorded.Names) > 0 && !n.mutants.Has(mutant.RecordIgnored) {
 		lists := n.learn(recorded, n.now)
 		if lists == 0 {
 			return errNoRoom()
@@ -135,7 +135,7 @@ func (n *Node) setMembers(members []string, addrs map[string]string) error {
 	}
 	if n.isMember() && own != n.own {
 		n.fired(43)
-		if n.broken.Has(breakage.FormerListForgotten) {
+		if n.mutants.Has(mutant.FormerListForgotten) {
 			n.names, n.own = 0, 0
 		}
 		n.own, n.former, n.tookUp = own, (n.former|n.own)&^own, n.now
@@ -176,7 +176,7 @@ func (n *Node) takeUp(m *Message) {
 	switch {
 	case !n.grantsTo(m.From), m.fromClient(), !slices.Contains(theirs, m.From), n.fromFormer(m):
 	case slices.ContainsFunc(m.Lists.Names, n.spelled.has), m.Young && !n.young(), n.letsGoFirst(m):
-	case n.broken.Has(breakage.NotTakenUp):
+	case n.mutants.Has(mutant.NotTakenUp):
 	default:
 		n.fired(39)
 		l := n.learn(&Lists{Names: [][]string{theirs}, Addrs: m.Lists.Addrs}, n.now)
@@ -193,7 +193,7 @@ func (n *Node) takeUp(m *Message) {
 // list, too, and the sender may not have heard yet what this member names.
 func (n *member) letsGoFirst(m *Message) bool {
 	told := m.Type.FromMember() && m.Echo >= n.namedAt.Add(n.tm.answer) // a KeepAlive of the same moment may be from before
-	if n.young() || told || n.broken.Has(breakage.TakenUpAtOnce) {
+	if n.young() || told || n.mutants.Has(mutant.TakenUpAtOnce) {
 		return false
 	}
 	alike := 0
@@ -219,10 +219,10 @@ func (n *member) cannotName() { n.refusesUntil = n.now.Add(n.tm.session) }
 // hearSettled notes whether a peer is past its youth, and takes its floors (R41). A client has none.
 func (n *Node) hearSettled(p *peer, m *Message) {
 	switch {
-	case m.Young && !n.broken.Has(breakage.YoungHasLeft):
+	case m.Young && !n.mutants.Has(mutant.YoungHasLeft):
 		p.settled = 0
 	case m.Echo > n.now:
-	case m.fromClient(), n.broken.Has(breakage.FloorsNotCarried):
+	case m.fromClient(), n.mutants.Has(mutant.FloorsNotCarried):
 		p.settled = m.Echo
 	case m.Type == MsgKeepAliveAck && m.HighWaterKnown:
 		n.fired(41)
@@ -250,7 +250,7 @@ func (n *Node) dropLists() {
 // recordHeirs has the lists for which members have left a list take its place in the record (R42): it is safe to
 // drop only for a member that names these, also after a restart.
 func (n *member) recordHeirs(l *list) {
-	if n.former.has(l) && !n.broken.Has(breakage.HeirsNotRecorded) {
+	if n.former.has(l) && !n.mutants.Has(mutant.HeirsNotRecorded) {
 		for _, i := range l.peers {
 			n.former |= n.peers[i].own & n.names &^ n.own
 		}
@@ -274,9 +274,9 @@ func (n *member) isLeft(l *list) bool {
 		}
 	}
 	switch {
-	case unheard.Len() >= l.blocking() && !n.broken.Has(breakage.LeftByHalf):
+	case unheard.Len() >= l.blocking() && !n.mutants.Has(mutant.LeftByHalf):
 		return false
-	case n.broken.Has(breakage.LeftByFewer):
+	case n.mutants.Has(mutant.LeftByFewer):
 		return rest.Len() <= l.majority()
 	}
 	grants := func(tree *quorum.Tree) bool { return n.enoughOf(tree, l.ranks(rest)) }

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/treequorum/dmutex/node/internal/breakage"
+	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -48,7 +48,7 @@ type Config struct {
 
 	// Breakage takes rules out, for tests of the checkers. Only packages below node
 	// can make one that is not zero.
-	Mutants breakage.Set
+	Mutants mutant.Set
 }
 
 const (

@@ -59,7 +59,7 @@ func TestRulesAreListedImplementedAndTested(t *testing.T) {
 	files := source(t)
 	doc := func(name string) bool { return name == "doc.go" }
 	test := func(name string) bool { return strings.HasSuffix(name, "_test.go") }
-	code := func(name string) bool { return !doc(name) && !test(name) && name != "broken.go" }
+	code := func(name string) bool { return !doc(name) && !test(name) && name != "mutants.go" }
 	var rules, invariants []string
 	for i := range lastRule {
 		rules = append(rules, fmt.Sprint("R", i+1))

@@ -4,14 +4,14 @@ import (
 	"math"
 	"slices"
 
-	"github.com/treequorum/dmutex/node/internal/breakage"
+	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/quorum"
 )
 
 // Clone returns a deep copy, for a search that follows several futures of one node.
 // What the last calls left to send must have been taken. Only packages below node can
 // make a Key.
-func (n *Node) Clone(breakage.Key) *Node {
+func (n *Node) Clone(mutant.Key) *Node {
 	c := new(Node)
 	*c = *n
 	c.member.frame, c.requester.frame = &c.frame, &c.frame
@@ -122,7 +122,7 @@ func same[V any](v V) V { return v }
 
 // ValidGrants returns the members whose grants for the lock this node would count at now,
 // and the timestamp of its request. It is zero when the node has no request.
-func (n *Node) ValidGrants(_ breakage.Key, now Instant, lock string) (quorum.Set, Timestamp) {
+func (n *Node) ValidGrants(_ mutant.Key, now Instant, lock string) (quorum.Set, Timestamp) {
 	l := n.locals[lock]
 	if l == nil || l.req == nil {
 		return quorum.Set{}, 0
@@ -132,7 +132,7 @@ func (n *Node) ValidGrants(_ breakage.Key, now Instant, lock string) (quorum.Set
 
 // HasRequest reports whether this member has a request of that node and timestamp for the
 // lock, granted or queued.
-func (n *Node) HasRequest(_ breakage.Key, lock, name string, time Timestamp) bool {
+func (n *Node) HasRequest(_ mutant.Key, lock, name string, time Timestamp) bool {
 	l := n.locks[lock]
 	if l == nil {
 		return false
@@ -143,7 +143,7 @@ func (n *Node) HasRequest(_ breakage.Key, lock, name string, time Timestamp) boo
 
 // NextExpiry returns when this member will next end a session, or its quarantine, if it hears
 // nothing more.
-func (n *Node) NextExpiry(breakage.Key) Instant {
+func (n *Node) NextExpiry(mutant.Key) Instant {
 	end := Instant(math.MaxInt64)
 	if n.quarantined {
 		end = n.quarantine.at
@@ -157,4 +157,4 @@ func (n *Node) NextExpiry(breakage.Key) Instant {
 }
 
 // Named returns the lists that this member names (R37).
-func (n *Node) Named(breakage.Key) *Lists { return n.spelled }
+func (n *Node) Named(mutant.Key) *Lists { return n.spelled }

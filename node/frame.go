@@ -3,7 +3,7 @@ package node
 import (
 	"slices"
 
-	"github.com/treequorum/dmutex/node/internal/breakage"
+	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -40,17 +40,17 @@ type frame struct {
 	out      Output
 	inbox    []Message // messages to itself, handled in the same step
 	timers   timers
-	late     bool         // this step comes later than it was due
-	stood    bool         // this step comes so late that the process was kept from running
-	observed bool         // Observe is on
-	broken   breakage.Set // rules that a test has taken out, to see that the checkers find it; none for users
+	late     bool       // this step comes later than it was due
+	stood    bool       // this step comes so late that the process was kept from running
+	observed bool       // Observe is on
+	mutants  mutant.Set // rules that a test has taken out, to see that the checkers find it; none for users
 	stats    Stats
 }
 
 // startFrame sets up what the roles share, but for the lists. The Config is copied.
 func (n *frame) startFrame(cfg *Config, now Instant, wall int64) {
 	*n = frame{
-		cfg: *cfg, broken: cfg.Mutants, tm: newTiming(cfg.LeaseTTL, cfg.Drift),
+		cfg: *cfg, mutants: cfg.Mutants, tm: newTiming(cfg.LeaseTTL, cfg.Drift),
 		inc: cfg.Incarnation, now: now,
 		wall: wall - int64(now), agreed: wall - int64(now),
 	}
@@ -161,7 +161,7 @@ func (n *frame) refuse(m *Message, reason NotReadyReason) {
 		Type: MsgNotReady, To: m.From, ToIncarnation: m.FromIncarnation, Echo: m.Sent, Lock: m.Lock, ID: m.ID,
 		Reason: reason, Quarantine: n.tm.quarantine, Lists: n.spelledFor(m.List),
 	}
-	if !n.isMember() && answer.fromClient() && !n.broken.Has(breakage.ClientsSilent) { // R44
+	if !n.isMember() && answer.fromClient() && !n.mutants.Has(mutant.ClientsSilent) { // R44
 		if named := n.known() &^ n.unnamedSince(n.now.Add(-n.tm.ttl)); named != 0 {
 			answer.Lists = n.spell(named)
 		}

@@ -1,6 +1,6 @@
 package node
 
-import "github.com/treequorum/dmutex/node/internal/breakage"
+import "github.com/treequorum/dmutex/node/internal/mutant"
 
 // A node that takes a lock again and again keeps it between its callers. The request stays as it
 // is, without a lease, and its grants count as they always do. Members see no difference.
@@ -16,9 +16,9 @@ func (n *requester) mayKeep(r *request) bool {
 	switch {
 	case len(r.local.queue) > 0, r.contested, n.kept >= maxKept:
 		return false
-	case r.saidHolding && !n.broken.Has(breakage.KeptAsHeld): // members would tell a TryLock that it is busy
+	case r.saidHolding && !n.mutants.Has(mutant.CachedAsHeld): // members would tell a TryLock that it is busy
 		return false
-	case r.reused, n.broken.Has(breakage.Eager):
+	case r.reused, n.mutants.Has(mutant.EagerCaching):
 		return true
 	}
 	streak := n.streaks[name]
@@ -62,10 +62,10 @@ func (n *requester) workKept(r *request) {
 // reports whether the request goes on.
 func (n *requester) contest(r *request) bool {
 	if !r.contested {
-		r.contested = !n.broken.Has(breakage.KeptFromOthers)
+		r.contested = !n.mutants.Has(mutant.CachedUnderContention)
 		delete(n.streaks, r.local.name)
 	}
-	if r.state != requestKept || n.broken.Has(breakage.NotGivenBack) {
+	if r.state != requestKept || n.mutants.Has(mutant.CacheNotReleased) {
 		return true
 	}
 	n.fired(52)

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/treequorum/dmutex/node/internal/breakage"
+	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -213,7 +213,7 @@ func (n *frame) candidates(sets []listSet) []listSet {
 		}
 	}
 	add(n.known())
-	if !n.changing() || n.broken.Has(breakage.AllListsOnly) {
+	if !n.changing() || n.mutants.Has(mutant.AllListsOnly) {
 		return sets
 	}
 	for i := range n.peers {

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/treequorum/dmutex/node/internal/breakage"
+	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -49,7 +49,7 @@ func (n *member) quarantineFor(d Duration) {
 		return
 	}
 	if d > n.tm.quarantine {
-		if n.broken.Has(breakage.OwnTTLOnly) {
+		if n.mutants.Has(mutant.OwnTTLOnly) {
 			return
 		}
 		n.fired(45)
@@ -71,7 +71,7 @@ func (n *member) heardQuarantine(d Duration) {
 func (n *member) endQuarantine() {
 	n.quarantined = false
 	n.observe(Event{Type: EventQuarantineOver})
-	if !n.broken.Has(breakage.FloorsInQuarantine) {
+	if !n.mutants.Has(mutant.HighWaterInQuarantine) {
 		n.startFloors()
 	}
 }
@@ -138,7 +138,7 @@ func (e *entry) lot() uint64 {
 
 // before reports whether e stands before f in the queue of a lock.
 func (n *member) before(e, f *entry) bool {
-	if n.broken.Has(breakage.LatestFirst) && e.holding == f.holding {
+	if n.mutants.Has(mutant.LatestFirst) && e.holding == f.holding {
 		return f.before(e)
 	}
 	return e.before(f)
@@ -149,7 +149,7 @@ func (e *entry) requestID() RequestID { return RequestID{e.session.key.inc, e.id
 func (n *member) startMember() {
 	n.floors.raise(n.wallFloor())
 	n.started = n.now
-	if n.cfg.Standalone || n.isMember() && n.broken.Has(breakage.FloorsInQuarantine) {
+	if n.cfg.Standalone || n.isMember() && n.mutants.Has(mutant.HighWaterInQuarantine) {
 		n.startFloors()
 	}
 	if !n.cfg.Standalone {
@@ -167,7 +167,7 @@ func (n *member) renewSession(m *Message) *session {
 	case n.now < n.refusesUntil: // R39
 		n.refuse(m, ReasonLists)
 		return nil
-	case !m.Type.opens() && !n.addressed(m) && !n.broken.Has(breakage.FormerIncarnation): // R11
+	case !m.Type.opens() && !n.addressed(m) && !n.mutants.Has(mutant.StaleIncarnation): // R11
 		n.fired(11)
 		return nil
 	}
@@ -304,7 +304,7 @@ func (n *member) isFormer(s *session) bool {
 func (n *member) other(s *session) Incarnation {
 	var highest Incarnation
 	for _, o := range n.named[s.key.name] {
-		lives := o.proved > s.began || n.broken.Has(breakage.PastIsOther)
+		lives := o.proved > s.began || n.mutants.Has(mutant.PredecessorIsRival)
 		if o != s && !o.goodbye && lives && o.key.inc.Compare(highest) > 0 {
 			highest = o.key.inc
 		}
@@ -429,14 +429,14 @@ func (n *member) setWish(s *session, wish bool) {
 // given only when the last one has run out at everybody; until then none, or the
 // old one again when the wish is taken back.
 func (n *member) vote() Vote {
-	if n.quarantined && !n.broken.Has(breakage.QuarantineVotes) { // R13
+	if n.quarantined && !n.mutants.Has(mutant.QuarantineVotes) { // R13
 		return VoteNone
 	}
 	wish := VoteTree
 	if n.wishes > 0 {
 		wish = VoteMajority
 	}
-	if n.voted != VoteNone && n.voted != wish && n.now < n.votedAt.Add(n.tm.voteSilence) && !n.broken.Has(breakage.NoVoteSilence) {
+	if n.voted != VoteNone && n.voted != wish && n.now < n.votedAt.Add(n.tm.voteSilence) && !n.mutants.Has(mutant.NoVoteSilence) {
 		n.fired(14)
 		return VoteNone
 	}
@@ -467,7 +467,7 @@ func (n *member) handleRequest(s *session, m *Message) {
 	case n.closed:
 		n.notReady(s, m, ReasonShuttingDown)
 		return
-	case n.quarantined && !(m.Holding && n.broken.Has(breakage.QuarantineHolding)): // R13
+	case n.quarantined && !(m.Holding && n.mutants.Has(mutant.QuarantineHolding)): // R13
 		n.fired(13)
 		n.notReady(s, m, ReasonQuarantined)
 		return
@@ -613,7 +613,7 @@ func (n *member) place(l *lockState, e *entry, time Timestamp, holding bool) {
 // that has died would block the lock until its session ends (R2). Who waits near the front says so each T/8. It
 // returns -1 when there is none.
 func (n *member) next(l *lockState) int {
-	if n.broken.Has(breakage.DeadServed) {
+	if n.mutants.Has(mutant.DeadServed) {
 		return 0
 	}
 	for i, e := range l.queue {
@@ -650,7 +650,7 @@ func (n *member) grantHead(l *lockState) {
 		return
 	}
 	next := n.next(l)
-	if n.broken.Has(breakage.SuspectGranted) {
+	if n.mutants.Has(mutant.SuspectGranted) {
 		next = max(0, next)
 	}
 	if next < 0 {
@@ -692,7 +692,7 @@ func (n *member) sendQueued(l *lockState, e *entry) {
 
 // inquire asks for the grant back when e stands before it (R6).
 func (n *member) inquire(l *lockState, e *entry) {
-	if n.broken.Has(breakage.NoInquire) || !n.before(e, l.grant) || l.inquired != 0 && n.now < l.inquired.Add(n.tm.repeat) {
+	if n.mutants.Has(mutant.NoInquire) || !n.before(e, l.grant) || l.inquired != 0 && n.now < l.inquired.Add(n.tm.repeat) {
 		return
 	}
 	l.inquired = n.now
@@ -740,7 +740,7 @@ func (n *member) askOwner(l *lockState) {
 func (n *member) handleYield(s *session, m *Message) {
 	l := n.locks[m.Lock]
 	if l == nil || l.grant == nil || l.grant.session != s || l.grant.requestID() != m.ID ||
-		l.number != m.Number && !n.broken.Has(breakage.NoYieldNumbers) {
+		l.number != m.Number && !n.mutants.Has(mutant.NoYieldNumbers) {
 		return
 	}
 	n.fired(7)
@@ -761,7 +761,7 @@ func (n *member) handleRelease(s *session, m *Message) {
 	}
 	n.fired(8)
 	s.end(n, m.Lock, m.ID.Counter)
-	if e := s.entries[m.Lock]; e != nil && (e.id == m.ID.Counter || n.broken.Has(breakage.ReleaseEndsAny)) {
+	if e := s.entries[m.Lock]; e != nil && (e.id == m.ID.Counter || n.mutants.Has(mutant.ReleaseEndsAny)) {
 		n.endEntry(n.locks[m.Lock], e, EndReleased)
 	}
 }
@@ -901,7 +901,7 @@ func (n *member) startFloors() {
 	n.floors.raise(n.wallFloor()) // again: the wall clock that placed the last token may have been a little ahead
 	n.floors.round++
 	n.floors.answers, n.floors.knowing = quorum.Set{}, quorum.Set{}
-	n.floors.known = n.broken.Has(breakage.FloorsNotRead)
+	n.floors.known = n.mutants.Has(mutant.HighWaterNotRead)
 	n.readFloors()
 }
 
@@ -966,10 +966,10 @@ func (n *member) floorsReadInChange() bool {
 // floors that they meet every majority that fixed a token (R28).
 func (n *member) floorsRead(l *list) bool {
 	enough := l.blocking()
-	if n.changing() && !n.broken.Has(breakage.FloorsOfHalf) { // R41: it may have been fixed under a list with one name fewer
+	if n.changing() && !n.mutants.Has(mutant.FloorsOfHalf) { // R41: it may have been fixed under a list with one name fewer
 		enough = l.majority()
 	}
-	if n.broken.Has(breakage.FloorsOfOneFewer) {
+	if n.mutants.Has(mutant.HighWaterOfOneFewer) {
 		enough--
 	}
 	return n.floors.knowing.Intersect(l.members).Len() >= enough || l.members.Without(n.self).Minus(n.floors.answers).Empty()

@@ -1,6 +1,6 @@
 package node
 
-import "github.com/treequorum/dmutex/node/internal/breakage"
+import "github.com/treequorum/dmutex/node/internal/mutant"
 
 // Node is the protocol of one node: a requester, and a member unless its name is
 // not among the members. It does no I/O, reads no clock and starts nothing: its
@@ -56,7 +56,7 @@ func newNode(cfg *Config, now Instant, wall int64) (*Node, error) {
 
 // Step handles a message that arrived.
 func (n *Node) Step(now Instant, m Message) {
-	if n.broken.Has(breakage.InputBeforeTime) {
+	if n.mutants.Has(mutant.InputBeforeTime) {
 		n.now = max(n.now, now)
 	} else {
 		n.settle(now)
@@ -231,7 +231,7 @@ func (n *Node) receive(m *Message) {
 	if m.From == n.cfg.Name && m.FromIncarnation != n.inc {
 		return // another process under this name: members see it, too (R30)
 	}
-	if seen := max(m.Timestamp, m.RequestTime); seen > n.clock && !n.broken.Has(breakage.OwnTimeOnly) { // R31
+	if seen := max(m.Timestamp, m.RequestTime); seen > n.clock && !n.mutants.Has(mutant.OwnTimeOnly) { // R31
 		n.clock = seen
 		n.fired(31)
 	}
@@ -271,10 +271,10 @@ func outOfRange(m *Message) string {
 // answer passes on what a member answers: of the floors to the member that reads them, all
 // else to the requester.
 func (n *Node) answer(p *peer, m *Message) {
-	if p == nil || m.ToIncarnation != n.inc && !n.broken.Has(breakage.FormerIncarnation) { // R11
+	if p == nil || m.ToIncarnation != n.inc && !n.mutants.Has(mutant.StaleIncarnation) { // R11
 		return
 	}
-	if m.FromIncarnation != p.inc && !n.broken.Has(breakage.FormerIncarnation) { // R11: of a former incarnation
+	if m.FromIncarnation != p.inc && !n.mutants.Has(mutant.StaleIncarnation) { // R11: of a former incarnation
 		n.fired(11)
 		return
 	}

@@ -3,7 +3,7 @@ package node
 import (
 	"slices"
 
-	"github.com/treequorum/dmutex/node/internal/breakage"
+	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -96,7 +96,7 @@ func (n *frame) isUp(p *peer) bool {
 // (R22): it was not heard for T. It may hear this node without being heard, and would keep for
 // it what nobody else gets then.
 func (n *frame) mute(p *peer) bool {
-	return p.id != n.self && n.now >= p.heard.Add(n.tm.ttl) && !n.broken.Has(breakage.NoSilence)
+	return p.id != n.self && n.now >= p.heard.Add(n.tm.ttl) && !n.mutants.Has(mutant.NoSilence)
 }
 
 // answerBy returns when the member's answer to the first unanswered message is
@@ -172,7 +172,7 @@ func (n *frame) toMember(p *peer, m Message) {
 
 // keepAliveTo renews the session at a member. One that is mute gets a probe instead (R22).
 func (n *frame) keepAliveTo(p *peer, needMajority bool) {
-	if n.mute(p) && !n.broken.Has(breakage.NoProbes) {
+	if n.mute(p) && !n.mutants.Has(mutant.NoProbes) {
 		n.send(&Message{Type: MsgInspect, To: p.name, ToIncarnation: p.inc, Sent: n.now, Lists: n.spelledFor(0), Quarantine: n.tm.quarantine})
 	}
 	n.toMember(p, Message{
@@ -248,7 +248,7 @@ func (n *frame) answered(p *peer, m *Message) bool {
 // shut the member out for ever.
 func (n *frame) inSession(p *peer, session uint64) bool {
 	switch {
-	case session == p.session, session < p.session && n.broken.Has(breakage.NoSessionNumbers):
+	case session == p.session, session < p.session && n.mutants.Has(mutant.NoSessionNumbers):
 		return true
 	case session < p.session:
 		if n.now < p.heard.Add(n.tm.lapse) {
@@ -268,7 +268,7 @@ func (n *frame) echoed(p *peer, m *Message) {
 		return
 	}
 	switch {
-	case n.broken.Has(breakage.FreshFromReceipt):
+	case n.mutants.Has(mutant.FreshFromReceipt):
 		p.fresh.renew(p.names, n.now.Add(n.tm.fresh), n.now)
 	case !m.Quarantined: // R38: else its first grant would count by lists from before it heard the others
 		p.fresh.renew(p.names, m.Echo.Add(n.tm.fresh), n.now)

@@ -17,7 +17,7 @@ import (
 func allowedImports() []string {
 	return []string{
 		"cmp", "container/heap", "errors", "fmt", "iter", "math", "math/bits", "slices", "strconv", "strings",
-		"github.com/treequorum/dmutex/quorum", "github.com/treequorum/dmutex/node/internal/breakage",
+		"github.com/treequorum/dmutex/quorum", "github.com/treequorum/dmutex/node/internal/mutant",
 	}
 }
 

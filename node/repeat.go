@@ -1,7 +1,7 @@
 package node
 
 import (
-	"github.com/treequorum/dmutex/node/internal/breakage"
+	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
 // A Request is repeated until it is granted (R16). Once it is queued, that only serves to bring a lost
@@ -50,7 +50,7 @@ func (n *requester) backOff(a *ask) {
 		return
 	}
 	n.fired(53)
-	if a.backOff < maxBackOff || n.broken.Has(breakage.EndlessBackOff) {
+	if a.backOff < maxBackOff || n.mutants.Has(mutant.EndlessBackOff) {
 		a.backOff++
 	}
 	if a.farBack() && len(n.requests) == 1 && n.keptAlive < n.now { // KeepAlives fall into step with it

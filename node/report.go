@@ -5,7 +5,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/treequorum/dmutex/node/internal/breakage"
+	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -574,7 +574,7 @@ func (n *Node) handleForce(m *Message) {
 		return
 	}
 	n.relay(m, s, m.ID, true)
-	if l := n.locks[m.Lock]; n.broken.Has(breakage.ForceFrees) && l != nil && l.grant != nil && l.grant.requestID() == m.ID {
+	if l := n.locks[m.Lock]; n.mutants.Has(mutant.ForceFrees) && l != nil && l.grant != nil && l.grant.requestID() == m.ID {
 		n.endEntry(l, l.grant, EndReleased)
 	}
 }

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/treequorum/dmutex/node/internal/breakage"
+	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -245,7 +245,7 @@ func (n *requester) expire() {
 		if until <= n.now {
 			until = n.held(r).until
 		}
-		if until <= n.now && !n.broken.Has(breakage.LossForgiven) {
+		if until <= n.now && !n.mutants.Has(mutant.LossForgiven) {
 			lost = append(lost, r)
 		} else {
 			n.firstLoss = min(n.firstLoss, until)
@@ -333,7 +333,7 @@ const maxFree = 1024
 
 func (n *requester) releaseAll(r *request) {
 	for i := range r.asked.All() {
-		if n.broken.Has(breakage.NoReleaseOfFormer) && !r.want.Has(i) {
+		if n.mutants.Has(mutant.NoReleaseOfReplaced) && !r.want.Has(i) {
 			continue
 		}
 		n.toMember(&n.peers[i], Message{Type: MsgRelease, Lock: r.local.name, ID: r.id})
@@ -450,7 +450,7 @@ func (n *requester) unlock(call CallID) bool {
 // waits elsewhere (R25).
 func (n *requester) passOn(l *local) {
 	r := l.req
-	mayHandOver := r.others == 0 || r.handed < handOvers && n.now < r.others.Add(n.tm.handOver) || n.broken.Has(breakage.HandOverForever)
+	mayHandOver := r.others == 0 || r.handed < handOvers && n.now < r.others.Add(n.tm.handOver) || n.mutants.Has(mutant.HandoffForever)
 	switch {
 	case len(l.queue) == 0:
 	case mayHandOver:
@@ -476,7 +476,7 @@ func (n *requester) lease(call CallID) *caller {
 // nothing more: the members hold on to that one until the session ends (R10).
 func (n *requester) shutdown() {
 	keeps := n.leaveGrants(func(c *caller) bool {
-		return c.pinned > n.now || c.unclaimed() && !n.broken.Has(breakage.UnclaimedReleased)
+		return c.pinned > n.now || c.unclaimed() && !n.mutants.Has(mutant.UnclaimedReleased)
 	})
 	n.endAll(FailClosed, LossClosed)
 	for i := range n.peers {
@@ -568,7 +568,7 @@ func (n *requester) noteHeld(c *caller, held bool) {
 	switch {
 	case !held:
 		c.busyAt = 0
-	case n.broken.Has(breakage.NoGrace):
+	case n.mutants.Has(mutant.NoGrace):
 		c.busyAt = n.now
 	case c.busyAt == 0:
 		c.busyAt = n.now.Add(n.tm.grace)
@@ -702,7 +702,7 @@ func (n *requester) updateBelow(r *request, up quorum.Set) {
 	switch {
 	case !enough && n.differing():
 		n.fail(r.local, func(*caller) FailureReason { return FailMismatch }) // R29
-	case enough, n.broken.Has(breakage.NoWithdrawal):
+	case enough, n.mutants.Has(mutant.NoWithdrawal):
 		r.below = 0
 	case r.below == 0:
 		r.below = n.now
@@ -848,7 +848,7 @@ func (n *requester) askMissing(r *request) {
 		n.backOff(a)
 		r.asked, r.saidHolding = r.asked.With(i), r.saidHolding || r.state == requestHolding
 		a.sent, a.sentInc, a.sentSession, a.said, a.early = n.now, p.inc, p.session, r.callerInfo(), false
-		n.breakRepeat(a, breakage.OneRequest)
+		n.breakRepeat(a, mutant.OneRequest)
 		n.toMember(p, Message{
 			Type: MsgRequest, Lock: r.local.name, ID: r.id, RequestTime: r.time,
 			Holding: r.state == requestHolding, Label: a.said.label, PID: a.said.pid, Since: r.heldFor(n.now),
@@ -907,7 +907,7 @@ func (n *requester) workHolding(r *request) {
 	limit := n.held(r)
 	until := limit.until
 	// With the fault LossForgiven the lease lives on past its deadline, for as long as it was told.
-	if until <= n.now && n.broken.Has(breakage.LossForgiven) && r.promised.Add(n.tm.repeat) > n.now {
+	if until <= n.now && n.mutants.Has(mutant.LossForgiven) && r.promised.Add(n.tm.repeat) > n.now {
 		n.timers.set(r, r.promised.Add(n.tm.repeat))
 		return
 	}
@@ -1053,7 +1053,7 @@ func (n *requester) yieldedAgain(p *peer, r *request, m *Message) bool {
 	if a.yieldedInc != m.FromIncarnation || m.Number > a.yielded {
 		return false
 	}
-	if n.broken.Has(breakage.YieldNotRepeated) {
+	if n.mutants.Has(mutant.YieldNotRepeated) {
 		return true
 	}
 	n.yield(p, m, a.yielded)
@@ -1087,10 +1087,10 @@ func (n *requester) handleQueued(p *peer, m *Message) {
 	}
 	a.standsBehind(m.Owner, m, n.now)
 	r.dead = r.dead.Without(p.id)
-	if m.OwnerDisconnected && !n.broken.Has(breakage.NoDetour) {
+	if m.OwnerDisconnected && !n.mutants.Has(mutant.NoDetour) {
 		r.dead = r.dead.With(p.id)
 	}
-	n.breakRepeat(a, breakage.QueuedIsAnswer)
+	n.breakRepeat(a, mutant.QueuedIsFinal)
 	if r.state == requestWaiting {
 		n.mark(r)
 	}
@@ -1146,7 +1146,7 @@ func (n *requester) handleValidate(p *peer, m *Message) {
 			a.backOff = 0
 			n.mark(r)
 		}
-	} else if n.broken.Has(breakage.RenewAfterUnlock) {
+	} else if n.mutants.Has(mutant.RenewAfterUnlock) {
 		reply.State = StateHolding
 	}
 	n.toMember(p, reply)
@@ -1178,7 +1178,7 @@ func (n *requester) isReplaced() bool {
 			say++
 		}
 	}
-	return say > 0 && say >= min(2, could) && !n.broken.Has(breakage.NotReplaced)
+	return say > 0 && say >= min(2, could) && !n.mutants.Has(mutant.NotReplaced)
 }
 
 // stopReplaced ends what this node holds, and has it say nothing more.
@@ -1229,9 +1229,9 @@ type holdLimits struct {
 func (n *requester) held(r *request) holdLimits {
 	limits := n.deadline(r)
 	switch {
-	case r.local.lease.unclaimed() && !n.broken.Has(breakage.UnclaimedRenewed):
+	case r.local.lease.unclaimed() && !n.mutants.Has(mutant.UnclaimedRenewed):
 		n.fired(49)
-	case limits.until >= r.promised, n.broken.Has(breakage.DeadlineRetracted):
+	case limits.until >= r.promised, n.mutants.Has(mutant.DeadlineRetracted):
 		r.promised = limits.until
 	default:
 		n.fired(54)
@@ -1268,7 +1268,7 @@ func (n *requester) deadline(r *request) holdLimits {
 	}
 	n.fired(38)
 	sets := make([]listSet, 0, MaxLists)
-	if by := r.by & n.known(); by != 0 && !n.broken.Has(breakage.AllListsOnly) { // no member may name just these any more
+	if by := r.by & n.known(); by != 0 && !n.mutants.Has(mutant.AllListsOnly) { // no member may name just these any more
 		sets = append(sets, by)
 	}
 	var best holdLimits
@@ -1296,13 +1296,13 @@ func (n *requester) deadlineUnder(r *request, l *list, s listSet) holdLimits {
 		}
 	}
 	tree := Instant(n.treeOf(r, l).Bottleneck(grants))
-	if n.broken.Has(breakage.MajorityOfGrants) {
+	if n.mutants.Has(mutant.MajorityOfGrants) {
 		tree = max(tree, Instant(kthLargest(slices.Clone(grants), l.majority())))
 	}
 	switch {
 	case n.cfg.TreeOnly, tree <= n.now && count < l.majority(): // votes change nothing
 		return holdLimits{tree: tree, until: tree, votes: tree}
-	case n.broken.Has(breakage.NoVotes):
+	case n.mutants.Has(mutant.NoVotes):
 		return holdLimits{tree: tree, until: max(tree, Instant(kthLargest(grants, l.majority()))), votes: tree}
 	}
 	for rank, i := range l.peers {

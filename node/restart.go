@@ -4,7 +4,7 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/treequorum/dmutex/node/internal/breakage"
+	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -70,7 +70,7 @@ func (n *requester) takeOutLiving(r *request) savedRequest {
 	default:
 		saved.Hold = n.saveHold(r)
 		l.lease = nil
-		if !n.broken.Has(breakage.ReleasedAndSaved) {
+		if !n.mutants.Has(mutant.ReleasedAndSaved) {
 			r.asked = quorum.Set{}
 		}
 		delete(n.calls, c.id)
@@ -126,7 +126,7 @@ func (n *frame) mayResume(m *Checkpoint) error {
 		return errors.New("its settings have changed")
 	case m.Stopped > n.now:
 		return errors.New("its clock has gone back")
-	case n.now >= m.Stopped.Add(n.tm.fresh) && !n.broken.Has(breakage.OldMemory):
+	case n.now >= m.Stopped.Add(n.tm.fresh) && !n.mutants.Has(mutant.OldCheckpoint):
 		return errors.New("it was stopped for too long")
 	}
 	return nil
@@ -183,5 +183,5 @@ func (c *caller) unclaimed() bool { return c.absent && c.local.lease == c && !c.
 // Older versions would take a refusal to mean that the hold is over.
 func (n *requester) putsOffForce(lock string, id RequestID) bool {
 	l := n.locals[lock]
-	return l != nil && l.req.id == id && l.lease != nil && l.lease.unclaimed() && !n.broken.Has(breakage.UnclaimedForced)
+	return l != nil && l.req.id == id && l.lease != nil && l.lease.unclaimed() && !n.mutants.Has(mutant.UnclaimedForced)
 }

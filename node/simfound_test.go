@@ -2,7 +2,7 @@ package node
 
 import "testing"
 
-// What the simulator of node/nodetest found, one test each.
+// What the simulator of node/internal/sim found, one test each.
 
 // A grant whose Release was lost after it had been validated once is found by the next
 // who waits, at once and not only after T/4.

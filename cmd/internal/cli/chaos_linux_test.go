@@ -137,11 +137,11 @@ func TestChaosProgram(t *testing.T) {
 func TestChaosSeesABrokenRule(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
-		program, err := fleet.Build(t.Context(), t.TempDir(), "-tags", "breakage")
+		program, err := fleet.Build(t.Context(), t.TempDir(), "-tags", "mutant")
 		if err != nil {
 			t.Fatal(err)
 		}
-		r, status := runChaosProgram(t, program, append(os.Environ(), "BREAKAGE=ManyGrants"),
+		r, status := runChaosProgram(t, program, append(os.Environ(), "MUTANT=ManyGrants"),
 			"--nodes", "3", "--for", "8s", "--seed", "1", "--faults", "kill,stop,isolate")
 		if r.OK || status != 1 || r.Overlaps == 0 || !strings.Contains(strings.Join(r.Failures, " "), "overlaps") {
 			t.Errorf("status %d, %d overlaps, failures %v; want 1, some, and that it says so", status, r.Overlaps, r.Failures)

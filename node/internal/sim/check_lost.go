@@ -1,0 +1,20 @@
+package sim
+
+import (
+	"fmt"
+
+	"github.com/treequorum/dmutex/node"
+)
+
+// judgeLoss is the promise that an orderly change of the members, or an orderly restart, takes no lock from a caller
+// that goes on running. The exception is that of PROTOCOL.md, case 4: a node dies with a grant that a
+// new holder needs.
+func (s *sim) judgeLoss(c *call, e *node.Event) {
+	switch died := s.changes.died; {
+	case !s.opt.Change.Orderly && !s.opt.Restart.Orderly || s.calm || e.Loss == node.LossClosed:
+	case died != 0 && died < c.acquired.add(s.opt.TTL/2) && c.acquired < died.add(s.opt.TTL*3/2):
+		s.stats.LossesExcused++
+	default:
+		s.report(&Violation{Kind: "lost", Text: fmt.Sprintf("%s call %d has lost %s in an orderly change or restart: %v", c.who.name, c.id, c.lock, e.Loss)})
+	}
+}

@@ -1,0 +1,66 @@
+package sim
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/treequorum/dmutex/node"
+)
+
+// crowd is a checker with node 0 waiting by request 100, known to all at 1000.
+func crowd() (*overtaking, *waiter) {
+	o := newOvertaking(Options{TTL: 20, Net: NetOptions{}}) // slack 10
+	w := o.waits(0, "L", 100)
+	w.known = 1000
+	return &o, w
+}
+
+func wantPassed(t *testing.T, text, part string) {
+	t.Helper()
+	if part == "" && text != "" || part != "" && !strings.Contains(text, part) {
+		t.Errorf("want %q, got %q", part, text)
+	}
+}
+
+func TestOvertakenByALaterRequest(t *testing.T) {
+	o, w := crowd()
+	wantPassed(t, w.passed(1010, 1, o.takes(1010, 1, "L", 101), o.slack), "") // it had the grants
+	wantPassed(t, w.passed(1011, 2, o.takes(1011, 2, "L", 99), o.slack), "")
+	wantPassed(t, w.passed(1011, 1, o.takes(1011, 1, "L", 101), o.slack), "") // handed over
+	wantPassed(t, w.passed(1011, 3, o.takes(1011, 3, "L", 101), o.slack), "a later request")
+}
+
+func TestOvertakenByEarlierRequests(t *testing.T) {
+	o, w := crowd()
+	for i, want := range []string{"", "", "by request 3"} {
+		now := moment(2000 + i)
+		wantPassed(t, w.passed(now, 1, o.takes(now, 1, "L", node.Timestamp(10+i)), o.slack), want)
+		wantPassed(t, w.passed(now, 2+i, o.takes(now, 2+i, "L", node.Timestamp(10+i)), o.slack), "")
+	}
+}
+
+func TestOvertakenByHandOvers(t *testing.T) {
+	o, w := crowd()
+	for now := moment(2000); now <= 2010; now++ { // its node need not know yet
+		wantPassed(t, w.passed(now, 1, o.takes(now, 1, "L", 50), o.slack), "")
+	}
+	for i := range moment(callersATurn) {
+		wantPassed(t, w.passed(2011+i, 1, o.takes(2011+i, 1, "L", 50), o.slack), "")
+	}
+	wantPassed(t, w.passed(2100, 1, o.takes(2100, 1, "L", 50), o.slack), "caller 10")
+}
+
+// Who has had the lock, or asks anew, has not been overtaken yet.
+func TestOvertakingForgets(t *testing.T) {
+	o, w := crowd()
+	if o.waits(0, "L", 100) != w {
+		t.Error("want the same waiter for the same request")
+	}
+	o.takes(1500, 0, "L", 100)
+	if v := o.waits(0, "L", 100); v == w || v.known != never {
+		t.Error("want a new waiter once it had the lock")
+	}
+	if v := o.waits(0, "L", 101); v.known != never {
+		t.Error("want a new waiter for a new request")
+	}
+}

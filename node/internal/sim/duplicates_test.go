@@ -1,0 +1,135 @@
+package sim
+
+import (
+	"testing"
+
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/quorum"
+)
+
+// A second process under the name of a running one: one of the two is told, and all others
+// get the lock as ever, whichever of the two their messages reach.
+func TestOthersGoOnBesideAPair(t *testing.T) {
+	for way := range endOfRoutings {
+		for _, who := range []int{leafA, root, firstClient} {
+			r := play(6, func(s *script) {
+				p := s.procs[who]
+				s.at(100, func() {
+					s.second(p)
+					p.pair.routing = way
+				})
+				if way == byChance && who != firstClient { // half of what is sent to that member is lost, so a lock may take longer
+					s.lock(200, secondClient)
+					return
+				}
+				others := []int{leafC, secondClient}
+				for i := range 20 {
+					at, other := node.Duration(200+250*i), others[i%2]
+					s.lock(at, other)
+					s.at(at+200, func() {
+						if s.made[other].acquired == 0 {
+							t.Errorf("%s twice, way %d: %s waits for T/5", p.name, way, s.procs[other].name)
+						}
+						s.sim.callers.unlock(s.made[other])
+					})
+				}
+			})
+			if r.violation != nil || r.stats.Replaced != 1 || r.pairsRun() {
+				t.Errorf("%d twice, way %d: %v; %d were told, both run: %v", who, way, r.violation, r.stats.Replaced, r.pairsRun())
+			}
+		}
+	}
+}
+
+// Two holders are put down to a pair of members only when no other member has granted both.
+func TestDoubtsOfAPair(t *testing.T) {
+	r := play(2, func(s *script) {
+		s.lock(100, firstClient)
+		s.unlock(900, firstClient)
+		s.at(500, func() {
+			c := s.made[firstClient].claim
+			if s.doubtful(c, c) {
+				t.Error("without a pair: want no doubt")
+			}
+			s.second(s.procs[secondClient])
+			if s.doubtful(c, c) {
+				t.Error("a pair of clients: want no doubt")
+			}
+			s.second(s.procs[leafA])
+			if s.doubtful(c, c) {
+				t.Error("all members granted it: want no doubt")
+			}
+			none := &claim{counts: func() quorum.Set { return quorum.Set{} }}
+			if !s.doubtful(c, none) {
+				t.Error("no other member has granted both: want doubt")
+			}
+		})
+	})
+	wantKind(t, r.violation, "")
+}
+
+// What is kept after a shutdown counts the grants that last, not those of the shutdown.
+func TestKeptHoldCountsWhatLasts(t *testing.T) {
+	play(3, func(s *script) {
+		s.lock(100, firstClient)
+		s.at(500, func() {
+			p := s.procs[firstClient]
+			s.sim.faults.keepAll(p, p.now())
+			kept := s.exclusion.claims[s.made[firstClient].claim.lock][1]
+			if kept.counts().Empty() {
+				t.Error("at the shutdown: want the grants that it held by")
+			}
+			s.at(500+1000, func() {
+				if got := kept.counts(); !got.Empty() {
+					t.Errorf("after T it counts %v, want nothing", got)
+				}
+			})
+		})
+	})
+}
+
+// Tokens may fall while two members of one name run, and not after that.
+func TestTokensMayFallBesideAPair(t *testing.T) {
+	k := knowing(false)
+	wantKind(t, k.fixed("L", k.lease("L"), 10, "a"), "")
+	recently := true
+	k.doubting = func() bool { return recently }
+	wantKind(t, k.fixed("L", k.lease("L"), 8, "b"), "")
+	k.excuse()
+	recently = false
+	wantKind(t, k.fixed("L", k.lease("L"), 9, "c"), "")
+	if k.doubted == 0 {
+		t.Error("want them counted")
+	}
+	wantKind(t, k.fixed("L", k.lease("L"), 7, "d"), "tokens")
+}
+
+// A pair that goes on is seen.
+func TestJudgePairsSeesOneThatGoesOn(t *testing.T) {
+	s := play(0, func(*script) {})
+	s.second(s.procs[root])
+	s.now = s.now.add(replacedWithin * s.opt.TTL)
+	s.judgePairs()
+	wantKind(t, s.violation, "")
+	s.now++
+	s.judgePairs()
+	wantKind(t, s.violation, "replaced")
+}
+
+// Of two members that run twice, each needs the other one's word: the time of one begins when
+// the other one is alone.
+func TestJudgePairsOneAfterTheOther(t *testing.T) {
+	s := play(0, func(*script) {})
+	s.second(s.procs[root])
+	s.second(s.procs[root+1])
+	s.now = s.now.add(2 * replacedWithin * s.opt.TTL)
+	s.judgePairs()
+	wantKind(t, s.violation, "")
+	s.pairEnds(s.procs[root+1])
+	s.now = s.now.add(replacedWithin * s.opt.TTL)
+	s.judgePairs()
+	wantKind(t, s.violation, "")
+	s.now++
+	s.judgePairs()
+	wantKind(t, s.violation, "replaced")
+}

@@ -1,0 +1,163 @@
+package sim
+
+import (
+	"flag"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/node/internal/mutant"
+)
+
+var (
+	mutantFlag  = flag.String("mutant", "", "the fault of the core with which TestSeed and TestSurvey run")
+	profileFlag = flag.String("profile", "", "the profile of TestSurvey and TestSeed, one of Profiles")
+	survey      = flag.Uint64("survey", 0, "how many seeds TestSurvey runs with each fault")
+)
+
+// finding says with which profile a fault of the core is found, and within how many
+// seeds: about five times as many as it takes on average.
+type finding struct {
+	fault   mutant.Mutant
+	profile string
+	seeds   uint64
+}
+
+func findings() []finding {
+	return []finding{
+		{mutant.ManyGrants, "restarts", 5},
+		{mutant.NoInquire, "pauses", 10},
+		{mutant.ForceFrees, "force", 5},
+		{mutant.LatestFirst, "crowds", 5},
+		{mutant.NoYieldNumbers, "pauses", 500},
+		{mutant.NoVoteSilence, "votes", 50},
+		{mutant.LongVotes, "votes", 20},
+		{mutant.VoteFromOtherEcho, "votes", 50},
+		{mutant.QuarantineVotes, "votes", 100},
+		{mutant.NoVotes, "votes", 10},
+		{mutant.ReleaseEndsAny, "delays", 20},
+		{mutant.SilenceFrees, "votes", 10},
+		{mutant.ShortLease, "tokens", 40},
+		{mutant.NoSessionNumbers, "tokens", 60},
+		{mutant.StaleIncarnation, "reboots", 60},
+		{mutant.NoQuarantine, "restarts", 10},
+		{mutant.ShortQuarantine, "restarts", 200},
+		{mutant.OneRequest, "restarts", 10},
+		{mutant.QueuedIsFinal, "delays", 50},
+		{mutant.FreshFromReceipt, "pauses", 20},
+		{mutant.PreviousRenewed, "restarts", 100},
+		{mutant.YieldForgotten, "tokens", 40},
+		{mutant.YieldOnlyNamed, "tokens", 80},
+		{mutant.YieldNotRepeated, "tries", 100},
+		{mutant.MajorityOfGrants, "tokens", 30},
+		{mutant.InputBeforeTime, "pauses", 200},
+		{mutant.LossForgiven, "delays", 50},
+		{mutant.NoWithdrawal, "", 100},
+		{mutant.HandoffForever, "crowds", 5},
+		{mutant.RenewAfterUnlock, "delays", 5},
+		{mutant.PredecessorIsRival, "tokens", 10},
+		{mutant.OwnTimeOnly, "tokens", 25},
+		{mutant.NotReplaced, "duplicates", 10},
+		{mutant.TokenWithoutCommit, "tokens", 5},
+		{mutant.TokenByOne, "tokens", 5},
+		{mutant.TokenByGranters, "tokens", 200},
+		{mutant.HighWaterNotRead, "tokens", 200},
+		{mutant.HighWaterOfOneFewer, "tokens", 400},
+		{mutant.AnyList, "lists", 300},
+		{mutant.NotTakenUp, "lists", 200},
+		{mutant.GrantsNotSaved, "clean", 50},
+		{mutant.VotesNotSaved, "clean-votes", 200},
+		{mutant.HighWaterNotSaved, "clean", 25},
+		{mutant.IDsNotSaved, "clean", 250},
+		{mutant.ReleasedAndSaved, "clean", 10},
+		{mutant.DowntimeIgnored, "clean", 400},
+		{mutant.UnclaimedRenewed, "clean", 300},
+		{mutant.UnclaimedForced, "clean", 600},
+		{mutant.CachedBlindly, "cached", 400},
+		{mutant.DeadlineRetracted, "late", 200},
+		{mutant.WallClock, "tokens", 20},
+	}
+}
+
+// find returns the first seed up to limit that shows the fault, and what it showed.
+// The sound core must pass the same seed, or it is the checkers that are wrong.
+func find(t *testing.T, f finding) (uint64, *Violation) {
+	t.Helper()
+	for seed := uint64(1); seed <= f.seeds; seed++ {
+		o := FromSeed(seed)
+		Profiles()[f.profile](&o)
+		o.Mutants = mutant.Of(f.fault)
+		v := Run(o, 0).Violation
+		if v == nil {
+			continue
+		}
+		o.Mutants = mutant.Set{}
+		if sound := Run(o, 0).Violation; sound != nil {
+			t.Errorf("seed %d fails with the sound core: %v", seed, sound)
+		}
+		return seed, v
+	}
+	return 0, nil
+}
+
+// TestSimulatorCatchesMutants shows that the checkers find each fault of the core.
+func TestSimulatorCatchesMutants(t *testing.T) {
+	for _, f := range findings() {
+		if underRace && f.seeds > 20 {
+			continue
+		}
+		t.Run(f.fault.String(), func(t *testing.T) {
+			t.Parallel()
+			start := time.Now()
+			seed, v := find(t, f)
+			if v == nil {
+				t.Fatalf("not found within %d seeds of profile %q", f.seeds, f.profile)
+			}
+			t.Logf("seed %d of %d in %.1fs: %v", seed, f.seeds, time.Since(start).Seconds(), v)
+		})
+	}
+}
+
+// TestEveryMutantIsListed keeps a new fault from being forgotten.
+func TestEveryMutantIsListed(t *testing.T) {
+	listed := make(map[mutant.Mutant]bool)
+	for _, f := range findings() {
+		listed[f.fault] = true
+	}
+	for _, sc := range Scenarios() {
+		listed[sc.fault] = true
+	}
+	for _, f := range mutant.All() {
+		if !listed[f] {
+			t.Errorf("%v: want it in findings or in scenarios", f)
+		}
+		if back, ok := mutant.Named(f.String()); !ok || back != f {
+			t.Errorf("%v: its name leads to %v", f, back)
+		}
+	}
+}
+
+// TestSurvey counts how many seeds it takes to see each fault of the core.
+func TestSurvey(t *testing.T) {
+	if *survey == 0 {
+		t.Skip("no -survey")
+	}
+	for _, f := range mutant.All() {
+		if *mutantFlag != "" && *mutantFlag != f.String() {
+			continue
+		}
+		start, found := time.Now(), map[string]int{}
+		first := uint64(0)
+		for seed := *firstFlag + 1; seed <= *firstFlag+*survey; seed++ {
+			o := FromSeed(seed)
+			Profiles()[*profileFlag](&o)
+			o.Mutants = mutant.Of(f)
+			if v := Run(o, 0).Violation; v != nil {
+				found[v.Kind]++
+				if first == 0 {
+					first = seed
+				}
+			}
+		}
+		t.Logf("%-20v %v, first %d, in %.1fs", f, found, first, time.Since(start).Seconds())
+	}
+}

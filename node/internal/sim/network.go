@@ -1,0 +1,132 @@
+package sim
+
+import "github.com/treequorum/dmutex/node"
+
+// network carries messages between processes, or does not.
+type network struct {
+	opt     NetOptions
+	slots   []node.Message // of messages on their way or in an inbox
+	sent    []moment       // when each of them was sent
+	free    []int32
+	cuts    [][]int // cuts[from][to]: how many cuts are on that way now
+	slow    []node.Duration
+	stalled [][]moment // stalled[from][to]: until then that way keeps what is sent
+}
+
+func newNetwork(opt NetOptions) *network { return &network{opt: opt} }
+
+// grow makes room for one more machine.
+func (n *network) grow() {
+	n.slow = append(n.slow, 0)
+	for i := range n.cuts {
+		n.cuts[i], n.stalled[i] = append(n.cuts[i], 0), append(n.stalled[i], 0)
+	}
+	n.cuts, n.stalled = append(n.cuts, make([]int, len(n.slow))), append(n.stalled, make([]moment, len(n.slow)))
+}
+
+// calm ends all trouble but a little delay.
+func (n *network) calm() {
+	n.opt = NetOptions{Delay: n.opt.Delay, Jitter: n.opt.Jitter}
+	for i := range n.cuts {
+		clear(n.cuts[i])
+		clear(n.stalled[i])
+	}
+	clear(n.slow)
+}
+
+// slot stores a copy of a message that is sent now.
+func (n *network) slot(m *node.Message, now moment) int32 {
+	if k := len(n.free); k > 0 {
+		i := n.free[k-1]
+		n.free = n.free[:k-1]
+		n.slots[i], n.sent[i] = *m, now
+		return i
+	}
+	n.slots, n.sent = append(n.slots, *m), append(n.sent, now)
+	return int32(len(n.slots) - 1)
+}
+
+func (n *network) release(slot int32) { n.free = append(n.free, slot) }
+
+// send puts a message on its way: it is lost, late or doubled as the seed says.
+func (s *sim) send(from *process, m *node.Message) {
+	s.stats.Messages++
+	to := s.reach(from, m)
+	if to == nil {
+		s.fail("%s sends to %q, which nobody is called", from.name, m.To)
+		return
+	}
+	s.traceSent(from, m)
+	if s.net.cuts[from.index][to.index] > 0 || s.net.opt.Loss > 0 && chance(s.rand, s.net.opt.Loss) {
+		s.stats.LostMessages++
+		s.traceLost(from, to, m, "on its way")
+		s.refuse(from, to)
+		return
+	}
+	s.deliverLater(from, to, m)
+	if s.net.opt.Duplicate > 0 && chance(s.rand, s.net.opt.Duplicate) {
+		s.deliverLater(from, to, m)
+	}
+}
+
+func (s *sim) deliverLater(from, to *process, m *node.Message) {
+	opt := &s.net.opt
+	delay := opt.Delay + upTo(s.rand, opt.Jitter) + s.net.slow[from.index] + s.net.slow[to.index]
+	if opt.Late > 0 && chance(s.rand, opt.Late) {
+		// Delay counts as a fault, so a late message arrives within 4 T of the end of the faults.
+		delay += min(upTo(s.rand, opt.MostLate), max(0, moment(s.opt.Faulty).sub(s.now))+4*s.opt.TTL)
+	}
+	at := max(s.now.add(delay), s.net.stalled[from.index][to.index])
+	s.events.put(event{at: at, kind: eventDeliver, who: int32(to.index), arg: s.net.slot(m, s.now)})
+}
+
+// deliver gives a message to its process: to its core, to the inbox of a paused
+// one, to nobody when none runs.
+func (s *sim) deliver(p *process, slot int32) {
+	m := &s.net.slots[slot]
+	switch {
+	case p.core == nil:
+		from := s.byName[m.From]
+		s.traceLost(from, p, m, "nobody there")
+		s.net.release(slot)
+		if chance(s.rand, 0.5) {
+			s.refuse(from, p)
+		}
+	case p.paused && len(p.inbox) < maxInbox:
+		p.inbox = append(p.inbox, slot)
+	case p.paused:
+		s.traceLost(s.byName[m.From], p, m, "inbox full")
+		s.net.release(slot)
+	default:
+		p.step(slot)
+	}
+}
+
+// maxInbox bounds what a paused process has waiting, as sockets do.
+const maxInbox = 2000
+
+// disconnect tells the others that the connections of a process have ended: the system closes
+// them. Who is cut off does not hear of it.
+func (s *sim) disconnect(p *process) {
+	for _, other := range s.procs {
+		if other == p || s.net.cuts[p.index][other.index] > 0 {
+			continue
+		}
+		life := other.life
+		s.after(s.net.opt.Delay, func() {
+			other.hint(life, func(now node.Instant) { other.core.Hint(now, node.Hint{Kind: node.HintDisconnected, Peer: p.name}) })
+		})
+	}
+}
+
+// refuse tells a sender now and then that the connection was refused, if nobody
+// listens.
+func (s *sim) refuse(from, to *process) {
+	if to.core != nil || from.core == nil || s.calm || !chance(s.rand, 0.2) {
+		return
+	}
+	life := from.life
+	s.after(s.net.opt.Delay, func() {
+		from.hint(life, func(now node.Instant) { from.core.Hint(now, node.Hint{Kind: node.HintRefused, Peer: to.name}) })
+	})
+}

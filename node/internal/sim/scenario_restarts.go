@@ -1,0 +1,149 @@
+package sim
+
+import (
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/internal/mutant"
+)
+
+// restartScenarios are those in which nodes restart cleanly.
+func restartScenarios() []Scenario {
+	return []Scenario{
+		{
+			Name: "upgrade", Shows: "a holder's node restarts just after it got the lock, then all members do; it keeps the lock", length: 3,
+			fault: mutant.NotDrained, kind: "driver", spares: 2, plays: allUpgraded,
+		},
+		{
+			Name: "place", Shows: "the node of one who waits restarts; it is still served first", length: 1,
+			fault: mutant.PlaceNotSaved, kind: "driver", plays: waiterRestarts,
+		},
+		{
+			Name: "rollback", Shows: "an older version runs between a clean stop and the next start; the memory is too old by then", length: 3,
+			fault: mutant.OldCheckpoint, kind: "exclusion", plays: rolledBack,
+		},
+		{
+			Name: "relist", Shows: "a member restarts cleanly with a new list, cut off; it goes on naming the old one", length: 6,
+			fault: mutant.ResumedWithNewList, kind: "exclusion", spares: 2, plays: func(s *script) {
+				s.opt.Restart.Away = s.opt.TTL / 10
+				changedApart(s, restarts)
+			},
+		},
+		{
+			Name: "unclaimed", Shows: "a node shuts down before the holder is back from its restart; the lock stays held", length: 2,
+			fault: mutant.UnclaimedReleased, kind: "exclusion", plays: stoppedAgain,
+		},
+		{
+			Name: "twice", Shows: "a member crashes soon after a clean restart; it finds no memory, and is quarantined", length: 3,
+			fault: mutant.CheckpointUsedTwice, kind: "exclusion", plays: crashAfterRestart,
+		},
+		{
+			Name: "quarantined", Shows: "a member restarts cleanly in its quarantine; that goes on", length: 3,
+			fault: mutant.QuarantineNotSaved, kind: "exclusion", plays: restartInQuarantine,
+		},
+		{
+			Name: "reboot", Shows: "a machine reboots after a clean stop; its memory is of another clock", length: 3,
+			fault: mutant.OtherClock, kind: "exclusion", plays: rebootAfterStop,
+		},
+		{
+			Name: "away", Shows: "a holder's node comes back cut off; its time away counts", length: 2,
+			fault: mutant.EchoesFresh, kind: "exclusion", plays: backAndCutOff,
+		},
+		{
+			Name: "heir", Shows: "the lock passes to the next caller of a node that has restarted; its token is higher", length: 1,
+			fault: mutant.ProposalNotSaved, kind: "tokens", plays: tokenAfterRestart,
+		},
+	}
+}
+
+// restartCleanly has a node be away for so long. All callers of the scenario live on.
+func (s *script) restartCleanly(when, away node.Duration, who int) {
+	s.opt.Restart.LivesOn = 1
+	s.at(when, func() { s.restarter.restart(s.procs[who], away*s.opt.TTL/1000) })
+}
+
+// Of five members a path is no majority, so that a young hold needs votes, which last T/3 only.
+func allUpgraded(s *script) {
+	members := []int{leafA, root, leafC, newA, newB}
+	s.give(-3000, s.list(members...), restarts, append(members, firstClient)...)
+	s.cut(0, 500, firstClient, newB, true)
+	s.lock(500, firstClient)
+	s.restartCleanly(510, 700, firstClient)
+	for i, member := range members {
+		s.restartCleanly(node.Duration(1400+220*i), 200, member)
+	}
+	s.holds(2900, firstClient)
+}
+
+func waiterRestarts(s *script) {
+	s.lock(100, root)
+	s.lock(200, firstClient)
+	s.lock(300, secondClient)
+	s.restartCleanly(400, 100, firstClient)
+	s.unlock(600, root)
+	s.holds(700, firstClient)
+	s.unlock(800, firstClient)
+}
+
+// onlyRootKnows has the first client get the lock and be cut off. Then the second one asks. Of the members that it
+// reaches only the root knows of the first.
+func (s *script) onlyRootKnows(when node.Duration) {
+	s.cut(-500, 3000, firstClient, leafC, true)
+	s.cut(-500, 3000, secondClient, leafA, true)
+	s.lock(when, firstClient)
+	s.split(when+50, 3000, firstClient)
+	s.restart(when+200, secondClient, 0) // so it has not heard a later process of the root
+	s.lock(when+300, secondClient)
+}
+
+func crashAfterRestart(s *script) {
+	s.restartCleanly(0, 50, root)
+	s.onlyRootKnows(300)
+	s.restart(400, root, 0)
+}
+
+func restartInQuarantine(s *script) {
+	s.onlyRootKnows(0)
+	s.restart(100, root, 0)
+	s.restartCleanly(150, 10, root)
+}
+
+func rebootAfterStop(s *script) {
+	s.onlyRootKnows(0)
+	s.restartCleanly(100, 50, root)
+	s.at(120, func() { s.procs[root].setClock(s.procs[root].now().Add(s.opt.TTL / 2)) })
+}
+
+func rolledBack(s *script) {
+	s.restartCleanly(0, 100, root)
+	s.at(99, func() { s.opt.Restart.Mishap = 1 })
+	s.at(101, func() { s.opt.Restart.Mishap = 0 })
+	s.onlyRootKnows(1500)
+	s.restart(1600, root, 0)
+}
+
+func backAndCutOff(s *script) {
+	s.lock(100, firstClient)
+	s.lock(200, secondClient)
+	s.restartCleanly(300, 500, firstClient)
+	s.split(400, 2000, firstClient)
+}
+
+func tokenAfterRestart(s *script) {
+	var first *call
+	s.lock(100, firstClient)
+	s.token(440, firstClient) // it has the grants of all by then
+	s.at(450, func() { first = s.made[firstClient] })
+	s.lock(460, firstClient)
+	s.restartCleanly(500, 100, firstClient)
+	s.at(700, func() { s.callers.unlock(first) })
+	s.token(800, firstClient)
+}
+
+func stoppedAgain(s *script) {
+	s.lock(100, firstClient)
+	s.lock(200, secondClient)
+	s.restartCleanly(300, 2000, firstClient)
+	s.at(400, func() {
+		s.start(s.procs[firstClient])
+		s.procs[firstClient].sayGoodbye()
+	})
+}

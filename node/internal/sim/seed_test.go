@@ -1,0 +1,147 @@
+package sim
+
+import (
+	"flag"
+	"runtime"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/node/internal/mutant"
+)
+
+var (
+	seedFlag  = flag.Uint64("seed", 0, "the seed that TestSeed runs")
+	linesFlag = flag.Int("lines", 400, "how many lines of its trace TestSeed prints when it fails")
+	traceFlag = flag.Bool("show", false, "whether TestSeed prints the trace of a seed that passes")
+	freshFlag = flag.Uint64("fresh", 300, "how many seeds TestFresh runs")
+	firstFlag = flag.Uint64("first", 0, "the first seed that TestFresh runs; 0: by the clock")
+)
+
+// run runs a seed, and once more with a trace when it fails.
+func run(t *testing.T, o Options) *Result {
+	t.Helper()
+	r := Run(o, 0)
+	if r.Violation != nil {
+		t.Error(Run(o, *linesFlag).Report())
+	}
+	return r
+}
+
+// TestSeed replays one seed: go test ./node/internal/sim -run TestSeed -seed=N.
+func TestSeed(t *testing.T) {
+	if *seedFlag == 0 {
+		t.Skip("no -seed")
+	}
+	o := FromSeed(*seedFlag)
+	Profiles()[*profileFlag](&o)
+	if f, ok := mutant.Named(*mutantFlag); ok {
+		o.Mutants = mutant.Of(f)
+	}
+	r := run(t, o)
+	t.Logf("%v\n%v", r.Options, r.Stats)
+	if *traceFlag && r.Violation == nil {
+		for _, line := range Run(o, *linesFlag).Trace {
+			t.Log(line)
+		}
+	}
+}
+
+// TestFresh runs seeds that nobody ran before.
+func TestFresh(t *testing.T) {
+	first, count := *firstFlag, *freshFlag
+	if first == 0 {
+		first = uint64(time.Now().UnixMicro())
+	}
+	if underRace {
+		count = min(count, 20)
+	}
+	t.Logf("seeds %d to %d", first, first+count-1)
+	start := time.Now()
+	results := make([]*Result, count)
+	var next atomic.Uint64
+	var wg sync.WaitGroup
+	for range runtime.GOMAXPROCS(0) {
+		wg.Go(func() {
+			for i := next.Add(1) - 1; i < count; i = next.Add(1) - 1 {
+				o := FromSeed(first + i)
+				Profiles()[*profileFlag](&o)
+				if *profileFlag == "" {
+					Profiles()[[...]string{"", "", "lists", "clean", "cached"}[o.Seed%5]](&o)
+				}
+				results[i] = run(t, o)
+			}
+		})
+	}
+	wg.Wait()
+	var total Stats
+	for _, r := range results {
+		total.Add(r.Stats)
+	}
+	took := time.Since(start).Seconds()
+	t.Logf("%.0f cluster seconds a second, %.0f messages a second\n%v",
+		float64(total.Virtual)/1e9/took, float64(total.Messages)/took, total)
+}
+
+// TestRegressions runs seeds that failed once, and some of each kind.
+func TestRegressions(t *testing.T) {
+	for _, seed := range []uint64{
+		13, 19, 146, 1796112813812784, 1796113023482783, 1796114506325395, 1796114596892689, 1796115797983686,
+	} {
+		o := FromSeed(seed)
+		o.Faults.Kinds = slices.DeleteFunc(o.Faults.Kinds, func(k FaultKind) bool { return k >= FaultSwizzle }) // they are younger
+		o.Calls.Force = 0                                                                                       // so is this
+		run(t, o)
+	}
+	for seed := uint64(1); seed <= 30 && !underRace; seed++ {
+		run(t, FromSeed(seed))
+	}
+	for name, profile := range Profiles() {
+		for seed := uint64(1); seed <= 3; seed++ {
+			o := FromSeed(seed)
+			profile(&o)
+			if r := run(t, o); r.Violation != nil {
+				t.Errorf("profile %q", name)
+			}
+		}
+	}
+}
+
+// TestRunsRepeat shows that a seed decides everything, also with a trace.
+func TestRunsRepeat(t *testing.T) {
+	for seed := uint64(1); seed <= 3; seed++ {
+		a, b := Run(FromSeed(seed), 0), Run(FromSeed(seed), 10)
+		if a.Digest != b.Digest || a.Stats != b.Stats {
+			t.Errorf("seed %d: digests %x and %x, %v and %v", seed, a.Digest, b.Digest, a.Stats, b.Stats)
+		}
+		if other := Run(FromSeed(seed+1000), 0); other.Digest == a.Digest {
+			t.Errorf("seeds %d and %d give the same digest %x", seed, seed+1000, a.Digest)
+		}
+	}
+}
+
+// BenchmarkRun tells how fast the simulator is: cluster seconds a second.
+func BenchmarkRun(b *testing.B) {
+	var virtual float64
+	for i := range b.N {
+		virtual += float64(Run(FromSeed(uint64(i%100)+1), 0).Stats.Virtual) / 1e9
+	}
+	b.ReportMetric(virtual/b.Elapsed().Seconds(), "cluster-s/s")
+}
+
+// TestForce: operators that end holds by force, also late and through faults, break none
+// of what the checkers check, and do end holds.
+func TestForce(t *testing.T) {
+	var total Stats
+	for seed := uint64(1); seed <= 40; seed++ {
+		o := FromSeed(seed)
+		o.Calls.Force = 0.5
+		total.Add(run(t, o).Stats)
+	}
+	if total.Rules[35] < 50 || total.Tokens == 0 {
+		t.Errorf("%d holds ended by force, %d tokens: no test", total.Rules[35], total.Tokens)
+	}
+	t.Logf("%d holds ended by force of %d", total.Rules[35], total.Acquired)
+}

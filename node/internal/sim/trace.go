@@ -1,0 +1,139 @@
+package sim
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/treequorum/dmutex/node"
+)
+
+// trace tells what happened, if anybody wants to know. A text that begins with the
+// name of a process is about that process.
+func (s *sim) trace(format string, args ...any) {
+	if !s.tracing {
+		return
+	}
+	text := fmt.Sprintf(format, args...)
+	s.keepLine(text)
+	m := Mark{Kind: MarkNote, Who: -1, Text: text}
+	if name, rest, ok := strings.Cut(text, " "); ok && s.byName[name] != nil {
+		m.Who, m.Text = s.byName[name].index, rest
+	}
+	s.mark(m)
+}
+
+// traceCall tells what a caller does.
+func (s *sim) traceCall(c *call, format string, args ...any) {
+	if !s.tracing {
+		return
+	}
+	text := fmt.Sprintf("call %d ", c.id) + fmt.Sprintf(format, args...)
+	s.keepLine(c.who.name + " " + text)
+	s.mark(Mark{Kind: MarkNote, Who: c.who.place, Lock: c.lock, Text: text})
+}
+
+func (s *sim) traceEvent(p *process, e *node.Event) {
+	if !s.tracing {
+		return
+	}
+	text := tell(e, p.now())
+	s.keepLine(p.name + " " + text)
+	s.mark(Mark{
+		Kind: MarkEvent, Who: p.place, Event: e.Type, Lock: e.Lock, Text: text,
+		Minor: minor(e.Type),
+	})
+}
+
+// minor tells the events that say little each: they are most of them.
+func minor(t node.EventType) bool {
+	switch t {
+	case node.EventWaiting, node.EventPeerUp, node.EventPeerDown, node.EventPeerStarting:
+		return true
+	default:
+		return false
+	}
+}
+
+func (s *sim) traceSent(from *process, m *node.Message) {
+	if s.tracing && !m.Type.IsHeartbeat() {
+		s.keepLine(fmt.Sprintf("%s -> %s %s", from.name, m.To, describe(m)))
+	}
+}
+
+func (s *sim) traceTaken(p *process, m *node.Message, sent moment) {
+	if !s.tracing {
+		return
+	}
+	if !m.Type.IsHeartbeat() {
+		s.keepLine(fmt.Sprintf("    %s <- %s %v", p.name, m.From, m.Type))
+	}
+	s.mark(Mark{
+		Kind: MarkTaken, Who: p.place, From: s.byName[m.From].index, Message: m, Lock: m.Lock,
+		Age: s.now.sub(sent), Minor: m.Type.IsHeartbeat(),
+	})
+}
+
+// traceLost reports a message that nobody takes, and where it ended.
+func (s *sim) traceLost(from, to *process, m *node.Message, where string) {
+	if s.tracing {
+		s.mark(Mark{
+			Kind: MarkLost, Who: to.place, From: from.place, Message: m, Lock: m.Lock, Text: where, Minor: m.Type.IsHeartbeat(),
+		})
+	}
+}
+
+// keepLine keeps a line for people: of the last ones.
+func (s *sim) keepLine(text string) {
+	if s.keepLines == 0 {
+		return
+	}
+	line := fmt.Sprintf("%12s %8.3fT  %s", seconds(node.Duration(s.now)), float64(s.now)/float64(s.opt.TTL), text)
+	if len(s.lines) >= 2*s.keepLines {
+		s.lines = append(s.lines[:0], s.lines[len(s.lines)-s.keepLines:]...)
+	}
+	s.lines = append(s.lines, line)
+}
+
+// describe shows a message with the times that its order goes by.
+func describe(m *node.Message) string {
+	if m.Type.FromMember() {
+		return fmt.Sprintf("%v, session %d echo %d vote %v", m, m.Session, m.Echo, m.Vote)
+	}
+	return fmt.Sprintf("%v, time %d sent %d", m, m.RequestTime, m.Sent)
+}
+
+// tell shows an event that comes now.
+func tell(e *node.Event, now node.Instant) string {
+	switch e.Type {
+	case node.EventAcquired:
+		return fmt.Sprintf("ACQUIRED call %d %s for %s", e.Call, e.Lock, seconds(e.Deadline.Sub(now)))
+	case node.EventFailed:
+		return fmt.Sprintf("FAILED call %d %s: %v", e.Call, e.Lock, e.Failure)
+	case node.EventLost:
+		return fmt.Sprintf("LOST call %d %s: %v", e.Call, e.Lock, e.Loss)
+	case node.EventToken:
+		return fmt.Sprintf("TOKEN call %d %s is %d", e.Call, e.Lock, e.Token)
+	case node.EventWaiting:
+		return fmt.Sprintf("call %d %s waits behind %d of %s", e.Call, e.Lock, e.Wait.Ahead, e.Wait.Owner)
+	case node.EventPeerMismatch:
+		return "peer differs: " + e.Peer
+	case node.EventLists:
+		return "knows the lists " + e.Lists.String()
+	case node.EventPeerUp:
+		return "peer up: " + e.Peer
+	case node.EventPeerDown:
+		return "peer down: " + e.Peer
+	case node.EventPeerStarting:
+		return "peer starting: " + e.Peer
+	case node.EventReplaced:
+		return "REPLACED"
+	case node.EventDropped:
+		return "dropped of " + e.Peer + ": " + e.Text
+	case node.EventInspection:
+		return "inspection by " + e.Peer
+	case node.EventForced:
+		return fmt.Sprintf("forced %s: %v, says %s", e.Lock, e.Ended, e.Peer)
+	case node.EventRequested, node.EventWithdrawn, node.EventGranted, node.EventQueued, node.EventEnded, node.EventQuarantineOver:
+	} // nobody observes the nodes of a run: its trace has their messages
+	return "unknown event"
+}

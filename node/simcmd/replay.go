@@ -1,0 +1,254 @@
+package simcmd
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/internal/sim"
+)
+
+// reportLines is how many events are shown of a failure that is not drawn.
+const reportLines = 200
+
+// replay is what the command of that name was asked for.
+type replay struct {
+	profile profile
+	seed    uint64
+	trace   bool
+	lines   int
+	asDrawn bool
+
+	style
+	window
+	begin, end time.Duration // of the window
+	everything bool          // begin and end were not given
+}
+
+const allUsage = "draw also keep-alives, deadlines that move, peers that come and go"
+
+func newReplayCommand() *cobra.Command {
+	var r replay
+	cmd := &cobra.Command{
+		Use:   "replay",
+		Short: "Run one seed again, and show what happened",
+		Long: `replay runs one seed again. A seed that fails is shortened first: faults, noise and
+nodes are dropped while the same promise is still broken.
+
+--trace draws a diagram: a lane for each node, an arrow for each message at the time when
+it is taken. It shows the last 2T before a violation, or the beginning of a seed that
+passes. Times count from the start of the run.`,
+		Example: `  dmutexlab sim replay --seed 42 --trace
+  dmutexlab sim replay --seed 42 --trace --from 3.2s --to 4s --lock lock0
+  dmutexlab sim replay --seed 42 --trace --lines 400`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			r.everything = !cmd.Flags().Changed("from") && !cmd.Flags().Changed("to")
+			return r.run(cmd.OutOrStdout())
+		},
+	}
+	flags := cmd.Flags()
+	flags.SortFlags = false
+	flags.Uint64Var(&r.seed, "seed", 0, "the seed")
+	flags.Var(&r.profile, "profile", profileUsage())
+	flags.BoolVar(&r.trace, "trace", false, "draw what happened, also when no promise was broken")
+	flags.DurationVar(&r.begin, "from", 0, "draw from this time on")
+	flags.DurationVar(&r.end, "to", 0, "draw to this time; 0: to the end")
+	flags.StringVar(&r.lock, "lock", "", "leave out what is about other locks than this")
+	flags.BoolVar(&r.minor, "all", false, allUsage)
+	flags.IntVar(&r.rows, "rows", 0, fmt.Sprintf("how many rows to draw at most; 0: %d of a window or before a violation, else %d", windowRows, firstRows))
+	flags.IntVar(&r.width, "width", 160, "columns of the diagram")
+	flags.BoolVar(&r.ascii, "ascii", false, "draw with ASCII only")
+	flags.IntVar(&r.lines, "lines", 0, "with --trace: no diagram, but the last so many events, a line each with all details")
+	flags.BoolVar(&r.asDrawn, "as-drawn", false, "with --trace: do not shorten a seed that fails")
+	if err := cmd.MarkFlagRequired("seed"); err != nil {
+		panic(err) // the flag is defined above
+	}
+	return cmd
+}
+
+// Rows that a diagram has when nothing else was asked for.
+const (
+	firstRows  = 200
+	windowRows = 2000
+	mostRows   = 1_000_000
+)
+
+func (r *replay) run(out io.Writer) error {
+	o := r.profile.draw(r.seed)
+	if err := r.check(o); err != nil {
+		return err
+	}
+	full := sim.Run(o, 0)
+	if full.Violation != nil {
+		return r.showFailure(out, full)
+	}
+	fmt.Fprintf(out, "%v\n%v\n", full.Options, full.Stats)
+	if r.trace {
+		r.show(out, full)
+	}
+	fmt.Fprintln(out, "PASS: no promise was broken")
+	return nil
+}
+
+func (r *replay) check(o sim.Options) error {
+	switch least := leastWidth(o.Members + o.Clients); {
+	case r.width < least:
+		return fmt.Errorf("--width %d is too narrow for the %d nodes of this seed: give at least %d", r.width, o.Members+o.Clients, least)
+	case r.begin < 0 || r.end < 0 || r.end != 0 && r.end < r.begin:
+		return fmt.Errorf("--from %v --to %v: give times of the run, --to after --from", r.begin, r.end)
+	case r.rows < 0 || r.rows > mostRows || r.lines < 0 || r.lines > mostRows:
+		return fmt.Errorf("--rows and --lines go from 0 to %d", mostRows)
+	}
+	return nil
+}
+
+// showFailure shows a seed that fails: the shortest way to it, unless it is wanted as drawn.
+func (r *replay) showFailure(out io.Writer, full *sim.Result) error {
+	fmt.Fprintf(out, "FAIL: seed %d broke a promise: %v\nas drawn: %v\n", full.Options.Seed, full.Violation, full.Options)
+	shown := full
+	if !r.asDrawn {
+		small, tries := shrinkFailure(full)
+		shown = sim.Run(small, 0)
+		fmt.Fprintf(out, "shortened in %d tries: %v\nnow it breaks: %v\n", tries, small, shown.Violation)
+	}
+	if !r.trace && r.lines == 0 {
+		r.lines = reportLines
+	}
+	r.show(out, shown)
+	if !r.trace {
+		seed := fmt.Sprint(full.Options.Seed)
+		if full.Options.Profile != "" {
+			seed += " --profile " + full.Options.Profile
+		}
+		fmt.Fprintf(out, "draw it: go run ./cmd/dmutexlab sim replay --seed %s --trace\n", seed)
+	}
+	return errFailed
+}
+
+// show prints the trace of a run.
+func (r *replay) show(out io.Writer, run *sim.Result) {
+	if r.lines > 0 {
+		for _, line := range sim.Run(run.Options, r.lines).Trace {
+			fmt.Fprintln(out, line)
+		}
+		return
+	}
+	w := r.windowOf(run)
+	c := collect(run.Options, w)
+	fmt.Fprintf(out, "%s\n\n", r.legend(run.Options.TTL))
+	if w.last && c.left > 0 {
+		fmt.Fprintf(out, "%d rows before these are left out: --rows shows more\n", c.left)
+	}
+	for _, line := range draw(run.Options.Names(), c.rows, r.style) {
+		fmt.Fprintln(out, line)
+	}
+	if !w.last && c.left > 0 {
+		fmt.Fprintf(out, "%d rows after these are left out: --rows shows more, --from and --to another part\n", c.left)
+	}
+	if !c.locking {
+		fmt.Fprintf(out, "nobody wanted a lock %q: their names are lock0 to lock%d\n", w.lock, run.Options.Locks-1)
+	}
+	fmt.Fprintln(out)
+}
+
+// windowOf decides what to draw of a run.
+func (r *replay) windowOf(run *sim.Result) window {
+	w := r.window
+	w.from, w.to = node.Duration(r.begin), node.Duration(r.end)
+	if r.end == 0 {
+		w.to = run.Stats.Virtual
+	}
+	rows := windowRows
+	switch {
+	case !r.everything:
+	case run.Violation != nil:
+		w.from, w.last = max(0, run.Violation.At-2*run.Options.TTL), true
+	default:
+		rows = firstRows
+	}
+	if w.rows == 0 {
+		w.rows = rows
+	}
+	return w
+}
+
+func (r *replay) legend(ttl node.Duration) string {
+	g := r.glyphs()
+	return fmt.Sprintf("T is %v. Lanes: %c runs, %c holds a lock, %c paused, %c paused and holds until its deadline, empty: down.\n"+
+		"Arrows: > < taken, x lost; #: the requester's id, n: grant number. Signs: A acquired, T token, L lost, F failed, * else.",
+		time.Duration(ttl), g.lanes[laneUp], g.lanes[laneHolds], g.lanes[lanePaused], g.lanes[lanePausedHolds])
+}
+
+// shrinkFailure returns simpler options that break the same promise.
+func shrinkFailure(full *sim.Result) (small sim.Options, tries int) {
+	return shrink(full.Options, func(try sim.Options) bool {
+		r := sim.Run(try, 0)
+		return r.Violation != nil && r.Violation.Kind == full.Violation.Kind
+	})
+}
+
+// maxTries bounds the runs that shrink makes.
+const maxTries = 200
+
+// shrink drops faults, noise and nodes while the same promise is still broken, and
+// counts its tries.
+func shrink(o sim.Options, broken func(sim.Options) bool) (small sim.Options, tries int) {
+	for changed := true; changed && tries < maxTries; {
+		changed = false
+		for _, smaller := range smallerThan(o) {
+			if tries >= maxTries {
+				break
+			}
+			tries++
+			if broken(smaller) {
+				o, changed = smaller, true
+				break
+			}
+		}
+	}
+	return o, tries
+}
+
+// smallerThan returns options that are simpler than o in one point each, the
+// biggest simplifications first.
+func smallerThan(o sim.Options) []sim.Options {
+	var list []sim.Options
+	try := func(useful bool, change func(*sim.Options)) {
+		if useful {
+			smaller := o
+			smaller.Faults.Kinds = slices.Clone(o.Faults.Kinds)
+			change(&smaller)
+			list = append(list, smaller)
+		}
+	}
+	try(o.Faulty > o.TTL, func(s *sim.Options) { s.Faulty /= 2 })
+	try(o.Clients > 0, func(s *sim.Options) { s.Clients-- })
+	try(o.Locks > 1, func(s *sim.Options) { s.Locks = 1 })
+	try(o.Calls.Slots > 1, func(s *sim.Options) { s.Calls.Slots = 1 })
+	for i := range o.Faults.Kinds {
+		try(true, func(s *sim.Options) {
+			s.Faults.Kinds = slices.Delete(s.Faults.Kinds, i, i+1)
+			if len(s.Faults.Kinds) == 0 {
+				s.Faults.Every = 0
+			}
+		})
+	}
+	try(o.Net.Loss > 0, func(s *sim.Options) { s.Net.Loss = 0 })
+	try(o.Net.Duplicate > 0, func(s *sim.Options) { s.Net.Duplicate = 0 })
+	try(o.Net.Late > 0, func(s *sim.Options) { s.Net.Late = 0 })
+	try(o.Net.Jitter > 1, func(s *sim.Options) { s.Net.Jitter = 1 })
+	try(o.Faults.Walls, func(s *sim.Options) { s.Faults.Walls = false })
+	try(o.Faults.Lazy > 0, func(s *sim.Options) { s.Faults.Lazy = 0 })
+	try(o.Calls.Token > 0, func(s *sim.Options) { s.Calls.Token = 0 })
+	try(o.Calls.Try > 0, func(s *sim.Options) { s.Calls.Try = 0 })
+	try(o.Calls.Force > 0, func(s *sim.Options) { s.Calls.Force = 0 })
+	try(o.Calls.Patience > 0, func(s *sim.Options) { s.Calls.Patience = 0 })
+	try(o.Calls.LongHold > 0, func(s *sim.Options) { s.Calls.LongHold = 0 })
+	try(o.Half != sim.HealAll, func(s *sim.Options) { s.Half = sim.HealAll })
+	return list
+}
