@@ -86,7 +86,7 @@ linters:
           deny:
             - {pkg: github.com/chromedp, desc: only tests drive a browser}
         codec-only:
-          files: ["!**/transport/*.go"]
+          files: ["!**/transport/*.go", "!**/transport/gossip/*.go"]
           deny:
             - {pkg: github.com/vmihailenco/msgpack/v5, desc: only transport knows the encoding}
     errcheck:

@@ -19,7 +19,7 @@ import (
 	"github.com/treequorum/dmutex/transport/advice"
 )
 
-// DefaultPort is the port of members, TCP and UDP, whose address is written without one.
+// DefaultPort is the TCP port of members whose address is written without one.
 const DefaultPort = 7946
 
 // ParsePeers reads peers written as "host", "host:port", "name=host" or "name=host:port". A

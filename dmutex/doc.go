@@ -43,9 +43,8 @@
 //
 // Without [Config].TLS everybody who reaches a member's port can take every lock. With it,
 // connections are mutual TLS 1.3, and a node speaks under the name and in the role of its
-// certificate only. [Config].GossipKeys protect the packets of gossip, which decides nothing
-// about locks. [Config.LoadKeys] reads both from the folder that "dmutex keygen" makes for a
-// node; [TLS.Reload] and [Node.SetGossipKeys] replace them while nodes run. Nodes with
+// certificate only. [Config.LoadKeys] reads the certificates from the directory that
+// "dmutex keygen" creates for a node, and [TLS.Reload] replaces them while the node runs. Nodes with
 // certificates are trusted. A malicious member can break these guarantees.
 //
 // # Looking in

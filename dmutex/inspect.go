@@ -31,13 +31,11 @@ const CleanStart = "clean"
 // MemberInfo is a member, as this node sees it and as it says of itself.
 type MemberInfo struct {
 	MemberStatus
-	GossipDead bool      // gossip calls it dead: when it answers, gossip and connections do not agree
-	Session    uint64    // number of this node's session there; zero: none yet, or it does not answer
-	Started    time.Time // of the process heard of last, by its own wall clock; zero: none
+	Session uint64    // number of this node's session there; zero: none yet, or it does not answer
+	Started time.Time // of the process heard of last, by its own wall clock; zero: none
 
 	// What the member says, zero when it has not answered.
 	Answered       bool
-	Version        string // of dmutex in its program, see [Version]
 	Start          string // [CleanStart], or why its last start was not a clean restart; empty from older versions
 	Quarantined    bool   // restarted too recently to grant
 	QuarantineLeft time.Duration
@@ -110,7 +108,7 @@ func (n *Node) Inspect(ctx context.Context) (ClusterInfo, error) {
 	if err != nil {
 		return ClusterInfo{}, err
 	}
-	info := ClusterInfo{Node: n.cfg.Name, Members: all.memberInfo(), Truncated: all.truncated(), Obtainable: all.status.HasQuorum}
+	info := ClusterInfo{Node: n.cfg.Name, Members: n.memberInfo(all), Truncated: all.truncated(), Obtainable: all.status.HasQuorum}
 	if !n.cfg.TreeOnly {
 		info.Majority = all.status.Majority
 	}
@@ -388,11 +386,11 @@ func (s *survey) owed() bool {
 }
 
 // memberInfo joins this node's view of the members with their own.
-func (all *answers) memberInfo() []MemberInfo {
+func (n *Node) memberInfo(all *answers) []MemberInfo {
 	infos := make([]MemberInfo, 0, len(all.status.Peers))
 	for i := range all.status.Peers {
 		p := &all.status.Peers[i]
-		info := MemberInfo{MemberStatus: memberStatus(p)}
+		info := MemberInfo{MemberStatus: n.memberStatus(p)}
 		if info.answers() {
 			info.Session = p.Session
 		}

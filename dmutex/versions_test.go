@@ -58,7 +58,7 @@ func (v *versions) pass(conn net.Conn, from string, to Peer) {
 	defer target.Close()
 	in, out := bufio.NewReader(conn), bufio.NewReader(target)
 	preamble, err := in.Peek(4)
-	if err != nil || string(preamble[:3]) != "DMX" { // gossip
+	if err != nil || string(preamble[:3]) != "DMX" {
 		go func() { _, _ = io.Copy(conn, out); conn.Close() }()
 		_, _ = io.Copy(target, in)
 		return

@@ -48,6 +48,7 @@
 //	Forced         to requester  the holder's answer
 //	Relay          to requester  a Force of its hold, or an Inspect of a client's lock, passed on
 //	Relayed        to member     the answer to that, to be passed back
+//	Gossip         to member     a payload of memberlist; the driver handles it, and the core ignores it
 //
 // # Rules
 //

@@ -68,8 +68,7 @@ func New(t testing.TB, opts Options) *Cluster {
 // stays real.
 //
 // Its faults differ in this: a message that is sent during a Cut is lost and not held,
-// Loss loses it, and LoseTCP is the same as Cut. There is no gossip, so LoseUDP does
-// nothing; there are no connections, so Break does nothing; BytesPerSecond and Flip
+// and Loss loses it. There is no gossip. There are no connections, so Break does nothing; BytesPerSecond and Flip
 // panic. Counters count messages, not bytes.
 func NewMemory(t testing.TB, opts Options) *Cluster {
 	t.Helper()

@@ -12,15 +12,12 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
-
-	"github.com/treequorum/dmutex/transport"
 )
 
-// echo is a member that sends back what it gets, over TCP and UDP on one port. It
+// echo is a member that sends back what it gets. It
 // counts the connections that reached it.
 type echo struct {
 	tcp *net.TCPListener
-	udp *net.UDPConn
 	wg  sync.WaitGroup
 
 	mu    sync.Mutex
@@ -29,13 +26,12 @@ type echo struct {
 
 func newEcho(t testing.TB) *echo {
 	t.Helper()
-	tcp, udp, err := transport.ListenBoth("127.0.0.1:0")
+	tcp, err := net.ListenTCP("tcp", &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1)})
 	if err != nil {
 		t.Fatal(err)
 	}
-	e := &echo{tcp: tcp, udp: udp}
+	e := &echo{tcp: tcp}
 	e.wg.Go(e.serveTCP)
-	e.wg.Go(e.serveUDP)
 	t.Cleanup(e.close)
 	return e
 }
@@ -58,17 +54,6 @@ func (e *echo) serveTCP() {
 	}
 }
 
-func (e *echo) serveUDP() {
-	buf := make([]byte, 1500)
-	for {
-		n, from, err := e.udp.ReadFromUDP(buf)
-		if err != nil {
-			return
-		}
-		_, _ = e.udp.WriteToUDP(buf[:n], from)
-	}
-}
-
 func (e *echo) accepted() int {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -77,7 +62,6 @@ func (e *echo) accepted() int {
 
 func (e *echo) close() {
 	_ = e.tcp.Close()
-	_ = e.udp.Close()
 	e.mu.Lock()
 	for _, c := range e.conns {
 		_ = c.Close()
@@ -113,16 +97,6 @@ func dial(t testing.TB, l *Links) *net.TCPConn {
 	}
 	t.Cleanup(func() { _ = c.Close() })
 	return c.(*net.TCPConn)
-}
-
-func dialUDP(t testing.TB, l *Links) net.Conn {
-	t.Helper()
-	c, err := net.Dial("udp", l.Addr("a", "b"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = c.Close() })
-	return c
 }
 
 func send(t testing.TB, c net.Conn, text string) {
@@ -170,11 +144,8 @@ func TestLinksPassEverything(t *testing.T) {
 	c := dial(t, l)
 	send(t, c, "hello")
 	receive(t, c, "hello")
-	u := dialUDP(t, l)
-	send(t, u, "packet")
-	receive(t, u, "packet")
-	if there, back := l.Counters("a", "b"), l.Counters("b", "a"); there.Bytes != 11 || there.Packets != 2 || back.Bytes != 11 {
-		t.Errorf("counters %+v and %+v, want 11 bytes in 2 packets each way", there, back)
+	if there, back := l.Counters("a", "b"), l.Counters("b", "a"); there.Bytes != 5 || there.Packets != 1 || back.Bytes != 5 {
+		t.Errorf("counters %+v and %+v, want 5 bytes in 1 packet each way", there, back)
 	}
 	if err := c.CloseWrite(); err != nil { // the end passes as well
 		t.Fatal(err)
@@ -211,19 +182,18 @@ func TestLinksPassMuchUnderEveryFault(t *testing.T) {
 	}
 }
 
-// Each way is delayed by itself, TCP and UDP.
+// Each way is delayed by itself.
 func TestLinksDelay(t *testing.T) {
 	l, _ := newTestLinks(t)
 	const there, back = 60 * time.Millisecond, 20 * time.Millisecond
 	l.Set("a", "b", Link{Delay: there})
 	l.Set("b", "a", Link{Delay: back})
-	for _, c := range []net.Conn{dial(t, l), dialUDP(t, l)} {
-		start := time.Now()
-		send(t, c, "x")
-		receive(t, c, "x")
-		if took := time.Since(start); took < there+back {
-			t.Errorf("%s: %v there and back, want at least %v", c.LocalAddr().Network(), took, there+back)
-		}
+	c := dial(t, l)
+	start := time.Now()
+	send(t, c, "x")
+	receive(t, c, "x")
+	if took := time.Since(start); took < there+back {
+		t.Errorf("%v there and back, want at least %v", took, there+back)
 	}
 }
 
@@ -278,16 +248,13 @@ func TestLinksKeepOrder(t *testing.T) {
 
 func TestLinksCutOneWay(t *testing.T) {
 	l, e := newTestLinks(t)
-	c, u := dial(t, l), dialUDP(t, l)
+	c := dial(t, l)
 	send(t, c, "1")
 	receive(t, c, "1")
 	for _, cut := range []pair{{"a", "b"}, {"b", "a"}} {
 		l.Set(cut.from, cut.to, Link{Cut: true})
 		send(t, c, "held")
-		send(t, u, "lost")
-		eventually(t, "the datagram is dropped", func() bool { return l.Counters(cut.from, cut.to).Dropped == 1 })
 		nothing(t, c)
-		nothing(t, u)
 		if cut.from == "b" && l.Counters("a", "b").Bytes == 0 {
 			t.Error("a is cut off from b, too")
 		}
@@ -300,11 +267,6 @@ func TestLinksCutOneWay(t *testing.T) {
 		receive(t, fresh, "new")
 		if e.accepted() != before+1 {
 			t.Errorf("cut %v: %d connections before it healed, %d after", cut, before, e.accepted())
-		}
-		send(t, u, "now")
-		receive(t, u, "now") // and "lost" does not come before it
-		if l.Counters(cut.from, cut.to).Dropped != 1 {
-			t.Errorf("cut %v: counters %+v, want 1 datagram dropped", cut, l.Counters(cut.from, cut.to))
 		}
 	}
 }
@@ -379,44 +341,18 @@ func TestLinksHoldABoundedAmount(t *testing.T) {
 	<-written
 }
 
-func TestLinksLoseOneKind(t *testing.T) {
+func TestLinksTotalLossHoldsData(t *testing.T) {
 	l, _ := newTestLinks(t)
-	c, u := dial(t, l), dialUDP(t, l)
-	l.Set("a", "b", Link{LoseUDP: true})
-	send(t, u, "lost")
-	eventually(t, "the datagram is dropped", func() bool { return l.Counters("a", "b").Dropped == 1 })
-	send(t, c, "tcp")
-	receive(t, c, "tcp")
-	nothing(t, u)
-	l.Set("a", "b", Link{LoseTCP: true})
-	send(t, c, "held")
-	send(t, u, "udp")
-	receive(t, u, "udp")
-	nothing(t, c)
+	c := dial(t, l)
 	l.Set("a", "b", Link{Loss: 1})
-	send(t, u, "lost")
+	send(t, c, "held")
 	nothing(t, c)
-	nothing(t, u)
 	l.Heal()
 	receive(t, c, "held")
 }
 
 func TestLinksLoss(t *testing.T) {
 	l, _ := newTestLinks(t)
-	l.Set("a", "b", Link{Loss: 0.5})
-	u := dialUDP(t, l)
-	const packets = 400
-	arrived := func() int {
-		c := l.Counters("a", "b")
-		return int(c.Packets + c.Dropped)
-	}
-	for i := range packets {
-		send(t, u, "x")
-		eventually(t, "the relay has read it", func() bool { return arrived() == i+1 })
-	}
-	if lost := l.Counters("a", "b").Dropped; lost < packets/4 || lost > packets*3/4 {
-		t.Errorf("%d of %d datagrams lost, want about half", lost, packets)
-	}
 	l.Set("a", "b", Link{Loss: 0.2})
 	c := dial(t, l)
 	start := time.Now()
@@ -461,11 +397,6 @@ func TestLinksRate(t *testing.T) {
 	if took := time.Since(start); took < 200*time.Millisecond {
 		t.Errorf("2,000 bytes at 10,000 a second took %v", took)
 	}
-	u := dialUDP(t, l)
-	eventually(t, "datagrams are lost", func() bool { // a second's worth waits, the rest is lost
-		send(t, u, text[:1000])
-		return l.Counters("a", "b").Dropped >= 5
-	})
 }
 
 func TestLinksBreak(t *testing.T) {
@@ -494,9 +425,6 @@ func TestLinksTarget(t *testing.T) {
 	c := dial(t, l)
 	send(t, c, "x")
 	receive(t, c, "x")
-	u := dialUDP(t, l)
-	send(t, u, "y")
-	receive(t, u, "y")
 	if other.accepted() != 1 {
 		t.Errorf("%d connections at the new address, want 1", other.accepted())
 	}
@@ -600,32 +528,30 @@ func TestLinksOfFifteen(t *testing.T) {
 // delay.
 func BenchmarkEcho(b *testing.B) {
 	l, e := newTestLinks(b)
-	for _, network := range []string{"tcp", "udp"} {
-		for _, way := range []struct {
-			name, addr string
-			delay      time.Duration
-		}{
-			{"direct", e.addr(), 0},
-			{"link", l.Addr("a", "b"), 0},
-			{"link-5ms", l.Addr("a", "b"), 5 * time.Millisecond},
-		} {
-			b.Run(network+"/"+way.name, func(b *testing.B) {
-				l.Set("a", "b", Link{Delay: way.delay})
-				c, err := net.Dial(network, way.addr)
-				if err != nil {
+	for _, way := range []struct {
+		name, addr string
+		delay      time.Duration
+	}{
+		{"direct", e.addr(), 0},
+		{"link", l.Addr("a", "b"), 0},
+		{"link-5ms", l.Addr("a", "b"), 5 * time.Millisecond},
+	} {
+		b.Run(way.name, func(b *testing.B) {
+			l.Set("a", "b", Link{Delay: way.delay})
+			c, err := net.Dial("tcp", way.addr)
+			if err != nil {
+				b.Fatal(err)
+			}
+			defer c.Close()
+			buf := make([]byte, 100)
+			for b.Loop() {
+				if _, err := c.Write(buf); err != nil {
 					b.Fatal(err)
 				}
-				defer c.Close()
-				buf := make([]byte, 100)
-				for b.Loop() {
-					if _, err := c.Write(buf); err != nil {
-						b.Fatal(err)
-					}
-					if _, err := io.ReadFull(c, buf); err != nil {
-						b.Fatal(err)
-					}
+				if _, err := io.ReadFull(c, buf); err != nil {
+					b.Fatal(err)
 				}
-			})
-		}
+			}
+		})
 	}
 }

@@ -48,7 +48,6 @@ const (
 	Settings  = "settings"   // names of settings
 	Level     = "log_level"  // from now on
 	File      = "file"       // that was read
-	Keys      = "keys"       // how many
 	Expires   = "expires"    // when the certificate does (RFC 3339)
 	HoursLeft = "hours_left" // until then
 )

@@ -34,7 +34,6 @@ spec:
   selector: {app: dmutex}
   ports:
     - {name: member-tcp, port: 7946, protocol: TCP}
-    - {name: member-udp, port: 7946, protocol: UDP}
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -99,7 +98,6 @@ spec:
                 fieldRef: {fieldPath: metadata.name}
           ports:
             - {name: member-tcp, containerPort: 7946, protocol: TCP}
-            - {name: member-udp, containerPort: 7946, protocol: UDP}
             - {name: api, containerPort: 7980, protocol: TCP}
           startupProbe:
             httpGet: {path: /healthz, port: api}

@@ -77,7 +77,7 @@ func usages(u ...x509.ExtKeyUsage) func(*x509.Certificate) {
 func TestTwoMembersTalk(t *testing.T) {
 	ca := transporttest.NewCA(t)
 	a, b := ca.Credentials(ca.Member("c", "a")), ca.Credentials(ca.Member("c", "b"))
-	for _, protocol := range []string{mtls.ProtocolLock, mtls.ProtocolGossip} {
+	for _, protocol := range []string{mtls.ProtocolLock} {
 		x, y := pipe(t)
 		done := server(b, y)
 		conn, err := a.Client(t.Context(), x, protocol, member("b"))
@@ -87,8 +87,8 @@ func TestTwoMembersTalk(t *testing.T) {
 		if err := <-done; err != nil {
 			t.Fatal(err)
 		}
-		if conn.Peer() != member("b") || conn.Protocol() != protocol || conn.ConnectionState().Version != tls.VersionTLS13 {
-			t.Errorf("at the other end is %v with %q, TLS %x", conn.Peer(), conn.Protocol(), conn.ConnectionState().Version)
+		if conn.Peer() != member("b") || conn.ConnectionState().NegotiatedProtocol != protocol || conn.ConnectionState().Version != tls.VersionTLS13 {
+			t.Errorf("at the other end is %v with %q, TLS %x", conn.Peer(), conn.ConnectionState().NegotiatedProtocol, conn.ConnectionState().Version)
 		}
 		y.Close() // as a process that is killed does: no farewell of TLS
 		if got, err := io.ReadAll(conn); string(got) != "hello" || err != nil {
@@ -108,14 +108,13 @@ func TestServerRefuses(t *testing.T) {
 		change    func(*tls.Config)
 		want      mtls.Reason
 	}{
-		"none":             {transporttest.Pair{}, lock, nil, mtls.ReasonNoCertificate},
-		"another CA":       {other.Member("c", "a"), lock, nil, mtls.ReasonUnknownCA},
-		"expired":          {ca.Member("c", "a", transporttest.Expired), lock, nil, mtls.ReasonExpired},
-		"not valid yet":    {ca.Member("c", "a", transporttest.NotYetValid), lock, nil, mtls.ReasonExpired},
-		"another cluster":  {ca.Member("d", "a"), lock, nil, mtls.ReasonWrongName},
-		"no identity":      {ca.Member("c", "a", func(c *x509.Certificate) { c.URIs = nil }), lock, nil, mtls.ReasonWrongName},
-		"two identities":   {ca.Member("c", "a", func(c *x509.Certificate) { c.URIs = append(c.URIs, c.URIs[0]) }), lock, nil, mtls.ReasonWrongName},
-		"client in gossip": {ca.Client("c", "a"), []string{mtls.ProtocolGossip}, nil, mtls.ReasonWrongRole},
+		"none":            {transporttest.Pair{}, lock, nil, mtls.ReasonNoCertificate},
+		"another CA":      {other.Member("c", "a"), lock, nil, mtls.ReasonUnknownCA},
+		"expired":         {ca.Member("c", "a", transporttest.Expired), lock, nil, mtls.ReasonExpired},
+		"not valid yet":   {ca.Member("c", "a", transporttest.NotYetValid), lock, nil, mtls.ReasonExpired},
+		"another cluster": {ca.Member("d", "a"), lock, nil, mtls.ReasonWrongName},
+		"no identity":     {ca.Member("c", "a", func(c *x509.Certificate) { c.URIs = nil }), lock, nil, mtls.ReasonWrongName},
+		"two identities":  {ca.Member("c", "a", func(c *x509.Certificate) { c.URIs = append(c.URIs, c.URIs[0]) }), lock, nil, mtls.ReasonWrongName},
 		"client only, for a member": {
 			ca.Member("c", "a", usages(x509.ExtKeyUsageClientAuth)), lock, nil, mtls.ReasonWrongRole,
 		},
@@ -146,7 +145,7 @@ func TestServerRefuses(t *testing.T) {
 func TestClientRefuses(t *testing.T) {
 	ca, other := transporttest.NewCA(t), transporttest.NewCA(t)
 	a := ca.Credentials(ca.Member("c", "a"))
-	both := []string{mtls.ProtocolLock, mtls.ProtocolGossip}
+	both := []string{mtls.ProtocolLock}
 	for name, c := range map[string]struct {
 		pair      transporttest.Pair
 		protocols []string

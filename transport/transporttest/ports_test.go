@@ -1,7 +1,6 @@
 package transporttest
 
 import (
-	"net"
 	"testing"
 )
 
@@ -20,24 +19,5 @@ func TestFreeAddrs(t *testing.T) {
 	}
 	if len(seen) != n {
 		t.Errorf("%d addresses, want %d", len(seen), n)
-	}
-}
-
-func TestHoldPortWantsBothPorts(t *testing.T) {
-	stream, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer stream.Close()
-	packets, err := net.ListenPacket("udp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer packets.Close()
-	for _, addr := range []string{stream.Addr().String(), packets.LocalAddr().String()} {
-		if release, err := holdPort(addr); err == nil {
-			_ = release()
-			t.Errorf("%s counts as free, though somebody listens there", addr)
-		}
 	}
 }

@@ -95,7 +95,7 @@ func hostile() [][]byte {
 		frame([]byte{0xc1}),                      // a byte that msgpack never uses
 		bytes.Repeat([]byte("garbage "), 8192),   // no protocol at all
 		[]byte("GET / HTTP/1.1\r\nHost: x\r\n\r\n"),
-		append([]byte{9}, bytes.Repeat([]byte{0xff}, 4096)...), // as if it were gossip
+		append([]byte{9}, bytes.Repeat([]byte{0xff}, 4096)...),
 	}
 }
 

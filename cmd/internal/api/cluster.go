@@ -150,9 +150,13 @@ type Member struct {
 
 	NoAnswerAt string `json:"no_answer_at,omitempty"` // where it asks the asked node in vain, though it answers itself
 
-	GossipDead bool   `json:"gossip_dead,omitempty"` // gossip calls it dead
-	Session    string `json:"session,omitempty"`     // number of the asked node's session there
-	StartedAt  string `json:"started_at,omitempty"`  // by its own wall clock (RFC 3339); absent: not known
+	Unreachable bool      `json:"unreachable,omitempty"` // answers other members, but not the asked node
+	DownSince   time.Time `json:"down_since,omitzero"`   // when the asked node learned that no member reaches it
+	Addr        string    `json:"addr,omitempty"`        // host:port according to its own configuration
+	CertExpiry  time.Time `json:"cert_expiry,omitzero"`  // when its certificate expires
+
+	Session   string `json:"session,omitempty"`    // number of the asked node's session there
+	StartedAt string `json:"started_at,omitempty"` // by its own wall clock (RFC 3339); absent: not known
 
 	Version          string `json:"version,omitempty"` // of its program
 	Start            string `json:"start,omitempty"`   // "clean", or why its last start was not a clean restart

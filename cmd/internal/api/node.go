@@ -128,6 +128,7 @@ func memberOf(m dmutex.MemberStatus) Member {
 	return Member{
 		Name: m.Name, Up: m.Up, Self: m.Self, Starting: m.Starting, Differs: m.Differs, Left: m.Left,
 		RTTMS: float64(m.RTT) / float64(time.Millisecond), Vote: m.Vote, NoAnswerAt: m.NoAnswerAt,
+		Unreachable: m.Unreachable, DownSince: m.DownSince.UTC(), Addr: m.Addr, Version: m.Version, CertExpiry: m.CertExpiry,
 	}
 }
 
@@ -156,9 +157,9 @@ func (n libraryNode) Inspect(ctx context.Context) (Snapshot, error) {
 	for i := range info.Members {
 		m := &info.Members[i]
 		member := memberOf(m.MemberStatus)
-		member.GossipDead, member.Answered, member.FloorsKnown = m.GossipDead, m.Answered, m.FloorsKnown
+		member.Answered, member.FloorsKnown = m.Answered, m.FloorsKnown
 		member.Quarantined, member.QuarantineLeftMS = m.Quarantined, m.QuarantineLeft.Milliseconds()
-		member.Sessions, member.Locks, member.Version, member.Start = m.Sessions, m.Locks, m.Version, m.Start
+		member.Sessions, member.Locks, member.Start = m.Sessions, m.Locks, m.Start
 		if m.Session != 0 {
 			member.Session = strconv.FormatUint(m.Session, 10)
 		}

@@ -40,7 +40,7 @@ type chaosRun struct {
 	seed    uint64
 	faults  string // kinds, with commas; empty: all
 	rtt     time.Duration
-	plain   bool // no TLS and no gossip key; then bits are not flipped
+	plain   bool // no TLS; then bits are not flipped
 	workers int
 	locks   int
 	kept    bool
@@ -73,7 +73,7 @@ it does after a restart. The exit status is 0 then, 1 when not, 130 when interru
 --faults chooses kinds of faults, with commas:
   kill restart move stop rolling all-down freeze     processes
   isolate deaf mute cut one-way split bridge         the network is cut
-  slow throttle loss lose-tcp lose-udp break ripple  the network is bad
+  slow throttle loss break ripple                    the network is bad
   flip                                               and turns bits over`,
 		Example: `  dmutex chaos
   dmutex chaos --for 10m --nodes 15 --seed 1 --svg run.svg
@@ -99,7 +99,7 @@ it does after a restart. The exit status is 0 then, 1 when not, 130 when interru
 	flags.Uint64Var(&c.seed, "seed", 0, "decides the faults (default random)")
 	flags.StringVar(&c.faults, "faults", "", "kinds of faults, separated by commas (default all)")
 	flags.DurationVar(&c.rtt, "rtt", 0, "round trip between any two agents, at most 50ms")
-	flags.BoolVar(&c.plain, "plain", false, "no TLS and no gossip key; then bits are not flipped")
+	flags.BoolVar(&c.plain, "plain", false, "no TLS; then bits are not flipped")
 	flags.IntVar(&c.workers, "workers", chaos.DefaultWorkers, "workers at each agent")
 	flags.IntVar(&c.locks, "locks", chaos.DefaultLocks, "locks that they fight for")
 	flags.BoolVar(&c.kept, "kept", false, "add a lock that one worker takes again and again, so that its agent keeps it")

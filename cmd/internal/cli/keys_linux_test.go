@@ -57,7 +57,6 @@ func TestWrongKeysSayWhatToDo(t *testing.T) {
 	}
 	file := func(names ...string) string { return filepath.Join(append([]string{dir}, names...)...) }
 	with := func(files map[string]string) string { return changed(t, file("a"), files) }
-	badGossip := secretFile(t, "gossip.key", "AAAA\n")
 	open := with(nil)
 	if err := os.Chmod(filepath.Join(open, "tls.key"), 0o644); err != nil { //nolint:gosec // the mode under test
 		t.Fatal(err)
@@ -82,7 +81,6 @@ func TestWrongKeysSayWhatToDo(t *testing.T) {
 		{"the authority's folder", dir, nil, "", []string{"has no tls.crt, tls.key: dmutex keygen makes a folder for each node; give that one"}},
 		{"no folder", file("none"), nil, "", []string{file("none") + " has no ca.crt, tls.crt, tls.key"}},
 		{"no key", with(map[string]string{"tls.key": ""}), nil, "", []string{"has no tls.key"}},
-		{"no gossip key", with(map[string]string{"gossip.key": ""}), nil, "", []string{"has no gossip.key"}},
 		{"keys and insecure", file("a"), []string{"--insecure"}, "", []string{"--insecure is for agents without keys"}},
 		{"another node's", file("b"), []string{"--name=a"}, "", []string{
 			"is for dmutex://dmutex/member/b, this node is dmutex://dmutex/member/a", "leave --name, --cluster and --client out",
@@ -96,8 +94,6 @@ func TestWrongKeysSayWhatToDo(t *testing.T) {
 		{"a certificate as authority", with(map[string]string{"ca.crt": file("a", "tls.crt")}), nil, "", []string{"ca.crt: ", "is not an authority"}},
 		{"expired", filepath.Join(expired, "a"), nil, "", []string{"tls.crt: ", "expired"}},
 		{"open key", open, nil, "", []string{"tls.key holds a secret", "chmod 600"}},
-		{"wrong gossip key", with(map[string]string{"gossip.key": badGossip}), nil, "", []string{"gossip.key: ", "it needs 16, 24 or 32"}},
-		{"a certificate as gossip key", with(map[string]string{"gossip.key": file("a", "tls.crt")}), nil, "", []string{"gossip.key: ", "make one with dmutex keygen"}},
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {

@@ -3,6 +3,7 @@ package cli
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/api"
 )
@@ -46,18 +47,22 @@ and 2 more
 down, or just started: c
 `},
 		"members": {membersText([]api.Member{
-			{Name: "a", Up: true, Self: true, Vote: "tree", StartedAt: "2026-01-02T03:04:05Z", Version: "v1.2.3"},
+			{Name: "a", Up: true, Self: true, Vote: "tree", StartedAt: "2026-01-02T03:04:05Z", Version: "v1.2.3", Addr: "h1:7946", CertExpiry: time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC)},
 			{Name: "b", Starting: true, QuarantineLeftMS: 900, RTTMS: 0.25, Session: "3"},
-			{Name: "c", GossipDead: true},
-			{Name: "d", GossipDead: true, Up: true, Differs: true},
+			{Name: "c", DownSince: time.Date(2026, 1, 2, 4, 0, 0, 0, time.UTC)},
+			{Name: "d", Up: true, Differs: true},
 			{Name: "e", Up: true, NoAnswerAt: "10.0.0.1:7946"},
+			{Name: "f", Unreachable: true},
+			{Name: "g"},
 		}), `
-MEMBER          STATE                       VOTE  SESSION  ROUND TRIP  GOSSIP                   STARTED               VERSION
-a (this agent)  [+] up                      tree  -        -           agrees                   2026-01-02T03:04:05Z  v1.2.3
-b               [~] starting, ready in 900ms   -     3        0.2ms       agrees                   -                     -
-c               [x] down                    -     -        -           says dead, too           -                     -
-d               [x] other settings  -  -        -           says dead: UDP blocked?  -  -
-e               [+] up, cannot reach this agent at 10.0.0.1:7946  -  -  -  agrees  -  -
+MEMBER          STATE                                ADDRESS  VOTE  SESSION  ROUND TRIP  STARTED               VERSION  CERT EXPIRES
+a (this agent)  [+] up                               h1:7946  tree  -        -           2026-01-02T03:04:05Z  v1.2.3   2027-01-02
+b               [~] starting, ready in 900ms         -        -     3        0.2ms       -                     -        -
+c               [x] down since 2026-01-02T04:00:00Z  -        -     -        -           -                     -        -
+d               [x] other settings                   -        -     -        -           -                     -        -
+e               [+] up, cannot reach this agent at 10.0.0.1:7946  -  -  -    -           -                     -        -
+f               [x] unreachable from here            -        -     -        -           -                     -        -
+g               [x] down                             -        -     -        -           -                     -        -
 `},
 		"starts": {startsText([]api.Member{
 			{Name: "a", Start: "clean"}, {Name: "b", Start: "it crashed\x1b"}, {Name: "c", Start: "clean"}, {Name: "older"},

@@ -3,7 +3,6 @@ package cli
 import (
 	"bytes"
 	"context"
-	"encoding/base64"
 	"errors"
 	"fmt"
 	"io"
@@ -71,7 +70,6 @@ type keeperWorld struct {
 	hangups chan os.Signal
 	log     buffer
 	read    int // of log
-	gossip  [][]byte
 	token   string
 }
 
@@ -80,15 +78,15 @@ func inKeeperWorld(t *testing.T, f func(w *keeperWorld)) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		w := &keeperWorld{t: t, certs: &fakeCertificates{expires: time.Now().AddDate(1, 0, 0)}, hangups: make(chan os.Signal, 1)}
-		for _, name := range []string{"ca.crt", "a.crt", "a.key", "gossip.key", "token"} {
+		for _, name := range []string{"ca.crt", "a.crt", "a.key", "token"} {
 			w.files = append(w.files, filepath.Join(dir, name))
 			w.write(len(w.files)-1, keygen.NewSecret())
 		}
 		log := logrus.New()
 		log.SetOutput(&w.log)
 		w.keeper = &keyKeeper{
-			log: log, tls: w.certs, tlsFiles: w.files[:3], gossip: w.files[3], token: w.files[4],
-			setGossip: func(keys [][]byte) error { w.gossip = keys; return nil }, setToken: func(token string) { w.token = token },
+			log: log, tls: w.certs, tlsFiles: w.files[:3], token: w.files[3],
+			setToken: func(token string) { w.token = token },
 		}
 		w.keeper.seen = stateOf(w.keeper.tlsFiles)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -128,29 +126,24 @@ func (w *keeperWorld) lines(text string) int {
 
 func TestHangUpReadsAllKeys(t *testing.T) {
 	inKeeperWorld(t, func(w *keeperWorld) {
-		secret, token := keygen.NewSecret(), keygen.NewSecret()
-		w.write(3, secret)
-		w.write(4, token)
+		token := keygen.NewSecret()
+		w.write(3, token)
 		w.hangUp()
-		if w.certs.count() != 1 || len(w.gossip) != 1 || base64.StdEncoding.EncodeToString(w.gossip[0]) != secret || w.token != token {
-			t.Errorf("%d reloads, gossip keys %d, token right: %v", w.certs.count(), len(w.gossip), w.token == token)
+		if w.certs.count() != 1 || w.token != token {
+			t.Errorf("%d reloads, token right: %v", w.certs.count(), w.token == token)
 		}
-		if n := w.lines("again"); n != 3 {
-			t.Errorf("%d lines report it, want 3", n)
+		if n := w.lines("again"); n != 2 {
+			t.Errorf("%d lines report it, want 2", n)
 		}
 		// Each part that fails keeps what it had; the others go on.
 		w.certs.fail(errors.New("no such authority"))
-		w.write(3, "no key\n")
-		w.write(4, "another-token-1234567890")
+		w.write(3, "another-token-1234567890")
 		w.hangUp()
-		if base64.StdEncoding.EncodeToString(w.gossip[0]) != secret || w.token != "another-token-1234567890" {
-			t.Error("a wrong gossip key was used, or the right token was not")
+		if w.token != "another-token-1234567890" {
+			t.Error("the new token was not used")
 		}
-		if strings.Contains(w.log.String(), "keys=0") {
-			t.Error("keys that are not used are counted")
-		}
-		if n := w.lines("went on with the old"); n != 2 {
-			t.Errorf("%d lines report failures, want 2", n)
+		if n := w.lines("went on with the old"); n != 1 {
+			t.Errorf("%d lines report failures, want 1", n)
 		}
 	})
 }
@@ -179,8 +172,8 @@ func TestChangedCertificatesAreNoticed(t *testing.T) {
 			t.Fatal(err)
 		}
 		wait(keysLookedAtEach, 4, "a file that is gone")
-		if w.gossip != nil || w.token != "" {
-			t.Error("gossip keys or token were read without SIGHUP")
+		if w.token != "" {
+			t.Error("the token was read without SIGHUP")
 		}
 	})
 }
@@ -304,7 +297,7 @@ func TestHangUpDoesNotWaitForPipes(t *testing.T) {
 		return readSettings(flagsOfAgent(t), func(string) string { return "" }, file, false)
 	}
 	log := newLogger(c, &out)
-	k := &keyKeeper{log: log, settings: c.takeChanges(log, func([]dmutex.Peer) {}), tls: &fakeCertificates{}, tlsFiles: []string{file}, gossip: file, token: file}
+	k := &keyKeeper{log: log, settings: c.takeChanges(log, func([]dmutex.Peer) {}), tls: &fakeCertificates{}, tlsFiles: []string{file}, token: file}
 	done := make(chan struct{})
 	go func() { defer close(done); k.reloadAll() }()
 	select {
@@ -312,8 +305,8 @@ func TestHangUpDoesNotWaitForPipes(t *testing.T) {
 	case <-time.After(patience):
 		t.Fatalf("it waits; it said %s", out.String())
 	}
-	if n := strings.Count(out.String(), "not a regular file"); n != 4 {
-		t.Errorf("%d of 4 pipes were refused: %s", n, out.String())
+	if n := strings.Count(out.String(), "not a regular file"); n != 3 {
+		t.Errorf("%d of 3 pipes were refused: %s", n, out.String())
 	}
 }
 

@@ -79,7 +79,7 @@ func agentSettings() []setting {
 		},
 		textSetting("name", "name of this node; default: the one in its certificate, or that of the peer whose address is --listen", false,
 			func(c *agentConfig) *string { return &c.node.Name }),
-		textSetting("listen", "address to listen on, TCP and UDP (host:port); default: that of this node in --peers, or with keys all where that is a host name", false,
+		textSetting("listen", "TCP address to listen on (host:port); default: that of this node in --peers, or with keys all where that is a host name", false,
 			func(c *agentConfig) *string { return &c.node.Listen }),
 		{"peers", kindList, "all members, this node included: [NAME=]HOST[:PORT], separated by commas or repeated; default port 7946", false, setPeers, showPeers},
 		switchSetting("client", "ask for locks only: not one of the members, listen on nothing", func(c *agentConfig) *bool { return &c.node.Client }),

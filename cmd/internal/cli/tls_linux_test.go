@@ -94,16 +94,7 @@ func TestKeysChangeUnderAHeldLock(t *testing.T) {
 		holder.wantLine("in")
 		c.lockAll("at first")
 
-		const gossipRead, gossipRefused, certsRead = "read the gossip keys again", "cannot use the new gossip keys", "read the certificates again"
-		old, fresh := c.read(c.dir, "gossip.key"), []byte(keygen.NewSecret()+"\n")
-		c.write("gossip.key", fresh) // the second step before the first
-		c.hangUp(gossipRefused)
-		for _, step := range [][][]byte{{old, fresh}, {fresh, old}, {fresh}} {
-			c.write("gossip.key", step...)
-			c.hangUp(gossipRead)
-		}
-		c.lockAll("with another gossip key")
-
+		const certsRead = "read the certificates again"
 		if _, err := keygen.Make(keygen.Config{Dir: c.dir, Nodes: c.nodes, Days: 60, Renew: true, Now: time.Now()}); err != nil {
 			t.Fatal(err)
 		}
@@ -133,17 +124,10 @@ func TestKeysChangeUnderAHeldLock(t *testing.T) {
 		}
 		holder.wantLine("out")
 		holder.want(exitOK)
-		for _, secret := range [][]byte{old, fresh} {
-			for _, a := range c.agents {
-				if strings.Contains(a.stderr.String(), strings.TrimSpace(string(secret))) {
-					t.Error("a log shows a gossip key")
-				}
-			}
-		}
 	})
 }
 
-// A client has a certificate of its own and no gossip key; who has none of the
+// A client has a certificate of its own; who has none of the
 // cluster's authority gets nothing, and the others go on.
 func TestOnlyThoseWithKeysGetLocks(t *testing.T) {
 	still.Try(t, func(t testing.TB) {

@@ -18,10 +18,7 @@ func TestHostRules(t *testing.T) {
 	}{
 		{"whole", dmutextest.Link{}, false, nil},
 		{"cut", dmutextest.Link{Cut: true, Loss: 0.5}, false, []string{from + "counter drop"}},
-		{"both lost", dmutextest.Link{LoseTCP: true, LoseUDP: true}, false, []string{from + "counter drop"}},
 		{"all lost", dmutextest.Link{Loss: 1}, false, []string{from + "counter drop"}},
-		{"TCP", dmutextest.Link{LoseTCP: true}, false, []string{from + "meta l4proto tcp counter drop"}},
-		{"UDP", dmutextest.Link{LoseUDP: true}, false, []string{from + "meta l4proto udp counter drop"}},
 		{"loss", dmutextest.Link{Loss: 0.2}, false, []string{from + "numgen random mod 1000 < 200 counter drop"}},
 		{"throttle", dmutextest.Link{BytesPerSecond: 9}, false, []string{from + "limit rate over 9 bytes/second burst 16384 bytes counter drop"}},
 		{"reset", dmutextest.Link{}, true, []string{from + "meta l4proto tcp counter reject with tcp reset"}},

@@ -128,8 +128,6 @@ func TestCuts(t *testing.T) {
 	}{
 		{"both ways from b", "b", "a", dmutextest.Link{Cut: true}, false, true},
 		{"answers to b", "a", "b", dmutextest.Link{Cut: true}, false, true},
-		{"only TCP from c", "c", "a", dmutextest.Link{LoseTCP: true}, true, false},
-		{"only UDP from c", "c", "a", dmutextest.Link{LoseUDP: true}, true, true},
 		{"somewhere else", "b", "c", dmutextest.Link{Cut: true}, true, true},
 	}
 	for _, tt := range tests {
@@ -226,24 +224,6 @@ func send(t *testing.T, h *hosts, to string, count int, packet []byte) {
 	})
 	if err != nil {
 		t.Fatal(err)
-	}
-}
-
-// TestUDPCut shows that a cut of UDP alone drops packets of UDP.
-func TestUDPCut(t *testing.T) {
-	h := makeTestHosts(t, "a", "b")
-	_, udp, packets := listen(t, h, "a")
-	h.only(t, "b", "a", dmutextest.Link{LoseUDP: true})
-	send(t, h, udp, 1, []byte("lost"))
-	h.only(t, "b", "a", dmutextest.Link{})
-	send(t, h, udp, 1, []byte("comes"))
-	if err := packets.SetReadDeadline(time.Now().Add(patience)); err != nil {
-		t.Fatal(err)
-	}
-	buf := make([]byte, 16)
-	size, _, err := packets.ReadFrom(buf)
-	if err != nil || string(buf[:size]) != "comes" {
-		t.Errorf("got %q, %v; want only what was sent without a cut", buf[:size], err)
 	}
 }
 

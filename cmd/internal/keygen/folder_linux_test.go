@@ -16,8 +16,8 @@ func TestFoldersAreCopiedAsTheyAre(t *testing.T) {
 	syscall.Umask(old)
 	made := contents(t, cfg.Dir)
 	want := map[string]os.FileMode{
-		"ca.crt": 0o644, "ca.key": 0o600, "gossip.key": 0o600,
-		"a": 0o700, "a/ca.crt": 0o640, "a/tls.crt": 0o640, "a/tls.key": 0o640, "a/gossip.key": 0o640,
+		"ca.crt": 0o644, "ca.key": 0o600,
+		"a": 0o700, "a/ca.crt": 0o640, "a/tls.crt": 0o640, "a/tls.key": 0o640,
 		"ops": 0o700, "ops/ca.crt": 0o640, "ops/tls.crt": 0o640, "ops/tls.key": 0o640,
 		"client": 0o700, "client/ca.crt": 0o640, "client/tls.crt": 0o640, "client/tls.key": 0o640,
 	}
@@ -34,9 +34,7 @@ func TestFoldersAreCopiedAsTheyAre(t *testing.T) {
 			t.Errorf("%s has mode %04o, want %04o", name, info.Mode().Perm(), mode)
 		}
 	}
-	for _, name := range []string{"ca.crt", "gossip.key"} {
-		if made["a/"+name] != made[name] {
-			t.Errorf("the %s of a is another one", name)
-		}
+	if made["a/ca.crt"] != made["ca.crt"] {
+		t.Error("a/ca.crt differs from ca.crt")
 	}
 }

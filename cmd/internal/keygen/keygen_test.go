@@ -1,7 +1,6 @@
 package keygen
 
 import (
-	"bytes"
 	"crypto/tls"
 	"crypto/x509"
 	"io/fs"
@@ -13,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
@@ -104,8 +102,8 @@ func TestNothingIsWrittenTwice(t *testing.T) {
 			t.Errorf("%s was changed", name)
 		}
 	}
-	if len(after) != len(before)+4 || r.Cluster != "prod" {
-		t.Errorf("%d files before, %d after; cluster %q; want four more of prod", len(before), len(after), r.Cluster)
+	if len(after) != len(before)+3 || r.Cluster != "prod" {
+		t.Errorf("%d files before, %d after; cluster %q; want three more of prod", len(before), len(after), r.Cluster)
 	}
 	if r.Authority.Done != Kept || r.Nodes[0].Done != Kept || r.Nodes[2].Done != Made {
 		t.Errorf("said %v, %v, %v; want kept, kept, made", r.Authority.Done, r.Nodes[0].Done, r.Nodes[2].Done)
@@ -116,16 +114,9 @@ func TestRenewKeepsTheKey(t *testing.T) {
 	cfg := testConfig(t, Node{true, "a"})
 	makeKeys(t, cfg)
 	before := contents(t, cfg.Dir)
-	twoKeys := before["gossip.key"] + NewSecret() + "\n"
-	if err := os.WriteFile(filepath.Join(cfg.Dir, "gossip.key"), []byte(twoKeys), 0o600); err != nil {
-		t.Fatal(err)
-	}
 	cfg.Renew, cfg.Now = true, cfg.Now.Add(300*24*time.Hour)
 	r := makeKeys(t, cfg)
 	after := contents(t, cfg.Dir)
-	if after["a/gossip.key"] != twoKeys {
-		t.Error("the gossip keys of a are not those of the cluster")
-	}
 	if after["a/tls.key"] != before["a/tls.key"] || after["a/tls.crt"] == before["a/tls.crt"] || after["ca.crt"] != before["ca.crt"] || len(after) != len(before) {
 		t.Error("want a new certificate for the same key, and nothing else changed")
 	}
@@ -194,11 +185,10 @@ func TestWhatDoesNotFitIsLeftAlone(t *testing.T) {
 		{"no certificate of a node", remove("a/tls.crt"), nil, ""},
 		{"no certificate of the authority", remove("ca.crt"), nil, "--renew"},
 		{"no copy of the authority's certificate", remove("a/ca.crt"), nil, ""},
-		{"another gossip key in a folder", write("a/gossip.key", "x", 0o600), nil, "--renew"},
+		{"another CA certificate in a directory", write("a/ca.crt", "x", 0o600), nil, "--renew"},
 		{"half a key", write("a/tls.key", "-----BEGIN PRIV", 0o600), nil, "no key in PEM"},
 		{"half a certificate", write("a/tls.crt", "-----BEGIN CERT", 0o600), nil, "no certificate in PEM"},
 		{"an open key", write("a/tls.key", "x", 0o644), nil, "open to everybody"},
-		{"an open gossip key", write("gossip.key", "x", 0o644), nil, "open to everybody"},
 		{"a certificate of another node", swap("b/tls.crt", "a/tls.crt"), nil, "not for member"},
 		{"a key of another node", swap("b/tls.key", "a/tls.key"), nil, "do not belong together"},
 		{"an authority without its key", swap("a/tls.key", "ca.key"), nil, "no certificate in"},
@@ -255,7 +245,7 @@ func TestFolderNamesAreSafe(t *testing.T) {
 	for name, want := range map[string]string{
 		"a": "a", "Node_1.eu-west": "Node_1.eu-west", "10.0.0.1:7946": "10.0.0.1+3a7946", "[::1]:1": "+5b+3a+3a1+5d+3a1",
 		"../x": "+2e.+2fx", "-rf": "+2drf", "a b/c": "a+20b+2fc", "a+3a": "a+2b3a", "ü": "+c3+bc", "%n$(x)": "+25n+24+28x+29",
-		"ca": "ca", "ca.crt": "+63a.crt", "CA.key": "+43A.key", "gossip.key": "+67ossip.key", "client": "+63lient", "": "",
+		"ca": "ca", "ca.crt": "+63a.crt", "CA.key": "+43A.key", "client": "+63lient", "": "",
 	} {
 		if got := folderName(name); got != want {
 			t.Errorf("%q became %q, want %q", name, got, want)
@@ -268,12 +258,12 @@ func TestSecretsAreNotWrittenTwice(t *testing.T) {
 	if one == two || len(one) != 44 {
 		t.Fatalf("secrets of %d characters, equal: %v", len(one), one == two)
 	}
-	path := filepath.Join(t.TempDir(), "gossip.key")
+	path := filepath.Join(t.TempDir(), "api.token")
 	if err := WriteSecret(path); err != nil {
 		t.Fatal(err)
 	}
-	if keys, err := dmutex.LoadGossipKeys(path); err != nil || len(keys) != 1 || bytes.Equal(keys[0], make([]byte, gossipKeyBytes)) {
-		t.Errorf("a new key cannot be read: %v, %v", keys, err)
+	if token, err := ReadToken(path); err != nil || len(token) != 44 {
+		t.Errorf("ReadToken = %q, %v, want the new secret", token, err)
 	}
 	if err := WriteSecret(path); err == nil {
 		t.Error("a key was written over another one")

@@ -10,14 +10,14 @@ import (
 
 // Limits of files of secrets.
 const (
-	gossipKeyBytes = 32
-	minTokenBytes  = 16
-	maxTokenBytes  = 512
+	secretBytes   = 32
+	minTokenBytes = 16
+	maxTokenBytes = 512
 )
 
-// NewSecret returns 32 random bytes in base64: a gossip key, or a token of the API.
+// NewSecret returns 32 random bytes in base64: a token for the HTTP API.
 func NewSecret() string {
-	var key [gossipKeyBytes]byte
+	var key [secretBytes]byte
 	_, _ = rand.Read(key[:]) // it never fails, see its documentation
 	return base64.StdEncoding.EncodeToString(key[:])
 }

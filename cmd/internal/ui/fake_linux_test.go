@@ -153,14 +153,16 @@ func cluster(n int) *fakeNode {
 	}
 	down := func(i int) string {
 		m := &s.Members[i]
-		m.Up, m.Answered, m.GossipDead, m.Vote, m.Session, m.RTTMS = false, false, true, "", "", 0
+		m.Up, m.Answered, m.Vote, m.Session, m.RTTMS = false, false, "", "", 0
 		s.Silent = append(s.Silent, m.Name)
 		return m.Name
 	}
 	var missing []string
 	if n >= 7 {
 		s.Members[2].Up, s.Members[2].Quarantined, s.Members[2].Starting, s.Members[2].QuarantineLeftMS = false, true, true, 1700
-		s.Members[3].GossipDead = true
+		s.Members[3].Addr, s.Members[3].Version = "h4:7946", "v1.2.3"
+		s.Members[3].CertExpiry = time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC)
+		s.Members[4].DownSince, s.Members[6].Unreachable = time.Date(2026, 1, 2, 4, 0, 0, 0, time.UTC), true
 		s.Members[0].Start, s.Members[1].Start, s.Members[2].Start = "clean", "clean", "it did not stop cleanly"
 		s.Members[5].Differs, s.Members[5].Up = true, false
 		missing = []string{s.Members[2].Name, down(4), down(6)}

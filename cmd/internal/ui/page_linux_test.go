@@ -53,8 +53,10 @@ func testWords(t testing.TB, browser chromium) {
 	p.shows("#holder", "(n02) is first in line, and may not have the lock")
 	p.shows("#locks-note", "A holder in brackets may not have the lock: the members only say that it is first in line")
 	for member, want := range map[string]string{
-		"n01": "n01 this agent|up|below n02|0.4 ms", "n03": "n03|starting|below n02|0.4 ms", "n04": "n04|no gossip from it: is UDP blocked?|below n08|0.4 ms",
-		"n05": "n05|down|below n06|", "n06": "n06|other settings|below n04|0.4 ms", "n08": "n08|up|root|0.4 ms",
+		"n01": "n01 this agent|up|below n02|0.4 ms|", "n03": "n03|starting|below n02|0.4 ms|",
+		"n04": "n04|up|below n08|0.4 ms|h4:7946, v1.2.3, certificate expires 2027-01-02",
+		"n05": "n05|down since 2026-01-02 04:00:00 UTC|below n06||", "n06": "n06|other settings|below n04|0.4 ms|",
+		"n07": "n07|unreachable from here|below n06||", "n08": "n08|up|root|0.4 ms|",
 	} {
 		p.await(member+" is "+want, fmt.Sprintf(`[...document.querySelector("#members tr[data-key=%s]").cells].map((c) => c.innerText.trim()).join("|") === %s`, member, quote(want)))
 	}

@@ -62,7 +62,6 @@ func TestWeather(t *testing.T) {
 		}, []bool{true, true, true, true}},
 		{"what is no cut", 0, func(w *weather) {
 			w.down("n03", 0)
-			w.link("n01", "n02", dmutextest.Link{LoseUDP: true}, second)
 			w.link("n01", "n02", dmutextest.Link{Delay: second / 20}, second)
 		}, []bool{true, true, true, true}},
 		{"slow is as good as cut", 0, func(w *weather) {

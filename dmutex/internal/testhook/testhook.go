@@ -14,7 +14,8 @@ import (
 type Hooks struct {
 	Now       func() time.Duration // the lease clock, instead of dmutex.BootNow
 	Wall      func() time.Time
-	Transport transport.Transport // instead of TCP and gossip; the node closes it
+	Transport transport.Transport // instead of TCP; the node closes it
+	Gossip    bool                // runs gossip over Transport; off by default, because no seed controls memberlist
 	Lookup    transport.Lookup    // of host names
 	Turn      func() sync.Locker  // makes what guards the core: a mutex that is held for long stops virtual time
 	Seed      uint64              // must differ between any two starts

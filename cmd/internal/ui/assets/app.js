@@ -3,7 +3,7 @@
 
 import { Drawing } from "./draw.js";
 import { Feed } from "./feed.js";
-import { ago, changeText, count, doneJob, holderName, hostOf, placeOf, plain, some, spell, startsText, stateText, whyNot } from "./words.js";
+import { ago, changeText, count, detailsText, doneJob, holderName, hostOf, placeOf, plain, some, spell, startsText, stateText, whyNot } from "./words.js";
 
 const MOST_LOCKS = 100; // rows
 const FEW_LOCKS = 9; // below, nobody has to search
@@ -262,17 +262,18 @@ function showMembers(s) {
   const places = new Map((s.tree ?? []).map((p) => [p.name, p]));
   const host = hostOf([...places.keys()]);
   const update = (row, m) => {
-    const [name, state, place, trip] = row.cells;
+    const [name, state, place, trip, details] = row.cells;
     setText(name.firstChild, plain(m.name));
     setText(name.lastChild, m.self ? "this agent" : "");
     const text = stateText(m);
-    state.className = { up: "good", down: "bad" }[text] ?? "meh";
+    state.className = { up: "good", down: "bad" }[m.down_since ? "down" : text] ?? "meh";
     setText(state, text);
     setText(place, placeOf(places.get(m.name), host));
     setText(trip, m.rtt_ms > 0 ? m.rtt_ms.toFixed(1) + " ms" : "");
+    setText(details, detailsText(m));
   };
   const fresh = () => {
-    const row = cells("th", "", "", "", "num");
+    const row = cells("th", "", "", "", "num", "label");
     row.cells[0].append(make("span", "name"), " ", make("span", "label"));
     return row;
   };

@@ -78,8 +78,15 @@ export function startsText(members) {
 export function stateText(m) {
   if (m.differs) return "other settings";
   if (m.no_answer_at) return "cannot reach this agent at " + plain(m.no_answer_at);
-  if (m.up && m.gossip_dead) return "no gossip from it: is UDP blocked?";
+  if (m.unreachable) return "unreachable from here";
+  if (m.down_since) return `down since ${m.down_since.slice(0, 19).replace("T", " ")} UTC`;
   return stateOf(m);
+}
+
+/** detailsText lists what a member has published about itself. */
+export function detailsText(m) {
+  const expiry = m.cert_expiry && "certificate expires " + m.cert_expiry.slice(0, 10);
+  return [m.addr, m.version, expiry].filter(Boolean).map(plain).join(", ");
 }
 
 /** changeText says how far a change of the members has come, and what is left to do. */

@@ -1,0 +1,41 @@
+package dmutex
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func TestMembersDistinguishDownFromUnreachable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3).startEach(func(c *Config) { c.hooks.Gossip = true })
+		defer w.close()
+		setLink := func(up bool) {
+			w.net.SetLink("n01", "n03", up)
+			w.net.SetLink("n03", "n01", up)
+			time.Sleep(time.Minute)
+		}
+		third := func() MemberStatus { return w.node(1).Members()[2] }
+
+		setLink(false)
+		if m := third(); m.Up || !m.Unreachable || !m.DownSince.IsZero() {
+			t.Errorf("behind a broken link: %+v, want it unreachable", m)
+		}
+		setLink(true)
+		if m := third(); !m.Up || m.Unreachable {
+			t.Errorf("after the link has healed: %+v, want it up", m)
+		}
+
+		crashed := time.Now()
+		crash(w.node(3))
+		for range 60 {
+			time.Sleep(time.Second / 4)
+			if m := third(); m.Unreachable {
+				t.Fatalf("%v after a crash: %+v, want it down", time.Since(crashed), m)
+			}
+		}
+		if m := third(); m.Up || !m.DownSince.After(crashed) || m.Addr != "n03:1" || m.Version != Version() {
+			t.Errorf("after a crash: %+v, want it down, with the time, its address and its version", m)
+		}
+	})
+}
