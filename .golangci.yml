@@ -67,9 +67,8 @@ linters:
             - github.com/treequorum/dmutex/transport/advice
             - github.com/treequorum/dmutex/transport/fdlimit
             - github.com/treequorum/dmutex/transport/mtls # its files
-            - github.com/treequorum/dmutex/transport/transporttest
         example: # people copy it
-          files: ["**/cmd/dmutex-failover/*.go"]
+          files: ["**/cmd/dmutex-failover/*.go", "!$test"]
           deny:
             - {pkg: github.com/treequorum/dmutex/cmd, desc: it uses only what other programs can}
         gossip-only:

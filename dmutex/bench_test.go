@@ -8,8 +8,6 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
-
-	"github.com/treequorum/dmutex/transport/transporttest"
 )
 
 // lockMessages sums the lock messages of all nodes, KeepAlives left out.
@@ -123,7 +121,7 @@ func BenchmarkLockUnlockParallel(b *testing.B) {
 func BenchmarkTLS(b *testing.B) {
 	for _, members := range []int{3, 7} {
 		b.Run(fmt.Sprintf("n=%d", members), func(b *testing.B) {
-			ca := transporttest.NewCA(b)
+			ca := newTestCA(b)
 			plain := startSteady(b, members)
 			defer closeAll(b, plain)
 			secured := startSteadyWith(b, members, func(c *Config) { secure(b, ca, c) })
@@ -152,7 +150,7 @@ func BenchmarkTLS(b *testing.B) {
 
 // BenchmarkLockUnlockTLS is BenchmarkLockUnlock with TLS, for its allocations.
 func BenchmarkLockUnlockTLS(b *testing.B) {
-	ca := transporttest.NewCA(b)
+	ca := newTestCA(b)
 	nodes := startSteadyWith(b, 7, func(c *Config) { secure(b, ca, c) })
 	defer closeAll(b, nodes)
 	b.ReportAllocs()

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/transport/mtls"
-	"github.com/treequorum/dmutex/transport/transporttest"
 )
 
 // TestS02HalfHandshakes: hundreds of connections that stop in the middle of their TLS
@@ -43,7 +42,7 @@ func TestS02HalfHandshakes(t *testing.T) {
 // behind, and a newcomer gets in after it.
 func TestS22ConnectAndClose(t *testing.T) {
 	g := newGuarded(t)
-	config := transporttest.TLSConfig(t, transporttest.Pair{}, mtls.ProtocolLock)
+	config := insecureTLS(t, certPair{}, mtls.ProtocolLock)
 	for i := range 2000 {
 		conn, err := net.Dial("tcp", g.target().Addr())
 		if err != nil {

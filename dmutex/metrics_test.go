@@ -18,7 +18,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
 	"github.com/treequorum/dmutex/dmutex/internal/doctable"
-	"github.com/treequorum/dmutex/transport/transporttest"
 )
 
 var updateDocs = flag.Bool("update-metrics", false, "write the table of docs/METRICS.md anew")
@@ -129,7 +128,7 @@ func TestMetricsOfAWait(t *testing.T) {
 // Names and units are as the linter of Prometheus wants them, each family has help and
 // is given at least once, and nothing is given that the table does not have.
 func TestMetricsAreAsTheTableSays(t *testing.T) {
-	ca := transporttest.NewCA(t)
+	ca := newTestCA(t)
 	nodes := startTCPWith(t, 3, func(c *Config) {
 		secure(t, ca, c)
 		c.MetricsPerLock = 1

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
+	"net"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -12,21 +14,23 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
-	"github.com/treequorum/dmutex/transport/transporttest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// freePeers returns members on loopback ports that were free a moment ago.
+// freePeers returns members on loopback ports that were free a moment ago. The ports lie below the
+// ephemeral range, so an outgoing connection cannot take one while its member restarts.
 func freePeers(t testing.TB, n int) []Peer {
 	t.Helper()
-	addrs, err := transporttest.FreeAddrs(n)
-	if err != nil {
-		t.Fatal(err)
-	}
-	peers := make([]Peer, 0, n)
-	for i, addr := range addrs {
-		peers = append(peers, Peer{Name: fmt.Sprintf("n%02d", i+1), Addr: addr})
+	var peers []Peer
+	for try := 0; len(peers) < n; try++ {
+		l, err := net.Listen("tcp", fmt.Sprint("127.0.0.1:", 10000+rand.IntN(22000)))
+		if err == nil {
+			defer l.Close()
+			peers = append(peers, Peer{Name: fmt.Sprintf("n%02d", len(peers)+1), Addr: l.Addr().String()})
+		} else if try > 1000 {
+			t.Fatal(err)
+		}
 	}
 	return peers
 }

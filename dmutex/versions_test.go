@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
-	"github.com/treequorum/dmutex/transport/transporttest"
 )
 
 // versions is a cluster whose nodes are restarted with a later version, one by one. Each
@@ -81,7 +80,7 @@ func (v *versions) frames(dst io.Writer, src *bufio.Reader, who string) {
 	new := v.later[who]
 	v.mu.Unlock()
 	if new {
-		_ = transporttest.CopyLater(dst, src)
+		_ = copyAsLaterVersion(dst, src)
 		return
 	}
 	_, _ = io.Copy(dst, src)

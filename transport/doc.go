@@ -2,6 +2,9 @@
 // cluster. A message that cannot be sent is lost: the rules of package node
 // repeat what matters, so nothing here reports a failed send as an error.
 //
+// This package and its subpackages are implementation details of dmutex. They are outside the
+// compatibility promise and may change in any release.
+//
 // # Connections
 //
 // [TCP] keeps long-lived connections. Each requester dials the members that it

@@ -12,8 +12,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport/internal/testca"
 	"github.com/treequorum/dmutex/transport/mtls"
-	"github.com/treequorum/dmutex/transport/transporttest"
 )
 
 func newSecureFabric(t *testing.T) *tcpFabric {
@@ -23,7 +23,7 @@ func newSecureFabric(t *testing.T) *tcpFabric {
 }
 
 // dialTLS connects to b with a certificate and sends the first bytes of a protocol.
-func dialTLS(t *testing.T, f *tcpFabric, p transporttest.Pair, first []byte) net.Conn {
+func dialTLS(t *testing.T, f *tcpFabric, p testca.Pair, first []byte) net.Conn {
 	t.Helper()
 	raw, err := net.Dial("tcp", f.ports["b"].Addr().String())
 	if err != nil {
@@ -33,7 +33,7 @@ func dialTLS(t *testing.T, f *tcpFabric, p transporttest.Pair, first []byte) net
 	if err := raw.SetDeadline(time.Now().Add(patience)); err != nil {
 		t.Fatal(err)
 	}
-	c := tls.Client(raw, transporttest.TLSConfig(t, p, mtls.ProtocolLock))
+	c := tls.Client(raw, testca.InsecureConfig(t, p, mtls.ProtocolLock))
 	_, _ = c.Write(first) // a refusal shows when it is read
 	return c
 }
@@ -50,7 +50,7 @@ func TestClaims(t *testing.T) {
 	f.list("a", "127.0.0.1:1")
 	ca := f.ca
 	for name, c := range map[string]struct {
-		pair transporttest.Pair
+		pair testca.Pair
 		says hello
 		want mtls.Reason // it is refused; empty: it is not
 	}{
@@ -130,15 +130,15 @@ func TestExpelled(t *testing.T) {
 	ha, hb, hc := newRecorder(), newRecorder(), newRecorder()
 	a, b := f.start(t, "a", false, ha), f.start(t, "b", false, hb)
 	f.start(t, "c", false, hc)
-	next := transporttest.NewCA(t)
+	next := testca.New(t)
 	both := append(append([]byte(nil), f.ca.PEM...), next.PEM...)
-	replace := func(name string, roots []byte, p transporttest.Pair) {
+	replace := func(name string, roots []byte, p testca.Pair) {
 		t.Helper()
 		if err := f.creds[name].Replace(roots, p.Cert, p.Key); err != nil {
 			t.Fatal(err)
 		}
 	}
-	pairs := map[string]transporttest.Pair{"a": f.ca.Member("test", "a"), "b": f.ca.Member("test", "b"), "c": next.Member("test", "c")}
+	pairs := map[string]testca.Pair{"a": f.ca.Member("test", "a"), "b": f.ca.Member("test", "b"), "c": next.Member("test", "c")}
 	for name, p := range pairs {
 		replace(name, both, p)
 	}
@@ -207,7 +207,7 @@ func TestWhoHasNotSpokenIsBounded(t *testing.T) {
 func TestRefusedNodeIsTold(t *testing.T) {
 	f := newSecureFabric(t)
 	f.start(t, "b", false, newRecorder())
-	other := transporttest.NewCA(t)
+	other := testca.New(t)
 	p := other.Client("test", "x")
 	creds, err := mtls.New(append(append([]byte(nil), f.ca.PEM...), other.PEM...), p.Cert, p.Key)
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/transport/transporttest"
+	"github.com/treequorum/dmutex/cmd/internal/freeport"
 )
 
 func must(t *testing.T, err error) {
@@ -36,7 +36,7 @@ func writeFiles(t *testing.T, dir string, files map[string]string) {
 }
 
 func freeAddr(t *testing.T) string {
-	addrs, err := transporttest.FreeAddrs(1)
+	addrs, err := freeport.Addrs(1)
 	must(t, err)
 	return addrs[0]
 }

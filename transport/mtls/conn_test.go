@@ -15,8 +15,8 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/treequorum/dmutex/transport/internal/testca"
 	"github.com/treequorum/dmutex/transport/mtls"
-	"github.com/treequorum/dmutex/transport/transporttest"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -75,7 +75,7 @@ func usages(u ...x509.ExtKeyUsage) func(*x509.Certificate) {
 }
 
 func TestTwoMembersTalk(t *testing.T) {
-	ca := transporttest.NewCA(t)
+	ca := testca.New(t)
 	a, b := ca.Credentials(ca.Member("c", "a")), ca.Credentials(ca.Member("c", "b"))
 	for _, protocol := range []string{mtls.ProtocolLock} {
 		x, y := pipe(t)
@@ -99,19 +99,19 @@ func TestTwoMembersTalk(t *testing.T) {
 
 // TestServerRefuses: what each dialing stranger gets, and what is said of it.
 func TestServerRefuses(t *testing.T) {
-	ca, other := transporttest.NewCA(t), transporttest.NewCA(t)
+	ca, other := testca.New(t), testca.New(t)
 	b := ca.Credentials(ca.Member("c", "b"))
 	lock := []string{mtls.ProtocolLock}
 	for name, c := range map[string]struct {
-		pair      transporttest.Pair
+		pair      testca.Pair
 		protocols []string
 		change    func(*tls.Config)
 		want      mtls.Reason
 	}{
-		"none":            {transporttest.Pair{}, lock, nil, mtls.ReasonNoCertificate},
+		"none":            {testca.Pair{}, lock, nil, mtls.ReasonNoCertificate},
 		"another CA":      {other.Member("c", "a"), lock, nil, mtls.ReasonUnknownCA},
-		"expired":         {ca.Member("c", "a", transporttest.Expired), lock, nil, mtls.ReasonExpired},
-		"not valid yet":   {ca.Member("c", "a", transporttest.NotYetValid), lock, nil, mtls.ReasonExpired},
+		"expired":         {ca.Member("c", "a", testca.Expired), lock, nil, mtls.ReasonExpired},
+		"not valid yet":   {ca.Member("c", "a", testca.NotYetValid), lock, nil, mtls.ReasonExpired},
 		"another cluster": {ca.Member("d", "a"), lock, nil, mtls.ReasonWrongName},
 		"no identity":     {ca.Member("c", "a", func(c *x509.Certificate) { c.URIs = nil }), lock, nil, mtls.ReasonWrongName},
 		"two identities":  {ca.Member("c", "a", func(c *x509.Certificate) { c.URIs = append(c.URIs, c.URIs[0]) }), lock, nil, mtls.ReasonWrongName},
@@ -126,7 +126,7 @@ func TestServerRefuses(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			x, y := pipe(t)
 			done := server(b, y)
-			config := transporttest.TLSConfig(t, c.pair, c.protocols...)
+			config := testca.InsecureConfig(t, c.pair, c.protocols...)
 			if c.change != nil {
 				c.change(config)
 			}
@@ -143,17 +143,17 @@ func TestServerRefuses(t *testing.T) {
 
 // TestClientRefuses: nobody else can answer for the member that is dialed.
 func TestClientRefuses(t *testing.T) {
-	ca, other := transporttest.NewCA(t), transporttest.NewCA(t)
+	ca, other := testca.New(t), testca.New(t)
 	a := ca.Credentials(ca.Member("c", "a"))
 	both := []string{mtls.ProtocolLock}
 	for name, c := range map[string]struct {
-		pair      transporttest.Pair
+		pair      testca.Pair
 		protocols []string
 		want      mtls.Reason
 	}{
 		"another CA":      {other.Member("c", "b"), both, mtls.ReasonUnknownCA},
-		"expired":         {ca.Member("c", "b", transporttest.Expired), both, mtls.ReasonExpired},
-		"not valid yet":   {ca.Member("c", "b", transporttest.NotYetValid), both, mtls.ReasonExpired},
+		"expired":         {ca.Member("c", "b", testca.Expired), both, mtls.ReasonExpired},
+		"not valid yet":   {ca.Member("c", "b", testca.NotYetValid), both, mtls.ReasonExpired},
 		"another name":    {ca.Member("c", "x"), both, mtls.ReasonWrongName},
 		"another cluster": {ca.Member("d", "b"), both, mtls.ReasonWrongName},
 		"client": {
@@ -166,7 +166,7 @@ func TestClientRefuses(t *testing.T) {
 			x, y := pipe(t)
 			done := make(chan error, 1)
 			go func() {
-				s := tls.Server(y, transporttest.TLSConfig(t, c.pair, c.protocols...))
+				s := tls.Server(y, testca.InsecureConfig(t, c.pair, c.protocols...))
 				err := s.Handshake()
 				if err == nil && len(s.ConnectionState().PeerCertificates) > 0 {
 					err = errors.New("it was shown a certificate")
@@ -205,9 +205,9 @@ func TestClientRefuses(t *testing.T) {
 // TestNoResumption: no ticket is sent, so none can bring back a certificate that was
 // taken away.
 func TestNoResumption(t *testing.T) {
-	ca := transporttest.NewCA(t)
+	ca := testca.New(t)
 	b := ca.Credentials(ca.Member("c", "b"))
-	config := transporttest.TLSConfig(t, ca.Member("c", "a"), mtls.ProtocolLock)
+	config := testca.InsecureConfig(t, ca.Member("c", "a"), mtls.ProtocolLock)
 	config.ClientSessionCache = tls.NewLRUClientSessionCache(4)
 	config.ServerName = "b"
 	for range 2 {
@@ -232,7 +232,7 @@ func TestNoResumption(t *testing.T) {
 
 // TestHandshakeIsBounded: who has not proven who it is makes nobody read much.
 func TestHandshakeIsBounded(t *testing.T) {
-	ca := transporttest.NewCA(t)
+	ca := testca.New(t)
 	x, y := pipe(t)
 	done := server(ca.Credentials(ca.Member("c", "b")), y)
 	const claimed = 60 << 10 // crypto/tls takes a client's first message up to 64 KiB
@@ -253,7 +253,7 @@ func TestHandshakeIsBounded(t *testing.T) {
 
 // TestRecheck: a live connection is over when its certificate is, or its authority.
 func TestRecheck(t *testing.T) {
-	ca, next := transporttest.NewCA(t), transporttest.NewCA(t)
+	ca, next := testca.New(t), testca.New(t)
 	a, pair := ca.Credentials(ca.Member("c", "a")), ca.Member("c", "b")
 	b := ca.Credentials(pair)
 	x, y := pipe(t)
@@ -275,7 +275,7 @@ func TestRecheck(t *testing.T) {
 		t.Errorf("a minute after the end: %v, want %q", err, mtls.ReasonExpired)
 	}
 	changed := a.Changed()
-	replace := func(roots []byte, p transporttest.Pair) {
+	replace := func(roots []byte, p testca.Pair) {
 		t.Helper()
 		if err := a.Replace(roots, p.Cert, p.Key); err != nil {
 			t.Fatal(err)
@@ -299,7 +299,7 @@ func TestRecheck(t *testing.T) {
 // A file of authorities that is damaged, or still being written, is refused as a whole:
 // to trust only those in front would close every connection under the others.
 func TestDamagedAuthoritiesAreRefused(t *testing.T) {
-	ca, other := transporttest.NewCA(t), transporttest.NewCA(t)
+	ca, other := testca.New(t), testca.New(t)
 	node := ca.Member("c", "a")
 	half := other.PEM[:len(other.PEM)/2]
 	for name, text := range map[string][]byte{

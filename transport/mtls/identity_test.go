@@ -4,13 +4,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/treequorum/dmutex/transport/internal/testca"
 	"github.com/treequorum/dmutex/transport/mtls"
-	"github.com/treequorum/dmutex/transport/transporttest"
 )
 
 // Names of every kind come back from a certificate as they went in.
 func TestIdentityThroughACertificate(t *testing.T) {
-	ca := transporttest.NewCA(t)
+	ca := testca.New(t)
 	for _, name := range []string{
 		"a", "db-1.example.com:7946", "a/b", "a b", "ä🚀", "..", "%2F", "a?b#c", `"'<>\`, "member", strings.Repeat("x", 128), "\u202e",
 	} {

@@ -8,8 +8,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/treequorum/dmutex/transport/internal/testca"
 	"github.com/treequorum/dmutex/transport/mtls"
-	"github.com/treequorum/dmutex/transport/transporttest"
 )
 
 // brokenConn accepts all writes and fails all reads with err.
@@ -25,7 +25,7 @@ func (c brokenConn) Close() error                { return nil }
 // A node that stops closes its connections in the middle of their handshakes. That is not a TLS
 // failure at either end. A handshake that stalls is still a failure.
 func TestInterruptedHandshakeIsNotATLSFailure(t *testing.T) {
-	ca := transporttest.NewCA(t)
+	ca := testca.New(t)
 	creds := ca.Credentials(ca.Member("c", "a"))
 	for _, test := range []struct {
 		err              error
@@ -49,7 +49,7 @@ func TestInterruptedHandshakeIsNotATLSFailure(t *testing.T) {
 }
 
 func TestServerReportsThatItsCertificateWasRejected(t *testing.T) {
-	ca, other := transporttest.NewCA(t), transporttest.NewCA(t)
+	ca, other := testca.New(t), testca.New(t)
 	x, y := pipe(t)
 	done := server(ca.Credentials(ca.Member("c", "b")), y)
 	_, _ = other.Credentials(other.Member("c", "a")).Client(t.Context(), x, mtls.ProtocolLock, member("b"))

@@ -15,7 +15,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"github.com/treequorum/dmutex/transport/transporttest"
+	"github.com/treequorum/dmutex/cmd/internal/freeport"
 )
 
 const (
@@ -70,7 +70,7 @@ type update struct {
 
 // startNameserver serves www.example.com with these addresses on a host.
 func (c *cluster) startNameserver(host string, addrs []string) *nameserver {
-	free, err := transporttest.FreeAddrs(1)
+	free, err := freeport.Addrs(1)
 	c.must(err)
 	n := &nameserver{knot: free[0], trap: make(chan struct{}, 1), held: make(chan *message, 1)}
 	dir, err := os.MkdirTemp("", "knot") // the path of its socket must be short

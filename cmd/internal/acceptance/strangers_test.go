@@ -6,6 +6,7 @@ import (
 	"bytes"
 	"encoding/binary"
 	"errors"
+	"hash/crc32"
 	"net"
 	"os"
 	"path/filepath"
@@ -15,7 +16,6 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
-	"github.com/treequorum/dmutex/transport/transporttest"
 )
 
 // Strangers send one member what no member would send, many times and at the same time: they are
@@ -82,7 +82,12 @@ func knock(t testing.TB, addr string) []net.Conn {
 
 // hostile returns what strangers send first.
 func hostile() [][]byte {
-	frame := func(payload []byte) []byte { return transporttest.Frame([]byte("DMX\x01"), payload) }
+	frame := func(payload []byte) []byte {
+		out := binary.BigEndian.AppendUint16([]byte("DMX\x01"), uint16(len(payload)))
+		out = binary.BigEndian.AppendUint16(out, ^uint16(len(payload)))
+		out = binary.BigEndian.AppendUint32(out, crc32.Checksum(payload, crc32.MakeTable(crc32.Castagnoli)))
+		return append(out, payload...)
+	}
 	huge := append([]byte("DMX\x01"), binary.BigEndian.AppendUint32(nil, 100<<20)...)
 	return [][]byte{
 		{},                                       // half open: says nothing

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/freeport"
 	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
-	"github.com/treequorum/dmutex/transport/transporttest"
 )
 
 const loop = `echo $$; while :; do sleep 0.02; done` // prints its pid and stays
@@ -323,7 +323,7 @@ func TestGraceMustFitTheLease(t *testing.T) {
 // freeAddresses returns n addresses that nobody listens on.
 func freeAddresses(t testing.TB, n int) []string {
 	t.Helper()
-	addrs, err := transporttest.FreeAddrs(n)
+	addrs, err := freeport.Addrs(n)
 	if err != nil {
 		t.Fatal(err)
 	}

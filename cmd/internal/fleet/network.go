@@ -7,9 +7,9 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/treequorum/dmutex/cmd/internal/freeport"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
-	"github.com/treequorum/dmutex/transport/transporttest"
 )
 
 // Network says how the members of a fleet reach each other.
@@ -64,7 +64,7 @@ type loopback struct {
 
 func (l *loopback) choose() error {
 	all := slices.Concat(l.cfg.Members, l.cfg.Others)
-	addrs, err := transporttest.FreeAddrs(len(all) + len(l.cfg.Members))
+	addrs, err := freeport.Addrs(len(all) + len(l.cfg.Members))
 	if err != nil {
 		return err
 	}
@@ -95,7 +95,7 @@ func (l *loopback) listen(member, addr string) error {
 }
 
 func (l *loopback) move(member string) error {
-	addrs, err := transporttest.FreeAddrs(1)
+	addrs, err := freeport.Addrs(1)
 	if err != nil {
 		return err
 	}

@@ -7,16 +7,16 @@ import (
 	"path/filepath"
 	"strings"
 
-	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
-// identity is the URI that other nodes know a node by.
-func (n Node) identity(cluster string) (*url.URL, error) {
+// identity returns the identity in the node's certificate.
+func (n Node) identity(cluster string) mtls.Identity {
+	role := mtls.RoleClient
 	if n.Member {
-		return dmutex.MemberURI(cluster, n.Name)
+		role = mtls.RoleMember
 	}
-	return dmutex.ClientURI(cluster, n.Name)
+	return mtls.Identity{Cluster: cluster, Role: role, Name: n.Name}
 }
 
 // nodesIn returns the nodes that have folders in a directory of keys. What was moved to a

@@ -1,8 +1,7 @@
-package transporttest
+package dmutex
 
-// This file plays a later version of the program: its messages have more fields, and some
-// are of types that nobody knows yet. It is written from the description of the wire format
-// in package transport, and not with its code.
+// This file imitates a later version of dmutex, whose messages have additional fields and unknown
+// types. It follows the documented wire format and shares no code with package transport.
 
 import (
 	"bufio"
@@ -21,17 +20,17 @@ const (
 // laterFields are what a later version appends: a number, a flag, and an array of a text.
 const laterFields = "\x07\xc3\x91\xa3new"
 
-// UnknownMessage returns a message of a type that does not exist.
-func UnknownMessage() []byte { return []byte("\x92\xcc\xc8" + laterFields[2:]) }
+// unknownMessage returns a message of a type that does not exist.
+func unknownMessage() []byte { return []byte("\x92\xcc\xc8" + laterFields[2:]) }
 
-// LaterMessage returns a message, or a hello, with more fields in it and in all records that it holds.
-func LaterMessage(payload []byte) []byte {
-	out, _ := grow(nil, payload)
+// laterMessage returns a message, or a hello, with more fields in it and in all records that it holds.
+func laterMessage(payload []byte) []byte {
+	out, _ := appendExtended(nil, payload)
 	return out
 }
 
-// grow appends the value at the start of p, grown, and returns what is behind it.
-func grow(out, p []byte) (grown, rest []byte) {
+// appendExtended appends the value at the start of p, grown, and returns what is behind it.
+func appendExtended(out, p []byte) (grown, rest []byte) {
 	n, head := arrayLength(p)
 	if head == 0 {
 		size := scalarSize(p)
@@ -43,13 +42,13 @@ func grow(out, p []byte) (grown, rest []byte) {
 	at := len(out)
 	out = append(out, array16Code, 0, 0)
 	for range n {
-		out, rest = grow(out, rest)
+		out, rest = appendExtended(out, rest)
 	}
 	if record {
 		out = append(out, laterFields...)
 		n += 3
 	}
-	binary.BigEndian.PutUint16(out[at+1:], uint16(n)) //nolint:gosec // of a frame
+	binary.BigEndian.PutUint16(out[at+1:], uint16(n))
 	return out, rest
 }
 
@@ -81,9 +80,9 @@ func scalarSize(p []byte) int {
 	return 1
 }
 
-// CopyLater passes on the frames of one direction of a connection as a later version would have
+// copyAsLaterVersion passes on the frames of one direction of a connection as a later version would have
 // sent them, until it ends. Each message has a neighbour of an unknown type.
-func CopyLater(dst io.Writer, src *bufio.Reader) error {
+func copyAsLaterVersion(dst io.Writer, src *bufio.Reader) error {
 	const header = 8
 	for {
 		head := make([]byte, header)
@@ -94,9 +93,9 @@ func CopyLater(dst io.Writer, src *bufio.Reader) error {
 		if _, err := io.ReadFull(src, payload); err != nil {
 			return err
 		}
-		out := Frame(nil, LaterMessage(payload))
+		out := appendFrame(nil, laterMessage(payload))
 		if kind := payload[len(payload)-len(trimArray(payload))]; kind != 0 { // a hello comes first
-			out = Frame(out, UnknownMessage())
+			out = appendFrame(out, unknownMessage())
 		}
 		if _, err := dst.Write(out); err != nil {
 			return err
@@ -110,9 +109,9 @@ func trimArray(p []byte) []byte {
 	return p[head:]
 }
 
-// Frame appends the frame of a payload.
-func Frame(out, payload []byte) []byte {
-	n := uint16(len(payload)) //nolint:gosec // of a frame
+// appendFrame appends the frame of a payload.
+func appendFrame(out, payload []byte) []byte {
+	n := uint16(len(payload))
 	out = binary.BigEndian.AppendUint16(out, n)
 	out = binary.BigEndian.AppendUint16(out, ^n)
 	out = binary.BigEndian.AppendUint32(out, crc32.Checksum(payload, crc32.MakeTable(crc32.Castagnoli)))
