@@ -142,7 +142,7 @@ func TestLogTellsOfNamesOnce(t *testing.T) {
 		defer log.close()
 		pass := func(d time.Duration) (texts []string) {
 			for began := time.Now(); time.Since(began) < d; time.Sleep(100 * time.Millisecond) {
-				log.names(hosts.Lost)
+				log.names(hosts.LookupFailure)
 				log.tellOver()
 			}
 			synctest.Wait()

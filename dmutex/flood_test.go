@@ -29,7 +29,7 @@ func TestS02HalfHandshakes(t *testing.T) {
 		conns = append(conns, conn)
 		_, _ = conn.Write(starts[i%len(starts)]) // those that are too many are closed
 	}
-	eventually(t, "most to be turned away", func() bool { return g.target().Stats().Port.Crowded >= sockets-300 })
+	eventually(t, "most to be turned away", func() bool { return g.target().Stats().Port.TooManyPending >= sockets-300 })
 	if open := g.target().Stats().Port.Open; open > 300 {
 		t.Errorf("%d connections are open, want at most 256 that have said nothing, and the cluster's own", open)
 	}
@@ -42,7 +42,7 @@ func TestS02HalfHandshakes(t *testing.T) {
 // behind, and a newcomer gets in after it.
 func TestS22ConnectAndClose(t *testing.T) {
 	g := newGuarded(t)
-	config := insecureTLS(t, certPair{}, mtls.ProtocolLock)
+	config := insecureTLS(t, certPair{}, mtls.Protocol)
 	for i := range 2000 {
 		conn, err := net.Dial("tcp", g.target().Addr())
 		if err != nil {

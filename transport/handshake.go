@@ -171,7 +171,7 @@ func (t *TCP) recheck(l *link, now time.Time) {
 func (t *TCP) expel(l *link, err error) {
 	if err != nil {
 		l.once.Do(func() {
-			t.count.add(&t.count.Expelled, 1)
+			t.count.add(&t.count.Revoked, 1)
 			t.cfg.Watch.Refused(err, l.peer, l.conn.RemoteAddr(), l.inbound)
 			l.end()
 		})

@@ -91,8 +91,8 @@ func TestPeerTakesTheNameOfAClient(t *testing.T) {
 		hb.hasNow(t, 3)
 		f.list("x", "127.0.0.1:1")
 		time.Sleep(time.Second) // x tries again
-		if s, gone := b.Stats(), hb.copy().gone; s.Expelled != 1 || s.Inbound != 2 || gone["x"] != 1 {
-			t.Errorf("%d expelled, %d connected, gone: %v; want that only x is out", s.Expelled, s.Inbound, gone)
+		if s, gone := b.Stats(), hb.copy().gone; s.Revoked != 1 || s.Inbound != 2 || gone["x"] != 1 {
+			t.Errorf("%d expelled, %d connected, gone: %v; want that only x is out", s.Revoked, s.Inbound, gone)
 		}
 	})
 }

@@ -205,7 +205,7 @@ func (r *Resolver) Packets(addr string) (netip.AddrPort, error) {
 
 // Lost returns why a peer's name cannot be looked up, and since when; nil when it can. It never
 // waits, and has names looked up now and then that nobody else asks for.
-func (r *Resolver) Lost(addr string) (since time.Time, err error) {
+func (r *Resolver) LookupFailure(addr string) (since time.Time, err error) {
 	if _, err := netip.ParseAddrPort(addr); err == nil || r == nil {
 		return time.Time{}, nil
 	}

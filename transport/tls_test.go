@@ -33,7 +33,7 @@ func dialTLS(t *testing.T, f *tcpFabric, p testca.Pair, first []byte) net.Conn {
 	if err := raw.SetDeadline(time.Now().Add(patience)); err != nil {
 		t.Fatal(err)
 	}
-	c := tls.Client(raw, testca.InsecureConfig(t, p, mtls.ProtocolLock))
+	c := tls.Client(raw, testca.InsecureConfig(t, p, mtls.Protocol))
 	_, _ = c.Write(first) // a refusal shows when it is read
 	return c
 }
@@ -113,7 +113,7 @@ func TestPlainMeetsTLS(t *testing.T) {
 	a := f.start(t, "a", false, ha)
 	a.Send(request("a", "b", 1))
 	eventually(t, "b to refuse plain", func() bool { return f.watch["b"].Stats()[mtls.ReasonPlain] > 0 })
-	eventually(t, "b's port to have closed it, unread", func() bool { return f.ports["b"].Stats().Unproven > 0 })
+	eventually(t, "b's port to have closed it, unread", func() bool { return f.ports["b"].Stats().TLSRefused > 0 })
 	f.live["b"].Send(request("b", "a", 1))
 	eventually(t, "a to refuse TLS", func() bool { return f.watch["a"].Stats()[mtls.ReasonTLS] > 0 })
 	eventually(t, "b to tell that a broke off", func() bool { return f.watch["b"].Stats()[mtls.ReasonByPeer] > 0 })
@@ -148,18 +148,18 @@ func TestExpelled(t *testing.T) {
 	hc.waitCount(t, 1)
 	f.live["c"].Send(request("c", "b", 2))
 	hb.waitCount(t, 2)
-	if n := a.Stats().Expelled + b.Stats().Expelled; n != 0 {
+	if n := a.Stats().Revoked + b.Stats().Revoked; n != 0 {
 		t.Fatalf("%d connections were closed while both authorities are trusted", n)
 	}
 	replace("a", f.ca.PEM, pairs["a"]) // a does not trust c any more
-	eventually(t, "a to close its connection to c", func() bool { return a.Stats().Expelled == 1 && a.Stats().Outbound == 1 })
+	eventually(t, "a to close its connection to c", func() bool { return a.Stats().Revoked == 1 && a.Stats().Outbound == 1 })
 	replace("b", f.ca.PEM, pairs["b"])
-	eventually(t, "b to close c's", func() bool { return b.Stats().Expelled == 1 && b.Stats().Inbound == 1 })
+	eventually(t, "b to close c's", func() bool { return b.Stats().Revoked == 1 && b.Stats().Inbound == 1 })
 	f.live["c"].Send(request("c", "b", 3))
 	a.Send(request("a", "b", 2))
 	hb.wait(t, "a's message", func(r *recorder) bool { return r.messages[len(r.messages)-1].From == "a" })
 	eventually(t, "b to refuse c", func() bool { return f.watch["b"].Stats()[mtls.ReasonUnknownCA] > 1 })
-	if a, b := a.Stats().Expelled, b.Stats().Expelled; a != 1 || b != 1 {
+	if a, b := a.Stats().Revoked, b.Stats().Revoked; a != 1 || b != 1 {
 		t.Errorf("a has closed %d connections and b %d, want one each: theirs stays", a, b)
 	}
 }
@@ -191,7 +191,7 @@ func TestWhoHasNotSpokenIsBounded(t *testing.T) {
 				defer conn.Close()
 				waitClosed(t, conn, patience)
 			}
-			if s := p.Stats(); s.Crowded != 2 || s.Open != 6 {
+			if s := p.Stats(); s.TooManyPending != 2 || s.Open != 6 {
 				t.Errorf("counted %+v, want 2 turned away and 6 open", s)
 			}
 			silent[0].Close()

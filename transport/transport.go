@@ -98,7 +98,7 @@ type Stats struct {
 	Damaged          uint64 // frames whose checksum was wrong; each ends its connection, too
 	Misaddressed     uint64 // messages with another sender or receiver than the hello, or of the wrong direction
 	Replaced         uint64 // accepted connections closed because their peer has too many
-	Expelled         uint64 // live connections closed because the certificate behind them is over, or a client's name became a member's
+	Revoked          uint64 // live connections closed because the certificate behind them is over, or a client's name became a member's
 
 	Inbound, Outbound int64 // gauges: live connections accepted and dialed
 }

@@ -77,7 +77,7 @@ func usages(u ...x509.ExtKeyUsage) func(*x509.Certificate) {
 func TestTwoMembersTalk(t *testing.T) {
 	ca := testca.New(t)
 	a, b := ca.Credentials(ca.Member("c", "a")), ca.Credentials(ca.Member("c", "b"))
-	for _, protocol := range []string{mtls.ProtocolLock} {
+	for _, protocol := range []string{mtls.Protocol} {
 		x, y := pipe(t)
 		done := server(b, y)
 		conn, err := a.Client(t.Context(), x, protocol, member("b"))
@@ -101,7 +101,7 @@ func TestTwoMembersTalk(t *testing.T) {
 func TestServerRefuses(t *testing.T) {
 	ca, other := testca.New(t), testca.New(t)
 	b := ca.Credentials(ca.Member("c", "b"))
-	lock := []string{mtls.ProtocolLock}
+	lock := []string{mtls.Protocol}
 	for name, c := range map[string]struct {
 		pair      testca.Pair
 		protocols []string
@@ -145,7 +145,7 @@ func TestServerRefuses(t *testing.T) {
 func TestClientRefuses(t *testing.T) {
 	ca, other := testca.New(t), testca.New(t)
 	a := ca.Credentials(ca.Member("c", "a"))
-	both := []string{mtls.ProtocolLock}
+	both := []string{mtls.Protocol}
 	for name, c := range map[string]struct {
 		pair      testca.Pair
 		protocols []string
@@ -174,7 +174,7 @@ func TestClientRefuses(t *testing.T) {
 				y.Close()
 				done <- err
 			}()
-			_, err := a.Client(t.Context(), x, mtls.ProtocolLock, member("b"))
+			_, err := a.Client(t.Context(), x, mtls.Protocol, member("b"))
 			if reason(err) != c.want {
 				t.Errorf("the client says %v, want %q", err, c.want)
 			}
@@ -189,14 +189,14 @@ func TestClientRefuses(t *testing.T) {
 		if _, err := y.Write([]byte("DMX\x01hello")); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := a.Client(t.Context(), x, mtls.ProtocolLock, member("b")); reason(err) != mtls.ReasonPlain {
+		if _, err := a.Client(t.Context(), x, mtls.Protocol, member("b")); reason(err) != mtls.ReasonPlain {
 			t.Errorf("the client says %v, want %q", err, mtls.ReasonPlain)
 		}
 	})
 	t.Run("breaks off", func(t *testing.T) {
 		x, y := pipe(t)
 		y.Close()
-		if _, err := a.Client(t.Context(), x, mtls.ProtocolLock, member("b")); reason(err) != mtls.ReasonByPeer {
+		if _, err := a.Client(t.Context(), x, mtls.Protocol, member("b")); reason(err) != mtls.ReasonByPeer {
 			t.Errorf("the client says %v, want %q", err, mtls.ReasonByPeer)
 		}
 	})
@@ -207,7 +207,7 @@ func TestClientRefuses(t *testing.T) {
 func TestNoResumption(t *testing.T) {
 	ca := testca.New(t)
 	b := ca.Credentials(ca.Member("c", "b"))
-	config := testca.InsecureConfig(t, ca.Member("c", "a"), mtls.ProtocolLock)
+	config := testca.InsecureConfig(t, ca.Member("c", "a"), mtls.Protocol)
 	config.ClientSessionCache = tls.NewLRUClientSessionCache(4)
 	config.ServerName = "b"
 	for range 2 {
@@ -258,7 +258,7 @@ func TestRecheck(t *testing.T) {
 	b := ca.Credentials(pair)
 	x, y := pipe(t)
 	done := server(b, y)
-	conn, err := a.Client(t.Context(), x, mtls.ProtocolLock, member("b"))
+	conn, err := a.Client(t.Context(), x, mtls.Protocol, member("b"))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -36,7 +36,7 @@ func nodesIn(dir string) ([]Node, error) {
 			return nil, err
 		}
 		for _, uri := range certs[0].URIs {
-			if node := nodeOf(uri); node.folder() == e.Name() {
+			if node := nodeOf(uri); node.dirName() == e.Name() {
 				nodes = append(nodes, node)
 			}
 		}

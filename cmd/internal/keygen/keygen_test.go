@@ -82,7 +82,7 @@ func TestCertificatesSayWhoTheirOwnerIs(t *testing.T) {
 			t.Errorf("%v: valid for %v, want a year", p.Node, valid)
 		}
 	}
-	if years := r.Authority.Until.Sub(cfg.Now).Hours() / 24 / 365; years < 9.9 || years > 10.1 {
+	if years := r.CA.Expiry.Sub(cfg.Now).Hours() / 24 / 365; years < 9.9 || years > 10.1 {
 		t.Errorf("the authority is valid for %.1f years, want 10", years)
 	}
 }
@@ -105,8 +105,8 @@ func TestNothingIsWrittenTwice(t *testing.T) {
 	if len(after) != len(before)+3 || r.Cluster != "prod" {
 		t.Errorf("%d files before, %d after; cluster %q; want three more of prod", len(before), len(after), r.Cluster)
 	}
-	if r.Authority.Done != Kept || r.Nodes[0].Done != Kept || r.Nodes[2].Done != Made {
-		t.Errorf("said %v, %v, %v; want kept, kept, made", r.Authority.Done, r.Nodes[0].Done, r.Nodes[2].Done)
+	if r.CA.Action != Unchanged || r.Nodes[0].Action != Unchanged || r.Nodes[2].Action != Created {
+		t.Errorf("said %v, %v, %v; want kept, kept, made", r.CA.Action, r.Nodes[0].Action, r.Nodes[2].Action)
 	}
 }
 
@@ -120,8 +120,8 @@ func TestRenewKeepsTheKey(t *testing.T) {
 	if after["a/tls.key"] != before["a/tls.key"] || after["a/tls.crt"] == before["a/tls.crt"] || after["ca.crt"] != before["ca.crt"] || len(after) != len(before) {
 		t.Error("want a new certificate for the same key, and nothing else changed")
 	}
-	if r.Nodes[0].Done != Renewed || !r.Nodes[0].Until.After(cfg.Now.Add(360*24*time.Hour)) {
-		t.Errorf("said %v until %v", r.Nodes[0].Done, r.Nodes[0].Until)
+	if r.Nodes[0].Action != Renewed || !r.Nodes[0].Expiry.After(cfg.Now.Add(360*24*time.Hour)) {
+		t.Errorf("said %v until %v", r.Nodes[0].Action, r.Nodes[0].Expiry)
 	}
 	if _, err := tls.LoadX509KeyPair(filepath.Join(cfg.Dir, "a", mtls.CertFile), filepath.Join(cfg.Dir, "a", mtls.KeyFile)); err != nil {
 		t.Error(err)
@@ -140,7 +140,7 @@ func TestRenewAll(t *testing.T) {
 	before := contents(t, cfg.Dir)
 	r := makeKeys(t, cfg)
 	for _, node := range nodes[:4] {
-		if !slices.ContainsFunc(r.Nodes, func(k Keys) bool { return k.Node == node && k.Done == Renewed }) {
+		if !slices.ContainsFunc(r.Nodes, func(k Certificate) bool { return k.Node == node && k.Action == Renewed }) {
 			t.Errorf("%v was not renewed", node)
 		}
 	}
@@ -175,10 +175,10 @@ func TestWhatDoesNotFitIsLeftAlone(t *testing.T) {
 		}
 	}
 	tests := []struct {
-		name   string
-		harm   func(dir string)
-		change func(*Config)
-		want   string // in the message; empty: it works
+		name    string
+		prepare func(dir string)
+		change  func(*Config)
+		want    string // in the message; empty: it works
 	}{
 		{"no key of the authority", remove("ca.key"), nil, "bring it back"},
 		{"no key of a node", remove("a/tls.key"), nil, "bring it back"},
@@ -217,8 +217,8 @@ func TestWhatDoesNotFitIsLeftAlone(t *testing.T) {
 			}
 			cfg := testConfig(t, Node{true, "a"}, Node{true, "b"})
 			makeKeys(t, cfg)
-			if test.harm != nil {
-				test.harm(cfg.Dir)
+			if test.prepare != nil {
+				test.prepare(cfg.Dir)
 			}
 			if test.change != nil {
 				test.change(&cfg)
@@ -247,7 +247,7 @@ func TestFolderNamesAreSafe(t *testing.T) {
 		"../x": "+2e.+2fx", "-rf": "+2drf", "a b/c": "a+20b+2fc", "a+3a": "a+2b3a", "ü": "+c3+bc", "%n$(x)": "+25n+24+28x+29",
 		"ca": "ca", "ca.crt": "+63a.crt", "CA.key": "+43A.key", "client": "+63lient", "": "",
 	} {
-		if got := folderName(name); got != want {
+		if got := escapeName(name); got != want {
 			t.Errorf("%q became %q, want %q", name, got, want)
 		}
 	}
