@@ -68,7 +68,7 @@ func newSite(t testing.TB, with setup) *site {
 	s := &site{setup: with, dir: t.TempDir()}
 	s.cluster = newCluster(t, fleet.Config{
 		Members: append(hosts(8), client, spare), Network: fleet.Hosts, Delay: with.roundTrip / 2, HostsFile: s.path("hosts"),
-		Hello: api.Hello{Token: true}, NoPeers: true, Flags: s.flags,
+		Tokens: true, NoPeers: true, Flags: s.flags,
 		ProgramOn: func(host string) []string { return s.programs[host] },
 	})
 	s.jobs = newJobs(s.cluster)

@@ -1,9 +1,11 @@
 package api
 
 import (
+	"context"
 	"crypto/sha256"
 	"crypto/subtle"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -12,95 +14,135 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/cmd/internal/ui"
+	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/logfield"
 )
 
-// bearer begins the header that carries the token.
-const bearer = "Bearer "
+// bearerPrefix precedes the token in the Authorization header.
+const bearerPrefix = "Bearer "
 
-// refusalsLoggedEach is how often the log counts refused requests at first. While they go on
-// it takes twice as long each time, up to an hour.
-const refusalsLoggedEach = 10 * time.Second
+// firstLogInterval is the initial time between two log lines about refused requests. It doubles
+// while the refusals continue, up to an hour.
+const firstLogInterval = 10 * time.Second
 
-// door knows the token. Its methods may be called by several goroutines.
-type door struct {
-	log logrus.FieldLogger
-	sum atomic.Pointer[[sha256.Size]byte] // of the token; nil: none is wanted
+// maxRetiredTokens is the number of replaced tokens that remain valid for existing leases.
+const maxRetiredTokens = 16
+
+type tokenHash = [sha256.Size]byte
+
+// retiredTokenKey is the context key that marks a request with a replaced token.
+type retiredTokenKey struct{}
+
+// authenticator checks API tokens. It is safe for concurrent use.
+type authenticator struct {
+	log     logrus.FieldLogger
+	current atomic.Pointer[tokenHash] // It is nil if no token is required.
 
 	mu       sync.Mutex
-	refused  int           // requests that the log does not count yet
-	loggedAt time.Time     // when it last did
-	pause    time.Duration // until it may again
+	retired  []tokenHash   // The replaced tokens, oldest first.
+	refused  int           // The number of refused requests since the last log line.
+	loggedAt time.Time     // The time of the last log line.
+	interval time.Duration // The time until the next log line is allowed.
 }
 
-// setToken changes the token; an empty one wants none.
-func (d *door) setToken(token string) {
+// rotate replaces the token, and keeps the previous one valid for the leases that already exist.
+func (a *authenticator) rotate(token string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if previous := a.current.Load(); previous != nil && !slices.Contains(a.retired, *previous) {
+		a.retired = append(a.retired[max(0, len(a.retired)-maxRetiredTokens+1):], *previous)
+	}
+	a.setToken(token)
+}
+
+// setToken sets the token. If it is empty, no token is required.
+func (a *authenticator) setToken(token string) {
 	if token == "" {
-		d.sum.Store(nil)
+		a.current.Store(nil)
 		return
 	}
-	sum := sha256.Sum256([]byte(token))
-	d.sum.Store(&sum)
+	a.current.Store(new(sha256.Sum256([]byte(token))))
 }
 
-// opens reports whether the request may pass. It takes equally long for all
-// tokens of one length.
-func (d *door) opens(r *http.Request) bool {
-	want := d.sum.Load()
+// hashOf returns the hash of the request's token, which is empty if the header is malformed.
+// Comparing hashes keeps the timing independent of the correct token.
+func hashOf(r *http.Request) tokenHash {
+	values := r.Header.Values("Authorization")
+	if len(values) != 1 || len(values[0]) < len(bearerPrefix) || !strings.EqualFold(values[0][:len(bearerPrefix)], bearerPrefix) {
+		return sha256.Sum256(nil)
+	}
+	return sha256.Sum256([]byte(strings.TrimSpace(values[0][len(bearerPrefix):])))
+}
+
+// accepts reports whether the request carries the current token, or no token is required.
+func (a *authenticator) accepts(r *http.Request) bool {
+	want := a.current.Load()
 	if want == nil {
 		return true
 	}
-	values := r.Header.Values("Authorization")
-	if len(values) != 1 || len(values[0]) < len(bearer) || !strings.EqualFold(values[0][:len(bearer)], bearer) {
-		return false
-	}
-	got := sha256.Sum256([]byte(strings.TrimSpace(values[0][len(bearer):])))
+	got := hashOf(r)
 	return subtle.ConstantTimeCompare(got[:], want[:]) == 1
 }
 
-// wantsToken reports whether a token is set.
-func (d *door) wantsToken() bool { return d.sum.Load() != nil }
+// acceptsRetired reports whether the request is a lease call with a replaced token.
+func (a *authenticator) acceptsRetired(r *http.Request) bool {
+	if r.Method != http.MethodPost || !slices.Contains([]string{"acquire", "renew", "watch", "release"}, callName(r)) {
+		return false
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.Contains(a.retired, hashOf(r))
+}
 
-// openPath reports whether a path answers without a token. What these say to a caller
-// without one is up or not, ready or not; the files of the status page, to which
-// the root leads, say nothing.
-func openPath(path string) bool {
+func (a *authenticator) requiresToken() bool { return a.current.Load() != nil }
+
+// isPublic reports whether a path needs no token. These paths reveal only whether the agent is
+// running and ready. The files of the status page contain no data.
+func isPublic(path string) bool {
 	return path == rootPath || path == healthPath || path == readyPath || ui.Serves(path)
 }
 
-// checkToken lets requests with the token through, before anything of their body is
-// read.
-func (d *door) checkToken(next http.Handler) http.Handler {
+// checkToken refuses unauthenticated requests before their bodies are read.
+func (a *authenticator) checkToken(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if openPath(r.URL.Path) || d.opens(r) {
+		switch {
+		case isPublic(r.URL.Path) || a.accepts(r):
 			next.ServeHTTP(w, r)
-			return
+		case a.acceptsRetired(r):
+			next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), retiredTokenKey{}, true)))
+		default:
+			a.logRefusal(r.RemoteAddr)
+			w.Header().Set("WWW-Authenticate", strings.TrimSpace(bearerPrefix))
+			writeError(w, errUnauthorized())
 		}
-		d.note(r.RemoteAddr)
-		w.Header().Set("WWW-Authenticate", strings.TrimSpace(bearer))
-		writeError(w, &Error{
-			Code: CodeUnauthorized,
-			Message: "this agent wants its token: give dmutex --api-token-file or DMUTEX_API_TOKEN_FILE, " +
-				`other programs the header "Authorization: Bearer TOKEN"`,
-		})
 	})
 }
 
-// note logs refused requests, not each of them.
-func (d *door) note(remote string) {
-	d.mu.Lock()
-	d.refused++
-	now, count := time.Now(), d.refused
-	silence := now.Sub(d.loggedAt)
-	due := silence >= d.pause
-	if due {
-		if silence >= 2*d.pause { // they had stopped
-			d.pause = refusalsLoggedEach / 2
-		}
-		d.loggedAt, d.refused, d.pause = now, 0, min(2*d.pause, time.Hour)
+func hasRetiredToken(ctx context.Context) bool { return ctx.Value(retiredTokenKey{}) != nil }
+
+func errUnauthorized() error {
+	return &client.Error{
+		Code: client.CodeUnauthorized,
+		Message: "this agent wants its token: give dmutex --api-token-file or DMUTEX_API_TOKEN_FILE, " +
+			`or send the header "Authorization: Bearer TOKEN"`,
 	}
-	d.mu.Unlock()
+}
+
+// logRefusal counts a refused request, and logs the count at increasing intervals.
+func (a *authenticator) logRefusal(remote string) {
+	a.mu.Lock()
+	a.refused++
+	now, count := time.Now(), a.refused
+	elapsed := now.Sub(a.loggedAt)
+	due := elapsed >= a.interval
 	if due {
-		d.log.WithFields(logrus.Fields{logfield.From: remote, logfield.Requests: count}).Warn("the API refused requests without the right token")
+		if elapsed >= 2*a.interval { // The refusals had stopped, so the backoff starts again.
+			a.interval = firstLogInterval / 2
+		}
+		a.loggedAt, a.refused, a.interval = now, 0, min(2*a.interval, time.Hour)
+	}
+	a.mu.Unlock()
+	if due {
+		a.log.WithFields(logrus.Fields{logfield.From: remote, logfield.Requests: count}).Warn("the API refused requests without the right token")
 	}
 }

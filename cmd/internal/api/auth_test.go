@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/dmutex/client"
 )
 
 const testToken = "a-token-of-a-test-0123456789"
@@ -19,8 +21,8 @@ func get(path string, headers ...string) string {
 	return strings.Join(lines, "\r\n") + "\r\n\r\n"
 }
 
-// Without the token there is nothing to see, also where there is nothing at all.
-func TestS25NothingWithoutTheToken(t *testing.T) {
+// An unauthenticated caller cannot even learn which paths exist.
+func TestNothingIsServedWithoutTheToken(t *testing.T) {
 	inWorld(t, 0, func(t *testing.T, w *world) {
 		w.server.SetToken(testToken)
 		paths := []string{
@@ -36,8 +38,8 @@ func TestS25NothingWithoutTheToken(t *testing.T) {
 			for _, header := range wrong {
 				request := strings.Replace(get(path, header), "\r\n\r\n\r\n", "\r\n\r\n", 1)
 				status, body := w.raw(request)
-				var failure Error
-				if status != 401 || json.Unmarshal([]byte(body), &failure) != nil || failure.Code != CodeUnauthorized ||
+				var failure client.Error
+				if status != 401 || json.Unmarshal([]byte(body), &failure) != nil || failure.Code != client.CodeUnauthorized ||
 					!strings.Contains(failure.Message, "--api-token-file") || strings.Contains(body, testToken) {
 					t.Errorf("GET %s with %q: status %d %s, want 401 and what to do", path, header, status, body)
 				}
@@ -60,8 +62,7 @@ func TestS25NothingWithoutTheToken(t *testing.T) {
 	})
 }
 
-// Health needs no token. Who has none learns whether the agent is ready, and no
-// names.
+// A caller without the token learns whether the agent is ready, but no member's name.
 func TestProbesNeedNoToken(t *testing.T) {
 	inWorld(t, 0, func(t *testing.T, w *world) {
 		w.server.SetToken(testToken)
@@ -78,64 +79,59 @@ func TestProbesNeedNoToken(t *testing.T) {
 	})
 }
 
-// A request without the token is answered before its body came, and the body has
-// no effect.
-func TestRefusedBeforeTheBody(t *testing.T) {
+func TestUnauthenticatedRequestIsRefusedBeforeItsBodyIsRead(t *testing.T) {
 	inWorld(t, 0, func(t *testing.T, w *world) {
 		w.server.SetToken(testToken)
 		began := w.clock()
-		request := "POST /v1/locks/nightly HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100\r\n\r\n"
+		request := "POST /v1/locks/nightly/acquire HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100\r\n\r\n"
 		if status, body := w.raw(request); status != 401 || w.clock() != began {
 			t.Errorf("status %d %s after %v, want 401 at once", status, body, w.clock()-began)
 		}
-		if status, _ := w.raw(post("nightly", "{}")); status != 401 || len(w.node.calls) != 0 {
-			t.Errorf("status %d, %d calls of the node; want 401 and none", status, len(w.node.calls))
+		if status, _ := w.raw(post("nightly/acquire", "{}")); status != 401 || w.node.locked.Load() != nil {
+			t.Errorf("got status %d, want 401 without a call of the node", status)
 		}
 	})
 }
 
-func TestClientSendsTheToken(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
-		w.server.SetToken(testToken)
-		_, err := w.client.Lock(t.Context(), "nightly", watched())
-		if failure, ok := errors.AsType[*Error](err); !ok || failure.Code != CodeUnauthorized {
-			t.Errorf("without a token: %v, want code %q", err, CodeUnauthorized)
+func TestReplacedTokenIsValidOnlyForExistingLeases(t *testing.T) {
+	atSite(t, 1, false, func(t *testing.T, s *site) {
+		s.server.SetToken(testToken)
+		if _, err := s.client.Lock(t.Context(), "x", client.Options{}); client.CodeOf(err) != client.CodeUnauthorized {
+			t.Errorf("without a token: got %v, want unauthorized", err)
 		}
-		w.client.WithToken(testToken)
-		c, lease := w.held(watched())
-		w.server.SetToken("another-token-for-the-next-ones")
-		w.sleep(time.Second)
-		if lease.isUnlocked() {
-			t.Error("a new token ended a hold")
+		s.client = client.New(client.Config{Dial: s.dial, Token: testToken})
+		holder := s.lock(client.Options{})
+		waiter := inBackground(func() *client.Lease { return s.lock(client.Options{}) })
+		s.server.SetToken("another-token-for-the-next-callers")
+		sleep(3 * testTTL)
+		if _, err := s.client.Lock(t.Context(), "y", client.Options{}); client.CodeOf(err) != client.CodeUnauthorized {
+			t.Errorf("a new lease with the replaced token: got %v, want unauthorized", err)
 		}
-		if err := c.hold.send(Update{Release: true}); err != nil {
-			t.Fatal(err)
+		if err := s.client.Call(t.Context(), "/v1/locks/x/force", struct{}{}, nil, time.Second); client.CodeOf(err) != client.CodeUnauthorized {
+			t.Errorf("a forced unlock with the replaced token: got %v, want unauthorized", err)
 		}
-		c.await(KindReleased)
-		if _, err := w.client.Lock(t.Context(), "nightly", watched()); err == nil {
-			t.Error("the old token still opens")
-		}
+		s.unlock(holder)
+		s.unlock(<-waiter)
 	})
 }
 
-// Who tries tokens fills no log.
-func TestRefusalsAreLoggedSeldom(t *testing.T) {
+func TestRefusedRequestsCannotFloodTheLog(t *testing.T) {
 	inWorld(t, 0, func(t *testing.T, w *world) {
 		var out bytes.Buffer
 		log := logrus.New()
 		log.SetOutput(&out)
-		w.server.door.log = log
+		w.server.auth.log = log
 		w.server.SetToken(testToken)
 		for range 100 {
 			w.raw(get("/v1/status", "Authorization: Bearer guess-number-one"))
 		}
-		w.sleep(refusalsLoggedEach)
+		w.sleep(firstLogInterval)
 		w.raw(get("/v1/status"))
 		lines := strings.Count(out.String(), "\n")
 		if lines != 2 || !strings.Contains(out.String(), "requests=100") || strings.Contains(out.String(), "guess") {
-			t.Errorf("101 refusals in %v wrote %d lines, want 2 that count them and show no token:\n%s", refusalsLoggedEach, lines, out.String())
+			t.Errorf("101 refusals in %v wrote %d lines, want 2 that count them and show no token:\n%s", firstLogInterval, lines, out.String())
 		}
-		for range 4 * 60 * 3 { // what asks four times a minute without a token, for three hours
+		for range 4 * 60 * 3 { // A scraper without a token polls for three hours.
 			w.sleep(15 * time.Second)
 			w.raw(get("/metrics"))
 		}

@@ -1,207 +1,211 @@
 package api
 
 import (
-	"bytes"
+	"cmp"
 	"context"
-	"encoding/json"
-	"errors"
-	"io"
-	"net/http"
+	"crypto/rand"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/client"
 )
 
-// The three calls of docs/HTTP.md: what goes in and out. timed.go has the holds behind them.
+// This file implements the four calls of the lease protocol, which docs/HTTP.md describes.
 
-// What follows the name of a lock in the path.
 const (
-	acquireSuffix = "/acquire"
-	renewSuffix   = "/renew"
-	releaseSuffix = "/release"
+	// requiredTokenTime is how long acquire holds a lock while it waits for a required token.
+	requiredTokenTime = 2 * time.Second
+	// untilWaitEnds is the timeout of an acquire call without poll_ms. It exceeds every wait.
+	untilWaitEnds = 2 * maxWaitMS * time.Millisecond
 )
 
-// Limits of acquire.
-const (
-	minTTLMS  = 100
-	maxTTLMS  = 3_600_000
-	maxWaitMS = 86_400_000
-	tokenTime = 2 * time.Second // others wait meanwhile
-)
+// codeWaiting is the code of the 202 response to an acquire call whose poll_ms has passed.
+const codeWaiting client.Code = "waiting"
 
-type acquireRequest struct {
-	WaitMS int64  `json:"wait_ms,omitempty"`
-	TTLMS  int64  `json:"ttl_ms,omitempty"`
-	Label  string `json:"label,omitempty"`
-	Token  bool   `json:"token,omitempty"`
-}
-
-type acquireAnswer struct {
-	Secret  string `json:"secret"`
-	ValidMS int64  `json:"valid_ms"`
-	Hold    string `json:"hold"`
-	Token   uint64 `json:"token,omitempty,string"` // JavaScript rounds numbers above 2^53
-}
-
-// secretRequest is the body of renew and release.
-type secretRequest struct {
-	Secret string `json:"secret"`
-}
-
-type renewAnswer struct {
-	ValidMS int64 `json:"valid_ms"`
-}
-
-type releaseAnswer struct {
-	Released bool `json:"released"`
-}
-
-func (a acquireRequest) check() error {
-	switch {
-	case a.WaitMS < 0 || a.WaitMS > maxWaitMS:
-		return badRequest("wait_ms is %d: give 0 to %d milliseconds", a.WaitMS, maxWaitMS)
-	case a.TTLMS < minTTLMS || a.TTLMS > maxTTLMS:
-		return badRequest("ttl_ms is %d: give %d to %d milliseconds, or leave it out", a.TTLMS, minTTLMS, maxTTLMS)
+// acquire serves POST /v1/locks/{name}/acquire.
+func (s *Server) acquire(ctx context.Context, name string, request *acquireRequest) (any, error) {
+	secret := cmp.Or(request.Secret, rand.Text())
+	if hasRetiredToken(ctx) && !s.leases.has(ticketOf(name, secret)) {
+		return nil, errUnauthorized()
 	}
-	return nil
-}
-
-func (s secretRequest) check() error {
-	if ttlOf(s.Secret) == 0 {
-		return badRequest(`send {"secret": "..."} with the whole secret that acquire returned`)
-	}
-	return nil
-}
-
-func (acquireRequest) fields() string { return "wait_ms, ttl_ms, label, token" }
-func (secretRequest) fields() string  { return "secret" }
-
-// request is the body of a call.
-type request interface {
-	check() error
-	fields() string // for the caller who got one wrong
-}
-
-// serveCall reads the body over the defaults in body, and answers with what call returns.
-func serveCall[R request](w http.ResponseWriter, r *http.Request, suffix string, body R, call func(context.Context, string, R) (any, error)) {
-	name, ok := lockName(r, suffix)
-	if !ok {
-		writeError(w, notALock())
-		return
-	}
-	if err := readBody(w, r, &body); err != nil {
-		writeError(w, err)
-		return
-	}
-	result, err := call(r.Context(), name, body)
-	if err != nil {
-		writeError(w, err)
-		return
-	}
-	answer(w, http.StatusOK, result)
-}
-
-// readBody refuses what it does not know: people write these requests by hand. It reads to the
-// end, since only then does net/http notice a caller that hangs up.
-func readBody[R request](w http.ResponseWriter, r *http.Request, body *R) error {
-	text, err := io.ReadAll(io.LimitReader(r.Body, MaxRequestLine+1))
-	switch {
-	case err != nil:
-		return badRequest("no complete body within %v: %v", helloTimeout, err).with(http.StatusRequestTimeout)
-	case len(text) > MaxRequestLine:
-		return badRequest("the body is too long: at most %d bytes are allowed", MaxRequestLine).with(http.StatusRequestEntityTooLarge)
-	case r.URL.RawQuery != "":
-		return badRequest("this call takes no query: send a JSON object as the body (fields: %s)", (*body).fields())
-	}
-	d := json.NewDecoder(bytes.NewReader(text))
-	d.DisallowUnknownFields()
-	if err := d.Decode(body); err != nil && !errors.Is(err, io.EOF) {
-		return badRequest("the body must be a JSON object (fields: %s): %v", (*body).fields(), err)
-	}
-	if _, err := d.Token(); !errors.Is(err, io.EOF) {
-		return badRequest("the body must be one JSON object, with nothing after it")
-	}
-	_ = http.NewResponseController(w).SetReadDeadline(time.Time{}) // a wait may be longer than limitBody allows
-	return (*body).check()
-}
-
-// acquire answers POST /v1/locks/{name}/acquire.
-func (s *Server) acquire(ctx context.Context, name string, wish acquireRequest) (any, error) {
-	// The caller has no secret yet, so a place in the next agent's queue would only be in the way.
-	ctx, done, err := s.untilClosing(ctx)
+	l, err := s.openLease(name, secret, request)
 	if err != nil {
 		return nil, err
 	}
-	defer done()
-	hello := Hello{Try: wish.WaitMS == 0, Label: wish.Label, Secret: newSecret(wish.TTLMS)}
-	h, err := s.newTimed(name, hello.Secret, false, func() (Lease, error) {
-		wait := ctx
-		if !hello.Try {
-			var cancel context.CancelFunc
-			wait, cancel = context.WithTimeout(ctx, time.Duration(wish.WaitMS)*time.Millisecond)
-			defer cancel()
-		}
-		return s.cfg.Node.Lock(wait, name, hello, nil)
+	defer l.mu.Unlock()
+	defer l.scheduleCheck()
+	err = l.await(ctx, cmp.Or(milliseconds(request.PollMS), untilWaitEnds), func() bool { return l.held != nil })
+	if err == nil && l.held != nil {
+		err = l.awaitToken(ctx, request)
+	}
+	if l.sync(); l.ended != nil {
+		return nil, l.ended
+	}
+	if err = cmp.Or(err, ctx.Err()); err != nil {
+		l.abandon()
+		return nil, err
+	}
+	if l.held == nil {
+		l.extend(s.cfg.TTL)
+		return nil, &client.Error{Code: codeWaiting, Message: "the request is still queued; repeat the call", Waiting: l.waiting}
+	}
+	// A proxy may accept this response although the caller has gone. Therefore a long TTL takes
+	// effect only with the first renewal.
+	if !l.reported {
+		l.terms.Expires = 0
+	}
+	l.extend(l.shortTTL())
+	response := l.report()
+	response.Secret = secret
+	return response, nil
+}
+
+// openLease returns the lease for an acquire call, with its mutex held. It creates the lease unless
+// the call repeats an earlier one.
+func (s *Server) openLease(name, secret string, request *acquireRequest) (*lease, error) {
+	created := s.newLease(name, ticketOf(name, secret), terms{
+		TTL: milliseconds(request.TTLMS), Once: milliseconds(min(request.OnceMS, maxOnceMS)), Polls: request.PollMS > 0,
+		SharedClock: request.BootID != "" && request.BootID == s.cfg.BootID,
 	})
+	created.retriable = request.Secret != ""
+	if created.terms.SharedClock && s.canSee(request.Process) {
+		created.terms.Caller = request.Process
+	}
+	created.mu.Lock() // Other calls must not see the lease before it has started to wait.
+	l, err := s.leases.admit(created)
+	if l == created {
+		l.extend(s.cfg.TTL)
+		l.startWaiting(request)
+		return l, nil
+	}
+	created.mu.Unlock()
 	if err != nil {
-		return nil, s.refusal(err)
+		return nil, err
 	}
-	got := acquireAnswer{Secret: hello.Secret, Hold: h.lease.Hold()}
-	if wish.Token {
-		got.Token, err = h.token(ctx)
+	l.mu.Lock()
+	if l.ended == nil && l.held == nil && l.waitTimer != nil {
+		l.waitTimer.Reset(milliseconds(request.WaitMS))
 	}
-	if err == nil {
-		got.ValidMS, err = s.extend(h)
-	}
-	if err != nil {
-		_ = h.release() // nobody has heard of it
-		return nil, s.refusal(err)
-	}
-	return got, nil
+	return l, nil
 }
 
-// untilClosing returns a context that also ends when the server shuts down, which waits for done.
-func (s *Server) untilClosing(ctx context.Context) (_ context.Context, done func(), err error) {
-	admitted, err := s.admit(false)
-	if err != nil {
-		return nil, nil, err
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	go func() {
-		select {
-		case <-s.closing:
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
-	return ctx, func() { cancel(); admitted() }, nil
+func (s *Server) newLease(name, ticket string, t terms) *lease {
+	return &lease{server: s, name: name, ticket: ticket, terms: t, changed: make(chan struct{})}
 }
 
-// refusal says why acquire failed.
-func (s *Server) refusal(err error) *Error {
-	failure := ErrorOf(err)
+// awaitToken waits for the fencing token if the acquire call asks for one. If a required token does
+// not arrive, awaitToken releases the lock. The caller must hold l.mu.
+func (l *lease) awaitToken(ctx context.Context, request *acquireRequest) error {
+	timeout := min(milliseconds(request.TokenWaitMS), l.server.cfg.TTL/4)
+	if request.Token {
+		timeout = requiredTokenTime
+	}
+	if timeout == 0 {
+		return nil
+	}
+	l.fetchToken()
+	if err := l.await(ctx, timeout, l.hasToken); err != nil || l.hasToken() || !request.Token || ctx.Err() != nil {
+		return err
+	}
+	failure := &client.Error{
+		Code:    client.CodeNoQuorum,
+		Message: `too few members responded to issue a fencing token; try again, and check "dmutex members"`,
+	}
+	if l.reported { // The caller may already be working under the lease.
+		return failure
+	}
+	l.refuse(failure)
+	return nil
+}
+
+// refuse ends a request that has not been reported as a lease. The caller must hold l.mu.
+func (l *lease) refuse(response *client.Error) {
+	if l.ended == nil && l.held != nil {
+		_ = l.held.Unlock() // Nobody works under the lease, so it does not matter if it was lost.
+	}
+	l.end(response)
+}
+
+// abandon handles an acquire call that ends without a lease in its response, usually because the
+// caller has disconnected. The caller must hold l.mu.
+func (l *lease) abandon() {
 	switch {
-	case s.isClosing():
+	case l.reported || l.calls > 0: // Another call has received the lease, or is waiting for it.
+	case l.retriable:
+		l.terms.Expires = l.server.cfg.Clock() + l.server.cfg.TTL/4
+	default:
+		l.unlock(client.ReasonReleased, false)
+	}
+}
+
+// renew serves POST /v1/locks/{name}/renew.
+func (s *Server) renew(ctx context.Context, name string, request *renewRequest) (any, error) {
+	return s.watch(ctx, name, &watchRequest{Secret: request.Secret})
+}
+
+// watch serves POST /v1/locks/{name}/watch. It renews the lease, and then delays its response until
+// the lease changes or wait_ms has passed.
+func (s *Server) watch(ctx context.Context, name string, request *watchRequest) (any, error) {
+	l, err := s.leases.find(ticketOf(name, request.Secret))
+	if err != nil {
+		return nil, err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	defer l.scheduleCheck()
+	if err := l.renew(); err != nil {
+		return nil, err
+	}
+	if request.Command != (client.Command{}) {
+		if err := l.register(request.Command); err != nil {
+			return nil, err
+		}
+	}
+	if request.Token {
+		l.fetchToken()
+	}
+	wasDraining := s.isDraining()
+	changed := func() bool { return request.Token && l.hasToken() || s.isDraining() != wasDraining }
+	// If no connection is available for a blocking call, the renewal is reported immediately.
+	_ = l.await(ctx, milliseconds(request.WaitMS), changed)
+	if l.sync(); l.ended != nil && !l.suspended {
+		return nil, l.ended
+	}
+	return l.report(), nil
+}
+
+// renew restarts the TTL of the lease. The caller must hold l.mu.
+func (l *lease) renew() error {
+	switch l.sync(); {
+	case l.ended != nil:
+		return l.ended
+	case !l.reported:
+		return badRequest("the lock has not been acquired yet: repeat the acquire call until it returns 200")
+	case l.server.drainIsOver():
 		return errClosing()
-	case failure.Code == CodeBusy: // nothing is wrong with the service
-		return failure.with(http.StatusConflict)
+	case l.server.isDraining():
+		l.extend(l.shortTTL())
+	default:
+		l.extend(l.terms.TTL)
 	}
-	return failure
+	return nil
 }
 
-// renew answers POST /v1/locks/{name}/renew.
-func (s *Server) renew(ctx context.Context, name string, body secretRequest) (any, error) {
-	h, err := s.findTimed(ctx, name, body.Secret)
+// release serves POST /v1/locks/{name}/release.
+func (s *Server) release(_ context.Context, name string, request *releaseRequest) (any, error) {
+	l, err := s.leases.find(ticketOf(name, request.Secret))
 	if err != nil {
 		return nil, err
 	}
-	valid, err := s.extend(h)
-	return renewAnswer{ValidMS: valid}, err
-}
-
-// release answers POST /v1/locks/{name}/release.
-func (s *Server) release(ctx context.Context, name string, body secretRequest) (any, error) {
-	h, err := s.findTimed(ctx, name, body.Secret)
-	if err != nil {
-		return nil, err
+	response := &releaseResponse{Released: true}
+	if request.Done {
+		if response.Warning, err = l.markDone(); err != nil {
+			return nil, err
+		}
 	}
-	return releaseAnswer{Released: true}, h.release()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !l.unlock(client.ReasonReleased, request.GaveUp) {
+		return nil, cmp.Or(l.ended, errClosing())
+	}
+	return response, nil
 }

@@ -1,43 +1,16 @@
-// Package api is the local HTTP interface of an agent: the server in the agent,
-// the client in dmutex lock, and the lines that they exchange.
+// Package api is the HTTP server of an agent. Package dmutex/client is its client, and docs/HTTP.md
+// describes the protocol.
 //
-// # Three calls
+// # Leases
 //
-// POST /v1/locks/{name}/acquire, /renew and /release are for programs in any language; docs/HTTP.md
-// describes them. Such a hold needs no connection: the node keeps it until a set time, also
-// through a clean restart. Unlike the stream below, they refuse fields that they do not know.
+// POST /v1/locks/{name}/acquire, /renew, /watch and /release serve every caller, including
+// "dmutex lock". A secret identifies each lease, so a lease does not depend on a connection. It
+// lasts while it is renewed, or while its command runs.
 //
-// # One hold as a stream
-//
-// POST /v1/locks/{name}, with the name escaped as one path segment, is one hold
-// from the wish to the end. The body is a stream of lines of JSON: a [Hello],
-// then [Update]s. The response is a stream of lines, each a [State]. Both stay
-// open at the same time.
-//
-// A hold ends early only by an update that releases it. A caller that named its
-// process, its group and its guard, and lives on the agent's machine, keeps the
-// lock until all these are dead, whatever becomes of the connection. One that named
-// its process only, and ended the body, keeps it while that process lives. Any other
-// caller keeps it until it has sent no ping for the lease's length; while it waits,
-// none is needed.
-//
-// Versions mix: either side skips the fields that it does not know. So a later wish
-// that must not be skipped gets a path of its own.
-//
-// # A restart of the agent
-//
-// A caller whose hello has a secret lives through a clean restart of an agent with a state
-// folder; "held" then says "resumable". All others are asked to end, and hold up the stop until they do.
-//
-// A wait fails with the code "closed". The caller keeps its place if it sends the same hello to
-// the next agent within T/4 of its start.
-//
-// A hold ends with "restarting" and a deadline, or with no last line if the agent is killed. The
-// caller works on, and sends the same hello to POST /v1/locks/{name}/claim every 100 ms while
-// nobody answers, or the code is "closed" or "overloaded". Then the stream goes on with "held";
-// pings count from 1 again, and the caller repeats its group and its release, if it has sent them.
-// Any other refusal, "not_held" as a rule, is final: the lock is held until the deadline, and no
-// longer. A claim never gets a new hold.
+// A call passes through these files: request.go decodes it, calls.go implements it, table.go finds
+// or admits its lease, and lease.go follows the lease from the wait to its end. expiry.go decides
+// when a lease ends without a release. shutdown.go drains the leases or passes them to the next
+// agent. node.go adapts the library.
 //
 // # Looking at the cluster
 //
@@ -46,10 +19,9 @@
 // snapshots as server-sent events. GET /v1/events tells what happened at the node in the
 // last hour. POST /v1/locks/{name}/force ends a hold.
 //
-// # Who may ask
+// # Authentication
 //
-// An agent with a token answers 401, before it reads a body, to what does not carry
-// it as "Authorization: Bearer TOKEN". GET /healthz and the files of the status page (/ui)
-// need none; GET /readyz tells a caller without it whether the agent is ready, and
-// nothing more.
+// An agent that has an API token responds with 401, before it reads the body, to a request without
+// the header "Authorization: Bearer TOKEN". GET /healthz and the files of the status page need no
+// token. GET /readyz reveals to a caller without the token only whether the agent is ready.
 package api

@@ -1,21 +1,15 @@
 package api
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
-	"net/http"
 	"net/url"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/client"
 )
 
-const (
-	getTime   = forceTime + 4*time.Second // for an answer of an agent that is busy
-	maxAnswer = 64 << 20                  // bytes
-)
+const getTime = forceTime + 4*time.Second // for an answer of an agent that is busy
 
 // Locks returns the locks that begin with prefix, limit at most, as the agent sees them. It
 // blocks for 8 s at most, as all that look; their errors are an *UnreachableError, or an
@@ -26,7 +20,7 @@ func (c *Client) Locks(ctx context.Context, prefix string, limit int) (Locks, er
 
 // OneLock returns what is known of one lock.
 func (c *Client) OneLock(ctx context.Context, name string) (LockAnswer, error) {
-	return call[LockAnswer](ctx, c, http.MethodGet, c.lockURL(name, ""), nil)
+	return call[LockAnswer](ctx, c, client.LockPath(name), nil)
 }
 
 // Members returns the members.
@@ -56,75 +50,15 @@ func (c *Client) Status(ctx context.Context) (Status, error) {
 
 // Force ends a hold, see [Force].
 func (c *Client) Force(ctx context.Context, name string, wish Force) (Forced, error) {
-	body, err := json.Marshal(wish)
-	if err != nil {
-		return Forced{}, err
-	}
-	return call[Forced](ctx, c, http.MethodPost, c.lockURL(name, forceSuffix), append(body, '\n'))
-}
-
-func (c *Client) lockURL(name, suffix string) *url.URL {
-	return &url.URL{Scheme: "http", Host: c.addr, Path: locksPath + name + suffix, RawPath: locksPath + escapeSegment(name) + suffix}
+	return call[Forced](ctx, c, client.LockPath(name)+"/force", wish)
 }
 
 func getJSON[T any](ctx context.Context, c *Client, path string, query url.Values) (T, error) {
-	return call[T](ctx, c, http.MethodGet, &url.URL{Scheme: "http", Host: c.addr, Path: path, RawQuery: query.Encode()}, nil)
-}
-
-// request is one that carries the token.
-func (c *Client) request(ctx context.Context, method string, target *url.URL, body io.Reader) (*http.Request, error) {
-	request, err := http.NewRequestWithContext(ctx, method, target.String(), body)
-	if err != nil {
-		return nil, c.failure(err)
-	}
-	if c.token != "" {
-		request.Header.Set("Authorization", bearer+c.token)
-	}
-	return request, nil
+	return call[T](ctx, c, path+"?"+query.Encode(), nil)
 }
 
 // call sends a request and decodes its answer.
-func call[T any](ctx context.Context, c *Client, method string, target *url.URL, body []byte) (answer T, err error) {
-	ctx, cancel := context.WithTimeout(ctx, getTime)
-	defer cancel()
-	request, err := c.request(ctx, method, target, bytes.NewReader(body))
-	if err != nil {
-		return answer, err
-	}
-	response, err := c.http.Do(request)
-	if errors.Is(err, context.DeadlineExceeded) {
-		return answer, &UnreachableError{Addr: c.addr, Silent: getTime}
-	}
-	if err != nil {
-		return answer, c.failure(err)
-	}
-	defer func() { _ = response.Body.Close() }()
-	text, err := io.ReadAll(io.LimitReader(response.Body, maxAnswer))
-	if err == nil && (response.StatusCode != http.StatusOK || json.Unmarshal(text, &answer) != nil) {
-		err = readError(response.Status, text)
-	}
-	if err != nil {
-		return answer, c.failure(err)
-	}
-	return answer, nil
-}
-
-// failure is err when the agent has said it; else no agent answers.
-func (c *Client) failure(err error) error {
-	if said, ok := errors.AsType[*Error](err); ok {
-		return said
-	}
-	if wrapped, ok := errors.AsType[*url.Error](err); ok {
-		err = wrapped.Err // without what net/http puts around it
-	}
-	return &UnreachableError{Addr: c.addr, Err: err}
-}
-
-// readError reads the error in an answer.
-func readError(status string, text []byte) error {
-	failure := &Error{}
-	if json.Unmarshal(text, failure) == nil && failure.Code != "" {
-		return failure
-	}
-	return fmt.Errorf("what answers there is not an agent of this version: %s %.80q", status, text)
+func call[T any](ctx context.Context, c *Client, target string, body any) (answer T, err error) {
+	err = c.Call(ctx, target, body, &answer, getTime)
+	return answer, err
 }

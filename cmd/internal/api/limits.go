@@ -1,7 +1,6 @@
 package api
 
 import (
-	"fmt"
 	"net"
 	"net/http"
 	"sync"
@@ -13,79 +12,35 @@ import (
 )
 
 const (
+	// MaxLeases is the default limit on the callers that hold a lock or wait for one.
+	MaxLeases = 10_000
+	// maxExtraConns is the number of connections that are kept free of blocking calls.
+	maxExtraConns = 256
 	// idleGrace is how long a connection may wait between requests, or before its first request,
 	// while other connections are waiting to be accepted.
 	idleGrace = 250 * time.Millisecond
-	// drainTimeout is how long the server reads the rest of a request that it has refused.
-	drainTimeout = 50 * time.Millisecond
+	// minPollTime is how long a call must block to count as a poll.
+	minPollTime = 3 * time.Millisecond
+	// discardTimeout is how long the server reads the rest of a request that it has refused.
+	discardTimeout = 50 * time.Millisecond
 	// warnEvery is the shortest time between two warnings about the same limit.
 	warnEvery = time.Minute
 )
 
-// limits divide the connections of a server. Long requests cannot use all connections, so that
-// probes and refusals are always answered.
+// limits divide the resources of a server. Long requests cannot use all connections, so probes and
+// refusals are always answered.
 type limits struct {
+	leases   int // Callers that hold a lock or wait for one.
 	conns    int // All connections.
-	holds    int // Callers that keep a connection open while they hold a lock or wait for one.
+	blocked  int // Connections that are reserved for blocking acquire and watch calls.
 	watchers int // Streams of snapshots.
 }
 
 // limits returns the current limits.
 func (s *Server) limits() limits {
-	conns := max(1, min(s.cfg.MaxConns(), s.cfg.MaxHolds+maxExtraConns))
-	holds := min(s.cfg.MaxHolds, conns-min(maxExtraConns, conns/3))
-	return limits{conns: conns, holds: holds, watchers: min(maxListeners, (conns-holds)/4)}
-}
-
-// enter admits a caller that holds a lock or waits for one, unless a limit is reached. It reserves
-// one slot for each unclaimed lease of the previous agent. A caller that claims a lease was
-// admitted before, so only MaxHolds applies to it.
-func (s *Server) enter(claiming bool) error {
-	limit, reserved := s.limits(), 0
-	if !claiming {
-		reserved = s.reserved(limit.holds)
-	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	var text string
-	switch {
-	case s.holds+reserved >= s.cfg.MaxHolds:
-		text = fmt.Sprintf("the agent has reached its limit of %d callers that hold a lock or wait for one; "+
-			"try again later", s.cfg.MaxHolds)
-	case !claiming && s.holds-s.detached+reserved >= limit.holds:
-		text = fmt.Sprintf("the agent has reached its limit of %d callers with an open connection; "+
-			"try again later, or %s for the agent", limit.holds, advice.RaiseFileLimit)
-	default:
-		s.holds++
-		return nil
-	}
-	s.overloaded.warn(s.cfg.Log, "callers are refused: "+text)
-	return &Error{Code: CodeOverloaded, Message: text}
-}
-
-// countDetached adds delta to the number of admitted callers that hold a lock without a connection.
-func (s *Server) countDetached(delta int) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.detached += delta
-}
-
-// reserved returns an upper bound on the number of unclaimed leases. Counting them is expensive,
-// so reserved counts them again only if the previous bound would cause a refusal.
-func (s *Server) reserved(limit int) int {
-	s.mu.Lock()
-	holds := s.holds
-	s.mu.Unlock()
-	if bound := int(s.unclaimed.Load()); bound > 0 && holds+bound >= limit {
-		s.unclaimed.Store(int64(len(s.cfg.Node.Unclaimed())))
-	}
-	return int(s.unclaimed.Load())
-}
-
-func (s *Server) leave() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.holds--
+	conns := max(1, min(s.cfg.MaxConns(), 2*s.cfg.MaxLeases+maxExtraConns))
+	blocked := conns - min(maxExtraConns, conns/3)
+	return limits{leases: s.cfg.MaxLeases, conns: conns, blocked: blocked, watchers: min(maxListeners, (conns-blocked)/4)}
 }
 
 // rareWarning logs a warning at most once in warnEvery. It is not safe for concurrent use.

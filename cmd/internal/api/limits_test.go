@@ -1,83 +1,103 @@
 package api
 
 import (
-	"errors"
+	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/client"
 )
 
-// withConns runs f with a server that may have 12 connections, 8 of them for holders and waiters.
-func withConns(t *testing.T, f func(t *testing.T, w *world)) {
+// withConns runs f with a server that allows 12 connections, 8 of them for blocking calls.
+func withConns(t *testing.T, f func(t *testing.T, s *site)) {
 	t.Helper()
-	inWorld(t, 0, func(t *testing.T, w *world) {
-		w.sleep(0)
-		w.server.cfg.MaxConns = func() int { return 12 }
-		f(t, w)
+	atSite(t, 1, false, func(t *testing.T, s *site) {
+		synctest.Wait()
+		s.server.cfg.MaxConns = func() int { return 12 }
+		f(t, s)
 	})
 }
 
-func TestStatusIsAnsweredWhileOthersOccupyAllConnections(t *testing.T) {
+// wantStatusQuickly checks that a new connection is served within a second.
+func (s *site) wantStatusQuickly() {
+	s.t.Helper()
+	if err := s.client.Call(s.t.Context(), "/healthz", nil, new(any), time.Second); err != nil {
+		s.t.Error(err)
+	}
+}
+
+func TestHoldersAndProbesAreServedWhileOthersOccupyAllConnections(t *testing.T) {
 	for name, request := range map[string]string{
 		"silent":     "",
 		"keep-alive": "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n",
 		"watching":   "GET /v1/watch HTTP/1.1\r\nHost: localhost\r\n\r\n",
-		"waiting":    "POST /v1/locks/a HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n3\r\n{}\n\r\n",
+		"waiting":    post("x/acquire", `{"wait_ms":60000}`),
 	} {
 		t.Run(name, func(t *testing.T) {
-			withConns(t, func(t *testing.T, w *world) {
-				began := time.Now()
+			withConns(t, func(t *testing.T, s *site) {
+				holder := s.lock(client.Options{})
 				for range 36 {
-					conn, err := w.listener.dial(t.Context(), "", "")
+					conn, err := s.dial(t.Context(), "", "")
 					if err != nil {
 						t.Fatal(err)
 					}
-					defer func() { _ = conn.Close() }()
-					go func(conn net.Conn) {
+					defer conn.Close()
+					go func() {
 						_, _ = io.WriteString(conn, request)
 						_, _ = io.Copy(io.Discard, conn)
-					}(conn)
+					}()
 				}
-				if _, err := w.client.Status(t.Context()); err != nil || time.Since(began) > time.Second {
-					t.Errorf("got %v after %v, want an answer within 1s", err, time.Since(began))
-				}
+				s.wantStatusQuickly()
+				sleep(2 * testTTL)
+				s.unlock(holder)
 			})
 		})
 	}
 }
 
-func TestNewCallersLeaveRoomForClaims(t *testing.T) {
-	withConns(t, func(t *testing.T, w *world) {
-		w.node.mu.Lock()
-		w.node.left = map[string]*fakeLease{"ticket": newFakeLease(w.clock() + testTTL)}
-		w.node.mu.Unlock()
-		for range 7 {
-			w.ask("nightly", Hello{})
+func TestOnlyBlockingCallersCountAsConnections(t *testing.T) {
+	withConns(t, func(t *testing.T, s *site) {
+		for i := range 20 {
+			s.want("200", fmt.Sprint(i, "/acquire"), "")
 		}
-		_, err := w.client.open(t.Context(), "nightly", Hello{})
-		if refusal, ok := errors.AsType[*Error](err); !ok || refusal.Code != CodeOverloaded || !strings.Contains(refusal.Message, "open files") {
-			t.Errorf("the eighth new caller got %v, want %q with advice on open files", err, CodeOverloaded)
+		for range 8 {
+			inBackground(func() *reply { return s.call(t.Context(), "0/acquire", `{"wait_ms":100}`) })
 		}
-		if err := w.server.enter(true); err != nil {
-			t.Errorf("the claim got %v, want the reserved place", err)
+		if got := s.want("503 overloaded", "0/acquire", `{"wait_ms":100}`); !strings.Contains(got.Message, "open files") {
+			t.Errorf("got %q, want advice on open files", got.Message)
 		}
+		sleep(100 * time.Millisecond)
+		s.want("200", "x/acquire", "")
+	})
+}
+
+func TestHoldersAndWaitersAreLimited(t *testing.T) {
+	atSite(t, 1, false, func(t *testing.T, s *site) {
+		synctest.Wait()
+		s.server.cfg.MaxLeases = 2
+		first := s.want("200", "x/acquire", "")
+		waiter := s.waiter(t.Context())
+		s.want("503 overloaded", "y/acquire", "")
+		s.want("200", "x/release", first.body())
+		<-waiter
+		s.want("200", "y/acquire", "")
 	})
 }
 
 func TestBusyKeepAliveClientsDoNotKeepOthersOut(t *testing.T) {
-	withConns(t, func(t *testing.T, w *world) {
+	withConns(t, func(t *testing.T, s *site) {
 		done := make(chan struct{})
 		for range 12 {
-			client := &http.Client{Transport: &http.Transport{DialContext: w.listener.dial}}
+			busy := &http.Client{Transport: &http.Transport{DialContext: s.dial}}
 			go func() {
 				defer func() { done <- struct{}{} }()
-				defer client.CloseIdleConnections()
+				defer busy.CloseIdleConnections()
 				for range 30 {
-					if response, err := client.Get("http://localhost/healthz"); err == nil {
+					if response, err := busy.Get("http://localhost/healthz"); err == nil {
 						_, _ = io.Copy(io.Discard, response.Body)
 						_ = response.Body.Close()
 					}
@@ -85,23 +105,10 @@ func TestBusyKeepAliveClientsDoNotKeepOthersOut(t *testing.T) {
 				}
 			}()
 		}
-		w.sleep(time.Second / 2)
-		began := time.Now()
-		if _, err := w.client.Status(t.Context()); err != nil || time.Since(began) > time.Second {
-			t.Errorf("got %v after %v, want an answer within 1s", err, time.Since(began))
-		}
+		sleep(time.Second / 2)
+		s.wantStatusQuickly()
 		for range 12 {
 			<-done
-		}
-	})
-}
-
-func TestLocksHeldOverHTTPDoNotCountAsConnections(t *testing.T) {
-	atSite(t, 1, false, func(_ *testing.T, s *site) {
-		synctest.Wait()
-		s.server.cfg.MaxConns = func() int { return 3 } // Two callers may keep a connection open.
-		for _, name := range []string{"x", "y", "z"} {
-			s.want("200", name+"/acquire", "")
 		}
 	})
 }

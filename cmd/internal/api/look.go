@@ -20,8 +20,6 @@ import (
 const (
 	lookTime  = 2 * time.Second // for what the members say
 	forceTime = 2 * lookTime    // to find the hold, and to end it
-
-	forceSuffix = "/force"
 )
 
 // inspect asks all members, and sums up what they are.
@@ -72,7 +70,7 @@ func looking(look func(ctx context.Context, query url.Values) (any, error)) http
 			writeError(w, err)
 			return
 		}
-		answer(w, http.StatusOK, found)
+		writeJSON(w, http.StatusOK, found)
 	}
 }
 
@@ -97,7 +95,7 @@ func (s *Server) oneLock(w http.ResponseWriter, r *http.Request) {
 	looking(func(ctx context.Context, _ url.Values) (any, error) {
 		name, ok := lockName(r, "")
 		if !ok {
-			return nil, notALock()
+			return nil, errBadPath()
 		}
 		lock, err := s.cfg.Node.InspectLock(ctx, name)
 		return LockAnswer{Version: Version, Node: s.cfg.Node.Status().Name, Lock: lock}, err
@@ -207,18 +205,20 @@ func (m *Member) State() string {
 	return StateDown
 }
 
-// force answers POST /v1/locks/{name}/force.
-func (s *Server) force(w http.ResponseWriter, r *http.Request) {
-	name, ok := lockName(r, forceSuffix)
-	if !ok {
-		writeError(w, badRequest("the path must be %s, the name of a lock as one escaped segment, and %s", locksPath, forceSuffix).with(http.StatusNotFound))
-		return
+func (f *Force) validate() error {
+	if f.Who == "" {
+		return badRequest(`send {"who": "..."} with your name and the reason`)
 	}
+	return nil
+}
+
+func (*Force) fields() string { return "who, hold" }
+
+// force answers POST /v1/locks/{name}/force.
+func (s *Server) force(w http.ResponseWriter, r *http.Request, name string) {
 	var wish Force
-	lines := newLineReader(http.MaxBytesReader(w, r.Body, MaxRequestLine), MaxRequestLine)
-	lines.strict = true // a condition that is not known must not be skipped
-	if err := lines.next(&wish); err != nil {
-		writeError(w, firstLineError(err))
+	if err := readBody(w, r, &wish); err != nil {
+		writeError(w, err)
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), forceTime)
@@ -239,27 +239,7 @@ func (s *Server) force(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	forced.Version = Version
-	answer(w, http.StatusOK, forced)
-}
-
-// post tells the requests that a path of locks takes apart: the name is one segment, so
-// what follows it is no part of it.
-func (s *Server) post(w http.ResponseWriter, r *http.Request) {
-	_, action, _ := strings.Cut(strings.TrimPrefix(r.URL.EscapedPath(), locksPath), "/")
-	switch "/" + action {
-	case forceSuffix:
-		s.force(w, r)
-	case claimSuffix:
-		s.lock(w, r, claimSuffix)
-	case acquireSuffix:
-		serveCall(w, r, acquireSuffix, acquireRequest{TTLMS: s.cfg.TTL.Milliseconds()}, s.acquire)
-	case renewSuffix:
-		serveCall(w, r, renewSuffix, secretRequest{}, s.renew)
-	case releaseSuffix:
-		serveCall(w, r, releaseSuffix, secretRequest{}, s.release)
-	default:
-		s.lock(w, r, "")
-	}
+	writeJSON(w, http.StatusOK, forced)
 }
 
 // WhyNot says in one sentence why nobody can lock it; empty when somebody can.

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/client"
 )
 
 func threeMembers(s *Snapshot) {
@@ -68,13 +70,13 @@ func TestForce(t *testing.T) {
 		if want := []string{"ann 1.2.3.4"}; !reflect.DeepEqual(w.node.forces, want) {
 			t.Errorf("the node was given %q, want %q", w.node.forces, want)
 		}
-		for code, want := range map[Code]int{CodeNotHeld: 409, CodeHolderSilent: 504, CodeInvalidName: 400, CodeClosed: 503} {
-			w.node.forceErr = &Error{Code: code}
+		for code, want := range map[client.Code]int{client.CodeNotHeld: 409, client.CodeHolderSilent: 504, client.CodeInvalidName: 400, client.CodeClosed: 503} {
+			w.node.forceErr = &client.Error{Code: code}
 			if status, body := w.raw(post("x/force", `{"who":"ann"}`)); status != want {
 				t.Errorf("%s: %d %s, want %d", code, status, body, want)
 			}
 		}
-		for body, want := range map[string]int{``: 400, `{"whom":1}`: 400, `{"who":"` + strings.Repeat("a", MaxRequestLine) + `"}`: 413} {
+		for body, want := range map[string]int{``: 400, `{"whom":1}`: 400, `{"who":"` + strings.Repeat("a", maxBodyBytes) + `"}`: 413} {
 			if status, text := w.raw(post("x/force", body)); status != want {
 				t.Errorf("%.20q: %d %s, want %d", body, status, text, want)
 			}
@@ -206,7 +208,7 @@ func TestWhyNot(t *testing.T) {
 // A look at many locks at once collects them all. The race detector watches.
 func TestLookAtManyLocks(t *testing.T) {
 	inWorld(t, 0, func(t *testing.T, w *world) {
-		e := w.server.watch
+		e := w.server.watchers
 		want := []string{"", "a", "b", "c", "d", "e", "f", "g"}
 		for _, name := range want {
 			e.listeners[&listener{lock: name, news: make(chan Snapshot, 1)}] = struct{}{}

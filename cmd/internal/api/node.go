@@ -12,10 +12,10 @@ import (
 
 // Node is what the server needs of a node of the cluster.
 type Node interface {
-	// Lock waits for the lock until ctx ends; with hello.Try it gives up once somebody else is
-	// known to have it. It calls waiting, which does not block and may be nil, when its place in the queue changes.
-	Lock(ctx context.Context, name string, hello Hello, waiting func(dmutex.Waiting)) (Lease, error)
-	// Claim returns the lease that the former process has left under a ticket, once.
+	// Lock waits for the lock until ctx is done. It calls waiting, which must not block, when the
+	// caller's position in the queue changes.
+	Lock(ctx context.Context, name string, opts LockOptions, waiting func(dmutex.Waiting)) (Lease, error)
+	// Claim returns the lease that the previous process saved under a ticket. It succeeds only once.
 	Claim(ctx context.Context, name, ticket string) (Lease, error)
 	// Unclaimed lists the leases that Claim can return. The caller owns the result.
 	Unclaimed() []dmutex.Unclaimed
@@ -37,6 +37,15 @@ type Node interface {
 	Force(ctx context.Context, lock, who, hold string) (Forced, error)
 }
 
+// LockOptions are the parameters of [Node.Lock].
+type LockOptions struct {
+	Try    bool   // Fail as soon as another caller is known to hold the lock.
+	Brief  bool   // Do not collect spare grants, and allow the node to cache the lock.
+	Label  string // Describes the caller to waiters and operators.
+	PID    int    // The caller's process ID, or 0.
+	Ticket string // Identifies the call to the next process after a restart.
+}
+
 // Lease is what the server needs of a [dmutex.Lease].
 type Lease interface {
 	ID() string
@@ -44,26 +53,12 @@ type Lease interface {
 	Context() context.Context
 	Losing() (dmutex.Losing, bool)
 	BootDeadline() time.Duration
-	Remaining() time.Duration
-	Keep(d time.Duration) error
 	Token(ctx context.Context) (uint64, error)
 	WasDone(ctx context.Context) (bool, error)
 	MarkDone(w, took time.Duration) error
 	Unlock() error
 	GiveUp()
 	SetNote(note []byte)
-}
-
-// Processes tells whether a caller's processes live.
-type Processes interface {
-	// Alive reports whether process pid, started at start, runs and is no zombie.
-	Alive(pid int, start uint64) bool
-	// StartTime returns the start time of a process, 0 when it cannot be seen.
-	StartTime(pid int) uint64
-	// GroupAlive reports whether any process of the group runs.
-	GroupAlive(group int, leaderStart uint64) bool
-	// HasChild reports whether any child of process pid runs.
-	HasChild(pid int) bool
 }
 
 // NodeOf returns a node of the library, which was started with cfg, as the server needs it.
@@ -75,19 +70,16 @@ type libraryNode struct {
 	cfg *dmutex.Config
 }
 
-// Lock implements Node. Commands hold their locks for long, so that spare
-// grants are worth their messages.
-func (n libraryNode) Lock(ctx context.Context, name string, hello Hello, waiting func(dmutex.Waiting)) (Lease, error) {
-	opts := []dmutex.Option{dmutex.WithLabel(hello.Label), dmutex.WithPID(hello.PID), dmutex.OnWaiting(waiting)}
-	if !hello.Brief {
+// Lock implements Node. Most callers hold their locks for a long time, so spare grants are worth
+// their messages.
+func (n libraryNode) Lock(ctx context.Context, name string, o LockOptions, waiting func(dmutex.Waiting)) (Lease, error) {
+	opts := []dmutex.Option{dmutex.WithLabel(o.Label), dmutex.WithPID(o.PID), dmutex.WithTicket(o.Ticket), dmutex.OnWaiting(waiting)}
+	if !o.Brief {
 		opts = append(opts, dmutex.LongHold())
-	}
-	if ticket := ticketOf(name, hello); ticket != "" {
-		opts = append(opts, dmutex.WithTicket(ticket))
 	}
 	mutex := n.Mutex(name, opts...)
 	lock := mutex.Lock
-	if hello.Try {
+	if o.Try {
 		lock = mutex.TryLock
 	}
 	lease, err := lock(ctx)
@@ -227,50 +219,4 @@ func lockOf(l *dmutex.LockInfo) Lock {
 		})
 	}
 	return lock
-}
-
-// waitingFacts is what the library knows of a lock that a caller waits for.
-func waitingFacts(w dmutex.Waiting) Facts {
-	return Facts{
-		Lock: w.Lock, ID: w.ID, Ahead: w.Ahead, Holder: w.Holder, Holds: w.Holds, Label: w.Label, PID: w.PID, SinceMS: w.Since.Milliseconds(),
-		Missing: w.Missing, Starting: w.Starting,
-	}
-}
-
-// ErrorOf gives an error of the library the code that programs go by.
-func ErrorOf(err error) *Error {
-	if failure, ok := errors.AsType[*Error](err); ok {
-		return failure
-	}
-	failure := &Error{Code: CodeInternal, Message: err.Error()}
-	var busy *dmutex.BusyError
-	var noQuorum *dmutex.NoQuorumError
-	var differ *dmutex.PeersDifferError
-	switch {
-	case errors.As(err, &busy):
-		failure.Code = CodeBusy
-		// Without the context's error, which says nothing to people.
-		failure.Message, failure.Facts = (&dmutex.BusyError{Waiting: busy.Waiting}).Error(), waitingFacts(busy.Waiting)
-	case errors.As(err, &noQuorum):
-		failure.Code, failure.Missing, failure.Starting = CodeNoQuorum, noQuorum.Missing, noQuorum.Starting
-		failure.Message = (&dmutex.NoQuorumError{
-			Lock: noQuorum.Lock, Missing: noQuorum.Missing, Starting: noQuorum.Starting, Members: noQuorum.Members,
-		}).Error()
-	case errors.Is(err, dmutex.ErrHolderSilent):
-		failure.Code = CodeHolderSilent
-	case errors.Is(err, dmutex.ErrNotHeld):
-		failure.Code = CodeNotHeld
-	case errors.As(err, &differ):
-		failure.Code = CodePeersDiffer
-		failure.Message = (&dmutex.PeersDifferError{Peers: differ.Peers}).Error()
-	case errors.Is(err, dmutex.ErrOverloaded):
-		failure.Code = CodeOverloaded
-	case errors.Is(err, dmutex.ErrInvalidName):
-		failure.Code = CodeInvalidName
-	case errors.Is(err, dmutex.ErrClosed):
-		failure.Code = CodeClosed
-	case errors.Is(err, context.DeadlineExceeded): // it came in the instant in which the wait was over
-		failure.Code = CodeBusy
-	}
-	return failure
 }

@@ -8,15 +8,15 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
-// A hold that is said to be brief asks one path of the tree, and others ask all members.
-func TestBriefHoldsCostFewerMessages(t *testing.T) {
+// A brief lease needs the grants of one path of the tree. Other leases collect those of all members.
+func TestBriefLeasesCostFewerMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := dmutextest.NewMemory(t, dmutextest.Options{Nodes: 7})
 		cfg := dmutex.DefaultLocalConfig()
 		node := NodeOf(c.Node("n01"), &cfg)
-		requests := func(hello Hello) uint64 {
+		requests := func(opts LockOptions) uint64 {
 			before := c.Node("n01").Stats().SentByType["Request"]
-			lease, err := node.Lock(t.Context(), "job", hello, nil)
+			lease, err := node.Lock(t.Context(), "job", opts, nil)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -26,7 +26,7 @@ func TestBriefHoldsCostFewerMessages(t *testing.T) {
 			}
 			return c.Node("n01").Stats().SentByType["Request"] - before
 		}
-		if brief, long := requests(Hello{Brief: true}), requests(Hello{}); brief > 3 || long != 6 {
+		if brief, long := requests(LockOptions{Brief: true}), requests(LockOptions{}); brief > 3 || long != 6 {
 			t.Errorf("%d and %d members were asked, want 3 at most, and all 6 others", brief, long)
 		}
 	})

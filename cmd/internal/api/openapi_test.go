@@ -11,6 +11,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/treequorum/dmutex/dmutex/client"
 )
 
 // specPart is any object of docs/openapi.json.
@@ -33,7 +35,7 @@ func readSpec(t *testing.T) (spec specPart) {
 	return spec
 }
 
-// at follows keys and references; nil: nothing is there.
+// at follows keys and references. It returns nil if there is no such part.
 func (s specPart) at(keys ...string) specPart {
 	part := s
 	for _, key := range keys {
@@ -49,8 +51,8 @@ func (s specPart) call(suffix string, keys ...string) specPart {
 	return s.at(append([]string{"paths", locksPath + "{name}" + suffix, "post"}, keys...)...)
 }
 
-// lists reports whether the call at the end of a path may fail like that.
-func (s specPart) lists(target string, status int, code Code) bool {
+// lists reports whether the specification allows this error for the call in target.
+func (s specPart) lists(target string, status int, code client.Code) bool {
 	said := s.call("/"+path.Base(target), "responses", strconv.Itoa(status))["description"]
 	return strings.Contains(fmt.Sprint(said), "`"+string(code)+"`")
 }
@@ -58,14 +60,14 @@ func (s specPart) lists(target string, status int, code Code) bool {
 func checkSchema(t *testing.T, schema specPart, value any) {
 	t.Helper()
 	types := map[reflect.Kind]string{
-		reflect.String: "string", reflect.Bool: "boolean", reflect.Slice: "array",
+		reflect.String: "string", reflect.Bool: "boolean", reflect.Slice: "array", reflect.Struct: "object", reflect.Pointer: "object",
 		reflect.Int: "integer", reflect.Int64: "integer", reflect.Uint64: "integer",
 	}
 	required, _ := schema["required"].([]any)
 	var names []string
-	for _, field := range reflect.VisibleFields(reflect.TypeOf(value)) {
+	for _, field := range reflect.VisibleFields(reflect.TypeOf(value).Elem()) {
 		name, options, _ := strings.Cut(field.Tag.Get("json"), ",")
-		if name == "" {
+		if name == "" || field.Tag.Get("doc") == "-" {
 			continue
 		}
 		names = append(names, name)
@@ -73,14 +75,18 @@ func checkSchema(t *testing.T, schema specPart, value any) {
 		if strings.Contains(options, "string") {
 			want = "string"
 		}
-		if schema.at("properties", name)["type"] != want || slices.Contains(required, any(name)) != (options == "") {
-			t.Errorf("%T has %s (%s, %q), but openapi.json has %v and requires %v", value, name, want, options, schema.at("properties", name), required)
+		property := schema.at("properties")[name]
+		if reference, _ := property.(map[string]any); reference["$ref"] != nil {
+			property = map[string]any(readSpec(t).at(strings.Split(reference["$ref"].(string), "/")[1:]...))
+		}
+		if described, _ := property.(map[string]any); described["type"] != want || slices.Contains(required, any(name)) != (options == "") {
+			t.Errorf("%T has %s (%s, %q), but openapi.json has %v and requires %v", value, name, want, options, property, required)
 		}
 	}
 	if len(names) != len(schema.at("properties")) {
 		t.Errorf("%T has %v, but openapi.json has %v", value, names, schema.at("properties"))
 	}
-	if r, ok := value.(request); ok && r.fields() != strings.Join(names, ", ") {
+	if r, ok := value.(requestBody); ok && r.fields() != strings.Join(names, ", ") {
 		t.Errorf("%T has %v, but its errors name %s", value, names, r.fields())
 	}
 }
@@ -88,15 +94,16 @@ func checkSchema(t *testing.T, schema specPart, value any) {
 func TestOpenAPIHasTheRealFields(t *testing.T) {
 	spec := readSpec(t)
 	for suffix, bodies := range map[string][2]any{
-		acquireSuffix: {acquireRequest{}, acquireAnswer{}},
-		renewSuffix:   {secretRequest{}, renewAnswer{}},
-		releaseSuffix: {secretRequest{}, releaseAnswer{}},
+		"/acquire": {&acquireRequest{}, &leaseResponse{}},
+		"/renew":   {&renewRequest{}, &leaseResponse{}},
+		"/watch":   {&watchRequest{}, &leaseResponse{}},
+		"/release": {&releaseRequest{}, &releaseResponse{}},
 	} {
 		checkSchema(t, spec.call(suffix, "requestBody", "content", "application/json", "schema"), bodies[0])
 		for status := range spec.call(suffix, "responses") {
 			body := bodies[1]
 			if status != "200" {
-				body = Error{}
+				body = &client.Error{}
 			}
 			checkSchema(t, spec.call(suffix, "responses", status, "content", "application/json", "schema"), body)
 		}
@@ -117,9 +124,9 @@ func TestOpenAPIAndGuideHaveTheRealErrors(t *testing.T) {
 	}
 	for _, row := range rows {
 		status, _ := strconv.Atoi(row[1])
-		code := Code(row[2])
-		ownStatus := code == CodeBadRequest || code == CodeBusy
-		if !spec.lists(acquireSuffix, status, code) || !ownStatus && statusOf(code) != status {
+		code := client.Code(row[2])
+		ownStatus := code == client.CodeBadRequest
+		if !spec.lists("/acquire", status, code) || !ownStatus && statusOf(&client.Error{Code: code}) != status {
 			t.Errorf("HTTP.md has %d %s, but openapi.json or the agent does not", status, code)
 		}
 	}

@@ -15,13 +15,13 @@ const hangTime = 30 * time.Second
 const beat = time.Second
 
 // pulse tells whether a node still answers.
-type pulse struct{ missed atomic.Int64 } // beats without an answer
+type liveness struct{ missed atomic.Int64 } // beats without an answer
 
-func (p *pulse) hangs() bool { return time.Duration(p.missed.Load())*beat >= hangTime }
+func (p *liveness) hangs() bool { return time.Duration(p.missed.Load())*beat >= hangTime }
 
 // take asks the node again and again until ctx ends. It counts beats and reads no clock: while
 // the machine or this process is paused there are none, and the node is not to blame.
-func (p *pulse) take(ctx context.Context, ask func() error) {
+func (p *liveness) take(ctx context.Context, ask func() error) {
 	ticker := time.NewTicker(beat)
 	defer ticker.Stop()
 	asking, answers := false, make(chan struct{}, 1)

@@ -10,7 +10,7 @@ import (
 // that answers after all is well.
 func TestPulse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var p pulse
+		var p liveness
 		hang := make(chan struct{}, 1) // while something is in it the node does not answer
 		hang <- struct{}{}
 		go p.take(t.Context(), func() error {

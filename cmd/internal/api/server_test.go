@@ -1,17 +1,14 @@
 package api
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"io"
-	"net"
-	"net/http"
 	"strings"
-	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/client"
 )
 
 func TestForeignRequestsAreRefused(t *testing.T) {
@@ -49,90 +46,52 @@ func TestForeignRequestsAreRefused(t *testing.T) {
 				}
 			}
 		}
-		status, _ := w.raw(post("nightly", "{}", "Origin: http://example.com"))
-		if status != 403 || len(w.node.calls) != 0 {
-			t.Errorf("a page's request for a lock: status %d, %d calls of the node", status, len(w.node.calls))
+		status, _ := w.raw(post("nightly/acquire", "{}", "Origin: http://example.com"))
+		if status != 403 || w.node.locked.Load() != nil {
+			t.Errorf("a web page's request for a lock: got status %d, want 403 without a call of the node", status)
 		}
 	})
 }
 
-func TestWrongRequestsAreRefused(t *testing.T) {
-	long := strings.Repeat("x", MaxRequestLine)
-	tests := []struct {
-		name, request string
-		want          int
-	}{
-		{"empty body", post("nightly", ""), 400},
-		{"no JSON", post("nightly", "hello\n"), 400},
-		{"cut off", post("nightly", `{"try":`), 400},
-		{"array", post("nightly", `[]`), 400},
-		{"wrong type", post("nightly", `{"wait_ms":"1s"}`), 400},
-		{"not a whole number", post("nightly", `{"wait_ms":1.5}`), 400},
-		{"two objects on a line", post("nightly", `{}{}`), 400},
-		{"negative wait", post("nightly", `{"wait_ms":-1}`), 400},
-		{"try and wait", post("nightly", `{"wait_ms":1,"try":true}`), 400},
-		{"negative pid", post("nightly", `{"pid":-1}`), 400},
-		{"long line", post("nightly", `{"label":"`+long+`"}`), 413},
-		{"endless line", post("nightly", strings.Repeat(long, 100)), 413},
-		{"large header", post("nightly", "{}", "X-Filler: "+strings.Repeat("x", 4*maxHeaderBytes)), 431},
-		{"another method", "PUT /v1/locks/nightly HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n", 405},
-		{"no name", post("", "{}"), 404},
-		{"two segments", post("a/b", "{}"), 404},
-		{"another path", "GET /v2/locks HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n", 404},
-	}
+func TestMalformedHTTPIsRefused(t *testing.T) {
 	inWorld(t, 0, func(t *testing.T, w *world) {
-		for _, test := range tests {
-			if status, body := w.raw(test.request); status != test.want {
-				t.Errorf("%s: status %d %s, want %d", test.name, status, body, test.want)
+		for request, want := range map[string]int{
+			post("x/acquire", "{}", "X-Filler: "+strings.Repeat("x", 4*maxHeaderBytes)): 431,
+			post("x/acquire", strings.Repeat("x", 100*maxBodyBytes)):                    413,
+			strings.TrimSuffix(post("x/acquire", "{}"), "}"):                            408,
+			strings.Replace(get("/v1/locks/x"), "GET", "PUT", 1):                        405,
+			post("x", "{}"):  404,
+			post("", "{}"):   404,
+			get("/v2/locks"): 404,
+		} {
+			if status, body := w.raw(request); status != want || w.node.locked.Load() != nil {
+				t.Errorf("%.60q: got status %d %s, want %d without a call of the node", request, status, body, want)
 			}
 		}
-		if len(w.node.calls) != 0 {
-			t.Errorf("%d wrong requests reached the node", len(w.node.calls))
-		}
 	})
 }
 
-func TestSilentCallersAreCutOff(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
-		began := w.clock()
-		request := "POST /v1/locks/nightly HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100\r\n\r\n"
-		if status, body := w.raw(request); status != 408 || w.clock()-began != helloTimeout {
-			t.Errorf("a request without its first line: status %d %s after %v, want 408 after %v", status, body, w.clock()-began, helloTimeout)
-		}
-		conn, err := w.listener.dial(t.Context(), "", "")
-		if err != nil {
-			t.Fatal(err)
-		}
-		began = w.clock()
-		if _, err = conn.Read(make([]byte, 1)); err == nil || w.clock()-began != headerTimeout {
-			t.Errorf("a connection without a header ended with %v after %v, want after %v", err, w.clock()-began, headerTimeout)
-		}
-	})
+func TestIncompleteRequestsDoNotKeepTheirConnections(t *testing.T) {
+	const noBody = " HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 1000\r\n\r\n"
+	for _, request := range []string{"", "POST /v1/locks/a/acquire" + noBody, "GET /healthz" + noBody, "GET /v1/status" + noBody} {
+		inWorld(t, 0, func(t *testing.T, w *world) {
+			w.server.SetToken(testToken)
+			conn, err := w.listener.dial(t.Context(), "tcp", "")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer conn.Close()
+			began := time.Now()
+			_ = conn.SetDeadline(began.Add(10 * time.Minute))
+			_, _ = io.WriteString(conn, request)
+			_, _ = io.Copy(io.Discard, conn)
+			if took := time.Since(began); took > 2*bodyTimeout {
+				t.Errorf("%q: the connection stayed open for %v, want at most %v", request, took, 2*bodyTimeout)
+			}
+		})
+	}
 }
 
-func TestHoldsAreLimited(t *testing.T) {
-	inWorld(t, 2, func(t *testing.T, w *world) {
-		first, _ := w.held(watched())
-		second := w.ask("b", watched()) // waiting counts too
-		<-w.node.calls
-		_, err := w.client.Lock(t.Context(), "c", watched())
-		var failure *Error
-		if !errors.As(err, &failure) || failure.Code != CodeOverloaded {
-			t.Fatalf("the third of two holds: %v, want code %q", err, CodeOverloaded)
-		}
-		if err := first.hold.send(Update{Release: true}); err != nil {
-			t.Fatal(err)
-		}
-		first.await(KindReleased)
-		synctest.Wait()
-		third := w.ask("c", watched())
-		<-w.node.calls
-		second.hold.Close()
-		third.hold.Close()
-	})
-}
-
-// Every name that a lock may have reaches the node as it is.
 func TestNamesSurviveTheURL(t *testing.T) {
 	names := []string{
 		"nightly", "dns/example.com", "/", "//", "a//b", ".", "..", "../x", "a b", "a?b=c", "a#b", "a%2Fb", "%", "ü/日本",
@@ -140,50 +99,10 @@ func TestNamesSurviveTheURL(t *testing.T) {
 	}
 	inWorld(t, 0, func(t *testing.T, w *world) {
 		for _, name := range names {
-			c := w.ask(name, watched())
-			call := <-w.node.calls
-			if call.name != name {
-				t.Errorf("%q reached the node as %q", name, call.name)
+			_, err := w.client.TryLock(t.Context(), name, client.Options{})
+			if !errors.Is(err, client.ErrBusy) || *w.node.locked.Load() != name {
+				t.Errorf("%q: got %v, and the node saw %q", name, err, *w.node.locked.Load())
 			}
-			call.answer <- outcome{err: &Error{Code: CodeBusy}}
-			c.want(KindFailed)
-		}
-	})
-}
-
-// A program without this client may send its wish in one go, and name a living
-// process instead of sending pings.
-func TestPlainRequestIsServed(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
-		conn, err := w.listener.dial(t.Context(), "", "")
-		if err != nil {
-			t.Fatal(err)
-		}
-		request := post("nightly", `{"pid":100,"pid_start":1,"boot_id":"`+testBoot+`"}`)
-		if _, err := conn.Write([]byte(request)); err != nil {
-			t.Fatal(err)
-		}
-		go func() { // read what comes
-			buffer := make([]byte, 1024)
-			for {
-				if _, err := conn.Read(buffer); err != nil {
-					return
-				}
-			}
-		}()
-		lease := newFakeLease(w.clock() + testTTL)
-		stop := w.renewing(lease)
-		defer stop()
-		(<-w.node.calls).answer <- outcome{lease: lease}
-		w.sleep(5 * testTTL)
-		if lease.isUnlocked() {
-			t.Fatal("unlocked though the caller lives and is connected")
-		}
-		_ = conn.Close()
-		w.processes.kill(100)
-		w.sleep(2*watchEvery + time.Millisecond)
-		if !lease.isUnlocked() {
-			t.Fatal("still locked after the caller died")
 		}
 	})
 }
@@ -208,7 +127,7 @@ func TestStatusAndHealth(t *testing.T) {
 		if status, v := get("/healthz"); status != 200 || v["status"] != "ok" {
 			t.Errorf("health: %d %v", status, v)
 		}
-		w.server.pulse.missed.Store(int64(hangTime / beat))
+		w.server.liveness.missed.Store(int64(hangTime / beat))
 		if status, v := get("/healthz"); status != 503 || v["status"] != "the node hangs" {
 			t.Errorf("health of a node that hangs: %d %v, want 503", status, v)
 		}
@@ -217,111 +136,4 @@ func TestStatusAndHealth(t *testing.T) {
 			t.Errorf("status: %d %v", status, v)
 		}
 	})
-}
-
-func TestClientTellsWhoDoesNotAnswer(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
-		w.client.http.Transport.(*http.Transport).DialContext = func(context.Context, string, string) (net.Conn, error) {
-			return nil, syscall.ECONNREFUSED
-		}
-		_, err := w.client.Lock(t.Context(), "nightly", Hello{})
-		var unreachable *UnreachableError
-		if !errors.As(err, &unreachable) || unreachable.Addr != "127.0.0.1:7980" || !errors.Is(err, syscall.ECONNREFUSED) {
-			t.Errorf("got %v, want an UnreachableError with the address", err)
-		}
-	})
-}
-
-// Who accepts and says nothing is waited for only so long.
-func TestClientGivesUpOnASilentListener(t *testing.T) {
-	second := int64(1000)
-	hour := int64(3600_000)
-	for _, test := range []struct {
-		name  string
-		hello Hello
-		want  time.Duration
-	}{
-		{"for ever", Hello{}, 10 * time.Second},
-		{"try", Hello{Try: true}, 5 * time.Second},
-		{"a second", Hello{WaitMS: &second}, 1500 * time.Millisecond},
-		{"an hour", Hello{WaitMS: &hour}, 10 * time.Second},
-	} {
-		for _, says := range []string{"", "HTTP/1.1 200 OK\r\n", "HTTP/1.1 404 Not Found\r\nContent-Length: 10\r\n\r\n"} {
-			t.Run(test.name+says, func(t *testing.T) {
-				synctest.Test(t, func(t *testing.T) {
-					listener := newPipeListener()
-					conns := make(chan net.Conn, 1)
-					go func() {
-						conn, err := listener.Accept()
-						if err != nil {
-							return
-						}
-						_, _ = io.ReadFull(conn, make([]byte, 60)) // some of the request
-						go func() { _, _ = io.Copy(io.Discard, conn) }()
-						_, _ = io.WriteString(conn, says)
-						conns <- conn
-					}()
-					client := NewClient("127.0.0.1:1", func() time.Duration { return 0 }, "")
-					client.http.Transport.(*http.Transport).DialContext = listener.dial
-					began := time.Now()
-					_, err := client.Lock(t.Context(), "nightly", test.hello)
-					silent, ok := errors.AsType[*UnreachableError](err)
-					if took := time.Since(began); !ok || silent.Silent != test.want || took != test.want {
-						t.Errorf("got %v after %v, want an UnreachableError after %v", err, took, test.want)
-					}
-					_ = (<-conns).Close()
-				})
-			})
-		}
-	}
-}
-
-// Something else on the agent's port must not look like an agent.
-func TestClientRefusesAnotherServer(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		listener := newPipeListener()
-		server := &http.Server{Handler: http.NotFoundHandler(), ReadHeaderTimeout: time.Second}
-		go func() { _ = server.Serve(listener) }()
-		client := NewClient("127.0.0.1:1", func() time.Duration { return 0 }, "")
-		client.http.Transport.(*http.Transport).DialContext = listener.dial
-		_, err := client.Lock(t.Context(), "nightly", Hello{})
-		var unreachable *UnreachableError
-		if !errors.As(err, &unreachable) || !strings.Contains(err.Error(), "404") {
-			t.Errorf("got %v, want an UnreachableError that quotes the answer", err)
-		}
-		_ = server.Close()
-	})
-}
-
-// Which clock a deadline is told on decides how far it can be trusted.
-func TestDeadlineOnTheClientsClock(t *testing.T) {
-	const now = time.Hour
-	second := func(n float64) int64 { return int64(n * float64(time.Second)) }
-	base := int64(now)
-	tests := []struct {
-		name  string
-		state State
-		want  time.Duration
-	}{
-		{"the same boot", State{BootID: testBoot, DeadlineNS: base + second(2.5), RemainingNS: second(2.6), Ping: 1}, now + 2500*time.Millisecond},
-		{"another boot", State{BootID: "boot-2", DeadlineNS: second(9), RemainingNS: second(2.6), Ping: 1}, now + 2400*time.Millisecond},
-		{"another boot, the hello", State{BootID: "boot-2", DeadlineNS: second(9), RemainingNS: second(2.6)}, now + 2100*time.Millisecond},
-		{"unknown boot", State{DeadlineNS: base + second(2.5), RemainingNS: second(2.5), Ping: 1}, now + 2300*time.Millisecond},
-		{"the same boot, a clock ahead", State{BootID: testBoot, DeadlineNS: base + second(102), RemainingNS: second(2), Ping: 1}, now + 1800*time.Millisecond},
-		{"the same boot, a clock behind", State{BootID: testBoot, DeadlineNS: base - second(98), RemainingNS: second(2), Ping: 1}, now + 1800*time.Millisecond},
-		{"a ping that was never sent", State{BootID: testBoot, DeadlineNS: base + second(2.5), RemainingNS: second(2.5), Ping: 2}, 0},
-	}
-	for _, test := range tests {
-		client := NewClient("", func() time.Duration { return now }, testBoot)
-		h := &Hold{client: client, pings: 1}
-		h.sent[0], h.sent[1] = now-500*time.Millisecond, now-200*time.Millisecond
-		h.renewLocked(test.state)
-		if got := h.Deadline(); got != test.want {
-			t.Errorf("%s: deadline %v, want %v", test.name, got, test.want)
-		}
-		h.renewLocked(State{BootID: testBoot, DeadlineNS: base + 1, RemainingNS: 1, Ping: 1})
-		if got := h.Deadline(); got < test.want {
-			t.Errorf("%s: an earlier deadline moved it back to %v", test.name, got)
-		}
-	}
 }

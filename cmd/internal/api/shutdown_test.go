@@ -2,135 +2,120 @@ package api
 
 import (
 	"context"
-	"errors"
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 )
 
-func TestShutdownWaitsForTheProcessesOfHolds(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
-		c, lease := w.held(watched())
-		defer w.renewing(lease)()
-		if err := c.hold.send(Update{Group: Group{ID: 200, LeaderStart: 2}}); err != nil {
-			t.Fatal(err)
+func TestLeaseAndItsTTLSurviveRestarts(t *testing.T) {
+	atSite(t, 3, true, func(t *testing.T, s *site) {
+		lease := s.want("200", "x/acquire", `{"ttl_ms":20000}`)
+		waiter := s.waiter(t.Context())
+		watch := inBackground(func() *reply { return s.call(t.Context(), "x/watch", lease.with(`"wait_ms":10000`)) })
+		s.stop()
+		if got := <-waiter; got.outcome != "503 closed" {
+			t.Errorf("the waiter got %s", got.outcome)
 		}
-		c.await(KindGrouped)
-		waiter := w.ask("other", watched())
-		<-w.node.calls
-		done := make(chan error, 1)
-		go func() { done <- w.server.Shutdown(t.Context(), keepNode) }()
-		if state := waiter.want(KindFailed); state.Code != CodeClosed {
-			t.Errorf("a waiter got %+v, want code %q", state, CodeClosed)
+		if got := <-watch; !got.Restarting || got.ValidMS == 0 {
+			t.Errorf("the watch got %+v, want the last deadline", got)
 		}
-		if state := c.await(KindLosing); state.Reason != ReasonClosing || state.RemainingNS <= 0 {
-			t.Errorf("a holder got %+v, want reason %q and the time left", state, ReasonClosing)
+		files, _ := filepath.Glob(s.stateDir + "/*")
+		for _, file := range files {
+			if text, _ := os.ReadFile(file); strings.Contains(string(text), lease.Secret) {
+				t.Errorf("the secret is in %s", file)
+			}
 		}
-		_, err := w.client.Lock(t.Context(), "third", watched())
-		var failure *Error
-		if !errors.As(err, &failure) || failure.Code != CodeClosed {
-			t.Errorf("a new caller got %v, want code %q", err, CodeClosed)
-		}
-		w.sleep(time.Second)
-		if lease.isUnlocked() {
-			t.Fatal("unlocked while the command runs")
-		}
-		c.hold.Close()
-		w.processes.kill(100)
-		w.processes.killGroup(200)
-		if err := <-done; err != nil || !lease.isUnlocked() {
-			t.Errorf("Shutdown: %v, unlocked: %v; want the end once all is dead", err, lease.isUnlocked())
+		s.start()
+		s.want("409 not_held unknown", "x/renew", "{"+ownSecret+"}")
+		s.want("200", "x/renew", lease.body())
+		renewed := time.Now()
+		s.restart()
+		if held := s.rival("n02").Sub(renewed); held.Truncate(time.Second) != 20*time.Second {
+			t.Errorf("the lease ended %v after the last renewal, want its TTL", held)
 		}
 	})
 }
 
-// A caller that cannot be seen has its time, and no more.
-func TestShutdownIsOverWhenTheToldDeadlineIs(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
-		c, lease := w.held(Hello{})
-		defer w.renewing(lease)()
-		w.sleep(time.Second)
-		if err := c.hold.ping(); err != nil {
-			t.Fatal(err)
-		}
-		w.sleep(time.Second / 2)
-		told := c.hold.Deadline()
-		if err := w.server.Shutdown(t.Context(), keepNode); err != nil {
-			t.Fatal(err)
-		}
-		if end := w.clock(); end < told || end > told+testTTL/16+time.Second {
-			t.Errorf("Shutdown ended %v after the deadline that was told last", end-told)
-		}
-		if c.hold.Deadline() != told {
-			t.Error("a later deadline was told during the shutdown")
-		}
-		if !lease.isUnlocked() {
-			t.Error("not unlocked at the end")
-		}
+func TestRestartingAgentDefersCallsToItsSuccessor(t *testing.T) {
+	atSite(t, 3, true, func(t *testing.T, s *site) {
+		lease := s.want("200", "x/acquire", "{"+callerField+"}")
+		_ = s.server.Shutdown(t.Context(), func() error {
+			s.want("503 closed", "x/watch", lease.with(commandField)) // The command must not start yet.
+			err := s.closeNode()
+			s.want("503 closed", "x/renew", lease.body())
+			s.want("503 closed", "x/release", lease.body())
+			return err
+		})
+		s.start()
+		s.want("200", "x/watch", lease.with(commandField))
+		s.want("200", "x/release", lease.body())
 	})
 }
 
-// A shutdown never takes a lock from processes that live, whatever they were
-// told; when its time is over they are left to the lease.
-func TestShutdownLeavesTheLockToLivingProcesses(t *testing.T) {
-	for _, last := range []string{"caller", "guard", "group", "child"} {
-		t.Run("the "+last+" dies last", func(t *testing.T) {
-			inWorld(t, 0, func(t *testing.T, w *world) {
-				c, lease := w.held(watched())
-				defer w.renewing(lease)()
-				if last == "caller" { // it has named no command: it is at work itself
-					_ = c.hold.body.Close()
-				} else {
-					w.grouped(c)
-				}
-				ctx, cancel := context.WithTimeout(t.Context(), 20*testTTL)
-				defer cancel()
-				done := make(chan error, 1)
-				go func() { done <- w.server.Shutdown(ctx, keepNode) }()
-				w.sleep(5 * testTTL)
-				end := w.processes.killAllBut(last)
-				w.sleep(5 * testTTL)
-				if lease.isUnlocked() {
-					t.Fatalf("unlocked while the %s lives", last)
-				}
-				end()
-				if err := <-done; err != nil || !lease.isUnlocked() {
-					t.Errorf("Shutdown: %v, unlocked: %v; want the end once all is dead", err, lease.isUnlocked())
-				}
-			})
+func TestSuccessorInAnotherPIDNamespaceDoesNotTakeTheCommandForDead(t *testing.T) {
+	atSite(t, 3, true, func(_ *testing.T, s *site) {
+		s.supervised()
+		s.stop()
+		s.processes.kill(callerPID, guardPID, groupPID)
+		s.processes.starts.Store(initPID, uint64(99))
+		s.start()
+		sleep(testTTL - time.Millisecond)
+		s.wantHeld(true, "within the TTL")
+	})
+}
+
+// At host shutdown no successor starts, and a service may need longer than the TTL to stop
+// (systemd/systemd#20899).
+func TestAgentWithoutASuccessorRenewsLeasesUntilTheyAreReleased(t *testing.T) {
+	for _, withState := range []bool{false, true} {
+		atSite(t, 3, withState, func(t *testing.T, s *site) {
+			lease := s.want("200", "x/acquire", "")
+			waiter := s.waiter(t.Context())
+			watch := inBackground(func() *reply { return s.call(t.Context(), "x/watch", lease.with(`"wait_ms":60000`)) })
+			if withState {
+				s.server.Drain()
+			}
+			stopped := inBackground(func() bool { s.stop(); return true })
+			if !(<-watch).Draining || (<-waiter).outcome != "503 closed" {
+				t.Error("the holder or the waiter was not notified")
+			}
+			s.want("503 closed", "y/acquire", "")
+			for range 10 {
+				sleep(time.Second)
+				s.want("200", "x/renew", lease.body())
+			}
+			s.want("200", "x/release", lease.body())
+			<-stopped
 		})
 	}
 }
 
-// A caller that is stopped, after its guard has ended its command, holds nothing up.
-func TestShutdownDoesNotWaitForAStoppedCaller(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
-		c, lease := w.held(watched())
-		defer w.renewing(lease)()
-		w.grouped(c)
-		w.processes.killAllBut("caller")
-		began := w.clock()
-		ctx, cancel := context.WithTimeout(t.Context(), 5*testTTL)
-		defer cancel()
-		if err := w.server.Shutdown(ctx, keepNode); err != nil || !lease.isUnlocked() {
-			t.Errorf("Shutdown: %v, unlocked: %v; want the end", err, lease.isUnlocked())
+func TestDrainEndsAlthoughAHolderKeepsRenewing(t *testing.T) {
+	atSite(t, 3, false, func(t *testing.T, s *site) {
+		lease := s.want("200", "x/acquire", `{"ttl_ms":3600000}`)
+		s.want("200", "x/renew", lease.body())
+		began := time.Now()
+		stopped := inBackground(func() bool { s.stop(); return true })
+		for s.call(t.Context(), "x/renew", lease.body()).outcome == "200" && time.Since(began) < time.Minute {
+			sleep(time.Second)
 		}
-		if took := w.clock() - began; took > testTTL+testTTL/8+time.Second { // a second for what the caller still says
-			t.Errorf("Shutdown took %v, want about T = %v", took, testTTL)
+		if <-stopped; time.Since(began) > drainTime+testTTL+2*time.Second {
+			t.Errorf("the drain took %v", time.Since(began))
 		}
 	})
 }
 
-func TestShutdownGivesUpOnLivingProcesses(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
-		c, lease := w.held(watched())
-		stop := w.renewing(lease)
-		_ = c.hold.body.Close() // its process speaks for it
-		ctx, cancel := context.WithTimeout(t.Context(), 5*testTTL)
+func TestDrainNeverReleasesTheLockOfARunningCommand(t *testing.T) {
+	atSite(t, 3, false, func(t *testing.T, s *site) {
+		s.supervised()
+		ctx, cancel := context.WithTimeout(t.Context(), 2*drainTime)
 		defer cancel()
-		if err := w.server.Shutdown(ctx, keepNode); err == nil || lease.isUnlocked() {
-			t.Errorf("Shutdown: %v, unlocked: %v; want an error and the lock left to the lease", err, lease.isUnlocked())
+		if err := s.server.Shutdown(ctx, s.closeNode); err == nil {
+			t.Error("Shutdown succeeded while the command was running")
 		}
-		stop()
-		w.processes.kill(100)
+		s.wantHeld(true, "after Shutdown has given up")
+		s.processes.kill(callerPID, guardPID, groupPID)
 	})
 }

@@ -4,9 +4,12 @@ import (
 	"bufio"
 	"io"
 	"net/http"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/client"
 )
 
 // The page's files need no token, for they say nothing; a link to the page is followed from
@@ -72,7 +75,7 @@ func TestMatch(t *testing.T) {
 			for i := range s.Locks {
 				got.WriteString(s.Locks[i].Name + " ")
 			}
-			got.WriteString("total " + itoa(s.Total))
+			got.WriteString("total " + strconv.Itoa(s.Total))
 			if got.String() != want || !s.Incomplete {
 				t.Errorf("%s: %s, incomplete %v; want %s and true", query, got.String(), s.Incomplete, want)
 			}
@@ -107,11 +110,11 @@ func TestEventsBeat(t *testing.T) {
 // An agent that shuts down takes no listeners, and says so.
 func TestEventsWhileClosing(t *testing.T) {
 	inWorld(t, 0, func(t *testing.T, w *world) {
-		close(w.server.closing)
-		failure := w.server.watch.add(&listener{news: make(chan Snapshot, 1)})
+		w.server.Drain()
+		failure := w.server.watchers.add(&listener{news: make(chan Snapshot, 1)})
 		w.server.closing = make(chan struct{})
-		if failure == nil || ErrorOf(failure).Code != CodeClosed {
-			t.Errorf("got %v, want code %q", failure, CodeClosed)
+		if failure == nil || ErrorOf(failure).Code != client.CodeClosed {
+			t.Errorf("got %v, want code %q", failure, client.CodeClosed)
 		}
 	})
 }

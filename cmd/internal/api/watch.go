@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/client"
 )
 
 // Limits and times of the stream of snapshots.
@@ -66,23 +67,23 @@ func (s *Server) stream(w http.ResponseWriter, r *http.Request) {
 	l := &listener{lock: query.Get("lock"), limit: limit, match: query.Get("match"), news: make(chan Snapshot, 1)}
 	if err == nil && l.lock != "" {
 		if fault := dmutex.CheckName("lock name", l.lock, 1, dmutex.MaxLockNameBytes); fault != nil {
-			err = &Error{Code: CodeInvalidName, Message: fault.Error()}
+			err = &client.Error{Code: client.CodeInvalidName, Message: fault.Error()}
 		}
 	}
 	if err == nil {
-		err = s.watch.add(l)
+		err = s.watchers.add(l)
 	}
 	if err != nil {
 		writeError(w, err)
 		return
 	}
-	defer s.watch.remove(l)
+	defer s.watchers.remove(l)
 	if http.NewResponseController(w).SetReadDeadline(time.Time{}) != nil {
 		return // the connection is gone
 	}
-	header(w, "text/event-stream")
+	setHeaders(w, "text/event-stream")
 	w.WriteHeader(http.StatusOK)
-	s.watch.serve(r.Context(), l, w)
+	s.watchers.serve(r.Context(), l, w)
 }
 
 func (w *watch) serve(ctx context.Context, l *listener, to http.ResponseWriter) {
@@ -132,9 +133,9 @@ func (w *watch) add(l *listener) error {
 	case w.server.isClosing():
 		return errClosing()
 	case len(w.listeners) >= w.server.limits().watchers:
-		return &Error{Code: CodeOverloaded, Message: fmt.Sprintf("%d watch this agent already, the limit; close one", len(w.listeners))}
+		return &client.Error{Code: client.CodeOverloaded, Message: fmt.Sprintf("%d watch this agent already, the limit; close one", len(w.listeners))}
 	case len(chosen) > maxChosen+1:
-		return &Error{Code: CodeOverloaded, Message: fmt.Sprintf("those who watch look at %d different locks already, the limit; choose one of them, or none", maxChosen)}
+		return &client.Error{Code: client.CodeOverloaded, Message: fmt.Sprintf("those who watch look at %d different locks already, the limit; choose one of them, or none", maxChosen)}
 	}
 	w.listeners[l] = struct{}{}
 	if w.stop != nil {
@@ -223,5 +224,20 @@ func (w *watch) pass(ctx context.Context, snapshots map[string]Snapshot) {
 		}
 		mine.cut(l.limit, l.match)
 		newest(l.news, mine.Snapshot)
+	}
+}
+
+// newest sends v to c, which has room for one value, in place of what waits there.
+func newest[T any](c chan T, v T) {
+	for {
+		select {
+		case c <- v:
+			return
+		default:
+		}
+		select {
+		case <-c:
+		default:
+		}
 	}
 }

@@ -66,15 +66,16 @@ answers GET /readyz (200 when this node can get locks, else 503 and why),
 /healthz (503 when it hangs), /v1/status (what it knows of the members) and, for
 browsers, /ui: a page with the tree, the locks and who holds and waits.
 
-With a state folder (--state, on Linux) a clean stop is only a pause. Commands under its
-locks run on and waiters keep their places, if the agent is back within about 2/3 T. If
-not, "dmutex lock" ends the commands before their leases are over. With members down the
-time can be as short as T/6, so restart one agent at a time. --dev has a folder for
-each API address, in /tmp or $TMPDIR.
+SIGTERM restarts without interrupting commands, if the agent has a state directory (--state,
+on Linux). Commands keep running and waiters keep their places, provided that the next agent
+starts within about 2 seconds (2/3 of --ttl). Otherwise "dmutex lock" terminates the commands
+before their leases expire. While members are down the limit can be as short as 1/6 of --ttl,
+so restart one agent at a time. --dev has a state directory for each API address, in /tmp or
+$TMPDIR.
 
-Without a state folder, or under an older "dmutex lock", it asks the commands to end when
-it stops, and waits until they are dead. Those that are not, T and half a minute
-later, keep their locks until the leases are over.`,
+SIGINT drains the agent, and so does SIGTERM without a state directory. The commands receive
+SIGTERM, and the agent renews their leases for up to 25 seconds while they exit. After that
+they are killed. The systemd unit sends SIGINT for a stop and SIGTERM for a restart.`,
 		Example: `  dmutex agent --dev
   dmutex agent --name a --peers a=127.0.0.1:7946,b=127.0.0.1:7947,c=127.0.0.1:7948
   dmutex agent --keys /etc/dmutex --peers h1.example.net,h2.example.net,h3.example.net
@@ -289,6 +290,9 @@ func runAgent(ctx context.Context, c *agentConfig, stderr io.Writer) error {
 	case <-ctx.Done():
 	case sig := <-signals:
 		log.WithFields(logrus.Fields{logfield.Node: node.Name(), logfield.Signal: sig.String()}).Info("agent is closing; a second signal ends it at once")
+		if sig == os.Interrupt { // SIGTERM announces a restart. After SIGINT no successor is expected.
+			server.Drain()
+		}
 	case <-node.Done():
 		failure = stopError(node)
 	case err := <-served:

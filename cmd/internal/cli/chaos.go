@@ -18,10 +18,10 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/treequorum/dmutex/cmd/internal/api"
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest/chaos"
 )
 
@@ -252,7 +252,7 @@ func (c *chaosRun) fleet(dir string) (*fleet.Fleet, error) {
 	}
 	return fleet.New(fleet.Config{
 		Members: names, Program: []string{program}, Network: network, Seed: c.seed, Logs: c.logs,
-		Hello: api.Hello{Token: true, Label: "chaos", Brief: c.kept}, Resume: true,
+		Lock: client.Options{Label: "chaos", Brief: c.kept}, Tokens: true,
 		Flags: func(name string) []string {
 			flags := []string{"--profile", string(dmutex.ProfileLocal), "--cluster", cluster, "--state", filepath.Join(dir, "state", name)}
 			switch {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/api"
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/client"
 )
 
 // Where the service is installed, it is what is to be started; --dev is never a way out.
@@ -203,17 +204,17 @@ func TestTakenPortsSayWhatToDo(t *testing.T) {
 func TestFailuresHaveTheirStatus(t *testing.T) {
 	tests := []struct {
 		err    error
-		code   api.Code
+		code   client.Code
 		status int
 	}{
-		{&dmutex.BusyError{Waiting: dmutex.Waiting{Lock: "a", Holder: "b"}}, api.CodeBusy, 75},
-		{fmt.Errorf("too late: %w", context.DeadlineExceeded), api.CodeBusy, 75},
-		{dmutex.ErrOverloaded, api.CodeOverloaded, 75},
-		{&dmutex.NoQuorumError{Lock: "a", Missing: []string{"b"}}, api.CodeNoQuorum, 69},
-		{&dmutex.PeersDifferError{Peers: []string{"b"}}, api.CodePeersDiffer, 69},
-		{dmutex.ErrClosed, api.CodeClosed, 69},
-		{dmutex.ErrInvalidName, api.CodeInvalidName, 64},
-		{errors.New("odd"), api.CodeInternal, 69},
+		{&dmutex.BusyError{Waiting: dmutex.Waiting{Lock: "a", Holder: "b"}}, client.CodeBusy, 75},
+		{fmt.Errorf("too late: %w", context.DeadlineExceeded), client.CodeBusy, 75},
+		{dmutex.ErrOverloaded, client.CodeOverloaded, 75},
+		{&dmutex.NoQuorumError{Lock: "a", Missing: []string{"b"}}, client.CodeNoQuorum, 69},
+		{&dmutex.PeersDifferError{Peers: []string{"b"}}, client.CodePeersDiffer, 69},
+		{dmutex.ErrClosed, client.CodeClosed, 69},
+		{dmutex.ErrInvalidName, client.CodeInvalidName, 64},
+		{errors.New("odd"), client.CodeInternal, 69},
 	}
 	for _, test := range tests {
 		failure := api.ErrorOf(test.err)

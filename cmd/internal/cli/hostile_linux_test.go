@@ -76,16 +76,16 @@ func TestS16HostileNames(t *testing.T) {
 			log := newLogger(&agentConfig{logLevel: logrus.DebugLevel, logFormat: format}, &out)
 			addr := startDev(t, log)
 			for what, text := range hostileTexts() {
-				label, err := json.Marshal(map[string]any{"label": text, "try": true})
+				label, err := json.Marshal(map[string]any{"label": text})
 				if err != nil {
 					t.Fatal(err)
 				}
-				for _, try := range []struct{ name, body string }{{text, `{"try":true}`}, {"nightly", string(label)}} {
+				for _, try := range []struct{ name, body string }{{text, `{}`}, {"nightly", string(label)}} {
 					if strings.Contains(what, "UTF-8") || strings.Contains(what, "half") {
-						try.body = `{"try":true}` // JSON has no such thing
+						try.body = `{}` // JSON has no such thing
 						try.name = text
 					}
-					resp, err := http.Post("http://"+addr+"/v1/locks/"+url.PathEscape(try.name), "application/json", strings.NewReader(try.body+"\n"))
+					resp, err := http.Post("http://"+addr+"/v1/locks/"+url.PathEscape(try.name)+"/acquire", "application/json", strings.NewReader(try.body+"\n"))
 					if err != nil {
 						t.Fatal(err)
 					}

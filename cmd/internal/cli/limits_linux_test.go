@@ -49,7 +49,7 @@ func TestCallersCannotUseUpTheFileDescriptors(t *testing.T) {
 		limitOpenFiles(t, agent, 100)
 		job := launch(t, address, "lock", "a", "--", "sh", "-c", "echo in; cat")
 		job.wantLine("in")
-		openConns(t, address, 150, "POST /v1/locks/a HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n3\r\n{}\n\r\n")
+		openConns(t, address, 150, "POST /v1/locks/a/acquire HTTP/1.1\r\nHost: localhost\r\nContent-Length: 17\r\n\r\n"+`{"wait_ms":60000}`)
 		client := http.Client{Timeout: patience, Transport: &http.Transport{DisableKeepAlives: true}}
 		for _, path := range []string{"/readyz", "/healthz"} {
 			response, err := client.Get(fmt.Sprint("http://", address, path))

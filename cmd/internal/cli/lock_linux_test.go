@@ -66,7 +66,7 @@ func TestLockIsBusy(t *testing.T) {
 		other.want(0)
 		interrupted := launch(t, api, "lock", "a", "--", "echo", "ran")
 		awaitWaiters(t, api, 2)
-		time.Sleep(sayAfter + 100*time.Millisecond)
+		time.Sleep(silentWait + 100*time.Millisecond)
 		if text := interrupted.stderr.String(); text != "" { // no terminal, and all is well
 			t.Errorf("it wrote %q while it waited", text)
 		}

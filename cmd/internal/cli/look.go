@@ -14,6 +14,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/api"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/client"
 )
 
 // watchEach is how often --watch looks.
@@ -66,7 +67,9 @@ func (l *looker) command(cmd *cobra.Command, most int, streams Streams) *cobra.C
 // client returns a client of the agent.
 func (a *apiAccess) client() *api.Client {
 	if a.shared == nil {
-		a.shared = api.NewClient(a.addr, runner.Now, runner.BootID()).WithToken(a.token).WithResolved(a.resolved)
+		a.shared = api.NewClient(client.Config{
+			Addr: a.addr, ResolvedAddr: a.resolved, Token: a.token, Clock: runner.Now, BootID: runner.BootID(),
+		})
 	}
 	return a.shared
 }

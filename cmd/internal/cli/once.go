@@ -13,6 +13,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/api"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/client"
 )
 
 // defineJob defines the flags for jobs that are started by a clock, on many machines.
@@ -45,9 +46,9 @@ func (o *lockOptions) checkJob(flags *pflag.FlagSet) error {
 
 // whenBusy gives the error of a lock that was busy the status that was asked for.
 func (o *lockOptions) whenBusy(err error) error {
-	failure, ok := errors.AsType[*api.Error](err)
+	failure, ok := errors.AsType[*client.Error](err)
 	switch {
-	case !ok || failure.Code != api.CodeBusy:
+	case !ok || failure.Code != client.CodeBusy:
 		return err
 	case o.busyStatus == exitOK:
 		return &exitError{status: exitOK}
@@ -57,41 +58,30 @@ func (o *lockOptions) whenBusy(err error) error {
 
 // finish releases the lock after a command that has succeeded. With --once the agent first
 // takes care that others know.
-func (h *holder) finish() {
-	if h.o.once == 0 {
-		h.release()
-		return
+func (r *lockRun) finish(ctx context.Context, lease *commandLease) {
+	err := lease.Finish(ctx)
+	switch {
+	case err == nil:
+	case client.CodeOf(err) == client.CodeNoQuorum:
+		r.printf("%s", ownWords(plainText(err.Error())))
+	default:
+		r.printf("%s is done, but another host may run it again: %s", r.opts.name, plainText(err.Error()))
 	}
-	why := "the agent does not answer"
-	if h.Finish(2*h.TTL() + time.Second) { // as long as the agent tries
-		switch last, _ := h.Last(); {
-		case last.State == api.KindReleased && last.Message == "":
-			return
-		case last.State == api.KindReleased:
-			h.say("%s", ownWords(plainText(last.Message)))
-			return
-		case last.State == api.KindLost:
-			why = "the lock was lost meanwhile: " + plainText(last.Reason)
-		default:
-			why = "the agent is gone"
-		}
-	}
-	h.say("%s is done, but another host may run it again: %s", h.o.name, why)
 }
 
 // limit is when a command that begins now is to end, whatever its lease; 0: never.
-func (h *holder) limit() time.Duration {
-	if h.o.maxHold == 0 {
+func (r *lockRun) limit() time.Duration {
+	if r.opts.maxHold == 0 {
 		return 0
 	}
-	return runner.Now() + min(h.o.maxHold, math.MaxInt64/2)
+	return runner.Now() + min(r.opts.maxHold, math.MaxInt64/2)
 }
 
 // doneBefore ends a call whose work is done. People are told why nothing runs; cron is not.
-func (h *holder) doneBefore(ctx context.Context) error {
-	if isTerminal(h.files.err) {
-		if mark, err := h.o.agent.client().OneLock(ctx, h.o.name+dmutex.DoneSuffix); err == nil {
-			h.say("nothing to do: %s", plainText(doneText(&mark.Lock, time.Now())))
+func (r *lockRun) doneBefore(ctx context.Context) error {
+	if isTerminal(r.files.err) {
+		if mark, err := r.opts.agent.client().OneLock(ctx, r.opts.name+dmutex.DoneSuffix); err == nil {
+			r.printf("nothing to do: %s", plainText(doneText(&mark.Lock, time.Now())))
 		}
 	}
 	return &exitError{status: exitOK}

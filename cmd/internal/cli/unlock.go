@@ -17,6 +17,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/api"
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/client"
 )
 
 // unlockOptions are what a call of dmutex unlock asks for.
@@ -157,9 +158,9 @@ func (o *unlockOptions) run(ctx context.Context, streams Streams) error {
 
 // notForced says why nothing was done. The holder's node knows only that its hold is not
 // the one that was named.
-func (o *unlockOptions) notForced(ctx context.Context, client *api.Client, err error) error {
-	if failure, ok := errors.AsType[*api.Error](err); ok && failure.Code == api.CodeNotHeld && o.hold != "" {
-		now, lookErr := client.OneLock(ctx, o.name)
+func (o *unlockOptions) notForced(ctx context.Context, agent *api.Client, err error) error {
+	if client.CodeOf(err) == client.CodeNotHeld && o.hold != "" {
+		now, lookErr := agent.OneLock(ctx, o.name)
 		if h := now.Lock.Holder; lookErr == nil && h != nil && h.Holds && h.Hold != o.hold {
 			return &exitError{status: exitFailure, err: errors.New(plainText(notThatHold(o.name, o.hold, h)))}
 		}

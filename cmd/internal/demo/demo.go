@@ -12,9 +12,9 @@ import (
 	"os"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/api"
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/client"
 )
 
 // Limits of a demo.
@@ -93,7 +93,7 @@ func Run(ctx context.Context, cfg Config) (result *Result, err error) {
 	cluster := fmt.Sprintf("demo-%016x", rand.Uint64()) // so that two demos never mix
 	f, err := fleet.New(fleet.Config{
 		Members: fleet.Names(cfg.Nodes), Program: []string{self, "demo"}, // "demo agent" ends with this process
-		Hello: api.Hello{Token: cfg.History != nil, Label: "demo", Brief: true},
+		Lock: client.Options{Label: "demo", Brief: true}, Tokens: cfg.History != nil,
 		Flags: func(string) []string { return []string{"--profile", string(dmutex.ProfileLocal), "--cluster", cluster} },
 	})
 	if err != nil {

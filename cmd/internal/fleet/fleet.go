@@ -20,6 +20,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/api"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
@@ -41,10 +42,10 @@ type Config struct {
 	ProgramOn func(name string) []string
 	// Env is added to the environment of what the fleet starts.
 	Env []string
-	// Hello is how [Fleet.Acquire] asks for a lock.
-	Hello api.Hello
-	// Resume has its holds live through clean restarts of their agents.
-	Resume bool
+	// Lock has the options of [Fleet.Acquire].
+	Lock client.Options
+	// Tokens makes [Fleet.Acquire] fetch a fencing token for each lease.
+	Tokens bool
 	// Flags returns the flags of an agent beside --name, --peers and --api, at each of its
 	// starts; nil: there are none.
 	Flags func(name string) []string
@@ -67,6 +68,7 @@ type Fleet struct {
 	cfg      Config
 	net      network
 	launcher *launcher
+	clients  sync.Map // The *api.Client for each agent and address.
 
 	mu     sync.Mutex
 	agents map[string]*Process // that are to run
@@ -113,6 +115,9 @@ func New(cfg Config) (*Fleet, error) {
 // Close ends all agents at once, and on Linux all else that the fleet has started.
 func (f *Fleet) Close() error {
 	err := f.killAll()
+	for _, c := range f.clients.Range {
+		c.(*api.Client).Close()
+	}
 	f.launcher.close()
 	return errors.Join(err, f.net.close())
 }
@@ -173,9 +178,11 @@ func (f *Fleet) API(name string) string { return f.net.api(name) }
 // Peers is the list of members as an agent is told it. Its own entry is where it listens.
 func (f *Fleet) Peers(name string) []dmutex.Peer { return f.net.peers(name) }
 
-// Client returns a client of an agent's API.
+// Client returns the client of an agent's API. All callers share it, and so its connections.
 func (f *Fleet) Client(name string) *api.Client {
-	return api.NewClient(f.net.api(name), dmutex.BootNow, runner.BootID()).WithDial(f.net.dial(name))
+	cfg := client.Config{Addr: f.net.api(name), Dial: f.net.dial(name), Clock: dmutex.BootNow, BootID: runner.BootID()}
+	shared, _ := f.clients.LoadOrStore(name+" "+cfg.Addr, api.NewClient(cfg))
+	return shared.(*api.Client)
 }
 
 // HTTP returns a plain client on an agent's host.

@@ -28,6 +28,7 @@ type guard struct {
 	relay     relay
 	clearAt   time.Duration // when what the command left is asked to end; 0: it is not
 	watch     watch
+	mayOpen   bool
 	opened    bool
 	suspended bool // the program that is guarded from was stopped together with the command
 	orphaned  bool // that program is gone
@@ -103,6 +104,11 @@ func (g *guard) loop() {
 		if g.look() {
 			return
 		}
+		// The gate opens only after the clock was checked, because the guard may have been stopped.
+		if g.mayOpen && !g.opened && !g.watch.ending {
+			g.opened = true
+			g.child.open()
+		}
 		g.flush()
 		timer.Reset(g.wait())
 		select {
@@ -144,10 +150,7 @@ func (g *guard) onRecord(r record, passed []int) {
 	case sayDeadline:
 		g.Deadline = time.Duration(r.value)
 	case sayOpen:
-		if !g.opened && !g.watch.ending {
-			g.opened = true
-			g.child.open()
-		}
+		g.mayOpen = true
 	case sayEnd:
 		g.end(time.Duration(r.value)-g.watch.grace, spread)
 	case sayPass:
@@ -197,6 +200,9 @@ func (g *guard) tellEnd() {
 	r := record{kind: tellEnding}
 	if g.watch.overdue {
 		r.value = 1
+	}
+	if !g.opened {
+		r.more = 1
 	}
 	g.tell(r)
 	g.flush()

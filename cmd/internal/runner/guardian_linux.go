@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"slices"
 	"syscall"
@@ -61,9 +62,14 @@ func hasEnded(connection []int) bool {
 	})
 }
 
-// duplicate returns a descriptor of the connection, none when there is no connection.
-func duplicate(connection syscall.RawConn) (fds []int) {
-	if connection == nil {
+// duplicate returns a new descriptor of the connection, or none if it is not a socket.
+func duplicate(conn net.Conn) (fds []int) {
+	socket, ok := conn.(syscall.Conn)
+	if !ok {
+		return nil
+	}
+	connection, err := socket.SyscallConn()
+	if err != nil {
 		return nil
 	}
 	_ = connection.Control(func(fd uintptr) {

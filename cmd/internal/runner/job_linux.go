@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"net"
 	"os"
 	"os/signal"
 	"time"
@@ -138,10 +139,14 @@ func (r *run) suspend(target int, sig unix.Signal) {
 // has probably woken it, and the command stays suspended.
 func (r *run) sleep(target int, sig unix.Signal, continued <-chan os.Signal) bool {
 	const stopTime = 250 * time.Millisecond // this process has stopped by then
-	connection, ok := r.awaitAgent(continued)
+	conn, ok := r.awaitAgent(continued)
 	if !ok {
 		return false
 	}
+	if conn != nil {
+		defer conn.Close()
+	}
+	connection := duplicate(conn)
 	r.guard.suspended(connection)
 	_ = unix.Kill(target, sig)
 	select {
@@ -160,17 +165,16 @@ func (r *run) sleep(target int, sig unix.Signal, continued <-chan os.Signal) boo
 
 // awaitAgent returns a descriptor of a live connection: a process that stopped without one could
 // not claim its hold. It gives up when the command is continued, or has to end.
-func (r *run) awaitAgent(continued <-chan os.Signal) (connection []int, ok bool) {
+func (r *run) awaitAgent(continued <-chan os.Signal) (conn net.Conn, ok bool) {
 	const pause = 20 * time.Millisecond
-	if r.cfg.Connection == nil {
+	if r.cfg.Monitor == nil {
 		return nil, true
 	}
 	for len(continued) == 0 && !isClosed(r.cfg.Lease.Lost()) && Now() < r.watch.due(r.cfg.Lease.Deadline()) {
 		r.tellDeadline()
-		if connection = duplicate(r.cfg.Connection()); len(connection) > 0 && !hasEnded(connection) {
-			return connection, true
+		if conn, err := r.cfg.Monitor(); err == nil {
+			return conn, true
 		}
-		closeAll(connection...)
 		time.Sleep(pause)
 	}
 	return nil, false
@@ -190,7 +194,7 @@ func (r *run) hearNews() {
 			r.lost = nil
 			r.watch.over(Now())
 			return
-		case <-r.cfg.Lease.Held():
+		case <-r.cfg.Lease.Renewed():
 		case <-loss:
 			loss = nil
 		case <-late:

@@ -73,9 +73,9 @@ func (l *scriptedLease) Deadline() time.Duration {
 	defer l.mu.Unlock()
 	return l.deadline
 }
-func (l *scriptedLease) Lost() <-chan struct{}    { return l.lost }
-func (l *scriptedLease) Closing() <-chan struct{} { return l.closing }
-func (l *scriptedLease) Held() <-chan struct{}    { return l.held }
+func (l *scriptedLease) Lost() <-chan struct{}     { return l.lost }
+func (l *scriptedLease) Draining() <-chan struct{} { return l.closing }
+func (l *scriptedLease) Renewed() <-chan struct{}  { return l.held }
 
 func (l *scriptedLease) read(r io.Reader) {
 	lines := bufio.NewScanner(r)
@@ -139,7 +139,7 @@ func programRun() int {
 	result, err := Run(&Config{
 		Path: path, Args: os.Args[1:], Env: os.Environ(), Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr,
 		Lease: lease, Grace: grace, Limit: limit, Tick: 50 * time.Millisecond, Signals: signals,
-		Announce: func(g Group) error {
+		Register: func(g Group) error {
 			_, _ = fmt.Fprintf(events, "group %d %d %d %d\n", g.ID, g.LeaderStart, g.Guard, g.GuardStart)
 			return <-lease.announce
 		},

@@ -9,23 +9,23 @@ import (
 
 // run is one command under one lease.
 type run struct {
-	cfg       *Config
-	guard     *guardian
-	terminal  *terminal
-	watch     watch
-	announced <-chan error
-	lost      <-chan struct{}
-	closing   <-chan struct{}
-	told      time.Duration // the deadline that the guard knows
-	failure   error         // why the command was killed, or never ran, within its lease
-	passed    uint64        // one bit for each signal that this program got, for the command
-	stopAsked bool          // a stop was passed on to the command
-	lentUntil time.Duration // until then the command may still stop for want of the terminal that it has
-	hungUp    bool          // the command was told that there is no terminal for it
-	exited    bool          // the command itself is over
-	cleared   bool          // and what it left is being ended, all within the lease
-	overdue   bool          // the guard has ended it because of its limit
-	result    Result
+	cfg        *Config
+	guard      *guardian
+	terminal   *terminal
+	watch      watch
+	registered <-chan error
+	lost       <-chan struct{}
+	draining   <-chan struct{}
+	told       time.Duration // the deadline that the guard knows
+	failure    error         // why the command was killed, or never ran, within its lease
+	passed     uint64        // one bit for each signal that this program got, for the command
+	stopAsked  bool          // a stop was passed on to the command
+	lentUntil  time.Duration // until then the command may still stop for want of the terminal that it has
+	hungUp     bool          // the command was told that there is no terminal for it
+	exited     bool          // the command itself is over
+	cleared    bool          // and what it left is being ended, all within the lease
+	overdue    bool          // the guard has ended it because of its limit
+	result     Result
 }
 
 // Run runs a command under a lease and blocks until it is over; after a loss,
@@ -39,10 +39,11 @@ func Run(cfg *Config) (Result, error) {
 		return Result{}, fmt.Errorf("cannot look after the command's descendants: %w", err)
 	}
 	r := &run{
-		cfg:     cfg,
-		watch:   watch{grace: cfg.Grace},
-		lost:    cfg.Lease.Lost(),
-		closing: cfg.Lease.Closing(),
+		cfg:      cfg,
+		watch:    watch{grace: cfg.Grace},
+		result:   Result{NotStarted: true},
+		lost:     cfg.Lease.Lost(),
+		draining: cfg.Lease.Draining(),
 	}
 	r.guard, err = startGuard(cfg)
 	if err != nil {
@@ -55,7 +56,7 @@ func Run(cfg *Config) (Result, error) {
 		r.terminal.lend(r.guard.group.ID)
 	}
 	defer r.terminal.take(r.guard.group.ID)
-	r.announce()
+	r.register()
 	r.loop()
 	r.result.stopSignals(cfg.Signals)
 	if r.failure == nil && r.watch.ending && !r.cleared {
@@ -65,10 +66,10 @@ func Run(cfg *Config) (Result, error) {
 }
 
 // announce tells the agent of the group.
-func (r *run) announce() {
+func (r *run) register() {
 	answer := make(chan error, 1)
-	r.announced = answer
-	go func() { answer <- r.cfg.Announce(r.guard.group) }()
+	r.registered = answer
+	go func() { answer <- r.cfg.Register(r.guard.group) }()
 }
 
 // loop returns once the command is over.
@@ -84,20 +85,20 @@ func (r *run) loop() {
 		timer.Reset(r.wait())
 		select {
 		case <-timer.C:
-		case <-r.cfg.Lease.Held():
+		case <-r.cfg.Lease.Renewed():
 		case event, ok := <-r.guard.events:
 			r.onGuard(event, ok)
-		case err := <-r.announced:
-			r.onAnnounced(err)
+		case err := <-r.registered:
+			r.onRegistered(err)
 		case sig := <-r.cfg.Signals:
 			r.result.noteSignal(sig)
 			r.onSignal(sig)
 		case <-r.lost:
 			r.lost = nil
 			r.watch.over(Now())
-		case <-r.closing:
-			r.closing = nil
-			r.onClosing()
+		case <-r.draining:
+			r.draining = nil
+			r.onDraining()
 		}
 	}
 }
@@ -150,13 +151,13 @@ func (r *run) wait() time.Duration {
 	return wait
 }
 
-// onClosing ends the command before its time, because the agent goes away.
-func (r *run) onClosing() {
+// onDraining ends the command before its time, because the agent goes away.
+func (r *run) onDraining() {
 	if r.watch.ending {
 		return
 	}
-	r.watch.end(r.cfg.Lease.Deadline())
-	r.guard.terminate(r.cfg.Lease.Deadline())
+	r.watch.end(never)
+	r.guard.terminate(never)
 }
 
 // onGuard takes what the guard reports about the command. open is false when the guard
@@ -172,6 +173,7 @@ func (r *run) onGuard(event record, open bool) {
 		r.onStopped(unix.Signal(event.value))
 	case tellEnding:
 		r.overdue = event.value == 1
+		r.result.NotStarted = r.result.NotStarted || event.more == 1
 		if !r.watch.ending { // by its clock, which may have been looked at first
 			r.watch.end(r.cfg.Lease.Deadline())
 		}
@@ -215,15 +217,18 @@ func (r *run) onGuardGone() {
 	r.watch.over(Now())
 }
 
-func (r *run) onAnnounced(err error) {
-	r.announced = nil
+func (r *run) onRegistered(err error) {
+	r.registered = nil
 	switch {
-	case r.watch.ending, err == nil && r.guard.say(sayOpen, 0):
+	case r.watch.ending:
+		return
+	case err == nil && r.guard.say(sayOpen, 0):
+		r.result.NotStarted = false
 		return
 	case err == nil:
 		err = ErrGuardGone
 	}
-	r.failure = fmt.Errorf("%w: %w", ErrNotAnnounced, err)
+	r.failure = fmt.Errorf("%w: %w", ErrNotRegistered, err)
 	r.guard.signal(unix.SIGKILL)
 }
 

@@ -302,8 +302,8 @@ func TestRefusedAnnouncementRunsNothing(t *testing.T) {
 		s := start(t, subjectOptions{manual: true}, "echo", "ran")
 		s.group()
 		s.say("refuse")
-		if o := s.result(); o.lost || !strings.Contains(o.err, ErrNotAnnounced.Error()) {
-			t.Errorf("got %+v, want %q", o, ErrNotAnnounced)
+		if o := s.result(); o.lost || !strings.Contains(o.err, ErrNotRegistered.Error()) {
+			t.Errorf("got %+v, want %q", o, ErrNotRegistered)
 		}
 		if text, _ := io.ReadAll(s.stdout); len(text) != 0 {
 			t.Errorf("the command ran and printed %q", text)

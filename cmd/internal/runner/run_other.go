@@ -32,7 +32,7 @@ func Run(cfg *Config) (Result, error) {
 func attend(cfg *Config, process *os.Process, exited <-chan int) Result {
 	var result Result
 	w := watch{grace: cfg.Grace, limit: cfg.Limit}
-	lost, closing := cfg.Lease.Lost(), cfg.Lease.Closing()
+	lost, closing := cfg.Lease.Lost(), cfg.Lease.Draining()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -59,7 +59,7 @@ func attend(cfg *Config, process *os.Process, exited <-chan int) Result {
 			w.over(Now())
 		case <-closing:
 			closing = nil
-			w.end(cfg.Lease.Deadline())
+			w.end(never)
 			_ = process.Signal(os.Interrupt)
 		}
 	}

@@ -3,15 +3,16 @@ package runner
 import (
 	"cmp"
 	"errors"
+	"net"
 	"os"
 	"os/signal"
 	"syscall"
 	"time"
 )
 
-// ErrNotAnnounced says that the command was not run, because its group could
+// ErrNotRegistered says that the command was not run, because its group could
 // not be announced. The announcement's own error is wrapped beside it.
-var ErrNotAnnounced = errors.New("the agent did not take note of the command, so it was not run")
+var ErrNotRegistered = errors.New("the agent did not take note of the command, so it was not run")
 
 // ErrGuardGone says that the command was killed because the process that guarded
 // it is gone.
@@ -33,9 +34,9 @@ type Lease interface {
 	Lost() <-chan struct{}
 	// Closing is closed when the holder is asked to end now, while it still has
 	// until Deadline.
-	Closing() <-chan struct{}
+	Draining() <-chan struct{}
 	// Held gets a value when Deadline has moved up, and keeps it until Run reads it.
-	Held() <-chan struct{}
+	Renewed() <-chan struct{}
 }
 
 // Group names the process group of the command and the process that guards it.
@@ -55,10 +56,9 @@ type Config struct {
 	Env                   []string
 	Stdin, Stdout, Stderr *os.File // passed to the command untouched
 	Lease                 Lease
-	// Connection returns the newest one to the agent, which ends when the lock is over or the
-	// agent restarts; it may be nil. The guard looks at it while this program is stopped together
-	// with the command.
-	Connection func() syscall.RawConn
+	// Monitor opens a connection that the agent closes when the lease ends or the agent stops. The
+	// guard polls it while this process is suspended together with the command. It may be nil.
+	Monitor func() (net.Conn, error)
 	// Grace (G): TERM at the deadline - 2G, KILL at the deadline - G.
 	Grace time.Duration
 	// Limit is when the command has run for long enough, whatever the lease: TERM then, and
@@ -69,7 +69,7 @@ type Config struct {
 	Tick time.Duration
 	// Announce tells the agent of the group; the command starts once it returns
 	// nil. It is called on a goroutine of its own.
-	Announce func(Group) error
+	Register func(Group) error
 	// Signals are what this process got and the command is to get. The channel
 	// must come from [Signals].
 	Signals chan os.Signal
@@ -83,6 +83,8 @@ type Result struct {
 	// Lost says that the lease ended, or had to be given up, before the command
 	// did. Nothing of the command runs any more.
 	Lost bool
+	// NotStarted is true if the command certainly never began to execute.
+	NotStarted bool
 	// Overdue says that the command was ended because of Config.Limit. Nothing of it runs any
 	// more.
 	Overdue bool

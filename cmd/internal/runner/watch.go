@@ -1,6 +1,12 @@
 package runner
 
-import "time"
+import (
+	"math"
+	"time"
+)
+
+// never is a deadline that is not reached.
+const never = time.Duration(math.MaxInt64)
 
 // action is what has to be done to the command now.
 type action int

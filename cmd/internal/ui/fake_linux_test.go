@@ -70,7 +70,7 @@ func (n *fakeNode) Tree(string) []api.TreeMember {
 	return places
 }
 
-func (n *fakeNode) Lock(context.Context, string, api.Hello, func(dmutex.Waiting)) (api.Lease, error) {
+func (n *fakeNode) Lock(context.Context, string, api.LockOptions, func(dmutex.Waiting)) (api.Lease, error) {
 	return nil, errors.New("the page takes no locks")
 }
 

@@ -1,12 +1,11 @@
-package api
+package client
 
 import (
 	"context"
 	"net"
+	"net/netip"
 	"sync/atomic"
 	"time"
-
-	"github.com/treequorum/dmutex/transport/addrcache"
 )
 
 const (
@@ -14,22 +13,32 @@ const (
 	refreshTimeout = 30 * time.Second // A lookup takes 5 s longer for each dead name server.
 )
 
-// agentDialer dials the agent at the IP address at which it was last found. A holder has only
-// seconds to reconnect after a restart of the agent, so it must not wait for a name server.
-// It does not use transport.Resolver, because commands do not import package transport.
-type agentDialer struct {
+// dialer dials the agent at the IP address at which it was last found. A holder has only seconds
+// to reconnect after a restart of the agent, so it must not wait for a name server.
+type dialer struct {
 	connect    func(ctx context.Context, network, addr string) (net.Conn, error)
 	known      atomic.Pointer[string] // The IP address and port of the agent, or nil.
 	refreshing atomic.Bool            // A dial by name is running in the background.
 }
 
+func newDialer(cfg *Config) *dialer {
+	d := &dialer{connect: cfg.Dial}
+	if d.connect == nil {
+		d.connect = new(net.Dialer).DialContext
+	}
+	if cfg.ResolvedAddr != "" {
+		d.known.Store(new(cfg.ResolvedAddr))
+	}
+	return d
+}
+
 // dial connects to the agent. If the known address fails, dial resolves the name again in the
 // background, and a later call uses the result.
-func (d *agentDialer) dial(ctx context.Context, network, addr string) (net.Conn, error) {
+func (d *dialer) dial(ctx context.Context, network, addr string) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 	known := d.known.Load()
-	if known == nil || !addrcache.NeedsLookup(addr) {
+	if _, err := netip.ParseAddrPort(addr); err == nil || known == nil {
 		return d.dialName(ctx, network, addr)
 	}
 	conn, err := d.connect(ctx, network, *known)
@@ -40,7 +49,7 @@ func (d *agentDialer) dial(ctx context.Context, network, addr string) (net.Conn,
 }
 
 // dialName connects to addr and remembers the address that answered.
-func (d *agentDialer) dialName(ctx context.Context, network, addr string) (net.Conn, error) {
+func (d *dialer) dialName(ctx context.Context, network, addr string) (net.Conn, error) {
 	conn, err := d.connect(ctx, network, addr)
 	if err == nil {
 		d.known.Store(new(conn.RemoteAddr().String()))
@@ -49,7 +58,7 @@ func (d *agentDialer) dialName(ctx context.Context, network, addr string) (net.C
 }
 
 // refresh replaces the known address if the agent answers at its name.
-func (d *agentDialer) refresh(ctx context.Context, network, addr string) {
+func (d *dialer) refresh(ctx context.Context, network, addr string) {
 	defer d.refreshing.Store(false)
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()

@@ -1,4 +1,4 @@
-package api
+package client
 
 import (
 	"context"
@@ -26,7 +26,7 @@ func TestOnlyTheFirstDialWaitsForTheNameServer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const name, lookup = "agent.example:1", 3 * time.Second
 		var agent atomic.Value
-		d := &agentDialer{connect: func(_ context.Context, _, addr string) (net.Conn, error) {
+		d := &dialer{connect: func(_ context.Context, _, addr string) (net.Conn, error) {
 			if addr == name {
 				time.Sleep(lookup)
 			} else if addr != agent.Load() {

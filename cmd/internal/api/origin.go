@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/treequorum/dmutex/cmd/internal/ui"
+	"github.com/treequorum/dmutex/dmutex/client"
 )
 
 // checkOrigin refuses what a web page could make a browser send. A page of another
@@ -17,15 +18,15 @@ func checkOrigin(next http.Handler, anyHost func() bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case !loopbackHost(r.Host) && !anyHost():
-			writeError(w, &Error{
-				Code:    CodeForbidden,
+			writeError(w, &client.Error{
+				Code:    client.CodeForbidden,
 				Message: "this Host is refused; ask for 127.0.0.1, [::1] or localhost",
 			})
 		case ui.Welcomes(r):
 			next.ServeHTTP(w, r)
 		case len(r.Header.Values("Origin")) > 0, crossSite(r.Header.Get("Sec-Fetch-Site")):
-			writeError(w, &Error{
-				Code:    CodeForbidden,
+			writeError(w, &client.Error{
+				Code:    client.CodeForbidden,
 				Message: "requests of web pages are refused",
 			})
 		default:

@@ -1,0 +1,114 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/client"
+)
+
+// ErrorOf converts an error to the body of an error response.
+func ErrorOf(err error) *client.Error {
+	if failure, ok := errors.AsType[*client.Error](err); ok {
+		return failure
+	}
+	// The messages are rebuilt without the context's error, which means nothing to the caller.
+	if e, ok := errors.AsType[*dmutex.BusyError](err); ok {
+		message := (&dmutex.BusyError{Waiting: e.Waiting}).Error()
+		return &client.Error{Code: client.CodeBusy, Message: message, Waiting: waitingOf(e.Waiting)}
+	}
+	if e, ok := errors.AsType[*dmutex.NoQuorumError](err); ok {
+		message := (&dmutex.NoQuorumError{Lock: e.Lock, Missing: e.Missing, Starting: e.Starting, Members: e.Members}).Error()
+		return &client.Error{Code: client.CodeNoQuorum, Message: message, Waiting: client.Waiting{Missing: e.Missing, Starting: e.Starting}}
+	}
+	if e, ok := errors.AsType[*dmutex.PeersDifferError](err); ok {
+		return &client.Error{Code: client.CodePeersDiffer, Message: (&dmutex.PeersDifferError{Peers: e.Peers}).Error()}
+	}
+	return &client.Error{Code: codeOf(err), Message: err.Error()}
+}
+
+func codeOf(err error) client.Code {
+	switch {
+	case errors.Is(err, dmutex.ErrHolderSilent):
+		return client.CodeHolderSilent
+	case errors.Is(err, dmutex.ErrNotHeld):
+		return client.CodeNotHeld
+	case errors.Is(err, dmutex.ErrOverloaded):
+		return client.CodeOverloaded
+	case errors.Is(err, dmutex.ErrInvalidName):
+		return client.CodeInvalidName
+	case errors.Is(err, dmutex.ErrClosed):
+		return client.CodeClosed
+	case errors.Is(err, context.DeadlineExceeded): // The lock was granted just as the wait ended.
+		return client.CodeBusy
+	}
+	return client.CodeInternal
+}
+
+// lossOf converts the cause of a lost lease to the body of an error response.
+func lossOf(cause error) *client.Error {
+	failure := &client.Error{Code: client.CodeNotHeld, Reason: client.ReasonReleased, Message: cause.Error()}
+	if lost, ok := errors.AsType[*dmutex.LostError](cause); ok {
+		failure.Reason, failure.By = client.Reason(lost.Reason), lost.By
+		failure.SinceMS, failure.Missing = lost.Since.Milliseconds(), lost.Missing
+	}
+	return failure
+}
+
+func waitingOf(w dmutex.Waiting) client.Waiting {
+	return client.Waiting{
+		Lock: w.Lock, RequestID: w.ID, Ahead: w.Ahead, Holder: w.Holder, Holds: w.Holds, Label: w.Label, PID: w.PID,
+		SinceMS: w.Since.Milliseconds(), Missing: w.Missing, Starting: w.Starting,
+	}
+}
+
+func badRequest(format string, args ...any) *client.Error {
+	return &client.Error{Code: client.CodeBadRequest, Message: fmt.Sprintf(format, args...)}
+}
+
+func errClosing() *client.Error {
+	return &client.Error{Code: client.CodeClosed, Message: "the agent is shutting down"}
+}
+
+func errBadPath() error {
+	return withStatus(http.StatusNotFound, badRequest("the path must be %s and the name of a lock as one escaped segment "+
+		"(write / as %%2F); in a POST, /acquire, /renew, /watch or /release must follow", locksPath))
+}
+
+// statusError is an error whose HTTP status does not follow from its code.
+type statusError struct {
+	error
+	status int
+}
+
+func (e statusError) Unwrap() error { return e.error }
+
+func withStatus(status int, err error) error { return statusError{err, status} }
+
+// statusOf returns the HTTP status for an error.
+func statusOf(err error) int {
+	if e, ok := errors.AsType[statusError](err); ok {
+		return e.status
+	}
+	switch ErrorOf(err).Code {
+	case codeWaiting:
+		return http.StatusAccepted
+	case client.CodeInvalidName, client.CodeBadRequest:
+		return http.StatusBadRequest
+	case client.CodeUnauthorized:
+		return http.StatusUnauthorized
+	case client.CodeForbidden:
+		return http.StatusForbidden
+	case client.CodeBusy, client.CodeNotHeld, client.CodeDone:
+		return http.StatusConflict
+	case client.CodeInternal:
+		return http.StatusInternalServerError
+	case client.CodeHolderSilent:
+		return http.StatusGatewayTimeout
+	default:
+		return http.StatusServiceUnavailable
+	}
+}

@@ -1,0 +1,111 @@
+package api
+
+import (
+	"strings"
+	"testing"
+	"time"
+)
+
+func TestLeaseLastsWhileAnyProcessOfItsCommandRuns(t *testing.T) {
+	for name, test := range map[string]struct {
+		first []int
+		last  int
+	}{
+		"guard":  {[]int{callerPID, groupPID, orphanPID}, guardPID},
+		"group":  {[]int{callerPID, guardPID, orphanPID}, groupPID},
+		"orphan": {[]int{guardPID, groupPID}, orphanPID},
+	} {
+		for _, restart := range []bool{false, true} {
+			t.Run(name, func(t *testing.T) {
+				atSite(t, 3, restart, func(_ *testing.T, s *site) {
+					s.supervised()
+					s.processes.kill(test.first...)
+					if restart {
+						s.restart()
+					}
+					sleep(5 * testTTL)
+					s.wantHeld(true, "while the last process runs")
+					s.processes.kill(test.last)
+					sleep(processCheckInterval)
+					s.wantHeld(false, "after the last process has exited")
+				})
+			})
+		}
+	}
+}
+
+func TestLeaseOfExitedProcessesEndsBeforeItsTTL(t *testing.T) {
+	atSite(t, 3, false, func(_ *testing.T, s *site) {
+		lease := s.supervised()
+		s.processes.kill(callerPID, guardPID, groupPID)
+		sleep(processCheckInterval)
+		s.want("409 not_held exited", "x/renew", lease.body())
+	})
+}
+
+// A caller that is suspended before it starts a command must not block others, although it lives.
+func TestLivingCallerWithoutACommandMustRenew(t *testing.T) {
+	atSite(t, 3, false, func(_ *testing.T, s *site) {
+		lease := s.want("200", "x/acquire", "{"+callerField+"}")
+		for range 3 {
+			sleep(testTTL - time.Millisecond)
+			s.want("200", "x/renew", lease.body())
+		}
+		sleep(testTTL)
+		s.want("409 not_held ttl", "x/renew", lease.body())
+	})
+}
+
+func TestLeaseCountsAsLostIfItsCommandWasAborted(t *testing.T) {
+	atSite(t, 3, false, func(t *testing.T, s *site) {
+		wantLost := func(want uint64, when string) {
+			t.Helper()
+			if got := s.cluster.Node("n01").Stats().Lost; got != want {
+				t.Errorf("%s: the node counts %d losses, want %d", when, got, want)
+			}
+		}
+		s.want("200", "x/release", s.supervised().body())
+		wantLost(0, "after a release")
+		s.want("200", "x/release", s.supervised().with(`"gave_up":true`))
+		wantLost(1, "after the caller gave up")
+		s.supervised()
+		s.processes.kill(guardPID, groupPID, orphanPID) // The guard does this if the caller is stopped.
+		sleep(testTTL - time.Millisecond)
+		s.wantHeld(true, "within the TTL")
+		sleep(time.Millisecond)
+		wantLost(2, "after the caller was stopped")
+	})
+}
+
+// The agent must not mistake another process for the caller, or an invisible one for a dead one.
+func TestInvisibleProcessesNeitherKeepNorEndALease(t *testing.T) {
+	for name, fields := range map[string][2]string{
+		"no process":      {`"boot_id":"` + testBoot + `"`, commandField},
+		"another machine": {strings.Replace(callerField, testBoot, "boot-2", 1), commandField},
+		"a reused ID":     {strings.Replace(callerField, `"start":100`, `"start":9`, 1), commandField},
+		"no start time":   {strings.Replace(callerField, `100,"start":100`, `300`, 1), commandField},
+		"process 1":       {strings.ReplaceAll(callerField, "100", "1"), commandField},
+		"another group":   {callerField, strings.Replace(commandField, `"start":200`, `"start":9`, 1)},
+		"another guard":   {callerField, strings.Replace(commandField, `"start":150`, `"start":9`, 1)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			atSite(t, 1, false, func(_ *testing.T, s *site) {
+				s.want("200", "x/watch", s.want("200", "x/acquire", "{"+fields[0]+"}").with(fields[1]))
+				s.processes.kill(callerPID)
+				sleep(testTTL - time.Millisecond)
+				s.wantHeld(true, "within the TTL")
+				sleep(time.Millisecond)
+				s.wantHeld(false, "after the TTL")
+			})
+		})
+	}
+}
+
+func TestStalledAgentReadsPendingCallsBeforeItExpiresLeases(t *testing.T) {
+	atSite(t, 1, false, func(_ *testing.T, s *site) {
+		lease := s.want("200", "x/acquire", "")
+		s.stalled.Store(int64(testTTL))
+		sleep(testTTL + time.Millisecond)
+		s.want("200", "x/release", lease.body())
+	})
+}

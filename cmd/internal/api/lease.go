@@ -1,0 +1,284 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/client"
+)
+
+// lease is the agent's record of one caller. It is created by the first acquire call, waits for the
+// lock, holds it, and ends. It is independent of any connection, and needs no goroutine once it
+// holds the lock. expiry.go has the rule that decides how long it lasts.
+type lease struct {
+	server *Server
+	name   string // The name of the lock.
+	ticket string // The key of the lease; see ticketOf.
+
+	mu        sync.Mutex
+	terms     terms
+	changed   chan struct{} // Closed and replaced to wake the calls that wait for a change.
+	calls     int           // The number of calls that are waiting for a change.
+	ended     *client.Error // The response to all further calls, or nil.
+	suspended bool          // The lease has ended here, and has been saved for the next agent.
+
+	// These fields describe the wait for the lock.
+	waiting    client.Waiting
+	cancelWait context.CancelCauseFunc
+	waitTimer  *time.Timer // It calls cancelWait when wait_ms has passed. It is nil for a try.
+	retriable  bool        // The caller chose the secret, so it can repeat the acquire call.
+
+	// These fields are set once the lock is held.
+	held          Lease
+	stopNotify    func() bool // It cancels the notification of the end of held.
+	reported      bool        // A response has told the caller that it holds the lock.
+	token         uint64
+	fetchingToken bool
+
+	checkTimer *time.Timer   // It calls check.
+	checkAt    time.Duration // The time at which checkTimer is due.
+}
+
+// terms is the part of a lease that is saved for the next agent. That agent may be another version,
+// so fields may be added but not changed. Times are readings of ServerConfig.Clock.
+type terms struct {
+	// TTL is how long a renewal keeps the lease.
+	TTL time.Duration `json:"ttl_ns"`
+	// Expires is the end of the lease, unless it is renewed or its command is running.
+	Expires time.Duration `json:"expires_ns"`
+	// Polls is true if the caller always has a call open, for which a connection is reserved.
+	Polls bool `json:"polls,omitempty"`
+	// SharedClock is true if the caller reads the same clock as the agent.
+	SharedClock bool `json:"shared_clock,omitempty"`
+	// Caller is the calling process. It is zero if the agent cannot see the caller or its command.
+	Caller client.Process `json:"caller,omitzero"`
+	// Command is the command that the caller has registered, or zero.
+	Command client.Command `json:"command,omitzero"`
+	// InitStart is the start time of process 1, which identifies the agent's PID namespace.
+	InitStart uint64 `json:"init_start,omitempty"`
+	// Once is the once_ms of the acquire call.
+	Once time.Duration `json:"once_ns,omitempty"`
+	// Began is when the work under the lock began.
+	Began time.Duration `json:"began_ns,omitempty"`
+}
+
+// startWaiting requests the lock in the background. The caller must hold l.mu.
+func (l *lease) startWaiting(request *acquireRequest) {
+	ctx, cancel := context.WithCancelCause(context.Background())
+	l.cancelWait = cancel
+	opts := LockOptions{Try: request.WaitMS == 0, Label: request.Label, Ticket: l.ticket, Brief: request.Brief}
+	if request.Process.PID > 1 {
+		opts.PID = request.Process.PID
+	}
+	if !opts.Try {
+		l.waitTimer = time.AfterFunc(milliseconds(request.WaitMS), func() { cancel(context.DeadlineExceeded) })
+	}
+	once := l.terms.Once > 0
+	go func() {
+		held, err := l.server.cfg.Node.Lock(ctx, l.name, opts, l.onWaiting)
+		if err == nil && once {
+			err = l.server.checkNotDone(ctx, held, opts.Try)
+		}
+		l.onResult(held, err)
+	}()
+}
+
+func (l *lease) onWaiting(w dmutex.Waiting) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.waiting = waitingOf(w)
+}
+
+// onResult handles the end of the wait.
+func (l *lease) onResult(held Lease, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case err != nil:
+		l.end(ErrorOf(err))
+	case l.ended != nil:
+		_ = held.Unlock() // The caller has given up, and was never told that it holds the lock.
+	default:
+		l.stopWaiting()
+		l.terms.Began = l.server.cfg.Clock()
+		l.adopt(held)
+	}
+}
+
+func (l *lease) stopWaiting() {
+	if l.waitTimer != nil {
+		l.waitTimer.Stop()
+	}
+	if l.cancelWait != nil {
+		l.cancelWait(nil)
+	}
+}
+
+// adopt attaches the node's lease. The caller must hold l.mu.
+func (l *lease) adopt(held Lease) {
+	l.held = held
+	l.stopNotify = context.AfterFunc(held.Context(), func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.sync()
+	})
+	l.saveIfStopping()
+	l.notify()
+}
+
+// sync ends the lease if the node's lease has ended. The caller must hold l.mu.
+func (l *lease) sync() {
+	if l.ended != nil || l.held == nil {
+		return
+	}
+	switch cause := context.Cause(l.held.Context()); {
+	case errors.Is(cause, dmutex.ErrSuspended):
+		l.suspended = true
+		l.end(errClosing())
+	case cause != nil:
+		l.end(lossOf(cause))
+	}
+}
+
+// unlock releases the lock or leaves its queue. If gaveUp is set, the node counts the lease as lost.
+// unlock reports false if the lease had already ended. The caller must hold l.mu.
+func (l *lease) unlock(reason client.Reason, gaveUp bool) bool {
+	if l.sync(); l.ended != nil {
+		return false
+	}
+	if l.held != nil {
+		l.stopNotify()
+		var failed bool
+		if gaveUp {
+			l.held.GiveUp()
+			failed = isSuspended(l.held)
+		} else {
+			failed = l.held.Unlock() != nil
+		}
+		if failed {
+			l.sync()
+			return false
+		}
+	}
+	l.end(&client.Error{Code: client.CodeNotHeld, Reason: reason, Message: l.describeEnd(reason)})
+	return true
+}
+
+func (l *lease) describeEnd(reason client.Reason) string {
+	switch reason {
+	case client.ReasonTTL:
+		return fmt.Sprintf("the lease on %q has ended: it was not renewed in time", l.name)
+	case client.ReasonExited:
+		return fmt.Sprintf("the lease on %q has ended: its processes have exited", l.name)
+	default:
+		return fmt.Sprintf("the lease on %q has ended: it was released", l.name)
+	}
+}
+
+// end marks the lease as ended, unless it has already ended. The caller must hold l.mu.
+func (l *lease) end(response *client.Error) {
+	if l.ended != nil {
+		return
+	}
+	l.ended = response
+	l.stopWaiting()
+	if l.checkTimer != nil {
+		l.checkTimer.Stop()
+	}
+	// A request that never reached its caller as a lease is forgotten, so that a retry with the same
+	// secret starts afresh. A released request is remembered, so that a delayed duplicate does not.
+	l.server.leases.retire(l, l.reported || response.Reason == client.ReasonReleased)
+	l.notify()
+}
+
+func (l *lease) notify() {
+	close(l.changed)
+	l.changed = make(chan struct{})
+}
+
+// await blocks until done returns true, the lease ends, the timeout passes, or ctx is done. The
+// caller must hold l.mu, which await releases while it blocks. The error reports that no connection
+// is available for a blocking call.
+func (l *lease) await(ctx context.Context, timeout time.Duration, done func() bool) error {
+	if l.ended != nil || timeout <= 0 || done() {
+		return nil
+	}
+	if l.calls > 0 || !l.terms.Polls {
+		if err := l.server.leases.takeConn(); err != nil {
+			return err
+		}
+	}
+	l.calls++
+	timer := time.NewTimer(timeout)
+	defer timer.Stop()
+	for waiting := true; waiting && l.ended == nil && !done(); {
+		changed := l.changed
+		l.mu.Unlock()
+		select {
+		case <-changed:
+		case <-timer.C:
+			waiting = false
+		case <-ctx.Done():
+			waiting = false
+		}
+		l.mu.Lock()
+	}
+	if l.calls--; l.calls > 0 || !l.terms.Polls {
+		l.server.leases.freeConn()
+	}
+	return nil
+}
+
+// fetchToken starts to obtain the fencing token in the background. The caller must hold l.mu.
+func (l *lease) fetchToken() {
+	if l.fetchingToken {
+		return
+	}
+	l.fetchingToken = true
+	go func(held Lease) {
+		token, err := held.Token(held.Context())
+		if err != nil {
+			return // The lease has ended.
+		}
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.token = token
+		l.notify()
+	}(l.held)
+}
+
+func (l *lease) hasToken() bool { return l.token != 0 }
+
+// report returns the response that promises the lock to the caller. The caller must hold l.mu.
+func (l *lease) report() *leaseResponse {
+	cfg := &l.server.cfg
+	l.reported = true
+	deadline := l.held.BootDeadline()
+	if !l.supervisesCommand() {
+		deadline = min(deadline, l.terms.Expires)
+	}
+	now := cfg.Clock()
+	response := &leaseResponse{
+		ID: l.held.Hold(), TTLMS: l.terms.TTL.Milliseconds(), Token: l.token,
+		// The agent's clock may run fast while the caller's clock runs slow.
+		ValidMS:   int64(float64(max(0, deadline-now).Milliseconds()) * (1 - cfg.Drift) / (1 + cfg.Drift)),
+		Resumable: cfg.Suspends, Draining: l.server.isDraining(), Restarting: l.suspended,
+	}
+	if l.terms.SharedClock {
+		response.NowNS, response.DeadlineNS = int64(now), int64(deadline)
+	}
+	if losing, ok := l.held.Losing(); ok {
+		response.Losing = &losingResponse{SinceMS: losing.Since.Milliseconds(), Missing: losing.Missing}
+	}
+	return response
+}
+
+func isSuspended(held Lease) bool {
+	return errors.Is(context.Cause(held.Context()), dmutex.ErrSuspended)
+}
+
+func milliseconds(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }

@@ -1,0 +1,217 @@
+package api
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/client"
+)
+
+// locksPath is followed by the escaped name of a lock, and in a POST by the name of a call.
+const locksPath = "/v1/locks/"
+
+// These are the limits on the body of a call.
+const (
+	maxBodyBytes   = 4 << 10
+	minSecretBytes = 16
+	minTTLMS       = 100
+	maxTTLMS       = 3_600_000
+	maxWaitMS      = 86_400_000
+)
+
+// requestBody is the JSON body of a call.
+type requestBody interface {
+	// validate returns an error if a value is out of range.
+	validate() error
+	// fields lists the documented fields, for error messages.
+	fields() string
+}
+
+// docs/HTTP.md describes the fields of the following types. The tag doc:"-" marks the fields that
+// are not part of the public protocol.
+
+type acquireRequest struct {
+	WaitMS      int64          `json:"wait_ms,omitempty"`
+	TTLMS       int64          `json:"ttl_ms,omitempty"`
+	Label       string         `json:"label,omitempty"`
+	Token       bool           `json:"token,omitempty"`
+	Secret      string         `json:"secret,omitempty"`
+	PollMS      int64          `json:"poll_ms,omitempty"`
+	TokenWaitMS int64          `json:"token_wait_ms,omitempty"`
+	Brief       bool           `json:"brief,omitempty"`
+	BootID      string         `json:"boot_id,omitempty"`
+	Process     client.Process `json:"process,omitzero"`
+	OnceMS      int64          `json:"once_ms,omitempty" doc:"-"`
+}
+
+type renewRequest struct {
+	Secret string `json:"secret"`
+}
+
+type watchRequest struct {
+	Secret  string         `json:"secret"`
+	WaitMS  int64          `json:"wait_ms,omitempty"`
+	Token   bool           `json:"token,omitempty"`
+	Command client.Command `json:"command,omitzero"`
+}
+
+type releaseRequest struct {
+	Secret string `json:"secret"`
+	GaveUp bool   `json:"gave_up,omitempty"`
+	Done   bool   `json:"done,omitempty" doc:"-"`
+}
+
+// leaseResponse is the response to acquire, renew and watch.
+type leaseResponse struct {
+	Secret     string          `json:"secret,omitempty"`
+	ID         string          `json:"id"`
+	ValidMS    int64           `json:"valid_ms"`
+	TTLMS      int64           `json:"ttl_ms"`
+	Token      uint64          `json:"token,omitempty,string"` // JavaScript rounds numbers above 2^53.
+	Losing     *losingResponse `json:"losing,omitempty"`
+	Resumable  bool            `json:"resumable,omitempty"`
+	Draining   bool            `json:"draining,omitempty"`
+	Restarting bool            `json:"restarting,omitempty"`
+	NowNS      int64           `json:"now_ns,omitempty"`
+	DeadlineNS int64           `json:"deadline_ns,omitempty"`
+}
+
+type losingResponse struct {
+	SinceMS int64    `json:"since_ms"`
+	Missing []string `json:"missing,omitempty"`
+}
+
+type releaseResponse struct {
+	Released bool   `json:"released"`
+	Warning  string `json:"warning,omitempty" doc:"-"`
+}
+
+func (r *acquireRequest) validate() error {
+	switch {
+	case r.TTLMS < minTTLMS || r.TTLMS > maxTTLMS:
+		return badRequest("ttl_ms is %d: use %d to %d milliseconds, or omit it", r.TTLMS, minTTLMS, maxTTLMS)
+	case r.Secret != "" && len(r.Secret) < minSecretBytes:
+		return badRequest("the secret is too short: use at least %d random characters, or omit it", minSecretBytes)
+	case r.PollMS != 0 && r.Secret == "":
+		return badRequest("poll_ms requires a secret, by which the agent recognizes the repeated call")
+	case r.OnceMS < 0:
+		return badRequest("once_ms is %d: it cannot be negative", r.OnceMS)
+	}
+	return errors.Join(validateWait("wait_ms", r.WaitMS), validateWait("poll_ms", r.PollMS), validateWait("token_wait_ms", r.TokenWaitMS))
+}
+
+func (r *renewRequest) validate() error   { return validateSecret(r.Secret) }
+func (r *releaseRequest) validate() error { return validateSecret(r.Secret) }
+
+func (r *watchRequest) validate() error {
+	return errors.Join(validateSecret(r.Secret), validateWait("wait_ms", r.WaitMS))
+}
+
+func (*acquireRequest) fields() string {
+	return "wait_ms, ttl_ms, label, token, secret, poll_ms, token_wait_ms, brief, boot_id, process"
+}
+func (*renewRequest) fields() string   { return "secret" }
+func (*watchRequest) fields() string   { return "secret, wait_ms, token, command" }
+func (*releaseRequest) fields() string { return "secret, gave_up" }
+
+func validateWait(field string, ms int64) error {
+	if ms < 0 || ms > maxWaitMS {
+		return badRequest("%s is %d: use 0 to %d milliseconds", field, ms, maxWaitMS)
+	}
+	return nil
+}
+
+func validateSecret(secret string) error {
+	if len(secret) < minSecretBytes {
+		return badRequest(`send {"secret": "..."} with the complete secret that acquire returned`)
+	}
+	return nil
+}
+
+// post routes POST /v1/locks/{name}/{call}.
+func (s *Server) post(w http.ResponseWriter, r *http.Request) {
+	call := callName(r)
+	name, ok := lockName(r, "/"+call)
+	switch {
+	case !ok:
+		writeError(w, errBadPath())
+	case call == "acquire":
+		serveCall(w, r, name, &acquireRequest{TTLMS: s.cfg.TTL.Milliseconds()}, s.acquire)
+	case call == "renew":
+		serveCall(w, r, name, &renewRequest{}, s.renew)
+	case call == "watch":
+		serveCall(w, r, name, &watchRequest{}, s.watch)
+	case call == "release":
+		serveCall(w, r, name, &releaseRequest{}, s.release)
+	case call == "force":
+		s.force(w, r, name)
+	default:
+		writeError(w, errBadPath())
+	}
+}
+
+// callName returns the part of the path that follows the name of the lock.
+func callName(r *http.Request) string {
+	_, call, _ := strings.Cut(strings.TrimPrefix(r.URL.EscapedPath(), locksPath), "/")
+	return call
+}
+
+// lockName returns the name of the lock in a path that ends with suffix. It parses the escaped path,
+// because a pattern's wildcard does not distinguish "%2F" from "/".
+func lockName(r *http.Request, suffix string) (string, bool) {
+	segment := strings.TrimSuffix(strings.TrimPrefix(r.URL.EscapedPath(), locksPath), suffix)
+	name, err := url.PathUnescape(segment)
+	return name, err == nil && name != "" && !strings.Contains(segment, "/")
+}
+
+// serveCall decodes the request into body, which holds the defaults, and responds with the result of
+// call.
+func serveCall[B requestBody](w http.ResponseWriter, r *http.Request, name string, body B, call func(context.Context, string, B) (any, error)) {
+	if err := readBody(w, r, body); err != nil {
+		writeError(w, err)
+		return
+	}
+	began := time.Now()
+	result, err := call(r.Context(), name, body)
+	if time.Since(began) >= minPollTime {
+		// A polling caller keeps its connection even if all connections are in use. Otherwise each
+		// renewal would have to wait behind new connections.
+		w.Header().Del("Connection")
+	}
+	if err != nil {
+		writeJSON(w, statusOf(err), ErrorOf(err))
+		return
+	}
+	writeJSON(w, http.StatusOK, result)
+}
+
+// readBody decodes and validates a body. It rejects unknown fields, because people write these
+// requests by hand. It reads to the end, because only then does net/http notice a disconnect.
+func readBody(w http.ResponseWriter, r *http.Request, body requestBody) error {
+	text, err := io.ReadAll(io.LimitReader(r.Body, maxBodyBytes+1))
+	switch {
+	case err != nil:
+		return withStatus(http.StatusRequestTimeout, badRequest("the body did not arrive within %v: %v", bodyTimeout, err))
+	case len(text) > maxBodyBytes:
+		return withStatus(http.StatusRequestEntityTooLarge, badRequest("the body is too long: the limit is %d bytes", maxBodyBytes))
+	case r.URL.RawQuery != "":
+		return badRequest("this call takes no query: send a JSON object as the body (fields: %s)", body.fields())
+	}
+	d := json.NewDecoder(bytes.NewReader(text))
+	d.DisallowUnknownFields()
+	if err := d.Decode(body); err != nil && !errors.Is(err, io.EOF) {
+		return badRequest("the body must be a JSON object (fields: %s): %v", body.fields(), err)
+	}
+	if _, err := d.Token(); !errors.Is(err, io.EOF) {
+		return badRequest("the body must be one JSON object, with nothing after it")
+	}
+	_ = http.NewResponseController(w).SetReadDeadline(time.Time{}) // A call may block for longer than limitBody allows.
+	return body.validate()
+}

@@ -1,0 +1,133 @@
+package api
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/client"
+)
+
+// An agent stops in one of two ways. If a successor can take over, the agent saves its leases and
+// exits at once. Otherwise it drains: it asks the holders to finish, and waits for them.
+
+// drainTime is how long a draining agent continues to renew leases.
+const drainTime = 25 * time.Second
+
+// stopMode records how a server is stopping.
+type stopMode struct {
+	drain bool
+	since time.Duration
+}
+
+func (s *Server) isClosing() bool { return s.stop.Load() != nil }
+
+func (s *Server) isRestarting() bool { return s.isClosing() && !s.stop.Load().drain }
+
+func (s *Server) isDraining() bool { return s.isClosing() && s.stop.Load().drain }
+
+func (s *Server) drainIsOver() bool {
+	return s.isDraining() && s.cfg.Clock()-s.stop.Load().since >= drainTime
+}
+
+// Drain makes the server drain although its node could save the leases. Call it before Shutdown if
+// no successor is expected. It does not block.
+func (s *Server) Drain() { s.beginStop(true) }
+
+// beginStop stops admitting callers and prepares each lease. Only the first call has an effect.
+func (s *Server) beginStop(drain bool) {
+	if !s.stop.CompareAndSwap(nil, &stopMode{drain: drain, since: s.cfg.Clock()}) {
+		return
+	}
+	close(s.closing)
+	for _, l := range s.leases.close() {
+		l.prepareStop(drain)
+	}
+}
+
+func (l *lease) prepareStop(drain bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	switch {
+	case l.ended != nil:
+	case !l.reported && (drain || !l.retriable):
+		// This caller cannot return to a successor, where its request would only block others.
+		l.refuse(errClosing())
+	case drain:
+		l.shorten(l.server.cfg.TTL)
+		l.scheduleCheck()
+		l.notify()
+	default:
+		l.saveIfStopping()
+	}
+}
+
+// Shutdown stops the server. If the node cannot save its leases, or Drain was called, Shutdown first
+// waits until all leases have ended. It then calls closeNode and closes all connections.
+//
+// If ctx is done while leases remain, Shutdown does not call closeNode, because that would release
+// locks that may still be in use.
+func (s *Server) Shutdown(ctx context.Context, closeNode func() error) error {
+	s.beginStop(!s.cfg.Suspends)
+	var err error
+	responseTime := 100 * time.Millisecond // Commands are waiting for the successor.
+	if s.isDraining() {
+		responseTime = time.Second
+		select {
+		case <-s.leases.empty:
+		case <-ctx.Done():
+			err = fmt.Errorf("the agent stopped while commands were still running (%w); their locks remain held until the leases expire", ctx.Err())
+		}
+	}
+	if err == nil {
+		err = closeNode()
+	}
+	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), responseTime)
+	defer cancel()
+	if s.http.Shutdown(last) != nil { // A client is not reading its response.
+		_ = s.http.Close()
+	}
+	return err
+}
+
+// saveIfStopping passes the terms to the node, which saves them with its lease when it closes. The
+// caller must hold l.mu.
+func (l *lease) saveIfStopping() {
+	if l.held == nil || !l.server.isRestarting() {
+		return
+	}
+	if l.seesCaller() {
+		l.terms.InitStart = l.server.cfg.Processes.StartTime(1)
+	}
+	note, _ := json.Marshal(l.terms) // Plain fields cannot fail to encode.
+	l.held.SetNote(note)
+}
+
+// restoreLeases takes over the leases of the previous agent. A lease without terms was granted too
+// late to be saved. It expires unless its caller repeats the acquire call.
+func (s *Server) restoreLeases() {
+	for _, saved := range s.cfg.Node.Unclaimed() {
+		var t terms
+		if json.Unmarshal(saved.Note, &t) != nil || t.TTL <= 0 {
+			continue
+		}
+		held, err := s.cfg.Node.Claim(context.Background(), saved.Lock, saved.Ticket)
+		if err != nil {
+			continue // The lease has expired.
+		}
+		l := s.newLease(saved.Lock, saved.Ticket, t)
+		if l.seesCaller() && t.InitStart != s.cfg.Processes.StartTime(1) {
+			l.terms.Caller = client.Process{} // This agent runs in another PID namespace.
+		}
+		l.mu.Lock()
+		l.reported = true
+		// The previous agent may have renewed the lease after it saved the terms. It also promised
+		// more than Expires if it could see a command. The cluster's TTL bounds both promises.
+		l.extend(s.cfg.TTL)
+		s.leases.restore(l)
+		l.adopt(held)
+		l.scheduleCheck()
+		l.mu.Unlock()
+	}
+}

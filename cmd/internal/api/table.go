@@ -1,0 +1,174 @@
+package api
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/transport/advice"
+)
+
+// maxEnded is the number of ended leases for which the agent can still report the reason.
+const maxEnded = 1000
+
+// leaseTable holds the leases of a server and enforces the limits on them. A lease may call the
+// table while it holds its own mutex, so the table never locks a lease.
+type leaseTable struct {
+	limits func() limits
+	log    logrus.FieldLogger
+
+	mu         sync.Mutex
+	active     map[string]*lease // The leases that wait for a lock or hold one, by ticket.
+	ended      map[string]*client.Error
+	endedOrder []string      // The keys of ended, oldest first.
+	conns      int           // The connections that are reserved for blocking calls.
+	closed     bool          // No more leases are admitted.
+	empty      chan struct{} // Closed when the table is closed and has no active lease.
+	overloaded rareWarning
+}
+
+func newLeaseTable(limits func() limits, log logrus.FieldLogger) *leaseTable {
+	return &leaseTable{
+		limits: limits, log: log,
+		active: map[string]*lease{}, ended: map[string]*client.Error{}, empty: make(chan struct{}),
+	}
+}
+
+// ticketOf returns the key of a lease. The node writes the ticket to a file, so the ticket must not
+// reveal the secret.
+func ticketOf(name, secret string) string {
+	sum := sha256.Sum256([]byte(name + "\x00" + secret))
+	return hex.EncodeToString(sum[:])
+}
+
+// find returns the active lease with this ticket, or the reason why there is none.
+func (t *leaseTable) find(ticket string) (*lease, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if l := t.active[ticket]; l != nil {
+		return l, nil
+	}
+	if err := t.ended[ticket]; err != nil {
+		return nil, err
+	}
+	return nil, &client.Error{
+		Code: client.CodeNotHeld, Reason: client.ReasonUnknown,
+		Message: "this agent has no such lease: it has ended, or the secret belongs to another lock or another agent",
+	}
+}
+
+// has reports whether an active lease has this ticket.
+func (t *leaseTable) has(ticket string) bool {
+	_, err := t.find(ticket)
+	return err == nil
+}
+
+// admit adds l to the table and returns it. If an active lease has the same ticket, admit returns
+// that lease instead.
+func (t *leaseTable) admit(l *lease) (*lease, error) {
+	limits := t.limits()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch {
+	case t.active[l.ticket] != nil:
+		return t.active[l.ticket], nil
+	case t.ended[l.ticket] != nil:
+		return nil, t.ended[l.ticket]
+	case t.closed:
+		return nil, errClosing()
+	case len(t.active) >= limits.leases:
+		return nil, t.refuse(fmt.Sprintf("the agent has reached its limit of %d callers that hold a lock or wait for one; "+
+			"try again later", limits.leases))
+	case t.conns >= limits.blocked:
+		return nil, t.refuseConn(limits)
+	}
+	t.insert(l)
+	return l, nil
+}
+
+// restore adds a lease of the previous agent. No limit applies, because it was admitted before.
+func (t *leaseTable) restore(l *lease) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.insert(l)
+}
+
+func (t *leaseTable) insert(l *lease) {
+	t.active[l.ticket] = l
+	if l.terms.Polls {
+		t.conns++
+	}
+}
+
+// retire removes a lease that has ended. If remember is set, find reports why it ended.
+func (t *leaseTable) retire(l *lease, remember bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.active, l.ticket)
+	if l.terms.Polls {
+		t.conns--
+	}
+	if t.closed && len(t.active) == 0 {
+		close(t.empty)
+	}
+	if !remember {
+		return
+	}
+	t.ended[l.ticket] = l.ended
+	if t.endedOrder = append(t.endedOrder, l.ticket); len(t.endedOrder) > maxEnded {
+		delete(t.ended, t.endedOrder[0])
+		t.endedOrder = t.endedOrder[1:]
+	}
+}
+
+// takeConn reserves a connection for a blocking call.
+func (t *leaseTable) takeConn() error {
+	limits := t.limits()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.conns >= limits.blocked {
+		return t.refuseConn(limits)
+	}
+	t.conns++
+	return nil
+}
+
+func (t *leaseTable) freeConn() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.conns--
+}
+
+func (t *leaseTable) refuseConn(limits limits) error {
+	return t.refuse(fmt.Sprintf("the agent has reached its limit of %d callers with an open connection; "+
+		"try again later, or %s for the agent", limits.blocked, advice.RaiseFileLimit))
+}
+
+func (t *leaseTable) refuse(message string) error {
+	t.overloaded.warn(t.log, "callers are refused: "+message)
+	return &client.Error{Code: client.CodeOverloaded, Message: message}
+}
+
+// close stops admitting leases and returns the active ones.
+func (t *leaseTable) close() []*lease {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.closed && len(t.active) == 0 {
+		close(t.empty)
+	}
+	t.closed = true
+	return slices.Collect(maps.Values(t.active))
+}
+
+// count returns the number of active leases.
+func (t *leaseTable) count() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.active)
+}

@@ -1,0 +1,43 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"syscall"
+
+	"github.com/treequorum/dmutex/dmutex/client"
+)
+
+// agentError adds the exit status, and advice if there is any, to the error of a call to the agent.
+func agentError(err error) error {
+	if errors.Is(err, syscall.ECONNREFUSED) {
+		err = fmt.Errorf("%w; %s, or give its address with --api or DMUTEX_API", err, howToStart(os.DirFS("/")))
+	}
+	status := exitUnavailable
+	switch client.CodeOf(err) {
+	case client.CodeBusy, client.CodeOverloaded:
+		status = exitBusy
+	case client.CodeInvalidName, client.CodeUnauthorized:
+		status = exitUsage
+	case client.CodeNotHeld:
+		status = exitFailure
+		if errors.Is(err, client.ErrLost) {
+			status = exitLost
+		}
+	default:
+	}
+	return &exitError{status: status, err: err}
+}
+
+// howToStart returns advice on starting the agent of the machine with this file system. It never
+// recommends --dev, because a cron job would then run on every machine.
+func howToStart(machine fs.FS) string {
+	for _, units := range []string{"etc/systemd/system", "usr/lib/systemd/system"} {
+		if _, err := fs.Stat(machine, units+"/dmutex-agent.service"); err == nil {
+			return `start it with "systemctl start dmutex-agent"`
+		}
+	}
+	return `start one with "dmutex agent" (see "dmutex agent --help")`
+}

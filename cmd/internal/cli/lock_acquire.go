@@ -1,0 +1,240 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/runner"
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/client"
+)
+
+const (
+	// silentWait is how long "dmutex lock" waits before it reports the reason.
+	silentWait = 2 * time.Second
+	// silentOutage is how long the agent may be unavailable before that is reported, if standard
+	// error is not a terminal. Cron mails all output, and a restart is not worth a mail.
+	silentOutage = 10 * time.Second
+	// tokenAdvice explains why there can be a lease without a fencing token.
+	tokenAdvice = "restarted members must first ask the others for the highest token; start the members that are down"
+)
+
+// lockRun is one invocation of "dmutex lock".
+type lockRun struct {
+	opts     *lockOptions
+	files    lockFiles
+	program  string  // The path of the command, or empty if there is no command.
+	messages *outlet // Writes to standard error without blocking.
+	began    time.Time
+
+	lastReport  string    // The reason for waiting that was reported last.
+	lastContact time.Time // When the agent last confirmed that the request is queued.
+}
+
+// notStartedError means that a lease ended before any work began under it. It is safe to acquire
+// the lock again.
+type notStartedError struct{ error }
+
+// runLock acquires the lock, runs the command, and releases the lock.
+func runLock(ctx context.Context, opts *lockOptions, files lockFiles) error {
+	r := &lockRun{opts: opts, files: files, began: time.Now()}
+	if len(opts.command) > 0 {
+		path, status, err := runner.Find(opts.command[0])
+		if err != nil {
+			return &exitError{status: status, err: err}
+		}
+		r.program = path
+	}
+	runner.SurviveBrokenPipes()
+	r.messages = newOutlet(files.err)
+	defer r.messages.end()
+	for {
+		err := r.attempt(ctx)
+		if _, again := errors.AsType[notStartedError](err); !again {
+			return err
+		}
+		r.reportRetry(err)
+	}
+}
+
+// attempt acquires one lease and works under it.
+func (r *lockRun) attempt(ctx context.Context) error {
+	signals, stop := runner.Signals()
+	defer stop()
+	lease := newCommandLease(r)
+	waiting, stopWaiting := cancelOnSignal(ctx, signals)
+	err := r.acquire(waiting, lease)
+	if sig := stopWaiting(); sig != nil {
+		err = endedBy(sig)
+	}
+	switch {
+	case err != nil:
+		if lease.Lease != nil {
+			_ = lease.Unlock(ctx) // If this fails, the lease expires.
+		}
+		return r.opts.whenBusy(err)
+	case r.program == "":
+		return r.holdUntilEOF(ctx, lease, signals)
+	}
+	return r.runCommand(ctx, lease, signals)
+}
+
+// cancelOnSignal returns a context that is canceled when a signal arrives. The function stop ends
+// the monitoring and returns that signal, or nil.
+func cancelOnSignal(ctx context.Context, signals <-chan os.Signal) (_ context.Context, stop func() os.Signal) {
+	ctx, cancel := context.WithCancel(ctx)
+	received := make(chan os.Signal, 1)
+	go func() {
+		defer close(received)
+		select {
+		case sig := <-signals:
+			received <- sig
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	return ctx, func() os.Signal {
+		cancel()
+		return <-received
+	}
+}
+
+// acquire blocks until work can begin under the lease.
+func (r *lockRun) acquire(ctx context.Context, lease *commandLease) error {
+	if err := r.checkNotNested(ctx); err != nil {
+		return err
+	}
+	agent := r.opts.agent.client()
+	lock, opts := agent.Lock, client.Options{
+		Label: r.opts.label, PrefetchToken: true, Once: r.opts.once,
+		Process:   client.Process{PID: os.Getpid(), Start: runner.Processes{}.StartTime(os.Getpid())},
+		OnWaiting: r.onWaiting, OnRetry: r.onRetry, OnRenewal: lease.onRenewal,
+	}
+	if r.opts.wait != nil {
+		opts.MaxWait = r.waitLeft()
+	}
+	if r.opts.try || r.opts.wait != nil && opts.MaxWait == 0 {
+		lock = agent.TryLock
+	}
+	held, err := lock(ctx, r.opts.name, opts)
+	if client.CodeOf(err) == client.CodeDone {
+		return r.doneBefore(ctx)
+	}
+	if err != nil {
+		return agentError(err)
+	}
+	lease.attach(held)
+	if limit := held.TTL() / 4; lease.grace > limit {
+		return usageErrorf("--grace %v is too long for a lease TTL of %v: choose at most %v", lease.grace, held.TTL(), limit)
+	}
+	if err := r.awaitToken(ctx, lease); err != nil {
+		return err
+	}
+	return lease.awaitUsable(ctx)
+}
+
+// waitLeft returns the remaining time of --wait.
+func (r *lockRun) waitLeft() time.Duration { return max(0, *r.opts.wait-time.Since(r.began)) }
+
+// checkNotNested refuses to wait for a lock under which this process is running. A process can
+// inherit the environment variable and outlive the lease, so the agent must confirm the lease.
+func (r *lockRun) checkNotNested(ctx context.Context) error {
+	var ids []string
+	for line := range strings.Lines(os.Getenv(outerLocks)) {
+		if id, name, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " "); name == r.opts.name {
+			ids = append(ids, id)
+		}
+	}
+	if len(ids) == 0 {
+		return nil
+	}
+	if r.opts.wait != nil {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, r.waitLeft()/2)
+		defer cancel()
+	}
+	answer, err := r.opts.agent.client().OneLock(ctx, r.opts.name)
+	if err != nil || answer.Lock.Holder == nil || !slices.Contains(ids, answer.Lock.Holder.Hold) {
+		return nil // If the agent is unavailable, the acquire call reports that.
+	}
+	return usageErrorf("this process runs under the lock %s already and would wait for itself; run the command directly", r.opts.name)
+}
+
+// awaitToken waits briefly for the fencing token. With --require-token it waits for as long as it
+// would wait for the lock.
+func (r *lockRun) awaitToken(ctx context.Context, lease *commandLease) error {
+	patience := min(time.Second, lease.TTL()/4)
+	acquired, reported := time.Now(), false
+	for {
+		limited, cancel := context.WithTimeout(ctx, patience)
+		token, err := lease.Token(limited)
+		cancel()
+		switch {
+		case err == nil:
+			lease.token = token
+			return nil
+		case ctx.Err() != nil:
+			return ctx.Err()
+		case !errors.Is(err, context.DeadlineExceeded) || lease.mustStop():
+			return lease.notStarted()
+		case lease.agentWasAwayWithin(patience): // A restarted agent gets the same time.
+		case !r.opts.requireToken:
+			if isTerminal(r.files.err) { // Cron would mail this, and most commands need no token.
+				r.printf("no fencing token for %s yet: %s; DMUTEX_TOKEN is empty (--require-token waits for one)", r.opts.name, tokenAdvice)
+			}
+			return nil
+		case r.opts.try || r.opts.wait != nil && r.waitLeft() == 0:
+			return &exitError{status: exitUnavailable, err: fmt.Errorf("no fencing token for %s yet: %s", r.opts.name, tokenAdvice)}
+		case !reported && time.Since(acquired) >= silentWait:
+			reported = true
+			r.printf("holding %s, waiting for its fencing token: %s", r.opts.name, tokenAdvice)
+		}
+	}
+}
+
+// onWaiting reports why the lock is not available. Without a terminal it reports only missing
+// members, because waiting for another holder or for a startup is normal.
+func (r *lockRun) onWaiting(w client.Waiting) {
+	r.lastContact = time.Now()
+	if isTerminal(r.files.err) || w.Holder == "" && len(w.Missing) > 0 && len(w.Starting) == 0 {
+		reason := dmutex.Waiting{Holder: w.Holder, Holds: w.Holds, Label: w.Label, PID: w.PID, Missing: w.Missing, Starting: w.Starting}
+		r.reportWaiting(cmp.Or(w.Lock, r.opts.name), plainText(reason.String()))
+	}
+}
+
+func (r *lockRun) onRetry(err error) {
+	if errors.Is(err, client.ErrLost) {
+		r.reportRetry(err)
+		return
+	}
+	if client.CodeOf(err) == client.CodeClosed && r.lastContact.IsZero() {
+		r.lastContact = time.Now() // The agent has responded, and is probably restarting.
+	}
+	if isTerminal(r.files.err) || time.Since(r.lastContact) >= silentOutage {
+		r.reportWaiting(r.opts.name, agentError(err).Error())
+	}
+}
+
+func (r *lockRun) reportRetry(err error) {
+	r.printf("%s; nothing had started under the lock, so asking again", plainText(err.Error()))
+}
+
+// reportWaiting prints the reason for a long wait, unless it has not changed.
+func (r *lockRun) reportWaiting(lock, reason string) {
+	if reason != r.lastReport && time.Since(r.began) >= silentWait {
+		r.printf("waiting for %s: %s", lock, reason)
+		r.lastReport = reason
+	}
+}
+
+// printf prints a message to standard error. It never blocks, so a slow reader cannot delay the
+// handling of signals or of a lost lease.
+func (r *lockRun) printf(format string, args ...any) {
+	_, _ = fmt.Fprintf(r.messages, errorPrefix+format+"\n", args...)
+}

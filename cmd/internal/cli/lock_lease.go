@@ -1,0 +1,171 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/runner"
+	"github.com/treequorum/dmutex/dmutex/client"
+)
+
+// commandLease adapts a client's lease to [runner.Lease]. It also records the outcome of renewals,
+// so that it can explain a loss.
+type commandLease struct {
+	*client.Lease // It is nil until the lock is acquired.
+
+	run      *lockRun
+	attached chan struct{} // Closed when Lease is set.
+	renewed  chan struct{}
+	grace    time.Duration
+	token    uint64 // The fencing token, or 0.
+
+	mu             sync.Mutex
+	lastErr        error         // The outcome of the latest renewal.
+	agentAwayAt    time.Time     // When a renewal last failed because the agent was unavailable.
+	agentStopped   bool          // The agent has announced a restart, and no successor has responded.
+	warnedDeadline time.Duration // The deadline at the time of the latest warning.
+}
+
+func newCommandLease(run *lockRun) *commandLease {
+	return &commandLease{run: run, attached: make(chan struct{}), renewed: make(chan struct{}, 1)}
+}
+
+func (l *commandLease) attach(lease *client.Lease) {
+	l.Lease, l.grace = lease, cmp.Or(l.run.opts.grace, lease.TTL()/12)
+	close(l.attached)
+}
+
+// Lost implements [runner.Lease].
+func (l *commandLease) Lost() <-chan struct{} { return l.Context().Done() }
+
+// Renewed implements [runner.Lease].
+func (l *commandLease) Renewed() <-chan struct{} { return l.renewed }
+
+// onRenewal records the outcome of a renewal. It warns when the members stop extending the lease.
+func (l *commandLease) onRenewal(err error) {
+	<-l.attached
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	failure, _ := errors.AsType[*client.Error](err)
+	switch code := client.CodeOf(err); {
+	case err == nil:
+		l.agentStopped = false
+	case code == client.CodeNoQuorum:
+		l.agentStopped, l.warnedDeadline = false, l.Deadline()
+		if client.CodeOf(l.lastErr) != client.CodeNoQuorum {
+			l.run.printf("%s has not been renewed%s; unless that changes, it is lost in %v",
+				l.Name(), describeStall(failure), l.Remaining().Round(time.Millisecond))
+		}
+	default:
+		l.agentStopped, l.agentAwayAt = l.agentStopped || code == client.CodeClosed, time.Now()
+	}
+	l.lastErr = err
+	select {
+	case l.renewed <- struct{}{}:
+	default:
+	}
+}
+
+func (l *commandLease) agentWasAwayWithin(d time.Duration) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return time.Since(l.agentAwayAt) < d
+}
+
+// mustStop reports whether the lease is so close to its end that no work may continue.
+func (l *commandLease) mustStop() bool { return l.Remaining() <= l.grace }
+
+func (l *commandLease) isDraining() bool {
+	select {
+	case <-l.Draining():
+		return true
+	default:
+		return false
+	}
+}
+
+// awaitUsable blocks until the deadline is far enough away that a command would not be terminated
+// immediately. While members are down, a new lease can be short at first.
+func (l *commandLease) awaitUsable(ctx context.Context) error {
+	for l.Remaining() <= 2*l.grace {
+		select {
+		case <-l.renewed:
+		case <-time.After(l.Remaining()):
+			return l.notStarted()
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// notStarted returns the error for a lease that ended before any work began. A forced unlock is an
+// operator's decision, so it is final.
+func (l *commandLease) notStarted() error {
+	lost := l.lostError()
+	if failure, ok := errors.AsType[*client.Error](context.Cause(l.Context())); ok && failure.Reason == client.ReasonForced {
+		return lost
+	}
+	return notStartedError{lost}
+}
+
+// lostError explains why the work had to stop. Call it before the lease is released.
+func (l *commandLease) lostError() error {
+	return &exitError{status: exitLost, err: fmt.Errorf("lost %s (%s)", l.Name(), l.lossReason())}
+}
+
+func (l *commandLease) lossReason() string {
+	if lost, ok := errors.AsType[*client.Error](context.Cause(l.Context())); ok {
+		return describeLoss(lost)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	unreachable, _ := errors.AsType[*client.UnreachableError](l.lastErr)
+	switch {
+	case l.isDraining():
+		return "the agent is shutting down"
+	case l.agentStopped:
+		return "the agent was stopped, and no agent took the lock over in time; if one runs, its log says why"
+	case client.CodeOf(l.lastErr) == client.CodeNoQuorum:
+		return "not renewed: too few members answered"
+	case client.CodeOf(l.lastErr) == client.CodeNotHeld, unreachable != nil && unreachable.Timeout == 0:
+		return "the agent is gone"
+	case l.lastErr != nil && unreachable == nil:
+		return "not renewed: " + plainText(l.lastErr.Error())
+	case l.lastErr == nil && runner.Now() < l.warnedDeadline:
+		return "not renewed in time: the members answered too late"
+	}
+	return "not renewed: the agent did not answer in time, or this process was stopped"
+}
+
+// describeLoss describes a loss that the agent has reported.
+func describeLoss(lost *client.Error) string {
+	if lost.Reason == client.ReasonTTL {
+		return "not renewed in time, perhaps because this process was stopped"
+	}
+	text := string(lost.Reason)
+	if lost.By != "" {
+		text += " by " + plainText(lost.By)
+	}
+	if stall := describeStall(lost); stall != "" {
+		text += ", not renewed" + stall
+	}
+	return text
+}
+
+// describeStall describes how long a lease has not been extended, and which members are missing.
+func describeStall(e *client.Error) string {
+	text := ""
+	if e.SinceMS > 0 {
+		text += fmt.Sprintf(" for %v", time.Duration(e.SinceMS)*time.Millisecond)
+	}
+	if len(e.Missing) > 0 {
+		text += ", no answer from " + strings.Join(e.Missing, ", ")
+	}
+	return text
+}

@@ -1,0 +1,47 @@
+// Package client acquires locks through a dmutex agent. Use it in programs that should not embed a
+// node, such as short-lived ones. It depends only on the standard library.
+//
+// This program works with the agent that "dmutex agent --dev" starts:
+//
+//	package main
+//
+//	import (
+//		"context"
+//		"log"
+//		"time"
+//
+//		"github.com/treequorum/dmutex/dmutex/client"
+//	)
+//
+//	func main() {
+//		agent := client.New(client.Config{})
+//		lease, err := agent.Lock(context.Background(), "nightly", client.Options{MaxWait: time.Minute})
+//		if err != nil {
+//			log.Fatal(err)
+//		}
+//		defer lease.Unlock(context.Background())
+//
+//		select {
+//		case <-time.After(time.Second): // Do the work here.
+//			log.Print("finished")
+//		case <-lease.Context().Done():
+//			log.Print("stopped early: ", context.Cause(lease.Context()))
+//		}
+//	}
+//
+// # Leases
+//
+// A [Lease] renews itself until it is unlocked or lost. It survives a clean restart of an agent
+// that has a state directory. Its context is canceled at the moment at which another program may
+// acquire the lock, so check [Lease.Remaining] before each step that cannot be interrupted. A
+// process can be paused right after such a check. Only a fencing token protects against that: see
+// [Lease.Token].
+//
+// # Supervising a command
+//
+// A program that runs a command under a lock, as "dmutex lock" does, sets [Options.Process] and
+// calls [Lease.Register]. If the agent can see these processes, it keeps the lease for as long as
+// the command runs, and releases it as soon as all of the processes have exited.
+//
+// The HTTP protocol is documented in docs/HTTP.md in the repository.
+package client

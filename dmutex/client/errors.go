@@ -1,0 +1,144 @@
+package client
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+)
+
+// These errors are for use with [errors.Is].
+var (
+	// ErrBusy means that another caller holds the lock or is ahead in its queue.
+	ErrBusy = errors.New("dmutex: lock is busy")
+	// ErrLost means that a lease ended before it was unlocked.
+	ErrLost = errors.New("dmutex: lock was lost")
+	// ErrUnlocked is the cause of a lease's context after [Lease.Unlock].
+	ErrUnlocked = errors.New("dmutex: lock was unlocked")
+)
+
+// Code classifies an [Error]. Later versions of the agent may add codes.
+type Code string
+
+// These are the codes that an agent returns.
+const (
+	CodeBusy         Code = "busy"          // Another caller holds the lock or is ahead in its queue.
+	CodeNotHeld      Code = "not_held"      // The lease has ended, or nobody holds the lock.
+	CodeDone         Code = "done"          // The work was already done; see Options.Once.
+	CodeNoQuorum     Code = "no_quorum"     // Too few members respond.
+	CodePeersDiffer  Code = "peers_differ"  // The members have incompatible settings.
+	CodeOverloaded   Code = "overloaded"    // The agent has reached a limit.
+	CodeClosed       Code = "closed"        // The agent is stopping or restarting.
+	CodeHolderSilent Code = "holder_silent" // The holder's node did not confirm a forced unlock.
+	CodeInvalidName  Code = "invalid_name"  // The lock name or the label is invalid.
+	CodeBadRequest   Code = "bad_request"   // The request is malformed.
+	CodeUnauthorized Code = "unauthorized"  // The API token is missing or wrong.
+	CodeForbidden    Code = "forbidden"     // The request may have come from a web page.
+	CodeInternal     Code = "internal"      // The agent has a bug.
+)
+
+// Reason explains why a lease has ended. An agent also passes on the loss reasons of package
+// dmutex, so this list is not exhaustive.
+type Reason string
+
+// These are the reasons that a program is most likely to handle.
+const (
+	ReasonReleased Reason = "released" // The caller released the lease.
+	ReasonTTL      Reason = "ttl"      // The caller did not renew the lease in time.
+	ReasonExited   Reason = "exited"   // The caller and its command have exited.
+	ReasonExpired  Reason = "expired"  // The deadline of the lease has passed.
+	ReasonForced   Reason = "forced"   // An operator ended the lease.
+	ReasonUnknown  Reason = "unknown"  // The agent has no record of the lease.
+)
+
+// Waiting describes a lock that a caller is waiting for or has failed to acquire. Fields that the
+// agent does not know are zero.
+type Waiting struct {
+	// Lock is the name of the lock.
+	Lock string `json:"lock,omitempty"`
+	// RequestID identifies the agent's request in the logs of all nodes.
+	RequestID string `json:"request_id,omitempty"`
+	// Ahead is the number of requests that are ahead of this one.
+	Ahead int `json:"ahead,omitempty"`
+	// Holder is the node that holds the lock or is first in its queue.
+	Holder string `json:"holder,omitempty"`
+	// Holds is true if Holder is known to hold the lock.
+	Holds bool `json:"holds,omitempty"`
+	// Label is the label of the caller on the Holder node.
+	Label string `json:"label,omitempty"`
+	// PID is the process ID of the caller on the Holder node.
+	PID int `json:"pid,omitempty"`
+	// SinceMS is how long Holder has held the lock, in milliseconds. In an error about the caller's
+	// own lease, it is the time since the members last extended that lease.
+	SinceMS int64 `json:"since_ms,omitempty"`
+	// Missing lists the members that do not respond.
+	Missing []string `json:"missing,omitempty"`
+	// Starting lists the members that started too recently to grant locks.
+	Starting []string `json:"starting,omitempty"`
+}
+
+// Error is an error that an agent has reported. It is also the JSON body of an error response.
+type Error struct {
+	// Code classifies the error for programs.
+	Code Code `json:"code"`
+	// Message describes the error for people.
+	Message string `json:"message"`
+	// Reason explains why the lease has ended. It is set only with CodeNotHeld.
+	Reason Reason `json:"reason,omitempty"`
+	// By identifies the operator who ended the lease. It is set only with ReasonForced.
+	By string `json:"by,omitempty"`
+
+	Waiting
+}
+
+// Error returns the message.
+func (e *Error) Error() string { return strings.TrimPrefix(e.Message, "dmutex: ") }
+
+// Is reports whether e matches [ErrBusy] or [ErrLost].
+func (e *Error) Is(target error) bool {
+	return target == ErrBusy && e.Code == CodeBusy || target == ErrLost && e.Reason != ""
+}
+
+// UnreachableError means that no agent responded.
+type UnreachableError struct {
+	// Addr is the configured address of the agent.
+	Addr string
+	// Err is the network error. It is nil if the request timed out.
+	Err error
+	// Timeout is how long the client waited for a response. It is zero if Err is set.
+	Timeout time.Duration
+}
+
+// Error names the address and the likely cause.
+func (e *UnreachableError) Error() string {
+	if e.Timeout > 0 {
+		return fmt.Sprintf("no agent answers at %s within %v: it is stopped or overloaded, "+
+			"or another program listens there (is it the members' port?)", e.Addr, e.Timeout)
+	}
+	return fmt.Sprintf("no agent answers at %s: %v", e.Addr, e.Err)
+}
+
+// Unwrap returns the network error.
+func (e *UnreachableError) Unwrap() error { return e.Err }
+
+// CodeOf returns the code of the [Error] in err's chain, or "" if there is none.
+func CodeOf(err error) Code {
+	if e, ok := errors.AsType[*Error](err); ok {
+		return e.Code
+	}
+	return ""
+}
+
+// reasonOf returns the reason of the [Error] in err's chain, or "" if there is none.
+func reasonOf(err error) Reason {
+	if e, ok := errors.AsType[*Error](err); ok {
+		return e.Reason
+	}
+	return ""
+}
+
+// isTemporary reports whether the same call may succeed later, possibly with a restarted agent.
+func isTemporary(err error) bool {
+	_, unreachable := errors.AsType[*UnreachableError](err)
+	return unreachable || CodeOf(err) == CodeClosed || CodeOf(err) == CodeOverloaded
+}

@@ -1,0 +1,202 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+)
+
+// releaseTimeout is how long the client waits for the response to one release call.
+const releaseTimeout = time.Second
+
+// Lease is a lock that the agent holds for this program. It renews itself until it is unlocked or
+// lost. It is safe for concurrent use.
+type Lease struct {
+	client     *Client
+	name       string
+	id         string
+	secret     string
+	ttl        time.Duration
+	resumable  bool // The lease survives a clean restart of the agent.
+	supervised bool // The caller enforces the deadline; see Options.Process.
+	onRenewal  func(error)
+
+	ctx          context.Context //nolint:containedctx // It is the lease's own context.
+	cancel       context.CancelCauseFunc
+	stopRenewing context.CancelFunc
+	draining     chan struct{}
+
+	mu       sync.Mutex
+	deadline time.Duration
+	expiry   *time.Timer // It fires at the deadline. It is nil if the lease is supervised.
+	token    uint64
+	released bool
+}
+
+type releaseRequest struct {
+	Secret string `json:"secret"`
+	GaveUp bool   `json:"gave_up,omitempty"`
+	Done   bool   `json:"done,omitempty"`
+}
+
+type releaseResponse struct {
+	Warning string `json:"warning"`
+}
+
+func newLease(a *acquisition, response *leaseResponse) *Lease {
+	return &Lease{
+		client: a.client, name: a.name, id: response.ID, secret: a.secret,
+		ttl: time.Duration(response.TTLMS) * time.Millisecond, resumable: response.Resumable,
+		supervised: a.opts.Process != Process{}, onRenewal: a.opts.OnRenewal, draining: make(chan struct{}),
+	}
+}
+
+// start begins to renew the lease. The lease's context inherits the values of ctx.
+func (l *Lease) start(ctx context.Context) {
+	values := context.WithoutCancel(ctx)
+	l.ctx, l.cancel = context.WithCancelCause(values)
+	renewing, stop := context.WithCancel(values)
+	l.stopRenewing = stop
+	if !l.supervised {
+		l.expiry = time.AfterFunc(l.deadline-l.client.cfg.Clock(), l.checkDeadline)
+	}
+	go l.keepRenewing(renewing)
+}
+
+// Name returns the name of the lock.
+func (l *Lease) Name() string { return l.name }
+
+// ID returns the ID of the lease, as it appears in logs and in "dmutex locks".
+func (l *Lease) ID() string { return l.id }
+
+// TTL returns the cluster's lease TTL.
+func (l *Lease) TTL() time.Duration { return l.ttl }
+
+// Context returns a context that is canceled when the lease ends. Its cause is [ErrUnlocked], or an
+// [*Error] that matches [ErrLost]. It has the values of the context that was passed to Lock.
+func (l *Lease) Context() context.Context {
+	l.checkDeadline()
+	return l.ctx
+}
+
+// Draining returns a channel that is closed when the agent begins to stop without a successor. The
+// caller should finish its work and unlock. The agent renews the lease for another 25 seconds.
+func (l *Lease) Draining() <-chan struct{} { return l.draining }
+
+// Deadline returns the reading of [Config.Clock] until which no other caller can acquire the lock,
+// unless this lease is released or an operator forces it. The deadline never moves backward.
+func (l *Lease) Deadline() time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.deadline
+}
+
+// Remaining returns the time until the deadline, or zero if the lease has ended. It reads the
+// clock, so it is correct even immediately after this process was paused.
+func (l *Lease) Remaining() time.Duration {
+	if l.Context().Err() != nil {
+		return 0
+	}
+	return max(0, l.untilDeadline())
+}
+
+func (l *Lease) untilDeadline() time.Duration { return l.Deadline() - l.client.cfg.Clock() }
+
+// checkDeadline ends the lease if its deadline has passed.
+func (l *Lease) checkDeadline() {
+	if !l.supervised && l.untilDeadline() <= 0 {
+		l.lose(&Error{
+			Code: CodeNotHeld, Reason: ReasonExpired,
+			Message: fmt.Sprintf("lock %q was lost: the lease was not renewed before its deadline", l.name),
+		})
+	}
+}
+
+func (l *Lease) lose(cause error) {
+	l.cancel(cause)
+	l.stopRenewing()
+}
+
+// Token returns the fencing token, a number that is higher than the tokens of earlier leases of this
+// lock. Send it with each write to a resource that can reject stale writers.
+//
+// If the token is already known, Token returns it even if ctx is done. Otherwise it blocks until
+// the members have agreed on a token, the lease ends, or ctx is done. After members have restarted,
+// there may be no token until all of them respond, so give ctx a deadline.
+func (l *Lease) Token(ctx context.Context) (uint64, error) {
+	for {
+		l.mu.Lock()
+		token := l.token
+		l.mu.Unlock()
+		if token != 0 {
+			return token, nil
+		}
+		if err := l.renewReliably(ctx, renewRequest{Token: true, WaitMS: pollTime.Milliseconds()}); err != nil {
+			return 0, err
+		}
+	}
+}
+
+// Unlock ends the lease and cancels its context. Stop the work first, because the next caller
+// acquires the lock immediately. Unlock returns nil if the lock was held until now, and an error
+// that matches [ErrLost] if it was not. A second call returns [ErrUnlocked].
+//
+// Unlock waits one second for the agent to respond. If the agent is restarting, Unlock retries until
+// the deadline of the lease or until ctx is done. If it fails, the lease expires within its TTL.
+func (l *Lease) Unlock(ctx context.Context) error {
+	return l.release(ctx, releaseRequest{}, releaseTimeout)
+}
+
+// GiveUp is like [Lease.Unlock], for a caller that has aborted its work because the deadline was
+// near. The agent's events, metrics and log count the lease as lost.
+func (l *Lease) GiveUp(ctx context.Context) error {
+	return l.release(ctx, releaseRequest{GaveUp: true}, releaseTimeout)
+}
+
+// Finish is like [Lease.Unlock], but first records the work as done for [Options.Once].
+func (l *Lease) Finish(ctx context.Context) error {
+	return l.release(ctx, releaseRequest{Done: true}, 2*l.ttl+releaseTimeout)
+}
+
+func (l *Lease) release(ctx context.Context, request releaseRequest, timeout time.Duration) error {
+	l.checkDeadline()
+	l.mu.Lock()
+	again := l.released
+	l.released = true
+	if l.expiry != nil {
+		l.expiry.Stop()
+	}
+	l.mu.Unlock()
+	if again {
+		return ErrUnlocked
+	}
+	l.cancel(ErrUnlocked)
+	defer l.stopRenewing() // Renewals continue meanwhile, because Finish can take longer than the TTL.
+	request.Secret = l.secret
+	err := l.sendRelease(ctx, request, timeout)
+	if cause := context.Cause(l.ctx); !errors.Is(cause, ErrUnlocked) {
+		return cause
+	}
+	return err
+}
+
+// sendRelease repeats the release call for as long as a restarted agent could still hold the lease.
+func (l *Lease) sendRelease(ctx context.Context, request releaseRequest, timeout time.Duration) error {
+	for {
+		var response releaseResponse
+		err := l.client.callLease(ctx, l.name, "release", request, &response, timeout)
+		unreachable, _ := errors.AsType[*UnreachableError](err)
+		switch {
+		case response.Warning != "":
+			return &Error{Code: CodeNoQuorum, Message: response.Warning}
+		case reasonOf(err) == ReasonReleased: // An earlier call succeeded, but its response was lost.
+			return nil
+		case !isTemporary(err), !l.resumable, unreachable != nil && unreachable.Timeout > 0:
+			return err
+		case l.untilDeadline() <= 0, !sleep(ctx, retryPause):
+			return err
+		}
+	}
+}

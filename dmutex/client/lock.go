@@ -1,0 +1,230 @@
+package client
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"time"
+)
+
+const (
+	// pollTime is how long the agent delays its response to an acquire call that has to wait.
+	pollTime = 2 * time.Second
+	// acquireTimeout is how long the client waits for the response to one acquire call.
+	acquireTimeout = 5 * time.Second
+	// responseSlack is how long after the end of a limited wait the agent must have responded.
+	responseSlack = 500 * time.Millisecond
+	// prefetchTime is how long the agent delays a lease for its fencing token. It must be shorter
+	// than responseSlack.
+	prefetchTime = 250 * time.Millisecond
+	// maxWait is the longest wait that the agent accepts. Each acquire call restarts it.
+	maxWait = 24 * time.Hour
+
+	retryPause      = 50 * time.Millisecond
+	overloadedPause = 500 * time.Millisecond // Frequent retries would add to the agent's load.
+
+	// These are the limits on retrying while the agent is unavailable.
+	tryPatience     = time.Second     // TryLock must not fail because of a restart.
+	startupPatience = 2 * time.Second // An agent that has never responded may not exist.
+)
+
+// codeWaiting is the code of the 202 response to an acquire call that is still queued.
+const codeWaiting Code = "waiting"
+
+// Options modify a call of [Client.Lock] or [Client.TryLock]. The zero value is ready to use.
+type Options struct {
+	// Label describes the caller to waiters and operators. It is limited to 128 bytes.
+	Label string
+	// MaxWait limits how long Lock waits. Zero means no limit. Unlike a context deadline, it
+	// produces an error that explains why the lock was not available.
+	MaxWait time.Duration
+	// PrefetchToken makes the agent return the fencing token together with the lease, which saves
+	// a call in [Lease.Token].
+	PrefetchToken bool
+	// Brief declares that the lock will be held only for a moment. The agent then sends fewer
+	// messages, and may cache the lock for its next caller.
+	Brief bool
+	// Process identifies the calling process to the agent. It requires [Config.BootID]. Because the
+	// agent may keep such a lease without renewals, the lease's context is not canceled when the
+	// deadline passes. The caller must enforce [Lease.Deadline] itself.
+	Process Process
+	// Once makes the call fail with CodeDone if [Lease.Finish] was called within that time.
+	Once time.Duration
+
+	// OnWaiting is called every two seconds while Lock waits in the queue.
+	OnWaiting func(Waiting)
+	// OnRetry is called before Lock repeats a request. The error either shows that the agent is
+	// unavailable, or matches ErrLost if the lease ended before Lock could return it.
+	OnRetry func(error)
+	// OnRenewal is called after each attempt to renew the lease, with nil if the lease is healthy.
+	// CodeNoQuorum means that the agent responds but the members are not extending the lease.
+	// Calls never overlap. The function must not block.
+	OnRenewal func(error)
+}
+
+// Process identifies a process on Linux.
+type Process struct {
+	// PID is the process ID.
+	PID int `json:"pid"`
+	// Start is field 22 of /proc/PID/stat. It distinguishes processes that have the same ID.
+	Start uint64 `json:"start"`
+}
+
+type acquireRequest struct {
+	Secret      string  `json:"secret"`
+	WaitMS      int64   `json:"wait_ms,omitempty"`
+	PollMS      int64   `json:"poll_ms"`
+	Label       string  `json:"label,omitempty"`
+	TokenWaitMS int64   `json:"token_wait_ms,omitempty"`
+	Brief       bool    `json:"brief,omitempty"`
+	BootID      string  `json:"boot_id,omitempty"`
+	Process     Process `json:"process,omitzero"`
+	OnceMS      int64   `json:"once_ms,omitempty"`
+}
+
+// Lock waits until the caller holds the lock, opts.MaxWait has passed, or ctx is done. The context
+// applies only to the wait. The caller must unlock the returned lease. Locks are not reentrant.
+//
+// Lock retries while the agent is unavailable, and keeps its place in the queue across a clean
+// restart. If no agent has ever responded to this client and MaxWait is zero, Lock gives up after
+// two seconds.
+//
+// The error is an [*Error], an [*UnreachableError], or the cause of ctx. It matches [ErrBusy] if
+// MaxWait passed while another caller held the lock.
+func (c *Client) Lock(ctx context.Context, name string, opts Options) (*Lease, error) {
+	return (&acquisition{client: c, name: name, opts: opts}).run(ctx)
+}
+
+// TryLock is like [Client.Lock], but it does not wait in the queue. If the agent is unavailable,
+// TryLock retries for one second.
+func (c *Client) TryLock(ctx context.Context, name string, opts Options) (*Lease, error) {
+	opts.MaxWait = 0
+	return (&acquisition{client: c, name: name, opts: opts, try: true}).run(ctx)
+}
+
+// acquisition is one call of Lock or TryLock. It repeats the acquire call with the same secret, by
+// which the agent recognizes the request.
+type acquisition struct {
+	client *Client
+	name   string
+	opts   Options
+	try    bool
+	secret string
+	start  time.Time
+}
+
+func (a *acquisition) run(ctx context.Context) (*Lease, error) {
+	a.secret, a.start = rand.Text(), time.Now()
+	for {
+		lease, err := a.poll(ctx)
+		if lease != nil {
+			lease.start(ctx)
+			return lease, nil
+		}
+		if err != nil && ctx.Err() == nil {
+			if !a.mayRetry(err) {
+				return nil, err
+			}
+			a.prepareRetry(ctx, err)
+		}
+		if ctx.Err() != nil {
+			a.withdraw(ctx)
+			return nil, context.Cause(ctx)
+		}
+	}
+}
+
+// poll makes one acquire call. It returns neither a lease nor an error if the call must be repeated.
+func (a *acquisition) poll(ctx context.Context) (*Lease, error) {
+	request, timeout := a.request()
+	var response leaseResponse
+	sent := a.client.cfg.Clock()
+	err := a.client.callLease(ctx, a.name, "acquire", request, &response, timeout)
+	if failure, ok := errors.AsType[*Error](err); ok && failure.Code == codeWaiting {
+		if a.opts.OnWaiting != nil {
+			a.opts.OnWaiting(failure.Waiting)
+		}
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	if response.ID == "" || response.TTLMS <= 0 {
+		return nil, &UnreachableError{Addr: a.client.cfg.Addr, Err: errors.New("the response is not a lease")}
+	}
+	lease := newLease(a, &response)
+	if fresh := lease.update(&response, sent); !fresh {
+		// The wait or a pause of this process has used up the validity. The same call renews it.
+		if response.ValidMS == 0 {
+			sleep(ctx, retryPause)
+		}
+		return nil, nil
+	}
+	return lease, nil
+}
+
+// request returns the body and the timeout of the next acquire call.
+func (a *acquisition) request() (acquireRequest, time.Duration) {
+	wait, timeout := maxWait, acquireTimeout
+	switch {
+	case a.try:
+		wait = 0
+	case a.opts.MaxWait > 0:
+		wait = min(max(a.opts.MaxWait-time.Since(a.start), 0), maxWait)
+		timeout = min(timeout, wait+responseSlack)
+	}
+	request := acquireRequest{
+		Secret: a.secret, WaitMS: ceilMS(wait), PollMS: pollTime.Milliseconds(), Label: a.opts.Label,
+		Brief: a.opts.Brief, BootID: a.client.cfg.BootID, Process: a.opts.Process, OnceMS: ceilMS(a.opts.Once),
+	}
+	if a.opts.PrefetchToken {
+		request.TokenWaitMS = prefetchTime.Milliseconds()
+	}
+	return request, timeout
+}
+
+// mayRetry reports whether the request should be repeated after err.
+func (a *acquisition) mayRetry(err error) bool {
+	elapsed := time.Since(a.start)
+	switch {
+	case errors.Is(err, ErrLost): // A forced unlock is an operator's decision, so it is final.
+		return reasonOf(err) != ReasonForced
+	case !isTemporary(err):
+		return false
+	case a.try:
+		return elapsed < tryPatience && CodeOf(err) != CodeOverloaded
+	case a.opts.MaxWait > 0:
+		return elapsed < a.opts.MaxWait
+	}
+	return a.client.responded.Load() || elapsed < startupPatience
+}
+
+func (a *acquisition) prepareRetry(ctx context.Context, err error) {
+	if a.opts.OnRetry != nil {
+		a.opts.OnRetry(err)
+	}
+	pause := retryPause
+	switch {
+	case errors.Is(err, ErrLost):
+		a.secret = rand.Text() // A secret is valid for only one lease.
+	case CodeOf(err) == CodeOverloaded:
+		pause = overloadedPause
+	}
+	sleep(ctx, pause)
+}
+
+// withdraw removes the request from the queue. If that fails, the agent drops the request soon,
+// because nobody polls it.
+func (a *acquisition) withdraw(ctx context.Context) {
+	const timeout = 250 * time.Millisecond
+	_ = a.client.callLease(context.WithoutCancel(ctx), a.name, "release", releaseRequest{Secret: a.secret},
+		&releaseResponse{}, timeout)
+}
+
+// ceilMS converts d to milliseconds, rounding up so that a positive duration stays positive.
+func ceilMS(d time.Duration) int64 {
+	if d <= 0 {
+		return 0
+	}
+	return (d - 1).Milliseconds() + 1
+}

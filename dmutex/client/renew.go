@@ -1,0 +1,197 @@
+package client
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"net"
+	"net/http"
+	"time"
+)
+
+const (
+	// firstWatchDelay postpones the first watch call. A lease that is released sooner costs only two
+	// calls on one connection.
+	firstWatchDelay = 25 * time.Millisecond
+	// minRenewInterval limits the rate of renewals, however quickly the agent responds.
+	minRenewInterval = 5 * time.Millisecond
+)
+
+// Command identifies the processes that work under a lease.
+type Command struct {
+	// Group is the leader of the command's process group.
+	Group Process `json:"group"`
+	// Guard is the process that kills the command if the caller cannot.
+	Guard Process `json:"guard"`
+}
+
+// renewRequest is the body of a watch call, which renews the lease and then waits for a change.
+type renewRequest struct {
+	Secret  string  `json:"secret"`
+	WaitMS  int64   `json:"wait_ms,omitempty"`
+	Token   bool    `json:"token,omitempty"`
+	Command Command `json:"command,omitzero"`
+}
+
+// leaseResponse is the response to a successful acquire or watch call.
+type leaseResponse struct {
+	ID         string   `json:"id"`
+	ValidMS    int64    `json:"valid_ms"`
+	TTLMS      int64    `json:"ttl_ms"`
+	Token      uint64   `json:"token,string"`
+	Losing     *Waiting `json:"losing"`
+	Resumable  bool     `json:"resumable"`
+	Draining   bool     `json:"draining"`
+	Restarting bool     `json:"restarting"`
+	NowNS      int64    `json:"now_ns"`
+	DeadlineNS int64    `json:"deadline_ns"`
+}
+
+// warning returns the problem that a successful response reports, or nil.
+func (r *leaseResponse) warning() error {
+	switch {
+	case r.Restarting:
+		return &Error{Code: CodeClosed, Message: "the agent is restarting"}
+	case r.Losing != nil:
+		return &Error{Code: CodeNoQuorum, Message: "too few members respond to extend the lease", Waiting: *r.Losing}
+	}
+	return nil
+}
+
+// deadline returns the deadline on the client's clock, given the times at which the request was
+// sent and the response was received.
+func (r *leaseResponse) deadline(sent, received time.Duration) time.Duration {
+	// Equal boot IDs do not prove that the clocks are equal, because of time namespaces. The agent's
+	// reading must also lie between the client's two readings.
+	if now := time.Duration(r.NowNS); r.DeadlineNS != 0 && sent <= now && now <= received {
+		return time.Duration(r.DeadlineNS)
+	}
+	return sent + time.Duration(r.ValidMS)*time.Millisecond
+}
+
+// update applies the response to a request that was sent at the given time. It reports whether the
+// response is fresh, which means that more than half of its validity remains.
+func (l *Lease) update(r *leaseResponse, sent time.Duration) (fresh bool) {
+	now := l.client.cfg.Clock()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.deadline = max(l.deadline, r.deadline(sent, now))
+	l.token = max(l.token, r.Token)
+	if l.expiry != nil && !l.released {
+		l.expiry.Reset(l.deadline - now)
+	}
+	select {
+	case <-l.draining:
+	default:
+		if r.Draining {
+			close(l.draining)
+		}
+	}
+	return l.deadline-now > time.Duration(r.ValidMS)*time.Millisecond/2
+}
+
+// keepRenewing makes one watch call after another, so that the lease is renewed and a loss is
+// noticed immediately.
+func (l *Lease) keepRenewing(ctx context.Context) {
+	pause, fresh := min(firstWatchDelay, l.ttl/64), true
+	for sleep(ctx, pause) {
+		var request renewRequest
+		if fresh {
+			request.WaitMS = ceilMS(l.renewInterval())
+		}
+		began := time.Now()
+		response, isFresh, err := l.renew(ctx, request)
+		fresh, pause = isFresh, minRenewInterval-time.Since(began)
+		if err != nil {
+			pause = min(retryPause, l.ttl/16)
+		}
+		if ctx.Err() != nil {
+			return
+		}
+		if l.onRenewal != nil {
+			l.onRenewal(errors.Join(err, response.warning()))
+		}
+		if reasonOf(err) == ReasonUnknown {
+			// The agent has crashed and forgotten the lease. The members honor the deadline anyway.
+			return
+		}
+	}
+}
+
+// renewInterval returns how long a watch call waits. The agent's own deadline advances sixteen times
+// per TTL. When members are down, that deadline is closer and advances more often.
+func (l *Lease) renewInterval() time.Duration {
+	if l.untilDeadline() < l.ttl/2 {
+		return l.ttl / 64
+	}
+	return l.ttl / 16
+}
+
+// renew makes one watch call. It ends the lease if the agent reports that the lease has ended.
+func (l *Lease) renew(ctx context.Context, request renewRequest) (response *leaseResponse, fresh bool, err error) {
+	request.Secret, response = l.secret, &leaseResponse{}
+	timeout := time.Duration(request.WaitMS)*time.Millisecond + max(l.ttl/2, time.Second)
+	sent := l.client.cfg.Clock()
+	err = l.client.callLease(ctx, l.name, "watch", request, response, timeout)
+	l.checkDeadline()
+	if err == nil && response.ID != l.id {
+		// A delayed acquire call has created another lease after the agent forgot this one.
+		err = &Error{Code: CodeNotHeld, Reason: ReasonUnknown, Message: "the agent no longer has this lease"}
+	}
+	if err == nil {
+		return response, l.update(response, sent), nil
+	}
+	if errors.Is(err, ErrLost) && reasonOf(err) != ReasonUnknown {
+		l.lose(err)
+	}
+	return &leaseResponse{}, false, err
+}
+
+// renewReliably repeats a watch call until the agent responds, the lease ends, or ctx is done.
+func (l *Lease) renewReliably(ctx context.Context, request renewRequest) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	defer context.AfterFunc(l.ctx, func() { cancel(context.Cause(l.ctx)) })()
+	for ctx.Err() == nil {
+		if _, _, err := l.renew(ctx, request); !isTemporary(err) {
+			return err
+		}
+		sleep(ctx, retryPause)
+	}
+	return context.Cause(ctx)
+}
+
+// Register reports the command that is about to run under the lease. The command must not start
+// until Register has returned nil. Otherwise the agent could release the lock when the caller dies,
+// while the command is still running. Register retries until the lease ends or ctx is done.
+func (l *Lease) Register(ctx context.Context, command Command) error {
+	return l.renewReliably(ctx, renewRequest{Command: command})
+}
+
+// Monitor returns a connection that the agent closes when the lease ends or the agent stops. A
+// caller that is about to be suspended passes it to another process, which wakes the caller when
+// the connection is closed. The caller must not read from the connection, and must close it.
+func (l *Lease) Monitor(ctx context.Context) (net.Conn, error) {
+	request, err := l.client.newRequest(LockPath(l.name)+"/watch", renewRequest{Secret: l.secret, WaitMS: maxWait.Milliseconds()})
+	if err != nil {
+		return nil, err
+	}
+	request.Close = true
+	conn, err := l.client.dialer.dial(ctx, "tcp", l.client.cfg.Addr)
+	if err != nil {
+		return nil, err
+	}
+	sent := l.client.cfg.Clock()
+	if err := request.Write(conn); err != nil {
+		_ = conn.Close()
+		return nil, err
+	}
+	// The response of a restarting agent carries the deadline by which its successor must respond.
+	go func() {
+		var last leaseResponse
+		if response, err := http.ReadResponse(bufio.NewReader(conn), request); err == nil && decodeResponse(response, &last) == nil {
+			l.update(&last, sent)
+		}
+	}()
+	return conn, nil
+}
