@@ -120,6 +120,17 @@ func TestPollingWaiterKeepsItsPlace(t *testing.T) {
 	})
 }
 
+func TestWaitThatFailsBetweenPollsIsReportedOnce(t *testing.T) {
+	atSite(t, 3, false, func(_ *testing.T, s *site) {
+		holder := s.want("200", "x/acquire", "")
+		s.want("202 waiting", "x/acquire", `{"wait_ms":1500,"poll_ms":1000,`+ownSecret+`}`)
+		sleep(time.Second)
+		s.want("200", "x/release", holder.body())
+		s.want("409 busy", "x/acquire", pollBody)
+		s.want("200", "x/acquire", pollBody)
+	})
+}
+
 func TestAbandonedWaitIsDropped(t *testing.T) {
 	for name, test := range map[string]struct {
 		abandon func(s *site)

@@ -191,8 +191,15 @@ func (l *lease) end(response *client.Error) {
 	}
 	// A request that never reached its caller as a lease is forgotten, so that a retry with the same
 	// secret starts afresh. A released request is remembered, so that a delayed duplicate does not.
-	l.server.leases.retire(l, l.reported || response.Reason == client.ReasonReleased)
+	// A wait that fails between two polls is remembered for the next poll.
+	betweenPolls := l.terms.Polls && l.calls == 0 && isWaitFailure(response)
+	l.server.leases.retire(l, l.reported || response.Reason == client.ReasonReleased || betweenPolls)
 	l.notify()
+}
+
+// isWaitFailure reports whether the response ends a wait for the lock, rather than a lease.
+func isWaitFailure(response *client.Error) bool {
+	return response.Code != client.CodeNotHeld && response.Code != client.CodeClosed
 }
 
 func (l *lease) notify() {

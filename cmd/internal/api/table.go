@@ -79,7 +79,11 @@ func (t *leaseTable) admit(l *lease) (*lease, error) {
 	case t.active[l.ticket] != nil:
 		return t.active[l.ticket], nil
 	case t.ended[l.ticket] != nil:
-		return nil, t.ended[l.ticket]
+		response := t.ended[l.ticket]
+		if isWaitFailure(response) {
+			delete(t.ended, l.ticket)
+		}
+		return nil, response
 	case t.closed:
 		return nil, errClosing()
 	case len(t.active) >= limits.leases:

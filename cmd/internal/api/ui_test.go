@@ -112,7 +112,6 @@ func TestEventsWhileClosing(t *testing.T) {
 	inWorld(t, 0, func(t *testing.T, w *world) {
 		w.server.Drain()
 		failure := w.server.watchers.add(&listener{news: make(chan Snapshot, 1)})
-		w.server.closing = make(chan struct{})
 		if failure == nil || ErrorOf(failure).Code != client.CodeClosed {
 			t.Errorf("got %v, want code %q", failure, client.CodeClosed)
 		}
