@@ -11,23 +11,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// child is the command, at first behind its gate, as its parent sees it: the
-// guard.
+// child is the guard's handle on the command.
 type child struct {
 	pid    int
-	start  uint64 // see Group
+	start  uint64 // The start time; see Group.
 	gate   int
-	events chan record // tellStopped and tellExited; closed behind the latter
+	events chan message // It delivers reportStopped and reportExited, and is then closed.
 }
 
-// startChild starts the command behind its gate, in a new process group, with the
-// streams of this process.
+// startChild starts the command behind its gate, in a new process group. The command inherits the
+// standard streams of this process.
 func startChild(path string, argv []string) (*child, error) {
 	var pipe [2]int
 	if err := unix.Pipe2(pipe[:], unix.O_CLOEXEC); err != nil {
 		return nil, err
 	}
-	c := &child{gate: pipe[1], events: make(chan record, 2)}
+	c := &child{gate: pipe[1], events: make(chan message, 2)}
 	started := make(chan error)
 	go c.run(pipe[0], path, argv, started)
 	err := <-started
@@ -39,9 +38,8 @@ func startChild(path string, argv []string) (*child, error) {
 	return c, nil
 }
 
-// run forks and then waits for the command. It keeps its thread until the
-// command is over: the kernel sends the death signal when the thread that
-// forked ends.
+// run forks and then waits for the command. It stays on one thread, because the kernel sends the
+// parent-death signal when the thread that forked exits.
 func (c *child) run(gate int, path string, argv []string, started chan<- error) {
 	runtime.LockOSThread()
 	defer close(c.events)
@@ -57,38 +55,38 @@ func (c *child) run(gate int, path string, argv []string, started chan<- error) 
 	c.wait()
 }
 
-// wait reports what happens to the command until it is over, and reaps orphans
-// that came to this process meanwhile.
+// wait reports the stops and the exit of the command. It also reaps the orphans that this process
+// inherits meanwhile.
 func (c *child) wait() {
 	for {
 		var ws unix.WaitStatus
 		pid, err := unix.Wait4(-1, &ws, unix.WUNTRACED, nil)
 		switch {
 		case errors.Is(err, unix.EINTR):
-		case err != nil: // no child at all: somebody else reaped it
-			c.events <- record{kind: tellExited, value: statusSignal + uint64(unix.SIGKILL)}
+		case err != nil: // There is no child, so the command was reaped elsewhere.
+			c.events <- message{kind: reportExited, value: statusSignal + uint64(unix.SIGKILL)}
 			return
 		case pid != c.pid:
 		case ws.Stopped():
-			c.events <- record{kind: tellStopped, value: uint64(ws.StopSignal())}
+			c.events <- message{kind: reportStopped, value: uint64(ws.StopSignal())}
 		case ws.Exited():
-			c.events <- record{kind: tellExited, value: uint64(ws.ExitStatus())}
+			c.events <- message{kind: reportExited, value: uint64(ws.ExitStatus())}
 			return
 		case ws.Signaled():
-			c.events <- record{kind: tellExited, value: statusSignal + uint64(ws.Signal()), more: 1}
+			c.events <- message{kind: reportExited, value: statusSignal + uint64(ws.Signal()), extra: 1}
 			return
 		}
 	}
 }
 
-// open lets the command begin.
+// open opens the gate, so that the command executes.
 func (c *child) open() {
-	_, _ = unix.Write(c.gate, []byte{1}) // a gate that is gone has an exit status
+	_, _ = unix.Write(c.gate, []byte{1}) // If the gate has died, wait reports that.
 	closeAll(c.gate)
 }
 
-// signal sends sig to the whole group. That it is gone already is no error. One that is to end
-// a group must be seen also by a member that is stopped.
+// signal sends sig to the command's group, if the group still exists. After a request to terminate
+// it continues stopped members, so that they can handle the request.
 func (c *child) signal(sig unix.Signal) {
 	_ = unix.Kill(-c.pid, sig)
 	switch sig {

@@ -9,11 +9,11 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 )
 
-// Now reads the clock of leases, which also runs while the machine sleeps.
+// Now reads the clock of leases. On Linux this clock also advances while the machine sleeps.
 func Now() time.Duration { return dmutex.BootNow() }
 
-// BootID tells whether two readings of Now come from the same clock: it is equal for all
-// processes since one boot. It is empty where that cannot be known, as outside of Linux.
+// BootID identifies the clock of [Now]. It is the same for all processes since the last boot. It is
+// empty on systems other than Linux.
 func BootID() string {
 	if runtime.GOOS != "linux" {
 		return ""

@@ -1,39 +1,47 @@
-// Package runner runs a command while a lock is held, and ends it before the
-// lock can be somebody else's.
+// Package runner runs a command under a lease, and kills the command before another caller can
+// acquire the lock.
 //
-// # What ends
+// # The processes
 //
-// On Linux the command is the leader of a process group of its own, and a child
-// of a guard: a small process between the calling program and the command. When
-// the lock is about to be lost the guard sends TERM to the group, and a grace later
-// guard and program both send KILL to the group and to every descendant that left
-// it; both are subreapers, so they find them. The guard has its own clock and is
-// told each deadline, so that it does this also while the program is stopped; and
-// when the program dies it ends everything at once, and goes last. It is in a
-// process group of its own, where neither the terminal nor a signal to the job
-// reaches it. When the guard is killed, the kernel kills the command
-// (PDEATHSIG) and the program the rest. When both are killed at once, only
-// the agent still sees the group: what left it with setsid or setpgid is out of
-// reach. Elsewhere only the command itself is ended.
+// On Linux three processes are involved. The supervisor is the process that calls [Run]. It starts
+// the guard, which is the same program again (see [Helper]). The guard starts the command as the
+// leader of a new process group. The guard also has its own process group, so neither the terminal
+// nor a signal to the job reaches it.
 //
-// # Signals arrive once
+// On other systems there is no guard, and only the command itself is terminated.
 //
-// The guard passes on to the command what the program gets, 0.2 s later: by then it knows
-// whether the signal was sent to all processes, and so to the command, too.
+// # Terminating the command
 //
-// # Whose terminal
+// Two grace periods before the deadline, the guard sends SIGTERM to the command's group. One grace
+// period before the deadline, the guard and the supervisor both send SIGKILL to the group and to
+// every descendant that has left it. Both are subreapers, so they can find these descendants.
 //
-// A process group of its own has no terminal until it is given one. The command gets it
-// at the start when it is standard input and nobody else in the job could want it, such
-// as a pager; else when the command stops for want of it (SIGTTIN, SIGTTOU). The rest of
-// the job gets it back in the same way.
+// Either process can fail without endangering the lock:
 //
-// # Why a gate
+//   - If the supervisor is stopped, the guard still acts, because it knows the latest deadline.
+//   - If the supervisor dies, the guard terminates the command immediately and exits last.
+//   - If the guard is stopped, the supervisor continues it.
+//   - If the guard dies, the kernel kills the command (PDEATHSIG) and the supervisor kills the rest.
+//   - If both die, the agent keeps the lease while the command's group exists. Processes that have
+//     left the group with setsid or setpgid are then out of reach.
 //
-// The agent must know group and guard before the command can start anything, or
-// a kill between the two would leave processes that nobody watches. So the
-// guard's child is this same program once more, waiting on a pipe ([Helper]); it
-// becomes the command by exec once the agent has acknowledged the group. A pipe
-// needs no ptrace, no stop signals that a shell would notice, and ends the child
-// by itself when the guard dies.
+// # The gate
+//
+// The agent must know the group and the guard before the command can start any process. Otherwise
+// a crash in between would leave processes that nobody supervises. Therefore the guard's child is at
+// first this program once more, waiting on a pipe. It executes the command after the agent has
+// confirmed the registration. A pipe needs neither ptrace nor stop signals that a shell would notice,
+// and it ends the child automatically if the guard dies.
+//
+// # Signals
+//
+// The guard forwards the supervisor's signals to the command after a delay of 0.2 s. By then it
+// knows whether the signal was sent to all processes, in which case the command already has it.
+//
+// # The terminal
+//
+// A new process group has no access to the terminal. The command receives the terminal at its start
+// if the terminal is its standard input and no other process in the job, such as a pager, could need
+// it. Otherwise the command receives the terminal when it stops with SIGTTIN or SIGTTOU. The rest of
+// the job gets the terminal back in the same way.
 package runner

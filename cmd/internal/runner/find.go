@@ -11,16 +11,16 @@ import (
 	"strings"
 )
 
-// Find finds a command as a shell does, and looks whether all is there that it takes to
-// start it: nobody should wait for a lock to learn what is missing. path is for [Config];
-// status is what a shell returns when there is an error.
+// Find locates a command as a shell does, and checks that its interpreter exists. Users should not
+// have to wait for a lock to learn that something is missing. After an error, status is the exit
+// status that a shell would use.
 func Find(name string) (path string, status int, err error) {
-	path, err = lookUp(name)
+	path, err = lookPath(name)
 	if isMissing(err) {
-		return "", statusNotFound, fmt.Errorf("command %q was not found%s", name, whereNot(name))
+		return "", statusNotFound, fmt.Errorf("command %q was not found%s", name, searchHint(name))
 	}
 	if err == nil {
-		err = checkNeeds(path)
+		err = checkInterpreters(path)
 	}
 	switch {
 	case err == nil:
@@ -33,10 +33,11 @@ func Find(name string) (path string, status int, err error) {
 	return "", status, fmt.Errorf("command %q cannot be executed: %w", name, err)
 }
 
-// lookUp returns errors without the name, which messages have already.
-func lookUp(name string) (string, error) {
+// lookPath is exec.LookPath, but its errors omit the name, which the caller's message already
+// contains.
+func lookPath(name string) (string, error) {
 	path, err := exec.LookPath(name)
-	if errors.Is(err, exec.ErrDot) { // "." is in PATH because the user put it there
+	if errors.Is(err, exec.ErrDot) { // The user has put "." in PATH deliberately.
 		return path, nil
 	}
 	if wrapped, ok := errors.AsType[*exec.Error](err); ok {
@@ -52,12 +53,12 @@ func isMissing(err error) bool {
 	return errors.Is(err, exec.ErrNotFound) || errors.Is(err, fs.ErrNotExist)
 }
 
-// whereNot says where a command was looked for: cron has another PATH and another working
-// directory than the shell in which a line was tried.
-func whereNot(name string) string {
+// searchHint describes where a command was searched for. Cron uses a different PATH and working
+// directory than the shell in which the user tested the line.
+func searchHint(name string) string {
 	switch {
 	case strings.ContainsAny(name, " \t\n"):
-		return ": for a line of shell write sh -c and then the line"
+		return ": to run a shell command line, write sh -c before it"
 	case !strings.ContainsRune(name, filepath.Separator):
 		return " in PATH, which is " + cmp.Or(os.Getenv("PATH"), "empty")
 	case filepath.IsAbs(name):

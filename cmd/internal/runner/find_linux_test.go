@@ -30,7 +30,7 @@ func TestFindNamesWhatIsMissing(t *testing.T) {
 	for _, test := range []struct {
 		name   string
 		status int
-		want   string // part of the message
+		want   string // A part of the message.
 	}{
 		{"sh", 0, ""},
 		{"/bin/sh", 0, ""},
@@ -59,8 +59,8 @@ func TestFindNamesWhatIsMissing(t *testing.T) {
 	}
 }
 
-// withoutLoader returns a program whose loader is not on this machine, as one that was built
-// for another C library.
+// withoutLoader returns a program whose dynamic loader is missing, like one that was built for
+// another C library.
 func withoutLoader(t *testing.T) string {
 	t.Helper()
 	path, err := exec.LookPath("sh")

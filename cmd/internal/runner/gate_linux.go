@@ -14,15 +14,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The first arguments with which this program is started again.
+// These first arguments start this program as a gate or as a guard.
 const (
 	gateArgument  = "__gate"
 	guardArgument = "__guard"
 )
 
-// Helper is for the start of a program that calls [Run], with the arguments behind the
-// program's name. If Run has started it, as a gate or a guard, that is done, and status is how
-// the program is to exit.
+// Helper must be called at the start of a program that calls [Run], with the arguments after the
+// program's name. If Run started this process as a gate or a guard, Helper performs that role, and
+// returns the exit status and true.
 func Helper(args []string, stderr io.Writer) (status int, is bool) {
 	switch {
 	case len(args) > 0 && args[0] == gateArgument:
@@ -33,40 +33,39 @@ func Helper(args []string, stderr io.Writer) (status int, is bool) {
 	return 0, false
 }
 
-func refuseStranger(stderr io.Writer) (status int) {
+func refuseDirectCall(stderr io.Writer) (status int) {
 	const usage = 64
 	_, _ = fmt.Fprintln(stderr, "dmutex: this is an internal command; use dmutex lock")
 	return usage
 }
 
-// runGate waits until the caller writes a byte to a pipe, then becomes the command. It returns
-// an exit status only when that fails: the caller is gone, or the command cannot be executed.
-// args are the descriptor to wait on, the process that must still be the parent, the
-// program's path, then its argv.
+// runGate waits until the guard writes a byte to a pipe, and then executes the command. It returns
+// only if the guard has died or the command cannot be executed. The arguments are the pipe's
+// descriptor, the guard's process ID, the command's path, and the command's argv.
 func runGate(args []string, stderr io.Writer) int {
 	if len(args) < 4 {
-		return refuseStranger(stderr)
+		return refuseDirectCall(stderr)
 	}
 	fd, errFd := strconv.Atoi(args[0])
 	parent, errParent := strconv.Atoi(args[1])
 	if errFd != nil || errParent != nil {
-		return refuseStranger(stderr)
+		return refuseDirectCall(stderr)
 	}
-	// The kernel keeps the death signal for each thread: the one that asks for
-	// it must be the one that calls exec.
+	// The parent-death signal is a property of a thread, so the same thread must set it and call
+	// exec.
 	runtime.LockOSThread()
 	if err := unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL), 0, 0, 0); err != nil {
 		_, _ = fmt.Fprintf(stderr, "dmutex: cannot tie the command to this process: %v\n", err)
 		return statusCannotExecute
 	}
 	if os.Getppid() != parent || !waitForByte(fd) {
-		return statusSignal + int(unix.SIGKILL) // the caller died: nobody reads this
+		return statusSignal + int(unix.SIGKILL) // The guard has died, so nobody reads this status.
 	}
 	return execute(args[2], args[3:], stderr)
 }
 
-// waitForByte blocks until the pipe has a byte or its writer is gone, and
-// closes it: the command must not inherit it.
+// waitForByte blocks until the pipe has a byte or its writer has closed it. It then closes the
+// pipe, which the command must not inherit.
 func waitForByte(fd int) bool {
 	defer func() { _ = unix.Close(fd) }()
 	var b [1]byte
@@ -78,10 +77,10 @@ func waitForByte(fd int) bool {
 	}
 }
 
-// execute replaces this process. It returns only when that fails.
+// execute replaces this process with the command. It returns only if that fails.
 func execute(path string, argv []string, stderr io.Writer) int {
 	err := syscall.Exec(path, argv, os.Environ())
-	if errors.Is(err, unix.ENOEXEC) && isText(path) { // a script without "#!", which shells run themselves
+	if errors.Is(err, unix.ENOEXEC) && isText(path) { // Shells run a script without "#!" themselves.
 		err = syscall.Exec("/bin/sh", append([]string{"sh", path}, argv[1:]...), os.Environ())
 	}
 	_, _ = fmt.Fprintf(stderr, "dmutex: %s: %v\n", path, err)
@@ -91,8 +90,8 @@ func execute(path string, argv []string, stderr io.Writer) int {
 	return statusCannotExecute
 }
 
-// isText tells a script from a program for another kind of machine, as shells do: there is
-// no zero byte in its first line.
+// isText distinguishes a script from a binary for another architecture. As in shells, a file is
+// text if its first line has no zero byte.
 func isText(path string) bool {
 	file, err := os.Open(path)
 	if err != nil {

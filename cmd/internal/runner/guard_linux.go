@@ -12,44 +12,44 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// orders are the first argument of a guard, in JSON. The command's path and its argv follow.
-type orders struct {
-	Control, Events              int // pipes from the program that started the guard, and to it
+// guardConfig is the first argument of a guard, encoded as JSON. The command's path and argv follow
+// it.
+type guardConfig struct {
+	Control, Events              int // The descriptors for orders and for reports.
 	Grace, Limit, Tick, Deadline time.Duration
 }
 
-// guard is the parent of the command. It ends the command by its own clock, and
-// when the program that started it is gone.
+// guard is the parent of the command. It terminates the command when the deadline approaches on its
+// own clock, or when the supervisor dies.
 type guard struct {
-	orders
+	guardConfig
 
 	child     *child
-	signals   chan os.Signal // what this process gets itself
+	signals   chan os.Signal // The signals that the guard itself receives.
 	relay     relay
-	clearAt   time.Duration // when what the command left is asked to end; 0: it is not
-	watch     watch
-	mayOpen   bool
-	opened    bool
-	suspended bool // the program that is guarded from was stopped together with the command
-	orphaned  bool // that program is gone
-	exited    bool // the command itself is over
-	over      bool // and so is all that it started: its numbers may be given to others
-	goodbye   bool
-	unsent    []record // at most one of each kind
+	cleanUpAt time.Duration // When the command's leftover processes are terminated, or 0.
+	schedule  schedule
+	mayOpen   bool // The supervisor has ordered the gate to be opened.
+	opened    bool // The gate is open.
+	suspended bool // The supervisor is stopped together with the command.
+	orphaned  bool // The supervisor has exited.
+	exited    bool // The command itself has exited.
+	over      bool // All of its processes have exited, so their IDs may be reused.
+	dismissed bool
+	unsent    []message // Reports that are not yet sent, at most one of each kind.
 
-	connection []int // that program's to the agent, while it is suspended
+	connection []int // The connection to the agent, while the supervisor is suspended.
 }
 
-// runGuard runs the command named by args as its parent, until the caller says
-// goodbye, or is gone and nothing of the command runs any more. It returns an exit
-// status, which nobody needs.
+// runGuard is the main function of the guard. It returns when the supervisor dismisses it, or when
+// the supervisor and all processes of the command have exited.
 func runGuard(args []string, stderr io.Writer) int {
 	g := &guard{relay: newRelay(), signals: make(chan os.Signal, 16)}
-	if len(args) < 3 || json.Unmarshal([]byte(args[0]), &g.orders) != nil {
-		return refuseStranger(stderr)
+	if len(args) < 3 || json.Unmarshal([]byte(args[0]), &g.guardConfig) != nil {
+		return refuseDirectCall(stderr)
 	}
-	g.watch = watch{grace: g.Grace, limit: g.Limit}
-	err := g.settle()
+	g.schedule = schedule{grace: g.Grace, limit: g.Limit}
+	err := g.setUp()
 	if err == nil {
 		g.child, err = startChild(args[1], args[2:])
 	}
@@ -58,24 +58,23 @@ func runGuard(args []string, stderr io.Writer) int {
 		if !errors.As(err, &errno) {
 			errno = unix.EIO
 		}
-		_ = sendRecord(g.Events, record{kind: tellFailed, value: uint64(errno)})
+		_ = sendMessage(g.Events, message{kind: reportFailed, value: uint64(errno)})
 		return statusCannotExecute
 	}
-	g.tell(record{kind: tellStarted, value: uint64(g.child.pid), more: g.child.start})
+	g.report(message{kind: reportStarted, value: uint64(g.child.pid), extra: g.child.start})
 	g.loop()
 	return 0
 }
 
-// settle makes this process one that nothing but KILL ends, and the parent of
-// every orphan below it.
-func (g *guard) settle() error {
+// setUp makes this process a subreaper that only SIGKILL can terminate.
+func (g *guard) setUp() error {
 	unix.CloseOnExec(g.Control)
 	unix.CloseOnExec(g.Events)
 	if err := errors.Join(unix.SetNonblock(g.Control, true), unix.SetNonblock(g.Events, true), becomeSubreaper()); err != nil {
 		return err
 	}
-	// Caught, not ignored: what is ignored stays so in the command. Those that the caller
-	// ignores (nohup) are left alone for the same reason.
+	// The signals are caught rather than ignored, because the command would inherit an ignored
+	// signal. For the same reason, signals that are already ignored, as with nohup, stay ignored.
 	for _, sig := range []os.Signal{
 		unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGUSR1, unix.SIGUSR2, unix.SIGALRM, unix.SIGPIPE,
 		unix.SIGTSTP, unix.SIGTTIN, unix.SIGTTOU, unix.SIGVTALRM, unix.SIGIO, unix.SIGPWR, unix.SIGXCPU,
@@ -85,7 +84,7 @@ func (g *guard) settle() error {
 			signal.Notify(g.signals, sig)
 		}
 	}
-	// So that "killall dmutex" leaves it time to end the command.
+	// With a different name, the guard survives "killall dmutex" and can terminate the command.
 	_ = os.WriteFile("/proc/self/comm", []byte("dmutex-guard"), 0)
 	return nil
 }
@@ -97,15 +96,14 @@ func (g *guard) loop() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		// What was said is read before the clock: a deadline that comes late is true
-		// all the same.
-		g.hear(readable)
-		g.passSignals()
-		if g.look() {
+		// Orders are read before the clock, because a deadline that arrives late is still valid.
+		g.readOrders(readable)
+		g.forwardSignals()
+		if g.poll() {
 			return
 		}
 		// The gate opens only after the clock was checked, because the guard may have been stopped.
-		if g.mayOpen && !g.opened && !g.watch.ending {
+		if g.mayOpen && !g.opened && !g.schedule.ending {
 			g.opened = true
 			g.child.open()
 		}
@@ -114,7 +112,7 @@ func (g *guard) loop() {
 		select {
 		case <-timer.C:
 		case <-readable.ready:
-			readable.told()
+			readable.received()
 		case sig := <-g.signals:
 			g.onSignal(sig)
 		case event, open := <-g.child.events:
@@ -123,143 +121,144 @@ func (g *guard) loop() {
 	}
 }
 
-// hear reads all that the caller has said.
-func (g *guard) hear(readable *readiness) {
+// readOrders handles all pending orders.
+func (g *guard) readOrders(readable *readiness) {
 	for !g.orphaned {
-		r, passed, err := receiveRecord(g.Control)
+		r, passed, err := receiveMessage(g.Control)
 		switch {
 		case errors.Is(err, unix.EAGAIN):
-			readable.again()
+			readable.arm()
 			return
 		case err != nil:
 			g.onOrphaned()
 			return
 		}
-		g.onRecord(r, passed)
+		g.onOrder(r, passed)
 	}
 }
 
-// setSuspended lets go of the former connection: the agent must see it end when its caller dies.
+// setSuspended closes the previous connection, so that the agent notices when the supervisor dies.
 func (g *guard) setSuspended(suspended bool, connection []int) {
 	closeAll(g.connection...)
 	g.suspended, g.connection = suspended, connection
 }
 
-func (g *guard) onRecord(r record, passed []int) {
+func (g *guard) onOrder(r message, passed []int) {
 	switch r.kind {
-	case sayDeadline:
+	case orderDeadline:
 		g.Deadline = time.Duration(r.value)
-	case sayOpen:
+	case orderOpen:
 		g.mayOpen = true
-	case sayEnd:
-		g.end(time.Duration(r.value)-g.watch.grace, spread)
-	case sayPass:
-		g.relay.pass(unix.Signal(r.value), Now())
-	case sayClear:
-		g.clearAt = Now() + spread
-	case saySuspended:
+	case orderTerminate:
+		g.end(time.Duration(r.value)-g.schedule.grace, broadcastSpread)
+	case orderForward:
+		g.relay.forward(unix.Signal(r.value), Now())
+	case orderCleanUp:
+		g.cleanUpAt = Now() + broadcastSpread
+	case orderSuspend:
 		g.setSuspended(true, passed)
-	case sayResumed:
+	case orderResume:
 		g.setSuspended(false, nil)
-		g.relay.witness(unix.SIGCONT, Now(), false) // the caller has got one, too
+		g.relay.recordDelivery(unix.SIGCONT, Now(), false) // The supervisor will forward its own SIGCONT.
 		g.child.signal(unix.SIGCONT)
-	case sayGoodbye:
-		g.goodbye = true
-	case tellStarted, tellFailed, tellStopped, tellEnding, tellExited:
+	case orderExit:
+		g.dismissed = true
+	case reportStarted, reportFailed, reportStopped, reportTerminating, reportExited:
 	}
 }
 
-// onOrphaned ends the command: nobody is left who could use its result, or could
-// be told that the lock is lost.
+// onOrphaned terminates the command, because nobody renews its lease any more.
 func (g *guard) onOrphaned() {
 	g.orphaned = true
 	g.setSuspended(false, nil)
-	if !g.goodbye {
-		g.end(min(Now()+g.watch.grace, g.Deadline-g.watch.grace), 0)
+	if !g.dismissed {
+		g.end(min(Now()+g.schedule.grace, g.Deadline-g.schedule.grace), 0)
 	}
 }
 
-// end asks the command to end within delay, with KILL at killAt or before.
+// end sends SIGTERM to the command within delay, and SIGKILL no later than killAt.
 func (g *guard) end(killAt, delay time.Duration) {
-	if g.watch.ending {
-		g.watch.killAt = min(g.watch.killAt, killAt)
+	if g.schedule.ending {
+		g.schedule.killAt = min(g.schedule.killAt, killAt)
 		return
 	}
-	g.watch.ending, g.watch.killAt = true, killAt
+	g.schedule.ending, g.schedule.killAt = true, killAt
 	g.terminate(delay)
 }
 
 func (g *guard) terminate(delay time.Duration) {
-	g.tellEnd()
-	g.relay.end(Now(), delay)
-	g.passSignals()
+	g.reportTermination()
+	g.relay.terminate(Now(), delay)
+	g.forwardSignals()
 }
 
-// tellEnd says that the command is being ended, and why, before its status can be known.
-func (g *guard) tellEnd() {
-	r := record{kind: tellEnding}
-	if g.watch.overdue {
+// reportTermination notifies the supervisor that the command is being terminated. It must precede
+// the report of the exit, so that the supervisor can interpret the status.
+func (g *guard) reportTermination() {
+	r := message{kind: reportTerminating}
+	if g.schedule.overdue {
 		r.value = 1
 	}
 	if !g.opened {
-		r.more = 1
+		r.extra = 1
 	}
-	g.tell(r)
+	g.report(r)
 	g.flush()
 }
 
-// look reads the clock, ends what has to end, and reports whether there is nothing
-// left to guard. After the deadline that holds also while the program is there: it may
-// be stopped, and the agent, which sees that guard and command are gone, need not keep
-// the lock for it.
-func (g *guard) look() bool {
+// poll reads the clock and takes the actions that are due. It reports whether the guard should
+// exit. After the command and the deadline have both ended, the guard exits even if the supervisor
+// is alive. The supervisor may be stopped, and the agent keeps the lease while the guard runs.
+func (g *guard) poll() bool {
 	switch {
-	case g.goodbye, g.over:
-		return g.goodbye || g.orphaned || Now() >= g.Deadline && len(g.unsent) == 0
+	case g.dismissed, g.over:
+		return g.dismissed || g.orphaned || Now() >= g.Deadline && len(g.unsent) == 0
 	case g.paused():
-		g.lookSuspended()
+		g.pollSuspended()
 		return false
 	}
-	switch g.watch.step(Now(), g.Deadline) {
+	switch g.schedule.step(Now(), g.Deadline) {
 	case actTerminate:
 		g.terminate(0)
 	case actKill:
-		g.tellEnd()
+		g.reportTermination()
 		killAll(g.child.pid, 0)
 	case actNothing:
-		if g.watch.killed {
-			killAll(g.child.pid, 0) // those that were forked meanwhile
+		if g.schedule.killed {
+			killAll(g.child.pid, 0) // Kill the processes that were forked meanwhile.
 		}
 	}
-	g.over = g.watch.ending && g.exited && !reap()
+	g.over = g.schedule.ending && g.exited && !reap()
 	return g.over && g.orphaned
 }
 
-// paused reports whether the command is suspended: whoever continues it comes first.
-func (g *guard) paused() bool { return g.suspended && !g.watch.ending }
+// paused reports whether the command is suspended and not being terminated.
+func (g *guard) paused() bool { return g.suspended && !g.schedule.ending }
 
-// lookSuspended lets a command that is stopped be: whoever continues it asks the clock
-// first. At the limit the guard does: the program hears whether the lock is still held, and
-// then the command ends as any other. What runs on nevertheless must not do so under a lock
-// that is lost. The program is also woken when its connection ends. Either the agent restarts, and
-// the hold must be claimed; or it was ended by force, and one signal would set the command going
-// under somebody else's lock.
-func (g *guard) lookSuspended() {
-	if g.watch.limit != 0 && Now() >= g.watch.limit || hasEnded(g.connection) {
+// pollSuspended supervises a suspended job. A stopped command is not terminated at the deadline,
+// because the supervisor checks the lease before it continues the command. If any of its processes
+// runs anyway, all of them are killed.
+//
+// The guard wakes the supervisor when Config.Limit is reached. It also wakes the supervisor when
+// the agent closes the connection. Either the agent is restarting and the supervisor must contact
+// its successor, or the lease was forced and a single SIGCONT would run the command without the
+// lock.
+func (g *guard) pollSuspended() {
+	if g.schedule.limit != 0 && Now() >= g.schedule.limit || peerClosed(g.connection) {
 		wake(os.Getppid())
 	}
-	if Now() < g.Deadline-g.watch.grace {
+	if Now() < g.Deadline-g.schedule.grace {
 		return
 	}
 	for _, s := range descendants(g.child.pid, 0) {
 		if s.state != 'T' && s.state != 't' {
-			g.watch.over(Now())
-			return // the next look kills
+			g.schedule.killNow(Now())
+			return // The next poll kills the command.
 		}
 	}
 }
 
-// wait returns for how long nothing has to be looked at.
+// wait returns the time until the next poll.
 func (g *guard) wait() time.Duration {
 	const whileDying, whileSuspended = 10 * time.Millisecond, 250 * time.Millisecond
 	switch {
@@ -268,28 +267,28 @@ func (g *guard) wait() time.Duration {
 	case g.paused():
 		return min(g.Tick, whileSuspended)
 	}
-	wait := g.watch.wait(Now(), g.Deadline, g.Tick)
-	if g.watch.ending {
+	wait := g.schedule.wait(Now(), g.Deadline, g.Tick)
+	if g.schedule.ending {
 		wait = min(wait, whileDying)
 	}
-	if g.clearAt != 0 {
-		wait = min(wait, g.clearAt-Now())
+	if g.cleanUpAt != 0 {
+		wait = min(wait, g.cleanUpAt-Now())
 	}
 	return g.relay.wait(Now(), wait)
 }
 
-func (g *guard) onChild(r record, open bool) {
+func (g *guard) onChild(r message, open bool) {
 	if !open {
 		g.child.events = nil
 		return
 	}
-	g.exited = r.kind == tellExited
-	g.tell(r)
+	g.exited = r.kind == reportExited
+	g.report(r)
 }
 
-// tell leaves a stop out that the caller has not been told twice: it would stop
-// only once.
-func (g *guard) tell(r record) {
+// report queues a report, unless one of the same kind is still queued. Two pending stops would stop
+// the supervisor only once anyway.
+func (g *guard) report(r message) {
 	for _, u := range g.unsent {
 		if u.kind == r.kind {
 			return
@@ -300,14 +299,14 @@ func (g *guard) tell(r record) {
 
 func (g *guard) flush() {
 	for len(g.unsent) > 0 {
-		if errors.Is(sendRecord(g.Events, g.unsent[0]), unix.EAGAIN) {
+		if errors.Is(sendMessage(g.Events, g.unsent[0]), unix.EAGAIN) {
 			return
 		}
-		g.unsent = g.unsent[1:] // sent, or nobody will ever read it
+		g.unsent = g.unsent[1:] // The report was sent, or the supervisor has exited.
 	}
 }
 
-// readiness tells when a descriptor can be read, without reading from it.
+// readiness signals when a descriptor is readable, without reading from it.
 type readiness struct {
 	ready   chan struct{}
 	next    chan struct{}
@@ -330,15 +329,15 @@ func newReadiness(fd int) *readiness {
 	return r
 }
 
-// again asks to hear of the next time, unless that is asked already.
-func (r *readiness) again() {
+// arm requests the next signal, unless it has already been requested.
+func (r *readiness) arm() {
 	if !r.waiting {
 		r.waiting = true
 		r.next <- struct{}{}
 	}
 }
 
-// told must be called for each value of ready.
-func (r *readiness) told() { r.waiting = false }
+// received must be called for each value that is received from ready.
+func (r *readiness) received() { r.waiting = false }
 
 func (r *readiness) stop() { close(r.next) }

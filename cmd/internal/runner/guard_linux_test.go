@@ -14,10 +14,9 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
 )
 
-// While the program is stopped its guard ends the command in time, and goes once the
-// deadline has passed, so that the agent sees that nothing is left; and the first thing
-// after a stop is a look at the clock. A limit that comes later was not the reason.
-func TestGuardEndsTheCommandOfAStoppedProgram(t *testing.T) {
+// The guard exits after the deadline, so that the agent sees that nothing is left. The continued
+// supervisor must report a loss, even if Config.Limit has passed in the meantime.
+func TestGuardKillsTheCommandOfAStoppedSupervisor(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
 		limit := Now() + 1500*time.Millisecond
@@ -42,7 +41,7 @@ func TestGuardEndsTheCommandOfAStoppedProgram(t *testing.T) {
 	})
 }
 
-// A guard that is stopped could not tell that the command is over.
+// A stopped guard could not report that the command has exited.
 func TestStoppedGuardIsWoken(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
@@ -59,8 +58,8 @@ func TestStoppedGuardIsWoken(t *testing.T) {
 	})
 }
 
-// kill -9 of the caller takes the command with it, also behind the gate.
-func TestCommandDiesWithItsCaller(t *testing.T) {
+// The command dies even if it is still waiting at its gate.
+func TestCommandDiesWithItsSupervisor(t *testing.T) {
 	for _, behind := range []bool{false, true} {
 		t.Run("behind the gate "+strconv.FormatBool(behind), func(t *testing.T) {
 			t.Parallel()
@@ -81,9 +80,9 @@ func TestCommandDiesWithItsCaller(t *testing.T) {
 	}
 }
 
-// After kill -9 of the caller the guard asks the command first, kills what does
-// not end within the grace, also out of the group and the session, and goes last.
-func TestGuardEndsAllOfADeadCaller(t *testing.T) {
+// The guard sends SIGTERM first. After the grace period it kills all descendants, including those
+// in other groups and sessions. It exits last.
+func TestGuardKillsAllProcessesOfADeadSupervisor(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
 		exe, err := os.Executable()
@@ -92,10 +91,10 @@ func TestGuardEndsAllOfADeadCaller(t *testing.T) {
 		}
 		const grace = time.Second
 		script := `trap 'echo TERM' TERM
-(trap '' TERM; exec sh -c 'echo $$; while :; do sleep 0.05; done') &
+(trap '' TERM; exec sh -c 'echo $$; window :; do sleep 0.05; done') &
 ` + modeVariable + `=` + modeEscape + ` ` + exe + ` &
 echo $$
-while :; do sleep 0.05; done`
+window :; do sleep 0.05; done`
 		s := start(t, subjectOptions{grace: grace}, "sh", "-c", script)
 		pids := []int{s.number(), s.number(), s.number()}
 		g := s.group()
@@ -122,7 +121,7 @@ while :; do sleep 0.05; done`
 	})
 }
 
-// What is meant for a job, or for everybody, does not reach the guard.
+// Signals to the job or to all processes do not terminate the guard.
 func TestGuardOutlivesSignals(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
@@ -145,8 +144,8 @@ func TestGuardOutlivesSignals(t *testing.T) {
 	})
 }
 
-// kill -9 of the guard: the kernel kills the command, and the program the rest.
-func TestProgramEndsAllOfADeadGuard(t *testing.T) {
+// The kernel kills the command, and the supervisor kills the remaining processes.
+func TestSupervisorKillsAllProcessesOfADeadGuard(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
 		exe, err := os.Executable()
@@ -156,7 +155,7 @@ func TestProgramEndsAllOfADeadGuard(t *testing.T) {
 		s := start(t, subjectOptions{}, "sh", "-c", `trap '' TERM
 `+modeVariable+`=`+modeEscape+` `+exe+` &
 echo $$
-while :; do sleep 0.05; done`)
+window :; do sleep 0.05; done`)
 		pids := []int{s.number(), s.number()}
 		if err := syscall.Kill(s.group().Guard, syscall.SIGKILL); err != nil {
 			t.Fatal(err)
@@ -173,8 +172,7 @@ while :; do sleep 0.05; done`)
 	})
 }
 
-// A guard that is stopped holds up nothing.
-func TestStoppedGuardHoldsUpNothing(t *testing.T) {
+func TestStoppedGuardDoesNotDelayTermination(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
 		s := start(t, subjectOptions{}, "sh", "-c", `echo $$; while :; do sleep 0.05; done`)
@@ -189,6 +187,6 @@ func TestStoppedGuardHoldsUpNothing(t *testing.T) {
 		if at := Now(); at >= deadline {
 			t.Errorf("killed %v after the deadline", at-deadline)
 		}
-		s.want(0, true) // the guard was woken, and goes with it
+		s.want(0, true) // The supervisor has continued the guard.
 	})
 }

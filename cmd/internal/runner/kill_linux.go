@@ -8,15 +8,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// becomeSubreaper makes orphaned descendants children of this process, so that
-// they can be found after the process between has died.
+// becomeSubreaper makes this process the parent of its orphaned descendants, so that it can find
+// them after their own parents have died.
 func becomeSubreaper() error {
 	return unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0)
 }
 
-// killAll sends KILL to the group and to every descendant of this process but
-// spared, in whatever group or session, and returns how many still run. What
-// forks meanwhile is met by the next call.
+// killAll sends SIGKILL to the group and to every descendant of this process except spared. It
+// returns the number of processes that were still running. Processes that are forked meanwhile are
+// killed by the next call.
 func killAll(group, spared int) int {
 	_ = unix.Kill(-group, unix.SIGKILL)
 	living := descendants(group, spared)
@@ -26,8 +26,8 @@ func killAll(group, spared int) int {
 	return len(living)
 }
 
-// descendants returns the running members of the group and the running
-// descendants of this process, those below a zombie included, but not spared.
+// descendants returns the running members of the group and the running descendants of this process,
+// except spared. It includes the descendants of zombies.
 func descendants(group, spared int) []procStat {
 	parents := make(map[int]int)
 	var living []procStat
@@ -39,13 +39,13 @@ func descendants(group, spared int) []procStat {
 	})
 	self := os.Getpid()
 	return slices.DeleteFunc(living, func(s procStat) bool {
-		return s.pid == self || s.pid == spared || s.pgrp != group && !isBelow(s.pid, self, parents)
+		return s.pid == self || s.pid == spared || s.pgrp != group && !isDescendant(s.pid, self, parents)
 	})
 }
 
-// isBelow reports whether ancestor is above pid. The table was not read at one
-// moment and may hold a loop: the climb is bounded.
-func isBelow(pid, ancestor int, parents map[int]int) bool {
+// isDescendant reports whether pid descends from ancestor. The table is not an atomic snapshot and
+// may contain a cycle, so the number of steps is limited.
+func isDescendant(pid, ancestor int, parents map[int]int) bool {
 	for range len(parents) {
 		parent, ok := parents[pid]
 		if !ok || parent == 0 {
@@ -59,8 +59,8 @@ func isBelow(pid, ancestor int, parents map[int]int) bool {
 	return false
 }
 
-// reap takes the exit statuses of dead children without waiting, and reports
-// whether any child is left. Only for when nobody waits for the command any more.
+// reap collects the exit statuses of dead children without blocking, and reports whether any child
+// remains. It must not be called while another goroutine waits for the command.
 func reap() bool {
 	for {
 		pid, err := unix.Wait4(-1, nil, unix.WNOHANG, nil)

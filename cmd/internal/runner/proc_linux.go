@@ -10,11 +10,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Processes looks at the processes of this machine. The zero value is ready.
+// Processes reports on the processes of this machine. The zero value is ready to use.
 type Processes struct{}
 
-// StartTime returns the start time of a process in clock ticks since boot, 0
-// when there is no such process.
+// StartTime returns the start time of a process in clock ticks since boot, or 0 if the process is
+// not visible.
 func (Processes) StartTime(pid int) uint64 {
 	s, err := readStat(pid)
 	if err != nil {
@@ -23,27 +23,26 @@ func (Processes) StartTime(pid int) uint64 {
 	return s.start
 }
 
-// Alive reports whether the process pid that started at start still runs. A
-// zombie does not.
+// Alive reports whether the process with this ID and start time is running. A zombie is not.
 func (Processes) Alive(pid int, start uint64) bool {
 	s, err := readStat(pid)
 	if err != nil {
-		// A process of somebody else may be hidden from /proc; only the kernel's
-		// word that there is none ends a hold.
+		// /proc may hide the processes of other users, so only ESRCH proves that the process is
+		// gone.
 		return !errors.Is(unix.Kill(pid, 0), unix.ESRCH)
 	}
 	return s.start == start && s.running()
 }
 
-// GroupAlive reports whether any process of the group still runs. Zombies do
-// not. leaderStart is the start time of the group's leader.
+// GroupAlive reports whether any process in the group is running. Zombies are not. leaderStart is
+// the start time of the group's leader.
 func (Processes) GroupAlive(group int, leaderStart uint64) bool {
 	if errors.Is(unix.Kill(-group, 0), unix.ESRCH) {
 		return false
 	}
 	if s, err := readStat(group); err == nil {
 		if s.start != leaderStart {
-			// The number of a group is not given out again while the group lives.
+			// The ID has been reused, which the kernel does not allow while the group exists.
 			return false
 		}
 		if s.pgrp == group && s.running() {
@@ -57,7 +56,9 @@ func (Processes) GroupAlive(group int, leaderStart uint64) bool {
 			alive = alive || s.running()
 		}
 	})
-	return alive || !complete || !seen // not seen: hidden from this user, but the kernel says it is there
+	// If the scan saw no member although the kernel knows the group, the members are hidden from
+	// this user.
+	return alive || !complete || !seen
 }
 
 // HasChild reports whether any child of process pid still runs. Zombies do not. It also returns
@@ -86,8 +87,8 @@ func (s procStat) running() bool {
 	return true
 }
 
-// otherThreads reports whether a process whose first thread has ended has
-// others that run: it looks like a zombie and is none.
+// otherThreads reports whether a process has running threads although its main thread has exited.
+// Such a process looks like a zombie.
 func otherThreads(pid int) bool {
 	tasks, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
 	if err != nil {
@@ -113,10 +114,10 @@ func readStat(pid int) (procStat, error) {
 	return parseStat(text)
 }
 
-// parseStat reads a line "pid (comm) state ppid pgrp ...". comm may hold
-// anything, so the fields are counted from its last parenthesis.
+// parseStat parses a line of the form "pid (comm) state ppid pgrp ...". comm can contain any
+// character, so the fields are counted from the last closing parenthesis.
 func parseStat(text []byte) (procStat, error) {
-	const startField = 22 - 3 // the fields are numbered from 1, and state is the third
+	const startField = 22 - 3 // Fields are numbered from 1, and the state is field 3.
 	open, end := bytes.IndexByte(text, '('), bytes.LastIndexByte(text, ')')
 	if open < 1 || end < open {
 		return procStat{}, fmt.Errorf("process status %q has no name in parentheses", text)
@@ -135,8 +136,8 @@ func parseStat(text []byte) (procStat, error) {
 	return s, errors.Join(errs[:]...)
 }
 
-// scanProcesses calls f for each process that can be seen. Those that end
-// meanwhile are left out. It returns false if it may have missed a process for lack of resources.
+// scanProcesses calls f for each visible process, and skips those that exit during the scan. It
+// returns false if it may have missed a process for lack of resources.
 func scanProcesses(f func(procStat)) (complete bool) {
 	dir, err := os.Open("/proc")
 	if err != nil {

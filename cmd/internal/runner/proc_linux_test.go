@@ -6,7 +6,8 @@ import (
 )
 
 func TestParseStat(t *testing.T) {
-	const rest = " 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 4711 20\n" // ppid is 1, pgrp 2, session 3, start 4711
+	// The parent is 1, the group 2, the session 3, and the start time 4711.
+	const rest = " 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17 18 4711 20\n"
 	good := map[string]procStat{
 		"42 (sh) S" + rest:         {pid: 42, ppid: 1, pgrp: 2, session: 3, state: 'S', start: 4711},
 		"42 (a b) c) (d) Z" + rest: {pid: 42, ppid: 1, pgrp: 2, session: 3, state: 'Z', start: 4711},
@@ -30,10 +31,10 @@ func TestParseStat(t *testing.T) {
 	}
 }
 
-func TestIsBelow(t *testing.T) {
+func TestIsDescendant(t *testing.T) {
 	parents := map[int]int{10: 1, 11: 10, 12: 11, 20: 1, 30: 31, 31: 30, 40: 41}
 	for pid, want := range map[int]bool{11: true, 12: true, 10: false, 20: false, 30: false, 40: false, 99: false} {
-		if got := isBelow(pid, 10, parents); got != want {
+		if got := isDescendant(pid, 10, parents); got != want {
 			t.Errorf("%d below 10: %v, want %v", pid, got, want)
 		}
 	}

@@ -2,11 +2,10 @@
 
 package runner
 
-// Processes cannot see other processes on this system: holds of callers that
-// are gone end when their pings stop.
+// Processes cannot observe processes on this system, so a lease lasts only while it is renewed.
 type Processes struct{}
 
-// StartTime returns 0: not known.
+// StartTime returns 0, which means that the process is not visible.
 func (Processes) StartTime(int) uint64 { return 0 }
 
 // Alive returns false.

@@ -20,19 +20,18 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
 )
 
-// The tests start this test binary again as a program that runs a command under
-// a lease: it gets signals and orphans, and waits for every child, so it cannot
-// be the test itself. modeVariable says what the program is to be.
+// A supervisor receives signals and reaps all of its children, so it cannot run inside the test
+// process. The tests therefore start the test binary again. modeVariable selects its role.
 const (
 	modeVariable = "RUNNER_TEST_MODE"
-	modeRun      = "run"    // [Run] the arguments; the lease comes on descriptor 3
-	modeCatch    = "catch"  // a command that reports its signals, see [catcher]
-	modeEscape   = "escape" // print the pid, leave the group and session, stay
+	modeRun      = "run"    // Run the arguments under a lease that descriptor 3 controls.
+	modeCatch    = "catch"  // Act as a command that prints its signals.
+	modeEscape   = "escape" // Print the process ID, start a new session, and wait.
 )
 
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == gateArgument {
-		// On a thread that is not the first one, where less comes by itself.
+		// The gate runs on a secondary thread, which does not inherit the parent-death signal.
 		runtime.LockOSThread()
 		status := make(chan int)
 		go func() { status <- runGate(os.Args[2:], os.Stderr) }()
@@ -58,7 +57,7 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// scriptedLease is moved by lines on descriptor 3.
+// scriptedLease is a lease that lines on descriptor 3 control.
 type scriptedLease struct {
 	mu       sync.Mutex
 	deadline time.Duration
@@ -106,7 +105,7 @@ func (l *scriptedLease) read(r io.Reader) {
 	}
 }
 
-// programRun tells what it sees on descriptor 4: the group, then the result.
+// programRun is the supervisor. It writes the group and then the result to descriptor 4.
 func programRun() int {
 	control, events := os.NewFile(3, "control"), os.NewFile(4, "events")
 	unix.CloseOnExec(3)
@@ -117,7 +116,7 @@ func programRun() int {
 		held: make(chan struct{}, 1), lost: make(chan struct{}), closing: make(chan struct{}), announce: make(chan error, 1),
 	}
 	input := bufio.NewReader(control)
-	first, err := input.ReadString('\n') // the first deadline must be there from the start
+	first, err := input.ReadString('\n') // Run needs a deadline from the start.
 	if err != nil {
 		panic(err)
 	}
@@ -150,9 +149,9 @@ func programRun() int {
 	return result.Status
 }
 
-// programCatch prints "up", then the name of each signal that it gets. A signal
-// given as NAME:STATUS ends it. "read" prints a line of standard input and ends
-// it with status 0. (Shells lose signals that come while they fork.)
+// programCatch prints "up", and then the name of each signal that it receives. An argument
+// NAME:STATUS makes it exit on that signal. The argument "read" makes it echo one line of input and
+// exit. A shell script would not do, because shells lose signals while they fork.
 func programCatch(args []string) {
 	signals := make(chan os.Signal, 16)
 	ends := make(map[string]int)
@@ -181,7 +180,7 @@ func programCatch(args []string) {
 	}
 }
 
-// startCatcher starts a command that reports its signals and waits until it can.
+// startCatcher starts a command that prints its signals, and waits until the command is ready.
 func startCatcher(t testing.TB, o subjectOptions, args ...string) *subject {
 	t.Helper()
 	s := start(t, o.catcher(t), append([]string{os.Args[0]}, args...)...)
@@ -189,7 +188,7 @@ func startCatcher(t testing.TB, o subjectOptions, args ...string) *subject {
 	return s
 }
 
-// catcher makes the command another of this test's programs.
+// catcher makes the test binary act as programCatch when it is run as the command.
 func (o subjectOptions) catcher(t testing.TB) subjectOptions {
 	t.Helper()
 	o.env = append(o.env, "RUNNER_TEST_CHILD="+modeCatch)

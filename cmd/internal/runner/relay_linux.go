@@ -8,50 +8,56 @@ import (
 )
 
 const (
-	// spread is at most between the first and the last process that gets a signal that is
-	// sent to many, also on a machine that is busy.
-	spread = 200 * time.Millisecond
-	// justNow is for how long a command that was told to end is not told again.
-	justNow = 5 * time.Second
+	// broadcastSpread is the longest time between the first and the last delivery of a signal that
+	// is sent to many processes, even on a busy machine.
+	broadcastSpread = 200 * time.Millisecond
+	// repeatWindow is how long after a SIGTERM the command is spared another one.
+	repeatWindow = 5 * time.Second
 )
 
-// relay decides which signals the guard passes on to the command. systemd stops a service
-// by a signal to each of its processes; a shutdown and pkill do the like. Then the command
-// has it already, and many programs take the second as "stop at once, without cleaning up".
-// The guard is the witness: it is in a group of its own, so what it gets was sent to all.
-// Like watch, relay has no clock.
+// relay decides which signals the guard forwards to the command. It has no clock of its own.
+//
+// systemd stops a service by signaling each of its processes, and so do a shutdown and pkill. The
+// command then already has the signal, and many programs treat a second one as a request to exit
+// without cleaning up. The guard can detect this case. It is alone in its process group, so a
+// signal that it receives was sent to all processes.
 type relay struct {
-	had map[unix.Signal]receipt       // what the command got last
-	due map[unix.Signal]time.Duration // when it is to be passed on
+	delivered map[unix.Signal]delivery      // The latest delivery of each signal to the command.
+	due       map[unix.Signal]time.Duration // The time at which each pending signal is forwarded.
 }
 
-// receipt says when a signal came, and whether to all processes or to the command's group.
-type receipt struct {
+// delivery records when a signal was sent, and whether it went to all processes or only to the
+// command's group.
+type delivery struct {
 	at  time.Duration
 	all bool
 }
 
 func newRelay() relay {
-	return relay{had: make(map[unix.Signal]receipt), due: make(map[unix.Signal]time.Duration)}
+	return relay{delivered: make(map[unix.Signal]delivery), due: make(map[unix.Signal]time.Duration)}
 }
 
-// witness notes a signal that all have got by now, or that the command's group has.
-func (r *relay) witness(sig unix.Signal, now time.Duration, all bool) {
-	r.had[sig] = receipt{at: now, all: all}
+// recordDelivery notes that the command has received sig, and cancels a pending forward of it.
+func (r *relay) recordDelivery(sig unix.Signal, now time.Duration, all bool) {
+	r.delivered[sig] = delivery{at: now, all: all}
 	delete(r.due, sig)
 }
 
-// pass has the command get a signal that the caller got. One that comes again before it is
-// passed on comes once, as from the kernel.
-func (r *relay) pass(sig unix.Signal, now time.Duration) { r.ask(sig, now, spread, spread) }
+// forward schedules a signal that the supervisor has received. As in the kernel, a signal that
+// arrives again while it is pending is delivered once.
+func (r *relay) forward(sig unix.Signal, now time.Duration) {
+	r.enqueue(sig, now, broadcastSpread, broadcastSpread)
+}
 
-// end has the command get TERM within delay. When a machine shuts down, agent and command
-// are told at once.
-func (r *relay) end(now, delay time.Duration) { r.ask(unix.SIGTERM, now, delay, justNow) }
+// terminate schedules SIGTERM within delay. At host shutdown the agent and the command are signaled
+// together, so the command may already have it.
+func (r *relay) terminate(now, delay time.Duration) {
+	r.enqueue(unix.SIGTERM, now, delay, repeatWindow)
+}
 
-// ask has the command get a signal after delay, unless it got it within the last while.
-func (r *relay) ask(sig unix.Signal, now, delay, while time.Duration) {
-	if had, ok := r.had[sig]; ok && now < had.at+while {
+// enqueue schedules sig after delay, unless the command has received it within the window.
+func (r *relay) enqueue(sig unix.Signal, now, delay, window time.Duration) {
+	if delivered, ok := r.delivered[sig]; ok && now < delivered.at+window {
 		return
 	}
 	due, ok := r.due[sig]
@@ -60,7 +66,7 @@ func (r *relay) ask(sig unix.Signal, now, delay, while time.Duration) {
 	}
 }
 
-// next returns the first signal that is to be passed on now, and 0 when there is none.
+// next returns the earliest signal that is due, or 0 if there is none.
 func (r *relay) next(now time.Duration) unix.Signal {
 	first, at := unix.Signal(0), now+1
 	for sig, due := range r.due {
@@ -69,18 +75,19 @@ func (r *relay) next(now time.Duration) unix.Signal {
 		}
 	}
 	if first != 0 {
-		r.witness(first, now, false)
+		r.recordDelivery(first, now, false)
 	}
 	return first
 }
 
-// endsAlready reports whether a process was told to end just now, in the command's group or not.
-func (r *relay) endsAlready(inGroup bool, now time.Duration) bool {
-	had, ok := r.had[unix.SIGTERM]
-	return ok && now < had.at+justNow && (inGroup || had.all)
+// recentlyTerminated reports whether a process has just received SIGTERM. inGroup is true if the
+// process is in the command's group.
+func (r *relay) recentlyTerminated(inGroup bool, now time.Duration) bool {
+	delivered, ok := r.delivered[unix.SIGTERM]
+	return ok && now < delivered.at+repeatWindow && (inGroup || delivered.all)
 }
 
-// wait returns for how long next need not be called, at most tick.
+// wait returns the time until next must be called again, which is at most tick.
 func (r *relay) wait(now, tick time.Duration) time.Duration {
 	for _, due := range r.due {
 		tick = min(tick, due-now)
@@ -90,13 +97,14 @@ func (r *relay) wait(now, tick time.Duration) time.Duration {
 
 func (g *guard) onSignal(sig os.Signal) {
 	if s, ok := sig.(unix.Signal); ok {
-		g.relay.witness(s, Now(), true)
+		g.relay.recordDelivery(s, Now(), true)
 	}
 }
 
-// passSignals gives the command what is due, and what it left behind when that is.
-func (g *guard) passSignals() {
-	for len(g.signals) > 0 { // this process may have stood still for longer than spread
+// forwardSignals sends the signals that are due to the command and to the processes that it has
+// left behind.
+func (g *guard) forwardSignals() {
+	for len(g.signals) > 0 { // The guard may have been paused for longer than broadcastSpread.
 		g.onSignal(<-g.signals)
 	}
 	if g.over || g.paused() {
@@ -106,10 +114,10 @@ func (g *guard) passSignals() {
 	for sig := g.relay.next(now); sig != 0; sig = g.relay.next(now) {
 		g.child.signal(sig)
 	}
-	if g.clearAt != 0 && now >= g.clearAt {
-		g.clearAt = 0
+	if g.cleanUpAt != 0 && now >= g.cleanUpAt {
+		g.cleanUpAt = 0
 		for _, s := range descendants(g.child.pid, 0) {
-			if !g.relay.endsAlready(s.pgrp == g.child.pid, now) {
+			if !g.relay.recentlyTerminated(s.pgrp == g.child.pid, now) {
 				_ = unix.Kill(s.pid, unix.SIGTERM)
 				_ = unix.Kill(s.pid, unix.SIGCONT)
 			}

@@ -7,23 +7,25 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestRelay(t *testing.T) {
+func TestRelayDeliversEachTerminationOnce(t *testing.T) {
 	type step struct {
-		at   time.Duration
-		who  string // "guard" got TERM itself, the "caller" got it, or the lock's agent "closes", the "clock" ends it
-		want int    // TERMs that were passed on by then
+		at time.Duration
+		// The cause: "guard" or "caller" received SIGTERM, the agent "closes", or the "clock"
+		// reached the deadline.
+		who  string
+		want int // The number of signals that have been forwarded by then.
 	}
 	for name, steps := range map[string][]step{
-		"to the caller alone":         {{0, "caller", 0}, {spread - 1, "", 0}, {spread, "", 1}, {justNow, "", 1}},
-		"to all, the guard last":      {{0, "caller", 0}, {spread - 1, "guard", 0}, {justNow, "", 0}},
-		"to all, the guard first":     {{0, "guard", 0}, {spread - 1, "caller", 0}, {justNow, "", 0}},
-		"to all, then to the caller":  {{0, "guard", 0}, {spread, "caller", 0}, {2 * spread, "", 1}},
-		"twice at once":               {{0, "caller", 0}, {1, "caller", 0}, {spread, "", 1}, {justNow, "", 1}},
-		"twice":                       {{0, "caller", 0}, {spread, "", 1}, {2 * spread, "caller", 1}, {3 * spread, "", 2}},
-		"the agent closes, too":       {{0, "guard", 0}, {justNow - 1, "closes", 0}, {justNow + spread, "", 0}},
-		"the agent closes first":      {{0, "closes", 0}, {1, "guard", 0}, {justNow, "", 0}},
-		"the agent closes long after": {{0, "guard", 0}, {justNow, "closes", 0}, {justNow + spread, "", 1}},
-		"the clock does not wait":     {{0, "caller", 0}, {1, "clock", 0}, {2, "", 1}, {justNow, "", 1}},
+		"to the caller alone":         {{0, "caller", 0}, {broadcastSpread - 1, "", 0}, {broadcastSpread, "", 1}, {repeatWindow, "", 1}},
+		"to all, the guard last":      {{0, "caller", 0}, {broadcastSpread - 1, "guard", 0}, {repeatWindow, "", 0}},
+		"to all, the guard first":     {{0, "guard", 0}, {broadcastSpread - 1, "caller", 0}, {repeatWindow, "", 0}},
+		"to all, then to the caller":  {{0, "guard", 0}, {broadcastSpread, "caller", 0}, {2 * broadcastSpread, "", 1}},
+		"twice at once":               {{0, "caller", 0}, {1, "caller", 0}, {broadcastSpread, "", 1}, {repeatWindow, "", 1}},
+		"twice":                       {{0, "caller", 0}, {broadcastSpread, "", 1}, {2 * broadcastSpread, "caller", 1}, {3 * broadcastSpread, "", 2}},
+		"the agent closes, too":       {{0, "guard", 0}, {repeatWindow - 1, "closes", 0}, {repeatWindow + broadcastSpread, "", 0}},
+		"the agent closes first":      {{0, "closes", 0}, {1, "guard", 0}, {repeatWindow, "", 0}},
+		"the agent closes long after": {{0, "guard", 0}, {repeatWindow, "closes", 0}, {repeatWindow + broadcastSpread, "", 1}},
+		"the clock does not wait":     {{0, "caller", 0}, {1, "clock", 0}, {2, "", 1}, {repeatWindow, "", 1}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			r, passed := newRelay(), 0
@@ -33,13 +35,13 @@ func TestRelay(t *testing.T) {
 				}
 				switch s.who {
 				case "guard":
-					r.witness(unix.SIGTERM, s.at, true)
+					r.recordDelivery(unix.SIGTERM, s.at, true)
 				case "caller":
-					r.pass(unix.SIGTERM, s.at)
+					r.forward(unix.SIGTERM, s.at)
 				case "closes":
-					r.end(s.at, spread)
+					r.terminate(s.at, broadcastSpread)
 				case "clock":
-					r.end(s.at, 0)
+					r.terminate(s.at, 0)
 				}
 				if passed != s.want {
 					t.Errorf("%v after the first signal %d were passed on, want %d", s.at, passed, s.want)

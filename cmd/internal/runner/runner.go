@@ -10,38 +10,35 @@ import (
 	"time"
 )
 
-// ErrNotRegistered says that the command was not run, because its group could
-// not be announced. The announcement's own error is wrapped beside it.
-var ErrNotRegistered = errors.New("the agent did not take note of the command, so it was not run")
+// ErrNotRegistered means that the command was not run because [Config.Register] failed. The error
+// of Register is wrapped with it.
+var ErrNotRegistered = errors.New("the command was not run, because it could not be registered with the agent")
 
-// ErrGuardGone says that the command was killed because the process that guarded
-// it is gone.
+// ErrGuardGone means that the command was killed because its guard process died.
 var ErrGuardGone = errors.New("the guard process of the command was killed, and so was the command")
 
-// Exit statuses that a shell gives for a command that never ran.
+// These are the exit statuses that shells use.
 const (
 	statusCannotExecute = 126
 	statusNotFound      = 127
-	statusSignal        = 128 // plus the number of the signal that ended it
+	statusSignal        = 128 // The number of the fatal signal is added to it.
 )
 
-// Lease is the lock that the command runs under. Moments are readings of [Now].
+// Lease is the lease under which a command runs. Times are readings of [Now].
 type Lease interface {
-	// Deadline is the last moment at which the lock is held for certain, as far
-	// as is known now. It only moves up.
+	// Deadline returns the time until which the lock is certainly held. It never moves backward.
 	Deadline() time.Duration
-	// Lost is closed when the lock is known to be over.
+	// Lost returns a channel that is closed when the lease is known to have ended.
 	Lost() <-chan struct{}
-	// Closing is closed when the holder is asked to end now, while it still has
-	// until Deadline.
+	// Draining returns a channel that is closed when the command should stop although the lease is
+	// still being renewed.
 	Draining() <-chan struct{}
-	// Held gets a value when Deadline has moved up, and keeps it until Run reads it.
+	// Renewed returns a buffered channel that receives a value when the deadline may have moved.
 	Renewed() <-chan struct{}
 }
 
-// Group names the process group of the command and the process that guards it.
-// The start times of the group's leader and of the guard (field 22 of
-// /proc/PID/stat) tell them from later processes with the same numbers.
+// Group identifies the command's process group and its guard. The start times are field 22 of
+// /proc/PID/stat. They distinguish these processes from later ones with the same IDs.
 type Group struct {
 	ID          int
 	LeaderStart uint64
@@ -49,65 +46,64 @@ type Group struct {
 	GuardStart  uint64
 }
 
-// Config says what to run and under which lease.
+// Config describes a command and its lease.
 type Config struct {
-	Path                  string   // of the command, from [Find]
-	Args                  []string // the command as it was called, and its arguments
+	Path                  string   // The path of the command, as returned by Find.
+	Args                  []string // The command's name and its arguments.
 	Env                   []string
-	Stdin, Stdout, Stderr *os.File // passed to the command untouched
+	Stdin, Stdout, Stderr *os.File // The command inherits these files.
 	Lease                 Lease
 	// Monitor opens a connection that the agent closes when the lease ends or the agent stops. The
 	// guard polls it while this process is suspended together with the command. It may be nil.
 	Monitor func() (net.Conn, error)
-	// Grace (G): TERM at the deadline - 2G, KILL at the deadline - G.
+	// Grace is the time between SIGTERM and SIGKILL, and between SIGKILL and the deadline.
 	Grace time.Duration
-	// Limit is when the command has run for long enough, whatever the lease: TERM then, and
-	// KILL after G. 0: never.
+	// Limit is the time at which the command is terminated even if the lease is healthy. Zero means
+	// no limit.
 	Limit time.Duration
-	// Tick bounds the time between two looks at the clock: timers stand still
-	// while the machine sleeps, the lease does not.
+	// Tick is the longest time between two readings of the clock. Timers stop while the machine
+	// sleeps, but the lease does not.
 	Tick time.Duration
-	// Announce tells the agent of the group; the command starts once it returns
-	// nil. It is called on a goroutine of its own.
+	// Register reports the group to the agent. The command starts only after Register has returned
+	// nil. It is called on its own goroutine.
 	Register func(Group) error
-	// Signals are what this process got and the command is to get. The channel
-	// must come from [Signals].
+	// Signals delivers the signals to forward to the command. The channel must come from [Signals].
 	Signals chan os.Signal
 }
 
-// Result says how the command ended.
+// Result describes how the command ended.
 type Result struct {
-	// Status is the exit status as a shell would give it: 128 plus the signal for
-	// a command that was killed by one, 126 and 127 for one that cannot be run.
+	// Status is the exit status as a shell would report it. It is 128 plus the signal number if a
+	// signal killed the command, and 126 or 127 if the command could not be executed.
 	Status int
-	// Lost says that the lease ended, or had to be given up, before the command
-	// did. Nothing of the command runs any more.
+	// Lost is true if the command was terminated because of its lease. None of its processes is
+	// still running.
 	Lost bool
 	// NotStarted is true if the command certainly never began to execute.
 	NotStarted bool
-	// Overdue says that the command was ended because of Config.Limit. Nothing of it runs any
-	// more.
+	// Overdue is true if the command was terminated because of Config.Limit. None of its processes
+	// is still running.
 	Overdue bool
 	// Interrupt is the first signal that asked this program to terminate while the command ran, or
 	// nil if there was none. The command may have stopped early even if Status is 0.
 	Interrupt os.Signal
-	// Death says that this program is to end as the command did, once the lock is
-	// released.
+	// Death describes how the caller should exit after it has released the lock.
 	Death Death
 }
 
-// Death is an end by a signal. Shells go on with a script after a command that exits
-// with 130, and end it after one that died of SIGINT. The zero value is no death.
+// Death describes an exit by a signal. The difference from an exit status matters: a shell
+// continues its script after a command exits with 130, but aborts it after a command dies of
+// SIGINT. The zero value means a normal exit.
 type Death struct {
 	Signal syscall.Signal
-	// Job says that the signal came from a key while the command had the terminal: all
-	// others of this process's group, such as the shell of a script, are to get it now.
+	// Job is true if the signal came from the keyboard while the command had the terminal. The
+	// other processes in the caller's group, such as a script's shell, have not received it yet.
 	Job bool
 }
 
-// SurviveBrokenPipes lets a write to a standard stream that nobody reads fail,
-// instead of ending this process. Programs that it starts are ended as usual: what
-// is caught, and not ignored, is not inherited.
+// SurviveBrokenPipes makes a write to a closed standard stream fail instead of killing this
+// process. It catches SIGPIPE rather than ignoring it, because child processes would inherit an
+// ignored signal.
 func SurviveBrokenPipes() { signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE) }
 
 // noteSignal records sig as the Interrupt if it is the first request to terminate.

@@ -9,9 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Signals starts to catch the signals that end a program, those that the caller
-// of this program ignores left out (nohup). They are delivered on the channel
-// until stop is called.
+// Signals catches the signals that terminate a program, and delivers them on the channel until stop
+// is called. Signals that this process inherited as ignored, as with nohup, remain ignored.
 func Signals() (signals chan os.Signal, stop func()) {
 	signals = make(chan os.Signal, 16)
 	watch := []os.Signal{unix.SIGINT, unix.SIGTERM, unix.SIGHUP, unix.SIGQUIT, unix.SIGUSR1, unix.SIGUSR2}
@@ -23,8 +22,8 @@ func Signals() (signals chan os.Signal, stop func()) {
 	return signals, func() { signal.Stop(signals) }
 }
 
-// catchMore adds the signals that matter once a command runs.
-func catchMore(signals chan os.Signal) {
+// catchJobControl adds the signals that matter only while a command runs.
+func catchJobControl(signals chan os.Signal) {
 	signal.Notify(signals, unix.SIGCONT, unix.SIGWINCH)
 	for _, sig := range []os.Signal{unix.SIGTSTP, unix.SIGTTIN, unix.SIGTTOU} {
 		if !signal.Ignored(sig) {
@@ -33,11 +32,11 @@ func catchMore(signals chan os.Signal) {
 	}
 }
 
-// setDefault gives sig its default action, which package signal does not once the signal
-// was caught, and returns what takes that back. The kernel's struct sigaction differs
-// between processors, but is zero for the default on each.
+// setDefault restores the default action of sig, which package signal cannot do once the signal has
+// been caught. It returns a function that undoes the change. The kernel's struct sigaction differs
+// between architectures, but all zeros means the default on each of them.
 func setDefault(sig unix.Signal) (restore func()) {
-	const setSize = 8 // of a signal set
+	const setSize = 8 // The size of a signal set in bytes.
 	set := func(action, old *[8]uint64) {
 		_, _, _ = unix.RawSyscall6(unix.SYS_RT_SIGACTION, uintptr(sig),
 			uintptr(unsafe.Pointer(action)), uintptr(unsafe.Pointer(old)), setSize, 0, 0)
@@ -47,22 +46,23 @@ func setDefault(sig unix.Signal) (restore func()) {
 	return func() { set(&caught, nil) }
 }
 
-// Die ends this process by the signal that d names, and does nothing when it names none.
-// It returns when the kernel does not allow that end: to the first process of a container.
+// Die kills this process with the signal in d. It returns if d has no signal. It also returns in
+// the first process of a container, which the kernel protects from its own signals.
 func Die(d Death) {
 	if d.Signal == 0 {
 		return
 	}
-	_ = unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0) // the core of interest is the command's; this one has secrets
+	// A core dump of this process would contain secrets. The useful one is the command's.
+	_ = unix.Prctl(unix.PR_SET_DUMPABLE, 0, 0, 0, 0)
 	setDefault(d.Signal)
 	if d.Job {
 		_ = unix.Kill(0, d.Signal)
 	}
-	// To this thread: it acts before the call returns.
+	// A signal to the current thread takes effect before the call returns.
 	runtime.LockOSThread()
 	_ = unix.Tgkill(os.Getpid(), unix.Gettid(), d.Signal)
 }
 
-// IgnoreTerminalInput lets reading a terminal from the background fail, instead
-// of stopping this process.
+// IgnoreTerminalInput makes a read from the terminal fail in the background, instead of stopping
+// this process.
 func IgnoreTerminalInput() { signal.Ignore(unix.SIGTTIN) }

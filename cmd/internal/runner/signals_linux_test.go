@@ -26,8 +26,8 @@ func TestSignalsReachTheCommand(t *testing.T) {
 	}
 }
 
-// systemd stops a service by a signal to each of its processes. Whoever takes a second one as
-// "stop at once" must not get it from here, and has time to clean up.
+// systemd stops a service by signaling each of its processes. A command that treats a second signal
+// as a request to exit immediately must not receive one.
 func TestSignalToAllArrivesOnce(t *testing.T) {
 	for name, args := range map[string][]string{
 		"the command": {os.Args[0], "TERM", "WINCH:4"},
@@ -46,7 +46,7 @@ func TestSignalToAllArrivesOnce(t *testing.T) {
 				}
 				s.wantLine("TERM")
 				sent := Now()
-				eventually(t, "the grace is over", func() bool { return Now() > sent+2*spread+testGrace })
+				eventually(t, "the grace is over", func() bool { return Now() > sent+2*broadcastSpread+testGrace })
 				s.signal(syscall.SIGWINCH)
 				s.wantLine("WINCH")
 				if o := s.result(); o.lost || o.status != 4 && o.status != statusSignal+int(syscall.SIGTERM) {
@@ -57,8 +57,8 @@ func TestSignalToAllArrivesOnce(t *testing.T) {
 	}
 }
 
-// As far as a Go program can tell: the runtime catches QUIT, TERM, PIPE and others at its start,
-// and with that forgets that they were ignored.
+// This does not hold for SIGQUIT, SIGTERM, SIGPIPE and some others. The Go runtime catches them at
+// startup, and so forgets that they were ignored.
 func TestIgnoredSignalsStayIgnored(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
@@ -83,7 +83,7 @@ func TestIgnoredHangupStaysIgnored(t *testing.T) {
 	still.Try(t, func(t testing.TB) {
 		s := startCatcher(t, subjectOptions{prefix: []string{"nohup"}}, "WINCH:4")
 		s.signal(syscall.SIGHUP)
-		s.signal(syscall.SIGWINCH) // reaches the command after a HUP would have
+		s.signal(syscall.SIGWINCH) // A forwarded SIGHUP would arrive before this signal.
 		s.want(4, false)
 	})
 }

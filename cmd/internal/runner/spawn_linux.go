@@ -7,14 +7,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// selfPath starts this very program again, also when its file was replaced or
-// removed meanwhile.
+// selfPath refers to the running program even if its file has been replaced or removed.
 const selfPath = "/proc/self/exe"
 
-// spawn starts this program again with args in a process group of its own, and
-// lets it inherit fds under their own numbers: fixed ones might be in use by what
-// the command inherits from our caller. The descriptors have close-on-exec again
-// when it returns.
+// spawn starts this program again in a new process group. The child inherits fds under their
+// current numbers, because fixed numbers could collide with descriptors that the command inherits
+// from our caller. The descriptors are close-on-exec again when spawn returns.
 func spawn(args, env []string, streams [3]uintptr, fds []int, attr syscall.SysProcAttr) (int, error) {
 	for _, fd := range fds {
 		if _, err := unix.FcntlInt(uintptr(fd), unix.F_SETFD, 0); err != nil {
@@ -28,8 +26,8 @@ func spawn(args, env []string, streams [3]uintptr, fds []int, attr syscall.SysPr
 	})
 }
 
-// pipes makes two pipes and returns their ends; none is inherited as it is. The first is a pair
-// of sockets, so that it can carry descriptors.
+// pipes creates two close-on-exec channels and returns their ends. The first is a socket pair, so
+// that it can carry descriptors. The second is a pipe.
 func pipes() (first, second [2]int, err error) {
 	if first, err = unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0); err != nil {
 		return first, second, err

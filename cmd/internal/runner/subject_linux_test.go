@@ -17,7 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// subject is a running program and what it has told.
+// subject is a running supervisor.
 type subject struct {
 	t       testing.TB
 	cmd     *exec.Cmd
@@ -26,28 +26,28 @@ type subject struct {
 	stdin   io.WriteCloser
 	stdout  *bufio.Reader
 	stderr  bytes.Buffer
-	seen    atomic.Int64 // the group
+	seen    atomic.Int64 // The command's group, once it is known.
 	guard   atomic.Int64
 }
 
 type subjectOptions struct {
 	grace  time.Duration
 	limit  time.Duration
-	lease  time.Duration // from now
-	manual bool          // the test answers the announcement
-	stdin  *os.File      // nil: a pipe
+	lease  time.Duration // The time until the first deadline.
+	manual bool          // The test confirms the registration itself.
+	stdin  *os.File      // The default is a pipe.
 	attr   *syscall.SysProcAttr
 	extra  []*os.File
-	prefix []string // a program that starts ours
+	prefix []string // A program that starts the supervisor.
 	env    []string
 }
 
 const (
 	testGrace = 200 * time.Millisecond
-	patience  = 20 * time.Second // for what has to happen; not a measure
+	patience  = 20 * time.Second // It limits waits for certain events, and measures nothing.
 )
 
-// start runs a command under a lease in a program of its own.
+// start runs a command under a lease in a new supervisor process.
 func start(t testing.TB, o subjectOptions, args ...string) *subject {
 	t.Helper()
 	exe, err := os.Executable()
@@ -63,10 +63,10 @@ func start(t testing.TB, o subjectOptions, args ...string) *subject {
 	argv := append(append(o.prefix, exe), args...)
 	s := &subject{t: t, cmd: exec.Command(argv[0], argv[1:]...), events: make(chan string, 16)}
 	s.cmd.Env = append(os.Environ(), modeVariable+"="+modeRun, "RUNNER_TEST_GRACE="+o.grace.String(), "RUNNER_TEST_LIMIT="+o.limit.String(),
-		"GORACE=atexit_sleep_ms=0") // the race detector waits a second at the end of a process otherwise
+		"GORACE=atexit_sleep_ms=0") // Otherwise the race detector delays each exit by a second.
 	s.cmd.Env = append(s.cmd.Env, o.env...)
 	s.cmd.SysProcAttr = o.attr
-	s.cmd.WaitDelay = time.Second // what a failed test leaves behind may hold the pipes
+	s.cmd.WaitDelay = time.Second // Processes left by a failed test may keep the pipes open.
 	controlRead, controlWrite := pipe(t)
 	eventsRead, eventsWrite := pipe(t)
 	s.control = controlWrite
@@ -84,7 +84,7 @@ func start(t testing.TB, o subjectOptions, args ...string) *subject {
 	s.cmd.Stderr = &s.stderr
 	s.setDeadline(Now() + o.lease)
 	if !o.manual {
-		s.say("go")
+		s.send("go")
 	}
 	if err := s.cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -118,7 +118,7 @@ func (s *subject) readEvents(r *os.File) {
 	_ = r.Close()
 }
 
-// end leaves nothing behind, also after a failed test.
+// end kills all processes, even after a failed test.
 func (s *subject) end() {
 	_ = s.cmd.Process.Signal(syscall.SIGCONT)
 	_ = s.cmd.Process.Kill()
@@ -136,9 +136,9 @@ func (s *subject) end() {
 	}
 }
 
-func (s *subject) say(line string) { _, _ = fmt.Fprintln(s.control, line) }
+func (s *subject) send(line string) { _, _ = fmt.Fprintln(s.control, line) }
 
-func (s *subject) setDeadline(d time.Duration) { s.say(fmt.Sprintf("deadline %d", d)) }
+func (s *subject) setDeadline(d time.Duration) { s.send(fmt.Sprintf("deadline %d", d)) }
 
 func (s *subject) event() string {
 	s.t.Helper()
@@ -164,8 +164,7 @@ func (s *subject) group() Group {
 	return g
 }
 
-// outcome is the result, when it came, and whether the program was in the
-// foreground of its terminal then.
+// outcome is the result of Run, its time, and whether the supervisor was then in the foreground.
 type outcome struct {
 	status     int
 	lost       bool
@@ -174,7 +173,7 @@ type outcome struct {
 	err        string
 }
 
-// result skips the group when the test did not ask for it.
+// result returns the outcome. It skips the group if the test has not read it.
 func (s *subject) result() outcome {
 	s.t.Helper()
 	line := s.event()

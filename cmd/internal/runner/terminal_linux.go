@@ -8,18 +8,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// terminal is the controlling terminal of this process. A nil terminal does
-// nothing.
+// terminal is the controlling terminal of this process. The methods of a nil terminal do nothing.
 type terminal struct {
 	fd    int
-	input bool // it is the command's standard input
-	group int  // of this process
-	lent  bool // the command is to have the terminal whenever this process's job has
+	input bool // The terminal is the command's standard input.
+	group int  // The process group of the supervisor.
+	lent  bool // The command gets the terminal whenever the job is in the foreground.
 }
 
-// controllingTerminal returns the terminal that controls this process, nil when there is
-// none. Programs ask for passwords, and pagers for keys, at /dev/tty when standard input
-// is something else. What is opened stays open: a program runs one command.
+// controllingTerminal returns the controlling terminal, or nil if there is none. If standard input
+// is not the terminal, it opens /dev/tty, as password prompts and pagers do. That descriptor stays
+// open until the process exits.
 func controllingTerminal(stdin *os.File) *terminal {
 	t := &terminal{fd: int(stdin.Fd()), input: true, group: unix.Getpgrp()}
 	if _, err := unix.IoctlGetInt(t.fd, unix.TIOCGPGRP); err == nil {
@@ -33,7 +32,7 @@ func controllingTerminal(stdin *os.File) *terminal {
 	return t
 }
 
-// isOurs reports whether this process is in the foreground.
+// isOurs reports whether the supervisor's group is in the foreground.
 func (t *terminal) isOurs() bool { return t != nil && t.isWith(t.group) }
 
 // isWith reports whether group is in the foreground.
@@ -45,9 +44,8 @@ func (t *terminal) isWith(group int) bool {
 	return err == nil && now == group
 }
 
-// lend gives group the terminal, now and after each suspension, and reports whether
-// group has it. A command that was started in the background must not take it from
-// the shell.
+// lend gives the terminal to group, now and after each suspension. It reports whether group has the
+// terminal. A job that was started in the background does not take the terminal from the shell.
 func (t *terminal) lend(group int) bool {
 	if t == nil {
 		return false
@@ -57,15 +55,15 @@ func (t *terminal) lend(group int) bool {
 	return t.isWith(group)
 }
 
-// give puts group into the foreground, if the terminal is lent to it and this process is
-// there.
+// give moves group to the foreground if the terminal is lent to it and the supervisor is in the
+// foreground.
 func (t *terminal) give(group int) {
 	if t != nil && t.lent && t.isOurs() {
 		_ = unix.IoctlSetPointerInt(t.fd, unix.TIOCSPGRP, group)
 	}
 }
 
-// reclaim ends what lend began, and reports whether group had the terminal.
+// reclaim undoes lend, and reports whether group had the terminal.
 func (t *terminal) reclaim(group int) bool {
 	if !t.isWith(group) {
 		return false
@@ -75,13 +73,13 @@ func (t *terminal) reclaim(group int) bool {
 	return true
 }
 
-// take brings this process back into the foreground, if the command's group is
-// there.
+// take moves the supervisor back to the foreground if group is there.
 func (t *terminal) take(group int) {
 	if !t.isWith(group) {
 		return
 	}
-	// Who does this from the background is stopped by SIGTTOU, unless it blocks it.
+	// A background process that changes the foreground group is stopped by SIGTTOU, unless it
+	// blocks that signal.
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	var old unix.Sigset_t
@@ -94,14 +92,14 @@ func (t *terminal) take(group int) {
 	_ = unix.PthreadSigmask(unix.SIG_SETMASK, &old, nil)
 }
 
-// stopsJob reports whether a stop of the command's group by sig is one of the whole job.
-// SIGSTOP is one when the command has the terminal, or might have had.
+// stopsJob reports whether the whole job should stop because sig has stopped the command's group.
+// SIGSTOP counts only if the command has the terminal or reads from it.
 func (t *terminal) stopsJob(sig unix.Signal, group int) bool {
 	return t != nil && (sig != unix.SIGSTOP || t.input || t.isWith(group))
 }
 
-// sharesJob reports whether others work in this process's group than those that wait for
-// it: the pager of "dmutex lock NAME -- CMD | less" wants the terminal itself.
+// sharesJob reports whether the supervisor's group contains processes other than its ancestors. For
+// example, the pager in "dmutex lock NAME -- CMD | less" needs the terminal itself.
 func sharesJob() bool {
 	self, group := os.Getpid(), unix.Getpgrp()
 	parents := make(map[int]int)
@@ -112,13 +110,13 @@ func sharesJob() bool {
 			job = append(job, s.pid)
 		}
 	})
-	return slices.ContainsFunc(job, func(pid int) bool { return !isBelow(self, pid, parents) })
+	return slices.ContainsFunc(job, func(pid int) bool { return !isDescendant(self, pid, parents) })
 }
 
-// shellWatches reports whether somebody can continue this process's group after
-// it was stopped: some member has a parent in the same session, outside of the
-// group. The kernel asks the same before it lets the terminal stop a group.
-func shellWatches() bool {
+// hasJobControl reports whether a shell could continue the supervisor's group after a stop. That is
+// the case if a member has a parent in the same session but outside the group. The kernel applies
+// the same test before it lets the terminal stop a group.
+func hasJobControl() bool {
 	self, err := readStat(os.Getpid())
 	if err != nil {
 		return false

@@ -16,7 +16,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
 )
 
-// openTerminal returns both ends of a new terminal that echoes nothing.
+// openTerminal returns both ends of a new terminal without echo.
 func openTerminal(t testing.TB) (person, program *os.File) {
 	t.Helper()
 	person, err := os.OpenFile("/dev/ptmx", os.O_RDWR|syscall.O_NOCTTY, 0)
@@ -47,8 +47,7 @@ func openTerminal(t testing.TB) (person, program *os.File) {
 	return person, program
 }
 
-// startAtTerminal starts the program as the leader of a session at a new
-// terminal.
+// startAtTerminal starts the supervisor as the leader of a session on a new terminal.
 func startAtTerminal(t testing.TB, o subjectOptions, args ...string) (*subject, *os.File) {
 	t.Helper()
 	person, program := openTerminal(t)
@@ -77,7 +76,7 @@ func TestCommandReadsTheTerminal(t *testing.T) {
 	})
 }
 
-// Who reads the terminal from the background is stopped, which a shell tells.
+// The shell would report a stopped job if the command read the terminal from the background.
 func TestCommandReadsTheTerminalOfAShell(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
@@ -107,13 +106,13 @@ func TestInterruptKeyReachesTheCommandOnce(t *testing.T) {
 		write(t, person, "\x03")
 		s.wantLine("INT")
 		write(t, person, "\x1c")
-		s.wantLine("QUIT") // and not a second INT
+		s.wantLine("QUIT") // A second SIGINT would arrive first.
 		s.want(7, false)
 	})
 }
 
-// The key that stops a job gives the terminal back to the shell; fg goes on
-// where it was, if the lease was renewed, and kills the command if not.
+// Ctrl-Z returns the terminal to the shell. fg continues the command if the lease was renewed, and
+// kills it otherwise.
 func TestStopKeyAndForeground(t *testing.T) {
 	if _, err := exec.LookPath("bash"); err != nil {
 		t.Skip("no shell with job control here")
@@ -140,12 +139,12 @@ func TestStopKeyAndForeground(t *testing.T) {
 				if state := stateOf(g.ID); state != 'T' {
 					t.Errorf("the command's state is %q, want stopped", state)
 				}
-				timer := time.NewTimer(time.Second) // beyond the deadline
+				timer := time.NewTimer(time.Second) // This is beyond the deadline.
 				<-timer.C
 				if renewed {
 					s.setDeadline(Now() + time.Hour)
 				}
-				write(t, person, "on\n") // for the shell's read
+				write(t, person, "on\n") // The shell's read consumes this line.
 				status := "shell 3\n"
 				if renewed {
 					write(t, person, "hello\n")
@@ -166,7 +165,6 @@ func TestStopKeyAndForeground(t *testing.T) {
 	}
 }
 
-// In the background the command must not take the terminal.
 func TestBackgroundJobLeavesTheTerminalAlone(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
@@ -191,7 +189,7 @@ func TestBackgroundJobLeavesTheTerminalAlone(t *testing.T) {
 	})
 }
 
-// Where no shell could continue a stopped job, the key must not hang it.
+// Without a shell that could continue the job, Ctrl-Z must not suspend it.
 func TestStopKeyWithoutAShell(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {

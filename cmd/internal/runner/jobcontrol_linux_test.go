@@ -13,18 +13,18 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
 )
 
-// startBehindAPipe starts the program at a new terminal that is not its standard input.
+// startBehindAPipe starts the supervisor on a new terminal that is not its standard input.
 func startBehindAPipe(t testing.TB, args ...string) (*subject, *os.File) {
 	t.Helper()
 	person, program := openTerminal(t)
-	const extra = 5 // the number of the first extra descriptor in the program
+	const extra = 5 // The first extra descriptor of the supervisor.
 	return start(t, subjectOptions{
 		extra: []*os.File{program}, attr: &syscall.SysProcAttr{Setsid: true, Setctty: true, Ctty: extra},
 	}, args...), person
 }
 
-// startJob starts the program by a shell with job control, as "$@" in script. What script
-// writes to descriptor 5 is in the reader.
+// startJob runs script in a shell with job control. In the script, "$@" starts the supervisor. The
+// reader receives what the script writes to descriptor 5.
 func startJob(t testing.TB, o subjectOptions, script string, args ...string) (*subject, *os.File, *bufio.Reader) {
 	t.Helper()
 	if _, err := exec.LookPath("bash"); err != nil {
@@ -37,7 +37,7 @@ func startJob(t testing.TB, o subjectOptions, script string, args ...string) (*s
 	return s, person, bufio.NewReader(r)
 }
 
-// wantText reads a line; nothing is the end of the file.
+// wantText reads a line. An empty text stands for the end of the file.
 func wantText(t testing.TB, r *bufio.Reader, want string) {
 	t.Helper()
 	text := make(chan string, 1)
@@ -55,8 +55,8 @@ func wantText(t testing.TB, r *bufio.Reader, want string) {
 	}
 }
 
-// Programs ask at /dev/tty when standard input is something else.
-func TestCommandAsksBehindAPipe(t *testing.T) {
+// Programs prompt on /dev/tty if standard input is not a terminal.
+func TestCommandPromptsOnTheTerminalBehindAPipe(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
 		s, person := startBehindAPipe(t, "sh", "-c", `read x </dev/tty; echo "got $x"; exit 3`)
@@ -68,7 +68,7 @@ func TestCommandAsksBehindAPipe(t *testing.T) {
 	})
 }
 
-// ssh and sudo stop for want of a terminal a moment after their group has, and alone.
+// ssh and sudo stop themselves for the terminal a moment after their group has stopped.
 func TestLateStopForTheTerminalIsSeen(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
@@ -96,7 +96,7 @@ func TestSignalsEndAStoppedCommand(t *testing.T) {
 
 const waitForFile = `while ! [ -e "$0" ]; do sleep 0.01; done; exit 3`
 
-// A pager behind the command has the terminal, also when the command had it before.
+// A pager that reads the command's output gets the terminal, even if the command had it before.
 func TestPagerHasTheTerminal(t *testing.T) {
 	for name, ask := range map[string]string{"from the start": "", "after the command": "read x </dev/tty; "} {
 		t.Run(name, func(t *testing.T) {
@@ -119,7 +119,7 @@ func TestPagerHasTheTerminal(t *testing.T) {
 	}
 }
 
-// The key reaches a command that does not have the terminal too.
+// Ctrl-C also reaches a command that does not have the terminal.
 func TestInterruptKeyReachesAPipeline(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
@@ -131,8 +131,8 @@ func TestInterruptKeyReachesAPipeline(t *testing.T) {
 	})
 }
 
-// Nobody can bring an orphaned job to the foreground: it must not wait for that under
-// the lock.
+// No shell can bring an orphaned job to the foreground, so the job must not wait for that while it
+// holds the lock.
 func TestOrphanedJobThatWantsTheTerminalEnds(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
@@ -145,8 +145,8 @@ func TestOrphanedJobThatWantsTheTerminalEnds(t *testing.T) {
 	})
 }
 
-// The key ends the script that runs the command, as it does without a lock, whether the
-// command has the terminal or not; a command that handles the key lets the script go on.
+// Ctrl-C aborts the calling script, as it does without a lock. If the command handles the signal,
+// the script continues.
 func TestInterruptKeyEndsAScript(t *testing.T) {
 	for _, shell := range []string{"sh", "bash"} {
 		for _, test := range []struct{ name, input, command, want string }{
@@ -171,15 +171,15 @@ func TestInterruptKeyEndsAScript(t *testing.T) {
 	}
 }
 
-// What was lost while the job was suspended must not go on for a moment when it is
-// continued, though its last deadline is far away.
+// If the lease was lost during a suspension, the command must not run even briefly, although its
+// last deadline has not passed.
 func TestLossWhileSuspendedIsSeenFirst(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
 		s := startCatcher(t, subjectOptions{attr: &syscall.SysProcAttr{Setpgid: true}}, "CONT")
 		s.signal(unix.SIGTSTP)
 		eventually(t, "the program has stopped", func() bool { return stateOf(s.cmd.Process.Pid) == 'T' })
-		s.say("lost")
+		s.send("lost")
 		s.signal(unix.SIGCONT)
 		s.want(0, true)
 		if line := s.line(); line != "" {
@@ -188,7 +188,8 @@ func TestLossWhileSuspendedIsSeenFirst(t *testing.T) {
 	})
 }
 
-// A shell continues the job, and this program the command: it sees that once.
+// The shell continues the job and the supervisor continues the command, but the command sees only
+// one SIGCONT.
 func TestContinuedCommandIsContinuedOnce(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
@@ -197,7 +198,7 @@ func TestContinuedCommandIsContinuedOnce(t *testing.T) {
 		eventually(t, "the program has stopped", func() bool { return stateOf(s.cmd.Process.Pid) == 'T' })
 		s.signal(unix.SIGCONT)
 		s.wantLine("CONT")
-		s.signal(unix.SIGWINCH) // reaches the command after a second CONT would have
+		s.signal(unix.SIGWINCH) // A second SIGCONT would arrive before this signal.
 		s.wantLine("WINCH")
 		s.want(4, false)
 	})

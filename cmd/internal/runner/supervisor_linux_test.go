@@ -60,7 +60,7 @@ func TestStreamsAndDescriptorsPass(t *testing.T) {
 		}
 		s.wantLine("got hello")
 		plain := exec.Command("sh", "-c", "ls /proc/self/fd | wc -l")
-		plain.ExtraFiles = []*os.File{os.Stdin} // stands for descriptor 5
+		plain.ExtraFiles = []*os.File{os.Stdin} // It takes the place of descriptor 5.
 		out, err := plain.Output()
 		if err != nil {
 			t.Fatal(err)
@@ -75,7 +75,7 @@ func TestStreamsAndDescriptorsPass(t *testing.T) {
 	})
 }
 
-// The command gets TERM at the deadline - 2G, and nothing harder if it ends.
+// The command receives SIGTERM two grace periods before the deadline, and no SIGKILL if it exits.
 func TestCommandGetsTermInTime(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
@@ -90,8 +90,8 @@ func TestCommandGetsTermInTime(t *testing.T) {
 	})
 }
 
-// A command that ignores TERM is dead by the deadline, with all of its group and
-// whoever left the group.
+// A command that ignores SIGTERM is dead by the deadline, and so are its descendants inside and
+// outside its group.
 func TestStubbornCommandIsKilledBeforeTheDeadline(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
@@ -101,12 +101,12 @@ func TestStubbornCommandIsKilledBeforeTheDeadline(t *testing.T) {
 		}
 		const grace = 500 * time.Millisecond
 		script := `trap '' TERM
-(while :; do sleep 0.05; done) & echo $!
+(window :; do sleep 0.05; done) & echo $!
 ` + modeVariable + `=` + modeEscape + ` ` + exe + ` &
 echo $$
-while :; do sleep 0.05; done`
+window :; do sleep 0.05; done`
 		s := start(t, subjectOptions{grace: grace}, "sh", "-c", script)
-		pids := []int{s.number(), s.number(), s.number()} // the last two in any order
+		pids := []int{s.number(), s.number(), s.number()} // The last two arrive in either order.
 		for _, pid := range pids {
 			if !runs(pid) {
 				t.Fatalf("process %d of %v does not run", pid, pids)
@@ -126,7 +126,7 @@ while :; do sleep 0.05; done`
 	})
 }
 
-// A grandchild in the group that outlives the command's TERM is waited for.
+// The supervisor waits for a grandchild that outlives the command.
 func TestGrandchildIsWaitedForWhenTheLockIsLost(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
@@ -142,7 +142,7 @@ func TestGrandchildIsWaitedForWhenTheLockIsLost(t *testing.T) {
 	})
 }
 
-func TestBackgroundIsNotWaitedForWhenAllIsWell(t *testing.T) {
+func TestBackgroundProcessesOutliveANormalExit(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
 		s := start(t, subjectOptions{}, "sh", "-c", `sleep 100 >/dev/null 2>&1 & echo $!; exit 6`)
@@ -155,7 +155,7 @@ func TestBackgroundIsNotWaitedForWhenAllIsWell(t *testing.T) {
 	})
 }
 
-// A command that a signal has ended leaves nothing behind, wherever that went.
+// If a signal kills the command, its descendants are terminated, even those outside its group.
 func TestSignaledCommandLeavesNothing(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
@@ -163,12 +163,12 @@ func TestSignaledCommandLeavesNothing(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := start(t, subjectOptions{}, "sh", "-c", `(trap '' TERM; while :; do sleep 0.05; done) & echo $!
+		s := start(t, subjectOptions{}, "sh", "-c", `(trap '' TERM; window :; do sleep 0.05; done) & echo $!
 `+modeVariable+`=`+modeEscape+` `+exe+` &
-while :; do sleep 0.05; done`)
+window :; do sleep 0.05; done`)
 		pids := []int{s.number(), s.number()}
 		s.signal(syscall.SIGTERM)
-		s.setDeadline(Now() + 2*time.Second) // else the stubborn one has longer
+		s.setDeadline(Now() + 2*time.Second) // This shortens the wait for the process that ignores SIGTERM.
 		s.want(143, false)
 		for _, pid := range pids {
 			if runs(pid) {
@@ -178,7 +178,7 @@ while :; do sleep 0.05; done`)
 	})
 }
 
-func TestDeadlineMovesOn(t *testing.T) {
+func TestRenewalsKeepTheCommandRunning(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
 		const lease = 1500 * time.Millisecond
@@ -195,7 +195,7 @@ func TestDeadlineMovesOn(t *testing.T) {
 	})
 }
 
-// Once the command has been told to end, a late renewal changes nothing.
+// A renewal does not cancel a termination that has begun.
 func TestRenewalAfterTermComesTooLate(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
@@ -215,28 +215,28 @@ func TestLossKillsAtOnce(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
 		s := startCatcher(t, subjectOptions{}, "TERM")
-		s.say("lost")
+		s.send("lost")
 		s.want(0, true)
 	})
 }
 
-func TestClosingAsksFirst(t *testing.T) {
+func TestDrainSendsTermFirst(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
 		s := startCatcher(t, subjectOptions{}, "TERM:3")
-		s.say("closing")
+		s.send("closing")
 		s.wantLine("TERM")
 		s.want(0, true)
 	})
 }
 
-func TestClosingKillsByTheDeadline(t *testing.T) {
+func TestDrainKillsByTheDeadline(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
 		s := startCatcher(t, subjectOptions{}, "TERM")
 		deadline := Now() + 1500*time.Millisecond
 		s.setDeadline(deadline)
-		s.say("closing")
+		s.send("closing")
 		s.wantLine("TERM")
 		if o := s.want(0, true); o.at < deadline-testGrace || o.at >= deadline {
 			t.Errorf("killed %v before the deadline, want G = %v", deadline-o.at, testGrace)
@@ -244,7 +244,6 @@ func TestClosingKillsByTheDeadline(t *testing.T) {
 	})
 }
 
-// A stopped command is killed like another one.
 func TestStoppedCommandIsKilled(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
@@ -259,7 +258,7 @@ func TestStoppedCommandIsKilled(t *testing.T) {
 	})
 }
 
-// One that would end by TERM gets the chance to.
+// A stopped command is continued, so that it can handle SIGTERM.
 func TestStoppedCommandSeesTerm(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
@@ -269,14 +268,13 @@ func TestStoppedCommandSeesTerm(t *testing.T) {
 			t.Fatal(err)
 		}
 		eventually(t, "the command has stopped", func() bool { return stateOf(g.ID) == 'T' })
-		s.say("closing")
+		s.send("closing")
 		s.wantLine("TERM")
 		s.want(0, true)
 	})
 }
 
-// The command does nothing before the agent has noted its group.
-func TestCommandWaitsForTheAnnouncement(t *testing.T) {
+func TestCommandWaitsForItsRegistration(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
 		s := start(t, subjectOptions{manual: true}, "sh", "-c", `echo $$`)
@@ -288,7 +286,7 @@ func TestCommandWaitsForTheAnnouncement(t *testing.T) {
 		if s := (Processes{}).StartTime(g.ID); s != g.LeaderStart || s == 0 {
 			t.Errorf("start time %d, announced %d", s, g.LeaderStart)
 		}
-		s.say("go")
+		s.send("go")
 		if pid := s.number(); pid != g.ID {
 			t.Errorf("the command is process %d, its group was announced as %d", pid, g.ID)
 		}
@@ -296,12 +294,12 @@ func TestCommandWaitsForTheAnnouncement(t *testing.T) {
 	})
 }
 
-func TestRefusedAnnouncementRunsNothing(t *testing.T) {
+func TestFailedRegistrationRunsNothing(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
 		s := start(t, subjectOptions{manual: true}, "echo", "ran")
 		s.group()
-		s.say("refuse")
+		s.send("refuse")
 		if o := s.result(); o.lost || !strings.Contains(o.err, ErrNotRegistered.Error()) {
 			t.Errorf("got %+v, want %q", o, ErrNotRegistered)
 		}
@@ -311,8 +309,8 @@ func TestRefusedAnnouncementRunsNothing(t *testing.T) {
 	})
 }
 
-// An agent that does not answer must not hold up the end of the lease.
-func TestLossBeforeTheAnnouncement(t *testing.T) {
+// An unresponsive agent must not delay the termination.
+func TestLossBeforeTheRegistrationRunsNothing(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
 		s := start(t, subjectOptions{manual: true, lease: 3 * time.Second}, "echo", "ran")
@@ -324,7 +322,7 @@ func TestLossBeforeTheAnnouncement(t *testing.T) {
 	})
 }
 
-func TestGateRefusesStrangers(t *testing.T) {
+func TestHelpersRefuseDirectCalls(t *testing.T) {
 	for _, args := range [][]string{nil, {"3"}, {"x", "1", "/bin/true", "true"}, {"999", "1", "/bin/true", "true"}} {
 		cmd := exec.Command(os.Args[0], append([]string{gateArgument}, args...)...)
 		if err := cmd.Run(); err == nil {
@@ -366,7 +364,6 @@ func TestZombiesAreDead(t *testing.T) {
 	}
 }
 
-// The group lives as long as anybody in it does.
 func TestGroupOutlivesItsLeader(t *testing.T) {
 	cmd := exec.Command("sh", "-c", "sleep 100 >/dev/null 2>&1 & echo $!")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

@@ -5,37 +5,37 @@ import (
 	"time"
 )
 
-func TestWatchSteps(t *testing.T) {
+func TestScheduleTerminatesAndKillsInTime(t *testing.T) {
 	const (
 		g        = time.Second
 		deadline = 100 * time.Second
 		tick     = 5 * time.Second
 	)
-	type look struct {
+	type poll struct {
 		now, deadline time.Duration
 		want          action
 	}
 	tests := []struct {
 		name  string
-		looks []look
+		looks []poll
 	}{
-		{"nothing before 2G", []look{{0, deadline, actNothing}, {deadline - 2*g - 1, deadline, actNothing}}},
-		{"term, then kill, each once", []look{
+		{"nothing before 2G", []poll{{0, deadline, actNothing}, {deadline - 2*g - 1, deadline, actNothing}}},
+		{"term, then kill, each once", []poll{
 			{deadline - 2*g, deadline, actTerminate},
 			{deadline - g - 1, deadline, actNothing},
 			{deadline - g, deadline, actKill},
 			{deadline, deadline, actNothing},
 		}},
-		{"kill at once when late", []look{{deadline - g, deadline, actKill}}},
-		{"kill at once when very late", []look{{deadline + time.Hour, deadline, actKill}}},
-		{"a deadline that moves on", []look{{deadline - 2*g - 1, deadline, actNothing}, {deadline, 2 * deadline, actNothing}}},
-		{"one that moves on after term", []look{
+		{"kill at once when late", []poll{{deadline - g, deadline, actKill}}},
+		{"kill at once when very late", []poll{{deadline + time.Hour, deadline, actKill}}},
+		{"a deadline that moves on", []poll{{deadline - 2*g - 1, deadline, actNothing}, {deadline, 2 * deadline, actNothing}}},
+		{"one that moves on after term", []poll{
 			{deadline - 2*g, deadline, actTerminate},
 			{deadline - g, 2 * deadline, actKill},
 		}},
 	}
 	for _, test := range tests {
-		w := watch{grace: g}
+		w := schedule{grace: g}
 		for i, l := range test.looks {
 			if got := w.step(l.now, l.deadline); got != l.want {
 				t.Errorf("%s: look %d at %v: action %d, want %d", test.name, i, l.now, got, l.want)
@@ -44,13 +44,13 @@ func TestWatchSteps(t *testing.T) {
 	}
 
 	const limit = 50 * time.Second
-	w := watch{grace: g, limit: limit}
+	w := schedule{grace: g, limit: limit}
 	if got := w.wait(limit-3, deadline, tick); got != 3 {
 		t.Errorf("wait is %v, want the 3ns that are left until the limit", got)
 	}
-	for _, l := range []look{
+	for _, l := range []poll{
 		{limit - 1, deadline, actNothing},
-		{limit + 7, deadline, actTerminate}, // a late look still leaves it G
+		{limit + 7, deadline, actTerminate}, // A late step still grants the grace period.
 		{limit + 7 + g - 1, deadline, actNothing},
 		{limit + 7 + g, deadline, actKill},
 	} {
@@ -59,13 +59,13 @@ func TestWatchSteps(t *testing.T) {
 		}
 	}
 	for until, overdue := range map[time.Duration]bool{limit + 2*g: false, limit + 2*g + 1: true} {
-		w = watch{grace: g, limit: limit}
+		w = schedule{grace: g, limit: limit}
 		if got := w.step(deadline, until); got != actKill || w.overdue != overdue {
 			t.Errorf("after a limit of %v and a lease until %v: action %d, overdue %v", limit, until, got, w.overdue)
 		}
 	}
 
-	w = watch{grace: g}
+	w = schedule{grace: g}
 	if got := w.wait(0, deadline, tick); got != tick {
 		t.Errorf("far from the deadline wait is %v, want the tick", got)
 	}
@@ -80,12 +80,12 @@ func TestWatchSteps(t *testing.T) {
 		t.Errorf("wait is %v, want none when kill is due", got)
 	}
 
-	w = watch{grace: g}
-	w.over(7)
+	w = schedule{grace: g}
+	w.killNow(7)
 	if got := w.step(7, deadline); got != actKill {
 		t.Errorf("after a loss: action %d, want kill", got)
 	}
-	w = watch{grace: g}
+	w = schedule{grace: g}
 	w.end(deadline)
 	if got := w.step(0, 2*deadline); got != actNothing {
 		t.Errorf("after an early end: action %d, want none until the deadline known then", got)

@@ -10,11 +10,11 @@ import (
 	"time"
 )
 
-// Helper reports false: on this system Run does not start this program again.
+// Helper returns false, because Run starts no helper processes on this system.
 func Helper([]string, io.Writer) (status int, is bool) { return 0, false }
 
-// Run runs a command under a lease and blocks until it is over. Only the command
-// itself is ended when the lock is lost, not what it started.
+// Run runs a command under a lease and blocks until the command has exited. If the lease is lost,
+// only the command itself is terminated, not its descendants.
 func Run(cfg *Config) (Result, error) {
 	cmd := &exec.Cmd{Path: cfg.Path, Args: cfg.Args, Env: cfg.Env, Stdin: cfg.Stdin, Stdout: cfg.Stdout, Stderr: cfg.Stderr}
 	if err := cmd.Start(); err != nil {
@@ -22,16 +22,16 @@ func Run(cfg *Config) (Result, error) {
 	}
 	exited := make(chan int, 1)
 	go func() {
-		_ = cmd.Wait() // the state says it all
+		_ = cmd.Wait() // ProcessState has the result.
 		exited <- cmd.ProcessState.ExitCode()
 	}()
-	return attend(cfg, cmd.Process, exited), nil
+	return supervise(cfg, cmd.Process, exited), nil
 }
 
-// attend watches the lease until the command is over.
-func attend(cfg *Config, process *os.Process, exited <-chan int) Result {
+// supervise enforces the lease until the command has exited.
+func supervise(cfg *Config, process *os.Process, exited <-chan int) Result {
 	var result Result
-	w := watch{grace: cfg.Grace, limit: cfg.Limit}
+	w := schedule{grace: cfg.Grace, limit: cfg.Limit}
 	lost, closing := cfg.Lease.Lost(), cfg.Lease.Draining()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -56,7 +56,7 @@ func attend(cfg *Config, process *os.Process, exited <-chan int) Result {
 			_ = process.Signal(sig)
 		case <-lost:
 			lost = nil
-			w.over(Now())
+			w.killNow(Now())
 		case <-closing:
 			closing = nil
 			w.end(never)

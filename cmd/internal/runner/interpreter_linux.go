@@ -11,22 +11,22 @@ import (
 	"strings"
 )
 
-// checkNeeds reports what is missing to start the program at path.
-func checkNeeds(path string) error {
+// checkInterpreters returns an error if something that is needed to start the program is missing.
+func checkInterpreters(path string) error {
 	if _, err := os.Stat(selfPath); err != nil {
-		return errors.New("/proc is not mounted here, and this program needs it to watch over commands")
+		return errors.New("/proc is not mounted, and dmutex needs it to supervise commands")
 	}
 	for _, name := range interpreters(path) {
-		if _, err := lookUp(name); err != nil {
+		if _, err := lookPath(name); err != nil {
 			return fmt.Errorf("it needs %q: %w", name, err)
 		}
 	}
 	return nil
 }
 
-// interpreters returns the programs that the kernel starts for the one at path: the loader
-// of a binary, or what a script names behind "#!", and the program that env is to find. Of a
-// file that cannot be read it returns none.
+// interpreters returns the programs that are needed to execute the file. For a binary that is its
+// dynamic loader. For a script it is the program after "#!", and the program that env will search
+// for. interpreters returns nil if the file cannot be read.
 func interpreters(path string) []string {
 	file, err := os.Open(path)
 	if err != nil {
@@ -42,10 +42,11 @@ func interpreters(path string) []string {
 		}
 		return nil
 	}
-	const longest = 256 // of the line, for the kernel
+	const longest = 256 // The kernel reads no more of the first line.
 	line, _ := bufio.NewReader(io.NewSectionReader(file, 0, longest)).ReadString('\n')
 	line, isScript := strings.CutPrefix(line, "#!")
-	words := strings.FieldsFunc(line, func(r rune) bool { return strings.ContainsRune(" \t\n", r) }) // a carriage return is part of the name
+	// The kernel treats a carriage return as part of the name.
+	words := strings.FieldsFunc(line, func(r rune) bool { return strings.ContainsRune(" \t\n", r) })
 	switch {
 	case !isScript || len(words) == 0:
 		return nil

@@ -14,26 +14,26 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// guardian is the guard of the command as this program sees it.
-type guardian struct {
+// guardHandle is the supervisor's handle on the guard.
+type guardHandle struct {
 	group   Group
 	control int
-	events  chan record   // closed when the guard is gone
-	gone    chan struct{} // closed when its exit status was taken
+	events  chan message  // It is closed when the guard has exited.
+	gone    chan struct{} // It is closed when the guard has been reaped.
 }
 
 // startGuard starts the guard, which starts the command behind its gate.
-func startGuard(cfg *Config) (*guardian, error) {
+func startGuard(cfg *Config) (*guardHandle, error) {
 	control, events, err := pipes()
 	if err != nil {
 		return nil, fmt.Errorf("cannot make a pipe for the command: %w", err)
 	}
-	// The guard is told things while it may stand still: that must not stop us.
+	// The guard may be stopped, and writing to it must not block the supervisor.
 	err = errors.Join(unix.SetNonblock(control[1], true), unix.SetNonblock(events[0], true))
 	if err == nil {
 		var pid int
 		passed := []int{control[0], events[1]}
-		text, _ := json.Marshal(orders{ // of plain fields: it cannot fail
+		text, _ := json.Marshal(guardConfig{ // Plain fields cannot fail to encode.
 			Control: passed[0], Events: passed[1],
 			Grace: cfg.Grace, Limit: cfg.Limit, Tick: cfg.Tick, Deadline: cfg.Lease.Deadline(),
 		})
@@ -41,21 +41,22 @@ func startGuard(cfg *Config) (*guardian, error) {
 			[3]uintptr{cfg.Stdin.Fd(), cfg.Stdout.Fd(), cfg.Stderr.Fd()}, passed, syscall.SysProcAttr{})
 		closeAll(passed...)
 		if err == nil {
-			g := &guardian{
+			g := &guardHandle{
 				group:   Group{Guard: pid, GuardStart: Processes{}.StartTime(pid)},
-				control: control[1], events: make(chan record, 8), gone: make(chan struct{}),
+				control: control[1], events: make(chan message, 8), gone: make(chan struct{}),
 			}
 			go g.read(os.NewFile(uintptr(events[0]), "guard"))
 			go g.wait()
-			return g, g.started()
+			return g, g.awaitStart()
 		}
 	}
 	closeAll(control[1], events[0])
 	return nil, fmt.Errorf("cannot start this program again to run the command: %w", err)
 }
 
-// hasEnded reports whether there is a connection, and the agent has closed its end of it.
-func hasEnded(connection []int) bool {
+// peerClosed reports whether the agent has closed the connection. It returns false if there is no
+// connection.
+func peerClosed(connection []int) bool {
 	return slices.ContainsFunc(connection, func(fd int) bool {
 		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}, 0)
 		return err == nil && n > 0
@@ -80,8 +81,8 @@ func duplicate(conn net.Conn) (fds []int) {
 	return fds
 }
 
-// started waits until the command is behind its gate.
-func (g *guardian) started() error {
+// awaitStart waits until the command is at its gate.
+func (g *guardHandle) awaitStart() error {
 	const patience = 10 * time.Second
 	timer := time.NewTimer(patience)
 	defer timer.Stop()
@@ -89,10 +90,10 @@ func (g *guardian) started() error {
 	select {
 	case r := <-g.events:
 		switch r.kind {
-		case tellStarted:
-			g.group.ID, g.group.LeaderStart = int(r.value), r.more
+		case reportStarted:
+			g.group.ID, g.group.LeaderStart = int(r.value), r.extra
 			return nil
-		case tellFailed:
+		case reportFailed:
 			err = syscall.Errno(r.value)
 		default:
 			err = ErrGuardGone
@@ -104,21 +105,20 @@ func (g *guardian) started() error {
 	return fmt.Errorf("cannot start the command: %w", err)
 }
 
-func (g *guardian) read(events *os.File) {
+func (g *guardHandle) read(events *os.File) {
 	defer close(g.events)
 	defer func() { _ = events.Close() }()
 	for {
-		var b [recordSize]byte
+		var b [messageSize]byte
 		if _, err := io.ReadFull(events, b[:]); err != nil {
 			return
 		}
-		g.events <- parseRecord(b[:])
+		g.events <- parseMessage(b[:])
 	}
 }
 
-// wait takes the exit status of the guard, and of orphans that came to this
-// process meanwhile.
-func (g *guardian) wait() {
+// wait reaps the guard, and the orphans that the supervisor inherits meanwhile.
+func (g *guardHandle) wait() {
 	defer close(g.gone)
 	for {
 		pid, err := unix.Wait4(-1, nil, 0, nil)
@@ -128,54 +128,54 @@ func (g *guardian) wait() {
 	}
 }
 
-// wake lets a guard go on that somebody has stopped: it could neither end the command
-// nor tell that it is over, and the lock would stay held for as long.
-func (g *guardian) wake() {
+// wake continues the guard if it has been stopped. A stopped guard could neither terminate the
+// command nor report its exit, so the lock would stay held.
+func (g *guardHandle) wake() {
 	if (Processes{}).StartTime(g.group.Guard) == g.group.GuardStart {
 		wake(g.group.Guard)
 	}
 }
 
-// wake continues a process that a signal has stopped.
+// wake continues a process if a signal has stopped it.
 func wake(pid int) {
 	if s, err := readStat(pid); err == nil && s.state == 'T' {
 		_ = unix.Kill(pid, unix.SIGCONT)
 	}
 }
 
-// say tells the guard something, and reports whether it will get it.
-func (g *guardian) say(kind recordKind, value time.Duration) bool {
-	return sendRecord(g.control, record{kind: kind, value: uint64(value)}) == nil
+// send sends an order to the guard, and reports whether the order was queued.
+func (g *guardHandle) send(kind messageKind, value time.Duration) bool {
+	return sendMessage(g.control, message{kind: kind, value: uint64(value)}) == nil
 }
 
-// suspended has the guard watch the connection, if there is one, while this program is stopped.
-func (g *guardian) suspended(connection []int) {
-	if len(connection) == 0 || unix.Sendmsg(g.control, record{kind: saySuspended}.bytes(), unix.UnixRights(connection...), nil, 0) != nil {
-		g.say(saySuspended, 0)
+// suspend notifies the guard that the supervisor is about to stop, and passes it the connection to
+// poll.
+func (g *guardHandle) suspend(connection []int) {
+	if len(connection) == 0 || unix.Sendmsg(g.control, message{kind: orderSuspend}.bytes(), unix.UnixRights(connection...), nil, 0) != nil {
+		g.send(orderSuspend, 0)
 	}
 }
 
-// dismiss ends the guard, and leaves alone what still runs. It must be called
-// once.
-func (g *guardian) dismiss() {
+// dismiss makes the guard exit, and leaves the remaining processes running. It must be called
+// exactly once.
+func (g *guardHandle) dismiss() {
 	const patience = time.Second
-	g.say(sayGoodbye, 0)
+	g.send(orderExit, 0)
 	closeAll(g.control)
 	timer := time.NewTimer(patience)
 	defer timer.Stop()
 	select {
 	case <-g.gone:
-	case <-timer.C: // it was stopped
+	case <-timer.C: // The guard is stopped.
 		_ = unix.Kill(g.group.Guard, unix.SIGKILL)
 	}
 }
 
-// signal sends sig to the command's whole group. That it is gone already is no
-// error.
-func (g *guardian) signal(sig unix.Signal) { _ = unix.Kill(-g.group.ID, sig) }
+// signal sends sig to the command's group, if the group still exists.
+func (g *guardHandle) signal(sig unix.Signal) { _ = unix.Kill(-g.group.ID, sig) }
 
-// pass has the command get a signal that this program got.
-func (g *guardian) pass(sig unix.Signal) { g.say(sayPass, time.Duration(sig)) }
+// forward makes the guard forward a signal to the command.
+func (g *guardHandle) forward(sig unix.Signal) { g.send(orderForward, time.Duration(sig)) }
 
-// terminate has the command end by the deadline.
-func (g *guardian) terminate(deadline time.Duration) { g.say(sayEnd, deadline) }
+// terminate makes the guard terminate the command, and kill it before the deadline.
+func (g *guardHandle) terminate(deadline time.Duration) { g.send(orderTerminate, deadline) }

@@ -1,0 +1,208 @@
+package runner
+
+import (
+	"net"
+	"os"
+	"os/signal"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// onSignal handles a signal that the supervisor has received. While the command has the terminal,
+// keyboard signals go to the command directly.
+func (s *supervisor) onSignal(received os.Signal) {
+	sig, ok := received.(unix.Signal)
+	if !ok {
+		return
+	}
+	switch sig {
+	case unix.SIGTTIN, unix.SIGTTOU:
+		// Another process in the job, such as a pager, needs the terminal. If the job already has
+		// the terminal back, the signal is stale.
+		if s.terminal.reclaim(s.guard.group.ID) || s.terminal.isOurs() {
+			_ = unix.Kill(0, unix.SIGCONT)
+			return
+		}
+		s.stopCommand() // The job is in the background, so it stops as a whole.
+	case unix.SIGTSTP:
+		s.stopCommand()
+	case unix.SIGCONT:
+		s.terminal.give(s.guard.group.ID)
+		s.guard.forward(sig)
+	default:
+		s.forwarded |= 1 << sig
+		s.guard.forward(sig)
+	}
+}
+
+// deathBy returns how the supervisor should exit after sig has killed the command. It dies of the
+// same signal if the signal was meant for both.
+func (s *supervisor) deathBy(sig unix.Signal) Death {
+	switch {
+	case s.forwarded&(1<<sig) != 0:
+		return Death{Signal: sig}
+	case (sig == unix.SIGINT || sig == unix.SIGQUIT) && s.terminal.isWith(s.guard.group.ID):
+		return Death{Signal: sig, Job: true}
+	}
+	return Death{}
+}
+
+// stopCommand asks the command to stop. The supervisor stops only after the command has, because it
+// must keep supervising a command that ignores the request.
+func (s *supervisor) stopCommand() {
+	s.stopForwarded = true
+	s.guard.signal(unix.SIGTSTP)
+}
+
+// onStopped handles a stop of the command. If the command needs the terminal, the supervisor lends
+// it. If the stop came from the keyboard or from a forwarded signal, the supervisor stops as well,
+// as a shell expects.
+func (s *supervisor) onStopped(sig unix.Signal) {
+	wanted := sig == unix.SIGTTIN || sig == unix.SIGTTOU
+	switch {
+	case wanted && s.terminal.lend(s.guard.group.ID):
+		const settle = time.Second
+		s.lentUntil = Now() + settle
+		s.guard.signal(unix.SIGCONT)
+	case wanted && s.terminal != nil && !hasJobControl():
+		s.hangUp()
+	case s.terminal.stopsJob(sig, s.guard.group.ID):
+		s.suspend(0, sig) // Stop the supervisor's whole group.
+	case s.stopForwarded:
+		s.suspend(os.Getpid(), sig)
+	}
+	s.stopForwarded = false
+}
+
+// continueStragglers continues processes that have stopped although their group now has the
+// terminal. Password prompts such as those of ssh and sudo catch SIGTTIN or SIGTTOU, clean up, and
+// then stop themselves. That can happen after the group was continued.
+func (s *supervisor) continueStragglers() {
+	if Now() >= s.lentUntil || !s.terminal.isWith(s.guard.group.ID) {
+		return
+	}
+	if stat, err := readStat(s.guard.group.ID); err != nil || stat.state == 'T' {
+		return // The guard reports a stop of the command itself.
+	}
+	for _, stat := range descendants(s.guard.group.ID, s.guard.group.Guard) {
+		if stat.pgrp == s.guard.group.ID && stat.state == 'T' {
+			_ = unix.Kill(stat.pid, unix.SIGCONT)
+		}
+	}
+}
+
+// hangUp terminates a command that needs the terminal although no shell can bring its job to the
+// foreground. The kernel does the same to a job whose shell has exited.
+func (s *supervisor) hangUp() {
+	if s.hungUp {
+		s.guard.signal(unix.SIGKILL) // The command ignored SIGHUP, and would stop again forever.
+		return
+	}
+	s.hungUp = true
+	s.guard.forward(unix.SIGHUP)
+}
+
+// suspend stops target, so that the shell sees a stopped job. The target is the supervisor's ID, or
+// 0 for its group. After the supervisor is continued, it checks the lease, and only then continues
+// the command.
+func (s *supervisor) suspend(target int, sig unix.Signal) {
+	s.lentUntil = 0
+	s.terminal.take(s.guard.group.ID)
+	if hasJobControl() {
+		continued := make(chan os.Signal, 1)
+		signal.Notify(continued, unix.SIGCONT)
+		defer signal.Stop(continued)
+		if sig == unix.SIGTTIN || sig == unix.SIGTTOU {
+			defer setDefault(sig)() // An enclosing "dmutex lock" must see that the terminal is needed.
+		} else {
+			sig = unix.SIGSTOP
+		}
+		for s.sleep(target, sig, continued) {
+			target = os.Getpid() // The rest of the job is still stopped.
+		}
+	}
+	if isClosed(s.lost) {
+		s.schedule.killNow(Now())
+	}
+	if s.poll() || s.schedule.ending {
+		return
+	}
+	s.sendDeadline()
+	s.terminal.give(s.guard.group.ID)
+	s.guard.send(orderResume, 0)
+}
+
+// sleep stops target until the supervisor is continued. It returns true if the agent has closed the
+// connection. In that case the guard has probably woken the supervisor, and the command must stay
+// suspended.
+func (s *supervisor) sleep(target int, sig unix.Signal, continued <-chan os.Signal) bool {
+	const stopTime = 250 * time.Millisecond // The stop signal has taken effect by then.
+	conn, ok := s.awaitAgent(continued)
+	if !ok {
+		return false
+	}
+	if conn != nil {
+		defer conn.Close()
+	}
+	connection := duplicate(conn)
+	s.guard.suspend(connection)
+	_ = unix.Kill(target, sig)
+	select {
+	case <-continued:
+	case <-time.After(stopTime):
+		select { // The timer ran during the stop, so it may fire before SIGCONT is delivered.
+		case <-continued:
+		case <-time.After(stopTime):
+		}
+	}
+	// The shell's fg command passes the terminal to the job.
+	ended := peerClosed(connection) && !s.terminal.isOurs()
+	closeAll(connection...)
+	s.awaitRenewal()
+	return ended
+}
+
+// awaitAgent returns a connection from Config.Monitor. Without one, the suspended job would not
+// notice a forced unlock. awaitAgent gives up if the job is continued or the command must be
+// terminated.
+func (s *supervisor) awaitAgent(continued <-chan os.Signal) (conn net.Conn, ok bool) {
+	const pause = 20 * time.Millisecond
+	if s.cfg.Monitor == nil {
+		return nil, true
+	}
+	for len(continued) == 0 && !isClosed(s.cfg.Lease.Lost()) && Now() < s.schedule.due(s.cfg.Lease.Deadline()) {
+		s.sendDeadline()
+		if conn, err := s.cfg.Monitor(); err == nil {
+			return conn, true
+		}
+		time.Sleep(pause)
+	}
+	return nil, false
+}
+
+// awaitRenewal gives the client time to learn what happened to the lease during the suspension. The
+// command remains stopped meanwhile.
+func (s *supervisor) awaitRenewal() {
+	const (
+		readLoss = 100 * time.Millisecond
+		catchUp  = time.Second // A renewal can take this long on a busy machine.
+	)
+	loss, late := time.After(readLoss), time.After(catchUp)
+	for {
+		select {
+		case <-s.lost:
+			s.lost = nil
+			s.schedule.killNow(Now())
+			return
+		case <-s.cfg.Lease.Renewed():
+		case <-loss:
+			loss = nil
+		case <-late:
+			return
+		}
+		if loss == nil && Now() < s.cfg.Lease.Deadline()-2*s.cfg.Grace {
+			return
+		}
+	}
+}

@@ -1,0 +1,94 @@
+package runner
+
+import (
+	"encoding/binary"
+	"errors"
+	"io"
+
+	"golang.org/x/sys/unix"
+)
+
+// messageKind is the type of a message between the supervisor and the guard.
+type messageKind uint64
+
+// The supervisor sends these orders to the guard.
+const (
+	orderDeadline  messageKind = iota + 1 // The deadline has moved to value.
+	orderOpen                             // Open the gate.
+	orderTerminate                        // Terminate the command, and kill it before the deadline in value.
+	orderForward                          // Forward the signal in value to the command.
+	orderCleanUp                          // Terminate the processes that the command has left behind.
+	// The supervisor is about to stop. A connection to the agent may be attached.
+	orderSuspend
+	orderResume // The supervisor has been continued, so continue the command.
+	orderExit   // Exit, and leave the remaining processes running.
+)
+
+// The guard sends these reports to the supervisor.
+const (
+	// The command waits at its gate. value is its ID, and extra is its start time.
+	reportStarted messageKind = iota + 101
+	reportFailed              // The command could not be started. value is the errno.
+	reportStopped             // The signal in value has stopped the command.
+	// The guard is terminating the command. value is 1 if the reason is Config.Limit. extra is 1 if
+	// the gate was never opened.
+	reportTerminating
+	// The command has exited with the status in value. extra is 1 if a signal killed it.
+	reportExited
+)
+
+// message is an order or a report. All messages have the same size, which is small enough that the
+// kernel writes each one atomically.
+type message struct {
+	kind         messageKind
+	value, extra uint64
+}
+
+const messageSize = 3 * 8
+
+func (r message) bytes() []byte {
+	b := binary.LittleEndian.AppendUint64(make([]byte, 0, messageSize), uint64(r.kind))
+	b = binary.LittleEndian.AppendUint64(b, r.value)
+	return binary.LittleEndian.AppendUint64(b, r.extra)
+}
+
+func parseMessage(b []byte) message {
+	return message{
+		kind:  messageKind(binary.LittleEndian.Uint64(b)),
+		value: binary.LittleEndian.Uint64(b[8:]),
+		extra: binary.LittleEndian.Uint64(b[16:]),
+	}
+}
+
+// sendMessage writes to a non-blocking descriptor. An error means that the reader has exited or has
+// not read for a very long time.
+func sendMessage(fd int, r message) error {
+	for {
+		_, err := unix.Write(fd, r.bytes())
+		if !errors.Is(err, unix.EINTR) {
+			return err
+		}
+	}
+}
+
+// receiveMessage reads a message and the attached descriptors from a non-blocking socket. It
+// returns unix.EAGAIN if there is no message, and io.EOF if the writer has exited.
+func receiveMessage(fd int) (r message, passed []int, err error) {
+	var b [messageSize]byte
+	rights := make([]byte, unix.CmsgSpace(4))
+	for {
+		n, size, _, _, err := unix.Recvmsg(fd, b[:], rights, unix.MSG_CMSG_CLOEXEC)
+		switch {
+		case errors.Is(err, unix.EINTR):
+		case err != nil:
+			return message{}, nil, err
+		case n != len(b):
+			return message{}, nil, io.EOF
+		default:
+			if messages, _ := unix.ParseSocketControlMessage(rights[:size]); len(messages) > 0 {
+				passed, _ = unix.ParseUnixRights(&messages[0])
+			}
+			return parseMessage(b[:]), passed, nil
+		}
+	}
+}

@@ -1,0 +1,247 @@
+package runner
+
+import (
+	"fmt"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// supervisor supervises one command under one lease.
+type supervisor struct {
+	cfg           *Config
+	guard         *guardHandle
+	terminal      *terminal
+	schedule      schedule
+	registered    <-chan error
+	lost          <-chan struct{}
+	draining      <-chan struct{}
+	sentDeadline  time.Duration // The latest deadline that was sent to the guard.
+	failure       error         // Why the command was killed or never ran, if the lease is not the cause.
+	forwarded     uint64        // One bit for each signal that was forwarded to the command.
+	stopForwarded bool          // A stop signal was forwarded to the command.
+	lentUntil     time.Duration // Until then a process may still stop for a terminal that it now has.
+	hungUp        bool          // The command was sent SIGHUP because it cannot have the terminal.
+	exited        bool          // The command itself has exited.
+	cleaningUp    bool          // Its leftover processes are being terminated, while the lease is healthy.
+	overdue       bool          // The guard terminated the command because of Config.Limit.
+	result        Result
+}
+
+// Run runs a command under a lease and blocks until the command has exited. If Run terminates the
+// command, it blocks until all of the command's processes have exited.
+//
+// Run changes the signal handling of this process, makes it a subreaper, and reaps all of its
+// children. The process must have no other children, and calls must not overlap. Run stops the
+// delivery of cfg.Signals.
+//
+// An error explains why the command was not run, or why it was killed although its lease was
+// healthy.
+func Run(cfg *Config) (Result, error) {
+	err := becomeSubreaper()
+	if err != nil {
+		return Result{}, fmt.Errorf("cannot become the subreaper of the command's descendants: %w", err)
+	}
+	s := &supervisor{
+		cfg:      cfg,
+		schedule: schedule{grace: cfg.Grace},
+		result:   Result{NotStarted: true},
+		lost:     cfg.Lease.Lost(),
+		draining: cfg.Lease.Draining(),
+	}
+	s.guard, err = startGuard(cfg)
+	if err != nil {
+		return Result{}, err
+	}
+	defer s.guard.dismiss()
+	catchJobControl(cfg.Signals)
+	s.terminal = controllingTerminal(cfg.Stdin)
+	if s.terminal != nil && s.terminal.input && !sharesJob() {
+		s.terminal.lend(s.guard.group.ID)
+	}
+	defer s.terminal.take(s.guard.group.ID)
+	s.register()
+	s.loop()
+	s.result.stopSignals(cfg.Signals)
+	if s.failure == nil && s.schedule.ending && !s.cleaningUp {
+		s.result.Lost, s.result.Overdue = !s.overdue, s.overdue
+	}
+	return s.result, s.failure
+}
+
+// register reports the group to the agent in the background.
+func (s *supervisor) register() {
+	answer := make(chan error, 1)
+	s.registered = answer
+	go func() { answer <- s.cfg.Register(s.guard.group) }()
+}
+
+// loop returns when the command has ended.
+func (s *supervisor) loop() {
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		// The clock is read first, because this process may have been paused since the last event.
+		if s.poll() {
+			return
+		}
+		s.sendDeadline()
+		timer.Reset(s.wait())
+		select {
+		case <-timer.C:
+		case <-s.cfg.Lease.Renewed():
+		case event, ok := <-s.guard.events:
+			s.onReport(event, ok)
+		case err := <-s.registered:
+			s.onRegistered(err)
+		case sig := <-s.cfg.Signals:
+			s.result.noteSignal(sig)
+			s.onSignal(sig)
+		case <-s.lost:
+			s.lost = nil
+			s.schedule.killNow(Now())
+		case <-s.draining:
+			s.draining = nil
+			s.onDraining()
+		}
+	}
+}
+
+// poll reads the clock and takes the actions that are due. It reports whether the command has
+// ended.
+func (s *supervisor) poll() bool {
+	if s.exited && !s.schedule.ending {
+		return true
+	}
+	s.guard.wake()
+	s.continueStragglers()
+	deadline := s.cfg.Lease.Deadline()
+	switch s.schedule.step(Now(), deadline) {
+	case actTerminate:
+		s.guard.terminate(deadline)
+	case actKill:
+		s.killAll()
+	case actNothing:
+	}
+	if !s.schedule.ending || !s.exited {
+		return false
+	}
+	if s.schedule.killed {
+		return s.killAll() == 0
+	}
+	return len(descendants(s.guard.group.ID, s.guard.group.Guard)) == 0
+}
+
+// killAll kills all descendants except the guard, which must exit last.
+func (s *supervisor) killAll() int { return killAll(s.guard.group.ID, s.guard.group.Guard) }
+
+// sendDeadline sends the deadline to the guard if it has moved. A failed send is repeated by the
+// next call.
+func (s *supervisor) sendDeadline() {
+	if deadline := s.cfg.Lease.Deadline(); deadline != s.sentDeadline && s.guard.send(orderDeadline, deadline) {
+		s.sentDeadline = deadline
+	}
+}
+
+// wait returns the time until the next poll.
+func (s *supervisor) wait() time.Duration {
+	const whileDying, whileSettling = 10 * time.Millisecond, 50 * time.Millisecond
+	wait := s.schedule.wait(Now(), s.cfg.Lease.Deadline(), s.cfg.Tick)
+	switch { // There is no notification when an indirect descendant exits or stops.
+	case s.schedule.ending && !s.cleaningUp:
+		return min(wait, whileDying)
+	case s.cleaningUp, Now() < s.lentUntil:
+		return min(wait, whileSettling)
+	}
+	return wait
+}
+
+// onDraining asks the command to exit because the agent is draining. The command is not killed for
+// as long as the agent renews the lease.
+func (s *supervisor) onDraining() {
+	if s.schedule.ending {
+		return
+	}
+	s.schedule.end(never)
+	s.guard.terminate(never)
+}
+
+// onReport handles a report of the guard. open is false if the guard has exited.
+func (s *supervisor) onReport(event message, open bool) {
+	if !open {
+		s.guard.events = nil
+		s.onGuardGone()
+		return
+	}
+	switch event.kind {
+	case reportStopped:
+		s.onStopped(unix.Signal(event.value))
+	case reportTerminating:
+		s.overdue = event.value == 1
+		s.result.NotStarted = s.result.NotStarted || event.extra == 1
+		if !s.schedule.ending { // The guard noticed the deadline first.
+			s.schedule.end(s.cfg.Lease.Deadline())
+		}
+	case reportExited:
+		s.exited = true
+		s.result.Status = int(event.value)
+		// The command counts as successful only if it exited by itself, within the lease.
+		switch {
+		case s.schedule.ending:
+		case isClosed(s.lost) || Now() >= s.cfg.Lease.Deadline():
+			s.schedule.killNow(Now())
+		case event.extra == 1:
+			s.result.Death = s.deathBy(unix.Signal(s.result.Status - statusSignal))
+			s.cleanUp()
+		}
+	case reportStarted, reportFailed, orderDeadline, orderOpen, orderTerminate, orderForward, orderCleanUp, orderSuspend, orderResume, orderExit:
+	}
+}
+
+// cleanUp terminates the processes that remain after a signal has killed the command. The command
+// did not choose to leave them in the background, and they would continue without the lock. They
+// get time to exit, because the lease is renewed meanwhile.
+func (s *supervisor) cleanUp() {
+	const patience = 10 * time.Second
+	s.cleaningUp = true
+	s.schedule.ending = true
+	s.schedule.killAt = Now() + patience
+	s.guard.send(orderCleanUp, 0)
+}
+
+// onGuardGone kills the remaining processes. The kernel has already killed the command itself.
+func (s *supervisor) onGuardGone() {
+	if s.exited {
+		return
+	}
+	s.exited = true
+	s.result.Status = statusSignal + int(unix.SIGKILL)
+	if !s.schedule.ending {
+		s.failure = ErrGuardGone
+	}
+	s.schedule.killNow(Now())
+}
+
+func (s *supervisor) onRegistered(err error) {
+	s.registered = nil
+	switch {
+	case s.schedule.ending:
+		return
+	case err == nil && s.guard.send(orderOpen, 0):
+		s.result.NotStarted = false
+		return
+	case err == nil:
+		err = ErrGuardGone
+	}
+	s.failure = fmt.Errorf("%w: %w", ErrNotRegistered, err)
+	s.guard.signal(unix.SIGKILL)
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
