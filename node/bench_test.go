@@ -56,7 +56,7 @@ func BenchmarkLockUnlock(b *testing.B) {
 			call := CallID(0)
 			for b.Loop() {
 				call++
-				clear(n.streaks) // or it would be kept
+				clear(n.cache.streaks) // or it would be kept
 				n.Lock(l.now, call, "L", CallOptions{})
 				l.settle(n)
 				if !n.Unlock(l.now, call) {

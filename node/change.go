@@ -31,7 +31,7 @@ func (r PersistentState) Valid() bool {
 // PersistentState returns what a member's driver writes down for [Config].Record, if it has a disk, before it
 // sends the first message. From then on an older one is as safe, and it may be written late; but see RecordWith.
 func (n *Node) PersistentState() PersistentState {
-	r := PersistentState{Lists: *n.spell(n.own | n.former), Quarantine: n.tm.quarantine}
+	r := PersistentState{Lists: *n.spell(n.own | n.former), Quarantine: n.timing.quarantine}
 	if n.quarantined {
 		r.Quarantine = max(r.Quarantine, n.cfg.PersistentState.Quarantine)
 	}
@@ -54,15 +54,15 @@ func (n *Node) PersistentStateWith(members []string, addrs map[string]string) (P
 }
 
 // configWith returns the configuration with another own list, and whether a running node can take it.
-func (n *frame) configWith(members []string, addrs map[string]string) (Config, error) {
-	next := n.cfg
+func (sh *shared) configWith(members []string, addrs map[string]string) (Config, error) {
+	next := sh.cfg
 	next.Members, next.Addrs = slices.Sorted(slices.Values(members)), addrs
 	switch {
-	case slices.Contains(members, next.Name) != n.isMember():
+	case slices.Contains(members, next.Name) != sh.isMember():
 		return next, errors.New("node: a node that joins or leaves the members needs a restart")
-	case next.fingerprint() != n.fingerprint:
+	case next.fingerprint() != sh.fingerprint:
 		return next, errors.New("node: with tree-only, another list of members needs a restart")
-	case len(n.lists) >= MaxLists/2 && n.find(next.Members) == nil: // R32: the rest of the room is for those of others
+	case len(sh.lists) >= MaxLists/2 && sh.find(next.Members) == nil: // R32: the rest of the room is for those of others
 		return next, errNoRoom()
 	}
 	return next, next.validate()
@@ -78,7 +78,7 @@ func (n *Node) Lacking(members []string) []string {
 		if p := n.peer(name); p != nil {
 			return n.isUp(p) && p.vote != VoteNone
 		}
-		return slices.ContainsFunc(n.named[name], func(s *session) bool { return !s.young && !s.gone && !s.goodbye })
+		return slices.ContainsFunc(n.byName[name], func(s *session) bool { return !s.young && !s.disconnected && !s.goodbye })
 	})
 	if len(members)-len(lacking) >= quorum.Majority(len(members)) {
 		return nil
@@ -98,11 +98,11 @@ func (n *Node) startLists() error {
 			return errNoRoom()
 		}
 		if n.former = lists &^ own; n.former != 0 {
-			n.fired(42)
+			n.countRule(42)
 		}
 	}
 	if !n.cfg.Standalone {
-		n.youngUntil = n.now.Add(n.tm.quarantine)
+		n.youngUntil = n.now.Add(n.timing.quarantine)
 	}
 	n.name(n.own | n.former)
 	return nil
@@ -134,27 +134,27 @@ func (n *Node) setMembers(members []string, addrs map[string]string) error {
 		return errNoRoom()
 	}
 	if n.isMember() && own != n.own {
-		n.fired(43)
+		n.countRule(43)
 		if n.mutants.Has(mutant.FormerListForgotten) {
 			n.names, n.own = 0, 0
 		}
 		n.own, n.former, n.tookUp = own, (n.former|n.own)&^own, n.now
-		n.youngUntil = max(n.youngUntil, n.now.Add(n.tm.quarantine))
+		n.youngUntil = max(n.youngUntil, n.now.Add(n.timing.quarantine))
 	}
 	n.name(n.names | n.own)
 	return nil
 }
 
 // isMember reports whether this node is on its own list.
-func (n *frame) isMember() bool { return n.own != 0 }
+func (sh *shared) isMember() bool { return sh.own != 0 }
 
 // young reports whether answers may still count that did not name this node's own list.
-func (n *frame) young() bool { return n.now < n.youngUntil }
+func (sh *shared) young() bool { return sh.now < sh.youngUntil }
 
 // name has a member name these lists from its next message on (R37). A client names none; its
 // messages have the hash of its own list, which members then need not spell out.
 func (n *Node) name(s listSet) {
-	n.fired(37)
+	n.countRule(37)
 	n.names, n.former, n.spelled = s, n.former&s, n.cfg.list()
 	if n.isMember() {
 		n.spelled = n.spell(s)
@@ -165,7 +165,7 @@ func (n *Node) name(s listSet) {
 			l.old = n.former.has(l) || !n.own.has(l) && !n.cfg.PersistentState.Lists.has(n.cfg.Members)
 		}
 	}
-	n.keepAliveSoon()
+	n.heartbeat.keepAliveSoon()
 }
 
 // takeUp has this member name the own list of another one with which it has no list in common (R39). It is
@@ -178,7 +178,7 @@ func (n *Node) takeUp(m *Message) {
 	case slices.ContainsFunc(m.Lists.Names, n.spelled.has), m.Young && !n.young(), n.letsGoFirst(m):
 	case n.mutants.Has(mutant.NotTakenUp):
 	default:
-		n.fired(39)
+		n.countRule(39)
 		l := n.learn(&Lists{Names: [][]string{theirs}, Addrs: m.Lists.Addrs}, n.now)
 		if l == 0 {
 			n.cannotName()
@@ -191,30 +191,30 @@ func (n *Node) takeUp(m *Message) {
 
 // letsGoFirst reports whether this member leaves it to the sender, for now: a majority of its own list has that
 // list, too, and the sender may not have heard yet what this member names.
-func (n *member) letsGoFirst(m *Message) bool {
-	told := m.Type.FromMember() && m.Echo >= n.namedAt.Add(n.tm.answer) // a KeepAlive of the same moment may be from before
-	if n.young() || told || n.mutants.Has(mutant.TakenUpAtOnce) {
+func (mb *member) letsGoFirst(m *Message) bool {
+	told := m.Type.FromMember() && m.Echo >= mb.namedAt.Add(mb.timing.replyTimeout) // a KeepAlive of the same moment may be from before
+	if mb.young() || told || mb.mutants.Has(mutant.TakenUpAtOnce) {
 		return false
 	}
 	alike := 0
-	for i := range n.peers {
-		if p := &n.peers[i]; p.own == n.own && !n.mute(p) {
+	for i := range mb.peers {
+		if p := &mb.peers[i]; p.own == mb.own && !mb.suspected(p) {
 			alike++
 		}
 	}
-	return alike >= quorum.Majority(len(n.cfg.Members))
+	return alike >= quorum.Majority(len(mb.cfg.Members))
 }
 
 // fromFormer reports whether a later process of the message's sender is heard (R11).
 func (n *Node) fromFormer(m *Message) bool {
 	if p := n.peer(m.From); p != nil {
-		return n.outlived(p, m.FromIncarnation)
+		return n.isStaleIncarnation(p, m.FromIncarnation)
 	}
 	return m.From == n.cfg.Name || n.Replaced(m.From, m.FromIncarnation)
 }
 
 // cannotName has a member refuse everybody while it hears of a list that it cannot take up (R39).
-func (n *member) cannotName() { n.refusesUntil = n.now.Add(n.tm.session) }
+func (mb *member) cannotName() { mb.refusesUntil = mb.now.Add(mb.timing.sessionTimeout) }
 
 // hearSettled notes whether a peer is past its youth, and takes its floors (R41). A client has none.
 func (n *Node) hearSettled(p *peer, m *Message) {
@@ -225,22 +225,22 @@ func (n *Node) hearSettled(p *peer, m *Message) {
 	case m.fromClient(), n.mutants.Has(mutant.FloorsNotCarried):
 		p.settled = m.Echo
 	case m.Type == MsgKeepAliveAck && m.HighWaterKnown:
-		n.fired(41)
+		n.countRule(41)
 		p.settled = m.Echo
-		n.floors.raise(m.HighWater)
+		n.highWater.raise(m.HighWater)
 	}
 }
 
 // dropLists drops the lists by which nobody can hold any more without another one that this member
 // names (R40).
 func (n *Node) dropLists() {
-	if n.young() || !n.floors.known || n.now < n.tookUp.Add(n.tm.repeat) { // each turn costs a round of KeepAlives
+	if n.young() || !n.highWater.known || n.now < n.tookUp.Add(n.timing.retry) { // each turn costs a round of KeepAlives
 		return
 	}
 	for i := range n.lists {
 		if l := &n.lists[i]; (n.names &^ n.own).has(l) && n.isLeft(l) {
-			n.fired(40)
-			n.floors.raise(n.wallFloor()) // R41: those that took the last token may all be clients now
+			n.countRule(40)
+			n.highWater.raise(n.highWater.wallMark()) // R41: those that took the last token may all be clients now
 			n.recordHeirs(l)
 			n.name(n.names &^ l.bit)
 		}
@@ -249,10 +249,10 @@ func (n *Node) dropLists() {
 
 // recordHeirs has the lists for which members have left a list take its place in the record (R42): it is safe to
 // drop only for a member that names these, also after a restart.
-func (n *member) recordHeirs(l *list) {
-	if n.former.has(l) && !n.mutants.Has(mutant.HeirsNotRecorded) {
+func (mb *member) recordHeirs(l *list) {
+	if mb.former.has(l) && !mb.mutants.Has(mutant.HeirsNotRecorded) {
 		for _, i := range l.peers {
-			n.former |= n.peers[i].own & n.names &^ n.own
+			mb.former |= mb.peers[i].own & mb.names &^ mb.own
 		}
 	}
 }
@@ -260,12 +260,12 @@ func (n *member) recordHeirs(l *list) {
 // isLeft reports whether so many have left a list that the rest cannot grant a lock (R40). Clients
 // have no floors to pass on, so they count only when nobody else could have any. A majority must
 // be heard: else each half of the list could leave it for a list of its own.
-func (n *member) isLeft(l *list) bool {
-	rest := l.members.Without(n.self)
+func (mb *member) isLeft(l *list) bool {
+	rest := l.members.Without(mb.self)
 	var clients, unheard quorum.Set
 	for i := range rest.All() {
-		switch p := &n.peers[i]; {
-		case p.settled < max(n.tookUp, n.started), n.now >= p.settled.Add(n.tm.ttl), !p.client && p.own&n.names == 0:
+		switch p := &mb.peers[i]; {
+		case p.settled < max(mb.tookUp, mb.started), mb.now >= p.settled.Add(mb.timing.ttl), !p.client && p.own&mb.names == 0:
 			unheard = unheard.With(i)
 		case p.client:
 			clients = clients.With(i)
@@ -274,11 +274,11 @@ func (n *member) isLeft(l *list) bool {
 		}
 	}
 	switch {
-	case unheard.Len() >= l.blocking() && !n.mutants.Has(mutant.LeftByHalf):
+	case unheard.Len() >= l.blocking() && !mb.mutants.Has(mutant.LeftByHalf):
 		return false
-	case n.mutants.Has(mutant.LeftByFewer):
+	case mb.mutants.Has(mutant.LeftByFewer):
 		return rest.Len() <= l.majority()
 	}
-	grants := func(tree *quorum.Tree) bool { return n.enoughOf(tree, l.ranks(rest)) }
-	return rest == clients || rest.Len() < l.majority() && !n.anyTree(l, grants)
+	grants := func(tree *quorum.Tree) bool { return mb.cfg.isQuorum(tree, l.ranks(rest)) }
+	return rest == clients || rest.Len() < l.majority() && !mb.cfg.anyTree(l, grants)
 }

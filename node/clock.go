@@ -13,45 +13,45 @@ import "github.com/treequorum/dmutex/quorum"
 // year is how far beyond the majority's wall clocks timestamps may get.
 const year = 365 * 24 * 3600 * Second
 
-// stamp returns the next timestamp (R31). A wall clock that is behind that of the majority, or
+// nextTimestamp returns the next timestamp (R31). A wall clock that is behind that of the majority, or
 // ahead by more than a year, does not count.
-func (n *frame) stamp() Timestamp {
-	own, latest := n.wallTime(), n.latest()
+func (c *hybridClock) nextTimestamp(now Instant) Timestamp {
+	own, latest := c.wallTime(now), c.maxTimestamp(now)
 	if agreed := latest - Timestamp(year); own < agreed || own > latest {
 		own = agreed
 	}
-	n.clock = min(max(n.clock+1, own), latest)
-	return n.clock
+	c.clock = min(max(c.clock+1, own), latest)
+	return c.clock
 }
 
 // wallTime is what this node's wall clock shows.
-func (n *frame) wallTime() Timestamp {
-	return min(max(0, Timestamp(int64(n.now)+n.wall)), MaxTimestamp)
+func (c *hybridClock) wallTime(now Instant) Timestamp {
+	return min(max(0, Timestamp(int64(now)+c.wallOffset)), MaxTimestamp)
 }
 
-// latest returns the highest timestamp that a request may have now (R31).
-func (n *frame) latest() Timestamp {
-	return min(max(0, Timestamp(int64(n.now)+n.agreed))+Timestamp(year), MaxTimestamp)
+// maxTimestamp returns the highest timestamp that a request may have now (R31).
+func (c *hybridClock) maxTimestamp(now Instant) Timestamp {
+	return min(max(0, Timestamp(int64(now)+c.agreedOffset))+Timestamp(year), MaxTimestamp)
 }
 
-// agree notes which time the wall clocks of a majority have reached. Those of members that
+// updateAgreedTime notes which time the wall clocks of a majority have reached. Those of members that
 // were not heard yet pass for this node's own. When that was wrong, its requests stand where
 // they should not, before all who wait, or after all who come: they are made anew.
-func (n *requester) agree() {
-	for i := range n.peers {
-		if n.values[i] = n.peers[i].wall; n.values[i] == 0 {
-			n.values[i] = n.wall
+func (rq *requester) updateAgreedTime() {
+	for i := range rq.peers {
+		if rq.values[i] = rq.peers[i].wallOffset; rq.values[i] == 0 {
+			rq.values[i] = rq.wallOffset
 		}
 	}
-	was := n.agreed
-	n.agreed = kthLargest(n.values, quorum.Majority(len(n.peers)))
-	if off := Duration(n.agreed - was); -n.tm.ttl <= off && off <= n.tm.ttl {
+	was := rq.agreedOffset
+	rq.agreedOffset = kthLargest(rq.values, quorum.Majority(len(rq.peers)))
+	if off := Duration(rq.agreedOffset - was); -rq.timing.ttl <= off && off <= rq.timing.ttl {
 		return
 	}
-	for _, r := range n.requests {
+	for _, r := range rq.requests {
 		if r.state == requestWaiting || r.state == requestWithdrawn {
-			r.time = n.stamp()
-			n.withdraw(r)
+			r.time = rq.nextTimestamp(rq.now)
+			rq.withdraw(r)
 		}
 	}
 }

@@ -28,7 +28,7 @@ func TestR31_TimestampsFollowThoseSeen(t *testing.T) {
 	}
 	last := s.n.clock
 	s.n.SetWallClock(s.now, 5) // set back
-	if got := s.n.stamp(); got <= last {
+	if got := s.n.nextTimestamp(s.n.now); got <= last {
 		t.Errorf("want a timestamp above %d though the wall clock was set back, got %d", last, got)
 	}
 }
@@ -53,7 +53,7 @@ func TestR31_TimestampsHaveARange(t *testing.T) {
 	}
 	s := newMember(t, nil)
 	s.request("x", 1, MaxTimestamp)
-	if ahead := int64(s.n.stamp()) - int64(s.now); ahead != int64(year) {
+	if ahead := int64(s.n.nextTimestamp(s.n.now)) - int64(s.now); ahead != int64(year) {
 		t.Errorf("want the clock to follow for a year, got %d ns", ahead)
 	}
 }
@@ -161,7 +161,7 @@ func TestR31_LateAnswersDoNotTellTheTime(t *testing.T) {
 	s.lock(1, CallOptions{})
 	first := s.id()
 	s.waitWith(oneT, "a", "b", "c")
-	for _, late := range []Duration{s.n.tm.lapse, 0} {
+	for _, late := range []Duration{s.n.timing.staleAfter, 0} {
 		for _, name := range []string{"a", "b"} {
 			s.answer(name, Message{Type: MsgKeepAliveAck, Echo: s.now.Add(-late), Wall: Timestamp(9 * oneT)})
 		}

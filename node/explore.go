@@ -14,32 +14,33 @@ import (
 func (n *Node) Clone(mutant.Key) *Node {
 	c := new(Node)
 	*c = *n
-	c.member.frame, c.requester.frame = &c.frame, &c.frame
+	c.link()
 	c.out, c.inbox, c.free, c.marked = Output{}, nil, nil, nil
 	c.lists = slices.Clone(n.lists)
-	c.bestFirst, c.values, c.votes = slices.Clone(n.bestFirst), slices.Clone(n.values), slices.Clone(n.votes)
+	c.nearest, c.values = slices.Clone(n.nearest), slices.Clone(n.values)
+	c.validity.resize(len(n.peers))
 	c.peers = slices.Clone(n.peers)
 	for i := range c.peers {
 		p := &c.peers[i]
-		p.former, p.fresh, p.tree, p.majority = slices.Clone(p.former), slices.Clone(p.fresh), slices.Clone(p.tree), slices.Clone(p.majority)
+		p.previous, p.grants, p.treeVote, p.majorityVote = slices.Clone(p.previous), slices.Clone(p.grants), slices.Clone(p.treeVote), slices.Clone(p.majorityVote)
 		p.window.backlog = slices.Clone(p.window.backlog)
-		for j := range p.former {
-			p.former[j].Fresh = slices.Clone(p.former[j].Fresh)
+		for j := range p.previous {
+			p.previous[j].Grants = slices.Clone(p.previous[j].Grants)
 		}
 	}
 	c.timers.heap = make([]*timer, len(n.timers.heap))
-	c.moved(&c.peerTimer)
-	c.moved(&c.quarantine)
-	c.moved(&c.floors)
-	c.floors.byLock, c.floors.order = twins(n.floors.byLock, same), slices.Clone(n.floors.order)
-	c.twinMember(n)
-	c.twinRequester(n)
+	c.relinkTimer(&c.peerTimer)
+	c.relinkTimer(&c.quarantine)
+	c.relinkTimer(&c.highWater)
+	c.highWater.byLock, c.highWater.order = cloneMap(n.highWater.byLock, identity), slices.Clone(n.highWater.order)
+	c.cloneMember(n)
+	c.cloneRequester(n)
 	return c
 }
 
-// moved sets a timer of the copy into the place in the heap that it has in the original.
-func (n *Node) moved(owner timed) {
-	t := owner.place()
+// relinkTimer sets a timer of the copy into the place in the heap that it has in the original.
+func (n *Node) relinkTimer(owner timerOwner) {
+	t := owner.slot()
 	if t.owner != nil { // was set at some time
 		t.owner = owner
 	}
@@ -48,48 +49,48 @@ func (n *Node) moved(owner timed) {
 	}
 }
 
-func (n *Node) twinMember(from *Node) {
+func (n *Node) cloneMember(from *Node) {
 	n.sessions = make(map[sessionKey]*session, len(from.sessions))
 	for _, t := range from.timers.heap { // every session has a timer
 		if s, ok := t.owner.(*session); ok {
 			d := new(session)
 			*d = *s
-			d.entries = twins(s.entries, func(e *entry) *entry { f := *e; f.session = d; return &f })
-			d.ended = [2]map[string]uint64{twins(s.ended[0], same), twins(s.ended[1], same)}
-			n.moved(d)
+			d.requests = cloneMap(s.requests, func(q *queuedRequest) *queuedRequest { f := *q; f.session = d; return &f })
+			d.ended = [2]map[string]uint64{cloneMap(s.ended[0], identity), cloneMap(s.ended[1], identity)}
+			n.relinkTimer(d)
 			n.sessions[d.key] = d
 		}
 	}
-	n.named = twins(from.named, func(same []*session) []*session {
+	n.byName = cloneMap(from.byName, func(same []*session) []*session {
 		d := make([]*session, len(same))
 		for i, s := range same {
 			d[i] = n.sessions[s.key]
 		}
 		return d
 	})
-	n.locks = twins(from.locks, func(l *lockState) *lockState {
+	n.locks = cloneMap(from.locks, func(l *lockState) *lockState {
 		d := new(lockState)
 		*d = *l
-		entry := func(e *entry) *entry { return n.sessions[e.session.key].entries[l.name] }
+		entry := func(q *queuedRequest) *queuedRequest { return n.sessions[q.session.key].requests[l.name] }
 		if d.grant != nil {
 			d.grant = entry(l.grant)
 		}
 		d.queue = slices.Clone(l.queue)
-		for i, e := range l.queue {
-			d.queue[i] = entry(e)
+		for i, q := range l.queue {
+			d.queue[i] = entry(q)
 		}
-		n.moved(d)
+		n.relinkTimer(d)
 		return d
 	})
 }
 
-func (n *Node) twinRequester(from *Node) {
-	n.calls = make(map[CallID]*caller, len(from.calls))
-	n.requests, n.streaks = slices.Clone(from.requests), twins(from.streaks, same)
-	n.locals = twins(from.locals, func(l *local) *local {
-		d := new(local)
+func (n *Node) cloneRequester(from *Node) {
+	n.callers.byID = make(map[CallID]*caller, len(from.callers.byID))
+	n.requests, n.cache.streaks = slices.Clone(from.requests), cloneMap(from.cache.streaks, identity)
+	n.locals = cloneMap(from.locals, func(l *localLock) *localLock {
+		d := new(localLock)
 		*d = *l
-		call := func(c *caller) *caller { e := *c; e.local = d; n.calls[e.id] = &e; return &e }
+		call := func(c *caller) *caller { e := *c; e.local = d; n.callers.byID[e.id] = &e; return &e }
 		d.queue = slices.Clone(l.queue)
 		for i, c := range l.queue {
 			d.queue[i] = call(c)
@@ -99,15 +100,15 @@ func (n *Node) twinRequester(from *Node) {
 		}
 		r := new(request)
 		*r = *l.req
-		r.local, r.asks, r.yields = d, slices.Clone(l.req.asks), twins(l.req.yields, same)
-		n.moved(r)
+		r.local, r.progress, r.yields = d, slices.Clone(l.req.progress), cloneMap(l.req.yields, identity)
+		n.relinkTimer(r)
 		d.req, n.requests[r.index] = r, r
 		return d
 	})
 }
 
-// twins copies a map; nil stays nil.
-func twins[V any](m map[string]V, twin func(V) V) map[string]V {
+// cloneMap copies a map; nil stays nil.
+func cloneMap[V any](m map[string]V, twin func(V) V) map[string]V {
 	if m == nil {
 		return nil
 	}
@@ -118,7 +119,7 @@ func twins[V any](m map[string]V, twin func(V) V) map[string]V {
 	return c
 }
 
-func same[V any](v V) V { return v }
+func identity[V any](v V) V { return v }
 
 // ValidGrants returns the members whose grants for the lock this node would count at now,
 // and the timestamp of its request. It is zero when the node has no request.
@@ -127,7 +128,7 @@ func (n *Node) ValidGrants(_ mutant.Key, now Instant, lock string) (quorum.Set, 
 	if l == nil || l.req == nil {
 		return quorum.Set{}, 0
 	}
-	return n.counted(l.req, now), l.req.time
+	return n.validity.validGrants(l.req, now), l.req.time
 }
 
 // HasRequest reports whether this member has a request of that node and timestamp for the
@@ -137,7 +138,7 @@ func (n *Node) HasRequest(_ mutant.Key, lock, name string, time Timestamp) bool 
 	if l == nil {
 		return false
 	}
-	is := func(e *entry) bool { return e.time == time && e.session.key.name == name }
+	is := func(q *queuedRequest) bool { return q.time == time && q.session.key.name == name }
 	return l.grant != nil && is(l.grant) || slices.ContainsFunc(l.queue, is)
 }
 
@@ -150,7 +151,7 @@ func (n *Node) NextExpiry(mutant.Key) Instant {
 	}
 	for _, t := range n.timers.heap {
 		if s, ok := t.owner.(*session); ok && !s.goodbye {
-			end = min(end, s.heard.Add(n.tm.session))
+			end = min(end, s.lastHeard.Add(n.timing.sessionTimeout))
 		}
 	}
 	return end

@@ -242,7 +242,7 @@ func play(t *testing.T, data []byte) {
 	}
 	h.solo = newSolo(t, h.pick("b", "b", "a", "x"), 3, limits)
 	if h.next(4) > 0 {
-		h.wait(h.n.tm.quarantine)
+		h.wait(h.n.timing.quarantine)
 	}
 	for len(h.data) > 0 {
 		h.do()

@@ -326,7 +326,7 @@ func holds(n *Node, lock string, now Instant) bool {
 	}
 	saved := n.now
 	n.now = max(now, saved)
-	until := max(n.deadline(l.req).until, l.req.promised)
+	until := max(n.validity.deadlines(l.req).until, l.req.promised)
 	n.now = saved
 	return until > now
 }

@@ -113,7 +113,7 @@ func (c *cluster) replay(old []Message, sender string) {
 		n.Step(c.clock(m.To), m)
 		c.collect(m.To)
 		if l := n.locks["L"]; l != nil && (l.grant != nil && l.grant.session.key.name == sender ||
-			slices.ContainsFunc(l.queue, func(e *entry) bool { return e.session.key.name == sender })) {
+			slices.ContainsFunc(l.queue, func(q *queuedRequest) bool { return q.session.key.name == sender })) {
 			c.tb.Errorf("%s took up %s again by an old message", m.To, show(&m))
 		}
 	}

@@ -21,7 +21,7 @@ func TestR29_OtherConfigurationIsRefused(t *testing.T) {
 		}
 	}
 	for which := MsgRequest; which < maxMessageType; which++ {
-		if which.opens() || which == MsgInspect {
+		if which.opensSession() || which == MsgInspect {
 			continue
 		}
 		if out := send(Message{Type: which, Lock: "L", ID: id}); len(out) > 0 {

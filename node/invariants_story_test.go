@@ -50,11 +50,11 @@ func TestI2_SpansLeaveRoomForDrift(t *testing.T) {
 			// A span on a clock of rate r lasts span / r of real time.
 			const one = Duration(million)
 			slow, fast := Duration(million-d), Duration(million+d)
-			if tm.fresh*one > ttl*slow || tm.session*one < ttl*fast || tm.quarantine < tm.session {
-				t.Errorf("T %d, d %d: fresh %d, session %d, quarantine %d", ttl, d, tm.fresh, tm.session, tm.quarantine)
+			if tm.grantValidity*one > ttl*slow || tm.sessionTimeout*one < ttl*fast || tm.quarantine < tm.sessionTimeout {
+				t.Errorf("T %d, d %d: fresh %d, session %d, quarantine %d", ttl, d, tm.grantValidity, tm.sessionTimeout, tm.quarantine)
 			}
-			if 3*tm.vote*one > ttl*slow || 3*tm.voteSilence*one < ttl*fast {
-				t.Errorf("T %d, d %d: vote %d, silence %d", ttl, d, tm.vote, tm.voteSilence)
+			if 3*tm.voteValidity*one > ttl*slow || 3*tm.voteGap*one < ttl*fast {
+				t.Errorf("T %d, d %d: vote %d, silence %d", ttl, d, tm.voteValidity, tm.voteGap)
 			}
 		}
 	}
@@ -98,7 +98,7 @@ func story(t *testing.T, seed uint64) {
 		case c.nodes[name] == nil && x < 50:
 			c.start(name)
 			seen[name] = len(c.events[name])
-		case c.nodes[name] != nil && x < 60 && len(c.nodes[name].calls) < 3:
+		case c.nodes[name] != nil && x < 60 && len(c.nodes[name].callers.byID) < 3:
 			c.lockWith(name, []string{"L", "M"}[rng.IntN(2)], CallOptions{Try: x < 10})
 		case x < 80:
 			c.free(func(*Message) bool { return rng.IntN(2) == 0 })
@@ -190,9 +190,9 @@ func TestI4_GrantsAndRequestsGoWithTheSession(t *testing.T) {
 	}
 	s.ask("y", Message{Type: MsgRequest, Lock: "4", ID: RequestID{Counter: 1}, RequestTime: 1})
 	s.ask("x", Message{Type: MsgRequest, Lock: "4", ID: RequestID{Counter: 1}, RequestTime: 1})
-	s.wait(s.n.tm.session / 2)
+	s.wait(s.n.timing.sessionTimeout / 2)
 	s.keepAlive("y")
-	s.wait(s.n.tm.session - s.n.tm.session/2)
+	s.wait(s.n.timing.sessionTimeout - s.n.timing.sessionTimeout/2)
 	s.keepAlive("y")
 	for _, lock := range []string{"1", "2", "3", "4"} {
 		l := s.n.locks[lock]

@@ -29,19 +29,19 @@ func checkLists(n *Node) error {
 		return fmt.Errorf("%d of %d peers are listed; lists known %b, named %b, recorded %b", listed.Len(), len(n.peers), known, n.names, n.own|n.former)
 	}
 	for i := range n.peers {
-		if p := &n.peers[i]; p.id != i || !known.includes(p.names) || p.fresh.until(anyLists) > max(n.now, p.fresh.until(known)) {
-			return fmt.Errorf("peer %d has number %d, names %b and counts by %v; known are %b", i, p.id, p.names, p.fresh, known)
+		if p := &n.peers[i]; p.id != i || !known.includes(p.names) || p.grants.until(anyLists) > max(n.now, p.grants.until(known)) {
+			return fmt.Errorf("peer %d has number %d, names %b and counts by %v; known are %b", i, p.id, p.names, p.grants, known)
 		}
 	}
-	if slices.ContainsFunc(n.requests, func(r *request) bool { return len(r.asks) != len(n.peers) }) {
+	if slices.ContainsFunc(n.requests, func(r *request) bool { return len(r.progress) != len(n.peers) }) {
 		return errors.New("a request has not followed the peers")
 	}
 	return nil
 }
 
 func checkIdle(n *Node) error {
-	if len(n.inbox) > 0 || n.review {
-		return fmt.Errorf("left undone: %d messages to itself, review %v", len(n.inbox), n.review)
+	if len(n.inbox) > 0 || n.reexamine {
+		return fmt.Errorf("left undone: %d messages to itself, review %v", len(n.inbox), n.reexamine)
 	}
 	return nil
 }
@@ -84,8 +84,8 @@ func checkLocks(n *Node) error {
 // holders counts the requests of holders, granted or queued, for which there is always room.
 func holders(l *lockState) int {
 	count := 0
-	for _, e := range append([]*entry{l.grant}, l.queue...) {
-		if e != nil && e.holding {
+	for _, q := range append([]*queuedRequest{l.grant}, l.queue...) {
+		if q != nil && q.holding {
 			count++
 		}
 	}
@@ -96,7 +96,7 @@ func checkLock(n *Node, name string, l *lockState) error {
 	switch {
 	case l.name != name:
 		return fmt.Errorf("called %q", l.name)
-	case l.grant == nil && (len(l.queue) == 0 || n.next(l) >= 0):
+	case l.grant == nil && (len(l.queue) == 0 || n.nextLive(l) >= 0):
 		return fmt.Errorf("no grant, though the %d requests in the queue are not all suspected", len(l.queue))
 	case l.grant != nil && (l.number == 0 || l.number > n.grantNumber):
 		return fmt.Errorf("grant number %d of %d", l.number, n.grantNumber)
@@ -107,15 +107,15 @@ func checkLock(n *Node, name string, l *lockState) error {
 	case (l.grant != nil && len(l.queue) > 0) != (l.pos > 0):
 		return fmt.Errorf("%d wait, timer set: %v", len(l.queue), l.pos > 0)
 	}
-	for i, e := range append([]*entry{l.grant}, l.queue...) {
+	for i, q := range append([]*queuedRequest{l.grant}, l.queue...) {
 		switch {
-		case e == nil:
-		case n.sessions[e.session.key] != e.session || e.session.goodbye:
-			return fmt.Errorf("I4: request %d of %s has no live session", e.id, e.session.key.name)
-		case e.session.entries[name] != e:
-			return fmt.Errorf("request %d is not that of the session of %s", e.id, e.session.key.name)
-		case i > 1 && e.before(l.queue[i-2]):
-			return fmt.Errorf("R2: request %d of %s stands behind one that is later", e.id, e.session.key.name)
+		case q == nil:
+		case n.sessions[q.session.key] != q.session || q.session.goodbye:
+			return fmt.Errorf("I4: request %d of %s has no live session", q.id, q.session.key.name)
+		case q.session.requests[name] != q:
+			return fmt.Errorf("request %d is not that of the session of %s", q.id, q.session.key.name)
+		case i > 1 && q.before(l.queue[i-2]):
+			return fmt.Errorf("R2: request %d of %s stands behind one that is later", q.id, q.session.key.name)
 		}
 	}
 	return nil
@@ -128,7 +128,7 @@ func checkSessions(n *Node) error {
 	wishes, names, numbers := 0, map[string]int{}, map[uint64]bool{}
 	for key, s := range n.sessions {
 		names[key.name]++
-		if s.wish {
+		if s.wantsMajority {
 			wishes++
 		}
 		switch {
@@ -138,23 +138,23 @@ func checkSessions(n *Node) error {
 			return fmt.Errorf("session number %d of %d, given before: %v", s.number, n.sessionNumber, numbers[s.number])
 		case s.pos == 0:
 			return fmt.Errorf("the session of %s never ends", key.name)
-		case !slices.Contains(n.named[key.name], s):
+		case !slices.Contains(n.byName[key.name], s):
 			return fmt.Errorf("a session of %s is not found by its name", key.name)
 		case len(s.ended[0]) > maxEnded || len(s.ended[1]) > maxEnded:
 			return fmt.Errorf("%d and %d ended ids of %s", len(s.ended[0]), len(s.ended[1]), key.name)
 		}
 		numbers[s.number] = true
-		for lock, e := range s.entries {
+		for lock, q := range s.requests {
 			l := n.locks[lock]
-			if l == nil || l.grant != e && !slices.Contains(l.queue, e) {
-				return fmt.Errorf("request %d of %s is not at lock %q", e.id, key.name, lock)
+			if l == nil || l.grant != q && !slices.Contains(l.queue, q) {
+				return fmt.Errorf("request %d of %s is not at lock %q", q.id, key.name, lock)
 			}
 		}
 	}
-	if wishes != n.wishes {
-		return fmt.Errorf("%d sessions wish for majority mode, counted %d", wishes, n.wishes)
+	if wishes != n.majorityRequests {
+		return fmt.Errorf("%d sessions wish for majority mode, counted %d", wishes, n.majorityRequests)
 	}
-	for name, same := range n.named {
+	for name, same := range n.byName {
 		if len(same) != names[name] || len(same) == 0 {
 			return fmt.Errorf("%d sessions of %s, by name %d", names[name], name, len(same))
 		}
@@ -163,7 +163,7 @@ func checkSessions(n *Node) error {
 }
 
 func checkFloors(n *Node) error {
-	f := &n.floors
+	f := &n.highWater
 	if len(f.byLock) > n.cfg.Limits.HighWaterMarks || len(f.order) != len(f.byLock) {
 		return fmt.Errorf("%d floors of %d, %d in order", len(f.byLock), n.cfg.Limits.HighWaterMarks, len(f.order))
 	}
@@ -179,8 +179,8 @@ func checkFloors(n *Node) error {
 }
 
 func checkRequests(n *Node) error {
-	if len(n.requests) != len(n.locals) || len(n.calls) > n.cfg.Limits.Calls {
-		return fmt.Errorf("%d requests for %d locks, %d calls", len(n.requests), len(n.locals), len(n.calls))
+	if len(n.requests) != len(n.locals) || len(n.callers.byID) > n.cfg.Limits.Calls {
+		return fmt.Errorf("%d requests for %d locks, %d calls", len(n.requests), len(n.locals), len(n.callers.byID))
 	}
 	calls, states := 0, map[requestState]int{}
 	for i, r := range n.requests {
@@ -197,11 +197,11 @@ func checkRequests(n *Node) error {
 			return fmt.Errorf("request for %q: %w", l.name, err)
 		}
 	}
-	if states[requestHolding] != n.holding || states[requestKept] != n.kept || n.kept > maxKept || len(n.streaks) > maxStreaks {
-		return fmt.Errorf("requests by state: %v; counted %d that hold, %d kept, %d streaks", states, n.holding, n.kept, len(n.streaks))
+	if states[requestHolding] != n.holding || states[requestCached] != n.cached || n.cached > maxCached || len(n.cache.streaks) > maxStreaks {
+		return fmt.Errorf("requests by state: %v; counted %d that hold, %d kept, %d streaks", states, n.holding, n.cached, len(n.cache.streaks))
 	}
-	if calls != len(n.calls) {
-		return fmt.Errorf("%d callers, %d calls", calls, len(n.calls))
+	if calls != len(n.callers.byID) {
+		return fmt.Errorf("%d callers, %d calls", calls, len(n.callers.byID))
 	}
 	for _, r := range n.free {
 		if r.local != nil || r.timer.pos != 0 {
@@ -216,30 +216,30 @@ func checkRequest(n *Node, r *request) error {
 	switch {
 	case (l.lease != nil) != (r.state == requestHolding):
 		return fmt.Errorf("state %d, lease %v", r.state, l.lease != nil)
-	case (l.lease == nil && len(l.queue) == 0) != (r.state == requestKept):
+	case (l.lease == nil && len(l.queue) == 0) != (r.state == requestCached):
 		return fmt.Errorf("state %d, %d callers wait", r.state, len(l.queue))
-	case r.state == requestKept && (r.contested || r.saidHolding):
+	case r.state == requestCached && (r.contested || r.announced):
 		return errors.New("R51: kept from others")
 	case l.lease != nil && !holds(n, l.name, n.now):
 		return errors.New("I2: a lease is kept after its deadline")
-	case l.lease != nil && n.calls[l.lease.id] != l.lease:
+	case l.lease != nil && n.callers.byID[l.lease.id] != l.lease:
 		return errors.New("the lease is of no call")
 	case r.timer.pos == 0:
 		return errors.New("nothing wakes it")
-	case r.state == requestWithdrawn && !r.asked.Empty():
+	case r.state == requestWithdrawn && !r.contacted.Empty():
 		return errors.New("withdrawn, not released")
 	}
 	for _, c := range l.queue {
-		if n.calls[c.id] != c || c.local != l {
+		if n.callers.byID[c.id] != c || c.local != l {
 			return fmt.Errorf("caller %d is lost", c.id)
 		}
 		if c.try && l.lease != nil {
 			return fmt.Errorf("R26: caller %d tries while a local caller holds", c.id)
 		}
 	}
-	for i := range r.asks {
-		if a := &r.asks[i]; a.number != 0 && a.inc == a.yieldedInc && a.number <= a.yielded {
-			return fmt.Errorf("R18: grant %d of member %d counts though %d was yielded", a.number, i, a.yielded)
+	for i := range r.progress {
+		if pr := &r.progress[i]; pr.number != 0 && pr.inc == pr.yieldedInc && pr.number <= pr.yielded {
+			return fmt.Errorf("R18: grant %d of member %d counts though %d was yielded", pr.number, i, pr.yielded)
 		}
 	}
 	return nil
@@ -252,12 +252,12 @@ func TestInvariantsAreChecked(t *testing.T) {
 		"grant":    func(n *Node) { l := n.locks["L"]; l.queue = append(l.queue, l.grant) },
 		"order":    func(n *Node) { l := n.locks["L"]; slices.Reverse(l.queue) },
 		"session":  func(n *Node) { delete(n.sessions, n.locks["L"].grant.session.key) },
-		"entries":  func(n *Node) { delete(n.locks["L"].grant.session.entries, "L") },
-		"wishes":   func(n *Node) { n.wishes++ },
-		"floors":   func(n *Node) { n.floors.base = n.floors.highest + 1 },
+		"entries":  func(n *Node) { delete(n.locks["L"].grant.session.requests, "L") },
+		"wishes":   func(n *Node) { n.majorityRequests++ },
+		"floors":   func(n *Node) { n.highWater.base = n.highWater.highest + 1 },
 		"position": func(n *Node) { n.requests[0].index = 3 },
 		"lease":    func(n *Node) { n.requests[0].state = requestHolding },
-		"calls":    func(n *Node) { n.calls[99] = &caller{} },
+		"calls":    func(n *Node) { n.callers.byID[99] = &caller{} },
 		"lists":    func(n *Node) { n.peers[0].names = anyLists },
 		"inbox":    func(n *Node) { n.inbox = append(n.inbox, Message{}) },
 	}

@@ -5,70 +5,76 @@ import "github.com/treequorum/dmutex/node/internal/mutant"
 // A node that takes a lock again and again keeps it between its callers. The request stays as it
 // is, without a lease, and its grants count as they always do. Members see no difference.
 const (
-	keepAfter  = 8    // requests in a row that met no other node
-	maxKept    = 64   // locks at a time: all clients together stay below Limits.Locks
+	cacheAfter = 8    // requests in a row that met no other node
+	maxCached  = 64   // locks at a time: all clients together stay below Limits.Locks
 	maxStreaks = 1024 // locks whose requests are counted
 )
 
-// mayKeep reports whether a lock that was just unlocked stays with this node (R51), and counts the request.
-func (n *requester) mayKeep(r *request) bool {
+// shouldCache reports whether a lock that was just unlocked stays with this node (R51), and counts the request.
+func (lc *lockCache) shouldCache(r *request) bool {
 	name := r.local.name
+	announced, reused := r.announced, r.reused
+	lc.mutants.Override(mutant.CachedAsHeld, &announced, false)
+	lc.mutants.Override(mutant.EagerCaching, &reused, true)
 	switch {
-	case len(r.local.queue) > 0, r.contested, n.kept >= maxKept:
+	case len(r.local.queue) > 0, r.contested, lc.table.cached >= maxCached:
 		return false
-	case r.saidHolding && !n.mutants.Has(mutant.CachedAsHeld): // members would tell a TryLock that it is busy
+	case announced: // Members would report the lock as busy to a TryLock.
 		return false
-	case r.reused, n.mutants.Has(mutant.EagerCaching):
+	case reused:
 		return true
 	}
-	streak := n.streaks[name]
-	if streak == 0 && len(n.streaks) >= maxStreaks {
-		clear(n.streaks)
+	streak := lc.streaks[name]
+	if streak == 0 && len(lc.streaks) >= maxStreaks {
+		clear(lc.streaks)
 	}
-	streak = min(streak+1, keepAfter)
-	n.streaks[name] = streak
-	return streak == keepAfter
+	streak = min(streak+1, cacheAfter)
+	lc.streaks[name] = streak
+	return streak == cacheAfter
 }
 
-// keep leaves a request without a caller, for T/24 (R51).
-func (n *requester) keep(r *request) {
-	n.fired(51)
-	n.setState(r, requestKept)
-	r.keptUntil = n.now.Add(n.tm.kept)
-	n.timers.set(r, r.keptUntil)
+// add leaves a request without a caller, for T/24 (R51).
+func (lc *lockCache) add(r *request) {
+	lc.countRule(51)
+	lc.table.setState(r, requestCached)
+	r.cachedUntil = lc.now.Add(lc.timing.cache)
+	lc.timers.set(r, r.cachedUntil)
 }
 
-// workKept gives a kept lock to the caller who has come, or releases it when its time is up (R51). Nobody
+// workCached gives a kept lock to the caller who has come, or releases it when its time is up (R51). Nobody
 // was promised anything meanwhile, so all that matters is whether the grants suffice now.
-func (n *requester) workKept(r *request) {
+func (rq *requester) workCached(r *request) {
 	switch {
 	case len(r.local.queue) > 0:
-		n.breakKept()
-		if limits := n.deadline(r); limits.until > n.now && !r.local.queue[0].longHold {
+		rq.cache.mutateCachedGrants()
+		if d := rq.validity.deadlines(r); d.until > rq.now && !r.local.queue[0].longHold {
 			r.reused = true
-			n.hold(r, limits)
+			rq.hold(r, d)
 		} else {
-			n.endRequest(r)
+			rq.endRequest(r)
 		}
-	case n.now >= r.keptUntil:
+	case rq.now >= r.cachedUntil:
 		if !r.reused {
-			delete(n.streaks, r.local.name)
+			delete(rq.cache.streaks, r.local.name)
 		}
-		n.endRequest(r)
+		rq.endRequest(r)
 	}
 }
 
 // contest notes that another node wants the lock, too. A kept one is released at once (R52); it
 // reports whether the request goes on.
-func (n *requester) contest(r *request) bool {
+func (rq *requester) contest(r *request) bool {
 	if !r.contested {
-		r.contested = !n.mutants.Has(mutant.CachedUnderContention)
-		delete(n.streaks, r.local.name)
+		r.contested = true
+		rq.mutants.Override(mutant.CachedUnderContention, &r.contested, false)
+		delete(rq.cache.streaks, r.local.name)
 	}
-	if r.state != requestKept || n.mutants.Has(mutant.CacheNotReleased) {
+	cached := r.state == requestCached
+	rq.mutants.Override(mutant.CacheNotReleased, &cached, false)
+	if !cached {
 		return true
 	}
-	n.fired(52)
-	n.endRequest(r)
+	rq.countRule(52)
+	rq.endRequest(r)
 	return false
 }

@@ -60,8 +60,8 @@ func TestR51_EachCallerGetsAHigherToken(t *testing.T) {
 	for range 3 {
 		call := c.lock("a", "L")
 		token := c.token("a", call, 2*c.delay)
-		if c.unlock("a", call); token <= last || c.nodes["a"].kept != 1 {
-			t.Fatalf("token %d after %d, %d kept", token, last, c.nodes["a"].kept)
+		if c.unlock("a", call); token <= last || c.nodes["a"].cached != 1 {
+			t.Fatalf("token %d after %d, %d kept", token, last, c.nodes["a"].cached)
 		}
 		last = token
 	}
@@ -69,7 +69,7 @@ func TestR51_EachCallerGetsAHigherToken(t *testing.T) {
 
 func TestR51_GrantsMustStillCount(t *testing.T) {
 	s := newHolder(t)
-	s.n.streaks["L"] = keepAfter
+	s.n.cache.streaks["L"] = cacheAfter
 	s.n.Unlock(s.now, 1)
 	s.none(s.take(), "b", MsgRelease)
 	s.sessions["b"] = 2
@@ -96,8 +96,8 @@ func TestR51_Limits(t *testing.T) {
 	for i := range 70 {
 		c.take("a", fmt.Sprint("often", i), 8, CallOptions{})
 	}
-	if n := c.nodes["a"]; n.kept != 64 || len(n.streaks) > 1024 {
-		t.Errorf("%d locks kept and %d counted, want 64 and at most 1024", n.kept, len(n.streaks))
+	if n := c.nodes["a"]; n.cached != 64 || len(n.cache.streaks) > 1024 {
+		t.Errorf("%d locks kept and %d counted, want 64 and at most 1024", n.cached, len(n.cache.streaks))
 	}
 }
 
@@ -156,7 +156,7 @@ func TestR52_KeptLockGoesToWhoAsks(t *testing.T) {
 func TestR52_AnyWordOfOthersEndsIt(t *testing.T) {
 	for _, word := range []MessageType{MsgQueued, MsgInquire, MsgValidate} {
 		s := newHolder(t)
-		s.n.streaks["L"] = keepAfter
+		s.n.cache.streaks["L"] = cacheAfter
 		s.n.Unlock(s.now, 1)
 		s.take()
 		out := s.answer("a", Message{Type: word, Lock: "L", ID: s.id(), Number: 11})
@@ -183,7 +183,7 @@ func TestR52_CountBeginsAnew(t *testing.T) {
 // Requests that wait are made anew then (R31); a kept one has no place to lose.
 func TestR51_KeptThroughAJumpOfWallClocks(t *testing.T) {
 	s := newHolder(t)
-	s.n.streaks["L"] = keepAfter
+	s.n.cache.streaks["L"] = cacheAfter
 	s.n.Unlock(s.now, 1)
 	for _, name := range letters(3) {
 		s.answer(name, Message{Type: MsgKeepAliveAck, Wall: Timestamp(100 * oneT)})

@@ -67,9 +67,9 @@ func (l *liar) message(to *Node) Message {
 		Holding: l.IntN(4) == 0, Number: l.number(l.Uint64N(9)), Accepted: l.IntN(2) == 0, Ahead: l.Uint32(),
 		Owner: pick(l.Rand, l.c.names...), OwnerHolds: l.IntN(2) == 0, Since: Duration(l.Int64()), State: RequestState(l.IntN(5)),
 		NeedMajority: l.IntN(2) == 0, Rival: l.incarnation(Incarnation{}), Wall: l.timestamp(wall),
-		Round: l.number(to.floors.round), Reason: NotReadyReason(l.IntN(int(maxNotReadyReason))),
+		Round: l.number(to.highWater.round), Reason: NotReadyReason(l.IntN(int(maxNotReadyReason))),
 		Young: l.IntN(4) == 0, Quarantined: lie(l, false, true),
-		Quarantine: lie(l, to.tm.quarantine, 0, -1<<63, 2*oneT, maxQuarantine+1, 1<<63-1), // a long one stops all by rule (R45)
+		Quarantine: lie(l, to.timing.quarantine, 0, -1<<63, 2*oneT, maxQuarantine+1, 1<<63-1), // a long one stops all by rule (R45)
 	}
 	fillAlternatives(&m)
 	if l.IntN(12) == 0 {

@@ -90,7 +90,7 @@ func TestR32_SessionsHaveALimit(t *testing.T) {
 	}
 	s.one(s.request("a", 1, 3), "a", MsgQueued) // clients do not crowd out a member
 	s.one(s.release("x", 1), "y", MsgGrant)     // the others go on
-	s.wait(s.n.tm.session)
+	s.wait(s.n.timing.sessionTimeout)
 	s.one(s.request("z", 1, 3), "z", MsgGrant)
 }
 
@@ -140,10 +140,10 @@ func TestR32_FloorsHaveALimitAndTokensRise(t *testing.T) {
 			taken[lock] = commit.Token
 		}
 	}
-	if got := len(s.n.floors.byLock); got != limit {
+	if got := len(s.n.highWater.byLock); got != limit {
 		t.Errorf("want %d floors, got %d", limit, got)
 	}
-	if got := cap(s.n.floors.order); got > 10*limit {
+	if got := cap(s.n.highWater.order); got > 10*limit {
 		t.Errorf("want the order of the floors bounded, got room for %d", got)
 	}
 }

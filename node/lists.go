@@ -160,42 +160,42 @@ func (ts terms) until(s listSet) Instant {
 }
 
 // changing reports whether this node knows several lists.
-func (n *frame) changing() bool { return len(n.lists) > 1 }
+func (sh *shared) changing() bool { return len(sh.lists) > 1 }
 
 // known returns the set of all lists that this node knows.
-func (n *frame) known() listSet {
+func (sh *shared) known() listSet {
 	var s listSet
-	for i := range n.lists {
-		s |= n.lists[i].bit
+	for i := range sh.lists {
+		s |= sh.lists[i].bit
 	}
 	return s
 }
 
 // find returns the list with these names, nil when it is not known.
-func (n *frame) find(names []string) *list {
-	for i := range n.lists {
-		if slices.Equal(n.lists[i].names, names) {
-			return &n.lists[i]
+func (sh *shared) find(names []string) *list {
+	for i := range sh.lists {
+		if slices.Equal(sh.lists[i].names, names) {
+			return &sh.lists[i]
 		}
 	}
 	return nil
 }
 
 // spell returns some lists in full, this member's own one first.
-func (n *frame) spell(s listSet) *Lists {
+func (sh *shared) spell(s listSet) *Lists {
 	ls := &Lists{Addrs: make(map[string]string)}
-	for i := range n.lists {
-		l := &n.lists[i]
+	for i := range sh.lists {
+		l := &sh.lists[i]
 		if !s.has(l) {
 			continue
 		}
 		at := len(ls.Names)
-		if n.own.has(l) {
+		if sh.own.has(l) {
 			at = 0
 		}
 		ls.Names = slices.Insert(ls.Names, at, l.names)
 		for i := range l.members.All() {
-			if p := &n.peers[i]; p.addr != "" {
+			if p := &sh.peers[i]; p.addr != "" {
 				ls.Addrs[p.name] = p.addr
 			}
 		}
@@ -206,20 +206,20 @@ func (n *frame) spell(s listSet) *Lists {
 // candidates appends the sets of lists by which a lock may be held (R38): all that are known, and
 // what each member names, or named in an answer that still counts. None is empty, for no list at
 // all would satisfy every rule.
-func (n *frame) candidates(sets []listSet) []listSet {
+func (sh *shared) candidates(sets []listSet) []listSet {
 	add := func(s listSet) {
 		if s != 0 && !slices.Contains(sets, s) {
 			sets = append(sets, s)
 		}
 	}
-	add(n.known())
-	if !n.changing() || n.mutants.Has(mutant.AllListsOnly) {
+	add(sh.known())
+	if !sh.changing() || sh.mutants.Has(mutant.AllListsOnly) {
 		return sets
 	}
-	for i := range n.peers {
-		add(n.peers[i].names)
-		for _, t := range n.peers[i].fresh {
-			if t.Until > n.now {
+	for i := range sh.peers {
+		add(sh.peers[i].names)
+		for _, t := range sh.peers[i].grants {
+			if t.Until > sh.now {
 				add(t.Lists)
 			}
 		}
@@ -228,9 +228,9 @@ func (n *frame) candidates(sets []listSet) []listSet {
 }
 
 // underEach reports whether ok is true of every list of s.
-func (n *frame) underEach(s listSet, ok func(*list) bool) bool {
-	for i := range n.lists {
-		if l := &n.lists[i]; s.has(l) && !ok(l) {
+func (sh *shared) underEach(s listSet, ok func(*list) bool) bool {
+	for i := range sh.lists {
+		if l := &sh.lists[i]; s.has(l) && !ok(l) {
 			return false
 		}
 	}
@@ -239,18 +239,18 @@ func (n *frame) underEach(s listSet, ok func(*list) bool) bool {
 
 // underSome reports whether there is a set of lists for each of which ok is true (R38). It gives ok
 // the ranks of those members of up that name no list outside the set.
-func (n *frame) underSome(up quorum.Set, ok func(l *list, up quorum.Set) bool) bool {
-	if !n.changing() {
-		return ok(&n.lists[0], up)
+func (sh *shared) underSome(up quorum.Set, ok func(l *list, up quorum.Set) bool) bool {
+	if !sh.changing() {
+		return ok(&sh.lists[0], up)
 	}
-	return slices.ContainsFunc(n.candidates(make([]listSet, 0, MaxLists)), func(s listSet) bool {
+	return slices.ContainsFunc(sh.candidates(make([]listSet, 0, MaxLists)), func(s listSet) bool {
 		within := up
 		for i := range up.All() {
-			if !s.includes(n.peers[i].names) {
+			if !s.includes(sh.peers[i].names) {
 				within = within.Without(i)
 			}
 		}
-		return n.underEach(s, func(l *list) bool { return ok(l, l.ranks(within)) })
+		return sh.underEach(s, func(l *list) bool { return ok(l, l.ranks(within)) })
 	})
 }
 
@@ -260,8 +260,8 @@ func (n *Node) hearLists(p *peer, m *Message) bool {
 	if m.fromClient() {
 		p.names, p.own, p.hash = 0, 0, 0
 		if m.Lists != nil { // R44: no member has named them to this node, so it does not pass them on
-			n.fired(44)
-			n.learn(m.Lists, n.now.Add(-n.tm.ttl))
+			n.countRule(44)
+			n.learn(m.Lists, n.now.Add(-n.timing.ttl))
 		}
 		return true
 	}
@@ -272,7 +272,7 @@ func (n *Node) hearLists(p *peer, m *Message) bool {
 	if ls == nil || ls.hash() != m.List {
 		if p.unknown != m.List && m.Type != MsgKeepAliveAck && !n.closed { // which spells them
 			p.unknown = m.List
-			n.keepAliveTo(p, n.saidNeed)
+			n.sendKeepAlive(p, n.heartbeat.askedMajority)
 		}
 		return false
 	}
@@ -284,19 +284,19 @@ func (n *Node) hearLists(p *peer, m *Message) bool {
 	if own != p.own {
 		p.settled = 0
 	}
-	n.review = n.review || names != p.names && n.changing()
+	n.reexamine = n.reexamine || names != p.names && n.changing()
 	p.names, p.own, p.hash = names, own, m.List
 	return true
 }
 
 // namesAgain is hearLists for nearly all answers: it reports whether this one names what the last one did.
-func (n *frame) namesAgain(p *peer, m *Message) bool {
+func (sh *shared) namesAgain(p *peer, m *Message) bool {
 	if m.Lists != nil || m.List != p.hash || p.names == 0 {
 		return false
 	}
-	for i := range n.lists {
-		if l := &n.lists[i]; p.names.has(l) {
-			l.named = n.now
+	for i := range sh.lists {
+		if l := &sh.lists[i]; p.names.has(l) {
+			l.named = sh.now
 		}
 	}
 	return true
@@ -307,7 +307,7 @@ func (n *frame) namesAgain(p *peer, m *Message) bool {
 func (n *Node) learn(ls *Lists, named Instant) listSet {
 	unknown := slices.ContainsFunc(ls.Names, func(names []string) bool { return n.find(names) == nil })
 	if unknown && !n.makeRoom(ls) {
-		n.fired(32)
+		n.countRule(32)
 		return 0
 	}
 	var s listSet
@@ -321,7 +321,7 @@ func (n *Node) learn(ls *Lists, named Instant) listSet {
 	}
 	if unknown {
 		n.renumber()
-		n.keepAliveSoon()
+		n.heartbeat.keepAliveSoon()
 	}
 	if moved := n.learnAddrs(ls); moved || unknown {
 		n.tellLists()
@@ -331,12 +331,12 @@ func (n *Node) learn(ls *Lists, named Instant) listSet {
 
 // learnAddrs takes addresses, and reports whether one is new. A configured one takes precedence over
 // what others say, and so does one at which the member answers.
-func (n *frame) learnAddrs(ls *Lists) bool {
+func (sh *shared) learnAddrs(ls *Lists) bool {
 	moved := false
-	for i := range n.peers {
-		p := &n.peers[i]
-		addr, configured := n.cfg.Addrs[p.name]
-		if !configured && (p.addr == "" || n.mute(p)) {
+	for i := range sh.peers {
+		p := &sh.peers[i]
+		addr, configured := sh.cfg.Addrs[p.name]
+		if !configured && (p.addr == "" || sh.suspected(p)) {
 			addr = ls.Addrs[p.name]
 		}
 		if addr != "" && addr != p.addr {
@@ -346,16 +346,16 @@ func (n *frame) learnAddrs(ls *Lists) bool {
 	return moved
 }
 
-func (n *frame) tellLists() { n.emit(Event{Type: EventLists, Lists: n.spell(anyLists)}) }
+func (sh *shared) tellLists() { sh.emit(Event{Type: EventLists, Lists: sh.spell(anyLists)}) }
 
 // makeRoom reports whether there is room for more lists (R32). If need be it forgets those by which
 // nothing counts any more; renumber must follow then.
-func (n *frame) makeRoom(more *Lists) bool {
-	for _, spare := range [...]listSet{0, n.unnamedSince(n.now.Add(-n.tm.ttl))} {
-		all := n.spell(^spare)
+func (sh *shared) makeRoom(more *Lists) bool {
+	for _, spare := range [...]listSet{0, sh.unnamedSince(sh.now.Add(-sh.timing.ttl))} {
+		all := sh.spell(^spare)
 		all.Names = append(slices.DeleteFunc(all.Names, more.has), more.Names...)
 		if all.fit() {
-			n.forget(spare)
+			sh.forget(spare)
 			return true
 		}
 	}
@@ -363,20 +363,20 @@ func (n *frame) makeRoom(more *Lists) bool {
 }
 
 // unnamedSince returns the lists that no member has named since then, this one included.
-func (n *frame) unnamedSince(then Instant) listSet {
+func (sh *shared) unnamedSince(then Instant) listSet {
 	var s listSet
-	for i := range n.lists {
-		if n.lists[i].named <= then {
-			s |= n.lists[i].bit
+	for i := range sh.lists {
+		if sh.lists[i].named <= then {
+			s |= sh.lists[i].bit
 		}
 	}
-	return s &^ n.names
+	return s &^ sh.names
 }
 
-func (n *frame) forget(s listSet) {
-	n.lists = slices.DeleteFunc(n.lists, func(l list) bool { return s.has(&l) })
-	for i := range n.peers {
-		if p := &n.peers[i]; p.names&s != 0 {
+func (sh *shared) forget(s listSet) {
+	sh.lists = slices.DeleteFunc(sh.lists, func(l list) bool { return s.has(&l) })
+	for i := range sh.peers {
+		if p := &sh.peers[i]; p.names&s != 0 {
 			p.names, p.own, p.hash = 0, 0, 0
 		}
 	}
@@ -389,12 +389,12 @@ func (n *Node) forgetLists() {
 	for i := range n.lists {
 		latest = max(latest, n.lists[i].named)
 	}
-	if over := n.unnamedSince(latest.Add(-n.tm.unnamed)); over != 0 {
+	if over := n.unnamedSince(latest.Add(-n.timing.unnamed)); over != 0 {
 		n.forget(over)
 		n.renumber()
 		n.tellLists()
 	}
-	if n.now >= latest.Add(n.tm.unnamed) {
+	if n.now >= latest.Add(n.timing.unnamed) {
 		n.learn(n.spelled, latest)
 	}
 }
@@ -425,7 +425,7 @@ func (n *Node) renumber() {
 	index := make(map[string]int)
 	n.self = -1
 	for i, name := range all.Everybody() {
-		p := peer{name: name, id: -1, heard: n.now, roundTrip: n.tm.answer, up: true}
+		p := peer{name: name, id: -1, lastReply: n.now, roundTrip: n.timing.replyTimeout, up: true}
 		if known := n.peer(name); known != nil {
 			p = *known
 		}
@@ -436,14 +436,15 @@ func (n *Node) renumber() {
 		peers = append(peers, p)
 	}
 	before := n.peers
-	n.peers, n.index, n.review = peers, index, true
+	n.peers, n.index, n.reexamine = peers, index, true
 	for i := range n.lists {
 		l := &n.lists[i]
 		l.members = n.numbersOf(l.names)
 		l.peers = slices.Collect(l.members.All())
 	}
-	n.floors.answers, n.floors.knowing = was.of(n.floors.answers), was.of(n.floors.knowing)
-	n.bestFirst, n.values, n.votes = make([]int, len(peers)), make([]int64, len(peers)), make([]int64, len(peers))
+	n.highWater.replied, n.highWater.recovered = was.of(n.highWater.replied), was.of(n.highWater.recovered)
+	n.nearest, n.values = make([]int, len(peers)), make([]int64, len(peers))
+	n.validity.resize(len(peers))
 	n.free = nil
 	for _, r := range n.requests {
 		r.renumber(was, before, peers)
@@ -453,19 +454,19 @@ func (n *Node) renumber() {
 // renumber follows the peers. One that goes gets no Release, which might come after a new Request
 // should it be back; it ends the session. For that case the request keeps what it yielded (R18).
 func (r *request) renumber(was numbering, before, peers []peer) {
-	for i, a := range r.asks {
-		if a.yielded != 0 && !slices.Contains(was, i) {
+	for i, pr := range r.progress {
+		if pr.yielded != 0 && !slices.Contains(was, i) {
 			if r.yields == nil {
-				r.yields = make(map[string]ask)
+				r.yields = make(map[string]progress)
 			}
-			r.yields[before[i].name] = ask{yielded: a.yielded, yieldedInc: a.yieldedInc}
+			r.yields[before[i].name] = progress{yielded: pr.yielded, yieldedInc: pr.yieldedInc}
 		}
 	}
-	asks := make([]ask, len(peers))
+	all := make([]progress, len(peers))
 	for i, j := range was {
-		if asks[i] = r.yields[peers[i].name]; j >= 0 {
-			asks[i] = r.asks[j]
+		if all[i] = r.yields[peers[i].name]; j >= 0 {
+			all[i] = r.progress[j]
 		}
 	}
-	r.asks, r.asked, r.want, r.dead = asks, was.of(r.asked), was.of(r.want), was.of(r.dead)
+	r.progress, r.contacted, r.targets, r.blocked = all, was.of(r.contacted), was.of(r.targets), was.of(r.blocked)
 }

@@ -155,7 +155,7 @@ func TestR39_WhoGoesFirst(t *testing.T) {
 	s.ask("d", naming("abd", Message{Type: MsgKeepAlive}))
 	s.settled("abd", "a")
 	s.wantNamed("abc")
-	s.wait(s.n.tm.answer)
+	s.wait(s.n.timing.replyTimeout)
 	s.settled("abd", "a")
 	s.wantNamed("abc abd")
 }
@@ -164,13 +164,13 @@ func TestR39_WithoutRoomAMemberRefuses(t *testing.T) {
 	s := newMember(t, nil)
 	for i := range MaxLists {
 		s.one(s.request("x", 1, 1), "x", MsgGrant)
-		s.wait(s.n.tm.answer)
+		s.wait(s.n.timing.replyTimeout)
 		s.settled(fmt.Sprintf("a%c", 'd'+i), "a")
 	}
 	if m := s.one(s.request("x", 1, 1), "x", MsgNotReady); m.Reason != ReasonLists {
 		t.Errorf("refused for %v, want %v", m.Reason, ReasonLists)
 	}
-	s.wait(s.n.tm.session)
+	s.wait(s.n.timing.sessionTimeout)
 	s.one(s.request("x", 1, 1), "x", MsgGrant)
 }
 
@@ -193,7 +193,7 @@ func TestR40_WhoHasLeft(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			s := newMember(t, nil)
 			s.setMembers("abd")
-			s.wait(s.n.tm.quarantine)
+			s.wait(s.n.timing.quarantine)
 			for from := range strings.SplitSeq(test.from, "") {
 				s.answer(from, test.m)
 			}
@@ -203,12 +203,12 @@ func TestR40_WhoHasLeft(t *testing.T) {
 }
 
 func TestR41_FloorsOutliveTheirList(t *testing.T) {
-	for _, floor := range []uint64{1 << 50, 0} {
+	for _, mark := range []uint64{1 << 50, 0} {
 		s := newMember(t, nil)
 		s.setMembers("abd")
-		s.wait(s.n.tm.quarantine)
-		s.answer("a", naming("abd abc", Message{Type: MsgKeepAliveAck, HighWaterKnown: true, HighWater: floor}))
-		if got, want := s.n.floors.of("L"), max(floor, uint64(s.now)/1000); got != want {
+		s.wait(s.n.timing.quarantine)
+		s.answer("a", naming("abd abc", Message{Type: MsgKeepAliveAck, HighWaterKnown: true, HighWater: mark}))
+		if got, want := s.n.highWater.of("L"), max(mark, uint64(s.now)/1000); got != want {
 			t.Errorf("floor %d, want %d: that of who has left, or the wall clock", got, want)
 		}
 	}
@@ -216,14 +216,14 @@ func TestR41_FloorsOutliveTheirList(t *testing.T) {
 
 func TestR41_DeadMembersOfAnOldListAreGivenUpOn(t *testing.T) {
 	s := newSolo(t, "b", 3, func(c *Config) { c.PersistentState.Lists = *listsOf("abd") })
-	s.wait(s.n.tm.quarantine)
+	s.wait(s.n.timing.quarantine)
 	for _, name := range []string{"a", "c"} {
 		s.answer(name, Message{Type: MsgHighWater, Round: 1, HighWaterKnown: name == "a"})
 	}
-	if s.wait(4*oneT - 1); s.n.floors.known {
+	if s.wait(4*oneT - 1); s.n.highWater.known {
 		t.Error("want it to wait 4T for d")
 	}
-	if s.wait(1); !s.n.floors.known {
+	if s.wait(1); !s.n.highWater.known {
 		t.Error("want the floors known after 4T")
 	}
 }
@@ -245,7 +245,7 @@ func TestR43_AMemberKeepsItsGrantsAndItsFormerList(t *testing.T) {
 	s.request("x", 1, 1)
 	s.setMembers("abd")
 	s.one(s.request("y", 1, 2), "y", MsgQueued)
-	s.wait(s.n.tm.quarantine - 1)
+	s.wait(s.n.timing.quarantine - 1)
 	s.settled("abd abc", "a")
 	s.wantNamed("abd abc")
 	if err := s.n.SetMembers(s.now, []string{"a", "d"}, nil); err == nil {
@@ -279,13 +279,13 @@ func TestR45_TheQuarantineLastsByTheLongestT(t *testing.T) {
 	m := heard.fill("x", Message{Type: MsgKeepAlive, Quarantine: 5 * oneT})
 	m.Fingerprint++
 	heard.n.Step(heard.now, m)
-	for s, long := range map[*solo]Duration{recorded: 5 * oneT, heard: heard.n.tm.quarantine} {
+	for s, long := range map[*solo]Duration{recorded: 5 * oneT, heard: heard.n.timing.quarantine} {
 		s.wait(3*oneT - 1)
 		s.one(s.request("y", 1, 1), "y", MsgNotReady)
 		during := s.n.PersistentState().Quarantine
 		s.wait(1)
 		s.one(s.request("y", 1, 1), "y", MsgGrant)
-		if got, want := []Duration{during, s.n.PersistentState().Quarantine}, []Duration{long, s.n.tm.quarantine}; !slices.Equal(got, want) {
+		if got, want := []Duration{during, s.n.PersistentState().Quarantine}, []Duration{long, s.n.timing.quarantine}; !slices.Equal(got, want) {
 			t.Errorf("recorded %v, want %v", got, want)
 		}
 	}
@@ -303,11 +303,11 @@ func TestR41_NewMembersJoinBesideADeadOne(t *testing.T) {
 	for lists, want := range map[string]bool{"abc": true, "abcde abc": false} {
 		s := newSolo(t, "d", 5, nil)
 		s.settled("abc", "a")
-		s.wait(s.n.tm.quarantine)
+		s.wait(s.n.timing.quarantine)
 		for _, name := range []string{"a", "c"} {
 			s.answer(name, naming(lists, Message{Type: MsgHighWater, Round: 1, HighWaterKnown: true}))
 		}
-		if s.n.floors.known != want {
+		if s.n.highWater.known != want {
 			t.Errorf("a and c name %s: floors known %v, want %v", lists, !want, want)
 		}
 	}

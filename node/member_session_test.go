@@ -37,9 +37,9 @@ func TestR10_EveryMessageToAMemberRenewsTheSession(t *testing.T) {
 	} {
 		s := newMember(t, nil)
 		s.request("x", 1, 10)
-		s.wait(s.n.tm.session - 1)
+		s.wait(s.n.timing.sessionTimeout - 1)
 		s.ask("x", m)
-		s.wait(s.n.tm.session - 1)
+		s.wait(s.n.timing.sessionTimeout - 1)
 		s.ask("x", Message{Type: MsgKeepAlive, Sent: 5}) // late, sent long ago
 		if s.n.locks["L"] == nil {
 			t.Errorf("%v has not renewed the session", m.Type)
@@ -59,7 +59,7 @@ func TestR10_EchoIsTheLatestSendTime(t *testing.T) {
 		t.Error("want the echo of the latest send time")
 	}
 	echo(1 << 62)
-	s.wait(s.n.tm.lapse)
+	s.wait(s.n.timing.staleAfter)
 	if echo(8) != 8 {
 		t.Error("want a send time in the future forgotten after T/2")
 	}
@@ -186,7 +186,7 @@ func TestR11_LowerNumbersAreTakenOnceTheHigherOnesAreSilent(t *testing.T) {
 		if p := &s.n.peers[2]; p.session == 1 && p.inc == s.inc("c") {
 			t.Errorf("%s: want the lower one ignored at first", name)
 		}
-		s.waitWith(s.n.tm.lapse, "a", "b", "c")
+		s.waitWith(s.n.timing.staleAfter, "a", "b", "c")
 		s.ack("c")
 		if p := &s.n.peers[2]; p.session != 1 || p.inc != s.inc("c") || !s.n.isUp(p) {
 			t.Errorf("%s: after T/2 want c up in session 1 of %v, got %d of %v", name, s.inc("c"), p.session, p.inc)
@@ -200,7 +200,7 @@ func TestR17_GrantsOutliveALateMessageOfAFormerProcess(t *testing.T) {
 	s := newHolder(t)
 	until, _ := s.n.Deadline(s.now, 1)
 	s.answer("a", Message{Type: MsgKeepAliveAck, FromIncarnation: Incarnation{Start: 9}, Echo: s.now - 1})
-	s.waitWith(s.n.tm.lapse, "b")
+	s.waitWith(s.n.timing.staleAfter, "b")
 	s.ask("a", Message{Type: MsgKeepAlive})
 	if got, ok := s.n.Deadline(s.now, 1); !ok || got != until {
 		t.Errorf("want the lock held until %d as before, got %d, %v", until, got, ok)
@@ -214,10 +214,10 @@ func TestR11_LowerSessionStartsStale(t *testing.T) {
 	s.sessions["a"] = 9
 	s.waitWith(oneT/4, "a", "b", "c")
 	s.sessions["a"] = 1
-	s.waitWith(s.n.tm.lapse+oneT/100, "b", "c")
-	s.answer("a", Message{Type: MsgKeepAliveAck, Echo: until.Add(-s.n.tm.fresh)}) // late
-	if p := &s.n.peers[0]; p.session != 1 || p.fresh.until(anyLists) != until {
-		t.Errorf("want session 1 to count until %d, got session %d until %d", until, p.session, p.fresh.until(anyLists))
+	s.waitWith(s.n.timing.staleAfter+oneT/100, "b", "c")
+	s.answer("a", Message{Type: MsgKeepAliveAck, Echo: until.Add(-s.n.timing.grantValidity)}) // late
+	if p := &s.n.peers[0]; p.session != 1 || p.grants.until(anyLists) != until {
+		t.Errorf("want session 1 to count until %d, got session %d until %d", until, p.session, p.grants.until(anyLists))
 	}
 }
 
@@ -246,7 +246,7 @@ func TestR12_NewIncarnationDoesNotVoidTheOlderOnesGrants(t *testing.T) {
 	s.none(out, "x", MsgGrant)
 	s.one(out, "x", MsgQueued)
 	for range 9 {
-		s.wait(s.n.tm.session / 9)
+		s.wait(s.n.timing.sessionTimeout / 9)
 		s.keepAlive("x")
 	}
 	s.wait(9)
@@ -297,11 +297,11 @@ func TestR13_StandaloneSkipsTheWaitAndServesNobody(t *testing.T) {
 	}
 	s = newSolo(t, "a", 1, nil)
 	s.lock(1, CallOptions{})
-	s.wait(s.n.tm.quarantine - 1)
+	s.wait(s.n.timing.quarantine - 1)
 	if s.acquired(1) {
 		t.Error("a single member without the setting must wait: it cannot know what it granted before")
 	}
-	s.wait(s.n.tm.repeat)
+	s.wait(s.n.timing.retry)
 	if !s.acquired(1) {
 		t.Error("want the lock after the quarantine")
 	}
@@ -347,11 +347,11 @@ func TestR14_LateKeepAliveDoesNotChangeTheWish(t *testing.T) {
 	s := newMember(t, nil)
 	s.ask("x", Message{Type: MsgKeepAlive, NeedMajority: true, Sent: 200})
 	s.ask("x", Message{Type: MsgKeepAlive, Sent: 100})
-	if s.n.wishes != 1 {
-		t.Errorf("want the later wish to stand, got %d", s.n.wishes)
+	if s.n.majorityRequests != 1 {
+		t.Errorf("want the later wish to stand, got %d", s.n.majorityRequests)
 	}
-	s.wait(s.n.tm.session)
-	if s.n.wishes != 0 {
+	s.wait(s.n.timing.sessionTimeout)
+	if s.n.majorityRequests != 0 {
 		t.Error("want the wish to end with its session")
 	}
 }
@@ -367,7 +367,7 @@ func TestR14_VoteCountsFromItsEcho(t *testing.T) {
 	s.ack("a")
 	s.answer("a", Message{Type: MsgKeepAliveAck, Vote: VoteMajority})
 	const counts = 300_000_000 // T/3 x (1 - d)
-	if until := s.n.peers[0].tree.until(anyLists); until != sent.Add(counts) {
+	if until := s.n.peers[0].treeVote.until(anyLists); until != sent.Add(counts) {
 		t.Errorf("want the vote to count for %d from its echo, got %d", int64(counts), until.Sub(sent))
 	}
 }
@@ -378,13 +378,13 @@ func TestR15_GoodbyeEndsTheSession(t *testing.T) {
 	s := newMember(t, nil)
 	s.request("x", 1, 10)
 	s.ask("x", Message{Type: MsgKeepAlive, NeedMajority: true})
-	s.wait(s.n.tm.session / 2)
+	s.wait(s.n.timing.sessionTimeout / 2)
 	s.request("y", 1, 20)
 	s.one(s.ask("x", Message{Type: MsgGoodbye}), "y", MsgGrant)
-	if s.n.wishes != 0 {
+	if s.n.majorityRequests != 0 {
 		t.Error("want the wish for majority mode gone")
 	}
-	s.wait(s.n.tm.lapse - 1)
+	s.wait(s.n.timing.staleAfter - 1)
 	if out := s.request("x", 2, 5); len(out) > 0 {
 		t.Errorf("after the Goodbye: want silence, got %v", shows(out))
 	}
@@ -446,7 +446,7 @@ func TestR10_KeptLeasesOutliveShutdown(t *testing.T) {
 		t.Errorf("the other lock was free after %d ms, want it released", took/Millisecond)
 	}
 	until(c, "b", EventAcquired, waits)
-	session := c.nodes["b"].tm.session // from when b last heard of a, up to T/8 before the end
+	session := c.nodes["b"].timing.sessionTimeout // from when b last heard of a, up to T/8 before the end
 	if took := c.now.Sub(end); took < session-oneT/8 || took > session+oneT/8 {
 		t.Errorf("the kept lock was free after %d ms, want T(1+d) = %d", took/Millisecond, session/Millisecond)
 	}

@@ -54,10 +54,10 @@ func TestR2_SilentWaitersArePassedOver(t *testing.T) {
 	s.request("x", 1, 1)
 	s.request("y", 1, 20)
 	s.request("z", 1, 30)
-	s.wait(s.n.tm.repeat + s.n.tm.answer)
+	s.wait(s.n.timing.retry + s.n.timing.replyTimeout)
 	s.keepAlive("z")
 	s.one(s.release("x", 1), "z", MsgGrant)
-	s.wait(s.n.tm.repeat + s.n.tm.answer)
+	s.wait(s.n.timing.retry + s.n.timing.replyTimeout)
 	if out := s.release("z", 1); len(out) > 0 {
 		t.Errorf("y is silent: want no grant, got %v", shows(out))
 	}
@@ -202,13 +202,13 @@ func TestR6_InquireWhileALowerTimestampWaits(t *testing.T) {
 	s := newMember(t, nil)
 	granted := s.one(s.request("x", 1, 20), "x", MsgGrant)
 	s.none(s.request("z", 1, 30), "x", MsgInquire)
-	s.none(s.wait(s.n.tm.repeat), "x", MsgInquire)
+	s.none(s.wait(s.n.timing.retry), "x", MsgInquire)
 	if m := s.one(s.request("y", 1, 10), "x", MsgInquire); m.Number != granted.Number {
 		t.Errorf("want an Inquire for grant %d, got %d", granted.Number, m.Number)
 	}
-	s.one(s.wait(s.n.tm.repeat), "x", MsgInquire)
+	s.one(s.wait(s.n.timing.retry), "x", MsgInquire)
 	s.release("y", 1)
-	s.none(s.wait(2*s.n.tm.repeat), "x", MsgInquire)
+	s.none(s.wait(2*s.n.timing.retry), "x", MsgInquire)
 }
 
 // On a Yield with the number of its current grant a member queues that request again, and
@@ -256,14 +256,14 @@ func TestR8_ReleaseEndsItsIDAndNoOther(t *testing.T) {
 func TestR9_ValidateWhileSomebodyWaits(t *testing.T) {
 	s := newMember(t, nil)
 	granted := s.one(s.request("x", 1, 10), "x", MsgGrant)
-	s.none(s.wait(2*s.n.tm.repeat), "x", MsgValidate)
+	s.none(s.wait(2*s.n.timing.retry), "x", MsgValidate)
 	if m := s.one(s.request("y", 1, 20), "x", MsgValidate); m.Number != granted.Number {
 		t.Errorf("want Validate of grant %d, got %d", granted.Number, m.Number)
 	}
-	s.none(s.wait(s.n.tm.repeat-1), "x", MsgValidate)
+	s.none(s.wait(s.n.timing.retry-1), "x", MsgValidate)
 	s.one(s.wait(1), "x", MsgValidate)
 	s.release("y", 1)
-	s.none(s.wait(2*s.n.tm.repeat), "x", MsgValidate)
+	s.none(s.wait(2*s.n.timing.retry), "x", MsgValidate)
 }
 
 // A grant that goes to the head of a queue is validated after T/4, too.
@@ -272,9 +272,9 @@ func TestR9_ValidateAfterAHandOver(t *testing.T) {
 	s.request("x", 1, 10)
 	s.request("y", 1, 20)
 	s.request("z", 1, 30)
-	s.wait(s.n.tm.repeat / 2)
+	s.wait(s.n.timing.retry / 2)
 	s.release("x", 1)
-	s.none(s.wait(s.n.tm.repeat-1), "y", MsgValidate)
+	s.none(s.wait(s.n.timing.retry-1), "y", MsgValidate)
 	s.one(s.wait(1), "y", MsgValidate)
 }
 
@@ -284,7 +284,7 @@ func TestR9_OnlyTheReplyOverEndsTheID(t *testing.T) {
 	granted := s.one(s.request("x", 1, 10), "x", MsgGrant)
 	s.request("y", 1, 20)
 	for range 8 { // 2 T without a reply, both are heard otherwise
-		s.none(s.wait(s.n.tm.repeat), "y", MsgGrant)
+		s.none(s.wait(s.n.timing.retry), "y", MsgGrant)
 		s.keepAlive("x", "y")
 	}
 	reply := Message{Type: MsgValidateReply, Lock: "L", ID: RequestID{Counter: 1}, RequestTime: 10, Number: granted.Number, State: StateWaiting}

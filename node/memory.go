@@ -37,13 +37,13 @@ type savedList struct {
 }
 
 type savedPeer struct {
-	Name, Addr            string
-	Inc                   Incarnation
-	Session               uint64
-	Fresh, Tree, Majority terms
-	Former                []formerPeer
-	RoundTrip             Duration
-	Wall                  int64
+	Name, Addr             string
+	Inc                    Incarnation
+	Session                uint64
+	Grants, Tree, Majority terms
+	Previous               []previousIncarnation
+	RoundTrip              Duration
+	Wall                   int64
 }
 
 type savedMember struct {
@@ -53,18 +53,18 @@ type savedMember struct {
 	TookUp, RefusesUntil            Instant
 	Voted                           Vote
 	VotedAt                         Instant
-	FloorsKnown                     bool
-	Floor, FloorsRound              uint64
+	HighWaterKnown                  bool
+	HighWater, HighWaterRound       uint64
 	Sessions                        []savedSession // those with a grant
 }
 
 type savedSession struct {
-	Name                       string
-	Inc                        Incarnation
-	Number                     uint64
-	Sent, Heard, Began, Proved Instant
-	Wish                       bool
-	Grants                     []savedGrant
+	Name                              string
+	Inc                               Incarnation
+	Number                            uint64
+	Sent, LastHeard, OpenedAt, Echoed Instant
+	WantsMajority                     bool
+	Grants                            []savedGrant
 }
 
 type savedGrant struct {
@@ -80,29 +80,29 @@ type savedRequest struct {
 	Lock  string
 	Time  Timestamp
 	Queue []savedCaller
-	Hold  *savedHold // nil: it waited
+	Lease *savedLease // nil: it waited
 }
 
-type savedHold struct {
+type savedLease struct {
 	ID              uint64
-	Lease           savedCaller
+	Caller          savedCaller
 	Until           Instant
 	By              listSet
 	Proposed, Token uint64
-	Asks            map[string]savedAsk // by member
+	Progress        map[string]savedProgress // by member
 }
 
-type savedAsk struct {
-	Number, Session, Floor, Yielded uint64      `json:",omitzero"`
-	Inc, YieldedInc                 Incarnation `json:",omitzero"`
+type savedProgress struct {
+	Number, Session, HighWater, Yielded uint64      `json:",omitzero"`
+	Inc, YieldedInc                     Incarnation `json:",omitzero"`
 }
 
 type savedCaller struct {
-	ID                CallID
-	Label             string
-	PID               int `json:",omitzero"`
-	LongHold, Watch   bool
-	Came, Since, Kept Instant
+	ID                             CallID
+	Label                          string
+	PID                            int `json:",omitzero"`
+	LongHold, Watch                bool
+	CalledAt, Since, DetachedUntil Instant
 }
 
 // Grants returns how many grants of its member it has.
@@ -118,8 +118,8 @@ func (m *Checkpoint) Grants() int {
 func (m *Checkpoint) Deadlines() map[CallID]Instant {
 	deadlines := make(map[CallID]Instant)
 	for _, r := range m.Requests {
-		if r.Hold != nil {
-			deadlines[r.Hold.Lease.ID] = r.Hold.Until
+		if r.Lease != nil {
+			deadlines[r.Lease.Caller.ID] = r.Lease.Until
 		}
 	}
 	return deadlines
@@ -156,70 +156,70 @@ func (m *Checkpoint) distinct() bool {
 		for _, c := range r.Queue {
 			add(c.ID)
 		}
-		if r.Hold != nil {
-			add(r.Hold.Lease.ID)
+		if r.Lease != nil {
+			add(r.Lease.Caller.ID)
 		}
 	}
 	return len(seen) == count
 }
 
-func (n *frame) saveFrame() *Checkpoint {
-	m := &Checkpoint{
-		Name: n.cfg.Name, Fingerprint: n.fingerprint, Standalone: n.cfg.Standalone, Members: n.cfg.Members,
-		Incarnation: n.inc, Stopped: n.now, Clock: n.clock, Agreed: n.agreed,
+func (sh *shared) saveShared() *Checkpoint {
+	cp := &Checkpoint{
+		Name: sh.cfg.Name, Fingerprint: sh.fingerprint, Standalone: sh.cfg.Standalone, Members: sh.cfg.Members,
+		Incarnation: sh.inc, Stopped: sh.now, Clock: sh.clock, Agreed: sh.agreedOffset,
 	}
-	for _, l := range n.lists {
-		m.Lists = append(m.Lists, savedList{l.names, l.bit, l.named, l.old})
+	for _, l := range sh.lists {
+		cp.Lists = append(cp.Lists, savedList{l.names, l.bit, l.named, l.old})
 	}
-	for i := range n.peers {
-		p := &n.peers[i]
-		m.Peers = append(m.Peers, savedPeer{
-			Name: p.name, Addr: p.addr, Inc: p.inc, Session: p.session, Fresh: p.fresh, Tree: p.tree, Majority: p.majority,
-			Former: p.former, RoundTrip: p.roundTrip, Wall: p.wall,
+	for i := range sh.peers {
+		p := &sh.peers[i]
+		cp.Peers = append(cp.Peers, savedPeer{
+			Name: p.name, Addr: p.addr, Inc: p.inc, Session: p.session, Grants: p.grants, Tree: p.treeVote, Majority: p.majorityVote,
+			Previous: p.previous, RoundTrip: p.roundTrip, Wall: p.wallOffset,
 		})
 	}
-	return m
+	return cp
 }
 
-func (n *Node) loadFrame(m *Checkpoint) {
-	n.clock, n.agreed = m.Clock, m.Agreed
-	for _, saved := range m.Lists {
+func (n *Node) loadShared(cp *Checkpoint) {
+	n.clock, n.agreedOffset = cp.Clock, cp.Agreed
+	for _, saved := range cp.Lists {
 		l := newList(saved.Names, saved.Bit, saved.Named)
 		l.old = saved.Old
 		n.lists = append(n.lists, l)
 	}
 	n.renumber()
-	for i := range m.Peers {
-		p, s := &n.peers[i], &m.Peers[i]
-		p.addr, p.inc, p.session, p.spoke, p.roundTrip, p.wall = s.Addr, s.Inc, s.Session, m.Stopped, s.RoundTrip, s.Wall
-		p.fresh, p.tree, p.majority, p.former = s.Fresh, s.Tree, s.Majority, s.Former
+	for i := range cp.Peers {
+		p, s := &n.peers[i], &cp.Peers[i]
+		p.addr, p.inc, p.session, p.lastMessage, p.roundTrip, p.wallOffset = s.Addr, s.Inc, s.Session, cp.Stopped, s.RoundTrip, s.Wall
+		p.grants, p.treeVote, p.majorityVote, p.previous = s.Grants, s.Tree, s.Majority, s.Previous
 	}
-	if slices.Contains(m.Members, m.Name) {
-		n.own = n.find(m.Members).bit
+	if slices.Contains(cp.Members, cp.Name) {
+		n.own = n.find(cp.Members).bit
 	}
-	n.name(n.own | m.Member.Names)
+	n.name(n.own | cp.Member.Names)
 	n.tellLists()
 }
 
 // saveMember leaves out what a member may forget at any time: queues, sessions without a grant, ended ids,
 // and floors one by one.
-func (n *member) saveMember() savedMember {
+func (mb *member) saveMember() savedMember {
 	m := savedMember{
-		Started: n.started, Quarantine: n.quarantine.at, YoungUntil: n.youngUntil, SessionNumber: n.sessionNumber, GrantNumber: n.grantNumber,
-		Names: n.names, Former: n.former, TookUp: n.tookUp, RefusesUntil: n.refusesUntil, Voted: n.voted, VotedAt: n.votedAt,
-		FloorsKnown: n.floors.known, Floor: n.floors.highest, FloorsRound: n.floors.round,
+		Started: mb.started, Quarantine: mb.quarantine.at, YoungUntil: mb.youngUntil, SessionNumber: mb.sessionNumber, GrantNumber: mb.grantNumber,
+		Names: mb.names, Former: mb.former, TookUp: mb.tookUp, RefusesUntil: mb.refusesUntil, Voted: mb.voted, VotedAt: mb.votedAt,
+		HighWaterKnown: mb.highWater.known, HighWater: mb.highWater.highest, HighWaterRound: mb.highWater.round,
 	}
-	for _, name := range sortedKeys(n.named) {
-		for _, s := range n.named[name] {
+	for _, name := range sortedKeys(mb.byName) {
+		for _, s := range mb.byName[name] {
 			var grants []savedGrant
-			for _, l := range n.grantedTo(s) {
-				e := l.grant
-				grants = append(grants, savedGrant{Lock: l.name, Label: e.info.label, PID: e.info.pid, ID: e.id, Number: l.number, Time: e.time, Holding: e.holding, Since: l.since})
+			for _, l := range mb.grantedTo(s) {
+				q := l.grant
+				grants = append(grants, savedGrant{Lock: l.name, Label: q.info.label, PID: q.info.pid, ID: q.id, Number: l.number, Time: q.time, Holding: q.holding, Since: l.since})
 			}
 			if grants != nil {
 				m.Sessions = append(m.Sessions, savedSession{
-					Name: name, Inc: s.key.inc, Number: s.number, Sent: s.sent, Heard: s.heard, Began: s.began, Proved: s.proved,
-					Wish: s.wish, Grants: grants,
+					Name: name, Inc: s.key.inc, Number: s.number, Sent: s.sent, LastHeard: s.lastHeard, OpenedAt: s.openedAt, Echoed: s.echoed,
+					WantsMajority: s.wantsMajority, Grants: grants,
 				})
 			}
 		}
@@ -227,86 +227,86 @@ func (n *member) saveMember() savedMember {
 	return m
 }
 
-func (n *member) loadMember(m *savedMember, stopped Instant) {
-	n.started, n.quarantine.at, n.youngUntil, n.sessionNumber, n.grantNumber = m.Started, m.Quarantine, m.YoungUntil, m.SessionNumber, m.GrantNumber
-	n.former, n.tookUp, n.refusesUntil, n.voted, n.votedAt = m.Former&n.names, m.TookUp, m.RefusesUntil, m.Voted, m.VotedAt
-	n.floors.known, n.floors.round = m.FloorsKnown, m.FloorsRound
-	n.floors.raise(m.Floor)
-	if n.quarantined = m.Quarantine > stopped; n.quarantined {
-		n.timers.set(&n.quarantine, m.Quarantine)
-	} else if n.isMember() {
-		n.timers.set(&n.floors, n.now)
+func (mb *member) loadMember(m *savedMember, stopped Instant) {
+	mb.started, mb.quarantine.at, mb.youngUntil, mb.sessionNumber, mb.grantNumber = m.Started, m.Quarantine, m.YoungUntil, m.SessionNumber, m.GrantNumber
+	mb.former, mb.tookUp, mb.refusesUntil, mb.voted, mb.votedAt = m.Former&mb.names, m.TookUp, m.RefusesUntil, m.Voted, m.VotedAt
+	mb.highWater.known, mb.highWater.round = m.HighWaterKnown, m.HighWaterRound
+	mb.highWater.raise(m.HighWater)
+	if mb.quarantined = m.Quarantine > stopped; mb.quarantined {
+		mb.timers.set(&mb.quarantine, m.Quarantine)
+	} else if mb.isMember() {
+		mb.timers.set(&mb.highWater, mb.now)
 	}
 	for _, saved := range m.Sessions {
-		s := n.openSession(sessionKey{saved.Name, saved.Inc}, saved.Number, saved.Heard)
-		s.sent, s.sentAt, s.began, s.proved, s.resumed = saved.Sent, saved.Heard, saved.Began, saved.Proved, true
-		n.setWish(s, saved.Wish)
+		s := mb.openSession(sessionKey{saved.Name, saved.Inc}, saved.Number, saved.LastHeard)
+		s.sent, s.sentAt, s.openedAt, s.echoed, s.resumed = saved.Sent, saved.LastHeard, saved.OpenedAt, saved.Echoed, true
+		mb.setVoteRequest(s, saved.WantsMajority)
 		for _, g := range saved.Grants {
-			e := &entry{session: s, id: g.ID, time: g.Time, holding: g.Holding, info: callerInfo{g.Label, g.PID}, came: g.Since}
-			s.entries[g.Lock] = e
-			n.locks[g.Lock] = &lockState{name: g.Lock, grant: e, granted: granted{number: g.Number, since: g.Since}}
+			q := &queuedRequest{session: s, id: g.ID, time: g.Time, holding: g.Holding, info: callerInfo{g.Label, g.PID}, queuedAt: g.Since}
+			s.requests[g.Lock] = q
+			mb.locks[g.Lock] = &lockState{name: g.Lock, grant: q, grantState: grantState{number: g.Number, since: g.Since}}
 		}
 	}
 }
 
-func (n *requester) saveHold(r *request) *savedHold {
-	h := &savedHold{
-		ID: r.id.Counter, Lease: r.local.lease.save(), Until: n.held(r).until, Proposed: r.proposed, Asks: make(map[string]savedAsk),
+func (rq *requester) saveLease(r *request) *savedLease {
+	h := &savedLease{
+		ID: r.id.Counter, Caller: r.local.lease.save(), Until: rq.validity.leaseDeadlines(r).until, Proposed: r.proposed, Progress: make(map[string]savedProgress),
 	}
 	h.By = r.by // which held has set
 	if r.local.commit.done {
 		h.Token = r.local.commit.token
 	}
-	save := func(name string, a ask) {
-		h.Asks[name] = savedAsk{Number: a.number, Session: a.session, Floor: a.floor, Yielded: a.yielded, Inc: a.inc, YieldedInc: a.yieldedInc}
+	save := func(name string, pr progress) {
+		h.Progress[name] = savedProgress{Number: pr.number, Session: pr.session, HighWater: pr.highWater, Yielded: pr.yielded, Inc: pr.inc, YieldedInc: pr.yieldedInc}
 	}
 	for _, name := range sortedKeys(r.yields) {
 		save(name, r.yields[name])
 	}
-	for i := range r.asks {
-		save(n.peers[i].name, r.asks[i])
+	for i := range r.progress {
+		save(rq.peers[i].name, r.progress[i])
 	}
 	return h
 }
 
 // loadRequest restores a request. One that was waiting gets a new id, and keeps its timestamp (R50).
-func (n *requester) loadRequest(saved *savedRequest) {
-	l := &local{name: saved.Lock}
-	n.locals[l.name] = l
+func (rq *requester) loadRequest(saved *savedRequest) {
+	l := &localLock{name: saved.Lock}
+	rq.locals[l.name] = l
 	for _, c := range saved.Queue {
-		l.queue = append(l.queue, n.loadCaller(c, l))
+		l.queue = append(l.queue, rq.callers.loadCaller(c, l))
 	}
-	n.newRequest(l)
-	r, h := l.req, saved.Hold
+	rq.newRequest(l)
+	r, h := l.req, saved.Lease
 	r.time = saved.Time
 	if h == nil {
-		n.fired(50)
+		rq.countRule(50)
 		return
 	}
-	l.lease, l.commit = n.loadCaller(h.Lease, l), commit{done: h.Token != 0, token: h.Token}
-	r.id.Counter, r.promised, r.by, r.proposed, r.saidHolding = h.ID, h.Until, h.By, h.Proposed, true
-	n.setState(r, requestHolding)
-	r.yields = make(map[string]ask)
-	for _, name := range sortedKeys(h.Asks) {
-		s := h.Asks[name]
-		a := ask{number: s.Number, session: s.Session, floor: s.Floor, yielded: s.Yielded, inc: s.Inc, yieldedInc: s.YieldedInc, early: true}
-		if p := n.peer(name); p != nil {
-			r.asks[p.id], r.asked = a, r.asked.With(p.id)
+	l.lease, l.commit = rq.callers.loadCaller(h.Caller, l), tokenCommit{done: h.Token != 0, token: h.Token}
+	r.id.Counter, r.promised, r.by, r.proposed, r.announced = h.ID, h.Until, h.By, h.Proposed, true
+	rq.setState(r, requestHolding)
+	r.yields = make(map[string]progress)
+	for _, name := range sortedKeys(h.Progress) {
+		s := h.Progress[name]
+		pr := progress{number: s.Number, session: s.Session, highWater: s.HighWater, yielded: s.Yielded, inc: s.Inc, yieldedInc: s.YieldedInc, resend: true}
+		if p := rq.peer(name); p != nil {
+			r.progress[p.id], r.contacted = pr, r.contacted.With(p.id)
 		} else {
-			r.yields[name] = a
+			r.yields[name] = pr
 		}
 	}
-	r.want = r.asked
+	r.targets = r.contacted
 }
 
 func (c *caller) save() savedCaller {
-	return savedCaller{ID: c.id, Label: c.info.label, PID: c.info.pid, LongHold: c.longHold, Watch: c.watch, Came: c.came, Since: c.since, Kept: c.pinned}
+	return savedCaller{ID: c.id, Label: c.info.label, PID: c.info.pid, LongHold: c.longHold, Watch: c.watch, CalledAt: c.calledAt, Since: c.since, DetachedUntil: c.detachedUntil}
 }
 
-func (n *requester) loadCaller(s savedCaller, l *local) *caller {
-	n.calls[s.ID] = &caller{
-		id: s.ID, info: callerInfo{s.Label, s.PID}, longHold: s.LongHold, watch: s.Watch, came: s.Came, since: s.Since, pinned: s.Kept,
-		livesOn: true, absent: true, local: l,
+func (ct *callTable) loadCaller(s savedCaller, l *localLock) *caller {
+	ct.byID[s.ID] = &caller{
+		id: s.ID, info: callerInfo{s.Label, s.PID}, longHold: s.LongHold, watch: s.Watch, calledAt: s.CalledAt, since: s.Since, detachedUntil: s.DetachedUntil,
+		resumable: true, awaitingClaim: true, local: l,
 	}
-	return n.calls[s.ID]
+	return ct.byID[s.ID]
 }

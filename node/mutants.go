@@ -9,13 +9,13 @@ import (
 	"github.com/treequorum/dmutex/quorum"
 )
 
-// breakTiming changes the spans that a fault is about.
-func (tm *timing) breakTiming(b mutant.Set) {
+// mutate changes the spans that a fault is about.
+func (tm *timing) mutate(b mutant.Set) {
 	if b.Has(mutant.ShortLease) {
-		tm.session = tm.ttl * 9 / 10
+		tm.sessionTimeout = tm.ttl * 9 / 10
 	}
 	if b.Has(mutant.LongVotes) {
-		tm.vote = tm.fresh
+		tm.voteValidity = tm.grantValidity
 	}
 	if b.Has(mutant.ShortQuarantine) {
 		tm.quarantine = tm.ttl * 7 / 10
@@ -24,147 +24,169 @@ func (tm *timing) breakTiming(b mutant.Set) {
 		tm.quarantine = 1
 	}
 	if b.Has(mutant.EagerCaching) {
-		tm.kept = tm.ttl / 4
+		tm.cache = tm.ttl / 4
 	}
 	if b.Has(mutant.CachedForever) {
-		tm.kept = 1000 * tm.ttl
+		tm.cache = 1000 * tm.ttl
 	}
 }
 
-// breakKept has grants and votes count as if all members had just answered.
-func (n *requester) breakKept() {
-	if !n.mutants.Has(mutant.CachedBlindly) {
+// mutateCachedGrants has grants and votes count as if all members had just answered.
+func (lc *lockCache) mutateCachedGrants() {
+	if !lc.mutants.Has(mutant.CachedBlindly) {
 		return
 	}
-	for i := range n.peers {
-		p := &n.peers[i]
-		p.fresh.renew(p.names, n.now.Add(n.tm.fresh), n.now)
-		p.tree.renew(p.names, n.now.Add(n.tm.vote), n.now)
+	for i := range lc.peers {
+		p := &lc.peers[i]
+		p.grants.renew(p.names, lc.now.Add(lc.timing.grantValidity), lc.now)
+		p.treeVote.renew(p.names, lc.now.Add(lc.timing.voteValidity), lc.now)
 	}
 }
 
-// breakGrant drops the grant in favor of whoever stands first in the queue.
-func (n *member) breakGrant(l *lockState) {
-	if n.mutants.Has(mutant.ManyGrants) && l.grant != nil {
-		delete(l.grant.session.entries, l.name)
+// mutateGrant drops the grant in favor of whoever stands first in the queue.
+func (mb *member) mutateGrant(l *lockState) {
+	if mb.mutants.Has(mutant.ManyGrants) && l.grant != nil {
+		delete(l.grant.session.requests, l.name)
 		l.grant = nil
 	}
 }
 
-// breakSilence ends a grant whose owner has said nothing since the last Validate.
-func (n *member) breakSilence(l *lockState) bool {
-	if !n.mutants.Has(mutant.SilenceFrees) || l.validated == 0 || l.grant.session.heard >= l.validated {
+// mutateSilence ends a grant whose owner has said nothing since the last Validate.
+func (mb *member) mutateSilence(l *lockState) bool {
+	if !mb.mutants.Has(mutant.SilenceFrees) || l.validated == 0 || l.grant.session.lastHeard >= l.validated {
 		return false
 	}
-	n.endEntry(l, l.grant, EndReleased)
+	mb.endQueued(l, l.grant, EndReleased)
 	return true
 }
 
-// breakCounts reports whether a grant counts that should not.
-func (n *requester) breakCounts(a *ask, p *peer) bool {
-	return n.mutants.Has(mutant.NoSessionNumbers) && a.inc == p.inc || n.mutants.Has(mutant.PreviousRenewed) && a.inc != p.inc
+// mutateGrantValidity reports whether a grant counts that should not.
+func (v *validity) mutateGrantValidity(pr *progress, p *peer) bool {
+	return v.mutants.Has(mutant.NoSessionNumbers) && pr.inc == p.inc || v.mutants.Has(mutant.PreviousRenewed) && pr.inc != p.inc
 }
 
-// breakRepeat puts off the next Request for ever.
-func (n *requester) breakRepeat(a *ask, f mutant.Mutant) {
-	if n.mutants.Has(f) {
-		a.sent = n.now.Add(1000 * n.tm.ttl)
+// mutateRetry puts off the next Request for ever.
+func (rq *requester) mutateRetry(pr *progress, f mutant.Mutant) {
+	if rq.mutants.Has(f) {
+		pr.sent = rq.now.Add(1000 * rq.timing.ttl)
 	}
 }
 
-// breakYield does what a requester that yields should not do, instead of what it
+// mutateYield does what a requester that yields should not do, instead of what it
 // should.
-func (n *requester) breakYield(a *ask, m *Message) bool {
-	mine := a.inc == m.FromIncarnation && a.number == m.Number
+func (rq *requester) mutateYield(pr *progress, m *Message) bool {
+	mine := pr.inc == m.FromIncarnation && pr.number == m.Number
 	switch {
-	case n.mutants.Has(mutant.YieldForgotten):
-		if a.inc == m.FromIncarnation && a.number <= m.Number {
-			a.number = 0
+	case rq.mutants.Has(mutant.YieldForgotten):
+		if pr.inc == m.FromIncarnation && pr.number <= m.Number {
+			pr.number = 0
 		}
 		return true
-	case n.mutants.Has(mutant.YieldOnlyNamed):
+	case rq.mutants.Has(mutant.YieldOnlyNamed):
 		return !mine
 	}
 	return false
 }
 
-// breakCommit reports whether a token that is not fixed passes for fixed.
-func (n *requester) breakCommit(r *request, took quorum.Set) bool {
-	return n.mutants.Has(mutant.TokenWithoutCommit) || n.mutants.Has(mutant.TokenByOne) && !took.Empty() ||
-		n.mutants.Has(mutant.TokenByGranters) && r.tree.Contains(took)
+// mutateCommit reports whether a token that is not fixed passes for fixed.
+func (tc *committer) mutateCommit(r *request, accepted quorum.Set) bool {
+	return tc.mutants.Has(mutant.TokenWithoutCommit) || tc.mutants.Has(mutant.TokenByOne) && !accepted.Empty() ||
+		tc.mutants.Has(mutant.TokenByGranters) && r.tree.Contains(accepted)
 }
 
-// breakVote returns the vote that an answer gives, and the echo that it counts from:
+// mutateVote returns the vote that an answer gives, and the echo that it counts from:
 // those of the answer, unless any answer renews the latest vote.
-func (n *frame) breakVote(p *peer, m *Message) (Vote, Instant) {
-	if !n.mutants.Has(mutant.VoteFromOtherEcho) {
+func (sh *shared) mutateVote(p *peer, m *Message) (Vote, Instant) {
+	if !sh.mutants.Has(mutant.VoteFromOtherEcho) {
 		return m.Vote, m.Echo
 	}
 	vote := m.Vote
 	if vote == VoteNone {
 		vote = p.vote
 	}
-	return vote, p.fresh.until(anyLists).Add(-n.tm.fresh)
+	return vote, p.grants.until(anyLists).Add(-sh.timing.grantValidity)
 }
 
-// breakUnlock forgets to say that a request is over.
-func (n *requester) breakUnlock(r *request) {
-	if n.mutants.Has(mutant.RenewAfterUnlock) {
-		r.asked = quorum.Set{}
+// mutateUnlock forgets to say that a request is over.
+func (rq *requester) mutateUnlock(r *request) {
+	if rq.mutants.Has(mutant.RenewAfterUnlock) {
+		r.contacted = quorum.Set{}
 	}
 }
 
-// breakLists returns which lists an answer may name for its grant, and its vote, to count under s.
-func (n *frame) breakLists(s listSet) (grants, votes listSet) {
+// mutateLists returns which lists an answer may name for its grant, and its vote, to count under s.
+func (sh *shared) mutateLists(s listSet) (grants, votes listSet) {
 	switch {
-	case n.mutants.Has(mutant.AnyList):
+	case sh.mutants.Has(mutant.AnyList):
 		return anyLists, anyLists
-	case n.mutants.Has(mutant.VotesOfAnyList):
+	case sh.mutants.Has(mutant.VotesOfAnyList):
 		return s, anyLists
 	}
 	return s, s
 }
 
-// breakQuarantined reports whether answers in a quarantine renew grants: the first two faults need that to do harm.
-func (n *frame) breakQuarantined() bool {
-	return n.mutants.Has(mutant.QuarantineHolding) || n.mutants.Has(mutant.PreviousRenewed) || n.mutants.Has(mutant.QuarantineRenews)
+// mutateReply
+func (mb *member) mutateReply(m *Message) {
+	mb.mutants.Override(mutant.QuarantineRenews, &m.Quarantined, false)
+	mb.mutants.Override(mutant.QuarantineHolding, &m.Quarantined, false)
+	mb.mutants.Override(mutant.PreviousRenewed, &m.Quarantined, false)
 }
 
-// breakMemory takes out of a Memory what a fault forgets.
-func (n *frame) breakMemory(m *Checkpoint, members []string) {
+// mutateCheckpoint takes out of a Memory what a fault forgets.
+func (sh *shared) mutateCheckpoint(cp *Checkpoint, members []string) {
 	switch {
-	case n.mutants.Has(mutant.GrantsNotSaved):
-		m.Member.Sessions = nil
-	case n.mutants.Has(mutant.VotesNotSaved):
-		m.Member.Voted = VoteNone
-	case n.mutants.Has(mutant.HighWaterNotSaved):
-		m.Member.Floor = 0
-	case n.mutants.Has(mutant.QuarantineNotSaved):
-		m.Member.Quarantine = min(m.Member.Quarantine, m.Stopped+1)
-	case n.mutants.Has(mutant.IDsNotSaved):
-		m.Counter = 0
-	case n.mutants.Has(mutant.ResumedWithNewList) && !slices.Equal(members, m.Members):
-		n.mutants = mutant.Of(mutant.FormerListForgotten)
-	case n.mutants.Has(mutant.EchoesFresh):
-		for _, p := range m.Peers {
-			for i := range p.Fresh {
-				p.Fresh[i].Until += n.now - m.Stopped
+	case sh.mutants.Has(mutant.GrantsNotSaved):
+		cp.Member.Sessions = nil
+	case sh.mutants.Has(mutant.VotesNotSaved):
+		cp.Member.Voted = VoteNone
+	case sh.mutants.Has(mutant.HighWaterNotSaved):
+		cp.Member.HighWater = 0
+	case sh.mutants.Has(mutant.QuarantineNotSaved):
+		cp.Member.Quarantine = min(cp.Member.Quarantine, cp.Stopped+1)
+	case sh.mutants.Has(mutant.IDsNotSaved):
+		cp.Counter = 0
+	case sh.mutants.Has(mutant.ResumedWithNewList) && !slices.Equal(members, cp.Members):
+		sh.mutants = mutant.Of(mutant.FormerListForgotten)
+	case sh.mutants.Has(mutant.EchoesFresh):
+		for _, p := range cp.Peers {
+			for i := range p.Grants {
+				p.Grants[i].Until += sh.now - cp.Stopped
 			}
 		}
 	}
-	for i := range m.Requests {
-		n.breakSaved(&m.Requests[i], n.now.Sub(m.Stopped))
+	for i := range cp.Requests {
+		sh.mutateSavedRequest(&cp.Requests[i], sh.now.Sub(cp.Stopped))
 	}
 }
 
-func (n *frame) breakSaved(r *savedRequest, away Duration) {
+func (sh *shared) mutateSavedRequest(r *savedRequest, away Duration) {
 	switch {
-	case n.mutants.Has(mutant.PlaceNotSaved):
-		r.Time = n.wallTime()
-	case r.Hold == nil:
-	case n.mutants.Has(mutant.DowntimeIgnored):
-		r.Hold.Until = r.Hold.Until.Add(away)
-	case n.mutants.Has(mutant.ProposalNotSaved):
-		r.Hold.Proposed = 0
+	case sh.mutants.Has(mutant.PlaceNotSaved):
+		r.Time = sh.wallTime(sh.now)
+	case r.Lease == nil:
+	case sh.mutants.Has(mutant.DowntimeIgnored):
+		r.Lease.Until = r.Lease.Until.Add(away)
+	case sh.mutants.Has(mutant.ProposalNotSaved):
+		r.Lease.Proposed = 0
 	}
+}
+
+// mutateForce
+func (mb *member) mutateForce(m *Message) {
+	if !mb.mutants.Has(mutant.ForceFrees) {
+		return
+	}
+	if l := mb.locks[m.Lock]; l != nil && l.grant != nil && l.grant.requestID() == m.ID {
+		mb.endQueued(l, l.grant, EndReleased)
+	}
+}
+
+// mutateLoss
+func (rq *requester) mutateLoss(r *request, until Instant) bool {
+	forgivenUntil := r.promised.Add(rq.timing.retry)
+	if !rq.mutants.Has(mutant.LossForgiven) || until > rq.now || forgivenUntil <= rq.now {
+		return false
+	}
+	rq.timers.set(r, forgivenUntil)
+	return true
 }

@@ -18,9 +18,10 @@ import "github.com/treequorum/dmutex/node/internal/mutant"
 // see what this node has granted. They talk by messages, like any two nodes. What both
 // need stands in the frame. In all three, n is the node.
 type Node struct {
-	frame
+	shared
 	member
 	requester
+	admin admin
 }
 
 // New returns a node that starts at now; wall is the wall clock in nanoseconds.
@@ -45,12 +46,15 @@ func newNode(cfg *Config, now Instant, wall int64) (*Node, error) {
 		return nil, err
 	}
 	n := new(Node)
-	n.startFrame(cfg, now, wall)
-	n.requester = requester{frame: &n.frame, locals: make(map[string]*local), calls: make(map[CallID]*caller), streaks: make(map[string]uint8)}
-	n.member = member{
-		frame: &n.frame, sessions: make(map[sessionKey]*session), named: make(map[string][]*session),
-		locks: make(map[string]*lockState), floors: floors{byLock: make(map[string]floor)},
-	}
+	n.init(cfg, now, wall)
+	n.locals = make(map[string]*localLock)
+	n.callers.byID = make(map[CallID]*caller)
+	n.cache.streaks = make(map[string]uint8)
+	n.sessions = make(map[sessionKey]*session)
+	n.byName = make(map[string][]*session)
+	n.locks = make(map[string]*lockState)
+	n.highWater.byLock = make(map[string]acceptedToken)
+	n.link()
 	return n, nil
 }
 
@@ -82,14 +86,14 @@ func (n *Node) NextTick() Instant {
 	if at, ok := n.timers.next(); ok {
 		return at
 	}
-	return n.now.Add(n.tm.keepIdle)
+	return n.now.Add(n.timing.keepAliveIdle)
 }
 
 // SetWallClock tells the wall clock, which places timestamps and the first floor and
 // nothing else. Call it now and then.
 func (n *Node) SetWallClock(now Instant, wall int64) {
 	n.settle(now)
-	n.wall = wall - int64(n.now)
+	n.wallOffset = wall - int64(n.now)
 }
 
 // Lock asks for a lock under a new call id. It ends with EventAcquired or
@@ -120,7 +124,9 @@ func (n *Node) Unlock(now Instant, call CallID) bool {
 // EventToken, or with the loss of the lease.
 func (n *Node) RequestToken(now Instant, call CallID) {
 	n.settle(now)
-	n.wantToken(call)
+	if c := n.callers.lease(call); c != nil {
+		n.tokens.requestToken(c)
+	}
 	n.settle(now)
 }
 
@@ -128,11 +134,11 @@ func (n *Node) RequestToken(now Instant, call CallID) {
 // false when it holds nothing.
 func (n *Node) Deadline(now Instant, call CallID) (Instant, bool) {
 	n.settle(now)
-	c := n.lease(call)
+	c := n.callers.lease(call)
 	if c == nil {
 		return 0, false
 	}
-	until := n.held(c.local.req).until
+	until := n.validity.leaseDeadlines(c.local.req).until
 	return until, until > n.now
 }
 
@@ -140,8 +146,8 @@ func (n *Node) Deadline(now Instant, call CallID) (Instant, bool) {
 // caller, and since when it is held, as told to others. The lock outlives Shutdown and Suspend.
 func (n *Node) Detach(now Instant, call CallID, since, until Instant) {
 	n.settle(now)
-	if c := n.lease(call); c != nil {
-		c.since, c.pinned, c.livesOn = since, until, true
+	if c := n.callers.lease(call); c != nil {
+		c.since, c.detachedUntil, c.resumable = since, until, true
 	}
 }
 
@@ -158,7 +164,7 @@ func (n *Node) Shutdown(now Instant) {
 
 // Observe has the node also tell what becomes of requests, at itself and as member, and
 // when its quarantine is over. It changes nothing else; off is the default.
-func (n *Node) Observe(on bool) { n.observed = on }
+func (n *Node) Observe(on bool) { n.observing = on }
 
 // settle takes the time, then handles the node's messages to itself, does what is due and works
 // the requests that are marked. Each may lead to the others.
@@ -173,8 +179,8 @@ func (n *Node) settle(now Instant) {
 		}
 		clear(n.inbox)
 		n.inbox = n.inbox[:0]
-		if n.review {
-			n.review = false
+		if n.reexamine {
+			n.reexamine = false
 			for _, r := range n.requests {
 				n.markPaced(r)
 			}
@@ -193,29 +199,35 @@ func (n *Node) settle(now Instant) {
 // answer that comes after the deadline does not bring a lock back (R20).
 func (n *Node) advance(now Instant) {
 	due, ok := n.timers.next()
-	n.late = ok && now > due.Add(n.tm.excuse/4)
-	n.stood = now > n.now.Add(n.tm.keepBusy)
+	n.late = ok && now > due.Add(n.timing.stallGrace/4)
+	n.stalled = now > n.now.Add(n.timing.keepAliveWaiting)
 	n.now = now
-	if n.holding > 0 && n.now >= n.firstLoss {
+	if n.holding > 0 && n.now >= n.earliestDeadline {
 		n.expire()
 	}
 }
 
 // What is due is done by the role that has set the timer.
-func (t *peerTimer) due(n *Node)       { n.forgetLists(); n.peersDue() }
+func (t *peerTimer) due(n *Node) { n.forgetLists(); n.checkPeers() }
+
 func (t *quarantineTimer) due(n *Node) { n.endQuarantine() }
-func (f *floors) due(n *Node)          { n.readFloors() }
-func (s *session) due(n *Node)         { n.checkSession(s) }
-func (l *lockState) due(n *Node)       { n.askOwner(l) }
-func (r *request) due(n *Node)         { n.markPaced(r) }
-func (p *pacer) due(n *Node)           { n.markNextBatch() }
+
+func (hw *highWater) due(n *Node) { n.highWater.queryMembers() }
+
+func (s *session) due(n *Node) { n.checkSession(s) }
+
+func (l *lockState) due(n *Node) { n.pollOwner(l) }
+
+func (r *request) due(n *Node) { n.markPaced(r) }
+
+func (p *pacer) due(n *Node) { n.markNextBatch() }
 
 // receive checks what all messages have in common and passes them on.
 func (n *Node) receive(m *Message) {
 	if n.stopped || m.To != n.cfg.Name || m.FromIncarnation.IsZero() {
 		return
 	}
-	if text := outOfRange(m); text != "" {
+	if text := rangeError(m); text != "" {
 		n.emit(Event{Type: EventDropped, Peer: m.From, Text: text})
 		return
 	}
@@ -224,37 +236,40 @@ func (n *Node) receive(m *Message) {
 	}
 	p := n.peer(m.From)
 	if m.Fingerprint != n.fingerprint {
-		n.heardQuarantine(m.Quarantine)
-		n.otherConfiguration(p, m)
+		n.observeQuarantine(m.Quarantine)
+		n.handleMismatch(p, m)
 		return
 	}
 	if m.From == n.cfg.Name && m.FromIncarnation != n.inc {
 		return // another process under this name: members see it, too (R30)
 	}
-	if seen := max(m.Timestamp, m.RequestTime); seen > n.clock && !n.mutants.Has(mutant.OwnTimeOnly) { // R31
+	seen := max(m.Timestamp, m.RequestTime)
+	ahead := seen > n.clock
+	n.mutants.Override(mutant.OwnTimeOnly, &ahead, false)
+	if ahead { // R31
 		n.clock = seen
-		n.fired(31)
+		n.countRule(31)
 	}
 	if p != nil {
-		n.setDiffers(p, false)
-		n.heardIncarnation(p, m.FromIncarnation)
+		n.setMismatch(p, false)
+		n.observeIncarnation(p, m.FromIncarnation)
 	}
 	switch {
-	case m.Type.aside(): // R36
-		n.handleAside(m)
+	case m.Type.isAdmin(): // R36
+		n.admin.handle(m)
 	case m.Type.FromMember():
-		n.answer(p, m)
+		n.dispatchReply(p, m)
 	default:
 		n.serve(m)
 		if m.Type == MsgKeepAlive && p != nil {
-			n.welcomeBack(p, m)
+			n.handleResumedMember(p, m)
 		}
 	}
 }
 
-// outOfRange says what is wrong with the numbers of a message that others must be able to
+// rangeError says what is wrong with the numbers of a message that others must be able to
 // go beyond: a timestamp (R31), a token (R27); or with its T or its lists.
-func outOfRange(m *Message) string {
+func rangeError(m *Message) string {
 	switch {
 	case m.Timestamp < 0 || m.Timestamp > MaxTimestamp || m.RequestTime < 0 || m.RequestTime > MaxTimestamp:
 		return "timestamp out of range"
@@ -268,14 +283,20 @@ func outOfRange(m *Message) string {
 	return ""
 }
 
-// answer passes on what a member answers: of the floors to the member that reads them, all
+// dispatchReply passes on what a member answers: of the floors to the member that reads them, all
 // else to the requester.
-func (n *Node) answer(p *peer, m *Message) {
-	if p == nil || m.ToIncarnation != n.inc && !n.mutants.Has(mutant.StaleIncarnation) { // R11
+func (n *Node) dispatchReply(p *peer, m *Message) {
+	if p == nil {
 		return
 	}
-	if m.FromIncarnation != p.inc && !n.mutants.Has(mutant.StaleIncarnation) { // R11: of a former incarnation
-		n.fired(11)
+	toCurrent, fromCurrent := m.ToIncarnation == n.inc, m.FromIncarnation == p.inc
+	n.mutants.Override(mutant.StaleIncarnation, &toCurrent, true)
+	n.mutants.Override(mutant.StaleIncarnation, &fromCurrent, true)
+	if !toCurrent { // R11
+		return
+	}
+	if !fromCurrent { // R11
+		n.countRule(11)
 		return
 	}
 	if m.Reason == ReasonFingerprint { // with the same settings: a version that refuses other lists, and does not spell its own
@@ -290,7 +311,7 @@ func (n *Node) answer(p *peer, m *Message) {
 	if p != nil && m.Session > p.session {
 		n.sessionEnded(p)
 	}
-	if p == nil || !n.answered(p, m) {
+	if p == nil || !n.acceptReply(p, m) {
 		return
 	}
 	if n.names != n.own {
@@ -300,10 +321,22 @@ func (n *Node) answer(p *peer, m *Message) {
 	switch {
 	case m.Type == MsgHighWater && m.Echo == 0: // what it names matters (R41); it is asked again
 	case m.Type == MsgHighWater:
-		n.handleFloors(p, m)
+		n.highWater.handleHighWater(p, m)
 	case m.fromClient():
-		n.floorsHeard(p, false) // R41
+		n.highWater.noteReply(p, false) // R41
 	default:
-		n.handleAnswer(p, m)
+		n.handleReply(p, m)
 	}
+}
+
+// link
+func (n *Node) link() {
+	sh, table, validity := &n.shared, &n.requestTable, &n.validity
+	n.member.shared, n.sessionTable.shared, n.highWater.shared = sh, sh, sh
+	n.requester.shared, table.shared, validity.shared = sh, sh, sh
+	n.heartbeat.shared, n.heartbeat.table, n.heartbeat.validity = sh, table, validity
+	n.callers.shared, n.callers.table, n.callers.validity = sh, table, validity
+	n.tokens.shared, n.tokens.table, n.tokens.validity = sh, table, validity
+	n.cache.shared, n.cache.table = sh, table
+	n.admin.shared, n.admin.node = sh, n
 }

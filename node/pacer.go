@@ -17,49 +17,49 @@ type pacer struct {
 
 // markPaced schedules a request like mark. If the request holds its lock and the current interval
 // is used up, markPaced postpones the request to a later interval.
-func (n *requester) markPaced(r *request) {
-	p := &n.pacer
+func (rt *requestTable) markPaced(r *request) {
+	p := &rt.pacer
 	switch {
 	case r.postponed, r.marked:
-	case r.state != requestHolding || len(p.backlog) == 0 && n.takeFromBatch():
-		n.mark(r)
+	case r.state != requestHolding || len(p.backlog) == 0 && rt.takeFromBatch():
+		rt.mark(r)
 	default:
-		n.fired(56)
+		rt.countRule(56)
 		r.postponed, p.backlog = true, append(p.backlog, r)
-		n.schedulePacer()
+		rt.schedulePacer()
 	}
 }
 
 // takeFromBatch reports whether the current interval has room for one more lock, and counts it.
-func (n *requester) takeFromBatch() bool {
-	p := &n.pacer
-	if n.now >= p.intervalEnd {
-		p.intervalEnd, p.used = n.now.Add(n.tm.pace), 0
+func (rt *requestTable) takeFromBatch() bool {
+	p := &rt.pacer
+	if rt.now >= p.intervalEnd {
+		p.intervalEnd, p.used = rt.now.Add(rt.timing.pacing), 0
 	}
 	p.used++
 	return p.used <= batchSize
 }
 
 // markNextBatch schedules as many postponed requests as the current interval allows.
-func (n *requester) markNextBatch() {
-	p := &n.pacer
-	for ; len(p.backlog) > 0 && n.takeFromBatch(); p.backlog = p.backlog[1:] {
+func (rt *requestTable) markNextBatch() {
+	p := &rt.pacer
+	for ; len(p.backlog) > 0 && rt.takeFromBatch(); p.backlog = p.backlog[1:] {
 		if r := p.backlog[0]; r.postponed { // Otherwise the request has ended in the meantime.
 			r.postponed = false
-			n.mark(r)
+			rt.mark(r)
 		}
 	}
 	if len(p.backlog) > 0 {
-		n.schedulePacer()
+		rt.schedulePacer()
 	}
 }
 
 // schedulePacer sets the timer for the next batch. A postponed request may have no timer of its
 // own, so the pacer also wakes the node when the first lease expires (R20).
-func (n *requester) schedulePacer() {
-	next := n.pacer.intervalEnd
-	if n.firstLoss > n.now {
-		next = min(next, n.firstLoss)
+func (rt *requestTable) schedulePacer() {
+	next := rt.pacer.intervalEnd
+	if rt.earliestDeadline > rt.now {
+		next = min(next, rt.earliestDeadline)
 	}
-	n.timers.setEarlier(&n.pacer, next)
+	rt.timers.setEarlier(&rt.pacer, next)
 }

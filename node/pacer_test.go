@@ -36,7 +36,7 @@ func TestR56_PostponedLocksAreLostExactlyAtTheirDeadline(t *testing.T) {
 	deadline, _ := s.n.Deadline(s.now, locks)
 	s.now = deadline - 1
 	s.n.Tick(s.now)
-	s.n.review = true
+	s.n.reexamine = true
 	s.n.Tick(s.now)
 	if len(s.n.pacer.backlog) == 0 {
 		t.Fatal("no lock is postponed")

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -20,9 +19,9 @@ type Stats struct {
 // LastRule is the number of the last rule of doc.go.
 const LastRule = 56
 
-// fired counts that a rule decided something: a simulator shows with it what its
+// countRule counts that a rule decided something: a simulator shows with it what its
 // runs have covered.
-func (n *frame) fired(rule uint8) { n.stats.Rules[rule]++ }
+func (sh *shared) countRule(rule uint8) { sh.stats.Rules[rule]++ }
 
 // Stats returns the counters.
 func (n *Node) Stats() Stats { return n.stats }
@@ -76,7 +75,7 @@ type Status struct {
 func (n *Node) Status(now Instant) Status {
 	n.settle(now)
 	s := Status{
-		Incarnation: n.inc, Quarantined: n.quarantined, HighWaterKnown: n.floors.known, Stopped: n.stopped,
+		Incarnation: n.inc, Quarantined: n.quarantined, HighWaterKnown: n.highWater.known, Stopped: n.stopped,
 		Majority: n.mainList().majority(), Refusing: n.isMember() && n.now < n.refusesUntil,
 		Locks: len(n.locks), Sessions: len(n.sessions), Requests: len(n.requests),
 	}
@@ -84,10 +83,10 @@ func (n *Node) Status(now Instant) Status {
 		s.QuarantineLeft = n.quarantine.at.Sub(n.now)
 	}
 	if n.isMember() && !s.Quarantined && !s.HighWaterKnown {
-		s.HighWaterDue = max(0, n.quarantine.at.Add(n.tm.holderRepeat).Sub(n.now))
+		s.HighWaterDue = max(0, n.quarantine.at.Add(n.timing.holderRetry).Sub(n.now))
 	}
 	s.Queued = n.queued
-	s.HasQuorum, s.AwaitingContact = n.enoughForAll(n.upSet()), n.unheard()
+	s.HasQuorum, s.AwaitingContact = n.hasQuorumForAll(n.upSet()), n.awaitingContact()
 	for i := range n.lists {
 		s.Lists = append(s.Lists, n.listStatus(&n.lists[i]))
 	}
@@ -95,11 +94,11 @@ func (n *Node) Status(now Instant) Status {
 		p := &n.peers[i]
 		status := PeerStatus{
 			Name: p.name, Self: i == n.self, Up: n.isUp(p), Starting: p.starting,
-			Mismatch: p.differs, Client: p.client && !n.mute(p),
+			Mismatch: p.mismatch, Client: p.client && !n.suspected(p),
 			Incarnation: p.inc, Session: p.session, Vote: p.vote,
 		}
-		if !n.mute(p) {
-			status.UnreachableAt = p.noAnswerAt
+		if !n.suspected(p) {
+			status.UnreachableAt = p.unreachableAt
 		}
 		if p.measured {
 			status.RoundTrip = p.roundTrip
@@ -109,17 +108,17 @@ func (n *Node) Status(now Instant) Status {
 	return s
 }
 
-// enoughForAll reports whether these members suffice for every lock.
-func (n *frame) enoughForAll(up quorum.Set) bool {
-	return n.underSome(up, func(l *list, up quorum.Set) bool {
-		return !n.anyTree(l, func(tree *quorum.Tree) bool { return !n.enoughOf(tree, up) })
+// hasQuorumForAll reports whether these members suffice for every lock.
+func (sh *shared) hasQuorumForAll(up quorum.Set) bool {
+	return sh.underSome(up, func(l *list, up quorum.Set) bool {
+		return !sh.cfg.anyTree(l, func(tree *quorum.Tree) bool { return !sh.cfg.isQuorum(tree, up) })
 	})
 }
 
-func (n *frame) listStatus(l *list) ListStatus {
-	s := ListStatus{Members: l.names, Own: slices.Equal(l.names, n.cfg.Members), Old: l.old}
-	for i := range n.peers {
-		if p := &n.peers[i]; p.names.has(l) && !n.mute(p) {
+func (sh *shared) listStatus(l *list) ListStatus {
+	s := ListStatus{Members: l.names, Own: slices.Equal(l.names, sh.cfg.Members), Old: l.old}
+	for i := range sh.peers {
+		if p := &sh.peers[i]; p.names.has(l) && !sh.suspected(p) {
 			s.NamedBy = append(s.NamedBy, p.name)
 			if p.own.has(l) {
 				s.OwnOf = append(s.OwnOf, p.name)
@@ -131,7 +130,9 @@ func (n *frame) listStatus(l *list) ListStatus {
 
 // mainList returns the list that people are shown: the own one, or for a client that has forgotten
 // it the one that it learned last.
-func (n *frame) mainList() *list { return cmp.Or(n.find(n.cfg.Members), &n.lists[len(n.lists)-1]) }
+func (sh *shared) mainList() *list {
+	return cmp.Or(sh.find(sh.cfg.Members), &sh.lists[len(sh.lists)-1])
+}
 
 // UnreachableFrom returns which members get no answer from this one, which has theirs, and where they
 // ask; none unless they are two at least, and more than half of those that answer: what
@@ -142,12 +143,12 @@ func (n *Node) UnreachableFrom(now Instant) (by []string, at string) {
 	var addrs []string
 	for i := range n.peers {
 		p := &n.peers[i]
-		if i == n.self || n.mute(p) {
+		if i == n.self || n.suspected(p) {
 			continue
 		}
 		answering++
-		if p.noAnswerAt != "" {
-			by, addrs = append(by, p.name), append(addrs, p.noAnswerAt)
+		if p.unreachableAt != "" {
+			by, addrs = append(by, p.name), append(addrs, p.unreachableAt)
 		}
 	}
 	if len(by) < 2 || 2*len(by) <= answering {
@@ -160,7 +161,7 @@ func (n *Node) UnreachableFrom(now Instant) (by []string, at string) {
 // Tree returns the layout of a lock and the members' names by number.
 func (n *Node) Tree(lock string) (*quorum.Tree, []string) {
 	l := n.mainList()
-	return n.tree(l, lock), l.names
+	return n.cfg.tree(l, lock), l.names
 }
 
 // Limits of a Report, so that it fits one frame whatever the texts in it are.
@@ -246,7 +247,7 @@ func (n *Node) Report(now Instant, lock, after string) *Report {
 func (n *Node) report(lock, after string) *Report {
 	r := &Report{
 		Node: n.cfg.Name, Incarnation: n.inc, Version: n.cfg.Version, Member: n.isMember(), Changing: n.changing(), Quarantined: n.quarantined,
-		HighWaterKnown: n.floors.known, Vote: n.voted, Sessions: uint32(len(n.sessions)), Locks: uint32(len(n.locks)),
+		HighWaterKnown: n.highWater.known, Vote: n.voted, Sessions: uint32(len(n.sessions)), Locks: uint32(len(n.locks)),
 		Requests: uint32(len(n.requests)), StartMode: n.cfg.StartMode,
 	}
 	if n.quarantined {
@@ -290,17 +291,17 @@ func (n *Node) lockReport(name string) (LockReport, int) {
 			r.Granted, r.GrantedHolds = n.waitReport(l.grant, l.since), l.holds
 		}
 		size += len(r.Granted.Node) + len(r.Granted.Label)
-		for _, e := range l.queue[:min(len(l.queue), MaxReportQueue)] {
-			r.Queue = append(r.Queue, n.waitReport(e, e.came))
-			size += waitBytes + len(e.session.key.name) + len(e.info.label)
+		for _, q := range l.queue[:min(len(l.queue), MaxReportQueue)] {
+			r.Queue = append(r.Queue, n.waitReport(q, q.queuedAt))
+			size += waitBytes + len(q.session.key.name) + len(q.info.label)
 		}
 		r.Queued = uint32(len(l.queue))
-		if f, ok := n.floors.byLock[name]; ok {
+		if f, ok := n.highWater.byLock[name]; ok {
 			r.HighWater, r.HighWaterFromGrant = f.token, l.grant != nil && f.id == l.grant.requestID()
 		}
 	}
-	if l := n.locals[name]; l != nil && l.req.state != requestKept { // to people a kept lock is free
-		n.ownReport(&r, l)
+	if l := n.locals[name]; l != nil && l.req.state != requestCached { // to people a kept lock is free
+		n.reportLocal(&r, l)
 		for _, c := range r.Callers {
 			size += waitBytes + len(c.Label)
 		}
@@ -308,34 +309,34 @@ func (n *Node) lockReport(name string) (LockReport, int) {
 	return r, size
 }
 
-func (n *member) waitReport(e *entry, since Instant) WaitReport {
+func (mb *member) waitReport(q *queuedRequest, since Instant) WaitReport {
 	return WaitReport{
-		Node: e.session.key.name, ID: e.requestID(), Label: e.info.label, PID: e.info.pid, Time: e.time, Since: n.now.Sub(since),
+		Node: q.session.key.name, ID: q.requestID(), Label: q.info.label, PID: q.info.pid, Time: q.time, Since: mb.now.Sub(since),
 	}
 }
 
-// ownReport says what this node's own callers do with a lock.
-func (n *requester) ownReport(r *LockReport, l *local) {
+// reportLocal says what this node's own callers do with a lock.
+func (rq *requester) reportLocal(r *LockReport, l *localLock) {
 	r.State, r.ID, r.CallerCount = StateWaiting, l.req.id, uint32(len(l.queue))
-	for i := range n.counted(l.req, n.now).All() {
+	for i := range rq.validity.validGrants(l.req, rq.now).All() {
 		r.Granting[i/64] |= 1 << uint(i%64)
 	}
 	if c := l.lease; c != nil {
-		limit := n.held(l.req)
+		d := rq.validity.leaseDeadlines(l.req)
 		r.State, r.Lease, r.Rule = StateHolding, c.id, VoteTree
-		if limit.tree <= n.now {
+		if d.tree <= rq.now {
 			r.Rule = VoteMajority
 		}
-		r.Remaining = max(0, limit.until.Sub(n.now))
-		r.Detached = max(0, c.pinned.Sub(n.now))
+		r.Remaining = max(0, d.until.Sub(rq.now))
+		r.Detached = max(0, c.detachedUntil.Sub(rq.now))
 		if l.commit.done {
 			r.Token = l.commit.token
 		}
 		r.CallerCount++
-		r.Callers = append(r.Callers, CallerReport{Label: c.info.label, PID: c.info.pid, Since: n.now.Sub(c.since)})
+		r.Callers = append(r.Callers, CallerReport{Label: c.info.label, PID: c.info.pid, Since: rq.now.Sub(c.since)})
 	}
 	for _, c := range l.queue[:min(len(l.queue), MaxReportCallers-len(r.Callers))] {
-		r.Callers = append(r.Callers, CallerReport{Label: c.info.label, PID: c.info.pid, Since: n.now.Sub(c.came)})
+		r.Callers = append(r.Callers, CallerReport{Label: c.info.label, PID: c.info.pid, Since: rq.now.Sub(c.calledAt)})
 	}
 }
 
@@ -347,13 +348,13 @@ type Availability struct {
 }
 
 // Availability says what becomes of a lock when just these members answer.
-func (n *Node) Availability(lock string, there []string) Availability {
-	up := n.numbersOf(there)
+func (n *Node) Availability(lock string, reachable []string) Availability {
+	up := n.numbersOf(reachable)
 	suffice := func(up quorum.Set) bool {
-		return n.underSome(up, func(l *list, up quorum.Set) bool { return n.enoughOf(n.tree(l, lock), up) })
+		return n.underSome(up, func(l *list, up quorum.Set) bool { return n.cfg.isQuorum(n.cfg.tree(l, lock), up) })
 	}
-	tree := n.tree(n.mainList(), lock)
-	o := Availability{Quorum: n.namesOf(n.path(tree, up, n.values)), Available: suffice(up)}
+	tree := n.cfg.tree(n.mainList(), lock)
+	o := Availability{Quorum: n.namesOf(n.selectQuorum(tree, up, n.values)), Available: suffice(up)}
 	switch {
 	case o.Available:
 	case n.cfg.TreeOnly && !n.changing():
@@ -370,20 +371,20 @@ func (n *Node) Availability(lock string, there []string) Availability {
 	return o
 }
 
-func (n *frame) numbersOf(names []string) quorum.Set {
+func (pt *peerTable) numbersOf(names []string) quorum.Set {
 	var s quorum.Set
 	for _, name := range names {
-		if p := n.peer(name); p != nil {
+		if p := pt.peer(name); p != nil {
 			s = s.With(p.id)
 		}
 	}
 	return s
 }
 
-func (n *frame) namesOf(s quorum.Set) []string {
+func (pt *peerTable) namesOf(s quorum.Set) []string {
 	var names []string
 	for i := range s.All() {
-		names = append(names, n.peers[i].name)
+		names = append(names, pt.peers[i].name)
 	}
 	return names
 }
@@ -393,31 +394,31 @@ func (n *frame) namesOf(s quorum.Set) []string {
 // count as no sign of life (R36). An Inspect of no round is a probe: it may be sent to members that
 // must hear of no session, and only the answer to it is a sign of life (R22).
 
-// aside reports whether messages of this type stand aside.
-func (t MessageType) aside() bool { return t >= MsgInspect && t < maxMessageType }
+// isAdmin reports whether messages of this type stand aside.
+func (t MessageType) isAdmin() bool { return t >= MsgInspect && t < maxMessageType }
 
 // What may be asked of a member: so much a second, and a second's worth at once (R36).
 const (
-	asksASecond   = 32   // inspections by one node
-	forcesASecond = 16   // by one node: its repeats of a few at once
-	nodesInAll    = 8    // so many times as much of all nodes together
-	locksForOne   = 4096 // a page of a list looks at all locks: it counts once more for each so many
-	askingAtOnce  = Second
-	forcedAtATime = 8 // holds that were ended recently, and are known when they are named again
+	inspectsPerSecond = 32   // inspections by one node
+	forcesPerSecond   = 16   // by one node: its repeats of a few at once
+	totalRateFactor   = 8    // so many times as much of all nodes together
+	locksPerInspect   = 4096 // a page of a list looks at all locks: it counts once more for each so many
+	adminBurst        = Second
+	maxForced         = 8 // holds that were ended recently, and are known when they are named again
 )
 
-// asking is a limit on asks: when what was asked for so far has been worked off. A Force has
+// adminLimits is a limit on asks: when what was asked for so far has been worked off. A Force has
 // its own: lists of many locks, or a page that asks for them each second, must not keep an
 // operator from ending a hold.
-type asking struct{ inspected, forced bucket }
+type adminLimits struct{ inspect, force bucket }
 
 // bucket is when what it was paid for has been worked off. It is a struct so that explore
 // sees an Instant in it, which it compares with now.
-type bucket struct{ paid Instant }
+type bucket struct{ emptyAt Instant }
 
-func (b *bucket) over(now Instant) bool { return b.paid > now.Add(askingAtOnce) }
+func (b *bucket) full(now Instant) bool { return b.emptyAt > now.Add(adminBurst) }
 
-func (b *bucket) pay(now Instant, cost Duration) { b.paid = max(b.paid, now).Add(cost) }
+func (b *bucket) add(now Instant, cost Duration) { b.emptyAt = max(b.emptyAt, now).Add(cost) }
 
 // Inspect asks a member what it knows of one lock, or with no name of all locks after
 // another one. The answer is EventInspection with that round; for a named lock that a
@@ -433,14 +434,14 @@ func (n *Node) Inspect(now Instant, member string, round uint64, lock, after str
 // Force asks that the hold of that node by that request ends, and when lease is not zero only
 // if it is still this one. Its node answers also for a hold that is over. The answer is
 // EventForced with that round. It may get lost; asking again does no harm.
-func (n *Node) Force(now Instant, round uint64, lock, holder string, id RequestID, lease CallID, who string) {
+func (n *Node) Force(now Instant, round uint64, lock, holder string, id RequestID, lease CallID, forcedBy string) {
 	n.settle(now)
 	defer n.settle(now)
-	if n.putsOffForce(lock, id) {
+	if n.admin.defersForce(lock, id) {
 		return
 	}
 	if id.Incarnation == n.inc {
-		ended := n.endForced(lock, id, lease, who)
+		ended := n.admin.endForced(lock, id, lease, forcedBy)
 		n.emit(Event{Type: EventForced, Peer: n.cfg.Name, Lock: lock, Round: round, Ended: ended})
 		return
 	}
@@ -450,7 +451,7 @@ func (n *Node) Force(now Instant, round uint64, lock, holder string, id RequestI
 	for i := range n.peers {
 		n.send(&Message{
 			Type: MsgForce, To: n.peers[i].name, ToIncarnation: n.peers[i].inc, Round: round,
-			Lock: lock, Holder: holder, ID: id, Lease: lease, ForcedBy: who,
+			Lock: lock, Holder: holder, ID: id, Lease: lease, ForcedBy: forcedBy,
 		})
 	}
 }
@@ -462,88 +463,88 @@ func (n *Node) Replaced(name string, inc Incarnation) bool {
 		return true
 	}
 	return name == n.cfg.Name && n.inc.Compare(inc) > 0 ||
-		slices.ContainsFunc(n.named[name], func(s *session) bool { return s.key.inc.Compare(inc) > 0 })
+		slices.ContainsFunc(n.byName[name], func(s *session) bool { return s.key.inc.Compare(inc) > 0 })
 }
 
-// handleAside handles a message that stands aside (R36): what is asked of this node as a
+// handle handles a message that stands aside (R36): what is asked of this node as a
 // member, and what members answer or pass on.
-func (n *Node) handleAside(m *Message) {
-	if force := m.Type == MsgForce || m.Type == MsgRelay && m.Force; !n.takesAside(m) || force && n.putsOffForce(m.Lock, m.ID) {
+func (ad *admin) handle(m *Message) {
+	if force := m.Type == MsgForce || m.Type == MsgRelay && m.Force; !ad.accepts(m) || force && ad.defersForce(m.Lock, m.ID) {
 		return
 	}
 	switch m.Type {
 	case MsgInspect:
 		if m.Round == 0 { // a probe (R22)
-			n.send(&Message{Type: MsgInspection, To: m.From, ToIncarnation: m.FromIncarnation})
+			ad.send(&Message{Type: MsgInspection, To: m.From, ToIncarnation: m.FromIncarnation})
 			return
 		}
-		n.send(&Message{
-			Type: MsgInspection, To: m.From, ToIncarnation: m.FromIncarnation, Round: m.Round, Report: n.report(m.Lock, m.After),
+		ad.send(&Message{
+			Type: MsgInspection, To: m.From, ToIncarnation: m.FromIncarnation, Round: m.Round, Report: ad.node.report(m.Lock, m.After),
 		})
-		if s := n.grantedClient(m.Lock); s != nil {
-			n.relay(m, s, n.locks[m.Lock].grant.requestID(), false)
+		if s := ad.grantedClient(m.Lock); s != nil {
+			ad.relay(m, s, ad.node.locks[m.Lock].grant.requestID(), false)
 		}
 	case MsgForce:
-		n.handleForce(m)
+		ad.handleForce(m)
 	case MsgRelayed:
-		n.handleRelayed(m)
+		ad.handleRelayed(m)
 	case MsgRelay:
-		n.handleRelay(m)
+		ad.handleRelay(m)
 	case MsgForced:
-		n.emit(Event{Type: EventForced, Peer: m.Responder, Lock: m.Lock, Round: m.Round, Ended: m.Ended})
+		ad.emit(Event{Type: EventForced, Peer: m.Responder, Lock: m.Lock, Round: m.Round, Ended: m.Ended})
 	case MsgInspection:
 		if m.Round == 0 {
-			n.probed(n.peer(m.From))
+			ad.node.heartbeat.handleProbeReply(ad.peer(m.From))
 		} else if m.Report != nil {
-			n.emit(Event{Type: EventInspection, Peer: m.From, Round: m.Round, Report: m.Report})
+			ad.emit(Event{Type: EventInspection, Peer: m.From, Round: m.Round, Report: m.Report})
 		}
 	default: // aside lists no others
 	}
 }
 
-// takesAside reports whether the message is for this node, and within the limits (R36).
-func (n *Node) takesAside(m *Message) bool {
+// accepts reports whether the message is for this node, and within the limits (R36).
+func (ad *admin) accepts(m *Message) bool {
 	if m.Type.FromMember() {
-		return n.peer(m.From) != nil && m.ToIncarnation == n.inc
+		return ad.peer(m.From) != nil && m.ToIncarnation == ad.inc
 	}
-	if !n.grantsTo(m.From) {
-		n.refuse(m, ReasonNotMember) // R44
+	if !ad.grantsTo(m.From) {
+		ad.refuse(m, ReasonNotMember) // R44
 		return false
 	}
-	if probe := m.Type == MsgInspect && m.Round == 0; !probe && n.tooMany(m) {
-		n.fired(36)
+	if probe := m.Type == MsgInspect && m.Round == 0; !probe && ad.overLimit(m) {
+		ad.countRule(36)
 		return false
 	}
 	return true
 }
 
-// tooMany counts an ask, and reports whether the limit of its sender, or that of all, was
+// overLimit counts an ask, and reports whether the limit of its sender, or that of all, was
 // reached before (R36). Those that have no session share one limit.
-func (n *Node) tooMany(m *Message) bool {
-	one := &n.strangers
-	if s := n.sessions[sessionKey{m.From, m.FromIncarnation}]; s != nil {
-		one = &s.asking
+func (ad *admin) overLimit(m *Message) bool {
+	one := &ad.sessionlessLimits
+	if s := ad.node.sessions[sessionKey{m.From, m.FromIncarnation}]; s != nil {
+		one = &s.limits
 	}
-	mine, all, cost := &one.inspected, &n.asking.inspected, Second/asksASecond
+	mine, all, cost := &one.inspect, &ad.totalLimits.inspect, Second/inspectsPerSecond
 	switch {
 	case m.Type == MsgForce, m.Type == MsgRelayed && m.Report == nil:
-		mine, all, cost = &one.forced, &n.asking.forced, Second/forcesASecond
+		mine, all, cost = &one.force, &ad.totalLimits.force, Second/forcesPerSecond
 	case m.Type == MsgInspect && m.Lock == "":
-		cost *= 1 + Duration((len(n.locks)+len(n.locals))/locksForOne)
+		cost *= 1 + Duration((len(ad.node.locks)+len(ad.node.locals))/locksPerInspect)
 	}
-	if mine.over(n.now) || all.over(n.now) {
+	if mine.full(ad.now) || all.full(ad.now) {
 		return true
 	}
-	mine.pay(n.now, cost)
-	all.pay(n.now, cost/nodesInAll)
+	mine.add(ad.now, cost)
+	all.add(ad.now, cost/totalRateFactor)
 	return false
 }
 
 // grantedClient returns the session of the client that this member has granted the lock,
 // nil when nobody or a member has it: members are asked themselves.
-func (n *member) grantedClient(lock string) *session {
-	l := n.locks[lock]
-	if l == nil || l.grant == nil || n.peer(l.grant.session.key.name) != nil {
+func (ad *admin) grantedClient(lock string) *session {
+	l := ad.node.locks[lock]
+	if l == nil || l.grant == nil || ad.peer(l.grant.session.key.name) != nil {
 		return nil
 	}
 	return l.grant.session
@@ -552,8 +553,8 @@ func (n *member) grantedClient(lock string) *session {
 // relay passes an ask on to a requester that has a session here: a client can be reached
 // only on the connection that it dialed, and one member may not reach another. It carries
 // who asked, so that this member has nothing to remember, and is not passed on.
-func (n *Node) relay(m *Message, s *session, id RequestID, force bool) {
-	n.send(&Message{
+func (ad *admin) relay(m *Message, s *session, id RequestID, force bool) {
+	ad.send(&Message{
 		Type: MsgRelay, To: s.key.name, ToIncarnation: s.key.inc, Round: m.Round, Lock: m.Lock, ID: id,
 		Lease: m.Lease, ForcedBy: m.ForcedBy, Force: force, Origin: m.From, OriginIncarnation: m.FromIncarnation,
 	})
@@ -561,27 +562,25 @@ func (n *Node) relay(m *Message, s *session, id RequestID, force bool) {
 
 // handleForce ends the hold if it is this node's, or passes the wish on to the node whose
 // hold is named, as long as it has a session here. The grant itself stays (R35).
-func (n *Node) handleForce(m *Message) {
-	if m.ID.Incarnation == n.inc {
-		n.send(&Message{
+func (ad *admin) handleForce(m *Message) {
+	if m.ID.Incarnation == ad.inc {
+		ad.send(&Message{
 			Type: MsgForced, To: m.From, ToIncarnation: m.FromIncarnation, Round: m.Round, Lock: m.Lock, ID: m.ID,
-			Ended: n.endForced(m.Lock, m.ID, m.Lease, m.ForcedBy), Responder: n.cfg.Name,
+			Ended: ad.endForced(m.Lock, m.ID, m.Lease, m.ForcedBy), Responder: ad.cfg.Name,
 		})
 		return
 	}
-	s := n.sessions[sessionKey{m.Holder, m.ID.Incarnation}]
+	s := ad.node.sessions[sessionKey{m.Holder, m.ID.Incarnation}]
 	if s == nil || s.goodbye {
 		return
 	}
-	n.relay(m, s, m.ID, true)
-	if l := n.locks[m.Lock]; n.mutants.Has(mutant.ForceFrees) && l != nil && l.grant != nil && l.grant.requestID() == m.ID {
-		n.endEntry(l, l.grant, EndReleased)
-	}
+	ad.relay(m, s, m.ID, true)
+	ad.node.mutateForce(m)
 }
 
 // handleRelayed passes an answer back to who asked.
-func (n *Node) handleRelayed(m *Message) {
-	answer := Message{
+func (ad *admin) handleRelayed(m *Message) {
+	reply := Message{
 		Type: MsgForced, To: m.Origin, ToIncarnation: m.OriginIncarnation, Round: m.Round, Lock: m.Lock, ID: m.ID,
 		Ended: m.Ended, Responder: m.From,
 	}
@@ -589,28 +588,28 @@ func (n *Node) handleRelayed(m *Message) {
 		if m.Report.Member || m.Report.Node != m.From { // a client speaks for itself
 			return
 		}
-		answer = Message{Type: MsgInspection, To: m.Origin, ToIncarnation: m.OriginIncarnation, Round: m.Round, Report: m.Report}
+		reply = Message{Type: MsgInspection, To: m.Origin, ToIncarnation: m.OriginIncarnation, Round: m.Round, Report: m.Report}
 	}
-	n.send(&answer)
+	ad.send(&reply)
 }
 
 // handleRelay answers, through the member that passed it on, an ask that cannot reach this
 // node itself.
-func (n *Node) handleRelay(m *Message) {
-	answer := Message{
+func (ad *admin) handleRelay(m *Message) {
+	reply := Message{
 		Type: MsgRelayed, To: m.From, ToIncarnation: m.FromIncarnation, Round: m.Round, Lock: m.Lock, ID: m.ID,
 		Origin: m.Origin, OriginIncarnation: m.OriginIncarnation,
 	}
 	if m.Force {
-		answer.Ended = n.endForced(m.Lock, m.ID, m.Lease, m.ForcedBy)
+		reply.Ended = ad.endForced(m.Lock, m.ID, m.Lease, m.ForcedBy)
 	} else {
-		answer.Report = n.report(m.Lock, "")
+		reply.Report = ad.node.report(m.Lock, "")
 	}
-	n.send(&answer)
+	ad.send(&reply)
 }
 
-// forcedHold is a hold that was ended by force.
-type forcedHold struct {
+// forcedLease is a hold that was ended by force.
+type forcedLease struct {
 	id    RequestID
 	lease CallID
 }
@@ -618,20 +617,32 @@ type forcedHold struct {
 // endForced ends the named hold of this node as lost, at once, as its loss would (R35). It
 // reports whether that hold was ended by force, now or recently: the answer may have been
 // lost. A request, or a lease, that is not the named one is left alone.
-func (n *requester) endForced(lock string, id RequestID, lease CallID, who string) bool {
-	for _, f := range n.forced {
+func (ad *admin) endForced(lock string, id RequestID, lease CallID, forcedBy string) bool {
+	for _, f := range ad.forced {
 		if f.id == id && !id.IsZero() && (lease == 0 || f.lease == lease) {
 			return true
 		}
 	}
-	l := n.locals[lock]
+	l := ad.node.locals[lock]
 	if l == nil || l.lease == nil || id != l.req.id || lease != 0 && l.lease.id != lease {
 		return false
 	}
-	n.fired(35)
-	n.forced[n.forcedNext%forcedAtATime] = forcedHold{l.req.id, l.lease.id}
-	n.forcedNext++
-	n.endLease(l, LossForced, who)
-	n.endRequest(l.req)
+	ad.countRule(35)
+	ad.forced[ad.forcedNext%maxForced] = forcedLease{l.req.id, l.lease.id}
+	ad.forcedNext++
+	ad.node.callers.endLease(l, LossForced, forcedBy)
+	ad.node.endRequest(l.req)
 	return true
+}
+
+// admin
+type admin struct {
+	*shared
+	node *Node
+
+	totalLimits       adminLimits // The rate limits for all senders together.
+	sessionlessLimits adminLimits // The rate limits shared by the senders that have no session.
+
+	forced     [maxForced]forcedLease // A ring buffer of the leases most recently ended by force.
+	forcedNext int                    // The number of leases ever written to the ring buffer.
 }

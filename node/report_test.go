@@ -180,25 +180,25 @@ func TestR36_AsideChangesNoSession(t *testing.T) {
 	}
 	s.request("x", 1, 5)
 	inc := s.inc("x")
-	ends := s.n.sessions[sessionKey{"x", inc}].heard
-	s.wait(s.n.tm.session / 2)
+	ends := s.n.sessions[sessionKey{"x", inc}].lastHeard
+	s.wait(s.n.timing.sessionTimeout / 2)
 	m := s.one(s.ask("x", Message{Type: MsgInspect, Lock: "L", Round: 3}), "x", MsgInspection)
 	if m.Session != 0 || m.Echo != 0 || m.Vote != VoteNone || m.Round != 3 || m.Report == nil {
 		t.Errorf("want an answer that renews nothing, got %+v", m)
 	}
-	if l := m.Report.List; len(l) != 1 || l[0].Granted.Node != "x" || l[0].Granted.Since != s.n.tm.session/2 {
+	if l := m.Report.List; len(l) != 1 || l[0].Granted.Node != "x" || l[0].Granted.Since != s.n.timing.sessionTimeout/2 {
 		t.Errorf("want x granted for half a session, got %+v", l)
 	}
-	if heard := s.n.sessions[sessionKey{"x", inc}].heard; heard != ends {
+	if heard := s.n.sessions[sessionKey{"x", inc}].lastHeard; heard != ends {
 		t.Errorf("want the session not renewed, heard moved by %d", heard.Sub(ends))
 	}
 	c := newClient(t, 3, nil)
-	heard := c.n.peers[0].heard
+	heard := c.n.peers[0].lastReply
 	c.wait(oneT / 2)
 	for _, which := range []MessageType{MsgInspection, MsgForced, MsgRelay} {
 		c.answer("a", Message{Type: which, Lock: "L", Holder: "y", Responder: "y", Origin: "y", Report: &Report{Node: "a"}})
 	}
-	if c.n.peers[0].heard != heard {
+	if c.n.peers[0].lastReply != heard {
 		t.Error("want the member not heard of by what stands aside")
 	}
 }
@@ -214,8 +214,8 @@ func TestR36_AsksAreLimited(t *testing.T) {
 		}
 		return answers
 	}
-	if n := count("x", 1000); n < asksASecond || n > asksASecond+1 {
-		t.Errorf("x: %d of 1000 asks answered, want %d", n, asksASecond)
+	if n := count("x", 1000); n < inspectsPerSecond || n > inspectsPerSecond+1 {
+		t.Errorf("x: %d of 1000 asks answered, want %d", n, inspectsPerSecond)
 	}
 	if n := count("y", 10); n != 10 {
 		t.Errorf("y: %d of 10 asks answered, want all", n)
@@ -228,8 +228,8 @@ func TestR36_AsksAreLimited(t *testing.T) {
 	}
 	s.wait(oneT / 2)
 	s.keepAlive("x")
-	if n := count("x", 1000); n < asksASecond/2 || n > asksASecond/2+1 {
-		t.Errorf("x, half a second later: %d answered, want %d", n, asksASecond/2)
+	if n := count("x", 1000); n < inspectsPerSecond/2 || n > inspectsPerSecond/2+1 {
+		t.Errorf("x, half a second later: %d answered, want %d", n, inspectsPerSecond/2)
 	}
 }
 
@@ -254,12 +254,12 @@ func TestR36_AForceIsNotStarvedByLists(t *testing.T) {
 	if n := count("x", 10, inspect, MsgInspection, "x"); n != 0 {
 		t.Fatalf("%d inspections answered, want the share of all used up", n)
 	}
-	if n := count("x", 1000, force, MsgForced, "x"); n < forcesASecond || n > forcesASecond+1 {
-		t.Errorf("%d of 1000 forced unlocks answered, want %d", n, forcesASecond)
+	if n := count("x", 1000, force, MsgForced, "x"); n < forcesPerSecond || n > forcesPerSecond+1 {
+		t.Errorf("%d of 1000 forced unlocks answered, want %d", n, forcesPerSecond)
 	}
 	passed := Message{Type: MsgRelayed, Lock: "L", ID: RequestID{s.n.inc, 99}, Origin: "y", OriginIncarnation: s.inc("y")}
-	if n := count("z", 1000, passed, MsgForced, "y"); n < forcesASecond || n > forcesASecond+1 {
-		t.Errorf("%d of 1000 answers to a forced unlock passed back, want %d", n, forcesASecond)
+	if n := count("z", 1000, passed, MsgForced, "y"); n < forcesPerSecond || n > forcesPerSecond+1 {
+		t.Errorf("%d of 1000 answers to a forced unlock passed back, want %d", n, forcesPerSecond)
 	}
 	s.wait(oneT)
 	s.keepAlive("x", "y")

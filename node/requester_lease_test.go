@@ -162,20 +162,20 @@ func TestR20_LongHoldIsToldOnceItIsWellHeld(t *testing.T) {
 func TestR19_ALockThatIsToldLastsForARoundTrip(t *testing.T) {
 	s := newClient(t, 7, nil)
 	s.waitWith(oneT, s.n.cfg.Members...)
-	s.now = s.n.keptAlive.Add(s.n.tm.keepIdle - 1) // just before the next KeepAlive
+	s.now = s.n.heartbeat.lastKeepAlive.Add(s.n.timing.keepAliveIdle - 1) // just before the next KeepAlive
 	for i := range s.n.peers {
 		s.n.peers[i].roundTrip = oneT / 10
 	}
 	s.lock(1, CallOptions{})
-	near := s.n.locals["L"].req.asked
+	near := s.n.locals["L"].req.contacted
 	for i := range near.All() {
 		s.grant(s.n.peers[i].name, uint64(i+1))
 	}
-	if until := s.n.deadline(s.n.locals["L"].req).until; s.acquired(1) || until > s.now.Add(oneT/10) {
+	if until := s.n.validity.deadlines(s.n.locals["L"].req).until; s.acquired(1) || until > s.now.Add(oneT/10) {
 		t.Fatalf("told %v with %v ns left; want it not told, and votes that are over within a round trip", s.acquired(1), until.Sub(s.now))
 	}
 	s.wait(oneT / 25)
-	for i := range s.n.locals["L"].req.asked.Minus(near).All() {
+	for i := range s.n.locals["L"].req.contacted.Minus(near).All() {
 		s.grant(s.n.peers[i].name, 1)
 		break
 	}
@@ -215,7 +215,7 @@ func holdUntilLateAnswer(t *testing.T) (*solo, Instant) {
 	if !held {
 		t.Fatal("the client did not acquire the lock")
 	}
-	s.wait(s.n.tm.lapse)
+	s.wait(s.n.timing.staleAfter)
 	s.answer("a", Message{Type: MsgKeepAliveAck, Session: 1, Echo: 1})
 	return s, deadline
 }

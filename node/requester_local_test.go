@@ -229,8 +229,8 @@ func TestQueuedTellsTheCallerThatHolds(t *testing.T) {
 		if e == nil || e.Failure != FailBusy {
 			t.Fatalf("want busy, got %+v", e)
 		}
-		if f := e.Wait; f.Owner != "a" || f.Label != label || f.Since < atLeast || f.Since > atMost {
-			t.Errorf("want %q of a for %d to %d, got %q of %s for %d", label, atLeast, atMost, f.Label, f.Owner, f.Since)
+		if info := e.Wait; info.Owner != "a" || info.Label != label || info.Since < atLeast || info.Since > atMost {
+			t.Errorf("want %q of a for %d to %d, got %q of %s for %d", label, atLeast, atMost, info.Label, info.Owner, info.Since)
 		}
 	}
 	first := c.lockWith("a", "L", CallOptions{Label: "first"})

@@ -31,20 +31,20 @@ func TestR33_AsksForVotesWhileNoTreeQuorumIsUp(t *testing.T) {
 	if need, said := says(s.all, "c"); !need || !said {
 		t.Errorf("with no path left: want it said at once, got a KeepAlive %v that asks %v", said, need)
 	}
-	if got := s.n.locals["L"].req.asked.Len(); got != 7 {
+	if got := s.n.locals["L"].req.contacted.Len(); got != 7 {
 		t.Errorf("with no path left: %d members were asked, want all 7", got)
 	}
-	s.wait(s.n.tm.keepBusy)
+	s.wait(s.n.timing.keepAliveWaiting)
 	if need, said := says(s.all, "c"); !need || !said {
 		t.Errorf("in the next KeepAlive: %v, asks %v", said, need)
 	}
 	s.ack("c", "e", "f", "g", "d") // d is back
-	s.waitWith(s.n.tm.need-1, "c", "d", "e", "f", "g")
-	if !s.n.needsMajority() {
+	s.waitWith(s.n.timing.majorityLinger-1, "c", "d", "e", "f", "g")
+	if !s.n.heartbeat.needsMajority() {
 		t.Error("2T after the path came back are not over: want it to ask on")
 	}
-	s.waitWith(s.n.tm.repeat, "c", "d", "e", "f", "g")
-	if s.n.needsMajority() {
+	s.waitWith(s.n.timing.retry, "c", "d", "e", "f", "g")
+	if s.n.heartbeat.needsMajority() {
 		t.Error("2T after the path came back: want it to have stopped")
 	}
 }
@@ -65,22 +65,22 @@ func TestR33_HolderAsksUntilItHoldsByTheTreeAgain(t *testing.T) {
 			s.n.Hint(s.now, Hint{HintRefused, name})
 		}
 		s.take()
-		if !s.n.needsMajority() {
+		if !s.n.heartbeat.needsMajority() {
 			t.Fatal("no quorum of the tree is up: want it to ask for the majority")
 		}
 		s.n.locals["L"].req.byMajority = byMajority
 		s.ack("d")
-		if !s.n.needsMajority() {
+		if !s.n.heartbeat.needsMajority() {
 			t.Error("a path is up, but its grants are not in hand: want it to ask on")
 		}
 		s.ack("b", "a")
-		if s.n.needsMajority() != byMajority {
+		if s.n.heartbeat.needsMajority() != byMajority {
 			t.Errorf("holds by the path and votes again, held by M only before %v: asks on %v, want %v",
 				byMajority, !byMajority, byMajority)
 		}
 		s.grant("e", 9) // a majority of grants with the path in it
-		s.waitWith(s.n.tm.holderRepeat, "a", "b", "d", "e", "f", "g")
-		if s.n.needsMajority() {
+		s.waitWith(s.n.timing.holderRetry, "a", "b", "d", "e", "f", "g")
+		if s.n.heartbeat.needsMajority() {
 			t.Errorf("holds by grants alone, held by M only before %v: want it to have stopped", byMajority)
 		}
 	}
@@ -101,7 +101,7 @@ func TestR33_HolderByMajorityKeepsItsVotesFresh(t *testing.T) {
 		t.Fatal("want the lock by M")
 	}
 	begin, count := s.now, 0
-	for s.now < begin.Add(s.n.tm.ttl) {
+	for s.now < begin.Add(s.n.timing.ttl) {
 		s.wait(s.n.NextTick().Sub(s.now))
 		if _, said := says(s.all, "c"); said {
 			count++
@@ -139,11 +139,11 @@ func TestR34_HoldsByAMajorityOfGrantsWithVotes(t *testing.T) {
 		for i, name := range test.grants {
 			s.grant(string(name), uint64(i+1))
 		}
-		limit := holdLimits{}
+		d := deadlines{}
 		if l := s.n.locals["L"]; l != nil && l.req != nil {
-			limit = s.n.deadline(l.req)
+			d = s.n.validity.deadlines(l.req)
 		}
-		if got := limit.until > max(s.now, limit.tree) && !test.treeOnly; got != test.want {
+		if got := d.until > max(s.now, d.tree) && !test.treeOnly; got != test.want {
 			t.Errorf("grants of %s, votes of %s, TreeOnly %v: holds by M %v, want %v", test.grants, test.votes, test.treeOnly, got, test.want)
 		}
 		if test.want && !s.acquired(1) {
@@ -165,10 +165,10 @@ func TestR34_VoteOfTheMajorityRunsOut(t *testing.T) {
 		s.grant(name, uint64(i+1))
 	}
 	until, held := s.n.Deadline(s.now, 1)
-	if want := s.now.Add(s.n.tm.vote); !held || until != want {
+	if want := s.now.Add(s.n.timing.voteValidity); !held || until != want {
 		t.Fatalf("deadline %d, held %v; want %d, as far as votes last", until, held, want)
 	}
-	s.wait(s.n.tm.vote / 2)
+	s.wait(s.n.timing.voteValidity / 2)
 	s.votes["c"] = VoteNone
 	s.ack("c", "e", "f", "g")
 	if got, _ := s.n.Deadline(s.now, 1); got != until {
@@ -188,7 +188,7 @@ func TestR33_PathWithoutVotesIsNotEnough(t *testing.T) {
 		s.votes[name] = VoteMajority
 	}
 	s.ack("c", "e", "f", "g", "a", "b", "d")
-	if !s.n.needsMajority() {
+	if !s.n.heartbeat.needsMajority() {
 		t.Error("three grants of the path and no other vote for the tree: want it to ask on")
 	}
 }
@@ -204,14 +204,14 @@ func TestR33_AsksOnWithoutARequest(t *testing.T) {
 	lacked := s.now
 	s.n.Cancel(s.now, 1)
 	s.take()
-	for s.now < lacked.Add(s.n.tm.need)-1 {
-		s.waitWith(min(s.n.tm.keepIdle, lacked.Add(s.n.tm.need).Sub(s.now)-1), "c", "e", "f", "g")
-		if !s.n.saidNeed {
+	for s.now < lacked.Add(s.n.timing.majorityLinger)-1 {
+		s.waitWith(min(s.n.timing.keepAliveIdle, lacked.Add(s.n.timing.majorityLinger).Sub(s.now)-1), "c", "e", "f", "g")
+		if !s.n.heartbeat.askedMajority {
 			t.Fatalf("%d after it lacked a path: stopped, want it to ask for 2T", s.now.Sub(lacked))
 		}
 	}
-	s.waitWith(s.n.tm.keepIdle, "c", "e", "f", "g")
-	if s.n.saidNeed {
+	s.waitWith(s.n.timing.keepAliveIdle, "c", "e", "f", "g")
+	if s.n.heartbeat.askedMajority {
 		t.Error("2T later: want it to have stopped")
 	}
 }

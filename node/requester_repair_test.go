@@ -12,7 +12,7 @@ func TestR21_SilentMemberIsSubstituted(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{})
 	s.grant("b", 1)
-	s.none(s.waitWith(s.n.tm.answer-1, "b", "c"), "c", MsgRequest)
+	s.none(s.waitWith(s.n.timing.replyTimeout-1, "b", "c"), "c", MsgRequest)
 	out := s.waitWith(1, "b", "c")
 	s.one(out, "c", MsgRequest)
 	s.none(out, "b", MsgRequest)
@@ -26,7 +26,7 @@ func TestR21_SilentMemberIsSubstituted(t *testing.T) {
 // failure, so a round trip above T/24 has a quarter of itself.
 func TestR21_SlowMemberIsGivenItsRoundTrip(t *testing.T) {
 	s := newClient(t, 3, nil)
-	s.waitWith(s.n.tm.keepIdle, "a", "b", "c")
+	s.waitWith(s.n.timing.keepAliveIdle, "a", "b", "c")
 	const slow = 100 * Millisecond // more than T/24
 	s.answer("a", Message{Type: MsgKeepAliveAck, Echo: s.now.Add(-slow)})
 	s.n.Hint(s.now, Hint{HintRefused, "c"})
@@ -51,7 +51,7 @@ func TestR21_MemberThatStoodStillIsUpFromItsFirstAnswer(t *testing.T) {
 	s.wait(2 * oneT)
 	s.events = nil
 	for range 3 {
-		sent += Instant(s.n.tm.keepIdle)
+		sent += Instant(s.n.timing.keepAliveIdle)
 		s.answer("a", Message{Type: MsgKeepAliveAck, Echo: sent})
 		s.wait(1)
 	}
@@ -114,7 +114,7 @@ func TestR21_DeadHintProbesTheMember(t *testing.T) {
 		if answers {
 			s.ack("a")
 		}
-		s.wait(s.n.tm.answer)
+		s.wait(s.n.timing.replyTimeout)
 		if up := s.n.Status(s.now).Peers[0].Up; up != answers {
 			t.Errorf("answered the probe: %v, up: %v", answers, up)
 		}
@@ -233,7 +233,7 @@ func TestR24_HolderRepairsItsQuorum(t *testing.T) {
 		t.Errorf("want a Request that says that it holds, got %+v", m)
 	}
 	s.answer("c", Message{Type: MsgQueued, Lock: "L", ID: s.id()})
-	s.none(s.waitWith(s.n.tm.holderRepeat-1, "b", "c"), "c", MsgRequest)
+	s.none(s.waitWith(s.n.timing.holderRetry-1, "b", "c"), "c", MsgRequest)
 	s.one(s.waitWith(1, "b", "c"), "c", MsgRequest) // each T/8
 	s.grant("c", 1)
 	s.waitWith(2*oneT, "b", "c")

@@ -17,7 +17,7 @@ func TestR16_RequestIsRepeatedUntilGranted(t *testing.T) {
 	s.answer("a", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y"})
 	s.grant("b", 1)
 	// An answer just before the time is over must not put the repetition off.
-	s.none(s.waitWith(s.n.tm.repeat-10*Millisecond-1, "a", "b", "c"), "a", MsgRequest)
+	s.none(s.waitWith(s.n.timing.retry-10*Millisecond-1, "a", "b", "c"), "a", MsgRequest)
 	s.answer("a", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y"})
 	out = s.waitWith(1, "a", "b", "c")
 	again := s.one(out, "a", MsgRequest)
@@ -25,7 +25,7 @@ func TestR16_RequestIsRepeatedUntilGranted(t *testing.T) {
 	if again.ID != first.ID || again.RequestTime != first.RequestTime {
 		t.Errorf("want the same request again, got %+v after %+v", again, first)
 	}
-	s.one(s.waitWith(s.n.tm.repeat, "a", "b", "c"), "a", MsgRequest)
+	s.one(s.waitWith(s.n.timing.retry, "a", "b", "c"), "a", MsgRequest)
 }
 
 // It repeats it at once when that member's session number or incarnation has changed.
@@ -140,8 +140,8 @@ func TestR17_NewIncarnationCountsFromItsOwnEcho(t *testing.T) {
 	s.ack("a")
 	s.incs["a"] = Incarnation{Start: 9}
 	s.answer("a", Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, Echo: asked})
-	if until, ok := s.n.Deadline(s.now, 1); !ok || until != asked.Add(s.n.tm.fresh) {
-		t.Errorf("want the deadline at %d, got %d, %v", asked.Add(s.n.tm.fresh), until, ok)
+	if until, ok := s.n.Deadline(s.now, 1); !ok || until != asked.Add(s.n.timing.grantValidity) {
+		t.Errorf("want the deadline at %d, got %d, %v", asked.Add(s.n.timing.grantValidity), until, ok)
 	}
 }
 
@@ -306,9 +306,9 @@ func TestR18_YieldsToEachIncarnationAreKept(t *testing.T) {
 		id := s.id()
 		s.grant("b", 5)
 		s.one(s.answer("b", Message{Type: MsgInquire, Lock: "L", ID: id, Number: 5}), "b", MsgYield)
-		s.waitWith(s.n.tm.lapse, "a", "c")
+		s.waitWith(s.n.timing.staleAfter, "a", "c")
 		s.answer("b", Message{Type: MsgInquire, FromIncarnation: late, Lock: "L", ID: id, Number: 1})
-		s.waitWith(s.n.tm.lapse, "a", "c")
+		s.waitWith(s.n.timing.staleAfter, "a", "c")
 		s.ack("b")
 		s.answer("b", Message{Type: MsgGrant, Lock: "L", ID: id, Number: 5}) // the same as before: doubled, and late
 		s.grant("a", 1)
@@ -391,19 +391,19 @@ func TestR53_LostGrantComesAgain(t *testing.T) {
 
 // What a member pays for is each time that it is woken.
 func TestR53_FarBackAWaiterCostsWhatAnIdleNodeDoes(t *testing.T) {
-	c, _ := queueUp(t, 3, front+1)
+	c, _ := queueUp(t, 3, frontOfQueue+1)
 	c.run(2 * oneT)
 	c.reset()
 	c.run(4 * oneT)
 	times := map[Instant]bool{}
 	near := 0
 	for _, m := range c.sent {
-		if m.From == fmt.Sprint("w", front) {
+		if m.From == fmt.Sprint("w", frontOfQueue) {
 			times[m.Sent] = true
 			if wall := c.when(m.From, m.Sent); Duration(wall)%(oneT/64) != 0 {
 				t.Fatalf("%s at %d on the wall clock, want a multiple of T/64", show(&m), wall)
 			}
-		} else if m.From == fmt.Sprint("w", front-1) && m.To == "b" && m.Type == MsgKeepAlive {
+		} else if m.From == fmt.Sprint("w", frontOfQueue-1) && m.To == "b" && m.Type == MsgKeepAlive {
 			near++
 		}
 	}
@@ -414,7 +414,7 @@ func TestR53_FarBackAWaiterCostsWhatAnIdleNodeDoes(t *testing.T) {
 
 // With old votes each holder would ask all members (R24), and some would have to wait for them.
 func TestR53_WhoWasFarBackIsReadyByItsTurn(t *testing.T) {
-	const waiters = 2 * front
+	const waiters = 2 * frontOfQueue
 	c, holder := queueUp(t, 7, waiters)
 	c.run(2*oneT + oneT/8)
 	c.reset()
@@ -431,11 +431,11 @@ func TestR53_WhoWasFarBackIsReadyByItsTurn(t *testing.T) {
 
 // Otherwise it would find the members again too late, and lose its place in a short cut (R23).
 func TestR53_FarBackInACutItKeepsTrying(t *testing.T) {
-	c, _ := queueUp(t, 3, front+1)
+	c, _ := queueUp(t, 3, frontOfQueue+1)
 	c.run(2 * oneT)
 	c.filter = losing(MsgKeepAliveAck, MsgQueued)
 	c.run(oneT / 3)
-	if got := c.nodes[fmt.Sprint("w", front)].keepEvery(); got != oneT/8 {
+	if got := c.nodes[fmt.Sprint("w", frontOfQueue)].heartbeat.interval(); got != oneT/8 {
 		t.Errorf("KeepAlives each %d ns, want T/8", got)
 	}
 }

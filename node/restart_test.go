@@ -14,21 +14,21 @@ import (
 func (s *solo) suspend() *Checkpoint {
 	s.tb.Helper()
 	text, err := json.Marshal(s.n.Suspend(s.now))
-	var m Checkpoint
-	if err != nil || json.Unmarshal(text, &m) != nil {
+	var cp Checkpoint
+	if err != nil || json.Unmarshal(text, &cp) != nil {
 		s.tb.Fatalf("the memory is no JSON: %v", err)
 	}
 	s.take()
-	return &m
+	return &cp
 }
 
 // restart returns all that the node sends as it stops.
 func (s *solo) restart(away Duration) []Message {
 	s.tb.Helper()
-	m, last := s.suspend(), s.all
+	cp, last := s.suspend(), s.all
 	s.now = s.now.Add(away)
 	var err error
-	if s.n, err = Resume(s.n.cfg, m, s.now, int64(s.now)); err != nil {
+	if s.n, err = Resume(s.n.cfg, cp, s.now, int64(s.now)); err != nil {
 		s.tb.Fatal(err)
 	}
 	s.take()
@@ -39,7 +39,7 @@ func (s *solo) restart(away Duration) []Message {
 func livingHolder(tb testing.TB) *solo {
 	tb.Helper()
 	s := newHolder(tb)
-	s.n.calls[1].livesOn = true
+	s.n.callers.byID[1].resumable = true
 	return s
 }
 
@@ -71,7 +71,7 @@ func TestR46_WhatWasYieldedNeverCountsAgain(t *testing.T) {
 func TestR47_MemberGoesOn(t *testing.T) {
 	s := newMember(t, nil)
 	first := s.one(s.request("x", 1, 1), "x", MsgGrant)
-	end := s.now.Add(s.n.tm.session)
+	end := s.now.Add(s.n.timing.sessionTimeout)
 	s.restart(oneT / 2)
 	s.one(s.all, "a", MsgKeepAlive)
 	if m := s.one(s.request("y", 1, 2), "y", MsgQueued); m.FromIncarnation != first.FromIncarnation || m.Session <= first.Session {
@@ -96,25 +96,25 @@ func TestR47_GrantsAreValidatedOnce(t *testing.T) {
 func TestR47_AnotherListMakesItYoung(t *testing.T) {
 	s := newMember(t, nil)
 	n, err := Resume(testConfig("b", letters(4)), s.suspend(), s.now, 0)
-	if err != nil || n.spelled.String() != "[[a b c d] [a b c]]" || n.youngUntil != s.now.Add(n.tm.quarantine) || n.quarantined {
+	if err != nil || n.spelled.String() != "[[a b c d] [a b c]]" || n.youngUntil != s.now.Add(n.timing.quarantine) || n.quarantined {
 		t.Errorf("want both lists, a new youth and no quarantine, got %v, %+v", err, n.Status(s.now))
 	}
 }
 
 func TestR47_MemoryIsRefused(t *testing.T) {
-	fresh := newTiming(testTTL, testDrift).fresh
+	fresh := newTiming(testTTL, testDrift).grantValidity
 	for want, change := range map[string]func(*Config, *Checkpoint){
 		"another node": func(c *Config, _ *Checkpoint) { c.Name = "a" },
 		"settings":     func(c *Config, _ *Checkpoint) { c.Drift++ },
 		"fresh start":  func(c *Config, _ *Checkpoint) { c.Members = []string{"a", "c"} },
-		"gone back":    func(_ *Config, m *Checkpoint) { m.Stopped++ },
-		"too long":     func(_ *Config, m *Checkpoint) { m.Stopped = m.Stopped.Add(-fresh) },
-		"damaged":      func(_ *Config, m *Checkpoint) { m.Peers = nil },
+		"gone back":    func(_ *Config, cp *Checkpoint) { cp.Stopped++ },
+		"too long":     func(_ *Config, cp *Checkpoint) { cp.Stopped = cp.Stopped.Add(-fresh) },
+		"damaged":      func(_ *Config, cp *Checkpoint) { cp.Peers = nil },
 	} {
 		s := newMember(t, nil)
-		cfg, m := s.n.cfg, s.suspend()
-		change(&cfg, m)
-		if _, err := Resume(cfg, m, s.now, 0); err == nil || !strings.Contains(err.Error(), want) {
+		cfg, cp := s.n.cfg, s.suspend()
+		change(&cfg, cp)
+		if _, err := Resume(cfg, cp, s.now, 0); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
@@ -202,16 +202,16 @@ func TestR50_WaitersKeepTheirPlaces(t *testing.T) {
 
 // resumeFile starts b from a Memory in JSON.
 func resumeFile(text []byte) (*Node, error) {
-	var m Checkpoint
-	if err := json.Unmarshal(text, &m); err != nil {
+	var cp Checkpoint
+	if err := json.Unmarshal(text, &cp); err != nil {
 		return nil, err
 	}
-	return Resume(testConfig("b", letters(3)), &m, max(m.Stopped, 1), 0)
+	return Resume(testConfig("b", letters(3)), &cp, max(cp.Stopped, 1), 0)
 }
 
 // The file is from the first version with a Memory. Never write it anew.
 func TestMemoryOfTheFirstVersionIsRead(t *testing.T) {
-	text, _ := os.ReadFile("testdata/memory.json")
+	text, _ := os.ReadFile("testdata/checkpoint.json")
 	strict := json.NewDecoder(bytes.NewReader(text))
 	strict.DisallowUnknownFields()
 	if err := strict.Decode(new(Checkpoint)); err != nil {
@@ -223,7 +223,7 @@ func TestMemoryOfTheFirstVersionIsRead(t *testing.T) {
 }
 
 func TestNoMemoryMakesANodePanic(t *testing.T) {
-	text, err := os.ReadFile("testdata/memory.json")
+	text, err := os.ReadFile("testdata/checkpoint.json")
 	if err != nil {
 		t.Fatal(err)
 	}

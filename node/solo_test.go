@@ -39,9 +39,9 @@ func newSolo(tb testing.TB, name string, n int, change func(*Config)) *solo {
 func newMember(tb testing.TB, change func(*Config)) *solo {
 	tb.Helper()
 	s := newSolo(tb, "b", 3, change)
-	s.wait(s.n.tm.quarantine)
+	s.wait(s.n.timing.quarantine)
 	for _, name := range []string{"a", "c"} {
-		s.answer(name, Message{Type: MsgHighWater, Round: s.n.floors.round, HighWaterKnown: true})
+		s.answer(name, Message{Type: MsgHighWater, Round: s.n.highWater.round, HighWaterKnown: true})
 	}
 	return s
 }

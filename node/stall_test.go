@@ -51,7 +51,7 @@ func TestR33_ShortStallOfAClientTakesNoVotes(t *testing.T) {
 	c.run(100 * Millisecond)
 	c.lock("x", "L") // waits
 	c.run(oneT / 2)
-	for kept := x.keptAlive; x.keptAlive == kept; { // its KeepAlives are on their way
+	for kept := x.heartbeat.lastKeepAlive; x.heartbeat.lastKeepAlive == kept; { // its KeepAlives are on their way
 		c.run(Millisecond / 10)
 	}
 	stall(c, "x", 60*Millisecond) // T/24 is 42 ms

@@ -10,38 +10,38 @@ import "container/heap"
 // has ended: for any two clocks within d, fresh is over before session, and vote
 // is over before voteSilence.
 type timing struct {
-	ttl          Duration
-	fresh        Duration // requester: a grant counts for so long after its echo
-	session      Duration // member: a session ends after so much silence
-	vote         Duration // requester: a vote counts for so long after its echo
-	voteSilence  Duration // member: no other vote for so long after an answer
-	quarantine   Duration // restarted member: grants nothing for so long
-	lapse        Duration // a lower incarnation or session counts once the higher one was silent for so long
-	repeat       Duration // unanswered messages, Validate and Inquire
-	holderRepeat Duration // a holder's unanswered messages
-	keepIdle     Duration // between KeepAlives
-	keepBusy     Duration // the same while waiting
-	keepHolding  Duration // the same while holding: the lease is at most this old when a cut begins
-	keepMajority Duration // the same while holding and asking for votes for the majority, which last T/3 only
-	pace         Duration // interval between two batches of work for held locks
-	beat         Duration // waiters far back speak at multiples of this on the wall clock
-	need         Duration // one that does not hold asks for them so long after it last lacked a tree quorum
-	answer       Duration // longest time for an answer, unless the round trip is longer
-	grace        Duration // how long a Release may lag behind its Unlock, on top of the network's delay
-	excuse       Duration // more for an answer when this node was late itself
-	inVain       Duration // a member that was asked in vain for so long, while it asks itself, is told
-	withdraw     Duration // below a majority for so long: take requests back
-	handOver     Duration // local hand-overs once others wait
-	kept         Duration // a lock without a caller stays with its node for so long
-	spread       Duration // a holder asks all members after so long
-	tellBy       Duration // a long hold is told at the latest so long after it began
-	settled      Duration // or once its deadline is so far away
-	margin       Duration // a holder whose votes last for less asks all members
-	forget       Duration // an ended id is remembered for so long at least
-	unnamed      Duration // a list that nobody has named for this long is forgotten
-	brace        Duration // a clean stop waits for longer deadlines for so long
-	braceAlone   Duration // the same without a majority; the others may be waiting for this stop before they start
-	ownFloors    Duration // this long after its quarantine a member reads floors under its own list only
+	ttl               Duration
+	grantValidity     Duration // requester: a grant counts for so long after its echo
+	sessionTimeout    Duration // member: a session ends after so much silence
+	voteValidity      Duration // requester: a vote counts for so long after its echo
+	voteGap           Duration // member: no other vote for so long after an answer
+	quarantine        Duration // restarted member: grants nothing for so long
+	staleAfter        Duration // a lower incarnation or session counts once the higher one was silent for so long
+	retry             Duration // unanswered messages, Validate and Inquire
+	holderRetry       Duration // a holder's unanswered messages
+	keepAliveIdle     Duration // between KeepAlives
+	keepAliveWaiting  Duration // the same while waiting
+	keepAliveHolding  Duration // the same while holding: the lease is at most this old when a cut begins
+	keepAliveMajority Duration // the same while holding and asking for votes for the majority, which last T/3 only
+	pacing            Duration // interval between two batches of work for held locks
+	alignment         Duration // waiters far back speak at multiples of this on the wall clock
+	majorityLinger    Duration // one that does not hold asks for them so long after it last lacked a tree quorum
+	replyTimeout      Duration // longest time for an answer, unless the round trip is longer
+	tryGrace          Duration // how long a Release may lag behind its Unlock, on top of the network's delay
+	stallGrace        Duration // more for an answer when this node was late itself
+	unreachable       Duration // a member that was asked in vain for so long, while it asks itself, is told
+	withdraw          Duration // below a majority for so long: take requests back
+	handoff           Duration // local hand-overs once others wait
+	cache             Duration // a lock without a caller stays with its node for so long
+	askAll            Duration // a holder asks all members after so long
+	notifyBy          Duration // a long hold is told at the latest so long after it began
+	longHoldMargin    Duration // or once its deadline is so far away
+	voteMargin        Duration // a holder whose votes last for less asks all members
+	rememberEnded     Duration // an ended id is remembered for so long at least
+	unnamed           Duration // a list that nobody has named for this long is forgotten
+	drain             Duration // a clean stop waits for longer deadlines for so long
+	drainNoQuorum     Duration // the same without a majority; the others may be waiting for this stop before they start
+	ownHighWater      Duration // this long after its quarantine a member reads floors under its own list only
 }
 
 const million = 1_000_000
@@ -51,38 +51,38 @@ func newTiming(ttl Duration, drift int64) timing {
 	t, d := int64(ttl), drift
 	longer := Duration(ceilDiv(t*(million+d), million)) // T x (1+d)
 	return timing{
-		ttl:          ttl,
-		fresh:        Duration(t * (million - d) / million),
-		session:      longer,
-		vote:         Duration(t * (million - d) / (3 * million)),
-		voteSilence:  Duration(ceilDiv(t*(million+d), 3*million)),
-		quarantine:   longer,
-		lapse:        ttl / 2,
-		repeat:       ttl / 4,
-		holderRepeat: ttl / 8,
-		keepIdle:     ttl / 4,
-		keepBusy:     ttl / 8,
-		keepHolding:  ttl / 16,
-		keepMajority: ttl / 24,
-		pace:         ttl / 512,
-		beat:         ttl / 64,
-		need:         2 * ttl,
-		answer:       ttl / 24,
-		grace:        min(ttl/96, 10*Millisecond), // it covers busy processors, so it does not grow with T
-		excuse:       ttl / 96,
-		inVain:       ttl / 8 * 5, // three KeepAlives: who has started is told before its quarantine is over
-		withdraw:     ttl / 2,
-		handOver:     ttl / 4,
-		kept:         ttl / 24,
-		spread:       ttl / 3,
-		tellBy:       ttl / 8,
-		settled:      ttl / 2,
-		margin:       ttl / 6, // votes last T/3, KeepAlives come each T/8 at least: less is left only when one is late
-		forget:       ttl / 4,
-		unnamed:      2 * ttl,
-		brace:        ttl / 8,
-		braceAlone:   ttl / 3,
-		ownFloors:    4 * ttl,
+		ttl:               ttl,
+		grantValidity:     Duration(t * (million - d) / million),
+		sessionTimeout:    longer,
+		voteValidity:      Duration(t * (million - d) / (3 * million)),
+		voteGap:           Duration(ceilDiv(t*(million+d), 3*million)),
+		quarantine:        longer,
+		staleAfter:        ttl / 2,
+		retry:             ttl / 4,
+		holderRetry:       ttl / 8,
+		keepAliveIdle:     ttl / 4,
+		keepAliveWaiting:  ttl / 8,
+		keepAliveHolding:  ttl / 16,
+		keepAliveMajority: ttl / 24,
+		pacing:            ttl / 512,
+		alignment:         ttl / 64,
+		majorityLinger:    2 * ttl,
+		replyTimeout:      ttl / 24,
+		tryGrace:          min(ttl/96, 10*Millisecond), // it covers busy processors, so it does not grow with T
+		stallGrace:        ttl / 96,
+		unreachable:       ttl / 8 * 5, // three KeepAlives: who has started is told before its quarantine is over
+		withdraw:          ttl / 2,
+		handoff:           ttl / 4,
+		cache:             ttl / 24,
+		askAll:            ttl / 3,
+		notifyBy:          ttl / 8,
+		longHoldMargin:    ttl / 2,
+		voteMargin:        ttl / 6, // votes last T/3, KeepAlives come each T/8 at least: less is left only when one is late
+		rememberEnded:     ttl / 4,
+		unnamed:           2 * ttl,
+		drain:             ttl / 8,
+		drainNoQuorum:     ttl / 3,
+		ownHighWater:      4 * ttl,
 	}
 }
 
@@ -95,16 +95,16 @@ type timer struct {
 	at    Instant
 	seq   uint64
 	pos   int // 1 + index in the heap; 0 when not in it
-	owner timed
+	owner timerOwner
 }
 
-// timed is what a timer wakes: whatever embeds one and does something when it is due.
-type timed interface {
+// timerOwner is what a timer wakes: whatever embeds one and does something when it is due.
+type timerOwner interface {
 	due(n *Node)
-	place() *timer
+	slot() *timer
 }
 
-func (t *timer) place() *timer { return t }
+func (t *timer) slot() *timer { return t }
 
 // timers is a heap of those that are set, the next one first.
 type timers struct {
@@ -113,8 +113,8 @@ type timers struct {
 }
 
 // set has owner woken at that time, and no more when it was to be.
-func (h *timers) set(owner timed, at Instant) {
-	t := owner.place()
+func (h *timers) set(owner timerOwner, at Instant) {
+	t := owner.slot()
 	if t.pos > 0 && t.at == at {
 		return
 	}
@@ -128,14 +128,14 @@ func (h *timers) set(owner timed, at Instant) {
 }
 
 // setEarlier is set, but never moves t back.
-func (h *timers) setEarlier(owner timed, at Instant) {
-	if t := owner.place(); t.pos == 0 || at < t.at {
+func (h *timers) setEarlier(owner timerOwner, at Instant) {
+	if t := owner.slot(); t.pos == 0 || at < t.at {
 		h.set(owner, at)
 	}
 }
 
-func (h *timers) stop(owner timed) {
-	if t := owner.place(); t.pos > 0 {
+func (h *timers) stop(owner timerOwner) {
+	if t := owner.slot(); t.pos > 0 {
 		heap.Remove(&h.heap, t.pos-1)
 	}
 }

@@ -3,9 +3,9 @@ package node
 import "testing"
 
 // committed answers the Commit of the node.
-func (s *solo) committed(name string, token, floor uint64, ok bool) []Message {
+func (s *solo) committed(name string, token, mark uint64, ok bool) []Message {
 	s.tb.Helper()
-	return s.answer(name, Message{Type: MsgCommitted, Lock: "L", ID: s.id(), Token: token, HighWater: floor, Accepted: ok})
+	return s.answer(name, Message{Type: MsgCommitted, Lock: "L", ID: s.id(), Token: token, HighWater: mark, Accepted: ok})
 }
 
 func (s *solo) token(call CallID) uint64 {
@@ -135,7 +135,7 @@ func TestR27_MemberTakesRisingTokens(t *testing.T) {
 		m := Message{Type: MsgCommit, Lock: lock, ID: RequestID{Counter: id}, Token: token}
 		return s.one(s.ask(name, m), name, MsgCommitted)
 	}
-	base := s.n.floors.base
+	base := s.n.highWater.base
 	for _, test := range []struct {
 		name, lock string
 		id, token  uint64
@@ -183,10 +183,10 @@ func TestR28_RestartedMemberReadsFloorsFirst(t *testing.T) {
 		m := Message{Type: MsgCommit, Lock: "L", ID: RequestID{Counter: 1}, Token: 1 << 40}
 		return s.one(s.ask("x", m), "x", MsgCommitted)
 	}
-	floors := func(name string, floor uint64, known bool) {
-		s.answer(name, Message{Type: MsgHighWater, Round: s.n.floors.round, HighWater: floor, HighWaterKnown: known})
+	floors := func(name string, mark uint64, known bool) {
+		s.answer(name, Message{Type: MsgHighWater, Round: s.n.highWater.round, HighWater: mark, HighWaterKnown: known})
 	}
-	s.wait(s.n.tm.quarantine - 1)
+	s.wait(s.n.timing.quarantine - 1)
 	if len(to(s.all, "a", MsgReadHighWater)) > 0 {
 		t.Fatal("asks before the end of its quarantine")
 	}
@@ -195,7 +195,7 @@ func TestR28_RestartedMemberReadsFloorsFirst(t *testing.T) {
 	floors("d", 90, true)
 	s.wait(1)
 	s.one(s.all, "a", MsgReadHighWater)
-	s.wait(s.n.tm.repeat)
+	s.wait(s.n.timing.retry)
 	s.one(s.all, "a", MsgReadHighWater)
 	if m := commit(); m.Accepted || m.HighWater != 0 {
 		t.Errorf("want Commit refused before the floors are read, got %+v", m)
@@ -207,7 +207,7 @@ func TestR28_RestartedMemberReadsFloorsFirst(t *testing.T) {
 	if commit().Accepted {
 		t.Error("want Commit refused: 2 of 5 know their floors, 3 must")
 	}
-	s.wait(s.n.tm.repeat)
+	s.wait(s.n.timing.retry)
 	s.one(s.all, "b", MsgReadHighWater) // it may know them later
 	if len(to(s.all, "a", MsgReadHighWater)) > 0 {
 		t.Error("asks a again")
@@ -227,18 +227,18 @@ func TestR28_RestartedMemberReadsFloorsFirst(t *testing.T) {
 
 func TestR28_AllOthersAreEnoughThoughNobodyKnows(t *testing.T) {
 	s := newSolo(t, "c", 3, func(c *Config) { c.Members = []string{"a", "b", "c"} })
-	s.wait(s.n.tm.quarantine)
-	s.answer("a", Message{Type: MsgHighWater, Round: s.n.floors.round, HighWater: 7777777})
+	s.wait(s.n.timing.quarantine)
+	s.answer("a", Message{Type: MsgHighWater, Round: s.n.highWater.round, HighWater: 7777777})
 	if s.n.Status(s.now).HighWaterKnown {
 		t.Error("known after one of two answers")
 	}
-	s.answer("b", Message{Type: MsgHighWater, Round: s.n.floors.round + 1, HighWater: 8888}) // of another attempt
+	s.answer("b", Message{Type: MsgHighWater, Round: s.n.highWater.round + 1, HighWater: 8888}) // of another attempt
 	if s.n.Status(s.now).HighWaterKnown {
 		t.Error("known by an answer to another attempt")
 	}
-	s.answer("b", Message{Type: MsgHighWater, Round: s.n.floors.round, HighWater: 6666})
-	if !s.n.Status(s.now).HighWaterKnown || s.n.floors.base != 7777777 {
-		t.Errorf("want the floors known, at 7777777, got %v, %d", s.n.Status(s.now).HighWaterKnown, s.n.floors.base)
+	s.answer("b", Message{Type: MsgHighWater, Round: s.n.highWater.round, HighWater: 6666})
+	if !s.n.Status(s.now).HighWaterKnown || s.n.highWater.base != 7777777 {
+		t.Errorf("want the floors known, at 7777777, got %v, %d", s.n.Status(s.now).HighWaterKnown, s.n.highWater.base)
 	}
 	if m := s.one(s.ask("x", Message{Type: MsgReadHighWater, Round: 9}), "x", MsgHighWater); !m.HighWaterKnown || m.HighWater != 7777777 || m.Round != 9 {
 		t.Errorf("want Floors 7777777 of round 9, got %+v", m)
@@ -251,8 +251,8 @@ func TestR28_FloorsStartAtTheWallClock(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if n.floors.base != 3_000_000_000 {
-		t.Errorf("want the base floor 3000000000, got %d", n.floors.base)
+	if n.highWater.base != 3_000_000_000 {
+		t.Errorf("want the base floor 3000000000, got %d", n.highWater.base)
 	}
 }
 
@@ -268,7 +268,7 @@ func TestR27_CommitIsRepeatedOnceTheMemberKnowsItsFloors(t *testing.T) {
 // All members restart at once, just after a token was placed by a wall clock that was a little ahead.
 func TestR28_FloorIsTheWallClockAfterTheQuarantine(t *testing.T) {
 	s := newMember(t, nil)
-	if got, want := s.n.floors.of("L"), uint64(s.now/1000); got != want {
+	if got, want := s.n.highWater.of("L"), uint64(s.now/1000); got != want {
 		t.Errorf("the floor is %d, want %d", got, want)
 	}
 }

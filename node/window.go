@@ -27,28 +27,28 @@ func (w *window) size() int { return min(max(int(w.fastest/Millisecond), minWind
 
 // enterWindow reports whether a held lock may send its Request to a member now. If not, the lock
 // joins the member's backlog, and advanceWindow schedules its request when there is room.
-func (n *requester) enterWindow(r *request, p *peer) bool {
-	w, a := &p.window, &r.asks[p.id]
+func (rt *requestTable) enterWindow(r *request, p *peer) bool {
+	w, pr := &p.window, &r.progress[p.id]
 	switch {
-	case a.deferred:
+	case pr.deferred:
 		return false
 	case w.inFlight < w.size():
-		w.inFlight, w.recent, w.lastSent = w.inFlight+1, w.recent+1, n.now
+		w.inFlight, w.recent, w.lastSent = w.inFlight+1, w.recent+1, rt.now
 		return true
-	case len(w.backlog) >= 2*n.cfg.Limits.Calls:
-		n.compactBacklog(p)
+	case len(w.backlog) >= 2*rt.cfg.Limits.Calls:
+		rt.compactBacklog(p)
 	}
-	n.fired(55)
-	a.deferred, w.backlog = true, append(w.backlog, r.local.name)
+	rt.countRule(55)
+	pr.deferred, w.backlog = true, append(w.backlog, r.local.name)
 	return false
 }
 
 // compactBacklog rebuilds a member's backlog without the locks that have been released since they
 // joined it. This bounds the backlog of a member that stays down (R32).
-func (n *requester) compactBacklog(p *peer) {
+func (rt *requestTable) compactBacklog(p *peer) {
 	p.window.backlog = nil
-	for _, r := range n.requests {
-		if r.asks[p.id].deferred {
+	for _, r := range rt.requests {
+		if r.progress[p.id].deferred {
 			p.window.backlog = append(p.window.backlog, r.local.name)
 		}
 	}
@@ -56,27 +56,27 @@ func (n *requester) compactBacklog(p *peer) {
 
 // advanceWindow makes room in a member's window when the member answers, and schedules as many
 // deferred requests as now fit.
-func (n *requester) advanceWindow(p *peer, m *Message) {
+func (rt *requestTable) advanceWindow(p *peer, m *Message) {
 	w := &p.window
 	switch {
 	case m.Type == MsgGrant, m.Type == MsgQueued:
 		w.inFlight = max(0, w.inFlight-1)
 	case m.Type == MsgKeepAliveAck && m.Echo > w.checked:
-		if trip := max(1, n.now.Sub(m.Echo)); w.fastest == 0 || trip < w.fastest {
+		if trip := max(1, rt.now.Sub(m.Echo)); w.fastest == 0 || trip < w.fastest {
 			w.fastest = trip
 		}
 		// Unanswered Requests that were sent before the echoed message were refused or lost.
 		if m.Echo > w.lastSent {
 			w.recent = 0
 		}
-		w.inFlight, w.recent, w.checked = min(w.inFlight, w.recent), 0, n.now
+		w.inFlight, w.recent, w.checked = min(w.inFlight, w.recent), 0, rt.now
 	default:
 		return
 	}
 	for room := w.size() - w.inFlight; room > 0 && len(w.backlog) > 0; w.backlog = w.backlog[1:] {
-		if l := n.locals[w.backlog[0]]; l != nil && l.req.asks[p.id].deferred {
-			l.req.asks[p.id].deferred = false
-			n.mark(l.req)
+		if l := rt.locals[w.backlog[0]]; l != nil && l.req.progress[p.id].deferred {
+			l.req.progress[p.id].deferred = false
+			rt.mark(l.req)
 			room--
 		}
 	}

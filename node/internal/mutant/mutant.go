@@ -144,3 +144,11 @@ func (s *Set) With(faults ...Mutant) Set {
 
 // Has reports whether f is in s.
 func (s *Set) Has(f Mutant) bool { return s.bits[f/64]&(1<<(f%64)) != 0 }
+
+// Override sets *condition to value if m is in s. It lets the core compute a condition as the rule
+// states it, and apply the mutant in a separate statement that a reader can skip.
+func (s *Set) Override(m Mutant, condition *bool, value bool) {
+	if s.Has(m) {
+		*condition = value
+	}
+}

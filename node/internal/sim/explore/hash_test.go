@@ -235,57 +235,45 @@ func ahead(h *hasher, v reflect.Value) { h.add(uint64(max(v.Int()-int64(h.now), 
 // days is for wall clocks: all that show the same day agree.
 func days(h *hasher, v reflect.Value) { h.add(uint64(v.Int() / day)) }
 
-// hashRules says what is left out (nil) or hashed in a way of its own, by type and field.
+// hashRules returns the fields that are left out (nil) or hashed in a special way. The keys have the form "type.field".
 func hashRules() map[string]visit {
 	rules := map[string]visit{
-		"frame.clock":         clock,
-		"Message.Timestamp":   clock,
-		"Message.Wall":        days, // only those of members that restart are behind, by a day
-		"peer.wall":           days,
-		"frame.wall":          days,
-		"frame.agreed":        days,
-		"peer.said":           nil, // for two processes of one name, which no world has
-		"session.sentAt":      nil, // for wrong send times
-		"session.began":       nil,
-		"session.proved":      nil,
-		"member.named":        nil,      // those of all sessions
-		"timers.heap":         timersOf, // by time, then in the order of setting
-		"timers.seq":          nil,      // only that order matters
-		"request.local":       nameOf,   // leads back
-		"lockState.grant":     entryOf,
-		"requester.calls":     nil, // those of all locals
-		"caller.local":        nil, // leads back
-		"local.req":           nil, // in requester.requests, with the name
-		"entry.session":       nil, // leads back
-		"entry.came":          nil, // told to people only, as the next five
-		"caller.came":         nil,
-		"peer.noAnswerAt":     nil,
-		"peer.asked":          nil,
-		"peer.inVain":         nil,
-		"Message.NoAnswerAt":  nil,
-		"requester.free":      nil, // cleared before use
-		"requester.marked":    nil, // empty between steps
-		"requester.bestFirst": nil, // scratch, as the next two
-		"requester.values":    nil,
-		"requester.votes":     nil,
-		"list.trees":          nil,
-		"list.old":            nil, // told to people only
-		"member.started":      nil, // for another T, which no world has
-		"frame.youngUntil":    ahead,
-		"frame.stats":         nil, // decides nothing
-		"request.tree":        nil, // follows from the name
-		"member.frame":        nil, // that of the node
-		"requester.frame":     nil,
-		"frame.out":           nil, // was taken
+		"hybridClock.clock":        clock,
+		"Message.Timestamp":        clock,
+		"Message.Wall":             days, // Only restarted members have wall clocks that are behind, by a day.
+		"peer.wallOffset":          days,
+		"hybridClock.wallOffset":   days,
+		"hybridClock.agreedOffset": days,
+		"timers.heap":              timersOf,
+		"request.local":            nameOf,
+		"lockState.grant":          entryOf,
+		"shared.youngUntil":        ahead,
 	}
-	// What a node is given at its start, and what follows from its lists.
-	for _, field := range [...]string{"cfg", "tm", "fingerprint", "index", "self", "spelled"} {
-		rules["frame."+field] = nil
+	skip := func(fields ...string) {
+		for _, field := range fields {
+			rules[field] = nil
+		}
 	}
-	// Timers are hashed in the heap.
-	for _, owner := range [...]string{"peerTimer", "floors", "quarantineTimer", "request", "session", "lockState"} {
-		rules[owner+".timer"] = nil
-	}
+	// These fields matter only in situations that no world has: two processes with one name, wrong send times, or different lease TTLs.
+	skip("peer.lastAckSent", "session.sentAt", "session.openedAt", "session.echoed", "member.started")
+	// These fields point to state that is hashed elsewhere.
+	skip("sessionTable.byName", "callTable.byID", "caller.local", "localLock.req", "queuedRequest.session")
+	skip("member.shared", "sessionTable.shared", "highWater.shared", "admin.shared", "admin.node")
+	skip("requester.shared", "requestTable.shared", "lockCache.shared", "lockCache.table")
+	skip("heartbeat.shared", "heartbeat.table", "heartbeat.validity")
+	skip("callTable.shared", "callTable.table", "callTable.validity", "requester.tokens")
+	// These fields are only displayed, and decide nothing.
+	skip("queuedRequest.queuedAt", "caller.calledAt", "list.old", "shared.stats")
+	skip("peer.unreachableAt", "peer.lastKeepAlive", "peer.unreachableFor", "Message.UnreachableAt")
+	// These fields are scratch space, or are empty between steps.
+	skip("requestTable.free", "requestTable.marked", "requester.validity")
+	skip("peerTable.nearest", "peerTable.values", "outbox.out")
+	// These fields are constant, or follow from other fields.
+	skip("shared.cfg", "shared.timing", "shared.fingerprint", "shared.spelled")
+	skip("peerTable.index", "peerTable.self", "list.trees", "request.tree")
+	// Timers are hashed through the heap, where only their order matters.
+	skip("timers.seq", "peerTimer.timer", "highWater.timer", "quarantineTimer.timer")
+	skip("request.timer", "session.timer", "lockState.timer")
 	rules["lockState.queue"] = func(h *hasher, v reflect.Value) {
 		h.add(uint64(v.Len()))
 		for i := range v.Len() {

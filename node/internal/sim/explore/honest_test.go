@@ -77,7 +77,7 @@ func TestHashIsHonest(t *testing.T) {
 
 // TestDishonestHashIsSeen: a field that is forgotten shows.
 func TestDishonestHashIsSeen(t *testing.T) {
-	for _, field := range []string{"request.asks", "session.heard", "frame.peers"} {
+	for _, field := range []string{"request.progress", "session.lastHeard", "peerTable.peers"} {
 		forget := func(h *hasher) {
 			h.rules, h.plans = hashRules(), map[reflect.Type]visit{}
 			h.rules[field] = nil
