@@ -28,8 +28,8 @@ func (r PersistentState) Valid() bool {
 	return r.Lists.valid() && r.Lists.fit() && r.Quarantine <= maxQuarantine
 }
 
-// PersistentState returns what a member's driver writes down for [Config].Record, if it has a disk, before it
-// sends the first message. From then on an older one is as safe, and it may be written late; but see RecordWith.
+// PersistentState returns what a member's driver writes down for [Config].PersistentState, if it has a disk, before it
+// sends the first message. From then on an older one is as safe, and it may be written late; but see PersistentStateWith.
 func (n *Node) PersistentState() PersistentState {
 	r := PersistentState{Lists: *n.spell(n.own | n.former), Quarantine: n.timing.quarantine}
 	if n.quarantined {

@@ -1,20 +1,67 @@
 package node
 
-import "github.com/treequorum/dmutex/quorum"
+import (
+	"math"
 
-// Requests are served in the order of their timestamps, so that nobody waits for ever. For
-// that each node's clock follows all that it hears. One that is decades off, because a board
-// has no battery or a node lies, must not leave the others without a time to follow:
-//
-//	A's clock shows 2099, B's and C's 2026. A asks at 2026 like the others, for a majority
-//	shows 2026. If A says 2099 all the same, B and C follow to 2027 and go on from there.
-//	If A alone shows 1970 it follows the others to 2026, and stands behind who waits there.
+	"github.com/treequorum/dmutex/quorum"
+)
 
-// year is how far beyond the majority's wall clocks timestamps may get.
+// Instant is a reading of one machine's monotonic clock (CLOCK_BOOTTIME) in nanoseconds. Instants
+// from different machines must never be compared.
+type Instant int64
+
+// forever is later than every real instant.
+const forever = Instant(math.MaxInt64)
+
+// Duration is a length of time in nanoseconds, measured on one node's clock.
+type Duration int64
+
+// Units of Duration.
+const (
+	Microsecond Duration = 1000
+	Millisecond          = 1000 * Microsecond
+	Second               = 1000 * Millisecond
+)
+
+// Add returns the instant t+d.
+func (t Instant) Add(d Duration) Instant { return t + Instant(d) }
+
+// Sub returns the duration t-u.
+func (t Instant) Sub(u Instant) Duration { return Duration(t - u) }
+
+// Timestamp is a reading of the hybrid logical clock in nanoseconds. It stays close to the wall
+// clock and never falls behind a timestamp that the node has seen. Timestamps order requests for
+// fairness. Safety does not depend on them.
+type Timestamp int64
+
+// Add returns the timestamp t+d.
+func (t Timestamp) Add(d Duration) Timestamp { return t + Timestamp(d) }
+
+// MaxTimestamp is the highest timestamp that a message may carry.
+const MaxTimestamp Timestamp = 1 << 62
+
+// year is how far a timestamp may run ahead of the wall clocks of a majority.
 const year = 365 * 24 * 3600 * Second
 
-// nextTimestamp returns the next timestamp (R31). A wall clock that is behind that of the majority, or
-// ahead by more than a year, does not count.
+// hybridClock is the hybrid logical clock that orders requests (R31).
+//
+// Members serve requests in timestamp order, which prevents starvation only if each clock follows
+// the timestamps that it sees. However, one wall clock may be wrong by decades, for example on a
+// board without a battery. The clock is therefore anchored to the wall clocks of a majority.
+// Suppose that B and C show 2026:
+//
+//   - If A shows 2099, A issues timestamps in 2026 like the others.
+//   - If A sends 2099 anyway, B and C follow only as far as 2027 and continue from there.
+//   - If A shows 1970, A follows the others to 2026 and cannot jump the queue.
+type hybridClock struct {
+	clock      Timestamp // The highest timestamp that this node has issued or seen.
+	wallOffset int64     // This node's wall clock minus its monotonic clock.
+	// The same offset for the wall time that a majority of members has reached.
+	agreedOffset int64
+}
+
+// nextTimestamp issues a timestamp (R31). It ignores the local wall clock if that clock is behind
+// the majority, or ahead of the majority by more than a year.
 func (c *hybridClock) nextTimestamp(now Instant) Timestamp {
 	own, latest := c.wallTime(now), c.maxTimestamp(now)
 	if agreed := latest - Timestamp(year); own < agreed || own > latest {
@@ -24,19 +71,21 @@ func (c *hybridClock) nextTimestamp(now Instant) Timestamp {
 	return c.clock
 }
 
-// wallTime is what this node's wall clock shows.
+// wallTime returns the reading of the local wall clock.
 func (c *hybridClock) wallTime(now Instant) Timestamp {
 	return min(max(0, Timestamp(int64(now)+c.wallOffset)), MaxTimestamp)
 }
 
-// maxTimestamp returns the highest timestamp that a request may have now (R31).
+// maxTimestamp returns the highest timestamp that this node may issue now (R31).
 func (c *hybridClock) maxTimestamp(now Instant) Timestamp {
 	return min(max(0, Timestamp(int64(now)+c.agreedOffset))+Timestamp(year), MaxTimestamp)
 }
 
-// updateAgreedTime notes which time the wall clocks of a majority have reached. Those of members that
-// were not heard yet pass for this node's own. When that was wrong, its requests stand where
-// they should not, before all who wait, or after all who come: they are made anew.
+// updateAgreedTime computes the time that the wall clocks of a majority have reached. A member that
+// has not reported its wall clock yet is assumed to agree with this node.
+//
+// If the agreed time jumps by more than a lease TTL, the waiting requests have timestamps that
+// place them unfairly early or late. They are reissued with new timestamps.
 func (rq *requester) updateAgreedTime() {
 	for i := range rq.peers {
 		if rq.values[i] = rq.peers[i].wallOffset; rq.values[i] == 0 {

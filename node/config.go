@@ -9,61 +9,79 @@ import (
 	"github.com/treequorum/dmutex/quorum"
 )
 
-// ProtocolVersion is that of the rules. Nodes with different ones refuse each other, so it
-// rises only when they cannot work together; new messages and new fields need no other one.
+// ProtocolVersion is the version of the protocol rules. Nodes with different versions refuse each
+// other, so it rises only for incompatible changes. New messages and fields do not need a new
+// version.
 const ProtocolVersion = 1
 
-// Limits bound what one node keeps. Over a limit the one who asks gets an
-// explicit refusal; the others go on.
+// Limits bound the memory that a node uses. A request that would exceed a limit is refused
+// explicitly, and other requests are not affected.
 type Limits struct {
-	Queue          int // waiting requests of one lock at a member
-	Locks          int // locks with state at a member
-	Clients        int // that a member serves at a time; members come on top
-	HighWaterMarks int // fencing tokens that a member remembers one by one
-	Calls          int // callers that wait or hold at this node
+	Queue          int // The number of waiting requests for one lock at a member.
+	Locks          int // The number of locks that have state at a member.
+	Clients        int // The number of clients that a member serves, in addition to the members.
+	HighWaterMarks int // The number of locks whose high-water mark a member stores individually.
+	Calls          int // The number of calls that wait or hold at this node.
 }
 
-// DefaultLimits returns the limits that a zero field of Limits takes.
+// DefaultLimits returns the values that replace zero fields of [Limits].
 func DefaultLimits() Limits {
-	return Limits{Queue: 4096, Locks: 1_000_000, Clients: 10_000, HighWaterMarks: 100_000, Calls: 10_000}
+	return Limits{
+		Queue: 4096, Locks: 1_000_000, Clients: 10_000, HighWaterMarks: 100_000, Calls: 10_000,
+	}
 }
 
-// Config sets up a Node. Cluster, LeaseTTL, Drift, NoRotation and TreeOnly must be equal in a
-// cluster; the fingerprint sees to it.
+// Config configures a [Node]. Cluster, LeaseTTL, Drift, NoRotation and TreeOnly must be equal
+// throughout a cluster. Nodes that disagree on them refuse each other (R29).
 type Config struct {
-	Name            string
-	Members         []string          // its own list, in any order; a node whose name is not among them is a client
-	Addrs           map[string]string // where this node asks them, by name; it tells others, too
-	PersistentState PersistentState   // of its former process; zero: there is none
-	Cluster         string
-	LeaseTTL        Duration // T
-	Drift           int64    // d in parts per million: how far any clock's rate may be off
-	NoRotation      bool     // all locks have the same root
-	TreeOnly        bool     // no votes, no majority fallback
-	Standalone      bool     // a single member that serves only its own process: no quarantine but that of its Record
-	Incarnation     Incarnation
-	Version         string // of the program, for people; at most 128 bytes
-	StartMode       string // how this process started, for people; at most 128 bytes
-	Limits          Limits // zero fields take the default
+	// Name identifies this node within the cluster.
+	Name string
+	// Members lists the names of the members, in any order. A node that is not listed is a client.
+	Members []string
+	// Addrs maps member names to addresses. The node passes the addresses on to other nodes.
+	Addrs map[string]string
+	// PersistentState is the state that the previous process stored, or zero if there is none.
+	PersistentState PersistentState
+	// Cluster is the name of the cluster.
+	Cluster string
+	// LeaseTTL is the time from which all timeouts are derived, from 1 ms to 300 s.
+	LeaseTTL Duration
+	// Drift bounds the error in the rate of any clock, in parts per million.
+	Drift int64
+	// NoRotation gives the quorum trees of all locks the same root.
+	NoRotation bool
+	// TreeOnly disables votes and the majority rule, which leaves the pure tree algorithm.
+	TreeOnly bool
+	// Standalone makes the node a single member that serves only its own process. It has no
+	// quarantine, unless PersistentState demands one.
+	Standalone bool
+	// Incarnation identifies this process. It must be unique and must not be zero.
+	Incarnation Incarnation
+	// Version is the version of the program, for display. It has at most 128 bytes.
+	Version string
+	// StartMode describes how this process started, for display. It has at most 128 bytes.
+	StartMode string
+	// Limits bound the node's memory. Zero fields take their default.
+	Limits Limits
 
-	// Breakage takes rules out, for tests of the checkers. Only packages below node
-	// can make one that is not zero.
+	// Mutants enables deliberate bugs, to test the checkers. Only packages below node can construct
+	// a set that is not empty.
 	Mutants mutant.Set
 }
 
 const (
 	maxTTL        = 300 * Second
-	maxDrift      = 200_000 // d = 20 % in parts per million
+	maxDrift      = 200_000 // This is 20 % in parts per million.
 	maxQuarantine = maxTTL + maxTTL*maxDrift/million
 )
 
 func (c *Config) validate() error {
 	var errs []error
 	if c.Name == "" {
-		errs = append(errs, errors.New("node: no name"))
+		errs = append(errs, errors.New("node: Name is empty"))
 	}
 	if len(c.Members) < 1 || len(c.Members) > quorum.MaxMembers {
-		errs = append(errs, fmt.Errorf("node: %d members: 1 to %d are possible", len(c.Members), quorum.MaxMembers))
+		errs = append(errs, fmt.Errorf("node: got %d members, want 1 to %d", len(c.Members), quorum.MaxMembers))
 	}
 	sorted := slices.Clone(c.Members)
 	slices.Sort(sorted)
@@ -71,24 +89,24 @@ func (c *Config) validate() error {
 		errs = append(errs, errors.New("node: a member is listed twice"))
 	}
 	if len(c.PersistentState.Lists.Names) > 0 && !c.PersistentState.Valid() {
-		errs = append(errs, errors.New("node: the record of the former process is damaged"))
+		errs = append(errs, errors.New("node: the persistent state is damaged"))
 	}
 	if c.LeaseTTL < Millisecond || c.LeaseTTL > maxTTL {
 		errs = append(errs, fmt.Errorf("node: lease TTL of %d ns is out of range", int64(c.LeaseTTL)))
 	}
 	if c.Drift < 0 || c.Drift > maxDrift {
-		errs = append(errs, fmt.Errorf("node: drift of %d ppm: 0 to %d are possible", c.Drift, maxDrift))
+		errs = append(errs, fmt.Errorf("node: got a drift of %d ppm, want 0 to %d", c.Drift, maxDrift))
 	}
 	if c.Incarnation.IsZero() {
-		errs = append(errs, errors.New("node: no incarnation"))
+		errs = append(errs, errors.New("node: Incarnation is zero"))
 	}
 	if c.Standalone && (len(c.Members) != 1 || c.Members[0] != c.Name) {
-		errs = append(errs, errors.New("node: a standalone node is its only member"))
+		errs = append(errs, errors.New("node: a standalone node must be the only member"))
 	}
 	return errors.Join(errs...)
 }
 
-// list returns the own list, once Members are sorted.
+// list returns the configured member list. Members must already be sorted.
 func (c *Config) list() *Lists { return &Lists{Names: [][]string{c.Members}, Addrs: c.Addrs} }
 
 func (l Limits) orDefault() Limits {
@@ -100,14 +118,14 @@ func (l Limits) orDefault() Limits {
 		return v
 	}
 	return Limits{
-		Queue: pick(l.Queue, def.Queue), Locks: pick(l.Locks, def.Locks), Clients: pick(l.Clients, def.Clients),
+		Queue: pick(l.Queue, def.Queue), Locks: pick(l.Locks, def.Locks),
+		Clients:        pick(l.Clients, def.Clients),
 		HighWaterMarks: pick(l.HighWaterMarks, def.HighWaterMarks), Calls: pick(l.Calls, def.Calls),
 	}
 }
 
-// fingerprint hashes the settings that must be equal in a cluster. The list of members
-// is one of them only with TreeOnly, because quorums of two trees
-// need not meet.
+// fingerprint hashes the settings that must be equal throughout a cluster. With TreeOnly it also
+// covers the member list, because the quorums of two different trees need not intersect.
 func (c *Config) fingerprint() uint64 {
 	h := newHash()
 	h.number(ProtocolVersion)
@@ -122,7 +140,8 @@ func (c *Config) fingerprint() uint64 {
 	return uint64(h)
 }
 
-// hash is 64-bit FNV-1a. Each text goes in with its length, so that no two lists read alike.
+// hash is a 64-bit FNV-1a hash. Each string is prefixed by its length, so that different sequences
+// of strings cannot produce the same input.
 type hash uint64
 
 func newHash() hash { return 14695981039346656037 }

@@ -1,126 +1,242 @@
-// Package node is the protocol of dmutex: who may hold a lock, and when. It is
-// pure and deterministic. A [Node] is stepped by its driver with the time and a
-// message, and leaves messages to send and events to tell; the same calls with
-// the same arguments leave the same bytes. It does no I/O, reads no clock, starts
-// no goroutine, and leaves nothing to chance.
+// Package node implements the dmutex protocol, which decides who holds a lock and until when.
 //
-// # Roles
+// The package is a deterministic state machine. A driver steps a [Node] with the current time and
+// an input, and collects the messages to send and the events to deliver. The package performs no
+// I/O, reads no clock, starts no goroutine and uses no randomness, so the same inputs always
+// produce the same outputs.
 //
-// A member grants: each lock at each member has one grant and a queue. A requester
-// asks: it holds a lock while the grants that count include a quorum of the tree
-// ([quorum.Tree]), and a majority of members each grant or vote for the tree (rule T).
-// When no quorum of the tree is left, members vote for the majority instead, and any
-// majority of grants with such votes holds (rule M). A
-// member is a requester too; a node that is not on its own list of members is a client,
-// a requester only. T is the lease TTL, d the bound on the drift of clocks.
+// Programs should use package dmutex. This package is exported only because other packages of the
+// module build on it, and its API may change in any release. Of the lower-level packages, only
+// [quorum] is stable.
+//
+// # Overview
+//
+// There is no leader and no replicated log. A node has two roles:
+//
+//   - A member grants. For each lock it has one grant to give, and a queue of waiting requests.
+//   - A requester collects grants from members, and holds the lock while its grants form a quorum.
+//
+// Every node is a requester. A node that is not among the configured members is a client, and has
+// only that role.
+//
+// A requester normally needs the grants of a tree quorum ([quorum.Tree]), which is much smaller
+// than a majority. If too many members are down for any tree quorum, it falls back to a majority.
+// The two kinds of quorum need not intersect, so every reply of a member carries a vote for one
+// kind, and the votes keep both kinds from being used at the same time.
+//
+// Grants are leases. A requester stops relying on a grant before the member gives it to another
+// node, provided that no clock's rate is wrong by more than the drift bound. Below, T is the lease
+// TTL and d is the drift bound. docs/internals/PROTOCOL.md gives examples and the safety argument.
+//
+// # Terms
+//
+//	incarnation      One process that runs under a node name, including its clean restarts.
+//	session          A member's state for one incarnation of a requester, until it times out.
+//	echo             The latest send time of a requester, which a member returns in each reply.
+//	quarantine       The time after a start during which a member must not grant.
+//	caller           One call of Lock. The local callers of one lock share one request.
+//	lease            A caller's possession of a lock, which lasts until a deadline.
+//	high-water mark  The highest fencing token that a member has accepted for a lock.
+//	cached lock      A request that keeps its grants between two local callers.
+//	detached lease   A lease that the driver holds until a fixed time. See Node.Detach.
+//	unclaimed lease  A lease from a checkpoint whose caller has not reconnected yet.
+//	own list         The members in a node's configuration.
+//	young            A node is young for T(1+d) after it starts or its own list changes.
+//
+// # Reading the code
+//
+// Start with node.go, which has the API, and step.go, which shows how an input passes through a
+// node. The member is in member.go, session.go and grants.go. The requester is in requester.go,
+// which lists its other files. validity.go contains the safety rule.
 //
 // # Messages
 //
-// Every message carries sender and incarnation, the receiver and its incarnation as
-// far as known, the fingerprint of the settings, a hash of the lists of members that the
-// sender names, and a timestamp. Messages to a
-// member carry their send time. Answers carry the echo (the latest send time
-// received), the session number and the member's vote.
+// Every message identifies its sender and receiver by name and incarnation. It also carries a
+// fingerprint of the settings, a hash of the member lists, and a timestamp. A message to a member
+// carries its send time. A reply carries the echo, the session number and the member's vote.
 //
-//	Request        to member     asks for consent; Holding: by a holder that repairs its quorum
-//	Grant          to requester  consent, with a number
-//	Queued         to requester  wait; says whom the member has granted, and for which caller
-//	Inquire        to requester  a request with a lower timestamp waits behind this grant; says whose
-//	Yield          to member     take that grant back, keep the request in the queue
-//	Release        to member     this id is over, for ever
-//	Validate       to requester  is this request holding, waiting or over?
-//	ValidateReply  to member     the answer; also sent when the lock passes to another caller of the holder
-//	KeepAlive      to member     renews the session
-//	KeepAliveAck   to requester  the answer; names a higher incarnation that runs beside the
-//	                             requester, where the member asks it in vain, and its highest floor
-//	Commit         to member     fixes a fencing token
-//	Committed      to requester  taken, or the floor that forbids it
-//	ReadHighWater  to member     of a restarted member: which tokens were taken?
-//	HighWater      to requester  the answer
-//	NotReady       to requester  refused, and why
-//	Goodbye        to member     a clean shutdown
+//	Request        to member     Asks for the grant of a lock.
+//	Grant          to requester  Gives the grant, under a grant number.
+//	Queued         to requester  Reports the position in the queue and the owner of the grant.
+//	Inquire        to requester  Asks for the grant back, because an earlier request waits.
+//	Yield          to member     Returns the grant and keeps the request in the queue.
+//	Release        to member     Ends a request ID permanently.
+//	Validate       to requester  Asks whether a granted request is holding, waiting or ended.
+//	ValidateReply  to member     Reports that state. It also announces a local handoff.
+//	KeepAlive      to member     Renews the session, and may request majority votes.
+//	KeepAliveAck   to requester  Acknowledges a KeepAlive.
+//	Commit         to member     Proposes a fencing token.
+//	Committed      to requester  Accepts the token, or reports the mark that rules it out.
+//	ReadHighWater  to member     Asks for the highest mark, on behalf of a restarted member.
+//	HighWater      to requester  Reports the highest mark.
+//	NotReady       to requester  Refuses a message and gives the reason.
+//	Goodbye        to member     Ends the session at shutdown.
 //
-// These stand outside the protocol and change nothing in it (R36). Any node sends them.
+// The admin messages are outside the lock protocol (R36). Any node may send them.
 //
-//	Inspect        to member     what do you know of this lock, or of all?
-//	Inspection     to requester  the answer, a page of it
-//	Force          to member     end that hold, or pass this on to its node
-//	Forced         to requester  the holder's answer
-//	Relay          to requester  a Force of its hold, or an Inspect of a client's lock, passed on
-//	Relayed        to member     the answer to that, to be passed back
-//	Gossip         to member     a payload of memberlist; the driver handles it, and the core ignores it
+//	Inspect        to member     Asks for a report on one lock or on all locks.
+//	Inspection     to requester  Carries one page of that report.
+//	Force          to member     Asks to end a lease, or to forward the demand to its holder.
+//	Forced         to requester  Carries the holder's reply.
+//	Relay          to requester  Forwards a Force to a holder, or an Inspect to a client.
+//	Relayed        to member     Carries the reply to a Relay.
+//
+// One more type shares the connections, but the driver handles it and the core ignores it.
+//
+//	Gossip         to member     Carries a payload of memberlist.
 //
 // # Rules
 //
-// The number of each rule stands at the branches that implement it and in the name of
-// a test that fails without it.
+// The number of each rule appears in the code that implements the rule, and in the name of a test
+// that fails without it.
 //
-//	R1  A member has one grant for a lock at a time; each has a higher number.
-//	R2  Queue order. Queues are ordered by (holding first, timestamp, hash of the id). A member
-//	    suspects a node that has been silent for more than T/4. It also suspects a node whose
-//	    connection has ended. It grants to the first request whose node is not suspected. If all
-//	    are suspected, it grants nothing until it hears from one of them or a new request arrives.
-//	R3  A Request whose id has ended is ignored. One lower than a known one is answered with
-//	    the known one's state, and its node releases that if it is over.
-//	R4  A repeated Request gets the same answer again.
-//	R5  A later id of a requester ends its earlier one for that lock.
-//	R6  A member Inquires while a request stands before the one it granted.
-//	R7  A Yield counts only with the number of the current grant. It is answered by Queued.
-//	R8  A Release ends its id, and no other, whatever the number of its grant.
-//	R9  A member Validates while somebody waits; "over" ends the id, silence does not.
-//	R10 A session ends after T(1+d) of silence: its grants and requests go, and the next
-//	    one has a higher number.
-//	R11 A message to or from a former incarnation, or of a former session, is dropped. The
-//	    former one is the lower, unless the higher one has been silent for T/2.
-//	R12 Each incarnation is a requester of its own. While a higher one of its name is known, its
-//	    Requests are ignored until it shows that it has heard the member: it runs, and its
-//	    clock was set back.
-//	R13 A member that starts is quarantined for T(1+d): it grants, votes and takes nothing.
-//	R14 A vote counts for T/3(1-d) from its echo; a member gives another one only
-//	    T/3(1+d) after its last answer with the old one.
-//	R15 Goodbye ends the session at once; what comes after it is ignored for T/2.
-//	R16 A requester repeats its Request to all whose grants it lacks, at once when the
-//	    session or the incarnation changed, a quarantine is over, or the member has resumed.
-//	R17 A grant counts for T(1-d) from the latest echo of the incarnation and session that
-//	    gave it.
-//	R18 A requester that does not hold yields all grants up to the number inquired for,
-//	    and never counts them again. One id yields to one incarnation of a member only.
-//	R19 It holds when its grants contain a tree quorum, and a majority grants or votes tree.
-//	    Its caller is told once that lasts for longer than an answer takes, or after T/8.
-//	R20 A holder whose deadline has passed has lost the lock for good.
-//	R21 A member that does not answer in time, refuses, is not ready, or has granted the lock to
-//	    one that has lost its connection is substituted. A requester that was late itself gives
-//	    it a moment more: it may not have read the answer yet.
-//	R22 A requester that has not heard a member for T only releases what is over there, and
-//	    probes it, which renews no session, until it answers.
-//	R23 A requester that sees fewer than a majority up for T/2 withdraws, and asks again
-//	    with its old timestamp and a new id.
-//	R24 A holder replaces members of its quorum that are not up; after T/3 it asks all, and at
-//	    once when the votes that it holds by end within T/6.
-//	R25 Once others wait, at most 8 local hand-overs, or T/4, then Release.
-//	R26 TryLock takes at most two round trips and T/24. It asks again, to know who has the lock by
-//	    then: after pauses that double up to T/48. Once a member says that another holds, it waits
-//	    only for a Release that is on its way: for 10 ms, or T/96 if that is less.
-//	R27 A fencing token is fixed by a majority whose answers are all fresh.
-//	R28 A restarted member takes tokens only once it has read the floors of the others.
-//	R29 Nodes of different configurations refuse each other.
-//	R30 A node stops when two members say that a higher incarnation runs beside it, or one where
-//	    no other member could. A member says so of an incarnation that has heard it since the
-//	    lower one's session began. Leases are lost, but not released: members keep them until
-//	    the session ends (R10).
-//	R31 Timestamps are not behind what the wall clocks of a majority of members show, and follow
-//	    those seen, up to a year beyond that.
-//	R32 Queues, locks, sessions, floors and callers have limits. A holder gets into any queue. Of
-//	    too many processes of one node those without a grant make room.
-//	R33 A requester asks for votes for the majority while it sees no tree quorum up; after
-//	    that until it holds by the tree again, or for 2T when it does not hold.
-//	R34 It also holds when a majority of members each grants and votes majority (rule M).
-//	R35 A Force ends the hold that it names, at its holder, which releases it as lost; it
-//	    frees nothing at a member, and no other hold.
-//	R36 Inspect, Force and their answers open and renew no session, count as no sign of
-//	    life, and are answered at most 32 times a second and node, a Force 16 times
-//	    besides: inspections do not use up its share. A probe is an Inspect that asks for
-//	    nothing: it is always answered, and the answer is a sign of life.
+// Members grant by these rules:
+//
+//	R1  One grant at a time
+//	    - A member has at most one grant for each lock.
+//	    - Each grant has a higher number than the previous one.
+//	R2  Queue order
+//	    - Requests of holders come first. Other requests are ordered by timestamp, and then by a
+//	      hash of the ID.
+//	    - A member suspects a node that has been silent for more than T/4.
+//	    - A member also suspects a node whose connection has ended.
+//	    - The first request whose node is not suspected gets the grant.
+//	    - If all waiting nodes are suspected, the member grants nothing until it hears from one of
+//	      them or a new request arrives.
+//	R3  Stale Requests
+//	    - A member ignores a Request whose ID has ended.
+//	    - If the ID is lower than the known one, the member replies with the state of the known
+//	      request.
+//	    - The requester releases that request if it has ended.
+//	R4  Repeated Requests
+//	    - A repeated Request gets the same reply again.
+//	R5  Superseded requests
+//	    - A higher ID from a requester ends its earlier request for the same lock.
+//	R6  Inquire
+//	    - A member sends Inquire while a waiting request has priority over the granted one.
+//	R7  Yield
+//	    - A Yield takes effect only if it carries the number of the current grant.
+//	    - The member replies with Queued.
+//	R8  Release
+//	    - A Release ends its own request ID and no other, whatever the grant number is.
+//	R9  Validate
+//	    - A member validates its grant while another request waits.
+//	    - The reply "ended" ends the request.
+//	    - A missing reply does not end the request.
+//	R10 Session timeout
+//	    - A session ends after T(1+d) without a message.
+//	    - All grants and requests of the session end with it.
+//	    - The next session has a higher number.
+//	R11 Stale messages
+//	    - A message to or from a stale incarnation is dropped.
+//	    - A reply from a stale session is dropped.
+//	    - The lower incarnation or session is the stale one, unless the higher one has been silent
+//	      for T/2.
+//	R12 Incarnations are separate requesters
+//	    - While a member knows a higher incarnation of a node, it ignores the Requests of a lower
+//	      one.
+//	    - The member serves the lower incarnation once that incarnation echoes one of its messages.
+//	      The echo proves that the process is running, with a wall clock that was set back.
+//	R13 Quarantine
+//	    - For T(1+d) after it starts, a member gives no grant, casts no vote and accepts no token.
+//	R14 Vote changes
+//	    - A vote is valid for T/3(1-d) from its echo.
+//	    - A member casts a different vote only T/3(1+d) after its last reply with the previous vote.
+//	R15 Goodbye
+//	    - A Goodbye ends the session at once.
+//	    - The member ignores further messages of that session for T/2.
+//
+// Requesters acquire and hold locks by these rules:
+//
+//	R16 Retries
+//	    - A requester repeats its Request to each selected member whose grant it lacks.
+//	    - It repeats the Request at once if the member's session or incarnation has changed.
+//	    - It also does so when the member's quarantine ends, or when the member resumes from a
+//	      checkpoint.
+//	R17 Grant validity
+//	    - A grant is valid for T(1-d) from the latest echo of the incarnation and session that gave
+//	      it.
+//	R18 Yielding
+//	    - A requester that does not hold the lock yields all grants up to the number in an Inquire.
+//	    - It never counts a yielded grant again.
+//	    - One request ID yields to only one incarnation of each member.
+//	R19 The tree rule
+//	    - A request holds the lock if its grants contain a tree quorum, and a majority of members
+//	      each grant or vote for the tree.
+//	    - The caller is notified once the deadline is further away than a reply takes, or after T/8
+//	      at the latest.
+//	R20 Loss is final
+//	    - A holder whose deadline has passed has lost the lock. No later reply revives the lease.
+//	R21 Substitution
+//	    - A requester substitutes a member that misses a reply deadline, refuses the connection or
+//	      is not ready.
+//	    - It also substitutes a member whose grant belongs to a disconnected node.
+//	    - A requester that was itself delayed extends the reply deadline briefly, because it may not
+//	      have read the reply yet.
+//	R22 Suspected members
+//	    - A requester suspects a member that has not replied for T.
+//	    - It sends that member only Release, Goodbye and probes, until the member replies.
+//	    - A probe renews no session.
+//	R23 Withdrawal
+//	    - A requester withdraws its request if fewer than a majority of members are up for T/2.
+//	    - When enough members are up again, it reissues the request with the same timestamp and a
+//	      new ID.
+//	R24 Quorum repair
+//	    - A holder replaces the members of its quorum that are down.
+//	    - After holding for T/3, it requests grants from all members.
+//	    - It does so at once if the votes that it depends on expire within T/6.
+//	R25 Bounded handoffs
+//	    - Once other nodes wait, a node hands the lock to at most 8 more local callers, for at most
+//	      T/4. Then it releases the lock.
+//	R26 TryLock
+//	    - A TryLock takes at most two round trips plus T/24.
+//	    - It repeats its Request to learn the current holder, after pauses that double up to T/48.
+//	    - Once a member reports a holder, the call waits only for a Release in flight. That wait is
+//	      10 ms, or T/96 if that is shorter.
+//	R27 Token commit
+//	    - A fencing token is committed when a majority has accepted it and all of those replies are
+//	      still valid.
+//	R28 High-water recovery
+//	    - A restarted member accepts tokens only after it has read the high-water marks of enough
+//	      other members.
+//	R29 Matching settings
+//	    - Nodes with different settings refuse each other.
+//	R30 Duplicate processes
+//	    - A node stops when two members report a higher incarnation that runs under its name.
+//	    - One report suffices if there is no second member that could report.
+//	    - A member reports only an incarnation that has echoed a time after the start of the lower
+//	      incarnation's session.
+//	    - The stopped node's leases are lost but not released. Members keep their grants until the
+//	      session times out (R10).
+//	R31 Timestamps
+//	    - A timestamp is never behind the time that the wall clocks of a majority have reached.
+//	    - Timestamps follow those that the node receives, up to one year beyond that time.
+//	R32 Limits
+//	    - The numbers of queued requests, locks, sessions, high-water marks and callers are bounded.
+//	    - A holder is admitted to a queue even if the queue is full.
+//	    - If a node has too many sessions, those without a grant are ended to make room.
+//	R33 Requesting majority votes
+//	    - A requester requests majority votes while no tree quorum is up.
+//	    - After a tree quorum is back, a holder continues until it satisfies the tree rule again.
+//	    - A requester that does not hold the lock continues for 2T.
+//	R34 The majority rule
+//	    - A request also holds the lock if a majority of members each grant and vote for the
+//	      majority.
+//
+// Operators inspect and end leases by these rules:
+//
+//	R35 Force
+//	    - A Force ends the lease that it names, and no other lease.
+//	    - The holder ends the lease as lost and releases it. No member revokes a grant.
+//	R36 Admin messages
+//	    - Admin messages do not open or renew a session, and they do not count as a sign of life.
+//	    - A member handles at most 32 inspections per second from each node.
+//	    - Independently of that, it handles at most 16 Forces per second from each node.
+//	    - A probe is an Inspect that asks for nothing. It always gets a reply, and that reply does
+//	      count as a sign of life.
+//
+// The set of members changes by these rules:
+//
 //	R37 Every message of a member names lists: its own, and those that it took up; and says
 //	    whether it is young. It spells them out for a node that may not know their hash.
 //	R38 A requester holds, and fixes a token, when there is a set of lists under each of which
@@ -142,64 +258,89 @@
 //	R43 A member that gets another own list while it runs takes up the former one, and is young
 //	    again. It grants and votes as ever.
 //	R44 A client that is asked as a member says so, and which lists members named in the last T.
-//	R45 The quarantine lasts by the longest T(1+d) that the member hears of, also from nodes that
-//	    it refuses, or finds in its record. So does its youth, and that of a client.
-//	R46 A node that stops cleanly, and has a disk, says no Goodbye and leaves a Memory: its numbers, grants,
-//	    vote, floor and lists, and the calls of those who live on. It does not release their leases.
-//	R47 One process may go on from it, with the same settings and clock, within T(1-d): as the same
-//	    incarnation after a pause. It Validates its grants, and takes another own list by R43.
-//	R48 Before it stops, holders ask all members. It waits until the leases that live on are claimed, renewed and good
-//	    for T(1-d) - T/16: for T/8 at most, or for T/3 while fewer than a majority are up.
-//	R49 Until its caller claims it, such a lease lasts until the deadline that it had at the stop, not
-//	    longer and not less. A Force gets no answer, and no stop releases it.
-//	R50 A waiter keeps its place: among the callers of its node, and by the timestamp of its request.
-//	R51 At an Unlock that leaves no caller, the eighth uncontested request in a row is kept for T/24, and so are
-//	    later ones: 64 at most, no long hold, and none that told a member that it holds. The next caller has the
-//	    lock at once if R19 or R34 is satisfied then; else, or for a long hold, it is asked for anew.
-//	R52 Queued, Inquire and Validate contest a request: a kept one is released at once. The count of R51
-//	    begins anew then, and when a request was kept and never used.
-//	R53 A queued waiter repeats its Request after T/4, T/2, then each T; after T/4 again when a Grant may have
-//	    been lost. Once at T, with more than 8 ahead, it is far back: it speaks at multiples of T/64, and its
-//	    node sends KeepAlives as if idle while a tree quorum is up. A member tells it when only 8 are left.
-//	R54 Deadlines never move back. The deadline of a lease is the highest one that R19 or R34 has
-//	    given it so far, even if the requester has since discarded the answers that gave it.
-//	    The only exception is proof that a clock has violated the drift bound: a member has ended a
-//	    session whose grant still counts. The deadline then depends on the other grants alone,
-//	    unless the lease is unclaimed (R49).
-//	R55 Flow control. On behalf of held locks, a requester has 64 to 256 unanswered Requests at
-//	    one member at most, depending on the round trip. Further Requests wait for an answer.
-//	R56 Pacing. A timer or a change of a member's state makes a requester re-examine its held locks.
-//	    The requester re-examines at most 256 of them in each T/512. Pacing never delays a loss (R20).
 //
-// # Words
+// Nodes restart by these rules:
 //
-//	session    of a member: what it knows of one requester while it hears of it
-//	entry      of a member: one request, granted or queued; each session has one for a lock
-//	lockState  of a member: the grant and the queue of one lock
-//	caller     of a requester: one call of Lock, and the lease that comes of it
-//	local      of a requester: its callers of one lock, of which at most one has the lease
-//	request    of a requester: what it asks the members for, on behalf of one local
-//	ask        of a requester: what it knows of one request at one member
-//	peer       of the frame: what this node has heard of one member
-//	own list   of a node: the members in its configuration
-//	young      of a node: for T(1+d) after it starts, or its own list changes
-//	kept       of a request: it has its grants, and no caller
-//	pinned     of a lease: the driver holds it until a set time, see Keep
-//	absent     of a caller: it called the former process, and has not claimed its call in this one
+//	R45 Quarantine length
+//	    - The quarantine lasts for the longest T(1+d) that the member knows of.
+//	    - The member learns such values from its persistent state, and from other nodes even if it
+//	      refuses them.
+//	    - A member or a client stays young for the same time.
+//	R46 Checkpoint
+//	    - A node that stops cleanly and has a disk writes a checkpoint instead of sending Goodbye.
+//	    - The checkpoint contains its counters, grants, vote, highest mark, lists and resumable
+//	      calls.
+//	    - The leases of resumable calls are not released.
+//	R47 Resume
+//	    - At most one process may resume from a checkpoint.
+//	    - That process must have the same settings and the same clock, and it must start within
+//	      T(1-d).
+//	    - It continues as the same incarnation, and validates its grants.
+//	    - If its member list has changed, R43 applies.
+//	R48 Drain
+//	    - Before a clean stop, holders request grants from all members.
+//	    - The node waits until each resumable lease is claimed, renewed, and valid for T(1-d) -
+//	      T/16.
+//	    - It waits for at most T/8, or for at most T/3 while fewer than a majority are up.
+//	R49 Unclaimed leases
+//	    - Until its caller claims it, a resumed lease keeps exactly the deadline that it had at the
+//	      stop.
+//	    - A Force for that lease gets no reply.
+//	    - Another stop does not release that lease.
+//	R50 Resumed waiters
+//	    - A resumed waiter keeps its place among the local callers.
+//	    - Its request keeps its timestamp.
+//
+// The remaining rules keep leases stable and reduce the cost of the protocol:
+//
+//	R51 Lock caching
+//	    - After eight uncontended requests in a row, an Unlock that leaves no waiting caller caches
+//	      the lock for T/24.
+//	    - A node caches at most 64 locks.
+//	    - A long hold is not cached. Neither is a request that a member knows to be holding.
+//	    - The next caller gets the cached lock at once if R19 or R34 is satisfied at that time.
+//	    - Otherwise, or if the caller wants a long hold, the node starts a new request.
+//	R52 Contention ends caching
+//	    - Queued, Inquire and Validate mark a request as contended.
+//	    - A cached lock that is contended is released at once.
+//	    - The count of R51 restarts after contention, and after a cached lock expires unused.
+//	R53 Backoff
+//	    - A queued waiter repeats its Request after T/4, then after T/2, and then every T.
+//	    - The interval returns to T/4 when a Grant may have been lost.
+//	    - A waiter is far back if its interval has reached T and more than 8 requests are ahead of
+//	      it.
+//	    - A waiter that is far back sends only at multiples of T/64. While a tree quorum is up, its
+//	      node sends KeepAlives as if it were idle.
+//	    - The member notifies that waiter when only 8 requests remain ahead.
+//	R54 Deadlines never move back
+//	    - The deadline of a lease is the highest one that R19 or R34 has given it so far, even if
+//	      the requester has since discarded the replies that gave it.
+//	    - The only exception is proof that a clock has violated the drift bound: a member has ended
+//	      a session whose grant is still valid.
+//	    - The deadline then depends on the other grants alone, unless the lease is unclaimed (R49).
+//	R55 Flow control
+//	    - On behalf of held locks, a requester has at most 64 to 256 unanswered Requests at one
+//	      member, depending on the round-trip time.
+//	    - Further Requests wait for a reply.
+//	R56 Pacing
+//	    - A timer or a change of a member's state makes a requester re-examine its held locks.
+//	    - The requester re-examines at most 256 of them in each T/512.
+//	    - Pacing never delays a loss (R20).
 //
 // # Invariants
 //
-//	I1 No two nodes hold one lock at one instant.
-//	I2 A holder is told of its loss before another node is granted the lock.
-//	I3 Tokens of one lock rise with each lease that has one.
-//	I4 A member's grant belongs to a live session, and its request is not in the queue.
+//	I1 No two nodes hold the same lock at the same instant.
+//	I2 A holder is notified of its loss before another node acquires the lock.
+//	I3 Each fencing token of a lock is higher than the token of every earlier lease.
+//	I4 A member's grant belongs to a live session, and the granted request is not in the queue.
 //	I5 A lease does not expire, and is not released, before the highest deadline reported for it.
 //	   Only Unlock, a Force and the shutdown of its node release it earlier.
 //
 // # The driver's duties
 //
-// One goroutine at a time uses a Node. The driver passes the time of one clock that also runs while the
-// machine sleeps, calls [Node.Tick] at [Node.Wake] and at least each T/16, sends the
-// messages of [Node.Take] in order, and may lose any of them. It calls [Node.SetWall]
-// now and then.
+//   - Use a Node from only one goroutine at a time.
+//   - Take all times from one monotonic clock that keeps running while the machine is suspended.
+//   - Call [Node.Tick] at the time that [Node.NextTick] returns, and at least every T/16.
+//   - Send the messages from [Node.TakeOutput] in order. Losing any of them is safe.
+//   - Call [Node.SetWallClock] periodically.
 package node

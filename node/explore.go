@@ -8,9 +8,11 @@ import (
 	"github.com/treequorum/dmutex/quorum"
 )
 
-// Clone returns a deep copy, for a search that follows several futures of one node.
-// What the last calls left to send must have been taken. Only packages below node can
-// make a Key.
+// The methods in this file serve the simulator and the exhaustive search. Each takes a mutant.Key,
+// which only packages below node can construct.
+
+// Clone returns a deep copy, so that a search can follow several futures of one node. The node's
+// output must have been taken.
 func (n *Node) Clone(mutant.Key) *Node {
 	c := new(Node)
 	*c = *n
@@ -22,7 +24,10 @@ func (n *Node) Clone(mutant.Key) *Node {
 	c.peers = slices.Clone(n.peers)
 	for i := range c.peers {
 		p := &c.peers[i]
-		p.previous, p.grants, p.treeVote, p.majorityVote = slices.Clone(p.previous), slices.Clone(p.grants), slices.Clone(p.treeVote), slices.Clone(p.majorityVote)
+		p.previous = slices.Clone(p.previous)
+		p.grants = slices.Clone(p.grants)
+		p.treeVote = slices.Clone(p.treeVote)
+		p.majorityVote = slices.Clone(p.majorityVote)
 		p.window.backlog = slices.Clone(p.window.backlog)
 		for j := range p.previous {
 			p.previous[j].Grants = slices.Clone(p.previous[j].Grants)
@@ -32,16 +37,17 @@ func (n *Node) Clone(mutant.Key) *Node {
 	c.relinkTimer(&c.peerTimer)
 	c.relinkTimer(&c.quarantine)
 	c.relinkTimer(&c.highWater)
-	c.highWater.byLock, c.highWater.order = cloneMap(n.highWater.byLock, identity), slices.Clone(n.highWater.order)
+	c.highWater.byLock = cloneMap(n.highWater.byLock, identity)
+	c.highWater.order = slices.Clone(n.highWater.order)
 	c.cloneMember(n)
 	c.cloneRequester(n)
 	return c
 }
 
-// relinkTimer sets a timer of the copy into the place in the heap that it has in the original.
+// relinkTimer puts a cloned timer at the heap position of its original.
 func (n *Node) relinkTimer(owner timerOwner) {
 	t := owner.slot()
-	if t.owner != nil { // was set at some time
+	if t.owner != nil { // The timer has been set before.
 		t.owner = owner
 	}
 	if t.pos > 0 {
@@ -51,11 +57,16 @@ func (n *Node) relinkTimer(owner timerOwner) {
 
 func (n *Node) cloneMember(from *Node) {
 	n.sessions = make(map[sessionKey]*session, len(from.sessions))
-	for _, t := range from.timers.heap { // every session has a timer
+	// Every session has a timer, and the heap has a deterministic order.
+	for _, t := range from.timers.heap {
 		if s, ok := t.owner.(*session); ok {
 			d := new(session)
 			*d = *s
-			d.requests = cloneMap(s.requests, func(q *queuedRequest) *queuedRequest { f := *q; f.session = d; return &f })
+			d.requests = cloneMap(s.requests, func(q *queuedRequest) *queuedRequest {
+				f := *q
+				f.session = d
+				return &f
+			})
 			d.ended = [2]map[string]uint64{cloneMap(s.ended[0], identity), cloneMap(s.ended[1], identity)}
 			n.relinkTimer(d)
 			n.sessions[d.key] = d
@@ -100,29 +111,31 @@ func (n *Node) cloneRequester(from *Node) {
 		}
 		r := new(request)
 		*r = *l.req
-		r.local, r.progress, r.yields = d, slices.Clone(l.req.progress), cloneMap(l.req.yields, identity)
+		r.local = d
+		r.progress = slices.Clone(l.req.progress)
+		r.yields = cloneMap(l.req.yields, identity)
 		n.relinkTimer(r)
 		d.req, n.requests[r.index] = r, r
 		return d
 	})
 }
 
-// cloneMap copies a map; nil stays nil.
-func cloneMap[V any](m map[string]V, twin func(V) V) map[string]V {
+// cloneMap copies a map and clones each value. A nil map stays nil.
+func cloneMap[V any](m map[string]V, clone func(V) V) map[string]V {
 	if m == nil {
 		return nil
 	}
 	c := make(map[string]V, len(m))
 	for _, k := range sortedKeys(m) {
-		c[k] = twin(m[k])
+		c[k] = clone(m[k])
 	}
 	return c
 }
 
 func identity[V any](v V) V { return v }
 
-// ValidGrants returns the members whose grants for the lock this node would count at now,
-// and the timestamp of its request. It is zero when the node has no request.
+// ValidGrants returns the members whose grants for a lock are valid at now, and the timestamp of
+// the request. Both are zero if the node has no request for the lock.
 func (n *Node) ValidGrants(_ mutant.Key, now Instant, lock string) (quorum.Set, Timestamp) {
 	l := n.locals[lock]
 	if l == nil || l.req == nil {
@@ -131,8 +144,8 @@ func (n *Node) ValidGrants(_ mutant.Key, now Instant, lock string) (quorum.Set, 
 	return n.validity.validGrants(l.req, now), l.req.time
 }
 
-// HasRequest reports whether this member has a request of that node and timestamp for the
-// lock, granted or queued.
+// HasRequest reports whether this member has granted or queued a request with the given node name
+// and timestamp.
 func (n *Node) HasRequest(_ mutant.Key, lock, name string, time Timestamp) bool {
 	l := n.locks[lock]
 	if l == nil {
@@ -142,8 +155,8 @@ func (n *Node) HasRequest(_ mutant.Key, lock, name string, time Timestamp) bool 
 	return l.grant != nil && is(l.grant) || slices.ContainsFunc(l.queue, is)
 }
 
-// NextExpiry returns when this member will next end a session, or its quarantine, if it hears
-// nothing more.
+// NextExpiry returns when this member will next end a session or its quarantine, if it receives no
+// further message.
 func (n *Node) NextExpiry(mutant.Key) Instant {
 	end := Instant(math.MaxInt64)
 	if n.quarantined {

@@ -126,7 +126,7 @@ func (l *list) ranks(peers quorum.Set) quorum.Set {
 // that its answers named (R38).
 type terms []term
 
-// term is part of the format of a Memory.
+// term is part of the format of a Checkpoint.
 type term struct {
 	Lists listSet
 	Until Instant

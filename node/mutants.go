@@ -1,5 +1,3 @@
-// The faults that tests switch on, to see that the checkers find them; never on at users.
-
 package node
 
 import (
@@ -9,7 +7,11 @@ import (
 	"github.com/treequorum/dmutex/quorum"
 )
 
-// mutate changes the spans that a fault is about.
+// The hooks in this file implement mutants: deliberate bugs that tests enable to prove that the
+// checkers catch them. In production no mutant is enabled, and every hook has no effect. Simpler
+// mutants are single statements next to the condition that they override.
+
+// mutate applies the mutants that change a duration.
 func (tm *timing) mutate(b mutant.Set) {
 	if b.Has(mutant.ShortLease) {
 		tm.sessionTimeout = tm.ttl * 9 / 10
@@ -31,7 +33,7 @@ func (tm *timing) mutate(b mutant.Set) {
 	}
 }
 
-// mutateCachedGrants has grants and votes count as if all members had just answered.
+// mutateCachedGrants renews all grants and votes as if every member had just replied.
 func (lc *lockCache) mutateCachedGrants() {
 	if !lc.mutants.Has(mutant.CachedBlindly) {
 		return
@@ -43,7 +45,7 @@ func (lc *lockCache) mutateCachedGrants() {
 	}
 }
 
-// mutateGrant drops the grant in favor of whoever stands first in the queue.
+// mutateGrant drops the current grant, so that the lock is granted a second time.
 func (mb *member) mutateGrant(l *lockState) {
 	if mb.mutants.Has(mutant.ManyGrants) && l.grant != nil {
 		delete(l.grant.session.requests, l.name)
@@ -51,29 +53,50 @@ func (mb *member) mutateGrant(l *lockState) {
 	}
 }
 
-// mutateSilence ends a grant whose owner has said nothing since the last Validate.
+// mutateSilence ends a grant whose owner has not replied to the latest Validate, and reports
+// whether it did.
 func (mb *member) mutateSilence(l *lockState) bool {
-	if !mb.mutants.Has(mutant.SilenceFrees) || l.validated == 0 || l.grant.session.lastHeard >= l.validated {
+	if !mb.mutants.Has(mutant.SilenceFrees) || l.validated == 0 ||
+		l.grant.session.lastHeard >= l.validated {
 		return false
 	}
 	mb.endQueued(l, l.grant, EndReleased)
 	return true
 }
 
-// mutateGrantValidity reports whether a grant counts that should not.
-func (v *validity) mutateGrantValidity(pr *progress, p *peer) bool {
-	return v.mutants.Has(mutant.NoSessionNumbers) && pr.inc == p.inc || v.mutants.Has(mutant.PreviousRenewed) && pr.inc != p.inc
+// mutateReply lets replies from the quarantine renew grants. The last two mutants can do harm only
+// in combination with that.
+func (mb *member) mutateReply(m *Message) {
+	mb.mutants.Override(mutant.QuarantineRenews, &m.Quarantined, false)
+	mb.mutants.Override(mutant.QuarantineHolding, &m.Quarantined, false)
+	mb.mutants.Override(mutant.PreviousRenewed, &m.Quarantined, false)
 }
 
-// mutateRetry puts off the next Request for ever.
+// mutateForce revokes a grant without waiting for its holder.
+func (mb *member) mutateForce(m *Message) {
+	if !mb.mutants.Has(mutant.ForceFrees) {
+		return
+	}
+	if l := mb.locks[m.Lock]; l != nil && l.grant != nil && l.grant.requestID() == m.ID {
+		mb.endQueued(l, l.grant, EndReleased)
+	}
+}
+
+// mutateGrantValidity reports whether a grant from an ended session or incarnation is treated as
+// current.
+func (v *validity) mutateGrantValidity(pr *progress, p *peer) bool {
+	return v.mutants.Has(mutant.NoSessionNumbers) && pr.inc == p.inc ||
+		v.mutants.Has(mutant.PreviousRenewed) && pr.inc != p.inc
+}
+
+// mutateRetry postpones the next Request indefinitely.
 func (rq *requester) mutateRetry(pr *progress, f mutant.Mutant) {
 	if rq.mutants.Has(f) {
 		pr.sent = rq.now.Add(1000 * rq.timing.ttl)
 	}
 }
 
-// mutateYield does what a requester that yields should not do, instead of what it
-// should.
+// mutateYield reports whether the requester fails to remember a yielded grant.
 func (rq *requester) mutateYield(pr *progress, m *Message) bool {
 	mine := pr.inc == m.FromIncarnation && pr.number == m.Number
 	switch {
@@ -88,14 +111,32 @@ func (rq *requester) mutateYield(pr *progress, m *Message) bool {
 	return false
 }
 
-// mutateCommit reports whether a token that is not fixed passes for fixed.
+// mutateUnlock suppresses the Release after an Unlock.
+func (rq *requester) mutateUnlock(r *request) {
+	if rq.mutants.Has(mutant.RenewAfterUnlock) {
+		r.contacted = quorum.Set{}
+	}
+}
+
+// mutateLoss keeps a lease alive for a while after its deadline, and reports whether it does.
+func (rq *requester) mutateLoss(r *request, until Instant) bool {
+	forgivenUntil := r.promised.Add(rq.timing.retry)
+	if !rq.mutants.Has(mutant.LossForgiven) || until > rq.now || forgivenUntil <= rq.now {
+		return false
+	}
+	rq.timers.set(r, forgivenUntil)
+	return true
+}
+
+// mutateCommit reports whether an uncommitted token is treated as committed.
 func (tc *committer) mutateCommit(r *request, accepted quorum.Set) bool {
-	return tc.mutants.Has(mutant.TokenWithoutCommit) || tc.mutants.Has(mutant.TokenByOne) && !accepted.Empty() ||
+	return tc.mutants.Has(mutant.TokenWithoutCommit) ||
+		tc.mutants.Has(mutant.TokenByOne) && !accepted.Empty() ||
 		tc.mutants.Has(mutant.TokenByGranters) && r.tree.Contains(accepted)
 }
 
-// mutateVote returns the vote that an answer gives, and the echo that it counts from:
-// those of the answer, unless any answer renews the latest vote.
+// mutateVote returns the vote and the echo of a reply. Its mutant lets any reply renew the latest
+// vote.
 func (sh *shared) mutateVote(p *peer, m *Message) (Vote, Instant) {
 	if !sh.mutants.Has(mutant.VoteFromOtherEcho) {
 		return m.Vote, m.Echo
@@ -107,14 +148,8 @@ func (sh *shared) mutateVote(p *peer, m *Message) (Vote, Instant) {
 	return vote, p.grants.until(anyLists).Add(-sh.timing.grantValidity)
 }
 
-// mutateUnlock forgets to say that a request is over.
-func (rq *requester) mutateUnlock(r *request) {
-	if rq.mutants.Has(mutant.RenewAfterUnlock) {
-		r.contacted = quorum.Set{}
-	}
-}
-
-// mutateLists returns which lists an answer may name for its grant, and its vote, to count under s.
+// mutateLists returns the lists that a reply may name for its grant, and for its vote, to count
+// under s.
 func (sh *shared) mutateLists(s listSet) (grants, votes listSet) {
 	switch {
 	case sh.mutants.Has(mutant.AnyList):
@@ -125,14 +160,7 @@ func (sh *shared) mutateLists(s listSet) (grants, votes listSet) {
 	return s, s
 }
 
-// mutateReply
-func (mb *member) mutateReply(m *Message) {
-	mb.mutants.Override(mutant.QuarantineRenews, &m.Quarantined, false)
-	mb.mutants.Override(mutant.QuarantineHolding, &m.Quarantined, false)
-	mb.mutants.Override(mutant.PreviousRenewed, &m.Quarantined, false)
-}
-
-// mutateCheckpoint takes out of a Memory what a fault forgets.
+// mutateCheckpoint corrupts a checkpoint before it is loaded.
 func (sh *shared) mutateCheckpoint(cp *Checkpoint, members []string) {
 	switch {
 	case sh.mutants.Has(mutant.GrantsNotSaved):
@@ -169,24 +197,4 @@ func (sh *shared) mutateSavedRequest(r *savedRequest, away Duration) {
 	case sh.mutants.Has(mutant.ProposalNotSaved):
 		r.Lease.Proposed = 0
 	}
-}
-
-// mutateForce
-func (mb *member) mutateForce(m *Message) {
-	if !mb.mutants.Has(mutant.ForceFrees) {
-		return
-	}
-	if l := mb.locks[m.Lock]; l != nil && l.grant != nil && l.grant.requestID() == m.ID {
-		mb.endQueued(l, l.grant, EndReleased)
-	}
-}
-
-// mutateLoss
-func (rq *requester) mutateLoss(r *request, until Instant) bool {
-	forgivenUntil := r.promised.Add(rq.timing.retry)
-	if !rq.mutants.Has(mutant.LossForgiven) || until > rq.now || forgivenUntil <= rq.now {
-		return false
-	}
-	rq.timers.set(r, forgivenUntil)
-	return true
 }

@@ -9,13 +9,13 @@ import (
 )
 
 // Mutate takes the named rule out of the nodes with this Config. It exists in test
-// builds with the tag "mutant" only: they show that a run on real processes would
-// see the fault.
-func (c *Config) Mutate(fault string) error {
-	f, ok := mutant.Named(fault)
+// Mutate enables the named mutant in the nodes that use this Config. It exists only in test builds
+// with the tag "mutant", which prove that the checkers on real processes can detect a bug.
+func (c *Config) Mutate(name string) error {
+	m, ok := mutant.Named(name)
 	if !ok {
-		return fmt.Errorf("node: no fault is called %q: see node/internal/mutant", fault)
+		return fmt.Errorf("node: unknown mutant %q: see node/internal/mutant for the names", name)
 	}
-	c.Mutants = mutant.Of(f)
+	c.Mutants = mutant.Of(m)
 	return nil
 }

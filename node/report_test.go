@@ -189,16 +189,16 @@ func TestR36_AsideChangesNoSession(t *testing.T) {
 	if l := m.Report.List; len(l) != 1 || l[0].Granted.Node != "x" || l[0].Granted.Since != s.n.timing.sessionTimeout/2 {
 		t.Errorf("want x granted for half a session, got %+v", l)
 	}
-	if heard := s.n.sessions[sessionKey{"x", inc}].lastHeard; heard != ends {
-		t.Errorf("want the session not renewed, heard moved by %d", heard.Sub(ends))
+	if lastHeard := s.n.sessions[sessionKey{"x", inc}].lastHeard; lastHeard != ends {
+		t.Errorf("want the session not renewed, heard moved by %d", lastHeard.Sub(ends))
 	}
 	c := newClient(t, 3, nil)
-	heard := c.n.peers[0].lastReply
+	lastHeard := c.n.peers[0].lastReply
 	c.wait(oneT / 2)
 	for _, which := range []MessageType{MsgInspection, MsgForced, MsgRelay} {
 		c.answer("a", Message{Type: which, Lock: "L", Holder: "y", Responder: "y", Origin: "y", Report: &Report{Node: "a"}})
 	}
-	if c.n.peers[0].lastReply != heard {
+	if c.n.peers[0].lastReply != lastHeard {
 		t.Error("want the member not heard of by what stands aside")
 	}
 }

@@ -8,15 +8,17 @@ import (
 	"github.com/treequorum/dmutex/quorum"
 )
 
-// A clean restart is a pause. The rules allow one of any length at any moment, so all that a
-// node must do is to come back with what it knew:
+// The protocol tolerates a pause of any length at any moment. A clean restart is therefore made to
+// look like a pause: the node only has to come back with the state that it had. The driver calls
+// these functions in order:
 //
-//	Brace    gets the longest deadlines that it can for callers who live on (R48)
-//	Suspend  returns its Memory, and falls silent without a Goodbye (R46)
-//	Resume   goes on from there in the next process (R47); those callers are absent (R49, R50)
-//	Claim    one of them is back
+//	Drain    extends the leases of resumable callers as far as possible (R48)
+//	Suspend  returns a checkpoint and silences the node without a Goodbye (R46)
+//	Resume   continues from the checkpoint in the next process (R47)
+//	Claim    reports that a caller has reconnected (R49, R50)
 
-// Drain prepares for Suspend: it renews all sessions, and from now on holders ask all members (R48).
+// Drain prepares for [Node.Suspend]. It renews all sessions, and makes holders request grants from
+// all members (R48). The driver keeps stepping the node until [Node.Drained] returns true.
 func (n *Node) Drain(now Instant) {
 	n.settle(now)
 	n.countRule(48)
@@ -25,23 +27,28 @@ func (n *Node) Drain(now Instant) {
 	n.settle(now)
 }
 
-// Drained reports whether it is time for Suspend: there is nothing to gain, or it has waited long enough (R48).
+// Drained reports whether the driver should call [Node.Suspend] now. It returns true once all
+// resumable leases have been renewed, or once the time limit for draining has passed (R48).
 func (n *Node) Drained(now Instant) bool {
 	n.settle(now)
 	waited := n.now.Sub(n.drainingSince)
-	renewed := max(n.drainingSince, n.now.Add(-n.timing.keepAliveHolding)).Add(n.timing.grantValidity) // by the KeepAlives of Brace, or later ones
+	// This is the deadline that the KeepAlives of Drain, or more recent ones, can give.
+	renewed := max(n.drainingSince, n.now.Add(-n.timing.keepAliveHolding)).Add(n.timing.grantValidity)
 	return !slices.ContainsFunc(n.requests, func(r *request) bool {
 		c := r.local.lease
-		if c == nil || !c.resumable || !c.awaitingClaim && n.validity.leaseDeadlines(r).until >= renewed {
+		if c == nil || !c.resumable ||
+			!c.awaitingClaim && n.validity.leaseDeadlines(r).until >= renewed {
 			return false
 		}
 		return waited < n.timing.drain || waited < n.timing.drainNoQuorum && !n.hasQuorum(r, n.upSet())
 	})
 }
 
-// Suspend ends the calls of those who do not live on, and returns what the next process needs (R46).
-// Of the other calls it tells nothing more; their leases last until [Memory.Deadlines], whatever
-// becomes of the Memory. Only Take, Record and Status may follow.
+// Suspend stops the node and returns the checkpoint for the next process (R46).
+//
+// Calls that are not resumable end as they would in [Node.Shutdown]. Resumable calls get no further
+// events. Their leases last until [Checkpoint.Deadlines], even if the checkpoint is never used.
+// Only TakeOutput, PersistentState and Status may be called afterwards.
 func (n *Node) Suspend(now Instant) *Checkpoint {
 	n.settle(now)
 	n.countRule(46)
@@ -52,14 +59,15 @@ func (n *Node) Suspend(now Instant) *Checkpoint {
 		}
 	}
 	n.endAll(FailClosed, LossClosed)
-	n.settle(now) // its own member takes the Releases
+	n.settle(now) // The local member handles the Releases.
 	n.closed, n.stopped = true, true
 	cp := n.saveShared()
 	cp.Counter, cp.Requests, cp.Member = n.counter, requests, n.saveMember()
 	return cp
 }
 
-// extractResumable takes the callers who live on out of a request. Members get no Release for a lease among them.
+// extractResumable removes the resumable callers from a request and returns them in their saved
+// form. If one of them has the lease, the members are not sent a Release.
 func (rq *requester) extractResumable(r *request) savedRequest {
 	l := r.local
 	saved := savedRequest{Lock: l.name, Time: r.time}
@@ -88,15 +96,17 @@ func (rq *requester) extractResumable(r *request) savedRequest {
 	return saved
 }
 
-// Resume is New for a node that goes on from a Memory, which it keeps (R47). The driver sees to it that now is
-// of the clock that Suspend had, and that no Memory is used twice. The error says, for people, why the
-// node has to start with New instead.
+// Resume returns a node that continues from a checkpoint (R47). The node takes ownership of cp.
+//
+// The driver must ensure that now comes from the same clock as the time of [Node.Suspend], and that
+// no checkpoint is ever used twice. If Resume fails, the driver starts the node with [New] instead.
+// The error explains the reason to an operator.
 func Resume(cfg Config, cp *Checkpoint, now Instant, wall int64) (*Node, error) {
 	previous := cfg
 	previous.Members, previous.Incarnation = cp.Members, cp.Incarnation
 	n, err := newNode(&previous, now, wall)
 	if err != nil || !cp.valid() {
-		return nil, errors.New("its memory is damaged")
+		return nil, errors.New("its checkpoint is damaged")
 	}
 	if err := n.checkResumable(cp); err != nil {
 		return nil, err
@@ -118,14 +128,17 @@ func Resume(cfg Config, cp *Checkpoint, now Instant, wall int64) (*Node, error) 
 	return n, nil
 }
 
-// checkResumable says why a Memory is not for this node, or no longer (R47). Another process may have had the name
-// since, and left it alone: an older version, or one without a disk. But that one is still quarantined T(1-d) later.
+// checkResumable returns an error if this node must not use the checkpoint (R47).
+//
+// The age limit protects against another process that ran under this name in the meantime and left
+// the checkpoint in place, such as an older version. Within the limit, that process cannot have
+// finished its quarantine, so it has granted nothing that the checkpoint lacks.
 func (sh *shared) checkResumable(cp *Checkpoint) error {
 	tooOld := sh.now >= cp.Stopped.Add(sh.timing.grantValidity)
 	sh.mutants.Override(mutant.OldCheckpoint, &tooOld, false)
 	switch {
 	case cp.Name != sh.cfg.Name:
-		return errors.New("its memory is that of another node")
+		return errors.New("its checkpoint belongs to another node")
 	case cp.Fingerprint != sh.fingerprint || cp.Standalone != sh.cfg.Standalone:
 		return errors.New("its settings have changed")
 	case cp.Stopped > sh.now:
@@ -136,10 +149,32 @@ func (sh *shared) checkResumable(cp *Checkpoint) error {
 	return nil
 }
 
-// handleResumedMember repeats Requests at once to a member that has resumed (R16): it has lost its queues, and another
-// member may stop next. Its first KeepAlive shows that: it knows this node, and has answered it, but echoes nothing.
+// Claim reports that the caller of a checkpointed call has reconnected. It returns false if the
+// call has ended in the meantime. The driver must cancel waiting calls that are never claimed. An
+// unclaimed lease expires by itself (R49).
+func (n *Node) Claim(now Instant, call CallID) bool {
+	n.settle(now)
+	defer n.settle(now)
+	c := n.callers.byID[call]
+	if c == nil {
+		return false
+	}
+	c.awaitingClaim = false
+	n.mark(c.local.req)
+	return true
+}
+
+// unclaimed reports whether the caller relies on a lease but cannot be notified of its loss (R49).
+func (c *caller) unclaimed() bool { return c.awaitingClaim && c.local.lease == c && !c.pending }
+
+// handleResumedMember repeats all Requests at once to a member that has resumed from a checkpoint
+// (R16). The member has lost its queues, and in a rolling restart another member may stop next.
+//
+// The member's first KeepAlive reveals the restart: it knows this node's incarnation and has
+// replied before, but it echoes nothing.
 func (rq *requester) handleResumedMember(p *peer, m *Message) {
-	if m.Echo != 0 || m.ToIncarnation != rq.inc || p.lastAckSent == 0 || m.Sent <= p.lastAckSent || rq.closed {
+	if m.Echo != 0 || m.ToIncarnation != rq.inc || p.lastAckSent == 0 || m.Sent <= p.lastAckSent ||
+		rq.closed {
 		return
 	}
 	rq.sendKeepAlive(p, rq.heartbeat.askedMajority)
@@ -148,8 +183,10 @@ func (rq *requester) handleResumedMember(p *peer, m *Message) {
 	}
 }
 
-// awaitingContact returns the members that have yet to answer this one and to reach it since it resumed, unless the others
-// suffice. It may have come back at an address that nobody knows; within a quarantine's time it is told so.
+// awaitingContact returns the members that this node has not exchanged messages with in both
+// directions since it resumed. The node may have come back at an address that the others do not
+// know. The result is nil if the remaining members are a quorum, or if the node resumed more than
+// one quarantine ago.
 func (sh *shared) awaitingContact() []string {
 	if sh.resumedAt == 0 || sh.now >= sh.resumedAt.Add(sh.timing.quarantine) || !sh.isMember() {
 		return nil
@@ -164,31 +201,4 @@ func (sh *shared) awaitingContact() []string {
 		return nil
 	}
 	return sh.namesOf(quorum.All(len(sh.peers)).Minus(heard))
-}
-
-// Claim says that the caller of a call from the Memory is back, and reports whether it still waits or holds.
-// The driver cancels those that wait and stay away; a lease that nobody claims ends by itself (R49).
-func (n *Node) Claim(now Instant, call CallID) bool {
-	n.settle(now)
-	defer n.settle(now)
-	c := n.callers.byID[call]
-	if c == nil {
-		return false
-	}
-	c.awaitingClaim = false
-	n.mark(c.local.req)
-	return true
-}
-
-// unclaimed reports whether the caller relies on a lease and cannot be told anything (R49).
-func (c *caller) unclaimed() bool { return c.awaitingClaim && c.local.lease == c && !c.pending }
-
-// defersForce reports whether a Force of that request gets no answer for now: it is asked again (R49).
-// Older versions would take a refusal to mean that the hold is over.
-func (ad *admin) defersForce(lock string, id RequestID) bool {
-	if ad.mutants.Has(mutant.UnclaimedForced) {
-		return false
-	}
-	l := ad.node.locals[lock]
-	return l != nil && l.req.id == id && l.lease != nil && l.lease.unclaimed()
 }

@@ -1,55 +1,56 @@
 package node
 
-import "container/heap"
-
-// timing holds every span of time that the rules use, derived from T (the
-// lease TTL) and d (the drift bound). The fractions stand here and nowhere else.
+// timing holds every duration that the rules use. All are derived from the lease TTL and the drift
+// bound, and the fractions appear only in newTiming.
 //
-// Spans that a requester relies on are rounded down and those a member waits for
-// are rounded up, so that rounding never makes a requester trust what a member
-// has ended: for any two clocks within d, fresh is over before session, and vote
-// is over before voteSilence.
+// Durations that a requester relies on are rounded down, and durations that a member waits for are
+// rounded up. For any two clocks within the drift bound, grantValidity therefore ends before
+// sessionTimeout, and voteValidity ends before voteGap.
 type timing struct {
-	ttl               Duration
-	grantValidity     Duration // requester: a grant counts for so long after its echo
-	sessionTimeout    Duration // member: a session ends after so much silence
-	voteValidity      Duration // requester: a vote counts for so long after its echo
-	voteGap           Duration // member: no other vote for so long after an answer
-	quarantine        Duration // restarted member: grants nothing for so long
-	staleAfter        Duration // a lower incarnation or session counts once the higher one was silent for so long
-	retry             Duration // unanswered messages, Validate and Inquire
-	holderRetry       Duration // a holder's unanswered messages
-	keepAliveIdle     Duration // between KeepAlives
-	keepAliveWaiting  Duration // the same while waiting
-	keepAliveHolding  Duration // the same while holding: the lease is at most this old when a cut begins
-	keepAliveMajority Duration // the same while holding and asking for votes for the majority, which last T/3 only
-	pacing            Duration // interval between two batches of work for held locks
-	alignment         Duration // waiters far back speak at multiples of this on the wall clock
-	majorityLinger    Duration // one that does not hold asks for them so long after it last lacked a tree quorum
-	replyTimeout      Duration // longest time for an answer, unless the round trip is longer
-	tryGrace          Duration // how long a Release may lag behind its Unlock, on top of the network's delay
-	stallGrace        Duration // more for an answer when this node was late itself
-	unreachable       Duration // a member that was asked in vain for so long, while it asks itself, is told
-	withdraw          Duration // below a majority for so long: take requests back
-	handoff           Duration // local hand-overs once others wait
-	cache             Duration // a lock without a caller stays with its node for so long
-	askAll            Duration // a holder asks all members after so long
-	notifyBy          Duration // a long hold is told at the latest so long after it began
-	longHoldMargin    Duration // or once its deadline is so far away
-	voteMargin        Duration // a holder whose votes last for less asks all members
-	rememberEnded     Duration // an ended id is remembered for so long at least
-	unnamed           Duration // a list that nobody has named for this long is forgotten
-	drain             Duration // a clean stop waits for longer deadlines for so long
-	drainNoQuorum     Duration // the same without a majority; the others may be waiting for this stop before they start
-	ownHighWater      Duration // this long after its quarantine a member reads floors under its own list only
+	ttl Duration
+
+	// Safety depends on these durations.
+	grantValidity  Duration // How long a grant stays valid after its echo (R17).
+	sessionTimeout Duration // How long a session survives without a message (R10).
+	voteValidity   Duration // How long a vote stays valid after its echo (R14).
+	voteGap        Duration // The pause between two different votes of a member (R14).
+	quarantine     Duration // How long a member must not grant after it starts (R13).
+
+	// The remaining durations affect only liveness and performance.
+	staleAfter        Duration // After this silence, a lower incarnation or session is accepted.
+	retry             Duration // The retry interval for Request, Validate and Inquire.
+	holderRetry       Duration // The retry interval for the messages of a holder.
+	keepAliveIdle     Duration // The KeepAlive interval of an idle node.
+	keepAliveWaiting  Duration // The KeepAlive interval while a request waits.
+	keepAliveHolding  Duration // The KeepAlive interval while a lock is held.
+	keepAliveMajority Duration // The KeepAlive interval of a holder that needs majority votes.
+	pacing            Duration // The interval between two batches of work for held locks (R56).
+	alignment         Duration // Waiters far back in a queue send at multiples of this (R53).
+	majorityLinger    Duration // How long majority votes are requested after the tree is back.
+	replyTimeout      Duration // The minimum time that a member has to reply (R21).
+	tryGrace          Duration // How long a TryLock waits for a Release in flight (R26).
+	stallGrace        Duration // Extra time for a reply if this node was itself delayed.
+	unreachable       Duration // How long a member must be unreachable before it is notified.
+	withdraw          Duration // How long a request waits without a majority (R23).
+	handoff           Duration // How long local handoffs continue while others wait (R25).
+	cache             Duration // How long a lock stays cached without a caller (R51).
+	askAll            Duration // A holder requests grants from all members after this (R24).
+	notifyBy          Duration // The longest delay between holding and notifying the caller.
+	longHoldMargin    Duration // The remaining validity at which a long hold is reported.
+	voteMargin        Duration // A holder whose votes expire sooner requests all grants (R24).
+	rememberEnded     Duration // The minimum time for which an ended request ID is remembered.
+	unnamed           Duration // A list that nobody has named for this long is forgotten.
+	drain             Duration // How long a clean stop waits for renewed deadlines (R48).
+	drainNoQuorum     Duration // The limit of that wait while fewer than a majority are up.
+	ownHighWater      Duration // After this, recovery uses only the configured list (R41).
 }
 
 const million = 1_000_000
 
-// newTiming derives the spans; drift is in parts per million.
+// newTiming derives all durations. The drift is in parts per million.
 func newTiming(ttl Duration, drift int64) timing {
 	t, d := int64(ttl), drift
-	longer := Duration(ceilDiv(t*(million+d), million)) // T x (1+d)
+	longer := Duration(ceilDiv(t*(million+d), million)) // The TTL plus the drift.
 	return timing{
 		ttl:               ttl,
 		grantValidity:     Duration(t * (million - d) / million),
@@ -68,120 +69,25 @@ func newTiming(ttl Duration, drift int64) timing {
 		alignment:         ttl / 64,
 		majorityLinger:    2 * ttl,
 		replyTimeout:      ttl / 24,
-		tryGrace:          min(ttl/96, 10*Millisecond), // it covers busy processors, so it does not grow with T
-		stallGrace:        ttl / 96,
-		unreachable:       ttl / 8 * 5, // three KeepAlives: who has started is told before its quarantine is over
-		withdraw:          ttl / 2,
-		handoff:           ttl / 4,
-		cache:             ttl / 24,
-		askAll:            ttl / 3,
-		notifyBy:          ttl / 8,
-		longHoldMargin:    ttl / 2,
-		voteMargin:        ttl / 6, // votes last T/3, KeepAlives come each T/8 at least: less is left only when one is late
-		rememberEnded:     ttl / 4,
-		unnamed:           2 * ttl,
-		drain:             ttl / 8,
-		drainNoQuorum:     ttl / 3,
-		ownHighWater:      4 * ttl,
+		// The grace covers scheduling delays, so it does not grow with the TTL.
+		tryGrace:   min(ttl/96, 10*Millisecond),
+		stallGrace: ttl / 96,
+		// This allows three KeepAlives, so a new member is notified before its quarantine ends.
+		unreachable:    ttl / 8 * 5,
+		withdraw:       ttl / 2,
+		handoff:        ttl / 4,
+		cache:          ttl / 24,
+		askAll:         ttl / 3,
+		notifyBy:       ttl / 8,
+		longHoldMargin: ttl / 2,
+		// Less than half of a vote's validity remains only if a KeepAlive is late.
+		voteMargin:    ttl / 6,
+		rememberEnded: ttl / 4,
+		unnamed:       2 * ttl,
+		drain:         ttl / 8,
+		drainNoQuorum: ttl / 3,
+		ownHighWater:  4 * ttl,
 	}
 }
 
 func ceilDiv(a, b int64) int64 { return (a + b - 1) / b }
-
-// timer is a place among the node's things to do. An owner embeds one; at most one entry
-// of each owner is there. Entries that are due at one moment fire in the order in which they
-// were set, so that runs repeat exactly.
-type timer struct {
-	at    Instant
-	seq   uint64
-	pos   int // 1 + index in the heap; 0 when not in it
-	owner timerOwner
-}
-
-// timerOwner is what a timer wakes: whatever embeds one and does something when it is due.
-type timerOwner interface {
-	due(n *Node)
-	slot() *timer
-}
-
-func (t *timer) slot() *timer { return t }
-
-// timers is a heap of those that are set, the next one first.
-type timers struct {
-	heap timerHeap
-	seq  uint64
-}
-
-// set has owner woken at that time, and no more when it was to be.
-func (h *timers) set(owner timerOwner, at Instant) {
-	t := owner.slot()
-	if t.pos > 0 && t.at == at {
-		return
-	}
-	h.seq++
-	t.at, t.seq, t.owner = at, h.seq, owner
-	if t.pos == 0 {
-		heap.Push(&h.heap, t)
-	} else {
-		heap.Fix(&h.heap, t.pos-1)
-	}
-}
-
-// setEarlier is set, but never moves t back.
-func (h *timers) setEarlier(owner timerOwner, at Instant) {
-	if t := owner.slot(); t.pos == 0 || at < t.at {
-		h.set(owner, at)
-	}
-}
-
-func (h *timers) stop(owner timerOwner) {
-	if t := owner.slot(); t.pos > 0 {
-		heap.Remove(&h.heap, t.pos-1)
-	}
-}
-
-// pop returns the first timer that is due at now, taken out, or nil.
-func (h *timers) pop(now Instant) *timer {
-	if at, ok := h.next(); !ok || at > now {
-		return nil
-	}
-	return heap.Pop(&h.heap).(*timer)
-}
-
-// next is the moment of the first timer.
-func (h *timers) next() (Instant, bool) {
-	if len(h.heap) == 0 {
-		return 0, false
-	}
-	return h.heap[0].at, true
-}
-
-// timerHeap is what container/heap wants.
-type timerHeap []*timer
-
-func (h timerHeap) Len() int { return len(h) }
-
-func (h timerHeap) Less(i, j int) bool {
-	return h[i].at < h[j].at || h[i].at == h[j].at && h[i].seq < h[j].seq
-}
-
-func (h timerHeap) Swap(i, j int) {
-	h[i], h[j] = h[j], h[i]
-	h[i].pos, h[j].pos = i+1, j+1
-}
-
-// Push is called by container/heap only.
-func (h *timerHeap) Push(t any) {
-	*h = append(*h, t.(*timer))
-	(*h)[len(*h)-1].pos = len(*h)
-}
-
-// Pop is called by container/heap only.
-func (h *timerHeap) Pop() any {
-	last := len(*h) - 1
-	t := (*h)[last]
-	(*h)[last] = nil
-	*h = (*h)[:last]
-	t.pos = 0
-	return t
-}

@@ -238,9 +238,10 @@ func (p *process) takeOutput() {
 	out := p.core.TakeOutput()
 	p.checkPromises(&out)
 	for i := range out.Messages {
-		p.incarnation = out.Messages[i].FromIncarnation
-		s.digest(uint64(out.Messages[i].Type), out.Messages[i].Number, uint64(out.Messages[i].Timestamp))
-		s.send(p, &out.Messages[i])
+		m := &out.Messages[i]
+		p.incarnation = m.FromIncarnation
+		s.digest(uint64(m.Type), m.Number+uint64(m.Lease), uint64(m.Timestamp))
+		s.send(p, m)
 	}
 	for i := range out.Events {
 		s.digest(uint64(out.Events[i].Type), uint64(out.Events[i].Call), out.Events[i].Token)

@@ -5,12 +5,23 @@ import "github.com/treequorum/dmutex/node/internal/mutant"
 // A node that takes a lock again and again keeps it between its callers. The request stays as it
 // is, without a lease, and its grants count as they always do. Members see no difference.
 const (
-	cacheAfter = 8    // requests in a row that met no other node
-	maxCached  = 64   // locks at a time: all clients together stay below Limits.Locks
-	maxStreaks = 1024 // locks whose requests are counted
+	cacheAfter = 8    // A lock is cached after this many consecutive uncontended requests.
+	maxCached  = 64   // This bound keeps the cached locks of all clients below Limits.Locks.
+	maxStreaks = 1024 // This bounds the number of locks whose requests are counted.
 )
 
-// shouldCache reports whether a lock that was just unlocked stays with this node (R51), and counts the request.
+// lockCache lets a node that acquires the same lock repeatedly keep it between callers (R51). A
+// cached request has its grants but no lease. Members cannot tell it from any other granted
+// request.
+type lockCache struct {
+	*shared
+	table *requestTable
+
+	streaks map[string]uint8 // The number of consecutive uncontended requests, by lock name.
+}
+
+// shouldCache counts a request that was just unlocked, and reports whether its lock should stay
+// with this node (R51).
 func (lc *lockCache) shouldCache(r *request) bool {
 	name := r.local.name
 	announced, reused := r.announced, r.reused
@@ -33,7 +44,7 @@ func (lc *lockCache) shouldCache(r *request) bool {
 	return streak == cacheAfter
 }
 
-// add leaves a request without a caller, for T/24 (R51).
+// add caches a request that has no caller, and sets the timer that releases it (R51).
 func (lc *lockCache) add(r *request) {
 	lc.countRule(51)
 	lc.table.setState(r, requestCached)
@@ -41,8 +52,9 @@ func (lc *lockCache) add(r *request) {
 	lc.timers.set(r, r.cachedUntil)
 }
 
-// workCached gives a kept lock to the caller who has come, or releases it when its time is up (R51). Nobody
-// was promised anything meanwhile, so all that matters is whether the grants suffice now.
+// workCached gives a cached lock to a new caller, or releases the lock when its time is up (R51).
+// No caller relied on the lock while it was cached, so it only matters whether the grants suffice
+// now.
 func (rq *requester) workCached(r *request) {
 	switch {
 	case len(r.local.queue) > 0:
@@ -61,8 +73,8 @@ func (rq *requester) workCached(r *request) {
 	}
 }
 
-// contest notes that another node wants the lock, too. A kept one is released at once (R52); it
-// reports whether the request goes on.
+// contest records that another node wants the lock, and releases the lock at once if it is cached
+// (R52). It reports whether the request still exists.
 func (rq *requester) contest(r *request) bool {
 	if !r.contested {
 		r.contested = true

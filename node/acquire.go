@@ -1,0 +1,182 @@
+package node
+
+import (
+	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/quorum"
+)
+
+// workWaiting advances a request that does not hold its lock. It fails the calls that cannot wait
+// any longer, selects the members to contact, sends the Requests that are due, and starts the lease
+// once the grants suffice.
+func (rq *requester) workWaiting(r *request) {
+	up := rq.upSet()
+	rq.checkQuorum(r, up)
+	rq.callers.failExpiredCalls(r)
+	if len(r.local.queue) == 0 { // No caller wants the lock any more.
+		rq.endRequest(r)
+		return
+	}
+	rq.heartbeat.updateVoteRequest(r, up)
+	if r.state == requestWaiting {
+		if free := up.Minus(r.blocked); !rq.targetsSuffice(r, free) { // R21
+			rq.chooseTargets(r, free)
+		}
+		rq.sendRequests(r)
+		if d := rq.validity.deadlines(r); d.until > rq.now { // R19, R34
+			if d.tree > rq.now {
+				rq.countRule(19)
+			} else {
+				rq.countRule(34)
+			}
+			rq.hold(r, d)
+			return
+		}
+	}
+	rq.callers.notifyWaiters(r)
+	rq.scheduleWaiter(r)
+}
+
+// checkQuorum withdraws a request when too few members have been up for some time (R23). Otherwise
+// a poorly connected node with an early timestamp would collect grants that it can never use, and
+// block all other nodes. The request is reissued when enough members are up again.
+func (rq *requester) checkQuorum(r *request, up quorum.Set) {
+	enough := rq.hasQuorum(r, up)
+	staysQueued := enough
+	rq.mutants.Override(mutant.NoWithdrawal, &staysQueued, true)
+	switch {
+	case !enough && rq.anyMismatch():
+		rq.callers.fail(r.local, func(*caller) FailureReason { return FailMismatch }) // R29
+	case staysQueued:
+		r.noQuorumSince = 0
+	case r.noQuorumSince == 0:
+		r.noQuorumSince = rq.now
+	case r.state == requestWaiting && rq.now >= r.noQuorumSince.Add(rq.timing.withdraw):
+		rq.countRule(23)
+		rq.setState(r, requestWithdrawn)
+	}
+	if r.state != requestWithdrawn {
+		return
+	}
+	if !r.targets.Union(r.contacted).Empty() {
+		rq.releaseAll(r)
+		r.targets = quorum.Set{}
+		if !enough {
+			rq.observe(Event{Type: EventWithdrawn, Lock: r.local.name, ID: r.id})
+		}
+	}
+	if enough {
+		rq.reissue(r)
+	}
+}
+
+// reissue restarts a withdrawn request. The request gets a new ID, so that no late grant for the
+// old ID can count. It keeps its timestamp, and therefore its place in the queues (R23).
+func (rq *requester) reissue(r *request) {
+	previous := r.id
+	rq.counter++
+	rq.setState(r, requestWaiting)
+	r.id = RequestID{rq.inc, rq.counter}
+	clear(r.progress)
+	clear(r.yields)
+	r.noQuorumSince, r.targets, r.blocked, r.handoffStart = 0, quorum.Set{}, quorum.Set{}, 0
+	rq.observe(Event{Type: EventRequested, Lock: r.local.name, ID: r.id, Previous: previous})
+}
+
+// targetsSuffice reports whether the current targets can still satisfy the tree rule. They must all
+// be up and contain a tree quorum. Together with the members that vote for the tree, they must also
+// form a majority.
+func (rq *requester) targetsSuffice(r *request, up quorum.Set) bool {
+	return !rq.changing() && r.targets.Minus(up).Empty() &&
+		rq.treeOf(r, &rq.lists[0]).Contains(r.targets) && rq.votesSuffice(r.targets)
+}
+
+// votesSuffice reports whether the members of s and the members with a valid tree vote together
+// form a majority. With TreeOnly no votes are needed.
+func (sh *shared) votesSuffice(s quorum.Set) bool {
+	missing := quorum.Majority(len(sh.peers)) - s.Len()
+	for i := 0; i < len(sh.peers) && missing > 0; i++ {
+		if !s.Has(i) && sh.peers[i].treeVote.until(anyLists) > sh.now {
+			missing--
+		}
+	}
+	return sh.cfg.TreeOnly || missing <= 0
+}
+
+// chooseTargets selects the members to request grants from. It starts with a tree quorum, and adds
+// the nearest members until their grants make up for missing tree votes. Grants that are already in
+// hand are not released.
+func (rq *requester) chooseTargets(r *request, up quorum.Set) {
+	r.targets = rq.selectQuorum(rq.treeOf(r, &rq.lists[0]), up, rq.values)
+	if rq.votesSuffice(r.targets) {
+		return
+	}
+	for _, i := range rq.nearestFirst() {
+		if up.Has(i) && rq.peers[i].treeVote.until(anyLists) <= rq.now && !rq.votesSuffice(r.targets) {
+			r.targets = r.targets.With(i)
+		}
+	}
+}
+
+// sendRequests sends a Request to each target whose grant is missing, when its retry is due (R16).
+// It also retries after Queued, because the Grant may have been lost. It retries at once if the
+// member's session or incarnation has changed, because the member has then forgotten the request.
+func (rq *requester) sendRequests(r *request) {
+	try := r.firstTry()
+	for i := range r.targets.All() {
+		p, pr := &rq.peers[i], &r.progress[i]
+		// R22: a suspected member gets its Request as soon as it replies again.
+		if rq.validity.grantExpiry(r, i) > rq.now || rq.suspected(p) {
+			continue
+		}
+		// If the incarnation or the session was unknown when the Request was sent, assume that the
+		// first one to reply has received the Request.
+		if pr.sentInc.IsZero() {
+			pr.sentInc = p.inc
+		}
+		if pr.sentSession == 0 && pr.sentInc == p.inc {
+			pr.sentSession = p.session
+		}
+		due := rq.now >= rq.retryAt(r, i, try) || pr.resend && !p.notReady
+		if r.contacted.Has(i) && pr.sentInc == p.inc && pr.sentSession == p.session && !due {
+			continue
+		}
+		if r.state == requestHolding && !rq.enterWindow(r, p) {
+			continue
+		}
+		if r.contacted.Has(i) && (pr.sentInc != p.inc || pr.sentSession != p.session) {
+			rq.countRule(16)
+		}
+		rq.backOff(pr)
+		r.contacted, r.announced = r.contacted.With(i), r.announced || r.state == requestHolding
+		pr.sent = rq.now
+		pr.sentInc = p.inc
+		pr.sentSession = p.session
+		pr.sentInfo = r.callerInfo()
+		pr.resend = false
+		rq.mutateRetry(pr, mutant.OneRequest)
+		rq.sendToMember(p, Message{
+			Type: MsgRequest, Lock: r.local.name, ID: r.id, RequestTime: r.time,
+			Holding: r.state == requestHolding, Label: pr.sentInfo.label, PID: pr.sentInfo.pid,
+			Since: r.heldFor(rq.now),
+		})
+	}
+}
+
+// scheduleWaiter sets the timer of a waiting request to its next retry, withdrawal or TryLock
+// deadline.
+func (rq *requester) scheduleWaiter(r *request) {
+	next := rq.nextRetry(r, rq.now.Add(rq.timing.retry))
+	if r.noQuorumSince != 0 && r.state == requestWaiting {
+		next = min(next, r.noQuorumSince.Add(rq.timing.withdraw))
+	}
+	for _, c := range r.local.queue {
+		if !c.try {
+			continue
+		}
+		if c.tryUntil == 0 { // R26
+			c.tryUntil = rq.now.Add(2*rq.maxRoundTrip(r.targets) + rq.timing.replyTimeout)
+		}
+		next = min(next, c.tryDeadline())
+	}
+	rq.timers.set(r, max(next, rq.now+1))
+}

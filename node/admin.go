@@ -1,0 +1,288 @@
+package node
+
+import (
+	"slices"
+
+	"github.com/treequorum/dmutex/node/internal/mutant"
+)
+
+// These constants limit the admin messages that a member handles (R36).
+const (
+	inspectsPerSecond = 32     // The rate of Inspects from one node.
+	forcesPerSecond   = 16     // The rate of Forces from one node, including retries.
+	totalRateFactor   = 8      // All nodes together may send this multiple of those rates.
+	locksPerInspect   = 4096   // A listing costs one more Inspect for each this many locks.
+	adminBurst        = Second // A burst may use up the allowance for this long.
+	maxForced         = 8      // The number of forced leases that are remembered for retries.
+)
+
+// admin handles the messages that operators use to inspect locks and to end leases by force.
+//
+// Admin messages are outside the lock protocol. They do not open or renew sessions, and they do not
+// count as a sign of life (R36). A Force ends a lease only at its holder, so it cannot break mutual
+// exclusion.
+//
+// The exception is the probe, which is an Inspect with round zero. Because it renews no session, it
+// can be sent to a suspected member, and its reply does count as a sign of life (R22).
+type admin struct {
+	*shared
+	node *Node
+
+	totalLimits       adminLimits // The rate limits for all senders together.
+	sessionlessLimits adminLimits // The rate limits shared by the senders that have no session.
+
+	forced     [maxForced]forcedLease // A ring buffer of the leases most recently ended by force.
+	forcedNext int                    // The number of leases ever written to the ring buffer.
+}
+
+// adminLimits holds the rate limits for admin messages. Force has a separate limit, so that a busy
+// status page cannot prevent an operator from ending a lease.
+type adminLimits struct{ inspect, force bucket }
+
+// bucket is a leaky bucket, represented by the time at which it will be empty.
+type bucket struct{ emptyAt Instant }
+
+// full reports whether the bucket has no room for another message.
+func (b *bucket) full(now Instant) bool { return b.emptyAt > now.Add(adminBurst) }
+
+// add charges the cost of one message.
+func (b *bucket) add(now Instant, cost Duration) { b.emptyAt = max(b.emptyAt, now).Add(cost) }
+
+// forcedLease identifies a lease that was ended by force.
+type forcedLease struct {
+	id    RequestID
+	lease CallID
+}
+
+// Inspect queries a member for its [Report], with lock and after as in [Node.Report]. The result is
+// [EventInspection] with the same round, which must not be zero. If the named lock is granted to a
+// client, a second event with the client's report follows. Either event may be lost.
+func (n *Node) Inspect(now Instant, member string, round uint64, lock, after string) {
+	n.settle(now)
+	defer n.settle(now)
+	if p := n.peer(member); p != nil && !n.stopped {
+		n.send(&Message{
+			Type: MsgInspect, To: member, ToIncarnation: p.inc, Round: round, Lock: lock,
+			After: after,
+		})
+	}
+}
+
+// Force asks the node holder to end the lease of its request id. If lease is not zero, only that
+// lease is ended. The argument forcedBy names the operator.
+//
+// The result is [EventForced] with the same round, even if the lease has already ended. The event
+// may be lost, and it is safe to call Force again.
+func (n *Node) Force(now Instant, round uint64, lock, holder string, id RequestID, lease CallID, forcedBy string) {
+	n.settle(now)
+	defer n.settle(now)
+	if n.admin.defersForce(lock, id) {
+		return
+	}
+	if id.Incarnation == n.inc {
+		ended := n.admin.endForced(lock, id, lease, forcedBy)
+		n.emit(Event{Type: EventForced, Peer: n.cfg.Name, Lock: lock, Round: round, Ended: ended})
+		return
+	}
+	if n.stopped {
+		return
+	}
+	for i := range n.peers {
+		n.send(&Message{
+			Type: MsgForce, To: n.peers[i].name, ToIncarnation: n.peers[i].inc, Round: round,
+			Lock: lock, Holder: holder, ID: id, Lease: lease, ForcedBy: forcedBy,
+		})
+	}
+}
+
+// Replaced reports whether a higher incarnation than inc is known for the named node. If so, no
+// process is left that could reply to a Force for the leases of inc.
+func (n *Node) Replaced(name string, inc Incarnation) bool {
+	if p := n.peer(name); p != nil && p.inc.Compare(inc) > 0 {
+		return true
+	}
+	return name == n.cfg.Name && n.inc.Compare(inc) > 0 ||
+		slices.ContainsFunc(n.byName[name], func(s *session) bool { return s.key.inc.Compare(inc) > 0 })
+}
+
+// handle handles an admin message (R36).
+func (ad *admin) handle(m *Message) {
+	if force := m.Type == MsgForce || m.Type == MsgRelay && m.Force; !ad.accepts(m) ||
+		force && ad.defersForce(m.Lock, m.ID) {
+		return
+	}
+	switch m.Type {
+	case MsgInspect:
+		if m.Round == 0 { // This is a probe (R22).
+			ad.send(&Message{Type: MsgInspection, To: m.From, ToIncarnation: m.FromIncarnation})
+			return
+		}
+		ad.send(&Message{
+			Type: MsgInspection, To: m.From, ToIncarnation: m.FromIncarnation, Round: m.Round,
+			Report: ad.node.report(m.Lock, m.After),
+		})
+		if s := ad.grantedClient(m.Lock); s != nil {
+			ad.relay(m, s, ad.node.locks[m.Lock].grant.requestID(), false)
+		}
+	case MsgForce:
+		ad.handleForce(m)
+	case MsgRelayed:
+		ad.handleRelayed(m)
+	case MsgRelay:
+		ad.handleRelay(m)
+	case MsgForced:
+		ad.emit(Event{
+			Type: EventForced, Peer: m.Responder, Lock: m.Lock, Round: m.Round, Ended: m.Ended,
+		})
+	case MsgInspection:
+		if m.Round == 0 {
+			ad.node.heartbeat.handleProbeReply(ad.peer(m.From))
+		} else if m.Report != nil {
+			ad.emit(Event{Type: EventInspection, Peer: m.From, Round: m.Round, Report: m.Report})
+		}
+	default: // There are no other admin messages.
+	}
+}
+
+// accepts reports whether an admin message is meant for this node and within the rate limits (R36).
+func (ad *admin) accepts(m *Message) bool {
+	if m.Type.FromMember() {
+		return ad.peer(m.From) != nil && m.ToIncarnation == ad.inc
+	}
+	if !ad.grantsTo(m.From) {
+		ad.refuse(m, ReasonNotMember) // R44
+		return false
+	}
+	if probe := m.Type == MsgInspect && m.Round == 0; !probe && ad.overLimit(m) {
+		ad.countRule(36)
+		return false
+	}
+	return true
+}
+
+// overLimit reports whether a message exceeds the limit of its sender or the total limit (R36). If
+// it does not, the message is charged to both.
+func (ad *admin) overLimit(m *Message) bool {
+	one := &ad.sessionlessLimits
+	if s := ad.node.sessions[sessionKey{m.From, m.FromIncarnation}]; s != nil {
+		one = &s.limits
+	}
+	sender, all, cost := &one.inspect, &ad.totalLimits.inspect, Second/inspectsPerSecond
+	switch {
+	case m.Type == MsgForce, m.Type == MsgRelayed && m.Report == nil:
+		sender, all, cost = &one.force, &ad.totalLimits.force, Second/forcesPerSecond
+	case m.Type == MsgInspect && m.Lock == "":
+		cost *= 1 + Duration((len(ad.node.locks)+len(ad.node.locals))/locksPerInspect)
+	}
+	if sender.full(ad.now) || all.full(ad.now) {
+		return true
+	}
+	sender.add(ad.now, cost)
+	all.add(ad.now, cost/totalRateFactor)
+	return false
+}
+
+// grantedClient returns the session of the client that has the grant for a lock. It returns nil if
+// the lock is free or granted to a member, because members can be inspected directly.
+func (ad *admin) grantedClient(lock string) *session {
+	l := ad.node.locks[lock]
+	if l == nil || l.grant == nil || ad.peer(l.grant.session.key.name) != nil {
+		return nil
+	}
+	return l.grant.session
+}
+
+// relay forwards a query to a requester that has a session at this member. A client can be reached
+// only on the connections that it opened, and a partition may separate two members. The message
+// carries its origin, so this member keeps no state for it.
+func (ad *admin) relay(m *Message, s *session, id RequestID, force bool) {
+	ad.send(&Message{
+		Type: MsgRelay, To: s.key.name, ToIncarnation: s.key.inc, Round: m.Round, Lock: m.Lock,
+		ID: id, Lease: m.Lease, ForcedBy: m.ForcedBy, Force: force, Origin: m.From,
+		OriginIncarnation: m.FromIncarnation,
+	})
+}
+
+// handleForce ends the lease if it belongs to this node, and otherwise relays the Force to the
+// holder. The member never revokes its grant, because the holder would go on relying on it (R35).
+func (ad *admin) handleForce(m *Message) {
+	if m.ID.Incarnation == ad.inc {
+		ad.send(&Message{
+			Type: MsgForced, To: m.From, ToIncarnation: m.FromIncarnation, Round: m.Round,
+			Lock: m.Lock, ID: m.ID, Ended: ad.endForced(m.Lock, m.ID, m.Lease, m.ForcedBy),
+			Responder: ad.cfg.Name,
+		})
+		return
+	}
+	s := ad.node.sessions[sessionKey{m.Holder, m.ID.Incarnation}]
+	if s == nil || s.goodbye {
+		return
+	}
+	ad.relay(m, s, m.ID, true)
+	ad.node.mutateForce(m)
+}
+
+// handleRelay replies to a relayed query, through the member that relayed it.
+func (ad *admin) handleRelay(m *Message) {
+	reply := Message{
+		Type: MsgRelayed, To: m.From, ToIncarnation: m.FromIncarnation, Round: m.Round,
+		Lock: m.Lock, ID: m.ID, Origin: m.Origin, OriginIncarnation: m.OriginIncarnation,
+	}
+	if m.Force {
+		reply.Ended = ad.endForced(m.Lock, m.ID, m.Lease, m.ForcedBy)
+	} else {
+		reply.Report = ad.node.report(m.Lock, "")
+	}
+	ad.send(&reply)
+}
+
+// handleRelayed forwards the reply to a relayed query to the node that sent the query.
+func (ad *admin) handleRelayed(m *Message) {
+	reply := Message{
+		Type: MsgForced, To: m.Origin, ToIncarnation: m.OriginIncarnation, Round: m.Round,
+		Lock: m.Lock, ID: m.ID, Ended: m.Ended, Responder: m.From,
+	}
+	if m.Report != nil {
+		// Only a client's report about itself is forwarded.
+		if m.Report.Member || m.Report.Node != m.From {
+			return
+		}
+		reply = Message{
+			Type: MsgInspection, To: m.Origin, ToIncarnation: m.OriginIncarnation, Round: m.Round,
+			Report: m.Report,
+		}
+	}
+	ad.send(&reply)
+}
+
+// defersForce reports whether a Force must be left unanswered because it targets an unclaimed
+// lease, whose caller cannot be notified (R49). The sender retries. A negative reply would wrongly
+// suggest that the lease has ended.
+func (ad *admin) defersForce(lock string, id RequestID) bool {
+	if ad.mutants.Has(mutant.UnclaimedForced) {
+		return false
+	}
+	l := ad.node.locals[lock]
+	return l != nil && l.req.id == id && l.lease != nil && l.lease.unclaimed()
+}
+
+// endForced ends the specified lease of this node as lost (R35), and leaves any other lease alone.
+// It also returns true if the lease was recently ended by force, because the first reply may have
+// been lost.
+func (ad *admin) endForced(lock string, id RequestID, lease CallID, forcedBy string) bool {
+	for _, f := range ad.forced {
+		if f.id == id && !id.IsZero() && (lease == 0 || f.lease == lease) {
+			return true
+		}
+	}
+	l := ad.node.locals[lock]
+	if l == nil || l.lease == nil || id != l.req.id || lease != 0 && l.lease.id != lease {
+		return false
+	}
+	ad.countRule(35)
+	ad.forced[ad.forcedNext%maxForced] = forcedLease{l.req.id, l.lease.id}
+	ad.forcedNext++
+	ad.node.callers.endLease(l, LossForced, forcedBy)
+	ad.node.endRequest(l.req)
+	return true
+}

@@ -1,0 +1,370 @@
+package node
+
+import (
+	"math/bits"
+	"slices"
+)
+
+// Checkpoint is the state that a node needs to continue in another process as if it had only been
+// paused (R46). [Node.Suspend] creates it and [Resume] consumes it.
+//
+// The driver stores a checkpoint as JSON, and other versions of the program read it. The names and
+// meanings of fields must therefore never change, and an older reader must be able to ignore any
+// new field.
+type Checkpoint struct {
+	Name        string
+	Fingerprint uint64
+	Standalone  bool
+	Members     []string // The configured member list.
+	Incarnation Incarnation
+	Stopped     Instant   // When Suspend was called.
+	Clock       Timestamp // The hybrid logical clock.
+	Agreed      int64     // The offset of the wall time that a majority has reached.
+	Counter     uint64    // The counter of the latest request ID.
+
+	Lists    []savedList
+	Peers    []savedPeer
+	Member   savedMember
+	Requests []savedRequest
+}
+
+// The following types mirror list, peer, member, session, queuedRequest, request, progress and
+// caller. They are separate types so that refactoring the core cannot change the format by
+// accident.
+
+type savedList struct {
+	Names []string
+	Bit   listSet
+	Named Instant
+	Old   bool
+}
+
+type savedPeer struct {
+	Name, Addr             string
+	Inc                    Incarnation
+	Session                uint64
+	Grants, Tree, Majority terms
+	Previous               []previousIncarnation
+	RoundTrip              Duration
+	Wall                   int64
+}
+
+type savedMember struct {
+	Started, Quarantine, YoungUntil Instant
+	SessionNumber, GrantNumber      uint64
+	Names, Former                   listSet
+	TookUp, RefusesUntil            Instant
+	Voted                           Vote
+	VotedAt                         Instant
+	HighWaterKnown                  bool
+	HighWater, HighWaterRound       uint64
+	Sessions                        []savedSession // Only the sessions that have a grant.
+}
+
+type savedSession struct {
+	Name                              string
+	Inc                               Incarnation
+	Number                            uint64
+	Sent, LastHeard, OpenedAt, Echoed Instant
+	WantsMajority                     bool
+	Grants                            []savedGrant
+}
+
+type savedGrant struct {
+	Lock, Label string
+	PID         int `json:",omitzero"`
+	ID, Number  uint64
+	Time        Timestamp
+	Holding     bool
+	Since       Instant
+}
+
+type savedRequest struct {
+	Lock  string
+	Time  Timestamp
+	Queue []savedCaller
+	Lease *savedLease // It is nil if the request was waiting.
+}
+
+type savedLease struct {
+	ID              uint64
+	Caller          savedCaller
+	Until           Instant
+	By              listSet
+	Proposed, Token uint64
+	Progress        map[string]savedProgress // The keys are member names.
+}
+
+type savedProgress struct {
+	Number, Session, HighWater, Yielded uint64      `json:",omitzero"`
+	Inc, YieldedInc                     Incarnation `json:",omitzero"`
+}
+
+type savedCaller struct {
+	ID                             CallID
+	Label                          string
+	PID                            int `json:",omitzero"`
+	LongHold, Watch                bool
+	CalledAt, Since, DetachedUntil Instant
+}
+
+// Grants returns the number of grants that the node had given as a member.
+func (cp *Checkpoint) Grants() int {
+	count := 0
+	for _, s := range cp.Member.Sessions {
+		count += len(s.Grants)
+	}
+	return count
+}
+
+// Deadlines returns the deadline of each lease in the checkpoint (R49).
+func (cp *Checkpoint) Deadlines() map[CallID]Instant {
+	deadlines := make(map[CallID]Instant)
+	for _, r := range cp.Requests {
+		if r.Lease != nil {
+			deadlines[r.Lease.Caller.ID] = r.Lease.Until
+		}
+	}
+	return deadlines
+}
+
+// valid reports whether the checkpoint is consistent enough to build a node from it.
+func (cp *Checkpoint) valid() bool {
+	var all Lists
+	var known listSet
+	for _, l := range cp.Lists {
+		if bits.OnesCount16(uint16(l.Bit&^known)) != 1 || l.Bit&known != 0 {
+			return false
+		}
+		all.Names, known = append(all.Names, l.Names), known|l.Bit
+	}
+	return all.valid() && all.fit() && known.includes(cp.Member.Names) && cp.distinct() &&
+		(all.has(cp.Members) || !slices.Contains(cp.Members, cp.Name)) &&
+		slices.EqualFunc(all.Everybody(), cp.Peers, func(name string, p savedPeer) bool {
+			return name == p.Name
+		})
+}
+
+// distinct reports whether no session, grant, request or call appears twice.
+func (cp *Checkpoint) distinct() bool {
+	type granted string
+	seen, count := make(map[any]bool), 0
+	add := func(key any) { seen[key], count = true, count+1 }
+	for _, s := range cp.Member.Sessions {
+		add(sessionKey{s.Name, s.Inc})
+		for _, g := range s.Grants {
+			add(granted(g.Lock))
+		}
+	}
+	for _, r := range cp.Requests {
+		add(r.Lock)
+		for _, c := range r.Queue {
+			add(c.ID)
+		}
+		if r.Lease != nil {
+			add(r.Lease.Caller.ID)
+		}
+	}
+	return len(seen) == count
+}
+
+// saveShared starts a checkpoint with the state that both roles share.
+func (sh *shared) saveShared() *Checkpoint {
+	cp := &Checkpoint{
+		Name: sh.cfg.Name, Fingerprint: sh.fingerprint, Standalone: sh.cfg.Standalone,
+		Members: sh.cfg.Members, Incarnation: sh.inc, Stopped: sh.now, Clock: sh.clock,
+		Agreed: sh.agreedOffset,
+	}
+	for _, l := range sh.lists {
+		cp.Lists = append(cp.Lists, savedList{l.names, l.bit, l.named, l.old})
+	}
+	for i := range sh.peers {
+		p := &sh.peers[i]
+		cp.Peers = append(cp.Peers, savedPeer{
+			Name: p.name, Addr: p.addr, Inc: p.inc, Session: p.session, Grants: p.grants,
+			Tree: p.treeVote, Majority: p.majorityVote, Previous: p.previous,
+			RoundTrip: p.roundTrip, Wall: p.wallOffset,
+		})
+	}
+	return cp
+}
+
+// loadShared restores the clock, the lists and the peers.
+func (n *Node) loadShared(cp *Checkpoint) {
+	n.clock, n.agreedOffset = cp.Clock, cp.Agreed
+	for _, saved := range cp.Lists {
+		l := newList(saved.Names, saved.Bit, saved.Named)
+		l.old = saved.Old
+		n.lists = append(n.lists, l)
+	}
+	n.renumber()
+	for i := range cp.Peers {
+		p, s := &n.peers[i], &cp.Peers[i]
+		p.addr = s.Addr
+		p.inc = s.Inc
+		p.session = s.Session
+		p.lastMessage = cp.Stopped
+		p.roundTrip = s.RoundTrip
+		p.wallOffset = s.Wall
+		p.grants, p.treeVote, p.majorityVote, p.previous = s.Grants, s.Tree, s.Majority, s.Previous
+	}
+	if slices.Contains(cp.Members, cp.Name) {
+		n.own = n.find(cp.Members).bit
+	}
+	n.name(n.own | cp.Member.Names)
+	n.tellLists()
+}
+
+// saveMember saves the member's grants and its vote. It omits the state that a member may safely
+// forget at any time: queues, sessions without a grant, ended IDs, and the marks of individual
+// locks.
+func (mb *member) saveMember() savedMember {
+	m := savedMember{
+		Started: mb.started, Quarantine: mb.quarantine.at, YoungUntil: mb.youngUntil,
+		SessionNumber: mb.sessionNumber, GrantNumber: mb.grantNumber, Names: mb.names,
+		Former: mb.former, TookUp: mb.tookUp, RefusesUntil: mb.refusesUntil, Voted: mb.voted,
+		VotedAt: mb.votedAt, HighWaterKnown: mb.highWater.known, HighWater: mb.highWater.highest,
+		HighWaterRound: mb.highWater.round,
+	}
+	for _, name := range sortedKeys(mb.byName) {
+		for _, s := range mb.byName[name] {
+			var grants []savedGrant
+			for _, l := range mb.grantedTo(s) {
+				q := l.grant
+				grants = append(grants, savedGrant{
+					Lock: l.name, Label: q.info.label, PID: q.info.pid, ID: q.id, Number: l.number,
+					Time: q.time, Holding: q.holding, Since: l.since,
+				})
+			}
+			if grants != nil {
+				m.Sessions = append(m.Sessions, savedSession{
+					Name: name, Inc: s.key.inc, Number: s.number, Sent: s.sent,
+					LastHeard: s.lastHeard, OpenedAt: s.openedAt, Echoed: s.echoed,
+					WantsMajority: s.wantsMajority, Grants: grants,
+				})
+			}
+		}
+	}
+	return m
+}
+
+// loadMember restores the member's grants and sessions, and restarts its timers.
+func (mb *member) loadMember(m *savedMember, stopped Instant) {
+	mb.started = m.Started
+	mb.quarantine.at = m.Quarantine
+	mb.youngUntil = m.YoungUntil
+	mb.sessionNumber = m.SessionNumber
+	mb.grantNumber = m.GrantNumber
+	mb.former = m.Former & mb.names
+	mb.tookUp = m.TookUp
+	mb.refusesUntil = m.RefusesUntil
+	mb.voted = m.Voted
+	mb.votedAt = m.VotedAt
+	mb.highWater.known, mb.highWater.round = m.HighWaterKnown, m.HighWaterRound
+	mb.highWater.raise(m.HighWater)
+	if mb.quarantined = m.Quarantine > stopped; mb.quarantined {
+		mb.timers.set(&mb.quarantine, m.Quarantine)
+	} else if mb.isMember() {
+		mb.timers.set(&mb.highWater, mb.now)
+	}
+	for _, saved := range m.Sessions {
+		s := mb.openSession(sessionKey{saved.Name, saved.Inc}, saved.Number, saved.LastHeard)
+		s.sent = saved.Sent
+		s.sentAt = saved.LastHeard
+		s.openedAt = saved.OpenedAt
+		s.echoed = saved.Echoed
+		s.resumed = true
+		mb.setVoteRequest(s, saved.WantsMajority)
+		for _, g := range saved.Grants {
+			q := &queuedRequest{
+				session: s, id: g.ID, time: g.Time, holding: g.Holding,
+				info: callerInfo{g.Label, g.PID}, queuedAt: g.Since,
+			}
+			s.requests[g.Lock] = q
+			mb.locks[g.Lock] = &lockState{
+				name: g.Lock, grant: q, grantState: grantState{number: g.Number, since: g.Since},
+			}
+		}
+	}
+}
+
+// saveLease saves a request that holds its lock.
+func (rq *requester) saveLease(r *request) *savedLease {
+	lease := &savedLease{
+		ID: r.id.Counter, Caller: r.local.lease.save(), Until: rq.validity.leaseDeadlines(r).until,
+		Proposed: r.proposed, Progress: make(map[string]savedProgress),
+	}
+	lease.By = r.by // leaseDeadlines has just updated r.by.
+	if r.local.commit.done {
+		lease.Token = r.local.commit.token
+	}
+	save := func(name string, pr progress) {
+		lease.Progress[name] = savedProgress{
+			Number: pr.number, Session: pr.session, HighWater: pr.highWater, Yielded: pr.yielded,
+			Inc: pr.inc, YieldedInc: pr.yieldedInc,
+		}
+	}
+	for _, name := range sortedKeys(r.yields) {
+		save(name, r.yields[name])
+	}
+	for i := range r.progress {
+		save(rq.peers[i].name, r.progress[i])
+	}
+	return lease
+}
+
+// loadRequest restores a request. A request that was waiting gets a new ID but keeps its timestamp,
+// and therefore its place in the queues (R50).
+func (rq *requester) loadRequest(saved *savedRequest) {
+	l := &localLock{name: saved.Lock}
+	rq.locals[l.name] = l
+	for _, c := range saved.Queue {
+		l.queue = append(l.queue, rq.callers.loadCaller(c, l))
+	}
+	rq.newRequest(l)
+	r, lease := l.req, saved.Lease
+	r.time = saved.Time
+	if lease == nil {
+		rq.countRule(50)
+		return
+	}
+	l.lease = rq.callers.loadCaller(lease.Caller, l)
+	l.commit = tokenCommit{done: lease.Token != 0, token: lease.Token}
+	r.id.Counter = lease.ID
+	r.promised = lease.Until
+	r.by = lease.By
+	r.proposed = lease.Proposed
+	r.announced = true
+	rq.setState(r, requestHolding)
+	r.yields = make(map[string]progress)
+	for _, name := range sortedKeys(lease.Progress) {
+		s := lease.Progress[name]
+		pr := progress{
+			number: s.Number, session: s.Session, highWater: s.HighWater, yielded: s.Yielded,
+			inc: s.Inc, yieldedInc: s.YieldedInc, resend: true,
+		}
+		if p := rq.peer(name); p != nil {
+			r.progress[p.id], r.contacted = pr, r.contacted.With(p.id)
+		} else {
+			r.yields[name] = pr
+		}
+	}
+	r.targets = r.contacted
+}
+
+func (c *caller) save() savedCaller {
+	return savedCaller{
+		ID: c.id, Label: c.info.label, PID: c.info.pid, LongHold: c.longHold, Watch: c.watch,
+		CalledAt: c.calledAt, Since: c.since, DetachedUntil: c.detachedUntil,
+	}
+}
+
+// loadCaller restores a call, which remains unclaimed until its caller reconnects.
+func (ct *callTable) loadCaller(s savedCaller, l *localLock) *caller {
+	ct.byID[s.ID] = &caller{
+		id: s.ID, info: callerInfo{s.Label, s.PID}, longHold: s.LongHold, watch: s.Watch,
+		calledAt: s.CalledAt, since: s.Since, detachedUntil: s.DetachedUntil, resumable: true,
+		awaitingClaim: true, local: l,
+	}
+	return ct.byID[s.ID]
+}

@@ -1,0 +1,156 @@
+package node
+
+import (
+	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/quorum"
+)
+
+// The failure detector decides which members a requester contacts. A wrong decision costs time, but
+// it never violates mutual exclusion: only the grants and votes in hand decide who holds a lock.
+
+// peerTimer fires when KeepAlives are due or a reply is overdue.
+type peerTimer struct{ timer }
+
+// isUp reports whether the member is worth sending requests to (R21).
+func (sh *shared) isUp(p *peer) bool {
+	return !p.failed && !p.notReady && !p.mismatch && !sh.suspected(p)
+}
+
+// suspected reports whether the member has not replied for a whole lease TTL (R22). Such a member
+// may still receive this node's messages. If this node kept renewing its session there, the member
+// would keep grants that this node cannot use and that no other node can get.
+func (sh *shared) suspected(p *peer) bool {
+	if sh.mutants.Has(mutant.NoSilence) {
+		return false
+	}
+	return p.id != sh.self && sh.now >= p.lastReply.Add(sh.timing.ttl)
+}
+
+// upSet returns the members that are up.
+func (sh *shared) upSet() quorum.Set {
+	var up quorum.Set
+	for i := range sh.peers {
+		if sh.isUp(&sh.peers[i]) {
+			up = up.With(i)
+		}
+	}
+	return up
+}
+
+// updateUp checks whether the member has gone up or down. A change makes all requests reconsider
+// which members they contact.
+func (sh *shared) updateUp(p *peer) {
+	up := sh.isUp(p)
+	if up == p.up {
+		return
+	}
+	p.up, p.upChangedAt = up, sh.now
+	sh.reexamine = true
+	if p.id == sh.self {
+		return
+	}
+	switch {
+	case up:
+		sh.emit(Event{Type: EventPeerUp, Peer: p.name})
+	case p.starting:
+		sh.emit(Event{Type: EventPeerStarting, Peer: p.name})
+	default:
+		sh.emit(Event{Type: EventPeerDown, Peer: p.name})
+	}
+}
+
+// awaitReply starts the reply timeout for a message that was sent at the given time.
+func (sh *shared) awaitReply(p *peer, sent Instant) {
+	p.awaitingSince, p.graceUntil = sent, 0
+	sh.timers.setEarlier(&sh.peerTimer, sh.replyDeadline(p))
+}
+
+// replyDeadline returns when the reply to the oldest unanswered message is overdue (R21).
+func (sh *shared) replyDeadline(p *peer) Instant {
+	return p.awaitingSince.Add(sh.timing.replyTimeoutFor(p.roundTrip))
+}
+
+// replyTimeoutFor returns how long a reply may take. The timeout includes a margin above the
+// round-trip time, because false alarms are expensive: they can trigger a change of votes, which
+// can cost holders their locks.
+func (tm *timing) replyTimeoutFor(roundTrip Duration) Duration {
+	return max(roundTrip+roundTrip/4, tm.replyTimeout)
+}
+
+// checkReplyTimeout marks a member as failed if its reply is overdue (R21), and returns when to
+// check again. If this node is running late, the reply may have arrived without being read, so the
+// member gets one extension.
+func (sh *shared) checkReplyTimeout(p *peer) Instant {
+	by := max(sh.replyDeadline(p), p.graceUntil)
+	switch {
+	case sh.now < by:
+		return by
+	case sh.late && p.graceUntil == 0:
+		p.graceUntil = sh.now.Add(sh.timing.stallGrace)
+		return p.graceUntil
+	}
+	p.failed = true
+	sh.countRule(21)
+	return forever
+}
+
+// setMismatch records whether the member runs with incompatible settings (R29).
+func (sh *shared) setMismatch(p *peer, differs bool) {
+	if differs {
+		p.mismatchAt, p.hash = sh.now, 0 // Its lists may differ too.
+	}
+	if differs == p.mismatch {
+		return
+	}
+	p.mismatch, sh.reexamine = differs, true
+	if differs {
+		sh.emit(Event{Type: EventPeerMismatch, Peer: p.name})
+	}
+	sh.updateUp(p)
+}
+
+// Hint is information about another node that comes from outside the protocol. Hints speed up
+// failure detection. Safety does not depend on them.
+type Hint struct {
+	Kind HintKind
+	Peer string
+}
+
+// HintKind is the kind of a Hint.
+type HintKind uint8
+
+// The kinds of hints.
+const (
+	HintRefused      HintKind = iota // The peer refused a connection.
+	HintDisconnected                 // All connections from the peer to this node have ended.
+	HintMismatch                     // The handshake revealed incompatible settings (R29).
+	HintDead                         // Gossip considers the peer dead, so it is probed at once.
+)
+
+// Hint passes a hint to the node. A hint about an unknown node is ignored.
+func (n *Node) Hint(now Instant, h Hint) {
+	n.settle(now)
+	if h.Kind == HintDisconnected {
+		n.handleDisconnect(h.Peer)
+	} else if p := n.peer(h.Peer); p != nil && p.id != n.self && !n.stopped {
+		n.applyHint(p, h.Kind)
+	}
+	n.settle(now)
+}
+
+// applyHint applies a hint about another member.
+func (n *Node) applyHint(p *peer, kind HintKind) {
+	switch kind {
+	case HintDisconnected: // This hint concerns the peer as a requester.
+	case HintRefused:
+		p.failed = true
+	case HintMismatch:
+		n.setMismatch(p, true)
+	case HintDead:
+		// Gossip can be wrong, so only the member's own answer or silence decides (R21).
+		if !n.closed {
+			n.sendKeepAlive(p, n.heartbeat.askedMajority)
+		}
+	}
+	n.updateUp(p)
+}

@@ -1,0 +1,152 @@
+package node
+
+import (
+	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/quorum"
+)
+
+// hold moves a request to the holding state and gives the lease to the first local caller.
+func (rq *requester) hold(r *request, d deadlines) {
+	// R24: the votes expire soon, so more grants are needed. Repeating the Requests as a holder
+	// moves them to the front of the queues.
+	if d.votes < rq.now.Add(rq.timing.voteMargin) {
+		for i := range r.progress {
+			r.progress[i].resend = true
+		}
+	}
+	rq.setState(r, requestHolding)
+	r.heldSince = rq.now
+	rq.timers.setEarlier(&rq.peerTimer, rq.heartbeat.lastKeepAlive.Add(rq.heartbeat.interval()))
+	rq.callers.startLease(r.local)
+	rq.callers.fail(r.local, failTries) // R26
+}
+
+// workHolding advances a request that holds its lock. It checks the deadline, notifies the caller,
+// and collects additional grants so that the lease survives the failure of members (R24).
+func (rq *requester) workHolding(r *request) {
+	d := rq.validity.leaseDeadlines(r)
+	until := d.until
+	if rq.mutateLoss(r, until) {
+		return
+	}
+	if until <= rq.now { // R20
+		rq.lose(r)
+		return
+	}
+	rq.earliestDeadline = min(rq.earliestDeadline, until)
+	up := rq.upSet()
+	rq.announceHolder(r)
+	rq.callers.notifyAcquired(r, until, up)
+	rq.callers.notifyWaiters(r)
+	all := quorum.All(len(rq.peers))
+	r.byMajority = r.byMajority || d.tree <= rq.now
+	rq.heartbeat.updateVoteRequest(r, up)
+	late := !rq.cfg.TreeOnly && d.votes < rq.now.Add(rq.timing.voteMargin)
+	switch {
+	case r.targets == all:
+	case r.wantsVotes, r.local.lease.longHold, late, rq.changing(), rq.drainingSince != 0,
+		rq.now >= r.heldSince.Add(rq.timing.askAll):
+		r.targets = all // R24
+		rq.countRule(24)
+	case !r.targets.Minus(up).Empty():
+		rq.chooseTargets(r, up) // R24
+		rq.countRule(24)
+	}
+	rq.sendRequests(r)
+	rq.tokens.workCommit(r)
+	rq.scheduleHolder(r, until, d.votes)
+}
+
+// scheduleHolder sets the timer of a holding request. The timer fires at the deadline at the
+// latest.
+func (rq *requester) scheduleHolder(r *request, until, votes Instant) {
+	next := rq.nextRetry(r, until)
+	if r.wantsVotes {
+		next = min(next, rq.now.Add(rq.timing.holderRetry))
+	}
+	if r.local.commit.active {
+		next = min(next, rq.now.Add(rq.timing.holderRetry))
+	}
+	if r.targets != quorum.All(len(rq.peers)) {
+		next = min(next, r.heldSince.Add(rq.timing.askAll))
+		if !rq.cfg.TreeOnly {
+			next = min(next, max(rq.now+1, votes.Add(-rq.timing.voteMargin)))
+		}
+	}
+	rq.timers.set(r, next)
+}
+
+// announceHolder notifies the granting members when the lock has passed to a different local
+// caller, so that they show the right holder to waiters and operators.
+func (rq *requester) announceHolder(r *request) {
+	info := r.callerInfo()
+	for i := range r.progress {
+		if pr := &r.progress[i]; pr.number != 0 && pr.sentInfo != info {
+			pr.sentInfo, r.announced = info, true
+			rq.sendToMember(&rq.peers[i], Message{
+				Type: MsgValidateReply, Lock: r.local.name, ID: r.id, RequestTime: r.time,
+				Number: pr.number, State: StateHolding, Label: info.label, PID: info.pid,
+				Since: r.heldFor(rq.now),
+			})
+		}
+	}
+}
+
+// expire ends the leases whose deadline has passed (R20). It must run before everything else in a
+// step, because a KeepAlive to this node's own member would renew grants that have already expired.
+func (rq *requester) expire() {
+	rq.earliestDeadline = forever
+	var lost []*request
+	for _, r := range rq.requests {
+		if r.state != requestHolding {
+			continue
+		}
+		until := r.promised
+		if until <= rq.now {
+			until = rq.validity.leaseDeadlines(r).until
+		}
+		expired := until <= rq.now
+		rq.mutants.Override(mutant.LossForgiven, &expired, false)
+		if expired {
+			lost = append(lost, r)
+		} else {
+			rq.earliestDeadline = min(rq.earliestDeadline, until)
+		}
+	}
+	for _, r := range lost {
+		rq.lose(r)
+	}
+}
+
+// lose ends a lease whose deadline has passed. The loss is final, and no later reply revives the
+// lease (R20). The caller gets EventLost, and the members get a Release.
+func (rq *requester) lose(r *request) {
+	rq.countRule(20)
+	l, loss := r.local, LossExpired
+	// After a stall this node has not contacted anyone, so it cannot claim to be partitioned.
+	if !rq.stalled && !rq.hasQuorum(r, rq.upSet()) {
+		loss = LossPartitioned
+	}
+	rq.callers.endLease(l, loss, "")
+	rq.endRequest(r)
+}
+
+// sessionEnded is called when a member reports that it has ended this node's session. If grants of
+// that session are still valid, a clock has violated the drift bound, for example because this
+// virtual machine was paused. Another node may hold those locks already, so their deadlines are
+// recomputed (R54).
+func (rq *requester) sessionEnded(p *peer) {
+	if p.grants.until(anyLists) <= rq.now {
+		return
+	}
+	for _, r := range rq.requests {
+		if c := r.local.lease; c != nil && c.unclaimed() {
+			// Its caller cannot be notified, so releasing the other grants would only do harm.
+			continue
+		}
+		if pr := &r.progress[p.id]; pr.number != 0 && pr.inc == p.inc && pr.session == p.session {
+			r.promised = 0
+			rq.mark(r)
+		}
+	}
+}

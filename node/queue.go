@@ -1,0 +1,114 @@
+package node
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/treequorum/dmutex/node/internal/mutant"
+)
+
+// queuedRequest is a request at a member. It either waits in the queue of a lock or has the grant.
+type queuedRequest struct {
+	session  *session
+	id       uint64    // The counter of the request ID.
+	time     Timestamp // The timestamp that orders the request.
+	holding  bool      // The requester holds the lock and is repairing its quorum.
+	info     callerInfo
+	queuedAt Instant // When the request arrived.
+	ahead    int     // The position that the latest Queued reported.
+}
+
+func (q *queuedRequest) requestID() RequestID { return RequestID{q.session.key.inc, q.id} }
+
+// before defines the order of a queue (R2). Holders that are repairing their quorum come first, and
+// other requests follow in timestamp order. Ties are broken by a hash, because breaking them by
+// name would always favor the same nodes.
+func (q *queuedRequest) before(other *queuedRequest) bool {
+	if q.holding != other.holding {
+		return q.holding
+	}
+	return cmp.Or(
+		cmp.Compare(q.time, other.time), cmp.Compare(q.tiebreak(), other.tiebreak()),
+		cmp.Compare(q.session.key.name, other.session.key.name), q.session.key.inc.Compare(other.session.key.inc),
+	) < 0
+}
+
+// tiebreak hashes the request ID with the finalizer of SplitMix64. All members compute the same
+// value.
+func (q *queuedRequest) tiebreak() uint64 {
+	z := q.session.key.inc.Random + q.id*0x9e3779b97f4a7c15
+	z = (z ^ z>>30) * 0xbf58476d1ce4e5b9
+	z = (z ^ z>>27) * 0x94d049bb133111eb
+	return z ^ z>>31
+}
+
+// before reports whether this member serves q before other.
+func (mb *member) before(q, other *queuedRequest) bool {
+	if mb.mutants.Has(mutant.LatestFirst) && q.holding == other.holding {
+		return other.before(q)
+	}
+	return q.before(other)
+}
+
+// insert adds a request to the queue of a lock at its sorted position.
+func (mb *member) insert(l *lockState, q *queuedRequest) {
+	i, _ := slices.BinarySearchFunc(l.queue, q, func(a, b *queuedRequest) int {
+		if mb.before(a, b) {
+			return -1
+		}
+		return 1
+	})
+	l.queue = slices.Insert(l.queue, i, q)
+	mb.queued++
+}
+
+// dequeue removes the request at index i from the queue of a lock, and returns it.
+func (mb *member) dequeue(l *lockState, i int) *queuedRequest {
+	q := l.queue[i]
+	l.queue = slices.Delete(l.queue, i, i+1)
+	mb.queued--
+	return q
+}
+
+// remove deletes a granted or waiting request. It does not grant the lock to another request.
+func (mb *member) remove(l *lockState, q *queuedRequest) {
+	delete(q.session.requests, l.name)
+	if l.grant == q {
+		l.grant = nil
+		return
+	}
+	mb.dequeue(l, slices.Index(l.queue, q))
+}
+
+// reposition updates the priority of a request, either because its requester now holds the lock or
+// because the recorded timestamp was wrong. All members must agree on the order, or requesters
+// could deadlock (R2).
+func (mb *member) reposition(l *lockState, q *queuedRequest, time Timestamp, holding bool) {
+	if q.time == time && q.holding == holding {
+		return
+	}
+	i := slices.Index(l.queue, q)
+	if i >= 0 {
+		mb.dequeue(l, i)
+	}
+	q.time, q.holding = time, holding
+	if i >= 0 {
+		mb.insert(l, q)
+	}
+}
+
+// nextLive returns the index of the first waiter that is not suspected, or -1 if there is none
+// (R2). A grant to a dead node would block the lock until that node's session times out. Waiters
+// near the front send frequent KeepAlives, so a short silence is enough for suspicion.
+func (mb *member) nextLive(l *lockState) int {
+	if mb.mutants.Has(mutant.DeadServed) {
+		return 0
+	}
+	for i, q := range l.queue {
+		if !q.session.disconnected &&
+			mb.now < q.session.lastHeard.Add(mb.timing.retry+mb.timing.replyTimeout) {
+			return i
+		}
+	}
+	return -1
+}

@@ -1,0 +1,88 @@
+package node
+
+import "github.com/treequorum/dmutex/quorum"
+
+// tree returns the quorum tree of a lock. Each lock name has its own rotation, which spreads the
+// load of being the root over all members.
+func (c *Config) tree(l *list, lock string) *quorum.Tree {
+	rotation := 0
+	if !c.NoRotation {
+		rotation = quorum.Rotation(lock, len(l.names))
+	}
+	return l.rotated(rotation)
+}
+
+// anyTree reports whether ok is true for the tree of some lock. It is meant for predicates based on
+// isQuorum. Without TreeOnly these depend only on the size of the tree, so one rotation stands for
+// all.
+func (c *Config) anyTree(l *list, ok func(*quorum.Tree) bool) bool {
+	rotations := len(l.names)
+	if c.NoRotation || !c.TreeOnly {
+		rotations = 1
+	}
+	for rotation := range rotations {
+		if ok(l.rotated(rotation)) {
+			return true
+		}
+	}
+	return false
+}
+
+// isQuorum reports whether the given members are enough to grant a lock. That takes a majority, or
+// a tree quorum with TreeOnly.
+func (c *Config) isQuorum(tree *quorum.Tree, up quorum.Set) bool {
+	if c.TreeOnly {
+		return tree.Contains(up)
+	}
+	return up.Len() >= quorum.Majority(tree.Size())
+}
+
+// treeOf returns the quorum tree of the request's lock under a list, and caches it in the request.
+func (sh *shared) treeOf(r *request, l *list) *quorum.Tree {
+	if r.tree.Size() != len(l.names) { // The tree depends only on the length of the list.
+		r.tree = sh.cfg.tree(l, r.local.name)
+	}
+	return r.tree
+}
+
+// hasQuorum reports whether the given members are enough to grant the request's lock.
+func (sh *shared) hasQuorum(r *request, up quorum.Set) bool {
+	return sh.underSome(up, func(l *list, up quorum.Set) bool {
+		return sh.cfg.isQuorum(sh.treeOf(r, l), up)
+	})
+}
+
+// hasQuorumForAll reports whether the given members are enough to grant every lock.
+func (sh *shared) hasQuorumForAll(up quorum.Set) bool {
+	return sh.underSome(up, func(l *list, up quorum.Set) bool {
+		return !sh.cfg.anyTree(l, func(tree *quorum.Tree) bool { return !sh.cfg.isQuorum(tree, up) })
+	})
+}
+
+// selectQuorum returns a tree quorum among the members that are up, and prefers this node and the
+// nearest members (R21). It returns all members if there is no such quorum, or if several lists are
+// known (R38). It uses costs as scratch space.
+func (sh *shared) selectQuorum(tree *quorum.Tree, up quorum.Set, costs []int64) quorum.Set {
+	if sh.changing() {
+		return quorum.All(len(sh.peers))
+	}
+	for i := range costs {
+		costs[i] = int64(sh.peers[i].roundTrip)
+	}
+	if path, ok := tree.Select(up, sh.self, costs); ok {
+		return path
+	}
+	return quorum.All(len(sh.peers))
+}
+
+// kthLargest returns the k-th largest value, for 1 <= k <= len(values). It reorders values.
+func kthLargest(values []int64, k int) int64 {
+	for i := range k {
+		for j := i + 1; j < len(values); j++ {
+			if values[j] > values[i] {
+				values[i], values[j] = values[j], values[i]
+			}
+		}
+	}
+	return values[k-1]
+}

@@ -1,0 +1,208 @@
+package node
+
+import "github.com/treequorum/dmutex/node/internal/mutant"
+
+// handleReply dispatches a member's reply. dispatchReply has already checked its incarnation and
+// its session.
+func (rq *requester) handleReply(p *peer, m *Message) {
+	rq.advanceWindow(p, m)
+	switch m.Type {
+	case MsgGrant:
+		rq.handleGrant(p, m)
+	case MsgQueued:
+		rq.handleQueued(p, m)
+	case MsgInquire:
+		rq.handleInquire(p, m)
+	case MsgValidate:
+		rq.handleValidate(p, m)
+	case MsgCommitted:
+		rq.tokens.handleCommitted(p, m)
+	case MsgNotReady:
+		rq.handleNotReady(p, m)
+	case MsgKeepAliveAck:
+		rq.handleKeepAliveAck(p, m)
+	case MsgRequest, MsgYield, MsgRelease, MsgValidateReply, MsgKeepAlive, MsgCommit,
+		MsgReadHighWater, MsgHighWater, MsgGoodbye,
+		MsgInspect, MsgInspection, MsgForce, MsgForced, MsgRelay, MsgRelayed, maxMessageType:
+	}
+}
+
+// currentOrRelease returns the request that a reply refers to. If that request has ended, the
+// member has evidently missed the Release, so currentOrRelease sends it again and returns nil.
+func (rq *requester) currentOrRelease(p *peer, m *Message) *request {
+	r := rq.current(m)
+	if r == nil {
+		rq.sendToMember(p, Message{Type: MsgRelease, Lock: m.Lock, ID: m.ID})
+	}
+	return r
+}
+
+// handleGrant records a grant, unless the grant was already yielded or is older than the one in
+// hand.
+func (rq *requester) handleGrant(p *peer, m *Message) {
+	r := rq.currentOrRelease(p, m)
+	if r == nil {
+		return
+	}
+	pr := &r.progress[p.id]
+	if rq.repeatYield(p, r, m) || pr.inc == m.FromIncarnation && m.Number < pr.number {
+		return
+	}
+	if pr.queued && r.handoffStart == 0 && r.state == requestWaiting {
+		r.handoffStart = rq.now
+	}
+	pr.number, pr.inc, pr.session, pr.highWater = m.Number, m.FromIncarnation, m.Session, m.HighWater
+	pr.queued, pr.full, pr.staleSince = false, false, 0
+	r.blocked = r.blocked.Without(p.id)
+	rq.mark(r)
+}
+
+// handleQueued records the request's place in a member's queue. If the member's grant belongs to a
+// node that has disconnected, the request tries to route around that member (R21).
+func (rq *requester) handleQueued(p *peer, m *Message) {
+	r := rq.currentOrRelease(p, m)
+	if r == nil || !rq.contest(r) {
+		return
+	}
+	pr := &r.progress[p.id]
+	if pr.farBack() { // The request may have moved up, which shortens the KeepAlive interval.
+		rq.timers.setEarlier(&rq.peerTimer, rq.now)
+	}
+	pr.noteQueued(m.Owner, m, rq.now)
+	r.blocked = r.blocked.Without(p.id)
+	blocked := m.OwnerDisconnected
+	rq.mutants.Override(mutant.NoDetour, &blocked, false)
+	if blocked {
+		r.blocked = r.blocked.With(p.id)
+	}
+	rq.mutateRetry(pr, mutant.QueuedIsFinal)
+	if r.state == requestWaiting {
+		rq.mark(r)
+	}
+}
+
+// noteQueued records the request that is ahead, as a Queued or an Inquire describes it.
+func (pr *progress) noteQueued(owner string, m *Message, now Instant) {
+	pr.queued = true
+	pr.full = false
+	pr.owner = owner
+	pr.ownerTime = m.RequestTime
+	pr.ownerHolds = m.OwnerHolds
+	pr.ownerInfo = m.callerInfo()
+	pr.ownerSince = m.Since
+	pr.queuedAt = now
+	pr.ahead = max(1, int(m.Ahead))
+	pr.staleSince = 0
+}
+
+// handleInquire yields a grant unless the request already holds the lock (R18). The request with
+// the lowest timestamp therefore always collects its quorum, which prevents both deadlock and
+// starvation.
+func (rq *requester) handleInquire(p *peer, m *Message) {
+	r := rq.currentOrRelease(p, m)
+	switch {
+	case r == nil, !rq.contest(r):
+	case r.state == requestHolding:
+		r.noteContention(rq.now)
+	case !r.progress[p.id].canYieldTo(m.FromIncarnation):
+		rq.withdraw(r)
+	default:
+		pr := &r.progress[p.id]
+		pr.yieldedInc = m.FromIncarnation
+		if !rq.mutateYield(pr, m) {
+			pr.yielded = max(pr.yielded, m.Number)
+			if pr.inc == m.FromIncarnation && pr.number <= m.Number {
+				pr.number = 0
+			}
+		}
+		rq.countRule(18)
+		r.handoffStart = 0
+		if pr.number == 0 {
+			pr.noteQueued(m.Contender, m, rq.now)
+		}
+		rq.yield(p, m, m.Number)
+		rq.mark(r)
+	}
+}
+
+// canYieldTo reports whether the request may yield to the given incarnation of the member. The
+// request remembers the yielded number of only one incarnation. Yielding to a second one would
+// erase that number, and a late duplicate of the first Grant would count again. The request is
+// reissued instead (R18).
+func (pr *progress) canYieldTo(inc Incarnation) bool {
+	return pr.yieldedInc.IsZero() || pr.yieldedInc == inc
+}
+
+// yield returns a grant to the incarnation that sent m.
+func (rq *requester) yield(p *peer, m *Message, number uint64) {
+	rq.sendToMember(p, Message{
+		Type: MsgYield, ToIncarnation: m.FromIncarnation, Lock: m.Lock, ID: m.ID, Number: number,
+	})
+}
+
+// repeatYield repeats a Yield if m refers to a grant that was already yielded, and reports whether
+// it does. The first Yield may have been lost, but a yielded grant must never count again (R18).
+//
+// If the member keeps sending only such grants, the yielded number must have been wrong. The
+// request is then reissued.
+func (rq *requester) repeatYield(p *peer, r *request, m *Message) bool {
+	pr := &r.progress[p.id]
+	if pr.yieldedInc != m.FromIncarnation || m.Number > pr.yielded {
+		return false
+	}
+	if rq.mutants.Has(mutant.YieldNotRepeated) {
+		return true
+	}
+	rq.yield(p, m, pr.yielded)
+	switch {
+	case pr.staleSince == 0:
+		pr.staleSince = rq.now
+	case r.state == requestWaiting && rq.now >= pr.staleSince.Add(rq.timing.staleAfter):
+		rq.withdraw(r)
+	}
+	return true
+}
+
+// handleValidate reports the state of a request to the member that has granted it (R9). A Validate
+// also shows that another node is waiting.
+func (rq *requester) handleValidate(p *peer, m *Message) {
+	r := rq.current(m)
+	reply := Message{
+		Type: MsgValidateReply, Lock: m.Lock, ID: m.ID, Number: m.Number, State: StateEnded,
+	}
+	if r != nil {
+		if !rq.contest(r) || rq.repeatYield(p, r, m) {
+			return
+		}
+		reply.State, reply.RequestTime = StateWaiting, r.time
+		if r.state == requestHolding {
+			info := r.callerInfo()
+			reply.State = StateHolding
+			reply.Label = info.label
+			reply.PID = info.pid
+			reply.Since = r.heldFor(rq.now)
+			r.noteContention(rq.now)
+			// R53: the member considers the request granted, so its Grant was lost.
+		} else if pr := &r.progress[p.id]; pr.queued {
+			pr.backOff = 0
+			rq.mark(r)
+		}
+	}
+	if r == nil && rq.mutants.Has(mutant.RenewAfterUnlock) {
+		reply.State = StateHolding
+	}
+	rq.sendToMember(p, reply)
+}
+
+// handleNotReady records the effect of a refusal on one request. acceptReply has already recorded
+// its effect on the member's state.
+func (rq *requester) handleNotReady(p *peer, m *Message) {
+	switch r := rq.current(m); {
+	case r == nil:
+	case m.Reason == ReasonQuarantined:
+		r.progress[p.id].resend = true
+	case r.state == requestWaiting && m.Reason == ReasonQueueFull:
+		r.progress[p.id].full = true
+		rq.mark(r)
+	}
+}

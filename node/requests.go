@@ -1,0 +1,74 @@
+package node
+
+// requestTable holds the node's requests and decides when each one is examined next.
+type requestTable struct {
+	*shared
+
+	locals   map[string]*localLock // The locks that this node holds or wants, by name.
+	requests []*request            // All requests, in any state.
+	marked   []*request            // The requests that must be examined before this step ends.
+	free     []*request            // Ended requests whose memory can be reused.
+	counter  uint64                // The counter of the latest request ID.
+	holding  int                   // The number of requests that hold their lock.
+	cached   int                   // The number of cached requests (R51).
+	pacer    pacer                 // Postpones work for held locks when there are many (R56).
+
+	// earliestDeadline is a lower bound on the deadlines of all leases. It saves a scan of all
+	// requests in most steps. The bound stays valid because a deadline can move back only in a step
+	// that examines its request.
+	earliestDeadline Instant
+}
+
+// current returns the request that a reply refers to, or nil if that request has ended.
+func (rt *requestTable) current(m *Message) *request {
+	l := rt.locals[m.Lock]
+	if l == nil || l.req.state == requestWithdrawn || m.ID != l.req.id {
+		return nil
+	}
+	return l.req
+}
+
+// setState changes the state of a request, and maintains the counts of holding and cached requests.
+func (rt *requestTable) setState(r *request, state requestState) {
+	count := func(by int) {
+		switch r.state {
+		case requestHolding:
+			rt.holding += by
+		case requestCached:
+			rt.cached += by
+		case requestWaiting, requestWithdrawn:
+		}
+	}
+	count(-1)
+	r.state = state
+	count(+1)
+}
+
+// mark schedules a request to be examined before the current step ends. Handlers only record facts
+// and mark the request, so that all decisions are made in one place, requester.work.
+func (rt *requestTable) mark(r *request) {
+	if !r.marked {
+		r.marked = true
+		rt.marked = append(rt.marked, r)
+	}
+}
+
+// nextMarked unmarks and returns a marked request. It returns nil if none is marked.
+func (rt *requestTable) nextMarked() *request {
+	for len(rt.marked) > 0 {
+		last := len(rt.marked) - 1
+		r := rt.marked[last]
+		rt.marked = rt.marked[:last]
+		if r.marked { // Otherwise the request has ended in the meantime.
+			r.marked = false
+			return r
+		}
+	}
+	return nil
+}
+
+// withdraw schedules a request to be released. It is reissued as soon as enough members are up.
+func (rt *requestTable) withdraw(r *request) {
+	rt.setState(r, requestWithdrawn)
+	rt.mark(r)
+}

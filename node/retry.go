@@ -1,0 +1,101 @@
+package node
+
+import "github.com/treequorum/dmutex/node/internal/mutant"
+
+// A Request is repeated until it is granted (R16). Once the request is queued, a retry only
+// recovers a lost Grant and refreshes the queue position. Waiters therefore back off, so that a
+// long queue causes little traffic (R53).
+const (
+	maxBackOff   = 2 // The retry interval doubles at most this many times.
+	frontOfQueue = 8 // A request with at most this many others ahead may get the lock soon.
+)
+
+// nextRetry returns the earliest time at which a Request must be repeated, or next if that is
+// earlier.
+func (rq *requester) nextRetry(r *request, next Instant) Instant {
+	try := r.firstTry()
+	for i := range r.targets.All() {
+		if rq.validity.grantExpiry(r, i) <= rq.now && !rq.suspected(&rq.peers[i]) &&
+			!r.progress[i].deferred {
+			next = min(next, rq.retryAt(r, i, try))
+		}
+	}
+	return next
+}
+
+// retryAt returns when the Request to member i must be repeated. The argument try is the first
+// TryLock that waits for the request, or nil.
+func (rq *requester) retryAt(r *request, i int, try *caller) Instant {
+	pr := &r.progress[i]
+	switch {
+	case r.state == requestHolding:
+		return pr.sent.Add(rq.timing.holderRetry)
+	// R26: a later reply names the holder, once the member has validated its grant.
+	case try != nil:
+		trip := rq.maxRoundTrip(r.targets)
+		// Allow one round trip for the Validate. Adding the elapsed time doubles each pause.
+		pause := rq.timing.tryGrace + trip + max(0, pr.sent.Sub(try.calledAt))
+		return pr.sent.Add(min(rq.timing.retry, trip+min(pause, rq.timing.replyTimeout/2)))
+	// A Grant may have been lost while the member was down.
+	case !pr.queuedSinceSent(), pr.queuedAt < rq.peers[i].upChangedAt:
+		return pr.sent.Add(rq.timing.retry)
+	}
+	at := pr.sent.Add(rq.timing.retry << pr.backOff)
+	// Waking up costs a member more than handling a message does, so distant waiters align their
+	// retries on the wall clock.
+	if pr.farBack() {
+		at -= Instant(uint64(int64(at)+rq.wallOffset) % uint64(rq.timing.alignment))
+	}
+	return at
+}
+
+// firstTry returns the first TryLock that waits for the request, or nil.
+func (r *request) firstTry() *caller {
+	if r.state != requestHolding {
+		for _, c := range r.local.queue {
+			if c.try {
+				return c
+			}
+		}
+	}
+	return nil
+}
+
+// backOff doubles the retry interval if the member has queued the previous Request (R53). Otherwise
+// it resets the interval.
+func (rq *requester) backOff(pr *progress) {
+	if !pr.queuedSinceSent() {
+		pr.backOff = 0
+		return
+	}
+	rq.countRule(53)
+	grow := pr.backOff < maxBackOff
+	rq.mutants.Override(mutant.EndlessBackOff, &grow, true)
+	if grow {
+		pr.backOff++
+	}
+	// Send the KeepAlives together with the retry, to save the members a wakeup.
+	if pr.farBack() && len(rq.requests) == 1 && rq.heartbeat.lastKeepAlive < rq.now {
+		rq.heartbeat.keepAliveSoon()
+	}
+}
+
+// queuedSinceSent reports whether the member has replied to the latest Request with a queue
+// position.
+func (pr *progress) queuedSinceSent() bool { return pr.queued && pr.queuedAt >= pr.sent }
+
+// farBack reports whether the request has waited for some time and still has many requests ahead.
+func (pr *progress) farBack() bool {
+	return pr.queued && pr.backOff == maxBackOff && pr.ahead > frontOfQueue
+}
+
+// needsFreshVotes reports whether the request needs frequent KeepAlives. It does if it may get the
+// lock soon, or if members are down.
+func (r *request) needsFreshVotes() bool {
+	for i := range r.targets.All() {
+		if r.progress[i].farBack() {
+			return r.wantsVotes || r.noQuorumSince != 0
+		}
+	}
+	return true
+}

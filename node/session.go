@@ -1,0 +1,317 @@
+package node
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/treequorum/dmutex/node/internal/mutant"
+)
+
+// sessionKey identifies a requester. Each incarnation of a node is a separate requester (R12).
+type sessionKey struct {
+	name string
+	inc  Incarnation
+}
+
+// session is a member's state for one requester. Any message from the requester renews the session.
+// When the session times out, all of its grants and requests end (R10).
+type session struct {
+	timer
+	key sessionKey
+	// The session number, which rises with each new session.
+	number uint64
+	// The latest send time received, on the requester's clock.
+	sent Instant
+	// When that send time was received, on the member's clock.
+	sentAt    Instant
+	lastHeard Instant // When the requester last sent any message.
+	openedAt  Instant // When the session began.
+	// The latest time of this member that the requester has echoed.
+	echoed Instant
+	// The connection has ended, so the requester may be dead.
+	disconnected bool
+	young        bool // The requester was young when it was last heard (R37).
+	// A lock has no grant because the requester was suspected (R2).
+	skipped bool
+	// The session has ended, and late messages are ignored (R15).
+	goodbye bool
+	// The session is from a checkpoint and may have missed a Release.
+	resumed       bool
+	client        bool                      // The requester was on no list when the session began.
+	wantsMajority bool                      // The requester asks for majority votes.
+	requests      map[string]*queuedRequest // The granted or queued requests, by lock name.
+	// ended holds the latest ended ID of each lock, in two generations (R3). The second generation
+	// is the older one.
+	ended     [2]map[string]uint64
+	rotatedAt Instant     // When the generations were last rotated.
+	limits    adminLimits // The rate limits for admin messages (R36).
+}
+
+// maxEnded bounds the ended IDs in each generation of a session.
+const maxEnded = 512
+
+// hasEnded reports whether the session remembers that the given request ID has ended.
+func (s *session) hasEnded(lock string, id uint64) bool {
+	return id != 0 && (s.ended[0][lock] == id || s.ended[1][lock] == id)
+}
+
+// rememberEnded remembers an ended ID for a while, so that a Request that was overtaken by its own
+// Release is ignored (R3). This is only an optimization. If such a Request is granted, its sender
+// releases it again.
+func (s *session) rememberEnded(n *member, lock string, id uint64) {
+	s.rotateEnded(n)
+	if s.ended[0] == nil {
+		s.ended[0] = make(map[string]uint64)
+	}
+	s.ended[0][lock] = id
+}
+
+// rotateEnded drops the older generation of ended IDs when the newer generation is old or full.
+func (s *session) rotateEnded(n *member) {
+	if len(s.ended[0]) >= maxEnded || n.now >= s.rotatedAt.Add(n.timing.rememberEnded) {
+		s.ended[0], s.ended[1], s.rotatedAt = nil, s.ended[0], n.now
+	}
+}
+
+// sessionTable indexes the sessions of a member.
+type sessionTable struct {
+	*shared
+
+	sessions      map[sessionKey]*session
+	byName        map[string][]*session // The sessions of each node name, oldest first.
+	clients       int                   // The number of sessions that belong to clients.
+	sessionNumber uint64                // The latest session number.
+}
+
+// maxIncarnations bounds the sessions of one node name. This many of the node's processes can crash
+// with a grant within one session timeout before a new one is refused.
+const maxIncarnations = 32
+
+// roomFor reports whether there is room for another session of the named node (R32). Members do not
+// count against the limit for clients, so clients cannot crowd them out.
+func (st *sessionTable) roomFor(name string) bool {
+	if len(st.byName[name]) >= maxIncarnations {
+		return false
+	}
+	return st.peer(name) != nil || st.clients < st.cfg.Limits.Clients
+}
+
+// openSession adds a session and starts its timeout.
+func (st *sessionTable) openSession(key sessionKey, number uint64, lastHeard Instant) *session {
+	s := &session{
+		key: key, number: number, lastHeard: lastHeard, openedAt: lastHeard,
+		requests: make(map[string]*queuedRequest), client: st.peer(key.name) == nil,
+	}
+	st.sessions[key] = s
+	st.byName[key.name] = append(st.byName[key.name], s)
+	if s.client {
+		st.clients++
+	}
+	st.timers.set(s, lastHeard.Add(st.timing.sessionTimeout))
+	return s
+}
+
+// forgetSession removes a session whose requests have already ended.
+func (st *sessionTable) forgetSession(s *session) {
+	delete(st.sessions, s.key)
+	if s.client {
+		st.clients--
+	}
+	same := st.byName[s.key.name]
+	if len(same) == 1 {
+		delete(st.byName, s.key.name)
+		return
+	}
+	i := slices.Index(same, s)
+	st.byName[s.key.name] = slices.Delete(same, i, i+1)
+}
+
+// isSuperseded reports whether a session may consist only of late messages from a dead process
+// (R12). That is the case if a higher incarnation of the node is known, and the requester has not
+// echoed anything that this member sent during the session.
+func (st *sessionTable) isSuperseded(s *session) bool {
+	higher := func(o *session) bool { return o.key.inc.Compare(s.key.inc) > 0 }
+	if s.echoed >= s.openedAt || !slices.ContainsFunc(st.byName[s.key.name], higher) {
+		return false
+	}
+	st.countRule(12)
+	return true
+}
+
+// rival returns the highest other incarnation that is provably running under the name of s (R30).
+// The proof is an echo of a time after s began.
+//
+// Late messages alone prove nothing. Suppose that a node runs as incarnation 9 with a fast wall
+// clock, and restarts as incarnation 5 with a correct one. Messages from 9 may still arrive, but
+// none of them can echo what this member sent after it first heard from 5.
+func (st *sessionTable) rival(s *session) Incarnation {
+	var highest Incarnation
+	for _, o := range st.byName[s.key.name] {
+		running := o.echoed > s.openedAt
+		st.mutants.Override(mutant.PredecessorIsRival, &running, true)
+		if o != s && !o.goodbye && running && o.key.inc.Compare(highest) > 0 {
+			highest = o.key.inc
+		}
+	}
+	return highest
+}
+
+// renewSession renews and returns the session of a message's sender. It returns nil if the message
+// is refused or dropped.
+func (mb *member) renewSession(m *Message) *session {
+	stale := !m.Type.opensSession() && !mb.addressed(m)
+	mb.mutants.Override(mutant.StaleIncarnation, &stale, false)
+	switch {
+	case !mb.grantsTo(m.From):
+		mb.refuse(m, ReasonNotMember)
+		return nil
+	case mb.now < mb.refusesUntil: // R39
+		mb.refuse(m, ReasonLists)
+		return nil
+	case stale: // R11
+		mb.countRule(11)
+		return nil
+	}
+	s := mb.findOrOpenSession(m)
+	if s == nil {
+		mb.refuse(m, ReasonTooManySessions)
+		return nil
+	}
+	if s.goodbye { // R15
+		mb.countRule(15)
+		return nil
+	}
+	s.lastHeard, s.disconnected, s.young = mb.now, false, m.Young
+	// A lower send time is accepted eventually, so that one wrong value does not persist.
+	if m.Sent >= s.sent || mb.now >= s.sentAt.Add(mb.timing.staleAfter) {
+		s.sent, s.sentAt = m.Sent, mb.now
+	}
+	return s
+}
+
+// findOrOpenSession returns the session of a message's sender, and opens one with a new number if
+// there is none (R10). It returns nil if there is no room (R32).
+//
+// To make room, it removes the node's sessions that have said Goodbye. If the node is at its limit,
+// it also ends the node's sessions that have no grant. A process that is still running simply
+// repeats its requests.
+func (mb *member) findOrOpenSession(m *Message) *session {
+	key := sessionKey{m.From, m.FromIncarnation}
+	if s := mb.sessions[key]; s != nil {
+		return s
+	}
+	full := len(mb.byName[key.name]) >= maxIncarnations
+	for _, s := range slices.Clone(mb.byName[key.name]) {
+		if full && mb.grantedTo(s) == nil {
+			mb.endSession(s, EndSuperseded)
+			s.goodbye = true
+		}
+		if s.goodbye {
+			mb.timers.stop(s)
+			mb.forgetSession(s)
+		}
+	}
+	if !mb.roomFor(key.name) { // R32
+		mb.countRule(32)
+		return nil
+	}
+	mb.sessionNumber++
+	return mb.openSession(key, mb.sessionNumber, mb.now)
+}
+
+// checkSession ends a session that has timed out (R10). Messages do not reset the session's timer,
+// so the timer is rescheduled here if the requester has been heard in the meantime.
+func (mb *member) checkSession(s *session) {
+	if !s.goodbye {
+		if until := s.lastHeard.Add(mb.timing.sessionTimeout); until > mb.now {
+			s.rotateEnded(mb)
+			mb.timers.set(s, until)
+			return
+		}
+		mb.countRule(10)
+		mb.endSession(s, EndExpired)
+	}
+	mb.forgetSession(s)
+}
+
+// endSession ends all grants and requests of a session, and its request for majority votes.
+func (mb *member) endSession(s *session, end EndReason) {
+	for _, lock := range sortedKeys(s.requests) {
+		mb.endQueued(mb.locks[lock], s.requests[lock], end)
+	}
+	s.ended = [2]map[string]uint64{}
+	mb.setVoteRequest(s, false)
+}
+
+// grantedTo returns the locks that are granted to a session, sorted by name.
+func (mb *member) grantedTo(s *session) []*lockState {
+	var locks []*lockState
+	for _, lock := range sortedKeys(s.requests) {
+		if l := mb.locks[lock]; l.grant == s.requests[lock] {
+			locks = append(locks, l)
+		}
+	}
+	return locks
+}
+
+// handleKeepAlive acknowledges a KeepAlive.
+func (mb *member) handleKeepAlive(s *session, m *Message) {
+	// Only the newest message may change the vote request.
+	if m.Sent == s.sent {
+		mb.setVoteRequest(s, m.NeedMajority)
+	}
+	if m.ToIncarnation == mb.inc {
+		s.echoed = m.Echo
+	}
+	mb.reply(s, Message{
+		Type: MsgKeepAliveAck, Rival: mb.rival(s), UnreachableAt: mb.unreachableAddr(m.From),
+		Sent: mb.now, Wall: mb.wallTime(mb.now), HighWaterKnown: mb.highWater.known,
+		HighWater: mb.highWater.highest, Lists: mb.spelledFor(m.List),
+	})
+	if s.resumed { // R47: a Release may have arrived while this member was restarting.
+		s.resumed = false
+		for _, l := range mb.grantedTo(s) {
+			mb.validate(l)
+		}
+	}
+}
+
+// unreachableAddr detects a member whose KeepAlives arrive but which does not reply to this node.
+// That member cannot notice the problem itself, so it is sent the address that this node dials. The
+// result is empty if the member does reply.
+func (mb *member) unreachableAddr(from string) string {
+	p := mb.peer(from)
+	if p == nil || p.id == mb.self {
+		return ""
+	}
+	since := mb.now.Sub(p.lastKeepAlive)
+	switch {
+	// On a network without delay, a reply arrives in the same instant as a KeepAlive.
+	case p.lastReply > p.lastKeepAlive,
+		p.lastReply == p.lastKeepAlive && (p.lastAckSent != 0 || p.client):
+		p.unreachableFor = 0
+	case since <= 2*mb.timing.keepAliveIdle: // A longer gap means that both directions were down.
+		// Do not count the time of a lost KeepAlive, because this node's messages may have been
+		// lost too.
+		p.unreachableFor += min(since, mb.timing.keepAliveIdle)
+	}
+	p.lastKeepAlive = mb.now
+	if p.unreachableFor < mb.timing.unreachable {
+		return ""
+	}
+	return cmp.Or(p.addr, from)
+}
+
+// handleDisconnect marks the sessions of a node whose connections have ended. Its grants stay,
+// because the node may still be running. The next waiter for each of its locks is notified at once,
+// so that the waiter can try other members (R21). The remaining waiters find out when they retry.
+func (mb *member) handleDisconnect(name string) {
+	for _, s := range mb.byName[name] {
+		s.disconnected = true
+		for _, l := range mb.grantedTo(s) {
+			if len(l.queue) > 0 {
+				mb.sendQueued(l, l.queue[max(0, mb.nextLive(l))])
+			}
+		}
+	}
+}

@@ -1,0 +1,163 @@
+package node
+
+import (
+	"slices"
+
+	"github.com/treequorum/dmutex/node/internal/mutant"
+)
+
+// shared is the state that both roles of a node use: the configuration, the time, what is known
+// about each member, and the pending output. It contains neither the node's grants nor its
+// requests.
+type shared struct {
+	cfg    Config // The configuration, with sorted members and default limits filled in.
+	timing timing
+	// A hash of the settings that must be equal throughout the cluster (R29).
+	fingerprint uint64
+	inc         Incarnation // This node's incarnation.
+
+	now       Instant // The time of the current step.
+	late      bool    // The current step runs noticeably later than a timer was due.
+	stalled   bool    // The process was paused for a long time before the current step.
+	resumedAt Instant // When the node resumed from a checkpoint, or zero after a fresh start.
+	closed    bool    // The node was shut down and refuses new calls.
+	stopped   bool    // The node ignores all messages: it was replaced, or it left a lease behind.
+	hybridClock
+
+	peerTable
+	peerTimer peerTimer
+	reexamine bool // A peer's state has changed, so all requests must be examined again.
+
+	lists      []list  // The lists that this node knows. It is never empty.
+	own        listSet // The configured list. It is empty for a client.
+	names      listSet // The lists that this member names (R37).
+	spelled    *Lists  // The named lists in full.
+	list       uint64  // The hash of the named lists.
+	youngUntil Instant
+
+	outbox
+	inbox   []Message // Messages from this node to itself, which are handled in the same step.
+	timers  timers
+	stats   Stats
+	mutants mutant.Set // The deliberate bugs that a test has enabled. It is empty in production.
+}
+
+// init initializes everything but the member lists. It copies cfg.
+func (sh *shared) init(cfg *Config, now Instant, wall int64) {
+	*sh = shared{
+		cfg: *cfg, mutants: cfg.Mutants, timing: newTiming(cfg.LeaseTTL, cfg.Drift),
+		inc: cfg.Incarnation, now: now,
+		hybridClock: hybridClock{wallOffset: wall - int64(now), agreedOffset: wall - int64(now)},
+	}
+	sh.cfg.Members, sh.cfg.Limits = slices.Sorted(slices.Values(cfg.Members)), cfg.Limits.orDefault()
+	sh.fingerprint = sh.cfg.fingerprint()
+	sh.timing.mutate(cfg.Mutants)
+}
+
+// send fills in the header of a message and queues the message. A message to this node itself never
+// reaches the driver.
+func (sh *shared) send(m *Message) {
+	m.From = sh.cfg.Name
+	m.FromIncarnation = sh.inc
+	m.Fingerprint = sh.fingerprint
+	m.Timestamp = sh.nextTimestamp(sh.now)
+	m.List, m.Young = sh.list, sh.young() // R37
+	if m.To == sh.cfg.Name {
+		sh.inbox = append(sh.inbox, *m)
+		return
+	}
+	sh.stats.Sent[m.Type]++
+	sh.out.Messages = append(sh.out.Messages, *m)
+}
+
+// grantsTo reports whether this node acts as a member for the named node. A standalone node grants
+// only to itself: it skips the quarantine (R13), which is safe only because its holders die with
+// it.
+func (sh *shared) grantsTo(name string) bool {
+	return sh.isMember() && (!sh.cfg.Standalone || name == sh.cfg.Name)
+}
+
+// handleMismatch refuses a message from a node with incompatible settings (R29). A member with
+// incompatible settings does not count as up.
+func (sh *shared) handleMismatch(p *peer, m *Message) {
+	sh.countRule(29)
+	if p == nil || p.id == sh.self {
+		sh.emit(Event{Type: EventPeerMismatch, Peer: m.From})
+	} else {
+		sh.setMismatch(p, true)
+	}
+	sh.refuse(m, ReasonFingerprint)
+}
+
+// refuse replies with NotReady to a message that would open a session, or to an Inspect. Other
+// messages get no reply, so two nodes cannot refuse each other's refusals forever.
+func (sh *shared) refuse(m *Message, reason NotReadyReason) {
+	if !m.Type.opensSession() && m.Type != MsgInspect {
+		return
+	}
+	reply := Message{
+		Type: MsgNotReady, To: m.From, ToIncarnation: m.FromIncarnation, Echo: m.Sent, Lock: m.Lock,
+		ID: m.ID, Reason: reason, Quarantine: sh.timing.quarantine, Lists: sh.spelledFor(m.List),
+	}
+	redirect := !sh.isMember() && reply.fromClient()
+	sh.mutants.Override(mutant.ClientsSilent, &redirect, false)
+	if redirect { // R44
+		if named := sh.known() &^ sh.unnamedSince(sh.now.Add(-sh.timing.ttl)); named != 0 {
+			reply.Lists = sh.spell(named)
+		}
+	}
+	sh.send(&reply)
+}
+
+// spelledFor returns the lists that this member names if the receiver knows a different hash (R37).
+// Otherwise it returns nil.
+func (sh *shared) spelledFor(hash uint64) *Lists {
+	if hash == sh.list || !sh.isMember() {
+		return nil
+	}
+	return sh.spelled
+}
+
+// outbox collects the output of a node until the driver takes it.
+type outbox struct {
+	out       Output
+	observing bool // The driver wants the events that Node.Observe enables.
+}
+
+// emit queues an event for the driver.
+func (o *outbox) emit(e Event) { o.out.Events = append(o.out.Events, e) }
+
+// observe queues an event only if the driver has enabled Observe.
+func (o *outbox) observe(e Event) {
+	if o.observing {
+		o.emit(e)
+	}
+}
+
+// firstKeys returns the smallest keys that sort after the given key, in order. It returns at most
+// the given number of keys.
+func firstKeys[V any](m map[string]V, after string, most int) []string {
+	var keys []string
+	for k := range m {
+		if k <= after || len(keys) == most && k >= keys[most-1] {
+			continue
+		}
+		if len(keys) == most {
+			keys = keys[:most-1]
+		}
+		i, _ := slices.BinarySearch(keys, k)
+		keys = slices.Insert(keys, i, k)
+	}
+	return keys
+}
+
+// sortedKeys returns the keys of a map in order. The core never ranges over a map directly, because
+// the random order would make runs irreproducible.
+func sortedKeys[V any](m map[string]V) []string {
+	keys := make([]string, 0, len(m))
+	for k := range m {
+		keys = append(keys, k)
+	}
+	slices.Sort(keys)
+	return keys
+}

@@ -1,0 +1,184 @@
+package node
+
+import "github.com/treequorum/dmutex/node/internal/mutant"
+
+// Every input goes through a node in the same three phases:
+//
+//	settle   advances the time, expires leases, and runs the timers that are due
+//	receive  passes the message to the member or the requester, which records its
+//	         content and marks the requests that it affects
+//	settle   examines each marked request, and handles the node's messages to itself
+//
+// The first phase matters for safety: a reply that arrives after a deadline must not revive the
+// lease (R20).
+
+// settle advances the time and then works until nothing is left to do. Messages to itself, timers
+// and marked requests can each produce more of the others, so settle loops over all three.
+func (n *Node) settle(now Instant) {
+	if now > n.now {
+		n.advance(now)
+	}
+	for {
+		for i := 0; i < len(n.inbox); i++ {
+			m := n.inbox[i]
+			n.receive(&m)
+		}
+		clear(n.inbox)
+		n.inbox = n.inbox[:0]
+		if n.reexamine {
+			n.reexamine = false
+			for _, r := range n.requests {
+				n.markPaced(r)
+			}
+		}
+		if t := n.timers.pop(n.now); t != nil {
+			t.owner.due(n)
+		} else if r := n.nextMarked(); r != nil {
+			n.work(r)
+		} else {
+			return
+		}
+	}
+}
+
+// advance sets the time and expires leases before any input is handled (R20). It also detects that
+// the process was delayed, so that the delay is not blamed on other nodes.
+func (n *Node) advance(now Instant) {
+	due, ok := n.timers.next()
+	n.late = ok && now > due.Add(n.timing.stallGrace/4)
+	n.stalled = now > n.now.Add(n.timing.keepAliveWaiting)
+	n.now = now
+	if n.holding > 0 && n.now >= n.earliestDeadline {
+		n.expire()
+	}
+}
+
+// The following methods route each timer to the role that set it.
+
+// What is due is done by the role that has set the timer.
+func (t *peerTimer) due(n *Node) { n.forgetLists(); n.checkPeers() }
+
+func (t *quarantineTimer) due(n *Node) { n.endQuarantine() }
+
+func (hw *highWater) due(n *Node) { n.highWater.queryMembers() }
+
+func (s *session) due(n *Node) { n.checkSession(s) }
+
+func (l *lockState) due(n *Node) { n.pollOwner(l) }
+
+func (r *request) due(n *Node) { n.markPaced(r) }
+
+func (p *pacer) due(n *Node) { n.markNextBatch() }
+
+// receive validates the header of a message and dispatches the message to the right role.
+func (n *Node) receive(m *Message) {
+	if n.stopped || m.To != n.cfg.Name || m.FromIncarnation.IsZero() {
+		return
+	}
+	if text := rangeError(m); text != "" {
+		n.emit(Event{Type: EventDropped, Peer: m.From, Text: text})
+		return
+	}
+	// This precedes the fingerprint check, because a node with other settings may still hold a lock
+	// under its list.
+	if m.Lists != nil {
+		n.takeUp(m)
+	}
+	p := n.peer(m.From)
+	if m.Fingerprint != n.fingerprint {
+		n.observeQuarantine(m.Quarantine)
+		n.handleMismatch(p, m)
+		return
+	}
+	if m.From == n.cfg.Name && m.FromIncarnation != n.inc {
+		return // Another process uses this node's name. The members report that (R30).
+	}
+	seen := max(m.Timestamp, m.RequestTime)
+	ahead := seen > n.clock
+	n.mutants.Override(mutant.OwnTimeOnly, &ahead, false)
+	if ahead { // R31
+		n.clock = seen
+		n.countRule(31)
+	}
+	if p != nil {
+		n.setMismatch(p, false)
+		n.observeIncarnation(p, m.FromIncarnation)
+	}
+	switch {
+	case m.Type.isAdmin(): // R36
+		n.admin.handle(m)
+	case m.Type.FromMember():
+		n.dispatchReply(p, m)
+	default:
+		n.serve(m)
+		if m.Type == MsgKeepAlive && p != nil {
+			n.handleResumedMember(p, m)
+		}
+	}
+}
+
+// rangeError describes why a message is out of range, or returns the empty string. Timestamps (R31)
+// and tokens (R27) only ever rise, so one huge value would leave no room for later ones.
+func rangeError(m *Message) string {
+	switch {
+	case m.Timestamp < 0 || m.Timestamp > MaxTimestamp || m.RequestTime < 0 ||
+		m.RequestTime > MaxTimestamp:
+		return "timestamp out of range"
+	case m.Token > MaxToken || m.HighWater > MaxToken:
+		return "token out of range"
+	case m.Quarantine > maxQuarantine:
+		return "lease TTL out of range"
+	case m.Lists != nil && !m.Lists.valid():
+		return "invalid list of members"
+	}
+	return ""
+}
+
+// dispatchReply filters out stale replies and records what every reply carries. It passes
+// high-water marks to the local member, and all other replies to the requester.
+func (n *Node) dispatchReply(p *peer, m *Message) {
+	if p == nil {
+		return
+	}
+	toCurrent, fromCurrent := m.ToIncarnation == n.inc, m.FromIncarnation == p.inc
+	n.mutants.Override(mutant.StaleIncarnation, &toCurrent, true)
+	n.mutants.Override(mutant.StaleIncarnation, &fromCurrent, true)
+	if !toCurrent { // R11
+		return
+	}
+	if !fromCurrent { // R11
+		n.countRule(11)
+		return
+	}
+	// The settings are equal, so the sender is a version that refuses other lists without spelling
+	// out its own.
+	if m.Reason == ReasonFingerprint {
+		n.cannotName()
+	}
+	if !n.namesAgain(p, m) {
+		if !n.hearLists(p, m) {
+			m.Echo = 0 // R38: a reply that names unknown lists renews nothing.
+		}
+		p = n.peer(m.From)
+	}
+	if p != nil && m.Session > p.session {
+		n.sessionEnded(p)
+	}
+	if p == nil || !n.acceptReply(p, m) {
+		return
+	}
+	if n.names != n.own {
+		n.hearSettled(p, m)
+		n.dropLists()
+	}
+	switch {
+	// The lists that it names matter (R41), so the member is queried again.
+	case m.Type == MsgHighWater && m.Echo == 0:
+	case m.Type == MsgHighWater:
+		n.highWater.handleHighWater(p, m)
+	case m.fromClient():
+		n.highWater.noteReply(p, false) // R41
+	default:
+		n.handleReply(p, m)
+	}
+}

@@ -1,0 +1,168 @@
+package node
+
+import (
+	"slices"
+
+	"github.com/treequorum/dmutex/quorum"
+)
+
+// MaxToken is the highest fencing token. A message with a higher token is invalid.
+const MaxToken uint64 = 1 << 62
+
+// committer obtains fencing tokens for leases (R27). It proposes a token above every high-water
+// mark that it knows, and delivers the token once a majority of members has accepted it. The
+// member's side is in highwater.go.
+type committer struct {
+	*shared
+	table    *requestTable
+	validity *validity
+}
+
+// tokenCommit is the state of the fencing token of one lease (R27).
+type tokenCommit struct {
+	active bool // The token has been proposed but is not committed yet.
+	done   bool // The token is committed.
+	token  uint64
+}
+
+// commitProgress is the state of a token proposal at one member.
+type commitProgress struct {
+	sent      Instant     // When the latest Commit was sent.
+	sentToken uint64      // The token in that Commit.
+	accepted  uint64      // The latest token that the member accepted.
+	inc       Incarnation // The incarnation that accepted the token.
+	session   uint64      // The session in which the token was accepted.
+	refusedAt Instant     // When the member replied that it cannot accept any token yet.
+}
+
+// requestToken delivers the token of a lease if it is committed, and otherwise proposes one. Grants
+// carry the members' high-water marks, so the first proposal is usually accepted.
+func (tc *committer) requestToken(c *caller) {
+	l := c.local
+	switch {
+	case l.commit.done:
+		tc.emit(Event{Type: EventToken, Call: c.id, Lock: l.name, Token: l.commit.token})
+	case !l.commit.active:
+		mark := l.req.proposed
+		for i := range l.req.progress {
+			if pr := &l.req.progress[i]; pr.number != 0 {
+				mark = max(mark, pr.highWater)
+			}
+		}
+		tc.propose(l.req, mark)
+		tc.table.mark(l.req)
+	}
+}
+
+// propose proposes the next token above mark. Each token belongs to one lease, so a later lease
+// under the same request always proposes a higher one.
+//
+// Only a faulty member can drive the mark up to MaxToken. Tokens must never wrap around, so the
+// lock then continues to work without tokens.
+func (tc *committer) propose(r *request, mark uint64) {
+	mark = max(r.proposed, mark)
+	if mark >= MaxToken {
+		r.local.commit = tokenCommit{}
+		tc.emit(Event{Type: EventDropped, Peer: tc.cfg.Name, Text: "Commit for lock \"" + r.local.name +
+			"\": a member has accepted the highest possible token"})
+		return
+	}
+	r.proposed = mark + 1
+	r.local.commit = tokenCommit{active: true, token: r.proposed}
+}
+
+// workCommit sends the proposal to a majority of members, and delivers the token once it is
+// committed.
+//
+// A tree quorum would not be enough, because a later holder under the majority rule may share no
+// member with it. Members that have granted the lock are preferred, but any member can accept a
+// token.
+func (tc *committer) workCommit(r *request) {
+	c := &r.local.commit
+	if !c.active {
+		return
+	}
+	if tc.isCommitted(r) {
+		c.active, c.done = false, true
+		tc.countRule(27)
+		tc.emit(Event{Type: EventToken, Call: r.local.lease.id, Lock: r.local.name, Token: c.token})
+		return
+	}
+	chosen := 0
+	for _, granting := range [2]bool{true, false} {
+		for _, i := range tc.nearestFirst() {
+			if (tc.changing() || chosen < tc.lists[0].majority()) &&
+				(tc.validity.grantExpiry(r, i) > tc.now) == granting && tc.canCommit(r, i) {
+				chosen++
+				tc.sendCommit(r, i)
+			}
+		}
+	}
+}
+
+// canCommit reports whether it is worth sending a Commit to member i.
+func (tc *committer) canCommit(r *request, i int) bool {
+	p, c := &tc.peers[i], &r.progress[i].commit
+	return tc.isUp(p) && !p.inc.IsZero() &&
+		(c.refusedAt == 0 || !p.noHighWater || tc.now >= c.refusedAt.Add(tc.timing.retry))
+}
+
+// sendCommit sends the proposal to member i, unless the member has accepted it or was sent it
+// recently.
+func (tc *committer) sendCommit(r *request, i int) {
+	p, c, token := &tc.peers[i], &r.progress[i].commit, r.local.commit.token
+	if tc.accepted(r, i, anyLists) ||
+		c.sentToken == token && tc.now < c.sent.Add(tc.timing.holderRetry) {
+		return
+	}
+	c.sent, c.sentToken, c.refusedAt = tc.now, token, 0
+	tc.sendToMember(p, Message{Type: MsgCommit, Lock: r.local.name, ID: r.id, Token: token})
+}
+
+// accepted reports whether member i has accepted the current proposal in a session that is still
+// valid. An older acceptance does not count, because the member may have restarted and forgotten
+// it.
+func (tc *committer) accepted(r *request, i int, s listSet) bool {
+	c := &r.progress[i].commit
+	return c.accepted == r.local.commit.token && tc.peers[i].validUntil(c.inc, c.session, s) > tc.now
+}
+
+// isCommitted reports whether a majority has accepted the proposal (R27). If several lists are
+// known, it takes a majority of every list of some set (R38).
+func (tc *committer) isCommitted(r *request) bool {
+	return slices.ContainsFunc(tc.candidates(make([]listSet, 0, MaxLists)), func(s listSet) bool {
+		var accepted quorum.Set
+		for i := range r.progress {
+			if tc.accepted(r, i, s) {
+				accepted = accepted.With(i)
+			}
+		}
+		if tc.mutateCommit(r, accepted) {
+			return true
+		}
+		return tc.underEach(s, func(l *list) bool {
+			return accepted.Intersect(l.members).Len() >= l.majority()
+		})
+	})
+}
+
+// handleCommitted records a member's reply to a proposal. If the member has a higher mark, it
+// proposes a token above that mark.
+func (tc *committer) handleCommitted(p *peer, m *Message) {
+	r := tc.table.current(m)
+	if r == nil || r.state != requestHolding || !r.local.commit.active ||
+		m.Token != r.local.commit.token {
+		return
+	}
+	c := &r.progress[p.id].commit
+	switch {
+	case m.Accepted:
+		c.accepted, c.inc, c.session = m.Token, m.FromIncarnation, m.Session
+	case m.HighWater >= m.Token:
+		tc.propose(r, m.HighWater)
+	default:
+		// The member has not recovered its high-water marks yet (R28).
+		c.refusedAt, c.sentToken, p.noHighWater = tc.now, 0, true
+	}
+	tc.table.mark(r)
+}

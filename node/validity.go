@@ -1,0 +1,186 @@
+package node
+
+import (
+	"slices"
+
+	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/quorum"
+)
+
+// This file contains the safety rule. A request holds its lock while its valid grants and the
+// members' valid votes satisfy one of two rules:
+//
+//   - The tree rule (R19): the grants contain a tree quorum, and a majority of members either grant
+//     or vote for the tree.
+//   - The majority rule (R34): a majority of members both grant and vote for the majority.
+//
+// Two tree quorums intersect, and so do two majorities. A tree quorum and a majority need not
+// intersect, but the two rules require majorities with opposite votes, and two different votes of
+// one member are never valid at the same time. docs/internals/PROTOCOL.md has the full argument.
+
+// validity evaluates the safety rule: until when do the grants and votes in hand amount to the
+// lock? It depends only on the request and the replies recorded for each peer, and it sends
+// nothing.
+type validity struct {
+	*shared
+
+	// These slices are scratch space with one element for each peer, so that an evaluation does not
+	// allocate.
+	grants, votes []int64
+}
+
+// resize allocates scratch space for the given number of peers.
+func (v *validity) resize(peers int) { v.grants, v.votes = make([]int64, peers), make([]int64, peers) }
+
+// deadlines holds the times until which a request satisfies the rules if no further reply arrives.
+// A time that is not in the future means that the rule is not satisfied now.
+type deadlines struct {
+	tree  Instant // When the tree rule stops being satisfied (R19).
+	until Instant // When the longer-lasting of the two rules stops being satisfied.
+	votes Instant // When the tree rule loses its majority of grants and tree votes.
+}
+
+// leaseDeadlines returns the deadlines of a request that holds its lock. The deadline of the lease
+// never moves back (R54).
+//
+// A late message can make the requester discard the replies from which it computed an earlier
+// deadline. That deadline is still safe, because members keep their grants until then even if they
+// never hear from this node again.
+//
+// The deadline of an unclaimed lease does not move forward either, because its caller may be dead
+// (R49).
+func (v *validity) leaseDeadlines(r *request) deadlines {
+	d := v.deadlines(r)
+	frozen, advances := r.local.lease.unclaimed(), d.until >= r.promised
+	v.mutants.Override(mutant.UnclaimedRenewed, &frozen, false)
+	v.mutants.Override(mutant.DeadlineRetracted, &advances, true)
+	switch {
+	case frozen:
+		v.countRule(49)
+	case advances:
+		r.promised = d.until
+	default:
+		v.countRule(54)
+	}
+	d.until = r.promised
+	return d
+}
+
+// deadlines computes the deadlines from the grants and votes in hand. If several lists are known,
+// the rules must be satisfied under every list of some set, and the best set wins (R38).
+func (v *validity) deadlines(r *request) deadlines {
+	if !v.changing() {
+		r.by = v.lists[0].bit
+		return v.deadlinesUnder(r, &v.lists[0], r.by)
+	}
+	v.countRule(38)
+	sets := make([]listSet, 0, MaxLists)
+	by := r.by & v.known()
+	if v.mutants.Has(mutant.AllListsOnly) {
+		by = 0
+	}
+	// The previous set remains a candidate even if no member names exactly that set any more.
+	if by != 0 {
+		sets = append(sets, by)
+	}
+	var best deadlines
+	for _, s := range v.candidates(sets) {
+		least := deadlines{forever, forever, forever}
+		if v.underEach(s, func(l *list) bool {
+			d := v.deadlinesUnder(r, l, s)
+			least = deadlines{min(least.tree, d.tree), min(least.until, d.until), min(least.votes, d.votes)}
+			return least.until > best.until
+		}) {
+			best, r.by = least, s
+		}
+	}
+	return best
+}
+
+// deadlinesUnder evaluates the tree rule (R19) and the majority rule (R34) under one list. It
+// considers only replies that named no list outside s.
+//
+// Each grant and each vote is represented by its expiry time. "A or B" is then the maximum of two
+// times, "A and B" is the minimum, and "a majority" is the k-th largest.
+func (v *validity) deadlinesUnder(r *request, l *list, s listSet) deadlines {
+	ofGrants, ofVotes := v.mutateLists(s)
+	grants, votes, count := v.grants[:len(l.peers)], v.votes[:len(l.peers)], 0
+	for rank, i := range l.peers {
+		if grants[rank] = 0; r.progress[i].number != 0 {
+			grants[rank], count = int64(v.grantExpiryUnder(r, i, ofGrants)), count+1
+		}
+	}
+	tree := Instant(v.treeOf(r, l).Bottleneck(grants))
+	if v.mutants.Has(mutant.MajorityOfGrants) {
+		tree = max(tree, Instant(kthLargest(slices.Clone(grants), l.majority())))
+	}
+	if v.cfg.TreeOnly || tree <= v.now && count < l.majority() { // Votes cannot change the result.
+		return deadlines{tree: tree, until: tree, votes: tree}
+	}
+	if v.mutants.Has(mutant.NoVotes) {
+		return deadlines{
+			tree: tree, until: max(tree, Instant(kthLargest(grants, l.majority()))), votes: tree,
+		}
+	}
+	for rank, i := range l.peers {
+		p := &v.peers[i]
+		// The tree rule needs a grant or a tree vote. The majority rule needs a grant and a
+		// majority vote.
+		votes[rank] = max(grants[rank], int64(p.treeVote.until(ofVotes)))
+		grants[rank] = min(grants[rank], int64(p.majorityVote.until(ofVotes)))
+	}
+	forTree := Instant(kthLargest(votes, l.majority()))
+	tree = min(tree, forTree)
+	return deadlines{
+		tree: tree, until: max(tree, Instant(kthLargest(grants, l.majority()))), votes: forTree,
+	}
+}
+
+// grantExpiry returns when the grant of member i expires (R17), or zero if there is no grant.
+func (v *validity) grantExpiry(r *request, i int) Instant {
+	return v.grantExpiryUnder(r, i, anyLists)
+}
+
+// grantExpiryUnder is like grantExpiry, but considers only replies that named no list outside s
+// (R38).
+func (v *validity) grantExpiryUnder(r *request, i int, s listSet) Instant {
+	pr := &r.progress[i]
+	if pr.number == 0 {
+		return 0
+	}
+	if v.mutateGrantValidity(pr, &v.peers[i]) {
+		return v.peers[i].grants.until(s)
+	}
+	until := v.peers[i].validUntil(pr.inc, pr.session, s)
+	if until <= v.now {
+		v.countRule(17)
+	}
+	return until
+}
+
+// validGrants returns the members whose grants are valid at now. A withdrawn request has none.
+func (v *validity) validGrants(r *request, now Instant) quorum.Set {
+	var granting quorum.Set
+	for i := range r.progress {
+		if r.state != requestWithdrawn && v.grantExpiry(r, i) > now {
+			granting = granting.With(i)
+		}
+	}
+	return granting
+}
+
+// holdsByTree reports whether the tree rule can sustain the lease, so that majority votes are no
+// longer needed (R33). It counts only the members that are up, and only the tree votes that they
+// still cast. For a lease that has depended on the majority rule, it counts only grants.
+func (v *validity) holdsByTree(r *request, up quorum.Set) bool {
+	grants := v.validGrants(r, v.now).Intersect(up)
+	all := grants
+	for i := range up.All() {
+		if p := &v.peers[i]; !r.byMajority && p.vote == VoteTree && p.treeVote.until(anyLists) > v.now {
+			all = all.With(i)
+		}
+	}
+	return v.underSome(all, func(l *list, all quorum.Set) bool {
+		return v.treeOf(r, l).Contains(all.Intersect(l.ranks(grants))) && all.Len() >= l.majority()
+	})
+}
