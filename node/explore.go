@@ -118,6 +118,15 @@ func (n *Node) cloneRequester(from *Node) {
 		d.req, n.requests[r.index] = r, r
 		return d
 	})
+	n.relinkTimer(&n.pacer)
+	n.pacer.backlog = slices.Clone(from.pacer.backlog)
+	for i, r := range from.pacer.backlog {
+		if r.local == nil { // The request has ended, so the pacer will skip it.
+			n.pacer.backlog[i] = new(request)
+		} else {
+			n.pacer.backlog[i] = n.requests[r.index]
+		}
+	}
 }
 
 // cloneMap copies a map and clones each value. A nil map stays nil.

@@ -72,7 +72,7 @@ func (mb *member) serve(m *Message) {
 		mb.timers.set(s, mb.now.Add(mb.timing.staleAfter))
 	case MsgGrant, MsgQueued, MsgInquire, MsgValidate, MsgKeepAliveAck, MsgCommitted, MsgHighWater,
 		MsgNotReady,
-		MsgInspect, MsgInspection, MsgForce, MsgForced, MsgRelay, MsgRelayed, maxMessageType:
+		MsgInspect, MsgInspection, MsgForce, MsgForced, MsgRelay, MsgRelayed, MsgGossip, maxMessageType:
 	}
 	if s.skipped { // R2: the requester is no longer suspected.
 		s.skipped = false

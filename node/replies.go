@@ -23,7 +23,7 @@ func (rq *requester) handleReply(p *peer, m *Message) {
 		rq.handleKeepAliveAck(p, m)
 	case MsgRequest, MsgYield, MsgRelease, MsgValidateReply, MsgKeepAlive, MsgCommit,
 		MsgReadHighWater, MsgHighWater, MsgGoodbye,
-		MsgInspect, MsgInspection, MsgForce, MsgForced, MsgRelay, MsgRelayed, maxMessageType:
+		MsgInspect, MsgInspection, MsgForce, MsgForced, MsgRelay, MsgRelayed, MsgGossip, maxMessageType:
 	}
 }
 

@@ -273,7 +273,7 @@ func hashRules() map[string]visit {
 	skip("peerTable.index", "peerTable.self", "list.trees", "request.tree")
 	// Timers are hashed through the heap, where only their order matters.
 	skip("timers.seq", "peerTimer.timer", "highWater.timer", "quarantineTimer.timer")
-	skip("request.timer", "session.timer", "lockState.timer")
+	skip("request.timer", "session.timer", "lockState.timer", "pacer.timer")
 	rules["lockState.queue"] = func(h *hasher, v reflect.Value) {
 		h.add(uint64(v.Len()))
 		for i := range v.Len() {

@@ -158,8 +158,8 @@ func pointers(v reflect.Value, where string, all map[uintptr]string) {
 	case reflect.Struct:
 		for i := range v.NumField() {
 			switch name := v.Type().Name() + "." + v.Type().Field(i).Name; name {
-			case "frame.cfg", "frame.index", "frame.spelled", "list.names", "list.peers", "list.trees", "request.tree": // never changed, or all alike
-			case "frame.out", "frame.inbox", "requester.free", "requester.marked", "caller.toldFacts": // dropped, or replaced as a whole
+			case "shared.cfg", "peerTable.index", "shared.spelled", "list.names", "list.peers", "list.trees", "request.tree": // never changed, or all alike
+			case "outbox.out", "shared.inbox", "requestTable.free", "requestTable.marked", "caller.reported": // dropped, or replaced as a whole
 			default:
 				pointers(v.Field(i), name, all)
 			}
