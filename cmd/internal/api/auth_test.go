@@ -15,7 +15,7 @@ import (
 
 const testToken = "a-token-of-a-test-0123456789"
 
-// get is a request without a body.
+// get returns the text of a GET request.
 func get(path string, headers ...string) string {
 	lines := append([]string{"GET " + path + " HTTP/1.1", "Host: 127.0.0.1:7980", "Connection: close"}, headers...)
 	return strings.Join(lines, "\r\n") + "\r\n\r\n"
@@ -141,7 +141,6 @@ func TestRefusedRequestsCannotFloodTheLog(t *testing.T) {
 	})
 }
 
-// Only a server with a token answers to foreign names.
 func TestAnyHostNeedsAToken(t *testing.T) {
 	inWorld(t, 0, func(t *testing.T, w *world) {
 		request := strings.Replace(get("/healthz"), "127.0.0.1", "example.com", 1)

@@ -27,8 +27,7 @@ const (
 	testBoot = "boot-1"
 )
 
-// pipeListener hands out in-memory connections, so that a test runs in the
-// virtual time of a synctest bubble.
+// pipeListener provides in-memory connections, so that a test can run in virtual time.
 type pipeListener struct {
 	conns chan net.Conn
 	done  chan struct{}
@@ -185,7 +184,7 @@ func sleep(d time.Duration) {
 
 func keepNode() error { return nil }
 
-// raw sends a request as it is and returns the status and the body.
+// raw sends the text of a request unchanged, and returns the status and the body of the response.
 func (w *world) raw(request string) (int, string) {
 	w.t.Helper()
 	conn, err := w.listener.dial(w.t.Context(), "", "")
@@ -193,10 +192,11 @@ func (w *world) raw(request string) (int, string) {
 		w.t.Fatal(err)
 	}
 	defer func() { _ = conn.Close() }()
-	if err := conn.SetDeadline(time.Now().Add(10 * time.Minute)); err != nil { // an answer without an end is wrong
+	if err := conn.SetDeadline(time.Now().Add(10 * time.Minute)); err != nil { // The response must end.
 		w.t.Fatal(err)
 	}
-	go func() { _, _ = io.WriteString(conn, request) }() // the server may answer before it has read all
+	// The server may respond before it has read everything.
+	go func() { _, _ = io.WriteString(conn, request) }()
 	response, err := http.ReadResponse(bufio.NewReader(conn), nil)
 	if err != nil {
 		w.t.Fatalf("no response to %.80q: %v", request, err)

@@ -10,24 +10,24 @@ import (
 	"github.com/treequorum/dmutex/dmutex/client"
 )
 
-// checkOrigin refuses what a web page could make a browser send. A page of another
-// site sends its Origin; one that points its own name at this machine sends that
-// name as Host; with anyHost that is taken. The status page's own files are given to
-// the page itself, and to links to it.
+// checkOrigin refuses requests that a web page could make a browser send. A page from another site
+// sends an Origin header. A page that points its own host name at this machine (DNS rebinding)
+// sends that name as Host, which is accepted only if anyHost returns true. The files of the status
+// page are exempt from the Origin check.
 func checkOrigin(next http.Handler, anyHost func() bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case !loopbackHost(r.Host) && !anyHost():
 			writeError(w, &client.Error{
 				Code:    client.CodeForbidden,
-				Message: "this Host is refused; ask for 127.0.0.1, [::1] or localhost",
+				Message: "this Host is refused; use 127.0.0.1, [::1] or localhost",
 			})
 		case ui.Welcomes(r):
 			next.ServeHTTP(w, r)
 		case len(r.Header.Values("Origin")) > 0, crossSite(r.Header.Get("Sec-Fetch-Site")):
 			writeError(w, &client.Error{
 				Code:    client.CodeForbidden,
-				Message: "requests of web pages are refused",
+				Message: "requests from web pages are refused",
 			})
 		default:
 			next.ServeHTTP(w, r)

@@ -121,7 +121,7 @@ func (s *Server) Handler() http.Handler {
 	mux.HandleFunc("GET /v1/snapshot", looking(s.snapshot))
 	mux.HandleFunc("GET /v1/watch", s.stream)
 	mux.HandleFunc("GET /v1/status", s.status)
-	mux.Handle("GET "+ui.Path, ui.Handler()) // the status page
+	mux.Handle("GET "+ui.Path, ui.Handler())
 	mux.Handle("GET "+ui.Path+"/", ui.Handler())
 	mux.Handle("GET "+rootPath+"{$}", http.RedirectHandler(ui.Path, http.StatusFound))
 	if s.cfg.Events != nil {
@@ -132,11 +132,12 @@ func (s *Server) Handler() http.Handler {
 	}
 	mux.HandleFunc("GET "+healthPath, s.health)
 	mux.HandleFunc("GET "+readyPath, s.ready)
-	return limitBody(checkOrigin(s.auth.checkToken(needName(mux)), func() bool { return s.cfg.AnyHost && s.auth.requiresToken() }))
+	return limitBody(checkOrigin(s.auth.checkToken(requireName(mux)), func() bool { return s.cfg.AnyHost && s.auth.requiresToken() }))
 }
 
-// needName refuses an empty name, which the mux would redirect: //acquire to the lock "acquire".
-func needName(next http.Handler) http.Handler {
+// requireName refuses an empty lock name. The mux would otherwise redirect //acquire to a lock
+// named "acquire".
+func requireName(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.EscapedPath(), locksPath+"/") {
 			writeError(w, errBadPath())
@@ -146,22 +147,22 @@ func needName(next http.Handler) http.Handler {
 	})
 }
 
-// limitBody bounds for how long a body is waited for, whoever sends it: net/http reads what a
-// handler leaves, and has no limit of its own. Handlers of long requests lift the bound.
+// limitBody sets a deadline for reading the body of every request. net/http reads whatever a
+// handler leaves unread, and has no limit of its own. Handlers of long requests clear the deadline.
 func limitBody(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		err := http.NewResponseController(w).SetReadDeadline(time.Now().Add(bodyTimeout))
-		if err == nil || errors.Is(err, http.ErrNotSupported) { // there is no connection in some tests
+		if err == nil || errors.Is(err, http.ErrNotSupported) { // Some tests have no connection.
 			next.ServeHTTP(w, r)
 		}
 	})
 }
 
-// Serve answers requests until Shutdown, and returns nil after it.
+// Serve accepts requests until Shutdown is called, and then returns nil.
 func (s *Server) Serve(listener net.Listener) error {
 	ctx, stop := context.WithCancel(context.Background())
 	defer stop()
-	go s.liveness.take(ctx, s.cfg.Node.Ready)
+	go s.liveness.run(ctx, s.cfg.Node.Ready)
 	limiter := newConnLimiter(listener, func() int { return s.limits().conns }, s.cfg.Log)
 	s.http.ConnState, s.http.Handler = limiter.track, limiter.closeWhenFull(s.http.Handler)
 	err := s.http.Serve(limiter)
@@ -183,14 +184,14 @@ func (s *Server) status(w http.ResponseWriter, _ *http.Request) {
 	writeJSON(w, http.StatusOK, status)
 }
 
-// metrics gives a scrape its time to write, as answer does.
+// metrics serves GET /metrics with the same write deadline as other responses.
 func (s *Server) metrics(w http.ResponseWriter, r *http.Request) {
 	setHeaders(w, "text/plain; charset=utf-8")
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(headerTimeout))
 	s.cfg.Metrics.ServeHTTP(w, r)
 }
 
-// health answers 503 when the node hangs, and has to be started again.
+// health serves GET /healthz. It responds with 503 if the node hangs and must be restarted.
 func (s *Server) health(w http.ResponseWriter, _ *http.Request) {
 	if s.liveness.hangs() {
 		writeJSON(w, http.StatusServiceUnavailable, map[string]string{"status": "the node hangs"})
@@ -199,27 +200,27 @@ func (s *Server) health(w http.ResponseWriter, _ *http.Request) {
 	writeJSON(w, http.StatusOK, map[string]string{"status": "ok"})
 }
 
-// ready answers 503 while the node cannot get locks. The reason, and how far a change of the
-// members has come, name members, and so are for those who have the token.
+// ready serves GET /readyz. It responds with 503 while the node cannot acquire locks. The details
+// name members, so they require the token.
 func (s *Server) ready(w http.ResponseWriter, r *http.Request) {
 	err := s.cfg.Node.Ready()
 	if s.isClosing() {
 		err = errClosing()
 	}
-	code, said := http.StatusOK, readiness{Status: "ready"}
+	code, body := http.StatusOK, readiness{Status: "ready"}
 	if err != nil {
-		code, said = http.StatusServiceUnavailable, readiness{Status: "not ready", Reason: err.Error()}
+		code, body = http.StatusServiceUnavailable, readiness{Status: "not ready", Reason: err.Error()}
 	}
 	if !s.auth.accepts(r) {
-		writeJSON(w, code, readiness{Status: said.Status})
+		writeJSON(w, code, readiness{Status: body.Status})
 		return
 	}
 	lists := s.cfg.Node.Status().Lists
-	said.Lists, said.Advice = lists.Summary, lists.Advice
-	writeJSON(w, code, said)
+	body.Lists, body.Advice = lists.Summary, lists.Advice
+	writeJSON(w, code, body)
 }
 
-// readiness is the answer of GET /readyz.
+// readiness is the response to GET /readyz.
 type readiness struct {
 	Status string `json:"status"`
 	Reason string `json:"reason,omitempty"`
@@ -249,7 +250,7 @@ func setHeaders(w http.ResponseWriter, contentType string) {
 	w.Header().Set("X-Content-Type-Options", "nosniff")
 }
 
-// logWriter passes the HTTP server's own complaints on.
+// logWriter forwards the log of net/http.
 type logWriter struct{ log logrus.FieldLogger }
 
 func (l logWriter) Write(p []byte) (int, error) {

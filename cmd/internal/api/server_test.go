@@ -127,7 +127,7 @@ func TestStatusAndHealth(t *testing.T) {
 		if status, v := get("/healthz"); status != 200 || v["status"] != "ok" {
 			t.Errorf("health: %d %v", status, v)
 		}
-		w.server.liveness.missed.Store(int64(hangTime / beat))
+		w.server.liveness.missed.Store(int64(hangTime / probeInterval))
 		if status, v := get("/healthz"); status != 503 || v["status"] != "the node hangs" {
 			t.Errorf("health of a node that hangs: %d %v, want 503", status, v)
 		}

@@ -343,25 +343,28 @@ func stopError(node *dmutex.Node) error {
 	return fmt.Errorf("node %q had to stop: %w", node.Name(), err)
 }
 
-// closeAgent waits for the holders that cannot outlive this agent, then ends node and API.
-// Locks under which processes still run when that takes too long are not released:
-// a node that ends without a word keeps them for T.
+// closeAgent drains the agent if necessary, and then closes the node and the API. If commands are
+// still running after the time limit, their locks are not released. The members then keep those
+// locks until the leases expire.
 func closeAgent(ctx context.Context, node *dmutex.Node, server *api.Server, ttl time.Duration, signals <-chan os.Signal, failure error) error {
 	const (
-		nodeTime  = 5 * time.Second  // beyond T/3, for which it may try to renew what it leaves to the next agent
-		holdsTime = 30 * time.Second // beyond T, for those that do not end when they are told to
+		// It is added to a third of the TTL, during which the node renews the leases that it saves.
+		nodeTime = 5 * time.Second
+		// It is added to the TTL, and must exceed the time for which a draining agent renews
+		// leases.
+		drainTime = 30 * time.Second
 	)
 	done := make(chan error, 1)
 	go func() {
-		holds, cancel := context.WithTimeout(ctx, ttl+holdsTime)
+		draining, cancel := context.WithTimeout(ctx, ttl+drainTime)
 		defer cancel()
-		done <- server.Shutdown(holds, func() error {
+		done <- server.Shutdown(draining, func() error {
 			last, cancelLast := context.WithTimeout(ctx, ttl/3+nodeTime)
 			defer cancelLast()
 			return node.Close(last)
 		})
 	}()
-	const together = 500 * time.Millisecond // who ends a whole group often sends two signals at once
+	const together = 500 * time.Millisecond // Terminating a process group often delivers two signals at once.
 	first := time.Now()
 	for over := false; !over; {
 		select {
@@ -369,7 +372,7 @@ func closeAgent(ctx context.Context, node *dmutex.Node, server *api.Server, ttl 
 			failure, over = errors.Join(failure, err), true
 		case sig := <-signals:
 			if time.Since(first) >= together {
-				failure, over = errors.Join(failure, fmt.Errorf("ended at once by a second signal (%v): members keep its locks for T", sig)), true
+				failure, over = errors.Join(failure, fmt.Errorf("ended at once by a second signal (%v): its locks remain held until their leases expire", sig)), true
 			}
 		}
 	}

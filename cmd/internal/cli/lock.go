@@ -13,34 +13,34 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 )
 
-// outerLocks is the variable that tells a command all locks that it runs under, each on a
-// line with its hold in front. What the command leaves behind keeps the variable for longer
-// than the lock, so a name alone would say nothing.
+// outerLocks is the environment variable that lists the locks under which a command runs. Each line
+// has a lease ID and a lock name. The ID is needed because background processes keep the variable
+// after the lease has ended.
 const outerLocks = envPrefix + "LOCKS"
 
-// lockOptions are what a call of dmutex lock asks for.
+// lockOptions are the arguments and flags of "dmutex lock".
 type lockOptions struct {
 	name         string
-	command      []string // empty: hold until standard input is closed
+	command      []string // If it is empty, the lock is held until standard input is closed.
 	wait         *time.Duration
 	try          bool
 	requireToken bool
 	label        string
-	grace        time.Duration // 0: T/12
+	grace        time.Duration // Zero means a twelfth of the lease TTL.
 	once         time.Duration // 0: each time
 	busyStatus   int
-	maxHold      time.Duration // 0: as long as the command takes
+	maxHold      time.Duration // Zero means no limit.
 	agent        apiAccess
 }
 
-const lockHelp = `lock waits until it has the lock NAME, runs CMD, and gives the lock back when CMD has
-ended. It asks the agent on this machine. CMD gets standard input (also a terminal),
-output and signals untouched, and
+const lockHelp = `lock acquires the lock NAME from the agent on this machine, runs CMD, and releases the lock
+when CMD exits. CMD inherits the standard streams and the terminal, receives the signals that
+lock receives, and gets these environment variables:
 
   DMUTEX_LOCK    the name of the lock
-  DMUTEX_LOCKS   all locks that CMD runs under, each on a line with its hold in front:
-                 CMD cannot take these again
-  DMUTEX_TOKEN   the fencing token, a number that rises from holder to holder. After
+  DMUTEX_LOCKS   the locks under which CMD runs, one lease ID and name per line;
+                 CMD cannot acquire these locks again
+  DMUTEX_TOKEN   the fencing token, a number that increases from holder to holder. After
                  members start or restart it can be empty, unless you pass
                  --require-token, and it can be lower if their wall clocks were wrong
 
@@ -58,49 +58,53 @@ differ, such as 12h for a nightly job. A job also counts as done for a while aft
 That period is --once or one minute, whichever is shorter, plus 6 seconds (twice --ttl). A run
 that is due in that period is skipped.
 
-Without CMD, lock holds the lock until its standard input is closed or a signal comes.
-(Background jobs in scripts often have /dev/null there, which is closed at once.)
+Without CMD, lock holds the lock until its standard input is closed or it receives a signal.
+A background job in a script often reads from /dev/null, which counts as closed.
 
-What CMD leaves running in the background is not waited for, unless a signal ended CMD:
-then that is ended first. HUP and INT stay ignored in CMD if they were ignored in lock
-(nohup); other signals do not.
+lock does not wait for processes that CMD leaves in the background. If a signal killed CMD,
+lock terminates those processes before it releases the lock. If lock was started with SIGHUP
+or SIGINT ignored, as by nohup, CMD ignores them too. Other signals are reset.
 
-If the lock is about to be lost, for instance because this machine is cut off, all that
-CMD has started is ended before anybody else can get the lock: SIGTERM at the deadline -
-2G, SIGKILL at the deadline - G. This does not depend on the agent, and a guard process
-does it if lock itself is stopped or killed. If somebody ends the lock by force (dmutex
-unlock), it is SIGKILL at once. A job that is suspended (Ctrl-Z) keeps its lock until it
-is continued or ended, also by --max-hold; a lock command that is stopped alone loses it.
+If the lock is about to be lost, for example because this machine is partitioned, CMD and its
+descendants are terminated before anyone else can acquire the lock. They receive SIGTERM two
+grace periods before the lease's deadline, and SIGKILL one grace period before it. This does
+not depend on the agent, and a guard process does it if lock itself is stopped or killed.
+After "dmutex unlock --force" they receive SIGKILL immediately. If the lock is lost before CMD
+has started, lock acquires it again.
 
-On Linux, CMD survives a quick restart of an agent that has a state directory, and a lock
-command that waits keeps its place. The agent must be back within about 2 seconds (2/3 of
-the lease TTL). If CMD exits during the restart, lock waits for the agent in order to
-release the lock, but not beyond the deadline.
+A job that is suspended with Ctrl-Z keeps its lock until it exits or reaches --max-hold. If
+only lock is stopped and CMD keeps running, the lock is lost.
 
-After the lock is lost, these may still run:
+On Linux, CMD survives a quick restart of an agent that has a state directory, and a waiting
+lock command keeps its place. The agent must be back within about 2 seconds (2/3 of the lease
+TTL). If CMD exits during the restart, lock waits for the agent in order to release the lock,
+but not beyond the deadline. If the agent stops without a successor, CMD receives SIGTERM and
+has about 25 seconds to exit.
 
-  - processes that left CMD's process group (setsid, timeout, set -m), if lock and guard
+After the lock is lost, the following may still be running:
+
+  - processes that left CMD's process group (setsid, timeout, set -m), if lock and the guard
     were both killed with SIGKILL
-  - CMD, if lock, guard and agent are all stopped or gone
-  - processes that this user may not kill (sudo), if the agent is gone too
-  - work that CMD has given to others: a daemon, another machine
-  - all of this, for a moment, after it was paused as a whole (SIGSTOP, a paused machine):
-    only the token tells that it is late
-  - on macOS and Windows, where there is no guard: CMD, if lock itself was killed, and
-    what CMD has started, after CMD was ended
+  - CMD, if lock, the guard and the agent are all stopped or dead
+  - processes that this user may not kill (sudo), if the agent is dead too
+  - work that CMD has passed to a daemon or to another machine
+  - everything, for a moment, after it was paused as a whole (SIGSTOP, a paused machine);
+    only the fencing token protects against this
+  - on macOS and Windows, which have no guard: CMD, if lock was killed, and the descendants
+    of CMD in any case
 
-If NAME begins with -, write one more -- before it: dmutex lock -- -x -- CMD
+If NAME begins with -, write another -- before it: dmutex lock -- -x -- CMD
 
-Exit status: that of CMD, or 128 + n if signal n ended CMD. With --once it is also 128 + n if
+Exit status: that of CMD, or 128 + n if signal n killed CMD. With --once it is also 128 + n if
 lock received signal n (HUP, INT, QUIT or TERM) and CMD then exited with 0. Otherwise:
 
-  64    wrong usage
-  69    no quorum, or no agent answers
-  70    the lock was lost while CMD ran, and CMD was ended
-  75    somebody else has the lock (--try, --wait), unless --busy-status says otherwise
-  124   CMD took longer than --max-hold, and was ended
+  64    invalid usage
+  69    no quorum, or no agent responds
+  70    the lock was lost while CMD ran, and CMD was terminated
+  75    another caller holds the lock (--try, --wait); see --busy-status
+  124   CMD ran for longer than --max-hold, and was terminated
   126   CMD cannot be executed
-  127   CMD was not found, or something that it needs`
+  127   CMD or its interpreter was not found`
 
 const lockExamples = `  dmutex lock nightly -- ./backup.sh
   dmutex lock nightly --wait 30s -- sh -c 'echo "token $DMUTEX_TOKEN"'
@@ -131,22 +135,22 @@ func newLockCommand(streams Streams) *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.DurationVar(&wait, "wait", 0, "give up after this time, like 30s; default: wait for ever, "+
-		"but no more than 2s for an agent that has not answered yet")
-	flags.BoolVar(&o.try, "try", false, "give up at once when somebody has the lock; wait a second if no agent answers")
-	flags.BoolVar(&o.requireToken, "require-token", false, "start CMD only once there is a fencing token")
-	flags.StringVar(&o.label, "label", "", "text that all nodes show for the holder, at most 128 bytes; default: the first three words of CMD")
-	flags.DurationVar(&o.grace, "grace", 0, "G, time between SIGTERM and SIGKILL when the lock is lost, at most T/4; default T/12")
+	flags.DurationVar(&wait, "wait", 0, "give up after this time, such as 30s; the default is to wait forever, "+
+		"but only 2s for an agent that has never responded")
+	flags.BoolVar(&o.try, "try", false, "give up immediately if the lock is held, and after a second if no agent responds")
+	flags.BoolVar(&o.requireToken, "require-token", false, "do not start CMD without a fencing token")
+	flags.StringVar(&o.label, "label", "", "text that describes the holder on all nodes, at most 128 bytes; the default is the first three words of CMD")
+	flags.DurationVar(&o.grace, "grace", 0, "time between SIGTERM and SIGKILL; the default is 1/12 of the lease TTL (250ms), and the maximum is 1/4")
 	o.defineJob(flags)
 	o.agent.define(flags)
 	return cmd
 }
 
-// arguments takes NAME and CMD apart. dash is the number of arguments before
-// "--", -1 when there is none.
+// arguments separates NAME from CMD. dash is the number of arguments before "--", or -1 if there is
+// no "--".
 func (o *lockOptions) arguments(args []string, dash int) error {
 	if dash == 0 && len(args) > 0 && strings.HasPrefix(args[0], "-") && args[0] != "--" {
-		// A name that would be read as a flag in front of --; CMD has a -- of its own.
+		// NAME begins with a dash, so it follows the first "--". CMD follows a second one.
 		if dash = slices.Index(args, "--"); dash > 0 {
 			args = slices.Delete(slices.Clone(args), dash, dash+1)
 		}
@@ -161,13 +165,13 @@ func (o *lockOptions) arguments(args []string, dash int) error {
 	case len(before) > 1:
 		return usageErrorf(`unexpected %q: write -- before the command, as in "dmutex lock NAME -- CMD"`, before[1])
 	case dash >= 0 && len(o.command) == 0, dash >= 0 && o.command[0] == "":
-		return usageErrorf("there is no command behind --")
+		return usageErrorf("there is no command after --")
 	}
 	o.name = before[0]
 	return checkName("lock name", o.name, 1, dmutex.MaxLockNameBytes)
 }
 
-// check completes the options and refuses those that cannot be meant.
+// check validates the options and fills in the defaults.
 func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
 	switch {
 	case flags.Changed("wait") && o.try:
@@ -177,7 +181,7 @@ func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
 	case flags.Changed("grace") && o.grace <= 0:
 		return usageErrorf("--grace %v: it must be more than 0", o.grace)
 	case flags.Changed("wait") && wait == 0:
-		o.try = true // the shortest wait that can succeed
+		o.try = true // A wait of zero could never succeed.
 	case flags.Changed("wait"):
 		o.wait = &wait
 	}
@@ -190,8 +194,8 @@ func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
 	return checkName("label", o.label, 0, dmutex.MaxLabelBytes)
 }
 
-// checkName refuses early what the agent would refuse, so that a typing error
-// shows also where no agent runs. The agent decides.
+// checkName validates a name as the agent would, so that a mistake is reported even if no agent is
+// running.
 func checkName(what, text string, least, most int) error {
 	if err := dmutex.CheckName(what, text, least, most); err != nil {
 		return usageErrorf("%w", err)

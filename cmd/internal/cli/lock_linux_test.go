@@ -3,6 +3,7 @@ package cli
 import (
 	"bytes"
 	"io"
+	"os"
 	"path/filepath"
 	"regexp"
 	"strconv"
@@ -16,7 +17,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
 )
 
-const loop = `echo $$; while :; do sleep 0.02; done` // prints its pid and stays
+const loop = `echo $$; while :; do sleep 0.02; done` // It prints its process ID and keeps running.
 
 func TestLockRunsACommand(t *testing.T) {
 	still.Try(t, func(t testing.TB) {
@@ -42,11 +43,11 @@ func TestLockRunsACommand(t *testing.T) {
 			t.Errorf("the second token is %d (%v), the first was %d", second, err, first)
 		}
 		p.want(0)
-		launch(t, api, "lock", "a", "--try", "--", "true").want(0) // after all this it is free
+		launch(t, api, "lock", "a", "--try", "--", "true").want(0)
 	})
 }
 
-func TestLockIsBusy(t *testing.T) {
+func TestBusyLockFailsOrWaitsAsRequested(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
 		_, api := startAgent(t, "--dev")
@@ -67,11 +68,11 @@ func TestLockIsBusy(t *testing.T) {
 		interrupted := launch(t, api, "lock", "a", "--", "echo", "ran")
 		awaitWaiters(t, api, 2)
 		time.Sleep(silentWait + 100*time.Millisecond)
-		if text := interrupted.stderr.String(); text != "" { // no terminal, and all is well
+		if text := interrupted.stderr.String(); text != "" { // Without a terminal, a normal wait is silent.
 			t.Errorf("it wrote %q while it waited", text)
 		}
 		interrupted.signal(syscall.SIGINT)
-		interrupted.want(-int(syscall.SIGINT)) // as any program, so that a script ends
+		interrupted.want(-int(syscall.SIGINT)) // Dying of the signal aborts a calling script.
 		_ = holder.stdin.Close()
 		holder.want(0)
 		waiter.wantLine("ran")
@@ -79,8 +80,8 @@ func TestLockIsBusy(t *testing.T) {
 	})
 }
 
-// A signal that ends the command ends lock in the same way, after the release: a shell goes
-// on with its script after a status, and not after a signal.
+// A shell continues its script after an exit status but not after a fatal signal, so "dmutex lock"
+// must die of the same signal as its command.
 func TestLockDiesAsItsCommand(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
@@ -98,7 +99,7 @@ func TestLockDiesAsItsCommand(t *testing.T) {
 	})
 }
 
-// Each status that the help lists, and those of commands.
+// This test must produce every exit status that the help text lists.
 func TestExitStatusesOfLock(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
@@ -116,7 +117,7 @@ func TestExitStatusesOfLock(t *testing.T) {
 			exitUnavailable: launch(t, nobody, "lock", "a", "--try", "--", "true"),
 			exitBusy:        launch(t, api, "lock", "held", "--try", "--", "true"),
 			exitOverdue:     launch(t, api, "lock", "hangs", "--max-hold", "100ms", "--", "sleep", "60"),
-			// What is missing is known before the lock is asked for: there need not be an agent.
+			// A missing command is reported before the agent is contacted.
 			126: launch(t, nobody, "lock", "a", "--", t.TempDir()),
 			127: launch(t, nobody, "lock", "a", "--", "no-such-command-here"),
 		}
@@ -171,132 +172,7 @@ func TestLockWithoutACommand(t *testing.T) {
 	})
 }
 
-// The lock's own clock ends the command, whether the agent is dead or asleep.
-func TestCommandEndsWithoutItsAgent(t *testing.T) {
-	for name, sig := range map[string]syscall.Signal{"killed": syscall.SIGKILL, "stopped": syscall.SIGSTOP} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			still.Try(t, func(t testing.TB) {
-				agent, api := startAgent(t, "--dev")
-				p := launch(t, api, "lock", "a", "--", "sh", "-c", "trap '' TERM; "+loop)
-				pid := p.number()
-				agent.signal(sig)
-				began := time.Now()
-				p.want(exitLost)
-				if took := time.Since(began); took > testTTL || took < testTTL/4 {
-					t.Errorf("the command was ended after %v, want a little before the lease's end", took)
-				}
-				if runs(pid) {
-					t.Error("the command still runs")
-				}
-				p.wantMessage("lost a")
-			})
-		})
-	}
-}
-
-// kill -9 of lock ends all that it has started, wherever that went, before anybody
-// else gets the lock; and so it does when the agent goes as well.
-func TestKilledLockFreesWhatNobodyWorksUnder(t *testing.T) {
-	for name, command := range map[string][]string{
-		"command":       {"sh", "-c", loop},
-		"stubborn":      {"sh", "-c", "trap '' TERM; " + loop},
-		"child":         {"sh", "-c", "sh -c 'trap \"\" TERM; " + loop + "' & wait"},
-		"another group": {"sh", "-c", "timeout 30 sh -c 'trap \"\" TERM; " + loop + "'; true"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			still.Try(t, func(t testing.TB) {
-				agent, api := startAgent(t, "--dev")
-				for _, sig := range []syscall.Signal{0, syscall.SIGTERM} {
-					p := launch(t, api, append([]string{"lock", "a", "--"}, command...)...)
-					pid := p.number()
-					next := launch(t, api, "lock", "a", "--wait", "20s", "--", "sh", "-c",
-						"cut -d' ' -f3 /proc/"+strconv.Itoa(pid)+"/stat 2>/dev/null || echo gone")
-					p.signal(syscall.SIGKILL)
-					if sig == 0 {
-						if line := next.line(); line != "Z" && line != "gone" {
-							t.Errorf("the next holder sees the process in state %q", line)
-						}
-						next.want(0)
-						continue
-					}
-					agent.signal(sig)
-					agent.want(0) // once nothing runs
-					if runs(pid) {
-						t.Error("the process still runs after the agent has released its lock")
-					}
-				}
-			})
-		})
-	}
-}
-
-// Stopped for longer than its lease, lock has a guard that goes on.
-func TestStoppedLockKillsItsCommand(t *testing.T) {
-	t.Parallel()
-	still.Try(t, func(t testing.TB) {
-		agent, api := startAgent(t, "--dev")
-		p := launch(t, api, "lock", "a", "--", "sh", "-c", "trap '' TERM; "+loop)
-		pid := p.number()
-		p.signal(syscall.SIGSTOP)
-		eventually(t, "lock has stopped", func() bool { return stopped(t, p.cmd.Process.Pid) })
-		agent.signal(syscall.SIGKILL) // nothing is renewed meanwhile
-		began := time.Now()
-		eventually(t, "the command is dead", func() bool { return !runs(pid) })
-		if took := time.Since(began); took > testTTL {
-			t.Errorf("the command was killed %v after the last renewal, want less than %v", took, testTTL)
-		}
-		p.signal(syscall.SIGCONT)
-		p.want(exitLost)
-	})
-}
-
-// An agent that is told to end asks the commands to end, and leaves nothing
-// locked that nobody uses.
-func TestClosingAgentEndsItsCommands(t *testing.T) {
-	t.Parallel()
-	still.Try(t, func(t testing.TB) {
-		agent, api := startAgent(t, "--dev")
-		p := launch(t, api, "lock", "a", "--", "sh", "-c", `echo $$; read x`)
-		pid := p.number()
-		waiter := launch(t, api, "lock", "a", "--", "echo", "ran")
-		awaitWaiters(t, api, 1)
-		agent.signal(syscall.SIGTERM)
-		p.want(exitLost)
-		p.wantMessage("shutting down")
-		if runs(pid) {
-			t.Error("the command still runs")
-		}
-		agent.want(0)
-		startAgent(t, "--dev", "--api", api) // who waits does not care which agent it is
-		waiter.wantLine("ran")
-		waiter.want(0)
-	})
-}
-
-func TestSecondSignalEndsTheAgentAtOnce(t *testing.T) {
-	t.Parallel()
-	still.Try(t, func(t testing.TB) {
-		agent, api := startAgent(t, "--dev", "--ttl", "1m")
-		p := launch(t, api, "lock", "a", "--", "sh", "-c", "trap '' TERM; "+loop)
-		p.number()
-		agent.signal(syscall.SIGTERM)
-		eventually(t, "the agent closes", func() bool { return strings.Contains(agent.stderr.String(), "second signal") })
-		first := time.Now()
-		agent.signal(syscall.SIGTERM) // together with the first
-		eventually(t, "a while", func() bool { return time.Since(first) > 600*time.Millisecond })
-		select {
-		case status := <-agent.exit:
-			t.Fatalf("the agent has ended with status %d by a signal that came together with the first", status)
-		default:
-		}
-		agent.signal(syscall.SIGTERM)
-		agent.want(exitFailure)
-	})
-}
-
-func TestNoQuorum(t *testing.T) {
+func TestLockWithoutAQuorumNamesTheMissingMembers(t *testing.T) {
 	t.Parallel()
 	still.Try(t, func(t testing.TB) {
 		peers := freeAddresses(t, 3)
@@ -320,7 +196,50 @@ func TestGraceMustFitTheLease(t *testing.T) {
 	})
 }
 
-// freeAddresses returns n addresses that nobody listens on.
+func TestNestedLockIsRefused(t *testing.T) {
+	t.Parallel()
+	still.Try(t, func(t testing.TB) {
+		_, address := startAgent(t, "--dev")
+		exe, err := os.Executable()
+		if err != nil {
+			t.Fatal(err)
+		}
+		p := launch(t, address, "lock", "a", "--", exe, "lock", "a", "--", "echo", "ran")
+		p.want(exitUsage)
+		p.wantMessage("under the lock a already")
+		p = launch(t, address, "lock", "a", "--", exe, "lock", "b", "--", exe, "lock", "a", "--wait", "1s", "--", "echo", "ran")
+		p.want(exitUsage)
+		p.wantMessage("under the lock a already")
+		p = launch(t, address, "lock", "a", "--", exe, "lock", "b", "--", "echo", "ran")
+		p.wantLine("ran")
+		p.want(0)
+		_, other := startAgent(t, "--dev") // This agent is another cluster.
+		p = launch(t, address, "lock", "a", "--", exe, "lock", "a", "--api", other, "--", "echo", "ran")
+		p.wantLine("ran")
+		p.want(0)
+	})
+}
+
+// A background process inherits DMUTEX_LOCKS, but may acquire the lock once that lease has ended.
+func TestBackgroundProcessMayLockAfterTheLeaseHasEnded(t *testing.T) {
+	t.Parallel()
+	still.Try(t, func(t testing.TB) {
+		_, address := startAgent(t, "--dev")
+		exe, err := os.Executable()
+		if err != nil {
+			t.Fatal(err)
+		}
+		// Some shells give a background job /dev/null as its input, so the job reads descriptor 3.
+		p := launch(t, address, "lock", "a", "--", "sh", "-c", `exec 3<&0; (read line; "$0" lock a --try -- echo again) <&3 & echo held`, exe)
+		p.wantLine("held")
+		launch(t, address, "lock", "a", "--", "true").want(0) // The first lease has ended.
+		_ = p.stdin.Close()
+		p.wantLine("again")
+		p.want(0)
+	})
+}
+
+// freeAddresses returns n addresses on which nothing listens.
 func freeAddresses(t testing.TB, n int) []string {
 	t.Helper()
 	addrs, err := freeport.Addrs(n)

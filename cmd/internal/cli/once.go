@@ -20,8 +20,8 @@ import (
 func (o *lockOptions) defineJob(flags *pflag.FlagSet) {
 	flags.DurationVar(&o.once, "once", 0, "run CMD on one of all the machines that ask within this time, like 12h; "+
 		"the others exit with 0 once it has succeeded")
-	flags.DurationVar(&o.maxHold, "max-hold", 0, "end CMD after this time, like 2h: SIGTERM, and SIGKILL after G; then the status is 124")
-	flags.IntVar(&o.busyStatus, "busy-status", exitBusy, "exit status if somebody else has the lock, to tell that from a CMD that exits with 75; with 0 nothing is printed either")
+	flags.DurationVar(&o.maxHold, "max-hold", 0, "terminate CMD after this time, such as 2h, and exit with 124; SIGKILL follows SIGTERM after --grace")
+	flags.IntVar(&o.busyStatus, "busy-status", exitBusy, "exit status if another caller holds the lock, in case CMD itself uses 75; 0 also suppresses the message")
 }
 
 // checkJob refuses what these flags cannot mean.

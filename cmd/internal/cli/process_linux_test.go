@@ -27,7 +27,7 @@ func TestMain(m *testing.M) {
 	if os.Getenv(fleet.ProgramVariable) != "" {
 		os.Exit(Main())
 	}
-	for _, entry := range os.Environ() { // settings of agents and commands
+	for _, entry := range os.Environ() { // These variables would configure agents and commands.
 		if name, _, _ := strings.Cut(entry, "="); strings.HasPrefix(name, envPrefix) {
 			_ = os.Unsetenv(name)
 		}
@@ -38,10 +38,10 @@ func TestMain(m *testing.M) {
 
 const (
 	testTTL  = 2 * time.Second
-	patience = 30 * time.Second // for what has to happen; not a measure
+	patience = 30 * time.Second // It limits waits for certain events, and measures nothing.
 )
 
-// buffer is what a process has written, for several goroutines.
+// buffer collects the output of a process. It is safe for concurrent use.
 type buffer struct {
 	mu   sync.Mutex
 	text bytes.Buffer
@@ -59,7 +59,7 @@ func (b *buffer) String() string {
 	return b.text.String()
 }
 
-// process is the program, running.
+// process is a running dmutex program.
 type process struct {
 	t      testing.TB
 	cmd    *exec.Cmd
@@ -69,14 +69,14 @@ type process struct {
 	exit   chan int
 }
 
-// programEnvironment makes this test binary the program. The race detector waits a
-// second at the end of a process unless it is told not to.
+// programEnvironment makes the test binary act as dmutex. It also disables the race detector's
+// delay of one second at exit.
 func programEnvironment(t testing.TB, api string) []string {
-	own := filepath.Dir(t.TempDir()) // the same for all processes of a test: --dev keeps its state there
+	own := filepath.Dir(t.TempDir()) // All processes of a test share it, because --dev keeps its state there.
 	return append(os.Environ(), fleet.ProgramVariable+"=1", "DMUTEX_API="+api, "GORACE=atexit_sleep_ms=0", "TMPDIR="+own)
 }
 
-// launch starts the program. An api that is not empty goes into DMUTEX_API.
+// launch starts the program with api as DMUTEX_API.
 func launch(t testing.TB, api string, args ...string) *process {
 	t.Helper()
 	return launchAs(t, nil, api, args...)
@@ -97,7 +97,7 @@ func launchAs(t testing.TB, attr *syscall.SysProcAttr, api string, args ...strin
 	p := &process{t: t, cmd: exec.Command(exe, args...), exit: make(chan int, 1)}
 	p.cmd.Env, p.cmd.SysProcAttr = programEnvironment(t, api), attr
 	p.cmd.Stderr = &p.stderr
-	p.cmd.WaitDelay = 5 * time.Second // what a failed test leaves behind may hold the pipes
+	p.cmd.WaitDelay = 5 * time.Second // Processes left by a failed test may keep the pipes open.
 	if p.stdin, err = p.cmd.StdinPipe(); err != nil {
 		t.Fatal(err)
 	}
@@ -126,7 +126,7 @@ func launchAs(t testing.TB, attr *syscall.SysProcAttr, api string, args ...strin
 	return p
 }
 
-// atTerminal runs the program at a terminal until it ends, and returns what that shows.
+// atTerminal runs the program on a terminal until it exits, and returns its output.
 func atTerminal(t testing.TB, api string, args ...string) string {
 	t.Helper()
 	exe, err := os.Executable()
@@ -152,7 +152,7 @@ func statusOf(state *os.ProcessState) int {
 	return state.ExitCode()
 }
 
-// status waits for the end.
+// status waits for the process to exit.
 func (p *process) status() int {
 	p.t.Helper()
 	select {
@@ -219,7 +219,7 @@ func (p *process) signal(sig syscall.Signal) {
 	}
 }
 
-// eventually waits for a condition that nothing reports.
+// eventually polls a condition until it is true.
 func eventually(t testing.TB, what string, condition func() bool) {
 	t.Helper()
 	deadline := time.After(patience)
@@ -234,7 +234,7 @@ func eventually(t testing.TB, what string, condition func() bool) {
 	}
 }
 
-// awaitWaiters waits until so many wait for the lock a.
+// awaitWaiters waits until n callers are waiting for the lock a.
 func awaitWaiters(t testing.TB, address string, n int) {
 	t.Helper()
 	client := (&apiAccess{addr: address}).client()
@@ -270,7 +270,7 @@ func startMembers(t testing.TB, cfg fleet.Config) *fleet.Fleet {
 	return f
 }
 
-// kill ends agents as kill -9 does.
+// kill sends SIGKILL to agents.
 func kill(t testing.TB, f *fleet.Fleet, names ...string) {
 	t.Helper()
 	for _, name := range names {

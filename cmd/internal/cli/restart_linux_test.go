@@ -11,7 +11,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
 )
 
-// restartable starts an agent with a state folder, whose leases outlast any restart.
+// restartable starts an agent with a state directory, and a lease TTL that outlasts any restart.
 func restartable(t testing.TB) (address string, restart func(meanwhile func())) {
 	t.Helper()
 	address = freeAddresses(t, 1)[0]

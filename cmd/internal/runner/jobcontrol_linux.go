@@ -143,7 +143,7 @@ func (s *supervisor) sleep(target int, sig unix.Signal, continued <-chan os.Sign
 		return false
 	}
 	if conn != nil {
-		defer conn.Close()
+		defer func() { _ = conn.Close() }()
 	}
 	connection := duplicate(conn)
 	s.guard.suspend(connection)

@@ -1,7 +1,10 @@
+//go:build slow
+
 package cli
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -12,6 +15,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
 )
 
@@ -65,5 +69,56 @@ func TestDrainingAgentLetsACommandFinishStopping(t *testing.T) {
 		p.want(exitLost)
 		p.wantMessage("shutting down")
 		agent.want(0)
+	})
+}
+
+// The message names the original cause of the loss, not a later consequence.
+func TestLossMessageNamesTheCause(t *testing.T) {
+	t.Parallel()
+	still.Try(t, func(t testing.TB) {
+		agent, address := startAgent(t, "--dev")
+		p := launch(t, address, "lock", "a", "--", "sh", "-c", loop)
+		p.number()
+		agent.signal(syscall.SIGSTOP)
+		p.want(exitLost)
+		p.wantMessage("not renewed: the agent did not answer in time")
+		agent.signal(syscall.SIGKILL)
+
+		f := startMembers(t, fleet.Config{Members: fleet.Names(3)})
+		p = launch(t, f.API("n3"), "lock", "a", "--wait", "20s", "--", "sh", "-c", loop)
+		p.number()
+		kill(t, f, "n1", "n2")
+		p.want(exitLost)
+		p.wantMessage("has not been renewed")
+		// The second reason appears if the agent reports the loss before the command has exited.
+		if text := p.stderr.String(); !strings.Contains(text, "(not renewed: too few members answered)") && !strings.Contains(text, "(cut off") {
+			t.Errorf("it wrote %q, want the reason", text)
+		}
+	})
+}
+
+// The members respond again after the command has received SIGTERM. The lock counts as lost, and
+// the message does not blame the agent.
+func TestLateRenewalStillCountsAsALoss(t *testing.T) {
+	t.Parallel()
+	still.Try(t, func(t testing.TB) {
+		f := startMembers(t, fleet.Config{Members: fleet.Names(3), Flags: func(string) []string { return []string{"--ttl", "3s"} }})
+		others := func(do func(name string) error) {
+			if err := errors.Join(do("n1"), do("n2")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		p := launch(t, f.API("n3"), "lock", "a", "--wait", "20s", "--grace", "500ms", "--", "sh", "-c",
+			"trap 'echo told' TERM; echo in; while :; do sleep 0.05; done")
+		p.wantLine("in")
+		others(f.Stop)
+		p.wantLine("told")
+		others(f.Continue)
+		p.want(exitLost)
+		p.wantMessage("lost a (not renewed in time: the members answered too late)")
+		eventually(t, "the loss among the events", func() bool {
+			events, _ := f.On("n3", "events").Output()
+			return strings.Contains(string(events), "was lost: given up")
+		})
 	})
 }

@@ -1,0 +1,152 @@
+//go:build slow
+
+package cli
+
+import (
+	"io"
+	"net"
+	"os"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+)
+
+// A suspended waiter that is granted the lock must not block others. When it is continued, it
+// acquires the lock again if its wait has not ended.
+func TestSuspendedWaiterDoesNotBlockOthers(t *testing.T) {
+	t.Parallel()
+	still.Try(t, func(t testing.TB) {
+		_, address := startAgent(t, "--dev")
+		holder := launch(t, address, "lock", "a", "--", "sh", "-c", `echo in; cat`)
+		holder.wantLine("in")
+		patient := launch(t, address, "lock", "a", "--", "echo", "ran")
+		awaitWaiters(t, address, 1)
+		hasty := launch(t, address, "lock", "a", "--wait", "4s", "--", "echo", "ran")
+		awaitWaiters(t, address, 2)
+		for _, p := range []*process{patient, hasty} {
+			p.signal(syscall.SIGSTOP)
+			eventually(t, "it is stopped", func() bool { return stopped(t, p.cmd.Process.Pid) })
+		}
+		_ = holder.stdin.Close()
+		holder.want(0)
+		next := launch(t, address, "lock", "a", "--wait", "20s", "--", "sh", "-c", `echo in; cat`)
+		next.wantLine("in")
+		for _, p := range []*process{patient, hasty} {
+			p.signal(syscall.SIGCONT)
+		}
+		hasty.want(exitBusy)
+		eventually(t, "the first asks again", func() bool { return strings.Contains(patient.stderr.String(), "asking again") })
+		_ = next.stdin.Close()
+		next.want(0)
+		patient.wantLine("ran")
+		patient.want(0)
+	})
+}
+
+func TestLockGivesUpOnASilentPort(t *testing.T) {
+	t.Parallel()
+	still.Try(t, func(t testing.TB) {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = l.Close() }()
+		began := time.Now()
+		p := launch(t, l.Addr().String(), "lock", "a", "--try", "--", "true")
+		p.want(exitUnavailable)
+		p.wantMessage("within 5s: it is stopped or overloaded")
+		if took := time.Since(began); took > 15*time.Second {
+			t.Errorf("it took %v", took)
+		}
+	})
+}
+
+// The agent hangs during a wait, before a wait, and during the check for a nested lock.
+func TestLimitedWaitEndsThoughTheAgentHangs(t *testing.T) {
+	t.Parallel()
+	still.Try(t, func(t testing.TB) {
+		agent, address := startAgent(t, "--dev", "--ttl", "20s")
+		outer := launch(t, address, "lock", "a", "--", "sh", "-c", `echo in; read go; exec "$0" lock a --wait 1s -- true`, os.Args[0])
+		outer.wantLine("in")
+		waiter := launch(t, address, "lock", "a", "--wait", "1s", "--", "true")
+		awaitWaiters(t, address, 1)
+		agent.signal(syscall.SIGSTOP)
+		began := time.Now()
+		_, _ = io.WriteString(outer.stdin, "go\n")
+		for name, p := range map[string]*process{
+			// It also waits a second for its release.
+			"waiter": waiter, "newcomer": launch(t, address, "lock", "a", "--wait", "1s", "--", "true"), "inner": outer,
+		} {
+			p.want(exitUnavailable)
+			if took := time.Since(began); took > 4*time.Second {
+				t.Errorf("%s: the wait of 1s took %v", name, took)
+			}
+		}
+	})
+}
+
+// A new cluster with a missing member grants locks but issues no tokens.
+func TestWaitForARequiredTokenIsLimited(t *testing.T) {
+	t.Parallel()
+	still.Try(t, func(t testing.TB) {
+		peers := freeAddresses(t, 3)
+		var address string
+		for _, peer := range peers[:2] {
+			_, address = startAgent(t, "--peers", strings.Join(peers, ","), "--listen", peer, "--name", peer)
+		}
+		p := launch(t, address, "lock", "a", "--wait", "20s", "--", "sh", "-c", `echo "token:$DMUTEX_TOKEN"`)
+		p.wantLine("token:")
+		p.want(0)
+		if text := p.stderr.String(); text != "" { // Cron would mail any output.
+			t.Errorf("it wrote %q though the command may need no token", text)
+		}
+		if text := atTerminal(t, address, "lock", "a", "--", "true"); !strings.Contains(text, "no fencing token for a yet: ") || !strings.Contains(text, "DMUTEX_TOKEN is empty") {
+			t.Errorf("at a terminal it wrote %q, want that there is no token", text)
+		}
+		for _, how := range [][]string{{"--try"}, {"--wait", "6s"}} {
+			p := launch(t, address, append(append([]string{"lock", "a", "--require-token"}, how...), "--", "echo", "ran")...)
+			p.want(exitUnavailable)
+			p.wantMessage("must first ask the others")
+			if how[0] == "--wait" {
+				p.wantMessage("holding a, waiting for its fencing token")
+			}
+			if line := p.line(); line != "" {
+				t.Errorf("%q: the command ran: %q", how, line)
+			}
+		}
+		launch(t, address, "lock", "a", "--try", "--", "true").want(0) // The lock was released.
+	})
+}
+
+// The agent may start at the same time as "dmutex lock". With --try, the wait is only as long as a
+// restart takes.
+func TestLockWaitsForTheAgentToListen(t *testing.T) {
+	t.Parallel()
+	still.Try(t, func(t testing.TB) {
+		address := freeAddresses(t, 1)[0]
+		began := time.Now()
+		p := launch(t, address, "lock", "a", "--try", "--", "true")
+		p.want(exitUnavailable)
+		p = launch(t, address, "lock", "a", "--wait", "0s", "--", "true")
+		p.want(exitUnavailable)
+		if took := time.Since(began); took < 2*time.Second || took > 4*time.Second {
+			t.Errorf("both took %v, want a second each", took)
+		}
+		began = time.Now()
+		launch(t, address, "lock", "a", "--wait", "3s", "--", "true").want(exitUnavailable)
+		if took := time.Since(began); took < 3*time.Second {
+			t.Errorf("it gave up after %v, want 3s", took)
+		}
+		p = launch(t, address, "lock", "a", "--wait", "25s", "--", "true")
+		eventually(t, "it says what it waits for", func() bool {
+			return strings.Contains(p.stderr.String(), "waiting for a: no agent answers at "+address)
+		})
+		q := launch(t, address, "lock", "a", "--", "true")
+		startAgent(t, "--dev", "--api", address)
+		p.want(0)
+		q.want(0)
+	})
+}

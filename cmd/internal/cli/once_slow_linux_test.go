@@ -1,0 +1,164 @@
+//go:build slow
+
+package cli
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/fleet"
+	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+)
+
+// cronLine is the command that the help of lock shows for cron, with these programs.
+func cronLine(t testing.TB, dmutex, backup string) string {
+	t.Helper()
+	_, line, ok := strings.Cut(newLockCommand(Streams{}).Example, "\n  0 3 * * *  root  dmutex ")
+	if !ok || !strings.Contains(line, "/usr/local/bin/backup") {
+		t.Fatalf("the help shows no line for cron: %q", line)
+	}
+	return dmutex + " " + strings.ReplaceAll(line, "/usr/local/bin/backup", backup)
+}
+
+// cronRun runs the line on all hosts at once, as cron does, and returns what it would mail.
+func cronRun(t testing.TB, line string, hosts *fleet.Fleet) string {
+	t.Helper()
+	var mail bytes.Buffer
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	for i, name := range hosts.Nodes() {
+		api := hosts.API(name)
+		wg.Go(func() {
+			time.Sleep(time.Duration(i%3) * 100 * time.Millisecond) // clocks differ
+			cmd := exec.Command("/bin/sh", "-c", line)
+			cmd.Env = []string{
+				"SHELL=/bin/sh", "PATH=/usr/bin:/bin", "HOME=/root", "LOGNAME=root", fleet.ProgramVariable + "=1", "GORACE=atexit_sleep_ms=0", "DMUTEX_API=" + api,
+			}
+			text, err := cmd.CombinedOutput()
+			mu.Lock()
+			defer mu.Unlock()
+			mail.Write(text)
+			if err != nil && len(text) == 0 {
+				fmt.Fprintf(&mail, "%s: %v\n", api, err)
+			}
+		})
+	}
+	wg.Wait()
+	return mail.String()
+}
+
+// The line for cron, on five hosts at once: one runs the job, however short it is, and
+// nothing is mailed. When it fails there, the next host runs it.
+func TestCronLineRunsOnce(t *testing.T) {
+	t.Parallel()
+	still.Try(t, func(t testing.TB) {
+		exe, err := os.Executable()
+		if err != nil {
+			t.Fatal(err)
+		}
+		hosts := startMembers(t, fleet.Config{Members: fleet.Names(5)})
+		if mail := cronRun(t, exe+" lock a -- true", hosts); mail != "" {
+			t.Errorf("on machines that have just started cron mails %q, want nothing", mail)
+		}
+		dir := t.TempDir()
+		backup := filepath.Join(dir, "backup")
+		for _, test := range []struct {
+			job, mail string
+			runs      int
+		}{
+			{"", "", 1},
+			{"sleep 0.3", "", 1},
+			{"mkdir " + dir + "/failed 2>/dev/null && { echo disk is full; exit 1; }", "disk is full\n", 2},
+		} {
+			script := fmt.Sprintf("#!/bin/sh\necho run >> %s/runs\n%s\nexit 0\n", dir, test.job)
+			if err := os.WriteFile(backup, []byte(script), 0o755); err != nil {
+				t.Fatal(err)
+			}
+			if mail := cronRun(t, cronLine(t, exe, backup), hosts); mail != test.mail {
+				t.Errorf("job %q: cron mails %q, want %q", test.job, mail, test.mail)
+			}
+			runs, _ := os.ReadFile(filepath.Join(dir, "runs"))
+			if got := strings.Count(string(runs), "run"); got != test.runs {
+				t.Errorf("job %q: ran %d times, want %d", test.job, got, test.runs)
+			}
+			_ = os.Remove(filepath.Join(dir, "runs"))
+			launch(t, hosts.API("n1"), "unlock", "--force", "--yes", "nightly:done").want(0)
+		}
+	})
+}
+
+// A job runs while a majority is up, and says so when none is.
+func TestOnceNeedsAMajority(t *testing.T) {
+	t.Parallel()
+	still.Try(t, func(t testing.TB) {
+		f := startMembers(t, fleet.Config{Members: fleet.Names(5)})
+		launch(t, f.API("n5"), "lock", "a", "--", "true").want(0)
+		kill(t, f, "n1", "n2")
+		p := launch(t, f.API("n5"), "lock", "a", "--once", "1h", "--wait", "20s", "--", "echo", "ran")
+		p.wantLine("ran")
+		p.want(0)
+		kill(t, f, "n3", "n4")
+		p = launch(t, f.API("n5"), "lock", "b", "--once", "1h", "--wait", "5s", "--", "echo", "ran")
+		p.want(exitUnavailable)
+		p.wantMessage("no quorum")
+		if line := p.line(); line != "" {
+			t.Errorf("it ran without a quorum: %q", line)
+		}
+	})
+}
+
+// A job that hangs is ended after --max-hold, with all that it has started, also when lock
+// itself is stopped, and when both are suspended.
+func TestMaxHoldEndsTheJob(t *testing.T) {
+	t.Parallel()
+	still.Try(t, func(t testing.TB) {
+		_, api := startAgent(t, "--dev", "--ttl", "10s")
+		for _, stop := range []syscall.Signal{0, syscall.SIGSTOP, syscall.SIGTSTP} {
+			began := time.Now()
+			p := launchJob(t, api, "lock", "a", "--once", "1h", "--max-hold", "3s", "--grace", "300ms", "--", "sh", "-c", "trap 'echo told' TERM; setsid sleep 60 & echo $!; while :; do sleep 0.1; done")
+			pid := p.number()
+			p.signal(stop)
+			p.wantLine("told")
+			if took := time.Since(began); took < 3*time.Second {
+				t.Errorf("told to end after %v, want 3 s", took)
+			}
+			eventually(t, "what left the group is ended, too", func() bool { return !runs(pid) })
+			if stop == syscall.SIGSTOP {
+				p.signal(syscall.SIGCONT)
+			}
+			p.want(exitOverdue)
+			p.wantMessage("--max-hold")
+		}
+		p := launch(t, api, "lock", "a", "--once", "1h", "--max-hold", "1h", "--", "echo", "next")
+		p.wantLine("next")
+		p.want(0)
+	})
+}
+
+// Whoever has the lock NAME:done for a reason of his own is waited for, as whoever has NAME:
+// cron has nothing to mail until the wait is over, and then it says which lock is busy.
+func TestOnceWaitsInSilence(t *testing.T) {
+	t.Parallel()
+	still.Try(t, func(t testing.TB) {
+		_, api := startAgent(t, "--dev")
+		holder := launch(t, api, "lock", "a:done", "--label", "looks around", "--", "sh", "-c", "echo in; cat")
+		holder.wantLine("in")
+		p := launch(t, api, "lock", "a", "--once", "1h", "--wait", "2500ms", "--", "echo", "ran")
+		p.want(exitBusy)
+		if text := p.stderr.String(); strings.Count(text, "\n") != 1 || !strings.HasPrefix(text, `dmutex: lock "a:done" is busy: `) || !strings.Contains(text, "(looks around, pid ") {
+			t.Errorf("it wrote %q, want one line: who has a:done", text)
+		}
+		p = launch(t, api, "lock", "a", "--once", "1h", "--", "echo", "ran")
+		_ = holder.stdin.Close()
+		p.wantLine("ran")
+		p.want(0)
+	})
+}
