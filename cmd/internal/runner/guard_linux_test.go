@@ -91,10 +91,10 @@ func TestGuardKillsAllProcessesOfADeadSupervisor(t *testing.T) {
 		}
 		const grace = time.Second
 		script := `trap 'echo TERM' TERM
-(trap '' TERM; exec sh -c 'echo $$; window :; do sleep 0.05; done') &
+(trap '' TERM; exec sh -c 'echo $$; while :; do sleep 0.05; done') &
 ` + modeVariable + `=` + modeEscape + ` ` + exe + ` &
 echo $$
-window :; do sleep 0.05; done`
+while :; do sleep 0.05; done`
 		s := start(t, subjectOptions{grace: grace}, "sh", "-c", script)
 		pids := []int{s.number(), s.number(), s.number()}
 		g := s.group()
@@ -155,7 +155,7 @@ func TestSupervisorKillsAllProcessesOfADeadGuard(t *testing.T) {
 		s := start(t, subjectOptions{}, "sh", "-c", `trap '' TERM
 `+modeVariable+`=`+modeEscape+` `+exe+` &
 echo $$
-window :; do sleep 0.05; done`)
+while :; do sleep 0.05; done`)
 		pids := []int{s.number(), s.number()}
 		if err := syscall.Kill(s.group().Guard, syscall.SIGKILL); err != nil {
 			t.Fatal(err)

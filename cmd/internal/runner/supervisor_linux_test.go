@@ -101,10 +101,10 @@ func TestStubbornCommandIsKilledBeforeTheDeadline(t *testing.T) {
 		}
 		const grace = 500 * time.Millisecond
 		script := `trap '' TERM
-(window :; do sleep 0.05; done) & echo $!
+(while :; do sleep 0.05; done) & echo $!
 ` + modeVariable + `=` + modeEscape + ` ` + exe + ` &
 echo $$
-window :; do sleep 0.05; done`
+while :; do sleep 0.05; done`
 		s := start(t, subjectOptions{grace: grace}, "sh", "-c", script)
 		pids := []int{s.number(), s.number(), s.number()} // The last two arrive in either order.
 		for _, pid := range pids {
@@ -163,9 +163,9 @@ func TestSignaledCommandLeavesNothing(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s := start(t, subjectOptions{}, "sh", "-c", `(trap '' TERM; window :; do sleep 0.05; done) & echo $!
+		s := start(t, subjectOptions{}, "sh", "-c", `(trap '' TERM; while :; do sleep 0.05; done) & echo $!
 `+modeVariable+`=`+modeEscape+` `+exe+` &
-window :; do sleep 0.05; done`)
+while :; do sleep 0.05; done`)
 		pids := []int{s.number(), s.number()}
 		s.signal(syscall.SIGTERM)
 		s.setDeadline(Now() + 2*time.Second) // This shortens the wait for the process that ignores SIGTERM.
