@@ -1,62 +1,59 @@
-// Package transport carries [node.Message] values between the nodes of a
-// cluster. A message that cannot be sent is lost: the rules of package node
-// repeat what matters, so nothing here reports a failed send as an error.
+// Package transport carries [node.Message] values between the nodes of a cluster. Delivery is best
+// effort. The protocol in package node retransmits what matters, so a failed send is not an error.
 //
 // This package and its subpackages are implementation details of dmutex. They are outside the
 // compatibility promise and may change in any release.
 //
 // # Connections
 //
-// [TCP] keeps long-lived connections. Each requester dials the members that it
-// talks to, and a member answers on the connection that the requester dialed,
-// so two members that ask one another have one connection each way. One shared
-// connection would save a socket, but one each way
+// [TCP] maintains long-lived connections. A requester dials each member that it needs, and the
+// member replies on that same connection. Two members therefore have one connection in each
+// direction. Sharing one would save a socket, but separate connections have three advantages:
 //
-//   - lets a client, which listens on nothing, work exactly as a member does,
-//   - needs no tie-break when two nodes dial each other at the same moment,
-//   - keeps a failure of one direction from breaking the other.
+//   - A client, which accepts no connections, works exactly like a member.
+//   - Two nodes that dial each other at the same time need no tie-break.
+//   - A failure in one direction does not affect the other.
 //
-// Send therefore looks at the type of a message: answers (see
-// [node.MessageType.FromMember]) go to the newest live connection on which the
-// receiver's process has spoken, or else to the newest that its name has dialed;
-// everything else goes to a connection that is dialed on demand.
+// Send chooses the connection by the type of the message. A reply (see
+// [node.MessageType.FromMember]) goes to the newest inbound connection that the receiver's process
+// has used. Every other message, including gossip, goes to an outbound connection, which is dialed
+// on demand.
 //
-// A peer that cannot be reached is dialed again after a growing wait, which is cut short when
-// that peer dials this node. [TCP.SetPeers] changes the addresses while the node runs: a name
-// that has moved is dialed at its new address at once, and one that is gone loses its
-// outbound connection, queue and goroutines. It can still ask and be answered.
+// An unreachable peer is dialed again with exponential backoff. The backoff is skipped when that
+// peer dials this node. [TCP.SetPeers] changes the addresses at run time. A member that has moved
+// is dialed at its new address at once. A removed member loses its outbound connection and its
+// queue, but it can still send requests and receive replies.
 //
-// # Wire
+// # Wire format
 //
-// A connection starts with the four bytes of the preamble, then both sides send
-// frames: a length, a checksum and a payload of 1 to [MaxFrame] bytes, see frame.go. The
-// first frame each way is a hello, see handshake.go; every other frame is one
-// message, see codec.go.
+// A connection starts with a four-byte preamble, after which both ends send frames. A frame has a
+// length, a checksum and a payload of 1 to [MaxFrame] bytes (frame.go). The first frame in each
+// direction is a hello (handshake.go). Every later frame is one message (codec.go and fields.go).
 //
-// # The way of a message
+// # The path of a message
 //
-// [TCP].Send puts it into the queue of its connection (tcp.go), whose writer sends all that
-// waits there at once (conn.go). At the other end [Port] accepts the connection and finds out
-// what it is for (port.go), both ends say who they are (handshake.go), and the connection's
-// reader hands each message to the [Handler] (conn.go).
+// [TCP.Send] appends the message to the queue of its connection (queue.go). A dialer opens the
+// connection if necessary (dialer.go), and the connection's writer sends all queued messages in one
+// batch (link.go). At the other end, a [Port] accepts the connection (port.go) and both ends
+// identify themselves (handshake.go). The connection's reader validates each frame (validate.go)
+// and passes its message to the [Handler]. On an inbound connection the reader also writes the
+// replies, which saves a goroutine switch.
 //
-// With TLS ([TCPConfig].TLS) all this goes through mutual TLS 1.3, see package mtls. The
-// name in a hello is then bound to the certificate: a member speaks under its own
-// name only, whether it is listed here or not; a client under the name of its certificate, or
-// any if that has none, but never under a listed one: its connection ends when SetPeers lists
-// its name. A message under another name than the
-// hello's is dropped and counted, with TLS or without. The connection stays: its node is
-// known, each such message costs no more than a proper one, and it would dial again.
+// # Authentication
 //
-// The reader of an accepted connection writes the answers to what it has read by itself.
+// With [TCPConfig].TLS, every connection uses mutual TLS 1.3 (see package mtls), and the name in a
+// hello must match the certificate. A member may use only its own name, whether or not it is
+// listed. A client must use the name in its certificate, or any name if the certificate has none.
+// A client may never use the name of a listed member.
+//
+// With or without TLS, a message whose sender differs from the hello is dropped and counted. The
+// connection stays open, because the peer is known and would only dial again.
 //
 // # Goroutines
 //
-// [TCP] has one goroutine for each peer that it dials, which dials and writes; one more
-// while that connection lives, which dials another when it is silent; one reader for each
-// connection; one writer for each accepted connection; and with TLS one that looks at
-// certificates again.
-// [Port] has one that accepts and a short-lived one for each connection whose
-// first byte has not arrived. [Network] has one for each node that joined. All end
-// with Close.
+// For each outbound connection, [TCP] runs a reader, a dialer that also writes, and a goroutine
+// that replaces the connection if it falls silent. For each inbound connection it runs a reader and
+// a writer. With TLS, one more goroutine verifies certificates periodically. [Port] runs one
+// goroutine that accepts connections, and a short-lived one for each new connection. [Network] runs
+// one goroutine for each node. Close stops all of them.
 package transport

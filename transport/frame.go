@@ -9,41 +9,37 @@ import (
 	"io"
 	"net"
 	"time"
-
-	"github.com/vmihailenco/msgpack/v5/msgpcode"
 )
 
-// Limits of the wire. They are part of the protocol, not settings.
+// These limits are part of the wire format and cannot be configured.
 const (
 	MaxFrame    = 64<<10 - 1 // bytes of a frame's payload
 	MaxNodeName = 128        // bytes of a node or cluster name
 	MaxLockName = 255        // bytes of a lock name
 	MaxLabel    = 128        // bytes of a label
-	MaxVersion  = 128        // bytes of the version of a program
-	MaxStart    = 128        // bytes that say how a process started
+	MaxVersion  = 128        // bytes of a program version
+	MaxStart    = 128        // bytes of the description of how a process started
 	MaxAddr     = 300        // bytes of a host:port
-	maxDepth    = 16         // nesting of arrays that the checker follows
+	maxDepth    = 16         // nesting depth of arrays
 )
 
-// A frame is a header and a payload. The header is the payload's length in two bytes,
-// the same with all bits turned, and the payload's CRC-32C in four, all big endian. TCP's
-// own checksum lets one damaged segment in 65,536 pass. A length that is wrong is seen at
-// once, not after a wait for bytes that never come.
+// A frame is a header followed by a payload. The header holds the payload's length (2 bytes), the
+// bitwise complement of that length (2 bytes) and the payload's CRC-32C (4 bytes), all big-endian.
+// The CRC is needed because TCP's checksum misses one corrupt segment in 65,536. The complement
+// exposes a corrupt length at once, instead of after a wait for bytes that never arrive.
 const (
 	frameHeader = 8
-	// readStep bounds the memory that a frame header alone can claim.
+	// readStep limits the memory that is allocated before the corresponding bytes have arrived.
 	readStep = 4 << 10
 )
 
-// errDamaged marks a frame whose bits were changed on the way, by the network or by a
-// machine's memory.
-var errDamaged = fmt.Errorf("%w: damaged on the way", ErrInvalidFrame)
+// errDamaged marks a frame that was corrupted by the network or by faulty memory.
+var errDamaged = fmt.Errorf("%w: corrupted in transit", ErrInvalidFrame)
 
-// openFrame appends room for a header; the payload follows.
+// openFrame reserves space for a header. The caller appends the payload and calls closeFrame.
 func openFrame(buf []byte) []byte { return append(buf, make([]byte, frameHeader)...) }
 
-// closeFrame writes the header of a frame whose payload is complete. It is at most
-// MaxFrame long.
+// closeFrame fills in the header of a frame. The payload must not exceed MaxFrame bytes.
 func closeFrame(frame []byte) {
 	payload := frame[frameHeader:]
 	n := uint16(len(payload))
@@ -56,19 +52,18 @@ func checksum(payload []byte) uint32 {
 	return crc32.Checksum(payload, crc32.MakeTable(crc32.Castagnoli))
 }
 
-// frameLength reads the length of the payload from a header.
+// frameLength returns the payload length from a header.
 func frameLength(head []byte) (int, error) {
 	n := binary.BigEndian.Uint16(head)
 	if binary.BigEndian.Uint16(head[2:]) != ^n {
-		return 0, fmt.Errorf("%w: no length in % x", errDamaged, head[:4])
+		return 0, fmt.Errorf("%w: invalid length field % x", errDamaged, head[:4])
 	}
 	return int(n), nil
 }
 
-// readFrame reads the next frame. It waits for the first byte for as long as it
-// takes (a quiet connection is fine, keep-alive finds dead ones), but for the rest
-// of a started frame only up to timeout. The payload is valid until the next
-// call with the same buf, which it may have grown.
+// readFrame reads the next frame into buf and returns its payload. It waits indefinitely for the
+// first byte, because an idle connection is legitimate and TCP keep-alive detects a dead one. The
+// rest of the frame must arrive within timeout. The payload is valid until buf is reused.
 func readFrame(conn net.Conn, br *bufio.Reader, buf []byte, timeout time.Duration) ([]byte, error) {
 	if _, err := br.Peek(1); err != nil {
 		return nil, err
@@ -86,7 +81,7 @@ func readFrame(conn net.Conn, br *bufio.Reader, buf []byte, timeout time.Duratio
 	return readPayload(br, buf, MaxFrame)
 }
 
-// frameBuffered says that reading the next frame cannot wait.
+// frameBuffered reports whether the next frame can be read without blocking.
 func frameBuffered(br *bufio.Reader) bool {
 	if br.Buffered() < frameHeader {
 		return false
@@ -99,8 +94,8 @@ func frameBuffered(br *bufio.Reader) bool {
 	return err != nil || br.Buffered()-frameHeader >= n
 }
 
-// readPayload reads one frame of at most limit bytes into buf. Memory grows with
-// what has arrived, not with what the header claims.
+// readPayload reads one frame of at most limit bytes into buf. The buffer grows with the bytes that
+// have arrived, not with the length that the header claims.
 func readPayload(br *bufio.Reader, buf []byte, limit int) ([]byte, error) {
 	head, err := br.Peek(frameHeader)
 	if err != nil {
@@ -134,134 +129,4 @@ func readPayload(br *bufio.Reader, buf []byte, limit int) ([]byte, error) {
 		return nil, errDamaged
 	}
 	return buf, nil
-}
-
-// checkPayload walks a frame before msgpack sees it and refuses what the library
-// would take badly: its slice, string and skip paths allocate by the length on
-// the wire or recurse without bound, and no setting of it prevents that. What
-// passes is exactly one value made of arrays, strings, booleans and unsigned
-// integers, whose lengths all lie within the payload. It allocates nothing unless
-// it returns an error.
-func checkPayload(p []byte) error {
-	if len(p) == 0 || len(p) > MaxFrame {
-		return fmt.Errorf("%w: %d bytes, allowed: 1 to %d", ErrInvalidFrame, len(p), MaxFrame)
-	}
-	size, err := valueSize(p)
-	if err == nil && size != len(p) {
-		return fmt.Errorf("%w: %d bytes behind the value", ErrInvalidFrame, len(p)-size)
-	}
-	return err
-}
-
-// valueSize returns how many bytes the value at the start of p takes, all that is in it
-// counted.
-func valueSize(p []byte) (int, error) {
-	var open [maxDepth]int // values still missing in each open array
-	depth, off := 0, 0
-	for {
-		head, items, err := checkValue(p[off:])
-		if err != nil {
-			return 0, fmt.Errorf("%w at byte %d", err, off)
-		}
-		off += head
-		if items > 0 {
-			if depth == maxDepth {
-				return 0, fmt.Errorf("%w: nested deeper than %d", ErrInvalidFrame, maxDepth)
-			}
-			open[depth] = items
-			depth++
-			continue
-		}
-		for depth > 0 {
-			open[depth-1]--
-			if open[depth-1] > 0 {
-				break
-			}
-			depth--
-		}
-		if depth == 0 {
-			return off, nil
-		}
-	}
-}
-
-// checkValue looks at the value at the start of p: how many bytes it takes (of an
-// array only the header) and how many values follow inside.
-func checkValue(p []byte) (size, items int, err error) {
-	if len(p) == 0 {
-		return 0, 0, fmt.Errorf("%w: cut short", ErrInvalidFrame)
-	}
-	c := p[0]
-	switch {
-	case c <= msgpcode.PosFixedNumHigh:
-		return 1, 0, nil
-	case msgpcode.IsFixedString(c):
-		return sized(p, 1, int(c&msgpcode.FixedStrMask))
-	case msgpcode.IsFixedArray(c):
-		return nested(p, 1, int(c&msgpcode.FixedArrayMask))
-	}
-	switch c {
-	case msgpcode.True, msgpcode.False:
-		return 1, 0, nil
-	case msgpcode.Uint8:
-		return sized(p, 1, 1)
-	case msgpcode.Uint16:
-		return sized(p, 1, 2)
-	case msgpcode.Uint32:
-		return sized(p, 1, 4)
-	case msgpcode.Uint64:
-		return sized(p, 1, 8)
-	case msgpcode.Str8, msgpcode.Str16, msgpcode.Str32:
-		head, n, err := lengthAt(p, c-msgpcode.Str8)
-		if err != nil {
-			return 0, 0, err
-		}
-		return sized(p, head, n)
-	case msgpcode.Array16, msgpcode.Array32:
-		head, n, err := lengthAt(p, c-msgpcode.Array16+1)
-		if err != nil {
-			return 0, 0, err
-		}
-		return nested(p, head, n)
-	}
-	// No maps (doubled keys), no nil (taken for zero), no negative numbers (cut to
-	// positive ones), no floats, bytes or extensions: no field has them.
-	return 0, 0, fmt.Errorf("%w: code 0x%02x is not used", ErrInvalidFrame, c)
-}
-
-// lengthAt reads a length of 1, 2 or 4 bytes (class 0, 1, 2) behind the code.
-func lengthAt(p []byte, class byte) (head, n int, err error) {
-	head = 1 + 1<<class
-	if len(p) < head {
-		return 0, 0, fmt.Errorf("%w: cut short", ErrInvalidFrame)
-	}
-	var v uint64
-	switch class {
-	case 0:
-		v = uint64(p[1])
-	case 1:
-		v = uint64(binary.BigEndian.Uint16(p[1:]))
-	default:
-		v = uint64(binary.BigEndian.Uint32(p[1:]))
-	}
-	if v > MaxFrame { // also keeps int safe where it has 32 bits
-		return 0, 0, fmt.Errorf("%w: claims %d items", ErrInvalidFrame, v)
-	}
-	return head, int(v), nil
-}
-
-// sized is a value of n bytes behind a head.
-func sized(p []byte, head, n int) (size, items int, err error) {
-	if n > len(p)-head {
-		return 0, 0, fmt.Errorf("%w: claims %d bytes of %d", ErrInvalidFrame, n, len(p)-head)
-	}
-	return head + n, 0, nil
-}
-
-// nested is an array of n values behind a head; each takes at least one byte.
-func nested(p []byte, head, n int) (size, items int, err error) {
-	if n > len(p)-head {
-		return 0, 0, fmt.Errorf("%w: claims %d values in %d bytes", ErrInvalidFrame, n, len(p)-head)
-	}
-	return head, n, nil
 }

@@ -11,16 +11,16 @@ import (
 	"testing"
 )
 
-func TestFrameIsGolden(t *testing.T) {
-	// The CRC-32C of "123456789" is the check value that its definitions give.
+func TestFrameFormatIsStable(t *testing.T) {
+	// The CRC-32C of "123456789" is the standard check value of that algorithm.
 	want := "\x00\x09\xff\xf6\xe3\x06\x92\x83123456789"
 	if got := string(frame([]byte("123456789"))); got != want {
 		t.Errorf("got % x, want % x", got, want)
 	}
 }
 
-// Whichever bit of a frame is turned, nothing wrong is read, and nobody waits for more.
-func TestDamagedFrame(t *testing.T) {
+// A flipped bit must be detected without waiting for more input.
+func TestEveryFlippedBitIsDetected(t *testing.T) {
 	m := request("a", "b", 1)
 	payload := encode(t, m)
 	good := frame(payload)
@@ -29,12 +29,12 @@ func TestDamagedFrame(t *testing.T) {
 		sent[bit/8] ^= 1 << (bit % 8)
 		br := bufio.NewReader(bytes.NewReader(sent))
 		if got, err := readPayload(br, nil, MaxFrame); !errors.Is(err, errDamaged) {
-			t.Fatalf("bit %d of %d: got % x, %v, want it to be seen", bit, 8*len(good), got, err)
+			t.Fatalf("bit %d of %d: got % x, %v, want errDamaged", bit, 8*len(good), got, err)
 		}
 	}
 }
 
-// noisyConn turns a bit of the next write when it is told to.
+// noisyConn flips a bit in the next write after damage is set.
 type noisyConn struct {
 	net.Conn
 	damage *atomic.Bool
@@ -48,8 +48,8 @@ func (c noisyConn) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
-// A damaged frame costs itself and its connection, which is dialed again at once.
-func TestDamagedConnection(t *testing.T) {
+// A corrupt frame is lost and closes its connection, which is dialed again at once.
+func TestCorruptFrameCausesReconnect(t *testing.T) {
 	var damage atomic.Bool
 	f := newTCPFabric()
 	f.dial = func(ctx context.Context, to netip.AddrPort) (net.Conn, error) {

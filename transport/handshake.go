@@ -14,17 +14,16 @@ import (
 )
 
 const (
-	// preamble opens a lock connection. Its first byte tells it from a gossip
-	// stream (0 to 13, 244) and from TLS (0x16); its last is the version of the
-	// framing, which comes before any other.
+	// preamble starts every connection. Its first byte distinguishes it from a TLS handshake
+	// (0x16). Its last byte is the version of the framing.
 	preamble = "DMX\x01"
-	// helloKind stands where a message has its type, which is never 0.
+	// helloKind takes the place of the message type in a hello. No message has type 0.
 	helloKind = 0
-	// maxHello bounds what is read from somebody who has not said who it is.
+	// maxHello limits the bytes that are read from a peer before it has identified itself.
 	maxHello = 1 << 10
 )
 
-// role is what a node does for the others.
+// role distinguishes members from clients in a hello.
 type role uint8
 
 const (
@@ -32,18 +31,18 @@ const (
 	roleClient
 )
 
-// hello is the first frame each way: who is there and whom it expects.
+// hello is the first frame in each direction. It identifies its sender.
 type hello struct {
 	version  uint32
 	role     role
 	cluster  string
 	name     string
-	expected string // the other end's name; empty in the accepting side's hello
+	expected string // the name that was dialed; empty in the accepting end's hello
 }
 
-// greet says hello to a peer that was dialed and checks who answers. It ends the deadline that
-// was set for that.
-func (t *TCP) greet(conn net.Conn, br *bufio.Reader, peer string) error {
+// greetOutbound sends the hello on a dialed connection and verifies the reply. On success it clears
+// the handshake deadline.
+func (t *TCP) greetOutbound(conn net.Conn, br *bufio.Reader, peer string) error {
 	own := t.own
 	own.expected = peer
 	out, err := own.appendFrame([]byte(preamble))
@@ -63,8 +62,9 @@ func (t *TCP) greet(conn net.Conn, br *bufio.Reader, peer string) error {
 	return conn.SetDeadline(time.Time{})
 }
 
-// lateError says that the other end has refused this node: its TLS handshake ends here
-// before the other end has looked at the certificate, so it breaks off later.
+// lateError classifies an error during the exchange of hellos. In TLS 1.3 the client's handshake
+// completes before the server has verified the client's certificate, so a rejection surfaces only
+// at this point.
 func (t *TCP) lateError(err error) error {
 	if t.cfg.TLS == nil {
 		return err
@@ -72,11 +72,11 @@ func (t *TCP) lateError(err error) error {
 	return mtls.LateError(err)
 }
 
-// welcome reads the hello of a node that has dialed, and answers it. The answer goes out even
-// when the two do not match, so that the other end can say what differs; but not to one whose
-// certificate is for somebody else. It ends the deadline that was set for that. The hello is
-// also returned with an error, once it was read.
-func (t *TCP) welcome(conn net.Conn, br *bufio.Reader) (hello, error) {
+// greetInbound reads the hello on an accepted connection and replies to it. It replies even after a
+// mismatch, so that the other end can report the difference. It does not reply to a peer whose
+// hello contradicts its certificate. On success it clears the handshake deadline. It may return the
+// peer's hello together with an error.
+func (t *TCP) greetInbound(conn net.Conn, br *bufio.Reader) (hello, error) {
 	if err := readPreamble(br); err != nil {
 		return hello{}, err
 	}
@@ -103,25 +103,27 @@ func (t *TCP) welcome(conn net.Conn, br *bufio.Reader) (hello, error) {
 	return got, conn.SetDeadline(time.Time{})
 }
 
-// checkClaim compares what a node that dialed says of itself with what its
-// certificate proves. Without it any client could speak as a member, and any member
-// for another. A member need not be listed: a newcomer talks to members that have not heard of it.
+// checkClaim verifies a hello against the certificate of its sender. Without this check a client
+// could pose as a member, and one member as another. A member need not be listed, because a new
+// member contacts members that do not know it yet.
 func (t *TCP) checkClaim(conn net.Conn, h *hello) error {
 	if t.cfg.TLS == nil {
 		return nil
 	}
-	id := conn.(*mtls.Conn).Peer() // the Port has the same TLS, and passes on no other
+	id := conn.(*mtls.Conn).Peer() // The Port uses the same credentials, so conn is a TLS connection.
 	switch {
 	case (h.role == roleMember) != (id.Role == mtls.RoleMember):
-		return mtls.Refusalf(mtls.ReasonWrongRole, "it speaks as another than its certificate allows, which is for %s: "+
-			"set Client on that node as the certificate has it", id)
+		return mtls.Refusalf(mtls.ReasonWrongRole, "the peer claims a role that its certificate for %s does not allow: "+
+			"set Client on that node to match the certificate", id)
 	case id.Name != "" && id.Name != h.name:
-		return mtls.Refusalf(mtls.ReasonWrongName, "it speaks as %.130q, and its certificate is for %s: give each node its own", h.name, id)
+		return mtls.Refusalf(mtls.ReasonWrongName, "the peer claims the name %.130q, but its certificate is for %s: "+
+			"give each node its own certificate", h.name, id)
 	}
 	return t.checkName(h.name, h.role == roleClient)
 }
 
-// checkName refuses a client under a member's name. Without TLS a role proves nothing.
+// checkName refuses a client that uses a member's name. Without TLS a role proves nothing, so the
+// check is skipped.
 func (t *TCP) checkName(name string, client bool) error {
 	if t.cfg.TLS == nil || !client {
 		return nil
@@ -129,57 +131,13 @@ func (t *TCP) checkName(name string, client bool) error {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	if _, listed := t.addrs[name]; listed {
-		return mtls.Refusalf(mtls.ReasonWrongName, "a client speaks as the member %.130q: give it another name", name)
+		return mtls.Refusalf(mtls.ReasonWrongName, "a client uses the name of the member %.130q: rename the client", name)
 	}
 	return nil
 }
 
-// recheckAll looks at the certificates behind all connections again, each time when
-// the credentials are replaced and at least each [Limits].Recheck, until the transport
-// closes.
-func (t *TCP) recheckAll() {
-	tick := time.NewTicker(t.limits.Recheck)
-	defer tick.Stop()
-	for {
-		changed := t.cfg.TLS.Changed() // taken before the look: a change during it is not missed
-		now := time.Now()
-		for _, l := range t.allLinks() {
-			t.recheck(l, now)
-		}
-		select {
-		case <-changed:
-		case <-tick.C:
-		case <-t.closing:
-			return
-		}
-	}
-}
-
-// recheck closes a connection whose certificate is over. New ones are looked at too,
-// once recheckAll can see them: the credentials or the peers may have been replaced during
-// their handshake.
-func (t *TCP) recheck(l *link, now time.Time) {
-	secure, ok := l.conn.(*mtls.Conn)
-	if !ok {
-		return
-	}
-	t.expel(l, secure.Recheck(now))
-	t.expel(l, t.checkName(l.peer, l.client))
-}
-
-// expel closes a connection because of err, unless that is nil.
-func (t *TCP) expel(l *link, err error) {
-	if err != nil {
-		l.once.Do(func() {
-			t.count.add(&t.count.Revoked, 1)
-			t.cfg.Watch.Refused(err, l.peer, l.conn.RemoteAddr(), l.inbound)
-			l.end()
-		})
-	}
-}
-
-// compare returns what the two ends do not agree on, as a [MismatchError], or nil. dialed is
-// the name that this node dialed, empty when it accepted.
+// compare returns a [MismatchError] if the two ends disagree, and nil otherwise. dialed is the name
+// that this node dialed, or empty for an inbound connection.
 func (h *hello) compare(own *hello, dialed string, remote net.Addr) error {
 	m := MismatchError{Peer: dialed, Addr: remote.String(), Inbound: dialed == ""}
 	if m.Inbound {
@@ -201,7 +159,7 @@ func (h *hello) compare(own *hello, dialed string, remote net.Addr) error {
 	return m
 }
 
-// readPreamble reads and compares the preamble.
+// readPreamble reads and verifies the preamble.
 func readPreamble(r io.Reader) error {
 	var got [len(preamble)]byte
 	if _, err := io.ReadFull(r, got[:]); err != nil {
@@ -226,7 +184,7 @@ func readHello(br *bufio.Reader) (hello, error) {
 	return h, nil
 }
 
-// decodeHello reads the payload of a hello.
+// decodeHello decodes the payload of a hello.
 func decodeHello(payload []byte) (hello, error) {
 	var h hello
 	var d decoder
@@ -240,9 +198,8 @@ func (h *hello) appendFrame(buf []byte) ([]byte, error) {
 	return e.frame(buf, h.fields)
 }
 
-// fields passes the hello in either direction. When the version read is another one the
-// rest is left alone, because it may look different there: only kind and version have their
-// places for ever.
+// fields encodes or decodes the hello. Decoding stops after an unknown protocol version, because
+// only the kind and the version have the same position in every version.
 func (h *hello) fields(c *coder) {
 	outer := c.begin("hello")
 	defer c.end(outer)
@@ -256,4 +213,34 @@ func (h *hello) fields(c *coder) {
 	c.text("cluster", &h.cluster, 0, MaxNodeName)
 	c.text("name", &h.name, 1, MaxNodeName)
 	c.text("expected name", &h.expected, 0, MaxNodeName)
+}
+
+// MismatchKind names the value on which two nodes disagree.
+type MismatchKind string
+
+// The values that two nodes compare in their handshake.
+const (
+	MismatchVersion MismatchKind = "protocol version"
+	MismatchCluster MismatchKind = "cluster name"
+	MismatchName    MismatchKind = "node name" // a different node answers at the address
+)
+
+// MismatchError describes how the other end of a connection differs from what was expected.
+type MismatchError struct {
+	Kind    MismatchKind
+	Peer    string // the name that was dialed, or that the dialing node claimed; may be empty
+	Addr    string // remote address of the connection
+	Inbound bool   // whether the other end dialed
+	Want    string // this node's value
+	Got     string // the other end's value
+}
+
+// Error describes the mismatch in one line. It quotes all text that came from the other end.
+func (m MismatchError) Error() string {
+	direction := "dialed"
+	if m.Inbound {
+		direction = "was dialed by"
+	}
+	return fmt.Sprintf("%s differs: this node %s %q at %s and has %q, but the other end has %q: "+
+		"compare the two configurations, and check the address listed for that name", m.Kind, direction, m.Peer, m.Addr, m.Want, m.Got)
 }

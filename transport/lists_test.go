@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"slices"
@@ -13,55 +12,6 @@ import (
 
 	"github.com/treequorum/dmutex/node"
 )
-
-// TestFramesBeforeLists: those of the version that had no lists in force still decode.
-func TestFramesBeforeLists(t *testing.T) {
-	for typ, frame := range framesBeforeLists() {
-		want := sample(typ)
-		want.Quarantine, want.PID = 0, 0
-		if typ == node.MsgKeepAliveAck {
-			want.HighWaterKnown, want.HighWater = false, 0
-		}
-		if want.Report != nil {
-			want.Report.Changing, want.Report.StartMode = false, ""
-			lock := &want.Report.List[1]
-			lock.Granted.PID, lock.Queue[0].PID, lock.Callers[0].PID = 0, 0, 0
-		}
-		p, _ := hex.DecodeString(frame)
-		if got, err := new(decoder).message(p); err != nil || !same(got, want) {
-			t.Errorf("%v decodes as %+v, %v, want %+v", typ, got, err, want)
-		}
-	}
-}
-
-func framesBeforeLists() map[node.MessageType]string {
-	const report = "9ea1631718c3c319c3011a1b1c92dc0014a46672656590c200c2900000000000000000000000009000dc0014a46c6f636b91" +
-		"97a164141516a1781d1ec31fc39197a165141516a179202122031415162302242a2526279192a17a2829c3a27631"
-	return map[node.MessageType]string{
-		node.MsgRequest:       "9c01a161a162010203040537060798a46c6f636b0a0bcd012cce00011170c3a26d6510",
-		node.MsgGrant:         "9e02a161a1620102030405370608090196a46c6f636b0a0bcd012ccf00000100000000000e",
-		node.MsgQueued:        "9e03a161a162010203040537060809019ba46c6f636b0a0bcd012c0fc3a163ce00011170a26d6510c2",
-		node.MsgInquire:       "9e04a161a1620102030405370608090199a46c6f636b0a0bcd012ccf0000010000000000a163ce00011170a26d6510",
-		node.MsgYield:         "9c05a161a162010203040537060795a46c6f636b0a0bcd012ccf0000010000000000",
-		node.MsgRelease:       "9c06a161a162010203040537060794a46c6f636b0a0bcd012c",
-		node.MsgValidate:      "9e07a161a1620102030405370608090195a46c6f636b0a0bcd012ccf0000010000000000",
-		node.MsgValidateReply: "9c08a161a162010203040537060799a46c6f636b0a0bcd012ccf000001000000000003a26d6510ce00011170",
-		node.MsgKeepAlive:     "9c09a161a162010203040537060792c308",
-		node.MsgKeepAliveAck:  "9e0aa161a16201020304053706080901951112a3683a310714",
-		node.MsgCommit:        "9c0ba161a162010203040537060795a46c6f636b0a0bcd012c0d",
-		node.MsgCommitted:     "9e0ca161a1620102030405370608090197a46c6f636b0a0bcd012c0dc30e",
-		node.MsgReadHighWater: "9c0da161a16201020304053706079113",
-		node.MsgHighWater:     "9e0ea161a162010203040537060809019313c30e",
-		node.MsgNotReady:      "9e0fa161a1620102030405370608090195a46c6f636b0a0bcd012c05",
-		node.MsgGoodbye:       "9c10a161a162010203040537060790",
-		node.MsgInspect:       "9c11a161a162010203040537060793a46c6f636ba16b13",
-		node.MsgInspection:    "9e12a161a162010203040537060809019213" + report,
-		node.MsgForce:         "9c13a161a162010203040537060798a46c6f636b0a0bcd012c13cf0000010000000000a26d65a163",
-		node.MsgForced:        "9e14a161a1620102030405370608090197a46c6f636b0a0bcd012c13c3a163",
-		node.MsgRelay:         "9e15a161a162010203040537060809019ba46c6f636b0a0bcd012c13cf0000010000000000a26d65c3a1631112",
-		node.MsgRelayed:       "9c16a161a16201020304053706079aa46c6f636b0a0bcd012c13c3a1631112" + report,
-	}
-}
 
 func sampleLists() *node.Lists {
 	return &node.Lists{Names: [][]string{{"b", "c"}, {"a", "b"}}, Addrs: map[string]string{"a": "h:1", "c": "h:2"}}

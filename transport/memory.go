@@ -11,29 +11,30 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// maxParcels is how many messages may be on their way to one node in memory.
-const maxParcels = 16 << 10
+// maxInFlight limits the messages that are in flight to one node.
+const maxInFlight = 16 << 10
 
-// Network is a network in memory for tests. It has no sockets and waits only on
-// channels and timers, so that testing/synctest can drive it in virtual time.
-// Messages pass through the codec, as on a real wire.
+// Network is an in-memory network for tests. It blocks only on channels and timers, so
+// testing/synctest can run it in virtual time. Messages are encoded and decoded as on a real
+// connection.
 type Network struct {
-	carry func(from, to string) []time.Time
+	schedule func(from, to string) []time.Time
 
 	mu    sync.Mutex
-	nodes map[string]*memoryNode // those that are started
+	nodes map[string]*memoryNode // started nodes by name
 }
 
-// NewNetwork returns an empty network. It asks carry when a message arrives that one node
-// sends another: at none of these times when it is lost, at several when it is doubled. Several
-// goroutines call carry. What is due at the same time arrives in the order of sending.
-func NewNetwork(carry func(from, to string) []time.Time) *Network {
-	return &Network{carry: carry, nodes: make(map[string]*memoryNode)}
+// NewNetwork returns an empty network. For each message it calls schedule, which returns the
+// arrival times: none to lose the message, and several to duplicate it. schedule is called
+// concurrently. Messages with the same arrival time are delivered in the order in which they were
+// sent.
+func NewNetwork(schedule func(from, to string) []time.Time) *Network {
+	return &Network{schedule: schedule, nodes: make(map[string]*memoryNode)}
 }
 
-// Join returns a transport for the named node. It is on the network from Start to
-// Close; a name may join again after that. Start returns [ErrNameTaken], wrapped,
-// while another one of that name is there.
+// Join returns a transport for the named node. The node is on the network from Start until Close,
+// and the name may then join again. Start returns an error that wraps [ErrNameTaken] while the name
+// is in use.
 func (n *Network) Join(name string) Transport {
 	return &memoryNode{net: n, name: name, ready: make(chan struct{}, 1), done: make(chan struct{})}
 }
@@ -42,7 +43,7 @@ func (n *Network) join(node *memoryNode) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.nodes[node.name] != nil {
-		return fmt.Errorf("%w: %q has not left the network: close it first", ErrNameTaken, node.name)
+		return fmt.Errorf("%w: %q is still on the network: close it first", ErrNameTaken, node.name)
 	}
 	n.nodes[node.name] = node
 	return nil
@@ -67,21 +68,21 @@ type memoryNode struct {
 	net   *Network
 	name  string
 	count counters
-	ready chan struct{} // of one: the first parcel may be another one
+	ready chan struct{} // signaled when the earliest envelope may have changed
 	done  chan struct{} // closed when Close starts
 	wg    sync.WaitGroup
 
-	mu      sync.Mutex
-	handler Handler // nil before Start
-	enc     encoder
-	parcels []parcel // on their way to this node, the next due first
+	mu       sync.Mutex
+	handler  Handler // nil before Start
+	enc      encoder
+	inFlight []envelope // in flight to this node, ordered by arrival time
 }
 
-// parcel is one encoded message or one hint on its way.
-type parcel struct {
+// envelope is a message or a hint in flight.
+type envelope struct {
 	due   time.Time
 	from  string
-	frame []byte // nil: a hint that from refused a connection
+	frame []byte // nil for a hint that the node named in from refused a connection
 }
 
 var _ Transport = (*memoryNode)(nil)
@@ -104,7 +105,7 @@ func (m *memoryNode) Start(h Handler) error {
 	return nil
 }
 
-// SetPeers implements [Transport]. It does nothing: a Network needs no addresses.
+// SetPeers implements [Transport]. It does nothing, because a Network needs no addresses.
 func (m *memoryNode) SetPeers(map[string]string) {}
 
 // Send implements [Transport].
@@ -123,48 +124,48 @@ func (m *memoryNode) Send(msg node.Message) {
 		return
 	}
 	now := time.Now()
-	arrivals := m.net.carry(m.name, msg.To)
+	arrivals := m.net.schedule(m.name, msg.To)
 	receiver := m.net.node(msg.To)
 	if receiver == nil && len(arrivals) > 0 {
 		m.count.add(&m.count.DroppedNoRoute, 1)
-		if back := m.net.carry(msg.To, m.name); len(back) > 0 && !msg.Type.FromMember() {
-			m.put(parcel{due: back[0].Add(arrivals[0].Sub(now)), from: msg.To})
+		if back := m.net.schedule(msg.To, m.name); len(back) > 0 && !msg.Type.FromMember() {
+			m.put(envelope{due: back[0].Add(arrivals[0].Sub(now)), from: msg.To})
 		}
 		return
 	}
 	for _, due := range arrivals {
-		if !receiver.put(parcel{due: due, from: m.name, frame: frame}) {
+		if !receiver.put(envelope{due: due, from: m.name, frame: frame}) {
 			m.count.add(&m.count.DroppedFull, 1)
 		}
 	}
 	m.count.sent(1, len(frame))
 }
 
-// put adds a parcel. It returns false when the one that was due first had to make room.
-func (m *memoryNode) put(p parcel) bool {
+// put adds an envelope. It returns false if it had to drop the earliest one to make room.
+func (m *memoryNode) put(p envelope) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	i := len(m.parcels)
-	for i > 0 && m.parcels[i-1].due.After(p.due) {
+	i := len(m.inFlight)
+	for i > 0 && m.inFlight[i-1].due.After(p.due) {
 		i--
 	}
-	m.parcels = slices.Insert(m.parcels, i, p)
+	m.inFlight = slices.Insert(m.inFlight, i, p)
 	select {
 	case m.ready <- struct{}{}:
 	default:
 	}
-	if len(m.parcels) <= maxParcels {
+	if len(m.inFlight) <= maxInFlight {
 		return true
 	}
-	m.parcels = m.parcels[1:]
+	m.inFlight = m.inFlight[1:]
 	return false
 }
 
 // Stats implements [Transport].
 func (m *memoryNode) Stats() Stats { return m.count.stats() }
 
-// Close implements [Transport]. What was sent is under way already and arrives
-// without this node, so there is nothing to drain.
+// Close implements [Transport]. There is nothing to flush, because sent messages are already in
+// flight.
 func (m *memoryNode) Close(ctx context.Context) error {
 	m.mu.Lock()
 	if !isClosed(m.done) {
@@ -181,11 +182,11 @@ func (m *memoryNode) Close(ctx context.Context) error {
 	case <-ended:
 		return nil
 	case <-ctx.Done():
-		return fmt.Errorf("transport: close: Deliver of %q still blocks: it must return once its owner closes: %w", m.name, ctx.Err())
+		return fmt.Errorf("transport: close: Deliver of %q still blocks: it must return when its owner shuts down: %w", m.name, ctx.Err())
 	}
 }
 
-// deliver hands over each parcel when it is due.
+// deliver passes each envelope to the handler at its arrival time.
 func (m *memoryNode) deliver() {
 	var dec decoder
 	timer := time.NewTimer(0)
@@ -196,7 +197,8 @@ func (m *memoryNode) deliver() {
 			m.open(p, &dec)
 			continue
 		}
-		var due <-chan time.Time // never, when nothing is on its way: virtual time would go on to the end of all days
+		// Do not set a timer while nothing is in flight, or virtual time would jump to its maximum.
+		var due <-chan time.Time
 		if wait < math.MaxInt64 {
 			timer.Reset(wait)
 			due = timer.C
@@ -209,23 +211,24 @@ func (m *memoryNode) deliver() {
 	}
 }
 
-// next takes the parcel that is due, or returns how long it is until one is.
-func (m *memoryNode) next() (parcel, time.Duration) {
+// next removes and returns the earliest envelope if it is due. Otherwise it returns the time until
+// then.
+func (m *memoryNode) next() (envelope, time.Duration) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(m.parcels) == 0 {
-		return parcel{}, math.MaxInt64
+	if len(m.inFlight) == 0 {
+		return envelope{}, math.MaxInt64
 	}
-	p := m.parcels[0]
+	p := m.inFlight[0]
 	wait := time.Until(p.due)
 	if wait <= 0 {
-		m.parcels = m.parcels[1:]
+		m.inFlight = m.inFlight[1:]
 	}
 	return p, wait
 }
 
-// open decodes a parcel and calls the handler.
-func (m *memoryNode) open(p parcel, dec *decoder) {
+// open decodes an envelope and calls the handler.
+func (m *memoryNode) open(p envelope, dec *decoder) {
 	if p.frame == nil {
 		m.count.add(&m.count.DialsRefused, 1)
 		m.handler.PeerRefused(p.from)

@@ -11,7 +11,7 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// timed records when each message arrived, in virtual time.
+// timed is a Handler that records the virtual time of each call.
 type timed struct {
 	start   time.Time
 	got     []string
@@ -30,7 +30,7 @@ func (h *timed) PeerRefused(name string) {
 
 func (h *timed) PeerMismatch(MismatchError) {}
 
-// join starts a node that is closed at the end of the bubble.
+// join starts a node that is closed at the end of the test.
 func join(t *testing.T, n *Network, name string) (Transport, *timed) {
 	t.Helper()
 	h := &timed{start: time.Now()}
@@ -42,14 +42,13 @@ func join(t *testing.T, n *Network, name string) (Transport, *timed) {
 	return tr, h
 }
 
-// after has messages take so long one way.
+// after returns a schedule with a fixed one-way delay.
 func after(delay time.Duration) func(from, to string) []time.Time {
 	return func(string, string) []time.Time { return []time.Time{time.Now().Add(delay)} }
 }
 
-// TestMemoryCarry: messages arrive when and as often as carry says, in the order of sending
-// when that is at the same time.
-func TestMemoryCarry(t *testing.T) {
+// Messages with the same arrival time are delivered in the order in which they were sent.
+func TestNetworkFollowsSchedule(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var delays []time.Duration
 		n := NewNetwork(func(from, to string) (arrivals []time.Time) {
@@ -73,13 +72,13 @@ func TestMemoryCarry(t *testing.T) {
 			t.Errorf("got %v, want %v", hb.got, want)
 		}
 		if len(ha.refused) != 0 {
-			t.Errorf("a loss looks like a refusal: %v", ha.refused)
+			t.Errorf("a lost message was reported as a refusal: %v", ha.refused)
 		}
 	})
 }
 
-// TestMemoryRefusal: the hint takes a round trip, and does not come through a cut.
-func TestMemoryRefusal(t *testing.T) {
+// The hint takes one round trip and does not cross a partition.
+func TestNetworkReportsMissingNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cut := ""
 		n := NewNetwork(func(from, _ string) []time.Time {
@@ -102,9 +101,8 @@ func TestMemoryRefusal(t *testing.T) {
 	})
 }
 
-// TestMemoryNames: a name is on the network once; after Close it may come back and
-// gets only what is sent then.
-func TestMemoryNames(t *testing.T) {
+// A name can be on the network only once. A node that rejoins receives only new messages.
+func TestNetworkNamesAreExclusive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := NewNetwork(after(time.Second))
 		a, _ := join(t, n, "a")
@@ -113,11 +111,11 @@ func TestMemoryNames(t *testing.T) {
 		if err := refused.Start(&timed{}); !errors.Is(err, ErrNameTaken) {
 			t.Errorf("a second b: %v, want ErrNameTaken", err)
 		}
-		closeNow(t, refused) // must not take the first one off
+		closeNow(t, refused) // This must not remove the first b.
 		a.Send(request("a", "b", 0))
 		time.Sleep(2 * time.Second)
 		a.Send(request("a", "b", 1))
-		b.Send(request("b", "a", 2)) // outlives its sender
+		b.Send(request("b", "a", 2)) // This message outlives its sender.
 		closeNow(t, b)
 		_, second := join(t, n, "b")
 		a.Send(request("a", "b", 3))

@@ -12,54 +12,55 @@ import (
 )
 
 const (
-	maxAddresses = 4 // used of one host name
-	// maxHosts bounds the names that are remembered as peers come and go: several times the
-	// largest cluster. Age alone forgets none, as it may be needed while the name server is away.
+	maxAddresses = 4 // addresses used per host name
+	// maxHosts limits the cached names to several times the size of the largest cluster. Entries
+	// never expire by age, because they are needed while the name server is down.
 	maxHosts = 1024
-	// lookupPatience is how long a look-up may hold up a dial, from its start on. A name server
-	// that answers does so sooner, and a dial then goes where the name leads now.
-	lookupPatience = 250 * time.Millisecond
-	// lookupTimeout bounds one look-up. The system gives each name server of its list 5 s,
-	// twice, before it asks the next.
+	// maxLookupWait is how long after its start a lookup may delay a dial. A healthy name server
+	// answers sooner, so the dial then uses the current address.
+	maxLookupWait = 250 * time.Millisecond
+	// lookupTimeout limits one lookup. It is long because the system's resolver waits up to 10 s
+	// for each name server before it tries the next.
 	lookupTimeout = 30 * time.Second
-	// freshFor is how long an answer serves new dials, or that there is none anybody, and
-	// packetsFor how long an address serves packets, before the name is looked up again.
-	freshFor   = time.Second
-	packetsFor = 30 * time.Second
+	// dialRefresh is the age at which a dial triggers a new lookup. It is also the retry interval
+	// after a failed lookup. backgroundRefresh is the age at which Known and LookupFailure trigger
+	// one.
+	dialRefresh       = time.Second
+	backgroundRefresh = 30 * time.Second
 )
 
-// Lookup turns a peer's "host:port" into addresses, the best first. It must return when its
+// Lookup resolves "host:port" to addresses, the preferred one first. It must return when its
 // context ends.
 type Lookup func(ctx context.Context, addr string) ([]netip.AddrPort, error)
 
-// Resolver finds where the host names of peers lead, and remembers it. A name server that is
-// slow or gone keeps nobody from a peer whose address was known before. Look-ups run beside
-// those who want an address, one at a time for each peer, and at most one a second. A name
-// that nobody asks for is not looked up.
+// Resolver resolves and caches the host names of peers. A slow or unavailable name server does not
+// prevent a dial to a peer whose address was known before. Lookups run in the background and only
+// on demand. For each name there is at most one at a time and one per second.
 //
-// All methods may be called by several goroutines. A nil Resolver knows IP addresses only.
+// A Resolver is safe for concurrent use. A nil Resolver can dial only IP addresses.
 type Resolver struct {
 	lookup Lookup
-	ctx    context.Context //nolint:containedctx // of look-ups, which outlive the call that begins them
+	ctx    context.Context //nolint:containedctx // Lookups outlive the calls that start them.
 	cancel context.CancelFunc
-	wg     sync.WaitGroup // of look-ups
+	wg     sync.WaitGroup // running lookups
 
-	mu    sync.Mutex       // leaf
-	hosts map[string]*host // by "host:port" of a peer
+	mu    sync.Mutex
+	hosts map[string]*host // keyed by "host:port"
 }
 
-// host is what is known of one peer's address. Resolver.mu guards it.
+// host is the cache entry of one name. Resolver.mu guards it.
 type host struct {
-	known []netip.AddrPort // where the name led last, the best first; empty: nowhere yet
-	err   error            // of the last look-up
-	lost  time.Time        // with err: when the first look-up that failed since one did not began
-	asked time.Time        // when somebody last wanted it
-	began time.Time        // the last look-up
-	ended time.Time        // the same
-	busy  chan struct{}    // closed when the look-up under way ends; nil: none is
+	known        []netip.AddrPort // last known addresses, the preferred one first
+	err          error            // error of the last lookup
+	failingSince time.Time        // start of the first lookup in the current series of failures
+	lastUsed     time.Time        // when the entry was last used
+	began        time.Time        // start of the last lookup
+	ended        time.Time        // end of the last lookup
+	running      chan struct{}    // closed when the running lookup ends; nil if none is running
 }
 
-// NewResolver returns a Resolver that asks lookup; [SystemLookup] is the usual one. The caller closes it.
+// NewResolver returns a Resolver that uses lookup, which is usually [SystemLookup]. The caller must
+// close it.
 func NewResolver(lookup Lookup) *Resolver {
 	r := &Resolver{lookup: lookup, hosts: make(map[string]*host)}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
@@ -82,10 +83,10 @@ func (r *Resolver) Restore(saved map[string][]netip.AddrPort) {
 func (r *Resolver) Known(addr string) []netip.AddrPort {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return slices.Clone(r.refresh(addr, packetsFor).known)
+	return slices.Clone(r.refresh(addr, backgroundRefresh).known)
 }
 
-// Close ends all look-ups and waits for them.
+// Close cancels all lookups and waits for them.
 func (r *Resolver) Close() {
 	if r == nil {
 		return
@@ -96,10 +97,10 @@ func (r *Resolver) Close() {
 	r.wg.Wait()
 }
 
-// Dial connects to a peer. It looks the name up, waits a moment for the answer, and then has
-// dial try what is known for as long as the timeout. Each quarter of it another attempt begins,
-// at the next address or the same one again: the first may be dead, and what was lost in a cut
-// is repeated by TCP only a second later. The first connection is the one.
+// Dial connects to a peer. It waits briefly for a lookup and then calls dial with the known
+// addresses until timeout has passed. After each quarter of the timeout it starts another attempt,
+// with the next address or the same one again. The first address may be dead, and TCP retransmits a
+// lost SYN only after a second. Dial returns the first connection that succeeds.
 func (r *Resolver) Dial(ctx context.Context, addr string, timeout time.Duration,
 	dial func(ctx context.Context, to netip.AddrPort) (net.Conn, error),
 ) (net.Conn, error) {
@@ -167,11 +168,11 @@ func (r *Resolver) find(ctx context.Context, addr string) (known []netip.AddrPor
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	h := r.refresh(addr, freshFor)
+	h := r.refresh(addr, dialRefresh)
 	if restored := h.ended.IsZero() && len(h.known) > 0; restored {
-		return slices.Clone(h.known), h.busy, nil
+		return slices.Clone(h.known), h.running, nil
 	}
-	if busy, left := h.busy, time.Until(h.began.Add(lookupPatience)); busy != nil && left > 0 {
+	if busy, left := h.running, time.Until(h.began.Add(maxLookupWait)); busy != nil && left > 0 {
 		r.mu.Unlock()
 		timer := time.NewTimer(left)
 		select {
@@ -182,41 +183,24 @@ func (r *Resolver) find(ctx context.Context, addr string) (known []netip.AddrPor
 		timer.Stop()
 		r.mu.Lock()
 	}
-	return slices.Clone(h.known), nil, h.fault(addr)
+	return slices.Clone(h.known), nil, h.noAddress(addr)
 }
 
-// Packets returns the address for packets to a peer. It never waits: what is known serves
-// while the name is looked up again.
-func (r *Resolver) Packets(addr string) (netip.AddrPort, error) {
-	if to, err := netip.ParseAddrPort(addr); err == nil {
-		return to, nil
-	}
-	if r == nil {
-		return netip.AddrPort{}, errUnknown(addr)
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	h := r.refresh(addr, packetsFor)
-	if err := h.fault(addr); err != nil {
-		return netip.AddrPort{}, err
-	}
-	return h.known[0], nil
-}
-
-// Lost returns why a peer's name cannot be looked up, and since when; nil when it can. It never
-// waits, and has names looked up now and then that nobody else asks for.
+// LookupFailure returns the error of the last lookup of a name and the time since which its lookups
+// have been failing. The error is nil if the last lookup succeeded. LookupFailure starts a lookup
+// if the entry is out of date, but it never waits.
 func (r *Resolver) LookupFailure(addr string) (since time.Time, err error) {
 	if _, err := netip.ParseAddrPort(addr); err == nil || r == nil {
 		return time.Time{}, nil
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	h := r.refresh(addr, packetsFor)
-	return h.lost, h.err
+	h := r.refresh(addr, backgroundRefresh)
+	return h.failingSince, h.err
 }
 
-// fault says why nothing is known.
-func (h *host) fault(addr string) error {
+// noAddress returns nil if an address is known, and otherwise the reason why none is.
+func (h *host) noAddress(addr string) error {
 	switch {
 	case len(h.known) > 0:
 		return nil
@@ -226,14 +210,14 @@ func (h *host) fault(addr string) error {
 	return errUnknown(addr)
 }
 
-// errUnknown says that no name server has answered yet. It is a time-out, which says nothing of
-// the peer.
+// errUnknown reports that no name server has answered yet. It is a timeout, so it is not taken as a
+// hint that the peer is down.
 func errUnknown(addr string) error {
 	return &net.DNSError{Err: "no answer yet", Name: addr, IsTimeout: true}
 }
 
-// refresh begins to look a name up, unless that is being done or what is known is
-// younger than age. r.mu is held.
+// refresh returns the entry for addr. It starts a lookup unless one is running or the last one
+// ended less than age ago. r.mu must be held.
 func (r *Resolver) refresh(addr string, age time.Duration) *host {
 	h := r.hosts[addr]
 	if h == nil {
@@ -242,30 +226,30 @@ func (r *Resolver) refresh(addr string, age time.Duration) *host {
 		r.hosts[addr] = h
 	}
 	if h.err != nil {
-		age = freshFor
+		age = dialRefresh
 	}
 	now := time.Now()
-	h.asked = now
-	if h.busy != nil || r.ctx.Err() != nil || !h.ended.IsZero() && now.Sub(h.ended) < age {
+	h.lastUsed = now
+	if h.running != nil || r.ctx.Err() != nil || !h.ended.IsZero() && now.Sub(h.ended) < age {
 		return h
 	}
-	h.began, h.busy = now, make(chan struct{})
-	r.wg.Go(func() { r.look(addr, h) })
+	h.began, h.running = now, make(chan struct{})
+	r.wg.Go(func() { r.resolve(addr, h) })
 	return h
 }
 
-// makeRoom forgets the name that was wanted longest ago, if the table is full. r.mu is held.
+// makeRoom evicts the least recently used entry if the cache is full. r.mu must be held.
 func (r *Resolver) makeRoom() {
 	if len(r.hosts) < maxHosts {
 		return
 	}
 	delete(r.hosts, slices.MinFunc(slices.Collect(maps.Keys(r.hosts)), func(a, b string) int {
-		return r.hosts[a].asked.Compare(r.hosts[b].asked)
+		return r.hosts[a].lastUsed.Compare(r.hosts[b].lastUsed)
 	}))
 }
 
-// look looks a name up and keeps what it finds.
-func (r *Resolver) look(addr string, h *host) {
+// resolve runs one lookup and stores its result.
+func (r *Resolver) resolve(addr string, h *host) {
 	ctx, cancel := context.WithTimeout(r.ctx, lookupTimeout)
 	defer cancel()
 	found, err := r.lookup(ctx, addr)
@@ -274,16 +258,16 @@ func (r *Resolver) look(addr string, h *host) {
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	close(h.busy)
+	close(h.running)
 	if err != nil && h.err == nil {
-		h.lost = h.began
+		h.failingSince = h.began
 	}
-	h.busy, h.ended, h.err = nil, time.Now(), err
+	h.running, h.ended, h.err = nil, time.Now(), err
 	if err != nil {
-		return // what was known has to do
+		return // Keep the previous addresses.
 	}
 	fresh := slices.Clone(found[:min(len(found), maxAddresses)])
-	if len(h.known) > 0 { // the address in use stays in front
+	if len(h.known) > 0 { // The address in use stays first.
 		if i := slices.Index(fresh, h.known[0]); i > 0 {
 			fresh[0], fresh[i] = fresh[i], fresh[0]
 		}
@@ -291,8 +275,8 @@ func (r *Resolver) look(addr string, h *host) {
 	h.known = fresh
 }
 
-// prefer moves the address that answered to the front: of the addresses of a host it is the
-// one that the next dial and packets should go to.
+// prefer moves an address that accepted a connection to the front, so that the next dial tries it
+// first.
 func (r *Resolver) prefer(addr string, to netip.AddrPort) {
 	if r == nil {
 		return
@@ -300,7 +284,7 @@ func (r *Resolver) prefer(addr string, to netip.AddrPort) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	h := r.hosts[addr]
-	if h == nil { // an IP address, or forgotten
+	if h == nil { // addr is an IP address, or its entry was evicted.
 		return
 	}
 	if i := slices.Index(h.known, to); i > 0 {
@@ -308,8 +292,7 @@ func (r *Resolver) prefer(addr string, to netip.AddrPort) {
 	}
 }
 
-// SystemLookup asks the system's resolver. IPv4 comes first: a socket bound to an IPv4 address
-// cannot send anywhere else, while a dual-stack one can send to both.
+// SystemLookup uses the system's resolver. It returns IPv4 addresses before IPv6 addresses.
 func SystemLookup(ctx context.Context, addr string) ([]netip.AddrPort, error) {
 	host, service, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -325,7 +308,7 @@ func SystemLookup(ctx context.Context, addr string) ([]netip.AddrPort, error) {
 	}
 	var v4, v6 []netip.AddrPort
 	for _, ip := range ips {
-		to := netip.AddrPortFrom(ip.Unmap(), uint16(port)) // LookupPort returns 0 to 65535
+		to := netip.AddrPortFrom(ip.Unmap(), uint16(port)) // LookupPort returns 0 to 65535.
 		if to.Addr().Is4() {
 			v4 = append(v4, to)
 		} else {

@@ -5,22 +5,20 @@ import (
 	"time"
 )
 
-// How the kernel looks after a connection. Ten seconds of silence are probed
-// three times; data that nobody acknowledges ends the connection after
-// unacked, long before TCP itself gives up and, above all, before its
-// retransmissions are minutes apart: after a cut has healed, a new connection
-// works at once.
+// These values control how quickly the kernel detects a dead connection. An idle connection is
+// probed three times after ten seconds. Unacknowledged data closes the connection after
+// unackedTimeout. By default TCP would back off until its retransmissions are minutes apart,
+// whereas a new connection works as soon as a partition has healed.
 const (
 	keepAliveIdle     = 10 * time.Second
 	keepAliveInterval = 2 * time.Second
 	keepAliveCount    = 3
-	unacked           = 5 * time.Second
+	unackedTimeout    = 5 * time.Second
 )
 
-// setSocketOptions readies a TCP connection: no delay for small frames,
-// keep-alive, and where the system has it the time-out for unacknowledged data. An
-// option that cannot be set leaves a connection that works, only slower to notice
-// failures, so errors are left alone; the first read shows a broken one.
+// setSocketOptions disables Nagle's algorithm and enables the detection of dead connections. It
+// ignores errors, because a connection without these options still works and is only slower to
+// detect failures.
 func setSocketOptions(c net.Conn) {
 	tcp, ok := c.(*net.TCPConn)
 	if !ok {
@@ -30,5 +28,5 @@ func setSocketOptions(c net.Conn) {
 	_ = tcp.SetKeepAliveConfig(net.KeepAliveConfig{
 		Enable: true, Idle: keepAliveIdle, Interval: keepAliveInterval, Count: keepAliveCount,
 	})
-	setUnackedTimeout(tcp, unacked)
+	setUnackedTimeout(tcp, unackedTimeout)
 }

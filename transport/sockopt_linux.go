@@ -7,9 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// setUnackedTimeout bounds how long sent data may stay unacknowledged. Until then it is repeated
-// at even intervals at first, not each time later: messages are few, and a repeat that comes soon
-// after a cut saves a lock.
+// setUnackedTimeout limits how long sent data may remain unacknowledged. It also makes the first
+// retransmissions linear instead of exponential. Traffic is light, and a prompt retransmission
+// after a short partition can save a lease.
 func setUnackedTimeout(c *net.TCPConn, d time.Duration) {
 	raw, err := c.SyscallConn()
 	if err != nil {

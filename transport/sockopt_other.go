@@ -7,6 +7,6 @@ import (
 	"time"
 )
 
-// setUnackedTimeout does nothing where the system has no such option: the write
-// deadline and keep-alive find a dead peer, only later.
+// setUnackedTimeout does nothing on systems without such an option. The write deadline and
+// keep-alive still detect a dead peer, but later.
 func setUnackedTimeout(*net.TCPConn, time.Duration) {}

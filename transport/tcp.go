@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
@@ -12,143 +13,54 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/transport/mtls"
 )
 
 const (
-	// closeGrace is how long Close waits for goroutines once every connection is
-	// closed: only a Handler that blocks can keep one.
+	// closeGrace is how long Close waits for goroutines after it has closed all connections. Only a
+	// blocked Handler can delay a goroutine for that long.
 	closeGrace = 2 * time.Second
-	// redial is for how long after the last Send to a peer a connection that
-	// ended is dialed again, without waiting for the next Send, so that answers can
-	// come in.
-	redial = 10 * time.Second
-	// connsPerPeer is how many accepted connections may give the same node name.
-	// Beyond, the oldest is closed: it is the likeliest to be dead.
+	// redialWindow is how long after the last Send a closed connection is dialed again without
+	// waiting for another Send. The peer needs the connection to deliver its replies.
+	redialWindow = 10 * time.Second
+	// connsPerPeer limits the inbound connections with the same node name. Beyond the limit the
+	// oldest one is closed, because it is the most likely to be dead.
 	connsPerPeer = 8
-	// backoffMin bounds the first wait before a peer is dialed again.
+	// backoffMin is the upper bound of the first delay before a peer is dialed again.
 	backoffMin = 20 * time.Millisecond
 )
 
-// Limits bound what a TCP transport keeps and how long it waits. A zero field
-// takes the default.
-type Limits struct {
-	// QueueMessages and QueueBytes bound what waits for one connection (default
-	// 1,024 messages, 1 MiB). Beyond, the oldest message is lost. Each connection
-	// may hold 64 KiB more while they are being written.
-	QueueMessages int
-	QueueBytes    int
-	// QueueAge is how old a message may be when it is written (default 2 s). What
-	// has waited longer, for a connection or a slow receiver, is lost instead of
-	// late: the rules have repeated it by then.
-	QueueAge time.Duration
-	// Dial bounds one attempt to connect, once it is known where to (default 5 s). A lost
-	// SYN is repeated by the kernel after 1, 3 and 7 s: shorter means a fresh attempt sooner
-	// after a cut has healed.
-	Dial time.Duration
-	// Handshake bounds the TLS handshake and the exchange of hellos with a node that is
-	// dialed, both together (default 5 s). The Port bounds the same for accepted ones.
-	Handshake time.Duration
-	// Recheck is how often the certificates behind live connections are looked at
-	// again (default 1 minute), besides each time when the credentials are replaced.
-	Recheck time.Duration
-	// Read bounds how long the rest of a started frame may take, Write how long
-	// one write may (default 5 s each). The connection is closed then.
-	Read, Write time.Duration
-	// Silence is how long the other end may leave what is sent unanswered before another
-	// connection is dialed beside (default 5 s). The first that brings an answer goes on: after a
-	// cut TCP may repeat later than that, and a firewall may have forgotten the connection.
-	Silence time.Duration
-	// BackoffMax bounds the wait before a peer is dialed again: a random time of up to
-	// 20 ms at first, and up to twice as much with each failure (default 1 s). A connection
-	// that lived for BackoffMax sets the failures back to none.
-	BackoffMax time.Duration
-	// Drain bounds how long Close sends what is queued (default 500 ms).
-	Drain time.Duration
-}
-
-// withDefaults fills the fields that are not set.
-func (l Limits) withDefaults() Limits {
-	setDefault(&l.QueueMessages, 1024)
-	setDefault(&l.QueueBytes, 1<<20)
-	setDefault(&l.QueueAge, 2*time.Second)
-	setDefault(&l.Dial, 5*time.Second)
-	setDefault(&l.Handshake, defaultHandshake)
-	setDefault(&l.Recheck, time.Minute)
-	setDefault(&l.Read, 5*time.Second)
-	setDefault(&l.Write, 5*time.Second)
-	setDefault(&l.Silence, 5*time.Second)
-	setDefault(&l.BackoffMax, time.Second)
-	setDefault(&l.Drain, 500*time.Millisecond)
-	return l
-}
-
-func setDefault[T int | time.Duration](v *T, d T) {
-	if *v <= 0 {
-		*v = d
-	}
-}
-
-// TCPConfig says who a TCP transport is and whom it can reach. Package dmutex has checked its names and
-// addresses.
-type TCPConfig struct {
-	// Name is this node's name. Messages that it sends carry it as From.
-	Name string
-	// Cluster must be the same text at both ends of a connection; it may be empty.
-	Cluster string
-	// Peers gives the address ("host:port") of each node that can be dialed. NewTCP
-	// copies the map, SetPeers replaces it. A name that is not listed can only be answered.
-	Peers map[string]string
-	// Resolver knows where the host names of peers lead. Its owner closes it, after the
-	// transport. Nil: peers must have IP addresses.
-	Resolver *Resolver
-	// Port is where members accept connections. The transport does not close it;
-	// its owner does, after the transport. Nil: this node is a client, and answers nobody.
-	Port *Port
-	// Seed drives the jitter of reconnects. Nodes should differ in it, or they
-	// dial a restarted peer in step.
-	Seed uint64
-	// TLS makes every connection one that proves who is at both ends. Its identity is
-	// that of this node; the Port has the same. Nil: plain connections.
-	TLS *mtls.Credentials
-	// Watch hears of connections that are refused because of TLS. Nil: nobody does.
-	Watch *mtls.Watcher
-	// Limits; the zero value takes the defaults.
-	Limits Limits
-}
-
-// TCP is the transport of real clusters: see the package comment.
+// TCP is the transport of real clusters. The package documentation describes its connections.
 type TCP struct {
 	cfg     TCPConfig
 	limits  Limits
-	connect func(ctx context.Context, to netip.AddrPort) (net.Conn, error) // DialTCP, but in virtual time
+	connect func(ctx context.Context, to netip.AddrPort) (net.Conn, error) // DialTCP, except in tests
 	own     hello
 	count   counters
 	wg      sync.WaitGroup
 
-	closing    chan struct{}   // closed when Close starts: send what is queued, take nothing new
-	hard       context.Context //nolint:containedctx // ends with the transport, not with a call
-	hardCancel context.CancelFunc
+	closing chan struct{}   // closed when Close starts; queues are then flushed
+	ctx     context.Context //nolint:containedctx // It lasts as long as the transport.
+	cancel  context.CancelFunc
 
 	mu      sync.RWMutex
-	handler Handler            // nil before Start
-	addrs   map[string]string  // of the members
-	peers   map[string]*peer   // dialed by this node
-	inbound map[string][]*link // accepted, by the name of their hello; the newest last
-	links   map[*link]struct{} // all live ones
-	pending map[net.Conn]struct{}
+	handler Handler               // nil before Start
+	addrs   map[string]string     // member addresses by name
+	dialers map[string]*dialer    // outbound side, by peer name
+	inbound map[string][]*link    // by peer name, oldest first
+	links   map[*link]struct{}    // all open connections
+	pending map[net.Conn]struct{} // inbound connections that are still in the handshake
 }
 
 var _ Transport = (*TCP)(nil)
 
-// NewTCP returns a transport that does nothing until Start. It copies cfg.
+// NewTCP returns a transport that is idle until Start is called. It copies cfg.
 func NewTCP(cfg TCPConfig) *TCP {
 	t := &TCP{
 		cfg: cfg, limits: cfg.Limits.withDefaults(), connect: DialTCP,
 		addrs:   maps.Clone(cfg.Peers),
 		own:     hello{version: node.ProtocolVersion, role: roleMember, cluster: cfg.Cluster, name: cfg.Name},
 		closing: make(chan struct{}),
-		peers:   make(map[string]*peer),
+		dialers: make(map[string]*dialer),
 		inbound: make(map[string][]*link),
 		links:   make(map[*link]struct{}),
 		pending: make(map[net.Conn]struct{}),
@@ -156,21 +68,21 @@ func NewTCP(cfg TCPConfig) *TCP {
 	if cfg.Port == nil {
 		t.own.role = roleClient
 	}
-	t.hard, t.hardCancel = context.WithCancel(context.Background())
+	t.ctx, t.cancel = context.WithCancel(context.Background())
 	return t
 }
 
-// Start accepts lock connections on the Port from now on. See [Transport].
+// Start implements [Transport]. From now on the transport serves the connections of its Port.
 func (t *TCP) Start(h Handler) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch {
 	case isClosed(t.closing):
-		return fmt.Errorf("%w: make a new one to start again", ErrClosed)
+		return fmt.Errorf("%w: create a new transport to start again", ErrClosed)
 	case t.handler != nil:
 		return ErrStarted
-	case t.cfg.Port != nil && !t.cfg.Port.setLocks(t.accepted):
-		return errors.New("transport: the Port is closed or another transport takes its connections")
+	case t.cfg.Port != nil && !t.cfg.Port.setAcceptor(t.accepted):
+		return errors.New("transport: the Port is closed or already used by another transport")
 	}
 	t.handler = h
 	if t.cfg.TLS != nil {
@@ -189,10 +101,10 @@ func (t *TCP) Send(m node.Message) {
 	q.put(&m, time.Now())
 }
 
-// queueFor finds the connection that m goes to.
+// queueFor returns the queue of the connection that carries m, or nil if there is no route.
 func (t *TCP) queueFor(m *node.Message) *queue {
 	t.mu.RLock()
-	p, known := t.peers[m.To]
+	d, known := t.dialers[m.To]
 	links := t.inbound[m.To]
 	open := t.handler != nil && !isClosed(t.closing)
 	var back *link
@@ -209,15 +121,14 @@ func (t *TCP) queueFor(m *node.Message) *queue {
 		}
 		return back.q
 	case known:
-		return p.q
+		return d.q
 	}
-	return t.newPeer(m.To)
+	return t.queueForNewPeer(m.To)
 }
 
-// linkTo returns the newest connection that this process of the node has spoken
-// on, or the newest of all. Two processes may run under one name, or the former may
-// not have ended: what answers one must not go to the other, least of all the word
-// that it was replaced.
+// linkTo returns the newest connection on which the given incarnation has sent a message, or else
+// the newest connection. Two processes can run under one name, for example during a restart. A
+// reply must reach the process that asked, especially a reply that says it has been replaced.
 func linkTo(links []*link, process node.Incarnation) *link {
 	for _, l := range slices.Backward(links) {
 		if p := l.process.Load(); p != nil && *p == process {
@@ -227,36 +138,37 @@ func linkTo(links []*link, process node.Incarnation) *link {
 	return links[len(links)-1]
 }
 
-// newPeer starts to dial a name, when it has an address.
-func (t *TCP) newPeer(name string) *queue {
+// queueForNewPeer starts a dialer for name and returns its queue. It returns nil if name has no
+// address.
+func (t *TCP) queueForNewPeer(name string) *queue {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if _, listed := t.addrs[name]; !listed || isClosed(t.closing) {
 		return nil
 	}
-	if t.peers[name] == nil {
-		t.startPeer(name, newQueue(&t.limits, &t.count))
+	if t.dialers[name] == nil {
+		t.startDialer(name, newQueue(&t.limits, &t.count))
 	}
-	return t.peers[name].q
+	return t.dialers[name].q
 }
 
-// startPeer starts the goroutine that sends q to a listed name. t.mu is held.
-func (t *TCP) startPeer(name string, q *queue) {
-	p := newPeer(t, name, t.addrs[name], q)
-	t.peers[name] = p
-	t.wg.Go(p.run)
+// startDialer starts the goroutine that sends q to a listed member. t.mu must be held.
+func (t *TCP) startDialer(name string, q *queue) {
+	d := newDialer(t, name, t.addrs[name], q)
+	t.dialers[name] = d
+	t.wg.Go(d.run)
 }
 
 // SetPeers implements [Transport].
 func (t *TCP) SetPeers(addrs map[string]string) {
 	t.setAddrs(addrs)
 	for _, l := range t.allLinks() {
-		t.expel(l, t.checkName(l.peer, l.client))
+		t.revoke(l, t.checkName(l.peer, l.client))
 	}
 }
 
-// setAddrs ends the peers whose address is no longer right. One that has moved starts afresh,
-// so that no dial, back-off or write of the old address holds it up.
+// setAddrs stops the dialers whose address is out of date. A member that has moved gets a new
+// dialer, so that no dial, backoff or write to the old address delays it.
 func (t *TCP) setAddrs(addrs map[string]string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -264,14 +176,14 @@ func (t *TCP) setAddrs(addrs map[string]string) {
 		return
 	}
 	t.addrs = maps.Clone(addrs)
-	for name, p := range t.peers {
+	for name, d := range t.dialers {
 		switch addr, listed := addrs[name]; {
 		case !listed:
-			delete(t.peers, name)
-			p.retire()
-		case addr != p.addr:
-			t.startPeer(name, p.q.moveTo(newQueue(&t.limits, &t.count)))
-			p.retire()
+			delete(t.dialers, name)
+			d.retire()
+		case addr != d.addr:
+			t.startDialer(name, d.q.moveTo(newQueue(&t.limits, &t.count)))
+			d.retire()
 		}
 	}
 }
@@ -291,16 +203,16 @@ func (t *TCP) Stats() Stats {
 	return s
 }
 
-// Close implements [Transport]. It leaves the Port open, which refuses lock
-// connections from then on. Messages that arrive during Close are not delivered.
+// Close implements [Transport]. The Port stays open but refuses connections from now on. Messages
+// that arrive during Close are not delivered.
 func (t *TCP) Close(ctx context.Context) error {
 	t.mu.Lock()
 	if !isClosed(t.closing) {
 		close(t.closing)
 		if t.handler != nil && t.cfg.Port != nil {
-			t.cfg.Port.setLocks(nil)
+			t.cfg.Port.setAcceptor(nil)
 		}
-		for conn := range t.pending { // these have nothing queued
+		for conn := range t.pending { // These connections have nothing to flush.
 			_ = conn.Close()
 		}
 	}
@@ -317,34 +229,34 @@ func (t *TCP) Close(ctx context.Context) error {
 	case <-ctx.Done():
 	case <-drain.C:
 	}
-	t.closeHard()
+	t.abort()
 	grace := time.NewTimer(closeGrace)
 	defer grace.Stop()
 	select {
 	case <-done:
 		return nil
 	case <-grace.C:
-		return errors.New("transport: close: a goroutine is still in a Handler call: Deliver must return once its owner closes")
+		return errors.New("transport: close: a Handler call is still blocked: Deliver must return when its owner shuts down")
 	}
 }
 
-// closeHard ends dials and connections.
-func (t *TCP) closeHard() {
-	t.hardCancel()
+// abort cancels all dials and closes all connections.
+func (t *TCP) abort() {
+	t.cancel()
 	for _, l := range t.allLinks() {
 		l.close()
 	}
 }
 
-// allLinks returns the live connections.
+// allLinks returns the open connections.
 func (t *TCP) allLinks() []*link {
 	t.mu.RLock()
 	defer t.mu.RUnlock()
 	return slices.Collect(maps.Keys(t.links))
 }
 
-// addLink makes a connection known. It returns false when the transport is
-// closing; the caller then closes the connection.
+// addLink registers a connection. It returns false if the transport is closing, and the caller must
+// then close the connection.
 func (t *TCP) addLink(l *link) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -355,8 +267,8 @@ func (t *TCP) addLink(l *link) bool {
 	if !l.inbound {
 		return true
 	}
-	if p := t.peers[l.peer]; p != nil && !l.client {
-		p.hurry()
+	if d := t.dialers[l.peer]; d != nil && !l.client {
+		d.skipBackoff()
 	}
 	same := append(t.inbound[l.peer], l)
 	if len(same) > connsPerPeer {
@@ -368,8 +280,8 @@ func (t *TCP) addLink(l *link) bool {
 	return true
 }
 
-// removeLink forgets a connection that ended. It reports whether it was the last one that its
-// peer had dialed.
+// removeLink unregisters a closed connection. It reports whether that was the last inbound
+// connection of its peer.
 func (t *TCP) removeLink(l *link) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -384,4 +296,54 @@ func (t *TCP) removeLink(l *link) bool {
 	}
 	t.inbound[l.peer] = rest
 	return false
+}
+
+// accepted takes over a connection from the Port and does not block. The handshake deadline that
+// the Port has set still applies.
+func (t *TCP) accepted(conn net.Conn) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if isClosed(t.closing) {
+		_ = conn.Close()
+		return
+	}
+	t.pending[conn] = struct{}{}
+	t.wg.Go(func() { t.serveInbound(conn) })
+}
+
+// serveInbound completes the handshake of an inbound connection and then serves it.
+func (t *TCP) serveInbound(conn net.Conn) {
+	br := bufio.NewReaderSize(conn, readBuffer)
+	got, err := t.greetInbound(conn, br)
+	t.mu.Lock()
+	delete(t.pending, conn)
+	t.mu.Unlock()
+	if err != nil {
+		_ = conn.Close()
+		t.inboundFailed(err, got.name, conn.RemoteAddr())
+		return
+	}
+	if c, ok := conn.(*portConn); ok {
+		c.markIdentified()
+	}
+	l := newLink(t, conn, br, got.name, true, newQueue(&t.limits, &t.count))
+	l.client = got.role == roleClient
+	t.serve(l)
+	t.count.add(&t.count.DroppedBroken, l.q.discard())
+}
+
+// inboundFailed counts an inbound connection whose handshake failed, and reports a mismatch to the
+// handler.
+func (t *TCP) inboundFailed(err error, name string, addr net.Addr) {
+	if isClosed(t.closing) {
+		return
+	}
+	t.cfg.Watch.Refused(err, name, addr, true)
+	mismatch, isMismatch := errors.AsType[MismatchError](err)
+	if !isMismatch {
+		t.count.add(&t.count.HandshakesFailed, 1)
+		return
+	}
+	t.count.add(&t.count.Mismatches, 1)
+	t.handler.PeerMismatch(mismatch)
 }

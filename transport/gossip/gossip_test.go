@@ -312,7 +312,7 @@ func TestCloseLeavesNoGoroutine(t *testing.T) {
 			}
 			synctest.Wait()
 			stacks := make([]byte, 1<<20)
-			for _, stack := range strings.Split(string(stacks[:runtime.Stack(stacks, true)]), "\n\n") {
+			for stack := range strings.SplitSeq(string(stacks[:runtime.Stack(stacks, true)]), "\n\n") {
 				if strings.Contains(stack, "hashicorp/memberlist") || strings.Contains(stack, "(*Gossip)") {
 					t.Errorf("still running after Close:\n%s", stack)
 				}

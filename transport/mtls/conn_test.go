@@ -25,7 +25,7 @@ func member(name string) mtls.Identity {
 	return mtls.Identity{Cluster: "c", Role: mtls.RoleMember, Name: name}
 }
 
-// pipe returns two ends of a connection on loopback with deadlines.
+// pipe returns both ends of a loopback connection, with deadlines set.
 func pipe(t *testing.T) (a, b net.Conn) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
@@ -48,7 +48,7 @@ func pipe(t *testing.T) (a, b net.Conn) {
 	return a, b
 }
 
-// server runs the accepting end and returns what it ended with.
+// server runs the accepting end of a handshake and reports its result.
 func server(c *mtls.Credentials, raw net.Conn) <-chan error {
 	done := make(chan error, 1)
 	go func() {
@@ -74,54 +74,51 @@ func usages(u ...x509.ExtKeyUsage) func(*x509.Certificate) {
 	return func(c *x509.Certificate) { c.ExtKeyUsage = u }
 }
 
-func TestTwoMembersTalk(t *testing.T) {
+func TestMembersAuthenticateEachOther(t *testing.T) {
 	ca := testca.New(t)
 	a, b := ca.Credentials(ca.Member("c", "a")), ca.Credentials(ca.Member("c", "b"))
-	for _, protocol := range []string{mtls.Protocol} {
-		x, y := pipe(t)
-		done := server(b, y)
-		conn, err := a.Client(t.Context(), x, protocol, member("b"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if err := <-done; err != nil {
-			t.Fatal(err)
-		}
-		if conn.Peer() != member("b") || conn.ConnectionState().NegotiatedProtocol != protocol || conn.ConnectionState().Version != tls.VersionTLS13 {
-			t.Errorf("at the other end is %v with %q, TLS %x", conn.Peer(), conn.ConnectionState().NegotiatedProtocol, conn.ConnectionState().Version)
-		}
-		y.Close() // as a process that is killed does: no farewell of TLS
-		if got, err := io.ReadAll(conn); string(got) != "hello" || err != nil {
-			t.Errorf("read %q, %v; want hello and a clean end", got, err)
-		}
+	x, y := pipe(t)
+	done := server(b, y)
+	conn, err := a.Client(t.Context(), x, member("b"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := <-done; err != nil {
+		t.Fatal(err)
+	}
+	if conn.Peer() != member("b") || conn.ConnectionState().NegotiatedProtocol != mtls.Protocol || conn.ConnectionState().Version != tls.VersionTLS13 {
+		t.Errorf("at the other end is %v with %q, TLS %x", conn.Peer(), conn.ConnectionState().NegotiatedProtocol, conn.ConnectionState().Version)
+	}
+	y.Close() // A killed process sends no close_notify alert either.
+	if got, err := io.ReadAll(conn); string(got) != "hello" || err != nil {
+		t.Errorf("read %q, %v; want hello and a clean end", got, err)
 	}
 }
 
-// TestServerRefuses: what each dialing stranger gets, and what is said of it.
-func TestServerRefuses(t *testing.T) {
+func TestServerRefusesInvalidClients(t *testing.T) {
 	ca, other := testca.New(t), testca.New(t)
 	b := ca.Credentials(ca.Member("c", "b"))
-	lock := []string{mtls.Protocol}
+	alpn := []string{mtls.Protocol}
 	for name, c := range map[string]struct {
 		pair      testca.Pair
 		protocols []string
 		change    func(*tls.Config)
 		want      mtls.Reason
 	}{
-		"none":            {testca.Pair{}, lock, nil, mtls.ReasonNoCertificate},
-		"another CA":      {other.Member("c", "a"), lock, nil, mtls.ReasonUnknownCA},
-		"expired":         {ca.Member("c", "a", testca.Expired), lock, nil, mtls.ReasonExpired},
-		"not valid yet":   {ca.Member("c", "a", testca.NotYetValid), lock, nil, mtls.ReasonExpired},
-		"another cluster": {ca.Member("d", "a"), lock, nil, mtls.ReasonWrongName},
-		"no identity":     {ca.Member("c", "a", func(c *x509.Certificate) { c.URIs = nil }), lock, nil, mtls.ReasonWrongName},
-		"two identities":  {ca.Member("c", "a", func(c *x509.Certificate) { c.URIs = append(c.URIs, c.URIs[0]) }), lock, nil, mtls.ReasonWrongName},
+		"none":            {testca.Pair{}, alpn, nil, mtls.ReasonNoCertificate},
+		"another CA":      {other.Member("c", "a"), alpn, nil, mtls.ReasonUnknownCA},
+		"expired":         {ca.Member("c", "a", testca.Expired), alpn, nil, mtls.ReasonExpired},
+		"not valid yet":   {ca.Member("c", "a", testca.NotYetValid), alpn, nil, mtls.ReasonExpired},
+		"another cluster": {ca.Member("d", "a"), alpn, nil, mtls.ReasonWrongName},
+		"no identity":     {ca.Member("c", "a", func(c *x509.Certificate) { c.URIs = nil }), alpn, nil, mtls.ReasonWrongName},
+		"two identities":  {ca.Member("c", "a", func(c *x509.Certificate) { c.URIs = append(c.URIs, c.URIs[0]) }), alpn, nil, mtls.ReasonWrongName},
 		"client only, for a member": {
-			ca.Member("c", "a", usages(x509.ExtKeyUsageClientAuth)), lock, nil, mtls.ReasonWrongRole,
+			ca.Member("c", "a", usages(x509.ExtKeyUsageClientAuth)), alpn, nil, mtls.ReasonWrongRole,
 		},
-		"server only": {ca.Client("c", "a", usages(x509.ExtKeyUsageServerAuth)), lock, nil, mtls.ReasonWrongRole},
-		"no protocol": {ca.Member("c", "a"), nil, nil, mtls.ReasonOther},
-		"strange one": {ca.Member("c", "a"), []string{"h2"}, nil, mtls.ReasonOther},
-		"TLS 1.2":     {ca.Member("c", "a"), lock, func(c *tls.Config) { c.MaxVersion = tls.VersionTLS12 }, mtls.ReasonOther},
+		"server only":      {ca.Client("c", "a", usages(x509.ExtKeyUsageServerAuth)), alpn, nil, mtls.ReasonWrongRole},
+		"no protocol":      {ca.Member("c", "a"), nil, nil, mtls.ReasonOther},
+		"unknown protocol": {ca.Member("c", "a"), []string{"h2"}, nil, mtls.ReasonOther},
+		"TLS 1.2":          {ca.Member("c", "a"), alpn, func(c *tls.Config) { c.MaxVersion = tls.VersionTLS12 }, mtls.ReasonOther},
 	} {
 		t.Run(name, func(t *testing.T) {
 			x, y := pipe(t)
@@ -132,34 +129,33 @@ func TestServerRefuses(t *testing.T) {
 			}
 			got, err := io.ReadAll(tls.Client(x, config))
 			if len(got) > 0 || err == nil {
-				t.Errorf("the stranger read %q, %v; want nothing and an error", got, err)
+				t.Errorf("the refused peer read %q, %v; want nothing and an error", got, err)
 			}
 			if err := <-done; reason(err) != c.want {
-				t.Errorf("the server says %v, want %q", err, c.want)
+				t.Errorf("server error: %v, want %q", err, c.want)
 			}
 		})
 	}
 }
 
-// TestClientRefuses: nobody else can answer for the member that is dialed.
-func TestClientRefuses(t *testing.T) {
+func TestClientRefusesImpostors(t *testing.T) {
 	ca, other := testca.New(t), testca.New(t)
 	a := ca.Credentials(ca.Member("c", "a"))
-	both := []string{mtls.Protocol}
+	alpn := []string{mtls.Protocol}
 	for name, c := range map[string]struct {
 		pair      testca.Pair
 		protocols []string
 		want      mtls.Reason
 	}{
-		"another CA":      {other.Member("c", "b"), both, mtls.ReasonUnknownCA},
-		"expired":         {ca.Member("c", "b", testca.Expired), both, mtls.ReasonExpired},
-		"not valid yet":   {ca.Member("c", "b", testca.NotYetValid), both, mtls.ReasonExpired},
-		"another name":    {ca.Member("c", "x"), both, mtls.ReasonWrongName},
-		"another cluster": {ca.Member("d", "b"), both, mtls.ReasonWrongName},
+		"another CA":      {other.Member("c", "b"), alpn, mtls.ReasonUnknownCA},
+		"expired":         {ca.Member("c", "b", testca.Expired), alpn, mtls.ReasonExpired},
+		"not valid yet":   {ca.Member("c", "b", testca.NotYetValid), alpn, mtls.ReasonExpired},
+		"another name":    {ca.Member("c", "x"), alpn, mtls.ReasonWrongName},
+		"another cluster": {ca.Member("d", "b"), alpn, mtls.ReasonWrongName},
 		"client": {
-			ca.Client("c", "b", usages(x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)), both, mtls.ReasonWrongRole,
+			ca.Client("c", "b", usages(x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth)), alpn, mtls.ReasonWrongRole,
 		},
-		"client's usage": {ca.Client("c", "b"), both, mtls.ReasonWrongRole},
+		"client's usage": {ca.Client("c", "b"), alpn, mtls.ReasonWrongRole},
 		"no protocol":    {ca.Member("c", "b"), nil, mtls.ReasonOther},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -174,9 +170,9 @@ func TestClientRefuses(t *testing.T) {
 				y.Close()
 				done <- err
 			}()
-			_, err := a.Client(t.Context(), x, mtls.Protocol, member("b"))
+			_, err := a.Client(t.Context(), x, member("b"))
 			if reason(err) != c.want {
-				t.Errorf("the client says %v, want %q", err, c.want)
+				t.Errorf("client error: %v, want %q", err, c.want)
 			}
 			x.Close()
 			if err := <-done; err == nil || strings.Contains(err.Error(), "shown") {
@@ -189,22 +185,21 @@ func TestClientRefuses(t *testing.T) {
 		if _, err := y.Write([]byte("DMX\x01hello")); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := a.Client(t.Context(), x, mtls.Protocol, member("b")); reason(err) != mtls.ReasonPlain {
-			t.Errorf("the client says %v, want %q", err, mtls.ReasonPlain)
+		if _, err := a.Client(t.Context(), x, member("b")); reason(err) != mtls.ReasonPlain {
+			t.Errorf("client error: %v, want %q", err, mtls.ReasonPlain)
 		}
 	})
-	t.Run("breaks off", func(t *testing.T) {
+	t.Run("closes the connection", func(t *testing.T) {
 		x, y := pipe(t)
 		y.Close()
-		if _, err := a.Client(t.Context(), x, mtls.Protocol, member("b")); reason(err) != mtls.ReasonByPeer {
-			t.Errorf("the client says %v, want %q", err, mtls.ReasonByPeer)
+		if _, err := a.Client(t.Context(), x, member("b")); reason(err) != mtls.ReasonByPeer {
+			t.Errorf("client error: %v, want %q", err, mtls.ReasonByPeer)
 		}
 	})
 }
 
-// TestNoResumption: no ticket is sent, so none can bring back a certificate that was
-// taken away.
-func TestNoResumption(t *testing.T) {
+// Without session tickets, a peer cannot resume a session after its CA was removed.
+func TestSessionsAreNotResumed(t *testing.T) {
 	ca := testca.New(t)
 	b := ca.Credentials(ca.Member("c", "b"))
 	config := testca.InsecureConfig(t, ca.Member("c", "a"), mtls.Protocol)
@@ -230,12 +225,11 @@ func TestNoResumption(t *testing.T) {
 	}
 }
 
-// TestHandshakeIsBounded: who has not proven who it is makes nobody read much.
 func TestHandshakeIsBounded(t *testing.T) {
 	ca := testca.New(t)
 	x, y := pipe(t)
 	done := server(ca.Credentials(ca.Member("c", "b")), y)
-	const claimed = 60 << 10 // crypto/tls takes a client's first message up to 64 KiB
+	const claimed = 60 << 10 // crypto/tls accepts a ClientHello of up to 64 KiB.
 	hello := append([]byte{1, 0, claimed >> 8, 0}, make([]byte, claimed)...)
 	sent := 0
 	for len(hello) > 0 {
@@ -247,18 +241,17 @@ func TestHandshakeIsBounded(t *testing.T) {
 		hello, sent = hello[n:], sent+n
 	}
 	if err := <-done; reason(err) != mtls.ReasonOther || !strings.Contains(err.Error(), "32768 bytes") {
-		t.Errorf("after %d bytes the server says %v, want that 32768 are too many", sent, err)
+		t.Errorf("after %d bytes server error: %v, want the limit of 32768 bytes", sent, err)
 	}
 }
 
-// TestRecheck: a live connection is over when its certificate is, or its authority.
-func TestRecheck(t *testing.T) {
+func TestRecheckDetectsExpiryAndRemovedCA(t *testing.T) {
 	ca, next := testca.New(t), testca.New(t)
 	a, pair := ca.Credentials(ca.Member("c", "a")), ca.Member("c", "b")
 	b := ca.Credentials(pair)
 	x, y := pipe(t)
 	done := server(b, y)
-	conn, err := a.Client(t.Context(), x, mtls.Protocol, member("b"))
+	conn, err := a.Client(t.Context(), x, member("b"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -288,29 +281,29 @@ func TestRecheck(t *testing.T) {
 		t.Error("Changed did not report the replacement")
 	}
 	if err := conn.Recheck(time.Now()); err != nil {
-		t.Errorf("with both authorities: %v", err)
+		t.Errorf("with both CAs: %v", err)
 	}
 	replace(next.PEM, next.Member("c", "a"))
 	if err := conn.Recheck(time.Now()); reason(err) != mtls.ReasonUnknownCA {
-		t.Errorf("without the old authority: %v, want %q", err, mtls.ReasonUnknownCA)
+		t.Errorf("without the old CA: %v, want %q", err, mtls.ReasonUnknownCA)
 	}
 }
 
-// A file of authorities that is damaged, or still being written, is refused as a whole:
-// to trust only those in front would close every connection under the others.
-func TestDamagedAuthoritiesAreRefused(t *testing.T) {
+// A CA file that is damaged or still being written is refused as a whole. Trusting only its
+// readable part would close all connections that depend on the other CAs.
+func TestDamagedCAFileIsRefused(t *testing.T) {
 	ca, other := testca.New(t), testca.New(t)
 	node := ca.Member("c", "a")
 	half := other.PEM[:len(other.PEM)/2]
 	for name, text := range map[string][]byte{
-		"the second is cut off": slices.Concat(ca.PEM, half),
-		"the first is cut off":  slices.Concat(half, ca.PEM),
+		"the second is truncated": slices.Concat(ca.PEM, half),
+		"the first is truncated":  slices.Concat(half, ca.PEM),
 	} {
-		if _, err := mtls.New(text, node.Cert, node.Key); err == nil || !strings.Contains(err.Error(), "2 certificates begin and ") {
+		if _, err := mtls.New(text, node.Cert, node.Key); err == nil || !strings.Contains(err.Error(), "2 certificates begin, but only ") {
 			t.Errorf("%s: %v, want an error that counts them", name, err)
 		}
 	}
 	if _, err := mtls.New(slices.Concat([]byte("# both\n"), ca.PEM, []byte("\n"), other.PEM), node.Cert, node.Key); err != nil {
-		t.Errorf("two whole ones with text between: %v", err)
+		t.Errorf("two complete certificates with text between them: %v", err)
 	}
 }

@@ -1,25 +1,26 @@
-// Package mtls lets the nodes of a cluster prove to one another who they are:
-// mutual TLS 1.3 with certificates that name a node, its role and its cluster.
+// Package mtls authenticates the nodes of a cluster to each other. It uses mutual TLS 1.3 with
+// certificates that state a node's name, role and cluster. It also issues such certificates.
+//
+// Like package transport, this package is outside the compatibility promise.
 //
 // # Identity
 //
-// A certificate carries its node's [Identity] as one URI among its subject
-// alternative names:
+// A certificate carries its node's [Identity] as one URI among its subject alternative names:
 //
 //	dmutex://CLUSTER/member/NAME    the member NAME
 //	dmutex://CLUSTER/client/NAME    the client NAME
-//	dmutex://CLUSTER/client         a client under any name that is no member's
+//	dmutex://CLUSTER/client         a client that may use any name except a member's
 //
-// Host names and addresses in it do not matter: a member is known by the name that it
-// has on the list of peers, wherever that name leads today. Members need both extended
-// key usages, server and client authentication, because they dial and are dialed;
-// clients need client authentication.
+// Host names and IP addresses in a certificate are ignored, so a member can move without a new
+// certificate. A member both dials and accepts connections, so it needs the extended key usages for
+// client and server authentication. A client needs only client authentication.
 //
-// # What is checked, and where
+// # Verification
 //
-// [Credentials.Client] and [Credentials.Server] check inside of the handshake, before
-// a byte of a protocol is read: that the chain leads to one of the authorities given,
-// now, for this use; that the cluster is one's own; that a dialed member is the one that
-// was meant, and that gossip comes from a member. That a node speaks under the name of
-// its certificate is for the protocols above to check, with [Conn.Peer].
+// [Credentials.Client] and [Credentials.Server] verify the peer during the handshake, before any
+// application data is read. The chain must lead to a trusted CA, be valid at that time, and allow
+// the key usage. The peer must belong to the same cluster. A dialed peer must be the intended
+// member.
+//
+// The caller must check with [Conn.Peer] that the peer then uses the name in its certificate.
 package mtls

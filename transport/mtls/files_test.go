@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestSecretsOpenToEverybodyAreRefused(t *testing.T) {
+func TestWorldAccessibleSecretsAreRefused(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("permissions are not in the mode")
 	}

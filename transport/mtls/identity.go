@@ -8,28 +8,28 @@ import (
 	"strings"
 )
 
-// maxCluster bounds the name of a cluster, in bytes.
+// maxCluster limits the length of a cluster name in bytes.
 const maxCluster = 64
 
 const scheme = "dmutex"
 
-// Role is what a certificate lets its node do, as its URI names it.
+// Role is what a certificate authorizes its node to do.
 type Role string
 
-// The roles.
+// The roles, as they appear in an identity's URI.
 const (
-	RoleMember Role = "member" // grants locks, and may ask for them
-	RoleClient Role = "client" // asks for locks
+	RoleMember Role = "member" // grants and requests locks
+	RoleClient Role = "client" // only requests locks
 )
 
-// Identity is whom a certificate stands for.
+// Identity identifies the node that a certificate belongs to.
 type Identity struct {
-	Cluster string // 1 to 64 letters, digits, dots, hyphens, underscores
+	Cluster string // 1 to 64 letters, digits, dots, hyphens and underscores
 	Role    Role
-	Name    string // which package dmutex has checked; empty: a client under any name that is no member's
+	Name    string // validated by the caller; empty for a client that may use any non-member name
 }
 
-// String returns the identity as the text of its URI.
+// String returns the identity's URI.
 func (i Identity) String() string {
 	text := scheme + "://" + i.Cluster + "/" + string(i.Role)
 	if i.Name != "" {
@@ -38,8 +38,7 @@ func (i Identity) String() string {
 	return text
 }
 
-// URI returns the identity as it stands in a certificate, or says what is wrong with
-// it.
+// URI returns the identity as it appears in a certificate. It fails if the identity is invalid.
 func (i Identity) URI() (*url.URL, error) {
 	if err := i.validate(); err != nil {
 		return nil, err
@@ -53,15 +52,15 @@ func (i Identity) validate() error {
 	}
 	switch {
 	case i.Role != RoleMember && i.Role != RoleClient:
-		return errors.New("mtls: an identity has the role member or client")
+		return errors.New("mtls: the role in an identity must be member or client")
 	case i.Name == "" && i.Role == RoleMember:
-		return errors.New("mtls: the identity of a member has its name")
+		return errors.New("mtls: the identity of a member must include its name")
 	}
 	return nil
 }
 
-// checkCluster refuses what the host of a URI cannot hold in a certificate, where it
-// has to be a domain.
+// checkCluster checks that a cluster name is a valid domain name, which X.509 requires of the host
+// in a URI.
 func checkCluster(cluster string) error {
 	bad := func(r rune) bool {
 		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && r != '-' && r != '_' && r != '.'
@@ -80,14 +79,14 @@ func fromURI(u *url.URL) (Identity, error) {
 	if u.Scheme != scheme || u.User != nil || u.Opaque != "" || u.RawQuery != "" || u.ForceQuery || u.Fragment != "" {
 		return Identity{}, bad
 	}
-	parts := strings.Split(u.EscapedPath(), "/") // the first is empty
+	parts := strings.Split(u.EscapedPath(), "/") // The first part is empty.
 	if len(parts) < 2 || len(parts) > 3 || parts[0] != "" {
 		return Identity{}, bad
 	}
 	id := Identity{Cluster: u.Host, Role: Role(parts[1])}
 	if len(parts) == 3 {
 		name, err := url.PathUnescape(parts[2])
-		if err != nil || name == "" { // "client/" must not pass for "client"
+		if err != nil || name == "" { // "client/" must not be treated as "client".
 			return Identity{}, bad
 		}
 		id.Name = name
@@ -95,8 +94,8 @@ func fromURI(u *url.URL) (Identity, error) {
 	return id, id.validate()
 }
 
-// identityOf reads the one identity of a certificate. Two would leave open which one
-// its node speaks for. URIs of other schemes are not ours.
+// identityOf returns the identity in a certificate. It refuses a certificate with several
+// identities as ambiguous, and it ignores URIs of other schemes.
 func identityOf(cert *x509.Certificate) (Identity, error) {
 	var found *url.URL
 	for _, u := range cert.URIs {

@@ -8,8 +8,7 @@ import (
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
-// Names of every kind come back from a certificate as they went in.
-func TestIdentityThroughACertificate(t *testing.T) {
+func TestAnyNameSurvivesInACertificate(t *testing.T) {
 	ca := testca.New(t)
 	for _, name := range []string{
 		"a", "db-1.example.com:7946", "a/b", "a b", "ä🚀", "..", "%2F", "a?b#c", `"'<>\`, "member", strings.Repeat("x", 128), "\u202e",

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-func TestURIsThatAreNoIdentity(t *testing.T) {
+func TestInvalidIdentitiesAreRejected(t *testing.T) {
 	for _, text := range []string{
 		"", "a", "dmutex:c/member/a", "dmutex:///member/a", "http://c/member/a", "dmutex://c", "dmutex://c/", "dmutex://c/member",
 		"dmutex://c/member/", "dmutex://c/client/", "dmutex://c/root/a", "dmutex://c/member/a/b", "dmutex://c//member/a",

@@ -85,7 +85,7 @@ func TestWrongUsage(t *testing.T) {
 		{[]string{"lock", "a", "b", "--", "true"}, "--"},
 		{[]string{"lock", "a", "--"}, "no command"},
 		{[]string{"lock", "a", "--", ""}, "no command"},
-		{[]string{"lock", ""}, "is empty: give 1 to 255 bytes"},
+		{[]string{"lock", ""}, "is empty: use 1 to 255 bytes"},
 		{[]string{"lock", "--", "true"}, "needs the NAME"}, // and takes no lock of this name
 		{[]string{"lock", "--", "--", "true"}, "needs the NAME"},
 		{[]string{"lock", "--", "-x", "true"}, `unexpected "true": write --`},

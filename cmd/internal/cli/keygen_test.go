@@ -32,9 +32,9 @@ func TestKeygenTellsWhatGoesWhere(t *testing.T) {
 		t.Fatalf("status %d, %s", status, stderr)
 	}
 	for _, want := range []string{
-		"made     " + filepath.Join(dir, "ca.key") + `: the authority of cluster "prod", until `,
-		"made     " + filepath.Join(dir, "h1.example.net") + `: member "h1.example.net", until `,
-		"made     " + filepath.Join(dir, "client") + `: clients of any name, until `,
+		"created  " + filepath.Join(dir, "ca.key") + `: the CA of cluster "prod", until `,
+		"created  " + filepath.Join(dir, "h1.example.net") + `: member "h1.example.net", until `,
+		"created  " + filepath.Join(dir, "client") + `: clients of any name, until `,
 		"keep " + filepath.Join(dir, "ca.key") + " here",
 		"\n  for host in h1.example.net h2.example.net ops; do scp " + dir + "/$host/* root@$host:/etc/dmutex/; done\n",
 		"\n  scp " + dir + "/2001+3adb8+3a+3a1/* root@HOST:/etc/dmutex/\n",
@@ -54,9 +54,9 @@ func TestKeygenSaysWhatItKept(t *testing.T) {
 		args         []string
 		want         []string
 	}{
-		{"at first", "", nil, []string{"made     " + dir + "/ca.key", "made     " + dir + "/a"}},
-		{"with one more", "", []string{"--member", "b"}, []string{"kept     " + dir + "/ca.key", "kept     " + dir + "/a", "made     " + dir + "/b"}},
-		{"with --renew", "", []string{"--renew"}, []string{"kept     " + dir + "/ca.key", "renewed  " + dir + "/a"}},
+		{"at first", "", nil, []string{"created  " + dir + "/ca.key", "created  " + dir + "/a"}},
+		{"with one more", "", []string{"--member", "b"}, []string{"existing " + dir + "/ca.key", "existing " + dir + "/a", "created  " + dir + "/b"}},
+		{"with --renew", "", []string{"--renew"}, []string{"existing " + dir + "/ca.key", "renewed  " + dir + "/a"}},
 		{"with a key alone", "a/tls.crt", nil, []string{"renewed  " + dir + "/a"}},
 		{"with the authority's key alone", "ca.crt", []string{"--renew"}, []string{"renewed  " + dir + "/ca.key"}},
 	} {
@@ -91,7 +91,7 @@ func TestWrongKeygen(t *testing.T) {
 		{[]string{"--ca", dir, "--member", "a\u202eb"}, exitUsage, "U+202E"},
 		{[]string{"--ca", dir, "--member", strings.Repeat("x", 129)}, exitUsage, "129 bytes"},
 		{[]string{"--ca", dir, "--cluster", "a b", "--member", "a"}, exitUsage, "cluster name"},
-		{[]string{"--ca", dir, "--member", "a", "--client", "a"}, exitUsage, "the same folder"},
+		{[]string{"--ca", dir, "--member", "a", "--client", "a"}, exitUsage, "the same directory"},
 		{[]string{"--ca", dir, "--member", "a", "--days", "0"}, exitUsage, "0 days"},
 	} {
 		status, stdout, stderr := run(t, append([]string{"keygen"}, test.args...)...)

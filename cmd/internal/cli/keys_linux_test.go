@@ -90,8 +90,8 @@ func TestWrongKeysSayWhatToDo(t *testing.T) {
 		{"not on the list", file("x"), nil, "", []string{`"x" is not on its own list`, "--name is from certificate"}},
 		{"another key", with(map[string]string{"tls.key": file("b", "tls.key")}), nil, "", []string{"tls.crt and ", "does not match"}},
 		{"swapped", with(map[string]string{"tls.key": file("a", "tls.crt"), "tls.crt": file("a", "tls.key")}), nil, "", []string{"tls.crt and ", "switched"}},
-		{"another authority", with(map[string]string{"ca.crt": filepath.Join(other, "ca.crt")}), nil, "", []string{"tls.crt: ", "unknown authority"}},
-		{"a certificate as authority", with(map[string]string{"ca.crt": file("a", "tls.crt")}), nil, "", []string{"ca.crt: ", "is not an authority"}},
+		{"another authority", with(map[string]string{"ca.crt": filepath.Join(other, "ca.crt")}), nil, "", []string{"tls.crt: ", "unknown CA"}},
+		{"a certificate as authority", with(map[string]string{"ca.crt": file("a", "tls.crt")}), nil, "", []string{"ca.crt: ", "is not a CA"}},
 		{"expired", filepath.Join(expired, "a"), nil, "", []string{"tls.crt: ", "expired"}},
 		{"open key", open, nil, "", []string{"tls.key holds a secret", "chmod 600"}},
 	}

@@ -1,12 +1,11 @@
-// Package keygen makes the keys by which the nodes of a cluster know each other: a
-// certificate authority, and for each node a folder with all that
-// its machine needs.
+// Package keygen creates the credentials with which the nodes of a cluster authenticate each other,
+// and tokens for the HTTP API.
 //
-// A directory of keys holds
+// A directory of credentials contains:
 //
-//	ca.crt, ca.key  the authority; ca.key makes members, and belongs on none
-//	NAME/           what the machine of a member or client gets, NAME escaped:
-//	                ca.crt, tls.crt and tls.key
+//	ca.crt, ca.key  the certificate authority (CA); ca.key signs certificates, so store it offline
+//	NAME/           the files for one node's machine: ca.crt, tls.crt and tls.key
 //
-// Nothing that exists is written again, except for what is to be renewed.
+// Special characters in NAME are escaped. Existing files are never overwritten, except when
+// certificates are renewed.
 package keygen

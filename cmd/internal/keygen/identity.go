@@ -19,12 +19,12 @@ func (n Node) identity(cluster string) mtls.Identity {
 	return mtls.Identity{Cluster: cluster, Role: role, Name: n.Name}
 }
 
-// nodesIn returns the nodes that have folders in a directory of keys. What was moved to a
-// folder of another name is left out.
+// nodesIn returns the nodes that have a subdirectory in dir. It skips a subdirectory whose name
+// does not match its certificate, such as a backup.
 func nodesIn(dir string) ([]Node, error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
-		return nil, fmt.Errorf("there are no keys to renew: %w", err)
+		return nil, fmt.Errorf("there are no certificates to renew: %w", err)
 	}
 	var nodes []Node
 	for _, e := range entries {
@@ -44,7 +44,7 @@ func nodesIn(dir string) ([]Node, error) {
 	return nodes, nil
 }
 
-// nodeOf is the node with an identity.
+// nodeOf returns the node that an identity URI names.
 func nodeOf(identity *url.URL) Node {
 	role, name, _ := strings.Cut(strings.TrimPrefix(identity.Path, "/"), "/")
 	return Node{Member: role == "member", Name: name}

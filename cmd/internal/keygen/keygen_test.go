@@ -29,7 +29,7 @@ func makeKeys(t *testing.T, cfg Config) *Result {
 	return r
 }
 
-// contents returns all files of a directory and its folders.
+// contents returns the contents of all files below dir, by relative path.
 func contents(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	found := map[string]string{}
@@ -47,14 +47,14 @@ func contents(t *testing.T, dir string) map[string]string {
 	return found
 }
 
-func TestCertificatesSayWhoTheirOwnerIs(t *testing.T) {
+func TestCertificatesIdentifyTheirNode(t *testing.T) {
 	cfg := testConfig(t, Node{true, "a"}, Node{true, "10.0.0.1:7946"}, Node{false, "ops"}, Node{false, ""})
 	cfg.Cluster = "prod"
 	r := makeKeys(t, cfg)
 	pool := x509.NewCertPool()
 	text, err := os.ReadFile(filepath.Join(cfg.Dir, mtls.CAFile))
 	if err != nil || !pool.AppendCertsFromPEM(text) {
-		t.Fatalf("the authority cannot be read: %v", err)
+		t.Fatalf("the CA cannot be read: %v", err)
 	}
 	want := []struct {
 		uri    string
@@ -83,17 +83,17 @@ func TestCertificatesSayWhoTheirOwnerIs(t *testing.T) {
 		}
 	}
 	if years := r.CA.Expiry.Sub(cfg.Now).Hours() / 24 / 365; years < 9.9 || years > 10.1 {
-		t.Errorf("the authority is valid for %.1f years, want 10", years)
+		t.Errorf("the CA is valid for %.1f years, want 10", years)
 	}
 }
 
-// A second run adds what is missing and leaves the rest as it is.
-func TestNothingIsWrittenTwice(t *testing.T) {
+// A second run adds the missing files and leaves the others existing.
+func TestExistingFilesAreKept(t *testing.T) {
 	cfg := testConfig(t, Node{true, "a"}, Node{true, "b"})
 	cfg.Cluster = "prod"
 	makeKeys(t, cfg)
 	before := contents(t, cfg.Dir)
-	cfg.Cluster = "" // as the authority has it
+	cfg.Cluster = "" // The cluster name comes from the CA.
 	cfg.Nodes = append(cfg.Nodes, Node{true, "c"})
 	r := makeKeys(t, cfg)
 	after := contents(t, cfg.Dir)
@@ -105,8 +105,8 @@ func TestNothingIsWrittenTwice(t *testing.T) {
 	if len(after) != len(before)+3 || r.Cluster != "prod" {
 		t.Errorf("%d files before, %d after; cluster %q; want three more of prod", len(before), len(after), r.Cluster)
 	}
-	if r.CA.Action != Unchanged || r.Nodes[0].Action != Unchanged || r.Nodes[2].Action != Created {
-		t.Errorf("said %v, %v, %v; want kept, kept, made", r.CA.Action, r.Nodes[0].Action, r.Nodes[2].Action)
+	if r.CA.Action != Existing || r.Nodes[0].Action != Existing || r.Nodes[2].Action != Created {
+		t.Errorf("actions are %v, %v, %v; want the last one created and the others existing", r.CA.Action, r.Nodes[0].Action, r.Nodes[2].Action)
 	}
 }
 
@@ -121,14 +121,14 @@ func TestRenewKeepsTheKey(t *testing.T) {
 		t.Error("want a new certificate for the same key, and nothing else changed")
 	}
 	if r.Nodes[0].Action != Renewed || !r.Nodes[0].Expiry.After(cfg.Now.Add(360*24*time.Hour)) {
-		t.Errorf("said %v until %v", r.Nodes[0].Action, r.Nodes[0].Expiry)
+		t.Errorf("got %v until %v, want it renewed for a year", r.Nodes[0].Action, r.Nodes[0].Expiry)
 	}
 	if _, err := tls.LoadX509KeyPair(filepath.Join(cfg.Dir, "a", mtls.CertFile), filepath.Join(cfg.Dir, "a", mtls.KeyFile)); err != nil {
 		t.Error(err)
 	}
 }
 
-// Who renews once a year need not know all names.
+// An operator can renew all certificates without listing the names.
 func TestRenewAll(t *testing.T) {
 	nodes := []Node{{false, "client"}, {true, "10.0.0.1:7947"}, {false, ""}, {true, "db/1"}, {false, "ops"}}
 	cfg := testConfig(t, nodes...)
@@ -148,12 +148,12 @@ func TestRenewAll(t *testing.T) {
 		t.Errorf("%d were renewed, %d files before, %d after", len(r.Nodes), len(before), len(after))
 	}
 	cfg.Dir += "none"
-	if _, err := Make(cfg); err == nil || !strings.Contains(err.Error(), "no keys to renew") {
-		t.Errorf("of no directory: %v", err)
+	if _, err := Make(cfg); err == nil || !strings.Contains(err.Error(), "no certificates to renew") {
+		t.Errorf("missing directory: %v", err)
 	}
 }
 
-func TestWhatDoesNotFitIsLeftAlone(t *testing.T) {
+func TestInconsistentFilesAreReportedAndKept(t *testing.T) {
 	remove := func(names ...string) func(string) {
 		return func(dir string) {
 			for _, name := range names {
@@ -178,30 +178,30 @@ func TestWhatDoesNotFitIsLeftAlone(t *testing.T) {
 		name    string
 		prepare func(dir string)
 		change  func(*Config)
-		want    string // in the message; empty: it works
+		want    string // expected in the error; empty if Make succeeds
 	}{
-		{"no key of the authority", remove("ca.key"), nil, "bring it back"},
-		{"no key of a node", remove("a/tls.key"), nil, "bring it back"},
+		{"no key of the CA", remove("ca.key"), nil, "restore it"},
+		{"no key of a node", remove("a/tls.key"), nil, "restore it"},
 		{"no certificate of a node", remove("a/tls.crt"), nil, ""},
-		{"no certificate of the authority", remove("ca.crt"), nil, "--renew"},
-		{"no copy of the authority's certificate", remove("a/ca.crt"), nil, ""},
+		{"no certificate of the CA", remove("ca.crt"), nil, "--renew"},
+		{"no copy of the CA's certificate", remove("a/ca.crt"), nil, ""},
 		{"another CA certificate in a directory", write("a/ca.crt", "x", 0o600), nil, "--renew"},
 		{"half a key", write("a/tls.key", "-----BEGIN PRIV", 0o600), nil, "no key in PEM"},
 		{"half a certificate", write("a/tls.crt", "-----BEGIN CERT", 0o600), nil, "no certificate in PEM"},
-		{"an open key", write("a/tls.key", "x", 0o644), nil, "open to everybody"},
+		{"an open key", write("a/tls.key", "x", 0o644), nil, "accessible to all users"},
 		{"a certificate of another node", swap("b/tls.crt", "a/tls.crt"), nil, "not for member"},
 		{"a key of another node", swap("b/tls.key", "a/tls.key"), nil, "do not belong together"},
-		{"an authority without its key", swap("a/tls.key", "ca.key"), nil, "no certificate in"},
-		{"a node's files as the authority", func(dir string) { swap("a/tls.key", "ca.key")(dir); swap("a/tls.crt", "ca.crt")(dir) }, nil, "not made by dmutex keygen"},
+		{"a CA without its key", swap("a/tls.key", "ca.key"), nil, "no certificate in"},
+		{"a node's files as the CA", func(dir string) { swap("a/tls.key", "ca.key")(dir); swap("a/tls.crt", "ca.crt")(dir) }, nil, "not created by dmutex keygen"},
 		{"another cluster", nil, func(c *Config) { c.Cluster = "test" }, `for the cluster "dmutex", not "test"`},
 		{"a client with a member's name", nil, func(c *Config) { c.Nodes = []Node{{false, "a"}} }, "not for client"},
-		{"an authority that has expired", nil, func(c *Config) { c.Now = c.Now.AddDate(11, 0, 0) }, "expired"},
+		{"a CA that has expired", nil, func(c *Config) { c.Now = c.Now.AddDate(11, 0, 0) }, "expired"},
 		{"a name twice", nil, func(c *Config) { c.Nodes = []Node{{true, "x"}, {true, "x"}} }, "twice"},
-		{"names that differ in capital letters", nil, func(c *Config) { c.Nodes = []Node{{true, "x"}, {true, "X"}} }, "the same folder"},
-		{"client and member", nil, func(c *Config) { c.Nodes = []Node{{true, "x"}, {false, "x"}} }, "the same folder"},
+		{"names that differ in capital letters", nil, func(c *Config) { c.Nodes = []Node{{true, "x"}, {true, "X"}} }, "the same directory"},
+		{"client and member", nil, func(c *Config) { c.Nodes = []Node{{true, "x"}, {false, "x"}} }, "the same directory"},
 		{"no days", nil, func(c *Config) { c.Days = 0 }, "0 days"},
 		{"too many days", nil, func(c *Config) { c.Days = MaxDays + 1 }, "days"},
-		{"two authorities in one file", func(dir string) {
+		{"two CAs in one file", func(dir string) {
 			other := Config{Dir: filepath.Join(dir, "other"), Days: 1, Now: time.Now()}
 			_, _ = Make(other)
 			text, _ := os.ReadFile(filepath.Join(dir, "ca.crt"))
@@ -212,7 +212,7 @@ func TestWhatDoesNotFitIsLeftAlone(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			if runtime.GOOS == "windows" && strings.Contains(test.want, "everybody") {
+			if runtime.GOOS == "windows" && strings.Contains(test.want, "all users") {
 				t.Skip("permissions are not in the mode")
 			}
 			cfg := testConfig(t, Node{true, "a"}, Node{true, "b"})
@@ -241,7 +241,7 @@ func TestWhatDoesNotFitIsLeftAlone(t *testing.T) {
 	}
 }
 
-func TestFolderNamesAreSafe(t *testing.T) {
+func TestDirectoryNamesAreEscaped(t *testing.T) {
 	for name, want := range map[string]string{
 		"a": "a", "Node_1.eu-west": "Node_1.eu-west", "10.0.0.1:7946": "10.0.0.1+3a7946", "[::1]:1": "+5b+3a+3a1+5d+3a1",
 		"../x": "+2e.+2fx", "-rf": "+2drf", "a b/c": "a+20b+2fc", "a+3a": "a+2b3a", "ü": "+c3+bc", "%n$(x)": "+25n+24+28x+29",
@@ -253,7 +253,7 @@ func TestFolderNamesAreSafe(t *testing.T) {
 	}
 }
 
-func TestSecretsAreNotWrittenTwice(t *testing.T) {
+func TestSecretIsNeverOverwritten(t *testing.T) {
 	one, two := NewSecret(), NewSecret()
 	if one == two || len(one) != 44 {
 		t.Fatalf("secrets of %d characters, equal: %v", len(one), one == two)
@@ -266,7 +266,7 @@ func TestSecretsAreNotWrittenTwice(t *testing.T) {
 		t.Errorf("ReadToken = %q, %v, want the new secret", token, err)
 	}
 	if err := WriteSecret(path); err == nil {
-		t.Error("a key was written over another one")
+		t.Error("WriteSecret overwrote an existing file")
 	}
 }
 

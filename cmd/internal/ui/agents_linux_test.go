@@ -125,7 +125,7 @@ func TestPageOfAgents(t *testing.T) {
 		p := open(t, browser, "http://"+f.API("c")+"/ui#lock=nightly", wide, high)
 		p.await("it is live", isLive)
 		p.text(`location.hash = "#lock=a%07name"`)
-		p.shows("#lock-why", "has the control or invisible character U+0007: leave it out")
+		p.shows("#lock-why", "has the control or invisible character U+0007: remove it")
 		p.text(`location.hash = "#lock=nightly"`)
 		p.shows("#holder", "nobody")
 		names := [2]string{"a", "b"}

@@ -327,7 +327,7 @@ func testAddress(t testing.TB, browser chromium) {
 	p.shows("#lock-title", "nightly")
 	p.shows("#holder", "4711")
 	p.text(`location.hash = "#lock=bad%09name"`)
-	p.shows("#lock-why", "has the control or invisible character U+0009: leave it out")
+	p.shows("#lock-why", "has the control or invisible character U+0009: remove it")
 	p.await("the rest is live", isLive)
 	p.text("history.back()")
 	p.shows("#holder", "4711")

@@ -15,29 +15,29 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// TestSuite holds both transports to the same contract.
-func TestSuite(t *testing.T) {
+// TestContract runs the same tests against every implementation of Transport.
+func TestContract(t *testing.T) {
 	fabrics := map[string]func() fabric{
 		"tcp":    func() fabric { return newTCPFabric() },
 		"tls":    func() fabric { return newTLSFabric() },
 		"memory": func() fabric { return newMemoryFabric() },
 	}
 	tests := map[string]func(*testing.T, fabric){
-		"Delivery":        suiteDelivery,
-		"Order":           suiteOrder,
-		"DropOldest":      suiteDropOldest,
-		"Reconnect":       suiteReconnect,
-		"RefusedHint":     suiteRefusedHint,
-		"Client":          suiteClient,
-		"NoRoute":         suiteNoRoute,
-		"InvalidMessage":  suiteInvalidMessage,
-		"StartAndClose":   suiteStartAndClose,
-		"ConcurrentSends": suiteConcurrentSends,
+		"Delivery":        testDelivery,
+		"Order":           testOrder,
+		"DropOldest":      testDropOldest,
+		"Reconnect":       testReconnect,
+		"RefusedHint":     testRefusedHint,
+		"Client":          testClient,
+		"NoRoute":         testNoRoute,
+		"InvalidMessage":  testInvalidMessage,
+		"StartAndClose":   testStartAndClose,
+		"ConcurrentSends": testConcurrentSends,
 	}
 	for kind, makeFabric := range fabrics {
 		for name, test := range tests {
 			t.Run(kind+"/"+name, func(t *testing.T) {
-				// Cleanups run last to first: the check sees everything closed.
+				// Cleanups run in reverse order, so this check runs after everything is closed.
 				t.Cleanup(func() { goleak.VerifyNone(t) })
 				test(t, makeFabric())
 			})
@@ -45,11 +45,11 @@ func TestSuite(t *testing.T) {
 	}
 }
 
-// suiteDelivery: every type arrives as it was sent, in both directions.
-func suiteDelivery(t *testing.T, f fabric) {
+// Every message type arrives unchanged, in both directions.
+func testDelivery(t *testing.T, f fabric) {
 	ha, hb := newRecorder(), newRecorder()
 	a, b := f.start(t, "a", false, ha), f.start(t, "b", false, hb)
-	a.Send(request("a", "b", 1)) // answers need the connection that this opens
+	a.Send(request("a", "b", 1)) // Replies need the connection that this opens.
 	hb.waitCount(t, 1)
 	var toB, toA []node.Message
 	for _, typ := range allTypes() {
@@ -74,15 +74,15 @@ func suiteDelivery(t *testing.T, f fabric) {
 			t.Errorf("a got %+v, want %+v", m, toA[i])
 		}
 	}
-	// The writer counts after the write, so the message may be here before.
+	// The writer counts after the write, so the message can arrive first.
 	eventually(t, fmt.Sprintf("a to count %d frames out", len(toB)+1), func() bool {
 		s := a.Stats()
 		return s.FramesOut == uint64(len(toB)+1) && s.BytesOut > 0
 	})
 }
 
-// suiteOrder: one connection keeps the order, both ways.
-func suiteOrder(t *testing.T, f fabric) {
+// A connection preserves the order of messages in both directions.
+func testOrder(t *testing.T, f fabric) {
 	const n = 900
 	ha, hb := newRecorder(), newRecorder()
 	a, b := f.start(t, "a", false, ha), f.start(t, "b", false, hb)
@@ -104,19 +104,19 @@ func suiteOrder(t *testing.T, f fabric) {
 	}
 }
 
-// suiteDropOldest: a receiver that is stuck never blocks the sender; the oldest
-// are lost, the newest arrive once it moves on.
-func suiteDropOldest(t *testing.T, f fabric) {
+// A blocked receiver never blocks the sender. The oldest messages are dropped, and the newest
+// arrive once the receiver continues.
+func testDropOldest(t *testing.T, f fabric) {
 	ha, hb := newRecorder(), newRecorder()
 	a := f.start(t, "a", false, ha)
 	f.start(t, "b", false, hb)
 	a.Send(request("a", "b", 0))
 	hb.waitCount(t, 1)
-	release := hb.stick(t)
+	release := hb.blockDeliver(t)
 	sent := 0
-	for a.Stats().DroppedFull < 3000 { // about three queues: not just a burst
+	for a.Stats().DroppedFull < 3000 { // That is about three full queues, so more than a burst.
 		if sent++; sent > 1_000_000 {
-			t.Fatalf("a million messages in, nothing was dropped: %+v", a.Stats())
+			t.Fatalf("nothing was dropped after a million messages: %+v", a.Stats())
 		}
 		m := request("a", "b", sent)
 		m.Label = strings.Repeat("x", MaxLabel)
@@ -135,8 +135,8 @@ func suiteDropOldest(t *testing.T, f fabric) {
 	}
 }
 
-// suiteReconnect: a peer that restarts, elsewhere, is found again.
-func suiteReconnect(t *testing.T, f fabric) {
+// A peer that restarts at another address is reached again.
+func testReconnect(t *testing.T, f fabric) {
 	ha, hb := newRecorder(), newRecorder()
 	a := f.start(t, "a", false, ha)
 	f.start(t, "b", false, hb)
@@ -146,7 +146,7 @@ func suiteReconnect(t *testing.T, f fabric) {
 		f.stop(t, "b")
 		hb := newRecorder()
 		f.start(t, "b", false, hb)
-		// What goes into the old connection is lost: repeat, as the rules do.
+		// Messages on the old connection are lost, so retransmit as the protocol does.
 		eventually(t, fmt.Sprintf("a message to b, restarted %d times", round+1), func() bool {
 			a.Send(request("a", "b", round))
 			hb.mu.Lock()
@@ -156,12 +156,12 @@ func suiteReconnect(t *testing.T, f fabric) {
 	}
 }
 
-// suiteRefusedHint: a peer that is down is reported to who asks it, by name.
-func suiteRefusedHint(t *testing.T, f fabric) {
+// A peer that is down is reported by name to the node that dials it.
+func testRefusedHint(t *testing.T, f fabric) {
 	ha := newRecorder()
 	a := f.start(t, "a", false, ha)
 	f.start(t, "b", false, newRecorder())
-	f.stop(t, "b") // its address is known, nobody is there
+	f.stop(t, "b") // Its address is known, but nothing listens there.
 	a.Send(request("a", "b", 1))
 	ha.wait(t, "a hint that b is down", func(r *recorder) bool { return r.refused["b"] > 0 })
 	if got := ha.copy(); len(got.messages) != 0 || got.refused["a"] != 0 {
@@ -169,8 +169,8 @@ func suiteRefusedHint(t *testing.T, f fabric) {
 	}
 }
 
-// suiteClient: answers reach a node that listens on nothing.
-func suiteClient(t *testing.T, f fabric) {
+// Replies reach a client, although it accepts no connections.
+func testClient(t *testing.T, f fabric) {
 	hc, hm := newRecorder(), newRecorder()
 	c := f.start(t, "client", true, hc)
 	m := f.start(t, "m", false, hm)
@@ -182,16 +182,16 @@ func suiteClient(t *testing.T, f fabric) {
 	}
 }
 
-// suiteNoRoute: what nobody can get is dropped and counted.
-func suiteNoRoute(t *testing.T, f fabric) {
+// A message without a route is dropped and counted.
+func testNoRoute(t *testing.T, f fabric) {
 	h := newRecorder()
 	a := f.start(t, "a", false, h)
 	f.start(t, "b", false, newRecorder())
 	lost := []node.Message{
 		request("a", "nobody", 1), // no address
-		grant("a", "gone", 1),     // an answer to nobody
-		request("a", "a", 1),      // oneself is not asked through the network
-		request("x", "b", 1),      // not this node's to send
+		grant("a", "gone", 1),     // no connection for the reply
+		request("a", "a", 1),      // addressed to the sender
+		request("x", "b", 1),      // wrong sender
 	}
 	for _, m := range lost {
 		a.Send(m)
@@ -201,9 +201,9 @@ func suiteNoRoute(t *testing.T, f fabric) {
 	}
 }
 
-// suiteInvalidMessage: a message that breaks the limits of the wire is dropped
-// here; those after it still arrive.
-func suiteInvalidMessage(t *testing.T, f fabric) {
+// The sender drops a message that exceeds the limits of the wire format. Later messages still
+// arrive.
+func testInvalidMessage(t *testing.T, f fabric) {
 	hb := newRecorder()
 	a := f.start(t, "a", false, newRecorder())
 	f.start(t, "b", false, hb)
@@ -219,8 +219,8 @@ func suiteInvalidMessage(t *testing.T, f fabric) {
 	}
 }
 
-// suiteStartAndClose: each is allowed once, Close twice; after it nothing moves.
-func suiteStartAndClose(t *testing.T, f fabric) {
+// Start succeeds only once, Close may be repeated, and nothing is sent or delivered after Close.
+func testStartAndClose(t *testing.T, f fabric) {
 	ha, hb := newRecorder(), newRecorder()
 	a := f.start(t, "a", false, ha)
 	b := f.start(t, "b", false, hb)
@@ -248,8 +248,8 @@ func suiteStartAndClose(t *testing.T, f fabric) {
 	}
 }
 
-// suiteConcurrentSends: many goroutines may send at once.
-func suiteConcurrentSends(t *testing.T, f fabric) {
+// Send is safe for concurrent use.
+func testConcurrentSends(t *testing.T, f fabric) {
 	const senders, each = 8, 50
 	ha, hb := newRecorder(), newRecorder()
 	a := f.start(t, "a", false, ha)

@@ -2,27 +2,22 @@ package transport
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"fmt"
 	"io"
 	"maps"
 	"net"
+	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"go.uber.org/goleak"
 
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport/internal/testca"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
-func newSecureFabric(t *testing.T) *tcpFabric {
-	t.Helper()
-	t.Cleanup(func() { goleak.VerifyNone(t) })
-	return newTLSFabric()
-}
-
-// dialTLS connects to b with a certificate and sends the first bytes of a protocol.
+// dialTLS connects to b with a certificate and sends the given bytes.
 func dialTLS(t *testing.T, f *tcpFabric, p testca.Pair, first []byte) net.Conn {
 	t.Helper()
 	raw, err := net.Dial("tcp", f.ports["b"].Addr().String())
@@ -34,7 +29,7 @@ func dialTLS(t *testing.T, f *tcpFabric, p testca.Pair, first []byte) net.Conn {
 		t.Fatal(err)
 	}
 	c := tls.Client(raw, testca.InsecureConfig(t, p, mtls.Protocol))
-	_, _ = c.Write(first) // a refusal shows when it is read
+	_, _ = c.Write(first) // A refusal surfaces on the next read.
 	return c
 }
 
@@ -42,8 +37,7 @@ func helloOf(r role, name string) hello {
 	return hello{version: node.ProtocolVersion, role: r, cluster: "test", name: name, expected: "b"}
 }
 
-// TestClaims: a node speaks under the name and in the role of its certificate.
-func TestClaims(t *testing.T) {
+func TestHelloMustMatchCertificate(t *testing.T) {
 	f := newSecureFabric(t)
 	hb := newRecorder()
 	f.start(t, "b", false, hb)
@@ -52,13 +46,13 @@ func TestClaims(t *testing.T) {
 	for name, c := range map[string]struct {
 		pair testca.Pair
 		says hello
-		want mtls.Reason // it is refused; empty: it is not
+		want mtls.Reason // reason for the refusal; empty if the hello is accepted
 	}{
 		"member":                     {ca.Member("test", "a"), helloOf(roleMember, "a"), ""},
 		"client":                     {ca.Client("test", "x"), helloOf(roleClient, "x"), ""},
 		"client of any name":         {ca.Client("test", ""), helloOf(roleClient, "y"), ""},
 		"member for another":         {ca.Member("test", "c"), helloOf(roleMember, "a"), mtls.ReasonWrongName},
-		"member off the list":        {ca.Member("test", "z"), helloOf(roleMember, "z"), ""},
+		"unlisted member":            {ca.Member("test", "z"), helloOf(roleMember, "z"), ""},
 		"client as member":           {ca.Client("test", "a"), helloOf(roleMember, "a"), mtls.ReasonWrongRole},
 		"any client as member":       {ca.Client("test", ""), helloOf(roleMember, "a"), mtls.ReasonWrongRole},
 		"client under member's name": {ca.Client("test", ""), helloOf(roleClient, "a"), mtls.ReasonWrongName},
@@ -85,27 +79,7 @@ func TestClaims(t *testing.T) {
 	}
 }
 
-// TestMisaddressedOverTLS: messages under another name than the certificate's are
-// dropped and counted; the connection stays.
-func TestMisaddressedOverTLS(t *testing.T) {
-	f := newSecureFabric(t)
-	hb := newRecorder()
-	b := f.start(t, "b", false, hb)
-	out := opening(t, helloOf(roleClient, "x"))
-	for _, m := range []node.Message{request("y", "b", 1), grant("x", "b", 2), request("x", "b", 3)} {
-		out = append(out, frame(encode(t, m))...)
-	}
-	dialTLS(t, f, f.ca.Client("test", "x"), out)
-	if got := hb.waitCount(t, 1); len(got) != 1 || got[0].ID.Counter != 3 {
-		t.Errorf("b got %+v, want only the last message", got)
-	}
-	if s := b.Stats(); s.Misaddressed != 2 || s.Inbound != 1 {
-		t.Errorf("counted %+v, want 2 misaddressed and the connection there", s)
-	}
-}
-
-// TestPlainMeetsTLS: each end that wants the other kind refuses and counts.
-func TestPlainMeetsTLS(t *testing.T) {
+func TestPlaintextAndTLSRefuseEachOther(t *testing.T) {
 	f := newSecureFabric(t)
 	ha, hb := newRecorder(), newRecorder()
 	f.start(t, "b", false, hb)
@@ -113,19 +87,19 @@ func TestPlainMeetsTLS(t *testing.T) {
 	a := f.start(t, "a", false, ha)
 	a.Send(request("a", "b", 1))
 	eventually(t, "b to refuse plain", func() bool { return f.watch["b"].Stats()[mtls.ReasonPlain] > 0 })
-	eventually(t, "b's port to have closed it, unread", func() bool { return f.ports["b"].Stats().TLSRefused > 0 })
+	eventually(t, "b's port to count the refusal", func() bool { return f.ports["b"].Stats().TLSRefused > 0 })
 	f.live["b"].Send(request("b", "a", 1))
 	eventually(t, "a to refuse TLS", func() bool { return f.watch["a"].Stats()[mtls.ReasonTLS] > 0 })
-	eventually(t, "b to tell that a broke off", func() bool { return f.watch["b"].Stats()[mtls.ReasonByPeer] > 0 })
+	eventually(t, "b to report that a closed the connection", func() bool { return f.watch["b"].Stats()[mtls.ReasonByPeer] > 0 })
 	hb.wait(t, "the hint that a is down", func(r *recorder) bool { return r.refused["a"] > 0 })
 	if toA, toB := ha.copy().messages, hb.copy().messages; len(toA)+len(toB) != 0 {
 		t.Errorf("messages came through: %v, %v", toA, toB)
 	}
 }
 
-// TestExpelled: connections end when the certificate behind them does, both those that
-// were accepted and those that were dialed, and no others.
-func TestExpelled(t *testing.T) {
+// Inbound and outbound connections are closed when their CA is no longer trusted. All other
+// connections stay open.
+func TestRemovedCAClosesConnections(t *testing.T) {
 	f := newSecureFabric(t)
 	ha, hb, hc := newRecorder(), newRecorder(), newRecorder()
 	a, b := f.start(t, "a", false, ha), f.start(t, "b", false, hb)
@@ -149,9 +123,9 @@ func TestExpelled(t *testing.T) {
 	f.live["c"].Send(request("c", "b", 2))
 	hb.waitCount(t, 2)
 	if n := a.Stats().Revoked + b.Stats().Revoked; n != 0 {
-		t.Fatalf("%d connections were closed while both authorities are trusted", n)
+		t.Fatalf("%d connections were closed while both CAs are trusted", n)
 	}
-	replace("a", f.ca.PEM, pairs["a"]) // a does not trust c any more
+	replace("a", f.ca.PEM, pairs["a"]) // a no longer trusts c.
 	eventually(t, "a to close its connection to c", func() bool { return a.Stats().Revoked == 1 && a.Stats().Outbound == 1 })
 	replace("b", f.ca.PEM, pairs["b"])
 	eventually(t, "b to close c's", func() bool { return b.Stats().Revoked == 1 && b.Stats().Inbound == 1 })
@@ -160,51 +134,13 @@ func TestExpelled(t *testing.T) {
 	hb.wait(t, "a's message", func(r *recorder) bool { return r.messages[len(r.messages)-1].From == "a" })
 	eventually(t, "b to refuse c", func() bool { return f.watch["b"].Stats()[mtls.ReasonUnknownCA] > 1 })
 	if a, b := a.Stats().Revoked, b.Stats().Revoked; a != 1 || b != 1 {
-		t.Errorf("a has closed %d connections and b %d, want one each: theirs stays", a, b)
+		t.Errorf("a has closed %d connections and b %d, want one each", a, b)
 	}
 }
 
-// TestWhoHasNotSpokenIsBounded: in all and from one address, with TLS and without; who
-// is known does not count.
-func TestWhoHasNotSpokenIsBounded(t *testing.T) {
-	for name, c := range map[string]PortConfig{
-		"from one address": {Handshake: time.Minute, MaxFromAddr: 3}, "in all": {Handshake: time.Minute, MaxPending: 3},
-	} {
-		t.Run(name, func(t *testing.T) {
-			p := listen(t, c)
-			known := make(chan net.Conn, 3)
-			p.setLocks(func(conn net.Conn) { known <- conn })
-			for range 3 {
-				dialPort(t, p, preamble)
-				(<-known).(*portConn).settle() // as the transport does after the hello
-			}
-			var silent []net.Conn
-			for range 3 {
-				silent = append(silent, dialPort(t, p, ""))
-			}
-			eventually(t, "all to be there", func() bool { return p.Stats().Open == 6 })
-			for range 2 {
-				conn, err := net.Dial("tcp", p.Addr().String())
-				if err != nil {
-					t.Fatal(err)
-				}
-				defer conn.Close()
-				waitClosed(t, conn, patience)
-			}
-			if s := p.Stats(); s.TooManyPending != 2 || s.Open != 6 {
-				t.Errorf("counted %+v, want 2 turned away and 6 open", s)
-			}
-			silent[0].Close()
-			eventually(t, "its place to be free", func() bool { return p.Stats().Open == 5 })
-			dialPort(t, p, preamble)
-			<-known
-		})
-	}
-}
-
-// TestRefusedNodeIsTold: its TLS handshake ends before the other end has looked at its
-// certificate; it learns of the refusal all the same, and takes the peer for down.
-func TestRefusedNodeIsTold(t *testing.T) {
+// A client's TLS handshake completes before the server has verified its certificate. The client
+// must still learn of the refusal and report the peer as down.
+func TestRejectedClientLearnsOfRefusal(t *testing.T) {
 	f := newSecureFabric(t)
 	f.start(t, "b", false, newRecorder())
 	other := testca.New(t)
@@ -217,6 +153,93 @@ func TestRefusedNodeIsTold(t *testing.T) {
 	hx := newRecorder()
 	f.start(t, "x", true, hx).Send(request("x", "b", 1))
 	hx.wait(t, "the hint that b is down", func(r *recorder) bool { return r.refused["b"] > 0 })
-	eventually(t, "x to count that b broke off", func() bool { return f.watch["x"].Stats()[mtls.ReasonByPeer] > 0 })
+	eventually(t, "x to report that b closed the connection", func() bool { return f.watch["x"].Stats()[mtls.ReasonByPeer] > 0 })
 	eventually(t, "b to count its refusal", func() bool { return f.watch["b"].Stats()[mtls.ReasonUnknownCA] > 0 })
+}
+
+func TestExpiredCertificateClosesConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newVirtualFabric()
+		f.tls = true
+		f.lim.Recheck, f.lim.Handshake = 20*time.Millisecond, time.Second
+		hb := newRecorder()
+		b := f.start(t, "b", false, hb)
+		end := time.Now().Add(2 * time.Second).Truncate(time.Second)
+		f.creds["x"] = f.ca.Credentials(f.ca.Client("test", "x", func(c *x509.Certificate) { c.NotAfter = end }))
+		x := f.start(t, "x", true, newRecorder())
+		x.Send(request("x", "b", 1))
+		hb.waitCount(t, 1)
+		eventually(t, "b to close the connection", func() bool { return b.Stats().Revoked == 1 })
+		if late := time.Since(end); late < 0 || late > 2*f.lim.Recheck {
+			t.Errorf("closed %v after its certificate expired, want at most two recheck intervals", late)
+		}
+		eventually(t, "b to refuse the next connection", func() bool { return f.watch["b"].Stats()[mtls.ReasonExpired] >= 2 })
+	})
+}
+
+func TestBothEndsReportMismatch(t *testing.T) {
+	cases := map[string]struct {
+		kind   MismatchKind
+		change func(f *tcpFabric, b *TCP)
+		dialed [2]string // Want and Got at the dialing end
+		other  [2]string
+	}{
+		"cluster": {MismatchCluster, func(_ *tcpFabric, b *TCP) { b.own.cluster = "prod" }, [2]string{"test", "prod"}, [2]string{"prod", "test"}},
+		"version": {MismatchVersion, func(_ *tcpFabric, b *TCP) { b.own.version = 2 }, [2]string{"1", "2"}, [2]string{"2", "1"}},
+		"name":    {MismatchName, func(f *tcpFabric, _ *TCP) { f.list("c", f.addrs["b"]) }, [2]string{"c", "b"}, [2]string{"b", "c"}},
+	}
+	for name, c := range cases {
+		t.Run(name, func(t *testing.T) {
+			f := newFabric(t)
+			ha, hb := newRecorder(), newRecorder()
+			a := f.start(t, "a", false, ha)
+			f.start(t, "b", false, hb)
+			c.change(f, f.live["b"])
+			to := "b"
+			if c.kind == MismatchName {
+				to = "c"
+			}
+			a.Send(request("a", to, 1))
+			one := func(r *recorder) bool { return len(r.mismatches) > 0 }
+			ha.wait(t, "a mismatch at the side that dials", one)
+			hb.wait(t, "a mismatch at the other side", one)
+			checkMismatch(t, ha.copy().mismatches[0], MismatchError{Kind: c.kind, Peer: to, Want: c.dialed[0], Got: c.dialed[1]})
+			checkMismatch(t, hb.copy().mismatches[0], MismatchError{Kind: c.kind, Peer: "a", Inbound: true, Want: c.other[0], Got: c.other[1]})
+			if got := hb.copy().messages; len(got) != 0 {
+				t.Errorf("b got %+v", got)
+			}
+		})
+	}
+}
+
+func checkMismatch(t *testing.T, got, want MismatchError) {
+	t.Helper()
+	if got.Addr == "" {
+		t.Errorf("%+v has no address", got)
+	}
+	got.Addr = ""
+	if got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+	if text := got.Error(); !strings.Contains(text, string(got.Kind)) || !strings.Contains(text, fmt.Sprintf("%q", want.Got)) {
+		t.Errorf("the text %q does not say what differs", text)
+	}
+}
+
+func TestClientIsDisconnectedWhenItsNameIsListed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newVirtualFabric()
+		f.tls = true
+		hb := newRecorder()
+		b := f.start(t, "b", false, hb)
+		for name, client := range map[string]bool{"a": false, "x": true, "y": true} {
+			f.start(t, name, client, newRecorder()).Send(request(name, "b", 1))
+		}
+		hb.hasNow(t, 3)
+		f.list("x", "127.0.0.1:1")
+		time.Sleep(time.Second) // x dials again meanwhile.
+		if s, gone := b.Stats(), hb.copy().gone; s.Revoked != 1 || s.Inbound != 2 || gone["x"] != 1 {
+			t.Errorf("%d revoked, %d connected, gone: %v; want only x disconnected", s.Revoked, s.Inbound, gone)
+		}
+	})
 }

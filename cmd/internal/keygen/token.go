@@ -8,26 +8,26 @@ import (
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
-// Limits of files of secrets.
+// These are the sizes of generated and of accepted tokens.
 const (
 	secretBytes   = 32
 	minTokenBytes = 16
 	maxTokenBytes = 512
 )
 
-// NewSecret returns 32 random bytes in base64: a token for the HTTP API.
+// NewSecret returns a new token for the HTTP API: 32 random bytes in base64.
 func NewSecret() string {
 	var key [secretBytes]byte
-	_, _ = rand.Read(key[:]) // it never fails, see its documentation
+	_, _ = rand.Read(key[:]) // rand.Read never returns an error.
 	return base64.StdEncoding.EncodeToString(key[:])
 }
 
-// WriteSecret writes a new secret into a file that must not be there.
+// WriteSecret writes a new token to a file. It fails if the file exists.
 func WriteSecret(path string) error {
 	return writeNew(path, []byte(NewSecret()+"\n"), modeSecret)
 }
 
-// ReadToken reads a file with the token of an agent's API: one line of 16 to 512
+// ReadToken reads the token for an agent's API from a file. The token is one line of 16 to 512
 // characters.
 func ReadToken(path string) (string, error) {
 	lines, err := mtls.SecretLines(path)
@@ -35,7 +35,7 @@ func ReadToken(path string) (string, error) {
 		return "", err
 	}
 	if len(lines) != 1 {
-		return "", fmt.Errorf("%s has %d lines, a token is one; make one with dmutex keygen --out FILE", path, len(lines))
+		return "", fmt.Errorf("%s has %d lines, but a token is one line: create one with dmutex keygen --out FILE", path, len(lines))
 	}
 	if err := CheckToken(lines[0]); err != nil {
 		return "", fmt.Errorf("%s: %w", path, err)
@@ -43,14 +43,15 @@ func ReadToken(path string) (string, error) {
 	return lines[0], nil
 }
 
-// CheckToken reports a token that could be guessed, or cannot be sent.
+// CheckToken returns an error if a token is short enough to guess or cannot be sent in an HTTP
+// header.
 func CheckToken(token string) error {
 	if n := len(token); n < minTokenBytes || n > maxTokenBytes {
-		return fmt.Errorf("the token has %d characters, want %d to %d; make one with dmutex keygen", n, minTokenBytes, maxTokenBytes)
+		return fmt.Errorf("the token has %d characters, but needs %d to %d: create one with dmutex keygen", n, minTokenBytes, maxTokenBytes)
 	}
 	for i := range len(token) {
 		if c := token[i]; c <= ' ' || c > '~' {
-			return fmt.Errorf("character %d of the token is not printable ASCII; make one with dmutex keygen", i+1)
+			return fmt.Errorf("character %d of the token is not printable ASCII: create one with dmutex keygen", i+1)
 		}
 	}
 	return nil

@@ -42,7 +42,7 @@ func TestInterruptedHandshakeIsNotATLSFailure(t *testing.T) {
 		if _, err := creds.Server(t.Context(), conn); err == nil || reason(err) != test.accepted {
 			t.Errorf("accepted connection, %v: got %v, want the reason %q", test.err, err, test.accepted)
 		}
-		if _, err := creds.Client(t.Context(), conn, mtls.Protocol, member("b")); err == nil || reason(err) != test.dialed {
+		if _, err := creds.Client(t.Context(), conn, member("b")); err == nil || reason(err) != test.dialed {
 			t.Errorf("dialed connection, %v: got %v, want the reason %q", test.err, err, test.dialed)
 		}
 	}
@@ -52,7 +52,7 @@ func TestServerReportsThatItsCertificateWasRejected(t *testing.T) {
 	ca, other := testca.New(t), testca.New(t)
 	x, y := pipe(t)
 	done := server(ca.Credentials(ca.Member("c", "b")), y)
-	_, _ = other.Credentials(other.Member("c", "a")).Client(t.Context(), x, mtls.Protocol, member("b"))
+	_, _ = other.Credentials(other.Member("c", "a")).Client(t.Context(), x, member("b"))
 	if err := <-done; reason(err) != mtls.ReasonOther {
 		t.Errorf("got %v, want the reason %q", err, mtls.ReasonOther)
 	}

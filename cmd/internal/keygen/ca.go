@@ -16,10 +16,10 @@ import (
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
-// authority is the CA of a keys directory.
+// authority is the CA of a directory of credentials.
 type authority struct{ mtls.CA }
 
-// cluster is the one that the authority was made for.
+// cluster returns the name of the cluster that the CA was created for.
 func (a *authority) cluster() string {
 	if len(a.Cert.Subject.Organization) == 0 {
 		return ""
@@ -27,11 +27,11 @@ func (a *authority) cluster() string {
 	return a.Cert.Subject.Organization[0]
 }
 
-// openAuthority returns the authority in dir, which it makes when there is none.
+// openAuthority loads the CA in dir, or creates one if there is none.
 func openAuthority(dir, cluster string, now time.Time) (*authority, Certificate, error) {
 	keyPath, certPath := filepath.Join(dir, caKeyFile), filepath.Join(dir, mtls.CAFile)
-	info := Certificate{Path: keyPath, Action: Unchanged}
-	certs, key, err := readPair(certPath, keyPath, "since it signs the certificates")
+	info := Certificate{Path: keyPath, Action: Existing}
+	certs, key, err := readPair(certPath, keyPath, "because it signs the certificates")
 	switch {
 	case err != nil:
 		return nil, info, err
@@ -45,7 +45,7 @@ func openAuthority(dir, cluster string, now time.Time) (*authority, Certificate,
 		}
 		return ca, info, err
 	}
-	for _, cert := range certs { // while authorities change there are two
+	for _, cert := range certs { // The file has two certificates while the CA is being replaced.
 		if !samePublicKey(cert.PublicKey, key) {
 			continue
 		}
@@ -56,20 +56,20 @@ func openAuthority(dir, cluster string, now time.Time) (*authority, Certificate,
 	return nil, info, fmt.Errorf("no certificate in %s belongs to %s", certPath, keyPath)
 }
 
-// check reports an authority that cannot sign for the cluster now.
+// check returns an error if the CA cannot sign certificates for the cluster at this time.
 func (a *authority) check(path, cluster string, now time.Time) error {
 	switch {
 	case !a.Cert.IsCA || a.cluster() == "":
-		return fmt.Errorf("%s was not made by dmutex keygen: use another directory", path)
+		return fmt.Errorf("%s was not created by dmutex keygen: use another directory", path)
 	case cluster != "" && cluster != a.cluster():
 		return fmt.Errorf("%s is for the cluster %q, not %q: use another directory for another cluster", path, a.cluster(), cluster)
 	case now.After(a.Cert.NotAfter):
-		return fmt.Errorf("%s expired on %s: make a new authority in another directory", path, formatDate(a.Cert.NotAfter))
+		return fmt.Errorf("%s expired on %s: create a new CA in another directory", path, formatDate(a.Cert.NotAfter))
 	}
 	return nil
 }
 
-// newAuthority makes an authority, with a new key when key is nil.
+// newAuthority creates a CA and writes its files. It generates a key if key is nil.
 func newAuthority(certPath, keyPath string, key crypto.Signer, cluster string, now time.Time) (*authority, error) {
 	cluster = cmp.Or(cluster, defaultCluster())
 	if key == nil {
@@ -85,11 +85,11 @@ func newAuthority(certPath, keyPath string, key crypto.Signer, cluster string, n
 	return &authority{*ca}, writeNew(certPath, mtls.EncodeCert(ca.Cert), modePublic)
 }
 
-// ensure makes what a node's folder lacks.
+// ensure creates the files that are missing from a node's directory.
 func (a *authority) ensure(cfg Config, node Node) (Certificate, error) {
 	dir := filepath.Join(cfg.Dir, node.dirName())
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return Certificate{}, fmt.Errorf("cannot make the folder of %v: %w", node, err)
+		return Certificate{}, fmt.Errorf("cannot create the directory of %v: %w", node, err)
 	}
 	keys, err := a.ensureCertificate(cfg, node, dir)
 	if err == nil {
@@ -98,11 +98,12 @@ func (a *authority) ensure(cfg Config, node Node) (Certificate, error) {
 	return keys, err
 }
 
-// ensureOwn makes what a node lacks of certificate and key.
+// ensureCertificate creates a node's key and certificate if they are missing, and renews the
+// certificate if cfg asks for that.
 func (a *authority) ensureCertificate(cfg Config, node Node, dir string) (Certificate, error) {
 	keyPath, certPath := filepath.Join(dir, mtls.KeyFile), filepath.Join(dir, mtls.CertFile)
 	keys := Certificate{Node: node, Path: dir, Action: Renewed}
-	certs, key, err := readPair(certPath, keyPath, "or move the certificate away for new ones")
+	certs, key, err := readPair(certPath, keyPath, "or remove the certificate to create a new pair")
 	switch {
 	case err != nil:
 		return keys, err
@@ -116,7 +117,7 @@ func (a *authority) ensureCertificate(cfg Config, node Node, dir string) (Certif
 			return keys, err
 		}
 		if !cfg.Renew {
-			keys.Action, keys.Expiry = Unchanged, certs[0].NotAfter
+			keys.Action, keys.Expiry = Existing, certs[0].NotAfter
 			return keys, nil
 		}
 	}
@@ -128,22 +129,22 @@ func (a *authority) ensureCertificate(cfg Config, node Node, dir string) (Certif
 	return keys, replace(certPath, mtls.EncodeCert(cert), modeNode)
 }
 
-// owns checks that the certificate in a folder is the one that was asked for.
+// checkExisting checks that an existing certificate matches the node, its key and this CA.
 func (a *authority) checkExisting(cert *x509.Certificate, key crypto.Signer, node Node, dir string) error {
 	want := node.identity(a.cluster())
 	switch {
 	case len(cert.URIs) != 1 || cert.URIs[0].String() != want.String():
-		return fmt.Errorf("%s has keys for %v, not for %v of the cluster %q: move it away, or use another name",
+		return fmt.Errorf("%s has a certificate for %v, not for %v of the cluster %q: move the directory away, or use another name",
 			dir, cert.URIs, node, a.cluster())
 	case cert.CheckSignatureFrom(a.Cert) != nil:
-		return fmt.Errorf("%s has a certificate of another authority: move %s away for one of this authority", dir, mtls.CertFile)
+		return fmt.Errorf("%s has a certificate from another CA: remove %s to get one from this CA", dir, mtls.CertFile)
 	case !samePublicKey(cert.PublicKey, key):
-		return fmt.Errorf("%s and %s in %s do not belong together: move both away for new ones", mtls.CertFile, mtls.KeyFile, dir)
+		return fmt.Errorf("%s and %s in %s do not belong together: remove both to create a new pair", mtls.CertFile, mtls.KeyFile, dir)
 	}
 	return nil
 }
 
-// issue signs a certificate for a node.
+// issue signs a certificate for a node. The certificate expires no later than the CA.
 func (a *authority) issue(node Node, key crypto.Signer, now time.Time, days int) (*x509.Certificate, error) {
 	template, err := mtls.Template(node.identity(a.cluster()), now.Add(-backdate), now.AddDate(0, 0, days))
 	if err != nil {
@@ -155,7 +156,7 @@ func (a *authority) issue(node Node, key crypto.Signer, now time.Time, days int)
 	return a.Sign(template, key.Public())
 }
 
-// newKey makes a private key and writes it.
+// newKey generates a private key and writes it to a new file.
 func newKey(path string, mode os.FileMode) (crypto.Signer, error) {
 	key, text, err := mtls.NewKey()
 	if err != nil {
@@ -164,8 +165,8 @@ func newKey(path string, mode os.FileMode) (crypto.Signer, error) {
 	return key, writeNew(path, text, mode)
 }
 
-// readPair reads certificates and the key of one of them. It returns nil for what is not
-// there, but a certificate without its key is an error.
+// readPair reads a certificate file and its key file. It returns nil for a file that is missing. A
+// certificate without a key is an error, and remedy completes its message.
 func readPair(certPath, keyPath, remedy string) ([]*x509.Certificate, crypto.Signer, error) {
 	key, err := readKey(keyPath)
 	if err != nil {
@@ -173,12 +174,12 @@ func readPair(certPath, keyPath, remedy string) ([]*x509.Certificate, crypto.Sig
 	}
 	certs, err := readCerts(certPath)
 	if certs != nil && key == nil {
-		err = fmt.Errorf("%s exists, but %s is missing: bring it back, %s", certPath, keyPath, remedy)
+		err = fmt.Errorf("%s exists, but %s is missing: restore it, %s", certPath, keyPath, remedy)
 	}
 	return certs, key, err
 }
 
-// readKey returns nil when there is no such file.
+// readKey reads a private key. It returns nil if the file does not exist.
 func readKey(path string) (crypto.Signer, error) {
 	text, err := mtls.ReadSecret(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -189,7 +190,7 @@ func readKey(path string) (crypto.Signer, error) {
 	}
 	block, _ := pem.Decode(text)
 	if block == nil {
-		return nil, fmt.Errorf("%s holds no key in PEM: if a run was cut off, remove it", path)
+		return nil, fmt.Errorf("%s holds no key in PEM format: remove it if an earlier run was interrupted", path)
 	}
 	parsed, err := x509.ParsePKCS8PrivateKey(block.Bytes)
 	if err != nil {
@@ -197,12 +198,12 @@ func readKey(path string) (crypto.Signer, error) {
 	}
 	key, ok := parsed.(crypto.Signer)
 	if !ok {
-		return nil, fmt.Errorf("%s: a key that cannot sign", path)
+		return nil, fmt.Errorf("%s holds a key that cannot sign", path)
 	}
 	return key, nil
 }
 
-// readCerts reads one or several certificates. It returns nil when there is no such file.
+// readCerts reads one or more certificates. It returns nil if the file does not exist.
 func readCerts(path string) ([]*x509.Certificate, error) {
 	text, err := mtls.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -224,10 +225,11 @@ func readCerts(path string) ([]*x509.Certificate, error) {
 		certs = append(certs, cert)
 	}
 	if len(certs) == 0 {
-		return nil, fmt.Errorf("%s holds no certificate in PEM: if a run was cut off, remove it", path)
+		return nil, fmt.Errorf("%s holds no certificate in PEM format: remove it if an earlier run was interrupted", path)
 	}
-	if begun := bytes.Count(text, []byte("-----BEGIN ")); begun != len(certs) { // pem.Decode skips what it cannot read
-		return nil, fmt.Errorf("%s: %d certificates begin and %d can be read: it is damaged: replace it", path, begun, len(certs))
+	// pem.Decode silently skips blocks that it cannot parse.
+	if begun := bytes.Count(text, []byte("-----BEGIN ")); begun != len(certs) {
+		return nil, fmt.Errorf("%s: %d certificates begin, but only %d can be read: replace the damaged file", path, begun, len(certs))
 	}
 	return certs, nil
 }

@@ -7,11 +7,11 @@ import (
 	"testing"
 )
 
-// A node's folder has all that its machine needs, and nothing of it is open to others,
-// here or where scp has made it with the same modes; there a group reads it.
-func TestFoldersAreCopiedAsTheyAre(t *testing.T) {
+// A node's directory has exactly the files that its machine needs. No secret is accessible to other
+// users, even after scp has copied the files with their modes.
+func TestFilesHaveSafeModes(t *testing.T) {
 	cfg := testConfig(t, Node{true, "a"}, Node{false, "ops"}, Node{false, ""})
-	old := syscall.Umask(0o077) // as careful people have it
+	old := syscall.Umask(0o077) // The modes must not depend on the umask.
 	makeKeys(t, cfg)
 	syscall.Umask(old)
 	made := contents(t, cfg.Dir)
@@ -23,7 +23,7 @@ func TestFoldersAreCopiedAsTheyAre(t *testing.T) {
 	}
 	for name := range made {
 		if want[name] == 0 {
-			t.Errorf("%s is there, and nobody needs it", name)
+			t.Errorf("unexpected file %s", name)
 		}
 	}
 	for name, mode := range want {

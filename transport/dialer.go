@@ -1,0 +1,240 @@
+package transport
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"hash/fnv"
+	"math/rand/v2"
+	"net"
+	"syscall"
+	"time"
+
+	"github.com/treequorum/dmutex/transport/mtls"
+)
+
+// dialer maintains the outbound connection to one member at one address. Its goroutine dials when
+// there is something to send, and then writes. The queue outlives individual connections.
+type dialer struct {
+	t    *TCP
+	name string
+	addr string
+	q    *queue
+	rng  *rand.Rand // backoff jitter; used only by run
+
+	ctx    context.Context //nolint:containedctx // It lasts as long as the dialer.
+	retire context.CancelFunc
+
+	seen   chan struct{} // signaled when the member dials this node, which shows that it is up
+	seenAt time.Time     // when seen was last signaled; guarded by t.mu
+
+	failures int       // consecutive attempts that did not produce a lasting connection
+	tried    time.Time // when the last attempt started
+}
+
+func newDialer(t *TCP, name, addr string, q *queue) *dialer {
+	h := fnv.New64a()
+	_, _ = h.Write([]byte(name)) // Writing to a hash never fails.
+	ctx, retire := context.WithCancel(t.ctx)
+	return &dialer{
+		t: t, name: name, addr: addr, q: q, ctx: ctx, retire: retire, seen: make(chan struct{}, 1),
+		rng: rand.New(rand.NewPCG(t.cfg.Seed, h.Sum64())), //nolint:gosec // Jitter is not a secret.
+	}
+}
+
+// skipBackoff ends the current or next backoff early. It does so at most once per BackoffMax,
+// because two nodes whose connections keep failing would otherwise trigger each other in a tight
+// loop. t.mu must be held.
+func (d *dialer) skipBackoff() {
+	if time.Since(d.seenAt) < d.t.limits.BackoffMax {
+		return
+	}
+	d.seenAt = time.Now()
+	select {
+	case d.seen <- struct{}{}:
+	default:
+	}
+}
+
+// stopped reports whether the dialer has been retired or the transport is closing.
+func (d *dialer) stopped() bool { return d.ctx.Err() != nil || isClosed(d.t.closing) }
+
+// run maintains a connection for as long as one is needed, until the dialer is stopped.
+func (d *dialer) run() {
+	for d.wait() {
+		d.tried = time.Now()
+		l, err := d.dial()
+		if err != nil {
+			d.failed(err)
+			continue
+		}
+		for l != nil {
+			since, next := time.Now(), d.replaceIfSilent(l)
+			stop := context.AfterFunc(d.ctx, l.close)
+			d.t.serve(l)
+			stop()
+			if time.Since(since) >= d.t.limits.BackoffMax {
+				d.failures = 0 // The connection was stable, so redial at once.
+			} else {
+				d.failures++
+			}
+			l = <-next
+		}
+	}
+	d.t.count.add(&d.t.count.DroppedBroken, d.q.discard())
+}
+
+// replaceIfSilent dials a second connection when l has been silent for too long. If l is still
+// silent when that dial succeeds, it closes l. Once l is closed, the returned channel yields the
+// replacement, or nil if there is none.
+func (d *dialer) replaceIfSilent(l *link) <-chan *link {
+	replacement := make(chan *link, 1)
+	d.t.wg.Go(func() {
+		defer close(replacement)
+		silence := d.t.limits.Silence
+		for left := silence; ; left = silence - l.unanswered() {
+			select {
+			case <-time.After(max(left, silence/16)):
+			case <-l.dead:
+				return
+			case <-d.t.closing: // The link flushes its queue itself.
+				return
+			}
+			if l.unanswered() < silence {
+				continue
+			}
+			next, err := d.dial()
+			switch {
+			case err != nil: // The member is unreachable, so keep l.
+			case l.unanswered() < silence, d.stopped():
+				next.close()
+			default:
+				replacement <- next
+				l.close()
+				return
+			}
+		}
+	})
+	return replacement
+}
+
+// wait blocks until the backoff has passed and a message has been queued recently. It returns false
+// if the dialer is stopped.
+func (d *dialer) wait() bool {
+	if d.failures > 0 {
+		// The time that the failed attempt took counts toward the backoff.
+		pause := time.NewTimer(d.backoff() - time.Since(d.tried))
+		defer pause.Stop()
+		select {
+		case <-pause.C:
+		case <-d.seen:
+		case <-d.ctx.Done():
+			return false
+		case <-d.t.closing:
+			return false
+		}
+	}
+	for !d.q.usedSince(time.Now().Add(-redialWindow)) {
+		select {
+		case <-d.q.ready:
+		case <-d.ctx.Done():
+			return false
+		case <-d.t.closing:
+			return false
+		}
+	}
+	return !d.stopped()
+}
+
+// backoff returns a random delay whose upper bound doubles with each failure. The randomness keeps
+// many nodes from reconnecting at the same time.
+func (d *dialer) backoff() time.Duration {
+	bound := backoffMin
+	for i := 1; i < d.failures && bound < d.t.limits.BackoffMax; i++ {
+		bound *= 2
+	}
+	return time.Duration(d.rng.Int64N(int64(min(bound, d.t.limits.BackoffMax)) + 1))
+}
+
+// dial connects to the member and completes the handshake.
+func (d *dialer) dial() (*link, error) {
+	t := d.t
+	t.count.add(&t.count.Dials, 1)
+	conn, err := t.cfg.Resolver.Dial(d.ctx, d.addr, t.limits.Dial, t.connect)
+	if err != nil {
+		return nil, fmt.Errorf("transport: dial peer %q: %w", d.name, err)
+	}
+	stop := context.AfterFunc(d.ctx, func() { _ = conn.Close() })
+	l, err := d.handshake(conn)
+	if !stop() && err == nil {
+		err = context.Canceled
+	}
+	if err != nil {
+		_ = conn.Close()
+		if !d.stopped() {
+			t.cfg.Watch.Refused(err, d.name, conn.RemoteAddr(), false)
+		}
+		return nil, err
+	}
+	return l, nil
+}
+
+// handshake performs the TLS handshake, if TLS is configured, and exchanges hellos.
+func (d *dialer) handshake(conn net.Conn) (*link, error) {
+	t := d.t
+	if err := conn.SetDeadline(time.Now().Add(t.limits.Handshake)); err != nil {
+		return nil, fmt.Errorf("%w: %w", ErrHandshake, err)
+	}
+	if t.cfg.TLS != nil {
+		want := mtls.Identity{Cluster: t.cfg.Cluster, Role: mtls.RoleMember, Name: d.name}
+		secure, err := t.cfg.TLS.Client(d.ctx, conn, want)
+		if err != nil {
+			return nil, fmt.Errorf("%w: with peer %q: %w", ErrHandshake, d.name, err)
+		}
+		conn = secure
+	}
+	br := bufio.NewReaderSize(conn, readBuffer)
+	if err := t.greetOutbound(conn, br, d.name); err != nil {
+		return nil, err
+	}
+	return newLink(t, conn, br, d.name, false, d.q), nil
+}
+
+// failed counts a failed attempt and reports it to the handler.
+func (d *dialer) failed(err error) {
+	d.failures++
+	t := d.t
+	if d.stopped() {
+		return
+	}
+	mismatch, isMismatch := errors.AsType[MismatchError](err)
+	_, tlsFailure := errors.AsType[*mtls.Error](err)
+	if isMismatch || tlsFailure { // A configuration error will not be fixed within milliseconds.
+		d.failures = max(d.failures, maxBackoffFailures)
+	}
+	switch {
+	case isMismatch:
+		t.count.add(&t.count.Mismatches, 1)
+		t.handler.PeerMismatch(mismatch)
+	case tlsFailure || isRefusal(err):
+		t.count.add(&t.count.DialsRefused, 1)
+		t.handler.PeerRefused(d.name)
+	default:
+		t.count.add(&t.count.DialsFailed, 1)
+	}
+}
+
+// isRefusal reports whether err is a hint that the peer is down. A timeout is not such a hint.
+// Neither is a local shortage of file descriptors, memory or ports.
+func isRefusal(err error) bool {
+	for _, own := range []error{
+		syscall.EMFILE, syscall.ENFILE, syscall.ENOBUFS, syscall.ENOMEM, syscall.EADDRNOTAVAIL, context.Canceled,
+	} {
+		if errors.Is(err, own) {
+			return false
+		}
+	}
+	ne, ok := errors.AsType[net.Error](err)
+	return !ok || !ne.Timeout()
+}

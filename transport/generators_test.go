@@ -1,0 +1,223 @@
+package transport
+
+import (
+	"pgregory.net/rapid"
+
+	"github.com/treequorum/dmutex/node"
+)
+
+// genText generates valid names and labels, often of the maximum length.
+func genText(minLen, maxLen int) *rapid.Generator[string] {
+	return rapid.Custom(func(t *rapid.T) string {
+		s := rapid.StringOfN(rapid.SampledFrom([]rune("ab/-. ~é世𝄞")), -1, -1, maxLen).Draw(t, "text")
+		for len(s) < minLen {
+			s += "x"
+		}
+		if rapid.IntRange(0, 9).Draw(t, "full") == 0 {
+			for len(s) < maxLen {
+				s += "y"
+			}
+		}
+		return s
+	})
+}
+
+func genIncarnation() *rapid.Generator[node.Incarnation] {
+	return rapid.Custom(func(t *rapid.T) node.Incarnation {
+		return node.Incarnation{Start: rapid.Int64Min(0).Draw(t, "start"), Random: rapid.Uint64().Draw(t, "random")}
+	})
+}
+
+// genMessage generates a message in which exactly the fields of its type are set.
+func genMessage(typ node.MessageType) *rapid.Generator[node.Message] {
+	return rapid.Custom(func(t *rapid.T) node.Message {
+		full := node.Message{
+			Type: typ,
+			From: genText(1, MaxNodeName).Draw(t, "from"), To: genText(1, MaxNodeName).Draw(t, "to"),
+			FromIncarnation: genIncarnation().Draw(t, "from inc"), ToIncarnation: genIncarnation().Draw(t, "to inc"),
+			Fingerprint: rapid.Uint64().Draw(t, "fingerprint"),
+			List:        rapid.Uint64().Draw(t, "list"),
+			Timestamp:   node.Timestamp(rapid.Int64Range(0, int64(node.MaxTimestamp)).Draw(t, "timestamp")),
+			Sent:        node.Instant(rapid.Int64Min(0).Draw(t, "sent")), Echo: node.Instant(rapid.Int64Min(0).Draw(t, "echo")),
+			Session: rapid.Uint64().Draw(t, "session"), Vote: node.Vote(rapid.Uint8Max(2).Draw(t, "vote")),
+			Lock:              genText(1, MaxLockName).Draw(t, "lock"),
+			ID:                node.RequestID{Incarnation: genIncarnation().Draw(t, "id"), Counter: rapid.Uint64().Draw(t, "counter")},
+			RequestTime:       node.Timestamp(rapid.Int64Range(0, int64(node.MaxTimestamp)).Draw(t, "request time")),
+			Holding:           rapid.Bool().Draw(t, "holding"),
+			Label:             genText(0, MaxLabel).Draw(t, "label"),
+			Number:            rapid.Uint64().Draw(t, "number"),
+			Token:             rapid.Uint64().Draw(t, "token"),
+			HighWater:         rapid.Uint64().Draw(t, "high-water mark"),
+			Accepted:          rapid.Bool().Draw(t, "accepted"),
+			HighWaterKnown:    rapid.Bool().Draw(t, "high-water known"),
+			Ended:             rapid.Bool().Draw(t, "ended"),
+			Force:             rapid.Bool().Draw(t, "force"),
+			PID:               rapid.IntMin(0).Draw(t, "pid"),
+			Lease:             node.CallID(rapid.Uint64().Draw(t, "lease")),
+			ForcedBy:          genText(0, MaxLabel).Draw(t, "forced by"),
+			Contender:         genText(1, MaxNodeName).Draw(t, "contender"),
+			Holder:            genText(1, MaxNodeName).Draw(t, "holder"),
+			Responder:         genText(1, MaxNodeName).Draw(t, "responder"),
+			Origin:            genText(1, MaxNodeName).Draw(t, "origin"),
+			OriginIncarnation: genIncarnation().Draw(t, "origin inc"),
+			Ahead:             rapid.Uint32().Draw(t, "ahead"),
+			Owner:             genText(1, MaxNodeName).Draw(t, "owner"),
+			OwnerHolds:        rapid.Bool().Draw(t, "owner holds"),
+			Since:             node.Duration(rapid.Int64Min(0).Draw(t, "since")),
+			State:             node.RequestState(rapid.Uint8Range(1, 3).Draw(t, "state")),
+			NeedMajority:      rapid.Bool().Draw(t, "need majority"),
+			Rival:             genIncarnation().Draw(t, "rival"),
+			UnreachableAt:     genText(0, MaxAddr).Draw(t, "no answer at"),
+			Wall:              node.Timestamp(rapid.Int64Range(0, int64(node.MaxTimestamp)).Draw(t, "wall")),
+			Round:             rapid.Uint64().Draw(t, "round"),
+			Reason:            node.NotReadyReason(rapid.Uint8Range(1, 7).Draw(t, "reason")),
+			After:             genText(0, MaxLockName).Draw(t, "after"),
+			Report:            genReport().Draw(t, "report"),
+			Quarantine:        node.Duration(rapid.Int64Min(0).Draw(t, "quarantine")),
+			Young:             rapid.Bool().Draw(t, "young"),
+			Quarantined:       rapid.Bool().Draw(t, "quarantined"),
+			Lists:             rapid.Ptr(rapid.Custom(drawLists), true).Draw(t, "lists"),
+		}
+		return onlyFieldsOf(full)
+	})
+}
+
+// onlyFieldsOf clears the fields that m's type does not carry. It follows the protocol's table of
+// messages and not the codec, so it exposes a field that the codec omits.
+func onlyFieldsOf(m node.Message) node.Message {
+	out := node.Message{
+		Type: m.Type, From: m.From, To: m.To, FromIncarnation: m.FromIncarnation,
+		ToIncarnation: m.ToIncarnation, Fingerprint: m.Fingerprint, List: m.List, Timestamp: m.Timestamp,
+		Young: m.Young, Quarantined: m.Quarantined, Lists: m.Lists,
+	}
+	if m.Type.FromMember() {
+		out.Echo, out.Session, out.Vote = m.Echo, m.Session, m.Vote
+	} else {
+		out.Sent = m.Sent
+	}
+	switch m.Type {
+	case node.MsgKeepAlive:
+		out.Echo, out.NeedMajority, out.Quarantine = m.Echo, m.NeedMajority, m.Quarantine
+		return out
+	case node.MsgKeepAliveAck:
+		out.Rival, out.UnreachableAt, out.Sent, out.Wall = m.Rival, m.UnreachableAt, m.Sent, m.Wall
+		out.HighWaterKnown, out.HighWater = m.HighWaterKnown, m.HighWater
+		return out
+	case node.MsgReadHighWater:
+		out.Round = m.Round
+		return out
+	case node.MsgHighWater:
+		out.Round, out.HighWaterKnown, out.HighWater = m.Round, m.HighWaterKnown, m.HighWater
+		return out
+	case node.MsgGoodbye:
+		return out
+	case node.MsgGossip:
+		out.Payload = "p\x00\xff"
+		return out
+	case node.MsgInspect:
+		out.Lock, out.Round, out.After, out.Quarantine = m.Lock, m.Round, m.After, m.Quarantine
+		return out
+	case node.MsgInspection:
+		out.Round, out.Report = m.Round, m.Report
+		return out
+	}
+	out.Lock, out.ID = m.Lock, m.ID
+	switch m.Type {
+	case node.MsgRequest:
+		out.RequestTime, out.Holding, out.Label, out.PID, out.Since = m.RequestTime, m.Holding, m.Label, m.PID, m.Since
+	case node.MsgGrant:
+		out.Number, out.HighWater = m.Number, m.HighWater
+	case node.MsgQueued:
+		out.Ahead, out.Owner, out.OwnerHolds = m.Ahead, m.Owner, m.OwnerHolds
+		out.RequestTime, out.Label, out.PID, out.Since = m.RequestTime, m.Label, m.PID, m.Since
+	case node.MsgInquire:
+		out.Number, out.Contender, out.RequestTime, out.Label, out.PID, out.Since = m.Number, m.Contender, m.RequestTime, m.Label, m.PID, m.Since
+	case node.MsgYield, node.MsgValidate:
+		out.Number = m.Number
+	case node.MsgValidateReply:
+		out.RequestTime, out.Number, out.State, out.Label, out.PID, out.Since = m.RequestTime, m.Number, m.State, m.Label, m.PID, m.Since
+	case node.MsgCommit:
+		out.Token = m.Token
+	case node.MsgCommitted:
+		out.Token, out.Accepted, out.HighWater = m.Token, m.Accepted, m.HighWater
+	case node.MsgNotReady:
+		out.Reason, out.Quarantine = m.Reason, m.Quarantine
+	case node.MsgForce:
+		out.Round, out.Lease, out.ForcedBy, out.Holder = m.Round, m.Lease, m.ForcedBy, m.Holder
+	case node.MsgForced:
+		out.Round, out.Ended, out.Responder = m.Round, m.Ended, m.Responder
+	case node.MsgRelay:
+		out.Round, out.Lease, out.ForcedBy, out.Force = m.Round, m.Lease, m.ForcedBy, m.Force
+		out.Origin, out.OriginIncarnation = m.Origin, m.OriginIncarnation
+	case node.MsgRelayed:
+		out.Round, out.Ended, out.Report = m.Round, m.Ended, m.Report
+		out.Origin, out.OriginIncarnation = m.Origin, m.OriginIncarnation
+	}
+	return out
+}
+
+// allTypes lists every message type of this version.
+func allTypes() []node.MessageType {
+	var types []node.MessageType
+	for typ := node.MessageType(1); typ.Valid(); typ++ {
+		types = append(types, typ)
+	}
+	return types
+}
+
+func genWait() *rapid.Generator[node.WaitReport] {
+	return rapid.Custom(func(t *rapid.T) node.WaitReport {
+		return node.WaitReport{
+			PID:  rapid.IntMin(0).Draw(t, "pid"),
+			Node: genText(1, MaxNodeName).Draw(t, "node"), Label: genText(0, MaxLabel).Draw(t, "label"),
+			ID:    node.RequestID{Incarnation: genIncarnation().Draw(t, "id"), Counter: rapid.Uint64().Draw(t, "counter")},
+			Time:  node.Timestamp(rapid.Int64Range(0, int64(node.MaxTimestamp)).Draw(t, "time")),
+			Since: node.Duration(rapid.Int64Min(0).Draw(t, "since")),
+		}
+	})
+}
+
+func genLockReport() *rapid.Generator[node.LockReport] {
+	return rapid.Custom(func(t *rapid.T) node.LockReport {
+		l := node.LockReport{
+			Name: genText(1, MaxLockName).Draw(t, "name"), GrantedHolds: rapid.Bool().Draw(t, "holds"),
+			HighWater: rapid.Uint64().Draw(t, "high-water mark"), HighWaterFromGrant: rapid.Bool().Draw(t, "high-water mark from grant"),
+			Queued: rapid.Uint32().Draw(t, "queued"), State: node.RequestState(rapid.Uint8Max(3).Draw(t, "state")),
+			ID:    node.RequestID{Incarnation: genIncarnation().Draw(t, "id"), Counter: rapid.Uint64().Draw(t, "counter")},
+			Lease: node.CallID(rapid.Uint64().Draw(t, "lease")), Rule: node.Vote(rapid.Uint8Max(2).Draw(t, "rule")),
+			Remaining: node.Duration(rapid.Int64Min(0).Draw(t, "remaining")), Detached: node.Duration(rapid.Int64Min(0).Draw(t, "kept")), Token: rapid.Uint64().Draw(t, "token"),
+			Granting: [2]uint64{rapid.Uint64().Draw(t, "low"), rapid.Uint64().Draw(t, "high")}, CallerCount: rapid.Uint32().Draw(t, "calling"),
+		}
+		if rapid.Bool().Draw(t, "granted") {
+			l.Granted = genWait().Draw(t, "grant")
+		}
+		for range rapid.IntRange(0, 3).Draw(t, "waiting") {
+			l.Queue = append(l.Queue, genWait().Draw(t, "wait"))
+		}
+		for range rapid.IntRange(0, 2).Draw(t, "callers") {
+			l.Callers = append(l.Callers, node.CallerReport{
+				PID:   rapid.IntMin(0).Draw(t, "pid"),
+				Label: genText(0, MaxLabel).Draw(t, "label"), Since: node.Duration(rapid.Int64Min(0).Draw(t, "since")),
+			})
+		}
+		return l
+	})
+}
+
+func genReport() *rapid.Generator[*node.Report] {
+	return rapid.Custom(func(t *rapid.T) *node.Report {
+		r := &node.Report{
+			Node: genText(1, MaxNodeName).Draw(t, "node"), Incarnation: genIncarnation().Draw(t, "incarnation"),
+			Member: rapid.Bool().Draw(t, "member"), Quarantined: rapid.Bool().Draw(t, "quarantined"),
+			QuarantineLeft: node.Duration(rapid.Int64Min(0).Draw(t, "left")), HighWaterKnown: rapid.Bool().Draw(t, "high-water mark known"),
+			Vote: node.Vote(rapid.Uint8Max(2).Draw(t, "vote")), Sessions: rapid.Uint32().Draw(t, "sessions"),
+			Locks: rapid.Uint32().Draw(t, "locks"), Requests: rapid.Uint32().Draw(t, "requests"), More: rapid.Bool().Draw(t, "more"),
+			Version: genText(0, MaxVersion).Draw(t, "version"), Changing: rapid.Bool().Draw(t, "changing"),
+			StartMode: genText(0, MaxStart).Draw(t, "start"),
+		}
+		for range rapid.IntRange(0, 3).Draw(t, "list") {
+			r.List = append(r.List, genLockReport().Draw(t, "lock"))
+		}
+		return r
+	})
+}

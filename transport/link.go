@@ -1,0 +1,218 @@
+package transport
+
+import (
+	"bufio"
+	"errors"
+	"io"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/treequorum/dmutex/node"
+)
+
+const (
+	// readBuffer holds a few dozen typical messages, so that one read returns many of them.
+	readBuffer = 4 << 10
+	// maxBatch limits the bytes in one write. It is large enough to amortize the system call, and
+	// small enough that stale messages are dropped from the queue instead of reaching a slow
+	// receiver.
+	maxBatch = 64 << 10
+	// maxIdleBuffer is the capacity that an empty buffer may retain. A member can have 16,384
+	// connections, so larger buffers would add up.
+	maxIdleBuffer = 16 << 10
+	// maxBackoffFailures is a failure count at which the backoff has reached any cap.
+	maxBackoffFailures = 32
+)
+
+// link is a connection that has completed its handshake.
+type link struct {
+	t       *TCP
+	conn    net.Conn
+	br      *bufio.Reader
+	peer    string // the node name at the other end
+	inbound bool   // whether the other end dialed
+	client  bool   // whether the other end is a client
+	q       *queue // messages to send; an outbound link uses its dialer's queue
+	once    sync.Once
+	dead    chan struct{} // closed by close
+	began   time.Time
+	// awaitingSince is the time of the first write after the latest read, in nanoseconds since
+	// began. It is zero if nothing has been written since that read.
+	awaitingSince atomic.Int64
+	// process is the incarnation that sent the latest message, or nil before the first message.
+	process atomic.Pointer[node.Incarnation]
+
+	// writing is a lock that guards writes. It is a channel because testing/synctest does not
+	// advance time while a goroutine waits for a mutex.
+	writing chan struct{}
+	batch   []byte // guarded by writing
+}
+
+func newLink(t *TCP, conn net.Conn, br *bufio.Reader, name string, inbound bool, q *queue) *link {
+	return &link{t: t, conn: conn, br: br, peer: name, inbound: inbound, q: q, dead: make(chan struct{}), writing: make(chan struct{}, 1), began: time.Now()}
+}
+
+// unanswered returns how long ago the oldest unanswered write happened, or zero if there is none.
+func (l *link) unanswered() time.Duration {
+	if asked := l.awaitingSince.Load(); asked != 0 {
+		return time.Since(l.began) - time.Duration(asked)
+	}
+	return 0
+}
+
+// serve reads and writes messages until the connection is closed.
+func (t *TCP) serve(l *link) {
+	if !t.addLink(l) {
+		l.close()
+		return
+	}
+	t.recheck(l, time.Now())
+	t.wg.Go(l.read)
+	l.write()
+	if t.removeLink(l) {
+		t.handler.PeerGone(l.peer)
+	}
+}
+
+// close closes the connection, which stops its reader and writer. It may be called more than once.
+func (l *link) close() {
+	l.once.Do(l.end)
+}
+
+// end does the work of close. It must run through l.once.
+func (l *link) end() {
+	_ = l.conn.Close() // The connection is abandoned, so an error is irrelevant.
+	close(l.dead)
+}
+
+// read delivers messages until the connection is closed. A corrupt or malformed frame closes the
+// connection, because the next frame boundary can no longer be trusted. The peer then dials again.
+func (l *link) read() {
+	defer l.close()
+	var dec decoder
+	var buf []byte
+	count := &l.t.count
+	for {
+		payload, err := readFrame(l.conn, l.br, buf, l.t.limits.Read)
+		if err != nil {
+			switch {
+			case errors.Is(err, errDamaged):
+				count.add(&count.Damaged, 1)
+			case errors.Is(err, ErrInvalidFrame), errors.Is(err, io.ErrUnexpectedEOF):
+				count.add(&count.DecodeErrors, 1)
+			}
+			return
+		}
+		if l.awaitingSince.Swap(0) != 0 && !l.inbound && l.q.nonEmpty() {
+			l.q.wake() // The writer held these messages back during the silence.
+		}
+		buf = payload
+		if cap(buf) > maxIdleBuffer {
+			buf = nil // The payload stays valid for this iteration.
+		}
+		m, err := dec.message(payload)
+		if !count.received(payload, err) {
+			return
+		}
+		l.q.corked.Store(l.inbound)
+		if err == nil {
+			l.deliver(m)
+		}
+		if l.inbound && !frameBuffered(l.br) && !l.flushReplies() {
+			return
+		}
+	}
+}
+
+// flushReplies writes the replies to the messages of one read in a single batch, which is faster
+// than waking the writer. Only the accepting end does this. If both readers wrote, each could block
+// until the other one reads.
+func (l *link) flushReplies() bool {
+	l.q.corked.Store(false)
+	return l.flush()
+}
+
+// deliver passes a message to the handler if the connection may carry it. The dialing end sends
+// requests and the accepting end sends replies, each under the name in its hello. Without this
+// check one node could impersonate another.
+func (l *link) deliver(m node.Message) {
+	gossip := m.Type == node.MsgGossip // Only members gossip, and gossip carries no incarnation.
+	if m.From != l.peer || m.To != l.t.cfg.Name || m.Type.FromMember() == l.inbound || gossip && l.client {
+		l.t.count.add(&l.t.count.Misaddressed, 1)
+		return
+	}
+	if isClosed(l.t.closing) {
+		return
+	}
+	if p := l.process.Load(); !gossip && (p == nil || *p != m.FromIncarnation) {
+		process := m.FromIncarnation
+		l.process.Store(&process)
+	}
+	// Members adopt a member list that includes its sender. A client must not become a member that
+	// way.
+	if l.client {
+		m.Lists = nil
+	}
+	l.t.handler.Deliver(m)
+}
+
+// write sends queued messages until the connection is closed or the transport closes.
+func (l *link) write() {
+	defer l.close()
+	for {
+		if !l.flush() {
+			return
+		}
+		select {
+		case <-l.q.ready:
+		case <-l.dead:
+			return
+		case <-l.t.closing:
+			l.finish()
+			return
+		}
+	}
+}
+
+// flush writes all queued messages in batches. It returns false if the connection has failed.
+func (l *link) flush() bool {
+	l.writing <- struct{}{}
+	defer func() { <-l.writing }()
+	count := &l.t.count
+	for {
+		if !l.inbound && l.unanswered() >= l.t.limits.Silence && !isClosed(l.t.closing) {
+			return true // Keep the messages for a connection that works.
+		}
+		var frames int
+		now := time.Now()
+		l.batch, frames = l.q.take(l.batch[:0], now)
+		if frames == 0 {
+			if cap(l.batch) > maxIdleBuffer {
+				l.batch = nil
+			}
+			return true
+		}
+		l.awaitingSince.CompareAndSwap(0, int64(now.Sub(l.began))+1)
+		err := l.conn.SetWriteDeadline(now.Add(l.t.limits.Write))
+		if err == nil {
+			_, err = l.conn.Write(l.batch)
+		}
+		if err != nil {
+			count.add(&count.DroppedBroken, frames)
+			return false
+		}
+		count.sent(frames, len(l.batch))
+	}
+}
+
+// finish flushes the queue, half-closes the connection and waits for the peer to close it. A full
+// close could send a reset, which would make the peer discard a Goodbye that it has not read yet.
+// TCP.Close limits the wait by closing the link.
+func (l *link) finish() {
+	if !l.flush() || closeWrite(l.conn) != nil {
+		return
+	}
+	<-l.dead
+}

@@ -1,0 +1,148 @@
+package mtls
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"strings"
+	"sync"
+	"syscall"
+)
+
+// Reason is a short description of why a connection was refused.
+type Reason string
+
+// The reasons for which a connection is refused.
+const (
+	ReasonNoCertificate Reason = "no certificate"                       // the peer presented none
+	ReasonUnknownCA     Reason = "certificate from an unknown CA"       // no trusted CA signed the chain
+	ReasonExpired       Reason = "certificate expired or not valid yet" // any certificate in the chain
+	ReasonWrongName     Reason = "certificate of another node"          // also another cluster, or no identity
+	ReasonWrongRole     Reason = "certificate for another role"         // also a missing extended key usage
+	ReasonPlain         Reason = "plaintext connection where TLS is required"
+	ReasonTLS           Reason = "TLS connection where TLS is not configured"
+	ReasonByPeer        Reason = "refused by the other end" // a dialed peer closed the connection
+	ReasonOther         Reason = "TLS handshake failed"     // wrong version or protocol, alert, timeout
+)
+
+// maxText limits the bytes of error text that a Watcher reports, because unauthenticated peers
+// influence that text.
+const maxText = 512
+
+// Error describes why a connection was refused.
+type Error struct {
+	Reason Reason
+	Text   string // details and advice; text from the peer is quoted
+}
+
+// Error returns the reason followed by the details.
+func (e *Error) Error() string { return string(e.Reason) + ": " + e.Text }
+
+// Refusalf returns an [Error] with formatted details.
+func Refusalf(reason Reason, format string, args ...any) *Error {
+	return &Error{Reason: reason, Text: fmt.Sprintf(format, args...)}
+}
+
+// Watcher counts and reports refused connections. It is safe for concurrent use. A nil Watcher does
+// nothing.
+type Watcher struct {
+	notify func(e Error, peer string, addr net.Addr, inbound bool)
+
+	mu     sync.Mutex
+	counts map[Reason]uint64
+}
+
+// NewWatcher returns a Watcher that calls notify, if it is not nil, for each refusal. peer is the
+// name that was dialed, or the name that an inbound peer claimed, which may be empty.
+// Unauthenticated peers can cause concurrent calls at any rate, so notify must not block and must
+// limit what it logs.
+func NewWatcher(notify func(e Error, peer string, addr net.Addr, inbound bool)) *Watcher {
+	return &Watcher{notify: notify, counts: make(map[Reason]uint64)}
+}
+
+// Refused counts and reports a connection that failed with err. It ignores errors other than
+// [Error].
+func (w *Watcher) Refused(err error, peer string, addr net.Addr, inbound bool) {
+	found, ok := errors.AsType[*Error](err)
+	if w == nil || !ok {
+		return
+	}
+	e := *found
+	if len(e.Text) > maxText {
+		e.Text = strings.ToValidUTF8(e.Text[:maxText], "") + " ..."
+	}
+	w.mu.Lock()
+	w.counts[e.Reason]++
+	w.mu.Unlock()
+	if w.notify != nil {
+		w.notify(e, peer, addr, inbound)
+	}
+}
+
+// Stats returns the number of refused connections by reason. It does not block.
+func (w *Watcher) Stats() map[Reason]uint64 {
+	if w == nil {
+		return nil
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return maps.Clone(w.counts)
+}
+
+// chainError classifies an error from verifying a certificate chain.
+func chainError(err error, id string) *Error {
+	reason := ReasonUnknownCA
+	advice := "this node does not trust its CA: compare ca.crt on both nodes"
+	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok {
+		switch invalid.Reason {
+		case x509.Expired:
+			reason, advice = ReasonExpired, "renew the certificate, or correct the clock"
+		case x509.IncompatibleUsage:
+			reason, advice = ReasonWrongRole, "it lacks an extended key usage: members need server and client authentication, and clients need client authentication"
+		default:
+		}
+	}
+	return Refusalf(reason, "%s: %v; %s", id, err, advice)
+}
+
+// handshakeError classifies the error of a handshake. It returns an [Error] only if the error
+// indicates a problem with TLS. The errors of crypto/tls contain no text that the peer chose.
+func handshakeError(err error, dialed bool) error {
+	if dialed {
+		err = LateError(err)
+	}
+	if _, ok := errors.AsType[*Error](err); ok {
+		return err
+	}
+	if _, ok := errors.AsType[tls.RecordHeaderError](err); ok {
+		return Refusalf(ReasonPlain, "the other end does not use TLS: configure TLS on both nodes or on neither")
+	}
+	// A node that stops or cancels a dial closes the connection without an alert. A node that
+	// rejects a certificate sends an alert first.
+	if errors.Is(err, net.ErrClosed) || errors.Is(err, context.Canceled) || closedByPeer(err) {
+		return err
+	}
+	return Refusalf(ReasonOther, "%v", err)
+}
+
+// LateError returns an [Error] if err means that a dialed node sent an alert or closed the
+// connection. It returns any other error unchanged.
+func LateError(err error) error {
+	op, ok := errors.AsType[*net.OpError](err)
+	alert := ok && op.Op == "remote error" // This is how crypto/tls reports an alert.
+	if alert || closedByPeer(err) {
+		return Refusalf(ReasonByPeer, "%v: the peer is stopping, rejects this node's certificate, or does not use TLS: see its log", err)
+	}
+	return err
+}
+
+// closedByPeer reports whether err means that the other end closed the connection.
+func closedByPeer(err error) bool {
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) ||
+		errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
+}

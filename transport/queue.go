@@ -1,0 +1,153 @@
+package transport
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/treequorum/dmutex/node"
+)
+
+// queue holds the encoded frames of one connection until its writer takes them. It limits their
+// number, size and age. It drops the oldest frame first, because a newer protocol message is worth
+// more than an older one.
+type queue struct {
+	maxMessages int
+	maxBytes    int
+	maxAge      time.Duration
+	count       *counters
+	ready       chan struct{} // signaled when the queue may be non-empty
+	corked      atomic.Bool   // set while the reader will flush, so the writer need not be woken
+
+	mu      sync.Mutex
+	enc     encoder
+	buf     []byte        // concatenated frames; the queued ones start at head
+	head    int           // index of the first queued byte in buf
+	frames  []queuedFrame // one entry per frame in buf; the queued ones start at first
+	first   int           // index of the first queued entry in frames
+	lastPut time.Time
+}
+
+// queuedFrame records the size of a frame and when it was queued.
+type queuedFrame struct {
+	size int
+	at   time.Time
+}
+
+func newQueue(l *Limits, count *counters) *queue {
+	return &queue{
+		maxMessages: l.QueueMessages, maxBytes: l.QueueBytes, maxAge: l.QueueAge,
+		count: count, ready: make(chan struct{}, 1),
+	}
+}
+
+// put appends m, evicts frames that exceed the limits, and wakes the writer.
+func (q *queue) put(m *node.Message, now time.Time) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	start := len(q.buf)
+	buf, err := q.enc.message(q.buf, m)
+	if err != nil {
+		q.count.add(&q.count.EncodeErrors, 1)
+		return
+	}
+	q.buf = buf
+	q.frames = append(q.frames, queuedFrame{size: len(buf) - start, at: now})
+	q.lastPut = now
+	for len(q.frames)-q.first > q.maxMessages || len(q.buf)-q.head > q.maxBytes {
+		q.dropFirst()
+		q.count.add(&q.count.DroppedFull, 1)
+	}
+	q.compact()
+	// One message can cause more replies than the queue holds, so a long queue is flushed early.
+	if !q.corked.Load() || len(q.buf)-q.head > maxIdleBuffer {
+		q.wake()
+	}
+}
+
+func (q *queue) wake() {
+	select {
+	case q.ready <- struct{}{}:
+	default:
+	}
+}
+
+// take moves frames from the queue to dst and returns their number. It stops at maxBatch bytes but
+// takes at least one frame. It drops frames that have waited too long.
+func (q *queue) take(dst []byte, now time.Time) (batch []byte, frames int) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for q.first < len(q.frames) {
+		f := q.frames[q.first]
+		if now.Sub(f.at) > q.maxAge {
+			q.dropFirst()
+			q.count.add(&q.count.DroppedStale, 1)
+			continue
+		}
+		if frames > 0 && len(dst)+f.size > maxBatch {
+			break
+		}
+		dst = append(dst, q.buf[q.head:q.head+f.size]...)
+		frames++
+		q.dropFirst()
+	}
+	q.compact()
+	return dst, frames
+}
+
+// discard empties the queue and returns the number of frames that it held.
+func (q *queue) discard() int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	n := len(q.frames) - q.first
+	q.buf, q.frames = nil, nil
+	q.head, q.first = 0, 0
+	return n
+}
+
+// moveTo moves all frames to next and returns next, which must be empty and not yet shared.
+func (q *queue) moveTo(next *queue) *queue {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	next.buf, next.frames, next.lastPut = q.buf[q.head:], q.frames[q.first:], q.lastPut
+	q.buf, q.frames = nil, nil
+	q.head, q.first = 0, 0
+	return next
+}
+
+// nonEmpty reports whether any frame is queued.
+func (q *queue) nonEmpty() bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.first < len(q.frames)
+}
+
+// usedSince reports whether a message was queued after t.
+func (q *queue) usedSince(t time.Time) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.lastPut.After(t)
+}
+
+func (q *queue) dropFirst() {
+	q.head += q.frames[q.first].size
+	q.first++
+}
+
+// compact moves the queued frames to the front of the buffer once more than half of it has been
+// consumed. That keeps the cost per byte constant.
+func (q *queue) compact() {
+	switch {
+	case q.first == len(q.frames):
+		q.buf, q.frames = q.buf[:0], q.frames[:0]
+		q.head, q.first = 0, 0
+		if cap(q.buf) > maxIdleBuffer {
+			q.buf, q.frames = nil, nil
+		}
+	case q.head > len(q.buf)/2:
+		q.buf = q.buf[:copy(q.buf, q.buf[q.head:])]
+		q.head = 0
+		q.frames = q.frames[:copy(q.frames, q.frames[q.first:])]
+		q.first = 0
+	}
+}
