@@ -11,32 +11,32 @@ func TestScheduleTerminatesAndKillsInTime(t *testing.T) {
 		deadline = 100 * time.Second
 		tick     = 5 * time.Second
 	)
-	type poll struct {
+	type step struct {
 		now, deadline time.Duration
 		want          action
 	}
 	tests := []struct {
 		name  string
-		looks []poll
+		steps []step
 	}{
-		{"nothing before 2G", []poll{{0, deadline, actNothing}, {deadline - 2*g - 1, deadline, actNothing}}},
-		{"term, then kill, each once", []poll{
+		{"nothing before 2G", []step{{0, deadline, actNothing}, {deadline - 2*g - 1, deadline, actNothing}}},
+		{"term, then kill, each once", []step{
 			{deadline - 2*g, deadline, actTerminate},
 			{deadline - g - 1, deadline, actNothing},
 			{deadline - g, deadline, actKill},
 			{deadline, deadline, actNothing},
 		}},
-		{"kill at once when late", []poll{{deadline - g, deadline, actKill}}},
-		{"kill at once when very late", []poll{{deadline + time.Hour, deadline, actKill}}},
-		{"a deadline that moves on", []poll{{deadline - 2*g - 1, deadline, actNothing}, {deadline, 2 * deadline, actNothing}}},
-		{"one that moves on after term", []poll{
+		{"kill at once when late", []step{{deadline - g, deadline, actKill}}},
+		{"kill at once when very late", []step{{deadline + time.Hour, deadline, actKill}}},
+		{"a deadline that moves on", []step{{deadline - 2*g - 1, deadline, actNothing}, {deadline, 2 * deadline, actNothing}}},
+		{"one that moves on after term", []step{
 			{deadline - 2*g, deadline, actTerminate},
 			{deadline - g, 2 * deadline, actKill},
 		}},
 	}
 	for _, test := range tests {
 		w := schedule{grace: g}
-		for i, l := range test.looks {
+		for i, l := range test.steps {
 			if got := w.step(l.now, l.deadline); got != l.want {
 				t.Errorf("%s: look %d at %v: action %d, want %d", test.name, i, l.now, got, l.want)
 			}
@@ -48,7 +48,7 @@ func TestScheduleTerminatesAndKillsInTime(t *testing.T) {
 	if got := w.wait(limit-3, deadline, tick); got != 3 {
 		t.Errorf("wait is %v, want the 3ns that are left until the limit", got)
 	}
-	for _, l := range []poll{
+	for _, l := range []step{
 		{limit - 1, deadline, actNothing},
 		{limit + 7, deadline, actTerminate}, // A late step still grants the grace period.
 		{limit + 7 + g - 1, deadline, actNothing},
