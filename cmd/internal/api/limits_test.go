@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -57,6 +58,22 @@ func TestHoldersAndProbesAreServedWhileOthersOccupyAllConnections(t *testing.T) 
 			})
 		})
 	}
+}
+
+func TestHolderDoesNotQueueBehindNewConnections(t *testing.T) {
+	withConns(t, func(t *testing.T, s *site) {
+		holder := s.lock(client.Options{})
+		var flood sync.WaitGroup
+		for range 300 { // The server needs more than two TTLs to accept and evict these.
+			flood.Go(func() {
+				if conn, err := s.dial(t.Context(), "", ""); err == nil {
+					_, _ = io.Copy(io.Discard, conn)
+				}
+			})
+		}
+		flood.Wait()
+		s.unlock(holder)
+	})
 }
 
 func TestOnlyBlockingCallersCountAsConnections(t *testing.T) {

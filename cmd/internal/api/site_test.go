@@ -83,7 +83,9 @@ func (s *site) serve() {
 func (s *site) closeNode() error { return s.cluster.Node("n01").Close(s.t.Context()) }
 
 func (s *site) stop() {
-	if err := s.server.Shutdown(s.t.Context(), s.closeNode); err != nil {
+	ctx, cancel := context.WithTimeout(s.t.Context(), 2*time.Minute)
+	defer cancel()
+	if err := s.server.Shutdown(ctx, s.closeNode); err != nil {
 		s.t.Error(err)
 	}
 	time.Sleep(time.Second) // net/http lingers on a connection with an unread body.
