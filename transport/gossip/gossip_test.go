@@ -117,13 +117,13 @@ func numbered(n int, prefix string) []string {
 
 func TestMetadataReachesAllMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := startCluster(t, "a", "with/slash", "with%2Fescape")
+		c := startCluster(t, "site/a", "site/b%2F") // memberlist would split these names.
 		for _, version := range []string{"v1", "v2"} {
 			c.locked(func() { c.version = version })
 			time.Sleep(settleTime)
 			for _, name := range c.names {
 				want := Metadata{Version: version, Addr: name + ":7946", CertExpiry: time.Unix(2e9, 0).UTC()}
-				if got := c.members["a"].Member(name); got != (Member{Metadata: want, Alive: true}) {
+				if got := c.members["site/a"].Member(name); got != (Member{Metadata: want, Alive: true}) {
 					t.Errorf("Member(%q) = %+v, want it alive with %+v", name, got, want)
 				}
 			}
