@@ -74,13 +74,14 @@ func TestCheckRejects(t *testing.T) {
 }
 
 // FuzzDeliver passes payloads from a member to a real memberlist. No payload may crash it, block
-// it, or make it allocate much more than the largest legitimate state does.
+// it, leave a goroutine behind, or make it allocate more than 2 MiB.
 func FuzzDeliver(f *testing.F) {
 	for _, payload := range hostilePayloads() {
 		f.Add(payload)
 	}
 	f.Add(prefixPacket + compound(message(msgPing, fields{"SeqNo": 1, "SourceNode": "b"}), message(msgAlive, alive("b", nil))))
 	f.Add(prefixPacket + message(msgIndirectPing, fields{"SeqNo": 1, "Node": "b", "Nack": true}))
+	f.Add(prefixPacket + message(msgIndirectPing, fields{"Nack": true})) // It has no target.
 	f.Add(prefixPacket + message(msgSuspect, fields{"Incarnation": 1, "Node": "a", "From": "b"}))
 	f.Add(prefixState + message(msgPushPull, fields{"Nodes": 1}) + encode(alive("b", fields{"Name": "b", "Meta": "v\na\n1"})))
 	f.Fuzz(func(t *testing.T, payload string) {
