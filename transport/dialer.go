@@ -14,6 +14,16 @@ import (
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
+const (
+	// redialWindow is how long after the last Send a closed connection is dialed again without
+	// waiting for another Send. The peer needs the connection to deliver its replies.
+	redialWindow = 10 * time.Second
+	// backoffMin is the upper bound of the first delay before a peer is dialed again.
+	backoffMin = 20 * time.Millisecond
+	// maxBackoffFailures is a failure count at which the backoff has reached any cap.
+	maxBackoffFailures = 32
+)
+
 // dialer maintains the outbound connection to one member at one address. Its goroutine dials when
 // there is something to send, and then writes. The queue outlives individual connections.
 type dialer struct {

@@ -22,8 +22,6 @@ const (
 	// maxIdleBuffer is the capacity that an empty buffer may retain. A member can have 16,384
 	// connections, so larger buffers would add up.
 	maxIdleBuffer = 16 << 10
-	// maxBackoffFailures is a failure count at which the backoff has reached any cap.
-	maxBackoffFailures = 32
 )
 
 // link is a connection that has completed its handshake.
@@ -51,13 +49,16 @@ type link struct {
 }
 
 func newLink(t *TCP, conn net.Conn, br *bufio.Reader, name string, inbound bool, q *queue) *link {
-	return &link{t: t, conn: conn, br: br, peer: name, inbound: inbound, q: q, dead: make(chan struct{}), writing: make(chan struct{}, 1), began: time.Now()}
+	return &link{
+		t: t, conn: conn, br: br, peer: name, inbound: inbound, q: q, began: time.Now(),
+		dead: make(chan struct{}), writing: make(chan struct{}, 1),
+	}
 }
 
 // unanswered returns how long ago the oldest unanswered write happened, or zero if there is none.
 func (l *link) unanswered() time.Duration {
-	if asked := l.awaitingSince.Load(); asked != 0 {
-		return time.Since(l.began) - time.Duration(asked)
+	if since := l.awaitingSince.Load(); since != 0 {
+		return time.Since(l.began) - time.Duration(since)
 	}
 	return 0
 }

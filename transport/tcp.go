@@ -19,14 +19,9 @@ const (
 	// closeGrace is how long Close waits for goroutines after it has closed all connections. Only a
 	// blocked Handler can delay a goroutine for that long.
 	closeGrace = 2 * time.Second
-	// redialWindow is how long after the last Send a closed connection is dialed again without
-	// waiting for another Send. The peer needs the connection to deliver its replies.
-	redialWindow = 10 * time.Second
 	// connsPerPeer limits the inbound connections with the same node name. Beyond the limit the
 	// oldest one is closed, because it is the most likely to be dead.
 	connsPerPeer = 8
-	// backoffMin is the upper bound of the first delay before a peer is dialed again.
-	backoffMin = 20 * time.Millisecond
 )
 
 // TCP is the transport of real clusters. The package documentation describes its connections.

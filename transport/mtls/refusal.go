@@ -17,17 +17,25 @@ import (
 // Reason is a short description of why a connection was refused.
 type Reason string
 
-// The reasons for which a connection is refused.
 const (
-	ReasonNoCertificate Reason = "no certificate"                       // the peer presented none
-	ReasonUnknownCA     Reason = "certificate from an unknown CA"       // no trusted CA signed the chain
-	ReasonExpired       Reason = "certificate expired or not valid yet" // any certificate in the chain
-	ReasonWrongName     Reason = "certificate of another node"          // also another cluster, or no identity
-	ReasonWrongRole     Reason = "certificate for another role"         // also a missing extended key usage
-	ReasonPlain         Reason = "plaintext connection where TLS is required"
-	ReasonTLS           Reason = "TLS connection where TLS is not configured"
-	ReasonByPeer        Reason = "refused by the other end" // a dialed peer closed the connection
-	ReasonOther         Reason = "TLS handshake failed"     // wrong version or protocol, alert, timeout
+	// ReasonNoCertificate means that the peer presented no certificate.
+	ReasonNoCertificate Reason = "no certificate"
+	// ReasonUnknownCA means that no trusted CA signed the peer's chain.
+	ReasonUnknownCA Reason = "certificate from an unknown CA"
+	// ReasonExpired means that a certificate in the chain is outside its validity period.
+	ReasonExpired Reason = "certificate expired or not valid yet"
+	// ReasonWrongName means that the certificate names another node, another cluster or no node.
+	ReasonWrongName Reason = "certificate of another node"
+	// ReasonWrongRole means that the certificate has the wrong role or lacks an extended key usage.
+	ReasonWrongRole Reason = "certificate for another role"
+	// ReasonPlain means that this node uses TLS and the peer does not.
+	ReasonPlain Reason = "plaintext connection where TLS is required"
+	// ReasonTLS means that the peer uses TLS and this node does not.
+	ReasonTLS Reason = "TLS connection where TLS is not configured"
+	// ReasonByPeer means that a dialed peer sent an alert or closed the connection.
+	ReasonByPeer Reason = "refused by the other end"
+	// ReasonOther covers all other failures, such as a wrong TLS version or a timeout.
+	ReasonOther Reason = "TLS handshake failed"
 )
 
 // maxText limits the bytes of error text that a Watcher reports, because unauthenticated peers
