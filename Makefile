@@ -39,6 +39,7 @@ bench: ## costs of a lock: ns, allocations and messages
 fuzz: ## each fuzz target for a minute, and 5000 seeds of the simulator
 	go test ./quorum -run '^$$' -fuzz . -fuzztime 60s
 	go test ./transport -run '^$$' -fuzz . -fuzztime 60s
+	go test ./transport/gossip -run '^$$' -fuzz . -fuzztime 60s
 	go test ./node -run '^$$' -fuzz . -fuzztime 60s
 	go test ./dmutex -run '^$$' -fuzz . -fuzztime 60s
 	go test ./node/internal/sim -run TestFresh -fresh 5000
