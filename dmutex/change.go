@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
 )
 
@@ -14,16 +15,16 @@ import (
 // with an old list. So while members disagree, advice says what the difference is and lets people choose.
 type change struct{ node.Status }
 
-func (c change) status() ListsStatus {
-	var s ListsStatus
-	if len(c.Lists) == 0 { // metricTable has no core
+func (c change) status() status.Lists {
+	var s status.Lists
+	if len(c.Lists) == 0 {
 		return s
 	}
 	base := c.base()
 	var inForce []node.ListStatus
 	for _, l := range c.Lists {
 		counts := sameList(l, base) || overlap(l.NamedBy, base.Members)
-		s.Lists = append(s.Lists, List{Members: slices.Clone(l.Members), Own: l.Own, InForce: counts, Nodes: l.OwnOf})
+		s.Lists = append(s.Lists, status.List{Members: slices.Clone(l.Members), Own: l.Own, InForce: counts, Nodes: l.OwnOf})
 		if counts {
 			inForce = append(inForce, l)
 		}

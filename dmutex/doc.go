@@ -1,63 +1,94 @@
-// Package dmutex is a distributed mutex that needs nothing but its own peers.
+// Package dmutex is a distributed mutex that needs nothing but its own peers. It has no leader and
+// no external service.
 //
-// Every node of a cluster lists the same members. To lock a name, a node asks one
-// root-to-leaf path of the members, laid out as a binary tree. A short lock without a fencing token
-// takes one round trip and log n messages each way. A lease that lasts longer than a third of the
-// lease TTL contacts all members. Members that fail are replaced by the paths below them.
+// This program runs a job under a lock. Start it on three hosts, each with its own name as the
+// argument, and the jobs never overlap:
 //
-//	n, err := dmutex.Start(cfg)
-//	defer n.Close(context.Background()) // a context that has ended would not wait
-//	lease, err := n.Mutex("dns/example.com").Lock(ctx)
-//	defer lease.Unlock() // also after a panic
+//	package main
 //
-// # What holds
+//	import (
+//		"context"
+//		"log"
+//		"os"
 //
-//   - At most one node of the cluster holds a lock at a time, through crashes,
-//     restarts, pauses, partitions, and lost, late and doubled messages, as long as
-//     the rate of every clock stays within [Config].MaxClockDrift of real time, at most one process
-//     runs under a node name, and members are added or removed one at a time. The clock of a paused
-//     virtual machine may stop, which violates the first condition.
-//   - A holder keeps its lock for as long as its node runs and can reach a quorum.
-//     When it cannot, the lease's context ends before anybody else gets the lock.
-//   - [Lease.Token] returns a fencing token that rises from lease to lease. Its documentation
-//     describes two limits that apply after members have restarted.
-//   - No waiter is starved. Requests of nodes are served by their timestamps; the
-//     callers of one node stand behind one request, first come first served.
+//		"github.com/treequorum/dmutex/dmutex"
+//	)
 //
-// # What does not
+//	func main() {
+//		cfg := dmutex.DefaultLANConfig()
+//		cfg.Name = os.Args[1]
+//		cfg.Peers = []dmutex.Peer{
+//			{Name: "a", Addr: "10.0.0.1:7946"},
+//			{Name: "b", Addr: "10.0.0.2:7946"},
+//			{Name: "c", Addr: "10.0.0.3:7946"},
+//		}
+//		node, err := dmutex.Start(cfg)
+//		if err != nil {
+//			log.Fatal(err)
+//		}
+//		defer node.Close(context.Background())
 //
-// A lease lock cannot stop a process that has lost its lock without noticing, for
-// instance one that was paused between a check and a write. It protects a resource only
-// as far as the rates of clocks hold, so let the resource check the token where it
-// can.
+//		for {
+//			err := node.Do(context.Background(), "report", func(ctx context.Context) error {
+//				log.Print("holding the lock") // Stop working when ctx ends: the lock is lost.
+//				return nil
+//			})
+//			if err != nil {
+//				log.Print(err)
+//			}
+//		}
+//	}
+//
+// [Node.Do] covers most uses. [Mutex.Lock] returns a [Lease] for work that does not fit into one
+// function. To lock through an agent instead of embedding a node, use package client. To test code
+// that locks, use package dmutextest.
+//
+// # How it works
+//
+// Every node knows the same members, and arranges them in a binary tree. To acquire a lock, a node
+// requests grants from the members on one path from the root to a leaf. That takes one round trip
+// and O(log n) messages. A failed member is replaced by the paths below it. If no path is left, a
+// majority of the members grants the lock instead.
+//
+// # Guarantees
+//
+// At most one caller in the cluster holds a lock at a time. This holds through crashes, restarts,
+// pauses and partitions, and when messages are lost, delayed or duplicated. It has three conditions:
+//
+//   - The rate of every clock stays within [Config].MaxClockDrift of real time. A virtual machine
+//     whose clock stops while it is paused violates this condition.
+//   - At most one process runs under each node name.
+//   - Members are added or removed one at a time.
+//
+// A holder keeps its lock as long as its node runs and reaches a quorum. If the node cannot reach a
+// quorum, the lease's context ends before any other caller acquires the lock.
+//
+// No waiter starves. Nodes are served in the order of their requests, and the callers on one node
+// are served in the order of their calls.
+//
+// A lock cannot stop a process that was paused between checking its lease and writing to a
+// resource. Where that matters, let the resource check the fencing token from [Lease.Token].
 //
 // # Starting and stopping
 //
-// A member keeps its state in memory. After a start it grants nothing for
-// LeaseTTL x (1 + MaxClockDrift), because it cannot know what it granted before; the
-// others keep working meanwhile. In a cluster that starts as a whole, Lock waits for that
-// time. On Linux, with [Config].StateDir, a member that is closed and started again within 0.9
-// times the lease TTL continues where it stopped.
+// A member that starts does not know what its previous process granted. It therefore grants nothing
+// during a startup wait of LeaseTTL × (1 + MaxClockDrift), which is 3.3 seconds by default. The other
+// members keep granting locks in the meantime. If all members start together, Lock blocks for that
+// time. On Linux, [Config].StateDir lets a member skip the wait after a clean restart.
 //
-// # Strangers
+// # Security
 //
-// Without [Config].TLS everybody who reaches a member's port can take every lock. With it,
-// connections are mutual TLS 1.3, and a node speaks under the name and in the role of its
-// certificate only. [Config.LoadKeys] reads the certificates from the directory that
-// "dmutex keygen" creates for a node, and [TLS.Reload] replaces them while the node runs. Nodes with
-// certificates are trusted. A malicious member can break these guarantees.
+// Without [Config].TLS, anyone who can reach a member's port can take any lock. With TLS, all
+// connections are mutually authenticated, and a node can only act under the name and the role in
+// its certificate. [Config.LoadCredentials] reads the files that "dmutex keygen" creates.
+// Authenticated members are trusted, so a malicious member can break the guarantees above.
 //
-// # Looking in
+// # Monitoring
 //
-// [Node.Inspect] and [Node.InspectLock] show the state of locks. From any node, they report who
-// holds and who waits for a lock, which members are unreachable, and which must return before
-// it can be acquired. [Node.ForceUnlock] has a holder end its hold. None of these calls can
-// give a lock to two holders. [Config].Events tells a listener what happens at a node,
-// [Node.Collector] counts it. [Lease.ID] names a request for a lock as the logs, events and
-// inspections of all nodes do.
+// [Node.Inspect] reports the holder and the waiters of every lock in the cluster, and
+// [Node.ForceUnlock] ends a lease on any node. [Config].OnEvent receives the events of one node.
+// Package metrics exports a node to Prometheus.
 //
-// # In one process
-//
-// Several nodes can live in one process. The package starts no process, writes to
-// nothing but its log and [Config].StateDir, and reads no environment.
+// Several nodes can run in one process. The package starts no processes, reads no environment
+// variables, and writes only to its log and to [Config].StateDir.
 package dmutex

@@ -8,12 +8,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"runtime"
 	"slices"
 
-	"github.com/sirupsen/logrus"
-
-	"github.com/treequorum/dmutex/dmutex/logfield"
+	"github.com/treequorum/dmutex/dmutex/internal/async"
+	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport/advice"
 )
@@ -22,7 +20,7 @@ import (
 // A standalone node leaves it as a sign that its locks may be in use.
 const ListFile = "lists.json"
 
-// listFile is a [node.Record] on disk. Later versions may add fields.
+// listFile is a [node.PersistentState] on disk. Later versions may add fields.
 type listFile struct {
 	Name       string            `json:"name"`
 	Addr       string            `json:"addr"` // where it goes on listening once it is off the list
@@ -68,17 +66,10 @@ func (c *Config) readListFile() (listFile, error) {
 	case json.Unmarshal(text, &f) != nil || !f.record().Valid():
 		return listFile{}, fmt.Errorf("dmutex: the list file %s is %w: remove it, and start this node while it reaches the other members", path, errDamaged)
 	case f.Name != c.Name:
-		return listFile{}, fmt.Errorf("%s belongs to %q, and this node is %q: give each node a folder of its own, "+
+		return listFile{}, fmt.Errorf("%s belongs to %q, and this node is %q: give each node its own directory, "+
 			"or remove the file if it was copied here, then restart", path, f.Name, c.Name)
 	}
 	return f, nil
-}
-
-// CheckStateDir returns why a node would leave StateDir alone, as far as reading shows: its list file
-// is another node's, or cannot be read. It changes nothing. Start logs the same as a warning.
-func (c *Config) CheckStateDir() error {
-	_, err := c.readListFile()
-	return err
 }
 
 // writeListFile does not rewrite an unchanged file, so that a restart needs no room on the disk.
@@ -90,7 +81,7 @@ func (c *Config) writeListFile(r node.PersistentState) error {
 	text, err := json.MarshalIndent(listFile{c.Name, c.ownAddr(), r.Lists.Names, r.Lists.Addrs, r.Quarantine}, "", "  ")
 	text = append(text, '\n')
 	if was, _ := os.ReadFile(path); err == nil && !bytes.Equal(was, text) {
-		err = replaceFile(path, text)
+		err = statedir.Replace(path, text)
 	}
 	if err != nil {
 		return fmt.Errorf("dmutex: cannot write the list file: %w", advice.Add(err))
@@ -98,45 +89,15 @@ func (c *Config) writeListFile(r node.PersistentState) error {
 	return nil
 }
 
-// replaceFile leaves the old content or the new one, whenever the power fails.
-func replaceFile(path string, text []byte) error {
-	if err := os.MkdirAll(filepath.Dir(path), 0o750); err != nil {
-		return err
-	}
-	next, err := os.Create(path + ".next")
-	if err != nil {
-		return err
-	}
-	_, err = next.Write(text)
-	if err := errors.Join(err, next.Sync(), next.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(next.Name(), path); err != nil {
-		return err
-	}
-	return syncFolder(filepath.Dir(path))
-}
-
-func syncFolder(path string) error {
-	if runtime.GOOS == "windows" { // which cannot
-		return nil
-	}
-	dir, err := os.Open(path)
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
-}
-
 // updateStateFiles removes lists that have ended from the list file and updates the address file,
 // until the node stops. It has its own goroutine because the loop must not wait for a disk.
 func (n *Node) updateStateFiles() {
-	for !within(n.cfg.LeaseTTL/4, n.stopping) {
+	for !async.Wait(n.cfg.LeaseTTL/4, n.stopped) {
 		n.relisting <- struct{}{}
 		var r node.PersistentState
-		if n.step(func(core *node.Node, _ node.Instant) { r = core.PersistentState() }) {
+		if n.step(func(l *loop) { r = l.core.PersistentState() }) {
 			n.updateListFile(r)
-			n.saveAddresses()
+			n.net.saveAddresses()
 		}
 		<-n.relisting
 	}
@@ -145,7 +106,6 @@ func (n *Node) updateStateFiles() {
 // updateListFile is writeListFile where nobody could take an error.
 func (n *Node) updateListFile(r node.PersistentState) {
 	if err := n.cfg.writeListFile(r); err != nil {
-		n.log.trouble("list file", 0, "the list file is out of date; locks keep working", "the list file is up to date again",
-			logrus.Fields{logfield.Error: err.Error()})
+		n.monitor.observe("list file", 0, Event{Message: "the list file is out of date; locks keep working", Err: err}, "the list file is up to date again")
 	}
 }

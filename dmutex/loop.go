@@ -1,250 +1,416 @@
 package dmutex
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
-	"runtime/debug"
+	"math"
 	"slices"
+	"strings"
+	"sync"
 	"time"
 
-	"github.com/sirupsen/logrus"
-
-	"github.com/treequorum/dmutex/dmutex/logfield"
+	"github.com/treequorum/dmutex/dmutex/internal/ident"
+	"github.com/treequorum/dmutex/dmutex/internal/meter"
+	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/node"
 )
 
-// maxFarewell bounds how long Close waits for holders to unlock.
-const maxFarewell = 2 * time.Second
+// maxCloseWait bounds how long Close waits for holders to unlock.
+const maxCloseWait = 2 * time.Second
 
-// loop is the core and all that goes with it. Whoever has an input, be it a caller, a connection or the timer,
-// takes a turn and works on it: to hand it to another goroutine would take longer than the work.
+// loop drives the core. It passes inputs to the core, and turns the core's output into messages,
+// results of calls and events. All access goes through [Node.step], and nothing in a step blocks.
 type loop struct {
-	n         *Node
-	core      *node.Node
-	now       node.Instant             // of this turn: reading the clock is a system call
-	calls     map[node.CallID]*call    // that wait
-	leases    map[node.CallID]*holding // that are held
-	tickets   map[ticket]node.CallID   // of the unclaimed calls and leases of the former process
-	marks     map[string]*marker       // by hold
+	node *Node
+	core *node.Node
+	now  node.Instant // the time of the current step; reading the clock is a system call
+
+	calls     map[node.CallID]*call       // the calls that wait
+	leases    map[node.CallID]*leaseState // the leases that the core still holds
+	unclaimed map[ticket]node.CallID      // the calls and leases of the previous process without a caller
+	marks     map[string]*marker          // the markers of DoOnce, by lease ID
 	lastCall  node.CallID
-	unchecked []node.CallID // leases that the current round of checkLeases has not reached yet
-	alarms    alarms
-	timer     *time.Timer
-	fires     node.Instant // the timer; zero: it has
-	absent    []string     // members that did not answer at the last look
-	noQuorum  bool         // whether the last periodic check found no quorum
-	lists     string       // what the log last said of them
-	meter     meter
+	unchecked []node.CallID // the leases that the current round of checkLeases has not reached yet
 
-	closeBy node.Instant // set once the node is closing: what is still held then is given up
-	crashed bool         // by a test
-	left    *memoryFile  // by the last turn, for the next process; nil: that starts afresh
+	timer  *time.Timer
+	wakeAt node.Instant // when the timer fires, or zero if it has fired
+	alarms alarms
+
+	observers []meter.Observer
+	received  [len(node.Stats{}.Sent)]uint64 // the number of received messages by type
+	invalid   uint64                         // the number of messages that the core dropped
+	lost      uint64                         // the number of lost leases
+
+	closeBy    node.Instant // once Close was called: when it stops waiting for holders
+	replaced   bool         // whether another process has taken this node's name
+	crashed    bool         // whether a test has crashed the node
+	checkpoint *checkpoint  // what the last step left for the next process, or nil
 }
 
-// alarms are when the loop has something to do, beside what the core wants; zero: it has not.
+// alarms are the times at which the loop has work of its own. A zero alarm is not set.
 type alarms struct {
-	look   node.Instant // time of the next periodic check of members and leases
-	ends   node.Instant // earliest time at which a lease may reach its time limit
-	places node.Instant // those who waited in the former process have had their time to come back
+	check  node.Instant // the next periodic check of members and leases
+	limit  node.Instant // the earliest time at which a lease may reach its time limit
+	claims node.Instant // the end of the time in which waiters of the previous process may return
 }
 
-// newLoop returns the loop of a core; left is what the former process left, or nil.
-func newLoop(n *Node, core *node.Node, left *memoryFile) *loop {
+// ticket identifies a call across a restart.
+type ticket struct{ lock, text string }
+
+func (c *call) ticket() ticket { return ticket{c.mutex.name, c.mutex.opts.ticket} }
+
+// newLoop returns the loop for a core. The checkpoint of the previous process may be nil.
+func newLoop(n *Node, core *node.Node, saved *checkpoint) *loop {
 	l := &loop{
-		n: n, core: core, calls: make(map[node.CallID]*call), leases: make(map[node.CallID]*holding),
-		tickets: make(map[ticket]node.CallID), marks: make(map[string]*marker), meter: newMeter(n.cfg.MetricsPerLock),
-		now: n.now(), timer: time.NewTimer(0),
+		node: n, core: core, now: n.now(), timer: time.NewTimer(0),
+		calls: make(map[node.CallID]*call), leases: make(map[node.CallID]*leaseState),
+		unclaimed: make(map[ticket]node.CallID), marks: make(map[string]*marker),
 	}
-	if left != nil {
-		l.resume(left)
+	if saved != nil {
+		l.resume(saved)
 	}
-	l.observe()
-	l.alarms.look = l.now.Add(node.Duration(n.cfg.LeaseTTL / 16))
+	core.Observe(n.events.wants(EventRequested))
+	l.alarms.check = l.after(n.cfg.LeaseTTL / 16)
 	l.flush()
 	return l
 }
 
-// step waits for a turn, calls f with the time, and tells and sends what comes of it. f must not block.
-// It reports false, without calling f, when the node has stopped.
-func (n *Node) step(f func(core *node.Node, now node.Instant)) bool {
-	n.turn.Lock()
-	defer n.turn.Unlock()
-	defer crashOnPanic()
-	if isClosed(n.stopping) {
-		return false
-	}
-	l := n.loop
-	l.now = n.now()
-	f(l.core, l.now)
-	l.flush()
-	if l.crashed || n.replaced || l.closed() {
-		l.stop()
-	} else {
-		l.setTimer()
-	}
-	return true
-}
+// after returns the time d after the current step.
+func (l *loop) after(d time.Duration) node.Instant { return l.now.Add(node.Duration(d)) }
 
-// crashOnPanic ends the program. A caller might recover, as net/http does, and then nobody would tell
-// holders of their loss.
-func crashOnPanic() {
-	if p := recover(); p != nil {
-		go panic(fmt.Sprintf("%v\n\n%s", p, debug.Stack()))
-		select {}
-	}
-}
+// since returns the time from t to the current step.
+func (l *loop) since(t node.Instant) time.Duration { return time.Duration(l.now.Sub(t)) }
 
-// run takes the inputs that come without a goroutine of their own, until the node stops.
+// run processes the inputs that have no goroutine of their own, until the node stops.
 func (l *loop) run() {
 	defer l.timer.Stop()
-	for quit := l.n.quit; ; {
+	for closing := l.node.closing; ; {
 		select {
-		case h := <-l.n.hints:
-			l.n.step(func(core *node.Node, now node.Instant) { core.Hint(now, h) })
+		case h := <-l.node.hints:
+			l.node.step(func(l *loop) { l.core.Hint(l.now, h) })
 		case <-l.timer.C:
-			l.n.step(l.ring)
-		case <-quit:
-			quit = nil
-			l.n.step(l.startClosing)
-		case <-l.n.cfg.hooks.Crash:
-			l.n.step(func(*node.Node, node.Instant) { l.crashed = true })
-		case <-l.n.stopping:
+			l.node.step((*loop).tick)
+		case <-closing:
+			closing = nil
+			l.node.step((*loop).beginClose)
+		case <-l.node.cfg.hooks.Crash:
+			l.node.step(func(l *loop) { l.crashed = true })
+		case <-l.node.stopped:
 			return
 		}
 	}
 }
 
-// stop ends the core, in the last turn. From then on the loop belongs to [Node.run].
-func (l *loop) stop() {
-	switch {
-	case l.crashed, l.n.replaced:
-	case l.n.restart.Suspends:
-		l.left = l.suspend()
-	default:
-		l.core.Shutdown(l.now)
-		l.flush()
-	}
-	close(l.n.stopping)
-}
-
+// receive passes a message from the network to the core.
 func (l *loop) receive(m *node.Message) {
-	l.meter.message(m.Type)
+	if m.Type.Valid() {
+		l.received[m.Type]++
+	}
 	l.core.Step(l.now, *m)
 }
 
-// startClosing ends all calls and tells all holders, except those that live on. What they hold is released
-// once they have unlocked it, so that nobody else gets in while they stop.
-func (l *loop) startClosing(_ *node.Node, now node.Instant) {
-	l.closeBy = now.Add(node.Duration(min(l.n.cfg.LeaseTTL/4, maxFarewell)))
-	l.lookBy(l.closeBy)
-	for id, c := range l.calls {
-		if !l.n.livesOn(c.mutex.opts.ticket) {
-			l.core.Cancel(now, id)
-		}
-	}
-	if l.n.restart.Suspends {
-		l.core.Drain(now)
-	}
-	l.flush() // a call that was ended may have passed its lock on to the next one
-	for id, lease := range l.leases {
-		switch {
-		case lease.livesOn():
-		case lease.pinned: // nobody will unlock it: it runs out
-			lease.end(lease.closed())
-			delete(l.leases, id)
-		default:
-			l.lose(lease, lease.closed())
-		}
-	}
-}
-
-// lose ends a lease and tells all who want to know, once: what Close ended may be lost
-// again before its holder has unlocked it.
-func (l *loop) lose(lease *holding, lost *LostError) {
-	if !lease.end(lost) {
+// finishStep delivers the output of a step, and then either stops the node or sets the timer.
+func (l *loop) finishStep() {
+	l.flush()
+	if l.crashed || l.replaced || l.mayStop() {
+		l.stop()
 		return
 	}
-	held := time.Duration(l.now.Sub(lease.since))
-	l.meter.loss(lost.Lock, lost.Reason, held)
-	l.n.log.ended(lease)
-	send(l.n.events, l.n.events.log.Lost, l.n.events.to.Lost, func(at time.Time) LostEvent {
-		return LostEvent{
-			Time: at, Lock: lost.Lock, ID: lost.ID, Hold: lease.Hold(), Held: held, Reason: lost.Reason, Since: lost.Since,
-			Missing: slices.Clone(lost.Missing), By: lost.By,
-		}
-	})
-}
-
-// endLeases ends the leases that are left when the node stops.
-func (l *loop) endLeases() {
-	for _, lease := range l.leases {
-		lease.end(lease.closed())
-	}
-}
-
-// closed reports whether the loop has nothing left to wait for.
-func (l *loop) closed() bool {
-	if l.closeBy == 0 {
-		return false
-	}
-	now := l.now
-	for _, lease := range l.leases {
-		if now < l.closeBy && !lease.livesOn() {
-			return false
-		}
-	}
-	defer l.flush()
-	return !l.n.restart.Suspends || l.core.Drained(now)
-}
-
-// setTimer wakes the loop for the next alarm.
-func (l *loop) setTimer() {
 	next := l.core.NextTick()
-	for _, at := range [...]node.Instant{l.alarms.look, l.alarms.ends, l.alarms.places} {
+	for _, at := range [...]node.Instant{l.alarms.check, l.alarms.limit, l.alarms.claims} {
 		if at != 0 {
 			next = min(next, at)
 		}
 	}
-	if l.fires == 0 || next < l.fires {
-		l.fires = next
-		l.timer.Reset(max(0, time.Duration(next.Sub(l.now))))
+	if l.wakeAt == 0 || next < l.wakeAt {
+		l.wakeAt = next
+		l.timer.Reset(max(0, -l.since(next)))
 	}
 }
 
-// ring does what is due.
-func (l *loop) ring(_ *node.Node, now node.Instant) {
-	l.fires = 0
-	l.core.Tick(now)
-	if now >= l.alarms.look {
-		l.look(now)
+// flush delivers the core's events and then sends its messages. The order matters: a holder must
+// learn of its loss before the Release lets another node acquire the lock.
+func (l *loop) flush() {
+	out := l.core.TakeOutput()
+	for i := range out.Events {
+		l.handle(&out.Events[i])
 	}
-	if l.alarms.ends != 0 && now >= l.alarms.ends {
-		l.endDue(now)
-	}
-	if l.alarms.places != 0 && now >= l.alarms.places {
-		l.dropPlaces(now)
+	l.node.net.send(out.Messages)
+}
+
+// handle processes one event of the core.
+func (l *loop) handle(e *node.Event) {
+	n := l.node
+	switch e.Type {
+	case node.EventAcquired:
+		l.acquired(e)
+	case node.EventFailed:
+		l.failed(e)
+	case node.EventToken:
+		l.tokenIssued(e)
+	case node.EventLost:
+		if lease := l.leases[e.Call]; lease != nil {
+			delete(l.leases, e.Call)
+			l.lose(lease, e.Loss, e.ForcedBy)
+		}
+	case node.EventWaiting:
+		if c := l.calls[e.Call]; c != nil {
+			c.waiting.Notify(waitingOf(n.cfg.Name, e))
+		}
+	case node.EventInspection, node.EventForced:
+		n.rounds.deliver(e)
+	case node.EventLists:
+		n.talkTo(e.Lists)
+	case node.EventReplaced:
+		l.replaced = true
+		n.events.emit(Event{Kind: EventWarning, Message: "this node is stopping", Err: ErrReplaced})
+	case node.EventDropped:
+		l.invalid++
+		n.monitor.invalidMessage(e.Peer, e.Text)
+	case node.EventPeerMismatch:
+		if !n.monitor.isOtherMember(e.Peer) { // The periodic check reports members.
+			n.monitor.configMismatch(e.Peer, 0)
+		}
+	default:
+		n.events.forward(e)
 	}
 }
 
-// look checks what goes wrong slowly. It comes every T/16 at least, because Go's timers
-// stand still while the machine sleeps, and the core's clock does not.
-func (l *loop) look(now node.Instant) {
-	l.alarms.look = now.Add(node.Duration(l.n.cfg.LeaseTTL / 16))
-	l.observe()
-	l.core.SetWallClock(now, l.n.cfg.hooks.Wall().UnixNano())
-	l.lookAround(now)
-	if now < l.closeBy {
-		l.lookBy(l.closeBy)
+// Calls.
+
+// lock starts a call.
+func (l *loop) lock(c *call, try bool) {
+	o := &c.mutex.opts
+	c.began = l.now
+	if o.ticket != "" && l.claim(c, try) {
+		return
 	}
-	l.checkLeases(now)
+	l.lastCall++
+	c.id, l.calls[l.lastCall] = l.lastCall, c
+	if l.closeBy != 0 {
+		l.failed(&node.Event{Call: c.id, Lock: c.mutex.name})
+		return
+	}
+	l.core.Lock(l.now, c.id, c.mutex.name, node.CallOptions{
+		Label: o.label, PID: o.pid, Try: try, LongHold: o.longHold, Watch: c.waiting != nil, Resumable: o.ticket != "",
+	})
 }
+
+// cancel ends a call whose caller no longer waits. It has no effect if the call has a result.
+func (l *loop) cancel(c *call) {
+	c.canceled = true
+	l.core.Cancel(l.now, c.id)
+}
+
+// acquired completes a call with a new lease.
+func (l *loop) acquired(e *node.Event) {
+	c := l.calls[e.Call]
+	if c == nil {
+		return
+	}
+	delete(l.calls, e.Call)
+	lease := l.newLease(c, e.ID, e.Deadline)
+	if c.mutex.opts.maxHold > 0 {
+		l.setLimit(lease, c.mutex.opts.maxHold)
+	}
+	for _, o := range l.observers {
+		o.Acquired(e, l.since(c.began))
+	}
+	if l.node.events.wants(EventAcquired) {
+		event := lease.event(EventAcquired, "acquired the lock")
+		event.Label, event.Waited = lease.label, l.since(c.began)
+		l.node.events.emit(event)
+	}
+	c.result <- result{lease: lease}
+}
+
+// failed completes a call without a lease.
+func (l *loop) failed(e *node.Event) {
+	c := l.calls[e.Call]
+	if c == nil {
+		return
+	}
+	delete(l.calls, e.Call)
+	failed := *e // Copy the event, because the core reuses its memory.
+	if l.closeBy != 0 {
+		failed.Failure = node.FailClosed
+	}
+	reason := failed.Failure
+	if c.canceled {
+		reason = meter.Canceled
+	}
+	for _, o := range l.observers {
+		o.Failed(reason)
+	}
+	if l.node.events.wants(EventFailed) {
+		l.node.events.emit(Event{
+			Kind: EventFailed, Message: "did not acquire the lock", Lock: e.Lock, RequestID: ident.Request(l.node.cfg.Name, e.ID),
+			Reason: string(reason), Waited: l.since(c.began), Node: e.Wait.Owner, Label: e.Wait.Label, Missing: e.Wait.Unreachable,
+		})
+	}
+	c.result <- result{failed: &failed}
+}
+
+// Leases.
+
+func (l *loop) newLease(c *call, request node.RequestID, deadline node.Instant) *leaseState {
+	lease := &leaseState{
+		node: l.node, id: ident.Lease{Node: l.node.cfg.Name, Request: request, Call: c.id},
+		name: c.mutex.name, label: c.mutex.opts.label, ticket: c.mutex.opts.ticket, since: l.now, ended: make(chan struct{}),
+	}
+	lease.assignTo(c)
+	lease.deadline.Store(int64(deadline))
+	lease.renewal.observe(deadline, l.now)
+	l.leases[c.id] = lease
+	return lease
+}
+
+func (l *loop) requestToken(lease *leaseState) {
+	lease.tokenRequested = cmp.Or(lease.tokenRequested, l.now)
+	l.core.RequestToken(l.now, lease.id.Call)
+}
+
+func (l *loop) tokenIssued(e *node.Event) {
+	lease := l.leases[e.Call]
+	if lease == nil {
+		return
+	}
+	lease.tokenRequested = 0
+	lease.setToken(e.Token)
+	for _, o := range l.observers {
+		o.TokenIssued()
+	}
+	if l.node.events.wants(EventToken) {
+		event := lease.event(EventToken, "received a fencing token")
+		event.Token = e.Token
+		l.node.events.emit(event)
+	}
+}
+
+// unlock releases a lease, and reports whether it was valid until now.
+func (l *loop) unlock(lease *leaseState) bool {
+	if !l.core.Unlock(l.now, lease.id.Call) {
+		return false // The core has lost the lease, and flush will report that.
+	}
+	delete(l.leases, lease.id.Call)
+	if !lease.end(ErrUnlocked) {
+		return false // The lease had ended earlier, and the lock was only held to let its holder stop.
+	}
+	l.ended(lease, "")
+	if l.node.events.wants(EventReleased) {
+		event := lease.event(EventReleased, "released the lock")
+		event.Held = l.since(lease.since)
+		l.node.events.emit(event)
+	}
+	return true
+}
+
+// lose ends a lease as lost. It does not release the lock in the core. A lease that Close has ended
+// can be lost again before its holder unlocks it, and only the first loss is reported.
+func (l *loop) lose(lease *leaseState, reason LossReason, by string) {
+	lost := lease.loss(reason)
+	lost.By = by
+	if r := &lease.renewal; reason == LossExpired || reason == LossPartitioned || reason == LossGivenUp && r.losing {
+		lost.Unrenewed, lost.Missing = l.since(r.at), r.missing
+	}
+	if !lease.end(lost) {
+		return
+	}
+	l.lost++
+	l.ended(lease, reason)
+	event := lease.event(EventLost, "lock was lost")
+	event.Held, event.Reason, event.By = l.since(lease.since), string(reason), by
+	event.Unrenewed, event.Missing = lost.Unrenewed, lost.Missing
+	l.node.events.emit(event)
+}
+
+// ended does the bookkeeping for a lease that has ended. The reason is empty if it was unlocked.
+func (l *loop) ended(lease *leaseState, reason LossReason) {
+	for _, o := range l.observers {
+		o.Ended(reason, l.since(lease.since))
+	}
+	if lease.renewal.losing {
+		l.node.monitor.leaseEnded(lease.id.String())
+	}
+}
+
+// detach makes the node hold a lock for another d. Inspections show it as held from since.
+func (l *loop) detach(lease *leaseState, since node.Instant, d time.Duration) {
+	lease.detached = true
+	l.setLimit(lease, d)
+	l.core.Detach(l.now, lease.id.Call, since, lease.limit)
+}
+
+// setLimit makes a lease end by itself after d.
+func (l *loop) setLimit(lease *leaseState, d time.Duration) {
+	lease.limit = l.after(min(max(d, 0), math.MaxInt64/2))
+	l.enforceLimitsBy(lease.limit)
+}
+
+// enforceLimitsBy schedules a call of enforceLimits no later than at.
+func (l *loop) enforceLimitsBy(at node.Instant) { l.alarms.limit = min(cmp.Or(l.alarms.limit, at), at) }
+
+// enforceLimits ends the leases that have reached their time limit. It visits all leases, so
+// consecutive calls are 0.5 ms apart for every 100 leases.
+func (l *loop) enforceLimits() {
+	l.alarms.limit = 0
+	earliest := l.after(time.Duration(len(l.leases)/100) * time.Millisecond / 2)
+	for _, lease := range l.leases {
+		switch {
+		case lease.limit == 0:
+		case l.now < lease.limit:
+			l.enforceLimitsBy(max(lease.limit, earliest))
+		case lease.detached || lease.hasEnded():
+			l.unlock(lease)
+		default:
+			// The holder gets one lease TTL to stop its work before the lock is released.
+			l.lose(lease, LossOverdue, "")
+			l.setLimit(lease, l.node.cfg.LeaseTTL)
+		}
+	}
+}
+
+// Timers.
+
+// tick does the work that is due.
+func (l *loop) tick() {
+	l.wakeAt = 0
+	l.core.Tick(l.now)
+	if l.now >= l.alarms.check {
+		l.check()
+	}
+	if l.alarms.limit != 0 && l.now >= l.alarms.limit {
+		l.enforceLimits()
+	}
+	if l.alarms.claims != 0 && l.now >= l.alarms.claims {
+		l.cancelUnclaimed()
+	}
+}
+
+// check is the periodic check of members and leases. It runs at least 16 times per lease TTL. That also
+// bounds how late the node notices a sleep of the machine, during which Go's timers do not advance.
+func (l *loop) check() {
+	n := l.node
+	l.alarms.check = l.after(n.cfg.LeaseTTL / 16)
+	l.core.Observe(n.events.wants(EventRequested)) // The log level can change at any time.
+	l.core.SetWallClock(l.now, n.cfg.hooks.Wall().UnixNano())
+	n.monitor.check(l.core, l.now, n.net.resolver)
+	if l.now < l.closeBy {
+		l.checkBy(l.closeBy)
+	}
+	l.checkLeases()
+}
+
+// checkBy schedules the next check no later than at.
+func (l *loop) checkBy(at node.Instant) { l.alarms.check = min(l.alarms.check, at) }
 
 // checkLeases warns about leases that are not renewed, have no token, or were dropped without
 // Unlock. Renewal itself does not depend on these checks.
 //
 // Checking a lease costs far more than holding it. A node with many leases therefore checks a
 // quarter of them per call, which delays a warning by at most a quarter of the lease TTL.
-func (l *loop) checkLeases(now node.Instant) {
+func (l *loop) checkLeases() {
 	const leastBatch = 256
 	if len(l.unchecked) == 0 {
 		// Leases are allocated in this order, so visiting them in it reduces cache misses.
@@ -256,165 +422,236 @@ func (l *loop) checkLeases(now node.Instant) {
 			continue
 		}
 		left--
-		if lease.dropped.CompareAndSwap(true, false) && !lease.pinned {
-			l.n.log.abandoned(lease)
+		if lease.dropped.CompareAndSwap(true, false) && !lease.detached {
+			l.node.events.emit(lease.event(EventWarning, fmt.Sprintf("the lease from %s was dropped without Unlock: "+
+				"the lock stays held until this node stops or an operator forces an unlock", lease.lockSite())))
 		}
-		l.checkToken(lease, now)
-		l.lookBy(l.checkDeadline(lease, now))
+		if lease.tokenRequested != 0 {
+			l.node.monitor.checkToken(l.since(lease.tokenRequested))
+		}
+		l.checkRenewal(lease)
 	}
 }
 
-// unlock ends a lease, and reports whether it was held until now.
-func (l *loop) unlock(lease *holding) bool {
-	if !l.core.Unlock(l.now, lease.id) { // it was lost, which flush tells
+// readDeadline copies the current deadline of a lease from the core. It reports false if the core no
+// longer holds the lease.
+func (l *loop) readDeadline(lease *leaseState) (node.Instant, bool) {
+	deadline, ok := l.core.Deadline(l.now, lease.id.Call)
+	if ok {
+		lease.deadline.Store(int64(deadline))
+	}
+	return deadline, ok
+}
+
+// checkRenewal reports when the renewals of a lease stop, and when they resume.
+func (l *loop) checkRenewal(lease *leaseState) {
+	deadline, ok := l.readDeadline(lease)
+	if !ok {
+		return
+	}
+	r := &lease.renewal
+	if r.observe(deadline, l.now) && r.losing {
+		r.losing, r.missing = false, nil
+		event := lease.event(EventRenewed, "the lease was renewed")
+		event.Remaining = -l.since(deadline)
+		l.node.events.emit(event)
+	}
+	if warnAt := r.warnAt(l.node.cfg.LeaseTTL); !r.losing && l.now < warnAt {
+		l.checkBy(warnAt)
+		return
+	}
+	event := lease.event(EventLosing, "the lease is about to be lost")
+	event.Unrenewed, event.Remaining, event.Missing = l.since(r.at), -l.since(deadline), l.node.monitor.silent
+	if !r.losing {
+		r.losing, r.missing = true, slices.Clone(event.Missing)
+		l.node.events.emit(event)
+	}
+	l.node.monitor.leaseNotRenewed(event)
+}
+
+// Stopping.
+
+// survives reports whether the checkpoint will pass a lease on to the next process.
+func (l *loop) survives(lease *leaseState) bool {
+	return l.node.state.checkpoints && (lease.detached || lease.ticket != "") && !lease.hasEnded()
+}
+
+// beginClose ends the calls and leases that will not survive the stop. Their locks stay held until
+// the holders unlock them, so that no other node acquires a lock while its holder is still stopping.
+func (l *loop) beginClose() {
+	l.closeBy = l.after(min(l.node.cfg.LeaseTTL/4, maxCloseWait))
+	l.checkBy(l.closeBy)
+	for id, c := range l.calls {
+		if !l.node.state.checkpoints || c.mutex.opts.ticket == "" {
+			l.core.Cancel(l.now, id)
+		}
+	}
+	if l.node.state.checkpoints {
+		l.core.Drain(l.now)
+	}
+	l.flush() // Canceling a call may have handed its lock to the next caller.
+	for id, lease := range l.leases {
+		switch {
+		case l.survives(lease):
+		case lease.detached: // No caller will unlock it, so the members let it expire.
+			lease.end(lease.loss(LossClosed))
+			delete(l.leases, id)
+		default:
+			l.lose(lease, LossClosed, "")
+		}
+	}
+}
+
+// mayStop reports whether Close was called and there is nothing left to wait for.
+func (l *loop) mayStop() bool {
+	if l.closeBy == 0 {
 		return false
 	}
-	delete(l.leases, lease.id)
-	if !lease.end(ErrUnlocked) { // it was told to be lost, and had time to stop
+	for _, lease := range l.leases {
+		if l.now < l.closeBy && !l.survives(lease) {
+			return false
+		}
+	}
+	defer l.flush()
+	return !l.node.state.checkpoints || l.core.Drained(l.now)
+}
+
+// stop stops the core in the last step. From then on, only [Node.run] uses the loop.
+func (l *loop) stop() {
+	switch {
+	case l.crashed, l.replaced:
+	case l.node.state.checkpoints:
+		l.checkpoint = l.suspend()
+	default:
+		l.core.Shutdown(l.now)
+		l.flush()
+	}
+	close(l.node.stopped)
+}
+
+// endLeases ends the leases that are left after the node has stopped.
+func (l *loop) endLeases() {
+	for _, lease := range l.leases {
+		lease.end(lease.loss(LossClosed))
+	}
+}
+
+// Clean restarts.
+
+// suspend stops the core, and returns the checkpoint for the next process.
+func (l *loop) suspend() *checkpoint {
+	saved := &checkpoint{Core: l.core.Suspend(l.now), LastCall: l.lastCall, Marks: slices.Collect(maps.Values(l.marks))}
+	l.flush() // This ends all calls and leases that do not survive.
+	for id, c := range l.calls {
+		saved.Calls = append(saved.Calls, savedCall{ID: id, Lock: c.mutex.name, Ticket: c.mutex.opts.ticket})
+	}
+	suspended := fmt.Errorf("%w: %w", ErrClosed, proxy.ErrSuspended)
+	for id, deadline := range saved.Core.Deadlines() {
+		if lease := l.leases[id]; lease != nil && l.survives(lease) {
+			lease.deadline.Store(int64(deadline))
+			lease.end(suspended)
+			lease.mu.Lock()
+			saved.Calls = append(saved.Calls, savedCall{
+				ID: id, Lock: lease.name, Ticket: lease.ticket, Request: lease.id.Request, Label: lease.label, Note: lease.note,
+				Since: lease.since, Limit: lease.limit, Detached: lease.detached,
+			})
+			lease.mu.Unlock()
+		}
+	}
+	return saved
+}
+
+// resume restores the calls and leases of the previous process. It claims detached leases at once,
+// because they have no caller that could do so.
+func (l *loop) resume(saved *checkpoint) {
+	for _, m := range saved.Marks { // The work is still done, even if the start is not clean.
+		if m != nil && saved.Core.Name == l.node.cfg.Name {
+			l.mark(m)
+		}
+	}
+	if !l.node.state.resumed() {
+		return
+	}
+	l.lastCall, l.alarms.limit, l.alarms.claims = saved.LastCall, l.now, l.after(max(l.node.cfg.LeaseTTL/4, time.Second/2))
+	deadlines := saved.Core.Deadlines()
+	for _, s := range saved.Calls {
+		if s.Ticket != "" {
+			l.unclaimed[ticket{s.Lock, s.Ticket}] = s.ID
+		}
+		c := &call{id: s.ID, mutex: l.node.Mutex(s.Lock, withTicket(s.Ticket), WithLabel(s.Label)), result: make(chan result, 1), began: l.now}
+		if deadlines[s.ID] == 0 {
+			l.calls[s.ID] = c
+			continue
+		}
+		lease := l.newLease(c, s.Request, deadlines[s.ID])
+		lease.note, lease.since, lease.limit, lease.detached = s.Note, s.Since, s.Limit, s.Detached
+		if s.Detached {
+			l.core.Claim(l.now, s.ID)
+		}
+	}
+}
+
+// claim gives a new call the lease or the queue position that was saved under its ticket. It reports
+// whether there was one.
+func (l *loop) claim(c *call, try bool) bool {
+	if lease := l.claimLease(c); lease != nil {
+		c.result <- result{lease: lease}
+		return true
+	}
+	id := l.unclaimed[c.ticket()]
+	if try || l.calls[id] == nil || !l.core.Claim(l.now, id) {
 		return false
 	}
-	l.released(lease, l.now)
+	delete(l.unclaimed, c.ticket())
+	c.id, l.calls[id] = id, c
 	return true
 }
 
-func (l *loop) lock(c *call, try bool, now node.Instant) {
-	o := &c.mutex.opts
-	c.asked = now
-	if o.ticket != "" && l.claim(c, try, now) {
-		return
+// claimLease gives a call the lease that was saved under its ticket. It returns nil if there is none.
+func (l *loop) claimLease(c *call) *leaseState {
+	lease := l.leases[l.unclaimed[c.ticket()]]
+	if lease == nil || lease.hasEnded() || !l.core.Claim(l.now, lease.id.Call) {
+		return nil
 	}
-	l.lastCall++
-	c.id, l.calls[l.lastCall] = l.lastCall, c
-	if l.closeBy != 0 {
-		l.failed(&node.Event{Call: c.id, Lock: c.mutex.name})
-		return
-	}
-	l.core.Lock(now, c.id, c.mutex.name, node.CallOptions{
-		Label: o.label, PID: o.pid, Try: try, LongHold: o.longHold, Watch: c.waits != nil, Resumable: o.ticket != "",
-	})
-}
-
-// flush tells and sends what the core has left, in this order: who loses a lock must know before
-// the Release gives it to somebody else.
-func (l *loop) flush() {
-	out := l.core.TakeOutput()
-	for i := range out.Events {
-		l.event(&out.Events[i])
-	}
-	if l.n.transport != nil {
-		for i := range out.Messages {
-			l.n.transport.Send(out.Messages[i])
-		}
-	}
-}
-
-func (l *loop) event(e *node.Event) {
-	switch e.Type {
-	case node.EventAcquired:
-		l.acquired(e)
-	case node.EventFailed:
-		l.failed(e)
-	case node.EventLost:
-		if lease := l.leases[e.Call]; lease != nil {
-			delete(l.leases, e.Call)
-			lost := l.lost(lease, lossReason(e.Loss))
-			lost.By = e.ForcedBy
-			l.lose(lease, lost)
-		}
-	case node.EventToken:
-		if lease := l.leases[e.Call]; lease != nil {
-			l.meter.tokens++
-			if l.n.log.wants(logrus.DebugLevel) {
-				l.n.log.line(logrus.DebugLevel, "has a fencing token", logrus.Fields{
-					logfield.Lock: lease.name, logfield.ID: lease.ID(), logfield.Hold: lease.Hold(), logfield.Token: e.Token,
-				})
-			}
-			lease.tokenAsked = 0
-			lease.setToken(e.Token)
-		}
-	case node.EventWaiting:
-		if c := l.calls[e.Call]; c != nil {
-			c.waits.tell(waitingOf(l.n.cfg.Name, e))
-		}
-	case node.EventInspection, node.EventForced:
-		l.n.rounds.answered(e)
-	case node.EventReplaced:
-		l.n.replaced = true
-	case node.EventPeerUp, node.EventPeerDown, node.EventPeerStarting, node.EventPeerMismatch:
-	case node.EventLists:
-		l.n.talkTo(e.Lists)
-	case node.EventDropped:
-		l.meter.dropped++
-	case node.EventRequested, node.EventWithdrawn, node.EventGranted, node.EventQueued, node.EventEnded, node.EventQuarantineOver:
-	}
-	l.n.log.event(e)
-	l.n.events.core(e)
-}
-
-func (l *loop) failed(e *node.Event) {
-	c := l.calls[e.Call]
-	if c == nil {
-		return
-	}
-	delete(l.calls, e.Call)
-	failed := *e // which is the core's
-	if l.closeBy != 0 {
-		failed.Failure = node.FailClosed
-	}
-	outcome := outcomeOf(failed.Failure)
-	if c.cancelled {
-		outcome = OutcomeCancelled
-	}
-	l.meter.outcomes[outcome]++
-	send(l.n.events, l.n.events.log.Failed, l.n.events.to.Failed, func(at time.Time) FailedEvent {
-		return FailedEvent{
-			Time: at, Lock: failed.Lock, ID: requestName(l.n.cfg.Name, failed.ID), Outcome: outcome, Waited: time.Duration(l.now.Sub(c.asked)),
-			Holder: failed.Wait.Owner, Label: failed.Wait.Label, Missing: slices.Clone(failed.Wait.Unreachable),
-		}
-	})
-	c.result <- result{failed: &failed}
-}
-
-func (l *loop) acquired(e *node.Event) {
-	c := l.calls[e.Call]
-	if c == nil {
-		return
-	}
-	delete(l.calls, e.Call)
-	now := l.now
-	waited := time.Duration(now.Sub(c.asked))
-	l.meter.lease(e, waited)
-	lease := l.newLease(c, e.ID, e.Deadline, now)
-	if c.mutex.opts.maxHold > 0 {
-		l.endAt(lease, now, c.mutex.opts.maxHold)
-	}
-	send(l.n.events, l.n.events.log.Acquired, l.n.events.to.Acquired, func(at time.Time) AcquiredEvent {
-		return AcquiredEvent{
-			Time: at, Lock: lease.name, ID: lease.ID(), Hold: lease.Hold(), Label: lease.label, Waited: waited,
-			Members: e.Grants, HandedOver: e.HandedOff, HandOver: time.Duration(e.HandoffTime),
-		}
-	})
-	c.result <- result{lease: lease}
-}
-
-func (l *loop) newLease(c *call, request node.RequestID, until, now node.Instant) *holding {
-	lease := &holding{
-		node: l.n, id: c.id, name: c.mutex.name, label: c.mutex.opts.label, ticket: c.mutex.opts.ticket, request: request, since: now,
-		ended: make(chan struct{}),
-	}
-	lease.belongsTo(c)
-	lease.deadline.Store(int64(until))
-	lease.renewal.renewed(until, now)
-	l.leases[c.id] = lease
+	delete(l.unclaimed, c.ticket())
+	lease.assignTo(c)
+	l.checkRenewal(lease)
 	return lease
 }
 
-// released notes that a lease was unlocked.
-func (l *loop) released(lease *holding, now node.Instant) {
-	held := time.Duration(now.Sub(lease.since))
-	l.meter.hold.add(held.Seconds())
-	l.n.log.ended(lease)
-	send(l.n.events, l.n.events.log.Released, l.n.events.to.Released, func(at time.Time) ReleasedEvent {
-		return ReleasedEvent{Time: at, Lock: lease.name, ID: lease.ID(), Hold: lease.Hold(), Held: held}
+// cancelUnclaimed ends the waiting calls of the previous process whose callers have not returned.
+func (l *loop) cancelUnclaimed() {
+	l.alarms.claims = 0
+	for _, c := range l.calls {
+		if c.values == nil { // Only the calls that resume created have no context.
+			l.cancel(c)
+		}
+	}
+}
+
+// DoOnce.
+
+// mark runs a marker, unless its hold has one, and remembers it for the next process until it ends.
+func (l *loop) mark(m *marker) (known <-chan struct{}) {
+	if first := l.marks[m.Hold]; first != nil {
+		return first.known
+	}
+	l.marks[m.Hold] = m
+	m.node, m.known, m.marked = l.node, make(chan struct{}), sync.OnceFunc(func() { close(m.known) })
+	l.node.background.Go(func() {
+		m.run()
+		l.node.step(func(l *loop) { delete(l.marks, m.Hold) })
 	})
+	return m.known
+}
+
+// done lists the locks under which the work is done, as far as this node remembers it.
+func (l *loop) done() []string {
+	var locks []string
+	for _, lease := range l.leases {
+		if lock, ok := strings.CutSuffix(lease.name, DoneSuffix); ok && lease.label == DoneLabel {
+			locks = append(locks, lock)
+		}
+	}
+	return locks
 }

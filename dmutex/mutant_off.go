@@ -1,8 +1,8 @@
-//go:build !mutant
+//go:build !breakage
 
 package dmutex
 
 import "github.com/treequorum/dmutex/node"
 
-// breakCore leaves all rules as they are: no setting can take one out.
-func breakCore(*node.Config) error { return nil }
+// applyMutant does nothing in a regular build, so no setting can disable a rule of the protocol.
+func applyMutant(*node.Config) error { return nil }

@@ -8,9 +8,9 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// breakCore takes out the rule that MUTANT names. Only test builds with the
+// applyMutant disables the rule that the environment names. Only test builds with this file's
 // tag "mutant" have this.
-func breakCore(c *node.Config) error {
+func applyMutant(c *node.Config) error {
 	if fault := os.Getenv("MUTANT"); fault != "" {
 		return c.Mutate(fault)
 	}

@@ -4,10 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
-	"sync"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/async"
+	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
 )
 
@@ -46,12 +46,12 @@ var ErrNotMarked = errors.New("dmutex: the work was not recorded as done, so ano
 // also happens if the lock was lost, or if no quorum recorded the result. The name has at most
 // [MaxOnceNameBytes].
 func (n *Node) DoOnce(ctx context.Context, name string, w time.Duration, f func(ctx context.Context) error, opts ...Option) (ran bool, err error) {
-	if err := checkText("lock name", name, MaxOnceNameBytes); err != nil {
+	if err := checkName("lock name", name, MaxOnceNameBytes); err != nil {
 		return false, err
 	}
 	err = n.Do(ctx, name, func(held context.Context) error {
 		lease, _ := LeaseFrom(held)
-		if done, err := lease.WasDone(held); done || err != nil {
+		if done, err := lease.wasDone(held); done || err != nil {
 			return err
 		}
 		began := n.now()
@@ -62,7 +62,7 @@ func (n *Node) DoOnce(ctx context.Context, name string, w time.Duration, f func(
 		if ctx.Err() != nil {
 			return fmt.Errorf("%w: the context ended before the function returned: %w", ErrNotMarked, contextError(ctx))
 		}
-		return lease.MarkDone(w, time.Duration(n.now().Sub(began)))
+		return lease.markDone(w, time.Duration(n.now().Sub(began)))
 	}, opts...)
 	return ran, err
 }
@@ -70,15 +70,15 @@ func (n *Node) DoOnce(ctx context.Context, name string, w time.Duration, f func(
 // errDone ends the wait for a lock that says that the work is done.
 var errDone = errors.New("done")
 
-// WasDone reports whether the work under this lock is marked as done, see [Lease.MarkDone]. It
+// wasDone reports whether the work under this lock is marked as done, see markDone. It
 // takes about two round trips. When members do not answer, or somebody has the lock NAME:done
 // for another reason, it waits until ctx or the lease ends, and returns an error then; the
 // [OnWaiting] of the call that got the lease is told why.
-func (l *Lease) WasDone(ctx context.Context) (bool, error) {
+func (l *Lease) wasDone(ctx context.Context) (bool, error) {
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	defer context.AfterFunc(l.Context(), func() { stop(l.endError()) })()
-	mark := l.node.Mutex(l.name+DoneSuffix, WithLabel("looks whether it is done"), OnWaiting(func(w Waiting) {
+	mark := l.node.Mutex(l.name+DoneSuffix, WithLabel("looks whether it is done"), OnWaiting(func(w status.Waiting) {
 		switch {
 		case w.Label == DoneLabel:
 			stop(errDone)
@@ -96,19 +96,19 @@ func (l *Lease) WasDone(ctx context.Context) (bool, error) {
 	return false, err
 }
 
-// MarkDone marks the work under this lock, which took so long, as done within w, see
+// markDone marks the work under this lock, which took so long, as done within w, see
 // [Node.DoOnce], which does all of this. Call it before Unlock. It returns once that is
 // sure, after a round trip as a rule, or with ErrNotMarked when the lease is lost before, or
 // after 2 x LeaseTTL: then the node still marks it as soon as it can. What ended when the
-// lock was lost already is not marked. A second call, also after [Mutex.Claim], only waits for the first.
-func (l *Lease) MarkDone(w, took time.Duration) error {
-	if !l.sync() {
+// lock was lost already is not marked. A second call, also after a claim, only waits for the first.
+func (l *Lease) markDone(w, took time.Duration) error {
+	if !l.isHeld() {
 		return fmt.Errorf("%w: %w", ErrNotMarked, l.endError())
 	}
 	var marked <-chan struct{}
 	atLeast := 2*l.node.cfg.LeaseTTL + min(max(0, w), time.Minute)
-	if !l.node.step(func(_ *node.Node, now node.Instant) {
-		marked = l.node.loop.mark(&marker{Lock: l.name + DoneSuffix, Hold: l.Hold(), Since: now, Until: now.Add(node.Duration(max(w-took, atLeast)))})
+	if !l.node.step(func(loop *loop) {
+		marked = loop.mark(&marker{Lock: l.name + DoneSuffix, Hold: l.ID(), Since: loop.now, Until: loop.after(max(w-took, atLeast))})
 	}) {
 		return fmt.Errorf("%w: %w", ErrNotMarked, l.node.closedError())
 	}
@@ -136,24 +136,10 @@ type marker struct {
 	known  chan struct{} // closed by marked
 }
 
-// mark runs a marker, unless its hold has one, and remembers it for the next process until it ends.
-func (l *loop) mark(m *marker) (known <-chan struct{}) {
-	if first := l.marks[m.Hold]; first != nil {
-		return first.known
-	}
-	l.marks[m.Hold] = m
-	m.node, m.known, m.marked = l.n, make(chan struct{}), sync.OnceFunc(func() { close(m.known) })
-	l.n.telling.Go(func() {
-		m.run()
-		l.n.step(func(*node.Node, node.Instant) { delete(l.marks, m.Hold) })
-	})
-	return m.known
-}
-
 // run holds the lock until its time is over, or somebody ends the hold by force. After a loss it
 // takes it again. When another node did the work, too, it waits behind that: its time may end later.
 func (m *marker) run() {
-	mutex := m.node.Mutex(m.Lock, WithLabel(DoneLabel), WithTicket(fmt.Sprint(m.Since, m.Until)), LongHold(), OnWaiting(func(w Waiting) {
+	mutex := m.node.Mutex(m.Lock, WithLabel(DoneLabel), withTicket(fmt.Sprint(m.Since, m.Until)), WithLongHold(), OnWaiting(func(w status.Waiting) {
 		if w.Label == DoneLabel {
 			m.marked()
 		}
@@ -163,30 +149,19 @@ func (m *marker) run() {
 		lease, err := mutex.Lock(ctx)
 		cancel()
 		if err != nil { // it is overloaded, or closing
-			if within(m.node.cfg.LeaseTTL/4, m.node.stopping) {
+			if async.Wait(m.node.cfg.LeaseTTL/4, m.node.stopped) {
 				return
 			}
 			continue
 		}
-		if lease.keep(m.Since, m.left()) == nil {
+		if lease.detach(m.Since, m.left()) == nil {
 			m.marked()
 		}
 		<-lease.ended
-		if lost, ok := errors.AsType[*LostError](lease.endError()); !ok || lost.Reason != LossExpired && lost.Reason != LossCutOff {
+		if lost, ok := errors.AsType[*LostError](lease.endError()); !ok || lost.Reason != LossExpired && lost.Reason != LossPartitioned {
 			return
 		}
 	}
-}
-
-// done lists the locks under which the work is done, as far as this node remembers it.
-func (l *loop) done() []string {
-	var locks []string
-	for _, lease := range l.leases {
-		if lock, ok := strings.CutSuffix(lease.name, DoneSuffix); ok && lease.label == DoneLabel {
-			locks = append(locks, lock)
-		}
-	}
-	return locks
 }
 
 func (m *marker) left() time.Duration { return time.Duration(m.Until.Sub(m.node.now())) }

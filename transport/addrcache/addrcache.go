@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"os"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -22,6 +23,14 @@ func NeedsLookup(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr)
 	_, err := netip.ParseAddr(host)
 	return host != "" && err != nil
+}
+
+// IsLoopback reports whether "host:port" is a loopback address as it is written. The only host name
+// that counts is localhost, because any other name can resolve differently later.
+func IsLoopback(addr string) bool {
+	host, _, _ := net.SplitHostPort(addr)
+	ip := net.ParseIP(host)
+	return strings.EqualFold(host, "localhost") || ip != nil && ip.IsLoopback()
 }
 
 // Load reads a cache. It returns nil if the file is missing, unreadable or damaged.

@@ -1,26 +1,62 @@
-// Package testhook is what tests replace in a node. Only packages below dmutex can import
-// it, so no program crashes its nodes, or replaces their clock, by a slip.
+// Package testhook lets tests replace the clock, the network and other inputs of a node. It is
+// internal so that no program can crash its node or replace its clock by accident.
 package testhook
 
 import (
+	"math/rand/v2"
 	"sync"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/transport"
 )
 
-// Hooks replace what a node talks over and by which clock it goes. A zero field
-// leaves what a node takes by itself.
+// Hooks replace the inputs of a node. A zero field selects the production behavior.
 type Hooks struct {
-	Now       func() time.Duration // the lease clock, instead of dmutex.BootNow
-	Wall      func() time.Time
-	Transport transport.Transport // instead of TCP; the node closes it
-	Gossip    bool                // runs gossip over Transport; off by default, because no seed controls memberlist
-	Lookup    transport.Lookup    // of host names
-	Turn      func() sync.Locker  // makes what guards the core: a mutex that is held for long stops virtual time
-	Seed      uint64              // must differ between any two starts
-	// Crash, once it is closed, ends the node as the death of its process would, as far as
-	// others can see: nothing is released, nobody is told, what is queued is lost. In this
-	// process its leases end, reason "closed".
+	// Now reads the clock on which leases expire.
+	Now func() time.Duration
+	// Wall reads the wall clock.
+	Wall func() time.Time
+	// Transport replaces TCP. The node closes it.
+	Transport transport.Transport
+	// Gossip runs gossip over Transport. It is off by default, because no seed controls memberlist.
+	Gossip bool
+	// Lookup resolves host names.
+	Lookup transport.Lookup
+	// NewMutex creates the mutex that guards the core. Tests that pause a node need a channel-based
+	// mutex, because a goroutine that waits for a sync.Mutex stops virtual time.
+	NewMutex func() sync.Locker
+	// Seed distinguishes this process from others under the same name.
+	Seed uint64
+	// Crash stops the node when it is closed, as the death of its process would. The node releases
+	// nothing and discards its queued messages. Its leases end with the reason "closed".
 	Crash chan struct{}
+
+	// TreeOnly disables the fallback to a majority, which leaves the algorithm of the original paper.
+	TreeOnly bool
+	// NoRotation gives all locks the same tree.
+	NoRotation bool
+}
+
+// WithDefaults returns a copy of h in which the zero fields have their production values.
+func (h Hooks) WithDefaults() Hooks {
+	if h.Now == nil {
+		h.Now = proxy.Now
+	}
+	if h.Wall == nil {
+		h.Wall = time.Now
+	}
+	if h.Lookup == nil {
+		h.Lookup = transport.SystemLookup
+	}
+	if h.NewMutex == nil {
+		h.NewMutex = func() sync.Locker { return new(sync.Mutex) }
+	}
+	if h.Seed == 0 {
+		h.Seed = rand.Uint64()
+	}
+	if h.Crash == nil {
+		h.Crash = make(chan struct{})
+	}
+	return h
 }

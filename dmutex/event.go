@@ -1,0 +1,287 @@
+package dmutex
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/dmutex/internal/async"
+	"github.com/treequorum/dmutex/dmutex/internal/ident"
+	"github.com/treequorum/dmutex/dmutex/internal/logging"
+	"github.com/treequorum/dmutex/dmutex/logfield"
+	"github.com/treequorum/dmutex/node"
+)
+
+// eventQueueSize is the number of events that can wait for a slow Config.OnEvent.
+const eventQueueSize = 1024
+
+// EventKind is the kind of an [Event]. Later versions may add kinds.
+type EventKind string
+
+// Events about the callers of this node. They all set Lock.
+const (
+	// EventAcquired reports a new lease. It sets RequestID, LeaseID, Label and Waited.
+	EventAcquired EventKind = "acquired"
+	// EventFailed reports a call that ended without the lock. It sets RequestID, Waited, Missing and
+	// Reason, which is "busy", "no_quorum", "config_mismatch", "overloaded", "closed" or "canceled".
+	// Node and Label describe the caller that was first in line, if one is known.
+	EventFailed EventKind = "failed"
+	// EventReleased reports that a lease was unlocked. It sets RequestID, LeaseID and Held.
+	EventReleased EventKind = "released"
+	// EventLosing warns that a lease has not been renewed for a quarter of the lease TTL, or is
+	// otherwise close to its deadline. It sets RequestID, LeaseID, Unrenewed, Remaining and Missing.
+	// A lease can be lost without this warning, for example while the process is paused. On a node
+	// with more than 256 leases, the warning can be late by a quarter of the lease TTL.
+	EventLosing EventKind = "losing"
+	// EventRenewed reports that a lease was renewed after EventLosing. It sets RequestID, LeaseID and
+	// Remaining.
+	EventRenewed EventKind = "renewed"
+	// EventLost reports that a lease ended before it was unlocked. It sets RequestID, LeaseID and
+	// Held. Reason, Unrenewed, Missing and By are those of the [LostError].
+	EventLost EventKind = "lost"
+	// EventForced reports the result of a [Node.ForceUnlock] on this node. It sets RequestID,
+	// LeaseID, Node and By. Err is nil if the lease has ended.
+	EventForced EventKind = "forced"
+)
+
+// Events about the members, as this node sees them. They all set Node.
+const (
+	// EventMemberUp reports that a member answers and can grant locks.
+	EventMemberUp EventKind = "member_up"
+	// EventMemberStarting reports that a member is in its startup wait.
+	EventMemberStarting EventKind = "member_starting"
+	// EventMemberDown reports that a member does not answer in time, or has left the cluster.
+	EventMemberDown EventKind = "member_down"
+)
+
+// Events for operators. Their Message is the main content, and other fields are set as far as they
+// apply.
+const (
+	// EventNotice reports a normal but noteworthy change, such as a clean restart.
+	EventNotice EventKind = "notice"
+	// EventWarning reports a problem, and says what to do about it. A lasting problem is reported
+	// once.
+	EventWarning EventKind = "warning"
+	// EventResolved reports that a lasting problem has been absent for at least 20 seconds.
+	EventResolved EventKind = "resolved"
+)
+
+// Events about the protocol, which require [Config].ProtocolEvents. They all set Lock and RequestID,
+// except for EventStarted. The events at a member also set Node to the requesting node.
+const (
+	// EventRequested reports that this node sent a request to the members. If the request replaces a
+	// withdrawn one, it sets Replaces.
+	EventRequested EventKind = "requested"
+	// EventWithdrawn reports that this node withdrew a request, because fewer than a majority of the
+	// members are up. Its callers continue to wait.
+	EventWithdrawn EventKind = "withdrawn"
+	// EventToken reports that a lease has received its fencing token. It sets LeaseID and Token.
+	EventToken EventKind = "token"
+	// EventGranted reports that this member granted a request.
+	EventGranted EventKind = "granted"
+	// EventQueued reports that this member queued a request. It sets Behind.
+	EventQueued EventKind = "queued"
+	// EventEnded reports that a request or its grant ended at this member. It sets Granted and
+	// Reason, which is "released", "stale", "yielded", "superseded", "session_expired" or "shutdown".
+	EventEnded EventKind = "ended"
+	// EventStarted reports that the startup wait of this member is over.
+	EventStarted EventKind = "started"
+)
+
+// Event describes something that happened at one node. Each [EventKind] documents the fields that
+// it sets in addition to Time, Kind and Message. The receiver owns the event and its slices.
+type Event struct {
+	// Time is when the event happened, by this node's wall clock.
+	Time time.Time
+	// Kind is the kind of the event.
+	Kind EventKind
+	// Message describes the event to a person. It is also the text of the event's log line.
+	Message string
+
+	// Lock is the name of the lock.
+	Lock string
+	// RequestID identifies a node's request to the members. See [Lease.RequestID].
+	RequestID string
+	// LeaseID identifies a lease. See [Lease.ID].
+	LeaseID string
+	// Label is the label of a caller. See [WithLabel].
+	Label string
+	// Token is a fencing token.
+	Token uint64
+
+	// Node is the other node that the event concerns. A warning may name several, separated by commas.
+	Node string
+	// Addr is the network address that a warning concerns. It may also be a comma-separated list.
+	Addr string
+	// Missing lists the members that do not answer, sorted by name.
+	Missing []string
+
+	// Waited is the time since the call of Lock or TryLock.
+	Waited time.Duration
+	// Held is the time since the lease was acquired.
+	Held time.Duration
+	// Unrenewed is the time since the lease was last renewed.
+	Unrenewed time.Duration
+	// Remaining is the time until the lease expires unless it is renewed.
+	Remaining time.Duration
+
+	// Reason is the cause of the event, as a word that programs can compare.
+	Reason string
+	// By identifies the operator who forced an unlock, in the operator's own words.
+	By string
+	// Err is the error that caused the event.
+	Err error
+
+	// Replaces is the ID of the withdrawn request whose place in the queue this request takes.
+	Replaces string
+	// Behind is the ID of the request that has this member's grant.
+	Behind string
+	// Granted reports whether the request had this member's grant.
+	Granted bool
+}
+
+// isProtocol reports whether the kind requires Config.ProtocolEvents.
+func (k EventKind) isProtocol() bool {
+	switch k {
+	case EventRequested, EventWithdrawn, EventToken, EventGranted, EventQueued, EventEnded, EventStarted:
+		return true
+	default:
+		return false
+	}
+}
+
+// level returns the level of the kind's log lines. Routine events are only logged for debugging.
+func (k EventKind) level() logrus.Level {
+	switch k {
+	case EventWarning, EventLost:
+		return logrus.WarnLevel
+	case EventNotice, EventResolved:
+		return logrus.InfoLevel
+	default:
+		return logrus.DebugLevel
+	}
+}
+
+// fields returns the fields of the event's log line.
+func (e *Event) fields() logrus.Fields {
+	fields := logrus.Fields{}
+	for name, text := range map[string]string{
+		logfield.Lock: e.Lock, logfield.ID: e.RequestID, logfield.Hold: e.LeaseID, logfield.Label: e.Label, logfield.Peer: e.Node,
+		logfield.Addr: e.Addr, logfield.Reason: e.Reason, logfield.Who: e.By, logfield.Replaces: e.Replaces, logfield.Behind: e.Behind,
+	} {
+		if text != "" {
+			fields[name] = text
+		}
+	}
+	for name, d := range map[string]time.Duration{
+		logfield.Waited: e.Waited, logfield.Held: e.Held, logfield.Since: e.Unrenewed, logfield.Remaining: e.Remaining,
+	} {
+		if d != 0 {
+			fields[name] = d.String()
+		}
+	}
+	if e.Token != 0 {
+		fields[logfield.Token] = e.Token
+	}
+	if len(e.Missing) > 0 {
+		fields[logfield.Missing] = slices.Clone(e.Missing)
+	}
+	if e.Err != nil {
+		fields[logfield.Error] = withoutPrefix(e.Err)
+	}
+	if e.Kind == EventEnded {
+		fields[logfield.Granted] = e.Granted
+	}
+	return fields
+}
+
+// emitter delivers a node's events to its log and to Config.OnEvent. Every log line of a node is an
+// event. The methods are safe for concurrent use and do not block.
+type emitter struct {
+	self     string // the name of this node
+	log      *logging.Logger
+	onEvent  func(Event) // may be nil
+	protocol bool        // whether onEvent also receives protocol events
+	queue    *async.Queue
+}
+
+func newEmitter(cfg *Config) *emitter {
+	return &emitter{
+		self: cfg.Name, log: logging.New(cfg.Name, cfg.Logger, cfg.Slog),
+		onEvent: cfg.OnEvent, protocol: cfg.ProtocolEvents, queue: async.NewQueue(eventQueueSize),
+	}
+}
+
+// wants reports whether anyone receives events of the kind. Frequent events are only built if so.
+func (em *emitter) wants(kind EventKind) bool { return em.delivers(kind) || em.log.Enabled(kind.level()) }
+
+func (em *emitter) delivers(kind EventKind) bool {
+	return em.onEvent != nil && (em.protocol || !kind.isProtocol())
+}
+
+// emit sets the time of an event and delivers it.
+func (em *emitter) emit(e Event) {
+	e.Time = time.Now()
+	level := e.Kind.level()
+	if errors.Is(e.Err, ErrReplaced) {
+		level = logrus.ErrorLevel
+	}
+	if em.log.Enabled(level) {
+		fields := e.fields()
+		if e.Kind == EventLost && e.Reason == string(LossForced) {
+			// The agent that forced the unlock logs the same fields, so that an audit finds both lines.
+			fields[logfield.Audit], fields[logfield.Holder] = true, em.self
+		}
+		em.log.Log(e.Time, level, e.Message, fields)
+	}
+	if em.delivers(e.Kind) {
+		e.Missing = slices.Clone(e.Missing)
+		em.queue.Put(func() { em.onEvent(e) })
+	}
+}
+
+// warn emits a warning for each message that is not empty.
+func (em *emitter) warn(messages ...string) {
+	for _, message := range messages {
+		if message != "" {
+			em.emit(Event{Kind: EventWarning, Message: message})
+		}
+	}
+}
+
+// forward emits the events of the core that need no further information from the loop.
+func (em *emitter) forward(c *node.Event) {
+	switch c.Type {
+	case node.EventPeerUp:
+		em.emit(Event{Kind: EventMemberUp, Message: "member is up", Node: c.Peer})
+	case node.EventPeerStarting:
+		em.emit(Event{Kind: EventMemberStarting, Message: "member is in its startup wait", Node: c.Peer})
+	case node.EventPeerDown:
+		em.emit(Event{Kind: EventMemberDown, Message: "member is down", Node: c.Peer})
+	case node.EventQuarantineOver:
+		em.emit(Event{Kind: EventStarted, Message: "the startup wait is over"})
+	case node.EventRequested:
+		em.emitRequest(c, Event{Kind: EventRequested, Message: "requested the lock", Replaces: ident.Request(em.self, c.Previous)})
+	case node.EventWithdrawn:
+		em.emitRequest(c, Event{Kind: EventWithdrawn, Message: "withdrew the request, because fewer than a majority of the members are up"})
+	case node.EventGranted:
+		em.emitRequest(c, Event{Kind: EventGranted, Message: "granted the request", Node: c.Peer})
+	case node.EventQueued:
+		em.emitRequest(c, Event{Kind: EventQueued, Message: "queued the request", Node: c.Peer, Behind: ident.Request(c.Owner, c.OwnerID)})
+	case node.EventEnded:
+		em.emitRequest(c, Event{Kind: EventEnded, Message: "the request ended at this member", Node: c.Peer, Reason: string(c.End), Granted: c.WasGranted})
+	default:
+	}
+}
+
+// emitRequest emits an event about a request of e.Node, or of this node if e.Node is empty.
+func (em *emitter) emitRequest(c *node.Event, e Event) {
+	requester := e.Node
+	if requester == "" {
+		requester = em.self
+	}
+	e.Lock, e.RequestID = c.Lock, ident.Request(requester, c.ID)
+	em.emit(e)
+}

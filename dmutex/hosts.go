@@ -1,0 +1,152 @@
+package dmutex
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/addr"
+	"github.com/treequorum/dmutex/transport/addrcache"
+	"github.com/treequorum/dmutex/transport/advice"
+)
+
+// lookupTimeout bounds the time that one check waits for name servers.
+const lookupTimeout = 2 * time.Second
+
+// addressFile is the file in the state directory that holds the last known addresses of hosts.
+// A restart has to finish before the leases expire, and a name server can take longer to answer.
+const addressFile = "addresses.json"
+
+// Check examines the environment in which a valid configuration would run. It resolves the host
+// names of all peers and reads StateDir, but changes nothing. It blocks for 4 seconds at most.
+//
+// Check returns the address on which the node would listen, which is empty if the node would not
+// listen. The warnings describe problems that do not prevent a start, such as a host name that
+// cannot be resolved. [Start] logs the same warnings.
+//
+// The error is a [FieldError] if this machine has the address of another member and not that of
+// Name. That happens when a configuration was copied from another host.
+func (c *Config) Check(ctx context.Context) (listen string, warnings []string, err error) {
+	listen, warning := c.listenAddr(ctx)
+	warnings, err = c.checkHosts(ctx)
+	if warning != "" {
+		warnings = slices.Insert(warnings, 0, warning)
+	}
+	if _, err := c.readListFile(); err != nil && !errors.Is(err, errDamaged) {
+		warnings = append(warnings, "a node of this user cannot use the state directory, so a restart would end its leases: "+err.Error())
+	}
+	return listen, warnings, err
+}
+
+// savedAddresses returns the addresses that the previous process of this node saved, or nil.
+func (c *Config) savedAddresses() addrcache.Cache {
+	if _, err := c.readListFile(); err != nil || c.StateDir == "" {
+		return nil
+	}
+	return addrcache.Load(filepath.Join(c.StateDir, addressFile))
+}
+
+// listenAddr returns the address on which the node listens, and a warning if other members will
+// probably not reach that address. It resolves only host names that have no saved address.
+func (c *Config) listenAddr(ctx context.Context) (listen, warning string) {
+	if c.Client || c.Standalone {
+		return "", ""
+	}
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	listen = cmp.Or(c.Listen, c.ownAddr())
+	_, port, _ := net.SplitHostPort(listen) // Validate has checked the address.
+	if c.Listen == "" && c.TLS != nil && addrcache.NeedsLookup(listen) && !addrcache.IsLoopback(listen) {
+		return ":" + port, ""
+	}
+	saved := c.savedAddresses()
+	if !c.resolvesToLoopback(ctx, saved, listen) {
+		return listen, ""
+	}
+	for _, p := range c.Peers {
+		if p.Name == c.Name || c.resolvesToLoopback(ctx, saved, p.Addr) {
+			continue
+		}
+		if c.Listen != "" || addrcache.IsLoopback(listen) {
+			return listen, fmt.Sprintf("this member listens on %s, which other machines cannot reach, and %s is at %s: "+
+				"set the listen address to one that they can reach", listen, p.Name, p.Addr)
+		}
+		// Debian maps a machine's own name to 127.0.1.1. The user chose a host name, and so expects
+		// other machines to reach the member.
+		return ":" + port, fmt.Sprintf("%s resolves to a loopback address on this machine, which other machines cannot reach: "+
+			"listening on all interfaces instead; set the listen address to choose one", listen)
+	}
+	return listen, ""
+}
+
+// resolvesToLoopback reports whether only this machine can reach an address. A name that cannot be
+// resolved counts as remote, because a machine knows its own names.
+func (c *Config) resolvesToLoopback(ctx context.Context, saved addrcache.Cache, address string) bool {
+	if addrcache.IsLoopback(address) {
+		return true
+	}
+	found, ok := saved[address]
+	if !ok {
+		found, _ = c.hooks.WithDefaults().Lookup(ctx, address)
+	}
+	return len(found) > 0 && found[0].Addr().IsLoopback()
+}
+
+// checkHosts resolves the addresses of all peers, and warns about those that cannot be resolved.
+func (c *Config) checkHosts(ctx context.Context) (warnings []string, err error) {
+	if c.Standalone {
+		return nil, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	found, errs := make([][]netip.AddrPort, len(c.Peers)), make([]error, len(c.Peers))
+	var wg sync.WaitGroup
+	for i, p := range c.Peers {
+		wg.Go(func() { found[i], errs[i] = c.hooks.WithDefaults().Lookup(ctx, p.Addr) })
+	}
+	wg.Wait()
+	var unanswered []string
+	var cause error
+	for i, p := range c.Peers {
+		host, _, _ := net.SplitHostPort(p.Addr) // Validate has checked the address.
+		if dnsErr, ok := errors.AsType[*net.DNSError](errs[i]); ok && dnsErr.IsNotFound {
+			warnings = append(warnings, host+" cannot be found: check its spelling")
+		} else if errs[i] != nil {
+			unanswered, cause = append(unanswered, host), errs[i]
+		}
+	}
+	if len(unanswered) > 0 {
+		remedy := cmp.Or(advice.For(cause), "check the spelling and the name server")
+		warnings = append(warnings, fmt.Sprintf("%s cannot be resolved: %s (%v)", commas(unanswered), remedy, cause))
+	}
+	return warnings, c.checkMachine(found)
+}
+
+// checkMachine returns an error if this machine belongs to another member. Two processes would then
+// run under one name and stop each other. The addresses in found correspond to c.Peers.
+//
+// A machine behind NAT has none of the addresses, and passes. A machine whose host name matches this
+// node's host also passes, because the resolved addresses are then probably out of date.
+func (c *Config) checkMachine(found [][]netip.AddrPort) error {
+	own := slices.IndexFunc(c.Peers, func(p Peer) bool { return p.Name == c.Name })
+	if own < 0 || len(found[own]) == 0 || addr.IsLocal(found[own]) || addr.IsHostname(c.Peers[own].Addr) {
+		return nil
+	}
+	for i, p := range c.Peers {
+		switch {
+		case addrcache.IsLoopback(p.Addr), !addr.IsLocal(found[i]): // A loopback address may be a tunnel.
+		case c.TLS != nil:
+			return inField("TLS", fmt.Errorf("these are the credentials of %s, but this machine is %s: install those of %[2]s", c.Name, p.Name))
+		default:
+			return inField("Name", fmt.Errorf("this node is named %s, but this machine is %s: change the name to %[2]s", c.Name, p.Name))
+		}
+	}
+	return nil
+}

@@ -1,0 +1,119 @@
+// Package inspect merges the reports that nodes send during an inspection into one view of the
+// cluster's locks. It performs no I/O and reads no clock.
+package inspect
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/treequorum/dmutex/node"
+)
+
+// MaxPages bounds the number of pages that an inspection retrieves from one node.
+const MaxPages = 16
+
+// Reports collects the reports of one inspection.
+type Reports struct {
+	// Self is the name of the inspecting node.
+	Self string
+	// Members are the names of the members when the inspection began, in sorted order.
+	Members []string
+	// Status is the latest status of the inspecting node.
+	Status node.Status
+
+	byNode map[string]*Report
+}
+
+// Report is everything that one node has reported so far. Its List joins all pages.
+type Report struct {
+	node.Report
+
+	// Pages is the number of pages that have arrived.
+	Pages int
+	// Complete reports whether no further page should be requested.
+	Complete bool
+}
+
+// Last returns the name of the last lock in the report, after which the next page begins.
+func (r *Report) Last() string {
+	if len(r.List) == 0 {
+		return ""
+	}
+	return r.List[len(r.List)-1].Name
+}
+
+// Add adds one page of a node's report. It ignores a duplicate page.
+func (all *Reports) Add(page *node.Report) {
+	r := all.Of(page.Node)
+	if r.Pages > 0 && (r.Complete || len(page.List) > 0 && page.List[0].Name <= r.Last()) {
+		return
+	}
+	list := append(r.List, page.List...)
+	r.Report = *page
+	r.List = list
+	r.Pages++
+	r.Complete = !page.More || r.Pages == MaxPages
+	if all.byNode == nil {
+		all.byNode = make(map[string]*Report)
+	}
+	all.byNode[page.Node] = r
+}
+
+// Of returns the report of a node. The report is empty if the node has not answered.
+func (all *Reports) Of(name string) *Report {
+	if r := all.byNode[name]; r != nil {
+		return r
+	}
+	return new(Report)
+}
+
+// Answered reports whether at least one page of the node has arrived.
+func (all *Reports) Answered(name string) bool { return all.byNode[name] != nil }
+
+// Truncated reports whether some node has more locks than were retrieved.
+func (all *Reports) Truncated() bool {
+	for _, r := range all.byNode {
+		if r.More {
+			return true
+		}
+	}
+	return false
+}
+
+// Granters splits the members into those that answered and can grant locks, and all others.
+func (all *Reports) Granters() (able, missing []string) {
+	for _, p := range all.Status.Peers {
+		if all.Answered(p.Name) && !all.Of(p.Name).Quarantined && !p.Mismatch && !p.Client {
+			able = append(able, p.Name)
+		} else {
+			missing = append(missing, p.Name)
+		}
+	}
+	return able, missing
+}
+
+// HasQuorum reports whether enough members have answered that every holder must appear in some
+// report. During a membership change, that takes a majority of each configuration.
+func (all *Reports) HasQuorum() bool {
+	able, _ := all.Granters()
+	return len(able) >= all.Status.Majority && (len(all.Status.Lists) <= 1 || all.Status.HasQuorum)
+}
+
+// AwaitsClient reports whether a member has granted the lock to a client that has not answered yet.
+// Members relay an inspection of a single lock to such a client.
+func (all *Reports) AwaitsClient(lock string) bool {
+	return slices.ContainsFunc(all.Members, func(member string) bool {
+		l := all.lockReport(member, lock)
+		return l != nil && l.Granted.Node != "" && !slices.Contains(all.Members, l.Granted.Node) && !all.Answered(l.Granted.Node)
+	})
+}
+
+// lockReport returns what a node reported about a lock, or nil if it did not mention the lock.
+func (all *Reports) lockReport(name, lock string) *node.LockReport {
+	list := all.Of(name).List
+	i, ok := slices.BinarySearchFunc(list, lock, func(l node.LockReport, name string) int { return cmp.Compare(l.Name, name) })
+	if !ok {
+		return nil
+	}
+	return &list[i]
+}

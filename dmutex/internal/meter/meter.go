@@ -1,0 +1,56 @@
+// Package meter connects a node to package metrics. The indirection keeps the Prometheus client out
+// of programs that do not export metrics.
+package meter
+
+import (
+	"time"
+
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport"
+	"github.com/treequorum/dmutex/transport/mtls"
+)
+
+// Source is implemented by the value that dmutex.Node.Proxy returns.
+type Source interface {
+	// Snapshot returns the node's current figures. It reports false after the node has stopped.
+	Snapshot() (Snapshot, bool)
+	// Observe adds an observer for the rest of the node's life.
+	Observe(o Observer)
+}
+
+// Observer is notified when calls and leases end. Its methods run on the node's loop, so they must
+// be fast and must not call the node.
+type Observer interface {
+	// Acquired reports a new lease. The event is only valid during the call.
+	Acquired(e *node.Event, waited time.Duration)
+	// Failed reports a call that ended without the lock.
+	Failed(reason node.FailureReason)
+	// Ended reports the end of a lease. The reason is empty if the lease was unlocked.
+	Ended(reason node.LossReason, held time.Duration)
+	// TokenIssued reports that a lease has received its fencing token.
+	TokenIssued()
+}
+
+// Canceled is the failure of a call whose context ended. The core does not distinguish such calls.
+const Canceled node.FailureReason = "canceled"
+
+// Snapshot holds the counters and gauges of a node at one moment.
+type Snapshot struct {
+	Status node.Status
+	Core   node.Stats
+
+	Leases       int      // number of held locks
+	Waiting      int      // number of waiting calls
+	Done         []string // locks whose work this node records as done
+	ListsInForce int
+
+	Received        [len(node.Stats{}.Sent)]uint64 // received messages by type
+	InvalidMessages uint64
+	EventsDropped   uint64
+	LinesDropped    uint64
+
+	Transport         transport.Stats
+	Port              transport.PortStats
+	Refused           map[mtls.Reason]uint64
+	CertificateExpiry time.Time // zero without TLS
+}

@@ -1,0 +1,159 @@
+// Package metrics exports a dmutex node to Prometheus. The file docs/METRICS.md lists the metrics and
+// suggests alerts.
+//
+//	prometheus.MustRegister(metrics.NewCollector(node))
+//
+// The package is separate from package dmutex so that only programs that use it link the Prometheus
+// client.
+package metrics
+
+import (
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/internal/meter"
+	"github.com/treequorum/dmutex/node"
+)
+
+// acquired is the outcome of a successful call. The other outcomes are the reasons for a failure.
+const acquired = "acquired"
+
+// NewCollector returns a collector for a node. Call it once, right after [dmutex.Start], because calls
+// and leases are only counted from then on. Collecting does not use the network. A node that has
+// stopped exports nothing.
+//
+// The caller registers the collector, and unregisters it before registering that of another node. To
+// export several nodes at once, give each its own label with [prometheus.WrapRegistererWith].
+func NewCollector(n *dmutex.Node) prometheus.Collector {
+	c := newCollector(n.Proxy().(meter.Source))
+	c.source.Observe(c)
+	return c
+}
+
+// collector exports two kinds of metrics. It observes calls and leases as they end, and reads everything
+// else from a snapshot of the node at each scrape.
+type collector struct {
+	source   meter.Source
+	families []family // all metrics, in the order of the documentation
+	observed []prometheus.Collector
+
+	outcomes, losses            *prometheus.CounterVec
+	acquisitions, tokens        prometheus.Counter
+	wait, held, handoff, quorum prometheus.Histogram
+}
+
+// family describes one metric.
+type family struct {
+	name   string
+	kind   string // "counter", "gauge" or "histogram"
+	labels []string
+	help   string
+
+	desc *prometheus.Desc               // nil for an observed metric
+	read func(*meter.Snapshot, emitFunc) // nil for an observed metric
+}
+
+// emitFunc exports one value of a metric.
+type emitFunc func(value float64, labels ...string)
+
+func newCollector(source meter.Source) *collector {
+	c := &collector{source: source}
+	// The buckets range from a handoff within one process to a long job.
+	seconds := []float64{1e-4, 2.5e-4, 5e-4, 1e-3, 2.5e-3, 5e-3, 0.01, 0.025, 0.05, 0.1, 0.25, 1, 5, 30, 300, 3600}
+	c.outcomes = c.observedCounter("dmutex_acquisitions_total", "outcome",
+		"Completed calls of Lock and TryLock, by outcome. A call is canceled if its context ended first.",
+		acquired, string(node.FailBusy), string(node.FailNoQuorum), string(node.FailMismatch), string(node.FailOverloaded),
+		string(node.FailClosed), string(meter.Canceled))
+	c.acquisitions = c.outcomes.WithLabelValues(acquired)
+	c.wait = c.histogram("dmutex_acquire_seconds", "Time from a successful call of Lock or TryLock to its lease.", seconds)
+	c.held = c.histogram("dmutex_lease_seconds", "Time from the start of a lease to its release or loss.", seconds)
+	c.handoff = c.histogram("dmutex_handoff_seconds",
+		"Time from the first grant of a queued request to its lease. Handoffs within one node are not counted.", seconds)
+	c.quorum = c.histogram("dmutex_quorum_members", "Number of members whose grants were valid when a lease began.",
+		[]float64{1, 2, 3, 4, 5, 6, 7, 8, 16, 32, 64, dmutex.MaxMembers})
+	c.losses = c.observedCounter("dmutex_losses_total", "reason", "Leases that ended before they were unlocked, by reason.",
+		string(dmutex.LossExpired), string(dmutex.LossPartitioned), string(dmutex.LossGivenUp), string(dmutex.LossClosed),
+		string(dmutex.LossReplaced), string(dmutex.LossForced), string(dmutex.LossOverdue))
+	c.tokens = c.observedCounter("dmutex_tokens_total", "", "Fencing tokens that leases have received.").WithLabelValues()
+	c.addLockMetrics()
+	c.addMemberMetrics()
+	c.addTransportMetrics()
+	c.addPortMetrics()
+	return c
+}
+
+// observedCounter adds a counter with at most one label. The given values of the label start at zero,
+// so that Prometheus sees their first increase.
+func (c *collector) observedCounter(name, label, help string, values ...string) *prometheus.CounterVec {
+	f := family{name: name, kind: "counter", labels: labels(label), help: help}
+	counter := prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, f.labels)
+	for _, value := range values {
+		counter.WithLabelValues(value)
+	}
+	c.families, c.observed = append(c.families, f), append(c.observed, counter)
+	return counter
+}
+
+func (c *collector) histogram(name, help string, buckets []float64) prometheus.Histogram {
+	h := prometheus.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: buckets})
+	c.families, c.observed = append(c.families, family{name: name, kind: "histogram", help: help}), append(c.observed, h)
+	return h
+}
+
+// Acquired implements meter.Observer.
+func (c *collector) Acquired(e *node.Event, waited time.Duration) {
+	c.acquisitions.Inc()
+	c.wait.Observe(waited.Seconds())
+	c.quorum.Observe(float64(e.Grants))
+	if e.HandedOff {
+		c.handoff.Observe(time.Duration(e.HandoffTime).Seconds())
+	}
+}
+
+// Failed implements meter.Observer.
+func (c *collector) Failed(reason node.FailureReason) { c.outcomes.WithLabelValues(string(reason)).Inc() }
+
+// Ended implements meter.Observer.
+func (c *collector) Ended(reason node.LossReason, held time.Duration) {
+	c.held.Observe(held.Seconds())
+	if reason != "" {
+		c.losses.WithLabelValues(string(reason)).Inc()
+	}
+}
+
+// TokenIssued implements meter.Observer.
+func (c *collector) TokenIssued() { c.tokens.Inc() }
+
+// Describe implements prometheus.Collector.
+func (c *collector) Describe(to chan<- *prometheus.Desc) {
+	for _, o := range c.observed {
+		o.Describe(to)
+	}
+	for _, f := range c.families {
+		if f.desc != nil {
+			to <- f.desc
+		}
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (c *collector) Collect(to chan<- prometheus.Metric) {
+	snapshot, running := c.source.Snapshot()
+	if !running {
+		return
+	}
+	for _, o := range c.observed {
+		o.Collect(to)
+	}
+	for _, f := range c.families {
+		kind := prometheus.GaugeValue
+		if f.kind == "counter" {
+			kind = prometheus.CounterValue
+		}
+		if f.read != nil {
+			f.read(&snapshot, func(value float64, labels ...string) { to <- prometheus.MustNewConstMetric(f.desc, kind, value, labels...) })
+		}
+	}
+}

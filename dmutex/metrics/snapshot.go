@@ -1,0 +1,175 @@
+package metrics
+
+import (
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/treequorum/dmutex/dmutex/internal/meter"
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport/mtls"
+)
+
+// This file defines the metrics that are read from a snapshot of the node.
+
+// labels splits a space-separated list of label names.
+func labels(names string) []string { return strings.Fields(names) }
+
+// add adds a metric. By the convention of Prometheus, it is a counter if its name ends in "_total", and
+// a gauge otherwise.
+func (c *collector) add(name, labelNames, help string, read func(*meter.Snapshot, emitFunc)) {
+	f := family{name: name, kind: "gauge", labels: labels(labelNames), help: help, read: read}
+	if strings.HasSuffix(name, "_total") {
+		f.kind = "counter"
+	}
+	f.desc = prometheus.NewDesc(name, help, f.labels, nil)
+	c.families = append(c.families, f)
+}
+
+// addValue adds a metric without labels.
+func addValue[N int | uint64](c *collector, name, help string, read func(*meter.Snapshot) N) {
+	c.add(name, "", help, func(s *meter.Snapshot, emit emitFunc) { emit(float64(read(s))) })
+}
+
+// addCounts adds a metric with one label. The function returns the values by label.
+func addCounts[N int | int64 | uint64](c *collector, name, label, help string, read func(*meter.Snapshot) map[string]N) {
+	c.add(name, label, help, func(s *meter.Snapshot, emit emitFunc) {
+		for value, count := range read(s) {
+			emit(float64(count), value)
+		}
+	})
+}
+
+// addPerMember adds a metric with one value for each member.
+func (c *collector) addPerMember(name, help string, read func(*node.PeerStatus) (value float64, ok bool)) {
+	c.add(name, "member", help, func(s *meter.Snapshot, emit emitFunc) {
+		for i := range s.Status.Peers {
+			if value, ok := read(&s.Status.Peers[i]); ok {
+				emit(value, s.Status.Peers[i].Name)
+			}
+		}
+	})
+}
+
+func oneIf(condition bool) int {
+	if condition {
+		return 1
+	}
+	return 0
+}
+
+func (c *collector) addLockMetrics() {
+	addValue(c, "dmutex_leases", "Locks that callers of this node hold.", func(s *meter.Snapshot) int { return s.Leases })
+	addValue(c, "dmutex_waiting_callers", "Calls of Lock and TryLock that wait on this node.", func(s *meter.Snapshot) int { return s.Waiting })
+	addValue(c, "dmutex_requests", "Active requests of this node. All callers of one lock share a request.",
+		func(s *meter.Snapshot) int { return s.Status.Requests })
+	addValue(c, "dmutex_substitutions_total", "Times that a member did not answer in time and was replaced in a quorum (rule R21).",
+		func(s *meter.Snapshot) uint64 { return s.Core.Rules[21] })
+	addValue(c, "dmutex_repairs_total", "Times that a holder requested grants from additional members (rule R24).",
+		func(s *meter.Snapshot) uint64 { return s.Core.Rules[24] })
+	addValue(c, "dmutex_withdrawals_total", "Requests that were withdrawn because fewer than a majority were up (rule R23).",
+		func(s *meter.Snapshot) uint64 { return s.Core.Rules[23] })
+	c.add("dmutex_done", "lock", "1 while this node remembers that the work under the lock is done (DoOnce, dmutex lock --once).",
+		func(s *meter.Snapshot, emit emitFunc) {
+			for _, lock := range s.Done {
+				emit(1, lock)
+			}
+		})
+	addValue(c, "dmutex_events_dropped_total", "Events that were dropped because Config.OnEvent was too slow.",
+		func(s *meter.Snapshot) uint64 { return s.EventsDropped })
+	addValue(c, "dmutex_log_lines_lost_total", "Log lines that were dropped because the logger was too slow.",
+		func(s *meter.Snapshot) uint64 { return s.LinesDropped })
+}
+
+func (c *collector) addMemberMetrics() {
+	c.addPerMember("dmutex_member_up", "1 while the member answers this node in time.",
+		func(p *node.PeerStatus) (float64, bool) { return float64(oneIf(p.Up)), true })
+	c.addPerMember("dmutex_member_starting", "1 while the member answers but is in its startup wait.",
+		func(p *node.PeerStatus) (float64, bool) { return float64(oneIf(p.Starting)), true })
+	c.addPerMember("dmutex_member_round_trip_seconds", "Round-trip time to the member, or 0 before the first measurement.",
+		func(p *node.PeerStatus) (float64, bool) { return time.Duration(p.RoundTrip).Seconds(), !p.Self })
+	addCounts(c, "dmutex_member_votes", "vote", "Number of members by their latest vote.", func(s *meter.Snapshot) map[string]int {
+		votes := map[string]int{node.VoteNone.String(): 0, node.VoteTree.String(): 0, node.VoteMajority.String(): 0}
+		for _, p := range s.Status.Peers {
+			votes[p.Vote.String()]++
+		}
+		return votes
+	})
+	addValue(c, "dmutex_majority_members", "Number of members that form a majority.", func(s *meter.Snapshot) int { return s.Status.Majority })
+	addValue(c, "dmutex_lists_in_force", "Lists of members in force, as this node sees it; more than 1 while the members change.",
+		func(s *meter.Snapshot) int { return s.ListsInForce })
+	addValue(c, "dmutex_quorum_up", "1 while the members that are up can grant every lock.",
+		func(s *meter.Snapshot) int { return oneIf(s.Status.HasQuorum) })
+	addValue(c, "dmutex_starting", "1 while this member is in its startup wait.", func(s *meter.Snapshot) int { return oneIf(s.Status.Quarantined) })
+	addValue(c, "dmutex_sessions", "Nodes that have a session at this member.", func(s *meter.Snapshot) int { return s.Status.Sessions })
+	addValue(c, "dmutex_locks", "Locks that have a grant or a queue at this member.", func(s *meter.Snapshot) int { return s.Status.Locks })
+	addValue(c, "dmutex_queued_requests", "Requests that wait for a grant of this member.", func(s *meter.Snapshot) int { return s.Status.Queued })
+	c.add("dmutex_messages_total", "type direction", "Protocol messages exchanged with other nodes. A dropped message counts as sent.",
+		func(s *meter.Snapshot, emit emitFunc) {
+			for t := node.MsgRequest; t.Valid(); t++ {
+				emit(float64(s.Core.Sent[t]), t.String(), "sent")
+				emit(float64(s.Received[t]), t.String(), "received")
+			}
+		})
+	addValue(c, "dmutex_invalid_messages_total", "Messages that were dropped because they violate the protocol.",
+		func(s *meter.Snapshot) uint64 { return s.InvalidMessages })
+}
+
+func (c *collector) addTransportMetrics() {
+	addCounts(c, "dmutex_transport_bytes_total", "direction", "Bytes of frames, including their headers but not the overhead of TLS.",
+		func(s *meter.Snapshot) map[string]uint64 {
+			return map[string]uint64{"received": s.Transport.BytesIn, "sent": s.Transport.BytesOut}
+		})
+	addValue(c, "dmutex_transport_writes_total", "Writes to connections. One write can carry several messages.",
+		func(s *meter.Snapshot) uint64 { return s.Transport.Writes })
+	addCounts(c, "dmutex_transport_dropped_total", "reason", "Messages and frames that the transport dropped, by reason.",
+		func(s *meter.Snapshot) map[string]uint64 {
+			t := &s.Transport
+			return map[string]uint64{
+				"queue_full": t.DroppedFull, "stale": t.DroppedStale, "no_route": t.DroppedNoRoute, "broken": t.DroppedBroken,
+				"encoding": t.EncodeErrors, "decoding": t.DecodeErrors, "unknown": t.Unknown, "damaged": t.Damaged, "misaddressed": t.Misaddressed,
+			}
+		})
+	addValue(c, "dmutex_transport_dials_total", "Attempts to connect to members.", func(s *meter.Snapshot) uint64 { return s.Transport.Dials })
+	addCounts(c, "dmutex_transport_dial_failures_total", "reason", "Failed attempts to connect. Timeouts and failed handshakes count as other.",
+		func(s *meter.Snapshot) map[string]uint64 {
+			return map[string]uint64{"refused": s.Transport.DialsRefused, "other": s.Transport.DialsFailed}
+		})
+	addCounts(c, "dmutex_transport_handshake_failures_total", "reason",
+		"Connections that were closed because of their hello, a limit or their certificate, by reason.",
+		func(s *meter.Snapshot) map[string]uint64 {
+			t := &s.Transport
+			return map[string]uint64{"mismatch": t.Mismatches, "no_hello": t.HandshakesFailed, "replaced": t.Replaced, "expelled": t.Expelled}
+		})
+	c.add("dmutex_transport_connections", "direction", "Open connections that were accepted (in) or dialed (out).",
+		func(s *meter.Snapshot, emit emitFunc) {
+			emit(float64(s.Transport.Inbound), "in")
+			emit(float64(s.Transport.Outbound), "out")
+		})
+}
+
+func (c *collector) addPortMetrics() {
+	addValue(c, "dmutex_port_accepted_total", "Connections that were accepted on the member's port.",
+		func(s *meter.Snapshot) uint64 { return s.Port.Accepted })
+	addCounts(c, "dmutex_port_refused_total", "reason", "Accepted connections that were closed before authentication, by reason.",
+		func(s *meter.Snapshot) map[string]uint64 {
+			p := &s.Port
+			return map[string]uint64{"rejected": p.Rejected, "strange": p.Strange, "silent": p.Silent, "crowded": p.Crowded, "unproven": p.Unproven}
+		})
+	c.add("dmutex_certificate_expiration_timestamp_seconds", "", "Unix time at which this node's certificate chain expires.",
+		func(s *meter.Snapshot, emit emitFunc) {
+			if !s.CertificateExpiry.IsZero() {
+				emit(float64(s.CertificateExpiry.Unix()))
+			}
+		})
+	addCounts(c, "dmutex_tls_refused_total", "reason", "Inbound and outbound connections that failed the TLS handshake, by reason.",
+		func(s *meter.Snapshot) map[string]uint64 {
+			r := s.Refused
+			return map[string]uint64{
+				"no_certificate": r[mtls.ReasonNoCertificate], "unknown_ca": r[mtls.ReasonUnknownCA], "expired": r[mtls.ReasonExpired],
+				"wrong_name": r[mtls.ReasonWrongName], "wrong_role": r[mtls.ReasonWrongRole], "plain_connection": r[mtls.ReasonPlain],
+				"tls_connection": r[mtls.ReasonTLS], "by_peer": r[mtls.ReasonByPeer], "other": r[mtls.ReasonOther],
+			}
+		})
+}

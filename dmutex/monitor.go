@@ -1,0 +1,238 @@
+package dmutex
+
+import (
+	"cmp"
+	"errors"
+	"maps"
+	"net"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/warn"
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport"
+	"github.com/treequorum/dmutex/transport/advice"
+	"github.com/treequorum/dmutex/transport/mtls"
+)
+
+const (
+	// restartTime is how long a member may be absent for a restart without causing a warning. The
+	// lease TTL applies instead if it is shorter.
+	restartTime = 10 * time.Second
+	// unresolvedTime is how long lookups must fail before they cause a warning. A lookup that gets
+	// no answer takes at least 10 seconds, so one warning can then name all affected hosts.
+	unresolvedTime = 20 * time.Second
+)
+
+// monitor warns about conditions that an operator should correct. Only the loop may call check and
+// checkToken. The other methods are safe for concurrent use.
+type monitor struct {
+	events     *emitter
+	conditions *warn.Tracker[Event]
+	ttl        time.Duration
+	addrs      atomic.Pointer[map[string]string] // the addresses of all members, by name
+
+	// These fields hold the results of the last check.
+	silent   []string // the members that did not answer
+	noQuorum bool
+	lists    string // the summary of the membership change in progress
+}
+
+func newMonitor(cfg *Config, events *emitter) *monitor {
+	m := &monitor{events: events, conditions: warn.NewTracker(events.emit), ttl: cfg.LeaseTTL}
+	m.addrs.Store(new(cfg.addresses()))
+	return m
+}
+
+// observe records that the condition with the given key is present. It emits the warning once the
+// condition has lasted for delay, and emits the text of resolved when the condition is over.
+func (m *monitor) observe(key string, delay time.Duration, warning Event, resolved string) {
+	if m.events.wants(EventWarning) {
+		warning.Kind = EventWarning
+		m.conditions.Observe(key, delay, warning,
+			Event{Kind: EventResolved, Message: resolved, Node: warning.Node, Lock: warning.Lock, RequestID: warning.RequestID})
+	}
+}
+
+// check examines the members, and warns about anything that keeps this node from reaching them.
+func (m *monitor) check(core *node.Node, now node.Instant, resolver *transport.Resolver) {
+	s := core.Status(now)
+	m.silent = change{s}.silent()
+	if !m.events.wants(EventWarning) {
+		return
+	}
+	delay := min(m.ttl, restartTime)
+	if m.noQuorum = m.checkQuorum(s, delay); m.noQuorum {
+		delay = warn.Never // The warning about the quorum already names the missing members.
+	}
+	lists := change{s}.status()
+	if lists.Summary != m.lists {
+		m.lists = lists.Summary
+		m.events.emit(Event{Kind: EventNotice, Message: cmp.Or(lists.Summary, "1 list in force: the change of members is over")})
+	}
+	for i := range s.Peers {
+		p := &s.Peers[i]
+		if slices.ContainsFunc(lists.Lists, func(l status.List) bool { return l.InForce && slices.Contains(l.Members, p.Name) }) {
+			m.checkMember(p, delay)
+		} else {
+			m.conditions.Forget("silent " + p.Name) // A former member may be switched off for good.
+		}
+	}
+	m.checkNames(resolver)
+	if by, at := core.UnreachableFrom(now); len(by) > 0 {
+		m.observe("unreachable", delay, Event{
+			Message: "other members cannot reach this node, although it reaches them; locks keep working without its grants: " +
+				"check its address, and that firewalls and NAT let TCP through",
+			Node: commas(by), Addr: at,
+		}, "the other members reach this node again")
+	}
+	m.conditions.Sweep()
+}
+
+// checkQuorum warns if this node cannot acquire locks, and reports whether that is the case.
+func (m *monitor) checkQuorum(s node.Status, delay time.Duration) bool {
+	s.Quarantined = false // The node's own startup wait ends by itself.
+	err := quorumError(&s)
+	if err == nil {
+		return false
+	}
+	warning := Event{Message: "no lock can be acquired through this node", Err: err}
+	switch tooFew, ok := errors.AsType[*NoQuorumError](err); {
+	case !ok:
+		delay = 0 // A configuration mismatch does not end by itself.
+	case len(tooFew.Starting) > 0 && tooFew.Members-len(tooFew.Missing) >= s.Majority:
+		delay = 2 * m.ttl // The starting members will soon grant locks, unless they keep restarting.
+	default:
+		warning.Addr = m.addresses(tooFew.Missing...)
+	}
+	m.observe("no quorum", delay, warning, "locks can be acquired through this node again")
+	return true
+}
+
+// checkMember warns about a member that does not answer or has an incompatible configuration.
+func (m *monitor) checkMember(p *node.PeerStatus, delay time.Duration) {
+	switch {
+	case p.Self || p.Client:
+	case p.Up || p.Starting:
+		m.conditions.Interrupt(refusalKey(mtls.ReasonByPeer, p.Name))
+	case p.Mismatch:
+		m.configMismatch(p.Name, delay)
+	default:
+		if p.Incarnation.IsZero() {
+			delay = max(delay, restartTime) // The member has never answered, and may still be booting.
+		}
+		m.observe("silent "+p.Name, delay, Event{
+			Message: "member does not answer; locks keep working while a majority answers: check that it is running at this address",
+			Node:    p.Name, Addr: m.addresses(p.Name),
+		}, "member answers again")
+	}
+}
+
+// checkNames warns about members whose host names cannot be resolved.
+func (m *monitor) checkNames(resolver *transport.Resolver) {
+	var names []string
+	var cause error
+	addrs := *m.addrs.Load()
+	for _, name := range slices.Sorted(maps.Keys(addrs)) {
+		if since, err := resolver.Lost(addrs[name]); err != nil && m.isOtherMember(name) && time.Since(since) >= unresolvedTime {
+			names, cause = append(names, name), err
+		}
+	}
+	if len(names) > 0 {
+		m.observe("names", 0, Event{
+			Message: "host names of members cannot be resolved: their last known addresses are used, if there are any",
+			Node:    commas(names), Err: advice.Add(cause),
+		}, "the host names of all members are resolved again")
+	}
+}
+
+// checkToken warns if a lease has waited for its fencing token for a long time while members are
+// silent. Without a quorum, the warning about the quorum names those members.
+func (m *monitor) checkToken(waited time.Duration) {
+	if len(m.silent) > 0 && !m.noQuorum && waited >= min(m.ttl, restartTime) {
+		m.observe("no tokens", 0, Event{Message: "no fencing tokens: " + tokenAdvice, Missing: m.silent, Addr: m.addresses(m.silent...)},
+			"no lease waits for its fencing token any more")
+	}
+}
+
+// leaseNotRenewed warns about a lease that is about to be lost.
+func (m *monitor) leaseNotRenewed(losing Event) {
+	losing.Message = "the lease has not been renewed, and will be lost unless members answer"
+	m.observe("losing "+losing.LeaseID, 0, losing, "the lease is renewed again")
+}
+
+// leaseEnded forgets the warning about a lease.
+func (m *monitor) leaseEnded(id string) { m.conditions.Forget("losing " + id) }
+
+// configMismatch warns about a node with an incompatible configuration.
+func (m *monitor) configMismatch(name string, delay time.Duration) {
+	m.observe("config "+m.keyOf(name), delay, Event{
+		Message: "a node runs with another configuration, and cannot exchange locks with this node: " +
+			"compare the cluster name, the lease TTL and the clock drift on both",
+		Node: name,
+	}, "the node with another configuration has stopped or was corrected")
+}
+
+// invalidMessage warns about a message that violates the protocol.
+func (m *monitor) invalidMessage(from, reason string) {
+	m.observe("invalid", 0, Event{Message: "invalid messages are dropped: " + reason, Node: from}, "no more invalid messages arrive")
+}
+
+// handshakeMismatch warns about a node of another cluster, version or name.
+func (m *monitor) handshakeMismatch(e transport.MismatchError) {
+	kind := string(e.Kind)
+	m.observe("handshake "+kind+" "+m.keyOf(e.Peer), 0, Event{Message: e.Error(), Node: e.Peer},
+		"no node with another "+kind+" connects any more")
+}
+
+// acceptFailed warns that the node cannot accept connections.
+func (m *monitor) acceptFailed(err error) {
+	m.observe("accept", 0, Event{Message: "connections cannot be accepted, so other nodes consider this node down", Err: advice.Add(err)},
+		"connections are accepted again")
+}
+
+// tlsRefused warns about a connection that was refused during the TLS handshake.
+func (m *monitor) tlsRefused(e mtls.Error, peer string, addr net.Addr, inbound bool) {
+	key, direction, delay := refusalKey(e.Reason, peer), "outbound", time.Duration(0)
+	if inbound {
+		key, direction = refusalKey(e.Reason, ""), "inbound" // The dialer can claim any name.
+	}
+	if e.Reason == mtls.ReasonByPeer {
+		delay = restartTime // A member that is stopping also refuses connections.
+	}
+	m.observe(key, delay, Event{Message: direction + " connection refused: " + e.Error(), Node: peer, Addr: addr.String()},
+		"connections are no longer refused: "+string(e.Reason))
+}
+
+// refusalKey identifies the condition that connections are refused. dialed is the name of the
+// member that this node dialed, or empty for inbound connections.
+func refusalKey(reason mtls.Reason, dialed string) string {
+	return "refused " + string(reason) + " " + dialed
+}
+
+func (m *monitor) isOtherMember(name string) bool {
+	_, ok := (*m.addrs.Load())[name]
+	return ok && name != m.events.self
+}
+
+// keyOf returns the part of a condition's key that stands for a node. All non-members share one key,
+// because they choose their own names and could otherwise create any number of conditions.
+func (m *monitor) keyOf(name string) string {
+	if m.isOtherMember(name) {
+		return name
+	}
+	return ""
+}
+
+// addresses returns the addresses at which this node dials the named members.
+func (m *monitor) addresses(names ...string) string {
+	var all []string
+	for _, name := range names {
+		if m.isOtherMember(name) {
+			all = append(all, (*m.addrs.Load())[name])
+		}
+	}
+	return commas(all)
+}

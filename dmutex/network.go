@@ -1,0 +1,289 @@
+package dmutex
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net/netip"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport"
+	"github.com/treequorum/dmutex/transport/addrcache"
+	"github.com/treequorum/dmutex/transport/advice"
+	"github.com/treequorum/dmutex/transport/gossip"
+	"github.com/treequorum/dmutex/transport/mtls"
+)
+
+// disconnectTimeout bounds how long a node takes to close its connections, whatever its peers do.
+const disconnectTimeout = 2 * time.Second
+
+// network connects a node to its peers. It passes incoming messages to the loop, and turns the
+// observations of the transport into hints for the core.
+type network struct {
+	node    *Node
+	refused *mtls.Watcher // counts and reports failed TLS handshakes
+
+	resolver  *transport.Resolver // nil if the node does not use TCP
+	port      *transport.Port     // nil if the node does not listen
+	transport transport.Transport // nil for a standalone node
+	gossip    *gossip.Gossip      // nil unless the node is a member
+}
+
+var _ transport.Handler = (*network)(nil)
+
+func newNetwork(n *Node) *network {
+	return &network{node: n, refused: mtls.NewWatcher(n.monitor.tlsRefused)}
+}
+
+// open opens the port and starts the transport and gossip.
+func (w *network) open() error {
+	cfg := &w.node.cfg
+	switch {
+	case cfg.hooks.Transport != nil:
+		w.transport = cfg.hooks.Transport
+		if err := w.transport.Start(w); err != nil || !cfg.hooks.Gossip {
+			return err
+		}
+		return w.startGossip()
+	case cfg.Standalone:
+		return nil
+	}
+	if err := w.resolveAndListen(); err != nil {
+		return err
+	}
+	w.transport = transport.NewTCP(transport.TCPConfig{
+		Name: cfg.Name, Cluster: cfg.Cluster, Peers: cfg.addresses(), Port: w.port, Seed: cfg.hooks.Seed,
+		Resolver: w.resolver, TLS: cfg.credentials(), Watch: w.refused, Limits: connectionLimits(cfg.LeaseTTL),
+	})
+	if err := w.transport.Start(w); err != nil {
+		return fmt.Errorf("dmutex: %w", err)
+	}
+	return w.startGossip()
+}
+
+// connectionLimits derives the transport's timeouts from the lease TTL.
+func connectionLimits(ttl time.Duration) transport.Limits {
+	return transport.Limits{
+		// The core has already repeated a message that has been queued for this long.
+		QueueAge:   min(2*time.Second, ttl/2),
+		BackoffMax: min(time.Second, ttl/4),
+		Dial:       max(250*time.Millisecond, min(5*time.Second, ttl/2)),
+		// Keep-alives are a quarter of the TTL apart, and their replies take an eighth at most.
+		Silence: max(250*time.Millisecond, ttl*3/8),
+	}
+}
+
+// resolveAndListen starts to resolve host names, and opens the port of a member. A node that has no
+// saved addresses checks the host names first. Any other node checks them in the background.
+func (w *network) resolveAndListen() error {
+	cfg := w.node.cfg // Copy it, because Start may still change StateDir.
+	saved := cfg.savedAddresses()
+	w.resolver = transport.NewResolver(cfg.hooks.Lookup)
+	w.resolver.Restore(saved)
+	w.refreshAddresses()
+	if saved == nil {
+		warnings, err := cfg.checkHosts(context.Background())
+		if err != nil {
+			return err
+		}
+		w.node.events.warn(warnings...)
+	}
+	listen, warning := cfg.listenAddr(context.Background())
+	w.node.events.warn(warning)
+	if !cfg.Client {
+		if err := w.listen(listen, saved); err != nil {
+			return fmt.Errorf("dmutex: %w", err)
+		}
+	}
+	if saved != nil {
+		w.node.background.Go(func() { w.recheckHosts(&cfg, listen) })
+	}
+	return nil
+}
+
+// listen opens the port. If addr has a saved address, listen waits only briefly for a name server,
+// because the leases of the previous process are running out.
+func (w *network) listen(addr string, saved addrcache.Cache) (err error) {
+	cfg := &w.node.cfg
+	portConfig := transport.PortConfig{TLS: cfg.credentials(), Watch: w.refused, Failed: w.node.monitor.acceptFailed, Lookup: cfg.hooks.Lookup}
+	if known := saved.ListenAddr(context.Background(), addr, cfg.hooks.Lookup, cfg.LeaseTTL/32); known != addr {
+		if w.port, err = transport.Listen(known, portConfig); err == nil {
+			return nil
+		}
+	}
+	w.port, err = transport.Listen(addr, portConfig)
+	return err
+}
+
+// recheckHosts resolves the host names after a start with saved addresses, and warns about any
+// problems.
+func (w *network) recheckHosts(cfg *Config, listen string) {
+	ctx, cancel := context.WithCancel(context.Background())
+	defer cancel()
+	go func() {
+		select {
+		case <-w.node.stopped:
+			cancel()
+		case <-ctx.Done():
+		}
+	}()
+	warnings, err := cfg.checkHosts(ctx)
+	if err != nil {
+		warnings = append(warnings, withoutPrefix(err))
+	}
+	if ctx.Err() == nil {
+		w.node.events.warn(warnings...)
+	}
+	if !addrcache.NeedsLookup(listen) {
+		return
+	}
+	found, _ := cfg.hooks.Lookup(ctx, listen) // Without an answer there is nothing to compare.
+	bound, _ := netip.ParseAddrPort(w.addr())
+	if len(found) > 0 && !slices.ContainsFunc(found, func(a netip.AddrPort) bool { return a.Addr() == bound.Addr() }) {
+		w.node.events.warn(fmt.Sprintf("this member listens on the saved address %s, but %s now resolves to %s: restart it to use the new address",
+			bound, listen, found[0]))
+	}
+}
+
+// refreshAddresses starts lookups for the host names that are out of date, and returns the last
+// known addresses of all host names that this node uses. It does not wait.
+func (w *network) refreshAddresses() addrcache.Cache {
+	cfg, known := &w.node.cfg, make(addrcache.Cache)
+	for _, addr := range append(slices.Collect(maps.Values(*w.node.monitor.addrs.Load())), cfg.Listen, cfg.ownAddr()) {
+		if addrcache.NeedsLookup(addr) {
+			known[addr] = w.resolver.Known(addr)
+		}
+	}
+	return known
+}
+
+// saveAddresses updates the address file. The caller holds the node's relisting slot.
+func (w *network) saveAddresses() {
+	dir := w.node.cfg.StateDir
+	if dir == "" || w.resolver == nil {
+		return
+	}
+	if err := w.refreshAddresses().Save(filepath.Join(dir, addressFile)); err != nil {
+		w.node.monitor.observe("address file", 0, Event{
+			Message: "cannot save the addresses of host names; the next start may have to wait for a name server", Err: advice.Add(err),
+		}, "the addresses of host names are saved again")
+	}
+}
+
+// startGossip joins the gossip of the members. Clients do not take part.
+func (w *network) startGossip() (err error) {
+	cfg := &w.node.cfg
+	if !cfg.isListed() {
+		return nil
+	}
+	members, addrs := cfg.members()
+	version, addr := Version(), cmp.Or(addrs[cfg.Name], w.addr())
+	w.gossip, err = gossip.Start(gossip.Config{
+		Name: cfg.Name, Members: members, TTL: cfg.LeaseTTL,
+		Metadata: func() gossip.Metadata {
+			return gossip.Metadata{Version: version, Addr: addr, CertExpiry: cfg.certificateExpiry()}
+		},
+		Send: func(to, payload string) {
+			w.transport.Send(node.Message{Type: node.MsgGossip, From: cfg.Name, To: to, Payload: payload})
+		},
+		OnDown: func(name string) { w.hint(node.HintDead, name) },
+	})
+	if err != nil {
+		return fmt.Errorf("dmutex: %w", err)
+	}
+	return nil
+}
+
+// setPeers makes the transport and gossip follow the members that the core knows.
+func (w *network) setPeers(lists *node.Lists) {
+	if w.transport != nil {
+		w.transport.SetPeers(lists.Addrs)
+	}
+	if w.gossip != nil {
+		w.gossip.SetMembers(lists.Everybody())
+	}
+}
+
+// send queues messages. A message that cannot be sent is lost, which the protocol tolerates.
+func (w *network) send(messages []node.Message) {
+	if w.transport != nil {
+		for i := range messages {
+			w.transport.Send(messages[i])
+		}
+	}
+}
+
+// addr returns the address of the port, or an empty string if the node does not listen.
+func (w *network) addr() string {
+	if w.port == nil {
+		return ""
+	}
+	return w.port.Addr().String()
+}
+
+// close closes whatever open has opened. Queued messages get a moment to leave, unless the node has
+// crashed.
+func (w *network) close(crashed bool) {
+	ctx, cancel := context.WithTimeout(context.Background(), disconnectTimeout)
+	defer cancel()
+	if crashed {
+		cancel()
+		w.closePort() // Close it first, so that no message leaves on an accepted connection.
+	}
+	if w.gossip != nil {
+		w.gossip.Close()
+	}
+	if w.transport != nil {
+		_ = w.transport.Close(ctx) // The error only says that messages were lost.
+	}
+	w.resolver.Close()
+	w.closePort()
+}
+
+func (w *network) closePort() {
+	if w.port != nil {
+		_ = w.port.Close()
+	}
+}
+
+// hint passes an observation to the loop without blocking. A dropped hint only means that the core
+// notices the same thing after a timeout.
+func (w *network) hint(kind node.HintKind, peer string) {
+	select {
+	case w.node.hints <- node.Hint{Kind: kind, Peer: peer}:
+	default:
+	}
+}
+
+// Deliver implements transport.Handler.
+func (w *network) Deliver(m node.Message) {
+	w.node.step(func(l *loop) {
+		if m.Type != node.MsgGossip {
+			l.receive(&m)
+		} else if w.gossip != nil {
+			w.gossip.Receive(m.From, m.Payload)
+		}
+	})
+}
+
+// PeerRefused implements transport.Handler.
+func (w *network) PeerRefused(name string) { w.hint(node.HintRefused, name) }
+
+// PeerGone implements transport.Handler.
+func (w *network) PeerGone(name string) { w.hint(node.HintDisconnected, name) }
+
+// PeerMismatch implements transport.Handler.
+func (w *network) PeerMismatch(m transport.MismatchError) {
+	w.node.monitor.handshakeMismatch(m)
+	switch {
+	case m.Inbound: // A dialer can claim any name, so this says nothing about the member.
+	case m.Kind == transport.MismatchName: // Another node answered at the member's address.
+		w.hint(node.HintRefused, m.Peer)
+	default:
+		w.hint(node.HintMismatch, m.Peer)
+	}
+}

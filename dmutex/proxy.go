@@ -1,0 +1,142 @@
+package dmutex
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/meter"
+	"github.com/treequorum/dmutex/dmutex/proxy"
+)
+
+// Proxy returns the interface for programs that acquire locks on behalf of other processes, as the
+// agent does. It is not covered by the compatibility promise of this package.
+func (n *Node) Proxy() proxy.Node { return proxyNode{n} }
+
+// proxyNode implements proxy.Node. It also gives package metrics its access to the node.
+type proxyNode struct{ node *Node }
+
+var _ meter.Source = proxyNode{}
+
+// Lock implements proxy.Node.
+func (p proxyNode) Lock(ctx context.Context, r proxy.Request) (proxy.Lease, error) {
+	m := p.node.Mutex(r.Lock, func(o *lockOptions) {
+		*o = lockOptions{label: r.Label, pid: r.PID, ticket: r.Ticket, longHold: r.LongHold, onWaiting: r.OnWaiting}
+	})
+	lease, err := m.lock(ctx, r.Try)
+	if err != nil {
+		return nil, err
+	}
+	return proxyLease{lease}, nil
+}
+
+func withTicket(ticket string) Option { return func(o *lockOptions) { o.ticket = ticket } }
+
+// Claim implements proxy.Node.
+func (p proxyNode) Claim(ctx context.Context, lock, ticket string) (proxy.Lease, error) {
+	m := p.node.Mutex(lock, withTicket(ticket))
+	if m.err != nil {
+		return nil, m.err
+	}
+	var lease *leaseState
+	if !p.node.step(func(l *loop) { lease = l.claimLease(&call{mutex: m, values: ctx}) }) {
+		return nil, p.node.closedError()
+	}
+	if lease == nil {
+		return nil, fmt.Errorf("%w: no saved lease of %q has this ticket", ErrNotHeld, lock)
+	}
+	return proxyLease{lease.handOut()}, nil
+}
+
+// Unclaimed implements proxy.Node.
+func (p proxyNode) Unclaimed() []proxy.Unclaimed {
+	var all []proxy.Unclaimed
+	p.node.step(func(l *loop) {
+		for _, id := range slices.Sorted(maps.Values(l.unclaimed)) {
+			if lease := l.leases[id]; lease != nil && !lease.detached {
+				all = append(all, proxy.Unclaimed{Lock: lease.name, Ticket: lease.ticket, Note: slices.Clone(lease.note)})
+			}
+		}
+	})
+	return all
+}
+
+// Suspends implements proxy.Node.
+func (p proxyNode) Suspends() bool { return p.node.state.checkpoints }
+
+// Observe implements meter.Source.
+func (p proxyNode) Observe(o meter.Observer) {
+	p.node.step(func(l *loop) { l.observers = append(l.observers, o) })
+}
+
+// Snapshot implements meter.Source.
+func (p proxyNode) Snapshot() (s meter.Snapshot, ok bool) {
+	n := p.node
+	if !n.step(func(l *loop) {
+		s = meter.Snapshot{
+			Status: l.core.Status(l.now), Core: l.core.Stats(), Leases: len(l.leases), Waiting: len(l.calls), Done: l.done(),
+			Received: l.received, InvalidMessages: l.invalid,
+		}
+	}) {
+		return s, false
+	}
+	s.ListsInForce, s.CertificateExpiry = change{s.Status}.status().InForce, n.cfg.certificateExpiry()
+	s.EventsDropped, s.LinesDropped, s.Refused = n.events.queue.Dropped(), n.events.log.Dropped(), n.net.refused.Stats()
+	if n.net.transport != nil {
+		s.Transport = n.net.transport.Stats()
+	}
+	if n.net.port != nil {
+		s.Port = n.net.port.Stats()
+	}
+	return s, true
+}
+
+// proxyLease implements proxy.Lease.
+type proxyLease struct{ *Lease }
+
+// Deadline implements proxy.Lease.
+func (l proxyLease) Deadline() time.Duration {
+	l.refresh()
+	return time.Duration(l.deadline.Load())
+}
+
+// Renewal implements proxy.Lease.
+func (l proxyLease) Renewal() (since time.Duration, missing []string) {
+	l.node.step(func(loop *loop) {
+		if r := &l.renewal; r.losing {
+			since, missing = time.Duration(loop.now.Sub(r.at)), slices.Clone(r.missing)
+		}
+	})
+	return since, missing
+}
+
+// Detach implements proxy.Lease.
+func (l proxyLease) Detach(d time.Duration) error { return l.detach(l.since, d) }
+
+// GiveUp implements proxy.Lease.
+func (l proxyLease) GiveUp() {
+	l.node.step(func(loop *loop) {
+		if loop.leases[l.id.Call] != nil {
+			loop.lose(l.leaseState, LossGivenUp, "")
+		}
+	})
+	_ = l.unlock() // The error is the loss that was just recorded.
+}
+
+// SetNote implements proxy.Lease.
+func (l proxyLease) SetNote(note []byte) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.note = nil
+	if len(note) <= proxy.MaxNoteBytes {
+		l.note = slices.Clone(note)
+	}
+}
+
+// WasDone implements proxy.Lease.
+func (l proxyLease) WasDone(ctx context.Context) (bool, error) { return l.wasDone(ctx) }
+
+// MarkDone implements proxy.Lease.
+func (l proxyLease) MarkDone(window, took time.Duration) error { return l.markDone(window, took) }

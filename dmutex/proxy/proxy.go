@@ -1,0 +1,128 @@
+// Package proxy is the interface for programs that acquire locks on behalf of other processes, as
+// the dmutex agent does. Call dmutex.Node.Proxy to obtain a [Node].
+//
+// The callers of such a program outlive it. Their leases must therefore survive a restart of the
+// program, and their deadlines must be readable in another process.
+//
+// This package is not covered by the compatibility promise of package dmutex.
+package proxy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/transport"
+)
+
+// MaxNoteBytes is the maximum size of a note. See [Lease.SetNote].
+const MaxNoteBytes = 4096
+
+// ErrSuspended is part of the cause of a lease's context when the node was closed and has saved the
+// lease for its next process. The lock stays held until [Lease.Deadline]. The cause also matches
+// dmutex.ErrClosed.
+var ErrSuspended = errors.New("the lease was saved for the node's next process")
+
+// Node acquires locks on behalf of other processes. Its methods are safe for concurrent use.
+type Node interface {
+	// Lock blocks until it has acquired the lock or ctx ends. Its errors are those of
+	// dmutex.Mutex.Lock.
+	Lock(ctx context.Context, r Request) (Lease, error)
+
+	// Claim returns the lease that the previous process saved under a ticket. The lease keeps its ID
+	// and its fencing token, and its context has the values of ctx. Claim does not wait for the
+	// network. It returns dmutex.ErrNotHeld if there is no such lease, if the lease has ended, or
+	// if the lease was claimed before.
+	Claim(ctx context.Context, lock, ticket string) (Lease, error)
+
+	// Unclaimed returns the saved leases that Claim can still return, oldest first. An unclaimed
+	// lease is not renewed, and ends at its deadline. The caller owns the result.
+	Unclaimed() []Unclaimed
+
+	// Suspends reports whether closing the node saves the calls that have a ticket. That requires
+	// Linux and a usable state directory.
+	Suspends() bool
+}
+
+// Request describes one call of [Node.Lock].
+type Request struct {
+	// Lock is the name of the lock.
+	Lock string
+	// Try gives up as soon as the lock is known to be busy, like dmutex.Mutex.TryLock.
+	Try bool
+	// Label is shown to waiters and operators. See dmutex.WithLabel.
+	Label string
+	// PID is the process for which the lock is acquired. It is shown next to the label.
+	PID int
+	// LongHold has the effect of dmutex.WithLongHold.
+	LongHold bool
+	// OnWaiting has the effect of dmutex.OnWaiting. It may be nil.
+	OnWaiting func(status.Waiting)
+
+	// Ticket identifies the call across a restart. It is empty, or 1 to 128 bytes of text that are
+	// unique to the call. It is written to the state directory, so it must not be a secret.
+	//
+	// If the node suspends, a lease with a ticket ends with [ErrSuspended], and [Node.Claim]
+	// recovers it in the next process. A waiting call with a ticket ends with dmutex.ErrClosed. A
+	// call with the same ticket regains its place in the queue if it reaches the next process within
+	// a quarter of the lease TTL or half a second, whichever is longer.
+	Ticket string
+}
+
+// Lease is a held lock. Its methods are safe for concurrent use. Only Token, WasDone and MarkDone
+// wait for the network.
+type Lease interface {
+	// The methods of this group are those of dmutex.Lease.
+	ID() string
+	RequestID() string
+	Context() context.Context
+	Token(ctx context.Context) (uint64, error)
+	Remaining() time.Duration
+	Unlock() error
+
+	// Deadline returns the reading of [Now] at which the lease expires if no member answers from
+	// now on.
+	Deadline() time.Duration
+
+	// Renewal reports how long ago the members last renewed the lease, and which members do not
+	// answer. It returns zero values unless the lease is about to be lost.
+	Renewal() (since time.Duration, missing []string)
+
+	// Detach makes the node hold the lock for another d and then release it, whatever happens to
+	// the caller. A later call replaces the time, and Unlock releases the lock earlier. Closing the
+	// node does not release a detached lease. After a clean restart, the next process holds it for
+	// the rest of the time. If the lease has ended, Detach returns the same error as Unlock.
+	Detach(d time.Duration) error
+
+	// GiveUp is Unlock for a holder that abandoned its work because the deadline was near. Events,
+	// metrics and the log count the lease as lost.
+	GiveUp()
+
+	// SetNote stores a copy of note with the lease, for [Node.Unclaimed] in the next process. A note
+	// of more than [MaxNoteBytes] is discarded.
+	SetNote(note []byte)
+
+	// WasDone and MarkDone are the two halves of dmutex.Node.DoOnce.
+	WasDone(ctx context.Context) (bool, error)
+	MarkDone(window, took time.Duration) error
+}
+
+// Unclaimed is a lease of the previous process whose caller has not returned yet.
+type Unclaimed struct {
+	Lock   string
+	Ticket string
+	// Note is the last value that was passed to [Lease.SetNote].
+	Note []byte
+}
+
+// CheckName applies the rules for names and labels to a text that has not reached a node yet. The
+// text must have between least and most bytes. It must be valid UTF-8 without control characters
+// or invisible characters. The error begins with what, and explains how to correct the text.
+func CheckName(what, text string, least, most int) error {
+	if problem := transport.CheckText(text, least, most); problem != "" {
+		return fmt.Errorf("%s %s", what, problem)
+	}
+	return nil
+}

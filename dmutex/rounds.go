@@ -1,0 +1,77 @@
+package dmutex
+
+import (
+	"context"
+	"sync"
+
+	"github.com/treequorum/dmutex/node"
+)
+
+// These limits bound the concurrent operations of one node. Further operations wait.
+const (
+	maxInspections = 16
+	maxForces      = 4
+)
+
+// rounds routes the answers to inspections and forced unlocks from the loop to their callers. A round
+// is one such operation, and its number is part of all its messages.
+type rounds struct {
+	inspections, forces slots
+
+	mu     sync.Mutex
+	last   uint64
+	active map[uint64]chan node.Event
+}
+
+// slots is a semaphore. It holds one element for each operation in progress.
+type slots chan struct{}
+
+// round is an operation in progress.
+type round struct {
+	number  uint64
+	answers chan node.Event
+	slots   slots
+}
+
+func newRounds() *rounds {
+	return &rounds{inspections: make(slots, maxInspections), forces: make(slots, maxForces), active: make(map[uint64]chan node.Event)}
+}
+
+// open waits for a slot, and starts a round that can buffer the given number of answers. It returns nil
+// if ctx ends or the node stops first.
+func (r *rounds) open(ctx context.Context, in slots, stopped <-chan struct{}, buffer int) *round {
+	if ctx.Err() != nil { // Otherwise select might prefer a free slot.
+		return nil
+	}
+	select {
+	case in <- struct{}{}:
+	case <-ctx.Done():
+		return nil
+	case <-stopped:
+		return nil
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.last++
+	r.active[r.last] = make(chan node.Event, buffer)
+	return &round{number: r.last, answers: r.active[r.last], slots: in}
+}
+
+func (r *rounds) close(round *round) {
+	r.mu.Lock()
+	delete(r.active, round.number)
+	r.mu.Unlock()
+	<-round.slots
+}
+
+// deliver passes an answer to its round without blocking. If the round has ended or its buffer is full,
+// the answer is dropped like a message that was lost in the network.
+func (r *rounds) deliver(e *node.Event) {
+	r.mu.Lock()
+	answers := r.active[e.Round]
+	r.mu.Unlock()
+	select {
+	case answers <- *e:
+	default:
+	}
+}

@@ -1,0 +1,215 @@
+package status
+
+import "time"
+
+// Node is what one node knows without asking any other node.
+type Node struct {
+	// Version is the version of this representation. See the constant [Version].
+	Version int `json:"version"`
+	// Name is the name of the node.
+	Name string `json:"node"`
+	// Addr is the host:port on which the node listens. It is empty for a client and for a standalone
+	// node.
+	Addr string `json:"addr,omitempty"`
+	// Standalone reports whether the node is a cluster of its own that serves only one machine.
+	Standalone bool `json:"standalone,omitempty"`
+	// LeaseTTL is the configured lease TTL.
+	LeaseTTL Duration `json:"ttl_ms"`
+	// MaxClockDrift is the configured bound on the rate error of clocks.
+	MaxClockDrift float64 `json:"max_clock_drift"`
+	// Peers maps the names of the configured members to their addresses.
+	Peers map[string]string `json:"peers"`
+	// StateDir is the configured state directory. It is empty if the node has none or cannot use it.
+	StateDir string `json:"state_dir,omitempty"`
+	// CertificateExpiry is when the node's certificate expires. It is zero without TLS.
+	CertificateExpiry time.Time `json:"certificate_expiry,omitzero"`
+	// Start is [CleanStart], or the reason why the node could not continue from a checkpoint.
+	Start string `json:"start"`
+
+	// Ready reports whether the node can be expected to acquire and to grant locks.
+	Ready bool `json:"ready"`
+	// Reason explains why the node is not ready.
+	Reason string `json:"reason,omitempty"`
+	// Members are the members of the cluster, sorted by name.
+	Members []Member `json:"members"`
+	// Lists describes the progress of a membership change.
+	Lists Lists `json:"lists"`
+
+	// Leases is the number of locks that callers of this node hold.
+	Leases int `json:"leases"`
+	// Waiting is the number of calls on this node that wait for a lock.
+	Waiting int `json:"waiting"`
+	// Counters count what the node has done since it started.
+	Counters Counters `json:"counters"`
+}
+
+// CleanStart is the Start of a node that continued from the checkpoint of its previous process.
+const CleanStart = "clean"
+
+// Counters count what a node has done since it started. Package metrics exports many more.
+type Counters struct {
+	// Acquired is the number of leases that callers of the node have acquired.
+	Acquired uint64 `json:"acquired"`
+	// Lost is the number of leases that ended before they were unlocked.
+	Lost uint64 `json:"lost"`
+	// LockMessages is the number of protocol messages sent, without keep-alives and their replies.
+	LockMessages uint64 `json:"lock_messages"`
+	// KeepAlives is the number of keep-alives and replies to keep-alives sent.
+	KeepAlives uint64 `json:"keepalives"`
+}
+
+// Cluster is the result of an inspection, in which one node asks all members for their state.
+//
+// The members answer at different times, so a Cluster is not an atomic snapshot. A change that
+// happens during the inspection may appear in one part of it and not in another.
+type Cluster struct {
+	// Node describes the inspecting node. Its Members include what each member reported.
+	Node
+
+	// Health rates the cluster in one word.
+	Health Health `json:"health"`
+	// Summary answers the question "is all well?" in one sentence.
+	Summary string `json:"summary"`
+	// Available reports whether the members that are up can grant every lock.
+	Available bool `json:"available"`
+	// Silent lists the members that did not answer the inspection in time, sorted by name.
+	Silent []string `json:"silent,omitempty"`
+	// NoQuorum reports that fewer than a majority of the members answered. Locks may then omit locks
+	// that are held.
+	NoQuorum bool `json:"no_quorum"`
+
+	// Locks are the locks that have a holder or a waiter, sorted by name.
+	Locks []Lock `json:"locks"`
+	// Omitted is the number of known locks that a limit of the HTTP API left out of Locks.
+	Omitted int `json:"omitted,omitempty"`
+	// Truncated reports that some member has more locks than an inspection can retrieve.
+	Truncated bool `json:"truncated,omitempty"`
+
+	// Lock is the lock that the inspection named, or nil if it named none. A lock that nobody uses
+	// has no holder and no waiters.
+	Lock *Lock `json:"lock,omitempty"`
+	// Tree is the quorum tree of that lock in preorder. If the inspection named no lock, it is the
+	// tree of the empty name.
+	Tree []TreeMember `json:"tree"`
+}
+
+// MemberState is the state of a member from the point of view of one node.
+type MemberState string
+
+// The states of a member. Only a member that is up can grant locks.
+const (
+	// StateUp means that the member answers in time.
+	StateUp MemberState = "up"
+	// StateStarting means that the member answers, but is in its startup wait.
+	StateStarting MemberState = "starting"
+	// StateUnreachable means that the member answers other members, but not this node.
+	StateUnreachable MemberState = "unreachable"
+	// StateDown means that the member does not answer this node, and is not known to answer others.
+	StateDown MemberState = "down"
+	// StateMismatch means that the member runs with an incompatible configuration.
+	StateMismatch MemberState = "mismatch"
+	// StateLeft means that the member runs with peers that do not include it.
+	StateLeft MemberState = "left"
+)
+
+// Member is what a node knows about one member.
+type Member struct {
+	Name  string      `json:"name"`
+	State MemberState `json:"state"`
+	// Self reports whether the member is the reporting node itself.
+	Self bool `json:"self,omitempty"`
+	// Started is when the member's process started, by its own wall clock. A clean restart does not
+	// change it. It is zero if the member has never answered.
+	Started time.Time `json:"started,omitzero"`
+
+	// The following fields are only set while the member answers.
+
+	// RTT is the measured round-trip time. It is zero until the first measurement.
+	RTT Duration `json:"rtt_ms"`
+	// Vote is the kind of quorum that the member currently supports: "tree", "majority" or "none".
+	Vote string `json:"vote,omitempty"`
+	// Session is the number of the reporting node's session at the member.
+	Session uint64 `json:"session,omitempty"`
+	// NoAnswerAt is set if the member cannot reach the reporting node, although the reporting node
+	// reaches the member. It is the address that the member dials.
+	NoAnswerAt string `json:"no_answer_at,omitempty"`
+
+	// The following fields come from gossip between the members. They are zero on a client, and for
+	// a member that has not been alive since the reporting node started.
+
+	// Addr is the member's host:port according to its own configuration.
+	Addr string `json:"addr,omitempty"`
+	// Version is the version of dmutex that the member runs.
+	Version string `json:"version,omitempty"`
+	// CertificateExpiry is when the member's certificate expires. It is zero without TLS.
+	CertificateExpiry time.Time `json:"certificate_expiry,omitzero"`
+	// DownSince is when the reporting node learned that no member can reach the member.
+	DownSince time.Time `json:"down_since,omitzero"`
+
+	// The following fields are only set if the member answered an inspection.
+
+	// Answered reports whether the member answered the inspection.
+	Answered bool `json:"answered,omitempty"`
+	// Start is [CleanStart], or the reason why the member could not continue from a checkpoint.
+	Start string `json:"start,omitempty"`
+	// StartupWait is the rest of the time for which the member grants nothing after its start.
+	StartupWait Duration `json:"startup_wait_ms,omitempty"`
+	// IssuesTokens reports whether the member can take part in issuing fencing tokens.
+	IssuesTokens bool `json:"issues_tokens,omitempty"`
+	// Sessions is the number of nodes that the member hears from.
+	Sessions int `json:"sessions,omitempty"`
+	// Locks is the number of locks for which the member has a grant or a queue.
+	Locks int `json:"locks,omitempty"`
+}
+
+// Responds reports whether the member answers the reporting node and takes part in its cluster.
+func (m *Member) Responds() bool { return m.State == StateUp || m.State == StateStarting }
+
+// TreeMember is the position of a member in the quorum tree of a lock.
+type TreeMember struct {
+	Name string `json:"name"`
+	// Parent is the name of the parent. It is empty for the root.
+	Parent string `json:"parent,omitempty"`
+}
+
+// Lists says how far a change of the members has come, as one node sees it.
+type Lists struct {
+	InForce int    `json:"in_force"`        // how many of them are in force; the change is over at 1
+	Summary string `json:"summary"`         // for people: "2 lists in force: h5 still has the old one"; empty when all is as usual
+	Advice  string `json:"advice"`          // for people: what is left to do; empty: nothing
+	Lists   []List `json:"lists,omitempty"` // that this node knows
+}
+
+// List is a list of members.
+type List struct {
+	Members []string `json:"members"`         // sorted
+	Own     bool     `json:"own"`             // it is this node's peers
+	InForce bool     `json:"in_force"`        // a member that stays still has it, or waits for it to end
+	Nodes   []string `json:"nodes,omitempty"` // the members that answer and have it as their peers, sorted
+}
+
+// History is the record that an agent keeps of its last hour.
+type History struct {
+	// Version is the version of this representation. See the constant [Version].
+	Version int `json:"version"`
+	// Node is the name of the agent's node.
+	Node string `json:"node"`
+	// Entries are sorted with the most recent one first.
+	Entries []HistoryEntry `json:"entries"`
+	// Omitted is the number of older entries that a limit left out of Entries.
+	Omitted int `json:"omitted,omitempty"`
+}
+
+// HistoryEntry describes to a person something that happened once or repeatedly.
+type HistoryEntry struct {
+	// Time is when it last happened, by the agent's wall clock.
+	Time time.Time `json:"time"`
+	// Age is the time that has passed since then.
+	Age Duration `json:"age_ms"`
+	// Text is the description.
+	Text string `json:"text"`
+	// Count is how often it happened.
+	Count int `json:"count"`
+	// Warning reports whether it indicates a problem.
+	Warning bool `json:"warning,omitempty"`
+}

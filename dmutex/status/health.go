@@ -1,0 +1,264 @@
+package status
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Health rates a cluster in one word. The values are those that Consul's health checks use.
+type Health string
+
+// The ratings of a cluster.
+const (
+	// HealthPassing means that all members are up.
+	HealthPassing Health = "passing"
+	// HealthWarning means that something is wrong, but locks can be acquired now or in a moment.
+	HealthWarning Health = "warning"
+	// HealthCritical means that locks cannot be acquired through the inspecting node.
+	HealthCritical Health = "critical"
+)
+
+// ExpiryWarning is how long before its certificate expires a node's health becomes a warning.
+const ExpiryWarning = 14 * 24 * time.Hour
+
+// maxNames is the number of members that a summary names in one phrase. It counts larger groups.
+const maxNames = 4
+
+// Phrases that several summaries share.
+const (
+	noLockUntil = "no lock can be acquired here until "
+	inAMoment   = "locks can be acquired in a moment"
+)
+
+// Assess computes Health and Summary from the other fields. The summary first names problems of the
+// inspecting node, then the members that are missing, and finally the consequence for locks.
+func (c *Cluster) Assess() {
+	if c.Standalone {
+		c.Health, c.Summary = HealthPassing, "This agent runs alone (--dev): its locks are valid on this machine only"
+		return
+	}
+	members, lists := c.counted()
+	t := tallyOf(members)
+	var parts []string
+	expiry := c.expiry()
+	if expiry != "" {
+		parts = append(parts, expiry)
+	}
+	if len(t.unreaching) > 0 {
+		parts = append(parts, "this agent cannot be reached by "+enumerate(t.unreaching, "and"))
+	}
+	overview, complete := t.overview()
+	health, outlook := c.outlook(&t, lists)
+	if complete {
+		t.down, t.starting = nil, nil
+	}
+	parts = append(append(parts, overview), t.absences()...)
+	if outlook != "" {
+		parts = append(parts, outlook)
+	}
+	if (expiry != "" || c.Lists.Summary != "") && health == HealthPassing {
+		health = HealthWarning
+	}
+	// The first part never begins with a member's name, so it is safe to capitalize.
+	text := strings.Join(parts, "; ")
+	c.Health, c.Summary = health, strings.ToUpper(text[:1])+text[1:]
+}
+
+// expiry returns a warning if the certificate of the inspecting node expires soon.
+func (c *Cluster) expiry() string {
+	const subject, day = "the certificate of this agent ", 24 * time.Hour
+	left := time.Until(c.CertificateExpiry)
+	switch {
+	case c.CertificateExpiry.IsZero(), left > ExpiryWarning:
+		return ""
+	case left <= 0:
+		return subject + "has expired"
+	case left < 2*day:
+		return subject + fmt.Sprintf("expires in %d hours", left/time.Hour)
+	}
+	return subject + fmt.Sprintf("expires in %d days", left/day)
+}
+
+// outlook describes the consequence for locks. If its text names the members that are down, it
+// removes them from the tally, so that the summary names them once.
+func (c *Cluster) outlook(t *tally, lists []List) (Health, string) {
+	health, more := HealthWarning, " more"
+	if t.up == t.all && len(t.unreaching) == 0 {
+		health, more = HealthPassing, ""
+	}
+	spare, soon := t.spare(), true
+	if len(lists) > 1 {
+		spare, soon = c.weakest(lists)
+	}
+	if len(t.unreaching) > 0 {
+		spare-- // For those members, the inspecting node is down.
+	}
+	switch {
+	case len(lists) > 1 && !c.Available && soon:
+		return HealthWarning, inAMoment
+	case len(lists) > 1 && !c.Available:
+		return HealthCritical, noLockUntil + "a majority of each list is up"
+	case len(lists) > 1 && spare <= 0: // The outcome depends on which member fails.
+		return health, fmt.Sprintf("if one%s fails, locks may stop", more)
+	case len(lists) <= 1 && (!c.Available || t.spare() < 0):
+		return t.recovery()
+	case t.all == 1:
+		return health, ""
+	case spare <= 0:
+		return health, fmt.Sprintf("if one%s fails, no lock can be acquired", more)
+	case spare == 1:
+		return health, fmt.Sprintf("locks keep working even if one%s fails", more)
+	}
+	return health, fmt.Sprintf("locks keep working even if %d%s fail", spare, more)
+}
+
+// on returns the members that are on one of some lists.
+func (c *Cluster) on(lists ...List) []Member {
+	return slices.DeleteFunc(slices.Clone(c.Members), func(m Member) bool {
+		return !slices.ContainsFunc(lists, func(l List) bool { return slices.Contains(l.Members, m.Name) })
+	})
+}
+
+// counted returns the members of the lists in force, and the lists of which a lock may need a
+// majority: those in force, and any other that one of these members still has.
+func (c *Cluster) counted() ([]Member, []List) {
+	members := c.on(slices.DeleteFunc(slices.Clone(c.Lists.Lists), func(l List) bool { return !l.InForce })...)
+	if len(members) == 0 {
+		return c.Members, nil
+	}
+	return members, slices.DeleteFunc(slices.Clone(c.Lists.Lists), func(l List) bool {
+		return !l.InForce && !slices.ContainsFunc(members, func(m Member) bool { return slices.Contains(l.Nodes, m.Name) })
+	})
+}
+
+// weakest returns the number of failures that every list tolerates. It also reports whether every
+// list will have a majority once the starting members are ready.
+func (c *Cluster) weakest(lists []List) (spare int, soon bool) {
+	spare, soon = len(c.Members), true
+	for _, l := range lists {
+		t := tallyOf(c.on(l))
+		spare, soon = min(spare, t.spare()), soon && t.spare()+len(t.starting) >= 0
+	}
+	return spare, soon
+}
+
+// tally groups members by their state.
+type tally struct {
+	all      int
+	others   int // number of members without the inspecting node, which may be a client
+	up       int
+	down     []string // members that do not answer, whether or not other members reach them
+	starting []string
+	mismatch []string
+	left     []string
+
+	unreaching []string // members in any state that get no answer from the inspecting node
+}
+
+func tallyOf(members []Member) tally {
+	t := tally{all: len(members), others: len(members)}
+	for i := range members {
+		m := &members[i]
+		if m.Self {
+			t.others--
+		}
+		if m.NoAnswerAt != "" {
+			t.unreaching = append(t.unreaching, m.Name)
+		}
+		switch m.State {
+		case StateUp:
+			t.up++
+		case StateStarting:
+			t.starting = append(t.starting, m.Name)
+		case StateMismatch:
+			t.mismatch = append(t.mismatch, m.Name)
+		case StateLeft:
+			t.left = append(t.left, m.Name)
+		case StateDown, StateUnreachable:
+			t.down = append(t.down, m.Name)
+		}
+	}
+	return t
+}
+
+// spare returns the number of members that are up beyond a majority. It is negative if there is no
+// majority.
+func (t *tally) spare() int { return t.up - (t.all/2 + 1) }
+
+// overview describes how many members are up. It reports complete if the text already accounts for
+// all members that are down or starting.
+func (t *tally) overview() (text string, complete bool) {
+	isolated := t.others > 0 && len(t.down) == t.others
+	switch {
+	case isolated && t.others < t.all:
+		return "this agent reaches no other member", true
+	case isolated:
+		return "this agent reaches no member", true
+	case t.up == t.all:
+		return allMembers(t.all, "is", "are") + " up", true
+	case len(t.starting) == t.all:
+		return allMembers(t.all, "has", "have") + " just started", true
+	}
+	return fmt.Sprintf("%d members, %d up", t.all, t.up), false
+}
+
+// absences returns one phrase for each group of members that cannot grant locks.
+func (t *tally) absences() []string {
+	var phrases []string
+	add := func(names []string, one, many string) {
+		if len(names) > 0 {
+			phrases = append(phrases, enumerate(names, "and")+" "+plural(len(names), one, many))
+		}
+	}
+	add(t.down, "is down", "are down")
+	add(t.starting, "has just started", "have just started")
+	add(t.mismatch, "has other settings than this agent", "have other settings than this agent")
+	add(t.left, "has left", "have left")
+	return phrases
+}
+
+// recovery describes what has to happen before locks can be acquired again.
+func (t *tally) recovery() (Health, string) {
+	down, needed := t.down, -t.spare()-len(t.starting)
+	switch {
+	case needed <= 0:
+		return HealthWarning, inAMoment
+	case needed > len(down):
+		return HealthCritical, noLockUntil + "all have the same settings"
+	case len(down) > maxNames:
+		return HealthCritical, noLockUntil + fmt.Sprintf("%d of them %s up", needed, plural(needed, "is", "are"))
+	}
+	t.down = nil
+	switch needed {
+	case len(down):
+		return HealthCritical, noLockUntil + enumerate(down, "and") + plural(needed, " is up", " are up")
+	case 1:
+		return HealthCritical, noLockUntil + enumerate(down, "or") + " is up"
+	}
+	return HealthCritical, noLockUntil + fmt.Sprintf("%d of %s are up", needed, enumerate(down, "and"))
+}
+
+// enumerate formats names as "a, b and c" with the given conjunction.
+func enumerate(names []string, conjunction string) string {
+	switch n := len(names); {
+	case n > maxNames:
+		return fmt.Sprintf("%d members", n)
+	case n == 1:
+		return names[0]
+	default:
+		return strings.Join(names[:n-1], ", ") + " " + conjunction + " " + names[n-1]
+	}
+}
+
+// allMembers returns the subject and the verb of a statement about all members.
+func allMembers(count int, one, many string) string {
+	switch count {
+	case 1:
+		return "the only member " + one
+	case 2:
+		return "both members " + many
+	}
+	return fmt.Sprintf("all %d members %s", count, many)
+}

@@ -1,0 +1,190 @@
+package status
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+)
+
+// Lock is the state of one lock, merged from the answers of several nodes.
+//
+// If the answers disagree, what a node reports about its own callers takes precedence over what
+// members report about that node.
+type Lock struct {
+	Name string `json:"name"`
+
+	// Holder is the caller that holds the lock or is first in line. It is nil if there is none.
+	Holder *Holder `json:"holder,omitempty"`
+	// Waiters are the first waiting callers, in the order in which they will be served.
+	Waiters []Waiter `json:"waiters"`
+	// Waiting is the total number of known waiters, including any that are left out of Waiters.
+	Waiting int `json:"waiting"`
+
+	// Missing lists the members that did not answer or are in their startup wait, sorted by name.
+	Missing []string `json:"missing,omitempty"`
+	// Available reports whether the members that are not missing can grant the lock.
+	Available bool `json:"available"`
+	// Needed is set if the lock is not available. It is one of the smallest sets of missing members
+	// whose return would make the lock available.
+	Needed []string `json:"needed,omitempty"`
+	// Path lists the members from which the inspecting node would request the lock now.
+	Path []string `json:"path,omitempty"`
+}
+
+// WhyUnavailable explains in one sentence why nobody can acquire the lock. It returns an empty
+// string if the lock is available.
+func (l *Lock) WhyUnavailable() string {
+	if l.Available {
+		return ""
+	}
+	text := fmt.Sprintf("cannot be acquired: %s %s missing", strings.Join(l.Missing, ", "), plural(len(l.Missing), "is", "are"))
+	if n := len(l.Needed); 0 < n && n < len(l.Missing) {
+		text += fmt.Sprintf("; it is enough if %s %s back", strings.Join(l.Needed, " and "), plural(n, "comes", "come"))
+	}
+	return text
+}
+
+// Caller describes a call of Lock on some node of the cluster.
+type Caller struct {
+	// Node is the name of the node on which the call was made.
+	Node string `json:"node"`
+	// Label is the text that the caller attached to its call. It may be empty.
+	Label string `json:"label,omitempty"`
+	// PID is the process on whose behalf an agent made the call, or zero if it is unknown.
+	PID int `json:"pid,omitempty"`
+	// Since is how long the caller has held the lock, or how long it has waited for it.
+	Since Duration `json:"since_ms"`
+	// RequestID identifies the node's request to the members. It is the same in the logs and events
+	// of all nodes. All callers of one node share one request for a lock.
+	RequestID string `json:"request_id"`
+}
+
+// Holder is the caller that holds a lock or is first in line for it.
+type Holder struct {
+	Caller
+
+	// Holds reports whether the caller is known to hold the lock. If it is false, members have
+	// granted the caller's request, but the caller may not have a quorum yet.
+	Holds bool `json:"holds"`
+	// LeaseID identifies the lease, for example in a forced unlock. If Confirmed is false, the ID
+	// ends in ".0" and stands for any lease that was acquired through RequestID.
+	LeaseID string `json:"lease_id"`
+	// Token is the fencing token of the lease, or zero if it has none or the token is unknown.
+	Token uint64 `json:"token,omitempty"`
+	// Granted lists the members whose grants the holder has, sorted by name.
+	Granted []string `json:"granted,omitempty"`
+
+	// Confirmed reports whether the holder's own node answered. The fields below are only set if it
+	// did.
+	Confirmed bool `json:"confirmed"`
+	// Remaining is the time until the lease expires if no member answers from now on.
+	Remaining Duration `json:"remaining_ms"`
+	// Detached is the time for which the node will hold the lock on its own, without its caller.
+	// It is zero for an ordinary lease.
+	Detached Duration `json:"detached_ms,omitempty"`
+	// Rule is the kind of quorum by which the lock is held: "tree" or "majority".
+	Rule string `json:"rule,omitempty"`
+}
+
+// Waiter is a caller that waits for a lock. If the waiter's node did not answer, one Waiter stands
+// for all callers of that node.
+type Waiter struct {
+	Caller
+
+	// Position is the place in the queue. The first waiter has position 1.
+	Position int `json:"position"`
+	// Local reports whether the caller waits behind another caller of its own node.
+	Local bool `json:"local,omitempty"`
+}
+
+// Waiting describes why a call has not acquired its lock yet.
+type Waiting struct {
+	// Lock is the name of the lock.
+	Lock string `json:"lock,omitempty"`
+	// RequestID identifies the request of the waiting node. It is empty if no request was made.
+	RequestID string `json:"request_id,omitempty"`
+	// Ahead is the number of requests before this one, or zero if no member has queued it yet.
+	Ahead int `json:"ahead,omitempty"`
+
+	// Holder is the node that holds the lock or is first in line. It is empty if that is unknown.
+	Holder string `json:"holder,omitempty"`
+	// Holds reports whether Holder is known to hold the lock.
+	Holds bool `json:"holds,omitempty"`
+	// Label is the label of the caller on the Holder node.
+	Label string `json:"label,omitempty"`
+	// PID is the process of the caller on the Holder node, or zero if it is unknown.
+	PID int `json:"pid,omitempty"`
+	// Since is how long Holder has held the lock.
+	Since Duration `json:"since_ms,omitempty"`
+
+	// Missing lists the members that do not answer, sorted by name.
+	Missing []string `json:"missing,omitempty"`
+	// Starting lists the members that are in their startup wait, sorted by name.
+	Starting []string `json:"starting,omitempty"`
+}
+
+// String explains to a person why the call waits. The text does not depend on Since, so it only
+// changes when the situation does.
+func (w Waiting) String() string {
+	var reasons []string
+	switch {
+	case w.Holds:
+		reasons = append(reasons, "held by "+w.Holder+w.caller())
+	case w.Holder != "":
+		reasons = append(reasons, w.firstInLine())
+	}
+	if len(w.Missing) > 0 {
+		reasons = append(reasons, "no answer from "+strings.Join(w.Missing, ", "))
+	}
+	if len(w.Starting) > 0 {
+		reasons = append(reasons, "waiting for the startup of "+strings.Join(w.Starting, ", "))
+	}
+	return cmp.Or(strings.Join(reasons, "; "), "not granted yet")
+}
+
+// Blocker describes the caller that holds the lock or is first in line, and how long it has held
+// the lock.
+func (w Waiting) Blocker() string {
+	if !w.Holds {
+		return w.firstInLine()
+	}
+	since := time.Duration(w.Since).Round(time.Millisecond)
+	if since >= 10*time.Second {
+		since = since.Round(time.Second)
+	}
+	return fmt.Sprintf("%s has held it for %v%s", w.Holder, since, w.caller())
+}
+
+func (w Waiting) firstInLine() string {
+	return cmp.Or(w.Holder, "another caller") + " is first in line" + w.caller()
+}
+
+// caller formats the label and the process ID in parentheses, as far as they are known.
+func (w Waiting) caller() string {
+	switch {
+	case w.PID == 0 && w.Label == "":
+		return ""
+	case w.PID == 0:
+		return " (" + w.Label + ")"
+	case w.Label == "":
+		return fmt.Sprintf(" (pid %d)", w.PID)
+	}
+	return fmt.Sprintf(" (%s, pid %d)", w.Label, w.PID)
+}
+
+// Forced identifies a lease that was ended by a forced unlock.
+type Forced struct {
+	Lock      string `json:"lock"`
+	Node      string `json:"node"`
+	RequestID string `json:"request_id"`
+	LeaseID   string `json:"lease_id"`
+}
+
+// plural returns one if count is 1, and many otherwise.
+func plural(count int, one, many string) string {
+	if count == 1 {
+		return one
+	}
+	return many
+}
