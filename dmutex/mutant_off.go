@@ -1,4 +1,4 @@
-//go:build !breakage
+//go:build !mutant
 
 package dmutex
 

@@ -9,7 +9,7 @@ import (
 )
 
 // applyMutant disables the rule that the environment names. Only test builds with this file's
-// tag "mutant" have this.
+// build tag have this function.
 func applyMutant(c *node.Config) error {
 	if fault := os.Getenv("MUTANT"); fault != "" {
 		return c.Mutate(fault)
