@@ -168,7 +168,7 @@ func (k EventKind) level() logrus.Level {
 func (e *Event) fields() logrus.Fields {
 	fields := logrus.Fields{}
 	for name, text := range map[string]string{
-		logfield.Lock: e.Lock, logfield.ID: e.RequestID, logfield.Hold: e.LeaseID, logfield.Label: e.Label, logfield.Peer: e.Node,
+		logfield.Lock: e.Lock, logfield.RequestID: e.RequestID, logfield.LeaseID: e.LeaseID, logfield.Label: e.Label, logfield.Peer: e.Node,
 		logfield.Addr: e.Addr, logfield.Reason: e.Reason, logfield.Who: e.By, logfield.Replaces: e.Replaces, logfield.Behind: e.Behind,
 	} {
 		if text != "" {
@@ -176,7 +176,7 @@ func (e *Event) fields() logrus.Fields {
 		}
 	}
 	for name, d := range map[string]time.Duration{
-		logfield.Waited: e.Waited, logfield.Held: e.Held, logfield.Since: e.Unrenewed, logfield.Remaining: e.Remaining,
+		logfield.Waited: e.Waited, logfield.Held: e.Held, logfield.Unrenewed: e.Unrenewed, logfield.Remaining: e.Remaining,
 	} {
 		if d != 0 {
 			fields[name] = d.String()
@@ -215,7 +215,9 @@ func newEmitter(cfg *Config) *emitter {
 }
 
 // wants reports whether anyone receives events of the kind. Frequent events are only built if so.
-func (em *emitter) wants(kind EventKind) bool { return em.delivers(kind) || em.log.Enabled(kind.level()) }
+func (em *emitter) wants(kind EventKind) bool {
+	return em.delivers(kind) || em.log.Enabled(kind.level())
+}
 
 func (em *emitter) delivers(kind EventKind) bool {
 	return em.onEvent != nil && (em.protocol || !kind.isProtocol())

@@ -37,7 +37,7 @@ func (l *logs) grep(t *testing.T, id string) []string {
 		if err := json.NewDecoder(bytes.NewBufferString(line)).Decode(&fields); err != nil {
 			t.Fatal(err)
 		}
-		if fields[logfield.ID] != id {
+		if fields[logfield.RequestID] != id {
 			if strings.Contains(line, `"`+id+`"`) && fields[logfield.Behind] != id && fields[logfield.Former] != id {
 				t.Errorf("the id stands in another field: %s", line)
 			}

@@ -136,7 +136,7 @@ func (m *monitor) checkNames(resolver *transport.Resolver) {
 	var cause error
 	addrs := *m.addrs.Load()
 	for _, name := range slices.Sorted(maps.Keys(addrs)) {
-		if since, err := resolver.Lost(addrs[name]); err != nil && m.isOtherMember(name) && time.Since(since) >= unresolvedTime {
+		if since, err := resolver.LookupFailure(addrs[name]); err != nil && m.isOtherMember(name) && time.Since(since) >= unresolvedTime {
 			names, cause = append(names, name), err
 		}
 	}

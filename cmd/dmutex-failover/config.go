@@ -14,6 +14,8 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/transport/addrcache"
 )
 
 // maxVotes is the limit of sites times addresses. Each site reads all votes from all others once a second.
@@ -75,9 +77,9 @@ func (c *config) makeNode(name string) (err error) {
 	*n = dmutex.DefaultWANConfig()
 	n.Name, n.Listen, n.StateDir, n.LeaseTTL = name, c.Listen, c.State, cmp.Or(c.TTL, n.LeaseTTL)
 	if n.Peers, err = dmutex.ParsePeers(c.Peers); err == nil && c.Keys != "" {
-		err = n.LoadKeys(c.Keys)
+		err = n.LoadCredentials(c.Keys)
 	}
-	public := slices.ContainsFunc(n.Peers, func(p dmutex.Peer) bool { return !dmutex.IsLoopback(cmp.Or(c.Listen, p.Addr)) })
+	public := slices.ContainsFunc(n.Peers, func(p dmutex.Peer) bool { return !addrcache.IsLoopback(cmp.Or(c.Listen, p.Addr)) })
 	switch {
 	case err != nil:
 		return err
@@ -123,7 +125,7 @@ func (c *config) makeService(s *service) (err error) {
 		if !addr.IsValid() || addr.Is4In6() || addr.Is4() != all[0].Is4() || slices.Contains(all[:i], addr) {
 			return fmt.Errorf("address %s: list each once, and IPv4 and IPv6 as two services", addr)
 		}
-		if err := dmutex.CheckName("the name of its vote", ballot(down, s, addr)+"/"+c.node.Name, 1, dmutex.MaxLockNameBytes); err != nil {
+		if err := proxy.CheckName("the name of its vote", ballot(down, s, addr)+"/"+c.node.Name, 1, dmutex.MaxLockNameBytes); err != nil {
 			return err
 		}
 	}

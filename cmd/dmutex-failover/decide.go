@@ -98,7 +98,7 @@ func (a *agent) reconcile(ctx context.Context, s *service, agreed verdicts) (boo
 	}
 	// All who agree wait in line, so the next one takes over as soon as the first has died.
 	return false, a.node.Do(ctx, s.lock(), func(ctx context.Context) error { return a.act(ctx, s, agreed, c) },
-		dmutex.WithLabel(string(c.action)+" "+c.addr.String()), dmutex.WithMaxWait(patience), dmutex.WithMaxHold(patience), dmutex.LongHold())
+		dmutex.WithLabel(string(c.action)+" "+c.addr.String()), dmutex.WithMaxWait(patience), dmutex.WithMaxHold(patience), dmutex.WithLongHold())
 }
 
 // act runs under the lock. The wait for the lock may have been long, so act reads the record,

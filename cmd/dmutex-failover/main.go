@@ -95,12 +95,12 @@ type agent struct {
 	*config
 	node    *dmutex.Node
 	log     *slog.Logger
-	metrics metrics
+	metrics exporter
 	news    chan struct{} // this site has voted, or changed a record: count now
 }
 
 func newAgent(cfg *config, node *dmutex.Node, log *slog.Logger) *agent {
-	return &agent{config: cfg, node: node, log: log.With("node", node.Name()), metrics: newMetrics(), news: make(chan struct{}, 1)}
+	return &agent{config: cfg, node: node, log: log.With("node", node.Name()), metrics: newExporter(), news: make(chan struct{}, 1)}
 }
 
 // run has a goroutine for each address and each service, so that a slow check, a busy lock or a slow

@@ -21,19 +21,19 @@ func (a *agent) decided(s *service, decision string, fields ...any) {
 	}
 }
 
-type metrics struct {
+type exporter struct {
 	votes     *prometheus.GaugeVec
 	decisions *prometheus.CounterVec
 }
 
-func newMetrics() metrics {
-	return metrics{
+func newExporter() exporter {
+	return exporter{
 		prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "dmutex_failover_votes", Help: "Sites that vote so."}, []string{"service", "address", "vote"}),
 		prometheus.NewCounterVec(prometheus.CounterOpts{Name: "dmutex_failover_decisions_total", Help: "What this site decided."}, []string{"service", "decision"}),
 	}
 }
 
-func (m metrics) showVotes(services []*service, all votes) {
+func (m exporter) showVotes(services []*service, all votes) {
 	for _, s := range services {
 		for _, addr := range s.all() {
 			for _, v := range []verdict{up, down} {
@@ -44,7 +44,7 @@ func (m metrics) showVotes(services []*service, all votes) {
 }
 
 // serve answers at addr, if there is one, for as long as the process lives.
-func (m metrics) serve(addr string, node *dmutex.Node) error {
+func (m exporter) serve(addr string, node *dmutex.Node) error {
 	if addr == "" {
 		return nil
 	}
@@ -53,7 +53,7 @@ func (m metrics) serve(addr string, node *dmutex.Node) error {
 		return fmt.Errorf("metrics: %w", err)
 	}
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(m.votes, m.decisions, node.Collector())
+	registry.MustRegister(m.votes, m.decisions, metrics.NewCollector(node))
 	server := http.Server{Handler: promhttp.HandlerFor(registry, promhttp.HandlerOpts{}), ReadTimeout: patience, WriteTimeout: patience}
 	go func() { _ = server.Serve(listener) }()
 	return nil

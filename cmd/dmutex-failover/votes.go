@@ -81,14 +81,14 @@ type votes map[string][]string
 
 // count asks all sites which votes they hold. It fails when fewer than a majority answer.
 func (a *agent) count(ctx context.Context) (votes, error) {
-	cluster, err := a.node.Inspect(ctx)
+	cluster, err := a.node.Inspect(ctx, "")
 	if err != nil {
 		return nil, err
 	}
 	all := votes{}
 	for _, lock := range cluster.Locks {
 		// Others remember the lock of a dead site for a while. Only what a site says itself is fresh.
-		if h := lock.Holder; h != nil && h.Holds && h.KnownFrom == dmutex.KnownFromHolder {
+		if h := lock.Holder; h != nil && h.Holds && h.Confirmed {
 			if ballot, own := strings.CutSuffix(lock.Name, "/"+h.Node); own {
 				all[ballot] = append(all[ballot], h.Node)
 			}

@@ -73,29 +73,17 @@ func New(cfg Config) *Client {
 // Close closes the idle connections. It does not release leases, and the client remains usable.
 func (c *Client) Close() { c.transport.CloseIdleConnections() }
 
-// LockPath returns the URL path of a lock, for use with [Client.Call].
-func LockPath(name string) string {
+// lockPath returns the URL path of a lock.
+func lockPath(name string) string {
 	if name == "." || name == ".." { // These segments have a special meaning in a path.
 		return "/v1/locks/" + strings.ReplaceAll(name, ".", "%2E")
 	}
 	return "/v1/locks/" + url.PathEscape(name)
 }
 
-// Call sends one request to the agent and decodes the JSON response into result. The target is an
-// escaped path with an optional query. The request is a GET if body is nil. Otherwise it is a POST
-// with body encoded as JSON. The error is an [*Error], an [*UnreachableError], or the cause of ctx.
-func (c *Client) Call(ctx context.Context, target string, body, result any, timeout time.Duration) error {
-	request, err := c.newRequest(target, body)
-	if err != nil {
-		return err
-	}
-	request.Close = true // These calls are too rare to occupy one of the agent's connections.
-	return c.send(ctx, request, result, timeout)
-}
-
 // callLease makes one call of the lease protocol.
 func (c *Client) callLease(ctx context.Context, name, call string, body, result any, timeout time.Duration) error {
-	request, err := c.newRequest(LockPath(name)+"/"+call, body)
+	request, err := c.newRequest(lockPath(name)+"/"+call, body)
 	if err != nil {
 		return err
 	}

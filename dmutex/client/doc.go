@@ -1,5 +1,5 @@
 // Package client acquires locks through a dmutex agent. Use it in programs that should not embed a
-// node, such as short-lived ones. It depends only on the standard library.
+// node, such as short-lived ones. It depends only on the standard library and package status.
 //
 // This program works with the agent that "dmutex agent --dev" starts:
 //

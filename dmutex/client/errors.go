@@ -3,6 +3,7 @@ package client
 import (
 	"errors"
 	"fmt"
+	"github.com/treequorum/dmutex/dmutex/status"
 	"strings"
 	"time"
 )
@@ -22,19 +23,19 @@ type Code string
 
 // These are the codes that an agent returns.
 const (
-	CodeBusy         Code = "busy"          // Another caller holds the lock or is ahead in its queue.
-	CodeNotHeld      Code = "not_held"      // The lease has ended, or nobody holds the lock.
-	CodeDone         Code = "done"          // The work was already done; see Options.Once.
-	CodeNoQuorum     Code = "no_quorum"     // Too few members respond.
-	CodePeersDiffer  Code = "peers_differ"  // The members have incompatible settings.
-	CodeOverloaded   Code = "overloaded"    // The agent has reached a limit.
-	CodeClosed       Code = "closed"        // The agent is stopping or restarting.
-	CodeHolderSilent Code = "holder_silent" // The holder's node did not confirm a forced unlock.
-	CodeInvalidName  Code = "invalid_name"  // The lock name or the label is invalid.
-	CodeBadRequest   Code = "bad_request"   // The request is malformed.
-	CodeUnauthorized Code = "unauthorized"  // The API token is missing or wrong.
-	CodeForbidden    Code = "forbidden"     // The request may have come from a web page.
-	CodeInternal     Code = "internal"      // The agent has a bug.
+	CodeBusy           Code = "busy"            // Another caller holds the lock or is ahead in its queue.
+	CodeNotHeld        Code = "not_held"        // The lease has ended, or nobody holds the lock.
+	CodeDone           Code = "done"            // The work was already done; see Options.Once.
+	CodeNoQuorum       Code = "no_quorum"       // Too few members respond.
+	CodeConfigMismatch Code = "config_mismatch" // The members have incompatible settings.
+	CodeOverloaded     Code = "overloaded"      // The agent has reached a limit.
+	CodeClosed         Code = "closed"          // The agent is stopping or restarting.
+	CodeHolderSilent   Code = "holder_silent"   // The holder's node did not confirm a forced unlock.
+	CodeInvalidName    Code = "invalid_name"    // The lock name or the label is invalid.
+	CodeBadRequest     Code = "bad_request"     // The request is malformed.
+	CodeUnauthorized   Code = "unauthorized"    // The API token is missing or wrong.
+	CodeForbidden      Code = "forbidden"       // The request may have come from a web page.
+	CodeInternal       Code = "internal"        // The agent has a bug.
 )
 
 // Reason explains why a lease has ended. An agent also passes on the loss reasons of package
@@ -51,32 +52,6 @@ const (
 	ReasonUnknown  Reason = "unknown"  // The agent has no record of the lease.
 )
 
-// Waiting describes a lock that a caller is waiting for or has failed to acquire. Fields that the
-// agent does not know are zero.
-type Waiting struct {
-	// Lock is the name of the lock.
-	Lock string `json:"lock,omitempty"`
-	// RequestID identifies the agent's request in the logs of all nodes.
-	RequestID string `json:"request_id,omitempty"`
-	// Ahead is the number of requests that are ahead of this one.
-	Ahead int `json:"ahead,omitempty"`
-	// Holder is the node that holds the lock or is first in its queue.
-	Holder string `json:"holder,omitempty"`
-	// Holds is true if Holder is known to hold the lock.
-	Holds bool `json:"holds,omitempty"`
-	// Label is the label of the caller on the Holder node.
-	Label string `json:"label,omitempty"`
-	// PID is the process ID of the caller on the Holder node.
-	PID int `json:"pid,omitempty"`
-	// SinceMS is how long Holder has held the lock, in milliseconds. In an error about the caller's
-	// own lease, it is the time since the members last extended that lease.
-	SinceMS int64 `json:"since_ms,omitempty"`
-	// Missing lists the members that do not respond.
-	Missing []string `json:"missing,omitempty"`
-	// Starting lists the members that started too recently to grant locks.
-	Starting []string `json:"starting,omitempty"`
-}
-
 // Error is an error that an agent has reported. It is also the JSON body of an error response.
 type Error struct {
 	// Code classifies the error for programs.
@@ -88,7 +63,9 @@ type Error struct {
 	// By identifies the operator who ended the lease. It is set only with ReasonForced.
 	By string `json:"by,omitempty"`
 
-	Waiting
+	// Waiting describes the lock, as far as the agent knows it. In an error about the caller's own
+	// lease, Since is the time since the members last renewed that lease.
+	status.Waiting
 }
 
 // Error returns the message.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"github.com/treequorum/dmutex/dmutex/status"
 	"time"
 )
 
@@ -52,7 +53,7 @@ type Options struct {
 	Once time.Duration
 
 	// OnWaiting is called every two seconds while Lock waits in the queue.
-	OnWaiting func(Waiting)
+	OnWaiting func(status.Waiting)
 	// OnRetry is called before Lock repeats a request. The error either shows that the agent is
 	// unavailable, or matches ErrLost if the lease ended before Lock could return it.
 	OnRetry func(error)

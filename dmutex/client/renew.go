@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"errors"
+	"github.com/treequorum/dmutex/dmutex/status"
 	"net"
 	"net/http"
 	"time"
@@ -35,16 +36,16 @@ type renewRequest struct {
 
 // leaseResponse is the response to a successful acquire or watch call.
 type leaseResponse struct {
-	ID         string   `json:"id"`
-	ValidMS    int64    `json:"valid_ms"`
-	TTLMS      int64    `json:"ttl_ms"`
-	Token      uint64   `json:"token,string"`
-	Losing     *Waiting `json:"losing"`
-	Resumable  bool     `json:"resumable"`
-	Draining   bool     `json:"draining"`
-	Restarting bool     `json:"restarting"`
-	NowNS      int64    `json:"now_ns"`
-	DeadlineNS int64    `json:"deadline_ns"`
+	ID         string          `json:"id"`
+	ValidMS    int64           `json:"valid_ms"`
+	TTLMS      int64           `json:"ttl_ms"`
+	Token      uint64          `json:"token,string"`
+	Losing     *status.Waiting `json:"losing"`
+	Resumable  bool            `json:"resumable"`
+	Draining   bool            `json:"draining"`
+	Restarting bool            `json:"restarting"`
+	NowNS      int64           `json:"now_ns"`
+	DeadlineNS int64           `json:"deadline_ns"`
 }
 
 // warning returns the problem that a successful response reports, or nil.
@@ -172,7 +173,7 @@ func (l *Lease) Register(ctx context.Context, command Command) error {
 // caller that is about to be suspended passes it to another process, which wakes the caller when
 // the connection is closed. The caller must not read from the connection, and must close it.
 func (l *Lease) Monitor(ctx context.Context) (net.Conn, error) {
-	request, err := l.client.newRequest(LockPath(l.name)+"/watch", renewRequest{Secret: l.secret, WaitMS: maxWait.Milliseconds()})
+	request, err := l.client.newRequest(lockPath(l.name)+"/watch", renewRequest{Secret: l.secret, WaitMS: maxWait.Milliseconds()})
 	if err != nil {
 		return nil, err
 	}

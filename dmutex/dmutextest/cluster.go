@@ -12,6 +12,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/internal/testhook"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // startTime bounds how long New and NewMemory wait.
@@ -249,8 +250,8 @@ func (c *Cluster) ready() error {
 		if err := n.Ready(); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
-		for _, m := range n.Members() {
-			if nodes[m.Name] != nil && (!m.Up || m.Starting) {
+		for _, m := range n.Status().Members {
+			if nodes[m.Name] != nil && m.State != status.StateUp {
 				return fmt.Errorf("%s: has not heard %s", name, m.Name)
 			}
 		}

@@ -142,7 +142,7 @@ func TestIsolatedHolderIsToldFirst(t *testing.T) {
 		}
 		// On real sockets the process may have stood still meanwhile: then it cannot tell.
 		_, sockets := c.Links().(*dmutextest.Links)
-		if got := reason(t, lease); got != dmutex.LossCutOff && (!sockets || got != dmutex.LossExpired) {
+		if got := reason(t, lease); got != dmutex.LossPartitioned && (!sockets || got != dmutex.LossExpired) {
 			t.Errorf("lost: %s, want cut off", got)
 		}
 		unlock(t, next)

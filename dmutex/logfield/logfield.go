@@ -1,53 +1,51 @@
-// Package logfield names the fields of log lines, the same in package dmutex and in the
-// dmutex program, for lines of your own about the same things. docs/REFERENCE.md has them as a
-// table.
+// Package logfield names the fields of log lines. The library and the dmutex program use the same
+// names, and so can your own lines about the same things. The file docs/REFERENCE.md lists them.
 package logfield
 
-// The names, each with what its value is.
+// The field names. Each comment describes the field's value.
 const (
-	Node = "node" // the node that writes the line
-	Peer = "peer" // another node that the line is about
-	Addr = "addr" // host:port: of the peer, or of this node when it starts
-	Lock = "lock" // name of a lock
-	ID   = "id"   // a request for the lock, the same on all nodes: NODE.START.RANDOM.COUNTER
-	Hold = "hold" // one hold: the id, a dot, and which of those that followed each other by that request
+	Node      = "node"       // The node that wrote the line.
+	Peer      = "peer"       // Another node that the line is about.
+	Addr      = "addr"       // The host:port of the peer, or of this node when it starts.
+	Lock      = "lock"       // The name of a lock.
+	RequestID = "request_id" // A node's request for a lock, as NODE.START.RANDOM.COUNTER on all nodes.
+	LeaseID   = "lease_id"   // One lease: the ID of its request, a dot and a number.
+	Label     = "label"      // The label of a caller.
 
-	Caller  = "caller"  // file:line of the call of Lock
-	Former  = "former"  // id of the request that was withdrawn and is made anew
-	Behind  = "behind"  // id that this member has granted, behind which the other waits
-	Granted = "granted" // true: the request that ended had this member's grant
-	Members = "members" // how many members: whose grants count, or in the cluster
-	Missing = "missing" // members that do not answer
-	Waited  = "waited"  // from the call of Lock on
-	Held    = "held"    // from the lease on
-	Token   = "token"   // fencing token of the lease
-	Since   = "since"   // for how long the lease was not renewed
+	Replaces  = "replaces"  // The ID of the withdrawn request that this request replaces.
+	Behind    = "behind"    // The ID of the request that has this member's grant.
+	Granted   = "granted"   // Whether the request that ended had this member's grant.
+	Members   = "members"   // The number of members in the cluster.
+	Missing   = "missing"   // The members that do not answer.
+	Waited    = "waited"    // The time since the call of Lock.
+	Held      = "held"      // The time since the lease was acquired.
+	Token     = "token"     // The fencing token of the lease.
+	Unrenewed = "unrenewed" // The time since the lease was last renewed.
+	Remaining = "remaining" // The time until the lease expires.
+	Reason    = "reason"    // Why a call failed, or why a lease or a request ended.
 
-	Remaining = "remaining" // until the deadline of the lease
-	Outcome   = "outcome"   // how a call of Lock, or a forced unlock, ended
-	Reason    = "reason"    // why a hold, its connection or a request ended
-	Audit     = "audit"     // true: an operator ended a hold by force, or tried to
-	Holder    = "holder"    // audit: the node whose hold it was
-	Who       = "who"       // audit: who asked for it, in their words
-	From      = "from"      // host:port of a client of the API
+	Audit   = "audit"   // True if an operator forced an unlock or tried to.
+	Holder  = "holder"  // In an audit line, the node that held the lease.
+	Who     = "who"     // In an audit line, the operator, in the operator's own words.
+	Outcome = "outcome" // In an audit line, the result of the forced unlock.
+	From    = "from"    // The host:port of a client of the HTTP API.
 
-	Direction = "direction"  // of a connection: in, or out
-	LinesLost = "lines_lost" // lines before this one that were lost because the log was slow
-	Error     = "error"      // what failed
+	LinesLost = "lines_lost" // The number of earlier lines that were dropped because the log was slow.
+	Error     = "error"      // The error that caused the line.
 
-	PID       = "pid"        // process: of the caller, or of the agent when it starts
-	Group     = "group"      // process group that works under the lock
-	Guard     = "guard"      // process that ends the group when the caller does not
-	Requests  = "requests"   // how many requests were refused since the last such line
-	API       = "api"        // host:port of the API
-	Page      = "page"       // address of the status page
-	Client    = "client"     // true: the node grants nothing
-	TTL       = "ttl"        // lease TTL
-	Signal    = "signal"     // that came
-	Variable  = "variable"   // of the environment
-	Settings  = "settings"   // names of settings
-	Level     = "log_level"  // from now on
-	File      = "file"       // that was read
-	Expires   = "expires"    // when the certificate does (RFC 3339)
-	HoursLeft = "hours_left" // until then
+	PID       = "pid"        // The process of the caller, or of the agent when it starts.
+	Group     = "group"      // The process group that runs under the lock.
+	Guard     = "guard"      // The process that kills the group if the caller cannot.
+	Requests  = "requests"   // The number of requests that were refused since the last such line.
+	API       = "api"        // The host:port of the HTTP API.
+	Page      = "page"       // The URL of the status page.
+	Client    = "client"     // True if the node is a client.
+	TTL       = "ttl"        // The lease TTL.
+	Signal    = "signal"     // The signal that the agent received.
+	Variable  = "variable"   // The name of an environment variable.
+	Settings  = "settings"   // The names of settings.
+	Level     = "log_level"  // The new log level.
+	File      = "file"       // The file that was read.
+	Expires   = "expires"    // When the certificate expires, in RFC 3339 format.
+	HoursLeft = "hours_left" // The number of hours until the certificate expires.
 )

@@ -51,7 +51,7 @@ type family struct {
 	labels []string
 	help   string
 
-	desc *prometheus.Desc               // nil for an observed metric
+	desc *prometheus.Desc                // nil for an observed metric
 	read func(*meter.Snapshot, emitFunc) // nil for an observed metric
 }
 
@@ -113,7 +113,9 @@ func (c *collector) Acquired(e *node.Event, waited time.Duration) {
 }
 
 // Failed implements meter.Observer.
-func (c *collector) Failed(reason node.FailureReason) { c.outcomes.WithLabelValues(string(reason)).Inc() }
+func (c *collector) Failed(reason node.FailureReason) {
+	c.outcomes.WithLabelValues(string(reason)).Inc()
+}
 
 // Ended implements meter.Observer.
 func (c *collector) Ended(reason node.LossReason, held time.Duration) {
@@ -153,7 +155,9 @@ func (c *collector) Collect(to chan<- prometheus.Metric) {
 			kind = prometheus.CounterValue
 		}
 		if f.read != nil {
-			f.read(&snapshot, func(value float64, labels ...string) { to <- prometheus.MustNewConstMetric(f.desc, kind, value, labels...) })
+			f.read(&snapshot, func(value float64, labels ...string) {
+				to <- prometheus.MustNewConstMetric(f.desc, kind, value, labels...)
+			})
 		}
 	}
 }

@@ -140,7 +140,7 @@ func (c *collector) addTransportMetrics() {
 		"Connections that were closed because of their hello, a limit or their certificate, by reason.",
 		func(s *meter.Snapshot) map[string]uint64 {
 			t := &s.Transport
-			return map[string]uint64{"mismatch": t.Mismatches, "no_hello": t.HandshakesFailed, "replaced": t.Replaced, "expelled": t.Expelled}
+			return map[string]uint64{"mismatch": t.Mismatches, "no_hello": t.HandshakesFailed, "replaced": t.Replaced, "revoked": t.Revoked}
 		})
 	c.add("dmutex_transport_connections", "direction", "Open connections that were accepted (in) or dialed (out).",
 		func(s *meter.Snapshot, emit emitFunc) {
@@ -155,7 +155,10 @@ func (c *collector) addPortMetrics() {
 	addCounts(c, "dmutex_port_refused_total", "reason", "Accepted connections that were closed before authentication, by reason.",
 		func(s *meter.Snapshot) map[string]uint64 {
 			p := &s.Port
-			return map[string]uint64{"rejected": p.Rejected, "strange": p.Strange, "silent": p.Silent, "crowded": p.Crowded, "unproven": p.Unproven}
+			return map[string]uint64{
+				"rejected": p.Rejected, "unknown_protocol": p.UnknownProtocol, "timed_out": p.TimedOut,
+				"too_many_pending": p.TooManyPending, "tls_refused": p.TLSRefused,
+			}
 		})
 	c.add("dmutex_certificate_expiration_timestamp_seconds", "", "Unix time at which this node's certificate chain expires.",
 		func(s *meter.Snapshot, emit emitFunc) {

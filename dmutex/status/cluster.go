@@ -39,6 +39,8 @@ type Node struct {
 	Leases int `json:"leases"`
 	// Waiting is the number of calls on this node that wait for a lock.
 	Waiting int `json:"waiting"`
+	// Goroutines is the number of goroutines in the node's process.
+	Goroutines int `json:"goroutines"`
 	// Counters count what the node has done since it started.
 	Counters Counters `json:"counters"`
 }

@@ -34,8 +34,8 @@ func (c *cluster) lineUp(lock string, agents ...string) *queue {
 			q.journal.say(fmt.Sprint(i)), q.journal)
 		q.programs = append(q.programs, c.lock(agent, lock, "--wait", "10m", "--", "sh", "-c", script))
 		waitFor(c.t, fmt.Sprint("place ", i, " in the queue of ", lock), func() bool {
-			answer, err := c.Client(agents[0]).OneLock(c.t.Context(), lock)
-			return err == nil && answer.Lock.Waiting == i && q.journal.has("0", 0)
+			answer, err := c.Client(agents[0]).InspectLock(c.t.Context(), lock)
+			return err == nil && answer.Waiting == i && q.journal.has("0", 0)
 		})
 	}
 	return q
@@ -79,18 +79,18 @@ func (s *site) expectServed(queues ...*queue) {
 }
 
 // self is what a member says of itself.
-func (s *site) self(host string) api.Member {
+func (s *site) self(host string) status.Member {
 	s.t.Helper()
 	answer, err := s.Client(host).Members(s.t.Context())
 	s.must(err)
-	return answer.Members[slices.IndexFunc(answer.Members, func(m api.Member) bool { return m.Self })]
+	return answer.Members[slices.IndexFunc(answer.Members, func(m status.Member) bool { return m.Self })]
 }
 
 func (s *site) expectClean(names ...string) {
 	s.t.Helper()
 	for _, name := range names {
 		m := s.self(name)
-		expect(s.t, m.Start == dmutex.CleanStart && !m.Quarantined, "start of %s: %q, quarantine %v", name, m.Start, m.Quarantined)
+		expect(s.t, m.Start == status.CleanStart && !m.Quarantined, "start of %s: %q, quarantine %v", name, m.Start, m.Quarantined)
 	}
 }
 

@@ -196,7 +196,7 @@ func (s *site) awaitAllUp(name string) {
 	s.t.Helper()
 	s.await("all members to be up at "+name, func() (string, bool) {
 		m, err := s.Client(name).Members(s.t.Context())
-		return m.Summary, err == nil && !slices.ContainsFunc(m.Members, func(m api.Member) bool { return !m.Up })
+		return m.Summary, err == nil && !slices.ContainsFunc(m.Members, func(m status.Member) bool { return !m.Up })
 	})
 }
 

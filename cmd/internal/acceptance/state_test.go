@@ -51,7 +51,7 @@ func (s *site) editMemory(host string, edit func([]byte) []byte) {
 func (s *site) expectQuarantine(host, words string) {
 	s.t.Helper()
 	m := s.self(host)
-	always(s.t, m.Start != dmutex.CleanStart, "start of %s: %q", host, m.Start)
+	always(s.t, m.Start != status.CleanStart, "start of %s: %q", host, m.Start)
 	agent, err := s.Agent(host)
 	s.must(err)
 	expect(s.t, m.Quarantined && strings.Contains(m.Start, words), "it grants in %d ms, and is to say %q; its log:\n%s",
@@ -128,7 +128,7 @@ func (k *killer) try(way int) (outcome string) {
 	left := k.memory(host)
 	k.launch(host)
 	start := k.self(host).Start
-	always(k.t, k.memory(host) != wholeFile && (left == wholeFile || start != dmutex.CleanStart),
+	always(k.t, k.memory(host) != wholeFile && (left == wholeFile || start != status.CleanStart),
 		"%s, ended %s, left %s; the next start: %q, which leaves %s", host, cmp.Or(where, "by itself"), left, start, k.memory(host))
 	time.Sleep(k.ttl * 3 / 2) // until the first waiter runs, if the job has lost its lock
 	statuses, entries := q.end(k.t)

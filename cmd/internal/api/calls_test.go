@@ -190,7 +190,7 @@ func TestPartitionedAgentWarnsAndThenReportsTheLoss(t *testing.T) {
 			t.Errorf("got the warning %+v, want two missing members", losing)
 		}
 		sleep(testTTL / 2)
-		s.want("409 not_held "+string(dmutex.LossCutOff), "x/renew", lease.body())
+		s.want("409 not_held "+string(dmutex.LossPartitioned), "x/renew", lease.body())
 		s.want("503 no_quorum", "x/acquire", "")
 	})
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // ErrorOf converts an error to the body of an error response.
@@ -18,14 +19,11 @@ func ErrorOf(err error) *client.Error {
 	// The messages are rebuilt without the context's error, which means nothing to the caller.
 	if e, ok := errors.AsType[*dmutex.BusyError](err); ok {
 		message := (&dmutex.BusyError{Waiting: e.Waiting}).Error()
-		return &client.Error{Code: client.CodeBusy, Message: message, Waiting: waitingOf(e.Waiting)}
+		return &client.Error{Code: client.CodeBusy, Message: message, Waiting: e.Waiting}
 	}
 	if e, ok := errors.AsType[*dmutex.NoQuorumError](err); ok {
 		message := (&dmutex.NoQuorumError{Lock: e.Lock, Missing: e.Missing, Starting: e.Starting, Members: e.Members}).Error()
-		return &client.Error{Code: client.CodeNoQuorum, Message: message, Waiting: client.Waiting{Missing: e.Missing, Starting: e.Starting}}
-	}
-	if e, ok := errors.AsType[*dmutex.PeersDifferError](err); ok {
-		return &client.Error{Code: client.CodePeersDiffer, Message: (&dmutex.PeersDifferError{Peers: e.Peers}).Error()}
+		return &client.Error{Code: client.CodeNoQuorum, Message: message, Waiting: status.Waiting{Missing: e.Missing, Starting: e.Starting}}
 	}
 	return &client.Error{Code: codeOf(err), Message: err.Error()}
 }
@@ -36,6 +34,8 @@ func codeOf(err error) client.Code {
 		return client.CodeHolderSilent
 	case errors.Is(err, dmutex.ErrNotHeld):
 		return client.CodeNotHeld
+	case errors.Is(err, dmutex.ErrConfigMismatch):
+		return client.CodeConfigMismatch
 	case errors.Is(err, dmutex.ErrOverloaded):
 		return client.CodeOverloaded
 	case errors.Is(err, dmutex.ErrInvalidName):
@@ -53,16 +53,9 @@ func lossOf(cause error) *client.Error {
 	failure := &client.Error{Code: client.CodeNotHeld, Reason: client.ReasonReleased, Message: cause.Error()}
 	if lost, ok := errors.AsType[*dmutex.LostError](cause); ok {
 		failure.Reason, failure.By = client.Reason(lost.Reason), lost.By
-		failure.SinceMS, failure.Missing = lost.Since.Milliseconds(), lost.Missing
+		failure.Since, failure.Missing = status.Duration(lost.Unrenewed), lost.Missing
 	}
 	return failure
-}
-
-func waitingOf(w dmutex.Waiting) client.Waiting {
-	return client.Waiting{
-		Lock: w.Lock, RequestID: w.ID, Ahead: w.Ahead, Holder: w.Holder, Holds: w.Holds, Label: w.Label, PID: w.PID,
-		SinceMS: w.Since.Milliseconds(), Missing: w.Missing, Starting: w.Starting,
-	}
 }
 
 func badRequest(format string, args ...any) *client.Error {
@@ -86,7 +79,7 @@ type statusError struct {
 
 func (e statusError) Unwrap() error { return e.error }
 
-func withStatus(status int, err error) error { return statusError{err, status} }
+func withStatus(code int, err error) error { return statusError{err, code} }
 
 // statusOf returns the HTTP status for an error.
 func statusOf(err error) int {

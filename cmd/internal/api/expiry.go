@@ -123,7 +123,7 @@ func (l *lease) check() {
 	held := l.held
 	l.mu.Unlock()
 	if reason != "" && held != nil { // The lock is released first, because the log may be slow.
-		l.server.cfg.Log.WithFields(logrus.Fields{logfield.Lock: l.name, logfield.ID: held.ID(), logfield.Reason: reason}).
+		l.server.cfg.Log.WithFields(logrus.Fields{logfield.Lock: l.name, logfield.RequestID: held.ID(), logfield.Reason: reason}).
 			Info("lease ended without a release")
 	}
 }
@@ -150,7 +150,8 @@ func (l *lease) expire() client.Reason {
 	// A guard kills the command of a caller that does not renew, so that work was aborted as well.
 	gaveUp := reason == client.ReasonTTL && l.supervisesCommand()
 	if l.held != nil && !gaveUp {
-		_, gaveUp = l.held.Losing()
+		unrenewed, _ := l.held.Renewal()
+		gaveUp = unrenewed > 0
 	}
 	if !l.unlock(reason, gaveUp) {
 		return ""

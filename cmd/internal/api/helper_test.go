@@ -20,6 +20,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 const (
@@ -81,7 +82,7 @@ type fakeNode struct {
 	locked atomic.Pointer[string] // The name in the latest call of Lock.
 }
 
-func (n *fakeNode) Lock(_ context.Context, name string, _ LockOptions, _ func(dmutex.Waiting)) (Lease, error) {
+func (n *fakeNode) Lock(_ context.Context, name string, _ LockOptions, _ func(status.Waiting)) (Lease, error) {
 	n.locked.Store(&name)
 	return nil, &client.Error{Code: client.CodeBusy}
 }
@@ -108,7 +109,7 @@ func (n *fakeNode) InspectLock(_ context.Context, name string) (Lock, error) {
 	if name == "bad" {
 		return Lock{}, &client.Error{Code: client.CodeInvalidName, Message: "a bad name"}
 	}
-	return Lock{Name: name, Path: []string{"a", "b"}, Missing: []string{"c"}, Obtainable: true}, nil
+	return Lock{Name: name, Path: []string{"a", "b"}, Missing: []string{"c"}, Available: true}, nil
 }
 
 func (n *fakeNode) Tree(string) []TreeMember {

@@ -7,8 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // lease is the agent's record of one caller. It is created by the first acquire call, waits for the
@@ -27,13 +28,13 @@ type lease struct {
 	suspended bool          // The lease has ended here, and has been saved for the next agent.
 
 	// These fields describe the wait for the lock.
-	waiting    client.Waiting
+	waiting    status.Waiting
 	cancelWait context.CancelCauseFunc
 	waitTimer  *time.Timer // It calls cancelWait when wait_ms has passed. It is nil for a try.
 	retriable  bool        // The caller chose the secret, so it can repeat the acquire call.
 
 	// These fields are set once the lock is held.
-	held          Lease
+	held          proxy.Lease
 	stopNotify    func() bool // It cancels the notification of the end of held.
 	reported      bool        // A response has told the caller that it holds the lock.
 	token         uint64
@@ -70,7 +71,10 @@ type terms struct {
 func (l *lease) startWaiting(request *acquireRequest) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	l.cancelWait = cancel
-	opts := LockOptions{Try: request.WaitMS == 0, Label: request.Label, Ticket: l.ticket, Brief: request.Brief}
+	// Most callers hold their locks for a long time, so spare grants are worth their messages.
+	opts := proxy.Request{
+		Lock: l.name, Try: request.WaitMS == 0, Label: request.Label, Ticket: l.ticket, LongHold: !request.Brief, OnWaiting: l.onWaiting,
+	}
 	if request.Process.PID > 1 {
 		opts.PID = request.Process.PID
 	}
@@ -79,7 +83,7 @@ func (l *lease) startWaiting(request *acquireRequest) {
 	}
 	once := l.terms.Once > 0
 	go func() {
-		held, err := l.server.cfg.Node.Lock(ctx, l.name, opts, l.onWaiting)
+		held, err := l.server.cfg.Locks.Lock(ctx, opts)
 		if err == nil && once {
 			err = l.server.checkNotDone(ctx, held, opts.Try)
 		}
@@ -87,14 +91,14 @@ func (l *lease) startWaiting(request *acquireRequest) {
 	}()
 }
 
-func (l *lease) onWaiting(w dmutex.Waiting) {
+func (l *lease) onWaiting(w status.Waiting) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.waiting = waitingOf(w)
+	l.waiting = w
 }
 
 // onResult handles the end of the wait.
-func (l *lease) onResult(held Lease, err error) {
+func (l *lease) onResult(held proxy.Lease, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch {
@@ -119,7 +123,7 @@ func (l *lease) stopWaiting() {
 }
 
 // adopt attaches the node's lease. The caller must hold l.mu.
-func (l *lease) adopt(held Lease) {
+func (l *lease) adopt(held proxy.Lease) {
 	l.held = held
 	l.stopNotify = context.AfterFunc(held.Context(), func() {
 		l.mu.Lock()
@@ -136,7 +140,7 @@ func (l *lease) sync() {
 		return
 	}
 	switch cause := context.Cause(l.held.Context()); {
-	case errors.Is(cause, dmutex.ErrSuspended):
+	case errors.Is(cause, proxy.ErrSuspended):
 		l.suspended = true
 		l.end(errClosing())
 	case cause != nil:
@@ -246,7 +250,7 @@ func (l *lease) fetchToken() {
 		return
 	}
 	l.fetchingToken = true
-	go func(held Lease) {
+	go func(held proxy.Lease) {
 		token, err := held.Token(held.Context())
 		if err != nil {
 			return // The lease has ended.
@@ -264,28 +268,28 @@ func (l *lease) hasToken() bool { return l.token != 0 }
 func (l *lease) report() *leaseResponse {
 	cfg := &l.server.cfg
 	l.reported = true
-	deadline := l.held.BootDeadline()
+	deadline := l.held.Deadline()
 	if !l.supervisesCommand() {
 		deadline = min(deadline, l.terms.Expires)
 	}
 	now := cfg.Clock()
 	response := &leaseResponse{
-		ID: l.held.Hold(), TTLMS: l.terms.TTL.Milliseconds(), Token: l.token,
+		ID: l.held.ID(), TTLMS: l.terms.TTL.Milliseconds(), Token: l.token,
 		// The agent's clock may run fast while the caller's clock runs slow.
 		ValidMS:   int64(float64(max(0, deadline-now).Milliseconds()) * (1 - cfg.Drift) / (1 + cfg.Drift)),
-		Resumable: cfg.Suspends, Draining: l.server.isDraining(), Restarting: l.suspended,
+		Resumable: cfg.Locks.Suspends(), Draining: l.server.isDraining(), Restarting: l.suspended,
 	}
 	if l.terms.SharedClock {
 		response.NowNS, response.DeadlineNS = int64(now), int64(deadline)
 	}
-	if losing, ok := l.held.Losing(); ok {
-		response.Losing = &losingResponse{SinceMS: losing.Since.Milliseconds(), Missing: losing.Missing}
+	if since, missing := l.held.Renewal(); since > 0 {
+		response.Losing = &status.Waiting{Since: status.Duration(since), Missing: missing}
 	}
 	return response
 }
 
-func isSuspended(held Lease) bool {
-	return errors.Is(context.Cause(held.Context()), dmutex.ErrSuspended)
+func isSuspended(held proxy.Lease) bool {
+	return errors.Is(context.Cause(held.Context()), proxy.ErrSuspended)
 }
 
 func milliseconds(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }

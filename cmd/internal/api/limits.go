@@ -30,17 +30,16 @@ const (
 // limits divide the resources of a server. Long requests cannot use all connections, so probes and
 // refusals are always answered.
 type limits struct {
-	leases   int // Callers that hold a lock or wait for one.
-	conns    int // All connections.
-	blocked  int // Connections that are reserved for blocking acquire and watch calls.
-	watchers int // Streams of snapshots.
+	leases  int // Callers that hold a lock or wait for one.
+	conns   int // All connections.
+	blocked int // Connections that are reserved for blocking acquire and watch calls.
 }
 
 // limits returns the current limits.
 func (s *Server) limits() limits {
 	conns := max(1, min(s.cfg.MaxConns(), 2*s.cfg.MaxLeases+maxExtraConns))
 	blocked := conns - min(maxExtraConns, conns/3)
-	return limits{leases: s.cfg.MaxLeases, conns: conns, blocked: blocked, watchers: min(maxListeners, (conns-blocked)/4)}
+	return limits{leases: s.cfg.MaxLeases, conns: conns, blocked: blocked}
 }
 
 // rareWarning logs a warning at most once in warnEvery. It is not safe for concurrent use.

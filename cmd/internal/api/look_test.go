@@ -191,15 +191,15 @@ func TestEventsStayOpen(t *testing.T) {
 	})
 }
 
-func TestWhyNot(t *testing.T) {
+func TestWhyUnavailable(t *testing.T) {
 	for want, l := range map[string]Lock{
-		"": {Obtainable: true, Missing: []string{"c"}},
+		"": {Available: true, Missing: []string{"c"}},
 		"cannot be locked: b, c are missing; it is enough if b comes back":         {Missing: []string{"b", "c"}, Enough: []string{"b"}},
 		"cannot be locked: b, c, d are missing; it is enough if b and c come back": {Missing: []string{"b", "c", "d"}, Enough: []string{"b", "c"}},
 		"cannot be locked: b, c are missing":                                       {Missing: []string{"b", "c"}, Enough: []string{"b", "c"}},
 		"cannot be locked: b is missing":                                           {Missing: []string{"b"}},
 	} {
-		if got := l.WhyNot(); got != want {
+		if got := l.WhyUnavailable(); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
 	}

@@ -7,6 +7,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/proxy"
 )
 
 // This file serves the undocumented fields once_ms and done, which "dmutex lock --once" uses.
@@ -16,7 +17,7 @@ const maxOnceMS = 365 * maxWaitMS
 
 // checkNotDone returns an error unless the work under a new lease remains to be done. After an error
 // the lease must not be used.
-func (s *Server) checkNotDone(ctx context.Context, held Lease, try bool) error {
+func (s *Server) checkNotDone(ctx context.Context, held proxy.Lease, try bool) error {
 	if try {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, min(2*s.cfg.TTL, 10*time.Second))
@@ -24,7 +25,7 @@ func (s *Server) checkNotDone(ctx context.Context, held Lease, try bool) error {
 	}
 	done, err := held.WasDone(ctx)
 	switch {
-	case s.cfg.Suspends && errors.Is(err, dmutex.ErrClosed):
+	case s.cfg.Locks.Suspends() && errors.Is(err, dmutex.ErrClosed):
 		return errClosing() // The caller keeps its turn, and the next agent checks again.
 	case errors.Is(context.Cause(held.Context()), dmutex.ErrLost):
 		return lossOf(context.Cause(held.Context()))
@@ -49,7 +50,7 @@ func (l *lease) markDone() (warning string, err error) {
 	switch err := held.MarkDone(t.Once, l.server.cfg.Clock()-t.Began); {
 	case err == nil:
 		return "", nil
-	case l.server.cfg.Suspends && errors.Is(err, dmutex.ErrClosed):
+	case l.server.cfg.Locks.Suspends() && errors.Is(err, dmutex.ErrClosed):
 		return "", errClosing()
 	default:
 		return err.Error(), nil

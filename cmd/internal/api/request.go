@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // locksPath is followed by the escaped name of a lock, and in a POST by the name of a call.
@@ -75,17 +76,12 @@ type leaseResponse struct {
 	ValidMS    int64           `json:"valid_ms"`
 	TTLMS      int64           `json:"ttl_ms"`
 	Token      uint64          `json:"token,omitempty,string"` // JavaScript rounds numbers above 2^53.
-	Losing     *losingResponse `json:"losing,omitempty"`
+	Losing     *status.Waiting `json:"losing,omitempty"`
 	Resumable  bool            `json:"resumable,omitempty"`
 	Draining   bool            `json:"draining,omitempty"`
 	Restarting bool            `json:"restarting,omitempty"`
 	NowNS      int64           `json:"now_ns,omitempty"`
 	DeadlineNS int64           `json:"deadline_ns,omitempty"`
-}
-
-type losingResponse struct {
-	SinceMS int64    `json:"since_ms"`
-	Missing []string `json:"missing,omitempty"`
 }
 
 type releaseResponse struct {

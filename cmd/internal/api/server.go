@@ -15,6 +15,8 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/cmd/internal/ui"
+	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/transport/fdlimit"
 )
 
@@ -33,15 +35,17 @@ const (
 	rootPath    = "/"
 )
 
-// ServerConfig configures a [Server]. Node, TTL, Clock, Processes and Log are required.
+// ServerConfig configures a [Server]. Node, Locks, TTL, Clock, Processes and Log are required.
 type ServerConfig struct {
-	// Node is the node that acquires the locks.
+	// Node reports on the cluster.
 	Node Node
+	// Locks acquires the locks on behalf of callers.
+	Locks proxy.Node
 	// TTL is the cluster's lease TTL.
 	TTL time.Duration
 	// Drift is the cluster's dmutex.Config.MaxClockDrift.
 	Drift float64
-	// Clock is the clock of Lease.BootDeadline.
+	// Clock is the clock of proxy.Lease.Deadline.
 	Clock func() time.Duration
 	// BootID identifies Clock. If it is empty, the agent does not supervise processes.
 	BootID string
@@ -51,15 +55,13 @@ type ServerConfig struct {
 	Log logrus.FieldLogger
 	// Metrics serves GET /metrics, unless it is nil.
 	Metrics http.Handler
-	// Events returns the node's recent events, newest first. If it is nil, GET /v1/events fails.
-	Events func() []Event
+	// History returns the recent history, newest first. If it is nil, GET /v1/events fails.
+	History func() []status.HistoryEntry
 	// Token is the API token that requests must carry, unless it is empty.
 	Token string
 	// AnyHost accepts any Host header, because other machines may use their own names for the agent.
 	// It applies only while a token is set, because web pages do not have the token.
 	AnyHost bool
-	// Suspends is true if the node saves its leases for the next process when it closes.
-	Suspends bool
 	// MaxLeases limits the callers that hold a lock or wait for one. The default is MaxLeases.
 	MaxLeases int
 	// MaxConns returns the limit on open connections. The default is the API's share of the limit of
@@ -73,9 +75,8 @@ type Server struct {
 	http     *http.Server
 	auth     *authenticator
 	leases   *leaseTable
-	watchers *watch
+	cache    *inspectionCache
 	liveness liveness
-	settings atomic.Pointer[Settings]
 
 	stop    atomic.Pointer[stopMode] // It is nil until the server begins to stop.
 	closing chan struct{}            // Closed when the server begins to stop.
@@ -90,7 +91,7 @@ func NewServer(cfg ServerConfig) *Server {
 	}
 	s := &Server{cfg: cfg, auth: &authenticator{log: cfg.Log}, closing: make(chan struct{})}
 	s.leases = newLeaseTable(s.limits, cfg.Log)
-	s.watchers = newWatch(s)
+	s.cache = newInspectionCache(cfg.Node)
 	s.auth.setToken(cfg.Token)
 	s.http = &http.Server{
 		Handler:           s.Handler(),
@@ -107,25 +108,18 @@ func NewServer(cfg ServerConfig) *Server {
 // callers that already hold a lock or wait for one, because they could not renew otherwise.
 func (s *Server) SetToken(token string) { s.auth.rotate(token) }
 
-// SetSettings changes the settings that GET /v1/status shows. The server keeps them.
-func (s *Server) SetSettings(settings *Settings) { s.settings.Store(settings) }
-
 // Handler returns the handler of all requests.
 func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST "+locksPath+"{name...}", s.post)
-	mux.HandleFunc("GET "+locksPath+"{name...}", s.oneLock)
-	mux.HandleFunc("GET /v1/locks", looking(s.locks))
-	mux.HandleFunc("GET /v1/members", looking(s.members))
-	mux.HandleFunc("GET /v1/tree", looking(s.tree))
-	mux.HandleFunc("GET /v1/snapshot", looking(s.snapshot))
-	mux.HandleFunc("GET /v1/watch", s.stream)
-	mux.HandleFunc("GET /v1/status", s.status)
+	mux.HandleFunc("GET "+locksPath+"{name...}", serveJSON(s.getLock))
+	mux.HandleFunc("GET /v1/cluster", serveJSON(s.getCluster))
+	mux.HandleFunc("GET /v1/status", serveJSON(s.getStatus))
 	mux.Handle("GET "+ui.Path, ui.Handler())
 	mux.Handle("GET "+ui.Path+"/", ui.Handler())
 	mux.Handle("GET "+rootPath+"{$}", http.RedirectHandler(ui.Path, http.StatusFound))
-	if s.cfg.Events != nil {
-		mux.HandleFunc("GET /v1/events", looking(s.events))
+	if s.cfg.History != nil {
+		mux.HandleFunc("GET /v1/events", serveJSON(s.getHistory))
 	}
 	if s.cfg.Metrics != nil {
 		mux.HandleFunc("GET "+metricsPath, s.metrics)
@@ -170,18 +164,6 @@ func (s *Server) Serve(listener net.Listener) error {
 		return nil
 	}
 	return err
-}
-
-func (s *Server) status(w http.ResponseWriter, _ *http.Request) {
-	status := s.cfg.Node.Status()
-	status.Version, status.Settings = Version, s.settings.Load()
-	if err := s.cfg.Node.Ready(); err != nil {
-		status.Reason = err.Error()
-	} else {
-		status.Ready = true
-	}
-	status.Holds = s.leases.count()
-	writeJSON(w, http.StatusOK, status)
 }
 
 // metrics serves GET /metrics with the same write deadline as other responses.
@@ -237,10 +219,10 @@ func writeError(w http.ResponseWriter, err error) {
 	writeJSON(w, statusOf(err), ErrorOf(err))
 }
 
-func writeJSON(w http.ResponseWriter, status int, v any) {
+func writeJSON(w http.ResponseWriter, code int, v any) {
 	setHeaders(w, "application/json")
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(headerTimeout))
-	w.WriteHeader(status)
+	w.WriteHeader(code)
 	_ = json.NewEncoder(w).Encode(v) // An error means that the client has disconnected.
 }
 

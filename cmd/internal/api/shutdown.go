@@ -69,7 +69,7 @@ func (l *lease) prepareStop(drain bool) {
 // If ctx is done while leases remain, Shutdown does not call closeNode, because that would release
 // locks that may still be in use.
 func (s *Server) Shutdown(ctx context.Context, closeNode func() error) error {
-	s.beginStop(!s.cfg.Suspends)
+	s.beginStop(!s.cfg.Locks.Suspends())
 	var err error
 	responseTime := 100 * time.Millisecond // Commands are waiting for the successor.
 	if s.isDraining() {
@@ -107,12 +107,12 @@ func (l *lease) saveIfStopping() {
 // restoreLeases takes over the leases of the previous agent. A lease without terms was granted too
 // late to be saved. It expires unless its caller repeats the acquire call.
 func (s *Server) restoreLeases() {
-	for _, saved := range s.cfg.Node.Unclaimed() {
+	for _, saved := range s.cfg.Locks.Unclaimed() {
 		var t terms
 		if json.Unmarshal(saved.Note, &t) != nil || t.TTL <= 0 {
 			continue
 		}
-		held, err := s.cfg.Node.Claim(context.Background(), saved.Lock, saved.Ticket)
+		held, err := s.cfg.Locks.Claim(context.Background(), saved.Lock, saved.Ticket)
 		if err != nil {
 			continue // The lease has expired.
 		}

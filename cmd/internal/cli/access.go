@@ -29,7 +29,7 @@ type apiAccess struct {
 	tokenFile string
 	token     string // empty: none
 
-	shared *api.Client // All requests use this client, because it remembers the agent's IP address.
+	shared *client.Client // All requests use this client, because it remembers the agent's IP address.
 }
 
 // define adds the flags.
@@ -115,4 +115,14 @@ func listenAPI(addr string, token bool) (listener net.Listener, loopback bool, e
 		return nil, false, &exitError{status: exitFailure, err: fmt.Errorf("cannot listen on the API address %s: %w", addr, err)}
 	}
 	return listener, loopback, nil
+}
+
+// client returns the client of the agent.
+func (a *apiAccess) client() *client.Client {
+	if a.shared == nil {
+		a.shared = client.New(client.Config{
+			Addr: a.addr, ResolvedAddr: a.resolved, Token: a.token, Clock: runner.Now, BootID: runner.BootID(),
+		})
+	}
+	return a.shared
 }

@@ -124,7 +124,7 @@ func (o *agentOptions) run(cmd *cobra.Command, streams Streams) error {
 		running := c.askRunning(cmd.Context())
 		if c.borrowsState(running) { // and what is wrong may depend on the list file
 			c, err = read()
-			c.node.StateDir, c.sources["state"] = running.Settings.State, "running agent"
+			c.node.StateDir, c.sources["state"] = running.StateDir, "running agent"
 			err = errors.Join(err, c.complete(cmd.Context(), o.dev))
 		}
 		return c.check(cmd.Context(), streams, o.asJSON, running, err)
@@ -170,7 +170,7 @@ func (c *agentConfig) complete(ctx context.Context, dev bool) error {
 	if c.node.Client && c.node.Listen != "" {
 		fault(errors.New("a client listens on nothing: leave --listen out, or --client"), "client", "listen")
 	}
-	fault(c.loadKeys(), "keys", "insecure")
+	fault(inFlags(c.loadKeys()), "keys", "insecure")
 	fault(c.deriveName(), "listen")
 	if c.node.Name != "" && len(c.node.Peers) > 0 { // else the reason is said
 		fault(inFlags(c.node.Validate()), "name", "peers", "client", "cluster")
@@ -222,19 +222,17 @@ func (c *agentConfig) withSources(err error, about []string) error {
 	return fmt.Errorf("%w (%s)", err, strings.Join(found, ", "))
 }
 
-// inFlags says what the library advises in the words of this program.
+// inFlags replaces the names of the library's fields in an error by the names of the settings.
 func inFlags(err error) error {
-	words := strings.NewReplacer(
-		"or set Client", "or use --client",
-		"unset Client", "leave --client out",
-		"Standalone is", "--dev is",
-		"Peers lists", "--peers lists",
-		"set Name to", "set --name to",
-		"set Name, Cluster and Client as the certificate has them", "leave --name, --cluster and --client out",
-	)
+	settings := map[string]string{
+		"LeaseTTL": "ttl", "MaxClockDrift": "max-clock-drift", "StateDir": "state", "TLS": "keys", "Standalone": "dev",
+	}
 	var errs []error
 	for _, fault := range splitFaults(err) {
-		errs = append(errs, errors.New(words.Replace(fault.Error())))
+		if invalid, ok := errors.AsType[*dmutex.FieldError](fault); ok {
+			fault = fmt.Errorf("--%s: %w", cmp.Or(settings[invalid.Field], strings.ToLower(invalid.Field)), invalid.Err)
+		}
+		errs = append(errs, fault)
 	}
 	return errors.Join(errs...)
 }
@@ -244,9 +242,8 @@ func runAgent(ctx context.Context, c *agentConfig, stderr io.Writer) error {
 	runner.SurviveBrokenPipes() // a pager or a head that is gone must not end it
 	log, endLog := newQueuedLogger(c, stderr)
 	defer endLog()
-	events := &eventLog{met: time.Now().Add(c.node.LeaseTTL)}
-	log.AddHook(events)
-	c.node.Logger, c.node.Events = log, events.listener()
+	events := new(history)
+	events.attach(log, &c.node)
 	for _, name := range unknownVariables(os.Environ()) {
 		log.WithField(logfield.Variable, name).Warn("this environment variable is not a setting, and is ignored" + nearestVariable(name))
 	}
@@ -269,11 +266,10 @@ func runAgent(ctx context.Context, c *agentConfig, stderr io.Writer) error {
 	events.node.Store(node)
 	defer c.keepAPIAddress(ctx, node, listener, log)()
 	server := api.NewServer(api.ServerConfig{
-		Node: api.NodeOf(node, &c.node), TTL: c.node.LeaseTTL, Drift: c.node.MaxClockDrift,
-		Clock: dmutex.BootNow, BootID: runner.BootID(), Processes: runner.Processes{}, Log: log.WithField(logfield.Node, c.node.Name),
-		Token: c.token, AnyHost: !loopback, Metrics: metricsHandler(node), Events: events.list, Suspends: node.Restart().Suspends,
+		Node: node, Locks: node.Proxy(), TTL: c.node.LeaseTTL, Drift: c.node.MaxClockDrift,
+		Clock: proxy.Now, BootID: runner.BootID(), Processes: runner.Processes{}, Log: log.WithField(logfield.Node, c.node.Name),
+		Token: c.token, AnyHost: !loopback, Metrics: metricsHandler(node), History: events.entries,
 	})
-	server.SetSettings(c.shown())
 	c.warnOfRole(log.WithField(logfield.Node, node.Name()))
 	defer keepKeys(ctx, c, node, server, log)()
 	manager := notifySystemd(ctx, os.Getenv, node, log)
@@ -319,7 +315,7 @@ func startError(err error) error {
 	if _, lookUp := errors.AsType[*net.DNSError](err); lookUp {
 		status = exitUnavailable // it may be there at the next try
 	}
-	if _, wrong := errors.AsType[*dmutex.WrongHostError](err); wrong {
+	if _, wrong := errors.AsType[*dmutex.FieldError](err); wrong {
 		status, err = exitUsage, inFlags(err)
 	}
 	return &exitError{status: status, err: fmt.Errorf("cannot start: %w", err)}

@@ -26,7 +26,7 @@ func (c *agentConfig) savedAPI(ctx context.Context) string {
 	}
 	saved := addrcache.Load(filepath.Join(c.node.StateDir, apiAddressFile))
 	addr := saved.ListenAddr(ctx, c.api, transport.SystemLookup, c.node.LeaseTTL/32)
-	if c.token == "" && !dmutex.IsLoopback(addr) {
+	if c.token == "" && !addrcache.IsLoopback(addr) {
 		return c.api
 	}
 	return addr
@@ -66,7 +66,7 @@ func (c *agentConfig) saveAPIAddress(ctx context.Context, bound netip.AddrPort, 
 // can use its state directory. The returned function stops the work and waits for it.
 func (c *agentConfig) keepAPIAddress(ctx context.Context, node *dmutex.Node, listener net.Listener, log logrus.FieldLogger) (stop func()) {
 	bound, ok := listener.Addr().(*net.TCPAddr)
-	if !ok || !node.Restart().Suspends || !addrcache.NeedsLookup(c.api) {
+	if !ok || !node.Proxy().Suspends() || !addrcache.NeedsLookup(c.api) {
 		return func() {}
 	}
 	ctx, cancel := context.WithCancel(ctx)

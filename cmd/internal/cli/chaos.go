@@ -254,7 +254,7 @@ func (c *chaosRun) fleet(dir string) (*fleet.Fleet, error) {
 		Members: names, Program: []string{program}, Network: network, Seed: c.seed, Logs: c.logs,
 		Lock: client.Options{Label: "chaos", Brief: c.kept}, Tokens: true,
 		Flags: func(name string) []string {
-			flags := []string{"--profile", string(dmutex.ProfileLocal), "--cluster", cluster, "--state", filepath.Join(dir, "state", name)}
+			flags := []string{"--profile", "local", "--cluster", cluster, "--state", filepath.Join(dir, "state", name)}
 			switch {
 			case !c.plain:
 				flags = append(flags, "--keys", filepath.Join(dir, name))

@@ -37,24 +37,18 @@ type checkedSetting struct {
 }
 
 // check prints the configuration, and what is wrong with it. running is nil when no agent answers.
-func (c *agentConfig) check(ctx context.Context, streams Streams, asJSON bool, running *api.Status, fault error) error {
-	listen, warning := c.node.ListenAddr(ctx)
-	unfound, wrongHost := c.node.CheckHosts(ctx)
+func (c *agentConfig) check(ctx context.Context, streams Streams, asJSON bool, running *status.Node, fault error) error {
+	listen, warnings, wrongHost := c.node.Check(ctx)
 	fault = errors.Join(fault, inFlags(wrongHost))
-	report := checkReport{Version: checkVersion, Settings: c.resolved(listen), Warnings: []string{}, Hints: c.hints(), Faults: faultsOf(fault)}
-	if warning != "" {
-		report.Warnings = append(report.Warnings, warning)
-	}
-	report.Warnings = append(report.Warnings, unfound...)
-	if err := c.node.CheckStateDir(); err != nil && fault == nil {
-		report.Warnings = append(report.Warnings, "an agent of this user cannot use the state folder, so restarts would end its jobs: "+err.Error())
+	report := checkReport{
+		Version: checkVersion, Settings: c.resolved(listen), Warnings: append([]string{}, warnings...), Hints: c.hints(), Faults: faultsOf(fault),
 	}
 	if running != nil && fault == nil {
 		report.compare(c, running)
 	}
 	if c.node.TLS != nil {
 		report.Expires = c.node.TLS.Expires()
-		if time.Until(report.Expires) < api.ExpiresSoon {
+		if time.Until(report.Expires) < status.ExpiryWarning {
 			report.Warnings = append(report.Warnings, expiresSoon)
 		}
 	}
@@ -144,7 +138,7 @@ func (c *agentConfig) defaultSource(name string) string {
 	case c.node.Standalone && (name == "name" || name == "peers"):
 		return "--dev"
 	case name == "ttl":
-		return "profile " + string(c.node.Profile)
+		return "profile " + c.profile
 	case name == "name" && c.node.Name != "", name == "listen" && c.ownAddress() != "" && !c.node.Client:
 		return "peers"
 	}

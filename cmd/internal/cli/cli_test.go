@@ -207,11 +207,11 @@ func TestFailuresHaveTheirStatus(t *testing.T) {
 		code   client.Code
 		status int
 	}{
-		{&dmutex.BusyError{Waiting: dmutex.Waiting{Lock: "a", Holder: "b"}}, client.CodeBusy, 75},
+		{&dmutex.BusyError{Waiting: status.Waiting{Lock: "a", Holder: "b"}}, client.CodeBusy, 75},
 		{fmt.Errorf("too late: %w", context.DeadlineExceeded), client.CodeBusy, 75},
 		{dmutex.ErrOverloaded, client.CodeOverloaded, 75},
 		{&dmutex.NoQuorumError{Lock: "a", Missing: []string{"b"}}, client.CodeNoQuorum, 69},
-		{&dmutex.PeersDifferError{Peers: []string{"b"}}, client.CodePeersDiffer, 69},
+		{&dmutex.PeersDifferError{Peers: []string{"b"}}, client.CodeConfigMismatch, 69},
 		{dmutex.ErrClosed, client.CodeClosed, 69},
 		{dmutex.ErrInvalidName, client.CodeInvalidName, 64},
 		{errors.New("odd"), client.CodeInternal, 69},
@@ -226,7 +226,7 @@ func TestFailuresHaveTheirStatus(t *testing.T) {
 			t.Errorf("%v: %v, want status %d", test.err, agentError(failure), test.status)
 		}
 	}
-	busy := api.ErrorOf(&dmutex.BusyError{Waiting: dmutex.Waiting{Lock: "a", Holder: "b", Ahead: 2, Since: 1500000000}})
+	busy := api.ErrorOf(&dmutex.BusyError{Waiting: status.Waiting{Lock: "a", Holder: "b", Ahead: 2, Since: 1500000000}})
 	if busy.Holder != "b" || busy.Ahead != 2 || busy.SinceMS != 1500 {
 		t.Errorf("the facts of a busy lock became %+v", busy)
 	}

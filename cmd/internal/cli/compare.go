@@ -19,27 +19,27 @@ import (
 const runningTime = time.Second
 
 // askRunning returns the status of this node's agent; nil when none answers, or that of another node.
-func (c *agentConfig) askRunning(ctx context.Context) *api.Status {
+func (c *agentConfig) askRunning(ctx context.Context) *status.Node {
 	addr, _, err := apiAddress(c.savedAPI(ctx), c.token != "")
 	if err != nil || c.node.Standalone {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, runningTime)
 	defer cancel()
-	status, err := (&apiAccess{addr: pageHost(addr), token: c.token}).client().Status(ctx)
-	if err != nil || status.Name != c.node.Name || status.Settings == nil {
+	running, err := (&apiAccess{addr: pageHost(addr), token: c.token}).client().Status(ctx)
+	if err != nil || running.Name != c.node.Name {
 		return nil
 	}
-	return &status
+	return &running
 }
 
 // borrowsState reports whether --check takes the state folder of the running agent: systemd names
 // it to the service, but not to a shell. It is no fault of the settings if this user cannot read it.
-func (c *agentConfig) borrowsState(running *api.Status) bool {
-	if running == nil || running.Settings.State == "" || c.sources["state"] != "" {
+func (c *agentConfig) borrowsState(running *status.Node) bool {
+	if running == nil || running.StateDir == "" || c.sources["state"] != "" {
 		return false
 	}
-	_, err := os.ReadFile(filepath.Join(running.Settings.State, dmutex.ListFile))
+	_, err := os.ReadFile(filepath.Join(running.StateDir, dmutex.ListFile))
 	return !errors.Is(err, os.ErrPermission)
 }
 
@@ -62,18 +62,17 @@ type move struct {
 }
 
 // compare adds what the settings would change for the running agent.
-func (r *checkReport) compare(c *agentConfig, running *api.Status) {
-	was := running.Settings
-	if c.node.LeaseTTL.Milliseconds() != running.TTLMS || c.node.MaxClockDrift != was.MaxClockDrift {
+func (r *checkReport) compare(c *agentConfig, running *status.Node) {
+	if c.node.LeaseTTL != time.Duration(running.LeaseTTL) || c.node.MaxClockDrift != running.MaxClockDrift {
 		r.Warnings = append(r.Warnings, fmt.Sprintf("the running agent has T = %v and a clock drift of %v: to change them, restart all agents "+
-			"one after the other; locks may be lost until all have the same values", time.Duration(running.TTLMS)*time.Millisecond, was.MaxClockDrift))
+			"one after the other; locks may be lost until all have the same values", time.Duration(running.LeaseTTL), running.MaxClockDrift))
 	}
-	if maps.Equal(was.Peers, c.addresses()) {
+	if maps.Equal(running.Peers, c.addresses()) {
 		return
 	}
-	r.Change = changeOf(was.Peers, c.addresses())
+	r.Change = changeOf(running.Peers, c.addresses())
 	r.Change.plan(c)
-	if r.Change.names() > 0 && !c.node.Client && !c.node.TreeOnly {
+	if r.Change.names() > 0 && !c.node.Client {
 		r.Warnings = append(r.Warnings, r.Change.risks(running)...)
 	}
 }
@@ -103,13 +102,6 @@ func (p *peerChange) names() int { return len(p.Joining) + len(p.Leaving) }
 
 // plan fills in Reload and Steps.
 func (p *peerChange) plan(c *agentConfig) {
-	if c.node.TreeOnly && p.names() > 0 {
-		p.Steps = []string{
-			"stop all agents: with tree-only, nodes with different lists refuse each other",
-			"remove their list files (" + dmutex.ListFile + "), wait T x 1.1, and start them with the new list",
-		}
-		return
-	}
 	fromFile := c.file != "" && strings.HasPrefix(c.sources["peers"], c.file+":")
 	moves := c.node.Listen == "" && slices.ContainsFunc(p.Moving, func(m move) bool { return m.Name == c.node.Name })
 	p.Reload = fromFile && !moves && !slices.Contains(slices.Concat(p.Joining, p.Leaving), c.node.Name)
@@ -134,13 +126,13 @@ func (p *peerChange) plan(c *agentConfig) {
 }
 
 // risks says what could give a lock two holders, or keep the change from ending.
-func (p *peerChange) risks(running *api.Status) []string {
+func (p *peerChange) risks(running *status.Node) []string {
 	var risks []string
 	if p.names() > 1 {
 		risks = append(risks, "changing several names at once can cause two holders of a lock: add or remove one name at a time")
 	}
 	next := slices.Sorted(slices.Values(slices.Concat(p.staying, p.Joining)))
-	if slices.ContainsFunc(running.Lists.Lists, func(l api.List) bool { return l.InForce && !l.Own && !slices.Equal(l.Members, next) }) {
+	if slices.ContainsFunc(running.Lists.Lists, func(l status.List) bool { return l.InForce && !l.Own && !slices.Equal(l.Members, next) }) {
 		risks = append(risks, "another change is still under way ("+running.Lists.Summary+`): finish it first; "dmutex members" says how`)
 	}
 	return risks

@@ -21,13 +21,13 @@ func agentAmong(letters string) *agentConfig {
 
 func TestCheckComparesWithTheRunningAgent(t *testing.T) {
 	const oneAtATime = "add or remove one name at a time"
-	usual := func(*agentConfig, *api.Status) {}
-	dJoins := func(_ *agentConfig, s *api.Status) {
-		s.Lists.Lists = []api.List{{Members: []string{"a", "b", "c", "d"}, InForce: true}}
+	usual := func(*agentConfig, *status.Node) {}
+	dJoins := func(_ *agentConfig, s *status.Node) {
+		s.Lists.Lists = []status.List{{Members: []string{"a", "b", "c", "d"}, InForce: true}}
 	}
 	for _, test := range []struct {
 		old, next     string
-		but           func(*agentConfig, *api.Status)
+		but           func(*agentConfig, *status.Node)
 		text, warning string
 	}{
 		{"abc", "cba", usual, "", ""},
@@ -41,12 +41,12 @@ func TestCheckComparesWithTheRunningAgent(t *testing.T) {
 		{"abcdefg", "abc", usual, "leaving", oneAtATime},
 		{"abc", "abcd", dJoins, "joining", ""},
 		{"abc", "abce", dJoins, "joining", "still under way"},
-		{"abc", "abcd", func(c *agentConfig, _ *api.Status) { c.node.TreeOnly = true }, "1. stop all agents", ""},
-		{"abc", "abcd", func(c *agentConfig, _ *api.Status) { c.sources["peers"] = "--peers" }, "2. restart a, b, c", ""},
-		{"abc", "abc", func(c *agentConfig, _ *api.Status) { c.node.Peers[0].Addr = "x:1" }, "a from a:1 to x:1\nFor this agent a reload is not", ""},
-		{"abc", "abc", func(c *agentConfig, _ *api.Status) { c.node.LeaseTTL = time.Second }, "", "locks may be lost"},
+		{"abc", "abcd", func(c *agentConfig, _ *status.Node) { c.node.TreeOnly = true }, "1. stop all agents", ""},
+		{"abc", "abcd", func(c *agentConfig, _ *status.Node) { c.sources["peers"] = "--peers" }, "2. restart a, b, c", ""},
+		{"abc", "abc", func(c *agentConfig, _ *status.Node) { c.node.Peers[0].Addr = "x:1" }, "a from a:1 to x:1\nFor this agent a reload is not", ""},
+		{"abc", "abc", func(c *agentConfig, _ *status.Node) { c.node.LeaseTTL = time.Second }, "", "locks may be lost"},
 	} {
-		c, running := agentAmong(test.next), &api.Status{TTLMS: 3000, Settings: agentAmong(test.old).shown()}
+		c, running := agentAmong(test.next), &status.Node{TTLMS: 3000, Settings: agentAmong(test.old).shown()}
 		test.but(c, running)
 		var r checkReport
 		r.compare(c, running)

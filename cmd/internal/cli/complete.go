@@ -51,13 +51,13 @@ func lockNames(ctx context.Context, flags *pflag.FlagSet, begun string) []string
 	}
 	ctx, cancel := context.WithTimeout(ctx, completionTime)
 	defer cancel()
-	locks, err := access.client().Locks(ctx, "", completionLocks)
+	locks, err := access.client().Inspect(ctx, client.Query{Prefix: begun, Limit: completionLocks})
 	if err != nil {
 		return nil
 	}
 	var names []string
 	for _, l := range locks.Locks {
-		if strings.HasPrefix(l.Name, begun) && plainText(l.Name) == l.Name {
+		if plainText(l.Name) == l.Name {
 			names = append(names, l.Name)
 		}
 	}

@@ -45,7 +45,7 @@ func startDev(t testing.TB, log *logrus.Logger) string {
 		t.Fatal(err)
 	}
 	server := api.NewServer(api.ServerConfig{
-		Node: api.NodeOf(node, &cfg), TTL: cfg.LeaseTTL, Clock: dmutex.BootNow, Processes: runner.Processes{}, Log: log,
+		Node: api.NodeOf(node, &cfg), TTL: cfg.LeaseTTL, Clock: proxy.Now, Processes: runner.Processes{}, Log: log,
 	})
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -197,7 +197,7 @@ func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
 // checkName validates a name as the agent would, so that a mistake is reported even if no agent is
 // running.
 func checkName(what, text string, least, most int) error {
-	if err := dmutex.CheckName(what, text, least, most); err != nil {
+	if err := proxy.CheckName(what, text, least, most); err != nil {
 		return usageErrorf("%w", err)
 	}
 	return nil

@@ -159,8 +159,8 @@ func (r *lockRun) checkNotNested(ctx context.Context) error {
 		ctx, cancel = context.WithTimeout(ctx, r.waitLeft()/2)
 		defer cancel()
 	}
-	answer, err := r.opts.agent.client().OneLock(ctx, r.opts.name)
-	if err != nil || answer.Lock.Holder == nil || !slices.Contains(ids, answer.Lock.Holder.Hold) {
+	answer, err := r.opts.agent.client().InspectLock(ctx, r.opts.name)
+	if err != nil || answer.Holder == nil || !slices.Contains(ids, answer.Holder.LeaseID) {
 		return nil // If the agent is unavailable, the acquire call reports that.
 	}
 	return usageErrorf("this process runs under the lock %s already and would wait for itself; run the command directly", r.opts.name)
@@ -200,10 +200,10 @@ func (r *lockRun) awaitToken(ctx context.Context, lease *commandLease) error {
 
 // onWaiting reports why the lock is not available. Without a terminal it reports only missing
 // members, because waiting for another holder or for a startup is normal.
-func (r *lockRun) onWaiting(w client.Waiting) {
+func (r *lockRun) onWaiting(w status.Waiting) {
 	r.lastContact = time.Now()
 	if isTerminal(r.files.err) || w.Holder == "" && len(w.Missing) > 0 && len(w.Starting) == 0 {
-		reason := dmutex.Waiting{Holder: w.Holder, Holds: w.Holds, Label: w.Label, PID: w.PID, Missing: w.Missing, Starting: w.Starting}
+		reason := status.Waiting{Holder: w.Holder, Holds: w.Holds, Label: w.Label, PID: w.PID, Missing: w.Missing, Starting: w.Starting}
 		r.reportWaiting(cmp.Or(w.Lock, r.opts.name), plainText(reason.String()))
 	}
 }

@@ -161,8 +161,8 @@ func describeLoss(lost *client.Error) string {
 // describeStall describes how long a lease has not been extended, and which members are missing.
 func describeStall(e *client.Error) string {
 	text := ""
-	if e.SinceMS > 0 {
-		text += fmt.Sprintf(" for %v", time.Duration(e.SinceMS)*time.Millisecond)
+	if e.Since > 0 {
+		text += fmt.Sprintf(" for %v", time.Duration(e.Since).Round(time.Millisecond))
 	}
 	if len(e.Missing) > 0 {
 		text += ", no answer from " + strings.Join(e.Missing, ", ")

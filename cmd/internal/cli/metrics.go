@@ -17,6 +17,6 @@ const scrapes = 4
 // from a registry of its own.
 func metricsHandler(node *dmutex.Node) http.Handler {
 	registry := prometheus.NewRegistry()
-	registry.MustRegister(node.Collector(), collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	registry.MustRegister(metrics.NewCollector(node), collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
 	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{MaxRequestsInFlight: scrapes})
 }

@@ -80,15 +80,15 @@ func (r *lockRun) limit() time.Duration {
 // doneBefore ends a call whose work is done. People are told why nothing runs; cron is not.
 func (r *lockRun) doneBefore(ctx context.Context) error {
 	if isTerminal(r.files.err) {
-		if mark, err := r.opts.agent.client().OneLock(ctx, r.opts.name+dmutex.DoneSuffix); err == nil {
-			r.printf("nothing to do: %s", plainText(doneText(&mark.Lock, time.Now())))
+		if mark, err := r.opts.agent.client().InspectLock(ctx, r.opts.name+dmutex.DoneSuffix); err == nil {
+			r.printf("nothing to do: %s", plainText(doneText(&mark, time.Now())))
 		}
 	}
 	return &exitError{status: exitOK}
 }
 
 // doneJob is the job that a lock says to be done; empty for all other locks.
-func doneJob(l *api.Lock) string {
+func doneJob(l *status.Lock) string {
 	job, mark := strings.CutSuffix(l.Name, dmutex.DoneSuffix)
 	if !mark || l.Holder == nil || l.Holder.Label != dmutex.DoneLabel {
 		return ""
@@ -97,30 +97,30 @@ func doneJob(l *api.Lock) string {
 }
 
 // doneRow says in a list what is done.
-func doneRow(job string, h *api.Holder) []string {
-	row := []string{job, "done by " + h.Node, spell(h.SinceMS) + " ago"}
-	if h.KeptMS > 0 {
-		row = append(row, "counts for another "+spell(h.KeptMS))
+func doneRow(job string, h *status.Holder) []string {
+	row := []string{job, "done by " + h.Node, h.Since.String() + " ago"}
+	if h.Detached > 0 {
+		row = append(row, "counts for another "+h.Detached.String())
 	}
 	return row
 }
 
 // doneText says what the lock NAME:done means for a job that runs once; nothing of other locks.
-func doneText(l *api.Lock, now time.Time) string {
+func doneText(l *status.Lock, now time.Time) string {
 	job := strings.TrimSuffix(l.Name, dmutex.DoneSuffix)
 	h := l.Holder
 	switch {
-	case job == l.Name, l.Holder == nil && !l.Obtainable:
+	case job == l.Name, l.Holder == nil && !l.Available:
 		return ""
 	case doneJob(l) == "":
 		return job + " is not known to be done: the next lock --once runs it"
-	case h.KnownFrom != holderSays:
+	case !h.Confirmed:
 		return job + " was done by " + h.Node + ", which does not answer now; unless it comes back, the others soon forget that"
-	case h.KeptMS == 0:
+	case h.Detached == 0:
 		return job + " counts as done while " + h.Node + " has the lock " + l.Name
 	}
 	const day = "Mon 2 Jan 15:04:05"
-	since, left := time.Duration(h.SinceMS)*time.Millisecond, time.Duration(h.KeptMS)*time.Millisecond
+	since, left := time.Duration(h.Since), time.Duration(h.Detached)
 	return fmt.Sprintf("%s was done by %s on %s, %s ago; it counts as done until %s",
-		job, h.Node, now.Add(-since).Format(day), spell(h.SinceMS), now.Add(left).Format(day))
+		job, h.Node, now.Add(-since).Format(day), h.Since.String(), now.Add(left).Format(day))
 }

@@ -10,20 +10,20 @@ import (
 func TestDidItRun(t *testing.T) {
 	now := time.Date(2026, 3, 4, 10, 0, 0, 0, time.UTC)
 	for _, test := range []struct {
-		lock api.Lock
+		lock status.Lock
 		want string
 	}{
-		{api.Lock{Name: "nightly", Holder: &api.Holder{Node: "h2", Label: "done"}}, ""},
-		{api.Lock{Name: "nightly:done", Obtainable: true}, "nightly is not known to be done: the next lock --once runs it"},
-		{api.Lock{Name: "nightly:done"}, ""}, // Without a quorum, the agent cannot know.
-		{api.Lock{Name: "nightly:done", Holder: &api.Holder{Node: "h2", Label: "looks"}}, "nightly is not known to be done: the next lock --once runs it"},
+		{status.Lock{Name: "nightly", Holder: &status.Holder{Node: "h2", Label: "done"}}, ""},
+		{status.Lock{Name: "nightly:done", Available: true}, "nightly is not known to be done: the next lock --once runs it"},
+		{status.Lock{Name: "nightly:done"}, ""}, // Without a quorum, the agent cannot know.
+		{status.Lock{Name: "nightly:done", Holder: &status.Holder{Node: "h2", Label: "looks"}}, "nightly is not known to be done: the next lock --once runs it"},
 		{
-			api.Lock{Name: "nightly:done", Holder: &api.Holder{Node: "h2", Label: "done", KnownFrom: "members"}},
+			status.Lock{Name: "nightly:done", Holder: &status.Holder{Node: "h2", Label: "done", KnownFrom: "members"}},
 			"nightly was done by h2, which does not answer now; unless it comes back, the others soon forget that",
 		},
-		{api.Lock{Name: "nightly:done", Holder: &api.Holder{Node: "h2", Label: "done", KnownFrom: "holder"}}, "nightly counts as done while h2 has the lock nightly:done"},
+		{status.Lock{Name: "nightly:done", Holder: &status.Holder{Node: "h2", Label: "done", KnownFrom: "holder"}}, "nightly counts as done while h2 has the lock nightly:done"},
 		{
-			api.Lock{Name: "nightly:done", Holder: &api.Holder{Node: "h2", Label: "done", KnownFrom: "holder", SinceMS: 25_193_000, KeptMS: 18_000_000}},
+			status.Lock{Name: "nightly:done", Holder: &status.Holder{Node: "h2", Label: "done", KnownFrom: "holder", SinceMS: 25_193_000, KeptMS: 18_000_000}},
 			"nightly was done by h2 on Wed 4 Mar 03:00:07, 6h59m53s ago; it counts as done until Wed 4 Mar 15:00:00",
 		},
 	} {

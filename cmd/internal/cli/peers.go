@@ -27,14 +27,9 @@ func (c *agentConfig) addresses() map[string]string {
 	return peers
 }
 
-// shown returns the settings that the API shows.
-func (c *agentConfig) shown() *api.Settings {
-	return &api.Settings{Peers: c.addresses(), State: c.node.StateDir, MaxClockDrift: c.node.MaxClockDrift}
-}
-
 // takePeers returns what SIGHUP does with the peers that it has read. They are checked against
 // the settings that the agent runs with, whatever else has changed in the file.
-func (c *agentConfig) takePeers(ctx context.Context, node *dmutex.Node, server *api.Server, log logrus.FieldLogger) func([]dmutex.Peer) {
+func (c *agentConfig) takePeers(ctx context.Context, node *dmutex.Node, log logrus.FieldLogger) func([]dmutex.Peer) {
 	current := *c // a copy, since other goroutines read c
 	return func(peers []dmutex.Peer) {
 		next := current
@@ -42,7 +37,7 @@ func (c *agentConfig) takePeers(ctx context.Context, node *dmutex.Node, server *
 		if maps.Equal(next.addresses(), current.addresses()) {
 			return
 		}
-		warnings, err := next.node.CheckHosts(ctx)
+		listen, warnings, err := next.node.Check(ctx)
 		if err = errors.Join(err, next.checkExposed(ctx)); err == nil {
 			err = node.SetPeers(peers)
 		}
@@ -51,13 +46,9 @@ func (c *agentConfig) takePeers(ctx context.Context, node *dmutex.Node, server *
 			return
 		}
 		current = next
-		server.SetSettings(next.shown())
 		log.WithField(logfield.Members, len(peers)).Info("took the new peers")
-		listens, _ := c.node.ListenAddr(ctx)
-		if addr, warning := next.node.ListenAddr(ctx); addr != listens {
-			warnings = append(warnings, "needs a restart: this agent still listens on "+listens+", not on "+addr)
-		} else if warning != "" {
-			warnings = append(warnings, warning)
+		if listens, _, _ := c.node.Check(ctx); listen != listens {
+			warnings = append(warnings, "needs a restart: this agent still listens on "+listens+", not on "+listen)
 		}
 		for _, warning := range warnings {
 			log.Warn(warning)

@@ -239,8 +239,8 @@ func awaitWaiters(t testing.TB, address string, n int) {
 	t.Helper()
 	client := (&apiAccess{addr: address}).client()
 	eventually(t, fmt.Sprintf("%d wait for a", n), func() bool {
-		answer, err := client.OneLock(context.Background(), "a")
-		return err == nil && answer.Lock.Waiting == n
+		answer, err := client.InspectLock(context.Background(), "a")
+		return err == nil && answer.Waiting == n
 	})
 }
 

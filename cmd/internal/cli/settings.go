@@ -33,6 +33,7 @@ const stateVariable = "STATE_DIRECTORY"
 type agentConfig struct {
 	node      dmutex.Config
 	unread    bool // the file of settings, so that what is missing may be there
+	profile   string
 	api       string
 	keys      keySettings
 	tokenFile string
@@ -75,7 +76,7 @@ func agentSettings() []setting {
 	return []setting{
 		{
 			"profile", kindText, "timings for members on one machine (local, T=1s), at one site (lan, T=3s) or across sites (wan, T=10s); default lan", true,
-			setProfile, func(c *agentConfig) string { return string(c.node.Profile) },
+			setProfile, func(c *agentConfig) string { return c.profile },
 		},
 		textSetting("name", "name of this node; default: the one in its certificate, or that of the peer whose address is --listen", false,
 			func(c *agentConfig) *string { return &c.node.Name }),
@@ -92,8 +93,6 @@ func agentSettings() []setting {
 			"max-clock-drift", kindFigure, "how far the rate of any clock may be off, above 0 to 0.2; the same on all nodes; default 0.1", false,
 			setDrift, func(c *agentConfig) string { return strconv.FormatFloat(c.node.MaxClockDrift, 'g', -1, 64) },
 		},
-		switchSetting("tree-only", "no fallback to a majority of members", func(c *agentConfig) *bool { return &c.node.TreeOnly }),
-		switchSetting("no-rotation", "the same root for all locks", func(c *agentConfig) *bool { return &c.node.DisableRotation }),
 		textSetting("keys", "folder with this node's keys, as dmutex keygen makes it", false, func(c *agentConfig) *string { return &c.keys.dir }),
 		switchSetting("insecure", "without keys, on a network that you trust: let everybody there take locks",
 			func(c *agentConfig) *bool { return &c.keys.insecure }),
@@ -146,16 +145,17 @@ func showPeers(c *agentConfig) string {
 }
 
 func setProfile(c *agentConfig, v []string) error {
-	switch p := dmutex.Profile(v[0]); p {
-	case dmutex.ProfileLocal:
+	switch v[0] {
+	case "local":
 		c.node = dmutex.DefaultLocalConfig()
-	case dmutex.ProfileLAN:
+	case "lan":
 		c.node = dmutex.DefaultLANConfig()
-	case dmutex.ProfileWAN:
+	case "wan":
 		c.node = dmutex.DefaultWANConfig()
 	default:
 		return fmt.Errorf("unknown profile %q: use local, lan or wan", v[0])
 	}
+	c.profile = v[0]
 	return nil
 }
 
@@ -273,7 +273,7 @@ func (s *switchText) Type() string { return "" }
 // reports all faults at once; what is at fault keeps its default.
 func readSettings(flags *pflag.FlagSet, getenv func(string) string, file string, dev bool) (*agentConfig, error) {
 	c := &agentConfig{
-		node: dmutex.DefaultLANConfig(), api: defaultAPI, logLevel: logrus.InfoLevel, logFormat: "text",
+		node: dmutex.DefaultLANConfig(), profile: "lan", api: defaultAPI, logLevel: logrus.InfoLevel, logFormat: "text",
 		file: file, sources: make(map[string]string), faulty: make(map[string]bool), asked: make(map[string]string),
 	}
 	fromFile, err := readFile(file)

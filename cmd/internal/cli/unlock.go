@@ -15,17 +15,17 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/treequorum/dmutex/cmd/internal/api"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// unlockOptions are what a call of dmutex unlock asks for.
+// unlockOptions are the arguments of "dmutex unlock".
 type unlockOptions struct {
 	name  string
 	force bool
 	yes   bool
-	hold  string
+	lease string
 	who   string
 	agent apiAccess
 }
@@ -34,23 +34,22 @@ func newUnlockCommand(streams Streams) *cobra.Command {
 	var o unlockOptions
 	cmd := &cobra.Command{
 		Use:   "unlock --force NAME",
-		Short: "Take a lock away from whoever has it",
-		Long: `unlock takes the lock NAME away from whoever has it, on any machine. "dmutex lock" there
-kills the command under it at once with SIGKILL, and exits with 70: no SIGTERM first, no
-cleanup (temporary files, a transaction, a lock file of its own). The next in line gets
-the lock at that moment, perhaps while the killed command is still dying: let the resource
-check fencing tokens.
+		Short: "End the current lease of a lock by force",
+		Long: `unlock ends the current lease of the lock NAME, on whichever machine it is held. There,
+"dmutex lock" kills its command at once with SIGKILL and exits with 70. The command gets no
+SIGTERM and cannot clean up. The next waiter acquires the lock at the same moment, possibly
+while the killed command is still exiting, so the resource should check fencing tokens.
 
-If the holder's agent does not answer, unlock changes nothing: if that machine is dead or
-cut off, the lock becomes free by itself.
+If the holder's agent does not answer, unlock changes nothing. The lock of a machine that is
+dead or partitioned becomes free by itself.
 
-Both agents, this one and the holder's, write a line with audit=true to their logs.
+This agent and the holder's agent both log a line with audit=true.
 
-Exit status: 0 if the lock was taken away, 1 if nobody has it (or not by that hold), 69 if
-no agent answers here or where the holder is, 64 for wrong usage.`,
+The exit status is 0 if the lease was ended, 1 if the lock is free or has another lease, 69 if
+this agent or the holder's agent does not answer, and 64 for a usage error.`,
 		Example: `  dmutex unlock --force nightly
-  dmutex locks nightly                                  # shows the hold
-  dmutex unlock --force nightly --hold a.18c3f0a1b2c3d4e5.9f8e7d6c5b4a3921.1f.1 --yes --as "ann, ticket 4711"`,
+  dmutex locks nightly                                  # shows the lease ID
+  dmutex unlock --force nightly --lease a.18c3f0a1b2c3d4e5.9f8e7d6c5b4a3921.1f.1 --yes --as "ops, ticket 4711"`,
 		Args: func(cmd *cobra.Command, args []string) error {
 			if err := usageArgs(cobra.ExactArgs(1))(cmd, args); err != nil {
 				return err
@@ -67,10 +66,10 @@ no agent answers here or where the holder is, 64 for wrong usage.`,
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.BoolVar(&o.force, "force", false, "required, because the lock is somebody else's")
-	flags.StringVar(&o.hold, "hold", "", "take it away only if this is still its hold, as dmutex locks NAME shows it")
-	flags.BoolVar(&o.yes, "yes", false, "do not ask")
-	flags.StringVar(&o.who, "as", "", "who wants it and why, at most 128 bytes; default USER@HOST")
+	flags.BoolVar(&o.force, "force", false, "required, because the lease belongs to another program")
+	flags.StringVar(&o.lease, "lease", "", "end only the lease with this ID, as shown by dmutex locks NAME")
+	flags.BoolVar(&o.yes, "yes", false, "do not ask for confirmation")
+	flags.StringVar(&o.who, "as", "", "who ends the lease and why, at most 128 bytes; default USER@HOST")
 	o.agent.define(flags)
 	return cmd
 }
@@ -78,10 +77,9 @@ no agent answers here or where the holder is, 64 for wrong usage.`,
 func (o *unlockOptions) check(streams Streams) error {
 	switch {
 	case !o.force:
-		return usageErrorf("only its holder can unlock %s: end that program, or take the lock away with dmutex unlock --force %s",
-			plainText(o.name), plainText(o.name))
+		return usageErrorf("only its holder can unlock %[1]s: stop that program, or run dmutex unlock --force %[1]s", plainText(o.name))
 	case !o.yes && (streams.In == nil || !isTerminal(streams.In)):
-		return usageErrorf("there is no terminal to ask on: look at dmutex locks first, then add --yes")
+		return usageErrorf("there is no terminal for a confirmation: check the holder with dmutex locks, then add --yes")
 	}
 	if err := checkName("--as", o.who, 0, dmutex.MaxLabelBytes); err != nil {
 		return err
@@ -92,7 +90,7 @@ func (o *unlockOptions) check(streams Streams) error {
 	return o.agent.complete(os.Getenv)
 }
 
-// operator names who runs this.
+// operator identifies the current user as USER@HOST.
 func operator() string {
 	name := os.Getenv("USER")
 	if u, err := user.Current(); err == nil {
@@ -102,10 +100,11 @@ func operator() string {
 	return label([]string{cmp.Or(name, "unknown") + "@" + cmp.Or(host, "unknown")})
 }
 
-// labelWords is how much of a command line is shown to others: arguments may be secret.
+// labelWords is the number of words of a command line that other nodes see. Later arguments may be
+// secret.
 const labelWords = 3
 
-// label joins the first words to what a label may be.
+// label turns the first words of a command line into a valid label.
 func label(words []string) string {
 	text := strings.ToValidUTF8(strings.Join(words[:min(len(words), labelWords)], " "), "")
 	text = strings.Map(func(r rune) rune {
@@ -122,91 +121,92 @@ func label(words []string) string {
 }
 
 func (o *unlockOptions) run(ctx context.Context, streams Streams) error {
-	client := o.agent.client()
-	answer, err := client.OneLock(ctx, o.name)
+	lock, err := o.agent.client().InspectLock(ctx, o.name)
 	if err != nil {
 		return agentError(err)
 	}
-	holder := answer.Lock.Holder
+	holder := lock.Holder
 	switch {
-	case holder == nil && o.hold == "" && !answer.Lock.Obtainable:
-		return &exitError{status: exitUnavailable, err: fmt.Errorf("nobody who answers knows who has %s: %s", plainText(o.name), plainText(answer.Lock.WhyNot()))}
-	case holder == nil && o.hold == "":
-		return &exitError{status: exitFailure, err: fmt.Errorf("nobody has %s", plainText(o.name))}
-	case o.hold != "" && otherHold(&answer.Lock, o.hold):
-		return &exitError{status: exitFailure, err: errors.New(plainText(notThatHold(o.name, o.hold, holder)))}
+	case holder == nil && o.lease == "" && !lock.Available:
+		return &exitError{status: exitUnavailable, err: fmt.Errorf("the holder of %s is unknown, and the lock %s", o.name, lock.WhyUnavailable())}
+	case holder == nil && o.lease == "":
+		return &exitError{status: exitFailure, err: fmt.Errorf("nobody holds %s", o.name)}
+	case o.lease != "" && hasOtherLease(&lock, o.lease):
+		return o.wrongLease(holder)
 	case holder != nil && !o.yes:
 		if err := o.confirm(holder, streams); err != nil {
 			return err
 		}
 	}
-	hold := o.hold
-	if hold == "" {
-		hold = holder.Hold // the one that was shown, and no later one
+	lease := o.lease
+	if lease == "" {
+		lease = holder.LeaseID // End the lease that the operator has seen, and never a later one.
 	}
-	forced, err := client.Force(ctx, o.name, api.Force{Who: o.who, Hold: hold})
+	forced, err := o.agent.client().ForceUnlock(ctx, o.name, lease, o.who)
 	if err != nil {
-		return o.notForced(ctx, client, err)
+		return o.explain(ctx, err)
 	}
-	text := fmt.Sprintf("%s no longer has %s (hold %s)", forced.Node, forced.Lock, forced.Hold)
-	if job, mark := strings.CutSuffix(forced.Lock, dmutex.DoneSuffix); mark {
-		text = job + " no longer counts as done"
+	text := line("%s no longer holds %s (lease %s)", forced.Node, forced.Lock, forced.LeaseID)
+	if job, isMark := strings.CutSuffix(forced.Lock, dmutex.DoneSuffix); isMark {
+		text = line("%s no longer counts as done", job)
 	}
-	_, err = fmt.Fprintln(streams.Out, plainText(text))
+	_, err = io.WriteString(streams.Out, text)
 	return err
 }
 
-// notForced says why nothing was done. The holder's node knows only that its hold is not
-// the one that was named.
-func (o *unlockOptions) notForced(ctx context.Context, agent *api.Client, err error) error {
-	if client.CodeOf(err) == client.CodeNotHeld && o.hold != "" {
-		now, lookErr := agent.OneLock(ctx, o.name)
-		if h := now.Lock.Holder; lookErr == nil && h != nil && h.Holds && h.Hold != o.hold {
-			return &exitError{status: exitFailure, err: errors.New(plainText(notThatHold(o.name, o.hold, h)))}
+// explain converts the error of a forced unlock. If the lease has ended, it names the current holder,
+// which the holder's node does not report.
+func (o *unlockOptions) explain(ctx context.Context, err error) error {
+	if client.CodeOf(err) == client.CodeNotHeld && o.lease != "" {
+		lock, inspectErr := o.agent.client().InspectLock(ctx, o.name)
+		if h := lock.Holder; inspectErr == nil && h != nil && h.Holds && h.LeaseID != o.lease {
+			return o.wrongLease(h)
 		}
 	}
 	return agentError(err)
 }
 
-// notThatHold says who has a lock that is not held as the operator says. They may have
-// mistyped it, or have given the id of the request, which logs have, too.
-func notThatHold(name, hold string, holder *api.Holder) string {
+// wrongLease returns the error for a --lease that is not the current lease. The operator may have
+// mistyped the ID, or copied a request ID from a log.
+func (o *unlockOptions) wrongLease(holder *status.Holder) error {
+	var err error
 	switch {
 	case holder == nil:
-		return fmt.Sprintf("nobody has %s; the hold %s is over, or mistyped", name, hold)
-	case hold == holder.ID:
-		return fmt.Sprintf("%s is the id of a request, whose hold of %s is %s. Nothing was done", hold, name, holder.Hold)
+		err = fmt.Errorf("nobody holds %s; the lease %s has ended or is mistyped", o.name, o.lease)
+	case o.lease == holder.RequestID:
+		err = fmt.Errorf("%s is a request ID; its lease of %s is %s. Nothing was changed", o.lease, o.name, holder.LeaseID)
+	default:
+		err = fmt.Errorf("%s holds %s with the lease %s; %s has ended or is mistyped. Nothing was changed", holder.Node, o.name, holder.LeaseID, o.lease)
 	}
-	return fmt.Sprintf("%s has %s now, by the hold %s; %s is over, or mistyped. Nothing was done", holder.Node, name, holder.Hold, hold)
+	return &exitError{status: exitFailure, err: err}
 }
 
-// otherHold reports whether it is certain that a lock is not held as the hold says: who
-// has it says so, or all answered and nobody has. The last part of a name tells holds of
-// one request apart; that is left to the holder's node.
-func otherHold(l *api.Lock, hold string) bool {
+// hasOtherLease reports whether the lock is certainly not held by the given lease. It only compares the
+// requests. The holder's node distinguishes the leases of one request.
+func hasOtherLease(l *status.Lock, lease string) bool {
 	if l.Holder == nil {
 		return len(l.Missing) == 0
 	}
-	request := func(hold string) string { // without the node's name, which may be left out
-		parts := strings.Split(hold, ".")
+	request := func(id string) string { // It returns the three numbers that identify the request.
+		parts := strings.Split(id, ".")
 		return strings.Join(parts[max(0, len(parts)-4):len(parts)-1], ".")
 	}
-	return l.Holder.KnownFrom == holderSays && l.Holder.Holds && request(l.Holder.Hold) != request(hold)
+	return l.Holder.Confirmed && request(l.Holder.LeaseID) != request(lease)
 }
 
-// confirm asks on the terminal.
-func (o *unlockOptions) confirm(h *api.Holder, streams Streams) error {
-	about := fmt.Sprintf("%s has had %s for %s", h.Node, o.name, spell(h.SinceMS))
+// confirm asks the operator for confirmation on the terminal.
+func (o *unlockOptions) confirm(h *status.Holder, streams Streams) error {
+	about := fmt.Sprintf("%s has held %s for %v", h.Node, o.name, h.Since)
 	if h.Label != "" {
 		about += fmt.Sprintf(" (%s)", h.Label)
 	}
 	if h.PID != 0 {
 		about += fmt.Sprintf(", pid %d", h.PID)
 	}
-	fmt.Fprintf(streams.Err, "%s\nTake it away? A command under it is killed at once (SIGKILL): no SIGTERM first, no cleanup. [y/N] ", plainText(about))
+	fmt.Fprintf(streams.Err, "%s\nEnd this lease? Its command is killed at once with SIGKILL, and cannot clean up. [y/N] ", plainText(about))
 	reply, _ := bufio.NewReader(io.LimitReader(streams.In, 64)).ReadString('\n')
 	if reply = strings.ToLower(strings.TrimSpace(reply)); reply != "y" && reply != "yes" {
-		return &exitError{status: exitFailure, err: fmt.Errorf("nothing was done")}
+		return &exitError{status: exitFailure, err: errors.New("nothing was changed")}
 	}
 	return nil
 }

@@ -94,7 +94,7 @@ func Run(ctx context.Context, cfg Config) (result *Result, err error) {
 	f, err := fleet.New(fleet.Config{
 		Members: fleet.Names(cfg.Nodes), Program: []string{self, "demo"}, // "demo agent" ends with this process
 		Lock: client.Options{Label: "demo", Brief: true}, Tokens: cfg.History != nil,
-		Flags: func(string) []string { return []string{"--profile", string(dmutex.ProfileLocal), "--cluster", cluster} },
+		Flags: func(string) []string { return []string{"--profile", "local", "--cluster", cluster} },
 	})
 	if err != nil {
 		return nil, fmt.Errorf("demo: %w", err)

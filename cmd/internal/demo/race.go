@@ -30,7 +30,7 @@ type cluster interface {
 	Start(ctx context.Context, node string) error
 	Kill(node string) error
 	Check(node string) error
-	Stats(ctx context.Context, node string) (map[string]uint64, error)
+	Status(ctx context.Context, node string) (status.Node, error)
 	Acquire(ctx context.Context, node, lock string) (chaos.Lease, error)
 }
 
@@ -217,12 +217,12 @@ func (r *race) restart(ctx, work context.Context) error {
 // count adds what nodes have sent since their start, or takes it away.
 func (r *race) count(ctx context.Context, sign int, nodes ...string) error {
 	for _, node := range nodes {
-		stats, err := r.Stats(ctx, node)
+		stats, err := r.Status(ctx, node)
 		if err != nil {
 			return fmt.Errorf("demo: %w", err)
 		}
-		r.messages += sign * int(stats["lock_messages"])
-		r.keepAlives += sign * int(stats["keepalives"])
+		r.messages += sign * int(stats.Counters.LockMessages)
+		r.keepAlives += sign * int(stats.Counters.KeepAlives)
 	}
 	return nil
 }

@@ -93,7 +93,7 @@ func run(t testing.TB, dir, name string, args ...string) string {
 	return string(out)
 }
 
-func TestEveryBlockOfShellIsRunOrSaysWhyNot(t *testing.T) {
+func TestEveryBlockOfShellIsRunOrSaysWhyUnavailable(t *testing.T) {
 	ran := 0
 	for _, b := range blocks(t) {
 		reason, skipped := strings.CutPrefix(b.info, "sh skip: ")

@@ -68,7 +68,7 @@ type Fleet struct {
 	cfg      Config
 	net      network
 	launcher *launcher
-	clients  sync.Map // The *api.Client for each agent and address.
+	clients  sync.Map // The *client.Client for each agent and address.
 
 	mu     sync.Mutex
 	agents map[string]*Process // that are to run
@@ -116,7 +116,7 @@ func New(cfg Config) (*Fleet, error) {
 func (f *Fleet) Close() error {
 	err := f.killAll()
 	for _, c := range f.clients.Range {
-		c.(*api.Client).Close()
+		c.(*client.Client).Close()
 	}
 	f.launcher.close()
 	return errors.Join(err, f.net.close())
@@ -179,10 +179,10 @@ func (f *Fleet) API(name string) string { return f.net.api(name) }
 func (f *Fleet) Peers(name string) []dmutex.Peer { return f.net.peers(name) }
 
 // Client returns the client of an agent's API. All callers share it, and so its connections.
-func (f *Fleet) Client(name string) *api.Client {
-	cfg := client.Config{Addr: f.net.api(name), Dial: f.net.dial(name), Clock: dmutex.BootNow, BootID: runner.BootID()}
-	shared, _ := f.clients.LoadOrStore(name+" "+cfg.Addr, api.NewClient(cfg))
-	return shared.(*api.Client)
+func (f *Fleet) Client(name string) *client.Client {
+	cfg := client.Config{Addr: f.net.api(name), Dial: f.net.dial(name), Clock: proxy.Now, BootID: runner.BootID()}
+	shared, _ := f.clients.LoadOrStore(name+" "+cfg.Addr, client.New(cfg))
+	return shared.(*client.Client)
 }
 
 // HTTP returns a plain client on an agent's host.
@@ -197,7 +197,7 @@ func (f *Fleet) Faults() dmutextest.Faults { return f.net.faults() }
 func (f *Fleet) Nodes() []string { return f.cfg.Members }
 
 // Now reads the clock of the deadlines that the agents tell.
-func (f *Fleet) Now() time.Duration { return dmutex.BootNow() }
+func (f *Fleet) Now() time.Duration { return proxy.Now() }
 
 // errPortTaken says that another process took a port between its choice and its use.
 var errPortTaken = errors.New("a port that was free is taken")
@@ -251,7 +251,7 @@ func (f *Fleet) start(ctx context.Context, name string) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, startTime)
 	defer cancel()
-	if err := f.await(ctx, name, a, func(api.Status) bool { return true }); err != nil {
+	if err := f.await(ctx, name, a, func(status.Node) bool { return true }); err != nil {
 		return errors.Join(err, a.Kill())
 	}
 	f.mu.Lock()
@@ -268,7 +268,7 @@ func (f *Fleet) AwaitReady(ctx context.Context, names ...string) error {
 	for _, name := range names {
 		a, err := f.Agent(name)
 		if err == nil {
-			err = f.await(ctx, name, a, func(s api.Status) bool { return s.Ready })
+			err = f.await(ctx, name, a, func(s status.Node) bool { return s.Ready })
 		}
 		if err != nil {
 			return err
@@ -278,7 +278,7 @@ func (f *Fleet) AwaitReady(ctx context.Context, names ...string) error {
 }
 
 // await waits until an agent answers what is wanted.
-func (f *Fleet) await(ctx context.Context, name string, a *Process, wanted func(api.Status) bool) error {
+func (f *Fleet) await(ctx context.Context, name string, a *Process, wanted func(status.Node) bool) error {
 	client := f.Client(name)
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
@@ -399,16 +399,19 @@ func (f *Fleet) Root(lock string) (string, error) {
 
 // Tree returns the member at the root of a lock's tree, and the tree as text.
 func (f *Fleet) Tree(lock string) (root, drawn string, err error) {
-	cfg := dmutex.DefaultLocalConfig()
-	cfg.Name, cfg.Peers = f.cfg.Members[0], f.net.peers(f.cfg.Members[0])
-	return dmutex.TreeOf(cfg, lock)
+	members := slices.Sorted(slices.Values(f.cfg.Members))
+	tree, err := quorum.New(len(members), quorum.Rotation(lock, len(members)))
+	if err != nil {
+		return "", "", err
+	}
+	return members[tree.Root()], tree.Draw(func(member int) string { return members[member] }), nil
 }
 
-// Stats returns the counters of an agent since its start.
-func (f *Fleet) Stats(ctx context.Context, name string) (map[string]uint64, error) {
-	status, err := f.Client(name).Status(ctx)
+// Status returns the status of an agent.
+func (f *Fleet) Status(ctx context.Context, name string) (status.Node, error) {
+	s, err := f.Client(name).Status(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("status of %s: %w", name, err)
+		return s, fmt.Errorf("status of %s: %w", name, err)
 	}
-	return status.Stats, nil
+	return s, nil
 }

@@ -36,11 +36,11 @@ func (f *Fleet) Usage(ctx context.Context, name string) (chaos.Usage, error) {
 	if err != nil {
 		return u, err
 	}
-	stats, err := f.Stats(ctx, name)
+	s, err := f.Status(ctx, name)
 	if err != nil {
 		return u, err
 	}
-	u.Goroutines = int(stats["goroutines"])
+	u.Goroutines = s.Goroutines
 	proc := filepath.Join("/proc", strconv.Itoa(a.PID()))
 	open, err := os.ReadDir(filepath.Join(proc, "fd"))
 	if err != nil {

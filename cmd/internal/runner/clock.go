@@ -6,11 +6,11 @@ import (
 	"strings"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/proxy"
 )
 
 // Now reads the clock of leases. On Linux this clock also advances while the machine sleeps.
-func Now() time.Duration { return dmutex.BootNow() }
+func Now() time.Duration { return proxy.Now() }
 
 // BootID identifies the clock of [Now]. It is the same for all processes since the last boot. It is
 // empty on systems other than Linux.

@@ -21,17 +21,17 @@ import (
 // fakeNode says what a test wants shown, as a node of a cluster would.
 type fakeNode struct {
 	mu     sync.Mutex
-	shows  api.Snapshot
-	events []api.Event
+	shows  status.Cluster
+	events []status.HistoryEntry
 }
 
-func (n *fakeNode) change(change func(s *api.Snapshot)) {
+func (n *fakeNode) change(change func(s *status.Cluster)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	change(&n.shows)
 }
 
-func (n *fakeNode) Inspect(context.Context) (api.Snapshot, error) {
+func (n *fakeNode) Inspect(context.Context) (status.Cluster, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	s := n.shows
@@ -39,7 +39,7 @@ func (n *fakeNode) Inspect(context.Context) (api.Snapshot, error) {
 	return s, nil
 }
 
-func (n *fakeNode) InspectLock(_ context.Context, name string) (api.Lock, error) {
+func (n *fakeNode) InspectLock(_ context.Context, name string) (status.Lock, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, l := range n.shows.Locks {
@@ -47,22 +47,22 @@ func (n *fakeNode) InspectLock(_ context.Context, name string) (api.Lock, error)
 			return l, nil
 		}
 	}
-	return api.Lock{Name: name, Obtainable: true, Waiters: []api.Waiter{}, Path: []string{}, Missing: []string{}}, nil
+	return status.Lock{Name: name, Available: true, Waiters: []status.Waiter{}, Path: []string{}, Missing: []string{}}, nil
 }
 
 // Tree is the tree of the members by name, as balanced as can be.
-func (n *fakeNode) Tree(string) []api.TreeMember {
+func (n *fakeNode) Tree(string) []status.TreeMember {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	var places []api.TreeMember
-	var walk func(members []api.Member, parent string)
-	walk = func(members []api.Member, parent string) {
+	var places []status.TreeMember
+	var walk func(members []status.Member, parent string)
+	walk = func(members []status.Member, parent string) {
 		if len(members) == 0 {
 			return
 		}
 		middle := len(members) / 2
 		name := members[middle].Name
-		places = append(places, api.TreeMember{Name: name, Parent: parent})
+		places = append(places, status.TreeMember{Name: name, Parent: parent})
 		walk(members[:middle], name)
 		walk(members[middle+1:], name)
 	}
@@ -70,7 +70,7 @@ func (n *fakeNode) Tree(string) []api.TreeMember {
 	return places
 }
 
-func (n *fakeNode) Lock(context.Context, string, api.LockOptions, func(dmutex.Waiting)) (api.Lease, error) {
+func (n *fakeNode) Lock(context.Context, string, api.LockOptions, func(status.Waiting)) (api.Lease, error) {
 	return nil, errors.New("the page takes no locks")
 }
 
@@ -87,21 +87,21 @@ func (n *fakeNode) Unclaimed() []dmutex.Unclaimed { return nil }
 func (n *fakeNode) Ready() error { return nil }
 
 // Events are what a test has put there, the latest first.
-func (n *fakeNode) Events() []api.Event {
+func (n *fakeNode) Events() []status.HistoryEntry {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return append([]api.Event{}, n.events...)
+	return append([]status.HistoryEntry{}, n.events...)
 }
 
 // happened puts an event before the others.
-func (n *fakeNode) happened(e api.Event) {
+func (n *fakeNode) happened(e status.HistoryEntry) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.events = slices.Insert(n.events, 0, e)
 }
 
-func (n *fakeNode) Status() api.Status {
-	return api.Status{Name: "n1", Address: "127.0.0.1:7946", TTLMS: 3000, Members: []api.Member{}}
+func (n *fakeNode) Status() status.Node {
+	return status.Node{Name: "n1", Address: "127.0.0.1:7946", TTLMS: 3000, Members: []status.Member{}}
 }
 
 // serve serves a fake node as an agent does until the test ends, and returns the page's address.
@@ -145,9 +145,9 @@ func (nobody) HasChild(int) bool           { return false }
 
 // cluster is n members of which each state has some, and locks of all kinds.
 func cluster(n int) *fakeNode {
-	s := api.Snapshot{Version: api.Version, Node: "n1", Silent: []string{}, Obtainable: true, Majority: n/2 + 1, Locks: []api.Lock{}}
+	s := status.Cluster{Version: api.Version, Node: "n1", Silent: []string{}, Available: true, Majority: n/2 + 1, Locks: []status.Lock{}}
 	for i, name := range fleet.Names(n) {
-		s.Members = append(s.Members, api.Member{
+		s.Members = append(s.Members, status.Member{
 			Name: name, Up: true, Self: i == 0, RTTMS: 0.4, Vote: "tree", Session: "1", StartedAt: "2026-01-02T03:04:05Z", Answered: true,
 		})
 	}
@@ -168,27 +168,27 @@ func cluster(n int) *fakeNode {
 		missing = []string{s.Members[2].Name, down(4), down(6)}
 	}
 	n2 := s.Members[min(1, n-1)].Name
-	s.Locks = []api.Lock{
-		{Name: "free-again", Obtainable: true, Missing: missing, Path: []string{s.Members[n/2].Name, s.Members[0].Name}},
+	s.Locks = []status.Lock{
+		{Name: "free-again", Available: true, Missing: missing, Path: []string{s.Members[n/2].Name, s.Members[0].Name}},
 		{
-			Name: "nightly", Obtainable: true, Missing: missing, Waiting: 5, Path: []string{s.Members[n/2].Name, s.Members[0].Name},
-			Holder: &api.Holder{
+			Name: "nightly", Available: true, Missing: missing, Waiting: 5, Path: []string{s.Members[n/2].Name, s.Members[0].Name},
+			Holder: &status.Holder{
 				Node: s.Members[0].Name, Holds: true, Label: "backup.sh --all", PID: 4711, SinceMS: 83_000, RemainingMS: 2900, Token: 42,
 				Rule: "tree", Granted: []string{s.Members[n/2].Name, s.Members[0].Name}, KnownFrom: "holder", Hold: "1.2.3.4",
 			},
-			Waiters: []api.Waiter{{Position: 1, Node: n2, Label: "backup.sh", PID: 12, SinceMS: 4000}, {Position: 2, Node: "ops", SinceMS: 1500}},
+			Waiters: []status.Waiter{{Position: 1, Node: n2, Label: "backup.sh", PID: 12, SinceMS: 4000}, {Position: 2, Node: "ops", SinceMS: 1500}},
 		},
 		{
 			Name: "stuck", Missing: missing, Enough: missing[:min(2, len(missing))], Waiting: 1, Path: []string{},
-			Holder:  &api.Holder{Node: n2, SinceMS: 100, KnownFrom: "members", Hold: "2.2.3.4"},
-			Waiters: []api.Waiter{{Position: 1, Node: s.Members[0].Name, SinceMS: 2000}},
+			Holder:  &status.Holder{Node: n2, SinceMS: 100, KnownFrom: "members", Hold: "2.2.3.4"},
+			Waiters: []status.Waiter{{Position: 1, Node: s.Members[0].Name, SinceMS: 2000}},
 		},
 		{
-			Name: "backup:done", Obtainable: true,
-			Holder: &api.Holder{Node: n2, Holds: true, Label: "done", SinceMS: 724_000, KeptMS: 3_600_000, KnownFrom: "holder", Hold: "3.2.3.4"},
+			Name: "backup:done", Available: true,
+			Holder: &status.Holder{Node: n2, Holds: true, Label: "done", SinceMS: 724_000, KeptMS: 3_600_000, KnownFrom: "holder", Hold: "3.2.3.4"},
 		},
 	}
-	return &fakeNode{shows: s, events: []api.Event{
+	return &fakeNode{shows: s, events: []status.HistoryEntry{
 		{AgoMS: 2000, Text: "nightly taken by backup.sh --all", Times: 1},
 		{AgoMS: 70_000, Text: n2 + " is up", Times: 1},
 		{AgoMS: 131_000, Text: n2 + ": member does not answer; locks keep working while most members do: is it running, and is this its address? (addr " + n2 + ":7946)", Times: 1, Warning: true},
@@ -199,10 +199,10 @@ func cluster(n int) *fakeNode {
 
 // manyLocks adds n locks.
 func (n *fakeNode) manyLocks(count int) {
-	n.change(func(s *api.Snapshot) {
+	n.change(func(s *status.Cluster) {
 		for i := range count {
-			s.Locks = append(s.Locks, api.Lock{
-				Name: fmt.Sprintf("zone/%04d", i), Obtainable: true, Holder: &api.Holder{Node: "n2", Holds: true, SinceMS: int64(i), Hold: "1"},
+			s.Locks = append(s.Locks, status.Lock{
+				Name: fmt.Sprintf("zone/%04d", i), Available: true, Holder: &status.Holder{Node: "n2", Holds: true, SinceMS: int64(i), Hold: "1"},
 			})
 		}
 	})

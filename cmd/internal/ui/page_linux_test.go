@@ -49,7 +49,7 @@ func testWords(t testing.TB, browser chromium) {
 	node := cluster(15)
 	p := open(t, browser, serve(t, node, "")+"#lock=stuck", wide, high)
 	p.await("it is live", isLive)
-	p.shows("#lock-why", "stuck "+node.shows.Locks[2].WhyNot())
+	p.shows("#lock-why", "stuck "+node.shows.Locks[2].WhyUnavailable())
 	p.shows("#holder", "(n02) is first in line, and may not have the lock")
 	p.shows("#locks-note", "A holder in brackets may not have the lock: the members only say that it is first in line")
 	for member, want := range map[string]string{
@@ -95,9 +95,9 @@ func testFirst(t testing.TB, browser chromium) {
 	if !p.is(`document.querySelector("#locks tr[data-key=nightly]").getBoundingClientRect().bottom < innerHeight`) {
 		t.Error("on a phone, who has the lock is below the first screen")
 	}
-	node.change(func(s *api.Snapshot) { s.Members[2].Up = false })
+	node.change(func(s *status.Cluster) { s.Members[2].Up = false })
 	p.await("a member that is down", `document.querySelector("h1").innerText.startsWith("3 members, 2 up; n3 is down;") && document.querySelector("#health").dataset.health === "warning"`)
-	node.change(func(s *api.Snapshot) { s.Members[1].Up, s.Obtainable = false, false })
+	node.change(func(s *status.Cluster) { s.Members[1].Up, s.Available = false, false })
 	p.await("too few are up", `document.querySelector("h1").innerText.includes("no lock can be taken") && document.querySelector("#health").dataset.health === "critical"`)
 }
 
@@ -124,15 +124,15 @@ func testTimes(t testing.TB, browser chromium) {
 // Names and labels of strangers are text, also those that cannot be seen.
 func testHostile(t testing.TB, browser chromium) {
 	node := cluster(3)
-	node.change(func(s *api.Snapshot) {
+	node.change(func(s *status.Cluster) {
 		s.Members[1].Name, s.Members[1].Up = `<svg onload=alert(1)>`, false
-		s.Locks = []api.Lock{{
+		s.Locks = []status.Lock{{
 			Name: hostile, Waiting: 1, Missing: []string{hostile}, Enough: []string{hostile}, Path: []string{hostile},
-			Holder:  &api.Holder{Node: hostile, Label: hostile + "\u200b\U000e0041", Rule: hostile, Hold: hostile, Granted: []string{hostile}},
-			Waiters: []api.Waiter{{Position: 1, Node: hostile, Label: hostile}},
+			Holder:  &status.Holder{Node: hostile, Label: hostile + "\u200b\U000e0041", Rule: hostile, Hold: hostile, Granted: []string{hostile}},
+			Waiters: []status.Waiter{{Position: 1, Node: hostile, Label: hostile}},
 		}}
 	})
-	node.happened(api.Event{Text: hostile + "\u200b"})
+	node.happened(status.HistoryEntry{Text: hostile + "\u200b"})
 	url := serve(t, node, "")
 	p := open(t, browser, url, wide, high)
 	p.await("it is live", isLive)
@@ -215,7 +215,7 @@ func testMany(t testing.TB, browser chromium) {
 	p.text(`(() => { window.first = document.querySelector("#locks tbody tr"); window.touched = 0;
 		new MutationObserver((all) => all.forEach((m) => { if (m.type === "childList" && m.target.closest("#locks tbody") === m.target) window.touched++; }))
 			.observe(document.querySelector("#locks tbody"), {childList: true, subtree: true}); })()`)
-	node.change(func(s *api.Snapshot) { s.Locks[1].Waiting = 77 })
+	node.change(func(s *status.Cluster) { s.Locks[1].Waiting = 77 })
 	p.await("the news are shown", `document.querySelector("#locks tbody tr:nth-child(2)").cells[3].innerText === "n2, ops and 75 more"`)
 	if !p.is(`window.first === document.querySelector("#locks tbody tr") && window.touched === 0`) {
 		t.Error("rows were made anew for a change in one of them")
@@ -233,9 +233,9 @@ func testMany(t testing.TB, browser chromium) {
 // An agent without a quorum cannot know whether a lock is held on the other side of a partition.
 func testNoQuorum(t testing.TB, browser chromium) {
 	node := cluster(3)
-	node.change(func(s *api.Snapshot) {
-		s.NoQuorum, s.Obtainable = true, false
-		s.Locks = []api.Lock{{Name: "nightly", Missing: []string{"n2", "n3"}}}
+	node.change(func(s *status.Cluster) {
+		s.NoQuorum, s.Available = true, false
+		s.Locks = []status.Lock{{Name: "nightly", Missing: []string{"n2", "n3"}}}
 	})
 	p := open(t, browser, serve(t, node, "")+"#lock=nightly", wide, high)
 	for _, element := range []string{"#holder", "#locks", "#locks-note", "#spoken"} {
@@ -255,10 +255,10 @@ func testEvents(t testing.TB, browser chromium) {
 	p.await("the latest first, with how long ago", `/^now\s+nightly taken by backup.sh --all\s+1m ago\s+n2 is up\s+2m ago/.test(document.querySelector("#events").innerText)`)
 	p.shows("#spoken", "nightly: held by n1")
 	began := time.Now()
-	node.happened(api.Event{Text: "n2 is down", Warning: true})
-	node.change(func(s *api.Snapshot) {
+	node.happened(status.HistoryEntry{Text: "n2 is down", Warning: true})
+	node.change(func(s *status.Cluster) {
 		s.Members[1].Up = false
-		s.Locks[1].Holder = &api.Holder{Node: "n3", Holds: true, Hold: "another"}
+		s.Locks[1].Holder = &status.Holder{Node: "n3", Holds: true, Hold: "another"}
 	})
 	p.shows("#events li:first-child.warning", "n2 is down")
 	if took := time.Since(began); took > 4*time.Second {
@@ -267,7 +267,7 @@ func testEvents(t testing.TB, browser chromium) {
 	p.await("it is drawn there", `document.querySelector("g[data-member=n3]").textContent.includes("holds")`)
 	p.shows("#spoken", "nightly: held by n3")
 	for i := range 20 {
-		node.happened(api.Event{Text: fmt.Sprint("event ", i)})
+		node.happened(status.HistoryEntry{Text: fmt.Sprint("event ", i)})
 	}
 	p.await("the latest only", `document.querySelectorAll("#events li").length === 12 && document.querySelector("#more").innerText === "Show all 26"`)
 	p.do(chromedp.Click("#more"))
@@ -300,7 +300,7 @@ func testFull(t testing.TB, browser chromium) {
 func testNarrow(t testing.TB, browser chromium) {
 	for _, n := range []int{1, 15, 127} {
 		node := cluster(n)
-		node.change(func(s *api.Snapshot) {
+		node.change(func(s *status.Cluster) {
 			for i := range s.Members {
 				s.Members[i].Name += ".example.net"
 			}
@@ -372,12 +372,12 @@ func testChange(t testing.TB, browser chromium) {
 	node := cluster(7)
 	p := open(t, browser, serve(t, node, ""), wide, high)
 	p.await("it is live", isLive)
-	node.change(func(s *api.Snapshot) {
-		s.Lists = api.Lists{Summary: "2 lists in force: n2 still has the old one", Advice: "give n2 the same peers as n1, then reload"}
+	node.change(func(s *status.Cluster) {
+		s.Lists = status.Lists{Summary: "2 lists in force: n2 still has the old one", Advice: "give n2 the same peers as n1, then reload"}
 		s.Members[6].Up, s.Members[6].Left = false, true
 	})
 	p.shows("#change", "n2 still has the old one\nTo do: give n2")
 	p.shows("#members tr[data-key=n7]", "left")
-	node.change(func(s *api.Snapshot) { s.Lists = api.Lists{} })
+	node.change(func(s *status.Cluster) { s.Lists = status.Lists{} })
 	p.await("the change is over", `document.querySelector("#change").hidden`)
 }

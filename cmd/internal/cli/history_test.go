@@ -149,11 +149,11 @@ func TestEventsAreJoined(t *testing.T) {
 		if got := events.seen(); got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}
-		for i := range 2 * api.MaxEvents {
+		for i := range 2 * maxHistory {
 			l.Acquired(dmutex.AcquiredEvent{Time: time.Now(), Lock: fmt.Sprint(i)})
 		}
-		if got := events.list(); len(got) != api.MaxEvents || got[len(got)-1].Text != "b is down" {
-			t.Errorf("%d events, the oldest %+v; want %d, and the member that is down among them", len(got), got[len(got)-1], api.MaxEvents)
+		if got := events.list(); len(got) != maxHistory || got[len(got)-1].Text != "b is down" {
+			t.Errorf("%d events, the oldest %+v; want %d, and the member that is down among them", len(got), got[len(got)-1], maxHistory)
 		}
 		time.Sleep(eventsKept + time.Second)
 		if got := events.seen(); got != "" {
@@ -170,7 +170,7 @@ func TestEventInAFullLogAllocatesLittle(t *testing.T) {
 		events.acquired(dmutex.AcquiredEvent{Time: time.Now(), Lock: name})
 		events.released(dmutex.ReleasedEvent{Time: time.Now(), Lock: name})
 	}
-	testing.AllocsPerRun(api.MaxEvents, lockAndUnlock)
+	testing.AllocsPerRun(maxHistory, lockAndUnlock)
 	if got := testing.AllocsPerRun(100, lockAndUnlock); got > 12 {
 		t.Errorf("a lock allocates %v times in a full log, want at most 12", got)
 	}

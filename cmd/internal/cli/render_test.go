@@ -9,16 +9,16 @@ import (
 )
 
 func TestLookTexts(t *testing.T) {
-	held := api.Lock{
-		Name: "nightly", Waiting: 3, Missing: []string{"c"}, Obtainable: true,
-		Holder:  &api.Holder{Node: "a", Holds: true, Label: "x\x1b[2J", PID: 7, SinceMS: 61_400, RemainingMS: 2_400, Token: 5, Rule: "tree", KnownFrom: "holder", Hold: "1.2.3.4", Granted: []string{"a", "b"}},
-		Waiters: []api.Waiter{{Position: 1, Node: "b", SinceMS: 1200, PID: 8}},
+	held := status.Lock{
+		Name: "nightly", Waiting: 3, Missing: []string{"c"}, Available: true,
+		Holder:  &status.Holder{Node: "a", Holds: true, Label: "x\x1b[2J", PID: 7, SinceMS: 61_400, RemainingMS: 2_400, Token: 5, Rule: "tree", KnownFrom: "holder", Hold: "1.2.3.4", Granted: []string{"a", "b"}},
+		Waiters: []status.Waiter{{Position: 1, Node: "b", SinceMS: 1200, PID: 8}},
 	}
-	done := api.Lock{Name: "backup:done", Holder: &api.Holder{Node: "h1", Holds: true, Label: "done", SinceMS: 720_000, KeptMS: 39_600_000}}
-	byHand := api.Lock{Name: "report:done", Holder: &api.Holder{Node: "h2", Holds: true, Label: "done", SinceMS: 5000}}
-	stuck := api.Lock{Name: "other", Missing: []string{"b", "c"}, Enough: []string{"b"}, Holder: &api.Holder{Node: "c", KnownFrom: "members"}}
+	done := status.Lock{Name: "backup:done", Holder: &status.Holder{Node: "h1", Holds: true, Label: "done", SinceMS: 720_000, KeptMS: 39_600_000}}
+	byHand := status.Lock{Name: "report:done", Holder: &status.Holder{Node: "h2", Holds: true, Label: "done", SinceMS: 5000}}
+	stuck := status.Lock{Name: "other", Missing: []string{"b", "c"}, Enough: []string{"b"}, Holder: &status.Holder{Node: "c", KnownFrom: "members"}}
 	for name, test := range map[string]struct{ got, want string }{
-		"locks": {locksText([]api.Lock{done, held, stuck, byHand}, true, false), `
+		"locks": {locksText([]status.Lock{done, held, stuck, byHand}, true, false), `
 LOCK     HOLDER  FOR   WAITING  PID  TOKEN  LABEL
 nightly  a       1m1s  3        7    5      x\x1b[2J
 other    (c)     0s    0        -    -      -
@@ -28,15 +28,15 @@ report  done by h2  5s ago
 other cannot be locked: b, c are missing; it is enough if b comes back
 there are more locks than are shown; name one
 `},
-		"only done": {locksText([]api.Lock{done}, false, false), `
+		"only done": {locksText([]status.Lock{done}, false, false), `
 nobody holds a lock, or waits for one
 
 backup  done by h1  12m0s ago  counts for another 11h0m0s
 `},
 		"none":         {locksText(nil, false, false), "\nnobody holds a lock, or waits for one\n"},
 		"no quorum":    {locksText(nil, false, true), "\nthe holders of locks are unknown: no quorum\n"},
-		"free":         {lockText(&api.Lock{Name: "a", Obtainable: true, Missing: []string{"b"}}), "\na is free\ndown, or just started: b\n"},
-		"free or held": {lockText(&api.Lock{Name: "a", Missing: []string{"b", "c"}}), "\nthe holder of a is unknown: no quorum\na cannot be locked: b, c are missing\n"},
+		"free":         {lockText(&status.Lock{Name: "a", Available: true, Missing: []string{"b"}}), "\na is free\ndown, or just started: b\n"},
+		"free or held": {lockText(&status.Lock{Name: "a", Missing: []string{"b", "c"}}), "\nthe holder of a is unknown: no quorum\na cannot be locked: b, c are missing\n"},
 		"lock": {lockText(&held), `
 LOCK     HOLDER  FOR   WAITING  PID  TOKEN  LABEL
 nightly  a       1m1s  3        7    5      x\x1b[2J
@@ -46,7 +46,7 @@ PLACE  NODE  WAITING  PID  LABEL
 and 2 more
 down, or just started: c
 `},
-		"members": {membersText([]api.Member{
+		"members": {membersText([]status.Member{
 			{Name: "a", Up: true, Self: true, Vote: "tree", StartedAt: "2026-01-02T03:04:05Z", Version: "v1.2.3", Addr: "h1:7946", CertExpiry: time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC)},
 			{Name: "b", Starting: true, QuarantineLeftMS: 900, RTTMS: 0.25, Session: "3"},
 			{Name: "c", DownSince: time.Date(2026, 1, 2, 4, 0, 0, 0, time.UTC)},
@@ -64,13 +64,13 @@ e               [+] up, cannot reach this agent at 10.0.0.1:7946  -  -  -    -  
 f               [x] unreachable from here            -        -     -        -           -                     -        -
 g               [x] down                             -        -     -        -           -                     -        -
 `},
-		"starts": {startsText([]api.Member{
+		"starts": {startsText([]status.Member{
 			{Name: "a", Start: "clean"}, {Name: "b", Start: "it crashed\x1b"}, {Name: "c", Start: "clean"}, {Name: "older"},
 		}), `
 last start of a, c: a clean restart
 last start of b: from scratch (it crashed\x1b)
 `},
-		"tree": {treeText([]api.TreeMember{
+		"tree": {treeText([]status.TreeMember{
 			{Name: "a", State: "up", OnPath: true},
 			{Name: "b", Parent: "a", State: "down"},
 			{Name: "d", Parent: "b", State: "starting"},
@@ -100,7 +100,7 @@ func squeeze(text string) string {
 
 // What never ends, or is no tree, is drawn as far as it is one.
 func TestTreeTextEnds(t *testing.T) {
-	got := treeText([]api.TreeMember{{Name: "a"}, {Name: "a", Parent: "a"}, {Name: "b", Parent: "c"}, {Name: "c", Parent: "b"}})
+	got := treeText([]status.TreeMember{{Name: "a"}, {Name: "a", Parent: "a"}, {Name: "b", Parent: "c"}, {Name: "c", Parent: "b"}})
 	if strings.Count(got, "\n") != 1 {
 		t.Errorf("drew %q", got)
 	}

@@ -47,7 +47,7 @@ func TestLookAndForce(t *testing.T) {
 			eventually(t, "both are seen from "+addr, func() bool {
 				var answer api.LockAnswer
 				err := json.Unmarshal([]byte(shown(t, addr, "locks", "nightly", "--json")), &answer)
-				h, w := answer.Lock.Holder, answer.Lock.Waiters
+				h, w := answer.Holder, answer.Waiters
 				return err == nil && answer.Version == 1 && h != nil && h.Node == "a" && h.Holds && h.PID == victim.cmd.Process.Pid && h.Label == "the victim" &&
 					len(w) == 1 && w[0].Node == "b" && w[0].PID == next.cmd.Process.Pid && w[0].Label == "sh -c echo $DMUTEX_TOKEN; cat"
 			})
@@ -67,13 +67,13 @@ func TestLookAndForce(t *testing.T) {
 		if err := json.Unmarshal([]byte(shown(t, apis[2], "locks", "nightly", "--json")), &seen); err != nil {
 			t.Fatal(err)
 		}
-		holder := seen.Lock.Holder
-		if !strings.HasPrefix(holder.ID, "a.") || !strings.HasPrefix(holder.Hold, holder.ID+".") || !strings.HasPrefix(seen.Lock.Waiters[0].ID, "b.") {
-			t.Errorf("ids of the holder on a and the waiter on b: %+v", seen.Lock)
+		holder := seen.Holder
+		if !strings.HasPrefix(holder.ID, "a.") || !strings.HasPrefix(holder.LeaseID, holder.ID+".") || !strings.HasPrefix(seen.Waiters[0].ID, "b.") {
+			t.Errorf("ids of the holder on a and the waiter on b: %+v", seen)
 		}
 		for what, hold := range map[string]string{"a typing error": "1.2.3.4", "the id of the request": holder.ID, "another number": holder.ID + ".77"} {
 			status, _, text := run(t, "unlock", "--force", "nightly", "--hold", hold, "--yes", "--api", apis[2])
-			if status != exitFailure || !strings.Contains(text, holder.Hold) {
+			if status != exitFailure || !strings.Contains(text, holder.LeaseID) {
 				t.Errorf("%s: status %d, %s; want 1, and the hold named", what, status, text)
 			}
 		}
@@ -91,7 +91,7 @@ func TestLookAndForce(t *testing.T) {
 				for line := range strings.Lines(read(t, logs, name+".log")) {
 					all := true
 					for _, field := range []string{
-						`"audit":true`, `"who":"ann, ticket 4711"`, `"lock":"nightly"`, `"holder":"a"`, `"id":"` + holder.ID + `"`, `"hold":"` + holder.Hold + `"`,
+						`"audit":true`, `"who":"ann, ticket 4711"`, `"lock":"nightly"`, `"holder":"a"`, `"id":"` + holder.ID + `"`, `"hold":"` + holder.LeaseID + `"`,
 					} {
 						all = all && strings.Contains(line, field)
 					}

@@ -1,0 +1,146 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/logfield"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+const (
+	// DefaultLimit is the number of locks or history entries in a response, unless the request has a
+	// limit.
+	DefaultLimit = 200
+	// MaxLimit is the highest limit that a request may have.
+	MaxLimit = 10_000
+
+	inspectTimeout = 2 * time.Second
+	forceTimeout   = 2 * inspectTimeout // A forced unlock may have to find the lease first.
+)
+
+// Node is the part of a [dmutex.Node] that reports on the cluster and ends leases by force.
+type Node interface {
+	Ready() error
+	Status() status.Node
+	Inspect(ctx context.Context, lock string) (status.Cluster, error)
+	InspectLock(ctx context.Context, name string) (status.Lock, error)
+	ForceUnlock(ctx context.Context, lock, leaseID, who string) (status.Forced, error)
+}
+
+// serveJSON returns a handler that responds with the result of get.
+func serveJSON[T any](get func(ctx context.Context, r *http.Request) (T, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		ctx, cancel := context.WithTimeout(r.Context(), inspectTimeout)
+		defer cancel()
+		result, err := get(ctx, r)
+		// An inspection without a quorum still has a result, whose fields say what is missing.
+		if err != nil && !errors.Is(err, dmutex.ErrNoQuorum) {
+			writeError(w, err)
+			return
+		}
+		writeJSON(w, http.StatusOK, result)
+	}
+}
+
+// getStatus serves GET /v1/status.
+func (s *Server) getStatus(context.Context, *http.Request) (status.Node, error) {
+	return s.cfg.Node.Status(), nil
+}
+
+// getLock serves GET /v1/locks/{name}.
+func (s *Server) getLock(ctx context.Context, r *http.Request) (status.Lock, error) {
+	name, ok := lockName(r, "")
+	if !ok {
+		return status.Lock{}, errBadPath()
+	}
+	return s.cfg.Node.InspectLock(ctx, name)
+}
+
+// getCluster serves GET /v1/cluster.
+func (s *Server) getCluster(ctx context.Context, r *http.Request) (status.Cluster, error) {
+	query := r.URL.Query()
+	limit, err := parseLimit(query)
+	if err != nil {
+		return status.Cluster{}, err
+	}
+	inspect := s.cfg.Node.Inspect
+	if query.Has("cached") {
+		inspect = s.cache.inspect
+	}
+	cluster, err := inspect(ctx, query.Get("lock"))
+	// Copy the locks, because the cache shares them with other requests.
+	cluster.Locks = slices.DeleteFunc(append([]status.Lock{}, cluster.Locks...), func(l status.Lock) bool {
+		return !strings.HasPrefix(l.Name, query.Get("prefix")) || !strings.Contains(l.Name, query.Get("match"))
+	})
+	cluster.Locks, cluster.Omitted = truncate(cluster.Locks, limit)
+	return cluster, err
+}
+
+// getHistory serves GET /v1/events.
+func (s *Server) getHistory(_ context.Context, r *http.Request) (status.History, error) {
+	limit, err := parseLimit(r.URL.Query())
+	history := status.History{Version: status.Version, Node: s.cfg.Node.Status().Name}
+	history.Entries, history.Omitted = truncate(s.cfg.History(), limit)
+	return history, err
+}
+
+func parseLimit(query url.Values) (int, error) {
+	text := query.Get("limit")
+	if text == "" {
+		return DefaultLimit, nil
+	}
+	limit, err := strconv.Atoi(text)
+	if err != nil || limit < 1 || limit > MaxLimit {
+		return 0, badRequest("limit is %.20q: choose 1 to %d", text, MaxLimit)
+	}
+	return limit, nil
+}
+
+// truncate returns the first elements of a list, and the number of the others.
+func truncate[T any](list []T, limit int) (first []T, omitted int) {
+	return list[:min(limit, len(list))], max(0, len(list)-limit)
+}
+
+// forceRequest is the body of POST /v1/locks/{name}/force.
+type forceRequest struct {
+	Who     string `json:"who"`
+	LeaseID string `json:"lease_id"`
+}
+
+func (*forceRequest) fields() string { return "who, lease_id" }
+
+// force serves POST /v1/locks/{name}/force. It writes an audit line whether or not it succeeds.
+func (s *Server) force(w http.ResponseWriter, r *http.Request, name string) {
+	var request forceRequest
+	if err := readBody(w, r, &request); err != nil {
+		writeError(w, err)
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), forceTimeout)
+	defer cancel()
+	forced, err := s.cfg.Node.ForceUnlock(ctx, name, request.LeaseID, request.Who)
+	outcome := "ended"
+	if err != nil {
+		outcome = ErrorOf(err).Message
+	}
+	s.cfg.Log.WithFields(logrus.Fields{
+		logfield.Audit: true, logfield.Lock: name, logfield.Holder: forced.Node, logfield.LeaseID: cmp.Or(forced.LeaseID, request.LeaseID),
+		logfield.Who: request.Who, logfield.From: r.RemoteAddr, logfield.Outcome: outcome,
+	}).Warn("an operator requested a forced unlock")
+	if err != nil {
+		writeError(w, err)
+		return
+	}
+	writeJSON(w, http.StatusOK, forced)
+}

@@ -1,0 +1,234 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/treequorum/dmutex/cmd/internal/api"
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+const (
+	// watchInterval is the time between two queries with --watch.
+	watchInterval = time.Second
+	// statusLocks is the number of locks that "dmutex status" shows.
+	statusLocks = 20
+)
+
+// query is a command that prints the response of an agent, once or repeatedly.
+type query struct {
+	agent apiAccess
+	json  bool
+	watch bool
+	out   io.Writer
+
+	// fetch queries the agent. The name is the command's argument, or empty.
+	fetch func(ctx context.Context, agent *client.Client, name string) (view, error)
+}
+
+// view is the result of one query.
+type view struct {
+	response any    // the output with --json
+	text     string // the output without --json
+	noQuorum bool   // whether the agent has no quorum, so that the command exits with exitUnavailable
+}
+
+// command completes cmd, which accepts up to maxArgs lock names.
+func (q *query) command(cmd *cobra.Command, maxArgs int, streams Streams) *cobra.Command {
+	q.out = streams.Out
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		if err := usageArgs(cobra.MaximumNArgs(maxArgs))(cmd, args); err != nil || len(args) == 0 {
+			return err
+		}
+		return checkName("lock name", args[0], 1, dmutex.MaxLockNameBytes)
+	}
+	cmd.RunE = func(cmd *cobra.Command, args []string) error {
+		if err := q.agent.complete(os.Getenv); err != nil {
+			return err
+		}
+		return q.run(cmd.Context(), strings.Join(args, ""))
+	}
+	flags := cmd.Flags()
+	flags.SortFlags = false
+	flags.BoolVar(&q.json, "json", false, "print the agent's response as one line of JSON")
+	flags.BoolVar(&q.watch, "watch", false, "repeat every second until interrupted")
+	q.agent.define(flags)
+	return cmd
+}
+
+// run executes the command. With --watch, only the first query has to succeed, so that the user can
+// watch an agent restart.
+func (q *query) run(ctx context.Context, name string) error {
+	v, err := q.once(ctx, name)
+	if err != nil {
+		return agentError(err)
+	}
+	if q.watch {
+		return q.repeat(ctx, name, v.text)
+	}
+	if _, err := io.WriteString(q.out, v.text); err != nil || !v.noQuorum {
+		return err
+	}
+	return &exitError{status: exitUnavailable}
+}
+
+// repeat prints text, and then the result of a new query every second until ctx ends.
+func (q *query) repeat(ctx context.Context, name, text string) error {
+	const clearScreen = "\x1b[H\x1b[2J"
+	ticker := time.NewTicker(watchInterval)
+	defer ticker.Stop()
+	for {
+		if !q.json && isTerminal(q.out) {
+			text = clearScreen + text
+		}
+		if _, err := io.WriteString(q.out, text); err != nil {
+			return err
+		}
+		select {
+		case <-ticker.C:
+		case <-ctx.Done():
+			return nil
+		}
+		switch v, err := q.once(ctx, name); {
+		case err == nil:
+			text = v.text
+		case q.json:
+			return agentError(err)
+		default:
+			text = plainText(err.Error()) + "\n"
+		}
+	}
+}
+
+// once queries the agent. With --json, it replaces the text of the view by the encoded response.
+func (q *query) once(ctx context.Context, name string) (view, error) {
+	v, err := q.fetch(ctx, q.agent.client(), name)
+	if err != nil || !q.json {
+		return v, err
+	}
+	line, err := json.Marshal(v.response)
+	v.text = string(line) + "\n"
+	return v, err
+}
+
+func newLocksCommand(streams Streams) *cobra.Command {
+	q := &query{fetch: func(ctx context.Context, agent *client.Client, name string) (view, error) {
+		if name == "" || strings.HasSuffix(name, "/") {
+			cluster, err := agent.Inspect(ctx, client.Query{Prefix: name, Limit: api.MaxLimit})
+			text := locksText(&cluster)
+			if name != "" && len(cluster.Locks) == 0 {
+				text = "under " + plainText(name) + " " + text
+			}
+			return view{response: cluster, text: text + silentText(cluster.Silent), noQuorum: cluster.NoQuorum}, err
+		}
+		lock, err := agent.InspectLock(ctx, name)
+		text := lockText(&lock)
+		if err == nil && lock.Holder == nil {
+			if mark, err := agent.InspectLock(ctx, name+dmutex.DoneSuffix); err == nil && doneJob(&mark) != "" {
+				text += lockText(&mark)
+			}
+		}
+		return view{response: lock, text: text, noQuorum: !lock.Available}, err
+	}}
+	return q.command(&cobra.Command{
+		Use:   "locks [NAME | PREFIX/]",
+		Short: "Show the holders and the waiters of locks",
+		Long: `locks lists the locks that have a holder or a waiter, and the jobs that are done ("dmutex
+lock --once"). The agent asks all members, which takes 2 seconds at most. With NAME, locks
+lists all waiters of that lock, and any members that are missing for a quorum. A name that
+ends in a slash selects all locks that begin with it.
+
+A holder in parentheses is first in line, but may not hold the lock yet.
+
+If the agent has no quorum, holders may be missing from the output, and the exit status is 69.`,
+		Example: `  dmutex locks
+  dmutex locks nightly --watch
+  dmutex locks down/
+  dmutex locks --json | jq -r '.locks[] | .name + " " + .holder.node'`,
+	}, 1, streams)
+}
+
+func newMembersCommand(streams Streams) *cobra.Command {
+	q := &query{fetch: func(ctx context.Context, agent *client.Client, _ string) (view, error) {
+		cluster, err := agent.Inspect(ctx, client.Query{})
+		return view{response: cluster, text: summaryText(&cluster) + membersText(cluster.Members) + startsText(cluster.Members)}, err
+	}}
+	return q.command(&cobra.Command{
+		Use:   "members",
+		Short: "Show which members are up",
+		Long: `members summarizes the health of the cluster, and lists the members as one agent sees them.
+A member is "down" if no member reaches it, and "unreachable from here" if only this agent
+cannot reach it. A member that is "starting" will grant locks in a moment. VOTE is the kind
+of quorum that the member supports: a path of the tree, or a majority.
+
+The last lines show which members made a clean restart, and why the others did not. A clean
+restart does not change STARTED.
+
+While the members change, it shows those of all lists, and says who still has the old list
+and what is left to do.`,
+		Example: `  dmutex members
+  dmutex members --api 127.0.0.1:7981 --watch`,
+	}, 0, streams)
+}
+
+func newTreeCommand(streams Streams) *cobra.Command {
+	q := &query{fetch: func(ctx context.Context, agent *client.Client, name string) (view, error) {
+		cluster, err := agent.Inspect(ctx, client.Query{Lock: name})
+		return view{response: cluster, text: treeText(&cluster) + silentText(cluster.Silent)}, err
+	}}
+	return q.command(&cobra.Command{
+		Use:   "tree [NAME]",
+		Short: "Draw the quorum tree of a lock",
+		Long: `tree draws the quorum tree of the lock NAME. Each member is marked [+] up, [x] down,
+[~] starting or [-] left. The members from which this agent would request the lock now are
+marked with "<- quorum".`,
+		Example: `  dmutex tree
+  dmutex tree nightly --watch`,
+	}, 1, streams)
+}
+
+func newStatusCommand(streams Streams) *cobra.Command {
+	q := &query{fetch: func(ctx context.Context, agent *client.Client, _ string) (view, error) {
+		c, err := agent.Inspect(ctx, client.Query{Limit: statusLocks})
+		text := summaryText(&c) + locksText(&c) + "\n" + membersText(c.Members) + "\n" + treeText(&c) + "\n" + nodeText(&c.Node)
+		return view{response: c, text: text, noQuorum: c.NoQuorum || c.Health == status.HealthCritical}, err
+	}}
+	return q.command(&cobra.Command{
+		Use:   "status",
+		Short: "Show the health of the cluster, its locks and its members",
+		Long: fmt.Sprintf(`The first line of status summarizes the health of the cluster, and says how many more
+members can fail before locks stop. It is followed by the first %d locks, the members, their
+tree, and the agent that answered.
+
+The exit status is 0 if the agent can acquire locks, and 69 if it has no quorum or does not
+answer.`, statusLocks),
+		Example: `  dmutex status
+  dmutex status --watch`,
+	}, 0, streams)
+}
+
+func newEventsCommand(streams Streams) *cobra.Command {
+	q := &query{fetch: func(ctx context.Context, agent *client.Client, _ string) (view, error) {
+		history, err := agent.History(ctx)
+		return view{response: history, text: historyText(history.Entries)}, err
+	}}
+	return q.command(&cobra.Command{
+		Use:   "events",
+		Short: "Show what happened at an agent in the last hour",
+		Long: fmt.Sprintf(`events lists what happened at one agent in the last hour, most recent first. That includes
+members that went down or came back, the locks of the agent's callers, new certificates, and
+warnings. An event that repeats takes one line. The agent keeps %d lines in memory, and
+forgets them when it stops.`, maxHistory),
+		Example: `  dmutex events
+  dmutex events --watch`,
+	}, 0, streams)
+}

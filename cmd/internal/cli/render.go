@@ -1,0 +1,290 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+// This file renders the status model as text. Names and labels come from other nodes, so every string
+// passes through plainText before it reaches a terminal.
+
+// table aligns rows of cells in columns.
+func table(rows [][]string) string {
+	var b strings.Builder
+	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
+	for _, row := range rows {
+		for i, cell := range row {
+			row[i] = plainText(cell)
+		}
+		fmt.Fprintln(w, strings.Join(row, "\t"))
+	}
+	_ = w.Flush() // Writing to a strings.Builder cannot fail.
+	lines := strings.Split(b.String(), "\n")
+	for i := range lines {
+		lines[i] = strings.TrimRight(lines[i], " ")
+	}
+	return strings.Join(lines, "\n")
+}
+
+// line formats one line of output.
+func line(format string, args ...any) string { return plainText(fmt.Sprintf(format, args...)) + "\n" }
+
+// cell formats a value for a table. The zero value appears as a dash.
+func cell[T comparable](value T) string {
+	var zero T
+	if value == zero {
+		return "-"
+	}
+	return fmt.Sprint(value)
+}
+
+// timeCell formats a time in UTC for a table. The zero time appears as a dash.
+func timeCell(t time.Time, layout string) string {
+	if t.IsZero() {
+		return "-"
+	}
+	return t.UTC().Format(layout)
+}
+
+// locksText renders the list of locks, followed by the jobs that are done.
+func locksText(c *status.Cluster) string {
+	var held []status.Lock
+	var done [][]string
+	var notes strings.Builder
+	for _, l := range c.Locks {
+		if job := doneJob(&l); job != "" {
+			done = append(done, doneRow(job, l.Holder))
+			continue
+		}
+		held = append(held, l)
+		if why := l.WhyUnavailable(); why != "" {
+			notes.WriteString(line("%s %s", l.Name, why))
+		}
+	}
+	if c.Truncated || c.Omitted > 0 {
+		notes.WriteString("there are more locks than are shown; name one to see it\n")
+	}
+	text := holdersTable(held...)
+	switch {
+	case len(held) == 0 && c.NoQuorum:
+		text = "the holders of locks are unknown: no quorum\n"
+	case len(held) == 0:
+		text = "no lock has a holder or a waiter\n"
+	case c.NoQuorum:
+		text += "the holders of other locks are unknown: no quorum\n"
+	}
+	if len(done) > 0 {
+		text += "\n" + table(done)
+	}
+	return text + notes.String()
+}
+
+func holdersTable(locks ...status.Lock) string {
+	rows := [][]string{{"LOCK", "HOLDER", "FOR", "WAITING", "PID", "TOKEN", "LABEL"}}
+	for _, l := range locks {
+		row := []string{l.Name, "-", "-", fmt.Sprint(l.Waiting), "-", "-", "-"}
+		if h := l.Holder; h != nil {
+			row = []string{l.Name, holderName(h), h.Since.String(), fmt.Sprint(l.Waiting), cell(h.PID), cell(h.Token), cell(h.Label)}
+		}
+		rows = append(rows, row)
+	}
+	return table(rows)
+}
+
+// holderName returns the holder's node, in parentheses if it is only first in line.
+func holderName(h *status.Holder) string {
+	if h.Holds {
+		return h.Node
+	}
+	return "(" + h.Node + ")"
+}
+
+// lockText renders one lock with all its waiters.
+func lockText(l *status.Lock) string {
+	var b strings.Builder
+	if text := doneText(l, time.Now()); text != "" {
+		b.WriteString(line("%s", text))
+	}
+	switch h := l.Holder; {
+	case doneJob(l) != "": // The line above already describes the holder.
+	case h != nil:
+		b.WriteString(holdersTable(*l) + line("lease %s, granted by %s", h.LeaseID, strings.Join(h.Granted, ", ")))
+	case !l.Available:
+		b.WriteString(line("the holder of %s is unknown: no quorum", l.Name))
+	case l.Waiting == 0:
+		b.WriteString(line("%s is free", l.Name))
+	default:
+		b.WriteString(line("%s has no known holder", l.Name))
+	}
+	if len(l.Waiters) > 0 {
+		rows := [][]string{{"POSITION", "NODE", "WAITING", "PID", "LABEL"}}
+		for _, w := range l.Waiters {
+			rows = append(rows, []string{fmt.Sprint(w.Position), w.Node, w.Since.String(), cell(w.PID), cell(w.Label)})
+		}
+		b.WriteString(table(rows))
+	}
+	if more := l.Waiting - len(l.Waiters); more > 0 {
+		b.WriteString(line("and %d more", more))
+	}
+	switch why := l.WhyUnavailable(); {
+	case why != "":
+		b.WriteString(line("%s %s", l.Name, why))
+	case len(l.Missing) > 0:
+		b.WriteString(line("down or starting: %s", strings.Join(l.Missing, ", ")))
+	}
+	return b.String()
+}
+
+// summaryText renders the health of the cluster, and the progress of a membership change.
+func summaryText(c *status.Cluster) string {
+	text := line("%s", c.Summary)
+	if c.Lists.Summary != "" {
+		text += line("%s", c.Lists.Summary)
+	}
+	if c.Lists.Advice != "" {
+		text += line("To do: %s", c.Lists.Advice)
+	}
+	return text + "\n"
+}
+
+func membersText(members []status.Member) string {
+	rows := [][]string{{"MEMBER", "STATE", "ADDRESS", "VOTE", "SESSION", "ROUND TRIP", "STARTED", "VERSION", "CERT EXPIRES"}}
+	for i := range members {
+		m := &members[i]
+		name, rtt := m.Name, "-"
+		if m.Self {
+			name += " (this agent)"
+		}
+		if m.RTT > 0 {
+			rtt = fmt.Sprintf("%.1fms", time.Duration(m.RTT).Seconds()*1000)
+		}
+		rows = append(rows, []string{
+			name, memberStateText(m), cell(m.Addr), cell(m.Vote), cell(m.Session), rtt,
+			timeCell(m.Started, time.RFC3339), cell(m.Version), timeCell(m.CertificateExpiry, time.DateOnly),
+		})
+	}
+	return table(rows)
+}
+
+// memberStateText describes the state of a member, including any problem with it.
+func memberStateText(m *status.Member) string {
+	text := stateText(m.State)
+	switch {
+	case !m.DownSince.IsZero() && m.State == status.StateDown:
+		text += " since " + timeCell(m.DownSince, time.RFC3339)
+	case m.StartupWait > 0 && m.State == status.StateStarting:
+		text += ", ready in " + m.StartupWait.String()
+	}
+	if m.NoAnswerAt != "" {
+		text += ", cannot reach this agent at " + m.NoAnswerAt
+	}
+	return text
+}
+
+// stateText describes a state by a symbol and in words.
+func stateText(state status.MemberState) string {
+	switch state {
+	case status.StateUp:
+		return "[+] up"
+	case status.StateStarting:
+		return "[~] starting"
+	case status.StateLeft:
+		return "[-] left"
+	case status.StateUnreachable:
+		return "[x] unreachable from here"
+	case status.StateMismatch:
+		return "[x] other settings"
+	default:
+		return "[x] " + string(cmp.Or(state, status.StateDown))
+	}
+}
+
+// startsText describes how the members last started. Members that started alike share a line.
+func startsText(members []status.Member) string {
+	names := make(map[string][]string)
+	for i := range members {
+		if m := &members[i]; m.Start != "" {
+			names[m.Start] = append(names[m.Start], m.Name)
+		}
+	}
+	var lines []string
+	for start, group := range names {
+		how := "from scratch (" + start + ")"
+		if start == status.CleanStart {
+			how = "a clean restart"
+		}
+		lines = append(lines, line("last start of %s: %s", strings.Join(group, ", "), how))
+	}
+	slices.Sort(lines)
+	return strings.Join(lines, "")
+}
+
+// treeText draws the quorum tree. It terminates even if the response does not describe a tree.
+func treeText(c *status.Cluster) string {
+	children := make(map[string][]string)
+	for _, m := range c.Tree {
+		children[m.Parent] = append(children[m.Parent], m.Name)
+	}
+	states := make(map[string]status.MemberState)
+	for i := range c.Members {
+		states[c.Members[i].Name] = c.Members[i].State
+	}
+	var b strings.Builder
+	var draw func(parent, indent string)
+	draw = func(parent, indent string) {
+		names := children[parent]
+		delete(children, parent)
+		for i, name := range names {
+			branch, below, mark := "|-- ", "|   ", ""
+			if parent == "" {
+				branch, below = "", ""
+			} else if i == len(names)-1 {
+				branch, below = "`-- ", "    "
+			}
+			if c.Lock != nil && slices.Contains(c.Lock.Path, name) {
+				mark = " <- quorum"
+			}
+			b.WriteString(line("%s%s%s %s%s", indent, branch, name, stateText(states[name]), mark))
+			draw(name, indent+below)
+		}
+	}
+	draw("", "")
+	return b.String()
+}
+
+func silentText(silent []string) string {
+	if len(silent) == 0 {
+		return ""
+	}
+	return line("no answer from %s", strings.Join(silent, ", "))
+}
+
+// nodeText describes the agent that answered.
+func nodeText(n *status.Node) string {
+	where, state := "", "ready"
+	if n.Addr != "" {
+		where = " at " + n.Addr
+	}
+	if !n.Ready {
+		state = "not ready: " + n.Reason
+	}
+	return line("node %s%s, lease TTL %v, %s; %d held, %d waiting", n.Name, where, time.Duration(n.LeaseTTL), state, n.Leases, n.Waiting)
+}
+
+// historyText renders the history with times from the agent's clock, in the local time zone.
+func historyText(entries []status.HistoryEntry) string {
+	if len(entries) == 0 {
+		return "nothing happened in the last hour\n"
+	}
+	var rows [][]string
+	for _, e := range entries {
+		rows = append(rows, []string{e.Time.Local().Format(time.TimeOnly), e.Text})
+	}
+	return table(rows)
+}

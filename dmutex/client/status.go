@@ -1,0 +1,70 @@
+package client
+
+import (
+	"context"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+// statusTimeout bounds the calls in this file. An agent waits 4 seconds at most for other nodes.
+const statusTimeout = 8 * time.Second
+
+// Query selects what [Client.Inspect] reports. The zero value lists the first 200 locks.
+type Query struct {
+	// Lock names a lock that the result describes in full, together with its quorum tree.
+	Lock string
+	// Prefix restricts the list of locks to the names that begin with it.
+	Prefix string
+	// Limit is the maximum number of locks to list, up to 10,000.
+	Limit int
+}
+
+// Status returns what the agent knows without asking other nodes.
+//
+// Status, Inspect, InspectLock, History and ForceUnlock block for 8 seconds at most and do not retry.
+// Their error is an [*Error], an [*UnreachableError], or the cause of ctx.
+func (c *Client) Status(ctx context.Context) (status.Node, error) {
+	return call[status.Node](ctx, c, "/v1/status", nil)
+}
+
+// Inspect makes the agent ask all members for their state. It is not an error if too few members
+// answer; the result then has NoQuorum set.
+func (c *Client) Inspect(ctx context.Context, q Query) (status.Cluster, error) {
+	query := url.Values{"lock": {q.Lock}, "prefix": {q.Prefix}}
+	if q.Limit != 0 {
+		query.Set("limit", strconv.Itoa(q.Limit))
+	}
+	return call[status.Cluster](ctx, c, "/v1/cluster?"+query.Encode(), nil)
+}
+
+// InspectLock is like [Client.Inspect], but reports only one lock. The lock need not be in use.
+func (c *Client) InspectLock(ctx context.Context, name string) (status.Lock, error) {
+	return call[status.Lock](ctx, c, lockPath(name), nil)
+}
+
+// History returns what has happened at the agent in the last hour.
+func (c *Client) History(ctx context.Context) (status.History, error) {
+	return call[status.History](ctx, c, "/v1/events?limit=1000", nil)
+}
+
+// ForceUnlock ends a lease on any node of the cluster. If leaseID is empty, it ends the current lease.
+// The who argument identifies the operator and the motive in 1 to 128 bytes. The error has
+// [CodeNotHeld] if there is no such lease, and [CodeHolderSilent] if the holder's node does not answer.
+func (c *Client) ForceUnlock(ctx context.Context, name, leaseID, who string) (status.Forced, error) {
+	return call[status.Forced](ctx, c, lockPath(name)+"/force", map[string]string{"lease_id": leaseID, "who": who})
+}
+
+// call sends one request and decodes the response. The request is a GET if body is nil, and a POST
+// otherwise.
+func call[T any](ctx context.Context, c *Client, target string, body any) (result T, err error) {
+	request, err := c.newRequest(target, body)
+	if err != nil {
+		return result, err
+	}
+	request.Close = true // These calls are too rare to occupy one of the agent's connections.
+	err = c.send(ctx, request, &result, statusTimeout)
+	return result, err
+}
