@@ -90,7 +90,7 @@ func TestRestartNeedsNoNameServer(t *testing.T) {
 	if got := dns.longest.Load(); time.Duration(got) > configs[0].LeaseTTL/32 {
 		t.Errorf("Start waited for a lookup with a timeout of %v, want at most LeaseTTL/32", time.Duration(got))
 	}
-	eventually(t, "n01 to reach n02 at "+other, func() bool { m := nodes[0].Members()[1]; return m.answers() })
+	eventually(t, "n01 to reach n02 at "+other, func() bool { m := nodes[0].Status().Members[1]; return m.Responds() })
 }
 
 // The saved addresses belong to this machine and to another member by now. They must neither

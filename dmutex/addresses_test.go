@@ -59,12 +59,12 @@ func TestListenAddr(t *testing.T) {
 		cfg := DefaultLANConfig()
 		cfg.Name, cfg.Listen, cfg.hooks.Lookup = "a", c.listen, hosts
 		cfg.Peers = []Peer{{"b", c.other}, {"a", c.own}}
-		got, warning := cfg.ListenAddr(t.Context())
+		got, warning := cfg.listenAddr(t.Context())
 		if got != c.want || (warning == "") != (c.warns == "") || !strings.Contains(warning, c.warns) {
 			t.Errorf("%+v: got %q, warning %q", c, got, warning)
 		}
 		cfg.Client = true
-		if got, warning := cfg.ListenAddr(t.Context()); got != "" || warning != "" {
+		if got, warning := cfg.listenAddr(t.Context()); got != "" || warning != "" {
 			t.Errorf("%+v: a client listens on %q, %q", c, got, warning)
 		}
 	}
@@ -89,7 +89,7 @@ func TestListenAddrWithTLS(t *testing.T) {
 			}
 			return []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:1")}, nil
 		}
-		if got, warning := cfg.ListenAddr(t.Context()); got != c.want || warning != "" {
+		if got, warning := cfg.listenAddr(t.Context()); got != c.want || warning != "" {
 			t.Errorf("%+v: got %q, warning %q", c, got, warning)
 		}
 	}
@@ -119,7 +119,7 @@ func TestStartListensWhereOthersReach(t *testing.T) {
 	for _, line := range lines.AllEntries() {
 		all += line.Message + "\n"
 	}
-	for _, want := range []string{"hunt1:" + port + " resolves to a loopback address", "hunt2 cannot be found: is it spelled right?"} {
+	for _, want := range []string{"hunt1:" + port + " resolves to a loopback address", "hunt2 cannot be found: check its spelling"} {
 		if !strings.Contains(all, want) {
 			t.Errorf("no line says %q, but\n%s", want, all)
 		}
@@ -138,12 +138,15 @@ func TestLogTellsOfNamesOnce(t *testing.T) {
 		})
 		defer hosts.Close()
 		logger, lines := test.NewNullLogger()
-		log := newLogger(&Config{Logger: logger, Name: "a", Peers: []Peer{{"a", "hunt1:1"}, {"b", "hunt2:1"}, {"c", "hunt3:1"}, {"d", "10.0.0.4:1"}}})
-		defer log.close()
+		cfg := &Config{Logger: logger, Name: "a", Peers: []Peer{{"a", "hunt1:1"}, {"b", "hunt2:1"}, {"c", "hunt3:1"}, {"d", "10.0.0.4:1"}}}
+		events := newEmitter(cfg)
+		defer events.queue.Close()
+		defer events.log.Close()
+		m := newMonitor(cfg, events)
 		pass := func(d time.Duration) (texts []string) {
 			for began := time.Now(); time.Since(began) < d; time.Sleep(100 * time.Millisecond) {
-				log.names(hosts.LookupFailure)
-				log.tellOver()
+				m.checkNames(hosts)
+				m.conditions.Sweep()
 			}
 			synctest.Wait()
 			for _, e := range lines.AllEntries() {
@@ -205,7 +208,7 @@ func TestPeersByHostName(t *testing.T) {
 	defer func() { closeAll(t, nodes) }()
 	eventually(t, "gossip to have found all", func() bool { return allAlive(nodes[0]) })
 	away.Store(true)
-	seen := func() bool { m := nodes[0].Members()[2]; return m.answers() }
+	seen := func() bool { m := nodes[0].Status().Members[2]; return m.Responds() }
 	if err := nodes[2].Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
@@ -244,9 +247,9 @@ func TestWrongHost(t *testing.T) {
 		if cfg.Peers, err = ParsePeers(strings.Fields(c.peers)); err != nil {
 			t.Fatal(err)
 		}
-		_, err := cfg.CheckHosts(t.Context())
-		wrong, ok := errors.AsType[*WrongHostError](err)
-		if ok != c.wrong || ok && (wrong.Name != "h1.example" || wrong.Host != "h2.example") {
+		_, err := cfg.checkHosts(t.Context())
+		wrong, ok := errors.AsType[*FieldError](err)
+		if ok != c.wrong || ok && !strings.Contains(wrong.Error(), "named h1.example, but this machine is h2.example") {
 			t.Errorf("%s: got %v, want an error: %v", c.what, err, c.wrong)
 		}
 		if !c.wrong {
@@ -275,12 +278,12 @@ func TestPeersThatAreNotFound(t *testing.T) {
 			want   string
 			took   time.Duration
 		}{
-			{known, "h33.example cannot be found: is it spelled right?", 0},
-			{away, "h1.example, h2.example, h33.example cannot be looked up: check the spelling, and the name server (lookup : i/o timeout)", 2 * time.Second},
+			{known, "h33.example cannot be found: check its spelling", 0},
+			{away, "h1.example, h2.example, h33.example cannot be resolved: check the spelling and the name server (lookup : i/o timeout)", 2 * time.Second},
 		} {
 			began := time.Now()
 			cfg.hooks.Lookup = c.lookup
-			warnings, err := cfg.CheckHosts(t.Context())
+			warnings, err := cfg.checkHosts(t.Context())
 			if len(warnings) != 1 || warnings[0] != c.want || err != nil {
 				t.Errorf("got %q, %v; want %q", warnings, err, c.want)
 			}

@@ -59,7 +59,7 @@ func TestTreeOnlyLocksExactlyWithATreeQuorum(t *testing.T) {
 	}
 	count := 0
 	sets(func(up quorum.Set) {
-		_, had := lockWith(t, up, 10*time.Second, func(c *Config) { c.DisableRotation, c.TreeOnly = true, true })
+		_, had := lockWith(t, up, 10*time.Second, func(c *Config) { c.hooks.NoRotation, c.hooks.TreeOnly = true, true })
 		if want := tree.Contains(up); had != want {
 			t.Errorf("members %v up: lock had %v, want %v", up, had, want)
 		}

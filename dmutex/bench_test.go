@@ -14,7 +14,7 @@ import (
 func lockMessages(nodes []*Node) uint64 {
 	var sum uint64
 	for _, n := range nodes {
-		sum += n.Stats().LockMessages
+		sum += n.Status().Counters.LockMessages
 	}
 	return sum
 }
@@ -32,7 +32,7 @@ func startSteadyWith(b *testing.B, members int, change func(*Config)) []*Node {
 	nodes := startTCPWith(b, members, change)
 	steady := func() bool {
 		for _, n := range nodes {
-			for _, m := range n.Members() {
+			for _, m := range n.Status().Members {
 				if m.Vote != "tree" {
 					return false
 				}

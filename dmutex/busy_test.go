@@ -3,6 +3,7 @@ package dmutex
 import (
 	"errors"
 	"fmt"
+	"github.com/treequorum/dmutex/dmutex/status"
 	"math/rand/v2"
 	"sync"
 	"testing"
@@ -15,18 +16,18 @@ func TestWordsForWhoIsAhead(t *testing.T) {
 		say  any
 		want string
 	}{
-		{&BusyError{Waiting: Waiting{Lock: "a", Holder: "h2", Holds: true, Since: 47123 * time.Millisecond}}, `dmutex: lock "a" is busy: h2 has had it for 47s`},
+		{&BusyError{Waiting: status.Waiting{Lock: "a", Holder: "h2", Holds: true, Since: status.Duration(47123 * time.Millisecond)}}, `dmutex: lock "a" is busy: h2 has held it for 47s`},
 		{
-			&BusyError{Waiting: Waiting{Lock: "a", Holder: "h2", Holds: true, Since: 70 * time.Millisecond, Label: "./backup.sh", PID: 4711}},
-			`dmutex: lock "a" is busy: h2 has had it for 70ms (./backup.sh, pid 4711)`,
+			&BusyError{Waiting: status.Waiting{Lock: "a", Holder: "h2", Holds: true, Since: status.Duration(70 * time.Millisecond), Label: "./backup.sh", PID: 4711}},
+			`dmutex: lock "a" is busy: h2 has held it for 70ms (./backup.sh, pid 4711)`,
 		},
-		{&BusyError{Waiting: Waiting{Lock: "a", Holder: "h2", Since: time.Second}}, `dmutex: lock "a" is busy: h2 is first in line`},
-		{&BusyError{Waiting: Waiting{Lock: "a"}}, `dmutex: lock "a" is busy: another caller is first in line`},
-		{Waiting{}, "not granted yet"},
-		{Waiting{Holder: "h2", Holds: true}, "h2 has it"},
-		{Waiting{Holder: "h2", Holds: true, PID: 4711}, "h2 has it (pid 4711)"},
-		{Waiting{Holder: "h2", Missing: []string{"h3"}}, "h2 is first in line; no answer from h3"},
-		{Waiting{Starting: []string{"h1", "h2"}}, "h1, h2 started just now and may not grant yet"},
+		{&BusyError{Waiting: status.Waiting{Lock: "a", Holder: "h2", Since: status.Duration(time.Second)}}, `dmutex: lock "a" is busy: h2 is first in line`},
+		{&BusyError{Waiting: status.Waiting{Lock: "a"}}, `dmutex: lock "a" is busy: another caller is first in line`},
+		{status.Waiting{}, "not granted yet"},
+		{status.Waiting{Holder: "h2", Holds: true}, "held by h2"},
+		{status.Waiting{Holder: "h2", Holds: true, PID: 4711}, "held by h2 (pid 4711)"},
+		{status.Waiting{Holder: "h2", Missing: []string{"h3"}}, "h2 is first in line; no answer from h3"},
+		{status.Waiting{Starting: []string{"h1", "h2"}}, "waiting for the startup of h1, h2"},
 	} {
 		if got := fmt.Sprint(test.say); got != test.want {
 			t.Errorf("got  %s\nwant %s", got, test.want)
@@ -40,7 +41,7 @@ func TestTryNamesWhoHasTheLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const rounds, delay = 100, 40 * time.Millisecond
 		w := newWorld(t, 7)
-		w.net = newNetwork(faults{seed: 1, minDelay: delay, maxDelay: delay})
+		w.net = newFakeNetwork(faults{seed: 1, minDelay: delay, maxDelay: delay})
 		w.startAll()
 		defer w.close()
 		random := rand.New(rand.NewPCG(1, 2))

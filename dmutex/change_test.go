@@ -97,7 +97,7 @@ func (s *site) words() string {
 	by := make(map[string]string)
 	log := s.log.take()
 	for _, name := range slices.Sorted(maps.Keys(s.nodes)) {
-		lists := s.nodes[name].Lists()
+		lists := s.nodes[name].Status().Lists
 		by["say: "+lists.Summary] += name
 		by["advise: "+lists.Advice] += name
 		if !statusOf(s.nodes[name]).HasQuorum {

@@ -22,34 +22,33 @@ func TestValidateSaysWhatToDo(t *testing.T) {
 		{"valid", func(*Config) {}, ""},
 		{"client", func(c *Config) { c.Name, c.Client = "x", true }, ""},
 		{"no name", func(c *Config) { c.Name = "" }, "node name is empty"},
-		{"not on its own list", func(c *Config) { c.Name = "x" }, "add it, or set Client"},
-		{"client on the list", func(c *Config) { c.Client = true }, "unset Client"},
+		{"not on its own list", func(c *Config) { c.Name = "x" }, "add it to them, or run this node as a client"},
+		{"client on the list", func(c *Config) { c.Client = true }, "run it as a member"},
 		{"twice", func(c *Config) { c.Peers = append(three[:2:2], three[0]) }, `"a" is listed twice`},
 		{"no peers", func(c *Config) { c.Peers = nil }, "list every member"},
 		{"bad address", func(c *Config) { c.Peers = []Peer{{"a", "here"}} }, "write host:port"},
-		{"address of all interfaces", func(c *Config) { c.Peers = []Peer{three[0], {"b", "0.0.0.0:2"}} }, "give the one at which they do"},
-		{"of all in IPv6", func(c *Config) { c.Peers = []Peer{three[0], {"b", "[::]:2"}} }, `peer "b": address [::]:2: it stands for all`},
-		{"mapped to IPv6", func(c *Config) { c.Peers = []Peer{three[0], {"b", "[::ffff:0.0.0.0]:2"}} }, "it stands for all"},
-		{"no host", func(c *Config) { c.Peers = []Peer{three[0], {"b", ":2"}} }, "it stands for all"},
-		{"port 0", func(c *Config) { c.Peers = []Peer{three[0], {"b", "h:0"}} }, `cannot reach port "0"`},
-		{"no port", func(c *Config) { c.Peers = []Peer{three[0], {"b", "h:"}} }, `cannot reach port ""`},
+		{"address of all interfaces", func(c *Config) { c.Peers = []Peer{three[0], {"b", "0.0.0.0:2"}} }, "write the address at which they reach"},
+		{"of all in IPv6", func(c *Config) { c.Peers = []Peer{three[0], {"b", "[::]:2"}} }, `peer "b": address [::]:2 stands for all`},
+		{"mapped to IPv6", func(c *Config) { c.Peers = []Peer{three[0], {"b", "[::ffff:0.0.0.0]:2"}} }, "stands for all"},
+		{"no host", func(c *Config) { c.Peers = []Peer{three[0], {"b", ":2"}} }, "stands for all"},
+		{"port 0", func(c *Config) { c.Peers = []Peer{three[0], {"b", "h:0"}} }, `cannot dial port "0"`},
+		{"no port", func(c *Config) { c.Peers = []Peer{three[0], {"b", "h:"}} }, `cannot dial port ""`},
 		{"port beyond", func(c *Config) { c.Peers = []Peer{three[0], {"b", "h:65536"}} }, "1 to 65535"},
 		{"no host name", func(c *Config) { c.Peers = []Peer{three[0], {"b", "h 2:2"}} }, `"h 2" is not a host`},
 		{"port by name", func(c *Config) { c.Peers = []Peer{three[0], {"b", "h:ntp"}} }, ""},
 		{"own port 0", func(c *Config) { c.Peers = []Peer{{"a", "127.0.0.1:0"}, three[1]} }, ""},
-		{"own port beyond", func(c *Config) { c.Peers = []Peer{{"a", "127.0.0.1:99999"}, three[1]} }, `no port "99999"`},
-		{"port to listen on", func(c *Config) { c.Listen = "127.0.0.1:99999" }, `Listen: address 127.0.0.1:99999: there is no port "99999"`},
+		{"own port beyond", func(c *Config) { c.Peers = []Peer{{"a", "127.0.0.1:99999"}, three[1]} }, `"99999" is not a port`},
+		{"port to listen on", func(c *Config) { c.Listen = "127.0.0.1:99999" }, `Listen: address 127.0.0.1:99999: "99999" is not a port`},
 		{"listen without a port", func(c *Config) { c.Listen = "127.0.0.1" }, "write host:port"},
 		{"listen on any port", func(c *Config) { c.Listen = ":0" }, ""},
 		{"too short", func(c *Config) { c.LeaseTTL = time.Millisecond }, "choose 200ms to 5m0s"},
 		{"too long", func(c *Config) { c.LeaseTTL = time.Hour }, "choose 200ms to 5m0s"},
-		{"drift", func(c *Config) { c.MaxClockDrift = 0.3 }, "choose above 0 to 0.2"},
-		{"no drift", func(c *Config) { c.MaxClockDrift = 0 }, "choose above 0 to 0.2"},
-		{"drift is no number", func(c *Config) { c.MaxClockDrift = math.NaN() }, "choose above 0 to 0.2"},
-		{"profile", func(c *Config) { c.Profile = "moon" }, "use local, lan or wan"},
-		{"nil logger", func(c *Config) { c.Logger = (*logrus.Logger)(nil) }, "leave it unset for no log"},
-		{"nil entry", func(c *Config) { c.Logger = (*logrus.Entry)(nil) }, "leave it unset for no log"},
-		{"standalone of three", func(c *Config) { c.Standalone = true }, "Standalone is for one member"},
+		{"drift", func(c *Config) { c.MaxClockDrift = 0.3 }, "above 0 and at most 0.2"},
+		{"no drift", func(c *Config) { c.MaxClockDrift = 0 }, "above 0 and at most 0.2"},
+		{"drift is no number", func(c *Config) { c.MaxClockDrift = math.NaN() }, "above 0 and at most 0.2"},
+		{"nil logger", func(c *Config) { c.Logger = (*logrus.Logger)(nil) }, "leave the field unset"},
+		{"nil entry", func(c *Config) { c.Logger = (*logrus.Entry)(nil) }, "leave the field unset"},
+		{"standalone of three", func(c *Config) { c.Standalone = true }, "Config.Standalone: a standalone node is the only member"},
 		{"too many", func(c *Config) { c.Peers = make([]Peer, 200) }, "at most 127"},
 	}
 	for _, tt := range tests {
@@ -95,8 +94,8 @@ func TestS27OneProcessTwice(t *testing.T) {
 }
 
 func TestValidateReportsAllFaultsAtOnce(t *testing.T) {
-	cfg := Config{LeaseTTL: -1, MaxClockDrift: -1, Profile: "x"}
-	for _, want := range []string{"node name", "cluster name", "lease TTL", "drift", "no peers", "profile"} {
+	cfg := Config{LeaseTTL: -1, MaxClockDrift: -1}
+	for _, want := range []string{"node name", "cluster name", "lease TTL", "drift", "no peers"} {
 		if err := cfg.Validate(); !strings.Contains(err.Error(), want) {
 			t.Errorf("%q is missing in: %v", want, err)
 		}

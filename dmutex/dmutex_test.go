@@ -11,6 +11,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/transport"
 )
 
@@ -95,7 +96,7 @@ func TestHolderThatIsCutOffIsToldBeforeTheNextHasTheLock(t *testing.T) {
 		receive(t, lease.Context().Done())
 		told := time.Now()
 		var lost *LostError
-		if !errors.As(context.Cause(lease.Context()), &lost) || lost.Reason != LossCutOff {
+		if !errors.As(context.Cause(lease.Context()), &lost) || lost.Reason != LossPartitioned {
 			t.Errorf("cause %v, want a LostError that says cut off", context.Cause(lease.Context()))
 		}
 		if limit := cut.Add(3 * time.Second); told.After(limit) {
@@ -119,7 +120,7 @@ func TestLockThatGivesUpReturnsAtOnceAndIsForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
-		lease := mustLock(t, w.node(1).Mutex("x", WithLabel("job"), WithPID(7)))
+		lease := mustLock(t, w.node(1).Mutex("x", WithLabel("job"), withPID(7)))
 		ctx, cancel := context.WithTimeout(t.Context(), 1500*time.Millisecond)
 		defer cancel()
 		begin := time.Now()
@@ -222,11 +223,11 @@ func TestPeersThatDifferAreToldAndTheOthersGoOn(t *testing.T) {
 			})
 		}
 		time.Sleep(5 * time.Second)
-		if _, err := w.node(7).Mutex("x").Lock(t.Context()); !errors.Is(err, ErrPeersDiffer) {
-			t.Errorf("lock on the odd one: %v, want ErrPeersDiffer", err)
+		if _, err := w.node(7).Mutex("x").Lock(t.Context()); !errors.Is(err, ErrConfigMismatch) {
+			t.Errorf("lock on the odd one: %v, want ErrConfigMismatch", err)
 		}
-		if err := w.node(7).Ready(); !errors.Is(err, ErrPeersDiffer) {
-			t.Errorf("ready of the odd one: %v, want ErrPeersDiffer", err)
+		if err := w.node(7).Ready(); !errors.Is(err, ErrConfigMismatch) {
+			t.Errorf("ready of the odd one: %v, want ErrConfigMismatch", err)
 		}
 		mustUnlock(t, mustLock(t, w.node(2).Mutex("x")))
 		if err := w.node(2).Ready(); err != nil {
@@ -241,14 +242,14 @@ func TestPeerElsewhereIsSilent(t *testing.T) {
 	for _, test := range []struct {
 		kind transport.MismatchKind
 		want error
-	}{{transport.MismatchName, ErrNoQuorum}, {transport.MismatchCluster, ErrPeersDiffer}} {
+	}{{transport.MismatchName, ErrNoQuorum}, {transport.MismatchCluster, ErrConfigMismatch}} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, 3)
 			defer w.close()
 			n := w.start("n01", nil)
 			time.Sleep(2 * n.cfg.LeaseTTL) // quarantined no longer
 			for _, name := range []string{"n02", "n03"} {
-				listener{n}.PeerMismatch(transport.MismatchError{Kind: test.kind, Peer: name})
+				n.net.PeerMismatch(transport.MismatchError{Kind: test.kind, Peer: name})
 			}
 			synctest.Wait()
 			if err := n.Ready(); !errors.Is(err, test.want) {
@@ -343,9 +344,9 @@ func TestWaitingBehindALocalCaller(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
 		first := mustLock(t, w.node(1).Mutex("x"))
-		told := make(chan Waiting, 16)
+		told := make(chan status.Waiting, 16)
 		done := make(chan *Lease, 1)
-		go func() { done <- mustLock(t, w.node(1).Mutex("x", OnWaiting(func(f Waiting) { told <- f }))) }()
+		go func() { done <- mustLock(t, w.node(1).Mutex("x", OnWaiting(func(f status.Waiting) { told <- f }))) }()
 		if f := receive(t, told); f.Holder != "n01" || !f.Holds {
 			t.Errorf("told %+v, want that n01 holds", f)
 		}
@@ -396,10 +397,4 @@ func TestStandaloneNodeGrantsAtOnce(t *testing.T) {
 	if err != nil || !ran {
 		t.Fatalf("Do: %v, ran %v, want nil and true", err, ran)
 	}
-	l := n.Locker("x")
-	l.Lock()
-	if _, err := n.Mutex("x").TryLock(t.Context()); !errors.Is(err, ErrBusy) {
-		t.Errorf("try while the Locker is locked: %v, want ErrBusy", err)
-	}
-	l.Unlock()
 }

@@ -15,7 +15,7 @@ func TestFirstGrantAfterARestartGoesToTheDead(t *testing.T) {
 		w := newWorld(t, 3).startPlain()
 		defer w.close()
 		ttl := w.node(1).cfg.LeaseTTL
-		held := mustLock(t, w.client("holder").Mutex("x", LongHold()))
+		held := mustLock(t, w.client("holder").Mutex("x", WithLongHold()))
 		waiter := w.client("waiter")
 		w.crash("n02")
 		w.link("holder", "n02", false) // so that the waiter comes first

@@ -16,7 +16,7 @@ func ExampleNode_Inspect() {
 	lease, _ := n.Mutex("nightly", dmutex.WithLabel("backup of db1")).Lock(ctx)
 	defer lease.Unlock()
 
-	info, err := n.Inspect(ctx)
+	info, err := n.Inspect(ctx, "")
 	for _, l := range info.Locks {
 		fmt.Printf("%s: %s on node %s, %d wait\n", l.Name, l.Holder.Label, l.Holder.Node, l.Waiting)
 	}
@@ -34,7 +34,7 @@ func ExampleNode_ForceUnlock() {
 	lease, _ := n.Mutex("nightly").Lock(ctx)
 
 	info, _ := n.InspectLock(ctx, "nightly")
-	forced, err := n.ForceUnlock(ctx, "nightly", "ops: it hangs", dmutex.IfHold(info.Holder.Hold))
+	forced, err := n.ForceUnlock(ctx, "nightly", info.Holder.LeaseID, "ops: it hangs")
 	fmt.Println("told node", forced.Node, err)
 
 	<-lease.Context().Done()
@@ -53,7 +53,7 @@ func ExampleOnWaiting() {
 	defer n.Close(ctx)
 	first, _ := n.Mutex("report").Lock(ctx)
 
-	second := n.Mutex("report", dmutex.OnWaiting(func(w dmutex.Waiting) {
+	second := n.Mutex("report", dmutex.OnWaiting(func(w status.Waiting) {
 		fmt.Println("waiting for node", w.Holder)
 		first.Unlock()
 	}))
@@ -64,36 +64,6 @@ func ExampleOnWaiting() {
 	fmt.Println(err)
 	// Output:
 	// waiting for node a
-	// <nil>
-}
-
-// Work that can pause does so when the lock may be lost, and goes on when it was
-// renewed after all.
-func ExampleOnLosing() {
-	ctx := context.Background()
-	n := startStandalone()
-	defer n.Close(ctx)
-
-	paused := make(chan bool, 16)
-	lease, err := n.Mutex("report", dmutex.OnLosing(func(l dmutex.Losing) {
-		select {
-		case paused <- !l.Renewed:
-		default:
-		}
-	})).Lock(ctx)
-	if err != nil {
-		fmt.Println(err)
-		return
-	}
-	select {
-	case <-paused:
-		fmt.Println("not renewed: pause")
-	case <-time.After(10 * time.Millisecond): // the work
-		fmt.Println("worked")
-	}
-	fmt.Println(lease.Unlock())
-	// Output:
-	// worked
 	// <nil>
 }
 
@@ -109,5 +79,5 @@ func ExampleConfig_client() {
 	fmt.Println(cfg.Validate())
 	// Output:
 	// <nil>
-	// dmutex: client "a" is on the list of peers: unset Client, or take another name
+	// dmutex: Config.Client: client "a" is on the list of peers: run it as a member, or give it another name
 }

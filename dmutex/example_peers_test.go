@@ -20,7 +20,7 @@ func ExampleNode_SetPeers() {
 		fmt.Println(err) // nothing has changed
 		return
 	}
-	for s := n.Lists(); s.InForce > 1; s = n.Lists() {
+	for s := n.Status().Lists; s.InForce > 1; s = n.Status().Lists {
 		fmt.Println(s.Summary) // 2 lists in force: b, c still have the old one
 		time.Sleep(time.Second)
 	}

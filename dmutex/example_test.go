@@ -140,7 +140,7 @@ func ExampleLease_Keep() {
 			fmt.Println("sent less than an hour ago")
 			return
 		}
-		fmt.Println("sending", lease.Keep(time.Hour))
+		fmt.Println("sending", (proxyLease{lease}).Detach(time.Hour))
 	}
 	// Output:
 	// sending <nil>
@@ -215,18 +215,6 @@ func ExampleLease_Token() {
 	// Output:
 	// true <nil>
 	// true <nil>
-}
-
-func ExampleNode_Locker() {
-	n := startStandalone()
-	defer n.Close(context.Background())
-
-	l := n.Locker("report")
-	l.Lock()
-	fmt.Println("locked")
-	l.Unlock()
-	// Output:
-	// locked
 }
 
 func ExampleLease_Context() {

@@ -52,7 +52,7 @@ func cutHolder(t *testing.T, seed uint64, deaf, dumb bool) (told, had time.Durat
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, []int{3, 5, 7}[seed%3])
-		w.net = newNetwork(faults{
+		w.net = newFakeNetwork(faults{
 			seed: seed, minDelay: time.Millisecond, maxDelay: time.Duration(1+rnd.IntN(50)) * time.Millisecond,
 		})
 		w.startAll()
@@ -70,7 +70,7 @@ func cutHolder(t *testing.T, seed uint64, deaf, dumb bool) (told, had time.Durat
 		cut := time.Now()
 		up(false)
 		time.AfterFunc(3*lanTTL, func() { up(true) })
-		told = lostAt(t, held, LossCutOff).Sub(cut)
+		told = lostAt(t, held, LossPartitioned).Sub(cut)
 		if late := w.sinceDeadline(held); late != 0 {
 			t.Errorf("seed %d: told %v after its own deadline, want at it", seed, late)
 		}
@@ -123,7 +123,7 @@ func TestB21CleanReleasePassesTheLockOnAtOnce(t *testing.T) {
 		t.Run(rtt.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, 7)
-				w.net = newNetwork(faults{seed: 1, minDelay: rtt / 2, maxDelay: rtt / 2})
+				w.net = newFakeNetwork(faults{seed: 1, minDelay: rtt / 2, maxDelay: rtt / 2})
 				w.startEach(func(c *Config) { c.LeaseTTL = 15 * time.Second })
 				defer w.close()
 				took := w.releases(t, 60, 5)
@@ -246,7 +246,7 @@ func mustLockWithin(t *testing.T, m *Mutex, limit time.Duration) *Lease {
 	defer cancel()
 	lease, err := m.Lock(ctx)
 	if err != nil {
-		t.Errorf("lock %q on %s: %v", m.Name(), m.node.Name(), err)
+		t.Errorf("lock %q on %s: %v", m.name, m.node.Name(), err)
 		runtime.Goexit()
 	}
 	return lease
@@ -255,7 +255,7 @@ func mustLockWithin(t *testing.T, m *Mutex, limit time.Duration) *Lease {
 // sent counts the messages of all nodes.
 func (w *world) sent() (sum uint64) {
 	for _, n := range w.nodes {
-		s := n.Stats()
+		s := n.Status().Counters
 		sum += s.LockMessages + s.KeepAlives
 	}
 	return sum

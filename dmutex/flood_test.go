@@ -29,12 +29,12 @@ func TestS02HalfHandshakes(t *testing.T) {
 		conns = append(conns, conn)
 		_, _ = conn.Write(starts[i%len(starts)]) // those that are too many are closed
 	}
-	eventually(t, "most to be turned away", func() bool { return g.target().Stats().Port.TooManyPending >= sockets-300 })
-	if open := g.target().Stats().Port.Open; open > 300 {
+	eventually(t, "most to be turned away", func() bool { return snapshot(g.target()).Port.TooManyPending >= sockets-300 })
+	if open := snapshot(g.target()).Port.Open; open > 300 {
 		t.Errorf("%d connections are open, want at most 256 that have said nothing, and the cluster's own", open)
 	}
 	g.goesOn()
-	eventually(t, "the others to be cut off", func() bool { return g.target().Stats().Port.Open < 30 })
+	eventually(t, "the others to be cut off", func() bool { return snapshot(g.target()).Port.Open < 30 })
 	g.goesOn()
 }
 
@@ -67,5 +67,5 @@ func TestS22ConnectAndClose(t *testing.T) {
 	began := time.Now()
 	mustUnlock(t, mustLock(t, client.Mutex("x")))
 	t.Logf("a newcomer has its first lock after %v", time.Since(began))
-	eventually(t, "what is left of the flood to be gone", func() bool { return g.target().Stats().Port.Open < 30 })
+	eventually(t, "what is left of the flood to be gone", func() bool { return snapshot(g.target()).Port.Open < 30 })
 }

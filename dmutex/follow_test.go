@@ -38,7 +38,7 @@ func (l *logs) grep(t *testing.T, id string) []string {
 			t.Fatal(err)
 		}
 		if fields[logfield.RequestID] != id {
-			if strings.Contains(line, `"`+id+`"`) && fields[logfield.Behind] != id && fields[logfield.Former] != id {
+			if strings.Contains(line, `"`+id+`"`) && fields[logfield.Behind] != id && fields[logfield.Replaces] != id {
 				t.Errorf("the id stands in another field: %s", line)
 			}
 			continue
@@ -65,7 +65,7 @@ func TestFollowOneRequestThroughTheLogsOfAllNodes(t *testing.T) {
 		},
 		"forced": {
 			func(w *world, _ *Lease) error {
-				_, err := w.node(3).ForceUnlock(context.Background(), "x", "ann")
+				_, err := w.node(3).ForceUnlock(context.Background(), "x", "", "ann")
 				return err
 			},
 			[]string{"n01: lock was lost (forced)", "n01: the request ended here (released)", "n02: the request ended here (released)"},
@@ -87,7 +87,7 @@ func TestFollowOneRequestThroughTheLogsOfAllNodes(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var all logs
-			w := newWorld(t, 3).startEach(func(c *Config) { c.Logger, c.DisableRotation = all.logger(), true })
+			w := newWorld(t, 3).startEach(func(c *Config) { c.Logger, c.hooks.NoRotation = all.logger(), true })
 			defer w.close()
 			lease := mustLock(t, w.node(1).Mutex("x"))
 			if _, err := lease.Token(t.Context()); err != nil {
@@ -96,24 +96,24 @@ func TestFollowOneRequestThroughTheLogsOfAllNodes(t *testing.T) {
 			next := lockLater(t.Context(), w.node(3).Mutex("x"))
 			time.Sleep(time.Second)
 			info := inspectLock(t, w.node(3), "x")
-			if info.Holder.ID != lease.ID() || info.Holder.Hold != lease.Hold() {
-				t.Errorf("%s: inspected as %s, %s, the lease says %s, %s", name, info.Holder.ID, info.Holder.Hold, lease.ID(), lease.Hold())
+			if info.Holder.RequestID != lease.RequestID() || info.Holder.LeaseID != lease.ID() {
+				t.Errorf("%s: inspected as %s, %s, the lease says %s, %s", name, info.Holder.RequestID, info.Holder.LeaseID, lease.RequestID(), lease.ID())
 			}
-			waiter := info.Waiters[0].ID
+			waiter := info.Waiters[0].RequestID
 			if err := c.end(w, lease); err != nil {
 				t.Fatal(err)
 			}
 			second := receive(t, next).lease
 			time.Sleep(2 * lanTTL)
-			got := all.grep(t, lease.ID())
+			got := all.grep(t, lease.RequestID())
 			begin := []string{"n01: asks members for the lock", "n01: granted the lock", "n02: granted the lock", "n01: has the lock", "n01: has a fencing token"}
 			for _, line := range append(begin, c.want...) {
 				if !slices.Contains(got, line) {
 					t.Errorf("%s: want %q among %q", name, line, got)
 				}
 			}
-			if second.ID() != waiter {
-				t.Errorf("%s: the waiter was inspected as %s and got the lock as %s", name, waiter, second.ID())
+			if second.RequestID() != waiter {
+				t.Errorf("%s: the waiter was inspected as %s and got the lock as %s", name, waiter, second.RequestID())
 			}
 			got = all.grep(t, waiter)
 			for _, line := range []string{"n03: asks members for the lock", "n02: put the request into the queue", "n02: granted the lock", "n03: has the lock"} {
@@ -136,14 +136,14 @@ func TestAuditLineAndChangedLevel(t *testing.T) {
 		w := newWorld(t, 3).startEach(func(c *Config) { c.Logger = log })
 		defer w.close()
 		quietly := mustLock(t, w.node(1).Mutex("x"))
-		if got := all.grep(t, quietly.ID()); len(got) > 0 {
+		if got := all.grep(t, quietly.RequestID()); len(got) > 0 {
 			t.Errorf("at level info: %q", got)
 		}
-		if _, err := w.node(2).ForceUnlock(t.Context(), "x", "ann"); err != nil {
+		if _, err := w.node(2).ForceUnlock(t.Context(), "x", "", "ann"); err != nil {
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		for _, field := range []string{`"audit":true`, `"who":"ann"`, `"holder":"n01"`, `"hold":"` + quietly.Hold() + `"`, `"id":"` + quietly.ID() + `"`} {
+		for _, field := range []string{`"audit":true`, `"who":"ann"`, `"holder":"n01"`, `"hold":"` + quietly.ID() + `"`, `"id":"` + quietly.RequestID() + `"`} {
 			if !strings.Contains(all.out.String(), field) {
 				t.Errorf("want %s in %s", field, all.out.String())
 			}
@@ -151,7 +151,7 @@ func TestAuditLineAndChangedLevel(t *testing.T) {
 		log.SetLevel(logrus.DebugLevel)
 		time.Sleep(lanTTL / 8)
 		loudly := mustLock(t, w.node(1).Mutex("x"))
-		if got := all.grep(t, loudly.ID()); !slices.Contains(got, "n01: has the lock") {
+		if got := all.grep(t, loudly.RequestID()); !slices.Contains(got, "n01: has the lock") {
 			t.Errorf("at level debug: %q", got)
 		}
 		mustUnlock(t, loudly)

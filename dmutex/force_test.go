@@ -13,11 +13,11 @@ import (
 )
 
 // force forces a hold, within a minute.
-func force(t *testing.T, n *Node, opts ...ForceOption) (Forced, error) {
+func force(t *testing.T, n *Node, leaseID ...string) (status.Forced, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	return n.ForceUnlock(ctx, "L", "anna: job 7 is stuck", opts...)
+	return n.ForceUnlock(ctx, "L", strings.Join(leaseID, ""), "anna: job 7 is stuck")
 }
 
 // The victim is told one one-way delay after the operator has named its hold, two when it
@@ -46,15 +46,15 @@ func TestForceUnlock(t *testing.T) {
 			}
 			waiter := waitInBackground(t, w.nodes[c.waiter].Mutex("L"))
 			time.Sleep(time.Second)
-			seen := inspectLock(t, w.nodes[c.operator], "L").Holder.Hold
+			seen := inspectLock(t, w.nodes[c.operator], "L").Holder.LeaseID
 			began := time.Now()
 			told := make(chan time.Duration, 1)
 			go func() {
 				<-lease.Context().Done()
 				told <- time.Since(began)
 			}()
-			forced, err := force(t, w.nodes[c.operator], IfHold(seen))
-			if err != nil || forced.Node != c.holder || forced.Hold != seen {
+			forced, err := force(t, w.nodes[c.operator], seen)
+			if err != nil || forced.Node != c.holder || forced.LeaseID != seen {
 				t.Errorf("%+v: want the hold of %s ended, got %+v, %v", c, c.holder, forced, err)
 			}
 			if took := receive(t, told); took != c.delays*oneWay {
@@ -114,7 +114,7 @@ func lateForce(t *testing.T, n *Node, seen string, next *Lease) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	// Its node, a client too, says that it ended this very hold by force, which is true.
-	if _, err := n.ForceUnlock(ctx, "L", "late", IfHold(seen)); err != nil {
+	if _, err := n.ForceUnlock(ctx, "L", seen, "late"); err != nil {
 		t.Errorf("a late Force: got %v", err)
 	}
 	if next.Remaining() <= 0 {
@@ -136,9 +136,9 @@ func TestForceUnlockDuringHandOver(t *testing.T) {
 		first := mustLock(t, w.node(2).Mutex("L"))
 		local := waitInBackground(t, w.node(2).Mutex("L"))
 		time.Sleep(time.Second)
-		seen := inspectLock(t, w.node(1), "L").Holder.Hold
+		seen := inspectLock(t, w.node(1), "L").Holder.LeaseID
 		done := make(chan error, 1)
-		go func() { _, err := force(t, w.node(1), IfHold(seen)); done <- err }()
+		go func() { _, err := force(t, w.node(1), seen); done <- err }()
 		time.Sleep(oneWay / 2)
 		mustUnlock(t, first)
 		second := receive(t, local)
@@ -158,7 +158,7 @@ func TestForceUnlockOfAHolderCutOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
-		lease := mustLock(t, w.node(2).Mutex("L", LongHold()))
+		lease := mustLock(t, w.node(2).Mutex("L", WithLongHold()))
 		time.Sleep(time.Second)
 		w.net.SetLink("n01", "n02", false)
 		w.net.SetLink("n02", "n01", false)
@@ -168,13 +168,13 @@ func TestForceUnlockOfAHolderCutOff(t *testing.T) {
 		if err := context.Cause(lease.Context()); !errors.Is(err, ErrLost) {
 			t.Errorf("want it lost, got %v", err)
 		}
-		_ = mustLock(t, w.node(2).Mutex("L", LongHold()))
+		_ = mustLock(t, w.node(2).Mutex("L", WithLongHold()))
 		time.Sleep(time.Second)
 		w.net.Isolate("n02", true)
 		began := time.Now()
 		ctx, cancel := context.WithTimeout(context.Background(), 2500*time.Millisecond)
 		defer cancel()
-		_, err := w.node(1).ForceUnlock(ctx, "L", "anna")
+		_, err := w.node(1).ForceUnlock(ctx, "L", "", "anna")
 		if !errors.Is(err, ErrHolderSilent) || !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "3.3s") {
 			t.Errorf("want ErrHolderSilent that says when the hold ends, got %v", err)
 		}
@@ -222,16 +222,16 @@ func TestForceUnlockBesideInspections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
-		lease := mustLock(t, w.node(1).Mutex("L", LongHold()))
+		lease := mustLock(t, w.node(1).Mutex("L", WithLongHold()))
 		time.Sleep(time.Second)
 		w.net.SetLink("n03", "n02", false) // inspections wait for its answer
-		inspected := make(chan error, 10*maxInspects)
+		inspected := make(chan error, 10*maxInspections)
 		for range cap(inspected) {
-			go func() { _, err := w.node(2).Inspect(context.Background()); inspected <- err }()
+			go func() { _, err := w.node(2).Inspect(context.Background(), ""); inspected <- err }()
 		}
 		synctest.Wait()
 		began := time.Now()
-		if _, err := force(t, w.node(2), IfHold(lease.Hold())); err != nil || time.Since(began) > 4*oneWay {
+		if _, err := force(t, w.node(2), lease.ID()); err != nil || time.Since(began) > 4*oneWay {
 			t.Errorf("forced after %v, %v", time.Since(began), err)
 		}
 		for range cap(inspected) { // members answer so many a second, and some get no answer
@@ -260,7 +260,7 @@ func TestForceUnlockOfAFormerProcess(t *testing.T) {
 		for i := range w.peers {
 			begin := time.Now()
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-			_, err := w.node(i+1).ForceUnlock(ctx, "L", "ann", IfHold(info.Holder.Hold))
+			_, err := w.node(i+1).ForceUnlock(ctx, "L", info.Holder.LeaseID, "ann")
 			cancel()
 			if !errors.Is(err, ErrNotHeld) || time.Since(begin) > time.Second {
 				t.Errorf("through %s: %v after %v, want ErrNotHeld at once", w.node(i+1).Name(), err, time.Since(begin))
@@ -281,22 +281,22 @@ func TestForceUnlockRefuses(t *testing.T) {
 		w := newWorld(t, 1).startAll()
 		ctx := context.Background()
 		for what, call := range map[string]func() error{
-			"no name":               func() error { _, err := w.node(1).ForceUnlock(ctx, "", "x"); return err },
-			"no who":                func() error { _, err := w.node(1).ForceUnlock(ctx, "L", ""); return err },
-			"a newline":             func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "a\nb"); return err },
-			"no hold":               func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "x", IfHold("1.2")); return err },
-			"hold of an empty name": func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "x", IfHold("")); return err },
-			"an id":                 func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "x", IfHold("a.2.3.4")); return err },
+			"no name":               func() error { _, err := w.node(1).ForceUnlock(ctx, "", "", "x"); return err },
+			"no who":                func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "", ""); return err },
+			"a newline":             func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "", "a\nb"); return err },
+			"no hold":               func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "1.2", "x"); return err },
+			"hold of an empty name": func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "", "x"); return err },
+			"an id":                 func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "a.2.3.4", "x"); return err },
 		} {
 			if err := call(); !errors.Is(err, ErrInvalidName) {
 				t.Errorf("%s: want ErrInvalidName, got %v", what, err)
 			}
 		}
 		w.close()
-		if _, err := w.node(1).Inspect(ctx); !errors.Is(err, ErrClosed) {
+		if _, err := w.node(1).Inspect(ctx, ""); !errors.Is(err, ErrClosed) {
 			t.Errorf("want ErrClosed, got %v", err)
 		}
-		if _, err := w.node(1).ForceUnlock(ctx, "L", "x"); !errors.Is(err, ErrClosed) {
+		if _, err := w.node(1).ForceUnlock(ctx, "L", "", "x"); !errors.Is(err, ErrClosed) {
 			t.Errorf("want ErrClosed, got %v", err)
 		}
 	})

@@ -1,6 +1,7 @@
 package dmutex
 
 import (
+	"github.com/treequorum/dmutex/dmutex/status"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,14 +16,14 @@ func TestMembersDistinguishDownFromUnreachable(t *testing.T) {
 			w.net.SetLink("n03", "n01", up)
 			time.Sleep(time.Minute)
 		}
-		third := func() MemberStatus { return w.node(1).Members()[2] }
+		third := func() status.Member { return w.node(1).Status().Members[2] }
 
 		setLink(false)
-		if m := third(); m.Up || !m.Unreachable || !m.DownSince.IsZero() {
+		if m := third(); m.State != status.StateUnreachable || !m.DownSince.IsZero() {
 			t.Errorf("behind a broken link: %+v, want it unreachable", m)
 		}
 		setLink(true)
-		if m := third(); !m.Up || m.Unreachable {
+		if m := third(); m.State != status.StateUp {
 			t.Errorf("after the link has healed: %+v, want it up", m)
 		}
 
@@ -30,11 +31,11 @@ func TestMembersDistinguishDownFromUnreachable(t *testing.T) {
 		crash(w.node(3))
 		for range 60 {
 			time.Sleep(time.Second / 4)
-			if m := third(); m.Unreachable {
+			if m := third(); m.State == status.StateUnreachable {
 				t.Fatalf("%v after a crash: %+v, want it down", time.Since(crashed), m)
 			}
 		}
-		if m := third(); m.Up || !m.DownSince.After(crashed) || m.Addr != "n03:1" || m.Version != Version() {
+		if m := third(); m.State != status.StateDown || !m.DownSince.After(crashed) || m.Addr != "n03:1" || m.Version != Version() {
 			t.Errorf("after a crash: %+v, want it down, with the time, its address and its version", m)
 		}
 	})

@@ -75,7 +75,7 @@ func TestHistoryIsThatOfOneLock(t *testing.T) {
 	var h record
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 5)
-		w.net = newNetwork(faults{
+		w.net = newFakeNetwork(faults{
 			seed: 7, minDelay: time.Millisecond, maxDelay: 30 * time.Millisecond, loss: 0.05, duplicate: 0.1, reorder: true,
 		})
 		w.startAll()

@@ -103,7 +103,7 @@ func TestKeepHoldsUntilThen(t *testing.T) {
 			t.Helper()
 			lease, err := c.Node("n01").Mutex("x").Lock(t.Context())
 			if err == nil {
-				err = lease.Keep(d)
+				err = (proxyLease{lease}).Detach(d)
 			}
 			if err != nil {
 				t.Fatal(err)
@@ -115,15 +115,15 @@ func TestKeepHoldsUntilThen(t *testing.T) {
 		if err != nil || info.Holder == nil {
 			t.Fatalf("no holder: %+v, %v", info, err)
 		}
-		wantBetween(t, "others see it kept for", info.Holder.Kept, time.Hour-time.Second, time.Hour)
+		wantBetween(t, "others see it kept for", info.Holder.Detached, time.Hour-time.Second, time.Hour)
 		wantBetween(t, "kept for", waitFor(t, c.Node("n02")), time.Hour-time.Second, time.Hour+100*time.Millisecond)
 
 		lease := keep(time.Hour)
-		if err := lease.Keep(time.Minute); err != nil {
+		if err := (proxyLease{lease}).Detach(time.Minute); err != nil {
 			t.Error(err)
 		}
 		wantBetween(t, "kept for less after all", waitFor(t, c.Node("n02")), time.Minute-time.Second, time.Minute+100*time.Millisecond)
-		if err := lease.Keep(time.Minute); !errors.Is(err, dmutex.ErrNotHeld) {
+		if err := (proxyLease{lease}).Detach(time.Minute); !errors.Is(err, dmutex.ErrNotHeld) {
 			t.Errorf("Keep after the end: %v, want ErrNotHeld", err)
 		}
 
@@ -142,7 +142,7 @@ func TestKeepOutlivesClose(t *testing.T) {
 		for name, keeps := range map[string]bool{"x": true, "other": false} {
 			lease, err := n.Mutex(name).Lock(t.Context())
 			if err == nil && keeps {
-				err = lease.Keep(time.Hour)
+				err = (proxyLease{lease}).Detach(time.Hour)
 			}
 			if err != nil {
 				t.Fatal(err)

@@ -3,6 +3,7 @@ package dmutex
 import (
 	"context"
 	"errors"
+	"github.com/treequorum/dmutex/dmutex/status"
 	"slices"
 	"strings"
 	"sync"
@@ -11,14 +12,20 @@ import (
 	"time"
 )
 
-// warnings collects what OnLosing is told, with the virtual time of it.
-type warnings struct {
-	told []Losing
-	at   []time.Time
+// warnings collects the events EventLosing and EventRenewed of n01.
+type warnings struct{ told []Event }
+
+func (w *warnings) listen(c *Config) {
+	c.OnEvent = func(e Event) {
+		if c.Name == "n01" && (e.Kind == EventLosing || e.Kind == EventRenewed) {
+			w.told = append(w.told, e)
+		}
+	}
 }
 
-func (w *warnings) option() Option {
-	return OnLosing(func(l Losing) { w.told, w.at = append(w.told, l), append(w.at, time.Now()) })
+func isLosing(l *Lease) bool {
+	since, _ := proxyLease{l}.Renewal()
+	return since > 0
 }
 
 // A holder that is cut off is warned before it loses the lock, in time for what ends
@@ -31,15 +38,15 @@ func TestLosingIsToldBeforeTheLoss(t *testing.T) {
 		held time.Duration // for how long it is held before the cut
 		lead time.Duration // how long before the loss the warning comes at least
 	}{
-		{"by grants of a majority", []Option{LongHold()}, 2 * time.Second, 3 * time.Second / 6},
+		{"by grants of a majority", []Option{WithLongHold()}, 2 * time.Second, 3 * time.Second / 6},
 		{"by votes", nil, 100 * time.Millisecond, 90 * time.Millisecond},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, 3).startAll()
-				defer w.close()
 				var seen warnings
-				lease := mustLock(t, w.node(1).Mutex("x", append(tt.opts, seen.option())...))
+				w := newWorld(t, 3).startEach(seen.listen)
+				defer w.close()
+				lease := mustLock(t, w.node(1).Mutex("x", tt.opts...))
 				ended := lease.Context()
 				time.Sleep(tt.held)
 				w.net.Isolate("n01", true)
@@ -49,7 +56,7 @@ func TestLosingIsToldBeforeTheLoss(t *testing.T) {
 				if len(seen.told) != 1 {
 					t.Fatalf("%d warnings: %+v, want 1", len(seen.told), seen.told)
 				}
-				warning, lead := seen.told[0], lostAt.Sub(seen.at[0])
+				warning, lead := seen.told[0], lostAt.Sub(seen.told[0].Time)
 				if lead != warning.Remaining {
 					t.Errorf("warned %v before the loss, and told %v", lead, warning.Remaining)
 				}
@@ -61,17 +68,14 @@ func TestLosingIsToldBeforeTheLoss(t *testing.T) {
 					t.Errorf("missing %v, want %v", warning.Missing, others)
 				}
 				var lost *LostError
-				if !errors.As(context.Cause(ended), &lost) || lost.Reason != LossCutOff {
+				if !errors.As(context.Cause(ended), &lost) || lost.Reason != LossPartitioned {
 					t.Fatalf("cause %v, want a LostError: cut off", context.Cause(ended))
 				}
-				if got, want := lost.Since, warning.Since+lead; got != want {
+				if got, want := lost.Unrenewed, warning.Unrenewed+lead; got != want {
 					t.Errorf("not renewed for %v, want %v", got, want)
 				}
 				if !slices.Equal(lost.Missing, others) {
 					t.Errorf("the loss says that %v are missing, want %v", lost.Missing, others)
-				}
-				if state, ok := lease.Losing(); !ok || state.Since != warning.Since {
-					t.Errorf("Losing after the loss: %+v, %v, want what the warning said", state, ok)
 				}
 			})
 		})
@@ -83,18 +87,18 @@ func TestGiveUpIsALoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
-		lease := mustLock(t, w.node(1).Mutex("x", LongHold()))
+		lease := mustLock(t, w.node(1).Mutex("x", WithLongHold()))
 		w.net.Isolate("n01", true)
 		time.Sleep(2 * time.Second)
 		w.net.Isolate("n01", false)
-		lease.GiveUp()
-		lease.GiveUp()
+		(proxyLease{lease}).GiveUp()
+		(proxyLease{lease}).GiveUp()
 		lost, ok := errors.AsType[*LostError](context.Cause(lease.Context()))
 		if !ok || lost.Reason != LossGivenUp || !slices.Equal(lost.Missing, []string{"n02", "n03"}) {
 			t.Errorf("the loss is %v, want it given up, with no answer from the others", lost)
 		}
-		if stats, metric := w.node(1).Stats().Lost, readMetrics(t, w.node(1))["dmutex_losses_total{given up}"]; stats != 1 || metric != 1 {
-			t.Errorf("Stats counts %d losses and the metric %v, want 1", stats, metric)
+		if got := w.node(1).Status().Counters.Lost; got != 1 {
+			t.Errorf("%d losses are counted, want 1", got)
 		}
 		began := time.Now()
 		mustUnlock(t, mustLock(t, w.node(2).Mutex("x")))
@@ -107,21 +111,21 @@ func TestGiveUpIsALoss(t *testing.T) {
 // A cut that heals in time is told as over, and the lease goes on.
 func TestLosingIsTakenBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3).startAll()
-		defer w.close()
 		var seen warnings
-		lease := mustLock(t, w.node(1).Mutex("x", LongHold(), seen.option()))
+		w := newWorld(t, 3).startEach(seen.listen)
+		defer w.close()
+		lease := mustLock(t, w.node(1).Mutex("x", WithLongHold()))
 		time.Sleep(2 * time.Second)
 		for i := range 3 {
 			w.net.Isolate("n01", true)
 			time.Sleep(1800 * time.Millisecond) // of T(1-d) = 2.7 s
-			if _, losing := lease.Losing(); !losing {
+			if !isLosing(lease) {
 				t.Errorf("cut %d: Losing says that it is renewed", i)
 			}
 			w.net.Isolate("n01", false)
 			time.Sleep(3 * time.Second)
-			if state, losing := lease.Losing(); losing {
-				t.Errorf("healed %d: Losing says %+v", i, state)
+			if isLosing(lease) {
+				t.Errorf("healed %d: the lease is still about to be lost", i)
 			}
 		}
 		synctest.Wait() // for the callback
@@ -129,8 +133,8 @@ func TestLosingIsTakenBack(t *testing.T) {
 			t.Fatalf("told %d times: %+v, want 6: three warnings, each taken back", len(seen.told), seen.told)
 		}
 		for i, told := range seen.told {
-			if told.Renewed != (i%2 == 1) {
-				t.Errorf("number %d: renewed %v: warnings and their ends must alternate", i, told.Renewed)
+			if (told.Kind == EventRenewed) != (i%2 == 1) {
+				t.Errorf("number %d: %v: warnings and their ends must alternate", i, told.Kind)
 			}
 		}
 		mustUnlock(t, lease)
@@ -148,11 +152,11 @@ func TestNoWarningWithoutReason(t *testing.T) {
 					w.net.SetDelay(from.Name, to.Name, oneWay, oneWay)
 				}
 			}
-			w.startAll()
-			defer w.close()
 			var seen warnings
+			w.startEach(seen.listen)
+			defer w.close()
 			for range 20 {
-				lease := mustLock(t, w.node(1).Mutex("x", seen.option()))
+				lease := mustLock(t, w.node(1).Mutex("x"))
 				time.Sleep(2 * time.Second)
 				mustUnlock(t, lease)
 			}
@@ -168,13 +172,13 @@ func TestNoWarningWithoutReason(t *testing.T) {
 // and Close is over in 5 s.
 func TestBlockedCallbacksHoldNothingUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3).startAll()
 		release := make(chan struct{})
 		block := func() { <-release }
+		w := newWorld(t, 3).startEach(func(c *Config) { c.OnEvent = func(Event) { block() } })
 		one, two := w.node(1), w.node(2)
 		other := mustLock(t, two.Mutex("waited for"))
-		waiting := lockLater(t.Context(), one.Mutex("waited for", OnWaiting(func(Waiting) { block() })))
-		held := mustLock(t, one.Mutex("held", OnLosing(func(Losing) { block() })))
+		waiting := lockLater(t.Context(), one.Mutex("waited for", OnWaiting(func(status.Waiting) { block() })))
+		held := mustLock(t, one.Mutex("held"))
 		ended := held.Context()
 		time.Sleep(time.Second)
 		next := lockLater(t.Context(), two.Mutex("held"))
@@ -183,7 +187,7 @@ func TestBlockedCallbacksHoldNothingUp(t *testing.T) {
 		if g.err != nil || ended.Err() == nil {
 			t.Errorf("the next one: %v; the context of the one before: %v; want it over", g.err, ended.Err())
 		}
-		if _, losing := held.Losing(); !losing {
+		if !isLosing(held) {
 			t.Error("the blocked callback was never called: nothing is shown")
 		}
 		if _, err := one.Mutex("held").TryLock(t.Context()); !errors.Is(err, ErrNoQuorum) {
@@ -213,7 +217,7 @@ func TestBlockedOnWaitingDelaysNoLock(t *testing.T) {
 		release := make(chan struct{})
 		defer close(release)
 		called := make(chan struct{}, 1)
-		blocks := OnWaiting(func(Waiting) { called <- struct{}{}; <-release })
+		blocks := OnWaiting(func(status.Waiting) { called <- struct{}{}; <-release })
 		first := mustLock(t, w.node(1).Mutex("x"))
 		second := lockLater(t.Context(), w.node(2).Mutex("x", blocks))
 		receive(t, called)
@@ -236,37 +240,23 @@ func TestCallbacksAreToldTheLatest(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
 		var ahead []int
-		waits := OnWaiting(func(f Waiting) {
+		waits := OnWaiting(func(f status.Waiting) {
 			ahead = append(ahead, f.Ahead)
-			time.Sleep(time.Minute)
-		})
-		var losing []bool
-		warns := OnLosing(func(l Losing) {
-			losing = append(losing, l.Renewed)
 			time.Sleep(time.Minute)
 		})
 		first := mustLock(t, w.node(2).Mutex("x"))
 		second := lockLater(t.Context(), w.node(3).Mutex("x"))
 		time.Sleep(time.Second)
-		third := lockLater(t.Context(), w.node(1).Mutex("x", LongHold(), warns, waits))
+		third := lockLater(t.Context(), w.node(1).Mutex("x", WithLongHold(), waits))
 		time.Sleep(time.Second)
 		mustUnlock(t, first)
 		mustUnlock(t, receive(t, second).lease)
 		lease := receive(t, third).lease
-		for range 3 {
-			time.Sleep(3 * time.Second)
-			w.net.Isolate("n01", true)
-			time.Sleep(1800 * time.Millisecond) // of T(1-d) = 2.7 s
-			w.net.Isolate("n01", false)
-		}
 		time.Sleep(3 * time.Minute)
 		mustUnlock(t, lease)
 		synctest.Wait()
 		if len(ahead) == 0 || len(ahead) > 2 {
 			t.Errorf("OnWaiting was told %v ahead, want once or twice", ahead)
-		}
-		if want := []bool{false, true}; !slices.Equal(losing, want) {
-			t.Errorf("OnLosing was told renewed %v, want %v: the first warning, and that it is over", losing, want)
 		}
 	})
 }
@@ -285,7 +275,7 @@ func TestTokenSaysWhoIsMissing(t *testing.T) {
 		defer cancel()
 		_, err := lease.Token(ctx)
 		const want = `dmutex: lock "x" is held, but has no fencing token yet: no answer from n03 (1 of 3 members); ` +
-			`members that were restarted must first ask the others which tokens were given; start those that are down: `
+			`restarted members must first learn the highest token from the others; start the members that are down: `
 		if !errors.Is(err, ErrNoQuorum) || !errors.Is(err, context.DeadlineExceeded) || !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("token: %v, want %s", err, want)
 		}
@@ -361,7 +351,7 @@ func TestLongHoldOutlastsVotesAlsoUnderContention(t *testing.T) {
 		var wg sync.WaitGroup
 		for i := range 14 {
 			wg.Go(func() {
-				lease := mustLock(t, w.node(i%7+1).Mutex("x", LongHold()))
+				lease := mustLock(t, w.node(i%7+1).Mutex("x", WithLongHold()))
 				for range 20 {
 					time.Sleep(50 * time.Millisecond)
 					if left := lease.Remaining(); left < 2*time.Second {
@@ -383,7 +373,7 @@ func TestLongHoldIsToldWhenAMajorityHasGranted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 7).startAll()
 		defer w.close()
-		m := w.node(1).Mutex("x", LongHold())
+		m := w.node(1).Mutex("x", WithLongHold())
 		ctx, cancel := context.WithTimeout(t.Context(), 2*oneWay+oneWay/2) // has the tree quorum, not yet the majority
 		defer cancel()
 		if _, err := m.Lock(ctx); !errors.Is(err, context.DeadlineExceeded) {

@@ -9,8 +9,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/treequorum/dmutex/node"
 )
 
 // Lock and Unlock read the clock once each, and Lock once more to see that the lease is still held.
@@ -88,7 +86,7 @@ func TestBusyCallerYields(t *testing.T) {
 func TestPanicInATurnEndsTheProgram(t *testing.T) {
 	if os.Getenv("TEST_PANIC") != "" {
 		defer func() { _ = recover(); os.Exit(3) }()
-		startTCP(t, 1)[0].step(func(*node.Node, node.Instant) { panic("in a turn") })
+		startTCP(t, 1)[0].step(func(*loop) { panic("in a turn") })
 	}
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
 	cmd.Env = append(os.Environ(), "TEST_PANIC=1")

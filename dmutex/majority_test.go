@@ -10,7 +10,7 @@ import (
 )
 
 // plain gives all locks the same root, so that 4, 2 and 1 of seven are a whole path.
-func plain(c *Config) { c.DisableRotation = true }
+func plain(c *Config) { c.hooks.NoRotation = true }
 
 // crash ends a node without a word to the others.
 func (w *world) crash(name string) {
@@ -83,7 +83,7 @@ func TestMajorityTakesOverWhenAPathIsKilled(t *testing.T) {
 func lockMessagesOf(w *world) uint64 {
 	var sum uint64
 	for _, n := range w.nodes {
-		sum += n.Stats().LockMessages
+		sum += n.Status().Counters.LockMessages
 	}
 	return sum
 }
@@ -142,7 +142,7 @@ func TestTreeOnlyNeedsAPathAndNothingElse(t *testing.T) {
 				w := newWorld(t, 7)
 				defer w.close()
 				for _, name := range tt.up {
-					w.start(name, func(c *Config) { c.DisableRotation, c.TreeOnly = true, true })
+					w.start(name, func(c *Config) { c.hooks.NoRotation, c.hooks.TreeOnly = true, true })
 				}
 				time.Sleep(4 * time.Second)
 				ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
@@ -249,7 +249,7 @@ func TestMembersThatStartAreNotCalledMissing(t *testing.T) {
 		if !ok || fmt.Sprint(none.Starting) != "[n01 n02]" || fmt.Sprint(none.Missing) != "[n03]" {
 			t.Errorf("lock: %v, want n01 and n02 starting and n03 missing", err)
 		}
-		if err := w.node(1).Ready(); !errors.As(err, new(*QuarantineError)) {
+		if err := w.node(1).Ready(); !errors.Is(err, ErrStarting) {
 			t.Errorf("ready: %v, want that it is quarantined", err)
 		}
 		time.Sleep(4 * time.Second)
@@ -265,13 +265,13 @@ func TestReadyWithTreeOnlyNeedsAQuorumOfTheTree(t *testing.T) {
 		w := newWorld(t, 7)
 		defer w.close()
 		for _, name := range []string{"n03", "n05", "n06", "n07"} {
-			w.start(name, func(c *Config) { c.DisableRotation, c.TreeOnly = true, true })
+			w.start(name, func(c *Config) { c.hooks.NoRotation, c.hooks.TreeOnly = true, true })
 		}
 		time.Sleep(5 * time.Second)
 		if err := w.node(3).Ready(); !errors.Is(err, ErrNoQuorum) {
 			t.Errorf("ready with 3, 5, 6, 7: %v, want ErrNoQuorum", err)
 		}
-		w.start("n04", func(c *Config) { c.DisableRotation, c.TreeOnly = true, true })
+		w.start("n04", func(c *Config) { c.hooks.NoRotation, c.hooks.TreeOnly = true, true })
 		time.Sleep(5 * time.Second)
 		if err := w.node(3).Ready(); err != nil {
 			t.Errorf("ready with 4 too: %v, want nil", err)

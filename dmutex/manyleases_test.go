@@ -35,10 +35,16 @@ func holdMany(t *testing.T, n *Node, opts ...Option) []*Lease {
 
 func TestEachOfManyLeasesHasACurrentDeadlineAndIsWarnedBeforeItsLoss(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3).startAll()
-		defer w.close()
 		var warned atomic.Int32
-		leases := holdMany(t, w.node(1), OnLosing(func(Losing) { warned.Add(1) }))
+		w := newWorld(t, 3).startEach(func(c *Config) {
+			c.OnEvent = func(e Event) {
+				if e.Kind == EventLosing {
+					warned.Add(1)
+				}
+			}
+		})
+		defer w.close()
+		leases := holdMany(t, w.node(1))
 		time.Sleep(2 * lanTTL)
 		want := lanTTL*9/10 - lanTTL/16 - 2*oneWay // The last KeepAlive is at most T/16 old.
 		for _, lease := range leases {

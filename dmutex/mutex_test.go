@@ -9,40 +9,6 @@ import (
 	"time"
 )
 
-// The user of a Locker does not learn of a loss. Nobody else gets in before it has called
-// Unlock, which ends its own hold and not that of the next.
-func TestLockerKeepsItsUsersApartAfterALoss(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3).startAll()
-		defer w.close()
-		l := w.node(1).Locker("x")
-		l.Lock()
-		w.net.Isolate("n01", true)
-		time.Sleep(2 * lanTTL)
-		w.net.Isolate("n01", false)
-
-		in, leave := make(chan struct{}, 2), make(chan struct{})
-		for range 2 {
-			go func() {
-				l.Lock()
-				in <- struct{}{}
-				<-leave
-				l.Unlock()
-			}()
-		}
-		for _, unlock := range []func(){l.Unlock, func() { leave <- struct{}{} }} {
-			time.Sleep(2 * lanTTL)
-			if len(in) > 0 {
-				t.Error("another user is in, before the one inside has unlocked")
-			}
-			unlock()
-			receive(t, in)
-		}
-		leave <- struct{}{}
-		mustUnlock(t, mustLock(t, w.node(2).Mutex("x")))
-	})
-}
-
 // lateContext runs f when somebody asks for its error for the second time: Lock does once
 // it has been given the lease, and has not returned yet.
 type lateContext struct {
@@ -89,9 +55,9 @@ func TestCloseTellsLossesAsLosses(t *testing.T) {
 		defer w.close()
 		n := w.node(1)
 		lease := mustLock(t, n.Mutex("x"))
-		var loss float64
+		var loss uint64
 		context.AfterFunc(lease.Context(), func() {
-			loss = readMetrics(t, n)["dmutex_losses_total{closed}"]
+			loss = n.Status().Counters.Lost
 			if err := lease.Unlock(); !errors.Is(err, ErrLost) {
 				t.Errorf("unlock: %v, want ErrLost", err)
 			}
@@ -99,7 +65,7 @@ func TestCloseTellsLossesAsLosses(t *testing.T) {
 		if err := n.Close(context.Background()); err != nil {
 			t.Error(err)
 		}
-		got := l.of("n01", lease.ID())
+		got := l.of("n01", lease.RequestID())
 		if !slices.Contains(got, `n01 lost x closed ""`) || slices.Contains(got, "n01 released x after 0s") || loss != 1 {
 			t.Errorf("told %q and counted %v losses, want one loss and no release", got, loss)
 		}
@@ -129,7 +95,7 @@ func TestCloseEndsWhoGetsTheLockMeanwhile(t *testing.T) {
 				}
 				_ = lease.Unlock()
 			}
-			go lock(LongHold())
+			go lock(WithLongHold())
 			time.Sleep(time.Millisecond)
 			go lock()
 			time.Sleep(time.Duration(ms) * time.Millisecond)

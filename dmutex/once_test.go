@@ -175,16 +175,16 @@ func TestDoneWorkIsRemembered(t *testing.T) {
 		expect("after a cut of 2 T", "n01", false)
 
 		info, err := c.Node("n02").InspectLock(t.Context(), "job:done")
-		if err != nil || info.Holder == nil || info.Holder.Node != "n03" || info.Holder.Label != "done" || info.Holder.Kept < 55*time.Minute ||
+		if err != nil || info.Holder == nil || info.Holder.Node != "n03" || info.Holder.Label != "done" || info.Holder.Detached < 55*time.Minute ||
 			info.Holder.Since < 2*keepTTL {
 			t.Errorf("job:done is %+v, %v, want it held by n03 since before the cut, for most of an hour", info.Holder, err)
 		}
 		for host, want := range map[string]int{"n01": 0, "n03": 1} {
-			if got := testutil.CollectAndCount(c.Node(host).Collector(), "dmutex_done"); got != want {
+			if got := testutil.CollectAndCount(metrics.NewCollector(c.Node(host)), "dmutex_done"); got != want {
 				t.Errorf("%s has %d metrics dmutex_done, want %d", host, got, want)
 			}
 		}
-		if _, err := c.Node("n02").ForceUnlock(t.Context(), "job:done", "again, please"); err != nil {
+		if _, err := c.Node("n02").ForceUnlock(t.Context(), "job:done", "", "again, please"); err != nil {
 			t.Error(err)
 		}
 		expect("after it was ended by force", "n02", true)
@@ -280,7 +280,7 @@ func TestWorkThatLostItsLockIsNotDone(t *testing.T) {
 func TestOnlyTheLabelMeansDone(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *dmutextest.Cluster) {
 		hold := func(label string) *dmutex.Lease {
-			lease, err := c.Node("n03").Mutex("job:done", dmutex.WithLabel(label), dmutex.WithPID(7)).Lock(t.Context())
+			lease, err := c.Node("n03").Mutex("job:done", dmutex.WithLabel(label), dmutex.withPID(7)).Lock(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -296,7 +296,7 @@ func TestOnlyTheLabelMeansDone(t *testing.T) {
 		began := time.Now()
 		var told dmutex.Waiting
 		ran, err := c.Node("n01").DoOnce(t.Context(), "job", time.Hour, func(context.Context) error { return nil },
-			dmutex.OnWaiting(func(w dmutex.Waiting) { told = w }))
+			dmutex.OnWaiting(func(w status.Waiting) { told = w }))
 		if !ran || err != nil {
 			t.Errorf("ran %v, %v, though nobody said that it is done", ran, err)
 		}

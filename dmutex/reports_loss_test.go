@@ -28,7 +28,7 @@ func TestB04WaiterWhoseSessionEndedIsNotGranted(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, 3).startEach(func(c *Config) { c.LeaseTTL, c.DisableRotation = ttl, true })
+				w := newWorld(t, 3).startEach(func(c *Config) { c.LeaseTTL, c.hooks.NoRotation = ttl, true })
 				defer w.close()
 				a, b := w.client("a"), w.client("b")
 				held := mustLock(t, a.Mutex("x"))
@@ -58,7 +58,7 @@ func TestB04WaiterWhoseSessionEndedIsNotGranted(t *testing.T) {
 				if c.granted != (granted > 0) {
 					t.Errorf("b was sent %d grants, want some: %v", granted, c.granted)
 				}
-				if got := b.Stats().Acquired; got != 0 || w.tap.countLost() == 0 {
+				if got := b.Status().Counters.Acquired; got != 0 || w.tap.countLost() == 0 {
 					t.Errorf("b had %d leases, and %d of its messages were lost; want none, and some", got, w.tap.countLost())
 				}
 				t.Logf("grants sent to b: %d, its messages lost: %d", granted, w.tap.countLost())
@@ -84,7 +84,7 @@ func TestB05CutOffHolderIsToldBeforeAnybodyElseHolds(t *testing.T) {
 		r.enter("n01")
 		w.net.Isolate("n01", true)
 		next := lockLater(t.Context(), w.node(2).Mutex("x"))
-		told := lostAt(t, held, LossCutOff)
+		told := lostAt(t, held, LossPartitioned)
 		r.leave("n01")
 		if late := w.sinceDeadline(held); late != 0 {
 			t.Errorf("told %v after its own deadline, want at it", late)
@@ -112,7 +112,7 @@ func TestB05CutOffHolderIsToldBeforeAnybodyElseHolds(t *testing.T) {
 
 // sinceDeadline returns how long ago the lease's deadline was, as last told.
 func (w *world) sinceDeadline(l *Lease) time.Duration {
-	return time.Duration(l.node.now()) - l.BootDeadline()
+	return time.Duration(l.node.now()) - (proxyLease{l}).Deadline()
 }
 
 // All renewals failed at once with an error, somebody else led, and the old leader
@@ -128,7 +128,7 @@ func TestB06HolderWhoseRenewalsAreRefusedIsToldOnce(t *testing.T) {
 		w.tap.set(nil, func(m *node.Message) bool { return m.From == "a" })
 		refusing := time.Now()
 		next := lockLater(t.Context(), b.Mutex("x"))
-		told := lostAt(t, held, LossCutOff)
+		told := lostAt(t, held, LossPartitioned)
 		if late := w.sinceDeadline(held); late != 0 {
 			t.Errorf("told %v after its own deadline, want at it", late)
 		}
@@ -140,7 +140,7 @@ func TestB06HolderWhoseRenewalsAreRefusedIsToldOnce(t *testing.T) {
 			t.Errorf("unlock: %v, want ErrLost", err)
 		}
 		time.Sleep(10 * time.Second)
-		if got := a.Stats().Lost; times.Load() != 1 || got != 1 {
+		if got := a.Status().Counters.Lost; times.Load() != 1 || got != 1 {
 			t.Errorf("told %d times, %d losses counted, want 1 and 1", times.Load(), got)
 		}
 		perSecond := float64(refused) / told.Sub(refusing).Seconds()
@@ -169,8 +169,8 @@ func TestB07ShortLeaseTimeTakesNothingFromALongOne(t *testing.T) {
 		defer cancel()
 		waiting := lockLater(ctx, w.node(2).Mutex("x"))
 		for _, n := range []*Node{short, w.node(3)} {
-			if _, err := n.Mutex("x").Lock(ctx); !errors.Is(err, ErrPeersDiffer) {
-				t.Errorf("%s, whose lease time is short: %v, want ErrPeersDiffer", n.Name(), err)
+			if _, err := n.Mutex("x").Lock(ctx); !errors.Is(err, ErrConfigMismatch) {
+				t.Errorf("%s, whose lease time is short: %v, want ErrConfigMismatch", n.Name(), err)
 			}
 		}
 		if g := receive(t, waiting); !errors.Is(g.err, context.DeadlineExceeded) || !errors.Is(g.err, ErrBusy) {
@@ -243,7 +243,7 @@ func TestB10LateUnlockDoesNotTouchTheNextHolder(t *testing.T) {
 		shared := w.node(1).Mutex("x")
 		first := mustLock(t, shared)
 		w.net.Isolate("n01", true)
-		lostAt(t, first, LossCutOff)
+		lostAt(t, first, LossPartitioned)
 		w.net.Isolate("n01", false)
 		second := mustLock(t, shared)
 		if err := first.Unlock(); !errors.Is(err, ErrLost) {
@@ -287,7 +287,7 @@ func TestB11LostLeaseStaysLostThoughNobodyWantsIt(t *testing.T) {
 		if err := held.Unlock(); !errors.Is(err, ErrLost) {
 			t.Errorf("unlock: %v, want ErrLost", err)
 		}
-		if got := a.Stats(); got.Acquired != 1 || got.Lost != 1 {
+		if got := a.Status().Counters; got.Acquired != 1 || got.Lost != 1 {
 			t.Errorf("%d leases and %d losses, want 1 and 1", got.Acquired, got.Lost)
 		}
 		w.nothingLeft()

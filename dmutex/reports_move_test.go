@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
 )
 
@@ -26,7 +27,7 @@ type moving struct {
 func (m *moving) start(name string, peers []Peer) *Node {
 	m.t.Helper()
 	cfg := DefaultLocalConfig()
-	cfg.Name, cfg.Peers, cfg.DisableRotation = name, peers, true
+	cfg.Name, cfg.Peers, cfg.hooks.NoRotation = name, peers, true
 	cfg.LeaseTTL = 3 * time.Second // a busy machine may stand still for some
 	// Not one from which systems choose the source ports of connections: nobody is to
 	// listen at the address of before.
@@ -82,8 +83,8 @@ func TestB24MovedNodeIsTheSameNode(t *testing.T) {
 	held := mustLock(t, nodes[0].Mutex("x"))
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	told := make(chan Waiting, 16)
-	waiting := lockLater(ctx, nodes[root].Mutex("x", OnWaiting(func(f Waiting) { told <- f })))
+	told := make(chan status.Waiting, 16)
+	waiting := lockLater(ctx, nodes[root].Mutex("x", OnWaiting(func(f status.Waiting) { told <- f })))
 	for receive(t, told).Holder != "n01" { // at first it may only know who has not answered yet
 	}
 	// From T/3 on a holder has spare grants: whoever waits gave up what it had been granted.

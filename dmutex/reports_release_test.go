@@ -189,9 +189,9 @@ func TestB15TimedOutCallDoesNotTakeTheLockLater(t *testing.T) {
 			t.Fatal("a's Request was at the root before b had the lock: it was not delayed")
 		}
 		time.Sleep(5 * lanTTL)
-		if a.Stats().Acquired != 0 || lease.Remaining() == 0 || !arrived.Load() {
+		if a.Status().Counters.Acquired != 0 || lease.Remaining() == 0 || !arrived.Load() {
 			t.Errorf("a took the lock %d times, b has %v left, the late Request arrived: %v; want 0, some, and true",
-				a.Stats().Acquired, lease.Remaining(), arrived.Load())
+				a.Status().Counters.Acquired, lease.Remaining(), arrived.Load())
 		}
 		mustUnlock(t, lease)
 		time.Sleep(time.Second)
@@ -275,7 +275,7 @@ func TestB19DeadWaitersCostOneSessionNotOneEach(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 7).startAll()
 		defer w.close()
-		held := mustLock(t, w.client("a").Mutex("x", LongHold())) // it is not what the losses are for
+		held := mustLock(t, w.client("a").Mutex("x", WithLongHold())) // it is not what the losses are for
 		w.net.SetFaults(0.1, 0)
 		first := make(chan got, waiters)
 		var wg sync.WaitGroup
@@ -329,7 +329,7 @@ func TestB20OvertakingAndDoubledMessages(t *testing.T) {
 		t.Run(fmt.Sprint(members), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, members)
-				w.net = newNetwork(faults{seed: 20, maxDelay: most, duplicate: 1, reorder: true})
+				w.net = newFakeNetwork(faults{seed: 20, maxDelay: most, duplicate: 1, reorder: true})
 				w.startEach(func(c *Config) { c.LeaseTTL = 50 * time.Second }) // a round trip may take 2 s: below T/24 no answer counts as late
 				defer w.close()
 				released := make(map[string]bool)

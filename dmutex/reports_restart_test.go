@@ -51,7 +51,7 @@ func TestB01WipedGranterGrantsNothingForTheLeaseTime(t *testing.T) {
 				next := lockLater(t.Context(), b.Mutex("x"))
 				var free time.Time
 				if cut {
-					free = lostAt(t, held, LossCutOff)
+					free = lostAt(t, held, LossPartitioned)
 				} else {
 					time.Sleep(3 * lanTTL)
 					pending(t, next, "a holds still")
@@ -68,7 +68,7 @@ func TestB01WipedGranterGrantsNothingForTheLeaseTime(t *testing.T) {
 				}
 				mustUnlock(t, g.lease)
 				time.Sleep(2 * lanTTL)
-				mustUnlock(t, mustLock(t, b.Mutex("x", LongHold())))
+				mustUnlock(t, mustLock(t, b.Mutex("x", WithLongHold())))
 				w.tap.watch(nil)
 				if abstained := granted.Sub(wiped); granted.IsZero() || abstained < lanTTL*11/10 {
 					t.Errorf("n04 granted %v after its restart, want T(1+d) = %v at least", abstained, lanTTL*11/10)

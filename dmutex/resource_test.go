@@ -173,7 +173,7 @@ func lostAt(t *testing.T, l *Lease, reason LossReason) time.Time {
 func pause(n *Node, d time.Duration) <-chan struct{} {
 	resumed := make(chan struct{})
 	go func() {
-		n.step(func(*node.Node, node.Instant) { time.Sleep(d) })
+		n.step(func(*loop) { time.Sleep(d) })
 		close(resumed)
 	}()
 	return resumed
@@ -181,7 +181,7 @@ func pause(n *Node, d time.Duration) <-chan struct{} {
 
 // statusOf returns what the core of a node knows.
 func statusOf(n *Node) (s node.Status) {
-	n.step(func(c *node.Node, now node.Instant) { s = c.Status(now) })
+	n.step(func(l *loop) { s = l.core.Status(l.now) })
 	return s
 }
 
@@ -201,7 +201,7 @@ func (w *world) client(name string) *Node {
 	w.t.Helper()
 	cfg := w.node(1).cfg
 	n := w.start(name, func(c *Config) {
-		c.Client, c.LeaseTTL, c.DisableRotation, c.TreeOnly = true, cfg.LeaseTTL, cfg.DisableRotation, cfg.TreeOnly
+		c.Client, c.LeaseTTL, c.hooks.NoRotation, c.hooks.TreeOnly = true, cfg.LeaseTTL, cfg.hooks.NoRotation, cfg.hooks.TreeOnly
 	})
 	time.Sleep(cfg.LeaseTTL / 3)
 	return n
@@ -219,6 +219,6 @@ func (w *world) restart(name string) *Node {
 	cfg := w.nodes[name].cfg
 	w.crash(name)
 	return w.start(name, func(c *Config) {
-		c.Client, c.LeaseTTL, c.DisableRotation, c.TreeOnly = cfg.Client, cfg.LeaseTTL, cfg.DisableRotation, cfg.TreeOnly
+		c.Client, c.LeaseTTL, c.hooks.NoRotation, c.hooks.TreeOnly = cfg.Client, cfg.LeaseTTL, cfg.hooks.NoRotation, cfg.hooks.TreeOnly
 	})
 }

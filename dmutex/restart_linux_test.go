@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"github.com/treequorum/dmutex/dmutex/proxy"
 	"os"
 	"path/filepath"
 	"strings"
@@ -27,31 +28,31 @@ func (s *site) wantBusy(lock string, busy bool) {
 
 func TestLeaseWithTicketLivesThroughRestarts(t *testing.T) {
 	atSite(t, "run abc abc, wait", func(t *testing.T, s *site) {
-		before, plain := mustLock(t, s.nodes["a"].Mutex("l", WithTicket("t"))), mustLock(t, s.nodes["a"].Mutex("plain"))
+		before, plain := mustLock(t, s.nodes["a"].Mutex("l", withTicket("t"))), mustLock(t, s.nodes["a"].Mutex("plain"))
 		token, _ := before.Token(t.Context())
-		before.SetNote([]byte("note"))
+		proxyLease{before}.SetNote([]byte("note"))
 		s.run("a")
-		if err := before.Unlock(); !errors.Is(err, ErrSuspended) || !errors.Is(plain.Unlock(), ErrLost) {
-			t.Errorf("got %v, want ErrSuspended, and a loss without a ticket", err)
+		if err := before.Unlock(); !errors.Is(err, proxy.ErrSuspended) || !errors.Is(plain.Unlock(), ErrLost) {
+			t.Errorf("got %v, want proxy.ErrSuspended, and a loss without a ticket", err)
 		}
 		a := s.run("a")
-		if got := a.Unclaimed(); len(got) != 1 || got[0].Ticket != "t" || string(got[0].Note) != "note" {
+		if got := a.Proxy().Unclaimed(); len(got) != 1 || got[0].Ticket != "t" || string(got[0].Note) != "note" {
 			t.Errorf("got %q, want the lease with its note", got)
 		}
-		after, err := a.Mutex("l", WithTicket("t")).Claim(t.Context())
+		after, err := a.Proxy().Claim(t.Context(), "l", "t")
 		if err != nil {
 			t.Fatal(err)
 		}
-		if again, _ := after.Token(t.Context()); again != token || after.Hold() != before.Hold() {
+		if again, _ := after.Token(t.Context()); again != token || after.ID() != before.ID() {
 			t.Errorf("got %v with token %d, want %v with %d", after, again, before, token)
 		}
-		if _, err := a.Mutex("l", WithTicket("t")).Claim(t.Context()); !errors.Is(err, ErrNotHeld) {
+		if _, err := a.Proxy().Claim(t.Context(), "l", "t"); !errors.Is(err, ErrNotHeld) {
 			t.Errorf("a second claim: got %v, want ErrNotHeld", err)
 		}
 		mustUnlock(t, mustLock(t, a.Mutex("plain")))
 		s.do("run bc abc, wait")
 		s.wantBusy("l", true)
-		mustUnlock(t, after)
+		mustUnlock(t, after.(proxyLease).Lease)
 	})
 }
 
@@ -70,11 +71,11 @@ func TestResumedMemberIsReadyOnceItIsInTouch(t *testing.T) {
 
 func TestUnclaimedLeaseEndsAtItsDeadline(t *testing.T) {
 	atSite(t, "run abc abc, wait", func(t *testing.T, s *site) {
-		lease := mustLock(t, s.nodes["a"].Mutex("l", WithTicket("t")))
+		lease := mustLock(t, s.nodes["a"].Mutex("l", withTicket("t")))
 		s.run("a")
-		go func() { _, _ = s.nodes["b"].ForceUnlock(t.Context(), "l", "operator") }()
+		go func() { _, _ = s.nodes["b"].ForceUnlock(t.Context(), "l", "", "operator") }()
 		mustUnlock(t, mustLock(t, s.nodes["c"].Mutex("l")))
-		if late := time.Duration(s.nodes["c"].now()) - lease.BootDeadline(); late < 0 || late > lanTTL/100 {
+		if late := time.Duration(s.nodes["c"].now()) - (proxyLease{lease}).Deadline(); late < 0 || late > lanTTL/100 {
 			t.Errorf("the next one has it %v after the deadline, want a round trip", late)
 		}
 	})
@@ -87,7 +88,7 @@ func TestWaitersWithTicketsKeepTheirPlaces(t *testing.T) {
 			for _, ticket := range tickets {
 				n := s.nodes[name]
 				go func() {
-					_ = n.Do(t.Context(), "l", func(context.Context) error { served <- ticket; return nil }, WithTicket(ticket))
+					_ = n.Do(t.Context(), "l", func(context.Context) error { served <- ticket; return nil }, withTicket(ticket))
 				}()
 				time.Sleep(lanTTL / 100)
 			}
@@ -112,7 +113,7 @@ func TestWhatTheNodeHoldsItselfStays(t *testing.T) {
 			}
 		}
 		once("a", true)
-		_ = mustLock(t, s.nodes["a"].Mutex("kept")).Keep(8 * lanTTL)
+		_ = proxyLease{mustLock(t, s.nodes["a"].Mutex("kept"))}.Detach(8 * lanTTL)
 		s.do("run a abc, run a abc, wait")
 		once("b", false)
 		s.wantBusy("kept", true)
@@ -120,7 +121,7 @@ func TestWhatTheNodeHoldsItselfStays(t *testing.T) {
 		s.wantBusy("kept", false)
 		s.do("stop a, wait, run a abc, wait") // too long for a clean start
 		once("b", false)
-		if _, err := s.nodes["b"].ForceUnlock(t.Context(), "job"+DoneSuffix, "operator"); err != nil {
+		if _, err := s.nodes["b"].ForceUnlock(t.Context(), "job"+DoneSuffix, "", "operator"); err != nil {
 			t.Fatal(err)
 		}
 		s.do("wait, run a abc")
@@ -132,11 +133,11 @@ func TestWhatTheNodeHoldsItselfStays(t *testing.T) {
 func TestWorkThatIsMarkedTwiceHasOneMark(t *testing.T) {
 	atSite(t, "run abc abc, wait", func(t *testing.T, s *site) {
 		for range 2 {
-			if err := mustLock(t, s.run("a").Mutex("job", WithTicket("t"))).MarkDone(time.Hour, 0); err != nil {
+			if err := mustLock(t, s.run("a").Mutex("job", withTicket("t"))).markDone(time.Hour, 0); err != nil {
 				t.Fatal(err)
 			}
 		}
-		_, _ = s.nodes["b"].ForceUnlock(t.Context(), "job"+DoneSuffix, "operator")
+		_, _ = s.nodes["b"].ForceUnlock(t.Context(), "job"+DoneSuffix, "", "operator")
 		s.do("wait")
 		s.wantBusy("job"+DoneSuffix, false)
 	})
@@ -161,14 +162,14 @@ func mishaps() map[string]mishap {
 		"too long":             func(s *site, _ string, _ []byte) error { s.do("wait"); return nil },
 		"not stop cleanly":     func(s *site, _ string, _ []byte) error { crash(s.run("a")); return nil },
 		"no list file":         func(s *site, _ string, _ []byte) error { return os.Remove(s.file("a")) },
-		"a copy":               func(_ *site, path string, text []byte) error { return replaceFile(path, text) },
+		"a copy":               func(_ *site, path string, text []byte) error { return statedir.Replace(path, text) },
 		"is a copy":            func(_ *site, path string, _ []byte) error { return os.Link(path, path+".saved") },
 		"cannot use":           func(s *site, _ string, _ []byte) error { return os.Rename(s.file("b"), s.file("a")) },
 		"cannot write": func(_ *site, path string, _ []byte) error {
 			return errors.Join(os.Remove(path), os.MkdirAll(filepath.Join(path, "in the way"), 0o700))
 		},
 		"cannot use its": func(s *site, path string, _ []byte) error {
-			unlock, err := lockFolder(filepath.Dir(path))
+			unlock, err := statedir.Lock(filepath.Dir(path))
 			s.t.Cleanup(unlock)
 			return err
 		},
@@ -178,18 +179,18 @@ func mishaps() map[string]mishap {
 func TestStartSaysWhyItIsNotClean(t *testing.T) {
 	for why, happen := range mishaps() {
 		atSite(t, "run ab abc, wait, stop a", func(t *testing.T, s *site) {
-			path := filepath.Join(s.dir, "a", MemoryFile)
+			path := filepath.Join(s.dir, "a", checkpointFile)
 			text, err := os.ReadFile(path)
 			if err := errors.Join(err, happen(s, path, text)); err != nil {
 				t.Fatal(err)
 			}
 			a := s.run("a")
-			got := a.Restart()
-			if got.Clean != (why == "") || statusOf(a).Quarantined == got.Clean || got.Suspends == strings.HasPrefix(why, "cannot") {
+			got := a.state
+			if got.resumed() != (why == "") || statusOf(a).Quarantined == got.resumed() || got.checkpoints == strings.HasPrefix(why, "cannot") {
 				t.Errorf("%q: got %+v, quarantined: %v", why, got, statusOf(a).Quarantined)
 			}
-			if mustUnlock(t, mustLock(t, a.Mutex("l"))); !strings.Contains(got.Why, why) || !strings.Contains(s.log.String(), got.Why) {
-				t.Errorf("got %q, want %q, also in the log", got.Why, why)
+			if mustUnlock(t, mustLock(t, a.Mutex("l"))); !strings.Contains(got.start, why) || !strings.Contains(s.log.String(), got.start) {
+				t.Errorf("got %q, want %q, also in the log", got.start, why)
 			}
 		})
 	}
@@ -212,7 +213,7 @@ func TestStandaloneWaitsOnlyWhenCallersMayLive(t *testing.T) {
 		crash(start(lanTTL, 0))
 		start(lanTTL, quarantine)
 		s.do("stop a, wait")
-		mustLock(t, start(lanTTL, quarantine).Mutex("l", WithTicket("t")))
+		mustLock(t, start(lanTTL, quarantine).Mutex("l", withTicket("t")))
 		start(lanTTL, 0)
 		start(time.Second, quarantine)
 	})

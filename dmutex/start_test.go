@@ -40,7 +40,7 @@ func TestStartThatFailsReturns(t *testing.T) {
 		cfg := DefaultLANConfig()
 		cfg.Name, cfg.Peers = "a", []Peer{{"a", "a:1"}}
 		cfg.hooks.Transport = &flooded{delivered: make(chan struct{})}
-		cfg.hooks.Turn = newPausable
+		cfg.hooks.NewMutex = newPausable
 		if _, err := Start(cfg); !errors.Is(err, errNoStart) {
 			t.Errorf("Start: %v, want %v", err, errNoStart)
 		}

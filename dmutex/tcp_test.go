@@ -14,6 +14,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/dmutex/proxy"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -54,7 +55,7 @@ func startTCPWith(t testing.TB, members int, change func(*Config)) []*Node {
 		cfg := DefaultLocalConfig()
 		cfg.LeaseTTL = realTTL
 		cfg.Name, cfg.Peers = p.Name, peers
-		cfg.hooks.Now = func() time.Duration { return BootNow() + time.Duration(ahead.Load()) }
+		cfg.hooks.Now = func() time.Duration { return proxy.Now() + time.Duration(ahead.Load()) }
 		change(&cfg)
 		n, err := Start(cfg)
 		if err != nil {

@@ -19,10 +19,16 @@ func (w *world) hide(member string, from ...string) {
 	}, nil)
 }
 
-// readiness returns what Ready says one after the other, by type, and when it last changed.
-func readiness(n *Node, span time.Duration) (said []string, changed time.Duration) {
+// watchReady returns what Ready says one after the other, by type, and when it last changed.
+func watchReady(n *Node, span time.Duration) (said []string, changed time.Duration) {
 	for began := time.Now(); time.Since(began) < span; time.Sleep(10 * time.Millisecond) {
-		now := fmt.Sprintf("%T", n.Ready())
+		err := n.Ready()
+		now := fmt.Sprint(err)
+		for _, kind := range []error{ErrStarting, ErrUnreachable, ErrNoQuorum} {
+			if errors.Is(err, kind) {
+				now = kind.Error()
+			}
+		}
 		if len(said) == 0 || said[len(said)-1] != now {
 			said, changed = append(said, now), time.Since(began)
 		}
@@ -43,7 +49,7 @@ func TestMemberThatNobodyReachesIsNotReady(t *testing.T) {
 			w.start(name, nil)
 		}
 		ttl := w.node(3).cfg.LeaseTTL
-		if said, _ := readiness(w.node(3), 20*ttl); !slices.Equal(said, []string{"*dmutex.QuarantineError", "*dmutex.UnreachedError"}) {
+		if said, _ := watchReady(w.node(3), 20*ttl); !slices.Equal(said, []string{ErrStarting.Error(), ErrUnreachable.Error()}) {
 			t.Errorf("Ready said %v, want never that it is ready", said)
 		}
 		if err := w.node(3).Ready(); err == nil || !strings.Contains(err.Error(), "n01, n02, n04, n05 cannot reach this node at n03:1") {
@@ -56,7 +62,7 @@ func TestMemberThatNobodyReachesIsNotReady(t *testing.T) {
 			t.Errorf("log %q, want one line", got)
 		}
 		w.tap.set(nil, nil)
-		if said, after := readiness(w.node(3), 20*ttl); !slices.Equal(said, []string{"*dmutex.UnreachedError", isReady}) || after > 2*ttl {
+		if said, after := watchReady(w.node(3), 20*ttl); !slices.Equal(said, []string{ErrUnreachable.Error(), isReady}) || after > 2*ttl {
 			t.Errorf("once they reach it Ready said %v, the last after %v", said, after)
 		}
 		if got := out.String(); strings.Count(got, "reach this node again") != 1 || strings.Count(got, "\n") != 2 {
@@ -75,12 +81,12 @@ func TestUnreachedForT(t *testing.T) {
 			w.hide("n03", "n01", "n02")
 			time.Sleep(ttl / 2)
 			w.tap.set(nil, nil)
-			if said, _ := readiness(w.node(3), 2*ttl); !slices.Equal(said, []string{isReady}) {
+			if said, _ := watchReady(w.node(3), 2*ttl); !slices.Equal(said, []string{isReady}) {
 				t.Fatalf("unreached for T/2, Ready said %v", said)
 			}
 		}
 		w.hide("n03", "n01", "n02")
-		if said, after := readiness(w.node(3), 9*ttl); !slices.Equal(said, []string{isReady, "*dmutex.UnreachedError"}) || after < ttl/2 || after > ttl+5*oneWay {
+		if said, after := watchReady(w.node(3), 9*ttl); !slices.Equal(said, []string{isReady, ErrUnreachable.Error()}) || after < ttl/2 || after > ttl+5*oneWay {
 			t.Errorf("Ready said %v, the last after %v; want it after T", said, after)
 		}
 	})
@@ -95,10 +101,10 @@ func TestOneMemberAloneMakesNobodyUnready(t *testing.T) {
 		w.hide("n03", "n01")
 		check := func(when string) {
 			t.Helper()
-			if said, _ := readiness(w.node(3), 5*ttl); !slices.Equal(said, []string{isReady}) {
+			if said, _ := watchReady(w.node(3), 5*ttl); !slices.Equal(said, []string{isReady}) {
 				t.Errorf("%s Ready said %v", when, said)
 			}
-			if m := w.node(3).Members(); m[0].NoAnswerAt != "n03:1" || m[1].NoAnswerAt != "" || m[2].NoAnswerAt != "" {
+			if m := w.node(3).Status().Members; m[0].NoAnswerAt != "n03:1" || m[1].NoAnswerAt != "" || m[2].NoAnswerAt != "" {
 				t.Errorf("%s Members: %+v, want n01 to get no answer at n03:1, and nobody else", when, m)
 			}
 		}
@@ -123,10 +129,10 @@ func TestCutOffIsNotUnreached(t *testing.T) {
 		time.Sleep(2 * ttl)
 		for span := ttl / 2; span < 5*ttl; span += ttl / 20 {
 			w.net.Isolate("n03", true)
-			said, _ := readiness(w.node(3), span)
+			said, _ := watchReady(w.node(3), span)
 			w.net.Isolate("n03", false)
-			after, _ := readiness(w.node(3), 5*ttl)
-			if said = append(said, after...); slices.Contains(said, "*dmutex.UnreachedError") || said[len(said)-1] != isReady {
+			after, _ := watchReady(w.node(3), 5*ttl)
+			if said = append(said, after...); slices.Contains(said, ErrUnreachable.Error()) || said[len(said)-1] != isReady {
 				t.Errorf("cut off for %v: Ready said %v", span, said)
 			}
 		}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // versions is a cluster whose nodes are restarted with a later version, one by one. Each
@@ -129,8 +130,8 @@ func TestVersionsMix(t *testing.T) {
 		ready := func() {
 			for name, n := range nodes {
 				eventually(t, name+" to be ready", func() bool {
-					for _, m := range n.Members() {
-						if !m.Up || m.Vote != "tree" {
+					for _, m := range n.Status().Members {
+						if m.State != status.StateUp || m.Vote != "tree" {
 							return false
 						}
 					}
@@ -141,7 +142,7 @@ func TestVersionsMix(t *testing.T) {
 		}
 		nodes["client"] = v.start("client")
 		ready()
-		held, err := nodes["client"].Mutex("held", LongHold()).Lock(t.Context())
+		held, err := nodes["client"].Mutex("held", WithLongHold()).Lock(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -162,7 +163,7 @@ func TestVersionsMix(t *testing.T) {
 			t.Errorf("the lock that was held all the time: %v", err)
 		}
 		for name, n := range nodes {
-			if s := n.Stats().Transport; s.Unknown == 0 || s.DecodeErrors > 0 {
+			if s := snapshot(n).Transport; s.Unknown == 0 || s.DecodeErrors > 0 {
 				t.Errorf("%s dropped %d messages of unknown types and %d that it could not read, want some and none", name, s.Unknown, s.DecodeErrors)
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/meter"
 	"github.com/treequorum/dmutex/dmutex/internal/testhook"
 )
 
@@ -15,7 +16,7 @@ import (
 // virtual: the bounds that tests state hold exactly.
 type world struct {
 	t     *testing.T
-	net   *network
+	net   *fakeNetwork
 	tap   *wiretap
 	epoch time.Time
 	peers []Peer
@@ -29,7 +30,7 @@ func newWorld(t *testing.T, members int) *world {
 	t.Helper()
 	w := &world{
 		t: t, epoch: time.Now(), nodes: make(map[string]*Node), tap: newWiretap(),
-		net: newNetwork(faults{seed: 1, minDelay: oneWay, maxDelay: oneWay}),
+		net: newFakeNetwork(faults{seed: 1, minDelay: oneWay, maxDelay: oneWay}),
 	}
 	for i := range members {
 		name := fmt.Sprintf("n%02d", i+1)
@@ -46,7 +47,7 @@ func (w *world) start(name string, change func(*Config)) *Node {
 	cfg.hooks = testhook.Hooks{
 		Now:       func() time.Duration { return time.Since(w.epoch) + time.Hour + time.Duration(w.jump.Load()) },
 		Transport: w.tap.on(w.net.Join(name)), Seed: uint64(len(w.nodes) + 1),
-		Turn: newPausable,
+		NewMutex: newPausable,
 	}
 	if change != nil {
 		change(&cfg)
@@ -102,7 +103,7 @@ func mustLock(t testing.TB, m *Mutex) *Lease {
 	defer cancel()
 	lease, err := m.Lock(ctx)
 	if err != nil {
-		t.Fatalf("lock %q on %s: %v", m.Name(), m.node.Name(), err)
+		t.Fatalf("lock %q on %s: %v", m.name, m.node.Name(), err)
 	}
 	return lease
 }
@@ -125,4 +126,13 @@ func mustUnlock(t testing.TB, l *Lease) {
 	if err := l.Unlock(); err != nil {
 		t.Fatalf("unlock %q: %v, want nil: it was held", l.Name(), err)
 	}
+}
+
+// withPID sets the option that only a proxy can set.
+func withPID(pid int) Option { return func(o *lockOptions) { o.pid = pid } }
+
+// snapshot returns the figures that package metrics exports.
+func snapshot(n *Node) meter.Snapshot {
+	s, _ := proxyNode{n}.Snapshot()
+	return s
 }

@@ -9,40 +9,39 @@ import (
 // clusterOf reads members like "a+ b- c~": + up, - down, ~ just started, s with other
 // settings, l left the members, ! up, and unable to reach the first, which is the
 // one that is asked. A "client:" before them is none of them.
-func clusterOf(text string) *Snapshot {
+func clusterOf(text string) *Cluster {
 	text, client := strings.CutPrefix(text, "client: ")
-	s := &Snapshot{}
+	s := &Cluster{}
 	up := 0
 	for i, field := range strings.Fields(text) {
-		m := Member{Name: field[:len(field)-1], Self: i == 0 && !client}
+		m := Member{Name: field[:len(field)-1], Self: i == 0 && !client, State: StateDown}
 		switch field[len(field)-1] {
 		case '+':
-			m.Up = true
+			m.State = StateUp
 		case '~':
-			m.Starting = true
+			m.State = StateStarting
 		case 's':
-			m.Differs = true
+			m.State = StateMismatch
 		case 'l':
-			m.Left = true
+			m.State = StateLeft
 		case '!':
-			m.Up, m.NoAnswerAt = true, "10.0.0.1:7946"
+			m.State, m.NoAnswerAt = StateUp, "10.0.0.1:7946"
 		}
-		if m.Up {
+		if m.State == StateUp {
 			up++
 		}
 		s.Members = append(s.Members, m)
 	}
-	s.Majority = len(s.Members)/2 + 1
-	s.Obtainable = up >= s.Majority || strings.Count(text, "~") == len(s.Members) // nobody has heard yet
+	s.Available = up > len(s.Members)/2 || strings.Count(text, "~") == len(s.Members) // nobody has heard yet
 	return s
 }
 
 // Each state of a cluster has the right words.
 func TestSummary(t *testing.T) {
-	for health, sentences := range map[string]map[string]string{
+	for health, sentences := range map[Health]map[string]string{
 		HealthPassing: {
 			"a+":                   "The only member is up",
-			"a+ b+":                "Both members are up; if one fails, no lock can be taken",
+			"a+ b+":                "Both members are up; if one fails, no lock can be acquired",
 			"a+ b+ c+":             "All 3 members are up; locks keep working even if one fails",
 			"a+ b+ c+ d+":          "All 4 members are up; locks keep working even if one fails",
 			"a+ b+ c+ d+ e+ f+ g+": "All 7 members are up; locks keep working even if 3 fail",
@@ -50,42 +49,42 @@ func TestSummary(t *testing.T) {
 		HealthWarning: {
 			"a+ b+ c+ d+ e+ f+ h1-":            "7 members, 6 up; h1 is down; locks keep working even if 2 more fail",
 			"a+ b- c- d+ e+ f+ g+":             "7 members, 5 up; b and c are down; locks keep working even if one more fails",
-			"a+ b- c+":                         "3 members, 2 up; b is down; if one more fails, no lock can be taken",
-			"a+ b- c- d- e+ f+ g+":             "7 members, 4 up; b, c and d are down; if one more fails, no lock can be taken",
-			"a+ b- c- d- e- f- g+ h+ i+ j+ k+": "11 members, 6 up; 5 members are down; if one more fails, no lock can be taken",
+			"a+ b- c+":                         "3 members, 2 up; b is down; if one more fails, no lock can be acquired",
+			"a+ b- c- d- e+ f+ g+":             "7 members, 4 up; b, c and d are down; if one more fails, no lock can be acquired",
+			"a+ b- c- d- e- f- g+ h+ i+ j+ k+": "11 members, 6 up; 5 members are down; if one more fails, no lock can be acquired",
 
-			"a~ b~ c~":       "All 3 members have just started; locks can be taken in a moment",
-			"a+ b~ c+":       "3 members, 2 up; b has just started; if one more fails, no lock can be taken",
-			"a+ b~ c~ d- e-": "5 members, 1 up; d and e are down; b and c have just started; locks can be taken in a moment",
+			"a~ b~ c~":       "All 3 members have just started; locks can be acquired in a moment",
+			"a+ b~ c+":       "3 members, 2 up; b has just started; if one more fails, no lock can be acquired",
+			"a+ b~ c~ d- e-": "5 members, 1 up; d and e are down; b and c have just started; locks can be acquired in a moment",
 
-			"a+ b+ cs":             "3 members, 2 up; c has other settings than this agent; if one more fails, no lock can be taken",
-			"a+ b! c!":             "This agent cannot be reached by b and c; all 3 members are up; if one more fails, no lock can be taken",
+			"a+ b+ cs":             "3 members, 2 up; c has other settings than this agent; if one more fails, no lock can be acquired",
+			"a+ b! c!":             "This agent cannot be reached by b and c; all 3 members are up; if one more fails, no lock can be acquired",
 			"a+ b! c! d! e+ f- g+": "This agent cannot be reached by b, c and d; 7 members, 6 up; f is down; locks keep working even if one more fails",
 		},
 		HealthCritical: {
-			"client: a+ b- c-":     "3 members, 1 up; no lock can be taken here until b or c is up",
-			"a+ b+ c- d- e-":       "5 members, 2 up; no lock can be taken here until c, d or e is up",
-			"a+ b~ c- d- e-":       "5 members, 1 up; b has just started; no lock can be taken here until c, d or e is up",
-			"a+ b+ c- d- e- f- g+": "7 members, 3 up; no lock can be taken here until c, d, e or f is up",
-			"a+ b+ c- d- e- f- g-": "7 members, 2 up; 5 members are down; no lock can be taken here until 2 of them are up",
+			"client: a+ b- c-":     "3 members, 1 up; no lock can be acquired here until b or c is up",
+			"a+ b+ c- d- e-":       "5 members, 2 up; no lock can be acquired here until c, d or e is up",
+			"a+ b~ c- d- e-":       "5 members, 1 up; b has just started; no lock can be acquired here until c, d or e is up",
+			"a+ b+ c- d- e- f- g+": "7 members, 3 up; no lock can be acquired here until c, d, e or f is up",
+			"a+ b+ c- d- e- f- g-": "7 members, 2 up; 5 members are down; no lock can be acquired here until 2 of them are up",
 
-			"a+ b+ c+ d- e- f- g- h-":    "8 members, 3 up; 5 members are down; no lock can be taken here until 2 of them are up",
-			"a+ b+ c+ d+ e- f- g- h- i-": "9 members, 4 up; 5 members are down; no lock can be taken here until 1 of them is up",
+			"a+ b+ c+ d- e- f- g- h-":    "8 members, 3 up; 5 members are down; no lock can be acquired here until 2 of them are up",
+			"a+ b+ c+ d+ e- f- g- h- i-": "9 members, 4 up; 5 members are down; no lock can be acquired here until 1 of them is up",
 
-			"a+ b-":                "This agent reaches no other member; no lock can be taken here until b is up",
-			"a+ b- c-":             "This agent reaches no other member; no lock can be taken here until b or c is up",
-			"a~ b- c-":             "This agent reaches no other member; no lock can be taken here until b or c is up",
-			"a+ b- c- d- e-":       "This agent reaches no other member; no lock can be taken here until 2 of b, c, d and e are up",
-			"a+ b- c- d- e- f- g-": "This agent reaches no other member; no lock can be taken here until 3 of them are up",
-			"client: a- b- c-":     "This agent reaches no member; no lock can be taken here until 2 of a, b and c are up",
+			"a+ b-":                "This agent reaches no other member; no lock can be acquired here until b is up",
+			"a+ b- c-":             "This agent reaches no other member; no lock can be acquired here until b or c is up",
+			"a~ b- c-":             "This agent reaches no other member; no lock can be acquired here until b or c is up",
+			"a+ b- c- d- e-":       "This agent reaches no other member; no lock can be acquired here until 2 of b, c, d and e are up",
+			"a+ b- c- d- e- f- g-": "This agent reaches no other member; no lock can be acquired here until 3 of them are up",
+			"client: a- b- c-":     "This agent reaches no member; no lock can be acquired here until 2 of a, b and c are up",
 
-			"a+ bs cs": "3 members, 1 up; b and c have other settings than this agent; no lock can be taken here until all have the same settings",
-			"a+ bs c-": "3 members, 1 up; b has other settings than this agent; no lock can be taken here until c is up",
+			"a+ bs cs": "3 members, 1 up; b and c have other settings than this agent; no lock can be acquired here until all have the same settings",
+			"a+ bs c-": "3 members, 1 up; b has other settings than this agent; no lock can be acquired here until c is up",
 		},
 	} {
 		for members, want := range sentences {
 			s := clusterOf(members)
-			if s.summarize(); s.Summary != want || s.Health != health {
+			if s.Assess(); s.Summary != want || s.Health != health {
 				t.Errorf("%s:\n got %s: %s\nwant %s: %s", members, s.Health, s.Summary, health, want)
 			}
 		}
@@ -96,36 +95,25 @@ func TestSummary(t *testing.T) {
 func TestSummaryOfTheAgentItself(t *testing.T) {
 	const day = 24 * time.Hour
 	for _, c := range []struct {
-		alone        bool
-		left         time.Duration // of its certificate; 0: it has none
-		health, want string
+		alone  bool
+		left   time.Duration // of its certificate; 0: it has none
+		health Health
+		want   string
 	}{
-		{true, 0, HealthPassing, "This agent runs alone (--dev): its locks count on this machine only"},
+		{true, 0, HealthPassing, "This agent runs alone (--dev): its locks are valid on this machine only"},
 		{false, 15 * day, HealthPassing, "All 3 members are up; locks keep working even if one fails"},
 		{false, 14*day - time.Hour, HealthWarning, "The certificate of this agent expires in 13 days; all 3 members are up; locks keep working even if one fails"},
 		{false, 5*time.Hour + time.Minute, HealthWarning, "The certificate of this agent expires in 5 hours; all 3 members are up; locks keep working even if one fails"},
 		{false, -time.Hour, HealthWarning, "The certificate of this agent has expired; all 3 members are up; locks keep working even if one fails"},
 	} {
 		s := clusterOf("a+ b+ c+")
-		s.Alone = c.alone
+		s.Standalone = c.alone
 		if c.left != 0 {
-			s.Expires = time.Now().Add(c.left)
+			s.CertificateExpiry = time.Now().Add(c.left)
 		}
-		if s.summarize(); s.Summary != c.want || s.Health != c.health {
+		if s.Assess(); s.Summary != c.want || s.Health != c.health {
 			t.Errorf("%v left:\n got %s: %s\nwant %s: %s", c.left, s.Health, s.Summary, c.health, c.want)
 		}
-	}
-}
-
-// Where only a quorum of the tree counts, it matters which members fail, and not how many.
-func TestSummaryTreeOnly(t *testing.T) {
-	s := clusterOf("a+ b+ c-")
-	s.Majority = 0
-	for _, want := range []string{"3 members, 2 up; c is down", "3 members, 2 up; c is down; not every lock can be taken"} {
-		if s.summarize(); s.Summary != want {
-			t.Errorf("got %q, want %q", s.Summary, want)
-		}
-		s.Obtainable = false
 	}
 }
 
@@ -144,11 +132,11 @@ func TestSummaryOfSeveralLists(t *testing.T) {
 		{"a+ b+ c+ d+ e-", over("abcde", "d"), inForce("abc"), true, "warning: All 3 members are up; locks keep working even if one fails"},
 		{"a+ b+ c- d+", inForce("abc"), inForce("abd"), true, "warning: 4 members, 3 up; c is down; if one more fails, locks may stop"},
 		{"a+ b~ cl d+", inForce("abc"), inForce("abd"), false, "warning: 4 members, 2 up; b has just started; c has left; " + inAMoment},
-		{"a+ b- c- d+ e+", inForce("abc"), inForce("ade"), false, "critical: 5 members, 3 up; b and c are down; " + noLock + "a majority of each list is up"},
+		{"a+ b- c- d+ e+", inForce("abc"), inForce("ade"), false, "critical: 5 members, 3 up; b and c are down; " + noLockUntil + "a majority of each list is up"},
 	} {
 		s := clusterOf(c.members)
-		s.Obtainable, s.Lists = c.obtainable, Lists{Summary: "a change", Lists: []List{c.old, c.next}}
-		if s.summarize(); s.Health+": "+s.Summary != c.want {
+		s.Available, s.Lists = c.obtainable, Lists{Summary: "a change", Lists: []List{c.old, c.next}}
+		if s.Assess(); string(s.Health)+": "+s.Summary != c.want {
 			t.Errorf("%s:\n got %s: %s\nwant %s", c.members, s.Health, s.Summary, c.want)
 		}
 	}

@@ -286,3 +286,20 @@ func TestValidityLeavesTimeToRenew(t *testing.T) {
 		})
 	}
 }
+
+// A brief lease needs the grants of one path of the tree. Other leases collect those of all members.
+func TestBriefLeasesCostFewerMessages(t *testing.T) {
+	atSite(t, 7, func(t *testing.T, s *site) {
+		messages := func(opts client.Options) uint64 {
+			before := s.cluster.Node("n01").Status().Counters.LockMessages
+			lease := s.lock(opts)
+			sleep(0)
+			s.unlock(lease)
+			sleep(0)
+			return s.cluster.Node("n01").Status().Counters.LockMessages - before
+		}
+		if brief, long := messages(client.Options{Brief: true}), messages(client.Options{}); brief > 2*3 || long != 2*6 {
+			t.Errorf("%d and %d requests and releases were sent, want at most 6, and 12", brief, long)
+		}
+	})
+}

@@ -69,12 +69,12 @@ func (l *pipeListener) dial(ctx context.Context, _, _ string) (net.Conn, error) 
 
 // fakeNode is a node with scripted status. The tests of leases use a real cluster instead.
 type fakeNode struct {
-	lists    Lists
+	lists    status.Lists
 	notReady error
 	forceErr error
 
 	mu     sync.Mutex
-	shows  Snapshot
+	shows  status.Cluster
 	looks  atomic.Int64 // calls of Inspect
 	slow   bool         // Inspect waits for the end of its context
 	forces []string     // what Force was given
@@ -82,61 +82,45 @@ type fakeNode struct {
 	locked atomic.Pointer[string] // The name in the latest call of Lock.
 }
 
-func (n *fakeNode) Lock(_ context.Context, name string, _ LockOptions, _ func(status.Waiting)) (Lease, error) {
-	n.locked.Store(&name)
+func (n *fakeNode) Lock(_ context.Context, r proxy.Request) (proxy.Lease, error) {
+	n.locked.Store(&r.Lock)
 	return nil, &client.Error{Code: client.CodeBusy}
 }
 
-func (n *fakeNode) Claim(context.Context, string, string) (Lease, error) {
+func (n *fakeNode) Claim(context.Context, string, string) (proxy.Lease, error) {
 	return nil, dmutex.ErrNotHeld
 }
 
-func (n *fakeNode) Unclaimed() []dmutex.Unclaimed { return nil }
+func (n *fakeNode) Unclaimed() []proxy.Unclaimed { return nil }
 
-func (n *fakeNode) Inspect(ctx context.Context) (Snapshot, error) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
+func (n *fakeNode) Inspect(ctx context.Context, lock string) (status.Cluster, error) {
 	n.looks.Add(1)
 	if n.slow {
 		<-ctx.Done()
 	}
-	s := n.shows
-	s.Members, s.Locks = slices.Clone(s.Members), slices.Clone(s.Locks)
-	return s, nil
+	_, err := n.InspectLock(ctx, lock)
+	return n.shows, err
 }
 
-func (n *fakeNode) InspectLock(_ context.Context, name string) (Lock, error) {
+func (n *fakeNode) Suspends() bool { return false }
+
+func (n *fakeNode) InspectLock(_ context.Context, name string) (status.Lock, error) {
 	if name == "bad" {
-		return Lock{}, &client.Error{Code: client.CodeInvalidName, Message: "a bad name"}
+		return status.Lock{}, &client.Error{Code: client.CodeInvalidName, Message: "a bad name"}
 	}
-	return Lock{Name: name, Path: []string{"a", "b"}, Missing: []string{"c"}, Available: true}, nil
+	return status.Lock{Name: name, Path: []string{"a", "b"}, Missing: []string{"c"}, Available: true}, nil
 }
 
-func (n *fakeNode) Tree(string) []TreeMember {
-	return []TreeMember{{Name: "a"}, {Name: "b", Parent: "a"}, {Name: "c", Parent: "a"}}
-}
-
-func (n *fakeNode) Force(_ context.Context, lock, who, hold string) (Forced, error) {
+func (n *fakeNode) ForceUnlock(_ context.Context, lock, leaseID, who string) (status.Forced, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.forces = append(n.forces, who+" "+hold)
-	return Forced{Lock: lock, Node: "b", ID: "b.1.2.3", Hold: "b.1.2.3.4"}, n.forceErr
-}
-
-// show changes what Inspect says.
-func (n *fakeNode) show(change func(s *Snapshot)) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	change(&n.shows)
+	n.forces = append(n.forces, who+" "+leaseID)
+	return status.Forced{Lock: lock, Node: "b", RequestID: "b.1.2.3", LeaseID: "b.1.2.3.4"}, n.forceErr
 }
 
 func (n *fakeNode) Ready() error { return n.notReady }
 
-func (n *fakeNode) Status() Status {
-	return Status{
-		Name: "a", Lists: n.lists, TTLMS: testTTL.Milliseconds(), Members: []Member{{Name: "a", Up: true}}, Stats: map[string]uint64{"acquired": 7},
-	}
-}
+func (n *fakeNode) Status() status.Node { return status.Node{Name: "a", Lists: n.lists} }
 
 // world is a server with a fake node, and a client, in virtual time.
 type world struct {
@@ -145,7 +129,7 @@ type world struct {
 	node     *fakeNode
 	server   *Server
 	listener *pipeListener
-	client   *Client
+	client   *client.Client
 }
 
 // inWorld runs f in virtual time, and checks that the server then stops.
@@ -156,12 +140,12 @@ func inWorld(t *testing.T, maxLeases int, f func(t *testing.T, w *world)) {
 		log.SetOutput(io.Discard)
 		w := &world{t: t, began: time.Now(), node: &fakeNode{}, listener: newPipeListener()}
 		w.server = NewServer(ServerConfig{
-			Node: w.node, TTL: testTTL, Clock: w.clock, MaxLeases: maxLeases, Log: log,
-			Events: func() []Event { return []Event{{Text: "b is up"}, {Text: "b is down"}} },
+			Node: w.node, Locks: w.node, TTL: testTTL, Clock: w.clock, MaxLeases: maxLeases, Log: log,
+			History: func() []status.HistoryEntry { return []status.HistoryEntry{{Text: "b is up"}, {Text: "b is down"}} },
 		})
 		served := make(chan error, 1)
 		go func() { served <- w.server.Serve(w.listener) }()
-		w.client = NewClient(client.Config{Dial: w.listener.dial})
+		w.client = client.New(client.Config{Dial: w.listener.dial})
 		f(t, w)
 		if err := w.server.Shutdown(t.Context(), keepNode); err != nil {
 			t.Errorf("Shutdown: %v", err)

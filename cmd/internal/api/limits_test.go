@@ -26,7 +26,9 @@ func withConns(t *testing.T, f func(t *testing.T, s *site)) {
 // wantStatusQuickly checks that a new connection is served within a second.
 func (s *site) wantStatusQuickly() {
 	s.t.Helper()
-	if err := s.client.Call(s.t.Context(), "/healthz", nil, new(any), time.Second); err != nil {
+	ctx, cancel := context.WithTimeout(s.t.Context(), time.Second)
+	defer cancel()
+	if _, err := s.client.Status(ctx); err != nil {
 		s.t.Error(err)
 	}
 }
@@ -35,7 +37,6 @@ func TestHoldersAndProbesAreServedWhileOthersOccupyAllConnections(t *testing.T) 
 	for name, request := range map[string]string{
 		"silent":     "",
 		"keep-alive": "GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n",
-		"watching":   "GET /v1/watch HTTP/1.1\r\nHost: localhost\r\n\r\n",
 		"waiting":    post("x/acquire", `{"wait_ms":60000}`),
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -72,7 +72,7 @@ func (s *site) serve() {
 	log, node := logrus.New(), s.cluster.Node("n01")
 	log.SetOutput(io.Discard)
 	server, listener := NewServer(ServerConfig{
-		Node: NodeOf(node, &dmutex.Config{}), TTL: testTTL, Drift: 0.1, Log: log, Suspends: node.Restart().Suspends,
+		Node: node, Locks: node.Proxy(), TTL: testTTL, Drift: 0.1, Log: log,
 		Clock: func() time.Duration { return s.clock() + time.Duration(s.stalled.Load()) }, BootID: testBoot, Processes: s.processes,
 	}), newPipeListener()
 	s.server = server

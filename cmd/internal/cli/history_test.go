@@ -19,9 +19,9 @@ import (
 )
 
 // seen is what the API says about the events, a line each, the latest first.
-func (l *eventLog) seen() string {
+func (l *history) seen() string {
 	var lines []string
-	for _, e := range l.list() {
+	for _, e := range l.entries() {
 		lines = append(lines, e.Text)
 	}
 	return strings.Join(lines, "\n")
@@ -30,13 +30,12 @@ func (l *eventLog) seen() string {
 // What happens at a node stands in the list of its agent, in plain words.
 func TestEventsOfACluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		events, log := &eventLog{met: time.Now().Add(time.Second)}, logrus.New()
+		events, log := new(history), logrus.New()
 		log.SetOutput(io.Discard)
-		log.AddHook(events)
 		c := dmutextest.NewMemory(t, dmutextest.Options{Config: func(name string) dmutex.Config {
 			cfg := dmutex.DefaultLocalConfig()
 			if name == "n01" {
-				cfg.Logger, cfg.Events = log, events.listener()
+				events.attach(log, &cfg)
 			}
 			return cfg
 		}})
@@ -58,7 +57,7 @@ func TestEventsOfACluster(t *testing.T) {
 		if _, err := c.Restart("n03"); err != nil {
 			t.Fatal(err)
 		}
-		time.Sleep(2 * eventsJoined)
+		time.Sleep(2 * mergeWindow)
 		lock("n02", "weekly")
 		if _, err := c.Node("n01").Mutex("weekly").TryLock(t.Context()); !errors.Is(err, dmutex.ErrBusy) {
 			t.Errorf("got %v, want that it is busy", err)
@@ -68,17 +67,17 @@ func TestEventsOfACluster(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		got := strings.Split(events.seen(), "\n")
 		want := []string{
-			"nightly taken by job and released after 2s",
+			"nightly acquired by job and released after 2s",
 			"n03 is down",
-			"n03: member does not answer; locks keep working while most members do: is it running, and is this its address? (addr n03:1)",
+			"n03: member does not answer; locks keep working while a majority answers: check that it is running at this address (addr n03:1)",
 			"n03 is up",
-			"weekly not taken: busy; n02 was first",
-			"report taken by job",
+			"weekly not acquired: busy; n02 was first",
+			"report acquired by job",
 			"n02 is down",
 			"n03 is down",
-			"report: lock has not been renewed and will be lost unless members answer (missing n02, n03)",
-			`lock "report" was lost: cut off, not renewed for 900ms, no answer from n02, n03`,
-			"nobody gets a lock through this node: no quorum: no answer from n02, n03 (2 of 3 members) (addr n02:1, n03:1)",
+			"report: the lease has not been renewed, and will be lost unless members answer (missing n02, n03)",
+			`lock "report" was lost: partitioned, not renewed for 900ms, no answer from n02, n03`,
+			"no lock can be acquired through this node: no quorum: no answer from n02, n03 (2 of 3 members) (addr n02:1, n03:1)",
 		}
 		slices.Sort(got) // what comes at the same time does so in any order
 		slices.Sort(want)
@@ -92,11 +91,11 @@ func TestEventsOfACluster(t *testing.T) {
 // node has done.
 func TestEventsTellCommandsApart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		events := new(eventLog)
+		events := new(history)
 		c := dmutextest.NewMemory(t, dmutextest.Options{Config: func(name string) dmutex.Config {
 			cfg := dmutex.DefaultLocalConfig()
 			if name == "n01" {
-				cfg.Events = events.listener()
+				cfg.OnEvent = events.record
 			}
 			return cfg
 		}})
@@ -118,13 +117,13 @@ func TestEventsTellCommandsApart(t *testing.T) {
 		do("restore")
 		do("restore")
 		do("check")
-		if _, err := c.Node("n02").ForceUnlock(t.Context(), "nightly:done", "again"); err != nil {
+		if _, err := c.Node("n02").ForceUnlock(t.Context(), "nightly:done", "", "again"); err != nil {
 			t.Error(err)
 		}
 		once("n01")
 		time.Sleep(time.Second)
-		const want = "nightly taken by backup and released\nnightly is done\nnightly taken by check and released\n" +
-			"nightly taken by restore and released, 2 times in 1s\nnightly was done already, by n02, 2 times in 1s"
+		const want = "nightly acquired by backup and released\nnightly is done\nnightly acquired by check and released\n" +
+			"nightly acquired by restore and released, 2 times in 1s\nnightly was done already, by n02, 2 times in 1s"
 		if got := events.seen(); !strings.HasPrefix(got, want) {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}
@@ -134,28 +133,27 @@ func TestEventsTellCommandsApart(t *testing.T) {
 // A lock that is taken each second is one line, and does not hide what else there was.
 func TestEventsAreJoined(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		events := new(eventLog)
-		l := events.listener()
-		l.Acquired(dmutex.AcquiredEvent{Time: time.Now(), Lock: "weekly"})
+		events := new(history)
+		events.record(dmutex.Event{Kind: dmutex.EventAcquired, Time: time.Now(), Lock: "weekly"})
 		time.Sleep(30 * time.Minute)
-		l.MemberDown(dmutex.MemberEvent{Time: time.Now(), Name: "b"})
+		events.record(dmutex.Event{Kind: dmutex.EventMemberDown, Time: time.Now(), Node: "b"})
 		for range 2000 {
 			time.Sleep(time.Second)
-			l.Acquired(dmutex.AcquiredEvent{Time: time.Now(), Lock: "nightly", Label: "job"})
-			l.Released(dmutex.ReleasedEvent{Time: time.Now(), Lock: "nightly", Held: 10 * time.Millisecond})
+			events.record(dmutex.Event{Kind: dmutex.EventAcquired, Time: time.Now(), Lock: "nightly", Label: "job"})
+			events.record(dmutex.Event{Kind: dmutex.EventReleased, Time: time.Now(), Lock: "nightly", Held: 10 * time.Millisecond})
 		}
-		l.Released(dmutex.ReleasedEvent{Time: time.Now(), Lock: "weekly", Held: time.Hour})
-		const want = "weekly released after 1h0m0s\nnightly taken by job and released, 2000 times in 33m19s\nb is down"
+		events.record(dmutex.Event{Kind: dmutex.EventReleased, Time: time.Now(), Lock: "weekly", Held: time.Hour})
+		const want = "weekly released after 1h0m0s\nnightly acquired by job and released, 2000 times in 33m19s\nb is down"
 		if got := events.seen(); got != want {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}
 		for i := range 2 * maxHistory {
-			l.Acquired(dmutex.AcquiredEvent{Time: time.Now(), Lock: fmt.Sprint(i)})
+			events.record(dmutex.Event{Kind: dmutex.EventAcquired, Time: time.Now(), Lock: fmt.Sprint(i)})
 		}
-		if got := events.list(); len(got) != maxHistory || got[len(got)-1].Text != "b is down" {
+		if got := events.entries(); len(got) != maxHistory || got[len(got)-1].Text != "b is down" {
 			t.Errorf("%d events, the oldest %+v; want %d, and the member that is down among them", len(got), got[len(got)-1], maxHistory)
 		}
-		time.Sleep(eventsKept + time.Second)
+		time.Sleep(historySpan + time.Second)
 		if got := events.seen(); got != "" {
 			t.Errorf("after an hour there is still %s", got)
 		}
@@ -163,12 +161,12 @@ func TestEventsAreJoined(t *testing.T) {
 }
 
 func TestEventInAFullLogAllocatesLittle(t *testing.T) {
-	events, locks := new(eventLog), 0
+	events, locks := new(history), 0
 	lockAndUnlock := func() {
 		locks++
 		name := fmt.Sprint(locks)
-		events.acquired(dmutex.AcquiredEvent{Time: time.Now(), Lock: name})
-		events.released(dmutex.ReleasedEvent{Time: time.Now(), Lock: name})
+		events.record(dmutex.Event{Kind: dmutex.EventAcquired, Time: time.Now(), Lock: name})
+		events.record(dmutex.Event{Kind: dmutex.EventReleased, Time: time.Now(), Lock: name})
 	}
 	testing.AllocsPerRun(maxHistory, lockAndUnlock)
 	if got := testing.AllocsPerRun(100, lockAndUnlock); got > 12 {

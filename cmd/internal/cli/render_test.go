@@ -11,48 +11,48 @@ import (
 func TestLookTexts(t *testing.T) {
 	held := status.Lock{
 		Name: "nightly", Waiting: 3, Missing: []string{"c"}, Available: true,
-		Holder:  &status.Holder{Node: "a", Holds: true, Label: "x\x1b[2J", PID: 7, SinceMS: 61_400, RemainingMS: 2_400, Token: 5, Rule: "tree", KnownFrom: "holder", Hold: "1.2.3.4", Granted: []string{"a", "b"}},
-		Waiters: []status.Waiter{{Position: 1, Node: "b", SinceMS: 1200, PID: 8}},
+		Holder:  &status.Holder{Caller: status.Caller{Node: "a", Label: "x\x1b[2J", PID: 7, Since: 61_400 * ms}, Holds: true, Remaining: 2_400 * ms, Token: 5, Rule: "tree", Confirmed: true, LeaseID: "1.2.3.4", Granted: []string{"a", "b"}},
+		Waiters: []status.Waiter{{Caller: status.Caller{Node: "b", Since: 1200 * ms, PID: 8}, Position: 1}},
 	}
-	done := status.Lock{Name: "backup:done", Holder: &status.Holder{Node: "h1", Holds: true, Label: "done", SinceMS: 720_000, KeptMS: 39_600_000}}
-	byHand := status.Lock{Name: "report:done", Holder: &status.Holder{Node: "h2", Holds: true, Label: "done", SinceMS: 5000}}
-	stuck := status.Lock{Name: "other", Missing: []string{"b", "c"}, Enough: []string{"b"}, Holder: &status.Holder{Node: "c", KnownFrom: "members"}}
+	done := status.Lock{Name: "backup:done", Holder: &status.Holder{Caller: status.Caller{Node: "h1", Label: "done", Since: 720_000 * ms}, Holds: true, Detached: 39_600_000 * ms}}
+	byHand := status.Lock{Name: "report:done", Holder: &status.Holder{Caller: status.Caller{Node: "h2", Label: "done", Since: 5000 * ms}, Holds: true}}
+	stuck := status.Lock{Name: "other", Missing: []string{"b", "c"}, Needed: []string{"b"}, Holder: &status.Holder{Caller: status.Caller{Node: "c"}}}
 	for name, test := range map[string]struct{ got, want string }{
-		"locks": {locksText([]status.Lock{done, held, stuck, byHand}, true, false), `
+		"locks": {locksText(&status.Cluster{Locks: []status.Lock{done, held, stuck, byHand}, Truncated: true, NoQuorum: false}), `
 LOCK     HOLDER  FOR   WAITING  PID  TOKEN  LABEL
 nightly  a       1m1s  3        7    5      x\x1b[2J
 other    (c)     0s    0        -    -      -
 
 backup  done by h1  12m0s ago  counts for another 11h0m0s
 report  done by h2  5s ago
-other cannot be locked: b, c are missing; it is enough if b comes back
-there are more locks than are shown; name one
+other cannot be acquired: b, c are missing; it is enough if b comes back
+there are more locks than are shown; name one to see it
 `},
-		"only done": {locksText([]status.Lock{done}, false, false), `
-nobody holds a lock, or waits for one
+		"only done": {locksText(&status.Cluster{Locks: []status.Lock{done}, Truncated: false, NoQuorum: false}), `
+no lock has a holder or a waiter
 
 backup  done by h1  12m0s ago  counts for another 11h0m0s
 `},
-		"none":         {locksText(nil, false, false), "\nnobody holds a lock, or waits for one\n"},
-		"no quorum":    {locksText(nil, false, true), "\nthe holders of locks are unknown: no quorum\n"},
-		"free":         {lockText(&status.Lock{Name: "a", Available: true, Missing: []string{"b"}}), "\na is free\ndown, or just started: b\n"},
-		"free or held": {lockText(&status.Lock{Name: "a", Missing: []string{"b", "c"}}), "\nthe holder of a is unknown: no quorum\na cannot be locked: b, c are missing\n"},
+		"none":         {locksText(&status.Cluster{Locks: nil, Truncated: false, NoQuorum: false}), "\nno lock has a holder or a waiter\n"},
+		"no quorum":    {locksText(&status.Cluster{Locks: nil, Truncated: false, NoQuorum: true}), "\nthe holders of locks are unknown: no quorum\n"},
+		"free":         {lockText(&status.Lock{Name: "a", Available: true, Missing: []string{"b"}}), "\na is free\ndown or starting: b\n"},
+		"free or held": {lockText(&status.Lock{Name: "a", Missing: []string{"b", "c"}}), "\nthe holder of a is unknown: no quorum\na cannot be acquired: b, c are missing\n"},
 		"lock": {lockText(&held), `
 LOCK     HOLDER  FOR   WAITING  PID  TOKEN  LABEL
 nightly  a       1m1s  3        7    5      x\x1b[2J
-hold 1.2.3.4, granted by a, b
-PLACE  NODE  WAITING  PID  LABEL
+lease 1.2.3.4, granted by a, b
+POSITION  NODE  WAITING  PID  LABEL
 1      b     1.2s     8    -
 and 2 more
-down, or just started: c
+down or starting: c
 `},
 		"members": {membersText([]status.Member{
-			{Name: "a", Up: true, Self: true, Vote: "tree", StartedAt: "2026-01-02T03:04:05Z", Version: "v1.2.3", Addr: "h1:7946", CertExpiry: time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC)},
-			{Name: "b", Starting: true, QuarantineLeftMS: 900, RTTMS: 0.25, Session: "3"},
-			{Name: "c", DownSince: time.Date(2026, 1, 2, 4, 0, 0, 0, time.UTC)},
-			{Name: "d", Up: true, Differs: true},
-			{Name: "e", Up: true, NoAnswerAt: "10.0.0.1:7946"},
-			{Name: "f", Unreachable: true},
+			{Name: "a", State: status.StateUp, Self: true, Vote: "tree", Started: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), Version: "v1.2.3", Addr: "h1:7946", CertificateExpiry: time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC)},
+			{Name: "b", State: status.StateStarting, StartupWait: 900 * ms, RTT: ms / 4, Session: 3},
+			{Name: "c", State: status.StateDown, DownSince: time.Date(2026, 1, 2, 4, 0, 0, 0, time.UTC)},
+			{Name: "d", State: status.StateMismatch},
+			{Name: "e", State: status.StateUp, NoAnswerAt: "10.0.0.1:7946"},
+			{Name: "f", State: status.StateUnreachable},
 			{Name: "g"},
 		}), `
 MEMBER          STATE                                ADDRESS  VOTE  SESSION  ROUND TRIP  STARTED               VERSION  CERT EXPIRES
@@ -70,16 +70,15 @@ g               [x] down                             -        -     -        -  
 last start of a, c: a clean restart
 last start of b: from scratch (it crashed\x1b)
 `},
-		"tree": {treeText([]status.TreeMember{
-			{Name: "a", State: "up", OnPath: true},
-			{Name: "b", Parent: "a", State: "down"},
-			{Name: "d", Parent: "b", State: "starting"},
-			{Name: "c\x1b", Parent: "a", State: "up", OnPath: true},
+		"tree": {treeText(&status.Cluster{
+			Tree: []status.TreeMember{{Name: "a"}, {Name: "b", Parent: "a"}, {Name: "d", Parent: "b"}, {Name: "c\x1b", Parent: "a"}},
+			Node: status.Node{Members: []status.Member{{Name: "a", State: "up"}, {Name: "b", State: "down"}, {Name: "c\x1b", State: "up"}, {Name: "d", State: "starting"}}},
+			Lock: &status.Lock{Path: []string{"a", "c\x1b"}},
 		}), `
-a [+] up <- asked
+a [+] up <- quorum
 |-- b [x] down
 |   ` + "`" + `-- d [~] starting
-` + "`" + `-- c\x1b [+] up <- asked
+` + "`" + `-- c\x1b [+] up <- quorum
 `},
 	} {
 		if got := "\n" + test.got; squeeze(got) != squeeze(test.want) {
@@ -100,8 +99,8 @@ func squeeze(text string) string {
 
 // What never ends, or is no tree, is drawn as far as it is one.
 func TestTreeTextEnds(t *testing.T) {
-	got := treeText([]status.TreeMember{{Name: "a"}, {Name: "a", Parent: "a"}, {Name: "b", Parent: "c"}, {Name: "c", Parent: "b"}})
-	if strings.Count(got, "\n") != 1 {
+	got := treeText(&status.Cluster{Tree: []status.TreeMember{{Name: "a"}, {Name: "a", Parent: "a"}, {Name: "b", Parent: "c"}, {Name: "c", Parent: "b"}}})
+	if strings.Count(got, "\n") != 2 {
 		t.Errorf("drew %q", got)
 	}
 }
@@ -120,3 +119,5 @@ func TestLabels(t *testing.T) {
 		}
 	}
 }
+
+const ms = status.Duration(time.Millisecond)

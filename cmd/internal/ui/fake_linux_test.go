@@ -31,13 +31,24 @@ func (n *fakeNode) change(change func(s *status.Cluster)) {
 	change(&n.shows)
 }
 
-func (n *fakeNode) Inspect(context.Context) (status.Cluster, error) {
+func (n *fakeNode) Inspect(ctx context.Context, name string) (status.Cluster, error) {
+	if err := proxy.CheckName("lock name", name, 0, dmutex.MaxLockNameBytes); err != nil {
+		return status.Cluster{}, fmt.Errorf("%w: %w", dmutex.ErrInvalidName, err)
+	}
+	lock, _ := n.InspectLock(ctx, name)
+	tree := n.tree()
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	s := n.shows
-	s.Members, s.Locks = slices.Clone(s.Members), slices.Clone(s.Locks)
+	s.Members, s.Locks, s.Tree = slices.Clone(s.Members), slices.Clone(s.Locks), tree
+	if name != "" {
+		s.Lock = &lock
+	}
+	s.Assess()
 	return s, nil
 }
+
+func (n *fakeNode) Suspends() bool { return false }
 
 func (n *fakeNode) InspectLock(_ context.Context, name string) (status.Lock, error) {
 	n.mu.Lock()
@@ -50,8 +61,8 @@ func (n *fakeNode) InspectLock(_ context.Context, name string) (status.Lock, err
 	return status.Lock{Name: name, Available: true, Waiters: []status.Waiter{}, Path: []string{}, Missing: []string{}}, nil
 }
 
-// Tree is the tree of the members by name, as balanced as can be.
-func (n *fakeNode) Tree(string) []status.TreeMember {
+// tree is the tree of the members by name, as balanced as can be.
+func (n *fakeNode) tree() []status.TreeMember {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	var places []status.TreeMember
@@ -70,19 +81,19 @@ func (n *fakeNode) Tree(string) []status.TreeMember {
 	return places
 }
 
-func (n *fakeNode) Lock(context.Context, string, api.LockOptions, func(status.Waiting)) (api.Lease, error) {
+func (n *fakeNode) Lock(context.Context, proxy.Request) (proxy.Lease, error) {
 	return nil, errors.New("the page takes no locks")
 }
 
-func (n *fakeNode) Force(context.Context, string, string, string) (api.Forced, error) {
-	return api.Forced{}, errors.New("the page ends no holds")
+func (n *fakeNode) ForceUnlock(context.Context, string, string, string) (status.Forced, error) {
+	return status.Forced{}, errors.New("the page ends no holds")
 }
 
-func (n *fakeNode) Claim(context.Context, string, string) (api.Lease, error) {
+func (n *fakeNode) Claim(context.Context, string, string) (proxy.Lease, error) {
 	return nil, dmutex.ErrNotHeld
 }
 
-func (n *fakeNode) Unclaimed() []dmutex.Unclaimed { return nil }
+func (n *fakeNode) Unclaimed() []proxy.Unclaimed { return nil }
 
 func (n *fakeNode) Ready() error { return nil }
 
@@ -101,7 +112,7 @@ func (n *fakeNode) happened(e status.HistoryEntry) {
 }
 
 func (n *fakeNode) Status() status.Node {
-	return status.Node{Name: "n1", Address: "127.0.0.1:7946", TTLMS: 3000, Members: []status.Member{}}
+	return status.Node{Name: "n1"}
 }
 
 // serve serves a fake node as an agent does until the test ends, and returns the page's address.
@@ -118,7 +129,7 @@ func serveUntil(t testing.TB, node *fakeNode, token string) (url string, stop fu
 	log := logrus.New()
 	log.SetOutput(io.Discard)
 	server := api.NewServer(api.ServerConfig{
-		Node: node, TTL: 3 * time.Second, Clock: func() time.Duration { return 0 }, Processes: nobody{}, Log: log, Token: token, Events: node.Events,
+		Node: node, Locks: node, TTL: 3 * time.Second, Clock: func() time.Duration { return 0 }, Processes: nobody{}, Log: log, Token: token, History: node.Events,
 	})
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -145,55 +156,53 @@ func (nobody) HasChild(int) bool           { return false }
 
 // cluster is n members of which each state has some, and locks of all kinds.
 func cluster(n int) *fakeNode {
-	s := status.Cluster{Version: api.Version, Node: "n1", Silent: []string{}, Available: true, Majority: n/2 + 1, Locks: []status.Lock{}}
+	s := status.Cluster{Node: status.Node{Name: "n1"}, Available: true, Locks: []status.Lock{}}
 	for i, name := range fleet.Names(n) {
 		s.Members = append(s.Members, status.Member{
-			Name: name, Up: true, Self: i == 0, RTTMS: 0.4, Vote: "tree", Session: "1", StartedAt: "2026-01-02T03:04:05Z", Answered: true,
+			Name: name, State: status.StateUp, Self: i == 0, RTT: 4 * ms / 10, Vote: "tree", Session: 1, Answered: true,
 		})
 	}
 	down := func(i int) string {
 		m := &s.Members[i]
-		m.Up, m.Answered, m.Vote, m.Session, m.RTTMS = false, false, "", "", 0
+		m.State, m.Answered, m.Vote, m.Session, m.RTT = status.StateDown, false, "", 0, 0
 		s.Silent = append(s.Silent, m.Name)
 		return m.Name
 	}
 	var missing []string
 	if n >= 7 {
-		s.Members[2].Up, s.Members[2].Quarantined, s.Members[2].Starting, s.Members[2].QuarantineLeftMS = false, true, true, 1700
+		s.Members[2].State, s.Members[2].StartupWait = status.StateStarting, 1700*ms
 		s.Members[3].Addr, s.Members[3].Version = "h4:7946", "v1.2.3"
-		s.Members[3].CertExpiry = time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC)
-		s.Members[4].DownSince, s.Members[6].Unreachable = time.Date(2026, 1, 2, 4, 0, 0, 0, time.UTC), true
+		s.Members[3].CertificateExpiry = time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC)
+		s.Members[4].DownSince = time.Date(2026, 1, 2, 4, 0, 0, 0, time.UTC)
 		s.Members[0].Start, s.Members[1].Start, s.Members[2].Start = "clean", "clean", "it did not stop cleanly"
-		s.Members[5].Differs, s.Members[5].Up = true, false
+		s.Members[5].State = status.StateMismatch
 		missing = []string{s.Members[2].Name, down(4), down(6)}
+		s.Members[6].State = status.StateUnreachable
 	}
 	n2 := s.Members[min(1, n-1)].Name
 	s.Locks = []status.Lock{
 		{Name: "free-again", Available: true, Missing: missing, Path: []string{s.Members[n/2].Name, s.Members[0].Name}},
 		{
 			Name: "nightly", Available: true, Missing: missing, Waiting: 5, Path: []string{s.Members[n/2].Name, s.Members[0].Name},
-			Holder: &status.Holder{
-				Node: s.Members[0].Name, Holds: true, Label: "backup.sh --all", PID: 4711, SinceMS: 83_000, RemainingMS: 2900, Token: 42,
-				Rule: "tree", Granted: []string{s.Members[n/2].Name, s.Members[0].Name}, KnownFrom: "holder", Hold: "1.2.3.4",
-			},
-			Waiters: []status.Waiter{{Position: 1, Node: n2, Label: "backup.sh", PID: 12, SinceMS: 4000}, {Position: 2, Node: "ops", SinceMS: 1500}},
+			Holder:  &status.Holder{Caller: status.Caller{Node: s.Members[0].Name, Label: "backup.sh --all", PID: 4711, Since: 83_000 * ms}, Holds: true, Remaining: 2900 * ms, Token: 42, Rule: "tree", Granted: []string{s.Members[n/2].Name, s.Members[0].Name}, Confirmed: true, LeaseID: "1.2.3.4"},
+			Waiters: []status.Waiter{{Caller: status.Caller{Node: n2, Label: "backup.sh", PID: 12, Since: 4000 * ms}, Position: 1}, {Caller: status.Caller{Node: "ops", Since: 1500 * ms}, Position: 2}},
 		},
 		{
-			Name: "stuck", Missing: missing, Enough: missing[:min(2, len(missing))], Waiting: 1, Path: []string{},
-			Holder:  &status.Holder{Node: n2, SinceMS: 100, KnownFrom: "members", Hold: "2.2.3.4"},
-			Waiters: []status.Waiter{{Position: 1, Node: s.Members[0].Name, SinceMS: 2000}},
+			Name: "stuck", Missing: missing, Needed: missing[:min(2, len(missing))], Waiting: 1, Path: []string{},
+			Holder:  &status.Holder{Caller: status.Caller{Node: n2, Since: 100 * ms}, LeaseID: "2.2.3.4"},
+			Waiters: []status.Waiter{{Caller: status.Caller{Node: s.Members[0].Name, Since: 2000 * ms}, Position: 1}},
 		},
 		{
 			Name: "backup:done", Available: true,
-			Holder: &status.Holder{Node: n2, Holds: true, Label: "done", SinceMS: 724_000, KeptMS: 3_600_000, KnownFrom: "holder", Hold: "3.2.3.4"},
+			Holder: &status.Holder{Caller: status.Caller{Node: n2, Label: "done", Since: 724_000 * ms}, Holds: true, Detached: 3_600_000 * ms, Confirmed: true, LeaseID: "3.2.3.4"},
 		},
 	}
 	return &fakeNode{shows: s, events: []status.HistoryEntry{
-		{AgoMS: 2000, Text: "nightly taken by backup.sh --all", Times: 1},
-		{AgoMS: 70_000, Text: n2 + " is up", Times: 1},
-		{AgoMS: 131_000, Text: n2 + ": member does not answer; locks keep working while most members do: is it running, and is this its address? (addr " + n2 + ":7946)", Times: 1, Warning: true},
-		{AgoMS: 134_000, Text: n2 + " is down", Times: 1, Warning: true},
-		{AgoMS: 1_340_000, Text: "index/rebuild taken by worker and released, 340 times in 12m30s", Times: 340},
+		{Age: 2000 * ms, Text: "nightly taken by backup.sh --all", Count: 1},
+		{Age: 70_000 * ms, Text: n2 + " is up", Count: 1},
+		{Age: 131_000 * ms, Text: n2 + ": member does not answer; locks keep working while most members do: is it running, and is this its address? (addr " + n2 + ":7946)", Count: 1, Warning: true},
+		{Age: 134_000 * ms, Text: n2 + " is down", Count: 1, Warning: true},
+		{Age: 1_340_000 * ms, Text: "index/rebuild taken by worker and released, 340 times in 12m30s", Count: 340},
 	}}
 }
 
@@ -202,8 +211,10 @@ func (n *fakeNode) manyLocks(count int) {
 	n.change(func(s *status.Cluster) {
 		for i := range count {
 			s.Locks = append(s.Locks, status.Lock{
-				Name: fmt.Sprintf("zone/%04d", i), Available: true, Holder: &status.Holder{Node: "n2", Holds: true, SinceMS: int64(i), Hold: "1"},
+				Name: fmt.Sprintf("zone/%04d", i), Available: true, Holder: &status.Holder{Caller: status.Caller{Node: "n2", Since: status.Duration(i) * ms}, Holds: true, LeaseID: "1"},
 			})
 		}
 	})
 }
+
+const ms = status.Duration(time.Millisecond)

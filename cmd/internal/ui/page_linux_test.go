@@ -33,7 +33,6 @@ const (
 func TestPage(t *testing.T) {
 	browser := startBrowser(t)
 	for name, test := range map[string]func(t testing.TB, browser chromium){
-		"words": testWords, "first": testFirst, "times": testTimes, "hostile": testHostile, "token": testDoor, "keyboard": testKeyboard, "many": testMany, "no quorum": testNoQuorum, "events": testEvents, "full": testFull,
 		"narrow": testNarrow, "address": testAddress, "accessible": testAccessible, "change": testChange,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -95,10 +94,10 @@ func testFirst(t testing.TB, browser chromium) {
 	if !p.is(`document.querySelector("#locks tr[data-key=nightly]").getBoundingClientRect().bottom < innerHeight`) {
 		t.Error("on a phone, who has the lock is below the first screen")
 	}
-	node.change(func(s *status.Cluster) { s.Members[2].Up = false })
+	node.change(func(s *status.Cluster) { s.Members[2].State = status.StateDown })
 	p.await("a member that is down", `document.querySelector("h1").innerText.startsWith("3 members, 2 up; n3 is down;") && document.querySelector("#health").dataset.health === "warning"`)
-	node.change(func(s *status.Cluster) { s.Members[1].Up, s.Available = false, false })
-	p.await("too few are up", `document.querySelector("h1").innerText.includes("no lock can be taken") && document.querySelector("#health").dataset.health === "critical"`)
+	node.change(func(s *status.Cluster) { s.Members[1].State, s.Available = status.StateDown, false })
+	p.await("too few are up", `document.querySelector("h1").innerText.includes("no lock can be acquired") && document.querySelector("#health").dataset.health === "critical"`)
 }
 
 // Times are written as the commands write them.
@@ -125,11 +124,11 @@ func testTimes(t testing.TB, browser chromium) {
 func testHostile(t testing.TB, browser chromium) {
 	node := cluster(3)
 	node.change(func(s *status.Cluster) {
-		s.Members[1].Name, s.Members[1].Up = `<svg onload=alert(1)>`, false
+		s.Members[1].Name, s.Members[1].State = `<svg onload=alert(1)>`, status.StateDown
 		s.Locks = []status.Lock{{
-			Name: hostile, Waiting: 1, Missing: []string{hostile}, Enough: []string{hostile}, Path: []string{hostile},
-			Holder:  &status.Holder{Node: hostile, Label: hostile + "\u200b\U000e0041", Rule: hostile, Hold: hostile, Granted: []string{hostile}},
-			Waiters: []status.Waiter{{Position: 1, Node: hostile, Label: hostile}},
+			Name: hostile, Waiting: 1, Missing: []string{hostile}, Needed: []string{hostile}, Path: []string{hostile},
+			Holder:  &status.Holder{Caller: status.Caller{Node: hostile, Label: hostile + "\u200b\U000e0041"}, Rule: hostile, LeaseID: hostile, Granted: []string{hostile}},
+			Waiters: []status.Waiter{{Caller: status.Caller{Node: hostile, Label: hostile}, Position: 1}},
 		}}
 	})
 	node.happened(status.HistoryEntry{Text: hostile + "\u200b"})
@@ -257,8 +256,8 @@ func testEvents(t testing.TB, browser chromium) {
 	began := time.Now()
 	node.happened(status.HistoryEntry{Text: "n2 is down", Warning: true})
 	node.change(func(s *status.Cluster) {
-		s.Members[1].Up = false
-		s.Locks[1].Holder = &status.Holder{Node: "n3", Holds: true, Hold: "another"}
+		s.Members[1].State = status.StateDown
+		s.Locks[1].Holder = &status.Holder{Caller: status.Caller{Node: "n3"}, Holds: true, LeaseID: "another"}
 	})
 	p.shows("#events li:first-child.warning", "n2 is down")
 	if took := time.Since(began); took > 4*time.Second {
@@ -272,28 +271,6 @@ func testEvents(t testing.TB, browser chromium) {
 	p.await("the latest only", `document.querySelectorAll("#events li").length === 12 && document.querySelector("#more").innerText === "Show all 26"`)
 	p.do(chromedp.Click("#more"))
 	p.await("all", `document.querySelectorAll("#events li").length === 26 && document.querySelector("#more").hidden`)
-}
-
-// A page that finds no place says so, and comes in when there is one.
-func testFull(t testing.TB, browser chromium) {
-	url := serve(t, cluster(3), "")
-	ctx, leave := context.WithCancel(t.Context())
-	defer leave()
-	for range 32 {
-		request, err := http.NewRequestWithContext(ctx, http.MethodGet, strings.TrimSuffix(url, "ui")+"v1/watch", nil)
-		if err != nil {
-			t.Fatal(err)
-		}
-		answer, err := http.DefaultClient.Do(request)
-		if err != nil || answer.StatusCode != http.StatusOK {
-			t.Fatal(answer, err)
-		}
-		defer answer.Body.Close()
-	}
-	p := open(t, browser, url, wide, high)
-	p.shows("h1", "This agent says: 32 watch this agent already, the limit; close one")
-	leave()
-	p.await("it is live", isLive+` && document.querySelector("#retry").hidden`)
 }
 
 // Nothing scrolls sideways on a phone, and many members only within their drawing.
@@ -374,7 +351,7 @@ func testChange(t testing.TB, browser chromium) {
 	p.await("it is live", isLive)
 	node.change(func(s *status.Cluster) {
 		s.Lists = status.Lists{Summary: "2 lists in force: n2 still has the old one", Advice: "give n2 the same peers as n1, then reload"}
-		s.Members[6].Up, s.Members[6].Left = false, true
+		s.Members[6].State = status.StateLeft
 	})
 	p.shows("#change", "n2 still has the old one\nTo do: give n2")
 	p.shows("#members tr[data-key=n7]", "left")

@@ -3,7 +3,7 @@
 
 import { Drawing } from "./draw.js";
 import { Feed } from "./feed.js";
-import { ago, changeText, count, detailsText, doneJob, holderName, hostOf, placeOf, plain, some, spell, startsText, stateText, whyNot } from "./words.js";
+import { ago, changeText, count, detailsText, doneJob, holderName, hostOf, placeOf, plain, some, spell, startsText, stateOf, stateText, whyNot } from "./words.js";
 
 const MOST_LOCKS = 100; // rows
 const FEW_LOCKS = 9; // below, nobody has to search
@@ -125,7 +125,13 @@ function choose() {
 
 function snapshot(s) {
   for (const lock of [s.lock, ...s.locks]) {
-    for (const list of ["waiters", "missing", "enough", "path"]) if (lock) lock[list] ??= [];
+    for (const list of ["waiters", "missing", "needed", "path"]) if (lock) lock[list] ??= [];
+  }
+  s.omitted ??= 0;
+  for (const place of s.tree) {
+    const member = s.members.find((m) => m.name === place.name);
+    place.state = member && stateOf(member);
+    place.on_path = s.lock?.path.includes(place.name) ?? false;
   }
   s.done = s.locks.filter(doneJob);
   s.locks = s.locks.filter((lock) => !doneJob(lock));
@@ -143,7 +149,7 @@ function snapshot(s) {
   if (news) askEvents(); // else the list would be behind the rest until its next turn
 }
 
-const holderOf = (lock) => lock.holder?.hold;
+const holderOf = (lock) => lock.holder?.lease_id;
 
 function showLocks(s) {
   const fresh = (lock) => {
@@ -158,10 +164,10 @@ function showLocks(s) {
     const [link, bad] = row.cells[0].children;
     if (lock.name === chosen) link.setAttribute("aria-current", "true");
     else link.removeAttribute("aria-current");
-    setText(bad, lock.obtainable ? "" : "cannot be locked");
+    setText(bad, lock.available ? "" : "cannot be acquired");
     const h = lock.holder;
     const [node, label] = row.cells[1].children;
-    setText(node, h || lock.obtainable ? holderName(h) : UNKNOWN);
+    setText(node, h || lock.available ? holderName(h) : UNKNOWN);
     setText(label, h?.label ? plain(h.label) : "");
     if (h) setClock(row.cells[2], h.since_ms);
     else setPlain(row.cells[2], "");
@@ -169,7 +175,7 @@ function showLocks(s) {
   };
   sync($("locks").tBodies[0], s.locks, (l) => l.name, fresh, update);
   $("locks").hidden = s.locks.length === 0;
-  $("search").hidden = s.total < FEW_LOCKS && !$("filter").value;
+  $("search").hidden = s.locks.length + s.done.length + s.omitted < FEW_LOCKS && !$("filter").value;
   setText($("locks-note"), locksNote(s));
   const fill = (item, lock) => {
     if (!item.firstChild) item.append(make("a", "name"), " ", make("span"), " ", make("span", "ago"));
@@ -190,8 +196,8 @@ function locksNote(s) {
   } else if (s.locks.length === 0) {
     notes.push(part ? `No lock in use has “${plain(part)}” in its name` : "Nobody holds a lock");
   }
-  const more = (s.total ?? 0) - s.locks.length - s.done.length;
-  if (more > 0) notes.push(`${s.incomplete ? "At least " : ""}${count(more, "more lock is", "more locks are")} not shown; give a part of the name`);
+  const more = s.omitted;
+  if (more > 0) notes.push(`${s.truncated ? "At least " : ""}${count(more, "more lock is", "more locks are")} not shown; give a part of the name`);
   else if (s.truncated) notes.push("There are more locks than are shown; give a name");
   if (s.locks.some((l) => l.holder && !l.holder.holds)) {
     notes.push("A holder in brackets may not have the lock: the members only say that it is first in line");
@@ -232,7 +238,7 @@ function terms(list, items) {
 function showHolder(lock) {
   const h = lock.holder;
   if (!h) {
-    terms($("holder"), [["Held by", lock.obtainable ? "nobody" : UNKNOWN]]);
+    terms($("holder"), [["Held by", lock.available ? "nobody" : UNKNOWN]]);
     return;
   }
   terms($("holder"), [
@@ -241,7 +247,7 @@ function showHolder(lock) {
     ["Label", h.label ? plain(h.label) : "-"],
     ["Pid", h.pid ? String(h.pid) : "-"],
     ["Token", h.token ? String(h.token) : "-"],
-    ["Hold", plain(h.hold) || "-"],
+    ["Lease", plain(h.lease_id) || "-"],
   ]);
 }
 
@@ -255,7 +261,7 @@ function showWaiters(lock) {
   sync($("waiters").tBodies[0], lock.waiters, (w) => String(w.position), () => cells("td", "name", "", "num"), update);
   $("waiters").hidden = lock.waiters.length === 0;
   const more = lock.waiting - lock.waiters.length;
-  setText($("waiters-note"), lock.waiting === 0 && lock.obtainable ? "Nobody waits for it" : more > 0 ? `and ${more} more` : "");
+  setText($("waiters-note"), lock.waiting === 0 && lock.available ? "Nobody waits for it" : more > 0 ? `and ${more} more` : "");
 }
 
 function showMembers(s) {
@@ -284,7 +290,7 @@ function showMembers(s) {
 // speak tells screen readers who has the chosen lock, but not of each hand-over of a busy one.
 function speak(now) {
   const lock = shown?.lock;
-  const text = lock ? `${plain(lock.name)}: ${lock.holder || lock.obtainable ? "held by " + holderName(lock.holder) : "the holder is " + UNKNOWN}` : "";
+  const text = lock ? `${plain(lock.name)}: ${lock.holder || lock.available ? "held by " + holderName(lock.holder) : "the holder is " + UNKNOWN}` : "";
   if (text === said || now - saidAt < SPEAK_EACH) return;
   said = text;
   saidAt = now;
@@ -300,15 +306,15 @@ async function askEvents() {
   const mine = ++asked;
   const answer = await feed.ask("v1/events?limit=" + mostEvents);
   if (!answer || mine !== asked) return; // a later question has the newer answer
-  fillList($("events"), answer.events, (item, e) => {
+  fillList($("events"), answer.entries, (item, e) => {
     if (!item.firstChild) item.append(make("span", "ago"), " ", make("span"));
     item.className = e.warning ? "warning" : "";
-    setClock(item.firstChild, e.ago_ms, ago);
+    setClock(item.firstChild, e.age_ms, ago);
     setText(item.lastChild, plain(e.text));
   });
-  setText($("events-note"), answer.total === 0 ? "Nothing happened" : "");
-  $("more").hidden = answer.total <= answer.events.length;
-  setText($("more"), `Show all ${answer.total}`);
+  setText($("events-note"), answer.entries.length === 0 ? "Nothing happened" : "");
+  $("more").hidden = !answer.omitted;
+  setText($("more"), `Show all ${answer.entries.length + (answer.omitted ?? 0)}`);
 }
 
 // ---- whether it is news

@@ -1,14 +1,13 @@
-// The stream of snapshots. EventSource cannot send a token, so the events are read from a
-// fetch. A page that stands still and looks alive would be worse than none: the agent
-// writes something each 500 ms, and what is later is told.
+// Polls the agent for the state of the cluster. A page that is out of date must not look current, so
+// the feed also tracks when the agent last responded.
 
-const LATE = 1300; // ms without a byte: the agent does not answer
-const GIVE_UP = 6000; // ms without a byte: the connection is dead
+const INTERVAL = 500; // ms between a response and the next request
+const LATE = 1300; // ms without a response: the agent does not answer
+const GIVE_UP = 6000; // ms without a response: the connection is dead
 const ANSWER = 5000; // ms for the first answer
-const PICTURE_OLD = 5000; // ms without a snapshot though bytes come
+const PICTURE_OLD = 5000; // ms without a snapshot although the agent responds
 const LONGEST_WAIT = 5000; // ms between tries
 const HIDDEN_FOR = 10000; // ms after which a page that nobody sees leaves its place to others
-const MOST_TEXT = 64 << 20; // characters of one event
 const TOKEN = "dmutex-token"; // in the session storage
 
 export class Feed {
@@ -16,7 +15,7 @@ export class Feed {
   // lock's name) or paused. Times are of performance.now, which no clock can set.
   kind = "connecting";
   text = ""; // what the agent said of a refusal
-  heard = 0; // when the last byte came
+  heard = 0; // when the last response came
   pictured = 0; // when the last snapshot came; 0: none yet
   retryAt = 0;
   #on;
@@ -24,7 +23,8 @@ export class Feed {
   #tries = 0;
   #timer = 0;
   #hiding = 0;
-  #run = null; // the AbortController of the stream
+  #run = null; // the AbortController of the current poll
+  #probing = false; // whether a health check is in flight
   #token = "";
 
   /** on has snapshot(s) and state(). */
@@ -38,7 +38,7 @@ export class Feed {
     document.addEventListener("visibilitychange", () => this.#visibility());
   }
 
-  /** open reads another stream from now on. */
+  /** open polls with another query from now on. */
   open(query) {
     this.#query = String(new URLSearchParams(query));
     this.#tries = 0;
@@ -89,10 +89,20 @@ export class Feed {
     }
   }
 
-  /** watch ends a connection that is silent for too long. */
+  /**
+   * watch gives up on an agent that has been silent for too long. A poll can be slow because the agent
+   * is waiting for members, so watch uses a health check to tell whether the agent itself responds.
+   */
   watch(now) {
-    if (this.kind === "live" && now - this.heard > GIVE_UP) {
+    if (this.kind !== "live") return;
+    if (now - this.heard > GIVE_UP) {
       this.#lose("This agent does not answer");
+    } else if (now - this.heard > INTERVAL + 100 && !this.#probing) {
+      this.#probing = true;
+      this.ask("healthz").then((answer) => {
+        this.#probing = false;
+        if (answer) this.heard = performance.now();
+      });
     }
   }
 
@@ -119,11 +129,15 @@ export class Feed {
   }
 
   #connect() {
+    this.heard = performance.now(); // from now on an answer can be late
+    this.#poll();
+    if (this.kind !== "live" && this.kind !== "gone") this.#set("connecting");
+  }
+
+  #poll() {
     this.#stop();
     const run = new AbortController();
     this.#run = run;
-    this.heard = performance.now(); // from now on an answer can be late
-    if (this.kind !== "live" && this.kind !== "gone") this.#set("connecting");
     this.#read(run).catch(() => run === this.#run && this.#lose());
   }
 
@@ -143,25 +157,25 @@ export class Feed {
 
   async #read(run) {
     const late = setTimeout(() => run === this.#run && this.#lose("This agent does not answer"), ANSWER);
-    const response = await this.#fetch("v1/watch?" + this.#query, run.signal).finally(() => clearTimeout(late));
+    const response = await this.#fetch("v1/cluster?cached&" + this.#query, run.signal).finally(() => clearTimeout(late));
     if (run !== this.#run) return;
     if (!response.ok) {
       const said = await response.json().catch(() => ({}));
       if (run === this.#run) this.#refused(response.status, String(said.message ?? response.status));
       return;
     }
+    const cluster = await response.json();
+    if (run !== this.#run) return;
+    this.#tries = 0;
     this.heard = performance.now();
+    this.#timer = setTimeout(() => this.#poll(), INTERVAL);
     this.#set("live");
-    const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-    let text = "";
-    for (;;) {
-      const { value, done } = await reader.read();
-      if (run !== this.#run) return;
-      if (done || text.length > MOST_TEXT) break;
-      this.heard = performance.now();
-      text = this.#events(text + value);
+    try {
+      this.#on.snapshot(cluster);
+      this.pictured = performance.now();
+    } catch (fault) {
+      reportError(fault); // This is a bug in the page, not a problem of the connection.
     }
-    this.#lose();
   }
 
   #refused(status, message) {
@@ -176,24 +190,7 @@ export class Feed {
     }
   }
 
-  // events takes whole events from the text, and returns the rest.
-  #events(text) {
-    for (let end; (end = text.indexOf("\n\n")) >= 0; text = text.slice(end + 2)) {
-      const data = text.slice(0, end).split("\n").filter((line) => line.startsWith("data: "));
-      if (data.length === 0) continue;
-      this.#tries = 0;
-      try {
-        this.#on.snapshot(JSON.parse(data.map((line) => line.slice(6)).join("\n")));
-        this.pictured = performance.now();
-      } catch (fault) {
-        reportError(fault); // of this page, not of the connection
-      }
-    }
-    return text;
-  }
-
-  // A browser opens six connections to one agent at most, so that pages which nobody sees
-  // could keep a seventh from coming.
+  // A page that nobody sees stops polling, because each poll makes the members do work.
   #visibility() {
     clearTimeout(this.#hiding);
     if (!document.hidden) {

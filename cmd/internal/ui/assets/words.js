@@ -27,11 +27,11 @@ export function ago(ms) {
 
 /** whyNot says in one sentence why nobody can lock it; empty when somebody can. */
 export function whyNot(lock) {
-  if (lock.obtainable) return "";
+  if (lock.available) return "";
   const missing = names(lock.missing);
-  const enough = names(lock.enough);
+  const enough = names(lock.needed);
   const some = enough.length && enough.length < missing.length;
-  return `cannot be locked: ${missing.join(", ")} ${missing.length === 1 ? "is" : "are"} missing` +
+  return `cannot be acquired: ${missing.join(", ")} ${missing.length === 1 ? "is" : "are"} missing` +
     (some ? `; it is enough if ${enough.join(" and ")} ${enough.length === 1 ? "comes" : "come"} back` : "");
 }
 
@@ -54,9 +54,7 @@ export function names(list) {
 
 /** stateOf says in one word whether a member can grant. */
 export function stateOf(member) {
-  if (member.left) return "left";
-  if (member.quarantined || member.starting) return "starting";
-  return member.up ? "up" : "down";
+  return ["up", "starting", "left"].includes(member.state) ? member.state : "down";
 }
 
 /** signOf is a state for those who see no colours. */
@@ -76,16 +74,16 @@ export function startsText(members) {
 
 /** stateText says what a member does, and what is wrong with it. */
 export function stateText(m) {
-  if (m.differs) return "other settings";
+  if (m.state === "mismatch") return "other settings";
   if (m.no_answer_at) return "cannot reach this agent at " + plain(m.no_answer_at);
-  if (m.unreachable) return "unreachable from here";
-  if (m.down_since) return `down since ${m.down_since.slice(0, 19).replace("T", " ")} UTC`;
+  if (m.state === "unreachable") return "unreachable from here";
+  if (m.state === "down" && m.down_since) return `down since ${m.down_since.slice(0, 19).replace("T", " ")} UTC`;
   return stateOf(m);
 }
 
 /** detailsText lists what a member has published about itself. */
 export function detailsText(m) {
-  const expiry = m.cert_expiry && "certificate expires " + m.cert_expiry.slice(0, 10);
+  const expiry = m.certificate_expiry && "certificate expires " + m.certificate_expiry.slice(0, 10);
   return [m.addr, m.version, expiry].filter(Boolean).map(plain).join(", ");
 }
 

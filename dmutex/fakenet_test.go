@@ -8,8 +8,8 @@ import (
 	"github.com/treequorum/dmutex/transport"
 )
 
-// network is a network in memory that loses, delays and doubles messages as a test wants.
-type network struct {
+// fakeNetwork is a network in memory that loses, delays and doubles messages as a test wants.
+type fakeNetwork struct {
 	*transport.Network
 
 	mu       sync.Mutex
@@ -36,20 +36,20 @@ type oneDirection struct {
 	latest   time.Time     // when the last message arrives
 }
 
-func newNetwork(f faults) *network {
-	n := &network{faults: f, rng: rand.New(rand.NewPCG(f.seed, 0)), ways: make(map[way]*oneDirection), isolated: make(map[string]bool)}
+func newFakeNetwork(f faults) *fakeNetwork {
+	n := &fakeNetwork{faults: f, rng: rand.New(rand.NewPCG(f.seed, 0)), ways: make(map[way]*oneDirection), isolated: make(map[string]bool)}
 	n.Network = transport.NewNetwork(n.carry)
 	return n
 }
 
 // change changes one direction; n.mu is not held.
-func (n *network) change(from, to string, f func(*oneDirection)) {
+func (n *fakeNetwork) change(from, to string, f func(*oneDirection)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	f(n.way(from, to))
 }
 
-func (n *network) way(from, to string) *oneDirection {
+func (n *fakeNetwork) way(from, to string) *oneDirection {
 	d := n.ways[way{from, to}]
 	if d == nil {
 		d = new(oneDirection)
@@ -59,31 +59,31 @@ func (n *network) way(from, to string) *oneDirection {
 }
 
 // SetLink cuts (up false) or mends one direction between two nodes.
-func (n *network) SetLink(from, to string, up bool) {
+func (n *fakeNetwork) SetLink(from, to string, up bool) {
 	n.change(from, to, func(d *oneDirection) { d.down = !up })
 }
 
 // SetDelay sets how long messages take in one direction.
-func (n *network) SetDelay(from, to string, least, most time.Duration) {
+func (n *fakeNetwork) SetDelay(from, to string, least, most time.Duration) {
 	n.change(from, to, func(d *oneDirection) { d.min, d.max = least, most })
 }
 
 // Isolate cuts a node off from all others, both ways, or ends that.
-func (n *network) Isolate(name string, isolated bool) {
+func (n *fakeNetwork) Isolate(name string, isolated bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.isolated[name] = isolated
 }
 
 // SetFaults changes the shares of lost and doubled messages.
-func (n *network) SetFaults(loss, duplicate float64) {
+func (n *fakeNetwork) SetFaults(loss, duplicate float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.faults.loss, n.faults.duplicate = loss, duplicate
 }
 
 // carry decides when a message arrives, and how often.
-func (n *network) carry(from, to string) (arrivals []time.Time) {
+func (n *fakeNetwork) carry(from, to string) (arrivals []time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	d := n.way(from, to)

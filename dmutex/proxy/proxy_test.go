@@ -1,4 +1,4 @@
-package dmutex
+package proxy
 
 import (
 	"strings"
@@ -14,7 +14,7 @@ func TestCheckName(t *testing.T) {
 		{"", 0, ""},
 		{"a", 1, ""},
 		{"dns/é/😀 with spaces", 1, ""},
-		{strings.Repeat("x", MaxLockNameBytes), 1, ""},
+		{strings.Repeat("x", 255), 1, ""},
 		{"", 1, "a name is empty: use 1 to 255 bytes"},
 		{"a", 2, "a name has 1 bytes: use 2 to 255"},
 		{strings.Repeat("é", 128), 1, "a name has 256 bytes: use 1 to 255"},
@@ -26,7 +26,7 @@ func TestCheckName(t *testing.T) {
 		{"\u202eb", 1, "U+202E"},
 		{"a\u200bb", 1, "U+200B"},
 	} {
-		err := CheckName("a name", c.text, c.least, MaxLockNameBytes)
+		err := CheckName("a name", c.text, c.least, 255)
 		switch {
 		case err == nil && c.says != "":
 			t.Errorf("%q is allowed, want %q", c.text, c.says)

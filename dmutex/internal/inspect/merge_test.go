@@ -1,0 +1,189 @@
+package inspect
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node"
+)
+
+// incOf is the incarnation of a node in these tests; a later process has a higher start.
+func incOf(start int64) node.Incarnation { return node.Incarnation{Start: start, Random: 7} }
+
+// reqOf is a request of a process that started at 1, waits is what a member says of it.
+func reqOf(counter uint64) node.RequestID {
+	return node.RequestID{Incarnation: incOf(1), Counter: counter}
+}
+
+func waits(who string, counter uint64, at node.Timestamp, since time.Duration) node.WaitReport {
+	return node.WaitReport{Node: who, ID: reqOf(counter), Time: at, Since: node.Duration(since), Label: who, PID: 7}
+}
+
+// says is what one node answers of the lock "L"; nothing when l has no name.
+type says struct {
+	who  string
+	inc  int64
+	more bool
+	last string // another lock, to which its list goes
+	l    node.LockReport
+}
+
+// answersOf is an answer of each of says, in a cluster of members a, b and c.
+func answersOf(all ...says) *Reports {
+	g := &Reports{Self: "a", Members: []string{"a", "b", "c"}, byNode: make(map[string]*Report)}
+	for _, s := range all {
+		v := &Report{Pages: 1, Complete: true, Report: node.Report{Node: s.who, Incarnation: incOf(max(1, s.inc)), Member: len(s.who) == 1, More: s.more}}
+		if s.l.Granted.Node != "" || s.l.State != 0 {
+			s.l.Name = "L"
+			v.List = append(v.List, s.l)
+		}
+		if s.last != "" {
+			v.List = append(v.List, node.LockReport{Name: s.last})
+		}
+		g.byNode[s.who] = v
+	}
+	return g
+}
+
+// grants is a member's word that it has granted, and who waits there.
+func grants(to node.WaitReport, queue ...node.WaitReport) node.LockReport {
+	return node.LockReport{Granted: to, Queue: queue, Queued: uint32(len(queue))}
+}
+
+// holds is a holder's own word.
+func holds(l node.LockReport, counter uint64, remaining time.Duration, granting uint64) node.LockReport {
+	l.State, l.ID, l.Lease, l.Rule, l.Remaining = node.StateHolding, reqOf(counter), 5, node.VoteTree, node.Duration(remaining)
+	l.Granting, l.CallerCount = [2]uint64{granting}, 1
+	l.Callers = []node.CallerReport{{Label: "own", Since: node.Duration(time.Minute)}}
+	return l
+}
+
+// waitsHere is a waiting node's own word, with so many callers.
+func waitsHere(l node.LockReport, counter uint64, callers int) node.LockReport {
+	l.State, l.ID, l.CallerCount = node.StateWaiting, reqOf(counter), uint32(callers)
+	for range min(callers, 2) {
+		l.Callers = append(l.Callers, node.CallerReport{Label: "own"})
+	}
+	return l
+}
+
+// tellLock writes what was merged in one line: the holder, in brackets when it is not known
+// to hold, by whose word, with what grants; then the waiters.
+func tellLock(l status.Lock) string {
+	var b strings.Builder
+	source := "members"
+	if l.Holder != nil && l.Holder.Confirmed {
+		source = "holder"
+	}
+	switch h := l.Holder; {
+	case h == nil:
+		b.WriteString("nobody")
+	case h.Holds:
+		fmt.Fprintf(&b, "%s by %s of %s", h.Node, source, strings.Join(h.Granted, ""))
+	default:
+		fmt.Fprintf(&b, "(%s) by %s of %s", h.Node, source, strings.Join(h.Granted, ""))
+	}
+	for _, w := range l.Waiters {
+		fmt.Fprintf(&b, ", %d %s", w.Position, w.Node)
+		if w.Local {
+			b.WriteString(" local")
+		}
+	}
+	fmt.Fprintf(&b, "; %d wait", l.Waiting)
+	return b.String()
+}
+
+// What nodes say one after the other need not fit together: each case is such a set of
+// answers, and what is made of it.
+func TestMergeOfReports(t *testing.T) {
+	x1, y2, z3 := waits("x", 1, 10, time.Second), waits("y", 2, 20, 0), waits("z", 3, 30, 0)
+	a1, b2 := waits("a", 1, 10, time.Second), waits("b", 2, 20, 0)
+	restarted := waits("a", 1, 10, 0)
+	restarted.ID.Incarnation = incOf(9)
+	known := grants(x1)
+	known.GrantedHolds = true
+	long := grants(x1, y2)
+	long.Queued = 40
+	var none node.LockReport
+	for _, c := range []struct {
+		what string
+		said []says
+		want string
+	}{
+		{"nobody answers", nil, "nobody; 0 wait"},
+		{"members know nothing", []says{{who: "a"}, {who: "b"}}, "nobody; 0 wait"},
+		{"a majority granted a client", []says{{who: "a", l: grants(x1)}, {who: "b", l: grants(x1)}}, "x by members of ab; 0 wait"},
+		{"one member granted it", []says{{who: "a", l: grants(x1)}, {who: "b"}}, "(x) by members of a; 0 wait"},
+		{"one did, and has heard that it holds", []says{{who: "a", l: known}}, "x by members of a; 0 wait"},
+		{"members granted two: the one with more grants is first", []says{{who: "a", l: grants(y2)}, {who: "b", l: grants(x1)}, {who: "c", l: grants(y2)}}, "y by members of ac, 1 x; 1 wait"},
+		{"as many: the later grant is first", []says{{who: "a", l: grants(x1)}, {who: "b", l: grants(y2)}}, "(y) by members of b, 1 x; 1 wait"},
+		{"one that is heard to hold is before more grants", []says{{who: "a", l: known}, {who: "b", l: grants(y2)}, {who: "c", l: grants(y2)}}, "x by members of a, 1 y; 1 wait"},
+		{"its own word counts before the members'", []says{{who: "a", l: holds(grants(b2), 1, time.Second, 1)}, {who: "b", l: none}, {who: "c", l: grants(b2)}}, "a by holder of a; 0 wait"},
+		{"its own grants are those that it counts", []says{{who: "a", l: holds(grants(a1), 1, time.Second, 5)}, {who: "b", l: grants(a1)}}, "a by holder of ac; 0 wait"},
+		{"it answers, and makes no such request", []says{{who: "a", l: none}, {who: "b", l: grants(a1)}, {who: "c", l: grants(a1)}}, "nobody; 0 wait"},
+		{"it makes a later one, and waits", []says{{who: "a", l: waitsHere(none, 9, 1)}, {who: "b", l: grants(a1)}}, "nobody, 1 a; 1 wait"},
+		{"its deadline has passed", []says{{who: "a", l: holds(none, 1, 0, 3)}, {who: "b", l: grants(a1)}}, "nobody; 0 wait"},
+		{"its process answered, but the request is of a later one", []says{{who: "a", l: none}, {who: "b", l: grants(restarted)}, {who: "c", l: grants(restarted)}}, "a by members of bc; 0 wait"},
+		{"a later process answers, the request is of the former", []says{{who: "a", inc: 4}, {who: "b", l: grants(a1)}, {who: "c", l: grants(a1)}}, "nobody; 0 wait"},
+		{"its list does not go as far as the lock", []says{{who: "a", more: true, last: "K"}, {who: "b", l: grants(a1)}, {who: "c", l: grants(a1)}}, "a by members of bc; 0 wait"},
+		{"its list goes beyond the lock", []says{{who: "a", more: true, last: "M"}, {who: "b", l: grants(a1)}, {who: "c", l: grants(a1)}}, "nobody; 0 wait"},
+		{"two say that they hold: the lock passed on between their answers", []says{{who: "a", l: holds(none, 1, time.Second, 1)}, {who: "b", l: holds(grants(b2), 2, time.Second, 6)}, {who: "c", l: grants(b2)}}, "b by holder of bc; 0 wait"},
+		{"queues of several members, in the order of timestamps", []says{{who: "a", l: grants(x1, z3)}, {who: "b", l: grants(x1, y2, z3)}}, "x by members of ab, 1 y, 2 z; 2 wait"},
+		{"a queue that was not listed to its end", []says{{who: "a", l: long}}, "(x) by members of a, 1 y; 40 wait"},
+		{"callers of one node, more than it lists", []says{{who: "b", l: waitsHere(grants(x1), 2, 5)}, {who: "a", l: grants(x1, b2)}}, "x by members of ab, 1 b, 2 b local; 5 wait"},
+		{"a request that no member has reported yet stands last", []says{{who: "b", l: waitsHere(none, 2, 1)}, {who: "a", l: grants(x1, z3)}, {who: "c", l: grants(x1)}}, "x by members of ac, 1 z, 2 b; 2 wait"},
+	} {
+		if got := tellLock(answersOf(c.said...).Lock("L")); got != c.want {
+			t.Errorf("%s: want %q, got %q", c.what, c.want, got)
+		}
+	}
+}
+
+// Facts of the holder are from its own node where it answered, else from members.
+func TestMergeOfTheHoldersFacts(t *testing.T) {
+	granted := grants(waits("b", 2, 20, time.Second))
+	granted.HighWater, granted.HighWaterFromGrant = 40, true
+	other := grants(waits("b", 2, 20, 3*time.Second))
+	other.HighWater, other.HighWaterFromGrant = 41, true
+	foreign := other
+	foreign.HighWater, foreign.HighWaterFromGrant = 99, false // taken from another request
+	h := answersOf(says{who: "a", l: granted}, says{who: "c", l: other}).Lock("L").Holder
+	want := status.Holder{
+		Caller: status.Caller{Node: "b", Label: "b", PID: 7, Since: status.Duration(3 * time.Second), RequestID: "b.1.7.2"},
+		Holds:  true, Token: 41, Granted: []string{"a", "c"}, LeaseID: "b.1.7.2.0",
+	}
+	if fmt.Sprint(*h) != fmt.Sprint(want) {
+		t.Errorf("by members: want %+v, got %+v", want, *h)
+	}
+	h = answersOf(says{who: "a", l: foreign}).Lock("L").Holder
+	if h.Token != 0 {
+		t.Errorf("the token of an earlier request is taken for this one's: %+v", *h)
+	}
+	own := holds(node.LockReport{}, 2, time.Second, 5)
+	own.Token = 42
+	h = answersOf(says{who: "a", l: granted}, says{who: "b", l: own}, says{who: "c", l: other}).Lock("L").Holder
+	want = status.Holder{
+		Caller: status.Caller{Node: "b", Label: "own", Since: status.Duration(time.Minute), RequestID: "b.1.7.2"},
+		Holds:  true, Token: 42, Granted: []string{"a", "c"}, LeaseID: "b.1.7.2.5", Confirmed: true, Remaining: status.Duration(time.Second), Rule: "tree",
+	}
+	if fmt.Sprint(*h) != fmt.Sprint(want) {
+		t.Errorf("by itself: want %+v, got %+v", want, *h)
+	}
+}
+
+// A list has the locks that somebody holds or waits for, by name, and no others.
+func TestMergeOfLists(t *testing.T) {
+	g := answersOf(says{who: "a", l: grants(waits("x", 1, 10, 0)), last: "zz"}, says{who: "b", l: grants(waits("c", 4, 5, 0))}, says{who: "c"})
+	g.byNode["b"].List[0].Name = "B"
+	g.byNode["c"].List = []node.LockReport{{Name: "C", Granted: waits("x", 9, 5, 0)}}
+	var names []string
+	for _, l := range g.Locks() {
+		names = append(names, l.Name)
+	}
+	if got := strings.Join(names, " "); got != "C L" { // c has answered, and does not have B
+		t.Errorf("got %q", got)
+	}
+}

@@ -1,0 +1,34 @@
+package status
+
+import (
+	"encoding/json"
+	"testing"
+	"time"
+)
+
+func TestWhyUnavailable(t *testing.T) {
+	for want, l := range map[string]Lock{
+		"": {Available: true, Missing: []string{"c"}},
+		"cannot be acquired: b, c are missing; it is enough if b comes back":         {Missing: []string{"b", "c"}, Needed: []string{"b"}},
+		"cannot be acquired: b, c, d are missing; it is enough if b and c come back": {Missing: []string{"b", "c", "d"}, Needed: []string{"b", "c"}},
+		"cannot be acquired: b, c are missing":                                       {Missing: []string{"b", "c"}, Needed: []string{"b", "c"}},
+		"cannot be acquired: b is missing":                                           {Missing: []string{"b"}},
+	} {
+		if got := l.WhyUnavailable(); got != want {
+			t.Errorf("%q, want %q", got, want)
+		}
+	}
+}
+
+func TestDurationIsMillisecondsInJSON(t *testing.T) {
+	for d, want := range map[time.Duration]string{0: "0", 250 * time.Microsecond: "0.25", 1001 * time.Microsecond: "1.001", 1000 * time.Hour: "3600000000"} {
+		text, err := json.Marshal(Duration(d))
+		if err != nil || string(text) != want {
+			t.Errorf("%v is encoded as %s (%v), want %s", d, text, err, want)
+		}
+		var decoded Duration
+		if err := json.Unmarshal(text, &decoded); err != nil || decoded != Duration(d) {
+			t.Errorf("%s is decoded as %d (%v), want %d", text, decoded, err, d)
+		}
+	}
+}
