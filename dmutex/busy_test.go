@@ -3,12 +3,13 @@ package dmutex
 import (
 	"errors"
 	"fmt"
-	"github.com/treequorum/dmutex/dmutex/status"
 	"math/rand/v2"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 func TestWordsForWhoIsAhead(t *testing.T) {

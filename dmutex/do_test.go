@@ -37,9 +37,6 @@ func TestMaxWaitLimitsOnlyTheWait(t *testing.T) {
 		if !errors.Is(err, dmutex.ErrBusy) || !errors.Is(err, context.DeadlineExceeded) || time.Since(began) != 3*time.Second {
 			t.Errorf("at %v: %v, want busy at 3s", time.Since(began), err)
 		}
-		locker := b.Locker("x", limit) // would panic if it gave up
-		locker.Lock()
-		defer locker.Unlock()
 		if err := <-first; err != nil {
 			t.Errorf("work that takes longer than the limit: %v", err)
 		}

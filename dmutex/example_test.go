@@ -128,25 +128,6 @@ func ExampleWithMaxWait() {
 	// gave up: true
 }
 
-// A mail of this kind is sent once an hour at most, by whichever node.
-func ExampleLease_Keep() {
-	ctx := context.Background()
-	n := startStandalone()
-	defer n.Close(ctx)
-
-	for range 2 {
-		lease, err := n.Mutex("mail/disk-full").TryLock(ctx)
-		if err != nil {
-			fmt.Println("sent less than an hour ago")
-			return
-		}
-		fmt.Println("sending", (proxyLease{lease}).Detach(time.Hour))
-	}
-	// Output:
-	// sending <nil>
-	// sent less than an hour ago
-}
-
 // A function that Do runs gets the fencing token from its context.
 func ExampleLeaseFrom() {
 	ctx := context.Background()

@@ -1,10 +1,11 @@
 package dmutex
 
 import (
-	"github.com/treequorum/dmutex/dmutex/status"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 func TestMembersDistinguishDownFromUnreachable(t *testing.T) {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/proxy"
 )
 
 const keepTTL = 3 * time.Second
@@ -99,11 +100,11 @@ func TestMaxHoldGivesTheLockOnAtUnlock(t *testing.T) {
 
 func TestKeepHoldsUntilThen(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *dmutextest.Cluster) {
-		keep := func(d time.Duration) *dmutex.Lease {
+		keep := func(d time.Duration) proxy.Lease {
 			t.Helper()
-			lease, err := c.Node("n01").Mutex("x").Lock(t.Context())
+			lease, err := c.Node("n01").Proxy().Lock(t.Context(), proxy.Request{Lock: "x"})
 			if err == nil {
-				err = (proxyLease{lease}).Detach(d)
+				err = lease.Detach(d)
 			}
 			if err != nil {
 				t.Fatal(err)
@@ -115,15 +116,15 @@ func TestKeepHoldsUntilThen(t *testing.T) {
 		if err != nil || info.Holder == nil {
 			t.Fatalf("no holder: %+v, %v", info, err)
 		}
-		wantBetween(t, "others see it kept for", info.Holder.Detached, time.Hour-time.Second, time.Hour)
+		wantBetween(t, "others see it kept for", time.Duration(info.Holder.Detached), time.Hour-time.Second, time.Hour)
 		wantBetween(t, "kept for", waitFor(t, c.Node("n02")), time.Hour-time.Second, time.Hour+100*time.Millisecond)
 
 		lease := keep(time.Hour)
-		if err := (proxyLease{lease}).Detach(time.Minute); err != nil {
+		if err := lease.Detach(time.Minute); err != nil {
 			t.Error(err)
 		}
 		wantBetween(t, "kept for less after all", waitFor(t, c.Node("n02")), time.Minute-time.Second, time.Minute+100*time.Millisecond)
-		if err := (proxyLease{lease}).Detach(time.Minute); !errors.Is(err, dmutex.ErrNotHeld) {
+		if err := lease.Detach(time.Minute); !errors.Is(err, dmutex.ErrNotHeld) {
 			t.Errorf("Keep after the end: %v, want ErrNotHeld", err)
 		}
 
@@ -140,9 +141,9 @@ func TestKeepOutlivesClose(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *dmutextest.Cluster) {
 		n := c.Node("n01")
 		for name, keeps := range map[string]bool{"x": true, "other": false} {
-			lease, err := n.Mutex(name).Lock(t.Context())
+			lease, err := n.Proxy().Lock(t.Context(), proxy.Request{Lock: name})
 			if err == nil && keeps {
-				err = (proxyLease{lease}).Detach(time.Hour)
+				err = lease.Detach(time.Hour)
 			}
 			if err != nil {
 				t.Fatal(err)

@@ -3,13 +3,14 @@ package dmutex
 import (
 	"context"
 	"errors"
-	"github.com/treequorum/dmutex/dmutex/status"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // warnings collects the events EventLosing and EventRenewed of n01.

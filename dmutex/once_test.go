@@ -16,6 +16,8 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/metrics"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 var nights = flag.Int("nights", 4, "how many nights TestOnceEachNight tries of each kind")
@@ -175,8 +177,8 @@ func TestDoneWorkIsRemembered(t *testing.T) {
 		expect("after a cut of 2 T", "n01", false)
 
 		info, err := c.Node("n02").InspectLock(t.Context(), "job:done")
-		if err != nil || info.Holder == nil || info.Holder.Node != "n03" || info.Holder.Label != "done" || info.Holder.Detached < 55*time.Minute ||
-			info.Holder.Since < 2*keepTTL {
+		if err != nil || info.Holder == nil || info.Holder.Node != "n03" || info.Holder.Label != "done" || time.Duration(info.Holder.Detached) < 55*time.Minute ||
+			time.Duration(info.Holder.Since) < 2*keepTTL {
 			t.Errorf("job:done is %+v, %v, want it held by n03 since before the cut, for most of an hour", info.Holder, err)
 		}
 		for host, want := range map[string]int{"n01": 0, "n03": 1} {
@@ -280,7 +282,7 @@ func TestWorkThatLostItsLockIsNotDone(t *testing.T) {
 func TestOnlyTheLabelMeansDone(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *dmutextest.Cluster) {
 		hold := func(label string) *dmutex.Lease {
-			lease, err := c.Node("n03").Mutex("job:done", dmutex.WithLabel(label), dmutex.withPID(7)).Lock(t.Context())
+			lease, err := c.Node("n03").Mutex("job:done", dmutex.WithLabel(label)).Lock(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -294,7 +296,7 @@ func TestOnlyTheLabelMeansDone(t *testing.T) {
 		curious := hold("curious")
 		time.AfterFunc(time.Minute, func() { _ = curious.Unlock() })
 		began := time.Now()
-		var told dmutex.Waiting
+		var told status.Waiting
 		ran, err := c.Node("n01").DoOnce(t.Context(), "job", time.Hour, func(context.Context) error { return nil },
 			dmutex.OnWaiting(func(w status.Waiting) { told = w }))
 		if !ran || err != nil {

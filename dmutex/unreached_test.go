@@ -1,6 +1,7 @@
 package dmutex
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"

@@ -3,9 +3,10 @@ package client
 import (
 	"errors"
 	"fmt"
-	"github.com/treequorum/dmutex/dmutex/status"
 	"strings"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // These errors are for use with [errors.Is].

@@ -4,8 +4,9 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"github.com/treequorum/dmutex/dmutex/status"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 const (

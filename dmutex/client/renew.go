@@ -4,10 +4,11 @@ import (
 	"bufio"
 	"context"
 	"errors"
-	"github.com/treequorum/dmutex/dmutex/status"
 	"net"
 	"net/http"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 const (

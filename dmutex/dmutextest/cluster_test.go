@@ -153,7 +153,8 @@ func TestIsolatedHolderIsToldFirst(t *testing.T) {
 
 func TestKillTheRoot(t *testing.T) {
 	onBoth(t, dmutextest.Options{Nodes: 7}, func(t *testing.T, c *dmutextest.Cluster) {
-		root := c.Node("n01").Root("x")
+		cluster, _ := c.Node("n01").Inspect(context.Background(), "x")
+		root := cluster.Tree[0].Name
 		c.Kill(root)
 		for _, name := range c.Names() {
 			if name != root {

@@ -66,7 +66,8 @@ func ExampleCluster_Kill() {
 	}
 	defer c.Close()
 
-	root := c.Node("n01").Root("report")
+	cluster, _ := c.Node("n01").Inspect(context.Background(), "report")
+	root := cluster.Tree[0].Name
 	c.Kill(root)
 	for _, name := range c.Names() {
 		if name == root {

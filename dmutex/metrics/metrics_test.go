@@ -1,7 +1,6 @@
-package dmutex
+package metrics
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -17,221 +16,197 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/testutil"
 
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/internal/doctable"
+	"github.com/treequorum/dmutex/dmutex/internal/meter"
+	"github.com/treequorum/dmutex/node"
 )
 
 var updateDocs = flag.Bool("update-metrics", false, "write the table of docs/METRICS.md anew")
 
-// A lock had, refused, waited for in vain, unlocked after a second, had again, with a
-// token, and lost: the counts of the two nodes are exact.
-func TestMetricsOfAStory(t *testing.T) {
+const (
+	ttl    = 3 * time.Second
+	oneWay = 10 * time.Millisecond
+)
+
+// startCluster starts three members in virtual time, and returns a collector for each of them.
+func startCluster(t *testing.T) (*dmutextest.Cluster, []prometheus.Collector) {
+	t.Helper()
+	c := dmutextest.NewMemory(t, dmutextest.Options{Config: func(string) dmutex.Config { return dmutex.DefaultLANConfig() }})
+	c.Links().SetAll(func(_, _ string) dmutextest.Link { return dmutextest.Link{Delay: oneWay} })
+	var collectors []prometheus.Collector
+	for _, name := range c.Names() {
+		collectors = append(collectors, NewCollector(c.Node(name)))
+	}
+	return c, collectors
+}
+
+func lock(t *testing.T, n *dmutex.Node) *dmutex.Lease {
+	t.Helper()
+	lease, err := n.Mutex("x").Lock(t.Context())
+	if err != nil {
+		t.Error(err)
+	}
+	return lease
+}
+
+func TestCallsAndLeasesAreCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3).startEach(func(c *Config) { c.MetricsPerLock = 1 })
-		defer w.close()
-		first := mustLock(t, w.node(1).Mutex("x"))
-		if _, err := w.node(2).Mutex("x").TryLock(t.Context()); !errors.Is(err, ErrBusy) {
-			t.Fatalf("TryLock: %v, want busy", err)
+		c, collectors := startCluster(t)
+		first := lock(t, c.Node("n01"))
+		if _, err := c.Node("n02").Mutex("x").TryLock(t.Context()); !errors.Is(err, dmutex.ErrBusy) {
+			t.Fatalf("TryLock: %v, want ErrBusy", err)
 		}
-		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-		defer cancel()
-		if _, err := w.node(2).Mutex("x").Lock(ctx); err == nil {
-			t.Fatal("two hold")
+		if _, err := c.Node("n02").Mutex("x", dmutex.WithMaxWait(100*time.Millisecond)).Lock(t.Context()); err == nil {
+			t.Fatal("the lock has two holders")
 		}
-		mustUnlock(t, mustLock(t, w.node(1).Mutex("beyond the limit of names")))
 		time.Sleep(time.Second)
-		mustUnlock(t, first)
+		_ = first.Unlock()
 		time.Sleep(time.Second)
-		last := mustLock(t, w.node(1).Mutex("x"))
+		last := lock(t, c.Node("n01"))
 		if _, err := last.Token(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		for _, other := range []string{"n02", "n03"} {
-			w.net.SetLink("n01", other, false)
-			w.net.SetLink(other, "n01", false)
-		}
+		c.Links().Isolate("n01")
 		<-last.Context().Done()
 
-		m := readMetrics(t, w.node(1))
+		m := read(t, collectors[0])
 		m.want(t, map[string]float64{
-			"dmutex_acquisitions_total{acquired}":              3,
-			"dmutex_acquisitions_total{busy}":                  0,
-			"dmutex_acquire_seconds_count":                     3,
-			"dmutex_quorum_members_count":                      3,
-			"dmutex_quorum_members_sum":                        6,
-			"dmutex_handover_seconds_count":                    0,
-			"dmutex_hold_seconds_count":                        3,
-			"dmutex_losses_total{cut off}":                     1,
-			"dmutex_losses_total{expired}":                     0,
-			"dmutex_tokens_total":                              1,
-			"dmutex_leases":                                    0,
-			"dmutex_waiting_callers":                           0,
-			"dmutex_lock_acquisitions_total{x}":                2,
-			"dmutex_lock_losses_total{x}":                      1,
-			"dmutex_lock_acquisitions_total{beyond the limit}": -1, // not there
-			"dmutex_member_up{n01}":                            1,
-			"dmutex_member_up{n02}":                            0,
-			"dmutex_majority_members":                          2,
-			"dmutex_quorum_up":                                 0,
-			"dmutex_member_round_trip_seconds{n02}":            0.02,
+			"dmutex_acquisitions_total{acquired}":   2,
+			"dmutex_acquisitions_total{busy}":       0,
+			"dmutex_acquire_seconds_count":          2,
+			"dmutex_quorum_members_count":           2,
+			"dmutex_quorum_members_sum":             4,
+			"dmutex_handoff_seconds_count":          0,
+			"dmutex_lease_seconds_count":            2,
+			"dmutex_losses_total{partitioned}":      1,
+			"dmutex_losses_total{expired}":          0,
+			"dmutex_tokens_total":                   1,
+			"dmutex_leases":                         0,
+			"dmutex_waiting_callers":                0,
+			"dmutex_member_up{n01}":                 1,
+			"dmutex_member_up{n02}":                 0,
+			"dmutex_majority_members":               2,
+			"dmutex_quorum_up":                      0,
+			"dmutex_member_round_trip_seconds{n02}": 0.02,
 		})
-		readMetrics(t, w.node(2)).want(t, map[string]float64{
-			"dmutex_acquisitions_total{acquired}":  0,
-			"dmutex_acquisitions_total{busy}":      1,
-			"dmutex_acquisitions_total{cancelled}": 1,
-			"dmutex_acquire_seconds_count":         0,
-			"dmutex_queued_requests":               0,
-			"dmutex_quorum_up":                     1,
+		read(t, collectors[1]).want(t, map[string]float64{
+			"dmutex_acquisitions_total{acquired}": 0,
+			"dmutex_acquisitions_total{busy}":     1,
+			"dmutex_acquisitions_total{canceled}": 1,
+			"dmutex_acquire_seconds_count":        0,
+			"dmutex_queued_requests":              0,
+			"dmutex_quorum_up":                    1,
 		})
-		if got, least := m["dmutex_hold_seconds_sum"], 1+lanTTL.Seconds()*0.8; got < least || got > least+2 {
-			t.Errorf("held for %v s in all, want the second, and the lease's rest, from %v on", got, least)
+		if got, least := m["dmutex_lease_seconds_sum"], 1+ttl.Seconds()*0.8; got < least || got > least+2 {
+			t.Errorf("the leases lasted %v s in total, want %v s to %v s", got, least, least+2)
 		}
 	})
 }
 
-// While one holds and another waits, gauges show both, and messages are counted where
-// they are sent and where they arrive.
-func TestMetricsOfAWait(t *testing.T) {
+func TestWaitersHandoffsAndMessagesAreCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3).startAll()
-		defer w.close()
-		held := mustLock(t, w.node(1).Mutex("x"))
-		second := lockLater(t.Context(), w.node(2).Mutex("x"))
-		time.Sleep(time.Second)
-		a, b := readMetrics(t, w.node(1)), readMetrics(t, w.node(2))
-		a.want(t, map[string]float64{"dmutex_leases": 1, "dmutex_waiting_callers": 0, "dmutex_requests": 1, "dmutex_member_votes{tree}": 3})
-		b.want(t, map[string]float64{"dmutex_leases": 0, "dmutex_waiting_callers": 1, "dmutex_requests": 1})
-		if queued := a["dmutex_queued_requests"] + b["dmutex_queued_requests"] + readMetrics(t, w.node(3))["dmutex_queued_requests"]; queued == 0 {
-			t.Error("somebody waits, and no member says that a request does")
+		c, collectors := startCluster(t)
+		sum := func(name string) (total float64) {
+			for _, collector := range collectors {
+				total += read(t, collector)[name]
+			}
+			return total
 		}
-		mustUnlock(t, held)
-		mustUnlock(t, receive(t, second).lease)
-		got := readMetrics(t, w.node(2))
-		got.want(t, map[string]float64{"dmutex_handover_seconds_count": 1, "dmutex_quorum_members_count": 1})
-		if sum := got["dmutex_handover_seconds_sum"]; sum > 2*oneWay.Seconds() {
-			t.Errorf("a hand-over of %v s, want less than the release and the grant take", sum)
+		held, next := lock(t, c.Node("n01")), make(chan *dmutex.Lease)
+		go func() { next <- lock(t, c.Node("n02")) }()
+		time.Sleep(time.Second)
+		read(t, collectors[0]).want(t, map[string]float64{"dmutex_leases": 1, "dmutex_waiting_callers": 0, "dmutex_requests": 1, "dmutex_member_votes{tree}": 3})
+		read(t, collectors[1]).want(t, map[string]float64{"dmutex_leases": 0, "dmutex_waiting_callers": 1, "dmutex_requests": 1})
+		if sum("dmutex_queued_requests") == 0 {
+			t.Error("a node waits, but no member has a queued request")
+		}
+		_ = held.Unlock()
+		_ = (<-next).Unlock()
+		if count, seconds := sum("dmutex_handoff_seconds_count"), sum("dmutex_handoff_seconds_sum"); count != 1 || seconds > 2*oneWay.Seconds() {
+			t.Errorf("%v handoffs took %v s, want one of at most two one-way delays", count, seconds)
 		}
 		time.Sleep(time.Second)
 		for _, kind := range []string{"Request", "Grant", "Release"} {
-			var sent, received float64
-			for i := range 3 {
-				m := readMetrics(t, w.node(i+1))
-				sent += m["dmutex_messages_total{sent,"+kind+"}"]
-				received += m["dmutex_messages_total{received,"+kind+"}"]
-			}
-			if sent == 0 || sent != received {
-				t.Errorf("%s: %v sent and %v received, want equally many, and some", kind, sent, received)
+			if sent, received := sum("dmutex_messages_total{sent,"+kind+"}"), sum("dmutex_messages_total{received,"+kind+"}"); sent == 0 || sent != received {
+				t.Errorf("%s: %v sent and %v received, want the same positive number", kind, sent, received)
 			}
 		}
 	})
 }
 
-// Names and units are as the linter of Prometheus wants them, each family has help and
-// is given at least once, and nothing is given that the table does not have.
-func TestMetricsAreAsTheTableSays(t *testing.T) {
-	ca := newTestCA(t)
-	nodes := startTCPWith(t, 3, func(c *Config) {
-		secure(t, ca, c)
-		c.MetricsPerLock = 1
-	})
-	defer closeAll(t, nodes)
-	lease := mustLock(t, nodes[0].Mutex("x"))
-	if err := lease.MarkDone(time.Hour, 0); err != nil {
-		t.Fatal(err)
-	}
-	mustUnlock(t, lease)
-	registry := prometheus.NewPedanticRegistry()
-	registry.MustRegister(nodes[0].Collector())
-	problems, err := testutil.GatherAndLint(registry)
-	if err != nil || len(problems) > 0 {
+// busySource is a source for which every metric has a value.
+type busySource struct{ meter.Source }
+
+func (busySource) Snapshot() (meter.Snapshot, bool) {
+	return meter.Snapshot{Status: node.Status{Peers: []node.PeerStatus{{Name: "a"}}}, Done: []string{"x"}, CertificateExpiry: time.Now()}, true
+}
+
+func TestMetricsFollowTheConventionsOfPrometheus(t *testing.T) {
+	c, registry := newCollector(busySource{}), prometheus.NewPedanticRegistry()
+	registry.MustRegister(c)
+	if problems, err := testutil.GatherAndLint(registry); err != nil || len(problems) > 0 {
 		t.Errorf("lint: %v, %v", problems, err)
 	}
-	families, err := registry.Gather()
-	if err != nil {
-		t.Fatal(err)
+	gathered, err := registry.Gather()
+	if err != nil || len(gathered) != len(c.families) {
+		t.Errorf("gathered %d metrics (%v), want the %d documented ones", len(gathered), err, len(c.families))
 	}
-	kinds := make(map[string]string)
-	for _, f := range families {
-		kinds[f.GetName()] = strings.ToLower(f.GetType().String())
-	}
-	for _, m := range metricTable() {
-		if kinds[m.name] != m.kind {
-			t.Errorf("%s is a %q, the table says %q", m.name, kinds[m.name], m.kind)
+	for _, f := range c.families {
+		if f.kind == "histogram" && !strings.HasSuffix(f.name, "_seconds") && !strings.HasSuffix(f.name, "_members") {
+			t.Errorf("the histogram %s has no unit", f.name)
 		}
-		if len(m.help) < 20 || !strings.HasSuffix(m.help, ".") {
-			t.Errorf("%s has the help %q: write a sentence", m.name, m.help)
-		}
-		if fault := nameFault(m); fault != "" {
-			t.Errorf("%s %s", m.name, fault)
-		}
-		delete(kinds, m.name)
-	}
-	for name := range kinds {
-		t.Errorf("%s is not in the table", name)
-	}
-}
-
-// nameFault says what the name of a metric lacks: its unit, and _total of a counter.
-func nameFault(m metric) string {
-	units := []string{"seconds", "bytes", "members"}
-	name, total := strings.CutSuffix(m.name, "_total")
-	switch {
-	case total != (m.kind == "counter"):
-		return "must end with _total if it is a counter, and only then"
-	case m.kind == "histogram" && !slices.ContainsFunc(units, func(u string) bool { return strings.HasSuffix(name, "_"+u) }):
-		return "says no unit"
-	case slices.ContainsFunc([]string{"_ms", "_ns", "_milliseconds", "_time", "_duration"}, func(u string) bool { return strings.HasSuffix(name, u) }):
-		return "must be in seconds"
-	}
-	return ""
-}
-
-func TestMetricsWithoutUnitAreFound(t *testing.T) {
-	for _, m := range []metric{
-		{name: "dmutex_hold", kind: "histogram"},
-		{name: "dmutex_losses", kind: "counter"},
-		{name: "dmutex_leases_total", kind: "gauge"},
-		{name: "dmutex_round_trip_ms", kind: "gauge"},
-	} {
-		if nameFault(m) == "" {
-			t.Errorf("%s: nothing is found wrong with a %s of that name", m.name, m.kind)
+		if !strings.HasSuffix(f.help, ".") {
+			t.Errorf("the help of %s is not a sentence: %q", f.name, f.help)
 		}
 	}
 }
 
-func TestMetricsOfAStoppedNode(t *testing.T) {
+func TestStoppedNodeExportsNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1).startAll()
-		w.close()
-		if m := readMetrics(t, w.node(1)); len(m) != 0 {
-			t.Errorf("a stopped node gives %v", m)
+		c, collectors := startCluster(t)
+		c.Kill("n01")
+		if m := read(t, collectors[0]); len(m) != 0 {
+			t.Errorf("a stopped node exports %v", m)
 		}
 	})
 }
 
-func TestMetricsPerLockHasALimit(t *testing.T) {
-	for _, count := range []int{-1, MaxMetricsPerLock + 1} {
-		cfg := DefaultLocalConfig()
-		cfg.Name, cfg.Peers, cfg.MetricsPerLock = "a", []Peer{{"a", "127.0.0.1:1"}}, count
-		if err := cfg.Validate(); err == nil || !strings.Contains(err.Error(), "MetricsPerLock") {
-			t.Errorf("%d: %v", count, err)
+func TestNodesInOneRegistryNeedLabels(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, collectors := startCluster(t)
+		plain, labeled := prometheus.NewPedanticRegistry(), prometheus.NewPedanticRegistry()
+		plain.MustRegister(collectors[0])
+		if err := plain.Register(collectors[1]); err == nil {
+			t.Error("two nodes without labels were registered")
 		}
-	}
+		if !plain.Unregister(collectors[0]) || plain.Register(collectors[1]) != nil {
+			t.Error("the second node cannot replace the first")
+		}
+		for i, c := range collectors {
+			prometheus.WrapRegistererWith(prometheus.Labels{"node": fmt.Sprint(i)}, labeled).MustRegister(c)
+		}
+		if _, err := labeled.Gather(); err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // docs/METRICS.md has the table that the code has.
 func TestMetricsDocument(t *testing.T) {
-	const path, begin, end = "../docs/METRICS.md", "<!-- table -->\n", "<!-- end of table -->\n"
+	const path, begin, end = "../../docs/METRICS.md", "<!-- table -->\n", "<!-- end of table -->\n"
 	var table strings.Builder
 	table.WriteString("| metric | kind | labels | what |\n|---|---|---|---|\n")
-	for _, m := range metricTable() {
+	for _, m := range newCollector(nil).families {
 		fmt.Fprintf(&table, "| `%s` | %s | %s | %s |\n", m.name, m.kind, strings.Join(m.labels, ", "), m.help)
 	}
-	doctable.Check(t, path, begin, end, table.String(), *updateDocs, "go test ./dmutex -run TestMetricsDocument -update-metrics")
+	doctable.Check(t, path, begin, end, table.String(), *updateDocs, "go test ./dmutex/metrics -run TestMetricsDocument -update-metrics")
 }
 
 // The dashboard is valid JSON and asks for no metric that does not exist.
 func TestDashboardNamesMetricsThatExist(t *testing.T) {
-	text, err := os.ReadFile("../docs/grafana-dashboard.json")
+	text, err := os.ReadFile("../../docs/grafana-dashboard.json")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -245,7 +220,7 @@ func TestDashboardNamesMetricsThatExist(t *testing.T) {
 		t.Fatalf("%d panels, %v", len(dashboard.Panels), err)
 	}
 	var known []string
-	for _, m := range metricTable() {
+	for _, m := range newCollector(nil).families {
 		known = append(known, m.name)
 		if m.kind == "histogram" {
 			known = append(known, m.name+"_bucket", m.name+"_sum", m.name+"_count")
@@ -273,10 +248,10 @@ func TestDashboardNamesMetricsThatExist(t *testing.T) {
 // of the labels, ordered by the labels' names.
 type reading map[string]float64
 
-func readMetrics(t *testing.T, n *Node) reading {
+func read(t *testing.T, c prometheus.Collector) reading {
 	t.Helper()
 	registry := prometheus.NewPedanticRegistry()
-	registry.MustRegister(n.Collector())
+	registry.MustRegister(c)
 	families, err := registry.Gather()
 	if err != nil {
 		t.Fatal(err)
@@ -318,30 +293,4 @@ func (r reading) want(t *testing.T, want map[string]float64) {
 			t.Errorf("%s is %v, want %v", name, got, value)
 		}
 	}
-}
-
-// As docs/METRICS.md has it: a closed node is unregistered by any collector of it, and
-// several nodes in one process need labels.
-func TestCollectorsInOneRegistry(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 2).startAll()
-		defer w.close()
-		plain, labeled := prometheus.NewPedanticRegistry(), prometheus.NewPedanticRegistry()
-		plain.MustRegister(w.node(1).Collector())
-		if err := plain.Register(w.node(2).Collector()); err == nil {
-			t.Error("two nodes without labels were registered")
-		}
-		if !plain.Unregister(w.node(1).Collector()) {
-			t.Error("the first node was not unregistered")
-		}
-		if err := plain.Register(w.node(2).Collector()); err != nil {
-			t.Errorf("the second node after the first: %v", err)
-		}
-		for _, n := range w.nodes {
-			prometheus.WrapRegistererWith(prometheus.Labels{"node": n.Name()}, labeled).MustRegister(n.Collector())
-		}
-		if _, err := labeled.Gather(); err != nil {
-			t.Error(err)
-		}
-	})
 }

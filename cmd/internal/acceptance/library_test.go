@@ -203,9 +203,9 @@ func flat(t testing.TB, n *dmutex.Node) {
 	const parts = 6
 	var heaps, goroutines, messages []int // the latter a second
 	for range parts {
-		before, begin := n.Stats(), time.Now()
+		before, begin := n.Status().Counters, time.Now()
 		time.Sleep(*blockedFor / parts)
-		after, took := n.Stats(), time.Since(begin)
+		after, took := n.Status().Counters, time.Since(begin)
 		runtime.GC()
 		var m runtime.MemStats
 		runtime.ReadMemStats(&m)

@@ -12,9 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/api"
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
-	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // queue is a job under "dmutex lock" that runs until it is told to end, and those that wait for its lock.
@@ -81,7 +80,7 @@ func (s *site) expectServed(queues ...*queue) {
 // self is what a member says of itself.
 func (s *site) self(host string) status.Member {
 	s.t.Helper()
-	answer, err := s.Client(host).Members(s.t.Context())
+	answer, err := s.Client(host).Inspect(s.t.Context(), client.Query{})
 	s.must(err)
 	return answer.Members[slices.IndexFunc(answer.Members, func(m status.Member) bool { return m.Self })]
 }
@@ -90,7 +89,7 @@ func (s *site) expectClean(names ...string) {
 	s.t.Helper()
 	for _, name := range names {
 		m := s.self(name)
-		expect(s.t, m.Start == status.CleanStart && !m.Quarantined, "start of %s: %q, quarantine %v", name, m.Start, m.Quarantined)
+		expect(s.t, m.Start == status.CleanStart && m.StartupWait == 0, "start of %s: %q, startup wait %v", name, m.Start, m.StartupWait)
 	}
 }
 

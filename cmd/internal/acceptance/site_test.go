@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/api"
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 const (
@@ -185,7 +185,7 @@ func (s *site) awaitOneList(names ...string) {
 	s.t.Helper()
 	for _, name := range names {
 		s.await("one list in force at "+name, func() (string, bool) {
-			m, err := s.Client(name).Members(s.t.Context())
+			m, err := s.Client(name).Inspect(s.t.Context(), client.Query{})
 			over := m.Lists.Advice == "" || strings.Contains(m.Lists.Advice, ": stop ")
 			return fmt.Sprintf("%+v, %v", m.Lists, err), err == nil && m.Lists.InForce == 1 && over
 		})
@@ -195,8 +195,8 @@ func (s *site) awaitOneList(names ...string) {
 func (s *site) awaitAllUp(name string) {
 	s.t.Helper()
 	s.await("all members to be up at "+name, func() (string, bool) {
-		m, err := s.Client(name).Members(s.t.Context())
-		return m.Summary, err == nil && !slices.ContainsFunc(m.Members, func(m status.Member) bool { return !m.Up })
+		m, err := s.Client(name).Inspect(s.t.Context(), client.Query{})
+		return m.Summary, err == nil && !slices.ContainsFunc(m.Members, func(m status.Member) bool { return m.State != status.StateUp })
 	})
 }
 

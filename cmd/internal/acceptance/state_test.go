@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/runner"
-	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // What a state folder has of a process's memory.
@@ -29,7 +29,7 @@ const (
 )
 
 func (s *site) memory(host string) string {
-	switch text, err := os.ReadFile(s.path(host, dmutex.MemoryFile)); {
+	switch text, err := os.ReadFile(s.path(host, "checkpoint.json")); {
 	case err != nil:
 		return noFile
 	case json.Valid(text):
@@ -41,7 +41,7 @@ func (s *site) memory(host string) string {
 // editMemory writes in place: another file would be refused as a copy, whatever it says.
 func (s *site) editMemory(host string, edit func([]byte) []byte) {
 	s.t.Helper()
-	path := s.path(host, dmutex.MemoryFile)
+	path := s.path(host, "checkpoint.json")
 	text, err := os.ReadFile(path)
 	s.must(err)
 	s.must(os.WriteFile(path, edit(text), 0o600))
@@ -54,8 +54,8 @@ func (s *site) expectQuarantine(host, words string) {
 	always(s.t, m.Start != status.CleanStart, "start of %s: %q", host, m.Start)
 	agent, err := s.Agent(host)
 	s.must(err)
-	expect(s.t, m.Quarantined && strings.Contains(m.Start, words), "it grants in %d ms, and is to say %q; its log:\n%s",
-		m.QuarantineLeftMS, words, agent.Said())
+	expect(s.t, m.StartupWait > 0 && strings.Contains(m.Start, words), "it grants in %v, and is to say %q; its log:\n%s",
+		m.StartupWait, words, agent.Said())
 }
 
 // killer cuts restarts short. The file is written and read within a millisecond, which chance alone

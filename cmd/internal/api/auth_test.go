@@ -11,6 +11,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 const testToken = "a-token-of-a-test-0123456789"
@@ -107,7 +108,7 @@ func TestReplacedTokenIsValidOnlyForExistingLeases(t *testing.T) {
 		if _, err := s.client.Lock(t.Context(), "y", client.Options{}); client.CodeOf(err) != client.CodeUnauthorized {
 			t.Errorf("a new lease with the replaced token: got %v, want unauthorized", err)
 		}
-		if err := s.client.Call(t.Context(), "/v1/locks/x/force", struct{}{}, nil, time.Second); client.CodeOf(err) != client.CodeUnauthorized {
+		if _, err := s.client.ForceUnlock(t.Context(), "x", "", "ops"); client.CodeOf(err) != client.CodeUnauthorized {
 			t.Errorf("a forced unlock with the replaced token: got %v, want unauthorized", err)
 		}
 		s.unlock(holder)
@@ -164,7 +165,7 @@ func TestAnyHostNeedsAToken(t *testing.T) {
 func TestReadyDuringAChange(t *testing.T) {
 	inWorld(t, 0, func(t *testing.T, w *world) {
 		w.server.SetToken(testToken)
-		w.node.lists = Lists{Summary: "h5 still has the old one", Advice: "reload h5"}
+		w.node.lists = status.Lists{Summary: "h5 still has the old one", Advice: "reload h5"}
 		for header, names := range map[string]int{"Accept: */*": 0, "Authorization: Bearer " + testToken: 2} {
 			if status, body := w.raw(get("/readyz", header)); status != 200 || strings.Count(body, "h5") != names {
 				t.Errorf("%s: %d %s, want 200 and h5 named %d times", header, status, body, names)

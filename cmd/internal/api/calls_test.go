@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
@@ -169,7 +170,7 @@ func TestWatchReturnsAsSoonAsTheLeaseChanges(t *testing.T) {
 			t.Error("it returned without the token")
 		}
 		watch := inBackground(func() *reply { return s.call(t.Context(), "x/watch", lease.with(`"wait_ms":1000`)) })
-		if _, err := s.cluster.Node("n02").ForceUnlock(t.Context(), "x", "the night shift", dmutex.IfHold(lease.ID)); err != nil {
+		if _, err := s.cluster.Node("n02").ForceUnlock(t.Context(), "x", lease.ID, "the night shift"); err != nil {
 			t.Fatal(err)
 		}
 		if got := <-watch; got.outcome != "409 not_held forced" || got.By != "the night shift" || time.Since(began) >= 2*time.Second {
@@ -289,7 +290,7 @@ func TestValidityLeavesTimeToRenew(t *testing.T) {
 
 // A brief lease needs the grants of one path of the tree. Other leases collect those of all members.
 func TestBriefLeasesCostFewerMessages(t *testing.T) {
-	atSite(t, 7, func(t *testing.T, s *site) {
+	atSite(t, 7, false, func(t *testing.T, s *site) {
 		messages := func(opts client.Options) uint64 {
 			before := s.cluster.Node("n01").Status().Counters.LockMessages
 			lease := s.lock(opts)

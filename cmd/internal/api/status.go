@@ -118,6 +118,9 @@ type forceRequest struct {
 	LeaseID string `json:"lease_id"`
 }
 
+// validate accepts every request, because the node checks both fields.
+func (*forceRequest) validate() error { return nil }
+
 func (*forceRequest) fields() string { return "who, lease_id" }
 
 // force serves POST /v1/locks/{name}/force. It writes an audit line whether or not it succeeds.

@@ -4,12 +4,8 @@ import (
 	"bufio"
 	"io"
 	"net/http"
-	"strconv"
 	"strings"
 	"testing"
-	"time"
-
-	"github.com/treequorum/dmutex/dmutex/client"
 )
 
 // The page's files need no token, for they say nothing; a link to the page is followed from
@@ -55,65 +51,6 @@ func TestStatusPage(t *testing.T) {
 		}
 		if status, _ := w.raw("POST /ui HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"); status != 405 {
 			t.Errorf("POST to the page: status %d, want 405", status)
-		}
-	})
-}
-
-// A part of a name chooses locks before the limit counts, for this listener only.
-func TestMatch(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
-		w.node.show(func(s *Snapshot) {
-			*s = Snapshot{Node: "a", Truncated: true, Locks: []Lock{{Name: "a/1"}, {Name: "b/1"}, {Name: "b/2"}, {Name: "b/3"}}}
-		})
-		for query, want := range map[string]string{
-			"?limit=2": "a/1 b/1 total 4", "?match=b&limit=2": "b/1 b/2 total 3", "?match=2": "b/2 total 1", "?match=nothing": "total 0",
-		} {
-			lines, leave := w.listen(query)
-			s := wantSnapshot(t, lines)
-			leave()
-			var got strings.Builder
-			for i := range s.Locks {
-				got.WriteString(s.Locks[i].Name + " ")
-			}
-			got.WriteString("total " + strconv.Itoa(s.Total))
-			if got.String() != want || !s.Incomplete {
-				t.Errorf("%s: %s, incomplete %v; want %s and true", query, got.String(), s.Incomplete, want)
-			}
-		}
-		if status, body := w.raw(get("/v1/snapshot?match=b%2F&limit=1")); status != http.StatusOK || !strings.Contains(body, `"truncated":true,"obtainable":false,"total":3,"incomplete":true`) {
-			t.Errorf("snapshot: %d %s", status, body)
-		}
-	})
-}
-
-// While a look takes long a listener still hears that the agent runs.
-func TestEventsBeat(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
-		w.node.slow = true
-		lines, leave := w.listen("")
-		defer leave()
-		began := time.Now()
-		for n := 0; n < 3; {
-			switch line := <-lines; {
-			case line == ": alive":
-				n++
-			case !strings.HasPrefix(line, "retry: "):
-				t.Fatalf("got %.80q before the members have answered", line)
-			}
-		}
-		if took := time.Since(began); took != 3*aliveEvery || took >= lookTime {
-			t.Errorf("three signs of life took %v, want %v", took, 3*aliveEvery)
-		}
-	})
-}
-
-// An agent that shuts down takes no listeners, and says so.
-func TestEventsWhileClosing(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
-		w.server.Drain()
-		failure := w.server.watchers.add(&listener{news: make(chan Snapshot, 1)})
-		if failure == nil || ErrorOf(failure).Code != client.CodeClosed {
-			t.Errorf("got %v, want code %q", failure, client.CodeClosed)
 		}
 	})
 }

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/api"
+	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/transport/advice"
 )
 

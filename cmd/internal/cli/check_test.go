@@ -43,7 +43,7 @@ func TestCheckNamesFaults(t *testing.T) {
 		want       []string
 	}{
 		{"unknown key", peers + "\nclutser = \"a\"\n", nil, []string{"--name", "a"}, []string{"a.toml:3: clutser: no such setting (did you mean cluster?)"}},
-		{"underscores", peers + "tree_only = true", nil, []string{"--name", "a"}, []string{"a.toml:2: tree_only", "did you mean tree-only?"}},
+		{"underscores", peers + "log_level = \"info\"", nil, []string{"--name", "a"}, []string{"a.toml:2: log_level", "did you mean log-level?"}},
 		{"a number for a time", peers + "ttl = 3", nil, nil, []string{"a.toml:2: ttl", "write it like 3s"}},
 		{"a switch for a text", peers + "name = true", nil, nil, []string{"a.toml:2: name", `write it in quotes, like "true"`}},
 		{"an array for a text", peers + "name = []", nil, nil, []string{"a.toml:2: name", "leave the brackets out"}},
@@ -139,7 +139,7 @@ func TestCheckWarnsOfLoopback(t *testing.T) {
 }
 
 func TestNearestSettings(t *testing.T) {
-	for text, want := range map[string]string{"nope": "", "nam": "name", "clutser": "cluster", "tree_only": "tree-only", "luster": "cluster", "x": "", "": ""} {
+	for text, want := range map[string]string{"nope": "", "nam": "name", "clutser": "cluster", "log_level": "log-level", "luster": "cluster", "x": "", "": ""} {
 		if got := nearestSetting(text); want == "" && got != "" || !strings.Contains(got, want) {
 			t.Errorf("%s: %q, want %q", text, got, want)
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/api"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // Where the service is installed, it is what is to be started; --dev is never a way out.
@@ -111,7 +112,7 @@ func TestWrongUsage(t *testing.T) {
 		{[]string{"agent", "--peers", "a=h:1,b=h:2", "--name", "a", "--client"}, "leave --client out"},
 		{[]string{"agent", "--peers", "a=h:1,b=h:2", "--name", "c", "--client", "--listen", ":1"}, "leave --listen out"},
 		{[]string{"agent", "--peers", "a=h:1,b=h:2,c=h:3"}, "--name a, b or c"},
-		{[]string{"agent", "--dev", "--tree-only=perhaps"}, "--tree-only"},
+		{[]string{"agent", "--dev", "--client=perhaps"}, "--client"},
 		{[]string{"agent", "x"}, "x"},
 		{[]string{"agent"}, "--peers"},
 		{[]string{"agent", "--ttl", "3"}, "--ttl"},
@@ -211,7 +212,7 @@ func TestFailuresHaveTheirStatus(t *testing.T) {
 		{fmt.Errorf("too late: %w", context.DeadlineExceeded), client.CodeBusy, 75},
 		{dmutex.ErrOverloaded, client.CodeOverloaded, 75},
 		{&dmutex.NoQuorumError{Lock: "a", Missing: []string{"b"}}, client.CodeNoQuorum, 69},
-		{&dmutex.PeersDifferError{Peers: []string{"b"}}, client.CodeConfigMismatch, 69},
+		{dmutex.ErrConfigMismatch, client.CodeConfigMismatch, 69},
 		{dmutex.ErrClosed, client.CodeClosed, 69},
 		{dmutex.ErrInvalidName, client.CodeInvalidName, 64},
 		{errors.New("odd"), client.CodeInternal, 69},
@@ -227,7 +228,7 @@ func TestFailuresHaveTheirStatus(t *testing.T) {
 		}
 	}
 	busy := api.ErrorOf(&dmutex.BusyError{Waiting: status.Waiting{Lock: "a", Holder: "b", Ahead: 2, Since: 1500000000}})
-	if busy.Holder != "b" || busy.Ahead != 2 || busy.SinceMS != 1500 {
+	if busy.Holder != "b" || busy.Ahead != 2 || busy.Since != 1500*ms {
 		t.Errorf("the facts of a busy lock became %+v", busy)
 	}
 }

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/api"
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // runningTime is how long --check waits for the running agent.

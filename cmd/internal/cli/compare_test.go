@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/api"
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // agentAmong is the agent a with a peer for each letter.
@@ -41,12 +41,11 @@ func TestCheckComparesWithTheRunningAgent(t *testing.T) {
 		{"abcdefg", "abc", usual, "leaving", oneAtATime},
 		{"abc", "abcd", dJoins, "joining", ""},
 		{"abc", "abce", dJoins, "joining", "still under way"},
-		{"abc", "abcd", func(c *agentConfig, _ *status.Node) { c.node.TreeOnly = true }, "1. stop all agents", ""},
 		{"abc", "abcd", func(c *agentConfig, _ *status.Node) { c.sources["peers"] = "--peers" }, "2. restart a, b, c", ""},
 		{"abc", "abc", func(c *agentConfig, _ *status.Node) { c.node.Peers[0].Addr = "x:1" }, "a from a:1 to x:1\nFor this agent a reload is not", ""},
 		{"abc", "abc", func(c *agentConfig, _ *status.Node) { c.node.LeaseTTL = time.Second }, "", "locks may be lost"},
 	} {
-		c, running := agentAmong(test.next), &status.Node{TTLMS: 3000, Settings: agentAmong(test.old).shown()}
+		c, running := agentAmong(test.next), &status.Node{LeaseTTL: 3000 * ms, Peers: agentAmong(test.old).addresses(), MaxClockDrift: 0.1}
 		test.but(c, running)
 		var r checkReport
 		r.compare(c, running)

@@ -3,11 +3,12 @@ package cli
 import (
 	"context"
 	"os"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+
+	"github.com/treequorum/dmutex/dmutex/client"
 )
 
 // completionTime is for the agent's answer: nobody waits long for a completion.

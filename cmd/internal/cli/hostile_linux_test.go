@@ -23,6 +23,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/dmutex/proxy"
 )
 
 // hostileTexts are what breaks logs and screens.
@@ -45,7 +46,7 @@ func startDev(t testing.TB, log *logrus.Logger) string {
 		t.Fatal(err)
 	}
 	server := api.NewServer(api.ServerConfig{
-		Node: api.NodeOf(node, &cfg), TTL: cfg.LeaseTTL, Clock: proxy.Now, Processes: runner.Processes{}, Log: log,
+		Node: node, Locks: node.Proxy(), TTL: cfg.LeaseTTL, Clock: proxy.Now, Processes: runner.Processes{}, Log: log,
 	})
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

@@ -4,7 +4,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/api"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 func TestDidItRun(t *testing.T) {

@@ -34,8 +34,8 @@ func TestHangUpTakesThePeers(t *testing.T) {
 		p.signal(syscall.SIGHUP)
 		eventually(t, step.says, func() bool { return strings.Contains(p.stderr.String()[seen:], step.says) })
 		status, err := (&apiAccess{addr: address}).client().Status(t.Context())
-		if err != nil || status.Settings.Peers["b"] != step.bAt || strings.Contains(p.stderr.String(), "needs a restart") {
-			t.Errorf("%s: %+v, %v; want b at %s, without a restart", step.peers, status.Settings, err, step.bAt)
+		if err != nil || status.Peers["b"] != step.bAt || strings.Contains(p.stderr.String(), "needs a restart") {
+			t.Errorf("%s: %+v, %v; want b at %s, without a restart", step.peers, status.Peers, err, step.bAt)
 		}
 	}
 }

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/api"
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // startThree starts agents a, b and c, which log to a folder, and waits until all are ready.
@@ -45,10 +45,10 @@ func TestLookAndForce(t *testing.T) {
 		next := launch(t, apis[1], "lock", "nightly", "--", "sh", "-c", `echo $DMUTEX_TOKEN; cat`)
 		for _, addr := range apis {
 			eventually(t, "both are seen from "+addr, func() bool {
-				var answer api.LockAnswer
+				var answer status.Lock
 				err := json.Unmarshal([]byte(shown(t, addr, "locks", "nightly", "--json")), &answer)
 				h, w := answer.Holder, answer.Waiters
-				return err == nil && answer.Version == 1 && h != nil && h.Node == "a" && h.Holds && h.PID == victim.cmd.Process.Pid && h.Label == "the victim" &&
+				return err == nil && h != nil && h.Node == "a" && h.Holds && h.PID == victim.cmd.Process.Pid && h.Label == "the victim" &&
 					len(w) == 1 && w[0].Node == "b" && w[0].PID == next.cmd.Process.Pid && w[0].Label == "sh -c echo $DMUTEX_TOKEN; cat"
 			})
 		}
@@ -63,16 +63,16 @@ func TestLookAndForce(t *testing.T) {
 		if status, _, text := run(t, "unlock", "--force", "nobodys", "--yes", "--api", apis[2]); status != exitFailure {
 			t.Errorf("a lock that nobody has: status %d, %s", status, text)
 		}
-		var seen api.LockAnswer
+		var seen status.Lock
 		if err := json.Unmarshal([]byte(shown(t, apis[2], "locks", "nightly", "--json")), &seen); err != nil {
 			t.Fatal(err)
 		}
 		holder := seen.Holder
-		if !strings.HasPrefix(holder.ID, "a.") || !strings.HasPrefix(holder.LeaseID, holder.ID+".") || !strings.HasPrefix(seen.Waiters[0].ID, "b.") {
+		if !strings.HasPrefix(holder.RequestID, "a.") || !strings.HasPrefix(holder.LeaseID, holder.RequestID+".") || !strings.HasPrefix(seen.Waiters[0].RequestID, "b.") {
 			t.Errorf("ids of the holder on a and the waiter on b: %+v", seen)
 		}
-		for what, hold := range map[string]string{"a typing error": "1.2.3.4", "the id of the request": holder.ID, "another number": holder.ID + ".77"} {
-			status, _, text := run(t, "unlock", "--force", "nightly", "--hold", hold, "--yes", "--api", apis[2])
+		for what, hold := range map[string]string{"a typing error": "1.2.3.4", "the id of the request": holder.RequestID, "another number": holder.RequestID + ".77"} {
+			status, _, text := run(t, "unlock", "--force", "nightly", "--lease", hold, "--yes", "--api", apis[2])
 			if status != exitFailure || !strings.Contains(text, holder.LeaseID) {
 				t.Errorf("%s: status %d, %s; want 1, and the hold named", what, status, text)
 			}
@@ -91,7 +91,7 @@ func TestLookAndForce(t *testing.T) {
 				for line := range strings.Lines(read(t, logs, name+".log")) {
 					all := true
 					for _, field := range []string{
-						`"audit":true`, `"who":"ann, ticket 4711"`, `"lock":"nightly"`, `"holder":"a"`, `"id":"` + holder.ID + `"`, `"hold":"` + holder.LeaseID + `"`,
+						`"audit":true`, `"who":"ann, ticket 4711"`, `"lock":"nightly"`, `"holder":"a"`, `"lease_id":"` + holder.LeaseID + `"`,
 					} {
 						all = all && strings.Contains(line, field)
 					}

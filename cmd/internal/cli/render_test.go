@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/api"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 func TestLookTexts(t *testing.T) {

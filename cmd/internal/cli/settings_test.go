@@ -42,8 +42,8 @@ func TestFlagsWinOverEnvironmentOverFile(t *testing.T) {
 		want            [4]any // default, file, env, flag
 	}{
 		{
-			"profile", `"local"`, "wan", "lan", func(c *agentConfig) any { return c.node.Profile },
-			[4]any{dmutex.ProfileLAN, dmutex.ProfileLocal, dmutex.ProfileWAN, dmutex.ProfileLAN},
+			"profile", `"local"`, "wan", "lan", func(c *agentConfig) any { return c.profile },
+			[4]any{"lan", "local", "wan", "lan"},
 		},
 		{"name", `"x"`, "y", "z", func(c *agentConfig) any { return c.node.Name }, [4]any{"", "x", "y", "z"}},
 		{"listen", `":1"`, ":2", ":3", func(c *agentConfig) any { return c.node.Listen }, [4]any{"", ":1", ":2", ":3"}},
@@ -60,8 +60,6 @@ func TestFlagsWinOverEnvironmentOverFile(t *testing.T) {
 			[4]any{3 * time.Second, time.Second, 2 * time.Second, 4 * time.Second},
 		},
 		{"max-clock-drift", "0.05", "0.06", "0.07", func(c *agentConfig) any { return c.node.MaxClockDrift }, [4]any{0.1, 0.05, 0.06, 0.07}},
-		{"tree-only", "true", "false", "true", func(c *agentConfig) any { return c.node.TreeOnly }, [4]any{false, true, false, true}},
-		{"no-rotation", "true", "false", "true", func(c *agentConfig) any { return c.node.DisableRotation }, [4]any{false, true, false, true}},
 		{
 			"api", `"127.0.0.1:1"`, "127.0.0.1:2", "127.0.0.1:3", func(c *agentConfig) any { return c.api },
 			[4]any{defaultAPI, "127.0.0.1:1", "127.0.0.1:2", "127.0.0.1:3"},
@@ -108,7 +106,7 @@ func TestProfileIsAppliedFirst(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if c.node.LeaseTTL != 5*time.Second || c.node.Name != "a" || c.node.Profile != dmutex.ProfileWAN {
+	if c.node.LeaseTTL != 5*time.Second || c.node.Name != "a" || c.profile != "wan" {
 		t.Errorf("got %+v", c.node)
 	}
 }
@@ -179,21 +177,21 @@ func TestSwitchesTakeWords(t *testing.T) {
 	for text, want := range map[string]bool{"true": true, "yes": true, "On": true, "1": true, "false": false, "no": false, "off": false, "0": false} {
 		for i, give := range []func() (*agentConfig, error){
 			func() (*agentConfig, error) {
-				return settingsFrom(t, []string{"--tree-only=" + text}, nil, "", false)
+				return settingsFrom(t, []string{"--client=" + text}, nil, "", false)
 			},
 			func() (*agentConfig, error) {
-				return settingsFrom(t, nil, map[string]string{"DMUTEX_TREE_ONLY": text}, "", false)
+				return settingsFrom(t, nil, map[string]string{"DMUTEX_CLIENT": text}, "", false)
 			},
 		} {
-			if c, err := give(); err != nil || c.node.TreeOnly != want {
-				t.Errorf("source %d, %q: %v, %v; want %v", i, text, c.node.TreeOnly, err, want)
+			if c, err := give(); err != nil || c.node.Client != want {
+				t.Errorf("source %d, %q: %v, %v; want %v", i, text, c.node.Client, err, want)
 			}
 		}
 	}
-	if c, err := settingsFrom(t, []string{"--tree-only"}, nil, "", false); err != nil || !c.node.TreeOnly {
-		t.Errorf("a switch alone: %v, %v", c.node.TreeOnly, err)
+	if c, err := settingsFrom(t, []string{"--client"}, nil, "", false); err != nil || !c.node.Client {
+		t.Errorf("a switch alone: %v, %v", c.node.Client, err)
 	}
-	if _, err := settingsFrom(t, nil, map[string]string{"DMUTEX_TREE_ONLY": "perhaps"}, "", false); err == nil || !strings.Contains(err.Error(), "true or false") {
+	if _, err := settingsFrom(t, nil, map[string]string{"DMUTEX_CLIENT": "perhaps"}, "", false); err == nil || !strings.Contains(err.Error(), "true or false") {
 		t.Errorf("got %v, want advice", err)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/dmutextest/chaos"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // memory is a cluster of real nodes in virtual time. What goes wrong in it, its functions
@@ -34,7 +35,8 @@ func (m *memory) Now() time.Duration { return time.Since(m.epoch) + time.Hour }
 func (m *memory) Check(string) error { return nil }
 
 func (m *memory) Tree(lock string) (root, drawn string, err error) {
-	return m.Node("n01").Root(lock), m.Node("n01").Tree(lock), nil
+	cluster, err := m.Node("n01").Inspect(context.Background(), lock)
+	return cluster.Tree[0].Name, "", err
 }
 
 func (m *memory) StartAll(context.Context) error {
@@ -64,9 +66,8 @@ func (m *memory) Kill(node string) error {
 	return nil
 }
 
-func (m *memory) Stats(_ context.Context, node string) (map[string]uint64, error) {
-	s := m.Node(node).Stats()
-	return map[string]uint64{"lock_messages": s.LockMessages, "keepalives": s.KeepAlives}, nil
+func (m *memory) Status(_ context.Context, node string) (status.Node, error) {
+	return m.Node(node).Status(), nil
 }
 
 func (m *memory) Acquire(ctx context.Context, node, lock string) (chaos.Lease, error) {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/dmutextest/chaos"
 	historytest "github.com/treequorum/dmutex/dmutex/dmutextest/history"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // play runs a demo of three nodes in virtual time, and returns what it printed.
@@ -104,7 +105,8 @@ func TestRaceJSONOnly(t *testing.T) {
 func TestRaceStarvedNodeFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, _, err := play(t.Context(), t, Config{}, func(m *memory) {
-			m.starves = func(node string, lives int) bool { return lives > 3 && node == m.Node("n01").Root(lockName) }
+			root, _, _ := m.Tree(lockName)
+			m.starves = func(node string, lives int) bool { return lives > 3 && node == root }
 		})
 		if err != nil {
 			t.Fatal(err)
@@ -220,8 +222,8 @@ type desk struct {
 func (d *desk) Now() time.Duration { return d.now }
 func (d *desk) Kill(string) error  { return nil }
 func (d *desk) Nodes() []string    { return []string{"n1", "n2", "n3"} }
-func (d *desk) Stats(context.Context, string) (map[string]uint64, error) {
-	return map[string]uint64{"lock_messages": 12, "keepalives": 50}, nil
+func (d *desk) Status(context.Context, string) (status.Node, error) {
+	return status.Node{Counters: status.Counters{LockMessages: 12, KeepAlives: 50}}, nil
 }
 
 func newDesk(history io.Writer) (*desk, *race) {
