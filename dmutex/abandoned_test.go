@@ -65,7 +65,7 @@ func TestLeaseThatIsDroppedIsNamed(t *testing.T) {
 			t.Fatalf("after 30 s the log says %q", out.String())
 		}
 	}
-	if got := out.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "abandoned_test.go:") || !strings.Contains(got, "hold=a.") {
+	if got := out.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "abandoned_test.go:") || !strings.Contains(got, "lease_id=a.") {
 		t.Errorf("the log says %q, want one line about the dropped lease and where it was taken", got)
 	}
 	for _, name := range []string{"dropped", "at work"} {

@@ -43,16 +43,16 @@ func TestListenAddr(t *testing.T) {
 	hosts := hostsFile(map[string]string{"hunt1": "127.0.1.1", "hunt2": "10.0.0.2", "here": "127.0.0.1", "lan": "10.0.0.1"})
 	for _, c := range []struct{ own, other, listen, want, warns string }{
 		{"hunt1:7946", "hunt2:7946", "", ":7946", "hunt1:7946 resolves to a loopback address"},
-		{"hunt1:7946", "10.0.0.2:7946", "", ":7946", "all addresses"},
-		{"hunt1:7946", "unknown:7946", "", ":7946", "--listen"},
+		{"hunt1:7946", "10.0.0.2:7946", "", ":7946", "all interfaces"},
+		{"hunt1:7946", "unknown:7946", "", ":7946", "set the listen address"},
 		{"lan:7946", "hunt2:7946", "", "lan:7946", ""},
 		{"unknown:7946", "hunt2:7946", "", "unknown:7946", ""}, // listening fails, and says so
 		{"hunt1:1", "here:2", "", "hunt1:1", ""},               // all on one machine
 		{"127.0.0.1:1", "127.0.0.1:2", "", "127.0.0.1:1", ""},
 		// Who writes a loopback address may run without keys, and never listens elsewhere.
-		{"127.0.0.1:1", "hunt2:1", "", "127.0.0.1:1", "listens on 127.0.0.1:1, where other machines do not reach it, and b is at hunt2:1"},
-		{"localhost:1", "hunt2:1", "", "localhost:1", "--listen"},
-		{"hunt1:1", "hunt2:1", "hunt1:1", "hunt1:1", "--listen"},
+		{"127.0.0.1:1", "hunt2:1", "", "127.0.0.1:1", "listens on 127.0.0.1:1, which other machines cannot reach, and b is at hunt2:1"},
+		{"localhost:1", "hunt2:1", "", "localhost:1", "set the listen address"},
+		{"hunt1:1", "hunt2:1", "hunt1:1", "hunt1:1", "set the listen address"},
 		{"hunt1:1", "hunt2:1", "10.0.0.1:1", "10.0.0.1:1", ""},
 		{"hunt1:1", "hunt2:1", ":1", ":1", ""},
 	} {
@@ -360,20 +360,20 @@ func TestParsePeersSaysWhatToWrite(t *testing.T) {
 		"":                     "write its name or address, like h1.example.net",
 		"a=":                   "write its name or address",
 		"h1,example.net":       `"h1,example.net" is not a host`,
-		"h1 h2":                "each peer by itself",
-		"http://h1":            `cannot reach port "//h1"`,
+		"h1 h2":                "each peer separately",
+		"http://h1":            `cannot dial port "//h1"`,
 		"h1/":                  `"h1/" is not a host`,
-		"h1:":                  "leave it out for port 7946",
+		"h1:":                  "omit the colon to use port 7946",
 		"h1:7946:7946":         "write host or host:port",
 		"a=b=h1":               `"b=h1" is not a host`,
-		"0.0.0.0":              "it stands for all addresses",
-		"a=0.0.0.0:1":          "it stands for all addresses",
-		"::":                   "it stands for all addresses",
-		"a=[::]:1":             "it stands for all addresses",
-		"a=:1":                 "it stands for all addresses",
-		"a=h:0":                `cannot reach port "0"`,
-		"a=h:-1":               `cannot reach port "-1"`,
-		"h1.example.net:99999": `cannot reach port "99999"`,
+		"0.0.0.0":              "stands for all addresses",
+		"a=0.0.0.0:1":          "stands for all addresses",
+		"::":                   "stands for all addresses",
+		"a=[::]:1":             "stands for all addresses",
+		"a=:1":                 "stands for all addresses",
+		"a=h:0":                `cannot dial port "0"`,
+		"a=h:-1":               `cannot dial port "-1"`,
+		"h1.example.net:99999": `cannot dial port "99999"`,
 	} {
 		peers, err := ParsePeers([]string{text, "b=h:2"})
 		if err == nil || len(peers) != 1 || strings.Contains(err.Error(), "\n") || !strings.Contains(err.Error(), want) {

@@ -2,6 +2,7 @@ package dmutex
 
 import (
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
@@ -166,22 +167,14 @@ func (k EventKind) level() logrus.Level {
 
 // fields returns the fields of the event's log line.
 func (e *Event) fields() logrus.Fields {
-	fields := logrus.Fields{}
-	for name, text := range map[string]string{
-		logfield.Lock: e.Lock, logfield.RequestID: e.RequestID, logfield.LeaseID: e.LeaseID, logfield.Label: e.Label, logfield.Peer: e.Node,
-		logfield.Addr: e.Addr, logfield.Reason: e.Reason, logfield.Who: e.By, logfield.Replaces: e.Replaces, logfield.Behind: e.Behind,
-	} {
-		if text != "" {
-			fields[name] = text
-		}
+	fields := logrus.Fields{
+		logfield.Lock: e.Lock, logfield.RequestID: e.RequestID, logfield.LeaseID: e.LeaseID, logfield.Label: e.Label,
+		logfield.Peer: e.Node, logfield.Addr: e.Addr, logfield.Reason: e.Reason, logfield.Who: e.By,
+		logfield.Replaces: e.Replaces, logfield.Behind: e.Behind,
+		logfield.Waited: durationText(e.Waited), logfield.Held: durationText(e.Held),
+		logfield.Unrenewed: durationText(e.Unrenewed), logfield.Remaining: durationText(e.Remaining),
 	}
-	for name, d := range map[string]time.Duration{
-		logfield.Waited: e.Waited, logfield.Held: e.Held, logfield.Unrenewed: e.Unrenewed, logfield.Remaining: e.Remaining,
-	} {
-		if d != 0 {
-			fields[name] = d.String()
-		}
-	}
+	maps.DeleteFunc(fields, func(_ string, value any) bool { return value == "" })
 	if e.Token != 0 {
 		fields[logfield.Token] = e.Token
 	}
@@ -195,6 +188,14 @@ func (e *Event) fields() logrus.Fields {
 		fields[logfield.Granted] = e.Granted
 	}
 	return fields
+}
+
+// durationText formats a duration for the log. It returns an empty string for zero.
+func durationText(d time.Duration) string {
+	if d == 0 {
+		return ""
+	}
+	return d.String()
 }
 
 // emitter delivers a node's events to its log and to Config.OnEvent. Every log line of a node is an

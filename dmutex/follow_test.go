@@ -61,28 +61,28 @@ func TestFollowOneRequestThroughTheLogsOfAllNodes(t *testing.T) {
 	}{
 		"released": {
 			func(_ *world, lease *Lease) error { return lease.Unlock() },
-			[]string{"n01: unlocked", "n01: the request ended here (released)", "n02: the request ended here (released)"},
+			[]string{"n01: released the lock", "n01: the request ended at this member (released)", "n02: the request ended at this member (released)"},
 		},
 		"forced": {
 			func(w *world, _ *Lease) error {
 				_, err := w.node(3).ForceUnlock(context.Background(), "x", "", "ann")
 				return err
 			},
-			[]string{"n01: lock was lost (forced)", "n01: the request ended here (released)", "n02: the request ended here (released)"},
+			[]string{"n01: lock was lost (forced)", "n01: the request ended at this member (released)", "n02: the request ended at this member (released)"},
 		},
 		"crashed": {
 			func(w *world, _ *Lease) error {
 				crash(w.node(1))
 				return nil
 			},
-			[]string{"n02: the request ended here (silent)"},
+			[]string{"n02: the request ended at this member (silent)"},
 		},
 		"cut off": {
 			func(w *world, _ *Lease) error {
 				w.net.Isolate("n01", true)
 				return nil
 			},
-			[]string{"n01: lock has not been renewed and will be lost unless members answer", "n01: lock was lost (cut off)", "n02: the request ended here (silent)"},
+			[]string{"n01: lock has not been renewed and will be lost unless members answer", "n01: lock was lost (cut off)", "n02: the request ended at this member (silent)"},
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
@@ -106,7 +106,7 @@ func TestFollowOneRequestThroughTheLogsOfAllNodes(t *testing.T) {
 			second := receive(t, next).lease
 			time.Sleep(2 * lanTTL)
 			got := all.grep(t, lease.RequestID())
-			begin := []string{"n01: asks members for the lock", "n01: granted the lock", "n02: granted the lock", "n01: has the lock", "n01: has a fencing token"}
+			begin := []string{"n01: requested the lock", "n01: granted the request", "n02: granted the request", "n01: acquired the lock", "n01: received a fencing token"}
 			for _, line := range append(begin, c.want...) {
 				if !slices.Contains(got, line) {
 					t.Errorf("%s: want %q among %q", name, line, got)
@@ -116,7 +116,7 @@ func TestFollowOneRequestThroughTheLogsOfAllNodes(t *testing.T) {
 				t.Errorf("%s: the waiter was inspected as %s and got the lock as %s", name, waiter, second.RequestID())
 			}
 			got = all.grep(t, waiter)
-			for _, line := range []string{"n03: asks members for the lock", "n02: put the request into the queue", "n02: granted the lock", "n03: has the lock"} {
+			for _, line := range []string{"n03: requested the lock", "n02: queued the request", "n02: granted the request", "n03: acquired the lock"} {
 				if !slices.Contains(got, line) {
 					t.Errorf("%s: want %q of the waiter among %q", name, line, got)
 				}
@@ -143,7 +143,7 @@ func TestAuditLineAndChangedLevel(t *testing.T) {
 			t.Fatal(err)
 		}
 		synctest.Wait()
-		for _, field := range []string{`"audit":true`, `"who":"ann"`, `"holder":"n01"`, `"hold":"` + quietly.ID() + `"`, `"id":"` + quietly.RequestID() + `"`} {
+		for _, field := range []string{`"audit":true`, `"who":"ann"`, `"holder":"n01"`, `"lease_id":"` + quietly.ID() + `"`, `"request_id":"` + quietly.RequestID() + `"`} {
 			if !strings.Contains(all.out.String(), field) {
 				t.Errorf("want %s in %s", field, all.out.String())
 			}
@@ -151,7 +151,7 @@ func TestAuditLineAndChangedLevel(t *testing.T) {
 		log.SetLevel(logrus.DebugLevel)
 		time.Sleep(lanTTL / 8)
 		loudly := mustLock(t, w.node(1).Mutex("x"))
-		if got := all.grep(t, loudly.RequestID()); !slices.Contains(got, "n01: has the lock") {
+		if got := all.grep(t, loudly.RequestID()); !slices.Contains(got, "n01: acquired the lock") {
 			t.Errorf("at level debug: %q", got)
 		}
 		mustUnlock(t, loudly)

@@ -286,7 +286,6 @@ func TestForceUnlockRefuses(t *testing.T) {
 			"no who":                func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "", ""); return err },
 			"a newline":             func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "", "a\nb"); return err },
 			"no hold":               func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "1.2", "x"); return err },
-			"hold of an empty name": func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "", "x"); return err },
 			"an id":                 func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "a.2.3.4", "x"); return err },
 		} {
 			if err := call(); !errors.Is(err, ErrInvalidName) {

@@ -302,13 +302,13 @@ func TestLogOfALeaseWithoutToken(t *testing.T) {
 			token <- err
 		}()
 		time.Sleep(time.Minute)
-		out.wantLine(t, "with a lease that waits for its token", "warning", "no fencing tokens: members that were restarted must first ask", "missing=\"[n05]\"", "addr=\"n05:1\"")
+		out.wantLine(t, "with a lease that waits for its token", "warning", "no fencing tokens: restarted members must first learn", "missing=\"[n05]\"", "addr=\"n05:1\"")
 		w.start("n05", nil)
 		if err := receive(t, token); err != nil {
 			t.Errorf("token: %v", err)
 		}
 		time.Sleep(time.Minute)
-		if got := strings.Join(out.take(), "\n"); !strings.Contains(got, "no lock waits for its fencing token any more") {
+		if got := strings.Join(out.take(), "\n"); !strings.Contains(got, "no lease waits for its fencing token any more") {
 			t.Errorf("once all are up the log has\n%s", got)
 		}
 		mustUnlock(t, lease)

@@ -28,16 +28,16 @@ func TestSlogGetsTheLinesOfItsLevel(t *testing.T) {
 		_ = n.Do(t.Context(), "loud", workForAMinute)
 		_ = n.Close(context.Background())
 		for line, want := range map[string]int{
-			`level=WARN msg="lock was lost" held=1s hold=\S+ id=\S+ lock=quiet node=n01 reason=overdue\n`: 1,
+			`level=WARN msg="lock was lost" held=1s lease_id=\S+ lock=quiet node=n01 reason=overdue request_id=\S+\n`: 1,
 			`level=DEBUG .* lock=quiet`:             0,
-			`level=DEBUG msg=unlocked .* lock=loud`: 1,
+			`level=DEBUG msg="released the lock" .* lock=loud`: 1,
 		} {
 			if got := len(regexp.MustCompile(line).FindAllString(log.String(), -1)); got != want {
 				t.Errorf("%d lines like %s, want %d:\n%s", got, line, want, &log)
 			}
 		}
 		cfg.Logger = logrus.New()
-		if err := cfg.Validate(); err == nil || !strings.Contains(err.Error(), "set only one") {
+		if err := cfg.Validate(); err == nil || !strings.Contains(err.Error(), "two loggers") {
 			t.Errorf("with both loggers: %v", err)
 		}
 	})

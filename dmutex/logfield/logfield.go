@@ -34,8 +34,6 @@ const (
 	Error     = "error"      // The error that caused the line.
 
 	PID       = "pid"        // The process of the caller, or of the agent when it starts.
-	Group     = "group"      // The process group that runs under the lock.
-	Guard     = "guard"      // The process that kills the group if the caller cannot.
 	Requests  = "requests"   // The number of requests that were refused since the last such line.
 	API       = "api"        // The host:port of the HTTP API.
 	Page      = "page"       // The URL of the status page.

@@ -116,8 +116,8 @@ func (j *jobs) serve(agent string) {
 	stopped := new(atomic.Bool)
 	j.serving[agent] = stopped
 	j.running.Go(func() { j.run(agent, "of "+agent, forGood, stopped) })
-	if agent != client {
-		j.running.Go(func() { j.run(agent, "of "+client, forGood, stopped) })
+	if agent != clientHost {
+		j.running.Go(func() { j.run(agent, "of "+clientHost, forGood, stopped) })
 	}
 }
 

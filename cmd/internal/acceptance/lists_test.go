@@ -37,9 +37,9 @@ func startBusy(t testing.TB, state bool, list []string) *site {
 
 func (s *site) busy(list []string) *site {
 	s.t.Helper()
-	s.start(list, client)
-	s.serve(client)
-	s.jobs.awaitMore(0, client)
+	s.start(list, clientHost)
+	s.serve(clientHost)
+	s.jobs.awaitMore(0, clientHost)
 	s.serve(list...)
 	s.jobs.running.Go(s.jobs.stream)
 	return s
@@ -104,7 +104,7 @@ func TestReplaceUnderSameName(t *testing.T) {
 		s.publish([]string{"h1", "h2", spare})
 		s.start(hosts(3), spare)
 		s.serve(spare)
-		for _, name := range []string{"h1", "h2", client} {
+		for _, name := range []string{"h1", "h2", clientHost} {
 			s.awaitAllUp(name)
 		}
 		t.Logf("ok   all have found the new h3 after %.1f s", time.Since(began).Seconds())
@@ -134,7 +134,7 @@ func TestStatefulSet(t *testing.T) {
 		time.Sleep(ttl) // what the old list has granted runs out
 		s.jobs.expectUndisturbed()
 		s.stop("h1", "h2") // which the old list could not do without
-		s.lock(client, "last", "--wait", "10s", "--", "true").want(0)
+		s.lock(clientHost, "last", "--wait", "10s", "--", "true").want(0)
 	})
 }
 

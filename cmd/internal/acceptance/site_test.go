@@ -16,12 +16,13 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
+	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 const (
-	client = "app"   // the host whose agent is never a member
-	spare  = "spare" // the host that can take the name of h3
+	clientHost = "app"   // the host whose agent is never a member
+	spare      = "spare" // the host that can take the name of h3
 )
 
 // setup is what the agents of a site are started with.
@@ -67,13 +68,13 @@ func newSite(t testing.TB, with setup) *site {
 	}
 	s := &site{setup: with, dir: t.TempDir()}
 	s.cluster = newCluster(t, fleet.Config{
-		Members: append(hosts(8), client, spare), Network: fleet.Hosts, Delay: with.roundTrip / 2, HostsFile: s.path("hosts"),
+		Members: append(hosts(8), clientHost, spare), Network: fleet.Hosts, Delay: with.roundTrip / 2, HostsFile: s.path("hosts"),
 		Tokens: true, NoPeers: true, Flags: s.flags,
 		ProgramOn: func(host string) []string { return s.programs[host] },
 	})
 	s.jobs = newJobs(s.cluster)
 	s.publish(hosts(8))
-	if p := s.dmutex("", "keygen", "--ca", s.path("keys"), "--member", strings.Join(hosts(8), ","), "--client", client); p.wait() != 0 {
+	if p := s.dmutex("", "keygen", "--ca", s.path("keys"), "--member", strings.Join(hosts(8), ","), "--client", clientHost); p.wait() != 0 {
 		t.Fatalf("%v: %s", p, p.said())
 	}
 	return s
@@ -87,7 +88,7 @@ func (s *site) flags(host string) []string {
 	if *logs != "" {
 		flags = append(flags, "--log-level", "debug")
 	}
-	if host == client {
+	if host == clientHost {
 		return append(flags, "--client")
 	}
 	if s.state {
