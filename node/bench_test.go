@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// loopback joins nodes that are past their quarantine; messages arrive at once.
+// loopback connects nodes whose quarantine is over, and delivers messages without delay.
 type loopback struct {
 	nodes map[string]*Node
 	now   Instant
@@ -23,7 +23,7 @@ func newLoopback(b *testing.B, n int) *loopback {
 		}
 		l.nodes[name] = node
 	}
-	for range 64 { // past the quarantine
+	for range 64 { // Wait out the quarantine.
 		l.now = l.now.Add(testTTL / 32)
 		for _, name := range letters(n) {
 			l.nodes[name].Tick(l.now)
@@ -33,7 +33,7 @@ func newLoopback(b *testing.B, n int) *loopback {
 	return l
 }
 
-// settle delivers what the node left and all that comes of it. Events are dropped.
+// settle delivers a node's messages and all messages that they cause. It drops events.
 func (l *loopback) settle(n *Node) {
 	l.queue = append(l.queue[:0], n.TakeOutput().Messages...)
 	for i := 0; i < len(l.queue); i++ {
@@ -44,8 +44,8 @@ func (l *loopback) settle(n *Node) {
 	l.sent += len(l.queue)
 }
 
-// BenchmarkLockUnlock is one uncontended lock by a member, through all cores that take
-// part, without a network. An operation is one Lock and Unlock.
+// BenchmarkLockUnlock measures one uncontended Lock and Unlock by a member. It includes the work of
+// all participating cores, but no network.
 func BenchmarkLockUnlock(b *testing.B) {
 	for _, size := range []int{3, 7, 15} {
 		b.Run(fmt.Sprint("n=", size), func(b *testing.B) {
@@ -56,7 +56,7 @@ func BenchmarkLockUnlock(b *testing.B) {
 			call := CallID(0)
 			for b.Loop() {
 				call++
-				clear(n.cache.streaks) // or it would be kept
+				clear(n.cache.streaks) // Prevent the lock from being cached.
 				n.Lock(l.now, call, "L", CallOptions{})
 				l.settle(n)
 				if !n.Unlock(l.now, call) {
@@ -69,7 +69,7 @@ func BenchmarkLockUnlock(b *testing.B) {
 	}
 }
 
-// BenchmarkKeepAlive is one KeepAlive from a requester and its answer, at a member.
+// BenchmarkKeepAlive measures how long a member takes to handle one KeepAlive.
 func BenchmarkKeepAlive(b *testing.B) {
 	l := newLoopback(b, 3)
 	member := l.nodes["b"]

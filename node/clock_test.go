@@ -2,8 +2,8 @@ package node
 
 import "testing"
 
-// Timestamps are a hybrid logical clock: never behind any timestamp seen, close to wall time
-// when clocks agree. One above 2^62 ns is an error.
+// A timestamp is never behind one that the node has seen. It stays close to the wall time while the
+// clocks agree.
 func TestR31_TimestampsFollowThoseSeen(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.n.SetWallClock(s.now, 5_000_000)
@@ -27,7 +27,7 @@ func TestR31_TimestampsFollowThoseSeen(t *testing.T) {
 		s.take()
 	}
 	last := s.n.clock
-	s.n.SetWallClock(s.now, 5) // set back
+	s.n.SetWallClock(s.now, 5) // Set the wall clock back.
 	if got := s.n.nextTimestamp(s.n.now); got <= last {
 		t.Errorf("want a timestamp above %d though the wall clock was set back, got %d", last, got)
 	}
@@ -58,7 +58,7 @@ func TestR31_TimestampsHaveARange(t *testing.T) {
 	}
 }
 
-// turns counts how often each node has the lock in d when all want it all the time.
+// turns makes all nodes compete for one lock for d, and counts how often each acquires it.
 func (c *cluster) turns(d Duration) map[string]int {
 	c.tb.Helper()
 	turns, calls := map[string]int{}, map[string]CallID{}
@@ -88,8 +88,8 @@ func (c *cluster) mustTakeTurns(what string) {
 	}
 }
 
-// One request at the end of all time moves the others by at most a year, and they take
-// turns as before.
+// A request with the highest possible timestamp advances the other clocks by at most a year, and
+// the nodes keep taking turns.
 func TestR31_OneMessageStopsNoClock(t *testing.T) {
 	c := readyCluster(t, 7, nil)
 	c.forge(Message{Type: MsgRequest, Lock: "L", ID: RequestID{Counter: 1}, Timestamp: MaxTimestamp, RequestTime: MaxTimestamp})
@@ -101,8 +101,8 @@ func TestR31_OneMessageStopsNoClock(t *testing.T) {
 	}
 }
 
-// Nodes whose clocks are decades off get their locks, and take turns with the others: a
-// minority of the members, and clients.
+// Clients and a minority of members take their turns normally even if their wall clocks are wrong
+// by decades.
 func TestR31_ClocksDecadesOff(t *testing.T) {
 	const decades = 40 * int64(year)
 	for what, off := range map[string]map[string]int64{
@@ -126,8 +126,8 @@ func TestR31_ClocksDecadesOff(t *testing.T) {
 	}
 }
 
-// Clients that start anew for each lock, on machines whose clocks are behind, do not go first
-// each time: they ask before they have heard what time it is.
+// A new client sends its request before it has learned the cluster's time. If its wall clock is
+// behind, it must not jump the queue each time it starts.
 func TestR31_NewClientsWaitTheirTurn(t *testing.T) {
 	for _, behind := range []Duration{3600 * Second, 40 * year} {
 		c := newCluster(t, 3, nil)
@@ -154,8 +154,8 @@ func TestR31_NewClientsWaitTheirTurn(t *testing.T) {
 	}
 }
 
-// A request keeps its place when members tell their time late, and loses it when they all agree
-// that it is another time.
+// A delayed report of a member's wall clock does not cost a request its place. The request loses
+// its place only if the members agree on a different time.
 func TestR31_LateAnswersDoNotTellTheTime(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{})
@@ -171,8 +171,7 @@ func TestR31_LateAnswersDoNotTellTheTime(t *testing.T) {
 	}
 }
 
-// Who asks at the same time as others comes first by chance, the same at all members, and not
-// by its name.
+// All members break ties between equal timestamps in the same way, and no node name is favored.
 func TestR2_EqualTimestampsAreDecidedByChance(t *testing.T) {
 	s, other := newMember(t, nil), newMember(t, nil)
 	first := 0

@@ -4,18 +4,20 @@ import (
 	"testing"
 )
 
-// k counts the quorum members other than oneself. Without contention: 3k messages and one round
-// trip to the farthest of them; Release is not waited for.
+// An uncontended lock costs 3k messages, where k is the number of other members in the quorum. It
+// takes one round trip to the farthest of them, because Unlock does not wait for the Release.
 func TestCost_UncontendedLockIsThreeMessagesAQuorumMember(t *testing.T) {
 	for _, test := range []struct {
 		n      int
 		client bool
 		k      int
 	}{
-		{n: 3, k: 1}, {n: 7, k: 2}, {n: 15, k: 3}, // a path, less oneself
+		// k is the length of a path, minus the requester.
+		{n: 3, k: 1}, {n: 7, k: 2}, {n: 15, k: 3},
 		{n: 3, client: true, k: 2}, {n: 7, client: true, k: 3}, {n: 15, client: true, k: 4},
 	} {
-		for _, from := range []string{"a", "c", letters(test.n)[test.n/2]} { // leaves and the root
+		// Try leaves and the root.
+		for _, from := range []string{"a", "c", letters(test.n)[test.n/2]} {
 			c := newCluster(t, test.n, nil)
 			c.delay = 5 * Millisecond
 			if test.client {
@@ -50,7 +52,7 @@ func TestCost_UncontendedLockIsThreeMessagesAQuorumMember(t *testing.T) {
 	}
 }
 
-// Hand-over from one holder to the next: two one-way delays: Release, then Grant.
+// A handoff between two nodes takes two one-way delays: one for Release and one for Grant.
 func TestCost_HandOverIsTwoOneWayDelays(t *testing.T) {
 	for _, n := range []int{3, 7, 15} {
 		c := newCluster(t, n, nil)
@@ -76,12 +78,12 @@ func TestCost_HandOverIsTwoOneWayDelays(t *testing.T) {
 	}
 }
 
-// A token: one round trip to a majority.
+// A fencing token takes one round trip to a majority.
 func TestCost_TokenIsOneRoundTripToAMajority(t *testing.T) {
 	for _, n := range []int{3, 7, 15} {
 		c := newCluster(t, n, nil)
 		c.delay = 5 * Millisecond
-		c.run(4 * oneT) // all floors known
+		c.run(4 * oneT) // Wait until all high-water marks are recovered.
 		var last uint64
 		for range 3 {
 			call := c.lock("a", "L")
@@ -107,7 +109,7 @@ func TestCost_TokenIsOneRoundTripToAMajority(t *testing.T) {
 	}
 }
 
-// KeepAlives: 2n messages a node and interval, however many locks it holds.
+// A node causes 2n KeepAlive messages per interval, however many locks it holds.
 func TestCost_KeepAlivesDoNotGrowWithLocks(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	for i := range 50 {
@@ -128,8 +130,8 @@ func TestCost_KeepAlivesDoNotGrowWithLocks(t *testing.T) {
 	}
 }
 
-// With contention about 4k with 4 contenders, 6k with 8 (simulated, repeats included). The
-// bound here is looser: it is there to see a storm of messages.
+// In simulations, a lock costs about 4k messages with 4 contenders and 6k with 8, including
+// retries. The bound here is looser, because it only has to detect a message storm.
 func TestCost_ContendedLockStaysBounded(t *testing.T) {
 	c := readyCluster(t, 7, nil)
 	const locks, k = 200, 2.0

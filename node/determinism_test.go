@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// trace runs one cluster through a fixed course of locks, losses and crashes, and hashes
-// every message and event in its order.
+// trace runs a cluster through a fixed sequence of locks, losses and crashes, and hashes all
+// messages and events in order.
 func trace(t *testing.T, seed uint64) (sum uint64, messages, events int) {
 	t.Helper()
 	h := fnv.New64a()
@@ -31,7 +31,7 @@ func trace(t *testing.T, seed uint64) (sum uint64, messages, events int) {
 		case rng.IntN(30) == 0:
 			c.crash(name)
 		default:
-			// Many locks, so that an order that comes from a map would show.
+			// Use several locks, so that a dependence on map order would show.
 			for i := range 5 {
 				c.lockWith(name, fmt.Sprint("lock", rng.IntN(20)), CallOptions{Watch: i == 0})
 			}
@@ -47,7 +47,7 @@ func trace(t *testing.T, seed uint64) (sum uint64, messages, events int) {
 	return h.Sum64(), messages, events
 }
 
-// The same inputs give the same bytes out.
+// The same inputs produce the same outputs.
 func TestSameCallsGiveTheSameOutput(t *testing.T) {
 	var sums []uint64
 	for seed := range uint64(2) {

@@ -11,13 +11,13 @@ import (
 	"testing"
 )
 
-// The last rule and the last invariant of doc.go.
+// These are the numbers of the last rule and the last invariant in doc.go.
 const (
 	lastRule      = LastRule
 	lastInvariant = 5
 )
 
-// source reads the package's files, by name.
+// source returns the contents of the package's files, by file name.
 func source(t *testing.T) map[string]string {
 	t.Helper()
 	paths, err := filepath.Glob("*.go")
@@ -35,7 +35,7 @@ func source(t *testing.T) map[string]string {
 	return files
 }
 
-// numbers collects what the expression's first group finds in the files that which picks.
+// numbers returns the distinct matches of the expression's first group in the selected files.
 func numbers(files map[string]string, which func(name string) bool, expression string) []string {
 	re := regexp.MustCompile(expression)
 	var found []string
@@ -53,8 +53,8 @@ func numbers(files map[string]string, which func(name string) bool, expression s
 	return slices.Compact(found)
 }
 
-// Every rule stands in doc.go, at a branch that implements it, and in the name of a test;
-// every invariant in doc.go and in the name of a test. And nothing else does.
+// Every rule must appear in doc.go, in a code comment and in the name of a test. Every invariant
+// must appear in doc.go and in the name of a test. No other numbers may appear.
 func TestRulesAreListedImplementedAndTested(t *testing.T) {
 	files := source(t)
 	doc := func(name string) bool { return name == "doc.go" }
@@ -92,7 +92,7 @@ func TestRulesAreListedImplementedAndTested(t *testing.T) {
 	}
 }
 
-// Every message type and its direction stand in the table of doc.go.
+// The table in doc.go must list every message type with its direction.
 func TestMessagesAreListed(t *testing.T) {
 	doc := source(t)["doc.go"]
 	for which := MsgRequest; which < maxMessageType; which++ {

@@ -7,18 +7,18 @@ import (
 	"testing"
 )
 
-// hostile plays everybody but one node, from bytes: plausible messages, forged ones, late
-// ones, and calls, in any order. Small ranges make them meet.
+// hostile turns fuzz data into calls and into plausible, forged or late messages for one node. It
+// draws values from small ranges, so that the messages often refer to each other.
 type hostile struct {
 	*solo
 	data []byte
 	call CallID
-	last []Message // Requests sent recently, to be granted
+	last []Message // The recent Requests, which grantLast can grant.
 
-	changes bool // other lists of members come, too; then few locks can be had
+	changes bool // Member lists change too, which makes locks hard to get.
 }
 
-// next returns a number below n, 0 when the data are used up.
+// next returns a number below n. It returns 0 once the data is exhausted.
 func (h *hostile) next(n int) int {
 	if len(h.data) == 0 {
 		return 0
@@ -47,7 +47,7 @@ func (h *hostile) incarnation() Incarnation {
 	}
 }
 
-// id is one that the node uses, or one of few others.
+// id returns either an ID that the node uses or one of a few others.
 func (h *hostile) id() RequestID {
 	if r := len(h.n.requests); r > 0 && h.next(2) == 0 {
 		return h.n.requests[h.next(r)].id
@@ -118,7 +118,8 @@ func (h *hostile) lists() *Lists {
 	return ls
 }
 
-// reload gives the node another list. What a member would write down, its next process must be able to read.
+// reload gives the node another list. What a member would write down, its next process must be able
+// to read.
 func (h *hostile) reload() {
 	members, was := h.list(), h.n.cfg.Members
 	record, foreseen := h.n.PersistentStateWith(members, nil)
@@ -173,7 +174,7 @@ func (h *hostile) message() Message {
 	return m
 }
 
-// grantLast answers the oldest Request that was not answered as its member should.
+// grantLast replies correctly to the oldest unanswered Request.
 func (h *hostile) grantLast() {
 	if len(h.last) == 0 {
 		return
@@ -231,7 +232,7 @@ func (h *hostile) do() {
 	}
 }
 
-// play runs one sequence; the invariants are checked after every call.
+// play runs one sequence and checks the invariants after every call.
 func play(t *testing.T, data []byte) {
 	t.Helper()
 	h := &hostile{data: data}
@@ -258,7 +259,8 @@ func play(t *testing.T, data []byte) {
 	}
 }
 
-// FuzzNode: no sequence of calls and messages makes a node panic or breaks an invariant.
+// FuzzNode checks that no sequence of calls and messages makes a node panic or violate an
+// invariant.
 func FuzzNode(f *testing.F) {
 	for seed := range uint64(8) {
 		f.Add(randomBytes(seed, 2000))
@@ -280,7 +282,7 @@ func randomBytes(seed uint64, n int) []byte {
 	return data
 }
 
-// The same with random bytes, in every run.
+// This test runs the fuzz target on random data, so that it is part of every test run.
 func TestAnySequenceKeepsTheInvariants(t *testing.T) {
 	acquired, lost, tokens := 0, 0, 0
 	for seed := range uint64(100) {
@@ -296,7 +298,7 @@ func TestAnySequenceKeepsTheInvariants(t *testing.T) {
 			play(t, randomBytes(seed, 3000))
 		}()
 	}
-	// The sequences must come to where something can go wrong.
+	// The sequences must reach states in which something can go wrong.
 	for seed := range uint64(60) {
 		a, l, k := reach(t, seed)
 		acquired, lost, tokens = acquired+a, lost+l, tokens+k
@@ -306,7 +308,7 @@ func TestAnySequenceKeepsTheInvariants(t *testing.T) {
 	}
 }
 
-// reach counts what one sequence comes to.
+// reach counts the acquisitions, losses and tokens in one sequence.
 func reach(t *testing.T, seed uint64) (acquired, lost, tokens int) {
 	t.Helper()
 	h := &hostile{data: randomBytes(seed, 3000)}

@@ -7,52 +7,52 @@ import (
 	"testing"
 )
 
-// Times of most tests: T = 1 s and d = 10 %.
+// Most tests use a lease TTL of 1 s and a drift bound of 10 %.
 const (
 	testTTL   = Second
 	testDrift = 100_000
 	oneT      = testTTL
 )
 
-// verdict is what the network of a test does with a message.
+// verdict is what the test network does with a message.
 type verdict uint8
 
 const (
 	pass verdict = iota
 	drop
-	hold // kept until freed
+	hold // The message is held back until free is called.
 )
 
-// flying is a message on its way.
+// flying is a message in flight.
 type flying struct {
 	at Instant
 	m  Message
 }
 
-// cluster is a number of nodes with virtual time and a network in memory. It has
-// no goroutine: run moves the time, and everything happens within.
+// cluster is a set of nodes with virtual time and an in-memory network. It starts no goroutine:
+// everything happens inside run.
 type cluster struct {
 	tb      testing.TB
-	now     Instant // real time; each node's clock differs by an offset and a rate
+	now     Instant // True time. Each node's clock has its own offset and rate.
 	members []string
 	nodes   map[string]*Node
-	names   []string // of nodes, sorted
+	names   []string // The sorted node names.
 	offset  map[string]Duration
-	rate    map[string]int64 // of the clock, parts per million off; set before the first run
+	rate    map[string]int64 // Clock errors in parts per million. Set them before the first run.
 	change  func(*Config)
 	delay   Duration
 	filter  func(m *Message) verdict
-	flight  []flying // by time, then in the order of sending
+	flight  []flying // Sorted by arrival time, then by send order.
 	held    []Message
-	sent    []Message // all since the last reset, in order
+	sent    []Message // All messages sent since the last reset.
 	events  map[string][]Event
 	calls   CallID
 	starts  int
-	walls   map[string]int64 // how far wall clocks are off
-	lying   bool             // a member lies: it can grant two requests at a time
+	walls   map[string]int64 // The error of each wall clock.
+	lying   bool             // A member lies, so it may grant two requests at once.
 }
 
-// letters names n members a, b, c and so on.
+// letters returns the names a, b, c and so on for n members.
 func letters(n int) []string {
 	var names []string
 	for i := range n {
@@ -61,7 +61,8 @@ func letters(n int) []string {
 	return names
 }
 
-// newCluster starts n members at a time. change may alter their configuration.
+// newCluster starts n members simultaneously. If change is not nil, it can alter their
+// configuration.
 func newCluster(tb testing.TB, n int, change func(*Config)) *cluster {
 	tb.Helper()
 	c := &cluster{
@@ -74,7 +75,8 @@ func newCluster(tb testing.TB, n int, change func(*Config)) *cluster {
 	return c
 }
 
-// readyCluster is newCluster, past the quarantine, with all votes and floors known.
+// readyCluster returns a cluster whose quarantine is over and whose votes and high-water marks are
+// known.
 func readyCluster(tb testing.TB, n int, change func(*Config)) *cluster {
 	tb.Helper()
 	c := newCluster(tb, n, change)
@@ -83,7 +85,7 @@ func readyCluster(tb testing.TB, n int, change func(*Config)) *cluster {
 	return c
 }
 
-// testConfig is the configuration of a node in a test: every lock has the same root.
+// testConfig returns a configuration in which every lock has the same root.
 func testConfig(name string, members []string) Config {
 	return Config{
 		Name: name, Members: members, Cluster: "test", LeaseTTL: testTTL, Drift: testDrift, NoRotation: true,
@@ -91,7 +93,7 @@ func testConfig(name string, members []string) Config {
 	}
 }
 
-// start starts the node of that name, or starts it again with nothing in memory.
+// start starts the named node without any state, and replaces the node if it is running.
 func (c *cluster) start(name string) *Node {
 	c.tb.Helper()
 	c.starts++
@@ -101,7 +103,7 @@ func (c *cluster) start(name string) *Node {
 		c.change(&cfg)
 	}
 	if _, again := c.offset[name]; !again {
-		// Clocks of different machines have nothing in common but their rate.
+		// The clocks of different machines have unrelated readings.
 		c.offset[name] = Duration(len(c.offset)+1) * 1000 * Second
 		c.names = append(c.names, name)
 		slices.Sort(c.names)
@@ -124,7 +126,7 @@ func (c *cluster) reading(name string, at Instant) Instant {
 	return at.Add(c.offset[name] + Duration(int64(at)*c.rate[name]/million))
 }
 
-// when returns the first moment at which a node's clock shows the reading.
+// when returns the first true time at which a node's clock shows the reading.
 func (c *cluster) when(name string, reading Instant) Instant {
 	since := int64(reading.Add(-c.offset[name]))
 	at := Instant(since - since*c.rate[name]/(million+c.rate[name]) - 2)
@@ -134,10 +136,10 @@ func (c *cluster) when(name string, reading Instant) Instant {
 	return at
 }
 
-// reset forgets what was sent so far.
+// reset clears the record of sent messages.
 func (c *cluster) reset() { c.sent = nil }
 
-// collect takes what a node left, and checks the invariants.
+// collect takes a node's output and checks the invariants.
 func (c *cluster) collect(name string) {
 	c.tb.Helper()
 	n := c.nodes[name]
@@ -172,8 +174,7 @@ func (c *cluster) fly(m Message) {
 	slices.SortStableFunc(c.flight, func(a, b flying) int { return cmp.Compare(a.at, b.at) })
 }
 
-// free lets the messages go that were held back and that which picks, the last
-// first: reordered.
+// free delivers the selected held-back messages in reverse order.
 func (c *cluster) free(which func(*Message) bool) {
 	var left []Message
 	for i := len(c.held) - 1; i >= 0; i-- {
@@ -187,7 +188,7 @@ func (c *cluster) free(which func(*Message) bool) {
 	c.held = left
 }
 
-// run lets d pass.
+// run advances the time by d.
 func (c *cluster) run(d Duration) {
 	c.tb.Helper()
 	for end := c.now.Add(d); ; {
@@ -211,7 +212,8 @@ func (c *cluster) run(d Duration) {
 	}
 }
 
-// next returns when something happens, and to which node; no name: a message.
+// next returns the time of the next event and the node that is due. The name is empty if the event
+// is a message delivery.
 func (c *cluster) next() (at Instant, name string) {
 	at = Instant(1 << 62)
 	if len(c.flight) > 0 {
@@ -281,8 +283,7 @@ func (c *cluster) mustAcquire(name string, call CallID) {
 	}
 }
 
-// count counts the messages that were sent since the last reset, KeepAlives and
-// their answers left out.
+// count counts the messages sent since the last reset, except for heartbeats.
 func (c *cluster) count() (total int, byType map[MessageType]int) {
 	byType = map[MessageType]int{}
 	for i := range c.sent {
@@ -331,7 +332,7 @@ func holds(n *Node, lock string, now Instant) bool {
 	return until > now
 }
 
-// show prints a message for a failure.
+// show formats a message for a failure report.
 func show(m *Message) string {
 	return fmt.Sprintf("%v %s->%s %q id %d number %d", m.Type, m.From, m.To, m.Lock, m.ID.Counter, m.Number)
 }

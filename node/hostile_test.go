@@ -7,10 +7,11 @@ import (
 	"testing"
 )
 
-// The tests of this file play a node that lies, under its own name: the transport lets
-// nobody speak under another. Their numbers are those of docs/internals/TESTING.md.
+// The tests in this file play a node that lies under its own name. The transport prevents it from
+// using another name. The numbers in the comments refer to the attacks in
+// docs/internals/TESTING.md.
 
-// granted returns whom a member has granted "L".
+// granted returns the node to which the member has granted "L".
 func (s *solo) granted() string {
 	if l := s.n.locks["L"]; l != nil && l.grant != nil {
 		return l.grant.session.key.name
@@ -37,8 +38,8 @@ func TestS07_ReleaseOfAnother(t *testing.T) {
 			t.Errorf("%s by y: x has no grant any more, or z does not wait", what)
 		}
 	}
-	s.release("x", 4)                                // its own earlier ones
-	s.incs["x"] = Incarnation{Start: 1, Random: 999} // or under a former start of its own
+	s.release("x", 4)                                // Release an earlier ID of the same node.
+	s.incs["x"] = Incarnation{Start: 1, Random: 999} // Try an earlier incarnation too.
 	s.ask("x", Message{Type: MsgRelease, Lock: "L", ID: of})
 	if s.granted() != "x" {
 		t.Error("x lost its grant by a Release of something else")
@@ -94,18 +95,17 @@ func TestS09_ValidateAnsweredByAnother(t *testing.T) {
 	if s.granted() != "x" {
 		t.Fatal("x lost its grant because others say that it does not hold")
 	}
-	for range 100 { // x answers no Validate, but is there
+	for range 100 { // x stays alive but ignores Validate.
 		s.wait(oneT / 10)
 		s.keepAlive("x", "z")
 	}
 	if s.granted() != "x" {
 		t.Error("x lost its grant by silence to Validate: only the end of its session may do so")
 	}
-	s.one(s.ask("x", over), "z", MsgGrant) // its own word counts
+	s.one(s.ask("x", over), "z", MsgGrant) // Only the owner's reply counts.
 }
 
-// replay delivers old messages once more, and fails when a member takes up the node
-// that sent them.
+// replay delivers old messages again, and fails the test if a member serves their sender.
 func (c *cluster) replay(old []Message, sender string) {
 	c.tb.Helper()
 	for _, m := range old {
@@ -158,7 +158,7 @@ func TestS10_Replay(t *testing.T) {
 	c.mustAcquire("a", third)
 }
 
-// forge delivers a message of a node that lies to every member.
+// forge delivers a forged message to every member.
 func (c *cluster) forge(m Message) {
 	c.tb.Helper()
 	m.From, m.FromIncarnation = "liar", Incarnation{Start: 5, Random: 5}
@@ -190,8 +190,7 @@ func TestS11_TimestampOfLongAgo(t *testing.T) {
 	}
 }
 
-// The highest timestamp moves every clock to it, so that names alone decide the order
-// until the members start anew. Everybody is still served.
+// S11: every node is still served after a message with the highest possible timestamp.
 func TestS11_TimestampFarAhead(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	c.forge(Message{Type: MsgRequest, Lock: "L", ID: RequestID{Counter: 1}, Timestamp: MaxTimestamp, RequestTime: MaxTimestamp})
@@ -213,8 +212,8 @@ func TestS11_TimestampFarAhead(t *testing.T) {
 	}
 }
 
-// A floor may rightly jump: a member starts its own at its wall clock, which may be wrong
-// by years. So members take a jump, and the next token is above it.
+// S12: a high-water mark can jump legitimately, because it starts from a wall clock that may be
+// wrong by years. Members therefore accept a jump, and the next token is above it.
 func TestS12_TokenThatJumps(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	const jump = 1 << 60
@@ -226,7 +225,8 @@ func TestS12_TokenThatJumps(t *testing.T) {
 	}
 }
 
-// The highest token leaves none for that lock. Nothing wraps, and the lock goes on.
+// S12: after the highest token, a lock gets no more tokens. Tokens do not wrap around, and the lock
+// keeps working.
 func TestS12_HighestToken(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	c.forge(Message{Type: MsgCommit, Lock: "L", ID: RequestID{Counter: 1}, Timestamp: 1, Token: MaxToken})
@@ -260,7 +260,7 @@ func TestS12_HighestToken(t *testing.T) {
 	c.mustAcquire("b", again)
 }
 
-// heapInUse returns the bytes in use.
+// heapInUse returns the size of the live heap in bytes.
 func heapInUse() uint64 {
 	runtime.GC()
 	var m runtime.MemStats
@@ -268,7 +268,7 @@ func heapInUse() uint64 {
 	return m.HeapAlloc
 }
 
-// churn sends a member pairs of Request and Release; name picks the lock.
+// churn sends a member pairs of Request and Release for the locks that name selects.
 func (s *solo) churn(from string, first, count uint64, name func(uint64) string) {
 	for i := first; i < first+count; i++ {
 		m := s.fill(from, Message{Type: MsgRequest, Lock: name(i), ID: RequestID{s.inc(from), i}, RequestTime: 1, Sent: s.now})
@@ -284,8 +284,8 @@ func (s *solo) churn(from string, first, count uint64, name func(uint64) string)
 	}
 }
 
-// 250,000 names, each asked for and given back: nothing of them is left but a bounded
-// number of ended ids, and others are served.
+// S14: a node requests and releases 250,000 different locks. Only a bounded number of ended IDs
+// remains, and other nodes are still served.
 func TestS14_NamesWithoutEnd(t *testing.T) {
 	s := newMember(t, nil)
 	fresh := func(i uint64) string { return fmt.Sprint("lock-", i) }
@@ -301,7 +301,7 @@ func TestS14_NamesWithoutEnd(t *testing.T) {
 	s.one(s.request("y", 1, 1), "y", MsgGrant)
 }
 
-// 250,000 requests on one name, each given up, while another waits there.
+// S15: a node requests and releases one lock 250,000 times while another node waits for it.
 func TestS15_RequestsWithoutEnd(t *testing.T) {
 	s := newMember(t, nil)
 	s.one(s.request("y", 1, 1), "y", MsgGrant)
@@ -313,7 +313,7 @@ func TestS15_RequestsWithoutEnd(t *testing.T) {
 	if grown := int64(heapInUse()) - int64(before); grown > 1<<20 {
 		t.Errorf("%d KiB more after 250,000 requests than after 10,000, want at most 1 MiB", grown>>10)
 	}
-	for id := range uint64(1000) { // not given back, each in place of the one before
+	for id := range uint64(1000) { // Each request supersedes the previous one.
 		s.request("x", 250_001+id, 1)
 	}
 	if got := len(s.n.locks["L"].queue); got != 2 || s.granted() != "y" {

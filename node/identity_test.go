@@ -4,7 +4,8 @@ import (
 	"testing"
 )
 
-// Every message carries a fingerprint. A difference is a clear error on both sides, no more.
+// Every message carries a fingerprint of the settings. A mismatch is reported on both sides and has
+// no other effect.
 func TestR29_OtherConfigurationIsRefused(t *testing.T) {
 	s := newMember(t, nil)
 	send := func(m Message) []Message {
@@ -46,7 +47,7 @@ func TestR29_OtherConfigurationIsRefused(t *testing.T) {
 	}
 }
 
-// A call fails at once when the other members have another fingerprint.
+// A call fails at once if the other members have a different fingerprint.
 func TestR29_LockFailsAmongOthers(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{})
@@ -67,8 +68,8 @@ func TestR29_LockFailsAmongOthers(t *testing.T) {
 	}
 }
 
-// The fingerprint covers protocol version, cluster name, sorted member names (no addresses), T, d,
-// rotation setting, TreeOnly.
+// The fingerprint covers the protocol version, the cluster name, the lease TTL, the drift bound,
+// NoRotation and TreeOnly. It covers the member names only with TreeOnly, and never the addresses.
 func TestR29_FingerprintSeesEachSetting(t *testing.T) {
 	fingerprint := func(change func(*Config)) uint64 {
 		cfg := testConfig("a", letters(3))
@@ -96,7 +97,7 @@ func TestR29_FingerprintSeesEachSetting(t *testing.T) {
 		"name":        func(c *Config) { c.Name = "b" },
 		"incarnation": func(c *Config) { c.Incarnation.Start++ },
 		"limits":      func(c *Config) { c.Limits.Queue = 7 },
-		"list":        func(c *Config) { c.Members = letters(4) }, // has a hash of its own
+		"list":        func(c *Config) { c.Members = letters(4) }, // The list has a separate hash.
 	} {
 		if fingerprint(change) != same {
 			t.Errorf("%s: want the same fingerprint", name)
@@ -104,13 +105,14 @@ func TestR29_FingerprintSeesEachSetting(t *testing.T) {
 	}
 }
 
-// Two members that say so stop a node whose name a later process has.
+// A node stops when two members report a newer process under its name.
 func TestR30_TwoMembersStopTheFormerProcess(t *testing.T) {
 	s := newHolder(t)
 	s.lock(2, CallOptions{})
 	later := Message{Type: MsgKeepAliveAck, Rival: Incarnation{Start: 1 << 60}}
 	s.answer("c", later)
-	s.answer("a", Message{Type: MsgKeepAliveAck, Rival: Incarnation{Start: 1}}) // a former one, which will hear of this one
+	// An older rival does not count.
+	s.answer("a", Message{Type: MsgKeepAliveAck, Rival: Incarnation{Start: 1}})
 	if s.lost(1) {
 		t.Fatal("stopped by one member")
 	}
@@ -134,8 +136,8 @@ func TestR30_TwoMembersStopTheFormerProcess(t *testing.T) {
 	}
 }
 
-// Neither one member nor any number of clients stops a node, whatever they say; the word of
-// the only member that there is counts.
+// Neither a single member nor any number of clients can stop a node. The exception is the only
+// member of a cluster.
 func TestR30_WhoseWordCounts(t *testing.T) {
 	high := Incarnation{Start: 1 << 61, Random: 1}
 	s := newMember(t, nil)
@@ -156,8 +158,8 @@ func TestR30_WhoseWordCounts(t *testing.T) {
 	}
 }
 
-// A member names another process only once that one has heard what the member said after it
-// knew the asking one.
+// A member reports a rival only after the rival has echoed a time at which the member already knew
+// the other process.
 func TestR30_AFormerProcessIsNoOther(t *testing.T) {
 	s := newMember(t, nil)
 	later := Incarnation{Start: 9, Random: 1}
@@ -172,7 +174,7 @@ func TestR30_AFormerProcessIsNoOther(t *testing.T) {
 		t.Errorf("a process that may be over is named: %v", got)
 	}
 	s.now++
-	other(later, before) // late
+	other(later, before) // This is a late message.
 	if got := other(s.inc("x"), 0); !got.IsZero() {
 		t.Errorf("named by a message from before: %v", got)
 	}
@@ -182,8 +184,8 @@ func TestR30_AFormerProcessIsNoOther(t *testing.T) {
 	}
 }
 
-// A clock that was set back: the process starts below its own former incarnation, and its
-// network comes later still. It is taken for its past by nobody.
+// A process restarts with its wall clock set back, so its incarnation is lower than its
+// predecessor's. Its network comes up late. No member may report the predecessor as a rival.
 func TestR30_StartBelowTheFormerIncarnation(t *testing.T) {
 	for _, cutFor := range []Duration{0, 10 * oneT} {
 		c := readyCluster(t, 3, nil)
@@ -211,7 +213,7 @@ func TestR30_StartBelowTheFormerIncarnation(t *testing.T) {
 	}
 }
 
-// Two processes under one name: the former is told, and stops.
+// If two processes run under one name, the older one is notified and stops.
 func TestR30_OtherProcessUnderTheName(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	first := c.nodes["a"]
@@ -220,7 +222,7 @@ func TestR30_OtherProcessUnderTheName(t *testing.T) {
 	c.mustAcquire("a", held)
 	c.start("a")
 	second := c.nodes["a"]
-	for i := 0; !first.stopped; i++ { // what is sent to a reaches the two in turns
+	for i := 0; !first.stopped; i++ { // Messages for a reach the two processes alternately.
 		if i == 100 {
 			t.Fatal("want the former process stopped")
 		}
@@ -277,19 +279,19 @@ func TestConfigIsValidated(t *testing.T) {
 	}
 }
 
-// A node that once ran with a wrong setting, and is gone, is no reason to fail.
+// A node that once ran with wrong settings and has since stopped must not make calls fail.
 func TestR29_AnotherFingerprintLongAgo(t *testing.T) {
 	c := readyCluster(t, 5, nil)
 	c.lock("c", "L")
 	c.run(10 * Millisecond)
-	call := c.lock("a", "L") // waits
+	call := c.lock("a", "L") // This call waits.
 	c.crash("e")
 	c.change = func(cfg *Config) { cfg.TreeOnly = true }
-	c.start("e") // by mistake
+	c.start("e") // e starts with wrong settings.
 	c.run(100 * Millisecond)
-	c.crash("e") // the operator has seen it
+	c.crash("e") // The operator stops e.
 	c.run(20 * oneT)
-	c.filter = func(m *Message) verdict { // a hiccup
+	c.filter = func(m *Message) verdict { // The network fails briefly.
 		if m.From == "a" || m.To == "a" {
 			return drop
 		}

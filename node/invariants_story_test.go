@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// I1 and I2: a holder that is cut off is told before anybody else is granted the lock,
-// also when its clock runs as slowly and the others' as fast as d allows.
+// A partitioned holder is notified before another node acquires the lock (I1, I2). This holds even
+// if its clock is as slow, and the other clocks are as fast, as the drift bound allows.
 func TestI2_LossIsToldBeforeTheNextGrant(t *testing.T) {
 	for _, drift := range []int64{0, testDrift, -testDrift} {
 		lossBeforeGrant(t, drift)
@@ -16,7 +16,7 @@ func TestI2_LossIsToldBeforeTheNextGrant(t *testing.T) {
 func lossBeforeGrant(t *testing.T, drift int64) {
 	t.Helper()
 	c := newCluster(t, 3, nil)
-	c.delay = 0 // the worst case: a member hears at once, and a grant is there at once
+	c.delay = 0 // Zero delay is the worst case: the next grant arrives at once.
 	c.rate["a"], c.rate["b"], c.rate["c"] = -drift, drift, drift
 	c.run(4 * oneT)
 	held := c.lock("a", "L")
@@ -41,13 +41,13 @@ func lossBeforeGrant(t *testing.T, drift int64) {
 	}
 }
 
-// For each pair of clocks within d, in units of real time: a grant is over at its
-// requester before the member ends the session, a vote before the member gives the other.
+// For any two clocks within the drift bound, a grant expires at the requester before the member
+// ends the session. Likewise, a vote expires before the member casts a different one.
 func TestI2_SpansLeaveRoomForDrift(t *testing.T) {
 	for _, ttl := range []Duration{Millisecond, Second, 3 * Second, 10*Second + 1, 300 * Second} {
 		for _, d := range []int64{0, 1, 83_000, 100_000, maxDrift} {
 			tm := newTiming(ttl, d)
-			// A span on a clock of rate r lasts span / r of real time.
+			// A duration on a clock of rate r lasts duration/r in true time.
 			const one = Duration(million)
 			slow, fast := Duration(million-d), Duration(million+d)
 			if tm.grantValidity*one > ttl*slow || tm.sessionTimeout*one < ttl*fast || tm.quarantine < tm.sessionTimeout {
@@ -60,8 +60,8 @@ func TestI2_SpansLeaveRoomForDrift(t *testing.T) {
 	}
 }
 
-// I1 to I4 under loss, doubling, reordering and crashes. The simulator goes further; this
-// one is small, and part of every run.
+// This test checks I1 to I4 under message loss, duplication, reordering and crashes. It is a small
+// counterpart of the simulator.
 func TestI1_OneHolderUnderFaults(t *testing.T) {
 	for seed := range uint64(6) {
 		story(t, seed)
@@ -84,7 +84,7 @@ func story(t *testing.T, seed uint64) {
 		case x < 8:
 			return hold
 		case x < 10:
-			c.fly(*m) // doubled
+			c.fly(*m) // Duplicate the message.
 		}
 		return pass
 	}
@@ -132,7 +132,7 @@ func story(t *testing.T, seed uint64) {
 	}
 }
 
-// heal ends the faults; then whoever asks must be served.
+// heal ends all faults and checks that every node can then acquire the lock.
 func heal(t *testing.T, c *cluster, seed uint64) {
 	t.Helper()
 	c.filter = nil
@@ -158,7 +158,7 @@ func heal(t *testing.T, c *cluster, seed uint64) {
 	}
 }
 
-// I3: tokens rise from holder to holder, also across the restart of any minority.
+// Tokens rise from holder to holder, even if any minority of members restarts (I3).
 func TestI3_TokensRiseAcrossRestarts(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	var last uint64
@@ -179,8 +179,8 @@ func TestI3_TokensRiseAcrossRestarts(t *testing.T) {
 	}
 }
 
-// I4: a grant goes with its session, and never stands in the queue; checked after every
-// step of every test, here with a session that ends while it has both.
+// Every step of every test checks I4. This test ends a session that has both a grant and a queued
+// request.
 func TestI4_GrantsAndRequestsGoWithTheSession(t *testing.T) {
 	s := newMember(t, nil)
 	for _, name := range []string{"x", "y"} {

@@ -9,12 +9,13 @@ import (
 	"github.com/treequorum/dmutex/quorum"
 )
 
-// checkInvariants checks what must be true of a node between any two calls.
+// checkInvariants checks the conditions that must hold for a node between any two calls.
 func checkInvariants(n *Node) error {
 	return errors.Join(checkTimers(n), checkLocks(n), checkSessions(n), checkFloors(n), checkRequests(n), checkLists(n), checkIdle(n))
 }
 
-// checkLists: the peers are the members of the known lists, and nothing refers to another list or peer.
+// checkLists: the peers are the members of the known lists, and nothing refers to another list or
+// peer.
 func checkLists(n *Node) error {
 	var known listSet
 	var listed quorum.Set
@@ -46,7 +47,8 @@ func checkIdle(n *Node) error {
 	return nil
 }
 
-// checkTimers: the heap is in order, every place is right, and nothing is overdue.
+// checkTimers checks that the heap is ordered, that each timer knows its position, and that no
+// timer is overdue.
 func checkTimers(n *Node) error {
 	for i, t := range n.timers.heap {
 		switch {
@@ -63,7 +65,7 @@ func checkTimers(n *Node) error {
 	return nil
 }
 
-// checkLocks is I4 and the order of queues (R2).
+// checkLocks checks I4 and the order of the queues (R2).
 func checkLocks(n *Node) error {
 	if len(n.locks) > n.cfg.Limits.Locks {
 		return fmt.Errorf("%d locks, limit %d", len(n.locks), n.cfg.Limits.Locks)
@@ -81,7 +83,7 @@ func checkLocks(n *Node) error {
 	return nil
 }
 
-// holders counts the requests of holders, granted or queued, for which there is always room.
+// holders counts the granted or queued requests of holders, which are exempt from the queue limit.
 func holders(l *lockState) int {
 	count := 0
 	for _, q := range append([]*queuedRequest{l.grant}, l.queue...) {
@@ -245,7 +247,7 @@ func checkRequest(n *Node, r *request) error {
 	return nil
 }
 
-// The checker itself can fail: one broken state for each part of it.
+// This test corrupts a node once for each part of the checker, to prove that the checker can fail.
 func TestInvariantsAreChecked(t *testing.T) {
 	breaks := map[string]func(n *Node){
 		"timer":    func(n *Node) { n.timers.heap[0].pos = 9 },

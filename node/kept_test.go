@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// take has a node lock and unlock, so many times, and returns how many messages that took.
+// take makes a node lock and unlock repeatedly, and returns the number of messages that were sent.
 func (c *cluster) take(name, lock string, times int, opt CallOptions) int {
 	c.tb.Helper()
 	c.reset()
@@ -24,7 +24,7 @@ func (c *cluster) take(name, lock string, times int, opt CallOptions) int {
 	return total
 }
 
-// keeper returns a cluster of three in which a has just begun to keep L.
+// keeper returns a cluster of three in which a has just cached the lock L.
 func keeper(t *testing.T) *cluster {
 	t.Helper()
 	c := readyCluster(t, 3, nil)
@@ -81,7 +81,7 @@ func TestR51_GrantsMustStillCount(t *testing.T) {
 }
 
 func TestR51_LongHoldsAlwaysAsk(t *testing.T) {
-	c := readyCluster(t, 2, nil) // it has asked all members by the time it holds
+	c := readyCluster(t, 2, nil) // With two members, a holder has already contacted all of them.
 	c.take("a", "L", 8, CallOptions{})
 	if got := c.take("a", "L", 20, CallOptions{LongHold: true}); got != 1+20*3 {
 		t.Errorf("%d messages, want a Release and 3 a lock", got)
@@ -113,7 +113,7 @@ func TestR51_StopsRelease(t *testing.T) {
 	}
 }
 
-// 3 for each other member of the path, as without the rule.
+// Such a lock costs three messages for each other member of the path, as it would without caching.
 func TestR51_NodesThatLockOncePayNothing(t *testing.T) {
 	c := readyCluster(t, 7, nil)
 	for i := range 20 {
@@ -180,7 +180,8 @@ func TestR52_CountBeginsAnew(t *testing.T) {
 	}
 }
 
-// Requests that wait are made anew then (R31); a kept one has no place to lose.
+// A jump of the agreed time reissues waiting requests (R31). A cached request has no queue position
+// to lose, so it stays.
 func TestR51_KeptThroughAJumpOfWallClocks(t *testing.T) {
 	s := newHolder(t)
 	s.n.cache.streaks["L"] = cacheAfter

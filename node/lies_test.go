@@ -7,15 +7,15 @@ import (
 	"testing"
 )
 
-// lies is how many hostile messages TestOneWrongMessageHarmsNobody sends. The full form is
-// go test ./node -run WrongMessage -lies 2400000
+// lies is the number of hostile messages that TestOneWrongMessageHarmsNobody sends. For a thorough
+// run, use: go test ./node -run WrongMessage -lies 2400000
 var (
 	lies     = flag.Int("lies", 60_000, "hostile messages that TestOneWrongMessageHarmsNobody sends")
 	firstLie = flag.Uint64("firstlie", 0, "the first seed of TestOneWrongMessageHarmsNobody")
 )
 
-// liar makes messages under a name of its own; the transport lets nobody speak under another.
-// Most are as they should be but for a field or two.
+// liar generates messages under its own name, because the transport prevents it from using another
+// one. Most messages are correct except for one or two fields.
 type liar struct {
 	*rand.Rand
 	c    *cluster
@@ -25,7 +25,7 @@ type liar struct {
 
 func pick[T any](r *rand.Rand, from ...T) T { return from[r.IntN(len(from))] }
 
-// lie returns what is right, or now and then something else.
+// lie usually returns the right value, and occasionally a wrong one.
 func lie[T any](l *liar, right T, wrong ...T) T {
 	if l.IntN(12) > 0 {
 		return right
@@ -50,13 +50,15 @@ func (l *liar) timestamp(right Timestamp) Timestamp {
 	return lie(l, right, 0, 1, MaxTimestamp, MaxTimestamp-1, MaxTimestamp+1, Timestamp(l.Int64()))
 }
 
-// lists are any but such that others take up, which may stop all by rule (R39).
+// lists returns any lists except those that other members would adopt, because those can
+// legitimately stop the cluster (R39).
 func (l *liar) lists() *Lists {
 	right := strings.Join(l.c.members, "")
 	return listsOf(pick(l.Rand, right, right+" xyz", "bcx "+right, right+" "+right, "xyz", "", "ba", "aa"))
 }
 
-// message is one to a node, about a request that it makes, or that the liar might make.
+// message returns a message for a node. It refers to a request of that node, or to one that the
+// liar could make.
 func (l *liar) message(to *Node) Message {
 	now, wall := l.c.clock(to.cfg.Name), Timestamp(l.c.now)
 	m := Message{
@@ -69,7 +71,8 @@ func (l *liar) message(to *Node) Message {
 		NeedMajority: l.IntN(2) == 0, Rival: l.incarnation(Incarnation{}), Wall: l.timestamp(wall),
 		Round: l.number(to.highWater.round), Reason: NotReadyReason(l.IntN(int(maxNotReadyReason))),
 		Young: l.IntN(4) == 0, Quarantined: lie(l, false, true),
-		Quarantine: lie(l, to.timing.quarantine, 0, -1<<63, 2*oneT, maxQuarantine+1, 1<<63-1), // a long one stops all by rule (R45)
+		// A long quarantine would legitimately stop the cluster (R45).
+		Quarantine: lie(l, to.timing.quarantine, 0, -1<<63, 2*oneT, maxQuarantine+1, 1<<63-1),
 	}
 	fillAlternatives(&m)
 	if l.IntN(12) == 0 {
@@ -91,14 +94,14 @@ func (l *liar) message(to *Node) Message {
 	return m
 }
 
-// wanted is a lock that a node waits for, or holds.
+// wanted is a lock that a node waits for or holds.
 type wanted struct {
 	call CallID
 	lock string
 }
 
-// attack has a liar send so many messages to all others within 4T, while they lock. It
-// returns the calls that are not over.
+// attack makes the liar send count messages within four lease TTLs, while the other nodes use
+// locks. It returns the calls that have not ended.
 func (c *cluster) attack(l *liar, count int) map[string]wanted {
 	c.tb.Helper()
 	calls := map[string]wanted{}
@@ -123,8 +126,8 @@ func (c *cluster) attack(l *liar, count int) map[string]wanted {
 	return calls
 }
 
-// serve lets everybody have its lock in turn, and returns how long the last one waited. The
-// liar starts again when another process with its certificate has stopped it.
+// serve lets each call acquire its lock in turn, and returns the longest wait. It restarts the liar
+// if the liar was stopped as a duplicate process.
 func (c *cluster) serve(liar string, calls map[string]wanted) Duration {
 	c.tb.Helper()
 	for start := c.now; ; c.run(oneT / 100) {
@@ -145,9 +148,8 @@ func (c *cluster) serve(liar string, calls map[string]wanted) Duration {
 	}
 }
 
-// No client, and no member alone, can stop a node or keep the others from their locks,
-// whatever it says: 2T after it has said its last, all who waited are served, and from then on
-// everybody is, at once.
+// No message from a client or from a single member can stop a node or block its locks for long. Two
+// lease TTLs after the last lie, all waiters have been served, and new calls succeed at once.
 func TestOneWrongMessageHarmsNobody(t *testing.T) {
 	const each = 2000
 	var longest Duration
@@ -155,12 +157,13 @@ func TestOneWrongMessageHarmsNobody(t *testing.T) {
 		seed := *firstLie + i
 		for _, name := range []string{"liar", ""} {
 			c := readyCluster(t, 3+2*int(seed%2), nil)
-			if name == "" { // the root, which all ask
+			if name == "" { // The liar is the root, which is in every quorum.
 				name = c.members[len(c.members)/2]
 			}
 			c.start("client")
 			l := &liar{rand.New(rand.NewPCG(seed, 5)), c, name, Incarnation{Start: 5, Random: 5}}
-			if n := c.nodes[name]; n != nil { // it lies beside what it does, and may grant a lock twice
+			// The liar also runs normally, so it may grant a lock twice.
+			if n := c.nodes[name]; n != nil {
 				l.own, c.lying = n.inc, true
 			}
 			left := c.attack(l, each/2)
@@ -185,8 +188,8 @@ func TestOneWrongMessageHarmsNobody(t *testing.T) {
 	t.Logf("longest wait %d ms", longest/Millisecond)
 }
 
-// One wrong number in an Inquire makes a request yield grants that do not come yet. It must not
-// wait for them for ever, and keep all others waiting.
+// An Inquire with a wrong number makes a request yield grants that it has not received yet. The
+// request must not wait for a higher number forever, because it would block all other waiters.
 func TestR18_WrongNumberDoesNotLast(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	held := c.lock("a", "L")

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// A full queue refuses who comes, and nobody else. Its call fails at once.
+// A full queue refuses new requests and does not affect those already queued.
 func TestR32_QueueHasALimit(t *testing.T) {
 	s := newMember(t, func(c *Config) { c.Limits.Queue = 2 })
 	s.request("x", 1, 50)
@@ -14,9 +14,9 @@ func TestR32_QueueHasALimit(t *testing.T) {
 	if m := s.one(s.request("w", 1, 10), "w", MsgNotReady); m.Reason != ReasonQueueFull || m.Lock != "L" || m.ID.Counter != 1 {
 		t.Errorf("want NotReady, queue full, got %+v", m)
 	}
-	s.one(s.request("y", 1, 60), "y", MsgQueued) // repeated
-	s.one(s.request("z", 2, 40), "z", MsgQueued) // in place of its earlier one
-	s.one(s.request("x", 2, 80), "z", MsgGrant)  // there is room again for x itself
+	s.one(s.request("y", 1, 60), "y", MsgQueued) // A retry is not a new request.
+	s.one(s.request("z", 2, 40), "z", MsgQueued) // This request supersedes z's earlier one.
+	s.one(s.request("x", 2, 80), "z", MsgGrant)  // x now fits into the queue.
 	s.one(s.request("w", 1, 10), "w", MsgNotReady)
 	s.release("x", 2)
 	s.one(s.request("w", 1, 10), "w", MsgQueued)
@@ -38,7 +38,7 @@ func TestR32_FullQueueFailsTheCallAtOnce(t *testing.T) {
 	}
 }
 
-// A holder that repairs its quorum has its lock, whatever a full queue says.
+// A holder that is repairing its quorum keeps its lease even if a member reports a full queue.
 func TestR32_FullQueueDoesNotEndALease(t *testing.T) {
 	s := newHolder(t)
 	s.n.Hint(s.now, Hint{HintRefused, "a"})
@@ -63,7 +63,7 @@ func TestR32_LocksHaveALimit(t *testing.T) {
 	s.one(request("3"), "x", MsgGrant)
 }
 
-// One node cannot use up the locks of all: it asks for no more than it may have callers.
+// One node cannot fill the lock table: it may request no more locks than it may have callers.
 func TestR32_LocksOfOneNodeHaveALimit(t *testing.T) {
 	s := newMember(t, func(c *Config) { c.Limits.Calls = 2 })
 	request := func(name, lock string, id uint64) []Message {
@@ -74,7 +74,7 @@ func TestR32_LocksOfOneNodeHaveALimit(t *testing.T) {
 	if m := s.one(request("x", "3", 1), "x", MsgNotReady); m.Reason != ReasonQueueFull || s.n.locks["3"] != nil {
 		t.Errorf("want the third refused, got %+v", m)
 	}
-	s.one(request("x", "2", 2), "x", MsgGrant) // in place of its earlier one
+	s.one(request("x", "2", 2), "x", MsgGrant) // This request supersedes x's earlier one.
 	s.one(request("y", "3", 1), "y", MsgGrant)
 }
 
@@ -88,13 +88,13 @@ func TestR32_SessionsHaveALimit(t *testing.T) {
 	if out := s.release("z", 1); len(out) > 0 {
 		t.Errorf("want silence, got %v", shows(out))
 	}
-	s.one(s.request("a", 1, 3), "a", MsgQueued) // clients do not crowd out a member
-	s.one(s.release("x", 1), "y", MsgGrant)     // the others go on
+	s.one(s.request("a", 1, 3), "a", MsgQueued) // Clients cannot crowd out a member.
+	s.one(s.release("x", 1), "y", MsgGrant)     // Existing sessions are not affected.
 	s.wait(s.n.timing.sessionTimeout)
 	s.one(s.request("z", 1, 3), "z", MsgGrant)
 }
 
-// A node in a crash loop is refused only when many of its processes have died with a grant.
+// A node in a crash loop is refused only after many of its processes have died with a grant.
 func TestR32_SessionsOfOneNameHaveALimit(t *testing.T) {
 	s := newMember(t, nil)
 	start := 10
@@ -117,8 +117,8 @@ func TestR32_SessionsOfOneNameHaveALimit(t *testing.T) {
 	}
 }
 
-// The number of floors is bounded: one base floor, at or above every one that was dropped,
-// counts for all locks not listed. So tokens rise, whichever floors are dropped.
+// The table of high-water marks is bounded. Evicted marks are folded into a base mark, so tokens
+// rise whichever locks are evicted.
 func TestR32_FloorsHaveALimitAndTokensRise(t *testing.T) {
 	const limit, locks, rounds = 8, 50, 4
 	s := newMember(t, func(c *Config) { c.Limits.HighWaterMarks = limit })
@@ -165,11 +165,11 @@ func TestR32_CallsHaveALimit(t *testing.T) {
 	}
 }
 
-// A holder that repairs its quorum gets into a full queue, or it would lose its lock though a
-// quorum is up.
+// A holder that is repairing its quorum is admitted to a full queue. Otherwise it would lose its
+// lock although a quorum is up.
 func TestR32_FullQueueLetsAHolderIn(t *testing.T) {
 	c := readyCluster(t, 3, func(cfg *Config) { cfg.Limits.Queue = 1 })
-	held := c.lock("a", "L") // by a and b, the root
+	held := c.lock("a", "L") // The quorum is a and the root b.
 	c.run(10 * Millisecond)
 	c.filter = func(m *Message) verdict {
 		if m.Type == MsgRequest && m.From == "y" && m.To != "c" {
@@ -177,7 +177,7 @@ func TestR32_FullQueueLetsAHolderIn(t *testing.T) {
 		}
 		return pass
 	}
-	for _, name := range []string{"x", "y"} { // x has c's grant and waits at b; y fills the queue of c
+	for _, name := range []string{"x", "y"} { // x gets c's grant and waits at b. y fills c's queue.
 		c.start(name)
 		c.run(30 * Millisecond)
 		c.nodes[name].Hint(c.clock(name), Hint{HintRefused, "a"})
@@ -191,7 +191,7 @@ func TestR32_FullQueueLetsAHolderIn(t *testing.T) {
 	}
 }
 
-// A client that has gone quiet costs no memory for the many locks that it had.
+// An idle client uses no memory for the many locks that it has released.
 func TestR3_EndedIDsOfAnIdleClient(t *testing.T) {
 	s := newMember(t, nil)
 	for k := range uint64(1023) {

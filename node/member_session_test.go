@@ -2,20 +2,21 @@ package node
 
 import "testing"
 
-// A member ends a session that it has not heard from for T x (1 + d): it drops that node's
-// grants and queued requests, and gives the next message of that node a new session number.
+// A member ends a session after T(1+d) of silence and drops its grants and queued requests. The
+// node's next message opens a session with a new number.
 func TestR10_SessionEndsAfterSilence(t *testing.T) {
-	const session = Duration(1_100_000_000) // T x (1 + d)
+	const session = Duration(1_100_000_000) // T(1+d)
 	s := newMember(t, nil)
 	before := s.one(s.request("x", 1, 10), "x", MsgGrant)
 	s.request("w", 1, 15)
 	s.wait(session / 2)
-	s.request("y", 1, 20) // heard later than the others
+	s.request("y", 1, 20) // y is heard later than the others.
 	s.none(s.wait(session-session/2-1), "y", MsgGrant)
 	s.keepAlive("y")
 	out := s.wait(1)
 	s.one(out, "y", MsgGrant)
-	if len(s.n.locks["L"].queue) != 0 || len(s.n.sessions) != 2 { // its own, and that of y
+	// The member's own session and y's remain.
+	if len(s.n.locks["L"].queue) != 0 || len(s.n.sessions) != 2 {
 		t.Errorf("want x and w forgotten, got %d in the queue, %d sessions", len(s.n.locks["L"].queue), len(s.n.sessions))
 	}
 	after := s.one(s.request("x", 1, 10), "x", MsgQueued)
@@ -24,7 +25,7 @@ func TestR10_SessionEndsAfterSilence(t *testing.T) {
 	}
 }
 
-// Only messages from requester to member renew a session.
+// Every message from a requester to a member renews the session, and no other message does.
 func TestR10_EveryMessageToAMemberRenewsTheSession(t *testing.T) {
 	for _, m := range []Message{
 		{Type: MsgKeepAlive},
@@ -40,15 +41,15 @@ func TestR10_EveryMessageToAMemberRenewsTheSession(t *testing.T) {
 		s.wait(s.n.timing.sessionTimeout - 1)
 		s.ask("x", m)
 		s.wait(s.n.timing.sessionTimeout - 1)
-		s.ask("x", Message{Type: MsgKeepAlive, Sent: 5}) // late, sent long ago
+		s.ask("x", Message{Type: MsgKeepAlive, Sent: 5}) // This message was sent long ago.
 		if s.n.locks["L"] == nil {
 			t.Errorf("%v has not renewed the session", m.Type)
 		}
 	}
 }
 
-// An older message that comes late does not move the echo back. One that claims to come from
-// the future does not keep it there.
+// A late message does not move the echo back. A send time from the future does not pin the echo
+// forever.
 func TestR10_EchoIsTheLatestSendTime(t *testing.T) {
 	s := newMember(t, nil)
 	echo := func(sent Instant) Instant {
@@ -65,8 +66,8 @@ func TestR10_EchoIsTheLatestSendTime(t *testing.T) {
 	}
 }
 
-// A message addressed to another incarnation of its receiver is dropped, but for Request,
-// KeepAlive and ReadFloors, which are handled as usual.
+// A member drops messages that are addressed to another incarnation. The exceptions are Request,
+// KeepAlive and ReadHighWater, which open a session.
 func TestR11_MemberDropsWhatIsForAFormerIncarnation(t *testing.T) {
 	former := Incarnation{Start: 0, Random: 1}
 	s := newMember(t, nil)
@@ -91,8 +92,8 @@ func TestR11_MemberDropsWhatIsForAFormerIncarnation(t *testing.T) {
 	s.one(s.ask("x", Message{Type: MsgReadHighWater, ToIncarnation: former}), "x", MsgHighWater)
 }
 
-// The receiver's incarnation may be "0: not known yet". A Release or Goodbye ends what
-// its sender itself asked for, so it counts all the same; a Yield or Commit does not.
+// A sender may not know the receiver's incarnation yet. Its Release and Goodbye still count,
+// because they end only its own requests. Its Yield and Commit do not count.
 func TestR11_ReleaseToAnUnknownIncarnationCounts(t *testing.T) {
 	s := newMember(t, nil)
 	send := func(m Message) []Message {
@@ -112,7 +113,7 @@ func TestR11_ReleaseToAnUnknownIncarnationCounts(t *testing.T) {
 	}
 }
 
-// Everything else of a lower incarnation or session number is dropped.
+// A requester drops replies from a lower incarnation or session.
 func TestR11_RequesterDropsWhatIsOfFormerIncarnationsAndSessions(t *testing.T) {
 	newIn := func() *solo {
 		s := newSolo(t, "x", 1, func(c *Config) { c.TreeOnly = true })
@@ -140,8 +141,8 @@ func TestR11_RequesterDropsWhatIsOfFormerIncarnationsAndSessions(t *testing.T) {
 	}
 }
 
-// Nor does what is of a former session or incarnation renew what the present one gave, or
-// make the requester yield: its numbers started anew.
+// A reply from an earlier session or incarnation does not renew current grants. It does not make
+// the requester yield either, because grant numbers restart with each incarnation.
 func TestR11_LateAnswersDoNotRenewOrAskBack(t *testing.T) {
 	for name, header := range map[string]Message{
 		"session":     {Session: 4},
@@ -172,8 +173,7 @@ func TestR11_LateAnswersDoNotRenewOrAskBack(t *testing.T) {
 	}
 }
 
-// A wrong session number, or a wrong incarnation, shuts the member out for T/2 and not for
-// ever.
+// A wrong session number or incarnation excludes the member for T/2, and not forever.
 func TestR11_LowerNumbersAreTakenOnceTheHigherOnesAreSilent(t *testing.T) {
 	for name, wrong := range map[string]Message{
 		"session":     {Session: 1 << 63},
@@ -194,8 +194,8 @@ func TestR11_LowerNumbersAreTakenOnceTheHigherOnesAreSilent(t *testing.T) {
 	}
 }
 
-// A late message of the process that a member was before, whose clock was ahead, costs no lock:
-// what the present one granted counts as before, also once that is heard again.
+// A member's previous process had a fast wall clock, and one of its messages arrives late. The
+// grants of the current process stay valid, both then and after the current process is heard again.
 func TestR17_GrantsOutliveALateMessageOfAFormerProcess(t *testing.T) {
 	s := newHolder(t)
 	until, _ := s.n.Deadline(s.now, 1)
@@ -207,7 +207,7 @@ func TestR17_GrantsOutliveALateMessageOfAFormerProcess(t *testing.T) {
 	}
 }
 
-// What was heard in a later session does not make grants of a former one count.
+// Echoes from a later session do not renew the grants of an earlier session.
 func TestR11_LowerSessionStartsStale(t *testing.T) {
 	s := newHolder(t)
 	until, _ := s.n.Deadline(s.now, 1)
@@ -215,20 +215,22 @@ func TestR11_LowerSessionStartsStale(t *testing.T) {
 	s.waitWith(oneT/4, "a", "b", "c")
 	s.sessions["a"] = 1
 	s.waitWith(s.n.timing.staleAfter+oneT/100, "b", "c")
-	s.answer("a", Message{Type: MsgKeepAliveAck, Echo: until.Add(-s.n.timing.grantValidity)}) // late
+	// This is a late reply.
+	s.answer("a", Message{Type: MsgKeepAliveAck, Echo: until.Add(-s.n.timing.grantValidity)})
 	if p := &s.n.peers[0]; p.session != 1 || p.grants.until(anyLists) != until {
 		t.Errorf("want session 1 to count until %d, got session %d until %d", until, p.session, p.grants.until(anyLists))
 	}
 }
 
-// A process whose clock was set back starts below its former one, and is served at once.
+// A process whose wall clock was set back has a lower incarnation than its predecessor. It is
+// served as soon as it echoes the member.
 func TestR12_LowerIncarnationIsAnotherRequester(t *testing.T) {
 	s := newMember(t, nil)
 	s.one(s.request("x", 7, 10), "x", MsgGrant)
 	former := s.inc("x")
 	s.incs["x"] = Incarnation{Start: 1, Random: 9}
-	s.none(s.request("x", 1, 20), "x", MsgQueued)        // it may come late, from before
-	s.ask("x", Message{Type: MsgKeepAlive, Echo: s.now}) // of the first answer
+	s.none(s.request("x", 1, 20), "x", MsgQueued)        // This could be a late message.
+	s.ask("x", Message{Type: MsgKeepAlive, Echo: s.now}) // Echo the member's first reply.
 	s.one(s.request("x", 1, 20), "x", MsgQueued)
 	s.one(s.ask("x", Message{Type: MsgRelease, FromIncarnation: former, Lock: "L", ID: RequestID{former, 7}}), "x", MsgGrant)
 	if s.keepAlive("x"); len(s.n.sessions) != 3 || len(to(s.all, "x", MsgKeepAliveAck)) != 1 {
@@ -236,8 +238,8 @@ func TestR12_LowerIncarnationIsAnotherRequester(t *testing.T) {
 	}
 }
 
-// A newer incarnation of x is a different requester: it does not void the older one's grants;
-// the older one's session does, in its time.
+// A newer incarnation is a different requester. The grants of the older incarnation remain until
+// its session times out.
 func TestR12_NewIncarnationDoesNotVoidTheOlderOnesGrants(t *testing.T) {
 	s := newMember(t, nil)
 	s.request("x", 1, 10)
@@ -255,8 +257,8 @@ func TestR12_NewIncarnationDoesNotVoidTheOlderOnesGrants(t *testing.T) {
 	}
 }
 
-// A member is quarantined for T x (1 + d) from its start: it answers KeepAlive (without a vote) and
-// NotReady, grants nothing, holding or not, and takes no Commit.
+// A member is in quarantine for T(1+d) after it starts. It acknowledges KeepAlives without a vote,
+// and refuses every Request and Commit, even from a holder.
 func TestR13_QuarantineAfterTheStart(t *testing.T) {
 	s := newSolo(t, "b", 3, nil)
 	check := func() {
@@ -277,7 +279,7 @@ func TestR13_QuarantineAfterTheStart(t *testing.T) {
 		}
 	}
 	check()
-	s.wait(1_099_999_999) // T x (1 + d) less one nanosecond
+	s.wait(1_099_999_999) // This is one nanosecond less than T(1+d).
 	check()
 	s.wait(1)
 	if m := s.one(s.request("x", 1, 10), "x", MsgGrant); m.Vote != VoteTree {
@@ -285,7 +287,7 @@ func TestR13_QuarantineAfterTheStart(t *testing.T) {
 	}
 }
 
-// A single member that serves no clients (a setting) skips the wait.
+// A standalone member serves no clients, so it skips the quarantine.
 func TestR13_StandaloneSkipsTheWaitAndServesNobody(t *testing.T) {
 	s := newSolo(t, "a", 1, func(c *Config) { c.Standalone = true })
 	s.lock(1, CallOptions{})
@@ -307,8 +309,8 @@ func TestR13_StandaloneSkipsTheWaitAndServesNobody(t *testing.T) {
 	}
 }
 
-// A member gives the other vote only T/3 x (1 + d) after its last answer with the old one;
-// until then it votes nothing, or the old one again if the wish is taken back.
+// A member casts a different vote only T/3(1+d) after its last reply with the previous vote. In
+// between it casts no vote, or the previous one if the vote request is withdrawn.
 func TestR14_NoOtherVoteBeforeTheSilence(t *testing.T) {
 	s := newMember(t, nil)
 	vote := func(name string, want bool) Vote {
@@ -321,10 +323,10 @@ func TestR14_NoOtherVoteBeforeTheSilence(t *testing.T) {
 			t.Errorf("%s: want the vote %v, got %v", what, want, got)
 		}
 	}
-	const silence = 366_666_667 // T/3 x (1 + d), rounded up
+	const silence = 366_666_667 // T/3(1+d), rounded up
 	s.n.endSession(s.n.sessions[sessionKey{"b", s.n.inc}], EndExpired)
 	vote("x", false)
-	s.wait(silence / 2) // in which b itself gets votes from b
+	s.wait(silence / 2) // During this time b also sends votes to itself.
 	last := s.n.votedAt
 	expect("the wish comes", vote("x", true), VoteNone)
 	expect("taken back", vote("x", false), VoteTree)
@@ -342,7 +344,7 @@ func TestR14_NoOtherVoteBeforeTheSilence(t *testing.T) {
 	expect("back after the silence", vote("x", false), VoteTree)
 }
 
-// Of several KeepAlives the one with the latest send time counts.
+// Of several KeepAlives, the one with the latest send time decides the vote request.
 func TestR14_LateKeepAliveDoesNotChangeTheWish(t *testing.T) {
 	s := newMember(t, nil)
 	s.ask("x", Message{Type: MsgKeepAlive, NeedMajority: true, Sent: 200})
@@ -356,7 +358,7 @@ func TestR14_LateKeepAliveDoesNotChangeTheWish(t *testing.T) {
 	}
 }
 
-// A vote counts for T/3 x (1 - d) from its own echo; other answers never move it.
+// A vote is valid for T/3(1-d) from its own echo. Replies without that vote do not extend it.
 func TestR14_VoteCountsFromItsEcho(t *testing.T) {
 	s := newSolo(t, "x", 3, nil)
 	sent := s.now
@@ -366,14 +368,14 @@ func TestR14_VoteCountsFromItsEcho(t *testing.T) {
 	s.votes["a"] = VoteNone
 	s.ack("a")
 	s.answer("a", Message{Type: MsgKeepAliveAck, Vote: VoteMajority})
-	const counts = 300_000_000 // T/3 x (1 - d)
+	const counts = 300_000_000 // T/3(1-d)
 	if until := s.n.peers[0].treeVote.until(anyLists); until != sent.Add(counts) {
 		t.Errorf("want the vote to count for %d from its echo, got %d", int64(counts), until.Sub(sent))
 	}
 }
 
-// Goodbye, a clean shutdown, ends the session at once; what comes from that incarnation after
-// it is ignored, for T/2: a wrong one must not shut a node out for long.
+// Goodbye ends the session at once. Later messages from that incarnation are ignored, but only for
+// T/2, so that a wrong Goodbye cannot exclude a node for long.
 func TestR15_GoodbyeEndsTheSession(t *testing.T) {
 	s := newMember(t, nil)
 	s.request("x", 1, 10)
@@ -394,7 +396,7 @@ func TestR15_GoodbyeEndsTheSession(t *testing.T) {
 	}
 }
 
-// A clean shutdown releases everything, and says no more.
+// Shutdown releases all locks, and the node then sends nothing more.
 func TestR15_ShutdownSaysGoodbye(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	held := c.lock("a", "L")
@@ -429,12 +431,14 @@ func TestR15_ShutdownSaysGoodbye(t *testing.T) {
 	}
 }
 
-// What a node keeps by itself outlives its shutdown by T(1+d): no Release, no Goodbye, and no
-// answer that would say that it is over. All else is released.
+// A detached lease outlives the shutdown of its node by T(1+d). The node sends no Release, no
+// Goodbye and no ValidateReply that would end it. All other locks are released.
 func TestR10_KeptLeasesOutliveShutdown(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	kept, other := c.lock("a", "kept"), c.lock("a", "other")
-	c.run(oneT) // a member that heard of neither would grant them to anybody once a is down
+	// Wait until all members have granted the locks. Otherwise a member could grant them to another
+	// node once a is down.
+	c.run(oneT)
 	c.nodes["a"].Detach(c.clock("a"), kept, c.clock("a"), c.clock("a").Add(100*oneT))
 	c.mustAcquire("a", other)
 	waits, free := c.lock("b", "kept"), c.lock("b", "other")
@@ -446,13 +450,14 @@ func TestR10_KeptLeasesOutliveShutdown(t *testing.T) {
 		t.Errorf("the other lock was free after %d ms, want it released", took/Millisecond)
 	}
 	until(c, "b", EventAcquired, waits)
-	session := c.nodes["b"].timing.sessionTimeout // from when b last heard of a, up to T/8 before the end
+	// The timeout starts when b last heard a, up to T/8 before the shutdown.
+	session := c.nodes["b"].timing.sessionTimeout
 	if took := c.now.Sub(end); took < session-oneT/8 || took > session+oneT/8 {
 		t.Errorf("the kept lock was free after %d ms, want T(1+d) = %d", took/Millisecond, session/Millisecond)
 	}
 }
 
-// A client may start as often as it likes when each of its processes says goodbye.
+// A client can restart any number of times if each of its processes sends Goodbye.
 func TestR15_CleanStartsHaveNoLimit(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	for run := 1; run <= 10; run++ {

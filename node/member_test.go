@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// Each grant of one incarnation of a member has a higher number than the one before.
+// Within one incarnation of a member, each grant has a higher number than the previous one.
 func TestR1_OneGrantAtATimeWithRisingNumbers(t *testing.T) {
 	s := newMember(t, nil)
 	first := s.one(s.request("x", 1, 10), "x", MsgGrant)
@@ -23,7 +23,8 @@ func TestR1_OneGrantAtATimeWithRisingNumbers(t *testing.T) {
 	}
 }
 
-// The lowest timestamp is first, but for a request that holds: it stands before all others.
+// The request with the lowest timestamp comes first, except that holders precede all other
+// requests.
 func TestR2_QueueIsOrderedByHoldingTimestampName(t *testing.T) {
 	s := newMember(t, nil)
 	s.request("x", 1, 1)
@@ -47,8 +48,8 @@ func TestR2_QueueIsOrderedByHoldingTimestampName(t *testing.T) {
 	}
 }
 
-// A node that has died while it waited does not get the lock. If all waiters are silent, the
-// first one that is heard again gets the lock.
+// A node that died while it waited does not get the grant. If all waiters are silent, the first one
+// that is heard again gets the grant.
 func TestR2_SilentWaitersArePassedOver(t *testing.T) {
 	s := newMember(t, nil)
 	s.request("x", 1, 1)
@@ -81,7 +82,8 @@ func TestR2_NewRequestIsGrantedAtOnceWhenAllWaitersAreSuspected(t *testing.T) {
 	s.one(s.release("z", 1), "y", MsgGrant) // y was alive after all, and has kept its place.
 }
 
-// The system closes the connections of a process that dies.
+// The operating system closes the connections of a process that dies, so the member need not wait
+// for silence.
 func TestR2_WaitersWithoutAConnectionArePassedOver(t *testing.T) {
 	s := newMember(t, nil)
 	s.request("x", 1, 1)
@@ -90,11 +92,11 @@ func TestR2_WaitersWithoutAConnectionArePassedOver(t *testing.T) {
 	s.request("z", 1, 30)
 	s.n.Hint(s.now, Hint{HintDisconnected, "w"})
 	s.n.Hint(s.now, Hint{HintDisconnected, "y"})
-	s.keepAlive("y") // it has dialed again
+	s.keepAlive("y") // y has reconnected.
 	s.one(s.release("x", 1), "y", MsgGrant)
 }
 
-// A request also goes first when it was queued before it held.
+// A queued request moves to the front when its requester reports that it holds the lock.
 func TestR2_QueuedRequestIsPromotedWhenItHolds(t *testing.T) {
 	s := newMember(t, nil)
 	s.request("x", 1, 1)
@@ -104,8 +106,8 @@ func TestR2_QueuedRequestIsPromotedWhenItHolds(t *testing.T) {
 	s.one(s.release("x", 1), "z", MsgGrant)
 }
 
-// An id that was released, or is lower than one known of the same incarnation for this lock,
-// is ignored.
+// A member ignores an ID that was released, or that is lower than a known ID of the same
+// incarnation for the same lock.
 func TestR3_EndedAndLowerIDsAreIgnored(t *testing.T) {
 	s := newMember(t, nil)
 	s.request("x", 5, 10)
@@ -118,14 +120,14 @@ func TestR3_EndedAndLowerIDsAreIgnored(t *testing.T) {
 	if m := s.one(s.request("x", 7, 10), "x", MsgGrant); m.ID.Counter != 8 {
 		t.Errorf("id 7 after id 8: want to hear of id 8, got %v", show(&m))
 	}
-	// An id carries the incarnation of its sender.
+	// An ID must carry the incarnation of its sender.
 	other := RequestID{Incarnation: Incarnation{Start: 77}, Counter: 1}
 	if out := s.ask("y", Message{Type: MsgRequest, Lock: "L", ID: other, RequestTime: 1}); len(out) > 0 {
 		t.Errorf("an id of another incarnation: want silence, got %v", shows(out))
 	}
 }
 
-// The same, with the Release overtaking its Request.
+// A Request is also ignored if its Release has overtaken it.
 func TestR3_RequestAfterItsReleaseIsIgnored(t *testing.T) {
 	s := newMember(t, nil)
 	s.release("x", 3)
@@ -134,7 +136,7 @@ func TestR3_RequestAfterItsReleaseIsIgnored(t *testing.T) {
 	}
 }
 
-// Ended ids are remembered in two halves, each bounded and turned with time.
+// Ended IDs are remembered in two bounded generations, which rotate over time.
 func TestR3_EndedIDsOfManyLocksAreBounded(t *testing.T) {
 	s := newMember(t, nil)
 	release := func(from, to int) {
@@ -146,12 +148,12 @@ func TestR3_EndedIDsOfManyLocksAreBounded(t *testing.T) {
 	release(0, 2*maxEnded)
 	s.release("x", 9)
 	release(2*maxEnded, 3*maxEnded)
-	if out := s.request("x", 9, 10); len(out) > 0 { // and checks the bound
+	if out := s.request("x", 9, 10); len(out) > 0 { // This call also checks the bound.
 		t.Errorf("want id 9 remembered while as many others as fit have ended, got %v", shows(out))
 	}
 }
 
-// Who is granted already gets the same Grant again; who is queued, Queued.
+// A granted request gets the same Grant again, and a queued request gets Queued again.
 func TestR4_RepeatedRequestGetsTheSameAnswer(t *testing.T) {
 	s := newMember(t, nil)
 	first := s.one(s.request("x", 1, 10), "x", MsgGrant)
@@ -161,15 +163,15 @@ func TestR4_RepeatedRequestGetsTheSameAnswer(t *testing.T) {
 	holding := Message{Type: MsgRequest, Lock: "L", ID: RequestID{Counter: 1}, RequestTime: 30, Holding: true}
 	s.request("y", 1, 20)
 	s.ask("z", holding)
-	// A late double of a Request from before it held must not cost z its place.
+	// A late duplicate of a Request from before z held the lock must not cost z its place.
 	if m := s.one(s.request("z", 1, 30), "z", MsgQueued); m.Ahead != 1 || m.Owner != "x" {
 		t.Errorf("want z queued with 1 ahead behind x, got %d behind %s", m.Ahead, m.Owner)
 	}
 	s.one(s.release("x", 1), "z", MsgGrant)
 }
 
-// A later id of the same incarnation ends the earlier one, granted or queued. Then the head of
-// the queue is granted.
+// A higher ID from the same incarnation ends the earlier request, whether it is granted or queued.
+// The head of the queue then gets the grant.
 func TestR5_LaterIDEndsTheEarlierOne(t *testing.T) {
 	s := newMember(t, nil)
 	s.request("x", 1, 10)
@@ -177,17 +179,17 @@ func TestR5_LaterIDEndsTheEarlierOne(t *testing.T) {
 	out := s.request("x", 2, 30)
 	s.one(out, "y", MsgGrant)
 	s.one(out, "x", MsgQueued)
-	// The one that comes in its place takes part in the choice of the next.
+	// The superseding request competes for the grant like any other.
 	out = s.request("y", 2, 40)
 	s.one(out, "x", MsgGrant)
-	s.request("y", 3, 25) // queued, too
+	s.request("y", 3, 25) // A queued request is superseded too.
 	s.one(s.release("x", 2), "y", MsgGrant)
 	if q := len(s.n.locks["L"].queue); q != 0 {
 		t.Errorf("want nobody left in the queue, got %d", q)
 	}
 }
 
-// The later id may itself be the head of the queue.
+// The superseding request may itself be the head of the queue.
 func TestR5_LaterIDWithTheLowestTimestampIsGranted(t *testing.T) {
 	s := newMember(t, nil)
 	s.request("x", 1, 10)
@@ -197,7 +199,7 @@ func TestR5_LaterIDWithTheLowestTimestampIsGranted(t *testing.T) {
 	s.none(out, "y", MsgGrant)
 }
 
-// The member sends Inquire, and repeats it, while a request stands before the granted one.
+// A member repeats Inquire for as long as a waiting request has priority over the granted one.
 func TestR6_InquireWhileALowerTimestampWaits(t *testing.T) {
 	s := newMember(t, nil)
 	granted := s.one(s.request("x", 1, 20), "x", MsgGrant)
@@ -211,8 +213,8 @@ func TestR6_InquireWhileALowerTimestampWaits(t *testing.T) {
 	s.none(s.wait(2*s.n.timing.retry), "x", MsgInquire)
 }
 
-// On a Yield with the number of its current grant a member queues that request again, and
-// grants the head. It ignores any other number.
+// A Yield with the current grant number queues the request again and passes the grant on. A Yield
+// with any other number is ignored.
 func TestR7_YieldCountsOnlyWithTheCurrentNumber(t *testing.T) {
 	s := newMember(t, nil)
 	yield := func(number uint64) []Message {
@@ -224,7 +226,7 @@ func TestR7_YieldCountsOnlyWithTheCurrentNumber(t *testing.T) {
 		t.Errorf("a Yield of a grant that was never given: want silence, got %v", shows(out))
 	}
 	s.one(yield(first.Number), "y", MsgGrant)
-	second := s.one(s.release("y", 1), "x", MsgGrant) // it was kept in the queue
+	second := s.one(s.release("y", 1), "x", MsgGrant) // x has stayed in the queue.
 	s.request("z", 1, 10)
 	if out := yield(first.Number); len(out) > 0 {
 		t.Errorf("a late Yield of the former grant: want silence, got %v", shows(out))
@@ -232,7 +234,8 @@ func TestR7_YieldCountsOnlyWithTheCurrentNumber(t *testing.T) {
 	s.one(yield(second.Number), "z", MsgGrant)
 }
 
-// A Release ends its id for ever, granted or queued, whatever its number.
+// A Release ends its ID permanently, whether the request is granted or queued, and whatever the
+// grant number is.
 func TestR8_ReleaseEndsItsIDAndNoOther(t *testing.T) {
 	s := newMember(t, nil)
 	s.request("x", 2, 10)
@@ -241,7 +244,7 @@ func TestR8_ReleaseEndsItsIDAndNoOther(t *testing.T) {
 	if out := s.release("x", 1); len(out) > 0 {
 		t.Errorf("Release of an earlier id: want silence, got %v", shows(out))
 	}
-	s.release("y", 1) // queued
+	s.release("y", 1) // y is queued.
 	out := s.ask("x", Message{Type: MsgRelease, Lock: "L", ID: RequestID{Counter: 2}, Number: 77})
 	s.one(out, "z", MsgGrant)
 	s.none(out, "y", MsgGrant)
@@ -251,8 +254,8 @@ func TestR8_ReleaseEndsItsIDAndNoOther(t *testing.T) {
 	}
 }
 
-// While somebody waits behind a grant, the member sends its owner Validate each T/4, and when
-// a new request arrives.
+// While a request waits, the member sends Validate to the owner of the grant every T/4, and also
+// when a new request arrives.
 func TestR9_ValidateWhileSomebodyWaits(t *testing.T) {
 	s := newMember(t, nil)
 	granted := s.one(s.request("x", 1, 10), "x", MsgGrant)
@@ -266,7 +269,7 @@ func TestR9_ValidateWhileSomebodyWaits(t *testing.T) {
 	s.none(s.wait(2*s.n.timing.retry), "x", MsgValidate)
 }
 
-// A grant that goes to the head of a queue is validated after T/4, too.
+// A grant that passes to the head of a queue is also validated after T/4.
 func TestR9_ValidateAfterAHandOver(t *testing.T) {
 	s := newMember(t, nil)
 	s.request("x", 1, 10)
@@ -278,12 +281,12 @@ func TestR9_ValidateAfterAHandOver(t *testing.T) {
 	s.one(s.wait(1), "y", MsgValidate)
 }
 
-// The answer that it is over removes the grant. Silence does not: only the end of the session does.
+// The reply "ended" frees the grant. Without a reply, only the session timeout frees it.
 func TestR9_OnlyTheReplyOverEndsTheID(t *testing.T) {
 	s := newMember(t, nil)
 	granted := s.one(s.request("x", 1, 10), "x", MsgGrant)
 	s.request("y", 1, 20)
-	for range 8 { // 2 T without a reply, both are heard otherwise
+	for range 8 { // For 2T both nodes stay alive, but the Validates get no reply.
 		s.none(s.wait(s.n.timing.retry), "y", MsgGrant)
 		s.keepAlive("x", "y")
 	}
@@ -306,7 +309,8 @@ func TestR9_OnlyTheReplyOverEndsTheID(t *testing.T) {
 	}
 }
 
-// In a race of three, the grant goes to another one than the Inquire has named.
+// With three contenders, the yielded grant can go to a different node than the one that the Inquire
+// named.
 func TestR7_WhoYieldsIsToldWhomItWaitsFor(t *testing.T) {
 	s := newMember(t, nil)
 	granted := s.one(s.request("x", 1, 30), "x", MsgGrant)

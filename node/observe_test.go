@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// story is what the members say about one request, in the order of the members' names.
+// story lists the events that all nodes emitted about one request, ordered by node name.
 func (c *cluster) story(id RequestID) []string {
 	names := map[EventType]string{
 		EventRequested: "asked", EventWithdrawn: "withdrawn", EventGranted: "granted", EventQueued: "queued",
@@ -41,8 +41,7 @@ func (c *cluster) observe() *cluster {
 	return c
 }
 
-// Each node reports a request under the same id: one that waits, holds and releases, one
-// whose node falls silent, and one whose node says goodbye.
+// All nodes report a request under the same ID, from its first Request to its Release.
 func TestObserveFollowsARequestByItsID(t *testing.T) {
 	c := readyCluster(t, 3, nil).observe()
 	first := c.lock("a", "L")
@@ -66,8 +65,8 @@ func TestObserveFollowsARequestByItsID(t *testing.T) {
 	}
 }
 
-// The first grant of a member that had put the request behind another is where a hand-over
-// begins; a lock that nobody had is none. Grants are counted.
+// A handoff begins with the first grant from a member that had queued the request. Acquiring a free
+// lock is not a handoff.
 func TestAcquiredTellsOfTheHandOver(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	first := c.lock("a", "L")
@@ -100,8 +99,7 @@ func TestObserveIsOffByDefault(t *testing.T) {
 	}
 }
 
-// Who vanishes, says goodbye, or is cut off from a majority leaves a last word at each
-// member; a request that is taken back and made anew names the one before.
+// Each member reports why a request ended: its node fell silent, shut down, or lost its majority.
 func TestObserveEndsOfRequests(t *testing.T) {
 	c := readyCluster(t, 3, nil).observe()
 	c.start("x")
@@ -137,7 +135,7 @@ func TestObserveEndsOfRequests(t *testing.T) {
 func TestObserveARequestThatIsMadeAnew(t *testing.T) {
 	c := readyCluster(t, 3, nil).observe()
 	c.filter = func(*Message) verdict { return drop }
-	c.run(2 * oneT) // nobody hears anybody
+	c.run(2 * oneT) // All nodes are partitioned from each other.
 	c.lock("a", "L")
 	first := c.hold("a")
 	c.run(oneT)

@@ -13,7 +13,8 @@ import (
 	"testing"
 )
 
-// allowedImports are what the rules may use: nothing with a clock, chance or I/O in it.
+// allowedImports lists the packages that the core may import. None of them provides a clock,
+// randomness or I/O.
 func allowedImports() []string {
 	return []string{
 		"cmp", "container/heap", "errors", "fmt", "iter", "math", "math/bits", "slices", "strconv", "strings",
@@ -21,14 +22,14 @@ func allowedImports() []string {
 	}
 }
 
-// noImports lets the types of this package be checked without those of others: a map
-// that a loop here goes over is made here.
+// noImports lets this package be type-checked without its dependencies. That is enough, because
+// every map that the package could range over is declared here.
 type noImports struct{}
 
 func (noImports) Import(string) (*types.Package, error) { return nil, errors.New("not imported") }
 
-// impurities returns what in the files is not pure: imports, goroutines, channels, and loops
-// over maps, whose order differs from run to run. sortedKeys and firstKeys alone may have one.
+// impurities lists the forbidden imports, goroutines, channels and map iterations in the files.
+// Only sortedKeys and firstKeys may range over a map, because the order differs from run to run.
 func impurities(t *testing.T, files map[string]string) []string {
 	t.Helper()
 	fset := token.NewFileSet()
@@ -42,7 +43,8 @@ func impurities(t *testing.T, files map[string]string) []string {
 	}
 	info := &types.Info{Types: map[ast.Expr]types.TypeAndValue{}}
 	conf := types.Config{Importer: noImports{}, Error: func(error) {}}
-	_, _ = conf.Check("node", fset, parsed, info) // fails at each use of another package
+	// Every use of another package is an expected error.
+	_, _ = conf.Check("node", fset, parsed, info)
 	var found []string
 	for _, f := range parsed {
 		for _, spec := range f.Imports {
@@ -114,7 +116,7 @@ func TestPackageIsPure(t *testing.T) {
 	}
 }
 
-// The check itself can fail.
+// This test proves that the purity check can fail.
 func TestImpuritiesAreSeen(t *testing.T) {
 	const impure = `package node
 import "time"
@@ -130,7 +132,7 @@ func f(m map[int]int, c chan int) {
 func sortedKeys(m map[int]int) { for range m {} }
 `
 	found := impurities(t, map[string]string{"x.go": impure})
-	if len(found) != 8 { // the channel type is one of them
+	if len(found) != 8 { // The channel type counts as one.
 		t.Errorf("want 8 impurities, got %d: %v", len(found), found)
 	}
 }

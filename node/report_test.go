@@ -2,7 +2,7 @@ package node
 
 import "testing"
 
-// forced returns the answer to the Force of a round that a node heard, or nil.
+// forced returns the EventForced that a node emitted for a round, or nil.
 func (c *cluster) forced(name string, round uint64) *Event {
 	for i := len(c.events[name]) - 1; i >= 0; i-- {
 		if e := &c.events[name][i]; e.Type == EventForced && e.Round == round {
@@ -18,13 +18,13 @@ func (c *cluster) force(name string, round uint64, holder string, id RequestID, 
 	c.collect(name)
 }
 
-// hold is the id of what a node holds or waits by.
+// hold returns the ID of a node's current request.
 func (c *cluster) hold(name string) RequestID {
 	return c.nodes[name].locals["L"].req.id
 }
 
-// A Force ends the hold it names, told as lost, one message later for a member and two
-// for a client; the next in the queue gets in; nothing at a member is freed by it.
+// A Force ends the named lease as lost, and the next waiter acquires the lock. That takes one
+// message for a member's lease, and two for a client's. No member revokes a grant.
 func TestR35_ForceEndsTheNamedHold(t *testing.T) {
 	for holder, delays := range map[string]Duration{"c": 1, "x": 2} {
 		c := readyCluster(t, 3, nil)
@@ -54,8 +54,8 @@ func TestR35_ForceEndsTheNamedHold(t *testing.T) {
 	}
 }
 
-// A Force that names another hold does nothing: one that is over, the next one of the same
-// request, one that only waits. One that is repeated is confirmed again.
+// A Force does not affect a lease that has ended, a later lease of the same request, or a request
+// that is only waiting. A repeated Force is confirmed again.
 func TestR35_ForceLeavesOtherHoldsAlone(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	first := c.lock("b", "L")
@@ -91,8 +91,8 @@ func TestR35_ForceLeavesOtherHoldsAlone(t *testing.T) {
 	}
 }
 
-// A client, which only members reach, says itself that a hold is over, or was ended by force
-// recently: no member knows.
+// Only a client itself knows whether its lease has ended or was recently forced, so members relay
+// the Force to it.
 func TestR35_ForceOfAClientsHoldThatIsOver(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	c.start("x")
@@ -119,7 +119,7 @@ func TestR35_ForceOfAClientsHoldThatIsOver(t *testing.T) {
 	}
 }
 
-// A node that has the lock again, by another request, is not the one that was seen.
+// A Force does not affect a later request of the same node.
 func TestR35_ForceOfAnEarlierHoldOfTheSameNode(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	first := c.lock("b", "L")
@@ -136,7 +136,7 @@ func TestR35_ForceOfAnEarlierHoldOfTheSameNode(t *testing.T) {
 	}
 }
 
-// The next token is higher, whether or not the victim had one or was about to get one.
+// The next token is higher, whether the forced lease had a token, was committing one, or had none.
 func TestR35_TokensRiseThroughAForce(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	var last uint64
@@ -169,13 +169,13 @@ func TestR35_TokensRiseThroughAForce(t *testing.T) {
 	}
 }
 
-// What stands aside opens and renews no session, and is no sign of life.
+// Admin messages do not open or renew a session, and they do not count as a sign of life.
 func TestR36_AsideChangesNoSession(t *testing.T) {
 	s := newMember(t, nil)
 	for _, which := range []MessageType{MsgInspect, MsgForce, MsgRelayed} {
 		s.ask("x", Message{Type: which, Lock: "L", ID: RequestID{Counter: 1}, Holder: "y", Responder: "y", Origin: "y"})
 	}
-	if len(s.n.sessions) != 1 { // its own
+	if len(s.n.sessions) != 1 { // Only the member's own session exists.
 		t.Errorf("want no session opened, got %d", len(s.n.sessions))
 	}
 	s.request("x", 1, 5)
@@ -203,7 +203,7 @@ func TestR36_AsideChangesNoSession(t *testing.T) {
 	}
 }
 
-// Each node may ask so much, and they do not take each other's share.
+// Each node has its own rate limit.
 func TestR36_AsksAreLimited(t *testing.T) {
 	s := newMember(t, nil)
 	s.keepAlive("x", "y")
@@ -233,8 +233,8 @@ func TestR36_AsksAreLimited(t *testing.T) {
 	}
 }
 
-// What a node inspects leaves its share of forced unlocks alone, and all nodes' share, and
-// the other way round; that one is limited, too, as are the answers that are passed back.
+// Inspections and Forces have separate rate limits, both for each node and in total. Relayed
+// replies are limited too.
 func TestR36_AForceIsNotStarvedByLists(t *testing.T) {
 	s := newMember(t, nil)
 	s.keepAlive("x", "y", "z")
@@ -246,7 +246,7 @@ func TestR36_AForceIsNotStarvedByLists(t *testing.T) {
 		return answers
 	}
 	inspect, force := Message{Type: MsgInspect, Round: 1}, Message{Type: MsgForce, Lock: "L", ID: RequestID{s.n.inc, 99}}
-	for i := range 20 { // more than the share of all
+	for i := range 20 { // These nodes exceed the total limit.
 		name := string(rune('A' + i))
 		s.keepAlive(name)
 		count(name, 100, inspect, MsgInspection, name)
@@ -269,7 +269,8 @@ func TestR36_AForceIsNotStarvedByLists(t *testing.T) {
 	}
 }
 
-// Pages go on in the order of names, and end; a page has a limit in bytes, too.
+// Pages follow each other in name order until all locks are listed. A page is also limited in
+// bytes.
 func TestReportPages(t *testing.T) {
 	s := newClient(t, 3, nil)
 	label := string(make([]byte, 128))
@@ -303,7 +304,7 @@ func TestReportPages(t *testing.T) {
 	}
 }
 
-// One smallest set of missing members that would be enough.
+// Availability reports a minimal set of further members that would make a lock available.
 func TestOutlook(t *testing.T) {
 	for _, c := range []struct {
 		size, enough int

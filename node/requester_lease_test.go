@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// When the deadline passes, the lock is lost for good, and Release goes to all that were asked.
-// A later answer does not bring it back: the time is checked first, then the input.
+// When the deadline passes, the lease is lost and all contacted members get a Release. A later
+// reply does not revive the lease, because the time is checked before the input.
 func TestR20_LostForGoodAtTheDeadline(t *testing.T) {
 	s := newHolder(t)
 	until, _ := s.n.Deadline(s.now, 1)
@@ -29,8 +29,7 @@ func TestR20_LostForGoodAtTheDeadline(t *testing.T) {
 	}
 }
 
-// A process that stood still has asked nobody meanwhile, so it cannot say that it was cut
-// off.
+// A stalled process has not contacted anyone, so it cannot claim to be partitioned.
 func TestR20_LossWhileTheProcessStoodStill(t *testing.T) {
 	s := newHolder(t)
 	until, _ := s.n.Deadline(s.now, 1)
@@ -42,7 +41,7 @@ func TestR20_LossWhileTheProcessStoodStill(t *testing.T) {
 	}
 }
 
-// The holder's time is over though nothing woke it: the next call finds out.
+// Even without a Tick, the next call of any method notices that the deadline has passed.
 func TestR20_EveryCallChecksTheTimeFirst(t *testing.T) {
 	late := map[string]func(s *solo){
 		"Unlock": func(s *solo) {
@@ -67,7 +66,7 @@ func TestR20_EveryCallChecksTheTimeFirst(t *testing.T) {
 	}
 }
 
-// A Release goes "to all that were asked", also those substituted away.
+// Members that were substituted also get a Release.
 func TestR20_ReleaseGoesToAllThatWereAsked(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{})
@@ -85,8 +84,8 @@ func TestR20_ReleaseGoesToAllThatWereAsked(t *testing.T) {
 	}
 }
 
-// The node's own member cannot bring its lease back after a pause: its KeepAlive to itself,
-// which is due as well, comes after the look at the time.
+// After a pause, the node's KeepAlive to its own member is due too. It must not revive the lease,
+// so the deadline is checked first.
 func TestR20_OwnMemberDoesNotRenewAfterAPause(t *testing.T) {
 	s := newSolo(t, "a", 1, func(c *Config) { c.Standalone = true })
 	s.lock(1, CallOptions{})
@@ -105,8 +104,8 @@ func TestR20_OwnMemberDoesNotRenewAfterAPause(t *testing.T) {
 	}
 }
 
-// A caller that holds long is told of the lock when the grants of a majority carry it, or
-// T/8 later; it can be canceled until then, and a lock lost until then is asked for anew.
+// A long hold is reported once the grants of a majority support it, or after T/8. Until then the
+// call can be canceled, and a lost lock is simply requested again.
 func TestR20_LongHoldIsToldOnceItIsWellHeld(t *testing.T) {
 	holdByVotes := func(echo Instant, s *solo) {
 		for _, name := range letters(7) {
@@ -157,12 +156,13 @@ func TestR20_LongHoldIsToldOnceItIsWellHeld(t *testing.T) {
 	}
 }
 
-// Of seven members three are near, and the votes of the others are nearly over when the lock is
-// asked for. Its caller is told once it cannot lose the lock before they have answered.
+// Three of seven members are near, and the votes of the others are about to expire. The caller is
+// notified only when the lease can last until those members have replied.
 func TestR19_ALockThatIsToldLastsForARoundTrip(t *testing.T) {
 	s := newClient(t, 7, nil)
 	s.waitWith(oneT, s.n.cfg.Members...)
-	s.now = s.n.heartbeat.lastKeepAlive.Add(s.n.timing.keepAliveIdle - 1) // just before the next KeepAlive
+	// This is just before the next KeepAlive.
+	s.now = s.n.heartbeat.lastKeepAlive.Add(s.n.timing.keepAliveIdle - 1)
 	for i := range s.n.peers {
 		s.n.peers[i].roundTrip = oneT / 10
 	}
@@ -184,7 +184,7 @@ func TestR19_ALockThatIsToldLastsForARoundTrip(t *testing.T) {
 	}
 }
 
-// A caller that gives up before it is told of its lock leaves it to the next one here.
+// If a caller cancels before it is notified of its lease, the lock passes to the next local caller.
 func TestR25_LockOfCanceledCallerPassesOn(t *testing.T) {
 	s := newClient(t, 7, nil)
 	for _, name := range letters(7) {

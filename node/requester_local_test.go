@@ -2,8 +2,9 @@ package node
 
 import "testing"
 
-// Once Validate or Inquire told the holder that others wait, at most 8 more local hand-overs or
-// T/4, then Release; the remaining local callers ask anew, with a new timestamp.
+// Once a Validate or an Inquire shows that other nodes wait, the holder makes at most 8 more local
+// handoffs within T/4. Then it releases the lock, and the remaining callers get a new request with
+// a new timestamp.
 func TestR25_AtMostEightHandOversOnceOthersWait(t *testing.T) {
 	for _, which := range []MessageType{MsgValidate, MsgInquire} {
 		s := newHolder(t)
@@ -17,7 +18,7 @@ func TestR25_AtMostEightHandOversOnceOthersWait(t *testing.T) {
 			}
 			return s.take()
 		}
-		for call := CallID(1); call <= 20; call++ { // nobody waits elsewhere
+		for call := CallID(1); call <= 20; call++ { // No other node is waiting yet.
 			if out := unlock(call); len(out) > 0 || !s.acquired(call+1) {
 				t.Fatalf("want a local hand-over to call %d, got %v", call+1, shows(out))
 			}
@@ -56,7 +57,7 @@ func TestR25_NoHandOverLaterThanAQuarterOfT(t *testing.T) {
 	}
 }
 
-// TryLock asks as Lock does, for at most two round trips + T/24.
+// TryLock sends the same Requests as Lock, but waits for at most two round trips plus T/24.
 func TestR26_TryLockTakesTwoRoundTripsAtMost(t *testing.T) {
 	s := newClient(t, 3, nil)
 	const roundTrip = 20 * Millisecond
@@ -80,8 +81,8 @@ func TestR26_TryLockTakesTwoRoundTripsAtMost(t *testing.T) {
 	}
 }
 
-// It is busy when a local caller holds the lock, soon after some Queued says ownerHolds, or when the
-// time is over and anybody queued it.
+// A TryLock is busy if a local caller holds the lock, if a member reports a holder, or if the
+// request is still queued when the time is up.
 func TestR26_TryLockIsBusy(t *testing.T) {
 	queued := func(s *solo, holds bool) {
 		s.answer("a", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y", OwnerHolds: holds, Since: 5, Ahead: 1})
@@ -118,7 +119,8 @@ func TestR26_TryLockIsBusy(t *testing.T) {
 	}
 }
 
-// The Release came in time, so the try has all its time for the other members.
+// If the holder's Release arrives within the grace period, the TryLock has its full time to collect
+// the other grants.
 func TestR26_TryLockGoesOnAfterARelease(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.ack("a", "b", "c")
@@ -134,7 +136,7 @@ func TestR26_TryLockGoesOnAfterARelease(t *testing.T) {
 	}
 }
 
-// A caller that tries behind another local one is busy once that one has the lock.
+// A TryLock behind another local caller fails as busy when that caller acquires the lock.
 func TestR26_TryLockBehindALocalCaller(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{})
@@ -156,8 +158,7 @@ func TestR26_TryLockBehindALocalCaller(t *testing.T) {
 	}
 }
 
-// When the caller that caused a request gives up and another waits in the same process, the
-// request passes to that one.
+// If the caller that started a request cancels, the next local caller inherits the request.
 func TestLocalCallerTakesOverTheRequest(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{Label: "one"})
@@ -182,7 +183,8 @@ func TestLocalCallerTakesOverTheRequest(t *testing.T) {
 	}
 }
 
-// The error tells busy, and by whom, from unreachable, and which members.
+// A failure distinguishes a busy lock from a missing quorum, and names the holder or the
+// unreachable members.
 func TestFactsOfACallThatGivesUp(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{Watch: true})
@@ -205,20 +207,21 @@ func TestFactsOfACallThatGivesUp(t *testing.T) {
 	}
 }
 
-// Nothing else has to happen for a try to end in time.
+// A TryLock ends on time even if no message arrives.
 func TestR26_TryLockEndsByItself(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.waitWith(oneT/4, "a", "b", "c")
 	s.lock(1, CallOptions{Try: true})
-	s.ack("a", "b", "c") // up, but their answers to the Request are lost; the round trip is 0
+	// The members are up with a round trip of zero, but their replies to the Request are lost.
+	s.ack("a", "b", "c")
 	s.waitWith(41_666_666, "a", "b", "c")
 	if failure, ok := s.failed(1); !ok || failure != FailNoQuorum {
 		t.Errorf("want the call failed after T/24, got %v, %v", failure, ok)
 	}
 }
 
-// Members learn of each hand-over within a node, so that whoever asks next reads which of
-// its callers has the lock, and for how long.
+// Members are notified of each local handoff, so a waiter learns which caller holds the lock and
+// for how long.
 func TestQueuedTellsTheCallerThatHolds(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	busy := func(label string, atLeast, atMost Duration) {
@@ -246,11 +249,12 @@ func TestQueuedTellsTheCallerThatHolds(t *testing.T) {
 	}
 	c.run(oneT / 8)
 	busy("second", 0, oneT/4)
-	c.run(oneT) // members that were asked later know it, too
+	c.run(oneT) // Members that were contacted later know the caller too.
 	busy("second", oneT, oneT+oneT/2)
 }
 
-// However long T is, it learns soon that somebody holds. A member that does not know is asked less and less often.
+// A TryLock soon learns that the lock is held, however long the lease TTL is. The retries to a
+// member that does not know the holder become less frequent.
 func TestR26_TryLockAsksAgainAfterPausesThatDouble(t *testing.T) {
 	s := newClient(t, 3, func(c *Config) { c.LeaseTTL = 48 * Second })
 	s.ack("a", "b", "c")
@@ -265,7 +269,7 @@ func TestR26_TryLockAsksAgainAfterPausesThatDouble(t *testing.T) {
 	}
 }
 
-// It asks again, to know who has the lock by then.
+// A TryLock repeats its Request to learn the current holder.
 func TestR26_TryLockAsksAgain(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.ack("a", "b", "c")
@@ -282,7 +286,8 @@ func TestR26_TryLockAsksAgain(t *testing.T) {
 	}
 }
 
-// Who had to give a grant back stands behind somebody: that is busy, and not a lack of members.
+// A TryLock that had to yield is behind another request, so it fails as busy and not for lack of a
+// quorum.
 func TestR26_TryLockThatYieldedIsBusy(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.ack("a", "b", "c")

@@ -2,8 +2,8 @@ package node
 
 import "testing"
 
-// says reports whether the latest KeepAlive to a member asks for votes for the
-// majority, and whether there was one.
+// says reports whether the latest KeepAlive to a member requests majority votes, and whether there
+// was a KeepAlive at all.
 func says(out []Message, name string) (need, said bool) {
 	for _, m := range out {
 		if m.Type == MsgKeepAlive && m.To == name {
@@ -13,9 +13,8 @@ func says(out []Message, name string) (need, said bool) {
 	return need, said
 }
 
-// A requester that sees no tree quorum up asks all members (the broadcast). It says
-// needMajority, at once and in its KeepAlives, while it sees no tree quorum up, and when it
-// does not hold, for 2T after it last lacked one.
+// A requester that finds no tree quorum up contacts all members and requests majority votes at
+// once. If it does not hold the lock, it keeps requesting them for 2T after a tree quorum is back.
 func TestR33_AsksForVotesWhileNoTreeQuorumIsUp(t *testing.T) {
 	s := newClient(t, 7, nil)
 	s.lock(1, CallOptions{})
@@ -26,7 +25,7 @@ func TestR33_AsksForVotesWhileNoTreeQuorumIsUp(t *testing.T) {
 		}
 		s.take()
 	}
-	s.n.Hint(s.now, Hint{HintRefused, "a"}) // the whole path d, b, a
+	s.n.Hint(s.now, Hint{HintRefused, "a"}) // The whole path d, b, a is down now.
 	s.take()
 	if need, said := says(s.all, "c"); !need || !said {
 		t.Errorf("with no path left: want it said at once, got a KeepAlive %v that asks %v", said, need)
@@ -38,7 +37,7 @@ func TestR33_AsksForVotesWhileNoTreeQuorumIsUp(t *testing.T) {
 	if need, said := says(s.all, "c"); !need || !said {
 		t.Errorf("in the next KeepAlive: %v, asks %v", said, need)
 	}
-	s.ack("c", "e", "f", "g", "d") // d is back
+	s.ack("c", "e", "f", "g", "d") // d is up again.
 	s.waitWith(s.n.timing.majorityLinger-1, "c", "d", "e", "f", "g")
 	if !s.n.heartbeat.needsMajority() {
 		t.Error("2T after the path came back are not over: want it to ask on")
@@ -49,8 +48,8 @@ func TestR33_AsksForVotesWhileNoTreeQuorumIsUp(t *testing.T) {
 	}
 }
 
-// After that it asks until it holds under T by grants of members that are up and votes that
-// they still give (one that has held under M only: by grants alone).
+// A holder requests majority votes until the tree rule supports its lease again. If the lease has
+// depended on the majority rule, only grants count for that.
 func TestR33_HolderAsksUntilItHoldsByTheTreeAgain(t *testing.T) {
 	for _, byMajority := range []bool{false, true} {
 		s := newClient(t, 7, nil)
@@ -78,7 +77,7 @@ func TestR33_HolderAsksUntilItHoldsByTheTreeAgain(t *testing.T) {
 			t.Errorf("holds by the path and votes again, held by M only before %v: asks on %v, want %v",
 				byMajority, !byMajority, byMajority)
 		}
-		s.grant("e", 9) // a majority of grants with the path in it
+		s.grant("e", 9) // The grants now form a majority that contains a path.
 		s.waitWith(s.n.timing.holderRetry, "a", "b", "d", "e", "f", "g")
 		if s.n.heartbeat.needsMajority() {
 			t.Errorf("holds by grants alone, held by M only before %v: want it to have stopped", byMajority)
@@ -86,7 +85,8 @@ func TestR33_HolderAsksUntilItHoldsByTheTreeAgain(t *testing.T) {
 	}
 }
 
-// It sends KeepAlive each T/24 while it holds and says needMajority: a vote counts for T/3 only.
+// A holder that needs majority votes sends a KeepAlive every T/24, because a vote is valid for only
+// T/3.
 func TestR33_HolderByMajorityKeepsItsVotesFresh(t *testing.T) {
 	s := newSolo(t, "x", 7, nil)
 	s.lock(1, CallOptions{})
@@ -116,7 +116,7 @@ func TestR33_HolderByMajorityKeepsItsVotesFresh(t *testing.T) {
 	}
 }
 
-// It holds when a majority of members each grant and vote for the majority.
+// A request holds the lock if a majority of members each grant and vote for the majority.
 func TestR34_HoldsByAMajorityOfGrantsWithVotes(t *testing.T) {
 	for _, test := range []struct {
 		grants, votes string
@@ -124,10 +124,10 @@ func TestR34_HoldsByAMajorityOfGrantsWithVotes(t *testing.T) {
 		want          bool
 	}{
 		{grants: "cefg", votes: "cefg", want: true},
-		{grants: "cefg", votes: "cef"},    // the vote of one is missing
-		{grants: "cef", votes: "abcdefg"}, // a grant is missing
-		{grants: "cefg", votes: "abde"},   // grants and votes of different members do not add up
-		{grants: "abcdefg", votes: ""},    // holds by T, not by M
+		{grants: "cefg", votes: "cef"},    // One vote is missing.
+		{grants: "cef", votes: "abcdefg"}, // One grant is missing.
+		{grants: "cefg", votes: "abde"},   // Grant and vote must come from the same member.
+		{grants: "abcdefg", votes: ""},    // This satisfies the tree rule instead.
 		{grants: "cefg", votes: "cefg", treeOnly: true},
 	} {
 		s := newSolo(t, "x", 7, func(c *Config) { c.TreeOnly = test.treeOnly })
@@ -152,8 +152,8 @@ func TestR34_HoldsByAMajorityOfGrantsWithVotes(t *testing.T) {
 	}
 }
 
-// A vote for the majority counts for T/3(1-d) from its own echo; an answer with
-// another vote, or with none, does not move that time.
+// A majority vote is valid for T/3(1-d) from its own echo. A reply with a different vote or without
+// a vote does not extend it.
 func TestR34_VoteOfTheMajorityRunsOut(t *testing.T) {
 	s := newSolo(t, "x", 7, nil)
 	for _, name := range []string{"c", "e", "f", "g"} {
@@ -176,7 +176,8 @@ func TestR34_VoteOfTheMajorityRunsOut(t *testing.T) {
 	}
 }
 
-// A path that is up again does not end it while too few still vote for the tree.
+// A holder keeps requesting majority votes while too few members vote for the tree, even if a path
+// is up again.
 func TestR33_PathWithoutVotesIsNotEnough(t *testing.T) {
 	s := newClient(t, 7, nil)
 	s.lock(1, CallOptions{})
@@ -193,8 +194,8 @@ func TestR33_PathWithoutVotesIsNotEnough(t *testing.T) {
 	}
 }
 
-// Between two locks the node goes on to ask, so that the second need not wait for
-// the votes to change twice.
+// A node keeps requesting majority votes between two locks, so that the second lock need not wait
+// for the votes to change twice.
 func TestR33_AsksOnWithoutARequest(t *testing.T) {
 	s := newClient(t, 7, nil)
 	s.lock(1, CallOptions{})

@@ -5,9 +5,8 @@ import (
 	"testing"
 )
 
-// A member is not up when it has not answered within its measured round trip plus a margin
-// (T/24 at most in all, but never below the round trip itself). Then
-// substitutes are asked at once, and the grants already in hand are kept.
+// A member is down if it does not reply within its timeout, which is at least T/24. The requester
+// then contacts substitutes at once, and keeps the grants that it has.
 func TestR21_SilentMemberIsSubstituted(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{})
@@ -22,12 +21,12 @@ func TestR21_SilentMemberIsSubstituted(t *testing.T) {
 	}
 }
 
-// A margin of nothing would take each answer that is as slow as the one before for a
-// failure, so a round trip above T/24 has a quarter of itself.
+// A round trip above T/24 gets a margin of one quarter. Without a margin, a reply that is as slow
+// as the previous one would look like a failure.
 func TestR21_SlowMemberIsGivenItsRoundTrip(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.waitWith(s.n.timing.keepAliveIdle, "a", "b", "c")
-	const slow = 100 * Millisecond // more than T/24
+	const slow = 100 * Millisecond // This is more than T/24.
 	s.answer("a", Message{Type: MsgKeepAliveAck, Echo: s.now.Add(-slow)})
 	s.n.Hint(s.now, Hint{HintRefused, "c"})
 	s.lock(1, CallOptions{})
@@ -42,8 +41,8 @@ func TestR21_SlowMemberIsGivenItsRoundTrip(t *testing.T) {
 	}
 }
 
-// A member that stood still answers what it had not read yet, the oldest first. It is up from
-// then on: one pause is one outage.
+// After a stall, a member works through its backlog, oldest message first. It counts as up from its
+// first reply, so one stall causes only one outage.
 func TestR21_MemberThatStoodStillIsUpFromItsFirstAnswer(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.ack("a", "b", "c")
@@ -86,7 +85,8 @@ func TestR21_RefusedAndNotReadyMembersAreSubstituted(t *testing.T) {
 			t.Errorf("%s: still up", name)
 		}
 		if name == "quarantined" {
-			s.n.Step(s.now, s.fill("a", Message{Type: MsgKeepAliveAck, Session: 1, Echo: s.now})) // answers, but does not vote
+			// The member replies but does not vote.
+			s.n.Step(s.now, s.fill("a", Message{Type: MsgKeepAliveAck, Session: 1, Echo: s.now}))
 			if s.n.Status(s.now).Peers[0].Up {
 				t.Error("up again though it is quarantined")
 			}
@@ -121,11 +121,10 @@ func TestR21_DeadHintProbesTheMember(t *testing.T) {
 	}
 }
 
-// A requester that has not heard from m for T only releases what is over, and probes it, until it
-// answers.
+// A member that has not replied for T gets only Releases and probes until it replies again.
 func TestR22_ProbesAfterT(t *testing.T) {
 	s := newClient(t, 3, nil)
-	s.lock(1, CallOptions{}) // asks a and b
+	s.lock(1, CallOptions{}) // The request goes to a and b.
 	s.n.Lock(s.now, 9, "M", CallOptions{})
 	s.one(s.take(), "a", MsgRequest)
 	s.waitWith(oneT-1, "b", "c")
@@ -152,7 +151,8 @@ func TestR22_ProbesAfterT(t *testing.T) {
 	}
 	toA(1)
 	s.n.Cancel(s.now, 1)
-	s.one(s.take(), "a", MsgRelease) // it may hear it, and would keep the grant
+	// The member may still receive messages, and would otherwise keep the grant.
+	s.one(s.take(), "a", MsgRelease)
 	if p, o := toA(10 * oneT); p < 40 || o != 0 {
 		t.Errorf("want a probe each T/4 or more often, and nothing else, got %d and %d others", p, o)
 	}
@@ -165,7 +165,7 @@ func TestR22_ProbesAfterT(t *testing.T) {
 	s.one(s.answer("a", Message{Type: MsgInspection}), "a", MsgRequest)
 }
 
-// A new incarnation of the member knows of no session, so it may hear everything.
+// A new incarnation of a member has no session to keep alive, so it is not suspected.
 func TestR22_NewIncarnationIsNotProbed(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.wait(oneT + oneT/2)
@@ -175,8 +175,8 @@ func TestR22_NewIncarnationIsNotProbed(t *testing.T) {
 	s.one(s.ask("a", Message{Type: MsgKeepAlive}), "a", MsgRequest)
 }
 
-// A requester that sees fewer than a majority up for T/2 withdraws (Release to all asked) and
-// asks again, with its old timestamp and a new id, when it sees a majority.
+// A requester withdraws its request if fewer than a majority are up for T/2. When a majority is up
+// again, it reissues the request with the same timestamp and a new ID.
 func TestR23_WithdrawsBelowAMajority(t *testing.T) {
 	s := newClient(t, 3, nil)
 	first := s.one(s.lock(1, CallOptions{}), "a", MsgRequest)
@@ -200,8 +200,8 @@ func TestR23_WithdrawsBelowAMajority(t *testing.T) {
 	}
 }
 
-// With TreeOnly it withdraws without a tree quorum only: below a majority a path of the tree is
-// enough.
+// With TreeOnly, a path is enough even without a majority. The requester withdraws only if no tree
+// quorum is up.
 func TestR23_TreeOnlyStaysWithAPath(t *testing.T) {
 	for _, treeOnly := range []bool{true, false} {
 		s := newClient(t, 7, func(c *Config) { c.TreeOnly = treeOnly })
@@ -224,8 +224,7 @@ func TestR23_TreeOnlyStaysWithAPath(t *testing.T) {
 	s.one(s.waitWith(oneT, "c", "e", "f", "g"), "c", MsgRelease)
 }
 
-// A holder asks substitutes with holding (quorum repair) as soon as a member of its quorum
-// counts as not up.
+// A holder requests grants from substitutes as soon as a member of its quorum is down.
 func TestR24_HolderRepairsItsQuorum(t *testing.T) {
 	s := newHolder(t)
 	s.n.Hint(s.now, Hint{HintRefused, "a"})
@@ -234,7 +233,7 @@ func TestR24_HolderRepairsItsQuorum(t *testing.T) {
 	}
 	s.answer("c", Message{Type: MsgQueued, Lock: "L", ID: s.id()})
 	s.none(s.waitWith(s.n.timing.holderRetry-1, "b", "c"), "c", MsgRequest)
-	s.one(s.waitWith(1, "b", "c"), "c", MsgRequest) // each T/8
+	s.one(s.waitWith(1, "b", "c"), "c", MsgRequest) // The Request is repeated every T/8.
 	s.grant("c", 1)
 	s.waitWith(2*oneT, "b", "c")
 	if s.lost(1) {
@@ -242,7 +241,7 @@ func TestR24_HolderRepairsItsQuorum(t *testing.T) {
 	}
 }
 
-// A request that still holds after T/3 asks all other members too, with holding.
+// A request that has held its lock for T/3 requests grants from all remaining members.
 func TestR24_HolderAsksAllAfterATime(t *testing.T) {
 	s := newHolder(t)
 	const third = Duration(333_333_333)
@@ -256,9 +255,9 @@ func TestR24_HolderAsksAllAfterATime(t *testing.T) {
 	s.one(s.grant("b", 1), "c", MsgRequest)
 }
 
-// A failure then finds it with spare grants, also one of the root while it waits for the same
-// lock: those that stand in for it had granted its wish, or another's that waits. Before T/3
-// they keep what they granted it, until the session of the dead one ends.
+// After T/3 a holder has spare grants, so it survives even the crash of a root that was waiting for
+// the same lock. Before T/3, the root's substitutes would keep their grants for the dead root until
+// its session timed out.
 func TestR24_CrashOfAWaitingRootTakesNothing(t *testing.T) {
 	for _, n := range []int{3, 5, 7, 15} {
 		c := readyCluster(t, n, nil)
@@ -267,7 +266,7 @@ func TestR24_CrashOfAWaitingRootTakesNothing(t *testing.T) {
 		c.run(10 * Millisecond)
 		c.mustAcquire(holder, call)
 		c.lock(root, "L")
-		c.run(10 * Millisecond) // it has the grants of the other half of the tree
+		c.run(10 * Millisecond) // The root collects the grants of the other half of the tree.
 		for _, name := range c.names[:n/2] {
 			c.lock(name, "L")
 		}
@@ -280,11 +279,11 @@ func TestR24_CrashOfAWaitingRootTakesNothing(t *testing.T) {
 	}
 }
 
-// A holder under T whose votes run out asks the remaining members, with holding, until grants
-// alone are a majority.
+// If the tree votes are about to expire, a holder requests grants from all members, so that grants
+// alone form a majority.
 func TestR24_HolderWhoseVotesRunOutAsksAll(t *testing.T) {
 	s := newClient(t, 7, nil)
-	s.lock(1, CallOptions{}) // asks the path d, b, a
+	s.lock(1, CallOptions{}) // The request goes to the path d, b, a.
 	for i, name := range []string{"a", "b", "d"} {
 		s.grant(name, uint64(i+1))
 	}
@@ -294,7 +293,7 @@ func TestR24_HolderWhoseVotesRunOutAsksAll(t *testing.T) {
 	for _, name := range letters(7) {
 		s.votes[name] = VoteNone
 	}
-	out := s.waitWith(oneT/5, letters(7)...) // votes last 0.3 T: less than T/6 is left
+	out := s.waitWith(oneT/5, letters(7)...) // Votes last 0.3 T, so less than T/6 is left.
 	for _, name := range []string{"c", "e", "f", "g"} {
 		if m := s.one(out, name, MsgRequest); !m.Holding {
 			t.Errorf("want a Request that says that it holds, got %+v", m)
@@ -307,7 +306,8 @@ func TestR24_HolderWhoseVotesRunOutAsksAll(t *testing.T) {
 	}
 }
 
-// Of two members the leaf alone is a quorum, so a request may hold while it is queued at the root.
+// With two members the leaf alone is a quorum, so a request can hold the lock while it is queued at
+// the root.
 func TestR24_AHolderWhoseVotesEndSoonSaysAtOnceThatItHolds(t *testing.T) {
 	s := newClient(t, 2, nil)
 	s.wait(oneT / 5)

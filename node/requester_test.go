@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// It repeats its Request to every member whose grant it lacks, Queued or not.
+// A requester repeats its Request to every member whose grant it lacks, even after Queued.
 func TestR16_RequestIsRepeatedUntilGranted(t *testing.T) {
 	s := newClient(t, 3, nil)
 	out := s.lock(1, CallOptions{})
@@ -16,7 +16,7 @@ func TestR16_RequestIsRepeatedUntilGranted(t *testing.T) {
 	s.waitWith(10*Millisecond, "a", "b", "c")
 	s.answer("a", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y"})
 	s.grant("b", 1)
-	// An answer just before the time is over must not put the repetition off.
+	// A reply just before the retry is due must not postpone the retry.
 	s.none(s.waitWith(s.n.timing.retry-10*Millisecond-1, "a", "b", "c"), "a", MsgRequest)
 	s.answer("a", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y"})
 	out = s.waitWith(1, "a", "b", "c")
@@ -28,7 +28,7 @@ func TestR16_RequestIsRepeatedUntilGranted(t *testing.T) {
 	s.one(s.waitWith(s.n.timing.retry, "a", "b", "c"), "a", MsgRequest)
 }
 
-// It repeats it at once when that member's session number or incarnation has changed.
+// A requester repeats its Request at once when the member's session or incarnation changes.
 func TestR16_RequestIsRepeatedAtOnceToANewSessionOrIncarnation(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{})
@@ -45,7 +45,7 @@ func TestR16_RequestIsRepeatedAtOnceToANewSessionOrIncarnation(t *testing.T) {
 	s.none(s.out, "b", MsgRequest)
 }
 
-// And when a member that refused it in its quarantine takes part again.
+// A requester repeats its Request at once when a member that refused it leaves quarantine.
 func TestR16_RequestIsRepeatedAtOnceAfterAQuarantine(t *testing.T) {
 	s := newClient(t, 1, nil)
 	s.lock(1, CallOptions{})
@@ -57,8 +57,7 @@ func TestR16_RequestIsRepeatedAtOnceAfterAQuarantine(t *testing.T) {
 	s.none(s.out, "a", MsgRequest)
 }
 
-// A node sends KeepAlive to every member each T/4 while it runs, each T/8 while it waits or
-// holds.
+// An idle node sends KeepAlives every T/4, and a waiting node every T/8.
 func TestR16_KeepAlivesComeMoreOftenWhileWaiting(t *testing.T) {
 	s := newClient(t, 3, nil)
 	count := func() int {
@@ -75,7 +74,7 @@ func TestR16_KeepAlivesComeMoreOftenWhileWaiting(t *testing.T) {
 	}
 }
 
-// A grant counts until T x (1 - d) after the latest echo from that incarnation of the member.
+// A grant is valid for T(1-d) after the latest echo from the incarnation that gave it.
 func TestR17_GrantCountsFromTheEcho(t *testing.T) {
 	s := newClient(t, 1, nil)
 	s.lock(1, CallOptions{})
@@ -86,18 +85,19 @@ func TestR17_GrantCountsFromTheEcho(t *testing.T) {
 	if e := findEvent(s.events, EventAcquired, 1); e == nil || e.Deadline != asked.Add(fresh) {
 		t.Fatalf("want the lock until %d, got %+v", asked.Add(fresh), e)
 	}
-	s.ack("a") // any exchange renews
+	s.ack("a") // Any reply renews the grant.
 	if until, ok := s.n.Deadline(s.now, 1); !ok || until != s.now.Add(fresh) {
 		t.Errorf("want the deadline at %d, got %d", s.now.Add(fresh), until)
 	}
-	s.answer("a", Message{Type: MsgKeepAliveAck, Echo: s.now + 1}) // from the future: not ours
+	// An echo from the future is ignored.
+	s.answer("a", Message{Type: MsgKeepAliveAck, Echo: s.now + 1})
 	s.answer("a", Message{Type: MsgKeepAliveAck, Echo: asked})
 	if until, ok := s.n.Deadline(s.now, 1); !ok || until != s.now.Add(fresh) {
 		t.Errorf("want the deadline to stay, got %d", until)
 	}
 }
 
-// It counts only while no higher session number of that incarnation is known.
+// A grant is invalid once the same incarnation reports a higher session number.
 func TestR17_GrantOfAFormerSessionDoesNotCount(t *testing.T) {
 	s := newClient(t, 1, nil)
 	s.lock(1, CallOptions{})
@@ -109,8 +109,7 @@ func TestR17_GrantOfAFormerSessionDoesNotCount(t *testing.T) {
 	}
 }
 
-// What a requester had from a member's former incarnation counts until it is stale, not less
-// and not longer.
+// A grant from a member's previous incarnation stays valid until exactly its original expiry.
 func TestR17_GrantOfAFormerIncarnationCountsUntilStale(t *testing.T) {
 	s := newClient(t, 1, nil)
 	s.lock(1, CallOptions{})
@@ -131,7 +130,8 @@ func TestR17_GrantOfAFormerIncarnationCountsUntilStale(t *testing.T) {
 	}
 }
 
-// freshUntil is "kept for each incarnation of each member": a new one starts with its own.
+// Validity is tracked for each incarnation, so a new incarnation does not inherit the echoes of its
+// predecessor.
 func TestR17_NewIncarnationCountsFromItsOwnEcho(t *testing.T) {
 	s := newClient(t, 1, nil)
 	s.lock(1, CallOptions{})
@@ -145,8 +145,8 @@ func TestR17_NewIncarnationCountsFromItsOwnEcho(t *testing.T) {
 	}
 }
 
-// On Inquire a waiting requester gives up every grant of that member up to that number, seen
-// already or not, and answers Yield.
+// On Inquire, a waiting requester yields all grants of that member up to the given number,
+// including grants that it has not received yet.
 func TestR18_RequesterYields(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{})
@@ -161,15 +161,14 @@ func TestR18_RequesterYields(t *testing.T) {
 	if s.acquired(1) {
 		t.Fatal("holds by a grant that it yielded")
 	}
-	// "A grant (or a Validate) whose number is not above the highest it has yielded … is
-	// answered with that Yield again".
+	// A Grant or a Validate for a number that was already yielded gets the same Yield again.
 	if m := s.one(s.grant("a", 4), "a", MsgYield); m.Number != 5 {
 		t.Errorf("want the Yield of 5 again, got %d", m.Number)
 	}
 	out := s.answer("a", Message{Type: MsgValidate, Lock: "L", ID: s.id(), Number: 5})
 	s.one(out, "a", MsgYield)
 	s.none(out, "a", MsgValidateReply)
-	s.one(inquire("a", 8), "a", MsgYield) // overtakes its Grant
+	s.one(inquire("a", 8), "a", MsgYield) // This Inquire overtakes its Grant.
 	s.one(s.grant("a", 8), "a", MsgYield)
 	if s.acquired(1) {
 		t.Fatal("holds by a grant that it yielded before it came")
@@ -195,8 +194,7 @@ func TestR18_LowerGrantIsIgnored(t *testing.T) {
 	}
 }
 
-// A holder notes that others wait, and answers by Release in time. An Inquire about anything
-// else gets Release.
+// A holder does not yield. An Inquire about an ended request gets a Release.
 func TestR18_HolderDoesNotYield(t *testing.T) {
 	s := newHolder(t)
 	out := s.answer("a", Message{Type: MsgInquire, Lock: "L", ID: s.id(), Number: 11})
@@ -233,8 +231,8 @@ func TestR18_WaitingRequestSaysSo(t *testing.T) {
 	}
 }
 
-// The grants contain a tree quorum, and a majority of members each grant or vote for the tree.
-// Of 7 members the root is d, its children b and f.
+// The grants must contain a tree quorum, and a majority must grant or vote for the tree. With 7
+// members, the root is d and its children are b and f.
 func TestR19_HoldsByATreeQuorumAndAMajority(t *testing.T) {
 	for _, test := range []struct {
 		grants, votes string
@@ -242,12 +240,12 @@ func TestR19_HoldsByATreeQuorumAndAMajority(t *testing.T) {
 		want          bool
 	}{
 		{grants: "db", votes: "abcdefg"},
-		{grants: "cefg", votes: "abcdefg"}, // a majority that is no quorum: it does not meet {a, b, d}
+		{grants: "cefg", votes: "abcdefg"}, // This majority is not a tree quorum.
 		{grants: "dba", votes: ""},
-		{grants: "dba", votes: "dba"}, // each member counts once
+		{grants: "dba", votes: "dba"}, // Each member counts only once.
 		{grants: "dba", votes: "e", want: true},
 		{grants: "dbac", votes: "", want: true},
-		{grants: "aceg", votes: "", want: true}, // all leaves
+		{grants: "aceg", votes: "", want: true}, // The leaves form a tree quorum.
 		{grants: "dba", treeOnly: true, want: true},
 		{grants: "cefg", treeOnly: true},
 	} {
@@ -266,8 +264,8 @@ func TestR19_HoldsByATreeQuorumAndAMajority(t *testing.T) {
 	}
 }
 
-// One that lacks a majority of votes for the tree asks a tree quorum and enough others. A
-// requester that sees no tree quorum up asks all members.
+// If tree votes are missing, a requester contacts further members besides a tree quorum. If no tree
+// quorum is up, it contacts all members.
 func TestR19_AsksEnoughMembers(t *testing.T) {
 	asked := func(s *solo) int {
 		s.lock(1, CallOptions{})
@@ -297,8 +295,8 @@ func TestR19_AsksEnoughMembers(t *testing.T) {
 	}
 }
 
-// What was yielded never counts again, also when a late message of another process of that
-// member came in between: their numbers have nothing to do with each other.
+// A yielded grant never counts again, even after a late message from another incarnation of that
+// member. The grant numbers of two incarnations are unrelated.
 func TestR18_YieldsToEachIncarnationAreKept(t *testing.T) {
 	for name, late := range map[string]Incarnation{"after its clock was set back": {Start: 9, Random: 9}, "after a pause": {Start: 1, Random: 1}} {
 		s := newClient(t, 3, nil)
@@ -310,7 +308,8 @@ func TestR18_YieldsToEachIncarnationAreKept(t *testing.T) {
 		s.answer("b", Message{Type: MsgInquire, FromIncarnation: late, Lock: "L", ID: id, Number: 1})
 		s.waitWith(s.n.timing.staleAfter, "a", "c")
 		s.ack("b")
-		s.answer("b", Message{Type: MsgGrant, Lock: "L", ID: id, Number: 5}) // the same as before: doubled, and late
+		// This is a late duplicate of the first Grant.
+		s.answer("b", Message{Type: MsgGrant, Lock: "L", ID: id, Number: 5})
 		s.grant("a", 1)
 		if s.acquired(1) {
 			t.Errorf("%s: holds by a grant that it yielded", name)
@@ -318,7 +317,8 @@ func TestR18_YieldsToEachIncarnationAreKept(t *testing.T) {
 	}
 }
 
-// askedAt returns when a node sends Requests to the root during d, in eighths of T from now.
+// askedAt runs the cluster for d, and returns when a node sent Requests to the root, in eighths of
+// T.
 func (c *cluster) askedAt(name string, d Duration) []Duration {
 	c.tb.Helper()
 	began := c.clock(name)
@@ -332,7 +332,7 @@ func (c *cluster) askedAt(name string, d Duration) []Duration {
 	return times
 }
 
-// queueUp has a hold the lock, and so many clients wait for it: w0, w1 and so on.
+// queueUp makes a hold the lock, and makes the clients w0, w1 and so on wait for it.
 func queueUp(t *testing.T, members, waiters int) (c *cluster, holder CallID) {
 	t.Helper()
 	c = readyCluster(t, members, nil)
@@ -356,7 +356,7 @@ func TestR53_QueuedWaiterAsksLessOften(t *testing.T) {
 	}
 }
 
-// losing is a network that loses all messages of some types.
+// losing returns a filter that drops all messages of the given types.
 func losing(types ...MessageType) func(*Message) verdict {
 	return func(m *Message) verdict {
 		if slices.Contains(types, m.Type) {
@@ -377,7 +377,7 @@ func TestR53_LostGrantComesAgain(t *testing.T) {
 		"the members were not heard, too": {1, []MessageType{MsgGrant, MsgKeepAliveAck}, oneT * 3 / 10},
 	} {
 		c, holder := queueUp(t, 3, tc.waiters)
-		c.run(oneT * 18 / 10) // it has just asked, and has T until the next time
+		c.run(oneT * 18 / 10) // The waiter has just retried, and its next retry is T away.
 		c.filter = losing(tc.lost...)
 		c.unlock("a", holder)
 		c.run(oneT / 6)
@@ -389,7 +389,7 @@ func TestR53_LostGrantComesAgain(t *testing.T) {
 	}
 }
 
-// What a member pays for is each time that it is woken.
+// The cost for a member is the number of times that it is woken up.
 func TestR53_FarBackAWaiterCostsWhatAnIdleNodeDoes(t *testing.T) {
 	c, _ := queueUp(t, 3, frontOfQueue+1)
 	c.run(2 * oneT)
@@ -412,7 +412,8 @@ func TestR53_FarBackAWaiterCostsWhatAnIdleNodeDoes(t *testing.T) {
 	}
 }
 
-// With old votes each holder would ask all members (R24), and some would have to wait for them.
+// With stale votes, each new holder would contact all members (R24), and some would have to wait
+// for the replies.
 func TestR53_WhoWasFarBackIsReadyByItsTurn(t *testing.T) {
 	const waiters = 2 * frontOfQueue
 	c, holder := queueUp(t, 7, waiters)
@@ -429,7 +430,8 @@ func TestR53_WhoWasFarBackIsReadyByItsTurn(t *testing.T) {
 	}
 }
 
-// Otherwise it would find the members again too late, and lose its place in a short cut (R23).
+// Otherwise the waiter would notice the end of a short partition too late, and would withdraw its
+// request (R23).
 func TestR53_FarBackInACutItKeepsTrying(t *testing.T) {
 	c, _ := queueUp(t, 3, frontOfQueue+1)
 	c.run(2 * oneT)

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// suspend returns the node's Memory as the next process reads it.
+// suspend returns the node's checkpoint after a round trip through JSON.
 func (s *solo) suspend() *Checkpoint {
 	s.tb.Helper()
 	text, err := json.Marshal(s.n.Suspend(s.now))
@@ -22,7 +22,7 @@ func (s *solo) suspend() *Checkpoint {
 	return &cp
 }
 
-// restart returns all that the node sends as it stops.
+// restart restarts the node cleanly, and returns the messages that it sent while stopping.
 func (s *solo) restart(away Duration) []Message {
 	s.tb.Helper()
 	cp, last := s.suspend(), s.all
@@ -35,7 +35,7 @@ func (s *solo) restart(away Duration) []Message {
 	return last
 }
 
-// livingHolder is newHolder with a caller that lives on.
+// livingHolder is like newHolder, but with a resumable caller.
 func livingHolder(tb testing.TB) *solo {
 	tb.Helper()
 	s := newHolder(tb)
@@ -84,7 +84,7 @@ func TestR47_MemberGoesOn(t *testing.T) {
 	}
 }
 
-// A Release may have come while the member was away.
+// A Release may have arrived while the member was restarting.
 func TestR47_GrantsAreValidatedOnce(t *testing.T) {
 	s := newMember(t, nil)
 	s.request("x", 1, 1)
@@ -141,7 +141,7 @@ func TestR48_HowLongAStopWaits(t *testing.T) {
 		{"T/3 without a majority", []string{"b"}, oneT / 3},
 	} {
 		s := livingHolder(t)
-		s.now = s.now.Add(oneT / 32) // even a lease that was renewed a moment ago gains by the answers
+		s.now = s.now.Add(oneT / 32) // Even a recently renewed lease gains from the replies.
 		s.n.Drain(s.now)
 		s.one(s.take(), "c", MsgRequest)
 		if tt.want > 0 {
@@ -200,7 +200,7 @@ func TestR50_WaitersKeepTheirPlaces(t *testing.T) {
 	}
 }
 
-// resumeFile starts b from a Memory in JSON.
+// resumeFile resumes node b from a checkpoint in JSON.
 func resumeFile(text []byte) (*Node, error) {
 	var cp Checkpoint
 	if err := json.Unmarshal(text, &cp); err != nil {
@@ -209,7 +209,7 @@ func resumeFile(text []byte) (*Node, error) {
 	return Resume(testConfig("b", letters(3)), &cp, max(cp.Stopped, 1), 0)
 }
 
-// The file is from the first version with a Memory. Never write it anew.
+// The file pins the checkpoint format of version 1. Never regenerate it.
 func TestMemoryOfTheFirstVersionIsRead(t *testing.T) {
 	text, _ := os.ReadFile("testdata/checkpoint.json")
 	strict := json.NewDecoder(bytes.NewReader(text))

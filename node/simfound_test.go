@@ -2,10 +2,10 @@ package node
 
 import "testing"
 
-// What the simulator of node/internal/sim found, one test each.
+// Each test in this file covers a bug that the simulator found.
 
-// A grant whose Release was lost after it had been validated once is found by the next
-// who waits, at once and not only after T/4.
+// A grant was validated once, and then its Release was lost. The next waiter triggers another
+// Validate at once, and not only after T/4.
 func TestR9_NewWaiterHasAnOldGrantValidated(t *testing.T) {
 	s := newMember(t, nil)
 	s.request("x", 1, 10)
@@ -14,19 +14,19 @@ func TestR9_NewWaiterHasAnOldGrantValidated(t *testing.T) {
 	s.wait(s.n.timing.retry)
 	s.one(s.request("z", 1, 30), "x", MsgValidate)
 	s.release("z", 1)
-	s.none(s.request("y", 2, 40), "x", MsgValidate) // rate-limited
+	s.none(s.request("y", 2, 40), "x", MsgValidate) // Validates are rate-limited.
 }
 
-// A tick that comes late finds the deadline of a hold and the end of a session at the own
-// member both due. The grant that the second frees comes too late for the hold.
+// A late Tick finds both a lease's deadline and a session timeout at the local member due. The
+// grant that the timeout frees must not rescue the lease.
 func TestR20_LateTickLosesBeforeAnythingElse(t *testing.T) {
 	s := newMember(t, func(c *Config) { c.TreeOnly = true })
 	start := s.now
 	at := func(d Duration) { s.wait(start.Add(d).Sub(s.now)) }
-	s.request("x", 1, 10) // its session ends after 1.1 T
+	s.request("x", 1, 10) // This session times out after 1.1 T.
 	at(oneT * 21 / 100)
 	s.lock(1, CallOptions{})
-	s.grant("a", 1) // counts until 1.11 T
+	s.grant("a", 1) // This grant is valid until 1.11 T.
 	s.grant("c", 1)
 	if !s.acquired(1) {
 		t.Fatal("want the lock by a and c; the own member has granted x")
@@ -42,7 +42,7 @@ func TestR20_LateTickLosesBeforeAnythingElse(t *testing.T) {
 	}
 }
 
-// No deadline is told of a lease that its caller was not told of.
+// Deadline reports nothing for a lease whose caller has not been notified yet.
 func TestR20_NoDeadlineBeforeTheLease(t *testing.T) {
 	s := newClient(t, 7, nil)
 	s.ack(letters(7)...)

@@ -6,20 +6,20 @@ import (
 	"testing"
 )
 
-// solo is one node alone; the test plays all others, message by message.
+// solo is a single node. The test plays all other nodes, one message at a time.
 type solo struct {
 	tb       testing.TB
 	n        *Node
 	now      Instant
-	incs     map[string]Incarnation // of the others
-	sessions map[string]uint64      // this node's session at a member
+	incs     map[string]Incarnation // The incarnations of the other nodes.
+	sessions map[string]uint64      // This node's session at each member.
 	votes    map[string]Vote
 	events   []Event
-	out      []Message // what the last step sent, KeepAlives and their answers left out
-	all      []Message // the same with them
+	out      []Message // The messages of the last step, without heartbeats.
+	all      []Message // The messages of the last step, with heartbeats.
 }
 
-// newSolo starts the node called name, among n members or as their client.
+// newSolo starts the named node, either as one of n members or as their client.
 func newSolo(tb testing.TB, name string, n int, change func(*Config)) *solo {
 	tb.Helper()
 	s := &solo{tb: tb, now: 1_000_000, incs: map[string]Incarnation{}, sessions: map[string]uint64{}, votes: map[string]Vote{}}
@@ -35,7 +35,8 @@ func newSolo(tb testing.TB, name string, n int, change func(*Config)) *solo {
 	return s
 }
 
-// newMember is a member b of three, past its quarantine and with its floors known.
+// newMember returns member b of three, after its quarantine and the recovery of its high-water
+// marks.
 func newMember(tb testing.TB, change func(*Config)) *solo {
 	tb.Helper()
 	s := newSolo(tb, "b", 3, change)
@@ -62,7 +63,8 @@ func (s *solo) take() []Message {
 	return s.out
 }
 
-// wait lets d pass, with ticks when the node wants them, and returns what was sent.
+// wait advances the time by d, ticks the node when it is due, and returns the messages that it
+// sent.
 func (s *solo) wait(d Duration) []Message {
 	s.tb.Helper()
 	var out, all []Message
@@ -130,8 +132,7 @@ func (s *solo) keepAlive(names ...string) {
 	}
 }
 
-// answer sends the node an answer from a member, which echoes the present moment
-// unless the message says otherwise.
+// answer sends the node a reply from a member. By default the reply echoes the current time.
 func (s *solo) answer(name string, m Message) []Message {
 	s.tb.Helper()
 	m = s.fill(name, m)
@@ -148,13 +149,13 @@ func (s *solo) answer(name string, m Message) []Message {
 	return s.take()
 }
 
-// grant answers the request that the node makes for "L".
+// grant grants the node's request for "L".
 func (s *solo) grant(name string, number uint64) []Message {
 	s.tb.Helper()
 	return s.answer(name, Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: number})
 }
 
-// id is the id of the node's request for "L".
+// id returns the ID of the node's request for "L".
 func (s *solo) id() RequestID {
 	s.tb.Helper()
 	l := s.n.locals["L"]
@@ -164,7 +165,7 @@ func (s *solo) id() RequestID {
 	return l.req.id
 }
 
-// ack answers the KeepAlives of the node.
+// ack acknowledges the node's KeepAlives on behalf of the named members.
 func (s *solo) ack(names ...string) {
 	s.tb.Helper()
 	for _, name := range names {
@@ -218,7 +219,7 @@ func shows(out []Message) []string {
 	return lines
 }
 
-// waitWith is wait while the given members answer each KeepAlive at once.
+// waitWith is like wait, but the named members acknowledge each KeepAlive at once.
 func (s *solo) waitWith(d Duration, names ...string) []Message {
 	s.tb.Helper()
 	var out []Message
@@ -241,8 +242,7 @@ func (s *solo) waitWith(d Duration, names ...string) []Message {
 	return out
 }
 
-// newClient is a client of n members that have all answered it once and vote for the
-// tree.
+// newClient returns a client of n members, all of which have replied once with a tree vote.
 func newClient(tb testing.TB, n int, change func(*Config)) *solo {
 	tb.Helper()
 	s := newSolo(tb, "x", n, change)
@@ -253,7 +253,7 @@ func newClient(tb testing.TB, n int, change func(*Config)) *solo {
 	return s
 }
 
-// newHolder is a client of three members that holds "L" by grants of a and b.
+// newHolder returns a client of three members that holds "L" with grants from a and b.
 func newHolder(tb testing.TB) *solo {
 	tb.Helper()
 	s := newClient(tb, 3, nil)

@@ -2,7 +2,7 @@ package node
 
 import "testing"
 
-// committed answers the Commit of the node.
+// committed replies to the node's Commit.
 func (s *solo) committed(name string, token, mark uint64, ok bool) []Message {
 	s.tb.Helper()
 	return s.answer(name, Message{Type: MsgCommitted, Lock: "L", ID: s.id(), Token: token, HighWater: mark, Accepted: ok})
@@ -15,9 +15,9 @@ func (s *solo) token(call CallID) uint64 {
 	return 0
 }
 
-// The holder proposes 1 + the highest floor that its grants carried. A member that knows a
-// higher one answers with it, and the holder tries again above that. The caller gets the token
-// when a majority said ok.
+// A holder proposes one more than the highest mark in its grants. If a member reports a higher
+// mark, the holder proposes again above it. The caller gets the token when a majority has accepted
+// it.
 func TestR27_TokenIsFixedByAMajority(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{})
@@ -32,7 +32,7 @@ func TestR27_TokenIsFixedByAMajority(t *testing.T) {
 	}
 	s.none(out, "c", MsgCommit)
 	s.committed("a", 21, 21, true)
-	s.committed("a", 21, 21, true) // doubled
+	s.committed("a", 21, 21, true) // This is a duplicate.
 	if s.token(1) != 0 {
 		t.Fatal("a token by one member of three")
 	}
@@ -40,11 +40,11 @@ func TestR27_TokenIsFixedByAMajority(t *testing.T) {
 	if s.one(out, "a", MsgCommit).Token != 31 || s.one(out, "b", MsgCommit).Token != 31 {
 		t.Errorf("want 31 proposed to all, got %v", shows(out))
 	}
-	if out = s.committed("b", 21, 30, false); len(out) > 0 { // doubled
+	if out = s.committed("b", 21, 30, false); len(out) > 0 { // This is a duplicate.
 		t.Errorf("want no further proposal for a late refusal of 21, got %v", shows(out))
 	}
 	s.committed("a", 31, 31, true)
-	s.committed("b", 21, 21, true) // late: "answers for an older token do not count"
+	s.committed("b", 21, 21, true) // A late reply for an older token does not count.
 	if s.token(1) != 0 {
 		t.Fatal("a token by an answer for an older one")
 	}
@@ -59,8 +59,7 @@ func TestR27_TokenIsFixedByAMajority(t *testing.T) {
 	}
 }
 
-// A token belongs to one lease: a lock handed to the next local caller needs a new Commit,
-// above.
+// A token belongs to one lease, so a local handoff needs a new and higher token.
 func TestR27_NextLeaseNeedsAHigherToken(t *testing.T) {
 	s := newHolder(t)
 	s.lock(2, CallOptions{})
@@ -73,7 +72,7 @@ func TestR27_NextLeaseNeedsAHigherToken(t *testing.T) {
 	if m := s.one(s.take(), "b", MsgCommit); m.Token != 2 {
 		t.Errorf("want token 2 proposed, got %d", m.Token)
 	}
-	s.committed("b", 1, 1, true) // of the lease before
+	s.committed("b", 1, 1, true) // This reply belongs to the previous lease.
 	s.committed("a", 2, 2, true)
 	if s.token(2) != 0 {
 		t.Error("a token by an answer for the lease before")
@@ -82,13 +81,14 @@ func TestR27_NextLeaseNeedsAHigherToken(t *testing.T) {
 	if s.token(2) != 2 {
 		t.Errorf("want token 2, got %d", s.token(2))
 	}
-	s.n.RequestToken(s.now, 1) // over
+	s.n.RequestToken(s.now, 1) // This lease has ended.
 	if out := s.take(); len(out) > 0 {
 		t.Errorf("want no Commit for a lease that is over, got %v", shows(out))
 	}
 }
 
-// The answers of a majority must all still count when the token is fixed, and the lock be held.
+// A token is committed only while the lock is held and the replies of a majority are all still
+// valid.
 func TestR27_OnlyFreshAnswersCount(t *testing.T) {
 	s := newHolder(t)
 	s.waitWith(oneT/2, "a", "b", "c")
@@ -96,7 +96,7 @@ func TestR27_OnlyFreshAnswersCount(t *testing.T) {
 	s.n.RequestToken(s.now, 1)
 	s.take()
 	s.committed("a", 1, 1, true)
-	out := s.waitWith(oneT, "b", "c") // a is cut off
+	out := s.waitWith(oneT, "b", "c") // a is partitioned.
 	if m := to(out, "c", MsgCommit); len(m) == 0 || m[0].Token != 1 {
 		t.Fatalf("want the token proposed to c in place of a, got %v", shows(out))
 	}
@@ -110,7 +110,8 @@ func TestR27_OnlyFreshAnswersCount(t *testing.T) {
 	}
 }
 
-// The same for a member that has ended the session in which it took the token.
+// An acceptance does not count after the member has ended the session in which it accepted the
+// token.
 func TestR27_AnswerOfAFormerSessionDoesNotCount(t *testing.T) {
 	s := newHolder(t)
 	s.waitWith(oneT/2, "a", "b", "c")
@@ -126,8 +127,8 @@ func TestR27_AnswerOfAFormerSessionDoesNotCount(t *testing.T) {
 	}
 }
 
-// A member outside quarantine takes a token above its floor, or again the same one from the
-// same id: Committed{ok}. Else it answers with its floor.
+// A member accepts a token above its mark, and accepts the same token again from the same request.
+// Otherwise it reports its mark.
 func TestR27_MemberTakesRisingTokens(t *testing.T) {
 	s := newMember(t, nil)
 	commit := func(name, lock string, id, token uint64) Message {
@@ -144,11 +145,11 @@ func TestR27_MemberTakesRisingTokens(t *testing.T) {
 	}{
 		{"x", "L", 1, base, false, base},
 		{"x", "L", 1, base + 5, true, base + 5},
-		{"x", "L", 1, base + 5, true, base + 5}, // the answer was lost
+		{"x", "L", 1, base + 5, true, base + 5}, // The first reply was lost.
 		{"x", "L", 2, base + 5, false, base + 5},
 		{"y", "L", 1, base + 5, false, base + 5},
 		{"x", "L", 1, base + 4, false, base + 5},
-		{"y", "M", 1, base + 1, true, base + 1}, // locks are independent
+		{"y", "M", 1, base + 1, true, base + 1}, // Each lock has its own mark.
 		{"y", "L", 1, base + 6, true, base + 6},
 	} {
 		m := commit(test.name, test.lock, test.id, test.token)
@@ -174,8 +175,8 @@ func TestR27_TokensAndFloorsHaveARange(t *testing.T) {
 	}
 }
 
-// A restarted member takes Commit only once it has asked, after its quarantine, and read the
-// floors of n - majority + 1 other members that know theirs, or of all others.
+// After its quarantine, a restarted member reads the marks of the others. It accepts tokens once n
+// - majority + 1 recovered members have replied, or once all other members have.
 func TestR28_RestartedMemberReadsFloorsFirst(t *testing.T) {
 	s := newSolo(t, "c", 5, nil)
 	commit := func() Message {
@@ -203,12 +204,12 @@ func TestR28_RestartedMemberReadsFloorsFirst(t *testing.T) {
 	floors("a", 100, true)
 	floors("b", 5000, false)
 	floors("d", 1<<39, true)
-	floors("d", 1<<39, true) // doubled
+	floors("d", 1<<39, true) // This is a duplicate.
 	if commit().Accepted {
 		t.Error("want Commit refused: 2 of 5 know their floors, 3 must")
 	}
 	s.wait(s.n.timing.retry)
-	s.one(s.all, "b", MsgReadHighWater) // it may know them later
+	s.one(s.all, "b", MsgReadHighWater) // b may have recovered by now.
 	if len(to(s.all, "a", MsgReadHighWater)) > 0 {
 		t.Error("asks a again")
 	}
@@ -232,7 +233,8 @@ func TestR28_AllOthersAreEnoughThoughNobodyKnows(t *testing.T) {
 	if s.n.Status(s.now).HighWaterKnown {
 		t.Error("known after one of two answers")
 	}
-	s.answer("b", Message{Type: MsgHighWater, Round: s.n.highWater.round + 1, HighWater: 8888}) // of another attempt
+	// This reply is from another round.
+	s.answer("b", Message{Type: MsgHighWater, Round: s.n.highWater.round + 1, HighWater: 8888})
 	if s.n.Status(s.now).HighWaterKnown {
 		t.Error("known by an answer to another attempt")
 	}
@@ -245,7 +247,7 @@ func TestR28_AllOthersAreEnoughThoughNobodyKnows(t *testing.T) {
 	}
 }
 
-// Floors start at the wall clock in microseconds.
+// High-water marks start at the wall clock in microseconds.
 func TestR28_FloorsStartAtTheWallClock(t *testing.T) {
 	n, err := New(testConfig("a", letters(3)), 5, 3_000_000_000_000)
 	if err != nil {
@@ -265,7 +267,8 @@ func TestR27_CommitIsRepeatedOnceTheMemberKnowsItsFloors(t *testing.T) {
 	s.one(s.answer("a", Message{Type: MsgKeepAliveAck, HighWaterKnown: true}), "a", MsgCommit)
 }
 
-// All members restart at once, just after a token was placed by a wall clock that was a little ahead.
+// All members restart at once, just after a token was seeded by a wall clock that was slightly
+// ahead.
 func TestR28_FloorIsTheWallClockAfterTheQuarantine(t *testing.T) {
 	s := newMember(t, nil)
 	if got, want := s.n.highWater.of("L"), uint64(s.now/1000); got != want {

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// The article numbers its fifteen members from 1. These two translate.
+// The article numbers its fifteen members from 1. The following helpers convert these numbers.
 
 func article(names ...int) Set {
 	var s Set
@@ -23,8 +23,8 @@ func spoken(s Set) []int {
 	return names
 }
 
-// ask is Select for the member self of 1..15, 0 for a client; cheap costs 1, the
-// others 10.
+// ask calls Select for member self, numbered from 1, or for a client if self is 0. The cheap
+// members cost 1 and all others cost 10.
 func ask(t *testing.T, tree *Tree, failed Set, self int, cheap Set) Set {
 	t.Helper()
 	cost := make([]int64, tree.Size())
@@ -47,7 +47,7 @@ func TestArticleThreeAsksEightFourTwo(t *testing.T) {
 	if want := article(8, 4, 2, 3); !ok || q != want {
 		t.Errorf("3 asks %v, %v; want %v, itself included", spoken(q), ok, spoken(want))
 	}
-	// Also when everybody else is nearer.
+	// The result is the same if all other members are nearer.
 	if got, want := ask(t, tree, Set{}, 3, All(15).Minus(article(8, 4, 2))), article(8, 4, 2, 3); got != want {
 		t.Errorf("3, far from the path, asks %v; want %v", spoken(got), spoken(want))
 	}
@@ -60,7 +60,7 @@ func TestArticleTwelveFailedLeavesFourSets(t *testing.T) {
 		for _, b := range []int{9, 11} {
 			want := article(8, 14, a, 10, b)
 			for _, self := range []int{0, 8, 14, 10, a, b} {
-				// Who sits on that side asks there also when the other half is near.
+				// A member on that side selects its own side even if the other half is nearer.
 				cheap := want
 				if self > 8 {
 					cheap = article(a, b).Union(left)
@@ -71,7 +71,7 @@ func TestArticleTwelveFailedLeavesFourSets(t *testing.T) {
 			}
 		}
 	}
-	// These four are all there are below 8, 10 and 14, whichever leaves are up.
+	// These are the only four quorums below 8, 10 and 14, whichever leaves are up.
 	var sets []Set
 	for leaves := range uint64(1 << 15) {
 		up := Set{lo: leaves}.Intersect(article(9, 11, 13, 15)).Union(article(8, 10, 14))
@@ -112,16 +112,26 @@ func TestArticleSubstitution(t *testing.T) {
 		failed Set
 		want   Set
 	}{
-		{3, article(2), article(8, 4, 3, 1)},                                     // both leaves in place of 2
-		{3, article(4), article(8, 2, 3, 6, 5)},                                  // a path on each side of 4
-		{3, article(8), article(4, 2, 3, 12, 10, 9)},                             // a path on each side of the root
-		{3, article(8, 4), article(2, 3, 6, 5, 12, 10, 9)},                       // and again below it
-		{3, article(2, 1), article(8, 4, 6, 5)},                                  // not through 3: the cheapest
-		{3, article(2, 1, 6, 5), article(8, 12, 10, 9)},                          // nothing left below 4
-		{0, article(4), article(8, 12, 10, 9)},                                   // the fewest: 4, not 5 around it
-		{3, article(3), article(8, 4, 2, 1)},                                     // its own member does not answer
-		{8, article(8), article(4, 2, 1, 12, 10, 9)},                             // nor does the root's
-		{0, article(8, 4, 12, 2, 6, 10, 14), article(1, 3, 5, 7, 9, 11, 13, 15)}, // leaves alone
+		// Both leaves replace 2.
+		{3, article(2), article(8, 4, 3, 1)},
+		// A path on each side replaces 4.
+		{3, article(4), article(8, 2, 3, 6, 5)},
+		// A path on each side replaces the root.
+		{3, article(8), article(4, 2, 3, 12, 10, 9)},
+		// The same happens again below the root.
+		{3, article(8, 4), article(2, 3, 6, 5, 12, 10, 9)},
+		// No quorum contains 3, so the cheapest wins.
+		{3, article(2, 1), article(8, 4, 6, 5)},
+		// No quorum is left below 4.
+		{3, article(2, 1, 6, 5), article(8, 12, 10, 9)},
+		// Four members are cheaper than five.
+		{0, article(4), article(8, 12, 10, 9)},
+		// The requester's own member is down.
+		{3, article(3), article(8, 4, 2, 1)},
+		// The requester is the root, and it is down.
+		{8, article(8), article(4, 2, 1, 12, 10, 9)},
+		// Only the leaves are up.
+		{0, article(8, 4, 12, 2, 6, 10, 14), article(1, 3, 5, 7, 9, 11, 13, 15)},
 	} {
 		q, ok := tree.Select(All(15).Minus(c.failed), c.self-1, nil)
 		if !ok || q != c.want {
@@ -133,7 +143,7 @@ func TestArticleSubstitution(t *testing.T) {
 	}
 }
 
-// Why a majority is no stand-in for a path.
+// A majority cannot replace a path, because the two can be disjoint.
 func TestArticleMajorityMayMissAPath(t *testing.T) {
 	tree := mustNew(t, 7, 0)
 	path, majority := article(4, 2, 1), article(3, 5, 6, 7)

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// hard returns a tree with failures that leave many substitutes to choose from.
+// hard returns a tree whose failures leave many substitutes to choose from.
 func hard(tb testing.TB, n int) (tree *Tree, up Set, cost []int64) {
 	tb.Helper()
 	tree, err := New(n, n/2)
@@ -23,7 +23,7 @@ func hard(tb testing.TB, n int) (tree *Tree, up Set, cost []int64) {
 	return tree, up, cost
 }
 
-// Locks ask these questions at every message.
+// The core calls these functions for every message, so they must not allocate.
 func TestNoAllocations(t *testing.T) {
 	for _, n := range []int{3, 7, 15, 126, 127} {
 		tree, up, cost := hard(t, n)

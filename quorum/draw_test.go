@@ -72,8 +72,7 @@ c
 	}
 }
 
-// No picture is wider than a terminal, as far as the labels allow, and each
-// member is in it once.
+// A drawing fits into a terminal if its labels allow that, and it shows each member exactly once.
 func TestDrawFits(t *testing.T) {
 	for n := 1; n <= MaxMembers; n++ {
 		for _, width := range []int{3, 7, 15} {

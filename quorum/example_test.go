@@ -7,7 +7,7 @@ import (
 	"github.com/treequorum/dmutex/quorum"
 )
 
-// Fifteen members, named from 1 as in the article.
+// This example numbers fifteen members from 1, as the article does.
 func ExampleTree_Draw() {
 	tree, err := quorum.New(15, 0)
 	if err != nil {
@@ -25,8 +25,8 @@ func ExampleTree_Draw() {
 	// 1   3   5   7   9   11   13   15
 }
 
-// The member that sorts third asks its path; when its parent fails, both children
-// of that one stand in.
+// A member selects the path through itself. If its parent fails, both children of the parent
+// replace it.
 func ExampleTree_Select() {
 	tree, err := quorum.New(7, 0)
 	if err != nil {
@@ -43,8 +43,8 @@ func ExampleTree_Select() {
 	// {} false
 }
 
-// A client in no place of the tree asks the nearest quorum. Costs are round trips,
-// in one unit.
+// A client is not in the tree, so it selects the nearest quorum. The costs are round-trip times in
+// any unit.
 func ExampleTree_Select_client() {
 	tree, err := quorum.New(3, 0)
 	if err != nil {
@@ -62,15 +62,16 @@ func ExampleTree_Contains() {
 		fmt.Println(err)
 		return
 	}
-	fmt.Println(tree.Contains(quorum.NewSet(0, 1, 3)))    // a path
-	fmt.Println(tree.Contains(quorum.NewSet(2, 4, 5, 6))) // a majority that misses it
+	fmt.Println(tree.Contains(quorum.NewSet(0, 1, 3))) // This is a path.
+	// This majority is disjoint from the path.
+	fmt.Println(tree.Contains(quorum.NewSet(2, 4, 5, 6)))
 	// Output:
 	// true
 	// false
 }
 
-// Consent that counts until a time of its own at each member: a quorum's counts
-// until 40, with members 0 and 1.
+// Each member's grant expires at a different time. The grants of members 0 and 1 form a quorum
+// until time 40.
 func ExampleTree_Bottleneck() {
 	tree, err := quorum.New(3, 0)
 	if err != nil {

@@ -19,7 +19,7 @@ func holds(tree *Tree) []bool {
 	return table
 }
 
-// minimal lists the quorums that no member can be taken from.
+// minimal lists the quorums from which no member can be removed.
 func minimal(table []bool) []Set {
 	var list []Set
 	for s, has := range table {
@@ -34,9 +34,8 @@ func minimal(table []bool) []Set {
 	return list
 }
 
-// Any two quorums meet. For monotone sets of sets this says that no set and its
-// complement both include one; that always one of them does is what makes it
-// impossible to allow any further set. Both hold for every size.
+// Of each set and its complement, exactly one must contain a quorum. "At most one" means that any
+// two quorums intersect. "At least one" means that no further set could be allowed as a quorum.
 func TestExhaustiveQuorumsMeet(t *testing.T) {
 	for n := 1; n <= exhaustiveMembers; n++ {
 		table := holds(mustNew(t, n, 0))
@@ -63,9 +62,8 @@ func TestExhaustiveQuorumsMeet(t *testing.T) {
 	}
 }
 
-// For every set of members that are up and every requester: Select finds a quorum
-// exactly when there is one, of members that are up, and through the requester
-// exactly when there is one through it.
+// For every set of members that are up, Select finds a quorum among them exactly if one exists. The
+// quorum contains the requester exactly if such a quorum exists.
 func TestExhaustiveSelect(t *testing.T) {
 	for n := 1; n <= exhaustiveMembers; n++ {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
@@ -100,7 +98,7 @@ func TestExhaustiveSelect(t *testing.T) {
 	}
 }
 
-// For every set of members: Missing completes it to a quorum, and no smaller set does.
+// For every set of members, Missing completes the set to a quorum, and no smaller set does.
 func TestExhaustiveMissing(t *testing.T) {
 	for n := 1; n <= 11; n++ {
 		tree := mustNew(t, n, 0)
@@ -119,9 +117,8 @@ func TestExhaustiveMissing(t *testing.T) {
 	}
 }
 
-// The share of all sets of so many failed members that leave a quorum. With 11 of
-// 15 failed, four are left: the 8 paths, and 4 more where both leaves below a
-// node stand in for it and one leaf.
+// This test counts the share of failure sets of each size that leave a quorum. With 11 of 15
+// members failed, 12 sets do: the 8 paths, and 4 sets in which both leaves replace their parent.
 func TestFailuresSurvived(t *testing.T) {
 	for _, c := range []struct {
 		n, failed int
@@ -141,7 +138,7 @@ func TestFailuresSurvived(t *testing.T) {
 		{15, 12, 0},
 		{3, 1, 100},
 		{3, 2, 0},
-		// Sizes that are no 2^k-1 promise less for what they cost.
+		// Sizes other than 2^k-1 tolerate fewer failures for their cost.
 		{4, 1, 100},
 		{5, 1, 100},
 		{6, 1, 100},
@@ -191,8 +188,8 @@ func TestMinimalQuorums(t *testing.T) {
 	}
 }
 
-// Perfect trees from 1 to 127 members: a path while all are up, the leaves alone
-// when all others failed.
+// In a perfect tree, the quorum is a path if all members are up, and the set of leaves if all inner
+// nodes have failed.
 func TestPerfectTreeSizes(t *testing.T) {
 	for k := 1; k <= 7; k++ {
 		n := 1<<k - 1

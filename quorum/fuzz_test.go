@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Any inputs: nothing panics, and what is found is what was asked for.
+// FuzzTree checks that no input causes a panic, and that each result satisfies its specification.
 func FuzzTree(f *testing.F) {
 	f.Add(15, 0, uint64(0x7fff), uint64(0), 2, []byte{}, "node-1")
 	f.Add(15, 3, uint64(0x77ff), uint64(0), -1, []byte{9, 1, 200}, "")
@@ -45,8 +45,8 @@ func FuzzTree(f *testing.F) {
 	})
 }
 
-// checkBottleneck checks that those at or above the result include a quorum, and
-// that those above it do not.
+// checkBottleneck checks that the members at or above the result contain a quorum, and that the
+// members above it do not.
 func checkBottleneck(t *testing.T, tree *Tree, value []int64) {
 	t.Helper()
 	b := tree.Bottleneck(value)

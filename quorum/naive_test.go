@@ -6,8 +6,7 @@ import (
 	"testing"
 )
 
-// naive is a second implementation, written from the definition and without a
-// thought for speed: nodes with lists of children, and whole lists of quorums.
+// naive is a reference implementation that follows the definition literally and ignores speed.
 type naive struct {
 	member int
 	kids   []*naive
@@ -39,7 +38,7 @@ func naiveOf(list []int) *naive {
 	return v
 }
 
-// contains follows the definition with s as those who are up.
+// contains applies the definition to the set s of members that are up.
 func (v *naive) contains(s Set) bool {
 	if len(v.kids) == 0 {
 		return s.Has(v.member)
@@ -52,8 +51,8 @@ func (v *naive) contains(s Set) bool {
 	return s.Has(v.member) && one || all
 }
 
-// reach returns the union of all quorums that can be had with up, and whether
-// there are any. So a member is in the union exactly when a quorum goes through it.
+// reach returns the union of all quorums within up, and whether there is any. A member is in the
+// union exactly if some quorum contains it.
 func (v *naive) reach(up Set) (Set, bool) {
 	if len(v.kids) == 0 {
 		return NewSet(v.member), up.Has(v.member)
@@ -72,7 +71,7 @@ func (v *naive) reach(up Set) (Set, bool) {
 	return union, all
 }
 
-// count returns how many quorums can be had with up.
+// count returns the number of quorums within up.
 func (v *naive) count(up Set) float64 {
 	switch {
 	case len(v.kids) == 0 && up.Has(v.member):
@@ -91,7 +90,7 @@ func (v *naive) count(up Set) float64 {
 	return product
 }
 
-// quorums lists the quorums that can be had with up.
+// quorums lists the quorums within up.
 func (v *naive) quorums(up Set) []Set {
 	if len(v.kids) == 0 {
 		if up.Has(v.member) {
@@ -121,7 +120,7 @@ func (v *naive) quorums(up Set) []Set {
 	return list
 }
 
-// best picks from list as Select should.
+// best picks the quorum from list that Select should return.
 func best(list []Set, self int, cost []int64) (Set, bool) {
 	through := slices.DeleteFunc(slices.Clone(list), func(q Set) bool { return !q.Has(self) })
 	if len(through) > 0 {

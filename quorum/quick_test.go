@@ -7,12 +7,11 @@ import (
 	"pgregory.net/rapid"
 )
 
-// listable is the number of quorums up to which they are all listed and compared.
+// listable is the largest number of quorums that the test enumerates.
 const listable = 3000
 
-// Trees of any size and rotation against the second implementation. One run of
-// rapid is 100 draws, unless -rapid.checks says otherwise; a failure prints the
-// seed.
+// This test compares trees of any size and rotation with the reference implementation. It makes 100
+// draws unless -rapid.checks is set, and a failure prints the seed.
 func TestQuickAgainstNaive(t *testing.T) {
 	const runs = 20
 	listed := 0
@@ -28,8 +27,8 @@ func TestQuickAgainstNaive(t *testing.T) {
 	}
 }
 
-// againstNaive draws and checks one tree, and reports whether its quorums were few
-// enough to be listed, so that also the choice was checked.
+// againstNaive draws and checks one tree. It reports whether there were few enough quorums to also
+// check which one Select chose.
 func againstNaive(t *rapid.T) bool {
 	n := rapid.IntRange(1, MaxMembers).Draw(t, "n")
 	rotation := rapid.IntRange(0, n-1).Draw(t, "rotation")
@@ -38,7 +37,8 @@ func againstNaive(t *rapid.T) bool {
 		up = up.Without(i)
 	}
 	self := rapid.IntRange(-1, n-1).Draw(t, "self")
-	cost := rapid.SliceOfN(rapid.Int64Range(0, 5), n, n).Draw(t, "cost") // few values: many ties
+	// A small range produces many ties.
+	cost := rapid.SliceOfN(rapid.Int64Range(0, 5), n, n).Draw(t, "cost")
 	tree, err := New(n, rotation)
 	if err != nil {
 		t.Fatalf("New(%d, %d): %v", n, rotation, err)

@@ -5,7 +5,8 @@ import (
 	"testing"
 )
 
-// What Select prefers, on 1..7: root 4, its children 2 and 6, leaves 1 3 5 7.
+// This test checks the preferences of Select on the members 1 to 7. The root is 4, its children are
+// 2 and 6, and the leaves are 1, 3, 5 and 7.
 func TestSelectPrefers(t *testing.T) {
 	tree := mustNew(t, 7, 0)
 	const huge = math.MaxInt64
@@ -13,7 +14,7 @@ func TestSelectPrefers(t *testing.T) {
 		name   string
 		self   int
 		failed Set
-		cost   []int64 // of 1..7
+		cost   []int64 // The costs of the members 1 to 7.
 		want   Set
 	}{
 		{"the nearest farthest member first", 0, Set{}, []int64{5, 1, 5, 1, 4, 4, 4}, article(4, 6, 5)},
@@ -36,9 +37,9 @@ func TestSelectPrefers(t *testing.T) {
 	}
 }
 
-// "Lowest dearest, then lowest sum" does not add up from the leaves. Here 2 has
-// the lower dearest cost with leaf 3 and the lower sum with leaf 1, and under the
-// dear root the sum counts.
+// The best quorum cannot be built from the best quorums of the subtrees. Below 2, leaf 3 gives the
+// lower maximum and leaf 1 the lower sum. The root is the most expensive member either way, so the
+// sum decides.
 func TestSelectLooksAtTheWhole(t *testing.T) {
 	tree := mustNew(t, 15, 0)
 	cost := make([]int64, 15)
@@ -53,9 +54,9 @@ func TestSelectLooksAtTheWhole(t *testing.T) {
 	}
 }
 
-// The node with a single child is used like any other when it is up.
+// A node with a single child is selected like any other node when it is up.
 func TestSelectSingleChild(t *testing.T) {
-	tree := mustNew(t, 2, 0) // 0 over 1
+	tree := mustNew(t, 2, 0) // 0 is the parent of 1.
 	for _, c := range []struct {
 		up   Set
 		self int

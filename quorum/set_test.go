@@ -7,7 +7,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A Set must do what a map from index to bool does.
+// A Set must behave like a map from index to bool.
 func TestSetAgainstMap(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		index := rapid.IntRange(0, MaxMembers-1)
@@ -38,7 +38,7 @@ func TestSetAgainstMap(t *testing.T) {
 	})
 }
 
-// checkMembers compares s, seen through each of its readers, with want.
+// checkMembers compares s with want through each of the methods that read a set.
 func checkMembers(t *rapid.T, name string, s Set, want func(int) bool) {
 	t.Helper()
 	var list []int

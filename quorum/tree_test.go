@@ -29,8 +29,8 @@ func TestNewRefuses(t *testing.T) {
 	}
 }
 
-// The shape of every size: in order, the sides as large as the rule says, and a
-// single child nowhere with n odd and exactly once with n even.
+// For every size, the members are in order and the subtrees have the documented sizes. No node has
+// a single child if n is odd, and exactly one node has if n is even.
 func TestShape(t *testing.T) {
 	for n := 1; n <= MaxMembers; n++ {
 		tree := mustNew(t, n, 0)
@@ -98,7 +98,7 @@ func TestNoSuchMember(t *testing.T) {
 	}
 }
 
-// A rotation moves the members along and leaves the shape as it is.
+// A rotation shifts the members and preserves the shape of the tree.
 func TestRotationsAreIsomorphic(t *testing.T) {
 	for n := 1; n <= MaxMembers; n++ {
 		plain := mustNew(t, n, 0)
@@ -125,11 +125,11 @@ func TestRotationsAreIsomorphic(t *testing.T) {
 	}
 }
 
-// These numbers are the protocol: members of different versions must agree.
+// These numbers are part of the protocol, so members of different versions must agree on them.
 func TestRotationNeverChanges(t *testing.T) {
 	for _, c := range []struct {
 		lock string
-		hash uint64 // published values of 64-bit FNV-1a
+		hash uint64 // The published 64-bit FNV-1a value.
 	}{
 		{"", 0xcbf29ce484222325},
 		{"a", 0xaf63dc4c8601ec8c},

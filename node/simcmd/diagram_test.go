@@ -55,7 +55,7 @@ func TestDraw(t *testing.T) {
 	}
 }
 
-// No line is wider than was asked for, however long labels and names are.
+// No line exceeds the requested width, however long the labels and names are.
 func TestDrawKeepsItsWidth(t *testing.T) {
 	for _, lanes := range []int{1, 2, 7, 18} {
 		names := make([]string, lanes)
@@ -77,7 +77,7 @@ func TestDrawKeepsItsWidth(t *testing.T) {
 	}
 }
 
-// small is a run of few nodes in which a bit of everything happens.
+// small returns the options of a run with few nodes and many kinds of events.
 func small() sim.Options {
 	const ttl = node.Second
 	return sim.Options{
@@ -133,7 +133,7 @@ func TestCollect(t *testing.T) {
 	}
 }
 
-// A seed that fails is shown before its violation, one that passes from the start.
+// A failing seed is shown just before its violation, and a passing seed from its start.
 func TestWindow(t *testing.T) {
 	run := &sim.Result{Options: small(), Stats: sim.Stats{Virtual: 30 * node.Second}}
 	r := replay{everything: true}

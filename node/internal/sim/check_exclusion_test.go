@@ -10,7 +10,7 @@ func newExclusion() *exclusion {
 	return &exclusion{claims: make(map[string][]*claim), grace: 10}
 }
 
-// claimOf is a claim of who until its own clock shows deadline.
+// claimOf returns a claim that lasts until the given clock shows deadline.
 func claimOf(who string, c *clock, deadline node.Instant) *claim {
 	return &claim{lock: "L", who: who, clock: c, deadline: deadline, late: func() bool { return false }}
 }
@@ -25,7 +25,7 @@ func wantKind(t *testing.T, v *Violation, kind string) {
 	}
 }
 
-// Two claims at one true instant are a violation, whatever the clocks show.
+// Two claims at the same true instant are a violation, whatever their clocks show.
 func TestExclusionSeesTwoHolders(t *testing.T) {
 	slow := &clock{local: 1_000_000, ppm: -200_000}
 	fast := &clock{local: 5, ppm: 200_000}
@@ -53,7 +53,7 @@ func TestExclusionForgetsWhatEnded(t *testing.T) {
 	wantKind(t, x.begin(1, claimOf("b", c, 1000)), "")
 }
 
-// A claim that is over when it begins was never one.
+// A lease must not have expired by the time it is reported.
 func TestExclusionSeesAClaimWithoutTime(t *testing.T) {
 	wantKind(t, newExclusion().begin(10, claimOf("a", &clock{}, 10)), "exclusion")
 }
@@ -69,7 +69,8 @@ func TestExclusionSeesADeadlineComeBack(t *testing.T) {
 	wantKind(t, x.renewed(3001, a, 4000), "exclusion")
 }
 
-// Who runs is told of its loss before another has the lock; who is late need not be.
+// A running holder must be notified of its loss before another node acquires the lock. A paused
+// holder is exempt.
 func TestExclusionSeesALossThatIsNotTold(t *testing.T) {
 	x, c := newExclusion(), &clock{}
 	wantKind(t, x.begin(0, claimOf("a", c, 1000)), "")

@@ -7,9 +7,10 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// crowd is a checker with node 0 waiting by request 100, known to all at 1000.
+// crowd returns a checker in which node 0 waits with timestamp 100, which the members have known
+// since time 1000.
 func crowd() (*overtaking, *waiter) {
-	o := newOvertaking(Options{TTL: 20, Net: NetOptions{}}) // slack 10
+	o := newOvertaking(Options{TTL: 20, Net: NetOptions{}}) // The slack is 10.
 	w := o.waits(0, "L", 100)
 	w.known = 1000
 	return &o, w
@@ -24,9 +25,11 @@ func wantPassed(t *testing.T, text, part string) {
 
 func TestOvertakenByALaterRequest(t *testing.T) {
 	o, w := crowd()
-	wantPassed(t, w.passed(1010, 1, o.takes(1010, 1, "L", 101), o.slack), "") // it had the grants
+	// It already had its grants.
+	wantPassed(t, w.passed(1010, 1, o.takes(1010, 1, "L", 101), o.slack), "")
 	wantPassed(t, w.passed(1011, 2, o.takes(1011, 2, "L", 99), o.slack), "")
-	wantPassed(t, w.passed(1011, 1, o.takes(1011, 1, "L", 101), o.slack), "") // handed over
+	// This is a local handoff.
+	wantPassed(t, w.passed(1011, 1, o.takes(1011, 1, "L", 101), o.slack), "")
 	wantPassed(t, w.passed(1011, 3, o.takes(1011, 3, "L", 101), o.slack), "a later request")
 }
 
@@ -41,7 +44,8 @@ func TestOvertakenByEarlierRequests(t *testing.T) {
 
 func TestOvertakenByHandOvers(t *testing.T) {
 	o, w := crowd()
-	for now := moment(2000); now <= 2010; now++ { // its node need not know yet
+	// The holder's node need not know of the waiter yet.
+	for now := moment(2000); now <= 2010; now++ {
 		wantPassed(t, w.passed(now, 1, o.takes(now, 1, "L", 50), o.slack), "")
 	}
 	for i := range moment(callersATurn) {
@@ -50,7 +54,7 @@ func TestOvertakenByHandOvers(t *testing.T) {
 	wantPassed(t, w.passed(2100, 1, o.takes(2100, 1, "L", 50), o.slack), "caller 10")
 }
 
-// Who has had the lock, or asks anew, has not been overtaken yet.
+// The count restarts when the waiter acquires the lock or makes a new request.
 func TestOvertakingForgets(t *testing.T) {
 	o, w := crowd()
 	if o.waits(0, "L", 100) != w {

@@ -6,7 +6,7 @@ import (
 	"github.com/treequorum/dmutex/quorum"
 )
 
-// knowing is a checker of three members that all run and know their floors.
+// knowing returns a checker for three running members that have recovered their high-water marks.
 func knowing(walls bool) *tokens {
 	k := newTokens(3, walls)
 	for i := range 3 {
@@ -21,14 +21,15 @@ func TestTokensMustRise(t *testing.T) {
 	wantKind(t, k.fixed("L", first, 10, "a"), "")
 	wantKind(t, k.fixed("L", third, 30, "c"), "")
 	wantKind(t, k.fixed("other", k.lease("other"), 5, "a"), "")
-	wantKind(t, k.fixed("L", first, 10, "a"), "") // told again
+	wantKind(t, k.fixed("L", first, 10, "a"), "") // The same token is delivered again.
 	for _, token := range []uint64{9, 10, 30, 31} {
 		wantKind(t, k.fixed("L", second, token, "b"), "tokens")
 	}
 	wantKind(t, k.fixed("L", second, 20, "b"), "")
 }
 
-// A majority without memory excuses what came before it, if wall clocks are wrong.
+// If a majority has lost its state and wall clocks are wrong, later tokens may be lower than
+// earlier ones.
 func TestTokensMayFallOnce(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
@@ -55,14 +56,16 @@ func TestTokensMayFallOnce(t *testing.T) {
 				t.Errorf("%d excused, want %d", k.excused, tt.excused)
 			}
 			if tt.kind == "" {
-				wantKind(t, k.fixed("L", k.lease("L"), 4, "c"), "tokens") // once is enough
+				// The exception applies only once.
+				wantKind(t, k.fixed("L", k.lease("L"), 4, "c"), "tokens")
 			}
 		})
 	}
 }
 
-// A list may come into use while its members know nothing, and no lease need begin meanwhile. Seed 105013578
-// of the profile lists: the only member of a new list has never heard of the former one's tokens.
+// A list may come into use while its members know nothing, and no lease need begin meanwhile. Seed
+// 105013578 of the profile lists: the only member of a new list has never heard of the former one's
+// tokens.
 func TestTokensMayFallUnderAListOfNewcomers(t *testing.T) {
 	for walls, kind := range map[bool]string{true: "", false: "tokens"} {
 		k := knowing(walls)

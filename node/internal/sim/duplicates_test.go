@@ -7,8 +7,8 @@ import (
 	"github.com/treequorum/dmutex/quorum"
 )
 
-// A second process under the name of a running one: one of the two is told, and all others
-// get the lock as ever, whichever of the two their messages reach.
+// If a second process starts under the name of a running one, one of the two is stopped. The other
+// nodes keep getting the lock, whichever of the two their messages reach.
 func TestOthersGoOnBesideAPair(t *testing.T) {
 	for way := range endOfRoutings {
 		for _, who := range []int{leafA, root, firstClient} {
@@ -18,7 +18,8 @@ func TestOthersGoOnBesideAPair(t *testing.T) {
 					s.second(p)
 					p.pair.routing = way
 				})
-				if way == byChance && who != firstClient { // half of what is sent to that member is lost, so a lock may take longer
+				// Half of the messages to that member are lost, so a lock may take longer.
+				if way == byChance && who != firstClient {
 					s.lock(200, secondClient)
 					return
 				}
@@ -41,7 +42,7 @@ func TestOthersGoOnBesideAPair(t *testing.T) {
 	}
 }
 
-// Two holders are put down to a pair of members only when no other member has granted both.
+// Two holders are attributed to a duplicate member only if no other member has granted both.
 func TestDoubtsOfAPair(t *testing.T) {
 	r := play(2, func(s *script) {
 		s.lock(100, firstClient)
@@ -68,7 +69,7 @@ func TestDoubtsOfAPair(t *testing.T) {
 	wantKind(t, r.violation, "")
 }
 
-// What is kept after a shutdown counts the grants that last, not those of the shutdown.
+// A lease that outlives a shutdown counts only the grants that are still valid later.
 func TestKeptHoldCountsWhatLasts(t *testing.T) {
 	play(3, func(s *script) {
 		s.lock(100, firstClient)
@@ -88,7 +89,7 @@ func TestKeptHoldCountsWhatLasts(t *testing.T) {
 	})
 }
 
-// Tokens may fall while two members of one name run, and not after that.
+// Tokens may fall while a member runs twice, but not afterwards.
 func TestTokensMayFallBesideAPair(t *testing.T) {
 	k := knowing(false)
 	wantKind(t, k.fixed("L", k.lease("L"), 10, "a"), "")
@@ -104,7 +105,7 @@ func TestTokensMayFallBesideAPair(t *testing.T) {
 	wantKind(t, k.fixed("L", k.lease("L"), 7, "d"), "tokens")
 }
 
-// A pair that goes on is seen.
+// The checker detects a duplicate that keeps running.
 func TestJudgePairsSeesOneThatGoesOn(t *testing.T) {
 	s := play(0, func(*script) {})
 	s.second(s.procs[root])
@@ -116,8 +117,8 @@ func TestJudgePairsSeesOneThatGoesOn(t *testing.T) {
 	wantKind(t, s.violation, "replaced")
 }
 
-// Of two members that run twice, each needs the other one's word: the time of one begins when
-// the other one is alone.
+// If two members both run twice, each needs the other's report. The time limit of one therefore
+// starts when the other has a single process again.
 func TestJudgePairsOneAfterTheOther(t *testing.T) {
 	s := play(0, func(*script) {})
 	s.second(s.procs[root])

@@ -2,6 +2,6 @@
 
 package sim
 
-// underRace shortens the tests: a run has one goroutine, in which the race detector
-// finds nothing and takes ten times as long.
+// underRace shortens the tests. A run uses one goroutine, so the race detector finds nothing and
+// makes it ten times slower.
 const underRace = true

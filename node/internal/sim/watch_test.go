@@ -8,12 +8,12 @@ import (
 	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
-// watched counts what Watch has shown of a run.
+// watched counts what Watch has reported about a run.
 type watched struct {
 	kinds     map[MarkKind]int
-	onTheWay  uint64 // messages that the network lost
-	together  int    // marks at which two processes held one lock
-	held      int    // marks at which some process held one
+	onTheWay  uint64 // The messages that the network lost.
+	together  int    // The marks at which two processes held the same lock.
+	held      int    // The marks at which some process held a lock.
 	last      Mark
 	backwards bool
 }
@@ -41,7 +41,7 @@ func watch(o Options) (*watched, *Result) {
 	return w, r
 }
 
-// Who watches changes nothing, and sees each message of the run end once.
+// Watching does not change a run, and it reports the fate of each message exactly once.
 func TestWatchSeesTheRun(t *testing.T) {
 	for seed := uint64(1); seed <= 5; seed++ {
 		o := FromSeed(seed)
@@ -51,7 +51,7 @@ func TestWatchSeesTheRun(t *testing.T) {
 		if plain := Run(o, 0); plain.Digest != r.Digest || plain.Stats != r.Stats {
 			t.Errorf("seed %d: digest %x watched, %x not", seed, r.Digest, plain.Digest)
 		}
-		// What is sent last may still be under way at the end.
+		// The last messages may still be in flight when the run ends.
 		if ends := uint64(w.kinds[MarkTaken] + w.kinds[MarkLost]); ends > r.Stats.Messages || ends+200 < r.Stats.Messages {
 			t.Errorf("seed %d: saw the end of %d messages of %d", seed, ends, r.Stats.Messages)
 		}
@@ -64,7 +64,7 @@ func TestWatchSeesTheRun(t *testing.T) {
 	}
 }
 
-// The last that one sees of a run that fails is what was broken.
+// The last mark of a failing run is the violation.
 func TestWatchSeesTheViolation(t *testing.T) {
 	o := FromSeed(1)
 	Profiles()["restarts"](&o)

@@ -19,7 +19,8 @@ var (
 	pathFlag     = flag.String("path", "", "the path that TestReplay follows")
 )
 
-// scenario returns one by its name, with the faults and the check of the flags.
+// scenario returns the named scenario, with the mutants and the skipped check that the flags
+// select.
 func scenario(t *testing.T, name string) Scenario {
 	t.Helper()
 	for _, sc := range Scenarios() {
@@ -41,7 +42,7 @@ func scenario(t *testing.T, name string) Scenario {
 	return Scenario{}
 }
 
-// TestSearch: nothing is wrong with the core, to this depth.
+// TestSearch checks that the correct core has no violation up to each scenario's depth.
 func TestSearch(t *testing.T) {
 	var states, transitions int
 	for _, sc := range Scenarios() {
@@ -74,7 +75,7 @@ func TestSearch(t *testing.T) {
 	t.Logf("%d states, %d transitions in all", states, transitions)
 }
 
-// TestReplay follows one path: see the end of what a failure prints.
+// TestReplay follows one path. A failure prints the command that runs it.
 func TestReplay(t *testing.T) {
 	if *pathFlag == "" {
 		t.Skip("no -path")
@@ -90,19 +91,19 @@ func TestReplay(t *testing.T) {
 	}
 }
 
-// A fault must be found in so many states.
+// A mutant must be caught within these bounds.
 const (
 	faultDepth = 20
 	faultLimit = 20_000
 )
 
-// finds is a fault of the core, where it is found, by which check, and how deep.
+// finds states in which scenario and by which check a mutant is caught.
 type finds struct {
 	fault    mutant.Mutant
-	with     mutant.Set // other faults that it needs to do harm
+	with     mutant.Set // Other mutants that it needs in order to do harm.
 	scenario string
 	kind     Kind
-	skip     Kind // a check that would find it earlier
+	skip     Kind // A check that would catch it earlier.
 }
 
 func findings() []finds {
@@ -138,7 +139,7 @@ func findings() []finds {
 	}
 }
 
-// TestFaultsAreFound fails when a check is off: each is the one that finds some fault.
+// Each check is the one that catches some mutant, so this test fails if any check is disabled.
 func TestFaultsAreFound(t *testing.T) {
 	for i, f := range findings() {
 		if underRace && i > 4 {
@@ -160,7 +161,7 @@ func TestFaultsAreFound(t *testing.T) {
 		if r.Violation == nil {
 			continue
 		}
-		// The trace shows it, and the command that it ends with would.
+		// Replaying the path must show the same violation.
 		if lines, v := Replay(sc, r.Path); v == nil || v.Kind != f.kind || len(lines) < len(r.Path) {
 			t.Errorf("%v in %s: the path %v shows %v", f.fault, sc.Name, r.Path, v)
 		}

@@ -10,7 +10,7 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// hasher makes one number of a world, equal for two whose futures are the same.
+// hasher hashes a world so that two worlds with the same possible futures get the same hash.
 type hasher struct {
 	plans   map[reflect.Type]visit
 	rules   map[string]visit
@@ -18,11 +18,11 @@ type hasher struct {
 	core    visit
 	message visit
 
-	// Of the world at hand.
+	// These fields describe the world that is being hashed.
 	sum   uint64
 	now   node.Instant
 	times []node.Timestamp
-	live  bool // somebody will ask yet, so that clocks matter
+	live  bool // Some node will still make a request, so the logical clocks matter.
 }
 
 // visit adds a value to the hash.
@@ -41,7 +41,7 @@ func (h *hasher) world(w *world) uint64 {
 	for i := range w.places {
 		h.live = h.live || w.places[i].left > 0
 	}
-	var flight uint64 // their order means nothing
+	var flight uint64 // A sum ignores the order of the messages.
 	for _, m := range w.flight {
 		h.sum = 1
 		h.message(h, reflect.ValueOf(m).Elem())
@@ -92,14 +92,15 @@ func (h *hasher) text(s string) {
 	}
 }
 
-// plan makes the visit of a type once. Pointers are followed; those that lead back need a
-// rule. A kind of value that it does not know is an error of this package.
+// plan builds and caches the visit function of a type. It follows pointers, so cyclic pointers need
+// a rule. It panics on a kind of value that it does not support.
 func (h *hasher) plan(t reflect.Type) visit {
 	if v, ok := h.plans[t]; ok {
 		return v
 	}
 	var made visit
-	h.plans[t] = func(h *hasher, v reflect.Value) { made(h, v) } // for types that hold themselves
+	// This placeholder supports recursive types.
+	h.plans[t] = func(h *hasher, v reflect.Value) { made(h, v) }
 	made = h.make(t)
 	h.plans[t] = made
 	return made
@@ -197,7 +198,7 @@ func (h *hasher) makeMap(t reflect.Type) visit {
 	}
 }
 
-// instant counts from the present. Zero means none, and one that never comes stays so.
+// instant hashes an instant relative to the present. Zero and "forever" are hashed as they are.
 func instant(h *hasher, v reflect.Value) {
 	switch at := v.Int(); at {
 	case 0, math.MaxInt64:
@@ -207,8 +208,8 @@ func instant(h *hasher, v reflect.Value) {
 	}
 }
 
-// order is for the timestamp of a request. Once nobody will ask any more they are
-// compared with each other only.
+// order hashes the timestamp of a request. Once no more requests will be made, only the relative
+// order of timestamps matters.
 func order(h *hasher, v reflect.Value) {
 	if h.live || v.Int() == 0 {
 		instant(h, v)
@@ -221,26 +222,28 @@ func order(h *hasher, v reflect.Value) {
 	}
 }
 
-// clock is for what decides the timestamps of further requests, and nothing else: it
-// means nothing when there are none.
+// clock hashes a value that affects only the timestamps of future requests. It is ignored if there
+// will be none.
 func clock(h *hasher, v reflect.Value) {
 	if h.live {
 		instant(h, v)
 	}
 }
 
-// ahead is for an instant that means nothing once it is more than 4T ago.
+// ahead hashes an instant that is irrelevant once it is more than 4T in the past.
 func ahead(h *hasher, v reflect.Value) { h.add(uint64(max(v.Int()-int64(h.now), -4*int64(ttl)))) }
 
-// days is for wall clocks: all that show the same day agree.
+// days hashes a wall clock by its day.
 func days(h *hasher, v reflect.Value) { h.add(uint64(v.Int() / day)) }
 
-// hashRules returns the fields that are left out (nil) or hashed in a special way. The keys have the form "type.field".
+// hashRules returns the fields that are left out (nil) or hashed in a special way. The keys have
+// the form "type.field".
 func hashRules() map[string]visit {
 	rules := map[string]visit{
-		"hybridClock.clock":        clock,
-		"Message.Timestamp":        clock,
-		"Message.Wall":             days, // Only restarted members have wall clocks that are behind, by a day.
+		"hybridClock.clock": clock,
+		"Message.Timestamp": clock,
+		// Only restarted members have wall clocks that are behind, by a day.
+		"Message.Wall":             days,
 		"peer.wallOffset":          days,
 		"hybridClock.wallOffset":   days,
 		"hybridClock.agreedOffset": days,
@@ -254,7 +257,8 @@ func hashRules() map[string]visit {
 			rules[field] = nil
 		}
 	}
-	// These fields matter only in situations that no world has: two processes with one name, wrong send times, or different lease TTLs.
+	// These fields matter only in situations that no world has: two processes with one name, wrong
+	// send times, or different lease TTLs.
 	skip("peer.lastAckSent", "session.sentAt", "session.openedAt", "session.echoed", "member.started")
 	// These fields point to state that is hashed elsewhere.
 	skip("sessionTable.byName", "callTable.byID", "caller.local", "localLock.req", "queuedRequest.session")
@@ -285,7 +289,8 @@ func hashRules() map[string]visit {
 
 func nameOf(h *hasher, v reflect.Value) { h.text(v.Elem().FieldByName("name").String()) }
 
-// entryOf names a request at a member, which is hashed with its session.
+// entryOf hashes the identity of a request at a member. The request's content is hashed with its
+// session.
 func entryOf(h *hasher, v reflect.Value) {
 	if v.IsNil() {
 		h.add(0)
@@ -295,7 +300,7 @@ func entryOf(h *hasher, v reflect.Value) {
 	h.add(v.Elem().FieldByName("id").Uint())
 }
 
-// timersOf hashes what is to be done, in order.
+// timersOf hashes the pending timers in the order in which they fire.
 func timersOf(h *hasher, v reflect.Value) {
 	type due struct {
 		at    int64

@@ -10,8 +10,7 @@ import (
 	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
-// futures returns the hashes of all states that can come next, and of those after them
-// down to depth.
+// futures returns the hashes of all states that are reachable within depth steps.
 func (s *search) futures(w *world, depth int) map[uint64]int {
 	all := map[uint64]int{}
 	for _, c := range w.choices() {
@@ -35,11 +34,11 @@ func (w *world) after(p Path) *world {
 	return v
 }
 
-// compareMerged searches, holds every so many pairs of states that are taken for one against
-// each other, and stops doing so at the first whose futures differ.
+// compareMerged runs a search and compares the futures of a sample of the state pairs that it
+// merges. It stops comparing at the first pair whose futures differ.
 func compareMerged(sc Scenario, depth, every int, change func(h *hasher)) (compared, differ int, first [2]Path) {
 	s := newSearch(sc)
-	other := newSearch(sc) // whose hash is always right
+	other := newSearch(sc) // This search always uses the correct hash.
 	if change != nil {
 		s.hash = newHasher()
 		change(s.hash)
@@ -61,7 +60,7 @@ func compareMerged(sc Scenario, depth, every int, change func(h *hasher)) (compa
 	return compared, differ, first
 }
 
-// TestHashIsHonest: what is taken for one state has one future.
+// States with the same hash must have the same futures.
 func TestHashIsHonest(t *testing.T) {
 	for _, name := range []string{"order3", "again3", "wakes3", "sleep2", "restart3", "tokens3", "late2", "former1"} {
 		sc := scenario(t, name)
@@ -75,7 +74,7 @@ func TestHashIsHonest(t *testing.T) {
 	}
 }
 
-// TestDishonestHashIsSeen: a field that is forgotten shows.
+// Leaving an important field out of the hash must be detected.
 func TestDishonestHashIsSeen(t *testing.T) {
 	for _, field := range []string{"request.progress", "session.lastHeard", "peerTable.peers"} {
 		forget := func(h *hasher) {
@@ -89,7 +88,7 @@ func TestDishonestHashIsSeen(t *testing.T) {
 	}
 }
 
-// TestHashRulesAreUsed: a field that was renamed must be looked at anew.
+// Every hash rule must name an existing field, so that a renamed field is reconsidered.
 func TestHashRulesAreUsed(t *testing.T) {
 	h := newHasher()
 	for _, rule := range slices.Sorted(maps.Keys(h.rules)) {
@@ -99,7 +98,7 @@ func TestHashRulesAreUsed(t *testing.T) {
 	}
 }
 
-// TestTwinSharesNothing: the original of a twin, and its twin, can go their ways.
+// A node and its clone must share no mutable memory.
 func TestTwinSharesNothing(t *testing.T) {
 	sc := scenario(t, "restart3")
 	sc.Tokens = true
@@ -135,7 +134,7 @@ func TestTwinSharesNothing(t *testing.T) {
 	}
 }
 
-// pointers collects what a core can change through a pointer, a map or a slice.
+// pointers collects the memory that a core can modify through pointers, maps and slices.
 func pointers(v reflect.Value, where string, all map[uintptr]string) {
 	switch v.Kind() {
 	case reflect.Pointer, reflect.Map:
@@ -144,10 +143,11 @@ func pointers(v reflect.Value, where string, all map[uintptr]string) {
 		}
 		all[v.Pointer()] = where
 	case reflect.Slice:
-		if v.Len() == 0 { // Clone keeps no room
+		if v.Len() == 0 { // Clone does not preserve spare capacity.
 			return
 		}
-		all[v.Pointer()+1] = where // its first element may be what another pointer points to
+		// The offset distinguishes the slice from a pointer to its first element.
+		all[v.Pointer()+1] = where
 	default:
 	}
 	switch v.Kind() {
@@ -158,8 +158,10 @@ func pointers(v reflect.Value, where string, all map[uintptr]string) {
 	case reflect.Struct:
 		for i := range v.NumField() {
 			switch name := v.Type().Name() + "." + v.Type().Field(i).Name; name {
-			case "shared.cfg", "peerTable.index", "shared.spelled", "list.names", "list.peers", "list.trees", "request.tree": // never changed, or all alike
-			case "outbox.out", "shared.inbox", "requestTable.free", "requestTable.marked", "caller.reported": // dropped, or replaced as a whole
+			// These fields are immutable.
+			case "shared.cfg", "peerTable.index", "shared.spelled", "list.names", "list.peers", "list.trees", "request.tree":
+			// These fields are dropped or replaced as a whole.
+			case "outbox.out", "shared.inbox", "requestTable.free", "requestTable.marked", "caller.reported":
 			default:
 				pointers(v.Field(i), name, all)
 			}

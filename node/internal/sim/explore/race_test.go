@@ -2,6 +2,6 @@
 
 package explore
 
-// underRace shortens the tests: a search has one goroutine, in which the race detector
-// finds nothing and takes ten times as long.
+// underRace shortens the tests. A search uses one goroutine, so the race detector finds nothing and
+// makes it ten times slower.
 const underRace = true

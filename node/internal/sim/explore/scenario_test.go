@@ -1,41 +1,31 @@
-// Package explore searches small clusters of protocol cores exhaustively: every order in
-// which messages arrive, a few of them lost or doubled, time that moves to the next
-// moment at which a node has something to do, a node that sleeps until a session is
-// over, a member that restarts with nothing in memory, a node that is cut off. A
-// simulator tries what chance gives it; this package tries everything, to a depth.
+// Package explore model-checks small clusters of real protocol cores. It tries every order of
+// message deliveries, combined with a bounded number of lost or duplicated messages, timer
+// expirations, pauses, crashes and partitions. The simulator samples long runs at random, whereas
+// this package covers all short runs.
 //
 // # The search
 //
-// A [Scenario] says how many members there are, who asks, and how many faults of each
-// kind may come. A state is all cores and all messages under way. The search goes
-// through the states breadth first, so that the first failure has the shortest trace,
-// and visits each state once: two are the same when their hashes are. A state is not
-// kept but made again from the choices that lead to it.
+// A [Scenario] defines the members, the requesters, and how many faults of each kind may occur. A
+// state consists of all cores and all messages in flight. The search is breadth-first, so the first
+// violation has a shortest trace. It visits each state once, and identifies states by their hash.
+// States are not stored but rebuilt from the choices that lead to them.
 //
-// The hash goes over all fields of a core by reflection, so that none can be forgotten;
-// those that are left out, and those that are compared otherwise, stand in a table
-// with the reason ([hashRules]). Instants count relative to the present. TestHashIsHonest
-// holds the futures of states against each other that were taken for the same.
+// The hash visits all fields of a core by reflection, so that no field can be forgotten.
+// [hashRules] lists the exceptions with their reasons. TestHashIsHonest checks that states with
+// equal hashes have equal futures.
 //
 // # What is checked
 //
-// In every state: no two nodes hold at one instant, no two count a grant of one member,
-// tokens rise, nothing panics. From each state with nothing under way, and from a part
-// of the others, faults stop and time goes on, with the same checks: whoever waits must
-// get the lock, and gives it back at once.
+// In every state, no two nodes hold the lock, no two nodes count a grant of the same member, tokens
+// rise, and nothing panics. Liveness is checked from every state without messages in flight, and
+// from a sample of the others: the faults stop, time advances, and every waiter must acquire the
+// lock.
 //
 // # What is left out
 //
-// All clocks run alike. KeepAlives and their answers arrive at once unless the scenario
-// says otherwise; while a node sleeps everything that is sent meanwhile among the others
-// arrives at once too. The simulator of node/internal/sim has all of this.
-//
-//	scenario.go  what is searched
-//	search.go    Search: breadth first
-//	world.go     a state and what can happen in it
-//	time.go      how time goes on
-//	hash.go      when two states are the same
-//	trace.go     a failure for people
+// All clocks run at the same rate. KeepAlives and their replies arrive at once unless the scenario
+// says otherwise. While a node is paused, messages between the other nodes also arrive at once. The
+// simulator in the parent package covers these cases.
 package explore
 
 import (
@@ -47,37 +37,37 @@ import (
 	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
-// Scenario is what is searched. The numbers of events are bounds for one path.
+// Scenario defines a search. The numbers of faults are upper bounds for one path.
 type Scenario struct {
 	Name       string
-	Members    int   // every lock has the same root: there is no rotation
-	Clients    int   // nodes after the members that are none
-	Requesters []int // by number
-	Locks      int   // how often each of them asks
-	Depth      int   // how many things happen on one path, without -depth
+	Members    int   // All locks have the same root.
+	Clients    int   // The number of clients, which are numbered after the members.
+	Requesters []int // The numbers of the nodes that request the lock.
+	Locks      int   // How often each requester requests the lock.
+	Depth      int   // The length of a path, unless -depth overrides it.
 
 	TreeOnly   bool
-	Eager      bool // locks are kept from the first Unlock on (R51)
-	Tokens     bool // every holder asks for one
-	KeepAlives bool // KeepAlives and answers are delivered in every order too
-	WallBack   bool // the wall clock of a member that restarts is a day behind, so it is below its former incarnation
+	Eager      bool // Locks are cached from the first Unlock on (R51).
+	Tokens     bool // Every holder requests a token.
+	KeepAlives bool // Heartbeats are also delivered in every order.
+	WallBack   bool // A restarted member's wall clock is a day behind, so its incarnation falls.
 
-	Wakes    int // time goes on to the next moment at which some node is due
-	Sleeps   int // a node, or nobody, sleeps until just before, or just after, a session or quarantine ends
-	Lost     int // messages
-	Doubled  int // messages
-	Restarts int // with nothing in memory
-	Cuts     int // of one node from all others, for as long as it likes
+	Wakes    int // How often time advances to the next timer.
+	Sleeps   int // How often time advances to the end of a session or a quarantine.
+	Lost     int // The number of lost messages.
+	Doubled  int // The number of duplicated messages.
+	Restarts int // The number of restarts without any state.
+	Cuts     int // How often one node is partitioned from all others.
 	Relists  int // nodes that get the list Next: while they run, unless they join or leave by it
 	Next     []string
-	Cancels  int // callers that give up
+	Cancels  int // The number of canceled calls.
 
-	Sleepers []int              // who may sleep, -1: nobody does while time goes on; nil: all
-	Victims  []int              // who may restart or be cut off; nil: all
-	Always   []node.MessageType // messages of these types are always lost, but not after the faults
+	Sleepers []int              // The nodes that may be paused. Nil means all, and -1 means none.
+	Victims  []int              // The nodes that may restart or be partitioned. Nil means all.
+	Always   []node.MessageType // These message types are always lost until the faults end.
 
 	Fault mutant.Set
-	Skip  Kind // a check that is not made, to see that it is this one that fails
+	Skip  Kind // A check to disable, so that a test can exercise another one.
 }
 
 // Kind is a check that can fail.
@@ -93,26 +83,26 @@ const (
 	Panic      Kind = "panic"
 )
 
-// Violation is a promise that was not kept.
+// Violation describes a failed check.
 type Violation struct {
 	Kind Kind
 	Text string
 }
 
-// Result is what a search found.
+// Result is the outcome of a search.
 type Result struct {
-	States      int // different ones
+	States      int // The number of distinct states.
 	Transitions int
-	Endings     int // states from which time went on until all were served
-	Depth       int // that was reached
+	Endings     int // The number of states from which liveness was checked.
+	Depth       int // The depth that was reached.
 	Closed      bool
-	Queue       int // most states that waited to be looked at
-	Flight      int // most messages under way at once
+	Queue       int // The maximum length of the search queue.
+	Flight      int // The maximum number of messages in flight.
 	Violation   *Violation
-	Path        Path // to the violation
+	Path        Path // The path to the violation.
 }
 
-// String is one line.
+// String summarizes the result on one line.
 func (r *Result) String() string {
 	closed := ""
 	if r.Closed {
@@ -122,10 +112,10 @@ func (r *Result) String() string {
 		r.States, r.Transitions, r.Endings, r.Depth, closed, r.Queue, r.Flight)
 }
 
-// Path is the numbers of the choices made, one after the other.
+// Path is a sequence of choices, each identified by its index.
 type Path []uint8
 
-// String is the form of the flag -path.
+// String formats the path for the flag -path.
 func (p Path) String() string {
 	parts := make([]string, len(p))
 	for i, c := range p {
@@ -134,7 +124,7 @@ func (p Path) String() string {
 	return strings.Join(parts, ".")
 }
 
-// ParsePath reads what String wrote.
+// ParsePath parses the result of String.
 func ParsePath(text string) (Path, error) {
 	var p Path
 	for part := range strings.SplitSeq(text, ".") {
@@ -147,24 +137,24 @@ func ParsePath(text string) (Path, error) {
 	return p, nil
 }
 
-// Scenarios are what is searched, with depths for a few seconds in all.
+// Scenarios returns all scenarios. Their default depths keep each search to a few seconds.
 func Scenarios() []Scenario {
 	members, clients := []int{0, 2}, []int{2, 3}
-	// What is only told, or asked again, is not waited for.
+	// These messages only inform or retry, so dropping them shrinks the search.
 	talk := []node.MessageType{node.MsgQueued, node.MsgValidate, node.MsgValidateReply}
 	return []Scenario{
-		// To the end: there are no other orders.
+		// These scenarios are searched completely.
 		{Name: "order2", Members: 2, Requesters: []int{0, 1}, Locks: 1, Depth: 30},
 		{Name: "order3", Members: 3, Requesters: members, Locks: 1, Depth: 30},
 		{Name: "orderTree3", Members: 3, Requesters: members, Locks: 1, TreeOnly: true, Depth: 30},
-		// Lost and doubled messages, callers that give up, callers that come again.
+		// These scenarios lose and duplicate messages, cancel calls, and repeat calls.
 		{Name: "faults2", Members: 2, Requesters: []int{0, 1}, Locks: 1, Lost: 1, Doubled: 1, Cancels: 1, Depth: 6},
 		{Name: "faults3", Members: 3, Requesters: members, Locks: 1, Lost: 1, Doubled: 1, Cancels: 1, Depth: 7},
 		{Name: "again2", Members: 2, Requesters: []int{0, 1}, Locks: 2, Depth: 8},
 		{Name: "again3", Members: 3, Requesters: members, Locks: 2, Depth: 11},
 		{Name: "clients2", Members: 2, Clients: 2, Requesters: clients, Locks: 1, Lost: 1, Doubled: 1, Depth: 6},
 		{Name: "third1", Members: 1, Clients: 3, Requesters: []int{1, 2, 3}, Locks: 1, Doubled: 1, Always: talk, Depth: 9},
-		// Time, sleep, restarts, cuts.
+		// These scenarios add timers, pauses, restarts and partitions.
 		{Name: "wakes2", Members: 2, Requesters: []int{0, 1}, Locks: 1, Wakes: 3, Lost: 1, Depth: 6},
 		{Name: "wakes3", Members: 3, Requesters: members, Locks: 1, Wakes: 3, Lost: 1, Depth: 6},
 		{Name: "sleep2", Members: 2, Requesters: []int{0, 1}, Locks: 1, Wakes: 1, Sleeps: 2, Depth: 4},
@@ -176,7 +166,7 @@ func Scenarios() []Scenario {
 		{Name: "cut2", Members: 2, Requesters: []int{0, 1}, Locks: 1, Wakes: 1, Sleeps: 1, Cuts: 1, Depth: 4},
 		{Name: "cut3", Members: 3, Requesters: members, Locks: 1, Wakes: 1, Sleeps: 1, Cuts: 1, Depth: 4},
 		{Name: "tokens3", Members: 3, Requesters: members, Locks: 1, Tokens: true, WallBack: true, Wakes: 1, Sleeps: 1, Restarts: 1, Depth: 4},
-		// The same with a profile, and deeper.
+		// These scenarios restrict the faults in order to search deeper.
 		{
 			Name: "quarantine3", Members: 3, Requesters: members, Locks: 1, Wakes: 1, Sleeps: 1, Restarts: 1,
 			Sleepers: []int{0}, Victims: []int{1}, Always: talk, Depth: 5,
@@ -198,7 +188,7 @@ func Scenarios() []Scenario {
 		{Name: "leave2", Members: 2, Requesters: []int{0, 1}, Locks: 1, Next: []string{"a"}, Relists: 1, Victims: []int{0}, Sleeps: 2, Sleepers: []int{-1}, Always: talk, Depth: 6},
 		{Name: "leave4", Members: 4, Requesters: []int{0, 3}, Locks: 1, Next: strings.Fields("a b c"), Relists: 2, Cuts: 1, Always: talk, Depth: 4},
 		{Name: "replace3", Members: 3, Clients: 1, Requesters: members, Locks: 1, Next: strings.Fields("b c d"), Relists: 3, Sleeps: 1, Sleepers: []int{-1}, Always: talk, Depth: 4},
-		// Nodes keep the lock between their callers.
+		// In these scenarios nodes cache the lock between callers.
 		{Name: "kept3", Members: 3, Requesters: members, Locks: 2, Eager: true, Depth: 11},
 		{Name: "keptFaults3", Members: 3, Requesters: members, Locks: 2, Eager: true, Lost: 1, Doubled: 1, Wakes: 1, Depth: 6},
 		{Name: "keptTokens3", Members: 3, Requesters: members, Locks: 2, Eager: true, Tokens: true, Depth: 10},
@@ -214,7 +204,7 @@ func Scenarios() []Scenario {
 			Name: "keptRestart1", Members: 1, Clients: 2, Requesters: []int{1, 2}, Locks: 2, Eager: true, Sleeps: 1, Restarts: 1,
 			Sleepers: []int{-1}, Victims: []int{0}, Always: talk, Depth: 8,
 		},
-		// KeepAlives and their answers in every order.
+		// These scenarios also reorder heartbeats.
 		{
 			Name: "late1", Members: 1, Clients: 1, Requesters: []int{1}, Locks: 1, KeepAlives: true, Wakes: 3, Sleeps: 1,
 			Sleepers: []int{1}, Depth: 8,

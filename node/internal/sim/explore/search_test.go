@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// step is how a state was first reached: by a choice in another one.
+// step records how a state was first reached: by which choice from which state.
 type step struct {
 	from   uint32
 	choice uint8
@@ -15,21 +15,20 @@ type step struct {
 type search struct {
 	first  *world
 	hash   *hasher
-	seen   map[uint64]uint32 // hash to step
+	seen   map[uint64]uint32 // The index of the step for each hash.
 	steps  []step
 	result Result
-	last   Path     // to the state that was looked at last
-	worlds []*world // on that path; the next one has most of it in common
-	// merged is told of every state that is reached again, for TestHashIsHonest.
+	last   Path     // The path to the most recently expanded state.
+	worlds []*world // The worlds on that path, most of which the next path shares.
+	// merged is called for every state that is reached again. TestHashIsHonest uses it.
 	merged func(a, b Path)
 }
 
-// leafPart is the part of the states with messages under way from which time goes on to
-// the end, as a divisor.
+// Liveness is checked from one in leafPart of the states that have messages in flight.
 const leafPart = 8
 
-// Search visits every state that is at most depth choices away, or as many as limit
-// allows, and stops at the first violation, which is one with the shortest path.
+// Search visits every state within depth choices, up to limit states. It stops at the first
+// violation, which has a shortest path.
 func Search(sc Scenario, depth, limit int) *Result {
 	return newSearch(sc).run(depth, limit)
 }
@@ -132,5 +131,5 @@ func (s *search) path(at uint32) Path {
 	return p
 }
 
-// NoLimit is a limit for Search.
+// NoLimit lets Search visit any number of states.
 const NoLimit = math.MaxInt

@@ -18,9 +18,9 @@ const (
 	actLock
 	actUnlock
 	actWake
-	actSleepUntil // just before a session, or a quarantine, ends
+	actSleepUntil // Sleep until just before a session or a quarantine ends.
 	actSleepPast
-	actOversleep // a holder sleeps until just after its own deadline
+	actOversleep // A holder sleeps until just after its own deadline.
 	actRestart
 	actCut
 	actHeal
@@ -37,8 +37,8 @@ type choice struct {
 	m   *node.Message
 }
 
-// choices returns all that can happen. The order depends on nothing but the world's
-// history, so that a path can be followed again.
+// choices returns everything that can happen next. The order is deterministic, so that a path can
+// be replayed.
 func (w *world) choices() []choice {
 	cs := w.messageChoices(make([]choice, 0, 16))
 	for i := range w.nodes {
@@ -101,7 +101,7 @@ func (w *world) messageChoices(cs []choice) []choice {
 	return cs
 }
 
-// do makes a choice happen.
+// do applies a choice.
 func (w *world) do(c choice) {
 	if w.log != nil {
 		w.tell("%v  %s", moment(w.now), w.name(c))
@@ -176,7 +176,7 @@ func (w *world) unlock(i int) {
 	w.call(i, func(c *node.Node) { c.Unlock(w.now, p.call) })
 }
 
-// nextWake is when the first node that is awake is due.
+// nextWake returns when the first node that is not paused is due.
 func (w *world) nextWake() node.Instant {
 	next := node.Instant(math.MaxInt64)
 	for i := range w.nodes {
@@ -187,8 +187,8 @@ func (w *world) nextWake() node.Instant {
 	return next
 }
 
-// tick wakes all nodes that are awake: a driver may do so at any time. Their order does
-// not matter, as no message comes in between.
+// tick ticks all nodes that are not paused, which a driver may do at any time. The order does not
+// matter, because no message is delivered in between.
 func (w *world) tick() {
 	for i := range w.nodes {
 		if i != w.asleep {
@@ -197,7 +197,7 @@ func (w *world) tick() {
 	}
 }
 
-// runUntil lets time go on with a good network.
+// runUntil advances the time with a perfect network.
 func (w *world) runUntil(end node.Instant) {
 	for w.violation == nil {
 		at := w.nextWake()
@@ -211,9 +211,9 @@ func (w *world) runUntil(end node.Instant) {
 	w.now = max(w.now, end)
 }
 
-// sleep lets time go on until a member that is awake ends a session, or its quarantine.
-// Meanwhile who does nothing, and what is sent among the others arrives at once; what was
-// under way stays so. Without such a moment 2T pass.
+// sleep pauses a node until a running member ends a session or its quarantine, or for 2T if no
+// member does. New messages between the other nodes arrive at once, and messages already in flight
+// stay in flight.
 func (w *world) sleep(who int, past bool) {
 	w.rush, w.asleep = true, who
 	defer func() { w.rush, w.asleep = false, -1 }()
@@ -245,11 +245,11 @@ func (w *world) nextEnd() node.Instant {
 	return next
 }
 
-// endBound is how long all may take to be served once nothing fails any more.
+// endBound is the time within which all waiters must be served after the faults end.
 const endBound = 12 * ttl
 
-// goOn ends all faults, delivers what is under way, and lets time go on until everybody
-// who waits has had the lock, and has given it back.
+// goOn ends all faults, delivers the messages in flight, and advances the time until every waiter
+// has acquired and released the lock.
 func (w *world) goOn() *Violation {
 	w.tell("%v  faults end, time goes on", moment(w.now))
 	w.cut, w.rush, w.over = -1, true, true

@@ -8,8 +8,8 @@ import (
 	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
-// Replay follows a path and returns what happened in it, a line each, and the violation
-// at its end or in what comes after it.
+// Replay follows a path and returns one line for each event. It also returns the violation at the
+// end of the path or in the liveness check after it.
 func Replay(sc Scenario, p Path) (lines []string, v *Violation) {
 	w := begin(sc)
 	w.log = func(format string, args ...any) { lines = append(lines, fmt.Sprintf(format, args...)) }
@@ -24,7 +24,7 @@ func Replay(sc Scenario, p Path) (lines []string, v *Violation) {
 	return lines, w.violation
 }
 
-// Report is what a person wants to know of a failure.
+// Report formats a failure, with its trace and the command that replays it.
 func Report(sc Scenario, r *Result) string {
 	lines, v := Replay(sc, r.Path)
 	if v == nil {
@@ -40,7 +40,7 @@ func Report(sc Scenario, r *Result) string {
 	return fmt.Sprintf("%s: %s: %s\n%s\nreplay: %s -path=%v", sc.Name, v.Kind, v.Text, strings.Join(lines, "\n"), command, r.Path)
 }
 
-// name shows a choice.
+// name describes a choice.
 func (w *world) name(c choice) string {
 	who := "nobody"
 	if c.who >= 0 {
@@ -79,7 +79,7 @@ func (w *world) name(c choice) string {
 	return "unknown"
 }
 
-// describe shows a message with the times that the search turns on.
+// describe formats a message with the times that affect the search.
 func describe(m *node.Message) string {
 	text := fmt.Sprintf("%s -> %s  %v  ", m.From, m.To, m)
 	if m.Type.FromMember() {
@@ -88,7 +88,7 @@ func describe(m *node.Message) string {
 	return text + fmt.Sprintf("(sent %v)", moment(m.Sent))
 }
 
-// faultNames returns the names of the faults, for the flag -fault.
+// faultNames returns the names of the scenario's mutants, for the flag -mutant.
 func (sc *Scenario) faultNames() string {
 	var names []string
 	for _, f := range mutant.All() {

@@ -12,16 +12,16 @@ const (
 	maxNodes = 4
 	lockName = "L"
 
-	// ttl is T; all fractions of it that the core uses are whole.
+	// ttl is chosen so that all fractions that the core uses are whole numbers.
 	ttl   = 2400 * node.Millisecond
-	drift = 100_000 // d in parts per million
+	drift = 100_000 // The drift bound in parts per million.
 
 	startOfTime = node.Instant(1000 * node.Second)
 	wallStart   = int64(1_700_000_000) * int64(node.Second)
 	day         = 24 * 3600 * int64(node.Second)
 )
 
-// want is what the caller of a node does.
+// want is the state of a node's caller.
 type want uint8
 
 const (
@@ -32,46 +32,45 @@ const (
 
 // place is a node and its caller.
 type place struct {
-	core     *node.Node // shared with other worlds unless own
+	core     *node.Node // The core is shared with other worlds until it is modified.
 	own      bool
-	life     int64 // counts the starts
+	life     int64 // The number of starts.
 	relisted bool  // has the list Next
 
 	want     want
-	left     int // how often it will ask
+	left     int // The number of calls that the node will still make.
 	call     node.CallID
-	deadline node.Instant // of its lease, as far as it knew when it last ran
+	deadline node.Instant // The lease's deadline when the node last ran.
 
-	sum     uint64 // hash of core
+	sum     uint64 // The cached hash of the core.
 	sumAt   node.Instant
 	sumLive bool
 }
 
-// world is a state: the cores, what is under way, and which faults may still come. Worlds
-// share what they have not changed.
+// world is one state of the search: the cores, the messages in flight, and the remaining faults.
+// Worlds share the parts that they have not changed.
 type world struct {
 	sc     *Scenario
 	now    node.Instant
-	nodes  int // members and clients
+	nodes  int // The number of members and clients.
 	names  [maxNodes]string
 	places [maxNodes]place
-	flight []*node.Message // never changed once sent
-	left   Scenario        // the faults that may still come
-	cut    int             // the node that is cut off, -1: none
-	asleep int             // the node that sleeps now, -1: none; only within time
+	flight []*node.Message // Messages are immutable once sent.
+	left   Scenario        // The faults that may still occur.
+	cut    int             // The partitioned node, or -1.
+	asleep int             // The node that is paused during the current choice, or -1.
 	calls  node.CallID
-	times  []node.Timestamp // of all requests, sorted
-	token  uint64           // highest fixed
+	times  []node.Timestamp // The sorted timestamps of all requests.
+	token  uint64           // The highest committed token.
 
-	over      bool // there are no more faults
-	rush      bool // all that is sent arrives at once
+	over      bool // The faults have ended.
+	rush      bool // All messages arrive at once.
 	prompt    []*node.Message
 	violation *Violation
 	log       func(format string, args ...any)
 }
 
-// begin returns a cluster that has run for long enough: nobody is quarantined, and all
-// know each other's votes and floors.
+// begin returns a cluster whose quarantine is over and whose votes and high-water marks are known.
 func begin(sc Scenario) *world {
 	if sc.Eager {
 		sc.Fault = sc.Fault.With(mutant.EagerCaching)
@@ -138,7 +137,7 @@ func (w *world) fork() *world {
 	return v
 }
 
-// call calls a core and takes what it leaves.
+// call calls a core and collects its output.
 func (w *world) call(i int, f func(c *node.Node)) {
 	if w.violation != nil {
 		return
@@ -176,8 +175,8 @@ func (w *world) collect(i int) {
 	}
 }
 
-// renew asks a core until when it holds. A lease whose deadline has passed, though its
-// owner slept, is over for good.
+// renew updates the deadline of a lease. A lease whose deadline has passed must stay lost, even if
+// its holder was paused.
 func (w *world) renew(p *place, name string) {
 	until, _ := p.core.Deadline(w.now, p.call)
 	if p.deadline <= w.now && until > w.now {
@@ -187,7 +186,7 @@ func (w *world) renew(p *place, name string) {
 	p.deadline = until
 }
 
-// happened takes an event. It reports whether the core was called.
+// happened handles an event, and reports whether it called the core.
 func (w *world) happened(p *place, name string, e *node.Event) bool {
 	switch e.Type {
 	case node.EventAcquired:
@@ -196,7 +195,7 @@ func (w *world) happened(p *place, name string, e *node.Event) bool {
 		if w.sc.Tokens {
 			p.core.RequestToken(w.now, p.call)
 		}
-		return true // the deadline may have moved since
+		return true // The deadline may have moved since the event.
 	case node.EventLost, node.EventFailed:
 		w.tell("    %s has LOST the lock, or failed", name)
 		p.want = idle
@@ -211,7 +210,7 @@ func (w *world) happened(p *place, name string, e *node.Event) bool {
 	return false
 }
 
-// post puts a message under way, or onto the list of those that arrive at once.
+// post puts a message in flight, or schedules it for immediate delivery.
 func (w *world) post(m *node.Message) {
 	keeps := m.Type.IsHeartbeat()
 	from, to := w.index(m.From), w.index(m.To)
@@ -230,7 +229,7 @@ func (w *world) post(m *node.Message) {
 
 func (w *world) index(name string) int { return int(name[0] - 'a') }
 
-// settle delivers what arrives at once.
+// settle delivers the messages that arrive at once.
 func (w *world) settle() {
 	for len(w.prompt) > 0 && w.violation == nil {
 		m := w.prompt[0]
@@ -257,15 +256,15 @@ func (w *world) tell(format string, args ...any) {
 	}
 }
 
-// tellMessage leaves out KeepAlives that arrive at once.
+// tellMessage traces a message, unless it is a heartbeat that arrives at once.
 func (w *world) tellMessage(what string, m *node.Message) {
 	if w.log != nil && (w.sc.KeepAlives || !m.Type.IsHeartbeat()) {
 		w.log("%s%s", what, describe(m))
 	}
 }
 
-// judge checks what must be true at every instant. A node that sleeps holds, and counts
-// grants, until its own clock says that they are over.
+// judge checks the invariants. A paused node still holds its lease and counts its grants until they
+// expire on its own clock.
 func (w *world) judge() {
 	for i := range w.nodes {
 		for j := range i {
@@ -276,7 +275,7 @@ func (w *world) judge() {
 
 func (w *world) judgePair(p, q *place, first, second string) {
 	if p.core == nil || q.core == nil {
-		return // the cluster is just being started
+		return // The cluster is still being started.
 	}
 	if p.want == holding && q.want == holding && p.deadline > w.now && q.deadline > w.now {
 		w.fail(TwoHolders, "%s holds until %v and %s until %v", first, moment(p.deadline), second, moment(q.deadline))
@@ -291,7 +290,7 @@ func (w *world) judgePair(p, q *place, first, second string) {
 	}
 }
 
-// moment is an instant that is shown as what has passed since the start.
+// moment is an instant that prints as the time since the start.
 type moment node.Instant
 
 func (m moment) String() string {
