@@ -24,8 +24,8 @@ func (c *cluster) take(name, lock string, times int, opt CallOptions) int {
 	return total
 }
 
-// keeper returns a cluster of three in which a has just cached the lock L.
-func keeper(t *testing.T) *cluster {
+// cachingCluster returns a cluster of three in which a has just cached the lock L.
+func cachingCluster(t *testing.T) *cluster {
 	t.Helper()
 	c := readyCluster(t, 3, nil)
 	if got := c.take("a", "L", 8, CallOptions{}); got != 8*3-1 {
@@ -35,7 +35,7 @@ func keeper(t *testing.T) *cluster {
 }
 
 func TestR51_KeptLockTakesNoMessage(t *testing.T) {
-	c := keeper(t)
+	c := cachingCluster(t)
 	for i := range 100 {
 		c.run(oneT/24 - 1)
 		if got := c.take("a", "L", 1, CallOptions{Try: i%2 == 0}); got != 0 {
@@ -55,7 +55,7 @@ func TestR51_KeptLockTakesNoMessage(t *testing.T) {
 }
 
 func TestR51_EachCallerGetsAHigherToken(t *testing.T) {
-	c := keeper(t)
+	c := cachingCluster(t)
 	var last uint64
 	for range 3 {
 		call := c.lock("a", "L")
@@ -105,7 +105,7 @@ func TestR51_StopsRelease(t *testing.T) {
 	for name, stop := range map[string]func(*Node, Instant){
 		"Shutdown": (*Node).Shutdown, "Suspend": func(n *Node, now Instant) { n.Suspend(now) },
 	} {
-		c := keeper(t)
+		c := cachingCluster(t)
 		stop(c.nodes["a"], c.clock("a"))
 		if out := c.nodes["a"].TakeOutput().Messages; len(to(out, "b", MsgRelease)) != 1 {
 			t.Errorf("%s sends %v, want a Release", name, shows(out))
@@ -141,7 +141,7 @@ func TestR52_KeptLockGoesToWhoAsks(t *testing.T) {
 		"Validate is lost": {[]MessageType{MsgValidate}, oneT/24 + 2*Millisecond},
 	} {
 		for _, try := range []bool{false, true} {
-			c := keeper(t)
+			c := cachingCluster(t)
 			c.filter = losing(tc.lost...)
 			call := c.lockWith("c", "L", CallOptions{Try: try})
 			c.run(tc.after - 1)
@@ -171,7 +171,7 @@ func TestR52_CountBeginsAnew(t *testing.T) {
 		"kept in vain": func(*cluster) {},
 		"asked back":   func(c *cluster) { c.take("c", "L", 1, CallOptions{}) },
 	} {
-		c := keeper(t)
+		c := cachingCluster(t)
 		end(c)
 		c.run(oneT)
 		if got := c.take("a", "L", 20, CallOptions{}); got != 8*3-1 {

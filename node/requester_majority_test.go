@@ -2,9 +2,9 @@ package node
 
 import "testing"
 
-// says reports whether the latest KeepAlive to a member requests majority votes, and whether there
+// requestsMajority reports whether the latest KeepAlive to a member requests majority votes, and whether there
 // was a KeepAlive at all.
-func says(out []Message, name string) (need, said bool) {
+func requestsMajority(out []Message, name string) (need, said bool) {
 	for _, m := range out {
 		if m.Type == MsgKeepAlive && m.To == name {
 			need, said = m.NeedMajority, true
@@ -20,21 +20,21 @@ func TestR33_AsksForVotesWhileNoTreeQuorumIsUp(t *testing.T) {
 	s.lock(1, CallOptions{})
 	for _, name := range []string{"d", "b"} {
 		s.n.Hint(s.now, Hint{HintRefused, name})
-		if need, _ := says(s.n.out.Messages, "c"); need {
+		if need, _ := requestsMajority(s.n.out.Messages, "c"); need {
 			t.Fatalf("asks for the majority with %s down: a quorum of the tree is up", name)
 		}
 		s.take()
 	}
 	s.n.Hint(s.now, Hint{HintRefused, "a"}) // The whole path d, b, a is down now.
 	s.take()
-	if need, said := says(s.all, "c"); !need || !said {
+	if need, said := requestsMajority(s.all, "c"); !need || !said {
 		t.Errorf("with no path left: want it said at once, got a KeepAlive %v that asks %v", said, need)
 	}
 	if got := s.n.locals["L"].req.contacted.Len(); got != 7 {
 		t.Errorf("with no path left: %d members were asked, want all 7", got)
 	}
 	s.wait(s.n.timing.keepAliveWaiting)
-	if need, said := says(s.all, "c"); !need || !said {
+	if need, said := requestsMajority(s.all, "c"); !need || !said {
 		t.Errorf("in the next KeepAlive: %v, asks %v", said, need)
 	}
 	s.ack("c", "e", "f", "g", "d") // d is up again.
@@ -103,7 +103,7 @@ func TestR33_HolderByMajorityKeepsItsVotesFresh(t *testing.T) {
 	begin, count := s.now, 0
 	for s.now < begin.Add(s.n.timing.ttl) {
 		s.wait(s.n.NextTick().Sub(s.now))
-		if _, said := says(s.all, "c"); said {
+		if _, said := requestsMajority(s.all, "c"); said {
 			count++
 			s.ack("c", "e", "f", "g")
 		}

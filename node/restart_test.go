@@ -35,8 +35,8 @@ func (s *solo) restart(away Duration) []Message {
 	return last
 }
 
-// livingHolder is like newHolder, but with a resumable caller.
-func livingHolder(tb testing.TB) *solo {
+// resumableHolder is like newHolder, but with a resumable caller.
+func resumableHolder(tb testing.TB) *solo {
 	tb.Helper()
 	s := newHolder(tb)
 	s.n.callers.byID[1].resumable = true
@@ -44,7 +44,7 @@ func livingHolder(tb testing.TB) *solo {
 }
 
 func TestR46_OnlyLeasesThatLiveOnStay(t *testing.T) {
-	s := livingHolder(t)
+	s := resumableHolder(t)
 	if out := s.restart(0); len(out) > 0 || s.lost(1) {
 		t.Errorf("want no message and no loss, got %v", shows(out))
 	}
@@ -140,7 +140,7 @@ func TestR48_HowLongAStopWaits(t *testing.T) {
 		{"T/8 for a grant that does not come", []string{"b", "c"}, oneT / 8},
 		{"T/3 without a majority", []string{"b"}, oneT / 3},
 	} {
-		s := livingHolder(t)
+		s := resumableHolder(t)
 		s.now = s.now.Add(oneT / 32) // Even a recently renewed lease gains from the replies.
 		s.n.Drain(s.now)
 		s.one(s.take(), "c", MsgRequest)
@@ -156,7 +156,7 @@ func TestR48_HowLongAStopWaits(t *testing.T) {
 }
 
 func TestR49_UnclaimedLeaseEndsAtItsDeadline(t *testing.T) {
-	s := livingHolder(t)
+	s := resumableHolder(t)
 	until, _ := s.n.Deadline(s.now, 1)
 	for range 2 {
 		s.restart(oneT / 8)
@@ -173,7 +173,7 @@ func TestR49_UnclaimedLeaseEndsAtItsDeadline(t *testing.T) {
 }
 
 func TestR49_ClaimedLeaseGoesOn(t *testing.T) {
-	s := livingHolder(t)
+	s := resumableHolder(t)
 	s.restart(oneT / 2)
 	claimed := s.n.Claim(s.now, 1)
 	if s.waitWith(2*oneT, "a", "b"); !claimed || s.lost(1) {

@@ -1,12 +1,14 @@
-// Package quorum is the arithmetic of tree quorums: which sets of members are
-// enough to let one requester have a lock, and which of them to ask. It is pure.
-// Nothing here blocks, keeps time, logs or talks to anybody, and every value may
-// be used by any number of goroutines at once.
+// Package quorum implements the tree quorums of Agrawal and El Abbadi. It decides which sets of
+// members may grant a lock, and which of those sets is the best one to contact.
+//
+// The package performs no I/O and never blocks. All values are immutable and safe for concurrent
+// use. Of the lower-level packages of dmutex (quorum, node and transport), only this one has a
+// stable API.
 //
 // # The tree
 //
-// Members are numbered by the rank of their names in byte order, from 0. They
-// are laid out, in order, as a binary search tree. Of 1..15 (index 0..14):
+// Members are numbered from 0 in the byte order of their names, and are arranged as a binary search
+// tree. This is the tree for 15 members, labeled from 1:
 //
 //	              8
 //	      .-------+-------.
@@ -16,38 +18,38 @@
 //	.-+-.   .-+-.   .-+-.    .-+--.
 //	1   3   5   7   9   11   13   15
 //
-// Of n nodes the left subtree takes (n-1)/2, rounded up to an odd number when n
-// is odd and rounded down when n is even. So an odd number of members gives
-// every inner node two children, and 2^k-1 members give the perfect tree. An even
-// number leaves one node with a single child.
+// The left subtree of a tree with n nodes has (n-1)/2 nodes. That number is rounded up to an odd
+// number if n is odd, and rounded down if n is even. With an odd number of members, every inner
+// node therefore has two children. With an even number, exactly one node has a single child.
 //
-// The root is in more quorums than anybody else. To share that load the list is
-// rotated before it is laid out, by another number for each lock: see [Rotation].
+// The root is in more quorums than any other member. To spread that load, the members are rotated
+// by a different amount for each lock. See [Rotation].
 //
 // # Quorums
 //
-// A quorum of a leaf is the leaf. A quorum of an inner node v is either v and a
-// quorum of one of its children, or a quorum of every one of its children,
-// joined; the second is what is left when v cannot be used. A quorum of the tree
-// is one of its root, and a set that includes one counts as one. In a perfect
-// tree quorums have log2(n+1) to (n+1)/2 members.
+// The quorum of a leaf is the leaf itself. A quorum of an inner node v has one of two forms:
 //
-// # Why two quorums always meet
+//   - It consists of v and a quorum of one child of v.
+//   - It consists of a quorum of every child of v. This form is used when v is down.
 //
-// By induction on the height. Two quorums of a leaf are both that leaf. Take two
-// quorums of an inner node v, and suppose that any two quorums of one child meet:
+// A quorum of the tree is a quorum of its root. In a perfect tree, quorums have between log2(n+1)
+// and (n+1)/2 members.
 //
-//   - Both hold v: they meet in v.
-//   - One holds v and a quorum of some child; the other holds a quorum of every
-//     child, so of that child too: they meet in that child.
-//   - Both hold a quorum of every child: they meet in each of them.
+// # Why any two quorums intersect
 //
-// A member gives its consent to one requester at a time, and two quorums share a
-// member, so two requesters never have a quorum's consent at once.
+// The proof is by induction on the height. Two quorums of a leaf both contain that leaf. For two
+// quorums of an inner node v, there are three cases:
 //
-// The other way round it is tight: of a set and the set of all others exactly
-// one includes a quorum. So no quorum can be made smaller, and no other set can
-// be allowed besides: it would miss a quorum. In particular a plain majority does
-// not do as a stand-in. Of 1..7 the path {4,2,1} and the majority {3,5,6,7} are
-// disjoint.
+//   - Both contain v, so they intersect in v.
+//   - One contains v and a quorum of some child. The other contains a quorum of every child,
+//     including that one, so they intersect in that child's subtree.
+//   - Both contain a quorum of every child, so they intersect in each subtree.
+//
+// A member grants a lock to one requester at a time, so two requesters can never both have the
+// grants of a quorum.
+//
+// The system is also tight: of any set and its complement, exactly one includes a quorum. No other
+// set can therefore be allowed as a quorum, because it would be disjoint from an existing one. In
+// particular, a plain majority is not a safe substitute. With members 1 to 7, the path {4,2,1} and
+// the majority {3,5,6,7} are disjoint.
 package quorum

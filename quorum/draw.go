@@ -6,18 +6,20 @@ import (
 )
 
 const (
-	drawWidth = 80 // columns of a terminal; a wider tree is drawn as an outline
-	drawGap   = 3  // columns between two subtrees
+	drawWidth = 80 // A tree that is wider than a terminal is drawn as an outline.
+	drawGap   = 3  // The number of columns between two subtrees.
 )
 
 // String draws the tree with the members' indexes.
 func (t *Tree) String() string { return t.Draw(nil) }
 
-// Draw returns the tree as lines of text, each ended by a newline: the root on
-// top and each level in a row of its own or, when this would be wider than 80
-// columns, an outline with a line for each member. label says what stands for a
-// member; it must be one line without escape sequences, each rune one column wide.
-// A nil label stands for the index. All is ASCII but for what label returns.
+// Draw returns a picture of the tree as lines of text, each ending in a newline. The root is at the
+// top, and each level has its own row. If that would be wider than 80 columns, Draw returns an
+// outline with one line for each member instead.
+//
+// The function label returns the text for a member. The text must be a single line without escape
+// sequences, and each rune must be one column wide. If label is nil, Draw uses the index. Apart
+// from the labels, the picture is ASCII.
 func (t *Tree) Draw(label func(member int) string) string {
 	if label == nil {
 		label = strconv.Itoa
@@ -38,8 +40,8 @@ func (t *Tree) Draw(label func(member int) string) string {
 	return b.String()
 }
 
-// drawing is a subtree in rows that are all of one width. The root's label hangs
-// over the column center.
+// drawing is the picture of a subtree, in rows of equal width. The root's label is centered on the
+// column center.
 type drawing struct {
 	rows          []string
 	width, center int
@@ -77,7 +79,7 @@ func (d drawing) beside(o drawing) drawing {
 	}
 }
 
-// row returns row i, blank below the last one.
+// row returns row i, or a blank row if the drawing has fewer rows.
 func (d drawing) row(i int) string {
 	if i < len(d.rows) {
 		return d.rows[i]
@@ -85,8 +87,7 @@ func (d drawing) row(i int) string {
 	return spaces(d.width)
 }
 
-// under puts d under a label and the branch that leads to it, and makes room on
-// both sides for a label that is wider than what it stands on.
+// under places d below a label and a branch. It pads both sides if the label is wider than d.
 func (d drawing) under(label, branch string) drawing {
 	w := columns(label)
 	start := d.center - max(w-1, 0)/2
@@ -102,8 +103,8 @@ func (d drawing) under(label, branch string) drawing {
 	return drawing{rows: rows, width: width, center: d.center + shift}
 }
 
-// outline writes v and, indented, all below it. What hangs on v is drawn behind
-// indent, v itself behind hook.
+// outline writes the subtree of v. The line of v starts with indent and hook, and the lines of its
+// descendants start with indent and below.
 func (t *Tree) outline(b *strings.Builder, v int, labels []string, indent, hook, below string) {
 	b.WriteString(indent + hook + labels[v] + "\n")
 	n := t.nodes[v]

@@ -2,8 +2,8 @@ package quorum
 
 import "math"
 
-// Contains reports whether s includes a quorum of the tree. Indexes in s that are
-// no members do not matter.
+// Contains reports whether s includes a quorum of the tree. It ignores indexes that are not
+// members.
 func (t *Tree) Contains(s Set) bool { return t.contains(t.root, s) }
 
 func (t *Tree) contains(v int, s Set) bool {
@@ -12,7 +12,7 @@ func (t *Tree) contains(v int, s Set) bool {
 	case n.right == none:
 		return s.Has(v)
 	case n.left == none:
-		// With v or without it, a quorum of the only child is needed, and enough.
+		// A quorum of the only child is necessary and sufficient, with or without v.
 		return t.contains(n.right, s)
 	case s.Has(v):
 		return t.contains(n.left, s) || t.contains(n.right, s)
@@ -20,11 +20,12 @@ func (t *Tree) contains(v int, s Set) bool {
 	return t.contains(n.left, s) && t.contains(n.right, s)
 }
 
-// Bottleneck returns the largest v such that the members with value[i] >= v
-// include a quorum. With times as values, until which each member's consent
-// counts, it is the time until which a quorum's does. A member that is not there
-// has the value math.MinInt64, and so has the result when no quorum is there.
-// There must be a value for each member, or it panics. It does not allocate.
+// Bottleneck returns the largest v such that the members with value[i] >= v include a quorum. If
+// each value is the expiry time of a member's grant, the result is the expiry time of the quorum.
+//
+// Use math.MinInt64 for a member that has no value. The result is then math.MinInt64 if the other
+// members include no quorum. Bottleneck panics if value has fewer elements than the tree has
+// members. It does not allocate.
 func (t *Tree) Bottleneck(value []int64) int64 { return t.bottleneck(t.root, value) }
 
 func (t *Tree) bottleneck(v int, value []int64) int64 {
@@ -40,9 +41,9 @@ func (t *Tree) bottleneck(v int, value []int64) int64 {
 	return max(min(value[v], max(l, r)), min(l, r))
 }
 
-// Missing returns the fewest members that make up a quorum together with s. It is empty
-// when s includes one. (Select looks for the quorum whose dearest member is cheapest, which
-// may be a larger one.)
+// Missing returns a smallest set of members that completes s to a quorum. The result is empty if s
+// already includes a quorum. Unlike [Tree.Select], Missing minimizes the number of members and not
+// their cost.
 func (t *Tree) Missing(s Set) Set { return t.missing(t.root, s) }
 
 func (t *Tree) missing(v int, s Set) Set {
@@ -64,25 +65,27 @@ func (t *Tree) missing(v int, s Set) Set {
 	return fewest
 }
 
-// Select returns the quorum to ask, of members in up only, and false when up
-// includes none.
+// Select returns the best quorum among the members in up. It returns false if up includes no
+// quorum.
 //
-// A member that is up is used and not gone round, whatever it costs: going round it
-// takes a quorum of each of its children in place of one. So with everybody up the
-// result is one path from the root to a leaf. (An inner node with a single child is
-// asked too when it is up, though the child's quorum alone would do.) When self
-// is a member that is up, the quorum goes through self if there is such a one.
-// Otherwise, and among those through self, it is the cheapest. A client, which is
-// no member, says -1.
+// Select never bypasses a member that is up, whatever its cost, because a bypass needs a quorum of
+// each child instead of just one. If all members are up, the result is therefore one path from the
+// root to a leaf. For the same reason, an inner node with a single child is selected when it is up,
+// although the child's quorum alone would suffice.
 //
-// Of two quorums that one is cheaper whose dearest member is cheaper (all are asked
-// at the same time, so a lock takes one round trip to the farthest); after that the one
-// with the lower sum, and after that the one with the lowest index that the other
-// lacks. cost has one entry for each member, in any one unit; a nil cost counts
-// everybody as 1. Self always counts 0, and so does a negative cost. Sums are exact
-// for costs up to math.MaxInt64/MaxMembers, 2.3 years in nanoseconds.
+// If self is a member that is up, Select prefers the quorums that contain self. A client passes -1.
+// Among the remaining candidates, Select applies these criteria in order:
 //
-// It does not allocate. It panics when cost is neither nil nor long enough.
+//   - The lowest maximum cost, because the members are contacted in parallel and the farthest one
+//     determines the latency.
+//   - The lowest sum of costs.
+//   - The lowest member index that the other candidate lacks.
+//
+// The slice cost has one element for each member, in any unit. If cost is nil, every member costs
+// 1. The cost of self and any negative cost count as 0. Sums are exact for costs up to
+// math.MaxInt64/MaxMembers, which is 2.3 years in nanoseconds.
+//
+// Select does not allocate. It panics if cost is not nil and is too short.
 func (t *Tree) Select(up Set, self int, cost []int64) (Set, bool) {
 	s := search{tree: t, up: up, self: self, cost: cost}
 	if t.has(self) && up.Has(self) {
@@ -90,10 +93,10 @@ func (t *Tree) Select(up Set, self int, cost []int64) (Set, bool) {
 			s.path = s.path.With(v)
 		}
 	}
-	s.limit = s.farthest(t.root)
+	s.limit = s.minMaxCost(t.root)
 	if s.limit == impossible && !s.path.Empty() {
 		s.path = Set{}
-		s.limit = s.farthest(t.root)
+		s.limit = s.minMaxCost(t.root)
 	}
 	if s.limit == impossible {
 		return Set{}, false
@@ -102,25 +105,26 @@ func (t *Tree) Select(up Set, self int, cost []int64) (Set, bool) {
 	return best.set, best.ok
 }
 
-// impossible is the cost of a quorum that cannot be had, above that of all that can.
+// impossible is the cost of a quorum that does not exist. It exceeds every real cost.
 const impossible = math.MaxInt64
 
-// search is what stays the same during one Select. It goes over the tree twice,
-// since "dearest member first, then the sum" cannot be minimized in one pass from
-// the leaves up: below a dear member the part with the lowest sum is wanted,
-// however its own dearest member compares. So farthest finds the lowest limit
-// that will do, and cheapest the lowest sum within this limit.
+// search holds the parameters of one call of Select.
+//
+// Select needs two passes, because the best quorum is not composed of the best quorums of its
+// subtrees. Below an expensive member, only the sum of a subtree matters and not its maximum. The
+// first pass therefore finds the lowest feasible maximum, and the second finds the lowest sum
+// within that limit.
 type search struct {
 	tree  *Tree
 	up    Set
-	path  Set // self and all above it when the quorum must go through self
+	path  Set // If the quorum must contain self, this is self and its ancestors.
 	self  int
 	cost  []int64
 	limit int64
 }
 
-// price returns the cost of asking v, below impossible.
-func (s *search) price(v int) int64 {
+// costOf returns the cost of member v, which is always less than impossible.
+func (s *search) costOf(v int) int64 {
 	switch {
 	case v == s.self:
 		return 0
@@ -130,9 +134,9 @@ func (s *search) price(v int) int64 {
 	return min(max(s.cost[v], 0), impossible-1)
 }
 
-// ways returns the children of v from which one quorum is enough when v is up, none
-// for each that is not there or does not lead to self.
-func (s *search) ways(v int) (left, right int) {
+// branches returns the children through which a quorum may continue below v. A child that is
+// missing, or that does not lead to self when the other child does, is none.
+func (s *search) branches(v int) (left, right int) {
 	n := s.tree.nodes[v]
 	switch {
 	case n.left != none && s.path.Has(n.left):
@@ -143,8 +147,8 @@ func (s *search) ways(v int) (left, right int) {
 	return n.left, n.right
 }
 
-// farthest returns the lowest possible cost of the dearest member of a quorum of v.
-func (s *search) farthest(v int) int64 {
+// minMaxCost returns the lowest maximum cost among the quorums of the subtree of v.
+func (s *search) minMaxCost(v int) int64 {
 	if v == none {
 		return impossible
 	}
@@ -152,37 +156,38 @@ func (s *search) farthest(v int) int64 {
 	up := s.up.Has(v)
 	switch {
 	case up && n.right == none:
-		return s.price(v)
+		return s.costOf(v)
 	case up:
-		l, r := s.ways(v)
-		return max(s.price(v), min(s.farthest(l), s.farthest(r)))
+		l, r := s.branches(v)
+		return max(s.costOf(v), min(s.minMaxCost(l), s.minMaxCost(r)))
 	case n.left == none:
-		return s.farthest(n.right)
+		return s.minMaxCost(n.right)
 	}
-	return max(s.farthest(n.left), s.farthest(n.right))
+	return max(s.minMaxCost(n.left), s.minMaxCost(n.right))
 }
 
-// choice is a quorum of a subtree and the sum of its costs. Not ok: there is none.
+// choice is a quorum of a subtree and the sum of its costs. If ok is false, there is no such
+// quorum.
 type choice struct {
 	set Set
 	sum int64
 	ok  bool
 }
 
-// cheapest returns the quorum of v with the lowest sum of those that have no member
-// dearer than the limit.
+// cheapest returns the quorum of the subtree of v that has the lowest sum and no member above the
+// limit.
 func (s *search) cheapest(v int) choice {
 	if v == none {
 		return choice{}
 	}
 	n := s.tree.nodes[v]
 	if s.up.Has(v) {
-		p := s.price(v)
+		p := s.costOf(v)
 		own := choice{set: bit(v), sum: p, ok: p <= s.limit}
 		if n.right == none || !own.ok {
 			return own
 		}
-		l, r := s.ways(v)
+		l, r := s.branches(v)
 		return own.and(s.cheapest(l).or(s.cheapest(r)))
 	}
 	if n.left == none {
@@ -197,7 +202,7 @@ func (c choice) and(o choice) choice {
 		return choice{}
 	}
 	sum := c.sum + o.sum
-	if sum < 0 { // past the highest int64; equal sums are told apart by index
+	if sum < 0 { // The sum overflowed. Ties are then broken by index.
 		sum = math.MaxInt64
 	}
 	return choice{set: c.set.Union(o.set), sum: sum, ok: true}

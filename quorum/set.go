@@ -8,19 +8,17 @@ import (
 	"strings"
 )
 
-// MaxMembers is the highest number of members that a [Tree] can have. A [Set]
-// holds indexes below it.
+// MaxMembers is the maximum number of members in a [Tree]. A [Set] holds indexes below it.
 const MaxMembers = 127
 
-// Set is a set of members, by their indexes 0 to MaxMembers-1. It is a value: it
-// is copied by assignment and compared by ==, and its methods return new sets. The
-// zero Set is empty. Only String allocates, and All when its loop is not inlined.
+// Set is a set of member indexes from 0 to MaxMembers-1. Sets are values: they can be copied and
+// compared with ==, and their methods return new sets. The zero value is the empty set. Only String
+// allocates, and All if its loop is not inlined.
 type Set struct {
-	lo, hi uint64 // bit i of lo is member i, bit i of hi is member 64+i
+	lo, hi uint64 // Bit i of lo is member i, and bit i of hi is member 64+i.
 }
 
-// NewSet returns the set of the given members; one that is named twice counts
-// once. It panics on an index outside 0 to MaxMembers-1, as With does.
+// NewSet returns the set of the given members. It panics if an index is outside 0 to MaxMembers-1.
 func NewSet(ids ...int) Set {
 	var s Set
 	for _, i := range ids {
@@ -39,16 +37,16 @@ func All(n int) Set {
 	return Set{lo: 1<<min(n, 64) - 1, hi: 1<<max(n-64, 0) - 1}
 }
 
-// bit returns the set of member i alone. An index out of range gives no bit that a
-// Set can have: shifts by more than 63 leave 0, a negative count turns into one of
-// these, and bit 127 is never set.
+// bit returns the set that contains only member i. An index that is out of range matches no member
+// of any set: a shift by more than 63 gives 0, a negative index converts to such a shift, and bit
+// 127 is never set.
 func bit(i int) Set { return Set{lo: 1 << uint(i), hi: 1 << uint(i-64)} }
 
 // Has reports whether member i is in s. An index out of range is in no set.
 func (s Set) Has(i int) bool { return (s.lo>>uint(i)|s.hi>>uint(i-64))&1 != 0 }
 
-// With returns s and member i. It panics on an index outside 0 to MaxMembers-1: to
-// drop it in silence would hide that somebody mistook "no member" for an index.
+// With returns s with member i added. It panics if i is outside 0 to MaxMembers-1, because ignoring
+// such an index would hide a caller that mistook -1 for a member.
 func (s Set) With(i int) Set {
 	if i < 0 || i >= MaxMembers {
 		panicIndex(i)
@@ -56,12 +54,12 @@ func (s Set) With(i int) Set {
 	return s.Union(bit(i))
 }
 
-// panicIndex stands apart so that With can be inlined.
+// panicIndex is a separate function so that With can be inlined.
 func panicIndex(i int) {
 	panic(fmt.Sprintf("quorum: member %d in a set; want 0 to %d", i, MaxMembers-1))
 }
 
-// Without returns s less member i. An index out of range takes nothing away.
+// Without returns s with member i removed. An index that is out of range has no effect.
 func (s Set) Without(i int) Set { return s.Minus(bit(i)) }
 
 // Len returns the number of members in s.
@@ -112,11 +110,9 @@ func (s Set) String() string {
 	return b.String()
 }
 
-// before reports whether s comes before o when they are equally good otherwise:
-// the one with the lowest member that the other lacks comes first. The order of
-// two sets stays the same when both are joined with a third that meets neither,
-// which is what lets the cheapest quorum be put together from the cheapest of its
-// parts.
+// before breaks ties between sets: the set with the lowest member that the other set lacks comes
+// first. Adding the same disjoint members to both sets preserves this order, so the cheapest quorum
+// can be composed of the cheapest parts.
 func (s Set) before(o Set) bool {
 	if d := s.lo ^ o.lo; d != 0 {
 		return s.lo&(d&-d) != 0

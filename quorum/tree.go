@@ -6,31 +6,32 @@ import (
 )
 
 var (
-	// ErrMembers says that a tree was asked for with too few or too many members.
+	// ErrMembers is returned by [New] for too few or too many members.
 	ErrMembers = errors.New("quorum: number of members out of range")
-	// ErrRotation says that a rotation is no index into the list of members.
+	// ErrRotation is returned by [New] for a rotation that is not a valid member index.
 	ErrRotation = errors.New("quorum: rotation out of range")
 )
 
-// none stands for a node that is not there: a child of a leaf, the root's parent.
+// none represents a missing node, such as the child of a leaf or the parent of the root.
 const none = -1
 
-// Tree is the layout of one member list under one rotation. It does not change
-// once it is made. Make one with [New]; the zero Tree is of no use.
+// Tree is the layout of a set of members under one rotation. A Tree is immutable. Create one with
+// [New], because the zero value is not usable.
 type Tree struct {
 	root  int
-	nodes []node // by member
+	nodes []node // The nodes, indexed by member.
 }
 
-// node is one member's place in the tree. An only child is a right one.
+// node is one member's position in the tree. An only child is always the right child.
 type node struct {
 	left, right, parent int
 }
 
-// New lays out the members 0 to n-1, whose order is the byte order of their names.
-// The list is rotated first: the place p of the tree, counted in order, goes to
-// member (p+rotation) mod n. The error is an ErrMembers unless 1 <= n <=
-// MaxMembers, and an ErrRotation unless 0 <= rotation < n.
+// New builds the tree for the members 0 to n-1. The p-th position of the tree, counted in order,
+// goes to member (p+rotation) mod n.
+//
+// New returns an error that wraps [ErrMembers] unless 1 <= n <= [MaxMembers], and one that wraps
+// [ErrRotation] unless 0 <= rotation < n.
 func New(n, rotation int) (*Tree, error) {
 	if n < 1 || n > MaxMembers {
 		return nil, fmt.Errorf("%w: %d; list 1 to %d members", ErrMembers, n, MaxMembers)
@@ -43,9 +44,9 @@ func New(n, rotation int) (*Tree, error) {
 	return t, nil
 }
 
-// layOut builds the subtree of the size places from first on and returns the
-// member at its root. With an odd size both sides get an odd number, so that no node ever
-// has a single child; with an even one, one side is even, and so on down to the one node that has.
+// layOut builds the subtree for size positions, starting at first, and returns the member at its
+// root. An odd size is split into two odd sizes, so that no node has a single child. An even size
+// leaves one even subtree at each level, down to the only node that has a single child.
 func (t *Tree) layOut(first, size, rotation, parent int) int {
 	if size == 0 {
 		return none
@@ -69,8 +70,8 @@ func (t *Tree) Size() int { return len(t.nodes) }
 // Root returns the member at the root.
 func (t *Tree) Root() int { return t.root }
 
-// Children returns the members below member i, -1 for each that is not there. An
-// only child is a right one. An i that is no member has no children.
+// Children returns the children of member i, with -1 for a missing child. An only child is the
+// right child. If i is not a member, both results are -1.
 func (t *Tree) Children(i int) (left, right int) {
 	if !t.has(i) {
 		return none, none
@@ -78,8 +79,7 @@ func (t *Tree) Children(i int) (left, right int) {
 	return t.nodes[i].left, t.nodes[i].right
 }
 
-// Parent returns the member above member i, -1 for the root and for an i that is
-// no member.
+// Parent returns the parent of member i. It returns -1 if i is the root or is not a member.
 func (t *Tree) Parent(i int) int {
 	if !t.has(i) {
 		return none
@@ -87,8 +87,7 @@ func (t *Tree) Parent(i int) int {
 	return t.nodes[i].parent
 }
 
-// Depth returns the number of members above member i: 0 for the root, -1 for an i
-// that is no member.
+// Depth returns the number of ancestors of member i. It returns -1 if i is not a member.
 func (t *Tree) Depth(i int) int {
 	depth := none
 	for ; t.has(i); i = t.nodes[i].parent {
@@ -99,12 +98,12 @@ func (t *Tree) Depth(i int) int {
 
 func (t *Tree) has(i int) bool { return i >= 0 && i < len(t.nodes) }
 
-// Majority returns the least number of members that is more than half of n.
+// Majority returns the smallest number that is more than half of n.
 func Majority(n int) int { return n/2 + 1 }
 
-// Rotation returns the rotation of a lock's tree among n members: the 64-bit
-// FNV-1a hash of the lock's name, modulo n. All members must agree on it, so it
-// is part of the protocol and never changes. With no members it is 0.
+// Rotation returns the rotation of a lock's tree among n members, which is the 64-bit FNV-1a hash
+// of the lock's name modulo n. It returns 0 if n is less than 1. All members must agree on the
+// result, so this function is part of the protocol and will never change.
 func Rotation(lock string, n int) int {
 	const (
 		offset = 14695981039346656037
@@ -113,7 +112,7 @@ func Rotation(lock string, n int) int {
 	if n < 1 {
 		return 0
 	}
-	// Inline, since a hash.Hash would allocate once a lock call.
+	// The hash is written out because hash/fnv would allocate on every call.
 	h := uint64(offset)
 	for i := range len(lock) {
 		h = (h ^ uint64(lock[i])) * prime

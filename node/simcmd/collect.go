@@ -8,25 +8,25 @@ import (
 	"github.com/treequorum/dmutex/node/internal/sim"
 )
 
-// window says which part of a run a diagram shows.
+// window selects the part of a run that a diagram shows.
 type window struct {
 	from, to node.Duration
-	lock     string // "": all locks
-	minor    bool   // also what is minor, see sim.Mark
-	rows     int    // at most so many
-	last     bool   // the last ones of them, not the first
+	lock     string // The only lock to show, or empty for all locks.
+	minor    bool   // Routine marks are included.
+	rows     int    // The maximum number of rows.
+	last     bool   // The last rows are shown instead of the first ones.
 }
 
-// collector makes rows of the marks of a run.
+// collector converts the marks of a run to rows.
 type collector struct {
 	window
 	ttl     node.Duration
 	rows    []row
-	left    int  // marks that had no place
-	locking bool // something was about the lock
+	left    int  // The number of marks that did not fit.
+	locking bool // Some mark concerned the selected lock.
 }
 
-// collect runs a seed and returns what there is to draw of it.
+// collect runs a seed and returns the rows to draw.
 func collect(o sim.Options, w window) *collector {
 	c := &collector{window: w, ttl: o.TTL}
 	sim.Watch(o, c.see)
@@ -77,7 +77,7 @@ func (c *collector) state(l *sim.Lane) laneState {
 	return laneUp
 }
 
-// sign stands in the lane of what happens to one process.
+// sign returns the character that represents a mark in the lane of its process.
 func sign(m *sim.Mark) rune {
 	switch m.Event {
 	case node.EventAcquired:
@@ -93,7 +93,7 @@ func sign(m *sim.Mark) rune {
 	}
 }
 
-// message is the label of a message.
+// message returns the label of a message.
 func (c *collector) message(mark *sim.Mark) string {
 	label := mark.Message.String()
 	if mark.Kind == sim.MarkLost {

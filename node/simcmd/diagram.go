@@ -10,11 +10,11 @@ import (
 // The widths of a diagram, in columns.
 const (
 	timeWidth  = 12
-	leastLabel = 32 // what a label needs to be of use
+	leastLabel = 32 // The narrowest useful label.
 	goodLabel  = 48
 	leastLane  = 4
 	mostLane   = 9
-	namesEach  = 50 // rows from one line of names to the next
+	namesEach  = 50 // The number of rows between two header lines.
 )
 
 // laneState is what a process is doing.
@@ -29,14 +29,14 @@ const (
 	lanePausedHolds
 )
 
-// row is one thing in a diagram.
+// row is one event in a diagram.
 type row struct {
 	at    node.Duration
-	arrow bool // a message, from one lane to another
+	arrow bool // The row is a message between two lanes.
 	lost  bool
 	from  int
-	who   int  // the receiver, or whom it is about; -1: a line across all lanes
-	sign  rune // of a row that is no message
+	who   int  // The receiver or subject, or -1 for a line across all lanes.
+	sign  rune // The character for a row that is not a message.
 	label string
 	lanes []laneState
 }
@@ -44,14 +44,14 @@ type row struct {
 // style is how a diagram is drawn.
 type style struct {
 	ascii bool
-	width int // columns
+	width int // The width in columns.
 }
 
-// glyphs draw a diagram.
+// glyphs are the characters of a diagram.
 type glyphs struct {
 	lanes             [lanePausedHolds + 1]rune
 	dash, cross, tail rune
-	cut               string // where a label was cut short
+	cut               string // The marker of a truncated label.
 }
 
 func (s style) glyphs() glyphs {
@@ -61,21 +61,20 @@ func (s style) glyphs() glyphs {
 	return glyphs{lanes: [...]rune{' ', '│', '┊', '█', '▒'}, dash: '─', cross: '┼', tail: '├', cut: "…"}
 }
 
-// leastWidth is the number of columns that a diagram of so many lanes needs.
+// leastWidth returns the minimum width of a diagram with the given number of lanes.
 func leastWidth(lanes int) int { return timeWidth + lanes*leastLane + 1 + leastLabel }
 
-// diagram draws rows for people.
+// diagram renders rows as text.
 type diagram struct {
 	glyphs
 	names []string
-	lane  int // width of a lane
-	label int // width of a label
-	wide  int // width of all lanes and the label
+	lane  int // The width of a lane.
+	label int // The width of a label.
+	wide  int // The width of all lanes and the label.
 }
 
-// draw returns the lines of a diagram: one for each row, and more for a row across
-// all lanes that does not fit, with the names of the lanes in between. The width is
-// at least leastWidth.
+// draw returns the lines of a diagram. It repeats the lane names at intervals, and wraps long texts
+// that span all lanes. The width is at least leastWidth.
 func draw(names []string, rows []row, s style) []string {
 	lane := min(max((s.width-timeWidth-1-goodLabel)/max(len(names), 1), leastLane), mostLane)
 	d := &diagram{glyphs: s.glyphs(), names: names, lane: lane}
@@ -100,7 +99,7 @@ func (d *diagram) header() string {
 	return strings.TrimRight(b.String(), " ")
 }
 
-// shortName is the name's first letter and its end when it has more than most bytes.
+// shortName abbreviates a name that is too long to its first letter and its suffix.
 func shortName(name string, most int) string {
 	if len(name) <= most {
 		return name
@@ -109,8 +108,7 @@ func shortName(name string, most int) string {
 	return name[:1] + end[:min(len(end), most-1)]
 }
 
-// middle is the column of a lane, counted from the first lane. It stands under the
-// second letter of the name.
+// middle returns the column of a lane, which is below the second letter of its name.
 func (d *diagram) middle(lane int) int { return lane*d.lane + 2 }
 
 func (d *diagram) draw(r *row) []string {
@@ -162,7 +160,7 @@ func (d *diagram) arrow(cells []rune, r *row) {
 	}
 }
 
-// short cuts a label to its width.
+// short truncates a label to its width.
 func (d *diagram) short(label string) string {
 	if letters := []rune(label); len(letters) > d.label {
 		return string(letters[:d.label-1]) + d.cut

@@ -12,10 +12,10 @@ import (
 	"github.com/treequorum/dmutex/node/internal/sim"
 )
 
-// reportLines is how many events are shown of a failure that is not drawn.
+// reportLines is the number of events that are printed for a failure without a diagram.
 const reportLines = 200
 
-// replay is what the command of that name was asked for.
+// replay holds the flags of the replay command.
 type replay struct {
 	profile profile
 	seed    uint64
@@ -25,25 +25,28 @@ type replay struct {
 
 	style
 	window
-	begin, end time.Duration // of the window
-	everything bool          // begin and end were not given
+	begin, end time.Duration // The time range to draw.
+	everything bool          // No time range was given.
 }
 
-const allUsage = "draw also keep-alives, deadlines that move, peers that come and go"
+const allUsage = "also draw heartbeats and other routine events"
 
 func newReplayCommand() *cobra.Command {
 	var r replay
 	cmd := &cobra.Command{
 		Use:   "replay",
 		Short: "Run one seed again, and show what happened",
-		Long: `replay runs one seed again. A seed that fails is shortened first: faults, noise and
-nodes are dropped while the same promise is still broken.
+		Long: `replay runs one seed again. A failing seed is minimized first: faults and nodes are
+removed as long as the same guarantee is still violated.
 
 --trace draws a diagram: a lane for each node, an arrow for each message at the time when
+
 it is taken. It shows the last 2T before a violation, or the beginning of a seed that
+
 passes. Times count from the start of the run.`,
 		Example: `  dmutexlab sim replay --seed 42 --trace
   dmutexlab sim replay --seed 42 --trace --from 3.2s --to 4s --lock lock0
+
   dmutexlab sim replay --seed 42 --trace --lines 400`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -71,7 +74,7 @@ passes. Times count from the start of the run.`,
 	return cmd
 }
 
-// Rows that a diagram has when nothing else was asked for.
+// These constants bound the rows of a diagram.
 const (
 	firstRows  = 200
 	windowRows = 2000
@@ -91,7 +94,7 @@ func (r *replay) run(out io.Writer) error {
 	if r.trace {
 		r.show(out, full)
 	}
-	fmt.Fprintln(out, "PASS: no promise was broken")
+	fmt.Fprintln(out, "PASS: no guarantee was violated")
 	return nil
 }
 
@@ -107,14 +110,14 @@ func (r *replay) check(o sim.Options) error {
 	return nil
 }
 
-// showFailure shows a seed that fails: the shortest way to it, unless it is wanted as drawn.
+// showFailure prints a failing seed. It minimizes the seed first, unless --as-drawn is set.
 func (r *replay) showFailure(out io.Writer, full *sim.Result) error {
-	fmt.Fprintf(out, "FAIL: seed %d broke a promise: %v\nas drawn: %v\n", full.Options.Seed, full.Violation, full.Options)
+	fmt.Fprintf(out, "FAIL: seed %d violated a guarantee: %v\nas drawn: %v\n", full.Options.Seed, full.Violation, full.Options)
 	shown := full
 	if !r.asDrawn {
 		small, tries := shrinkFailure(full)
 		shown = sim.Run(small, 0)
-		fmt.Fprintf(out, "shortened in %d tries: %v\nnow it breaks: %v\n", tries, small, shown.Violation)
+		fmt.Fprintf(out, "minimized in %d runs: %v\nnew violation: %v\n", tries, small, shown.Violation)
 	}
 	if !r.trace && r.lines == 0 {
 		r.lines = reportLines
@@ -156,7 +159,7 @@ func (r *replay) show(out io.Writer, run *sim.Result) {
 	fmt.Fprintln(out)
 }
 
-// windowOf decides what to draw of a run.
+// windowOf selects the part of a run to draw.
 func (r *replay) windowOf(run *sim.Result) window {
 	w := r.window
 	w.from, w.to = node.Duration(r.begin), node.Duration(r.end)
@@ -180,11 +183,11 @@ func (r *replay) windowOf(run *sim.Result) window {
 func (r *replay) legend(ttl node.Duration) string {
 	g := r.glyphs()
 	return fmt.Sprintf("T is %v. Lanes: %c runs, %c holds a lock, %c paused, %c paused and holds until its deadline, empty: down.\n"+
-		"Arrows: > < taken, x lost; #: the requester's id, n: grant number. Signs: A acquired, T token, L lost, F failed, * else.",
+		"Arrows: > < delivered, x lost; #: the requester's id, n: grant number. Signs: A acquired, T token, L lost, F failed, * other.",
 		time.Duration(ttl), g.lanes[laneUp], g.lanes[laneHolds], g.lanes[lanePaused], g.lanes[lanePausedHolds])
 }
 
-// shrinkFailure returns simpler options that break the same promise.
+// shrinkFailure returns simpler options that violate the same guarantee.
 func shrinkFailure(full *sim.Result) (small sim.Options, tries int) {
 	return shrink(full.Options, func(try sim.Options) bool {
 		r := sim.Run(try, 0)
@@ -192,11 +195,11 @@ func shrinkFailure(full *sim.Result) (small sim.Options, tries int) {
 	})
 }
 
-// maxTries bounds the runs that shrink makes.
+// maxTries bounds the number of runs that shrink makes.
 const maxTries = 200
 
-// shrink drops faults, noise and nodes while the same promise is still broken, and
-// counts its tries.
+// shrink removes faults and nodes as long as the run still fails. It also returns the number of
+// runs.
 func shrink(o sim.Options, broken func(sim.Options) bool) (small sim.Options, tries int) {
 	for changed := true; changed && tries < maxTries; {
 		changed = false
@@ -214,8 +217,8 @@ func shrink(o sim.Options, broken func(sim.Options) bool) (small sim.Options, tr
 	return o, tries
 }
 
-// smallerThan returns options that are simpler than o in one point each, the
-// biggest simplifications first.
+// smallerThan returns variants of o that are each simpler in one respect, the largest
+// simplifications first.
 func smallerThan(o sim.Options) []sim.Options {
 	var list []sim.Options
 	try := func(useful bool, change func(*sim.Options)) {

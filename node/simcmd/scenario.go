@@ -12,23 +12,23 @@ import (
 )
 
 func newScenarioCommand() *cobra.Command {
-	var broken bool
+	var mutated bool
 	r := replay{begin: time.Duration(sim.ScenarioStart), style: style{width: 160}}
 	cmd := &cobra.Command{
 		Use:   "scenario [NAME]",
-		Short: "Play a scenario of three members and two clients, and draw it",
-		Long: "A scenario is a short run that shows one thing. Without a name the command lists them all.\n" +
-			"Each takes the real protocol core through it.",
+		Short: "Run a scripted scenario and draw its messages",
+		Long: "A scenario is a short scripted run of the real protocol core that demonstrates one behavior.\n" +
+			"Without a name, the command lists all scenarios.",
 		Example: "  dmutexlab sim scenario\n  dmutexlab sim scenario deadline\n  dmutexlab sim scenario deaf --mutant",
 		Args:    cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				return listScenarios(cmd.OutOrStdout())
 			}
-			return r.scenario(cmd.OutOrStdout(), args[0], broken)
+			return r.scenario(cmd.OutOrStdout(), args[0], mutated)
 		},
 	}
-	cmd.Flags().BoolVar(&broken, "mutant", false, "take out the rule without which the scenario ends badly")
+	cmd.Flags().BoolVar(&mutated, "mutant", false, "enable the deliberate bug that the scenario exposes")
 	cmd.Flags().BoolVar(&r.minor, "all", false, allUsage)
 	cmd.Flags().BoolVar(&r.ascii, "ascii", false, "draw with ASCII only")
 	return cmd
@@ -42,21 +42,21 @@ func listScenarios(out io.Writer) error {
 	return w.Flush()
 }
 
-func (r *replay) scenario(out io.Writer, name string, broken bool) error {
+func (r *replay) scenario(out io.Writer, name string, mutated bool) error {
 	for _, sc := range sim.Scenarios() {
 		if sc.Name != name {
 			continue
 		}
-		if broken && sc.Fault() == "" {
-			return fmt.Errorf("scenario %s works without a fault: leave out --mutant", name)
+		if mutated && sc.Mutant() == "" {
+			return fmt.Errorf("scenario %s has no mutant; leave out --mutant", name)
 		}
-		run := sim.Run(sc.Options(broken), 0)
+		run := sim.Run(sc.Options(mutated), 0)
 		fmt.Fprintf(out, "%s: %s\n", sc.Name, sc.Shows)
 		r.show(out, run)
 		if run.Violation != nil {
-			fmt.Fprintf(out, "FAIL, as it must without its rule (%s): %v\n", sc.Fault(), run.Violation)
+			fmt.Fprintf(out, "FAIL, as expected with the mutant %s: %v\n", sc.Mutant(), run.Violation)
 		}
 		return nil
 	}
-	return fmt.Errorf("no scenario %q: dmutexlab sim scenario lists them", name)
+	return fmt.Errorf("unknown scenario %q; dmutexlab sim scenario lists them", name)
 }

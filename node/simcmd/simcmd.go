@@ -46,17 +46,17 @@ func Main(args []string, stdout, stderr io.Writer) int {
 	return 64
 }
 
-// errFailed says that a promise was broken; the report is printed already.
+// errFailed reports that a guarantee was violated. The details have already been printed.
 var errFailed = errors.New("a seed failed")
 
 func newRoot() *cobra.Command {
 	root := &cobra.Command{
 		Use:         "sim",
 		Annotations: map[string]string{cobra.CommandDisplayNameAnnotation: "dmutexlab sim"},
-		Short:       "Run simulated clusters from seeds, and judge them",
-		Long: "A seed decides a whole cluster: its size, clocks, network, callers and faults. It is run\n" +
-			"with the real protocol core and virtual time, first under faults, then healed, and\n" +
-			"every promise is checked. The same seed gives the same run.",
+		Short:       "Simulate clusters in virtual time and check the protocol's guarantees",
+		Long: "A seed determines a whole cluster: its size, clocks, network, workload and faults.\n" +
+			"The simulator runs the real protocol core, first with faults and then without,\n" +
+			"and checks every guarantee. The same seed always gives the same run.",
 		SilenceUsage: true, SilenceErrors: true,
 	}
 	root.CompletionOptions.DisableDefaultCmd = true
@@ -68,15 +68,16 @@ func newRoot() *cobra.Command {
 type profile string
 
 func profileUsage() string {
-	return "make one kind of trouble come often:" + strings.Join(slices.Sorted(maps.Keys(sim.Profiles())), " ")
+	return "make one kind of situation frequent:" + strings.Join(slices.Sorted(maps.Keys(sim.Profiles())), " ")
 }
 
 func (a *profile) String() string { return string(*a) }
-func (a *profile) Type() string   { return "name" }
+
+func (a *profile) Type() string { return "name" }
 
 func (a *profile) Set(name string) error {
 	if sim.Profiles()[name] == nil {
-		return errors.New("there is no such profile: --help lists them")
+		return errors.New("unknown profile; --help lists the profiles")
 	}
 	*a = profile(name)
 	return nil
@@ -88,7 +89,7 @@ func (a *profile) draw(seed uint64) sim.Options {
 	return o
 }
 
-// settings of a run.
+// settings holds the flags of the run command.
 type settings struct {
 	profile profile
 	seeds   uint64
@@ -107,21 +108,21 @@ func newRunCommand() *cobra.Command {
 		RunE:    func(cmd *cobra.Command, _ []string) error { return runSeeds(cmd.Context(), cmd.OutOrStdout(), s) },
 	}
 	cmd.Flags().Uint64Var(&s.seeds, "seeds", 1000, "how many seeds to run")
-	cmd.Flags().Uint64Var(&s.first, "first", 0, "the first seed; 0: by the clock, so that they are new")
+	cmd.Flags().Uint64Var(&s.first, "first", 0, "the first seed (default: derived from the current time)")
 	cmd.Flags().Var(&s.profile, "profile", profileUsage())
-	cmd.Flags().IntVar(&s.workers, "workers", runtime.GOMAXPROCS(0), "how many to run at a time")
-	cmd.Flags().DurationVar(&s.every, "progress", 10*time.Second, "how often to print a line")
+	cmd.Flags().IntVar(&s.workers, "workers", runtime.GOMAXPROCS(0), "how many seeds to run in parallel")
+	cmd.Flags().DurationVar(&s.every, "progress", 10*time.Second, "how often to report progress")
 	return cmd
 }
 
-// tally is what the workers share.
+// tally is the state that the workers share.
 type tally struct {
-	next atomic.Uint64 // index of the next seed
+	next atomic.Uint64 // The index of the next seed.
 
 	mu     sync.Mutex
 	done   uint64
 	stats  sim.Stats
-	failed *sim.Result // with the lowest seed of those that failed
+	failed *sim.Result // The failure with the lowest seed.
 }
 
 func (t *tally) add(r *sim.Result) {
@@ -172,7 +173,7 @@ func runSeeds(ctx context.Context, out io.Writer, s settings) error {
 	}
 }
 
-// work runs seeds until none is left, or one has failed.
+// work runs seeds until none is left or one has failed.
 func work(ctx context.Context, t *tally, s settings) {
 	for ctx.Err() == nil {
 		i := t.next.Add(1) - 1
@@ -200,8 +201,8 @@ func summary(ctx context.Context, out io.Writer, t *tally, took time.Duration) e
 		return err
 	}
 	if silent := stats.Silent(); len(silent) > 0 {
-		fmt.Fprintf(out, "rules that never decided anything: %v; those from 38 on need --profile lists, clean or kept, the others more seeds\n", silent)
+		fmt.Fprintf(out, "rules that never applied: %v; try more seeds, or --profile lists, clean or cached\n", silent)
 	}
-	fmt.Fprintln(out, "PASS: no promise was broken")
+	fmt.Fprintln(out, "PASS: no guarantee was violated")
 	return nil
 }

@@ -50,7 +50,7 @@ func TestReplayDraws(t *testing.T) {
 	}
 }
 
-// A failure is drawn to its violation, and tells it.
+// The diagram of a failure ends at the violation and names it.
 func TestReplayDrawsAFailure(t *testing.T) {
 	run := sim.Run(small(), 0)
 	run.Violation = &sim.Violation{Kind: "exclusion", At: 6 * node.Second, Text: "two of them"}
@@ -59,7 +59,7 @@ func TestReplayDrawsAFailure(t *testing.T) {
 	if err := r.showFailure(&out, run); err == nil {
 		t.Error("no error, want the failure")
 	}
-	for _, want := range []string{"FAIL: seed 120 broke a promise: exclusion at 6.000000s: two of them", "\n   4.", "A "} {
+	for _, want := range []string{"FAIL: seed 120 violated a guarantee: exclusion at 6.000000s: two of them", "\n   4.", "A "} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("output lacks %q", want)
 		}
@@ -86,7 +86,7 @@ func TestWrongUsage(t *testing.T) {
 	}
 }
 
-// Each step of shrink is smaller in one point and leaves what it came from alone.
+// smallerThan must not modify the options that it simplifies.
 func TestSmallerOptionsLeaveTheirOriginAlone(t *testing.T) {
 	for seed := uint64(1); seed <= 50; seed++ {
 		o := sim.FromSeed(seed)
@@ -102,7 +102,7 @@ func TestSmallerOptionsLeaveTheirOriginAlone(t *testing.T) {
 	}
 }
 
-// What a failure needs stays, all else goes.
+// shrink keeps exactly the options that the failure depends on.
 func TestShrinkKeepsWhatTheFailureNeeds(t *testing.T) {
 	for seed := uint64(1); seed <= 200; seed++ {
 		o := sim.FromSeed(seed)
@@ -128,8 +128,8 @@ func TestScenarioIsDrawn(t *testing.T) {
 	}{
 		{[]string{"scenario"}, "deadline ", 0},
 		{[]string{"scenario", "deadline"}, "LOST call 1 lock0: partitioned", 0},
-		{[]string{"scenario", "deaf", "--mutant"}, "FAIL, as it must", 0},
-		{[]string{"scenario", "handover", "--mutant"}, "leave out --mutant", 64},
+		{[]string{"scenario", "deaf", "--mutant"}, "FAIL, as expected", 0},
+		{[]string{"scenario", "handoff", "--mutant"}, "leave out --mutant", 64},
 		{[]string{"scenario", "dead"}, "dmutexlab sim scenario lists them", 64},
 	} {
 		var out strings.Builder

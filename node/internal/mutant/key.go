@@ -1,5 +1,5 @@
 package mutant
 
-// Key is what methods of the core ask for that only tests below node may call: no
-// other package can import this one, and so make a Key.
+// Key is a parameter of the core's methods that only tests below node may call. No other package
+// can import this one, so no other package can construct a Key.
 type Key struct{}

@@ -6,44 +6,44 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// slot is one caller of a process.
+// slot is one simulated caller, which makes one call after another.
 type slot struct {
-	call  *call  // nil while it thinks
-	again string // the lock that it will ask for next; empty: any
-	turn  int    // counts its thoughts; a later one takes the place of an earlier one
-	last  bool   // its last call, made after the faults, is over or under way
+	call  *call  // The current call, or nil between calls.
+	again string // The lock for the next call, or empty for a random one.
+	turn  int    // A count of scheduled calls, of which only the latest is valid.
+	last  bool   // The caller has made its last call.
 }
 
-// call is one call of Lock or TryLock, and the lease that comes of it.
+// call is one call of Lock or TryLock, and the lease that results from it.
 type call struct {
-	id       node.CallID
-	who      *process
-	life     int
-	slot     int
-	lock     string
-	holds    bool
-	started  moment
-	acquired moment
-	probe    bool // made to see whether any member keeps a grant
-	scripted bool // a script says when it ends
-	wants    bool // a fencing token
-	asked    moment
-	token    uint64
-	lease    int // number of this lease among those of its lock, from 1
-	claim    *claim
-	livesOn  bool   // when its process ends
-	absent   bool   // it has, and the next one has not heard of the caller
-	untold   *claim // meanwhile
+	id         node.CallID
+	who        *process
+	life       int
+	slot       int
+	lock       string
+	holds      bool
+	started    moment
+	acquired   moment
+	probe      bool // The call checks whether any member has kept a grant.
+	scripted   bool // A scenario decides when the call ends.
+	wantsToken bool // The caller requests a fencing token.
+	asked      moment
+	token      uint64
+	lease      int // The number of this lease among those of its lock, from 1.
+	claim      *claim
+	resumable  bool   // The caller outlives its process.
+	unclaimed  bool   // The process has ended, and the caller has not reconnected.
+	orphaned   *claim // The caller's claim while it is unclaimed.
 }
 
-// callers are those who ask the nodes for locks: they think, lock, hold, unlock, and so on.
+// callers generates the workload. Each caller pauses, locks, holds and unlocks in a loop.
 type callers struct {
 	*sim
 	last  node.CallID
-	calls map[node.CallID]*call // that wait or hold
+	calls map[node.CallID]*call // The calls that wait or hold.
 }
 
-// start lets all callers of a process that has just started think.
+// start schedules the first calls of a process that has just started.
 func (s *callers) start(p *process) {
 	p.slots = make([]slot, s.opt.Calls.Slots)
 	for i := range p.slots {
@@ -51,8 +51,7 @@ func (s *callers) start(p *process) {
 	}
 }
 
-// think has a caller make its next call after a while. After the faults each
-// makes one more.
+// think schedules a caller's next call. After the faults, each caller makes only one more call.
 func (s *callers) think(p *process, i int) {
 	life, wait := p.life, around(s.rand, s.opt.Calls.Think)
 	if p.slots[i].again != "" {
@@ -83,17 +82,17 @@ func (s *callers) lock(p *process, i int) {
 	if p.slots[i].again = ""; opt.Again > 0 && (p.place == opt.Regular && i == 0 || chance(s.rand, opt.Again)) {
 		p.slots[i].again = c.lock
 	}
-	c.wants = chance(s.rand, opt.Token)
-	c.livesOn = s.opt.Restart.LivesOn > 0 && chance(s.rand, s.opt.Restart.LivesOn)
+	c.wantsToken = chance(s.rand, opt.Token)
+	c.resumable = s.opt.Restart.Resumable > 0 && chance(s.rand, s.opt.Restart.Resumable)
 	s.ask(c, node.CallOptions{
 		Try: chance(s.rand, opt.Try), LongHold: chance(s.rand, opt.Spread), Watch: chance(s.rand, 0.1), Label: "x",
 	})
 	if chance(s.rand, opt.Patience) && !s.healed {
-		s.after(upTo(s.rand, 4*s.opt.TTL), func() { p.awake(c.life, func() { s.giveUp(c) }) })
+		s.after(upTo(s.rand, 4*s.opt.TTL), func() { p.awake(c.life, func() { s.cancel(c) }) })
 	}
 }
 
-// takeOnce has a lock taken from all members and given back.
+// takeOnce acquires a lock from all members and releases it.
 func (s *callers) takeOnce(p *process, lock string) {
 	p.slots = append(p.slots, slot{last: true})
 	c := s.newCall(p, len(p.slots)-1, lock)
@@ -111,7 +110,7 @@ func (s *callers) newCall(p *process, slot int, lock string) *call {
 }
 
 func (s *callers) ask(c *call, options node.CallOptions) {
-	options.Resumable = c.livesOn
+	options.Resumable = c.resumable
 	wants := "wants"
 	if options.Try {
 		wants = "tries"
@@ -122,7 +121,7 @@ func (s *callers) ask(c *call, options node.CallOptions) {
 	c.who.collect(now)
 }
 
-func (s *callers) giveUp(c *call) {
+func (s *callers) cancel(c *call) {
 	if s.calls[c.id] != c || c.holds {
 		return
 	}
@@ -137,8 +136,8 @@ func (s *callers) giveUp(c *call) {
 	}
 }
 
-// keep decides how long a lease lasts that has just begun.
-func (s *callers) keep(c *call) {
+// scheduleUnlock decides how long a new lease lasts, and what happens during it.
+func (s *callers) scheduleUnlock(c *call) {
 	if c.scripted {
 		return
 	}
@@ -149,7 +148,7 @@ func (s *callers) keep(c *call) {
 	}
 	switch {
 	case c.probe:
-		d = s.opt.TTL / 4 // long enough to reach all members
+		d = s.opt.TTL / 4 // This is long enough to reach all members.
 	case s.healed:
 		d = upTo(s.rand, s.opt.TTL/16)
 	}
@@ -157,13 +156,13 @@ func (s *callers) keep(c *call) {
 	if opt.Force > 0 && chance(s.rand, opt.Force) && !s.healed {
 		s.watchedBy(c, d)
 	}
-	if c.wants {
-		s.after(upTo(s.rand, d/4), func() { c.who.awake(c.life, func() { s.wantToken(c) }) })
+	if c.wantsToken {
+		s.after(upTo(s.rand, d/4), func() { c.who.awake(c.life, func() { s.requestToken(c) }) })
 	}
 }
 
-func (s *callers) wantToken(c *call) {
-	if s.calls[c.id] != c || !c.holds || c.absent || c.asked != 0 {
+func (s *callers) requestToken(c *call) {
+	if s.calls[c.id] != c || !c.holds || c.unclaimed || c.asked != 0 {
 		return
 	}
 	c.asked = s.now
@@ -172,14 +171,14 @@ func (s *callers) wantToken(c *call) {
 	c.who.collect(now)
 }
 
-// unlock ends a lease. After all faults one that wants a token waits for it: it
-// must come.
+// unlock ends a lease. After the faults, a caller that wants a token waits for it, because the
+// token must arrive.
 func (s *callers) unlock(c *call) {
-	if s.calls[c.id] != c || !c.holds || c.absent {
+	if s.calls[c.id] != c || !c.holds || c.unclaimed {
 		return
 	}
-	if s.healed && !s.half && c.wants && c.token == 0 {
-		s.wantToken(c)
+	if s.healed && !s.half && c.wantsToken && c.token == 0 {
+		s.requestToken(c)
 		s.after(s.opt.TTL/16, func() { c.who.awake(c.life, func() { s.unlock(c) }) })
 		return
 	}
@@ -194,14 +193,14 @@ func (s *callers) unlock(c *call) {
 		p.endPromise(c.id)
 		s.endClaim(c)
 	}
-	p.collect(now) // its token may be among what comes
+	p.collect(now) // The output may include the lease's token.
 	if held && s.calls[c.id] == c {
-		s.over(c)
+		s.finish(c)
 	}
 }
 
-// over ends a call; its caller thinks of the next one.
-func (s *callers) over(c *call) {
+// finish ends a call and schedules the caller's next one.
+func (s *callers) finish(c *call) {
 	delete(s.calls, c.id)
 	s.served.ends(c)
 	if c.who.life == c.life {
@@ -217,31 +216,31 @@ func (s *callers) dropCalls(p *process) {
 			delete(s.calls, c.id)
 			s.served.ends(c)
 			p.slots[i].call = nil
-			if c.livesOn {
+			if c.resumable {
 				s.restarter.outlive(c)
 			}
 		}
 	}
 }
 
-// happened handles what a core tells. It must not call the core: its Output is
-// valid only until then.
-func (s *callers) happened(p *process, e *node.Event) {
+// handleEvent handles an event of a core. It must not call the core, because that would invalidate
+// the output that is being processed.
+func (s *callers) handleEvent(p *process, e *node.Event) {
 	s.traceEvent(p, e)
 	switch e.Type {
 	case node.EventAcquired, node.EventFailed, node.EventLost, node.EventToken:
 		c := s.calls[e.Call]
 		if c == nil || c.who != p {
-			s.fail("%s reports call %d, which it does not have: %s", p.name, e.Call, tell(e, p.now()))
+			s.fail("%s reports call %d, which it does not have: %s", p.name, e.Call, describeEvent(e, p.now()))
 			return
 		}
 		s.callEvent(p, c, e)
 	case node.EventReplaced:
 		s.stats.Replaced++
 		p.replaced = true
-		s.judgeReplaced(p)
+		s.checkReplaced(p)
 	case node.EventDropped:
-		s.fail("%s: %s", p.name, tell(e, p.now()))
+		s.fail("%s: %s", p.name, describeEvent(e, p.now()))
 	case node.EventWaiting, node.EventPeerUp, node.EventPeerDown, node.EventPeerStarting, node.EventPeerMismatch, node.EventLists,
 		node.EventInspection, node.EventForced, node.EventRequested, node.EventWithdrawn, node.EventGranted, node.EventQueued,
 		node.EventEnded, node.EventQuarantineOver:
@@ -250,32 +249,32 @@ func (s *callers) happened(p *process, e *node.Event) {
 
 func (s *callers) callEvent(p *process, c *call, e *node.Event) {
 	if c.holds == (e.Type == node.EventAcquired || e.Type == node.EventFailed) {
-		s.fail("%s reports call %d, holding %v: %s", p.name, c.id, c.holds, tell(e, p.now()))
+		s.fail("%s reports call %d, holding %v: %s", p.name, c.id, c.holds, describeEvent(e, p.now()))
 		return
 	}
 	switch e.Type {
 	case node.EventAcquired:
 		s.stats.Acquired++
 		c.holds, c.acquired = true, s.now
-		s.served.has(c)
+		s.served.acquired(c)
 		s.beginClaim(c, e.Deadline)
 		s.watchOvertaking(c)
-		s.keep(c)
+		s.scheduleUnlock(c)
 	case node.EventFailed:
 		s.stats.Failed++
-		s.over(c)
+		s.finish(c)
 	case node.EventLost:
 		s.stats.Lost++
-		s.judgeLoss(c, e)
+		s.checkOrderlyLoss(c, e)
 		s.endClaim(c)
-		s.over(c)
+		s.finish(c)
 	case node.EventToken:
 		s.stats.Tokens++
 		c.token = e.Token
 		if c.asked != 0 && s.healed {
 			s.stats.LongestToken = max(s.stats.LongestToken, float64(s.now.sub(max(c.asked, s.healedAt)))/float64(s.opt.TTL))
 		}
-		s.report(s.tokens.fixed(c.lock, c.lease, c.token, p.name))
+		s.report(s.tokens.committed(c.lock, c.lease, c.token, p.name))
 	default:
 	}
 }

@@ -8,33 +8,33 @@ import (
 	"github.com/treequorum/dmutex/quorum"
 )
 
-// claim is one hold as the holder sees it: from when its core said so until its
-// core says that it is over, or its own deadline passes on its own clock. While
-// the process is paused the claim stands, until that deadline.
+// claim is a lease as its holder sees it. It lasts until the core reports its end, or until its
+// deadline passes on the holder's own clock. A pause does not end a claim.
 type claim struct {
 	lock     string
 	who      string
 	call     node.CallID
 	clock    *clock
-	deadline node.Instant      // as far as the core knew when it last ran
-	late     func() bool       // whether its driver may not have run at the deadline
-	counts   func() quorum.Set // the members whose grants it counts
+	deadline node.Instant      // The deadline when the core last ran.
+	late     func() bool       // Reports whether the driver may have missed the deadline.
+	counts   func() quorum.Set // Returns the members whose grants the holder counts.
 }
 
 // live reports whether the holder may believe at t that it holds.
 func (c *claim) live(t moment) bool { return c.clock.read(t) < c.deadline }
 
-// exclusion is the promise that no two nodes hold one lock at one instant (I1),
-// and that a holder is told of its loss before another has the lock (I2).
+// exclusion checks that no two nodes hold a lock at the same instant (I1), and that a holder is
+// notified of its loss before another node acquires the lock (I2).
 type exclusion struct {
 	claims map[string][]*claim
-	doubt  func(a, b *claim) bool // whether two that are live prove nothing; nil: never
-	grace  node.Duration          // a driver that is not late has ticked so long after the deadline
+	// Reports whether an overlap is outside the failure model. It may be nil.
+	doubt func(a, b *claim) bool
+	grace node.Duration // The time after a deadline within which a running driver ticks.
 }
 
-// begin judges and keeps a new claim.
+// begin checks and records a new claim.
 func (x *exclusion) begin(t moment, c *claim) *Violation {
-	v := x.judge(t, c)
+	v := x.check(t, c)
 	x.claims[c.lock] = append(x.claims[c.lock], c)
 	return v
 }
@@ -46,15 +46,15 @@ func (x *exclusion) end(c *claim) {
 	}
 }
 
-// renewed takes the deadline that a core tells for a claim. One that has passed
-// must not come back.
+// renewed records a new deadline for a claim. A claim whose deadline has passed must not be
+// renewed.
 func (x *exclusion) renewed(t moment, c *claim, deadline node.Instant) *Violation {
 	passed, was := !c.live(t), c.deadline
 	c.deadline = deadline
 	if !passed {
 		return nil
 	}
-	if v := x.judge(t, c); v != nil {
+	if v := x.check(t, c); v != nil {
 		return v
 	}
 	return &Violation{Kind: "revived", At: node.Duration(t), Text: fmt.Sprintf(
@@ -62,11 +62,11 @@ func (x *exclusion) renewed(t moment, c *claim, deadline node.Instant) *Violatio
 		c.who, c.call, c.lock, deadline, c.clock.read(t), was)}
 }
 
-// judge looks for another live claim, and for one that is over and not told so.
-func (x *exclusion) judge(t moment, c *claim) *Violation {
+// check looks for another live claim, and for an expired claim whose holder was not notified.
+func (x *exclusion) check(t moment, c *claim) *Violation {
 	if !c.live(t) {
 		return &Violation{Kind: "exclusion", At: node.Duration(t), Text: fmt.Sprintf(
-			"%s call %d is told to hold %s until %d, its clock shows %d", c.who, c.call, c.lock, c.deadline, c.clock.read(t))}
+			"%s call %d acquired %s until %d, but its clock already shows %d", c.who, c.call, c.lock, c.deadline, c.clock.read(t))}
 	}
 	for _, o := range x.claims[c.lock] {
 		switch {
@@ -77,15 +77,15 @@ func (x *exclusion) judge(t moment, c *claim) *Violation {
 				"%s call %d holds %s, and so does %s call %d, whose clock shows %d and deadline %d",
 				c.who, c.call, c.lock, o.who, o.call, o.clock.read(t), o.deadline)}
 		case !o.late() && o.clock.read(t) > o.deadline.Add(x.grace):
-			return &Violation{Kind: "told", At: node.Duration(t), Text: fmt.Sprintf(
-				"%s call %d holds %s, and %s call %d, whose deadline %d has passed at %d, was not told",
+			return &Violation{Kind: "notified", At: node.Duration(t), Text: fmt.Sprintf(
+				"%s call %d holds %s, and %s call %d, whose deadline %d has passed at %d, was not notified",
 				c.who, c.call, c.lock, o.who, o.call, o.deadline, o.clock.read(t))}
 		}
 	}
 	return nil
 }
 
-// beginClaim is called when a core says that a call has its lock.
+// beginClaim is called when a core reports that a call has acquired its lock.
 func (s *sim) beginClaim(c *call, deadline node.Instant) {
 	p := c.who
 	c.claim = &claim{
@@ -105,7 +105,7 @@ func (s *sim) endClaim(c *call) {
 	}
 }
 
-// watchClaims asks a core, which has just run, until when it holds what it holds.
+// watchClaims reads the current deadlines from a core that has just run.
 func (s *sim) watchClaims(p *process, now node.Instant) {
 	for _, c := range p.claims {
 		if until, held := p.core.Deadline(now, c.call); held && until != c.deadline {

@@ -74,8 +74,8 @@ func TestExclusionSeesADeadlineComeBack(t *testing.T) {
 func TestExclusionSeesALossThatIsNotTold(t *testing.T) {
 	x, c := newExclusion(), &clock{}
 	wantKind(t, x.begin(0, claimOf("a", c, 1000)), "")
-	wantKind(t, x.judge(1010, claimOf("b", c, 5000)), "")
-	wantKind(t, x.judge(1011, claimOf("b", c, 5000)), "told")
+	wantKind(t, x.check(1010, claimOf("b", c, 5000)), "")
+	wantKind(t, x.check(1011, claimOf("b", c, 5000)), "notified")
 	x.claims["L"][0].late = func() bool { return true }
-	wantKind(t, x.judge(1011, claimOf("b", c, 5000)), "")
+	wantKind(t, x.check(1011, claimOf("b", c, 5000)), "")
 }

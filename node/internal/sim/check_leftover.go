@@ -6,8 +6,8 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// leftover is the promise that no member keeps a grant or a queue, and no node a
-// request or a second list, once all calls are over and sessions of the dead have ended.
+// leftover checks that no grant, queue, request or second list remains after all calls have ended
+// and the sessions of dead nodes have expired.
 func leftover(name string, s node.Status) *Violation {
 	if len(s.Lists) > 1 {
 		return &Violation{Kind: "leftover", Text: fmt.Sprintf("%s knows several lists though all members have one: %+v", name, s.Lists)}
@@ -31,7 +31,7 @@ func (s *sim) checkLeftover() {
 	}
 }
 
-// countLeftover counts the members that keep something.
+// countLeftover counts the nodes that still have such state.
 func (s *sim) countLeftover() uint64 {
 	count := uint64(0)
 	for _, p := range s.procs {

@@ -6,12 +6,11 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// judgeLoss is the promise that an orderly change of the members, or an orderly restart, takes no lock from a caller
-// that goes on running. The exception is that of PROTOCOL.md, case 4: a node dies with a grant that a
-// new holder needs.
-func (s *sim) judgeLoss(c *call, e *node.Event) {
+// checkOrderlyLoss checks that an orderly membership change or restart costs no running caller its
+// lease. The exception is case 4 of PROTOCOL.md: a node dies with a grant that a new holder needs.
+func (s *sim) checkOrderlyLoss(c *call, e *node.Event) {
 	switch died := s.changes.died; {
-	case !s.opt.Change.Orderly && !s.opt.Restart.Orderly || s.calm || e.Loss == node.LossClosed:
+	case !s.opt.Change.Orderly && !s.opt.Restart.Orderly || s.quiet || e.Loss == node.LossClosed:
 	case died != 0 && died < c.acquired.add(s.opt.TTL/2) && c.acquired < died.add(s.opt.TTL*3/2):
 		s.stats.LossesExcused++
 	default:

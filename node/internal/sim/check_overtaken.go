@@ -8,38 +8,32 @@ import (
 	"github.com/treequorum/dmutex/quorum"
 )
 
-// overtaking is the promise that nobody is overtaken without end. It is judged in the
-// busy time, when faults have been over for settledAfter T and callers go on: while a
-// message can be lost, or a session end, a request can lose its place.
+// overtaking checks that no waiter starves. It applies only in the quiet period, because a request
+// can legitimately lose its place while messages are lost or sessions time out.
 //
-// A node waits for a lock with one request, which has a timestamp. It is known once so
-// many members have it, granted or queued, that those without it are neither a quorum of
-// the tree nor a majority: whoever gets the lock after that needs a member that knows it.
-// From then on
+// A request is known once the members that lack it are neither a tree quorum nor a majority. Any
+// later holder then needs a member that has the request. From that time on, three bounds apply:
 //
-//   - no later request is the next to get the lock. A member grants the lowest timestamp,
-//     and takes a grant back from a later request that does not hold (R2, R6, R18). One
-//     that had the grants before the Inquire came is let pass: that is what slack is for;
-//   - each other node gets the lock with at most two earlier requests: the one that it has
-//     made already, and one more, made before it heard of the timestamp of the waiting
-//     one (a wall clock may be decades behind). The grant for that one tells it (R31);
-//   - each request gives the lock to at most 9 callers of its node once its node knows that
-//     others wait: 8 hand-overs, and the caller to whom it was handed just before (R25). It
-//     knows by the first Validate, which a member sends each T/4.
+//   - No request with a later timestamp acquires the lock first (R2, R6, R18). A request that had
+//     its grants before the Inquire arrived is tolerated, which is the purpose of slack.
+//   - Each other node acquires the lock with at most two earlier requests. One may exist already. A
+//     node with a slow wall clock may make one more before it learns the waiter's timestamp (R31).
+//   - Each request serves at most 9 local callers once its node knows that others wait: the current
+//     caller and 8 handoffs (R25).
 //
-// So each other node gets the lock at most 18 times while one waits, and as often as it can
-// in the slack at the begin of each turn, when its node need not know yet.
+// Each other node therefore acquires the lock at most 18 times while a request waits, apart from
+// the slack at the start of each turn.
 type overtaking struct {
-	since   moment // judged from then on; never: not at all
+	since   moment // When checking starts, or never.
 	slack   node.Duration
 	waiting map[atLock]*waiter
 	turns   map[atLock]turn
 }
 
 const (
-	settledAfter    = 5 // T after the faults: quarantines are over, nobody asks for votes for the majority
+	settledAfter    = 5 // After this many lease TTLs, quarantines and vote changes are over.
 	earlierRequests = 2
-	callersATurn    = 9
+	callersPerTurn  = 9
 )
 
 // atLock is a node and a lock.
@@ -48,7 +42,7 @@ type atLock struct {
 	lock string
 }
 
-// turn is one request that has the lock, from its first caller on.
+// turn is the period during which one request holds the lock.
 type turn struct {
 	time  node.Timestamp
 	began moment
@@ -57,21 +51,21 @@ type turn struct {
 // waiter is one request that waits.
 type waiter struct {
 	time    node.Timestamp
-	known   moment         // since when enough members have it; never: not yet
-	earlier map[int]int    // requests that stood before it, by node
-	callers map[moment]int // that had the lock when their node knew, by the begin of the turn
+	known   moment         // When the request became known, or never.
+	earlier map[int]int    // The number of earlier requests that were served, by node.
+	callers map[moment]int // The number of callers served, by the start of their turn.
 }
 
 func newOvertaking(o Options) overtaking {
 	return overtaking{
 		since: never, waiting: make(map[atLock]*waiter), turns: make(map[atLock]turn),
-		// T/4 until the first Validate and T/8 until who holds long is told of it, on a clock
-		// that is slow by 20 %, and the way of some messages.
+		// The slack covers the time until the first Validate, the delayed notification of a long
+		// hold, a clock that is 20 % slow, and a few message delays.
 		slack: o.TTL/2 + 4*(o.Net.Delay+o.Net.Jitter),
 	}
 }
 
-// takes notes that a caller of a node has the lock by a request of that timestamp.
+// takes records that a node has acquired the lock with the request of the given timestamp.
 func (o *overtaking) takes(now moment, who int, lock string, time node.Timestamp) turn {
 	at := atLock{who, lock}
 	delete(o.waiting, at)
@@ -81,7 +75,7 @@ func (o *overtaking) takes(now moment, who int, lock string, time node.Timestamp
 	return o.turns[at]
 }
 
-// waits returns the request of that timestamp with which a node waits.
+// waits returns the state of a node's waiting request with the given timestamp.
 func (o *overtaking) waits(who int, lock string, time node.Timestamp) *waiter {
 	at := atLock{who, lock}
 	w := o.waiting[at]
@@ -92,11 +86,11 @@ func (o *overtaking) waits(who int, lock string, time node.Timestamp) *waiter {
 	return w
 }
 
-// passed judges that a caller of another node has the lock while w waits, and says what is
-// wrong.
+// passed records that another node acquired the lock while w waited. It describes the bound that
+// this violates, or returns the empty string.
 func (w *waiter) passed(now moment, who int, t turn, slack node.Duration) string {
 	switch {
-	case t.began < now: // handed over
+	case t.began < now: // This is a local handoff.
 	case t.time > w.time && now > w.known.add(slack):
 		return "a later request has the lock"
 	case t.time < w.time:
@@ -105,14 +99,14 @@ func (w *waiter) passed(now moment, who int, t turn, slack node.Duration) string
 		}
 	}
 	if now > max(w.known, t.began).add(slack) {
-		if w.callers[t.began]++; w.callers[t.began] > callersATurn {
+		if w.callers[t.began]++; w.callers[t.began] > callersPerTurn {
 			return fmt.Sprintf("it is handed to caller %d of one node", w.callers[t.began])
 		}
 	}
 	return ""
 }
 
-// watchOvertaking is called when a call has its lock.
+// watchOvertaking is called when a call acquires its lock.
 func (s *sim) watchOvertaking(c *call) {
 	o := &s.overtaking
 	if s.opt.Busy == 0 || s.healed {
@@ -144,14 +138,14 @@ func (s *sim) watchOvertaking(c *call) {
 			continue
 		}
 		if text := w.passed(s.now, c.who.index, t, o.slack); text != "" {
-			s.report(&Violation{Kind: "overtaken", Text: fmt.Sprintf("%s waits for %s since %s, when all who matter knew it, and %s: call %d of %s",
+			s.report(&Violation{Kind: "overtaken", Text: fmt.Sprintf("%s waits for %s since %s, when its request became known, and %s: call %d of %s",
 				p.name, c.lock, seconds(node.Duration(w.known)), text, c.id, c.who.name)})
 		}
 	}
 }
 
-// waitsWith returns the timestamp of the request with which the process waits for a lock,
-// zero when it does not wait.
+// waitsWith returns the timestamp of the process's waiting request for a lock, or zero if there is
+// none.
 func (p *process) waitsWith(lock string) node.Timestamp {
 	waits := false
 	for i := range p.slots {

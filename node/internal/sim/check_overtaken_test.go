@@ -48,7 +48,7 @@ func TestOvertakenByHandOvers(t *testing.T) {
 	for now := moment(2000); now <= 2010; now++ {
 		wantPassed(t, w.passed(now, 1, o.takes(now, 1, "L", 50), o.slack), "")
 	}
-	for i := range moment(callersATurn) {
+	for i := range moment(callersPerTurn) {
 		wantPassed(t, w.passed(2011+i, 1, o.takes(2011+i, 1, "L", 50), o.slack), "")
 	}
 	wantPassed(t, w.passed(2100, 1, o.takes(2100, 1, "L", 50), o.slack), "caller 10")

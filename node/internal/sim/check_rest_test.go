@@ -12,16 +12,16 @@ func TestServedSeesWhoWaitsTooLong(t *testing.T) {
 	early, late := &call{id: 1, who: p, started: 10}, &call{id: 2, who: q, started: 1050}
 	s.waits(early)
 	s.waits(late)
-	wantKind(t, s.judge(1100), "")
-	wantKind(t, s.judge(1101), "served")
+	wantKind(t, s.check(1100), "")
+	wantKind(t, s.check(1101), "served")
 	s.exempt = p
-	wantKind(t, s.judge(1101), "")
-	wantKind(t, s.judge(1151), "served")
+	wantKind(t, s.check(1101), "")
+	wantKind(t, s.check(1151), "served")
 	if s.over() {
 		t.Error("over though q waits")
 	}
 	s.ends(late)
-	wantKind(t, s.judge(5000), "")
+	wantKind(t, s.check(5000), "")
 	if !s.over() {
 		t.Error("want it over: who waits is exempt")
 	}

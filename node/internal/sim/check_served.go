@@ -6,21 +6,21 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// served is the promise that after the faults everybody who waits gets the lock
-// or an error within a bound, and that who holds gets its token.
+// served checks liveness. After the faults, every waiter must get its lock or an error within a
+// bound, and every holder must get its token.
 type served struct {
 	waiting map[node.CallID]*call
-	exempt  *process // which is still cut off
+	exempt  *process // The process that is still partitioned, or nil.
 	bound   node.Duration
 	ttl     node.Duration
-	since   moment  // when the faults ended; never: they go on
-	longest float64 // wait since then, in T
+	since   moment  // When the faults ended, or never.
+	longest float64 // The longest wait since then, in lease TTLs.
 }
 
 func (s *served) waits(c *call) { s.waiting[c.id] = c }
 
-// has notes that a call has its lock.
-func (s *served) has(c *call) {
+// acquired records how long a call waited.
+func (s *served) acquired(c *call) {
 	if s.since != never && c.who != s.exempt {
 		s.longest = max(s.longest, float64(c.acquired.sub(max(c.started, s.since)))/float64(s.ttl))
 	}
@@ -28,7 +28,7 @@ func (s *served) has(c *call) {
 
 func (s *served) ends(c *call) { delete(s.waiting, c.id) }
 
-// over reports whether nobody waits or holds who must be served.
+// over reports whether all calls that must be served have ended.
 func (s *served) over() bool {
 	for _, c := range s.waiting {
 		if c.who != s.exempt {
@@ -38,9 +38,9 @@ func (s *served) over() bool {
 	return true
 }
 
-// judge reports a call that is over its bound. Calls are judged in order, so that
-// equal runs report equal things.
-func (s *served) judge(now moment) *Violation {
+// check reports the call with the lowest ID that has exceeded the bound. Choosing by ID keeps the
+// report deterministic.
+func (s *served) check(now moment) *Violation {
 	var worst *call
 	for _, c := range s.waiting {
 		if c.who == s.exempt {
@@ -55,7 +55,7 @@ func (s *served) judge(now moment) *Violation {
 	}
 	state := "waits"
 	if worst.holds {
-		state = fmt.Sprintf("holds since %s and wants a token (%v, has %d)", seconds(node.Duration(worst.acquired)), worst.wants, worst.token)
+		state = fmt.Sprintf("holds since %s and wants a token (%v, has %d)", seconds(node.Duration(worst.acquired)), worst.wantsToken, worst.token)
 	}
 	return &Violation{Kind: "served", At: node.Duration(now), Text: fmt.Sprintf("%s call %d for %s, of %s, still %s",
 		worst.who.name, worst.id, worst.lock, seconds(node.Duration(worst.started)), state)}

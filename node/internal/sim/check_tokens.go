@@ -8,24 +8,24 @@ import (
 	"github.com/treequorum/dmutex/quorum"
 )
 
-// tokens is the promise that fencing tokens of one lock rise with each lease that
-// has one (I3), whatever restarts. There is one exception: when a majority of the
-// members of a list has lost its memory, or was given up on (R41), and wall clocks are wrong as well.
+// tokens checks that the fencing tokens of a lock rise from lease to lease (I3), even across
+// restarts. The one exception requires both wrong wall clocks and a majority that has lost its
+// state or was given up on (R41).
 type tokens struct {
-	lists    func() []quorum.Set // of members, that may be in force
-	walls    bool                // wall clocks are wrong
-	knows    quorum.Set          // members that run and know their floors
-	locks    map[string]*lockTokens
-	excused  uint64
-	doubting func() bool // whether two members of one name run, or ran recently; nil: never
-	doubted  uint64      // put down to them
+	lists     func() []quorum.Set // Returns the member lists that may be in use.
+	walls     bool                // Wall clocks are wrong.
+	recovered quorum.Set          // The running members that have recovered their marks.
+	locks     map[string]*lockTokens
+	excused   uint64
+	doubting  func() bool // Reports whether a member runs twice or recently did. It may be nil.
+	doubted   uint64      // The falling tokens that were attributed to such a member.
 }
 
 type lockTokens struct {
-	leases  int           // so many leases began
-	fixed   []leasedToken // in the order of the leases
-	excused int           // leases up to this one prove nothing about later ones
-	doubted int           // the same, because of a pair of members
+	leases    int           // The number of leases that have begun.
+	committed []leasedToken // The tokens, in lease order.
+	excused   int           // Leases up to this one do not constrain later tokens.
+	doubted   int           // Like excused, but because of a duplicate member.
 }
 
 type leasedToken struct {
@@ -48,7 +48,7 @@ func (t *tokens) lock(name string) *lockTokens {
 	return l
 }
 
-// lease numbers a lease that begins.
+// lease returns the number of a new lease.
 func (t *tokens) lease(lock string) int {
 	t.excuse()
 	l := t.lock(lock)
@@ -56,43 +56,43 @@ func (t *tokens) lease(lock string) int {
 	return l.leases
 }
 
-// memory notes whether a member runs and knows its floors.
-func (t *tokens) memory(member int, knows bool) {
-	if t.knows.Has(member) != knows {
-		t.excuse() // the lists may have changed since the last look
-		if t.knows = t.knows.Without(member); knows {
-			t.knows = t.knows.With(member)
+// setRecovered records whether a member is running and has recovered its high-water marks.
+func (t *tokens) setRecovered(member int, knows bool) {
+	if t.recovered.Has(member) != knows {
+		t.excuse() // The lists may have changed since the last check.
+		if t.recovered = t.recovered.Without(member); knows {
+			t.recovered = t.recovered.With(member)
 		}
 		t.excuse()
 	}
 }
 
-// excuse notes that the exception holds now, or that two members of one name run, or ran
-// so recently that what both granted may still count: what one takes the other does not know.
+// excuse exempts the leases so far if the exception applies now. It also exempts them if a member
+// runs twice or recently did, because neither process knows the tokens that the other accepted.
 func (t *tokens) excuse() {
 	if t.doubting != nil && t.doubting() {
 		for _, l := range t.locks {
 			l.doubted = l.leases
 		}
 	}
-	if t.walls && slices.ContainsFunc(t.lists(), func(l quorum.Set) bool { return l.Minus(t.knows).Len() > l.Len()/2 }) {
+	if t.walls && slices.ContainsFunc(t.lists(), func(l quorum.Set) bool { return l.Minus(t.recovered).Len() > l.Len()/2 }) {
 		t.forget()
 	}
 }
 
-// forget notes that the leases so far prove nothing about later ones.
+// forget records that the leases so far do not constrain later tokens.
 func (t *tokens) forget() {
 	for _, l := range t.locks {
 		l.excused = l.leases
 	}
 }
 
-// fixed judges a token. Others of later leases must be higher, those of earlier
-// ones lower.
-func (t *tokens) fixed(lock string, lease int, token uint64, who string) *Violation {
+// committed checks a token. It must be above the tokens of earlier leases and below those of later
+// leases.
+func (t *tokens) committed(lock string, lease int, token uint64, who string) *Violation {
 	t.excuse()
 	l := t.lock(lock)
-	for _, o := range l.fixed {
+	for _, o := range l.committed {
 		if o.lease == lease || (o.lease < lease) == (o.token < token) && o.token != token {
 			continue
 		}
@@ -107,25 +107,26 @@ func (t *tokens) fixed(lock string, lease int, token uint64, who string) *Violat
 		return &Violation{Kind: "tokens", Text: fmt.Sprintf("lease %d of %s, of %s, has token %d, lease %d, of %s, has %d",
 			lease, lock, who, token, o.lease, o.who, o.token)}
 	}
-	l.fixed = append(l.fixed, leasedToken{lease, token, who})
-	// Later leases are far above the ones that are dropped, unless something is
-	// wrong, which the ones that stay show as well.
-	if len(l.fixed) > 64 {
-		l.fixed = append(l.fixed[:0], l.fixed[32:]...)
+	l.committed = append(l.committed, leasedToken{lease, token, who})
+	// Old tokens can be dropped. A token that falls below them also falls below the newer ones that
+	// remain.
+	if len(l.committed) > 64 {
+		l.committed = append(l.committed[:0], l.committed[32:]...)
 	}
 	return nil
 }
 
-// watchMemory notes which members know their floors. It asks each T/8: to learn of it
-// late can only excuse a little more.
-func (s *sim) watchMemory(p *process, now node.Instant) {
-	if s.tokens.knows.Has(p.place) || now < p.asked.Add(s.opt.TTL/8) || !slices.Contains(p.runs.list, p.name) {
+// watchHighWater polls whether a member has recovered its high-water marks. Noticing that late only
+// makes the checker slightly more lenient.
+func (s *sim) watchHighWater(p *process, now node.Instant) {
+	if s.tokens.recovered.Has(p.place) || now < p.polledAt.Add(s.opt.TTL/8) || !slices.Contains(p.runs.list, p.name) {
 		return
 	}
-	p.asked = now
+	p.polledAt = now
 	status := p.core.Status(now)
-	s.tokens.memory(p.place, status.HighWaterKnown)
-	if s.tokens.walls && len(status.Lists) > 1 && s.now.sub(p.born) > 4*p.runs.ttl { // R41: it gives up on the others
+	s.tokens.setRecovered(p.place, status.HighWaterKnown)
+	// R41: the member stops waiting for the others.
+	if s.tokens.walls && len(status.Lists) > 1 && s.now.sub(p.born) > 4*p.runs.ttl {
 		s.tokens.forget()
 	}
 }

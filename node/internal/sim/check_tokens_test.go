@@ -10,7 +10,7 @@ import (
 func knowing(walls bool) *tokens {
 	k := newTokens(3, walls)
 	for i := range 3 {
-		k.memory(i, true)
+		k.setRecovered(i, true)
 	}
 	return k
 }
@@ -18,14 +18,14 @@ func knowing(walls bool) *tokens {
 func TestTokensMustRise(t *testing.T) {
 	k := knowing(true)
 	first, second, third := k.lease("L"), k.lease("L"), k.lease("L")
-	wantKind(t, k.fixed("L", first, 10, "a"), "")
-	wantKind(t, k.fixed("L", third, 30, "c"), "")
-	wantKind(t, k.fixed("other", k.lease("other"), 5, "a"), "")
-	wantKind(t, k.fixed("L", first, 10, "a"), "") // The same token is delivered again.
+	wantKind(t, k.committed("L", first, 10, "a"), "")
+	wantKind(t, k.committed("L", third, 30, "c"), "")
+	wantKind(t, k.committed("other", k.lease("other"), 5, "a"), "")
+	wantKind(t, k.committed("L", first, 10, "a"), "") // The same token is delivered again.
 	for _, token := range []uint64{9, 10, 30, 31} {
-		wantKind(t, k.fixed("L", second, token, "b"), "tokens")
+		wantKind(t, k.committed("L", second, token, "b"), "tokens")
 	}
-	wantKind(t, k.fixed("L", second, 20, "b"), "")
+	wantKind(t, k.committed("L", second, 20, "b"), "")
 }
 
 // If a majority has lost its state and wall clocks are wrong, later tokens may be lower than
@@ -44,20 +44,20 @@ func TestTokensMayFallOnce(t *testing.T) {
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			k := knowing(tt.walls)
-			wantKind(t, k.fixed("L", k.lease("L"), 10, "a"), "")
+			wantKind(t, k.committed("L", k.lease("L"), 10, "a"), "")
 			for i := range tt.lose {
-				k.memory(i, false)
+				k.setRecovered(i, false)
 			}
 			for i := range tt.lose {
-				k.memory(i, true)
+				k.setRecovered(i, true)
 			}
-			wantKind(t, k.fixed("L", k.lease("L"), 5, "b"), tt.kind)
+			wantKind(t, k.committed("L", k.lease("L"), 5, "b"), tt.kind)
 			if k.excused != tt.excused {
 				t.Errorf("%d excused, want %d", k.excused, tt.excused)
 			}
 			if tt.kind == "" {
 				// The exception applies only once.
-				wantKind(t, k.fixed("L", k.lease("L"), 4, "c"), "tokens")
+				wantKind(t, k.committed("L", k.lease("L"), 4, "c"), "tokens")
 			}
 		})
 	}
@@ -69,9 +69,9 @@ func TestTokensMayFallOnce(t *testing.T) {
 func TestTokensMayFallUnderAListOfNewcomers(t *testing.T) {
 	for walls, kind := range map[bool]string{true: "", false: "tokens"} {
 		k := knowing(walls)
-		wantKind(t, k.fixed("L", k.lease("L"), 10, "a"), "")
+		wantKind(t, k.committed("L", k.lease("L"), 10, "a"), "")
 		k.lists = func() []quorum.Set { return []quorum.Set{quorum.Set{}.With(3)} }
-		k.memory(3, true)
-		wantKind(t, k.fixed("L", k.lease("L"), 5, "d"), kind)
+		k.setRecovered(3, true)
+		wantKind(t, k.committed("L", k.lease("L"), 5, "d"), kind)
 	}
 }

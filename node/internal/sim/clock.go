@@ -5,7 +5,7 @@ import "github.com/treequorum/dmutex/node"
 // moment is true time, in nanoseconds since the start of the run.
 type moment int64
 
-// never is later than everything that happens.
+// never is later than every event.
 const never = moment(1 << 62)
 
 func (m moment) add(d node.Duration) moment { return m + moment(d) }
@@ -16,19 +16,19 @@ const million = 1_000_000
 
 // clock is the clock of one machine. It runs while the process is paused.
 type clock struct {
-	base  moment       // since when it has run at this rate
-	local node.Instant // what it showed then
-	ppm   int64        // how much faster than true time, in parts per million
+	base  moment       // When the clock started to run at its current rate.
+	local node.Instant // The reading at that time.
+	ppm   int64        // The error of the rate in parts per million.
 }
 
-// read returns what the clock shows at t, which is not before base.
+// read returns the clock's reading at t, which must not be before base.
 func (c *clock) read(t moment) node.Instant {
 	span := int64(t - c.base)
 	return c.local.Add(node.Duration(span + span*c.ppm/million))
 }
 
-// when returns the first moment at which the clock shows at or later; base when
-// it did so all along.
+// when returns the first moment at which the reading is at least at. The result is never before
+// base.
 func (c *clock) when(at node.Instant) moment {
 	if at <= c.local {
 		return c.base
@@ -49,7 +49,7 @@ func (c *clock) setRate(t moment, ppm int64) {
 	c.local, c.base, c.ppm = c.read(t), t, ppm
 }
 
-// jump sets the clock forward, or back. No clock that a core may go by does that.
+// jump steps the clock. Only a mutant does this, because the core requires a monotonic clock.
 func (c *clock) jump(t moment, d node.Duration) {
 	c.local, c.base = max(c.read(t).Add(d), 1), t
 }

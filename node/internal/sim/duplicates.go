@@ -8,43 +8,43 @@ import (
 	"github.com/treequorum/dmutex/quorum"
 )
 
-// A pair is two machines on each of which a process of one name may run. The protocol
-// demands that at most one does at a time; FaultSecond breaks that. What is demanded then:
+// pair is two machines that can each run a process with the same name. The protocol assumes that
+// only one runs at a time, and FaultDuplicate violates that assumption. The checkers then demand
+// the following:
 //
-//   - whatever is demanded of all nodes, of the two of a client as well: they are
-//     different requesters, and hold in turns like any others;
-//   - once both are connected, one of the two is told that it was replaced, within replacedWithin
-//     (R30), and the other nodes are served as ever. While other members run twice, whose words
-//     are needed, it takes longer;
-//   - two members of one name can give one consent to two nodes, which nobody can see. So
-//     two holders are put down to them, and counted apart (Stats.HoldsDoubted), when both
-//     ran recently, and no other member has granted both. The tokens of leases that began
-//     as recently may fall, and are counted apart too.
+//   - Two clients with one name are separate requesters, so all guarantees apply to them.
+//   - Once both processes are connected, one of them stops within replacedWithin (R30), and the
+//     other nodes are still served. This takes longer while other members also run twice.
+//   - Two members with one name can give that name's grant to two nodes, and no node can detect it.
+//     An overlap is counted in Stats.HoldsDoubted instead of failing the run, provided that both
+//     processes ran recently and no other member has granted both holders. Falling tokens are
+//     treated likewise.
 type pair struct {
 	machines [2]*process
-	both     moment // since when both run; never: they do not
-	doubted  moment // until when two holders are put down to them
+	both     moment // Since when both processes run, or never.
+	doubted  moment // Until when overlaps are attributed to this pair.
 	routing  routing
-	senders  uint64 // by number of the sender: which of the two it reaches
+	senders  uint64 // A bit for each sender, which selects the machine that it reaches.
 }
 
+// These durations are in lease TTLs.
 const (
-	replacedWithin = 5 // T
-	// grantsDoubted is how long, in T, grants of one that ended may be counted by others.
+	replacedWithin = 5 // The time within which one of two duplicates must stop.
+	// grantsDoubted is how long the grants of a stopped duplicate may stay valid.
 	grantsDoubted = 2
 )
 
-// routing says which of two processes gets what is sent to their name.
+// routing decides which of two duplicates receives a message for their name.
 type routing uint8
 
 const (
-	byIncarnation routing = iota // the one that it is meant for, as on one connection; when that is neither, any
-	bySender                     // each sender always reaches the same one
+	byIncarnation routing = iota // The addressed incarnation, or a random one if neither matches.
+	bySender                     // Each sender always reaches the same machine.
 	byChance
 	endOfRoutings
 )
 
-// twin returns the other machine of this name, nil when there is none.
+// twin returns the other machine with this name, or nil.
 func (p *process) twin() *process {
 	if p.pair == nil {
 		return nil
@@ -69,9 +69,9 @@ func (p *process) running() *process {
 	return p
 }
 
-// second starts a second process under the name of one that runs.
-func (s *sim) second(p *process) {
-	alone := s.opt.Members == 1 && p.place == 0 // nobody could say so: a client's word stops no member
+// startDuplicate starts a second process under the name of a running one.
+func (s *sim) startDuplicate(p *process) {
+	alone := s.opt.Members == 1 && p.place == 0 // Only other members can report a duplicate.
 	if p.core == nil || p.twinRuns() || alone {
 		return
 	}
@@ -86,12 +86,12 @@ func (s *sim) second(p *process) {
 	s.launch(p.twin())
 }
 
-// pairEnds notes that one of a pair has ended, and that the other one may be left.
+// pairEnds records that one process of a pair has stopped.
 func (s *sim) pairEnds(p *process) {
 	if p.pair == nil || p.pair.both == never {
 		return
 	}
-	if s.calm {
+	if s.quiet {
 		s.stats.LongestPair = max(s.stats.LongestPair, float64(s.now.sub(s.pairSince(p.pair)))/float64(s.opt.TTL))
 	}
 	p.pair.both, p.pair.doubted = never, s.now.add(grantsDoubted*s.opt.TTL)
@@ -101,7 +101,7 @@ func (s *sim) pairEnds(p *process) {
 	s.tokens.excuse()
 }
 
-// doubtedMembers returns the members of which two ran recently under one name.
+// doubtedMembers returns the members that run twice or recently did.
 func (s *sim) doubtedMembers() quorum.Set {
 	var names quorum.Set
 	for _, r := range s.pairs {
@@ -112,10 +112,10 @@ func (s *sim) doubtedMembers() quorum.Set {
 	return names
 }
 
-// pairSince is from when on a pair must not last.
-func (s *sim) pairSince(r *pair) moment { return max(r.both, s.calmAt, s.pairEnded) }
+// pairSince returns when the time limit for resolving a pair started.
+func (s *sim) pairSince(r *pair) moment { return max(r.both, s.quietAt, s.pairEnded) }
 
-// pairsRun reports whether there is any pair now.
+// pairsRun reports whether any node currently runs twice.
 func (s *sim) pairsRun() bool {
 	for _, r := range s.pairs {
 		if r.both != never {
@@ -125,9 +125,9 @@ func (s *sim) pairsRun() bool {
 	return false
 }
 
-// judgePairs looks, once all are connected, for a pair that goes on for too long. While other
-// members run twice as well, half of their words get lost: the first of n has n times as long.
-func (s *sim) judgePairs() {
+// checkPairs looks for a duplicate that survives for too long on a healthy network. While n members
+// run twice, half of their reports are lost, so the limit is n times as long.
+func (s *sim) checkPairs() {
 	var twice node.Duration
 	for _, r := range s.pairs {
 		if r.both != never && r.machines[0].place < s.opt.Members {
@@ -136,22 +136,22 @@ func (s *sim) judgePairs() {
 	}
 	for _, r := range s.pairs {
 		if r.both != never && s.now.sub(s.pairSince(r)) > replacedWithin*s.opt.TTL*max(1, twice) {
-			s.report(&Violation{Kind: "replaced", Text: fmt.Sprintf("two processes run under the name %s since %s, and none was told",
+			s.report(&Violation{Kind: "replaced", Text: fmt.Sprintf("two processes run under the name %s since %s, and neither has stopped",
 				r.machines[0].name, seconds(node.Duration(r.both)))})
 		}
 	}
 }
 
-// judgeReplaced looks whether a process that is told of another one has had one beside it:
-// its own past is none.
-func (s *sim) judgeReplaced(p *process) {
+// checkReplaced checks that a process that reports being replaced really had a duplicate. Its own
+// predecessor does not count.
+func (s *sim) checkReplaced(p *process) {
 	if t := p.twin(); !p.superseded && (t == nil || t.core == nil && t.ended < p.born) {
-		s.report(&Violation{Kind: "replaced", Text: fmt.Sprintf("%s is told of another process, and none has run since it started, %s",
+		s.report(&Violation{Kind: "replaced", Text: fmt.Sprintf("%s reports a duplicate, but none has run since it started at %s",
 			p.name, seconds(node.Duration(p.born)))})
 	}
 }
 
-// reach returns who gets a message.
+// reach returns the process that receives a message.
 func (s *sim) reach(from *process, m *node.Message) *process {
 	p := s.byName[m.To]
 	if p == nil || p.pair == nil || p.core == nil || !p.twinRuns() {
@@ -163,9 +163,9 @@ func (s *sim) reach(from *process, m *node.Message) *process {
 	which := s.rand.IntN(2)
 	way := p.pair.routing
 	switch {
-	case m.Type.FromMember(): // answers come on the connection that asked
+	case m.Type.FromMember(): // A reply uses the connection of the request.
 		way = byIncarnation
-	case s.calm: // both are connected
+	case s.quiet: // Both processes are connected.
 		way = byChance
 	}
 	switch way {
@@ -182,8 +182,8 @@ func (s *sim) reach(from *process, m *node.Message) *process {
 	return p.pair.machines[which]
 }
 
-// doubtful reports whether two holders may be the doing of two members of one name: both
-// ran recently, and no other member has granted both holders.
+// doubtful reports whether an overlap can be explained by a duplicate member. That requires a
+// recent duplicate, and that no other member has granted both holders.
 func (s *sim) doubtful(a, b *claim) bool {
 	names := s.doubtedMembers()
 	if names.Empty() || a.counts == nil || b.counts == nil {

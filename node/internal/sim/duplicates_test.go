@@ -15,7 +15,7 @@ func TestOthersGoOnBesideAPair(t *testing.T) {
 			r := play(6, func(s *script) {
 				p := s.procs[who]
 				s.at(100, func() {
-					s.second(p)
+					s.startDuplicate(p)
 					p.pair.routing = way
 				})
 				// Half of the messages to that member are lost, so a lock may take longer.
@@ -52,11 +52,11 @@ func TestDoubtsOfAPair(t *testing.T) {
 			if s.doubtful(c, c) {
 				t.Error("without a pair: want no doubt")
 			}
-			s.second(s.procs[secondClient])
+			s.startDuplicate(s.procs[secondClient])
 			if s.doubtful(c, c) {
 				t.Error("a pair of clients: want no doubt")
 			}
-			s.second(s.procs[leafA])
+			s.startDuplicate(s.procs[leafA])
 			if s.doubtful(c, c) {
 				t.Error("all members granted it: want no doubt")
 			}
@@ -75,7 +75,7 @@ func TestKeptHoldCountsWhatLasts(t *testing.T) {
 		s.lock(100, firstClient)
 		s.at(500, func() {
 			p := s.procs[firstClient]
-			s.sim.faults.keepAll(p, p.now())
+			s.sim.injector.detachAll(p, p.now())
 			kept := s.exclusion.claims[s.made[firstClient].claim.lock][1]
 			if kept.counts().Empty() {
 				t.Error("at the shutdown: want the grants that it held by")
@@ -92,28 +92,28 @@ func TestKeptHoldCountsWhatLasts(t *testing.T) {
 // Tokens may fall while a member runs twice, but not afterwards.
 func TestTokensMayFallBesideAPair(t *testing.T) {
 	k := knowing(false)
-	wantKind(t, k.fixed("L", k.lease("L"), 10, "a"), "")
+	wantKind(t, k.committed("L", k.lease("L"), 10, "a"), "")
 	recently := true
 	k.doubting = func() bool { return recently }
-	wantKind(t, k.fixed("L", k.lease("L"), 8, "b"), "")
+	wantKind(t, k.committed("L", k.lease("L"), 8, "b"), "")
 	k.excuse()
 	recently = false
-	wantKind(t, k.fixed("L", k.lease("L"), 9, "c"), "")
+	wantKind(t, k.committed("L", k.lease("L"), 9, "c"), "")
 	if k.doubted == 0 {
 		t.Error("want them counted")
 	}
-	wantKind(t, k.fixed("L", k.lease("L"), 7, "d"), "tokens")
+	wantKind(t, k.committed("L", k.lease("L"), 7, "d"), "tokens")
 }
 
 // The checker detects a duplicate that keeps running.
 func TestJudgePairsSeesOneThatGoesOn(t *testing.T) {
 	s := play(0, func(*script) {})
-	s.second(s.procs[root])
+	s.startDuplicate(s.procs[root])
 	s.now = s.now.add(replacedWithin * s.opt.TTL)
-	s.judgePairs()
+	s.checkPairs()
 	wantKind(t, s.violation, "")
 	s.now++
-	s.judgePairs()
+	s.checkPairs()
 	wantKind(t, s.violation, "replaced")
 }
 
@@ -121,16 +121,16 @@ func TestJudgePairsSeesOneThatGoesOn(t *testing.T) {
 // starts when the other has a single process again.
 func TestJudgePairsOneAfterTheOther(t *testing.T) {
 	s := play(0, func(*script) {})
-	s.second(s.procs[root])
-	s.second(s.procs[root+1])
+	s.startDuplicate(s.procs[root])
+	s.startDuplicate(s.procs[root+1])
 	s.now = s.now.add(2 * replacedWithin * s.opt.TTL)
-	s.judgePairs()
+	s.checkPairs()
 	wantKind(t, s.violation, "")
 	s.pairEnds(s.procs[root+1])
 	s.now = s.now.add(replacedWithin * s.opt.TTL)
-	s.judgePairs()
+	s.checkPairs()
 	wantKind(t, s.violation, "")
 	s.now++
-	s.judgePairs()
+	s.checkPairs()
 	wantKind(t, s.violation, "replaced")
 }

@@ -1,25 +1,25 @@
 package sim
 
-// eventKind tells what is to happen.
+// eventKind is the kind of a simulator event.
 type eventKind uint8
 
 const (
-	eventDo      eventKind = iota // call do
-	eventDeliver                  // give message arg to process who
-	eventWake                     // process who does what is due
+	eventDo      eventKind = iota // Call the function do.
+	eventDeliver                  // Deliver the message in slot arg to the process who.
+	eventWake                     // Tick the process who.
 )
 
-// event is something that is to happen at a moment.
+// event is something that is scheduled to happen.
 type event struct {
 	at   moment
-	seq  uint64 // those of one moment happen in the order in which they were put in
+	seq  uint64 // Simultaneous events happen in the order in which they were added.
 	kind eventKind
 	who  int32
 	arg  int32
 	do   func()
 }
 
-// events is a binary heap, written out because it is most of the run time.
+// events is a binary heap. It avoids container/heap because it dominates the run time.
 type events struct {
 	heap []event
 	seq  uint64
@@ -44,7 +44,7 @@ func (q *events) put(e event) {
 
 func (e *event) before(o *event) bool { return e.at < o.at || e.at == o.at && e.seq < o.seq }
 
-// take returns the first event, false when there is none.
+// take removes and returns the first event. It returns false if there is none.
 func (q *events) take() (event, bool) {
 	if len(q.heap) == 0 {
 		return event{}, false

@@ -2,10 +2,10 @@ package sim
 
 import "github.com/treequorum/dmutex/quorum"
 
-// healHalf leaves something cut off or down for a while after the faults.
-func (s *faults) healHalf() {
+// healHalf applies the fault that persists after the others have ended.
+func (s *injector) healHalf() {
 	n := s.opt.Members
-	s.half = n >= 3 && !s.pairsRun() // that two of one name run is trouble enough
+	s.half = n >= 3 && !s.pairsRun() // A duplicate process is a persistent fault already.
 	if s.pairsRun() {
 		return
 	}
@@ -14,16 +14,16 @@ func (s *faults) healHalf() {
 		s.half = false
 	case KeepDown:
 		s.keepDown()
-	case KeepHalf, KeepDeaf, KeepDumb:
+	case KeepHalf, KeepDeaf, KeepMute:
 		if s.half {
-			s.keepCut(n)
+			s.keepPartitioned(n)
 		}
 	}
 }
 
-// keepDown leaves so many members down that a majority is just left, which is
-// enough for a lock (R34). With the tree only, a quorum of each tree must be left.
-func (s *faults) keepDown() {
+// keepDown keeps so many members down that just a majority is left, which is enough for a lock
+// (R34). With TreeOnly, a quorum of each tree must be left.
+func (s *injector) keepDown() {
 	up := s.aMajority()
 	for i := range s.opt.Locks {
 		if s.opt.TreeOnly && !s.tree(lockName(i)).Contains(up) {
@@ -39,8 +39,8 @@ func (s *faults) keepDown() {
 	}
 }
 
-// aMajority picks a majority of the members, often without a path of a tree.
-func (s *faults) aMajority() quorum.Set {
+// aMajority picks a majority of the members that often contains no tree quorum.
+func (s *injector) aMajority() quorum.Set {
 	n := s.opt.Members
 	up := quorum.All(n)
 	t := s.tree(s.someLock())
@@ -59,8 +59,8 @@ func (s *faults) aMajority() quorum.Set {
 	return up
 }
 
-// keepCut leaves one node half cut off.
-func (s *faults) keepCut(n int) {
+// keepPartitioned keeps one node partially partitioned.
+func (s *injector) keepPartitioned(n int) {
 	v := s.target()
 	some := make([]bool, len(s.procs))
 	for range 1 + s.rand.IntN((n-1)/2) {
@@ -68,12 +68,12 @@ func (s *faults) keepCut(n int) {
 	}
 	some[v.index] = false
 	s.served.exempt = v
-	s.trace("%s STAYS CUT OFF, way %d, of %v", v.name, s.opt.Half, some)
+	s.trace("%s STAYS PARTITIONED (kind %d, members %v)", v.name, s.opt.Half, some)
 	for _, p := range s.procs {
 		if p == v {
 			continue
 		}
-		in, out := some[p.index], some[p.index] // what is cut: to v, from v
+		in, out := some[p.index], some[p.index] // Whether the links to and from v are blocked.
 		switch s.opt.Half {
 		case KeepHalf:
 			in, out = !in, !out
@@ -83,10 +83,10 @@ func (s *faults) keepCut(n int) {
 			in = false
 		}
 		if in {
-			s.net.cuts[p.index][v.index]++
+			s.net.partitions[p.index][v.index]++
 		}
 		if out {
-			s.net.cuts[v.index][p.index]++
+			s.net.partitions[v.index][p.index]++
 		}
 	}
 }

@@ -61,7 +61,7 @@ func (s *changes) next() {
 		return
 	}
 	s.after(around(s.rand, opt.Every), func() {
-		if s.calm {
+		if s.quiet {
 			return
 		}
 		s.noteLists()
@@ -134,7 +134,7 @@ func (s *changes) promised(list []string) bool {
 // strangers counts those on a list that are not on another one, or have no list in use in their record.
 func (s *changes) strangers(list, other []string) int {
 	return len(slices.DeleteFunc(slices.Clone(list), func(name string) bool {
-		return slices.Contains(other, name) && slices.ContainsFunc(s.byName[name].record.Lists.Names, func(l []string) bool {
+		return slices.Contains(other, name) && slices.ContainsFunc(s.byName[name].state.Lists.Names, func(l []string) bool {
 			return slices.ContainsFunc(s.inUse, func(u usedList) bool { return slices.Equal(u.names, l) })
 		})
 	}))
@@ -209,12 +209,12 @@ func (s *changes) kill() {
 // switchOff ends a machine. If its name comes back, it is a new one.
 func (s *changes) switchOff(p *process) {
 	s.stop(p, "IS SWITCHED OFF")
-	p.down, p.record, p.saved, p.config, p.runs = true, node.PersistentState{}, nil, s.goal, s.goal
+	p.down, p.state, p.saved, p.config, p.runs = true, node.PersistentState{}, nil, s.goal, s.goal
 }
 
 func (s *changes) split() {
-	side := s.faults.group()
-	s.faults.cutFor(upTo(s.rand, 6*s.opt.TTL), func(from, to *process) bool { return slices.Contains(side, from) != slices.Contains(side, to) })
+	side := s.injector.group()
+	s.injector.partitionFor(upTo(s.rand, 6*s.opt.TTL), func(from, to *process) bool { return slices.Contains(side, from) != slices.Contains(side, to) })
 	for _, p := range side {
 		s.after(upTo(s.rand, s.opt.TTL/4), func() { s.bring(p) })
 	}
@@ -230,7 +230,7 @@ func (s *changes) tips() bool {
 // have not. Some clients are on both sides.
 func (s *changes) divide(change uint64, last *process) {
 	cut := func() {
-		if s.calm {
+		if s.quiet {
 			return
 		}
 		side, lasts := make([]int, len(s.procs)), upTo(s.rand, 4*s.opt.TTL)
@@ -246,7 +246,7 @@ func (s *changes) divide(change uint64, last *process) {
 				side[i] = -1
 			}
 		}
-		s.faults.cutFor(lasts, func(from, to *process) bool { return side[from.index]*side[to.index] < 0 })
+		s.injector.partitionFor(lasts, func(from, to *process) bool { return side[from.index]*side[to.index] < 0 })
 		s.after(lasts, func() { s.proceed(change) })
 	}
 	if chance(s.rand, 0.5) {
@@ -265,7 +265,7 @@ func (s *changes) proceed(change uint64) {
 		gap = 0
 	}
 	s.after(gap, func() {
-		if s.calm || change != s.stats.Lists || len(s.todo) == 0 {
+		if s.quiet || change != s.stats.Lists || len(s.todo) == 0 {
 			return
 		}
 		switch p := s.todo[0]; {
@@ -311,7 +311,7 @@ func (s *changes) give(p *process, c settings, reload bool) {
 		if p.core.SetMembers(now, c.list, nil) == nil {
 			s.trace("%s RELOADS with %v", p.name, c.list)
 			p.runs = c
-			p.writeRecord()
+			p.saveState()
 		}
 		p.collect(now)
 	}
@@ -332,7 +332,7 @@ func (s *changes) give(p *process, c settings, reload bool) {
 func (s *changes) restartsCleanly(p *process) bool {
 	can := slices.Contains(p.runs.list, p.name) == slices.Contains(p.config.list, p.name)
 	away := s.opt.Restart.Away
-	return away > 0 && !s.calm && can != s.restarter.mishap() && s.restarter.restart(p, upTo(s.rand, away))
+	return away > 0 && !s.quiet && can != s.restarter.mishap() && s.restarter.restart(p, upTo(s.rand, away))
 }
 
 // finish brings the last list to all who need it, when the faults end.
@@ -356,10 +356,10 @@ func (p *process) sayGoodbye() {
 	}
 }
 
-// writeRecord has a member with a disk write down what its next process should know.
-func (p *process) writeRecord() {
+// saveState has a member with a disk write down what its next process should know.
+func (p *process) saveState() {
 	if p.sim.opt.Change.Records && slices.Contains(p.runs.list, p.name) {
-		p.record = p.core.PersistentState()
+		p.state = p.core.PersistentState()
 	}
 }
 
@@ -371,7 +371,7 @@ func (s *changes) places(recorded bool) []quorum.Set {
 	}
 	for _, p := range s.procs {
 		if recorded {
-			lists = append(lists, p.record.Lists.Names...)
+			lists = append(lists, p.state.Lists.Names...)
 		}
 		if p.core != nil && slices.Contains(p.runs.list, p.name) {
 			lists = append(lists, p.core.Named(mutant.Key{}).Names...)

@@ -14,8 +14,8 @@ var (
 	survey      = flag.Uint64("survey", 0, "how many seeds TestSurvey runs with each fault")
 )
 
-// finding says with which profile a fault of the core is found, and within how many
-// seeds: about five times as many as it takes on average.
+// finding states with which profile and within how many seeds a mutant is caught. The bound is
+// about five times the average.
 type finding struct {
 	fault   mutant.Mutant
 	profile string
@@ -78,8 +78,8 @@ func findings() []finding {
 	}
 }
 
-// find returns the first seed up to limit that shows the fault, and what it showed.
-// The sound core must pass the same seed, or it is the checkers that are wrong.
+// find returns the first seed that exposes the mutant, and the violation. The correct core must
+// pass the same seed, or else the checkers are wrong.
 func find(t *testing.T, f finding) (uint64, *Violation) {
 	t.Helper()
 	for seed := uint64(1); seed <= f.seeds; seed++ {
@@ -92,14 +92,14 @@ func find(t *testing.T, f finding) (uint64, *Violation) {
 		}
 		o.Mutants = mutant.Set{}
 		if sound := Run(o, 0).Violation; sound != nil {
-			t.Errorf("seed %d fails with the sound core: %v", seed, sound)
+			t.Errorf("seed %d fails with the correct core: %v", seed, sound)
 		}
 		return seed, v
 	}
 	return 0, nil
 }
 
-// TestSimulatorCatchesMutants shows that the checkers find each fault of the core.
+// The checkers must catch each mutant.
 func TestSimulatorCatchesMutants(t *testing.T) {
 	for _, f := range findings() {
 		if underRace && f.seeds > 20 {
@@ -117,14 +117,14 @@ func TestSimulatorCatchesMutants(t *testing.T) {
 	}
 }
 
-// TestEveryMutantIsListed keeps a new fault from being forgotten.
+// Every mutant must be covered by a finding or by a scenario.
 func TestEveryMutantIsListed(t *testing.T) {
 	listed := make(map[mutant.Mutant]bool)
 	for _, f := range findings() {
 		listed[f.fault] = true
 	}
 	for _, sc := range Scenarios() {
-		listed[sc.fault] = true
+		listed[sc.mutant] = true
 	}
 	for _, f := range mutant.All() {
 		if !listed[f] {
@@ -136,7 +136,7 @@ func TestEveryMutantIsListed(t *testing.T) {
 	}
 }
 
-// TestSurvey counts how many seeds it takes to see each fault of the core.
+// TestSurvey counts how many seeds expose each mutant.
 func TestSurvey(t *testing.T) {
 	if *survey == 0 {
 		t.Skip("no -survey")

@@ -2,15 +2,15 @@ package sim
 
 import "github.com/treequorum/dmutex/node"
 
-// network carries messages between processes, or does not.
+// network delays, loses, duplicates and reorders the messages between processes.
 type network struct {
-	opt     NetOptions
-	slots   []node.Message // of messages on their way or in an inbox
-	sent    []moment       // when each of them was sent
-	free    []int32
-	cuts    [][]int // cuts[from][to]: how many cuts are on that way now
-	slow    []node.Duration
-	stalled [][]moment // stalled[from][to]: until then that way keeps what is sent
+	opt        NetOptions
+	slots      []node.Message // The messages in flight or in an inbox.
+	sent       []moment       // The send time of each slot.
+	free       []int32
+	partitions [][]int // The number of faults that block each link, by sender and receiver.
+	slow       []node.Duration
+	stalled    [][]moment // The time until which each link holds its messages back.
 }
 
 func newNetwork(opt NetOptions) *network { return &network{opt: opt} }
@@ -18,17 +18,17 @@ func newNetwork(opt NetOptions) *network { return &network{opt: opt} }
 // grow makes room for one more machine.
 func (n *network) grow() {
 	n.slow = append(n.slow, 0)
-	for i := range n.cuts {
-		n.cuts[i], n.stalled[i] = append(n.cuts[i], 0), append(n.stalled[i], 0)
+	for i := range n.partitions {
+		n.partitions[i], n.stalled[i] = append(n.partitions[i], 0), append(n.stalled[i], 0)
 	}
-	n.cuts, n.stalled = append(n.cuts, make([]int, len(n.slow))), append(n.stalled, make([]moment, len(n.slow)))
+	n.partitions, n.stalled = append(n.partitions, make([]int, len(n.slow))), append(n.stalled, make([]moment, len(n.slow)))
 }
 
-// calm ends all trouble but a little delay.
-func (n *network) calm() {
+// reset ends all network faults and leaves only the normal delay.
+func (n *network) reset() {
 	n.opt = NetOptions{Delay: n.opt.Delay, Jitter: n.opt.Jitter}
-	for i := range n.cuts {
-		clear(n.cuts[i])
+	for i := range n.partitions {
+		clear(n.partitions[i])
 		clear(n.stalled[i])
 	}
 	clear(n.slow)
@@ -48,7 +48,7 @@ func (n *network) slot(m *node.Message, now moment) int32 {
 
 func (n *network) release(slot int32) { n.free = append(n.free, slot) }
 
-// send puts a message on its way: it is lost, late or doubled as the seed says.
+// send transmits a message, or loses or duplicates it.
 func (s *sim) send(from *process, m *node.Message) {
 	s.stats.Messages++
 	to := s.reach(from, m)
@@ -57,7 +57,7 @@ func (s *sim) send(from *process, m *node.Message) {
 		return
 	}
 	s.traceSent(from, m)
-	if s.net.cuts[from.index][to.index] > 0 || s.net.opt.Loss > 0 && chance(s.rand, s.net.opt.Loss) {
+	if s.net.partitions[from.index][to.index] > 0 || s.net.opt.Loss > 0 && chance(s.rand, s.net.opt.Loss) {
 		s.stats.LostMessages++
 		s.traceLost(from, to, m, "on its way")
 		s.refuse(from, to)
@@ -80,8 +80,8 @@ func (s *sim) deliverLater(from, to *process, m *node.Message) {
 	s.events.put(event{at: at, kind: eventDeliver, who: int32(to.index), arg: s.net.slot(m, s.now)})
 }
 
-// deliver gives a message to its process: to its core, to the inbox of a paused
-// one, to nobody when none runs.
+// deliver passes a message to the receiver's core, or to its inbox if it is paused. The message is
+// lost if the receiver is down.
 func (s *sim) deliver(p *process, slot int32) {
 	m := &s.net.slots[slot]
 	switch {
@@ -102,14 +102,14 @@ func (s *sim) deliver(p *process, slot int32) {
 	}
 }
 
-// maxInbox bounds what a paused process has waiting, as sockets do.
+// maxInbox bounds the inbox of a paused process, as socket buffers do.
 const maxInbox = 2000
 
-// disconnect tells the others that the connections of a process have ended: the system closes
-// them. Who is cut off does not hear of it.
+// disconnect notifies the other processes that the connections of a dead process have closed. A
+// partition blocks this notification too.
 func (s *sim) disconnect(p *process) {
 	for _, other := range s.procs {
-		if other == p || s.net.cuts[p.index][other.index] > 0 {
+		if other == p || s.net.partitions[p.index][other.index] > 0 {
 			continue
 		}
 		life := other.life
@@ -119,10 +119,9 @@ func (s *sim) disconnect(p *process) {
 	}
 }
 
-// refuse tells a sender now and then that the connection was refused, if nobody
-// listens.
+// refuse sometimes notifies a sender that its connection to a dead process was refused.
 func (s *sim) refuse(from, to *process) {
-	if to.core != nil || from.core == nil || s.calm || !chance(s.rand, 0.2) {
+	if to.core != nil || from.core == nil || s.quiet || !chance(s.rand, 0.2) {
 		return
 	}
 	life := from.life

@@ -2,9 +2,8 @@ package sim
 
 import "github.com/treequorum/dmutex/node"
 
-// watchedBy has an operator at some node see a hold, sometime while it lasts or just
-// after, and end it by force a little later: also too late, when somebody else has the
-// lock. The checkers know nothing of it: a hold that ends by force is a lease that is lost.
+// watchedBy makes an operator look up a lease and force it a little later, possibly after the lock
+// has passed to another caller. The checkers treat a forced lease like any other lost lease.
 func (s *callers) watchedBy(c *call, d node.Duration) {
 	s.after(upTo(s.rand, d), func() {
 		c.who.awake(c.life, func() {
@@ -25,7 +24,7 @@ func (s *callers) forceLater(lock, holder string, id node.RequestID, lease node.
 	p := s.procs[s.rand.IntN(len(s.procs))]
 	life := p.life
 	if chance(s.rand, 0.3) {
-		lease = 0 // as far as members know
+		lease = 0 // Members know only the request, and not the lease.
 	}
 	s.after(upTo(s.rand, s.opt.TTL/2), func() {
 		p.awake(life, func() {

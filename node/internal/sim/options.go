@@ -9,104 +9,103 @@ import (
 	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
-// Options is what a seed decides before the run. Draw makes them; a test may
-// change them after that, and the rest of the run stays a function of the seed.
-// Times are true time.
+// Options describe a run. [FromSeed] derives them from a seed. A test may then modify them, and the
+// run remains deterministic. All durations are in true time.
 type Options struct {
-	Seed       uint64
-	Profile    string // what the options were changed for, to replay them
-	Members    int    // 1 to 15
-	Clients    int    // 0 to 3, and the spares of Change
-	Locks      int
-	TTL        node.Duration // T
-	Drift      int64         // d in parts per million
-	NoRotation bool
-	TreeOnly   bool
-	Eager      bool          // nodes keep locks from the first Unlock on, and for T/4 (R51)
-	Floors     int           // how many fencing tokens a member remembers one by one; 0: the default
-	Faulty     node.Duration // length of the first phase
-	Busy       node.Duration // a time after it without faults, in which callers go on as before
-	Half       HalfHealed    // what stays cut at first when the faults end
-	Net        NetOptions
-	Calls      CallOptions
-	Faults     FaultOptions
-	Change     ChangeOptions
-	Restart    RestartOptions
-	Mutants    mutant.Set
+	Seed           uint64
+	Profile        string // The profile that was applied, for the replay command.
+	Members        int    // From 1 to 15.
+	Clients        int    // From 0 to 3, plus the spares of Change.
+	Locks          int
+	TTL            node.Duration // The lease TTL.
+	Drift          int64         // The drift bound in parts per million.
+	NoRotation     bool
+	TreeOnly       bool
+	EagerCaching   bool          // Nodes cache locks sooner and for longer (R51).
+	HighWaterMarks int           // The limit of the same name, or zero for the default.
+	Faulty         node.Duration // The length of the fault phase.
+	Busy           node.Duration // The length of the quiet period after the fault phase.
+	Half           HalfHealed    // The fault that persists at first when the others end.
+	Net            NetOptions
+	Calls          CallOptions
+	Faults         FaultOptions
+	Change         ChangeOptions
+	Restart        RestartOptions
+	Mutants        mutant.Set
 
-	scenario *Scenario // that is played, instead of what the seed brings
+	scenario *Scenario // The scripted scenario that replaces the random events, or nil.
 }
 
-// HalfHealed is what stays cut off or down for a while when the faults end. It must
-// not keep the others from their locks.
+// HalfHealed is a fault that persists for a while after the others have ended. It must not keep the
+// unaffected nodes from acquiring locks.
 type HalfHealed uint8
 
-// The ways in which one node stays cut off.
+// The faults that can persist.
 const (
-	HealAll  HalfHealed = iota // nothing stays cut
-	KeepHalf                   // it reaches fewer than a majority, and only these reach it
-	KeepDeaf                   // it does not hear fewer than a majority, which hear it
-	KeepDumb                   // fewer than a majority do not hear it, which it hears
-	KeepDown                   // as many members as can be without for a majority stay down
+	HealAll  HalfHealed = iota // No fault persists.
+	KeepHalf                   // One node is connected only to a minority.
+	KeepDeaf                   // One node cannot receive from a minority.
+	KeepMute                   // One node cannot send to a minority.
+	KeepDown                   // So many members stay down that just a majority is left.
 )
 
 // NetOptions describe the network between faults.
 type NetOptions struct {
-	Delay     node.Duration // least one-way delay
-	Jitter    node.Duration // up to so much is added to each
-	Loss      float64       // share of messages lost, and so on
+	Delay     node.Duration // The minimum one-way delay.
+	Jitter    node.Duration // The maximum random addition to each delay.
+	Loss      float64       // The share of messages that are lost.
 	Duplicate float64
-	Late      float64       // share of messages that are late by up to MostLate
-	MostLate  node.Duration // so they are overtaken
+	Late      float64       // The share of messages that are delayed further.
+	MostLate  node.Duration // The maximum of that further delay.
 }
 
-// CallOptions describe those who want locks.
+// CallOptions describe the workload.
 type CallOptions struct {
-	Slots    int           // callers at each node that may wait or hold at a time
-	Think    node.Duration // mean time between two calls of one caller
-	Hold     node.Duration // most holds are shorter than this
-	LongHold float64       // share of holds of up to ten T
-	Try      float64       // share of TryLock
-	Patience float64       // share of callers that give up within four T
-	Token    float64       // share of holders that want a fencing token
-	Spread   float64       // share of holders that ask all members at once
-	Force    float64       // share of holds that an operator ends by force, or tries to
-	Again    float64       // share of callers that want the same lock again within Pause
+	Slots    int           // The number of concurrent callers on each node.
+	Think    node.Duration // The mean time between two calls of one caller.
+	Hold     node.Duration // The maximum length of a normal lease.
+	LongHold float64       // The share of leases that last up to ten lease TTLs.
+	Try      float64       // The share of calls that are TryLocks.
+	Patience float64       // The share of calls that are canceled after a while.
+	Token    float64       // The share of leases that request a fencing token.
+	Spread   float64       // The share of calls that set LongHold.
+	Force    float64       // The share of leases that an operator tries to force.
+	Again    float64       // The share of callers that soon want the same lock again.
 	Pause    node.Duration
-	Regular  int // with Again: the node whose first caller always does
+	Regular  int // With Again, the node whose first caller always repeats.
 }
 
-// FaultOptions say which faults come, and how often.
+// FaultOptions select the faults and their frequency.
 type FaultOptions struct {
-	Every   node.Duration // mean time from one to the next; 0: none
-	Lasts   node.Duration // mean time from a fault to its end
+	Every   node.Duration // The mean time between faults, or zero for none.
+	Lasts   node.Duration // The mean length of a fault.
 	Kinds   []FaultKind
-	Walls   bool          // wall clocks are decades off and jump
-	Extreme bool          // clocks run at the very edge of the bound
-	Lazy    node.Duration // drivers tick up to so much late
+	Walls   bool          // Wall clocks are wrong by decades, and jump.
+	Extreme bool          // Clock rates are at the limit of the drift bound.
+	Lazy    node.Duration // The maximum delay of a Tick.
 }
 
-// FromSeed decides the options of a seed. Faults are drawn as a swarm: each seed has
-// only some kinds, which reaches deeper than a bit of everything in each.
+// FromSeed derives the options of a run from a seed. Each seed enables only a subset of the fault
+// kinds (swarm testing), which reaches deeper states than enabling all kinds in every run.
 func FromSeed(seed uint64) Options {
 	r := rand.New(rand.NewPCG(seed, 1))
 	o := Options{
-		Seed:       seed,
-		Members:    pick(r, 1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7, 7, 7, 7, 8, 9, 10, 11, 12, 13, 14, 15),
-		Clients:    r.IntN(4),
-		Locks:      pick(r, 1, 1, 1, 2, 3),
-		TTL:        pick[node.Duration](r, 200, 1000, 3000, 10_000, 30_000) * node.Millisecond,
-		Drift:      pick(r, int64(0), 10_000, 50_000, 100_000, 100_000, 200_000),
-		NoRotation: chance(r, 0.3),
-		TreeOnly:   chance(r, 0.15),
-		Floors:     pick(r, 0, 0, 0, 1, 2),
+		Seed:           seed,
+		Members:        pick(r, 1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7, 7, 7, 7, 8, 9, 10, 11, 12, 13, 14, 15),
+		Clients:        r.IntN(4),
+		Locks:          pick(r, 1, 1, 1, 2, 3),
+		TTL:            pick[node.Duration](r, 200, 1000, 3000, 10_000, 30_000) * node.Millisecond,
+		Drift:          pick(r, int64(0), 10_000, 50_000, 100_000, 100_000, 200_000),
+		NoRotation:     chance(r, 0.3),
+		TreeOnly:       chance(r, 0.15),
+		HighWaterMarks: pick(r, 0, 0, 0, 1, 2),
 	}
 	o.Faulty = o.TTL * node.Duration(pick(r, 15, 25, 40, 60))
 	if o.Members+o.Clients > 9 {
 		o.Faulty = min(o.Faulty, 25*o.TTL)
 	}
 	if o.Members >= 3 && chance(r, 0.4) {
-		o.Half = pick(r, KeepHalf, KeepDeaf, KeepDumb, KeepDown)
+		o.Half = pick(r, KeepHalf, KeepDeaf, KeepMute, KeepDown)
 	}
 	o.Net = drawNet(r, o.TTL)
 	o.Calls = drawCalls(r, o.TTL)
@@ -114,7 +113,8 @@ func FromSeed(seed uint64) Options {
 	if chance(r, 0.2) {
 		o.Busy = 10 * o.TTL
 	}
-	if chance(r, 0.2) { // last, so that all else stays what it was before there was force
+	// This is drawn last, so that it does not affect the other options of a seed.
+	if chance(r, 0.2) {
 		o.Calls.Force = pick(r, 0.05, 0.3)
 	}
 	return o
@@ -174,17 +174,17 @@ func chance(r *rand.Rand, p float64) bool { return r.Float64() < p }
 
 func pick[T any](r *rand.Rand, from ...T) T { return from[r.IntN(len(from))] }
 
-// upTo returns a time from 0 to d.
+// upTo returns a uniformly distributed duration from 0 to d.
 func upTo(r *rand.Rand, d node.Duration) node.Duration {
 	return node.Duration(r.Int64N(int64(d) + 1))
 }
 
-// around returns an exponentially distributed time of mean d, at most 8 d.
+// around returns an exponentially distributed duration with mean d, capped at 8d.
 func around(r *rand.Rand, d node.Duration) node.Duration {
 	return node.Duration(min(r.ExpFloat64(), 8) * float64(d))
 }
 
-// String shows the options on one line.
+// String formats the options on one line.
 func (o Options) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "seed %d: %d members, %d clients, %d locks, T %dms, d %.2f%%", o.Seed, o.Members, o.Clients,
@@ -195,7 +195,7 @@ func (o Options) String() string {
 	}{
 		{"no rotation", o.NoRotation},
 		{"tree only", o.TreeOnly},
-		{"eager", o.Eager},
+		{"eager", o.EagerCaching},
 		{"walls off", o.Faults.Walls},
 		{"extreme clocks", o.Faults.Extreme},
 	} {

@@ -5,41 +5,41 @@ import (
 	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
-// process is one name of the cluster: a core and the driver that owns it while it
-// runs. Its machine's clock outlives it.
+// process is one machine of the cluster, with the core that runs on it and that core's driver. The
+// machine's clock and disk survive restarts.
 type process struct {
 	sim      *sim
-	index    int   // members first, then clients, then further machines
-	place    int   // of its name: that of the first machine
-	pair     *pair // nil: no other machine has this name
+	index    int   // Members come first, then clients, then duplicates.
+	place    int   // The index of the first machine with this name.
+	pair     *pair // The two machines with this name, or nil if there is only one.
 	name     string
 	clock    clock
-	wallOff  node.Duration        // how far its wall clock is off
-	config   settings             // with which it starts next
-	record   node.PersistentState // on its disk
-	saved    *saved               // the same
-	promises promises             // deadlines that were reported on this machine and have not passed
-	untold   []*claim             // of callers that have outlived a process
+	wallOff  node.Duration        // The error of the wall clock.
+	config   settings             // The settings for the next start.
+	state    node.PersistentState // The persistent state on the disk.
+	saved    *saved               // The checkpoint on the disk.
+	promises promises             // The reported deadlines that have not passed yet.
+	orphaned []*claim             // The claims of callers that have outlived their process.
 
-	core        *node.Node       // nil while it does not run
-	runs        settings         // with which it runs, or ran last
-	incarnation node.Incarnation // of its latest message
-	down        bool             // must not start
-	life        int              // counts the starts and ends; what belongs to a former life is void
-	began       moment           // when its latest process started
-	ended       moment           // and the one before it ended
+	core        *node.Node       // The running core, or nil.
+	runs        settings         // The settings of the current or latest process.
+	incarnation node.Incarnation // The incarnation in the latest message.
+	down        bool             // The process must not start.
+	life        int              // A count of starts and stops, which invalidates old events.
+	began       moment           // When the latest process started.
+	ended       moment           // When the previous process ended.
 	paused      bool
-	stopping    bool   // cleanly
-	born        moment // when its incarnation began
-	superseded  bool   // another process of this machine has run since
+	stopping    bool   // A clean stop is in progress.
+	born        moment // When the incarnation began.
+	superseded  bool   // Another process has run on this machine since the checkpoint.
 	resumeAt    moment
-	inbox       []int32  // messages that came while paused
-	waiting     []func() // what callers asked for meanwhile
-	wakeAt      moment   // of the wake event that counts
+	inbox       []int32  // The messages that arrived during the pause.
+	waiting     []func() // The calls that were made during the pause.
+	wakeAt      moment   // The time of the wake event that is still valid.
 	touched     node.Instant
-	asked       node.Instant // when it was last asked whether it knows its floors
-	replaced    bool         // told that another process runs under its name
-	acquired    bool         // told of a new lease in this step
+	polledAt    node.Instant // When the recovery of the high-water marks was last polled.
+	replaced    bool         // The core has emitted EventReplaced.
+	acquired    bool         // The core has emitted EventAcquired in this step.
 	claims      []*claim
 	slots       []slot
 }
@@ -49,28 +49,28 @@ func (p *process) now() node.Instant { return p.clock.read(p.sim.now) }
 // wall returns the wall clock in nanoseconds.
 func (p *process) wall() int64 { return wallStart + int64(p.sim.now) + int64(p.wallOff) }
 
-// wallStart is when the run begins on a wall clock that is right.
+// wallStart is the correct wall time at the start of a run.
 const wallStart = int64(1_700_000_000) * int64(node.Second)
 
-// start runs a new core under this name, unless one runs.
+// start launches a core unless one is already running under this name.
 func (s *sim) start(p *process) {
 	if p.core == nil && !p.down && !p.twinRuns() {
 		s.launch(p)
 	}
 }
 
-// launch runs a new core, with what its machine has saved or with nothing in memory.
+// launch runs a new core. It resumes from a checkpoint if the machine has one.
 func (s *sim) launch(p *process) {
 	p.life++
 	now := p.now()
 	cfg := node.Config{
-		Name: p.name, Members: p.config.list, PersistentState: p.record, Cluster: "sim", LeaseTTL: p.config.ttl, Drift: s.opt.Drift,
+		Name: p.name, Members: p.config.list, PersistentState: p.state, Cluster: "sim", LeaseTTL: p.config.ttl, Drift: s.opt.Drift,
 		NoRotation: s.opt.NoRotation, TreeOnly: s.opt.TreeOnly,
 		Standalone:  s.opt.Members == 1 && s.opt.Clients == 0,
 		Incarnation: node.Incarnation{Start: p.wall(), Random: s.rand.Uint64() | 1},
-		Limits:      node.Limits{HighWaterMarks: s.opt.Floors}, Mutants: s.opt.Mutants,
+		Limits:      node.Limits{HighWaterMarks: s.opt.HighWaterMarks}, Mutants: s.opt.Mutants,
 	}
-	if s.opt.Eager {
+	if s.opt.EagerCaching {
 		cfg.Mutants = cfg.Mutants.With(mutant.EagerCaching)
 	}
 	core, left := s.restarter.resume(p, &cfg)
@@ -83,29 +83,29 @@ func (s *sim) launch(p *process) {
 		p.born = s.now
 	}
 	p.superseded = left != nil && (p.superseded || left.skipped)
-	p.core, p.paused, p.replaced, p.acquired, p.wakeAt, p.touched, p.asked = core, false, false, false, never, now, now
+	p.core, p.paused, p.replaced, p.acquired, p.wakeAt, p.touched, p.polledAt = core, false, false, false, never, now, now
 	s.changes.noteLists()
 	p.began, p.runs = s.now, p.config
-	p.writeRecord()
+	p.saveState()
 	s.trace("%s starts, clock %d, %+d ppm", p.name, now, p.clock.ppm)
 	s.callers.start(p)
 	if left != nil {
 		s.restarter.awaitCallers(p, left.calls)
 	} else {
-		s.tokens.memory(p.place, false)
+		s.tokens.setRecovered(p.place, false)
 	}
 	s.tickWall(p)
 	p.collect(now)
 }
 
-// stop ends the process at once: it knows nothing any more and holds nothing.
+// stop kills a process. Its state and its leases are gone.
 func (s *sim) stop(p *process, why string) {
 	if p.core == nil {
 		return
 	}
 	s.trace("%s %s", p.name, why)
 	s.countRules(p)
-	p.writeRecord()
+	p.saveState()
 	p.core, p.paused, p.stopping, p.ended = nil, false, false, s.now
 	p.life++
 	s.disconnect(p)
@@ -120,11 +120,12 @@ func (s *sim) stop(p *process, why string) {
 	p.claims = p.claims[:0]
 	s.callers.dropCalls(p)
 	if p.saved == nil || p.saved.skipped {
-		s.tokens.memory(p.place, false)
+		s.tokens.setRecovered(p.place, false)
 	}
 }
 
-// awake runs f now, or when the pause is over; not at all in another life.
+// awake runs f now, or when the current pause ends. It drops f if the process has restarted since
+// the given life.
 func (p *process) awake(life int, f func()) {
 	switch {
 	case p.life != life || p.core == nil:
@@ -135,7 +136,7 @@ func (p *process) awake(life int, f func()) {
 	}
 }
 
-// hint passes a hint of transport or gossip.
+// hint runs f on the core as soon as the process is awake, and collects the output.
 func (p *process) hint(life int, f func(now node.Instant)) {
 	p.awake(life, func() {
 		now := p.now()
@@ -144,7 +145,7 @@ func (p *process) hint(life int, f func(now node.Instant)) {
 	})
 }
 
-// pause stops the driver; messages pile up and clocks run on.
+// pause stops the driver for d. Messages queue up, and the clock keeps running.
 func (s *sim) pause(p *process, d node.Duration) {
 	if p.core == nil || p.paused {
 		return
@@ -159,8 +160,8 @@ func (s *sim) pause(p *process, d node.Duration) {
 	})
 }
 
-// resume lets the driver go on: sometimes it first does what is due, sometimes a
-// message or a caller comes first. The core must look at the time in any case.
+// resume ends a pause. It handles timers, messages and calls in a random order, because the core
+// must check the time first in every case.
 func (s *sim) resume(p *process) {
 	if p.core == nil || !p.paused {
 		return
@@ -209,11 +210,11 @@ func (p *process) step(slot int32) {
 func (p *process) tick() {
 	now := p.now()
 	p.core.Tick(now)
-	p.sim.watchMemory(p, now)
+	p.sim.watchHighWater(p, now)
 	p.collect(now)
 }
 
-// collect takes what a call left behind: deadlines, messages, events.
+// collect processes the deadlines, messages and events that a call of the core has produced.
 func (p *process) collect(now node.Instant) {
 	s := p.sim
 	p.touched = now
@@ -245,11 +246,11 @@ func (p *process) takeOutput() {
 	}
 	for i := range out.Events {
 		s.digest(uint64(out.Events[i].Type), uint64(out.Events[i].Call), out.Events[i].Token)
-		s.callers.happened(p, &out.Events[i])
+		s.callers.handleEvent(p, &out.Events[i])
 	}
 }
 
-// schedule has the core ticked when it wants to be, and at least each T/16.
+// schedule schedules the next Tick, as the driver's duties require.
 func (p *process) schedule(now node.Instant) {
 	s := p.sim
 	at := p.clock.when(min(p.core.NextTick(), now.Add(s.opt.TTL/16)))
@@ -258,22 +259,21 @@ func (p *process) schedule(now node.Instant) {
 	}
 	at = max(at, s.now)
 	p.wakeAt = at
-	if s.opt.Faults.Lazy > 0 && !s.calm {
+	if s.opt.Faults.Lazy > 0 && !s.quiet {
 		at = at.add(upTo(s.rand, s.opt.Faults.Lazy))
 		p.wakeAt = at
 	}
 	s.events.put(event{at: at, kind: eventWake, who: int32(p.index), arg: int32(p.life)})
 }
 
-// wake ticks the core if it is time. A wake event that was overtaken by an
-// earlier one, or was put in for a moment that has moved back, is not.
+// wake ticks the core if it is due. It ignores wake events that have been superseded.
 func (s *sim) wake(p *process, e *event) {
 	if p.core == nil || p.life != int(e.arg) || p.wakeAt != e.at {
 		return
 	}
 	p.wakeAt = never
 	if p.paused {
-		return // resume ticks
+		return // The core is ticked when the pause ends.
 	}
 	if now := p.now(); now < p.core.NextTick() && now < p.touched.Add(s.opt.TTL/16) {
 		p.schedule(p.touched)
@@ -282,7 +282,7 @@ func (s *sim) wake(p *process, e *event) {
 	p.tick()
 }
 
-// tickWall tells the core its wall clock each T.
+// tickWall reports the wall clock to the core once per lease TTL.
 func (s *sim) tickWall(p *process) {
 	life := p.life
 	s.after(s.opt.TTL, func() {

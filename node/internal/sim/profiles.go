@@ -7,10 +7,10 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// The profiles change what a seed decides so that one kind of trouble comes often. They
-// serve faults of the core that random options meet once in thousands of seeds.
+// profiles change A profile adjusts the options of a seed so that one kind of situation becomes
+// frequent. Profiles expose bugs that random options would hit only once in thousands of seeds.
 
-// Profiles returns all profiles by name. That without a name changes nothing.
+// Profiles returns all profiles by name. The profile with the empty name changes nothing.
 func Profiles() map[string]func(*Options) {
 	return map[string]func(*Options){
 		"": func(*Options) {}, "tokens": TokensProfile, "restarts": RestartsProfile, "votes": VotesProfile,
@@ -20,8 +20,8 @@ func Profiles() map[string]func(*Options) {
 	}
 }
 
-// TokensProfile has members lose their memory one at a time, with wall clocks that
-// may fall behind, while everybody wants a fencing token.
+// TokensProfile crashes members one at a time and sets wall clocks back, while every holder
+// requests a fencing token.
 func TokensProfile(o *Options) {
 	o.Profile = "tokens"
 	ttl := o.TTL
@@ -35,8 +35,8 @@ func TokensProfile(o *Options) {
 	}
 }
 
-// RestartsProfile has members lose their memory and come back at once, clocks at the
-// edge of the bound, and holders cut off, while everybody wants one lock.
+// RestartsProfile combines immediate restarts, extreme clock rates and partitioned holders, while
+// all nodes compete for one lock.
 func RestartsProfile(o *Options) {
 	o.Profile = "restarts"
 	ttl := o.TTL
@@ -50,8 +50,8 @@ func RestartsProfile(o *Options) {
 	}
 }
 
-// RebootsProfile has nodes start again and again with wall clocks that show another time, while
-// messages of the processes that they were before are late by up to 4 T.
+// RebootsProfile reboots nodes repeatedly with different wall clocks, while messages from their
+// earlier incarnations are still in flight.
 func RebootsProfile(o *Options) {
 	o.Profile = "reboots"
 	ttl := o.TTL
@@ -65,13 +65,13 @@ func RebootsProfile(o *Options) {
 	}
 }
 
-// VotesProfile splits five or seven members so that some of the time a majority has no
-// quorum of the tree, and a quorum of the tree no majority.
+// VotesProfile partitions seven members so that one side has a majority and the other side has a
+// tree quorum.
 func VotesProfile(o *Options) {
 	o.Profile = "votes"
 	ttl := o.TTL
 	o.Members, o.Clients, o.Locks, o.Half, o.TreeOnly = 7, 1+o.Clients%3, 1, HealAll, false
-	o.Drift, o.Faulty = 0, 60*ttl // votes count longest
+	o.Drift, o.Faulty = 0, 60*ttl // Without drift, votes are valid for the longest time.
 	o.Net = NetOptions{Delay: ttl / 1000, Jitter: ttl / 200}
 	o.Calls = CallOptions{Slots: 1, Think: ttl / 64, Hold: ttl / 8}
 	o.Faults = FaultOptions{
@@ -80,7 +80,7 @@ func VotesProfile(o *Options) {
 	}
 }
 
-// PausesProfile has holders stand still for about T while others want the lock.
+// PausesProfile pauses holders for about one lease TTL while other nodes wait.
 func PausesProfile(o *Options) {
 	o.Profile = "pauses"
 	ttl := o.TTL
@@ -91,7 +91,7 @@ func PausesProfile(o *Options) {
 	o.Faults = FaultOptions{Every: ttl / 4, Lasts: ttl / 2, Extreme: true, Kinds: []FaultKind{FaultPause, FaultSlow}}
 }
 
-// DelaysProfile has messages lost, doubled, and late by up to 4 T, in a crowd.
+// DelaysProfile loses, duplicates and delays messages under heavy contention.
 func DelaysProfile(o *Options) {
 	o.Profile = "delays"
 	ttl := o.TTL
@@ -102,9 +102,9 @@ func DelaysProfile(o *Options) {
 	o.Faults.Extreme = true
 }
 
-// LateMessagesProfile delays some messages by up to 20 T, while partitions end sessions and leases
-// last for a long time. Answers from earlier sessions and incarnations then reach a holder. Half of
-// the seeds add such messages to the faults of another profile.
+// LateMessagesProfile delays some messages by up to 20 lease TTLs, while partitions end sessions
+// and leases last for a long time. Replies from earlier sessions and incarnations then reach a
+// holder. Half of the seeds add such messages to the faults of another profile.
 func LateMessagesProfile(o *Options) {
 	r, ttl := rand.New(rand.NewPCG(o.Seed, 6)), o.TTL
 	if chance(r, 0.5) {
@@ -124,8 +124,7 @@ func LateMessagesProfile(o *Options) {
 	o.Profile, o.Net.Late, o.Net.MostLate = "late", pick(r, 0.02, 0.2), 20*ttl
 }
 
-// TriesProfile has requests overtaken on their way, Yields lost, and callers that give up
-// soon.
+// TriesProfile reorders Requests and loses Yields, while many callers use TryLock.
 func TriesProfile(o *Options) {
 	o.Profile = "tries"
 	ttl := o.TTL
@@ -136,7 +135,8 @@ func TriesProfile(o *Options) {
 	o.Faults = FaultOptions{}
 }
 
-// DuplicatesProfile starts second processes under the names of running ones, and cuts some off.
+// DuplicatesProfile starts second processes under the names of running nodes, and partitions some
+// nodes.
 func DuplicatesProfile(o *Options) {
 	o.Profile = "duplicates"
 	ttl := o.TTL
@@ -146,11 +146,11 @@ func DuplicatesProfile(o *Options) {
 	o.Calls = CallOptions{Slots: 1, Think: ttl / 16, Hold: ttl / 4, Token: 0.3}
 	o.Faults = FaultOptions{
 		Every: ttl, Lasts: 2 * ttl, Walls: o.Faults.Walls,
-		Kinds: []FaultKind{FaultSecond, FaultSecond, FaultCutOneWay, FaultSplit, FaultCrash},
+		Kinds: []FaultKind{FaultDuplicate, FaultDuplicate, FaultCutOneWay, FaultSplit, FaultCrash},
 	}
 }
 
-// ForceProfile has operators end half of all holds by force, while holders are cut off.
+// ForceProfile makes operators force half of all leases, while holders are paused or partitioned.
 func ForceProfile(o *Options) {
 	o.Profile = "force"
 	ttl := o.TTL
@@ -161,8 +161,7 @@ func ForceProfile(o *Options) {
 	o.Faults = FaultOptions{Every: ttl, Lasts: ttl / 2, Kinds: []FaultKind{FaultPause, FaultCutOneWay, FaultIsolate}}
 }
 
-// CrowdsProfile has many callers at each node go for one lock that is held for moments, and
-// no faults.
+// CrowdsProfile makes many callers on each node compete for one briefly held lock, without faults.
 func CrowdsProfile(o *Options) {
 	o.Profile = "crowds"
 	ttl := o.TTL
@@ -173,8 +172,9 @@ func CrowdsProfile(o *Options) {
 	o.Faults = FaultOptions{}
 }
 
-// ListsProfile has operators change a list of 1 to 7 members all the time. Each is a quarter of the seeds: under the
-// faults that were drawn; under splits and crashes; with tokens and wrong wall clocks; and in good order.
+// ListsProfile has operators change a list of 1 to 7 members all the time. Each is a quarter of the
+// seeds: under the faults that were drawn; under splits and crashes; with tokens and wrong wall
+// clocks; and in good order.
 func ListsProfile(o *Options) {
 	o.Profile = "lists"
 	r, ttl := rand.New(rand.NewPCG(o.Seed, 3)), o.TTL
@@ -182,7 +182,7 @@ func ListsProfile(o *Options) {
 	o.Members, o.Clients = pick(r, 1, 2, 3, 3, 3, 3, 4, 5, 5, 6, 7), 1+o.Change.Spares
 	o.Half, o.Busy, o.Faulty = HealAll, 0, 24*ttl
 	o.TreeOnly = o.TreeOnly && o.Change.Records && o.Seed%4 < 2
-	o.Faults.Kinds = slices.DeleteFunc(o.Faults.Kinds, func(k FaultKind) bool { return k == FaultSecond })
+	o.Faults.Kinds = slices.DeleteFunc(o.Faults.Kinds, func(k FaultKind) bool { return k == FaultDuplicate })
 	if o.Seed%4 == 0 {
 		return
 	}
@@ -220,54 +220,58 @@ func drawChange(r *rand.Rand, ttl node.Duration) ChangeOptions {
 	return c
 }
 
-// CleanRestartsProfile adds clean restarts, with callers that live on, to another profile: in half of the seeds to lists that
-// change. In one of twelve there are no faults, and nodes restart one after the other.
+// CleanRestartsProfile adds clean restarts and resumable callers to another profile. In half of the
+// seeds that is ListsProfile. In one seed of twelve there are no faults, and the nodes restart one
+// at a time.
 func CleanRestartsProfile(o *Options) {
 	r, ttl := rand.New(rand.NewPCG(o.Seed, 4)), o.TTL
 	o.Members, o.Clients = min(o.Members, 7), max(o.Clients, 1)
 	o.Restart = RestartOptions{
 		Every: ttl / 4 * pick[node.Duration](r, 1, 2, 8), Away: ttl / 64 * pick[node.Duration](r, 1, 8, 32, 96),
-		LivesOn: pick(r, 0.3, 1), Many: pick(r, 0, 0.3), Mishap: pick(r, 0, 0.02, 0.1),
+		Resumable: pick(r, 0.3, 1), Many: pick(r, 0, 0.3), Mishap: pick(r, 0, 0.02, 0.1),
 	}
 	switch share := r.IntN(12); {
 	case share < 6:
 		ListsProfile(o)
 		if o.Change.Records = true; o.Change.Orderly {
-			o.Restart = RestartOptions{Away: ttl / 8, LivesOn: 1}
+			o.Restart = RestartOptions{Away: ttl / 8, Resumable: 1}
 		}
 	case share < 11:
 		Profiles()[pick(r, "", "", "", "tokens", "restarts", "votes", "pauses", "delays", "force", "reboots")](o)
 	default:
 		o.Members, o.Half, o.TreeOnly, o.Faults = pick(r, 3, 5, 7), HealAll, false, FaultOptions{Extreme: true}
 		o.Net, o.Calls.Force = NetOptions{Delay: ttl / 1000, Jitter: ttl / 200}, 0
-		o.Restart = RestartOptions{Every: ttl / 8, Away: ttl / 2, LivesOn: 1, Orderly: true}
+		o.Restart = RestartOptions{Every: ttl / 8, Away: ttl / 2, Resumable: 1, Orderly: true}
 	}
 	o.Profile, o.Faulty, o.Busy = "clean", min(o.Faulty, 24*ttl), 0
 }
 
-// SavedVotesProfile is VotesProfile with members that restart cleanly all the time, and are back at once.
+// SavedVotesProfile adds frequent and very short clean restarts to VotesProfile.
 func SavedVotesProfile(o *Options) {
 	VotesProfile(o)
-	o.Profile, o.Faulty, o.Restart = "clean-votes", 24*o.TTL, RestartOptions{Every: o.TTL / 8, Away: o.TTL / 256, LivesOn: 1, Many: 1}
+	o.Profile, o.Faulty, o.Restart = "clean-votes", 24*o.TTL, RestartOptions{Every: o.TTL / 8, Away: o.TTL / 256, Resumable: 1, Many: 1}
 }
 
-// CachedProfile has one caller of another profile lock all the time, and the others now and then, so that nodes keep
-// locks (R51): in half of the seeds eagerly.
+// CachedProfile modifies another profile so that one caller locks constantly and the others rarely,
+// which makes nodes cache locks (R51). Half of the seeds use eager caching.
 func CachedProfile(o *Options) {
 	r, ttl := rand.New(rand.NewPCG(o.Seed, 5)), o.TTL
 	o.Members = min(o.Members, 7)
 	Profiles()[pick(r, "", "", "", "lists", "lists", "clean", "clean", "tokens", "restarts", "restarts", "votes", "pauses", "force", "reboots", "duplicates")](o)
-	if o.Profile == "restarts" { // who has asked all members has nothing to repair, and goes on keeping the lock in a cut
+	// In a tiny cluster a holder has nothing to repair, so it keeps caching the lock during a
+	// partition.
+	if o.Profile == "restarts" {
 		o.Members, o.Faults.Every, o.Faults.Lasts = 1+r.IntN(2), 2*ttl, 2*ttl
 		o.Faults.Kinds = []FaultKind{FaultIsolate, FaultCutTwoWay, FaultCutOneWay, FaultCrash}
 	}
-	o.Profile, o.Eager, o.Faulty = "cached", chance(r, 0.5), min(o.Faulty, 24*ttl)
+	o.Profile, o.EagerCaching, o.Faulty = "cached", chance(r, 0.5), min(o.Faulty, 24*ttl)
 	o.Net.Jitter, o.Net.Late = min(o.Net.Jitter, ttl/200), o.Net.Late/4
 	c := &o.Calls
 	c.Think = ttl / 2 * node.Duration((o.Members+o.Clients)*c.Slots) * pick[node.Duration](r, 1, 2, 4)
 	c.Hold, c.LongHold, c.Spread, c.Force = ttl/pick[node.Duration](r, 16, 64, 256), pick(r, 0, 0.005), c.Spread/10, c.Force/4
-	c.Regular, c.Again, c.Pause = r.IntN(o.Members+o.Clients), pick(r, 0.1, 0.1, 0.9), ttl/23 // now and then a little too late
-	if o.Eager {
+	// This is sometimes just too late for the cache.
+	c.Regular, c.Again, c.Pause = r.IntN(o.Members+o.Clients), pick(r, 0.1, 0.1, 0.9), ttl/23
+	if o.EagerCaching {
 		c.LongHold, c.Pause = 10*c.LongHold, ttl/pick[node.Duration](r, 3, 4, 16)
 	}
 }

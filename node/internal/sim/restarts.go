@@ -11,37 +11,39 @@ import (
 
 // RestartOptions describe operators who restart nodes cleanly (R46).
 type RestartOptions struct {
-	Every   node.Duration // mean time between two restarts; 0: none but those that bring a list
-	Away    node.Duration // longest time from a stop to the start; 0: no node stops cleanly
-	LivesOn float64       // share of callers that outlive their node's process
-	Many    float64       // share of restarts that take several nodes at once
-	Mishap  float64       // chance of each of: no Memory is written, a reboot, an older version runs, a caller is late or dead
-	Orderly bool          // one node after the other, and no faults, so that no lock may be lost
+	Every     node.Duration // The mean time between restarts, or zero for no random ones.
+	Away      node.Duration // The maximum downtime, or zero if no node stops cleanly.
+	Resumable float64       // The share of callers that outlive their process.
+	Many      float64       // The share of restarts that affect several nodes.
+	// Mishap is the probability of each of these accidents: no checkpoint is written, the machine
+	// reboots, an older version runs in between, or a caller is late or dead.
+	Mishap  float64
+	Orderly bool // Nodes restart one at a time without faults, so no lease may be lost.
 }
 
 // saved is what a clean stop has left on a machine.
 type saved struct {
-	memory  []byte
-	calls   []*call
-	skipped bool // a process has run since that did not know of it
+	checkpoint []byte
+	calls      []*call
+	skipped    bool // A process has run since without using the checkpoint.
 }
 
-// restarter plays the operators, and the driver's part in a clean restart.
+// restarter simulates the operator's and the driver's part in clean restarts.
 type restarter struct{ *sim }
 
-// next has the next restart come after a while, and so on until the first phase is over.
+// next schedules the next restart, until the fault phase ends.
 func (s *restarter) next() {
 	opt := &s.opt.Restart
 	if opt.Every == 0 {
 		return
 	}
 	s.after(around(s.rand, opt.Every), func() {
-		if s.calm {
+		if s.quiet {
 			return
 		}
-		group := []*process{s.faults.target()}
+		group := []*process{s.injector.target()}
 		if chance(s.rand, opt.Many) {
-			group = s.faults.group()
+			group = s.injector.group()
 		}
 		for _, p := range group {
 			if !opt.Orderly || s.allBack() {
@@ -52,7 +54,8 @@ func (s *restarter) next() {
 	})
 }
 
-// allBack reports whether all nodes are past their first quarantine, and have run for a few round trips.
+// allBack reports whether all nodes are past their first quarantine, and have run for a few round
+// trips.
 func (s *restarter) allBack() bool {
 	return s.now > moment(3*s.opt.TTL) && !slices.ContainsFunc(s.procs, func(p *process) bool {
 		return p.core == nil || p.stopping || s.now < p.began.add(s.opt.TTL/16)
@@ -61,41 +64,42 @@ func (s *restarter) allBack() bool {
 
 func (s *restarter) mishap() bool { return chance(s.rand, s.opt.Restart.Mishap) }
 
-// restart stops a process cleanly, and starts it so much later. It reports whether that is under way.
+// restart stops a process cleanly and starts it again after the given downtime. It reports whether
+// a restart is in progress.
 func (s *restarter) restart(p *process, away node.Duration) bool {
 	if p.core == nil || p.paused || p.stopping || p.saved != nil && p.saved.skipped {
 		return p.stopping
 	}
-	s.trace("%s is TOLD TO STOP", p.name)
+	s.trace("%s is ASKED TO STOP", p.name)
 	p.stopping = true
-	life, braces := p.life, !s.opt.Mutants.Has(mutant.NotDrained)
-	if braces {
+	life, drains := p.life, !s.opt.Mutants.Has(mutant.NotDrained)
+	if drains {
 		p.hint(life, p.core.Drain)
 	}
-	var look func()
-	look = func() {
-		if now := p.now(); braces && !p.core.Drained(now) {
+	var poll func()
+	poll = func() {
+		if now := p.now(); drains && !p.core.Drained(now) {
 			p.collect(now)
-			s.after(s.opt.TTL/128, func() { p.awake(life, look) })
+			s.after(s.opt.TTL/128, func() { p.awake(life, poll) })
 			return
 		}
 		s.suspend(p)
 		s.after(away, func() { s.start(p) })
 	}
-	p.awake(life, look)
+	p.awake(life, poll)
 	return true
 }
 
-// suspend ends a process, which leaves its Memory.
+// suspend stops a process and writes its checkpoint.
 func (s *restarter) suspend(p *process) {
 	s.watchClaims(p, p.now())
-	memory := p.core.Suspend(p.now())
+	checkpoint := p.core.Suspend(p.now())
 	p.takeOutput()
-	text, err := json.Marshal(memory)
+	text, err := json.Marshal(checkpoint)
 	if err != nil {
-		s.fail("%s cannot write its memory: %v", p.name, err)
+		s.fail("%s cannot write its checkpoint: %v", p.name, err)
 	}
-	left := &saved{memory: text}
+	left := &saved{checkpoint: text}
 	for i := range p.slots {
 		if c := p.slots[i].call; c != nil {
 			left.calls = append(left.calls, c)
@@ -107,37 +111,38 @@ func (s *restarter) suspend(p *process) {
 	s.stop(p, "STOPS CLEANLY")
 	if s.mishap() {
 		s.trace("%s REBOOTS", p.name)
-		p.setClock(p.now().Add(upTo(s.rand, s.opt.TTL))) // nothing in the reading says so
+		p.setClock(p.now().Add(upTo(s.rand, s.opt.TTL))) // The reading does not reveal the reboot.
 	}
 }
 
-// setClock gives a machine the clock of a new boot. No caller lives through that.
+// setClock gives a machine the clock of a new boot. No caller survives a reboot.
 func (p *process) setClock(reading node.Instant) {
 	s := p.sim
 	p.clock = clock{base: s.now, local: reading, ppm: p.clock.ppm}
-	for _, c := range p.untold {
+	for _, c := range p.orphaned {
 		s.exclusion.end(c)
 	}
 	p.promises = nil
-	if p.untold = nil; !s.opt.Mutants.Has(mutant.OtherClock) {
+	if p.orphaned = nil; !s.opt.Mutants.Has(mutant.OtherClock) {
 		p.saved = nil
 	}
 }
 
-// outlive has a caller go on by the deadline that it knows, without its process.
+// outlive lets a caller continue without its process, until the last deadline that it knows.
 func (s *restarter) outlive(c *call) {
 	p := c.who
-	if c.holds && !c.absent {
-		untold := *c.claim
-		untold.late, untold.counts = func() bool { return true }, func() quorum.Set { return quorum.Set{} }
-		s.exclusion.claims[c.lock], p.untold = append(s.exclusion.claims[c.lock], &untold), append(p.untold, &untold)
-		s.after(2*s.opt.TTL, func() { s.exclusion.end(&untold) })
-		c.untold = &untold
+	if c.holds && !c.unclaimed {
+		orphaned := *c.claim
+		orphaned.late, orphaned.counts = func() bool { return true }, func() quorum.Set { return quorum.Set{} }
+		s.exclusion.claims[c.lock], p.orphaned = append(s.exclusion.claims[c.lock], &orphaned), append(p.orphaned, &orphaned)
+		s.after(2*s.opt.TTL, func() { s.exclusion.end(&orphaned) })
+		c.orphaned = &orphaned
 	}
-	c.absent = true
+	c.unclaimed = true
 }
 
-// resume returns a core that goes on from what its machine has saved, and that; nil: it starts afresh.
+// resume returns a core that has resumed from the machine's checkpoint, together with what was
+// saved. Both are nil if the process must start afresh.
 func (s *restarter) resume(p *process, cfg *node.Config) (*node.Node, *saved) {
 	left := p.saved
 	if left == nil {
@@ -151,21 +156,22 @@ func (s *restarter) resume(p *process, cfg *node.Config) (*node.Node, *saved) {
 	if !s.opt.Mutants.Has(mutant.CheckpointUsedTwice) || left.calls != nil {
 		p.saved = nil
 	}
-	var memory node.Checkpoint
-	if err := json.Unmarshal(left.memory, &memory); err != nil {
-		s.fail("%s cannot read its memory: %v", p.name, err)
+	var checkpoint node.Checkpoint
+	if err := json.Unmarshal(left.checkpoint, &checkpoint); err != nil {
+		s.fail("%s cannot read its checkpoint: %v", p.name, err)
 	}
-	core, err := node.Resume(*cfg, &memory, p.now(), p.wall())
+	core, err := node.Resume(*cfg, &checkpoint, p.now(), p.wall())
 	if err != nil {
-		s.trace("%s cannot go on: %v", p.name, err)
+		s.trace("%s cannot resume: %v", p.name, err)
 		return nil, nil
 	}
-	s.trace("%s GOES ON", p.name)
+	s.trace("%s RESUMES FROM ITS CHECKPOINT", p.name)
 	s.stats.Resumed++
 	return core, left
 }
 
-// awaitCallers gives a process the calls of the former one, and has their callers come back.
+// awaitCallers attaches the saved calls to the new process, and schedules the return of their
+// callers.
 func (s *restarter) awaitCallers(p *process, calls []*call) {
 	life := p.life
 	for _, c := range calls {
@@ -182,24 +188,24 @@ func (s *restarter) awaitCallers(p *process, calls []*call) {
 			s.after(upTo(s.rand, within), func() { p.awake(life, func() { s.claim(c) }) })
 		}
 		s.after(s.opt.TTL/4, func() {
-			if c.absent {
-				p.awake(life, func() { s.callers.giveUp(c) })
+			if c.unclaimed {
+				p.awake(life, func() { s.callers.cancel(c) })
 			}
 		})
 	}
 }
 
-// claim is a caller that comes back.
+// claim reconnects a caller.
 func (s *restarter) claim(c *call) {
 	p, now := c.who, c.who.now()
 	if s.callers.calls[c.id] == c && p.core.Claim(now, c.id) {
 		s.traceCall(c, "is back for %s", c.lock)
-		if c.absent = false; c.holds {
+		if c.unclaimed = false; c.holds {
 			s.stats.Claimed++
-			s.exclusion.end(c.untold)
+			s.exclusion.end(c.orphaned)
 			s.exclusion.claims[c.lock], p.claims = append(s.exclusion.claims[c.lock], c.claim), append(p.claims, c.claim)
 			c.asked = 0
-			s.callers.keep(c)
+			s.callers.scheduleUnlock(c)
 		}
 	}
 	p.collect(now)

@@ -7,19 +7,19 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// Violation is a promise that was broken.
+// Violation describes a broken guarantee.
 type Violation struct {
-	Kind string // the checker: exclusion, revived, told, deadline, tokens, served, kept, replaced, overtaken, leftover, driver
+	Kind string // The name of the checker, such as "exclusion".
 	At   node.Duration
 	Text string
 }
 
-// String shows the violation on one line.
+// String formats the violation on one line.
 func (v Violation) String() string { return fmt.Sprintf("%s at %s: %s", v.Kind, seconds(v.At), v.Text) }
 
 // Stats count what happened in a run.
 type Stats struct {
-	Virtual       node.Duration // true time that passed in the cluster
+	Virtual       node.Duration // The true time that was simulated.
 	Events        uint64
 	Messages      uint64
 	LostMessages  uint64
@@ -28,20 +28,21 @@ type Stats struct {
 	Lost          uint64
 	Canceled      uint64
 	Tokens        uint64
-	TokensExcused uint64 // fell after a majority had lost its memory and wall clocks were wrong
-	TokensDoubted uint64 // fell while two members of one name ran
-	HoldsDoubted  uint64 // two held while two members of one name ran
-	Replaced      uint64 // stopped because of a higher incarnation of their name
-	Lists         uint64 // of members, that operators began to roll out
-	LossesExcused uint64 // in orderly changes, because a node had just died
-	Resumed       uint64 // processes that went on after a clean stop
-	Claimed       uint64 // leases that did
+	TokensExcused uint64 // Tokens that fell after a majority lost its state.
+	TokensDoubted uint64 // Tokens that fell while a member ran twice.
+	HoldsDoubted  uint64 // Overlapping leases while a member ran twice.
+	Replaced      uint64 // Processes that stopped because of a newer incarnation.
+	Lists         uint64 // Membership changes that operators began.
+	LossesExcused uint64 // Leases lost in an orderly change just after a crash.
+	Resumed       uint64 // Processes that resumed from a checkpoint.
+	Claimed       uint64 // Leases that were claimed after a clean restart.
 	Faults        [endOfFaultKinds]uint64
-	Rules         [node.LastRule + 1]uint64 // how often each rule of the core decided something
-	LeftBefore    uint64                    // members that kept a grant of a lost Release until somebody asked
-	LongestWait   float64                   // after the faults, in T
-	LongestToken  float64                   // the same for a fencing token
-	LongestPair   float64                   // how long two processes of one name went on, the same
+	Rules         [node.LastRule + 1]uint64 // How often each rule of the core applied.
+	// Members that still had a grant before the final probe.
+	LeftBefore   uint64
+	LongestWait  float64 // The longest wait after the faults, in lease TTLs.
+	LongestToken float64 // The longest such wait for a fencing token.
+	LongestPair  float64 // The longest time that a duplicate process survived.
 }
 
 // Add adds o to s.
@@ -75,7 +76,7 @@ func (s *Stats) Add(o Stats) {
 	s.LongestPair = max(s.LongestPair, o.LongestPair)
 }
 
-// RuleCounts shows how often each rule of package node decided something.
+// RuleCounts formats how often each rule of package node applied.
 func (s Stats) RuleCounts() string {
 	var b strings.Builder
 	b.WriteString("rules:")
@@ -85,7 +86,7 @@ func (s Stats) RuleCounts() string {
 	return b.String()
 }
 
-// Silent returns the numbers of the rules that never decided anything.
+// Silent returns the numbers of the rules that never applied.
 func (s Stats) Silent() []int {
 	var silent []int
 	for i := 1; i <= node.LastRule; i++ {
@@ -96,7 +97,7 @@ func (s Stats) Silent() []int {
 	return silent
 }
 
-// countRules adds what the core of a process has counted, before it is gone.
+// countRules adds the rule counters of a core that is about to be discarded.
 func (s *sim) countRules(p *process) {
 	if p.core == nil {
 		return
@@ -106,7 +107,7 @@ func (s *sim) countRules(p *process) {
 	}
 }
 
-// String shows the counters on two lines.
+// String formats the counters on two lines.
 func (s Stats) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s of cluster time, %d messages (%d lost), %d acquired, %d failed, %d lost, %d canceled, "+
@@ -121,17 +122,17 @@ func (s Stats) String() string {
 	return b.String()
 }
 
-// Result is what a run found.
+// Result is the outcome of a run.
 type Result struct {
 	Options   Options
-	Violation *Violation // the first one; nil when all promises were kept
+	Violation *Violation // The first violation, or nil.
 	Stats     Stats
-	Digest    uint64   // of all that was sent and told: equal for equal runs
-	Trace     []string // the last events, when asked for
+	Digest    uint64   // A hash of all messages and events, which is equal for equal runs.
+	Trace     []string // The last trace lines, if they were requested.
 }
 
-// Report returns what to print of a run that failed: the seed, what broke, the
-// last events, and the command that replays it.
+// Report formats a failed run: its options, its last events, the violation, and the command that
+// replays it.
 func (r *Result) Report() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%v\n%v\n", r.Options, r.Stats)

@@ -12,59 +12,59 @@ func listScenarios() []Scenario {
 	scenarios := []Scenario{
 		{
 			Name: "replace", Shows: "a dead member is replaced, then another one dies; the holder keeps the lock", length: 9,
-			fault: mutant.AllListsOnly, kind: "driver", plays: deadIsReplaced,
+			mutant: mutant.AllListsOnly, kind: "driver", plays: deadIsReplaced,
 		},
 		{
 			Name: "grow", Shows: "three members become five, and are split half way; only those with the old list can lock", length: 8,
-			fault: mutant.LeftByFewer, kind: "exclusion", plays: splitHalfWay,
+			mutant: mutant.LeftByFewer, kind: "exclusion", plays: splitHalfWay,
 		},
 		{
 			Name: "shrink", Shows: "five members become three; the two that are not told are a path of the old tree", length: 9,
-			fault: mutant.VotesOfAnyList, kind: "exclusion", plays: pathIsLeftBehind,
+			mutant: mutant.VotesOfAnyList, kind: "exclusion", plays: pathIsLeftBehind,
 		},
 		{
 			Name: "rivals", Shows: "four members are split, and each half takes one of the others off its list; neither can lock", length: 10,
-			fault: mutant.LeftByHalf, kind: "exclusion", plays: halvesGoApart,
+			mutant: mutant.LeftByHalf, kind: "exclusion", plays: halvesGoApart,
 		},
 		{
 			Name: "back", Shows: "a retired machine is switched on with its old list, and off again; nobody misses it", length: 13,
-			fault: mutant.TakenUpAtOnce, kind: "driver", plays: retiredComesBack,
+			mutant: mutant.TakenUpAtOnce, kind: "driver", plays: retiredComesBack,
 		},
 		{
 			Name: "young", Shows: "a holder by the old list is cut off just before a majority has left it", length: 8,
-			fault: mutant.YoungHasLeft, kind: "exclusion", plays: cutOffBeforeTheEnd,
+			mutant: mutant.YoungHasLeft, kind: "exclusion", plays: cutOffBeforeTheEnd,
 		},
 		{
 			Name: "late", Shows: "a majority of the new list hears of the old one late in its quarantine", length: 4,
-			fault: mutant.QuarantineRenews, kind: "exclusion", plays: heardLate,
+			mutant: mutant.QuarantineRenews, kind: "exclusion", plays: heardLate,
 		},
 		{
 			Name: "record", Shows: "a member restarts with a new list, cut off; only its record has the old one", length: 6,
-			fault: mutant.RecordIgnored, kind: "exclusion", plays: func(s *script) { changedApart(s, restarts) },
+			mutant: mutant.RecordIgnored, kind: "exclusion", plays: func(s *script) { changedApart(s, restarts) },
 		},
 		{
 			Name: "heirs", Shows: "two operators roll out two lists; those with the one that lost restart, cut off", length: 9,
-			fault: mutant.HeirsNotRecorded, kind: "exclusion", plays: losersRestart,
+			mutant: mutant.HeirsNotRecorded, kind: "exclusion", plays: losersRestart,
 		},
 		{
 			Name: "reload", Shows: "a member reloads a new list, cut off; it goes on naming the old one", length: 6,
-			fault: mutant.FormerListForgotten, kind: "exclusion", plays: func(s *script) { changedApart(s, reloads) },
+			mutant: mutant.FormerListForgotten, kind: "exclusion", plays: func(s *script) { changedApart(s, reloads) },
 		},
 		{
 			Name: "floors", Shows: "a token is fixed by two of three members, the next one by three others of five", length: 10,
-			fault: mutant.FloorsNotCarried, kind: "tokens", plays: tokenOfOldList,
+			mutant: mutant.FloorsNotCarried, kind: "tokens", plays: tokenOfOldList,
 		},
 		{
 			Name: "fourth", Shows: "a token is fixed by two of three members; one of them restarts as one of four", length: 11,
-			fault: mutant.FloorsOfHalf, kind: "tokens", plays: tokenAmongFour,
+			mutant: mutant.FloorsOfHalf, kind: "tokens", plays: tokenAmongFour,
 		},
 		{
 			Name: "retired", Shows: "all members that a client knows have retired; they tell it whom to ask", length: 9,
-			fault: mutant.ClientsSilent, kind: "driver", plays: allRetired,
+			mutant: mutant.ClientsSilent, kind: "driver", plays: allRetired,
 		},
 		{
 			Name: "ttl", Shows: "two members restart with a shorter T, and wait by the longer one", length: 4,
-			fault: mutant.OwnTTLOnly, kind: "exclusion", plays: shorterTTL,
+			mutant: mutant.OwnTTLOnly, kind: "exclusion", plays: shorterTTL,
 		},
 	}
 	for i := range scenarios {
@@ -101,7 +101,7 @@ func (s *script) give(when node.Duration, c settings, how bool, who ...int) {
 // split cuts some nodes off from all others.
 func (s *script) split(from, to node.Duration, side ...int) {
 	s.at(from, func() {
-		s.faults.cutFor((to-from)*s.opt.TTL/1000, func(x, y *process) bool { return slices.Contains(side, x.index) != slices.Contains(side, y.index) })
+		s.injector.partitionFor((to-from)*s.opt.TTL/1000, func(x, y *process) bool { return slices.Contains(side, x.index) != slices.Contains(side, y.index) })
 	})
 }
 
@@ -154,8 +154,8 @@ func splitHalfWay(s *script) {
 func pathIsLeftBehind(s *script) {
 	s.give(0, s.list(leafA, root, leafC, newA, newB), reloads, leafA, root, leafC, newA, newB)
 	for _, stays := range []int{leafA, root, newB} {
-		s.cut(3000, 8000, stays, newA, true)
-		s.cut(3000, 8000, stays, leafC, true)
+		s.partition(3000, 8000, stays, newA, true)
+		s.partition(3000, 8000, stays, leafC, true)
 		s.give(3100, s.list(leafA, root, newB), reloads, stays)
 	}
 	s.lock(6000, root)
@@ -190,19 +190,19 @@ func retiredComesBack(s *script) {
 func cutOffBeforeTheEnd(s *script) {
 	next := s.halfWay(newA, newB)
 	for _, other := range []int{leafC, newA, newB} {
-		s.cut(4000, 7000, firstClient, other, true)
+		s.partition(4000, 7000, firstClient, other, true)
 	}
 	s.lock(4700, firstClient)
 	s.split(4850, 7000, firstClient)
 	s.give(4900, next, reloads, root)
-	s.cut(4000, 7000, secondClient, leafA, true)
-	s.cut(4000, 7000, secondClient, root, true)
+	s.partition(4000, 7000, secondClient, leafA, true)
+	s.partition(4000, 7000, secondClient, root, true)
 	s.lock(4750, secondClient)
 }
 
 func heardLate(s *script) {
 	s.split(0, 700, leafA, root, firstClient)
-	s.cut(0, 3000, firstClient, leafC, true)
+	s.partition(0, 3000, firstClient, leafC, true)
 	s.lock(50, firstClient)
 	s.give(100, s.list(leafC, newA, root), restarts, leafC, newA)
 	s.lock(1120, newA)

@@ -5,66 +5,68 @@ import (
 	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
-// restartScenarios are those in which nodes restart cleanly.
+// restartScenarios returns the scenarios with clean restarts.
 func restartScenarios() []Scenario {
 	return []Scenario{
 		{
 			Name: "upgrade", Shows: "a holder's node restarts just after it got the lock, then all members do; it keeps the lock", length: 3,
-			fault: mutant.NotDrained, kind: "driver", spares: 2, plays: allUpgraded,
+			mutant: mutant.NotDrained, kind: "driver", spares: 2, plays: allUpgraded,
 		},
 		{
-			Name: "place", Shows: "the node of one who waits restarts; it is still served first", length: 1,
-			fault: mutant.PlaceNotSaved, kind: "driver", plays: waiterRestarts,
+			Name: "place", Shows: "a waiter's node restarts; the waiter is still served first", length: 1,
+			mutant: mutant.PlaceNotSaved, kind: "driver", plays: waiterRestarts,
 		},
 		{
-			Name: "rollback", Shows: "an older version runs between a clean stop and the next start; the memory is too old by then", length: 3,
-			fault: mutant.OldCheckpoint, kind: "exclusion", plays: rolledBack,
+			Name: "rollback", Shows: "an older version runs between a clean stop and the next start; the checkpoint is too old by then", length: 3,
+			mutant: mutant.OldCheckpoint, kind: "exclusion", plays: rolledBack,
 		},
 		{
 			Name: "relist", Shows: "a member restarts cleanly with a new list, cut off; it goes on naming the old one", length: 6,
-			fault: mutant.ResumedWithNewList, kind: "exclusion", spares: 2, plays: func(s *script) {
+			mutant: mutant.ResumedWithNewList, kind: "exclusion", spares: 2, plays: func(s *script) {
 				s.opt.Restart.Away = s.opt.TTL / 10
 				changedApart(s, restarts)
 			},
 		},
 		{
 			Name: "unclaimed", Shows: "a node shuts down before the holder is back from its restart; the lock stays held", length: 2,
-			fault: mutant.UnclaimedReleased, kind: "exclusion", plays: stoppedAgain,
+			mutant: mutant.UnclaimedReleased, kind: "exclusion", plays: stoppedAgain,
 		},
 		{
-			Name: "twice", Shows: "a member crashes soon after a clean restart; it finds no memory, and is quarantined", length: 3,
-			fault: mutant.CheckpointUsedTwice, kind: "exclusion", plays: crashAfterRestart,
+			Name: "twice", Shows: "a member crashes soon after a clean restart; it finds no checkpoint and enters quarantine", length: 3,
+			mutant: mutant.CheckpointUsedTwice, kind: "exclusion", plays: crashAfterRestart,
 		},
 		{
-			Name: "quarantined", Shows: "a member restarts cleanly in its quarantine; that goes on", length: 3,
-			fault: mutant.QuarantineNotSaved, kind: "exclusion", plays: restartInQuarantine,
+			Name: "quarantined", Shows: "a member restarts cleanly during its quarantine, which continues", length: 3,
+			mutant: mutant.QuarantineNotSaved, kind: "exclusion", plays: restartInQuarantine,
 		},
 		{
-			Name: "reboot", Shows: "a machine reboots after a clean stop; its memory is of another clock", length: 3,
-			fault: mutant.OtherClock, kind: "exclusion", plays: rebootAfterStop,
+			Name: "reboot", Shows: "a machine reboots after a clean stop; its checkpoint belongs to another clock", length: 3,
+			mutant: mutant.OtherClock, kind: "exclusion", plays: rebootAfterStop,
 		},
 		{
-			Name: "away", Shows: "a holder's node comes back cut off; its time away counts", length: 2,
-			fault: mutant.EchoesFresh, kind: "exclusion", plays: backAndCutOff,
+			Name: "away", Shows: "a holder's node resumes into a partition; its downtime counts against the lease", length: 2,
+			mutant: mutant.EchoesFresh, kind: "exclusion", plays: resumedIntoPartition,
 		},
 		{
 			Name: "heir", Shows: "the lock passes to the next caller of a node that has restarted; its token is higher", length: 1,
-			fault: mutant.ProposalNotSaved, kind: "tokens", plays: tokenAfterRestart,
+			mutant: mutant.ProposalNotSaved, kind: "tokens", plays: tokenAfterRestart,
 		},
 	}
 }
 
-// restartCleanly has a node be away for so long. All callers of the scenario live on.
+// restartCleanly restarts a node after the given downtime. It makes all callers of the scenario
+// resumable.
 func (s *script) restartCleanly(when, away node.Duration, who int) {
-	s.opt.Restart.LivesOn = 1
+	s.opt.Restart.Resumable = 1
 	s.at(when, func() { s.restarter.restart(s.procs[who], away*s.opt.TTL/1000) })
 }
 
-// Of five members a path is no majority, so that a young hold needs votes, which last T/3 only.
+// In allUpgraded, a path is not a majority of the five members, so a new lease depends on
+// short-lived votes.
 func allUpgraded(s *script) {
 	members := []int{leafA, root, leafC, newA, newB}
 	s.give(-3000, s.list(members...), restarts, append(members, firstClient)...)
-	s.cut(0, 500, firstClient, newB, true)
+	s.partition(0, 500, firstClient, newB, true)
 	s.lock(500, firstClient)
 	s.restartCleanly(510, 700, firstClient)
 	for i, member := range members {
@@ -83,14 +85,15 @@ func waiterRestarts(s *script) {
 	s.unlock(800, firstClient)
 }
 
-// onlyRootKnows has the first client get the lock and be cut off. Then the second one asks. Of the members that it
-// reaches only the root knows of the first.
+// onlyRootKnows lets the first client acquire the lock and partitions that client. The second
+// client then requests the lock. Of the members that it reaches, only the root knows of the first
+// client.
 func (s *script) onlyRootKnows(when node.Duration) {
-	s.cut(-500, 3000, firstClient, leafC, true)
-	s.cut(-500, 3000, secondClient, leafA, true)
+	s.partition(-500, 3000, firstClient, leafC, true)
+	s.partition(-500, 3000, secondClient, leafA, true)
 	s.lock(when, firstClient)
 	s.split(when+50, 3000, firstClient)
-	s.restart(when+200, secondClient, 0) // so it has not heard a later process of the root
+	s.restart(when+200, secondClient, 0) // The client forgets the root's incarnations.
 	s.lock(when+300, secondClient)
 }
 
@@ -120,7 +123,7 @@ func rolledBack(s *script) {
 	s.restart(1600, root, 0)
 }
 
-func backAndCutOff(s *script) {
+func resumedIntoPartition(s *script) {
 	s.lock(100, firstClient)
 	s.lock(200, secondClient)
 	s.restartCleanly(300, 500, firstClient)
@@ -130,7 +133,7 @@ func backAndCutOff(s *script) {
 func tokenAfterRestart(s *script) {
 	var first *call
 	s.lock(100, firstClient)
-	s.token(440, firstClient) // it has the grants of all by then
+	s.token(440, firstClient) // By now the client has all grants.
 	s.at(450, func() { first = s.made[firstClient] })
 	s.lock(460, firstClient)
 	s.restartCleanly(500, 100, firstClient)

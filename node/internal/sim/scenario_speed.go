@@ -5,41 +5,42 @@ import (
 	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
-// speedScenarios show that nobody waits long for the messages that kept locks and quiet waiters save.
+// speedScenarios returns the scenarios that check that caching and backoff do not delay other nodes
+// for long.
 func speedScenarios() []Scenario {
 	return []Scenario{
 		{
-			Name: "cached", Shows: "a client that locks again and again keeps the lock, until another one asks", length: 1,
-			fault: mutant.CacheNotReleased, kind: "driver", plays: keptUntilAsked,
+			Name: "cached", Shows: "a client that locks repeatedly caches the lock until another client requests it", length: 1,
+			mutant: mutant.CacheNotReleased, kind: "driver", plays: cachedUntilRequested,
 		},
 		{
-			Name: "stale", Shows: "a caller gets a kept lock in a cut; its deadline goes by the last answers, not by its call", length: 2,
-			fault: mutant.CachedBlindly, kind: "exclusion", plays: keptInACut,
+			Name: "stale", Shows: "a caller gets a cached lock during a partition; its deadline depends on the last replies", length: 2,
+			mutant: mutant.CachedBlindly, kind: "exclusion", plays: cachedDuringPartition,
 		},
 		{
-			Name: "unused", Shows: "a kept lock that nobody comes for is released", length: 1,
-			fault: mutant.CachedForever, kind: "leftover", plays: keptInVain,
+			Name: "unused", Shows: "an unused cached lock is released", length: 1,
+			mutant: mutant.CachedForever, kind: "leftover", plays: cachedButUnused,
 		},
 		{
-			Name: "wanted", Shows: "a lock is not kept while another node waits", length: 1,
-			fault: mutant.CachedUnderContention, kind: "driver", plays: wantedWhileHeld,
+			Name: "wanted", Shows: "a lock is not cached while another node waits", length: 1,
+			mutant: mutant.CachedUnderContention, kind: "driver", plays: wantedWhileHeld,
 		},
 		{
-			Name: "try", Shows: "a lock is not kept once members take it for held: they would turn a TryLock away", length: 1,
-			fault: mutant.CachedAsHeld, kind: "driver", plays: triedAfterOtherLabel,
+			Name: "try", Shows: "a lock that members consider held is not cached, because they would refuse a TryLock", length: 1,
+			mutant: mutant.CachedAsHeld, kind: "driver", plays: triedAfterOtherLabel,
 		},
 		{
 			Name: "grace", Shows: "a TryLock reaches the members just before the holder's Release, and gets the lock", length: 1,
-			fault: mutant.NoGrace, kind: "driver", plays: triedBeforeRelease,
+			mutant: mutant.NoGrace, kind: "driver", plays: triedBeforeRelease,
 		},
 		{
-			Name: "patient", Shows: "a client has waited a long time, and its Grants are lost; it has the lock within T", length: 6,
-			fault: mutant.EndlessBackOff, kind: "driver", plays: grantsLostLate,
+			Name: "patient", Shows: "a client has waited a long time, and its Grants are lost; it gets the lock within one lease TTL", length: 6,
+			mutant: mutant.EndlessBackOff, kind: "driver", plays: grantsLostLate,
 		},
 	}
 }
 
-// locksOften has the first client keep the lock from 175 on, and hold it again from 180 on.
+// locksOften makes the first client cache the lock at time 175 and hold it again from time 180.
 func locksOften(s *script, label string) {
 	for i := range node.Duration(8) {
 		s.lock(100+10*i, firstClient)
@@ -49,7 +50,7 @@ func locksOften(s *script, label string) {
 	s.holds(181, firstClient)
 }
 
-func keptUntilAsked(s *script) {
+func cachedUntilRequested(s *script) {
 	locksOften(s, "")
 	s.unlock(185, firstClient)
 	s.lock(190, secondClient)
@@ -57,7 +58,7 @@ func keptUntilAsked(s *script) {
 	s.unlock(200, secondClient)
 }
 
-func keptInACut(s *script) {
+func cachedDuringPartition(s *script) {
 	locksOften(s, "")
 	s.unlock(185, firstClient)
 	s.split(186, 2000, firstClient)
@@ -65,7 +66,7 @@ func keptInACut(s *script) {
 	s.lock(300, secondClient)
 }
 
-func keptInVain(s *script) {
+func cachedButUnused(s *script) {
 	locksOften(s, "")
 	s.unlock(185, firstClient)
 	s.at(228, func() { s.checkLeftover() })
@@ -81,8 +82,8 @@ func wantedWhileHeld(s *script) {
 func triedAfterOtherLabel(s *script) {
 	locksOften(s, "other")
 	s.unlock(185, firstClient)
-	for member := range firstClient { // no Validate calls it back in time
-		s.cut(190, 200, member, firstClient, false)
+	for member := range firstClient { // No Validate arrives in time.
+		s.partition(190, 200, member, firstClient, false)
 	}
 	s.lockWith(190, secondClient, node.CallOptions{Try: true})
 	s.holds(232, secondClient)
@@ -90,19 +91,20 @@ func triedAfterOtherLabel(s *script) {
 
 func triedBeforeRelease(s *script) {
 	s.lock(100, firstClient)
-	s.lockWith(110, secondClient, node.CallOptions{Try: true}) // members learn that the first one holds
+	// The members learn that the first client holds the lock.
+	s.lockWith(110, secondClient, node.CallOptions{Try: true})
 	s.lockWith(200, secondClient, node.CallOptions{Try: true})
 	s.unlock(202, firstClient)
 	s.holds(206, secondClient)
 }
 
-// The cut is so short that nothing else is lost.
+// In grantsLostLate, the partition is so short that only the Grants are lost.
 func grantsLostLate(s *script) {
 	s.lock(100, firstClient)
 	s.lock(200, secondClient)
 	s.unlock(4030, firstClient)
 	for member := range firstClient {
-		s.cut(4030, 4033, member, secondClient, false)
+		s.partition(4030, 4033, member, secondClient, false)
 	}
 	s.holds(5030, secondClient)
 }

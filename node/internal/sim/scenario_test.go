@@ -6,7 +6,7 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// play runs what plays writes down, for so many T, with the sound core.
+// play runs a script with the correct core for the given number of lease TTLs.
 func play(length node.Duration, plays func(*script)) *sim {
 	sc := &Scenario{length: length, plays: plays}
 	s := newSim(sc.Options(false), 0)
@@ -14,14 +14,14 @@ func play(length node.Duration, plays func(*script)) *sim {
 	return s
 }
 
-// TestScenarios plays each scenario with the sound core, and with the fault that it shows.
+// Each scenario must pass with the correct core and fail with its mutant.
 func TestScenarios(t *testing.T) {
 	for _, sc := range Scenarios() {
 		t.Run(sc.Name, func(t *testing.T) {
 			if r := Run(sc.Options(false), 2000); r.Violation != nil {
-				t.Errorf("the sound core: %s", r.Report())
+				t.Errorf("the correct core: %s", r.Report())
 			}
-			if sc.fault == 0 {
+			if sc.mutant == 0 {
 				return
 			}
 			r := Run(sc.Options(true), 2000)
@@ -33,7 +33,8 @@ func TestScenarios(t *testing.T) {
 	}
 }
 
-// Of two members that talk, one must take up the other's list, and best the one that is out of date.
+// Of two members that talk, one must take up the other's list, and best the one that is out of
+// date.
 func TestWhoIsOutOfDate(t *testing.T) {
 	for name, plays := range map[string]func(*script){
 		"new members restart, and hear those that leave only by asking": func(s *script) {

@@ -20,7 +20,7 @@ var (
 	firstFlag = flag.Uint64("first", 0, "the first seed that TestFresh runs; 0: by the clock")
 )
 
-// run runs a seed, and once more with a trace when it fails.
+// run runs a seed, and runs it again with a trace if it fails.
 func run(t *testing.T, o Options) *Result {
 	t.Helper()
 	r := Run(o, 0)
@@ -49,7 +49,7 @@ func TestSeed(t *testing.T) {
 	}
 }
 
-// TestFresh runs seeds that nobody ran before.
+// TestFresh runs new seeds, which it derives from the current time.
 func TestFresh(t *testing.T) {
 	first, count := *firstFlag, *freshFlag
 	if first == 0 {
@@ -85,14 +85,16 @@ func TestFresh(t *testing.T) {
 		float64(total.Virtual)/1e9/took, float64(total.Messages)/took, total)
 }
 
-// TestRegressions runs seeds that failed once, and some of each kind.
+// TestRegressions runs the seeds that once found bugs, and a few seeds of each profile.
 func TestRegressions(t *testing.T) {
 	for _, seed := range []uint64{
 		13, 19, 146, 1796112813812784, 1796113023482783, 1796114506325395, 1796114596892689, 1796115797983686,
 	} {
 		o := FromSeed(seed)
-		o.Faults.Kinds = slices.DeleteFunc(o.Faults.Kinds, func(k FaultKind) bool { return k >= FaultSwizzle }) // they are younger
-		o.Calls.Force = 0                                                                                       // so is this
+		// These faults did not exist when the seeds were found.
+		o.Faults.Kinds = slices.DeleteFunc(o.Faults.Kinds, func(k FaultKind) bool { return k >= FaultSwizzle })
+		// Force did not exist either.
+		o.Calls.Force = 0
 		run(t, o)
 	}
 	for seed := uint64(1); seed <= 30 && !underRace; seed++ {
@@ -109,7 +111,7 @@ func TestRegressions(t *testing.T) {
 	}
 }
 
-// TestRunsRepeat shows that a seed decides everything, also with a trace.
+// A seed determines the whole run, with or without tracing.
 func TestRunsRepeat(t *testing.T) {
 	for seed := uint64(1); seed <= 3; seed++ {
 		a, b := Run(FromSeed(seed), 0), Run(FromSeed(seed), 10)
@@ -122,7 +124,7 @@ func TestRunsRepeat(t *testing.T) {
 	}
 }
 
-// BenchmarkRun tells how fast the simulator is: cluster seconds a second.
+// BenchmarkRun measures the speed of the simulator in simulated seconds per second.
 func BenchmarkRun(b *testing.B) {
 	var virtual float64
 	for i := range b.N {
@@ -131,8 +133,7 @@ func BenchmarkRun(b *testing.B) {
 	b.ReportMetric(virtual/b.Elapsed().Seconds(), "cluster-s/s")
 }
 
-// TestForce: operators that end holds by force, also late and through faults, break none
-// of what the checkers check, and do end holds.
+// Forcing leases violates no guarantee, even if the Force is late or meets faults.
 func TestForce(t *testing.T) {
 	var total Stats
 	for seed := uint64(1); seed <= 40; seed++ {
@@ -141,7 +142,7 @@ func TestForce(t *testing.T) {
 		total.Add(run(t, o).Stats)
 	}
 	if total.Rules[35] < 50 || total.Tokens == 0 {
-		t.Errorf("%d holds ended by force, %d tokens: no test", total.Rules[35], total.Tokens)
+		t.Errorf("only %d forced leases and %d tokens: the test proves too little", total.Rules[35], total.Tokens)
 	}
-	t.Logf("%d holds ended by force of %d", total.Rules[35], total.Acquired)
+	t.Logf("%d of %d leases were forced", total.Rules[35], total.Acquired)
 }

@@ -8,7 +8,7 @@ import (
 	"github.com/treequorum/dmutex/quorum"
 )
 
-// sim is one run.
+// sim is the state of one simulated run.
 type sim struct {
 	opt    Options
 	rand   *rand.Rand
@@ -19,16 +19,16 @@ type sim struct {
 	byName map[string]*process
 
 	callers   callers
-	faults    faults
+	injector  injector
 	changes   changes
 	restarter restarter
 
-	calm       bool // no more faults come
-	calmAt     moment
-	pairs      []*pair // names with a second machine
-	pairEnded  moment  // when the last of two members of one name ended
+	quiet      bool // No more faults are injected.
+	quietAt    moment
+	pairs      []*pair // The node names that have a second machine.
+	pairEnded  moment  // When a duplicate member last stopped.
 	healed     bool
-	half       bool // something is still cut off or down
+	half       bool // Some nodes are still partitioned or down.
 	finished   bool
 	healedAt   moment
 	violation  *Violation
@@ -39,30 +39,29 @@ type sim struct {
 
 	stats     Stats
 	hash      uint64
-	tracing   bool // lines are kept, or somebody watches
+	tracing   bool // Trace lines are recorded, or a watcher is attached.
 	keepLines int
 	lines     []string
-	see       func(Mark, []Lane) // nil: nobody watches
+	see       func(Mark, []Lane) // The watcher, or nil.
 	lanes     []Lane
 }
 
-// bounds of the second phase, in T: how long anybody may wait once the faults are
-// over (with clocks that run at 1-d), and how long grants of the dead may last.
+// These constants bound the liveness phase, in lease TTLs.
 const (
-	servedWithin   = 9
-	settleTime     = 3
-	listsEndWithin = 3 // more, until old lists are dropped and forgotten
+	servedWithin   = 9 // The longest wait for a lock, even with the slowest clocks.
+	settleTime     = 3 // The time for the grants of dead nodes to expire.
+	listsEndWithin = 3 // The extra time for old lists to be dropped.
 )
 
-// Run runs a cluster as the options say, until its first violation or its end.
-// With lines above 0 it keeps so many of the last lines of its trace.
+// Run simulates a cluster until the first violation or the end of the run. The result includes the
+// given number of trace lines from the end of the run.
 func Run(o Options, lines int) *Result {
 	s := newSim(o, lines)
 	s.run()
 	return s.result()
 }
 
-// result sums up a run that is over.
+// result summarizes a finished run.
 func (s *sim) result() *Result {
 	for _, p := range s.procs {
 		s.countRules(p)
@@ -77,9 +76,9 @@ func (s *sim) result() *Result {
 	return r
 }
 
-// servedBound is how long the last one may wait after the faults: for the faults to
-// wear off, and in a row of all callers for each before it to be told of the lock, to
-// fix a token and to give the lock back.
+// servedBound returns the longest acceptable wait after the faults end. It allows time for
+// recovery, plus the time for every other caller to acquire the lock, commit a token and release
+// the lock.
 func servedBound(o Options) node.Duration {
 	callers := node.Duration((o.Members + o.Clients) * o.Calls.Slots)
 	return servedWithin*o.TTL + callers*4*(o.Net.Delay+o.Net.Jitter)
@@ -97,7 +96,7 @@ func newSim(o Options, lines int) *sim {
 		tracing:    lines > 0, keepLines: lines, hash: 14695981039346656037,
 	}
 	s.callers = callers{sim: s, calls: make(map[node.CallID]*call)}
-	s.faults, s.restarter = faults{s}, restarter{s}
+	s.injector, s.restarter = injector{s}, restarter{s}
 	s.changes = changes{sim: s, goal: settings{o.Names()[:o.Members], o.TTL}}
 	if o.Change.Spares > 0 {
 		s.tokens.lists = func() []quorum.Set { return s.changes.places(false) }
@@ -114,16 +113,16 @@ func newSim(o Options, lines int) *sim {
 // newMachine adds a machine on which a process of that name may run.
 func (s *sim) newMachine(name string, place int) *process {
 	p := &process{sim: s, index: len(s.procs), place: place, name: name, config: s.changes.goal}
-	p.clock = clock{base: s.now, local: node.Instant(1 + upTo(s.rand, 1_000_000*node.Second)), ppm: s.faults.rate()}
+	p.clock = clock{base: s.now, local: node.Instant(1 + upTo(s.rand, 1_000_000*node.Second)), ppm: s.injector.rate()}
 	if s.opt.Faults.Walls {
-		p.wallOff = s.faults.wallOffset()
+		p.wallOff = s.injector.wallOffset()
 	}
 	s.procs = append(s.procs, p)
 	s.net.grow()
 	return p
 }
 
-// after has f called in d.
+// after schedules f to run after d.
 func (s *sim) after(d node.Duration, f func()) {
 	s.events.put(event{at: s.now.add(d), kind: eventDo, do: f})
 }
@@ -143,16 +142,16 @@ func (s *sim) run() {
 	}
 }
 
-// begin starts all nodes, and what the seed brings upon them.
+// begin starts all nodes and schedules the faults and the phases.
 func (s *sim) begin() {
 	for _, p := range s.procs {
 		s.after(upTo(s.rand, s.opt.TTL/2), func() { s.start(p) })
 	}
-	s.faults.next()
+	s.injector.next()
 	s.changes.next()
 	s.restarter.next()
 	if s.opt.Busy > 0 {
-		s.after(s.opt.Faulty, s.calmDown)
+		s.after(s.opt.Faulty, s.startQuietPeriod)
 	}
 	s.after(s.opt.Faulty+s.opt.Busy, s.heal)
 }
@@ -171,18 +170,19 @@ func (s *sim) handle(e *event) {
 	}
 }
 
-// calmDown ends all faults, and lets the callers go on.
-func (s *sim) calmDown() {
+// startQuietPeriod ends all faults while the callers continue.
+func (s *sim) startQuietPeriod() {
 	s.trace("THE FAULTS END")
-	s.calm, s.calmAt = true, s.now
-	s.net.calm()
+	s.quiet, s.quietAt = true, s.now
+	s.net.reset()
 	for _, p := range s.procs {
 		s.revive(p)
 	}
 	s.overtaking.since = s.now.add(settledAfter * s.opt.TTL)
 }
 
-// revive starts a process, or lets it go on. It reports whether it runs.
+// revive starts a process that is down, or resumes one that is paused. It reports whether the
+// process was running.
 func (s *sim) revive(p *process) bool {
 	d, runs := upTo(s.rand, s.opt.TTL/8), p.core != nil
 	s.after(d, func() {
@@ -195,17 +195,17 @@ func (s *sim) revive(p *process) bool {
 	return runs
 }
 
-// heal ends all faults: what is down starts, what is paused goes on, and each
-// caller makes one more call.
+// heal begins the liveness phase. It ends the faults, revives all processes, and lets each caller
+// make one last call.
 func (s *sim) heal() {
 	s.trace("ALL FAULTS END")
-	if !s.calm {
-		s.calm, s.calmAt = true, s.now
+	if !s.quiet {
+		s.quiet, s.quietAt = true, s.now
 	}
 	s.healed, s.healedAt, s.served.since = true, s.now, s.now
-	s.net.calm()
+	s.net.reset()
 	s.changes.finish()
-	s.faults.healHalf()
+	s.injector.healHalf()
 	for _, p := range s.procs {
 		if !s.revive(p) {
 			continue
@@ -214,31 +214,31 @@ func (s *sim) heal() {
 			if c := p.slots[i].call; c == nil {
 				s.callers.think(p, i)
 			} else if c.holds {
-				s.callers.keep(c)
+				s.callers.scheduleUnlock(c)
 			}
 		}
 	}
-	s.after(s.opt.TTL/4, s.judge)
+	s.after(s.opt.TTL/4, s.checkProgress)
 }
 
-// judge looks each T/4 of the second phase whether all calls are over; when they
-// are, it gives sessions of the dead the time to end and looks at what is left.
-func (s *sim) judge() {
-	s.report(s.served.judge(s.now))
-	s.judgePairs()
+// checkProgress checks periodically whether all calls have ended. When they have, it waits for the
+// sessions of dead nodes to expire and then starts the final probe.
+func (s *sim) checkProgress() {
+	s.report(s.served.check(s.now))
+	s.checkPairs()
 	switch {
 	case s.now.sub(s.served.since) <= 2*s.opt.TTL || !s.served.over() || s.pairsRun():
-		s.after(s.opt.TTL/4, s.judge)
+		s.after(s.opt.TTL/4, s.checkProgress)
 		return
 	case s.half:
 		s.trace("THE LAST FAULTS END")
-		s.net.calm()
+		s.net.reset()
 		s.half, s.served.exempt, s.served.since = false, nil, s.now
 		for _, p := range s.procs {
 			p.down = false
 			s.start(p)
 		}
-		s.after(s.opt.TTL/4, s.judge)
+		s.after(s.opt.TTL/4, s.checkProgress)
 		return
 	}
 	wait := settleTime * s.opt.TTL
@@ -248,23 +248,21 @@ func (s *sim) judge() {
 	s.after(wait, s.probe)
 }
 
-// probe has each lock taken once more, from all members. A member keeps a grant
-// whose Release was lost until somebody asks for the lock, or the session ends:
-// nothing is repeated for a grant that nobody waits for. After the probe no
-// excuse is left.
+// probe acquires each lock once more from all members. A grant whose Release was lost legitimately
+// remains until another node requests the lock. After the probe, any remaining grant is a bug.
 func (s *sim) probe() {
 	s.stats.LeftBefore += s.countLeftover()
 	for i := range s.opt.Locks {
 		p := s.procs[s.rand.IntN(len(s.procs))].running()
 		s.after(0, func() { p.awake(p.life, func() { s.callers.takeOnce(p, lockName(i)) }) })
 	}
-	s.after(s.opt.TTL/4, s.judgeProbe)
+	s.after(s.opt.TTL/4, s.checkProbe)
 }
 
-func (s *sim) judgeProbe() {
-	s.report(s.served.judge(s.now))
+func (s *sim) checkProbe() {
+	s.report(s.served.check(s.now))
 	if len(s.callers.calls) > 0 {
-		s.after(s.opt.TTL/4, s.judgeProbe)
+		s.after(s.opt.TTL/4, s.checkProbe)
 		return
 	}
 	s.after(s.opt.TTL/2, func() {
@@ -273,7 +271,7 @@ func (s *sim) judgeProbe() {
 	})
 }
 
-// fail notes that driver and core do not agree; the first violation ends the run.
+// fail reports that the core behaved differently from what the driver or the scenario expects.
 func (s *sim) fail(format string, args ...any) {
 	s.report(&Violation{Kind: "driver", Text: fmt.Sprintf(format, args...)})
 }
@@ -291,7 +289,7 @@ func (s *sim) someLock() string { return lockName(s.rand.IntN(s.opt.Locks)) }
 
 func lockName(i int) string { return fmt.Sprintf("lock%d", i) }
 
-// tree returns the layout of a lock, as the members see it.
+// tree returns the quorum tree of a lock, as the members compute it.
 func (s *sim) tree(lock string) *quorum.Tree {
 	rotation := 0
 	if !s.opt.NoRotation {
@@ -304,7 +302,7 @@ func (s *sim) tree(lock string) *quorum.Tree {
 	return t
 }
 
-// digest takes numbers into the hash that tells runs apart.
+// digest mixes values into the hash that identifies a run.
 func (s *sim) digest(values ...uint64) {
 	s.hash = (s.hash ^ uint64(s.now)) * 1099511628211
 	for _, v := range values {

@@ -4,8 +4,8 @@ import (
 	"slices"
 )
 
-// target picks whom a fault hits: those who matter more often than others.
-func (s *faults) target() *process {
+// target picks the victim of a fault. It favors holders, waiters and the top of the tree.
+func (s *injector) target() *process {
 	switch s.rand.IntN(5) {
 	case 0:
 		if p := s.someCaller(true); p != nil {
@@ -23,8 +23,8 @@ func (s *faults) target() *process {
 	return s.procs[s.rand.IntN(len(s.procs))]
 }
 
-// aMember picks a member: the root, one below it, or any.
-func (s *faults) aMember() *process {
+// aMember picks a member. It favors the root and the root's children.
+func (s *injector) aMember() *process {
 	switch s.rand.IntN(3) {
 	case 0:
 		return s.root()
@@ -34,9 +34,8 @@ func (s *faults) aMember() *process {
 	return s.procs[s.rand.IntN(s.opt.Members)]
 }
 
-// someCaller picks the process of a call that holds or waits, or nil. Calls are tried in order, so
-// that a seed always finds the same one.
-func (s *faults) someCaller(holds bool) *process {
+// someCaller picks the process of a call that holds or waits. It returns nil if there is none.
+func (s *injector) someCaller(holds bool) *process {
 	var found []*process
 	for _, p := range s.procs {
 		for i := range p.slots {
@@ -51,9 +50,9 @@ func (s *faults) someCaller(holds bool) *process {
 	return found[s.rand.IntN(len(found))]
 }
 
-func (s *faults) root() *process { return s.procs[s.tree(s.someLock()).Root()] }
+func (s *injector) root() *process { return s.procs[s.tree(s.someLock()).Root()] }
 
-func (s *faults) nearRoot() *process {
+func (s *injector) nearRoot() *process {
 	t := s.tree(s.someLock())
 	left, right := t.Children(t.Root())
 	if left >= 0 && chance(s.rand, 0.5) {
@@ -65,15 +64,16 @@ func (s *faults) nearRoot() *process {
 	return s.procs[t.Root()]
 }
 
-// group picks a random part of all processes, never empty and never all.
-func (s *faults) group() []*process {
+// group picks a random subset of the processes. It is never empty, and it leaves out at least one
+// process if there are several.
+func (s *injector) group() []*process {
 	all := slices.Clone(s.procs)
 	s.rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	return all[:1+s.rand.IntN(max(len(all)-1, 1))]
 }
 
 // path picks the members of a path of a tree, and some of the clients.
-func (s *faults) path() []*process {
+func (s *injector) path() []*process {
 	var path []*process
 	t := s.tree(s.someLock())
 	for v := t.Root(); v >= 0; {

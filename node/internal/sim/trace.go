@@ -7,8 +7,8 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// trace tells what happened, if anybody wants to know. A text that begins with the
-// name of a process is about that process.
+// trace records a line if tracing is enabled. A text that begins with the name of a process is
+// attributed to that process.
 func (s *sim) trace(format string, args ...any) {
 	if !s.tracing {
 		return
@@ -22,7 +22,7 @@ func (s *sim) trace(format string, args ...any) {
 	s.mark(m)
 }
 
-// traceCall tells what a caller does.
+// traceCall records an action of a caller.
 func (s *sim) traceCall(c *call, format string, args ...any) {
 	if !s.tracing {
 		return
@@ -36,7 +36,7 @@ func (s *sim) traceEvent(p *process, e *node.Event) {
 	if !s.tracing {
 		return
 	}
-	text := tell(e, p.now())
+	text := describeEvent(e, p.now())
 	s.keepLine(p.name + " " + text)
 	s.mark(Mark{
 		Kind: MarkEvent, Who: p.place, Event: e.Type, Lock: e.Lock, Text: text,
@@ -44,7 +44,7 @@ func (s *sim) traceEvent(p *process, e *node.Event) {
 	})
 }
 
-// minor tells the events that say little each: they are most of them.
+// minor reports whether events of this type are frequent and rarely interesting.
 func minor(t node.EventType) bool {
 	switch t {
 	case node.EventWaiting, node.EventPeerUp, node.EventPeerDown, node.EventPeerStarting:
@@ -73,7 +73,7 @@ func (s *sim) traceTaken(p *process, m *node.Message, sent moment) {
 	})
 }
 
-// traceLost reports a message that nobody takes, and where it ended.
+// traceLost records that a message was lost, and where.
 func (s *sim) traceLost(from, to *process, m *node.Message, where string) {
 	if s.tracing {
 		s.mark(Mark{
@@ -82,7 +82,7 @@ func (s *sim) traceLost(from, to *process, m *node.Message, where string) {
 	}
 }
 
-// keepLine keeps a line for people: of the last ones.
+// keepLine adds a line to the trace, of which only the end is retained.
 func (s *sim) keepLine(text string) {
 	if s.keepLines == 0 {
 		return
@@ -94,7 +94,7 @@ func (s *sim) keepLine(text string) {
 	s.lines = append(s.lines, line)
 }
 
-// describe shows a message with the times that its order goes by.
+// describe formats a message with the times that determine its order.
 func describe(m *node.Message) string {
 	if m.Type.FromMember() {
 		return fmt.Sprintf("%v, session %d echo %d vote %v", m, m.Session, m.Echo, m.Vote)
@@ -102,8 +102,8 @@ func describe(m *node.Message) string {
 	return fmt.Sprintf("%v, time %d sent %d", m, m.RequestTime, m.Sent)
 }
 
-// tell shows an event that comes now.
-func tell(e *node.Event, now node.Instant) string {
+// describeEvent formats an event that was emitted at now.
+func describeEvent(e *node.Event, now node.Instant) string {
 	switch e.Type {
 	case node.EventAcquired:
 		return fmt.Sprintf("ACQUIRED call %d %s for %s", e.Call, e.Lock, seconds(e.Deadline.Sub(now)))
@@ -116,7 +116,7 @@ func tell(e *node.Event, now node.Instant) string {
 	case node.EventWaiting:
 		return fmt.Sprintf("call %d %s waits behind %d of %s", e.Call, e.Lock, e.Wait.Ahead, e.Wait.Owner)
 	case node.EventPeerMismatch:
-		return "peer differs: " + e.Peer
+		return "peer has other settings: " + e.Peer
 	case node.EventLists:
 		return "knows the lists " + e.Lists.String()
 	case node.EventPeerUp:
@@ -128,12 +128,12 @@ func tell(e *node.Event, now node.Instant) string {
 	case node.EventReplaced:
 		return "REPLACED"
 	case node.EventDropped:
-		return "dropped of " + e.Peer + ": " + e.Text
+		return "dropped a message from " + e.Peer + ": " + e.Text
 	case node.EventInspection:
 		return "inspection by " + e.Peer
 	case node.EventForced:
 		return fmt.Sprintf("forced %s: %v, says %s", e.Lock, e.Ended, e.Peer)
 	case node.EventRequested, node.EventWithdrawn, node.EventGranted, node.EventQueued, node.EventEnded, node.EventQuarantineOver:
-	} // nobody observes the nodes of a run: its trace has their messages
+	} // The simulator does not enable Observe, because the trace shows the messages.
 	return "unknown event"
 }

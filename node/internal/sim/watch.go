@@ -12,36 +12,35 @@ type MarkKind uint8
 
 // The kinds of marks.
 const (
-	MarkNote  MarkKind = iota + 1 // a fault, a caller, a violation: Text says what
-	MarkEvent                     // Who's core tells its driver Event; Text describes it
-	MarkTaken                     // Who takes Message, which From sent Age ago
-	MarkLost                      // nobody takes Message, which From sent to Who; Text says where it ended
+	MarkNote  MarkKind = iota + 1 // Text describes a fault, a call or a violation.
+	MarkEvent                     // The core of Who emitted Event, which Text describes.
+	MarkTaken                     // Who received Message, which From sent Age ago.
+	MarkLost                      // Message from From to Who was lost. Text explains how.
 )
 
 // Mark is one thing that happened in a run. Processes are numbered as in
 // [Options.Names].
 type Mark struct {
 	Kind    MarkKind
-	At      node.Duration // true time since the start of the run
-	Who     int           // -1: no single process
+	At      node.Duration // The true time since the start of the run.
+	Who     int           // The process that the mark concerns, or -1.
 	From    int
-	Message *node.Message // belongs to the run, and is valid during the call
+	Message *node.Message // It is valid only during the call of the watcher.
 	Age     node.Duration
 	Event   node.EventType
-	Lock    string // that it is about; "": of no lock, or of all
+	Lock    string // The lock that the mark concerns, if any.
 	Text    string
-	Minor   bool // one of the many that tell little: keep-alives, peers that come and go
+	Minor   bool // The mark is routine, like a heartbeat.
 }
 
 // Lane is the state of one process.
 type Lane struct {
 	Up, Paused bool
-	Holds      []string // the locks that it may believe to hold
+	Holds      []string // The locks that the process believes it holds.
 }
 
-// Watch runs a cluster as Run does, and calls see for all that happens, with the
-// states of all processes just before it. The lanes belong to the run, and are valid
-// during the call.
+// Watch is like [Run], but calls see for everything that happens. It passes the states of all
+// processes just before the mark. The lanes are valid only during the call.
 func Watch(o Options, see func(m Mark, lanes []Lane)) *Result {
 	s := newSim(o, 0)
 	s.tracing, s.see, s.lanes = true, see, make([]Lane, len(s.procs))
@@ -71,7 +70,7 @@ func (o Options) nodeName(i int) string {
 	return fmt.Sprintf("m%02d", i)
 }
 
-// mark passes a mark to who watches.
+// mark passes a mark to the watcher, if there is one.
 func (s *sim) mark(m Mark) {
 	if s.see == nil {
 		return
@@ -92,16 +91,15 @@ func (s *sim) mark(m Mark) {
 	s.see(m, s.lanes)
 }
 
-// showWays names the processes of pairs of their numbers, each sender once. The
-// pairs are in the order of senders.
-func (s *sim) showWays(ways [][2]int) string {
-	if len(ways) == 0 {
+// formatLinks formats links, which must be sorted by sender, and names each sender once.
+func (s *sim) formatLinks(links [][2]int) string {
+	if len(links) == 0 {
 		return "nobody"
 	}
 	var b strings.Builder
-	for i, w := range ways {
+	for i, w := range links {
 		switch {
-		case i > 0 && ways[i-1][0] == w[0]:
+		case i > 0 && links[i-1][0] == w[0]:
 			b.WriteString("," + s.procs[w[1]].name)
 		default:
 			if i > 0 {

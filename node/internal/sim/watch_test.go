@@ -81,10 +81,10 @@ func TestNames(t *testing.T) {
 		t.Errorf("names %q", got)
 	}
 	s := newSim(Options{Members: 3, TTL: node.Second, Calls: CallOptions{Slots: 1}}, 0)
-	if got := s.showWays([][2]int{{0, 1}, {0, 2}, {2, 0}}); got != "m00 to m01,m02; m02 to m00" {
+	if got := s.formatLinks([][2]int{{0, 1}, {0, 2}, {2, 0}}); got != "m00 to m01,m02; m02 to m00" {
 		t.Errorf("ways %q", got)
 	}
-	if got := s.showWays(nil); got != "nobody" {
+	if got := s.formatLinks(nil); got != "nobody" {
 		t.Errorf("no ways: %q", got)
 	}
 }

@@ -27,15 +27,15 @@ func scenario(t *testing.T, name string) Scenario {
 		if sc.Name != name {
 			continue
 		}
-		var faults []mutant.Mutant
+		var mutants []mutant.Mutant
 		for text := range strings.SplitSeq(*mutantFlag, ",") {
 			if f, ok := mutant.Named(text); ok {
-				faults = append(faults, f)
+				mutants = append(mutants, f)
 			} else if text != "" {
 				t.Fatalf("no fault %q", text)
 			}
 		}
-		sc.Fault, sc.Skip = mutant.Of(faults...), Kind(*skipFlag)
+		sc.Mutants, sc.Skip = mutant.Of(mutants...), Kind(*skipFlag)
 		return sc
 	}
 	t.Fatalf("no scenario %q", name)
@@ -93,13 +93,13 @@ func TestReplay(t *testing.T) {
 
 // A mutant must be caught within these bounds.
 const (
-	faultDepth = 20
-	faultLimit = 20_000
+	mutantDepth = 20
+	mutantLimit = 20_000
 )
 
 // finds states in which scenario and by which check a mutant is caught.
 type finds struct {
-	fault    mutant.Mutant
+	mutant   mutant.Mutant
 	with     mutant.Set // Other mutants that it needs in order to do harm.
 	scenario string
 	kind     Kind
@@ -108,34 +108,34 @@ type finds struct {
 
 func findings() []finds {
 	return []finds{
-		{fault: mutant.ManyGrants, scenario: "order3", kind: TwoHolders, skip: TwoGrants},
-		{fault: mutant.ManyGrants, scenario: "order2", kind: TwoGrants, skip: TwoHolders},
-		{fault: mutant.NoInquire, scenario: "wakes3", kind: Stuck},
-		{fault: mutant.NoYieldNumbers, scenario: "third1", kind: TwoHolders, skip: TwoGrants},
-		{fault: mutant.ReleaseEndsAny, scenario: "again3", kind: TwoHolders},
-		{fault: mutant.SilenceFrees, scenario: "sleep2", kind: TwoGrants},
-		{fault: mutant.SilenceFrees, scenario: "quarantine3", kind: TwoHolders, skip: TwoGrants},
-		{fault: mutant.NoSessionNumbers, scenario: "cut3", kind: TwoHolders, skip: TwoGrants},
-		{fault: mutant.NoSessionNumbers, scenario: "quarantine3", kind: TwoHolders, skip: TwoGrants},
-		{fault: mutant.NoQuarantine, scenario: "restart2", kind: TwoHolders},
-		{fault: mutant.NoQuarantine, scenario: "quarantine3", kind: TwoHolders, skip: TwoGrants},
-		{fault: mutant.ShortQuarantine, scenario: "quarantine3", kind: TwoHolders},
-		{fault: mutant.QueuedIsFinal, scenario: "faults2", kind: Stuck},
-		{fault: mutant.OneRequest, scenario: "wakes2", kind: Stuck},
-		{fault: mutant.FreshFromReceipt, scenario: "sleep2", kind: TwoGrants},
-		{fault: mutant.FreshFromReceipt, scenario: "quarantine3", kind: TwoHolders, skip: TwoGrants},
-		{fault: mutant.PreviousRenewed, scenario: "former1", kind: TwoHolders},
-		{fault: mutant.YieldForgotten, scenario: "faults3", kind: TwoHolders},
-		{fault: mutant.YieldOnlyNamed, scenario: "faults3", kind: TwoHolders},
-		{fault: mutant.YieldNotRepeated, scenario: "faults3", kind: Stuck},
-		{fault: mutant.InputBeforeTime, scenario: "late2", kind: Revived},
-		{fault: mutant.LossForgiven, scenario: "late1", kind: Revived},
-		{fault: mutant.TokenWithoutCommit, scenario: "tokens3", kind: Tokens},
-		{fault: mutant.CachedBlindly, with: mutant.Of(mutant.CachedForever), scenario: "keptSleep1", kind: TwoHolders, skip: TwoGrants},
-		{fault: mutant.AnyList, scenario: "leave2", kind: TwoHolders},
-		{fault: mutant.TokenByOne, scenario: "tokens3", kind: Tokens},
-		{fault: mutant.HighWaterNotRead, scenario: "floors3", kind: Tokens},
-		{fault: mutant.HighWaterOfOneFewer, scenario: "floors3", kind: Tokens},
+		{mutant: mutant.ManyGrants, scenario: "order3", kind: TwoHolders, skip: TwoGrants},
+		{mutant: mutant.ManyGrants, scenario: "order2", kind: TwoGrants, skip: TwoHolders},
+		{mutant: mutant.NoInquire, scenario: "wakes3", kind: Stuck},
+		{mutant: mutant.NoYieldNumbers, scenario: "third1", kind: TwoHolders, skip: TwoGrants},
+		{mutant: mutant.ReleaseEndsAny, scenario: "again3", kind: TwoHolders},
+		{mutant: mutant.SilenceFrees, scenario: "sleep2", kind: TwoGrants},
+		{mutant: mutant.SilenceFrees, scenario: "quarantine3", kind: TwoHolders, skip: TwoGrants},
+		{mutant: mutant.NoSessionNumbers, scenario: "cut3", kind: TwoHolders, skip: TwoGrants},
+		{mutant: mutant.NoSessionNumbers, scenario: "quarantine3", kind: TwoHolders, skip: TwoGrants},
+		{mutant: mutant.NoQuarantine, scenario: "restart2", kind: TwoHolders},
+		{mutant: mutant.NoQuarantine, scenario: "quarantine3", kind: TwoHolders, skip: TwoGrants},
+		{mutant: mutant.ShortQuarantine, scenario: "quarantine3", kind: TwoHolders},
+		{mutant: mutant.QueuedIsFinal, scenario: "faults2", kind: Stuck},
+		{mutant: mutant.OneRequest, scenario: "wakes2", kind: Stuck},
+		{mutant: mutant.FreshFromReceipt, scenario: "sleep2", kind: TwoGrants},
+		{mutant: mutant.FreshFromReceipt, scenario: "quarantine3", kind: TwoHolders, skip: TwoGrants},
+		{mutant: mutant.PreviousRenewed, scenario: "former1", kind: TwoHolders},
+		{mutant: mutant.YieldForgotten, scenario: "faults3", kind: TwoHolders},
+		{mutant: mutant.YieldOnlyNamed, scenario: "faults3", kind: TwoHolders},
+		{mutant: mutant.YieldNotRepeated, scenario: "faults3", kind: Stuck},
+		{mutant: mutant.InputBeforeTime, scenario: "late2", kind: Revived},
+		{mutant: mutant.LossForgiven, scenario: "late1", kind: Revived},
+		{mutant: mutant.TokenWithoutCommit, scenario: "tokens3", kind: Tokens},
+		{mutant: mutant.CachedBlindly, with: mutant.Of(mutant.CachedForever), scenario: "keptSleep1", kind: TwoHolders, skip: TwoGrants},
+		{mutant: mutant.AnyList, scenario: "leave2", kind: TwoHolders},
+		{mutant: mutant.TokenByOne, scenario: "tokens3", kind: Tokens},
+		{mutant: mutant.HighWaterNotRead, scenario: "floors3", kind: Tokens},
+		{mutant: mutant.HighWaterOfOneFewer, scenario: "floors3", kind: Tokens},
 	}
 }
 
@@ -146,16 +146,16 @@ func TestFaultsAreFound(t *testing.T) {
 			break
 		}
 		sc := scenario(t, f.scenario)
-		sc.Fault, sc.Skip = f.with.With(f.fault), f.skip
+		sc.Mutants, sc.Skip = f.with.With(f.mutant), f.skip
 		start := time.Now()
-		r := Search(sc, faultDepth, faultLimit)
+		r := Search(sc, mutantDepth, mutantLimit)
 		switch {
 		case r.Violation == nil:
-			t.Errorf("%v is not found in %s: %v", f.fault, sc.Name, r)
+			t.Errorf("%v is not found in %s: %v", f.mutant, sc.Name, r)
 		case r.Violation.Kind != f.kind:
-			t.Errorf("%v in %s: want %s, got %s: %s", f.fault, sc.Name, f.kind, r.Violation.Kind, r.Violation.Text)
+			t.Errorf("%v in %s: want %s, got %s: %s", f.mutant, sc.Name, f.kind, r.Violation.Kind, r.Violation.Text)
 		default:
-			t.Logf("%-18v %-11s %-11s depth %2d, %6d states, %v", f.fault, sc.Name, f.kind, len(r.Path), r.States,
+			t.Logf("%-18v %-11s %-11s depth %2d, %6d states, %v", f.mutant, sc.Name, f.kind, len(r.Path), r.States,
 				time.Since(start).Round(time.Millisecond))
 		}
 		if r.Violation == nil {
@@ -163,7 +163,7 @@ func TestFaultsAreFound(t *testing.T) {
 		}
 		// Replaying the path must show the same violation.
 		if lines, v := Replay(sc, r.Path); v == nil || v.Kind != f.kind || len(lines) < len(r.Path) {
-			t.Errorf("%v in %s: the path %v shows %v", f.fault, sc.Name, r.Path, v)
+			t.Errorf("%v in %s: the path %v shows %v", f.mutant, sc.Name, r.Path, v)
 		}
 		if p, err := ParsePath(r.Path.String()); err != nil || p.String() != r.Path.String() {
 			t.Errorf("path %v is read as %v: %v", r.Path, p, err)

@@ -249,7 +249,7 @@ func hashRules() map[string]visit {
 		"hybridClock.agreedOffset": days,
 		"timers.heap":              timersOf,
 		"request.local":            nameOf,
-		"lockState.grant":          entryOf,
+		"lockState.grant":          requestOf,
 		"shared.youngUntil":        ahead,
 	}
 	skip := func(fields ...string) {
@@ -281,7 +281,7 @@ func hashRules() map[string]visit {
 	rules["lockState.queue"] = func(h *hasher, v reflect.Value) {
 		h.add(uint64(v.Len()))
 		for i := range v.Len() {
-			entryOf(h, v.Index(i))
+			requestOf(h, v.Index(i))
 		}
 	}
 	return rules
@@ -289,9 +289,9 @@ func hashRules() map[string]visit {
 
 func nameOf(h *hasher, v reflect.Value) { h.text(v.Elem().FieldByName("name").String()) }
 
-// entryOf hashes the identity of a request at a member. The request's content is hashed with its
+// requestOf hashes the identity of a request at a member. The request's content is hashed with its
 // session.
-func entryOf(h *hasher, v reflect.Value) {
+func requestOf(h *hasher, v reflect.Value) {
 	if v.IsNil() {
 		h.add(0)
 		return

@@ -111,10 +111,10 @@ func TestTwinSharesNothing(t *testing.T) {
 		w.do(cs[(step*7)%len(cs)])
 		for i := range w.nodes {
 			core := w.places[i].core
-			twin := core.Clone(mutant.Key{})
+			clone := core.Clone(mutant.Key{})
 			a, b := map[uintptr]string{}, map[uintptr]string{}
 			pointers(reflect.ValueOf(core), "Node", a)
-			pointers(reflect.ValueOf(twin), "Node", b)
+			pointers(reflect.ValueOf(clone), "Node", b)
 			for at, where := range a {
 				if other, ok := b[at]; ok {
 					t.Fatalf("step %d: %s is shared with %s of the twin", step, where, other)
@@ -126,7 +126,7 @@ func TestTwinSharesNothing(t *testing.T) {
 			hash := newHasher()
 			before := hash.world(w)
 			v := w.fork()
-			v.places[i].core, v.places[i].sumAt = twin, 0
+			v.places[i].core, v.places[i].sumAt = clone, 0
 			if after := hash.world(v); before != after {
 				t.Fatalf("step %d: the twin of %s has another hash", step, w.names[i])
 			}

@@ -66,8 +66,8 @@ type Scenario struct {
 	Victims  []int              // The nodes that may restart or be partitioned. Nil means all.
 	Always   []node.MessageType // These message types are always lost until the faults end.
 
-	Fault mutant.Set
-	Skip  Kind // A check to disable, so that a test can exercise another one.
+	Mutants mutant.Set
+	Skip    Kind // A check to disable, so that a test can exercise another one.
 }
 
 // Kind is a check that can fail.

@@ -85,7 +85,7 @@ func (s *search) expand(at uint32, next []uint32) []uint32 {
 		r.States++
 		if len(v.flight) == 0 || r.States%leafPart == 0 {
 			r.Endings++
-			if v = v.fork(); v.goOn() != nil {
+			if v = v.fork(); v.checkLiveness() != nil {
 				s.fail(v, append(path, uint8(i)))
 				return next
 			}

@@ -138,7 +138,7 @@ func (w *world) do(c choice) {
 	case actRestart:
 		w.left.Restarts--
 		w.start(c.who)
-		w.judge()
+		w.check()
 	case actRelist:
 		w.left.Relists--
 		w.relist(c.who)
@@ -248,9 +248,9 @@ func (w *world) nextEnd() node.Instant {
 // endBound is the time within which all waiters must be served after the faults end.
 const endBound = 12 * ttl
 
-// goOn ends all faults, delivers the messages in flight, and advances the time until every waiter
+// checkLiveness ends all faults, delivers the messages in flight, and advances the time until every waiter
 // has acquired and released the lock.
-func (w *world) goOn() *Violation {
+func (w *world) checkLiveness() *Violation {
 	w.tell("%v  faults end, time goes on", moment(w.now))
 	w.cut, w.rush, w.over = -1, true, true
 	w.prompt, w.flight = w.flight, nil

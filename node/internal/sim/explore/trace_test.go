@@ -19,7 +19,7 @@ func Replay(sc Scenario, p Path) (lines []string, v *Violation) {
 		}
 	}
 	if w.violation == nil {
-		w.goOn()
+		w.checkLiveness()
 	}
 	return lines, w.violation
 }
@@ -34,7 +34,7 @@ func Report(sc Scenario, r *Result) string {
 	if sc.Skip != "" {
 		command += " -skip='" + string(sc.Skip) + "'"
 	}
-	if name := sc.faultNames(); name != "" {
+	if name := sc.mutantNames(); name != "" {
 		command += " -fault=" + name
 	}
 	return fmt.Sprintf("%s: %s: %s\n%s\nreplay: %s -path=%v", sc.Name, v.Kind, v.Text, strings.Join(lines, "\n"), command, r.Path)
@@ -88,11 +88,11 @@ func describe(m *node.Message) string {
 	return text + fmt.Sprintf("(sent %v)", moment(m.Sent))
 }
 
-// faultNames returns the names of the scenario's mutants, for the flag -mutant.
-func (sc *Scenario) faultNames() string {
+// mutantNames returns the names of the scenario's mutants, for the flag -mutant.
+func (sc *Scenario) mutantNames() string {
 	var names []string
 	for _, f := range mutant.All() {
-		if sc.Fault.Has(f) {
+		if sc.Mutants.Has(f) {
 			names = append(names, f.String())
 		}
 	}

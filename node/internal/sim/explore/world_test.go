@@ -73,7 +73,7 @@ type world struct {
 // begin returns a cluster whose quarantine is over and whose votes and high-water marks are known.
 func begin(sc Scenario) *world {
 	if sc.Eager {
-		sc.Fault = sc.Fault.With(mutant.EagerCaching)
+		sc.Mutants = sc.Mutants.With(mutant.EagerCaching)
 	}
 	w := &world{sc: &sc, nodes: sc.Members + sc.Clients, now: startOfTime, left: sc, cut: -1, asleep: -1}
 	for i := range w.nodes {
@@ -105,7 +105,7 @@ func (w *world) start(i int) {
 	}
 	core, err := node.New(node.Config{
 		Name: w.names[i], Members: members, Cluster: "explore", LeaseTTL: ttl, Drift: drift,
-		NoRotation: true, TreeOnly: w.sc.TreeOnly, Incarnation: node.Incarnation{Start: start, Random: uint64(i + 1)}, Mutants: w.sc.Fault,
+		NoRotation: true, TreeOnly: w.sc.TreeOnly, Incarnation: node.Incarnation{Start: start, Random: uint64(i + 1)}, Mutants: w.sc.Mutants,
 	}, w.now, wall)
 	if err != nil {
 		w.fail(Panic, "%s does not start: %v", w.names[i], err)
@@ -154,7 +154,7 @@ func (w *world) call(i int, f func(c *node.Node)) {
 	p.sumAt = 0
 	f(p.core)
 	w.collect(i)
-	w.judge()
+	w.check()
 }
 
 func (w *world) collect(i int) {
@@ -170,7 +170,7 @@ func (w *world) collect(i int) {
 			w.post(&m)
 		}
 		for _, e := range slices.Clone(out.Events) {
-			again = w.happened(p, w.names[i], &e) || again
+			again = w.handleEvent(p, w.names[i], &e) || again
 		}
 	}
 }
@@ -186,8 +186,8 @@ func (w *world) renew(p *place, name string) {
 	p.deadline = until
 }
 
-// happened handles an event, and reports whether it called the core.
-func (w *world) happened(p *place, name string, e *node.Event) bool {
+// handleEvent handles an event, and reports whether it called the core.
+func (w *world) handleEvent(p *place, name string, e *node.Event) bool {
 	switch e.Type {
 	case node.EventAcquired:
 		w.tell("    %s HOLDS until %v", name, moment(e.Deadline))
@@ -216,14 +216,14 @@ func (w *world) post(m *node.Message) {
 	from, to := w.index(m.From), w.index(m.To)
 	if w.cut >= 0 && (w.cut == to || w.cut == from) || keeps && to == w.asleep ||
 		!w.over && slices.Contains(w.sc.Always, m.Type) {
-		w.tellMessage("    lost: ", m)
+		w.traceMessage("    lost: ", m)
 		return
 	}
 	if w.rush && to != w.asleep || keeps && !w.sc.KeepAlives {
 		w.prompt = append(w.prompt, m)
 		return
 	}
-	w.tellMessage("    sent: ", m)
+	w.traceMessage("    sent: ", m)
 	w.flight = append(w.flight, m)
 }
 
@@ -240,7 +240,7 @@ func (w *world) settle() {
 }
 
 func (w *world) deliver(m *node.Message) {
-	w.tellMessage("  ", m)
+	w.traceMessage("  ", m)
 	w.call(w.index(m.To), func(c *node.Node) { c.Step(w.now, *m) })
 }
 
@@ -256,16 +256,16 @@ func (w *world) tell(format string, args ...any) {
 	}
 }
 
-// tellMessage traces a message, unless it is a heartbeat that arrives at once.
-func (w *world) tellMessage(what string, m *node.Message) {
+// traceMessage traces a message, unless it is a heartbeat that arrives at once.
+func (w *world) traceMessage(what string, m *node.Message) {
 	if w.log != nil && (w.sc.KeepAlives || !m.Type.IsHeartbeat()) {
 		w.log("%s%s", what, describe(m))
 	}
 }
 
-// judge checks the invariants. A paused node still holds its lease and counts its grants until they
+// check checks the invariants. A paused node still holds its lease and counts its grants until they
 // expire on its own clock.
-func (w *world) judge() {
+func (w *world) check() {
 	for i := range w.nodes {
 		for j := range i {
 			w.judgePair(&w.places[j], &w.places[i], w.names[j], w.names[i])
