@@ -156,7 +156,7 @@ func TestR31_NewClientsWaitTheirTurn(t *testing.T) {
 
 // A delayed report of a member's wall clock does not cost a request its place. The request loses
 // its place only if the members agree on a different time.
-func TestR31_LateAnswersDoNotTellTheTime(t *testing.T) {
+func TestR31_LateRepliesDoNotSetTheAgreedTime(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{})
 	first := s.id()

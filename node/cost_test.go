@@ -53,7 +53,7 @@ func TestCost_UncontendedLockIsThreeMessagesAQuorumMember(t *testing.T) {
 }
 
 // A handoff between two nodes takes two one-way delays: one for Release and one for Grant.
-func TestCost_HandOverIsTwoOneWayDelays(t *testing.T) {
+func TestCost_HandoffIsTwoOneWayDelays(t *testing.T) {
 	for _, n := range []int{3, 7, 15} {
 		c := newCluster(t, n, nil)
 		c.delay = 5 * Millisecond

@@ -19,7 +19,8 @@ func (s *solo) granted() string {
 	return ""
 }
 
-func TestS07_ReleaseOfAnother(t *testing.T) {
+// S07: a Release frees nothing if it names another node's request, or an earlier request.
+func TestForgedReleaseFreesNothing(t *testing.T) {
 	s := newMember(t, nil)
 	s.request("x", 1, 10)
 	s.release("x", 1)
@@ -48,7 +49,8 @@ func TestS07_ReleaseOfAnother(t *testing.T) {
 	s.one(s.release("x", 5), "z", MsgGrant)
 }
 
-func TestS08_AnswersOfThoseNotAsked(t *testing.T) {
+// S08: replies from a node that was not contacted have no effect.
+func TestUnsolicitedRepliesHaveNoEffect(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{})
 	id := s.id()
@@ -70,7 +72,7 @@ func TestS08_AnswersOfThoseNotAsked(t *testing.T) {
 			t.Fatalf("the lock by grants of %s", what)
 		}
 	}
-	for _, name := range []string{"stranger", "y", "z"} {
+	for _, name := range []string{"outsider", "y", "z"} {
 		for _, which := range []MessageType{MsgGrant, MsgQueued, MsgInquire, MsgValidate, MsgNotReady, MsgCommitted} {
 			if out := s.answer(name, Message{Type: which, Lock: "L", ID: id, Number: 1}); len(out) > 0 || s.acquired(1) {
 				t.Fatalf("%v of %s, no member: want silence, got %v", which, name, shows(out))
@@ -78,14 +80,15 @@ func TestS08_AnswersOfThoseNotAsked(t *testing.T) {
 		}
 	}
 	s.grant("a", 11)
-	s.answer("stranger", Message{Type: MsgInquire, Lock: "L", ID: id, Number: 11})
+	s.answer("outsider", Message{Type: MsgInquire, Lock: "L", ID: id, Number: 11})
 	s.grant("b", 12)
 	if !s.acquired(1) {
-		t.Error("want the lock by the grants of a and b, whatever a stranger asks back")
+		t.Error("want the lock by the grants of a and b, whatever a outsider asks back")
 	}
 }
 
-func TestS09_ValidateAnsweredByAnother(t *testing.T) {
+// S09: only the owner of a grant can report that its request has ended.
+func TestForgedValidateReplyFreesNothing(t *testing.T) {
 	s := newMember(t, nil)
 	s.one(s.request("x", 5, 50), "x", MsgGrant)
 	s.one(s.request("z", 1, 60), "z", MsgQueued)
@@ -119,7 +122,8 @@ func (c *cluster) replay(old []Message, sender string) {
 	}
 }
 
-func TestS10_Replay(t *testing.T) {
+// S10: IDs, grant numbers, sessions and incarnations are never reused, so a replay is harmless.
+func TestReplayedMessagesHaveNoLastingEffect(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	first := c.lock("a", "L")
 	c.run(oneT)
@@ -173,7 +177,8 @@ func (c *cluster) forge(m Message) {
 	}
 }
 
-func TestS11_TimestampOfLongAgo(t *testing.T) {
+// S11: an ancient timestamp jumps the queue, but it takes nothing from the holder.
+func TestAncientTimestampDoesNotDisplaceAHolder(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	call := c.lock("a", "L")
 	c.run(oneT)
@@ -191,7 +196,7 @@ func TestS11_TimestampOfLongAgo(t *testing.T) {
 }
 
 // S11: every node is still served after a message with the highest possible timestamp.
-func TestS11_TimestampFarAhead(t *testing.T) {
+func TestFutureTimestampStarvesNobody(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	c.forge(Message{Type: MsgRequest, Lock: "L", ID: RequestID{Counter: 1}, Timestamp: MaxTimestamp, RequestTime: MaxTimestamp})
 	calls := map[string]CallID{}
@@ -214,7 +219,7 @@ func TestS11_TimestampFarAhead(t *testing.T) {
 
 // S12: a high-water mark can jump legitimately, because it starts from a wall clock that may be
 // wrong by years. Members therefore accept a jump, and the next token is above it.
-func TestS12_TokenThatJumps(t *testing.T) {
+func TestTokensRiseAfterAJump(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	const jump = 1 << 60
 	c.forge(Message{Type: MsgCommit, Lock: "L", ID: RequestID{Counter: 1}, Timestamp: 1, Token: jump})
@@ -227,7 +232,7 @@ func TestS12_TokenThatJumps(t *testing.T) {
 
 // S12: after the highest token, a lock gets no more tokens. Tokens do not wrap around, and the lock
 // keeps working.
-func TestS12_HighestToken(t *testing.T) {
+func TestTokensDoNotWrapAround(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	c.forge(Message{Type: MsgCommit, Lock: "L", ID: RequestID{Counter: 1}, Timestamp: 1, Token: MaxToken})
 	c.forge(Message{Type: MsgCommit, Lock: "L", ID: RequestID{Counter: 2}, Timestamp: 1, Token: MaxToken + 1})
@@ -243,7 +248,7 @@ func TestS12_HighestToken(t *testing.T) {
 	}
 	for _, m := range c.sent {
 		if m.Token > MaxToken || m.HighWater > MaxToken {
-			t.Fatalf("a number out of range was sent: %s, token %d, floor %d", show(&m), m.Token, m.HighWater)
+			t.Fatalf("a number out of range was sent: %s, token %d, mark %d", show(&m), m.Token, m.HighWater)
 		}
 	}
 	if e := findEvent(c.events["a"], EventDropped, 0); e == nil {
@@ -286,7 +291,7 @@ func (s *solo) churn(from string, first, count uint64, name func(uint64) string)
 
 // S14: a node requests and releases 250,000 different locks. Only a bounded number of ended IDs
 // remains, and other nodes are still served.
-func TestS14_NamesWithoutEnd(t *testing.T) {
+func TestEndlessLockNamesUseBoundedMemory(t *testing.T) {
 	s := newMember(t, nil)
 	fresh := func(i uint64) string { return fmt.Sprint("lock-", i) }
 	s.churn("x", 1, 100_000, fresh)
@@ -302,7 +307,7 @@ func TestS14_NamesWithoutEnd(t *testing.T) {
 }
 
 // S15: a node requests and releases one lock 250,000 times while another node waits for it.
-func TestS15_RequestsWithoutEnd(t *testing.T) {
+func TestEndlessRequestsUseBoundedMemory(t *testing.T) {
 	s := newMember(t, nil)
 	s.one(s.request("y", 1, 1), "y", MsgGrant)
 	s.one(s.request("z", 1, 2), "z", MsgQueued)

@@ -106,7 +106,7 @@ func TestR29_FingerprintSeesEachSetting(t *testing.T) {
 }
 
 // A node stops when two members report a newer process under its name.
-func TestR30_TwoMembersStopTheFormerProcess(t *testing.T) {
+func TestR30_TwoMembersStopTheOlderProcess(t *testing.T) {
 	s := newHolder(t)
 	s.lock(2, CallOptions{})
 	later := Message{Type: MsgKeepAliveAck, Rival: Incarnation{Start: 1 << 60}}
@@ -138,7 +138,7 @@ func TestR30_TwoMembersStopTheFormerProcess(t *testing.T) {
 
 // Neither a single member nor any number of clients can stop a node. The exception is the only
 // member of a cluster.
-func TestR30_WhoseWordCounts(t *testing.T) {
+func TestR30_OneMemberOrClientsCannotStopANode(t *testing.T) {
 	high := Incarnation{Start: 1 << 61, Random: 1}
 	s := newMember(t, nil)
 	for range 100 {
@@ -160,7 +160,7 @@ func TestR30_WhoseWordCounts(t *testing.T) {
 
 // A member reports a rival only after the rival has echoed a time at which the member already knew
 // the other process.
-func TestR30_AFormerProcessIsNoOther(t *testing.T) {
+func TestR30_PredecessorIsNotReportedAsARival(t *testing.T) {
 	s := newMember(t, nil)
 	later := Incarnation{Start: 9, Random: 1}
 	other := func(inc Incarnation, echo Instant) Incarnation {
@@ -186,7 +186,7 @@ func TestR30_AFormerProcessIsNoOther(t *testing.T) {
 
 // A process restarts with its wall clock set back, so its incarnation is lower than its
 // predecessor's. Its network comes up late. No member may report the predecessor as a rival.
-func TestR30_StartBelowTheFormerIncarnation(t *testing.T) {
+func TestR30_LowerIncarnationStartsAfterAClockStep(t *testing.T) {
 	for _, cutFor := range []Duration{0, 10 * oneT} {
 		c := readyCluster(t, 3, nil)
 		c.crash("a")
@@ -208,7 +208,7 @@ func TestR30_StartBelowTheFormerIncarnation(t *testing.T) {
 		c.run(oneT / 2)
 		c.mustAcquire("b", call)
 		if up := c.nodes["b"].Status(c.clock("b")).Peers[0].Up; !up {
-			t.Errorf("cut off for %d: want a up at b", cutFor)
+			t.Errorf("partitioned for %d: want a up at b", cutFor)
 		}
 	}
 }
@@ -249,7 +249,7 @@ func TestClientRefuses(t *testing.T) {
 	if out := s.ask("y", Message{Type: MsgGoodbye}); len(out) > 0 || len(s.n.sessions) > 0 {
 		t.Errorf("want silence and no session, got %v", shows(out))
 	}
-	s.answer("stranger", Message{Type: MsgGrant, Lock: "L"})
+	s.answer("outsider", Message{Type: MsgGrant, Lock: "L"})
 	n := s.fill("a", Message{Type: MsgRequest})
 	n.To = "somebody else"
 	s.n.Step(s.now, n)

@@ -167,15 +167,15 @@ func checkSessions(n *Node) error {
 func checkFloors(n *Node) error {
 	f := &n.highWater
 	if len(f.byLock) > n.cfg.Limits.HighWaterMarks || len(f.order) != len(f.byLock) {
-		return fmt.Errorf("%d floors of %d, %d in order", len(f.byLock), n.cfg.Limits.HighWaterMarks, len(f.order))
+		return fmt.Errorf("%d marks of %d, %d in order", len(f.byLock), n.cfg.Limits.HighWaterMarks, len(f.order))
 	}
 	for _, lock := range f.order {
-		if floor, ok := f.byLock[lock]; !ok || floor.token > f.highest {
-			return fmt.Errorf("floor %d of %q, listed %v, highest %d", floor.token, lock, ok, f.highest)
+		if mark, ok := f.byLock[lock]; !ok || mark.token > f.highest {
+			return fmt.Errorf("mark %d of %q, listed %v, highest %d", mark.token, lock, ok, f.highest)
 		}
 	}
 	if f.base > f.highest {
-		return fmt.Errorf("base floor %d above the highest, %d", f.base, f.highest)
+		return fmt.Errorf("base mark %d above the highest, %d", f.base, f.highest)
 	}
 	return nil
 }
@@ -256,7 +256,7 @@ func TestInvariantsAreChecked(t *testing.T) {
 		"session":  func(n *Node) { delete(n.sessions, n.locks["L"].grant.session.key) },
 		"entries":  func(n *Node) { delete(n.locks["L"].grant.session.requests, "L") },
 		"wishes":   func(n *Node) { n.majorityRequests++ },
-		"floors":   func(n *Node) { n.highWater.base = n.highWater.highest + 1 },
+		"marks":    func(n *Node) { n.highWater.base = n.highWater.highest + 1 },
 		"position": func(n *Node) { n.requests[0].index = 3 },
 		"lease":    func(n *Node) { n.requests[0].state = requestHolding },
 		"calls":    func(n *Node) { n.callers.byID[99] = &caller{} },

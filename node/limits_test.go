@@ -119,7 +119,7 @@ func TestR32_SessionsOfOneNameHaveALimit(t *testing.T) {
 
 // The table of high-water marks is bounded. Evicted marks are folded into a base mark, so tokens
 // rise whichever locks are evicted.
-func TestR32_FloorsHaveALimitAndTokensRise(t *testing.T) {
+func TestR32_HighWaterMarksHaveALimitAndTokensRise(t *testing.T) {
 	const limit, locks, rounds = 8, 50, 4
 	s := newMember(t, func(c *Config) { c.Limits.HighWaterMarks = limit })
 	taken := map[string]uint64{}
@@ -131,20 +131,20 @@ func TestR32_FloorsHaveALimitAndTokensRise(t *testing.T) {
 			commit := Message{Type: MsgCommit, Lock: lock, ID: RequestID{Counter: id}, Token: taken[lock]}
 			m := s.one(s.ask("x", commit), "x", MsgCommitted)
 			if m.Accepted || m.HighWater < taken[lock] {
-				t.Fatalf("%s: token %d taken twice, floor %d", lock, taken[lock], m.HighWater)
+				t.Fatalf("%s: token %d taken twice, mark %d", lock, taken[lock], m.HighWater)
 			}
 			commit.Token = m.HighWater + 1
 			if m = s.one(s.ask("x", commit), "x", MsgCommitted); !m.Accepted {
-				t.Fatalf("%s: want token %d taken, got floor %d", lock, commit.Token, m.HighWater)
+				t.Fatalf("%s: want token %d taken, got mark %d", lock, commit.Token, m.HighWater)
 			}
 			taken[lock] = commit.Token
 		}
 	}
 	if got := len(s.n.highWater.byLock); got != limit {
-		t.Errorf("want %d floors, got %d", limit, got)
+		t.Errorf("want %d marks, got %d", limit, got)
 	}
 	if got := cap(s.n.highWater.order); got > 10*limit {
-		t.Errorf("want the order of the floors bounded, got room for %d", got)
+		t.Errorf("want the order of the marks bounded, got room for %d", got)
 	}
 }
 

@@ -67,7 +67,7 @@ func TestObserveFollowsARequestByItsID(t *testing.T) {
 
 // A handoff begins with the first grant from a member that had queued the request. Acquiring a free
 // lock is not a handoff.
-func TestAcquiredTellsOfTheHandOver(t *testing.T) {
+func TestAcquiredReportsTheHandoff(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	first := c.lock("a", "L")
 	c.run(10 * Millisecond)
@@ -132,7 +132,7 @@ func TestObserveEndsOfRequests(t *testing.T) {
 	}
 }
 
-func TestObserveARequestThatIsMadeAnew(t *testing.T) {
+func TestObserveLinksAReissuedRequestToItsPredecessor(t *testing.T) {
 	c := readyCluster(t, 3, nil).observe()
 	c.filter = func(*Message) verdict { return drop }
 	c.run(2 * oneT) // All nodes are partitioned from each other.

@@ -43,7 +43,7 @@ func resumableHolder(tb testing.TB) *solo {
 	return s
 }
 
-func TestR46_OnlyLeasesThatLiveOnStay(t *testing.T) {
+func TestR46_OnlyResumableLeasesSurvive(t *testing.T) {
 	s := resumableHolder(t)
 	if out := s.restart(0); len(out) > 0 || s.lost(1) {
 		t.Errorf("want no message and no loss, got %v", shows(out))
@@ -68,7 +68,7 @@ func TestR46_WhatWasYieldedNeverCountsAgain(t *testing.T) {
 	s.one(s.grant("a", 5), "a", MsgYield)
 }
 
-func TestR47_MemberGoesOn(t *testing.T) {
+func TestR47_MemberResumesWithItsState(t *testing.T) {
 	s := newMember(t, nil)
 	first := s.one(s.request("x", 1, 1), "x", MsgGrant)
 	end := s.now.Add(s.n.timing.sessionTimeout)
@@ -101,7 +101,7 @@ func TestR47_AnotherListMakesItYoung(t *testing.T) {
 	}
 }
 
-func TestR47_MemoryIsRefused(t *testing.T) {
+func TestR47_UnusableCheckpointIsRefused(t *testing.T) {
 	fresh := newTiming(testTTL, testDrift).grantValidity
 	for want, change := range map[string]func(*Config, *Checkpoint){
 		"another node": func(c *Config, _ *Checkpoint) { c.Name = "a" },
@@ -172,7 +172,7 @@ func TestR49_UnclaimedLeaseEndsAtItsDeadline(t *testing.T) {
 	}
 }
 
-func TestR49_ClaimedLeaseGoesOn(t *testing.T) {
+func TestR49_ClaimedLeaseIsRenewed(t *testing.T) {
 	s := resumableHolder(t)
 	s.restart(oneT / 2)
 	claimed := s.n.Claim(s.now, 1)
@@ -210,7 +210,7 @@ func resumeFile(text []byte) (*Node, error) {
 }
 
 // The file pins the checkpoint format of version 1. Never regenerate it.
-func TestMemoryOfTheFirstVersionIsRead(t *testing.T) {
+func TestCheckpointOfVersion1IsRead(t *testing.T) {
 	text, _ := os.ReadFile("testdata/checkpoint.json")
 	strict := json.NewDecoder(bytes.NewReader(text))
 	strict.DisallowUnknownFields()
@@ -222,7 +222,7 @@ func TestMemoryOfTheFirstVersionIsRead(t *testing.T) {
 	}
 }
 
-func TestNoMemoryMakesANodePanic(t *testing.T) {
+func TestDamagedCheckpointCausesNoPanic(t *testing.T) {
 	text, err := os.ReadFile("testdata/checkpoint.json")
 	if err != nil {
 		t.Fatal(err)

@@ -31,7 +31,7 @@ func until(c *cluster, name string, which EventType, call CallID) Duration {
 
 // A member's stall must not inflate its round-trip estimate. Otherwise its next failure would be
 // detected late.
-func TestR26_TryLockAfterAMemberStoodStill(t *testing.T) {
+func TestR26_TryLockAfterAMemberStalled(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	stall(c, "b", 10*oneT)
 	c.run(oneT / 2)

@@ -18,7 +18,7 @@ func (s *solo) token(call CallID) uint64 {
 // A holder proposes one more than the highest mark in its grants. If a member reports a higher
 // mark, the holder proposes again above it. The caller gets the token when a majority has accepted
 // it.
-func TestR27_TokenIsFixedByAMajority(t *testing.T) {
+func TestR27_TokenIsCommittedByAMajority(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{})
 	s.answer("a", Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, HighWater: 10})
@@ -112,7 +112,7 @@ func TestR27_OnlyFreshAnswersCount(t *testing.T) {
 
 // An acceptance does not count after the member has ended the session in which it accepted the
 // token.
-func TestR27_AnswerOfAFormerSessionDoesNotCount(t *testing.T) {
+func TestR27_ReplyOfAnEarlierSessionDoesNotCount(t *testing.T) {
 	s := newHolder(t)
 	s.waitWith(oneT/2, "a", "b", "c")
 	s.grant("c", 1)
@@ -141,7 +141,7 @@ func TestR27_MemberTakesRisingTokens(t *testing.T) {
 		name, lock string
 		id, token  uint64
 		ok         bool
-		floor      uint64
+		mark       uint64
 	}{
 		{"x", "L", 1, base, false, base},
 		{"x", "L", 1, base + 5, true, base + 5},
@@ -153,21 +153,21 @@ func TestR27_MemberTakesRisingTokens(t *testing.T) {
 		{"y", "L", 1, base + 6, true, base + 6},
 	} {
 		m := commit(test.name, test.lock, test.id, test.token)
-		if m.Accepted != test.ok || m.HighWater != test.floor || m.Token != test.token {
-			t.Errorf("%+v: got %v, floor %d, token %d", test, m.Accepted, m.HighWater, m.Token)
+		if m.Accepted != test.ok || m.HighWater != test.mark || m.Token != test.token {
+			t.Errorf("%+v: got %v, mark %d, token %d", test, m.Accepted, m.HighWater, m.Token)
 		}
 	}
 	if m := s.one(s.request("z", 1, 1), "z", MsgGrant); m.HighWater != base+6 {
-		t.Errorf("want the floor %d in the Grant, got %d", base+6, m.HighWater)
+		t.Errorf("want the mark %d in the Grant, got %d", base+6, m.HighWater)
 	}
 }
 
-func TestR27_TokensAndFloorsHaveARange(t *testing.T) {
+func TestR27_TokensAndMarksHaveARange(t *testing.T) {
 	s := newHolder(t)
 	s.n.RequestToken(s.now, 1)
 	s.take()
 	if out := s.committed("a", 1, MaxToken+1, false); len(out) > 0 {
-		t.Errorf("a floor out of range: want it dropped, got %v", shows(out))
+		t.Errorf("a mark out of range: want it dropped, got %v", shows(out))
 	}
 	s = newMember(t, nil)
 	if out := s.ask("x", Message{Type: MsgCommit, Lock: "L", ID: RequestID{Counter: 1}, Token: MaxToken + 1}); len(out) > 0 {
@@ -177,52 +177,52 @@ func TestR27_TokensAndFloorsHaveARange(t *testing.T) {
 
 // After its quarantine, a restarted member reads the marks of the others. It accepts tokens once n
 // - majority + 1 recovered members have replied, or once all other members have.
-func TestR28_RestartedMemberReadsFloorsFirst(t *testing.T) {
+func TestR28_RestartedMemberRecoversItsMarksFirst(t *testing.T) {
 	s := newSolo(t, "c", 5, nil)
 	commit := func() Message {
 		t.Helper()
 		m := Message{Type: MsgCommit, Lock: "L", ID: RequestID{Counter: 1}, Token: 1 << 40}
 		return s.one(s.ask("x", m), "x", MsgCommitted)
 	}
-	floors := func(name string, mark uint64, known bool) {
+	marks := func(name string, mark uint64, known bool) {
 		s.answer(name, Message{Type: MsgHighWater, Round: s.n.highWater.round, HighWater: mark, HighWaterKnown: known})
 	}
 	s.wait(s.n.timing.quarantine - 1)
 	if len(to(s.all, "a", MsgReadHighWater)) > 0 {
 		t.Fatal("asks before the end of its quarantine")
 	}
-	floors("a", 90, true)
-	floors("b", 90, true)
-	floors("d", 90, true)
+	marks("a", 90, true)
+	marks("b", 90, true)
+	marks("d", 90, true)
 	s.wait(1)
 	s.one(s.all, "a", MsgReadHighWater)
 	s.wait(s.n.timing.retry)
 	s.one(s.all, "a", MsgReadHighWater)
 	if m := commit(); m.Accepted || m.HighWater != 0 {
-		t.Errorf("want Commit refused before the floors are read, got %+v", m)
+		t.Errorf("want Commit refused before the marks are read, got %+v", m)
 	}
-	floors("a", 100, true)
-	floors("b", 5000, false)
-	floors("d", 1<<39, true)
-	floors("d", 1<<39, true) // This is a duplicate.
+	marks("a", 100, true)
+	marks("b", 5000, false)
+	marks("d", 1<<39, true)
+	marks("d", 1<<39, true) // This is a duplicate.
 	if commit().Accepted {
-		t.Error("want Commit refused: 2 of 5 know their floors, 3 must")
+		t.Error("want Commit refused: 2 of 5 know their marks, 3 must")
 	}
 	s.wait(s.n.timing.retry)
 	s.one(s.all, "b", MsgReadHighWater) // b may have recovered by now.
 	if len(to(s.all, "a", MsgReadHighWater)) > 0 {
 		t.Error("asks a again")
 	}
-	floors("b", 5000, true)
+	marks("b", 5000, true)
 	if m := commit(); !m.Accepted {
 		t.Errorf("want Commit taken after 3 of 5, got %+v", m)
 	}
 	if m := s.one(s.request("x", 1, 1), "x", MsgGrant); m.HighWater != 1<<40 {
-		t.Errorf("want the floor %d, got %d", uint64(1<<40), m.HighWater)
+		t.Errorf("want the mark %d, got %d", uint64(1<<40), m.HighWater)
 	}
 	s.ask("x", Message{Type: MsgRequest, Lock: "M", ID: RequestID{Counter: 1}, RequestTime: 1})
 	if m := s.one(s.out, "x", MsgGrant); m.HighWater != 1<<39 {
-		t.Errorf("want the highest floor read, %d, for all locks, got %d", uint64(1<<39), m.HighWater)
+		t.Errorf("want the highest mark read, %d, for all locks, got %d", uint64(1<<39), m.HighWater)
 	}
 }
 
@@ -240,7 +240,7 @@ func TestR28_AllOthersAreEnoughThoughNobodyKnows(t *testing.T) {
 	}
 	s.answer("b", Message{Type: MsgHighWater, Round: s.n.highWater.round, HighWater: 6666})
 	if !s.n.Status(s.now).HighWaterKnown || s.n.highWater.base != 7777777 {
-		t.Errorf("want the floors known, at 7777777, got %v, %d", s.n.Status(s.now).HighWaterKnown, s.n.highWater.base)
+		t.Errorf("want the marks known, at 7777777, got %v, %d", s.n.Status(s.now).HighWaterKnown, s.n.highWater.base)
 	}
 	if m := s.one(s.ask("x", Message{Type: MsgReadHighWater, Round: 9}), "x", MsgHighWater); !m.HighWaterKnown || m.HighWater != 7777777 || m.Round != 9 {
 		t.Errorf("want Floors 7777777 of round 9, got %+v", m)
@@ -248,17 +248,17 @@ func TestR28_AllOthersAreEnoughThoughNobodyKnows(t *testing.T) {
 }
 
 // High-water marks start at the wall clock in microseconds.
-func TestR28_FloorsStartAtTheWallClock(t *testing.T) {
+func TestR28_MarksStartAtTheWallClock(t *testing.T) {
 	n, err := New(testConfig("a", letters(3)), 5, 3_000_000_000_000)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if n.highWater.base != 3_000_000_000 {
-		t.Errorf("want the base floor 3000000000, got %d", n.highWater.base)
+		t.Errorf("want the base mark 3000000000, got %d", n.highWater.base)
 	}
 }
 
-func TestR27_CommitIsRepeatedOnceTheMemberKnowsItsFloors(t *testing.T) {
+func TestR27_CommitIsRepeatedOnceTheMemberHasRecovered(t *testing.T) {
 	s := newHolder(t)
 	s.n.RequestToken(s.now, 1)
 	token := s.one(s.take(), "a", MsgCommit).Token
@@ -269,9 +269,9 @@ func TestR27_CommitIsRepeatedOnceTheMemberKnowsItsFloors(t *testing.T) {
 
 // All members restart at once, just after a token was seeded by a wall clock that was slightly
 // ahead.
-func TestR28_FloorIsTheWallClockAfterTheQuarantine(t *testing.T) {
+func TestR28_MarkIsRaisedToTheWallClockAfterTheQuarantine(t *testing.T) {
 	s := newMember(t, nil)
 	if got, want := s.n.highWater.of("L"), uint64(s.now/1000); got != want {
-		t.Errorf("the floor is %d, want %d", got, want)
+		t.Errorf("the mark is %d, want %d", got, want)
 	}
 }

@@ -75,17 +75,17 @@ func TestSelectSingleChild(t *testing.T) {
 	}
 }
 
-func TestStrangersDoNotMatter(t *testing.T) {
+func TestIndexesOfNonMembersAreIgnored(t *testing.T) {
 	tree := mustNew(t, 3, 0)
-	strangers := All(MaxMembers).Minus(All(3))
-	if tree.Contains(strangers.With(1)) {
-		t.Error("member 1 of 3 and strangers are a quorum; want none")
+	outsiders := All(MaxMembers).Minus(All(3))
+	if tree.Contains(outsiders.With(1)) {
+		t.Error("member 1 of 3 and outsiders are a quorum; want none")
 	}
-	if q, ok := tree.Select(strangers.With(1).With(2), -1, nil); !ok || q != NewSet(1, 2) {
+	if q, ok := tree.Select(outsiders.With(1).With(2), -1, nil); !ok || q != NewSet(1, 2) {
 		t.Errorf("asks %v, %v; want {1,2}", q, ok)
 	}
-	if q, ok := tree.Select(strangers.With(1).With(2), 5, nil); !ok || q != NewSet(1, 2) {
-		t.Errorf("a stranger that is up asks %v, %v; want {1,2}", q, ok)
+	if q, ok := tree.Select(outsiders.With(1).With(2), 5, nil); !ok || q != NewSet(1, 2) {
+		t.Errorf("a outsider that is up asks %v, %v; want {1,2}", q, ok)
 	}
 }
 

@@ -39,14 +39,11 @@ func newReplayCommand() *cobra.Command {
 		Long: `replay runs one seed again. A failing seed is minimized first: faults and nodes are
 removed as long as the same guarantee is still violated.
 
---trace draws a diagram: a lane for each node, an arrow for each message at the time when
-
-it is taken. It shows the last 2T before a violation, or the beginning of a seed that
-
-passes. Times count from the start of the run.`,
+--trace draws a diagram with one lane for each node, and one arrow for each message at
+the time of its delivery. It shows the last two lease TTLs before a violation, or the
+beginning of a seed that passes. Times count from the start of the run.`,
 		Example: `  dmutexlab sim replay --seed 42 --trace
   dmutexlab sim replay --seed 42 --trace --from 3.2s --to 4s --lock lock0
-
   dmutexlab sim replay --seed 42 --trace --lines 400`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -58,18 +55,18 @@ passes. Times count from the start of the run.`,
 	flags.SortFlags = false
 	flags.Uint64Var(&r.seed, "seed", 0, "the seed")
 	flags.Var(&r.profile, "profile", profileUsage())
-	flags.BoolVar(&r.trace, "trace", false, "draw what happened, also when no promise was broken")
+	flags.BoolVar(&r.trace, "trace", false, "draw what happened, even if the seed passes")
 	flags.DurationVar(&r.begin, "from", 0, "draw from this time on")
-	flags.DurationVar(&r.end, "to", 0, "draw to this time; 0: to the end")
-	flags.StringVar(&r.lock, "lock", "", "leave out what is about other locks than this")
+	flags.DurationVar(&r.end, "to", 0, "draw up to this time (default: the end)")
+	flags.StringVar(&r.lock, "lock", "", "draw only the events of this lock")
 	flags.BoolVar(&r.minor, "all", false, allUsage)
-	flags.IntVar(&r.rows, "rows", 0, fmt.Sprintf("how many rows to draw at most; 0: %d of a window or before a violation, else %d", windowRows, firstRows))
+	flags.IntVar(&r.rows, "rows", 0, fmt.Sprintf("maximum number of rows (default: %d for a time range or a violation, otherwise %d)", windowRows, firstRows))
 	flags.IntVar(&r.width, "width", 160, "columns of the diagram")
 	flags.BoolVar(&r.ascii, "ascii", false, "draw with ASCII only")
-	flags.IntVar(&r.lines, "lines", 0, "with --trace: no diagram, but the last so many events, a line each with all details")
-	flags.BoolVar(&r.asDrawn, "as-drawn", false, "with --trace: do not shorten a seed that fails")
+	flags.IntVar(&r.lines, "lines", 0, "with --trace, print this many of the last events in detail instead of a diagram")
+	flags.BoolVar(&r.asDrawn, "as-drawn", false, "with --trace, do not minimize a failing seed")
 	if err := cmd.MarkFlagRequired("seed"); err != nil {
-		panic(err) // the flag is defined above
+		panic(err) // The flag is defined above.
 	}
 	return cmd
 }

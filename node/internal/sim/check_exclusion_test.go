@@ -1,3 +1,5 @@
+//go:build slow
+
 package sim
 
 import (
@@ -13,16 +15,6 @@ func newExclusion() *exclusion {
 // claimOf returns a claim that lasts until the given clock shows deadline.
 func claimOf(who string, c *clock, deadline node.Instant) *claim {
 	return &claim{lock: "L", who: who, clock: c, deadline: deadline, late: func() bool { return false }}
-}
-
-func wantKind(t *testing.T, v *Violation, kind string) {
-	t.Helper()
-	switch {
-	case v == nil && kind != "":
-		t.Errorf("want a violation of %s, got none", kind)
-	case v != nil && v.Kind != kind:
-		t.Errorf("want %q, got %v", kind, v)
-	}
 }
 
 // Two claims at the same true instant are a violation, whatever their clocks show.
@@ -71,7 +63,7 @@ func TestExclusionSeesADeadlineComeBack(t *testing.T) {
 
 // A running holder must be notified of its loss before another node acquires the lock. A paused
 // holder is exempt.
-func TestExclusionSeesALossThatIsNotTold(t *testing.T) {
+func TestExclusionSeesAnUnreportedLoss(t *testing.T) {
 	x, c := newExclusion(), &clock{}
 	wantKind(t, x.begin(0, claimOf("a", c, 1000)), "")
 	wantKind(t, x.check(1010, claimOf("b", c, 5000)), "")

@@ -1,3 +1,5 @@
+//go:build slow
+
 package sim
 
 import (
@@ -42,7 +44,7 @@ func TestOvertakenByEarlierRequests(t *testing.T) {
 	}
 }
 
-func TestOvertakenByHandOvers(t *testing.T) {
+func TestOvertakenByHandoffs(t *testing.T) {
 	o, w := crowd()
 	// The holder's node need not know of the waiter yet.
 	for now := moment(2000); now <= 2010; now++ {

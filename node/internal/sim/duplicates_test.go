@@ -1,3 +1,5 @@
+//go:build slow
+
 package sim
 
 import (
@@ -9,7 +11,7 @@ import (
 
 // If a second process starts under the name of a running one, one of the two is stopped. The other
 // nodes keep getting the lock, whichever of the two their messages reach.
-func TestOthersGoOnBesideAPair(t *testing.T) {
+func TestOtherNodesAreServedBesideADuplicate(t *testing.T) {
 	for way := range endOfRoutings {
 		for _, who := range []int{leafA, root, firstClient} {
 			r := play(6, func(s *script) {
@@ -43,7 +45,7 @@ func TestOthersGoOnBesideAPair(t *testing.T) {
 }
 
 // Two holders are attributed to a duplicate member only if no other member has granted both.
-func TestDoubtsOfAPair(t *testing.T) {
+func TestOverlapIsAttributedToADuplicateMember(t *testing.T) {
 	r := play(2, func(s *script) {
 		s.lock(100, firstClient)
 		s.unlock(900, firstClient)
@@ -70,7 +72,7 @@ func TestDoubtsOfAPair(t *testing.T) {
 }
 
 // A lease that outlives a shutdown counts only the grants that are still valid later.
-func TestKeptHoldCountsWhatLasts(t *testing.T) {
+func TestDetachedLeaseCountsOnlyValidGrants(t *testing.T) {
 	play(3, func(s *script) {
 		s.lock(100, firstClient)
 		s.at(500, func() {
@@ -106,7 +108,7 @@ func TestTokensMayFallBesideAPair(t *testing.T) {
 }
 
 // The checker detects a duplicate that keeps running.
-func TestJudgePairsSeesOneThatGoesOn(t *testing.T) {
+func TestSurvivingDuplicateIsDetected(t *testing.T) {
 	s := play(0, func(*script) {})
 	s.startDuplicate(s.procs[root])
 	s.now = s.now.add(replacedWithin * s.opt.TTL)
@@ -119,7 +121,7 @@ func TestJudgePairsSeesOneThatGoesOn(t *testing.T) {
 
 // If two members both run twice, each needs the other's report. The time limit of one therefore
 // starts when the other has a single process again.
-func TestJudgePairsOneAfterTheOther(t *testing.T) {
+func TestDuplicateMembersAreResolvedInTurn(t *testing.T) {
 	s := play(0, func(*script) {})
 	s.startDuplicate(s.procs[root])
 	s.startDuplicate(s.procs[root+1])

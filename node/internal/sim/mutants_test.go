@@ -1,3 +1,5 @@
+//go:build slow
+
 package sim
 
 import (
@@ -8,11 +10,7 @@ import (
 	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
-var (
-	mutantFlag  = flag.String("mutant", "", "the fault of the core with which TestSeed and TestSurvey run")
-	profileFlag = flag.String("profile", "", "the profile of TestSurvey and TestSeed, one of Profiles")
-	survey      = flag.Uint64("survey", 0, "how many seeds TestSurvey runs with each fault")
-)
+var survey = flag.Uint64("survey", 0, "how many seeds TestSurvey runs with each mutant")
 
 // finding states with which profile and within how many seeds a mutant is caught. The bound is
 // about five times the average.

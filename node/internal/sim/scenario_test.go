@@ -68,3 +68,13 @@ func TestWhoIsOutOfDate(t *testing.T) {
 		}
 	}
 }
+
+func wantKind(t *testing.T, v *Violation, kind string) {
+	t.Helper()
+	switch {
+	case v == nil && kind != "":
+		t.Errorf("want a violation of %s, got none", kind)
+	case v != nil && v.Kind != kind:
+		t.Errorf("want %q, got %v", kind, v)
+	}
+}

@@ -2,22 +2,18 @@ package sim
 
 import (
 	"flag"
-	"runtime"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
 var (
-	seedFlag  = flag.Uint64("seed", 0, "the seed that TestSeed runs")
-	linesFlag = flag.Int("lines", 400, "how many lines of its trace TestSeed prints when it fails")
-	traceFlag = flag.Bool("show", false, "whether TestSeed prints the trace of a seed that passes")
-	freshFlag = flag.Uint64("fresh", 300, "how many seeds TestFresh runs")
-	firstFlag = flag.Uint64("first", 0, "the first seed that TestFresh runs; 0: by the clock")
+	seedFlag    = flag.Uint64("seed", 0, "the seed that TestSeed runs")
+	linesFlag   = flag.Int("lines", 400, "how many lines of its trace TestSeed prints when it fails")
+	traceFlag   = flag.Bool("show", false, "whether TestSeed prints the trace of a seed that passes")
+	mutantFlag  = flag.String("mutant", "", "the mutant with which TestSeed and TestSurvey run")
+	profileFlag = flag.String("profile", "", "the profile of TestSeed, TestFresh and TestSurvey")
 )
 
 // run runs a seed, and runs it again with a trace if it fails.
@@ -47,42 +43,6 @@ func TestSeed(t *testing.T) {
 			t.Log(line)
 		}
 	}
-}
-
-// TestFresh runs new seeds, which it derives from the current time.
-func TestFresh(t *testing.T) {
-	first, count := *firstFlag, *freshFlag
-	if first == 0 {
-		first = uint64(time.Now().UnixMicro())
-	}
-	if underRace {
-		count = min(count, 20)
-	}
-	t.Logf("seeds %d to %d", first, first+count-1)
-	start := time.Now()
-	results := make([]*Result, count)
-	var next atomic.Uint64
-	var wg sync.WaitGroup
-	for range runtime.GOMAXPROCS(0) {
-		wg.Go(func() {
-			for i := next.Add(1) - 1; i < count; i = next.Add(1) - 1 {
-				o := FromSeed(first + i)
-				Profiles()[*profileFlag](&o)
-				if *profileFlag == "" {
-					Profiles()[[...]string{"", "", "lists", "clean", "cached"}[o.Seed%5]](&o)
-				}
-				results[i] = run(t, o)
-			}
-		})
-	}
-	wg.Wait()
-	var total Stats
-	for _, r := range results {
-		total.Add(r.Stats)
-	}
-	took := time.Since(start).Seconds()
-	t.Logf("%.0f cluster seconds a second, %.0f messages a second\n%v",
-		float64(total.Virtual)/1e9/took, float64(total.Messages)/took, total)
 }
 
 // TestRegressions runs the seeds that once found bugs, and a few seeds of each profile.

@@ -1,3 +1,5 @@
+//go:build slow
+
 package explore
 
 import (
@@ -62,7 +64,7 @@ func compareMerged(sc Scenario, depth, every int, change func(h *hasher)) (compa
 
 // States with the same hash must have the same futures.
 func TestHashIsHonest(t *testing.T) {
-	for _, name := range []string{"order3", "again3", "wakes3", "sleep2", "restart3", "tokens3", "late2", "former1"} {
+	for _, name := range []string{"order3", "again3", "wakes3", "sleep2", "restart3", "tokens3", "late2", "previous1"} {
 		sc := scenario(t, name)
 		compared, differ, paths := compareMerged(sc, min(sc.Depth, 8), 16, nil)
 		if differ > 0 {
@@ -99,7 +101,7 @@ func TestHashRulesAreUsed(t *testing.T) {
 }
 
 // A node and its clone must share no mutable memory.
-func TestTwinSharesNothing(t *testing.T) {
+func TestCloneSharesNothing(t *testing.T) {
 	sc := scenario(t, "restart3")
 	sc.Tokens = true
 	w := begin(sc)

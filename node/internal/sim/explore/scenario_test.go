@@ -172,11 +172,11 @@ func Scenarios() []Scenario {
 			Sleepers: []int{0}, Victims: []int{1}, Always: talk, Depth: 5,
 		},
 		{
-			Name: "floors3", Members: 3, Requesters: members, Locks: 1, Tokens: true, WallBack: true, Sleeps: 1, Restarts: 1,
+			Name: "marks3", Members: 3, Requesters: members, Locks: 1, Tokens: true, WallBack: true, Sleeps: 1, Restarts: 1,
 			Sleepers: []int{-1}, Victims: []int{1}, Always: talk, Depth: 7,
 		},
 		{
-			Name: "former1", Members: 1, Clients: 2, Requesters: []int{1, 2}, Locks: 2, Sleeps: 1, Restarts: 1,
+			Name: "previous1", Members: 1, Clients: 2, Requesters: []int{1, 2}, Locks: 2, Sleeps: 1, Restarts: 1,
 			Sleepers: []int{-1}, Victims: []int{0}, Always: talk, Depth: 8,
 		},
 		{
@@ -189,19 +189,19 @@ func Scenarios() []Scenario {
 		{Name: "leave4", Members: 4, Requesters: []int{0, 3}, Locks: 1, Next: strings.Fields("a b c"), Relists: 2, Cuts: 1, Always: talk, Depth: 4},
 		{Name: "replace3", Members: 3, Clients: 1, Requesters: members, Locks: 1, Next: strings.Fields("b c d"), Relists: 3, Sleeps: 1, Sleepers: []int{-1}, Always: talk, Depth: 4},
 		// In these scenarios nodes cache the lock between callers.
-		{Name: "kept3", Members: 3, Requesters: members, Locks: 2, Eager: true, Depth: 11},
-		{Name: "keptFaults3", Members: 3, Requesters: members, Locks: 2, Eager: true, Lost: 1, Doubled: 1, Wakes: 1, Depth: 6},
-		{Name: "keptTokens3", Members: 3, Requesters: members, Locks: 2, Eager: true, Tokens: true, Depth: 10},
+		{Name: "cached3", Members: 3, Requesters: members, Locks: 2, Eager: true, Depth: 11},
+		{Name: "cachedFaults3", Members: 3, Requesters: members, Locks: 2, Eager: true, Lost: 1, Doubled: 1, Wakes: 1, Depth: 6},
+		{Name: "cachedTokens3", Members: 3, Requesters: members, Locks: 2, Eager: true, Tokens: true, Depth: 10},
 		{
-			Name: "keptCut1", Members: 1, Clients: 2, Requesters: []int{1, 2}, Locks: 2, Eager: true, Wakes: 1, Sleeps: 1, Cuts: 1,
+			Name: "cachedCut1", Members: 1, Clients: 2, Requesters: []int{1, 2}, Locks: 2, Eager: true, Wakes: 1, Sleeps: 1, Cuts: 1,
 			Sleepers: []int{-1, 1}, Victims: []int{1}, Depth: 6,
 		},
 		{
-			Name: "keptSleep1", Members: 1, Clients: 2, Requesters: []int{1, 2}, Locks: 2, Eager: true, Sleeps: 1,
+			Name: "cachedSleep1", Members: 1, Clients: 2, Requesters: []int{1, 2}, Locks: 2, Eager: true, Sleeps: 1,
 			Sleepers: []int{1}, Always: talk, Depth: 9,
 		},
 		{
-			Name: "keptRestart1", Members: 1, Clients: 2, Requesters: []int{1, 2}, Locks: 2, Eager: true, Sleeps: 1, Restarts: 1,
+			Name: "cachedRestart1", Members: 1, Clients: 2, Requesters: []int{1, 2}, Locks: 2, Eager: true, Sleeps: 1, Restarts: 1,
 			Sleepers: []int{-1}, Victims: []int{0}, Always: talk, Depth: 8,
 		},
 		// These scenarios also reorder heartbeats.

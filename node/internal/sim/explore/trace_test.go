@@ -35,7 +35,7 @@ func Report(sc Scenario, r *Result) string {
 		command += " -skip='" + string(sc.Skip) + "'"
 	}
 	if name := sc.mutantNames(); name != "" {
-		command += " -fault=" + name
+		command += " -mutant=" + name
 	}
 	return fmt.Sprintf("%s: %s: %s\n%s\nreplay: %s -path=%v", sc.Name, v.Kind, v.Text, strings.Join(lines, "\n"), command, r.Path)
 }

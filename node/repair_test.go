@@ -43,7 +43,7 @@ func TestR21_SlowMemberIsGivenItsRoundTrip(t *testing.T) {
 
 // After a stall, a member works through its backlog, oldest message first. It counts as up from its
 // first reply, so one stall causes only one outage.
-func TestR21_MemberThatStoodStillIsUpFromItsFirstAnswer(t *testing.T) {
+func TestR21_StalledMemberIsUpFromItsFirstReply(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.ack("a", "b", "c")
 	sent := s.now
@@ -308,7 +308,7 @@ func TestR24_HolderWhoseVotesRunOutAsksAll(t *testing.T) {
 
 // With two members the leaf alone is a quorum, so a request can hold the lock while it is queued at
 // the root.
-func TestR24_AHolderWhoseVotesEndSoonSaysAtOnceThatItHolds(t *testing.T) {
+func TestR24_HolderWithExpiringVotesRepeatsItsRequestsAtOnce(t *testing.T) {
 	s := newClient(t, 2, nil)
 	s.wait(oneT / 5)
 	s.lock(1, CallOptions{})

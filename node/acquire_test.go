@@ -98,7 +98,7 @@ func TestR17_GrantCountsFromTheEcho(t *testing.T) {
 }
 
 // A grant is invalid once the same incarnation reports a higher session number.
-func TestR17_GrantOfAFormerSessionDoesNotCount(t *testing.T) {
+func TestR17_GrantOfAnEarlierSessionDoesNotCount(t *testing.T) {
 	s := newClient(t, 1, nil)
 	s.lock(1, CallOptions{})
 	s.grant("a", 1)
@@ -110,7 +110,7 @@ func TestR17_GrantOfAFormerSessionDoesNotCount(t *testing.T) {
 }
 
 // A grant from a member's previous incarnation stays valid until exactly its original expiry.
-func TestR17_GrantOfAFormerIncarnationCountsUntilStale(t *testing.T) {
+func TestR17_GrantOfAPreviousIncarnationCountsUntilItExpires(t *testing.T) {
 	s := newClient(t, 1, nil)
 	s.lock(1, CallOptions{})
 	s.grant("a", 1)
@@ -414,7 +414,7 @@ func TestR53_FarBackAWaiterCostsWhatAnIdleNodeDoes(t *testing.T) {
 
 // With stale votes, each new holder would contact all members (R24), and some would have to wait
 // for the replies.
-func TestR53_WhoWasFarBackIsReadyByItsTurn(t *testing.T) {
+func TestR53_DistantWaiterHasFreshVotesByItsTurn(t *testing.T) {
 	const waiters = 2 * frontOfQueue
 	c, holder := queueUp(t, 7, waiters)
 	c.run(2*oneT + oneT/8)
@@ -432,7 +432,7 @@ func TestR53_WhoWasFarBackIsReadyByItsTurn(t *testing.T) {
 
 // Otherwise the waiter would notice the end of a short partition too late, and would withdraw its
 // request (R23).
-func TestR53_FarBackInACutItKeepsTrying(t *testing.T) {
+func TestR53_PartitionedDistantWaiterKeepsRetrying(t *testing.T) {
 	c, _ := queueUp(t, 3, frontOfQueue+1)
 	c.run(2 * oneT)
 	c.filter = losing(MsgKeepAliveAck, MsgQueued)

@@ -68,7 +68,7 @@ func TestR10_EchoIsTheLatestSendTime(t *testing.T) {
 
 // A member drops messages that are addressed to another incarnation. The exceptions are Request,
 // KeepAlive and ReadHighWater, which open a session.
-func TestR11_MemberDropsWhatIsForAFormerIncarnation(t *testing.T) {
+func TestR11_MemberDropsMessagesForAStaleIncarnation(t *testing.T) {
 	former := Incarnation{Start: 0, Random: 1}
 	s := newMember(t, nil)
 	granted := s.one(s.ask("x", Message{
@@ -114,7 +114,7 @@ func TestR11_ReleaseToAnUnknownIncarnationCounts(t *testing.T) {
 }
 
 // A requester drops replies from a lower incarnation or session.
-func TestR11_RequesterDropsWhatIsOfFormerIncarnationsAndSessions(t *testing.T) {
+func TestR11_RequesterDropsStaleReplies(t *testing.T) {
 	newIn := func() *solo {
 		s := newSolo(t, "x", 1, func(c *Config) { c.TreeOnly = true })
 		s.sessions["a"] = 5
@@ -174,7 +174,7 @@ func TestR11_LateAnswersDoNotRenewOrAskBack(t *testing.T) {
 }
 
 // A wrong session number or incarnation excludes the member for T/2, and not forever.
-func TestR11_LowerNumbersAreTakenOnceTheHigherOnesAreSilent(t *testing.T) {
+func TestR11_LowerNumbersAreAcceptedOnceTheHigherOnesAreSilent(t *testing.T) {
 	for name, wrong := range map[string]Message{
 		"session":     {Session: 1 << 63},
 		"incarnation": {FromIncarnation: Incarnation{Start: 1 << 61}},
@@ -196,7 +196,7 @@ func TestR11_LowerNumbersAreTakenOnceTheHigherOnesAreSilent(t *testing.T) {
 
 // A member's previous process had a fast wall clock, and one of its messages arrives late. The
 // grants of the current process stay valid, both then and after the current process is heard again.
-func TestR17_GrantsOutliveALateMessageOfAFormerProcess(t *testing.T) {
+func TestR17_GrantsOutliveALateMessageOfAPreviousProcess(t *testing.T) {
 	s := newHolder(t)
 	until, _ := s.n.Deadline(s.now, 1)
 	s.answer("a", Message{Type: MsgKeepAliveAck, FromIncarnation: Incarnation{Start: 9}, Echo: s.now - 1})
@@ -345,7 +345,7 @@ func TestR14_NoOtherVoteBeforeTheSilence(t *testing.T) {
 }
 
 // Of several KeepAlives, the one with the latest send time decides the vote request.
-func TestR14_LateKeepAliveDoesNotChangeTheWish(t *testing.T) {
+func TestR14_LateKeepAliveDoesNotChangeTheVoteRequest(t *testing.T) {
 	s := newMember(t, nil)
 	s.ask("x", Message{Type: MsgKeepAlive, NeedMajority: true, Sent: 200})
 	s.ask("x", Message{Type: MsgKeepAlive, Sent: 100})
@@ -433,7 +433,7 @@ func TestR15_ShutdownSaysGoodbye(t *testing.T) {
 
 // A detached lease outlives the shutdown of its node by T(1+d). The node sends no Release, no
 // Goodbye and no ValidateReply that would end it. All other locks are released.
-func TestR10_KeptLeasesOutliveShutdown(t *testing.T) {
+func TestR10_DetachedLeasesOutliveShutdown(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	kept, other := c.lock("a", "kept"), c.lock("a", "other")
 	// Wait until all members have granted the locks. Otherwise a member could grant them to another

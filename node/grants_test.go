@@ -270,7 +270,7 @@ func TestR9_ValidateWhileSomebodyWaits(t *testing.T) {
 }
 
 // A grant that passes to the head of a queue is also validated after T/4.
-func TestR9_ValidateAfterAHandOver(t *testing.T) {
+func TestR9_ValidateAfterAHandoff(t *testing.T) {
 	s := newMember(t, nil)
 	s.request("x", 1, 10)
 	s.request("y", 1, 20)
@@ -282,7 +282,7 @@ func TestR9_ValidateAfterAHandOver(t *testing.T) {
 }
 
 // The reply "ended" frees the grant. Without a reply, only the session timeout frees it.
-func TestR9_OnlyTheReplyOverEndsTheID(t *testing.T) {
+func TestR9_OnlyTheReplyEndedFreesTheGrant(t *testing.T) {
 	s := newMember(t, nil)
 	granted := s.one(s.request("x", 1, 10), "x", MsgGrant)
 	s.request("y", 1, 20)
@@ -311,7 +311,7 @@ func TestR9_OnlyTheReplyOverEndsTheID(t *testing.T) {
 
 // With three contenders, the yielded grant can go to a different node than the one that the Inquire
 // named.
-func TestR7_WhoYieldsIsToldWhomItWaitsFor(t *testing.T) {
+func TestR7_YieldIsAnsweredWithTheNewOwner(t *testing.T) {
 	s := newMember(t, nil)
 	granted := s.one(s.request("x", 1, 30), "x", MsgGrant)
 	s.one(s.request("y", 1, 20), "x", MsgInquire)

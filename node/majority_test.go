@@ -196,7 +196,7 @@ func TestR33_PathWithoutVotesIsNotEnough(t *testing.T) {
 
 // A node keeps requesting majority votes between two locks, so that the second lock need not wait
 // for the votes to change twice.
-func TestR33_AsksOnWithoutARequest(t *testing.T) {
+func TestR33_VoteRequestOutlastsTheLock(t *testing.T) {
 	s := newClient(t, 7, nil)
 	s.lock(1, CallOptions{})
 	for _, name := range []string{"d", "b", "a"} {

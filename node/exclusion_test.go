@@ -7,7 +7,7 @@ import (
 
 // A partitioned holder is notified before another node acquires the lock (I1, I2). This holds even
 // if its clock is as slow, and the other clocks are as fast, as the drift bound allows.
-func TestI2_LossIsToldBeforeTheNextGrant(t *testing.T) {
+func TestI2_LossIsReportedBeforeTheNextGrant(t *testing.T) {
 	for _, drift := range []int64{0, testDrift, -testDrift} {
 		lossBeforeGrant(t, drift)
 	}

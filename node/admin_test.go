@@ -170,7 +170,7 @@ func TestR35_TokensRiseThroughAForce(t *testing.T) {
 }
 
 // Admin messages do not open or renew a session, and they do not count as a sign of life.
-func TestR36_AsideChangesNoSession(t *testing.T) {
+func TestR36_AdminMessagesChangeNoSession(t *testing.T) {
 	s := newMember(t, nil)
 	for _, which := range []MessageType{MsgInspect, MsgForce, MsgRelayed} {
 		s.ask("x", Message{Type: which, Lock: "L", ID: RequestID{Counter: 1}, Holder: "y", Responder: "y", Origin: "y"})
@@ -204,7 +204,7 @@ func TestR36_AsideChangesNoSession(t *testing.T) {
 }
 
 // Each node has its own rate limit.
-func TestR36_AsksAreLimited(t *testing.T) {
+func TestR36_AdminMessagesAreRateLimited(t *testing.T) {
 	s := newMember(t, nil)
 	s.keepAlive("x", "y")
 	count := func(name string, asks int) int {
@@ -220,11 +220,11 @@ func TestR36_AsksAreLimited(t *testing.T) {
 	if n := count("y", 10); n != 10 {
 		t.Errorf("y: %d of 10 asks answered, want all", n)
 	}
-	for _, stranger := range []string{"s", "t", "u"} {
-		count(stranger, 100)
+	for _, outsider := range []string{"s", "t", "u"} {
+		count(outsider, 100)
 	}
 	if n := count("v", 10); n != 0 {
-		t.Errorf("strangers share one limit: %d answered, want 0", n)
+		t.Errorf("outsiders share one limit: %d answered, want 0", n)
 	}
 	s.wait(oneT / 2)
 	s.keepAlive("x")
@@ -305,7 +305,7 @@ func TestReportPages(t *testing.T) {
 }
 
 // Availability reports a minimal set of further members that would make a lock available.
-func TestOutlook(t *testing.T) {
+func TestAvailabilityNamesTheMissingMembers(t *testing.T) {
 	for _, c := range []struct {
 		size, enough int
 		tree         bool

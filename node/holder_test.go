@@ -30,7 +30,7 @@ func TestR20_LostForGoodAtTheDeadline(t *testing.T) {
 }
 
 // A stalled process has not contacted anyone, so it cannot claim to be partitioned.
-func TestR20_LossWhileTheProcessStoodStill(t *testing.T) {
+func TestR20_LossDuringAStallIsNotAPartition(t *testing.T) {
 	s := newHolder(t)
 	until, _ := s.n.Deadline(s.now, 1)
 	s.now = until.Add(oneT)
@@ -106,7 +106,7 @@ func TestR20_OwnMemberDoesNotRenewAfterAPause(t *testing.T) {
 
 // A long hold is reported once the grants of a majority support it, or after T/8. Until then the
 // call can be canceled, and a lost lock is simply requested again.
-func TestR20_LongHoldIsToldOnceItIsWellHeld(t *testing.T) {
+func TestR20_LongHoldIsReportedOnceItIsStable(t *testing.T) {
 	holdByVotes := func(echo Instant, s *solo) {
 		for _, name := range letters(7) {
 			s.answer(name, Message{Type: MsgKeepAliveAck, Echo: echo})
@@ -158,7 +158,7 @@ func TestR20_LongHoldIsToldOnceItIsWellHeld(t *testing.T) {
 
 // Three of seven members are near, and the votes of the others are about to expire. The caller is
 // notified only when the lease can last until those members have replied.
-func TestR19_ALockThatIsToldLastsForARoundTrip(t *testing.T) {
+func TestR19_ReportedLeaseLastsForARoundTrip(t *testing.T) {
 	s := newClient(t, 7, nil)
 	s.waitWith(oneT, s.n.cfg.Members...)
 	// This is just before the next KeepAlive.

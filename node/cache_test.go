@@ -34,7 +34,7 @@ func cachingCluster(t *testing.T) *cluster {
 	return c
 }
 
-func TestR51_KeptLockTakesNoMessage(t *testing.T) {
+func TestR51_CachedLockNeedsNoMessage(t *testing.T) {
 	c := cachingCluster(t)
 	for i := range 100 {
 		c.run(oneT/24 - 1)
@@ -132,7 +132,7 @@ func TestR51_NodesThatLockOncePayNothing(t *testing.T) {
 	}
 }
 
-func TestR52_KeptLockGoesToWhoAsks(t *testing.T) {
+func TestR52_CachedLockIsReleasedToAContender(t *testing.T) {
 	for name, tc := range map[string]struct {
 		lost  []MessageType
 		after Duration
@@ -153,7 +153,7 @@ func TestR52_KeptLockGoesToWhoAsks(t *testing.T) {
 	}
 }
 
-func TestR52_AnyWordOfOthersEndsIt(t *testing.T) {
+func TestR52_AnySignOfContentionEndsCaching(t *testing.T) {
 	for _, word := range []MessageType{MsgQueued, MsgInquire, MsgValidate} {
 		s := newHolder(t)
 		s.n.cache.streaks["L"] = cacheAfter
@@ -166,7 +166,7 @@ func TestR52_AnyWordOfOthersEndsIt(t *testing.T) {
 	}
 }
 
-func TestR52_CountBeginsAnew(t *testing.T) {
+func TestR52_StreakRestarts(t *testing.T) {
 	for name, end := range map[string]func(*cluster){
 		"kept in vain": func(*cluster) {},
 		"asked back":   func(c *cluster) { c.take("c", "L", 1, CallOptions{}) },
@@ -182,7 +182,7 @@ func TestR52_CountBeginsAnew(t *testing.T) {
 
 // A jump of the agreed time reissues waiting requests (R31). A cached request has no queue position
 // to lose, so it stays.
-func TestR51_KeptThroughAJumpOfWallClocks(t *testing.T) {
+func TestR51_CachedLockSurvivesAWallClockJump(t *testing.T) {
 	s := newHolder(t)
 	s.n.cache.streaks["L"] = cacheAfter
 	s.n.Unlock(s.now, 1)

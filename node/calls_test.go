@@ -5,7 +5,7 @@ import "testing"
 // Once a Validate or an Inquire shows that other nodes wait, the holder makes at most 8 more local
 // handoffs within T/4. Then it releases the lock, and the remaining callers get a new request with
 // a new timestamp.
-func TestR25_AtMostEightHandOversOnceOthersWait(t *testing.T) {
+func TestR25_AtMostEightHandoffsOnceOthersWait(t *testing.T) {
 	for _, which := range []MessageType{MsgValidate, MsgInquire} {
 		s := newHolder(t)
 		for call := CallID(2); call <= 40; call++ {
@@ -20,19 +20,19 @@ func TestR25_AtMostEightHandOversOnceOthersWait(t *testing.T) {
 		}
 		for call := CallID(1); call <= 20; call++ { // No other node is waiting yet.
 			if out := unlock(call); len(out) > 0 || !s.acquired(call+1) {
-				t.Fatalf("want a local hand-over to call %d, got %v", call+1, shows(out))
+				t.Fatalf("want a local handoff to call %d, got %v", call+1, shows(out))
 			}
 		}
 		s.answer("a", Message{Type: which, Lock: "L", ID: s.id(), Number: 11})
 		for call := CallID(21); call <= 28; call++ {
 			if out := unlock(call); len(out) > 0 || !s.acquired(call+1) {
-				t.Fatalf("%v: want hand-over %d to call %d, got %v", which, call-20, call+1, shows(out))
+				t.Fatalf("%v: want handoff %d to call %d, got %v", which, call-20, call+1, shows(out))
 			}
 		}
 		first, time := s.id(), s.n.locals["L"].req.time
 		out := unlock(29)
 		if m := s.one(out, "a", MsgRelease); m.ID != first || s.acquired(30) {
-			t.Errorf("%v: want Release after 8 hand-overs, got %v", which, shows(out))
+			t.Errorf("%v: want Release after 8 handoffs, got %v", which, shows(out))
 		}
 		if m := s.one(out, "a", MsgRequest); m.RequestTime <= time || m.ID == first {
 			t.Errorf("%v: want the others to ask anew, with a new timestamp and id, got %+v", which, m)
@@ -40,7 +40,7 @@ func TestR25_AtMostEightHandOversOnceOthersWait(t *testing.T) {
 	}
 }
 
-func TestR25_NoHandOverLaterThanAQuarterOfT(t *testing.T) {
+func TestR25_HandoffsEndAfterAQuarterOfTheTTL(t *testing.T) {
 	for _, test := range []struct {
 		wait Duration
 		want bool
@@ -52,7 +52,7 @@ func TestR25_NoHandOverLaterThanAQuarterOfT(t *testing.T) {
 		s.n.Unlock(s.now, 1)
 		s.take()
 		if s.acquired(2) != test.want {
-			t.Errorf("%d after others were known to wait: want a local hand-over %v", test.wait, test.want)
+			t.Errorf("%d after others were known to wait: want a local handoff %v", test.wait, test.want)
 		}
 	}
 }
@@ -159,7 +159,7 @@ func TestR26_TryLockBehindALocalCaller(t *testing.T) {
 }
 
 // If the caller that started a request cancels, the next local caller inherits the request.
-func TestLocalCallerTakesOverTheRequest(t *testing.T) {
+func TestLocalCallerInheritsTheRequest(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{Label: "one"})
 	id := s.id()
@@ -185,7 +185,7 @@ func TestLocalCallerTakesOverTheRequest(t *testing.T) {
 
 // A failure distinguishes a busy lock from a missing quorum, and names the holder or the
 // unreachable members.
-func TestFactsOfACallThatGivesUp(t *testing.T) {
+func TestCanceledCallReportsWhyItWaited(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{Watch: true})
 	s.answer("b", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y", OwnerHolds: true, Ahead: 2})
@@ -222,7 +222,7 @@ func TestR26_TryLockEndsByItself(t *testing.T) {
 
 // Members are notified of each local handoff, so a waiter learns which caller holds the lock and
 // for how long.
-func TestQueuedTellsTheCallerThatHolds(t *testing.T) {
+func TestQueuedNamesTheCallerThatHolds(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	busy := func(label string, atLeast, atMost Duration) {
 		t.Helper()
@@ -245,7 +245,7 @@ func TestQueuedTellsTheCallerThatHolds(t *testing.T) {
 	c.unlock("a", first)
 	c.mustAcquire("a", second)
 	if c.event("a", EventAcquired, first).ID != c.event("a", EventAcquired, second).ID {
-		t.Fatal("the lock was asked for anew: this test is of hand-overs")
+		t.Fatal("the lock was asked for anew: this test is of handoffs")
 	}
 	c.run(oneT / 8)
 	busy("second", 0, oneT/4)
@@ -255,7 +255,7 @@ func TestQueuedTellsTheCallerThatHolds(t *testing.T) {
 
 // A TryLock soon learns that the lock is held, however long the lease TTL is. The retries to a
 // member that does not know the holder become less frequent.
-func TestR26_TryLockAsksAgainAfterPausesThatDouble(t *testing.T) {
+func TestR26_TryLockRetriesWithBackoff(t *testing.T) {
 	s := newClient(t, 3, func(c *Config) { c.LeaseTTL = 48 * Second })
 	s.ack("a", "b", "c")
 	s.lock(1, CallOptions{Try: true})
@@ -270,7 +270,7 @@ func TestR26_TryLockAsksAgainAfterPausesThatDouble(t *testing.T) {
 }
 
 // A TryLock repeats its Request to learn the current holder.
-func TestR26_TryLockAsksAgain(t *testing.T) {
+func TestR26_TryLockRetriesToLearnTheHolder(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.ack("a", "b", "c")
 	first := s.one(s.lock(1, CallOptions{Try: true}), "a", MsgRequest)

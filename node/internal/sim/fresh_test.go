@@ -1,0 +1,53 @@
+//go:build slow
+
+package sim
+
+import (
+	"flag"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+)
+
+var (
+	freshFlag = flag.Uint64("fresh", 300, "how many seeds TestFresh runs")
+	firstFlag = flag.Uint64("first", 0, "the first seed of TestFresh (default: derived from the time)")
+)
+
+// TestFresh runs new seeds, which it derives from the current time.
+func TestFresh(t *testing.T) {
+	first, count := *firstFlag, *freshFlag
+	if first == 0 {
+		first = uint64(time.Now().UnixMicro())
+	}
+	if underRace {
+		count = min(count, 20)
+	}
+	t.Logf("seeds %d to %d", first, first+count-1)
+	start := time.Now()
+	results := make([]*Result, count)
+	var next atomic.Uint64
+	var wg sync.WaitGroup
+	for range runtime.GOMAXPROCS(0) {
+		wg.Go(func() {
+			for i := next.Add(1) - 1; i < count; i = next.Add(1) - 1 {
+				o := FromSeed(first + i)
+				Profiles()[*profileFlag](&o)
+				if *profileFlag == "" {
+					Profiles()[[...]string{"", "", "lists", "clean", "cached"}[o.Seed%5]](&o)
+				}
+				results[i] = run(t, o)
+			}
+		})
+	}
+	wg.Wait()
+	var total Stats
+	for _, r := range results {
+		total.Add(r.Stats)
+	}
+	took := time.Since(start).Seconds()
+	t.Logf("%.0f cluster seconds a second, %.0f messages a second\n%v",
+		float64(total.Virtual)/1e9/took, float64(total.Messages)/took, total)
+}
