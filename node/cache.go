@@ -2,8 +2,7 @@ package node
 
 import "github.com/treequorum/dmutex/node/internal/mutant"
 
-// A node that takes a lock again and again keeps it between its callers. The request stays as it
-// is, without a lease, and its grants count as they always do. Members see no difference.
+// These constants bound lock caching (R51).
 const (
 	cacheAfter = 8    // A lock is cached after this many consecutive uncontended requests.
 	maxCached  = 64   // This bound keeps the cached locks of all clients below Limits.Locks.

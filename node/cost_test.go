@@ -13,8 +13,12 @@ func TestCost_UncontendedLockIsThreeMessagesAQuorumMember(t *testing.T) {
 		k      int
 	}{
 		// k is the length of a path, minus the requester.
-		{n: 3, k: 1}, {n: 7, k: 2}, {n: 15, k: 3},
-		{n: 3, client: true, k: 2}, {n: 7, client: true, k: 3}, {n: 15, client: true, k: 4},
+		{n: 3, k: 1},
+		{n: 7, k: 2},
+		{n: 15, k: 3},
+		{n: 3, client: true, k: 2},
+		{n: 7, client: true, k: 3},
+		{n: 15, client: true, k: 4},
 	} {
 		// Try leaves and the root.
 		for _, from := range []string{"a", "c", letters(test.n)[test.n/2]} {

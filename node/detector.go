@@ -147,7 +147,7 @@ func (n *Node) applyHint(p *peer, kind HintKind) {
 	case HintMismatch:
 		n.setMismatch(p, true)
 	case HintDead:
-		// Gossip can be wrong, so only the member's own answer or silence decides (R21).
+		// Gossip can be wrong, so only the member's own reply or silence decides (R21).
 		if !n.closed {
 			n.sendKeepAlive(p, n.heartbeat.askedMajority)
 		}

@@ -55,7 +55,6 @@ func (n *Node) advance(now Instant) {
 
 // The following methods route each timer to the role that set it.
 
-// What is due is done by the role that has set the timer.
 func (t *peerTimer) due(n *Node) { n.forgetLists(); n.checkPeers() }
 
 func (t *quarantineTimer) due(n *Node) { n.endQuarantine() }

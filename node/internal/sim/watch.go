@@ -61,7 +61,8 @@ func (o Options) Names() []string {
 func (o Options) isSpare(i int) bool { return i >= o.Members+max(0, o.Clients-o.Change.Spares) }
 
 func (o Options) nodeName(i int) string {
-	if o.isSpare(i) { // between those of the members, which get other ranks by it
+	// A spare's name sorts between the members' names, so adding it changes their ranks.
+	if o.isSpare(i) {
 		return fmt.Sprintf("m%02dx", o.Members+o.Clients-1-i)
 	}
 	if i >= o.Members {
