@@ -57,9 +57,6 @@ func TestRegressions(t *testing.T) {
 		o.Calls.Force = 0
 		run(t, o)
 	}
-	for seed := uint64(1); seed <= 30 && !underRace; seed++ {
-		run(t, FromSeed(seed))
-	}
 	for name, profile := range Profiles() {
 		for seed := uint64(1); seed <= 3; seed++ {
 			o := FromSeed(seed)
@@ -91,18 +88,4 @@ func BenchmarkRun(b *testing.B) {
 		virtual += float64(Run(FromSeed(uint64(i%100)+1), 0).Stats.Virtual) / 1e9
 	}
 	b.ReportMetric(virtual/b.Elapsed().Seconds(), "cluster-s/s")
-}
-
-// Forcing leases violates no guarantee, even if the Force is late or meets faults.
-func TestForce(t *testing.T) {
-	var total Stats
-	for seed := uint64(1); seed <= 40; seed++ {
-		o := FromSeed(seed)
-		o.Calls.Force = 0.5
-		total.Add(run(t, o).Stats)
-	}
-	if total.Rules[35] < 50 || total.Tokens == 0 {
-		t.Errorf("only %d forced leases and %d tokens: the test proves too little", total.Rules[35], total.Tokens)
-	}
-	t.Logf("%d of %d leases were forced", total.Rules[35], total.Acquired)
 }

@@ -51,3 +51,24 @@ func TestFresh(t *testing.T) {
 	t.Logf("%.0f cluster seconds a second, %.0f messages a second\n%v",
 		float64(total.Virtual)/1e9/took, float64(total.Messages)/took, total)
 }
+
+// TestFirstSeeds runs a fixed set of seeds, so that its result does not depend on the time.
+func TestFirstSeeds(t *testing.T) {
+	for seed := uint64(1); seed <= 30 && !underRace; seed++ {
+		run(t, FromSeed(seed))
+	}
+}
+
+// Forcing leases violates no guarantee, even if the Force is late or meets faults.
+func TestForce(t *testing.T) {
+	var total Stats
+	for seed := uint64(1); seed <= 40; seed++ {
+		o := FromSeed(seed)
+		o.Calls.Force = 0.5
+		total.Add(run(t, o).Stats)
+	}
+	if total.Rules[35] < 50 || total.Tokens == 0 {
+		t.Errorf("only %d forced leases and %d tokens: the test proves too little", total.Rules[35], total.Tokens)
+	}
+	t.Logf("%d of %d leases were forced", total.Rules[35], total.Acquired)
+}
