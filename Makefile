@@ -45,7 +45,7 @@ fuzz: ## each fuzz target for a minute, and 5000 seeds of the simulator
 	go test -tags slow ./node/internal/sim -run TestFresh -fresh 5000
 
 demo: ## seven processes hand a lock to each other
-	go run ./cmd/dmutex demo
+	go run ./cmd/dmutexlab demo
 
 $(NFPM): Makefile
 	GOBIN=$(CURDIR)/bin go install github.com/goreleaser/nfpm/v2/cmd/nfpm@$(NFPM_VERSION)

@@ -282,11 +282,11 @@ func TestForceUnlockRefuses(t *testing.T) {
 		w := newWorld(t, 1).startAll()
 		ctx := context.Background()
 		for what, call := range map[string]func() error{
-			"no name":               func() error { _, err := w.node(1).ForceUnlock(ctx, "", "", "x"); return err },
-			"no who":                func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "", ""); return err },
-			"a newline":             func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "", "a\nb"); return err },
-			"no hold":               func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "1.2", "x"); return err },
-			"an id":                 func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "a.2.3.4", "x"); return err },
+			"no name":   func() error { _, err := w.node(1).ForceUnlock(ctx, "", "", "x"); return err },
+			"no who":    func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "", ""); return err },
+			"a newline": func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "", "a\nb"); return err },
+			"no hold":   func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "1.2", "x"); return err },
+			"an id":     func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "a.2.3.4", "x"); return err },
 		} {
 			if err := call(); !errors.Is(err, ErrInvalidName) {
 				t.Errorf("%s: want ErrInvalidName, got %v", what, err)

@@ -29,7 +29,7 @@ func TestSlogGetsTheLinesOfItsLevel(t *testing.T) {
 		_ = n.Close(context.Background())
 		for line, want := range map[string]int{
 			`level=WARN msg="lock was lost" held=1s lease_id=\S+ lock=quiet node=n01 reason=overdue request_id=\S+\n`: 1,
-			`level=DEBUG .* lock=quiet`:             0,
+			`level=DEBUG .* lock=quiet`:                        0,
 			`level=DEBUG msg="released the lock" .* lock=loud`: 1,
 		} {
 			if got := len(regexp.MustCompile(line).FindAllString(log.String(), -1)); got != want {

@@ -13,7 +13,6 @@ import (
 
 	"go.uber.org/goleak"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
 	"github.com/treequorum/dmutex/dmutex/proxy"
 )
 
@@ -96,11 +95,6 @@ func closeAll(t testing.TB, nodes []*Node) {
 // though it listens on nothing.
 func TestTwoClientsOfOneName(t *testing.T) {
 	t.Parallel()
-	still.Try(t, twoClientsOfOneName)
-}
-
-func twoClientsOfOneName(t testing.TB) {
-	t.Helper()
 	nodes := startTCPWith(t, 3, func(c *Config) { c.LeaseTTL = 3 * time.Second })
 	defer closeAll(t, nodes)
 	start := func() *Node {

@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
@@ -120,54 +119,52 @@ func (v *versions) start(name string) *Node {
 // restarted with it one by one while locks are used.
 func TestVersionsMix(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
-		v := &versions{t: t, peers: freePeers(t, 3), later: map[string]bool{}, down: map[string]bool{"client": true}}
-		nodes := make(map[string]*Node)
-		for _, p := range v.peers {
-			v.down[p.Name] = true
-			nodes[p.Name] = v.start(p.Name)
-		}
-		ready := func() {
-			for name, n := range nodes {
-				eventually(t, name+" to be ready", func() bool {
-					for _, m := range n.Status().Members {
-						if m.State != status.StateUp || m.Vote != "tree" {
-							return false
-						}
-					}
-					return n.Ready() == nil
-				})
-				v.set(v.down, name, false)
-			}
-		}
-		nodes["client"] = v.start("client")
-		ready()
-		held, err := nodes["client"].Mutex("held", WithLongHold()).Lock(t.Context())
-		if err != nil {
-			t.Fatal(err)
-		}
-		passed, stop := load(t, nodes["client"])
-		for _, p := range v.peers {
-			v.set(v.down, p.Name, true)
-			if err := nodes[p.Name].Close(context.Background()); err != nil {
-				t.Error(err)
-			}
-			v.set(v.later, p.Name, true)
-			nodes[p.Name] = v.start(p.Name)
-			ready()
-			before := passed.Load()
-			eventually(t, "locks to go on", func() bool { return passed.Load() > before+10 })
-		}
-		stop()
-		if err := held.Unlock(); err != nil {
-			t.Errorf("the lock that was held all the time: %v", err)
-		}
+	v := &versions{t: t, peers: freePeers(t, 3), later: map[string]bool{}, down: map[string]bool{"client": true}}
+	nodes := make(map[string]*Node)
+	for _, p := range v.peers {
+		v.down[p.Name] = true
+		nodes[p.Name] = v.start(p.Name)
+	}
+	ready := func() {
 		for name, n := range nodes {
-			if s := snapshot(n).Transport; s.Unknown == 0 || s.DecodeErrors > 0 {
-				t.Errorf("%s dropped %d messages of unknown types and %d that it could not read, want some and none", name, s.Unknown, s.DecodeErrors)
-			}
+			eventually(t, name+" to be ready", func() bool {
+				for _, m := range n.Status().Members {
+					if m.State != status.StateUp || m.Vote != "tree" {
+						return false
+					}
+				}
+				return n.Ready() == nil
+			})
+			v.set(v.down, name, false)
 		}
-	})
+	}
+	nodes["client"] = v.start("client")
+	ready()
+	held, err := nodes["client"].Mutex("held", WithLongHold()).Lock(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	passed, stop := load(t, nodes["client"])
+	for _, p := range v.peers {
+		v.set(v.down, p.Name, true)
+		if err := nodes[p.Name].Close(context.Background()); err != nil {
+			t.Error(err)
+		}
+		v.set(v.later, p.Name, true)
+		nodes[p.Name] = v.start(p.Name)
+		ready()
+		before := passed.Load()
+		eventually(t, "locks to go on", func() bool { return passed.Load() > before+10 })
+	}
+	stop()
+	if err := held.Unlock(); err != nil {
+		t.Errorf("the lock that was held all the time: %v", err)
+	}
+	for name, n := range nodes {
+		if s := snapshot(n).Transport; s.Unknown == 0 || s.DecodeErrors > 0 {
+			t.Errorf("%s dropped %d messages of unknown types and %d that it could not read, want some and none", name, s.Unknown, s.DecodeErrors)
+		}
+	}
 }
 
 // load locks and unlocks until stop is called, or the test ends, and loses nothing.

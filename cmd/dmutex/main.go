@@ -1,5 +1,4 @@
-// Command dmutex runs a member of a lock cluster, runs commands under a lock,
-// and shows a cluster at work. See dmutex --help.
+// Command dmutex runs a member of a lock cluster, and runs commands under a lock. See dmutex --help.
 package main
 
 import (

@@ -3,17 +3,45 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"os"
+	"os/signal"
+	"syscall"
 
 	"github.com/spf13/cobra"
+
+	"github.com/treequorum/dmutex/cmd/internal/cli"
+	"github.com/treequorum/dmutex/cmd/internal/fleet"
 )
 
-// exitUsage is the exit status for a usage error (EX_USAGE in sysexits.h).
-const exitUsage = 64
+// Exit statuses.
+const (
+	exitFailure     = 1
+	exitUsage       = 64  // EX_USAGE in sysexits.h.
+	exitInterrupted = 130 // The status that shells report for SIGINT.
+)
 
-func main() { os.Exit(run(os.Args[1:], os.Stdout, os.Stderr)) }
+func main() {
+	if os.Getenv(fleet.ProgramVariable) != "" {
+		os.Exit(runAgent())
+	}
+	os.Exit(run(os.Args[1:], os.Stdout, os.Stderr))
+}
+
+// runAgent makes this executable behave as the dmutex program. The demo and chaos commands start
+// their agents this way, so they need no other program to be built.
+//
+// The fleet holds the agent's standard input open. The agent exits when the pipe closes, so that it
+// cannot outlive the fleet on systems that have no parent-death signal.
+func runAgent() int {
+	go func() {
+		_, _ = io.Copy(io.Discard, os.Stdin)
+		os.Exit(exitFailure)
+	}()
+	return cli.Main()
+}
 
 // run executes the command line and returns the exit status.
 func run(args []string, stdout, stderr io.Writer) int {
@@ -24,7 +52,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
-	root.AddCommand(newSimCommand(&status))
+	root.AddCommand(newDemoCommand(&status), newChaosCommand(&status), newSimCommand(&status))
 	root.SetArgs(args)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
@@ -33,4 +61,20 @@ func run(args []string, stdout, stderr io.Writer) int {
 		return exitUsage
 	}
 	return status
+}
+
+// runExperiment calls experiment with a context that SIGINT and SIGTERM cancel. It prints the
+// experiment's error, if any, and returns the exit status.
+func runExperiment(cmd *cobra.Command, experiment func(context.Context) error) int {
+	ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	err := experiment(ctx)
+	if err == nil {
+		return 0
+	}
+	fmt.Fprintln(cmd.ErrOrStderr(), "dmutexlab:", err)
+	if ctx.Err() != nil {
+		return exitInterrupted
+	}
+	return exitFailure
 }

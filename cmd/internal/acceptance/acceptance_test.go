@@ -21,7 +21,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/cli"
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 const (
@@ -67,7 +67,7 @@ func TestMain(m *testing.M) {
 func check(t *testing.T, f func(t testing.TB)) {
 	t.Helper()
 	t.Parallel()
-	still.Try(t, f)
+	stall.Try(t, f)
 }
 
 // expect prints what a test saw, and fails it unless that is as promised.
@@ -84,7 +84,7 @@ func expect(t testing.TB, ok bool, format string, args ...any) {
 func always(t testing.TB, ok bool, format string, args ...any) {
 	t.Helper()
 	if !ok {
-		still.Broken(t, "FAIL "+format, args...)
+		stall.Broken(t, "FAIL "+format, args...)
 		return
 	}
 	t.Logf("ok   "+format, args...)

@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/chaos"
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/chaos"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
 )
 
 // cut is what a holder and the next one saw of a cut.
@@ -34,7 +34,7 @@ func TestCutHolder(t *testing.T) {
 			t.Parallel()
 			var cuts []cut
 			for range *cutRuns {
-				still.Try(t, func(t testing.TB) {
+				stall.Try(t, func(t testing.TB) {
 					seen := cutHolder(t, func(from, to string) dmutextest.Link {
 						return dmutextest.Link{Cut: from == "n1" && way.out || to == "n1" && way.in}
 					})

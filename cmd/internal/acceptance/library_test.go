@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
 )
 
 // startNodes starts a cluster with the timings of a LAN within this process, over real sockets:
@@ -143,7 +143,7 @@ const callers = 1000
 // they are cancelled, and are served after healing. No other test runs beside it: it measures this
 // process.
 func TestBlocked(t *testing.T) {
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		c := startNodes(t, 3, 1)
 		const client = "c01"
 		c.Links().Isolate(client)

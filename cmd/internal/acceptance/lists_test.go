@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
 )
 
 // way is how an agent that runs gets a list.
@@ -18,7 +18,7 @@ type way func(s *site, list []string, name string)
 func alone(t *testing.T, f func(t testing.TB)) {
 	t.Helper()
 	needsHosts(t)
-	still.Try(t, f)
+	stall.Try(t, f)
 }
 
 func bothWays(t *testing.T, f func(t testing.TB, give way)) {

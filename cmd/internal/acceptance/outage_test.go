@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/chaos"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/chaos"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
 )
 
 // All links go down for a moment, as when a switch restarts, and whoever holds a lock keeps it.
@@ -58,7 +58,7 @@ func TestOutageEndsAtOnce(t *testing.T) {
 			hosts := startHosts(t)
 			var leases, commands []time.Duration
 			for range *cutRuns {
-				still.Try(t, func(t testing.TB) {
+				stall.Try(t, func(t testing.TB) {
 					lease, command := (&cluster{Fleet: hosts.Fleet, t: t}).firstLocks(down)
 					leases, commands = append(leases, lease), append(commands, command)
 					if max(lease, command) > 500*time.Millisecond {
@@ -103,7 +103,7 @@ func countLosses(t *testing.T, what string, run func(t testing.TB) losses) {
 	t.Helper()
 	var runs, leases, commands int
 	for range *cutRuns {
-		still.Try(t, func(t testing.TB) {
+		stall.Try(t, func(t testing.TB) {
 			lost := run(t)
 			if lost != (losses{}) {
 				t.Errorf("FAIL lost: %+v", lost)

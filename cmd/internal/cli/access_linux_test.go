@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 // secretFile writes a file that only this user can read.
@@ -84,7 +84,7 @@ func TestTokenOpensTheAPI(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			still.Try(t, func(t testing.TB) {
+			stall.Try(t, func(t testing.TB) {
 				for key, value := range test.env {
 					t.Setenv(key, value)
 				}

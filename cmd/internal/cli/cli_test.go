@@ -176,7 +176,7 @@ func TestAPIFlagWinsOverEnvironment(t *testing.T) {
 }
 
 func TestHelpShowsExamples(t *testing.T) {
-	for _, args := range [][]string{{"--help"}, {"agent", "--help"}, {"lock", "--help"}, {"demo", "--help"}, {"chaos", "--help"}, {"keygen", "--help"}, {}} {
+	for _, args := range [][]string{{"--help"}, {"agent", "--help"}, {"lock", "--help"}, {"keygen", "--help"}, {}} {
 		status, stdout, stderr := run(t, args...)
 		if status != exitOK || stderr != "" || !strings.Contains(stdout, "Examples:\n  dmutex ") {
 			t.Errorf("dmutex %q: status %d, %q, %q", args, status, stdout, stderr)

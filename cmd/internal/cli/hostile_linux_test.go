@@ -21,8 +21,8 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/api"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
 	"github.com/treequorum/dmutex/dmutex/proxy"
 )
 
@@ -71,7 +71,7 @@ func startDev(t testing.TB, log *logrus.Logger) string {
 // Names and labels that break logs are refused, and nothing of them reaches a log
 // as it is.
 func TestS16HostileNames(t *testing.T) {
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		for _, format := range []string{"text", "json"} {
 			var out buffer
 			log := newLogger(&agentConfig{logLevel: logrus.DebugLevel, logFormat: format}, &out)

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 // limitOpenFiles changes the soft limit of a running process.
@@ -43,7 +43,7 @@ func openConns(t testing.TB, address string, n int, text string) {
 
 func TestCallersCannotUseUpTheFileDescriptors(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		address := freeAddresses(t, 1)[0]
 		agent, _ := startAgent(t, "--dev", "--api", address, "--ttl", "1m")
 		limitOpenFiles(t, agent, 100)
@@ -72,7 +72,7 @@ func TestCallersCannotUseUpTheFileDescriptors(t *testing.T) {
 
 func TestPeerConnectionsCannotUseUpTheFileDescriptors(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		port := freeAddresses(t, 1)[0]
 		agent, address := startAgent(t, "--name", "a", "--peers", "a="+port, "--ttl", "200ms")
 		limitOpenFiles(t, agent, 100)
@@ -96,7 +96,7 @@ func TestPeerConnectionsCannotUseUpTheFileDescriptors(t *testing.T) {
 
 func TestAdviceFollowsFromTheError(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		agent, address := startAgent(t, "--name", "a", "--peers", "a="+freeAddresses(t, 1)[0], "--state", t.TempDir())
 		limitOpenFiles(t, agent, 3)
 		openConns(t, address, 1, "")

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 // The command is terminated by the local clock, whether the agent is killed or stopped.
@@ -15,7 +15,7 @@ func TestCommandEndsWithoutItsAgent(t *testing.T) {
 	for name, sig := range map[string]syscall.Signal{"killed": syscall.SIGKILL, "stopped": syscall.SIGSTOP} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			still.Try(t, func(t testing.TB) {
+			stall.Try(t, func(t testing.TB) {
 				agent, api := startAgent(t, "--dev")
 				p := launch(t, api, "lock", "a", "--", "sh", "-c", "trap '' TERM; "+loop)
 				pid := p.number()
@@ -45,7 +45,7 @@ func TestKilledLockIsReleasedOnlyAfterAllProcessesAreDead(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			still.Try(t, func(t testing.TB) {
+			stall.Try(t, func(t testing.TB) {
 				agent, api := startAgent(t, "--dev")
 				for _, sig := range []syscall.Signal{0, syscall.SIGTERM} {
 					p := launch(t, api, append([]string{"lock", "a", "--"}, command...)...)
@@ -74,7 +74,7 @@ func TestKilledLockIsReleasedOnlyAfterAllProcessesAreDead(t *testing.T) {
 // The guard kills the command while "dmutex lock" is stopped.
 func TestStoppedLockKillsItsCommand(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		agent, api := startAgent(t, "--dev")
 		p := launch(t, api, "lock", "a", "--", "sh", "-c", "trap '' TERM; "+loop)
 		pid := p.number()
@@ -95,7 +95,7 @@ func TestStoppedLockKillsItsCommand(t *testing.T) {
 // the next holder.
 func TestForcedUnlockEndsASuspendedJob(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		_, address := startAgent(t, "--dev")
 		// The command uses exec, because a shell that is forking cannot be stopped until its child
 		// runs.
@@ -113,7 +113,7 @@ func TestForcedUnlockEndsASuspendedJob(t *testing.T) {
 // agent.
 func TestAgentWithoutStateTerminatesItsCommands(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		agent, api := startAgent(t, "--dev")
 		p := launch(t, api, "lock", "a", "--", "sh", "-c", `echo $$; read x`)
 		pid := p.number()
@@ -134,7 +134,7 @@ func TestAgentWithoutStateTerminatesItsCommands(t *testing.T) {
 
 func TestSecondSignalEndsTheAgentAtOnce(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		agent, api := startAgent(t, "--dev", "--ttl", "1m")
 		p := launch(t, api, "lock", "a", "--", "sh", "-c", "trap '' TERM; "+loop)
 		p.number()

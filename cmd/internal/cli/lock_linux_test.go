@@ -14,13 +14,13 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/freeport"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 const loop = `echo $$; while :; do sleep 0.02; done` // It prints its process ID and keeps running.
 
 func TestLockRunsACommand(t *testing.T) {
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		_, api := startAgent(t, "--dev")
 		t.Setenv("DMUTEX_TOKEN", "of an outer lock")
 		p := launch(t, api, "lock", "dns/example.com", "--", "sh", "-c", `echo "$DMUTEX_LOCK $DMUTEX_TOKEN"; cat; exit 7`)
@@ -49,7 +49,7 @@ func TestLockRunsACommand(t *testing.T) {
 
 func TestBusyLockFailsOrWaitsAsRequested(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		_, api := startAgent(t, "--dev")
 		holder := launch(t, api, "lock", "a", "--", "sh", "-c", `echo in; cat`)
 		holder.wantLine("in")
@@ -84,7 +84,7 @@ func TestBusyLockFailsOrWaitsAsRequested(t *testing.T) {
 // must die of the same signal as its command.
 func TestLockDiesAsItsCommand(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		_, api := startAgent(t, "--dev")
 		for _, sig := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT} {
 			p := launch(t, api, "lock", "a", "--try", "--", "sh", "-c", loop)
@@ -102,7 +102,7 @@ func TestLockDiesAsItsCommand(t *testing.T) {
 // This test must produce every exit status that the help text lists.
 func TestExitStatusesOfLock(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		agent, api := startAgent(t, "--dev")
 		nobody := freeAddresses(t, 1)[0]
 		holder := launch(t, api, "lock", "held", "--", "sh", "-c", "echo in; cat")
@@ -140,7 +140,7 @@ func TestExitStatusesOfLock(t *testing.T) {
 
 func TestLocksNeverOverlap(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		_, api := startAgent(t, "--dev")
 		inside := filepath.Join(t.TempDir(), "inside")
 		var all sync.WaitGroup
@@ -155,7 +155,7 @@ func TestLocksNeverOverlap(t *testing.T) {
 
 func TestLockWithoutACommand(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		_, api := startAgent(t, "--dev")
 		for name, end := range map[string]func(p *process){
 			"standard input": func(p *process) { _ = p.stdin.Close() },
@@ -174,7 +174,7 @@ func TestLockWithoutACommand(t *testing.T) {
 
 func TestLockWithoutAQuorumNamesTheMissingMembers(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		peers := freeAddresses(t, 3)
 		_, api := startAgent(t, "--peers", strings.Join(peers, ","), "--listen", peers[0])
 		for _, args := range [][]string{{"--try"}, {"--wait", "300ms"}} {
@@ -187,7 +187,7 @@ func TestLockWithoutAQuorumNamesTheMissingMembers(t *testing.T) {
 
 func TestGraceMustFitTheLease(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		_, api := startAgent(t, "--dev")
 		p := launch(t, api, "lock", "a", "--grace", (testTTL/4 + 1).String(), "--", "echo", "ran")
 		p.want(exitUsage)
@@ -198,7 +198,7 @@ func TestGraceMustFitTheLease(t *testing.T) {
 
 func TestNestedLockIsRefused(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		_, address := startAgent(t, "--dev")
 		exe, err := os.Executable()
 		if err != nil {
@@ -223,7 +223,7 @@ func TestNestedLockIsRefused(t *testing.T) {
 // A background process inherits DMUTEX_LOCKS, but may acquire the lock once that lease has ended.
 func TestBackgroundProcessMayLockAfterTheLeaseHasEnded(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		_, address := startAgent(t, "--dev")
 		exe, err := os.Executable()
 		if err != nil {

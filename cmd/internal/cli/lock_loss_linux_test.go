@@ -16,7 +16,7 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 // The agent fails after it has granted the lock, while the command is being registered.
@@ -24,7 +24,7 @@ func TestLockIsAcquiredAgainIfItWasLostBeforeTheCommandStarted(t *testing.T) {
 	for name, sig := range map[string]syscall.Signal{"stopped": syscall.SIGSTOP, "killed": syscall.SIGKILL} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			still.Try(t, func(t testing.TB) {
+			stall.Try(t, func(t testing.TB) {
 				agent, address := startAgent(t, "--dev", "--api", freeAddresses(t, 1)[0])
 				forward := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: address})
 				forward.ErrorHandler = func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) }
@@ -60,7 +60,7 @@ func TestLockIsAcquiredAgainIfItWasLostBeforeTheCommandStarted(t *testing.T) {
 // longer than the lease TTL to stop (systemd/systemd#20899).
 func TestDrainingAgentLetsACommandFinishStopping(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		agent, address := startAgent(t, "--dev", "--api", freeAddresses(t, 1)[0])
 		p := launch(t, address, "lock", "a", "--", "sh", "-c", `trap 'sleep 3; echo clean; exit' TERM; echo in; read x`)
 		p.wantLine("in")
@@ -75,7 +75,7 @@ func TestDrainingAgentLetsACommandFinishStopping(t *testing.T) {
 // The message names the original cause of the loss, not a later consequence.
 func TestLossMessageNamesTheCause(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		agent, address := startAgent(t, "--dev")
 		p := launch(t, address, "lock", "a", "--", "sh", "-c", loop)
 		p.number()
@@ -101,7 +101,7 @@ func TestLossMessageNamesTheCause(t *testing.T) {
 // the message does not blame the agent.
 func TestLateRenewalStillCountsAsALoss(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		f := startMembers(t, fleet.Config{Members: fleet.Names(3), Flags: func(string) []string { return []string{"--ttl", "3s"} }})
 		others := func(do func(name string) error) {
 			if err := errors.Join(do("n1"), do("n2")); err != nil {

@@ -11,14 +11,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 // A suspended waiter that is granted the lock must not block others. When it is continued, it
 // acquires the lock again if its wait has not ended.
 func TestSuspendedWaiterDoesNotBlockOthers(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		_, address := startAgent(t, "--dev")
 		holder := launch(t, address, "lock", "a", "--", "sh", "-c", `echo in; cat`)
 		holder.wantLine("in")
@@ -48,7 +48,7 @@ func TestSuspendedWaiterDoesNotBlockOthers(t *testing.T) {
 
 func TestLockGivesUpOnASilentPort(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		l, err := net.Listen("tcp", "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
@@ -67,7 +67,7 @@ func TestLockGivesUpOnASilentPort(t *testing.T) {
 // The agent hangs during a wait, before a wait, and during the check for a nested lock.
 func TestLimitedWaitEndsThoughTheAgentHangs(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		agent, address := startAgent(t, "--dev", "--ttl", "20s")
 		outer := launch(t, address, "lock", "a", "--", "sh", "-c", `echo in; read go; exec "$0" lock a --wait 1s -- true`, os.Args[0])
 		outer.wantLine("in")
@@ -91,7 +91,7 @@ func TestLimitedWaitEndsThoughTheAgentHangs(t *testing.T) {
 // A new cluster with a missing member grants locks but issues no tokens.
 func TestWaitForARequiredTokenIsLimited(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		peers := freeAddresses(t, 3)
 		var address string
 		for _, peer := range peers[:2] {
@@ -125,7 +125,7 @@ func TestWaitForARequiredTokenIsLimited(t *testing.T) {
 // restart takes.
 func TestLockWaitsForTheAgentToListen(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		address := freeAddresses(t, 1)[0]
 		began := time.Now()
 		p := launch(t, address, "lock", "a", "--try", "--", "true")

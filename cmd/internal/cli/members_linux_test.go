@@ -8,11 +8,11 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 func TestMembersShowsTheClusterWideView(t *testing.T) {
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		addrs := freeAddresses(t, 4)
 		keys := testKeys(t, 30, keygen.Node{Member: true, Name: "a"}, keygen.Node{Member: true, Name: "b"}, keygen.Node{Member: true, Name: "c"})
 		start := func(name, addrOfC string) (*process, string) {

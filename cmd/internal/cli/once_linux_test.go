@@ -6,12 +6,12 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 func TestOncePassesTheStatusOn(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		_, api := startAgent(t, "--dev")
 		for _, status := range []int{exitBusy, 3} { // it failed, so it runs again
 			p := launch(t, api, "lock", "a", "--once", "1h", "--", "sh", "-c", fmt.Sprintf("echo ran; exit %d", status))
@@ -52,7 +52,7 @@ func TestOncePassesTheStatusOn(t *testing.T) {
 // A job that handles a signal can exit with 0 before its work is complete (hashicorp/nomad#3691).
 func TestInterruptedJobDoesNotCountAsDone(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		_, api := startAgent(t, "--dev")
 		const job = "trap 'exit 0' TERM INT HUP USR1; echo started; while :; do sleep 0.05; done"
 		for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP} {

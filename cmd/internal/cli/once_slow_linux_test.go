@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 // cronLine is the command that the help of lock shows for cron, with these programs.
@@ -59,7 +59,7 @@ func cronRun(t testing.TB, line string, hosts *fleet.Fleet) string {
 // nothing is mailed. When it fails there, the next host runs it.
 func TestCronLineRunsOnce(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		exe, err := os.Executable()
 		if err != nil {
 			t.Fatal(err)
@@ -98,7 +98,7 @@ func TestCronLineRunsOnce(t *testing.T) {
 // A job runs while a majority is up, and says so when none is.
 func TestOnceNeedsAMajority(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		f := startMembers(t, fleet.Config{Members: fleet.Names(5)})
 		launch(t, f.API("n5"), "lock", "a", "--", "true").want(0)
 		kill(t, f, "n1", "n2")
@@ -119,7 +119,7 @@ func TestOnceNeedsAMajority(t *testing.T) {
 // itself is stopped, and when both are suspended.
 func TestMaxHoldEndsTheJob(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		_, api := startAgent(t, "--dev", "--ttl", "10s")
 		for _, stop := range []syscall.Signal{0, syscall.SIGSTOP, syscall.SIGTSTP} {
 			began := time.Now()
@@ -147,7 +147,7 @@ func TestMaxHoldEndsTheJob(t *testing.T) {
 // cron has nothing to mail until the wait is over, and then it says which lock is busy.
 func TestOnceWaitsInSilence(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		_, api := startAgent(t, "--dev")
 		holder := launch(t, api, "lock", "a:done", "--label", "looks around", "--", "sh", "-c", "echo in; cat")
 		holder.wantLine("in")

@@ -8,8 +8,8 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
 )
 
 func writePeers(t testing.TB, file, peers string) {
@@ -42,7 +42,7 @@ func TestHangUpTakesThePeers(t *testing.T) {
 
 // A member is taken off its own list: --check knows the state folder from the running agent.
 func TestFormerMemberStarts(t *testing.T) {
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		state, file := t.TempDir(), filepath.Join(t.TempDir(), "a.toml")
 		writePeers(t, file, "b=127.0.0.1:1,a="+freeAddresses(t, 1)[0])
 		p, address := startAgent(t, "--config", file, "--state", state)
@@ -72,7 +72,7 @@ func TestFormerMemberIsNotExposed(t *testing.T) {
 }
 
 func TestMemberThatHasLeftIsNeitherDownNorSilent(t *testing.T) {
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		state, addrs := t.TempDir(), freeAddresses(t, 3)
 		two := "a=" + addrs[0] + ",b=" + addrs[1]
 		three := two + ",c=" + addrs[2]

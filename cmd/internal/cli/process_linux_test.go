@@ -20,7 +20,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 func TestMain(m *testing.M) {
@@ -32,7 +32,7 @@ func TestMain(m *testing.M) {
 			_ = os.Unsetenv(name)
 		}
 	}
-	still.CatchIgnored()
+	stall.CatchIgnored()
 	os.Exit(m.Run())
 }
 
@@ -290,7 +290,7 @@ func startAgent(t testing.TB, args ...string) (*process, string) {
 		select {
 		case status := <-p.exit:
 			if text := p.stderr.String(); strings.Contains(text, "another process listens there") || strings.Contains(text, " is taken") {
-				still.Excuse(t, "a port that was free is taken: %s", text)
+				stall.Excuse(t, "a port that was free is taken: %s", text)
 			}
 			t.Fatalf("the agent ended with status %d: %s", status, p.stderr.String())
 		default:

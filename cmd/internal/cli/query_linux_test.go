@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
@@ -37,7 +37,7 @@ func shown(t testing.TB, addr string, args ...string) string {
 // the other in.
 func TestLookAndForce(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		logs := t.TempDir()
 		_, apis := startThree(t, logs)
 		victim := launch(t, apis[0], "lock", "nightly", "--label", "the victim", "--", "sh", "-c", `echo $DMUTEX_TOKEN; exec sleep 600`)
@@ -116,7 +116,7 @@ func TestLookAndForce(t *testing.T) {
 // what would be enough.
 func TestLookAtWhatIsBroken(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		f, apis := startThree(t, "")
 		if text := shown(t, apis[0], "tree", "nightly"); strings.Count(text, "[+] up") != 3 || !strings.Contains(text, "<- asked") {
 			t.Errorf("the tree is %s", text)
@@ -156,7 +156,7 @@ func TestLookAtWhatIsBroken(t *testing.T) {
 
 func TestLocksWithAPrefix(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		_, apis := startThree(t, t.TempDir())
 		for _, name := range []string{"down/www/a", "shutdown/db"} {
 			launch(t, apis[0], "lock", name, "--", "sh", "-c", `echo $DMUTEX_TOKEN; cat`).number()

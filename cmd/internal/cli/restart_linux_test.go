@@ -8,7 +8,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 // restartable starts an agent with a state directory, and a lease TTL that outlasts any restart.
@@ -27,7 +27,7 @@ func restartable(t testing.TB) (address string, restart func(meanwhile func())) 
 
 func TestCallersDoNotNoticeARestart(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		address, restart := restartable(t)
 		job := launch(t, address, "lock", "a", "--once", "1h", "--", "sh", "-c", "echo $$; exec cat")
 		pid := job.number()
@@ -54,7 +54,7 @@ func TestCallersDoNotNoticeARestart(t *testing.T) {
 
 func TestSuspendedJobOutlivesARestart(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		address, restart := restartable(t)
 		p := launchJob(t, address, "lock", "a", "--", "sh", "-c", "echo $$; exec sleep 60")
 		pid := p.number()
@@ -73,7 +73,7 @@ func TestSuspendedJobOutlivesARestart(t *testing.T) {
 
 func TestJobCleansUpBeforeACrashedDevAgentGrantsAgain(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		agent, address := startAgent(t, "--dev", "--api", freeAddresses(t, 1)[0])
 		mark := filepath.Join(t.TempDir(), "clean")
 		p := launch(t, address, "lock", "a", "--grace", "400ms", "--", "sh", "-c", `trap ': > "$0"; exit' TERM; echo in; read x`, mark)
@@ -113,7 +113,7 @@ func TestAgentUsesTheSavedAPIAddressOnlyWithoutAnAnswer(t *testing.T) {
 	t.Parallel()
 	// The resolver rejects a name with an empty label without contacting a name server.
 	for host, want := range map[string]string{"localhost": "127.0.0.1:", "no..answer": "127.0.0.2:"} {
-		still.Try(t, func(t testing.TB) {
+		stall.Try(t, func(t testing.TB) {
 			dir := t.TempDir()
 			saved := `{"` + host + `:0": ["127.0.0.2:0"]}`
 			if err := os.WriteFile(filepath.Join(dir, "api-address.json"), []byte(saved), 0o600); err != nil {

@@ -166,7 +166,22 @@ an agent on each machine, and "dmutex lock" runs a command while it holds a lock
 	agent, lock, locks, unlock := newAgentCommand(streams), newLockCommand(streams), newLocksCommand(streams), newUnlockCommand(streams)
 	completeSettings(agent)
 	completeLocks(lock, locks, unlock)
-	root.AddCommand(agent, lock, newKeygenCommand(streams), newDemoCommand(streams), newChaosCommand(streams), newManCommand(),
+	root.AddCommand(agent, lock, newKeygenCommand(streams), newManCommand(),
 		locks, newMembersCommand(streams), newTreeCommand(streams), newStatusCommand(streams), newEventsCommand(streams), unlock, newVersionCommand())
 	return root
+}
+
+// isTerminal reports whether w is a terminal. The null device is a character device too, so it is
+// excluded explicitly.
+func isTerminal(w io.Writer) bool {
+	f, ok := w.(*os.File)
+	if !ok {
+		return false
+	}
+	info, err := f.Stat()
+	if err != nil || info.Mode()&os.ModeCharDevice == 0 {
+		return false
+	}
+	null, err := os.Stat(os.DevNull)
+	return err != nil || !os.SameFile(info, null)
 }

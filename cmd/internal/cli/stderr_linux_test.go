@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 // launchUnread starts the program with a standard error whose reader has closed it.
@@ -86,7 +86,7 @@ func endWithin(t testing.TB, cmd *exec.Cmd, limit time.Duration) int {
 
 func TestLockSurvivesABrokenStandardError(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		agent, address := startAgent(t, "--dev")
 		status := func(ready string, f func(), args ...string) int {
 			cmd, out := launchUnread(t, address, args...)
@@ -115,7 +115,7 @@ func TestLockSurvivesABrokenStandardError(t *testing.T) {
 
 func TestAgentSurvivesABrokenStandardError(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		address := freeAddresses(t, 1)[0]
 		cmd, _ := launchUnread(t, "", "agent", "--dev", "--api", address, "--log-level", "debug")
 		for range 2 {
@@ -134,7 +134,7 @@ func TestAgentSurvivesABrokenStandardError(t *testing.T) {
 
 func TestAgentDoesNotWaitForTheReaderOfItsLog(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		address := freeAddresses(t, 1)[0]
 		agent, _ := launchBlocked(t, "", "agent", "--dev", "--api", address, "--log-level", "debug", "--ttl", testTTL.String())
 		eventually(t, "the agent listens", func() bool {
@@ -157,7 +157,7 @@ func TestAgentDoesNotWaitForTheReaderOfItsLog(t *testing.T) {
 // A waiter whose standard error blocks still handles signals and runs its command.
 func TestLockDoesNotWaitForTheReaderOfItsMessages(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		address := freeAddresses(t, 1)[0] // Without an agent, a waiter prints a message.
 		waiter, out := launchBlocked(t, address, "lock", "a", "--wait", "1h", "--", "echo", "ran")
 		other, _ := launchBlocked(t, address, "lock", "a", "--wait", "1h", "--", "echo", "ran")

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 // tlsCluster is three agents with keys, each with its folder in one directory.
@@ -88,7 +88,7 @@ func (c *tlsCluster) lockAll(when string) {
 
 // Keys of all kinds change while a command runs under a lock.
 func TestKeysChangeUnderAHeldLock(t *testing.T) {
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		c := startTLSCluster(t)
 		holder := launch(t, c.apis[0], "lock", "held", "--", "sh", "-c", "echo in; read x; echo out")
 		holder.wantLine("in")
@@ -130,7 +130,7 @@ func TestKeysChangeUnderAHeldLock(t *testing.T) {
 // A client has a certificate of its own; who has none of the
 // cluster's authority gets nothing, and the others go on.
 func TestOnlyThoseWithKeysGetLocks(t *testing.T) {
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		c := startTLSCluster(t)
 		_, api := startAgent(t, "--keys", filepath.Join(c.dir, "ops"), "--peers", c.peers)
 		launch(t, api, "lock", "nightly", "--", "true").want(exitOK)

@@ -8,7 +8,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest/chaos"
+	"github.com/treequorum/dmutex/cmd/internal/chaos"
 )
 
 // How a contender spends its time. It wants the lock again soon, so that the lock is always

@@ -92,7 +92,7 @@ func Run(ctx context.Context, cfg Config) (result *Result, err error) {
 	}
 	cluster := fmt.Sprintf("demo-%016x", rand.Uint64()) // so that two demos never mix
 	f, err := fleet.New(fleet.Config{
-		Members: fleet.Names(cfg.Nodes), Program: []string{self, "demo"}, // "demo agent" ends with this process
+		Members: fleet.Names(cfg.Nodes), Program: []string{self}, Env: []string{fleet.ProgramVariable + "=1"},
 		Lock: client.Options{Label: "demo", Brief: true}, Tokens: cfg.History != nil,
 		Flags: func(string) []string { return []string{"--profile", "local", "--cluster", cluster} },
 	})

@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/chaos"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/chaos"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 

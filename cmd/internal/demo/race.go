@@ -12,7 +12,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest/chaos"
+	"github.com/treequorum/dmutex/cmd/internal/chaos"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 

@@ -13,7 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest/chaos"
+	"github.com/treequorum/dmutex/cmd/internal/chaos"
 	historytest "github.com/treequorum/dmutex/dmutex/dmutextest/history"
 	"github.com/treequorum/dmutex/dmutex/status"
 )

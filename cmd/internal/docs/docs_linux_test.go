@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 // scriptTime is for a whole document; START.md says that it takes five minutes to read.
@@ -201,7 +201,7 @@ func testCommands(t *testing.T, bin string) {
 		}
 		t.Run(file, func(t *testing.T) {
 			t.Parallel()
-			still.Try(t, func(t testing.TB) { checkScript(t, bin, script) })
+			stall.Try(t, func(t testing.TB) { checkScript(t, bin, script) })
 		})
 	}
 }

@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 // clientNeeds lists, by info string, the command that runs a block of HTTP.md, and the programs that the block calls.
@@ -53,7 +53,7 @@ func testClients(t *testing.T, bin string) {
 			if info == "sh calls" {
 				check = checkCalls
 			}
-			still.Try(t, func(t testing.TB) { check(t, info, agents) })
+			stall.Try(t, func(t testing.TB) { check(t, info, agents) })
 		})
 	}
 }

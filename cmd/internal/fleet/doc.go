@@ -10,5 +10,5 @@
 //	status := p.Status()
 //
 // [Relays] and [Hosts] are networks that can be cut. On Linux a Fleet is a target of
-// package dmutextest/chaos, and its processes do not outlive this one, however it ends.
+// package cmd/internal/chaos, and its processes do not outlive this one, however it ends.
 package fleet

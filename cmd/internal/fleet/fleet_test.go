@@ -10,7 +10,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/cli"
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 func TestMain(m *testing.M) {
@@ -23,7 +23,7 @@ func TestMain(m *testing.M) {
 // A member that was killed is back under its name and address, and locks go on.
 func TestFleet(t *testing.T) {
 	t.Setenv("DMUTEX_CONFIG", "/there/is/no/such/file") // the settings of another agent
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		f := fleet.NewForTest(t, fleet.Config{
 			Members: fleet.Names(3), Others: []string{"client"},
 			Flags: func(name string) []string {

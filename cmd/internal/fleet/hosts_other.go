@@ -5,7 +5,7 @@ package fleet
 import (
 	"errors"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest/chaos"
+	"github.com/treequorum/dmutex/cmd/internal/chaos"
 )
 
 func newHosts(*Config) (network, error) {
@@ -14,5 +14,5 @@ func newHosts(*Config) (network, error) {
 
 // Target needs Linux: its signals, and what /proc says of processes.
 func (f *Fleet) Target() (chaos.Target, error) {
-	return nil, errors.New("it runs on Linux only; package dmutex/dmutextest/chaos runs everywhere")
+	return nil, errors.New("it runs on Linux only; package cmd/internal/chaos runs everywhere")
 }

@@ -9,8 +9,8 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/chaos"
 	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/chaos"
 )
 
 // releaseTime is how long an agent may take to confirm a release.

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"syscall"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest/chaos"
+	"github.com/treequorum/dmutex/cmd/internal/chaos"
 )
 
 // Target is the fleet as what chaos hurts.

@@ -11,14 +11,14 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 // The guard exits after the deadline, so that the agent sees that nothing is left. The continued
 // supervisor must report a loss, even if Config.Limit has passed in the meantime.
 func TestGuardKillsTheCommandOfAStoppedSupervisor(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		limit := Now() + 1500*time.Millisecond
 		s := start(t, subjectOptions{limit: limit}, "sh", "-c", `trap '' TERM; echo $$; while :; do sleep 0.01; done`)
 		g := s.group()
@@ -44,7 +44,7 @@ func TestGuardKillsTheCommandOfAStoppedSupervisor(t *testing.T) {
 // A stopped guard could not report that the command has exited.
 func TestStoppedGuardIsWoken(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		s := start(t, subjectOptions{}, "sh", "-c", `echo up; read line; exit 3`)
 		g := s.group()
 		s.wantLine("up")
@@ -63,7 +63,7 @@ func TestCommandDiesWithItsSupervisor(t *testing.T) {
 	for _, behind := range []bool{false, true} {
 		t.Run("behind the gate "+strconv.FormatBool(behind), func(t *testing.T) {
 			t.Parallel()
-			still.Try(t, func(t testing.TB) {
+			stall.Try(t, func(t testing.TB) {
 				s := start(t, subjectOptions{manual: behind}, "sh", "-c", `echo up; while :; do sleep 0.05; done`)
 				g := s.group()
 				if !behind {
@@ -84,7 +84,7 @@ func TestCommandDiesWithItsSupervisor(t *testing.T) {
 // in other groups and sessions. It exits last.
 func TestGuardKillsAllProcessesOfADeadSupervisor(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		exe, err := os.Executable()
 		if err != nil {
 			t.Fatal(err)
@@ -124,7 +124,7 @@ while :; do sleep 0.05; done`
 // Signals to the job or to all processes do not terminate the guard.
 func TestGuardOutlivesSignals(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		s := startCatcher(t, subjectOptions{}, "WINCH:4")
 		g := s.group()
 		for _, sig := range []syscall.Signal{
@@ -147,7 +147,7 @@ func TestGuardOutlivesSignals(t *testing.T) {
 // The kernel kills the command, and the supervisor kills the remaining processes.
 func TestSupervisorKillsAllProcessesOfADeadGuard(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		exe, err := os.Executable()
 		if err != nil {
 			t.Fatal(err)
@@ -174,7 +174,7 @@ while :; do sleep 0.05; done`)
 
 func TestStoppedGuardDoesNotDelayTermination(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		s := start(t, subjectOptions{}, "sh", "-c", `echo $$; while :; do sleep 0.05; done`)
 		pid := s.number()
 		guard := s.group().Guard

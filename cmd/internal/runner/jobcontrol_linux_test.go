@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 // startBehindAPipe starts the supervisor on a new terminal that is not its standard input.
@@ -58,7 +58,7 @@ func wantText(t testing.TB, r *bufio.Reader, want string) {
 // Programs prompt on /dev/tty if standard input is not a terminal.
 func TestCommandPromptsOnTheTerminalBehindAPipe(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		s, person := startBehindAPipe(t, "sh", "-c", `read x </dev/tty; echo "got $x"; exit 3`)
 		write(t, person, "hello\n")
 		s.wantLine("got hello")
@@ -71,7 +71,7 @@ func TestCommandPromptsOnTheTerminalBehindAPipe(t *testing.T) {
 // ssh and sudo stop themselves for the terminal a moment after their group has stopped.
 func TestLateStopForTheTerminalIsSeen(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		s, person := startBehindAPipe(t, "sh", "-c", `read x </dev/tty; sh -c 'kill -TTIN $$; echo on'; exit 3`)
 		write(t, person, "hello\n")
 		s.wantLine("on")
@@ -83,7 +83,7 @@ func TestSignalsEndAStoppedCommand(t *testing.T) {
 	for _, sig := range []syscall.Signal{unix.SIGTERM, unix.SIGHUP, unix.SIGINT, unix.SIGQUIT} {
 		t.Run(unix.SignalName(sig), func(t *testing.T) {
 			t.Parallel()
-			still.Try(t, func(t testing.TB) {
+			stall.Try(t, func(t testing.TB) {
 				s := start(t, subjectOptions{}, "sh", "-c", `echo $$; kill -STOP $$; read x`)
 				pid := s.number()
 				eventually(t, "the command has stopped", func() bool { return stateOf(pid) == 'T' })
@@ -101,7 +101,7 @@ func TestPagerHasTheTerminal(t *testing.T) {
 	for name, ask := range map[string]string{"from the start": "", "after the command": "read x </dev/tty; "} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			still.Try(t, func(t testing.TB) {
+			stall.Try(t, func(t testing.TB) {
 				end := t.TempDir() + "/end"
 				s, person, pager := startJob(t, subjectOptions{}, `"$@" | { read up; read key </dev/tty; echo "pager got $key" >&5; cat; }`,
 					"sh", "-c", ask+"echo up; "+waitForFile, end)
@@ -122,7 +122,7 @@ func TestPagerHasTheTerminal(t *testing.T) {
 // Ctrl-C also reaches a command that does not have the terminal.
 func TestInterruptKeyReachesAPipeline(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		s, person, _ := startJob(t, subjectOptions{}.catcher(t), `"$@" | (trap "" INT; cat)`, os.Args[0], "INT:7")
 		s.wantLine("up")
 		write(t, person, "\x03")
@@ -135,7 +135,7 @@ func TestInterruptKeyReachesAPipeline(t *testing.T) {
 // holds the lock.
 func TestOrphanedJobThatWantsTheTerminalEnds(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		for _, command := range []string{`read x </dev/tty`, `trap "" HUP; while :; do read x </dev/tty; done`} {
 			s, _, _ := startJob(t, subjectOptions{}, `("$@" &); read y`, "sh", "-c", command)
 			if o := s.result(); o.status != 129 && o.status != 137 {
@@ -156,7 +156,7 @@ func TestInterruptKeyEndsAScript(t *testing.T) {
 		} {
 			t.Run(shell+" "+test.name, func(t *testing.T) {
 				t.Parallel()
-				still.Try(t, func(t testing.TB) {
+				stall.Try(t, func(t testing.TB) {
 					r, w := pipe(t)
 					s, person := startAtTerminal(t, subjectOptions{
 						prefix: []string{shell, "-c", `"$@" ` + test.input + `; echo "status $?" >&5`, shell}, extra: []*os.File{w},
@@ -175,7 +175,7 @@ func TestInterruptKeyEndsAScript(t *testing.T) {
 // last deadline has not passed.
 func TestLossWhileSuspendedIsSeenFirst(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		s := startCatcher(t, subjectOptions{attr: &syscall.SysProcAttr{Setpgid: true}}, "CONT")
 		s.signal(unix.SIGTSTP)
 		eventually(t, "the program has stopped", func() bool { return stateOf(s.cmd.Process.Pid) == 'T' })
@@ -192,7 +192,7 @@ func TestLossWhileSuspendedIsSeenFirst(t *testing.T) {
 // one SIGCONT.
 func TestContinuedCommandIsContinuedOnce(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		s := startCatcher(t, subjectOptions{attr: &syscall.SysProcAttr{Setpgid: true}}, "CONT", "WINCH:4")
 		s.signal(unix.SIGTSTP)
 		eventually(t, "the program has stopped", func() bool { return stateOf(s.cmd.Process.Pid) == 'T' })

@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 // A supervisor receives signals and reaps all of its children, so it cannot run inside the test
@@ -43,7 +43,7 @@ func TestMain(m *testing.M) {
 	mode := os.Getenv(modeVariable)
 	switch mode {
 	case "":
-		still.CatchIgnored()
+		stall.CatchIgnored()
 		os.Exit(m.Run())
 	case modeRun:
 		os.Exit(programRun())

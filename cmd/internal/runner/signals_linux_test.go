@@ -6,7 +6,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 func TestSignalsReachTheCommand(t *testing.T) {
@@ -16,7 +16,7 @@ func TestSignalsReachTheCommand(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			still.Try(t, func(t testing.TB) {
+			stall.Try(t, func(t testing.TB) {
 				s := startCatcher(t, subjectOptions{}, name+":9")
 				s.signal(sig)
 				s.wantLine(name)
@@ -35,7 +35,7 @@ func TestSignalToAllArrivesOnce(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			still.Try(t, func(t testing.TB) {
+			stall.Try(t, func(t testing.TB) {
 				s := start(t, subjectOptions{}.catcher(t), args...)
 				s.wantLine("up")
 				g := s.group()
@@ -61,7 +61,7 @@ func TestSignalToAllArrivesOnce(t *testing.T) {
 // startup, and so forgets that they were ignored.
 func TestIgnoredSignalsStayIgnored(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		ignoring := []string{"sh", "-c", `trap "" HUP INT; exec "$@"`, "sh"}
 		start(t, subjectOptions{prefix: ignoring}, "grep", "SigIgn", "/proc/self/status").wantLine("SigIgn:\t0000000000000003")
 	})
@@ -73,14 +73,14 @@ func TestBlockedSignalStaysBlocked(t *testing.T) {
 	if err := exec.Command(block[0], block[1], "true").Run(); err != nil {
 		t.Skip("env cannot block signals here")
 	}
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		start(t, subjectOptions{prefix: block}, "grep", "SigBlk", "/proc/self/status").wantLine("SigBlk:\t0000000000000200")
 	})
 }
 
 func TestIgnoredHangupStaysIgnored(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		s := startCatcher(t, subjectOptions{prefix: []string{"nohup"}}, "WINCH:4")
 		s.signal(syscall.SIGHUP)
 		s.signal(syscall.SIGWINCH) // A forwarded SIGHUP would arrive before this signal.

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 func TestStatusIsThatOfTheCommand(t *testing.T) {
@@ -42,7 +42,7 @@ func TestStatusIsThatOfTheCommand(t *testing.T) {
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			still.Try(t, func(t testing.TB) {
+			stall.Try(t, func(t testing.TB) {
 				start(t, subjectOptions{}, test.args...).want(test.want, false)
 			})
 		})
@@ -51,7 +51,7 @@ func TestStatusIsThatOfTheCommand(t *testing.T) {
 
 func TestStreamsAndDescriptorsPass(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		r, w := pipe(t)
 		s := start(t, subjectOptions{extra: []*os.File{w}}, "sh", "-c", `read x; echo "got $x"; echo fd >&5; ls /proc/self/fd | wc -l`)
 		_ = w.Close()
@@ -78,7 +78,7 @@ func TestStreamsAndDescriptorsPass(t *testing.T) {
 // The command receives SIGTERM two grace periods before the deadline, and no SIGKILL if it exits.
 func TestCommandGetsTermInTime(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		s := startCatcher(t, subjectOptions{grace: 500 * time.Millisecond}, "TERM:0")
 		deadline := Now() + 1500*time.Millisecond
 		s.setDeadline(deadline)
@@ -94,7 +94,7 @@ func TestCommandGetsTermInTime(t *testing.T) {
 // outside its group.
 func TestStubbornCommandIsKilledBeforeTheDeadline(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		exe, err := os.Executable()
 		if err != nil {
 			t.Fatal(err)
@@ -129,7 +129,7 @@ while :; do sleep 0.05; done`
 // The supervisor waits for a grandchild that outlives the command.
 func TestGrandchildIsWaitedForWhenTheLockIsLost(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		s := start(t, subjectOptions{grace: 400 * time.Millisecond}, "sh", "-c", `(trap '' TERM; echo up; while :; do sleep 0.05; done) & wait`)
 		s.wantLine("up")
 		g := s.group()
@@ -144,7 +144,7 @@ func TestGrandchildIsWaitedForWhenTheLockIsLost(t *testing.T) {
 
 func TestBackgroundProcessesOutliveANormalExit(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		s := start(t, subjectOptions{}, "sh", "-c", `sleep 100 >/dev/null 2>&1 & echo $!; exit 6`)
 		pid := s.number()
 		s.want(6, false)
@@ -158,7 +158,7 @@ func TestBackgroundProcessesOutliveANormalExit(t *testing.T) {
 // If a signal kills the command, its descendants are terminated, even those outside its group.
 func TestSignaledCommandLeavesNothing(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		exe, err := os.Executable()
 		if err != nil {
 			t.Fatal(err)
@@ -180,7 +180,7 @@ while :; do sleep 0.05; done`)
 
 func TestRenewalsKeepTheCommandRunning(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		const lease = 1500 * time.Millisecond
 		s := start(t, subjectOptions{lease: lease, grace: 100 * time.Millisecond}, "sh", "-c", `read x; exit 4`)
 		began := Now()
@@ -198,7 +198,7 @@ func TestRenewalsKeepTheCommandRunning(t *testing.T) {
 // A renewal does not cancel a termination that has begun.
 func TestRenewalAfterTermComesTooLate(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		const grace = 500 * time.Millisecond
 		s := startCatcher(t, subjectOptions{grace: grace}, "TERM")
 		deadline := Now() + 1500*time.Millisecond
@@ -213,7 +213,7 @@ func TestRenewalAfterTermComesTooLate(t *testing.T) {
 
 func TestLossKillsAtOnce(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		s := startCatcher(t, subjectOptions{}, "TERM")
 		s.send("lost")
 		s.want(0, true)
@@ -222,7 +222,7 @@ func TestLossKillsAtOnce(t *testing.T) {
 
 func TestDrainSendsTermFirst(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		s := startCatcher(t, subjectOptions{}, "TERM:3")
 		s.send("closing")
 		s.wantLine("TERM")
@@ -232,7 +232,7 @@ func TestDrainSendsTermFirst(t *testing.T) {
 
 func TestDrainKillsByTheDeadline(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		s := startCatcher(t, subjectOptions{}, "TERM")
 		deadline := Now() + 1500*time.Millisecond
 		s.setDeadline(deadline)
@@ -246,7 +246,7 @@ func TestDrainKillsByTheDeadline(t *testing.T) {
 
 func TestStoppedCommandIsKilled(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		s := start(t, subjectOptions{}, "sh", "-c", `echo $$; kill -STOP $$; exit 1`)
 		pid := s.number()
 		eventually(t, "the command has stopped itself", func() bool { return stateOf(pid) == 'T' })
@@ -261,7 +261,7 @@ func TestStoppedCommandIsKilled(t *testing.T) {
 // A stopped command is continued, so that it can handle SIGTERM.
 func TestStoppedCommandSeesTerm(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		s := startCatcher(t, subjectOptions{}, "TERM:0")
 		g := s.group()
 		if err := syscall.Kill(g.ID, syscall.SIGSTOP); err != nil {
@@ -276,7 +276,7 @@ func TestStoppedCommandSeesTerm(t *testing.T) {
 
 func TestCommandWaitsForItsRegistration(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		s := start(t, subjectOptions{manual: true}, "sh", "-c", `echo $$`)
 		g := s.group()
 		cmdline, err := os.ReadFile("/proc/" + strconv.Itoa(g.ID) + "/cmdline")
@@ -296,7 +296,7 @@ func TestCommandWaitsForItsRegistration(t *testing.T) {
 
 func TestFailedRegistrationRunsNothing(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		s := start(t, subjectOptions{manual: true}, "echo", "ran")
 		s.group()
 		s.send("refuse")
@@ -312,7 +312,7 @@ func TestFailedRegistrationRunsNothing(t *testing.T) {
 // An unresponsive agent must not delay the termination.
 func TestLossBeforeTheRegistrationRunsNothing(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		s := start(t, subjectOptions{manual: true, lease: 3 * time.Second}, "echo", "ran")
 		s.group()
 		s.want(0, true)

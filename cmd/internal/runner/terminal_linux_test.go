@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 // openTerminal returns both ends of a new terminal without echo.
@@ -66,7 +66,7 @@ func write(t testing.TB, w io.Writer, text string) {
 
 func TestCommandReadsTheTerminal(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		s, person := startAtTerminal(t, subjectOptions{}, "sh", "-c", `read x; echo "got $x"; exit 3`)
 		write(t, person, "hello\n")
 		s.wantLine("got hello")
@@ -79,7 +79,7 @@ func TestCommandReadsTheTerminal(t *testing.T) {
 // The shell would report a stopped job if the command read the terminal from the background.
 func TestCommandReadsTheTerminalOfAShell(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		if _, err := exec.LookPath("bash"); err != nil {
 			t.Skip("no shell with job control here")
 		}
@@ -100,7 +100,7 @@ func TestCommandReadsTheTerminalOfAShell(t *testing.T) {
 
 func TestInterruptKeyReachesTheCommandOnce(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		s, person := startAtTerminal(t, subjectOptions{}.catcher(t), os.Args[0], "INT", "QUIT:7")
 		s.wantLine("up")
 		write(t, person, "\x03")
@@ -120,7 +120,7 @@ func TestStopKeyAndForeground(t *testing.T) {
 	for _, renewed := range []bool{true, false} {
 		t.Run(fmt.Sprintf("renewed %v", renewed), func(t *testing.T) {
 			t.Parallel()
-			still.Try(t, func(t testing.TB) {
+			stall.Try(t, func(t testing.TB) {
 				script := `"$@"; echo "shell $?" >&5; read y; fg >/dev/null; echo "shell $?" >&5`
 				shellRead, shellWrite := pipe(t)
 				o := subjectOptions{
@@ -167,7 +167,7 @@ func TestStopKeyAndForeground(t *testing.T) {
 
 func TestBackgroundJobLeavesTheTerminalAlone(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		if _, err := exec.LookPath("bash"); err != nil {
 			t.Skip("no shell with job control here")
 		}
@@ -192,7 +192,7 @@ func TestBackgroundJobLeavesTheTerminalAlone(t *testing.T) {
 // Without a shell that could continue the job, Ctrl-Z must not suspend it.
 func TestStopKeyWithoutAShell(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		s, person := startAtTerminal(t, subjectOptions{}.catcher(t), os.Args[0], "CONT", "read")
 		s.wantLine("up")
 		write(t, person, "\x1a")

@@ -13,7 +13,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/cli"
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 // promised is how long the page may take to show what has happened.
@@ -119,7 +119,7 @@ func within(t testing.TB, p *tab, what string, change func(), shows func() strin
 // What happens to a cluster of real agents shows within 2 s: the holder changes, a member is
 // killed, the majority is killed, the page's own agent stands still and is killed.
 func TestPageOfAgents(t *testing.T) {
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		browser := startBrowser(t)
 		f := startAgents(t, "a", "b", "c")
 		p := open(t, browser, "http://"+f.API("c")+"/ui#lock=nightly", wide, high)
@@ -201,7 +201,7 @@ func testKilled(t testing.TB, p *tab, f *agents) {
 // With -update, writes the pictures in docs: seven real agents, a holder, waiters and a member
 // that was killed.
 func TestScreenshot(t *testing.T) {
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		if !*update {
 			t.Skip("go test ./cmd/internal/ui -run TestScreenshot -update writes docs/ui.png and docs/ui-dark.png")
 		}

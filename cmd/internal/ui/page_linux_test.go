@@ -10,7 +10,7 @@ import (
 	"github.com/chromedp/chromedp"
 	"github.com/chromedp/chromedp/kb"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
@@ -34,7 +34,7 @@ func TestPage(t *testing.T) {
 		"narrow": testNarrow, "address": testAddress, "accessible": testAccessible, "change": testChange,
 	} {
 		t.Run(name, func(t *testing.T) {
-			still.Try(t, func(t testing.TB) {
+			stall.Try(t, func(t testing.TB) {
 				test(t, browser)
 			})
 		})

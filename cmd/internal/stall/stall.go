@@ -1,7 +1,7 @@
-// Package still tells a machine that stands still for a moment from code that is late.
+// Package stall tells a machine that stands still for a moment from code that is late.
 // Leases go by real time: on a busy machine a lock may be lost, and a command may end
 // late, without anybody's fault.
-package still
+package stall
 
 import (
 	"fmt"

@@ -1,4 +1,4 @@
-package demo_test
+package main
 
 import (
 	"bufio"
@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 // childrenOf lists the live children of pid.
@@ -53,7 +53,7 @@ func TestProgramLeavesNothingBehind(t *testing.T) {
 	}{{syscall.SIGINT, 130}, {syscall.SIGTERM, 130}, {syscall.SIGKILL, -1}} {
 		t.Run(tc.sig.String(), func(t *testing.T) {
 			t.Parallel()
-			still.Try(t, func(t testing.TB) {
+			stall.Try(t, func(t testing.TB) {
 				cmd := program(t, "demo", "--nodes", "3", "--for", "60s")
 				cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 				out, err := cmd.StdoutPipe()

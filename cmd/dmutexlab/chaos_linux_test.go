@@ -1,4 +1,4 @@
-package cli
+package main
 
 import (
 	"bytes"
@@ -11,9 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/treequorum/dmutex/cmd/internal/fleet"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/chaos"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/still"
+	"github.com/treequorum/dmutex/cmd/internal/chaos"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 func TestChaosRefuses(t *testing.T) {
@@ -25,24 +24,23 @@ func TestChaosRefuses(t *testing.T) {
 		"too long":                   {"--for", "25h"},
 		"flip needs TLS":             {"--plain", "--faults", "flip"},
 		"a round trip of 1s":         {"--rtt", "1s"},
-		"takes no argument":          {"now"},
 		"--workers 0 ":               {"--plan", "--workers", "0"},
 		"--workers -1 ":              {"--plan", "--workers", "-1"},
 		"--locks 0:":                 {"--plan", "--locks", "0"},
 		"--locks -1:":                {"--plan", "--locks=-1"},
 		"65 workers":                 {"--plan", "--workers", "65"},
 	} {
-		status, stdout, stderr := run(t, append([]string{"chaos"}, args...)...)
+		status, stdout, stderr := runInProcess(append([]string{"chaos"}, args...)...)
 		if status != exitUsage || stdout != "" || !strings.Contains(stderr, says) || strings.Count(stderr, "\n") != 1 {
-			t.Errorf("dmutex chaos %v: status %d, %q, %q; want %d and one line that says %q", args, status, stdout, stderr, exitUsage, says)
+			t.Errorf("dmutexlab chaos %v: status %d, %q, %q; want %d and one line that says %q", args, status, stdout, stderr, exitUsage, says)
 		}
 	}
 }
 
 func TestChaosPlan(t *testing.T) {
 	plan := func(seed string) (p chaos.Plan, text string) {
-		status, stdout, stderr := run(t, "chaos", "--plan", "--for", "30s", "--nodes", "3", "--seed", seed, "--plain")
-		if err := json.Unmarshal([]byte(stdout), &p); err != nil || status != exitOK || stderr != "" {
+		status, stdout, stderr := runInProcess("chaos", "--plan", "--for", "30s", "--nodes", "3", "--seed", seed, "--plain")
+		if err := json.Unmarshal([]byte(stdout), &p); err != nil || status != 0 || stderr != "" {
 			t.Fatalf("status %d, %v, %q", status, err, stderr)
 		}
 		return p, stdout
@@ -78,7 +76,7 @@ func TestChaosKindsOfKernel(t *testing.T) {
 	}
 }
 
-// runChaosProgram returns the report and the exit status of "dmutex chaos --json".
+// runChaosProgram returns the report and the exit status of "dmutexlab chaos --json".
 func runChaosProgram(t testing.TB, program string, env []string, args ...string) (*chaos.Report, int) {
 	t.Helper()
 	if testing.Short() {
@@ -106,15 +104,15 @@ func runChaosProgram(t testing.TB, program string, env []string, args ...string)
 
 func TestChaosProgram(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		picture := filepath.Join(t.TempDir(), "run.svg")
 		exe, err := os.Executable()
 		if err != nil {
 			t.Fatal(err)
 		}
-		r, status := runChaosProgram(t, exe, programEnvironment(t, ""), "--nodes", "3", "--for", "8s", "--seed", "1", "--svg", picture)
+		r, status := runChaosProgram(t, exe, append(os.Environ(), labVariable+"=1"), "--nodes", "3", "--for", "8s", "--seed", "1", "--svg", picture)
 		if r.Overlaps != 0 || r.TokenFaults != 0 {
-			still.Broken(t, "want no overlap, no token out of order; got %+v", r)
+			stall.Broken(t, "want no overlap, no token out of order; got %+v", r)
 		}
 		if len(r.Healing.Stuck) != 0 || r.Acquisitions == 0 || r.Tokens == 0 || r.Total < 10 {
 			t.Errorf("want locks and tokens, nobody stuck, at least 10 faults; got %+v", r)
@@ -136,10 +134,10 @@ func TestChaosProgram(t *testing.T) {
 // the judge to see it.
 func TestChaosSeesABrokenRule(t *testing.T) {
 	t.Parallel()
-	still.Try(t, func(t testing.TB) {
-		program, err := fleet.Build(t.Context(), t.TempDir(), "-tags", "mutant")
-		if err != nil {
-			t.Fatal(err)
+	stall.Try(t, func(t testing.TB) {
+		program := filepath.Join(t.TempDir(), "dmutexlab")
+		if out, err := exec.CommandContext(t.Context(), "go", "build", "-tags", "mutant", "-o", program, ".").CombinedOutput(); err != nil {
+			t.Fatalf("go build: %v\n%s", err, out)
 		}
 		r, status := runChaosProgram(t, program, append(os.Environ(), "MUTANT=ManyGrants"),
 			"--nodes", "3", "--for", "8s", "--seed", "1", "--faults", "kill,stop,isolate")

@@ -1,4 +1,4 @@
-package cli
+package main
 
 import (
 	"bytes"
@@ -9,20 +9,18 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
-	"os/signal"
 	"path/filepath"
 	"slices"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/treequorum/dmutex/cmd/internal/chaos"
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/dmutextest/chaos"
 )
 
 // Defaults and limits of chaos.
@@ -33,7 +31,7 @@ const (
 	maxChaosNodes = 15
 )
 
-// chaosRun runs package dmutextest/chaos on agents, as the flags of "dmutex chaos" say.
+// chaosRun runs package cmd/internal/chaos on agents, as the flags of "dmutexlab chaos" say.
 type chaosRun struct {
 	nodes   int
 	span    time.Duration
@@ -53,8 +51,8 @@ type chaosRun struct {
 	flags   *pflag.FlagSet
 }
 
-func newChaosCommand(streams Streams) *cobra.Command {
-	c := chaosRun{out: streams.Out}
+func newChaosCommand(status *int) *cobra.Command {
+	var c chaosRun
 	cmd := &cobra.Command{
 		Use:   "chaos",
 		Short: "Hurt a cluster of real processes, and judge whether its locks hold",
@@ -75,20 +73,15 @@ it does after a restart. The exit status is 0 then, 1 when not, 130 when interru
   isolate deaf mute cut one-way split bridge         the network is cut
   slow throttle loss break ripple                    the network is bad
   flip                                               and turns bits over`,
-		Example: `  dmutex chaos
-  dmutex chaos --for 10m --nodes 15 --seed 1 --svg run.svg
-  dmutex chaos --faults kill,stop --json | jq .overlaps`,
-		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) > 0 {
-				return usageErrorf("chaos takes no argument, got %q", args[0])
-			}
-			return nil
-		},
+		Example: `  dmutexlab chaos
+  dmutexlab chaos --for 10m --nodes 15 --seed 1 --svg run.svg
+  dmutexlab chaos --faults kill,stop --json | jq .overlaps`,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !cmd.Flags().Changed("seed") {
 				c.seed = uint64(rand.Uint32()) // short enough to type again
 			}
-			return c.run(cmd.Context())
+			return c.run(cmd, status)
 		},
 	}
 	flags := cmd.Flags()
@@ -113,32 +106,28 @@ it does after a restart. The exit status is 0 then, 1 when not, 130 when interru
 
 // run blocks until the run is over, which SIGINT and SIGTERM end, and leaves no process
 // behind.
-func (c *chaosRun) run(ctx context.Context) error {
+func (c *chaosRun) run(cmd *cobra.Command, status *int) error {
+	c.out = cmd.OutOrStdout()
 	options, plan, err := c.options()
 	if err != nil {
-		return usageErrorf("%w", err)
+		return err
 	}
 	if c.plan {
 		return c.printJSON(plan)
 	}
 	if c.svg != "" { // one that cannot be written is known before the run, not after it
 		if err := os.WriteFile(c.svg, nil, 0o644); err != nil { //nolint:gosec // a picture to look at
-			return usageErrorf("chaos: the picture cannot be written: %w", err)
+			return fmt.Errorf("chaos: the picture cannot be written: %w", err)
 		}
 	}
-	ctx, release := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
-	defer release()
-	report, err := c.hurt(ctx, options, len(plan.Faults))
-	if errors.Is(err, chaos.ErrInterrupted) {
-		return &exitError{status: exitSignal + int(syscall.SIGINT), err: err}
-	}
-	if report != nil {
-		err = errors.Join(err, c.conclude(report))
-	}
-	if err != nil {
-		return err
-	}
-	return report.Err()
+	*status = runExperiment(cmd, func(ctx context.Context) error {
+		report, err := c.hurt(ctx, options, len(plan.Faults))
+		if report == nil {
+			return err
+		}
+		return errors.Join(err, c.conclude(report), report.Err())
+	})
+	return nil
 }
 
 // hurt runs the agents, and what is done to them.
@@ -251,7 +240,7 @@ func (c *chaosRun) fleet(dir string) (*fleet.Fleet, error) {
 		network = fleet.Hosts
 	}
 	return fleet.New(fleet.Config{
-		Members: names, Program: []string{program}, Network: network, Seed: c.seed, Logs: c.logs,
+		Members: names, Program: []string{program}, Env: []string{fleet.ProgramVariable + "=1"}, Network: network, Seed: c.seed, Logs: c.logs,
 		Lock: client.Options{Label: "chaos", Brief: c.kept}, Tokens: true,
 		Flags: func(name string) []string {
 			flags := []string{"--profile", "local", "--cluster", cluster, "--state", filepath.Join(dir, "state", name)}
@@ -272,7 +261,7 @@ func (c *chaosRun) conclude(report *chaos.Report) error {
 		return errors.Join(c.printJSON(report), c.picture(report))
 	}
 	fmt.Fprintf(c.out, "\n%s", report.Text())
-	fmt.Fprintf(c.out, "again: dmutex chaos --nodes %d --for %v --seed %d%s\n", c.nodes, c.span, c.seed, c.rest())
+	fmt.Fprintf(c.out, "again: dmutexlab chaos --nodes %d --for %v --seed %d%s\n", c.nodes, c.span, c.seed, c.rest())
 	return c.picture(report)
 }
 

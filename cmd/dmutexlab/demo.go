@@ -1,14 +1,10 @@
-package cli
+package main
 
 import (
 	"cmp"
 	"context"
-	"errors"
-	"io"
 	"math/rand/v2"
 	"os"
-	"os/signal"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -22,8 +18,8 @@ const (
 	demoFor   = 20 * time.Second
 )
 
-func newDemoCommand(streams Streams) *cobra.Command {
-	cfg := demo.Config{Stdout: streams.Out, Terminal: isTerminal(streams.Out)}
+func newDemoCommand(status *int) *cobra.Command {
+	var cfg demo.Config
 	var history string
 	cmd := &cobra.Command{
 		Use:   "demo",
@@ -43,20 +39,20 @@ of a hold that ended by itself, at any time since call_ns.
 
 The exit status is 0 when there was no overlap and every live process had the
 lock, 1 when not, 130 when interrupted. Latencies are in milliseconds.`,
-		Example: `  dmutex demo
-  dmutex demo --nodes 15 --for 30s
-  dmutex demo --json | jq .overlaps`,
-		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) > 0 {
-				return usageErrorf("demo takes no argument, got %q", args[0])
-			}
-			return nil
-		},
+		Example: `  dmutexlab demo
+  dmutexlab demo --nodes 15 --for 30s
+  dmutexlab demo --json | jq .overlaps`,
+		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !cmd.Flags().Changed("seed") {
 				cfg.Seed = uint64(rand.Uint32()) // short enough to type again
 			}
-			return runDemo(cmd.Context(), cfg, history)
+			cfg.Stdout = cmd.OutOrStdout()
+			if err := cfg.Validate(); err != nil {
+				return err
+			}
+			*status = runExperiment(cmd, func(ctx context.Context) error { return runDemo(ctx, cfg, history) })
+			return nil
 		},
 	}
 	flags := cmd.Flags()
@@ -68,65 +64,22 @@ lock, 1 when not, 130 when interrupted. Latencies are in milliseconds.`,
 	flags.StringVar(&history, "history", "", "write each lock and unlock to this file, as JSON")
 	flags.BoolVar(&cfg.Break, "break", false, "let the processes in without the lock: the verdict has to be FAIL")
 	_ = flags.MarkHidden("break") // it was defined one line above
-	cmd.AddCommand(newDemoAgentCommand(streams))
 	return cmd
 }
 
 // runDemo ends the demo, and all its processes, at SIGINT and SIGTERM.
 func runDemo(ctx context.Context, cfg demo.Config, history string) (err error) {
-	if err := cfg.Validate(); err != nil { // before a file is emptied
-		return usageErrorf("%w", err)
-	}
 	if history != "" {
 		file, failed := os.Create(history)
 		if failed != nil {
-			return usageErrorf("--history: %w", failed)
+			return failed
 		}
 		defer func() { err = cmp.Or(err, file.Close()) }()
 		cfg.History = file
 	}
-	ctx, release := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
-	defer release()
 	result, err := demo.Run(ctx, cfg)
-	switch {
-	case errors.Is(err, demo.ErrInterrupted):
-		return &exitError{status: exitSignal + int(syscall.SIGINT), err: err}
-	case err != nil:
+	if err != nil {
 		return err
 	}
 	return result.Err()
-}
-
-// newDemoAgentCommand is what demo starts for each process: an agent that also ends with its
-// standard input. So none outlives the demo, however that ends.
-func newDemoAgentCommand(streams Streams) *cobra.Command {
-	cmd := newAgentCommand(streams)
-	cmd.Hidden = true
-	run := cmd.RunE
-	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		ctx, end := context.WithCancel(cmd.Context())
-		defer end()
-		go func() {
-			_, _ = io.Copy(io.Discard, streams.In)
-			end()
-		}()
-		cmd.SetContext(ctx)
-		return run(cmd, args)
-	}
-	return cmd
-}
-
-// isTerminal reports whether w is a screen. The null device is a character
-// device too.
-func isTerminal(w io.Writer) bool {
-	f, ok := w.(*os.File)
-	if !ok {
-		return false
-	}
-	info, err := f.Stat()
-	if err != nil || info.Mode()&os.ModeCharDevice == 0 {
-		return false
-	}
-	null, err := os.Stat(os.DevNull)
-	return err != nil || !os.SameFile(info, null)
 }
