@@ -75,14 +75,14 @@ func TestFollowOneRequestThroughTheLogsOfAllNodes(t *testing.T) {
 				crash(w.node(1))
 				return nil
 			},
-			[]string{"n02: the request ended at this member (silent)"},
+			[]string{"n02: the request ended at this member (session_expired)"},
 		},
 		"cut off": {
 			func(w *world, _ *Lease) error {
 				w.net.Isolate("n01", true)
 				return nil
 			},
-			[]string{"n01: lock has not been renewed and will be lost unless members answer", "n01: lock was lost (cut off)", "n02: the request ended at this member (silent)"},
+			[]string{"n01: the lease has not been renewed, and will be lost unless members answer", "n01: lock was lost (partitioned)", "n02: the request ended at this member (session_expired)"},
 		},
 	} {
 		synctest.Test(t, func(t *testing.T) {
