@@ -127,7 +127,7 @@ linters:
     rules:
       - path: _test\.go
         linters: [funlen, gochecknoglobals, exhaustive, errcheck, unparam, containedctx, forbidigo]
-      - path: cmd/(dmutex|dmutex-failover|dmutexlab)/main\.go
+      - path: cmd/.*/main\.go
         linters: [forbidigo]
       - path: node/internal/sim/
         linters: [forbidigo]

@@ -118,8 +118,13 @@ type forceRequest struct {
 	LeaseID string `json:"lease_id"`
 }
 
-// validate accepts every request, because the node checks both fields.
-func (*forceRequest) validate() error { return nil }
+// validate only checks that the requester is named. The node checks the contents of both fields.
+func (r *forceRequest) validate() error {
+	if r.Who == "" {
+		return badRequest("who is missing: name the person or the program that forces the unlock")
+	}
+	return nil
+}
 
 func (*forceRequest) fields() string { return "who, lease_id" }
 

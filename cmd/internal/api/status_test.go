@@ -14,7 +14,6 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// What a node does not answer in time ends after 2 s.
 func TestInspectionHasATimeout(t *testing.T) {
 	inWorld(t, 0, func(t *testing.T, w *world) {
 		w.node.slow = true
@@ -48,8 +47,7 @@ func TestForce(t *testing.T) {
 	})
 }
 
-// What happened recently comes with how much of it limit has left out.
-func TestRecentEvents(t *testing.T) {
+func TestEventsReportHowManyWereOmitted(t *testing.T) {
 	inWorld(t, 0, func(t *testing.T, w *world) {
 		if answer, err := w.client.History(t.Context()); err != nil || len(answer.Entries) != 2 || answer.Node != "a" {
 			t.Errorf("got %+v, %v; want both events", answer, err)

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
@@ -20,7 +21,7 @@ func secretFile(t testing.TB, name, text string) string {
 	return path
 }
 
-func TestWrongTokensSayWhatToDo(t *testing.T) {
+func TestInvalidTokensAreExplained(t *testing.T) {
 	token := keygen.NewSecret()
 	good, short := secretFile(t, "good", token), secretFile(t, "short", "short")
 	open := secretFile(t, "open", token)
@@ -45,7 +46,7 @@ func TestWrongTokensSayWhatToDo(t *testing.T) {
 		{[]string{"lock", "a", "--api", "192.0.2.1:1"}, "", "--api-token-file"},
 	}
 	for _, test := range tests {
-		t.Setenv(tokenVariable, test.env)
+		t.Setenv(agent.TokenVariable, test.env)
 		status, _, stderr := run(t, test.args...)
 		if status != exitUsage || !strings.Contains(stderr, test.want) || strings.Contains(stderr, token) {
 			t.Errorf("dmutex %q: status %d, %q; want status %d, a message about %q, and no token", test.args, status, stderr, exitUsage, test.want)
@@ -53,17 +54,7 @@ func TestWrongTokensSayWhatToDo(t *testing.T) {
 	}
 }
 
-func TestTokenVariableAcceptsTheContentsOfATokenFile(t *testing.T) {
-	want := keygen.NewSecret()
-	for _, newline := range []string{"\n", "\r\n"} {
-		if got, err := apiToken("", func(string) string { return want + newline }); got != want || err != nil {
-			t.Errorf("with the suffix %q: token %q, error %v, want %q", newline, got, err, want)
-		}
-	}
-}
-
-// An agent with a token serves those who have it, in each of the three ways, and
-// nobody else; on all addresses when it is told to.
+// An agent with a token can listen on all addresses, and serves only the callers that have the token.
 func TestTokenOpensTheAPI(t *testing.T) {
 	token := keygen.NewSecret()
 	file, other := secretFile(t, "token", token+"\n"), secretFile(t, "other", keygen.NewSecret())

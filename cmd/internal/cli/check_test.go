@@ -8,12 +8,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/sirupsen/logrus"
-
-	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/cmd/internal/agent"
 )
 
-// checkAgent runs agent --check with a file of settings, and returns what it printed.
+// checkAgent runs agent --check with the text of a configuration file, and returns its output.
 func checkAgent(t *testing.T, file string, args ...string) (status int, out, stderr string) {
 	t.Helper()
 	all := []string{"agent", "--check"}
@@ -29,8 +27,8 @@ func checkAgent(t *testing.T, file string, args ...string) (status int, out, std
 	return status, o.String(), e.String()
 }
 
-// Each wrong configuration is told by where the fault is and what to write instead.
-func TestCheckNamesFaults(t *testing.T) {
+// Each error says where the mistake is, and what to write instead.
+func TestCheckExplainsErrors(t *testing.T) {
 	const peers = "peers = [\"a=127.0.0.1:1\", \"b=127.0.0.1:2\"]\n"
 	open := filepath.Join(t.TempDir(), "open.key")
 	if err := os.WriteFile(open, []byte("x"), 0o644); err != nil {
@@ -44,48 +42,48 @@ func TestCheckNamesFaults(t *testing.T) {
 	}{
 		{"unknown key", peers + "\nclutser = \"a\"\n", nil, []string{"--name", "a"}, []string{"a.toml:3: clutser: no such setting (did you mean cluster?)"}},
 		{"underscores", peers + "log_level = \"info\"", nil, []string{"--name", "a"}, []string{"a.toml:2: log_level", "did you mean log-level?"}},
-		{"a number for a time", peers + "ttl = 3", nil, nil, []string{"a.toml:2: ttl", "write it like 3s"}},
+		{"a number for a time", peers + "ttl = 3", nil, nil, []string{"a.toml:2: ttl", "write a duration like 3s"}},
 		{"a switch for a text", peers + "name = true", nil, nil, []string{"a.toml:2: name", `write it in quotes, like "true"`}},
-		{"an array for a text", peers + "name = []", nil, nil, []string{"a.toml:2: name", "leave the brackets out"}},
+		{"an array for a text", peers + "name = []", nil, nil, []string{"a.toml:2: name", "remove the brackets"}},
 		{"items of an array", "peers = [1]", nil, nil, []string{"a.toml:1: peers", "write each item in quotes"}},
 		{"no TOML", "name = a\n", nil, nil, []string{"a.toml:1: this is not valid TOML", `name = "a"`}},
 		{"out of range", "", map[string]string{"DMUTEX_TTL": "1ms"}, nil, []string{"DMUTEX_TTL: ", "choose 200ms to 5m0s"}},
-		{"drift", "", nil, []string{"--max-clock-drift", "0.5"}, []string{"--max-clock-drift: ", "choose above 0 to 0.2"}},
+		{"drift", "", nil, []string{"--max-clock-drift", "0.5"}, []string{"--max-clock-drift: ", "above 0 and at most 0.2"}},
 		{"twice", "", nil, []string{"--peers", "a=h:1,a=h:2"}, []string{"--peers: ", "listed twice"}},
-		{"address of a peer", "", nil, []string{"--peers", "a=h:"}, []string{"--peers: ", "leave it out for port 7946"}},
+		{"address of a peer", "", nil, []string{"--peers", "a=h:"}, []string{"--peers: ", "omit the colon to use port 7946"}},
 		{"a comma for a dot", "peers = [\"h1,example.net\"]", nil, nil, []string{"a.toml:1: peers", `"h1,example.net" has a comma`}},
-		{"all interfaces", "peers = [\"a=0.0.0.0:1\", \"b=[::]:2\"]", nil, nil, []string{"a.toml:1: peers", "0.0.0.0:1: it stands for all", "[::]:2: it stands"}},
-		{"port 0", "", map[string]string{"DMUTEX_PEERS": "a=h:1,b=h:0"}, nil, []string{"DMUTEX_PEERS: ", "others cannot reach port"}},
-		{"not on the list", peers + "name = \"x\"", nil, nil, []string{`"x" is not on its own list`, "--name is from ", "a.toml:2"}},
+		{"all interfaces", "peers = [\"a=0.0.0.0:1\", \"b=[::]:2\"]", nil, nil, []string{"a.toml:1: peers", "0.0.0.0:1 stands for all", "[::]:2 stands"}},
+		{"port 0", "", map[string]string{"DMUTEX_PEERS": "a=h:1,b=h:0"}, nil, []string{"DMUTEX_PEERS: ", "other nodes cannot dial port"}},
+		{"not on the list", peers + "name = \"x\"", nil, nil, []string{`a.toml:2: name: "x" is not one of the peers`}},
 		{"no peers", "", nil, nil, []string{"list all members with --peers"}},
 		{"no peers in the file", "log-level = \"info\"", nil, nil, []string{"list all members in ", "a.toml, as in peers = ["}},
 		{"profile", "", map[string]string{"DMUTEX_PROFILE": "moon"}, nil, []string{"DMUTEX_PROFILE: ", "use local, lan or wan"}},
 		{"log level", "log-level = \"loud\"", nil, nil, []string{"a.toml:1: log-level", "use error, warn, info or debug"}},
 		{"switch", "client = \"perhaps\"", nil, nil, []string{"a.toml:1: client", "write true or false"}},
-		{"no keys there", peers + "keys = \"nowhere\"", nil, nil, []string{"nowhere has no ca.crt, tls.crt, tls.key", "--keys is from ", "a.toml:2"}},
+		{"no keys there", peers + "keys = \"nowhere\"", nil, nil, []string{"a.toml:2: keys: ", "nowhere has no ca.crt, tls.crt, tls.key"}},
 		{"open token", peers, nil, []string{"--name", "a", "--api-token-file", open}, []string{"--api-token-file: ", "chmod 600"}},
 		{"API for all", peers + "api = \"0.0.0.0:1\"", nil, []string{"--name", "a"}, []string{"--api-token-file", "--api is from ", "a.toml:2"}},
 		{"without keys", "peers = [\"a=10.0.0.1:1\"]\nname = \"a\"", nil, nil, []string{"dmutex keygen --ca DIR", "--peers is from ", "a.toml:1"}},
-		{"port to listen on", peers + "listen = \"127.0.0.1:99999\"", nil, []string{"--name", "a"}, []string{"a.toml:2: listen: ", `no port "99999"`}},
+		{"port to listen on", peers + "listen = \"127.0.0.1:99999\"", nil, []string{"--name", "a"}, []string{"a.toml:2: listen: ", `"99999" is not a port`}},
 		{"own port", "peers = [\"a=127.0.0.1:1\", \"b=127.0.0.1:99999\"]", nil, []string{"--name", "b"}, []string{"a.toml:1: peers: ", `port "99999"`}},
-		{"a number for a name", peers + "name = 3", nil, nil, []string{"a.toml:2: name", `is a number, but takes a text: write it in quotes, like "3"`}},
+		{"a number for a name", peers + "name = 3", nil, nil, []string{"a.toml:2: name", `must be a string: write it in quotes, like "3"`}},
 		{"a text for a switch", peers + "client = \"yes\"", nil, nil, []string{"a.toml:2: client", "write true or false without quotes"}},
 		{"a number for a switch", peers + "client = 1", nil, nil, []string{"a.toml:2: client", "write true or false"}},
 		{
 			"a peer without a host and two alike", "", nil,
 			[]string{"--peers", "a=,b=h:1,b=h:2,c=h:3,d=h:3"},
-			[]string{"there is no host", "fault: --peers: peer \"b\" is listed twice", "fault: --peers: peers \"c\" and \"d\" have the same address"},
+			[]string{"the host is missing", "error: --peers: peer \"b\" is listed twice", "error: --peers: peers \"c\" and \"d\" have the same address"},
 		},
 		{
 			"both addresses", peers + "api = \"127.0.0.1:99999\"\nlisten = \"h\"", nil,
 			[]string{"--name", "a", "--api-token-file", open},
-			[]string{"fault: --api-token-file: ", "fault: --api \"127.0.0.1:99999\": ", "a.toml:3: listen: ", "write host:port"},
+			[]string{"error: --api-token-file: ", "error: --api \"127.0.0.1:99999\": ", "a.toml:3: listen: ", "write host:port"},
 		},
 		{
 			"all at once", "clutser = \"a\"\nttl = 3\nclient = true\n" + peers,
 			map[string]string{"DMUTEX_LOG_FORMAT": "xml"},
 			[]string{"--listen", "h:1", "--cluster", ""},
-			[]string{"a.toml:1: clutser", "a.toml:2: ttl", "DMUTEX_LOG_FORMAT", "--cluster", "a client listens on nothing"},
+			[]string{"a.toml:1: clutser", "a.toml:2: ttl", "DMUTEX_LOG_FORMAT", "--cluster", "a client does not listen"},
 		},
 	}
 	for _, test := range tests {
@@ -99,27 +97,27 @@ func TestCheckNamesFaults(t *testing.T) {
 			}
 			for _, want := range test.want {
 				if !strings.Contains(stderr, want) {
-					t.Errorf("it does not tell %q, but\n%s", want, stderr)
+					t.Errorf("want %q in\n%s", want, stderr)
 				}
 			}
 			if strings.Contains(stderr, `\n`) || strings.Contains(stderr, "dmutex: ") {
-				t.Errorf("faults on one line, or the name of the library in them:\n%s", stderr)
+				t.Errorf("errors share a line, or have the prefix of the library:\n%s", stderr)
 			}
 			if strings.Contains(stderr, "listen on  ") {
-				t.Errorf("it speaks of an address that nobody gave:\n%s", stderr)
+				t.Errorf("an error names an empty address:\n%s", stderr)
 			}
 			if test.name != "all at once" && test.name != "no peers" && strings.Contains(stderr, "no peers") && strings.Contains(test.file, "peers") {
-				t.Errorf("peers are given, but it said\n%s", stderr)
+				t.Errorf("the file has peers, but the errors are\n%s", stderr)
 			}
 		})
 	}
 }
 
-// An even number of members is allowed, and told to be no gain.
+// An even number of members is valid, but tolerates no more failures than one member fewer.
 func TestCheckHintsAtEvenNumbers(t *testing.T) {
 	for peers, want := range map[string]string{
 		"a=127.0.0.1:1":                                           "",
-		"a=127.0.0.1:1,b=127.0.0.1:2":                             "hint: of 2 members both must be up",
+		"a=127.0.0.1:1,b=127.0.0.1:2":                             "hint: with 2 members, both must be up",
 		"a=127.0.0.1:1,b=127.0.0.1:2,c=127.0.0.1:3":               "",
 		"a=127.0.0.1:1,b=127.0.0.1:2,c=127.0.0.1:3,d=127.0.0.1:4": "hint: 4 members survive no more failures than 3",
 	} {
@@ -130,19 +128,11 @@ func TestCheckHintsAtEvenNumbers(t *testing.T) {
 	}
 }
 
-// A member that listens on loopback only, while others are elsewhere.
+// Members on other machines cannot reach a member that listens on a loopback address.
 func TestCheckWarnsOfLoopback(t *testing.T) {
 	status, out, stderr := checkAgent(t, "", "--name", "a", "--peers", "a=127.0.0.1:1,b=10.0.0.2:1,c=10.0.0.3:1")
-	if status != exitOK || !strings.Contains(stderr, "warning: this member listens on 127.0.0.1:1") || !strings.Contains(stderr, "--listen") {
-		t.Errorf("status %d, %q, %s; want a warning that names --listen", status, stderr, out)
-	}
-}
-
-func TestNearestSettings(t *testing.T) {
-	for text, want := range map[string]string{"nope": "", "nam": "name", "clutser": "cluster", "log_level": "log-level", "luster": "cluster", "x": "", "": ""} {
-		if got := nearestSetting(text); want == "" && got != "" || !strings.Contains(got, want) {
-			t.Errorf("%s: %q, want %q", text, got, want)
-		}
+	if status != exitOK || !strings.Contains(stderr, "warning: this member listens on 127.0.0.1:1") || !strings.Contains(stderr, "set the listen address") {
+		t.Errorf("status %d, %q, %s; want a warning about the listen address", status, stderr, out)
 	}
 }
 
@@ -156,7 +146,7 @@ func TestCheckPrintsWhereSettingsAreFrom(t *testing.T) {
 	if status != exitOK {
 		t.Fatalf("status %d: %s%s", status, out, stderr)
 	}
-	var report checkReport
+	var report agent.Report
 	if err := json.Unmarshal([]byte(out), &report); err != nil {
 		t.Fatal(err)
 	}
@@ -167,14 +157,14 @@ func TestCheckPrintsWhereSettingsAreFrom(t *testing.T) {
 	for name, want := range map[string]string{
 		"peers": "a=127.0.0.1:1,b=127.0.0.1:2 from a.toml:2", "name": "b from --name", "profile": "wan from --profile",
 		"ttl": "10s from profile wan", "listen": "127.0.0.1:2 from peers", "log-level": "debug from DMUTEX_LOG_LEVEL",
-		"cluster": "dmutex from default", "api": defaultAPI + " from default", "api-token": "(hidden) from DMUTEX_API_TOKEN",
+		"cluster": "dmutex from default", "api": agent.DefaultAPI + " from default", "api-token": "(hidden) from DMUTEX_API_TOKEN",
 	} {
 		if got[name] != want {
 			t.Errorf("%s is %q, want %q", name, got[name], want)
 		}
 	}
-	if len(report.Settings) != len(agentSettings())+1 || report.Version != checkVersion || len(report.Faults) != 0 {
-		t.Errorf("%d settings, version %d, faults %q", len(report.Settings), report.Version, report.Faults)
+	if len(report.Settings) != 16 || report.Version != 1 || len(report.Errors) != 0 {
+		t.Errorf("%d settings, version %d, errors %q", len(report.Settings), report.Version, report.Errors)
 	}
 	if strings.Contains(out, "ssss") {
 		t.Error("the token is shown")
@@ -194,79 +184,7 @@ func TestCheckPrintsWhereSettingsAreFrom(t *testing.T) {
 	}
 }
 
-func TestHangUpTakesTheLogLevel(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "a.toml")
-	write := func(text string) {
-		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	read := func() (*agentConfig, error) {
-		return readSettings(flagsOfAgent(t), func(string) string { return "" }, path, false)
-	}
-	write("ttl = \"2s\"\n")
-	c, err := read()
-	if err != nil {
-		t.Fatal(err)
-	}
-	c.reread, c.node.Name = read, "a"
-	var out bytes.Buffer
-	log := newLogger(c, &out)
-	k := &keyKeeper{log: log, settings: c.takeChanges(log, func([]dmutex.Peer) {})}
-	for _, step := range []struct {
-		file  string
-		level logrus.Level
-		want  string
-	}{
-		{"ttl = \"2s\"\nlog-level = \"debug\"", logrus.DebugLevel, "took the new log level"},
-		{"ttl = \"4s\"\ncluster = \"x\"\nlog-level = \"error\"", logrus.ErrorLevel, "took the new log level"},
-		{"ttl = \"4s\"\ncluster = \"x\"", logrus.InfoLevel, "needs a restart: cluster, ttl changed"},
-		{"ttl = 4", logrus.InfoLevel, "went on with the old"},
-		{"ttl = \"2s\"", logrus.InfoLevel, ""},
-	} {
-		out.Reset()
-		write(step.file)
-		k.reloadAll()
-		if out.Len() > 0 && !strings.Contains(out.String(), "node=a") {
-			t.Errorf("%q: it does not say which node: %q", step.file, out.String())
-		}
-		if strings.Contains(out.String(), "needs a restart: log-level") || strings.Contains(out.String(), ", log-level") {
-			t.Errorf("%q: the log level needs no restart, but it said %q", step.file, out.String())
-		}
-		if log.GetLevel() != step.level || !strings.Contains(out.String(), step.want) || step.want == "" && out.Len() > 0 {
-			t.Errorf("%q: level %v, want %v; said %q, want %q", step.file, log.GetLevel(), step.level, out.String(), step.want)
-		}
-	}
-}
-
-func TestManualsAndCompletionsAreWritten(t *testing.T) {
-	dir := filepath.Join(t.TempDir(), "man")
-	var out, stderr bytes.Buffer
-	if status := Run(t.Context(), []string{"man", dir}, Streams{Out: &out, Err: &stderr}); status != exitOK {
-		t.Fatalf("status %d: %s", status, stderr.String())
-	}
-	page, err := os.ReadFile(filepath.Join(dir, "dmutex-lock.1"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, want := range []string{".TH DMUTEX\\-LOCK 1", ".SH NAME", ".SH OPTIONS", "\\-\\-try", "DMUTEX_TOKEN", "dmutex(1)"} {
-		if !strings.Contains(string(page), want) {
-			t.Errorf("the page of lock lacks %q", want)
-		}
-	}
-	if got := roff(".x\\-\n'y"); got != "\\&.x\\e\\-\n\\&'y" {
-		t.Errorf("escaped %q", got)
-	}
-	for _, shell := range []string{"bash", "zsh", "fish"} {
-		out.Reset()
-		if status := Run(t.Context(), []string{"completion", shell}, Streams{Out: &out, Err: &stderr}); status != exitOK || !strings.Contains(out.String(), "dmutex") {
-			t.Errorf("%s: status %d, %d bytes", shell, status, out.Len())
-		}
-	}
-}
-
-// The certificate says who a node is, and --check that it does.
-func TestCheckSaysWhatTheCertificateSays(t *testing.T) {
+func TestCheckShowsTheSettingsFromTheCertificate(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "keys")
 	if status, _, stderr := run(t, "keygen", "--ca", dir, "--cluster", "prod", "--member", "a", "--client", "ops"); status != exitOK {
 		t.Fatalf("keygen: %d, %s", status, stderr)

@@ -20,7 +20,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// Where the service is installed, it is what is to be started; --dev is never a way out.
+// The advice names the systemd service if that is installed. It never recommends --dev.
 func TestNoAgentSaysHowToStartOne(t *testing.T) {
 	for unit, want := range map[string]string{
 		"usr/lib/systemd/system/dmutex-agent.service": "systemctl start dmutex-agent",
@@ -59,8 +59,8 @@ func run(t testing.TB, args ...string) (status int, stdout, stderr string) {
 	return status, text("out"), text("err")
 }
 
-func TestWrongUsage(t *testing.T) {
-	t.Setenv("DMUTEX_API", "127.0.0.1:1") // nobody listens there: what gets so far fails with 69
+func TestUsageErrors(t *testing.T) {
+	t.Setenv("DMUTEX_API", "127.0.0.1:1") // Nothing listens there, so valid arguments would fail with 69.
 	tests := []struct {
 		args []string
 		want string // in the message
@@ -87,10 +87,10 @@ func TestWrongUsage(t *testing.T) {
 		{[]string{"lock", "a", "--"}, "no command"},
 		{[]string{"lock", "a", "--", ""}, "no command"},
 		{[]string{"lock", ""}, "is empty: use 1 to 255 bytes"},
-		{[]string{"lock", "--", "true"}, "needs the NAME"}, // and takes no lock of this name
+		{[]string{"lock", "--", "true"}, "needs the NAME"}, // "true" is not taken as the name.
 		{[]string{"lock", "--", "--", "true"}, "needs the NAME"},
 		{[]string{"lock", "--", "-x", "true"}, `unexpected "true": write --`},
-		{[]string{"lock", "--", "-x", "--"}, "no command behind --"},
+		{[]string{"lock", "--", "-x", "--"}, "no command after --"},
 		{[]string{"lock", strings.Repeat("x", 256)}, "256 bytes"},
 		{[]string{"lock", "a\nb"}, "U+000A"},
 		{[]string{"lock", "a\xff"}, "UTF-8"},
@@ -102,15 +102,15 @@ func TestWrongUsage(t *testing.T) {
 		{[]string{"lock", "a", "--grace", "0s"}, "--grace"},
 		{[]string{"lock", "a", "--grace", "-1s"}, "--grace"},
 		{[]string{"lock", "a", "--label", strings.Repeat("x", 129)}, "label"},
-		{[]string{"lock", "a", "--api", "http://127.0.0.1:7980"}, "--api is host:port, without http://"},
-		{[]string{"lock", "a", "--api", "7980"}, "--api is host:port, without http://"},
+		{[]string{"lock", "a", "--api", "http://127.0.0.1:7980"}, "host:port, without http://"},
+		{[]string{"lock", "a", "--api", "7980"}, "host:port, without http://"},
 		{[]string{"lock", "a", "--api", ":7980"}, "loopback"},
 		{[]string{"lock", "a", "--api", "192.0.2.1:7980"}, "loopback"},
 		{[]string{"agent", "--peers", "a=h:1", "b=h:2", "c=h:3"}, "in one argument, with commas"},
 		{[]string{"agent", "--peers", "h1,", "h2,", "h3"}, `unexpected "h2,": write the peers in one argument, with commas`},
-		{[]string{"agent", "--peers", "a=h:1,b=h:2", "--name", "c"}, "or use --client"},
-		{[]string{"agent", "--peers", "a=h:1,b=h:2", "--name", "a", "--client"}, "leave --client out"},
-		{[]string{"agent", "--peers", "a=h:1,b=h:2", "--name", "c", "--client", "--listen", ":1"}, "leave --listen out"},
+		{[]string{"agent", "--peers", "a=h:1,b=h:2", "--name", "c"}, "run this node as a client"},
+		{[]string{"agent", "--peers", "a=h:1,b=h:2", "--name", "a", "--client"}, "run it as a member"},
+		{[]string{"agent", "--peers", "a=h:1,b=h:2", "--name", "c", "--client", "--listen", ":1"}, "remove either --listen or --client"},
 		{[]string{"agent", "--peers", "a=h:1,b=h:2,c=h:3"}, "--name a, b or c"},
 		{[]string{"agent", "--dev", "--client=perhaps"}, "--client"},
 		{[]string{"agent", "x"}, "x"},
@@ -154,7 +154,7 @@ func TestGoodNamesAreNoUsageError(t *testing.T) {
 // A lock may have a name that looks like a flag.
 func TestLockNamesThatBeginWithADash(t *testing.T) {
 	for _, test := range []struct {
-		args    []string // behind the first --
+		args    []string // the arguments after the first --
 		command []string
 	}{
 		{[]string{"-x"}, nil},
@@ -233,18 +233,7 @@ func TestFailuresHaveTheirStatus(t *testing.T) {
 	}
 }
 
-// What the library says about several faults is one message a line, each with
-// one prefix.
-func TestErrorsArePrintedOneALine(t *testing.T) {
-	var out strings.Builder
-	printError(&out, fmt.Errorf("cannot start: %w", errors.Join(errors.New("dmutex: one"), errors.New("two"))))
-	if got, want := out.String(), "dmutex: cannot start: one\ndmutex: two\n"; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
-}
-
-// The table of exit statuses in the documents has those of the program, and names its
-// commands.
+// The table in REFERENCE.md lists all exit statuses, and names only existing commands.
 func TestExitStatusesAreDocumented(t *testing.T) {
 	text, err := os.ReadFile("../../../docs/REFERENCE.md")
 	if err != nil {
@@ -268,7 +257,7 @@ func TestExitStatusesAreDocumented(t *testing.T) {
 		t.Errorf("the table has %q, the program %q", statuses, want)
 	}
 	for _, name := range regexp.MustCompile("`([^`]*)`").FindAllStringSubmatch(all.String(), -1) {
-		if err := knownCommand(newRootCommand(Streams{}), name[1:]); err != nil {
+		if err := checkCommand(NewCommand(Streams{}), name[1:]); err != nil {
 			t.Errorf("the table has a command that is none: %v", err)
 		}
 	}
@@ -281,20 +270,20 @@ func TestExitStatusesAreDocumented(t *testing.T) {
 	}
 }
 
-// Who ends a hold by force should know before that the command gets no time.
+// The help must warn that a forced unlock leaves the holder's command no time to clean up.
 func TestHelpOfUnlockSaysThatItKills(t *testing.T) {
 	var out, stderr bytes.Buffer
 	if status := Run(t.Context(), []string{"unlock", "--help"}, Streams{Out: &out, Err: &stderr}); status != 0 {
 		t.Fatalf("status %d: %s", status, stderr.String())
 	}
-	for _, want := range []string{"at once with SIGKILL", "no SIGTERM first", "cleanup"} {
+	for _, want := range []string{"at once with SIGKILL", "SIGTERM and cannot clean up"} {
 		if !strings.Contains(out.String(), want) {
 			t.Errorf("it does not say %q:\n%s", want, out.String())
 		}
 	}
 }
 
-// Run is execute without the death by a signal.
+// Run is like execute, but ignores the signal with which the program would die.
 func Run(ctx context.Context, args []string, streams Streams) int {
 	status, _ := execute(ctx, args, streams)
 	return status

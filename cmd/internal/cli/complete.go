@@ -2,63 +2,63 @@ package cli
 
 import (
 	"context"
-	"os"
 	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/treequorum/dmutex/cmd/internal/agent"
+	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/dmutex/client"
 )
 
-// completionTime is for the agent's answer: nobody waits long for a completion.
-const completionTime = 300 * time.Millisecond
+const (
+	// completionTimeout bounds the query for lock names, because the user's shell is waiting.
+	completionTimeout = 300 * time.Millisecond
+	// completionLimit is the largest number of lock names that are offered.
+	completionLimit = 1000
+)
 
-// completionLocks is how many locks are looked at.
-const completionLocks = 1000
-
-// completeSettings has the shell offer the values of settings that have few.
-func completeSettings(cmd *cobra.Command) {
-	for name, values := range map[string][]string{
-		"profile":       {"local", "lan", "wan"},
-		logLevelSetting: {"error", "warn", "info", "debug"},
-		"log-format":    {"text", "json"},
-	} {
-		// It fails for a flag that is not there, or twice; a test would see it.
-		_ = cmd.RegisterFlagCompletionFunc(name, cobra.FixedCompletions(values, cobra.ShellCompDirectiveNoFileComp))
-	}
+// completeChoices makes the shell complete the settings that have a fixed set of values.
+func completeChoices(cmd *cobra.Command) {
+	cmd.Flags().VisitAll(func(flag *pflag.Flag) {
+		if choices := agent.Choices(flag.Name); choices != nil {
+			// The registration fails only for an unknown flag or a duplicate.
+			_ = cmd.RegisterFlagCompletionFunc(flag.Name, cobra.FixedCompletions(choices, cobra.ShellCompDirectiveNoFileComp))
+		}
+	})
 }
 
-// completeLocks has the shell offer the locks that the agent knows as the first argument,
-// and no files. Behind the name of lock stands a command, which is the shell's to complete.
-func completeLocks(cmds ...*cobra.Command) {
+// completeLockNames makes the shell complete the first argument of each command with the names of
+// current locks. Later arguments keep the shell's default completion, because they form a command.
+func completeLockNames(cmds ...*cobra.Command) {
 	for _, cmd := range cmds {
-		cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, begun string) ([]string, cobra.ShellCompDirective) {
+		cmd.ValidArgsFunction = func(cmd *cobra.Command, args []string, prefix string) ([]string, cobra.ShellCompDirective) {
 			if len(args) > 0 {
 				return nil, cobra.ShellCompDirectiveDefault
 			}
-			return lockNames(cmd.Context(), cmd.Flags(), begun), cobra.ShellCompDirectiveNoFileComp
+			return lockNames(cmd.Context(), cmd.Flags(), prefix), cobra.ShellCompDirectiveNoFileComp
 		}
 	}
 }
 
-// lockNames are the names of locks that begin so; none when the agent does not answer.
-func lockNames(ctx context.Context, flags *pflag.FlagSet, begun string) []string {
+// lockNames returns the names of the locks that have a prefix, or nil if the agent does not answer.
+func lockNames(ctx context.Context, flags *pflag.FlagSet, prefix string) []string {
 	var access apiAccess
 	access.addr, _ = flags.GetString("api")
-	access.tokenFile, _ = flags.GetString(tokenFileSetting)
-	if access.complete(os.Getenv) != nil {
+	access.tokenFile, _ = flags.GetString(agent.TokenFileFlag)
+	if access.complete() != nil {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, completionTime)
+	ctx, cancel := context.WithTimeout(ctx, completionTimeout)
 	defer cancel()
-	locks, err := access.client().Inspect(ctx, client.Query{Prefix: begun, Limit: completionLocks})
+	cluster, err := access.client().Inspect(ctx, client.Query{Prefix: prefix, Limit: completionLimit})
 	if err != nil {
 		return nil
 	}
 	var names []string
-	for _, l := range locks.Locks {
-		if plainText(l.Name) == l.Name {
+	for _, l := range cluster.Locks {
+		if console.Escape(l.Name) == l.Name {
 			names = append(names, l.Name)
 		}
 	}

@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// The shell offers what a setting can be, and no files where a lock's name stands.
+// The shell offers the values of a setting, and does not offer files as lock names.
 func TestCompletions(t *testing.T) {
-	t.Setenv("DMUTEX_API", "127.0.0.1:1") // nobody answers there
+	t.Setenv("DMUTEX_API", "127.0.0.1:1") // Nothing listens there.
 	for args, want := range map[string]string{
 		"agent --log-level ":  "error\nwarn\ninfo\ndebug\n:4",
 		"agent --profile ":    "local\nlan\nwan\n:4",
@@ -21,6 +21,14 @@ func TestCompletions(t *testing.T) {
 		status := Run(t.Context(), append([]string{"__complete"}, strings.Split(args, " ")...), Streams{Out: &out, Err: &stderr})
 		if got := strings.TrimSpace(out.String()); status != exitOK || got != want {
 			t.Errorf("%q: status %d, %q; want %q", args, status, got, want)
+		}
+	}
+}
+
+func TestCompletionScriptsAreWritten(t *testing.T) {
+	for _, shell := range []string{"bash", "zsh", "fish"} {
+		if status, stdout, _ := run(t, "completion", shell); status != exitOK || !strings.Contains(stdout, "dmutex") {
+			t.Errorf("%s: got status %d and %d bytes, want a script", shell, status, len(stdout))
 		}
 	}
 }

@@ -9,13 +9,13 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
 )
 
-func TestKeygenMakesOneSecret(t *testing.T) {
+func TestKeygenCreatesAToken(t *testing.T) {
 	status, stdout, stderr := run(t, "keygen")
 	if status != exitOK || len(stdout) != 45 || stderr != "" {
 		t.Errorf("status %d, %d characters, %q; want one line of 44", status, len(stdout), stderr)
 	}
 	path := filepath.Join(t.TempDir(), "token")
-	for i, want := range []int{exitOK, exitFailure} { // the second would overwrite
+	for i, want := range []int{exitOK, exitFailure} { // The second run would overwrite the file.
 		if status, stdout, stderr := run(t, "keygen", "--out", path); status != want || stdout != "" {
 			t.Errorf("run %d: status %d, %q, %q; want status %d", i, status, stdout, stderr, want)
 		}
@@ -25,7 +25,7 @@ func TestKeygenMakesOneSecret(t *testing.T) {
 	}
 }
 
-func TestKeygenTellsWhatGoesWhere(t *testing.T) {
+func TestKeygenExplainsHowToCopyTheCertificates(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "keys")
 	status, stdout, stderr := run(t, "keygen", "--ca", dir, "--cluster", "prod", "--member", "h1.example.net,h2.example.net,2001:db8::1", "--client", "ops", "--client-any")
 	if status != exitOK {
@@ -46,8 +46,7 @@ func TestKeygenTellsWhatGoesWhere(t *testing.T) {
 	}
 }
 
-// What was there is not said to be made.
-func TestKeygenSaysWhatItKept(t *testing.T) {
+func TestKeygenDistinguishesNewAndExistingFiles(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "keys")
 	for _, test := range []struct {
 		when, remove string
@@ -58,7 +57,7 @@ func TestKeygenSaysWhatItKept(t *testing.T) {
 		{"with one more", "", []string{"--member", "b"}, []string{"existing " + dir + "/ca.key", "existing " + dir + "/a", "created  " + dir + "/b"}},
 		{"with --renew", "", []string{"--renew"}, []string{"existing " + dir + "/ca.key", "renewed  " + dir + "/a"}},
 		{"with a key alone", "a/tls.crt", nil, []string{"renewed  " + dir + "/a"}},
-		{"with the authority's key alone", "ca.crt", []string{"--renew"}, []string{"renewed  " + dir + "/ca.key"}},
+		{"with the CA's key alone", "ca.crt", []string{"--renew"}, []string{"renewed  " + dir + "/ca.key"}},
 	} {
 		if test.remove != "" {
 			if err := os.Remove(filepath.Join(dir, test.remove)); err != nil {
@@ -74,7 +73,7 @@ func TestKeygenSaysWhatItKept(t *testing.T) {
 	}
 }
 
-func TestWrongKeygen(t *testing.T) {
+func TestKeygenUsageErrors(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "keys")
 	for _, test := range []struct {
 		args   []string

@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/proxy"
 )
@@ -17,7 +18,7 @@ import (
 // outerLocks is the environment variable that lists the locks under which a command runs. Each line
 // has a lease ID and a lock name. The ID is needed because background processes keep the variable
 // after the lease has ended.
-const outerLocks = envPrefix + "LOCKS"
+const outerLocks = agent.EnvPrefix + "LOCKS"
 
 // lockOptions are the arguments and flags of "dmutex lock".
 type lockOptions struct {
@@ -186,7 +187,7 @@ func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
 	case flags.Changed("wait"):
 		o.wait = &wait
 	}
-	if err := errors.Join(o.checkJob(flags), o.agent.complete(os.Getenv)); err != nil {
+	if err := errors.Join(o.checkJob(flags), o.agent.complete()); err != nil {
 		return err
 	}
 	if !flags.Changed("label") {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -29,8 +30,8 @@ const (
 type lockRun struct {
 	opts     *lockOptions
 	files    lockFiles
-	program  string  // The path of the command, or empty if there is no command.
-	messages *outlet // Writes to standard error without blocking.
+	program  string               // The path of the command, or empty if there is no command.
+	messages *console.AsyncWriter // Writes to standard error without blocking.
 	began    time.Time
 
 	lastReport  string    // The reason for waiting that was reported last.
@@ -52,8 +53,8 @@ func runLock(ctx context.Context, opts *lockOptions, files lockFiles) error {
 		r.program = path
 	}
 	runner.SurviveBrokenPipes()
-	r.messages = newOutlet(files.err)
-	defer r.messages.end()
+	r.messages = console.NewAsyncWriter(files.err)
+	defer r.messages.Close()
 	for {
 		err := r.attempt(ctx)
 		if _, again := errors.AsType[notStartedError](err); !again {
@@ -185,7 +186,7 @@ func (r *lockRun) awaitToken(ctx context.Context, lease *commandLease) error {
 			return lease.notStarted()
 		case lease.agentWasAwayWithin(patience): // A restarted agent gets the same time.
 		case !r.opts.requireToken:
-			if isTerminal(r.files.err) { // Cron would mail this, and most commands need no token.
+			if console.IsTerminal(r.files.err) { // Cron would mail this, and most commands need no token.
 				r.printf("no fencing token for %s yet: %s; DMUTEX_TOKEN is empty (--require-token waits for one)", r.opts.name, tokenAdvice)
 			}
 			return nil
@@ -202,9 +203,9 @@ func (r *lockRun) awaitToken(ctx context.Context, lease *commandLease) error {
 // members, because waiting for another holder or for a startup is normal.
 func (r *lockRun) onWaiting(w status.Waiting) {
 	r.lastContact = time.Now()
-	if isTerminal(r.files.err) || w.Holder == "" && len(w.Missing) > 0 && len(w.Starting) == 0 {
+	if console.IsTerminal(r.files.err) || w.Holder == "" && len(w.Missing) > 0 && len(w.Starting) == 0 {
 		reason := status.Waiting{Holder: w.Holder, Holds: w.Holds, Label: w.Label, PID: w.PID, Missing: w.Missing, Starting: w.Starting}
-		r.reportWaiting(cmp.Or(w.Lock, r.opts.name), plainText(reason.String()))
+		r.reportWaiting(cmp.Or(w.Lock, r.opts.name), console.Escape(reason.String()))
 	}
 }
 
@@ -216,13 +217,13 @@ func (r *lockRun) onRetry(err error) {
 	if client.CodeOf(err) == client.CodeClosed && r.lastContact.IsZero() {
 		r.lastContact = time.Now() // The agent has responded, and is probably restarting.
 	}
-	if isTerminal(r.files.err) || time.Since(r.lastContact) >= silentOutage {
+	if console.IsTerminal(r.files.err) || time.Since(r.lastContact) >= silentOutage {
 		r.reportWaiting(r.opts.name, agentError(err).Error())
 	}
 }
 
 func (r *lockRun) reportRetry(err error) {
-	r.printf("%s; nothing had started under the lock, so asking again", plainText(err.Error()))
+	r.printf("%s; nothing had started under the lock, so asking again", console.Escape(err.Error()))
 }
 
 // reportWaiting prints the reason for a long wait, unless it has not changed.
@@ -236,5 +237,5 @@ func (r *lockRun) reportWaiting(lock, reason string) {
 // printf prints a message to standard error. It never blocks, so a slow reader cannot delay the
 // handling of signals or of a lost lease.
 func (r *lockRun) printf(format string, args ...any) {
-	_, _ = fmt.Fprintf(r.messages, errorPrefix+format+"\n", args...)
+	_, _ = fmt.Fprintf(r.messages, console.Prefix+format+"\n", args...)
 }

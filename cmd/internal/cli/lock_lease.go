@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/client"
 )
@@ -136,7 +137,7 @@ func (l *commandLease) lossReason() string {
 	case client.CodeOf(l.lastErr) == client.CodeNotHeld, unreachable != nil && unreachable.Timeout == 0:
 		return "the agent is gone"
 	case l.lastErr != nil && unreachable == nil:
-		return "not renewed: " + plainText(l.lastErr.Error())
+		return "not renewed: " + console.Escape(l.lastErr.Error())
 	case l.lastErr == nil && runner.Now() < l.warnedDeadline:
 		return "not renewed in time: the members answered too late"
 	}
@@ -150,7 +151,7 @@ func describeLoss(lost *client.Error) string {
 	}
 	text := string(lost.Reason)
 	if lost.By != "" {
-		text += " by " + plainText(lost.By)
+		text += " by " + console.Escape(lost.By)
 	}
 	if stall := describeStall(lost); stall != "" {
 		text += ", not renewed" + stall

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/client"
 )
@@ -83,7 +84,7 @@ func giveUp(ctx context.Context, lease *commandLease, exit error) error {
 
 // environment returns the environment of this process with the variables that describe the lease.
 func (r *lockRun) environment(lease *commandLease) []string {
-	const name, token, all = envPrefix + "LOCK=", envPrefix + "TOKEN=", outerLocks + "="
+	const name, token, all = agent.EnvPrefix + "LOCK=", agent.EnvPrefix + "TOKEN=", outerLocks + "="
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool {
 		return strings.HasPrefix(v, name) || strings.HasPrefix(v, token) || strings.HasPrefix(v, all)
 	})

@@ -10,6 +10,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
@@ -63,9 +64,9 @@ func (r *lockRun) finish(ctx context.Context, lease *commandLease) {
 	switch {
 	case err == nil:
 	case client.CodeOf(err) == client.CodeNoQuorum:
-		r.printf("%s", ownWords(plainText(err.Error())))
+		r.printf("%s", console.TrimPrefixes(console.Escape(err.Error())))
 	default:
-		r.printf("%s is done, but another host may run it again: %s", r.opts.name, plainText(err.Error()))
+		r.printf("%s is done, but another host may run it again: %s", r.opts.name, console.Escape(err.Error()))
 	}
 }
 
@@ -79,9 +80,9 @@ func (r *lockRun) limit() time.Duration {
 
 // doneBefore ends a call whose work is done. People are told why nothing runs; cron is not.
 func (r *lockRun) doneBefore(ctx context.Context) error {
-	if isTerminal(r.files.err) {
+	if console.IsTerminal(r.files.err) {
 		if mark, err := r.opts.agent.client().InspectLock(ctx, r.opts.name+dmutex.DoneSuffix); err == nil {
-			r.printf("nothing to do: %s", plainText(doneText(&mark, time.Now())))
+			r.printf("nothing to do: %s", console.Escape(doneText(&mark, time.Now())))
 		}
 	}
 	return &exitError{status: exitOK}

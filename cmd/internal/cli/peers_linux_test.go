@@ -25,7 +25,7 @@ func TestHangUpTakesThePeers(t *testing.T) {
 	p, address := startAgent(t, "--config", file, "--client")
 	for _, step := range []struct{ peers, says, bAt string }{
 		{"b=127.0.0.1:2", "took the new peers", "127.0.0.1:2"},
-		{"b=192.0.2.1:1", "without keys", "127.0.0.1:2"},
+		{"b=192.0.2.1:1", "without certificates", "127.0.0.1:2"},
 		{"b=127.0.0.1:3,a=127.0.0.1:4", "is on the list of peers", "127.0.0.1:2"},
 		{"b=127.0.0.1:1", "took the new peers", "127.0.0.1:1"}, // those of the start
 	} {
@@ -62,11 +62,11 @@ func TestFormerMemberStarts(t *testing.T) {
 // A former member listens where its list file says, and needs keys there like any other.
 func TestFormerMemberIsNotExposed(t *testing.T) {
 	state := t.TempDir()
-	t.Setenv(stateVariable, state+":/another")
+	t.Setenv("STATE_DIRECTORY", state+":/another")
 	if err := os.WriteFile(filepath.Join(state, dmutex.ListFile), []byte(`{"name":"a","addr":"192.0.2.1:1","lists":[["a","b"]]}`), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if status, _, stderr := checkAgent(t, "", "--name", "a", "--peers", "b=127.0.0.1:1"); !strings.Contains(stderr, "192.0.2.1:1 without keys") {
+	if status, _, stderr := checkAgent(t, "", "--name", "a", "--peers", "b=127.0.0.1:1"); !strings.Contains(stderr, "192.0.2.1:1 without certificates") {
 		t.Errorf("status %d: %s", status, stderr)
 	}
 }
@@ -92,7 +92,7 @@ func TestMemberThatHasLeftIsNeitherDownNorSilent(t *testing.T) {
 		c.want(exitOK)
 		startAgent(t, "--name", "c", "--peers", two, "--state", state)
 		says("events", "  c has left") // a line of its own, not the one about lists
-		says("status", "nobody holds a lock")
+		says("status", "no lock has a holder or a waiter")
 		b.signal(syscall.SIGTERM)
 		says("events", "b is down")
 		says("status", "unknown: no quorum")

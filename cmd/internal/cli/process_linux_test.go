@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
@@ -28,7 +29,7 @@ func TestMain(m *testing.M) {
 		os.Exit(Main())
 	}
 	for _, entry := range os.Environ() { // These variables would configure agents and commands.
-		if name, _, _ := strings.Cut(entry, "="); strings.HasPrefix(name, envPrefix) {
+		if name, _, _ := strings.Cut(entry, "="); strings.HasPrefix(name, agent.EnvPrefix) {
 			_ = os.Unsetenv(name)
 		}
 	}

@@ -5,13 +5,14 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"os"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/cmd/internal/api"
+	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -52,7 +53,7 @@ func (q *query) command(cmd *cobra.Command, maxArgs int, streams Streams) *cobra
 		return checkName("lock name", args[0], 1, dmutex.MaxLockNameBytes)
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
-		if err := q.agent.complete(os.Getenv); err != nil {
+		if err := q.agent.complete(); err != nil {
 			return err
 		}
 		return q.run(cmd.Context(), strings.Join(args, ""))
@@ -87,7 +88,7 @@ func (q *query) repeat(ctx context.Context, name, text string) error {
 	ticker := time.NewTicker(watchInterval)
 	defer ticker.Stop()
 	for {
-		if !q.json && isTerminal(q.out) {
+		if !q.json && console.IsTerminal(q.out) {
 			text = clearScreen + text
 		}
 		if _, err := io.WriteString(q.out, text); err != nil {
@@ -104,7 +105,7 @@ func (q *query) repeat(ctx context.Context, name, text string) error {
 		case q.json:
 			return agentError(err)
 		default:
-			text = plainText(err.Error()) + "\n"
+			text = console.Escape(err.Error()) + "\n"
 		}
 	}
 }
@@ -126,7 +127,7 @@ func newLocksCommand(streams Streams) *cobra.Command {
 			cluster, err := agent.Inspect(ctx, client.Query{Prefix: name, Limit: api.MaxLimit})
 			text := locksText(&cluster)
 			if name != "" && len(cluster.Locks) == 0 {
-				text = "under " + plainText(name) + " " + text
+				text = "under " + console.Escape(name) + " " + text
 			}
 			return view{response: cluster, text: text + silentText(cluster.Silent), noQuorum: cluster.NoQuorum}, err
 		}
@@ -227,7 +228,7 @@ func newEventsCommand(streams Streams) *cobra.Command {
 		Long: fmt.Sprintf(`events lists what happened at one agent in the last hour, most recent first. That includes
 members that went down or came back, the locks of the agent's callers, new certificates, and
 warnings. An event that repeats takes one line. The agent keeps %d lines in memory, and
-forgets them when it stops.`, maxHistory),
+forgets them when it stops.`, agent.MaxHistory),
 		Example: `  dmutex events
   dmutex events --watch`,
 	}, 0, streams)

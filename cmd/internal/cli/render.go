@@ -5,35 +5,19 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"text/tabwriter"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // This file renders the status model as text. Names and labels come from other nodes, so every string
-// passes through plainText before it reaches a terminal.
-
-// table aligns rows of cells in columns.
-func table(rows [][]string) string {
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', 0)
-	for _, row := range rows {
-		for i, cell := range row {
-			row[i] = plainText(cell)
-		}
-		fmt.Fprintln(w, strings.Join(row, "\t"))
-	}
-	_ = w.Flush() // Writing to a strings.Builder cannot fail.
-	lines := strings.Split(b.String(), "\n")
-	for i := range lines {
-		lines[i] = strings.TrimRight(lines[i], " ")
-	}
-	return strings.Join(lines, "\n")
-}
+// passes through console.Escape before it reaches a terminal.
 
 // line formats one line of output.
-func line(format string, args ...any) string { return plainText(fmt.Sprintf(format, args...)) + "\n" }
+func line(format string, args ...any) string {
+	return console.Escape(fmt.Sprintf(format, args...)) + "\n"
+}
 
 // cell formats a value for a table. The zero value appears as a dash.
 func cell[T comparable](value T) string {
@@ -80,7 +64,7 @@ func locksText(c *status.Cluster) string {
 		text += "the holders of other locks are unknown: no quorum\n"
 	}
 	if len(done) > 0 {
-		text += "\n" + table(done)
+		text += "\n" + console.Table(done)
 	}
 	return text + notes.String()
 }
@@ -94,7 +78,7 @@ func holdersTable(locks ...status.Lock) string {
 		}
 		rows = append(rows, row)
 	}
-	return table(rows)
+	return console.Table(rows)
 }
 
 // holderName returns the holder's node, in parentheses if it is only first in line.
@@ -127,7 +111,7 @@ func lockText(l *status.Lock) string {
 		for _, w := range l.Waiters {
 			rows = append(rows, []string{fmt.Sprint(w.Position), w.Node, w.Since.String(), cell(w.PID), cell(w.Label)})
 		}
-		b.WriteString(table(rows))
+		b.WriteString(console.Table(rows))
 	}
 	if more := l.Waiting - len(l.Waiters); more > 0 {
 		b.WriteString(line("and %d more", more))
@@ -169,7 +153,7 @@ func membersText(members []status.Member) string {
 			timeCell(m.Started, time.RFC3339), cell(m.Version), timeCell(m.CertificateExpiry, time.DateOnly),
 		})
 	}
-	return table(rows)
+	return console.Table(rows)
 }
 
 // memberStateText describes the state of a member, including any problem with it.
@@ -286,5 +270,5 @@ func historyText(entries []status.HistoryEntry) string {
 	for _, e := range entries {
 		rows = append(rows, []string{e.Time.Local().Format(time.TimeOnly), e.Text})
 	}
-	return table(rows)
+	return console.Table(rows)
 }

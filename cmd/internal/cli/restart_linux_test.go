@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -86,19 +85,7 @@ func TestJobCleansUpBeforeACrashedDevAgentGrantsAgain(t *testing.T) {
 	})
 }
 
-func TestDevFolderIsNotOneThatSomebodyHasPlanted(t *testing.T) {
-	t.Setenv("TMPDIR", t.TempDir())
-	dir, _ := devState("127.0.0.1:1")
-	t.Setenv("HOME", "")
-	if again, err := devState("127.0.0.1:1"); again != dir || errors.Join(err, os.Remove(dir), os.Symlink(t.TempDir(), dir)) != nil {
-		t.Fatalf("got %q, %v; want the folder %q again", again, err, dir)
-	}
-	if _, err := devState("127.0.0.1:1"); err == nil {
-		t.Error("it follows a link")
-	}
-}
-
-func TestCheckWarnsOfACopiedStateFolder(t *testing.T) {
+func TestCheckWarnsOfACopiedStateDirectory(t *testing.T) {
 	dir := t.TempDir()
 	if err := os.WriteFile(dir+"/lists.json", []byte(`{"name":"b","lists":[["a","b"]]}`), 0o600); err != nil {
 		t.Fatal(err)

@@ -15,7 +15,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
-// tlsCluster is three agents with keys, each with its folder in one directory.
+// tlsCluster is a cluster of three agents with certificates.
 type tlsCluster struct {
 	t      testing.TB
 	dir    string
@@ -23,6 +23,16 @@ type tlsCluster struct {
 	nodes  []keygen.Node
 	agents []*process
 	apis   []string
+}
+
+// testKeys creates a CA and certificates, and returns their directory.
+func testKeys(t testing.TB, days int, nodes ...keygen.Node) string {
+	t.Helper()
+	dir := filepath.Join(t.TempDir(), "keys")
+	if _, err := keygen.Make(keygen.Config{Dir: dir, Nodes: nodes, Days: days, Now: time.Now()}); err != nil {
+		t.Fatal(err)
+	}
+	return dir
 }
 
 func startTLSCluster(t testing.TB) *tlsCluster {
@@ -40,18 +50,17 @@ func startTLSCluster(t testing.TB) *tlsCluster {
 	return c
 }
 
-// hangUp tells all agents to read their keys again, and waits until each has said
-// this once more.
-func (c *tlsCluster) hangUp(said string) {
+// hangUp sends SIGHUP to each agent, and waits until the agent logs a message.
+func (c *tlsCluster) hangUp(message string) {
 	c.t.Helper()
 	for i, a := range c.agents {
-		before := strings.Count(a.stderr.String(), said)
+		before := strings.Count(a.stderr.String(), message)
 		a.signal(syscall.SIGHUP)
-		eventually(c.t, fmt.Sprintf("agent %d says %q", i, said), func() bool { return strings.Count(a.stderr.String(), said) > before })
+		eventually(c.t, fmt.Sprintf("agent %d says %q", i, message), func() bool { return strings.Count(a.stderr.String(), message) > before })
 	}
 }
 
-// write writes a file of all members.
+// write writes a file in the directory of each member.
 func (c *tlsCluster) write(name string, parts ...[]byte) {
 	c.t.Helper()
 	for _, n := range c.nodes {
@@ -75,7 +84,7 @@ func (c *tlsCluster) read(dir, name string) []byte {
 	return text
 }
 
-// lockAll takes a lock through each agent.
+// lockAll acquires a lock through each agent.
 func (c *tlsCluster) lockAll(when string) {
 	c.t.Helper()
 	for i, api := range c.apis {
@@ -86,15 +95,15 @@ func (c *tlsCluster) lockAll(when string) {
 	}
 }
 
-// Keys of all kinds change while a command runs under a lock.
-func TestKeysChangeUnderAHeldLock(t *testing.T) {
+// The certificates are renewed and the CA is replaced while a command holds a lock.
+func TestCredentialsRotateWhileALockIsHeld(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		c := startTLSCluster(t)
 		holder := launch(t, c.apis[0], "lock", "held", "--", "sh", "-c", "echo in; read x; echo out")
 		holder.wantLine("in")
 		c.lockAll("at first")
 
-		const certsRead = "read the certificates again"
+		const certsRead = "reloaded the certificates"
 		if _, err := keygen.Make(keygen.Config{Dir: c.dir, Nodes: c.nodes, Days: 60, Renew: true, Now: time.Now()}); err != nil {
 			t.Fatal(err)
 		}
@@ -112,12 +121,12 @@ func TestKeysChangeUnderAHeldLock(t *testing.T) {
 		c.hangUp(certsRead)
 		c.write("ca.crt", c.read(next, "ca.crt"))
 		c.hangUp(certsRead)
-		c.lockAll("with another authority")
+		c.lockAll("with another CA")
 
 		c.writeOf("a", "tls.key", c.read(filepath.Join(next, "b"), "tls.key"))
 		c.agents[0].signal(syscall.SIGHUP)
 		eventually(t, "the agent says that key and certificate differ", func() bool {
-			return strings.Contains(c.agents[0].stderr.String(), "cannot use the new certificates")
+			return strings.Contains(c.agents[0].stderr.String(), "cannot reload the certificates")
 		})
 		if _, err := fmt.Fprintln(holder.stdin); err != nil {
 			t.Fatal(err)
@@ -127,24 +136,23 @@ func TestKeysChangeUnderAHeldLock(t *testing.T) {
 	})
 }
 
-// A client has a certificate of its own; who has none of the
-// cluster's authority gets nothing, and the others go on.
-func TestOnlyThoseWithKeysGetLocks(t *testing.T) {
+// A client needs a certificate from the cluster's CA. Rejected clients do not disturb the members.
+func TestOnlyAuthenticatedClientsAcquireLocks(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		c := startTLSCluster(t)
 		_, api := startAgent(t, "--keys", filepath.Join(c.dir, "ops"), "--peers", c.peers)
 		launch(t, api, "lock", "nightly", "--", "true").want(exitOK)
 
-		foreign := testKeys(t, 30, keygen.Node{Name: "ops"})
+		foreign := testKeys(t, 30, keygen.Node{Name: "ops"}, keygen.Node{Name: "ops2"})
 		own := filepath.Join(foreign, "ops")
-		trusts := changed(t, own, nil)
+		trusts := filepath.Join(foreign, "ops2")
 		if err := os.WriteFile(filepath.Join(trusts, "ca.crt"), slices.Concat(c.read(c.dir, "ca.crt"), c.read(foreign, "ca.crt")), 0o600); err != nil {
 			t.Fatal(err)
 		}
 		for name, flags := range map[string][]string{
-			"no keys":         {"--insecure", "--client", "--name", "ops"},
-			"foreign keys":    {"--keys", own},
-			"foreign, trusts": {"--keys", trusts},
+			"no keys":                             {"--insecure", "--client", "--name", "ops"},
+			"foreign keys":                        {"--keys", own},
+			"foreign keys that trust the cluster": {"--keys", trusts},
 		} {
 			_, api := startAgent(t, append(flags, "--peers", c.peers)...)
 			p := launch(t, api, "lock", "nightly", "--wait", "1s", "--", "true")
@@ -152,6 +160,6 @@ func TestOnlyThoseWithKeysGetLocks(t *testing.T) {
 				t.Errorf("%s: status %d, want %d; it wrote: %s", name, status, exitUnavailable, p.stderr.String())
 			}
 		}
-		c.lockAll("with strangers at the door")
+		c.lockAll("with unauthenticated peers")
 	})
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -77,8 +78,8 @@ this agent or the holder's agent does not answer, and 64 for a usage error.`,
 func (o *unlockOptions) check(streams Streams) error {
 	switch {
 	case !o.force:
-		return usageErrorf("only its holder can unlock %[1]s: stop that program, or run dmutex unlock --force %[1]s", plainText(o.name))
-	case !o.yes && (streams.In == nil || !isTerminal(streams.In)):
+		return usageErrorf("only its holder can unlock %[1]s: stop that program, or run dmutex unlock --force %[1]s", console.Escape(o.name))
+	case !o.yes && (streams.In == nil || !console.IsTerminal(streams.In)):
 		return usageErrorf("there is no terminal for a confirmation: check the holder with dmutex locks, then add --yes")
 	}
 	if err := checkName("--as", o.who, 0, dmutex.MaxLabelBytes); err != nil {
@@ -87,7 +88,7 @@ func (o *unlockOptions) check(streams Streams) error {
 	if o.who == "" {
 		o.who = operator()
 	}
-	return o.agent.complete(os.Getenv)
+	return o.agent.complete()
 }
 
 // operator identifies the current user as USER@HOST.
@@ -203,7 +204,7 @@ func (o *unlockOptions) confirm(h *status.Holder, streams Streams) error {
 	if h.PID != 0 {
 		about += fmt.Sprintf(", pid %d", h.PID)
 	}
-	fmt.Fprintf(streams.Err, "%s\nEnd this lease? Its command is killed at once with SIGKILL, and cannot clean up. [y/N] ", plainText(about))
+	fmt.Fprintf(streams.Err, "%s\nEnd this lease? Its command is killed at once with SIGKILL, and cannot clean up. [y/N] ", console.Escape(about))
 	reply, _ := bufio.NewReader(io.LimitReader(streams.In, 64)).ReadString('\n')
 	if reply = strings.ToLower(strings.TrimSpace(reply)); reply != "y" && reply != "yes" {
 		return &exitError{status: exitFailure, err: errors.New("nothing was changed")}

@@ -12,7 +12,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 )
 
-// newVersionCommand does what --version does, for those who know it from other programs.
+// newVersionCommand is an alias of --version, because many programs have such a command.
 func newVersionCommand() *cobra.Command {
 	return &cobra.Command{
 		Use: "version", Short: "Show the version of this program", Args: usageArgs(cobra.NoArgs), Hidden: true,
@@ -20,29 +20,29 @@ func newVersionCommand() *cobra.Command {
 	}
 }
 
-// versionText is the version as the members of a cluster tell it, and what else the Go
-// toolchain has noted of this program's build.
+// versionText returns the version that this program reports to its peers, followed by the details
+// of its build.
 func versionText() string {
-	noted := make(map[string]string)
+	settings := make(map[string]string)
 	if info, ok := debug.ReadBuildInfo(); ok {
 		for _, s := range info.Settings {
-			noted[s.Key] = s.Value
+			settings[s.Key] = s.Value
 		}
 	}
-	return describeVersion(dmutex.Version(), noted)
+	return describeVersion(dmutex.Version(), settings)
 }
 
-// describeVersion says of a version whether it is a release: all other names that the toolchain
-// gives have a time and a hash, +dirty for changes that are in no commit, or are (devel).
-func describeVersion(version string, noted map[string]string) string {
-	var about []string
+// describeVersion formats a version with the toolchain's build settings. A version is a release
+// unless it is a pseudo-version, ends in +dirty, or is (devel).
+func describeVersion(version string, settings map[string]string) string {
+	var details []string
 	if !regexp.MustCompile(`^v\d+\.\d+\.\d+(-[a-z]+\.?\d*)?$`).MatchString(version) {
-		about = append(about, "not a release")
+		details = append(details, "not a release")
 	}
-	if commit := noted["vcs.revision"]; commit != "" {
-		day, _, _ := strings.Cut(noted["vcs.time"], "T")
-		about = append(about, "commit "+commit[:min(12, len(commit))], day)
+	if commit := settings["vcs.revision"]; commit != "" {
+		day, _, _ := strings.Cut(settings["vcs.time"], "T")
+		details = append(details, "commit "+commit[:min(12, len(commit))], day)
 	}
-	about = append(about, runtime.Version(), runtime.GOOS+"/"+runtime.GOARCH)
-	return version + " (" + strings.Join(about, ", ") + ")"
+	details = append(details, runtime.Version(), runtime.GOOS+"/"+runtime.GOARCH)
+	return version + " (" + strings.Join(details, ", ") + ")"
 }

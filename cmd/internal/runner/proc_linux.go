@@ -1,12 +1,11 @@
 package runner
 
 import (
-	"bytes"
 	"errors"
-	"fmt"
-	"os"
-	"strconv"
+	"slices"
+	"strings"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -90,68 +89,39 @@ func (s procStat) running() bool {
 // otherThreads reports whether a process has running threads although its main thread has exited.
 // Such a process looks like a zombie.
 func otherThreads(pid int) bool {
-	tasks, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
+	threads, err := procfs.AllThreads(pid)
 	if err != nil {
 		return outOfResources(err)
 	}
-	for _, task := range tasks {
-		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%s/stat", pid, task.Name()))
-		if outOfResources(err) {
-			return true
-		}
-		if s, err := parseStat(text); err == nil && s.state != 'Z' && s.state != 'X' && s.state != 'x' {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(threads, func(thread procfs.Proc) bool {
+		s, err := thread.Stat()
+		return outOfResources(err) || err == nil && !strings.Contains("ZXx", s.State)
+	})
 }
 
 func readStat(pid int) (procStat, error) {
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	p, err := procfs.NewProc(pid)
 	if err != nil {
 		return procStat{}, err
 	}
-	return parseStat(text)
+	return statOf(p)
 }
 
-// parseStat parses a line of the form "pid (comm) state ppid pgrp ...". comm can contain any
-// character, so the fields are counted from the last closing parenthesis.
-func parseStat(text []byte) (procStat, error) {
-	const startField = 22 - 3 // Fields are numbered from 1, and the state is field 3.
-	open, end := bytes.IndexByte(text, '('), bytes.LastIndexByte(text, ')')
-	if open < 1 || end < open {
-		return procStat{}, fmt.Errorf("process status %q has no name in parentheses", text)
+func statOf(p procfs.Proc) (procStat, error) {
+	s, err := p.Stat()
+	if err != nil {
+		return procStat{}, err
 	}
-	fields := bytes.Fields(text[end+1:])
-	if len(fields) <= startField || len(fields[0]) != 1 {
-		return procStat{}, fmt.Errorf("process status %q has too few fields", text)
-	}
-	s := procStat{state: fields[0][0]}
-	var errs [5]error
-	s.pid, errs[0] = strconv.Atoi(string(bytes.TrimSpace(text[:open])))
-	s.ppid, errs[1] = strconv.Atoi(string(fields[1]))
-	s.pgrp, errs[2] = strconv.Atoi(string(fields[2]))
-	s.session, errs[3] = strconv.Atoi(string(fields[3]))
-	s.start, errs[4] = strconv.ParseUint(string(fields[startField]), 10, 64)
-	return s, errors.Join(errs[:]...)
+	return procStat{pid: s.PID, ppid: s.PPID, pgrp: s.PGRP, session: s.Session, state: s.State[0], start: s.Starttime}, nil
 }
 
 // scanProcesses calls f for each visible process, and skips those that exit during the scan. It
 // returns false if it may have missed a process for lack of resources.
 func scanProcesses(f func(procStat)) (complete bool) {
-	dir, err := os.Open("/proc")
-	if err != nil {
-		return !outOfResources(err)
-	}
-	defer func() { _ = dir.Close() }()
-	names, err := dir.Readdirnames(-1)
+	all, err := procfs.AllProcs()
 	complete = !outOfResources(err)
-	for _, name := range names {
-		pid, err := strconv.Atoi(name)
-		if err != nil {
-			continue
-		}
-		s, err := readStat(pid)
+	for _, p := range all {
+		s, err := statOf(p)
 		if err == nil {
 			f(s)
 		}

@@ -1,0 +1,184 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/cmd/internal/api"
+	"github.com/treequorum/dmutex/cmd/internal/runner"
+	"github.com/treequorum/dmutex/cmd/internal/ui"
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/logfield"
+	"github.com/treequorum/dmutex/dmutex/proxy"
+)
+
+// agent is a running node with its HTTP API.
+type agent struct {
+	config   *config
+	log      *logrus.Entry
+	node     *dmutex.Node
+	server   *api.Server
+	listener *net.TCPListener
+	stops    chan os.Signal // receives SIGINT and SIGTERM
+}
+
+// Run runs an agent until it receives SIGINT or SIGTERM, ctx ends, or the node fails. It writes its
+// log to stderr. The error contains a [*ConfigError] if the settings are invalid, and a
+// [*net.DNSError] if the host to listen on cannot be resolved.
+func Run(ctx context.Context, opts Options, stderr io.Writer) error {
+	// SIGHUP is caught before anything is read, because it would kill an agent that is starting.
+	// With --dev it is not caught, so that closing the terminal ends the agent.
+	hangups := make(chan os.Signal, 1)
+	if !opts.Dev {
+		signal.Notify(hangups, syscall.SIGHUP)
+		defer signal.Stop(hangups)
+	}
+	c, err := load(ctx, opts)
+	if err != nil {
+		return &ConfigError{err}
+	}
+	runner.SurviveBrokenPipes()
+	log, closeLog := newAsyncLogger(c, stderr)
+	defer closeLog()
+	a := &agent{config: c, log: log.WithField(logfield.Node, c.node.Name), stops: make(chan os.Signal, 2)}
+	defer signal.Stop(a.stops)
+	if err := a.start(ctx); err != nil {
+		return err
+	}
+	defer c.keepAPIAddress(ctx, a.node, a.listener, a.log)()
+	background, cancel := context.WithCancel(ctx)
+	defer cancel()
+	go newReloader(background, a).run(background, hangups)
+	go reportToSystemd(background, a.node.Ready, a.log)
+
+	failure := a.serve(ctx)
+	reportStopping()
+	return errors.Join(failure, a.shutdown(context.WithoutCancel(ctx)))
+}
+
+// start opens the port of the API, and starts the node.
+func (a *agent) start(ctx context.Context) (err error) {
+	c, events := a.config, new(history)
+	events.attach(a.log.Logger, &c.node)
+	if c.Dev {
+		if c.node.StateDir, err = devStateDir(c.api); err != nil {
+			return fmt.Errorf("cannot start: %w", err)
+		}
+	}
+	if a.listener, err = c.listenAPI(ctx); err != nil {
+		return err
+	}
+	// Start removes the checkpoint, and only a clean shutdown writes it again. So the signals must
+	// be caught from here on.
+	signal.Notify(a.stops, os.Interrupt, syscall.SIGTERM)
+	if a.node, err = dmutex.Start(c.node); err != nil {
+		_ = a.listener.Close()
+		return fmt.Errorf("cannot start: %w", c.attribute(err))
+	}
+	events.node.Store(a.node)
+	a.server = api.NewServer(api.ServerConfig{
+		Node: a.node, Locks: a.node.Proxy(), TTL: c.node.LeaseTTL, Drift: c.node.MaxClockDrift,
+		Clock: proxy.Now, BootID: runner.BootID(), Processes: runner.Processes{}, Log: a.log,
+		Token: c.token, AnyHost: a.isExposed(), Metrics: metricsHandler(a.node), History: events.entries,
+	})
+	a.logWarnings()
+	return nil
+}
+
+// isExposed reports whether other machines can reach the API.
+func (a *agent) isExposed() bool { return !a.listener.Addr().(*net.TCPAddr).IP.IsLoopback() }
+
+// logWarnings logs what is unusual about the configuration.
+func (a *agent) logWarnings() {
+	for _, name := range unknownVariables(os.Environ()) {
+		a.log.WithField(logfield.Variable, name).Warn("this environment variable is not a setting, and is ignored" + suggestVariable(name))
+	}
+	if a.isExposed() {
+		a.log.WithField(logfield.API, a.listener.Addr().String()).
+			Warn("other machines can reach the API, and its token is not encrypted: use a network that you trust, or a tunnel")
+	}
+	switch {
+	case a.config.Dev:
+		a.log.Warn("this agent runs alone (--dev): its locks only exclude callers of this agent")
+	case a.config.hasLeft():
+		a.log.Warn("this agent is no longer on its list of peers: it grants nothing, and tells others where the members are; " +
+			`stop it once "dmutex members" shows that the change is over`)
+	}
+}
+
+// serve starts the API, and blocks until the agent has to stop. It returns nil if the stop was
+// requested.
+func (a *agent) serve(ctx context.Context) error {
+	served := make(chan error, 1)
+	go func() { served <- a.server.Serve(a.listener) }()
+	cfg := &a.config.node
+	a.log.WithFields(logrus.Fields{
+		logfield.Members: len(cfg.Peers), logfield.Client: cfg.Client, logfield.TTL: cfg.LeaseTTL.String(),
+		logfield.Addr: a.node.Addr(), logfield.API: a.listener.Addr().String(),
+		logfield.Page: "http://" + dialAddr(a.listener.Addr()) + ui.Path, logfield.PID: os.Getpid(),
+	}).Info("agent started")
+	select {
+	case <-ctx.Done():
+		return nil
+	case sig := <-a.stops:
+		a.log.WithField(logfield.Signal, sig.String()).Info("agent is closing; a second signal ends it at once")
+		if sig == os.Interrupt { // SIGTERM announces a restart. After SIGINT no successor is expected.
+			a.server.Drain()
+		}
+		return nil
+	case <-a.node.Done():
+		err := a.node.Err()
+		if errors.Is(err, dmutex.ErrReplaced) {
+			err = dmutex.ErrReplaced // The error also says that the node is closed, which is obvious here.
+		}
+		return fmt.Errorf("node %q had to stop: %w", cfg.Name, err)
+	case err := <-served:
+		return fmt.Errorf("the HTTP API failed: %w", err)
+	}
+}
+
+// shutdown drains the agent if necessary, and then closes the node and the API. If commands are
+// still running after the time limit, their locks are not released. The members then keep those
+// locks until the leases expire.
+func (a *agent) shutdown(ctx context.Context) error {
+	const (
+		// closeMargin is added to a third of the TTL, during which the node renews the leases that it
+		// saves.
+		closeMargin = 5 * time.Second
+		// drainMargin is added to the TTL. It must exceed the time for which a draining agent renews
+		// leases.
+		drainMargin = 30 * time.Second
+		// debounce is the time during which a second signal is ignored. Terminating a process group
+		// often delivers two signals at once.
+		debounce = 500 * time.Millisecond
+	)
+	ttl, done := a.config.node.LeaseTTL, make(chan error, 1)
+	go func() {
+		drainCtx, cancel := context.WithTimeout(ctx, ttl+drainMargin)
+		defer cancel()
+		done <- a.server.Shutdown(drainCtx, func() error {
+			closeCtx, cancel := context.WithTimeout(ctx, ttl/3+closeMargin)
+			defer cancel()
+			return a.node.Close(closeCtx)
+		})
+	}()
+	for start := time.Now(); ; {
+		select {
+		case err := <-done:
+			return err
+		case sig := <-a.stops:
+			if time.Since(start) >= debounce {
+				return fmt.Errorf("ended at once by a second signal (%v): its locks remain held until their leases expire", sig)
+			}
+		}
+	}
+}

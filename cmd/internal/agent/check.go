@@ -1,0 +1,141 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/spf13/pflag"
+
+	"github.com/treequorum/dmutex/cmd/internal/console"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+// reportVersion is the version of the JSON encoding of a Report.
+const reportVersion = 1
+
+// Report is the result of [Check]. Its JSON encoding is the output of "dmutex agent --check --json".
+type Report struct {
+	Version  int       `json:"version"`
+	Settings []Setting `json:"settings"`
+	// Expires is the time at which the node's certificate expires, if it has one.
+	Expires time.Time `json:"expires,omitzero"`
+	// Change is nil if the running agent has the same peers, or if no agent is running.
+	Change   *peerChange `json:"change,omitempty"`
+	Warnings []string    `json:"warnings"`
+	// Hints describe valid choices for which a better alternative exists.
+	Hints []string `json:"hints"`
+	// Errors is empty if an agent can start with these settings.
+	Errors []string `json:"errors"`
+}
+
+// Setting is the effective value of one setting. It never contains a secret.
+type Setting struct {
+	Name  string `json:"name"`
+	Value string `json:"value"`
+	// Source is "default", FILE:LINE, an environment variable, a flag, or whatever else the value
+	// was derived from.
+	Source string `json:"source"`
+}
+
+// Check validates the settings without starting an agent. It resolves host names, and compares the
+// settings with those of this node's agent if that is running.
+func Check(ctx context.Context, opts Options) *Report {
+	c, err := load(ctx, opts)
+	running := c.askRunning(ctx)
+	if c.borrowsState(running) { // The state directory can affect the validation.
+		c, err = read(opts)
+		c.node.StateDir, c.sources["state"] = running.StateDir, "running agent"
+		err = errors.Join(err, c.complete(ctx))
+	}
+	listen, warnings, hostErr := c.node.Check(ctx)
+	r := &Report{
+		Version: reportVersion, Settings: c.effective(listen), Warnings: append([]string{}, slices.Compact(warnings)...), Hints: c.hints(),
+		Errors: console.Messages(errors.Join(err, c.attribute(hostErr))),
+	}
+	if running != nil && len(r.Errors) == 0 {
+		r.compare(c, running)
+	}
+	if c.node.TLS != nil {
+		if r.Expires = c.node.TLS.Expires(); time.Until(r.Expires) < status.ExpiryWarning {
+			r.Warnings = append(r.Warnings, expiryWarning)
+		}
+	}
+	for _, name := range unknownVariables(os.Environ()) {
+		r.Warnings = append(r.Warnings, name+" is not a setting, and is ignored"+suggestVariable(name))
+	}
+	return r
+}
+
+// Print writes the settings to stdout, and the warnings, hints and errors to stderr.
+func (r *Report) Print(stdout, stderr io.Writer) error {
+	rows := [][]string{{"SETTING", "VALUE", "FROM"}}
+	for _, s := range r.Settings {
+		rows = append(rows, []string{s.Name, cmp.Or(s.Value, "-"), s.Source})
+	}
+	if _, err := io.WriteString(stdout, console.Table(rows)+r.Change.text()); err != nil {
+		return err
+	}
+	list := func(kind string, messages []string) {
+		for _, message := range messages {
+			fmt.Fprintf(stderr, "%s: %s\n", kind, console.Escape(message))
+		}
+	}
+	list("warning", r.Warnings)
+	list("hint", r.Hints)
+	list("error", r.Errors)
+	switch {
+	case len(r.Errors) > 0:
+	case r.Expires.IsZero():
+		fmt.Fprintln(stdout, "the configuration is valid")
+	default:
+		fmt.Fprintln(stdout, "the configuration is valid, and the certificate expires on", r.Expires.Format(time.DateOnly))
+	}
+	return nil
+}
+
+func (c *config) hints() []string {
+	switch n := len(c.node.Peers); {
+	case n == 2:
+		return []string{"with 2 members, both must be up to acquire a lock: use 3, 7 or 15"}
+	case n > 0 && n%2 == 0:
+		return []string{fmt.Sprintf("%d members survive no more failures than %d, because their majority is %d: use 3, 7 or 15", n, n-1, n/2+1)}
+	}
+	return []string{}
+}
+
+// effective lists the value and the source of every setting. The node would listen on listen.
+func (c *config) effective(listen string) []Setting {
+	var all []Setting
+	c.settings().VisitAll(func(flag *pflag.Flag) {
+		s := Setting{Name: flag.Name, Value: flag.Value.String(), Source: c.sourceOf(flag.Name)}
+		if s.Name == "listen" {
+			s.Value = listen
+		}
+		all = append(all, s)
+	})
+	if c.token != "" && c.tokenFile == "" {
+		all = append(all, Setting{Name: "api-token", Value: "(hidden)", Source: TokenVariable})
+	}
+	return all
+}
+
+// sourceOf describes where the value of a setting came from.
+func (c *config) sourceOf(name string) string {
+	switch {
+	case c.sources[name] != "":
+		return shortSource(c.sources[name], name)
+	case c.Dev && (name == "name" || name == "peers"):
+		return "--dev"
+	case name == "ttl":
+		return "profile " + c.profile
+	case name == "name" && c.node.Name != "", name == "listen" && c.ownAddress() != "" && !c.node.Client:
+		return "peers"
+	}
+	return "default"
+}

@@ -1,0 +1,194 @@
+package agent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/sirupsen/logrus"
+	"github.com/spf13/pflag"
+
+	"github.com/treequorum/dmutex/cmd/internal/console"
+	"github.com/treequorum/dmutex/dmutex"
+)
+
+// ConfigVariable is the environment variable that names the configuration file.
+const ConfigVariable = EnvPrefix + "CONFIG"
+
+// Options tell an agent where to find its settings. The agent also reads the environment.
+type Options struct {
+	// Flags holds the parsed flags of [DefineFlags].
+	Flags *pflag.FlagSet
+	// File is the path of the TOML configuration file, or empty.
+	File string
+	// Dev runs a standalone node that needs no configuration.
+	Dev bool
+}
+
+// ConfigError reports that an agent cannot start until its settings are corrected.
+type ConfigError struct{ Err error }
+
+func (e *ConfigError) Error() string { return e.Err.Error() }
+func (e *ConfigError) Unwrap() error { return e.Err }
+
+// config holds the settings of an agent, and the values that are derived from them.
+type config struct {
+	Options
+
+	node      dmutex.Config
+	profile   string
+	keysDir   string
+	insecure  bool
+	api       string
+	tokenFile string
+	logLevel  logrus.Level
+	logFormat string
+
+	token      string // the API token, or empty
+	keysStamp  string // the fingerprint of the files in keysDir just before they were read
+	unreadable bool   // whether File could not be read, so that a missing setting may be in it
+
+	sources map[string]string // the source of each setting that does not have its default
+	invalid map[string]bool   // the settings whose values were rejected and reported
+	parsed  map[string]string // the value of each setting before anything was derived
+}
+
+func defaultConfig() *config {
+	return &config{
+		node: dmutex.DefaultLANConfig(), profile: "lan", api: DefaultAPI, logLevel: logrus.InfoLevel, logFormat: "text",
+		sources: make(map[string]string), invalid: make(map[string]bool), parsed: make(map[string]string),
+	}
+}
+
+// load reads, completes and validates the configuration. It returns all errors at once, together
+// with as much of the configuration as is valid.
+func load(ctx context.Context, opts Options) (*config, error) {
+	c, err := read(opts)
+	return c, errors.Join(err, c.complete(ctx))
+}
+
+// read parses the settings from the flags, the environment and the file.
+func read(opts Options) (*config, error) {
+	c := defaultConfig()
+	c.Options = opts
+	file, err := readFile(opts.File)
+	c.unreadable = file == nil
+	errs := []error{err}
+	c.settings().VisitAll(func(setting *pflag.Flag) {
+		if in, ok := lookup(setting.Name, opts.Flags, file); ok {
+			errs = append(errs, c.apply(setting, in))
+		}
+		c.parsed[setting.Name] = setting.Value.String()
+	})
+	return c, errors.Join(errs...)
+}
+
+// apply sets one setting, and records its source.
+func (c *config) apply(setting *pflag.Flag, in input) error {
+	if c.Dev && !appliesToDev(setting.Name) {
+		if c.Flags.Changed(setting.Name) {
+			return fmt.Errorf("%s cannot be combined with --dev, which runs a single node without a configuration", in.source)
+		}
+		return nil // The environment may describe a real cluster, and must not prevent --dev.
+	}
+	c.sources[setting.Name], c.invalid[setting.Name] = in.source, in.invalid
+	if in.invalid {
+		return nil
+	}
+	var errs []error
+	for _, err := range console.SplitErrors(parse(setting, in.text)) {
+		c.invalid[setting.Name] = true
+		errs = append(errs, fmt.Errorf("%s: %w", in.source, err))
+	}
+	if setting.Name == "profile" {
+		c.node = map[string]func() dmutex.Config{
+			"local": dmutex.DefaultLocalConfig, "lan": dmutex.DefaultLANConfig, "wan": dmutex.DefaultWANConfig,
+		}[c.profile]()
+	}
+	return errors.Join(errs...)
+}
+
+// complete derives the values that the settings leave open, and validates the result.
+func (c *config) complete(ctx context.Context) error {
+	if c.Dev {
+		c.node.Name, c.node.Peers, c.node.Standalone = devName, []dmutex.Peer{{Name: devName}}, true
+		return errors.Join(c.validate(), c.completeAPI(ctx))
+	}
+	var errs []error
+	if c.sources["peers"] == "" && !c.unreadable {
+		errs = append(errs, c.noPeersError())
+	}
+	if c.node.Client && c.node.Listen != "" {
+		errs = append(errs, c.withSources(errors.New("a client does not listen: remove either --listen or --client"), "client", "listen"))
+	}
+	errs = append(errs, c.loadCredentials(), c.withSources(c.deriveName(), "listen"))
+	var skip []string // Each mistake is reported once, without its consequences.
+	if len(c.node.Peers) == 0 {
+		skip = append(skip, "peers")
+	}
+	if c.invalid["peers"] || c.invalid["name"] || c.node.Name == "" && c.sources["name"] == "" {
+		skip = append(skip, "name", "keys")
+	}
+	return errors.Join(append(errs, c.validate(skip...), c.withSources(c.checkExposed(ctx), "listen", "peers"), c.completeAPI(ctx))...)
+}
+
+func (c *config) noPeersError() error {
+	if c.File == "" {
+		return errors.New("there are no peers: pass a configuration file such as /etc/dmutex/agent.toml with --config, " +
+			"or list all members with --peers; to try dmutex on this machine alone, use --dev")
+	}
+	return fmt.Errorf(`there are no peers: list all members in %s, as in peers = ["h1.example.net", "h2.example.net", "h3.example.net"]`, c.File)
+}
+
+// validate returns the library's errors about the configuration of the node, except those about the
+// settings in skip.
+func (c *config) validate(skip ...string) error {
+	errs := slices.DeleteFunc(console.SplitErrors(c.node.Validate()), func(err error) bool {
+		invalid, ok := errors.AsType[*dmutex.FieldError](err)
+		return ok && slices.Contains(skip, settingOf(invalid.Field))
+	})
+	return c.attribute(errors.Join(errs...))
+}
+
+// settingOf returns the setting that corresponds to a field of [dmutex.Config].
+func settingOf(field string) string {
+	renamed := map[string]string{"LeaseTTL": "ttl", "MaxClockDrift": "max-clock-drift", "StateDir": "state", "TLS": "keys", "Standalone": "dev"}
+	return cmp.Or(renamed[field], strings.ToLower(field))
+}
+
+// attribute replaces the field name of each [dmutex.FieldError] in err by the place where the user
+// can correct the value.
+func (c *config) attribute(err error) error {
+	errs := console.SplitErrors(err)
+	for i, err := range errs {
+		if invalid, ok := errors.AsType[*dmutex.FieldError](err); ok {
+			setting := settingOf(invalid.Field)
+			errs[i] = &ConfigError{fmt.Errorf("%s: %w", cmp.Or(c.sources[setting], "--"+setting), invalid.Err)}
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// withSources adds the sources of settings to an error whose text names their flags. It returns nil
+// if err is nil.
+func (c *config) withSources(err error, settings ...string) error {
+	var sources []string
+	for _, name := range settings {
+		if source := c.sources[name]; source != "" && source != "--"+name {
+			sources = append(sources, "--"+name+" is from "+shortSource(source, name))
+		}
+	}
+	if err == nil || len(sources) == 0 {
+		return err
+	}
+	return fmt.Errorf("%w (%s)", err, strings.Join(sources, ", "))
+}
+
+// shortSource removes the key from a source of the form "FILE:LINE: key".
+func shortSource(source, setting string) string { return strings.TrimSuffix(source, ": "+setting) }
+
+// ownAddress returns this node's address in the peers, or "" if the node is not one of them.
+func (c *config) ownAddress() string { return c.addresses()[c.node.Name] }

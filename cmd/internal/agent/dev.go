@@ -1,0 +1,30 @@
+package agent
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// devName is the name of the only member of a --dev cluster.
+const devName = "dev"
+
+// devStateDir creates the state directory of --dev. From it, the next agent at the same API address
+// learns that commands may still be running. The path does not depend on the home directory, so that
+// it is the same from a terminal and from cron. An agent on a random port has no successor, and
+// therefore no directory.
+func devStateDir(address string) (string, error) {
+	addr, err := net.ResolveTCPAddr("tcp", address)
+	if err != nil || addr.Port == 0 {
+		return "", nil //nolint:nilerr // An invalid address is reported when the agent listens on it.
+	}
+	dir := filepath.Join(os.TempDir(), fmt.Sprintf("dmutex-dev-%d-%s", os.Geteuid(), strings.ReplaceAll(addr.String(), ":", "-")))
+	if errors.Is(os.Mkdir(dir, 0o700), fs.ErrExist) && !isOwnDir(dir) { // The node warns of other errors.
+		return "", fmt.Errorf("%s is not a directory of this user: remove it, or set TMPDIR", dir)
+	}
+	return dir, nil
+}

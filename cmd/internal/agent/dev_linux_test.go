@@ -1,0 +1,19 @@
+package agent
+
+import "os"
+
+import "errors"
+
+import "testing"
+
+func TestDevRejectsAPlantedStateDirectory(t *testing.T) {
+	t.Setenv("TMPDIR", t.TempDir())
+	dir, _ := devStateDir("127.0.0.1:1")
+	t.Setenv("HOME", "")
+	if again, err := devStateDir("127.0.0.1:1"); again != dir || errors.Join(err, os.Remove(dir), os.Symlink(t.TempDir(), dir)) != nil {
+		t.Fatalf("got %q, %v; want the directory %q again", again, err, dir)
+	}
+	if _, err := devStateDir("127.0.0.1:1"); err == nil {
+		t.Error("a symbolic link was accepted")
+	}
+}

@@ -1,0 +1,300 @@
+package agent
+
+import (
+	"cmp"
+	"container/list"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/cmd/internal/console"
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/logfield"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+const (
+	// MaxHistory is the number of entries that an agent keeps.
+	MaxHistory = 1000
+	// historySpan is the age at which an entry is no longer shown.
+	historySpan = time.Hour
+	// mergeWindow is how soon an event must recur to be merged with its predecessor. A lock that cron
+	// acquires every minute has one entry, and a lock that it acquires every hour has one per run.
+	mergeWindow = 2 * time.Minute
+)
+
+// history describes the last hour of an agent to people. It receives the events of the node through
+// record, and the agent's own log lines through a hook.
+type history struct {
+	quietUntil time.Time                   // Until then the members are still finding each other.
+	node       atomic.Pointer[dmutex.Node] // It is nil until the node has started.
+
+	mu       sync.Mutex
+	warnings list.List // of *entry, oldest first
+	others   list.List // of *entry, oldest first; these are discarded before any warning
+	latest   map[entryKey]*list.Element
+	added    uint64 // the number of entries that were added so far
+}
+
+// entry describes something that happened once or repeatedly.
+type entry struct {
+	text        string // the part of the description that all occurrences share
+	detail      string // the part that only applies to the last occurrence
+	lock        string // set if the entry reports a lock that is still held
+	warning     bool
+	first, last time.Time
+	count       int
+	order       uint64 // the position among all entries that were added
+}
+
+// entryKey identifies the entries that can be merged. Exactly one of its fields is set.
+type entryKey struct{ lock, text string }
+
+func (e *entry) key() entryKey {
+	if e.lock != "" {
+		return entryKey{lock: e.lock}
+	}
+	return entryKey{text: e.text}
+}
+
+// add records an entry, and merges it with the previous equal entry if that one is recent. The
+// agent calls add twice for every lock, so it runs in constant time.
+func (h *history) add(e entry) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.added++
+	e.first, e.count, e.order = e.last, 1, h.added
+	if e.lock == "" {
+		if old := h.take(e.key(), e.last); old != nil {
+			e.first, e.count = old.first, old.count+1
+		}
+	}
+	if h.latest == nil {
+		h.latest = make(map[entryKey]*list.Element)
+	}
+	h.latest[e.key()] = h.listOf(&e).PushBack(&e)
+	if h.warnings.Len()+h.others.Len() > MaxHistory {
+		h.remove(cmp.Or(h.others.Front(), h.warnings.Front()))
+	}
+}
+
+func (h *history) listOf(e *entry) *list.List {
+	if e.warning {
+		return &h.warnings
+	}
+	return &h.others
+}
+
+// remove deletes an entry and returns it.
+func (h *history) remove(element *list.Element) *entry {
+	e := element.Value.(*entry)
+	h.listOf(e).Remove(element)
+	if h.latest[e.key()] == element {
+		delete(h.latest, e.key())
+	}
+	return e
+}
+
+// take removes and returns the latest entry with the given key. It returns nil if there is no
+// recent one.
+func (h *history) take(key entryKey, now time.Time) *entry {
+	element := h.latest[key]
+	if element == nil || now.Sub(element.Value.(*entry).last) >= mergeWindow {
+		return nil
+	}
+	return h.remove(element)
+}
+
+// takeAcquired removes and returns the entry that a lock was acquired, so that the entry of its
+// release can replace it. It returns nil if there is no recent one.
+func (h *history) takeAcquired(lock string, now time.Time) *entry {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.take(entryKey{lock: lock}, now)
+}
+
+// newestFirst returns all entries. The caller must not modify them.
+func (h *history) newestFirst() []*entry {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	var all []*entry
+	for _, entries := range []*list.List{&h.warnings, &h.others} {
+		for element := entries.Front(); element != nil; element = element.Next() {
+			all = append(all, element.Value.(*entry))
+		}
+	}
+	slices.SortFunc(all, func(a, b *entry) int { return cmp.Compare(b.order, a.order) })
+	return all
+}
+
+// entries returns the entries of the last hour, most recent first.
+func (h *history) entries() []status.HistoryEntry {
+	entries := []status.HistoryEntry{}
+	for _, e := range h.newestFirst() {
+		age := time.Since(e.last)
+		if age > historySpan {
+			break
+		}
+		text := e.text + e.detail
+		if e.count > 1 {
+			text += fmt.Sprintf(", %d times in %v", e.count, status.Duration(e.last.Sub(e.first)))
+		}
+		entries = append(entries, status.HistoryEntry{Time: e.last, Age: status.Duration(age), Text: text, Count: e.count, Warning: e.warning})
+	}
+	return entries
+}
+
+// record adds an event of the node, if it is of interest to people.
+func (h *history) record(e dmutex.Event) {
+	switch e.Kind {
+	case dmutex.EventAcquired:
+		h.acquired(&e)
+	case dmutex.EventReleased:
+		h.released(&e)
+	case dmutex.EventFailed:
+		h.failed(&e)
+	case dmutex.EventLost:
+		lost := dmutex.LostError{Lock: e.Lock, Reason: dmutex.LossReason(e.Reason), Unrenewed: e.Unrenewed, Missing: e.Missing, By: e.By}
+		text := fmt.Sprintf("lock %q was lost", e.Lock)
+		h.add(entry{last: e.Time, text: text, detail: strings.TrimPrefix(console.TrimPrefixes(lost.Error()), text), warning: true})
+	case dmutex.EventMemberUp, dmutex.EventMemberStarting, dmutex.EventMemberDown:
+		h.member(&e)
+	case dmutex.EventNotice, dmutex.EventResolved, dmutex.EventWarning:
+		fields := logrus.Fields{logfield.Error: e.Err, logfield.Missing: strings.Join(e.Missing, ", "), logfield.Addr: e.Addr}
+		h.message(e.Time, e.Lock+e.Node, e.Message, e.Kind == dmutex.EventWarning, fields)
+	default:
+	}
+}
+
+func (h *history) member(e *dmutex.Event) {
+	if !e.Time.After(h.quietUntil) {
+		return
+	}
+	hasLeft := func(m status.Member) bool { return m.Name == e.Node && m.State == status.StateLeft }
+	switch node := h.node.Load(); {
+	case e.Kind == dmutex.EventMemberUp:
+		h.add(entry{last: e.Time, text: e.Node + " is up"})
+	case e.Kind == dmutex.EventMemberStarting:
+		h.add(entry{last: e.Time, text: e.Node + " has just started"})
+	case node != nil && slices.ContainsFunc(node.Status().Members, hasLeft):
+		h.add(entry{last: e.Time, text: e.Node + " has left"})
+	default:
+		h.add(entry{last: e.Time, text: e.Node + " is down", warning: true})
+	}
+}
+
+func (h *history) acquired(e *dmutex.Event) {
+	job, isMark := strings.CutSuffix(e.Lock, dmutex.DoneSuffix)
+	switch {
+	case isMark && e.Label == dmutex.DoneLabel:
+		h.add(entry{last: e.Time, text: job + " is done"})
+	case isMark: // A caller checked whether the job is done.
+	case e.Label != "":
+		h.add(entry{last: e.Time, text: e.Lock + " acquired by " + e.Label, lock: e.Lock})
+	default:
+		h.add(entry{last: e.Time, text: e.Lock + " acquired", lock: e.Lock})
+	}
+}
+
+func (h *history) released(e *dmutex.Event) {
+	switch acquired := h.takeAcquired(e.Lock, e.Time); {
+	case acquired != nil:
+		h.add(entry{last: e.Time, text: acquired.text + " and released", detail: after(e.Held)})
+	case e.Held >= mergeWindow && !strings.HasSuffix(e.Lock, dmutex.DoneSuffix):
+		h.add(entry{last: e.Time, text: e.Lock + " released", detail: after(e.Held)})
+	}
+}
+
+func (h *history) failed(e *dmutex.Event) {
+	if job, isMark := strings.CutSuffix(e.Lock, dmutex.DoneSuffix); isMark {
+		if e.Label == dmutex.DoneLabel { // The holder of the job's lock found the job done.
+			h.takeAcquired(job, e.Time)
+			h.add(entry{last: e.Time, text: job + " was done already", detail: ", by " + e.Node})
+		}
+		return
+	}
+	failure := entry{last: e.Time, text: e.Lock + " not acquired: " + strings.ReplaceAll(e.Reason, "_", " "), detail: after(e.Waited)}
+	if e.Node != "" {
+		failure.detail += "; " + e.Node + " was first"
+	}
+	if len(e.Missing) > 0 {
+		failure.detail += "; no answer from " + strings.Join(e.Missing, ", ")
+	}
+	h.add(failure)
+}
+
+// after describes a duration, unless it is too short to matter.
+func after(d time.Duration) string {
+	if d < time.Second {
+		return ""
+	}
+	return " after " + status.Duration(d).String()
+}
+
+// message adds a notice or a warning. The subject is the lock or the member that it concerns, if any.
+// Notices with a subject are omitted, because other entries already cover locks and members.
+func (h *history) message(at time.Time, subject, text string, warning bool, fields logrus.Fields) {
+	switch {
+	case !warning && subject == "":
+		h.add(entry{last: at, text: text})
+	case warning && subject == "":
+		h.add(entry{last: at, text: text, detail: details(fields), warning: true})
+	case warning:
+		h.add(entry{last: at, text: subject + ": " + text, detail: details(fields), warning: true})
+	}
+}
+
+// details formats the fields that explain a warning.
+func details(fields logrus.Fields) string {
+	var text string
+	if err := fieldText(fields, logfield.Error); err != "" {
+		text = ": " + console.TrimPrefixes(err)
+	}
+	var parts []string
+	for _, name := range []string{
+		logfield.Outcome, logfield.Holder, logfield.Who, logfield.Missing, logfield.Addr, logfield.From, logfield.File, logfield.Expires,
+	} {
+		if value := fieldText(fields, name); value != "" {
+			parts = append(parts, name+" "+value)
+		}
+	}
+	if len(parts) == 0 {
+		return text
+	}
+	return text + " (" + strings.Join(parts, "; ") + ")"
+}
+
+func fieldText(fields logrus.Fields, name string) string {
+	if fields[name] == nil {
+		return ""
+	}
+	return fmt.Sprint(fields[name])
+}
+
+// Levels implements logrus.Hook.
+func (h *history) Levels() []logrus.Level { return logrus.AllLevels[:logrus.InfoLevel+1] }
+
+// Fire implements logrus.Hook. It records the agent's own log lines. It skips the lines of the node,
+// which arrive as events.
+func (h *history) Fire(e *logrus.Entry) error {
+	if e.Context == nil || e.Context.Value(nodeLogKey{}) == nil {
+		h.message(e.Time, fieldText(e.Data, logfield.Lock), e.Message, e.Level <= logrus.WarnLevel, e.Data)
+	}
+	return nil
+}
+
+// nodeLogKey marks the context of the node's log lines.
+type nodeLogKey struct{}
+
+// attach makes the history follow a log, and the node that will be started with cfg.
+func (h *history) attach(log *logrus.Logger, cfg *dmutex.Config) {
+	h.quietUntil = time.Now().Add(cfg.LeaseTTL)
+	log.AddHook(h)
+	cfg.Logger, cfg.OnEvent = log.WithContext(context.WithValue(context.Background(), nodeLogKey{}, true)), h.record
+}

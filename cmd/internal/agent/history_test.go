@@ -1,0 +1,172 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
+)
+
+// seen returns the text of each entry on its own line, most recent first.
+func (l *history) seen() string {
+	var lines []string
+	for _, e := range l.entries() {
+		lines = append(lines, e.Text)
+	}
+	return strings.Join(lines, "\n")
+}
+
+func TestHistoryDescribesTheEventsOfANode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		events, log := new(history), logrus.New()
+		log.SetOutput(io.Discard)
+		c := dmutextest.NewMemory(t, dmutextest.Options{Config: func(name string) dmutex.Config {
+			cfg := dmutex.DefaultLocalConfig()
+			if name == "n01" {
+				events.attach(log, &cfg)
+			}
+			return cfg
+		}})
+		lock := func(node, name string) *dmutex.Lease {
+			lease, err := c.Node(node).Mutex(name, dmutex.WithLabel("job")).Lock(t.Context())
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { _ = lease.Unlock() }) // A leaked lease would add a warning at a random time.
+			return lease
+		}
+		lease := lock("n01", "nightly")
+		time.Sleep(2 * time.Second)
+		if err := lease.Unlock(); err != nil {
+			t.Error(err)
+		}
+		c.Kill("n03")
+		time.Sleep(2*time.Second + 7*time.Millisecond) // The offset avoids a race with a periodic dial.
+		if _, err := c.Restart("n03"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(2 * mergeWindow)
+		lock("n02", "weekly")
+		if _, err := c.Node("n01").Mutex("weekly").TryLock(t.Context()); !errors.Is(err, dmutex.ErrBusy) {
+			t.Errorf("got %v, want that it is busy", err)
+		}
+		lock("n01", "report")
+		c.Links().Isolate("n01")
+		time.Sleep(5 * time.Second)
+		got := strings.Split(events.seen(), "\n")
+		want := []string{
+			"nightly acquired by job and released after 2s",
+			"n03 is down",
+			"n03: member does not answer; locks keep working while a majority answers: check that it is running at this address (addr n03:1)",
+			"n03 is up",
+			"weekly not acquired: busy; n02 was first",
+			"report acquired by job",
+			"n02 is down",
+			"n03 is down",
+			"report: the lease has not been renewed, and will be lost unless members answer (missing n02, n03)",
+			`lock "report" was lost: partitioned, not renewed for 900ms, no answer from n02, n03`,
+			"no lock can be acquired through this node: no quorum: no answer from n02, n03 (2 of 3 members) (addr n02:1, n03:1)",
+		}
+		slices.Sort(got) // Simultaneous events have no defined order.
+		slices.Sort(want)
+		if !slices.Equal(got, want) {
+			t.Errorf("got\n%s\nwant\n%s", strings.Join(got, "\n"), strings.Join(want, "\n"))
+		}
+	})
+}
+
+// Entries for the same lock are not merged if their labels or their outcomes differ.
+func TestHistoryMergesOnlyEqualEntries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		events := new(history)
+		c := dmutextest.NewMemory(t, dmutextest.Options{Config: func(name string) dmutex.Config {
+			cfg := dmutex.DefaultLocalConfig()
+			if name == "n01" {
+				cfg.OnEvent = events.record
+			}
+			return cfg
+		}})
+		once := func(node string) {
+			time.Sleep(time.Second)
+			if _, err := c.Node(node).DoOnce(t.Context(), "nightly", time.Hour, func(context.Context) error { return nil }, dmutex.WithLabel("backup")); err != nil {
+				t.Error(err)
+			}
+		}
+		do := func(label string) {
+			time.Sleep(time.Second)
+			if err := c.Node("n01").Do(t.Context(), "nightly", func(context.Context) error { return nil }, dmutex.WithLabel(label)); err != nil {
+				t.Error(err)
+			}
+		}
+		once("n02")
+		once("n01")
+		once("n01")
+		do("restore")
+		do("restore")
+		do("check")
+		if _, err := c.Node("n02").ForceUnlock(t.Context(), "nightly:done", "", "again"); err != nil {
+			t.Error(err)
+		}
+		once("n01")
+		time.Sleep(time.Second)
+		const want = "nightly acquired by backup and released\nnightly is done\nnightly acquired by check and released\n" +
+			"nightly acquired by restore and released, 2 times in 1s\nnightly was done already, by n02, 2 times in 1s"
+		if got := events.seen(); !strings.HasPrefix(got, want) {
+			t.Errorf("got\n%s\nwant\n%s", got, want)
+		}
+	})
+}
+
+// A lock that is acquired every second takes one line, and does not displace other entries.
+func TestHistoryMergesRepeatedEntries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		events := new(history)
+		events.record(dmutex.Event{Kind: dmutex.EventAcquired, Time: time.Now(), Lock: "weekly"})
+		time.Sleep(30 * time.Minute)
+		events.record(dmutex.Event{Kind: dmutex.EventMemberDown, Time: time.Now(), Node: "b"})
+		for range 2000 {
+			time.Sleep(time.Second)
+			events.record(dmutex.Event{Kind: dmutex.EventAcquired, Time: time.Now(), Lock: "nightly", Label: "job"})
+			events.record(dmutex.Event{Kind: dmutex.EventReleased, Time: time.Now(), Lock: "nightly", Held: 10 * time.Millisecond})
+		}
+		events.record(dmutex.Event{Kind: dmutex.EventReleased, Time: time.Now(), Lock: "weekly", Held: time.Hour})
+		const want = "weekly released after 1h0m0s\nnightly acquired by job and released, 2000 times in 33m19s\nb is down"
+		if got := events.seen(); got != want {
+			t.Errorf("got\n%s\nwant\n%s", got, want)
+		}
+		for i := range 2 * MaxHistory {
+			events.record(dmutex.Event{Kind: dmutex.EventAcquired, Time: time.Now(), Lock: fmt.Sprint(i)})
+		}
+		if got := events.entries(); len(got) != MaxHistory || got[len(got)-1].Text != "b is down" {
+			t.Errorf("%d events, the oldest %+v; want %d, and the member that is down among them", len(got), got[len(got)-1], MaxHistory)
+		}
+		time.Sleep(historySpan + time.Second)
+		if got := events.seen(); got != "" {
+			t.Errorf("after an hour there is still %s", got)
+		}
+	})
+}
+
+func TestFullHistoryAllocatesLittle(t *testing.T) {
+	events, locks := new(history), 0
+	lockAndUnlock := func() {
+		locks++
+		name := fmt.Sprint(locks)
+		events.record(dmutex.Event{Kind: dmutex.EventAcquired, Time: time.Now(), Lock: name})
+		events.record(dmutex.Event{Kind: dmutex.EventReleased, Time: time.Now(), Lock: name})
+	}
+	testing.AllocsPerRun(MaxHistory, lockAndUnlock)
+	if got := testing.AllocsPerRun(100, lockAndUnlock); got > 12 {
+		t.Errorf("a lock allocates %v times in a full log, want at most 12", got)
+	}
+}

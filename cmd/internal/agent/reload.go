@@ -1,0 +1,195 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/cmd/internal/keygen"
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/logfield"
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/transport/mtls"
+)
+
+const (
+	// certPollInterval is how often an agent checks whether its certificate files have changed.
+	certPollInterval = time.Minute
+	// expiryWarningInterval is how often an agent warns of a certificate that expires soon.
+	expiryWarningInterval = 24 * time.Hour
+)
+
+const expiryWarning = "the certificate of this node or of its CA expires soon, and other nodes will then reject this node: " +
+	`run "dmutex keygen --renew" and copy this node's directory again`
+
+// certificates is the part of [dmutex.TLS] that a reloader uses.
+type certificates interface {
+	Reload() error
+	Expires() time.Time
+}
+
+// reloader applies changed files to a running agent. The configuration file, the certificates and
+// the API token are reloaded independently. If one of them is invalid, its previous value remains.
+type reloader struct {
+	config   *config
+	log      *logrus.Entry
+	certs    certificates // nil if the agent has no certificates
+	setPeers func([]dmutex.Peer)
+	setToken func(string)
+
+	stamp  string    // the fingerprint of the certificate files just before they were last read
+	warned time.Time // the time of the last expiry warning
+}
+
+func newReloader(ctx context.Context, a *agent) *reloader {
+	c := a.config
+	r := &reloader{config: c, log: a.log, setPeers: c.takePeers(ctx, a.node, a.log), setToken: a.server.SetToken, stamp: c.keysStamp}
+	if c.node.TLS != nil {
+		r.certs = c.node.TLS
+	}
+	return r
+}
+
+// run reloads all files at each SIGHUP, and reloads the certificates when their files change. It
+// returns when ctx ends.
+func (r *reloader) run(ctx context.Context, hangups <-chan os.Signal) {
+	ticker := time.NewTicker(certPollInterval)
+	defer ticker.Stop()
+	for {
+		r.warnOfExpiry()
+		select {
+		case <-hangups:
+			r.reloadAll()
+		case <-ticker.C:
+			if r.certs != nil && fingerprint(mtls.Files(r.config.keysDir)) != r.stamp {
+				r.reloadCertificates()
+			}
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (r *reloader) reloadAll() {
+	c := r.config
+	if c.File == "" && r.certs == nil && c.tokenFile == "" {
+		r.log.Info("SIGHUP has no effect: this agent has no configuration file, certificates or token file")
+	}
+	if c.File != "" {
+		if err := r.reloadSettings(); err != nil {
+			r.report("settings", err, nil)
+		}
+	}
+	if r.certs != nil {
+		r.reloadCertificates()
+	}
+	if c.tokenFile != "" {
+		r.report("API token", r.reloadToken(), logrus.Fields{logfield.File: c.tokenFile})
+	}
+}
+
+// reloadSettings applies a new log level and new peers. It logs which other settings have changed,
+// because those need a restart.
+func (r *reloader) reloadSettings() error {
+	if err := checkRegular(r.config.File); err != nil {
+		return err
+	}
+	next, err := read(r.config.Options)
+	// The name and the role may come from the certificate, which read does not load. The peers are
+	// validated by setPeers.
+	if err = errors.Join(err, next.validate("name", "client", "peers", "state")); err != nil {
+		return err
+	}
+	if log := r.log.Logger; next.logLevel != log.GetLevel() {
+		log.SetLevel(max(next.logLevel, log.GetLevel())) // The more verbose level is more likely to show the line.
+		r.log.WithField(logfield.Level, next.logLevel.String()).Info("changed the log level")
+		log.SetLevel(next.logLevel)
+	}
+	r.setPeers(next.node.Peers)
+	changed := slices.DeleteFunc(slices.Sorted(maps.Keys(next.parsed)), func(name string) bool {
+		return name == "log-level" || name == "peers" || next.parsed[name] == r.config.parsed[name]
+	})
+	if names := strings.Join(changed, ", "); names != "" {
+		r.log.WithField(logfield.Settings, names).Warnf("needs a restart: %s changed in the file, but this agent still uses the old values", names)
+	}
+	return nil
+}
+
+// reloadCertificates reads the certificate files. It takes their fingerprint first, so that the next
+// poll notices a change that happens while they are read.
+func (r *reloader) reloadCertificates() {
+	files := mtls.Files(r.config.keysDir)
+	r.stamp, r.warned = fingerprint(files), time.Time{}
+	err := checkRegular(files...)
+	if err == nil {
+		err = r.certs.Reload()
+	}
+	r.report("certificates", err, logrus.Fields{logfield.Expires: r.certs.Expires().UTC().Format(time.RFC3339)})
+}
+
+func (r *reloader) reloadToken() error {
+	if err := checkRegular(r.config.tokenFile); err != nil {
+		return err
+	}
+	token, err := keygen.ReadToken(r.config.tokenFile)
+	if err == nil {
+		r.setToken(token)
+	}
+	return err
+}
+
+// report logs the result of a reload.
+func (r *reloader) report(what string, err error, fields logrus.Fields) {
+	if err != nil {
+		r.log.WithError(err).WithFields(fields).Errorf("cannot reload the %s; nothing has changed", what)
+		return
+	}
+	r.log.WithFields(fields).Infof("reloaded the %s", what)
+}
+
+// warnOfExpiry logs a warning once a day while the certificate is about to expire.
+func (r *reloader) warnOfExpiry() {
+	if r.certs == nil {
+		return
+	}
+	expires := r.certs.Expires()
+	if time.Until(expires) > status.ExpiryWarning || time.Since(r.warned) < expiryWarningInterval {
+		return
+	}
+	r.warned = time.Now()
+	r.log.WithFields(logrus.Fields{
+		logfield.Expires: expires.UTC().Format(time.RFC3339), logfield.HoursLeft: int(time.Until(expires).Hours()),
+	}).Warn(expiryWarning)
+}
+
+// checkRegular rejects files that cannot be read twice. A pipe that was read at the start has no
+// writer any more, so opening it would block this reload and all later ones. A missing file is left
+// for its reader to report.
+func checkRegular(files ...string) error {
+	for _, file := range files {
+		if info, err := os.Stat(file); err == nil && !info.Mode().IsRegular() {
+			return fmt.Errorf("%s is not a regular file, and can be read only when the agent starts", file)
+		}
+	}
+	return nil
+}
+
+// fingerprint returns a string that changes when one of the files changes.
+func fingerprint(files []string) string {
+	var b strings.Builder
+	for _, file := range files {
+		if info, err := os.Stat(file); err != nil {
+			fmt.Fprintln(&b, err)
+		} else {
+			fmt.Fprintln(&b, info.ModTime().UnixNano(), info.Size())
+		}
+	}
+	return b.String()
+}

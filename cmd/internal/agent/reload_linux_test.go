@@ -1,0 +1,242 @@
+package agent
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/sirupsen/logrus"
+	"github.com/sirupsen/logrus/hooks/test"
+
+	"github.com/treequorum/dmutex/cmd/internal/keygen"
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/transport/mtls"
+)
+
+const day = 24 * time.Hour
+
+// reloadTest runs a reloader in virtual time, on real files. It also acts as the certificates.
+type reloadTest struct {
+	t       *testing.T
+	dir     string
+	hangups chan os.Signal
+	log     *logrus.Logger
+	lines   *test.Hook
+
+	mu        sync.Mutex // The race detector does not know that a timer orders accesses.
+	reloads   int
+	reloadErr error
+	expires   time.Time
+	token     string
+}
+
+func (r *reloadTest) Reload() (err error) {
+	r.locked(func() { r.reloads, err = r.reloads+1, r.reloadErr })
+	return err
+}
+
+func (r *reloadTest) Expires() (expires time.Time) {
+	r.locked(func() { expires = r.expires })
+	return expires
+}
+
+func (r *reloadTest) locked(f func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	f()
+}
+
+func runReloadTest(t *testing.T, f func(r *reloadTest)) {
+	t.Helper()
+	dir := filepath.Join(testKeys(t, 30, keygen.Node{Member: true, Name: "a"}), "a")
+	synctest.Test(t, func(t *testing.T) {
+		r := &reloadTest{t: t, dir: dir, hangups: make(chan os.Signal), expires: time.Now().Add(365 * day)}
+		r.log, r.lines = test.NewNullLogger()
+		r.write("token", keygen.NewSecret())
+		r.write("agent.toml", `ttl = "2s"`)
+		c, err := read(Options{Flags: parsedFlags(t, "--keys", dir, "--api-token-file", r.path("token")), File: r.path("agent.toml")})
+		if err != nil {
+			t.Fatal(err)
+		}
+		go (&reloader{
+			config: c, log: logrus.NewEntry(r.log), certs: r, stamp: fingerprint(mtls.Files(dir)),
+			setPeers: func([]dmutex.Peer) {}, setToken: func(token string) { r.token = token },
+		}).run(t.Context(), r.hangups)
+		synctest.Wait()
+		f(r)
+	})
+}
+
+func (r *reloadTest) path(name string) string { return filepath.Join(r.dir, name) }
+
+func (r *reloadTest) write(name, text string) {
+	r.t.Helper()
+	r.must(os.WriteFile(r.path(name), []byte(text), 0o600))
+}
+
+func (r *reloadTest) must(errs ...error) {
+	r.t.Helper()
+	if err := errors.Join(errs...); err != nil {
+		r.t.Fatal(err)
+	}
+}
+
+func (r *reloadTest) hangUp() {
+	r.hangups <- syscall.SIGHUP
+	synctest.Wait()
+}
+
+// wantReloads lets time pass, and then checks how often the certificates were reloaded in total.
+func (r *reloadTest) wantReloads(after time.Duration, want int, when string) {
+	r.t.Helper()
+	time.Sleep(after)
+	synctest.Wait()
+	if r.reloads != want {
+		r.t.Errorf("%s: got %d reloads, want %d", when, r.reloads, want)
+	}
+}
+
+// wantLines checks how many lines since the previous call contain a text.
+func (r *reloadTest) wantLines(text string, want int) {
+	r.t.Helper()
+	synctest.Wait()
+	var all string
+	for _, entry := range r.lines.AllEntries() {
+		line, _ := entry.String()
+		all += line
+	}
+	if got := strings.Count(all, text); got != want {
+		r.t.Errorf("got %d lines with %q, want %d:\n%s", got, text, want, all)
+	}
+	r.lines.Reset()
+}
+
+func TestSIGHUPReloadsEachFileIndependently(t *testing.T) {
+	runReloadTest(t, func(r *reloadTest) {
+		r.hangUp()
+		r.wantReloads(0, 1, "after SIGHUP")
+		r.wantLines("reloaded the", 2)
+
+		token := keygen.NewSecret()
+		r.write("token", token)
+		r.write("agent.toml", "not TOML")
+		r.reloadErr = errors.New("unknown CA")
+		r.hangUp()
+		r.wantLines("nothing has changed", 2)
+		if r.token != token {
+			t.Error("errors in other files kept the new token from being used")
+		}
+	})
+}
+
+func TestSIGHUPAppliesTheLogLevelAndNamesOtherChanges(t *testing.T) {
+	runReloadTest(t, func(r *reloadTest) {
+		for _, step := range []struct {
+			file  string
+			level logrus.Level
+			text  string
+			lines int
+		}{
+			{"ttl = \"2s\"\nlog-level = \"debug\"", logrus.DebugLevel, "needs a restart", 0},
+			{"ttl = \"2s\"\nlog-level = \"error\"", logrus.ErrorLevel, "changed the log level", 1},
+			{"ttl = \"4s\"\ncluster = \"x\"", logrus.InfoLevel, "needs a restart: cluster, ttl changed", 1},
+			{"ttl = 4\nlog-level = \"debug\"", logrus.InfoLevel, "cannot reload the settings", 1},
+			{"ttl = \"1ms\"", logrus.InfoLevel, "cannot reload the settings", 1},
+			{"ttl = \"2s\"", logrus.InfoLevel, "settings", 0},
+		} {
+			r.write("agent.toml", step.file)
+			r.hangUp()
+			r.wantLines(step.text, step.lines)
+			if got := r.log.GetLevel(); got != step.level {
+				t.Errorf("%q: got level %v, want %v", step.file, got, step.level)
+			}
+		}
+	})
+}
+
+func TestChangedCertificatesAreReloaded(t *testing.T) {
+	runReloadTest(t, func(r *reloadTest) {
+		r.wantReloads(time.Hour, 0, "without a change")
+		r.write("tls.crt", "a new certificate")
+		r.wantReloads(certPollInterval, 1, "with a new certificate")
+		r.locked(func() { r.reloadErr = errors.New("the key does not match") })
+		r.write("tls.key", "a new key")
+		r.wantReloads(certPollInterval, 2, "with a new key")
+		r.wantReloads(time.Hour, 2, "without a change after a failure")
+		r.must(os.Remove(r.path("ca.crt")))
+		r.wantReloads(certPollInterval, 3, "with a missing file")
+		if r.token != "" {
+			t.Error("the token was reloaded without SIGHUP")
+		}
+	})
+}
+
+// Kubernetes updates a secret by pointing the link "..data" to another directory. Each file is a
+// link through "..data".
+func TestKubernetesSecretsAreReloaded(t *testing.T) {
+	runReloadTest(t, func(r *reloadTest) {
+		for i, version := range []string{"..1", "..22"} {
+			r.must(os.Mkdir(r.path(version), 0o700))
+			r.write(version+"/tls.crt", version)
+			r.must(os.Symlink(version, r.path("..next")), os.Rename(r.path("..next"), r.path("..data")))
+			if i == 0 {
+				r.must(os.Remove(r.path("tls.crt")), os.Symlink("..data/tls.crt", r.path("tls.crt")))
+			}
+			r.wantReloads(certPollInterval, i+1, "with "+version)
+		}
+	})
+}
+
+func TestCertificateThatChangesDuringTheStartIsReloaded(t *testing.T) {
+	c := defaultConfig()
+	c.keysDir = filepath.Join(testKeys(t, 30, keygen.Node{Member: true, Name: "a"}), "a")
+	if err := errors.Join(c.loadCredentials(), os.WriteFile(filepath.Join(c.keysDir, mtls.CertFile), nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		r := &reloadTest{t: t}
+		log, _ := test.NewNullLogger()
+		reloader := newReloader(t.Context(), &agent{config: c, log: logrus.NewEntry(log)})
+		reloader.certs = r
+		go reloader.run(t.Context(), nil)
+		r.wantReloads(3*certPollInterval, 1, "after the start")
+	})
+}
+
+// Opening a pipe that has no writer would block all later reloads.
+func TestSIGHUPDoesNotOpenPipes(t *testing.T) {
+	runReloadTest(t, func(r *reloadTest) {
+		for _, name := range []string{"agent.toml", "tls.key", "token"} {
+			r.must(os.Remove(r.path(name)), syscall.Mkfifo(r.path(name), 0o600))
+		}
+		r.hangUp()
+		r.wantLines("not a regular file", 3)
+	})
+}
+
+func TestExpiryWarningRepeatsDaily(t *testing.T) {
+	runReloadTest(t, func(r *reloadTest) {
+		r.locked(func() { r.expires = time.Now().Add(15 * day) })
+		time.Sleep(day - time.Hour)
+		r.wantLines("expires soon", 0)
+		time.Sleep(3 * day)
+		r.wantLines("expires soon", 3)
+		r.locked(func() { r.expires = time.Now().Add(365 * day) })
+		time.Sleep(2 * day)
+		r.wantLines("expires soon", 0)
+	})
+}
+
+func TestSIGHUPWithoutFilesIsLogged(t *testing.T) {
+	log, lines := test.NewNullLogger()
+	(&reloader{config: defaultConfig(), log: logrus.NewEntry(log)}).reloadAll()
+	if entry := lines.LastEntry(); entry == nil || !strings.Contains(entry.Message, "has no effect") {
+		t.Errorf("logged %v, want a line that SIGHUP has no effect", entry)
+	}
+}

@@ -1,0 +1,71 @@
+package agent
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"time"
+
+	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/transport"
+	"github.com/treequorum/dmutex/transport/addrcache"
+)
+
+// apiAddressFile is the file in the state directory that holds the IP address of --api, if --api
+// has a host name. With this file a restart does not wait for a name server.
+const apiAddressFile = "api-address.json"
+
+// savedAPI returns the IP address and port of --api after a restart. It waits only briefly for a
+// name server. It returns --api itself if there is no saved address that this agent may use.
+func (c *config) savedAPI(ctx context.Context) string {
+	if c.node.StateDir == "" {
+		return c.api
+	}
+	saved := addrcache.Load(filepath.Join(c.node.StateDir, apiAddressFile))
+	addr := saved.ListenAddr(ctx, c.api, transport.SystemLookup, c.node.LeaseTTL/32)
+	if c.token == "" && !addrcache.IsLoopback(addr) {
+		return c.api
+	}
+	return addr
+}
+
+// saveAPIAddress saves the address on which the API listens. It then resolves --api. If the name
+// has moved, it saves the new address for the next start instead.
+func (c *config) saveAPIAddress(ctx context.Context, bound netip.AddrPort, log logrus.FieldLogger) {
+	cache := addrcache.Cache{c.api: {netip.AddrPortFrom(bound.Addr().Unmap(), bound.Port())}}
+	save := func() {
+		if err := cache.Save(filepath.Join(c.node.StateDir, apiAddressFile)); err != nil {
+			log.WithError(err).Warn("cannot save the address of the API; the next start may have to wait for a name server")
+		}
+	}
+	save()
+	current := netip.MustParseAddrPort(cache.ListenAddr(ctx, c.api, transport.SystemLookup, time.Minute))
+	if saved := cache[c.api][0]; current != saved {
+		cache[c.api][0] = current
+		save()
+		log.Warnf("the API listens on the saved address %s, but %s now resolves to %s: restart the agent to use the new address",
+			saved, c.api, current)
+	}
+}
+
+// keepAPIAddress runs saveAPIAddress in the background if --api has a host name and the node
+// can use its state directory. The returned function stops the work and waits for it.
+func (c *config) keepAPIAddress(ctx context.Context, node *dmutex.Node, listener net.Listener, log logrus.FieldLogger) (stop func()) {
+	bound, ok := listener.Addr().(*net.TCPAddr)
+	if !ok || !node.Proxy().Suspends() || !addrcache.NeedsLookup(c.api) {
+		return func() {}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		c.saveAPIAddress(ctx, bound.AddrPort(), log)
+	}()
+	return func() {
+		cancel()
+		<-done
+	}
+}

@@ -1,0 +1,248 @@
+package agent
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/spf13/pflag"
+
+	"github.com/treequorum/dmutex/dmutex"
+)
+
+// EnvPrefix begins the name of every environment variable that dmutex reads or sets.
+const EnvPrefix = "DMUTEX_"
+
+// stateVariable is the environment variable in which systemd lists the directories of
+// StateDirectory=, separated by colons.
+const stateVariable = "STATE_DIRECTORY"
+
+// settings returns one flag for each setting, bound to its field in c. The default of each flag is
+// the current value of its field. The flags are in the order in which they are applied. The profile
+// is first, because it resets the configuration of the node.
+func (c *config) settings() *pflag.FlagSet {
+	s := pflag.NewFlagSet("", pflag.ContinueOnError)
+	s.SortFlags = false
+	s.Var(choice{&c.profile, Choices("profile")}, "profile",
+		"default --ttl for members on one machine (local, 1s), at one site (lan, 3s) or at several sites (wan, 10s)")
+	s.StringVar(&c.node.Name, "name", c.node.Name, "name of this node (default: the name in its certificate, or the peer at --listen)")
+	s.StringVar(&c.node.Listen, "listen", c.node.Listen, "TCP address for other nodes, as host:port (default: this node's address in --peers; "+
+		"with --keys and a host name, all interfaces)")
+	s.Var(peersValue{&c.node.Peers}, "peers", "all members including this node, as [NAME=]HOST[:PORT]; "+
+		"separate them by commas or repeat the flag (default port 7946)")
+	s.Var(boolValue{&c.node.Client}, "client", "acquire locks without being a member; a client does not listen for other nodes")
+	s.StringVar(&c.node.Cluster, "cluster", c.node.Cluster, "name of the cluster")
+	s.DurationVar(&c.node.LeaseTTL, "ttl", c.node.LeaseTTL, "lease TTL: how long a silent holder keeps its lock, from 200ms to 5m; "+
+		"must be the same on all nodes; --profile changes the default")
+	s.Float64Var(&c.node.MaxClockDrift, "max-clock-drift", c.node.MaxClockDrift,
+		"largest error in the rate of any clock, above 0 and at most 0.2; must be the same on all nodes")
+	s.StringVar(&c.keysDir, "keys", c.keysDir, `directory with this node's certificates, as created by "dmutex keygen"`)
+	s.Var(boolValue{&c.insecure}, "insecure", "run without certificates; everybody on the network can then acquire locks")
+	s.StringVar(&c.node.StateDir, "state", c.node.StateDir, "state directory, which preserves locks across a restart and makes changes of "+
+		"--peers and --ttl safe (default: $"+stateVariable+" from systemd)")
+	s.StringVar(&c.api, "api", c.api, "address of the HTTP API, as host:port; must be a loopback address unless there is an API token")
+	s.StringVar(&c.tokenFile, TokenFileFlag, c.tokenFile, "file with the token that requests to the API must carry")
+	s.TextVar(&c.logLevel, "log-level", c.logLevel, "error, warn, info or debug")
+	s.Var(choice{&c.logFormat, Choices("log-format")}, "log-format", "text or json")
+	return s
+}
+
+// settingFlags returns the flags of all settings, with their default values.
+func settingFlags() *pflag.FlagSet { return defaultConfig().settings() }
+
+// appliesToDev reports whether a setting can be combined with --dev.
+func appliesToDev(setting string) bool {
+	return slices.Contains([]string{"profile", "ttl", "api", TokenFileFlag, "log-level", "log-format"}, setting)
+}
+
+// Choices returns the usual values of a setting, or nil if the setting has no fixed set of values.
+func Choices(setting string) []string {
+	return map[string][]string{
+		"profile":    {"local", "lan", "wan"},
+		"log-level":  {"error", "warn", "info", "debug"},
+		"log-format": {"text", "json"},
+	}[setting]
+}
+
+// DefineFlags adds a flag for each setting. The flags only record their arguments. They are parsed
+// later together with the environment and the configuration file, so that all errors can be
+// reported at once.
+func DefineFlags(flags *pflag.FlagSet) {
+	settingFlags().VisitAll(func(setting *pflag.Flag) {
+		flag := flags.VarPF(&recorder{kind: setting.Value.Type()}, setting.Name, "", setting.Usage)
+		flag.DefValue = setting.DefValue
+		if setting.Value.Type() == "bool" {
+			flag.NoOptDefVal = "true"
+		}
+	})
+}
+
+// input is the unparsed value of a setting.
+type input struct {
+	text    string
+	source  string // a flag, an environment variable, or "FILE:LINE: key"
+	invalid bool   // whether the value has the wrong type, which has already been reported
+}
+
+// lookup returns the input of a setting. A flag overrides the environment, and the environment
+// overrides the file.
+func lookup(name string, flags *pflag.FlagSet, file map[string]input) (input, bool) {
+	if flags.Changed(name) {
+		return input{text: flags.Lookup(name).Value.String(), source: "--" + name}, true
+	}
+	if text := os.Getenv(Variable(name)); text != "" {
+		return input{text: text, source: Variable(name)}, true
+	}
+	in, ok := file[name]
+	if dir, _, _ := strings.Cut(os.Getenv(stateVariable), ":"); !ok && name == "state" && dir != "" {
+		return input{text: dir, source: stateVariable}, true
+	}
+	return in, ok
+}
+
+// parse sets a setting from its text. If the text is invalid, the setting keeps its value, and the
+// error says what to write instead.
+func parse(setting *pflag.Flag, text string) error {
+	previous := setting.Value.String()
+	err := setting.Value.Set(text)
+	if err == nil || setting.Name == "peers" { // The valid peers are kept, so that they can be checked too.
+		return err
+	}
+	_ = setting.Value.Set(previous) // The previous value is valid.
+	want := map[string]string{
+		"duration": "write a duration like 3s or 500ms",
+		"float64":  "write a number like 0.1",
+		"bool":     "write true or false",
+	}[setting.Value.Type()]
+	if choices := Choices(setting.Name); choices != nil {
+		want = "use " + anyOf(choices)
+	}
+	return fmt.Errorf("invalid value %q: %s", text, want)
+}
+
+// Variable returns the environment variable of a setting, such as DMUTEX_LOG_LEVEL for log-level.
+func Variable(setting string) string {
+	return EnvPrefix + strings.ToUpper(strings.ReplaceAll(setting, "-", "_"))
+}
+
+// unknownVariables returns the variables in environ that have the prefix of dmutex, but no meaning.
+// They are probably misspelled settings.
+func unknownVariables(environ []string) []string {
+	// "dmutex lock" passes LOCK, LOCKS and TOKEN to its command, which may start an agent.
+	known := []string{ConfigVariable, TokenVariable, EnvPrefix + "LOCK", EnvPrefix + "LOCKS", EnvPrefix + "TOKEN"}
+	settingFlags().VisitAll(func(setting *pflag.Flag) { known = append(known, Variable(setting.Name)) })
+	var unknown []string
+	for _, entry := range environ {
+		if name, _, _ := strings.Cut(entry, "="); strings.HasPrefix(name, EnvPrefix) && !slices.Contains(known, name) {
+			unknown = append(unknown, name)
+		}
+	}
+	return unknown
+}
+
+// SplitList returns the items of comma-separated lists. It omits empty items.
+func SplitList(lists ...string) []string {
+	var items []string
+	for item := range strings.SplitSeq(strings.Join(lists, ","), ",") {
+		if item = strings.TrimSpace(item); item != "" {
+			items = append(items, item)
+		}
+	}
+	return items
+}
+
+// anyOf formats alternatives as "a, b or c". It abbreviates a long list.
+func anyOf(items []string) string {
+	const limit = 7
+	last := len(items) - 1
+	switch {
+	case len(items) > limit:
+		return strings.Join(items[:limit], ", ") + " ..."
+	case last < 1:
+		return strings.Join(items, "")
+	}
+	return strings.Join(items[:last], ", ") + " or " + items[last]
+}
+
+// recorder is a [pflag.Value] that keeps its argument unparsed.
+type recorder struct{ kind, text string }
+
+func (r *recorder) String() string { return r.text }
+func (r *recorder) Type() string   { return r.kind }
+
+func (r *recorder) Set(text string) error {
+	if r.kind == "list" && r.text != "" {
+		text = r.text + "," + text
+	}
+	r.text = text
+	return nil
+}
+
+// choice is a [pflag.Value] that accepts one of a few strings.
+type choice struct {
+	value   *string
+	choices []string
+}
+
+func (c choice) String() string { return *c.value }
+func (c choice) Type() string   { return "string" }
+
+func (c choice) Set(text string) error {
+	if !slices.Contains(c.choices, text) {
+		return errors.New("unknown value")
+	}
+	*c.value = text
+	return nil
+}
+
+// boolValue is a boolean [pflag.Value] that also accepts yes, no, on and off.
+type boolValue struct{ value *bool }
+
+func (b boolValue) String() string { return strconv.FormatBool(*b.value) }
+func (b boolValue) Type() string   { return "bool" }
+
+func (b boolValue) Set(text string) (err error) {
+	switch strings.ToLower(text) {
+	case "yes", "on":
+		*b.value = true
+	case "no", "off":
+		*b.value = false
+	default:
+		*b.value, err = strconv.ParseBool(text)
+	}
+	return err
+}
+
+// peersValue is the [pflag.Value] of a comma-separated list of peers.
+type peersValue struct{ peers *[]dmutex.Peer }
+
+func (v peersValue) Type() string { return "list" }
+
+func (v peersValue) Set(text string) (err error) {
+	*v.peers, err = dmutex.ParsePeers(SplitList(text))
+	return err
+}
+
+// String omits the names and ports that are defaults, unless that would rename a peer.
+func (v peersValue) String() string {
+	var short, full []string
+	for _, p := range *v.peers {
+		text := p.Name + "=" + p.Addr
+		full = append(full, text)
+		switch host, port, _ := net.SplitHostPort(p.Addr); {
+		case p.Name == host && port == strconv.Itoa(dmutex.DefaultPort):
+			text = host
+		case p.Name == host || p.Name == p.Addr:
+			text = p.Addr
+		}
+		short = append(short, text)
+	}
+	if parsed, _ := dmutex.ParsePeers(short); slices.Equal(parsed, *v.peers) {
+		return strings.Join(short, ",")
+	}
+	return strings.Join(full, ",")
+}

@@ -1,0 +1,78 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"github.com/treequorum/dmutex/cmd/internal/agent"
+	"github.com/treequorum/dmutex/cmd/internal/runner"
+)
+
+// The program's own exit statuses follow sysexits.h and the conventions of shells. "dmutex lock"
+// also passes on the status of its command.
+const (
+	exitOK          = 0
+	exitFailure     = 1
+	exitUsage       = 64
+	exitUnavailable = 69  // There is no quorum, or no agent.
+	exitLost        = 70  // The lock was lost while the command ran.
+	exitBusy        = 75  // Another caller holds the lock.
+	exitOverdue     = 124 // The command exceeded --max-hold. timeout(1) uses the same status.
+	exitSignal      = 128 // The number of the signal is added.
+)
+
+// exitError ends the program with a status.
+type exitError struct {
+	status int
+	err    error        // the message to print, or nil
+	death  runner.Death // the signal that the program raises instead of exiting, if possible
+}
+
+func (e *exitError) Error() string {
+	if e.err == nil {
+		return fmt.Sprintf("exit status %d", e.status)
+	}
+	return e.err.Error()
+}
+
+func (e *exitError) Unwrap() error { return e.err }
+
+// endedBy returns the error with which the program dies of a signal that it has caught.
+func endedBy(sig os.Signal) *exitError {
+	s, _ := sig.(syscall.Signal)
+	return &exitError{status: exitSignal + int(s), death: runner.Death{Signal: s}}
+}
+
+// usageErrorf reports invalid arguments.
+func usageErrorf(format string, args ...any) error {
+	return &exitError{status: exitUsage, err: fmt.Errorf(format, args...)}
+}
+
+// usageArgs turns the errors of check into usage errors.
+func usageArgs(check cobra.PositionalArgs) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		if err := check(cmd, args); err != nil {
+			return usageErrorf("%w; see %s --help", err, cmd.CommandPath())
+		}
+		return nil
+	}
+}
+
+// exitOf determines how the program ends after a command has failed.
+func exitOf(err error) *exitError {
+	if exit, ok := errors.AsType[*exitError](err); ok {
+		return exit
+	}
+	if _, ok := errors.AsType[*agent.ConfigError](err); ok {
+		return &exitError{status: exitUsage, err: err}
+	}
+	if _, ok := errors.AsType[*net.DNSError](err); ok { // The name may resolve at the next attempt.
+		return &exitError{status: exitUnavailable, err: err}
+	}
+	return &exitError{status: exitFailure, err: err}
+}
