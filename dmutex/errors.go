@@ -159,7 +159,7 @@ type LostError struct {
 
 // Error explains the loss.
 func (e *LostError) Error() string {
-	text := fmt.Sprintf("dmutex: lock %q was lost: %s", e.Lock, e.Reason)
+	text := fmt.Sprintf("dmutex: lock %q was lost: %s", e.Lock, strings.ReplaceAll(string(e.Reason), "_", " "))
 	if e.By != "" {
 		text += fmt.Sprintf(" by %q", e.By)
 	}

@@ -13,7 +13,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// startThree starts agents a, b and c, which log to a folder, and waits until all are ready.
+// startThree starts agents a, b and c, which log to the directory logs, and waits until all are ready.
 func startThree(t testing.TB, logs string) (f *fleet.Fleet, apis []string) {
 	t.Helper()
 	f = startMembers(t, fleet.Config{Members: []string{"a", "b", "c"}, Logs: logs})
@@ -23,7 +23,7 @@ func startThree(t testing.TB, logs string) (f *fleet.Fleet, apis []string) {
 	return f, []string{f.API("a"), f.API("b"), f.API("c")}
 }
 
-// shown is what a command that looks prints.
+// shown returns the output of a query command.
 func shown(t testing.TB, addr string, args ...string) string {
 	t.Helper()
 	status, out, errs := run(t, append(args, "--api", addr)...)
@@ -33,9 +33,9 @@ func shown(t testing.TB, addr string, args ...string) string {
 	return out
 }
 
-// A holder and a waiter are seen from each node; a forced unlock ends the one and lets
-// the other in.
-func TestLookAndForce(t *testing.T) {
+// Every node shows the holder and the waiter. A forced unlock ends the lease, and the waiter acquires
+// the lock.
+func TestForcedUnlockHandsTheLockToTheWaiter(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		logs := t.TempDir()
@@ -71,14 +71,14 @@ func TestLookAndForce(t *testing.T) {
 		if !strings.HasPrefix(holder.RequestID, "a.") || !strings.HasPrefix(holder.LeaseID, holder.RequestID+".") || !strings.HasPrefix(seen.Waiters[0].RequestID, "b.") {
 			t.Errorf("ids of the holder on a and the waiter on b: %+v", seen)
 		}
-		for what, hold := range map[string]string{"a typing error": "1.2.3.4", "the id of the request": holder.RequestID, "another number": holder.RequestID + ".77"} {
-			status, _, text := run(t, "unlock", "--force", "nightly", "--lease", hold, "--yes", "--api", apis[2])
+		for what, id := range map[string]string{"a typing error": "1.2.3.4", "the id of the request": holder.RequestID, "another number": holder.RequestID + ".77"} {
+			status, _, text := run(t, "unlock", "--force", "nightly", "--lease", id, "--yes", "--api", apis[2])
 			if status != exitFailure || !strings.Contains(text, holder.LeaseID) {
-				t.Errorf("%s: status %d, %s; want 1, and the hold named", what, status, text)
+				t.Errorf("%s: status %d, %s; want 1, and the ID of the current lease", what, status, text)
 			}
 		}
 		status, out, text := run(t, "unlock", "--force", "nightly", "--yes", "--as", "ann, ticket 4711", "--api", apis[2])
-		if status != 0 || !strings.Contains(out, "a no longer has nightly") {
+		if status != 0 || !strings.Contains(out, "a no longer holds nightly") {
 			t.Errorf("force: status %d, %s%s", status, out, text)
 		}
 		victim.want(exitLost)
@@ -103,8 +103,8 @@ func TestLookAndForce(t *testing.T) {
 			})
 		}
 		text = shown(t, apis[0], "events")
-		lost, taken := strings.Index(text, `lock "nightly" was lost: forced by "ann, ticket 4711"`), strings.Index(text, "nightly taken by the victim")
-		if lost < 0 || taken < lost {
+		lost, acquired := strings.Index(text, `lock "nightly" was lost: forced by "ann, ticket 4711"`), strings.Index(text, "nightly acquired by the victim")
+		if lost < 0 || acquired < lost {
 			t.Errorf("events shows %s, want the loss before the lock", text)
 		}
 		_ = next.stdin.Close()
@@ -112,20 +112,20 @@ func TestLookAndForce(t *testing.T) {
 	})
 }
 
-// A member that is killed shows in the tree; two that are killed leave a lock that says
-// what would be enough.
-func TestLookAtWhatIsBroken(t *testing.T) {
+// The tree shows a killed member as down. After a second one is killed, the output names the members
+// that a quorum needs.
+func TestQueriesShowFailedMembers(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		f, apis := startThree(t, "")
-		if text := shown(t, apis[0], "tree", "nightly"); strings.Count(text, "[+] up") != 3 || !strings.Contains(text, "<- asked") {
+		if text := shown(t, apis[0], "tree", "nightly"); strings.Count(text, "[+] up") != 3 || !strings.Contains(text, "<- quorum") {
 			t.Errorf("the tree is %s", text)
 		}
 		kill(t, f, "b")
 		killed := time.Now()
 		eventually(t, "the tree marks b as down", func() bool { return strings.Contains(shown(t, apis[0], "tree"), "b [x] down") })
-		t.Logf("b shows as down %v after kill -9, T = %v", time.Since(killed), testTTL)
-		const oneDown = "3 members, 2 up; b is down; if one more fails, no lock can be taken\n"
+		t.Logf("b shows as down %v after kill -9, with a TTL of %v", time.Since(killed), testTTL)
+		const oneDown = "3 members, 2 up; b is down; if one more fails, no lock can be acquired\n"
 		if text := shown(t, apis[0], "members"); !strings.HasPrefix(text, oneDown) {
 			t.Errorf("members says %s", text)
 		}
@@ -133,7 +133,7 @@ func TestLookAtWhatIsBroken(t *testing.T) {
 		eventually(t, "it says what would be enough", func() bool {
 			return strings.Contains(shown(t, apis[0], "locks", "nightly"), "b, c are missing; it is enough if ")
 		})
-		const alone = "This agent reaches no other member; no lock can be taken here until b or c is up\n"
+		const alone = "This agent reaches no other member; no lock can be acquired here until b or c is up\n"
 		if text := shown(t, apis[0], "members"); strings.Count(text, "[x] down") != 2 || !strings.HasPrefix(text, alone) {
 			t.Errorf("members: %s", text)
 		}
@@ -141,14 +141,14 @@ func TestLookAtWhatIsBroken(t *testing.T) {
 			// From here, dead members look the same as members that grant locks behind a partition.
 			status, text, _ := run(t, append(args, "--api", apis[0])...)
 			if status != exitUnavailable || !strings.Contains(text, "unknown: no quorum") ||
-				regexp.MustCompile(`nobody|runs it|lists\.json`).MatchString(text) {
+				regexp.MustCompile(`nobody|no lock has|runs it|lists\.json`).MatchString(text) {
 				t.Errorf("dmutex %q: status %d, want %d, an unknown holder and no advice to recover:\n%s", args, status, exitUnavailable, text)
 			}
 		}
 		dead := launch(t, "127.0.0.1:1", "locks", "--watch")
 		dead.want(exitUnavailable)
 		watcher := launch(t, apis[0], "members", "--watch")
-		for range 8 { // two looks
+		for range 8 { // Read more than the output of one query.
 			watcher.line()
 		}
 	})
@@ -164,7 +164,7 @@ func TestLocksWithAPrefix(t *testing.T) {
 		if text := shown(t, apis[1], "locks", "down/"); !strings.Contains(text, "down/www/a") || strings.Contains(text, "shutdown") {
 			t.Errorf("under down/: %s", text)
 		}
-		if text := shown(t, apis[1], "locks", "up/"); text != "under up/ nobody holds a lock, or waits for one\n" {
+		if text := shown(t, apis[1], "locks", "up/"); text != "under up/ no lock has a holder or a waiter\n" {
 			t.Errorf("under up/: %s", text)
 		}
 	})

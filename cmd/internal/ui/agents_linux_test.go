@@ -1,3 +1,5 @@
+//go:build slow
+
 package ui_test
 
 import (
@@ -28,14 +30,14 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// agents is a cluster with the default T.
+// agents is a cluster of real agents with the default lease TTL.
 type agents struct {
 	*fleet.Fleet
 
 	t testing.TB
 }
 
-// startAgents starts one, and waits until each agent can get locks.
+// startAgents starts a cluster, and waits until each agent is ready.
 func startAgents(t testing.TB, names ...string) *agents {
 	t.Helper()
 	f := fleet.NewForTest(t, fleet.Config{Members: names})
@@ -51,7 +53,7 @@ func startAgents(t testing.TB, names ...string) *agents {
 	return &agents{Fleet: f, t: t}
 }
 
-// must fails the test when an agent does not do what it is told.
+// must fails the test if err is not nil.
 func (a *agents) must(err error) {
 	a.t.Helper()
 	if err != nil {
@@ -68,7 +70,7 @@ type holder struct {
 	lines *bufio.Reader
 }
 
-// lock starts a command that wants a lock.
+// lock starts a command that acquires a lock.
 func (a *agents) lock(agent, name, label string) *holder {
 	a.t.Helper()
 	cmd := a.Command("lock", "--api", a.API(agent), name, "--label", label, "--", "sh", "-c", "echo held; cat")
@@ -86,7 +88,7 @@ func (a *agents) lock(agent, name, label string) *holder {
 	return &holder{Process: p, t: a.t, stdin: stdin, lines: bufio.NewReader(lines)}
 }
 
-// held waits until it has the lock.
+// held waits until the command holds the lock.
 func (h *holder) held() {
 	h.t.Helper()
 	if _, err := h.lines.ReadString('\n'); err != nil {
@@ -94,8 +96,8 @@ func (h *holder) held() {
 	}
 }
 
-// within measures what must be shown in time. A machine that stands still is no fault of
-// the page: the change is made again, three times in all.
+// within checks that the page shows a change in time. A stall of the machine is not the page's
+// fault, so the change is made up to three times.
 func within(t testing.TB, p *tab, what string, change func(), shows func() string) {
 	t.Helper()
 	const tries = 3
@@ -116,8 +118,8 @@ func within(t testing.TB, p *tab, what string, change func(), shows func() strin
 	}
 }
 
-// What happens to a cluster of real agents shows within 2 s: the holder changes, a member is
-// killed, the majority is killed, the page's own agent stands still and is killed.
+// The page shows each event in a real cluster within 2 seconds: a handoff, the crash of one member
+// and of a majority, and a pause and the crash of the page's own agent.
 func TestPageOfAgents(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		browser := startBrowser(t)
@@ -152,20 +154,20 @@ func TestPageOfAgents(t *testing.T) {
 
 func testFrozen(t testing.TB, p *tab, f *agents) {
 	t.Helper()
-	within(t, p, "the page's agent stands still", func() {
+	within(t, p, "the page's agent is paused", func() {
 		f.must(f.Continue("c"))
 		p.await("it is live", isLive)
 		f.must(f.Stop("c"))
 	}, func() string {
-		return `document.body.dataset.feed === "stale" && /^This agent does not answer\s+What you see is \d+ s old/.test(document.querySelector("#health").innerText)`
+		return `document.body.dataset.feed === "stale" && /^This agent does not answer\s+This data is \d+ s old/.test(document.querySelector("#health").innerText)`
 	})
 	f.must(f.Continue("c"))
 	p.await("it is live again", isLive+` && document.querySelector("h1").innerText === "All 3 members are up; locks keep working even if one fails"`)
 	f.must(f.Stop("b"))
-	took := p.await("b stands still, and counts as down", `document.querySelector("g[data-member=b]").dataset.state === "down"`)
-	t.Logf("member b stands still: shown after %v", took.Round(time.Millisecond))
+	took := p.await("b is paused, and counts as down", `document.querySelector("g[data-member=b]").dataset.state === "down"`)
+	t.Logf("member b is paused: shown after %v", took.Round(time.Millisecond))
 	if !p.is(isLive) {
-		t.Error("the page does not count as live while a member stands still")
+		t.Error("the page does not count as live while a member is paused")
 	}
 	f.must(f.Continue("b"))
 }
@@ -186,24 +188,24 @@ func testKilled(t testing.TB, p *tab, f *agents) {
 		}, func() string { return shows("down") })
 		p.shows("#events", name+" is down")
 	}
-	p.shows("#lock-why", "nightly cannot be locked: a, b are missing; it is enough if ")
-	p.shows("h1", "This agent reaches no other member; no lock can be taken here until a or b is up")
-	p.await("the list says so, too", `document.querySelector("#locks tbody")?.innerText.includes("cannot be locked") || document.querySelector("#locks").hidden`)
+	p.shows("#lock-why", "nightly cannot be acquired: a, b are missing; it is enough if ")
+	p.shows("h1", "This agent reaches no other member; no lock can be acquired here until a or b is up")
+	p.await("the list says so, too", `document.querySelector("#locks tbody")?.innerText.includes("cannot be acquired") || document.querySelector("#locks").hidden`)
 	began := time.Now()
 	f.must(f.Kill("c"))
-	p.await("the end of its agent is told", `document.body.dataset.feed === "gone" && document.querySelector("h1").innerText === "This agent has ended, or cannot be reached"`)
+	p.await("the page notices that its agent has stopped", `document.body.dataset.feed === "disconnected" && document.querySelector("h1").innerText === "This agent has stopped, or cannot be reached"`)
 	if took := time.Since(began); took > promised {
-		t.Errorf("the end of its agent was told after %v, want %v at most", took, promised)
+		t.Errorf("the page noticed the crash of its agent after %v, want %v at most", took, promised)
 	}
-	p.await("it says for how long", `/What you see is [1-9]\d* s old/.test(document.querySelector("#health-more").innerText)`)
+	p.await("it says for how long", `/This data is [1-9]\d* s old/.test(document.querySelector("#health-more").innerText)`)
 }
 
-// With -update, writes the pictures in docs: seven real agents, a holder, waiters and a member
-// that was killed.
+// With -update, TestScreenshot writes the pictures in docs. They show seven real agents, a holder,
+// two waiters and a killed member.
 func TestScreenshot(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		if !*update {
-			t.Skip("go test ./cmd/internal/ui -run TestScreenshot -update writes docs/ui.png and docs/ui-dark.png")
+			t.Skip("go test -tags slow ./cmd/internal/ui -run TestScreenshot -update writes docs/ui.png and docs/ui-dark.png")
 		}
 		browser := startBrowser(t)
 		var hosts []string
@@ -217,7 +219,7 @@ func TestScreenshot(t *testing.T) {
 		f.lock(hosts[2], "nightly", "backup.sh --all").held()
 		for i, waiter := range []int{4, 5} {
 			f.lock(hosts[waiter], "nightly", "backup.sh --all")
-			time.Sleep(time.Duration(i+1) * time.Second) // they wait for different times
+			time.Sleep(time.Duration(i+1) * time.Second) // The picture shows different waiting times.
 		}
 		f.lock(hosts[0], "report", "report.sh").held()
 		f.must(f.Kill(hosts[6]))

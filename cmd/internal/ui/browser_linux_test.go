@@ -1,3 +1,5 @@
+//go:build slow
+
 package ui_test
 
 import (
@@ -29,14 +31,14 @@ import (
 )
 
 const (
-	patience = 60 * time.Second      // for what has to happen; not a measure
-	lookEach = 15 * time.Millisecond // at the page, while something is waited for
+	patience     = 60 * time.Second      // It limits waits for certain events, and measures nothing.
+	pollInterval = 15 * time.Millisecond // the time between two polls of the page
 )
 
-// chromium is a browser that runs.
+// chromium is a running browser.
 type chromium struct{ ctx context.Context }
 
-// startBrowser starts one browser for a test, and checks at its end that nothing of it is left.
+// startBrowser starts one browser for a test, and checks at the end that its processes have exited.
 func startBrowser(t testing.TB) chromium {
 	t.Helper()
 	var program string
@@ -52,7 +54,7 @@ func startBrowser(t testing.TB) chromium {
 	profile := t.TempDir()
 	options := []chromedp.ExecAllocatorOption{
 		chromedp.ExecPath(program), chromedp.Headless, chromedp.NoFirstRun, chromedp.DisableGPU, chromedp.UserDataDir(profile),
-		chromedp.WSURLReadTimeout(time.Minute), // the first start after it was installed
+		chromedp.WSURLReadTimeout(time.Minute), // The first start after an installation is slow.
 	}
 	for _, flag := range []string{
 		"no-sandbox", "disable-quic", "disable-background-networking", "disable-component-update", "disable-sync",
@@ -77,7 +79,7 @@ func startBrowser(t testing.TB) chromium {
 // awaitNone waits until no process names the browser's profile any more.
 func awaitNone(t testing.TB, profile string) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); ; time.Sleep(lookEach) {
+	for deadline := time.Now().Add(patience); ; time.Sleep(pollInterval) {
 		var left []string
 		files, _ := filepath.Glob("/proc/[0-9]*/cmdline")
 		for _, file := range files {
@@ -101,11 +103,11 @@ type tab struct {
 	ctx context.Context
 
 	mu     sync.Mutex
-	faults []string // exceptions of its code, and what its policy refused
+	faults []string // uncaught exceptions and violations of the content security policy
 }
 
-// open shows an address in a new tab. The test fails if code of the page throws, or does what
-// its policy forbids.
+// open shows an address in a new tab. The test fails if code of the page throws, or violates
+// the content security policy.
 func open(t testing.TB, browser chromium, url string, width, height int64) *tab {
 	t.Helper()
 	ctx, cancel := chromedp.NewContext(browser.ctx)
@@ -121,7 +123,7 @@ func open(t testing.TB, browser chromium, url string, width, height int64) *tab 
 			t.Errorf("the page: %s", fault)
 		}
 	})
-	if err := chromedp.Do(ctx, chromedp.EmulateViewport(width, height)); err != nil { // the tab lives as long as this context
+	if err := chromedp.Do(ctx, chromedp.EmulateViewport(width, height)); err != nil { // The tab lives as long as this context.
 		t.Fatalf("browser: %v", err)
 	}
 	thrown, entries := chromedp.Events(ctx, runtime.ExceptionThrown), chromedp.Events(ctx, devlog.EntryAdded)
@@ -138,7 +140,7 @@ func open(t testing.TB, browser chromium, url string, width, height int64) *tab 
 			if err != nil {
 				return
 			}
-			if e.Entry.Source != devlog.EntrySourceNetwork { // a refused request is no fault
+			if e.Entry.Source != devlog.EntrySourceNetwork { // A failed request is not a bug of the page.
 				p.fault(e.Entry.Text)
 			}
 		}
@@ -162,7 +164,7 @@ func (p *tab) do(actions ...chromedp.Action[chromedp.Void]) {
 	}
 }
 
-// evaluate runs an expression in the page; the debugger is not bound by the page's policy.
+// evaluate runs an expression in the page. The content security policy does not restrict the debugger.
 func evaluate[T any](p *tab, expression string) (T, error) {
 	ctx, cancel := context.WithTimeout(p.ctx, patience)
 	defer cancel()
@@ -178,7 +180,8 @@ func (p *tab) text(expression string) string {
 	return text
 }
 
-// is says whether an expression holds. What throws does not: the page may not be there yet.
+// is reports whether an expression is true. An exception counts as false, because the page may
+// still be loading.
 func (p *tab) is(expression string) bool {
 	ok, err := evaluate[bool](p, "Boolean("+expression+")")
 	return err == nil && ok
@@ -192,12 +195,12 @@ func (p *tab) await(what, expression string) time.Duration {
 		if time.Since(began) > patience {
 			p.t.Fatalf("not within %v: %s (%s)", patience, what, expression)
 		}
-		time.Sleep(lookEach)
+		time.Sleep(pollInterval)
 	}
 	return time.Since(began)
 }
 
-// shows waits until the text of an element has a part.
+// shows waits until the text of an element contains part.
 func (p *tab) shows(selector, part string) {
 	p.t.Helper()
 	p.await(selector+" shows "+part, fmt.Sprintf("document.querySelector(%s).innerText.includes(%s)", quote(selector), quote(part)))
@@ -211,7 +214,7 @@ func (p *tab) keys(keys ...string) {
 	}
 }
 
-// scheme sets whether the user wants dark or light.
+// scheme sets the preferred color scheme, which is "light" or "dark".
 func (p *tab) scheme(scheme string) {
 	p.t.Helper()
 	_, err := chromedp.Run(p.ctx, func(ctx context.Context, target *chromedp.Target) (cdp.Empty, error) {
@@ -235,7 +238,7 @@ func (p *tab) picture(file string, limit int) {
 	if err != nil {
 		p.t.Fatal(err)
 	}
-	few := image.NewPaletted(full.Bounds(), commonColours(full, 256))
+	few := image.NewPaletted(full.Bounds(), commonColors(full, 256))
 	draw.Draw(few, few.Bounds(), full, image.Point{}, draw.Src)
 	var small bytes.Buffer
 	if err := (&png.Encoder{CompressionLevel: png.BestCompression}).Encode(&small, few); err != nil {
@@ -249,21 +252,21 @@ func (p *tab) picture(file string, limit int) {
 	}
 }
 
-// commonColours are the colours that most of a picture has.
-func commonColours(m image.Image, most int) color.Palette {
+// commonColors returns the most frequent colors of a picture.
+func commonColors(m image.Image, most int) color.Palette {
 	counts := make(map[color.Color]int)
 	for y := m.Bounds().Min.Y; y < m.Bounds().Max.Y; y++ {
 		for x := m.Bounds().Min.X; x < m.Bounds().Max.X; x++ {
 			counts[m.At(x, y)]++
 		}
 	}
-	colours := color.Palette(slices.Collect(maps.Keys(counts)))
-	slices.SortFunc(colours, func(a, b color.Color) int { return cmp.Compare(counts[b], counts[a]) })
-	return colours[:min(most, len(colours))]
+	colors := color.Palette(slices.Collect(maps.Keys(counts)))
+	slices.SortFunc(colors, func(a, b color.Color) int { return cmp.Compare(counts[b], counts[a]) })
+	return colors[:min(most, len(colors))]
 }
 
 func quote(text string) string {
-	quoted, _ := json.Marshal(text) // a string always can be
+	quoted, _ := json.Marshal(text) // Encoding a string cannot fail.
 	return string(quoted)
 }
 

@@ -1,7 +1,7 @@
-// Package ui is the status page of an agent: HTML, a style sheet and a few ES modules, built
-// into the program. The page loads nothing from elsewhere and only reads: it shows what
-// GET v1/cluster and v1/events of the same agent say.
+// Package ui is the status page of an agent. It consists of HTML, a style sheet and a few ES modules
+// that are embedded in the program. The page is read-only, and loads nothing from other hosts. It
+// shows the responses of GET /v1/cluster and GET /v1/events from the agent that serves it.
 //
-// Its files hold no secrets, so they are served without the API's token. The data is not: the
-// page asks for the token, and keeps it in the session storage of its tab.
+// The files contain no secrets, so they are served without the API token. The page asks the user for
+// the token that it needs to fetch the data, and keeps it in the session storage of its tab.
 package ui

@@ -1,3 +1,5 @@
+//go:build slow
+
 package ui_test
 
 import (
@@ -20,7 +22,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// fakeNode says what a test wants shown, as a node of a cluster would.
+// fakeNode reports the state that a test has set.
 type fakeNode struct {
 	mu     sync.Mutex
 	shows  status.Cluster
@@ -63,7 +65,7 @@ func (n *fakeNode) InspectLock(_ context.Context, name string) (status.Lock, err
 	return status.Lock{Name: name, Available: true, Waiters: []status.Waiter{}, Path: []string{}, Missing: []string{}}, nil
 }
 
-// tree is the tree of the members by name, as balanced as can be.
+// tree arranges the members in a balanced tree.
 func (n *fakeNode) tree() []status.TreeMember {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -84,11 +86,11 @@ func (n *fakeNode) tree() []status.TreeMember {
 }
 
 func (n *fakeNode) Lock(context.Context, proxy.Request) (proxy.Lease, error) {
-	return nil, errors.New("the page takes no locks")
+	return nil, errors.New("the page acquires no locks")
 }
 
 func (n *fakeNode) ForceUnlock(context.Context, string, string, string) (status.Forced, error) {
-	return status.Forced{}, errors.New("the page ends no holds")
+	return status.Forced{}, errors.New("the page forces no unlocks")
 }
 
 func (n *fakeNode) Claim(context.Context, string, string) (proxy.Lease, error) {
@@ -99,14 +101,14 @@ func (n *fakeNode) Unclaimed() []proxy.Unclaimed { return nil }
 
 func (n *fakeNode) Ready() error { return nil }
 
-// Events are what a test has put there, the latest first.
+// Events returns the history, most recent first.
 func (n *fakeNode) Events() []status.HistoryEntry {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return append([]status.HistoryEntry{}, n.events...)
 }
 
-// happened puts an event before the others.
+// happened adds an entry to the history.
 func (n *fakeNode) happened(e status.HistoryEntry) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -125,7 +127,7 @@ func serve(t testing.TB, node *fakeNode, token string) (url string) {
 	return url
 }
 
-// serveUntil does so until it is stopped.
+// serveUntil is like serve, but the caller must call stop.
 func serveUntil(t testing.TB, node *fakeNode, token string) (url string, stop func()) {
 	t.Helper()
 	log := logrus.New()
@@ -156,7 +158,8 @@ func (nobody) StartTime(int) uint64        { return 0 }
 func (nobody) GroupAlive(int, uint64) bool { return false }
 func (nobody) HasChild(int) bool           { return false }
 
-// cluster is n members of which each state has some, and locks of all kinds.
+// cluster returns a node with n members and locks of every kind. With at least seven members, they
+// are in every possible state.
 func cluster(n int) *fakeNode {
 	s := status.Cluster{Node: status.Node{Name: "n1"}, Available: true, Locks: []status.Lock{}}
 	for i, name := range fleet.Names(n) {
@@ -200,11 +203,11 @@ func cluster(n int) *fakeNode {
 		},
 	}
 	return &fakeNode{shows: s, events: []status.HistoryEntry{
-		{Age: 2000 * ms, Text: "nightly taken by backup.sh --all", Count: 1},
+		{Age: 2000 * ms, Text: "nightly acquired by backup.sh --all", Count: 1},
 		{Age: 70_000 * ms, Text: n2 + " is up", Count: 1},
-		{Age: 131_000 * ms, Text: n2 + ": member does not answer; locks keep working while most members do: is it running, and is this its address? (addr " + n2 + ":7946)", Count: 1, Warning: true},
+		{Age: 131_000 * ms, Text: n2 + ": member does not answer; locks keep working while a majority answers: check that it is running at this address (addr " + n2 + ":7946)", Count: 1, Warning: true},
 		{Age: 134_000 * ms, Text: n2 + " is down", Count: 1, Warning: true},
-		{Age: 1_340_000 * ms, Text: "index/rebuild taken by worker and released, 340 times in 12m30s", Count: 340},
+		{Age: 1_340_000 * ms, Text: "index/rebuild acquired by worker and released, 340 times in 12m30s", Count: 340},
 	}}
 }
 

@@ -1,3 +1,5 @@
+//go:build slow
+
 package ui_test
 
 import (
@@ -27,10 +29,12 @@ const (
 	testToken, wrongToken = "a-token-of-a-test-0123456789", "a-wrong-token-0123456789"
 )
 
-// The page on what a node could say, in one browser.
+// TestPage shows the responses of a fake node. The subtests share one browser.
 func TestPage(t *testing.T) {
 	browser := startBrowser(t)
 	for name, test := range map[string]func(t testing.TB, browser chromium){
+		"words": testWords, "headline": testHeadline, "durations": testDurations, "hostile": testHostile, "login": testLogin,
+		"keyboard": testKeyboard, "many": testMany, "no quorum": testNoQuorum, "events": testEvents,
 		"narrow": testNarrow, "address": testAddress, "accessible": testAccessible, "change": testChange,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -41,14 +45,14 @@ func TestPage(t *testing.T) {
 	}
 }
 
-// The page says what the commands say.
+// The page uses the same words as the commands.
 func testWords(t testing.TB, browser chromium) {
 	node := cluster(15)
 	p := open(t, browser, serve(t, node, "")+"#lock=stuck", wide, high)
 	p.await("it is live", isLive)
 	p.shows("#lock-why", "stuck "+node.shows.Locks[2].WhyUnavailable())
-	p.shows("#holder", "(n02) is first in line, and may not have the lock")
-	p.shows("#locks-note", "A holder in brackets may not have the lock: the members only say that it is first in line")
+	p.shows("#holder", "(n02) is first in line, and may not hold the lock yet")
+	p.shows("#locks-note", "A holder in parentheses is first in line, but may not hold the lock yet")
 	for member, want := range map[string]string{
 		"n01": "n01 this agent|up|below n02|0.4 ms|", "n03": "n03|starting|below n02|0.4 ms|",
 		"n04": "n04|up|below n08|0.4 ms|h4:7946, v1.2.3, certificate expires 2027-01-02",
@@ -65,7 +69,7 @@ func testWords(t testing.TB, browser chromium) {
 	}
 	p.await("both waiters, in order", `[...document.querySelectorAll("#waiters tbody tr")].map((r) => r.cells[0].innerText).join() === "n02,ops"`)
 	p.shows("#waiters-note", "and 3 more")
-	p.shows("#members tr[data-key=n08]", "root, asked")
+	p.shows("#members tr[data-key=n08]", "root, in the quorum")
 	p.shows("#starts", "Last start of n01, n02: a clean restart. Last start of n03: from scratch (it did not stop cleanly).")
 	for member, want := range map[string]string{"n01": "up true", "n08": "up true", "n05": "down false", "n03": "starting false"} {
 		if got := p.text(fmt.Sprintf(`(({state, path}) => state + " " + path)(document.querySelector("g[data-member=%s]").dataset)`, member)); got != want {
@@ -79,9 +83,9 @@ func testWords(t testing.TB, browser chromium) {
 	p.shows("#tree", "waits 1")
 }
 
-// The first line answers "is all well?". Who has which lock, and who waits, comes next, on a phone
-// without scrolling; what the agent saw, and how the locks work, come after that.
-func testFirst(t testing.TB, browser chromium) {
+// The headline summarizes the health of the cluster. The holders and waiters follow, and are visible
+// on a phone without scrolling. The history and the tree come last.
+func testHeadline(t testing.TB, browser chromium) {
 	node := cluster(3)
 	p := open(t, browser, serve(t, node, ""), wide, high)
 	p.await("all is well", `document.querySelector("h1").innerText === "All 3 members are up; locks keep working even if one fails" && document.querySelector("#health").dataset.health === "passing"`)
@@ -98,15 +102,15 @@ func testFirst(t testing.TB, browser chromium) {
 	p.await("too few are up", `document.querySelector("h1").innerText.includes("no lock can be acquired") && document.querySelector("#health").dataset.health === "critical"`)
 }
 
-// Times are written as the commands write them.
-func testTimes(t testing.TB, browser chromium) {
+// Durations have the same format as in the commands.
+func testDurations(t testing.TB, browser chromium) {
 	p := open(t, browser, serve(t, cluster(3), ""), wide, high)
 	times := []int64{0, 49, 50, 99, 949, 950, 1000, 1449, 9949, 9950, 9999, 10_000, 10_499, 59_500, 65_000, 3_600_000, 7_265_400, 360_000_000}
 	list, err := json.Marshal(times)
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := strings.Split(p.text(`import(new URL("ui/words.js", location.href)).then((words) => `+string(list)+`.map((ms) => words.spell(ms)).join())`), ",")
+	got := strings.Split(p.text(`import(new URL("ui/format.js", location.href)).then((format) => `+string(list)+`.map((ms) => format.duration(ms)).join())`), ",")
 	for i, ms := range times {
 		round := time.Second
 		if ms < 10_000 {
@@ -118,7 +122,7 @@ func testTimes(t testing.TB, browser chromium) {
 	}
 }
 
-// Names and labels of strangers are text, also those that cannot be seen.
+// Untrusted names and labels appear as text, and invisible characters are escaped.
 func testHostile(t testing.TB, browser chromium) {
 	node := cluster(3)
 	node.change(func(s *status.Cluster) {
@@ -152,17 +156,17 @@ func testHostile(t testing.TB, browser chromium) {
 }
 
 // The page asks for the token, and keeps it for its tab only.
-func testDoor(t testing.TB, browser chromium) {
+func testLogin(t testing.TB, browser chromium) {
 	p := open(t, browser, serve(t, cluster(3), testToken), wide, high)
-	p.await("it wants the token, in a field that has the focus", `!document.querySelector("#door").hidden && document.activeElement.id === "token"`)
+	p.await("it wants the token, in a field that has the focus", `!document.querySelector("#login").hidden && document.activeElement.id === "token"`)
 	if !p.is(`document.querySelectorAll("#members tbody tr").length === 0`) {
 		t.Error("it shows members without the token")
 	}
 	p.do(chromedp.SendKeys("#token", wrongToken+kb.Enter))
-	p.shows("#door-text", "refuses this token")
+	p.shows("#login-text", "rejects this token")
 	p.do(chromedp.SendKeys("#token", testToken+kb.Enter))
 	p.await("it is live", isLive)
-	p.await("the field is gone", `document.querySelector("#door").hidden`)
+	p.await("the field is gone", `document.querySelector("#login").hidden`)
 	if got := p.text(`JSON.stringify([localStorage.length, document.cookie, Object.keys(sessionStorage), location.search])`); got != `[0,"",["dmutex-token"],""]` {
 		t.Errorf("kept in local storage, cookies, session storage and the address: %s", got)
 	}
@@ -170,7 +174,7 @@ func testDoor(t testing.TB, browser chromium) {
 	p.await("it is live after a reload", isLive)
 }
 
-// Locks can be chosen by keys alone, and the focus is seen.
+// A lock can be selected with the keyboard alone, and the focus is always visible.
 func testKeyboard(t testing.TB, browser chromium) {
 	p := open(t, browser, serve(t, cluster(15), ""), wide, high)
 	p.await("it is live", isLive)
@@ -197,11 +201,11 @@ func testKeyboard(t testing.TB, browser chromium) {
 	p.await("the way past the header leads to the locks, and keeps the one that is chosen",
 		focused+`.id === "locks-title" && location.hash === "#lock=nightly" && `+chosenRow+` === "nightly"`)
 	if !p.is(`document.querySelector("#spoken").getAttribute("role") === "status"`) {
-		t.Error("changes are not told to screen readers")
+		t.Error("changes are not announced to screen readers")
 	}
 }
 
-// Of many locks some are shown, with how many are not; news change only what differs.
+// The table is limited, and says how many locks it omits. An update does not rebuild its rows.
 func testMany(t testing.TB, browser chromium) {
 	node := cluster(3)
 	node.manyLocks(400)
@@ -213,7 +217,7 @@ func testMany(t testing.TB, browser chromium) {
 		new MutationObserver((all) => all.forEach((m) => { if (m.type === "childList" && m.target.closest("#locks tbody") === m.target) window.touched++; }))
 			.observe(document.querySelector("#locks tbody"), {childList: true, subtree: true}); })()`)
 	node.change(func(s *status.Cluster) { s.Locks[1].Waiting = 77 })
-	p.await("the news are shown", `document.querySelector("#locks tbody tr:nth-child(2)").cells[3].innerText === "n2, ops and 75 more"`)
+	p.await("the change is shown", `document.querySelector("#locks tbody tr:nth-child(2)").cells[3].innerText === "n2, ops and 75 more"`)
 	if !p.is(`window.first === document.querySelector("#locks tbody tr") && window.touched === 0`) {
 		t.Error("rows were made anew for a change in one of them")
 	}
@@ -243,13 +247,13 @@ func testNoQuorum(t testing.TB, browser chromium) {
 	}
 }
 
-// What the agent saw is listed, as soon as the page shows what came of it; screen readers hear
-// who has the chosen lock.
+// The history is refreshed as soon as the page shows a change. Screen readers announce the holder of
+// the selected lock.
 func testEvents(t testing.TB, browser chromium) {
 	node := cluster(3)
 	p := open(t, browser, serve(t, node, "")+"#lock=nightly", wide, high)
 	p.shows("#holder", "4711")
-	p.await("the latest first, with how long ago", `/^now\s+nightly taken by backup.sh --all\s+1m ago\s+n2 is up\s+2m ago/.test(document.querySelector("#events").innerText)`)
+	p.await("the latest first, with how long ago", `/^now\s+nightly acquired by backup.sh --all\s+1m ago\s+n2 is up\s+2m ago/.test(document.querySelector("#events").innerText)`)
 	p.shows("#spoken", "nightly: held by n1")
 	began := time.Now()
 	node.happened(status.HistoryEntry{Text: "n2 is down", Warning: true})
@@ -271,7 +275,7 @@ func testEvents(t testing.TB, browser chromium) {
 	p.await("all", `document.querySelectorAll("#events li").length === 26 && document.querySelector("#more").hidden`)
 }
 
-// Nothing scrolls sideways on a phone, and many members only within their drawing.
+// Nothing scrolls sideways on a phone, except for the drawing of a large tree.
 func testNarrow(t testing.TB, browser chromium) {
 	for _, n := range []int{1, 15, 127} {
 		node := cluster(n)
@@ -286,8 +290,8 @@ func testNarrow(t testing.TB, browser chromium) {
 		if !p.is(noSideways) {
 			t.Errorf("%d members: the page is %s px wide", n, p.text("document.documentElement.scrollWidth"))
 		}
-		if cut := p.text(`[...document.querySelectorAll("body *:not(svg, svg *, #tree, .skip, .spoken, thead, thead *)")].filter((e) => e.scrollWidth > e.clientWidth + 1 && e.clientWidth > 0).map((e) => e.outerHTML.slice(0, 80)).join()`); cut != "" {
-			t.Errorf("%d members: cut off: %s", n, cut)
+		if clipped := p.text(`[...document.querySelectorAll("body *:not(svg, svg *, #tree, .skip, .spoken, thead, thead *)")].filter((e) => e.scrollWidth > e.clientWidth + 1 && e.clientWidth > 0).map((e) => e.outerHTML.slice(0, 80)).join()`); clipped != "" {
+			t.Errorf("%d members: clipped: %s", n, clipped)
 		}
 		if fits := p.is(`document.querySelector("#tree").scrollWidth <= document.querySelector("#tree").clientWidth`); fits != (n <= 15) {
 			t.Errorf("%d members: the drawing fits: %v", n, fits)
@@ -295,7 +299,7 @@ func testNarrow(t testing.TB, browser chromium) {
 	}
 }
 
-// A link to a lock shows it; one to a name that none can have says why, and the rest goes on.
+// A link selects a lock. An invalid name shows an error, and the rest of the page keeps working.
 func testAddress(t testing.TB, browser chromium) {
 	url := serve(t, cluster(7), "")
 	p := open(t, browser, url+"#lock=nightly", wide, high)
@@ -310,12 +314,12 @@ func testAddress(t testing.TB, browser chromium) {
 	p.await("no lock is chosen", `document.querySelector("#lock-part").hidden`)
 }
 
-// No finding of the checker, in both schemes, on a desk and on a phone, with all that can be shown.
+// axe-core finds no violation in either color scheme, on a desktop or on a phone.
 func testAccessible(t testing.TB, browser chromium) {
 	source := axe(t)
 	url, stop := serveUntil(t, cluster(15), "")
 	locked := open(t, browser, serve(t, cluster(3), testToken), wide, high)
-	locked.await("it wants the token", `!document.querySelector("#door").hidden`)
+	locked.await("it wants the token", `!document.querySelector("#login").hidden`)
 	p := open(t, browser, url+"#lock=stuck", wide, high)
 	var backgrounds []string
 	for _, scheme := range []string{"light", "dark"} {
@@ -335,10 +339,10 @@ func testAccessible(t testing.TB, browser chromium) {
 		t.Errorf("light and dark look the same: %q", backgrounds)
 	}
 	stop()
-	p.await("the end of the agent is told", `document.body.dataset.feed === "gone"`)
+	p.await("the page notices that the agent has stopped", `document.body.dataset.feed === "disconnected"`)
 	for _, scheme := range []string{"light", "dark"} {
 		p.scheme(scheme)
-		p.wantAccessible(source, scheme+", without news")
+		p.wantAccessible(source, scheme+", disconnected")
 	}
 }
 

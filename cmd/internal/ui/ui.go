@@ -6,21 +6,21 @@ import (
 	"path"
 )
 
-// Path is where the page is. Its files stand below.
+// Path is the URL path of the page. The other files are below this path.
 const Path = "/ui"
 
-// policy lets the page run its own files and ask its own agent, and nothing else: names and
-// labels that strangers have chosen stay text even where the page had a fault.
+// policy is the Content-Security-Policy. It lets the page run only its own files and contact only
+// its own agent. Even if the page had a bug, a hostile lock name or label could not run as code.
 const policy = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; " +
 	"base-uri 'none'; form-action 'none'; frame-ancestors 'none'"
 
 //go:embed assets
 var assets embed.FS
 
-// Handler answers GET for each path that [Serves] reports.
+// Handler serves the files of the page. It responds with 404 unless [Serves] accepts the path.
 func Handler() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if r.URL.Path == Path+"/" { // where the page's own links would lead nowhere
+		if r.URL.Path == Path+"/" { // The relative links of the page would not work at this path.
 			w.Header().Set("Location", "../ui")
 			w.WriteHeader(http.StatusPermanentRedirect)
 			return
@@ -42,34 +42,34 @@ func Handler() http.Handler {
 		header.Set("Cache-Control", "no-cache")
 		header.Set("Cross-Origin-Opener-Policy", "same-origin")
 		header.Set("Cross-Origin-Resource-Policy", "same-origin")
-		_, _ = w.Write(body) // a client that is gone needs no answer
+		_, _ = w.Write(body) // An error means that the client has gone.
 	})
 }
 
-// Serves reports whether a path, as it came, is one of the page's.
+// Serves reports whether a URL path names a file of the page. It does not clean the path.
 func Serves(urlPath string) bool { return contentType(urlPath) != "" }
 
-// Welcomes reports whether a request that a web page has made is for the page's files all
-// the same. A link to the page may be followed from anywhere: nothing of the other site sees
-// the answer, or can frame it. And browsers name the page itself as the Origin of its modules.
-func Welcomes(r *http.Request) bool {
+// AllowsBrowserRequest reports whether a request that a web page has caused is one of two harmless
+// kinds. The first is the status page loading its own files. The second is a user following a link
+// to the page from any site, because that site can neither read nor frame the response.
+func AllowsBrowserRequest(r *http.Request) bool {
 	if r.Method != http.MethodGet || !Serves(r.URL.Path) {
 		return false
 	}
 	site, origins := r.Header.Get("Sec-Fetch-Site"), r.Header.Values("Origin")
 	if len(origins) > 0 {
-		own := origins[0] == "http://"+r.Host || origins[0] == "https://"+r.Host // a proxy may speak TLS for it
+		own := origins[0] == "http://"+r.Host || origins[0] == "https://"+r.Host // A proxy may terminate TLS.
 		return len(origins) == 1 && own && (site == "same-origin" || site == "")
 	}
 	return r.URL.Path == Path && r.Header.Get("Sec-Fetch-Mode") == "navigate" && r.Header.Get("Sec-Fetch-Dest") == "document"
 }
 
-// contentType is that of the page's file at a path; empty when there is none.
+// contentType returns the media type of the file at a path, or "" if there is no such file.
 func contentType(urlPath string) string {
 	switch urlPath {
 	case Path, Path + "/":
 		return "text/html; charset=utf-8"
-	case Path + "/app.js", Path + "/draw.js", Path + "/feed.js", Path + "/words.js":
+	case Path + "/app.js", Path + "/draw.js", Path + "/feed.js", Path + "/format.js":
 		return "text/javascript; charset=utf-8"
 	case Path + "/style.css":
 		return "text/css; charset=utf-8"

@@ -9,15 +9,14 @@ import (
 	"testing"
 )
 
-// Each file is served, by what it is, and each reference leads to one.
-func TestFiles(t *testing.T) {
+func TestAllFilesAndReferencesAreServed(t *testing.T) {
 	files, err := fs.Glob(assets, "assets/*")
 	if err != nil {
 		t.Fatal(err)
 	}
 	paths := []string{"/ui", "/ui/"}
 	for _, file := range files {
-		if name := strings.TrimPrefix(file, "assets"); name != "/index.html" { // which is /ui
+		if name := strings.TrimPrefix(file, "assets"); name != "/index.html" { // The index is served at /ui.
 			paths = append(paths, "/ui"+name)
 		}
 	}
@@ -50,11 +49,12 @@ func TestFiles(t *testing.T) {
 	}
 }
 
-// What strangers have named can only become text, and nothing comes from elsewhere.
-func TestFilesHaveNoWayIn(t *testing.T) {
+// The files use no construct that could turn an untrusted name into markup or code, and they load
+// nothing from other hosts.
+func TestFilesUseNoUnsafeConstructs(t *testing.T) {
 	wrong := regexp.MustCompile(`innerHTML|outerHTML|insertAdjacentHTML|document\.write|DOMParser|\beval\(|new Function|javascript:|` +
 		`\sstyle=|\son[a-z]+=|<style|localStorage|document\.cookie|@import|url\(|` +
-		`\bDate\b`) // times are what the agent measures; a browser's clock may be wrong
+		`\bDate\b`) // The browser's wall clock may be wrong.
 	address := regexp.MustCompile(`(?:https?:)?//[a-z0-9.-]+\.[a-z]+`)
 	files, err := fs.Glob(assets, "assets/*")
 	if err != nil {
@@ -69,7 +69,7 @@ func TestFilesHaveNoWayIn(t *testing.T) {
 			t.Errorf("%s has %q", name, m)
 		}
 		for _, m := range address.FindAllString(string(body), -1) {
-			if !strings.HasPrefix(m, "http://www.w3.org") { // the name of SVG's elements; nothing is loaded from it
+			if !strings.HasPrefix(m, "http://www.w3.org") { // This is the SVG namespace, which is never fetched.
 				t.Errorf("%s names the address %q", name, m)
 			}
 		}

@@ -1,17 +1,17 @@
-// The page: what is chosen, what came, and where it is shown. All that others have named goes
-// in as text.
+// Renders the snapshots of the feed, and handles user input. Names and labels come from other nodes,
+// so they are only ever inserted as text.
 
 import { Drawing } from "./draw.js";
 import { Feed } from "./feed.js";
-import { ago, changeText, count, detailsText, doneJob, holderName, hostOf, placeOf, plain, some, spell, startsText, stateOf, stateText, whyNot } from "./words.js";
+import { ago, changeText, count, detailsText, doneJob, holderName, hostOf, placeOf, printable, some, duration, startsText, stateOf, stateText, whyNot } from "./format.js";
 
-const MOST_LOCKS = 100; // rows
-const FEW_LOCKS = 9; // below, nobody has to search
-const FEW_EVENTS = 12; // until more are asked for
-const MOST_EVENTS = 1000;
-const TYPING = 300; // ms after the last key
-const SPEAK_EACH = 3000; // ms
-const EVENTS_EACH = 5000; // ms
+const MAX_LOCKS = 100; // the number of rows in the table of locks
+const FEW_LOCKS = 9; // With fewer locks, the search field is hidden.
+const FEW_EVENTS = 12; // the number of events that are shown at first
+const MAX_EVENTS = 1000;
+const DEBOUNCE = 300; // ms between the last keystroke and the search
+const ANNOUNCE_INTERVAL = 3000; // ms
+const EVENTS_INTERVAL = 5000; // ms
 const UNKNOWN = "unknown: no quorum";
 
 const $ = (id) => document.getElementById(id);
@@ -19,14 +19,14 @@ const drawing = new Drawing($("tree"));
 const feed = new Feed({ snapshot, state: showHealth });
 
 let shown = null; // the snapshot on the page
-let chosen = ""; // the lock that the address names
-let refused = ""; // why the agent does not show it
-let mostEvents = FEW_EVENTS;
-let said = ""; // to screen readers, of the chosen lock
-let saidAt = -SPEAK_EACH;
-const clocks = new Map(); // element → { ms, at, write }: a time that goes on
+let selected = ""; // the lock that the URL selects
+let refused = ""; // the error with which the agent rejected the selected name
+let eventLimit = FEW_EVENTS;
+let announced = ""; // the last announcement for screen readers
+let announcedAt = -ANNOUNCE_INTERVAL;
+const clocks = new Map(); // element → { ms, at, write }: a duration that keeps counting
 
-// ---- small helpers
+// ---- Helpers
 
 function setText(e, text) {
   if (e.textContent !== text) e.textContent = text;
@@ -39,9 +39,9 @@ function make(tag, className, text) {
   return e;
 }
 
-// setClock shows a time that grows from what the agent said. Only the time since then is measured
-// here, and by no clock that somebody could set.
-function setClock(e, ms, write = spell) {
+// setClock shows a duration that keeps counting up from the value that the agent reported. It uses the
+// monotonic clock, because the browser's wall clock may be wrong.
+function setClock(e, ms, write = duration) {
   clocks.set(e, { ms, at: performance.now(), write });
   setText(e, write(ms));
 }
@@ -51,8 +51,8 @@ function setPlain(e, text) {
   setText(e, text);
 }
 
-// sync makes the rows of a table those of the items. A row stays the same element, so that
-// focus and selection stay, and only what differs is touched.
+// sync updates a table to have one row for each item. It reuses the existing rows, so that the focus
+// and the text selection survive.
 function sync(body, items, key, fresh, update) {
   const rows = new Map([...body.rows].map((row) => [row.dataset.key, row]));
   const wanted = new Set(items.map(key));
@@ -70,7 +70,7 @@ function sync(body, items, key, fresh, update) {
   }
 }
 
-// fillList has one entry for each item; fill writes it.
+// fillList updates a list to have one entry for each item, and calls fill to write each entry.
 function fillList(list, items, fill) {
   while (list.children.length > items.length) list.lastElementChild.remove();
   items.forEach((item, i) => fill(list.children[i] ?? list.appendChild(make("li")), item));
@@ -86,7 +86,7 @@ function cells(tag, ...classes) {
   return row;
 }
 
-// ---- what is chosen
+// ---- Selection
 
 function readAddress() {
   const text = location.hash;
@@ -101,8 +101,8 @@ function readAddress() {
 const addressOf = (name) => "#lock=" + encodeURIComponent(name);
 
 function query() {
-  const q = { limit: MOST_LOCKS };
-  if (chosen && !refused) q.lock = chosen;
+  const q = { limit: MAX_LOCKS };
+  if (selected && !refused) q.lock = selected;
   const part = $("filter").value;
   if (part) q.match = part;
   return q;
@@ -110,8 +110,8 @@ function query() {
 
 function choose() {
   const name = readAddress();
-  if (name === chosen && shown) return;
-  chosen = name;
+  if (name === selected && shown) return;
+  selected = name;
   refused = "";
   if (shown) {
     shown = { ...shown, lock: undefined };
@@ -121,7 +121,7 @@ function choose() {
   feed.open(query());
 }
 
-// ---- what came
+// ---- Snapshots
 
 function snapshot(s) {
   for (const lock of [s.lock, ...s.locks]) {
@@ -135,18 +135,18 @@ function snapshot(s) {
   }
   s.done = s.locks.filter(doneJob);
   s.locks = s.locks.filter((lock) => !doneJob(lock));
-  const news = shown?.summary !== s.summary || JSON.stringify(shown.locks.map(holderOf)) !== JSON.stringify(s.locks.map(holderOf));
+  const changed = shown?.summary !== s.summary || JSON.stringify(shown.locks.map(holderOf)) !== JSON.stringify(s.locks.map(holderOf));
   shown = s;
   $("board").hidden = false;
-  setText($("node"), plain(s.node));
-  setText($("events-title"), `Last hour on ${plain(s.node)}`);
-  setText($("tree-title"), s.lock ? `Tree of ${plain(s.lock.name)}` : "Tree of members");
+  setText($("node"), printable(s.node));
+  setText($("events-title"), `Last hour on ${printable(s.node)}`);
+  setText($("tree-title"), s.lock ? `Tree of ${printable(s.lock.name)}` : "Tree of members");
   drawing.show(s);
   showLocks(s);
   showLock(s);
   showMembers(s);
   showHealth();
-  if (news) askEvents(); // else the list would be behind the rest until its next turn
+  if (changed) fetchEvents(); // Otherwise the history would lag until its next poll.
 }
 
 const holderOf = (lock) => lock.holder?.lease_id;
@@ -154,7 +154,7 @@ const holderOf = (lock) => lock.holder?.lease_id;
 function showLocks(s) {
   const fresh = (lock) => {
     const row = cells("td", "", "", "num", "");
-    const link = make("a", "name", plain(lock.name));
+    const link = make("a", "name", printable(lock.name));
     link.href = addressOf(lock.name);
     row.cells[0].append(link, " ", make("span", "bad"));
     row.cells[1].append(make("span", "name"), " ", make("span", "label"));
@@ -162,13 +162,13 @@ function showLocks(s) {
   };
   const update = (row, lock) => {
     const [link, bad] = row.cells[0].children;
-    if (lock.name === chosen) link.setAttribute("aria-current", "true");
+    if (lock.name === selected) link.setAttribute("aria-current", "true");
     else link.removeAttribute("aria-current");
     setText(bad, lock.available ? "" : "cannot be acquired");
     const h = lock.holder;
     const [node, label] = row.cells[1].children;
     setText(node, h || lock.available ? holderName(h) : UNKNOWN);
-    setText(label, h?.label ? plain(h.label) : "");
+    setText(label, h?.label ? printable(h.label) : "");
     if (h) setClock(row.cells[2], h.since_ms);
     else setPlain(row.cells[2], "");
     setText(row.cells[3], some(lock.waiters.map((w) => w.node), lock.waiting));
@@ -181,8 +181,8 @@ function showLocks(s) {
     if (!item.firstChild) item.append(make("a", "name"), " ", make("span"), " ", make("span", "ago"));
     const [job, by, when] = item.children;
     job.href = addressOf(lock.name);
-    setText(job, plain(doneJob(lock)));
-    setText(by, `done by ${plain(lock.holder.node)}`);
+    setText(job, printable(doneJob(lock)));
+    setText(by, `done by ${printable(lock.holder.node)}`);
     setClock(when, lock.holder.since_ms, ago);
   };
   fillList($("done"), s.done, fill);
@@ -194,33 +194,33 @@ function locksNote(s) {
   if (s.no_quorum) {
     notes.push(`The holders of ${s.locks.length ? "other " : ""}locks are ${UNKNOWN}`);
   } else if (s.locks.length === 0) {
-    notes.push(part ? `No lock in use has “${plain(part)}” in its name` : "Nobody holds a lock");
+    notes.push(part ? `No lock in use has “${printable(part)}” in its name` : "Nobody holds a lock");
   }
   const more = s.omitted;
-  if (more > 0) notes.push(`${s.truncated ? "At least " : ""}${count(more, "more lock is", "more locks are")} not shown; give a part of the name`);
-  else if (s.truncated) notes.push("There are more locks than are shown; give a name");
+  if (more > 0) notes.push(`${s.truncated ? "At least " : ""}${count(more, "more lock is", "more locks are")} not shown; search for part of a name`);
+  else if (s.truncated) notes.push("There are more locks than are shown; search for a name");
   if (s.locks.some((l) => l.holder && !l.holder.holds)) {
-    notes.push("A holder in brackets may not have the lock: the members only say that it is first in line");
+    notes.push("A holder in parentheses is first in line, but may not hold the lock yet");
   }
   return notes.join(". ");
 }
 
 function showLock(s) {
-  const name = plain(chosen);
-  $("lock-part").hidden = !chosen;
+  const name = printable(selected);
+  $("lock-part").hidden = !selected;
   setText($("lock-title"), name);
   const lock = s.lock;
   $("lock").hidden = !lock;
   const why = refused || (lock ? whyNot(lock) && `${name} ${whyNot(lock)}` : "");
   $("lock-why").hidden = !why;
-  setText($("lock-why"), plain(why));
-  setText($("lock-note"), lock || refused ? "" : "Asking the members …");
+  setText($("lock-why"), printable(why));
+  setText($("lock-note"), lock || refused ? "" : "Querying the members …");
   if (!lock) return;
   showHolder(lock);
   showWaiters(lock);
 }
 
-// terms makes a list of what is known; the same elements serve as long as the terms are the same.
+// terms fills a description list. It reuses the elements as long as the terms stay the same.
 function terms(list, items) {
   const key = items.map(([term]) => term).join("\n");
   if (list.dataset.key !== key) {
@@ -242,20 +242,20 @@ function showHolder(lock) {
     return;
   }
   terms($("holder"), [
-    ["Held by", holderName(h) + (h.holds ? "" : " is first in line, and may not have the lock")],
+    ["Held by", holderName(h) + (h.holds ? "" : " is first in line, and may not hold the lock yet")],
     ["For", h.since_ms, true],
-    ["Label", h.label ? plain(h.label) : "-"],
+    ["Label", h.label ? printable(h.label) : "-"],
     ["Pid", h.pid ? String(h.pid) : "-"],
     ["Token", h.token ? String(h.token) : "-"],
-    ["Lease", plain(h.lease_id) || "-"],
+    ["Lease", printable(h.lease_id) || "-"],
   ]);
 }
 
 function showWaiters(lock) {
   const update = (row, w) => {
     const [node, label, since] = row.cells;
-    setText(node, plain(w.node));
-    setText(label, w.label ? plain(w.label) : "-");
+    setText(node, printable(w.node));
+    setText(label, w.label ? printable(w.label) : "-");
     setClock(since, w.since_ms);
   };
   sync($("waiters").tBodies[0], lock.waiters, (w) => String(w.position), () => cells("td", "name", "", "num"), update);
@@ -269,7 +269,7 @@ function showMembers(s) {
   const host = hostOf([...places.keys()]);
   const update = (row, m) => {
     const [name, state, place, trip, details] = row.cells;
-    setText(name.firstChild, plain(m.name));
+    setText(name.firstChild, printable(m.name));
     setText(name.lastChild, m.self ? "this agent" : "");
     const text = stateText(m);
     state.className = { up: "good", down: "bad" }[m.down_since ? "down" : text] ?? "meh";
@@ -287,85 +287,85 @@ function showMembers(s) {
   setText($("starts"), startsText(s.members));
 }
 
-// speak tells screen readers who has the chosen lock, but not of each hand-over of a busy one.
+// speak announces the holder of the selected lock to screen readers. It skips rapid handoffs.
 function speak(now) {
   const lock = shown?.lock;
-  const text = lock ? `${plain(lock.name)}: ${lock.holder || lock.available ? "held by " + holderName(lock.holder) : "the holder is " + UNKNOWN}` : "";
-  if (text === said || now - saidAt < SPEAK_EACH) return;
-  said = text;
-  saidAt = now;
+  const text = lock ? `${printable(lock.name)}: ${lock.holder || lock.available ? "held by " + holderName(lock.holder) : "the holder is " + UNKNOWN}` : "";
+  if (text === announced || now - announcedAt < ANNOUNCE_INTERVAL) return;
+  announced = text;
+  announcedAt = now;
   setText($("spoken"), text);
 }
 
-// ---- what the agent saw
+// ---- History
 
-let asked = 0; // how often
+let asked = 0; // the number of requests so far
 
-async function askEvents() {
+async function fetchEvents() {
   if (feed.kind !== "live") return;
   const mine = ++asked;
-  const answer = await feed.ask("v1/events?limit=" + mostEvents);
-  if (!answer || mine !== asked) return; // a later question has the newer answer
+  const answer = await feed.get("v1/events?limit=" + eventLimit);
+  if (!answer || mine !== asked) return; // A later request supersedes this one.
   fillList($("events"), answer.entries, (item, e) => {
     if (!item.firstChild) item.append(make("span", "ago"), " ", make("span"));
     item.className = e.warning ? "warning" : "";
     setClock(item.firstChild, e.age_ms, ago);
-    setText(item.lastChild, plain(e.text));
+    setText(item.lastChild, printable(e.text));
   });
   setText($("events-note"), answer.entries.length === 0 ? "Nothing happened" : "");
   $("more").hidden = !answer.omitted;
   setText($("more"), `Show all ${answer.entries.length + (answer.omitted ?? 0)}`);
 }
 
-// ---- whether it is news
+// ---- Connection state
 
-// showHealth writes the first line: how the cluster is, or why nobody knows.
+// showHealth writes the headline, which is the health of the cluster or the reason why it is unknown.
 function showHealth() {
   const now = performance.now();
-  if (feed.kind === "wrong" && chosen && !refused) {
-    refused = feed.text; // the rest of the page goes on without this lock
+  if (feed.kind === "invalid" && selected && !refused) {
+    refused = feed.text; // The rest of the page keeps working without this lock.
     if (shown) showLock(shown);
     queueMicrotask(() => feed.open(query()));
     return;
   }
-  const trouble = feed.trouble(now);
+  const problem = feed.problem(now);
   const live = feed.kind === "live" && shown;
-  document.body.dataset.feed = trouble?.state ?? feed.kind;
-  $("health").dataset.health = trouble || !live ? "" : shown.health;
-  const text = trouble?.why ?? { locked: "This agent wants its token", wrong: feed.text }[feed.kind] ?? (live ? shown.summary : "Asking the agent …");
-  setText($("health-text"), plain(text));
-  const change = live && !trouble ? changeText(shown.lists) : "";
+  document.body.dataset.feed = problem?.state ?? feed.kind;
+  $("health").dataset.health = problem || !live ? "" : shown.health;
+  const text = problem?.why ?? { locked: "This agent requires a token", invalid: feed.text }[feed.kind] ?? (live ? shown.summary : "Connecting to the agent …");
+  setText($("health-text"), printable(text));
+  const change = live && !problem ? changeText(shown.lists) : "";
   setText($("change"), change);
   $("change").hidden = !change;
-  $("health-more").hidden = !trouble;
-  $("retry").hidden = trouble?.state !== "gone";
-  if (trouble) setText($("health-more"), sinceWhen(trouble, now));
-  document.title = (trouble ? "(no news) " : "") + "dmutex" + (shown ? " " + plain(shown.node) : "");
-  showDoor();
+  $("health-more").hidden = !problem;
+  $("retry").hidden = problem?.state !== "disconnected";
+  if (problem) setText($("health-more"), staleness(problem, now));
+  document.title = (problem ? "(stale) " : "") + "dmutex" + (shown ? " " + printable(shown.node) : "");
+  showLogin();
 }
 
-// sinceWhen says how old the rest of the page is, and when there may be news.
-function sinceWhen(trouble, now) {
+// staleness says how old the data is, and when the next attempt to connect is due.
+function staleness(problem, now) {
   const parts = [];
-  if (shown) parts.push(`What you see is ${seconds(trouble.silent)} old`);
+  if (shown) parts.push(`This data is ${seconds(problem.silent)} old`);
   const wait = feed.retryAt - now;
-  if (trouble.state === "gone") parts.push(wait > 500 ? `Next try in ${seconds(wait)}` : "Trying again");
+  if (problem.state === "disconnected") parts.push(wait > 500 ? `Retrying in ${seconds(wait)}` : "Retrying");
   return parts.join(". ");
 }
 
 const seconds = (ms) => Math.round(ms / 1000) + " s";
 
-function showDoor() {
+function showLogin() {
   const locked = feed.kind === "locked";
-  if ($("door").hidden === !locked) return;
-  $("door").hidden = !locked;
+  if ($("login").hidden === !locked) return;
+  $("login").hidden = !locked;
   if (!locked) return;
-  if (feed.text) setText($("door-text"), feed.text + " It is in the file of --api-token-file.");
+  if (feed.text) setText($("login-text"), feed.text + " The token is in the file named by --api-token-file.");
   $("token").value = "";
   $("token").focus();
 }
 
-// ---- time goes on
+// ---- Timers
 
 function tick() {
   const now = performance.now();
@@ -374,39 +374,39 @@ function tick() {
   speak(now);
 }
 
-// Times stand still while nothing is heard: nobody knows whether they go on.
+// Durations stop counting while the data is stale, because the leases may have ended.
 function tickClocks() {
   const now = performance.now();
-  if (feed.trouble(now)) return;
+  if (feed.problem(now)) return;
   for (const [e, c] of clocks) {
     if (e.isConnected) setText(e, c.write(c.ms + now - c.at));
     else clocks.delete(e);
   }
 }
 
-// ---- hands
+// ---- User input
 
 let typing = 0;
 $("filter").addEventListener("input", () => {
   clearTimeout(typing);
-  typing = setTimeout(() => feed.open(query()), TYPING);
+  typing = setTimeout(() => feed.open(query()), DEBOUNCE);
 });
 $("search").addEventListener("submit", (event) => {
   event.preventDefault();
   if ($("filter").value) location.hash = addressOf($("filter").value);
 });
-$("door").addEventListener("submit", (event) => {
+$("login").addEventListener("submit", (event) => {
   event.preventDefault();
   feed.unlock($("token").value.trim());
   $("token").value = "";
 });
 $("retry").addEventListener("click", () => feed.retry());
 $("more").addEventListener("click", () => {
-  mostEvents = MOST_EVENTS;
-  askEvents();
+  eventLimit = MAX_EVENTS;
+  fetchEvents();
 });
 
-// The arrows go from lock to lock, Home and End to the ends; Enter chooses, as for any link.
+// The arrow keys, Home and End move the focus between locks. Enter follows the link as usual.
 $("locks").addEventListener("keydown", (event) => {
   const links = [...$("locks").querySelectorAll("a")];
   const at = links.indexOf(document.activeElement);
@@ -416,7 +416,7 @@ $("locks").addEventListener("keydown", (event) => {
   links[to].focus();
 });
 $("skip").addEventListener("click", (event) => {
-  event.preventDefault(); // the address names the chosen lock
+  event.preventDefault(); // The fragment of the URL already holds the selected lock.
   $("locks-title").focus();
 });
 window.addEventListener("hashchange", choose);
@@ -424,5 +424,5 @@ new ResizeObserver(() => shown && drawing.show(shown)).observe($("tree"));
 
 setInterval(tick, 250);
 setInterval(tickClocks, 1000);
-setInterval(askEvents, EVENTS_EACH);
+setInterval(fetchEvents, EVENTS_INTERVAL);
 choose();

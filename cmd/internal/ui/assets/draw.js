@@ -1,13 +1,13 @@
-// The drawing of the tree.
+// Draws the quorum tree as SVG.
 
-import { hostOf, names, plain, signOf, stateOf, stateText } from "./words.js";
+import { hostOf, names, printable, signOf, stateOf, stateText } from "./format.js";
 
 const NS = "http://www.w3.org/2000/svg";
 const ROW = 76; // px from one depth to the next
 const TOP = 24;
-const BELOW = 60; // px for the labels of the lowest
-const SIDE = 8; // px left and right of all
-const CHARACTER = 7.4; // px of one of a label
+const BELOW = 60; // px for the labels of the lowest row
+const SIDE = 8; // px of margin on each side
+const CHARACTER = 7.4; // px per character of a label
 
 function element(name, attributes, text) {
   const e = document.createElementNS(NS, name);
@@ -16,46 +16,45 @@ function element(name, attributes, text) {
   return e;
 }
 
-// layout places members, each of which comes before those below it: leaves side by side,
-// the others in the middle above those below them.
+// layout places the leaves side by side, and centers each other member above its children. The
+// members must be in preorder.
 function layout(members, width) {
   const nodes = new Map();
   for (const m of members) {
     const parent = nodes.get(m.parent);
-    const node = { m, depth: parent ? parent.depth + 1 : 0, parent, below: [], x: 0, y: 0 };
+    const node = { m, depth: parent ? parent.depth + 1 : 0, parent, children: [], x: 0, y: 0 };
     node.y = TOP + node.depth * ROW;
-    parent?.below.push(node);
+    parent?.children.push(node);
     nodes.set(m.name, node);
   }
   const all = [...nodes.values()];
-  const leaves = all.filter((n) => n.below.length === 0).length;
+  const leaves = all.filter((n) => n.children.length === 0).length;
   const slot = Math.min(104, Math.max(34, (width - 2 * SIDE) / Math.max(1, leaves)));
   let next = SIDE + slot / 2;
-  for (const n of leavesFirst(all)) {
-    if (n.below.length === 0) {
+  for (const n of postorder(all)) {
+    if (n.children.length === 0) {
       n.x = next;
       next += slot;
     } else {
-      n.x = (n.below[0].x + n.below.at(-1).x) / 2;
+      n.x = (n.children[0].x + n.children.at(-1).x) / 2;
     }
   }
   return { nodes: all, slot, width: 2 * SIDE + slot * leaves, height: TOP + BELOW + ROW * Math.max(0, ...all.map((n) => n.depth)) };
 }
 
-// leavesFirst turns an order of each before those below it into one of each after them,
-// left before right.
-function leavesFirst(all) {
+// postorder returns the nodes in postorder.
+function postorder(all) {
   const order = [];
   const walk = (n) => {
-    n.below.forEach(walk);
+    n.children.forEach(walk);
     order.push(n);
   };
   all.filter((n) => !n.parent).forEach(walk);
   return order;
 }
 
-// rooms says for each depth how wide a label may be.
-function rooms(nodes, slot) {
+// labelWidths returns the largest width of a label at each depth.
+function labelWidths(nodes, slot) {
   const last = new Map();
   const room = new Map();
   for (const n of [...nodes].sort((a, b) => a.x - b.x)) {
@@ -66,7 +65,7 @@ function rooms(nodes, slot) {
   return room;
 }
 
-// short leaves out the middle: names of members often differ at their ends.
+// short abbreviates a name in the middle, because names often differ only at their ends.
 function short(name, room) {
   const most = Math.max(3, Math.floor((room - 4) / CHARACTER));
   const letters = [...name];
@@ -103,21 +102,21 @@ function drawNode(n, r, label, member, role) {
   return g;
 }
 
-// markOf draws attention to what the list of members says.
+// markOf returns a mark for a member about which the table has more to say.
 function markOf(member) {
   return member && stateText(member) !== stateOf(member) ? "!" : "";
 }
 
 function describe(m, member, role) {
-  const facts = [plain(m.name) + ": " + (member ? stateText(member) : m.state)];
+  const facts = [printable(m.name) + ": " + (member ? stateText(member) : m.state)];
   if (member?.self) facts.push("the agent of this page");
-  if (m.on_path) facts.push("asked for the lock");
+  if (m.on_path) facts.push("in the quorum");
   if (role) facts.push(role);
   return facts.join(", ");
 }
 
-// edges says which lines, named by their lower ends, belong to the path, and which only lead
-// past a member that others replace.
+// edges classifies the edges of the quorum, keyed by their lower node. An edge is "path" if it joins
+// two members of the quorum, and "via" if it bypasses a failed member.
 function edges(nodes) {
   const marks = new Map();
   for (const n of nodes) {
@@ -130,7 +129,7 @@ function edges(nodes) {
   return marks;
 }
 
-// rolesOf says which members hold and wait.
+// rolesOf labels the members that hold the lock or wait for it.
 function rolesOf(lock) {
   const roles = new Map();
   for (const w of [...(lock?.waiters ?? [])].reverse()) roles.set(w.node, "waits " + w.position);
@@ -138,7 +137,7 @@ function rolesOf(lock) {
   return roles;
 }
 
-/** Drawing draws trees into a box, again only when something differs. */
+/** Drawing renders the tree into an element. It redraws only when something has changed. */
 export class Drawing {
   #box;
   #drawn = "";
@@ -156,15 +155,15 @@ export class Drawing {
     this.#drawn = key;
     const plan = layout(s.tree ?? [], width);
     const svg = element("svg", { width: plan.width, height: plan.height, viewBox: `0 0 ${plan.width} ${plan.height}`, role: "img" });
-    const asked = s.lock ? `; asked for ${plain(s.lock.name)}: ${names(s.lock.path).join(", ")}` : "";
-    svg.setAttribute("aria-label", `Tree of members${asked}. The table of members says the same.`);
+    const asked = s.lock ? `; quorum for ${printable(s.lock.name)}: ${names(s.lock.path).join(", ")}` : "";
+    svg.setAttribute("aria-label", `Tree of members${asked}. The table of members has the same information.`);
     const r = plan.slot < 50 ? 12 : 15;
     const marks = edges(plan.nodes);
     for (const n of plan.nodes) {
       if (!n.parent) continue;
       svg.append(element("line", { class: "edge " + (marks.get(n) ?? ""), x1: n.parent.x, y1: n.parent.y, x2: n.x, y2: n.y }));
     }
-    const room = rooms(plan.nodes, plan.slot);
+    const room = labelWidths(plan.nodes, plan.slot);
     const members = new Map(s.members.map((m) => [m.name, m]));
     const host = hostOf(plan.nodes.map((n) => n.m.name));
     for (const n of plan.nodes) {

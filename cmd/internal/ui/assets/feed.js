@@ -2,21 +2,21 @@
 // the feed also tracks when the agent last responded.
 
 const INTERVAL = 500; // ms between a response and the next request
-const LATE = 1300; // ms without a response: the agent does not answer
-const GIVE_UP = 6000; // ms without a response: the connection is dead
-const ANSWER = 5000; // ms for the first answer
-const PICTURE_OLD = 5000; // ms without a snapshot although the agent responds
-const LONGEST_WAIT = 5000; // ms between tries
-const HIDDEN_FOR = 10000; // ms after which a page that nobody sees leaves its place to others
-const TOKEN = "dmutex-token"; // in the session storage
+const LATE = 1300; // ms without a response after which the data is marked as stale
+const GIVE_UP = 6000; // ms without a response after which the agent counts as disconnected
+const ANSWER = 5000; // ms that one request may take
+const SNAPSHOT_LATE = 5000; // ms without a snapshot after which the data is stale even if the agent responds
+const LONGEST_WAIT = 5000; // ms between attempts to reconnect, at most
+const HIDDEN_FOR = 10000; // ms after which a hidden page stops polling
+const TOKEN = "dmutex-token"; // the key in the session storage
 
 export class Feed {
-  // kind is connecting, live, gone, locked (the token is wanted), wrong (so is the
-  // lock's name) or paused. Times are of performance.now, which no clock can set.
+  // kind is connecting, live, disconnected, locked (a token is required), invalid (the agent
+  // rejected the query) or paused. All times come from the monotonic clock performance.now.
   kind = "connecting";
-  text = ""; // what the agent said of a refusal
+  text = ""; // the reason for the current kind, if any
   heard = 0; // when the last response came
-  pictured = 0; // when the last snapshot came; 0: none yet
+  snapshotAt = 0; // when the last snapshot came, or 0 before the first one
   retryAt = 0;
   #on;
   #query = "";
@@ -27,31 +27,31 @@ export class Feed {
   #probing = false; // whether a health check is in flight
   #token = "";
 
-  /** on has snapshot(s) and state(). */
+  /** The feed calls on.snapshot(cluster) with each response, and on.state() when its kind is set. */
   constructor(on) {
     this.#on = on;
     try {
       this.#token = sessionStorage.getItem(TOKEN) ?? "";
     } catch {
-      // The browser keeps nothing: the token is asked for again after a reload.
+      // Without session storage, the user has to enter the token again after a reload.
     }
     document.addEventListener("visibilitychange", () => this.#visibility());
   }
 
-  /** open polls with another query from now on. */
+  /** open replaces the query, and polls at once. */
   open(query) {
     this.#query = String(new URLSearchParams(query));
     this.#tries = 0;
     this.#connect();
   }
 
-  /** retry tries at once. */
+  /** retry polls at once. */
   retry() {
     this.#tries = 0;
     this.#connect();
   }
 
-  /** unlock tries with a token. */
+  /** unlock stores a token, and polls at once. */
   unlock(token) {
     this.#keep(token);
     this.retry();
@@ -61,8 +61,8 @@ export class Feed {
     return this.#token !== "";
   }
 
-  /** ask gets one answer of the API, or null. */
-  async ask(path) {
+  /** get returns the decoded response to one request, or null if it fails. */
+  async get(path) {
     try {
       const response = await this.#fetch(path, AbortSignal.timeout(ANSWER));
       return response.ok ? await response.json() : null;
@@ -71,17 +71,17 @@ export class Feed {
     }
   }
 
-  /** trouble says what is wrong now, or null. */
-  trouble(now) {
+  /** problem describes why the data is not current, or returns null if it is. */
+  problem(now) {
     const silent = now - this.heard;
-    const age = now - this.pictured;
+    const age = now - this.snapshotAt;
     switch (this.kind) {
       case "live":
         if (silent > LATE) return { state: "stale", silent, why: "This agent does not answer" };
-        if (this.pictured && age > PICTURE_OLD) return { state: "stale", silent: age, why: "This agent answers, but does not see its members" };
+        if (this.snapshotAt && age > SNAPSHOT_LATE) return { state: "stale", silent: age, why: "This agent answers, but does not see its members" };
         return null;
-      case "gone":
-        return { state: "gone", silent: this.pictured ? age : 0, why: this.text || "This agent has ended, or cannot be reached" };
+      case "disconnected":
+        return { state: "disconnected", silent: this.snapshotAt ? age : 0, why: this.text || "This agent has stopped, or cannot be reached" };
       case "paused":
         return { state: "stale", silent: age, why: "This tab was in the background" };
       default:
@@ -99,7 +99,7 @@ export class Feed {
       this.#lose("This agent does not answer");
     } else if (now - this.heard > INTERVAL + 100 && !this.#probing) {
       this.#probing = true;
-      this.ask("healthz").then((answer) => {
+      this.get("healthz").then((answer) => {
         this.#probing = false;
         if (answer) this.heard = performance.now();
       });
@@ -118,7 +118,7 @@ export class Feed {
       if (token) sessionStorage.setItem(TOKEN, token);
       else sessionStorage.removeItem(TOKEN);
     } catch {
-      // As above.
+      // The token then lasts until the page is reloaded.
     }
   }
 
@@ -129,9 +129,9 @@ export class Feed {
   }
 
   #connect() {
-    this.heard = performance.now(); // from now on an answer can be late
+    this.heard = performance.now(); // The response is not late before it was requested.
     this.#poll();
-    if (this.kind !== "live" && this.kind !== "gone") this.#set("connecting");
+    if (this.kind !== "live" && this.kind !== "disconnected") this.#set("connecting");
   }
 
   #poll() {
@@ -141,13 +141,13 @@ export class Feed {
     this.#read(run).catch(() => run === this.#run && this.#lose());
   }
 
-  // lose waits before the next try, longer each time, and not in step with other pages.
+  // lose schedules the next attempt with exponential backoff and jitter.
   #lose(text = "") {
     this.#stop();
     const wait = Math.min(LONGEST_WAIT, 250 * 2 ** this.#tries++) * (0.75 + Math.random() / 2);
     this.retryAt = performance.now() + wait;
     this.#timer = setTimeout(() => this.#connect(), wait);
-    this.#set("gone", text);
+    this.#set("disconnected", text);
   }
 
   #fetch(path, signal) {
@@ -160,8 +160,8 @@ export class Feed {
     const response = await this.#fetch("v1/cluster?cached&" + this.#query, run.signal).finally(() => clearTimeout(late));
     if (run !== this.#run) return;
     if (!response.ok) {
-      const said = await response.json().catch(() => ({}));
-      if (run === this.#run) this.#refused(response.status, String(said.message ?? response.status));
+      const body = await response.json().catch(() => ({}));
+      if (run === this.#run) this.#refused(response.status, String(body.message ?? response.status));
       return;
     }
     const cluster = await response.json();
@@ -172,9 +172,9 @@ export class Feed {
     this.#set("live");
     try {
       this.#on.snapshot(cluster);
-      this.pictured = performance.now();
-    } catch (fault) {
-      reportError(fault); // This is a bug in the page, not a problem of the connection.
+      this.snapshotAt = performance.now();
+    } catch (error) {
+      reportError(error); // This is a bug in the page, not a problem of the connection.
     }
   }
 
@@ -182,11 +182,11 @@ export class Feed {
     if (status === 401) {
       const had = this.hasToken;
       this.#keep("");
-      this.#set("locked", had ? "The agent refuses this token." : "");
+      this.#set("locked", had ? "The agent rejects this token." : "");
     } else if (status === 400) {
-      this.#set("wrong", message);
+      this.#set("invalid", message);
     } else {
-      this.#lose("This agent says: " + message);
+      this.#lose("This agent reports: " + message);
     }
   }
 
@@ -198,7 +198,7 @@ export class Feed {
       return;
     }
     this.#hiding = setTimeout(() => {
-      if (this.kind === "locked" || this.kind === "wrong") return;
+      if (this.kind === "locked" || this.kind === "invalid") return;
       this.#stop();
       this.#set("paused");
     }, HIDDEN_FOR);

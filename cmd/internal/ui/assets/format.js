@@ -1,16 +1,16 @@
-// What is said, in the words of "dmutex locks", "members" and "status".
+// Formats the status model in the same words as "dmutex locks", "members" and "status".
 
-/** plain shows what others have named without characters that cannot be seen. */
-export function plain(text) {
+/** printable replaces the invisible characters in untrusted text by escape sequences. */
+export function printable(text) {
   return String(text).replace(/[^\p{L}\p{M}\p{N}\p{P}\p{S} ]/gu, (c) => {
     const code = c.codePointAt(0);
     return code > 0xffff ? "\\U" + code.toString(16).padStart(8, "0") : "\\u" + code.toString(16).padStart(4, "0");
   });
 }
 
-/** spell writes milliseconds for people: 1.5s, 12s, 1m5s, 2h0m0s. */
-export function spell(ms) {
-  if (ms < 0) return "-" + spell(-ms);
+/** duration formats milliseconds as Go does: 1.5s, 12s, 1m5s, 2h0m0s. */
+export function duration(ms) {
+  if (ms < 0) return "-" + duration(-ms);
   if (ms < 950) return ms < 50 ? "0s" : Math.round(ms / 100) * 100 + "ms";
   if (ms < 9950) return Math.round(ms / 100) / 10 + "s";
   const seconds = Math.round(ms / 1000);
@@ -19,13 +19,13 @@ export function spell(ms) {
   return (h ? h + "h" : "") + (h || m ? m + "m" : "") + (seconds % 60) + "s";
 }
 
-/** ago writes how long ago something was, without what changes all the time. */
+/** ago formats an age coarsely, so that the text rarely changes. */
 export function ago(ms) {
   if (ms < 5000) return "now";
   return ms < 60_000 ? `${Math.floor(ms / 1000)}s ago` : `${Math.floor(ms / 60_000)}m ago`;
 }
 
-/** whyNot says in one sentence why nobody can lock it; empty when somebody can. */
+/** whyNot explains why a lock cannot be acquired. It returns "" if the lock is available. */
 export function whyNot(lock) {
   if (lock.available) return "";
   const missing = names(lock.missing);
@@ -41,15 +41,15 @@ export function doneJob(lock) {
   return lock.holder?.label === "done" && lock.name.endsWith(suffix) ? lock.name.slice(0, -suffix.length) : "";
 }
 
-/** holderName puts a holder in brackets that is not known to hold. */
+/** holderName puts the name in parentheses unless the holder is known to hold the lock. */
 export function holderName(holder) {
   if (!holder) return "nobody";
-  return holder.holds ? plain(holder.node) : `(${plain(holder.node)})`;
+  return holder.holds ? printable(holder.node) : `(${printable(holder.node)})`;
 }
 
-/** names makes a list of names, which may be absent, plain. */
+/** names escapes a list of names. The list may be missing. */
 export function names(list) {
-  return (list ?? []).map(plain);
+  return (list ?? []).map(printable);
 }
 
 /** stateOf says in one word whether a member can grant. */
@@ -57,25 +57,25 @@ export function stateOf(member) {
   return ["up", "starting", "left"].includes(member.state) ? member.state : "down";
 }
 
-/** signOf is a state for those who see no colours. */
+/** signOf returns a symbol for a state, so that color is not the only cue. */
 export function signOf(state) {
   return { up: "+", down: "×", starting: "~", left: "−" }[state] ?? "?";
 }
 
-/** startsText says how the members last started, in one sentence for all that say the same. */
+/** startsText describes the last start of the members. Members that started alike share a sentence. */
 export function startsText(members) {
   const sentence = (start) => {
-    const who = members.filter((m) => m.start === start).map((m) => plain(m.name));
-    const how = start === "clean" ? "a clean restart" : `from scratch (${plain(start)})`;
+    const who = members.filter((m) => m.start === start).map((m) => printable(m.name));
+    const how = start === "clean" ? "a clean restart" : `from scratch (${printable(start)})`;
     return `Last start of ${who.join(", ")}: ${how}.`;
   };
   return [...new Set(members.map((m) => m.start).filter(Boolean))].map(sentence).join(" ");
 }
 
-/** stateText says what a member does, and what is wrong with it. */
+/** stateText describes the state of a member, including any problem. */
 export function stateText(m) {
   if (m.state === "mismatch") return "other settings";
-  if (m.no_answer_at) return "cannot reach this agent at " + plain(m.no_answer_at);
+  if (m.no_answer_at) return "cannot reach this agent at " + printable(m.no_answer_at);
   if (m.state === "unreachable") return "unreachable from here";
   if (m.state === "down" && m.down_since) return `down since ${m.down_since.slice(0, 19).replace("T", " ")} UTC`;
   return stateOf(m);
@@ -84,29 +84,29 @@ export function stateText(m) {
 /** detailsText lists what a member has published about itself. */
 export function detailsText(m) {
   const expiry = m.certificate_expiry && "certificate expires " + m.certificate_expiry.slice(0, 10);
-  return [m.addr, m.version, expiry].filter(Boolean).map(plain).join(", ");
+  return [m.addr, m.version, expiry].filter(Boolean).map(printable).join(", ");
 }
 
 /** changeText says how far a change of the members has come, and what is left to do. */
 export function changeText(lists) {
-  return [lists?.summary, lists?.advice && "To do: " + lists.advice].filter(Boolean).map(plain).join("\n");
+  return [lists?.summary, lists?.advice && "To do: " + lists.advice].filter(Boolean).map(printable).join("\n");
 }
 
-/** hostOf returns what shortens names by the domain that all of them share. */
+/** hostOf returns a function that removes the domain that all names share. */
 export function hostOf(all) {
   const first = all[0] ?? "";
   const domain = first.includes(".") ? first.slice(first.indexOf(".")) : "";
   const shared = all.every((name) => name.endsWith(domain) && name !== domain) ? domain.length : 0;
-  return (name) => plain(name.slice(0, name.length - shared));
+  return (name) => printable(name.slice(0, name.length - shared));
 }
 
-/** placeOf says in words what the drawing shows of a member. */
+/** placeOf describes a member's position in the tree, for readers who cannot see the drawing. */
 export function placeOf(place, host) {
   if (!place) return "";
-  return (place.parent ? "below " + host(place.parent) : "root") + (place.on_path ? ", asked" : "");
+  return (place.parent ? "below " + host(place.parent) : "root") + (place.on_path ? ", in the quorum" : "");
 }
 
-/** some names the first of those who are so many. */
+/** some lists the first two names, and counts the rest of a total of all. */
 export function some(list, all) {
   const first = names(list).slice(0, 2);
   const more = all - first.length;
