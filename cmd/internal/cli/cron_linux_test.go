@@ -16,7 +16,7 @@ import (
 
 var cronMinutes = flag.Int("cron", 0, "for how many minutes TestWithCron has Debian's cron start jobs; it needs root and the package cron")
 
-// Debian's cron starts two jobs on five hosts each minute: one that takes up to 0.9 s, and
+// Debian's cron starts two jobs on five hosts each minute: one that picks up to 0.9 s, and
 // one that fails wherever it is run first. Both are done once a minute, and only the failure
 // is mailed. A lock of its own for each minute stands for the night.
 func TestWithCron(t *testing.T) {
@@ -29,7 +29,7 @@ func TestWithCron(t *testing.T) {
 	}
 	hosts := startMembers(t, fleet.Config{
 		Members: fleet.Names(5),
-		Flags:   func(string) []string { return []string{"--profile", "wan"} }, // no machine stands still for 10 s
+		Flags:   func(string) []string { return []string{"--profile", "wan"} }, // no machine is paused for 10 s
 	})
 	launch(t, hosts.API("n1"), "lock", "a", "--", "true").want(0) // no machine has just started
 	dir := t.TempDir()

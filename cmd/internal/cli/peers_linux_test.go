@@ -42,7 +42,7 @@ func TestHangUpTakesThePeers(t *testing.T) {
 	}
 }
 
-// A member is taken off its own list: --check knows the state folder from the running agent.
+// A member is removed from its peers. --check learns the state directory from the running agent.
 func TestFormerMemberStarts(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		state, file := t.TempDir(), filepath.Join(t.TempDir(), "a.toml")

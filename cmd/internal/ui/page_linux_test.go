@@ -69,7 +69,8 @@ func testWords(t testing.TB, browser chromium) {
 	}
 	p.await("both waiters, in order", `[...document.querySelectorAll("#waiters tbody tr")].map((r) => r.cells[0].innerText).join() === "n02,ops"`)
 	p.shows("#waiters-note", "and 3 more")
-	p.shows("#members tr[data-key=n08]", "root, in the quorum")
+	p.shows("#members tr[data-key=n08]", "root, quorum")
+	p.await("the details have their own line", `document.querySelector("#members tr[data-key=n04] td:last-child").clientWidth > 0.9 * document.querySelector("#members").clientWidth`)
 	p.shows("#starts", "Last start of n01, n02: a clean restart. Last start of n03: from scratch (it did not stop cleanly).")
 	for member, want := range map[string]string{"n01": "up true", "n08": "up true", "n05": "down false", "n03": "starting false"} {
 		if got := p.text(fmt.Sprintf(`(({state, path}) => state + " " + path)(document.querySelector("g[data-member=%s]").dataset)`, member)); got != want {

@@ -103,7 +103,7 @@ export function hostOf(all) {
 /** placeOf describes a member's position in the tree, for readers who cannot see the drawing. */
 export function placeOf(place, host) {
   if (!place) return "";
-  return (place.parent ? "below " + host(place.parent) : "root") + (place.on_path ? ", in the quorum" : "");
+  return (place.parent ? "below " + host(place.parent) : "root") + (place.on_path ? ", quorum" : "");
 }
 
 /** some lists the first two names, and counts the rest of a total of all. */
