@@ -76,14 +76,25 @@ type memoryNode struct {
 	handler  Handler // nil before Start
 	enc      encoder
 	inFlight []envelope // in flight to this node, ordered by arrival time
+	dialed   []string   // peers to which this node would have opened a TCP connection
 }
 
 // envelope is a message or a hint in flight.
 type envelope struct {
 	due   time.Time
 	from  string
-	frame []byte // nil for a hint that the node named in from refused a connection
+	frame []byte // nil for a hint
+	hint  hint
 }
+
+// hint is what TCP would reveal about the sender of an envelope.
+type hint uint8
+
+const (
+	hintNone    hint = iota
+	hintRefused      // The sender refused a connection.
+	hintGone         // The sender closed the connection that it had dialed.
+)
 
 var _ Transport = (*memoryNode)(nil)
 
@@ -118,6 +129,9 @@ func (m *memoryNode) Send(msg node.Message) {
 		return
 	}
 	frame, err := m.enc.message(nil, &msg)
+	if !msg.Type.FromMember() && !slices.Contains(m.dialed, msg.To) {
+		m.dialed = append(m.dialed, msg.To)
+	}
 	m.mu.Unlock()
 	if err != nil {
 		m.count.add(&m.count.EncodeErrors, 1)
@@ -129,7 +143,7 @@ func (m *memoryNode) Send(msg node.Message) {
 	if receiver == nil && len(arrivals) > 0 {
 		m.count.add(&m.count.DroppedNoRoute, 1)
 		if back := m.net.schedule(msg.To, m.name); len(back) > 0 && !msg.Type.FromMember() {
-			m.put(envelope{due: back[0].Add(arrivals[0].Sub(now)), from: msg.To})
+			m.put(envelope{due: back[0].Add(arrivals[0].Sub(now)), from: msg.To, hint: hintRefused})
 		}
 		return
 	}
@@ -172,7 +186,10 @@ func (m *memoryNode) Close(ctx context.Context) error {
 		m.net.leave(m)
 		close(m.done)
 	}
+	dialed := m.dialed
+	m.dialed = nil
 	m.mu.Unlock()
+	m.hangUp(dialed)
 	ended := make(chan struct{})
 	go func() {
 		m.wg.Wait()
@@ -183,6 +200,17 @@ func (m *memoryNode) Close(ctx context.Context) error {
 		return nil
 	case <-ctx.Done():
 		return fmt.Errorf("transport: close: Deliver of %q still blocks: it must return when its owner shuts down: %w", m.name, ctx.Err())
+	}
+}
+
+// hangUp lets peers know that this node's connections have closed. The hint travels like a message,
+// so a partition hides it.
+func (m *memoryNode) hangUp(peers []string) {
+	for _, name := range peers {
+		peer := m.net.node(name)
+		if arrivals := m.net.schedule(m.name, name); peer != nil && len(arrivals) > 0 {
+			peer.put(envelope{due: arrivals[0], from: m.name, hint: hintGone})
+		}
 	}
 }
 
@@ -229,15 +257,18 @@ func (m *memoryNode) next() (envelope, time.Duration) {
 
 // open decodes an envelope and calls the handler.
 func (m *memoryNode) open(p envelope, dec *decoder) {
-	if p.frame == nil {
+	switch p.hint {
+	case hintRefused:
 		m.count.add(&m.count.DialsRefused, 1)
 		m.handler.PeerRefused(p.from)
-		return
-	}
-	payload := p.frame[frameHeader:]
-	msg, err := dec.message(payload)
-	m.count.received(payload, err)
-	if err == nil {
-		m.handler.Deliver(msg)
+	case hintGone:
+		m.handler.PeerGone(p.from)
+	case hintNone:
+		payload := p.frame[frameHeader:]
+		msg, err := dec.message(payload)
+		m.count.received(payload, err)
+		if err == nil {
+			m.handler.Deliver(msg)
+		}
 	}
 }

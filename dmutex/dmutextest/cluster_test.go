@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 const ttl = 3 * time.Second // longer than a busy machine stands still
@@ -108,6 +110,28 @@ func TestKillIsNoGoodbye(t *testing.T) {
 			t.Error("Node returns the one that was killed")
 		}
 		unlock(t, lock(t, again, "x"))
+	})
+}
+
+// Kill closes the node's connections, so the members learn that a waiter has died. Otherwise they
+// would grant the lock to the dead waiter, and the next waiter would wait for its session to expire.
+func TestKillClosesConnections(t *testing.T) {
+	onBoth(t, dmutextest.Options{Clients: 1}, func(t *testing.T, c *dmutextest.Cluster) {
+		lease := lock(t, c.Node("n01"), "x")
+		queued := make(chan struct{})
+		onWaiting := sync.OnceFunc(func() { close(queued) })
+		waiter := c.Node("c01").Mutex("x", dmutex.OnWaiting(func(status.Waiting) { onWaiting() }))
+		go func() { _, _ = waiter.Lock(t.Context()) }() // Kill makes the call fail.
+		<-queued
+
+		c.Kill("c01")
+		time.Sleep(ttl / 20) // Let the members notice the closed connections.
+		start := time.Now()
+		unlock(t, lease)
+		unlock(t, lock(t, c.Node("n02"), "x"))
+		if took := time.Since(start); took > ttl/2 {
+			t.Errorf("the handoff took %v, so it waited for the dead waiter's session", took)
+		}
 	})
 }
 
