@@ -76,10 +76,10 @@ linters:
           deny:
             - {pkg: github.com/hashicorp/memberlist, desc: only transport/gossip knows memberlist}
         checker-only: # programs must not carry the checker
-          files: ["!**/dmutextest/history/*.go", "!$test"]
+          files: ["!**/internal/history/*.go", "!$test"]
           deny:
             - {pkg: github.com/anishathalye/porcupine, desc: only tests check histories}
-            - {pkg: github.com/treequorum/dmutex/dmutex/dmutextest/history, desc: only tests check histories}
+            - {pkg: github.com/treequorum/dmutex/dmutex/internal/history, desc: only tests check histories}
         browser-only: # programs must not carry it
           files: ["!$test"]
           deny:

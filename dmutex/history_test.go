@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/dmutextest/history"
+	"github.com/treequorum/dmutex/dmutex/internal/history"
 )
 
 // record keeps operations with the times between which they took effect.

@@ -97,6 +97,10 @@ func TestWaitersWithTicketsKeepTheirPlaces(t *testing.T) {
 		}
 		wait("a", "1", "2", "dead")
 		wait("c", "3")
+		// No real process restarts in zero time. Without the pause, a member could process the end of
+		// the old connections after the first message of the new process.
+		s.stop("a")
+		time.Sleep(time.Millisecond)
 		s.run("a")
 		wait("a", "2", "1")
 		mustUnlock(t, lease)

@@ -1,85 +1,101 @@
 package main
 
 import (
-	"cmp"
 	"context"
-	"math/rand/v2"
-	"os"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/treequorum/dmutex/cmd/internal/demo"
+	"github.com/treequorum/dmutex/cmd/internal/chaos"
+	"github.com/treequorum/dmutex/cmd/internal/fleet"
+	"github.com/treequorum/dmutex/dmutex/client"
 )
 
-// Defaults of the demo.
-const (
-	demoNodes = 7
-	demoFor   = 20 * time.Second
-)
+const demoHelp = `demo starts a cluster of agents on 127.0.0.1, with one worker on each agent. All workers
+compete for one lock, and each holds it for half a second at a time.
 
+The demo kills the holder's agent with SIGKILL and restarts it. Later it does the same to the root of
+the lock's quorum tree. A checker outside the cluster verifies that the lock never has two holders,
+that fencing tokens increase, and that every worker acquires the lock again after the faults.
+
+The exit status is 0 if all checks pass, 1 if a check fails, and 130 if the demo is interrupted.`
+
+// demoCommand holds the flags of "dmutexlab demo".
+type demoCommand struct {
+	nodes   int
+	json    bool
+	options chaos.DemoOptions
+}
+
+// newDemoCommand returns the subcommand that runs the demo and stores its exit status.
 func newDemoCommand(status *int) *cobra.Command {
-	var cfg demo.Config
-	var history string
+	d := demoCommand{options: chaos.DemoOptions{TTL: leaseTTL()}}
 	cmd := &cobra.Command{
 		Use:   "demo",
-		Short: "Watch a cluster of real processes hand a lock to each other",
-		Long: `demo starts a cluster of processes on 127.0.0.1 that all want one lock, again and
-again. After a third of the time it kills the process that is the root of that
-lock's tree (SIGKILL), after two thirds it starts it again. One process that is no
-part of the cluster watches that no two of them are inside the lock at once.
-
-The time counts from the first lock, a little more than a second after the start.
---history FILE writes each lock and unlock that the outside process saw to FILE, one JSON
-object a line; the processes then ask for a fencing token in each hold, which costs
-messages. node and client: who; op: lock or unlock; hold: counts the holds of that
-client; token: of a lock, if it was acquired within a second; call_ns and return_ns: when it
-began and was over, on one clock (CLOCK_BOOTTIME). An unlock without return_ns is that
-of a hold that ended by itself, at any time since call_ns.
-
-The exit status is 0 when there was no overlap and every live process had the
-lock, 1 when not, 130 when interrupted. Latencies are in milliseconds.`,
+		Short: "Watch real agents share a lock while some of them are killed",
+		Long:  demoHelp,
 		Example: `  dmutexlab demo
   dmutexlab demo --nodes 15 --for 30s
   dmutexlab demo --json | jq .overlaps`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if !cmd.Flags().Changed("seed") {
-				cfg.Seed = uint64(rand.Uint32()) // short enough to type again
-			}
-			cfg.Stdout = cmd.OutOrStdout()
-			if err := cfg.Validate(); err != nil {
+			if err := d.options.Validate(d.nodes); err != nil {
 				return err
 			}
-			*status = runExperiment(cmd, func(ctx context.Context) error { return runDemo(ctx, cfg, history) })
+			*status = runExperiment(cmd, func(ctx context.Context) error { return d.run(ctx, cmd.OutOrStdout()) })
 			return nil
 		},
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
-	flags.IntVar(&cfg.Nodes, "nodes", demoNodes, "number of processes; 3, 7 and 15 give full trees")
-	flags.DurationVar(&cfg.For, "for", demoFor, "how long they fight for the lock")
-	flags.BoolVar(&cfg.JSON, "json", false, "print the result as one JSON object, and nothing else")
-	flags.Uint64Var(&cfg.Seed, "seed", 0, "seed of the pauses between two locks (default random)")
-	flags.StringVar(&history, "history", "", "write each lock and unlock to this file, as JSON")
-	flags.BoolVar(&cfg.Break, "break", false, "let the processes in without the lock: the verdict has to be FAIL")
-	_ = flags.MarkHidden("break") // it was defined one line above
+	flags.IntVar(&d.nodes, "nodes", 7, "number of agents; 3, 7 and 15 form complete trees")
+	flags.DurationVar(&d.options.For, "for", 20*time.Second, "how long the workers compete for the lock")
+	flags.BoolVar(&d.json, "json", false, "print only the report, as one JSON object")
 	return cmd
 }
 
-// runDemo ends the demo, and all its processes, at SIGINT and SIGTERM.
-func runDemo(ctx context.Context, cfg demo.Config, history string) (err error) {
-	if history != "" {
-		file, failed := os.Create(history)
-		if failed != nil {
-			return failed
-		}
-		defer func() { err = cmp.Or(err, file.Close()) }()
-		cfg.History = file
-	}
-	result, err := demo.Run(ctx, cfg)
+// run runs the demo and returns its verdict. It leaves no process behind.
+func (d *demoCommand) run(ctx context.Context, out io.Writer) (err error) {
+	f, err := newFleet(fleet.Config{Members: fleet.Names(d.nodes), Lock: client.Options{Label: "demo"}}, newClusterName("demo"))
 	if err != nil {
 		return err
 	}
-	return result.Err()
+	defer func() { err = errors.Join(err, f.Close()) }()
+	if !d.json {
+		if err := d.introduce(out, f); err != nil {
+			return err
+		}
+		d.options.Log = logTo(out)
+	}
+	report, err := chaos.Demo(ctx, f, d.options)
+	switch {
+	case err != nil:
+		return err
+	case d.json:
+		err = printJSON(out, report)
+	case report.OK:
+		fmt.Fprintf(out, "\nPASS: %d leases, never two holders at once, and every fencing token was higher than the last.\n", report.Acquisitions)
+	}
+	return errors.Join(err, report.Err())
+}
+
+// introduce explains what the viewer is about to see.
+func (d *demoCommand) introduce(out io.Writer, f *fleet.Fleet) error {
+	_, tree, err := f.Tree(chaos.DemoLock)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(out, `Starting %d agents on 127.0.0.1. They compete for the lock %q for %v, with a lease TTL of %v.
+
+There is no leader. To acquire the lock, an agent needs a grant from each member on one path from the
+root of this tree to a leaf. If a member is down, paths through both of its children replace it.
+
+%s
+
+`, d.nodes, chaos.DemoLock, d.options.For, d.options.TTL, strings.TrimRight(tree, "\n"))
+	return nil
 }

@@ -3,12 +3,9 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"os"
-	"os/signal"
-	"syscall"
 
 	"github.com/spf13/cobra"
 
@@ -61,20 +58,4 @@ func run(args []string, stdout, stderr io.Writer) int {
 		return exitUsage
 	}
 	return status
-}
-
-// runExperiment calls experiment with a context that SIGINT and SIGTERM cancel. It prints the
-// experiment's error, if any, and returns the exit status.
-func runExperiment(cmd *cobra.Command, experiment func(context.Context) error) int {
-	ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt, syscall.SIGTERM)
-	defer stop()
-	err := experiment(ctx)
-	if err == nil {
-		return 0
-	}
-	fmt.Fprintln(cmd.ErrOrStderr(), "dmutexlab:", err)
-	if ctx.Err() != nil {
-		return exitInterrupted
-	}
-	return exitFailure
 }

@@ -15,62 +15,60 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// startTime bounds how long New and NewMemory wait.
+// startTime limits how long New and NewMemory wait for the cluster.
 const startTime = dmutex.MaxLeaseTTL * 2
 
-// Options say what a [Cluster] is made of. The zero value is three members with
+// Options describes a [Cluster]. The zero value selects three members with
 // [dmutex.DefaultLocalConfig].
 type Options struct {
-	// Nodes is how many members there are; zero: 3. They are named n01, n02 and so
-	// on.
+	// Nodes is the number of members, or zero for three. They are named n01, n02 and so on.
 	Nodes int
-	// Clients is how many clients there are, named c01, c02 and so on.
+	// Clients is the number of client nodes. They are named c01, c02 and so on.
 	Clients int
-	// Config returns the configuration of the named node; nil: DefaultLocalConfig for
-	// all. Name, Peers, Listen and Client are filled in afterwards. What must be the
-	// same on all nodes must be the same here.
+	// Config returns the configuration of the named node. If it is nil, all nodes use
+	// DefaultLocalConfig. The cluster overwrites Name, Peers, Listen and Client. Settings that all
+	// nodes must share, such as LeaseTTL, must be equal for all names.
 	Config func(name string) dmutex.Config
-	// Seed drives all chance of the network. It does not make a run repeatable:
-	// goroutines that are ready at the same time run in any order, also in a bubble.
+	// Seed drives the random choices of the network. It does not make a run repeatable, because
+	// goroutines that are runnable at the same time run in any order, even in a bubble.
 	Seed uint64
 }
 
-// Cluster is a cluster of nodes in this process whose network, and whose nodes, a test
-// can hurt. All methods may be called by several goroutines, but for two of Kill,
-// Restart and Close at a time.
+// Cluster is a cluster of nodes in this process. Its methods are safe for concurrent use, except
+// that Kill, Restart and Close must not be called concurrently with each other.
 //
-// Methods that take a node's name panic when there is no such node.
+// Methods that take a node's name panic if there is no such node.
 type Cluster struct {
 	opts    Options
 	members []string
 	clients []string
-	links   *Links  // nil: in memory
-	memory  *memory // nil: real sockets
+	links   *Links  // Nil if the network is in memory.
+	memory  *memory // Nil if the network uses real sockets.
 	epoch   time.Time
 
 	mu     sync.Mutex
 	nodes  map[string]*dmutex.Node
-	crash  map[string]func() // ends the node of that name
+	crash  map[string]func() // Crashes the named node.
 	starts uint64
 }
 
-// New starts a cluster over real sockets on loopback, with [Links] in between, and
-// waits until all of it grants locks, which takes a little more than T (the lease TTL).
-// It is closed when the test ends. The test fails when it cannot be started, as inside of a
-// [testing/synctest] bubble, which is for [NewMemory].
+// New starts a cluster on loopback sockets that are connected through [Links]. It blocks until all
+// nodes are ready, which takes a little more than the lease TTL. The cluster is closed when the
+// test ends.
+//
+// New fails the test if the cluster cannot start. It cannot start inside a [testing/synctest]
+// bubble; use [NewMemory] there.
 func New(t testing.TB, opts Options) *Cluster {
 	t.Helper()
 	return open(t, opts, Start)
 }
 
-// NewMemory is New without sockets. Inside of a [testing/synctest] bubble all of it goes by
-// the bubble's clock: nothing takes real time, and an hour of cuts passes in a moment.
-// There, compare leases by Remaining and Deadline, and not by BootDeadline: BootNow
-// stays real.
+// NewMemory is like [New], but uses an in-memory network. Inside a [testing/synctest] bubble the
+// whole cluster runs on the bubble's clock, so an hour of partitions passes in a moment.
 //
-// Its faults differ in this: a message that is sent during a Cut is lost and not held,
-// and Loss loses it. There is no gossip. There are no connections, so Break does nothing; BytesPerSecond and Flip
-// panic. Counters count messages, not bytes.
+// The in-memory network carries messages instead of bytes. A Cut or a Loss drops messages instead
+// of delaying them, and Counters counts messages. Break does nothing, and setting BytesPerSecond or
+// Flip panics. The nodes do not run gossip.
 func NewMemory(t testing.TB, opts Options) *Cluster {
 	t.Helper()
 	return open(t, opts, StartMemory)
@@ -92,11 +90,11 @@ func open(t testing.TB, opts Options, start func(context.Context, Options) (*Clu
 	return c
 }
 
-// Start is [New] for programs that are not tests. The caller closes the cluster. After an
-// error, that of ctx for instance, nothing is left running.
+// Start is like [New], for programs that are not tests. The caller must close the cluster. If Start
+// returns an error, for example because ctx is done, it leaves nothing running.
 func Start(ctx context.Context, opts Options) (*Cluster, error) { return start(ctx, opts, false) }
 
-// StartMemory is [NewMemory] for programs that are not tests. The caller closes the
+// StartMemory is like [NewMemory], for programs that are not tests. The caller must close the
 // cluster.
 func StartMemory(ctx context.Context, opts Options) (*Cluster, error) { return start(ctx, opts, true) }
 
@@ -137,7 +135,7 @@ func numbered(prefix string, n int) []string {
 	return names
 }
 
-// Names returns the names of all members, and then of all clients. The caller owns the
+// Names returns the names of all members, followed by the names of all clients. The caller owns the
 // slice.
 func (c *Cluster) Names() []string { return slices.Concat(c.members, c.clients) }
 
@@ -149,8 +147,7 @@ func (c *Cluster) Links() Faults {
 	return c.memory
 }
 
-// Node returns the named node. After Kill it is one that has stopped; Restart makes
-// another one.
+// Node returns the named node. After Kill it returns the stopped node, until Restart replaces it.
 func (c *Cluster) Node(name string) *dmutex.Node {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -161,11 +158,13 @@ func (c *Cluster) Node(name string) *dmutex.Node {
 	return n
 }
 
-// Kill ends a node as kill -9 ends a process: it releases nothing and tells nobody,
-// and its address refuses connections. Its leases end, reason "closed": the test
-// cannot kill the goroutines that worked under them, as the death of a process does.
-// Kill returns when nothing of the node runs any more. To crash a whole machine,
-// Isolate the node before.
+// Kill stops a node as kill -9 stops a process. The node releases nothing and sends no further
+// messages. Its connections close, and its address refuses new ones. Kill returns when the node has
+// stopped completely.
+//
+// Kill cannot kill the goroutines that work under the node's leases. Instead, the leases end with
+// [dmutex.LossClosed]. To simulate a power failure, in which no connection is closed, isolate the
+// node before killing it.
 func (c *Cluster) Kill(name string) {
 	n := c.Node(name)
 	c.mu.Lock()
@@ -175,15 +174,15 @@ func (c *Cluster) Kill(name string) {
 	<-n.Done()
 }
 
-// Restart starts the named node again, with nothing in its memory; one that still runs is
-// killed before. Over real sockets it gets another address. It does not wait: a
-// member grants nothing for T x (1 + d), see [Cluster.AwaitReady].
+// Restart starts a new process for the named node, after killing the old one if necessary. On real
+// sockets the node gets a new address. Restart does not wait for the node's startup wait, which
+// lasts a little longer than the lease TTL; see [Cluster.AwaitReady].
 func (c *Cluster) Restart(name string) (*dmutex.Node, error) {
 	c.Kill(name)
 	return c.start(name)
 }
 
-// start starts a node, and says where it listens.
+// start starts a node and points the relays to its address.
 func (c *Cluster) start(name string) (*dmutex.Node, error) {
 	hooks := testhook.Hooks{Crash: make(chan struct{})}
 	n, err := dmutex.Start(c.config(name, hooks))
@@ -223,8 +222,8 @@ func (c *Cluster) config(name string, hooks testhook.Hooks) dmutex.Config {
 	return cfg
 }
 
-// AwaitReady waits until every node that runs is ready ([dmutex.Node.Ready]) and hears
-// all members that run. It returns what is missing when ctx ends first.
+// AwaitReady waits until every running node is ready ([dmutex.Node.Ready]) and sees all running
+// members as up. If ctx is done first, the error describes what is missing.
 func (c *Cluster) AwaitReady(ctx context.Context) error {
 	poll := time.NewTicker(5 * time.Millisecond)
 	defer poll.Stop()
@@ -252,15 +251,15 @@ func (c *Cluster) ready() error {
 		}
 		for _, m := range n.Status().Members {
 			if nodes[m.Name] != nil && m.State != status.StateUp {
-				return fmt.Errorf("%s: has not heard %s", name, m.Name)
+				return fmt.Errorf("%s does not see %s as up", name, m.Name)
 			}
 		}
 	}
 	return nil
 }
 
-// Close closes all nodes, with a goodbye, and the network. It returns when no goroutine
-// of the cluster is left.
+// Close shuts down all nodes gracefully and closes the network. It returns when all goroutines of
+// the cluster have exited.
 func (c *Cluster) Close() error {
 	c.mu.Lock()
 	nodes := maps.Clone(c.nodes)

@@ -16,9 +16,9 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-const ttl = 3 * time.Second // longer than a busy machine stands still
+const ttl = 3 * time.Second // This is longer than a busy machine stalls.
 
-func longer(string) dmutex.Config {
+func withTestTTL(string) dmutex.Config {
 	cfg := dmutex.DefaultLocalConfig()
 	cfg.LeaseTTL = ttl
 	return cfg
@@ -26,12 +26,12 @@ func longer(string) dmutex.Config {
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// onBoth runs a test on a network in memory and virtual time, and on real sockets. Those
-// wait for most of their time, so tests that use it run side by side.
+// onBoth runs a test on an in-memory network in virtual time, and again on real sockets. The socket
+// runs mostly wait, so the tests run in parallel.
 func onBoth(t *testing.T, opts dmutextest.Options, test func(t *testing.T, c *dmutextest.Cluster)) {
 	t.Helper()
 	t.Parallel()
-	opts.Config = longer
+	opts.Config = withTestTTL
 	t.Run("memory", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) { test(t, dmutextest.NewMemory(t, opts)) })
 	})
@@ -43,7 +43,7 @@ func onBoth(t *testing.T, opts dmutextest.Options, test func(t *testing.T, c *dm
 	})
 }
 
-// patience is how long a test waits for what must happen.
+// patience limits the wait for an event that must happen.
 const patience = time.Minute
 
 func lock(t *testing.T, n *dmutex.Node, name string) *dmutex.Lease {
@@ -64,8 +64,8 @@ func unlock(t *testing.T, lease *dmutex.Lease) {
 	}
 }
 
-// reason waits for a lease's end.
-func reason(t *testing.T, lease *dmutex.Lease) dmutex.LossReason {
+// awaitLoss waits until a lease is lost, and returns the reason.
+func awaitLoss(t *testing.T, lease *dmutex.Lease) dmutex.LossReason {
 	t.Helper()
 	select {
 	case <-lease.Context().Done():
@@ -79,18 +79,18 @@ func reason(t *testing.T, lease *dmutex.Lease) dmutex.LossReason {
 	return lost.Reason
 }
 
-// A node that is killed releases nothing: the others wait for its session to end.
-func TestKillIsNoGoodbye(t *testing.T) {
+// A killed node releases nothing, so the others must wait until its session expires.
+func TestKillReleasesNothing(t *testing.T) {
 	onBoth(t, dmutextest.Options{}, func(t *testing.T, c *dmutextest.Cluster) {
 		lease := lock(t, c.Node("n02"), "x")
 		start := time.Now()
 		c.Kill("n02")
-		if got := reason(t, lease); got != dmutex.LossClosed {
+		if got := awaitLoss(t, lease); got != dmutex.LossClosed {
 			t.Errorf("lost: %s, want closed", got)
 		}
 		next := lock(t, c.Node("n01"), "x")
 		if took := time.Since(start); took < ttl*3/4 {
-			t.Errorf("the next one had the lock after %v: a killed process cannot have released it", took)
+			t.Errorf("the next node acquired the lock after %v: a killed process cannot have released it", took)
 		}
 		if err := lease.Unlock(); !errors.Is(err, dmutex.ErrLost) {
 			t.Errorf("unlock: %v, want ErrLost", err)
@@ -135,11 +135,11 @@ func TestKillClosesConnections(t *testing.T) {
 	})
 }
 
-// A node that is closed says goodbye; then nobody waits. That is what makes the test
-// above one of Kill.
-func TestCloseIsAGoodbye(t *testing.T) {
+// A closed node releases its locks, so nobody waits. This is the control for
+// TestKillReleasesNothing.
+func TestCloseReleasesAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := dmutextest.NewMemory(t, dmutextest.Options{Config: longer})
+		c := dmutextest.NewMemory(t, dmutextest.Options{Config: withTestTTL})
 		lease := lock(t, c.Node("n02"), "x")
 		go func() {
 			<-lease.Context().Done()
@@ -151,12 +151,12 @@ func TestCloseIsAGoodbye(t *testing.T) {
 		}
 		lock(t, c.Node("n01"), "x")
 		if took := time.Since(start); took > ttl/2 {
-			t.Errorf("the next one had the lock after %v", took)
+			t.Errorf("the next node acquired the lock after %v", took)
 		}
 	})
 }
 
-func TestIsolatedHolderIsToldFirst(t *testing.T) {
+func TestIsolatedHolderIsNotifiedFirst(t *testing.T) {
 	onBoth(t, dmutextest.Options{}, func(t *testing.T, c *dmutextest.Cluster) {
 		lease := lock(t, c.Node("n01"), "x")
 		c.Links().Isolate("n01")
@@ -164,10 +164,11 @@ func TestIsolatedHolderIsToldFirst(t *testing.T) {
 		if lease.Context().Err() == nil {
 			t.Fatal("two leases at a time")
 		}
-		// On real sockets the process may have stood still meanwhile: then it cannot tell.
+		// On real sockets the process may have stalled. It then cannot know that it was
+		// partitioned.
 		_, sockets := c.Links().(*dmutextest.Links)
-		if got := reason(t, lease); got != dmutex.LossPartitioned && (!sockets || got != dmutex.LossExpired) {
-			t.Errorf("lost: %s, want cut off", got)
+		if got := awaitLoss(t, lease); got != dmutex.LossPartitioned && (!sockets || got != dmutex.LossExpired) {
+			t.Errorf("lost: %s, want partitioned", got)
 		}
 		unlock(t, next)
 		c.Links().Heal()
@@ -175,7 +176,7 @@ func TestIsolatedHolderIsToldFirst(t *testing.T) {
 	})
 }
 
-func TestKillTheRoot(t *testing.T) {
+func TestLocksWorkWithoutTheRoot(t *testing.T) {
 	onBoth(t, dmutextest.Options{Nodes: 7}, func(t *testing.T, c *dmutextest.Cluster) {
 		cluster, _ := c.Node("n01").Inspect(context.Background(), "x")
 		root := cluster.Tree[0].Name
@@ -188,21 +189,21 @@ func TestKillTheRoot(t *testing.T) {
 	})
 }
 
-func TestClients(t *testing.T) {
+func TestOneWayPartitionReachesClients(t *testing.T) {
 	onBoth(t, dmutextest.Options{Clients: 1}, func(t *testing.T, c *dmutextest.Cluster) {
 		lease := lock(t, c.Node("c01"), "x")
-		// What members say to the client travels back on its connections.
+		// Members reply on the connections that the client has dialed.
 		for _, name := range []string{"n01", "n02", "n03"} {
 			c.Links().Set(name, "c01", dmutextest.Link{Cut: true})
 		}
-		reason(t, lease)
+		awaitLoss(t, lease)
 		c.Links().Heal()
 		unlock(t, lock(t, c.Node("c01"), "x"))
 	})
 }
 
-// In virtual time without delays a question and its answer have one time, and still the nodes
-// see that they reach each other.
+// Without delays, a request and its reply have the same virtual time. The nodes must still see each
+// other as reachable.
 func TestNodesInMemoryStayReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := dmutextest.NewMemory(t, dmutextest.Options{})
@@ -217,7 +218,7 @@ func TestNodesInMemoryStayReady(t *testing.T) {
 	})
 }
 
-// Delays are exact in virtual time: a free lock takes one round trip.
+// Delays are exact in virtual time, so acquiring a free lock takes exactly one round trip.
 func TestDelayInMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := dmutextest.NewMemory(t, dmutextest.Options{})
@@ -254,12 +255,12 @@ func TestLossInMemory(t *testing.T) {
 	})
 }
 
-func TestMemoryRefusesWhatItCannotDo(t *testing.T) {
+func TestMemoryRejectsByteLevelFaults(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := dmutextest.NewMemory(t, dmutextest.Options{Nodes: 1, Clients: 1})
 		defer func() {
 			if recover() == nil {
-				t.Error("a test that flips bits in memory passes")
+				t.Error("flipping bits in memory did not panic")
 			}
 		}()
 		c.Links().Set("n01", "c01", dmutextest.Link{Flip: 0.1})
@@ -271,7 +272,7 @@ func TestRealSocketsAreRefusedInABubble(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		if _, err := dmutextest.Start(ctx, dmutextest.Options{}); err == nil || !strings.Contains(err.Error(), "use NewMemory") {
-			t.Errorf("got %v, want to be told of NewMemory", err)
+			t.Errorf("got %v, want an error that recommends NewMemory", err)
 		}
 	})
 	links, err := dmutextest.NewLinks(dmutextest.LinksConfig{Members: []string{"a"}})
@@ -283,7 +284,7 @@ func TestRealSocketsAreRefusedInABubble(t *testing.T) {
 	}
 }
 
-func TestStartFailsClean(t *testing.T) {
+func TestFailedStartLeavesNothingRunning(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	bad := func(string) dmutex.Config { return dmutex.Config{} }
 	for _, start := range []func(context.Context, dmutextest.Options) (*dmutextest.Cluster, error){dmutextest.Start, dmutextest.StartMemory} {

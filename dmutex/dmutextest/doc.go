@@ -1,15 +1,13 @@
-// Package dmutextest runs clusters of dmutex nodes that tests can hurt: it delays,
-// loses, holds back and garbles what nodes send each other, cuts them off one way or
-// both, kills and restarts them. So a program can be shown to stop its work when it
-// loses a lock, before somebody else has it.
+// Package dmutextest runs clusters of dmutex nodes inside a test and injects faults into them. It
+// can delay, drop and corrupt traffic, partition nodes in one or both directions, and kill and
+// restart nodes. Use it to check that your program stops working when it loses a lock.
 //
 //	c := dmutextest.NewMemory(t, dmutextest.Options{Nodes: 3})
 //	lease, err := c.Node("n01").Mutex("report").Lock(ctx)
 //	c.Links().Isolate("n01")
 //	<-lease.Context().Done()
 //
-// [NewMemory] is a cluster on a network in memory, for tests in virtual time
-// (testing/synctest): seconds of leases and cuts pass in a moment. [New] is one over real
-// sockets. Both have the same methods. [Links] are the relays of the latter alone, for
-// nodes that run in other processes.
+// [NewMemory] starts a cluster on an in-memory network. Inside a [testing/synctest] bubble it runs
+// in virtual time, so leases expire without real waiting. [New] starts a cluster on real sockets.
+// [Links] provides the fault-injecting relays on their own, for nodes in other processes.
 package dmutextest

@@ -12,24 +12,24 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
-// agent is the code under test: it works for as long as it holds a lock.
-func agent(n *dmutex.Node, working chan<- string) error {
+// updater is the code under test. It works for as long as it holds a lock.
+func updater(n *dmutex.Node, working chan<- string) error {
 	return n.Do(context.Background(), "dns/example.com", func(ctx context.Context) error {
 		working <- n.Name()
-		<-ctx.Done() // a real one works, and looks at ctx
+		<-ctx.Done() // Real code would work here, and check ctx.
 		return nil
 	})
 }
 
-// fast is a short lease TTL, so that a lock is lost soon.
+// fast selects a short lease TTL, so that a partitioned node loses its lock quickly.
 func fast(string) dmutex.Config {
 	cfg := dmutex.DefaultLocalConfig()
 	cfg.LeaseTTL = dmutex.MinLeaseTTL
 	return cfg
 }
 
-// An agent stops its work when the lock is lost, before another one begins. Here the
-// node that holds is cut off from the others.
+// The code under test stops working when it loses the lock, before another node acquires it. In
+// this example the holder's node is partitioned from the others.
 func Example() {
 	c, err := dmutextest.StartMemory(context.Background(), dmutextest.Options{Config: fast})
 	if err != nil {
@@ -39,16 +39,16 @@ func Example() {
 	defer c.Close()
 
 	working, stopped := make(chan string), make(chan error)
-	go func() { stopped <- agent(c.Node("n01"), working) }()
+	go func() { stopped <- updater(c.Node("n01"), working) }()
 	fmt.Println("works:", <-working)
 
 	c.Links().Isolate("n01")
 	fmt.Println("lost:", errors.Is(<-stopped, dmutex.ErrLost))
 
-	go func() { stopped <- agent(c.Node("n02"), working) }()
+	go func() { stopped <- updater(c.Node("n02"), working) }()
 	fmt.Println("works:", <-working)
 
-	c.Kill("n02") // as kill -9 does
+	c.Kill("n02") // The node stops as if by kill -9.
 	<-stopped
 	// Output:
 	// works: n01
@@ -56,7 +56,7 @@ func Example() {
 	// works: n02
 }
 
-// A lock can be had after the root of its tree was killed, and nothing is lost.
+// A lock remains available after the root of its quorum tree has been killed.
 func ExampleCluster_Kill() {
 	ctx := context.Background()
 	c, err := dmutextest.StartMemory(ctx, dmutextest.Options{Nodes: 7})
@@ -78,13 +78,13 @@ func ExampleCluster_Kill() {
 			fmt.Println(name, err)
 		}
 	}
-	fmt.Println("all others had it")
+	fmt.Println("all other nodes acquired the lock")
 	// Output:
-	// all others had it
+	// all other nodes acquired the lock
 }
 
-// Relays alone, between nodes that run anywhere on this machine. A member listens at
-// an address of its own, and reaches each other member at one of the relays.
+// Links can connect nodes that run in any process on this machine. Each member listens on its own
+// address, and reaches each other member through a relay.
 func ExampleLinks() {
 	l, err := dmutextest.NewLinks(dmutextest.LinksConfig{Members: []string{"a", "b", "c"}})
 	if err != nil {
@@ -96,7 +96,7 @@ func ExampleLinks() {
 		fmt.Println(p.Name, p.Addr == l.Addr("a", "b"), p.Addr == l.Addr("a", "c"))
 	}
 	l.Set("a", "b", dmutextest.Link{Delay: 20 * time.Millisecond, Jitter: 5 * time.Millisecond})
-	l.Set("b", "a", dmutextest.Link{Cut: true}) // one way only
+	l.Set("b", "a", dmutextest.Link{Cut: true}) // This partitions only one direction.
 	fmt.Println(l.Link("a", "b").Delay, l.Link("b", "a").Cut)
 	// Output:
 	// a false false
@@ -105,10 +105,10 @@ func ExampleLinks() {
 	// 20ms true
 }
 
-// Inside of a bubble of testing/synctest an hour of a cut takes no time. NewMemory
-// replaced by New, and without the bubble, this is a test over real sockets.
+// Inside a testing/synctest bubble, an hour-long partition takes no real time. To run the same test
+// on real sockets, remove the bubble and replace NewMemory with New.
 func ExampleNewMemory() {
-	TestAgent := func(t *testing.T) {
+	TestUpdater := func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			c := dmutextest.NewMemory(t, dmutextest.Options{Nodes: 3})
 			lease, err := c.Node("n01").Mutex("report").Lock(t.Context())
@@ -122,5 +122,5 @@ func ExampleNewMemory() {
 			}
 		})
 	}
-	_ = TestAgent
+	_ = TestUpdater
 }

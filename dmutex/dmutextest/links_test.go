@@ -14,8 +14,7 @@ import (
 	"go.uber.org/goleak"
 )
 
-// echo is a member that sends back what it gets. It
-// counts the connections that reached it.
+// echo is a fake member that returns all data. It counts the connections that have reached it.
 type echo struct {
 	tcp *net.TCPListener
 	wg  sync.WaitGroup
@@ -70,7 +69,7 @@ func (e *echo) close() {
 	e.wg.Wait()
 }
 
-// newTestLinks has members a and b, b being an echo.
+// newTestLinks returns links between the members a and b, where b is an echo.
 func newTestLinks(t testing.TB) (*Links, *echo) {
 	t.Helper()
 	l, err := NewLinks(LinksConfig{Members: []string{"b", "a"}, Clients: []string{"c"}, Seed: 1})
@@ -106,7 +105,7 @@ func send(t testing.TB, c net.Conn, text string) {
 	}
 }
 
-// receive reads exactly what was expected.
+// receive reads len(want) bytes and compares them with want.
 func receive(t testing.TB, c net.Conn, want string) {
 	t.Helper()
 	got := make([]byte, len(want))
@@ -118,15 +117,15 @@ func receive(t testing.TB, c net.Conn, want string) {
 	}
 }
 
-// nothing reads nothing for a while.
-func nothing(t testing.TB, c net.Conn) {
+// expectSilence checks that no data arrives for a moment.
+func expectSilence(t testing.TB, c net.Conn) {
 	t.Helper()
 	if err := c.SetReadDeadline(time.Now().Add(50 * time.Millisecond)); err != nil {
 		t.Fatal(err)
 	}
 	var buf [100]byte
 	if n, err := c.Read(buf[:]); !errors.Is(err, os.ErrDeadlineExceeded) {
-		t.Fatalf("read %q, %v; nothing was to come", buf[:n], err)
+		t.Fatalf("read %q, %v; want silence", buf[:n], err)
 	}
 }
 
@@ -147,7 +146,7 @@ func TestLinksPassEverything(t *testing.T) {
 	if there, back := l.Counters("a", "b"), l.Counters("b", "a"); there.Bytes != 5 || there.Packets != 1 || back.Bytes != 5 {
 		t.Errorf("counters %+v and %+v, want 5 bytes in 1 packet each way", there, back)
 	}
-	if err := c.CloseWrite(); err != nil { // the end passes as well
+	if err := c.CloseWrite(); err != nil { // The close is forwarded too.
 		t.Fatal(err)
 	}
 	if rest, err := io.ReadAll(c); err != nil || len(rest) != 0 {
@@ -156,7 +155,7 @@ func TestLinksPassEverything(t *testing.T) {
 	eventually(t, "no connection is left", func() bool { return len(l.open()) == 0 })
 }
 
-func TestLinksPassMuchUnderEveryFault(t *testing.T) {
+func TestLinksPreserveDataUnderEveryFault(t *testing.T) {
 	l, _ := newTestLinks(t)
 	data := bytes.Repeat([]byte("0123456789abcdef"), 1<<16) // 1 MiB
 	for _, link := range []Link{
@@ -182,7 +181,7 @@ func TestLinksPassMuchUnderEveryFault(t *testing.T) {
 	}
 }
 
-// Each way is delayed by itself.
+// Each direction has its own delay.
 func TestLinksDelay(t *testing.T) {
 	l, _ := newTestLinks(t)
 	const there, back = 60 * time.Millisecond, 20 * time.Millisecond
@@ -197,19 +196,19 @@ func TestLinksDelay(t *testing.T) {
 	}
 }
 
-// What is under way when a long delay ends comes at once, before what follows.
+// When a long delay is removed, the delayed data arrives at once and before any later data.
 func TestLinksHealEndsDelays(t *testing.T) {
 	l, _ := newTestLinks(t)
 	c := dial(t, l)
 	l.Set("a", "b", Link{Delay: time.Hour})
 	send(t, c, "late ")
-	nothing(t, c)
+	expectSilence(t, c)
 	l.Heal()
 	send(t, c, "next")
 	receive(t, c, "late next")
 }
 
-// What was drawn by the Link of before, and not yet held, does not miss the change.
+// A chunk must notice a change of the Link between being read and being held.
 func TestLinksHealBetweenDrawAndHold(t *testing.T) {
 	d := newDirection(1, "a", "b")
 	d.change(func(now *Link) { *now = Link{Delay: time.Hour} })
@@ -217,17 +216,17 @@ func TestLinksHealBetweenDrawAndHold(t *testing.T) {
 	d.change(func(now *Link) { *now = Link{} })
 	p := newPipe(&conn{done: make(chan struct{})}, d)
 	held := make(chan bool)
-	go func() { held <- p.hold(chunk{due: due, by: by}) }()
+	go func() { held <- p.hold(chunk{due: due, linkChanged: by}) }()
 	select {
 	case <-held:
 	case <-time.After(20 * time.Second):
 		close(p.conn.done)
 		<-held
-		t.Error("it is held for the hour of before")
+		t.Error("the chunk still waits for the old delay")
 	}
 }
 
-// What is not delayed any more does not overtake what still is.
+// Data without a delay must not overtake data that is still delayed.
 func TestLinksKeepOrder(t *testing.T) {
 	l, _ := newTestLinks(t)
 	c := dial(t, l)
@@ -236,17 +235,17 @@ func TestLinksKeepOrder(t *testing.T) {
 	l.Set("a", "b", Link{Delay: 100 * time.Millisecond})
 	send(t, c, "first")
 	p := l.open()[0].forward
-	eventually(t, "it is under way, or there already, had the machine stood still", func() bool {
+	eventually(t, "the data is in transit, or delivered if the machine stalled", func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		return p.held > 0 || l.Counters("a", "b").Bytes > 1
 	})
-	l.Set("a", "b", Link{Loss: 1e-9}) // with some loss, a change does not hurry what is under way
+	l.Set("a", "b", Link{Loss: 1e-9}) // On a lossy link, a change does not speed up data in transit.
 	send(t, c, "second")
 	receive(t, c, "firstsecond")
 }
 
-func TestLinksCutOneWay(t *testing.T) {
+func TestLinksPartitionOneDirection(t *testing.T) {
 	l, e := newTestLinks(t)
 	c := dial(t, l)
 	send(t, c, "1")
@@ -254,13 +253,13 @@ func TestLinksCutOneWay(t *testing.T) {
 	for _, cut := range []pair{{"a", "b"}, {"b", "a"}} {
 		l.Set(cut.from, cut.to, Link{Cut: true})
 		send(t, c, "held")
-		nothing(t, c)
+		expectSilence(t, c)
 		if cut.from == "b" && l.Counters("a", "b").Bytes == 0 {
-			t.Error("a is cut off from b, too")
+			t.Error("the opposite direction is partitioned too")
 		}
 		fresh := dial(t, l)
 		send(t, fresh, "new")
-		nothing(t, fresh)
+		expectSilence(t, fresh)
 		before := e.accepted()
 		l.Heal()
 		receive(t, c, "held")
@@ -271,8 +270,8 @@ func TestLinksCutOneWay(t *testing.T) {
 	}
 }
 
-// Who gives up in a cut is never heard of by the other side.
-func TestLinksForgetWhoGaveUp(t *testing.T) {
+// If a dialer gives up during a partition, the other side never sees its connection.
+func TestLinksDropAbandonedConnections(t *testing.T) {
 	l, e := newTestLinks(t)
 	l.Isolate("a")
 	c := dial(t, l)
@@ -289,15 +288,14 @@ func TestLinksForgetWhoGaveUp(t *testing.T) {
 	}
 }
 
-// The other end cannot tell, during a cut, that a connection was closed.
-func TestLinksHoldTheEnd(t *testing.T) {
+func TestLinksHideACloseDuringAPartition(t *testing.T) {
 	l, e := newTestLinks(t)
 	c := dial(t, l)
 	send(t, c, "x")
 	receive(t, c, "x")
 	l.Set("b", "a", Link{Cut: true})
 	e.close()
-	nothing(t, c)
+	expectSilence(t, c)
 	l.Heal()
 	if err := c.SetReadDeadline(time.Now().Add(20 * time.Second)); err != nil {
 		t.Fatal(err)
@@ -307,7 +305,7 @@ func TestLinksHoldTheEnd(t *testing.T) {
 	}
 }
 
-// A cut does not make the relay keep what its sender goes on sending.
+// During a partition, the relay buffers only a limited amount of data.
 func TestLinksHoldABoundedAmount(t *testing.T) {
 	l, _ := newTestLinks(t)
 	c := dial(t, l)
@@ -317,7 +315,7 @@ func TestLinksHoldABoundedAmount(t *testing.T) {
 	written := make(chan error, 1)
 	go func() {
 		var err error
-		for mib := make([]byte, 1<<20); err == nil; { // more than kernels keep, however they are set
+		for mib := make([]byte, 1<<20); err == nil; { // Write until blocked, whatever the size of the kernel's buffers.
 			_, err = c.Write(mib)
 		}
 		written <- err
@@ -334,7 +332,7 @@ func TestLinksHoldABoundedAmount(t *testing.T) {
 	}
 	select {
 	case err := <-written:
-		t.Errorf("the sender is told of a cut: %v", err)
+		t.Errorf("the sender noticed the partition: %v", err)
 	case <-time.After(50 * time.Millisecond):
 	}
 	_ = c.Close()
@@ -346,7 +344,7 @@ func TestLinksTotalLossHoldsData(t *testing.T) {
 	c := dial(t, l)
 	l.Set("a", "b", Link{Loss: 1})
 	send(t, c, "held")
-	nothing(t, c)
+	expectSilence(t, c)
 	l.Heal()
 	receive(t, c, "held")
 }
@@ -360,7 +358,7 @@ func TestLinksLoss(t *testing.T) {
 		send(t, c, "y")
 		receive(t, c, "y")
 	}
-	if late, took := l.Counters("a", "b").Delayed, time.Since(start); late == 0 || took < firstRepeat {
+	if late, took := l.Counters("a", "b").Delayed, time.Since(start); late == 0 || took < firstRetransmission {
 		t.Errorf("%d chunks repeated, in %v: want one, 200 ms late", late, took)
 	}
 }
@@ -436,7 +434,7 @@ func TestLinksTarget(t *testing.T) {
 		t.Fatal(err)
 	}
 	gone, err := net.Dial("tcp", l.Addr("a", "b"))
-	if err == nil { // the reset may come that early
+	if err == nil { // The reset may arrive before Dial returns.
 		defer gone.Close()
 		_, err = io.ReadAll(gone)
 	}
@@ -469,7 +467,7 @@ func TestLinksUnknownNode(t *testing.T) {
 	l, _ := newTestLinks(t)
 	defer func() {
 		if recover() == nil {
-			t.Error("a slip of the pen passes")
+			t.Error("a misspelled name did not panic")
 		}
 	}()
 	l.Set("a", "x", Link{})
@@ -504,8 +502,8 @@ func TestLinksLeaveNothingBehind(t *testing.T) {
 	e.close()
 }
 
-// 15 nodes are 210 ordered pairs.
-func TestLinksOfFifteen(t *testing.T) {
+// Fifteen nodes form 210 ordered pairs.
+func TestLinksOpenOneRelayPerPair(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	var names []string
 	for i := range 15 {
@@ -523,9 +521,8 @@ func TestLinksOfFifteen(t *testing.T) {
 	}
 }
 
-// BenchmarkEcho measures a round trip of 100 bytes: directly, through a clean Link, and
-// through one that delays one way, where what it takes beyond the clean one is that
-// delay.
+// BenchmarkEcho measures a round trip of 100 bytes: directly, through a relay without faults, and
+// through a relay with a one-way delay.
 func BenchmarkEcho(b *testing.B) {
 	l, e := newTestLinks(b)
 	for _, way := range []struct {

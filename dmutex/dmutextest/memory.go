@@ -7,7 +7,7 @@ import (
 	"github.com/treequorum/dmutex/transport"
 )
 
-// memory does faults to a network in memory.
+// memory injects faults into an in-memory network.
 type memory struct {
 	*matrix
 	net *transport.Network
@@ -22,7 +22,7 @@ func newMemory(cfg LinksConfig) *memory {
 	return m
 }
 
-// peers gives names as addresses, which nobody dials.
+// peers returns the members with placeholder addresses, which are never dialed.
 func (m *memory) peers(members []string) []dmutex.Peer {
 	peers := make([]dmutex.Peer, 0, len(members))
 	for _, name := range members {
@@ -31,5 +31,5 @@ func (m *memory) peers(members []string) []dmutex.Peer {
 	return peers
 }
 
-// Break implements [Faults]: there are no connections to break.
+// Break implements [Faults]. It only checks the names.
 func (m *memory) Break(a, b string) { m.dir(a, b) }

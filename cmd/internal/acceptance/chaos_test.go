@@ -36,6 +36,6 @@ func runChaos(t testing.TB, more ...string) {
 	if late {
 		word = "LATE"
 	}
-	t.Logf("%s a lock was held in %d of the %d seconds with a connected majority", word, a.Served, a.Fair)
+	t.Logf("%s a lock was held in %d of the %d seconds with a connected majority", word, a.Served, a.Quorate)
 	expect(t, got.OK || late && len(got.Failures) == 1, "the verdict, but for a machine that is busy: %v", got.Failures)
 }

@@ -113,7 +113,7 @@ func (c *cluster) daemon(name string, cmd *exec.Cmd) *fleet.Process {
 	c.must(err)
 	c.t.Cleanup(func() {
 		if _ = p.Kill(); c.t.Failed() {
-			c.t.Logf("%s wrote: %s", name, p.Said())
+			c.t.Logf("%s wrote: %s", name, p.Stderr())
 		}
 	})
 	return p
@@ -181,7 +181,7 @@ func (p *program) wait() int {
 	select {
 	case <-p.over:
 	case <-time.After(patience):
-		p.t.Fatalf("%v still runs after %v; it says: %s", p, patience, p.Said())
+		p.t.Fatalf("%v still runs after %v; it says: %s", p, patience, p.Stderr())
 	}
 	return p.Status()
 }
@@ -194,14 +194,14 @@ func (p *program) want(status int) {
 }
 
 // said is all that it has written; it must be over.
-func (p *program) said() string { return strings.TrimSpace(p.out.String() + p.Said()) }
+func (p *program) said() string { return strings.TrimSpace(p.out.String() + p.Stderr()) }
 
 // holds expects that it still runs.
 func (p *program) holds(since time.Time) {
 	p.t.Helper()
 	select {
 	case <-p.over:
-		p.t.Errorf("FAIL the hold ended with %d: %s", p.Status(), p.Said())
+		p.t.Errorf("FAIL the hold ended with %d: %s", p.Status(), p.Stderr())
 	default:
 		p.t.Logf("ok   the held lock is still held %.1f s after", time.Since(since).Seconds())
 	}

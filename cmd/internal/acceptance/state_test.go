@@ -55,7 +55,7 @@ func (s *site) expectQuarantine(host, words string) {
 	agent, err := s.Agent(host)
 	s.must(err)
 	expect(s.t, m.StartupWait > 0 && strings.Contains(m.Start, words), "it grants in %v, and is to say %q; its log:\n%s",
-		m.StartupWait, words, agent.Said())
+		m.StartupWait, words, agent.Stderr())
 }
 
 // killer cuts restarts short. The file is written and read within a millisecond, which chance alone

@@ -1,16 +1,15 @@
-// Package chaos hurts a cluster by a seeded schedule, has workers fight for its
-// locks meanwhile, and passes a verdict: was there ever more than one holder, did
-// fencing tokens rise, could a lock be acquired whenever a connected majority was there,
-// was everybody served once all was healed, and does anything leak.
+// Package chaos injects faults into a cluster while workers compete for its locks, and checks the
+// cluster's guarantees from the outside. It is the engine of "dmutexlab chaos" and
+// "dmutexlab demo".
 //
-// A [Target] is the cluster: real processes, as "dmutex chaos" runs them, or
-// whatever a test can start, kill and cut off. [Run] does the rest:
+// A [Target] is the cluster under test. [Run] injects the random faults of a [Plan] and checks
+// mutual exclusion, the order of fencing tokens, availability, recovery and resource leaks:
 //
-//	report, err := chaos.Run(ctx, target, chaos.Options{For: 2 * time.Minute, Seed: 1, TTL: time.Second})
+//	report, err := chaos.Run(ctx, target, chaos.Options{For: time.Minute, Seed: 1, TTL: time.Second})
 //	if err == nil {
-//		err = report.Err() // nil: PASS
+//		err = report.Err() // The error is nil if all checks passed.
 //	}
 //
-// [NewPlan] makes the schedule, which depends on its options alone, and [Judge]
-// decides about overlaps; both can be used without the rest.
+// [Demo] is a preset of the same engine. It injects two fixed faults at a pace that a person can
+// follow, and narrates what happens.
 package chaos

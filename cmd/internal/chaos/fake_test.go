@@ -10,20 +10,20 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
-// fakeCluster is a target that keeps its promises, but for what broken says. Inside
-// a synctest bubble its time is virtual.
+// fakeCluster is a target that is correct except for the named defect. It runs in virtual time
+// inside a synctest bubble.
 type fakeCluster struct {
 	names  []string
 	ttl    time.Duration
 	epoch  time.Time
-	broken string
+	defect string
 
 	mu     sync.Mutex
 	nodes  map[string]*fakeNode
-	locks  map[string]*fakeLease // the last one of each
+	locks  map[string]*fakeLease // The latest lease of each lock.
 	tokens uint64
 	links  map[route]dmutextest.Link
-	said   []string // what Run wanted of it, but for links
+	calls  []string // The operations on nodes, in order.
 	resets int
 }
 
@@ -33,9 +33,9 @@ type fakeNode struct {
 	incarnation int
 }
 
-func newFakeCluster(n int, broken string) *fakeCluster {
+func newFakeCluster(n int, defect string) *fakeCluster {
 	f := &fakeCluster{
-		names: names(n), ttl: time.Second, epoch: time.Now(), broken: broken,
+		names: names(n), ttl: time.Second, epoch: time.Now(), defect: defect,
 		nodes: make(map[string]*fakeNode), locks: make(map[string]*fakeLease), links: make(map[route]dmutextest.Link),
 	}
 	for _, name := range f.names {
@@ -62,14 +62,23 @@ func (f *fakeCluster) Start(_ context.Context, node string) error {
 	return f.change(node, "start", false)
 }
 
+func (f *fakeCluster) StartAll(ctx context.Context) error {
+	for _, node := range f.names {
+		if err := f.Start(ctx, node); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func (f *fakeCluster) change(node, how string, up bool) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	n := f.nodes[node]
 	if n.up != up || how == "stop" && n.stopped || how == "continue" && !n.stopped {
-		return fmt.Errorf("%s of %s, which runs: %v, stands still: %v", how, node, n.up, n.stopped)
+		return fmt.Errorf("%s of %s, which has running=%v and paused=%v", how, node, n.up, n.stopped)
 	}
-	f.said = append(f.said, how)
+	f.calls = append(f.calls, how)
 	switch how {
 	case "start":
 		n.up, n.since = true, f.Now()
@@ -77,7 +86,7 @@ func (f *fakeCluster) change(node, how string, up bool) error {
 		n.up, n.stopped = false, false
 		n.incarnation++
 		for _, l := range f.locks {
-			if l.node == node && f.broken == "a death frees" {
+			if l.node == node && f.defect == "a kill frees the lock" {
 				l.over = true
 			}
 		}
@@ -91,7 +100,7 @@ func (f *fakeCluster) Usage(_ context.Context, node string) (Usage, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	u := Usage{Bytes: 10 << 20, Goroutines: 40, Descriptors: 20}
-	if f.broken == "leak" {
+	if f.defect == "leak" {
 		u.Goroutines += int((f.Now() - f.nodes[node].since) / (100 * time.Millisecond))
 	}
 	return u, nil
@@ -106,9 +115,9 @@ func (f *fakeCluster) Acquire(ctx context.Context, node, lock string) (Lease, er
 		case !n.up:
 			f.mu.Unlock()
 			return nil, errors.New("down")
-		case f.broken == "stuck" && node == f.names[0], f.broken == "rare" && f.Now()/time.Second%4 > 0, n.stopped:
+		case f.defect == "stuck" && node == f.names[0], f.defect == "rare" && f.Now()/time.Second%4 > 0, n.stopped:
 		case l == nil || l.over || l.deadline <= f.Now():
-			if f.broken != "tokens" || f.tokens == 0 {
+			if f.defect != "tokens" || f.tokens == 0 {
 				f.tokens++
 			}
 			l = &fakeLease{
@@ -126,7 +135,7 @@ func (f *fakeCluster) Acquire(ctx context.Context, node, lock string) (Lease, er
 	}
 }
 
-// fakeLease is renewed whenever its worker looks at its deadline, while its node runs.
+// fakeLease is renewed whenever its worker reads the deadline, as long as its node is running.
 type fakeLease struct {
 	cluster     *fakeCluster
 	node        string
@@ -148,6 +157,7 @@ func (l *fakeLease) Deadline() time.Duration {
 }
 
 func (l *fakeLease) Lost() <-chan struct{} { return l.lost }
+func (l *fakeLease) Request() string       { return fmt.Sprint(l.token) }
 func (l *fakeLease) Token() uint64         { return l.token }
 
 func (l *fakeLease) Release() {
@@ -156,7 +166,7 @@ func (l *fakeLease) Release() {
 	l.over = true
 }
 
-// fakeLinks notes what is set.
+// fakeLinks records the state of each link.
 type fakeLinks struct{ *fakeCluster }
 
 func (f fakeLinks) Set(from, to string, l dmutextest.Link) {

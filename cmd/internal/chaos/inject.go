@@ -3,44 +3,41 @@ package chaos
 import (
 	"context"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
-// injector does to the target what the plan says. Each fault has a goroutine of its
-// own for as long as it lasts.
+// injector applies the faults of a plan to the target. Each fault runs in its own goroutine.
 type injector struct {
 	run  *run
 	base dmutextest.Link
-	wg   sync.WaitGroup
 
-	mu      sync.Mutex
-	weather *weather
-	alias   map[string]string            // the node that stands for one of the plan
-	hit     map[string]int               // faults on a node, until it has recovered
-	absent  map[string]bool              // nodes that are down, or stand still
-	links   map[route]map[*happened]bool // faults on a direction
-	done    []*happened
-	skipped int // kills and stops of a node that was still away
+	mu           sync.Mutex
+	connectivity *connectivity
+	alias        map[string]string             // Maps each node of the plan to the node that plays its part.
+	active       map[string]int                // The number of faults from which each node has not recovered.
+	down         map[string]bool               // The nodes that are stopped or paused.
+	links        map[route]map[*injection]bool // The active faults on each direction.
+	injected     []*injection
+	skipped      int // The number of faults that were skipped.
 }
 
 type route struct{ from, to string }
 
-// happened is a fault that was done, with the nodes that it hit.
-type happened struct {
+// injection is a fault that was injected, with the nodes that it actually hit.
+type injection struct {
 	Fault
 
-	begin, end time.Duration // since the begin of the plan; end is 0 while it lasts
+	begin, end time.Duration // Relative to the start of the plan. The end is zero until then.
 }
 
 func newInjector(r *run, base dmutextest.Link) *injector {
 	i := &injector{
-		run: r, base: base, alias: make(map[string]string), hit: make(map[string]int),
-		absent: make(map[string]bool), links: make(map[route]map[*happened]bool),
-		weather: newWeather(r.plan.Nodes, r.ttl, r.Settle, r.begun),
+		run: r, base: base, alias: make(map[string]string), active: make(map[string]int),
+		down: make(map[string]bool), links: make(map[route]map[*injection]bool),
+		connectivity: newConnectivity(r.plan.Nodes, r.TTL, r.TTL/2, r.start),
 	}
 	for _, n := range r.plan.Nodes {
 		i.alias[n] = n
@@ -48,238 +45,222 @@ func newInjector(r *run, base dmutextest.Link) *injector {
 	return i
 }
 
-// play does all faults of the plan, and returns once all are over.
-func (i *injector) play(ctx context.Context) error {
-	defer i.wg.Wait()
+// play injects all faults of the plan, and returns when all have ended or ctx is done.
+func (i *injector) play(ctx context.Context) {
+	var faults sync.WaitGroup
+	defer faults.Wait()
 	for n := range i.run.plan.Faults {
-		f := &i.run.plan.Faults[n]
-		if !i.sleepUntil(ctx, f.At) {
-			break
+		planned := &i.run.plan.Faults[n]
+		if !i.sleepUntil(ctx, planned.At) {
+			return
 		}
-		h, ok := i.resolve(f)
+		f, ok := i.resolve(planned)
 		if !ok {
-			i.run.note("skipped: %s: %s", h, skipReason)
+			i.run.logf("skipped %s: %s", f, skipReason)
 			continue
 		}
-		i.run.note("%s", h)
-		i.wg.Go(func() {
-			if err := i.suffer(ctx, h); err != nil {
-				i.run.cancel(fmt.Errorf("chaos: %s: %w", h, err))
+		i.run.locked(func() { i.run.narrator.injecting(&f.Fault) })
+		faults.Go(func() {
+			if err := i.inject(ctx, f); err != nil {
+				i.run.abort(fmt.Errorf("%s: %w", f, err))
 			}
 		})
 	}
 	i.sleepUntil(ctx, i.run.For)
-	i.wg.Wait()
-	return ctx.Err()
 }
 
 func (i *injector) sleepUntil(ctx context.Context, at time.Duration) bool {
-	return sleep(ctx, i.run.begun+at-i.run.target.Now())
+	return sleep(ctx, at-i.run.elapsed())
 }
 
-// sleep reports whether nothing has ended it early.
-func sleep(ctx context.Context, d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return ctx.Err() == nil
-	case <-ctx.Done():
-		return false
-	}
-}
+// skipReason explains why a planned fault was skipped.
+const skipReason = "the node was still down from an earlier fault"
 
-// skipReason is why a fault of the plan is not done.
-const skipReason = "a node that it was to hit was not back yet from an earlier one"
-
-// resolve says whom a fault of the plan hits, and books it. It reports false when it
-// is to be skipped, see skipReason.
-func (i *injector) resolve(f *Fault) (*happened, bool) {
-	wanted := i.wanted(f)
+// resolve decides which nodes a planned fault hits, and records the fault. It returns false if the
+// fault must be skipped.
+func (i *injector) resolve(planned *Fault) (*injection, bool) {
+	preferred := i.preferred(planned)
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	if wanted != "" {
-		i.swap(f.Nodes[0], wanted)
+	if preferred != "" {
+		i.swap(planned.Nodes[0], preferred)
 	}
-	h := &happened{Fault: *f, begin: i.run.target.Now() - i.run.begun}
-	h.Nodes = make([]string, 0, len(f.Nodes))
-	for _, n := range f.Nodes {
-		h.Nodes = append(h.Nodes, i.alias[n])
+	f := &injection{Fault: *planned, begin: i.run.elapsed()}
+	f.Nodes = make([]string, 0, len(planned.Nodes))
+	for _, n := range planned.Nodes {
+		f.Nodes = append(f.Nodes, i.alias[n])
 	}
 	if f.Kind.kills() || f.Kind == Stop || f.Kind == Freeze {
-		for _, n := range h.Nodes {
-			if i.absent[n] {
+		for _, n := range f.Nodes {
+			if i.down[n] {
 				i.skipped++
-				return h, false
+				return f, false
 			}
 		}
-		for _, n := range h.Nodes {
-			i.absent[n] = true
-			i.weather.down(n, i.run.target.Now())
+		for _, n := range f.Nodes {
+			i.down[n] = true
+			i.connectivity.down(n, i.run.target.Now())
 		}
 	}
-	for _, n := range h.Nodes {
-		i.hit[n]++
+	for _, n := range f.Nodes {
+		i.active[n]++
 	}
-	i.done = append(i.done, h)
-	return h, true
+	i.injected = append(i.injected, f)
+	return f, true
 }
 
-// wanted returns the node that a fault prefers, empty when there is none.
-func (i *injector) wanted(f *Fault) string {
+// preferred returns the node at which the fault aims, or an empty string if there is none.
+func (i *injector) preferred(f *Fault) (node string) {
 	switch f.Prefer {
-	case "holder":
-		if node, ok := i.run.holder(); ok {
-			return node
-		}
-	case "root":
-		if node, err := i.run.target.Root(i.run.locks[0]); err == nil {
-			return node
-		}
+	case preferHolder:
+		i.run.locked(func() { node = i.run.holder() })
+	case preferRoot:
+		node, _ = i.run.target.Root(i.run.locks[0]) // Without a root, the fault hits the planned node.
 	}
-	return ""
+	return node
 }
 
-// swap has a node stand for the planned one, and the other way round from here on,
-// when both are whole. So the rest of the plan keeps its promise of a majority.
-func (i *injector) swap(planned, wanted string) {
+// swap exchanges the parts of two nodes for the rest of the plan, provided that both are healthy.
+// Exchanging them preserves the plan's guarantee of a connected majority.
+func (i *injector) swap(planned, preferred string) {
 	now := i.alias[planned]
 	veteran := i.alias[i.run.plan.Veteran]
-	if now == wanted || now == veteran || wanted == veteran || i.hit[now] > 0 || i.hit[wanted] > 0 {
+	if now == preferred || now == veteran || preferred == veteran || i.active[now] > 0 || i.active[preferred] > 0 {
 		return
 	}
 	for p, a := range i.alias {
-		if a == wanted {
+		if a == preferred {
 			i.alias[p] = now
 		}
 	}
-	i.alias[planned] = wanted
+	i.alias[planned] = preferred
 }
 
-// suffer does one fault from its begin to its end, and waits until the nodes that it
-// hit have recovered. When ctx ends it leaves things as they are.
-func (i *injector) suffer(ctx context.Context, h *happened) error {
-	err := i.act(ctx, h)
+// inject applies a fault, and then waits until its nodes have recovered. If ctx is done first, the
+// fault may remain in effect.
+func (i *injector) inject(ctx context.Context, f *injection) error {
+	err := i.apply(ctx, f)
 	i.mu.Lock()
-	h.end = i.run.target.Now() - i.run.begun
+	f.end = i.run.elapsed()
 	i.mu.Unlock()
-	recovery := i.run.ttl / 10
-	if h.Kind.kills() {
-		recovery = i.run.ttl * 12 / 10
+	recovery := i.run.TTL / 10
+	if f.Kind.kills() {
+		recovery = i.run.TTL * 12 / 10
 	}
-	if err == nil && !i.run.calm() {
-		sleep(ctx, min(recovery, max(0, i.run.For-h.end)))
+	if err == nil && !i.run.healed() {
+		sleep(ctx, min(recovery, max(0, i.run.For-f.end)))
 	}
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	for _, n := range h.Nodes {
-		i.hit[n]--
+	for _, n := range f.Nodes {
+		i.active[n]--
 	}
 	return err
 }
 
-// act does one fault, and ends it.
-func (i *injector) act(ctx context.Context, h *happened) error {
+// apply starts a fault, waits for its duration, and ends it.
+func (i *injector) apply(ctx context.Context, f *injection) error {
 	t := i.run.target
-	switch h.Kind {
+	switch f.Kind {
 	case Kill, AllDown:
-		return i.outage(ctx, h, t.Kill)
+		return i.outage(ctx, f, t.Kill)
 	case Move:
-		return i.outage(ctx, h, func(node string) error {
+		return i.outage(ctx, f, func(node string) error {
 			if err := t.Kill(node); err != nil {
 				return err
 			}
 			return t.Move(node)
 		})
 	case Restart, Rolling:
-		return i.outage(ctx, h, func(node string) error { return t.Shutdown(ctx, node) })
+		return i.outage(ctx, f, func(node string) error { return t.Shutdown(ctx, node) })
 	case Stop, Freeze:
-		return i.pause(ctx, h)
+		return i.pause(ctx, f)
 	case Break:
 		for _, n := range i.run.plan.Nodes {
-			if n != h.Nodes[0] {
-				t.Faults().Break(h.Nodes[0], n)
+			if n != f.Nodes[0] {
+				t.Faults().Break(f.Nodes[0], n)
 			}
 		}
 		return nil
 	default:
-		i.relink(h, 1)
-		sleep(ctx, h.For)
-		i.relink(h, -1)
+		i.relink(f, true)
+		sleep(ctx, f.For)
+		i.relink(f, false)
 		return nil
 	}
 }
 
-// outage ends nodes, and starts them again.
-func (i *injector) outage(ctx context.Context, h *happened, end func(string) error) error {
-	for _, n := range h.Nodes {
+// outage stops nodes by calling end, and later restarts them.
+func (i *injector) outage(ctx context.Context, f *injection, end func(string) error) error {
+	for _, n := range f.Nodes {
 		if err := end(n); err != nil {
 			return err
 		}
 	}
-	if !sleep(ctx, h.For) {
+	if !sleep(ctx, f.For) {
 		return nil
 	}
-	for _, n := range h.Nodes {
+	for _, n := range f.Nodes {
 		if err := i.run.target.Start(ctx, n); err != nil {
 			return err
 		}
-		i.back(n, true)
+		i.markUp(n, true)
+		i.run.locked(func() { i.run.narrator.restarted(n) })
 	}
 	return nil
 }
 
-// pause stops nodes, and has them go on.
-func (i *injector) pause(ctx context.Context, h *happened) error {
-	for _, n := range h.Nodes {
+// pause pauses nodes and later resumes them.
+func (i *injector) pause(ctx context.Context, f *injection) error {
+	for _, n := range f.Nodes {
 		if err := i.run.target.Stop(n); err != nil {
 			return err
 		}
 	}
-	sleep(ctx, h.For)
-	for _, n := range h.Nodes {
+	sleep(ctx, f.For)
+	for _, n := range f.Nodes {
 		if err := i.run.target.Continue(n); err != nil {
 			return err
 		}
-		i.back(n, false)
+		i.markUp(n, false)
 	}
 	return nil
 }
 
-// back books that a node runs again.
-func (i *injector) back(node string, fresh bool) {
+// markUp records that a node is running again. A fresh node is still in its startup wait.
+func (i *injector) markUp(node string, fresh bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.absent[node] = false
-	i.weather.up(node, fresh, i.run.target.Now())
+	i.down[node] = false
+	i.connectivity.up(node, fresh, i.run.target.Now())
 }
 
-// relink begins (1) or ends (-1) what a fault does to the links.
-func (i *injector) relink(h *happened, change int) {
+// relink activates or deactivates the effect of a fault on the links.
+func (i *injector) relink(f *injection, on bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	now := i.run.target.Now()
-	h.linksOf(i.run.plan.Nodes, func(from, to string) {
+	f.linksOf(i.run.plan.Nodes, func(from, to string) {
 		way := route{from, to}
 		if i.links[way] == nil {
-			i.links[way] = make(map[*happened]bool)
+			i.links[way] = make(map[*injection]bool)
 		}
-		if change > 0 {
-			i.links[way][h] = true
+		if on {
+			i.links[way][f] = true
 		} else {
-			delete(i.links[way], h)
+			delete(i.links[way], f)
 		}
 		merged := i.merged(way)
-		i.weather.link(from, to, merged, now)
+		i.connectivity.link(from, to, merged, now)
 		i.run.target.Faults().Set(from, to, merged)
 	})
 }
 
-// merged is what the packets of one direction suffer from all faults together.
+// merged returns the combined effect of all active faults on one direction.
 func (i *injector) merged(way route) dmutextest.Link {
 	l := i.base
-	for h := range i.links[way] {
-		m := h.Link
+	for f := range i.links[way] {
+		m := f.Link
 		l.Delay += m.Delay
 		l.Jitter += m.Jitter
 		l.Loss = max(l.Loss, m.Loss)
@@ -290,20 +271,4 @@ func (i *injector) merged(way route) dmutextest.Link {
 		}
 	}
 	return l
-}
-
-// count returns how many faults of each kind were done.
-func (i *injector) count() map[Kind]int {
-	counts := make(map[Kind]int)
-	for _, h := range i.done {
-		counts[h.Kind]++
-	}
-	return counts
-}
-
-// spans lists the faults that were done, by their begin.
-func (i *injector) spans() []*happened {
-	spans := slices.Clone(i.done)
-	slices.SortStableFunc(spans, func(a, b *happened) int { return int(a.begin - b.begin) })
-	return spans
 }

@@ -25,8 +25,8 @@ func mustPlan(t *testing.T, o PlanOptions) *Plan {
 	return p
 }
 
-// TestPlanPromises checks, over seeds and sizes, what Plan and NewPlan say of themselves.
-func TestPlanPromises(t *testing.T) {
+// The documented properties of a plan must hold for all seeds and cluster sizes.
+func TestPlanKeepsAMajority(t *testing.T) {
 	for _, n := range []int{3, 4, 5, 7, 15} {
 		for seed := range uint64(40) {
 			o := PlanOptions{Nodes: names(n), For: 120 * time.Second, TTL: time.Second, Seed: seed}
@@ -52,13 +52,13 @@ func TestPlanPromises(t *testing.T) {
 	}
 }
 
-// checkPlan looks at each begin of a fault: who is out then?
+// checkPlan checks which nodes are impaired at the start of each fault.
 func checkPlan(t *testing.T, p *Plan) {
 	t.Helper()
 	for i := range p.Faults {
 		at := p.Faults[i].At
-		out := make(map[string]bool)
-		alone := 0
+		impaired := make(map[string]bool)
+		exclusive := 0
 		for j := range p.Faults {
 			f := &p.Faults[j]
 			if f.At < 0 || f.At+f.For > p.For || f.For < 0 || len(f.Nodes) == 0 || len(f.Nodes) > len(p.Nodes) {
@@ -71,14 +71,14 @@ func checkPlan(t *testing.T, p *Plan) {
 			if f.Kind.kills() {
 				end += p.TTL * 11 / 10
 				if i == j && f.At > p.For/2 && slices.Contains(f.Nodes, p.Veteran) {
-					t.Errorf("seed %d: %s at %v ends the veteran in the second half", p.Seed, f, f.At)
+					t.Errorf("seed %d: %s at %v stops the veteran in the second half", p.Seed, f, f.At)
 				}
 			}
 			if f.At > at || end <= at || f.Kind.harmless() {
 				continue
 			}
 			if f.Kind.takesMajority() {
-				alone++
+				exclusive++
 				continue
 			}
 			hit := f.Nodes
@@ -86,22 +86,22 @@ func checkPlan(t *testing.T, p *Plan) {
 				hit = hit[:1]
 			}
 			for _, n := range hit {
-				if out[n] {
-					t.Errorf("seed %d: at %v, %s hits a node that is not whole", p.Seed, at, f)
+				if impaired[n] {
+					t.Errorf("seed %d: at %v, %s hits a node that is already impaired", p.Seed, at, f)
 				}
-				out[n] = true
+				impaired[n] = true
 			}
 		}
 		switch {
-		case alone > 1 || alone == 1 && len(out) > 0:
+		case exclusive > 1 || exclusive == 1 && len(impaired) > 0:
 			t.Errorf("seed %d: at %v, a fault that takes the majority is not alone", p.Seed, at)
-		case len(out) > (len(p.Nodes)-1)/2:
-			t.Errorf("seed %d: at %v, %d of %d nodes are out", p.Seed, at, len(out), len(p.Nodes))
+		case len(impaired) > (len(p.Nodes)-1)/2:
+			t.Errorf("seed %d: at %v, %d of %d nodes are impaired", p.Seed, at, len(impaired), len(p.Nodes))
 		}
 	}
 }
 
-func TestPlanOfSomeKinds(t *testing.T) {
+func TestPlanUsesOnlySelectedKinds(t *testing.T) {
 	kinds, err := ParseKinds("kill, stop,kill")
 	if err != nil || !slices.Equal(kinds, []Kind{Kill, Stop}) {
 		t.Fatalf("ParseKinds: %v, %v", kinds, err)
@@ -116,18 +116,18 @@ func TestPlanOfSomeKinds(t *testing.T) {
 		t.Errorf("%d faults in a minute, want more", len(p.Faults))
 	}
 	if _, err := ParseKinds("kill,flod"); err == nil {
-		t.Error("an unknown kind was taken")
+		t.Error("an unknown kind was accepted")
 	}
 }
 
-func TestPlanRefuses(t *testing.T) {
+func TestPlanRejectsInvalidOptions(t *testing.T) {
 	good := PlanOptions{Nodes: names(3), For: time.Minute, TTL: time.Second}
 	for name, spoil := range map[string]func(*PlanOptions){
 		"too few nodes":  func(o *PlanOptions) { o.Nodes = names(2) },
 		"too many nodes": func(o *PlanOptions) { o.Nodes = names(MaxNodes + 1) },
 		"too short":      func(o *PlanOptions) { o.For = 7 * time.Second },
 		"too long":       func(o *PlanOptions) { o.For = 1000 * time.Hour },
-		"no T":           func(o *PlanOptions) { o.TTL = 0 },
+		"no TTL":         func(o *PlanOptions) { o.TTL = 0 },
 		"no kinds":       func(o *PlanOptions) { o.Kinds = []Kind{} },
 	} {
 		o := good

@@ -13,30 +13,30 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
-// sampleReport is a small run.
+// sampleReport returns the report of a small run.
 func sampleReport() *Report {
 	r := &Report{
 		Version: 1, OK: true, Failures: []string{}, Seed: 42, Nodes: 3, TTL: time.Second, For: 10 * time.Second, Workers: 3, Locks: 2,
 		Faults: map[Kind]int{Kill: 1, Cut: 1, Break: 1}, Total: 3,
-		Counts:       Counts{Acquisitions: 3, Handovers: 2, Tokens: 3},
-		Availability: Availability{Seconds: 10, Fair: 8, Served: 8, Acquired: 7, Ratio: 1, Without: []int{}},
+		Counts:       Counts{Acquisitions: 3, Handoffs: 2, Tokens: 3},
+		Availability: Availability{Seconds: 10, Quorate: 8, Served: 8, Acquired: 7, Ratio: 1, Without: []int{}},
 		Healing:      Healing{LongestMS: 12.5, BoundMS: 9100, Stuck: []string{}},
 		Leaks:        Leaks{Node: "a<b", Seconds: 5, Old: Usage{20 << 20, 40, 20}, Fresh: Usage{18 << 20, 39, 20}},
-		Troubles:     map[string]int{"down": 2},
-		picture:      newPicture([]string{"a<b", "n2", "n3"}, []string{"one", "two"}, time.Hour, 10*time.Second),
-		spans: []*happened{
+		Errors:       map[string]int{"down": 2},
+		timeline:     newTimeline([]string{"a<b", "n2", "n3"}, []string{"one", "two"}, time.Hour, 10*time.Second),
+		injected: []*injection{
 			{Fault: Fault{Kind: Kill, For: time.Second, Nodes: []string{"n2"}}, begin: time.Second, end: 2 * time.Second},
 			{Fault: Fault{Kind: Cut, For: 3 * time.Second, Nodes: []string{"a<b", "n3"}}, begin: 4 * time.Second, end: 7 * time.Second},
 			{Fault: Fault{Kind: Break, Nodes: []string{"n2"}}, begin: 8 * time.Second, end: 8 * time.Second},
 		},
 	}
-	r.picture.hold("a<b", "one", time.Hour+time.Second, time.Hour+2*time.Second)
-	r.picture.hold("n3", "two", time.Hour+9*time.Second, time.Hour+time.Minute) // beyond the plan
-	r.picture.hold("n3", "two", time.Hour-time.Second, time.Hour-1)             // before it
+	r.timeline.record("a<b", "one", time.Hour+time.Second, time.Hour+2*time.Second)
+	r.timeline.record("n3", "two", time.Hour+9*time.Second, time.Hour+time.Minute) // beyond the plan
+	r.timeline.record("n3", "two", time.Hour-time.Second, time.Hour-1)             // before it
 	return r
 }
 
-// golden compares with a file of testdata; with UPDATE_GOLDEN set it writes it.
+// golden compares got with a file in testdata. If UPDATE_GOLDEN is set, it writes the file first.
 func golden(t *testing.T, name, got string) {
 	t.Helper()
 	path := filepath.Join("testdata", name)
@@ -69,21 +69,20 @@ func TestReportGolden(t *testing.T) {
 	golden(t, "report.svg", b.String())
 }
 
-// TestSkippedFaultsSayWhy has a fault of a node that is still away from an earlier one.
-func TestSkippedFaultsSayWhy(t *testing.T) {
+// A fault is skipped if its node is still down from an earlier fault.
+func TestSkippedFaultIsExplained(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var notes []string
+		var lines []string
 		plan := &Plan{Nodes: names(3), Veteran: "n03", Faults: []Fault{{Kind: Kill, Nodes: []string{"n01"}}}}
-		o := Options{For: time.Second, Note: func(_ time.Duration, text string) { notes = append(notes, text) }}
+		o := Options{For: time.Second, TTL: time.Second, Log: func(_ time.Duration, text string) { lines = append(lines, text) }}
 		f := newFakeCluster(3, "")
-		r := &run{Options: o, target: f, plan: plan, ttl: time.Second, begun: f.Now()}
+		r := newRun(f, o, plan, nil)
+		r.start = f.Now()
 		i := newInjector(r, dmutextest.Link{})
-		i.absent["n01"] = true
-		if err := i.play(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		if want := "skipped: kill n01: " + skipReason; i.skipped != 1 || !slices.Equal(notes, []string{want}) {
-			t.Errorf("%d skipped, told %q; want 1 and %q", i.skipped, notes, want)
+		i.down["n01"] = true
+		i.play(t.Context())
+		if want := "skipped kill n01: " + skipReason; i.skipped != 1 || !slices.Equal(lines, []string{want}) {
+			t.Errorf("%d skipped, logged %q; want 1 and %q", i.skipped, lines, want)
 		}
 	})
 	r := sampleReport()
@@ -93,11 +92,11 @@ func TestSkippedFaultsSayWhy(t *testing.T) {
 	}
 }
 
-func TestLeakRule(t *testing.T) {
+func TestLeakLimits(t *testing.T) {
 	for _, tc := range []struct {
 		name string
 		old  Usage
-		says string
+		want string
 	}{
 		{"a little more", Usage{60 << 20, 78, 49}, ""},
 		{"goroutines", Usage{18 << 20, 80, 20}, "goroutines"},
@@ -106,10 +105,10 @@ func TestLeakRule(t *testing.T) {
 	} {
 		r := sampleReport()
 		r.Leaks.Old = tc.old
-		r.checkLeaks()
+		r.compareUsage()
 		got := strings.Join(r.Failures, "; ")
-		if r.OK != (tc.says == "") || !strings.Contains(got, tc.says) {
-			t.Errorf("%s: the failures are %q, want %q", tc.name, got, tc.says)
+		if r.OK != (tc.want == "") || !strings.Contains(got, tc.want) {
+			t.Errorf("%s: the failures are %q, want %q", tc.name, got, tc.want)
 		}
 	}
 }

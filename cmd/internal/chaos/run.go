@@ -1,6 +1,7 @@
 package chaos
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,133 +16,128 @@ import (
 // Defaults and limits of Options.
 const (
 	DefaultLocks   = 3
-	DefaultWorkers = 2 // at each node
+	DefaultWorkers = 2
 	MaxWorkers     = 64
 	MaxLocks       = 1000
 )
 
-// ErrInterrupted says that the context ended before the run did.
-var ErrInterrupted = errors.New("chaos: interrupted: there is no verdict")
+// ErrInterrupted means that the context was canceled before the run finished.
+var ErrInterrupted = errors.New("interrupted before a verdict was reached")
 
-// Options say what [Run] does.
+// Options configures [Run].
 type Options struct {
-	For     time.Duration // of the faults, at least 8 TTL; healing and the end come on top
-	TTL     time.Duration // T of the cluster
-	Seed    uint64        // decides the plan and what workers draw
-	Kinds   []Kind        // of faults; nil: all
-	Workers int           // at each node; 0: DefaultWorkers
-	Locks   int           // that they fight for; 0: DefaultLocks
-	RTT     time.Duration // between all nodes, all the time; at most TTL/20
-	// Kept adds a lock that one worker at a time takes again and again, and the others now and then, so
-	// that nodes keep it between their callers. The target's leases must then be [RequestLease]s.
-	Kept bool
-	// Settle is for how long a node must have run without its quarantine, and two
-	// have reached each other, before they count as part of a connected majority. 0:
-	// TTL/2. Negative: not at all. The protocol promises a lock within 2.5 TTL.
-	Settle time.Duration
-	// Note, when it is not nil, is told in one line each what happens, at a time since
-	// the begin of the plan. It is called by one goroutine at a time.
-	Note func(at time.Duration, text string)
+	// For is the length of the fault phase. It must be at least 8 lease TTLs.
+	For time.Duration
+	// TTL is the lease TTL of the cluster.
+	TTL time.Duration
+	// Seed determines the plan and the random choices of the workers.
+	Seed uint64
+	// Kinds lists the kinds of faults to inject. Nil selects all kinds.
+	Kinds []Kind
+	// Workers is the number of workers on each node. Zero selects DefaultWorkers.
+	Workers int
+	// Locks is the number of locks for which the workers compete. Zero selects DefaultLocks.
+	Locks int
+	// RTT is a constant round-trip time between all nodes. It must be at most TTL/20.
+	RTT time.Duration
+	// Cached adds a lock that one worker at a time acquires constantly and the others rarely, so that
+	// nodes cache it.
+	Cached bool
+	// Log receives one line for each event, with the time since the start of the fault phase. Calls
+	// never overlap. It may be nil.
+	Log func(at time.Duration, text string)
 }
 
-// Validate reports what is wrong with the workers, locks and the round trip; what
-// concerns the plan, NewPlan does.
-func (o *Options) Validate() error { return o.complete().check() }
-
-// complete returns o with its defaults.
-func (o *Options) complete() *Options {
-	c := *o
-	o = &c
-	if o.Workers == 0 {
-		o.Workers = DefaultWorkers
-	}
-	if o.Locks == 0 {
-		o.Locks = DefaultLocks
-	}
-	if o.Settle == 0 {
-		o.Settle = o.TTL / 2
-	}
-	o.Settle = max(0, o.Settle)
-	return o
-}
-
-func (o *Options) check() error {
+// Validate checks the workload and the round-trip time. [NewPlan] checks the other options.
+func (o *Options) Validate() error {
 	var errs []error
-	if o.Workers < 1 || o.Workers > MaxWorkers {
-		errs = append(errs, fmt.Errorf("chaos: %d workers at each node: choose 1 to %d", o.Workers, MaxWorkers))
+	if o.Workers < 0 || o.Workers > MaxWorkers {
+		errs = append(errs, fmt.Errorf("%d workers per node are not supported: choose 1 to %d", o.Workers, MaxWorkers))
 	}
-	if o.Locks < 1 || o.Locks > MaxLocks {
-		errs = append(errs, fmt.Errorf("chaos: %d locks: choose 1 to %d", o.Locks, MaxLocks))
+	if o.Locks < 0 || o.Locks > MaxLocks {
+		errs = append(errs, fmt.Errorf("%d locks are not supported: choose 1 to %d", o.Locks, MaxLocks))
 	}
 	if o.RTT < 0 || o.RTT > o.TTL/20 {
-		errs = append(errs, fmt.Errorf("chaos: a round trip of %v does not go with leases of %v: choose at most %v", o.RTT, o.TTL, o.TTL/20))
+		errs = append(errs, fmt.Errorf("a round trip of %v does not suit a lease TTL of %v: choose 0 to %v", o.RTT, o.TTL, o.TTL/20))
 	}
 	return errors.Join(errs...)
 }
 
-// run is one run. What mu guards is the judges' and the books'.
-type run struct {
-	Options
-
-	target  Target
-	plan    *Plan
-	ttl     time.Duration
-	locks   []string
-	workers []*worker
-	begun   time.Duration // when the plan began
-	healed  atomic.Int64  // when all was healed, 0 before
-	reused  atomic.Uint64 // holds of keptLock by the request of the hold before
-	cancel  context.CancelCauseFunc
-
-	mu       sync.Mutex
-	judges   map[string]*Judge
-	services *services
-	picture  *picture
-	troubles map[string]int // what workers were told instead of a lock
-	meetings []string       // the first overlaps
-}
-
-// Run hurts the target as the options say while workers fight for its locks, and
-// reports what it saw. It starts all nodes, which must not run, and leaves them
-// running when it returns a report. It blocks for Options.For and some TTL more. The
-// report's Err is the verdict; Run's own error says that there is none: the options
-// were wrong, the target could not do what it was told, or ErrInterrupted.
+// Run starts the target's nodes, injects random faults while workers compete for locks, and checks
+// the outcome. It blocks for Options.For plus several lease TTLs, and leaves the nodes running.
+//
+// The verdict is [Report.Err]. An error from Run means that there is no verdict: the options are
+// invalid, the target failed to carry out a fault, or the run was interrupted ([ErrInterrupted]).
 func Run(ctx context.Context, target Target, o Options) (*Report, error) {
-	o = *o.complete()
-	if err := o.check(); err != nil {
+	if err := o.Validate(); err != nil {
 		return nil, err
 	}
 	plan, err := NewPlan(PlanOptions{Nodes: target.Nodes(), For: o.For, TTL: o.TTL, Seed: o.Seed, Kinds: o.Kinds})
 	if err != nil {
 		return nil, err
 	}
-	running, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	report, err := newRun(target, o, plan, cancel).conduct(running)
-	switch {
-	case err == nil:
-		return report, nil
-	case ctx.Err() != nil:
-		return nil, ErrInterrupted
-	case running.Err() != nil:
-		return nil, context.Cause(running)
-	}
-	return nil, err
-}
-
-func newRun(target Target, o Options, plan *Plan, cancel context.CancelCauseFunc) *run {
-	r := &run{
-		Options: o, target: target, plan: plan, ttl: o.TTL, cancel: cancel,
-		judges: make(map[string]*Judge), troubles: make(map[string]int),
+	o.Workers, o.Locks = cmp.Or(o.Workers, DefaultWorkers), cmp.Or(o.Locks, DefaultLocks)
+	var locks []string
+	if o.Cached {
+		locks = append(locks, cachedLock) // It comes first, so that faults aim at its holder.
 	}
 	for i := range o.Locks {
-		r.locks = append(r.locks, fmt.Sprintf("chaos-%d", i+1))
+		locks = append(locks, fmt.Sprintf("chaos-%d", i+1))
 	}
-	if o.Kept {
-		r.locks = append([]string{keptLock}, r.locks...) // first: faults aim at its holder
+	r := newRun(target, o, plan, locks)
+	report, err := r.execute(ctx)
+	if err != nil {
+		return nil, err
 	}
-	for _, lock := range r.locks {
-		r.judges[lock] = NewJudge(func(h Hold) { r.over(lock, h) })
+	r.checkAvailability(report)
+	if r.checkLeaks(ctx, report); ctx.Err() != nil {
+		return nil, ErrInterrupted
+	}
+	return report, nil
+}
+
+// run is the state of one run.
+type run struct {
+	Options
+
+	target   Target
+	plan     *Plan
+	locks    []string
+	workers  []*worker
+	injector *injector
+	// pace is the length of every lease in the fault phase. If it is zero, the lengths are random
+	// and workers sometimes cancel their calls.
+	pace time.Duration
+
+	start    time.Duration // When the fault phase starts.
+	healedAt atomic.Int64  // When the fault phase ended, or zero.
+	reused   atomic.Uint64 // The number of leases of cachedLock that needed no new request.
+	abort    context.CancelCauseFunc
+
+	mu           sync.Mutex // Guards the fields below.
+	narrator     narrator
+	checkers     map[string]*checker // By lock name.
+	service      *service
+	timeline     *timeline
+	errors       map[string]int // The errors that Acquire returned, counted by their text.
+	firstOverlap string
+}
+
+// newRun prepares a run. Faults that aim at a holder or a root use the first of the locks.
+func newRun(target Target, o Options, plan *Plan, locks []string) *run {
+	if o.Log == nil {
+		o.Log = func(time.Duration, string) {}
+	}
+	r := &run{
+		Options: o, target: target, plan: plan, locks: locks,
+		checkers: make(map[string]*checker), errors: make(map[string]int),
+	}
+	r.narrator = faultLog{r}
+	for _, lock := range locks {
+		r.checkers[lock] = &checker{onEnd: func(in interval) {
+			r.service.record(in.entered, in.ended)
+			r.timeline.record(r.workers[in.worker].node, lock, in.entered, in.ended)
+		}}
 	}
 	for range o.Workers {
 		for _, node := range plan.Nodes {
@@ -152,327 +148,209 @@ func newRun(target Target, o Options, plan *Plan, cancel context.CancelCauseFunc
 	return r
 }
 
-// conduct is the run from the first start to the report.
-func (r *run) conduct(ctx context.Context) (*Report, error) {
-	faults := r.target.Faults()
-	base := dmutextest.Link{Delay: r.RTT / 2}
-	faults.SetAll(func(_, _ string) dmutextest.Link { return base })
-	for _, node := range r.plan.Nodes {
-		if err := r.target.Start(ctx, node); err != nil {
-			return nil, fmt.Errorf("chaos: start %s: %w", node, err)
-		}
+// execute carries out the plan, and returns a report of the safety and recovery checks.
+func (r *run) execute(parent context.Context) (*Report, error) {
+	ctx, abort := context.WithCancelCause(parent)
+	defer abort(nil)
+	r.abort = abort
+	var healing Healing
+	if err := r.startCluster(ctx); err != nil {
+		abort(err)
+	} else {
+		healing = r.runWorkload(ctx)
 	}
-	r.begun = r.target.Now() + r.ttl*6/5 // their quarantine
-	r.services, r.picture = newServices(r.begun), newPicture(r.plan.Nodes, r.locks, r.begun, r.For)
-	injector := newInjector(r, base)
-	var working sync.WaitGroup
-	work, stop := context.WithCancel(ctx)
-	defer working.Wait()
+	switch {
+	case parent.Err() != nil:
+		return nil, ErrInterrupted
+	case ctx.Err() != nil:
+		return nil, context.Cause(ctx)
+	}
+	return r.report(healing), nil
+}
+
+// startCluster starts all nodes. The fault phase starts when their startup wait has ended.
+func (r *run) startCluster(ctx context.Context) error {
+	base := dmutextest.Link{Delay: r.RTT / 2}
+	if r.RTT > 0 {
+		r.target.Faults().SetAll(func(_, _ string) dmutextest.Link { return base })
+	}
+	if err := r.target.StartAll(ctx); err != nil {
+		return fmt.Errorf("start the cluster: %w", err)
+	}
+	r.start = r.target.Now() + r.TTL*6/5
+	r.service, r.timeline = newService(r.start), newTimeline(r.plan.Nodes, r.locks, r.start, r.For)
+	r.injector = newInjector(r, base)
+	return nil
+}
+
+// runWorkload runs the workers during the fault phase and until the cluster has recovered.
+func (r *run) runWorkload(ctx context.Context) Healing {
+	var workers sync.WaitGroup
+	defer workers.Wait()
+	ctx, stop := context.WithCancel(ctx)
 	defer stop()
 	for _, w := range r.workers {
-		working.Go(func() { w.work(work) })
+		workers.Go(func() { w.work(ctx) })
 	}
-	if err := injector.play(ctx); err != nil {
-		return nil, err
+	if r.injector.play(ctx); ctx.Err() != nil {
+		return Healing{}
 	}
-	heal := r.heal(ctx)
-	stop()
-	working.Wait()
-	if ctx.Err() != nil {
-		return nil, ctx.Err()
-	}
-	injector.weather.advance(r.begun + r.For)
-	report := r.report(injector, heal)
-	return report, r.measure(ctx, report)
+	return r.awaitRecovery(ctx)
 }
 
-// heal waits until each worker has had a lock since all is healed.
-func (r *run) heal(ctx context.Context) Healing {
-	r.healed.Store(int64(r.target.Now()))
+// awaitRecovery waits until every worker has acquired a lock since the end of the faults, or until
+// the time allowed for that has passed.
+func (r *run) awaitRecovery(ctx context.Context) Healing {
+	healedAt := r.target.Now()
+	r.healedAt.Store(int64(healedAt))
 	perLock := time.Duration(len(r.workers)/r.Locks + 1)
-	bound := 9*r.ttl + perLock*(r.ttl/50+4*r.RTT)
-	h := Healing{BoundMS: ms(bound)}
-	r.note("all healed: each of %d workers has to get a lock within %.1f s", len(r.workers), bound.Seconds())
-	tick := time.NewTicker(r.ttl / 32)
-	defer tick.Stop()
-	for ctx.Err() == nil {
-		h.LongestMS, h.Stuck = r.served()
-		if len(h.Stuck) == 0 || r.target.Now() > time.Duration(r.healed.Load())+bound {
-			break
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+	bound := 9*r.TTL + perLock*(r.TTL/50+4*r.RTT)
+	r.logf("The faults are over. Each of the %d workers must acquire a lock within %.1f s.", len(r.workers), bound.Seconds())
+	for {
+		longest, stuck := r.recoveryProgress()
+		if len(stuck) == 0 || r.target.Now() > healedAt+bound || !sleep(ctx, r.TTL/32) {
+			return Healing{LongestMS: milliseconds(longest), BoundMS: milliseconds(bound), Stuck: stuck}
 		}
 	}
-	return h
 }
 
-// served returns the longest wait since all was healed, and who still waits.
-func (r *run) served() (longestMS float64, stuck []string) {
+// recoveryProgress returns the longest wait since the faults ended, and the workers that still wait.
+func (r *run) recoveryProgress() (longest time.Duration, stuck []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	stuck = []string{} // not null in JSON
-	var longest time.Duration
+	stuck = []string{} // An empty list must not become null in JSON.
 	for _, w := range r.workers {
-		longest = max(longest, w.longest)
-		if w.longest == 0 {
-			stuck = append(stuck, fmt.Sprintf("worker %d at %s", w.number, w.node))
+		longest = max(longest, w.recovery)
+		if w.recovery == 0 {
+			stuck = append(stuck, fmt.Sprintf("worker %d on %s", w.number, w.node))
 		}
 	}
-	return ms(longest), stuck
+	return longest, stuck
 }
 
-// calm reports whether all is healed.
-func (r *run) calm() bool { return r.healed.Load() != 0 }
+// healed reports whether the fault phase has ended.
+func (r *run) healed() bool { return r.healedAt.Load() != 0 }
 
-func (r *run) note(format string, args ...any) {
-	if r.Note != nil {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.Note(r.target.Now()-r.begun, fmt.Sprintf(format, args...))
-	}
+// elapsed returns the time since the start of the fault phase. It is negative before that.
+func (r *run) elapsed() time.Duration { return r.target.Now() - r.start }
+
+// enter reports a new lease to the checker. The worker called Acquire at the time called. If the
+// checker rejects the report, enter aborts the run and returns false.
+func (r *run) enter(w *worker, lock string, called time.Duration, in interval) bool {
+	return r.check(w, lock, func(c *checker) error {
+		in.entered = r.target.Now()
+		if r.healed() && w.recovery == 0 {
+			w.recovery = max(1, in.acquired-max(called, time.Duration(r.healedAt.Load())))
+		}
+		return c.enter(in)
+	})
 }
 
-// enter tells the judge. It reports false when the judge cannot take it.
-func (r *run) enter(w *worker, lock string, h Hold) bool {
+// renew reports the current deadline of the worker's lease to the checker.
+func (r *run) renew(w *worker, lock string, deadline time.Duration) {
+	r.check(w, lock, func(c *checker) error {
+		c.renew(w.number, w.seq, deadline)
+		return nil
+	})
+}
+
+// token reports the fencing token of the worker's lease to the checker.
+func (r *run) token(w *worker, lock string, token uint64) {
+	r.check(w, lock, func(c *checker) error {
+		c.token(w.number, w.seq, token)
+		r.narrator.holding(w.node, token)
+		return nil
+	})
+}
+
+// leave reports to the checker that the worker is about to release its lease.
+func (r *run) leave(w *worker, lock string, lease Lease) {
+	r.check(w, lock, func(c *checker) error {
+		// Read the deadline before the clock. A renewal that arrives later cannot have covered a
+		// moment at which another worker was already admitted.
+		return c.leave(w.number, w.seq, lease.Deadline(), r.target.Now())
+	})
+}
+
+// check calls update with the lock's checker, and logs any overlap that results. If update fails,
+// check aborts the run and returns false.
+func (r *run) check(w *worker, lock string, update func(*checker) error) bool {
+	const maxLogged = 10
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	h.Entered = r.target.Now()
-	var err error
-	if r.judged(w, lock, func(j *Judge) { err = j.Enter(h) }); err != nil {
-		r.cancel(fmt.Errorf("chaos: no verdict: %w", err))
+	c := r.checkers[lock]
+	before := c.counts.Overlaps
+	if err := update(c); err != nil {
+		r.abort(fmt.Errorf("no verdict: %w", err))
 		return false
 	}
-	w.had = h.Had
-	if healed := time.Duration(r.healed.Load()); healed != 0 && w.longest == 0 {
-		w.longest = max(1, h.Had-max(h.Call, healed))
+	if c.counts.Overlaps > before && before < maxLogged {
+		at := r.elapsed()
+		text := fmt.Sprintf("at %.3f s, worker %d on %s held %s while another worker held it", at.Seconds(), w.number, w.node, lock)
+		r.firstOverlap = cmp.Or(r.firstOverlap, text)
+		r.Log(at, "OVERLAP: "+text)
 	}
 	return true
 }
 
-func (r *run) renew(w *worker, lock string, deadline time.Duration) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.judged(w, lock, func(j *Judge) { j.Renew(w.number, w.seq, deadline) })
-}
-
-func (r *run) token(w *worker, lock string, token uint64) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.judges[lock].Token(w.number, w.seq, token)
-}
-
-func (r *run) leave(w *worker, lock string, lease Lease) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.judged(w, lock, func(j *Judge) {
-		// The deadline first: what comes later cannot have let anybody in by now.
-		if err := j.Leave(w.number, w.seq, lease.Deadline(), r.target.Now()); err != nil {
-			r.cancel(fmt.Errorf("chaos: no verdict: %w", err))
-		}
-	})
-}
-
-func (r *run) judged(w *worker, lock string, tell func(*Judge)) {
-	j := r.judges[lock]
-	before := j.Counts().Overlaps
-	tell(j)
-	if j.Counts().Overlaps > before {
-		r.met(lock, w)
-	}
-}
-
-// met keeps the first overlaps in words.
-func (r *run) met(lock string, w *worker) {
-	const most = 10
-	if len(r.meetings) >= most {
-		return
-	}
-	at := r.target.Now() - r.begun
-	text := fmt.Sprintf("at %.3f s worker %d at %s had %s while another had it", at.Seconds(), w.number, w.node, lock)
-	r.meetings = append(r.meetings, text)
-	if r.Note != nil {
-		r.Note(at, "OVERLAP: "+text)
-	}
-}
-
-// over keeps the books on a hold that is over.
-func (r *run) over(lock string, h Hold) {
-	r.services.held(h.Entered, h.Over)
-	r.picture.hold(r.workers[h.Process].node, lock, h.Entered, h.Over)
-}
-
-// troubled counts what a worker was told instead of a lock.
-func (r *run) troubled(err error) {
-	const most, length = 20, 160
+// countError counts an error that Acquire returned.
+func (r *run) countError(err error) {
+	const maxKinds, maxLength = 20, 160
 	text := err.Error()
-	text = text[:min(len(text), length)]
+	text = text[:min(len(text), maxLength)]
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if _, known := r.troubles[text]; !known && len(r.troubles) >= most {
-		text = "others"
+	if _, known := r.errors[text]; !known && len(r.errors) >= maxKinds {
+		text = "other errors"
 	}
-	r.troubles[text]++
+	r.errors[text]++
 }
 
-// holder returns a node at which a lock is held.
-func (r *run) holder() (string, bool) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
+// holder returns a node on which a lock is held, or an empty string if all locks are free. The
+// caller must hold r.mu.
+func (r *run) holder() string {
 	for _, lock := range r.locks {
-		for _, number := range r.judges[lock].Holders() {
-			return r.workers[number].node, true
+		if current := r.checkers[lock].current; len(current) > 0 {
+			return r.workers[current[0].worker].node
 		}
 	}
-	return "", false
+	return ""
 }
 
-// worker wants one lock after the other at one node, again and again.
-type worker struct {
-	run     *run
-	number  int
-	node    string
-	rand    *rand.Rand
-	seq     uint64
-	visitAt time.Duration // when it next wants keptLock
-	request string        // of its last hold
-
-	// Guarded by the run's mutex.
-	had     time.Duration // when it last got a lock
-	longest time.Duration // its longest wait from the healing on
+// locked calls f while it holds r.mu.
+func (r *run) locked(f func()) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	f()
 }
 
-// work goes on until ctx ends.
-func (w *worker) work(ctx context.Context) {
-	for ctx.Err() == nil {
-		lock := w.nextLock()
-		call := w.run.target.Now()
-		lease, err := w.acquire(ctx, lock)
-		switch {
-		case err == nil:
-			w.countReuse(lock, lease)
-			w.hold(ctx, lock, call, lease)
-			w.pause(ctx, 0, w.run.ttl/32)
-		case ctx.Err() == nil:
-			w.run.troubled(err)
-			w.pause(ctx, w.run.ttl/64, w.run.ttl/8)
-		}
-	}
+// logf logs one line. The caller must not hold r.mu.
+func (r *run) logf(format string, args ...any) {
+	r.locked(func() { r.Log(r.elapsed(), fmt.Sprintf(format, args...)) })
 }
 
-// keptLock is the lock of Options.Kept.
-const keptLock = "chaos-kept"
-
-// nextLock draws a lock. Nodes take turns of 8 T with keptLock, and one of the others visits it about each 4 T.
-// Only their first workers do: a second one could get it by a local hand-over, which would count as kept.
-func (w *worker) nextLock() string {
-	r, nodes := w.run, time.Duration(len(w.run.plan.Nodes))
-	now := r.target.Now()
-	if r.Kept && w.number < len(r.plan.Nodes) && (int(now/(8*r.ttl)%nodes) == w.number || now >= w.visitAt) {
-		w.visitAt = now + w.between(0, 8*r.ttl*nodes)
-		return keptLock
-	}
-	return r.locks[len(r.locks)-r.Locks+w.rand.IntN(r.Locks)]
+// narrator turns the events of a run into lines of its log. It is called with run.mu held.
+type narrator interface {
+	// injecting is called just before a fault is injected.
+	injecting(f *Fault)
+	// restarted is called when a node responds again after a fault had stopped it.
+	restarted(node string)
+	// holding is called when a worker on the node holds a lock and has received its token.
+	holding(node string, token uint64)
 }
 
-func (w *worker) countReuse(lock string, lease Lease) {
-	if l, ok := lease.(RequestLease); ok && lock == keptLock {
-		if l.Request() == w.request {
-			w.run.reused.Add(1)
-		}
-		w.request = l.Request()
-	}
-}
+// faultLog is the narrator of [Run]. It logs only the faults, because there are too many leases.
+type faultLog struct{ run *run }
 
-// acquire waits for the lock, and now and then gives up early: what was asked for
-// and is not wanted any longer must not stay.
-func (w *worker) acquire(ctx context.Context, lock string) (Lease, error) {
-	if w.run.calm() || w.rand.IntN(10) > 0 {
-		return w.run.target.Acquire(ctx, w.node, lock)
-	}
-	ctx, cancel := context.WithTimeoutCause(ctx, w.between(w.run.ttl/50, w.run.ttl), errImpatient)
-	defer cancel()
-	lease, err := w.run.target.Acquire(ctx, w.node, lock)
-	if err != nil && errors.Is(context.Cause(ctx), errImpatient) {
-		err = errImpatient
-	}
-	return lease, err
-}
+func (l faultLog) injecting(f *Fault)   { l.run.Log(l.run.elapsed(), f.String()) }
+func (faultLog) restarted(string)       {}
+func (faultLog) holding(string, uint64) {}
 
-// errImpatient says that a worker gave up by itself.
-var errImpatient = errors.New("gave up waiting")
-
-// hold is one time inside the lock. The judge is told inside the hold of the enter
-// and of the leave.
-func (w *worker) hold(ctx context.Context, lock string, call time.Duration, lease Lease) {
-	defer lease.Release()
-	now := w.run.target.Now
-	w.seq++
-	h := Hold{Process: w.number, Seq: w.seq, Call: call, Had: now(), Deadline: lease.Deadline()}
-	if h.Had >= w.end(lease) || !w.run.enter(w, lock, h) {
-		return
-	}
-	defer func() { w.run.leave(w, lock, lease) }()
-	until := h.Had + w.workTime()
-	patience := until + w.run.ttl/8 // for the token
-	told := uint64(0)
-	for {
-		if token := lease.Token(); token != told {
-			w.run.token(w, lock, token)
-			told = token
-		}
-		at := now()
-		if at >= w.end(lease) || at >= until && (told != 0 || at >= patience) || ctx.Err() != nil {
-			return
-		}
-		w.run.renew(w, lock, lease.Deadline())
-		left := w.run.ttl / 16
-		if until > at {
-			left = min(left, until-at)
-		} else {
-			left = min(left, time.Millisecond)
-		}
-		if !w.wait(ctx, left, lease.Lost()) {
-			return
-		}
-	}
-}
-
-// end is when the worker must be out: by its own clock, and a margin before the
-// deadline that it was told, as dmutex lock does.
-func (w *worker) end(lease Lease) time.Duration { return lease.Deadline() - w.run.ttl/12 }
-
-// workTime draws how long the work takes: mostly short, now and then longer than T.
-func (w *worker) workTime() time.Duration {
-	ttl := w.run.ttl
-	switch n := w.rand.IntN(60); {
-	case w.run.calm() || n > 8:
-		return w.between(ttl/1000, ttl/50)
-	case n > 0:
-		return w.between(ttl/20, ttl/2)
-	default:
-		return w.between(ttl/2, 2*ttl)
-	}
-}
-
-func (w *worker) between(low, high time.Duration) time.Duration {
-	return low + time.Duration(w.rand.Int64N(int64(high-low)+1))
-}
-
-func (w *worker) pause(ctx context.Context, low, high time.Duration) {
-	w.wait(ctx, w.between(low, high), nil)
-}
-
-// wait reports whether nothing has ended it early.
-func (w *worker) wait(ctx context.Context, d time.Duration, early <-chan struct{}) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
+// sleep waits for d, and reports whether ctx is still active afterwards.
+func sleep(ctx context.Context, d time.Duration) bool {
 	select {
-	case <-t.C:
-		return true
-	case <-early:
+	case <-time.After(d):
 	case <-ctx.Done():
 	}
-	return false
+	return ctx.Err() == nil
 }

@@ -26,7 +26,7 @@ func runFake(t *testing.T, f *fakeCluster, o Options) *Report {
 	return report
 }
 
-func TestRunPassesWhatIsSound(t *testing.T) {
+func TestRunPassesACorrectCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(7, "")
 		rtt := 10 * time.Millisecond
@@ -38,10 +38,10 @@ func TestRunPassesWhatIsSound(t *testing.T) {
 			t.Errorf("%d faults of %d kinds, %d skipped; want at least 200 of %d kinds, 0 skipped", r.Total, len(r.Faults), r.Skipped, len(Kinds()))
 		}
 		if r.Expired != 0 {
-			t.Errorf("%d workers came out after the deadline that they knew, want none", r.Expired)
+			t.Errorf("%d workers finished after their deadline, want none", r.Expired)
 		}
-		if a := r.Availability; a.Fair < a.Seconds/3 || a.Seconds != 120 {
-			t.Errorf("%d of %d seconds were fair, want at least a third of 120", a.Fair, a.Seconds)
+		if a := r.Availability; a.Quorate < a.Seconds/3 || a.Seconds != 120 {
+			t.Errorf("%d of %d seconds were quorate, want at least a third of 120", a.Quorate, a.Seconds)
 		}
 		for way, l := range f.links {
 			if l != (dmutextest.Link{Delay: rtt / 2}) {
@@ -49,22 +49,22 @@ func TestRunPassesWhatIsSound(t *testing.T) {
 			}
 		}
 		for _, word := range []string{"kill", "shutdown", "stop", "continue", "start"} {
-			if !slices.Contains(f.said, word) {
-				t.Errorf("there never was a %s", word)
+			if !slices.Contains(f.calls, word) {
+				t.Errorf("the run never called %s", word)
 			}
 		}
 		if f.resets == 0 {
 			t.Error("no connection was reset")
 		}
-		checkPicture(t, r)
+		checkSVG(t, r)
 		if !strings.Contains(r.Text(), "\nPASS\n") {
 			t.Errorf("the text has no PASS:\n%s", r.Text())
 		}
 	})
 }
 
-// checkPicture wants a well-formed SVG with a title for each fault.
-func checkPicture(t *testing.T, r *Report) {
+// checkSVG checks that the SVG is well-formed and has a title for each fault.
+func checkSVG(t *testing.T, r *Report) {
 	t.Helper()
 	var b bytes.Buffer
 	if err := r.SVG(&b); err != nil {
@@ -72,35 +72,35 @@ func checkPicture(t *testing.T, r *Report) {
 	}
 	titles := strings.Count(b.String(), "<title>")
 	if titles < r.Total {
-		t.Errorf("the picture has %d shades, want one for each of %d faults at least", titles, r.Total)
+		t.Errorf("the SVG has %d shades, want one for each of %d faults at least", titles, r.Total)
 	}
 	d := xml.NewDecoder(&b)
 	for {
 		if _, err := d.Token(); errors.Is(err, io.EOF) {
 			break
 		} else if err != nil {
-			t.Fatalf("the picture is no XML: %v", err)
+			t.Fatalf("the SVG is not well-formed: %v", err)
 		}
 	}
 }
 
-// TestRunFailsWhatIsBroken sees each part of the verdict fail.
-func TestRunFailsWhatIsBroken(t *testing.T) {
-	for broken, says := range map[string]string{
-		"a death frees": "overlaps",
-		"tokens":        "fencing tokens",
-		"stuck":         "had no lock within",
-		"rare":          "a lock was held in",
-		"keeps nothing": "no node kept",
-		"leak":          "goroutines",
+// Each check must fail for its own defect, and no other check may fail.
+func TestRunDetectsEachDefect(t *testing.T) {
+	for defect, want := range map[string]string{
+		"a kill frees the lock": "overlaps",
+		"tokens":                "fencing tokens",
+		"stuck":                 "acquired no lock within",
+		"rare":                  "a lock was held in",
+		"never caches":          "no node cached",
+		"leak":                  "goroutines",
 	} {
-		t.Run(broken, func(t *testing.T) {
+		t.Run(defect, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				f := newFakeCluster(5, broken)
-				r := runFake(t, f, Options{For: time.Minute, TTL: f.ttl, Seed: 3, Kept: broken == "keeps nothing"})
+				f := newFakeCluster(5, defect)
+				r := runFake(t, f, Options{For: time.Minute, TTL: f.ttl, Seed: 3, Cached: defect == "never caches"})
 				err := r.Err()
-				if !errors.Is(err, ErrVerdict) || !strings.Contains(err.Error(), says) || len(r.Failures) != 1 {
-					t.Errorf("the verdict is %v, want one failure that says %q", err, says)
+				if !errors.Is(err, ErrVerdict) || !strings.Contains(err.Error(), want) || len(r.Failures) != 1 {
+					t.Errorf("the verdict is %v, want one failure that says %q", err, want)
 				}
 				if !strings.Contains(r.Text(), "FAIL: ") {
 					t.Errorf("the text has no FAIL:\n%s", r.Text())
@@ -110,7 +110,7 @@ func TestRunFailsWhatIsBroken(t *testing.T) {
 	}
 }
 
-func TestRunRepeatsItsFaults(t *testing.T) {
+func TestSameSeedInjectsSameFaults(t *testing.T) {
 	counts := func() (faults map[Kind]int) {
 		synctest.Test(t, func(t *testing.T) {
 			f := newFakeCluster(5, "")
@@ -136,20 +136,20 @@ func TestRunEndsWithItsContext(t *testing.T) {
 	})
 }
 
-// TestRunWithoutAVerdict has the target refuse what it is told.
+// Invalid options and a target that cannot start produce an error instead of a report.
 func TestRunWithoutAVerdict(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(3, "")
-		f.nodes["n02"].up = true // so it cannot be started
+		f.nodes["n02"].up = true // This makes Start fail.
 		if _, err := Run(t.Context(), f, Options{For: time.Minute, TTL: f.ttl}); err == nil || !strings.Contains(err.Error(), "n02") {
 			t.Errorf("got %v, want an error that names n02", err)
 		}
 	})
 	for name, o := range map[string]Options{
-		"too many workers": {For: time.Minute, TTL: time.Second, Workers: MaxWorkers + 1},
-		"too many locks":   {For: time.Minute, TTL: time.Second, Locks: MaxLocks + 1},
-		"a long way":       {For: time.Minute, TTL: time.Second, RTT: time.Second},
-		"too short":        {For: time.Second, TTL: time.Second},
+		"too many workers":  {For: time.Minute, TTL: time.Second, Workers: MaxWorkers + 1},
+		"too many locks":    {For: time.Minute, TTL: time.Second, Locks: MaxLocks + 1},
+		"a long round trip": {For: time.Minute, TTL: time.Second, RTT: time.Second},
+		"too short":         {For: time.Second, TTL: time.Second},
 	} {
 		if _, err := Run(t.Context(), newFakeCluster(3, ""), o); err == nil {
 			t.Errorf("%s: no error", name)

@@ -7,66 +7,66 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
-// Target is a cluster that can be hurt. Its methods are called by several
-// goroutines, but for one node those that start, end, stop and continue it never at
-// the same time. An error of one of these ends the run: what a target cannot do says
-// nothing about locks.
+// Target is a cluster into which faults can be injected. Its methods are called concurrently, but
+// the methods that start, kill, shut down, pause and resume a node are never called concurrently
+// for the same node. An error from one of those methods aborts the run without a verdict.
 type Target interface {
-	// Nodes are the names of all members. It is always the same list.
+	// Nodes returns the names of all members. The list never changes.
 	Nodes() []string
-	// Now reads the clock of Lease.Deadline. It must not stand still while the
-	// machine sleeps.
+	// Now reads the clock on which Lease.Deadline is measured. The clock must keep running while
+	// the machine is suspended.
 	Now() time.Duration
-	// Faults is the network between the nodes.
+	// Faults returns the network between the nodes. It is only used for network faults and for
+	// Options.RTT.
 	Faults() dmutextest.Faults
-	// Root returns the member at the root of the lock's tree.
+	// Root returns the member at the root of the lock's quorum tree.
 	Root(lock string) (string, error)
 
-	// Start starts a node that does not run. It returns when the node runs, which
-	// need not have been granted anything yet.
+	// StartAll starts all nodes, as Start does.
+	StartAll(ctx context.Context) error
+	// Start starts a node and returns when the node responds. It does not wait for the end of the
+	// node's startup wait.
 	Start(ctx context.Context, node string) error
-	// Kill ends a node without a word (SIGKILL) and returns when it is dead.
+	// Kill kills a node with SIGKILL and returns when the node is dead.
 	Kill(node string) error
-	// Shutdown asks a node to end, and returns when it has, which may take T.
+	// Shutdown stops a node gracefully and returns when it has exited, which may take a lease TTL.
 	Shutdown(ctx context.Context, node string) error
-	// Stop has a node stand still (SIGSTOP), Continue has it go on.
+	// Stop pauses a node with SIGSTOP.
 	Stop(node string) error
+	// Continue resumes a paused node.
 	Continue(node string) error
-	// Move has a node that does not run listen at another address from its next start.
+	// Move assigns a new address to a node that is down. The node uses it from its next start.
 	Move(node string) error
-	// Check returns an error when a node that is to run does not.
+	// Check returns an error if a node is not running.
 	Check(node string) error
-	// Usage measures what a node's process uses.
+	// Usage measures the resources that a node's process uses.
 	Usage(ctx context.Context, node string) (Usage, error)
 
-	// Acquire waits for the lock at a node until ctx ends. It fails when the node
-	// does not run, or ends.
+	// Acquire waits for a lock through the given node until ctx is done. It fails if the node is
+	// down or exits during the call.
 	Acquire(ctx context.Context, node, lock string) (Lease, error)
 }
 
-// Lease is a lock that was acquired. A lease outlives its node: who works under it
-// goes by Deadline.
+// Lease is a lock that a worker holds. A lease outlives the node that granted it: the worker may
+// rely on it until its deadline.
 type Lease interface {
-	// Deadline is when the lock is over if nothing more is heard, on the target's
-	// clock, as far as the worker was told. It only moves up.
+	// Deadline returns the time on the target's clock at which the lease expires unless it is
+	// renewed. The deadline never decreases.
 	Deadline() time.Duration
-	// Lost is closed when the worker is told that the lock is lost, or to end soon.
+	// Lost returns a channel that is closed when the lease is lost or its holder is asked to stop.
 	Lost() <-chan struct{}
-	// Token returns the fencing token, 0 while there is none. It does not block.
+	// Token returns the fencing token, or zero if it has not arrived yet. It does not block.
 	Token() uint64
-	// Release gives the lock back. It does not wait for long, and is called once.
+	// Request returns the ID of the request through which the node holds the lock. Consecutive
+	// leases of a cached lock have the same request ID.
+	Request() string
+	// Release releases the lock. It is called once and must not block for long.
 	Release()
 }
 
-// RequestLease is a Lease that names the request by which its node has the lock, as dmutex.Lease.ID does.
-type RequestLease interface {
-	Lease
-	Request() string
-}
-
-// Usage is what a process uses.
+// Usage describes the resources that a process uses.
 type Usage struct {
-	Bytes       uint64 `json:"bytes"` // of memory (resident set)
+	Bytes       uint64 `json:"bytes"` // The size of the resident set.
 	Goroutines  int    `json:"goroutines"`
 	Descriptors int    `json:"descriptors"`
 }

@@ -10,15 +10,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// TapDevice is what [Config].Delay needs. Many containers lack it.
+// TapDevice is the device that [Config].Delay requires. Many containers lack it.
 const TapDevice = "/dev/net/tun"
 
 const (
-	maxFrame    = 2048 // more than the MTU and the header, in bytes
-	maxUnderWay = 4096 // frames on one link; beyond that they wait in the kernel, which drops the rest
+	maxFrame    = 2048 // In bytes. This exceeds the MTU plus the Ethernet header.
+	maxInFlight = 4096 // Frames per link. The kernel queues further frames, and eventually drops them.
 )
 
-// addSlowLink joins a host to the bridge through this process, because not every kernel has netem.
+// addSlowLink connects a host to the bridge through this process, because not every kernel has
+// netem.
 func (h *hosts) addSlowLink(ns, port string, delay time.Duration) error {
 	host, err := h.addTap(ns, hostLink)
 	if err != nil {
@@ -29,18 +30,18 @@ func (h *hosts) addSlowLink(ns, port string, delay time.Duration) error {
 		return err
 	}
 	go carry(host, bridge, delay)
-	go carry(bridge, host, 0) // the sender's link has delayed them
+	go carry(bridge, host, 0) // The sender's link has already delayed these frames.
 	return nil
 }
 
-// addTap makes a network device in a namespace, whose frames are those of the file.
+// addTap creates a TAP device in a namespace, and returns the file that carries its frames.
 func (h *hosts) addTap(ns, name string) (tap *os.File, err error) {
 	request, err := unix.NewIfreq(name)
 	if err != nil {
 		return nil, err
 	}
 	request.SetUint16(unix.IFF_TAP | unix.IFF_NO_PI)
-	err = inside(ns, func() error {
+	err = inNamespace(ns, func() error {
 		fd, err := unix.Open(TapDevice, unix.O_RDWR|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
 		if err != nil {
 			return err
@@ -48,7 +49,7 @@ func (h *hosts) addTap(ns, name string) (tap *os.File, err error) {
 		if err := unix.IoctlIfreq(fd, unix.TUNSETIFF, request); err != nil {
 			return errors.Join(err, unix.Close(fd))
 		}
-		tap = os.NewFile(uintptr(fd), name) // only now can it be polled
+		tap = os.NewFile(uintptr(fd), name) // The descriptor cannot be polled before the ioctl.
 		return nil
 	})
 	if err != nil {
@@ -58,18 +59,18 @@ func (h *hosts) addTap(ns, name string) (tap *os.File, err error) {
 	return tap, nil
 }
 
-// carry passes frames on, late and in order, until from is closed.
+// carry forwards frames in order after the delay, until from is closed.
 func carry(from, to *os.File, delay time.Duration) {
 	type frame struct {
 		data []byte
 		due  time.Time
 	}
-	underWay := make(chan frame, maxUnderWay)
-	defer close(underWay)
+	inFlight := make(chan frame, maxInFlight)
+	defer close(inFlight)
 	go func() {
-		for f := range underWay {
+		for f := range inFlight {
 			time.Sleep(time.Until(f.due))
-			_, _ = to.Write(f.data) // a link that is down loses it
+			_, _ = to.Write(f.data) // A link that is down drops the frame.
 		}
 	}()
 	for buffer := make([]byte, maxFrame); ; {
@@ -77,6 +78,6 @@ func carry(from, to *os.File, delay time.Duration) {
 		if err != nil {
 			return
 		}
-		underWay <- frame{bytes.Clone(buffer[:n]), time.Now().Add(delay)}
+		inFlight <- frame{bytes.Clone(buffer[:n]), time.Now().Add(delay)}
 	}
 }

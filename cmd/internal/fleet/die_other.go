@@ -4,5 +4,5 @@ package fleet
 
 import "os/exec"
 
-// dieWithParent does nothing here: its parent has to end it.
+// dieWithParent does nothing, because this system has no parent-death signal.
 func dieWithParent(*exec.Cmd) {}

@@ -27,45 +27,45 @@ import (
 )
 
 const (
-	startTime  = 20 * time.Second // for an agent to answer after its start
-	answerTime = 2 * time.Second  // for one answer: whoever else has taken its port may never give any
-	endTime    = 40 * time.Second // for one to end: T and half a minute, as it says itself
+	startTime  = 20 * time.Second // How long an agent may take to respond after its start.
+	answerTime = 2 * time.Second  // Limits one request. Another program on the agent's port may never respond.
+	endTime    = 40 * time.Second // How long an agent may take to exit: its lease TTL plus 30 s.
 	pollEvery  = 10 * time.Millisecond
 )
 
-// Config says which agents a [Fleet] has.
+// Config describes the agents of a [Fleet].
 type Config struct {
-	// Members are the names of the cluster's members. Others are those of agents beside
-	// them: clients, and what is not to be let in.
+	// Members are the names of the cluster's members. Others are the names of additional agents,
+	// such as clients and agents that the cluster should reject.
 	Members, Others []string
-	// Program is the dmutex program, with the arguments that come before "agent".
+	// Program is the dmutex program, with any arguments that precede the subcommand.
 	Program []string
-	// ProgramOn returns what one host has instead of Program at the moment, or nil. It may be nil.
+	// ProgramOn, if set, returns the program that currently replaces Program on one host, or nil.
 	ProgramOn func(name string) []string
-	// Env is added to the environment of what the fleet starts.
+	// Env is added to the environment of every process that the fleet starts.
 	Env []string
-	// Lock has the options of [Fleet.Acquire].
+	// Lock holds the options that [Fleet.Acquire] uses.
 	Lock client.Options
 	// Tokens makes [Fleet.Acquire] fetch a fencing token for each lease.
 	Tokens bool
-	// Flags returns the flags of an agent beside --name, --peers and --api, at each of its
-	// starts; nil: there are none.
+	// Flags, if set, is called at each start of an agent. It returns the flags to pass in addition
+	// to --name, --peers and --api.
 	Flags func(name string) []string
-	// NoPeers leaves out --peers, which would win over a file that Flags names.
+	// NoPeers omits --peers, which would override a configuration file.
 	NoPeers bool
-	// Network is how the members reach each other. Seed decides what relays lose.
+	// Network connects the members. Seed drives the random choices of [Relays].
 	Network Network
 	Seed    uint64
-	// Delay is how long a packet takes from one of [Hosts] to another; it needs [TapDevice].
+	// Delay is the one-way delay between [Hosts]. It requires [TapDevice].
 	Delay time.Duration
-	// HostsFile is what [Hosts] have for /etc/hosts; empty: that of this machine. Change it in place.
+	// HostsFile, if set, replaces /etc/hosts on [Hosts]. It is bind-mounted, so modify it in place.
 	HostsFile string
-	// Logs is a folder for what the agents say; empty: only the end of it is kept.
+	// Logs, if set, is a directory that receives the complete log of each agent.
 	Logs string
 }
 
-// Fleet is the agents of one cluster, each under its name. Several goroutines may use it,
-// but those methods that start, end, stop and continue an agent one at a time for each.
+// Fleet manages the agents of one cluster by name. It is safe for concurrent use, but the methods
+// that start, stop, pause and resume an agent must not be called concurrently for the same agent.
 type Fleet struct {
 	cfg      Config
 	net      network
@@ -73,11 +73,11 @@ type Fleet struct {
 	clients  sync.Map // The *client.Client for each agent and address.
 
 	mu     sync.Mutex
-	agents map[string]*Process // that are to run
+	agents map[string]*Process // The agents that should be running.
 }
 
-// Names are names for n members: n1, n2 and so on, with as many digits as the last
-// one needs, since trees are laid out in the order of the names as bytes.
+// Names returns the names n1, n2 and so on for n members. The numbers are padded with zeros,
+// because quorum trees order their members by name.
 func Names(n int) []string {
 	names := make([]string, n)
 	for i := range names {
@@ -86,21 +86,20 @@ func Names(n int) []string {
 	return names
 }
 
-// Build compiles the dmutex program into a folder, and returns its path. Flags are those
-// of "go build".
-func Build(ctx context.Context, dir string, flags ...string) (string, error) {
+// Build compiles the dmutex program into dir and returns its path.
+func Build(ctx context.Context, dir string) (string, error) {
 	path := filepath.Join(dir, "dmutex")
 	if runtime.GOOS == "windows" {
 		path += ".exe"
 	}
-	args := slices.Concat([]string{"build", "-o", path}, flags, []string{"github.com/treequorum/dmutex/cmd/dmutex"})
+	args := []string{"build", "-o", path, "github.com/treequorum/dmutex/cmd/dmutex"}
 	if text, err := exec.CommandContext(ctx, "go", args...).CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build the program: %w\n%s", err, text)
 	}
 	return path, nil
 }
 
-// New returns a fleet of which nothing runs yet. The caller closes it.
+// New returns a fleet without starting any agent. The caller must close it.
 func New(cfg Config) (*Fleet, error) {
 	f := &Fleet{cfg: cfg, agents: make(map[string]*Process)}
 	var err error
@@ -114,7 +113,7 @@ func New(cfg Config) (*Fleet, error) {
 	return f, nil
 }
 
-// Close ends all agents at once, and on Linux all else that the fleet has started.
+// Close kills all agents. On Linux it also kills all other processes that the fleet has started.
 func (f *Fleet) Close() error {
 	err := f.killAll()
 	for _, c := range f.clients.Range {
@@ -136,19 +135,20 @@ func (f *Fleet) killAll() error {
 	return errors.Join(errs...)
 }
 
-// Command returns the dmutex program with arguments, for [Fleet.Run].
+// Command returns a command that runs the dmutex program with args. Pass it to [Fleet.Run].
 func (f *Fleet) Command(args ...string) *exec.Cmd {
 	return f.command(slices.Concat(f.cfg.Program, args))
 }
 
-// On is Command on the host of a member, whose agent it asks.
+// On is like Command, but the command runs on a member's host and uses that member's agent.
 func (f *Fleet) On(name string, args ...string) *exec.Cmd {
 	cmd := f.commandOn(name, args)
 	cmd.Env = append(cmd.Env, "DMUTEX_API="+f.API(name))
 	return cmd
 }
 
-// AgentCommand is what [Fleet.Start] runs. The fleet does not look after an agent that is run otherwise.
+// AgentCommand returns the command that [Fleet.Start] runs. If the caller runs the command itself,
+// the fleet does not track that agent.
 func (f *Fleet) AgentCommand(name string) *exec.Cmd {
 	return f.commandOn(name, append([]string{"agent"}, f.flags(name)...))
 }
@@ -165,19 +165,21 @@ func (f *Fleet) commandOn(name string, args []string) *exec.Cmd {
 }
 
 func (f *Fleet) command(line []string) *exec.Cmd {
-	cmd := exec.Command(line[0], line[1:]...)                                                //nolint:noctx // it outlives any one call; Close ends it
-	settings := func(variable string) bool { return strings.HasPrefix(variable, "DMUTEX_") } // of another agent
+	cmd := exec.Command(line[0], line[1:]...) //nolint:noctx // The process outlives this call, and Close kills it.
+	// Drop the settings of any agent that the user runs on this machine.
+	settings := func(variable string) bool { return strings.HasPrefix(variable, "DMUTEX_") }
 	cmd.Env = append(slices.DeleteFunc(os.Environ(), settings), f.cfg.Env...)
 	return cmd
 }
 
-// Run starts a command, and keeps the end of what it writes to standard error.
+// Run starts a command and records the end of its standard error.
 func (f *Fleet) Run(cmd *exec.Cmd) (*Process, error) { return f.launcher.start(cmd, nil) }
 
-// API is the address of an agent's HTTP API.
+// API returns the address of an agent's HTTP API.
 func (f *Fleet) API(name string) string { return f.net.api(name) }
 
-// Peers is the list of members as an agent is told it. Its own entry is where it listens.
+// Peers returns the members as the named agent sees them. The agent's own entry is its listen
+// address.
 func (f *Fleet) Peers(name string) []dmutex.Peer { return f.net.peers(name) }
 
 // Client returns the client of an agent's API. All callers share it, and so its connections.
@@ -187,25 +189,25 @@ func (f *Fleet) Client(name string) *client.Client {
 	return shared.(*client.Client)
 }
 
-// HTTP returns a plain client on an agent's host.
+// HTTP returns an HTTP client that connects from an agent's host.
 func (f *Fleet) HTTP(name string) *http.Client {
 	return &http.Client{Timeout: answerTime, Transport: &http.Transport{DialContext: f.net.dial(name), DisableKeepAlives: true}}
 }
 
-// Faults is the network between the members; nil when it is [Direct].
+// Faults returns the network between the members, or nil if the network is [Direct].
 func (f *Fleet) Faults() dmutextest.Faults { return f.net.faults() }
 
-// Nodes are the names of the members.
+// Nodes returns the names of the members.
 func (f *Fleet) Nodes() []string { return f.cfg.Members }
 
-// Now reads the clock of the deadlines that the agents tell.
+// Now reads the clock on which the agents report deadlines.
 func (f *Fleet) Now() time.Duration { return proxy.Now() }
 
-// errPortTaken says that another process took a port between its choice and its use.
-var errPortTaken = errors.New("a port that was free is taken")
+// errPortTaken means that another process took a port after the fleet had chosen it.
+var errPortTaken = errors.New("another process took the port")
 
-// StartAll starts all members, and returns once each answers. When another process was
-// faster to take one of their ports, they get others.
+// StartAll starts all members and returns when each responds. If another process has taken one of
+// their ports, StartAll chooses new ports and tries again.
 func (f *Fleet) StartAll(ctx context.Context) error {
 	const tries = 5
 	for try := 1; ; try++ {
@@ -225,8 +227,8 @@ func (f *Fleet) StartAll(ctx context.Context) error {
 	}
 }
 
-// Start starts an agent that does not run, and returns once it answers. When another
-// process has its port for the moment, it waits a little.
+// Start starts an agent and returns when it responds. If another process is using its port, Start
+// retries for a few seconds.
 func (f *Fleet) Start(ctx context.Context, name string) error {
 	const tries, pause = 20, 100 * time.Millisecond
 	for try := 1; ; try++ {
@@ -244,7 +246,7 @@ func (f *Fleet) start(ctx context.Context, name string) error {
 		return err
 	}
 	cmd := f.AgentCommand(name)
-	if _, err := cmd.StdinPipe(); err != nil { // open for as long as this process lives: a sign to those that read it
+	if _, err := cmd.StdinPipe(); err != nil { // The pipe closes when this process exits, which dmutexlab's agents detect.
 		return err
 	}
 	a, err := f.launcher.start(cmd, log)
@@ -262,7 +264,8 @@ func (f *Fleet) start(ctx context.Context, name string) error {
 	return nil
 }
 
-// AwaitReady waits until agents can get locks; without a name, all members.
+// AwaitReady waits until the named agents can acquire locks. Without names, it waits for all
+// members.
 func (f *Fleet) AwaitReady(ctx context.Context, names ...string) error {
 	if len(names) == 0 {
 		names = f.cfg.Members
@@ -279,7 +282,7 @@ func (f *Fleet) AwaitReady(ctx context.Context, names ...string) error {
 	return nil
 }
 
-// await waits until an agent answers what is wanted.
+// await polls an agent until its status satisfies wanted.
 func (f *Fleet) await(ctx context.Context, name string, a *Process, wanted func(status.Node) bool) error {
 	client := f.Client(name)
 	tick := time.NewTicker(pollEvery)
@@ -294,27 +297,27 @@ func (f *Fleet) await(ctx context.Context, name string, a *Process, wanted func(
 		select {
 		case <-tick.C:
 		case <-a.done:
-			return fmt.Errorf("the agent of %s ended at its start: %w", name, a.failure())
+			return fmt.Errorf("the agent of %s exited during its start: %w", name, a.failure())
 		case <-ctx.Done():
-			return fmt.Errorf("the agent of %s, at %s, does not get ready: %w: %s", name, f.net.api(name), ctx.Err(), a.Said())
+			return fmt.Errorf("the agent of %s, at %s, did not become ready: %w: %s", name, f.net.api(name), ctx.Err(), a.Stderr())
 		}
 	}
 }
 
-// log opens the file for what an agent says, if that is wanted.
+// log opens an agent's log file. It returns nil if Config.Logs is not set.
 func (f *Fleet) log(name string) (io.WriteCloser, error) {
 	if f.cfg.Logs == "" {
-		return nil, nil //nolint:nilnil // there is none
+		return nil, nil //nolint:nilnil // Having no log is not an error.
 	}
 	const flags, mode = os.O_CREATE | os.O_APPEND | os.O_WRONLY, 0o600
 	file, err := os.OpenFile(filepath.Join(f.cfg.Logs, name+".log"), flags, mode)
 	if err != nil {
-		return nil, fmt.Errorf("keep the log of %s: %w", name, err)
+		return nil, fmt.Errorf("open the log of %s: %w", name, err)
 	}
 	return file, nil
 }
 
-// flags are those of one agent.
+// flags returns the command-line flags of an agent.
 func (f *Fleet) flags(name string) []string {
 	peers := make([]string, 0, len(f.cfg.Members))
 	for _, p := range f.net.peers(name) {
@@ -330,23 +333,23 @@ func (f *Fleet) flags(name string) []string {
 	return flags
 }
 
-// Agent returns the process of an agent that is to run, and an error when it does not.
+// Agent returns the process of an agent, or an error if the agent is not running.
 func (f *Fleet) Agent(name string) (*Process, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	a := f.agents[name]
 	if a == nil {
-		return nil, fmt.Errorf("the agent of %s does not run", name)
+		return nil, fmt.Errorf("the agent of %s is not running", name)
 	}
 	select {
 	case <-a.done:
-		return nil, fmt.Errorf("the agent of %s has ended by itself: %w", name, a.failure())
+		return nil, fmt.Errorf("the agent of %s exited unexpectedly: %w", name, a.failure())
 	default:
 		return a, nil
 	}
 }
 
-// take returns an agent's process, which is not to run any longer.
+// take returns the process of an agent and stops tracking it.
 func (f *Fleet) take(name string) (*Process, error) {
 	a, err := f.Agent(name)
 	if err == nil {
@@ -357,13 +360,13 @@ func (f *Fleet) take(name string) (*Process, error) {
 	return a, err
 }
 
-// Check returns an error when an agent that is to run does not.
+// Check returns an error if an agent is not running.
 func (f *Fleet) Check(name string) error {
 	_, err := f.Agent(name)
 	return err
 }
 
-// Kill ends an agent without a word, and returns when it is dead.
+// Kill kills an agent with SIGKILL and returns when it is dead.
 func (f *Fleet) Kill(name string) error {
 	a, err := f.take(name)
 	if err != nil {
@@ -372,7 +375,7 @@ func (f *Fleet) Kill(name string) error {
 	return a.Kill()
 }
 
-// Shutdown asks an agent to end, and returns when it has.
+// Shutdown sends SIGTERM to an agent and returns when it has exited.
 func (f *Fleet) Shutdown(ctx context.Context, name string) error {
 	a, err := f.take(name)
 	if err != nil {
@@ -385,12 +388,12 @@ func (f *Fleet) Shutdown(ctx context.Context, name string) error {
 		return errors.Join(err, a.Kill())
 	}
 	if a.Status() != 0 {
-		return fmt.Errorf("the agent of %s was asked to end, and failed: %w", name, a.failure())
+		return fmt.Errorf("the agent of %s failed during its shutdown: %w", name, a.failure())
 	}
 	return nil
 }
 
-// Move has a member that does not run listen at another address from its next start.
+// Move assigns a new address to a member that is down. The member uses it from its next start.
 func (f *Fleet) Move(name string) error { return f.net.move(name) }
 
 // Root returns the member at the root of a lock's tree.
@@ -399,8 +402,8 @@ func (f *Fleet) Root(lock string) (string, error) {
 	return root, err
 }
 
-// Tree returns the member at the root of a lock's tree, and the tree as text.
-func (f *Fleet) Tree(lock string) (root, drawn string, err error) {
+// Tree returns the member at the root of a lock's quorum tree, and a text drawing of the tree.
+func (f *Fleet) Tree(lock string) (root, drawing string, err error) {
 	members := slices.Sorted(slices.Values(f.cfg.Members))
 	tree, err := quorum.New(len(members), quorum.Rotation(lock, len(members)))
 	if err != nil {

@@ -20,9 +20,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// A member that was killed is back under its name and address, and locks go on.
-func TestFleet(t *testing.T) {
-	t.Setenv("DMUTEX_CONFIG", "/there/is/no/such/file") // the settings of another agent
+func TestKilledMemberRestartsAtItsAddress(t *testing.T) {
+	t.Setenv("DMUTEX_CONFIG", "/there/is/no/such/file") // The agents must not inherit this setting.
 	stall.Try(t, func(t testing.TB) {
 		f := fleet.NewForTest(t, fleet.Config{
 			Members: fleet.Names(3), Others: []string{"client"},
@@ -42,7 +41,7 @@ func TestFleet(t *testing.T) {
 				t.Fatal(err)
 			}
 			if status := p.Status(); status != 0 {
-				t.Errorf("lock at %s: status %d: %s", agent, status, p.Said())
+				t.Errorf("lock at %s: status %d: %s", agent, status, p.Stderr())
 			}
 		}
 		must := func(err error) {
@@ -66,8 +65,7 @@ func TestFleet(t *testing.T) {
 	})
 }
 
-// When another process takes a port before an agent does, all get others.
-func TestStartAllTakesOtherPorts(t *testing.T) {
+func TestStartAllChoosesNewPortsIfOneIsTaken(t *testing.T) {
 	for what, port := range map[string]func(*fleet.Fleet) string{
 		"API":     func(f *fleet.Fleet) string { return f.API("n1") },
 		"members": func(f *fleet.Fleet) string { return f.Peers("n1")[1].Addr },
@@ -87,7 +85,7 @@ func TestStartAllTakesOtherPorts(t *testing.T) {
 	}
 }
 
-// A member that was killed waits for its port, which another process has for a moment.
+// A restarted member must use its old port, so Start waits if another process has it briefly.
 func TestStartWaitsForItsPort(t *testing.T) {
 	f := fleet.NewForTest(t, fleet.Config{Members: fleet.Names(3)})
 	l, err := net.Listen("tcp", f.Peers("n1")[1].Addr)
@@ -100,26 +98,25 @@ func TestStartWaitsForItsPort(t *testing.T) {
 	}
 }
 
-// An agent that cannot start says why, at its start.
-func TestAgentThatEnds(t *testing.T) {
+func TestFailedStartReportsTheAgentsError(t *testing.T) {
 	f := fleet.NewForTest(t, fleet.Config{Members: fleet.Names(3), Flags: func(string) []string { return []string{"--ttl", "1ns"} }})
 	if err := f.StartAll(t.Context()); err == nil || !strings.Contains(err.Error(), "n3") || !strings.Contains(err.Error(), "exit status 64: dmutex: ") {
-		t.Errorf("agents with a wrong flag: %v, want their names, status and words", err)
+		t.Errorf("agents with a wrong flag: %v, want their names, exit status and message", err)
 	}
 }
 
-func TestRun(t *testing.T) {
+func TestRunKeepsTheEndOfStandardError(t *testing.T) {
 	f := fleet.NewForTest(t, fleet.Config{})
 	p, err := f.Run(f.Command(strings.Repeat("long ", 1000) + "end"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if status, said := p.Status(), p.Said(); status != 64 || !strings.Contains(said, "end") || len(said) > 2<<10 {
-		t.Errorf("status %d, %d bytes said: %s; want 64, and the end of a message", status, len(said), said)
+	if status, stderr := p.Status(), p.Stderr(); status != 64 || !strings.Contains(stderr, "end") || len(stderr) > 2<<10 {
+		t.Errorf("status %d, %d bytes of output: %s; want 64, and the end of a message", status, len(stderr), stderr)
 	}
 	cmd := f.Command()
 	cmd.Path = "/there/is/no/such/program"
 	if _, err := f.Run(cmd); err == nil || !strings.Contains(err.Error(), cmd.Path) {
-		t.Errorf("a program that is not there: %v", err)
+		t.Errorf("a missing program: %v", err)
 	}
 }

@@ -24,30 +24,31 @@ import (
 
 const (
 	maxHosts = 64
-	prefix   = "dmutex-" // of every namespace: dmutex-PID-SERIAL-NUMBER
-	hub      = "hub"     // stands for NUMBER in the bridge's
+	prefix   = "dmutex-" // Namespaces are named dmutex-PID-SERIAL-NUMBER.
+	hub      = "hub"     // This replaces NUMBER in the name of the bridge's namespace.
 	hostLink = "eth0"
 	hostPort = "7946"
-	hostAPI  = "127.0.0.1:7980" // of each host's own loopback
-	// commandTimeout is for one call of ip or nft, which take milliseconds.
+	hostAPI  = "127.0.0.1:7980" // Each host has its own loopback interface.
+	// commandTimeout limits one call of ip or nft, which normally takes milliseconds.
 	commandTimeout = 20 * time.Second
 )
 
-// hosts are network namespaces of the kernel, whose packet filter cuts what runs between them.
-// A cut is a real one: no packet passes, nothing is answered, no connection is refused. Each
-// host has one address on a bridge, which lives in a namespace of its own: no packet can
-// leave for the machine's own networks. All links have the same delay, bits are not turned over,
-// and no host gets another address.
+// hosts implements [Hosts] with one network namespace for each member. The kernel's packet filter
+// creates real partitions: packets vanish, and no connection is refused.
+//
+// Each host has one address on a bridge. The bridge has a namespace of its own, so no packet can
+// reach the machine's real networks. All links have the same delay. Flipping bits and changing
+// addresses are not supported.
 type hosts struct {
-	id    string
-	names []string
-	file  string              // stands for /etc/hosts; empty: nothing does
-	taps  []*os.File          // the ends of links with a delay
-	force map[string][]string // the rules of each host's packet filter
-	wake  chan struct{}       // links or resets have changed
-	quit  context.CancelFunc
-	done  chan struct{} // closed with err
-	err   error         // a packet filter has refused something: the run proves nothing
+	id        string
+	names     []string
+	file      string              // The file that replaces /etc/hosts, if any.
+	taps      []*os.File          // The devices of the delayed links.
+	installed map[string][]string // The rules that each host's packet filter currently has.
+	wake      chan struct{}       // Signaled when links or resets have changed.
+	quit      context.CancelFunc
+	done      chan struct{} // Closed when applyChanges has returned and err is final.
+	err       error         // A packet filter rejected an update, so faults may be missing.
 
 	mu     sync.Mutex
 	links  map[[2]string]dmutextest.Link
@@ -59,12 +60,13 @@ var (
 	_ dmutextest.Faults = (*hosts)(nil)
 )
 
-// HostsAvailable returns an error that says what [Hosts] lacks here, nil when nothing.
+// HostsAvailable returns nil if this machine supports [Hosts], or an error that lists what is
+// missing.
 func HostsAvailable() error {
 	var errs []error
 	if os.Geteuid() != 0 {
 		errs = append(errs, errors.New("network namespaces need root"))
-	} else if !capable(unix.CAP_SYS_ADMIN) || !capable(unix.CAP_NET_ADMIN) {
+	} else if !hasCapability(unix.CAP_SYS_ADMIN) || !hasCapability(unix.CAP_NET_ADMIN) {
 		errs = append(errs, errors.New("network namespaces need the capabilities SYS_ADMIN and NET_ADMIN, which root lacks in this container"))
 	}
 	for program, pkg := range map[string]string{"ip": "iproute2", "nft": "nftables"} {
@@ -75,9 +77,9 @@ func HostsAvailable() error {
 	return errors.Join(errs...)
 }
 
-// capable reports whether this process has a capability.
-func capable(capability int) bool {
-	var data [2]unix.CapUserData // 64 bits
+// hasCapability reports whether this process has a capability.
+func hasCapability(capability int) bool {
+	var data [2]unix.CapUserData // Two words hold all 64 capabilities.
 	header := unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}
 	err := unix.Capget(&header, &data[0])
 	return err == nil && data[capability/32].Effective&(1<<(capability%32)) != 0
@@ -88,15 +90,15 @@ func newHosts(cfg *Config) (network, error) {
 	h, err := makeHosts(ctx, cfg.Members, cfg.Delay)
 	if err != nil {
 		quit()
-		return nil, fmt.Errorf("hosts of our own: %w", err)
+		return nil, fmt.Errorf("create network namespaces: %w", err)
 	}
 	h.quit, h.file = quit, cfg.HostsFile
-	go h.keepCutting(ctx)
+	go h.applyChanges(ctx)
 	return h, nil
 }
 
-// makeHosts makes a host for each name, all connected. Namespaces that a process which is
-// dead has left are removed.
+// makeHosts creates one connected host for each name. It first removes the namespaces that dead
+// processes have left behind.
 func makeHosts(ctx context.Context, names []string, delay time.Duration) (*hosts, error) {
 	if err := HostsAvailable(); err != nil {
 		return nil, err
@@ -104,11 +106,11 @@ func makeHosts(ctx context.Context, names []string, delay time.Duration) (*hosts
 	if len(names) > maxHosts {
 		return nil, fmt.Errorf("%d hosts, at most %d are possible", len(names), maxHosts)
 	}
-	if err := removeLeft(ctx); err != nil {
+	if err := removeStale(ctx); err != nil {
 		return nil, err
 	}
 	h := &hosts{
-		id: fmt.Sprintf("%s%d-%d-", prefix, os.Getpid(), rand.Uint32()), names: names, force: make(map[string][]string),
+		id: fmt.Sprintf("%s%d-%d-", prefix, os.Getpid(), rand.Uint32()), names: names, installed: make(map[string][]string),
 		links: make(map[[2]string]dmutextest.Link), resets: make(map[[2]string]int),
 		wake: make(chan struct{}, 1), done: make(chan struct{}),
 	}
@@ -135,7 +137,7 @@ func (h *hosts) build(ctx context.Context, delay time.Duration) error {
 		"-n " + center + " link set br0 up",
 	}
 	for i := range h.names {
-		port, ns := fmt.Sprintf("p%d", i), h.space(i)
+		port, ns := fmt.Sprintf("p%d", i), h.namespace(i)
 		if err := h.addHost(ctx, ns, port, delay); err != nil {
 			return err
 		}
@@ -154,7 +156,7 @@ func (h *hosts) build(ctx context.Context, delay time.Duration) error {
 	return nil
 }
 
-// addHost makes a namespace, and its link to a port in that of the bridge.
+// addHost creates a namespace and connects it to a port in the bridge's namespace.
 func (h *hosts) addHost(ctx context.Context, ns, port string, delay time.Duration) error {
 	if err := ip(ctx, "", "netns", "add", ns); err != nil {
 		return err
@@ -165,10 +167,10 @@ func (h *hosts) addHost(ctx context.Context, ns, port string, delay time.Duratio
 	return ip(ctx, "", "link", "add", hostLink, "netns", ns, "type", "veth", "peer", "name", port, "netns", h.id+hub)
 }
 
-// space is the namespace of a host.
-func (h *hosts) space(number int) string { return h.id + strconv.Itoa(number) }
+// namespace returns the name of a host's namespace.
+func (h *hosts) namespace(number int) string { return h.id + strconv.Itoa(number) }
 
-func (h *hosts) spaceOf(name string) string { return h.space(slices.Index(h.names, name)) }
+func (h *hosts) namespaceOf(name string) string { return h.namespace(slices.Index(h.names, name)) }
 
 func address(number int) string { return fmt.Sprintf("10.231.0.%d", number+1) }
 
@@ -184,18 +186,18 @@ func (h *hosts) peers(string) []dmutex.Peer {
 
 func (h *hosts) api(string) string { return hostAPI }
 
-// on has the process be that of the program itself.
+// on wraps the command in programs that call exec, so that signals reach the command itself.
 func (h *hosts) on(name string, command []string) []string {
-	if h.file != "" { // ip gives each command mounts of its own
+	if h.file != "" { // ip gives each command a private mount namespace.
 		command = append([]string{"sh", "-c", `mount --bind "$0" /etc/hosts && exec "$@"`, h.file}, command...)
 	}
-	return append([]string{"ip", "netns", "exec", h.spaceOf(name)}, command...)
+	return append([]string{"ip", "netns", "exec", h.namespaceOf(name)}, command...)
 }
 
 // dial connects from a host to a literal address.
 func (h *hosts) dial(name string) func(context.Context, string, string) (net.Conn, error) {
 	return func(ctx context.Context, network, addr string) (conn net.Conn, err error) {
-		err = inside(h.spaceOf(name), func() error {
+		err = inNamespace(h.namespaceOf(name), func() error {
 			conn, err = (&net.Dialer{}).DialContext(ctx, network, addr)
 			return err
 		})
@@ -203,26 +205,26 @@ func (h *hosts) dial(name string) func(context.Context, string, string) (net.Con
 	}
 }
 
-// Listen lets this process serve a TCP port of one of [Hosts]. The caller closes the listener.
+// Listen opens a TCP port on one of the [Hosts] for this process. The caller closes the listener.
 func (f *Fleet) Listen(name string, port int) (l net.Listener, err error) {
 	h, ok := f.net.(*hosts)
 	if !ok {
 		return nil, errors.New("this fleet has no hosts: set Network to Hosts")
 	}
-	err = inside(h.spaceOf(name), func() error {
+	err = inNamespace(h.namespaceOf(name), func() error {
 		l, err = net.Listen("tcp4", ":"+strconv.Itoa(port))
 		return err
 	})
 	return l, err
 }
 
-// inside runs do on a thread that is in the namespace: a socket belongs for ever to
-// the one in which it was made. The thread ends with its goroutine, which nothing
-// else can use it after.
-func inside(ns string, do func() error) error {
+// inNamespace calls do on a thread that has entered the namespace. A socket stays in the namespace
+// in which it was created. The thread exits afterwards, so that no other goroutine runs in the
+// namespace.
+func inNamespace(ns string, do func() error) error {
 	result := make(chan error)
 	go func() {
-		runtime.LockOSThread() // and never unlocked: Go ends the thread with its goroutine
+		runtime.LockOSThread() // The thread stays locked, so it exits with the goroutine.
 		result <- enter(ns, do)
 	}()
 	return <-result
@@ -240,12 +242,14 @@ func enter(ns string, do func() error) error {
 	return do()
 }
 
-func (h *hosts) move(string) error { return errors.New("a host in a namespace keeps its address") }
+func (h *hosts) move(string) error {
+	return errors.New("a host in a namespace cannot change its address")
+}
 
 func (h *hosts) faults() dmutextest.Faults { return h }
 
-// close removes the hosts, on which nothing may run any longer. Its error may also be one
-// of a packet filter: what was to be cut may not have been.
+// close removes the hosts, on which no process may be running. It also reports any failed update of
+// a packet filter, because a fault may then have been missing from the run.
 func (h *hosts) close() error {
 	h.quit()
 	<-h.done
@@ -255,7 +259,7 @@ func (h *hosts) close() error {
 func (h *hosts) remove() error {
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
-	all, err := spaces(ctx)
+	all, err := namespaces(ctx)
 	errs := []error{err}
 	for _, tap := range h.taps {
 		errs = append(errs, tap.Close())
@@ -268,17 +272,17 @@ func (h *hosts) remove() error {
 	return errors.Join(errs...)
 }
 
-// removeLeft removes the namespaces of processes that are dead. Another process may do
-// so at the same time, and be faster.
-func removeLeft(ctx context.Context) error {
-	all, err := spaces(ctx)
+// removeStale removes the namespaces of dead processes. It tolerates another process that removes
+// them at the same time.
+func removeStale(ctx context.Context) error {
+	all, err := namespaces(ctx)
 	if err != nil {
 		return err
 	}
 	failed := make(map[string]error)
 	for _, ns := range all {
 		parts := strings.Split(strings.TrimPrefix(ns, prefix), "-")
-		if len(parts) != 3 { // not ours
+		if len(parts) != 3 { // No fleet created this namespace.
 			continue
 		}
 		if id, err := strconv.Atoi(parts[0]); err == nil && id > 0 && unix.Kill(id, 0) == unix.ESRCH {
@@ -290,7 +294,7 @@ func removeLeft(ctx context.Context) error {
 	if len(failed) == 0 {
 		return nil
 	}
-	all, err = spaces(ctx)
+	all, err = namespaces(ctx)
 	errs := []error{err}
 	for _, ns := range all {
 		errs = append(errs, failed[ns])
@@ -298,8 +302,8 @@ func removeLeft(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-// spaces lists the namespaces that fleets have made, in any process.
-func spaces(ctx context.Context) ([]string, error) {
+// namespaces lists the namespaces that fleets have created, in any process.
+func namespaces(ctx context.Context) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()
 	text, err := exec.CommandContext(ctx, "ip", "netns", "list").Output()
@@ -308,7 +312,7 @@ func spaces(ctx context.Context) ([]string, error) {
 	}
 	var found []string
 	for line := range strings.Lines(string(text)) {
-		// A line is "NAME (id: N)", the latter part only sometimes.
+		// A line has the form "NAME" or "NAME (id: N)".
 		if name, _, _ := strings.Cut(strings.TrimSpace(line), " "); strings.HasPrefix(name, prefix) {
 			found = append(found, name)
 		}
@@ -316,7 +320,7 @@ func spaces(ctx context.Context) ([]string, error) {
 	return found, nil
 }
 
-// ip runs that program with input on its standard input.
+// ip runs the program ip with the given standard input.
 func ip(ctx context.Context, input string, args ...string) error {
 	ctx, cancel := context.WithTimeout(ctx, commandTimeout)
 	defer cancel()

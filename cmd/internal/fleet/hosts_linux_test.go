@@ -17,18 +17,18 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
-// patience is for what takes milliseconds; short is how long a packet that is cut off
-// is waited for.
+// patience limits waits for events that take milliseconds. short is how long a test waits for a
+// packet that must not arrive.
 const (
 	patience = 30 * time.Second
 	short    = 300 * time.Millisecond
 )
 
-// makeTestHosts makes hosts whose links change only in cut.
+// makeTestHosts creates hosts whose packet filters change only when applyRules is called.
 func makeTestHosts(t *testing.T, names ...string) *hosts {
 	t.Helper()
 	if err := HostsAvailable(); err != nil {
-		t.Skipf("no hosts of our own: %v", err)
+		t.Skipf("network namespaces are unavailable: %v", err)
 	}
 	h, err := makeHosts(t.Context(), names, 0)
 	if err != nil {
@@ -42,21 +42,21 @@ func makeTestHosts(t *testing.T, names ...string) *hosts {
 	return h
 }
 
-// only has one link be as given, and all others whole.
-func (h *hosts) only(t *testing.T, from, to string, l dmutextest.Link) {
+// setOnly sets one link and heals all others.
+func (h *hosts) setOnly(t *testing.T, from, to string, l dmutextest.Link) {
 	t.Helper()
 	h.Heal()
 	h.Set(from, to, l)
-	if err := h.cut(t.Context()); err != nil {
+	if err := h.applyRules(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// listen listens on a host, over TCP and UDP, and says hello to whoever connects.
+// listen opens a TCP and a UDP port on a host, and greets each TCP client.
 func listen(t *testing.T, h *hosts, name string) (tcp, udp string, packets net.PacketConn) {
 	t.Helper()
 	var l net.Listener
-	err := inside(h.spaceOf(name), func() error {
+	err := inNamespace(h.namespaceOf(name), func() error {
 		var err error
 		addr := address(slices.Index(h.names, name)) + ":0"
 		if l, err = net.Listen("tcp4", addr); err == nil {
@@ -89,7 +89,7 @@ func reach(t *testing.T, h *hosts, name, addr string, within time.Duration) bool
 	conn, err := h.dial(name)(ctx, "tcp4", addr)
 	if err != nil {
 		if !errors.Is(err, context.DeadlineExceeded) && !errors.Is(err, os.ErrDeadlineExceeded) {
-			t.Errorf("a cut must look like silence, got: %v", err)
+			t.Errorf("a partition must look like silence, got: %v", err)
 		}
 		return false
 	}
@@ -97,7 +97,7 @@ func reach(t *testing.T, h *hosts, name, addr string, within time.Duration) bool
 	return true
 }
 
-func TestDelay(t *testing.T) {
+func TestHostsDelayPackets(t *testing.T) {
 	const delay = 50 * time.Millisecond
 	_, err := os.Stat(TapDevice)
 	if err := errors.Join(err, HostsAvailable()); err != nil {
@@ -105,7 +105,7 @@ func TestDelay(t *testing.T) {
 	}
 	h := NewForTest(t, Config{Members: []string{"a", "b"}, Network: Hosts, Delay: delay}).net.(*hosts)
 	tcp, _, _ := listen(t, h, "a")
-	for range 2 { // the first one waits for ARP, too
+	for range 2 { // The first connection also waits for ARP.
 		began := time.Now()
 		if ok := reach(t, h, "b", tcp, patience); !ok || time.Since(began) < 2*delay {
 			t.Errorf("connected: %v, after %v; want a round trip of %v", ok, time.Since(began), 2*delay)
@@ -113,11 +113,11 @@ func TestDelay(t *testing.T) {
 	}
 }
 
-func TestCuts(t *testing.T) {
+func TestPartitionedHostsSeeSilence(t *testing.T) {
 	h := makeTestHosts(t, "a", "b", "c")
 	tcp, _, _ := listen(t, h, "a")
 	if !reach(t, h, "b", tcp, patience) || !reach(t, h, "c", tcp, patience) {
-		t.Fatal("no connection without a cut")
+		t.Fatal("no connection without a partition")
 	}
 	tests := []struct {
 		name string
@@ -132,7 +132,7 @@ func TestCuts(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
-			h.only(t, tt.from, tt.to, tt.link)
+			h.setOnly(t, tt.from, tt.to, tt.link)
 			for name, want := range map[string]bool{"b": tt.b, "c": tt.c} {
 				within := patience
 				if !want {
@@ -144,32 +144,31 @@ func TestCuts(t *testing.T) {
 			}
 		})
 	}
-	h.only(t, "b", "a", dmutextest.Link{})
+	h.setOnly(t, "b", "a", dmutextest.Link{})
 	if !reach(t, h, "b", tcp, patience) {
 		t.Error("no connection after healing")
 	}
 	defer func() {
-		if said, _ := recover().(string); !strings.Contains(said, `"x"`) {
-			t.Errorf("a cut to a host that does not exist: %q", said)
+		if message, _ := recover().(string); !strings.Contains(message, `"x"`) {
+			t.Errorf("a link to a host that does not exist: %q", message)
 		}
 	}()
 	h.Set("a", "x", dmutextest.Link{Cut: true})
 }
 
-// TestReset shows that a connection ends at once, and that new ones are refused.
-func TestReset(t *testing.T) {
+func TestResetRefusesConnections(t *testing.T) {
 	h := makeTestHosts(t, "a", "b")
 	tcp, _, _ := listen(t, h, "a")
 	h.resets[[2]string{"b", "a"}] = 1
-	h.only(t, "b", "a", dmutextest.Link{})
+	h.setOnly(t, "b", "a", dmutextest.Link{})
 	if conn, err := h.dial("b")(t.Context(), "tcp4", tcp); !errors.Is(err, syscall.ECONNREFUSED) {
 		t.Errorf("dial: %v, %v, want connection refused", conn, err)
 	}
 }
 
-// TestLoss counts how many datagrams come through a link that loses half of them, and
-// one that lets through 2,000 bytes a second.
-func TestLoss(t *testing.T) {
+// The test counts the datagrams that pass a link with 50 % loss, and a link that is limited to
+// 2,000 bytes per second.
+func TestHostsDropAndThrottlePackets(t *testing.T) {
 	const sent, size = 400, 100
 	for _, tt := range []struct {
 		name        string
@@ -177,25 +176,25 @@ func TestLoss(t *testing.T) {
 		least, most int
 	}{
 		{"half", dmutextest.Link{Loss: 0.5}, 120, 280},
-		{"slow", dmutextest.Link{BytesPerSecond: 2000}, 1, 300}, // a burst of 16 KiB
+		{"slow", dmutextest.Link{BytesPerSecond: 2000}, 1, 300}, // The limit allows a burst of 16 KiB.
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			h := makeTestHosts(t, "a", "b")
 			_, udp, packets := listen(t, h, "a")
-			h.only(t, "b", "a", tt.link)
+			h.setOnly(t, "b", "a", tt.link)
 			send(t, h, udp, sent, make([]byte, size))
-			h.only(t, "b", "a", dmutextest.Link{})
-			send(t, h, udp, 1, make([]byte, 1)) // comes after the others; there is room for it, see most
+			h.setOnly(t, "b", "a", dmutextest.Link{})
+			send(t, h, udp, 1, make([]byte, 1)) // This marks the end. The receive buffer has room for it.
 			if err := packets.SetReadDeadline(time.Now().Add(patience)); err != nil {
 				t.Fatal(err)
 			}
 			got := 0
 			for buf := make([]byte, size); ; got++ {
-				came, _, err := packets.ReadFrom(buf)
+				n, _, err := packets.ReadFrom(buf)
 				if err != nil {
 					t.Fatalf("after %d datagrams: %v", got, err)
 				}
-				if came == 1 {
+				if n == 1 {
 					break
 				}
 			}
@@ -209,7 +208,7 @@ func TestLoss(t *testing.T) {
 // send sends a datagram from host b, count times.
 func send(t *testing.T, h *hosts, to string, count int, packet []byte) {
 	t.Helper()
-	err := inside(h.spaceOf("b"), func() error {
+	err := inNamespace(h.namespaceOf("b"), func() error {
 		conn, err := net.Dial("udp4", to)
 		if err != nil {
 			return err
@@ -227,8 +226,7 @@ func send(t *testing.T, h *hosts, to string, count int, packet []byte) {
 	}
 }
 
-// TestOn runs a program on a host.
-func TestOn(t *testing.T) {
+func TestCommandRunsOnItsHost(t *testing.T) {
 	h := makeTestHosts(t, "a")
 	line := h.on("a", []string{"ip", "-o", "addr", "show", "dev", hostLink})
 	text, err := exec.Command(line[0], line[1:]...).CombinedOutput()
@@ -237,11 +235,10 @@ func TestOn(t *testing.T) {
 	}
 }
 
-// TestCloseRemoves shows that nothing stays, and that what a dead process has left is
-// removed by the next one.
-func TestCloseRemoves(t *testing.T) {
+// A fleet removes its own namespaces, and also those that a dead process has left behind.
+func TestNoNamespaceIsLeftBehind(t *testing.T) {
 	if err := HostsAvailable(); err != nil {
-		t.Skipf("no hosts of our own: %v", err)
+		t.Skipf("network namespaces are unavailable: %v", err)
 	}
 	dead := exec.Command("true")
 	if err := dead.Run(); err != nil {
@@ -258,7 +255,7 @@ func TestCloseRemoves(t *testing.T) {
 	if err := h.remove(); err != nil {
 		t.Fatal(err)
 	}
-	all, err := spaces(t.Context())
+	all, err := namespaces(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

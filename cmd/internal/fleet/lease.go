@@ -18,9 +18,9 @@ const releaseTime = 250 * time.Millisecond
 
 // These errors omit the agent's address, so that a report can count them.
 var (
-	errDown   = errors.New("the agent does not run")
-	errSilent = errors.New("the agent does not answer")
-	errEnded  = errors.New("the connection to the agent ended")
+	errDown    = errors.New("the agent is not running")
+	errTimeout = errors.New("the agent did not respond")
+	errEnded   = errors.New("the connection to the agent ended")
 )
 
 // lease adapts a client's lease to [chaos.Lease].
@@ -58,7 +58,7 @@ func summarize(err error) error {
 	case !ok:
 		return err
 	case unreachable.Timeout > 0:
-		return errSilent
+		return errTimeout
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return errDown
 	}
@@ -84,7 +84,7 @@ func (l *lease) fetchToken() {
 // Token implements [chaos.Lease].
 func (l *lease) Token() uint64 { return l.token.Load() }
 
-// Request implements [chaos.RequestLease]. A lease ID is a request ID, a dot, and a number.
+// Request implements [chaos.Lease]. A lease ID is a request ID, a dot, and a number.
 func (l *lease) Request() string { return strings.TrimSuffix(l.ID(), path.Ext(l.ID())) }
 
 // Lost implements [chaos.Lease].

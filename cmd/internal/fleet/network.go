@@ -12,30 +12,34 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
-// Network says how the members of a fleet reach each other.
+// Network selects how the members of a fleet are connected.
 type Network int
 
 // The networks.
 const (
-	Direct Network = iota // on loopback, without faults
-	Relays                // on loopback, over relays that delay, lose, cut and garble
-	Hosts                 // in network namespaces, which the kernel cuts off; it needs Linux, root, and the programs ip (iproute2) and nft (nftables)
+	// Direct connects the members over loopback, without faults.
+	Direct Network = iota
+	// Relays connects the members over loopback relays that can delay, drop and corrupt data.
+	Relays
+	// Hosts runs each member in a network namespace and injects faults in the kernel. It requires
+	// Linux, root, and the programs ip (iproute2) and nft (nftables).
+	Hosts
 )
 
-// network is what the agents run on.
+// network is the implementation of a [Network].
 type network interface {
-	// choose gives the agents addresses that are free.
+	// choose assigns free addresses to the agents.
 	choose() error
-	// peers is the list of members as one agent is to know it.
+	// peers returns the members as the named agent must see them.
 	peers(name string) []dmutex.Peer
-	// api is the address of an agent's HTTP API, which dial reaches.
+	// api returns the address of an agent's HTTP API, which is reachable through dial.
 	api(name string) string
 	dial(name string) func(ctx context.Context, network, addr string) (net.Conn, error)
-	// on turns a command into one that runs on an agent's host.
+	// on wraps a command so that it runs on an agent's host.
 	on(name string, command []string) []string
-	// move has a member listen at another address from its next start.
+	// move assigns a new address to a member, for its next start.
 	move(member string) error
-	// faults is nil when there can be none.
+	// faults returns nil if the network cannot inject faults.
 	faults() dmutextest.Faults
 	close() error
 }
@@ -52,14 +56,14 @@ func newNetwork(cfg *Config) (network, error) {
 	}
 }
 
-// loopback is the network of this machine.
+// loopback implements [Direct] and [Relays].
 type loopback struct {
 	cfg   *Config
-	links *dmutextest.Links // relays between the members; nil: there are none
+	links *dmutextest.Links // The relays between the members, or nil for Direct.
 
 	mu      sync.Mutex
 	apis    map[string]string
-	members map[string]string // where they listen
+	members map[string]string // The listen address of each member.
 }
 
 func (l *loopback) choose() error {
@@ -82,14 +86,14 @@ func (l *loopback) choose() error {
 	return nil
 }
 
-// listen has a member listen at an address from its next start.
+// listen sets the address on which a member listens from its next start.
 func (l *loopback) listen(member, addr string) error {
 	l.members[member] = addr
 	if l.links == nil {
 		return nil
 	}
 	if err := l.links.SetTarget(member, addr); err != nil {
-		return fmt.Errorf("lead the relays to %s at %s: %w", member, addr, err)
+		return fmt.Errorf("point the relays for %s to %s: %w", member, addr, err)
 	}
 	return nil
 }
@@ -131,7 +135,7 @@ func (l *loopback) on(_ string, command []string) []string { return command }
 
 func (l *loopback) faults() dmutextest.Faults {
 	if l.links == nil {
-		return nil // a nil *Links would be no nil Faults
+		return nil // An interface that holds a nil *Links would not be nil.
 	}
 	return l.links
 }

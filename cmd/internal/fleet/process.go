@@ -13,19 +13,19 @@ import (
 	"syscall"
 )
 
-// maxSaid is how much of the end of what a process writes is kept, in bytes.
-const maxSaid = 2 << 10
+// maxStderr is how many bytes at the end of a process's standard error are recorded.
+const maxStderr = 2 << 10
 
-// launcher starts processes from one operating system thread, which lives as long
-// as the launcher: on Linux the processes are told to die with the thread that
-// started them, so they cannot outlive this one, however it ends.
+// launcher starts all processes from one operating system thread that lives as long as the
+// launcher. Linux sends the parent-death signal when the starting thread exits, not the process, so
+// that thread must not be one that the Go runtime may end.
 type launcher struct{ jobs chan func() }
 
-// newLauncher returns a launcher. Close it after the last of its processes is dead.
+// newLauncher returns a launcher. Close it after its last process has exited.
 func newLauncher() *launcher {
 	l := &launcher{jobs: make(chan func())}
 	go func() {
-		runtime.LockOSThread() // never unlocked: the thread ends with the goroutine
+		runtime.LockOSThread() // The thread stays locked, so it exits with the goroutine.
 		for job := range l.jobs {
 			job()
 		}
@@ -33,15 +33,15 @@ func newLauncher() *launcher {
 	return l
 }
 
-// close ends the thread, and on Linux what it has started.
+// close ends the thread. On Linux this kills the processes that it has started.
 func (l *launcher) close() { close(l.jobs) }
 
-// start starts cmd, whose standard error also goes to log unless that is nil.
+// start starts cmd. If log is not nil, it receives a copy of the standard error.
 func (l *launcher) start(cmd *exec.Cmd, log io.WriteCloser) (*Process, error) {
 	p := &Process{cmd: cmd, done: make(chan struct{})}
-	cmd.Stderr = &p.said
+	cmd.Stderr = &p.stderr
 	if log != nil {
-		cmd.Stderr = io.MultiWriter(&p.said, log)
+		cmd.Stderr = io.MultiWriter(&p.stderr, log)
 	}
 	dieWithParent(cmd)
 	started := make(chan error)
@@ -51,7 +51,7 @@ func (l *launcher) start(cmd *exec.Cmd, log io.WriteCloser) (*Process, error) {
 	}
 	go func() {
 		defer close(p.done)
-		_ = cmd.Wait() // its state tells the same
+		_ = cmd.Wait() // ProcessState carries the same information.
 		if log != nil {
 			_ = log.Close()
 		}
@@ -59,47 +59,48 @@ func (l *launcher) start(cmd *exec.Cmd, log io.WriteCloser) (*Process, error) {
 	return p, nil
 }
 
-// Process is a program that was started. Several goroutines may use it.
+// Process is a started program. It is safe for concurrent use.
 type Process struct {
-	cmd  *exec.Cmd
-	said tail
-	done chan struct{}
+	cmd    *exec.Cmd
+	stderr tail
+	done   chan struct{}
 }
 
-// PID is the number of the process.
+// PID returns the process ID.
 func (p *Process) PID() int { return p.cmd.Process.Pid }
 
-// Done is closed when the process is dead, and nobody else has its standard error.
+// Done returns a channel that is closed when the process has exited and no other process holds its
+// standard error open.
 func (p *Process) Done() <-chan struct{} { return p.done }
 
-// Status waits for Done, and returns the exit status: -1 when a signal ended the process.
+// Status waits for Done and returns the exit status, or -1 if a signal killed the process.
 func (p *Process) Status() int {
 	<-p.done
 	return p.cmd.ProcessState.ExitCode()
 }
 
-// Said returns the end of what the process has written to standard error so far.
-func (p *Process) Said() string { return p.said.text() }
+// Stderr returns the end of what the process has written to standard error so far.
+func (p *Process) Stderr() string { return p.stderr.text() }
 
-// failure says how the process ended, which it was not to do.
+// failure describes an unexpected exit.
 func (p *Process) failure() error {
-	said := p.Said()
+	stderr := p.Stderr()
 	for _, taken := range []string{
-		"another process listens there", // the members' port
-		" is taken",                     // the API's
-		syscall.Errno(10048).Error(),    // WSAEADDRINUSE of Windows
+		"another process listens there", // The port for peers is in use.
+		" is taken",                     // The port of the API is in use.
+		syscall.Errno(10048).Error(),    // This is WSAEADDRINUSE on Windows.
 	} {
-		if strings.Contains(said, taken) {
-			return fmt.Errorf("%w: %s", errPortTaken, said)
+		if strings.Contains(stderr, taken) {
+			return fmt.Errorf("%w: %s", errPortTaken, stderr)
 		}
 	}
-	return fmt.Errorf("%v: %s", p.cmd.ProcessState, said)
+	return fmt.Errorf("%v: %s", p.cmd.ProcessState, stderr)
 }
 
 // Signal sends a signal. Its error matches [os.ErrProcessDone] when the process is dead.
 func (p *Process) Signal(s os.Signal) error { return p.cmd.Process.Signal(s) }
 
-// Kill ends the process at once, also one that stands still, and waits for Done.
+// Kill kills the process, even if it is paused, and waits for Done.
 func (p *Process) Kill() error {
 	if err := p.Signal(os.Kill); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err
@@ -107,9 +108,9 @@ func (p *Process) Kill() error {
 	return p.wait(context.Background())
 }
 
-// wait waits for Done, but not for ever.
+// wait waits for Done, for at most endTime.
 func (p *Process) wait(ctx context.Context) error {
-	ctx, cancel := context.WithTimeoutCause(ctx, endTime, fmt.Errorf("process %d does not end within %v", p.PID(), endTime))
+	ctx, cancel := context.WithTimeoutCause(ctx, endTime, fmt.Errorf("process %d did not exit within %v", p.PID(), endTime))
 	defer cancel()
 	select {
 	case <-p.done:
@@ -130,13 +131,13 @@ func (t *tail) Write(p []byte) (int, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.end = append(t.end, p...)
-	if excess := len(t.end) - maxSaid; excess > 0 {
+	if excess := len(t.end) - maxStderr; excess > 0 {
 		t.end = append(t.end[:0], t.end[excess:]...)
 	}
 	return len(p), nil
 }
 
-// text returns what was kept, without space around it.
+// text returns the recorded bytes without surrounding white space.
 func (t *tail) text() string {
 	t.mu.Lock()
 	defer t.mu.Unlock()

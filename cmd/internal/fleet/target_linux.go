@@ -12,13 +12,10 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/chaos"
 )
 
-// Target is the fleet as what chaos hurts.
-func (f *Fleet) Target() (chaos.Target, error) { return f, nil }
-
-// Stop has an agent stand still, until Continue.
+// Stop pauses an agent with SIGSTOP.
 func (f *Fleet) Stop(name string) error { return f.signal(name, syscall.SIGSTOP) }
 
-// Continue has an agent go on that was stopped.
+// Continue resumes a paused agent.
 func (f *Fleet) Continue(name string) error { return f.signal(name, syscall.SIGCONT) }
 
 func (f *Fleet) signal(name string, s syscall.Signal) error {
@@ -29,7 +26,7 @@ func (f *Fleet) signal(name string, s syscall.Signal) error {
 	return a.Signal(s)
 }
 
-// Usage measures what an agent's process uses.
+// Usage measures the resources that an agent's process uses.
 func (f *Fleet) Usage(ctx context.Context, name string) (chaos.Usage, error) {
 	var u chaos.Usage
 	a, err := f.Agent(name)
@@ -51,7 +48,7 @@ func (f *Fleet) Usage(ctx context.Context, name string) (chaos.Usage, error) {
 	if err != nil {
 		return u, err
 	}
-	fields := strings.Fields(string(text)) // size and resident set, in pages
+	fields := strings.Fields(string(text)) // The first fields are the size and the resident set, in pages.
 	if len(fields) < 2 {
 		return u, fmt.Errorf("statm of %s reads %q", name, text)
 	}

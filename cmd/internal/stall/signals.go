@@ -6,9 +6,11 @@ import (
 	"syscall"
 )
 
-// CatchIgnored is for TestMain: programs that the tests start get HUP and INT, also when whoever
-// started the tests had them ignore these, as nohup does. Other signals the runtime catches
-// itself, and what is caught is not ignored by those who are started.
+// CatchIgnored makes child processes receive SIGHUP and SIGINT even if the tests were started with
+// those signals ignored, as under nohup. Call it from TestMain.
+//
+// A child inherits an ignored signal, but not a caught one. The Go runtime already catches the
+// other signals.
 func CatchIgnored() {
 	for _, sig := range []os.Signal{syscall.SIGHUP, syscall.SIGINT} {
 		if signal.Ignored(sig) {

@@ -1,6 +1,6 @@
-// Package stall tells a machine that stands still for a moment from code that is late.
-// Leases go by real time: on a busy machine a lock may be lost, and a command may end
-// late, without anybody's fault.
+// Package stall distinguishes a stalled machine from slow code in tests that use real time. Leases
+// expire in real time, so on an overloaded machine a correct program can lose its lock or miss a
+// deadline.
 package stall
 
 import (
@@ -9,42 +9,42 @@ import (
 )
 
 const (
-	tick   = 10 * time.Millisecond // how often a watch wants to run
-	window = 100                   // how many ticks it looks back: a second
-	slack  = time.Millisecond      // a tick that is late by less is on time
+	tick   = 10 * time.Millisecond // How often the monitor wakes up.
+	window = 100                   // The number of ticks in the sliding window of one second.
+	slack  = time.Millisecond      // A tick that is late by less than this counts as punctual.
 )
 
-// watch measures how this machine treats a process that wants to run now and then, as
-// those that hold leases do.
-type watch struct {
+// monitor measures how late the machine wakes a goroutine that sleeps periodically, as the renewal
+// of a lease does.
+type monitor struct {
 	stop  chan struct{}
 	worst chan lateness
 }
 
-// lateness is how a machine treated a process, at the worst.
+// lateness is the worst scheduling delay that a monitor has observed.
 type lateness struct {
-	second time.Duration // by how much it kept it from running within a second, or one pause
-	pause  time.Duration // the longest pause
+	second time.Duration // The highest total delay within one window.
+	pause  time.Duration // The longest single delay.
 }
 
 func (l lateness) String() string {
-	return fmt.Sprintf("this machine stood still for %v of a second, and for %v at once, at the worst", l.second, l.pause)
+	return fmt.Sprintf("the machine stalled for up to %v within one second, and its longest pause was %v", l.second, l.pause)
 }
 
-// startWatch starts a watch. end ends it.
-func startWatch() *watch {
-	w := &watch{stop: make(chan struct{}), worst: make(chan lateness, 1)}
+// startMonitor starts a monitor. The caller must call end.
+func startMonitor() *monitor {
+	w := &monitor{stop: make(chan struct{}), worst: make(chan lateness, 1)}
 	go w.run()
 	return w
 }
 
-// end returns how late the machine let the watch run.
-func (w *watch) end() lateness {
+// end stops the monitor and returns its result.
+func (w *monitor) end() lateness {
 	close(w.stop)
 	return <-w.worst
 }
 
-func (w *watch) run() {
+func (w *monitor) run() {
 	timer := time.NewTimer(tick)
 	defer timer.Stop()
 	var m meter
@@ -64,7 +64,7 @@ func (w *watch) run() {
 	}
 }
 
-// meter adds up by how much the last ticks were late.
+// meter sums the delays of the ticks in a sliding window.
 type meter struct {
 	late  [window]time.Duration
 	next  int

@@ -26,7 +26,7 @@ func TestMeterAddsUpOneSecond(t *testing.T) {
 	}
 }
 
-func TestMeterTellsPausesFromManySmallOnes(t *testing.T) {
+func TestMeterDistinguishesOnePauseFromManyDelays(t *testing.T) {
 	var m meter
 	ticks(&m, 50, tick+20*time.Millisecond)
 	if want := (lateness{second: time.Second, pause: 20 * time.Millisecond}); m.worst != want {
@@ -40,9 +40,9 @@ func ticks(m *meter, n int, took time.Duration) {
 	}
 }
 
-func TestWatchEnds(t *testing.T) {
+func TestNoStallInVirtualTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := startWatch()
+		w := startMonitor()
 		time.Sleep(10 * time.Second)
 		if late := w.end(); late != (lateness{}) {
 			t.Errorf("late by %v in virtual time", late)
@@ -50,8 +50,8 @@ func TestWatchEnds(t *testing.T) {
 	})
 }
 
-// A run that fails leaves t alone; its clean-ups are done, the last first.
-func TestRun(t *testing.T) {
+// A failed attempt does not fail t. Its cleanups run in reverse order.
+func TestAttemptRecordsItsOutcomeWithoutFailingTheTest(t *testing.T) {
 	var cleaned []int
 	good := run(t, func(t testing.TB) {
 		t.Cleanup(func() { cleaned = append(cleaned, 1) })
@@ -94,19 +94,19 @@ func TestVerdict(t *testing.T) {
 		try         int
 		want        verdict
 	}{
-		"passed":                      {&attempt{}, time.Hour, time.Hour, 1, over},
+		"passed":                      {&attempt{}, time.Hour, time.Hour, 1, passed},
 		"skipped":                     {&attempt{skipped: true}, 0, 0, 1, skipped},
-		"failed on a quiet machine":   {&attempt{failed: true}, excuse - 1, excuse - 1, 1, failed},
-		"failed and stood still":      {&attempt{failed: true}, excuse, excuse, tries - 1, again},
-		"excused":                     {&attempt{failed: true, excused: true}, 0, 0, 1, again},
-		"excused too often":           {&attempt{failed: true, excused: true}, 0, 0, tries, failed},
+		"failed on a quiet machine":   {&attempt{failed: true}, stallThreshold - 1, stallThreshold - 1, 1, failed},
+		"failed and stalled":          {&attempt{failed: true}, stallThreshold, stallThreshold, maxAttempts - 1, retry},
+		"excused":                     {&attempt{failed: true, excused: true}, 0, 0, 1, retry},
+		"excused too often":           {&attempt{failed: true, excused: true}, 0, 0, maxAttempts, failed},
 		"broken on any machine":       {&attempt{failed: true, broken: true, excused: true}, time.Hour, time.Hour, 1, failed},
-		"the last time":               {&attempt{failed: true}, time.Hour, nothing - 1, tries, failed},
-		"stood still each time":       {&attempt{failed: true}, nothing, nothing, tries, nothingShown},
-		"quiet after it stood still":  {&attempt{failed: true}, excuse - 1, excuse - 1, 2, failed},
-		"failed, then skipped itself": {&attempt{failed: true, skipped: true}, excuse - 1, 0, 1, failed},
+		"the last time":               {&attempt{failed: true}, time.Hour, longPause - 1, maxAttempts, failed},
+		"stalled each time":           {&attempt{failed: true}, longPause, longPause, maxAttempts, inconclusive},
+		"quiet after it stalled":      {&attempt{failed: true}, stallThreshold - 1, stallThreshold - 1, 2, failed},
+		"failed, then skipped itself": {&attempt{failed: true, skipped: true}, stallThreshold - 1, 0, 1, failed},
 	} {
-		if got := judge(test.r, test.late, test.least, test.try); got != test.want {
+		if got := decide(test.r, test.late, test.least, test.try); got != test.want {
 			t.Errorf("%s: verdict %d, want %d", name, got, test.want)
 		}
 	}

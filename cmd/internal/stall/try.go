@@ -9,71 +9,71 @@ import (
 )
 
 const (
-	tries   = 8                      // of a test, at most
-	excuse  = 50 * time.Millisecond  // a machine that was late by this within a second may be why it failed
-	nothing = 750 * time.Millisecond // one that paused for this long each time shows nothing
+	maxAttempts    = 8                      // The limit of attempts for one test.
+	stallThreshold = 50 * time.Millisecond  // A stall of this length within one second may explain a failure.
+	longPause      = 750 * time.Millisecond // If every attempt had such a pause, the test is inconclusive.
 )
 
-// Try runs a test, and again while it fails and the machine stood still meanwhile. It
-// fails when a run on a machine that did not fails, one that is [Broken], or the last one; it
-// skips the test when the machine stood still for most of a second at once in each.
+// Try runs f, and runs it again if it fails while the machine is stalling. The test fails if f
+// fails without a stall, if f calls [Broken], or if the last attempt fails. As an exception, the
+// test is skipped if every attempt suffered a pause of most of a second.
 //
-// Each run has its own t: its clean-ups are done when it ends, but what t.Setenv sets and
-// t.TempDir makes stays for the next one. f may not use t once it has returned.
+// Each attempt has its own t, whose cleanups run when the attempt ends. The effects of t.Setenv and
+// t.TempDir last until the whole test ends. f must not use t after it has returned.
 func Try(t *testing.T, f func(t testing.TB)) {
 	t.Helper()
 	least := time.Duration(math.MaxInt64)
 	for try := 1; ; try++ {
-		w := startWatch()
+		w := startMonitor()
 		r := run(t, f)
 		late := w.end()
 		least = min(least, late.pause)
-		switch judge(r, late.second, least, try) {
-		case over:
+		switch decide(r, late.second, least, try) {
+		case passed:
 			t.Log(late)
 			return
-		case again:
-			t.Logf("again: run %d failed, and %v", try, late)
+		case retry:
+			t.Logf("retrying: attempt %d failed, and %v", try, late)
 		case skipped:
 			t.SkipNow()
-		case nothingShown:
-			t.Skipf("no verdict: this machine stands still again and again, each time for %v or more", least)
+		case inconclusive:
+			t.Skipf("no verdict: the machine paused for at least %v in every attempt", least)
 		case failed:
-			t.Fatalf("run %d failed; %v", try, late)
+			t.Fatalf("attempt %d failed; %v", try, late)
 		}
 	}
 }
 
-// verdict is what to do after a run.
+// verdict is what Try does after an attempt.
 type verdict int
 
 const (
-	over verdict = iota
-	again
+	passed verdict = iota
+	retry
 	skipped
-	nothingShown
+	inconclusive
 	failed
 )
 
-// judge decides after a run during which the machine was late; in each so far it paused for
-// as long as the least.
-func judge(r *attempt, late, least time.Duration, try int) verdict {
+// decide returns the verdict for an attempt during which the machine stalled for late. Every
+// attempt so far has had a pause of the length least or longer.
+func decide(r *attempt, late, least time.Duration, try int) verdict {
 	switch {
 	case !r.failed && r.skipped:
 		return skipped
 	case !r.failed:
-		return over
+		return passed
 	case r.broken:
 		return failed
-	case (late >= excuse || r.excused) && try < tries:
-		return again
-	case least >= nothing:
-		return nothingShown
+	case (late >= stallThreshold || r.excused) && try < maxAttempts:
+		return retry
+	case least >= longPause:
+		return inconclusive
 	}
 	return failed
 }
 
-// run does one run, on a goroutine of its own, which may end early.
+// run makes one attempt. It uses a new goroutine, because FailNow and SkipNow exit the goroutine.
 func run(t testing.TB, f func(t testing.TB)) *attempt {
 	a := &attempt{TB: t}
 	done := make(chan struct{})
@@ -86,7 +86,7 @@ func run(t testing.TB, f func(t testing.TB)) *attempt {
 	return a
 }
 
-// attempt is the t of one run: what fails in it is logged only.
+// attempt is the t of one attempt. It records failures instead of failing the test.
 type attempt struct {
 	testing.TB
 
@@ -98,8 +98,8 @@ type attempt struct {
 	cleanups []func()
 }
 
-// Excuse ends a run of [Try] that failed for something else that is nobody's fault, as a
-// port that another process has taken meanwhile; then there is another one.
+// Excuse ends an attempt of [Try] that failed because of its environment, for example because
+// another process took a port. Try then makes another attempt.
 func Excuse(t testing.TB, format string, args ...any) {
 	t.Helper()
 	if a, ok := t.(*attempt); ok {
@@ -110,8 +110,8 @@ func Excuse(t testing.TB, format string, args ...any) {
 	t.Fatalf(format, args...)
 }
 
-// Broken fails a run of [Try] for what no pause of a machine excuses, as two holders at
-// once: there is no other one. The test goes on.
+// Broken reports a failure that no stall can explain, such as two holders of one lock. The attempt
+// continues, but [Try] does not retry it.
 func Broken(t testing.TB, format string, args ...any) {
 	t.Helper()
 	if a, ok := t.(*attempt); ok {
@@ -122,7 +122,7 @@ func Broken(t testing.TB, format string, args ...any) {
 	t.Errorf(format, args...)
 }
 
-// cleanUp does all clean-ups, also after one that ends the goroutine.
+// cleanUp runs all cleanups, even if one of them exits the goroutine.
 func (a *attempt) cleanUp() {
 	a.mu.Lock()
 	n := len(a.cleanups)

@@ -92,7 +92,7 @@ func (a *agents) lock(agent, name, label string) *holder {
 func (h *holder) held() {
 	h.t.Helper()
 	if _, err := h.lines.ReadString('\n'); err != nil {
-		h.t.Fatalf("dmutex lock ended: %v, %s", err, h.Said())
+		h.t.Fatalf("dmutex lock ended: %v, %s", err, h.Stderr())
 	}
 }
 

@@ -11,12 +11,12 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
-// resetTime is how long each segment between two nodes is answered by a reset. In that
-// time each of them sends some on every connection.
+// resetTime is how long Break answers every segment between two nodes with a reset. This is long
+// enough for both nodes to send something on every connection.
 const resetTime = 100 * time.Millisecond
 
-// keepCutting gives the packet filters what is set, again after each change.
-func (h *hosts) keepCutting(ctx context.Context) {
+// applyChanges updates the packet filters after each change, until ctx is done.
+func (h *hosts) applyChanges(ctx context.Context) {
 	defer close(h.done)
 	for {
 		select {
@@ -24,27 +24,27 @@ func (h *hosts) keepCutting(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if err := h.cut(ctx); err != nil && ctx.Err() == nil {
+		if err := h.applyRules(ctx); err != nil && ctx.Err() == nil {
 			h.err = errors.Join(h.err, fmt.Errorf("packet filter: %w", err))
 			return
 		}
 	}
 }
 
-// cut has packets suffer what is set, and nothing else. It blocks for some milliseconds for
-// each host whose rules change; the hosts change one after the other, each of them at once.
-func (h *hosts) cut(ctx context.Context) error {
+// applyRules brings the packet filters up to date. It blocks for a few milliseconds for each host
+// whose rules have changed. The hosts are updated one after another, and each update is atomic.
+func (h *hosts) applyRules(ctx context.Context) error {
 	var errs []error
 	for i, name := range h.names {
-		if rules := h.rules(name); !slices.Equal(h.force[name], rules) {
-			h.force[name] = rules
-			errs = append(errs, ip(ctx, script(rules), "netns", "exec", h.space(i), "nft", "-f", "-"))
+		if rules := h.rules(name); !slices.Equal(h.installed[name], rules) {
+			h.installed[name] = rules
+			errs = append(errs, ip(ctx, script(rules), "netns", "exec", h.namespace(i), "nft", "-f", "-"))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// script replaces the rules of a host in one transaction.
+// script returns an nft script that replaces the rules of a host in one transaction.
 func script(rules []string) string {
 	const flush = "flush ruleset\n"
 	if len(rules) == 0 {
@@ -53,23 +53,23 @@ func script(rules []string) string {
 	return flush + "table ip dmutex {\nchain in {\ntype filter hook input priority 0;\n" + strings.Join(rules, "\n") + "\n}\n}\n"
 }
 
-// rules are what a host does to packets that come in, in nft's words.
+// rules returns the nft rules for the incoming packets of a host.
 func (h *hosts) rules(to string) []string {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	var rules []string
 	for i, from := range h.names {
 		if from != to {
-			for _, act := range acts(h.links[[2]string{from, to}], h.resets[[2]string{from, to}] > 0) {
-				rules = append(rules, "ip saddr "+address(i)+" "+act)
+			for _, action := range actions(h.links[[2]string{from, to}], h.resets[[2]string{from, to}] > 0) {
+				rules = append(rules, "ip saddr "+address(i)+" "+action)
 			}
 		}
 	}
 	return rules
 }
 
-// acts are what a link does to packets.
-func acts(l dmutextest.Link, reset bool) []string {
+// actions returns the nft statements that implement a link.
+func actions(l dmutextest.Link, reset bool) []string {
 	const drop, tcp = "counter drop", "meta l4proto tcp "
 	switch {
 	case reset:
@@ -77,35 +77,35 @@ func acts(l dmutextest.Link, reset bool) []string {
 	case l.Cut, l.Loss >= 1:
 		return []string{drop}
 	}
-	var acts []string
+	var list []string
 	if l.Loss > 0 {
-		acts = append(acts, fmt.Sprintf("numgen random mod 1000 < %d %s", int(l.Loss*1000), drop))
+		list = append(list, fmt.Sprintf("numgen random mod 1000 < %d %s", int(l.Loss*1000), drop))
 	}
 	if l.BytesPerSecond > 0 {
-		acts = append(acts, fmt.Sprintf("limit rate over %d bytes/second burst 16384 bytes %s", l.BytesPerSecond, drop))
+		list = append(list, fmt.Sprintf("limit rate over %d bytes/second burst 16384 bytes %s", l.BytesPerSecond, drop))
 	}
-	return acts
+	return list
 }
 
-// change changes what is set, and has it done.
+// change calls f with the mutex held, and then schedules an update of the packet filters.
 func (h *hosts) change(f func()) {
 	h.mu.Lock()
 	f()
 	h.mu.Unlock()
 	select {
 	case h.wake <- struct{}{}:
-	default: // a change is waiting already: it takes this one along
+	default: // An update is already pending, and it will include this change.
 	}
 }
 
-// check panics when there is no such direction, as dmutextest.Faults says.
+// check panics if the direction does not exist, as dmutextest.Faults requires.
 func (h *hosts) check(from, to string) {
 	if from == to || !slices.Contains(h.names, from) || !slices.Contains(h.names, to) {
 		panic(fmt.Sprintf("no link from %q to %q", from, to))
 	}
 }
 
-// Set implements dmutextest.Faults; it takes effect within some 10 ms.
+// Set implements dmutextest.Faults. It takes effect within tens of milliseconds.
 func (h *hosts) Set(from, to string, l dmutextest.Link) {
 	h.check(from, to)
 	h.change(func() { h.links[[2]string{from, to}] = l })
@@ -143,7 +143,7 @@ func (h *hosts) Isolate(names ...string) {
 // Heal implements dmutextest.Faults.
 func (h *hosts) Heal() { h.SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{} }) }
 
-// Break implements dmutextest.Faults. New connections are refused for a moment, too.
+// Break implements dmutextest.Faults. It also refuses new connections for a moment.
 func (h *hosts) Break(a, b string) {
 	h.check(a, b)
 	set := func(by int) {
@@ -156,7 +156,7 @@ func (h *hosts) Break(a, b string) {
 	time.AfterFunc(resetTime, func() { set(-1) })
 }
 
-// Counters implements dmutextest.Faults: nothing is counted here.
+// Counters implements dmutextest.Faults. It always returns zeros.
 func (h *hosts) Counters(from, to string) dmutextest.Counters {
 	h.check(from, to)
 	return dmutextest.Counters{}

@@ -2,14 +2,13 @@ package history
 
 import (
 	"errors"
-	"strings"
 	"testing"
 	"time"
 )
 
-// op is an operation of a client's only hold, in short.
-func op(client int, kind Kind, token uint64, call, back int64) Op {
-	return Op{Client: client, Kind: kind, Lock: "x", Token: token, Call: call, Return: back}
+// op returns an operation of a client that has only one lease.
+func op(client int, kind Kind, token uint64, call, returned int64) Op {
+	return Op{Client: client, Kind: kind, Lock: "x", Token: token, Call: call, Return: returned}
 }
 
 func TestCheck(t *testing.T) {
@@ -32,7 +31,7 @@ func TestCheck(t *testing.T) {
 			op(0, Lock, 3, 1, 10), op(0, Unlock, 0, 20, 30), op(1, Lock, 0, 35, 40), op(1, Unlock, 0, 45, 50), op(2, Lock, 2, 55, 60),
 		}, ErrViolated},
 		{"unlock by another", []Op{op(0, Lock, 3, 1, 10), op(1, Unlock, 0, 20, 30)}, ErrViolated},
-		{"unlock of another hold", []Op{op(0, Lock, 3, 1, 10), {Client: 0, Kind: Unlock, Lock: "x", Hold: 1, Call: 20, Return: 30}}, ErrViolated},
+		{"unlock of another lease", []Op{op(0, Lock, 3, 1, 10), {Client: 0, Kind: Unlock, Lock: "x", Hold: 1, Call: 20, Return: 30}}, ErrViolated},
 		{"died, and the next one later", []Op{op(0, Lock, 1, 1, 10), op(0, Unlock, 0, 20, 0), op(1, Lock, 2, 5, 40)}, nil},
 		{"lost, nobody knows when", []Op{op(0, Lock, 1, 2, 10), op(0, Unlock, 0, 1, 0), op(1, Lock, 2, 5, 8)}, nil},
 		{"died, and the next one before that", []Op{op(0, Lock, 1, 1, 10), op(0, Unlock, 0, 20, 0), op(1, Lock, 2, 12, 15)}, ErrViolated},
@@ -42,18 +41,17 @@ func TestCheck(t *testing.T) {
 		}
 	}
 	if err := Check([]Op{op(0, "steal", 0, 1, 2)}, time.Minute); err == nil || errors.Is(err, ErrViolated) {
-		t.Errorf("an operation that there is not: %v, want an error of its own", err)
+		t.Errorf("an unknown operation: %v, want an error other than ErrViolated", err)
 	}
 }
 
-// A check that has no time says that it does not know.
-func TestUnknownIsNotGood(t *testing.T) {
+func TestTimeoutIsNotAPass(t *testing.T) {
 	if err := Check([]Op{op(0, Lock, 1, 1, 10)}, 0); !errors.Is(err, ErrUnknown) {
 		t.Errorf("%v, want unknown", err)
 	}
 }
 
-// A long history of one lock takes little time, also when no Unlock ever returned.
+// A long history is checked quickly, even if no Unlock ever returned.
 func TestLongHistory(t *testing.T) {
 	var ops []Op
 	for i := range int64(4_000) {
@@ -65,26 +63,8 @@ func TestLongHistory(t *testing.T) {
 	if err := Check(ops, time.Minute); err != nil {
 		t.Error(err)
 	}
-	ops[6_000].Return = ops[6_000].Call + 1 // it returned while another held
+	ops[6_000].Return = ops[6_000].Call + 1 // This call returned while another client held the lock.
 	if err := Check(ops, time.Minute); !errors.Is(err, ErrViolated) {
 		t.Errorf("%v, want it violated", err)
-	}
-}
-
-func TestRead(t *testing.T) {
-	ops, err := Read(strings.NewReader(`{"node":"n1","client":2,"op":"lock","lock":"x","hold":3,"token":4,"call_ns":5,"return_ns":6}
-{"client":2,"op":"unlock","lock":"x","hold":3,"call_ns":7}
-`))
-	want := []Op{
-		{Node: "n1", Client: 2, Kind: Lock, Lock: "x", Hold: 3, Token: 4, Call: 5, Return: 6},
-		{Client: 2, Kind: Unlock, Lock: "x", Hold: 3, Call: 7},
-	}
-	if err != nil || len(ops) != 2 || ops[0] != want[0] || ops[1] != want[1] {
-		t.Errorf("read %+v, %v; want %+v", ops, err, want)
-	}
-	for _, bad := range []string{"{}\nno", `{"client":1,"clock":2}`, strings.Repeat("x", 5000)} {
-		if _, err := Read(strings.NewReader(bad)); err == nil || !strings.Contains(err.Error(), "line ") {
-			t.Errorf("%.20q: error %v, want one that names the line", bad, err)
-		}
 	}
 }

@@ -1,3 +1,5 @@
+//go:build slow
+
 package dmutextest_test
 
 import (
@@ -11,38 +13,35 @@ import (
 )
 
 var (
-	flips   = flag.Float64("flips", 0.05, "the share of chunks in which TestTurnedBits turns a bit")
-	flipFor = flag.Duration("flipfor", 3*time.Second, "for how long it does")
+	flips   = flag.Float64("flips", 0.05, "fraction of chunks in which TestFlippedBitsCauseNoOverlap flips a bit")
+	flipFor = flag.Duration("flipfor", 3*time.Second, "how long TestFlippedBitsCauseNoOverlap flips bits")
 )
 
-// Bits that are turned on the way, without TLS, stop no node, let nobody hold a lock beside
-// another, and are forgotten 2T after the last.
-func TestTurnedBits(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes seconds of real time")
-	}
+// Without TLS, flipped bits must neither stop a node nor cause two holders. All nodes must be
+// served within two lease TTLs after the last flip.
+func TestFlippedBitsCauseNoOverlap(t *testing.T) {
 	t.Parallel()
-	c := dmutextest.New(t, dmutextest.Options{Nodes: 3, Clients: 1, Config: longer})
+	c := dmutextest.New(t, dmutextest.Options{Nodes: 3, Clients: 1, Config: withTestTTL})
 
 	ctx, cancel := context.WithTimeout(t.Context(), *flipFor)
 	defer cancel()
 	c.Links().SetAll(func(_, _ string) dmutextest.Link { return dmutextest.Link{Flip: *flips} })
-	var inside sync.Mutex
+	var holder sync.Mutex
 	var passed int
 	var all sync.WaitGroup
 	for _, name := range c.Names() {
 		all.Go(func() {
 			for ctx.Err() == nil {
 				err := c.Node(name).Do(ctx, "x", func(context.Context) error {
-					if !inside.TryLock() {
+					if !holder.TryLock() {
 						t.Error("two holders")
 						return nil
 					}
-					defer inside.Unlock()
+					defer holder.Unlock()
 					passed++
 					return nil
 				})
-				_ = err // it may lose the lock, or wait until the end
+				_ = err // The call may lose the lock or time out.
 			}
 		})
 	}
@@ -61,15 +60,15 @@ func TestTurnedBits(t *testing.T) {
 		longest = time.Since(healed)
 	}
 	if longest > 2*ttl {
-		t.Errorf("all nodes had the lock %v after the last turned bit, want at most 2T = %v", longest, 2*ttl)
+		t.Errorf("all nodes had the lock %v after the last flipped bit, want at most %v", longest, 2*ttl)
 	}
-	var damaged uint64
+	var flipped uint64
 	for _, from := range c.Names() {
 		for _, to := range c.Names() {
 			if from != to {
-				damaged += c.Links().Counters(from, to).Flipped
+				flipped += c.Links().Counters(from, to).Flipped
 			}
 		}
 	}
-	t.Logf("%d bits turned, the lock was acquired %d times meanwhile; served within %v", damaged, passed, longest)
+	t.Logf("%d bits flipped, the lock was acquired %d times meanwhile; served within %v", flipped, passed, longest)
 }

@@ -7,8 +7,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
-// TestHostRules shows which rules of the packet filter a link becomes.
-func TestHostRules(t *testing.T) {
+func TestLinksBecomePacketFilterRules(t *testing.T) {
 	const from = "ip saddr 10.231.0.1 "
 	for _, tt := range []struct {
 		name   string
@@ -16,7 +15,7 @@ func TestHostRules(t *testing.T) {
 		broken bool
 		want   []string
 	}{
-		{"whole", dmutextest.Link{}, false, nil},
+		{"healthy", dmutextest.Link{}, false, nil},
 		{"cut", dmutextest.Link{Cut: true, Loss: 0.5}, false, []string{from + "counter drop"}},
 		{"all lost", dmutextest.Link{Loss: 1}, false, []string{from + "counter drop"}},
 		{"loss", dmutextest.Link{Loss: 0.2}, false, []string{from + "numgen random mod 1000 < 200 counter drop"}},

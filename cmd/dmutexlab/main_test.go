@@ -1,0 +1,55 @@
+package main
+
+import (
+	"os"
+	"strings"
+	"testing"
+)
+
+// labVariable makes the test binary run main instead of the tests. The agents inherit it.
+const labVariable = "TEST_LAB"
+
+func TestMain(m *testing.M) {
+	if os.Getenv(labVariable) != "" {
+		main()
+	}
+	os.Exit(m.Run())
+}
+
+// runInProcess runs a command line that starts no agents.
+func runInProcess(args ...string) (status int, stdout, stderr string) {
+	var out, errOut strings.Builder
+	status = run(args, &out, &errOut)
+	return status, out.String(), errOut.String()
+}
+
+func TestUsageErrors(t *testing.T) {
+	for args, want := range map[string]string{
+		"demo --for 1s":                    "choose 6s to 10m0s",
+		"demo --for 1h":                    "choose 6s to 10m0s",
+		"demo --nodes 2":                   "2 nodes",
+		"demo --nodes 32":                  "32 nodes",
+		"demo --nodes x":                   "--nodes",
+		"demo now":                         `"now"`,
+		"chaos now":                        `"now"`,
+		"chaos --nodes 2":                  "2 nodes",
+		"chaos --nodes 16":                 "16 nodes",
+		"chaos --faults kill,kil":          `unknown kind of fault "kil"`,
+		"chaos --for 3s":                   "too short",
+		"chaos --for 25h":                  "too long",
+		"chaos --plain --faults flip":      "flip needs TLS",
+		"chaos --rtt 1s":                   "a round trip of 1s",
+		"chaos --netns --rtt 1ms":          "--netns",
+		"chaos --netns --faults kill,slow": "--netns",
+		"chaos --workers 0":                "--workers 0 ",
+		"chaos --workers -1":               "--workers -1 ",
+		"chaos --workers 65":               "65 workers",
+		"chaos --locks 0":                  "--locks 0:",
+		"chaos --locks=-1":                 "--locks -1:",
+	} {
+		status, stdout, stderr := runInProcess(strings.Fields(args)...)
+		if status != exitUsage || stdout != "" || !strings.Contains(stderr, want) || strings.Count(stderr, "\n") != 1 {
+			t.Errorf("%s: status %d, output %q, error %q; want %d and one line with %q", args, status, stdout, stderr, exitUsage, want)
+		}
+	}
+}

@@ -1,0 +1,152 @@
+package chaos
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"time"
+)
+
+// cachedLock is the lock that Options.Cached adds.
+const cachedLock = "chaos-cached"
+
+// errCanceled means that a worker canceled its own call.
+var errCanceled = errors.New("canceled by the worker")
+
+// worker acquires one lock after another through one node.
+type worker struct {
+	run    *run
+	number int
+	node   string
+	rand   *rand.Rand
+
+	seq         uint64        // The number of the current or latest lease.
+	nextVisit   time.Duration // When the worker next requests cachedLock outside its own turn.
+	lastRequest string        // The request ID of the worker's latest lease of cachedLock.
+
+	// recovery is how long the worker waited for its first lease after the faults. It is zero until
+	// then, and guarded by run.mu.
+	recovery time.Duration
+}
+
+// work acquires and releases locks until ctx is done.
+func (w *worker) work(ctx context.Context) {
+	ttl := w.run.TTL
+	for ctx.Err() == nil {
+		lock := w.nextLock()
+		called := w.run.target.Now()
+		lease, err := w.acquire(ctx, lock)
+		switch {
+		case err == nil:
+			w.countReuse(lock, lease)
+			w.hold(ctx, lock, called, lease)
+			sleep(ctx, w.between(0, ttl/32))
+		case ctx.Err() == nil:
+			w.run.countError(err)
+			sleep(ctx, w.between(ttl/64, ttl/8))
+		}
+	}
+}
+
+// nextLock chooses the lock to acquire next.
+//
+// The nodes take turns of 8 lease TTLs with cachedLock, and another node interrupts a turn about
+// every 4 lease TTLs. Only the first worker of each node takes part. A second worker could receive
+// the lock through a local handoff, which would be mistaken for caching.
+func (w *worker) nextLock() string {
+	r, nodes := w.run, time.Duration(len(w.run.plan.Nodes))
+	now := r.target.Now()
+	if r.Cached && w.number < len(r.plan.Nodes) && (int(now/(8*r.TTL)%nodes) == w.number || now >= w.nextVisit) {
+		w.nextVisit = now + w.between(0, 8*r.TTL*nodes)
+		return cachedLock
+	}
+	return r.locks[len(r.locks)-r.Locks+w.rand.IntN(r.Locks)]
+}
+
+// countReuse counts a lease of cachedLock if it needed no new request.
+func (w *worker) countReuse(lock string, lease Lease) {
+	if lock != cachedLock {
+		return
+	}
+	if lease.Request() == w.lastRequest {
+		w.run.reused.Add(1)
+	}
+	w.lastRequest = lease.Request()
+}
+
+// acquire waits for the lock. It cancels one call in ten early, to check that an abandoned request
+// does not block the lock.
+func (w *worker) acquire(ctx context.Context, lock string) (Lease, error) {
+	if w.run.healed() || w.run.pace > 0 || w.rand.IntN(10) > 0 {
+		return w.run.target.Acquire(ctx, w.node, lock)
+	}
+	ctx, cancel := context.WithTimeoutCause(ctx, w.between(w.run.TTL/50, w.run.TTL), errCanceled)
+	defer cancel()
+	lease, err := w.run.target.Acquire(ctx, w.node, lock)
+	if err != nil && errors.Is(context.Cause(ctx), errCanceled) {
+		err = errCanceled
+	}
+	return lease, err
+}
+
+// hold works under a lease and then releases it. The checker learns of both the start and the end
+// of the work while the lock is held.
+func (w *worker) hold(ctx context.Context, lock string, called time.Duration, lease Lease) {
+	defer lease.Release()
+	now := w.run.target.Now
+	w.seq++
+	in := interval{worker: w.number, seq: w.seq, acquired: now(), deadline: lease.Deadline()}
+	if in.acquired >= w.stopAt(lease) || !w.run.enter(w, lock, called, in) {
+		return
+	}
+	defer w.run.leave(w, lock, lease)
+	workEnds := in.acquired + w.workTime()
+	tokenWaitEnds := workEnds + w.run.TTL/8
+	var reported uint64
+	for {
+		if token := lease.Token(); token != reported {
+			w.run.token(w, lock, token)
+			reported = token
+		}
+		at := now()
+		if at >= w.stopAt(lease) || at >= workEnds && reported != 0 || at >= tokenWaitEnds {
+			return
+		}
+		w.run.renew(w, lock, lease.Deadline())
+		pause := min(w.run.TTL/16, workEnds-at)
+		if reported == 0 { // Poll for the token.
+			pause = min(w.run.TTL/16, time.Millisecond)
+		}
+		select {
+		case <-time.After(pause):
+		case <-lease.Lost():
+			return
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// stopAt returns when the worker must stop working. Like "dmutex lock", it leaves a margin before
+// the deadline.
+func (w *worker) stopAt(lease Lease) time.Duration { return lease.Deadline() - w.run.TTL/12 }
+
+// workTime chooses how long to hold a lease. Most leases are short, but some exceed the lease TTL.
+func (w *worker) workTime() time.Duration {
+	ttl := w.run.TTL
+	switch n := w.rand.IntN(60); {
+	case w.run.pace > 0 && !w.run.healed():
+		return w.run.pace
+	case w.run.healed() || n > 8:
+		return w.between(ttl/1000, ttl/50)
+	case n > 0:
+		return w.between(ttl/20, ttl/2)
+	default:
+		return w.between(ttl/2, 2*ttl)
+	}
+}
+
+// between returns a random duration from low to high, inclusive.
+func (w *worker) between(low, high time.Duration) time.Duration {
+	return low + time.Duration(w.rand.Int64N(int64(high-low)+1))
+}

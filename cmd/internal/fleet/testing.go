@@ -1,0 +1,39 @@
+package fleet
+
+import (
+	"os"
+	"testing"
+)
+
+// ProgramVariable is the environment variable that makes a test binary or dmutexlab behave as the
+// dmutex program. Their main function must check it.
+const ProgramVariable = "TEST_PROGRAM"
+
+// NewForTest is like [New], but it closes the fleet when the test ends. The agents are processes of
+// the test binary; see [ProgramVariable]. If the test fails, the agents' output is logged.
+func NewForTest(t testing.TB, cfg Config) *Fleet {
+	t.Helper()
+	self, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	cfg.Program = []string{self}
+	cfg.Env = append(cfg.Env, ProgramVariable+"=1", "GORACE=atexit_sleep_ms=0") // The race detector would delay every exit.
+	f, err := New(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		f.mu.Lock()
+		for name, a := range f.agents {
+			if t.Failed() {
+				t.Logf("the agent of %s wrote: %s", name, a.Stderr())
+			}
+		}
+		f.mu.Unlock()
+		if err := f.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	return f
+}
