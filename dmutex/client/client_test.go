@@ -150,3 +150,14 @@ func TestAgentsClockIsTrustedOnlyIfItMatchesTheClients(t *testing.T) {
 		}
 	}
 }
+
+// While members are down, a lease is short. It must then be renewed more often.
+func TestShortLeaseIsRenewedMoreOften(t *testing.T) {
+	const ttl = 6400 * time.Millisecond
+	c := New(Config{Clock: func() time.Duration { return 0 }})
+	for remaining, want := range map[time.Duration]time.Duration{ttl * 8 / 10: 400 * time.Millisecond, ttl * 3 / 10: 100 * time.Millisecond} {
+		if got := (&Lease{client: c, ttl: ttl, deadline: remaining}).renewInterval(); got != want {
+			t.Errorf("with %v remaining: got an interval of %v, want %v", remaining, got, want)
+		}
+	}
+}

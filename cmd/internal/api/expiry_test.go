@@ -1,6 +1,7 @@
 package api
 
 import (
+	"github.com/sirupsen/logrus"
 	"strings"
 	"testing"
 	"time"
@@ -107,5 +108,27 @@ func TestStalledAgentReadsPendingCallsBeforeItExpiresLeases(t *testing.T) {
 		s.stalled.Store(int64(testTTL))
 		sleep(testTTL + time.Millisecond)
 		s.want("200", "x/release", lease.body())
+	})
+}
+
+// slowHook delays each log line by a minute.
+type slowHook struct{}
+
+func (slowHook) Levels() []logrus.Level { return logrus.AllLevels }
+
+func (slowHook) Fire(*logrus.Entry) error {
+	time.Sleep(time.Minute)
+	return nil
+}
+
+func TestSlowLogDoesNotDelayTheEndOfALease(t *testing.T) {
+	atSite(t, 3, false, func(t *testing.T, s *site) {
+		s.want("200", "x/acquire", `{"ttl_ms":1000}`)
+		acquired := time.Now()
+		s.server.cfg.Log.(*logrus.Logger).AddHook(slowHook{})
+		if held := s.rival("n02").Sub(acquired); held.Truncate(time.Second) != time.Second {
+			t.Errorf("the lock was free after %v, want its TTL of 1s", held)
+		}
+		sleep(time.Minute)
 	})
 }

@@ -14,7 +14,9 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/freeport"
+	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
+	"github.com/treequorum/dmutex/dmutex/client"
 )
 
 const loop = `echo $$; while :; do sleep 0.02; done` // It prints its process ID and keeps running.
@@ -247,4 +249,22 @@ func freeAddresses(t testing.TB, n int) []string {
 		t.Fatal(err)
 	}
 	return addrs
+}
+
+// A late renewal explains a loss only until the deadline that it threatened has passed.
+func TestLateRenewalIsForgotten(t *testing.T) {
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		_, address := startAgent(t, "--dev", "--ttl", "1m")
+		lease, err := (&apiAccess{addr: address}).client().Lock(t.Context(), "a", client.Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer func() { _ = lease.Unlock(t.Context()) }()
+		for offset, want := range map[time.Duration]string{time.Hour: "the members answered too late", 0: "the agent did not answer"} {
+			if got := (&commandLease{Lease: lease, warnedDeadline: runner.Now() + offset}).lossReason(); !strings.Contains(got, want) {
+				t.Errorf("%v before the deadline: got %q, want %q", offset, got, want)
+			}
+		}
+	})
 }
