@@ -41,7 +41,7 @@ fuzz: ## each fuzz target for a minute, and 5000 seeds of the simulator
 	go test ./transport -run '^$$' -fuzz . -fuzztime 60s
 	go test ./transport/gossip -run '^$$' -fuzz . -fuzztime 60s
 	go test ./node -run '^$$' -fuzz . -fuzztime 60s
-	go test ./dmutex -run '^$$' -fuzz . -fuzztime 60s
+	go test ./dmutex/internal/ident -run '^$$' -fuzz . -fuzztime 60s
 	go test -tags slow ./node/internal/sim -run TestFresh -fresh 5000
 
 demo: ## seven processes hand a lock to each other

@@ -15,7 +15,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 )
 
-// syncBuffer may be written to while it is read.
+// syncBuffer is a buffer that is safe for concurrent use.
 type syncBuffer struct {
 	mu  sync.Mutex
 	buf bytes.Buffer
@@ -33,10 +33,9 @@ func (b *syncBuffer) String() string {
 	return b.buf.String()
 }
 
-// A Lease that nobody has any more is named in the log, with the line that took it. Its lock
-// stays held: the work may go on. One that was unlocked, or whose context somebody has, is no
-// news.
-func TestLeaseThatIsDroppedIsNamed(t *testing.T) {
+// The lock of a dropped lease stays held, because work may still be running under it. A lease that
+// was unlocked, or whose context is still in use, causes no warning.
+func TestDroppedLeaseIsLoggedWithItsCallSite(t *testing.T) {
 	var out syncBuffer
 	logger := logrus.New()
 	logger.SetOutput(&out)
@@ -74,6 +73,6 @@ func TestLeaseThatIsDroppedIsNamed(t *testing.T) {
 		}
 	}
 	if work.Err() != nil {
-		t.Errorf("the work was ended: %v", context.Cause(work))
+		t.Errorf("the context of the work ended: %v", context.Cause(work))
 	}
 }

@@ -1,7 +1,6 @@
 package dmutex
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"strconv"
@@ -10,7 +9,7 @@ import (
 	"time"
 )
 
-// lockMessages sums the lock messages of all nodes, KeepAlives left out.
+// lockMessages returns the number of messages that the nodes have sent, excluding keep-alives.
 func lockMessages(nodes []*Node) uint64 {
 	var sum uint64
 	for _, n := range nodes {
@@ -19,14 +18,14 @@ func lockMessages(nodes []*Node) uint64 {
 	return sum
 }
 
-// startSteady starts a cluster and waits until all members vote for the tree again:
-// while they were quarantined, those that wanted a lock asked for the majority.
+// startSteady starts a cluster, and waits until all members vote for the tree. Requests during the
+// startup wait make the members vote for the majority at first.
 func startSteady(b *testing.B, members int) []*Node {
 	b.Helper()
 	return startSteadyWith(b, members, func(*Config) {})
 }
 
-// startSteadyWith is startSteady with each configuration changed.
+// startSteadyWith is like startSteady, but calls change with the configuration of each member.
 func startSteadyWith(b *testing.B, members int, change func(*Config)) []*Node {
 	b.Helper()
 	nodes := startTCPWith(b, members, change)
@@ -48,22 +47,11 @@ func startSteadyWith(b *testing.B, members int, change func(*Config)) []*Node {
 	return nodes
 }
 
-func lockUnlock(b testing.TB, m *Mutex) {
-	ctx := context.Background()
-	lease, err := m.Lock(ctx)
-	if err != nil {
-		b.Fatal(err)
-	}
-	if err := lease.Unlock(); err != nil {
-		b.Fatal(err)
-	}
-}
-
-// freeName is a new name each time: the same lock again and again would be kept.
+// freeName returns a distinct lock name for each i, so that the lock is never cached.
 func freeName(i int) string { return "bench-" + strconv.Itoa(i) }
 
-// BenchmarkKept locks and unlocks a lock that stays with its node.
-func BenchmarkKept(b *testing.B) {
+// BenchmarkCachedLock acquires and releases a lock that its node has cached.
+func BenchmarkCachedLock(b *testing.B) {
 	nodes := startSteady(b, 3)
 	defer closeAll(b, nodes)
 	m, before := nodes[0].Mutex("bench"), lockMessages(nodes)
@@ -74,10 +62,8 @@ func BenchmarkKept(b *testing.B) {
 	b.ReportMetric(float64(lockMessages(nodes)-before)/float64(b.N), "msgs/op")
 }
 
-// BenchmarkLockUnlock locks and unlocks a free lock over real TCP on loopback.
-// msgs/op counts the messages between nodes: 3k, k being the members of a quorum
-// besides oneself, and what repeats and repairs add. n=1 is the same without a
-// network, to compare with.
+// BenchmarkLockUnlock acquires and releases a free lock over TCP on loopback. The metric msgs/op is
+// three for each other member of the quorum, plus retries. The case n=1 uses no network.
 func BenchmarkLockUnlock(b *testing.B) {
 	for _, members := range []int{1, 3, 7, 15} {
 		b.Run(fmt.Sprintf("n=%d", members), func(b *testing.B) {
@@ -95,14 +81,14 @@ func BenchmarkLockUnlock(b *testing.B) {
 	}
 }
 
-// BenchmarkLockUnlockParallel has 64 goroutines take free locks from 7 members at a
-// time: no contention for a lock, all of it for the connections.
+// BenchmarkLockUnlockParallel acquires free locks from many goroutines on seven members. The
+// goroutines contend for connections, but not for locks.
 func BenchmarkLockUnlockParallel(b *testing.B) {
 	nodes := startSteady(b, 7)
 	defer closeAll(b, nodes)
 	before := lockMessages(nodes)
 	var next atomic.Int32
-	b.SetParallelism(32) // times GOMAXPROCS, 64 on 2 cores
+	b.SetParallelism(32) // This is multiplied by GOMAXPROCS.
 	b.ReportAllocs()
 	b.ResetTimer()
 	b.RunParallel(func(pb *testing.PB) {
@@ -115,9 +101,9 @@ func BenchmarkLockUnlockParallel(b *testing.B) {
 	b.ReportMetric(float64(lockMessages(nodes)-before)/float64(b.N), "msgs/op")
 }
 
-// BenchmarkTLS locks and unlocks by turns in a cluster with TLS and in one without, so
-// that what else the machine does meets both alike. plain-ns and tls-ns are the medians of
-// the times of one lock and unlock, tls/plain is their ratio.
+// BenchmarkTLS alternates between a cluster with TLS and one without, so that other load on the
+// machine affects both equally. It reports the median time of a lock and unlock in each, and the
+// ratio.
 func BenchmarkTLS(b *testing.B) {
 	for _, members := range []int{3, 7} {
 		b.Run(fmt.Sprintf("n=%d", members), func(b *testing.B) {

@@ -12,15 +12,14 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// BenchmarkWaitingWithoutQuorum measures what it costs to wait when there is nothing
-// available: 100 callers of 3 members on real sockets, the other 4 of 7 stopped. cpu-%
-// is that of this process, all three members in it, of one core; one round is 10 s.
-// Run it with -benchtime=1x.
+// BenchmarkWaitingWithoutQuorum measures the cost of 100 callers that wait on three of seven
+// members while the other four are down. The metric cpu-% is the share of one core that all three
+// members use. One iteration takes 10 seconds, so run it with -benchtime=1x.
 func BenchmarkWaitingWithoutQuorum(b *testing.B) {
 	nodes := startSteady(b, 7)
 	closeAll(b, nodes[3:])
 	nodes = nodes[:3]
-	time.Sleep(2 * time.Second) // votes of those who are gone count for T/3
+	time.Sleep(2 * time.Second) // Wait until the votes of the missing members have expired.
 	defer closeAll(b, nodes)
 	ctx, cancel := context.WithCancel(b.Context())
 	var wg sync.WaitGroup
@@ -32,7 +31,7 @@ func BenchmarkWaitingWithoutQuorum(b *testing.B) {
 			}
 		})
 	}
-	time.Sleep(3 * time.Second) // the four are given up
+	time.Sleep(3 * time.Second) // Wait until the four members count as down.
 	before := lockMessages(nodes)
 	b.ResetTimer()
 	used := cpuTime(b)

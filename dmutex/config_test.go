@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math"
-	"net"
 	"strings"
 	"testing"
 	"time"
@@ -12,12 +11,12 @@ import (
 	"github.com/sirupsen/logrus"
 )
 
-func TestValidateSaysWhatToDo(t *testing.T) {
+func TestValidateErrorsExplainTheFix(t *testing.T) {
 	three := []Peer{{"a", "127.0.0.1:1"}, {"b", "127.0.0.1:2"}, {"c", "127.0.0.1:3"}}
 	tests := []struct {
 		name   string
 		change func(*Config)
-		want   string // part of the message; empty: valid
+		want   string // a part of the error, or empty if the configuration is valid
 	}{
 		{"valid", func(*Config) {}, ""},
 		{"client", func(c *Config) { c.Name, c.Client = "x", true }, ""},
@@ -64,19 +63,18 @@ func TestValidateSaysWhatToDo(t *testing.T) {
 	}
 }
 
-// A lease time is what the configuration says; no message carries one.
-func TestS13LeaseTimesOutOfRange(t *testing.T) {
+func TestStartRejectsALeaseTTLOutOfRange(t *testing.T) {
 	for _, ttl := range []time.Duration{0, -1, -time.Hour, MinLeaseTTL - 1, MaxLeaseTTL + 1, 100 * 365 * 24 * time.Hour, math.MaxInt64, math.MinInt64} {
 		cfg := DefaultLANConfig()
 		cfg.Name, cfg.Peers, cfg.LeaseTTL = "a", []Peer{{"a", "127.0.0.1:1"}}, ttl
 		if _, err := Start(cfg); err == nil || !strings.Contains(err.Error(), "choose 200ms to 5m0s") {
-			t.Errorf("lease time of %v: %v, want an error with the range", ttl, err)
+			t.Errorf("lease TTL of %v: %v, want an error with the range", ttl, err)
 		}
 	}
 }
 
-// A process that stands on the list twice must not count twice in a quorum.
-func TestS27OneProcessTwice(t *testing.T) {
+// A process that is listed twice would count twice in a quorum.
+func TestValidateRejectsDuplicatePeers(t *testing.T) {
 	for what, c := range map[string]struct {
 		peers []Peer
 		want  string
@@ -93,7 +91,7 @@ func TestS27OneProcessTwice(t *testing.T) {
 	}
 }
 
-func TestValidateReportsAllFaultsAtOnce(t *testing.T) {
+func TestValidateReportsAllErrorsAtOnce(t *testing.T) {
 	cfg := Config{LeaseTTL: -1, MaxClockDrift: -1}
 	for _, want := range []string{"node name", "cluster name", "lease TTL", "drift", "no peers"} {
 		if err := cfg.Validate(); !strings.Contains(err.Error(), want) {
@@ -105,7 +103,7 @@ func TestValidateReportsAllFaultsAtOnce(t *testing.T) {
 func TestLockNames(t *testing.T) {
 	cfg := DefaultLocalConfig()
 	cfg.Name, cfg.Standalone, cfg.Peers = "dev", true, []Peer{{Name: "dev"}}
-	cfg.LeaseTTL = time.Minute // longer than a busy machine stands still
+	cfg.LeaseTTL = time.Minute // This is longer than any stall of a busy machine.
 	n, err := Start(cfg)
 	if err != nil {
 		t.Fatal(err)
@@ -129,39 +127,11 @@ func TestLockNames(t *testing.T) {
 	}
 }
 
-func TestStartSaysWhichPortIsTaken(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	cfg := DefaultLANConfig()
-	cfg.Name, cfg.Peers = "a", []Peer{{"a", l.Addr().String()}}
-	if _, err := Start(cfg); err == nil || !strings.Contains(err.Error(), l.Addr().String()) {
-		t.Errorf("Start on a taken port: %v, want an error that names %v", err, l.Addr())
-	}
-}
-
-func TestStartDoesNotChangeTheConfig(t *testing.T) {
-	cfg := DefaultLocalConfig()
-	peers := freePeers(t, 1)
-	cfg.Name, cfg.Peers = "n01", peers
-	n, err := Start(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer n.Close(context.Background())
-	if cfg.Listen != "" || cfg.Logger != nil || n.Addr() != peers[0].Addr {
-		t.Errorf("config %+v, address %s; want the config as it was and %s", cfg, n.Addr(), peers[0].Addr)
-	}
-}
-
-// An idle member is sent nothing for T/4 that it answers, and its answer may take T/8: until then
-// its connection is a good one.
-func TestIdleConnectionsAreNotSilent(t *testing.T) {
+// Keep-alives are a quarter of the lease TTL apart, and their replies may take an eighth of it.
+func TestIdleConnectionsDoNotTimeOut(t *testing.T) {
 	for _, ttl := range []time.Duration{time.Second, 30 * time.Second, MaxLeaseTTL} {
 		if got := connectionLimits(ttl).Silence; got < ttl/4+ttl/8 {
-			t.Errorf("T = %v: a connection is silent after %v, want %v at least", ttl, got, ttl/4+ttl/8)
+			t.Errorf("lease TTL %v: a connection times out after %v, want %v at least", ttl, got, ttl/4+ttl/8)
 		}
 	}
 }

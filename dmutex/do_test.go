@@ -13,7 +13,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
-// withTwo runs a test in virtual time with two members of three.
+// withTwo runs a test in virtual time, and passes it two members of a cluster of three.
 func withTwo(t *testing.T, test func(t *testing.T, c *dmutextest.Cluster, a, b *dmutex.Node)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -50,9 +50,9 @@ func TestTryDoDoesNotWait(t *testing.T) {
 		began := time.Now()
 		err := a.TryDo(ctx, "x", func(context.Context) error { return b.TryDo(ctx, "x", workForAMinute) })
 		if busy, ok := errors.AsType[*dmutex.BusyError](err); !ok || busy.Holder != a.Name() || time.Since(began) > time.Second {
-			t.Errorf("after %v: %v, want to hear at once that %s has it", time.Since(began), err, a.Name())
+			t.Errorf("after %v: %v, want an immediate BusyError that names %s", time.Since(began), err, a.Name())
 		}
-		time.Sleep(time.Second) // the Release is on its way
+		time.Sleep(time.Second) // Wait for the Release to arrive.
 		if err := b.TryDo(t.Context(), "x", workForAMinute); err != nil {
 			t.Errorf("of a free lock: %v", err)
 		}

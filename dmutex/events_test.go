@@ -13,14 +13,14 @@ import (
 	"time"
 )
 
-// told collects what a listener is told, as "NODE WHAT DETAILS".
-type told struct {
+// eventLog collects events as lines of the form "NODE KIND DETAILS".
+type eventLog struct {
 	mu    sync.Mutex
 	lines []string
-	ids   map[string]string // by line, of those that have one
+	ids   map[string]string // the request ID of each line
 }
 
-func (l *told) add(id, format string, args ...any) {
+func (l *eventLog) add(id, format string, args ...any) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.ids == nil {
@@ -30,8 +30,9 @@ func (l *told) add(id, format string, args ...any) {
 	l.lines, l.ids[line] = append(l.lines, line), id
 }
 
-// of returns the lines of one node, or all, whose id is id, or any.
-func (l *told) of(node, id string) []string {
+// of returns the lines that start with node and have the request ID id. An empty id matches all
+// lines.
+func (l *eventLog) of(node, id string) []string {
 	synctest.Wait()
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -45,7 +46,7 @@ func (l *told) of(node, id string) []string {
 }
 
 // listener returns a function that records the events of the named node.
-func (l *told) listener(name string) func(Event) {
+func (l *eventLog) listener(name string) func(Event) {
 	return func(e Event) {
 		details := map[EventKind]string{
 			EventAcquired: fmt.Sprintf(" %q after %v", e.Label, e.Waited),
@@ -62,13 +63,13 @@ func (l *told) listener(name string) func(Event) {
 	}
 }
 
-func listening(t *testing.T, members int) (*world, *told) {
+func listening(t *testing.T, members int) (*world, *eventLog) {
 	t.Helper()
-	l := &told{}
+	l := &eventLog{}
 	return newWorld(t, members).startEach(func(c *Config) { c.OnEvent, c.ProtocolEvents = l.listener(c.Name), true; c.hooks.NoRotation = true }), l
 }
 
-// containsInOrder reports whether all of want are in got, in this order.
+// containsInOrder reports whether want is a subsequence of got.
 func containsInOrder(got, want []string) bool {
 	for _, line := range got {
 		if len(want) > 0 && line == want[0] {
@@ -78,9 +79,8 @@ func containsInOrder(got, want []string) bool {
 	return len(want) == 0
 }
 
-// A lock that is acquired, waited for, refused and handed over is told where it happens, in
-// order, and all under the ids of the two requests.
-func TestEventsOfAStory(t *testing.T) {
+// Each node reports its part of a handoff in order, under the IDs of the two requests.
+func TestEventsOfAHandoff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, l := listening(t, 3)
 		defer w.close()
@@ -88,7 +88,7 @@ func TestEventsOfAStory(t *testing.T) {
 		second := lockLater(t.Context(), w.node(3).Mutex("x"))
 		time.Sleep(time.Second)
 		if _, err := w.node(3).Mutex("x").TryLock(t.Context()); err == nil {
-			t.Fatal("two hold")
+			t.Fatal("the lock has two holders")
 		}
 		mustUnlock(t, first)
 		next := receive(t, second).lease
@@ -114,7 +114,7 @@ func TestEventsOfAStory(t *testing.T) {
 	})
 }
 
-// A hold that is forced, one that is cut off, and members that vanish and come back.
+// One lease is forced, and another is lost in a partition that later heals.
 func TestEventsOfLosses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, l := listening(t, 3)
@@ -148,9 +148,8 @@ func TestEventsOfLosses(t *testing.T) {
 	})
 }
 
-// A listener that blocks loses events, which are counted, and holds up neither locks nor
-// Close; nothing is told once Close has returned.
-func TestEventsOfAListenerThatBlocks(t *testing.T) {
+// The dropped events are counted, and no event is delivered after Close has returned.
+func TestBlockedListenerLosesEventsAndDelaysNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		block := make(chan struct{})
 		var calls int
@@ -177,17 +176,16 @@ func TestEventsOfAListenerThatBlocks(t *testing.T) {
 		close(block)
 		synctest.Wait()
 		if calls != 1 {
-			t.Errorf("%d events were told, want none after Close", calls)
+			t.Errorf("the listener received %d events, want only the one before Close", calls)
 		}
 		if _, err := n.ForceUnlock(context.Background(), "x", "1.2.3.4", "late"); err == nil {
-			t.Error("a closed node forced")
+			t.Error("ForceUnlock succeeded on a closed node")
 		}
 	})
 }
 
-// A listener may call into the package; its Close waits a second for the very function that
-// called it, and no longer.
-func TestEventsOfAListenerThatCloses(t *testing.T) {
+// Close then waits for the listener that called it, but only for a second.
+func TestListenerMayCloseItsNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		closed := make(chan time.Duration, 1)
 		w := newWorld(t, 1)
@@ -206,7 +204,7 @@ func TestEventsOfAListenerThatCloses(t *testing.T) {
 				closed <- time.Since(began)
 			}
 		})
-		lease, err := n.Mutex("x").Lock(t.Context()) // it may return only when all is over
+		lease, err := n.Mutex("x").Lock(t.Context()) // Lock may return only after the node has closed.
 		if took := receive(t, closed); took > 3*time.Second {
 			t.Errorf("Close in a listener took %v", took)
 		}
@@ -219,10 +217,9 @@ func TestEventsOfAListenerThatCloses(t *testing.T) {
 	})
 }
 
-// What is queued at Close is still told.
-func TestEventsAreToldAtClose(t *testing.T) {
+func TestCloseDeliversQueuedEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		l := &told{}
+		l := &eventLog{}
 		w := newWorld(t, 1).startEach(func(c *Config) { c.OnEvent = l.listener(c.Name) })
 		lease := mustLock(t, w.node(1).Mutex("x"))
 		w.close()
@@ -233,7 +230,7 @@ func TestEventsAreToldAtClose(t *testing.T) {
 }
 
 // Without a logger and without OnEvent, a node does not build events.
-func TestEventsCostNothingUnheard(t *testing.T) {
+func TestEventsAreNotBuiltWithoutAListener(t *testing.T) {
 	if underRace {
 		t.Skip("the race detector allocates")
 	}
@@ -247,15 +244,7 @@ func TestEventsCostNothingUnheard(t *testing.T) {
 	}
 	defer n.Close(context.Background())
 	m := n.Mutex("x", WithLongHold()) // A cached lock would cause fewer events.
-	if got := testing.AllocsPerRun(1000, func() { mustUnlock(t, mustLockNow(t, m)) }); got > want {
+	if got := testing.AllocsPerRun(1000, func() { lockUnlock(t, m) }); got > want {
 		t.Errorf("%v allocations, want at most %d", got, want)
 	}
-}
-
-func mustLockNow(t *testing.T, m *Mutex) *Lease {
-	lease, err := m.Lock(context.Background())
-	if err != nil {
-		t.Fatal(err)
-	}
-	return lease
 }

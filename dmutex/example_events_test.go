@@ -8,13 +8,13 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 )
 
-// A program that counts for itself listens to a few events. They come in order, on a
-// goroutine of the node; Close waits for those that are queued.
+// A program can collect its own statistics from events. They arrive in order on a goroutine of the
+// node, and Close waits for the queued ones.
 func ExampleEvent() {
 	ctx := context.Background()
 	cfg := dmutex.DefaultLocalConfig()
 	cfg.Name, cfg.Peers, cfg.Standalone = "a", []dmutex.Peer{{Name: "a"}}, true
-	cfg.LeaseTTL = 5 * time.Second // longer than a busy machine stands still
+	cfg.LeaseTTL = 5 * time.Second // This is longer than any stall of a busy machine.
 	cfg.OnEvent = func(e dmutex.Event) {
 		switch e.Kind {
 		case dmutex.EventAcquired:

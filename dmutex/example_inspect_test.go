@@ -26,7 +26,7 @@ func ExampleNode_Inspect() {
 	// <nil>
 }
 
-// An operator ends the hold that was looked at, and no later one.
+// Passing the lease ID ensures that only the inspected lease ends, and not a later one.
 func ExampleNode_ForceUnlock() {
 	ctx := context.Background()
 	n := startStandalone()
@@ -46,7 +46,7 @@ func ExampleNode_ForceUnlock() {
 	// lost: forced by ops: it hangs
 }
 
-// The callback runs while Lock waits, on a goroutine of its own.
+// The callback runs on a separate goroutine while Lock waits.
 func ExampleOnWaiting() {
 	ctx := context.Background()
 	n := startStandalone()
@@ -67,8 +67,8 @@ func ExampleOnWaiting() {
 	// <nil>
 }
 
-// A client asks the members and grants nothing: it is not on their list, and listens
-// on nothing.
+// A client acquires locks from the members. It grants nothing, is not one of the peers, and does
+// not listen on a port.
 func ExampleConfig_client() {
 	peers, _ := dmutex.ParsePeers([]string{"a=10.0.0.1:7946", "b=10.0.0.2:7946", "c=10.0.0.3:7946"})
 	cfg := dmutex.DefaultLANConfig()

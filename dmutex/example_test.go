@@ -9,14 +9,14 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 )
 
-// startStandalone starts a cluster of one node, which needs no network. A real one
-// lists several Peers and leaves Standalone out.
+// startStandalone starts a cluster of one node, which needs no network. A real cluster lists
+// several Peers and does not set Standalone.
 func startStandalone() *dmutex.Node {
 	cfg := dmutex.DefaultLocalConfig()
 	cfg.Name = "a"
 	cfg.Peers = []dmutex.Peer{{Name: "a"}}
 	cfg.Standalone = true
-	cfg.LeaseTTL = 5 * time.Second // longer than a busy machine stands still
+	cfg.LeaseTTL = 5 * time.Second // This is longer than any stall of a busy machine.
 	n, err := dmutex.Start(cfg)
 	if err != nil {
 		panic(err)
@@ -47,7 +47,7 @@ func ExampleNode_Do() {
 	defer n.Close(ctx)
 
 	err := n.Do(ctx, "dns/example.com", func(ctx context.Context) error {
-		// ctx ends when the lock is lost: stop then.
+		// Stop the work when ctx ends, because the lock may have been lost.
 		fmt.Println("working, lost:", ctx.Err() != nil)
 		return nil
 	})
@@ -76,7 +76,7 @@ func ExampleNode_DoOnce() {
 	// false <nil>
 }
 
-// A function that hangs does not keep the lock for ever.
+// A time limit keeps a blocked function from holding the lock forever.
 func ExampleWithMaxHold() {
 	ctx := context.Background()
 	n := startStandalone()
@@ -91,7 +91,7 @@ func ExampleWithMaxHold() {
 	// dmutex: lock "report" was lost: overdue
 }
 
-// A loop that comes round again soon need not wait in line.
+// A periodic task can skip its turn instead of waiting for the lock.
 func ExampleNode_TryDo() {
 	ctx := context.Background()
 	n := startStandalone()
@@ -121,14 +121,14 @@ func ExampleWithMaxWait() {
 	other, _ := n.Mutex("backup").Lock(ctx)
 	defer other.Unlock()
 	err := n.Do(ctx, "backup", func(context.Context) error {
-		return nil // this may take hours
+		return nil // The limit does not apply to the work, which may take hours.
 	}, dmutex.WithMaxWait(20*time.Millisecond))
 	fmt.Println("gave up:", errors.Is(err, context.DeadlineExceeded))
 	// Output:
 	// gave up: true
 }
 
-// A function that Do runs gets the fencing token from its context.
+// The function that Do calls obtains the fencing token through its context.
 func ExampleLeaseFrom() {
 	ctx := context.Background()
 	n := startStandalone()
@@ -136,9 +136,9 @@ func ExampleLeaseFrom() {
 
 	err := n.Do(ctx, "report", func(ctx context.Context) error {
 		lease, _ := dmutex.LeaseFrom(ctx)
-		wait, cancel := context.WithTimeout(ctx, 10*time.Second) // a member that is down can keep it waiting
+		wait, cancel := context.WithTimeout(ctx, 10*time.Second) // Token can block while a member is down.
 		defer cancel()
-		token, err := lease.Token(wait) // send it with each write to the resource
+		token, err := lease.Token(wait) // Send the token with each write to the resource.
 		fmt.Println(lease.Name(), token > 0)
 		return err
 	})
@@ -181,14 +181,15 @@ func ExampleMutex_Lock_timeout() {
 func ExampleLease_Token() {
 	n := startStandalone()
 	defer n.Close(context.Background())
-	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second) // a member that is down can keep Token waiting
+	// Token can block while a member is down.
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 
 	m := n.Mutex("report")
 	var last uint64
 	for range 2 {
 		lease, _ := m.Lock(ctx)
-		token, err := lease.Token(ctx) // send it with each write to the resource
+		token, err := lease.Token(ctx) // Send the token with each write to the resource.
 		fmt.Println(token > last, err)
 		last = token
 		lease.Unlock()
@@ -203,7 +204,7 @@ func ExampleLease_Context() {
 	n := startStandalone()
 	lease, _ := n.Mutex("report").Lock(ctx)
 
-	n.Close(ctx) // one of the ways to lose a lock
+	n.Close(ctx) // Closing the node is one way to lose a lock.
 
 	<-lease.Context().Done()
 	if lost, ok := errors.AsType[*dmutex.LostError](context.Cause(lease.Context())); ok {

@@ -8,7 +8,7 @@ import (
 	"github.com/treequorum/dmutex/transport"
 )
 
-// fakeNetwork is a network in memory that loses, delays and doubles messages as a test wants.
+// fakeNetwork is an in-memory network that drops, delays and duplicates messages.
 type fakeNetwork struct {
 	*transport.Network
 
@@ -19,20 +19,20 @@ type fakeNetwork struct {
 	isolated map[string]bool
 }
 
-// faults are what all messages suffer.
+// faults apply to all messages of a fakeNetwork.
 type faults struct {
 	seed               uint64
-	minDelay, maxDelay time.Duration // one way; drawn evenly between the two
-	loss, duplicate    float64       // shares, 0 to 1
-	reorder            bool          // a message may overtake an earlier one
+	minDelay, maxDelay time.Duration // the bounds of the uniformly distributed one-way delay
+	loss, duplicate    float64       // probabilities between 0 and 1
+	reorder            bool          // whether a message may overtake an earlier one
 }
 
 type way struct{ from, to string }
 
-// oneDirection is what is set, and happened last, in one direction between two nodes.
+// oneDirection is the state of one direction of a link.
 type oneDirection struct {
 	down     bool
-	min, max time.Duration // instead of those of all, unless zero
+	min, max time.Duration // the bounds of the delay, or zero for the network's bounds
 	latest   time.Time     // when the last message arrives
 }
 
@@ -42,7 +42,7 @@ func newFakeNetwork(f faults) *fakeNetwork {
 	return n
 }
 
-// change changes one direction; n.mu is not held.
+// change calls f with the state of one direction. The caller must not hold n.mu.
 func (n *fakeNetwork) change(from, to string, f func(*oneDirection)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -58,7 +58,7 @@ func (n *fakeNetwork) way(from, to string) *oneDirection {
 	return d
 }
 
-// SetLink cuts (up false) or mends one direction between two nodes.
+// SetLink blocks or unblocks one direction of a link.
 func (n *fakeNetwork) SetLink(from, to string, up bool) {
 	n.change(from, to, func(d *oneDirection) { d.down = !up })
 }
@@ -68,21 +68,21 @@ func (n *fakeNetwork) SetDelay(from, to string, least, most time.Duration) {
 	n.change(from, to, func(d *oneDirection) { d.min, d.max = least, most })
 }
 
-// Isolate cuts a node off from all others, both ways, or ends that.
+// Isolate partitions a node from all others in both directions, or heals that partition.
 func (n *fakeNetwork) Isolate(name string, isolated bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.isolated[name] = isolated
 }
 
-// SetFaults changes the shares of lost and doubled messages.
+// SetFaults sets the probabilities that a message is dropped or duplicated.
 func (n *fakeNetwork) SetFaults(loss, duplicate float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.faults.loss, n.faults.duplicate = loss, duplicate
 }
 
-// carry decides when a message arrives, and how often.
+// carry returns the arrival time of each copy of a message.
 func (n *fakeNetwork) carry(from, to string) (arrivals []time.Time) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -10,10 +10,9 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/transport"
 )
 
-// force forces a hold, within a minute.
+// force forces an unlock of lock L, with a timeout of one minute.
 func force(t *testing.T, n *Node, leaseID ...string) (status.Forced, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -21,9 +20,8 @@ func force(t *testing.T, n *Node, leaseID ...string) (status.Forced, error) {
 	return n.ForceUnlock(ctx, "L", strings.Join(leaseID, ""), "anna: job 7 is stuck")
 }
 
-// The victim is told one one-way delay after the operator has named its hold, two when it
-// is a client; the one that waits gets the lock, and a higher token; the same Force again
-// finds that hold over, and leaves the next one alone.
+// The holder is notified after one one-way delay, or after two if it is a client. The waiter then
+// acquires the lock with a higher token. Repeating the call does not affect the waiter's lease.
 func TestForceUnlock(t *testing.T) {
 	for _, c := range []struct {
 		holder, waiter, operator string
@@ -56,18 +54,18 @@ func TestForceUnlock(t *testing.T) {
 			}()
 			forced, err := force(t, w.nodes[c.operator], seen)
 			if err != nil || forced.Node != c.holder || forced.LeaseID != seen {
-				t.Errorf("%+v: want the hold of %s ended, got %+v, %v", c, c.holder, forced, err)
+				t.Errorf("%+v: want the lease of %s ended, got %+v, %v", c, c.holder, forced, err)
 			}
 			if took := receive(t, told); took != c.delays*oneWay {
-				t.Errorf("%+v: the holder was told after %v, want %v", c, took, c.delays*oneWay)
+				t.Errorf("%+v: the holder was notified after %v, want %v", c, took, c.delays*oneWay)
 			}
 			var lost *LostError
 			if err := context.Cause(lease.Context()); !errors.As(err, &lost) || lost.Reason != LossForced || !strings.Contains(err.Error(), `by "anna: job 7`) {
-				t.Errorf("%+v: want a loss by force that says who, got %v", c, err)
+				t.Errorf("%+v: want a forced loss that names the operator, got %v", c, err)
 			}
 			next := receive(t, waiter)
 			if took := time.Since(began); took > (c.delays+3)*oneWay {
-				t.Errorf("%+v: the next one got the lock after %v", c, took)
+				t.Errorf("%+v: the next caller acquired the lock after %v", c, took)
 			}
 			if higher, err := next.Token(context.Background()); err != nil || higher <= token {
 				t.Errorf("%+v: want a token above %d, got %d, %v", c, token, higher, err)
@@ -77,60 +75,27 @@ func TestForceUnlock(t *testing.T) {
 	}
 }
 
-// relay is a transport that shows each message before it is sent.
-type relay struct {
-	transport.Transport
-	sends func(node.Message)
-}
-
-func (r relay) Send(m node.Message) { r.sends(m); r.Transport.Send(m) }
-
-// The loss of a lock is told before the Release is sent that gives it to somebody else.
-func TestLossIsToldBeforeTheRelease(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3)
-		defer w.close()
-		var lease *Lease
-		released := 0
-		w.startEach(func(c *Config) {
-			c.hooks.Transport = relay{c.hooks.Transport, func(m node.Message) {
-				if m.Type == node.MsgRelease && lease != nil {
-					released++
-					if lease.Context().Err() == nil {
-						t.Error("a Release is sent, and the holder does not know yet")
-					}
-				}
-			}}
-		})
-		lease = mustLock(t, w.node(1).Mutex("L"))
-		if _, err := force(t, w.node(1)); err != nil || released == 0 {
-			t.Errorf("forced: %v, with %d Releases", err, released)
-		}
-	})
-}
-
-// lateForce names a hold that is over: nothing happens to the next one.
+// lateForce forces a lease that has already ended, and checks that the next lease is unaffected.
 func lateForce(t *testing.T, n *Node, seen string, next *Lease) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	// Its node, a client too, says that it ended this very hold by force, which is true.
+	// The call succeeds, because the holder's node remembers that it has ended this lease by force.
 	if _, err := n.ForceUnlock(ctx, "L", seen, "late"); err != nil {
 		t.Errorf("a late Force: got %v", err)
 	}
 	if next.Remaining() <= 0 {
-		t.Error("a late Force ended the next hold")
+		t.Error("a late Force ended the next lease")
 	}
 	mustUnlock(t, next)
 	time.Sleep(5 * oneWay)
 	if _, err := force(t, n); !errors.Is(err, ErrNotHeld) {
-		t.Errorf("want ErrNotHeld while nobody has it, got %v", err)
+		t.Errorf("want ErrNotHeld for a free lock, got %v", err)
 	}
 }
 
-// The hold passes on to the next local caller while the Force is under way: that one is
-// not the one that was named.
-func TestForceUnlockDuringHandOver(t *testing.T) {
+// The lock is handed to the next local caller while the Force message is in flight.
+func TestForceUnlockSparesTheNextLocalHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
@@ -153,9 +118,9 @@ func TestForceUnlockDuringHandOver(t *testing.T) {
 	})
 }
 
-// A holder that the operator cannot reach is reached by members that can; one that nobody
-// reaches is said to be silent, and its hold ends in the time that the error says.
-func TestForceUnlockOfAHolderCutOff(t *testing.T) {
+// Other members relay the message if the operator's node cannot reach the holder. If no member can
+// reach the holder, the error says when its lease expires.
+func TestForceUnlockOfAPartitionedHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
@@ -177,25 +142,24 @@ func TestForceUnlockOfAHolderCutOff(t *testing.T) {
 		defer cancel()
 		_, err := w.node(1).ForceUnlock(ctx, "L", "", "anna")
 		if !errors.Is(err, ErrHolderSilent) || !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "3.3s") {
-			t.Errorf("want ErrHolderSilent that says when the hold ends, got %v", err)
+			t.Errorf("want ErrHolderSilent that says when the lease ends, got %v", err)
 		}
 		next := mustLock(t, w.node(1).Mutex("L"))
 		if took := time.Since(began); took > 3300*time.Millisecond+10*oneWay {
-			t.Errorf("the hold ended after %v, want 3.3 s", took)
+			t.Errorf("the lease ended after %v, want 3.3 s", took)
 		}
 		mustUnlock(t, next)
 	})
 }
 
-// Lost messages are repeated, and the hold ends once.
-func TestForceUnlockThroughLosses(t *testing.T) {
+func TestForceUnlockRetriesAndEndsOnlyOneLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
 		lease := mustLock(t, w.node(2).Mutex("L"))
 		next := waitInBackground(t, w.node(3).Mutex("L"))
 		time.Sleep(time.Second)
-		left := 4 // answers, while the Force gets through
+		left := 4 // the number of replies that are still to be dropped
 		w.tap.set(func(m *node.Message) bool {
 			if (m.Type == node.MsgForced || m.Type == node.MsgRelayed) && left > 0 {
 				left--
@@ -212,20 +176,19 @@ func TestForceUnlockThroughLosses(t *testing.T) {
 		got := receive(t, next)
 		time.Sleep(time.Second)
 		if got.Remaining() <= 0 {
-			t.Error("a repeated Force ended the next hold")
+			t.Error("a repeated Force ended the next lease")
 		}
 		mustUnlock(t, got)
 	})
 }
 
-// An operator is not kept waiting by as many inspections as may be under way.
-func TestForceUnlockBesideInspections(t *testing.T) {
+func TestForceUnlockDoesNotWaitForInspections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
 		lease := mustLock(t, w.node(1).Mutex("L", WithLongHold()))
 		time.Sleep(time.Second)
-		w.net.SetLink("n03", "n02", false) // inspections wait for its answer
+		w.net.SetLink("n03", "n02", false) // Inspections now wait for n03.
 		inspected := make(chan error, 10*maxInspections)
 		for range cap(inspected) {
 			go func() { _, err := w.node(2).Inspect(context.Background(), ""); inspected <- err }()
@@ -235,7 +198,7 @@ func TestForceUnlockBesideInspections(t *testing.T) {
 		if _, err := force(t, w.node(2), lease.ID()); err != nil || time.Since(began) > 4*oneWay {
 			t.Errorf("forced after %v, %v", time.Since(began), err)
 		}
-		for range cap(inspected) { // members answer so many a second, and some get no answer
+		for range cap(inspected) { // Some inspections fail, because members limit their rate.
 			if err := receive(t, inspected); err != nil && !errors.Is(err, ErrNoQuorum) {
 				t.Error(err)
 			}
@@ -243,9 +206,8 @@ func TestForceUnlockBesideInspections(t *testing.T) {
 	})
 }
 
-// A hold of a process that is not there any more is over, and that is said at once, from
-// any node, also from the one that was started again.
-func TestForceUnlockOfAFormerProcess(t *testing.T) {
+// Every node answers at once, including the node that has restarted.
+func TestForceUnlockOfAPreviousProcessReturnsErrNotHeld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
@@ -268,25 +230,25 @@ func TestForceUnlockOfAFormerProcess(t *testing.T) {
 			}
 		}
 		if err := current.Context().Err(); err != nil {
-			t.Errorf("the present hold ended: %v", context.Cause(current.Context()))
+			t.Errorf("the current lease ended: %v", context.Cause(current.Context()))
 		}
 		mustUnlock(t, current)
 		if !errors.Is(context.Cause(lease.Context()), ErrLost) {
-			t.Errorf("the former hold: %v", context.Cause(lease.Context()))
+			t.Errorf("the previous process's lease: %v", context.Cause(lease.Context()))
 		}
 	})
 }
 
-func TestForceUnlockRefuses(t *testing.T) {
+func TestForceUnlockRejectsInvalidArguments(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1).startAll()
 		ctx := context.Background()
 		for what, call := range map[string]func() error{
-			"no name":   func() error { _, err := w.node(1).ForceUnlock(ctx, "", "", "x"); return err },
-			"no who":    func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "", ""); return err },
-			"a newline": func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "", "a\nb"); return err },
-			"no hold":   func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "1.2", "x"); return err },
-			"an id":     func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "a.2.3.4", "x"); return err },
+			"no name":     func() error { _, err := w.node(1).ForceUnlock(ctx, "", "", "x"); return err },
+			"no operator": func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "", ""); return err },
+			"a newline":   func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "", "a\nb"); return err },
+			"short ID":    func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "1.2", "x"); return err },
+			"request ID":  func() error { _, err := w.node(1).ForceUnlock(ctx, "L", "a.2.3.4", "x"); return err },
 		} {
 			if err := call(); !errors.Is(err, ErrInvalidName) {
 				t.Errorf("%s: want ErrInvalidName, got %v", what, err)

@@ -11,14 +11,14 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/history"
 )
 
-// record keeps operations with the times between which they took effect.
+// record collects operations, together with the intervals in which they took effect.
 type record struct {
 	mu    sync.Mutex
 	epoch time.Time
 	ops   []history.Op
 }
 
-// add adds an operation that began at call and is over now.
+// add records an operation that was called at call and has just returned.
 func (r *record) add(op history.Op, call time.Time) {
 	back := time.Since(r.epoch)
 	r.mu.Lock()
@@ -27,7 +27,7 @@ func (r *record) add(op history.Op, call time.Time) {
 	r.ops = append(r.ops, op)
 }
 
-// work locks and unlocks a lock, and records it.
+// work repeatedly acquires and releases a lock, and records each operation.
 func (r *record) work(t *testing.T, client int, n *Node, rounds int) {
 	for i := range rounds {
 		op := history.Op{Client: client, Hold: uint64(i), Kind: history.Lock}
@@ -42,7 +42,7 @@ func (r *record) work(t *testing.T, client int, n *Node, rounds int) {
 		op.Token, err = lease.Token(ctx)
 		cancel()
 		if errors.Is(err, ErrLost) {
-			continue // without a token nothing was done under it
+			continue // A lease without a token has protected no work.
 		}
 		if err != nil {
 			t.Errorf("%s: token: %v", n.Name(), err)
@@ -53,7 +53,7 @@ func (r *record) work(t *testing.T, client int, n *Node, rounds int) {
 		call = time.Now()
 		err = lease.Unlock()
 		if errors.Is(err, ErrLost) {
-			call = r.epoch // it ended at some time since it was acquired
+			call = r.epoch // The lease may have ended at any time before.
 		} else if err != nil {
 			t.Errorf("%s: unlock: %v", n.Name(), err)
 		}
@@ -69,9 +69,9 @@ func (r *record) check(t *testing.T) {
 	}
 }
 
-// Under loss, doubles, messages that overtake each other and cuts, what callers see
-// is one lock.
-func TestHistoryIsThatOfOneLock(t *testing.T) {
+// The network drops, duplicates and reorders messages, and partitions each member in turn. There
+// must never be two holders, and fencing tokens must rise.
+func TestHistoryIsLinearizableUnderFaults(t *testing.T) {
 	var h record
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 5)
@@ -99,8 +99,7 @@ func TestHistoryIsThatOfOneLock(t *testing.T) {
 	h.check(t)
 }
 
-// The same over real TCP.
-func TestHistoryOverTCPIsThatOfOneLock(t *testing.T) {
+func TestHistoryIsLinearizableOverTCP(t *testing.T) {
 	nodes := startTCP(t, 3)
 	defer closeAll(t, nodes)
 	h := record{epoch: time.Now()}

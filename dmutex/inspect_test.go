@@ -12,23 +12,7 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// waitInBackground locks on a goroutine; the result comes on the channel.
-func waitInBackground(t *testing.T, m *Mutex) <-chan *Lease {
-	got := make(chan *Lease, 1)
-	go func() { got <- mustLock(t, m) }()
-	return got
-}
-
-func inspectLock(t *testing.T, n *Node, name string) status.Lock {
-	t.Helper()
-	info, err := n.InspectLock(context.Background(), name)
-	if err != nil {
-		t.Fatalf("%s: inspect %q: %v", n.Name(), name, err)
-	}
-	return info
-}
-
-// Holder and waiters are seen from each node, members and clients, whoever holds.
+// Members and clients all see the same holder and waiters.
 func TestInspectFromEachNode(t *testing.T) {
 	for _, size := range []int{1, 3, 7} {
 		for _, holder := range []string{"n01", "c1"} {
@@ -80,7 +64,7 @@ func checkHolder(t *testing.T, from string, info status.Lock, lease *Lease, toke
 		t.Errorf("from %s: remaining %v, the lease has %v", from, h.Remaining, left)
 	}
 	if time.Duration(h.Since) < time.Second || time.Duration(h.Since) > 3*time.Second || len(h.Granted) == 0 {
-		t.Errorf("from %s: want a hold of 1 to 3 s by some grants, got %+v", from, h)
+		t.Errorf("from %s: want a lease that is 1 to 3 seconds old and has grants, got %+v", from, h)
 	}
 	if !info.Available || len(info.Missing)+len(info.Needed) > 0 || len(info.Path) == 0 {
 		t.Errorf("from %s: want nobody missing, got %+v", from, info)
@@ -101,13 +85,13 @@ func checkWaiters(t *testing.T, from string, info status.Lock, first string) {
 	}
 }
 
-// A list names all locks, page by page, and what the members say of themselves.
+// The list spans several pages, and includes the members' own reports.
 func TestInspectListsAllLocks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
 		c := w.client("c1")
-		const locks = 600 // three pages
+		const locks = 600 // This fills three pages.
 		for i := range locks {
 			mustLock(t, w.node(1+i%3).Mutex("lock "+string(rune('a'+i/100))+time.Duration(i).String()))
 		}
@@ -121,7 +105,7 @@ func TestInspectListsAllLocks(t *testing.T) {
 			}
 			for i := range info.Locks {
 				if h := info.Locks[i].Holder; h == nil || h.Node == "" || !h.Confirmed || !info.Locks[i].Available {
-					t.Fatalf("from %s: want a holder that says so, got %+v", n.Name(), info.Locks[i])
+					t.Fatalf("from %s: want a confirmed holder, got %+v", n.Name(), info.Locks[i])
 				}
 			}
 			if len(info.Members) != 3 {
@@ -129,16 +113,16 @@ func TestInspectListsAllLocks(t *testing.T) {
 			}
 			for _, m := range info.Members {
 				if !m.Answered || m.State != status.StateUp || m.Vote != "tree" || !m.IssuesTokens || m.Sessions != 4 || m.Version != Version() || m.Version == "" {
-					t.Errorf("from %s: want a member that takes part and hears 4 nodes, got %+v", n.Name(), m)
+					t.Errorf("from %s: want an active member with 4 sessions, got %+v", n.Name(), m)
 				}
 			}
 		}
 	})
 }
 
-// A member that was killed is named, and what would be enough. Below a majority the answer is
-// an error as well: that nobody is known to hold does not mean that nobody does.
-func TestInspectNamesTheMissing(t *testing.T) {
+// Without a majority, Inspect also returns an error, because a lock may have a holder that the
+// remaining members do not know.
+func TestInspectNamesTheMissingMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
@@ -165,8 +149,7 @@ func TestInspectNamesTheMissing(t *testing.T) {
 	})
 }
 
-// What was measured of a member, and what it said, is not shown once it is silent.
-func TestInspectShowsNothingOldOfTheMissing(t *testing.T) {
+func TestInspectOmitsStaleDataOfSilentMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
@@ -179,21 +162,20 @@ func TestInspectShowsNothingOldOfTheMissing(t *testing.T) {
 		}
 		mustUnlock(t, mustLock(t, w.node(1).Mutex("L")))
 		if m := look("n02"); m.State != status.StateUp || m.RTT == 0 || m.Vote == "" || m.Session == 0 {
-			t.Errorf("want all that is known of a member that answers, got %+v", m)
+			t.Errorf("want all fields of a member that answers, got %+v", m)
 		}
 		w.net.Isolate("n02", true)
 		time.Sleep(lanTTL)
 		if m := look("n02"); m.Responds() || m.RTT != 0 || m.Vote != "" || m.Session != 0 || m.Started.IsZero() {
-			t.Errorf("want nothing old of a silent member but when it was started, got %+v", m)
+			t.Errorf("want only the start time of a silent member, got %+v", m)
 		}
 		if m := look("n03"); m.State != status.StateUp || m.RTT == 0 || m.Vote == "" || m.Session == 0 {
-			t.Errorf("want all that is known of the other one, got %+v", m)
+			t.Errorf("want all fields of the other member, got %+v", m)
 		}
 	})
 }
 
-// Who has no time left asks nobody.
-func TestInspectAfterTheEndOfItsContext(t *testing.T) {
+func TestInspectWithACanceledContextFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1).startAll()
 		defer w.close()
@@ -201,13 +183,12 @@ func TestInspectAfterTheEndOfItsContext(t *testing.T) {
 		cancel()
 		for range 32 {
 			if _, err := w.node(1).InspectLock(ctx, "L"); !errors.Is(err, context.Canceled) {
-				t.Fatalf("want that the context has ended, got %v", err)
+				t.Fatalf("want context.Canceled, got %v", err)
 			}
 		}
 	})
 }
 
-// It works with a node that serves only its own process.
 func TestInspectStandalone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 1)
@@ -230,8 +211,7 @@ func TestInspectStandalone(t *testing.T) {
 	})
 }
 
-// A flood of asks by one node does not keep others from an answer, and the one that
-// floods gets the members' pace only.
+// Members limit the rate of inspections per node, so one node cannot starve the others.
 func TestInspectFloodIsLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startAll()
@@ -248,7 +228,7 @@ func TestInspectFloodIsLimited(t *testing.T) {
 		time.Sleep(4 * oneWay)
 		w.tap.watch(nil)
 		if answers < 20 || answers > 40 {
-			t.Errorf("%d of 400 asks were answered, want some 32", answers)
+			t.Errorf("%d of 400 queries were answered, want about 32", answers)
 		}
 		if info, err := w.node(3).Inspect(context.Background(), ""); err != nil || !info.Members[1].Answered {
 			t.Errorf("want n02 to answer n03, got %+v, %v", info, err)

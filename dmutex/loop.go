@@ -443,10 +443,11 @@ func (l *loop) readDeadline(lease *leaseState) (node.Instant, bool) {
 	return deadline, ok
 }
 
-// checkRenewal reports when the renewals of a lease stop, and when they resume.
+// checkRenewal reports when the renewals of a lease stop, and when they resume. It ignores a lease
+// that has ended, whose lock is only held to let its holder stop.
 func (l *loop) checkRenewal(lease *leaseState) {
 	deadline, ok := l.readDeadline(lease)
-	if !ok {
+	if !ok || lease.hasEnded() {
 		return
 	}
 	r := &lease.renewal

@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// Lock and Unlock read the clock once each, and Lock once more to see that the lease is still held.
-func TestKeptLockCostsThreeReadingsOfTheClock(t *testing.T) {
+// Lock and Unlock read the clock once each. Lock reads it again to check that the lease is valid.
+func TestCachedLockReadsTheClockThreeTimes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var reads atomic.Int64
 		w := newWorld(t, 3).startEach(func(c *Config) {
@@ -39,8 +39,8 @@ func TestKeptLockCostsThreeReadingsOfTheClock(t *testing.T) {
 	})
 }
 
-// A caller that never has to wait must not keep the node from hearing that others want the lock.
-func TestBusyCallerLetsOthersIn(t *testing.T) {
+// A caller of a cached lock never blocks. Its node must still receive the requests of other nodes.
+func TestBusyCallerDoesNotStarveOtherNodes(t *testing.T) {
 	nodes := startTCP(t, 3)
 	defer closeAll(t, nodes)
 	kept, done := make(chan struct{}), make(chan struct{})
@@ -65,7 +65,7 @@ func TestBusyCallerLetsOthersIn(t *testing.T) {
 	}
 }
 
-// Go's scheduler alone would let each such caller run for 10 ms.
+// Without an explicit yield, Go's scheduler would let such a caller run for 10 ms.
 func TestBusyCallerYields(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	synctest.Test(t, func(t *testing.T) {
@@ -83,14 +83,14 @@ func TestBusyCallerYields(t *testing.T) {
 	})
 }
 
-func TestPanicInATurnEndsTheProgram(t *testing.T) {
+func TestPanicInAStepEndsTheProgram(t *testing.T) {
 	if os.Getenv("TEST_PANIC") != "" {
 		defer func() { _ = recover(); os.Exit(3) }()
-		startTCP(t, 1)[0].step(func(*loop) { panic("in a turn") })
+		startTCP(t, 1)[0].step(func(*loop) { panic("in a step") })
 	}
 	cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
 	cmd.Env = append(os.Environ(), "TEST_PANIC=1")
-	if out, err := cmd.CombinedOutput(); !strings.Contains(string(out), "panic: in a turn") {
+	if out, err := cmd.CombinedOutput(); !strings.Contains(string(out), "panic: in a step") {
 		t.Errorf("want a crash though the caller recovers; got %v: %s", err, out)
 	}
 }

@@ -3,106 +3,368 @@ package dmutex
 import (
 	"context"
 	"errors"
+	"fmt"
+	"math/rand/v2"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node"
 )
 
-// lateContext runs f when somebody asks for its error for the second time: Lock does once
-// it has been given the lease, and has not returned yet.
-type lateContext struct {
-	context.Context
-	asked int
-	f     func()
+func TestLockPassesBetweenNodesInTwoOneWayDelays(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 7).startAll()
+		defer w.close()
+		begin := time.Now()
+		first := mustLock(t, w.node(1).Mutex("x"))
+		if took := time.Since(begin); took != 2*oneWay {
+			t.Errorf("a free lock took %v, want one round trip of %v", took, 2*oneWay)
+		}
+		got := make(chan time.Time, 1)
+		go func() {
+			second, at := mustLock(t, w.node(7).Mutex("x")), time.Now()
+			mustUnlock(t, second)
+			got <- at
+		}()
+		time.Sleep(time.Second)
+		released := time.Now()
+		mustUnlock(t, first)
+		if took := receive(t, got).Sub(released); took != 2*oneWay {
+			t.Errorf("handoff took %v, want two one-way delays of %v", took, oneWay)
+		}
+	})
 }
 
-func (c *lateContext) Err() error {
-	if c.asked++; c.asked == 2 {
-		c.f()
+// In knative/pkg#1835, a failover took more than 20 seconds after a clean release.
+func TestHandoffTimeDoesNotDependOnTheLeaseTTL(t *testing.T) {
+	for _, rtt := range []time.Duration{0, 50 * time.Millisecond, 150 * time.Millisecond} {
+		t.Run(rtt.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t, 7)
+				w.net = newFakeNetwork(faults{seed: 1, minDelay: rtt / 2, maxDelay: rtt / 2})
+				w.startEach(func(c *Config) { c.LeaseTTL = 15 * time.Second })
+				defer w.close()
+				took := w.releases(t, 60, 5)
+				median, p99 := took[len(took)/2], took[len(took)*99/100]
+				t.Logf("round trip %v, 5 wait, %d releases: median %v, p99 %v", rtt, len(took), median, p99)
+				if limit := rtt * 5 / 4; median > limit || p99 > 5*rtt {
+					t.Errorf("handoff took %v (median) and %v (p99), want at most 2.5 and 10 one-way delays: %v, %v", median, p99, limit, 5*rtt)
+				}
+			})
+		})
 	}
-	return c.Context.Err()
 }
 
-// Close does not wait for the holder of a lease that Lock never returned.
-func TestCloseWaitsForNoLeaseThatLockThrewAway(t *testing.T) {
+// releases hands lock x from member to member while the given number of callers wait. It returns
+// the sorted durations of the handoffs.
+func (w *world) releases(t *testing.T, times, waiting int) (took []time.Duration) {
+	entered := make(chan lockResult)
+	ask := func(i int) {
+		go func() { g := <-lockLater(t.Context(), w.node(i%7+1).Mutex("x")); entered <- g }()
+	}
+	held := mustLock(t, w.node(1).Mutex("x"))
+	for i := range waiting {
+		ask(i + 1)
+	}
+	for i := range times {
+		time.Sleep(2 * time.Second)
+		freed := time.Now()
+		mustUnlock(t, held)
+		g := receive(t, entered)
+		if g.err != nil {
+			t.Fatal(g.err)
+		}
+		took = append(took, g.at.Sub(freed))
+		held = g.lease
+		ask(i + waiting + 1)
+	}
+	mustUnlock(t, held)
+	for range waiting {
+		mustUnlock(t, receive(t, entered).lease)
+	}
+	slices.Sort(took)
+	return took
+}
+
+func TestTryLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
-		n := w.node(1)
-		closed := make(chan time.Duration, 1)
-		ctx := &lateContext{Context: t.Context(), f: func() {
-			go func() {
-				began := time.Now()
-				_ = n.Close(context.Background())
-				closed <- time.Since(began)
-			}()
-			synctest.Wait()
-		}}
-		if _, err := n.Mutex("x").Lock(ctx); !errors.Is(err, ErrClosed) {
-			t.Errorf("lock: %v, want ErrClosed", err)
+		lease, err := w.node(1).Mutex("x").TryLock(t.Context())
+		if err != nil {
+			t.Fatalf("try of a free lock: %v", err)
 		}
-		if took := receive(t, closed); took >= lanTTL/4 {
-			t.Errorf("Close took %v, as if somebody held a lock", took)
+		for i := 1; i <= 3; i++ {
+			begin := time.Now()
+			_, err := w.node(i).Mutex("x").TryLock(t.Context())
+			if limit := 4*oneWay + 3*time.Second/24; !errors.Is(err, ErrBusy) || time.Since(begin) > limit {
+				t.Errorf("try on n%02d: %v after %v, want ErrBusy within %v", i, err, time.Since(begin), limit)
+			}
 		}
+		mustUnlock(t, lease)
+		time.Sleep(oneWay)
+		lease, err = w.node(3).Mutex("x").TryLock(t.Context())
+		if err != nil {
+			t.Fatalf("try after the unlock: %v", err)
+		}
+		mustUnlock(t, lease)
 	})
 }
 
-// What Close ends is told and counted as lost, once, also when its holder unlocks it in time.
-func TestCloseTellsLossesAsLosses(t *testing.T) {
+// Seven hosts try the same lock at once, as cron jobs do. Every loser must name the winner,
+// although most losers had received some grants and released them again.
+func TestConcurrentTryLocksNameTheWinner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, l := listening(t, 3)
+		const rounds, delay = 100, 40 * time.Millisecond
+		w := newWorld(t, 7)
+		w.net = newFakeNetwork(faults{seed: 1, minDelay: delay, maxDelay: delay})
+		w.startAll()
 		defer w.close()
-		n := w.node(1)
-		lease := mustLock(t, n.Mutex("x"))
-		var loss uint64
-		context.AfterFunc(lease.Context(), func() {
-			loss = n.Status().Counters.Lost
-			if err := lease.Unlock(); !errors.Is(err, ErrLost) {
-				t.Errorf("unlock: %v, want ErrLost", err)
+		random := rand.New(rand.NewPCG(1, 2))
+		said := make(map[bool]int) // the number of errors by their field Holds
+		for round := range rounds {
+			holder, failed := tryOnAll(t, w, fmt.Sprint("job ", round), random)
+			for name, err := range failed {
+				busy, ok := errors.AsType[*BusyError](err)
+				if !ok || busy.Holder != holder {
+					t.Errorf("round %d: %s got %v, want %s as the holder", round, name, err, holder)
+					continue
+				}
+				said[busy.Holds]++
 			}
-		})
-		if err := n.Close(context.Background()); err != nil {
-			t.Error(err)
 		}
-		got := l.of("n01", lease.RequestID())
-		if !slices.Contains(got, `n01 lost x closed ""`) || slices.Contains(got, "n01 released x after 0s") || loss != 1 {
-			t.Errorf("told %q and counted %v losses, want one loss and no release", got, loss)
+		t.Logf("%d errors named the winner as the holder, %d as first in line", said[true], said[false])
+		if said[true] < said[false] {
+			t.Error("want most errors to report that the winner holds the lock")
 		}
 	})
 }
 
-// A call that has the lock, and was not told yet, passes it on when Close ends it. The next one is
-// ended as well: it must not begin to work under a lock that is about to be released.
-func TestCloseEndsWhoGetsTheLockMeanwhile(t *testing.T) {
-	for ms := 20; ms < 60; ms += 3 { // a long hold is told some time after it has the lock
-		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, 7).startAll()
-			defer w.close()
-			n := w.node(1)
-			closing := make(chan struct{})
-			lock := func(opts ...Option) {
-				lease, err := n.Mutex("L", opts...).Lock(context.Background())
-				if err != nil {
-					return
-				}
-				if isClosed(closing) {
-					got := time.Now()
-					<-lease.Context().Done()
-					if late := time.Since(got); late > 0 {
-						t.Errorf("closed after %d ms: Lock returns a lease, and its holder is told %v later", ms, late)
-					}
-				}
-				_ = lease.Unlock()
+// tryOnAll calls TryLock on all nodes within 20 ms. The winner holds the lock for a second. It
+// returns the name of the winner and the errors of the other nodes.
+func tryOnAll(t *testing.T, w *world, lock string, random *rand.Rand) (holder string, failed map[string]error) {
+	t.Helper()
+	var mu sync.Mutex
+	var all sync.WaitGroup
+	failed = make(map[string]error)
+	for name, n := range w.nodes {
+		late := time.Duration(random.Int64N(int64(20 * time.Millisecond)))
+		all.Go(func() {
+			time.Sleep(late)
+			lease, err := n.Mutex(lock).TryLock(t.Context())
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				failed[name] = err
+				return
 			}
-			go lock(WithLongHold())
-			time.Sleep(time.Millisecond)
-			go lock()
-			time.Sleep(time.Duration(ms) * time.Millisecond)
-			close(closing)
-			if err := n.Close(context.Background()); err != nil {
-				t.Error(err)
-			}
+			holder = name
+			all.Go(func() {
+				time.Sleep(time.Second)
+				mustUnlock(t, lease)
+			})
 		})
 	}
+	all.Wait()
+	if len(failed) != len(w.nodes)-1 {
+		t.Errorf("%s: %d of %d tries failed, want all but one", lock, len(failed), len(w.nodes))
+	}
+	return holder, failed
+}
+
+func TestOnWaitingNamesAHolderOnTheSameNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3).startAll()
+		defer w.close()
+		first := mustLock(t, w.node(1).Mutex("x"))
+		told := make(chan status.Waiting, 16)
+		done := make(chan *Lease, 1)
+		go func() { done <- mustLock(t, w.node(1).Mutex("x", OnWaiting(func(f status.Waiting) { told <- f }))) }()
+		if f := receive(t, told); f.Holder != "n01" || !f.Holds {
+			t.Errorf("got %+v, want n01 as the holder", f)
+		}
+		mustUnlock(t, first)
+		mustUnlock(t, receive(t, done))
+	})
+}
+
+// In docker/libkv#186, one of the ways in which a lock could end did not wake the waiters.
+func TestWaiterWakesHoweverALeaseEnds(t *testing.T) {
+	session := lanTTL*11/10 + 2*time.Second
+	for _, c := range []struct {
+		how   string
+		limit time.Duration
+		end   func(w *world, a *Node, l *Lease)
+	}{
+		{"unlock", 2 * oneWay, func(_ *world, _ *Node, l *Lease) { _ = l.Unlock() }},
+		{"unlock, Release lost", lanTTL/4 + 4*oneWay, func(w *world, a *Node, l *Lease) {
+			w.tap.set(func(m *node.Message) bool { return m.Type == node.MsgRelease }, nil)
+			_ = l.Unlock()
+			time.Sleep(oneWay)
+			w.tap.set(nil, nil)
+		}},
+		{"close", 2 * oneWay, func(_ *world, a *Node, l *Lease) {
+			context.AfterFunc(l.Context(), func() { _ = l.Unlock() })
+			_ = a.Close(context.Background())
+		}},
+		{"close, holder does not unlock", lanTTL/4 + 2*oneWay, func(_ *world, a *Node, _ *Lease) { _ = a.Close(context.Background()) }},
+		{"crash", session, func(w *world, _ *Node, _ *Lease) { w.crash("a") }},
+		{"crash and restart", session, func(w *world, _ *Node, _ *Lease) { w.restart("a") }},
+		{"partitioned", session, func(w *world, _ *Node, _ *Lease) { w.net.Isolate("a", true) }},
+		{"paused", session, func(_ *world, a *Node, _ *Lease) { pause(a, 4*lanTTL) }},
+	} {
+		t.Run(c.how, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t, 3).startAll()
+				defer w.close()
+				a, b := w.client("a"), w.client("b")
+				held := mustLock(t, a.Mutex("x"))
+				next := lockLater(t.Context(), b.Mutex("x"))
+				time.Sleep(time.Second)
+				expectWaiting(t, next, "a holds")
+				ended := time.Now()
+				c.end(w, a, held)
+				g := receive(t, next)
+				t.Logf("b woke after %v", g.at.Sub(ended))
+				if took := g.at.Sub(ended); g.err != nil || took > c.limit {
+					t.Errorf("b: %v after %v, want the lock within %v", g.err, took, c.limit)
+				}
+				if g.lease != nil {
+					mustUnlock(t, g.lease)
+				}
+			})
+		})
+	}
+}
+
+// In redisson/redisson#5761, each dead waiter in the queue delayed the next waiter by one timeout.
+func TestDeadWaitersCostOneTimeoutInTotal(t *testing.T) {
+	waiters, dead := 200, 150
+	if !fullSize {
+		waiters, dead = 40, 30
+	}
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 7).startAll()
+		defer w.close()
+		// The holder must survive the message loss.
+		held := mustLock(t, w.client("a").Mutex("x", WithLongHold()))
+		w.net.SetFaults(0.1, 0)
+		first := make(chan lockResult, waiters)
+		var wg sync.WaitGroup
+		ctx, cancel := context.WithCancel(t.Context())
+		for i := range waiters {
+			n := w.start(fmt.Sprintf("w%03d", i), func(c *Config) { c.Client = true })
+			wg.Go(func() {
+				if lease, err := n.Mutex("x").Lock(ctx); err == nil {
+					first <- lockResult{lease, nil, time.Now()}
+				}
+			})
+			time.Sleep(oneWay / 2)
+		}
+		time.Sleep(time.Second)
+		ahead := 0
+		w.tap.watch(func(m *node.Message) {
+			if m.Type == node.MsgQueued && m.To >= fmt.Sprintf("w%03d", dead) {
+				ahead = max(ahead, int(m.Ahead))
+			}
+		})
+		time.Sleep(time.Second)
+		for i := range dead { // The crashed waiters are ahead of all live ones.
+			w.crash(fmt.Sprintf("w%03d", i))
+		}
+		w.tap.watch(nil)
+		if ahead < dead {
+			t.Errorf("at most %d waiters are ahead of a live one, want at least the %d that crash", ahead, dead)
+		}
+		freed := time.Now()
+		mustUnlock(t, held)
+		g := receive(t, first)
+		t.Logf("with %d of %d waiters killed, the next caller acquired the lock after %v", dead, waiters, g.at.Sub(freed))
+		if took := g.at.Sub(freed); took > 5*time.Second {
+			t.Errorf("the next live waiter acquired the lock after %v, want at most 5s", took)
+		}
+		mustUnlock(t, g.lease)
+		cancel()
+		wg.Wait()
+		for len(first) > 0 {
+			_ = (<-first).lease.Unlock()
+		}
+	})
+}
+
+// In redisson/redisson#7272, a renewal overtook an unlock and then renewed the lock forever.
+func TestNothingIsRenewedAfterUnlock(t *testing.T) {
+	cycles := scaled(5000)
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3).startAll()
+		defer w.close()
+		a, b := w.client("a"), w.client("b")
+		rnd := rand.New(rand.NewPCG(14, 0))
+		held, late := false, 0
+		sending := func(m *node.Message) bool {
+			if m.From == "a" && !held && (m.Type == node.MsgRequest || m.Type == node.MsgCommit) {
+				late++
+			}
+			return false
+		}
+		set := func(on bool) {
+			w.tap.mu.Lock()
+			held = on
+			w.tap.mu.Unlock()
+		}
+		w.tap.set(sending, nil)
+		var slowest time.Duration
+		for range cycles {
+			set(true)
+			lease := mustLock(t, a.Mutex("x"))
+			time.Sleep(time.Duration(rnd.Int64N(int64(2 * oneWay))))
+			mustUnlock(t, lease)
+			set(false)
+			begin := time.Now()
+			mustUnlock(t, mustLock(t, b.Mutex("x")))
+			slowest = max(slowest, time.Since(begin))
+		}
+		time.Sleep(3 * lanTTL)
+		w.tap.set(nil, nil)
+		t.Logf("%d times: the lock was free %v after an Unlock at the latest; %d late messages", cycles, slowest, late)
+		if slowest > 10*oneWay {
+			t.Errorf("a lock was acquired only %v after an Unlock, want at most ten one-way delays", slowest)
+		}
+		if late != 0 {
+			t.Errorf("%d Requests or Commits after an Unlock, want none", late)
+		}
+		w.expectNoState()
+	})
+}
+
+// In redis/redis-py#416, a previous holder released the next holder's lock through a shared handle.
+func TestLateUnlockDoesNotAffectTheNextHolder(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3).startAll()
+		defer w.close()
+		shared := w.node(1).Mutex("x")
+		first := mustLock(t, shared)
+		w.net.Isolate("n01", true)
+		lostAt(t, first, LossPartitioned)
+		w.net.Isolate("n01", false)
+		second := mustLock(t, shared)
+		if err := first.Unlock(); !errors.Is(err, ErrLost) {
+			t.Errorf("unlock by the first: %v, want ErrLost", err)
+		}
+		if err := first.Unlock(); !errors.Is(err, ErrNotHeld) {
+			t.Errorf("another one: %v, want ErrNotHeld", err)
+		}
+		time.Sleep(3 * lanTTL)
+		if second.Remaining() == 0 {
+			t.Errorf("the second lost it: %v", context.Cause(second.Context()))
+		}
+		if _, err := w.node(2).Mutex("x").TryLock(t.Context()); !errors.Is(err, ErrBusy) {
+			t.Errorf("try by another node: %v, want ErrBusy", err)
+		}
+		mustUnlock(t, second)
+	})
 }

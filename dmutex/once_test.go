@@ -171,14 +171,14 @@ func TestDoneWorkIsRemembered(t *testing.T) {
 		expect("after it", "n03", true)
 
 		c.Links().Isolate("n03")
-		time.Sleep(2 * keepTTL)
+		time.Sleep(2 * clusterTTL)
 		c.Links().Heal()
-		time.Sleep(keepTTL)
+		time.Sleep(clusterTTL)
 		expect("after a cut of 2 T", "n01", false)
 
 		info, err := c.Node("n02").InspectLock(t.Context(), "job:done")
 		if err != nil || info.Holder == nil || info.Holder.Node != "n03" || info.Holder.Label != "done" || time.Duration(info.Holder.Detached) < 55*time.Minute ||
-			time.Duration(info.Holder.Since) < 2*keepTTL {
+			time.Duration(info.Holder.Since) < 2*clusterTTL {
 			t.Errorf("job:done is %+v, %v, want it held by n03 since before the cut, for most of an hour", info.Holder, err)
 		}
 		for host, want := range map[string]int{"n01": 0, "n03": 1} {
@@ -199,7 +199,7 @@ func TestDoneWorkIsRemembered(t *testing.T) {
 			t.Fatal(err)
 		}
 		expect("when its node was closed and started again", "n02", false)
-		time.Sleep(2 * keepTTL)
+		time.Sleep(2 * clusterTTL)
 		expect("2 T later", "n03", true)
 	})
 }
@@ -251,7 +251,7 @@ func TestDoneWithoutAQuorumSaysSo(t *testing.T) {
 		if !ran || !errors.Is(err, dmutex.ErrNotMarked) || !errors.Is(err, dmutex.ErrLost) {
 			t.Errorf("ran %v, %v, want ErrNotMarked and ErrLost", ran, err)
 		}
-		wantBetween(t, "told after", time.Since(began), keepTTL/2, keepTTL)
+		wantBetween(t, "told after", time.Since(began), clusterTTL/2, clusterTTL)
 		long := strings.Repeat("x", dmutex.MaxOnceNameBytes+1)
 		if _, err := c.Node("n01").DoOnce(t.Context(), long, time.Hour, nil); !errors.Is(err, dmutex.ErrInvalidName) {
 			t.Errorf("a name that leaves no room for the mark: %v, want ErrInvalidName", err)
@@ -271,7 +271,7 @@ func TestWorkThatLostItsLockIsNotDone(t *testing.T) {
 		if !ran || !errors.Is(err, dmutex.ErrNotMarked) {
 			t.Errorf("ran %v, %v, want ErrNotMarked", ran, err)
 		}
-		time.Sleep(2 * keepTTL)
+		time.Sleep(2 * clusterTTL)
 		if !once(t, c, "n02", time.Hour) {
 			t.Error("work that lost its lock was marked as done")
 		}

@@ -112,9 +112,6 @@ func (l proxyLease) Renewal() (since time.Duration, missing []string) {
 	return since, missing
 }
 
-// Detach implements proxy.Lease.
-func (l proxyLease) Detach(d time.Duration) error { return l.detach(l.since, d) }
-
 // GiveUp implements proxy.Lease.
 func (l proxyLease) GiveUp() {
 	l.node.step(func(loop *loop) {

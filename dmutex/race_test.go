@@ -2,6 +2,5 @@
 
 package dmutex
 
-// underRace tells tests that only take long to take less: the race detector makes them
-// slow, and needs no volume to see a race.
+// underRace reports whether the race detector is enabled.
 const underRace = true

@@ -6,12 +6,9 @@ import (
 	"sync"
 	"testing"
 	"time"
-
-	"github.com/treequorum/dmutex/node"
 )
 
-// resource is what a lock guards. It fails the test when two are in at a time, and
-// refuses writers whose token is not the highest.
+// resource is the object that a lock protects. It fails the test if two nodes use it at once.
 type resource struct {
 	t *testing.T
 
@@ -19,7 +16,7 @@ type resource struct {
 	inside  string
 	since   time.Time // when it was last entered
 	longest time.Duration
-	entries map[string]int // by node
+	entries map[string]int // the number of visits by node
 	token   uint64
 }
 
@@ -47,17 +44,6 @@ func (r *resource) leave(who string) {
 	}
 }
 
-// write reports whether the resource takes a write with that token.
-func (r *resource) write(token uint64) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if token < r.token {
-		return false
-	}
-	r.token = token
-	return true
-}
-
 func (r *resource) count() (total int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -76,7 +62,7 @@ func (r *resource) gap() time.Duration {
 	return longest
 }
 
-// visit holds the lock for that long, or until it is lost.
+// visit uses the resource under the lock until hold has passed or the lock is lost.
 func (r *resource) visit(ctx context.Context, m *Mutex, hold time.Duration) error {
 	lease, err := m.Lock(ctx)
 	if err != nil {
@@ -91,8 +77,8 @@ func (r *resource) visit(ctx context.Context, m *Mutex, hold time.Duration) erro
 	return lease.Unlock()
 }
 
-// visitors has each node visit again and again until stop is called, which waits for
-// them. A visit that fails is one of patience, and of a lost lock.
+// visitors makes each node visit the resource repeatedly. It tolerates timeouts and lost leases.
+// The stop function waits for the visits in progress.
 func (r *resource) visitors(lock string, hold, patience time.Duration, nodes ...*Node) (stop func()) {
 	quit := make(chan struct{})
 	var wg sync.WaitGroup
@@ -117,108 +103,4 @@ func (r *resource) visitors(lock string, hold, patience time.Duration, nodes ...
 		close(quit)
 		wg.Wait()
 	}
-}
-
-// howOften is how often something long is done: a tenth under the race detector.
-func howOften(n int) int {
-	if underRace {
-		return max(1, n/10)
-	}
-	return n
-}
-
-// got is what a call of Lock brought, and when.
-type got struct {
-	lease *Lease
-	err   error
-	at    time.Time
-}
-
-// lockLater calls Lock in a goroutine of its own.
-func lockLater(ctx context.Context, m *Mutex) <-chan got {
-	c := make(chan got, 1)
-	go func() {
-		lease, err := m.Lock(ctx)
-		c <- got{lease, err, time.Now()}
-	}()
-	return c
-}
-
-// pending fails the test when the call has ended.
-func pending(t *testing.T, c <-chan got, why string) {
-	t.Helper()
-	select {
-	case g := <-c:
-		t.Errorf("Lock returned %v, want it to wait: %s", g.err, why)
-		if g.lease != nil {
-			_ = g.lease.Unlock()
-		}
-	default:
-	}
-}
-
-// lostAt waits until the lease is lost, and returns when.
-func lostAt(t *testing.T, l *Lease, reason LossReason) time.Time {
-	t.Helper()
-	receive(t, l.Context().Done())
-	at := time.Now()
-	if lost, ok := errors.AsType[*LostError](context.Cause(l.Context())); !ok || lost.Reason != reason {
-		t.Errorf("the lease of %s ended with %v, want lost: %s", l.node.Name(), context.Cause(l.Context()), reason)
-	}
-	return at
-}
-
-// pause has a node stand still, as a stopped process does: it
-// sends nothing, and what comes waits. The channel is closed when it goes on.
-func pause(n *Node, d time.Duration) <-chan struct{} {
-	resumed := make(chan struct{})
-	go func() {
-		n.step(func(*loop) { time.Sleep(d) })
-		close(resumed)
-	}()
-	return resumed
-}
-
-// statusOf returns what the core of a node knows.
-func statusOf(n *Node) (s node.Status) {
-	n.step(func(l *loop) { s = l.core.Status(l.now) })
-	return s
-}
-
-// nothingLeft fails the test when a member still has state of a lock, or a node a
-// request.
-func (w *world) nothingLeft() {
-	w.t.Helper()
-	for name, n := range w.nodes {
-		if s := statusOf(n); s.Locks != 0 || s.Requests != 0 {
-			w.t.Errorf("%s still has %d locks and %d requests, want 0", name, s.Locks, s.Requests)
-		}
-	}
-}
-
-// client starts a client with the members' settings, and lets it measure them.
-func (w *world) client(name string) *Node {
-	w.t.Helper()
-	cfg := w.node(1).cfg
-	n := w.start(name, func(c *Config) {
-		c.Client, c.LeaseTTL, c.hooks.NoRotation, c.hooks.TreeOnly = true, cfg.LeaseTTL, cfg.hooks.NoRotation, cfg.hooks.TreeOnly
-	})
-	time.Sleep(cfg.LeaseTTL / 3)
-	return n
-}
-
-// link cuts or mends both ways between two nodes.
-func (w *world) link(a, b string, up bool) {
-	w.net.SetLink(a, b, up)
-	w.net.SetLink(b, a, up)
-}
-
-// restart has a node lose all that it knows.
-func (w *world) restart(name string) *Node {
-	w.t.Helper()
-	cfg := w.nodes[name].cfg
-	w.crash(name)
-	return w.start(name, func(c *Config) {
-		c.Client, c.LeaseTTL, c.hooks.NoRotation, c.hooks.TreeOnly = cfg.Client, cfg.LeaseTTL, cfg.hooks.NoRotation, cfg.hooks.TreeOnly
-	})
 }

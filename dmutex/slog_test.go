@@ -15,7 +15,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
-func TestSlogGetsTheLinesOfItsLevel(t *testing.T) {
+func TestSlogReceivesTheLinesOfItsLevel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
 		var level slog.LevelVar

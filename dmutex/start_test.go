@@ -3,18 +3,17 @@ package dmutex
 import (
 	"context"
 	"errors"
+	"net"
+	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
+
+	"go.uber.org/goleak"
 
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport"
 )
-
-// flooded is a transport that fails to start after a peer has sent many messages.
-type flooded struct {
-	transport.Transport
-	delivered chan struct{}
-}
 
 var errNoStart = errors.New("cannot start")
 
@@ -34,8 +33,60 @@ func (f *flooded) Close(context.Context) error {
 	return nil
 }
 
-// A node that cannot start says so, however much its peers have sent it meanwhile.
-func TestStartThatFailsReturns(t *testing.T) {
+func TestStandaloneNodeGrantsAtOnce(t *testing.T) {
+	cfg := DefaultLocalConfig()
+	cfg.Name, cfg.Standalone, cfg.Peers = "dev", true, []Peer{{Name: "dev"}}
+	cfg.LeaseTTL = time.Minute // This is longer than any stall of a busy machine.
+	n, err := Start(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer goleak.VerifyNone(t)
+	defer n.Close(context.Background())
+	ran := false
+	err = n.Do(t.Context(), "x", func(ctx context.Context) error {
+		ran = ctx.Err() == nil
+		return nil
+	})
+	if err != nil || !ran {
+		t.Fatalf("Do: %v, ran %v, want nil and true", err, ran)
+	}
+}
+
+func TestStartNamesThePortThatIsInUse(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	cfg := DefaultLANConfig()
+	cfg.Name, cfg.Peers = "a", []Peer{{"a", l.Addr().String()}}
+	if _, err := Start(cfg); err == nil || !strings.Contains(err.Error(), l.Addr().String()) {
+		t.Errorf("Start on a taken port: %v, want an error that names %v", err, l.Addr())
+	}
+}
+
+func TestStartDoesNotChangeTheConfig(t *testing.T) {
+	cfg := DefaultLocalConfig()
+	peers := freePeers(t, 1)
+	cfg.Name, cfg.Peers = "n01", peers
+	n, err := Start(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close(context.Background())
+	if cfg.Listen != "" || cfg.Logger != nil || n.Addr() != peers[0].Addr {
+		t.Errorf("config %+v, address %s; want the config as it was and %s", cfg, n.Addr(), peers[0].Addr)
+	}
+}
+
+// flooded is a transport that fails to start after it has delivered many messages.
+type flooded struct {
+	transport.Transport
+	delivered chan struct{}
+}
+
+func TestFailedStartReturnsWhileMessagesArrive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg := DefaultLANConfig()
 		cfg.Name, cfg.Peers = "a", []Peer{{"a", "a:1"}}

@@ -2,7 +2,6 @@ package dmutex
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -11,12 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"go.uber.org/goleak"
-
 	"github.com/treequorum/dmutex/dmutex/proxy"
 )
-
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // freePeers returns members on loopback ports that were free a moment ago. The ports lie below the
 // ephemeral range, so an outgoing connection cannot take one while its member restarts.
@@ -35,16 +30,29 @@ func freePeers(t testing.TB, n int) []Peer {
 	return peers
 }
 
-// startTCP starts a cluster on real sockets, and waits until it grants.
+func closeAll(t testing.TB, nodes []*Node) {
+	t.Helper()
+	var wg sync.WaitGroup
+	for _, n := range nodes {
+		wg.Go(func() {
+			if err := n.Close(context.Background()); err != nil {
+				t.Errorf("close %s: %v", n.Name(), err)
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// startTCP starts a cluster on real sockets, and waits until it grants locks.
 func startTCP(t testing.TB, members int) []*Node {
 	t.Helper()
 	return startTCPWith(t, members, func(*Config) {})
 }
 
-// realTTL is the lease time on real sockets: longer than a busy machine stands still.
+// realTTL is the lease TTL on real sockets. It is longer than any stall of a busy machine.
 const realTTL = 5 * time.Second
 
-// startTCPWith is startTCP with each configuration changed.
+// startTCPWith is like startTCP, but calls change with the configuration of each member.
 func startTCPWith(t testing.TB, members int, change func(*Config)) []*Node {
 	t.Helper()
 	peers := freePeers(t, members)
@@ -62,7 +70,8 @@ func startTCPWith(t testing.TB, members int, change func(*Config)) []*Node {
 		}
 		nodes = append(nodes, n)
 	}
-	ahead.Store(int64(nodes[0].cfg.LeaseTTL) * 5 / 4) // their quarantines are over: nobody holds
+	// Skip the startup wait. That is safe, because no lock is held.
+	ahead.Store(int64(nodes[0].cfg.LeaseTTL) * 5 / 4)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	for _, n := range nodes {
@@ -77,67 +86,29 @@ func startTCPWith(t testing.TB, members int, change func(*Config)) []*Node {
 	return nodes
 }
 
-func closeAll(t testing.TB, nodes []*Node) {
+// startTLS starts a cluster with certificates of ca.
+func startTLS(t testing.TB, ca *testCA, members int) []*Node {
 	t.Helper()
-	var wg sync.WaitGroup
-	for _, n := range nodes {
-		wg.Go(func() {
-			if err := n.Close(context.Background()); err != nil {
-				t.Errorf("close %s: %v", n.Name(), err)
-			}
-		})
-	}
-	wg.Wait()
+	return startTCPWith(t, members, func(c *Config) { secure(t, ca, c) })
 }
 
-// A client's configuration that is copied to a second host brings two processes
-// under one name. The newer one takes over; the older one is told, by the members,
-// though it listens on nothing.
-func TestTwoClientsOfOneName(t *testing.T) {
-	t.Parallel()
-	nodes := startTCPWith(t, 3, func(c *Config) { c.LeaseTTL = 3 * time.Second })
-	defer closeAll(t, nodes)
-	start := func() *Node {
-		cfg := DefaultLocalConfig()
-		cfg.Name, cfg.Peers, cfg.Client, cfg.LeaseTTL = "client", nodes[0].cfg.Peers, true, nodes[0].cfg.LeaseTTL
-		n, err := Start(cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		return n
-	}
-	older := start()
-	defer older.Close(context.Background())
-	lease := mustLock(t, older.Mutex("x"))
-	time.Sleep(nodes[0].cfg.LeaseTTL * 6 / 5) // real processes: T(1+d) after its start it is no restart any more
-	newer := start()
-	defer newer.Close(context.Background())
-	receive(t, older.Done())
-	if err := older.Err(); !errors.Is(err, ErrReplaced) {
-		t.Errorf("the older client: %v, want ErrReplaced", err)
-	}
-	var lost *LostError
-	if !errors.As(context.Cause(lease.Context()), &lost) || lost.Reason != LossReplaced {
-		t.Errorf("its lease: %v, want lost because replaced", context.Cause(lease.Context()))
-	}
-	mustUnlock(t, mustLock(t, newer.Mutex("x")))
+// secure gives a member its certificate.
+func secure(t testing.TB, ca *testCA, c *Config) {
+	t.Helper()
+	c.TLS = newTLS(t, ca, ca.Member(c.Cluster, c.Name))
 }
 
-func TestRealSocketsLeaveNothingBehind(t *testing.T) {
-	defer goleak.VerifyNone(t)
-	nodes := startTCP(t, 3)
-	defer closeAll(t, nodes)
-	lease := mustLock(t, nodes[0].Mutex("x", WithLabel("test")))
-	if token, err := lease.Token(t.Context()); err != nil || token == 0 {
-		t.Errorf("token %d, %v", token, err)
-	}
-	eventually(t, "a try to be told that it is busy", func() bool {
-		_, err := nodes[1].Mutex("x").TryLock(t.Context())
-		if err == nil {
-			t.Fatal("two hold")
+// allAlive reports whether the node's gossip shows every member as alive.
+func allAlive(n *Node) bool {
+	return countAlive(n, n.cfg.Peers) == len(n.cfg.Peers)
+}
+
+// countAlive returns how many of the peers are alive according to the node's gossip.
+func countAlive(n *Node, peers []Peer) (count int) {
+	for _, p := range peers {
+		if n.net.gossip.Member(p.Name).Alive {
+			count++
 		}
-		return errors.Is(err, ErrBusy) // or no answer came within T/24
-	})
-	mustUnlock(t, lease)
-	mustUnlock(t, mustLock(t, nodes[2].Mutex("x")))
+	}
+	return count
 }

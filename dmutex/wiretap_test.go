@@ -8,38 +8,39 @@ import (
 	"github.com/treequorum/dmutex/transport"
 )
 
-// wiretap sees each message of a world, and can lose or refuse it.
+// wiretap observes every message of a world, and can drop or refuse it.
 type wiretap struct {
 	mu     sync.Mutex
-	lose   func(m *node.Message) bool // asked when m is sent
-	refuse func(m *node.Message) bool // the same; the sender is told that nobody listens
-	seen   func(m *node.Message)      // told what is delivered
-	lost   int                        // messages lost or refused
-	grants map[wish]*consent
+	lose   func(m *node.Message) bool // selects the messages to drop
+	refuse func(m *node.Message) bool // selects the messages to drop with a refusal to the sender
+	seen   func(m *node.Message)      // receives each delivered message
+	lost   int                        // the number of dropped and refused messages
+	grants map[requestKey]*grantSet
 }
 
-// wish is one node's wish for a lock, consent who has granted it.
-type wish struct{ node, lock string }
+// requestKey identifies the requests of one node for one lock.
+type requestKey struct{ node, lock string }
 
-type consent struct {
+// grantSet lists the members that have granted a request.
+type grantSet struct {
 	id      node.RequestID
 	members []string
 }
 
-func newWiretap() *wiretap { return &wiretap{grants: make(map[wish]*consent)} }
+func newWiretap() *wiretap { return &wiretap{grants: make(map[requestKey]*grantSet)} }
 
 func (w *wiretap) on(inner transport.Transport) transport.Transport {
 	return &tapped{Transport: inner, tap: w}
 }
 
-// set changes what happens to messages; nil ends it.
+// set selects the messages to drop and to refuse. A nil function selects none.
 func (w *wiretap) set(lose, refuse func(m *node.Message) bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.lose, w.refuse = lose, refuse
 }
 
-// watch has f called with each message that is delivered; one call at a time.
+// watch calls f with each message that is delivered. Calls of f never overlap.
 func (w *wiretap) watch(f func(m *node.Message)) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -52,23 +53,23 @@ func (w *wiretap) countLost() int {
 	return w.lost
 }
 
-// granters returns the members whose Grants of the node's latest request have come
-// to it and were not yielded, sorted. A grant of the node's own member is not seen.
+// granters returns the sorted names of the members whose grants the node has received for its
+// latest request and has not yielded. A node's grant to itself is not a message, and is omitted.
 func (w *wiretap) granters(name, lock string) []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	c := w.grants[wish{name, lock}]
+	c := w.grants[requestKey{name, lock}]
 	if c == nil {
 		return nil
 	}
 	return slices.Sorted(slices.Values(c.members))
 }
 
-// sending returns whether the message goes on, and whether it is refused.
+// sending reports whether a message is forwarded, and whether it is refused.
 func (w *wiretap) sending(m *node.Message) (on, refused bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if c := w.grants[wish{m.From, m.Lock}]; c != nil && m.Type == node.MsgYield && c.id == m.ID {
+	if c := w.grants[requestKey{m.From, m.Lock}]; c != nil && m.Type == node.MsgYield && c.id == m.ID {
 		c.members = slices.DeleteFunc(c.members, func(name string) bool { return name == m.To })
 	}
 	refused = w.refuse != nil && w.refuse(m)
@@ -88,10 +89,10 @@ func (w *wiretap) delivered(m *node.Message) {
 	if m.Type != node.MsgGrant {
 		return
 	}
-	key := wish{m.To, m.Lock}
+	key := requestKey{m.To, m.Lock}
 	c := w.grants[key]
 	if c == nil || c.id != m.ID && c.id.Counter < m.ID.Counter {
-		c = &consent{id: m.ID}
+		c = &grantSet{id: m.ID}
 		w.grants[key] = c
 	}
 	if c.id == m.ID && !slices.Contains(c.members, m.From) {

@@ -19,7 +19,7 @@ var updateDocs = flag.Bool("update", false, "write the table of docs/REFERENCE.m
 // logField is a constant of package logfield.
 type logField struct{ constant, name, what string }
 
-// logFields reads the constants as they are written.
+// logFields parses the constants from the source of the package.
 func logFields(t *testing.T) []logField {
 	t.Helper()
 	file, err := parser.ParseFile(token.NewFileSet(), "logfield.go", nil, parser.ParseComments)
@@ -41,8 +41,8 @@ func logFields(t *testing.T) []logField {
 	return fields
 }
 
-// fieldKeys calls use with each expression by which a file names a field of a log line: a
-// key of logrus.Fields, the first argument of WithField, an index of what is called fields.
+// fieldKeys calls use with each expression that names a log field: a key of logrus.Fields, the
+// first argument of WithField, or an index of a variable called fields.
 func fieldKeys(file *ast.File, use func(ast.Expr)) {
 	ast.Inspect(file, func(n ast.Node) bool {
 		switch n := n.(type) {
@@ -69,8 +69,8 @@ func fieldKeys(file *ast.File, use func(ast.Expr)) {
 	})
 }
 
-// badFields returns which names of fields in a file are no constant of package logfield, and
-// notes those that are.
+// badFields returns the field names in a file that are not constants of package logfield, and
+// records the constants that the file uses.
 func badFields(file *ast.File, position func(ast.Node) string, known map[string]bool, used map[string]bool) []string {
 	var bad []string
 	fieldKeys(file, func(key ast.Expr) {
@@ -88,13 +88,13 @@ func badFields(file *ast.File, position func(ast.Node) string, known map[string]
 	return bad
 }
 
-// Log lines in the whole repository name their fields by the constants, each of which is
-// used, and no two of which are the same.
+// All log lines in the repository name their fields by the constants. Every constant is used, and
+// no two constants have the same value.
 func TestLogFieldsAreTheSameEverywhere(t *testing.T) {
 	known, used, names := make(map[string]bool), make(map[string]bool), make(map[string]bool)
 	for _, f := range logFields(t) {
 		if names[f.name] || f.what == "" {
-			t.Errorf("%s: %q is there twice, or says nothing of itself (%q)", f.constant, f.name, f.what)
+			t.Errorf("%s: %q is a duplicate or has no description (%q)", f.constant, f.name, f.what)
 		}
 		known[f.constant], names[f.name] = true, true
 	}
@@ -118,13 +118,13 @@ func TestLogFieldsAreTheSameEverywhere(t *testing.T) {
 		t.Fatalf("read %d files, %v", files, err)
 	}
 	for name := range known {
-		if !used[name] && name != "Error" { // that is what WithError of logrus writes
+		if !used[name] && name != "Error" { // The method WithError of logrus sets this field.
 			t.Errorf("%s is used nowhere", name)
 		}
 	}
 }
 
-func TestLogFieldsThatAreMadeUpAreFound(t *testing.T) {
+func TestUndeclaredLogFieldsAreDetected(t *testing.T) {
 	for _, line := range []string{
 		`log.WithField("lock_name", 1).Info("x")`, `log.WithFields(logrus.Fields{"lockname": 1})`, `fields["nom"] = 1`, `log.WithField(other.Lock, 1)`, `log.WithField(Lock, 1)`,
 	} {
@@ -134,12 +134,12 @@ func TestLogFieldsThatAreMadeUpAreFound(t *testing.T) {
 			t.Fatal(err)
 		}
 		if len(badFields(file, func(ast.Node) string { return "here" }, map[string]bool{"Lock": true}, make(map[string]bool))) != 1 {
-			t.Errorf("nothing is found wrong with %s", line)
+			t.Errorf("the invalid field was not detected in %s", line)
 		}
 	}
 }
 
-// docs/REFERENCE.md has the table that the code has.
+// The table in docs/REFERENCE.md must match the code.
 func TestLogFieldsDocument(t *testing.T) {
 	const path, begin, end = "../../docs/REFERENCE.md", "<!-- log fields -->\n", "<!-- end of log fields -->\n"
 	var table strings.Builder

@@ -193,7 +193,7 @@ func TestNodesInOneRegistryNeedLabels(t *testing.T) {
 	})
 }
 
-// docs/METRICS.md has the table that the code has.
+// The table in docs/METRICS.md must match the code.
 func TestMetricsDocument(t *testing.T) {
 	const path, begin, end = "../../docs/METRICS.md", "<!-- table -->\n", "<!-- end of table -->\n"
 	var table strings.Builder
@@ -204,7 +204,7 @@ func TestMetricsDocument(t *testing.T) {
 	doctable.Check(t, path, begin, end, table.String(), *updateDocs, "go test ./dmutex/metrics -run TestMetricsDocument -update-metrics")
 }
 
-// The dashboard is valid JSON and asks for no metric that does not exist.
+// The dashboard is valid JSON, and queries only metrics that exist.
 func TestDashboardNamesMetricsThatExist(t *testing.T) {
 	text, err := os.ReadFile("../../docs/grafana-dashboard.json")
 	if err != nil {
@@ -228,7 +228,7 @@ func TestDashboardNamesMetricsThatExist(t *testing.T) {
 	}
 	for _, p := range dashboard.Panels {
 		if len(p.Targets) == 0 {
-			t.Errorf("panel %q asks for nothing", p.Title)
+			t.Errorf("panel %q has no query", p.Title)
 		}
 		for _, target := range p.Targets {
 			names := regexp.MustCompile(`dmutex_\w+`).FindAllString(target.Expr, -1)
@@ -244,8 +244,8 @@ func TestDashboardNamesMetricsThatExist(t *testing.T) {
 	}
 }
 
-// reading is what a node's collector gives: values by name and, in braces, the values
-// of the labels, ordered by the labels' names.
+// reading holds the values of a collector. Each key is the name of a metric, followed in braces by
+// the values of its labels in the order of their names.
 type reading map[string]float64
 
 func read(t *testing.T, c prometheus.Collector) reading {
@@ -281,7 +281,8 @@ func read(t *testing.T, c prometheus.Collector) reading {
 	return got
 }
 
-// want compares; a value of -1 is one that must not be there.
+// want compares the reading with the expected values. A value of -1 means that the metric must be
+// absent.
 func (r reading) want(t *testing.T, want map[string]float64) {
 	t.Helper()
 	for name, value := range want {

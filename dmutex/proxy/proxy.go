@@ -90,12 +90,6 @@ type Lease interface {
 	// answer. It returns zero values unless the lease is about to be lost.
 	Renewal() (since time.Duration, missing []string)
 
-	// Detach makes the node hold the lock for another d and then release it, whatever happens to
-	// the caller. A later call replaces the time, and Unlock releases the lock earlier. Closing the
-	// node does not release a detached lease. After a clean restart, the next process holds it for
-	// the rest of the time. If the lease has ended, Detach returns the same error as Unlock.
-	Detach(d time.Duration) error
-
 	// GiveUp is Unlock for a holder that abandoned its work because the deadline was near. Events,
 	// metrics and the log count the lease as lost.
 	GiveUp()

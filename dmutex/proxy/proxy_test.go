@@ -9,7 +9,7 @@ func TestCheckName(t *testing.T) {
 	for _, c := range []struct {
 		text  string
 		least int
-		says  string // empty: it is allowed
+		says  string // a part of the error, or empty if the name is valid
 	}{
 		{"", 0, ""},
 		{"a", 1, ""},

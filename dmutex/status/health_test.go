@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// clusterOf reads members like "a+ b- c~": + up, - down, ~ just started, s with other
-// settings, l left the members, ! up, and unable to reach the first, which is the
-// one that is asked. A "client:" before them is none of them.
+// clusterOf parses a list of members such as "a+ b- c~". The suffixes mean up (+), down (-),
+// starting (~), misconfigured (s), removed (l), and unable to reach the inspecting node (!). The
+// first member is the inspecting node, unless the list has the prefix "client:".
 func clusterOf(text string) *Cluster {
 	text, client := strings.CutPrefix(text, "client: ")
 	s := &Cluster{}
@@ -32,11 +32,11 @@ func clusterOf(text string) *Cluster {
 		}
 		s.Members = append(s.Members, m)
 	}
-	s.Available = up > len(s.Members)/2 || strings.Count(text, "~") == len(s.Members) // nobody has heard yet
+	// Just after the start, no member is known to be down.
+	s.Available = up > len(s.Members)/2 || strings.Count(text, "~") == len(s.Members)
 	return s
 }
 
-// Each state of a cluster has the right words.
 func TestSummary(t *testing.T) {
 	for health, sentences := range map[Health]map[string]string{
 		HealthPassing: {
@@ -91,12 +91,12 @@ func TestSummary(t *testing.T) {
 	}
 }
 
-// What only the asked agent knows of itself comes first.
+// The inspecting agent's own problems take precedence.
 func TestSummaryOfTheAgentItself(t *testing.T) {
 	const day = 24 * time.Hour
 	for _, c := range []struct {
 		alone  bool
-		left   time.Duration // of its certificate; 0: it has none
+		left   time.Duration // the remaining validity of the certificate, or zero without one
 		health Health
 		want   string
 	}{

@@ -10,10 +10,10 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// incOf is the incarnation of a node in these tests; a later process has a higher start.
+// incOf returns the incarnation of a node. A later process has a higher start.
 func incOf(start int64) node.Incarnation { return node.Incarnation{Start: start, Random: 7} }
 
-// reqOf is a request of a process that started at 1, waits is what a member says of it.
+// reqOf returns the ID of a request of a process that started at time 1.
 func reqOf(counter uint64) node.RequestID {
 	return node.RequestID{Incarnation: incOf(1), Counter: counter}
 }
@@ -22,16 +22,16 @@ func waits(who string, counter uint64, at node.Timestamp, since time.Duration) n
 	return node.WaitReport{Node: who, ID: reqOf(counter), Time: at, Since: node.Duration(since), Label: who, PID: 7}
 }
 
-// says is what one node answers of the lock "L"; nothing when l has no name.
+// says is one node's report about the lock "L". The report is empty if l has no name.
 type says struct {
 	who  string
 	inc  int64
 	more bool
-	last string // another lock, to which its list goes
+	last string // the last lock that the node's list covers
 	l    node.LockReport
 }
 
-// answersOf is an answer of each of says, in a cluster of members a, b and c.
+// answersOf converts reports to the answers of a cluster with the members a, b and c.
 func answersOf(all ...says) *Reports {
 	g := &Reports{Self: "a", Members: []string{"a", "b", "c"}, byNode: make(map[string]*Report)}
 	for _, s := range all {
@@ -48,12 +48,12 @@ func answersOf(all ...says) *Reports {
 	return g
 }
 
-// grants is a member's word that it has granted, and who waits there.
+// grants returns the report of a member that has granted a request and has queued others.
 func grants(to node.WaitReport, queue ...node.WaitReport) node.LockReport {
 	return node.LockReport{Granted: to, Queue: queue, Queued: uint32(len(queue))}
 }
 
-// holds is a holder's own word.
+// holds returns the report of a node that holds the lock.
 func holds(l node.LockReport, counter uint64, remaining time.Duration, granting uint64) node.LockReport {
 	l.State, l.ID, l.Lease, l.Rule, l.Remaining = node.StateHolding, reqOf(counter), 5, node.VoteTree, node.Duration(remaining)
 	l.Granting, l.CallerCount = [2]uint64{granting}, 1
@@ -61,7 +61,7 @@ func holds(l node.LockReport, counter uint64, remaining time.Duration, granting 
 	return l
 }
 
-// waitsHere is a waiting node's own word, with so many callers.
+// waitsHere returns the report of a node on which callers wait for the lock.
 func waitsHere(l node.LockReport, counter uint64, callers int) node.LockReport {
 	l.State, l.ID, l.CallerCount = node.StateWaiting, reqOf(counter), uint32(callers)
 	for range min(callers, 2) {
@@ -70,9 +70,9 @@ func waitsHere(l node.LockReport, counter uint64, callers int) node.LockReport {
 	return l
 }
 
-// tellLock writes what was merged in one line: the holder, in brackets when it is not known
-// to hold, by whose word, with what grants; then the waiters.
-func tellLock(l status.Lock) string {
+// formatLock formats a merged lock on one line: the holder, its source and its grants, and then the
+// waiters. The holder is in brackets if it is not known to hold the lock.
+func formatLock(l status.Lock) string {
 	var b strings.Builder
 	source := "members"
 	if l.Holder != nil && l.Holder.Confirmed {
@@ -96,8 +96,7 @@ func tellLock(l status.Lock) string {
 	return b.String()
 }
 
-// What nodes say one after the other need not fit together: each case is such a set of
-// answers, and what is made of it.
+// Nodes report at different times, so their reports can contradict each other.
 func TestMergeOfReports(t *testing.T) {
 	x1, y2, z3 := waits("x", 1, 10, time.Second), waits("y", 2, 20, 0), waits("z", 3, 30, 0)
 	a1, b2 := waits("a", 1, 10, time.Second), waits("b", 2, 20, 0)
@@ -136,20 +135,21 @@ func TestMergeOfReports(t *testing.T) {
 		{"callers of one node, more than it lists", []says{{who: "b", l: waitsHere(grants(x1), 2, 5)}, {who: "a", l: grants(x1, b2)}}, "x by members of ab, 1 b, 2 b local; 5 wait"},
 		{"a request that no member has reported yet stands last", []says{{who: "b", l: waitsHere(none, 2, 1)}, {who: "a", l: grants(x1, z3)}, {who: "c", l: grants(x1)}}, "x by members of ac, 1 z, 2 b; 2 wait"},
 	} {
-		if got := tellLock(answersOf(c.said...).Lock("L")); got != c.want {
+		if got := formatLock(answersOf(c.said...).Lock("L")); got != c.want {
 			t.Errorf("%s: want %q, got %q", c.what, c.want, got)
 		}
 	}
 }
 
-// Facts of the holder are from its own node where it answered, else from members.
+// The details of a lease come from the holder's node if it answered, and from the members
+// otherwise.
 func TestMergeOfTheHoldersFacts(t *testing.T) {
 	granted := grants(waits("b", 2, 20, time.Second))
 	granted.HighWater, granted.HighWaterFromGrant = 40, true
 	other := grants(waits("b", 2, 20, 3*time.Second))
 	other.HighWater, other.HighWaterFromGrant = 41, true
 	foreign := other
-	foreign.HighWater, foreign.HighWaterFromGrant = 99, false // taken from another request
+	foreign.HighWater, foreign.HighWaterFromGrant = 99, false // The mark belongs to another request.
 	h := answersOf(says{who: "a", l: granted}, says{who: "c", l: other}).Lock("L").Holder
 	want := status.Holder{
 		Caller: status.Caller{Node: "b", Label: "b", PID: 7, Since: status.Duration(3 * time.Second), RequestID: "b.1.7.2"},
@@ -174,7 +174,7 @@ func TestMergeOfTheHoldersFacts(t *testing.T) {
 	}
 }
 
-// A list has the locks that somebody holds or waits for, by name, and no others.
+// The list is sorted by name, and contains only locks that have a holder or a waiter.
 func TestMergeOfLists(t *testing.T) {
 	g := answersOf(says{who: "a", l: grants(waits("x", 1, 10, 0)), last: "zz"}, says{who: "b", l: grants(waits("c", 4, 5, 0))}, says{who: "c"})
 	g.byNode["b"].List[0].Name = "B"
@@ -183,7 +183,7 @@ func TestMergeOfLists(t *testing.T) {
 	for _, l := range g.Locks() {
 		names = append(names, l.Name)
 	}
-	if got := strings.Join(names, " "); got != "C L" { // c has answered, and does not have B
+	if got := strings.Join(names, " "); got != "C L" { // Node c has answered, and does not hold B.
 		t.Errorf("got %q", got)
 	}
 }

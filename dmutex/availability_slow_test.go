@@ -1,3 +1,5 @@
+//go:build slow
+
 package dmutex
 
 import (
@@ -10,8 +12,8 @@ import (
 	"github.com/treequorum/dmutex/quorum"
 )
 
-// lockWith reports how long a lock takes, once quarantines are over, when only these
-// of seven members are up; false when it is not had within limit.
+// lockWith starts the given subset of seven members. After their startup wait, it reports whether a
+// client acquires a lock within limit, and how long that takes.
 func lockWith(t *testing.T, up quorum.Set, limit time.Duration, change func(*Config)) (took time.Duration, had bool) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
@@ -37,7 +39,7 @@ func lockWith(t *testing.T, up quorum.Set, limit time.Duration, change func(*Con
 	return took, had
 }
 
-// sets calls f with every set of seven members.
+// sets calls f with every subset of seven members.
 func sets(f func(up quorum.Set)) {
 	for bits := range 1 << 7 {
 		var up quorum.Set
@@ -50,8 +52,8 @@ func sets(f func(up quorum.Set)) {
 	}
 }
 
-// The exam of availability: with TreeOnly a lock can be had exactly when the live
-// members contain a quorum of the tree. More would be unsafe, less unavailable.
+// Without the fallback to a majority, a lock can be acquired exactly when the live members contain
+// a tree quorum.
 func TestTreeOnlyLocksExactlyWithATreeQuorum(t *testing.T) {
 	tree, err := quorum.New(7, 0)
 	if err != nil {
@@ -61,26 +63,26 @@ func TestTreeOnlyLocksExactlyWithATreeQuorum(t *testing.T) {
 	sets(func(up quorum.Set) {
 		_, had := lockWith(t, up, 10*time.Second, func(c *Config) { c.hooks.NoRotation, c.hooks.TreeOnly = true, true })
 		if want := tree.Contains(up); had != want {
-			t.Errorf("members %v up: lock had %v, want %v", up, had, want)
+			t.Errorf("members %v up: acquired = %v, want %v", up, had, want)
 		}
 		if had {
 			count++
 		}
 	})
 	if count != 64 {
-		t.Errorf("had with %d of 128 sets, want the 64 that contain a quorum of the tree", count)
+		t.Errorf("acquired with %d of 128 sets, want the 64 that contain a quorum of the tree", count)
 	}
 }
 
-// With votes any majority is enough, whether it contains a quorum of the tree or not,
-// and has the lock within 3T; fewer never have it.
-func TestAnyMajorityLocksWithin3T(t *testing.T) {
+// With votes, any majority can grant a lock, whether or not it contains a tree quorum. A minority
+// never can.
+func TestAnyMajorityLocksWithinThreeTTLs(t *testing.T) {
 	const limit = 3 * 3 * time.Second
 	slowest, by := time.Duration(0), ""
 	sets(func(up quorum.Set) {
-		took, had := lockWith(t, up, limit, plain)
+		took, had := lockWith(t, up, limit, sameTree)
 		if want := up.Len() >= 4; had != want {
-			t.Errorf("members %v up: lock had %v within 3T, want %v", up, had, want)
+			t.Errorf("members %v up: acquired = %v within three lease TTLs, want %v", up, had, want)
 		}
 		if had && took > slowest {
 			slowest, by = took, fmt.Sprint(up)

@@ -12,15 +12,18 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// hide keeps some members from asking one: it reaches them, and they do not reach it, as
-// behind NAT.
+const isReady = "<nil>"
+
+// hide drops the requests that the given nodes send to a member, but not their replies. The member
+// then appears to be behind NAT.
 func (w *world) hide(member string, from ...string) {
 	w.tap.set(func(m *node.Message) bool {
 		return m.To == member && !m.Type.FromMember() && slices.Contains(from, m.From)
 	}, nil)
 }
 
-// watchReady returns what Ready says one after the other, by type, and when it last changed.
+// watchReady polls Ready for span. It returns the sequence of distinct results, and the time of the
+// last change.
 func watchReady(n *Node, span time.Duration) (said []string, changed time.Duration) {
 	for began := time.Now(); time.Since(began) < span; time.Sleep(10 * time.Millisecond) {
 		err := n.Ready()
@@ -37,10 +40,8 @@ func watchReady(n *Node, span time.Duration) (said []string, changed time.Durati
 	return said, changed
 }
 
-const isReady = "<nil>"
-
-// A member that others cannot dial is not ready from its start on, and says where they try.
-func TestMemberThatNobodyReachesIsNotReady(t *testing.T) {
+// The error and the log name the address that the other members dial.
+func TestUnreachableMemberIsNeverReady(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 5)
 		defer w.close()
@@ -51,7 +52,7 @@ func TestMemberThatNobodyReachesIsNotReady(t *testing.T) {
 		}
 		ttl := w.node(3).cfg.LeaseTTL
 		if said, _ := watchReady(w.node(3), 20*ttl); !slices.Equal(said, []string{ErrStarting.Error(), ErrUnreachable.Error()}) {
-			t.Errorf("Ready said %v, want never that it is ready", said)
+			t.Errorf("Ready returned %v, want the member never to be ready", said)
 		}
 		if err := w.node(3).Ready(); err == nil || !strings.Contains(err.Error(), "n01, n02, n04, n05 cannot reach this node at n03:1") {
 			t.Errorf("Ready: %v", err)
@@ -64,7 +65,7 @@ func TestMemberThatNobodyReachesIsNotReady(t *testing.T) {
 		}
 		w.tap.set(nil, nil)
 		if said, after := watchReady(w.node(3), 20*ttl); !slices.Equal(said, []string{ErrUnreachable.Error(), isReady}) || after > 2*ttl {
-			t.Errorf("once they reach it Ready said %v, the last after %v", said, after)
+			t.Errorf("once they reach it Ready returned %v, the last after %v", said, after)
 		}
 		if got := out.String(); strings.Count(got, "reach this node again") != 1 || strings.Count(got, "\n") != 2 {
 			t.Errorf("log %q, want one more line", got)
@@ -72,8 +73,7 @@ func TestMemberThatNobodyReachesIsNotReady(t *testing.T) {
 	})
 }
 
-// It takes T until a member that was reached says that it is not, and no moment does.
-func TestUnreachedForT(t *testing.T) {
+func TestMemberIsUnreachableOnlyAfterOneTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
@@ -83,18 +83,17 @@ func TestUnreachedForT(t *testing.T) {
 			time.Sleep(ttl / 2)
 			w.tap.set(nil, nil)
 			if said, _ := watchReady(w.node(3), 2*ttl); !slices.Equal(said, []string{isReady}) {
-				t.Fatalf("unreached for T/2, Ready said %v", said)
+				t.Fatalf("unreachable for half a lease TTL: Ready returned %v", said)
 			}
 		}
 		w.hide("n03", "n01", "n02")
 		if said, after := watchReady(w.node(3), 9*ttl); !slices.Equal(said, []string{isReady, ErrUnreachable.Error()}) || after < ttl/2 || after > ttl+5*oneWay {
-			t.Errorf("Ready said %v, the last after %v; want it after T", said, after)
+			t.Errorf("Ready returned %v, the last after %v; want the change after one lease TTL", said, after)
 		}
 	})
 }
 
-// What one member cannot reach makes nobody unready, also while another one is down.
-func TestOneMemberAloneMakesNobodyUnready(t *testing.T) {
+func TestMemberStaysReadyIfOnlyOnePeerCannotReachIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
@@ -103,7 +102,7 @@ func TestOneMemberAloneMakesNobodyUnready(t *testing.T) {
 		check := func(when string) {
 			t.Helper()
 			if said, _ := watchReady(w.node(3), 5*ttl); !slices.Equal(said, []string{isReady}) {
-				t.Errorf("%s Ready said %v", when, said)
+				t.Errorf("%s Ready returned %v", when, said)
 			}
 			if m := w.node(3).Status().Members; m[0].NoAnswerAt != "n03:1" || m[1].NoAnswerAt != "" || m[2].NoAnswerAt != "" {
 				t.Errorf("%s Members: %+v, want n01 to get no answer at n03:1, and nobody else", when, m)
@@ -117,28 +116,21 @@ func TestOneMemberAloneMakesNobodyUnready(t *testing.T) {
 	})
 }
 
-// A member that was cut off, both ways, is not told that others cannot reach it: it was so,
-// and they will in a moment.
-func TestCutOffIsNotUnreached(t *testing.T) {
+func TestReadyWithTreeOnlyNeedsAQuorumOfTheTree(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3)
+		w := newWorld(t, 7)
 		defer w.close()
-		w.start("n01", nil)
-		w.start("n02", nil)
-		out := startLogged(w, "n03")
-		ttl := w.node(3).cfg.LeaseTTL
-		time.Sleep(2 * ttl)
-		for span := ttl / 2; span < 5*ttl; span += ttl / 20 {
-			w.net.Isolate("n03", true)
-			said, _ := watchReady(w.node(3), span)
-			w.net.Isolate("n03", false)
-			after, _ := watchReady(w.node(3), 5*ttl)
-			if said = append(said, after...); slices.Contains(said, ErrUnreachable.Error()) || said[len(said)-1] != isReady {
-				t.Errorf("cut off for %v: Ready said %v", span, said)
-			}
+		for _, name := range []string{"n03", "n05", "n06", "n07"} {
+			w.start(name, func(c *Config) { c.hooks.NoRotation, c.hooks.TreeOnly = true, true })
 		}
-		if got := out.String(); strings.Contains(got, "cannot reach this node") {
-			t.Errorf("log: %s", got)
+		time.Sleep(5 * time.Second)
+		if err := w.node(3).Ready(); !errors.Is(err, ErrNoQuorum) {
+			t.Errorf("ready with 3, 5, 6, 7: %v, want ErrNoQuorum", err)
+		}
+		w.start("n04", func(c *Config) { c.hooks.NoRotation, c.hooks.TreeOnly = true, true })
+		time.Sleep(5 * time.Second)
+		if err := w.node(3).Ready(); err != nil {
+			t.Errorf("ready with 4 too: %v, want nil", err)
 		}
 	})
 }

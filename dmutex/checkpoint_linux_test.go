@@ -14,9 +14,9 @@ import (
 	"github.com/treequorum/dmutex/dmutex/proxy"
 )
 
-// run starts a member of abc, or restarts it, and lets no more time pass than that takes.
+// run starts or restarts a member of the cluster a, b, c without advancing the time further.
 func (s *site) run(name string) *Node {
-	_ = s.step("run", name, peersOf("abc")) // which has no error
+	_ = s.step("run", name, peersOf("abc")) // This step cannot fail.
 	return s.nodes[name]
 }
 
@@ -28,7 +28,7 @@ func (s *site) wantBusy(lock string, busy bool) {
 	}
 }
 
-func TestLeaseWithTicketLivesThroughRestarts(t *testing.T) {
+func TestLeaseWithATicketSurvivesCleanRestarts(t *testing.T) {
 	atSite(t, "run abc abc, wait", func(t *testing.T, s *site) {
 		before, plain := mustLock(t, s.nodes["a"].Mutex("l", withTicket("t"))), mustLock(t, s.nodes["a"].Mutex("plain"))
 		token, _ := before.Token(t.Context())
@@ -58,10 +58,10 @@ func TestLeaseWithTicketLivesThroughRestarts(t *testing.T) {
 	})
 }
 
-func TestResumedMemberIsReadyOnceItIsInTouch(t *testing.T) {
+func TestResumedMemberIsReadyAfterOneRoundTrip(t *testing.T) {
 	atSite(t, "run abc abc, wait, cut a", func(t *testing.T, s *site) {
 		if err := s.run("a").Ready(); !errors.Is(err, ErrNoQuorum) {
-			t.Errorf("cut off: got %v, want ErrNoQuorum", err)
+			t.Errorf("partitioned: got %v, want ErrNoQuorum", err)
 		}
 		s.do("mend a")
 		a := s.run("a")
@@ -78,7 +78,7 @@ func TestUnclaimedLeaseEndsAtItsDeadline(t *testing.T) {
 		go func() { _, _ = s.nodes["b"].ForceUnlock(t.Context(), "l", "", "operator") }()
 		mustUnlock(t, mustLock(t, s.nodes["c"].Mutex("l")))
 		if late := time.Duration(s.nodes["c"].now()) - (proxyLease{lease}).Deadline(); late < 0 || late > lanTTL/100 {
-			t.Errorf("the next one has it %v after the deadline, want a round trip", late)
+			t.Errorf("the next caller acquired the lock %v after the deadline, want a round trip", late)
 		}
 	})
 }
@@ -110,7 +110,7 @@ func TestWaitersWithTicketsKeepTheirPlaces(t *testing.T) {
 	})
 }
 
-func TestWhatTheNodeHoldsItselfStays(t *testing.T) {
+func TestDetachedLeasesSurviveCleanRestarts(t *testing.T) {
 	atSite(t, "run abc abc, wait", func(t *testing.T, s *site) {
 		once := func(name string, want bool) {
 			t.Helper()
@@ -119,13 +119,16 @@ func TestWhatTheNodeHoldsItselfStays(t *testing.T) {
 			}
 		}
 		once("a", true)
-		_ = proxyLease{mustLock(t, s.nodes["a"].Mutex("kept"))}.Detach(8 * lanTTL)
+		detached := mustLock(t, s.nodes["a"].Mutex("detached"))
+		if err := detached.detach(detached.since, 8*lanTTL); err != nil {
+			t.Fatal(err)
+		}
 		s.do("run a abc, run a abc, wait")
 		once("b", false)
-		s.wantBusy("kept", true)
+		s.wantBusy("detached", true)
 		s.do("wait")
-		s.wantBusy("kept", false)
-		s.do("stop a, wait, run a abc, wait") // too long for a clean start
+		s.wantBusy("detached", false)
+		s.do("stop a, wait, run a abc, wait") // The checkpoint is too old for a clean start.
 		once("b", false)
 		if _, err := s.nodes["b"].ForceUnlock(t.Context(), "job"+DoneSuffix, "", "operator"); err != nil {
 			t.Fatal(err)
@@ -149,18 +152,18 @@ func TestWorkThatIsMarkedTwiceHasOneMark(t *testing.T) {
 	})
 }
 
-// mishap is what becomes of a memory file between a stop and the start.
-type mishap func(s *site, path string, text []byte) error
+// checkpointFault damages a checkpoint between a stop and the next start.
+type checkpointFault func(s *site, path string, text []byte) error
 
-func edited(old, with string) mishap {
+func edited(old, with string) checkpointFault {
 	return func(_ *site, path string, text []byte) error {
 		return os.WriteFile(path, bytes.Replace(text, []byte(old), []byte(with), 1), 0o600)
 	}
 }
 
-// mishaps are listed by what the node says of them.
-func mishaps() map[string]mishap {
-	return map[string]mishap{
+// checkpointFaults returns the faults by a part of the reason that the node reports for each.
+func checkpointFaults() map[string]checkpointFault {
+	return map[string]checkpointFault{
 		"":                     edited(`"node":{`, `"later":[1],"node":{"Later":{},`),
 		"later version":        edited(`"format":1`, `"format":2`),
 		"before the last boot": edited(`"clock":"`, `"clock":"0`),
@@ -182,8 +185,8 @@ func mishaps() map[string]mishap {
 	}
 }
 
-func TestStartSaysWhyItIsNotClean(t *testing.T) {
-	for why, happen := range mishaps() {
+func TestColdStartReportsItsReason(t *testing.T) {
+	for why, happen := range checkpointFaults() {
 		atSite(t, "run ab abc, wait, stop a", func(t *testing.T, s *site) {
 			path := filepath.Join(s.dir, "a", checkpointFile)
 			text, err := os.ReadFile(path)
@@ -202,7 +205,7 @@ func TestStartSaysWhyItIsNotClean(t *testing.T) {
 	}
 }
 
-func TestStandaloneWaitsOnlyWhenCallersMayLive(t *testing.T) {
+func TestStandaloneNodeWaitsOnlyIfLeasesMayRemain(t *testing.T) {
 	atSite(t, "", func(t *testing.T, s *site) {
 		start := func(ttl, want time.Duration) *Node {
 			t.Helper()

@@ -7,7 +7,6 @@ import (
 	"runtime"
 	"strings"
 	"testing"
-	"time"
 
 	"go.uber.org/goleak"
 
@@ -27,7 +26,7 @@ func TestValidateTLS(t *testing.T) {
 	ca := newTestCA(t)
 	for name, c := range map[string]struct {
 		change func(*Config)
-		want   string // part of the error; empty: valid
+		want   string // a part of the error, or empty if the configuration is valid
 	}{
 		"member":             {func(c *Config) { c.TLS = newTLS(t, ca, ca.Member("dmutex", "a")) }, ""},
 		"client":             {func(c *Config) { c.Name, c.Client, c.TLS = "x", true, newTLS(t, ca, ca.Client("dmutex", "x")) }, ""},
@@ -50,11 +49,11 @@ func TestValidateTLS(t *testing.T) {
 	}
 }
 
-func TestReloadKeepsWhatItHad(t *testing.T) {
+func TestFailedReloadKeepsThePreviousCredentials(t *testing.T) {
 	ca, other := newTestCA(t), newTestCA(t)
 	dir := t.TempDir()
 	write := func(ca []byte, p certPair) {
-		writeKeys(t, dir, map[string][]byte{"ca.crt": ca, "tls.crt": p.Cert, "tls.key": p.Key})
+		writeCredentials(t, dir, map[string][]byte{"ca.crt": ca, "tls.crt": p.Cert, "tls.key": p.Key})
 	}
 	good := ca.Member("dmutex", "a")
 	write(ca.PEM, good)
@@ -107,8 +106,8 @@ func TestReloadKeepsWhatItHad(t *testing.T) {
 	}
 }
 
-// writeKeys writes files into a folder of keys.
-func writeKeys(t testing.TB, dir string, texts map[string][]byte) {
+// writeCredentials writes files into a credentials directory.
+func writeCredentials(t testing.TB, dir string, texts map[string][]byte) {
 	t.Helper()
 	for name, text := range texts {
 		if err := os.WriteFile(filepath.Join(dir, name), text, 0o600); err != nil {
@@ -117,16 +116,15 @@ func writeKeys(t testing.TB, dir string, texts map[string][]byte) {
 	}
 }
 
-// A folder of keys says all of a node but its peers, or nothing when it is not whole, or is for
-// another node than the Config says.
-func TestLoadCredentialsSaysWhoTheNodeIs(t *testing.T) {
+// LoadCredentials changes nothing if the files are invalid or contradict the configuration.
+func TestLoadCredentialsSetsTheIdentity(t *testing.T) {
 	ca := newTestCA(t)
 	a, ops, anybody := ca.Member("prod", "a"), ca.Client("prod", "ops"), ca.Client("prod", "")
 	byDefault := DefaultLANConfig().Cluster
 	for name, test := range map[string]struct {
-		set  Config // Name, Cluster, Client
+		set  Config // Only Name, Cluster and Client are set.
 		pair certPair
-		want Config // the same; after an error it is what was set
+		want Config // ignored if err is set, because the configuration must then be unchanged
 		err  string
 	}{
 		"member":              {Config{Cluster: byDefault}, a, Config{Name: "a", Cluster: "prod"}, ""},
@@ -140,7 +138,7 @@ func TestLoadCredentialsSaysWhoTheNodeIs(t *testing.T) {
 		"bad certificate":     {Config{Name: "a"}, certPair{}, Config{}, "tls.crt and "},
 	} {
 		dir := t.TempDir()
-		writeKeys(t, dir, map[string][]byte{"ca.crt": ca.PEM, "tls.crt": test.pair.Cert, "tls.key": test.pair.Key})
+		writeCredentials(t, dir, map[string][]byte{"ca.crt": ca.PEM, "tls.crt": test.pair.Cert, "tls.key": test.pair.Key})
 		got, want := test.set, test.want
 		err := got.LoadCredentials(dir)
 		if test.err != "" {
@@ -154,51 +152,6 @@ func TestLoadCredentialsSaysWhoTheNodeIs(t *testing.T) {
 			t.Errorf("%s: %+v, want %+v", name, got, want)
 		}
 	}
-}
-
-// startTLS starts a cluster with certificates of ca.
-func startTLS(t testing.TB, ca *testCA, members int) []*Node {
-	t.Helper()
-	return startTCPWith(t, members, func(c *Config) { secure(t, ca, c) })
-}
-
-// secure gives a member its certificate.
-func secure(t testing.TB, ca *testCA, c *Config) {
-	t.Helper()
-	c.TLS = newTLS(t, ca, ca.Member(c.Cluster, c.Name))
-}
-
-// patience is how long a test waits for what must happen on real sockets.
-const patience = 20 * time.Second
-
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	late := time.NewTimer(patience)
-	defer late.Stop()
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-late.C:
-			t.Fatalf("after %v still waiting for %s", patience, what)
-		}
-	}
-}
-
-// allAlive says that gossip shows every member as up.
-func allAlive(n *Node) bool {
-	return countAlive(n, n.cfg.Peers) == len(n.cfg.Peers)
-}
-
-// countAlive returns how many of the peers are alive according to the node's gossip.
-func countAlive(n *Node, peers []Peer) (count int) {
-	for _, p := range peers {
-		if n.net.gossip.Member(p.Name).Alive {
-			count++
-		}
-	}
-	return count
 }
 
 func TestTLSEndToEnd(t *testing.T) {
@@ -224,7 +177,7 @@ func TestTLSEndToEnd(t *testing.T) {
 	for _, n := range nodes {
 		eventually(t, "gossip to show all members as up", func() bool { return allAlive(n) })
 		s := snapshot(n)
-		delete(s.Refused, mtls.ReasonByPeer) // a member that is dialed in the middle of its start hangs up
+		delete(s.Refused, mtls.ReasonByPeer) // A member that is still starting closes connections.
 		if len(s.Refused) > 0 {
 			t.Errorf("%s refused %+v, want none", n.Name(), s.Refused)
 		}

@@ -1,15 +1,45 @@
+//go:build slow
+
 package dmutex
 
 import (
 	"context"
+	"net"
 	"testing"
 
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
-// TestS23CertificateTakenAway: once a node no longer trusts the authority behind a
-// certificate, new connections of its owner fail at once, and live ones end.
-func TestS23CertificateTakenAway(t *testing.T) {
+func TestIncompleteHandshakesAreLimitedAndTimeOut(t *testing.T) {
+	g := newBusyCluster(t)
+	const sockets = 600
+	starts := [][]byte{nil, {0x16}, {0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3}, {0x16, 3, 1, 0x40, 0}}
+	conns := make([]net.Conn, 0, sockets)
+	defer func() {
+		for _, c := range conns {
+			c.Close()
+		}
+	}()
+	for i := range sockets {
+		conn, err := net.Dial("tcp", g.target().Addr())
+		if err != nil {
+			t.Fatal(err)
+		}
+		conns = append(conns, conn)
+		_, _ = conn.Write(starts[i%len(starts)]) // Ignore the error: excess connections are closed.
+	}
+	eventually(t, "most connections to be refused", func() bool { return snapshot(g.target()).Port.TooManyPending >= sockets-300 })
+	if open := snapshot(g.target()).Port.Open; open > 300 {
+		t.Errorf("%d connections are open, want at most 256 incomplete ones and those of the members", open)
+	}
+	g.expectHandoffs()
+	eventually(t, "the other connections to time out", func() bool { return snapshot(g.target()).Port.Open < 30 })
+	g.expectHandoffs()
+}
+
+// When a node no longer trusts a CA, it refuses new connections with certificates of that CA and
+// closes the existing ones.
+func TestRemovingACAEndsItsConnections(t *testing.T) {
 	t.Parallel()
 	ca, next := newTestCA(t), newTestCA(t)
 	both := append(append([]byte(nil), ca.PEM...), next.PEM...)
@@ -18,7 +48,8 @@ func TestS23CertificateTakenAway(t *testing.T) {
 	nodes := startTCPWith(t, 3, func(c *Config) {
 		pair := next.Member(c.Cluster, c.Name)
 		c.TLS = newTLS(t, ca, ca.Member(c.Cluster, c.Name))
-		if err := c.TLS.Replace(both, pair.Cert, pair.Key); err != nil { // members have changed over
+		// The members already use the new CA.
+		if err := c.TLS.Replace(both, pair.Cert, pair.Key); err != nil {
 			t.Fatal(err)
 		}
 		certs, pairs = append(certs, c.TLS), append(pairs, pair)
@@ -42,7 +73,7 @@ func TestS23CertificateTakenAway(t *testing.T) {
 	defer old.Close(context.Background())
 	defer good.Close(context.Background())
 	lost, kept := mustLock(t, old.Mutex("x")), mustLock(t, good.Mutex("y"))
-	for i, c := range certs { // the old authority is taken away
+	for i, c := range certs { // Remove the old CA.
 		if err := c.Replace(next.PEM, pairs[i].Cert, pairs[i].Key); err != nil {
 			t.Fatal(err)
 		}
@@ -56,7 +87,7 @@ func TestS23CertificateTakenAway(t *testing.T) {
 		t.Errorf("counted %+v, want connections closed", s)
 	}
 	if err := kept.Context().Err(); err != nil {
-		t.Errorf("the lock of a client whose certificate holds was lost: %v", context.Cause(kept.Context()))
+		t.Errorf("the lock of a client with a valid certificate was lost: %v", context.Cause(kept.Context()))
 	}
 	mustUnlock(t, kept)
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/treequorum/dmutex/transport"
 )
 
-// hostsFile looks names up in a table; others are not found.
+// hostsFile returns a lookup function that resolves only the given host names.
 func hostsFile(hosts map[string]string) func(context.Context, string) ([]netip.AddrPort, error) {
 	return func(_ context.Context, addr string) ([]netip.AddrPort, error) {
 		host, _, err := net.SplitHostPort(addr)
@@ -38,7 +38,7 @@ func hostsFile(hosts map[string]string) func(context.Context, string) ([]netip.A
 	}
 }
 
-// A machine's own name resolves to loopback on Debian, where no other member reaches it.
+// On Debian, a machine's own name resolves to a loopback address, which other members cannot reach.
 func TestListenAddr(t *testing.T) {
 	hosts := hostsFile(map[string]string{"hunt1": "127.0.1.1", "hunt2": "10.0.0.2", "here": "127.0.0.1", "lan": "10.0.0.1"})
 	for _, c := range []struct{ own, other, listen, want, warns string }{
@@ -46,10 +46,12 @@ func TestListenAddr(t *testing.T) {
 		{"hunt1:7946", "10.0.0.2:7946", "", ":7946", "all interfaces"},
 		{"hunt1:7946", "unknown:7946", "", ":7946", "set the listen address"},
 		{"lan:7946", "hunt2:7946", "", "lan:7946", ""},
-		{"unknown:7946", "hunt2:7946", "", "unknown:7946", ""}, // listening fails, and says so
-		{"hunt1:1", "here:2", "", "hunt1:1", ""},               // all on one machine
+		// Listening fails later, with its own error.
+		{"unknown:7946", "hunt2:7946", "", "unknown:7946", ""},
+		{"hunt1:1", "here:2", "", "hunt1:1", ""}, // All members are on one machine.
 		{"127.0.0.1:1", "127.0.0.1:2", "", "127.0.0.1:1", ""},
-		// Who writes a loopback address may run without keys, and never listens elsewhere.
+		// A node with an explicit loopback address may run without TLS, so it never listens
+		// elsewhere.
 		{"127.0.0.1:1", "hunt2:1", "", "127.0.0.1:1", "listens on 127.0.0.1:1, which other machines cannot reach, and b is at hunt2:1"},
 		{"localhost:1", "hunt2:1", "", "localhost:1", "set the listen address"},
 		{"hunt1:1", "hunt2:1", "hunt1:1", "hunt1:1", "set the listen address"},
@@ -70,8 +72,8 @@ func TestListenAddr(t *testing.T) {
 	}
 }
 
-// A machine need not have the address that its name stands for elsewhere. With TLS it may
-// listen on all that it has, without a look at name servers.
+// Behind NAT, a machine does not have the address to which its name resolves. With TLS, it can
+// safely listen on all interfaces, and needs no name server for that.
 func TestListenAddrWithTLS(t *testing.T) {
 	for _, c := range []struct{ own, listen, want string }{
 		{"h1.example.net:7946", "", ":7946"},
@@ -95,8 +97,7 @@ func TestListenAddrWithTLS(t *testing.T) {
 	}
 }
 
-// Start listens where ListenAddr says, and logs its warning.
-func TestStartListensWhereOthersReach(t *testing.T) {
+func TestStartListensOnAllInterfacesIfItsNameIsLoopback(t *testing.T) {
 	_, port, err := net.SplitHostPort(freePeers(t, 1)[0].Addr)
 	if err != nil {
 		t.Fatal(err)
@@ -126,8 +127,7 @@ func TestStartListensWhereOthersReach(t *testing.T) {
 	}
 }
 
-// A name server that goes away is told once, with what follows, and so is that it is back.
-func TestLogTellsOfNamesOnce(t *testing.T) {
+func TestNameServerOutageIsLoggedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		away := false
 		hosts := transport.NewResolver(func(context.Context, string) ([]netip.AddrPort, error) {
@@ -167,7 +167,7 @@ func TestLogTellsOfNamesOnce(t *testing.T) {
 		if got := pass(time.Hour); len(got) != 1 || !strings.Contains(got[0], "resolved again") {
 			t.Errorf("when they are back: %q, want one line", got)
 		}
-		for range 100 { // short failures are no news
+		for range 100 { // Short outages are not logged.
 			away = true
 			pass(5 * time.Second)
 			away = false
@@ -178,9 +178,7 @@ func TestLogTellsOfNamesOnce(t *testing.T) {
 	})
 }
 
-// Members find each other by host names, and a link that breaks comes back without a name
-// server.
-func TestPeersByHostName(t *testing.T) {
+func TestPeersReconnectByHostNameWithoutANameServer(t *testing.T) {
 	t.Parallel()
 	var away atomic.Bool
 	hosts := make(map[string]netip.AddrPort)
@@ -189,7 +187,8 @@ func TestPeersByHostName(t *testing.T) {
 		named := slices.Clone(c.Peers)
 		for i, p := range c.Peers {
 			named[i].Addr = p.Name + ".example:7946"
-			if len(hosts) < len(c.Peers) { // the first call: nodes read it from then on
+			// Only the first call writes, because running nodes read the map.
+			if len(hosts) < len(c.Peers) {
 				hosts[named[i].Addr] = netip.MustParseAddrPort(p.Addr)
 			}
 			if p.Name == c.Name {
@@ -221,9 +220,8 @@ func TestPeersByHostName(t *testing.T) {
 	eventually(t, "n01 to reach n03 where it was", seen)
 }
 
-// Keys that were copied to the machine of another member are refused there, and nowhere else. The
-// test machine's own name leads to a loopback address, as on Debian, and it has none of 192.0.2.0/24.
-func TestWrongHost(t *testing.T) {
+// The test assumes that this machine has no address in 192.0.2.0/24.
+func TestCredentialsOfAnotherMembersHostAreRefused(t *testing.T) {
 	self, err := os.Hostname()
 	if err != nil {
 		t.Fatal(err)
@@ -233,8 +231,8 @@ func TestWrongHost(t *testing.T) {
 		what, name, peers string
 		wrong             bool
 	}{
-		{"the keys of another host", "h1.example", "h1.example h2.example h3.example", true},
-		{"the keys of this host", "h2.example", "h1.example h2.example h3.example", false},
+		{"the credentials of another host", "h1.example", "h1.example h2.example h3.example", true},
+		{"the credentials of this host", "h2.example", "h1.example h2.example h3.example", false},
 		{"behind NAT", "h1.example", "h1.example h3.example", false},
 		{"all on this machine", "a", "a=h2.example:1 b=h2.example:2 c=127.0.0.1:3", false},
 		{"tunnels to the others", "h1.example", "h1.example b=127.0.0.1:2 c=localhost:3", false},
@@ -261,9 +259,8 @@ func TestWrongHost(t *testing.T) {
 	}
 }
 
-// Whoever spelled a name wrong reads which one; a name server that is away says nothing of names,
-// and holds nobody up for long.
-func TestPeersThatAreNotFound(t *testing.T) {
+// A name server that does not answer delays the check by two seconds at most.
+func TestUnresolvedPeersAreNamedInAWarning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg := DefaultLANConfig()
 		cfg.Name, cfg.Client = "a", true
@@ -292,92 +289,4 @@ func TestPeersThatAreNotFound(t *testing.T) {
 			}
 		}
 	})
-}
-
-// A peer without a name is called by its host, however its address is written.
-func TestParsePeers(t *testing.T) {
-	for text, want := range map[string]Peer{
-		"h1.example.net":         {"h1.example.net", "h1.example.net:7946"},
-		"h1.example.net:7946":    {"h1.example.net", "h1.example.net:7946"},
-		"h1.example.net:7947":    {"h1.example.net", "h1.example.net:7947"},
-		" h1 ":                   {"h1", "h1:7946"},
-		"10.0.0.1":               {"10.0.0.1", "10.0.0.1:7946"},
-		"127.0.0.1:7947":         {"127.0.0.1", "127.0.0.1:7947"},
-		"2001:db8::1":            {"2001:db8::1", "[2001:db8::1]:7946"},
-		"[2001:db8::1]":          {"2001:db8::1", "[2001:db8::1]:7946"},
-		"[2001:db8::1]:7946":     {"2001:db8::1", "[2001:db8::1]:7946"},
-		"[2001:db8::1]:7947":     {"2001:db8::1", "[2001:db8::1]:7947"},
-		"fe80::1%eth0":           {"fe80::1%eth0", "[fe80::1%eth0]:7946"},
-		"a=h1.example.net":       {"a", "h1.example.net:7946"},
-		"a = h1.example.net:1":   {"a", "h1.example.net:1"},
-		"a=2001:db8::1":          {"a", "[2001:db8::1]:7946"},
-		"dmutex-0=dmutex-0.name": {"dmutex-0", "dmutex-0.name:7946"},
-	} {
-		if peers, err := ParsePeers([]string{text}); err != nil || len(peers) != 1 || peers[0] != want {
-			t.Errorf("%q: %q, %v; want %q", text, peers, err, want)
-		}
-	}
-}
-
-func TestPeersThatShareAHostAreNamedByTheirAddresses(t *testing.T) {
-	for list, want := range map[string]string{
-		"h1:1 h2:1":                "h1 h2",
-		"127.0.0.1:1 127.0.0.1:2":  "127.0.0.1:1 127.0.0.1:2",
-		"[::1]:1 [::1]:2 h2:1":     "[::1]:1 [::1]:2 h2",
-		"h1 h1:2":                  "h1:7946 h1:2",
-		"h1:1 second=h1:2":         "h1 second",
-		"h1:1=h1:1 h2:1 h2=h3:123": "h1:1 h2 h2",
-	} {
-		peers, err := ParsePeers(strings.Fields(list))
-		var names []string
-		for _, p := range peers {
-			names = append(names, p.Name)
-		}
-		if got := strings.Join(names, " "); got != want || err != nil {
-			t.Errorf("%q: got the names %q, %v; want %q", list, got, err, want)
-		}
-	}
-}
-
-func TestNameThatMatchesOnlyAnAddressGetsAdvice(t *testing.T) {
-	for _, test := range []struct{ name, peers, want string }{
-		{"h1", "h1:1 h1:2 h2", `write its entry as NAME=ADDRESS, like "h1=h1:1"`},
-		{"h1:1", "h1:1 h2", `write its entry as NAME=ADDRESS, like "h1:1=h1:1"`},
-		{"h3", "h1:1 h2", "(h1, h2): add it"},
-	} {
-		cfg := DefaultLANConfig()
-		cfg.Name = test.name
-		cfg.Peers, _ = ParsePeers(strings.Fields(test.peers))
-		if err := cfg.Validate(); err == nil || !strings.Contains(err.Error(), test.want) {
-			t.Errorf("%s among %s: got %v, want %q", test.name, test.peers, err, test.want)
-		}
-	}
-}
-
-// What was mistyped, and what others cannot reach, has one fault that says what to write.
-func TestParsePeersSaysWhatToWrite(t *testing.T) {
-	for text, want := range map[string]string{
-		"":                     "write its name or address, like h1.example.net",
-		"a=":                   "write its name or address",
-		"h1,example.net":       `"h1,example.net" is not a host`,
-		"h1 h2":                "each peer separately",
-		"http://h1":            `cannot dial port "//h1"`,
-		"h1/":                  `"h1/" is not a host`,
-		"h1:":                  "omit the colon to use port 7946",
-		"h1:7946:7946":         "write host or host:port",
-		"a=b=h1":               `"b=h1" is not a host`,
-		"0.0.0.0":              "stands for all addresses",
-		"a=0.0.0.0:1":          "stands for all addresses",
-		"::":                   "stands for all addresses",
-		"a=[::]:1":             "stands for all addresses",
-		"a=:1":                 "stands for all addresses",
-		"a=h:0":                `cannot dial port "0"`,
-		"a=h:-1":               `cannot dial port "-1"`,
-		"h1.example.net:99999": `cannot dial port "99999"`,
-	} {
-		peers, err := ParsePeers([]string{text, "b=h:2"})
-		if err == nil || len(peers) != 1 || strings.Contains(err.Error(), "\n") || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: %v, %v; want one fault, %q", text, peers, err, want)
-		}
-	}
 }

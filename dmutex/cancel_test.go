@@ -1,0 +1,157 @@
+package dmutex
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/treequorum/dmutex/node"
+)
+
+func TestTimedOutLockNamesTheHolderAndLeavesNoState(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3).startAll()
+		defer w.close()
+		lease := mustLock(t, w.node(1).Mutex("x", WithLabel("job"), withPID(7)))
+		ctx, cancel := context.WithTimeout(t.Context(), 1500*time.Millisecond)
+		defer cancel()
+		begin := time.Now()
+		_, err := w.node(2).Mutex("x").Lock(ctx)
+		if took := time.Since(begin); took != 1500*time.Millisecond {
+			t.Errorf("Lock returned after %v, want 1.5s, when its context ended", took)
+		}
+		var busy *BusyError
+		if !errors.As(err, &busy) || !errors.Is(err, ErrBusy) || !errors.Is(err, context.DeadlineExceeded) || busy.Holder != "n01" {
+			t.Errorf("error %v, want busy, held by n01, and the deadline", err)
+		}
+		if !busy.Holds || busy.Label != "job" || busy.PID != 7 {
+			t.Errorf("held by %q of process %d (%v), want job of process 7", busy.Label, busy.PID, busy.Holds)
+		}
+		mustUnlock(t, lease)
+		time.Sleep(time.Second)
+		w.expectNoState()
+	})
+}
+
+// In hazelcast/hazelcast#5261, a call acquired the lock after it had reported a timeout.
+func TestTimedOutLockDoesNotAcquireLater(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const patience = 100 * time.Millisecond
+		w := newWorld(t, 3).startWithSameTree() // n02 is the root.
+		defer w.close()
+		a, b := w.client("a"), w.client("b")
+		w.net.SetDelay("a", "n02", 3*patience, 3*patience)
+		var arrived atomic.Bool
+		w.tap.watch(func(m *node.Message) {
+			if m.From == "a" && m.To == "n02" && m.Type == node.MsgRequest {
+				arrived.Store(true)
+			}
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		defer cancel()
+		begin := time.Now()
+		if _, err := a.Mutex("x").Lock(ctx); !errors.Is(err, context.DeadlineExceeded) || time.Since(begin) != patience {
+			t.Fatalf("lock: %v after %v, want an error after %v", err, time.Since(begin), patience)
+		}
+		lease := mustLock(t, b.Mutex("x"))
+		if took := time.Since(begin); took > patience+2*oneWay {
+			t.Errorf("b acquired the lock %v after a's call, want the timeout of %v and a round trip", took, patience)
+		}
+		if arrived.Load() {
+			t.Fatal("a's Request was at the root before b acquired the lock: it was not delayed")
+		}
+		time.Sleep(5 * lanTTL)
+		if a.Status().Counters.Acquired != 0 || lease.Remaining() == 0 || !arrived.Load() {
+			t.Errorf("a took the lock %d times, b has %v left, the late Request arrived: %v; want 0, some, and true",
+				a.Status().Counters.Acquired, lease.Remaining(), arrived.Load())
+		}
+		mustUnlock(t, lease)
+		time.Sleep(time.Second)
+		w.expectNoState()
+		begin = time.Now() // With a longer timeout, the other two members form the quorum.
+		mustUnlock(t, mustLock(t, a.Mutex("x")))
+		t.Logf("with the root's inbound late by %v, a lock took %v", 3*patience, time.Since(begin))
+	})
+}
+
+// In etcd-io/etcd#10111 and #18082, canceled calls returned late or without an error, and their
+// requests stayed in the queue.
+func TestCanceledLockReturnsAtOnceAndLeavesNoState(t *testing.T) {
+	rnd := rand.New(rand.NewPCG(17, 0))
+	worst, count := time.Duration(0), 0
+	for round := range 60 {
+		blackHole, contended := round%3 == 1, round%3 == 2
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, 3).startAll()
+			defer w.close()
+			a, b := w.client("a"), w.client("b")
+			var held *Lease
+			if contended {
+				held = mustLock(t, b.Mutex("x"))
+			}
+			ctx, cancel := context.WithCancel(context.Background())
+			after := time.Duration(rnd.Int64N(int64(2 * oneWay)))
+			if round%2 == 0 && (blackHole || contended) {
+				after = time.Duration(rnd.Int64N(int64(2 * lanTTL)))
+			}
+			if blackHole && round%4 == 0 {
+				time.AfterFunc(after/2, func() { w.net.Isolate("a", true) })
+			} else if blackHole {
+				w.net.Isolate("a", true)
+			}
+			next := lockLater(ctx, a.Mutex("x"))
+			time.Sleep(after)
+			canceled := time.Now()
+			cancel()
+			g := receive(t, next)
+			if g.lease != nil { // The call succeeded before it was canceled.
+				w.net.Isolate("a", false)
+				_ = g.lease.Unlock()
+				return
+			}
+			count++
+			took := g.at.Sub(canceled)
+			if !errors.Is(g.err, context.Canceled) || took != 0 || errors.Is(g.err, ErrBusy) && !contended {
+				t.Errorf("round %d, canceled after %v: %v after another %v, want canceled and at once", round, after, g.err, took)
+			}
+			if late := after > lanTTL/2; contended && late && !errors.Is(g.err, ErrBusy) || blackHole && late && !errors.Is(g.err, ErrNoQuorum) {
+				t.Errorf("round %d: %v, want the reason for the wait", round, g.err)
+			}
+			if !blackHole && !contended {
+				time.Sleep(2 * oneWay) // A Grant that was in flight is released.
+				w.expectNoState()
+			}
+			w.net.Isolate("a", false)
+			healed := time.Now()
+			if held != nil {
+				mustUnlock(t, held)
+			}
+			mustUnlock(t, mustLock(t, b.Mutex("x")))
+			worst = max(worst, time.Since(healed))
+			if took := time.Since(healed); took > 2*time.Second {
+				t.Errorf("round %d: the lock was acquired %v after the partition healed, want at most 2s", round, took)
+			}
+		})
+	}
+	t.Logf("%d canceled calls; the lock was free %v after the partition healed at the latest", count, worst)
+	if count < 40 {
+		t.Errorf("only %d calls of 60 were canceled before they had the lock, want 40", count)
+	}
+}
+
+func TestErrorsMatchTheContextsErrorAndItsCause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3).startAll()
+		defer w.close()
+		mine := errors.New("mine")
+		ctx, cancel := context.WithCancelCause(t.Context())
+		cancel(mine)
+		if _, err := w.node(1).Mutex("x").Lock(ctx); !errors.Is(err, context.Canceled) || !errors.Is(err, mine) {
+			t.Errorf("lock with an ended context: %v, want canceled and its cause", err)
+		}
+	})
+}

@@ -1,0 +1,82 @@
+package dmutex
+
+import (
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// In kubernetes/client-go#448, leases expired early or late because expiry was computed from the
+// timestamps of peers. Here the wall clocks are minutes apart, and jump.
+func TestLeasesIgnoreWallClocks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3)
+		defer w.close()
+		var jump [3]atomic.Int64
+		for i, off := range []time.Duration{300 * time.Second, 0, -300 * time.Second} {
+			w.start(w.peers[i].Name, func(c *Config) {
+				c.hooks.Wall = func() time.Time { return time.Now().Add(off + time.Duration(jump[i].Load())) }
+			})
+		}
+		time.Sleep(4 * time.Second)
+		var last uint64
+		for round := range 6 {
+			for i := range 3 {
+				held := mustLock(t, w.node(i+1).Mutex("x"))
+				token, err := held.Token(t.Context())
+				if err != nil || token <= last {
+					t.Errorf("n%02d: token %d after %d, %v; want a higher one", i+1, token, last, err)
+				}
+				last = token
+				next := lockLater(t.Context(), w.node((i+1)%3+1).Mutex("x"))
+				for step := range 6 { // This takes three lease TTLs.
+					jump[(i+step)%3].Add(int64(300-200*((round+step)%4)) * int64(time.Second))
+					time.Sleep(lanTTL / 2)
+					if left := held.Remaining(); left < lanTTL/2 {
+						t.Errorf("n%02d: remaining %v after a jump, want at least half the lease TTL", i+1, left)
+					}
+				}
+				expectWaiting(t, next, "it is held")
+				freed := time.Now()
+				mustUnlock(t, held)
+				g := receive(t, next)
+				if took := g.at.Sub(freed); g.err != nil || took > 2*oneWay {
+					t.Errorf("handoff took %v, %v; want at most two one-way delays", took, g.err)
+				}
+				mustUnlock(t, g.lease)
+				time.Sleep(oneWay)
+			}
+		}
+	})
+}
+
+// CockroachDB nodes whose clock had been ahead before a reboot mistook their previous process for
+// another node. In this test, the network also returns late after the reboot.
+func TestMemberRejoinsAfterItsWallClockWasSetBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3)
+		defer w.close()
+		w.start("n01", nil)
+		w.start("n03", nil)
+		w.start("n02", func(c *Config) {
+			c.hooks.Wall = func() time.Time { return time.Now().Add(time.Hour) }
+		})
+		time.Sleep(2 * lanTTL)
+		mustUnlock(t, mustLock(t, w.node(2).Mutex("x")))
+		crash(w.node(2))
+		w.net.Isolate("n02", true)
+		n := w.start("n02", nil)
+		time.Sleep(10 * time.Second)
+		w.net.Isolate("n02", false)
+		began := time.Now()
+		mustUnlock(t, mustLock(t, n.Mutex("x")))
+		if took := time.Since(began); took > 2*lanTTL {
+			t.Errorf("the member acquired a lock %v after its network returned, want at most %v", took, 2*lanTTL)
+		}
+		time.Sleep(2 * lanTTL)
+		if err := n.Ready(); err != nil {
+			t.Errorf("Ready: %v", err)
+		}
+	})
+}

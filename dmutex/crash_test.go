@@ -1,0 +1,206 @@
+package dmutex
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/treequorum/dmutex/node"
+)
+
+// In go-redsync/redsync#186, a server that restarted without its state granted a held lock again.
+func TestRestartedMemberGrantsNothingDuringItsStartupWait(t *testing.T) {
+	for name, cut := range map[string]bool{"holder is connected": false, "holder is partitioned": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t, 7).startWithSameTree()
+				defer w.close()
+				b := w.client("b")
+				held := w.holdByOnePath()
+				time.Sleep(lanTTL / 10)
+				wiped := time.Now()
+				w.restart("n04")
+				var granted time.Time
+				w.tap.watch(func(m *node.Message) {
+					if m.From == "n04" && m.Type == node.MsgGrant && granted.IsZero() {
+						granted = time.Now()
+					}
+				})
+				w.net.Isolate("a", cut)
+				next := lockLater(t.Context(), b.Mutex("x"))
+				var free time.Time
+				if cut {
+					free = lostAt(t, held, LossPartitioned)
+				} else {
+					time.Sleep(3 * lanTTL)
+					expectWaiting(t, next, "a still holds the lock")
+					free = time.Now()
+					mustUnlock(t, held)
+				}
+				g := receive(t, next)
+				if g.err != nil || !g.at.After(free) {
+					t.Fatalf("b: %v, %v after a's lease had ended, want the lock after that", g.err, g.at.Sub(free))
+				}
+				t.Logf("a's lease ended %v after the restart, b acquired the lock %v later", free.Sub(wiped), g.at.Sub(free))
+				if limit := 2*time.Second + lanTTL*11/10; g.at.Sub(free) > limit {
+					t.Errorf("b waited %v after a's lease had ended, want at most %v", g.at.Sub(free), limit)
+				}
+				mustUnlock(t, g.lease)
+				time.Sleep(2 * lanTTL)
+				mustUnlock(t, mustLock(t, b.Mutex("x", WithLongHold())))
+				w.tap.watch(nil)
+				if abstained := granted.Sub(wiped); granted.IsZero() || abstained < lanTTL*11/10 {
+					t.Errorf("n04 granted %v after its restart, want at least %v", abstained, lanTTL*11/10)
+				}
+			})
+		})
+	}
+}
+
+// Two members lose their grants, and restart together with two members that were down. These four
+// are a majority, but must not grant the held lock. The README of minio/dsync describes this case.
+func TestMajorityWithoutStateDoesNotGrantAHeldLock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 7).startWithSameTree()
+		defer w.close()
+		b := w.client("b")
+		for _, name := range []string{"n06", "n07"} {
+			w.crash(name)
+		}
+		time.Sleep(lanTTL)
+		held := w.holdByOnePath()
+		forgot := w.tap.granters("a", "x")[1:] // These are n04 and one of its descendants.
+		if !slices.Contains(forgot, "n04") {
+			t.Fatalf("restarting %v, want the root among them", forgot)
+		}
+		for _, name := range forgot {
+			w.restart(name)
+		}
+		w.start("n06", sameTree)
+		w.start("n07", sameTree)
+		began := time.Now()
+		next := lockLater(t.Context(), b.Mutex("x"))
+		// The three members that kept their state are no majority, so the lease ends. The restarted
+		// members do answer, so the reason is not a partition.
+		free := lostAt(t, held, LossExpired)
+		g := receive(t, next)
+		if g.err != nil || !g.at.After(free) || g.at.Sub(began) < lanTTL*11/10 {
+			t.Fatalf("b: %v after %v, want the lock after the startup wait of %v and after a's loss at %v",
+				g.err, g.at.Sub(began), lanTTL*11/10, free.Sub(began))
+		}
+		t.Logf("a was notified %v after the restart, b acquired the lock after %v", free.Sub(began), g.at.Sub(began))
+		if err := held.Unlock(); !errors.Is(err, ErrLost) {
+			t.Errorf("unlock of a: %v, want ErrLost", err)
+		}
+		mustUnlock(t, g.lease)
+	})
+}
+
+// A member restarts, and its first grant goes to a waiting client that crashes before it can yield.
+// The holder must eventually receive that grant, so that it survives the loss of another member.
+func TestHolderRegainsAGrantFromADeadWaiter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3).startWithSameTree()
+		defer w.close()
+		ttl := w.node(1).cfg.LeaseTTL
+		held := mustLock(t, w.client("holder").Mutex("x", WithLongHold()))
+		waiter := w.client("waiter")
+		w.crash("n02")
+		w.link("holder", "n02", false) // This lets the waiter's request arrive first.
+		w.start("n02", sameTree)
+		time.Sleep(ttl * 3 / 2)
+		granted := make(chan string, 1)
+		w.tap.watch(func(m *node.Message) {
+			if m.Type == node.MsgGrant && m.From == "n02" && len(granted) == 0 {
+				granted <- m.To
+			}
+		})
+		go func() { _, _ = waiter.Mutex("x").Lock(t.Context()) }()
+		if first := receive(t, granted); first != "waiter" {
+			t.Fatalf("the first grant went to %s", first)
+		}
+		w.crash("waiter")
+		w.link("holder", "n02", true)
+		time.Sleep(ttl / 2)
+		w.crash("n03")
+		time.Sleep(5 * ttl)
+		mustUnlock(t, held)
+	})
+}
+
+// Each member crashes and restarts after the startup wait of the previous one. The holder keeps its
+// lock, and no client waits for longer than a second.
+func TestRollingRestartKeepsLocks(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 5).startAll()
+		defer w.close()
+		holder := w.start("holder", func(c *Config) { c.Client = true })
+		client := w.start("client", func(c *Config) { c.Client = true })
+		held := mustLock(t, holder.Mutex("held"))
+		var worst time.Duration
+		done := make(chan struct{})
+		stop := make(chan struct{})
+		go func() {
+			defer close(done)
+			for i := 0; ; i++ {
+				select {
+				case <-stop:
+					return
+				default:
+				}
+				begin := time.Now()
+				lease := mustLock(t, client.Mutex(fmt.Sprintf("job-%d", i%5)))
+				worst = max(worst, time.Since(begin))
+				mustUnlock(t, lease)
+				time.Sleep(20 * time.Millisecond)
+			}
+		}()
+		for _, p := range w.peers {
+			w.crash(p.Name)
+			w.start(p.Name, nil)
+			time.Sleep(4 * time.Second)
+		}
+		close(stop)
+		receive(t, done)
+		if err := context.Cause(held.Context()); err != nil {
+			t.Errorf("the held lock: %v, want it held through all restarts", err)
+		}
+		mustUnlock(t, held)
+		if worst > time.Second {
+			t.Errorf("a client waited %v, want at most 1s", worst)
+		}
+	})
+}
+
+func TestLocksAndTokensResumeAfterAllMembersCrash(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 5).startAll()
+		defer w.close()
+		lease := mustLock(t, w.node(1).Mutex("x"))
+		before, err := lease.Token(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, p := range w.peers {
+			w.crash(p.Name)
+		}
+		time.Sleep(time.Second)
+		for _, p := range w.peers {
+			w.start(p.Name, nil)
+		}
+		begin := time.Now()
+		lease = mustLock(t, w.node(3).Mutex("x"))
+		if took, limit := time.Since(begin), 3300*time.Millisecond+time.Second; took > limit {
+			t.Errorf("lock %v after all were started again, want at most %v", took, limit)
+		}
+		after, err := lease.Token(t.Context())
+		if err != nil || after <= before {
+			t.Errorf("token %d, %v; want one above %d", after, err, before)
+		}
+		mustUnlock(t, lease)
+	})
+}

@@ -1,0 +1,83 @@
+package dmutex
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+func TestBusyErrorAndWaitingDescribeTheHolder(t *testing.T) {
+	for _, test := range []struct {
+		say  any
+		want string
+	}{
+		{&BusyError{Waiting: status.Waiting{Lock: "a", Holder: "h2", Holds: true, Since: status.Duration(47123 * time.Millisecond)}}, `dmutex: lock "a" is busy: h2 has held it for 47s`},
+		{
+			&BusyError{Waiting: status.Waiting{Lock: "a", Holder: "h2", Holds: true, Since: status.Duration(70 * time.Millisecond), Label: "./backup.sh", PID: 4711}},
+			`dmutex: lock "a" is busy: h2 has held it for 70ms (./backup.sh, pid 4711)`,
+		},
+		{&BusyError{Waiting: status.Waiting{Lock: "a", Holder: "h2", Since: status.Duration(time.Second)}}, `dmutex: lock "a" is busy: h2 is first in line`},
+		{&BusyError{Waiting: status.Waiting{Lock: "a"}}, `dmutex: lock "a" is busy: another caller is first in line`},
+		{status.Waiting{}, "not granted yet"},
+		{status.Waiting{Holder: "h2", Holds: true}, "held by h2"},
+		{status.Waiting{Holder: "h2", Holds: true, PID: 4711}, "held by h2 (pid 4711)"},
+		{status.Waiting{Holder: "h2", Missing: []string{"h3"}}, "h2 is first in line; no answer from h3"},
+		{status.Waiting{Starting: []string{"h1", "h2"}}, "waiting for the startup of h1, h2"},
+	} {
+		if got := fmt.Sprint(test.say); got != test.want {
+			t.Errorf("got  %s\nwant %s", got, test.want)
+		}
+	}
+}
+
+func TestNoQuorumErrorNamesTheMissingMembers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3).startAll()
+		defer w.close()
+		w.net.Isolate("n01", true)
+		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+		defer cancel()
+		_, err := w.node(1).Mutex("x").Lock(ctx)
+		var none *NoQuorumError
+		if !errors.As(err, &none) || !errors.Is(err, ErrNoQuorum) || len(none.Missing) != 2 {
+			t.Fatalf("error %v, want no quorum with n02 and n03 missing", err)
+		}
+		if err := w.node(1).Ready(); !errors.Is(err, ErrNoQuorum) {
+			t.Errorf("ready: %v, want ErrNoQuorum", err)
+		}
+		w.net.Isolate("n01", false)
+		begin := time.Now()
+		mustUnlock(t, mustLock(t, w.node(1).Mutex("x")))
+		if took := time.Since(begin); took > 5*time.Second {
+			t.Errorf("lock %v after the cut was healed, want at most 5 s", took)
+		}
+	})
+}
+
+func TestNoQuorumErrorDistinguishesStartingFromMissingMembers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3)
+		defer w.close()
+		w.start("n01", nil)
+		w.start("n02", nil)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := w.node(1).Mutex("x").Lock(ctx)
+		none, ok := errors.AsType[*NoQuorumError](err)
+		if !ok || fmt.Sprint(none.Starting) != "[n01 n02]" || fmt.Sprint(none.Missing) != "[n03]" {
+			t.Errorf("lock: %v, want n01 and n02 starting and n03 missing", err)
+		}
+		if err := w.node(1).Ready(); !errors.Is(err, ErrStarting) {
+			t.Errorf("ready: %v, want ErrStarting", err)
+		}
+		time.Sleep(4 * time.Second)
+		if err := w.node(1).Ready(); err != nil {
+			t.Errorf("Ready after the startup wait: %v, want nil", err)
+		}
+	})
+}

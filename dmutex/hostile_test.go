@@ -1,0 +1,335 @@
+package dmutex
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+	"io"
+	"math/rand/v2"
+	"net"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport"
+	"github.com/treequorum/dmutex/transport/mtls"
+)
+
+// busyCluster is a cluster with TLS whose members constantly hand off one lock.
+type busyCluster struct {
+	t      *testing.T
+	ca     *testCA
+	nodes  []*Node
+	log    lockedBuffer
+	passed atomic.Int64 // the number of leases so far
+	inside atomic.Int32
+}
+
+func newBusyCluster(t *testing.T) *busyCluster {
+	t.Helper()
+	g := &busyCluster{t: t, ca: newTestCA(t)}
+	logger := logrus.New()
+	logger.SetOutput(&g.log)
+	g.nodes = startTCPWith(t, 3, func(c *Config) {
+		secure(t, g.ca, c)
+		c.Logger = logger
+	})
+	ctx, cancel := context.WithCancel(context.Background())
+	var wg sync.WaitGroup
+	for _, n := range g.nodes {
+		wg.Go(func() { g.pass(ctx, n) })
+	}
+	t.Cleanup(func() {
+		cancel()
+		wg.Wait()
+		closeAll(t, g.nodes)
+	})
+	return g
+}
+
+// pass acquires and releases the lock until ctx ends, and checks that there is no other holder.
+func (g *busyCluster) pass(ctx context.Context, n *Node) {
+	for ctx.Err() == nil {
+		lease, err := n.Mutex("busy").Lock(ctx)
+		if err != nil {
+			if ctx.Err() == nil {
+				g.t.Errorf("%s: %v", n.Name(), err)
+			}
+			return
+		}
+		if g.inside.Add(1) != 1 {
+			g.t.Error("two holders")
+		}
+		g.passed.Add(1)
+		g.inside.Add(-1)
+		if err := lease.Unlock(); err != nil && ctx.Err() == nil {
+			g.t.Errorf("%s: unlock: %v", n.Name(), err)
+		}
+	}
+}
+
+// expectHandoffs waits until the lock has been acquired 20 more times.
+func (g *busyCluster) expectHandoffs() {
+	g.t.Helper()
+	from := g.passed.Load()
+	eventually(g.t, "the lock to be handed off", func() bool { return g.passed.Load() >= from+20 })
+}
+
+// target returns the node that is attacked.
+func (g *busyCluster) target() *Node { return g.nodes[0] }
+
+// rawHello returns the first bytes that a node sends: the preamble, a frame header, and an array of
+// kind, version, role (1 for a member, 2 for a client), cluster, name and expected peer name.
+func rawHello(role byte, name, expected string) []byte {
+	text := func(s string) string { return string([]byte{0xa0 | byte(len(s))}) + s }
+	payload := "\x96\x00\x01" + string(role) + text("dmutex") + text(name) + text(expected)
+	return appendFrame([]byte("DMX\x01"), []byte(payload))
+}
+
+// probe connects to the target, sends some bytes, and returns everything that it receives.
+func (g *busyCluster) probe(config *tls.Config, send []byte) []byte {
+	g.t.Helper()
+	conn, err := net.Dial("tcp", g.target().Addr())
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	defer conn.Close()
+	if err := conn.SetDeadline(time.Now().Add(patience)); err != nil {
+		g.t.Fatal(err)
+	}
+	if config != nil {
+		conn = tls.Client(conn, config)
+	}
+	_, _ = conn.Write(send) // A refusal shows up in the read below.
+	got, err := io.ReadAll(conn)
+	if ne, ok := err.(net.Error); ok && ne.Timeout() { //nolint:errorlint // as it comes from the socket
+		g.t.Errorf("still open after %v", patience)
+	}
+	return got
+}
+
+// The node sends nothing to an unauthenticated peer. It counts and logs the reason, and keeps
+// granting locks.
+func TestUnauthenticatedPeersAreRefused(t *testing.T) {
+	g := newBusyCluster(t)
+	ca, other := g.ca, newTestCA(t)
+	asMember, asClient := rawHello(1, "n02", "n01"), rawHello(2, "x", "n01")
+	with := func(p certPair) *tls.Config { return insecureTLS(t, p, mtls.Protocol) }
+	for _, c := range []struct {
+		who    string
+		config *tls.Config // nil for a connection without TLS
+		send   []byte
+		reason mtls.Reason
+	}{
+		{"plain node", nil, asMember, mtls.ReasonPlain},
+		{"without a certificate", with(certPair{}), asMember, mtls.ReasonNoCertificate},
+		{"another CA", with(other.Member("dmutex", "n02")), asMember, mtls.ReasonUnknownCA},
+		{"another cluster", with(ca.Member("prod", "n02")), asMember, mtls.ReasonWrongName},
+		{"expired", with(ca.Member("dmutex", "n02", certExpired)), asMember, mtls.ReasonExpired},
+		{"not valid yet", with(ca.Member("dmutex", "n02", certNotYetValid)), asMember, mtls.ReasonExpired},
+		{"member as another", with(ca.Member("dmutex", "n03")), asMember, mtls.ReasonWrongName},
+		{"client as member", with(ca.Client("dmutex", "")), asMember, mtls.ReasonWrongRole},
+		{"client as another", with(ca.Client("dmutex", "y")), asClient, mtls.ReasonWrongName},
+		{"client under a member's name", with(ca.Client("dmutex", "")), rawHello(2, "n02", "n01"), mtls.ReasonWrongName},
+		{"server's certificate", with(ca.Client("dmutex", "x", func(c *x509.Certificate) {
+			c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}
+		})), asClient, mtls.ReasonWrongRole},
+		{"web client", insecureTLS(t, ca.Client("dmutex", "x"), "h2"), nil, mtls.ReasonOther},
+	} {
+		t.Run(c.who, func(t *testing.T) {
+			counted := func() uint64 { return snapshot(g.target()).Refused[c.reason] }
+			before := counted()
+			if got := g.probe(c.config, c.send); len(got) > 0 {
+				t.Errorf("the peer received %q, want nothing", got)
+			}
+			eventually(t, "the refusal to be counted", func() bool { return counted() > before })
+			eventually(t, fmt.Sprintf("the log to say %q", c.reason), func() bool { return strings.Contains(g.log.String(), string(c.reason)) })
+			g.expectHandoffs()
+		})
+	}
+	if got := strings.Count(g.log.String(), "connection refused: "+string(mtls.ReasonWrongName)); got != 1 {
+		t.Errorf("%d lines about one reason, want one", got)
+	}
+}
+
+// A client that finds an imposter at a member's address counts the refusal, and acquires its locks
+// from the other members.
+func TestNodeSendsNothingToAnImposter(t *testing.T) {
+	ca, other := newTestCA(t), newTestCA(t)
+	nodes := startTLS(t, ca, 3)
+	defer closeAll(t, nodes)
+	for name, c := range map[string]struct {
+		pair certPair // empty for a connection without TLS
+		want mtls.Reason
+	}{
+		"another member's certificate": {ca.Member("dmutex", "n01"), mtls.ReasonWrongName},
+		"client's certificate":         {ca.Client("dmutex", "n03"), mtls.ReasonWrongRole},
+		"another CA":                   {other.Member("dmutex", "n03"), mtls.ReasonUnknownCA},
+		"expired":                      {ca.Member("dmutex", "n03", certExpired), mtls.ReasonExpired},
+		"plain":                        {certPair{}, mtls.ReasonPlain},
+	} {
+		t.Run(name, func(t *testing.T) {
+			heard := make(chan []byte, 64)
+			addr := imposter(t, c.pair, heard)
+			cfg := DefaultLocalConfig()
+			cfg.Name, cfg.Client, cfg.TLS = "client", true, newTLS(t, ca, ca.Client(cfg.Cluster, ""))
+			cfg.LeaseTTL = nodes[0].cfg.LeaseTTL
+			cfg.Peers = append(append([]Peer(nil), nodes[0].cfg.Peers[:2]...), Peer{Name: "n03", Addr: addr})
+			client, err := Start(cfg)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer client.Close(context.Background())
+			mustUnlock(t, mustLock(t, client.Mutex("x")))
+			eventually(t, "the imposter to be counted", func() bool { return snapshot(client).Refused[c.want] > 0 })
+			select {
+			case got := <-heard:
+				t.Errorf("the imposter received %q", got)
+			default:
+			}
+		})
+	}
+}
+
+// imposter accepts connections, presents a certificate, and forwards what it then receives to
+// heard.
+func imposter(t *testing.T, p certPair, heard chan<- []byte) (addr string) {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	var wg sync.WaitGroup
+	t.Cleanup(func() {
+		l.Close()
+		wg.Wait()
+	})
+	serve := func(conn net.Conn) {
+		defer conn.Close()
+		// The client closes a refused connection at once.
+		_ = conn.SetDeadline(time.Now().Add(2 * time.Second))
+		if len(p.Cert) == 0 {
+			_, _ = conn.Write(rawHello(1, "n03", ""))
+			return
+		}
+		secure := tls.Server(conn, insecureTLS(t, p, mtls.Protocol))
+		var buf [256]byte
+		if n, _ := secure.Read(buf[:]); n > 0 {
+			heard <- buf[:n]
+		}
+	}
+	wg.Go(func() {
+		for {
+			conn, err := l.Accept()
+			if err != nil {
+				return
+			}
+			wg.Go(func() { serve(conn) })
+		}
+	})
+	return l.Addr().String()
+}
+
+func TestConnectionFloodLeavesNothingOpen(t *testing.T) {
+	g := newBusyCluster(t)
+	config := insecureTLS(t, certPair{}, mtls.Protocol)
+	for i := range 2000 {
+		conn, err := net.Dial("tcp", g.target().Addr())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if i%50 == 0 {
+			conn.Close()
+			g.probe(config, nil) // This connection lasts until it is refused.
+			continue
+		}
+		conn.Close()
+	}
+	g.expectHandoffs()
+	cfg := DefaultLocalConfig()
+	cfg.Name, cfg.Peers, cfg.Client, cfg.TLS = "new", g.nodes[0].cfg.Peers, true, newTLS(t, g.ca, g.ca.Client(cfg.Cluster, "new"))
+	cfg.LeaseTTL = g.nodes[0].cfg.LeaseTTL
+	client, err := Start(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close(context.Background())
+	began := time.Now()
+	mustUnlock(t, mustLock(t, client.Mutex("x")))
+	t.Logf("a new client acquired its first lock after %v", time.Since(began))
+	eventually(t, "the remaining connections to close", func() bool { return snapshot(g.target()).Port.Open < 30 })
+}
+
+// inbox is a transport handler that queues the messages that it receives.
+type inbox struct{ messages chan node.Message }
+
+func (h inbox) Deliver(m node.Message) {
+	select {
+	case h.messages <- m:
+	default:
+	}
+}
+func (inbox) PeerRefused(string)                   {}
+func (inbox) PeerGone(string)                      {}
+func (inbox) PeerMismatch(transport.MismatchError) {}
+
+func TestHostileClientWithACertificateStopsNoMember(t *testing.T) {
+	g := newBusyCluster(t)
+	peers := map[string]string{}
+	for _, n := range g.nodes {
+		peers[n.Name()] = n.Addr()
+	}
+	h := inbox{make(chan node.Message, 64)}
+	client := transport.NewTCP(transport.TCPConfig{
+		Name: "x", Cluster: "dmutex", Peers: peers, TLS: g.ca.Credentials(g.ca.Client("dmutex", "x")),
+	})
+	if err := client.Start(h); err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close(context.Background())
+	own, rng := node.Incarnation{Start: 7, Random: 7}, rand.New(rand.NewPCG(1, 1))
+	sent := uint64(0)
+	for name := range peers {
+		hello := node.Message{Type: node.MsgKeepAlive, From: "x", To: name, FromIncarnation: own, Sent: 1, Timestamp: 1}
+		client.Send(hello) // The member refuses this message, and its reply reveals the right settings.
+		m := receive(t, h.messages)
+		higher := node.Incarnation{Start: m.FromIncarnation.Start + 1, Random: 1}
+		for i := range 2000 {
+			lie := node.Message{
+				Type: node.MsgKeepAlive, From: "x", To: m.From, FromIncarnation: own, ToIncarnation: higher,
+				Fingerprint: m.Fingerprint, List: m.List, Timestamp: node.MaxTimestamp, Sent: 1 << 62, Echo: 1 << 62, NeedMajority: i%2 == 0,
+			}
+			if i%2 == 1 {
+				lie.Type, lie.Lock, lie.ID = node.MsgRequest, "other", node.RequestID{Incarnation: own, Counter: rng.Uint64()}
+				lie.RequestTime = node.MaxTimestamp
+			}
+			client.Send(lie)
+		}
+		sent += 2001
+		eventually(t, "the hostile messages to be sent", func() bool { s := client.Stats(); return s.FramesOut+s.DroppedFull == sent })
+	}
+	g.expectHandoffs()
+	for _, n := range g.nodes {
+		if err := n.Ready(); err != nil {
+			t.Errorf("%s: %v", n.Name(), err)
+		}
+		mustUnlock(t, mustLock(t, n.Mutex("y")))
+	}
+}
+
+// appendFrame appends the frame of a payload.
+func appendFrame(out, payload []byte) []byte {
+	n := uint16(len(payload))
+	out = binary.BigEndian.AppendUint16(out, n)
+	out = binary.BigEndian.AppendUint16(out, ^n)
+	out = binary.BigEndian.AppendUint32(out, crc32.Checksum(payload, crc32.MakeTable(crc32.Castagnoli)))
+	return append(out, payload...)
+}

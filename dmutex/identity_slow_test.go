@@ -1,0 +1,188 @@
+//go:build slow
+
+package dmutex
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node"
+)
+
+// moving is a cluster on real sockets with a name server that follows the nodes when they move.
+type moving struct {
+	t *testing.T
+
+	mu    sync.Mutex
+	addrs map[string]string
+}
+
+// start starts a member at a new address.
+func (m *moving) start(name string, peers []Peer) *Node {
+	m.t.Helper()
+	cfg := DefaultLocalConfig()
+	cfg.Name, cfg.Peers, cfg.hooks.NoRotation = name, peers, true
+	cfg.LeaseTTL = 3 * time.Second // This is longer than any stall of a busy machine.
+	// The port is not ephemeral, so no other socket takes it after the member has moved.
+	cfg.Listen = freePeers(m.t, 1)[0].Addr
+	cfg.hooks.Lookup = m.lookup
+	m.mu.Lock()
+	m.addrs[name] = cfg.Listen
+	m.mu.Unlock()
+	n, err := Start(cfg)
+	if err != nil {
+		m.t.Fatal(err)
+	}
+	return n
+}
+
+// lookup resolves the name of a node to its current address.
+func (m *moving) lookup(_ context.Context, addr string) ([]netip.AddrPort, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	name, _, _ := strings.Cut(addr, ":")
+	at, err := netip.ParseAddrPort(m.addrs[name])
+	return []netip.AddrPort{at}, err
+}
+
+// In hashicorp/memberlist#157 and hashicorp/consul#6897, a node that restarted at another address
+// was mistaken for a second node with the same name, and was rejected.
+func TestMemberKeepsItsIdentityAtANewAddress(t *testing.T) {
+	t.Parallel()
+	m := &moving{t: t, addrs: make(map[string]string)}
+	var peers []Peer
+	for _, name := range []string{"n01", "n02", "n03", "n04", "n05", "n06", "n07"} {
+		peers = append(peers, Peer{Name: name, Addr: name + ":1"})
+	}
+	nodes := make([]*Node, 0, len(peers))
+	for _, p := range peers {
+		nodes = append(nodes, m.start(p.Name, peers))
+	}
+	defer func() { closeAll(t, nodes) }()
+	root := 3 // n04 is the root, which receives the most requests.
+	move := func() (old string) {
+		m.mu.Lock()
+		old = m.addrs["n04"]
+		m.mu.Unlock()
+		crash(nodes[root]) // A crash sends no message to the other members.
+		nodes[root] = m.start("n04", peers)
+		return old
+	}
+	mustUnlock(t, mustLock(t, nodes[0].Mutex("warm-up")))
+
+	// The member moves while it waits. Its old request must not block the new one.
+	held := mustLock(t, nodes[0].Mutex("x"))
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	told := make(chan status.Waiting, 16)
+	waiting := lockLater(ctx, nodes[root].Mutex("x", OnWaiting(func(f status.Waiting) { told <- f })))
+	// The first notification may only name the members that have not answered yet.
+	for receive(t, told).Holder != "n01" {
+	}
+	// After a third of the lease TTL, the waiter has yielded its grants to the holder.
+	eventually(t, "the holder to have the grants of all members", func() bool {
+		l, err := nodes[0].InspectLock(ctx, "x")
+		return err == nil && l.Holder != nil && len(l.Holder.Granted) == len(peers)
+	})
+	old := move()
+	if g := receive(t, waiting); !errors.Is(g.err, ErrClosed) {
+		t.Errorf("the call of the node that moved: %v, want ErrClosed", g.err)
+	}
+	waiting = lockLater(ctx, nodes[root].Mutex("x"))
+	if conn, err := net.Dial("tcp", old); err == nil {
+		conn.Close()
+		t.Errorf("the old address %s still accepts connections", old)
+	}
+	moved := time.Now()
+	eventually(t, "all members to see n04 again", func() bool { return allSee(nodes, nodes[root]) })
+	t.Logf("moved while it waited: all see it after %v", time.Since(moved).Round(time.Millisecond))
+	mustUnlock(t, held)
+	g := receive(t, waiting)
+	if g.err != nil {
+		t.Fatalf("the node that moved: %v", g.err)
+	}
+
+	// The member moves while it holds the lock. The lock is free when the old session ends.
+	token, err := g.lease.Token(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	moved = time.Now()
+	next := lockLater(ctx, nodes[1].Mutex("x"))
+	move()
+	if err := context.Cause(g.lease.Context()); !errors.Is(err, ErrLost) {
+		t.Errorf("the lease of the previous process: %v, want it lost", err)
+	}
+	second := receive(t, next)
+	if second.err != nil {
+		t.Fatal(second.err)
+	}
+	took := second.at.Sub(moved)
+	t.Logf("moved while it held: the next caller acquired the lock after %v", took.Round(time.Millisecond))
+	// TestNextHolderAcquiresSoonAfterACrash checks the exact bound.
+	if ttl := nodes[0].cfg.LeaseTTL; took < ttl*8/10 || took > ttl*11/10+patience {
+		t.Errorf("the next caller acquired the lock after %v, want about one lease TTL", took)
+	}
+	if after, err := second.lease.Token(t.Context()); err != nil || after <= token {
+		t.Errorf("token %d after %d, %v; want a higher one", after, token, err)
+	}
+	mustUnlock(t, second.lease)
+	eventually(t, "all members to see n04 again", func() bool { return allSee(nodes, nodes[root]) })
+	mustUnlock(t, mustLock(t, nodes[root].Mutex("x")))
+}
+
+// allSee reports whether the startup wait of the moved node is over, and all other nodes know its
+// current incarnation and count its vote.
+func allSee(nodes []*Node, moved *Node) bool {
+	self := statusOf(moved)
+	if self.Quarantined {
+		return false
+	}
+	for _, n := range nodes {
+		for _, p := range statusOf(n).Peers {
+			if p.Name == moved.Name() && !p.Self && (p.Incarnation != self.Incarnation || !p.Up || p.Vote == node.VoteNone) {
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// Copying a client's configuration to a second host creates two processes with one name. The
+// members must notify the older process, although a client does not listen on any port.
+func TestNewerClientReplacesAnOlderOneWithItsName(t *testing.T) {
+	t.Parallel()
+	nodes := startTCPWith(t, 3, func(c *Config) { c.LeaseTTL = 3 * time.Second })
+	defer closeAll(t, nodes)
+	start := func() *Node {
+		cfg := DefaultLocalConfig()
+		cfg.Name, cfg.Peers, cfg.Client, cfg.LeaseTTL = "client", nodes[0].cfg.Peers, true, nodes[0].cfg.LeaseTTL
+		n, err := Start(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return n
+	}
+	older := start()
+	defer older.Close(context.Background())
+	lease := mustLock(t, older.Mutex("x"))
+	time.Sleep(nodes[0].cfg.LeaseTTL * 6 / 5) // Let the older client outlast its grace period.
+	newer := start()
+	defer newer.Close(context.Background())
+	receive(t, older.Done())
+	if err := older.Err(); !errors.Is(err, ErrReplaced) {
+		t.Errorf("the older client: %v, want ErrReplaced", err)
+	}
+	var lost *LostError
+	if !errors.As(context.Cause(lease.Context()), &lost) || lost.Reason != LossReplaced {
+		t.Errorf("its lease: %v, want lost because replaced", context.Cause(lease.Context()))
+	}
+	mustUnlock(t, mustLock(t, newer.Mutex("x")))
+}

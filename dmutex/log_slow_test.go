@@ -1,0 +1,26 @@
+//go:build slow
+
+package dmutex
+
+import (
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// Each time that a condition recurs, it must stay absent for longer before it counts as resolved.
+func TestRecurringConditionIsLoggedRarely(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 1)
+		defer w.close()
+		out := startLogged(w, "n01")
+		for range 24 * 60 {
+			w.nodes["n01"].monitor.acceptFailed(errors.New("too many open files"))
+			time.Sleep(time.Minute)
+		}
+		if got := out.take(); len(got) > 8 {
+			t.Errorf("%d lines in a day: %q", len(got), got)
+		}
+	})
+}

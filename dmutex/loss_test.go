@@ -1,0 +1,332 @@
+package dmutex
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport"
+)
+
+// A partitioned holder is notified exactly at its deadline, whichever direction is blocked, and the
+// next holder gets a higher fencing token. In hashicorp/consul#1843 and etcd-io/etcd#10811, a job
+// kept running for minutes on a partitioned node while other nodes held its lock.
+func TestPartitionedHolderIsNotifiedBeforeTheNextHolderAcquires(t *testing.T) {
+	for _, way := range []struct {
+		name              string
+		inbound, outbound bool
+		limit             time.Duration // the longest time from the partition to the next lease
+	}{
+		{"both ways", true, true, lanTTL*11/10 + 2*time.Second},
+		// After one lease TTL of silence, the holder stops sending to a member, so even its Release
+		// is not sent. The member then waits for the end of the session.
+		{"inbound only", true, false, lanTTL + lanTTL*11/10},
+		{"outbound only", false, true, lanTTL*11/10 + 2*time.Second},
+	} {
+		t.Run(way.name, func(t *testing.T) {
+			var latest, next time.Duration
+			least := time.Hour
+			for seed := range uint64(scaled(50)) {
+				told, had := partitionHolder(t, seed, way.inbound, way.outbound)
+				if had <= told || had > way.limit {
+					t.Errorf("seed %d: the holder was notified after %v and the next holder acquired after %v; want that order, within %v", seed, told, had, way.limit)
+				}
+				latest, next, least = max(latest, told), max(next, had), min(least, had-told)
+			}
+			t.Logf("the holder was notified within %v of the partition; the next holder acquired within %v, "+
+				"at least %v after the notification", latest, next, least)
+		})
+	}
+}
+
+// partitionHolder partitions a holder for three lease TTLs, starting at a random time. It returns
+// how long after the start the holder was notified and the next holder acquired the lock.
+func partitionHolder(t *testing.T, seed uint64, inbound, outbound bool) (told, had time.Duration) {
+	rnd := rand.New(rand.NewPCG(seed, 0))
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, []int{3, 5, 7}[seed%3])
+		w.net = newFakeNetwork(faults{
+			seed: seed, minDelay: time.Millisecond, maxDelay: time.Duration(1+rnd.IntN(50)) * time.Millisecond,
+		})
+		w.startAll()
+		defer w.close()
+		held := mustLock(t, w.node(1).Mutex("x"))
+		before, err := held.Token(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		second := lockLater(t.Context(), w.node(2).Mutex("x"))
+		time.Sleep(time.Duration(rnd.Int64N(int64(2 * lanTTL))))
+		up := func(up bool) {
+			for _, p := range w.peers[1:] {
+				w.net.SetLink(p.Name, "n01", up || !inbound)
+				w.net.SetLink("n01", p.Name, up || !outbound)
+			}
+		}
+		expectWaiting(t, second, "n01 holds")
+		cut := time.Now()
+		up(false)
+		time.AfterFunc(3*lanTTL, func() { up(true) })
+		told = lostAt(t, held, LossPartitioned).Sub(cut)
+		if late := w.sinceDeadline(held); late != 0 {
+			t.Errorf("seed %d: notified %v after the deadline, want no delay", seed, late)
+		}
+		g := receive(t, second)
+		if g.err != nil {
+			t.Fatalf("seed %d: %v", seed, g.err)
+		}
+		had = g.at.Sub(cut)
+		if token, err := g.lease.Token(t.Context()); err != nil || token <= before {
+			t.Errorf("seed %d: the next token is %d, %v; want one above %d", seed, token, err, before)
+		}
+		mustUnlock(t, g.lease)
+	})
+	return told, had
+}
+
+// In kubernetes/kubernetes#23731, all renewals failed immediately with an error. Another process
+// became the leader, and the previous leader was never notified.
+func TestHolderWhoseRenewalsAreRefusedIsNotifiedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3).startAll()
+		defer w.close()
+		a, b := w.client("a"), w.client("b")
+		held := mustLock(t, a.Mutex("x"))
+		var times atomic.Int32
+		context.AfterFunc(held.Context(), func() { times.Add(1) })
+		w.tap.set(nil, func(m *node.Message) bool { return m.From == "a" })
+		refusing := time.Now()
+		next := lockLater(t.Context(), b.Mutex("x"))
+		told := lostAt(t, held, LossPartitioned)
+		if late := w.sinceDeadline(held); late != 0 {
+			t.Errorf("notified %v after the deadline, want no delay", late)
+		}
+		refused := w.tap.countLost()
+		if g := receive(t, next); g.err != nil || !g.at.After(told) {
+			t.Errorf("b: %v, %v after the notification, want the lock after that", g.err, g.at.Sub(told))
+		}
+		if err := held.Unlock(); !errors.Is(err, ErrLost) {
+			t.Errorf("unlock: %v, want ErrLost", err)
+		}
+		time.Sleep(10 * time.Second)
+		if got := a.Status().Counters.Lost; times.Load() != 1 || got != 1 {
+			t.Errorf("notified %d times, %d losses counted, want 1 and 1", times.Load(), got)
+		}
+		perSecond := float64(refused) / told.Sub(refusing).Seconds()
+		t.Logf("notified %v after the first refusal; %d refused, %.1f a second", told.Sub(refusing), refused, perSecond)
+		if refused < 10 || perSecond > 50 {
+			t.Errorf("%d messages refused, %.1f a second: want at least 10, and no more than 50 a second", refused, perSecond)
+		}
+	})
+}
+
+// After a holder crashes, the next caller acquires the lock within two seconds of the end of the
+// holder's session, and not before the holder's lease could have expired.
+func TestNextHolderAcquiresSoonAfterACrash(t *testing.T) {
+	var worst time.Duration
+	for seed := range uint64(scaled(20)) {
+		rnd := rand.New(rand.NewPCG(seed, 1))
+		synctest.Test(t, func(t *testing.T) {
+			members := []int{3, 7}[seed%2]
+			w := newWorld(t, members).startAll()
+			defer w.close()
+			name := fmt.Sprintf("n%02d", rnd.IntN(members)+1)
+			mustLock(t, w.nodes[name].Mutex("x"))
+			b := w.client("b")
+			next := lockLater(t.Context(), b.Mutex("x"))
+			time.Sleep(time.Duration(rnd.Int64N(int64(2 * lanTTL))))
+			expectWaiting(t, next, "it is held")
+			crashed := time.Now()
+			w.crash(name)
+			g := receive(t, next)
+			if g.err != nil {
+				t.Fatal(g.err)
+			}
+			took := g.at.Sub(crashed)
+			worst = max(worst, took)
+			if limit := lanTTL*11/10 + 2*time.Second; took > limit || took < lanTTL*8/10 {
+				t.Errorf("seed %d: next holder %v after the crash, want at most %v, and not before the session is over", seed, took, limit)
+			}
+			mustUnlock(t, g.lease)
+		})
+	}
+	t.Logf("next holder %v after a crash at the latest, of 20", worst)
+}
+
+func TestLossIsVisibleImmediatelyAfterAPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3).startAll()
+		defer w.close()
+		lease := mustLock(t, w.node(1).Mutex("x"))
+		// Simulate a pause of two lease TTLs after which no goroutine has run.
+		w.jump.Add(int64(6 * time.Second))
+		if left := lease.Remaining(); left != 0 {
+			t.Errorf("remaining %v after a pause of two lease TTLs, want 0", left)
+		}
+		if err := context.Cause(lease.Context()); !errors.Is(err, ErrLost) {
+			t.Errorf("cause right after a pause of two lease TTLs: %v, want ErrLost", err)
+		} else if lost, ok := errors.AsType[*LostError](err); !ok || lost.Reason != LossExpired {
+			t.Errorf("cause right after a pause of two lease TTLs: %v, want reason %q: there was no partition", err, LossExpired)
+		}
+		if _, err := lease.Token(t.Context()); !errors.Is(err, ErrLost) {
+			t.Errorf("token after the loss: %v, want ErrLost", err)
+		}
+		mustUnlock(t, mustLock(t, w.node(2).Mutex("x")))
+	})
+}
+
+// In leandromoreira/redlock-rb#36, renewing an expired lease silently acquired the lock again.
+func TestLostLeaseIsNeverRevived(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3).startAll()
+		defer w.close()
+		a := w.client("a")
+		held := mustLock(t, a.Mutex("x"))
+		old, err := held.Token(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		resumed := pause(a, 2*lanTTL)
+		time.Sleep(2*lanTTL - 1)
+		if left := held.Remaining(); left != 0 {
+			t.Errorf("remaining %v while paused for longer than the lease TTL, want 0", left)
+		}
+		receive(t, resumed)
+		if err := context.Cause(held.Context()); !errors.Is(err, ErrLost) {
+			t.Errorf("first call after the pause: %v, want ErrLost", err)
+		}
+		time.Sleep(2 * lanTTL) // The members answer again, which must not renew the lease.
+		if err := held.Unlock(); !errors.Is(err, ErrLost) {
+			t.Errorf("unlock: %v, want ErrLost", err)
+		}
+		if got := a.Status().Counters; got.Acquired != 1 || got.Lost != 1 {
+			t.Errorf("%d leases and %d losses, want 1 and 1", got.Acquired, got.Lost)
+		}
+		w.expectNoState()
+		again := mustLock(t, a.Mutex("x"))
+		if token, err := again.Token(t.Context()); err != nil || token <= old {
+			t.Errorf("token %d, %v; want one above %d", token, err, old)
+		}
+		mustUnlock(t, again)
+	})
+}
+
+// In etcd-io/etcd#11456, a waiter acquired the lock although its session had ended while it waited.
+func TestWaiterWhoseSessionEndedDoesNotAcquire(t *testing.T) {
+	const ttl = 5 * time.Second
+	for _, c := range []struct {
+		name    string
+		stopped time.Duration // how long the waiter is paused when the partition begins
+		after   time.Duration // the time from the partition to the holder's Unlock
+		granted bool          // whether the members still send grants to the waiter
+	}{
+		{"reads its grants too late", ttl * 95 / 100, ttl / 16, true},
+		{"suspected by the members", 0, ttl * 95 / 100, false},
+		{"forgotten by the members", 0, 4 * ttl, false},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t, 3).startEach(func(c *Config) { c.LeaseTTL, c.hooks.NoRotation = ttl, true })
+				defer w.close()
+				a, b := w.client("a"), w.client("b")
+				held := mustLock(t, a.Mutex("x"))
+				ctx, cancel := context.WithTimeout(t.Context(), 5*ttl)
+				defer cancel()
+				next := lockLater(ctx, b.Mutex("x"))
+				time.Sleep(ttl)
+				expectWaiting(t, next, "a holds")
+				// From now on, b receives everything but its own messages are dropped.
+				w.tap.set(func(m *node.Message) bool { return m.From == "b" }, nil)
+				granted := 0
+				w.tap.watch(func(m *node.Message) {
+					if m.To == "b" && m.Type == node.MsgGrant {
+						granted++
+					}
+				})
+				if c.stopped > 0 {
+					pause(b, c.stopped)
+				}
+				time.Sleep(c.after)
+				mustUnlock(t, held)
+				g := receive(t, next)
+				if !errors.Is(g.err, context.DeadlineExceeded) {
+					t.Errorf("b: %v, want an error when its context ends", g.err)
+				}
+				w.tap.watch(nil)
+				if c.granted != (granted > 0) {
+					t.Errorf("b was sent %d grants, want some: %v", granted, c.granted)
+				}
+				if got := b.Status().Counters.Acquired; got != 0 || w.tap.countLost() == 0 {
+					t.Errorf("b had %d leases, and %d of its messages were lost; want none, and some", got, w.tap.countLost())
+				}
+				t.Logf("grants sent to b: %d, its messages lost: %d", granted, w.tap.countLost())
+				w.tap.set(nil, nil)
+				time.Sleep(ttl)
+				mustUnlock(t, mustLock(t, b.Mutex("x")))
+			})
+		})
+	}
+}
+
+func TestLossIsReportedBeforeTheReleaseIsSent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3)
+		defer w.close()
+		var lease *Lease
+		released := 0
+		w.startEach(func(c *Config) {
+			c.hooks.Transport = sendSpy{c.hooks.Transport, func(m node.Message) {
+				if m.Type == node.MsgRelease && lease != nil {
+					released++
+					if lease.Context().Err() == nil {
+						t.Error("a Release was sent before the holder was notified")
+					}
+				}
+			}}
+		})
+		lease = mustLock(t, w.node(1).Mutex("L"))
+		if _, err := force(t, w.node(1)); err != nil || released == 0 {
+			t.Errorf("forced: %v, with %d Releases", err, released)
+		}
+	})
+}
+
+// sendSpy is a transport that passes each message to a function before it sends the message.
+type sendSpy struct {
+	transport.Transport
+	sends func(node.Message)
+}
+
+func (r sendSpy) Send(m node.Message) { r.sends(m); r.Transport.Send(m) }
+
+func TestGiveUpCountsAsOneLossAndReleasesTheLock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3).startAll()
+		defer w.close()
+		lease := mustLock(t, w.node(1).Mutex("x", WithLongHold()))
+		w.net.Isolate("n01", true)
+		time.Sleep(2 * time.Second)
+		w.net.Isolate("n01", false)
+		(proxyLease{lease}).GiveUp()
+		(proxyLease{lease}).GiveUp()
+		lost, ok := errors.AsType[*LostError](context.Cause(lease.Context()))
+		if !ok || lost.Reason != LossGivenUp || !slices.Equal(lost.Missing, []string{"n02", "n03"}) {
+			t.Errorf("the loss is %v, want it given up, with no answer from the others", lost)
+		}
+		if got := w.node(1).Status().Counters.Lost; got != 1 {
+			t.Errorf("%d losses are counted, want 1", got)
+		}
+		began := time.Now()
+		mustUnlock(t, mustLock(t, w.node(2).Mutex("x")))
+		if took := time.Since(began); took > 500*time.Millisecond {
+			t.Errorf("the next holder came after %v", took)
+		}
+	})
+}

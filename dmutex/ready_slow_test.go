@@ -1,0 +1,37 @@
+//go:build slow
+
+package dmutex
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// Just after a partition has healed, the other members have not reached this member for a while.
+// That must not be reported as a problem with its address.
+func TestHealedPartitionIsNotReportedAsUnreachable(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3)
+		defer w.close()
+		w.start("n01", nil)
+		w.start("n02", nil)
+		out := startLogged(w, "n03")
+		ttl := w.node(3).cfg.LeaseTTL
+		time.Sleep(2 * ttl)
+		for span := ttl / 2; span < 5*ttl; span += ttl / 20 {
+			w.net.Isolate("n03", true)
+			said, _ := watchReady(w.node(3), span)
+			w.net.Isolate("n03", false)
+			after, _ := watchReady(w.node(3), 5*ttl)
+			if said = append(said, after...); slices.Contains(said, ErrUnreachable.Error()) || said[len(said)-1] != isReady {
+				t.Errorf("partitioned for %v: Ready returned %v", span, said)
+			}
+		}
+		if got := out.String(); strings.Contains(got, "cannot reach this node") {
+			t.Errorf("log: %s", got)
+		}
+	})
+}

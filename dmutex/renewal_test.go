@@ -1,0 +1,254 @@
+package dmutex
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+// warnings collects the EventLosing and EventRenewed events of n01.
+type warnings struct{ told []Event }
+
+func (w *warnings) listen(c *Config) {
+	c.OnEvent = func(e Event) {
+		if c.Name == "n01" && (e.Kind == EventLosing || e.Kind == EventRenewed) {
+			w.told = append(w.told, e)
+		}
+	}
+}
+
+func isLosing(l *Lease) bool {
+	since, _ := proxyLease{l}.Renewal()
+	return since > 0
+}
+
+// The warning must come early enough for "dmutex lock", which stops its command a sixth of the
+// lease TTL before the deadline. The warning and the loss both name the members that do not answer.
+func TestLosingEventPrecedesTheLoss(t *testing.T) {
+	for _, tt := range []struct {
+		name string
+		opts []Option
+		held time.Duration // how long the lock is held before the partition
+		lead time.Duration // the least time between the warning and the loss
+	}{
+		{"by grants of a majority", []Option{WithLongHold()}, 2 * time.Second, 3 * time.Second / 6},
+		{"by votes", nil, 100 * time.Millisecond, 90 * time.Millisecond},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				var seen warnings
+				w := newWorld(t, 3).startEach(seen.listen)
+				defer w.close()
+				lease := mustLock(t, w.node(1).Mutex("x", tt.opts...))
+				ended := lease.Context()
+				time.Sleep(tt.held)
+				w.net.Isolate("n01", true)
+				receive(t, ended.Done())
+				lostAt := time.Now()
+				synctest.Wait() // Wait for the callback.
+				if len(seen.told) != 1 {
+					t.Fatalf("%d warnings: %+v, want 1", len(seen.told), seen.told)
+				}
+				warning, lead := seen.told[0], lostAt.Sub(seen.told[0].Time)
+				if lead != warning.Remaining {
+					t.Errorf("warned %v before the loss, but Remaining was %v", lead, warning.Remaining)
+				}
+				if lead < tt.lead {
+					t.Errorf("warned %v before the loss, want %v at least", lead, tt.lead)
+				}
+				others := []string{"n02", "n03"}
+				if !slices.Equal(warning.Missing, others) {
+					t.Errorf("missing %v, want %v", warning.Missing, others)
+				}
+				var lost *LostError
+				if !errors.As(context.Cause(ended), &lost) || lost.Reason != LossPartitioned {
+					t.Fatalf("cause %v, want LossPartitioned", context.Cause(ended))
+				}
+				if got, want := lost.Unrenewed, warning.Unrenewed+lead; got != want {
+					t.Errorf("not renewed for %v, want %v", got, want)
+				}
+				if !slices.Equal(lost.Missing, others) {
+					t.Errorf("the loss says that %v are missing, want %v", lost.Missing, others)
+				}
+			})
+		})
+	}
+}
+
+func TestRenewedEventFollowsLosingIfThePartitionHeals(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var seen warnings
+		w := newWorld(t, 3).startEach(seen.listen)
+		defer w.close()
+		lease := mustLock(t, w.node(1).Mutex("x", WithLongHold()))
+		time.Sleep(2 * time.Second)
+		for i := range 3 {
+			w.net.Isolate("n01", true)
+			time.Sleep(1800 * time.Millisecond) // The lease lasts 2.7 seconds without a renewal.
+			if !isLosing(lease) {
+				t.Errorf("partition %d: the lease is not reported as about to be lost", i)
+			}
+			w.net.Isolate("n01", false)
+			time.Sleep(3 * time.Second)
+			if isLosing(lease) {
+				t.Errorf("healed %d: the lease is still about to be lost", i)
+			}
+		}
+		synctest.Wait() // Wait for the callback.
+		if len(seen.told) != 6 {
+			t.Fatalf("got %d events: %+v, want 3 pairs of EventLosing and EventRenewed", len(seen.told), seen.told)
+		}
+		for i, told := range seen.told {
+			if (told.Kind == EventRenewed) != (i%2 == 1) {
+				t.Errorf("number %d: %v: warnings and their ends must alternate", i, told.Kind)
+			}
+		}
+		mustUnlock(t, lease)
+	})
+}
+
+// Votes last a third of the lease TTL. They are therefore renewed in time as long as a round trip
+// takes at most a sixth of it.
+func TestNoLosingEventOnASlowButSteadyNetwork(t *testing.T) {
+	for _, oneWay := range []time.Duration{10 * time.Millisecond, 150 * time.Millisecond, 250 * time.Millisecond} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, 5)
+			for _, from := range w.peers {
+				for _, to := range w.peers {
+					w.net.SetDelay(from.Name, to.Name, oneWay, oneWay)
+				}
+			}
+			var seen warnings
+			w.startEach(seen.listen)
+			defer w.close()
+			for range 20 {
+				lease := mustLock(t, w.node(1).Mutex("x"))
+				time.Sleep(2 * time.Second)
+				mustUnlock(t, lease)
+			}
+			synctest.Wait() // Wait for the callback.
+			// With longer delays, votes hardly outlast their renewal.
+			if len(seen.told) != 0 && oneWay < 200*time.Millisecond {
+				t.Errorf("one way %v: %d warnings, want none: %+v", oneWay, len(seen.told), seen.told[0])
+			}
+		})
+	}
+}
+
+// In mike-marcacci/node-redlock#296, validity was counted from the first attempt, so a lease could
+// have expired by the time it was granted.
+func TestLeaseIsFreshAfterALongWait(t *testing.T) {
+	const ttl = time.Second
+	least := ttl
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3).startEach(func(c *Config) { c.LeaseTTL = ttl })
+		defer w.close()
+		waiter := w.client("waiter")
+		for hold := 1200 * time.Millisecond; hold < 5*time.Second; hold += 3800 * time.Millisecond / time.Duration(scaled(100)) {
+			held := mustLock(t, w.node(1).Mutex("x"))
+			begin := time.Now()
+			next := lockLater(t.Context(), waiter.Mutex("x"))
+			time.Sleep(hold)
+			mustUnlock(t, held)
+			g := receive(t, next)
+			if g.err != nil || g.at.Sub(begin) < hold {
+				t.Fatalf("the waiter: %v after %v, want the lock after %v", g.err, g.at.Sub(begin), hold)
+			}
+			left := g.lease.Remaining()
+			least = min(least, left)
+			// A lease lasts 90% of the TTL from the waiter's last keep-alive. A waiter sends one
+			// every eighth of the TTL, and the grant takes a round trip.
+			if limit := ttl*9/10 - ttl/8 - 2*oneWay; left < limit {
+				t.Errorf("remaining %v after a wait of %v, want at least %v", left, hold, limit)
+			}
+			time.Sleep(ttl/8 + 2*oneWay)
+			if left := g.lease.Remaining(); left < ttl*9/10-ttl/8-ttl/16-2*oneWay {
+				t.Errorf("remaining %v one renewal later, want little less", left)
+			}
+			mustUnlock(t, g.lease)
+			time.Sleep(oneWay)
+		}
+	})
+	t.Logf("the least remaining time after Lock was %v of %v", least, ttl)
+}
+
+// In redisson/redisson#775, one failed renewal ended all further renewals.
+func TestRenewalsContinueAfterFailures(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 7).startWithSameTree()
+		defer w.close()
+		held := w.holdByOnePath()
+		quorum := w.tap.granters("a", "x")
+		cut := func(round int, lost bool) {
+			if round%2 == 1 { // Partition the holder from all members, now that it has spare grants.
+				w.net.Isolate("a", lost)
+				return
+			}
+			for _, name := range quorum {
+				w.net.Isolate(name, lost)
+			}
+		}
+		least := lanTTL
+		for round := range 20 {
+			cut(round, true)
+			for range 20 {
+				time.Sleep(lanTTL / 60)
+				least = min(least, held.Remaining())
+			}
+			cut(round, false)
+			if err := context.Cause(held.Context()); err != nil {
+				t.Fatalf("round %d: %v, want it held", round, err)
+			}
+			time.Sleep(lanTTL)
+			if left := held.Remaining(); left < lanTTL/2 {
+				t.Errorf("round %d: remaining %v at rest, want at least half the lease TTL", round, left)
+			}
+		}
+		t.Logf("least remaining %v with the quorum of %v partitioned ten times, and with all members partitioned ten times", least, quorum)
+		mustUnlock(t, held)
+	})
+}
+
+// A lease that depends on votes never has more than a third of the lease TTL left, so Remaining
+// must not lag behind the core.
+func TestDeadlineThatDependsOnVotesIsCurrent(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 7).startWithSameTree()
+		defer w.close()
+		for _, name := range []string{"n04", "n02", "n01"} {
+			w.crash(name)
+		}
+		lease := mustLock(t, w.node(6).Mutex("x"))
+		time.Sleep(10 * oneWay) // Until now, the votes were only renewed at the slower rate of a waiter.
+		least := time.Hour
+		for range 4000 {
+			time.Sleep(5 * time.Millisecond)
+			least = min(least, lease.Remaining())
+		}
+		// A vote lasts 900 ms, is renewed every 125 ms, and needs a round trip of 20 ms.
+		if want := 700 * time.Millisecond; least < want {
+			t.Errorf("remaining %v at one moment of 20 s, want at least %v", least, want)
+		}
+		mustUnlock(t, lease)
+	})
+}
+
+// The node keeps the lock of an overdue lease for another lease TTL. A partition during that time
+// must not cause a warning about the lease, whose loss was already reported.
+func TestNoLosingEventAfterTheLoss(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var seen warnings
+		w := newWorld(t, 3).startEach(seen.listen)
+		defer w.close()
+		lostAt(t, mustLock(t, w.node(1).Mutex("x", WithLongHold(), WithMaxHold(time.Second))), LossOverdue)
+		w.net.Isolate("n01", true)
+		time.Sleep(2 * lanTTL)
+		synctest.Wait()
+		if len(seen.told) > 0 {
+			t.Errorf("got %+v after the loss, want no event", seen.told)
+		}
+	})
+}
