@@ -1,16 +1,16 @@
 //go:build acceptance && linux
 
-// Package acceptance does to clusters of real agents what operators fear, and prints what it
-// measured. It takes minutes, so go test leaves it out unless it is asked for:
+// Package acceptance subjects clusters of real agents to the failures that operators fear, and
+// prints what it measures. The tests take minutes, so they run only with a build tag:
 //
 //	go test -tags acceptance -v ./cmd/internal/acceptance -run Force
 //
-// .ci/acceptance is short for that, and takes the same flags; without -run it does all.
+// The script .ci/acceptance abbreviates this command and accepts the same flags.
 //
-// A test fails when a promise of safety is broken: two commands at once, a late writer that is
-// not refused, a wrong exit status, a waiter that is never served. Times are printed next to
-// their bounds. A busy machine may exceed these, so LATE alone fails nothing. Only a
-// wait while the members change has to keep its bound.
+// A test fails if a guarantee is violated: two commands run at once, a stale write is accepted, an
+// exit status is wrong, or a waiter is never served. Times are printed next to their bounds. A busy
+// machine may exceed a bound, so most times are only marked LATE. The exceptions are the waits
+// during a membership change and after an outage.
 package acceptance
 
 import (
@@ -25,30 +25,30 @@ import (
 )
 
 const (
-	// ttl is T of the default profile.
+	// ttl is the lease TTL of the default profile.
 	ttl = 3 * time.Second
-	// shortTTL is T where only safety is the question.
+	// shortTTL is the lease TTL of tests that check only safety.
 	shortTTL = time.Second
-	// bound is how soon the next holder comes after a crash: T(1+d) + 2 s.
+	// bound limits the failover time after a crash: the lease TTL with clock drift, plus 2 s.
 	bound = ttl*11/10 + 2*time.Second
-	// patience is for what has to come, and how soon is not the question.
+	// patience limits the wait for an event that must happen. It is not a measurement.
 	patience = 2 * time.Minute
 )
 
 var (
-	cutRuns    = flag.Int("cut-runs", 3, "how often each cut is made")
-	cutTTL     = flag.Duration("cut-ttl", ttl, "T of its agents")
+	cutRuns    = flag.Int("cut-runs", 3, "how often each partition is repeated")
+	cutTTL     = flag.Duration("cut-ttl", ttl, "lease TTL of the partition tests")
 	blockedFor = flag.Duration("blocked-for", 12*time.Second, "how long the callers of TestBlocked wait without a quorum")
-	logs       = flag.String("logs", "", "a folder for what the agents say")
-	roundTrip  = flag.Duration("round-trip", 40*time.Millisecond, "between hosts whose list of members changes")
+	logs       = flag.String("logs", "", "directory for the logs of the agents")
+	roundTrip  = flag.Duration("round-trip", 40*time.Millisecond, "round-trip time between hosts whose list of members changes")
 	orders     = flag.Uint64("orders", 30, "in how many random orders the steps of a change are done")
-	firstSeed  = flag.Uint64("seed", 0, "of the first order, of the moments of kills, and of flaps; 0: a random one")
-	kills      = flag.Int("kills", 30, "how many restarts are cut short by kill -9")
+	firstSeed  = flag.Uint64("seed", 0, "seed for the first order, the moments of kills, and flapping (default random)")
+	kills      = flag.Int("kills", 30, "how many restarts are interrupted by kill -9")
 	jobFor     = flag.Duration("job-for", time.Minute, "how long the jobs of TestUpgrade run")
 	awayFor    = flag.Duration("away-for", ttl*6/10, "how long the agent of TestRestartSlowly is stopped")
 	deaths     = flag.Int("deaths", 1, "how often the server of TestFailoverRemoves dies")
 	flapFor    = flag.Duration("flap-for", time.Minute, "how long the servers of TestFailoverFlaps come and go")
-	older      = flag.String("older", "", "the program that TestUpgrade begins with, and that TestHTTPRate compares with; empty: this build")
+	older      = flag.String("older", "", "the program that TestUpgrade begins with, and that TestHTTPRate compares with (default this build)")
 	forgetful  = flag.String("forgetful", "", "a program from before clean restarts, for TestRollback")
 )
 
@@ -62,15 +62,15 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// check runs a test beside others, as it waits for most of its time, and again when it fails
-// while this machine stood still.
+// check runs a test in parallel with others, because it mostly waits. The test is retried if it
+// fails while the machine is stalling.
 func check(t *testing.T, f func(t testing.TB)) {
 	t.Helper()
 	t.Parallel()
 	stall.Try(t, f)
 }
 
-// expect prints what a test saw, and fails it unless that is as promised.
+// expect logs an observation, and fails the test if ok is false.
 func expect(t testing.TB, ok bool, format string, args ...any) {
 	t.Helper()
 	if !ok {
@@ -80,7 +80,7 @@ func expect(t testing.TB, ok bool, format string, args ...any) {
 	t.Logf("ok   "+format, args...)
 }
 
-// always is expect for what holds on a machine that stands still, too.
+// always is like expect, for properties that must hold even on a stalling machine.
 func always(t testing.TB, ok bool, format string, args ...any) {
 	t.Helper()
 	if !ok {
@@ -90,8 +90,8 @@ func always(t testing.TB, ok bool, format string, args ...any) {
 	t.Logf("ok   "+format, args...)
 }
 
-// rise expects a later holder to have a higher token, or for want of answers none.
-func rise(t testing.TB, before, next uint64) {
+// expectHigherToken checks that a later holder has a token, and that it is higher.
+func expectHigherToken(t testing.TB, before, next uint64) {
 	t.Helper()
 	always(t, next == 0 || next > before, "tokens rise: %d, then %d", before, next)
 	if next == 0 {
@@ -109,7 +109,7 @@ func within(t testing.TB, what string, got, bound time.Duration) {
 	t.Logf("%s %s: %.4f s, bound %.4f s", word, what, got.Seconds(), bound.Seconds())
 }
 
-// waitFor looks every 10 ms until ok, with patience.
+// waitFor polls ok every 10 ms until it returns true.
 func waitFor(t testing.TB, what string, ok func() bool) {
 	t.Helper()
 	deadline := time.After(patience)

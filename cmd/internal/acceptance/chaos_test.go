@@ -4,16 +4,17 @@ package acceptance
 
 import (
 	"encoding/json"
+	"os/exec"
 	"testing"
 
 	"github.com/treequorum/dmutex/cmd/internal/chaos"
-	"github.com/treequorum/dmutex/cmd/internal/fleet"
 )
 
-// Faults of all kinds for 20 s, always the same: no overlap, tokens rise, nobody is stuck.
+// Twenty seconds of all kinds of faults cause no overlap, no token out of order and no stuck
+// worker.
 func TestChaos(t *testing.T) { check(t, func(t testing.TB) { runChaos(t) }) }
 
-// The same between hosts of our own, with cuts in the kernel.
+// This is TestChaos in network namespaces, with partitions in the kernel.
 func TestNetns(t *testing.T) {
 	needsHosts(t)
 	check(t, func(t testing.TB) { runChaos(t, "--netns") })
@@ -21,21 +22,23 @@ func TestNetns(t *testing.T) {
 
 func runChaos(t testing.TB, more ...string) {
 	t.Helper()
-	p := newCluster(t, fleet.Config{}).dmutex("", append([]string{"chaos", "--json", "--nodes", "5", "--for", "20s", "--seed", "1"}, more...)...)
-	p.wait()
+	args := []string{"run", "../../dmutexlab", "chaos", "--json", "--nodes", "5", "--for", "20s", "--seed", "1"}
+	cmd := exec.CommandContext(t.Context(), "go", append(args, more...)...)
+	cmd.Stderr = t.Output()
+	out, runErr := cmd.Output() // A failed verdict is an error too, but it is evaluated below.
 	var got chaos.Report
-	if err := json.Unmarshal(p.out.Bytes(), &got); err != nil {
-		t.Fatalf("%v: %v: %s", p, err, p.said())
+	if err := json.Unmarshal(out, &got); err != nil {
+		t.Fatalf("%v printed no report: %v, %v", cmd, runErr, err)
 	}
-	always(t, got.Overlaps == 0, "%d overlaps of %d holds, through %d faults", got.Overlaps, got.Acquisitions, got.Total)
+	always(t, got.Overlaps == 0, "%d overlaps of %d leases, with %d faults", got.Overlaps, got.Acquisitions, got.Total)
 	always(t, got.TokenFaults == 0, "%d of %d tokens out of order", got.TokenFaults, got.Tokens)
 	expect(t, got.Tokens > 0, "%d tokens", got.Tokens)
-	expect(t, len(got.Healing.Stuck) == 0, "%d workers without a lock after the healing", len(got.Healing.Stuck))
+	expect(t, len(got.Healing.Stuck) == 0, "%d workers without a lock after the faults", len(got.Healing.Stuck))
 	a, word := got.Availability, "ok  "
 	late := a.Ratio < chaos.MinRatio
 	if late {
 		word = "LATE"
 	}
 	t.Logf("%s a lock was held in %d of the %d seconds with a connected majority", word, a.Served, a.Quorate)
-	expect(t, got.OK || late && len(got.Failures) == 1, "the verdict, but for a machine that is busy: %v", got.Failures)
+	expect(t, got.OK || late && len(got.Failures) == 1, "failed checks, of which a busy machine excuses only availability: %v", got.Failures)
 }

@@ -15,14 +15,14 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 )
 
-// cluster is agents that run, and what was started at them. All of it ends with the test.
+// cluster is a fleet of agents and the programs that use them. All of them end with the test.
 type cluster struct {
 	*fleet.Fleet
 
 	t testing.TB
 }
 
-// start starts a cluster, and waits until all members can get locks.
+// start starts a cluster, and waits until all members can acquire locks.
 func start(t testing.TB, cfg fleet.Config) *cluster {
 	t.Helper()
 	c := newCluster(t, cfg)
@@ -30,7 +30,7 @@ func start(t testing.TB, cfg fleet.Config) *cluster {
 	return c
 }
 
-// needsHosts skips a test where this machine can have no hosts of our own.
+// needsHosts skips the test if this machine cannot create network namespaces.
 func needsHosts(t *testing.T) {
 	t.Helper()
 	if err := fleet.HostsAvailable(); err != nil {
@@ -52,10 +52,10 @@ func startMembers(t testing.TB, n int) *cluster {
 	return start(t, fleet.Config{Members: fleet.Names(n)})
 }
 
-// newCluster returns a cluster of which nothing runs yet.
+// newCluster returns a cluster without starting any agent.
 func newCluster(t testing.TB, cfg fleet.Config) *cluster {
 	t.Helper()
-	if *logs != "" { // tests run side by side, with the same names of agents
+	if *logs != "" { // Parallel tests use the same agent names.
 		cfg.Logs = filepath.Join(*logs, t.Name())
 		if err := os.MkdirAll(cfg.Logs, 0o750); err != nil {
 			t.Fatal(err)
@@ -72,7 +72,8 @@ func (c *cluster) startAll() {
 	c.awaitReady()
 }
 
-// awaitReady waits until agents can get locks; without a name, all members.
+// awaitReady waits until the named agents can acquire locks. Without names, it waits for all
+// members.
 func (c *cluster) awaitReady(names ...string) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
@@ -82,7 +83,7 @@ func (c *cluster) awaitReady(names ...string) {
 	}
 }
 
-// launch starts an agent that does not run.
+// launch starts one agent.
 func (c *cluster) launch(name string) {
 	c.t.Helper()
 	if err := c.Start(c.t.Context(), name); err != nil {
@@ -90,7 +91,7 @@ func (c *cluster) launch(name string) {
 	}
 }
 
-// kill ends agents as kill -9 does.
+// kill kills agents with SIGKILL.
 func (c *cluster) kill(names ...string) {
 	c.t.Helper()
 	for _, name := range names {
@@ -107,7 +108,7 @@ func (c *cluster) must(err error) {
 	}
 }
 
-// daemon runs a program until the test ends, and prints its last words if that fails.
+// daemon runs a program until the test ends, and logs its last output if the test fails.
 func (c *cluster) daemon(name string, cmd *exec.Cmd) *fleet.Process {
 	p, err := c.Run(cmd)
 	c.must(err)
@@ -119,7 +120,7 @@ func (c *cluster) daemon(name string, cmd *exec.Cmd) *fleet.Process {
 	return p
 }
 
-// address is where a member listens.
+// address returns the listen address of a member.
 func (c *cluster) address(member string) string {
 	for _, p := range c.Peers(member) {
 		if p.Name == member {
@@ -130,24 +131,24 @@ func (c *cluster) address(member string) string {
 	return ""
 }
 
-// program is the dmutex program, running.
+// program is a running dmutex command.
 type program struct {
 	*fleet.Process
 
 	t     testing.TB
 	args  []string
-	out   bytes.Buffer // may be read once it is over
+	out   bytes.Buffer // Valid after over is closed.
 	over  chan struct{}
-	ended time.Time // set once it is over
+	ended time.Time // Valid after over is closed.
 }
 
-// String is how it was called, without the command that a lock is for.
+// String returns the command line, without the command that runs under the lock.
 func (p *program) String() string {
 	call, _, _ := strings.Cut(strings.Join(p.args, " "), " -- ")
 	return call
 }
 
-// dmutex starts the program, whose commands ask an agent, or with an empty name none.
+// dmutex starts a dmutex command that uses the named agent. The name may be empty.
 func (c *cluster) dmutex(agent string, args ...string) *program {
 	c.t.Helper()
 	p := &program{t: c.t, args: args, over: make(chan struct{})}
@@ -175,33 +176,33 @@ func (c *cluster) lock(agent, name string, args ...string) *program {
 	return c.dmutex(agent, append([]string{"lock", name}, args...)...)
 }
 
-// wait waits for the end, with patience, and returns the exit status.
+// wait waits for the program to exit, and returns its exit status.
 func (p *program) wait() int {
 	p.t.Helper()
 	select {
 	case <-p.over:
 	case <-time.After(patience):
-		p.t.Fatalf("%v still runs after %v; it says: %s", p, patience, p.Stderr())
+		p.t.Fatalf("%v still runs after %v; it wrote: %s", p, patience, p.Stderr())
 	}
 	return p.Status()
 }
 
-// want waits for the end, and expects an exit status.
+// want waits for the program to exit, and checks its exit status.
 func (p *program) want(status int) {
 	p.t.Helper()
 	got := p.wait()
-	expect(p.t, got == status, "%v: exit %d, want %d: %q", p, got, status, p.said())
+	expect(p.t, got == status, "%v: exit %d, want %d: %q", p, got, status, p.output())
 }
 
-// said is all that it has written; it must be over.
-func (p *program) said() string { return strings.TrimSpace(p.out.String() + p.Stderr()) }
+// output returns everything that the program has written. The program must have exited.
+func (p *program) output() string { return strings.TrimSpace(p.out.String() + p.Stderr()) }
 
-// holds expects that it still runs.
+// holds checks that the program is still running.
 func (p *program) holds(since time.Time) {
 	p.t.Helper()
 	select {
 	case <-p.over:
-		p.t.Errorf("FAIL the hold ended with %d: %s", p.Status(), p.Stderr())
+		p.t.Errorf("FAIL the holder exited with %d: %s", p.Status(), p.Stderr())
 	default:
 		p.t.Logf("ok   the held lock is still held %.1f s after", time.Since(since).Seconds())
 	}

@@ -16,12 +16,13 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 )
 
-// 1,000 nodes that wait for one lock cost a member a tenth of a core at most, and all get it.
-// It runs alone: other tests would be in its figures.
+// A thousand nodes that wait for one lock cost each member at most a tenth of a core, and all of
+// them acquire the lock. The test does not run in parallel, because other tests would distort its
+// results.
 func TestCrowd(t *testing.T) {
 	const waiters = 1000
 	c := startMembers(t, 3)
-	first, err := c.client("first").Mutex("door").Lock(t.Context())
+	first, err := c.client("first").Mutex("crowded").Lock(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,24 +31,24 @@ func TestCrowd(t *testing.T) {
 	for i := range waiters {
 		n := c.client(fmt.Sprint("w", i))
 		wg.Go(func() {
-			if err := n.Do(t.Context(), "door", func(context.Context) error { served.Add(1); return nil }); err != nil {
+			if err := n.Do(t.Context(), "crowded", func(context.Context) error { served.Add(1); return nil }); err != nil {
 				t.Error(err)
 			}
 		})
-		time.Sleep(ttl / waiters) // they come one by one
+		time.Sleep(ttl / waiters) // The waiters arrive one by one.
 	}
 	time.Sleep(2 * ttl)
 	for i, busy := range c.busy(5 * ttl) {
-		within(t, "processor time a second of "+c.Nodes()[i], busy, time.Second/10)
+		within(t, "CPU time per second of "+c.Nodes()[i], busy, time.Second/10)
 	}
 	began := time.Now()
 	expect(t, first.Unlock() == nil, "the holder had its lock all the time")
 	wg.Wait()
-	t.Logf("     a hand-over took %.2f ms on average", ms(time.Since(began)/waiters))
+	t.Logf("     a handoff took %.2f ms on average", ms(time.Since(began)/waiters))
 	expect(t, served.Load() == waiters, "%d of %d had the lock", served.Load(), waiters)
 }
 
-// client starts a node in this process that is no member.
+// client starts a client node in this process.
 func (c *cluster) client(name string) *dmutex.Node {
 	c.t.Helper()
 	cfg := dmutex.DefaultLANConfig()
@@ -60,7 +61,7 @@ func (c *cluster) client(name string) *dmutex.Node {
 	return n
 }
 
-// busy watches the members for a while, and returns how much processor time each uses in a second.
+// busy returns the CPU time per second that each member uses during the next d.
 func (c *cluster) busy(d time.Duration) []time.Duration {
 	var used []time.Duration
 	for _, name := range c.Nodes() {

@@ -62,7 +62,7 @@ func TestFailoverRemoves(t *testing.T) {
 	})
 }
 
-// The site that acts is hurt while its update is under way.
+// The active site fails while its update is in flight.
 func TestFailoverIsFinished(t *testing.T) {
 	for name, hurt := range map[string]func(*failover, string){"killed": (*failover).killSite, "cut off": (*failover).cutSite} {
 		t.Run(name+", and its update comes late", func(t *testing.T) {
@@ -116,7 +116,7 @@ func TestFailoverFlaps(t *testing.T) {
 		// With less than that, one was sent before the answer to the other had arrived.
 		expect(t, gap > 2*oneWay, "one update at a time: %.3f s between the closest two", gap.Seconds())
 		always(t, fewest > 0, "fewest addresses in the record: %d", fewest)
-		f.judgeRemovals(updates)
+		f.checkRemovals(updates)
 	})
 }
 
@@ -134,8 +134,8 @@ func (f *failover) flap(w *webserver, r *rand.Rand) {
 	w.failFor(nil)
 }
 
-// judgeRemovals goes by what the servers have answered, and asks no site.
-func (f *failover) judgeRemovals(updates []update) {
+// checkRemovals relies only on the responses of the web servers, not on what the sites report.
+func (f *failover) checkRemovals(updates []update) {
 	var removals, crossed, wrong int
 	var late []time.Duration
 	before := f.addrs
@@ -146,9 +146,9 @@ func (f *failover) judgeRemovals(updates []update) {
 			if back := w.backFor(u.done); back > 0 {
 				late = append(late, back.Round(time.Millisecond))
 			}
-			if arrived := u.done.Add(-oneWay); w.toldUp(u.came.Add(-tooRecent), u.came) >= agree {
+			if arrived := u.done.Add(-oneWay); w.reportedUp(u.came.Add(-tooRecent), u.came) >= agree {
 				wrong++
-			} else if w.toldUp(arrived, arrived) >= agree {
+			} else if w.reportedUp(arrived, arrived) >= agree {
 				crossed++
 			}
 		}
@@ -178,8 +178,8 @@ func withFailover(t *testing.T, test func(t testing.TB, f *failover)) {
 		t.Skip("the program knotd is missing: install knot")
 	}
 	path := filepath.Join(t.TempDir(), "dmutex-failover")
-	if said, err := exec.Command("go", "build", "-o", path, "../../dmutex-failover").CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, said)
+	if output, err := exec.Command("go", "build", "-o", path, "../../dmutex-failover").CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, output)
 	}
 	alone(t, func(t testing.TB) { test(t, startFailover(t, path)) })
 }
@@ -197,7 +197,7 @@ func startFailover(t testing.TB, program string) *failover {
 	}
 	f.ns = f.startNameserver("ns", f.addrs)
 	if p := f.dmutex("", "keygen", "--ca", filepath.Join(dir, "keys"), "--member", strings.Join(names, ",")); p.wait() != 0 {
-		t.Fatalf("%v: %s", p, p.said())
+		t.Fatalf("%v: %s", p, p.output())
 	}
 	f.must(os.WriteFile(filepath.Join(dir, "tsig"), []byte("hmac-sha256:failover:"+tsigSecret), 0o600))
 	var peers []string

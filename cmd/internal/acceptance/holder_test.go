@@ -14,7 +14,7 @@ import (
 	"time"
 )
 
-// hold starts a command that holds a lock until it is told to end, and waits for it.
+// hold starts a command that holds a lock until it receives SIGTERM, and waits until it runs.
 func (c *cluster) hold(agent, name string, j journal) *program {
 	c.t.Helper()
 	holder := c.lock(agent, name, j.worker("holder", 1_000_000)...)
@@ -22,8 +22,8 @@ func (c *cluster) hold(agent, name string, j journal) *program {
 	return holder
 }
 
-// contest is a cluster of seven in which a command at the first agent holds the lock job, and
-// one at the last agent waits for it.
+// contest is a cluster of seven members. A command on the first agent holds the lock "job", and a
+// command on the last agent waits for it.
 type contest struct {
 	*cluster
 
@@ -31,19 +31,19 @@ type contest struct {
 	holder, waiter *program
 }
 
-// startContest starts one; the waiter's command takes so many ticks.
+// startContest starts a contest in which the waiter's command runs for the given number of ticks.
 func startContest(t testing.TB, ticks int) *contest {
 	t.Helper()
 	c := &contest{cluster: startMembers(t, 7), journal: newJournal(t)}
 	c.holder = c.hold("n1", "job", c.journal)
 	c.waiter = c.lock("n7", "job", c.journal.worker("waiter", ticks)...)
-	time.Sleep(2 * time.Second) // the hold is an ordinary one by now
+	time.Sleep(2 * time.Second) // Let the lease reach its steady state.
 	return c
 }
 
-// handedOver expects the holder's command to be ended, with status 70, before the waiter's
-// began, and that one to begin in time.
-func (c *contest) handedOver(since time.Time) {
+// expectFailover checks that the holder exited with status 70 before the waiter's command started,
+// and reports the failover time.
+func (c *contest) expectFailover(since time.Time) {
 	c.t.Helper()
 	c.holder.want(70)
 	end, next := c.turns()
@@ -52,8 +52,8 @@ func (c *contest) handedOver(since time.Time) {
 	within(c.t, "next holder after the fault", next.at.Sub(since), bound)
 }
 
-// turns waits until both are over, and returns the last line of the holder's command and the
-// first of the waiter's. Their tokens must rise.
+// turns waits until both commands have exited, and checks that the token increased. It returns the
+// holder's last line and the waiter's first line.
 func (c *contest) turns() (end, next entry) {
 	c.t.Helper()
 	c.holder.wait()
@@ -64,21 +64,21 @@ func (c *contest) turns() (end, next entry) {
 		c.t.Fatal("the waiter never had the lock")
 	}
 	end, next = held[len(held)-1], waited[0]
-	rise(c.t, end.token, next.token)
+	expectHigherToken(c.t, end.token, next.token)
 	return end, next
 }
 
-// A holder whose agent is killed has its command ended before the next one has the lock.
+// If the holder's agent is killed, the holder's command is stopped before the next command starts.
 func TestKillHolder(t *testing.T) {
 	check(t, func(t testing.TB) {
 		c := startContest(t, 20)
 		killed := time.Now()
 		c.kill("n1")
-		c.handedOver(killed)
+		c.expectFailover(killed)
 	})
 }
 
-// An agent that stands still for 2T: its holder's command is ended by the clock of lock itself.
+// If the agent is paused for two lease TTLs, "dmutex lock" stops its command by its own clock.
 func TestStopAgent(t *testing.T) {
 	check(t, func(t testing.TB) {
 		c := startContest(t, 20)
@@ -87,16 +87,16 @@ func TestStopAgent(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.AfterFunc(2*ttl, func() { _ = c.Continue("n1") })
-		c.handedOver(stopped)
+		c.expectFailover(stopped)
 	})
 }
 
-// Two others are killed: waiting, new and held locks keep working.
+// When two other members are killed, held, awaited and new locks keep working.
 func TestKillTwo(t *testing.T) {
 	check(t, func(t testing.TB) {
 		c := startContest(t, 20)
 		killed := time.Now()
-		c.kill("n4", "n2") // n4 is the root without rotation
+		c.kill("n4", "n2") // Without rotation, n4 would be the root.
 		for i := range 5 {
 			begin := time.Now()
 			c.lock(c.Nodes()[2+i%2*2], fmt.Sprintf("new-%d", i), "--", "true").want(0)
@@ -115,7 +115,8 @@ func TestKillTwo(t *testing.T) {
 	})
 }
 
-// Agent, lock and command stand still for 2T: the token refuses what the command writes late.
+// The agent, "dmutex lock" and the command are all paused for two lease TTLs. Only the fencing
+// token can then reject the command's late writes.
 func TestStopAll(t *testing.T) {
 	check(t, func(t testing.TB) {
 		c := startContest(t, 400)
@@ -124,9 +125,9 @@ func TestStopAll(t *testing.T) {
 			t.Fatal(err)
 		}
 		guard := childOf(t, c.holder.PID())
-		command := -childOf(t, guard) // its process group
+		command := -childOf(t, guard) // A negative PID addresses the process group.
 		others := []int{guard, c.holder.PID(), agent.PID()}
-		t.Cleanup(func() { // nothing stays behind that stands still
+		t.Cleanup(func() { // Leave no paused process behind.
 			for _, pid := range append(others, command) {
 				_ = syscall.Kill(pid, syscall.SIGCONT)
 			}
@@ -137,7 +138,7 @@ func TestStopAll(t *testing.T) {
 		entries := c.journal.entries(t)
 		within(t, "next holder after the stop", by(entries, "waiter")[0].at.Sub(stopped), bound)
 		time.Sleep(max(0, 2*ttl-time.Since(stopped)))
-		signal(t, syscall.SIGCONT, command) // those that would end it go on once it has written
+		signal(t, syscall.SIGCONT, command) // Let the command write before its supervisors resume.
 		waitFor(t, "a late write", func() bool { return c.journal.has("holder", len(by(entries, "holder"))) })
 		signal(t, syscall.SIGCONT, others...)
 		c.holder.want(70)
@@ -157,11 +158,11 @@ func signal(t testing.TB, s syscall.Signal, pids ...int) {
 	}
 }
 
-// childOf returns the only child of a process: that of lock is its guard, whose own is the
-// command.
+// childOf returns the only child of a process. The child of "dmutex lock" is its guard, and the
+// guard's child is the command.
 func childOf(t testing.TB, pid int) int {
 	t.Helper()
-	lists, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid)) // any thread may have started it
+	lists, err := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid)) // Any thread may be the parent.
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -183,8 +184,8 @@ func childOf(t testing.TB, pid int) int {
 	return child
 }
 
-// lock itself is killed, and in half of the runs its agent as well: its command, which works in
-// a process group of its own, as with timeout(1) and job control, ends before the next one.
+// "dmutex lock" is killed, in half of the runs together with its agent. Its command must stop
+// before the next one starts, even though timeout(1) has moved it to another process group.
 func TestKillLock(t *testing.T) {
 	check(t, func(t testing.TB) {
 		c := startMembers(t, 3)
@@ -217,19 +218,19 @@ func TestKillLock(t *testing.T) {
 	})
 }
 
-// A third node ends a hold by force: the victim is told, and the next one has a higher token.
+// A third node forces an unlock. The holder is notified, and the next holder has a higher token.
 func TestForce(t *testing.T) {
 	check(t, func(t testing.TB) {
 		c := startContest(t, 20)
 		unlock := []string{"unlock", "--force", "job", "--yes"}
-		c.dmutex("n4", append(unlock, "--hold", "1.2.3.4")...).want(1) // there is no such hold
+		c.dmutex("n4", append(unlock, "--lease", "1.2.3.4")...).want(1) // No lease has this ID.
 		forced := time.Now()
 		c.dmutex("n4", append(unlock, "--as", "ann")...).want(0)
 		c.holder.want(70)
-		expect(t, strings.Contains(c.holder.said(), "forced by ann"), "the victim is told by whom")
+		expect(t, strings.Contains(c.holder.output(), "forced by ann"), "the holder learns who forced the unlock")
 		_, next := c.turns()
 		within(t, "next holder after the command", next.at.Sub(forced), 2*time.Second)
-		t.Logf("     the victim's lock ended %.3f s before the next one began; less than nothing is for the tokens",
+		t.Logf("     the victim's lock ended %.3f s before the next one began; if this is negative, only fencing tokens protect the resource",
 			next.at.Sub(c.holder.ended).Seconds())
 	})
 }

@@ -16,31 +16,31 @@ import (
 )
 
 const (
-	longestWait = time.Second           // for a lock while the members change
-	moment      = 20 * time.Millisecond // how long a short job works once it has its token
-	forGood     = time.Hour             // longer than any test
+	longestWait = time.Second           // The longest allowed wait during a membership change.
+	moment      = 20 * time.Millisecond // How long a short job works after it has its token.
+	forever     = time.Hour             // This is longer than any test.
 )
 
-// job is one call for a lock over the API. Its times are those of the fleet's clock.
+// job is one request for a lock through the API. Its times are on the fleet's clock.
 type job struct {
 	agent, lock       string
 	work              time.Duration
-	asked, began, end time.Duration // began is 0 if it never held
+	asked, began, end time.Duration // began is zero if the lock was never acquired.
 	token             uint64
 	failure           string
-	excused           bool // its agent was stopped
+	excused           bool // The job's agent was stopped, so the job may fail.
 }
 
-// jobs takes locks at the agents of a cluster, and judges what became of them.
+// jobs runs jobs on the agents of a cluster, and checks their outcomes.
 type jobs struct {
 	c       *cluster
-	over    context.Context // of all jobs
-	end     func()          // ends them, and waits
+	over    context.Context // Canceled to end all jobs.
+	end     func()          // Ends all jobs and waits for them.
 	running sync.WaitGroup
 
 	mu      sync.Mutex
-	serving map[string]*atomic.Bool // set once that process is to be stopped
-	began   map[string]int          // holds by agent
+	serving map[string]*atomic.Bool // The flag is set when the agent is about to be stopped.
+	began   map[string]int          // The number of leases of each agent.
 	done    []job
 }
 
@@ -74,7 +74,7 @@ func (j *jobs) run(agent, lock string, work time.Duration, stopped *atomic.Bool)
 	j.done = append(j.done, r)
 }
 
-// work waits for the token and then for so long; it returns what came between.
+// work waits for the token, and then works for the given time. It returns what interrupted it.
 func (j *jobs) work(lease chaos.Lease, left time.Duration) (failure string) {
 	for left > 0 && j.over.Err() == nil {
 		if lease.Token() != 0 {
@@ -92,8 +92,9 @@ func (j *jobs) work(lease chaos.Lease, left time.Duration) (failure string) {
 	return ""
 }
 
-// contend has agents take the same locks again and again, whenever they run. There are several,
-// because it depends on a lock's tree whether the quorums of two lists meet.
+// contend makes the agents acquire the same locks repeatedly, whenever they are running. It uses
+// several locks, because a lock's tree determines whether the quorums of two configurations
+// intersect.
 func (j *jobs) contend(work time.Duration, agents ...string) {
 	for _, agent := range agents {
 		for _, lock := range []string{"money", "stock", "mail", "backup"} {
@@ -106,7 +107,7 @@ func (j *jobs) contend(work time.Duration, agents ...string) {
 	}
 }
 
-// serve has an agent hold a lock of its own, wait for that of the client, and take part in the stream.
+// serve makes an agent hold a lock of its own, wait for the client's lock, and join the stream.
 func (j *jobs) serve(agent string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -115,13 +116,13 @@ func (j *jobs) serve(agent string) {
 	}
 	stopped := new(atomic.Bool)
 	j.serving[agent] = stopped
-	j.running.Go(func() { j.run(agent, "of "+agent, forGood, stopped) })
+	j.running.Go(func() { j.run(agent, "of "+agent, forever, stopped) })
 	if agent != clientHost {
-		j.running.Go(func() { j.run(agent, "of "+clientHost, forGood, stopped) })
+		j.running.Go(func() { j.run(agent, "of "+clientHost, forever, stopped) })
 	}
 }
 
-// excuse takes an agent out of the stream, and allows the jobs that it has to fail.
+// excuse removes an agent from the stream, and allows its current jobs to fail.
 func (j *jobs) excuse(agent string) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -131,9 +132,10 @@ func (j *jobs) excuse(agent string) {
 	}
 }
 
-// stream starts 20 short jobs a second. Two agents ask for each lock at once, or nothing could overlap.
+// stream starts 20 short jobs per second. Two agents request each lock at the same time, because
+// otherwise nothing could overlap.
 func (j *jobs) stream() {
-	const locks = 23 // a prime, so that each comes to all agents
+	const locks = 23 // A prime, so that every agent gets every lock.
 	for i, tick := 0, time.Tick(time.Second/10); j.over.Err() == nil; i++ {
 		j.mu.Lock()
 		agents := slices.Sorted(maps.Keys(j.serving))
@@ -147,7 +149,7 @@ func (j *jobs) stream() {
 	}
 }
 
-// holds counts the locks that agents have got so far.
+// holds returns the number of leases that the agents have acquired so far.
 func (j *jobs) holds(agents ...string) (count int) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -157,46 +159,47 @@ func (j *jobs) holds(agents ...string) (count int) {
 	return count
 }
 
-// awaitMore waits until agents have got more than so many locks.
+// awaitMore waits until the agents have acquired more than the given number of leases.
 func (j *jobs) awaitMore(than int, agents ...string) {
 	j.c.t.Helper()
 	waitFor(j.c.t, fmt.Sprint("a lock at ", agents), func() bool { return j.holds(agents...) > than })
 }
 
-// describe has times of day, as the logs of agents do.
+// describe formats a job with times of day, to match the logs of the agents.
 func (j *jobs) describe(r job) string {
 	at := func(d time.Duration) string { return time.Now().Add(d - j.c.Now()).Format("15:04:05.000") }
 	return fmt.Sprintf("%q at %s (asked %s, waited until %s, over %s, token %d)",
 		r.lock, r.agent, at(r.asked), at(cmp.Or(r.began, r.end)), at(r.end), r.token)
 }
 
-// expectSafe ends all jobs, and expects one holder at a time and tokens that rise.
+// expectSafe ends all jobs, and checks mutual exclusion and the order of the tokens.
 func (j *jobs) expectSafe() {
 	j.c.t.Helper()
 	j.end()
 	held := slices.DeleteFunc(slices.Clone(j.done), func(r job) bool { return r.began == 0 || r.end < r.began })
 	slices.SortFunc(held, func(a, b job) int { return cmp.Compare(a.began, b.began) })
-	var overlaps, fallen int
+	var overlaps, tokenFaults int
 	last, highest := make(map[string]job), make(map[string]uint64)
 	for _, r := range held {
-		faults := overlaps + fallen
+		faults := overlaps + tokenFaults
 		if r.began < last[r.lock].end {
 			overlaps++
 		}
 		if r.token != 0 && r.token <= highest[r.lock] {
-			fallen++
+			tokenFaults++
 		}
-		if faults == 0 && overlaps+fallen > 0 {
+		if faults == 0 && overlaps+tokenFaults > 0 {
 			j.c.t.Logf("     first of all %s after %s", j.describe(r), j.describe(last[r.lock]))
 		}
 		if highest[r.lock] = max(highest[r.lock], r.token); r.end > last[r.lock].end {
 			last[r.lock] = r
 		}
 	}
-	always(j.c.t, overlaps+fallen == 0, "%d holds: %d overlaps, %d tokens that did not rise", len(held), overlaps, fallen)
+	always(j.c.t, overlaps+tokenFaults == 0, "%d leases: %d overlaps, %d tokens that did not rise", len(held), overlaps, tokenFaults)
 }
 
-// expectUndisturbed is expectSafe, and expects that no job has noticed a change but those of stopped agents.
+// expectUndisturbed calls expectSafe. It also checks that no job failed or waited long, except on
+// agents that were stopped.
 func (j *jobs) expectUndisturbed() {
 	t := j.c.t
 	t.Helper()
@@ -207,9 +210,9 @@ func (j *jobs) expectUndisturbed() {
 		switch {
 		case r.failure != "" && r.excused:
 			excused++
-			continue // a call to an agent that stops may run into the time limit of the API
+			continue // A call to a stopping agent may time out.
 		case r.failure != "":
-			if failed++; failed <= 3 { // the rest mostly follows from these
+			if failed++; failed <= 3 { // Later failures usually follow from the first ones.
 				t.Logf("     %s: %s", j.describe(r), r.failure)
 			}
 		}

@@ -14,33 +14,33 @@ type journal string
 
 func newJournal(t testing.TB) journal { return journal(filepath.Join(t.TempDir(), "journal")) }
 
-// entry is a line of it.
+// entry is one line of a journal.
 type entry struct {
-	word  string // in, tick, out
+	word  string // One of "in", "tick" and "out".
 	who   string
 	token uint64
 	at    time.Time
 }
 
-// say defines a function of the shell that appends a line. A line is one write, so the order
-// in the file is the order of the writes. A date that is killed together with the command
-// prints nothing, and then nothing is written.
-func (j journal) say(who string) string {
+// writerFunc defines the shell function say, which appends a line. Each line is one write, so the
+// file preserves the order of the writes. If date is killed together with the command, no line is
+// written.
+func (j journal) writerFunc(who string) string {
 	return fmt.Sprintf(`say() { now=$(date +%%s%%N) && echo "$1 %s ${DMUTEX_TOKEN:-0} $now" >>%s; }`, who, j)
 }
 
-// script writes in, then tick each 20 ms, and out when it is told to end, or after so many
-// ticks.
+// script writes "in", and then "tick" every 20 ms. It writes "out" after the given number of ticks
+// or on SIGTERM.
 func (j journal) script(who string, ticks int) string {
 	return fmt.Sprintf(`%s
 trap 'say out; exit 0' TERM
 say in
 i=0
 while [ $i -lt %d ]; do say tick; sleep 0.02; i=$((i+1)); done
-say out`, j.say(who), ticks)
+say out`, j.writerFunc(who), ticks)
 }
 
-// worker is a command that runs the script.
+// worker returns the arguments that make "dmutex lock" run the script.
 func (j journal) worker(who string, ticks int) []string {
 	return []string{"--", "sh", "-c", j.script(who, ticks)}
 }
@@ -63,7 +63,7 @@ func (j journal) read() ([]entry, error) {
 	return entries, nil
 }
 
-// entries returns all lines, once nobody writes any more.
+// entries returns all lines. Nobody may be writing.
 func (j journal) entries(t testing.TB) []entry {
 	t.Helper()
 	entries, err := j.read()
@@ -73,10 +73,10 @@ func (j journal) entries(t testing.TB) []entry {
 	return entries
 }
 
-// has reports whether a worker has written more than so many lines.
+// has reports whether a worker has written more than the given number of lines.
 func (j journal) has(who string, more int) bool {
 	entries, err := j.read()
-	return err == nil && len(by(entries, who)) > more // an error: a line is being written
+	return err == nil && len(by(entries, who)) > more // An error means that a line is incomplete.
 }
 
 // by returns the lines of one worker.
@@ -90,35 +90,34 @@ func by(entries []entry, who string) []entry {
 	return own
 }
 
-// overlaps counts the lines that somebody wrote after somebody else came in. It is
-// the judge of exclusion: in the order of the writes, each worker's lines must be
-// one block.
+// overlaps counts the lines that a worker wrote after another worker had started. Under mutual
+// exclusion, the lines of each worker form one block.
 func overlaps(entries []entry) int {
-	count, inside := 0, ""
+	count, current := 0, ""
 	seen := make(map[string]bool)
 	for _, e := range entries {
 		switch {
-		case e.who == inside:
+		case e.who == current:
 		case seen[e.who]:
 			count++
 		default:
-			inside, seen[e.who] = e.who, true
+			current, seen[e.who] = e.who, true
 		}
 	}
 	return count
 }
 
-// lateWrites counts the lines of who after somebody else came in that a resource which checks
-// tokens would refuse, those under a lower token than one that it has seen, and the others.
+// lateWrites counts the lines that a worker wrote after another worker had started. A resource that
+// checks fencing tokens refuses the lines whose token is lower than one that it has already seen.
 func lateWrites(entries []entry, who string) (refused, accepted int) {
-	highest, over := uint64(0), false
+	highest, superseded := uint64(0), false
 	for _, e := range entries {
 		switch {
 		case e.who != who:
-			over = true
+			superseded = true
 		case e.token < highest:
 			refused++
-		case over:
+		case superseded:
 			accepted++
 		}
 		highest = max(highest, e.token)
@@ -126,7 +125,7 @@ func lateWrites(entries []entry, who string) (refused, accepted int) {
 	return refused, accepted
 }
 
-func TestJudgeOfExclusionCanFail(t *testing.T) {
+func TestOverlapCheckCanFail(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		who  string
@@ -146,7 +145,7 @@ func TestJudgeOfExclusionCanFail(t *testing.T) {
 	}
 }
 
-func TestJudgeOfTokensCanFail(t *testing.T) {
+func TestTokenCheckCanFail(t *testing.T) {
 	late := func(token uint64) []entry {
 		return []entry{{who: "a", token: 5}, {who: "b", token: 6}, {who: "a", token: token}}
 	}

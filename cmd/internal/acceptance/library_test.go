@@ -17,15 +17,15 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
-// startNodes starts a cluster with the timings of a LAN within this process, over real sockets:
-// what is measured is the library, by one clock.
+// startNodes starts a cluster in this process, with real sockets and the LAN profile. This measures
+// the library alone, on one clock.
 func startNodes(t testing.TB, members, clients int) *dmutextest.Cluster {
 	t.Helper()
 	c := dmutextest.New(t, dmutextest.Options{
 		Nodes: members, Clients: clients,
 		Config: func(string) dmutex.Config { return dmutex.DefaultLANConfig() },
 	})
-	time.Sleep(3 * ttl) // a cluster that has started asks for votes for the majority at first
+	time.Sleep(3 * ttl) // A new cluster requests majority votes at first.
 	return c
 }
 
@@ -35,7 +35,7 @@ func delay(c *dmutextest.Cluster, roundTrip time.Duration) {
 	time.Sleep(2 * ttl)
 }
 
-// timeLocks locks and unlocks n locks of as many names, and returns what each took, sorted.
+// timeLocks acquires and releases n different locks, and returns the sorted latencies.
 func timeLocks(t testing.TB, c *dmutextest.Cluster, nodes []string, prefix string, n int) []time.Duration {
 	t.Helper()
 	took := make([]time.Duration, 0, n)
@@ -54,39 +54,39 @@ func timeLocks(t testing.TB, c *dmutextest.Cluster, nodes []string, prefix strin
 	return took
 }
 
-// percentile is the 99th of times that are sorted.
+// percentile returns the 99th percentile of sorted times.
 func percentile(took []time.Duration) time.Duration { return took[len(took)*99/100] }
 
 func ms(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
 
-// A lock that is released goes to the next of five within 2.5 one-way delays.
-func TestHandOver(t *testing.T) {
+// With five waiters, a handoff takes at most 2.5 one-way delays.
+func TestHandoffLatency(t *testing.T) {
 	check(t, func(t testing.TB) {
 		c := startNodes(t, 7, 0)
 		for _, roundTrip := range []time.Duration{0, 50 * time.Millisecond, 150 * time.Millisecond} {
 			delay(c, roundTrip)
 			nodes := c.Names()[:6]
 			echo := timeLocks(t, c, nodes[:5], "echo", 20)[10]
-			took := handOvers(t, c, nodes, 60)
+			took := timeHandoffs(t, c, nodes, 60)
 			median := took[len(took)/2]
-			t.Logf("     round trip %v: hand-over median %.2f ms, p99 %.2f ms of %d; request and grant without contention %.2f ms",
+			t.Logf("     round trip %v: handoff median %.2f ms, p99 %.2f ms of %d; request and grant without contention %.2f ms",
 				roundTrip, ms(median), ms(percentile(took)), len(took), ms(echo))
 			if roundTrip == 0 {
-				within(t, "hand-over without delay, in echoes (bound 3)", median, 3*echo)
+				within(t, "handoff without delay, in echoes (bound 3)", median, 3*echo)
 			} else {
-				within(t, fmt.Sprintf("hand-over over %v", roundTrip), median, roundTrip/2*5/2)
+				within(t, fmt.Sprintf("handoff over %v", roundTrip), median, roundTrip/2*5/2)
 			}
 		}
 	})
 }
 
-// handOvers lets nodes pass one lock around, and returns what n hand-overs took, from Unlock at
-// one node until Lock returns at the next, sorted.
-func handOvers(t testing.TB, c *dmutextest.Cluster, nodes []string, n int) []time.Duration {
+// timeHandoffs passes one lock among the nodes, and returns the sorted durations of n handoffs. A
+// handoff lasts from Unlock on one node until Lock returns on the next.
+func timeHandoffs(t testing.TB, c *dmutextest.Cluster, nodes []string, n int) []time.Duration {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	var mu sync.Mutex // guards took and released, and is free before the lock is
+	var mu sync.Mutex // Guards took and released.
 	var took []time.Duration
 	var released time.Time
 	turn := func(context.Context) error {
@@ -115,12 +115,12 @@ func handOvers(t testing.TB, c *dmutextest.Cluster, nodes []string, n int) []tim
 	if t.Failed() {
 		t.FailNow()
 	}
-	took = took[len(nodes):][:n] // at first not all wait yet
+	took = took[len(nodes):][:n] // In the first round, not all nodes are waiting yet.
 	slices.Sort(took)
 	return took
 }
 
-// A node that is cut off without a sign does not slow the others down, from 2 s after the cut on.
+// Two seconds after a node is silently partitioned, it no longer slows down the others.
 func TestBlackHole(t *testing.T) {
 	const roundTrip, locks = 20 * time.Millisecond, 600
 	check(t, func(t testing.TB) {
@@ -132,16 +132,16 @@ func TestBlackHole(t *testing.T) {
 		c.Links().Isolate(lost)
 		time.Sleep(2 * time.Second)
 		after := percentile(timeLocks(t, c, others, "after", locks))
-		t.Logf("     p99 of a lock at the others, round trip %v: %.1f ms before, %.1f ms from 2 s after the cut on", roundTrip, ms(before), ms(after))
-		within(t, "p99 after the cut (bound: twice as before)", after, 2*before)
+		t.Logf("     p99 of a lock at the others, round trip %v: %.1f ms before, %.1f ms from 2 s after the partition", roundTrip, ms(before), ms(after))
+		within(t, "p99 after the partition (bound: twice as before)", after, 2*before)
 	})
 }
 
 const callers = 1000
 
-// 1,000 callers of 100 locks at one node without a quorum cost nothing more with time, return when
-// they are cancelled, and are served after healing. No other test runs beside it: it measures this
-// process.
+// A thousand callers wait for 100 locks on a node without a quorum. Their cost must not grow over
+// time, canceled calls must return, and the others must be served after the partition heals. The
+// test measures this process, so it does not run in parallel.
 func TestBlocked(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		c := startNodes(t, 3, 1)
@@ -182,7 +182,7 @@ func TestBlocked(t *testing.T) {
 	})
 }
 
-// wait has half of the callers want 100 locks at a node, and returns how each call ends.
+// wait starts half of the callers on 100 locks, and returns a channel of their results.
 func wait(ctx context.Context, n *dmutex.Node) <-chan error {
 	results := make(chan error, callers/2)
 	for i := range callers / 2 {
@@ -197,11 +197,11 @@ func wait(ctx context.Context, n *dmutex.Node) <-chan error {
 	return results
 }
 
-// flat expects memory, goroutines and messages of a node without a quorum to stay what they are.
+// flat checks that the memory, goroutines and message rate of a node without a quorum do not grow.
 func flat(t testing.TB, n *dmutex.Node) {
 	t.Helper()
 	const parts = 6
-	var heaps, goroutines, messages []int // the latter a second
+	var heaps, goroutines, messages []int // Messages are counted per second.
 	for range parts {
 		before, begin := n.Status().Counters, time.Now()
 		time.Sleep(*blockedFor / parts)

@@ -185,12 +185,12 @@ func TestLowerTTL(t *testing.T) {
 	needsHosts(t)
 	t.Parallel()
 	for name, with := range map[string]struct{ state, cut bool }{
-		"no folders": {}, "folders": {state: true}, "folders, holder cut off": {state: true, cut: true},
+		"no state": {}, "state": {state: true}, "state, holder partitioned": {state: true, cut: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			check(t, func(t testing.TB) {
 				s := startSite(t, setup{ttl: ttl, state: with.state}, hosts(3))
-				s.jobs.contend(forGood, "h1")
+				s.jobs.contend(forever, "h1")
 				s.jobs.awaitMore(3, "h1")
 				s.jobs.contend(moment, "h2", "h3")
 				if with.cut {

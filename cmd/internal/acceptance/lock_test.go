@@ -10,7 +10,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 )
 
-// Ten locks at once from seven agents never interleave.
+// Ten concurrent commands on seven agents never interleave.
 func TestExclusion(t *testing.T) {
 	check(t, func(t testing.TB) {
 		c, j := startMembers(t, 7), newJournal(t)
@@ -33,10 +33,10 @@ func TestExclusion(t *testing.T) {
 	})
 }
 
-// The exit status is that of the command, or says what is wrong.
+// The exit status is the command's own, or it identifies the failure.
 func TestStatus(t *testing.T) {
 	check(t, func(t testing.TB) {
-		c := start(t, fleet.Config{Members: fleet.Names(3), Others: []string{"nobody"}}) // who never runs
+		c := start(t, fleet.Config{Members: fleet.Names(3), Others: []string{"nobody"}}) // The agent "nobody" is never started.
 		holder := c.hold("n1", "held", newJournal(t))
 		defer func() { _ = holder.Signal(syscall.SIGTERM) }()
 		c.refusedAtOnce("n2", "held")
@@ -53,9 +53,8 @@ func TestStatus(t *testing.T) {
 	})
 }
 
-// refusedAtOnce wants 75 of a lock that does not wait. It waits for answers all the same,
-// but not for long: on a busy machine they may miss it, so it may say a few times that there
-// is no quorum.
+// refusedAtOnce expects status 75 from "dmutex lock --try". On a busy machine the members may reply
+// too late, so a few attempts may report a missing quorum instead.
 func (c *cluster) refusedAtOnce(agent, name string) {
 	c.t.Helper()
 	const tries = 10
@@ -65,7 +64,7 @@ func (c *cluster) refusedAtOnce(agent, name string) {
 			lock.want(75)
 			return
 		}
-		c.t.Logf("     %v: exit 69; %s", lock, lock.said())
+		c.t.Logf("     %v: exit 69; %s", lock, lock.output())
 	}
 	c.lock(agent, name, "--try", "--", "true").want(75)
 }

@@ -12,8 +12,9 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 )
 
-// Each of five members is killed and restarted in turn, once the one before is out of its
-// quarantine, while a client holds a lock for a minute and another one wants it.
+// A client holds a lock for a minute while another client waits for it. Meanwhile each of five
+// members is killed and restarted in turn, as soon as the previous one has finished its startup
+// wait.
 func TestRolling(t *testing.T) {
 	const holdFor = time.Minute
 	check(t, func(t testing.TB) {
@@ -36,7 +37,7 @@ func TestRolling(t *testing.T) {
 			c.kill(member)
 			c.launch(member)
 			c.awaitReady(member)
-			t.Logf("ok   restart %d: member %s ready again %.1f s after the start of the hold", i+1, member, time.Since(begin).Seconds())
+			t.Logf("ok   restart %d: member %s ready again %.1f s after the start of the lease", i+1, member, time.Since(begin).Seconds())
 		}
 		time.Sleep(max(0, holdFor-time.Since(begin)))
 		c.holder.holds(begin)
@@ -49,24 +50,24 @@ func TestRolling(t *testing.T) {
 	})
 }
 
-// Each node shows who holds a lock and who waits for it; a killed member in the tree; and what
-// is missing and enough.
-func TestSee(t *testing.T) {
+// Every node shows the holder and the waiters of a lock. A killed member is marked in the tree, and
+// a lock without a quorum lists the missing members.
+func TestCommandsShowHoldersAndFailures(t *testing.T) {
 	check(t, func(t testing.TB) {
 		c := startContest(t, 100_000)
-		see := func(agent string, want int, words []string, args ...string) (said string) {
+		see := func(agent string, want int, words []string, args ...string) (output string) {
 			waitFor(t, fmt.Sprintf("%q in %v at %s", words, args, agent), func() bool {
 				p := c.dmutex(agent, args...)
 				status := p.wait()
-				said = p.said()
+				output = p.output()
 				for _, word := range words {
-					if !strings.Contains(said, word) {
+					if !strings.Contains(output, word) {
 						return false
 					}
 				}
 				return status == want
 			})
-			return said
+			return output
 		}
 		began := time.Now()
 		for _, agent := range c.Nodes() {
@@ -78,13 +79,13 @@ func TestSee(t *testing.T) {
 		see("n1", 0, []string{"n3 [x] down"}, "tree", "job")
 		within(t, "kill -9 of a member shows in tree", time.Since(killed), 2*time.Second)
 		c.kill("n2", "n4", "n5", "n6")
-		said := see("n1", 69, []string{"cannot be locked: n2, n3, n4, n5, n6 are missing; it is enough if "}, "locks", "job")
-		t.Logf("ok   %s", said[strings.LastIndex(said, "\n")+1:])
+		output := see("n1", 69, []string{"cannot be locked: n2, n3, n4, n5, n6 are missing; it is enough if "}, "locks", "job")
+		t.Logf("ok   %s", output[strings.LastIndex(output, "\n")+1:])
 	})
 }
 
-// Agents that cannot work say why.
-func TestConfigs(t *testing.T) {
+// An agent that cannot start explains why.
+func TestBadConfigurationsAreExplained(t *testing.T) {
 	check(t, func(t testing.TB) {
 		c := startMembers(t, 3)
 		var peers []string
@@ -105,7 +106,7 @@ func TestConfigs(t *testing.T) {
 		} {
 			p := c.dmutex("", append([]string{"agent"}, try.args...)...)
 			status := p.wait()
-			expect(t, status != 0 && strings.Contains(p.said(), try.want), "%s: exit %d: %s", try.what, status, p.said())
+			expect(t, status != 0 && strings.Contains(p.output(), try.want), "%s: exit %d: %s", try.what, status, p.output())
 		}
 	})
 }

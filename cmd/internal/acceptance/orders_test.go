@@ -56,7 +56,7 @@ func (s *site) play(r *rand.Rand, steps []step, agents ...string) {
 	}
 }
 
-// Three grow to five, without state folders, and the operator stops halfway: h1 and h2 are a majority
+// Three grow to five, without state directories, and the operator stops halfway: h1 and h2 are a majority
 // of the old list, and the others one of the new list.
 func TestHalfway(t *testing.T) {
 	inOrders(t, func(t testing.TB, r *rand.Rand) {
@@ -94,7 +94,7 @@ func (s *site) drawCut(r *rand.Rand, all []string, bridges int) step {
 	}}
 }
 
-// One name more or less needs no state folders, wherever the network is cut and whoever is forgotten.
+// One name more or less needs no state directories, wherever the network is cut and whoever is forgotten.
 func TestHalfwayCutOff(t *testing.T) {
 	inOrders(t, func(t testing.TB, r *rand.Rand) {
 		all := hosts(4 + r.IntN(2))

@@ -17,8 +17,8 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
-// All links go down for a moment, as when a switch restarts, and whoever holds a lock keeps it.
-// Commands have less time than leases: docs/internals/PROTOCOL.md adds it up.
+// All links go down briefly, as when a switch restarts, and every holder keeps its lock. Commands
+// tolerate a shorter outage than plain leases; see docs/internals/PROTOCOL.md.
 func TestOutageTakesNoLock(t *testing.T) {
 	needsHosts(t)
 	t.Parallel()
@@ -34,12 +34,12 @@ func TestOutageTakesNoLock(t *testing.T) {
 	}
 }
 
-// Firewalls that restart know none of the connections, and drop what comes over them.
+// A restarted firewall has forgotten all connections and drops their packets. No lock may be lost.
 func TestOutageOfFirewalls(t *testing.T) {
 	needsHosts(t)
 	t.Parallel()
 	countLosses(t, "connections forgotten", func(t testing.TB) losses {
-		c := startHosts(t) // new ones, whose kernel has not tracked any connection yet
+		c := startHosts(t) // The kernel has tracked no connection of these new hosts yet.
 		return c.lostBy(func() {
 			for _, name := range c.Nodes() {
 				c.forgetConnections(name)
@@ -48,7 +48,7 @@ func TestOutageOfFirewalls(t *testing.T) {
 	})
 }
 
-// However long all links were down, the first lock comes at once.
+// The first lock after an outage is acquired at once, however long the outage lasted.
 func TestOutageEndsAtOnce(t *testing.T) {
 	needsHosts(t)
 	t.Parallel()
@@ -66,7 +66,7 @@ func TestOutageEndsAtOnce(t *testing.T) {
 					}
 				})
 			}
-			t.Logf("     %v without links, %d times: first lease after %s, first command after %s (least, median, most)",
+			t.Logf("     %v without links, %d times: first lease after %s, first command after %s (min / median / max)",
 				down, len(leases), span(leases), span(commands))
 		})
 	}
@@ -77,18 +77,18 @@ func (c *cluster) firstLocks(down time.Duration) (lease, command time.Duration) 
 	c.t.Helper()
 	j := newJournal(c.t)
 	settle()
-	c.outage(down + rand.N(ttl/2)) // attempts to dial have a rhythm, which begins with the cut
+	c.outage(down + rand.N(ttl/2)) // Avoid ending in phase with the periodic dial attempts.
 	healed := time.Now()
 	p := c.lock("n2", "command", j.worker("first", 0)...)
 	defer c.acquire("n1", "lease").Release()
 	lease = time.Since(healed)
 	if p.wait() != 0 {
-		c.t.Fatalf("%v: %s", p, p.said())
+		c.t.Fatalf("%v: %s", p, p.output())
 	}
 	return lease, j.entries(c.t)[0].at.Sub(healed)
 }
 
-// span prints least, median and most.
+// span formats the minimum, median and maximum.
 func span(all []time.Duration) string {
 	slices.Sort(all)
 	return fmt.Sprintf("%.3f / %.3f / %.3f s", all[0].Seconds(), all[len(all)/2].Seconds(), all[len(all)-1].Seconds())
@@ -97,8 +97,8 @@ func span(all []time.Duration) string {
 // losses counts lost locks: those held over the API, and those of commands under dmutex lock.
 type losses struct{ leases, commands int }
 
-// countLosses repeats a fault of three hosts, which must take no lock. Runs that a busy machine
-// excuses are counted too, so that the figures hide nothing.
+// countLosses repeats a fault that must cost no lock. The totals include the attempts that a stall
+// excuses, so that they hide nothing.
 func countLosses(t *testing.T, what string, run func(t testing.TB) losses) {
 	t.Helper()
 	var runs, leases, commands int
@@ -114,7 +114,7 @@ func countLosses(t *testing.T, what string, run func(t testing.TB) losses) {
 	t.Logf("     %s, %d times: %d of %d leases lost, %d of %d commands", what, runs, leases, 3*runs, commands, 3*runs)
 }
 
-// lostBy has each member hold a lease and run a command, and counts those lost by what happens.
+// lostBy makes each member hold a lease and run a command, calls happens, and counts the losses.
 func (c *cluster) lostBy(happens func()) (lost losses) {
 	c.t.Helper()
 	j := newJournal(c.t)
@@ -124,38 +124,39 @@ func (c *cluster) lostBy(happens func()) (lost losses) {
 		lease := c.acquire(name, "lease of "+name)
 		c.t.Cleanup(lease.Release)
 		leases = append(leases, lease)
-		commands = append(commands, c.lock(name, "command of "+name, "--", "sh", "-c", j.say(name)+"; say in; exec sleep 60"))
+		commands = append(commands, c.lock(name, "command of "+name, "--", "sh", "-c", j.writerFunc(name)+"; say in; exec sleep 60"))
 		waitFor(c.t, "the command of "+name, func() bool { return j.has(name, 0) })
 	}
 	settle()
 	happens()
-	time.Sleep(ttl) // what was not renewed since has run out by then
+	time.Sleep(ttl) // By then, any lease that was not renewed has expired.
 	for _, lease := range leases {
 		if lease.Deadline() <= c.Now() {
 			lost.leases++
 		}
 	}
 	for _, p := range commands {
-		_ = p.Signal(syscall.SIGTERM) // fails when it has ended
+		_ = p.Signal(syscall.SIGTERM) // This fails if the program has already exited.
 		if p.wait() == 70 {
 			lost.commands++
-			c.t.Log(p.said())
+			c.t.Log(p.output())
 		}
 	}
 	return lost
 }
 
-// settle waits until new holds are ordinary, and then for a random moment between two KeepAlives.
+// settle waits until new leases are in their steady state, and then for a random part of the
+// KeepAlive interval.
 func settle() { time.Sleep(ttl/3 + rand.N(ttl/4)) }
 
-// outage cuts all links for a while.
+// outage blocks all links for the given time.
 func (c *cluster) outage(down time.Duration) {
 	c.Faults().SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Cut: true} })
 	time.Sleep(down)
 	c.Faults().Heal()
 }
 
-// forgetConnections has a host drop all packets of connections that were there before.
+// forgetConnections makes a host drop all packets of its existing connections.
 func (c *cluster) forgetConnections(name string) {
 	c.t.Helper()
 	a, err := c.Agent(name)

@@ -17,11 +17,12 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// queue is a job under "dmutex lock" that runs until it is told to end, and those that wait for its lock.
+// queue is a job under "dmutex lock" that runs until end is called, and the jobs that wait for its
+// lock.
 type queue struct {
 	lock     string
 	journal  journal
-	programs []*program // in the order in which they asked
+	programs []*program // In the order of their requests.
 }
 
 // lineUp starts the job at the first agent, and a waiter at each of the others, in this order.
@@ -29,9 +30,9 @@ func (c *cluster) lineUp(lock string, agents ...string) *queue {
 	c.t.Helper()
 	q := &queue{lock: lock, journal: newJournal(c.t)}
 	for i, agent := range agents {
-		// It ignores SIGTERM, so that it writes for as long as anybody lets it.
+		// The script ignores SIGTERM, so that it keeps writing until it is killed.
 		script := fmt.Sprintf(`%s; trap '' TERM; say in; while sleep 0.1; [ ! -e %s.end ]; do say tick; done; say out`,
-			q.journal.say(fmt.Sprint(i)), q.journal)
+			q.journal.writerFunc(fmt.Sprint(i)), q.journal)
 		q.programs = append(q.programs, c.lock(agent, lock, "--wait", "10m", "--", "sh", "-c", script))
 		waitFor(c.t, fmt.Sprint("place ", i, " in the queue of ", lock), func() bool {
 			answer, err := c.Client(agents[0]).InspectLock(c.t.Context(), lock)
@@ -53,7 +54,8 @@ func (q *queue) end(t testing.TB) (statuses []int, entries []entry) {
 	return statuses, q.journal.entries(t)
 }
 
-// expectServed expects that the jobs outlive any deadline that they have now, and that all come in their turn.
+// expectServed checks that the running jobs outlive their current deadlines, and that the waiters
+// are then served in order.
 func (s *site) expectServed(queues ...*queue) {
 	s.t.Helper()
 	time.Sleep(s.ttl)
@@ -65,20 +67,20 @@ func (s *site) expectServed(queues ...*queue) {
 				turns = append(turns, e.who)
 			}
 		}
-		var said string
+		var output string
 		for _, p := range q.programs {
 			if p.Status() != 0 {
-				said += "\n" + p.said()
+				output += "\n" + p.output()
 			}
 		}
 		job := by(entries, "0")
 		always(s.t, overlaps(entries) == 0, "%s: %d overlaps", q.lock, overlaps(entries))
-		expect(s.t, said == "" && len(turns) == len(statuses) && slices.IsSorted(turns), "%s: the job ran for %.1f s; turns %v, exit statuses %v%s",
-			q.lock, job[len(job)-1].at.Sub(job[0].at).Seconds(), turns, statuses, said)
+		expect(s.t, output == "" && len(turns) == len(statuses) && slices.IsSorted(turns), "%s: the job ran for %.1f s; turns %v, exit statuses %v%s",
+			q.lock, job[len(job)-1].at.Sub(job[0].at).Seconds(), turns, statuses, output)
 	}
 }
 
-// self is what a member says of itself.
+// self returns a member's status as reported by that member.
 func (s *site) self(host string) status.Member {
 	s.t.Helper()
 	answer, err := s.Client(host).Inspect(s.t.Context(), client.Query{})
@@ -103,7 +105,7 @@ func (s *site) roll(names ...string) {
 		delete(s.programs, name)
 		began := time.Now()
 		s.launch(name)
-		s.jobs.running.Go(func() { // beside the next restart, which must not wait for it
+		s.jobs.running.Go(func() { // The next restart must not wait for this lock.
 			if lease, err := s.Acquire(s.jobs.over, name, "first of "+name); err != nil {
 				s.t.Errorf("FAIL first lock of %s: %v", name, err)
 			} else {
@@ -116,7 +118,7 @@ func (s *site) roll(names ...string) {
 	}
 }
 
-// A restart ends no job and no wait, and a job that was done stays done.
+// A clean restart interrupts no job and no waiter, and a finished --once job is not repeated.
 func TestRestart(t *testing.T) {
 	needsHosts(t)
 	check(t, func(t testing.TB) {
@@ -135,14 +137,14 @@ func TestRestart(t *testing.T) {
 	})
 }
 
-// Jobs live through two restarts in a row, and through one that takes most of T.
+// Jobs survive two consecutive restarts, and a restart that takes most of the lease TTL.
 func TestRestartSlowly(t *testing.T) {
 	alone(t, func(t testing.TB) {
 		s := startSite(t, setup{ttl: ttl, state: true}, hosts(3))
 		here, there := s.lineUp("here", "h1", "h2"), s.lineUp("there", "h2", "h1", "h3")
 		s.restart(hosts(3), "h1")
 		s.restart(hosts(3), "h1")
-		time.Sleep(ttl/3 + rand.N(ttl/4)) // how long ago the hold was renewed counts, too
+		time.Sleep(ttl/3 + rand.N(ttl/4)) // The time since the last renewal matters too.
 		began := time.Now()
 		s.stop("h1")
 		expect(t, time.Since(began) < ttl/16, "stopped in %.3f s", time.Since(began).Seconds())
@@ -236,8 +238,8 @@ func TestRestartWithNewPeers(t *testing.T) {
 	})
 }
 
-// h3 runs a build without clean restarts all the while. h1 goes back to it, and forward again: it
-// must not go on from the file that the older build has left lying.
+// h3 runs a build without clean restarts throughout. h1 is rolled back to that build and upgraded
+// again. It must not resume from the checkpoint that the older build has left in place.
 func TestRollback(t *testing.T) {
 	if *forgetful == "" {
 		t.Skip("needs -forgetful")
@@ -257,14 +259,15 @@ func TestRollback(t *testing.T) {
 		always(t, overlaps(entries) == 0, "%s: %d overlaps, exit statuses %v", ended.lock, overlaps(entries), statuses)
 		delete(s.programs, "h1")
 		s.restart(list, "h1")
-		s.expectQuarantine("h1", "too long")
+		s.expectStartupWait("h1", "too long")
 		s.serve("h1")
 		s.expectServed(q)
 		s.jobs.expectSafe()
 	})
 }
 
-// An agent with --dev grants at once, but not after a crash: the job of the last one may still run.
+// An agent with --dev normally grants at once. After a crash it waits, because a job of its
+// previous process may still be running.
 func TestDevAfterCrash(t *testing.T) {
 	check(t, func(t testing.TB) {
 		c := newCluster(t, fleet.Config{Members: []string{"dev"}, Env: []string{"TMPDIR=" + t.TempDir()}})

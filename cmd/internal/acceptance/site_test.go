@@ -21,19 +21,19 @@ import (
 )
 
 const (
-	clientHost = "app"   // the host whose agent is never a member
-	spare      = "spare" // the host that can take the name of h3
+	clientHost = "app"   // This host's agent is always a client.
+	spare      = "spare" // This host can replace h3.
 )
 
-// setup is what the agents of a site are started with.
+// setup describes how the agents of a site are started.
 type setup struct {
 	ttl       time.Duration
-	state     bool // they have state folders
+	state     bool // Whether the agents have state directories.
 	roundTrip time.Duration
-	programs  map[string][]string // of the hosts that do not run this build as it is
+	programs  map[string][]string // The hosts that run another program than this build.
 }
 
-// site is hosts as operators have them: each with a host name, keys and a configuration file.
+// site is a realistic deployment. Each host has a host name, credentials and a configuration file.
 type site struct {
 	*cluster
 	setup
@@ -75,7 +75,7 @@ func newSite(t testing.TB, with setup) *site {
 	s.jobs = newJobs(s.cluster)
 	s.publish(hosts(8))
 	if p := s.dmutex("", "keygen", "--ca", s.path("keys"), "--member", strings.Join(hosts(8), ","), "--client", clientHost); p.wait() != 0 {
-		t.Fatalf("%v: %s", p, p.said())
+		t.Fatalf("%v: %s", p, p.output())
 	}
 	return s
 }
@@ -97,7 +97,7 @@ func (s *site) flags(host string) []string {
 	return flags
 }
 
-// publish has the host names h1, h2 and so on stand for these hosts.
+// publish makes the names h1, h2 and so on resolve to the given hosts.
 func (s *site) publish(at []string) {
 	var text []byte
 	for i, name := range hosts(len(at)) {
@@ -119,7 +119,7 @@ func (s *site) start(list []string, names ...string) {
 	}
 }
 
-// stop asks agents to end, which may cost their own jobs.
+// stop shuts down agents gracefully. Their own jobs are allowed to fail.
 func (s *site) stop(names ...string) {
 	for _, name := range names {
 		s.jobs.excuse(name)
@@ -140,31 +140,31 @@ func (s *site) reload(list []string, name string) {
 	s.must(agent.Signal(syscall.SIGHUP))
 }
 
-// die ends a host so that not even its kernel answers. Its short jobs end first: the lock of a
-// dead holder comes free after T, whatever the lists.
+// die powers off a host, so that not even its kernel replies. Its short jobs end first, because the
+// lock of a dead holder would stay blocked for a lease TTL.
 func (s *site) die(name string) {
 	s.jobs.excuse(name)
 	time.Sleep(longestWait)
 	s.Faults().Isolate(name)
-	time.Sleep(s.ttl / 10) // until the cut keeps back the ends of its connections
+	time.Sleep(s.ttl / 10) // Wait until the partition hides the closing of its connections.
 	s.kill(name)
 }
 
-// await waits until an agent says what is wanted, and prints its last words if it never does.
-func (s *site) await(what string, ask func() (said string, ok bool)) string {
+// await polls ask until it succeeds, and returns its output. On a timeout it logs the last output.
+func (s *site) await(what string, ask func() (output string, ok bool)) string {
 	s.t.Helper()
 	for began := time.Now(); ; time.Sleep(50 * time.Millisecond) {
-		said, ok := ask()
+		output, ok := ask()
 		if ok {
-			return said
+			return output
 		}
 		if time.Since(began) > patience/4 {
-			s.t.Fatalf("FAIL waited %v for %s: %s", patience/4, what, said)
+			s.t.Fatalf("FAIL waited %v for %s: %s", patience/4, what, output)
 		}
 	}
 }
 
-func (s *site) readyz(name string) (said string, ok bool) {
+func (s *site) readyz(name string) (output string, ok bool) {
 	resp, err := s.HTTP(name).Get("http://" + s.API(name) + "/readyz")
 	if err != nil {
 		return err.Error(), false
@@ -201,13 +201,13 @@ func (s *site) awaitAllUp(name string) {
 	})
 }
 
-// awaitMembers waits until "dmutex members" has these words, and prints all of it.
+// awaitMembers waits until the output of "dmutex members" contains the words, and logs it.
 func (s *site) awaitMembers(name, words string) {
 	s.t.Helper()
 	s.t.Logf("ok   dmutex members at %s:\n%s", name, s.await(words, func() (string, bool) {
 		p := s.dmutex(name, "members")
 		p.wait()
-		return p.said(), strings.Contains(strings.Join(strings.Fields(p.said()), " "), words)
+		return p.output(), strings.Contains(strings.Join(strings.Fields(p.output()), " "), words)
 	}))
 }
 

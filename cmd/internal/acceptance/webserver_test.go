@@ -9,7 +9,8 @@ import (
 	"time"
 )
 
-// webserver fails for some sites, and remembers what it has told each. Sites go by their IP addresses.
+// webserver fails for selected sites, and records its responses to each. Sites are identified by IP
+// address.
 type webserver struct {
 	mu      sync.Mutex
 	phases  []phase
@@ -62,8 +63,8 @@ func (w *webserver) checkedSince(since time.Time) int {
 	return len(w.answers) - before
 }
 
-// toldUp counts the sites whose latest answer was "up" for all of a stretch of time.
-func (w *webserver) toldUp(from, to time.Time) int {
+// reportedUp counts the sites whose latest answer was "up" for all of a stretch of time.
+func (w *webserver) reportedUp(from, to time.Time) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	sites := map[string]bool{}

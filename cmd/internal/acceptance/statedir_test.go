@@ -21,14 +21,14 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// What a state folder has of a process's memory.
+// The states of the checkpoint file.
 const (
 	noFile    = "no file"
 	halfFile  = "an unfinished file"
 	wholeFile = "a whole file"
 )
 
-func (s *site) memory(host string) string {
+func (s *site) checkpointState(host string) string {
 	switch text, err := os.ReadFile(s.path(host, "checkpoint.json")); {
 	case err != nil:
 		return noFile
@@ -38,8 +38,8 @@ func (s *site) memory(host string) string {
 	return halfFile
 }
 
-// editMemory writes in place: another file would be refused as a copy, whatever it says.
-func (s *site) editMemory(host string, edit func([]byte) []byte) {
+// editCheckpoint modifies the file in place, because the agent would reject a new file as a copy.
+func (s *site) editCheckpoint(host string, edit func([]byte) []byte) {
 	s.t.Helper()
 	path := s.path(host, "checkpoint.json")
 	text, err := os.ReadFile(path)
@@ -47,27 +47,28 @@ func (s *site) editMemory(host string, edit func([]byte) []byte) {
 	s.must(os.WriteFile(path, edit(text), 0o600))
 }
 
-// expectQuarantine expects that an agent has just started from scratch, and says why in these words.
-func (s *site) expectQuarantine(host, words string) {
+// expectStartupWait checks that an agent has just started without a checkpoint, and that its
+// explanation contains the words.
+func (s *site) expectStartupWait(host, words string) {
 	s.t.Helper()
 	m := s.self(host)
 	always(s.t, m.Start != status.CleanStart, "start of %s: %q", host, m.Start)
 	agent, err := s.Agent(host)
 	s.must(err)
-	expect(s.t, m.StartupWait > 0 && strings.Contains(m.Start, words), "it grants in %v, and is to say %q; its log:\n%s",
+	expect(s.t, m.StartupWait > 0 && strings.Contains(m.Start, words), "it grants in %v, and should report %q; its log:\n%s",
 		m.StartupWait, words, agent.Stderr())
 }
 
-// killer cuts restarts short. The file is written and read within a millisecond, which chance alone
-// would hardly ever hit, so some kills wait for it.
+// killer interrupts restarts. The checkpoint is written or read within a millisecond. A random kill
+// would rarely hit that window, so some kills wait for it.
 type killer struct {
 	*site
 
 	random            *rand.Rand
-	stopFor, startFor time.Duration // how long they take when left alone
+	stopFor, startFor time.Duration // The durations of an undisturbed stop and start.
 }
 
-// spin is for moments that a sleep would miss.
+// spin polls without sleeping, to catch states that last less than a timer tick.
 func spin(atMost time.Duration, until func() bool) {
 	for began := time.Now(); time.Since(began) < atMost && !until(); {
 	}
@@ -75,12 +76,13 @@ func spin(atMost time.Duration, until func() bool) {
 
 func (k *killer) upTo(d time.Duration) time.Duration { return time.Duration(k.random.Int64N(int64(d))) }
 
-// inStop kills an agent some time after SIGTERM, at the latest when its folder has what is aimed at.
+// inStop kills an agent after SIGTERM, when the delay has passed or the checkpoint has reached one
+// of the given states.
 func (k *killer) inStop(host string, after time.Duration, aim ...string) string {
 	agent, err := k.Agent(host)
 	k.must(err)
 	k.must(agent.Signal(syscall.SIGTERM))
-	spin(after, func() bool { return slices.Contains(aim, k.memory(host)) })
+	spin(after, func() bool { return slices.Contains(aim, k.checkpointState(host)) })
 	k.must(agent.Kill())
 	if agent.Status() == 0 {
 		return ""
@@ -88,22 +90,24 @@ func (k *killer) inStop(host string, after time.Duration, aim ...string) string 
 	return "in the stop"
 }
 
-// inStart stops an agent, and kills the next one some time after its folder has what is aimed at.
+// inStart restarts an agent, and kills the new process a delay after the checkpoint has reached the
+// given state.
 func (k *killer) inStart(host, aim string, after time.Duration) string {
 	k.stop(host)
 	agent, err := k.Run(k.AgentCommand(host))
 	k.must(err)
-	spin(k.ttl, func() bool { return k.memory(host) == aim })
+	spin(k.ttl, func() bool { return k.checkpointState(host) == aim })
 	time.Sleep(after)
 	k.must(agent.Kill())
 	return "in the start"
 }
 
-// strike ends an agent in one of several ways, and returns where that fell; nothing if it came too late.
+// strike kills an agent in one of several ways. It returns the phase that it hit, or an empty
+// string if the agent had already exited.
 func (k *killer) strike(host string, way int) string {
 	switch way % 6 {
 	case 0:
-		return k.inStop(host, k.upTo(k.stopFor>>k.random.IntN(10))) // most of a stop comes after the file
+		return k.inStop(host, k.upTo(k.stopFor>>k.random.IntN(10))) // The checkpoint is written early in a stop.
 	case 1:
 		return k.inStop(host, k.ttl, halfFile, wholeFile)
 	case 2:
@@ -114,23 +118,23 @@ func (k *killer) strike(host string, way int) string {
 		return k.inStart(host, noFile, k.upTo(k.startFor/4))
 	default:
 		k.stop(host)
-		k.editMemory(host, func(text []byte) []byte { return text[:k.random.IntN(len(text)-1)] })
-		return "by a cut of the file"
+		k.editCheckpoint(host, func(text []byte) []byte { return text[:k.random.IntN(len(text)-1)] })
+		return "by truncating the file"
 	}
 }
 
-// try cuts one restart short, under a job and three waiters, and returns what came of it.
+// try interrupts one restart while a job runs and three others wait, and returns the outcome.
 func (k *killer) try(way int) (outcome string) {
 	list := hosts(5)
 	k.random.Shuffle(len(list), func(i, j int) { list[i], list[j] = list[j], list[i] })
 	host, q := list[0], k.lineUp(fmt.Sprint("job ", way), list[:4]...)
 	where := k.strike(host, way)
-	left := k.memory(host)
+	left := k.checkpointState(host)
 	k.launch(host)
 	start := k.self(host).Start
-	always(k.t, k.memory(host) != wholeFile && (left == wholeFile || start != status.CleanStart),
-		"%s, ended %s, left %s; the next start: %q, which leaves %s", host, cmp.Or(where, "by itself"), left, start, k.memory(host))
-	time.Sleep(k.ttl * 3 / 2) // until the first waiter runs, if the job has lost its lock
+	always(k.t, k.checkpointState(host) != wholeFile && (left == wholeFile || start != status.CleanStart),
+		"%s, ended %s, left %s; the next start: %q, which leaves %s", host, cmp.Or(where, "by itself"), left, start, k.checkpointState(host))
+	time.Sleep(k.ttl * 3 / 2) // If the job has lost its lock, the first waiter starts by then.
 	statuses, entries := q.end(k.t)
 	expect(k.t, overlaps(entries) == 0 && slices.Equal(statuses[1:], []int{0, 0, 0}), "%d overlaps, exit statuses %v", overlaps(entries), statuses)
 	k.awaitReadyz(host)
@@ -140,7 +144,8 @@ func (k *killer) try(way int) (outcome string) {
 	return fmt.Sprintf("%s, leaving %s: %q, the job exits with %d", where, left, start, statuses[0])
 }
 
-// kill -9 at any moment of a restart makes no two holders, and no agent answers while its file could be used again.
+// kill -9 at any moment of a restart never causes two holders. An agent never responds while its
+// checkpoint could still be used again.
 func TestCrashInRestart(t *testing.T) {
 	alone(t, func(t testing.TB) {
 		seed := cmp.Or(*firstSeed, uint64(rand.Uint32()))
@@ -168,23 +173,24 @@ func TestCrashInRestart(t *testing.T) {
 	})
 }
 
-// sh runs a script in the folder that has all state folders.
+// sh runs a script in the parent of all state directories.
 func (s *site) sh(script string) {
 	s.t.Helper()
 	cmd := exec.CommandContext(s.t.Context(), "sh", "-ec", script)
 	cmd.Dir = s.dir
-	if said, err := cmd.CombinedOutput(); err != nil {
-		s.t.Fatalf("%s: %v: %s", script, err, said)
+	if output, err := cmd.CombinedOutput(); err != nil {
+		s.t.Fatalf("%s: %v: %s", script, err, output)
 	}
 }
 
-// mishap is what happens to the state folder of h3. It stops that agent, and returns the host that starts next.
-type mishap struct {
+// stateFault damages the state directory of h3. Its function stops that agent, and returns the host
+// to start next.
+type stateFault struct {
 	name, words string
-	happen      func(s *site) string
+	apply       func(s *site) string
 }
 
-func mishaps() []mishap {
+func stateFaults() []stateFault {
 	between := func(before, after, next string) func(*site) string {
 		return func(s *site) string {
 			s.sh(before)
@@ -193,7 +199,7 @@ func mishaps() []mishap {
 			return next
 		}
 	}
-	return []mishap{
+	return []stateFault{
 		{"full", "cannot write", between("! cat /dev/zero >h3/ballast", "", "h3")},
 		{"read-only at the stop", "cannot write", between("mount -o remount,ro h3", "", "h3")},
 		{"read-only at the start", "cannot write", between("", "mount -o remount,ro h3", "h3")},
@@ -217,7 +223,7 @@ func mishaps() []mishap {
 		}},
 		{"from before the last boot", "last boot", func(s *site) string {
 			s.stop("h3")
-			s.editMemory("h3", func(text []byte) []byte {
+			s.editCheckpoint("h3", func(text []byte) []byte {
 				return bytes.ReplaceAll(text, []byte(runner.BootID()), []byte("00000000-0000-0000-0000-000000000000"))
 			})
 			return "h3"
@@ -225,23 +231,23 @@ func mishaps() []mishap {
 	}
 }
 
-// An agent whose state folder cannot be trusted says so, and starts with a quarantine.
-func TestBadStateFolder(t *testing.T) {
+// An agent that cannot trust its state directory reports that, and performs the startup wait.
+func TestBadStateDirectory(t *testing.T) {
 	needsHosts(t)
 	t.Parallel()
-	for _, m := range mishaps() {
+	for _, m := range stateFaults() {
 		t.Run(m.name, func(t *testing.T) {
 			check(t, func(t testing.TB) {
 				s := newSite(t, setup{ttl: ttl, state: true})
-				s.programs = map[string][]string{"h3": {"setpriv", "--bounding-set=-all", s.Command().Path}} // or root could read anything
+				s.programs = map[string][]string{"h3": {"setpriv", "--bounding-set=-all", s.Command().Path}} // Root would otherwise ignore permissions.
 				s.sh("mkdir h3; mount -t tmpfs -o size=64k,mode=700 tmpfs h3")
 				t.Cleanup(func() { s.must(syscall.Unmount(s.path("h3"), syscall.MNT_DETACH)) })
 				s.start(hosts(3), hosts(3)...)
 				s.awaitReadyz(hosts(3)...)
 				q := s.lineUp("job", "h3", "h1")
-				next := m.happen(s)
+				next := m.apply(s)
 				s.start(hosts(3), next)
-				s.expectQuarantine(next, m.words)
+				s.expectStartupWait(next, m.words)
 				s.lock(next, "next", "--wait", "30s", "--", "true").want(0)
 				waitFor(t, "the waiter's turn", func() bool { return q.journal.has("1", 0) })
 				q.programs[0].want(70)

@@ -18,9 +18,9 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 )
 
-// Strangers send one member what no member would send, many times and at the same time: they are
-// cut off, cost little memory, and locks go on through all.
-func TestStrangers(t *testing.T) {
+// Many unauthenticated peers send invalid data to one member at once. The member disconnects them,
+// uses little memory, and keeps serving locks.
+func TestUnauthenticatedPeersAreDisconnected(t *testing.T) {
 	const memoryBound = 16 << 20
 	check(t, func(t testing.TB) {
 		c := startMembers(t, 3)
@@ -33,23 +33,23 @@ func TestStrangers(t *testing.T) {
 		}
 		c.lockAll("busy", "before")
 		before := memory()
-		conns := knock(t, c.address("n1"))
-		c.lockAll("busy", "with strangers at the door")
+		conns := openHostileConnections(t, c.address("n1"))
+		c.lockAll("busy", "during the attack")
 		grown := memory() - before
 		expect(t, grown < memoryBound, "memory grew by %d KiB, bound %d KiB", grown>>10, memoryBound>>10)
-		open, knocked := 0, time.Now()
+		open, opened := 0, time.Now()
 		for _, conn := range conns {
-			if stillOpen(conn, knocked.Add(patience)) {
+			if stillOpen(conn, opened.Add(patience)) {
 				open++
 			}
 		}
 		expect(t, open == 0, "%d connections, %d still open at the end", len(conns), open)
-		within(t, "all closed after the last knock", time.Since(knocked), 8*time.Second)
+		within(t, "all closed after the last was opened", time.Since(opened), 8*time.Second)
 		c.lockAll("busy", "after")
 	})
 }
 
-// lockAll takes a lock through each member.
+// lockAll acquires a lock through each member.
 func (c *cluster) lockAll(name, when string) {
 	c.t.Helper()
 	for _, member := range c.Nodes() {
@@ -59,28 +59,29 @@ func (c *cluster) lockAll(name, when string) {
 	}
 }
 
-// knock opens connections of each hostile kind, which stay open until the test ends.
-func knock(t testing.TB, addr string) []net.Conn {
+// openHostileConnections opens connections of each hostile kind, and closes them when the test
+// ends.
+func openHostileConnections(t testing.TB, addr string) []net.Conn {
 	t.Helper()
 	var conns []net.Conn
 	for _, first := range hostile() {
 		for range 20 {
 			conn, err := net.Dial("tcp", addr)
 			if err != nil {
-				t.Fatalf("a stranger cannot connect any more: %v", err)
+				t.Fatalf("the member no longer accepts connections: %v", err)
 			}
 			t.Cleanup(func() { _ = conn.Close() })
 			conns = append(conns, conn)
 			if err := conn.SetWriteDeadline(time.Now().Add(2 * time.Second)); err != nil {
 				t.Fatal(err)
 			}
-			_, _ = conn.Write(first) // refused is as good
+			_, _ = conn.Write(first) // The member may already have closed the connection.
 		}
 	}
 	return conns
 }
 
-// hostile returns what strangers send first.
+// hostile returns the first bytes of each kind of hostile connection.
 func hostile() [][]byte {
 	frame := func(payload []byte) []byte {
 		out := binary.BigEndian.AppendUint16([]byte("DMX\x01"), uint16(len(payload)))
@@ -90,9 +91,9 @@ func hostile() [][]byte {
 	}
 	huge := append([]byte("DMX\x01"), binary.BigEndian.AppendUint32(nil, 100<<20)...)
 	return [][]byte{
-		{},                                       // half open: says nothing
+		{},                                       // silence
 		[]byte("DMX"),                            // half a preamble
-		append(huge, make([]byte, 1<<20)...),     // a length of 100 MB that is none
+		append(huge, make([]byte, 1<<20)...),     // an invalid length of 100 MB
 		frame([]byte("\xdd\xff\xff\xff\xff")),    // an array of 2^32 items
 		frame([]byte("\xdf\xff\xff\xff\xff")),    // a map of 2^32 items
 		frame([]byte("\xc6\xff\xff\xff\xff")),    // 4 GiB of bytes
@@ -104,7 +105,7 @@ func hostile() [][]byte {
 	}
 }
 
-// stillOpen reports whether the other side does not close the connection until then.
+// stillOpen reports whether the peer keeps the connection open until the given time.
 func stillOpen(conn net.Conn, until time.Time) bool {
 	_ = conn.SetReadDeadline(until)
 	buf := make([]byte, 4096)
@@ -115,8 +116,8 @@ func stillOpen(conn net.Conn, until time.Time) bool {
 	}
 }
 
-// With keys, strangers without a certificate get nothing; certificates are renewed, and locks
-// keep working.
+// With TLS, a peer without a valid certificate acquires nothing. Locks keep working while the
+// certificates are renewed.
 func TestTLS(t *testing.T) {
 	check(t, func(t testing.TB) {
 		dir, foreign := filepath.Join(t.TempDir(), "keys"), filepath.Join(t.TempDir(), "keys")
@@ -132,7 +133,7 @@ func TestTLS(t *testing.T) {
 		keygen := func(dir string, more ...string) {
 			p := c.dmutex("", append([]string{"keygen", "--ca", dir, "--member", "n1,n2,n3", "--client", "x"}, more...)...)
 			if p.wait() != 0 {
-				t.Fatalf("%v: %s", p, p.said())
+				t.Fatalf("%v: %s", p, p.output())
 			}
 		}
 		keygen(dir)
@@ -140,14 +141,14 @@ func TestTLS(t *testing.T) {
 		c.startAll()
 		begin := time.Now()
 		holder := c.hold("n1", "held", newJournal(t))
-		for _, stranger := range []string{"x", "bare"} { // another authority's certificate, and none
-			c.launch(stranger)
-			c.lock(stranger, "other", "--wait", "2s", "--", "true").want(69)
-			c.kill(stranger)
+		for _, outsider := range []string{"x", "bare"} { // x uses another CA, and bare has no certificate.
+			c.launch(outsider)
+			c.lock(outsider, "other", "--wait", "2s", "--", "true").want(69)
+			c.kill(outsider)
 		}
 		open := c.dmutex("", "agent", "--name", "n1", "--peers", "n1="+c.address("n1"), "--listen", "0.0.0.0:0", "--api", "127.0.0.1:0")
 		open.want(64)
-		expect(t, strings.Contains(open.said(), "--insecure"), "an agent without keys on all addresses says what it lacks")
+		expect(t, strings.Contains(open.output(), "--insecure"), "an agent without keys on all addresses explains what is missing")
 		keygen(dir, "--renew")
 		for _, member := range c.Nodes() {
 			agent, err := c.Agent(member)
@@ -158,8 +159,8 @@ func TestTLS(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		knock(t, c.address("n1"))
-		c.lockAll("other", "with strangers at the door")
+		openHostileConnections(t, c.address("n1"))
+		c.lockAll("other", "during the attack")
 		holder.holds(begin)
 		if err := holder.Signal(syscall.SIGTERM); err != nil {
 			t.Fatal(err)
