@@ -1,4 +1,4 @@
-# Targets for people who work on dmutex. CI runs .ci/run, which uses the same.
+# Targets for contributors. CI runs .ci/run, which performs the same checks.
 
 GOLANGCI_VERSION := v2.15.0
 GOLANGCI := bin/golangci-lint
@@ -12,10 +12,10 @@ all: vet test build
 build: ## the programs, in bin/
 	go build -o bin/ ./cmd/dmutex ./cmd/dmutex-failover
 
-test: ## all tests
+test: ## the fast tests; .ci/run adds those with the build tag slow
 	go test ./...
 
-race: ## all tests with the race detector
+race: ## the fast tests with the race detector
 	go test -race ./...
 
 vet:
@@ -44,7 +44,7 @@ fuzz: ## each fuzz target for a minute, and 5000 seeds of the simulator
 	go test ./dmutex/internal/ident -run '^$$' -fuzz . -fuzztime 60s
 	go test -tags slow ./node/internal/sim -run TestFresh -fresh 5000
 
-demo: ## seven processes hand a lock to each other
+demo: ## seven agents share a lock while two of them are killed
 	go run ./cmd/dmutexlab demo
 
 $(NFPM): Makefile

@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// A lab owns the servers of a run, with their folders and ports.
+// A lab owns the servers of a run, with their directories and ports.
 type lab struct {
 	dir     string
 	port    int
@@ -86,7 +86,7 @@ func (c *cluster) connect(ctx context.Context) error {
 	return err
 }
 
-// serve runs a server in a new folder, and returns why it ended.
+// serve runs a server in a new directory, and returns why it ended.
 func (l *lab) serve(ctx context.Context, program string, args []string) (err error) {
 	cmd := command(ctx, program, args...)
 	if cmd.Dir, err = os.MkdirTemp(l.dir, ""); err != nil {

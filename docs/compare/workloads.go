@@ -72,7 +72,7 @@ func fight(ctx context.Context, clients []client, d time.Duration) ([]figure, er
 	}
 	n := len(r.changes) - 1
 	rate := float64(n) / r.changes[n].Sub(r.changes[0]).Seconds()
-	return []figure{{fmt.Sprintf("%d clients, one lock: hand-overs", len(clients)), rate, showRate}}, nil
+	return []figure{{fmt.Sprintf("%d clients, one lock: handoffs", len(clients)), rate, showRate}}, nil
 }
 
 // A referee sees each turn of a fight.
