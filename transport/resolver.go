@@ -59,8 +59,8 @@ type host struct {
 	running      chan struct{}    // closed when the running lookup ends; nil if none is running
 }
 
-// NewResolver returns a Resolver that uses lookup, which is usually [SystemLookup]. The caller must
-// close it.
+// NewResolver returns a Resolver that uses lookup, which is usually [addrcache.SystemLookup]. The
+// caller must close it.
 func NewResolver(lookup Lookup) *Resolver {
 	r := &Resolver{lookup: lookup, hosts: make(map[string]*host)}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
@@ -290,30 +290,4 @@ func (r *Resolver) prefer(addr string, to netip.AddrPort) {
 	if i := slices.Index(h.known, to); i > 0 {
 		h.known[0], h.known[i] = h.known[i], h.known[0]
 	}
-}
-
-// SystemLookup uses the system's resolver. It returns IPv4 addresses before IPv6 addresses.
-func SystemLookup(ctx context.Context, addr string) ([]netip.AddrPort, error) {
-	host, service, err := net.SplitHostPort(addr)
-	if err != nil {
-		return nil, err
-	}
-	port, err := net.DefaultResolver.LookupPort(ctx, "tcp", service)
-	if err != nil {
-		return nil, err
-	}
-	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
-	if err != nil {
-		return nil, err
-	}
-	var v4, v6 []netip.AddrPort
-	for _, ip := range ips {
-		to := netip.AddrPortFrom(ip.Unmap(), uint16(port)) // LookupPort returns 0 to 65535.
-		if to.Addr().Is4() {
-			v4 = append(v4, to)
-		} else {
-			v6 = append(v6, to)
-		}
-	}
-	return append(v4, v6...), nil
 }

@@ -237,23 +237,6 @@ func TestIPAddressesNeedNoLookup(t *testing.T) {
 	}
 }
 
-func TestSystemLookupPrefersIPv4(t *testing.T) {
-	wants := map[string]string{"127.0.0.1:7946": "127.0.0.1:7946", "[::1]:1": "[::1]:1"}
-	local := netip.MustParseAddr("127.0.0.1")
-	if addrs, err := net.DefaultResolver.LookupNetIP(t.Context(), "ip4", "localhost"); err == nil && slices.ContainsFunc(addrs, func(a netip.Addr) bool { return a.Unmap() == local }) {
-		wants["localhost:7946"] = "127.0.0.1:7946" // A minimal container may not resolve localhost.
-	}
-	for addr, want := range wants {
-		got, err := SystemLookup(t.Context(), addr)
-		if err != nil || got[0].String() != want {
-			t.Errorf("%s: got %v, %v; want %s first", addr, got, err, want)
-		}
-	}
-	if got, err := SystemLookup(t.Context(), "127.0.0.1"); err == nil {
-		t.Errorf("an address without a port: got %v, want an error", got)
-	}
-}
-
 func TestResolverEvictsUnusedNames(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := NewResolver(func(context.Context, string) ([]netip.AddrPort, error) {

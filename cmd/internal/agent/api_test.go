@@ -1,9 +1,10 @@
 package agent
 
 import (
-	"github.com/treequorum/dmutex/cmd/internal/keygen"
 	"net"
 	"testing"
+
+	"github.com/treequorum/dmutex/cmd/internal/keygen"
 )
 
 func TestWildcardAddressIsDialedAsLoopback(t *testing.T) {

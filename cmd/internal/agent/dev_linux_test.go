@@ -1,10 +1,10 @@
 package agent
 
-import "os"
-
-import "errors"
-
-import "testing"
+import (
+	"errors"
+	"os"
+	"testing"
+)
 
 func TestDevRejectsAPlantedStateDirectory(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())

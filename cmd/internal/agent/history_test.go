@@ -18,9 +18,9 @@ import (
 )
 
 // seen returns the text of each entry on its own line, most recent first.
-func (l *history) seen() string {
+func (h *history) seen() string {
 	var lines []string
-	for _, e := range l.entries() {
+	for _, e := range h.entries() {
 		lines = append(lines, e.Text)
 	}
 	return strings.Join(lines, "\n")

@@ -11,6 +11,7 @@ import (
 	"unicode"
 
 	"github.com/sirupsen/logrus"
+
 	"github.com/treequorum/dmutex/cmd/internal/console"
 )
 

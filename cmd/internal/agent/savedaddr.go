@@ -10,7 +10,6 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/transport"
 	"github.com/treequorum/dmutex/transport/addrcache"
 )
 
@@ -25,7 +24,7 @@ func (c *config) savedAPI(ctx context.Context) string {
 		return c.api
 	}
 	saved := addrcache.Load(filepath.Join(c.node.StateDir, apiAddressFile))
-	addr := saved.ListenAddr(ctx, c.api, transport.SystemLookup, c.node.LeaseTTL/32)
+	addr := saved.ListenAddr(ctx, c.api, addrcache.SystemLookup, c.node.LeaseTTL/32)
 	if c.token == "" && !addrcache.IsLoopback(addr) {
 		return c.api
 	}
@@ -42,7 +41,7 @@ func (c *config) saveAPIAddress(ctx context.Context, bound netip.AddrPort, log l
 		}
 	}
 	save()
-	current := netip.MustParseAddrPort(cache.ListenAddr(ctx, c.api, transport.SystemLookup, time.Minute))
+	current := netip.MustParseAddrPort(cache.ListenAddr(ctx, c.api, addrcache.SystemLookup, time.Minute))
 	if saved := cache[c.api][0]; current != saved {
 		cache[c.api][0] = current
 		save()

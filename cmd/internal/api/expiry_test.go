@@ -1,10 +1,11 @@
 package api
 
 import (
-	"github.com/sirupsen/logrus"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/sirupsen/logrus"
 )
 
 func TestLeaseLastsWhileAnyProcessOfItsCommandRuns(t *testing.T) {

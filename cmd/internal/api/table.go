@@ -169,10 +169,3 @@ func (t *leaseTable) close() []*lease {
 	t.closed = true
 	return slices.Collect(maps.Values(t.active))
 }
-
-// count returns the number of active leases.
-func (t *leaseTable) count() int {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return len(t.active)
-}

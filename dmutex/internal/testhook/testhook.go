@@ -9,6 +9,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/transport"
+	"github.com/treequorum/dmutex/transport/addrcache"
 )
 
 // Hooks replace the inputs of a node. A zero field selects the production behavior.
@@ -47,7 +48,7 @@ func (h Hooks) WithDefaults() Hooks {
 		h.Wall = time.Now
 	}
 	if h.Lookup == nil {
-		h.Lookup = transport.SystemLookup
+		h.Lookup = addrcache.SystemLookup
 	}
 	if h.NewMutex == nil {
 		h.NewMutex = func() sync.Locker { return new(sync.Mutex) }
