@@ -21,7 +21,7 @@ func TestValidateErrorsExplainTheFix(t *testing.T) {
 		{"valid", func(*Config) {}, ""},
 		{"client", func(c *Config) { c.Name, c.Client = "x", true }, ""},
 		{"no name", func(c *Config) { c.Name = "" }, "node name is empty"},
-		{"not on its own list", func(c *Config) { c.Name = "x" }, "add it to them, or run this node as a client"},
+		{"not among the peers", func(c *Config) { c.Name = "x" }, "add it to them, or run this node as a client"},
 		{"client on the list", func(c *Config) { c.Client = true }, "run it as a member"},
 		{"twice", func(c *Config) { c.Peers = append(three[:2:2], three[0]) }, `"a" is listed twice`},
 		{"no peers", func(c *Config) { c.Peers = nil }, "list every member"},

@@ -44,9 +44,6 @@ func New(node string, toLogrus logrus.FieldLogger, toSlog *slog.Logger) *Logger 
 	return l
 }
 
-// Entry returns the destination for synchronous use, or nil if nothing is logged.
-func (l *Logger) Entry() *logrus.Entry { return l.entry }
-
 // Enabled reports whether the destination currently accepts lines of the given level.
 func (l *Logger) Enabled(level logrus.Level) bool {
 	if l.entry == nil || l.entry.Logger == nil {
