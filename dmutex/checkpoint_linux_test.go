@@ -212,7 +212,7 @@ func TestStandaloneNodeWaitsOnlyIfLeasesMayRemain(t *testing.T) {
 			s.stop("a")
 			n := s.start("a", func(c *Config) { c.Peers, c.Standalone, c.StateDir, c.LeaseTTL = peersOf("a"), true, s.dir, ttl })
 			if got := time.Duration(statusOf(n).QuarantineLeft); got != want {
-				t.Errorf("it waits for %v, want %v", got, want)
+				t.Errorf("the startup wait is %v, want %v", got, want)
 			}
 			return n
 		}

@@ -36,7 +36,7 @@ func TestCloseEndsCallsAndLeases(t *testing.T) {
 		}
 		second := receive(t, got)
 		if took := time.Since(begin); took > 3*time.Second/4+2*oneWay {
-			t.Errorf("the next holder came %v after Close, want at most a quarter of the lease TTL", took)
+			t.Errorf("the next holder acquired the lock %v after Close, want at most a quarter of the lease TTL", took)
 		}
 		mustUnlock(t, second)
 		if _, err := w.node(1).Mutex("x").Lock(t.Context()); !errors.Is(err, ErrClosed) || !errors.Is(w.node(1).Err(), ErrClosed) {

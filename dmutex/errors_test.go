@@ -54,7 +54,7 @@ func TestNoQuorumErrorNamesTheMissingMembers(t *testing.T) {
 		begin := time.Now()
 		mustUnlock(t, mustLock(t, w.node(1).Mutex("x")))
 		if took := time.Since(begin); took > 5*time.Second {
-			t.Errorf("lock %v after the cut was healed, want at most 5 s", took)
+			t.Errorf("lock %v after the partition healed, want at most 5 s", took)
 		}
 	})
 }

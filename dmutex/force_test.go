@@ -129,10 +129,10 @@ func TestForceUnlockOfAPartitionedHolder(t *testing.T) {
 		w.net.SetLink("n01", "n02", false)
 		w.net.SetLink("n02", "n01", false)
 		if _, err := force(t, w.node(1)); err != nil {
-			t.Errorf("want it forced by way of n03, got %v", err)
+			t.Errorf("want ForceUnlock to succeed through n03, got %v", err)
 		}
 		if err := context.Cause(lease.Context()); !errors.Is(err, ErrLost) {
-			t.Errorf("want it lost, got %v", err)
+			t.Errorf("want ErrLost, got %v", err)
 		}
 		_ = mustLock(t, w.node(2).Mutex("L", WithLongHold()))
 		time.Sleep(time.Second)
@@ -168,10 +168,10 @@ func TestForceUnlockRetriesAndEndsOnlyOneLease(t *testing.T) {
 			return false
 		}, nil)
 		if _, err := force(t, w.node(1)); err != nil {
-			t.Errorf("want it forced, got %v", err)
+			t.Errorf("want ForceUnlock to succeed, got %v", err)
 		}
 		if err := lease.Unlock(); !errors.Is(err, ErrLost) || left > 0 {
-			t.Errorf("want it lost and 4 answers lost, got %v, %d left", err, left)
+			t.Errorf("want ErrLost and 4 dropped replies, got %v, %d left", err, left)
 		}
 		got := receive(t, next)
 		time.Sleep(time.Second)

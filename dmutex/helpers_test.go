@@ -79,7 +79,7 @@ func mustLockWithin(t *testing.T, m *Mutex, limit time.Duration) *Lease {
 func mustUnlock(t testing.TB, l *Lease) {
 	t.Helper()
 	if err := l.Unlock(); err != nil {
-		t.Fatalf("unlock %q: %v, want nil: it was held", l.Name(), err)
+		t.Fatalf("unlock %q: %v, want nil", l.Name(), err)
 	}
 }
 

@@ -87,7 +87,7 @@ func TestListenAddrWithTLS(t *testing.T) {
 		cfg.Peers = []Peer{{"a", c.own}, {"b", "localhost:2"}}
 		cfg.hooks.Lookup = func(_ context.Context, addr string) ([]netip.AddrPort, error) {
 			if addr == "h1.example.net:7946" {
-				t.Errorf("%+v: it looks %s up", c, addr)
+				t.Errorf("%+v: unexpected lookup of %s", c, addr)
 			}
 			return []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:1")}, nil
 		}
@@ -285,7 +285,7 @@ func TestUnresolvedPeersAreNamedInAWarning(t *testing.T) {
 				t.Errorf("got %q, %v; want %q", warnings, err, c.want)
 			}
 			if took := time.Since(began); took != c.took {
-				t.Errorf("it took %v, want %v", took, c.took)
+				t.Errorf("checkHosts took %v, want %v", took, c.took)
 			}
 		}
 	})

@@ -102,7 +102,7 @@ func TestMemberKeepsItsIdentityAtANewAddress(t *testing.T) {
 	}
 	moved := time.Now()
 	eventually(t, "all members to see n04 again", func() bool { return allSee(nodes, nodes[root]) })
-	t.Logf("moved while it waited: all see it after %v", time.Since(moved).Round(time.Millisecond))
+	t.Logf("the waiter moved: all members see it after %v", time.Since(moved).Round(time.Millisecond))
 	mustUnlock(t, held)
 	g := receive(t, waiting)
 	if g.err != nil {
@@ -125,7 +125,7 @@ func TestMemberKeepsItsIdentityAtANewAddress(t *testing.T) {
 		t.Fatal(second.err)
 	}
 	took := second.at.Sub(moved)
-	t.Logf("moved while it held: the next caller acquired the lock after %v", took.Round(time.Millisecond))
+	t.Logf("the holder moved: the next caller acquired the lock after %v", took.Round(time.Millisecond))
 	// TestNextHolderAcquiresSoonAfterACrash checks the exact bound.
 	if ttl := nodes[0].cfg.LeaseTTL; took < ttl*8/10 || took > ttl*11/10+patience {
 		t.Errorf("the next caller acquired the lock after %v, want about one lease TTL", took)

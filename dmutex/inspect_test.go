@@ -131,16 +131,16 @@ func TestInspectNamesTheMissingMembers(t *testing.T) {
 			began := time.Now()
 			info, err := w.node(1).InspectLock(t.Context(), "L")
 			if tooFew, ok := errors.AsType[*NoQuorumError](err); ok != (i == 1) || ok && !slices.Equal(tooFew.Missing, info.Missing) {
-				t.Errorf("%d of 3 are gone: error %v", i+1, err)
+				t.Errorf("%d of 3 are down: InspectLock returned %v", i+1, err)
 			}
 			if _, all := w.node(1).Inspect(t.Context(), ""); errors.Is(all, ErrNoQuorum) != (i == 1) {
-				t.Errorf("%d of 3 are gone: of all locks, error %v", i+1, all)
+				t.Errorf("%d of 3 are down: Inspect returned %v", i+1, all)
 			}
 			if took := time.Since(began); took > maxInspectTime {
 				t.Errorf("took %v, want %v at most", took, maxInspectTime)
 			}
 			if len(info.Missing) != i+1 || !slices.Contains(info.Missing, dead) || info.Available != (i == 0) {
-				t.Errorf("%s is gone: want it missing, got %+v", dead, info)
+				t.Errorf("%s is down: want it reported as missing, got %+v", dead, info)
 			}
 			if i == 1 && !slices.Equal(info.Needed, []string{"n02"}) {
 				t.Errorf("want n02 to be enough, got %v", info.Needed)
@@ -203,7 +203,7 @@ func TestInspectStandalone(t *testing.T) {
 		}
 		var lost *LostError
 		if err := lease.Unlock(); !errors.As(err, &lost) || lost.Reason != LossForced || lost.By != "me" {
-			t.Errorf("want it lost by force, got %v", err)
+			t.Errorf("want LossForced, got %v", err)
 		}
 		if _, err := n.InspectLock(context.Background(), ""); !errors.Is(err, ErrInvalidName) {
 			t.Errorf("want ErrInvalidName, got %v", err)

@@ -318,7 +318,7 @@ func TestGiveUpCountsAsOneLossAndReleasesTheLock(t *testing.T) {
 		(proxyLease{lease}).GiveUp()
 		lost, ok := errors.AsType[*LostError](context.Cause(lease.Context()))
 		if !ok || lost.Reason != LossGivenUp || !slices.Equal(lost.Missing, []string{"n02", "n03"}) {
-			t.Errorf("the loss is %v, want it given up, with no answer from the others", lost)
+			t.Errorf("the loss is %v, want LossGivenUp with n02 and n03 missing", lost)
 		}
 		if got := w.node(1).Status().Counters.Lost; got != 1 {
 			t.Errorf("%d losses are counted, want 1", got)
@@ -326,7 +326,7 @@ func TestGiveUpCountsAsOneLossAndReleasesTheLock(t *testing.T) {
 		began := time.Now()
 		mustUnlock(t, mustLock(t, w.node(2).Mutex("x")))
 		if took := time.Since(began); took > 500*time.Millisecond {
-			t.Errorf("the next holder came after %v", took)
+			t.Errorf("the next holder acquired the lock after %v", took)
 		}
 	})
 }

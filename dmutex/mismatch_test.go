@@ -52,7 +52,7 @@ func TestAnotherNodeAtAPeersAddressIsNotAMismatch(t *testing.T) {
 			}
 			synctest.Wait()
 			if err := n.Ready(); !errors.Is(err, test.want) {
-				t.Errorf("%v differs: ready says %v, want %v", test.kind, err, test.want)
+				t.Errorf("%v differs: Ready returned %v, want %v", test.kind, err, test.want)
 			}
 		})
 	}

@@ -360,7 +360,7 @@ func TestLateUnlockDoesNotAffectTheNextHolder(t *testing.T) {
 		}
 		time.Sleep(3 * lanTTL)
 		if second.Remaining() == 0 {
-			t.Errorf("the second lost it: %v", context.Cause(second.Context()))
+			t.Errorf("the second lease ended: %v", context.Cause(second.Context()))
 		}
 		if _, err := w.node(2).Mutex("x").TryLock(t.Context()); !errors.Is(err, ErrBusy) {
 			t.Errorf("try by another node: %v, want ErrBusy", err)

@@ -238,12 +238,12 @@ func TestSilentMemberCostsOneTimeout(t *testing.T) {
 			first := time.Since(begin)
 			time.Sleep(max(0, 2*time.Second-time.Since(begin)))
 			after := locks(1000)
-			t.Logf("%s gone: first lock %v, then at most %v; %v before", gone, first, after[len(after)-1], before[len(before)-1])
+			t.Logf("%s down: first lock %v, then at most %v; %v before", gone, first, after[len(after)-1], before[len(before)-1])
 			if limit := lanTTL/24 + 4*oneWay; first > limit {
-				t.Errorf("first lock %v after %s was gone, want one timeout and two round trips: %v", first, gone, limit)
+				t.Errorf("first lock %v after %s went down, want one timeout and two round trips: %v", first, gone, limit)
 			}
 			if worst := after[len(after)-1]; worst > 2*before[len(before)-1] {
-				t.Errorf("a lock took %v from 2s after %s was gone, want at most twice the %v before", worst, gone, before[len(before)-1])
+				t.Errorf("a lock took %v from 2s after %s went down, want at most twice the %v before", worst, gone, before[len(before)-1])
 			}
 			w.net.Isolate(gone, false)
 			time.Sleep(3 * lanTTL)
@@ -272,9 +272,9 @@ func TestAnySilentMemberAtMostDoublesTheLockTime(t *testing.T) {
 			w.net.Isolate(w.peers[gone-1].Name, true)
 			time.Sleep(2 * time.Second)
 			after := worst()
-			t.Logf("n%02d gone: a lock took %v at most, %v before", gone, after, before)
+			t.Logf("n%02d down: a lock took %v at most, %v before", gone, after, before)
 			if after > 2*before {
-				t.Errorf("n%02d gone: a lock took %v, want at most twice the %v before", gone, after, before)
+				t.Errorf("n%02d down: a lock took %v, want at most twice the %v before", gone, after, before)
 			}
 		})
 	}
@@ -381,7 +381,7 @@ func TestManyCallersOutlastTheLossOfTheQuorum(t *testing.T) {
 			t.Errorf("%d messages in 20s, then %d: want no more, and at most 500 a second", early, after)
 		}
 		if before-left < callers/2 {
-			t.Errorf("%d goroutines, and %d with half of the callers gone: want all of these gone", before, left)
+			t.Errorf("%d goroutines before half of the callers were canceled and %d afterwards, want one fewer for each", before, left)
 		}
 		healed := time.Now()
 		for _, p := range w.peers[3:] {

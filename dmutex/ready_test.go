@@ -65,7 +65,7 @@ func TestUnreachableMemberIsNeverReady(t *testing.T) {
 		}
 		w.tap.set(nil, nil)
 		if said, after := watchReady(w.node(3), 20*ttl); !slices.Equal(said, []string{ErrUnreachable.Error(), isReady}) || after > 2*ttl {
-			t.Errorf("once they reach it Ready returned %v, the last after %v", said, after)
+			t.Errorf("after the members reached the node again, Ready returned %v, the last after %v", said, after)
 		}
 		if got := out.String(); strings.Count(got, "reach this node again") != 1 || strings.Count(got, "\n") != 2 {
 			t.Errorf("log %q, want one more line", got)

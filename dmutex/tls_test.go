@@ -85,7 +85,7 @@ func TestFailedReloadKeepsThePreviousCredentials(t *testing.T) {
 		}
 	}
 	if !tls.Expires().Equal(expires) || tls.creds.Identity().String() != "dmutex://dmutex/member/a" {
-		t.Errorf("after the errors it is %s until %v, want what it was", tls.creds.Identity().String(), tls.Expires())
+		t.Errorf("after the failed reloads the identity is %s until %v, want the previous credentials", tls.creds.Identity().String(), tls.Expires())
 	}
 	write(append(ca.PEM, other.PEM...), other.Member("dmutex", "a"))
 	if err := tls.Reload(); err != nil {
