@@ -14,7 +14,7 @@ import (
 
 // lockWith starts the given subset of seven members. After their startup wait, it reports whether a
 // client acquires a lock within limit, and how long that takes.
-func lockWith(t *testing.T, up quorum.Set, limit time.Duration, change func(*Config)) (took time.Duration, had bool) {
+func lockWith(t *testing.T, up quorum.Set, limit time.Duration, change func(*Config)) (took time.Duration, acquired bool) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 7)
@@ -31,12 +31,12 @@ func lockWith(t *testing.T, up quorum.Set, limit time.Duration, change func(*Con
 		ctx, cancel := context.WithTimeout(t.Context(), limit)
 		defer cancel()
 		lease, err := client.Mutex("x").Lock(ctx)
-		took, had = time.Since(begin), err == nil
-		if had {
+		took, acquired = time.Since(begin), err == nil
+		if acquired {
 			mustUnlock(t, lease)
 		}
 	})
-	return took, had
+	return took, acquired
 }
 
 // sets calls f with every subset of seven members.
@@ -61,11 +61,11 @@ func TestTreeOnlyLocksExactlyWithATreeQuorum(t *testing.T) {
 	}
 	count := 0
 	sets(func(up quorum.Set) {
-		_, had := lockWith(t, up, 10*time.Second, func(c *Config) { c.hooks.NoRotation, c.hooks.TreeOnly = true, true })
-		if want := tree.Contains(up); had != want {
-			t.Errorf("members %v up: acquired = %v, want %v", up, had, want)
+		_, acquired := lockWith(t, up, 10*time.Second, func(c *Config) { c.hooks.NoRotation, c.hooks.TreeOnly = true, true })
+		if want := tree.Contains(up); acquired != want {
+			t.Errorf("members %v up: acquired = %v, want %v", up, acquired, want)
 		}
-		if had {
+		if acquired {
 			count++
 		}
 	})
@@ -80,11 +80,11 @@ func TestAnyMajorityLocksWithinThreeTTLs(t *testing.T) {
 	const limit = 3 * 3 * time.Second
 	slowest, by := time.Duration(0), ""
 	sets(func(up quorum.Set) {
-		took, had := lockWith(t, up, limit, sameTree)
-		if want := up.Len() >= 4; had != want {
-			t.Errorf("members %v up: acquired = %v within three lease TTLs, want %v", up, had, want)
+		took, acquired := lockWith(t, up, limit, sameTree)
+		if want := up.Len() >= 4; acquired != want {
+			t.Errorf("members %v up: acquired = %v within three lease TTLs, want %v", up, acquired, want)
 		}
-		if had && took > slowest {
+		if acquired && took > slowest {
 			slowest, by = took, fmt.Sprint(up)
 		}
 	})

@@ -47,16 +47,16 @@ func TestForceUnlock(t *testing.T) {
 			time.Sleep(time.Second)
 			seen := inspectLock(t, w.nodes[c.operator], "L").Holder.LeaseID
 			began := time.Now()
-			told := make(chan time.Duration, 1)
+			notified := make(chan time.Duration, 1)
 			go func() {
 				<-lease.Context().Done()
-				told <- time.Since(began)
+				notified <- time.Since(began)
 			}()
 			forced, err := force(t, w.nodes[c.operator], seen)
 			if err != nil || forced.Node != c.holder || forced.LeaseID != seen {
 				t.Errorf("%+v: want the lease of %s ended, got %+v, %v", c, c.holder, forced, err)
 			}
-			if took := receive(t, told); took != c.delays*oneWay {
+			if took := receive(t, notified); took != c.delays*oneWay {
 				t.Errorf("%+v: the holder was notified after %v, want %v", c, took, c.delays*oneWay)
 			}
 			var lost *LostError

@@ -81,10 +81,10 @@ func TestMemberKeepsItsIdentityAtANewAddress(t *testing.T) {
 	held := mustLock(t, nodes[0].Mutex("x"))
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	told := make(chan status.Waiting, 16)
-	waiting := lockLater(ctx, nodes[root].Mutex("x", OnWaiting(func(f status.Waiting) { told <- f })))
+	notified := make(chan status.Waiting, 16)
+	waiting := lockLater(ctx, nodes[root].Mutex("x", OnWaiting(func(f status.Waiting) { notified <- f })))
 	// The first notification may only name the members that have not answered yet.
-	for receive(t, told).Holder != "n01" {
+	for receive(t, notified).Holder != "n01" {
 	}
 	// After a third of the lease TTL, the waiter has yielded its grants to the holder.
 	eventually(t, "the holder to have the grants of all members", func() bool {

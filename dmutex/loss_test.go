@@ -34,11 +34,11 @@ func TestPartitionedHolderIsNotifiedBeforeTheNextHolderAcquires(t *testing.T) {
 			var latest, next time.Duration
 			least := time.Hour
 			for seed := range uint64(scaled(50)) {
-				told, had := partitionHolder(t, seed, way.inbound, way.outbound)
-				if had <= told || had > way.limit {
-					t.Errorf("seed %d: the holder was notified after %v and the next holder acquired after %v; want that order, within %v", seed, told, had, way.limit)
+				notified, acquired := partitionHolder(t, seed, way.inbound, way.outbound)
+				if acquired <= notified || acquired > way.limit {
+					t.Errorf("seed %d: the holder was notified after %v and the next holder acquired after %v; want that order, within %v", seed, notified, acquired, way.limit)
 				}
-				latest, next, least = max(latest, told), max(next, had), min(least, had-told)
+				latest, next, least = max(latest, notified), max(next, acquired), min(least, acquired-notified)
 			}
 			t.Logf("the holder was notified within %v of the partition; the next holder acquired within %v, "+
 				"at least %v after the notification", latest, next, least)
@@ -48,7 +48,7 @@ func TestPartitionedHolderIsNotifiedBeforeTheNextHolderAcquires(t *testing.T) {
 
 // partitionHolder partitions a holder for three lease TTLs, starting at a random time. It returns
 // how long after the start the holder was notified and the next holder acquired the lock.
-func partitionHolder(t *testing.T, seed uint64, inbound, outbound bool) (told, had time.Duration) {
+func partitionHolder(t *testing.T, seed uint64, inbound, outbound bool) (notified, acquired time.Duration) {
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, []int{3, 5, 7}[seed%3])
@@ -74,7 +74,7 @@ func partitionHolder(t *testing.T, seed uint64, inbound, outbound bool) (told, h
 		cut := time.Now()
 		up(false)
 		time.AfterFunc(3*lanTTL, func() { up(true) })
-		told = lostAt(t, held, LossPartitioned).Sub(cut)
+		notified = lostAt(t, held, LossPartitioned).Sub(cut)
 		if late := w.sinceDeadline(held); late != 0 {
 			t.Errorf("seed %d: notified %v after the deadline, want no delay", seed, late)
 		}
@@ -82,13 +82,13 @@ func partitionHolder(t *testing.T, seed uint64, inbound, outbound bool) (told, h
 		if g.err != nil {
 			t.Fatalf("seed %d: %v", seed, g.err)
 		}
-		had = g.at.Sub(cut)
+		acquired = g.at.Sub(cut)
 		if token, err := g.lease.Token(t.Context()); err != nil || token <= before {
 			t.Errorf("seed %d: the next token is %d, %v; want one above %d", seed, token, err, before)
 		}
 		mustUnlock(t, g.lease)
 	})
-	return told, had
+	return notified, acquired
 }
 
 // In kubernetes/kubernetes#23731, all renewals failed immediately with an error. Another process
@@ -104,13 +104,13 @@ func TestHolderWhoseRenewalsAreRefusedIsNotifiedOnce(t *testing.T) {
 		w.tap.set(nil, func(m *node.Message) bool { return m.From == "a" })
 		refusing := time.Now()
 		next := lockLater(t.Context(), b.Mutex("x"))
-		told := lostAt(t, held, LossPartitioned)
+		notified := lostAt(t, held, LossPartitioned)
 		if late := w.sinceDeadline(held); late != 0 {
 			t.Errorf("notified %v after the deadline, want no delay", late)
 		}
 		refused := w.tap.countLost()
-		if g := receive(t, next); g.err != nil || !g.at.After(told) {
-			t.Errorf("b: %v, %v after the notification, want the lock after that", g.err, g.at.Sub(told))
+		if g := receive(t, next); g.err != nil || !g.at.After(notified) {
+			t.Errorf("b: %v, %v after the notification, want the lock after that", g.err, g.at.Sub(notified))
 		}
 		if err := held.Unlock(); !errors.Is(err, ErrLost) {
 			t.Errorf("unlock: %v, want ErrLost", err)
@@ -119,8 +119,8 @@ func TestHolderWhoseRenewalsAreRefusedIsNotifiedOnce(t *testing.T) {
 		if got := a.Status().Counters.Lost; times.Load() != 1 || got != 1 {
 			t.Errorf("notified %d times, %d losses counted, want 1 and 1", times.Load(), got)
 		}
-		perSecond := float64(refused) / told.Sub(refusing).Seconds()
-		t.Logf("notified %v after the first refusal; %d refused, %.1f a second", told.Sub(refusing), refused, perSecond)
+		perSecond := float64(refused) / notified.Sub(refusing).Seconds()
+		t.Logf("notified %v after the first refusal; %d refused, %.1f a second", notified.Sub(refusing), refused, perSecond)
 		if refused < 10 || perSecond > 50 {
 			t.Errorf("%d messages refused, %.1f a second: want at least 10, and no more than 50 a second", refused, perSecond)
 		}

@@ -83,17 +83,17 @@ func TestDisjointPathAndMajorityNeverBothHold(t *testing.T) {
 			}
 		}
 		split(false)
-		had := make(chan time.Time, 1)
+		acquired := make(chan time.Time, 1)
 		go func() {
 			lease := mustLock(t, w.node(7).Mutex("x"))
-			had <- time.Now()
+			acquired <- time.Now()
 			time.Sleep(20 * time.Second)
 			mustUnlock(t, lease)
 		}()
 		receive(t, small.Context().Done())
-		told := time.Now()
-		if at := receive(t, had); at.Before(told) {
-			t.Errorf("the majority had the lock %v before the path's holder was notified of its loss", told.Sub(at))
+		notified := time.Now()
+		if at := receive(t, acquired); at.Before(notified) {
+			t.Errorf("the majority had the lock %v before the path's holder was notified of its loss", notified.Sub(at))
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()

@@ -53,20 +53,20 @@ func wantBetween(t *testing.T, what string, got, least, most time.Duration) {
 // TTL later.
 func TestMaxHoldReleasesTheLockOfABlockedFunction(t *testing.T) {
 	inCluster(t, func(t *testing.T, c *dmutextest.Cluster) {
-		told := make(chan time.Duration, 1)
+		notified := make(chan time.Duration, 1)
 		hangs, result := make(chan struct{}), make(chan error, 1)
 		began := time.Now()
 		go func() {
 			result <- c.Node("n01").Do(t.Context(), "x", func(ctx context.Context) error {
 				<-ctx.Done()
-				told <- time.Since(began)
+				notified <- time.Since(began)
 				<-hangs
 				return nil
 			}, dmutex.WithMaxHold(time.Minute))
 		}()
 		time.Sleep(time.Second)
 		wantBetween(t, "time until the next lease", time.Second+waitFor(t, c.Node("n02")), time.Minute+clusterTTL, time.Minute+clusterTTL+100*time.Millisecond)
-		wantBetween(t, "time until the notification", <-told, time.Minute, time.Minute+100*time.Millisecond)
+		wantBetween(t, "time until the notification", <-notified, time.Minute, time.Minute+100*time.Millisecond)
 		close(hangs)
 		var lost *dmutex.LostError
 		if err := <-result; !errors.As(err, &lost) || lost.Reason != dmutex.LossOverdue {

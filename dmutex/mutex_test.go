@@ -125,7 +125,7 @@ func TestConcurrentTryLocksNameTheWinner(t *testing.T) {
 		w.startAll()
 		defer w.close()
 		random := rand.New(rand.NewPCG(1, 2))
-		said := make(map[bool]int) // the number of errors by their field Holds
+		results := make(map[bool]int) // the number of errors by their field Holds
 		for round := range rounds {
 			holder, failed := tryOnAll(t, w, fmt.Sprint("job ", round), random)
 			for name, err := range failed {
@@ -134,11 +134,11 @@ func TestConcurrentTryLocksNameTheWinner(t *testing.T) {
 					t.Errorf("round %d: %s got %v, want %s as the holder", round, name, err, holder)
 					continue
 				}
-				said[busy.Holds]++
+				results[busy.Holds]++
 			}
 		}
-		t.Logf("%d errors named the winner as the holder, %d as first in line", said[true], said[false])
-		if said[true] < said[false] {
+		t.Logf("%d errors named the winner as the holder, %d as first in line", results[true], results[false])
+		if results[true] < results[false] {
 			t.Error("want most errors to report that the winner holds the lock")
 		}
 	})
@@ -181,10 +181,10 @@ func TestOnWaitingNamesAHolderOnTheSameNode(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
 		first := mustLock(t, w.node(1).Mutex("x"))
-		told := make(chan status.Waiting, 16)
+		notified := make(chan status.Waiting, 16)
 		done := make(chan *Lease, 1)
-		go func() { done <- mustLock(t, w.node(1).Mutex("x", OnWaiting(func(f status.Waiting) { told <- f }))) }()
-		if f := receive(t, told); f.Holder != "n01" || !f.Holds {
+		go func() { done <- mustLock(t, w.node(1).Mutex("x", OnWaiting(func(f status.Waiting) { notified <- f }))) }()
+		if f := receive(t, notified); f.Holder != "n01" || !f.Holds {
 			t.Errorf("got %+v, want n01 as the holder", f)
 		}
 		mustUnlock(t, first)

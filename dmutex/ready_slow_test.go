@@ -23,11 +23,11 @@ func TestHealedPartitionIsNotReportedAsUnreachable(t *testing.T) {
 		time.Sleep(2 * ttl)
 		for span := ttl / 2; span < 5*ttl; span += ttl / 20 {
 			w.net.Isolate("n03", true)
-			said, _ := watchReady(w.node(3), span)
+			results, _ := watchReady(w.node(3), span)
 			w.net.Isolate("n03", false)
 			after, _ := watchReady(w.node(3), 5*ttl)
-			if said = append(said, after...); slices.Contains(said, ErrUnreachable.Error()) || said[len(said)-1] != isReady {
-				t.Errorf("partitioned for %v: Ready returned %v", span, said)
+			if results = append(results, after...); slices.Contains(results, ErrUnreachable.Error()) || results[len(results)-1] != isReady {
+				t.Errorf("partitioned for %v: Ready returned %v", span, results)
 			}
 		}
 		if got := out.String(); strings.Contains(got, "cannot reach this node") {

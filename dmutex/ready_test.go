@@ -24,7 +24,7 @@ func (w *world) hide(member string, from ...string) {
 
 // watchReady polls Ready for span. It returns the sequence of distinct results, and the time of the
 // last change.
-func watchReady(n *Node, span time.Duration) (said []string, changed time.Duration) {
+func watchReady(n *Node, span time.Duration) (results []string, changed time.Duration) {
 	for began := time.Now(); time.Since(began) < span; time.Sleep(10 * time.Millisecond) {
 		err := n.Ready()
 		now := fmt.Sprint(err)
@@ -33,11 +33,11 @@ func watchReady(n *Node, span time.Duration) (said []string, changed time.Durati
 				now = kind.Error()
 			}
 		}
-		if len(said) == 0 || said[len(said)-1] != now {
-			said, changed = append(said, now), time.Since(began)
+		if len(results) == 0 || results[len(results)-1] != now {
+			results, changed = append(results, now), time.Since(began)
 		}
 	}
-	return said, changed
+	return results, changed
 }
 
 // The error and the log name the address that the other members dial.
@@ -51,8 +51,8 @@ func TestUnreachableMemberIsNeverReady(t *testing.T) {
 			w.start(name, nil)
 		}
 		ttl := w.node(3).cfg.LeaseTTL
-		if said, _ := watchReady(w.node(3), 20*ttl); !slices.Equal(said, []string{ErrStarting.Error(), ErrUnreachable.Error()}) {
-			t.Errorf("Ready returned %v, want the member never to be ready", said)
+		if results, _ := watchReady(w.node(3), 20*ttl); !slices.Equal(results, []string{ErrStarting.Error(), ErrUnreachable.Error()}) {
+			t.Errorf("Ready returned %v, want the member never to be ready", results)
 		}
 		if err := w.node(3).Ready(); err == nil || !strings.Contains(err.Error(), "n01, n02, n04, n05 cannot reach this node at n03:1") {
 			t.Errorf("Ready: %v", err)
@@ -64,8 +64,8 @@ func TestUnreachableMemberIsNeverReady(t *testing.T) {
 			t.Errorf("log %q, want one line", got)
 		}
 		w.tap.set(nil, nil)
-		if said, after := watchReady(w.node(3), 20*ttl); !slices.Equal(said, []string{ErrUnreachable.Error(), isReady}) || after > 2*ttl {
-			t.Errorf("after the members reached the node again, Ready returned %v, the last after %v", said, after)
+		if results, after := watchReady(w.node(3), 20*ttl); !slices.Equal(results, []string{ErrUnreachable.Error(), isReady}) || after > 2*ttl {
+			t.Errorf("after the members reached the node again, Ready returned %v, the last after %v", results, after)
 		}
 		if got := out.String(); strings.Count(got, "reach this node again") != 1 || strings.Count(got, "\n") != 2 {
 			t.Errorf("log %q, want one more line", got)
@@ -82,13 +82,13 @@ func TestMemberIsUnreachableOnlyAfterOneTTL(t *testing.T) {
 			w.hide("n03", "n01", "n02")
 			time.Sleep(ttl / 2)
 			w.tap.set(nil, nil)
-			if said, _ := watchReady(w.node(3), 2*ttl); !slices.Equal(said, []string{isReady}) {
-				t.Fatalf("unreachable for half a lease TTL: Ready returned %v", said)
+			if results, _ := watchReady(w.node(3), 2*ttl); !slices.Equal(results, []string{isReady}) {
+				t.Fatalf("unreachable for half a lease TTL: Ready returned %v", results)
 			}
 		}
 		w.hide("n03", "n01", "n02")
-		if said, after := watchReady(w.node(3), 9*ttl); !slices.Equal(said, []string{isReady, ErrUnreachable.Error()}) || after < ttl/2 || after > ttl+5*oneWay {
-			t.Errorf("Ready returned %v, the last after %v; want the change after one lease TTL", said, after)
+		if results, after := watchReady(w.node(3), 9*ttl); !slices.Equal(results, []string{isReady, ErrUnreachable.Error()}) || after < ttl/2 || after > ttl+5*oneWay {
+			t.Errorf("Ready returned %v, the last after %v; want the change after one lease TTL", results, after)
 		}
 	})
 }
@@ -101,8 +101,8 @@ func TestMemberStaysReadyIfOnlyOnePeerCannotReachIt(t *testing.T) {
 		w.hide("n03", "n01")
 		check := func(when string) {
 			t.Helper()
-			if said, _ := watchReady(w.node(3), 5*ttl); !slices.Equal(said, []string{isReady}) {
-				t.Errorf("%s Ready returned %v", when, said)
+			if results, _ := watchReady(w.node(3), 5*ttl); !slices.Equal(results, []string{isReady}) {
+				t.Errorf("%s Ready returned %v", when, results)
 			}
 			if m := w.node(3).Status().Members; m[0].NoAnswerAt != "n03:1" || m[1].NoAnswerAt != "" || m[2].NoAnswerAt != "" {
 				t.Errorf("%s Members: %+v, want n01 to get no answer at n03:1, and nobody else", when, m)

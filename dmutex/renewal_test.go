@@ -10,12 +10,12 @@ import (
 )
 
 // warnings collects the EventLosing and EventRenewed events of n01.
-type warnings struct{ told []Event }
+type warnings struct{ events []Event }
 
 func (w *warnings) listen(c *Config) {
 	c.OnEvent = func(e Event) {
 		if c.Name == "n01" && (e.Kind == EventLosing || e.Kind == EventRenewed) {
-			w.told = append(w.told, e)
+			w.events = append(w.events, e)
 		}
 	}
 }
@@ -49,10 +49,10 @@ func TestLosingEventPrecedesTheLoss(t *testing.T) {
 				receive(t, ended.Done())
 				lostAt := time.Now()
 				synctest.Wait() // Wait for the callback.
-				if len(seen.told) != 1 {
-					t.Fatalf("%d warnings: %+v, want 1", len(seen.told), seen.told)
+				if len(seen.events) != 1 {
+					t.Fatalf("%d warnings: %+v, want 1", len(seen.events), seen.events)
 				}
-				warning, lead := seen.told[0], lostAt.Sub(seen.told[0].Time)
+				warning, lead := seen.events[0], lostAt.Sub(seen.events[0].Time)
 				if lead != warning.Remaining {
 					t.Errorf("warned %v before the loss, but Remaining was %v", lead, warning.Remaining)
 				}
@@ -98,12 +98,12 @@ func TestRenewedEventFollowsLosingIfThePartitionHeals(t *testing.T) {
 			}
 		}
 		synctest.Wait() // Wait for the callback.
-		if len(seen.told) != 6 {
-			t.Fatalf("got %d events: %+v, want 3 pairs of EventLosing and EventRenewed", len(seen.told), seen.told)
+		if len(seen.events) != 6 {
+			t.Fatalf("got %d events: %+v, want 3 pairs of EventLosing and EventRenewed", len(seen.events), seen.events)
 		}
-		for i, told := range seen.told {
-			if (told.Kind == EventRenewed) != (i%2 == 1) {
-				t.Errorf("number %d: %v: warnings and their ends must alternate", i, told.Kind)
+		for i, events := range seen.events {
+			if (events.Kind == EventRenewed) != (i%2 == 1) {
+				t.Errorf("number %d: %v: warnings and their ends must alternate", i, events.Kind)
 			}
 		}
 		mustUnlock(t, lease)
@@ -131,8 +131,8 @@ func TestNoLosingEventOnASlowButSteadyNetwork(t *testing.T) {
 			}
 			synctest.Wait() // Wait for the callback.
 			// With longer delays, votes hardly outlast their renewal.
-			if len(seen.told) != 0 && oneWay < 200*time.Millisecond {
-				t.Errorf("one way %v: %d warnings, want none: %+v", oneWay, len(seen.told), seen.told[0])
+			if len(seen.events) != 0 && oneWay < 200*time.Millisecond {
+				t.Errorf("one way %v: %d warnings, want none: %+v", oneWay, len(seen.events), seen.events[0])
 			}
 		})
 	}
@@ -247,8 +247,8 @@ func TestNoLosingEventAfterTheLoss(t *testing.T) {
 		w.net.Isolate("n01", true)
 		time.Sleep(2 * lanTTL)
 		synctest.Wait()
-		if len(seen.told) > 0 {
-			t.Errorf("got %+v after the loss, want no event", seen.told)
+		if len(seen.events) > 0 {
+			t.Errorf("got %+v after the loss, want no event", seen.events)
 		}
 	})
 }
