@@ -42,6 +42,7 @@ fuzz: ## each fuzz target for a minute, and 5000 seeds of the simulator
 	go test ./transport/gossip -run '^$$' -fuzz . -fuzztime 60s
 	go test ./node -run '^$$' -fuzz . -fuzztime 60s
 	go test ./dmutex/internal/ident -run '^$$' -fuzz . -fuzztime 60s
+	go test ./cmd/internal/api -run '^$$' -fuzz . -fuzztime 60s
 	go test -tags slow ./node/internal/sim -run TestFresh -fresh 5000
 
 demo: ## seven agents share a lock while two of them are killed

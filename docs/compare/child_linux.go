@@ -5,5 +5,5 @@ import (
 	"syscall"
 )
 
-// dieWithParent covers a crash or kill -9 of this program.
+// dieWithParent makes the kernel kill the child if this program crashes or is killed.
 func dieWithParent(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL} }

@@ -4,5 +4,5 @@ package main
 
 import "os/exec"
 
-// dieWithParent needs Linux. Elsewhere only its context ends a child.
+// dieWithParent does nothing, because this system has no parent-death signal.
 func dieWithParent(*exec.Cmd) {}

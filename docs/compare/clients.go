@@ -22,15 +22,15 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 )
 
-// ttl is how long a silent holder keeps its lock, in all systems.
+// ttl is the lease TTL in all systems.
 const ttl = 3 * time.Second
 
-// A client waits for a lock. It has its own connections, which last as long as the program.
+// A client acquires a lock. It has its own connections, which stay open until the program exits.
 type client func(ctx context.Context, name string) (held, error)
 
 type held struct {
 	unlock func() error
-	renew  func() error // nil where the library does that
+	renew  func() error // Nil if the library renews by itself.
 }
 
 func dmutexConfig(name string, addrs []string) dmutex.Config {
@@ -55,7 +55,7 @@ func dialDmutex(_ context.Context, addrs []string) (client, error) {
 	}, err
 }
 
-// fastRetry replaces the libraries' long pauses between tries, or we would measure only those.
+// fastRetry replaces the libraries' long pauses between attempts, which would dominate the results.
 type fastRetry struct{}
 
 func (fastRetry) NextBackoff() time.Duration {
@@ -109,7 +109,7 @@ func dialEtcd(ctx context.Context, addrs []string) (client, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Apart from the session, so that ctx limits the wait for the cluster but not the session's life.
+	// Grant the lease separately, so that ctx limits the wait for the cluster but not the session.
 	lease, err := conn.Grant(ctx, int64(ttl/time.Second))
 	if err != nil {
 		return nil, fmt.Errorf("no lease: %w", err)

@@ -10,12 +10,12 @@ import (
 )
 
 const (
-	renewal = ttl / 3 // as etcd's client does it
-	kills   = 3       // for each system, in each round
+	renewal = ttl / 3 // The client of etcd uses the same interval.
+	kills   = 3       // The number of kills per system and round.
 )
 
-// killHolders runs all systems at once, as they mostly wait. The wait depends on the age of
-// the last renewal, so the kills are spread over the time between two renewals.
+// killHolders measures all systems concurrently, because they mostly wait. The failover time
+// depends on the age of the last renewal, so the kills are spread over the renewal interval.
 func killHolders(ctx context.Context, set []*cluster, t *table) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
@@ -50,7 +50,7 @@ func killHolder(ctx context.Context, c *cluster, after time.Duration) (time.Dura
 	}
 	return timeWaiter(ctx, c.clients[0], name, after, func() error {
 		err := cmd.Process.Kill()
-		_ = cmd.Wait() // "killed", if all is well
+		_ = cmd.Wait() // The expected error is "killed".
 		if cmd.ProcessState.Exited() {
 			return fmt.Errorf("the holder ended too early: %v", cmd.ProcessState)
 		}
@@ -58,7 +58,7 @@ func killHolder(ctx context.Context, c *cluster, after time.Duration) (time.Dura
 	})
 }
 
-// runHolder takes a lock, prints a line, and holds on until it is killed.
+// runHolder acquires a lock, prints a line, and holds the lock until it is killed.
 func runHolder(ctx context.Context, title, name string, addrs []string) error {
 	i := slices.IndexFunc(allSystems(), func(s system) bool { return s.title == title })
 	if i < 0 {

@@ -17,22 +17,22 @@ import (
 type lab struct {
 	dir     string
 	port    int
-	fail    context.CancelCauseFunc // ends the run, and with it all servers
+	fail    context.CancelCauseFunc // Ends the run and stops all servers.
 	servers sync.WaitGroup
 }
 
-// A cluster is a system that runs.
+// A cluster is a running system.
 type cluster struct {
 	system
 	delay   time.Duration
-	ports   ports // for clients
+	ports   ports // The ports for clients.
 	peers   ports
 	clients []client
 }
 
 func newLab(fail context.CancelCauseFunc) (*lab, error) {
 	dir, err := os.MkdirTemp("", "dmutex-compare-")
-	// Below the ports of outgoing connections, which could take one before its server does.
+	// Stay below the ephemeral range, where an outgoing connection could take a server's port.
 	return &lab{dir: dir, fail: fail, port: 20000 + rand.N(10000)}, err
 }
 
@@ -52,12 +52,12 @@ func (l *lab) startAll(ctx context.Context, systems []system, delay time.Duratio
 		}
 		set = append(set, &cluster{system: s, delay: delay, ports: clients, peers: peers})
 	}
-	for _, c := range set { // only now: a child that is just starting would hold on to a port that freeAddr is trying
+	for _, c := range set { // Start last, because a forking child briefly inherits the port that freeAddr is probing.
 		for i := range c.servers {
 			l.servers.Go(func() { l.fail(fmt.Errorf("%s: %w", c.title, l.serve(ctx, c.program, c.args(i, c.ports, c.peers)))) })
 		}
 	}
-	// New members of dmutex grant nothing for 1.1 TTL. The other servers start meanwhile.
+	// A new dmutex member has a startup wait of 1.1 TTLs. The other servers start meanwhile.
 	if err := sleep(ctx, ttl*3/2); err != nil {
 		return nil, err
 	}
@@ -86,7 +86,7 @@ func (c *cluster) connect(ctx context.Context) error {
 	return err
 }
 
-// serve runs a server in a new directory, and returns why it ended.
+// serve runs a server in a new directory, and returns the reason for its exit.
 func (l *lab) serve(ctx context.Context, program string, args []string) (err error) {
 	cmd := command(ctx, program, args...)
 	if cmd.Dir, err = os.MkdirTemp(l.dir, ""); err != nil {
@@ -96,10 +96,11 @@ func (l *lab) serve(ctx context.Context, program string, args []string) (err err
 	return errors.Join(fmt.Errorf("a server ended: %s", bytes.TrimSpace(out)), err)
 }
 
-// command prepares a child that ends with ctx. Without a name it runs this program.
+// command prepares a child process that is killed when ctx is done. An empty program name selects
+// this executable.
 func command(ctx context.Context, program string, args ...string) *exec.Cmd {
 	if program == "" {
-		program, _ = os.Executable() // if that fails, so does Start
+		program, _ = os.Executable() // If this fails, Start reports an error.
 	}
 	cmd := exec.CommandContext(ctx, program, args...)
 	dieWithParent(cmd)
@@ -119,7 +120,8 @@ func (l *lab) ports(ctx context.Context, n int, delay time.Duration) (p ports, e
 	return p, err
 }
 
-// freeAddr returns its last try if it finds no free port: whoever listens there reports the error.
+// freeAddr returns a free address. If it finds none, it returns the last one that it tried, and the
+// listener then reports the error.
 func (l *lab) freeAddr() (addr string) {
 	for range 100 {
 		l.port++

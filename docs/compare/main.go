@@ -32,13 +32,13 @@ func main() {
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	var err error
-	switch args := flag.Args(); { // the program starts itself as a member, and as a holder to kill
+	switch args := flag.Args(); { // The program also runs itself as a member and as a holder.
 	case len(args) > 3 && args[0] == "member":
 		err = runMember(ctx, args[1], args[2], args[3:])
 	case len(args) > 3 && args[0] == "holder":
 		err = runHolder(ctx, args[1], args[2], args[3:])
 	case len(args) > 0 || o.rounds < 1 || o.duration <= 0 || o.delay < 0 || o.delay > ttl/30:
-		// redsync gives up a try after ttl/20.
+		// redsync abandons an attempt after ttl/20.
 		err = fmt.Errorf("give -rounds and -duration above 0, a -delay of 0 to %v, and no arguments", ttl/30)
 	default:
 		err = compare(ctx, o, os.Stdout, os.Stderr)
@@ -86,11 +86,11 @@ func compare(ctx context.Context, o options, out, progress io.Writer) error {
 	return err
 }
 
-// round measures each cell once. A set has the clusters of one delay; they take turns in
-// random order, so that noise on the machine favors none.
+// round measures each cell once. A set contains the clusters that have the same delay. They run in
+// random order, so that noise on the machine favors none of them.
 func round(ctx context.Context, sets [][]*cluster, d time.Duration, t *table) error {
 	for _, set := range sets {
-		for _, measure := range []workload{freeLock, sameLock, manyLocks, fight, handOver} {
+		for _, measure := range []workload{freeLock, sameLock, manyLocks, contend, handOver} {
 			for _, i := range rand.Perm(len(set)) {
 				ctx, cancel := context.WithTimeout(ctx, d+patience)
 				figures, err := measure(ctx, set[i].clients, d)
@@ -101,7 +101,7 @@ func round(ctx context.Context, sets [][]*cluster, d time.Duration, t *table) er
 				t.add(set[i].title, set[i].delay, figures...)
 			}
 		}
-		if set[0].delay == 0 { // a delay hardly counts beside the TTL
+		if set[0].delay == 0 { // A delay is negligible compared with the TTL.
 			if err := killHolders(ctx, set, t); err != nil {
 				return err
 			}

@@ -31,7 +31,7 @@ func TestProxyDelaysBothWays(t *testing.T) {
 	}
 	defer conn.Close()
 	conn.SetDeadline(time.Now().Add(patience))
-	best := patience // of several, as a busy machine makes some late
+	best := patience // Use the best attempt, because a busy machine delays some.
 	for range 10 {
 		start := time.Now()
 		conn.Write([]byte{1})

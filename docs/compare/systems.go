@@ -16,13 +16,15 @@ import (
 type system struct {
 	title   string
 	servers int
-	program string // empty: this program
-	// args are those of server i. Each server has a port for clients, and may use one for its peers.
+	program string // Empty for this executable.
+	// args returns the arguments of server i. Each server has a port for clients, and may use
+	// another for its peers.
 	args func(i int, clients, peers ports) []string
 	dial func(ctx context.Context, addrs []string) (client, error)
 }
 
-// ports says where each server listens, and where others reach it: at a proxy, if there is a delay.
+// ports holds the address on which each server listens, and the address at which others reach it.
+// With a delay, the latter belongs to a proxy.
 type ports struct{ listen, reach []string }
 
 func allSystems() []system {

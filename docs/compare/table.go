@@ -13,7 +13,7 @@ import (
 	"time"
 )
 
-// A figure is one measured value: seconds, or a count for each second.
+// A figure is one measured value, either a duration in seconds or a rate per second.
 type figure struct {
 	label string
 	value float64
@@ -91,7 +91,7 @@ func showTime(seconds float64) string {
 	return twoDigits(seconds*1000) + " ms"
 }
 
-// footer says what somebody needs to repeat the run.
+// footer describes the environment, so that the run can be repeated.
 func footer(o options) string {
 	modules := map[string]string{}
 	if info, ok := debug.ReadBuildInfo(); ok {
@@ -102,13 +102,13 @@ func footer(o options) string {
 	const version = `\d+\.\d+\.\d+`
 	return fmt.Sprintf("%s, %s/%s with %d cores; rounds: %d of %v; %s, dmutex %s, redsync %s, redislock %s, go-redis %s, Redis %s, etcd %s with client %s.",
 		time.Now().Format(time.DateOnly), runtime.GOOS, runtime.GOARCH, runtime.NumCPU(), o.rounds, o.duration, runtime.Version(),
-		ask(`\S+`, "git", "describe", "--tags", "--always", "--dirty"),
+		findInOutput(`\S+`, "git", "describe", "--tags", "--always", "--dirty"),
 		modules["github.com/go-redsync/redsync/v4"], modules["github.com/bsm/redislock"], modules["github.com/redis/go-redis/v9"],
-		ask(version, "redis-server", "--version"), ask(version, "etcd", "--version"), modules["go.etcd.io/etcd/client/v3"])
+		findInOutput(version, "redis-server", "--version"), findInOutput(version, "etcd", "--version"), modules["go.etcd.io/etcd/client/v3"])
 }
 
-// ask returns the first match of pattern in what a program prints.
-func ask(pattern, program string, args ...string) string {
+// findInOutput returns the first match of pattern in a program's output.
+func findInOutput(pattern, program string, args ...string) string {
 	out, _ := exec.Command(program, args...).Output() // a missing program prints nothing
 	return cmp.Or(string(regexp.MustCompile(pattern).Find(out)), "(none)")
 }

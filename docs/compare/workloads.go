@@ -43,21 +43,22 @@ func sameLock(ctx context.Context, clients []client, d time.Duration) ([]figure,
 	return []figure{{"the same lock again and again", pairs / seconds, showRate}}, err
 }
 
-// manyLocks takes new names, or dmutex would keep its locks and send nothing.
+// manyLocks uses new names, because dmutex would otherwise cache the locks and send nothing.
 func manyLocks(ctx context.Context, clients []client, d time.Duration) ([]figure, error) {
 	pairs, seconds, err := repeat(ctx, goroutines, d, func(ctx context.Context, _ int) error { return pair(ctx, clients[0], newName(), nil) })
 	return []figure{{fmt.Sprintf("%d goroutines take free locks", goroutines), pairs / seconds, showRate}}, err
 }
 
-// fight keeps its start and its end from hurting those who poll: clients that start together
-// poll in step, and the last few leave the lock idle for longer.
-func fight(ctx context.Context, clients []client, d time.Duration) ([]figure, error) {
+// contend measures handoffs among competing clients. It avoids two effects that would penalize
+// polling clients: clients that start together poll in step, and the last few clients leave the
+// lock idle for longer.
+func contend(ctx context.Context, clients []client, d time.Duration) ([]figure, error) {
 	name, start := newName(), time.Now()
 	if err := pair(ctx, clients[0], name, nil); err != nil {
 		return nil, err
 	}
 	gap := time.Since(start) / time.Duration(len(clients))
-	r := referee{end: time.Now().Add(d)}
+	r := turnRecorder{end: time.Now().Add(d)}
 	err := together(ctx, len(clients), func(ctx context.Context, i int) error {
 		time.Sleep(time.Duration(i) * gap)
 		_, _, err := repeat(ctx, 1, d, func(ctx context.Context, _ int) error {
@@ -75,15 +76,15 @@ func fight(ctx context.Context, clients []client, d time.Duration) ([]figure, er
 	return []figure{{fmt.Sprintf("%d clients, one lock: handoffs", len(clients)), rate, showRate}}, nil
 }
 
-// A referee sees each turn of a fight.
-type referee struct {
+// A turnRecorder observes each lease of a contended lock.
+type turnRecorder struct {
 	inside  sync.Mutex
 	holder  int
-	changes []time.Time // of the holder, up to the first one after end; at least two
+	changes []time.Time // When the holder changed, up to the first change after end.
 	end     time.Time
 }
 
-func (r *referee) turn(holder int) error {
+func (r *turnRecorder) turn(holder int) error {
 	if !r.inside.TryLock() {
 		return errOverlap
 	}
@@ -91,7 +92,7 @@ func (r *referee) turn(holder int) error {
 	if n := len(r.changes); n == 0 || holder != r.holder && (n == 1 || r.changes[n-1].Before(r.end)) {
 		r.holder, r.changes = holder, append(r.changes, time.Now())
 	}
-	runtime.Gosched() // gives a second holder the chance to show up
+	runtime.Gosched() // Give a second holder the chance to appear.
 	return nil
 }
 
@@ -103,8 +104,9 @@ func handOver(ctx context.Context, clients []client, d time.Duration) ([]figure,
 		if err != nil {
 			return err
 		}
-		// The waiter needs time to join the queue: etcd's makes three calls, and then its watch
-		// may take 100 ms to catch up. The random part keeps us out of step with those who poll.
+		// The waiter needs time to join the queue. With etcd it makes three calls, and its watch
+		// may then take 100 ms to catch up. The random part avoids running in step with polling
+		// clients.
 		settle := 4*time.Since(start) + 110*time.Millisecond + rand.N(40*time.Millisecond)
 		wait, err := timeWaiter(ctx, clients[1], name, settle, h.unlock)
 		waits = append(waits, wait.Seconds())
@@ -113,7 +115,8 @@ func handOver(ctx context.Context, clients []client, d time.Duration) ([]figure,
 	return []figure{{"from unlock until a waiter has it", median(waits), showTime}}, err
 }
 
-// timeWaiter lets c wait for a held lock, calls free after a while, and returns how long c waits from then on.
+// timeWaiter makes c wait for a held lock, and calls free after a delay. It returns how long c
+// waits from then on.
 func timeWaiter(ctx context.Context, c client, name string, after time.Duration, free func() error) (time.Duration, error) {
 	var got time.Time
 	g, ctx := errgroup.WithContext(ctx)
@@ -129,7 +132,7 @@ func timeWaiter(ctx context.Context, c client, name string, after time.Duration,
 	return got.Sub(freed), nil
 }
 
-// pair locks, calls inside if there is one, and unlocks.
+// pair acquires a lock, calls inside if it is not nil, and releases the lock.
 func pair(ctx context.Context, c client, name string, inside func()) error {
 	h, err := c(ctx, name)
 	if err != nil {
@@ -141,7 +144,8 @@ func pair(ctx context.Context, c client, name string, inside func()) error {
 	return h.unlock()
 }
 
-// repeat calls f on n goroutines until d is over. The last calls finish, and count with their time.
+// repeat calls f on n goroutines until d has passed. The last calls may finish, and their time is
+// counted.
 func repeat(ctx context.Context, n int, d time.Duration, f func(context.Context, int) error) (calls, seconds float64, err error) {
 	var count atomic.Int64
 	start := time.Now()

@@ -153,7 +153,7 @@ func TestMajorityGone(t *testing.T) {
 			time.Sleep(7 * s.ttl) // after 5T members give up waiting for the tokens of a former list
 			always(t, s.jobs.holds(list...) == 0, "%s: %d locks, and %d behind the cut", what, s.jobs.holds(list...), s.jobs.holds(gone...))
 			s.awaitMembers("h1", advice)
-			s.awaitMembers("h6", "no lock can be taken")
+			s.awaitMembers("h6", "no lock can be acquired")
 		}
 		s.start(list, "h6")
 		s.restart(list, "h1")
