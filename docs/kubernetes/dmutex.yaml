@@ -1,4 +1,4 @@
-# Three agents with stable names. Make the keys first, for the names of the pods:
+# This manifest runs three agents with stable names. First create a certificate for each pod:
 #
 #   dmutex keygen --ca keys --member dmutex-0 --member dmutex-1 --member dmutex-2
 #   dmutex keygen --out keys/api.token
@@ -8,13 +8,15 @@
 #   kubectl create secret generic dmutex-api --from-file=keys/api.token
 #   kubectl apply -f dmutex.yaml
 #
-# ca.key makes members: it stays where it was made. Programs use the API of the agent in
-# their own pod (a container more), or are clients of their own (dmutex agent with a client's
-# keys, or the library).
+# ca.key signs member certificates. Store it offline.
+#
+# To lock from an application, run an agent as a sidecar in its pod and use that agent's HTTP API.
+# A sidecar that is not one of these members needs a client certificate. A Go program can instead
+# embed the library as a client.
 #
 # Add or remove one member at a time. Changing several at once can cause two holders of a lock.
 #
-# To add dmutex-3, create its keys and its secret as above. Add it to peers, volumeMounts and volumes,
+# To add dmutex-3, create its certificate and its secret as above. Add it to peers, volumeMounts and volumes,
 # set replicas to 4, and apply. The new pod starts, and a rolling update gives the other pods the new
 # list. Wait until "dmutex members" shows one list before you add dmutex-4. Locks that are held in a
 # restarting pod are lost. Other locks can be lost as well if the cluster's DNS caches the old address
@@ -29,8 +31,8 @@ metadata:
   name: dmutex
   labels: {app: dmutex}
 spec:
-  clusterIP: None # headless: each pod has a name
-  publishNotReadyAddresses: true # members need each other to become ready
+  clusterIP: None # A headless service gives each pod a DNS name.
+  publishNotReadyAddresses: true # Members must reach each other before they are ready.
   selector: {app: dmutex}
   ports:
     - {name: member-tcp, port: 7946, protocol: TCP}
@@ -42,7 +44,7 @@ metadata:
 data:
   agent.toml: |
     peers          = ["dmutex-0=dmutex-0.dmutex", "dmutex-1=dmutex-1.dmutex", "dmutex-2=dmutex-2.dmutex"]
-    api            = "0.0.0.0:7980" # for the probes; all else wants the token
+    api            = "0.0.0.0:7980" # The probes need this. Requests for data and locks require the token.
     api-token-file = "/keys/api/api.token"
     state          = "/state"
     log-format     = "json"
@@ -52,7 +54,7 @@ kind: PodDisruptionBudget
 metadata:
   name: dmutex
 spec:
-  maxUnavailable: 1 # a majority stays
+  maxUnavailable: 1 # This preserves a majority.
   selector:
     matchLabels: {app: dmutex}
 ---
@@ -63,16 +65,16 @@ metadata:
 spec:
   serviceName: dmutex
   replicas: 3
-  podManagementPolicy: Parallel # members wait for each other
-  minReadySeconds: 5 # a member that starts from scratch grants nothing for T x 1.1 = 3.3 s
+  podManagementPolicy: Parallel # No member becomes ready on its own.
+  minReadySeconds: 5 # This covers the startup wait of 3.3 s, which scales with ttl.
   selector:
     matchLabels: {app: dmutex}
   template:
     metadata:
       labels: {app: dmutex}
     spec:
-      enableServiceLinks: false # variables DMUTEX_... of services are no settings
-      terminationGracePeriodSeconds: 43 # T + 30 s + 10 s: it waits for commands that hold locks
+      enableServiceLinks: false # The agent would mistake the DMUTEX_* service variables for settings.
+      terminationGracePeriodSeconds: 43 # The lease TTL and 30 s to drain, plus 10 s to close.
       affinity:
         podAntiAffinity:
           requiredDuringSchedulingIgnoredDuringExecution:
@@ -83,15 +85,15 @@ spec:
         runAsNonRoot: true
         runAsUser: 10001
         runAsGroup: 10001
-        fsGroup: 10001 # reads the keys, writes the state
+        fsGroup: 10001 # The agent reads its credentials and writes its state through this group.
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: agent
-          image: dmutex:latest # your own: the program as /usr/local/bin/dmutex
+          image: dmutex:latest # Build your own image, with the program at /usr/local/bin/dmutex.
           command: ["/usr/local/bin/dmutex", "agent"]
           args:
             - --config=/config/agent.toml
-            - --keys=/keys/$(POD_NAME) # they say which member this is
+            - --keys=/keys/$(POD_NAME) # The certificate determines the member name.
           env:
             - name: POD_NAME
               valueFrom:
@@ -107,13 +109,13 @@ spec:
             httpGet: {path: /healthz, port: api}
             periodSeconds: 10
             timeoutSeconds: 5
-          readinessProbe: # without the token it answers by its status alone
+          readinessProbe: # Without the API token, the response omits the details.
             httpGet: {path: /readyz, port: api}
             periodSeconds: 2
             timeoutSeconds: 5
           resources:
             requests: {cpu: 100m, memory: 64Mi}
-            limits: {memory: 512Mi} # no limit of CPU: a throttled agent answers late
+            limits: {memory: 512Mi} # Set no CPU limit, because a throttled agent responds late.
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
@@ -128,17 +130,18 @@ spec:
       volumes:
         - name: config
           configMap: {name: dmutex}
-        # Files of secrets that everybody can read are refused.
+        # The agent rejects secret files that all users can read.
         - {name: dmutex-0, secret: {secretName: dmutex-0, defaultMode: 0440}}
         - {name: dmutex-1, secret: {secretName: dmutex-1, defaultMode: 0440}}
         - {name: dmutex-2, secret: {secretName: dmutex-2, defaultMode: 0440}}
         - {name: api, secret: {secretName: dmutex-api, defaultMode: 0440}}
-  # A member remembers its peers and T here. An emptyDir would be lost in a rolling update.
-  # A restart is clean only if the new pod runs on the same machine within 0.9 T: do not count on it.
+  # A member stores its peers and its lease TTL here. An emptyDir would be lost in a rolling update.
+  # Do not rely on clean restarts: the new pod would have to start on the same machine within 2.7 s
+  # (this scales with ttl).
   volumeClaimTemplates:
     - metadata: {name: state}
       spec:
         accessModes: [ReadWriteOnce]
         resources:
-          requests: {storage: 1Gi} # two small files; take the least that your storage class allows
+          requests: {storage: 1Gi} # The files are small. Use the minimum of your storage class.
   persistentVolumeClaimRetentionPolicy: {whenScaled: Delete} # a pod that joins later must not find an old list

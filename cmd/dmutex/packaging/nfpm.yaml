@@ -1,4 +1,4 @@
-# The Debian package. cmd/dmutex/packaging/release sets the variables.
+# This file describes the Debian package. The script cmd/dmutex/packaging/release sets the variables.
 name: dmutex
 version: ${VERSION}
 arch: ${ARCH}
@@ -7,10 +7,10 @@ maintainer: treequorum <treequorum@users.noreply.github.com>
 homepage: https://github.com/treequorum/dmutex
 license: Apache-2.0
 description: |
-  Locks for programs on many machines
-  dmutex lets at most one of many programs, on many machines, hold a named lock.
-  An agent on each machine is a member of the cluster, and no other server is
-  needed. "dmutex lock NAME -- COMMAND" runs a command while holding a lock.
+  Distributed lock for cron jobs, leader election and failover
+  dmutex lets at most one program in a cluster hold a named lock at a time.
+  It needs an agent on each machine and no other server.
+  "dmutex lock NAME -- COMMAND" runs a command while holding a lock.
 depends: [adduser]
 scripts:
   postinstall: cmd/dmutex/packaging/postinst

@@ -145,7 +145,7 @@ app a > a 2>&1 &
 until grep "no answer from b, c" a; do sleep 0.1; done
 # prints: no answer from b, c
 app b > b 2>&1 &
-until grep "a has the lock" a && grep "b has the lock" b; do sleep 0.1; done
+until grep "a holds the lock" a && grep "b holds the lock" b; do sleep 0.1; done
 `)
 }
 
