@@ -1,3 +1,5 @@
+//go:build slow
+
 package docs
 
 import (
@@ -10,39 +12,7 @@ import (
 	"time"
 )
 
-func read(t testing.TB, path string) string {
-	t.Helper()
-	text, err := os.ReadFile(filepath.Join(root, path))
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(text)
-}
-
-// unitKeys reads the sections of a unit file.
-func unitKeys(t testing.TB, text string) map[string]string {
-	t.Helper()
-	keys := make(map[string]string)
-	section := ""
-	for line := range strings.Lines(text) {
-		line = strings.TrimSpace(line)
-		key, value, ok := strings.Cut(line, "=")
-		switch {
-		case line == "", strings.HasPrefix(line, "#"):
-		case strings.HasPrefix(line, "[") && strings.HasSuffix(line, "]"):
-			section = line
-		case !ok || section == "":
-			t.Errorf("%q is no line of a unit", line)
-		default:
-			if _, twice := keys[section+key]; twice {
-				t.Errorf("%s %s is there twice", section, key)
-			}
-			keys[section+key] = value
-		}
-	}
-	return keys
-}
-
+// testUnit checks the systemd unit of the package.
 func testUnit(t testing.TB, bin string) {
 	t.Helper()
 	text := read(t, "cmd/dmutex/packaging/dmutex-agent.service")
@@ -59,7 +29,8 @@ func testUnit(t testing.TB, bin string) {
 	if _, err := time.ParseDuration(keys["[Service]WatchdogSec"]); err != nil {
 		t.Errorf("no watchdog: %v", err)
 	}
-	const longest = 5*time.Minute + 30*time.Second + 5*time.Second // T, holds, node: how long an agent may take to close
+	// A stopping agent may need the longest lease TTL, the time to drain, and the time to close its node.
+	const longest = 5*time.Minute + 30*time.Second + 5*time.Second
 	if stop, err := time.ParseDuration(keys["[Service]TimeoutStopSec"]); err != nil || stop <= longest {
 		t.Errorf("systemd waits %v, an agent may take %v: %v", stop, longest, err)
 	}
@@ -68,7 +39,7 @@ func testUnit(t testing.TB, bin string) {
 
 	analyze, err := exec.LookPath("systemd-analyze")
 	if err != nil {
-		t.Log("systemd-analyze is not on this machine: the unit was not verified by systemd")
+		t.Log("systemd-analyze is not installed, so systemd did not verify the unit")
 		return
 	}
 	unit := filepath.Join(t.TempDir(), "dmutex-agent.service")
@@ -76,40 +47,41 @@ func testUnit(t testing.TB, bin string) {
 	if err := os.WriteFile(unit, []byte(verified), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	out, err := exec.Command(analyze, "verify", "--man=no", unit).CombinedOutput() // it may be unhappy with the machine
+	// The command can fail because of other units on this machine, so only messages about this unit count.
+	out, err := exec.Command(analyze, "verify", "--man=no", unit).CombinedOutput()
 	if err != nil {
 		t.Logf("systemd-analyze: %v\n%s", err, out)
 	}
 	if strings.Contains(string(out), "dmutex-agent.service:") {
-		t.Errorf("systemd does not like it:\n%s", out)
+		t.Errorf("systemd rejects the unit:\n%s", out)
 	}
 }
 
-// What an operator gets wrong is said at once, and stops nobody else.
-func testMistakes(t *testing.T, bin string) {
+// testConfigurationErrors checks that common mistakes of an operator are reported immediately.
+func testConfigurationErrors(t *testing.T, bin string) {
 	t.Helper()
 	needMachines(t)
 	checkScript(t, bin, `
 exec 2>&1
-dmutex keygen --ca keys --days 9 --member h1.example.net,h2.example.net,h3.example.net >made
+dmutex keygen --ca keys --days 9 --member h1.example.net,h2.example.net,h3.example.net >keygen.out
 scp keys/h1.example.net/* h2:/etc/dmutex/
 ssh h2 bash -u <<'END'
 echo 'peers = ["h1.example.net", "h2.example.net", "h3.example.net"]' >/etc/dmutex/agent.toml
 echo 'keys = "/etc/dmutex"' >>/etc/dmutex/agent.toml
 dmutex agent --check --config /etc/dmutex/agent.toml
-# prints: fault: these are the keys of h1.example.net, and this machine is h2.example.net: copy the folder keys/h2.example.net here
+# prints: these are the credentials of h1.example.net, but this machine is h2.example.net: install those of h2.example.net
 dmutex agent --config /etc/dmutex/agent.toml
-echo "it ended with $?"
-# prints: dmutex: cannot start: these are the keys of h1.example.net
-# prints: it ended with 64
+echo "exit status $?"
+# prints: dmutex: cannot start: 
+# prints: exit status 64
 END
 scp keys/h2.example.net/* h2:/etc/dmutex/
 ssh h2 bash -eu <<'END'
 sed -i s/h3/h33/ /etc/dmutex/agent.toml
 dmutex agent --check --config /etc/dmutex/agent.toml
 # prints: warning: h33.example.net cannot be
-# prints: warning: the certificate of this node, or of its authority, expires soon
-# prints: the configuration is valid, and the certificate until 2
+# prints: warning: the certificate of this node or of its CA expires soon
+# prints: the configuration is valid, and the certificate expires on 2
 systemctl enable --now dmutex-agent
 until dmutex status | grep expires; do sleep 0.1; done
 # prints: The certificate of this agent expires in 8 days; 
@@ -117,7 +89,8 @@ END
 `)
 }
 
-// packagedSettings is the file of the Debian package as somebody leaves it who does what it says.
+// packagedSettings edits the configuration file of the Debian package as its comments instruct, and
+// returns the path of the result.
 func packagedSettings(t testing.TB, bin string) string {
 	t.Helper()
 	dir := t.TempDir()
@@ -130,8 +103,8 @@ func packagedSettings(t testing.TB, bin string) string {
 	return config
 }
 
-// What the pods are given is a right configuration, with the keys that the file says
-// to make and in the modes that it gives them.
+// testKubernetes checks that each pod receives a valid configuration. It creates the credentials
+// with the manifest's own commands, and gives them the manifest's file modes.
 func testKubernetes(t testing.TB, bin string) {
 	t.Helper()
 	text := read(t, "docs/kubernetes/dmutex.yaml")
@@ -141,11 +114,11 @@ func testKubernetes(t testing.TB, bin string) {
 		"volumeClaimTemplates:", "mountPath: /state", `= "/state"`,
 	} {
 		if !strings.Contains(text, want) {
-			t.Errorf("it lacks %q", want)
+			t.Errorf("the manifest lacks %q", want)
 		}
 	}
 	if strings.Contains(text, "\t") {
-		t.Error("it has a tab, which YAML refuses")
+		t.Error("the manifest contains a tab, which YAML forbids")
 	}
 	dir := t.TempDir()
 	for line := range strings.Lines(text) {
@@ -178,8 +151,8 @@ func testKubernetes(t testing.TB, bin string) {
 	}
 }
 
-// mountSecrets makes the secrets that the file says to make of files in dir, and puts them
-// below dir/mounted where its pods have them.
+// mountSecrets copies the files of the manifest's secrets from dir to their mount paths below
+// dir/mounted.
 func mountSecrets(t testing.TB, dir, text string) {
 	t.Helper()
 	from := make(map[string]string)

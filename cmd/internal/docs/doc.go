@@ -1,13 +1,20 @@
-// Package docs has no code: its tests run the commands of the repository's documents,
-// compile their programs and check the files for systemd and Kubernetes.
+// Package docs contains only tests. They check the links in the documentation, run its examples, and
+// validate the files for systemd and Kubernetes. The tests that start processes need the build tag
+// slow.
 //
-// A block of shell says in its info string whether it is run, and where: "sh run" on a
-// workstation from which the machines h1 to h6 are reached, "sh run on h1" on one of them,
-// "sh run on all" on h1, h2 and h3 at the same time, or "sh skip: " and why not. The blocks of a document are
-// one bash script. A line "# prints: TEXT" says what the output has after it has run,
-// "# prints once: TEXT" that it has it once. Blocks of Go are whole programs, and are vetted.
-// In HTTP.md, "sh calls" and "LANGUAGE client" run against an agent on this machine.
+// The info string of a fenced block determines how the block is tested:
 //
-// testdata/machines.sh makes the machines out of namespaces of the kernel: networks, names and
-// settings are their own, and what runs on them ends with the script.
+//	sh run            runs on a workstation that can reach the machines h1 to h6
+//	sh run on h1      runs on that machine
+//	sh run on all     runs on h1, h2 and h3 at the same time
+//	sh skip: REASON   is not run
+//	go                is a complete program, which must pass go vet
+//	sh calls          runs against a local agent (only in HTTP.md)
+//	LANGUAGE client   runs against a local agent (only in HTTP.md)
+//
+// The "sh run" blocks of a document form one bash script. The comment "# prints: TEXT" requires that
+// the output of the script contains TEXT, and "# prints once: TEXT" that it contains TEXT exactly once.
+//
+// The script testdata/machines.sh simulates the machines with Linux namespaces. Each machine has its
+// own network, host name and configuration, and its processes end with the script.
 package docs

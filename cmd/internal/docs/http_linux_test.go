@@ -1,3 +1,5 @@
+//go:build slow
+
 package docs
 
 import (
@@ -21,14 +23,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
-// clientNeeds lists, by info string, the command that runs a block of HTTP.md, and the programs that the block calls.
-func clientNeeds() map[string][]string {
-	return map[string][]string{
-		"sh calls": {"sh -e", "curl", "jq"}, "sh client": {"sh", "curl", "jq"}, "python client": {"python3"},
-		"php client": {"php"}, "ruby client": {"ruby"}, "js client": {"node --input-type=module"},
-	}
-}
-
+// testClients runs the examples of HTTP.md against a real agent.
 func testClients(t *testing.T, bin string) {
 	t.Helper()
 	agents, err := fleet.New(fleet.Config{Members: fleet.Names(1), Program: []string{filepath.Join(bin, "dmutex")}})
@@ -61,7 +56,7 @@ func testClients(t *testing.T, bin string) {
 // runClient runs the blocks of one kind against an address, and returns their output.
 func runClient(t testing.TB, info, address string) (string, error) {
 	t.Helper()
-	var program, complaints strings.Builder
+	var program, stderr strings.Builder
 	for _, b := range blocksOf("", read(t, "docs/HTTP.md")) {
 		if b.info == info {
 			program.WriteString(strings.ReplaceAll(b.text, "127.0.0.1:7980", address))
@@ -71,37 +66,38 @@ func runClient(t testing.TB, info, address string) (string, error) {
 	defer cancel()
 	command := strings.Fields(clientNeeds()[info][0])
 	cmd := exec.CommandContext(ctx, command[0], command[1:]...)
-	cmd.Stdin, cmd.Stderr = strings.NewReader(program.String()), &complaints
+	cmd.Stdin, cmd.Stderr = strings.NewReader(program.String()), &stderr
 	out, err := cmd.Output()
-	t.Log(complaints.String())
+	t.Log(stderr.String())
 	return string(out), err
 }
 
-// The lines with curl get answers with the fields that the document shows.
+// checkCalls checks that the responses to the curl commands have the fields that the document shows.
 func checkCalls(t testing.TB, info string, agents *fleet.Fleet) {
 	t.Helper()
 	out, err := runClient(t, info, agents.API("n1"))
 	if err != nil {
 		t.Fatalf("%v\n%s", err, out)
 	}
-	answers := json.NewDecoder(strings.NewReader(out))
+	responses := json.NewDecoder(strings.NewReader(out))
 	for _, b := range blocksOf("HTTP.md", read(t, "docs/HTTP.md")) {
 		if b.info != "text" {
 			continue
 		}
 		var got, shown map[string]any
-		if answers.Decode(&got) != nil || json.Unmarshal([]byte(b.text), &shown) != nil {
-			t.Fatalf("%v is not among the answers:\n%s", b, out)
+		if responses.Decode(&got) != nil || json.Unmarshal([]byte(b.text), &shown) != nil {
+			t.Fatalf("%v is not among the responses:\n%s", b, out)
 		}
 		for field, value := range shown {
 			if reflect.TypeOf(value) != reflect.TypeOf(got[field]) {
-				t.Errorf("%v shows %q, but the answer is %v", b, field, got)
+				t.Errorf("%v shows %q, but the response is %v", b, field, got)
 			}
 		}
 	}
 }
 
-// A client does all its steps, unless its second renew brings bad news. It releases in any case.
+// checkClient checks that a client completes all steps, but stops if its second renew fails or leaves
+// too little time. The client must release the lock in every case.
 func checkClient(t testing.TB, info string, agents *fleet.Fleet) {
 	t.Helper()
 	agent := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: agents.API("n1")})
@@ -109,9 +105,9 @@ func checkClient(t testing.TB, info string, agents *fleet.Fleet) {
 		second http.HandlerFunc
 		steps  int
 	}{
-		"all is well": {agent.ServeHTTP, 3},
+		"success": {agent.ServeHTTP, 3},
 		"forced": {func(w http.ResponseWriter, r *http.Request) {
-			_ = agents.On("n1", "unlock", "--force", "--yes", "nightly").Run() // if it fails, there are too many steps
+			_ = agents.On("n1", "unlock", "--force", "--yes", "nightly").Run() // A failure shows as extra steps.
 			agent.ServeHTTP(w, r)
 		}, 1},
 		"too little time, counted from the request": {func(w http.ResponseWriter, _ *http.Request) {

@@ -1,5 +1,5 @@
-# Runs a script on a workstation from which six machines are reached: h1 to h6 of
-# example.net. Each has a network, a name, an /etc and a /var/lib of its own; all end with this script.
+# Runs a script on a workstation that can reach six machines, h1 to h6 of example.net. Each machine
+# has its own network, host name, /etc and /var/lib. All machines end when this script ends.
 # Usage: unshare --fork --pid --mount-proc --mount --net --kill-child bash machines.sh SCRIPT
 set -euo pipefail
 
@@ -7,8 +7,8 @@ export MACHINES=$PWD
 hosts="127.0.0.1 localhost"
 for i in {1..6}; do hosts+=$'\n'"10.0.0.$i h$i.example.net h$i"; done
 
-# ownEtc has what a machine changes in /etc stay its own.
-ownEtc() { # NAME
+# isolate mounts an overlay on /etc, so that a machine's changes stay private.
+isolate() { # NAME
 	mkdir "$MACHINES/$1" && mount -t tmpfs tmpfs "$MACHINES/$1" && mkdir "$MACHINES/$1/"{upper,work}
 	mount -t overlay overlay -o "lowerdir=/etc,upperdir=$MACHINES/$1/upper,workdir=$MACHINES/$1/work" /etc
 	echo "$hosts" >/etc/hosts
@@ -16,7 +16,7 @@ ownEtc() { # NAME
 }
 
 machine() { # NUMBER
-	ownEtc "h$1"
+	isolate "h$1"
 	hostname "h$1.example.net"
 	mount -t tmpfs tmpfs /var/lib
 	mkdir -m 2750 /etc/dmutex
@@ -25,10 +25,10 @@ machine() { # NUMBER
 	touch "$MACHINES/h$1.up"
 	exec sleep infinity
 }
-export -f ownEtc machine
+export -f isolate machine
 export hosts
 
-ownEtc workstation
+isolate workstation
 ip link add br0 type bridge
 ip link set br0 up
 ip addr add 10.0.0.254/24 dev br0

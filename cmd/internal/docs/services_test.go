@@ -60,3 +60,27 @@ func TestServiceExamplesFindTheProgramAndStopBeforeTheAgent(t *testing.T) {
 		}
 	}
 }
+
+// unitKeys parses a systemd unit. The keys of the result have the form "[Section]Key".
+func unitKeys(t testing.TB, text string) map[string]string {
+	t.Helper()
+	keys := make(map[string]string)
+	section := ""
+	for line := range strings.Lines(text) {
+		line = strings.TrimSpace(line)
+		key, value, ok := strings.Cut(line, "=")
+		switch {
+		case line == "", strings.HasPrefix(line, "#"):
+		case strings.HasPrefix(line, "[") && strings.HasSuffix(line, "]"):
+			section = line
+		case !ok || section == "":
+			t.Errorf("%q is not a valid line in a unit", line)
+		default:
+			if _, twice := keys[section+key]; twice {
+				t.Errorf("%s %s is set twice", section, key)
+			}
+			keys[section+key] = value
+		}
+	}
+	return keys
+}

@@ -1,0 +1,169 @@
+//go:build slow
+
+package docs
+
+import (
+	"context"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
+)
+
+// scriptTime limits the time for all commands of one document.
+const scriptTime = 4 * time.Minute
+
+// The subtests share one build of the programs, because building them is slow.
+func TestExamplesWork(t *testing.T) {
+	bin := t.TempDir()
+	if _, err := fleet.Build(t.Context(), bin); err != nil {
+		t.Fatal(err)
+	}
+	run(t, root, "go", "build", "-o", bin, "./cmd/dmutex-failover")
+	t.Run("shell commands", func(t *testing.T) { testCommands(t, bin) })
+	t.Run("Go program", testGoProgram)
+	t.Run("HTTP clients", func(t *testing.T) { testClients(t, bin) })
+	t.Run("configuration errors", func(t *testing.T) { testConfigurationErrors(t, bin) })
+	t.Run("systemd unit", func(t *testing.T) { testUnit(t, bin) })
+	t.Run("Kubernetes manifest", func(t *testing.T) { testKubernetes(t, bin) })
+}
+
+// run runs a command that must succeed, and returns its output.
+func run(t testing.TB, dir, name string, args ...string) string {
+	t.Helper()
+	cmd := exec.Command(name, args...)
+	cmd.Dir = dir
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%s %q: %v\n%s", name, args, err, out)
+	}
+	return string(out)
+}
+
+// testGoProgram runs the README's program. The first process must log which members it is waiting
+// for. When the second process has started, the two must take turns.
+func testGoProgram(t *testing.T) {
+	needMachines(t)
+	programs := slices.DeleteFunc(blocks(t), func(b block) bool { return b.file != "README.md" || b.info != "go" })
+	if len(programs) != 1 {
+		t.Fatalf("README.md has %d Go programs, want one", len(programs))
+	}
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "main.go"), []byte(programs[0].text), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	run(t, root, "go", "build", "-o", filepath.Join(dir, "app"), filepath.Join(dir, "main.go"))
+	checkScript(t, dir, `
+app a > a 2>&1 &
+until grep "no answer from b, c" a; do sleep 0.1; done
+# prints: no answer from b, c
+app b > b 2>&1 &
+until grep "a holds the lock" a && grep "b holds the lock" b; do sleep 0.1; done
+`)
+}
+
+// testCommands runs the blocks of each document in order, on a fresh set of machines. Most guides
+// assume the cluster of START.md, so its setup runs first.
+func testCommands(t *testing.T, bin string) {
+	t.Helper()
+	needMachines(t)
+	scripts, start := make(map[string]string), ""
+	for _, b := range blocks(t) {
+		if script := b.script(); script != "" {
+			scripts[b.file] += script
+			if b.file == "START.md" && b.info == "sh run" {
+				start += script
+			}
+		}
+	}
+	scripts["OPERATING.md"], scripts["OPERATING.md with dead hosts"] = operating(t)
+	for file, script := range scripts {
+		if !slices.Contains([]string{"README.md", "START.md", "FAILOVER.md"}, file) {
+			script = start + script
+		}
+		t.Run(file, func(t *testing.T) {
+			t.Parallel()
+			stall.Try(t, func(t testing.TB) { checkScript(t, bin, script) })
+		})
+	}
+}
+
+// operating returns two scripts from the commands of OPERATING.md. Both hold a lock while the
+// members change. The second one also kills the hosts that the guide replaces.
+func operating(t testing.TB) (alive, dead string) {
+	t.Helper()
+	var steps []string
+	for _, b := range blocksOf("", read(t, "docs/OPERATING.md")) {
+		if b.script() != "" {
+			steps = append(steps, b.script())
+		}
+	}
+	sameName, newName, last := steps[0], steps[1], len(steps)-1
+	dies := func(host string) string {
+		return "ssh " + host + " 'systemctl kill -s KILL dmutex-agent; rm -r /var/lib/dmutex /etc/dmutex/*'\n" +
+			"until ssh h1 dmutex members | grep '^" + host + ".* down'; do sleep 0.1; done\n"
+	}
+	const hold = `until ssh h1 dmutex members | grep 'All 3 members are up'; do sleep 0.1; done
+ssh h1 "cd $PWD; dmutex lock long -- sh -c 'touch held; while [ -e held ]; do sleep 0.1; done'" & holder=$!
+until [ -e held ]; do sleep 0.1; done
+`
+	const release = "until ssh h1 dmutex members | grep 'All 3 members are up'; do sleep 0.1; done\nrm held\nwait $holder\n"
+	const advised = "until ssh h1 dmutex members | grep 'too few of the members'; do sleep 0.1; done\n"
+	return hold + strings.Join(steps[:last], "") + release,
+		hold + dies("h3") + sameName + dies("h3") + newName + release + dies("h2") + dies("h4") + advised + steps[last]
+}
+
+// needMachines skips the test if this system cannot create the simulated machines.
+func needMachines(t testing.TB) {
+	t.Helper()
+	if out, err := machines(t, "", "true").CombinedOutput(); err != nil {
+		t.Skipf("the simulated machines need root, ip and unshare: %v: %s", err, out)
+	}
+}
+
+// checkScript runs a script, and compares its output with the "# prints" comments in it.
+func checkScript(t testing.TB, bin, script string) {
+	t.Helper()
+	out, err := machines(t, bin, script).CombinedOutput()
+	if err != nil {
+		t.Errorf("%v; output:\n%s", err, out)
+	}
+	for line := range strings.Lines(script) {
+		line = strings.TrimSpace(line)
+		want, once := strings.CutPrefix(line, "# prints once: ")
+		if once && strings.Count(string(out), want) != 1 {
+			t.Errorf("the output does not contain %q exactly once:\n%s", want, out)
+		}
+		if want, some := strings.CutPrefix(line, "# prints: "); some && !strings.Contains(string(out), want) {
+			t.Errorf("the output does not contain %q:\n%s", want, out)
+		}
+	}
+}
+
+// machines returns a command that runs a script on a simulated workstation with six machines. The
+// machines are destroyed when the script ends.
+func machines(t testing.TB, bin, script string) *exec.Cmd {
+	t.Helper()
+	data, err := filepath.Abs("testdata")
+	if err != nil {
+		t.Fatal(err)
+	}
+	file := filepath.Join(t.TempDir(), "script")
+	if err := os.WriteFile(file, []byte(script), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), scriptTime)
+	t.Cleanup(cancel)
+	cmd := exec.CommandContext(ctx, "unshare", "--fork", "--pid", "--mount-proc", "--mount", "--net", "--kill-child",
+		"bash", filepath.Join(data, "machines.sh"), file)
+	cmd.Dir = t.TempDir()
+	cmd.Env = append(os.Environ(), "PATH="+filepath.Join(data, "bin")+":"+bin+":"+os.Getenv("PATH"), "TMPDIR="+t.TempDir())
+	cmd.WaitDelay = 5 * time.Second
+	return cmd
+}
