@@ -19,18 +19,18 @@ import (
 // check returns nil if the server at addr is up, and otherwise the reason for the failure.
 type check func(ctx context.Context, addr netip.Addr) error
 
-// look runs a service's check once. The verdict is unsure if the check was canceled, or if it
+// runCheck runs a service's check once. The verdict is unknown if the check was canceled, or if it
 // failed because of a problem at this site.
-func (a *agent) look(ctx context.Context, s *service, addr netip.Addr) (seen verdict, why string) {
-	limited, cancel := context.WithTimeout(ctx, a.Timeout)
+func (st *site) runCheck(ctx context.Context, s *service, addr netip.Addr) (seen verdict, why string) {
+	limited, cancel := context.WithTimeout(ctx, st.Timeout)
 	defer cancel()
 	switch err := s.check(limited, addr); {
 	case ctx.Err() != nil:
-		return unsure, ""
+		return unknown, ""
 	case err == nil:
 		return up, "ok"
 	case isLocalFailure(err, addr):
-		return unsure, err.Error()
+		return unknown, err.Error()
 	default:
 		return down, err.Error()
 	}
@@ -64,15 +64,15 @@ func hasRoute(addr netip.Addr) bool {
 	return true
 }
 
-// newCheck makes the check for a URL. Its host is only a name for TLS and HTTP, and is never looked up: that
-// would find only the addresses that are in the DNS.
+// newCheck creates the check for a service's URL. The host in the URL is used only as the name for
+// TLS and HTTP. It is never resolved, because a lookup would miss the addresses that were removed.
 func newCheck(s *service) (check, error) {
 	u, _ := url.Parse(s.Check)
-	u = cmp.Or(u, new(url.URL)) // what is no URL has no scheme
-	usual, known := map[string]string{"tcp": "", "tls": "443", "http": "80", "https": "443"}[u.Scheme]
-	port, err := strconv.ParseUint(cmp.Or(u.Port(), usual), 10, 16)
+	u = cmp.Or(u, new(url.URL)) // An invalid URL is rejected below, because its scheme is empty.
+	defaultPort, known := map[string]string{"tcp": "", "tls": "443", "http": "80", "https": "443"}[u.Scheme]
+	port, err := strconv.ParseUint(cmp.Or(u.Port(), defaultPort), 10, 16)
 	if !known || err != nil || port == 0 {
-		return nil, fmt.Errorf("check = %q: write tcp://:PORT, tls://:PORT, http://:PORT/PATH or https://:PORT/PATH", s.Check)
+		return nil, fmt.Errorf("check = %q is invalid: use tcp://:PORT, tls://:PORT, http://:PORT/PATH or https://:PORT/PATH", s.Check)
 	}
 	if u.Hostname() == "" {
 		u.Host = s.Name + u.Host
@@ -93,11 +93,12 @@ func newCheck(s *service) (check, error) {
 	}, nil
 }
 
-// checkStatus follows no redirect, which would lead to another server.
+// checkStatus sends a GET request over conn and checks the status. If want is zero, any status
+// below 400 passes. Redirects are not followed, because they could lead to another server.
 func checkStatus(ctx context.Context, conn net.Conn, u *url.URL, want int) error {
 	request := http.Request{Method: http.MethodGet, URL: u, Header: http.Header{}}
-	once := http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) { return conn, nil }}
-	response, err := once.RoundTrip(request.WithContext(ctx))
+	transport := http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) { return conn, nil }}
+	response, err := transport.RoundTrip(request.WithContext(ctx))
 	if err != nil {
 		return err
 	}

@@ -19,19 +19,19 @@ import (
 	"time"
 )
 
-func lookAt(ctx context.Context, t *testing.T, l net.Listener, url string, status int, timeout time.Duration) string {
+func checkListener(ctx context.Context, t *testing.T, l net.Listener, url string, status int, timeout time.Duration) string {
 	at := netip.MustParseAddrPort(l.Addr().String())
 	s := &service{Name: "example.com", Check: strings.Replace(url, "PORT", fmt.Sprint(at.Port()), 1), Status: status}
 	var err error
 	s.check, err = newCheck(s)
 	must(t, err)
-	seen, why := (&agent{config: &config{Timeout: timeout}}).look(ctx, s, at.Addr())
+	seen, why := (&site{config: &config{Timeout: timeout}}).runCheck(ctx, s, at.Addr())
 	return string(seen) + ": " + why
 }
 
-func TestChecks(t *testing.T) {
+func TestChecksSupportTCPTLSAndHTTP(t *testing.T) {
 	if runtime.GOOS != "linux" {
-		t.Skip("it needs SSL_CERT_FILE")
+		t.Skip("the test needs SSL_CERT_FILE")
 	}
 	pages := http.NewServeMux()
 	pages.HandleFunc("example.com/ok", func(http.ResponseWriter, *http.Request) {})
@@ -64,24 +64,24 @@ func TestChecks(t *testing.T) {
 		{secure, "https://:PORT", 0, "down: status 404"},
 		{secure, "https://other.invalid:PORT/ok", 0, "down: tls: failed to verify"},
 	} {
-		if got := lookAt(t.Context(), t, tt.server.Listener, tt.url, tt.status, patience); !strings.HasPrefix(got, tt.want) {
+		if got := checkListener(t.Context(), t, tt.server.Listener, tt.url, tt.status, opTimeout); !strings.HasPrefix(got, tt.want) {
 			t.Errorf("%s, status %d: %q, want %q", tt.url, tt.status, got, tt.want)
 		}
 	}
 }
 
-func TestChecksOfASilentServer(t *testing.T) {
+func TestASilentServerIsDownUnlessTheCheckIsCanceled(t *testing.T) {
 	silent, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	defer silent.Close()
 	ended, cancel := context.WithCancel(t.Context())
 	cancel()
 	for _, url := range []string{"tls://:PORT", "http://:PORT", "https://:PORT"} {
-		if got := lookAt(t.Context(), t, silent, url, 0, 30*time.Millisecond); !strings.HasPrefix(got, "down") {
+		if got := checkListener(t.Context(), t, silent, url, 0, 30*time.Millisecond); !strings.HasPrefix(got, "down") {
 			t.Errorf("%s: %q, want down", url, got)
 		}
-		if got := lookAt(ended, t, silent, url, 0, patience); got != ": " {
-			t.Errorf("%s: %q, but a site that stops has seen nothing", url, got)
+		if got := checkListener(ended, t, silent, url, 0, opTimeout); got != ": " {
+			t.Errorf("%s: %q, want no verdict from a canceled check", url, got)
 		}
 	}
 }
@@ -101,15 +101,15 @@ func TestLocalFailuresAreNotVotesAgainstTheServer(t *testing.T) {
 		err  error
 		want verdict
 	}{
-		{routed, dialError("socket", syscall.EMFILE), unsure},
-		{routed, dialError("socket", syscall.ENFILE), unsure},
-		{routed, dialError("socket", syscall.EAFNOSUPPORT), unsure},
-		{routed, dialError("connect", syscall.EADDRNOTAVAIL), unsure},
-		{routed, dialError("connect", syscall.EPERM), unsure},
-		{routed, dialError("write", syscall.ENOBUFS), unsure},
-		{routed, dialError("write", syscall.ENOMEM), unsure},
-		{routed, &tls.CertificateVerificationError{Err: x509.SystemRootsError{}}, unsure},
-		{unrouted, dialError("connect", syscall.ENETUNREACH), unsure},
+		{routed, dialError("socket", syscall.EMFILE), unknown},
+		{routed, dialError("socket", syscall.ENFILE), unknown},
+		{routed, dialError("socket", syscall.EAFNOSUPPORT), unknown},
+		{routed, dialError("connect", syscall.EADDRNOTAVAIL), unknown},
+		{routed, dialError("connect", syscall.EPERM), unknown},
+		{routed, dialError("write", syscall.ENOBUFS), unknown},
+		{routed, dialError("write", syscall.ENOMEM), unknown},
+		{routed, &tls.CertificateVerificationError{Err: x509.SystemRootsError{}}, unknown},
+		{unrouted, dialError("connect", syscall.ENETUNREACH), unknown},
 		{routed, dialError("connect", syscall.ENETUNREACH), down},
 		{routed, dialError("connect", syscall.EHOSTUNREACH), down},
 		{routed, dialError("connect", syscall.ECONNREFUSED), down},
@@ -117,8 +117,8 @@ func TestLocalFailuresAreNotVotesAgainstTheServer(t *testing.T) {
 		{routed, context.DeadlineExceeded, down},
 	} {
 		s := &service{check: func(context.Context, netip.Addr) error { return tt.err }}
-		a := &agent{config: &config{Timeout: patience}}
-		if got, _ := a.look(t.Context(), s, tt.addr); got != tt.want {
+		st := &site{config: &config{Timeout: opTimeout}}
+		if got, _ := st.runCheck(t.Context(), s, tt.addr); got != tt.want {
 			t.Errorf("%s: %v: the verdict is %q, want %q", tt.addr, tt.err, got, tt.want)
 		}
 	}

@@ -18,10 +18,12 @@ import (
 	"github.com/treequorum/dmutex/transport/addrcache"
 )
 
-// maxVotes is the limit of sites times addresses. Each site reads all votes from all others once a second.
+// maxVotes limits the number of sites times the number of addresses, because each site reads all
+// votes from all other sites once a second.
 const maxVotes = 200
 
-// config is the file, see docs/FAILOVER.md, and what is made of it.
+// config holds the settings of the configuration file, and the values that are derived from them.
+// See docs/FAILOVER.md for the settings.
 type config struct {
 	Peers                        []string
 	Keys, Listen, State, Metrics string
@@ -37,7 +39,7 @@ type config struct {
 	dryRun bool
 }
 
-// service is a name with its A record, or with its AAAA record.
+// service is a DNS name with either its A record or its AAAA record.
 type service struct {
 	Name, Zone, Check string
 	Status            int
@@ -51,12 +53,20 @@ type service struct {
 // all returns the addresses that the sites check: first the primaries, then the standbys.
 func (s *service) all() []netip.Addr { return slices.Concat(s.Addresses, s.Standby) }
 
-func (s *service) kind() string {
-	return map[bool]string{true: "A", false: "AAAA"}[s.Addresses[0].Is4()]
+// recordType returns "A" or "AAAA". All addresses of a service belong to the same family.
+func (s *service) recordType() string {
+	if s.Addresses[0].Is4() {
+		return "A"
+	}
+	return "AAAA"
 }
-func (s *service) lock() string { return "dns/" + s.Name + "/" + s.kind() }
 
-// readConfig takes the values of --name and --exec, too.
+// lockName returns the name of the lock that protects the record. One lock covers all addresses,
+// because two sites could otherwise each remove one of the last two addresses.
+func (s *service) lockName() string { return "dns/" + s.Name + "/" + s.recordType() }
+
+// readConfig reads and validates the configuration file. The arguments name and command are the
+// values of the flags --name and --exec, and may be empty.
 func readConfig(path, name, command string) (*config, error) {
 	c := &config{Interval: 5 * time.Second, Timeout: 3 * time.Second, Failures: 3, Successes: 3}
 	meta, err := toml.DecodeFile(path, c)
@@ -66,13 +76,14 @@ func readConfig(path, name, command string) (*config, error) {
 	if unknown := meta.Undecoded(); err == nil && len(unknown) > 0 {
 		err = fmt.Errorf("unknown settings %v: see docs/FAILOVER.md", unknown)
 	}
-	if err = cmp.Or(err, c.makeNode(name), c.makeServices()); err != nil {
+	if err = cmp.Or(err, c.initNode(name), c.initServices()); err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 	return c, nil
 }
 
-func (c *config) makeNode(name string) (err error) {
+// initNode builds and validates the configuration of the dmutex node.
+func (c *config) initNode(name string) (err error) {
 	n := &c.node
 	*n = dmutex.DefaultWANConfig()
 	n.Name, n.Listen, n.StateDir, n.LeaseTTL = name, c.Listen, c.State, cmp.Or(c.TTL, n.LeaseTTL)
@@ -84,48 +95,50 @@ func (c *config) makeNode(name string) (err error) {
 	case err != nil:
 		return err
 	case c.Keys == "" && public:
-		return errors.New("set keys to a folder from dmutex keygen: without them anybody could vote")
+		return errors.New("set keys to a directory from dmutex keygen: without certificates, anyone could vote")
 	case n.Name == "" || n.Client:
-		return errors.New("say which of the peers this site is: with a member's keys, or with --name")
+		return errors.New("this site has no member name: set keys to a member's credentials, or pass --name")
 	}
 	return n.Validate()
 }
 
-func (c *config) makeServices() error {
+// initServices prepares all services, and validates the settings that they share.
+func (c *config) initServices() error {
 	sites, votes := len(c.node.Peers), 0
 	for i, s := range c.Services {
-		if err := c.makeService(s); err != nil {
+		if err := c.initService(s); err != nil {
 			return fmt.Errorf("service %q: %w", s.Name, err)
 		}
-		if slices.ContainsFunc(c.Services[:i], func(other *service) bool { return other.lock() == s.lock() }) {
-			return fmt.Errorf("service %q is there twice: list its addresses in one place", s.Name)
+		if slices.ContainsFunc(c.Services[:i], func(other *service) bool { return other.lockName() == s.lockName() }) {
+			return fmt.Errorf("service %q is defined twice: list its addresses in one [[service]]", s.Name)
 		}
 		votes += sites * len(s.all())
 	}
 	switch c.Agree = cmp.Or(c.Agree, sites/2+1); {
 	case votes == 0 || votes > maxVotes:
-		return fmt.Errorf("list 1 to %d addresses in all, under [[service]]", maxVotes/max(1, sites))
+		return fmt.Errorf("list 1 to %d addresses in total under [[service]]", maxVotes/max(1, sites))
 	case c.Agree < 1 || c.Agree > sites:
 		return fmt.Errorf("agree must be 1 to %d, the number of peers", sites)
 	case min(c.Failures, c.Successes) < 1:
 		return errors.New("failures and successes must be 1 or more")
-	case min(c.Interval, c.Timeout) < 10*time.Millisecond || c.Timeout > patience/2:
-		return fmt.Errorf(`interval and timeout must be times of "10ms" or more, and timeout "%v" at most`, patience/2)
+	case min(c.Interval, c.Timeout) < 10*time.Millisecond || c.Timeout > opTimeout/2:
+		return fmt.Errorf(`interval and timeout must be durations of "10ms" or more, and timeout must be "%v" at most`, opTimeout/2)
 	}
 	return nil
 }
 
-func (c *config) makeService(s *service) (err error) {
+// initService normalizes and validates a service, and creates its check and its backend.
+func (c *config) initService(s *service) (err error) {
 	s.Name, s.Zone = strings.ToLower(strings.TrimSuffix(s.Name, ".")), strings.ToLower(strings.TrimSuffix(s.Zone, "."))
 	if s.Name == "" || len(s.Addresses) == 0 {
-		return errors.New("it needs a name and addresses")
+		return errors.New("a service needs a name and addresses")
 	}
 	all := s.all()
 	for i, addr := range all {
 		if !addr.IsValid() || addr.Is4In6() || addr.Is4() != all[0].Is4() || slices.Contains(all[:i], addr) {
-			return fmt.Errorf("address %s: list each once, and IPv4 and IPv6 as two services", addr)
+			return fmt.Errorf("address %s: list each address once, and define IPv4 and IPv6 as two services", addr)
 		}
-		if err := proxy.CheckName("the name of its vote", ballot(down, s, addr)+"/"+c.node.Name, 1, dmutex.MaxLockNameBytes); err != nil {
+		if err := proxy.CheckName("the lock name of a vote", ballot(down, s, addr)+"/"+c.node.Name, 1, dmutex.MaxLockNameBytes); err != nil {
 			return err
 		}
 	}
@@ -135,20 +148,21 @@ func (c *config) makeService(s *service) (err error) {
 	return err
 }
 
+// newRecord creates the backend that the table [dns] selects.
 func (c *config) newRecord(s *service) (record, error) {
 	d := c.DNS
 	secret, err := os.ReadFile(d.SecretFile)
 	switch {
-	case len(slices.DeleteFunc([]string{d.Server, d.Provider, d.Exec}, func(way string) bool { return way == "" })) != 1:
-		return nil, errors.New("set one of server, provider and exec under [dns]")
+	case len(slices.DeleteFunc([]string{d.Server, d.Provider, d.Exec}, func(backend string) bool { return backend == "" })) != 1:
+		return nil, errors.New("set exactly one of server, provider and exec under [dns]")
 	case d.Exec != "":
-		return &scriptedRecord{s, d.Exec}, nil
+		return &execRecord{s, d.Exec}, nil
 	case s.Zone == "" || !dns.IsSubDomain(s.Zone+".", s.Name+"."):
-		return nil, errors.New("set zone to the zone that the name is in")
+		return nil, errors.New("set zone to the zone that contains the name")
 	case err != nil:
 		return nil, fmt.Errorf("secret-file under [dns]: %w", err)
 	case d.Provider != "":
-		return newHostedRecord(s, d.Provider, string(secret))
+		return newProviderRecord(s, d.Provider, string(secret))
 	}
-	return newDynamicRecord(s, d.Server, string(secret))
+	return newRFC2136Record(s, d.Server, string(secret))
 }

@@ -8,46 +8,46 @@ import (
 )
 
 const (
-	goodService = `
+	validService = `
 [[service]]
 name = "WWW.example.com."
 zone = "Example.com."
 addresses = ["192.0.2.1", "192.0.2.2"]
 check = "tcp://:80"
 `
-	goodConfig = `# more
+	validConfig = `# more
 peers = ["a=127.0.0.1:1", "b=127.0.0.1:2", "c=127.0.0.1:3", "d=127.0.0.1:4"]
-dns = {server = "ns", secret-file = "tsig"}` + goodService
+dns = {server = "ns", secret-file = "tsig"}` + validService
 )
 
 func load(t *testing.T, text, name, command string) (*config, error) {
 	t.Chdir(t.TempDir())
 	writeFiles(t, ".", map[string]string{
-		"config": text, "tsig": goodKey + "\n", "json": `{"token": "x"}`,
+		"config": text, "tsig": validKey + "\n", "json": `{"token": "x"}`,
 		"md5": "hmac-md5:key:AAAA", "nameless": "hmac-sha256:AAAA", "garbled": "hmac-sha256:key:!",
 	})
 	return readConfig("config", name, command)
 }
 
-func TestConfigDefaults(t *testing.T) {
-	c, err := load(t, goodConfig, "a", "")
+func TestConfigHasDefaults(t *testing.T) {
+	c, err := load(t, validConfig, "a", "")
 	must(t, err)
 	s := c.Services[0]
-	got := fmt.Sprintln(c.node.LeaseTTL, c.Interval, c.Timeout, c.Failures, c.Successes, c.Agree, s.lock(), s.record.(*dynamicRecord).server)
+	got := fmt.Sprintln(c.node.LeaseTTL, c.Interval, c.Timeout, c.Failures, c.Successes, c.Agree, s.lockName(), s.record.(*rfc2136Record).server)
 	if want := "10s 5s 3s 3 3 3 dns/www.example.com/A ns:53\n"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
 
-func TestConfigWithExecAndBothFamilies(t *testing.T) {
-	c, err := load(t, `ttl = "2s"`+goodConfig+strings.ReplaceAll(goodService, "192.0.2.", "2001:db8::"), "a", "true")
+func TestConfigAcceptsExecAndBothAddressFamilies(t *testing.T) {
+	c, err := load(t, `ttl = "2s"`+validConfig+strings.ReplaceAll(validService, "192.0.2.", "2001:db8::"), "a", "true")
 	must(t, err)
-	if _, ok := c.Services[1].record.(*scriptedRecord); !ok || c.node.LeaseTTL != 2*time.Second {
-		t.Errorf("the record is a %T, and T is %v", c.Services[1].record, c.node.LeaseTTL)
+	if _, ok := c.Services[1].record.(*execRecord); !ok || c.node.LeaseTTL != 2*time.Second {
+		t.Errorf("the record is a %T, and the lease TTL is %v", c.Services[1].record, c.node.LeaseTTL)
 	}
 }
 
-func TestConfigErrors(t *testing.T) {
+func TestInvalidConfigIsRejected(t *testing.T) {
 	var many strings.Builder
 	for i := range 50 {
 		fmt.Fprintf(&many, `"198.51.100.%d",`, i)
@@ -67,28 +67,28 @@ func TestConfigErrors(t *testing.T) {
 		{"# more", "interval = 5", `"10ms" or more`},
 		{"# more", `timeout = "0s"`, `"10ms" or more`},
 		{"# more", `timeout = "16s"`, `"15s" at most`},
-		{goodService, "", "list 1 to 50 addresses"},
+		{validService, "", "list 1 to 50 addresses"},
 		{`"192.0.2.1",`, many.String(), "list 1 to 50 addresses"},
-		{goodService, goodService + goodService, "is there twice"},
+		{validService, validService + validService, "is defined twice"},
 		{"192.0.2.2", "web", "web"},
-		{"192.0.2.2", "192.0.2.1", "list each once"},
+		{"192.0.2.2", "192.0.2.1", "list each address once"},
 		{"192.0.2.2", "2001:db8::1", "as two services"},
 		{`192.0.2.1", "192.0.2.2`, "::ffff:192.0.2.1", "as two services"},
 		{`192.0.2.1", "192.0.2.2`, "", "invalid IP"},
-		{"WWW", strings.Repeat("w", 250), "the name of its vote"},
-		{"check =", "standby = ['192.0.2.1']\ncheck =", "list each once"},
+		{"WWW", strings.Repeat("w", 250), "the lock name of a vote"},
+		{"check =", "standby = ['192.0.2.1']\ncheck =", "list each address once"},
 		{"check =", "standby = ['2001:db8::1']\ncheck =", "as two services"},
 		{"check =", "standby = [" + many.String() + "]\ncheck =", "list 1 to 50 addresses"},
 		{"addresses =", "standby =", "and addresses"},
 		{"name =", "#", "needs a name"},
 		{"addresses =", "#", "and addresses"},
-		{"tcp:", "udp:", "write tcp://:PORT"},
-		{":80", "", "write tcp://:PORT"},
-		{":80", ":0", "write tcp://:PORT"},
-		{":80", ":65536", "write tcp://:PORT"},
-		{":80", ":http", "write tcp://:PORT"},
-		{"dns =", "#", "set one of"},
-		{"server", `exec = "true", server`, "set one of"},
+		{"tcp:", "udp:", "use tcp://:PORT"},
+		{":80", "", "use tcp://:PORT"},
+		{":80", ":0", "use tcp://:PORT"},
+		{":80", ":65536", "use tcp://:PORT"},
+		{":80", ":http", "use tcp://:PORT"},
+		{"dns =", "#", "set exactly one of"},
+		{"server", `exec = "true", server`, "set exactly one of"},
 		{"zone =", "#", "set zone"},
 		{"Example", "ample", "set zone"},
 		{"tsig", "nowhere", "secret-file under [dns]"},
@@ -99,11 +99,11 @@ func TestConfigErrors(t *testing.T) {
 		{`server = "ns", secret-file = "tsig"`, `provider = "cloudflare", secret-file = "json"`, "as JSON"},
 	} {
 		t.Run(fmt.Sprintf("%.20s to %.20s", tt.from, tt.to), func(t *testing.T) {
-			_, err := load(t, strings.Replace(goodConfig, tt.from, tt.to, 1), "a", "")
+			_, err := load(t, strings.Replace(validConfig, tt.from, tt.to, 1), "a", "")
 			wantError(t, err, tt.want)
 		})
 	}
-	_, err := load(t, goodConfig, "", "")
+	_, err := load(t, validConfig, "", "")
 	wantError(t, err, "--name")
 	_, err = readConfig("nowhere", "a", "")
 	wantError(t, err, "open nowhere")

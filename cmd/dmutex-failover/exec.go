@@ -11,38 +11,41 @@ import (
 	"time"
 )
 
-// scriptedRecord is behind a command. That gets the fencing token, and has to refuse late writers itself.
-type scriptedRecord struct {
+// execRecord is a record that an external command reads and changes. The command receives the
+// fencing token in DMUTEX_TOKEN, and must refuse late writes itself.
+type execRecord struct {
 	*service
 	command string
 }
 
-func (r *scriptedRecord) read(ctx context.Context) (now state, err error) {
-	out, err := r.run(ctx, 0, "list", r.Name, r.kind())
+func (r *execRecord) read(ctx context.Context) (current state, err error) {
+	out, err := r.run(ctx, 0, "list", r.Name, r.recordType())
 	if err != nil {
-		return now, err
+		return current, err
 	}
 	for word := range strings.FieldsSeq(string(out)) {
 		addr, err := netip.ParseAddr(word)
 		if err != nil || addr.Is4() != r.Addresses[0].Is4() {
-			return now, fmt.Errorf("list must print only this record's addresses, not %.80q", word)
+			return current, fmt.Errorf("list must print only this record's addresses, not %.80q", word)
 		}
-		now.addrs = append(now.addrs, addr)
+		current.addrs = append(current.addrs, addr)
 	}
-	return now, nil
+	return current, nil
 }
 
-func (r *scriptedRecord) write(ctx context.Context, _ state, c change, token uint64) error {
-	_, err := r.run(ctx, token, string(c.action), r.Name, r.kind(), c.addr.String())
+func (r *execRecord) write(ctx context.Context, _ state, c change, token uint64) error {
+	_, err := r.run(ctx, token, string(c.action), r.Name, r.recordType(), c.addr.String())
 	return err
 }
 
-func (r *scriptedRecord) run(ctx context.Context, token uint64, args ...string) ([]byte, error) {
+// run runs the command with the given arguments, and returns its standard output.
+func (r *execRecord) run(ctx context.Context, token uint64, args ...string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, "sh", append([]string{"-c", r.command + ` "$@"`, "sh"}, args...)...)
 	cmd.Env, cmd.Stderr, cmd.WaitDelay = append(os.Environ(), fmt.Sprint("DMUTEX_TOKEN=", token)), os.Stderr, time.Second
 	killWithChildren(cmd)
 	out, err := cmd.Output()
-	if errors.Is(err, exec.ErrWaitDelay) { // status 0, and a child in the background still has its output
+	if errors.Is(err, exec.ErrWaitDelay) {
+		// The command succeeded, but a background child still holds its standard output open.
 		return out, nil
 	}
 	return out, err

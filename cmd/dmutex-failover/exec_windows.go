@@ -2,5 +2,5 @@ package main
 
 import "os/exec"
 
-// killWithChildren does nothing here: only the shell is killed.
+// killWithChildren does nothing on Windows, where cancellation kills only the shell.
 func killWithChildren(*exec.Cmd) {}

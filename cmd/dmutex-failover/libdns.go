@@ -10,20 +10,22 @@ import (
 	"github.com/libdns/libdns"
 )
 
+// provider is the part of a libdns provider that this program uses.
 type provider interface {
 	libdns.RecordGetter
 	libdns.RecordAppender
 	libdns.RecordDeleter
 }
 
-// hostedRecord is at a provider, which does not refuse a late writer.
-type hostedRecord struct {
+// providerRecord is a record at a DNS provider. libdns has no conditional writes, so this backend
+// cannot refuse a late write.
+type providerRecord struct {
 	*service
 	provider provider
 }
 
-func newHostedRecord(s *service, name, settings string) (record, error) {
-	p := map[string]provider{ // add yours from github.com/libdns
+func newProviderRecord(s *service, name, settings string) (record, error) {
+	p := map[string]provider{ // Add further providers from github.com/libdns here.
 		"cloudflare": new(cloudflare.Provider),
 	}[name]
 	if p == nil {
@@ -32,26 +34,26 @@ func newHostedRecord(s *service, name, settings string) (record, error) {
 	decoder := json.NewDecoder(strings.NewReader(settings))
 	decoder.DisallowUnknownFields()
 	if err := decoder.Decode(p); err != nil {
-		return nil, fmt.Errorf("secret-file must have the provider's settings as JSON: %w", err)
+		return nil, fmt.Errorf("secret-file must contain the provider's settings as JSON: %w", err)
 	}
-	return &hostedRecord{s, p}, nil
+	return &providerRecord{s, p}, nil
 }
 
-func (r *hostedRecord) read(ctx context.Context) (now state, err error) {
+func (r *providerRecord) read(ctx context.Context) (current state, err error) {
 	all, err := r.provider.GetRecords(ctx, r.Zone+".")
-	for _, one := range all {
-		parsed, _ := one.RR().Parse() // what fails is no address
-		if a, ok := parsed.(libdns.Address); ok && a.RR().Type == r.kind() && strings.EqualFold(libdns.AbsoluteName(a.Name, r.Zone), r.Name) {
-			now.addrs, now.ttl = append(now.addrs, a.IP), a.TTL
+	for _, rr := range all {
+		parsed, _ := rr.RR().Parse() // A record that cannot be parsed is not an address.
+		if a, ok := parsed.(libdns.Address); ok && a.RR().Type == r.recordType() && strings.EqualFold(libdns.AbsoluteName(a.Name, r.Zone), r.Name) {
+			current.addrs, current.ttl = append(current.addrs, a.IP), a.TTL
 		}
 	}
-	return now, err
+	return current, err
 }
 
-func (r *hostedRecord) write(ctx context.Context, was state, c change, _ uint64) error {
+func (r *providerRecord) write(ctx context.Context, previous state, c change, _ uint64) error {
 	address, apply := libdns.Address{Name: libdns.RelativeName(r.Name, r.Zone), IP: c.addr}, r.provider.DeleteRecords
 	if c.action == add {
-		address.TTL, apply = was.ttl, r.provider.AppendRecords
+		address.TTL, apply = previous.ttl, r.provider.AppendRecords
 	}
 	_, err := apply(ctx, r.Zone+".", []libdns.Record{address})
 	return err

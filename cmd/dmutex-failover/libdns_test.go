@@ -17,10 +17,11 @@ type entry struct {
 	TTL                     int
 }
 
-// standIn answers as much of Cloudflare's API as the provider asks for, for the zone example.com.
-type standIn struct{ entries []entry }
+// fakeCloudflare implements the part of Cloudflare's API that the provider uses, for the zone
+// example.com.
+type fakeCloudflare struct{ entries []entry }
 
-func (s *standIn) Do(r *http.Request) (*http.Response, error) {
+func (s *fakeCloudflare) Do(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
 	differs := func(key, value string) bool { return r.URL.Query().Has(key) && r.URL.Query().Get(key) != value }
 	var result any
@@ -47,18 +48,18 @@ func (s *standIn) Do(r *http.Request) (*http.Response, error) {
 	return w.Result(), err
 }
 
-func (s *standIn) record(t *testing.T, service *service, token string) record {
-	r, err := newHostedRecord(service, "cloudflare", `{"api_token": "`+token+`"}`)
+func (s *fakeCloudflare) record(t *testing.T, service *service, token string) record {
+	r, err := newProviderRecord(service, "cloudflare", `{"api_token": "`+token+`"}`)
 	must(t, err)
-	r.(*hostedRecord).provider.(*cloudflare.Provider).HTTPClient = s
+	r.(*providerRecord).provider.(*cloudflare.Provider).HTTPClient = s
 	return r
 }
 
-func TestCloudflare(t *testing.T) {
-	api := &standIn{[]entry{{"text", "TXT", "example.com", "hello", 60}}}
+func TestCloudflareRemovesAndRestoresAddresses(t *testing.T) {
+	api := &fakeCloudflare{[]entry{{"text", "TXT", "example.com", "hello", 60}}}
 	for _, s := range fourServices() {
 		for _, addr := range s.Addresses {
-			api.entries = append(api.entries, entry{s.Name + addr.String(), s.kind(), s.Name, addr.String(), 77})
+			api.entries = append(api.entries, entry{s.Name + addr.String(), s.recordType(), s.Name, addr.String(), 77})
 		}
 	}
 	for _, s := range fourServices() {
@@ -67,7 +68,7 @@ func TestCloudflare(t *testing.T) {
 		must(t, r.write(t.Context(), wantState(t, r, zoneTTL, 0, s.Addresses[1]), change{action: add, addr: first}, 2))
 		wantState(t, r, zoneTTL, 0, s.Addresses...)
 	}
-	r := api.record(t, named("example.com", server(1)), "bad")
+	r := api.record(t, testService("example.com", server(1)), "bad")
 	_, err := r.read(t.Context())
 	wantError(t, err, "403")
 	wantError(t, r.write(t.Context(), state{}, change{action: add, addr: server(1)}, 1), "403")

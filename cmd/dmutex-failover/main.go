@@ -1,15 +1,20 @@
-// Command dmutex-failover runs at several sites, takes the address of a dead server out of the DNS when
-// enough sites find it down, and puts it back when as many find it up. docs/FAILOVER.md is its guide.
+// Command dmutex-failover keeps failed servers out of a DNS record. It runs at several sites,
+// removes the address of a server when enough sites agree that the server is down, and restores the
+// address when they agree that it is up. See docs/FAILOVER.md.
 //
-// It is meant to be copied, and uses nothing of dmutex that your program cannot:
+// The program is an example to copy, so it imports no internal package. Its files are:
 //
-//	check.go    is this address up?
-//	votes.go    a site says what it sees by holding a lock, and counts the locks of all
-//	plan.go     which change the votes call for
-//	decide.go   how one site makes that change under a lock
-//	rfc2136.go  a record in a DNS server, which refuses late writers
-//	libdns.go   a record at a DNS provider
-//	exec.go     a record behind a command
+//	config.go     reads and validates the configuration
+//	site.go       starts the goroutines of one site
+//	check.go      checks whether a server is up
+//	votes.go      casts votes by holding locks, and counts the votes of all sites
+//	plan.go       derives the next change from the votes
+//	reconcile.go  applies that change under a lock
+//	record.go     defines the interface of a backend
+//	rfc2136.go    is the backend for a DNS server, which refuses late writes
+//	libdns.go     is the backend for a DNS provider
+//	exec.go       is the backend for an external command
+//	metrics.go    logs decisions and exports metrics
 package main
 
 import (
@@ -20,7 +25,6 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
-	"sync"
 	"syscall"
 	"time"
 
@@ -42,9 +46,9 @@ Flags:
 `
 
 func main() {
-	path := flag.String("config", "/etc/dmutex/failover.toml", "the configuration `file`, see docs/FAILOVER.md")
-	name := flag.String("name", "", "this site's `name` among the peers; default: the one in its keys")
-	command := flag.String("exec", "", "run this `command` to read and change records, instead of what the file says")
+	path := flag.String("config", "/etc/dmutex/failover.toml", "the configuration `file`; see docs/FAILOVER.md")
+	name := flag.String("name", "", "this site's `name` among the peers; the default is the name in its certificate")
+	command := flag.String("exec", "", "run this `command` to read and change records, instead of the backend in the file")
 	dryRun := flag.Bool("dry-run", false, "check and vote, but only log what this site would change")
 	flag.Usage = func() {
 		fmt.Fprint(flag.CommandLine.Output(), usage)
@@ -67,7 +71,7 @@ func main() {
 	}
 }
 
-// run lasts until a signal comes, or the node stops.
+// run runs a site until the process receives a signal or the node stops.
 func run(cfg *config, log *slog.Logger) error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
@@ -80,42 +84,12 @@ func run(cfg *config, log *slog.Logger) error {
 		<-node.Done()
 		stop()
 	}()
-	a := newAgent(cfg, node, log)
-	if err = a.metrics.serve(cfg.Metrics, node); err == nil {
-		a.log.Info("started", "sites", len(cfg.node.Peers), "agree", cfg.Agree, "services", len(cfg.Services), "dry_run", cfg.dryRun)
-		a.run(ctx)
+	st := newSite(cfg, node, log)
+	if err = st.metrics.serve(cfg.Metrics, node); err == nil {
+		st.log.Info("started", "sites", len(cfg.node.Peers), "agree", cfg.Agree, "services", len(cfg.Services), "dry_run", cfg.dryRun)
+		st.run(ctx)
 	}
 	closing, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 	return errors.Join(err, node.Err(), node.Close(closing))
-}
-
-// agent is one site.
-type agent struct {
-	*config
-	node    *dmutex.Node
-	log     *slog.Logger
-	metrics exporter
-	news    chan struct{} // this site has voted, or changed a record: count now
-}
-
-func newAgent(cfg *config, node *dmutex.Node, log *slog.Logger) *agent {
-	return &agent{config: cfg, node: node, log: log.With("node", node.Name()), metrics: newExporter(), news: make(chan struct{}, 1)}
-}
-
-// run has a goroutine for each address and each service, so that a slow check, a busy lock or a slow
-// DNS server never leaves an old vote standing.
-func (a *agent) run(ctx context.Context) {
-	var wg sync.WaitGroup
-	var counts []chan votes
-	for _, s := range a.Services {
-		for _, addr := range s.all() {
-			wg.Go(func() { a.watch(ctx, s, addr) })
-		}
-		counted := make(chan votes, 1)
-		counts = append(counts, counted)
-		wg.Go(func() { a.follow(ctx, s, counted) })
-	}
-	a.keepCounting(ctx, counts)
-	wg.Wait()
 }

@@ -38,33 +38,33 @@ func (c change) reason() string {
 }
 
 // isDue reports whether c is still the next change, with the same conditions.
-func (c change) isDue(s *service, agreed verdicts, now state) bool {
-	next, due := plan(s, agreed, now)
+func (c change) isDue(s *service, agreed verdicts, current state) bool {
+	next, due := plan(s, agreed, current)
 	return due && next.action == c.action && next.addr == c.addr &&
 		slices.Equal(next.conditions, c.conditions)
 }
 
 // plan returns the next change to the record, if one is due. Removals come first, so that they do
 // not depend on an addition that may fail.
-func plan(s *service, agreed verdicts, now state) (c change, due bool) {
-	if c, due = planRemoval(s, agreed, now); due {
+func plan(s *service, agreed verdicts, current state) (c change, due bool) {
+	if c, due = planRemoval(s, agreed, current); due {
 		return c, true
 	}
-	return planAddition(s, agreed, now)
+	return planAddition(s, agreed, current)
 }
 
 // planRemoval removes an address only while another address in the record is up. The record
 // therefore never becomes empty, and it does not shrink when all servers fail together.
-func planRemoval(s *service, agreed verdicts, now state) (c change, due bool) {
-	healthy, found := firstPublished(s, agreed, now, up)
+func planRemoval(s *service, agreed verdicts, current state) (c change, due bool) {
+	healthy, found := firstPublished(s, agreed, current, up)
 	if !found {
 		return change{}, false
 	}
-	if addr, found := firstPublished(s, agreed, now, down); found {
+	if addr, found := firstPublished(s, agreed, current, down); found {
 		return change{remove, addr, []condition{{addr, down}, {healthy, up}}}, true
 	}
 	// Primaries are listed first, so healthy is a primary if any primary in the record is up.
-	if i := slices.IndexFunc(s.Standby, now.has); i >= 0 && slices.Contains(s.Addresses, healthy) {
+	if i := slices.IndexFunc(s.Standby, current.has); i >= 0 && slices.Contains(s.Addresses, healthy) {
 		return change{remove, s.Standby[i], []condition{{healthy, up}}}, true
 	}
 	return change{}, false
@@ -72,8 +72,8 @@ func planRemoval(s *service, agreed verdicts, now state) (c change, due bool) {
 
 // planAddition adds an address that is up. It adds a standby only if every primary is down. A
 // primary without a verdict may be up, for example just after the sites have started.
-func planAddition(s *service, agreed verdicts, now state) (c change, due bool) {
-	missing := func(addr netip.Addr) bool { return agreed[addr] == up && !now.has(addr) }
+func planAddition(s *service, agreed verdicts, current state) (c change, due bool) {
+	missing := func(addr netip.Addr) bool { return agreed[addr] == up && !current.has(addr) }
 	if i := slices.IndexFunc(s.Addresses, missing); i >= 0 {
 		return change{add, s.Addresses[i], []condition{{s.Addresses[i], up}}}, true
 	}
@@ -92,9 +92,9 @@ func planAddition(s *service, agreed verdicts, now state) (c change, due bool) {
 }
 
 // firstPublished returns the first address of s that is in the record and has the verdict v.
-func firstPublished(s *service, agreed verdicts, now state, v verdict) (netip.Addr, bool) {
+func firstPublished(s *service, agreed verdicts, current state, v verdict) (netip.Addr, bool) {
 	for _, addr := range s.all() {
-		if agreed[addr] == v && now.has(addr) {
+		if agreed[addr] == v && current.has(addr) {
 			return addr, true
 		}
 	}

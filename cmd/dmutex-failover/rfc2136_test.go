@@ -15,15 +15,15 @@ import (
 )
 
 const (
-	secret  = "b25seSBmb3IgdGVzdHM="
-	goodKey = "hmac-sha256:failover:" + secret
-	zoneTTL = 77 * time.Second
-	zone    = `$TTL 77
+	secret   = "b25seSBmb3IgdGVzdHM="
+	validKey = "hmac-sha256:failover:" + secret
+	zoneTTL  = 77 * time.Second
+	zone     = `$TTL 77
 @ SOA ns admin 0 60 60 60 60
 @ NS ns.example.net.
 alias CNAME www
 other A 192.0.2.1
-* CNAME www ; these two answer for tokens that are not there yet
+* CNAME www ; Both wildcards match TXT records that do not exist yet.
 *.www TXT "v=spf1 -all"
 `
 	knotConfig = `
@@ -50,7 +50,7 @@ zone:
 `
 )
 
-// startKnot serves fourServices, and returns where.
+// startKnot starts a Knot server that serves fourServices, and returns its address.
 func startKnot(t *testing.T) string {
 	if _, err := exec.LookPath("knotd"); err != nil {
 		t.Skip("the program knotd is missing: install knot")
@@ -61,7 +61,7 @@ func startKnot(t *testing.T) string {
 	at, records := freeAddr(t), []byte(zone)
 	for _, s := range fourServices() {
 		for _, addr := range s.Addresses {
-			records = fmt.Appendln(records, s.Name+".", s.kind(), addr)
+			records = fmt.Appendln(records, s.Name+".", s.recordType(), addr)
 		}
 	}
 	writeFiles(t, dir, map[string]string{"example.com.zone": string(records), "conf": fmt.Sprintf(knotConfig, dir, strings.Replace(at, ":", "@", 1))})
@@ -69,7 +69,7 @@ func startKnot(t *testing.T) string {
 	knot.Stderr = t.Output()
 	must(t, knot.Start())
 	t.Cleanup(func() { knot.Wait() })
-	for began := time.Now(); time.Since(began) < patience; time.Sleep(10 * time.Millisecond) {
+	for began := time.Now(); time.Since(began) < opTimeout; time.Sleep(10 * time.Millisecond) {
 		if answer, err := dns.Exchange(new(dns.Msg).SetQuestion("example.com.", dns.TypeSOA), at); err == nil && answer.Authoritative {
 			return at
 		}
@@ -78,67 +78,67 @@ func startKnot(t *testing.T) string {
 	return ""
 }
 
-func dynamic(t *testing.T, s *service, at, key string) record {
-	r, err := newDynamicRecord(s, at, key)
+func newTestRecord(t *testing.T, s *service, at, key string) record {
+	r, err := newRFC2136Record(s, at, key)
 	must(t, err)
 	return r
 }
 
-func TestUpdatesRefuseLateWriters(t *testing.T) {
+func TestRFC2136RefusesLateWrites(t *testing.T) {
 	at := startKnot(t)
 	for _, s := range fourServices() {
-		r, ctx := dynamic(t, s, at, goodKey), t.Context()
+		r, ctx := newTestRecord(t, s, at, validKey), t.Context()
 		first, second := s.Addresses[0], s.Addresses[1]
-		for _, token := range []uint64{0, 2} { // without a TXT record, and with one
+		for _, token := range []uint64{0, 2} { // The first round has no TXT record yet.
 			old := wantState(t, r, zoneTTL, token, first, second)
 			must(t, r.write(ctx, old, change{action: remove, addr: first}, token+1))
-			wantError(t, r.write(ctx, old, change{action: remove, addr: second}, 9), "somebody has changed")
+			wantError(t, r.write(ctx, old, change{action: remove, addr: second}, 9), "record has changed")
 			must(t, r.write(ctx, wantState(t, r, zoneTTL, token+1, second), change{action: add, addr: first}, token+2))
-			wantError(t, r.write(ctx, old, change{action: remove, addr: second}, 9), "somebody has changed") // and changed back
+			wantError(t, r.write(ctx, old, change{action: remove, addr: second}, 9), "record has changed") // The addresses are restored.
 		}
-		now := wantState(t, r, zoneTTL, 4, first, second)
-		wantError(t, r.write(ctx, now, change{action: remove, addr: first}, 3), "too old")
-		wantError(t, r.write(ctx, now, change{action: remove, addr: first}, 4), "too old")
-		now.addrs = append(now.addrs, second.Next()) // as if removed by hand since, which leaves the token
-		wantError(t, r.write(ctx, now, change{action: remove, addr: first}, 9), "somebody has changed")
+		current := wantState(t, r, zoneTTL, 4, first, second)
+		wantError(t, r.write(ctx, current, change{action: remove, addr: first}, 3), "too old")
+		wantError(t, r.write(ctx, current, change{action: remove, addr: first}, 4), "too old")
+		current.addrs = append(current.addrs, second.Next()) // Simulate a manual removal, which keeps the token.
+		wantError(t, r.write(ctx, current, change{action: remove, addr: first}, 9), "record has changed")
 		wantState(t, r, zoneTTL, 4, first, second)
 	}
 }
 
-func TestUpdateErrors(t *testing.T) {
+func TestRFC2136ExplainsRejectedKeysAndNames(t *testing.T) {
 	at := startKnot(t)
 	for _, tt := range []struct{ name, key, read, write string }{
 		{"www.example.com", "hmac-sha256:failover:AAAA", "check the key", "check the key"},
-		{"www.example.com", "hmac-sha256:stranger:" + secret, "check the key", "check the key"},
-		{"other.example.com", goodKey, "", "what it may update"},
-		{"alias.example.com", goodKey, "CNAME", "what it may update"},
-		{"typo.other.example.com", goodKey, "it has no address", "what it may update"},
+		{"www.example.com", "hmac-sha256:unknown:" + secret, "check the key", "check the key"},
+		{"other.example.com", validKey, "", "its permissions"},
+		{"alias.example.com", validKey, "CNAME", "its permissions"},
+		{"typo.other.example.com", validKey, "has no address", "its permissions"},
 	} {
-		s := named(tt.name, server(1))
-		s.record = dynamic(t, s, at, tt.key)
-		now, err := s.read(t.Context())
+		s := testService(tt.name, server(1))
+		s.record = newTestRecord(t, s, at, tt.key)
+		current, err := s.read(t.Context())
 		wantError(t, err, tt.read)
-		wantError(t, s.record.write(t.Context(), now, change{action: add, addr: server(3)}, 1), tt.write)
+		wantError(t, s.record.write(t.Context(), current, change{action: add, addr: server(3)}, 1), tt.write)
 	}
 }
 
-// fakeDNS returns a record at a server that does what knotd does not.
+// fakeDNS returns a record on a fake server, for responses that Knot cannot be made to send.
 func fakeDNS(t *testing.T, serve dns.HandlerFunc) record {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	t.Cleanup(func() { l.Close() })
 	go dns.ActivateAndServe(l, nil, serve)
-	return dynamic(t, named("example.com", server(1)), l.Addr().String(), goodKey)
+	return newTestRecord(t, testService("example.com", server(1)), l.Addr().String(), validKey)
 }
 
-func TestServerErrors(t *testing.T) {
-	for code, want := range map[int]string{dns.RcodeSuccess: "has not signed", dns.RcodeRefused: "what it may update", dns.RcodeServerFailure: "SERVFAIL"} {
+func TestRFC2136RejectsUnsignedAndFailedResponses(t *testing.T) {
+	for code, want := range map[int]string{dns.RcodeSuccess: "did not sign", dns.RcodeRefused: "its permissions", dns.RcodeServerFailure: "SERVFAIL"} {
 		_, err := fakeDNS(t, func(w dns.ResponseWriter, m *dns.Msg) { w.WriteMsg(new(dns.Msg).SetRcode(m, code)) }).read(t.Context())
 		wantError(t, err, want)
 	}
 }
 
-func TestAnExchangeEndsWithTheLock(t *testing.T) {
+func TestRFC2136ExchangeStopsWhenTheLeaseEnds(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	_, err := fakeDNS(t, func(_ dns.ResponseWriter, m *dns.Msg) {

@@ -11,40 +11,43 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 )
 
-// A site votes by holding the lock down/NAME/ADDRESS/SITE, so its vote ends when it dies or is cut off. It
-// votes for up in the same way: a site that has just started, or watches something else, has not seen it up.
+// verdict is the result of checking a server.
+//
+// A site votes by holding the lock VERDICT/NAME/ADDRESS/SITE, so its vote expires when the site
+// dies or is partitioned. Sites also vote for up. The absence of a down vote would prove nothing,
+// because a site may have just started or may not monitor that server.
 type verdict string
 
 const (
-	unsure verdict = ""
-	up     verdict = "up"
-	down   verdict = "down"
+	unknown verdict = ""
+	up      verdict = "up"
+	down    verdict = "down"
 )
 
-// ballot is the name of a vote's lock, without the site.
+// ballot returns the lock name that all votes for one verdict share, without the site at its end.
 func ballot(v verdict, s *service, addr netip.Addr) string {
 	return string(v) + "/" + s.Name + "/" + addr.String()
 }
 
-// watch checks one address again and again. It votes after enough equal results in a row, and takes the
-// vote back at the first one that differs.
-func (a *agent) watch(ctx context.Context, s *service, addr netip.Addr) {
-	ticker := time.NewTicker(a.Interval)
+// checkLoop checks one address at every interval until ctx ends. It votes after enough consecutive
+// equal results, and withdraws the vote at the first result that differs.
+func (st *site) checkLoop(ctx context.Context, s *service, addr netip.Addr) {
+	ticker := time.NewTicker(st.Interval)
 	defer ticker.Stop()
-	needed := map[verdict]int{down: a.Failures, up: a.Successes}
-	last, inARow, withdraw := unsure, 0, func() {}
+	needed := map[verdict]int{down: st.Failures, up: st.Successes}
+	last, streak, withdraw := unknown, 0, func() {}
 	for {
-		seen, why := a.look(ctx, s, addr)
+		seen, why := st.runCheck(ctx, s, addr)
 		if seen != last {
 			withdraw()
-			last, inARow = seen, 0
+			last, streak = seen, 0
 		}
-		if inARow++; inARow == needed[seen] {
-			a.log.Info("votes "+string(seen), "service", s.Name, "address", addr, "check", why)
-			withdraw = a.vote(ctx, ballot(seen, s, addr), why)
+		if streak++; streak == needed[seen] {
+			st.log.Info("votes "+string(seen), "service", s.Name, "address", addr, "check", why)
+			withdraw = st.vote(ctx, ballot(seen, s, addr), why)
 		}
-		if seen == unsure && inARow == 1 && ctx.Err() == nil {
-			a.log.Warn("abstains", "service", s.Name, "address", addr, "error", why,
+		if seen == unknown && streak == 1 && ctx.Err() == nil {
+			st.log.Warn("abstains", "service", s.Name, "address", addr, "error", why,
 				"why", "the check failed locally: fix the error at this site")
 		}
 		if !wait(ctx, ticker.C) {
@@ -54,12 +57,14 @@ func (a *agent) watch(ctx context.Context, s *service, addr netip.Addr) {
 	}
 }
 
-// vote holds this site's lock for a ballot, and takes it again after a loss.
-func (a *agent) vote(ctx context.Context, ballot, why string) (withdraw func()) {
+// vote holds the lock of this site for a ballot in the background, and acquires it again after a
+// loss. The returned function releases the lock.
+func (st *site) vote(ctx context.Context, ballot, why string) (withdraw func()) {
 	ctx, cancel := context.WithCancel(ctx)
-	label := strings.Trim(strconv.QuoteToASCII(why), `"`) // no control characters, and it may be cut anywhere
+	// A label must not contain control characters, and ASCII can be truncated at any byte.
+	label := strings.Trim(strconv.QuoteToASCII(why), `"`)
 	hold := func(ctx context.Context) error {
-		a.countNow()
+		st.requestCount()
 		<-ctx.Done()
 		return ctx.Err()
 	}
@@ -67,7 +72,7 @@ func (a *agent) vote(ctx context.Context, ballot, why string) (withdraw func()) 
 	wg.Go(func() {
 		for again := true; again; again = wait(ctx, time.After(time.Second)) {
 			// The node logs why a lock is lost, and which members do not answer.
-			_ = a.node.Do(ctx, ballot+"/"+a.node.Name(), hold, dmutex.WithLabel(label[:min(len(label), dmutex.MaxLabelBytes)]))
+			_ = st.node.Do(ctx, ballot+"/"+st.node.Name(), hold, dmutex.WithLabel(label[:min(len(label), dmutex.MaxLabelBytes)]))
 		}
 	})
 	return func() {
@@ -76,18 +81,20 @@ func (a *agent) vote(ctx context.Context, ballot, why string) (withdraw func()) 
 	}
 }
 
-// votes has the sites of each ballot.
+// votes maps each ballot to the sites that vote for it.
 type votes map[string][]string
 
-// count asks all sites which votes they hold. It fails when fewer than a majority answer.
-func (a *agent) count(ctx context.Context) (votes, error) {
-	cluster, err := a.node.Inspect(ctx, "")
+// count inspects the cluster and returns the current votes. It fails if fewer than a majority of
+// the sites answer.
+func (st *site) count(ctx context.Context) (votes, error) {
+	cluster, err := st.node.Inspect(ctx, "")
 	if err != nil {
 		return nil, err
 	}
 	all := votes{}
 	for _, lock := range cluster.Locks {
-		// Others remember the lock of a dead site for a while. Only what a site says itself is fresh.
+		// Members remember the lock of a dead site until it expires, so count only the votes that
+		// their own site has confirmed.
 		if h := lock.Holder; h != nil && h.Holds && h.Confirmed {
 			if ballot, own := strings.CutSuffix(lock.Name, "/"+h.Node); own {
 				all[ballot] = append(all[ballot], h.Node)
@@ -97,12 +104,14 @@ func (a *agent) count(ctx context.Context) (votes, error) {
 	return all, nil
 }
 
-// keepCounting leaves the latest count in each channel, once a second and when there is news.
-func (a *agent) keepCounting(ctx context.Context, counts []chan votes) {
+// countLoop counts the votes once a second, and after each requestCount. Each channel holds only
+// the latest count. The channels are closed when ctx ends.
+func (st *site) countLoop(ctx context.Context, counts []chan votes) {
 	for ctx.Err() == nil {
 		next := time.After(time.Second)
-		all, _ := a.count(ctx) // without votes nothing changes, and the node logs who is missing
-		a.metrics.showVotes(a.Services, all)
+		// Ignore the error: without votes no record changes, and the node logs the missing members.
+		all, _ := st.count(ctx)
+		st.metrics.setVotes(st.Services, all)
 		for _, c := range counts {
 			select {
 			case <-c:
@@ -112,7 +121,7 @@ func (a *agent) keepCounting(ctx context.Context, counts []chan votes) {
 		}
 		select {
 		case <-next:
-		case <-a.news:
+		case <-st.recount:
 		case <-ctx.Done():
 		}
 	}
@@ -121,30 +130,10 @@ func (a *agent) keepCounting(ctx context.Context, counts []chan votes) {
 	}
 }
 
-func (a *agent) countNow() {
+// requestCount makes countLoop count again without waiting for the next second. It does not block.
+func (st *site) requestCount() {
 	select {
-	case a.news <- struct{}{}:
+	case st.recount <- struct{}{}:
 	default:
-	}
-}
-
-// wait reports false if ctx ends before the time has come.
-func wait(ctx context.Context, until <-chan time.Time) bool {
-	select {
-	case <-until:
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
-}
-
-// meanwhile starts f, and returns a function that waits for its results. Between distant sites, round trips add up.
-func meanwhile[A, B any](f func() (A, B)) func() (A, B) {
-	var a A
-	var b B
-	var wg sync.WaitGroup
-	wg.Go(func() { a, b = f() })
-	return func() (A, B) {
-		wg.Wait() // Unlike waiting for a sync.Once, this lets virtual time advance in tests.
-		return a, b
 	}
 }

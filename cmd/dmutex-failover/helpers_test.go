@@ -20,7 +20,7 @@ func must(t *testing.T, err error) {
 	}
 }
 
-// wantError wants one with these words, or without words none.
+// wantError checks that the message of err contains words. If words is empty, err must be nil.
 func wantError(t *testing.T, err error, words string) {
 	t.Helper()
 	if (err == nil) != (words == "") || !strings.Contains(fmt.Sprint(err), words) {
@@ -41,17 +41,18 @@ func freeAddr(t *testing.T) string {
 	return addrs[0]
 }
 
-// named is a service with an address and the next one.
-func named(name string, first netip.Addr) *service {
+// testService returns a service with two consecutive addresses.
+func testService(name string, first netip.Addr) *service {
 	return &service{Name: name, Zone: "example.com", Addresses: []netip.Addr{first, first.Next()}}
 }
 
-// fourServices are A and AAAA, at the top of the zone and below it.
+// fourServices returns an A and an AAAA service for the apex of the zone, and the same for www.
 func fourServices() []*service {
 	six := netip.MustParseAddr("2001:db8::1")
-	return []*service{named("example.com", server(1)), named("example.com", six), named("www.example.com", server(1)), named("www.example.com", six)}
+	return []*service{testService("example.com", server(1)), testService("example.com", six), testService("www.example.com", server(1)), testService("www.example.com", six)}
 }
 
+// wantState reads a record, checks its contents, and returns them.
 func wantState(t *testing.T, r record, ttl time.Duration, token uint64, addrs ...netip.Addr) state {
 	t.Helper()
 	got, err := r.read(t.Context())

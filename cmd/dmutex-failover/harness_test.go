@@ -1,0 +1,194 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/netip"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus/testutil"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
+)
+
+// harness runs five sites that monitor one service in virtual time. The sites are 40 ms apart.
+type harness struct {
+	*dmutextest.Cluster
+	t     *testing.T
+	sites []*site
+
+	mu           sync.Mutex
+	failingSites map[netip.Addr][]string      // The sites at which each server fails its check.
+	addrs        []netip.Addr                 // The addresses in the record.
+	writeDelay   time.Duration                // The additional duration of a write.
+	ignoreWrites bool                         // Writes succeed but have no effect.
+	latency      map[netip.Addr]time.Duration // The duration of each server's check.
+	failure      error                        // The error of a failed check.
+	reads        int
+	writes       []string
+	writer       string // The site that is writing now.
+}
+
+func server(n byte) netip.Addr { return netip.AddrFrom4([4]byte{192, 0, 2, n}) }
+
+func servers(numbers ...byte) (addrs []netip.Addr) {
+	for _, n := range numbers {
+		addrs = append(addrs, server(n))
+	}
+	return addrs
+}
+
+// withTwoServers runs test with a service that consists of the servers 1 and 2.
+func withTwoServers(t *testing.T, cfg config, test func(h *harness)) {
+	t.Helper()
+	withService(t, cfg, service{Addresses: servers(1, 2)}, test)
+}
+
+// withService runs test after the sites have watched s for ten seconds. All servers are up at
+// first, and the record contains s.Addresses.
+func withService(t *testing.T, cfg config, s service, test func(h *harness)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		h := &harness{t: t, failingSites: map[netip.Addr][]string{}, addrs: slices.Clone(s.Addresses)}
+		h.latency = map[netip.Addr]time.Duration{}
+		h.failure = errors.New(strings.Repeat("ü\n", 100)) // This text is not a valid lock label.
+		h.Cluster = dmutextest.NewMemory(t, dmutextest.Options{Nodes: 5, Config: func(string) dmutex.Config { return dmutex.DefaultWANConfig() }})
+		h.Links().SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: 40 * time.Millisecond} })
+		var wg sync.WaitGroup
+		t.Cleanup(wg.Wait)
+		for _, name := range h.Names() {
+			siteConfig, www, backend := cfg, s, fakeBackend{h, name}
+			www.Name, www.check, www.record = "www", backend.check, backend
+			siteConfig.Services = []*service{&www}
+			st := newSite(&siteConfig, h.Node(name), slog.New(slog.NewTextHandler(t.Output(), nil)))
+			h.sites = append(h.sites, st)
+			wg.Go(func() { st.run(t.Context()) })
+		}
+		time.Sleep(10*time.Second + time.Millisecond) // Begin just after a check, which is the worst case.
+		test(h)
+	})
+}
+
+func testConfig() config {
+	return config{Interval: time.Second, Timeout: time.Second, Failures: 3, Successes: 3, Agree: 3}
+}
+
+// locked calls f while it holds the mutex.
+func (h *harness) locked(f func()) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	f()
+}
+
+// fail makes server n fail its check at the given number of sites, and pass it at the other sites.
+func (h *harness) fail(n byte, sites int) {
+	h.locked(func() { h.failingSites[server(n)] = h.Names()[:sites] })
+}
+
+// failAll makes the checks of the given servers fail at all sites.
+func (h *harness) failAll(numbers ...byte) {
+	for _, n := range numbers {
+		h.fail(n, len(h.Names()))
+	}
+}
+
+// restore makes the checks of the given servers succeed at all sites.
+func (h *harness) restore(numbers ...byte) {
+	for _, n := range numbers {
+		h.fail(n, 0)
+	}
+}
+
+// delay makes each check of the given servers report its result after latency.
+func (h *harness) delay(latency time.Duration, numbers ...byte) {
+	for _, n := range numbers {
+		h.locked(func() { h.latency[server(n)] = latency })
+	}
+}
+
+// expectWrites advances the time, and checks the writes that have happened since its previous call.
+func (h *harness) expectWrites(after time.Duration, writes string) {
+	h.t.Helper()
+	time.Sleep(after)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if got := strings.Join(h.writes, ", "); got != writes {
+		h.t.Errorf("after %v the writes are %q, want %q", after, got, writes)
+	}
+	h.writes = nil
+}
+
+// stallWriter makes server 1 fail, and returns the site whose write then blocks.
+func (h *harness) stallWriter() (writer string) {
+	h.locked(func() { h.writeDelay = time.Hour })
+	h.fail(1, 5)
+	h.expectWrites(5*time.Second, "")
+	h.locked(func() { writer, h.writeDelay = h.writer, 0 })
+	return writer
+}
+
+// decisions returns how often all sites together have made a decision.
+func (h *harness) decisions(decision string) (sum float64) {
+	for _, st := range h.sites {
+		sum += testutil.ToFloat64(st.metrics.decisions.WithLabelValues("www", decision))
+	}
+	return sum
+}
+
+// fakeBackend simulates the servers and the record from the point of view of one site.
+type fakeBackend struct {
+	*harness
+	name string
+}
+
+func (b fakeBackend) check(ctx context.Context, addr netip.Addr) (err error) {
+	var latency time.Duration
+	b.locked(func() {
+		latency = b.latency[addr]
+		if slices.Contains(b.failingSites[addr], b.name) {
+			err = b.failure
+		}
+	})
+	// Avoid zero-duration timers, which can crash the race detector (go.dev/issue/78156).
+	if latency > 0 && !wait(ctx, time.After(latency)) {
+		return ctx.Err()
+	}
+	return err
+}
+
+func (b fakeBackend) read(context.Context) (current state, _ error) {
+	b.locked(func() { b.reads, current.addrs = b.reads+1, slices.Clone(b.addrs) })
+	return current, nil
+}
+
+func (b fakeBackend) write(ctx context.Context, _ state, c change, _ uint64) error {
+	var writeDelay time.Duration
+	b.locked(func() {
+		if b.writer != "" {
+			b.t.Errorf("%s and %s write at the same time", b.writer, b.name)
+		}
+		b.writer, writeDelay = b.name, b.writeDelay
+	})
+	defer b.locked(func() { b.writer = "" })
+	if !wait(ctx, time.After(writeDelay+80*time.Millisecond)) {
+		return ctx.Err()
+	}
+	b.locked(func() {
+		switch b.writes = append(b.writes, fmt.Sprint(c.action, " ", c.addr.As4()[3])); {
+		case b.ignoreWrites:
+		case c.action == add:
+			b.addrs = append(b.addrs, c.addr)
+		default:
+			b.addrs = slices.DeleteFunc(b.addrs, func(addr netip.Addr) bool { return addr == c.addr })
+		}
+	})
+	return nil
+}

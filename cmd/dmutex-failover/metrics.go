@@ -1,0 +1,65 @@
+package main
+
+import (
+	"fmt"
+	"net"
+	"net/http"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/metrics"
+)
+
+// recordDecision logs a decision and counts it in the metrics. The decisions that need the
+// attention of an operator are warnings.
+func (st *site) recordDecision(s *service, decision string, fields ...any) {
+	st.metrics.decisions.WithLabelValues(s.Name, decision).Inc()
+	if log := st.log.With("service", s.Name); decision == "failed" || decision == "kept" {
+		log.Warn(decision, fields...)
+	} else {
+		log.Info(decision, fields...)
+	}
+}
+
+// exporter holds the Prometheus metrics of a site.
+type exporter struct {
+	votes     *prometheus.GaugeVec
+	decisions *prometheus.CounterVec
+}
+
+func newExporter() exporter {
+	return exporter{
+		prometheus.NewGaugeVec(prometheus.GaugeOpts{Name: "dmutex_failover_votes", Help: "Number of sites that cast this vote for the address."}, []string{"service", "address", "vote"}),
+		prometheus.NewCounterVec(prometheus.CounterOpts{Name: "dmutex_failover_decisions_total", Help: "Decisions of this site, by kind."}, []string{"service", "decision"}),
+	}
+}
+
+// setVotes exports the latest vote counts.
+func (m exporter) setVotes(services []*service, all votes) {
+	for _, s := range services {
+		for _, addr := range s.all() {
+			for _, v := range []verdict{up, down} {
+				m.votes.WithLabelValues(s.Name, addr.String(), string(v)).Set(float64(len(all[ballot(v, s, addr)])))
+			}
+		}
+	}
+}
+
+// serve serves the metrics at addr until the process exits. It does not block, and it does nothing
+// if addr is empty.
+func (m exporter) serve(addr string, node *dmutex.Node) error {
+	if addr == "" {
+		return nil
+	}
+	listener, err := net.Listen("tcp", addr)
+	if err != nil {
+		return fmt.Errorf("metrics: %w", err)
+	}
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(m.votes, m.decisions, metrics.NewCollector(node))
+	server := http.Server{Handler: promhttp.HandlerFor(registry, promhttp.HandlerOpts{}), ReadTimeout: opTimeout, WriteTimeout: opTimeout}
+	go func() { _ = server.Serve(listener) }()
+	return nil
+}

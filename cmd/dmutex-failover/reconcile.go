@@ -1,0 +1,166 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
+)
+
+const (
+	// rereadInterval is how often a record is read while the votes stay the same. Someone else may
+	// have changed the record.
+	rereadInterval = time.Minute
+	// opTimeout limits each of three operations: reading a record, waiting for its lock, and all work
+	// under that lock.
+	opTimeout = 30 * time.Second
+	// maxBackoff is the longest pause after an error. The pause grows because providers have rate
+	// limits.
+	maxBackoff = 16 * time.Second
+)
+
+// verdicts maps each address to the verdict on which enough sites agree. An address without such a
+// verdict is absent.
+type verdicts map[netip.Addr]verdict
+
+// agreed returns the verdicts that have enough votes, including the vote of this site. If both
+// verdicts for an address have enough votes, up takes precedence.
+func (st *site) agreed(s *service, all votes) verdicts {
+	agreed := verdicts{}
+	for _, addr := range s.all() {
+		for _, v := range []verdict{up, down} {
+			if sites := all[ballot(v, s, addr)]; len(sites) >= st.Agree {
+				if slices.Contains(sites, st.node.Name()) {
+					agreed[addr] = v
+				}
+				break
+			}
+		}
+	}
+	return agreed
+}
+
+// reconcileLoop keeps a record consistent with the vote counts. It returns when counts is closed.
+func (st *site) reconcileLoop(ctx context.Context, s *service, counts <-chan votes) {
+	var settled verdicts // The last verdicts that required no change.
+	var until time.Time  // The time at which the record must be read again.
+	var backoff time.Duration
+	for all := range counts {
+		agreed := st.agreed(s, all)
+		if len(agreed) == 0 || maps.Equal(agreed, settled) && time.Now().Before(until) {
+			settled = agreed
+			continue
+		}
+		done, err := st.reconcile(ctx, s, agreed)
+		if settled = nil; done {
+			settled, until = agreed, time.Now().Add(rereadInterval)
+		}
+		if err == nil || ctx.Err() != nil {
+			backoff = 0
+			continue
+		}
+		backoff = min(max(2*backoff, time.Second), maxBackoff)
+		st.recordDecision(s, "failed", "error", err, "retry_in", backoff)
+		wait(ctx, time.After(backoff))
+	}
+}
+
+// reconcile reads the record and, if a change is needed, applies it under the lock. It returns true
+// if this site has nothing more to do for these verdicts.
+func (st *site) reconcile(ctx context.Context, s *service, agreed verdicts) (bool, error) {
+	current, err := s.read(ctx)
+	if err != nil {
+		return false, err
+	}
+	c, due := plan(s, agreed, current)
+	if !due {
+		if addr, found := firstPublished(s, agreed, current, down); found {
+			st.recordDecision(s, "kept", "address", addr,
+				"why", "the address is down, but no other address in the record is agreed to be up")
+		}
+		return true, nil
+	}
+	if st.dryRun {
+		st.recordDecision(s, "would "+string(c.action), "address", c.addr, "why", c.reason())
+		return true, nil
+	}
+	// Every site that agrees queues for the lock, so another site continues if the holder dies.
+	return false, st.node.Do(ctx, s.lockName(), func(ctx context.Context) error { return st.apply(ctx, s, agreed, c) },
+		dmutex.WithLabel(string(c.action)+" "+c.addr.String()), dmutex.WithMaxWait(opTimeout), dmutex.WithMaxHold(opTimeout), dmutex.WithLongHold())
+}
+
+// apply makes a change, and must be called under the lock. The wait for the lock may have been
+// long, so apply first reads the record, checks the servers and counts the votes again. It counts
+// last, so that the votes are recent.
+func (st *site) apply(ctx context.Context, s *service, agreed verdicts, c change) error {
+	skip := func(why string) error {
+		st.recordDecision(s, "skipped", "action", c.action, "address", c.addr, "why", why)
+		return nil
+	}
+	read := async(func() (state, error) { return s.read(ctx) })
+	confirmed := st.confirm(ctx, s, c.conditions)
+	lease, _ := dmutex.LeaseFrom(ctx)
+	token, err := lease.Token(ctx)
+	if err != nil {
+		return fmt.Errorf("get a fencing token: %w", err)
+	}
+	current, err := read()
+	if err != nil {
+		return err
+	}
+	if !c.isDue(s, agreed, current) {
+		return skip("the record has changed")
+	}
+	if err := confirmed(); err != nil {
+		return skip(err.Error())
+	}
+	all, err := st.count(ctx)
+	if err != nil {
+		return err
+	}
+	if agreed = st.agreed(s, all); !c.isDue(s, agreed, current) {
+		return skip("the votes have changed")
+	}
+	// Lease.Context reads the clock, so it detects a lease that expired while this process was paused.
+	if err := context.Cause(lease.Context()); err != nil {
+		return err
+	}
+	if err := s.record.write(ctx, current, c, token); err != nil {
+		return fmt.Errorf("%s %s: %w", c.action, c.addr, err)
+	}
+	cause := c.conditions[0]
+	st.recordDecision(s, map[action]string{add: "added", remove: "removed"}[c.action], "address", c.addr,
+		"why", c.reason(), "votes", all[ballot(cause.verdict, s, cause.addr)], "token", token)
+	// Treat a write without effect as an error. Otherwise the sites would repeat it without a backoff.
+	if current, err = s.read(ctx); err == nil && c.isDue(s, agreed, current) {
+		return fmt.Errorf("%s %s: the write succeeded, but the record is unchanged", c.action, c.addr)
+	}
+	st.requestCount() // Another change may be due now.
+	return err
+}
+
+// confirm starts a check of the server in each condition. It returns a function that waits for the
+// results and reports the first condition that this site could not confirm.
+//
+// Votes alone are not enough, because a vote remains until the next check ends. When all servers
+// fail together, one of them can be agreed to be down while another is still agreed to be up.
+func (st *site) confirm(ctx context.Context, s *service, conditions []condition) func() error {
+	var results []func() (verdict, string)
+	for _, cond := range conditions {
+		check := func() (verdict, string) { return st.runCheck(ctx, s, cond.addr) }
+		results = append(results, async(check))
+	}
+	return func() error {
+		for i, cond := range conditions {
+			if seen, why := results[i](); seen != cond.verdict {
+				return fmt.Errorf("a new check did not confirm that %s is %s (result: %s)",
+					cond.addr, cond.verdict, why)
+			}
+		}
+		return nil
+	}
+}

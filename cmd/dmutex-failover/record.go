@@ -1,0 +1,44 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"time"
+)
+
+// record is a backend that stores the addresses of one service. Both methods must return when ctx
+// ends.
+type record interface {
+	// read returns the current contents of the record.
+	read(ctx context.Context) (state, error)
+	// write applies one change. If the backend supports conditional writes, write fails when the
+	// record differs from previous.
+	write(ctx context.Context, previous state, c change, token uint64) error
+}
+
+// state is the contents of a record at the time when it was read.
+type state struct {
+	addrs []netip.Addr
+	ttl   time.Duration
+	token uint64 // The fencing token of the last write, or zero if it is unknown.
+}
+
+func (s state) has(addr netip.Addr) bool { return slices.Contains(s.addrs, addr) }
+
+// read reads the record with a timeout. An empty record is an error: the sites never remove the
+// last address, and a misspelled name must not create a new record.
+func (s *service) read(ctx context.Context) (state, error) {
+	ctx, cancel := context.WithTimeout(ctx, opTimeout)
+	defer cancel()
+	current, err := s.record.read(ctx)
+	if err == nil && len(current.addrs) == 0 {
+		err = errors.New("the record has no address: check its name, or add an address by hand")
+	}
+	if err != nil {
+		return current, fmt.Errorf("read the %s record: %w", s.recordType(), err)
+	}
+	return current, nil
+}
