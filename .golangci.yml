@@ -3,8 +3,8 @@ run:
   build-tags: [acceptance, slow]
 linters:
   default: none
-  # contextcheck is left out: a node, a hold and a child outlive the call that made
-  # them, which it reports each time.
+  # contextcheck is left out: it reports every node, lease and child process that
+  # outlives the call that created it.
   enable:
     - containedctx
     - depguard
@@ -111,6 +111,31 @@ linters:
       statements: 50
     govet:
       enable: [nilness]
+    misspell:
+      # Nonstandard words, and the terms to use instead. "make words" searches the other files for
+      # them, and depends on the format of these lines.
+      extra-words:
+        - {typo: breakage, correction: mutant}
+        - {typo: breakages, correction: mutants}
+        - {typo: door, correction: listener}
+        - {typo: doors, correction: listeners}
+        - {typo: folder, correction: directory}
+        - {typo: folders, correction: directories}
+        - {typo: hurt, correction: fault}
+        - {typo: hurts, correction: faults}
+        - {typo: judge, correction: checker}
+        - {typo: judges, correction: checkers}
+        - {typo: judged, correction: checked}
+        - {typo: lately, correction: recently}
+        - {typo: mends, correction: fixes}
+        - {typo: mended, correction: fixed}
+        - {typo: outlet, correction: queue}
+        - {typo: outlets, correction: queues}
+        - {typo: scene, correction: scenario}
+        - {typo: scenes, correction: scenarios}
+        - {typo: stranger, correction: peer}
+        - {typo: teller, correction: notifier}
+        - {typo: weather, correction: availability}
     revive:
       rules:
         - {name: exported}

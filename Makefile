@@ -5,7 +5,7 @@ GOLANGCI := bin/golangci-lint
 NFPM_VERSION := v2.48.0
 NFPM := bin/nfpm
 
-.PHONY: all build test race lint vet tidy bench fuzz demo release deb clean
+.PHONY: all build test race lint words vet tidy bench fuzz demo release deb clean
 
 all: vet test build
 
@@ -26,9 +26,14 @@ vet:
 $(GOLANGCI): Makefile
 	GOBIN=$(CURDIR)/bin go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_VERSION)
 
-lint: $(GOLANGCI) ## golangci-lint, built from source the first time (minutes)
+lint: words $(GOLANGCI) ## golangci-lint, built from source the first time (minutes)
 	$(GOLANGCI) run --allow-parallel-runners ./...
 	$(GOLANGCI) fmt --diff ./...
+
+# golangci-lint reads only Go files, so git grep applies its word list to the other files. The status
+# of git grep is 1 if nothing matches.
+words: ## fails when a file uses a nonstandard word from the list in .golangci.yml
+	git grep -Iinw $$(sed -n 's/^ *- {typo: \([a-z]*\),.*/-e \1/p' .golangci.yml) -- ':!*.go' ':!.golangci.yml'; test $$? = 1
 
 tidy: ## fails when go.mod is not tidy
 	go mod tidy -diff

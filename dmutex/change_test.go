@@ -17,7 +17,7 @@ import (
 
 var updateChanges = flag.Bool("update-changes", false, "write what nodes say into testdata/changes")
 
-// site is a world whose nodes have a letter for a name, a folder each, and one log.
+// site is a world whose nodes have a letter for a name, a directory each, and one log.
 type site struct {
 	*world
 	dir string

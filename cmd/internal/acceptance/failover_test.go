@@ -64,11 +64,11 @@ func TestFailoverRemoves(t *testing.T) {
 
 // The active site fails while its update is in flight.
 func TestFailoverIsFinished(t *testing.T) {
-	for name, hurt := range map[string]func(*failover, string){"killed": (*failover).killSite, "cut off": (*failover).cutSite} {
+	for name, inject := range map[string]func(*failover, string){"killed": (*failover).killSite, "cut off": (*failover).cutSite} {
 		t.Run(name+", and its update comes late", func(t *testing.T) {
 			withFailover(t, func(t testing.TB, f *failover) {
 				first := f.holdRemoval()
-				hurt(f, first.from)
+				inject(f, first.from)
 				next := f.awaitRecord(f.addrs[1:])
 				within(t, "the address is gone", next.done.Sub(first.came), *cutTTL*11/10+3*time.Second)
 				expect(t, next.from != first.from, "%s began, %s finished", first.from, next.from)
@@ -83,7 +83,7 @@ func TestFailoverIsFinished(t *testing.T) {
 		t.Run(name+", and its update comes in time", func(t *testing.T) {
 			withFailover(t, func(_ testing.TB, f *failover) {
 				first := f.holdRemoval()
-				hurt(f, first.from)
+				inject(f, first.from)
 				f.deliver(first)
 				time.Sleep(*cutTTL*11/10 + 5*time.Second) // for the others in line
 				f.wantUpdates(1, 0)

@@ -69,10 +69,10 @@ ssh h2 bash -u <<'END'
 echo 'peers = ["h1.example.net", "h2.example.net", "h3.example.net"]' >/etc/dmutex/agent.toml
 echo 'keys = "/etc/dmutex"' >>/etc/dmutex/agent.toml
 dmutex agent --check --config /etc/dmutex/agent.toml
-# prints: these are the credentials of h1.example.net, but this machine is h2.example.net: install those of h2.example.net
+# prints: error: /etc/dmutex/agent.toml:2: keys: these are the credentials of h1.example.net, but this machine is h2.example.net: install those of h2.example.net
 dmutex agent --config /etc/dmutex/agent.toml
 echo "exit status $?"
-# prints: dmutex: cannot start: 
+# prints: dmutex: cannot start: /etc/dmutex/agent.toml:2: keys: these are the credentials of h1.example.net
 # prints: exit status 64
 END
 scp keys/h2.example.net/* h2:/etc/dmutex/
