@@ -15,8 +15,8 @@ const (
 	// rereadInterval is how often a record is read while the votes stay the same. Someone else may
 	// have changed the record.
 	rereadInterval = time.Minute
-	// opTimeout limits each of three operations: reading a record, waiting for its lock, and all work
-	// under that lock.
+	// opTimeout limits each of three operations: reading a record, waiting for its lock, and all
+	// work under that lock.
 	opTimeout = 30 * time.Second
 	// maxBackoff is the longest pause after an error. The pause grows because providers have rate
 	// limits.
@@ -125,7 +125,8 @@ func (st *site) apply(ctx context.Context, s *service, agreed verdicts, c change
 	if agreed = st.agreed(s, all); !c.isDue(s, agreed, current) {
 		return skip("the votes have changed")
 	}
-	// Lease.Context reads the clock, so it detects a lease that expired while this process was paused.
+	// Lease.Context reads the clock, so it detects a lease that expired while this process was
+	// paused.
 	if err := context.Cause(lease.Context()); err != nil {
 		return err
 	}
@@ -135,7 +136,8 @@ func (st *site) apply(ctx context.Context, s *service, agreed verdicts, c change
 	cause := c.conditions[0]
 	st.recordDecision(s, map[action]string{add: "added", remove: "removed"}[c.action], "address", c.addr,
 		"why", c.reason(), "votes", all[ballot(cause.verdict, s, cause.addr)], "token", token)
-	// Treat a write without effect as an error. Otherwise the sites would repeat it without a backoff.
+	// Treat a write without effect as an error. Otherwise the sites would repeat it without a
+	// backoff.
 	if current, err = s.read(ctx); err == nil && c.isDue(s, agreed, current) {
 		return fmt.Errorf("%s %s: the write succeeded, but the record is unchanged", c.action, c.addr)
 	}

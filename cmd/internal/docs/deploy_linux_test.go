@@ -29,7 +29,8 @@ func testUnit(t testing.TB, bin string) {
 	if _, err := time.ParseDuration(keys["[Service]WatchdogSec"]); err != nil {
 		t.Errorf("no watchdog: %v", err)
 	}
-	// A stopping agent may need the longest lease TTL, the time to drain, and the time to close its node.
+	// A stopping agent may need the longest lease TTL, the time to drain, and the time to close its
+	// node.
 	const longest = 5*time.Minute + 30*time.Second + 5*time.Second
 	if stop, err := time.ParseDuration(keys["[Service]TimeoutStopSec"]); err != nil || stop <= longest {
 		t.Errorf("systemd waits %v, an agent may take %v: %v", stop, longest, err)
@@ -47,7 +48,8 @@ func testUnit(t testing.TB, bin string) {
 	if err := os.WriteFile(unit, []byte(verified), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	// The command can fail because of other units on this machine, so only messages about this unit count.
+	// The command can fail because of other units on this machine, so only messages about this unit
+	// count.
 	out, err := exec.Command(analyze, "verify", "--man=no", unit).CombinedOutput()
 	if err != nil {
 		t.Logf("systemd-analyze: %v\n%s", err, out)

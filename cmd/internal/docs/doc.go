@@ -1,6 +1,6 @@
-// Package docs contains only tests. They check the links in the documentation, run its examples, and
-// validate the files for systemd and Kubernetes. The tests that start processes need the build tag
-// slow.
+// Package docs contains only tests. They check the links in the documentation, run its examples,
+// and validate the files for systemd and Kubernetes. The tests that start processes need the build
+// tag slow.
 //
 // The info string of a fenced block determines how the block is tested:
 //
@@ -12,9 +12,10 @@
 //	sh calls          runs against a local agent (only in HTTP.md)
 //	LANGUAGE client   runs against a local agent (only in HTTP.md)
 //
-// The "sh run" blocks of a document form one bash script. The comment "# prints: TEXT" requires that
-// the output of the script contains TEXT, and "# prints once: TEXT" that it contains TEXT exactly once.
+// The "sh run" blocks of a document form one bash script. The comment "# prints: TEXT" requires
+// that the output of the script contains TEXT, and "# prints once: TEXT" that it contains TEXT
+// exactly once.
 //
-// The script testdata/machines.sh simulates the machines with Linux namespaces. Each machine has its
-// own network, host name and configuration, and its processes end with the script.
+// The script testdata/machines.sh simulates the machines with Linux namespaces. Each machine has
+// its own network, host name and configuration, and its processes end with the script.
 package docs

@@ -72,7 +72,8 @@ func runClient(t testing.TB, info, address string) (string, error) {
 	return string(out), err
 }
 
-// checkCalls checks that the responses to the curl commands have the fields that the document shows.
+// checkCalls checks that the responses to the curl commands have the fields that the document
+// shows.
 func checkCalls(t testing.TB, info string, agents *fleet.Fleet) {
 	t.Helper()
 	out, err := runClient(t, info, agents.API("n1"))
@@ -96,8 +97,8 @@ func checkCalls(t testing.TB, info string, agents *fleet.Fleet) {
 	}
 }
 
-// checkClient checks that a client completes all steps, but stops if its second renew fails or leaves
-// too little time. The client must release the lock in every case.
+// checkClient checks that a client completes all steps, but stops if its second renew fails or
+// leaves too little time. The client must release the lock in every case.
 func checkClient(t testing.TB, info string, agents *fleet.Fleet) {
 	t.Helper()
 	agent := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: agents.API("n1")})

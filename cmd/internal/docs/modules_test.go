@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-// A program that imports the library must not link modules that only the commands or package metrics
-// need, such as a DNS provider or the Prometheus client.
+// A program that imports the library must not link modules that only the commands or package
+// metrics need, such as a DNS provider or the Prometheus client.
 func TestTheLibraryNeedsNoNewModule(t *testing.T) {
 	const self = "github.com/treequorum/dmutex"
 	allowed := strings.Fields(`
