@@ -17,7 +17,6 @@ type resource struct {
 	since   time.Time // when it was last entered
 	longest time.Duration
 	entries map[string]int // the number of visits by node
-	token   uint64
 }
 
 func newResource(t *testing.T) *resource {
