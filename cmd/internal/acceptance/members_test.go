@@ -79,7 +79,7 @@ func TestCommandsShowHoldersAndFailures(t *testing.T) {
 		see("n1", 0, []string{"n3 [x] down"}, "tree", "job")
 		within(t, "kill -9 of a member shows in tree", time.Since(killed), 2*time.Second)
 		c.kill("n2", "n4", "n5", "n6")
-		output := see("n1", 69, []string{"cannot be locked: n2, n3, n4, n5, n6 are missing; it is enough if "}, "locks", "job")
+		output := see("n1", 69, []string{"cannot be acquired: n2, n3, n4, n5, n6 are missing; it is enough if "}, "locks", "job")
 		t.Logf("ok   %s", output[strings.LastIndex(output, "\n")+1:])
 	})
 }
