@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -23,6 +22,13 @@ the lock's quorum tree. A checker outside the cluster verifies that the lock nev
 that fencing tokens increase, and that every worker acquires the lock again after the faults.
 
 The exit status is 0 if all checks pass, 1 if a check fails, and 130 if the demo is interrupted.`
+
+const demoIntroduction = `Starting %d agents on 127.0.0.1. They compete for the lock %q for %v, with a lease TTL of %v.
+
+There is no leader. The agents form a binary tree, and a lock requires a grant from each member on one
+path from the root to a leaf. If a member is down, paths through both of its children replace it.
+
+`
 
 // demoCommand holds the flags of "dmutexlab demo".
 type demoCommand struct {
@@ -66,9 +72,7 @@ func (d *demoCommand) run(ctx context.Context, out io.Writer) (err error) {
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
 	if !d.json {
-		if err := d.introduce(out, f); err != nil {
-			return err
-		}
+		fmt.Fprintf(out, demoIntroduction, d.nodes, chaos.DemoLock, d.options.For, d.options.TTL)
 		d.options.Log = logTo(out)
 	}
 	report, err := chaos.Demo(ctx, f, d.options)
@@ -81,21 +85,4 @@ func (d *demoCommand) run(ctx context.Context, out io.Writer) (err error) {
 		fmt.Fprintf(out, "\nPASS: %d leases, never two holders at once, and every fencing token was higher than the last.\n", report.Acquisitions)
 	}
 	return errors.Join(err, report.Err())
-}
-
-// introduce explains what the viewer is about to see.
-func (d *demoCommand) introduce(out io.Writer, f *fleet.Fleet) error {
-	_, tree, err := f.Tree(chaos.DemoLock)
-	if err != nil {
-		return err
-	}
-	fmt.Fprintf(out, `Starting %d agents on 127.0.0.1. They compete for the lock %q for %v, with a lease TTL of %v.
-
-There is no leader. To acquire the lock, an agent needs a grant from each member on one path from the
-root of this tree to a leaf. If a member is down, paths through both of its children replace it.
-
-%s
-
-`, d.nodes, chaos.DemoLock, d.options.For, d.options.TTL, strings.TrimRight(tree, "\n"))
-	return nil
 }

@@ -51,7 +51,7 @@ func newFleet(cfg fleet.Config, cluster string) (*fleet.Fleet, error) {
 }
 
 // logTo returns a function that prints each event of a run on one line. Events that precede the
-// planned start of the run by a moment are shown at time zero.
+// planned start of the run are shown at time zero.
 func logTo(out io.Writer) func(time.Duration, string) {
 	return func(at time.Duration, text string) { fmt.Fprintf(out, "%7.2f s  %s\n", max(0, at).Seconds(), text) }
 }

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // DemoLock is the name of the lock for which the workers of [Demo] compete.
@@ -43,25 +45,29 @@ func Demo(ctx context.Context, target Target, o DemoOptions) (*Report, error) {
 		{Kind: Kill, At: o.For / 5, For: o.For / 6, Nodes: nodes[0:1], Prefer: preferHolder},
 		{Kind: Kill, At: o.For * 2 / 3, For: o.For / 6, Nodes: nodes[1:2], Prefer: preferRoot},
 	}}
-	root, err := target.Root(DemoLock)
-	if err != nil {
-		return nil, err
-	}
 	r := newRun(target, Options{For: o.For, TTL: o.TTL, Workers: 1, Locks: 1, Log: o.Log}, plan, []string{DemoLock})
 	r.pace = o.TTL / 2
-	r.narrator = &story{run: r, root: root}
+	r.narrator = &story{run: r}
 	return r.execute(ctx)
 }
 
 // story is the narrator of [Demo]. It describes what was observed, not what was planned: if a fault
 // misses the holder, the story does not claim otherwise.
 type story struct {
-	run  *run
-	root string
+	run *run
 
 	victim   string        // The killed node, until the lock has been acquired again.
 	killedAt time.Duration // When victim was killed.
 	returned string        // The restarted node, until it has held the lock again.
+}
+
+func (s *story) started(tree []status.TreeMember) {
+	s.printf("All agents are running. This is the quorum tree of the lock:")
+	indent := make(map[string]string)
+	for _, m := range tree {
+		indent[m.Name] = indent[m.Parent] + "    "
+		s.printf("%s%s", indent[m.Name], m.Name)
+	}
 }
 
 func (s *story) injecting(f *Fault) {
@@ -69,7 +75,7 @@ func (s *story) injecting(f *Fault) {
 	switch s.victim {
 	case s.run.holder():
 		s.printf("KILL -9 %s, which holds the lock. The others must wait until its lease expires.", s.victim)
-	case s.root:
+	case s.run.root:
 		s.printf("KILL -9 %s, the root of the quorum tree. The others form quorums without it.", s.victim)
 	default:
 		s.printf("KILL -9 %s. The others form quorums without it.", s.victim)

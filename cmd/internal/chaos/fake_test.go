@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // fakeCluster is a target that is correct except for the named defect. It runs in virtual time
@@ -44,15 +45,14 @@ func newFakeCluster(n int, defect string) *fakeCluster {
 	return f
 }
 
-func (f *fakeCluster) Nodes() []string             { return f.names }
-func (f *fakeCluster) Now() time.Duration          { return time.Since(f.epoch) + time.Hour }
-func (f *fakeCluster) Faults() dmutextest.Faults   { return fakeLinks{f} }
-func (f *fakeCluster) Root(string) (string, error) { return f.names[len(f.names)/2], nil }
-func (f *fakeCluster) Move(string) error           { return nil }
-func (f *fakeCluster) Stop(node string) error      { return f.change(node, "stop", true) }
-func (f *fakeCluster) Continue(node string) error  { return f.change(node, "continue", true) }
-func (f *fakeCluster) Check(node string) error     { return f.change(node, "check", true) }
-func (f *fakeCluster) Kill(node string) error      { return f.change(node, "kill", true) }
+func (f *fakeCluster) Nodes() []string            { return f.names }
+func (f *fakeCluster) Now() time.Duration         { return time.Since(f.epoch) + time.Hour }
+func (f *fakeCluster) Faults() dmutextest.Faults  { return fakeLinks{f} }
+func (f *fakeCluster) Move(string) error          { return nil }
+func (f *fakeCluster) Stop(node string) error     { return f.change(node, "stop", true) }
+func (f *fakeCluster) Continue(node string) error { return f.change(node, "continue", true) }
+func (f *fakeCluster) Check(node string) error    { return f.change(node, "check", true) }
+func (f *fakeCluster) Kill(node string) error     { return f.change(node, "kill", true) }
 func (f *fakeCluster) Shutdown(_ context.Context, node string) error {
 	return f.change(node, "shutdown", true)
 }
@@ -60,6 +60,11 @@ func (f *fakeCluster) Shutdown(_ context.Context, node string) error {
 func (f *fakeCluster) Start(_ context.Context, node string) error {
 	time.Sleep(50 * time.Millisecond)
 	return f.change(node, "start", false)
+}
+
+// Tree returns only the root, which is the node in the middle.
+func (f *fakeCluster) Tree(context.Context, string) ([]status.TreeMember, error) {
+	return []status.TreeMember{{Name: f.names[len(f.names)/2]}}, nil
 }
 
 func (f *fakeCluster) StartAll(ctx context.Context) error {

@@ -115,7 +115,7 @@ func (i *injector) preferred(f *Fault) (node string) {
 	case preferHolder:
 		i.run.locked(func() { node = i.run.holder() })
 	case preferRoot:
-		node, _ = i.run.target.Root(i.run.locks[0]) // Without a root, the fault hits the planned node.
+		node = i.run.root
 	}
 	return node
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // Defaults and limits of Options.
@@ -109,6 +110,7 @@ type run struct {
 	// and workers sometimes cancel their calls.
 	pace time.Duration
 
+	root     string        // The root of the first lock's quorum tree.
 	start    time.Duration // When the fault phase starts.
 	healedAt atomic.Int64  // When the fault phase ended, or zero.
 	reused   atomic.Uint64 // The number of leases of cachedLock that needed no new request.
@@ -178,6 +180,12 @@ func (r *run) startCluster(ctx context.Context) error {
 		return fmt.Errorf("start the cluster: %w", err)
 	}
 	r.start = r.target.Now() + r.TTL*6/5
+	tree, err := r.target.Tree(ctx, r.locks[0])
+	if err != nil {
+		return fmt.Errorf("read the quorum tree: %w", err)
+	}
+	r.root = tree[0].Name
+	r.locked(func() { r.narrator.started(tree) })
 	r.service, r.timeline = newService(r.start), newTimeline(r.plan.Nodes, r.locks, r.start, r.For)
 	r.injector = newInjector(r, base)
 	return nil
@@ -331,6 +339,8 @@ func (r *run) logf(format string, args ...any) {
 
 // narrator turns the events of a run into lines of its log. It is called with run.mu held.
 type narrator interface {
+	// started is called with the first lock's quorum tree when all nodes are running.
+	started(tree []status.TreeMember)
 	// injecting is called just before a fault is injected.
 	injecting(f *Fault)
 	// restarted is called when a node responds again after a fault had stopped it.
@@ -342,9 +352,10 @@ type narrator interface {
 // faultLog is the narrator of [Run]. It logs only the faults, because there are too many leases.
 type faultLog struct{ run *run }
 
-func (l faultLog) injecting(f *Fault)   { l.run.Log(l.run.elapsed(), f.String()) }
-func (faultLog) restarted(string)       {}
-func (faultLog) holding(string, uint64) {}
+func (l faultLog) injecting(f *Fault)        { l.run.Log(l.run.elapsed(), f.String()) }
+func (faultLog) started([]status.TreeMember) {}
+func (faultLog) restarted(string)            {}
+func (faultLog) holding(string, uint64)      {}
 
 // sleep waits for d, and reports whether ctx is still active afterwards.
 func sleep(ctx context.Context, d time.Duration) bool {

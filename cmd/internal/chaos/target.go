@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // Target is a cluster into which faults can be injected. Its methods are called concurrently, but
@@ -19,8 +20,8 @@ type Target interface {
 	// Faults returns the network between the nodes. It is only used for network faults and for
 	// Options.RTT.
 	Faults() dmutextest.Faults
-	// Root returns the member at the root of the lock's quorum tree.
-	Root(lock string) (string, error)
+	// Tree returns the quorum tree of a lock in preorder. It is called while all nodes are running.
+	Tree(ctx context.Context, lock string) ([]status.TreeMember, error)
 
 	// StartAll starts all nodes, as Start does.
 	StartAll(ctx context.Context) error

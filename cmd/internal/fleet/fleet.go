@@ -23,7 +23,6 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/quorum"
 )
 
 const (
@@ -396,20 +395,10 @@ func (f *Fleet) Shutdown(ctx context.Context, name string) error {
 // Move assigns a new address to a member that is down. The member uses it from its next start.
 func (f *Fleet) Move(name string) error { return f.net.move(name) }
 
-// Root returns the member at the root of a lock's tree.
-func (f *Fleet) Root(lock string) (string, error) {
-	root, _, err := f.Tree(lock)
-	return root, err
-}
-
-// Tree returns the member at the root of a lock's quorum tree, and a text drawing of the tree.
-func (f *Fleet) Tree(lock string) (root, drawing string, err error) {
-	members := slices.Sorted(slices.Values(f.cfg.Members))
-	tree, err := quorum.New(len(members), quorum.Rotation(lock, len(members)))
-	if err != nil {
-		return "", "", err
-	}
-	return members[tree.Root()], tree.Draw(func(member int) string { return members[member] }), nil
+// Tree asks the first member for the quorum tree of a lock, which it returns in preorder.
+func (f *Fleet) Tree(ctx context.Context, lock string) ([]status.TreeMember, error) {
+	cluster, err := f.Client(f.cfg.Members[0]).Inspect(ctx, client.Query{Lock: lock})
+	return cluster.Tree, err
 }
 
 // Status returns the status of an agent.
