@@ -24,7 +24,8 @@ func newSite(cfg *config, node *dmutex.Node, log *slog.Logger) *site {
 }
 
 // run blocks until ctx ends. Each address and each service has its own goroutine, so that a slow
-// check, a busy lock or a slow DNS server cannot delay the withdrawal of another vote.
+// check, a busy lock or a slow DNS server cannot keep this site from reporting that another
+// address has recovered.
 func (st *site) run(ctx context.Context) {
 	var wg sync.WaitGroup
 	var counts []chan votes

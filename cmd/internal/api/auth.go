@@ -123,7 +123,7 @@ func hasRetiredToken(ctx context.Context) bool { return ctx.Value(retiredTokenKe
 func errUnauthorized() error {
 	return &client.Error{
 		Code: client.CodeUnauthorized,
-		Message: "this agent wants its token: give dmutex --api-token-file or DMUTEX_API_TOKEN_FILE, " +
+		Message: "this agent requires its API token: pass --api-token-file or set DMUTEX_API_TOKEN_FILE, " +
 			`or send the header "Authorization: Bearer TOKEN"`,
 	}
 }
