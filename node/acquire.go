@@ -70,7 +70,8 @@ func (rq *requester) checkQuorum(r *request, up quorum.Set) {
 }
 
 // reissue restarts a withdrawn request. The request gets a new ID, so that no late grant for the
-// old ID can count. It keeps its timestamp, and therefore its place in the queues (R23).
+// old ID can count. The request keeps its timestamp, and therefore its place in the members' queues
+// (R23).
 func (rq *requester) reissue(r *request) {
 	previous := r.id
 	rq.counter++
@@ -82,16 +83,18 @@ func (rq *requester) reissue(r *request) {
 	rq.observe(Event{Type: EventRequested, Lock: r.local.name, ID: r.id, Previous: previous})
 }
 
-// targetsSuffice reports whether the current targets can still satisfy the tree rule. They must all
-// be up and contain a tree quorum. Together with the members that vote for the tree, they must also
+// targetsSuffice reports whether grants from r.targets, the members that the request is sent to,
+// would be enough to hold the lock (R19). The targets must all be up and contain a tree quorum.
+// Together with the members that currently permit tree quorums (VoteTree), the targets must also
 // form a majority.
 func (rq *requester) targetsSuffice(r *request, up quorum.Set) bool {
 	return !rq.changing() && r.targets.Minus(up).Empty() &&
 		rq.treeOf(r, &rq.lists[0]).Contains(r.targets) && rq.votesSuffice(r.targets)
 }
 
-// votesSuffice reports whether the members of s and the members with a valid tree vote together
-// form a majority. With TreeOnly no votes are needed.
+// votesSuffice reports whether a majority of members are either in s or have promised not to
+// support the majority fallback for now (an unexpired VoteTree). A tree quorum is safe only with
+// such a majority. With TreeOnly there is no fallback, so the result is always true.
 func (sh *shared) votesSuffice(s quorum.Set) bool {
 	missing := quorum.Majority(len(sh.peers)) - s.Len()
 	for i := 0; i < len(sh.peers) && missing > 0; i++ {
@@ -102,9 +105,9 @@ func (sh *shared) votesSuffice(s quorum.Set) bool {
 	return sh.cfg.TreeOnly || missing <= 0
 }
 
-// chooseTargets selects the members to request grants from. It starts with a tree quorum, and adds
-// the nearest members until their grants make up for missing tree votes. Grants that are already in
-// hand are not released.
+// chooseTargets selects the members to request grants from. It starts with a tree quorum. A
+// majority of members must also either grant or permit tree quorums (VoteTree), so chooseTargets
+// adds the nearest members until that holds. Grants that are already in hand are not released.
 func (rq *requester) chooseTargets(r *request, up quorum.Set) {
 	r.targets = rq.selectQuorum(rq.treeOf(r, &rq.lists[0]), up, rq.values)
 	if rq.votesSuffice(r.targets) {
@@ -124,12 +127,14 @@ func (rq *requester) sendRequests(r *request) {
 	try := r.firstTry()
 	for i := range r.targets.All() {
 		p, pr := &rq.peers[i], &r.progress[i]
-		// R22: a suspected member gets its Request as soon as it replies again.
+		// Skip a member that has granted the lock or has long been silent. A silent member gets its
+		// Request as soon as it replies again (R22).
 		if rq.validity.grantExpiry(r, i) > rq.now || rq.suspected(p) {
 			continue
 		}
-		// If the incarnation or the session was unknown when the Request was sent, assume that the
-		// first one to reply has received the Request.
+		// The Request may have been sent before this node knew the member's incarnation or session
+		// number. Assume that the Request reached the first incarnation and session that replied,
+		// so that learning them does not trigger a retry.
 		if pr.sentInc.IsZero() {
 			pr.sentInc = p.inc
 		}

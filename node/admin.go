@@ -8,22 +8,27 @@ import (
 
 // These constants limit the admin messages that a member handles (R36).
 const (
-	inspectsPerSecond = 32     // The rate of Inspects from one node.
-	forcesPerSecond   = 16     // The rate of Forces from one node, including retries.
-	totalRateFactor   = 8      // All nodes together may send this multiple of those rates.
-	locksPerInspect   = 4096   // A listing costs one more Inspect for each this many locks.
-	adminBurst        = Second // A burst may use up the allowance for this long.
-	maxForced         = 8      // The number of forced leases that are remembered for retries.
+	inspectsPerSecond = 32 // The rate of Inspects from one node.
+	forcesPerSecond   = 16 // The rate of Forces from one node, including retries.
+	// The limit for all senders together, as a multiple of the limit for one sender.
+	totalRateFactor = 8
+	// An Inspect of all locks is charged once more for every locksPerInspect locks.
+	locksPerInspect = 4096
+	// A sender may use this much time's worth of its rate limit in one burst.
+	adminBurst = Second
+	// How many forcibly ended leases are remembered, to answer a repeated Force.
+	maxForced = 8
 )
 
 // admin handles the messages that operators use to inspect locks and to end leases by force.
 //
-// Admin messages are outside the lock protocol. They do not open or renew sessions, and they do not
-// count as a sign of life (R36). A Force ends a lease only at its holder, so it cannot break mutual
-// exclusion.
+// Admin messages are outside the lock protocol. They do not keep the sender's grants alive, and the
+// failure detector ignores them (R36). A Force ends a lease only at its holder, so it cannot break
+// mutual exclusion.
 //
-// The exception is the probe, which is an Inspect with round zero. Because it renews no session, it
-// can be sent to a suspected member, and its reply does count as a sign of life (R22).
+// A probe is an Inspect with round zero, which tests whether a silent member is reachable again. A
+// probe renews no session, so it cannot keep unusable grants alive. The reply to a probe is the
+// only admin message that counts as a sign of life (R22).
 type admin struct {
 	*shared
 	node *Node
@@ -113,7 +118,7 @@ func (ad *admin) handle(m *Message) {
 	}
 	switch m.Type {
 	case MsgInspect:
-		if m.Round == 0 { // This is a probe (R22).
+		if m.Round == 0 { // Round zero only tests whether this member is reachable (R22).
 			ad.send(&Message{Type: MsgInspection, To: m.From, ToIncarnation: m.FromIncarnation})
 			return
 		}
@@ -192,9 +197,10 @@ func (ad *admin) grantedClient(lock string) *session {
 	return l.grant.session
 }
 
-// relay forwards a query to a requester that has a session at this member. A client can be reached
-// only on the connections that it opened, and a partition may separate two members. The message
-// carries its origin, so this member keeps no state for it.
+// relay forwards an Inspect or a Force to a node that requests locks from this member. The original
+// sender may have no direct path to that node: a client can be reached only on the connections that
+// it opened, and a partition may separate two members. The forwarded message names the original
+// sender, so this member keeps no state for it.
 func (ad *admin) relay(m *Message, s *session, id RequestID, force bool) {
 	ad.send(&Message{
 		Type: MsgRelay, To: s.key.name, ToIncarnation: s.key.inc, Round: m.Round, Lock: m.Lock,
@@ -243,7 +249,8 @@ func (ad *admin) handleRelayed(m *Message) {
 		Lock: m.Lock, ID: m.ID, Ended: m.Ended, Responder: m.From,
 	}
 	if m.Report != nil {
-		// Only a client's report about itself is forwarded.
+		// A member forwards only a client's report about itself, so that a client cannot pose as
+		// another node.
 		if m.Report.Member || m.Report.Node != m.From {
 			return
 		}
@@ -255,9 +262,9 @@ func (ad *admin) handleRelayed(m *Message) {
 	ad.send(&reply)
 }
 
-// defersForce reports whether a Force must be left unanswered because it targets an unclaimed
-// lease, whose caller cannot be notified (R49). The sender retries. A negative reply would wrongly
-// suggest that the lease has ended.
+// defersForce reports whether a Force must be left unanswered because the lease was restored after
+// a restart and its owner has not reconnected, so the owner cannot be notified of a loss (R49). The
+// sender of the Force retries. A negative reply would wrongly suggest that the lease has ended.
 func (ad *admin) defersForce(lock string, id RequestID) bool {
 	if ad.mutants.Has(mutant.UnclaimedForced) {
 		return false

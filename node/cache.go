@@ -4,14 +4,15 @@ import "github.com/treequorum/dmutex/node/internal/mutant"
 
 // These constants bound lock caching (R51).
 const (
-	cacheAfter = 8    // A lock is cached after this many consecutive uncontended requests.
-	maxCached  = 64   // This bound keeps the cached locks of all clients below Limits.Locks.
-	maxStreaks = 1024 // This bounds the number of locks whose requests are counted.
+	cacheAfter = 8 // A lock is cached after this many consecutive uncontended requests.
+	// The most locks that one node caches. It keeps all clients together below Limits.Locks.
+	maxCached  = 64
+	maxStreaks = 1024 // The most locks for which a node counts consecutive uncontended requests.
 )
 
-// lockCache lets a node that acquires the same lock repeatedly keep it between callers (R51). A
-// cached request has its grants but no lease. Members cannot tell it from any other granted
-// request.
+// lockCache lets a node that acquires the same lock repeatedly keep the members' grants after an
+// Unlock, so that the next Lock needs no messages (R51). No application holds a lock while it is
+// cached. Members cannot tell a cached request from any other granted request.
 type lockCache struct {
 	*shared
 	table *requestTable
@@ -29,7 +30,8 @@ func (lc *lockCache) shouldCache(r *request) bool {
 	switch {
 	case len(r.local.queue) > 0, r.contested, lc.table.cached >= maxCached:
 		return false
-	case announced: // Members would report the lock as busy to a TryLock.
+	// Members believe that the lock is held, and would fail other nodes' TryLock calls.
+	case announced:
 		return false
 	case reused:
 		return true
@@ -43,7 +45,8 @@ func (lc *lockCache) shouldCache(r *request) bool {
 	return streak == cacheAfter
 }
 
-// add caches a request that has no caller, and sets the timer that releases it (R51).
+// add keeps the grants of an unlocked request for the next Lock call, and sets the timer that
+// releases them if no call arrives (R51).
 func (lc *lockCache) add(r *request) {
 	lc.countRule(51)
 	lc.table.setState(r, requestCached)

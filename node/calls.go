@@ -16,32 +16,33 @@ type CallOptions struct {
 	PID int
 	// Try makes the call fail instead of waiting in line (R26).
 	Try bool
-	// LongHold requests grants from all members as soon as the lock is held, so that the lease
-	// survives failures from the start.
+	// LongHold requests grants from all members as soon as the lock is held, instead of from one
+	// quorum only. The lease then survives the failure of a member even right after it begins.
 	LongHold bool
 	// Watch emits [EventWaiting] whenever the call's [WaitInfo] changes.
 	Watch bool
-	// Resumable declares that the caller outlives this process, so [Node.Suspend] passes the call
-	// on to the next process.
+	// Resumable declares that the program that wants the lock is a separate process, which survives
+	// a restart of this node. [Node.Suspend] saves such a call for the node's next process.
 	Resumable bool
 }
 
 // caller is one call of Lock, and the lease that results from it.
 type caller struct {
-	id            CallID
-	info          callerInfo
-	try           bool
-	tryUntil      Instant // When a TryLock fails at the latest, or zero if not computed yet.
-	busyAt        Instant // When a TryLock fails because another node holds the lock, or zero.
-	longHold      bool
-	watch         bool
-	resumable     bool     // The caller outlives this process.
-	awaitingClaim bool     // The call comes from a checkpoint and has not been claimed yet.
+	id        CallID
+	info      callerInfo
+	try       bool
+	tryUntil  Instant // When a TryLock fails at the latest, or zero if not computed yet.
+	busyAt    Instant // When a TryLock fails because another node holds the lock, or zero.
+	longHold  bool
+	watch     bool
+	resumable bool // The call is saved across a clean restart of this node.
+	// The call was restored after a restart, and its owner has not reconnected yet.
+	awaitingClaim bool
 	reported      WaitInfo // The content of the latest EventWaiting.
 	since         Instant  // When the caller got the lease.
 	calledAt      Instant  // When the call began.
 	pending       bool     // The caller has the lease but has not been notified yet.
-	detachedUntil Instant  // The end of a detached lease, or zero if it is not detached.
+	detachedUntil Instant  // The time until which Node.Detach keeps the lease, or zero.
 	local         *localLock
 }
 
@@ -81,8 +82,8 @@ func (rq *requester) startCall(call CallID, lock string, opt CallOptions) {
 	}
 }
 
-// cancel fails a call that has not been notified of a lease. It reports whether there was such a
-// call.
+// cancel fails a Lock call for which no EventAcquired has been emitted. It reports whether there
+// was such a call.
 func (rq *requester) cancel(call CallID) bool {
 	c := rq.callers.byID[call]
 	if c == nil || c.local.lease == c && !c.pending {
@@ -90,8 +91,8 @@ func (rq *requester) cancel(call CallID) bool {
 	}
 	l := c.local
 	failure, hasLease := rq.callers.failureReason(l.req), l.lease == c
-	// The caller has the lease but does not know it yet. Put the caller back into the queue, so
-	// that it fails like any other waiter.
+	// The lock was assigned to this call, but EventAcquired has not been emitted yet. Put the call
+	// back into the queue, so that it fails like any other waiter.
 	if hasLease {
 		l.lease, l.queue = nil, slices.Insert(l.queue, 0, c)
 	}
@@ -125,7 +126,8 @@ func (rq *requester) unlock(call CallID) bool {
 	return true
 }
 
-// maxHandoffs bounds the local handoffs of a lock while other nodes wait for it (R25).
+// maxHandoffs bounds how often a lock passes directly from one Lock call on this node to the next
+// while other nodes wait for the lock (R25).
 const maxHandoffs = 8
 
 // passOn hands an unlocked lock to the next local caller, or releases it. A local handoff needs no
@@ -148,7 +150,8 @@ func (rq *requester) passOn(l *localLock) {
 	rq.endRequest(r)
 }
 
-// noteContention records that another node waits, which starts the bound on local handoffs (R25).
+// noteContention records that another node waits for the lock. From then on, the lock may pass
+// between Lock calls on this node only a limited number of times (R25).
 func (r *request) noteContention(now Instant) {
 	if r.contendedSince == 0 {
 		r.contendedSince, r.handoffs = now, 0
@@ -187,10 +190,11 @@ func (ct *callTable) startLease(l *localLock) {
 // notifyAcquired notifies the caller of its lease once the lease is stable enough to be useful
 // (R19).
 //
-// Normally the deadline must be far enough away for all members to reply before it. A lease that
-// depends on votes about to expire might otherwise be lost immediately. A long hold needs a larger
-// margin, which only the grants of a majority can give: with votes alone, one late KeepAlive would
-// interrupt the caller's work. In both cases the delay is bounded.
+// Normally the deadline must be far enough away for all members to reply before it. Otherwise a
+// lease that rests on replies that are about to expire might be lost immediately. A call with
+// CallOptions.LongHold waits for a more distant deadline, which only the grants of a majority can
+// give. Without those grants, one late KeepAlive would interrupt the caller's work. The
+// notification is never delayed by more than timing.notifyBy.
 func (ct *callTable) notifyAcquired(r *request, until Instant, up quorum.Set) {
 	c := r.local.lease
 	if !c.pending || c.awaitingClaim {
@@ -287,8 +291,9 @@ func (ct *callTable) failExpiredCalls(r *request) {
 	})
 }
 
-// updateTryGrace starts the grace period of a TryLock when a member reports a holder. The holder
-// may have unlocked before the call began, and its Release may still be in flight (R26).
+// updateTryGrace makes a TryLock wait briefly before it fails when a member reports that another
+// node holds the lock. That node may have unlocked before the TryLock began, and its Release may
+// still be in flight (R26).
 func (ct *callTable) updateTryGrace(c *caller, held bool) {
 	switch {
 	case !held:
@@ -338,7 +343,7 @@ func (ct *callTable) waitInfo(l *localLock) WaitInfo {
 		info.Label, info.PID = l.lease.info.label, l.lease.info.pid
 		return info
 	}
-	var first Timestamp // The timestamp of the owner's request.
+	var first Timestamp // The request timestamp of the node in info.Owner.
 	for i := range l.req.progress {
 		pr := &l.req.progress[i]
 		if !pr.queued {
@@ -360,7 +365,8 @@ func (ct *callTable) waitInfo(l *localLock) WaitInfo {
 	return info
 }
 
-// notifyWaiters emits EventWaiting to each watching caller whose WaitInfo has changed.
+// notifyWaiters emits EventWaiting for each waiting call that set CallOptions.Watch, if the call's
+// WaitInfo has changed.
 func (ct *callTable) notifyWaiters(r *request) {
 	watched := slices.ContainsFunc(r.local.queue, func(c *caller) bool { return c.watch })
 	if !watched {

@@ -19,8 +19,9 @@ type Checkpoint struct {
 	Incarnation Incarnation
 	Stopped     Instant   // When Suspend was called.
 	Clock       Timestamp // The hybrid logical clock.
-	Agreed      int64     // The offset of the wall time that a majority has reached.
-	Counter     uint64    // The counter of the latest request ID.
+	// The wall time that a majority of members has reached, minus the monotonic clock.
+	Agreed  int64
+	Counter uint64 // The counter of the latest request ID.
 
 	Lists    []savedList
 	Peers    []savedPeer
@@ -168,7 +169,7 @@ func (cp *Checkpoint) distinct() bool {
 	return len(seen) == count
 }
 
-// saveShared starts a checkpoint with the state that both roles share.
+// saveShared starts a checkpoint with the state that the member and the requester share.
 func (sh *shared) saveShared() *Checkpoint {
 	cp := &Checkpoint{
 		Name: sh.cfg.Name, Fingerprint: sh.fingerprint, Standalone: sh.cfg.Standalone,
@@ -215,9 +216,10 @@ func (n *Node) loadShared(cp *Checkpoint) {
 	n.tellLists()
 }
 
-// saveMember saves the member's grants and its vote. It omits the state that a member may safely
-// forget at any time: queues, sessions without a grant, ended IDs, and the marks of individual
-// locks.
+// saveMember saves the grants that the member has given, and which kind of quorum it last supported
+// (its Vote). It omits the state that a member may safely forget at any time: queues, sessions
+// without a grant, and ended request IDs. Of the accepted fencing tokens it saves only the highest,
+// which is a safe bound for every lock.
 func (mb *member) saveMember() savedMember {
 	m := savedMember{
 		Started: mb.started, Quarantine: mb.quarantine.at, YoungUntil: mb.youngUntil,
@@ -359,7 +361,8 @@ func (c *caller) save() savedCaller {
 	}
 }
 
-// loadCaller restores a call, which remains unclaimed until its caller reconnects.
+// loadCaller restores a Lock call from a checkpoint. The call is marked as unclaimed until the
+// program that made it reconnects (see Node.Claim).
 func (ct *callTable) loadCaller(s savedCaller, l *localLock) *caller {
 	ct.byID[s.ID] = &caller{
 		id: s.ID, info: callerInfo{s.Label, s.PID}, longHold: s.LongHold, watch: s.Watch,

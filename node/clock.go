@@ -56,7 +56,7 @@ const year = 365 * 24 * 3600 * Second
 type hybridClock struct {
 	clock      Timestamp // The highest timestamp that this node has issued or seen.
 	wallOffset int64     // This node's wall clock minus its monotonic clock.
-	// The same offset for the wall time that a majority of members has reached.
+	// The wall time that a majority of members has reached, minus this node's monotonic clock.
 	agreedOffset int64
 }
 

@@ -17,10 +17,11 @@ const ProtocolVersion = 1
 // Limits bound the memory that a node uses. A request that would exceed a limit is refused
 // explicitly, and other requests are not affected.
 type Limits struct {
-	Queue          int // The number of waiting requests for one lock at a member.
-	Locks          int // The number of locks that have state at a member.
-	Clients        int // The number of clients that a member serves, in addition to the members.
-	HighWaterMarks int // The number of locks whose high-water mark a member stores individually.
+	Queue   int // The number of waiting requests for one lock at a member.
+	Locks   int // The number of locks that have state at a member.
+	Clients int // The number of clients that a member serves, in addition to the members.
+	// The number of locks whose highest fencing token a member stores separately.
+	HighWaterMarks int
 	Calls          int // The number of calls that wait or hold at this node.
 }
 
@@ -50,10 +51,12 @@ type Config struct {
 	Drift int64
 	// NoRotation gives the quorum trees of all locks the same root.
 	NoRotation bool
-	// TreeOnly disables votes and the majority rule, which leaves the pure tree algorithm.
+	// TreeOnly disables the fallback in which any majority of members can grant a lock. A lock is
+	// then unavailable while no tree quorum is up.
 	TreeOnly bool
-	// Standalone makes the node a single member that serves only its own process. It has no
-	// quarantine, unless PersistentState demands one.
+	// Standalone makes the node a single member that serves only its own process. Such a node
+	// grants locks as soon as it starts, unless PersistentState shows that grants of an earlier
+	// process may still be valid.
 	Standalone bool
 	// Incarnation identifies this process. It must be unique and must not be zero.
 	Incarnation Incarnation

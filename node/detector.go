@@ -6,7 +6,8 @@ import (
 )
 
 // The failure detector decides which members a requester contacts. A wrong decision costs time, but
-// it never violates mutual exclusion: only the grants and votes in hand decide who holds a lock.
+// it never violates mutual exclusion: only the unexpired replies that a requester has received
+// decide who holds a lock.
 
 // peerTimer fires when KeepAlives are due or a reply is overdue.
 type peerTimer struct{ timer }
@@ -17,8 +18,8 @@ func (sh *shared) isUp(p *peer) bool {
 }
 
 // suspected reports whether the member has not replied for a whole lease TTL (R22). Such a member
-// may still receive this node's messages. If this node kept renewing its session there, the member
-// would keep grants that this node cannot use and that no other node can get.
+// may still receive this node's messages. If this node kept sending KeepAlives, the member would
+// keep grants that this node cannot use and that no other node can get.
 func (sh *shared) suspected(p *peer) bool {
 	if sh.mutants.Has(mutant.NoSilence) {
 		return false
@@ -71,8 +72,8 @@ func (sh *shared) replyDeadline(p *peer) Instant {
 }
 
 // replyTimeoutFor returns how long a reply may take. The timeout includes a margin above the
-// round-trip time, because false alarms are expensive: they can trigger a change of votes, which
-// can cost holders their locks.
+// round-trip time, because false alarms are expensive: they can make the members switch from tree
+// quorums to the majority fallback, and that switch can cost holders their locks.
 func (tm *timing) replyTimeoutFor(roundTrip Duration) Duration {
 	return max(roundTrip+roundTrip/4, tm.replyTimeout)
 }
@@ -97,7 +98,7 @@ func (sh *shared) checkReplyTimeout(p *peer) Instant {
 // setMismatch records whether the member runs with incompatible settings (R29).
 func (sh *shared) setMismatch(p *peer, differs bool) {
 	if differs {
-		p.mismatchAt, p.hash = sh.now, 0 // Its lists may differ too.
+		p.mismatchAt, p.hash = sh.now, 0 // The member's list of members may differ too.
 	}
 	if differs == p.mismatch {
 		return
@@ -119,7 +120,7 @@ type Hint struct {
 // HintKind is the kind of a Hint.
 type HintKind uint8
 
-// The kinds of hints.
+// The observations about a peer that a Hint can report.
 const (
 	HintRefused      HintKind = iota // The peer refused a connection.
 	HintDisconnected                 // All connections from the peer to this node have ended.
@@ -127,7 +128,8 @@ const (
 	HintDead                         // Gossip considers the peer dead, so it is probed at once.
 )
 
-// Hint passes a hint to the node. A hint about an unknown node is ignored.
+// Hint reports what the transport or gossip has observed about another node, such as a refused
+// connection. A hint about an unknown node is ignored.
 func (n *Node) Hint(now Instant, h Hint) {
 	n.settle(now)
 	if h.Kind == HintDisconnected {
@@ -138,10 +140,11 @@ func (n *Node) Hint(now Instant, h Hint) {
 	n.settle(now)
 }
 
-// applyHint applies a hint about another member.
+// applyHint updates the failure detector with what the transport or gossip has observed about
+// another member.
 func (n *Node) applyHint(p *peer, kind HintKind) {
 	switch kind {
-	case HintDisconnected: // This hint concerns the peer as a requester.
+	case HintDisconnected: // Node.Hint has already passed this kind to handleDisconnect.
 	case HintRefused:
 		p.failed = true
 	case HintMismatch:

@@ -1,9 +1,9 @@
 // Package node implements the dmutex protocol, which decides who holds a lock and until when.
 //
-// The package is a deterministic state machine. A driver steps a [Node] with the current time and
-// an input, and collects the messages to send and the events to deliver. The package performs no
-// I/O, reads no clock, starts no goroutine and uses no randomness, so the same inputs always
-// produce the same outputs.
+// The package is a deterministic state machine. A driver, which is the code that owns a [Node],
+// steps the node with the current time and an input, and collects the messages to send and the
+// events to deliver. The package performs no I/O, reads no clock, starts no goroutine and uses no
+// randomness, so the same inputs always produce the same outputs.
 //
 // Programs should use package dmutex. This package is exported only because other packages of the
 // module build on it, and its API may change in any release. Of the lower-level packages, only
@@ -21,8 +21,9 @@
 //
 // A requester normally needs the grants of a tree quorum ([quorum.Tree]), which is much smaller
 // than a majority. If too many members are down for any tree quorum, it falls back to a majority.
-// The two kinds of quorum need not intersect, so every reply of a member carries a vote for one
-// kind, and the votes keep both kinds from being used at the same time.
+// The two kinds of quorum need not intersect, so every reply of a member carries a vote: a
+// time-limited promise to support only one kind. The votes keep both kinds from being used at the
+// same time.
 //
 // Grants are leases. A requester stops relying on a grant before the member gives it to another
 // node, provided that no clock's rate is wrong by more than the drift bound. Below, T is the lease
@@ -33,10 +34,12 @@
 //	incarnation      One process that runs under a node name, including its clean restarts.
 //	session          A member's state for one incarnation of a requester, until it times out.
 //	echo             The latest send time of a requester, which a member returns in each reply.
+//	vote             A member's promise to support only tree quorums, or only majorities.
 //	quarantine       The time after a start during which a member must not grant.
 //	caller           One call of Lock. The local callers of one lock share one request.
 //	lease            A caller's possession of a lock, which lasts until a deadline.
 //	high-water mark  The highest fencing token that a member has accepted for a lock.
+//	long hold        A call that wants grants from all members. See CallOptions.LongHold.
 //	cached lock      A request that keeps its grants between two local callers.
 //	detached lease   A lease that the driver holds until a fixed time. See Node.Detach.
 //	unclaimed lease  A lease from a checkpoint whose caller has not reconnected yet.
@@ -62,13 +65,13 @@
 //	Yield          to member     Returns the grant and keeps the request in the queue.
 //	Release        to member     Ends a request ID permanently.
 //	Validate       to requester  Asks whether a granted request is holding, waiting or ended.
-//	ValidateReply  to member     Reports that state. It also announces a local handoff.
-//	KeepAlive      to member     Renews the session, and may request majority votes.
+//	ValidateReply  to member     Answers a Validate, or announces a new local holder.
+//	KeepAlive      to member     Renews the session, and may ask for the majority fallback.
 //	KeepAliveAck   to requester  Acknowledges a KeepAlive.
 //	Commit         to member     Proposes a fencing token.
-//	Committed      to requester  Accepts the token, or reports the mark that rules it out.
-//	ReadHighWater  to member     Asks for the highest mark, on behalf of a restarted member.
-//	HighWater      to requester  Reports the highest mark.
+//	Committed      to requester  Accepts the token, or reports a token that is not lower.
+//	ReadHighWater  to member     Asks for the highest token, on behalf of a restarted member.
+//	HighWater      to requester  Reports the highest token accepted for any lock.
 //	NotReady       to requester  Refuses a message and gives the reason.
 //	Goodbye        to member     Ends the session at shutdown.
 //
@@ -140,7 +143,8 @@
 //	R13 Quarantine
 //	    - For T(1+d) after it starts, a member gives no grant, casts no vote and accepts no token.
 //	R14 Vote changes
-//	    - A vote is valid for T/3(1-d) from its echo.
+//	    - A member's vote for a kind of quorum is valid for T/3(1-d) from the send time that the
+//	      reply echoes.
 //	    - A member casts a different vote only T/3(1+d) after its last reply with the previous vote.
 //	R15 Goodbye
 //	    - A Goodbye ends the session at once.
@@ -151,8 +155,8 @@
 //	R16 Retries
 //	    - A requester repeats its Request to each selected member whose grant it lacks.
 //	    - It repeats the Request at once if the member's session or incarnation has changed.
-//	    - It also does so when the member's quarantine ends, or when the member resumes from a
-//	      checkpoint.
+//	    - It repeats the Request at once when the member's quarantine ends, or when the member
+//	      resumes from a checkpoint.
 //	R17 Grant validity
 //	    - A grant is valid for T(1-d) from the latest echo of the incarnation and session that gave
 //	      it.
@@ -184,7 +188,8 @@
 //	R24 Quorum repair
 //	    - A holder replaces the members of its quorum that are down.
 //	    - After holding for T/3, it requests grants from all members.
-//	    - It does so at once if the votes that it depends on expire within T/6.
+//	    - It requests grants from all members at once if the tree votes that its lease depends on
+//	      expire within T/6.
 //	R25 Bounded handoffs
 //	    - Once other nodes wait, a node hands the lock to at most 8 more local callers, for at most
 //	      T/4. Then it releases the lock.
@@ -216,9 +221,9 @@
 //	    - A holder is admitted to a queue even if the queue is full.
 //	    - If a node has too many sessions, those without a grant are ended to make room.
 //	R33 Requesting majority votes
-//	    - A requester requests majority votes while no tree quorum is up.
-//	    - After a tree quorum is back, a holder continues until it satisfies the tree rule again.
-//	    - A requester that does not hold the lock continues for 2T.
+//	    - While no tree quorum is up, a requester asks the members to vote for majorities.
+//	    - After a tree quorum is back, a holder keeps asking until it satisfies R19 again.
+//	    - After a tree quorum is back, a requester that does not hold the lock keeps asking for 2T.
 //	R34 The majority rule
 //	    - A request also holds the lock if a majority of members each grant and vote for the
 //	      majority.
@@ -265,7 +270,7 @@
 //	    - The quarantine lasts for the longest T(1+d) that the member knows of.
 //	    - The member learns such values from its persistent state, and from other nodes even if it
 //	      refuses them.
-//	    - A member or a client stays young for the same time.
+//	    - A member or a client stays young for as long as that quarantine lasts.
 //	R46 Checkpoint
 //	    - A node that stops cleanly and has a disk writes a checkpoint instead of sending Goodbye.
 //	    - The checkpoint contains its counters, grants, vote, highest mark, lists and resumable
@@ -303,14 +308,16 @@
 //	R52 Contention ends caching
 //	    - Queued, Inquire and Validate mark a request as contended.
 //	    - A cached lock that is contended is released at once.
-//	    - The count of R51 restarts after contention, and after a cached lock expires unused.
+//	    - The count of uncontended requests (R51) restarts after contention, and after a cached
+//	      lock expires unused.
 //	R53 Backoff
 //	    - A queued waiter repeats its Request after T/4, then after T/2, and then every T.
 //	    - The interval returns to T/4 when a Grant may have been lost.
-//	    - A waiter is far back if its interval has reached T and more than 8 requests are ahead of
-//	      it.
-//	    - A waiter that is far back sends only at multiples of T/64. While a tree quorum is up, its
-//	      node sends KeepAlives as if it were idle.
+//	    - A waiter is far back in the queue if its retry interval has reached T and more than 8
+//	      requests are ahead of it.
+//	    - A waiter that is far back in the queue retries only at multiples of T/64 on its wall
+//	      clock, so that a member handles many retries in one wakeup.
+//	    - While a tree quorum is up, such a waiter's node sends KeepAlives as if it were idle.
 //	    - The member notifies that waiter when only 8 requests remain ahead.
 //	R54 Deadlines never move back
 //	    - The deadline of a lease is the highest one that R19 or R34 has given it so far, even if

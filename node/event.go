@@ -1,7 +1,7 @@
 package node
 
-// CallID identifies one call of [Node.Lock] and the lease that results from it. The driver chooses
-// the ID and must never reuse it.
+// CallID identifies one call of [Node.Lock] and the lease that results from it. The code that calls
+// Lock chooses the ID and must never reuse it.
 type CallID uint64
 
 // EventType is the kind of an [Event].
@@ -28,9 +28,11 @@ const (
 	EventPeerUp
 	// EventPeerDown reports that Peer is no longer considered up.
 	EventPeerDown
-	// EventPeerStarting reports that Peer is not considered up because it is in quarantine.
+	// EventPeerStarting reports that Peer is not considered up because it has just started and must
+	// not grant locks yet.
 	EventPeerStarting
-	// EventReplaced reports that a newer process runs under this node's name. The driver must stop.
+	// EventReplaced reports that a newer process runs under this node's name. This process must
+	// stop using the node.
 	EventReplaced
 	// EventDropped reports that an invalid message from Peer was dropped. Text gives the reason.
 	EventDropped
@@ -108,7 +110,8 @@ const (
 	// EndSuperseded means that the same node sent a newer request for the lock, or that too many
 	// newer processes of the node have opened sessions (R32).
 	EndSuperseded EndReason = "superseded"
-	// EndExpired means that the requester's session timed out (R10).
+	// EndExpired means that the member heard nothing from the requester for a lease TTL plus the
+	// clock drift (R10).
 	EndExpired EndReason = "session_expired"
 	// EndShutdown means that the requester shut down.
 	EndShutdown EndReason = "shutdown"
@@ -133,14 +136,15 @@ type WaitInfo struct {
 	Ahead int
 	// Unreachable lists the members that are neither up nor starting, in sorted order.
 	Unreachable []string
-	// Starting lists the members that respond but are still in quarantine, in sorted order.
+	// Starting lists the members that respond but have just started and must not grant locks yet,
+	// in sorted order.
 	Starting []string
 	// Mismatched lists the members with incompatible settings, in sorted order.
 	Mismatched []string
 }
 
-// Event notifies the driver of something that happened. The comment of each [EventType] explains
-// the fields that it uses. All other fields are zero.
+// Event reports something that happened to the code that runs the node. The comment of each
+// [EventType] explains the fields that it uses. All other fields are zero.
 type Event struct {
 	Type EventType
 	Call CallID
@@ -176,8 +180,8 @@ type Event struct {
 	Lists  *Lists
 }
 
-// Output is the work that the node leaves for the driver. Both slices belong to the node, and are
-// valid only until the next call of any of its methods.
+// Output holds the messages that the node wants sent and the events that it wants delivered. Both
+// slices belong to the node, and are valid only until the next call of any of its methods.
 type Output struct {
 	Messages []Message // The messages to send, in order.
 	Events   []Event   // The events to deliver, in order.

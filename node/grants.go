@@ -19,9 +19,9 @@ type lockState struct {
 // grantState is the state that belongs to the current grant. It is reset for each new grant.
 type grantState struct {
 	number uint64 // The grant number.
-	// When the owner's lease began if that is known, or else the time of the grant.
+	// When the granted node's lease began. If that is unknown, when the grant was given.
 	since     Instant
-	holds     bool    // The owner has reported that it holds the lock.
+	holds     bool    // The granted node has reported that it holds the lock.
 	validated Instant // When the latest Validate was sent, or zero.
 	inquired  Instant // When the latest Inquire was sent, or zero.
 }
@@ -54,7 +54,8 @@ func (mb *member) handleRequest(s *session, m *Message) {
 		return
 	}
 	q := s.requests[m.Lock]
-	// R3, R12: the Request is a late message.
+	// Ignore a delayed Request, whose process has been replaced (R12) or whose ID has already been
+	// released (R3).
 	if mb.isSuperseded(s) || m.ID.Incarnation != s.key.inc || s.hasEnded(m.Lock, m.ID.Counter) {
 		mb.countRule(3)
 		return
@@ -125,7 +126,7 @@ func (mb *member) handleRepeatedRequest(l *lockState, q *queuedRequest, m *Messa
 		mb.reposition(l, q, m.RequestTime, m.Holding || q.holding && q.time == m.RequestTime)
 	}
 	if l.grant == nil {
-		return // The requester was suspected, and serve grants the lock next.
+		return // The lock is free because its waiters were silent. member.serve grants it next.
 	}
 	if l.grant != q {
 		mb.sendQueued(l, q)
@@ -138,15 +139,16 @@ func (mb *member) handleRepeatedRequest(l *lockState, q *queuedRequest, m *Messa
 	mb.sendGrant(l)
 }
 
-// noteHolder records which caller holds the lock. The caller can change while the grant stays,
-// because the lock may be handed off within the owner's node.
+// noteHolder records the label, PID and start time of the Lock call that holds the lock, for
+// display. These can change under one grant, because a node may pass the lock between its own Lock
+// calls.
 func (mb *member) noteHolder(l *lockState, m *Message) {
 	l.holds, l.grant.info, l.since = true, m.callerInfo(), max(0, mb.now.Add(-m.Since))
 }
 
 // grantNext grants a free lock to the next request in its queue, under a new grant number (R1). If
-// all waiting nodes are suspected, the lock stays free until one of them is heard or another
-// request arrives (R2). A lock without a grant and without a queue is forgotten.
+// all waiting nodes are silent or disconnected, the lock stays free until one of them is heard or
+// another request arrives (R2). A lock without a grant and without a queue is forgotten.
 func (mb *member) grantNext(l *lockState) {
 	if l.grant != nil {
 		return
@@ -203,7 +205,8 @@ func (mb *member) sendQueued(l *lockState, q *queuedRequest) {
 }
 
 // notifyFront notifies a waiter that has just moved up to the front of a long queue (R53). The
-// waiter then sends KeepAlives more often, so that its votes are fresh when its turn comes.
+// waiter then sends KeepAlives more often, because it will need recent replies from a majority of
+// members when its turn comes.
 func (mb *member) notifyFront(l *lockState) {
 	if l.grant == nil || len(l.queue) < frontOfQueue {
 		return
@@ -282,7 +285,8 @@ func (mb *member) handleYield(s *session, m *Message) {
 	mb.observeEnd(l, q, EndYielded)
 	mb.insert(l, q)
 	l.grant = nil
-	// The new owner may differ from the contender that the Inquire named.
+	// Send the yielding node its position and the new owner of the grant, which may differ from the
+	// node that the Inquire named.
 	if mb.grantNext(l); l.grant != q {
 		mb.sendQueued(l, q)
 	}

@@ -7,21 +7,22 @@ import (
 	"github.com/treequorum/dmutex/quorum"
 )
 
-// heartbeat sends the KeepAlives that renew this node's session at each member. One session covers
-// all locks, so an idle lease costs no messages of its own. KeepAlives also carry the request for
-// majority votes (R33).
+// heartbeat sends the KeepAlives that keep this node's grants and queued requests alive at each
+// member. One KeepAlive covers all locks, so a lease costs no periodic messages of its own. While
+// no tree quorum is up, KeepAlives also ask the members to switch to the fallback in which any
+// majority can grant a lock (R33).
 type heartbeat struct {
 	*shared
 	table    *requestTable
 	validity *validity
 
 	lastKeepAlive Instant // When KeepAlives were last sent.
-	votesWanted   int     // The number of requests that want majority votes.
+	votesWanted   int     // The number of requests that need the majority fallback.
 	treeLostAt    Instant // When a request last found no tree quorum among the members that are up.
-	askedMajority bool    // The latest KeepAlives requested majority votes.
+	askedMajority bool    // The latest KeepAlives asked for the majority fallback.
 }
 
-// startRequester opens a session at every member.
+// startRequester sends the first KeepAlive to every member and schedules the next ones.
 func (rq *requester) startRequester() {
 	rq.heartbeat.sendKeepAlives()
 	rq.timers.set(&rq.peerTimer, rq.now.Add(rq.timing.keepAliveIdle))
@@ -40,7 +41,8 @@ func (rq *requester) checkPeers() {
 	for i := range rq.peers {
 		p := &rq.peers[i]
 		if p.mismatch && rq.now >= p.mismatchAt.Add(2*rq.timing.ttl) {
-			// A member that still had other settings would have refused a message since.
+			// The member has refused nothing for two lease TTLs, so its settings no longer conflict
+			// with this node's, or it is down.
 			rq.setMismatch(p, false)
 		}
 		if p.awaitingSince != 0 && !p.failed {
@@ -65,10 +67,10 @@ func (hb *heartbeat) interval() Duration {
 	return hb.timing.keepAliveIdle
 }
 
-// sendKeepAlives renews the session at every member.
+// sendKeepAlives sends a KeepAlive to every member, which renews all grants of this node.
 func (hb *heartbeat) sendKeepAlives() {
 	hb.lastKeepAlive = hb.now
-	if hb.closed || hb.stopped { // R15: a KeepAlive would open a new session.
+	if hb.closed || hb.stopped { // A KeepAlive after Goodbye would register this node again (R15).
 		return
 	}
 	hb.askedMajority = hb.needsMajority()
@@ -83,8 +85,8 @@ func (hb *heartbeat) keepAliveSoon() {
 	hb.timers.setEarlier(&hb.peerTimer, hb.now)
 }
 
-// handleProbeReply clears the suspicion of a member. The reply proves that the link works in both
-// directions again (R22).
+// handleProbeReply resumes KeepAlives to a member that had been silent for a lease TTL and has now
+// answered a probe. The reply proves that the link works in both directions again (R22).
 func (hb *heartbeat) handleProbeReply(p *peer) {
 	if hb.suspected(p) && !hb.closed && !hb.stopped {
 		p.lastReply, p.awaitingSince, p.failed = hb.now, 0, false
@@ -93,11 +95,12 @@ func (hb *heartbeat) handleProbeReply(p *peer) {
 	}
 }
 
-// updateVoteRequest decides whether a request needs majority votes (R33).
+// updateVoteRequest decides whether a request needs the members to support the fallback in which
+// any majority can grant a lock (R33).
 //
-// A request needs them while no tree quorum is up. Once a tree quorum is back, a holder keeps
-// requesting them until the tree rule alone supports its lease. A waiter keeps requesting them for
-// a fixed time, so that the votes do not flap.
+// A request needs the fallback while no tree quorum is up. Once a tree quorum is back, a holder
+// keeps asking for the fallback until its lease is safe without it. A waiter keeps asking for a
+// fixed time, so that the members do not switch back and forth.
 func (hb *heartbeat) updateVoteRequest(r *request, up quorum.Set) {
 	switch {
 	case hb.cfg.TreeOnly:
@@ -115,8 +118,9 @@ func (hb *heartbeat) updateVoteRequest(r *request, up quorum.Set) {
 	}
 }
 
-// requestVotes starts to request majority votes. The KeepAlives go out before any Request, because
-// the reply to a Request would carry a tree vote and so delay the member's switch (R14).
+// requestVotes starts to ask the members for the majority fallback. The KeepAlives that ask for it
+// go out before any Request. Otherwise the reply to the Request would renew the member's promise to
+// support tree quorums, and the member could not switch until that promise expired (R14).
 func (hb *heartbeat) requestVotes(r *request) {
 	if r.wantsVotes {
 		return
@@ -130,7 +134,8 @@ func (hb *heartbeat) requestVotes(r *request) {
 	hb.timers.setEarlier(&hb.peerTimer, hb.lastKeepAlive.Add(hb.interval()))
 }
 
-// endVoteRequest records that a request no longer needs majority votes.
+// endVoteRequest records that a request no longer needs the fallback in which any majority of
+// members can grant a lock.
 func (hb *heartbeat) endVoteRequest(r *request) {
 	if r.wantsVotes {
 		r.wantsVotes = false
@@ -138,19 +143,22 @@ func (hb *heartbeat) endVoteRequest(r *request) {
 	}
 }
 
-// needsMajority reports whether KeepAlives should request majority votes.
+// needsMajority reports whether KeepAlives should ask the members for the fallback in which any
+// majority of them can grant a lock.
 func (hb *heartbeat) needsMajority() bool {
 	return hb.votesWanted > 0 ||
 		hb.table.holding == 0 && hb.treeLostAt != 0 &&
 			hb.now < hb.treeLostAt.Add(hb.timing.majorityLinger)
 }
 
-// handleKeepAliveAck records what a member reports about itself and about this node.
+// handleKeepAliveAck records a member's wall clock, whether the member accepts fencing tokens,
+// whether it can reach this node, and whether it sees a newer process under this node's name.
 func (rq *requester) handleKeepAliveAck(p *peer, m *Message) {
 	p.unreachableAt = m.UnreachableAt
 	p.lastAckSent = m.Sent
 	p.reportsRival = m.Rival.Compare(rq.inc) > 0
-	// An older reply would give a stale reading of the member's wall clock.
+	// Use the member's wall clock only if the reply was prompt. A delayed reading would make that
+	// clock appear to be behind.
 	if rq.now < m.Echo.Add(rq.timing.staleAfter) {
 		p.wallOffset = int64(m.Wall) - int64(rq.now)
 		rq.updateAgreedTime()
@@ -186,7 +194,8 @@ func (rq *requester) isReplaced() bool {
 func (rq *requester) stopReplaced() {
 	rq.countRule(30)
 	rq.stopped = true
-	// The callers may keep working until their deadlines, so the grants must not be released.
+	// The lock holders on this node may keep working until their lease deadlines, so the grants
+	// must not be released.
 	rq.abandonGrants(func(*caller) bool { return true })
 	rq.endAll(FailClosed, LossReplaced)
 	rq.emit(Event{Type: EventReplaced})

@@ -16,15 +16,16 @@ import (
 type highWater struct {
 	*shared
 	timer
-	known   bool                     // Recovery is complete.
-	base    uint64                   // The lower bound for the marks of all locks.
-	highest uint64                   // The highest mark of any lock.
+	// The member has relearned the highest tokens since it started.
+	known   bool
+	base    uint64                   // No token up to this value is accepted for any lock.
+	highest uint64                   // The highest token accepted or learned, over all locks.
 	byLock  map[string]acceptedToken // The latest token accepted for each lock.
 	order   []string                 // The keys of byLock, oldest first.
 
 	round     uint64     // The current recovery attempt, or zero before the first.
 	replied   quorum.Set // The members that have replied in this round.
-	recovered quorum.Set // The members whose replies contained recovered marks.
+	recovered quorum.Set // The members that replied after completing their own recovery.
 }
 
 // acceptedToken is a token together with the request that proposed it, which identifies a retry.
@@ -34,20 +35,22 @@ type acceptedToken struct {
 	id    RequestID
 }
 
-// of returns the high-water mark of a lock.
+// of returns the high-water mark of a lock: a new fencing token must be above this value.
 func (hw *highWater) of(lock string) uint64 { return max(hw.base, hw.byLock[lock].token) }
 
-// raise lifts the marks of all locks to at least mark.
+// raise makes the member refuse new fencing tokens up to mark, for every lock.
 func (hw *highWater) raise(mark uint64) {
 	hw.base, hw.highest = max(hw.base, mark), max(hw.highest, mark)
 }
 
-// wallMark returns the wall clock in microseconds. Marks start from this value, so tokens keep
-// rising even after all members have lost their state, provided that the wall clocks are correct.
+// wallMark returns the wall clock in microseconds. A member that starts accepts only fencing tokens
+// above this value, so tokens keep rising even after all members have lost their state, provided
+// that the wall clocks are correct.
 func (hw *highWater) wallMark() uint64 { return uint64(hw.wallTime(hw.now) / 1000) }
 
-// handleCommit replies to a token proposal (R27). A member that has not recovered its marks refuses
-// the proposal without reporting a mark.
+// handleCommit replies to a token proposal (R27). A restarted member refuses every proposal until
+// it has relearned the highest accepted tokens from the other members. Such a refusal leaves
+// HighWater at zero.
 func (mb *member) handleCommit(s *session, m *Message) {
 	if mb.quarantined {
 		mb.notReady(s, m, ReasonQuarantined)
@@ -58,15 +61,16 @@ func (mb *member) handleCommit(s *session, m *Message) {
 		base := mb.highWater.base
 		reply.Accepted = mb.highWater.accept(m.Lock, acceptedToken{m.Token, m.From, m.ID}, mb.cfg.Limits.HighWaterMarks)
 		reply.HighWater = mb.highWater.of(m.Lock)
-		if mb.highWater.base > base { // R32: a lock was evicted.
+		if mb.highWater.base > base { // The token table was full, and a lock was evicted (R32).
 			mb.countRule(32)
 		}
 	}
 	mb.reply(s, reply)
 }
 
-// accept reports whether a proposal is accepted, and raises the lock's mark if it is. A token is
-// accepted if it is above the mark, or if the same request repeats its proposal.
+// accept reports whether a proposed fencing token is accepted, and records the token if it is. A
+// token is accepted if it is above all earlier tokens of the lock, or if the same request repeats
+// its proposal.
 func (hw *highWater) accept(lock string, want acceptedToken, limit int) bool {
 	if want.token <= hw.of(lock) {
 		return hw.byLock[lock] == want
@@ -82,7 +86,8 @@ func (hw *highWater) accept(lock string, want acceptedToken, limit int) bool {
 	return true
 }
 
-// dropOldest evicts the lock that entered the table first, and folds its mark into the base mark.
+// dropOldest evicts the lock that entered the token table first. It raises the lower bound for all
+// locks to that lock's token, so that the token cannot be accepted again.
 func (hw *highWater) dropOldest() {
 	lock := hw.order[0]
 	hw.order = hw.order[1:]
@@ -90,9 +95,10 @@ func (hw *highWater) dropOldest() {
 	delete(hw.byLock, lock)
 }
 
-// startRecovery begins to query the other members for their marks (R28). It must not run before the
-// quarantine ends. Until then, a holder may still commit a token that counts an acceptance by this
-// member's previous incarnation.
+// startRecovery begins to query the other members for the highest fencing tokens that they have
+// accepted (R28). It must not run before the startup wait (quarantine) ends. Until then, a holder
+// may still commit a token by counting an acceptance from this member's previous process, and the
+// query could miss that token.
 func (hw *highWater) startRecovery() {
 	// Read the wall clock again, because the clock that seeded the last token may have been
 	// slightly ahead.
@@ -104,8 +110,9 @@ func (hw *highWater) startRecovery() {
 	hw.queryMembers()
 }
 
-// queryMembers queries the other members periodically until recovery is complete. A member that is
-// itself recovering is queried again, because it may have finished in the meantime.
+// queryMembers periodically asks the other members for their highest fencing tokens, until enough
+// of them have replied. A member that is itself recovering is queried again, because it may have
+// finished in the meantime.
 func (hw *highWater) queryMembers() {
 	if hw.checkRecovered(); hw.known {
 		return
@@ -118,7 +125,8 @@ func (hw *highWater) queryMembers() {
 	hw.timers.set(hw, hw.now.Add(hw.timing.retry))
 }
 
-// handleHighWater merges the highest mark of another member (R28).
+// handleHighWater records the highest fencing token that another member has accepted, so that this
+// restarted member accepts only higher ones (R28).
 func (hw *highWater) handleHighWater(p *peer, m *Message) {
 	if !hw.known && m.Round == hw.round && hw.round != 0 {
 		hw.raise(m.HighWater)
@@ -126,7 +134,8 @@ func (hw *highWater) handleHighWater(p *peer, m *Message) {
 	}
 }
 
-// noteReply records a member's reply, and whether that member had recovered its own marks.
+// noteReply records that a member has answered the query for its highest fencing token. The
+// argument recovered is false if that member has itself restarted and not yet relearned its tokens.
 func (hw *highWater) noteReply(p *peer, recovered bool) {
 	hw.replied = hw.replied.With(p.id)
 	if recovered {
@@ -135,8 +144,8 @@ func (hw *highWater) noteReply(p *peer, recovered bool) {
 	hw.checkRecovered()
 }
 
-// checkRecovered completes recovery once enough members have replied under each list that this
-// member names (R28, R41).
+// checkRecovered lets a restarted member accept fencing tokens again once enough members have
+// replied under each list that this member names (R28, R41).
 func (hw *highWater) checkRecovered() {
 	if !hw.known && hw.round != 0 &&
 		(hw.underEach(hw.names, hw.recoveredUnder) || hw.names != hw.own && hw.recoveredInChange()) {
@@ -146,9 +155,9 @@ func (hw *highWater) checkRecovered() {
 	}
 }
 
-// recoveredUnder reports whether recovery is complete under one list (R28). Either the recovered
-// members that replied intersect every majority that can have committed a token, or all other
-// members have replied.
+// recoveredUnder reports whether enough members of one list have reported their highest fencing
+// token (R28). Either the members that replied and still know their tokens intersect every majority
+// that can have committed a token, or all other members have replied.
 func (hw *highWater) recoveredUnder(l *list) bool {
 	enough := l.blocking()
 	changing := hw.changing()

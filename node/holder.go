@@ -7,8 +7,9 @@ import (
 
 // hold moves a request to the holding state and gives the lease to the first local caller.
 func (rq *requester) hold(r *request, d deadlines) {
-	// R24: the votes expire soon, so more grants are needed. Repeating the Requests as a holder
-	// moves them to the front of the queues.
+	// The lease depends on members that permit tree quorums but have not granted the lock, and
+	// their permission expires soon. Repeat the Requests as a holder, which moves them to the front
+	// of the members' queues (R24).
 	if d.votes < rq.now.Add(rq.timing.voteMargin) {
 		for i := range r.progress {
 			r.progress[i].resend = true
@@ -131,17 +132,18 @@ func (rq *requester) lose(r *request) {
 	rq.endRequest(r)
 }
 
-// sessionEnded is called when a member reports that it has ended this node's session. If grants of
-// that session are still valid, a clock has violated the drift bound, for example because this
-// virtual machine was paused. Another node may hold those locks already, so their deadlines are
-// recomputed (R54).
+// sessionEnded is called when a member's reply shows that the member has timed this node out and
+// dropped its grants. If this node still considers those grants valid, a clock has violated the
+// drift bound, for example because this virtual machine was paused. Another node may hold those
+// locks already, so their deadlines are recomputed (R54).
 func (rq *requester) sessionEnded(p *peer) {
 	if p.grants.until(anyLists) <= rq.now {
 		return
 	}
 	for _, r := range rq.requests {
 		if c := r.local.lease; c != nil && c.unclaimed() {
-			// Its caller cannot be notified, so releasing the other grants would only do harm.
+			// The owner of this lease has not reconnected since the restart and cannot be notified
+			// of a loss. Releasing the other grants would only let another node in sooner.
 			continue
 		}
 		if pr := &r.progress[p.id]; pr.number != 0 && pr.inc == p.inc && pr.session == p.session {

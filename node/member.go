@@ -3,7 +3,8 @@ package node
 import "github.com/treequorum/dmutex/node/internal/mutant"
 
 // member is the role that grants locks. It keeps one grant and one queue for each lock, and one
-// session for each requester. A client also has a member, which refuses every message.
+// session for each node process that requests locks. A node that is only a client also contains
+// this struct, but refuses every request.
 type member struct {
 	*shared
 	sessionTable
@@ -14,12 +15,12 @@ type member struct {
 	highWater   highWater             // The fencing tokens that this member has accepted.
 
 	started     Instant         // When this incarnation started.
-	quarantined bool            // The member must not grant or vote yet (R13).
-	quarantine  quarantineTimer // Fires when the quarantine ends.
+	quarantined bool            // The member has just started and must not grant yet (R13).
+	quarantine  quarantineTimer // Fires when the member may begin to grant.
 
-	voted            Vote    // The latest vote that this member cast.
-	votedAt          Instant // When this member cast that vote.
-	majorityRequests int     // The number of sessions that request majority votes.
+	voted            Vote    // The kind of quorum that this member last supported.
+	votedAt          Instant // When a reply last carried the vote in voted.
+	majorityRequests int     // The number of requesters that ask for the majority fallback.
 
 	former       listSet // The named lists that were once its own, or their heirs (R42).
 	namedAt      Instant // When it began to name its current lists.
@@ -27,7 +28,8 @@ type member struct {
 	refusesUntil Instant // It refuses all messages until then, for lack of room (R39).
 }
 
-// startMember begins the quarantine of a member that has no memory of its earlier grants (R13).
+// startMember starts a member that has no memory of its earlier grants. The member grants nothing
+// until those grants must have expired. This wait is called the quarantine (R13).
 func (mb *member) startMember() {
 	mb.highWater.raise(mb.highWater.wallMark())
 	mb.started = mb.now
@@ -74,7 +76,7 @@ func (mb *member) serve(m *Message) {
 		MsgNotReady,
 		MsgInspect, MsgInspection, MsgForce, MsgForced, MsgRelay, MsgRelayed, MsgGossip, maxMessageType:
 	}
-	if s.skipped { // R2: the requester is no longer suspected.
+	if s.skipped { // The requester was passed over while silent, and is back (R2).
 		s.skipped = false
 		for _, lock := range sortedKeys(s.requests) {
 			mb.grantNext(mb.locks[lock])
@@ -82,8 +84,9 @@ func (mb *member) serve(m *Message) {
 	}
 }
 
-// addressed reports whether a message is meant for this incarnation (R11). Grant numbers and tokens
-// start again with each incarnation, so a message for a predecessor could be misread.
+// addressed reports whether a message is meant for this process and not for an earlier one under
+// the same name (R11). Grant numbers start again with each incarnation, so a message for a
+// predecessor could be misread.
 //
 // A sender that does not know the incarnation yet may still send Release and Goodbye. These refer
 // only to the sender's own IDs, which are never reused.
@@ -94,7 +97,9 @@ func (mb *member) addressed(m *Message) bool {
 	return m.ToIncarnation == mb.inc
 }
 
-// reply sends a reply within a session. It adds the session number, the echo and the vote.
+// reply sends a message to the requester of a session. It adds the session number, the kind of
+// quorum that this member supports, and the requester's latest send time, from which the requester
+// computes how long its grants are valid.
 func (mb *member) reply(s *session, m Message) {
 	m.To, m.ToIncarnation = s.key.name, s.key.inc
 	m.Session, m.Echo, m.Vote = s.number, s.sent, mb.vote()
@@ -103,15 +108,17 @@ func (mb *member) reply(s *session, m Message) {
 	mb.send(&m)
 }
 
-// notReady refuses a message within a session.
+// notReady replies with NotReady to a message from the requester of session s.
 func (mb *member) notReady(s *session, m *Message, reason NotReadyReason) {
 	mb.reply(s, Message{Type: MsgNotReady, Lock: m.Lock, ID: m.ID, Reason: reason})
 }
 
-// vote returns the vote for a reply that is sent now (R14).
+// vote returns the kind of quorum that this member supports in a reply that is sent now (R14).
 //
-// The member votes for the majority while any session requests that, and for the tree otherwise.
-// Before it switches, it casts no vote until its previous vote has expired at every requester.
+// The member supports majorities while any requester asks for that fallback, and tree quorums
+// otherwise. Before it switches, it supports neither kind until its previous vote has expired at
+// every requester. Without that pause, a tree quorum and a disjoint majority could both count on
+// this member and hold the same lock.
 func (mb *member) vote() Vote {
 	quarantined := mb.quarantined
 	mb.mutants.Override(mutant.QuarantineVotes, &quarantined, false)
@@ -132,7 +139,8 @@ func (mb *member) vote() Vote {
 	return wanted
 }
 
-// setVoteRequest records whether a session requests majority votes.
+// setVoteRequest records whether a requester asks for the fallback in which any majority of members
+// can grant a lock.
 func (mb *member) setVoteRequest(s *session, wantsMajority bool) {
 	if wantsMajority == s.wantsMajority {
 		return
@@ -145,15 +153,16 @@ func (mb *member) setVoteRequest(s *session, wantsMajority bool) {
 	}
 }
 
-// quarantineTimer fires at the end of the quarantine.
+// quarantineTimer fires at the end of the quarantine, the wait between a member's start and its
+// first grant.
 //
 // A member that starts without a checkpoint does not know what it granted before. It therefore
 // grants nothing until all grants of its predecessor have expired (R13).
 type quarantineTimer struct{ timer }
 
-// extendQuarantine makes the quarantine last at least d from the start, because the previous
-// process may have granted under a longer lease TTL (R45). The node also stays young for that long,
-// even if it is now a client (R40).
+// extendQuarantine keeps the member from granting until at least d after its start, because the
+// previous process may have granted under a longer lease TTL (R45). For the same time the node
+// reports itself as recently started ("young"), even if it is now a client (R40).
 func (mb *member) extendQuarantine(d Duration) {
 	until := mb.started.Add(d)
 	if until <= max(mb.now, mb.quarantine.at) {
@@ -171,16 +180,18 @@ func (mb *member) extendQuarantine(d Duration) {
 	}
 }
 
-// observeQuarantine considers the quarantine length of a node with incompatible settings (R45). A
-// member that is already granting returns to quarantine only if no persistent state has revealed
-// the lease TTL of its previous process.
+// observeQuarantine extends this member's startup wait to d, the startup wait of a node with
+// incompatible settings, because this member's previous process may have used those settings (R45).
+// A member that is already granting stops again only if no persistent state has revealed the lease
+// TTL of its previous process.
 func (mb *member) observeQuarantine(d Duration) {
 	if !mb.cfg.Standalone && (mb.quarantined || mb.cfg.PersistentState.Quarantine == 0) {
 		mb.extendQuarantine(d)
 	}
 }
 
-// endQuarantine lets the member grant, and starts the recovery of its high-water marks.
+// endQuarantine ends the startup wait, so that the member may grant. It also starts to relearn the
+// highest fencing tokens from the other members.
 func (mb *member) endQuarantine() {
 	mb.quarantined = false
 	mb.observe(Event{Type: EventQuarantineOver})

@@ -11,7 +11,7 @@ import (
 // checkers catch them. In production no mutant is enabled, and every hook has no effect. Simpler
 // mutants are single statements next to the condition that they override.
 
-// mutate applies the mutants that change a duration.
+// mutate applies the deliberate bugs (mutants) that change a duration.
 func (tm *timing) mutate(b mutant.Set) {
 	if b.Has(mutant.ShortLease) {
 		tm.sessionTimeout = tm.ttl * 9 / 10
@@ -33,7 +33,8 @@ func (tm *timing) mutate(b mutant.Set) {
 	}
 }
 
-// mutateCachedGrants renews all grants and votes as if every member had just replied.
+// mutateCachedGrants injects a bug for tests: it renews all grants and votes as if every member had
+// just replied.
 func (lc *lockCache) mutateCachedGrants() {
 	if !lc.mutants.Has(mutant.CachedBlindly) {
 		return
@@ -45,7 +46,8 @@ func (lc *lockCache) mutateCachedGrants() {
 	}
 }
 
-// mutateGrant drops the current grant, so that the lock is granted a second time.
+// mutateGrant injects a bug for tests: it drops the current grant, so that the lock is granted a
+// second time.
 func (mb *member) mutateGrant(l *lockState) {
 	if mb.mutants.Has(mutant.ManyGrants) && l.grant != nil {
 		delete(l.grant.session.requests, l.name)
@@ -53,8 +55,8 @@ func (mb *member) mutateGrant(l *lockState) {
 	}
 }
 
-// mutateSilence ends a grant whose owner has not replied to the latest Validate, and reports
-// whether it did.
+// mutateSilence injects a bug for tests: it ends a grant whose owner has not replied to the latest
+// Validate, and reports whether it did.
 func (mb *member) mutateSilence(l *lockState) bool {
 	if !mb.mutants.Has(mutant.SilenceFrees) || l.validated == 0 ||
 		l.grant.session.lastHeard >= l.validated {
@@ -64,15 +66,16 @@ func (mb *member) mutateSilence(l *lockState) bool {
 	return true
 }
 
-// mutateReply lets replies from the quarantine renew grants. The last two mutants can do harm only
-// in combination with that.
+// mutateReply injects a bug for tests: replies that a member sends during its startup wait renew
+// grants. QuarantineHolding and PreviousRenewed include this bug, because they are harmless without
+// it.
 func (mb *member) mutateReply(m *Message) {
 	mb.mutants.Override(mutant.QuarantineRenews, &m.Quarantined, false)
 	mb.mutants.Override(mutant.QuarantineHolding, &m.Quarantined, false)
 	mb.mutants.Override(mutant.PreviousRenewed, &m.Quarantined, false)
 }
 
-// mutateForce revokes a grant without waiting for its holder.
+// mutateForce injects a bug for tests: it revokes a grant without waiting for its holder.
 func (mb *member) mutateForce(m *Message) {
 	if !mb.mutants.Has(mutant.ForceFrees) {
 		return
@@ -82,21 +85,22 @@ func (mb *member) mutateForce(m *Message) {
 	}
 }
 
-// mutateGrantValidity reports whether a grant from an ended session or incarnation is treated as
-// current.
+// mutateGrantValidity reports whether a bug injected for tests treats a grant as current although
+// the member has dropped it or has restarted.
 func (v *validity) mutateGrantValidity(pr *progress, p *peer) bool {
 	return v.mutants.Has(mutant.NoSessionNumbers) && pr.inc == p.inc ||
 		v.mutants.Has(mutant.PreviousRenewed) && pr.inc != p.inc
 }
 
-// mutateRetry postpones the next Request indefinitely.
+// mutateRetry injects a bug for tests: it postpones the next Request indefinitely.
 func (rq *requester) mutateRetry(pr *progress, f mutant.Mutant) {
 	if rq.mutants.Has(f) {
 		pr.sent = rq.now.Add(1000 * rq.timing.ttl)
 	}
 }
 
-// mutateYield reports whether the requester fails to remember a yielded grant.
+// mutateYield reports whether a bug injected for tests makes the requester fail to remember a
+// yielded grant.
 func (rq *requester) mutateYield(pr *progress, m *Message) bool {
 	mine := pr.inc == m.FromIncarnation && pr.number == m.Number
 	switch {
@@ -111,14 +115,15 @@ func (rq *requester) mutateYield(pr *progress, m *Message) bool {
 	return false
 }
 
-// mutateUnlock suppresses the Release after an Unlock.
+// mutateUnlock injects a bug for tests: it suppresses the Release after an Unlock.
 func (rq *requester) mutateUnlock(r *request) {
 	if rq.mutants.Has(mutant.RenewAfterUnlock) {
 		r.contacted = quorum.Set{}
 	}
 }
 
-// mutateLoss keeps a lease alive for a while after its deadline, and reports whether it does.
+// mutateLoss injects a bug for tests: it keeps a lease alive for a while after its deadline, and
+// reports whether it does.
 func (rq *requester) mutateLoss(r *request, until Instant) bool {
 	forgivenUntil := r.promised.Add(rq.timing.retry)
 	if !rq.mutants.Has(mutant.LossForgiven) || until > rq.now || forgivenUntil <= rq.now {
@@ -128,15 +133,15 @@ func (rq *requester) mutateLoss(r *request, until Instant) bool {
 	return true
 }
 
-// mutateCommit reports whether an uncommitted token is treated as committed.
+// mutateCommit reports whether a bug injected for tests treats an uncommitted token as committed.
 func (tc *committer) mutateCommit(r *request, accepted quorum.Set) bool {
 	return tc.mutants.Has(mutant.TokenWithoutCommit) ||
 		tc.mutants.Has(mutant.TokenByOne) && !accepted.Empty() ||
 		tc.mutants.Has(mutant.TokenByGranters) && r.tree.Contains(accepted)
 }
 
-// mutateVote returns the vote and the echo of a reply. Its mutant lets any reply renew the latest
-// vote.
+// mutateVote normally returns m.Vote and m.Echo. With a bug injected for tests, any reply extends
+// the member's latest vote, even a reply that carries no vote.
 func (sh *shared) mutateVote(p *peer, m *Message) (Vote, Instant) {
 	if !sh.mutants.Has(mutant.VoteFromOtherEcho) {
 		return m.Vote, m.Echo
@@ -160,7 +165,7 @@ func (sh *shared) mutateLists(s listSet) (grants, votes listSet) {
 	return s, s
 }
 
-// mutateCheckpoint corrupts a checkpoint before it is loaded.
+// mutateCheckpoint injects bugs for tests: it corrupts a checkpoint before it is loaded.
 func (sh *shared) mutateCheckpoint(cp *Checkpoint, members []string) {
 	switch {
 	case sh.mutants.Has(mutant.GrantsNotSaved):

@@ -8,9 +8,9 @@ import (
 	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
-// Mutate takes the named rule out of the nodes with this Config. It exists in test
-// Mutate enables the named mutant in the nodes that use this Config. It exists only in test builds
-// with the tag "mutant", which prove that the checkers on real processes can detect a bug.
+// Mutate enables the named deliberate bug (mutant) in the nodes that use this Config. It exists
+// only in test builds with the tag "mutant", which prove that the checkers on real processes can
+// detect a bug.
 func (c *Config) Mutate(name string) error {
 	m, ok := mutant.Named(name)
 	if !ok {

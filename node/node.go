@@ -6,9 +6,9 @@ import "github.com/treequorum/dmutex/node/internal/mutant"
 // among the configured members is also a member.
 //
 // A Node performs no I/O, reads no clock and starts no goroutine, and none of its methods blocks.
-// Its driver passes the current time to each call, sends the messages that [Node.TakeOutput]
-// returns, and calls [Node.Tick] at the time that [Node.NextTick] returns. A Node is not safe for
-// concurrent use.
+// Its driver, the code that owns the Node, passes the current time to each call, sends the messages
+// that [Node.TakeOutput] returns, and calls [Node.Tick] at the time that [Node.NextTick] returns. A
+// Node is not safe for concurrent use.
 //
 // The member and the requester cannot see each other's state. They communicate by messages, as they
 // would on different machines, so the safety argument needs no special case for a node that grants
@@ -91,7 +91,7 @@ func (n *Node) TakeOutput() Output {
 	return out
 }
 
-// NextTick returns when the driver must call Tick, unless it calls another method first.
+// NextTick returns when Tick must be called next. A call of any other method may change that time.
 func (n *Node) NextTick() Instant {
 	if at, ok := n.timers.next(); ok {
 		return at
@@ -99,8 +99,8 @@ func (n *Node) NextTick() Instant {
 	return n.now.Add(n.timing.keepAliveIdle)
 }
 
-// SetWallClock reports the wall clock in nanoseconds since the Unix epoch. The driver should call
-// it periodically. The wall clock seeds timestamps and fencing tokens. Mutual exclusion does not
+// SetWallClock reports the wall clock in nanoseconds since the Unix epoch. It should be called
+// periodically. The wall clock seeds timestamps and fencing tokens. Mutual exclusion does not
 // depend on it.
 func (n *Node) SetWallClock(now Instant, wall int64) {
 	n.settle(now)
@@ -153,8 +153,8 @@ func (n *Node) Deadline(now Instant, call CallID) (Instant, bool) {
 	return until, until > n.now
 }
 
-// Detach records that the driver will hold a call's lease until the given time, whatever happens to
-// the caller. Other nodes are shown since as the start of the lease. A detached lease is not
+// Detach records that a call's lease is to be kept until the given time, even if the program that
+// acquired it exits. Other nodes are shown since as the start of the lease. A detached lease is not
 // released by [Node.Shutdown] or [Node.Suspend].
 func (n *Node) Detach(now Instant, call CallID, since, until Instant) {
 	n.settle(now)
@@ -166,8 +166,9 @@ func (n *Node) Detach(now Instant, call CallID, since, until Instant) {
 // Shutdown fails all waiting calls, releases all leases, sends Goodbye to the members, and refuses
 // later calls.
 //
-// Detached and unclaimed leases are not released. If there is such a lease, Shutdown sends no
-// Goodbye, and the members keep its grants until the session times out.
+// Shutdown does not release a lease that was passed to [Node.Detach], or a lease that was restored
+// by [Resume] and still awaits [Node.Claim]. If there is such a lease, Shutdown sends no Goodbye,
+// and the members keep its grants until they time this node out.
 func (n *Node) Shutdown(now Instant) {
 	n.settle(now)
 	if !n.closed && !n.stopped {

@@ -10,13 +10,14 @@ const batchSize = 256
 // which causes more of the same work, until the leases expire.
 type pacer struct {
 	timer
-	intervalEnd Instant    // when the current pacing interval ends
-	used        int        // number of held locks that were scheduled in the current interval
-	backlog     []*request // requests that wait for a later interval, oldest first
+	intervalEnd Instant    // When the current pacing interval ends.
+	used        int        // The number of held locks scheduled in the current interval.
+	backlog     []*request // The requests that wait for a later interval, oldest first.
 }
 
-// markPaced schedules a request like mark. If the request holds its lock and the current interval
-// is used up, markPaced postpones the request to a later interval.
+// markPaced schedules a request to be examined in this step. If the request holds its lock and
+// batchSize held locks have already been scheduled in the current pacing interval, markPaced
+// postpones the request to a later interval.
 func (rt *requestTable) markPaced(r *request) {
 	p := &rt.pacer
 	switch {
@@ -30,7 +31,8 @@ func (rt *requestTable) markPaced(r *request) {
 	}
 }
 
-// takeFromBatch reports whether the current interval has room for one more lock, and counts it.
+// takeFromBatch reports whether one more held lock may be examined in the current pacing interval,
+// and counts that lock.
 func (rt *requestTable) takeFromBatch() bool {
 	p := &rt.pacer
 	if rt.now >= p.intervalEnd {
@@ -44,7 +46,8 @@ func (rt *requestTable) takeFromBatch() bool {
 func (rt *requestTable) markNextBatch() {
 	p := &rt.pacer
 	for ; len(p.backlog) > 0 && rt.takeFromBatch(); p.backlog = p.backlog[1:] {
-		if r := p.backlog[0]; r.postponed { // Otherwise the request has ended in the meantime.
+		// The flag is cleared if the request ended in the backlog.
+		if r := p.backlog[0]; r.postponed {
 			r.postponed = false
 			rt.mark(r)
 		}

@@ -22,15 +22,16 @@ type peer struct {
 	client  bool    // The node reports that it is not a member.
 	settled Instant // When it was last known not to be young (R40), or zero.
 
-	// These fields decide which grants and votes are valid.
+	// These fields decide how long the member's grants, and its support for a kind of quorum (its
+	// vote), remain valid.
 	inc          Incarnation           // The member's current incarnation (R11).
-	lastMessage  Instant               // When that incarnation last sent any message.
-	session      uint64                // The current session at that incarnation.
-	grants       terms                 // When the grants of that session expire (R17).
+	lastMessage  Instant               // When the member's current process last sent any message.
+	session      uint64                // The number of this node's session at the member.
+	grants       terms                 // When the member's grants to this node expire (R17).
 	previous     []previousIncarnation // Earlier incarnations whose grants may still be valid.
-	treeVote     terms                 // When the member's tree vote expires (R14).
-	majorityVote terms                 // When the member's majority vote expires (R14).
-	vote         Vote                  // The member's latest vote.
+	treeVote     terms                 // When its support for tree quorums expires (R14).
+	majorityVote terms                 // When its support for majorities expires (R14).
+	vote         Vote                  // The kind of quorum that the member last supported.
 
 	// These fields detect links that work in only one direction.
 	unreachableAt  string   // The address at which the member cannot reach this node, if any.
@@ -40,7 +41,7 @@ type peer struct {
 	lastReply     Instant  // When the latest reply arrived, or when listening began.
 	lastSent      Instant  // When the latest message that expects a reply was sent.
 	awaitingSince Instant  // When the oldest unanswered message was sent, or zero.
-	graceUntil    Instant  // The extended deadline for that reply, or zero.
+	graceUntil    Instant  // The extended deadline of an overdue reply, or zero.
 	roundTrip     Duration // The smoothed round-trip time.
 	measured      bool     // The round-trip time is a measurement and not the default.
 	wallOffset    int64    // The member's wall clock minus this node's clock, or zero.
@@ -51,7 +52,7 @@ type peer struct {
 
 	failed      bool    // The member missed a reply deadline or refused the connection.
 	notReady    bool    // The member replied with NotReady.
-	starting    bool    // The reason for that NotReady was the member's quarantine.
+	starting    bool    // The member refuses requests because it has just started.
 	noHighWater bool    // The member cannot accept tokens yet (R28).
 	mismatch    bool    // The member runs with incompatible settings (R29).
 	up          bool    // The result of isUp when it was last evaluated by updateUp.
@@ -175,8 +176,9 @@ func (pt *peerTable) anyMismatch() bool {
 	return false
 }
 
-// sendToMember sends a message as a requester. Every such message carries its send time and renews
-// the session. A suspected member therefore gets only Release and Goodbye (R22).
+// sendToMember sends a message as a requester. Every such message carries its send time and keeps
+// this node's grants at the member alive. A member that has not replied for a lease TTL gets only
+// Release and Goodbye, so that it eventually frees the grants that this node cannot use (R22).
 func (sh *shared) sendToMember(p *peer, m Message) {
 	if sh.suspected(p) && m.Type != MsgRelease && m.Type != MsgGoodbye {
 		sh.countRule(22)
@@ -195,7 +197,8 @@ func (sh *shared) sendToMember(p *peer, m Message) {
 	sh.send(&m)
 }
 
-// sendKeepAlive renews the session at a member. A suspected member gets a probe instead (R22).
+// sendKeepAlive renews this node's grants at a member. A member that has not replied for a lease
+// TTL gets a probe instead, which asks for a reply but renews nothing (R22).
 func (sh *shared) sendKeepAlive(p *peer, needMajority bool) {
 	probe := sh.suspected(p)
 	sh.mutants.Override(mutant.NoProbes, &probe, false)
@@ -219,7 +222,8 @@ func (sh *shared) isStaleIncarnation(p *peer, inc Incarnation) bool {
 }
 
 // observeIncarnation records the incarnation of a member that has sent any message. A new
-// incarnation starts unsuspected, because it has none of its predecessor's sessions.
+// incarnation is considered up even if its predecessor was silent, because it has no old grants
+// that this node's messages could keep alive.
 func (sh *shared) observeIncarnation(p *peer, inc Incarnation) {
 	if inc != p.inc && sh.isStaleIncarnation(p, inc) {
 		return
@@ -235,7 +239,8 @@ func (sh *shared) observeIncarnation(p *peer, inc Incarnation) {
 		}
 	}
 	p.inc, p.session, p.grants = inc, 0, nil
-	// The incarnation is still running after all, so its session is restored.
+	// If this incarnation was wrongly taken for replaced, restore its session number and the
+	// validity of its grants.
 	if i := slices.IndexFunc(p.previous, func(f previousIncarnation) bool { return f.Inc == inc }); i >= 0 {
 		p.session, p.grants = p.previous[i].Session, p.previous[i].Grants
 		p.previous = slices.Delete(p.previous, i, i+1)
@@ -247,8 +252,9 @@ func (sh *shared) observeIncarnation(p *peer, inc Incarnation) {
 	sh.updateUp(p)
 }
 
-// acceptReply records the session, the echo and the vote that every reply carries. It returns false
-// if the reply is stale and must be dropped.
+// acceptReply marks a member as responsive, and extends the validity of the member's grants and
+// vote from the send time that the reply echoes. It returns false if the reply belongs to an
+// earlier session and must be dropped.
 func (sh *shared) acceptReply(p *peer, m *Message) bool {
 	if m.Session != 0 {
 		if !sh.acceptSession(p, m.Session) { // R11
@@ -262,8 +268,8 @@ func (sh *shared) acceptReply(p *peer, m *Message) bool {
 	case m.Type == MsgNotReady && m.Reason != ReasonQueueFull:
 		p.notReady, p.starting = true, m.Reason == ReasonQuarantined
 	case m.Type == MsgGrant || m.Type == MsgQueued || m.Vote != VoteNone:
-		// A member in quarantine also acknowledges KeepAlives. Only a vote or a reply to a Request
-		// shows that the member participates again.
+		// A member acknowledges KeepAlives even during its startup wait. Only a Grant, a Queued, or
+		// support for some kind of quorum shows that the wait is over.
 		p.notReady, p.starting = false, false
 	}
 	sh.updateUp(p)
@@ -283,14 +289,16 @@ func (sh *shared) acceptSession(p *peer, session uint64) bool {
 		if sh.now < p.lastReply.Add(sh.timing.staleAfter) {
 			return false
 		}
-		p.grants = nil // Echoes from the later session prove nothing about this one.
+		p.grants = nil // The expiry times belong to the higher session, not to this one.
 	}
 	sh.reexamine = sh.reexamine || p.session != 0
 	p.session = session
 	return true
 }
 
-// handleEcho extends the validity of the member's grants (R17) and of its vote (R14).
+// handleEcho uses m.Echo, the send time of the latest message that the member has received from
+// this node. It extends the validity of the member's grants (R17) and of the member's support for a
+// kind of quorum (R14).
 //
 // Validity is measured from when this node sent the echoed message, not from when the reply
 // arrived. The member's session timeout cannot have started before that send time, whereas the
@@ -309,14 +317,15 @@ func (sh *shared) handleEcho(p *peer, m *Message) {
 	}
 	vote, echo := sh.mutateVote(p, m)
 	p.vote = vote
-	switch vote { // Only a reply that carries a vote extends that vote.
+	switch vote { // A reply extends only the kind of quorum that it supports.
 	case VoteTree:
 		p.treeVote.renew(p.names, echo.Add(sh.timing.voteValidity), sh.now)
 	case VoteMajority:
 		p.majorityVote.renew(p.names, echo.Add(sh.timing.voteValidity), sh.now)
 	case VoteNone:
 	}
-	// A longer sample measures a stalled process and not the network.
+	// A round trip of about a lease TTL or more indicates a stalled process and not a slow network,
+	// so it is left out of the estimate.
 	if sample := sh.now.Sub(m.Echo); m.Type == MsgKeepAliveAck && sample < sh.timing.grantValidity {
 		p.observeRoundTrip(sample)
 	}
@@ -325,7 +334,8 @@ func (sh *shared) handleEcho(p *peer, m *Message) {
 		return
 	case p.awaitingSince != 0 && p.lastSent > m.Echo:
 		sh.awaitReply(p, p.lastSent)
-		// The member was stalled, and is working through its backlog.
+		// The next reply is overdue already, but the member has just answered an older message. It
+		// was probably stalled and is catching up, so give it more time.
 		if sh.now >= sh.replyDeadline(p) {
 			p.graceUntil = sh.now.Add(sh.timing.replyTimeoutFor(p.roundTrip))
 		}

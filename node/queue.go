@@ -12,7 +12,7 @@ type queuedRequest struct {
 	session  *session
 	id       uint64    // The counter of the request ID.
 	time     Timestamp // The timestamp that orders the request.
-	holding  bool      // The requester holds the lock and is repairing its quorum.
+	holding  bool      // The requester holds the lock and wants an additional grant.
 	info     callerInfo
 	queuedAt Instant // When the request arrived.
 	ahead    int     // The position that the latest Queued reported.
@@ -20,9 +20,9 @@ type queuedRequest struct {
 
 func (q *queuedRequest) requestID() RequestID { return RequestID{q.session.key.inc, q.id} }
 
-// before defines the order of a queue (R2). Holders that are repairing their quorum come first, and
-// other requests follow in timestamp order. Ties are broken by a hash, because breaking them by
-// name would always favor the same nodes.
+// before defines the order of a queue (R2). A node that already holds the lock comes first, because
+// it may need the grant to keep its lease, and other requests follow in timestamp order. Ties are
+// broken by a hash, because breaking them by name would always favor the same nodes.
 func (q *queuedRequest) before(other *queuedRequest) bool {
 	if q.holding != other.holding {
 		return q.holding
@@ -97,9 +97,10 @@ func (mb *member) reposition(l *lockState, q *queuedRequest, time Timestamp, hol
 	}
 }
 
-// nextLive returns the index of the first waiter that is not suspected, or -1 if there is none
-// (R2). A grant to a dead node would block the lock until that node's session times out. Waiters
-// near the front send frequent KeepAlives, so a short silence is enough for suspicion.
+// nextLive returns the index of the first waiter whose node is connected and was heard recently, or
+// -1 if there is none (R2). A grant to a dead node would block the lock until that node's session
+// times out. Waiters near the front send frequent KeepAlives, so a short silence is enough for
+// suspicion.
 func (mb *member) nextLive(l *lockState) int {
 	if mb.mutants.Has(mutant.DeadServed) {
 		return 0

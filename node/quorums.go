@@ -12,9 +12,9 @@ func (c *Config) tree(l *list, lock string) *quorum.Tree {
 	return l.rotated(rotation)
 }
 
-// anyTree reports whether ok is true for the tree of some lock. It is meant for predicates based on
-// isQuorum. Without TreeOnly these depend only on the size of the tree, so one rotation stands for
-// all.
+// anyTree reports whether ok is true for the tree of some lock. The function ok must be based on
+// isQuorum. Without TreeOnly, isQuorum depends only on the size of the tree, so anyTree checks only
+// one rotation.
 func (c *Config) anyTree(l *list, ok func(*quorum.Tree) bool) bool {
 	rotations := len(l.names)
 	if c.NoRotation || !c.TreeOnly {

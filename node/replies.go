@@ -58,7 +58,7 @@ func (rq *requester) handleGrant(p *peer, m *Message) {
 }
 
 // handleQueued records the request's place in a member's queue. If the member's grant belongs to a
-// node that has disconnected, the request tries to route around that member (R21).
+// node that has disconnected, the request tries to find a quorum without that member (R21).
 func (rq *requester) handleQueued(p *peer, m *Message) {
 	r := rq.currentOrRelease(p, m)
 	if r == nil || !rq.contest(r) {
@@ -140,11 +140,12 @@ func (rq *requester) yield(p *peer, m *Message, number uint64) {
 	})
 }
 
-// repeatYield repeats a Yield if m refers to a grant that was already yielded, and reports whether
-// it does. The first Yield may have been lost, but a yielded grant must never count again (R18).
+// repeatYield sends the Yield again if m refers to a grant that this node has already returned, and
+// reports whether m does. The first Yield may have been lost, but a yielded grant must never count
+// again (R18).
 //
-// If the member keeps sending only such grants, the yielded number must have been wrong. The
-// request is then reissued.
+// If the member keeps sending only grants that count as returned, the recorded grant number must be
+// wrong. The request then starts again under a new ID.
 func (rq *requester) repeatYield(p *peer, r *request, m *Message) bool {
 	pr := &r.progress[p.id]
 	if pr.yieldedInc != m.FromIncarnation || m.Number > pr.yielded {
@@ -182,7 +183,8 @@ func (rq *requester) handleValidate(p *peer, m *Message) {
 			reply.PID = info.pid
 			reply.Since = r.heldFor(rq.now)
 			r.noteContention(rq.now)
-			// R53: the member considers the request granted, so its Grant was lost.
+			// The member validates only a request that it has granted, so the Grant was lost. Reset
+			// the backoff to ask again soon (R53).
 		} else if pr := &r.progress[p.id]; pr.queued {
 			pr.backOff = 0
 			rq.mark(r)

@@ -25,8 +25,8 @@ type Report struct {
 	Quarantined    bool
 	QuarantineLeft Duration
 	HighWaterKnown bool
-	Vote           Vote   // The member's latest vote.
-	Sessions       uint32 // The number of sessions at the member.
+	Vote           Vote   // The kind of quorum that the member last supported.
+	Sessions       uint32 // The number of requester processes that the member serves.
 	Locks          uint32 // The number of locks with state at the member.
 	Requests       uint32 // The number of requests that the node has made.
 
@@ -44,7 +44,7 @@ type LockReport struct {
 	GrantedHolds bool // The owner of the grant has reported that it holds the lock.
 	// The highest accepted token, or zero if none is stored for the lock.
 	HighWater          uint64
-	HighWaterFromGrant bool         // The granted request proposed that token.
+	HighWaterFromGrant bool         // The request in Granted proposed the token in HighWater.
 	Queue              []WaitReport // The first waiting requests.
 	Queued             uint32       // The total number of waiters, including any left out of Queue.
 
@@ -52,9 +52,9 @@ type LockReport struct {
 	State     RequestState // The state of the node's request, or zero if there is none.
 	ID        RequestID
 	Lease     CallID   // The call that holds the lock, or zero.
-	Rule      Vote     // The rule under which the lock is held.
+	Rule      Vote     // The kind of quorum by which the lock is held.
 	Remaining Duration // The time until the lease's deadline.
-	Detached  Duration // The remaining time of a detached lease, or zero.
+	Detached  Duration // How much longer Node.Detach keeps the lease, or zero.
 	Token     uint64   // The committed fencing token, or zero.
 	// Granting is a bit set of the members whose grants are valid. Bit i%64 of word i/64 stands for
 	// the i-th member in name order.
@@ -73,7 +73,7 @@ type WaitReport struct {
 	Since Duration  // How long the request has been granted or queued.
 }
 
-// CallerReport describes a caller on the reporting node.
+// CallerReport describes a Lock call that holds or waits on the reporting node.
 type CallerReport struct {
 	Label string
 	PID   int
@@ -81,7 +81,7 @@ type CallerReport struct {
 }
 
 // Report returns this node's view of one lock. If lock is empty, it returns one page of all locks,
-// starting with the first name that sorts behind after.
+// starting with the first name that is greater than the argument after.
 func (n *Node) Report(now Instant, lock, after string) *Report {
 	n.settle(now)
 	return n.report(lock, after)
@@ -145,7 +145,8 @@ func (n *Node) lockReport(name string) (LockReport, int) {
 			r.HighWater, r.HighWaterFromGrant = f.token, l.grant != nil && f.id == l.grant.requestID()
 		}
 	}
-	// A cached lock is reported as free.
+	// A lock whose grants are only kept for the next Lock call has no holder, so it is reported as
+	// free.
 	if l := n.locals[name]; l != nil && l.req.state != requestCached {
 		n.reportLocal(&r, l)
 		for _, c := range r.Callers {

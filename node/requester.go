@@ -18,7 +18,7 @@ type requester struct {
 
 	validity  validity  // Decides whether the grants in hand amount to the lock.
 	callers   callTable // Tracks the local callers and notifies them.
-	heartbeat heartbeat // Renews the sessions and requests votes.
+	heartbeat heartbeat // Sends the KeepAlives that renew the grants.
 	tokens    committer // Commits fencing tokens.
 	cache     lockCache // Decides which locks stay with this node between callers.
 
@@ -42,9 +42,10 @@ const (
 	requestWaiting requestState = iota // The request is collecting grants.
 	// The request holds the lock, and one caller has the lease.
 	requestHolding
-	// The ID has ended. The next ID inherits the timestamp (R23).
+	// The request has given up its ID and its grants. It will be reissued with a new ID and the
+	// same timestamp (R23).
 	requestWithdrawn
-	requestCached // The request has its grants but no caller (R51).
+	requestCached // The grants are kept for the next Lock call (R51).
 )
 
 // request is this node's attempt to acquire and hold one lock.
@@ -66,21 +67,21 @@ type request struct {
 	by     listSet             // The lists under which it holds, or came closest (R38).
 	yields map[string]progress // What it yielded to members that are no longer on any list.
 
-	wantsVotes     bool    // The request needs majority votes (R33).
-	byMajority     bool    // The lease has depended on the majority rule alone.
+	wantsVotes     bool    // The request needs the majority fallback (R33).
+	byMajority     bool    // At some point, only the majority fallback upheld the lease.
 	treeLostAt     Instant // When the request last found no tree quorum up.
 	noQuorumSince  Instant // When the number of members up fell below a majority, or zero.
 	heldSince      Instant // When the request began to hold the lock.
 	promised       Instant // The highest deadline computed while holding the lock (R54).
 	contendedSince Instant // When other nodes were first known to wait, or zero (R25).
-	handoffs       int     // The number of local handoffs since contendedSince.
+	handoffs       int     // How often the lock has changed local holders since contendedSince.
 	proposed       uint64  // The highest fencing token proposed under this ID.
 	handoffStart   Instant // When a member that had queued the request first granted it.
 
 	// These fields decide whether the lock may be cached (R51).
 	contested   bool    // A member has sent Queued, Inquire or Validate.
 	announced   bool    // A member was notified that the request holds the lock.
-	reused      bool    // A caller has acquired the lock from the cache.
+	reused      bool    // A Lock call has reused the grants of an earlier call.
 	cachedUntil Instant // When the cached lock is released.
 }
 
@@ -88,9 +89,9 @@ type request struct {
 type progress struct {
 	// These fields describe the latest Request.
 	sent        Instant     // When the Request was sent.
-	sentInc     Incarnation // The member's incarnation at that time.
-	sentSession uint64      // The session at that time.
-	sentInfo    callerInfo  // The caller that was last reported to the member.
+	sentInc     Incarnation // The member's incarnation when the Request was sent.
+	sentSession uint64      // The session number when the Request was sent.
+	sentInfo    callerInfo  // The label and PID that were last sent to the member.
 	resend      bool        // The Request must be repeated as soon as the member is ready.
 	deferred    bool        // The next Request waits in the member's backlog (R55).
 	backOff     uint8       // How often the retry interval has doubled (R53).
@@ -99,22 +100,22 @@ type progress struct {
 	number    uint64      // The grant number, or zero if there is no grant.
 	inc       Incarnation // The incarnation that gave the grant.
 	session   uint64      // The session in which the grant was given.
-	highWater uint64      // The lock's high-water mark at the time of the grant.
+	highWater uint64      // The lock's highest fencing token, as the Grant reported it.
 
 	// These fields keep a yielded grant from counting again (R18).
 	yielded    uint64      // The highest grant number that was yielded.
-	yieldedInc Incarnation // The incarnation to which it was yielded.
+	yieldedInc Incarnation // The member's incarnation to which that grant was returned.
 	staleSince Instant     // Since when the member has repeated only yielded grants, or zero.
 
 	// These fields describe the request's place in the member's queue.
 	queued     bool       // The member's latest reply was Queued or Inquire.
 	full       bool       // The member's queue is full.
 	owner      string     // The node that the member serves first.
-	ownerTime  Timestamp  // The timestamp of that node's request.
-	ownerInfo  callerInfo // The caller on that node.
-	ownerHolds bool       // That node is known to hold the lock.
-	ownerSince Duration   // How long that node had held or waited at queuedAt.
-	queuedAt   Instant    // When that reply arrived.
+	ownerTime  Timestamp  // The timestamp of the owner's request.
+	ownerInfo  callerInfo // The label and PID of the owner's Lock call.
+	ownerHolds bool       // The owner is known to hold the lock.
+	ownerSince Duration   // How long the owner had held or waited at queuedAt.
+	queuedAt   Instant    // When the latest Queued or Inquire arrived.
 	ahead      int        // The number of requests ahead of this one.
 
 	commit commitProgress
@@ -144,7 +145,8 @@ func (r *request) heldFor(now Instant) Duration {
 	return now.Sub(r.local.lease.since)
 }
 
-// work examines a marked request. It acts on the request's state and sets the request's timer.
+// work advances a request that a message, a timer or a call has affected. It acts on the request's
+// state and sets the request's timer.
 func (rq *requester) work(r *request) {
 	switch r.state {
 	case requestHolding:
@@ -220,9 +222,10 @@ func (rq *requester) releaseAll(r *request) {
 
 // shutdown ends all calls and says Goodbye to the members.
 //
-// A detached or unclaimed lease (R49) must outlive the shutdown. If there is one, the node releases
-// only the other locks and then falls silent. The members keep the remaining grants until the
-// session times out (R10).
+// A lease must outlive the shutdown if it was passed to Node.Detach, or if its owner has not
+// reconnected since a restart (R49). If there is such a lease, the node releases only the other
+// locks and then falls silent. The members keep the remaining grants until they time this node out
+// (R10).
 func (rq *requester) shutdown() {
 	abandoned := rq.abandonGrants(func(c *caller) bool {
 		unclaimed := c.unclaimed()
@@ -235,7 +238,7 @@ func (rq *requester) shutdown() {
 			rq.sendToMember(&rq.peers[i], Message{Type: MsgGoodbye})
 		}
 	}
-	rq.stopped = abandoned // A reply to a Validate would end the remaining grants.
+	rq.stopped = abandoned // Stay silent: answering a Validate would free the kept grants.
 }
 
 // abandonGrants ensures that no Release is sent for the selected leases. The members then keep

@@ -59,7 +59,7 @@ func (rt *requestTable) nextMarked() *request {
 		last := len(rt.marked) - 1
 		r := rt.marked[last]
 		rt.marked = rt.marked[:last]
-		if r.marked { // Otherwise the request has ended in the meantime.
+		if r.marked { // The flag is cleared if the request ended after it was marked.
 			r.marked = false
 			return r
 		}

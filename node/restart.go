@@ -17,8 +17,9 @@ import (
 //	Resume   continues from the checkpoint in the next process (R47)
 //	Claim    reports that a caller has reconnected (R49, R50)
 
-// Drain prepares for [Node.Suspend]. It renews all sessions, and makes holders request grants from
-// all members (R48). The driver keeps stepping the node until [Node.Drained] returns true.
+// Drain prepares for [Node.Suspend]. It renews all grants, and makes holders request grants from
+// all members, so that leases last as long as possible while the node is down (R48). Keep calling
+// Step and Tick until [Node.Drained] returns true.
 func (n *Node) Drain(now Instant) {
 	n.settle(now)
 	n.countRule(48)
@@ -27,12 +28,14 @@ func (n *Node) Drain(now Instant) {
 	n.settle(now)
 }
 
-// Drained reports whether the driver should call [Node.Suspend] now. It returns true once all
-// resumable leases have been renewed, or once the time limit for draining has passed (R48).
+// Drained reports whether it is time to call [Node.Suspend]. It returns true once all leases that
+// are to survive the restart have been renewed, or once the time limit for draining has passed
+// (R48).
 func (n *Node) Drained(now Instant) bool {
 	n.settle(now)
 	waited := n.now.Sub(n.drainingSince)
-	// This is the deadline that the KeepAlives of Drain, or more recent ones, can give.
+	// A lease counts as renewed once its deadline rests on KeepAlives that were sent after Drain
+	// began, and at most one KeepAlive interval ago.
 	renewed := max(n.drainingSince, n.now.Add(-n.timing.keepAliveHolding)).Add(n.timing.grantValidity)
 	return !slices.ContainsFunc(n.requests, func(r *request) bool {
 		c := r.local.lease
@@ -46,9 +49,9 @@ func (n *Node) Drained(now Instant) bool {
 
 // Suspend stops the node and returns the checkpoint for the next process (R46).
 //
-// Calls that are not resumable end as they would in [Node.Shutdown]. Resumable calls get no further
-// events. Their leases last until [Checkpoint.Deadlines], even if the checkpoint is never used.
-// Only TakeOutput, PersistentState and Status may be called afterwards.
+// Calls without [CallOptions].Resumable end as they would in [Node.Shutdown]. Resumable calls get
+// no further events. Their leases last until [Checkpoint.Deadlines], even if the checkpoint is
+// never used. Only TakeOutput, PersistentState and Status may be called afterwards.
 func (n *Node) Suspend(now Instant) *Checkpoint {
 	n.settle(now)
 	n.countRule(46)
@@ -66,8 +69,8 @@ func (n *Node) Suspend(now Instant) *Checkpoint {
 	return cp
 }
 
-// extractResumable removes the resumable callers from a request and returns them in their saved
-// form. If one of them has the lease, the members are not sent a Release.
+// extractResumable removes the Lock calls that are to survive a restart from a request, and returns
+// them in their saved form. If one of them has the lease, the members are not sent a Release.
 func (rq *requester) extractResumable(r *request) savedRequest {
 	l := r.local
 	saved := savedRequest{Lock: l.name, Time: r.time}
@@ -98,9 +101,10 @@ func (rq *requester) extractResumable(r *request) savedRequest {
 
 // Resume returns a node that continues from a checkpoint (R47). The node takes ownership of cp.
 //
-// The driver must ensure that now comes from the same clock as the time of [Node.Suspend], and that
-// no checkpoint is ever used twice. If Resume fails, the driver starts the node with [New] instead.
-// The error explains the reason to an operator.
+// The argument now must come from the same clock as the time of [Node.Suspend]. A checkpoint must
+// never be used twice, because the second process would not know the grants that the first one
+// gave. If Resume fails, start the node with [New] instead. The error explains the reason to an
+// operator.
 func Resume(cfg Config, cp *Checkpoint, now Instant, wall int64) (*Node, error) {
 	previous := cfg
 	previous.Members, previous.Incarnation = cp.Members, cp.Incarnation
@@ -132,7 +136,7 @@ func Resume(cfg Config, cp *Checkpoint, now Instant, wall int64) (*Node, error) 
 //
 // The age limit protects against another process that ran under this name in the meantime and left
 // the checkpoint in place, such as an older version. Within the limit, that process cannot have
-// finished its quarantine, so it has granted nothing that the checkpoint lacks.
+// finished its startup wait, so it has granted nothing that the checkpoint lacks.
 func (sh *shared) checkResumable(cp *Checkpoint) error {
 	tooOld := sh.now >= cp.Stopped.Add(sh.timing.grantValidity)
 	sh.mutants.Override(mutant.OldCheckpoint, &tooOld, false)
@@ -149,9 +153,9 @@ func (sh *shared) checkResumable(cp *Checkpoint) error {
 	return nil
 }
 
-// Claim reports that the caller of a checkpointed call has reconnected. It returns false if the
-// call has ended in the meantime. The driver must cancel waiting calls that are never claimed. An
-// unclaimed lease expires by itself (R49).
+// Claim records that the program that made a Lock call before the restart has reconnected. It
+// returns false if the call has ended in the meantime. The driver must cancel waiting calls that
+// are never claimed. An unclaimed lease expires by itself (R49).
 func (n *Node) Claim(now Instant, call CallID) bool {
 	n.settle(now)
 	defer n.settle(now)
@@ -164,14 +168,15 @@ func (n *Node) Claim(now Instant, call CallID) bool {
 	return true
 }
 
-// unclaimed reports whether the caller relies on a lease but cannot be notified of its loss (R49).
+// unclaimed reports whether the call's lease was restored after a restart and its owner has not
+// reconnected. The owner still relies on the lease, but cannot be notified of its loss (R49).
 func (c *caller) unclaimed() bool { return c.awaitingClaim && c.local.lease == c && !c.pending }
 
 // handleResumedMember repeats all Requests at once to a member that has resumed from a checkpoint
 // (R16). The member has lost its queues, and in a rolling restart another member may stop next.
 //
-// The member's first KeepAlive reveals the restart: it knows this node's incarnation and has
-// replied before, but it echoes nothing.
+// The member's first KeepAlive reveals the restart. The member knows this node's incarnation and
+// has replied before, yet the Echo field is zero, as if it had never heard from this node.
 func (rq *requester) handleResumedMember(p *peer, m *Message) {
 	if m.Echo != 0 || m.ToIncarnation != rq.inc || p.lastAckSent == 0 || m.Sent <= p.lastAckSent ||
 		rq.closed {

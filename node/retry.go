@@ -30,7 +30,8 @@ func (rq *requester) retryAt(r *request, i int, try *caller) Instant {
 	switch {
 	case r.state == requestHolding:
 		return pr.sent.Add(rq.timing.holderRetry)
-	// R26: a later reply names the holder, once the member has validated its grant.
+	// A TryLock retries quickly, because the member learns only from its Validate whether the
+	// granted node holds the lock, and reports that in a later reply (R26).
 	case try != nil:
 		trip := rq.maxRoundTrip(r.targets)
 		// Allow one round trip for the Validate. Adding the elapsed time doubles each pause.
@@ -41,8 +42,8 @@ func (rq *requester) retryAt(r *request, i int, try *caller) Instant {
 		return pr.sent.Add(rq.timing.retry)
 	}
 	at := pr.sent.Add(rq.timing.retry << pr.backOff)
-	// Waking up costs a member more than handling a message does, so distant waiters align their
-	// retries on the wall clock.
+	// Requests that are far back in a long queue retry at common multiples of the wall clock. The
+	// member then handles many retries in one wakeup, and a wakeup costs more than a message does.
 	if pr.farBack() {
 		at -= Instant(uint64(int64(at)+rq.wallOffset) % uint64(rq.timing.alignment))
 	}
@@ -89,8 +90,9 @@ func (pr *progress) farBack() bool {
 	return pr.queued && pr.backOff == maxBackOff && pr.ahead > frontOfQueue
 }
 
-// needsFreshVotes reports whether the request needs frequent KeepAlives. It does if it may get the
-// lock soon, or if members are down.
+// needsFreshVotes reports whether a waiting request needs frequent KeepAlives, because holding a
+// lock takes recent replies from a majority of members. It needs them if it may get the lock soon,
+// or if too many members are down for a tree quorum.
 func (r *request) needsFreshVotes() bool {
 	for i := range r.targets.All() {
 		if r.progress[i].farBack() {

@@ -22,32 +22,33 @@ type session struct {
 	number uint64
 	// The latest send time received, on the requester's clock.
 	sent Instant
-	// When that send time was received, on the member's clock.
+	// When the value in sent was received, on the member's clock.
 	sentAt    Instant
 	lastHeard Instant // When the requester last sent any message.
 	openedAt  Instant // When the session began.
-	// The latest time of this member that the requester has echoed.
+	// The send time of this member's latest KeepAliveAck that the requester has confirmed. It
+	// proves that the requester was running after that time.
 	echoed Instant
 	// The connection has ended, so the requester may be dead.
 	disconnected bool
 	young        bool // The requester was young when it was last heard (R37).
-	// A lock has no grant because the requester was suspected (R2).
+	// A lock was left free because this requester was waiting for it but was silent (R2).
 	skipped bool
-	// The session has ended, and late messages are ignored (R15).
+	// The requester has shut down, and its delayed messages are ignored (R15).
 	goodbye bool
 	// The session is from a checkpoint and may have missed a Release.
 	resumed       bool
 	client        bool                      // The requester was on no list when the session began.
-	wantsMajority bool                      // The requester asks for majority votes.
+	wantsMajority bool                      // The requester asks for the majority fallback.
 	requests      map[string]*queuedRequest // The granted or queued requests, by lock name.
-	// ended holds the latest ended ID of each lock, in two generations (R3). The second generation
-	// is the older one.
+	// ended holds the counter of the latest ended request of each lock, so that a delayed Request
+	// is ignored (R3). New entries go into ended[0], which periodically replaces ended[1].
 	ended     [2]map[string]uint64
-	rotatedAt Instant     // When the generations were last rotated.
+	rotatedAt Instant     // When ended[0] last replaced ended[1].
 	limits    adminLimits // The rate limits for admin messages (R36).
 }
 
-// maxEnded bounds the ended IDs in each generation of a session.
+// maxEnded bounds the number of ended request IDs in each of the two maps of session.ended.
 const maxEnded = 512
 
 // hasEnded reports whether the session remembers that the given request ID has ended.
@@ -128,7 +129,7 @@ func (st *sessionTable) forgetSession(s *session) {
 
 // isSuperseded reports whether a session may consist only of late messages from a dead process
 // (R12). That is the case if a higher incarnation of the node is known, and the requester has not
-// echoed anything that this member sent during the session.
+// confirmed receiving anything that this member sent during the session.
 func (st *sessionTable) isSuperseded(s *session) bool {
 	higher := func(o *session) bool { return o.key.inc.Compare(s.key.inc) > 0 }
 	if s.echoed >= s.openedAt || !slices.ContainsFunc(st.byName[s.key.name], higher) {
@@ -139,7 +140,8 @@ func (st *sessionTable) isSuperseded(s *session) bool {
 }
 
 // rival returns the highest other incarnation that is provably running under the name of s (R30).
-// The proof is an echo of a time after s began.
+// The proof is that the other incarnation has confirmed a reply that this member sent after s
+// began.
 //
 // Late messages alone prove nothing. Suppose that a node runs as incarnation 9 with a fast wall
 // clock, and restarts as incarnation 5 with a correct one. Messages from 9 may still arrive, but
@@ -182,7 +184,8 @@ func (mb *member) renewSession(m *Message) *session {
 		return nil
 	}
 	s.lastHeard, s.disconnected, s.young = mb.now, false, m.Young
-	// A lower send time is accepted eventually, so that one wrong value does not persist.
+	// Remember the requester's highest send time, which replies echo. A lower send time is accepted
+	// eventually, so that one wrong value does not persist.
 	if m.Sent >= s.sent || mb.now >= s.sentAt.Add(mb.timing.staleAfter) {
 		s.sent, s.sentAt = m.Sent, mb.now
 	}
@@ -234,7 +237,8 @@ func (mb *member) checkSession(s *session) {
 	mb.forgetSession(s)
 }
 
-// endSession ends all grants and requests of a session, and its request for majority votes.
+// endSession ends all grants and requests of a session, and stops counting its requester as one
+// that needs the majority fallback.
 func (mb *member) endSession(s *session, end EndReason) {
 	for _, lock := range sortedKeys(s.requests) {
 		mb.endQueued(mb.locks[lock], s.requests[lock], end)
@@ -256,7 +260,8 @@ func (mb *member) grantedTo(s *session) []*lockState {
 
 // handleKeepAlive acknowledges a KeepAlive.
 func (mb *member) handleKeepAlive(s *session, m *Message) {
-	// Only the newest message may change the vote request.
+	// A KeepAlive that arrives out of order must not change whether the requester asks for the
+	// majority fallback.
 	if m.Sent == s.sent {
 		mb.setVoteRequest(s, m.NeedMajority)
 	}
@@ -290,7 +295,8 @@ func (mb *member) unreachableAddr(from string) string {
 	case p.lastReply > p.lastKeepAlive,
 		p.lastReply == p.lastKeepAlive && (p.lastAckSent != 0 || p.client):
 		p.unreachableFor = 0
-	case since <= 2*mb.timing.keepAliveIdle: // A longer gap means that both directions were down.
+	// After a longer gap between KeepAlives, both directions were down.
+	case since <= 2*mb.timing.keepAliveIdle:
 		// Do not count the time of a lost KeepAlive, because this node's messages may have been
 		// lost too.
 		p.unreachableFor += min(since, mb.timing.keepAliveIdle)

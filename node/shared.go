@@ -54,8 +54,8 @@ func (sh *shared) init(cfg *Config, now Instant, wall int64) {
 	sh.timing.mutate(cfg.Mutants)
 }
 
-// send fills in the header of a message and queues the message. A message to this node itself never
-// reaches the driver.
+// send fills in the header of a message and queues the message. A message to this node itself is
+// handled in the same step, and never appears in the output.
 func (sh *shared) send(m *Message) {
 	m.From = sh.cfg.Name
 	m.FromIncarnation = sh.inc
@@ -71,8 +71,8 @@ func (sh *shared) send(m *Message) {
 }
 
 // grantsTo reports whether this node acts as a member for the named node. A standalone node grants
-// only to itself: it skips the quarantine (R13), which is safe only because its holders die with
-// it.
+// only to itself: it skips the startup wait (R13), which is safe only because all of its lock
+// holders die with its process.
 func (sh *shared) grantsTo(name string) bool {
 	return sh.isMember() && (!sh.cfg.Standalone || name == sh.cfg.Name)
 }
@@ -118,16 +118,16 @@ func (sh *shared) spelledFor(hash uint64) *Lists {
 	return sh.spelled
 }
 
-// outbox collects the output of a node until the driver takes it.
+// outbox collects the output of a node until Node.TakeOutput is called.
 type outbox struct {
 	out       Output
-	observing bool // The driver wants the events that Node.Observe enables.
+	observing bool // Node.Observe has enabled the events that trace requests and grants.
 }
 
-// emit queues an event for the driver.
+// emit queues an event for Node.TakeOutput.
 func (o *outbox) emit(e Event) { o.out.Events = append(o.out.Events, e) }
 
-// observe queues an event only if the driver has enabled Observe.
+// observe queues an event only if Node.Observe has enabled tracing.
 func (o *outbox) observe(e Event) {
 	if o.observing {
 		o.emit(e)

@@ -19,7 +19,8 @@ type Stats struct {
 // LastRule is the number of the last rule in the package documentation.
 const LastRule = 56
 
-// countRule records that a rule has applied. The simulator uses the counts to measure its coverage.
+// countRule records that one of the numbered rules in the package documentation has applied. The
+// simulator uses the counts to measure its coverage.
 func (sh *shared) countRule(rule uint8) { sh.stats.Rules[rule]++ }
 
 // Stats returns a copy of the counters.
@@ -30,14 +31,14 @@ type PeerStatus struct {
 	Name          string
 	Self          bool   // The member is this node.
 	Up            bool   // This node is willing to send requests to the member.
-	Starting      bool   // The member replies, but is in quarantine.
+	Starting      bool   // The member replies, but is still in its startup wait.
 	Mismatch      bool   // The member runs with incompatible settings.
 	Client        bool   // The node reports that it is no longer a member.
 	UnreachableAt string // The address at which the member cannot reach this node, if any.
 	Incarnation   Incarnation
 	Session       uint64   // This node's session number at the member.
 	RoundTrip     Duration // The round-trip time, or zero if it has not been measured.
-	Vote          Vote     // The member's latest vote.
+	Vote          Vote     // The kind of quorum that the member last supported.
 }
 
 // ListStatus is a list of members as this node sees it. Members that do not answer are left out.
@@ -51,11 +52,12 @@ type ListStatus struct {
 
 // Status is a snapshot of what a node knows about itself and its peers.
 type Status struct {
-	Incarnation     Incarnation
-	Quarantined     bool
-	QuarantineLeft  Duration     // The remaining length of the quarantine.
-	HighWaterKnown  bool         // The member has recovered its high-water marks (R28).
-	HighWaterDue    Duration     // How long the replies to the first recovery query may still take.
+	Incarnation    Incarnation
+	Quarantined    bool
+	QuarantineLeft Duration // The remaining wait before this member may grant.
+	HighWaterKnown bool     // The member has relearned the highest fencing tokens (R28).
+	// How much longer the first attempt to relearn the fencing tokens may take.
+	HighWaterDue    Duration
 	Stopped         bool         // The node ignores all messages.
 	Majority        int          // The size of a majority of the configured members.
 	Lists           []ListStatus // All lists that the node knows.
@@ -64,7 +66,7 @@ type Status struct {
 	AwaitingContact []string     // The members still needed for a quorum after a clean restart.
 	Peers           []PeerStatus // The members of all lists, sorted by name.
 	Locks           int          // The number of locks with state at this member.
-	Sessions        int          // The number of sessions at this member.
+	Sessions        int          // The number of requester processes that this member serves.
 	Requests        int          // The number of requests that this node has made.
 	Queued          int          // The number of requests that wait at this member.
 }

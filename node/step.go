@@ -9,11 +9,12 @@ import "github.com/treequorum/dmutex/node/internal/mutant"
 //	         content and marks the requests that it affects
 //	settle   examines each marked request, and handles the node's messages to itself
 //
-// The first phase matters for safety: a reply that arrives after a deadline must not revive the
-// lease (R20).
+// Leases must expire before the input is handled. Otherwise a reply that arrives after a lease's
+// deadline could revive the lease (R20).
 
-// settle advances the time and then works until nothing is left to do. Messages to itself, timers
-// and marked requests can each produce more of the others, so settle loops over all three.
+// settle advances the time and then works until nothing is left to do. The node's messages to
+// itself, due timers and requests that await examination can each produce more of the others, so
+// settle loops over all three.
 func (n *Node) settle(now Instant) {
 	if now > n.now {
 		n.advance(now)
@@ -133,8 +134,9 @@ func rangeError(m *Message) string {
 	return ""
 }
 
-// dispatchReply filters out stale replies and records what every reply carries. It passes
-// high-water marks to the local member, and all other replies to the requester.
+// dispatchReply handles a reply from a member. It drops a reply that concerns an earlier process or
+// session, and uses any other reply to extend the member's grants. It then passes a report of the
+// highest fencing token to this node's member role, and every other reply to the requester role.
 func (n *Node) dispatchReply(p *peer, m *Message) {
 	if p == nil {
 		return

@@ -10,10 +10,10 @@ type timing struct {
 	ttl Duration
 
 	// Safety depends on these durations.
-	grantValidity  Duration // How long a grant stays valid after its echo (R17).
-	sessionTimeout Duration // How long a session survives without a message (R10).
-	voteValidity   Duration // How long a vote stays valid after its echo (R14).
-	voteGap        Duration // The pause between two different votes of a member (R14).
+	grantValidity  Duration // A grant's life, from the send time that a reply echoes (R17).
+	sessionTimeout Duration // How long a member keeps the grants of a silent node (R10).
+	voteValidity   Duration // How long a reply's support for a kind of quorum lasts (R14).
+	voteGap        Duration // A member's pause before it supports the other kind of quorum (R14).
 	quarantine     Duration // How long a member must not grant after it starts (R13).
 
 	// The remaining durations affect only liveness and performance.
@@ -23,26 +23,32 @@ type timing struct {
 	keepAliveIdle     Duration // The KeepAlive interval of an idle node.
 	keepAliveWaiting  Duration // The KeepAlive interval while a request waits.
 	keepAliveHolding  Duration // The KeepAlive interval while a lock is held.
-	keepAliveMajority Duration // The KeepAlive interval of a holder that needs majority votes.
+	keepAliveMajority Duration // The KeepAlive interval of a holder in the majority fallback.
 	pacing            Duration // The interval between two batches of work for held locks (R56).
-	alignment         Duration // Waiters far back in a queue send at multiples of this (R53).
-	majorityLinger    Duration // How long majority votes are requested after the tree is back.
-	replyTimeout      Duration // The minimum time that a member has to reply (R21).
-	tryGrace          Duration // How long a TryLock waits for a Release in flight (R26).
-	stallGrace        Duration // Extra time for a reply if this node was itself delayed.
-	unreachable       Duration // How long a member must be unreachable before it is notified.
-	withdraw          Duration // How long a request waits without a majority (R23).
-	handoff           Duration // How long local handoffs continue while others wait (R25).
-	cache             Duration // How long a lock stays cached without a caller (R51).
-	askAll            Duration // A holder requests grants from all members after this (R24).
-	notifyBy          Duration // The longest delay between holding and notifying the caller.
-	longHoldMargin    Duration // The remaining validity at which a long hold is reported.
-	voteMargin        Duration // A holder whose votes expire sooner requests all grants (R24).
-	rememberEnded     Duration // The minimum time for which an ended request ID is remembered.
-	unnamed           Duration // A list that nobody has named for this long is forgotten.
-	drain             Duration // How long a clean stop waits for renewed deadlines (R48).
-	drainNoQuorum     Duration // The limit of that wait while fewer than a majority are up.
-	ownHighWater      Duration // After this, recovery uses only the configured list (R41).
+	// Requests far back in a long queue retry at multiples of this (R53).
+	alignment Duration
+	// How long the majority fallback is requested after a tree quorum is up again.
+	majorityLinger Duration
+	replyTimeout   Duration // The minimum time that a member has to reply (R21).
+	tryGrace       Duration // How long a TryLock waits for a Release in flight (R26).
+	stallGrace     Duration // Extra time for a reply if this node was itself delayed.
+	unreachable    Duration // How long a member must be unreachable before it is notified.
+	withdraw       Duration // How long a request waits without a majority (R23).
+	// How long a node may pass a lock among its own Lock calls while others wait (R25).
+	handoff  Duration
+	cache    Duration // How long unused grants are kept for the next Lock call (R51).
+	askAll   Duration // A holder requests grants from all members after this (R24).
+	notifyBy Duration // The longest delay between holding and notifying the caller.
+	// The validity that a lease with CallOptions.LongHold needs before it is reported.
+	longHoldMargin Duration
+	// A holder requests grants from all members if the members' support for tree quorums expires
+	// within this time (R24).
+	voteMargin    Duration
+	rememberEnded Duration // The minimum time for which an ended request ID is remembered.
+	unnamed       Duration // A list that nobody has named for this long is forgotten.
+	drain         Duration // How long a clean stop waits for renewed deadlines (R48).
+	drainNoQuorum Duration // How long a clean stop waits while fewer than a majority are up.
+	ownHighWater  Duration // After this, recovery uses only the configured list (R41).
 }
 
 const million = 1_000_000
@@ -69,10 +75,11 @@ func newTiming(ttl Duration, drift int64) timing {
 		alignment:         ttl / 64,
 		majorityLinger:    2 * ttl,
 		replyTimeout:      ttl / 24,
-		// The grace covers scheduling delays, so it does not grow with the TTL.
+		// A TryLock's wait for a Release covers scheduling delays, so it is capped at 10 ms.
 		tryGrace:   min(ttl/96, 10*Millisecond),
 		stallGrace: ttl / 96,
-		// This allows three KeepAlives, so a new member is notified before its quarantine ends.
+		// A member that others cannot reach is notified after three KeepAlives, which is before its
+		// startup wait ends.
 		unreachable:    ttl / 8 * 5,
 		withdraw:       ttl / 2,
 		handoff:        ttl / 4,
@@ -80,7 +87,8 @@ func newTiming(ttl Duration, drift int64) timing {
 		askAll:         ttl / 3,
 		notifyBy:       ttl / 8,
 		longHoldMargin: ttl / 2,
-		// Less than half of a vote's validity remains only if a KeepAlive is late.
+		// This margin is about half of voteValidity. A holder falls below it only if a KeepAlive is
+		// late.
 		voteMargin:    ttl / 6,
 		rememberEnded: ttl / 4,
 		unnamed:       2 * ttl,

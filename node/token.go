@@ -9,9 +9,9 @@ import (
 // MaxToken is the highest fencing token. A message with a higher token is invalid.
 const MaxToken uint64 = 1 << 62
 
-// committer obtains fencing tokens for leases (R27). It proposes a token above every high-water
-// mark that it knows, and delivers the token once a majority of members has accepted it. The
-// member's side is in highwater.go.
+// committer obtains fencing tokens for leases (R27). It proposes a token above every token that
+// members have reported for the lock, and delivers the token once a majority of members has
+// accepted it. The member's side is in highwater.go.
 type committer struct {
 	*shared
 	table    *requestTable
@@ -35,8 +35,9 @@ type commitProgress struct {
 	refusedAt Instant     // When the member replied that it cannot accept any token yet.
 }
 
-// requestToken delivers the token of a lease if it is committed, and otherwise proposes one. Grants
-// carry the members' high-water marks, so the first proposal is usually accepted.
+// requestToken delivers the token of a lease if it is committed, and otherwise proposes one. Each
+// Grant reports the highest token that its member has accepted, so the first proposal is usually
+// accepted.
 func (tc *committer) requestToken(c *caller) {
 	l := c.local
 	switch {
@@ -57,8 +58,8 @@ func (tc *committer) requestToken(c *caller) {
 // propose proposes the next token above mark. Each token belongs to one lease, so a later lease
 // under the same request always proposes a higher one.
 //
-// Only a faulty member can drive the mark up to MaxToken. Tokens must never wrap around, so the
-// lock then continues to work without tokens.
+// Only a faulty member can drive a lock's tokens up to MaxToken. Tokens must never wrap around, so
+// the lock then continues to work without tokens.
 func (tc *committer) propose(r *request, mark uint64) {
 	mark = max(r.proposed, mark)
 	if mark >= MaxToken {
@@ -74,9 +75,9 @@ func (tc *committer) propose(r *request, mark uint64) {
 // workCommit sends the proposal to a majority of members, and delivers the token once it is
 // committed.
 //
-// A tree quorum would not be enough, because a later holder under the majority rule may share no
-// member with it. Members that have granted the lock are preferred, but any member can accept a
-// token.
+// A tree quorum would not be enough to commit a token, because a later holder may get the lock from
+// a majority that shares no member with that tree quorum. Members that have granted the lock are
+// preferred, but any member can accept a token.
 func (tc *committer) workCommit(r *request) {
 	c := &r.local.commit
 	if !c.active {
@@ -146,8 +147,8 @@ func (tc *committer) isCommitted(r *request) bool {
 	})
 }
 
-// handleCommitted records a member's reply to a proposal. If the member has a higher mark, it
-// proposes a token above that mark.
+// handleCommitted records a member's reply to a proposal. If the member has already accepted an
+// equal or higher token, handleCommitted proposes a token above that one.
 func (tc *committer) handleCommitted(p *peer, m *Message) {
 	r := tc.table.current(m)
 	if r == nil || r.state != requestHolding || !r.local.commit.active ||
@@ -161,7 +162,7 @@ func (tc *committer) handleCommitted(p *peer, m *Message) {
 	case m.HighWater >= m.Token:
 		tc.propose(r, m.HighWater)
 	default:
-		// The member has not recovered its high-water marks yet (R28).
+		// The member has restarted and has not relearned the highest tokens yet (R28).
 		c.refusedAt, c.sentToken, p.noHighWater = tc.now, 0, true
 	}
 	tc.table.mark(r)

@@ -7,8 +7,9 @@ import (
 	"github.com/treequorum/dmutex/quorum"
 )
 
-// This file contains the safety rule. A request holds its lock while its valid grants and the
-// members' valid votes satisfy one of two rules:
+// This file contains the safety rule. A member's vote is its time-limited promise to support only
+// one kind of quorum: tree quorums or majorities. A request holds its lock while its valid grants
+// and the members' valid votes satisfy one of two rules:
 //
 //   - The tree rule (R19): the grants contain a tree quorum, and a majority of members either grant
 //     or vote for the tree.
@@ -18,9 +19,9 @@ import (
 // intersect, but the two rules require majorities with opposite votes, and two different votes of
 // one member are never valid at the same time. docs/internals/PROTOCOL.md has the full argument.
 
-// validity evaluates the safety rule: until when do the grants and votes in hand amount to the
-// lock? It depends only on the request and the replies recorded for each peer, and it sends
-// nothing.
+// validity evaluates the safety rule: it computes until when the members' replies entitle a request
+// to its lock. The result depends only on the request and the replies recorded for each peer, and
+// the evaluation sends nothing.
 type validity struct {
 	*shared
 
@@ -32,12 +33,12 @@ type validity struct {
 // resize allocates scratch space for the given number of peers.
 func (v *validity) resize(peers int) { v.grants, v.votes = make([]int64, peers), make([]int64, peers) }
 
-// deadlines holds the times until which a request satisfies the rules if no further reply arrives.
-// A time that is not in the future means that the rule is not satisfied now.
+// deadlines holds the times until which a request may hold its lock if no further reply arrives. A
+// time that is not in the future means that the corresponding condition is not met now.
 type deadlines struct {
-	tree  Instant // When the tree rule stops being satisfied (R19).
-	until Instant // When the longer-lasting of the two rules stops being satisfied.
-	votes Instant // When the tree rule loses its majority of grants and tree votes.
+	tree  Instant // Until when the request holds the lock by a tree quorum (R19).
+	until Instant // Until when it holds the lock by either a tree quorum or a majority.
+	votes Instant // Until when a majority of members grant or support tree quorums.
 }
 
 // leaseDeadlines returns the deadlines of a request that holds its lock. The deadline of the lease
@@ -47,8 +48,8 @@ type deadlines struct {
 // deadline. That deadline is still safe, because members keep their grants until then even if they
 // never hear from this node again.
 //
-// The deadline of an unclaimed lease does not move forward either, because its caller may be dead
-// (R49).
+// The deadline of a lease that was restored after a restart does not move forward until its owner
+// reconnects, because the owner may be dead (R49).
 func (v *validity) leaseDeadlines(r *request) deadlines {
 	d := v.deadlines(r)
 	frozen, advances := r.local.lease.unclaimed(), d.until >= r.promised
@@ -66,8 +67,9 @@ func (v *validity) leaseDeadlines(r *request) deadlines {
 	return d
 }
 
-// deadlines computes the deadlines from the grants and votes in hand. If several lists are known,
-// the rules must be satisfied under every list of some set, and the best set wins (R38).
+// deadlines computes until when the replies received so far entitle a request to its lock. If
+// several lists are known, the rules must be satisfied under every list of some set, and the best
+// set wins (R38).
 func (v *validity) deadlines(r *request) deadlines {
 	if !v.changing() {
 		r.by = v.lists[0].bit
@@ -97,8 +99,8 @@ func (v *validity) deadlines(r *request) deadlines {
 	return best
 }
 
-// deadlinesUnder evaluates the tree rule (R19) and the majority rule (R34) under one list. It
-// considers only replies that named no list outside s.
+// deadlinesUnder computes until when a request holds its lock by a tree quorum (R19) or by a
+// majority (R34) of one member list. It considers only replies that named no list outside s.
 //
 // Each grant and each vote is represented by its expiry time. "A or B" is then the maximum of two
 // times, "A and B" is the minimum, and "a majority" is the k-th largest.
@@ -114,7 +116,7 @@ func (v *validity) deadlinesUnder(r *request, l *list, s listSet) deadlines {
 	if v.mutants.Has(mutant.MajorityOfGrants) {
 		tree = max(tree, Instant(kthLargest(slices.Clone(grants), l.majority())))
 	}
-	if v.cfg.TreeOnly || tree <= v.now && count < l.majority() { // Votes cannot change the result.
+	if v.cfg.TreeOnly || tree <= v.now && count < l.majority() { // The grants alone decide.
 		return deadlines{tree: tree, until: tree, votes: tree}
 	}
 	if v.mutants.Has(mutant.NoVotes) {
@@ -124,8 +126,8 @@ func (v *validity) deadlinesUnder(r *request, l *list, s listSet) deadlines {
 	}
 	for rank, i := range l.peers {
 		p := &v.peers[i]
-		// The tree rule needs a grant or a tree vote. The majority rule needs a grant and a
-		// majority vote.
+		// A member counts toward holding by a tree quorum if it grants or supports tree quorums. It
+		// counts toward holding by a majority only if it both grants and supports majorities.
 		votes[rank] = max(grants[rank], int64(p.treeVote.until(ofVotes)))
 		grants[rank] = min(grants[rank], int64(p.majorityVote.until(ofVotes)))
 	}
@@ -169,9 +171,10 @@ func (v *validity) validGrants(r *request, now Instant) quorum.Set {
 	return granting
 }
 
-// holdsByTree reports whether the tree rule can sustain the lease, so that majority votes are no
-// longer needed (R33). It counts only the members that are up, and only the tree votes that they
-// still cast. For a lease that has depended on the majority rule, it counts only grants.
+// holdsByTree reports whether a tree quorum can sustain the lease, so that the holder may stop
+// asking for the majority fallback (R33). It counts only members that are up and that either grant
+// the lock or still support tree quorums. If the lease has ever depended on the fallback, it counts
+// only the members that grant.
 func (v *validity) holdsByTree(r *request, up quorum.Set) bool {
 	grants := v.validGrants(r, v.now).Intersect(up)
 	all := grants

@@ -1,7 +1,8 @@
 package node
 
-// A window admits one Request for each millisecond of the shortest round trip, within these bounds.
-// The lower bound keeps the answers of a near member from monopolizing a slow processor. The upper
+// These constants bound the number of unanswered Requests that held locks may have at one member.
+// Within the bounds, one Request is allowed for each millisecond of the shortest round trip. The
+// lower bound keeps the answers of a near member from monopolizing a slow processor. The upper
 // bound is well below the capacity of a connection's send queue.
 const (
 	minWindow = 64
@@ -14,12 +15,12 @@ const (
 // thousands of Requests would overflow the send queue and displace the KeepAlives that renew
 // those same locks. Repeating the Requests to a member that is down would also waste CPU time.
 type window struct {
-	inFlight int      // number of Requests that are neither answered nor known to be lost
-	lastSent Instant  // when the latest Request was sent
-	checked  Instant  // when the window was last checked for lost Requests
-	recent   int      // number of Requests sent since that check
-	fastest  Duration // shortest round trip of a KeepAlive, or zero before the first answer
-	backlog  []string // names of the locks that wait for room in the window, oldest first
+	inFlight int      // The number of Requests that are neither answered nor known to be lost.
+	lastSent Instant  // When the latest Request was sent.
+	checked  Instant  // When the window was last checked for lost Requests.
+	recent   int      // The number of Requests sent since the last check for lost ones.
+	fastest  Duration // The shortest round trip of a KeepAlive, or zero before the first answer.
+	backlog  []string // The names of the locks that wait for room in the window, oldest first.
 }
 
 // size returns the number of Requests that may be in flight.
@@ -54,8 +55,8 @@ func (rt *requestTable) compactBacklog(p *peer) {
 	}
 }
 
-// advanceWindow makes room in a member's window when the member answers, and schedules as many
-// deferred requests as now fit.
+// advanceWindow lowers the count of unanswered Requests at a member when the member answers, and
+// schedules as many deferred requests as now fit.
 func (rt *requestTable) advanceWindow(p *peer, m *Message) {
 	w := &p.window
 	switch {

@@ -48,8 +48,8 @@
 // A member grants a lock to one requester at a time, so two requesters can never both have the
 // grants of a quorum.
 //
-// The system is also tight: of any set and its complement, exactly one includes a quorum. No other
-// set can therefore be allowed as a quorum, because it would be disjoint from an existing one. In
-// particular, a plain majority is not a safe substitute. With members 1 to 7, the path {4,2,1} and
-// the majority {3,5,6,7} are disjoint.
+// However the members are split into two groups, exactly one of the groups includes a tree quorum.
+// A set that includes no tree quorum must therefore never grant a lock, because the remaining
+// members could grant the same lock at the same time. In particular, a plain majority is not a safe
+// substitute. With members 1 to 7, the path {4,2,1} and the majority {3,5,6,7} are disjoint.
 package quorum

@@ -12,7 +12,8 @@ func (t *Tree) contains(v int, s Set) bool {
 	case n.right == none:
 		return s.Has(v)
 	case n.left == none:
-		// A quorum of the only child is necessary and sufficient, with or without v.
+		// The tree node v has a single child. Every quorum of the subtree of v includes a quorum of
+		// that child, and the child's quorum suffices, so it does not matter whether v is in s.
 		return t.contains(n.right, s)
 	case s.Has(v):
 		return t.contains(n.left, s) || t.contains(n.right, s)
@@ -70,11 +71,12 @@ func (t *Tree) missing(v int, s Set) Set {
 //
 // Select never bypasses a member that is up, whatever its cost, because a bypass needs a quorum of
 // each child instead of just one. If all members are up, the result is therefore one path from the
-// root to a leaf. For the same reason, an inner node with a single child is selected when it is up,
-// although the child's quorum alone would suffice.
+// root to a leaf. Select does not bypass an inner node with a single child either, although the
+// child's quorum alone would suffice.
 //
-// If self is a member that is up, Select prefers the quorums that contain self. A client passes -1.
-// Among the remaining candidates, Select applies these criteria in order:
+// If self is a member that is up, Select prefers the quorums that contain self. A node that is not
+// a member passes -1 for self. Among the remaining candidates, Select applies these criteria in
+// order:
 //
 //   - The lowest maximum cost, because the members are contacted in parallel and the farthest one
 //     determines the latency.
@@ -117,7 +119,7 @@ const impossible = math.MaxInt64
 type search struct {
 	tree  *Tree
 	up    Set
-	path  Set // If the quorum must contain self, this is self and its ancestors.
+	path  Set // The member self and its ancestors, or empty if the quorum need not contain self.
 	self  int
 	cost  []int64
 	limit int64
@@ -174,8 +176,8 @@ type choice struct {
 	ok  bool
 }
 
-// cheapest returns the quorum of the subtree of v that has the lowest sum and no member above the
-// limit.
+// cheapest returns the quorum of the subtree of v that has the lowest sum of costs and no member
+// whose cost exceeds s.limit.
 func (s *search) cheapest(v int) choice {
 	if v == none {
 		return choice{}
@@ -196,19 +198,20 @@ func (s *search) cheapest(v int) choice {
 	return s.cheapest(n.left).and(s.cheapest(n.right))
 }
 
-// and joins two choices that share no member.
+// and returns the union of two quorums of disjoint subtrees, with the sum of their costs.
 func (c choice) and(o choice) choice {
 	if !c.ok || !o.ok {
 		return choice{}
 	}
 	sum := c.sum + o.sum
-	if sum < 0 { // The sum overflowed. Ties are then broken by index.
+	// The sum overflowed, so it saturates. Member indexes break ties between such sums.
+	if sum < 0 {
 		sum = math.MaxInt64
 	}
 	return choice{set: c.set.Union(o.set), sum: sum, ok: true}
 }
 
-// or returns the better of two choices.
+// or returns the cheaper of two alternative quorums. Set.before breaks a tie.
 func (c choice) or(o choice) choice {
 	switch {
 	case !o.ok:

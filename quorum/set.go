@@ -12,8 +12,8 @@ import (
 const MaxMembers = 127
 
 // Set is a set of member indexes from 0 to MaxMembers-1. Sets are values: they can be copied and
-// compared with ==, and their methods return new sets. The zero value is the empty set. Only String
-// allocates, and All if its loop is not inlined.
+// compared with ==, and their methods return new sets. The zero value is the empty set. String
+// allocates, and All may allocate if its loop is not inlined. No other method allocates.
 type Set struct {
 	lo, hi uint64 // Bit i of lo is member i, and bit i of hi is member 64+i.
 }
@@ -33,7 +33,7 @@ func All(n int) Set {
 	if n < 0 || n > MaxMembers {
 		panic(fmt.Sprintf("quorum: a set of %d members; want 0 to %d", n, MaxMembers))
 	}
-	// A shift by 64 leaves 0, which minus 1 is a full word.
+	// Shifting 1 by 64 bits gives 0, and subtracting 1 from that sets all bits of the word.
 	return Set{lo: 1<<min(n, 64) - 1, hi: 1<<max(n-64, 0) - 1}
 }
 

@@ -27,8 +27,8 @@ type node struct {
 	left, right, parent int
 }
 
-// New builds the tree for the members 0 to n-1. The p-th position of the tree, counted in order,
-// goes to member (p+rotation) mod n.
+// New builds the tree for the members 0 to n-1. The p-th position of an in-order traversal goes to
+// member (p+rotation) mod n.
 //
 // New returns an error that wraps [ErrMembers] unless 1 <= n <= [MaxMembers], and one that wraps
 // [ErrRotation] unless 0 <= rotation < n.

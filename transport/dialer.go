@@ -20,7 +20,8 @@ const (
 	redialWindow = 10 * time.Second
 	// backoffMin is the upper bound of the first delay before a peer is dialed again.
 	backoffMin = 20 * time.Millisecond
-	// maxBackoffFailures is a failure count at which the backoff has reached any cap.
+	// maxBackoffFailures is a failure count high enough that the backoff is at its maximum,
+	// whatever Limits.BackoffMax is.
 	maxBackoffFailures = 32
 )
 
@@ -235,8 +236,8 @@ func (d *dialer) failed(err error) {
 	}
 }
 
-// isRefusal reports whether err is a hint that the peer is down. A timeout is not such a hint.
-// Neither is a local shortage of file descriptors, memory or ports.
+// isRefusal reports whether err suggests that the peer is down. A timeout does not, and neither
+// does a local shortage of file descriptors, memory or ports.
 func isRefusal(err error) bool {
 	for _, own := range []error{
 		syscall.EMFILE, syscall.ENFILE, syscall.ENOBUFS, syscall.ENOMEM, syscall.EADDRNOTAVAIL, context.Canceled,

@@ -107,7 +107,7 @@ func (l *link) read() {
 			return
 		}
 		if l.awaitingSince.Swap(0) != 0 && !l.inbound && l.q.nonEmpty() {
-			l.q.wake() // The writer held these messages back during the silence.
+			l.q.wake() // The peer responds again, so send the messages that were held back.
 		}
 		buf = payload
 		if cap(buf) > maxIdleBuffer {
@@ -184,7 +184,7 @@ func (l *link) flush() bool {
 	count := &l.t.count
 	for {
 		if !l.inbound && l.unanswered() >= l.t.limits.Silence && !isClosed(l.t.closing) {
-			return true // Keep the messages for a connection that works.
+			return true // The peer is silent, so keep the messages for a connection that works.
 		}
 		var frames int
 		now := time.Now()

@@ -79,15 +79,15 @@ type memoryNode struct {
 	dialed   []string   // peers to which this node would have opened a TCP connection
 }
 
-// envelope is a message or a hint in flight.
+// envelope is a message in flight, or a notice that a connection was refused or closed.
 type envelope struct {
 	due   time.Time
 	from  string
-	frame []byte // nil for a hint
+	frame []byte // the encoded message; nil for a notice about a connection
 	hint  hint
 }
 
-// hint is what TCP would reveal about the sender of an envelope.
+// hint is a connection event that real TCP would report, and that the in-memory network simulates.
 type hint uint8
 
 const (
@@ -203,8 +203,8 @@ func (m *memoryNode) Close(ctx context.Context) error {
 	}
 }
 
-// hangUp lets peers know that this node's connections have closed. The hint travels like a message,
-// so a partition hides it.
+// hangUp lets peers know that this node's connections have closed. The notice travels like a
+// message, so a partition hides it.
 func (m *memoryNode) hangUp(peers []string) {
 	for _, name := range peers {
 		peer := m.net.node(name)

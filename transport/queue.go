@@ -17,7 +17,8 @@ type queue struct {
 	maxAge      time.Duration
 	count       *counters
 	ready       chan struct{} // signaled when the queue may be non-empty
-	corked      atomic.Bool   // set while the reader will flush, so the writer need not be woken
+	// set while the connection's reader will flush the queue, so the writer need not be woken
+	corked atomic.Bool
 
 	mu      sync.Mutex
 	enc     encoder

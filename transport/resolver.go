@@ -210,8 +210,8 @@ func (h *host) noAddress(addr string) error {
 	return errUnknown(addr)
 }
 
-// errUnknown reports that no name server has answered yet. It is a timeout, so it is not taken as a
-// hint that the peer is down.
+// errUnknown reports that no name server has answered yet. The error is a timeout, so it is not
+// taken as a sign that the peer is down.
 func errUnknown(addr string) error {
 	return &net.DNSError{Err: "no answer yet", Name: addr, IsTimeout: true}
 }

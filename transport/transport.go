@@ -27,8 +27,8 @@ var (
 	ErrHandshake = errors.New("transport: handshake failed")
 )
 
-// Handler receives messages and hints from a transport. Its methods are called concurrently from
-// the transport's goroutines. They are not called after Close has returned nil.
+// Handler receives messages and reports about connections from a transport. Its methods are called
+// concurrently from the transport's goroutines. They are not called after Close has returned nil.
 type Handler interface {
 	// Deliver is called for each received message. It may block to apply back-pressure: the
 	// connection is not read meanwhile, and replies on it may be delayed. Deliver must return once

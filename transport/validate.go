@@ -101,7 +101,8 @@ func checkValue(p []byte) (size, items int, err error) {
 	return 0, 0, fmt.Errorf("%w: type code 0x%02x is not allowed", ErrInvalidFrame, c)
 }
 
-// lengthAt reads the length that follows the type code. Classes 0, 1 and 2 have 1, 2 and 4 bytes.
+// lengthAt reads the length that follows the type code. The length has 1, 2 or 4 bytes if class is
+// 0, 1 or 2.
 func lengthAt(p []byte, class byte) (head, n int, err error) {
 	head = 1 + 1<<class
 	if len(p) < head {

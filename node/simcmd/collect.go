@@ -12,18 +12,18 @@ import (
 type window struct {
 	from, to node.Duration
 	lock     string // The only lock to show, or empty for all locks.
-	minor    bool   // Routine marks are included.
+	minor    bool   // Routine events such as heartbeats are included.
 	rows     int    // The maximum number of rows.
 	last     bool   // The last rows are shown instead of the first ones.
 }
 
-// collector converts the marks of a run to rows.
+// collector converts the events of a simulated run (sim.Mark) to the rows of a diagram.
 type collector struct {
 	window
 	ttl     node.Duration
 	rows    []row
-	left    int  // The number of marks that did not fit.
-	locking bool // Some mark concerned the selected lock.
+	left    int  // The number of events that did not fit into the diagram.
+	locking bool // Some event concerned the selected lock.
 }
 
 // collect runs a seed and returns the rows to draw.
@@ -77,7 +77,7 @@ func (c *collector) state(l *sim.Lane) laneState {
 	return laneUp
 }
 
-// sign returns the character that represents a mark in the lane of its process.
+// sign returns the character that represents an event in the diagram column of its process.
 func sign(m *sim.Mark) rune {
 	switch m.Event {
 	case node.EventAcquired:

@@ -131,8 +131,8 @@ func (d *diagram) draw(r *row) []string {
 	return []string{strings.TrimRight(time+string(cells)+" "+d.short(r.label), " ")}
 }
 
-// arrow draws from the sender's lane to the cell before the receiver's. Holders are
-// not painted over.
+// arrow draws a message from the sender's column to the cell before the receiver's column. It does
+// not overwrite the symbol of a process that holds a lock.
 func (d *diagram) arrow(cells []rune, r *row) {
 	from, to, step, head := d.middle(r.from), d.middle(r.who), 1, '>'
 	if from > to {

@@ -6,8 +6,8 @@
 // members, which distinguishes "down" from "unreachable from here". It also distributes each
 // member's [Metadata].
 //
-// The view is advisory. No lock is granted, renewed or lost because of it, so a view that is late
-// or wrong cannot violate mutual exclusion.
+// What gossip knows about the members (its view) is advisory. No lock is granted, renewed or lost
+// because of it, so a view that is late or wrong cannot violate mutual exclusion.
 //
 // # Hostile members
 //

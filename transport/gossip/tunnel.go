@@ -164,7 +164,8 @@ func (t *tunnel) DialAddressTimeout(to memberlist.Address, _ time.Duration) (net
 // Shutdown implements memberlist.Transport. It acknowledges all outstanding pings, because
 // memberlist's goroutines would otherwise wait for their timeouts after Close has returned.
 func (t *tunnel) Shutdown() error {
-	t.deliverPacket(nil) // The previous packet may have caused a ping, which is now recorded.
+	// Wait until memberlist has handled the previous packet, which may cause one more ping.
+	t.deliverPacket(nil)
 	t.mu.Lock()
 	t.closed = true
 	pings := maps.Clone(t.pings)

@@ -7,43 +7,50 @@ package mutant
 
 //go:generate go run golang.org/x/tools/cmd/stringer@v0.52.0 -type Mutant
 
-// Mutant is one rule that is omitted or implemented incorrectly.
+// Mutant is a deliberate bug: one protocol rule that is omitted or implemented incorrectly.
 type Mutant uint8
 
-// The mutants, with the rules of package node that they violate.
+// The deliberate bugs. Each comment describes the wrong behavior, after the number of the rule in
+// package node that the bug violates.
 const (
-	ManyGrants        Mutant = iota + 1 // R1: A member grants every request.
-	NoInquire                           // R6: A member never sends Inquire.
-	LatestFirst                         // R2: The latest request is served first.
-	DeadServed                          // R2: Suspected nodes are not skipped.
-	NoYieldNumbers                      // R7: A Yield with any number revokes the grant.
-	NoVoteSilence                       // R14: A member changes its vote without a gap.
-	LongVotes                           // R14: A vote is valid for as long as a grant.
-	VoteFromOtherEcho                   // R14: Any reply renews a vote.
-	QuarantineVotes                     // R14: A member votes in quarantine.
-	NoVotes                             // R19, R34: Votes are ignored.
-	ReleaseEndsAny                      // R8: A Release ends any request of its sender.
-	SilenceFrees                        // R9: An unanswered Validate frees the grant.
-	ShortLease                          // R10: A session times out too early.
-	NoSessionNumbers                    // R11: Grants of an ended session count again.
-	StaleIncarnation                    // R11: Messages of stale incarnations are accepted.
-	NoQuarantine                        // R13: A restarted member grants at once.
-	ShortQuarantine                     // R13: The quarantine is too short.
-	QuarantineHolding                   // R13: A holder's Request is granted in quarantine.
-	OneRequest                          // R16: A Request is never repeated.
-	QueuedIsFinal                       // R16: A queued Request is never repeated.
+	ManyGrants     Mutant = iota + 1 // R1: A member grants every request.
+	NoInquire                        // R6: A member never sends Inquire.
+	LatestFirst                      // R2: The latest request is served first.
+	DeadServed                       // R2: Silent waiters are not skipped.
+	NoYieldNumbers                   // R7: A Yield with any number revokes the grant.
+	// R14: A member switches between supporting tree quorums and majorities without a pause.
+	NoVoteSilence
+	// R14: Support for a kind of quorum lasts as long as a grant.
+	LongVotes
+	// R14: Any reply renews a member's support for a kind of quorum.
+	VoteFromOtherEcho
+	// R14: A member supports a kind of quorum during its startup wait.
+	QuarantineVotes
+	// R19, R34: Any tree quorum and any majority can grant a lock at the same time.
+	NoVotes
+	ReleaseEndsAny   // R8: A Release ends any request of its sender.
+	SilenceFrees     // R9: An unanswered Validate frees the grant.
+	ShortLease       // R10: A session times out too early.
+	NoSessionNumbers // R11: Grants of an ended session count again.
+	StaleIncarnation // R11: Messages of stale incarnations are accepted.
+	NoQuarantine     // R13: A restarted member grants at once.
+	ShortQuarantine  // R13: The startup wait is too short.
+	// R13: A holder's Request is granted during the startup wait.
+	QuarantineHolding
+	OneRequest    // R16: A Request is never repeated.
+	QueuedIsFinal // R16: A queued Request is never repeated.
 	// R17: Validity is measured from the receipt of a reply.
 	FreshFromReceipt
 	PreviousRenewed       // R17: A member renews its predecessor's grants.
 	YieldForgotten        // R18: A duplicate of a yielded grant counts.
 	YieldOnlyNamed        // R18: Only a grant that has arrived is yielded.
 	YieldNotRepeated      // R18: A lost Yield is never repeated.
-	MajorityOfGrants      // R19: Any majority of grants satisfies the tree rule.
+	MajorityOfGrants      // R19: Any majority of grants counts as a tree quorum.
 	InputBeforeTime       // R20: Input is handled before deadlines are checked.
 	LossForgiven          // R20: A late reply revives a lease.
 	NoDetour              // R21: A waiter does not route around a dead owner.
-	NoSilence             // R22: A silent member is never suspected.
-	NoProbes              // R22: A suspected member is never probed.
+	NoSilence             // R22: A member that never replies still gets KeepAlives.
+	NoProbes              // R22: A silent member is never contacted again.
 	NoWithdrawal          // R23: A request without a majority is not withdrawn.
 	HandoffForever        // R25: Local handoffs are unbounded.
 	RenewAfterUnlock      // A node keeps its grants after Unlock.
@@ -54,9 +61,9 @@ const (
 	TokenWithoutCommit    // R27: The first proposal becomes the token.
 	TokenByOne            // R27: One acceptance commits a token.
 	TokenByGranters       // R27: A tree quorum commits a token.
-	HighWaterNotRead      // R28: A restarted member skips recovery.
-	HighWaterInQuarantine // R28: Recovery runs during the quarantine.
-	HighWaterOfOneFewer   // R28: Recovery uses one member too few.
+	HighWaterNotRead      // R28: A restarted member does not relearn the highest tokens.
+	HighWaterInQuarantine // R28: The highest tokens are relearned before the startup wait ends.
+	HighWaterOfOneFewer   // R28: The highest tokens are relearned from too few members.
 	ForceFrees            // R35: A member revokes the grant of a forced lease.
 	// R38: grants and votes count whatever lists their answers name
 	AnyList
@@ -82,24 +89,24 @@ const (
 	// R43: a member that gets another list forgets the former one
 	FormerListForgotten
 	ClientsSilent       // R44: a client does not say whom to ask
-	OwnTTLOnly          // R45: The quarantine ignores other lease TTLs.
+	OwnTTLOnly          // R45: The startup wait ignores an earlier, longer lease TTL.
 	GrantsNotSaved      // R46: The checkpoint lacks the grants.
-	VotesNotSaved       // R46: The checkpoint lacks the latest vote.
-	HighWaterNotSaved   // R46: The checkpoint lacks the high-water mark.
-	QuarantineNotSaved  // R46: The checkpoint lacks the remaining quarantine.
+	VotesNotSaved       // R46: The checkpoint lacks the kind of quorum last supported.
+	HighWaterNotSaved   // R46: The checkpoint lacks the highest accepted token.
+	QuarantineNotSaved  // R46: The checkpoint lacks the remaining startup wait.
 	IDsNotSaved         // R46: Request IDs restart from zero.
 	ProposalNotSaved    // R46: The checkpoint lacks the latest proposed token.
 	ReleasedAndSaved    // R46: A saved lease is also released.
-	CheckpointUsedTwice // R47: The driver does not remove a used checkpoint.
+	CheckpointUsedTwice // R47: A used checkpoint is not removed.
 	OtherClock          // R47: A checkpoint is used after a reboot.
 	OldCheckpoint       // R47: A checkpoint of any age is used.
 	EchoesFresh         // R47: The downtime does not count against grants.
 	DowntimeIgnored     // R47: The downtime does not count against deadlines.
 	ResumedWithNewList  // R47: A member that resumes forgets its previous list.
-	NotDrained          // R48: The driver stops without draining.
-	UnclaimedRenewed    // R49: An unclaimed lease is renewed.
-	UnclaimedForced     // R49: A Force ends an unclaimed lease.
-	UnclaimedReleased   // R49: Shutdown releases an unclaimed lease.
+	NotDrained          // R48: A node stops without first extending its leases.
+	UnclaimedRenewed    // R49: A restored lease is renewed before its owner reconnects.
+	UnclaimedForced     // R49: A Force ends a restored lease before its owner reconnects.
+	UnclaimedReleased   // R49: Shutdown releases a restored lease before its owner reconnects.
 	PlaceNotSaved       // R50: A resumed waiter loses its place.
 	// R51: A cached lock is reused without a validity check.
 	CachedBlindly
@@ -110,8 +117,8 @@ const (
 	EndlessBackOff        // R53: The retry interval grows without bound.
 	NoGrace               // R26: A TryLock does not wait for a Release in flight.
 	DeadlineRetracted     // R54: A deadline can move back.
-	SuspectGranted        // R2: A suspected node is granted if it waits alone.
-	// The driver uses the wall clock as the monotonic clock.
+	SuspectGranted        // R2: A silent node gets the grant if it waits alone.
+	// The node is given the wall clock in place of the monotonic clock.
 	WallClock
 	endOfMutants
 )

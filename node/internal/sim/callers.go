@@ -6,12 +6,13 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// slot is one simulated caller, which makes one call after another.
+// slot is one simulated application thread, which makes one Lock call after another.
 type slot struct {
 	call  *call  // The current call, or nil between calls.
 	again string // The lock for the next call, or empty for a random one.
-	turn  int    // A count of scheduled calls, of which only the latest is valid.
-	last  bool   // The caller has made its last call.
+	// Incremented whenever a call is scheduled, which cancels the call scheduled before.
+	turn int
+	last bool // The caller has made its last call.
 }
 
 // call is one call of Lock or TryLock, and the lease that results from it.
@@ -24,16 +25,16 @@ type call struct {
 	holds      bool
 	started    moment
 	acquired   moment
-	probe      bool // The call checks whether any member has kept a grant.
+	probe      bool // The call is part of the final check that no member has kept a grant.
 	scripted   bool // A scenario decides when the call ends.
 	wantsToken bool // The caller requests a fencing token.
 	asked      moment
 	token      uint64
 	lease      int // The number of this lease among those of its lock, from 1.
 	claim      *claim
-	resumable  bool   // The caller outlives its process.
-	unclaimed  bool   // The process has ended, and the caller has not reconnected.
-	orphaned   *claim // The caller's claim while it is unclaimed.
+	resumable  bool   // The application survives a restart of its node.
+	unclaimed  bool   // The node's process has ended, and the application has not reconnected.
+	orphaned   *claim // The lease that the application relies on until it reconnects.
 }
 
 // callers generates the workload. Each caller pauses, locks, holds and unlocks in a loop.
@@ -51,7 +52,8 @@ func (s *callers) start(p *process) {
 	}
 }
 
-// think schedules a caller's next call. After the faults, each caller makes only one more call.
+// think schedules the next Lock call of simulated application i. After the faults have ended, each
+// application makes only one more call.
 func (s *callers) think(p *process, i int) {
 	life, wait := p.life, around(s.rand, s.opt.Calls.Think)
 	if p.slots[i].again != "" {
@@ -75,7 +77,7 @@ func (s *callers) think(p *process, i int) {
 	})
 }
 
-// lock makes a call.
+// lock makes simulated application i of process p call Lock or TryLock.
 func (s *callers) lock(p *process, i int) {
 	opt := &s.opt.Calls
 	c := s.newCall(p, i, cmp.Or(p.slots[i].again, s.someLock()))
@@ -148,7 +150,8 @@ func (s *callers) scheduleUnlock(c *call) {
 	}
 	switch {
 	case c.probe:
-		d = s.opt.TTL / 4 // This is long enough to reach all members.
+		// The final check holds the lock long enough to request it from all members.
+		d = s.opt.TTL / 4
 	case s.healed:
 		d = upTo(s.rand, s.opt.TTL/16)
 	}
@@ -171,8 +174,8 @@ func (s *callers) requestToken(c *call) {
 	c.who.collect(now)
 }
 
-// unlock ends a lease. After the faults, a caller that wants a token waits for it, because the
-// token must arrive.
+// unlock ends a lease. After the faults have ended, a holder that wants a fencing token keeps the
+// lock until the token arrives, so that a token that never arrives is detected.
 func (s *callers) unlock(c *call) {
 	if s.calls[c.id] != c || !c.holds || c.unclaimed {
 		return

@@ -75,8 +75,8 @@ func (p *process) checkLoss(e *node.Event) {
 		// An operator ended the lease, or the holder closed its own node.
 		p.endPromise(e.Call)
 	case node.LossReplaced:
-		// The node stops and notifies its holders at once (R30). The promise still applies, so the
-		// node must not release the lock.
+		// The node stops and notifies its holders at once (R30). The holders may still work until
+		// their reported deadlines, so the node must not release the lock.
 	case node.LossExpired, node.LossPartitioned:
 		for _, x := range p.promises {
 			if x.call == e.Call && p.now() < x.deadline {
@@ -86,7 +86,8 @@ func (p *process) checkLoss(e *node.Event) {
 	}
 }
 
-// endPromise forgets the promise for a lease that may end before its deadline.
+// endPromise stops checking that a lease lasts until its reported deadline. It is for leases that
+// may legitimately end early.
 func (p *process) endPromise(call node.CallID) {
 	p.promises = slices.DeleteFunc(p.promises, func(x promise) bool { return x.call == call })
 }

@@ -16,7 +16,7 @@ type claim struct {
 	call     node.CallID
 	clock    *clock
 	deadline node.Instant      // The deadline when the core last ran.
-	late     func() bool       // Reports whether the driver may have missed the deadline.
+	late     func() bool       // Reports whether the holder was unable to notice the deadline.
 	counts   func() quorum.Set // Returns the members whose grants the holder counts.
 }
 
@@ -29,10 +29,10 @@ type exclusion struct {
 	claims map[string][]*claim
 	// Reports whether an overlap is outside the failure model. It may be nil.
 	doubt func(a, b *claim) bool
-	grace node.Duration // The time after a deadline within which a running driver ticks.
+	grace node.Duration // How long a running node may take to notice that a deadline has passed.
 }
 
-// begin checks and records a new claim.
+// begin records that a holder has acquired a lock, and checks that no other holder has the lock.
 func (x *exclusion) begin(t moment, c *claim) *Violation {
 	v := x.check(t, c)
 	x.claims[c.lock] = append(x.claims[c.lock], c)
@@ -46,8 +46,8 @@ func (x *exclusion) end(c *claim) {
 	}
 }
 
-// renewed records a new deadline for a claim. A claim whose deadline has passed must not be
-// renewed.
+// renewed records a new deadline for a lease. It reports a violation if the previous deadline had
+// already passed.
 func (x *exclusion) renewed(t moment, c *claim, deadline node.Instant) *Violation {
 	passed, was := !c.live(t), c.deadline
 	c.deadline = deadline
@@ -62,7 +62,8 @@ func (x *exclusion) renewed(t moment, c *claim, deadline node.Instant) *Violatio
 		c.who, c.call, c.lock, deadline, c.clock.read(t), was)}
 }
 
-// check looks for another live claim, and for an expired claim whose holder was not notified.
+// check reports a violation if another holder still believes that it has the lock of c, or if that
+// holder's deadline has passed and it was not notified.
 func (x *exclusion) check(t moment, c *claim) *Violation {
 	if !c.live(t) {
 		return &Violation{Kind: "exclusion", At: node.Duration(t), Text: fmt.Sprintf(
@@ -105,7 +106,7 @@ func (s *sim) endClaim(c *call) {
 	}
 }
 
-// watchClaims reads the current deadlines from a core that has just run.
+// watchClaims reads and checks the current deadlines of all leases of a node that has just run.
 func (s *sim) watchClaims(p *process, now node.Instant) {
 	for _, c := range p.claims {
 		if until, held := p.core.Deadline(now, c.call); held && until != c.deadline {

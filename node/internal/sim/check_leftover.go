@@ -31,7 +31,8 @@ func (s *sim) checkLeftover() {
 	}
 }
 
-// countLeftover counts the nodes that still have such state.
+// countLeftover counts the nodes that still have a grant, a queue, a request or a second member
+// list.
 func (s *sim) countLeftover() uint64 {
 	count := uint64(0)
 	for _, p := range s.procs {

@@ -8,8 +8,8 @@ import (
 	"github.com/treequorum/dmutex/quorum"
 )
 
-// overtaking checks that no waiter starves. It applies only in the quiet period, because a request
-// can legitimately lose its place while messages are lost or sessions time out.
+// overtaking checks that no waiter starves. It applies only in the phase without faults, because a
+// request can legitimately lose its place while messages are lost or sessions time out.
 //
 // A request is known once the members that lack it are neither a tree quorum nor a majority. Any
 // later holder then needs a member that has the request. From that time on, three bounds apply:
@@ -31,12 +31,13 @@ type overtaking struct {
 }
 
 const (
-	settledAfter    = 5 // After this many lease TTLs, quarantines and vote changes are over.
+	// The lease TTLs after the last fault until the cluster is stable and fairness is checked.
+	settledAfter    = 5
 	earlierRequests = 2
 	callersPerTurn  = 9
 )
 
-// atLock is a node and a lock.
+// atLock is a map key that consists of a node's index and a lock's name.
 type atLock struct {
 	who  int
 	lock string
@@ -50,17 +51,19 @@ type turn struct {
 
 // waiter is one request that waits.
 type waiter struct {
-	time    node.Timestamp
-	known   moment         // When the request became known, or never.
+	time node.Timestamp
+	// When so many members had the request that every quorum includes one of them, or never.
+	known   moment
 	earlier map[int]int    // The number of earlier requests that were served, by node.
-	callers map[moment]int // The number of callers served, by the start of their turn.
+	callers map[moment]int // The leases granted meanwhile, by when their request got the lock.
 }
 
 func newOvertaking(o Options) overtaking {
 	return overtaking{
 		since: never, waiting: make(map[atLock]*waiter), turns: make(map[atLock]turn),
-		// The slack covers the time until the first Validate, the delayed notification of a long
-		// hold, a clock that is 20 % slow, and a few message delays.
+		// Overtaking is tolerated for this long. It covers the time until the first Validate, the
+		// delayed notification of a call with LongHold, a clock that is 20 % slow, and a few
+		// message delays.
 		slack: o.TTL/2 + 4*(o.Net.Delay+o.Net.Jitter),
 	}
 }
@@ -90,7 +93,7 @@ func (o *overtaking) waits(who int, lock string, time node.Timestamp) *waiter {
 // this violates, or returns the empty string.
 func (w *waiter) passed(now moment, who int, t turn, slack node.Duration) string {
 	switch {
-	case t.began < now: // This is a local handoff.
+	case t.began < now: // The lock passed between two Lock calls of one node.
 	case t.time > w.time && now > w.known.add(slack):
 		return "a later request has the lock"
 	case t.time < w.time:

@@ -14,7 +14,7 @@ type served struct {
 	bound   node.Duration
 	ttl     node.Duration
 	since   moment  // When the faults ended, or never.
-	longest float64 // The longest wait since then, in lease TTLs.
+	longest float64 // The longest wait since the faults ended, in lease TTLs.
 }
 
 func (s *served) waits(c *call) { s.waiting[c.id] = c }

@@ -12,20 +12,22 @@ import (
 // restarts. The one exception requires both wrong wall clocks and a majority that has lost its
 // state or was given up on (R41).
 type tokens struct {
-	lists     func() []quorum.Set // Returns the member lists that may be in use.
-	walls     bool                // Wall clocks are wrong.
-	recovered quorum.Set          // The running members that have recovered their marks.
+	lists func() []quorum.Set // Returns the member lists that may be in use.
+	walls bool                // Wall clocks are wrong.
+	// The running members that have relearned the highest tokens since their start.
+	recovered quorum.Set
 	locks     map[string]*lockTokens
 	excused   uint64
 	doubting  func() bool // Reports whether a member runs twice or recently did. It may be nil.
-	doubted   uint64      // The falling tokens that were attributed to such a member.
+	doubted   uint64      // The out-of-order tokens that were blamed on a member running twice.
 }
 
 type lockTokens struct {
 	leases    int           // The number of leases that have begun.
 	committed []leasedToken // The tokens, in lease order.
-	excused   int           // Leases up to this one do not constrain later tokens.
-	doubted   int           // Like excused, but because of a duplicate member.
+	excused   int           // Later tokens need not exceed those of the leases up to this number.
+	// The last lease whose token may be forgotten because a member ran twice.
+	doubted int
 }
 
 type leasedToken struct {
@@ -56,7 +58,8 @@ func (t *tokens) lease(lock string) int {
 	return l.leases
 }
 
-// setRecovered records whether a member is running and has recovered its high-water marks.
+// setRecovered records whether a member is running and has relearned the highest fencing tokens
+// since its start.
 func (t *tokens) setRecovered(member int, knows bool) {
 	if t.recovered.Has(member) != knows {
 		t.excuse() // The lists may have changed since the last check.
@@ -67,8 +70,9 @@ func (t *tokens) setRecovered(member int, knows bool) {
 	}
 }
 
-// excuse exempts the leases so far if the exception applies now. It also exempts them if a member
-// runs twice or recently did, because neither process knows the tokens that the other accepted.
+// excuse allows later tokens to be lower than those issued so far if wall clocks are wrong and a
+// majority has lost its state. It allows the same if a member runs twice or recently did, because
+// neither process knows the tokens that the other accepted.
 func (t *tokens) excuse() {
 	if t.doubting != nil && t.doubting() {
 		for _, l := range t.locks {
@@ -116,8 +120,8 @@ func (t *tokens) committed(lock string, lease int, token uint64, who string) *Vi
 	return nil
 }
 
-// watchHighWater polls whether a member has recovered its high-water marks. Noticing that late only
-// makes the checker slightly more lenient.
+// watchHighWater polls whether a restarted member has relearned the highest fencing tokens.
+// Noticing that late only makes the token checker slightly more lenient.
 func (s *sim) watchHighWater(p *process, now node.Instant) {
 	if s.tokens.recovered.Has(p.place) || now < p.polledAt.Add(s.opt.TTL/8) || !slices.Contains(p.runs.list, p.name) {
 		return

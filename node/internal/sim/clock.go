@@ -17,7 +17,7 @@ const million = 1_000_000
 // clock is the clock of one machine. It runs while the process is paused.
 type clock struct {
 	base  moment       // When the clock started to run at its current rate.
-	local node.Instant // The reading at that time.
+	local node.Instant // The clock's reading at the moment base.
 	ppm   int64        // The error of the rate in parts per million.
 }
 
@@ -49,7 +49,8 @@ func (c *clock) setRate(t moment, ppm int64) {
 	c.local, c.base, c.ppm = c.read(t), t, ppm
 }
 
-// jump steps the clock. Only a mutant does this, because the core requires a monotonic clock.
+// jump steps the clock. Only a deliberately injected bug does this, because the core requires a
+// monotonic clock.
 func (c *clock) jump(t moment, d node.Duration) {
 	c.local, c.base = max(c.read(t).Add(d), 1), t
 }

@@ -22,7 +22,7 @@ import (
 type pair struct {
 	machines [2]*process
 	both     moment // Since when both processes run, or never.
-	doubted  moment // Until when overlaps are attributed to this pair.
+	doubted  moment // Until when two simultaneous holders are blamed on this pair.
 	routing  routing
 	senders  uint64 // A bit for each sender, which selects the machine that it reaches.
 }
@@ -86,7 +86,7 @@ func (s *sim) startDuplicate(p *process) {
 	s.launch(p.twin())
 }
 
-// pairEnds records that one process of a pair has stopped.
+// pairEnds records that one of two processes with the same name has stopped.
 func (s *sim) pairEnds(p *process) {
 	if p.pair == nil || p.pair.both == never {
 		return
@@ -112,7 +112,8 @@ func (s *sim) doubtedMembers() quorum.Set {
 	return names
 }
 
-// pairSince returns when the time limit for resolving a pair started.
+// pairSince returns the start of the time limit within which one of two processes with the same
+// name must stop.
 func (s *sim) pairSince(r *pair) moment { return max(r.both, s.quietAt, s.pairEnded) }
 
 // pairsRun reports whether any node currently runs twice.
@@ -126,7 +127,7 @@ func (s *sim) pairsRun() bool {
 }
 
 // checkPairs looks for a duplicate that survives for too long on a healthy network. While n members
-// run twice, half of their reports are lost, so the limit is n times as long.
+// run twice, half of the reports that expose a duplicate are lost, so the limit is n times as long.
 func (s *sim) checkPairs() {
 	var twice node.Duration
 	for _, r := range s.pairs {
@@ -182,8 +183,9 @@ func (s *sim) reach(from *process, m *node.Message) *process {
 	return p.pair.machines[which]
 }
 
-// doubtful reports whether an overlap can be explained by a duplicate member. That requires a
-// recent duplicate, and that no other member has granted both holders.
+// doubtful reports whether two simultaneous holders can be explained by two processes that ran
+// under one member's name. That requires a recent duplicate, and that no other member has granted
+// both holders.
 func (s *sim) doubtful(a, b *claim) bool {
 	names := s.doubtedMembers()
 	if names.Empty() || a.counts == nil || b.counts == nil {

@@ -14,27 +14,28 @@ const (
 	FaultCrash     FaultKind = iota + 1 // One process crashes and restarts without state.
 	FaultCrashMany                      // Several processes crash at once.
 	FaultReboot                         // One machine reboots, which resets both of its clocks.
-	FaultShutdown                       // One process shuts down, possibly with detached leases.
-	FaultPause                          // One process is paused.
-	FaultPauseMany                      // Several processes are paused.
-	FaultCutOneWay                      // One link fails in one direction.
-	FaultCutTwoWay                      // One link fails in both directions.
-	FaultIsolate                        // One process can neither send nor receive.
-	FaultDeaf                           // One process can send but not receive.
-	FaultMute                           // One process can receive but not send.
-	FaultSplit                          // The cluster is partitioned into two groups.
-	FaultBridge                         // Two groups are partitioned, but one process reaches both.
-	FaultPath                           // A path of the tree is partitioned from the rest.
-	FaultSlow                           // The links of one process are slow.
-	FaultStorm                          // Many messages are lost, duplicated or late.
-	FaultRate                           // A clock changes its rate.
-	FaultWall                           // A wall clock jumps.
-	FaultHint                           // A process gets a wrong hint.
-	FaultSwizzle                        // The links of one process fail and recover one by one.
-	FaultDuplicate                      // A second process starts under a name in use (see pair).
-	FaultStall                          // Links hold messages back and deliver them in a burst.
-	FaultForget                         // A firewall drops the connections of one process.
-	FaultLoop                           // One process is in a crash loop.
+	// One process shuts down, possibly without releasing its leases.
+	FaultShutdown
+	FaultPause     // One process is paused.
+	FaultPauseMany // Several processes are paused.
+	FaultCutOneWay // One link fails in one direction.
+	FaultCutTwoWay // One link fails in both directions.
+	FaultIsolate   // One process can neither send nor receive.
+	FaultDeaf      // One process can send but not receive.
+	FaultMute      // One process can receive but not send.
+	FaultSplit     // The cluster is partitioned into two groups.
+	FaultBridge    // Two groups are partitioned, but one process reaches both.
+	FaultPath      // A path of the tree is partitioned from the rest.
+	FaultSlow      // The links of one process are slow.
+	FaultStorm     // Many messages are lost, duplicated or late.
+	FaultRate      // A clock changes its rate.
+	FaultWall      // A wall clock jumps.
+	FaultHint      // A process is wrongly informed that a peer is down.
+	FaultSwizzle   // The links of one process fail and recover one by one.
+	FaultDuplicate // A second process starts under a name in use (see pair).
+	FaultStall     // Links hold messages back and deliver them in a burst.
+	FaultForget    // A firewall drops the connections of one process.
+	FaultLoop      // One process is in a crash loop.
 	endOfFaultKinds
 )
 
@@ -51,7 +52,8 @@ func (k FaultKind) String() string {
 	}[k]
 }
 
-// injector injects faults. It prefers the nodes that matter most at the time.
+// injector injects faults. It prefers lock holders, waiters and the members near the root of a
+// quorum tree.
 type injector struct{ *sim }
 
 // next schedules the next fault, until the fault phase ends.
@@ -134,7 +136,7 @@ func (s *injector) injectPartition(kind FaultKind) {
 		if kind == FaultPath {
 			group = s.path()
 			s.after(d, func() {
-				if chance(s.rand, 0.5) { // Make a member forget its vote.
+				if chance(s.rand, 0.5) { // Make a member forget which kind of quorum it supported.
 					s.restart(s.aMember())
 				}
 			})
@@ -269,10 +271,11 @@ func (s *injector) shutdown(p *process) {
 	s.after(s.lasts(), func() { s.start(p) })
 }
 
-// detachAll detaches all leases of a node that is about to shut down. No other node may acquire
-// those locks before their last known deadlines.
+// detachAll calls Node.Detach for all leases of a node that is about to shut down, so that the
+// shutdown does not release them. No other node may acquire those locks before their last known
+// deadlines.
 func (s *injector) detachAll(p *process, now node.Instant) {
-	// The clone shows which grants would have stayed valid.
+	// A copy of the node from before the shutdown shows which grants remain valid.
 	core, clock := p.core.Clone(mutant.Key{}), p.clock
 	for _, c := range p.claims {
 		p.core.Detach(now, c.call, now, now.Add(s.opt.TTL))
@@ -333,7 +336,7 @@ func (s *injector) jump(p *process) {
 	}
 }
 
-// mutateClock implements the mutant in which the driver passes the wall clock to the core as its
+// mutateClock implements the deliberate bug in which a node is given the wall clock as its
 // monotonic time.
 func (s *injector) mutateClock(p *process, jump node.Duration) {
 	if !s.opt.Mutants.Has(mutant.WallClock) {
@@ -352,7 +355,8 @@ func (s *injector) wallOffset() node.Duration {
 	return upTo(s.rand, 2*most) - most
 }
 
-// mislead gives a process a hint that may be wrong, or a message from an impostor.
+// mislead reports to a process, possibly wrongly, that a member is down or disconnected. Sometimes
+// it delivers a message from an impostor instead.
 func (s *injector) mislead(p *process) {
 	hints := []node.HintKind{node.HintDead, node.HintRefused, node.HintDisconnected}
 	about, choice := s.aMember(), s.rand.IntN(len(hints)+1)

@@ -73,7 +73,8 @@ func (s *sim) deliverLater(from, to *process, m *node.Message) {
 	opt := &s.net.opt
 	delay := opt.Delay + upTo(s.rand, opt.Jitter) + s.net.slow[from.index] + s.net.slow[to.index]
 	if opt.Late > 0 && chance(s.rand, opt.Late) {
-		// Delay counts as a fault, so a late message arrives within 4 T of the end of the faults.
+		// A long delay is a fault too, so a late message must arrive within four lease TTLs of the
+		// end of the faults.
 		delay += min(upTo(s.rand, opt.MostLate), max(0, moment(s.opt.Faulty).sub(s.now))+4*s.opt.TTL)
 	}
 	at := max(s.now.add(delay), s.net.stalled[from.index][to.index])

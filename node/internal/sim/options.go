@@ -12,19 +12,20 @@ import (
 // Options describe a run. [FromSeed] derives them from a seed. A test may then modify them, and the
 // run remains deterministic. All durations are in true time.
 type Options struct {
-	Seed           uint64
-	Profile        string // The profile that was applied, for the replay command.
-	Members        int    // From 1 to 15.
-	Clients        int    // From 0 to 3, plus the spares of Change.
-	Locks          int
-	TTL            node.Duration // The lease TTL.
-	Drift          int64         // The drift bound in parts per million.
-	NoRotation     bool
-	TreeOnly       bool
-	EagerCaching   bool          // Nodes cache locks sooner and for longer (R51).
-	HighWaterMarks int           // The limit of the same name, or zero for the default.
+	Seed         uint64
+	Profile      string // The profile that was applied, for the replay command.
+	Members      int    // The number of members, from 1 to 15.
+	Clients      int    // From 0 to 3, plus the clients that may later become members.
+	Locks        int
+	TTL          node.Duration // The lease TTL.
+	Drift        int64         // The drift bound in parts per million.
+	NoRotation   bool
+	TreeOnly     bool
+	EagerCaching bool // Nodes cache locks sooner and for longer (R51).
+	// The value of node.Limits.HighWaterMarks, or zero for the default.
+	HighWaterMarks int
 	Faulty         node.Duration // The length of the fault phase.
-	Busy           node.Duration // The length of the quiet period after the fault phase.
+	Busy           node.Duration // How long the workload continues without faults.
 	Half           HalfHealed    // The fault that persists at first when the others end.
 	Net            NetOptions
 	Calls          CallOptions
@@ -56,7 +57,7 @@ type NetOptions struct {
 	Loss      float64       // The share of messages that are lost.
 	Duplicate float64
 	Late      float64       // The share of messages that are delayed further.
-	MostLate  node.Duration // The maximum of that further delay.
+	MostLate  node.Duration // The maximum extra delay of a late message.
 }
 
 // CallOptions describe the workload.
@@ -72,7 +73,8 @@ type CallOptions struct {
 	Force    float64       // The share of leases that an operator tries to force.
 	Again    float64       // The share of callers that soon want the same lock again.
 	Pause    node.Duration
-	Regular  int // With Again, the node whose first caller always repeats.
+	// If Again is set, the node whose first application always wants the same lock again.
+	Regular int
 }
 
 // FaultOptions select the faults and their frequency.
@@ -113,7 +115,7 @@ func FromSeed(seed uint64) Options {
 	if chance(r, 0.2) {
 		o.Busy = 10 * o.TTL
 	}
-	// This is drawn last, so that it does not affect the other options of a seed.
+	// Calls.Force is drawn last, so that it does not affect the other options of a seed.
 	if chance(r, 0.2) {
 		o.Calls.Force = pick(r, 0.05, 0.3)
 	}

@@ -5,11 +5,11 @@ import (
 	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
-// process is one machine of the cluster, with the core that runs on it and that core's driver. The
-// machine's clock and disk survive restarts.
+// process is one machine of the cluster, with the node.Node (the core) that runs on it and the
+// state of the code that steps the core. The machine's clock and disk survive restarts.
 type process struct {
 	sim      *sim
-	index    int   // Members come first, then clients, then duplicates.
+	index    int   // The index in sim.procs: members, then clients, then duplicates.
 	place    int   // The index of the first machine with this name.
 	pair     *pair // The two machines with this name, or nil if there is only one.
 	name     string
@@ -19,7 +19,8 @@ type process struct {
 	state    node.PersistentState // The persistent state on the disk.
 	saved    *saved               // The checkpoint on the disk.
 	promises promises             // The reported deadlines that have not passed yet.
-	orphaned []*claim             // The claims of callers that have outlived their process.
+	// The leases of applications that have outlived their node's process.
+	orphaned []*claim
 
 	core        *node.Node       // The running core, or nil.
 	runs        settings         // The settings of the current or latest process.
@@ -37,7 +38,7 @@ type process struct {
 	waiting     []func() // The calls that were made during the pause.
 	wakeAt      moment   // The time of the wake event that is still valid.
 	touched     node.Instant
-	polledAt    node.Instant // When the recovery of the high-water marks was last polled.
+	polledAt    node.Instant // When the token checker last polled this node.
 	replaced    bool         // The core has emitted EventReplaced.
 	acquired    bool         // The core has emitted EventAcquired in this step.
 	claims      []*claim
@@ -124,8 +125,8 @@ func (s *sim) stop(p *process, why string) {
 	}
 }
 
-// awake runs f now, or when the current pause ends. It drops f if the process has restarted since
-// the given life.
+// awake runs f now, or when the current pause ends. It drops f if the process has stopped or
+// restarted since p.life had the given value.
 func (p *process) awake(life int, f func()) {
 	switch {
 	case p.life != life || p.core == nil:
@@ -145,7 +146,7 @@ func (p *process) hint(life int, f func(now node.Instant)) {
 	})
 }
 
-// pause stops the driver for d. Messages queue up, and the clock keeps running.
+// pause suspends a process for d. Messages queue up, and the clock keeps running.
 func (s *sim) pause(p *process, d node.Duration) {
 	if p.core == nil || p.paused {
 		return
@@ -221,7 +222,7 @@ func (p *process) collect(now node.Instant) {
 	s.watchClaims(p, now)
 	p.takeOutput()
 	if p.acquired {
-		// The deadline of a new claim may have moved in the same step.
+		// The deadline of a lease that was just acquired may have moved in the same step.
 		p.acquired = false
 		s.watchClaims(p, now)
 		p.takeOutput()
@@ -250,7 +251,8 @@ func (p *process) takeOutput() {
 	}
 }
 
-// schedule schedules the next Tick, as the driver's duties require.
+// schedule schedules the next Tick, at Node.NextTick or after a sixteenth of the lease TTL,
+// whichever comes first.
 func (p *process) schedule(now node.Instant) {
 	s := p.sim
 	at := p.clock.when(min(p.core.NextTick(), now.Add(s.opt.TTL/16)))

@@ -7,8 +7,8 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// profiles change A profile adjusts the options of a seed so that one kind of situation becomes
-// frequent. Profiles expose bugs that random options would hit only once in thousands of seeds.
+// A profile adjusts the options of a seed so that one kind of situation becomes frequent. Profiles
+// expose bugs that random options would hit only once in thousands of seeds.
 
 // Profiles returns all profiles by name. The profile with the empty name changes nothing.
 func Profiles() map[string]func(*Options) {
@@ -71,7 +71,7 @@ func VotesProfile(o *Options) {
 	o.Profile = "votes"
 	ttl := o.TTL
 	o.Members, o.Clients, o.Locks, o.Half, o.TreeOnly = 7, 1+o.Clients%3, 1, HealAll, false
-	o.Drift, o.Faulty = 0, 60*ttl // Without drift, votes are valid for the longest time.
+	o.Drift, o.Faulty = 0, 60*ttl // Without drift, support for a kind of quorum lasts longest.
 	o.Net = NetOptions{Delay: ttl / 1000, Jitter: ttl / 200}
 	o.Calls = CallOptions{Slots: 1, Think: ttl / 64, Hold: ttl / 8}
 	o.Faults = FaultOptions{
@@ -220,9 +220,9 @@ func drawChange(r *rand.Rand, ttl node.Duration) ChangeOptions {
 	return c
 }
 
-// CleanRestartsProfile adds clean restarts and resumable callers to another profile. In half of the
-// seeds that is ListsProfile. In one seed of twelve there are no faults, and the nodes restart one
-// at a time.
+// CleanRestartsProfile adds clean restarts, and lock holders that survive them, to another profile.
+// In half of the seeds that is ListsProfile. In one seed of twelve there are no faults, and the
+// nodes restart one at a time.
 func CleanRestartsProfile(o *Options) {
 	r, ttl := rand.New(rand.NewPCG(o.Seed, 4)), o.TTL
 	o.Members, o.Clients = min(o.Members, 7), max(o.Clients, 1)
@@ -258,8 +258,8 @@ func CachedProfile(o *Options) {
 	r, ttl := rand.New(rand.NewPCG(o.Seed, 5)), o.TTL
 	o.Members = min(o.Members, 7)
 	Profiles()[pick(r, "", "", "", "lists", "lists", "clean", "clean", "tokens", "restarts", "restarts", "votes", "pauses", "force", "reboots", "duplicates")](o)
-	// In a tiny cluster a holder has nothing to repair, so it keeps caching the lock during a
-	// partition.
+	// With one or two members, a holder has no other members to ask for grants, so it keeps caching
+	// the lock during a partition.
 	if o.Profile == "restarts" {
 		o.Members, o.Faults.Every, o.Faults.Lasts = 1+r.IntN(2), 2*ttl, 2*ttl
 		o.Faults.Kinds = []FaultKind{FaultIsolate, FaultCutTwoWay, FaultCutOneWay, FaultCrash}
@@ -269,7 +269,7 @@ func CachedProfile(o *Options) {
 	c := &o.Calls
 	c.Think = ttl / 2 * node.Duration((o.Members+o.Clients)*c.Slots) * pick[node.Duration](r, 1, 2, 4)
 	c.Hold, c.LongHold, c.Spread, c.Force = ttl/pick[node.Duration](r, 16, 64, 256), pick(r, 0, 0.005), c.Spread/10, c.Force/4
-	// This is sometimes just too late for the cache.
+	// A pause of this length sometimes ends just after the cached lock has been released.
 	c.Regular, c.Again, c.Pause = r.IntN(o.Members+o.Clients), pick(r, 0.1, 0.1, 0.9), ttl/23
 	if o.EagerCaching {
 		c.LongHold, c.Pause = 10*c.LongHold, ttl/pick[node.Duration](r, 3, 4, 16)

@@ -13,7 +13,7 @@ import (
 type RestartOptions struct {
 	Every     node.Duration // The mean time between restarts, or zero for no random ones.
 	Away      node.Duration // The maximum downtime, or zero if no node stops cleanly.
-	Resumable float64       // The share of callers that outlive their process.
+	Resumable float64       // The share of Lock calls that survive a clean restart of their node.
 	Many      float64       // The share of restarts that affect several nodes.
 	// Mishap is the probability of each of these accidents: no checkpoint is written, the machine
 	// reboots, an older version runs in between, or a caller is late or dead.
@@ -28,7 +28,7 @@ type saved struct {
 	skipped    bool // A process has run since without using the checkpoint.
 }
 
-// restarter simulates the operator's and the driver's part in clean restarts.
+// restarter simulates clean restarts: it stops nodes, stores their checkpoints and resumes them.
 type restarter struct{ *sim }
 
 // next schedules the next restart, until the fault phase ends.
@@ -54,7 +54,7 @@ func (s *restarter) next() {
 	})
 }
 
-// allBack reports whether all nodes are past their first quarantine, and have run for a few round
+// allBack reports whether all nodes are past their first startup wait, and have run for a few round
 // trips.
 func (s *restarter) allBack() bool {
 	return s.now > moment(3*s.opt.TTL) && !slices.ContainsFunc(s.procs, func(p *process) bool {
@@ -111,11 +111,14 @@ func (s *restarter) suspend(p *process) {
 	s.stop(p, "STOPS CLEANLY")
 	if s.mishap() {
 		s.trace("%s REBOOTS", p.name)
-		p.setClock(p.now().Add(upTo(s.rand, s.opt.TTL))) // The reading does not reveal the reboot.
+		// The clock moves forward, so its reading does not reveal the reboot.
+		p.setClock(p.now().Add(upTo(s.rand, s.opt.TTL)))
 	}
 }
 
-// setClock gives a machine the clock of a new boot. No caller survives a reboot.
+// setClock simulates the effects of a reboot: the machine's monotonic clock restarts at the given
+// reading, the applications on the machine die with their leases, and the checkpoint becomes
+// unusable.
 func (p *process) setClock(reading node.Instant) {
 	s := p.sim
 	p.clock = clock{base: s.now, local: reading, ppm: p.clock.ppm}
@@ -128,7 +131,8 @@ func (p *process) setClock(reading node.Instant) {
 	}
 }
 
-// outlive lets a caller continue without its process, until the last deadline that it knows.
+// outlive keeps a simulated application running after its node's process has ended. If the
+// application holds a lock, it relies on the lease until the last deadline that it knows.
 func (s *restarter) outlive(c *call) {
 	p := c.who
 	if c.holds && !c.unclaimed {
@@ -195,7 +199,7 @@ func (s *restarter) awaitCallers(p *process, calls []*call) {
 	}
 }
 
-// claim reconnects a caller.
+// claim reconnects a simulated application to its restarted node, and resumes its Lock call.
 func (s *restarter) claim(c *call) {
 	p, now := c.who, c.who.now()
 	if s.callers.calls[c.id] == c && p.core.Claim(now, c.id) {

@@ -28,20 +28,20 @@ type Stats struct {
 	Lost          uint64
 	Canceled      uint64
 	Tokens        uint64
-	TokensExcused uint64 // Tokens that fell after a majority lost its state.
-	TokensDoubted uint64 // Tokens that fell while a member ran twice.
+	TokensExcused uint64 // Out-of-order tokens after a majority lost its state.
+	TokensDoubted uint64 // Out-of-order tokens while a member ran twice.
 	HoldsDoubted  uint64 // Overlapping leases while a member ran twice.
 	Replaced      uint64 // Processes that stopped because of a newer incarnation.
 	Lists         uint64 // Membership changes that operators began.
 	LossesExcused uint64 // Leases lost in an orderly change just after a crash.
 	Resumed       uint64 // Processes that resumed from a checkpoint.
-	Claimed       uint64 // Leases that were claimed after a clean restart.
+	Claimed       uint64 // Leases whose owner reconnected after a clean restart.
 	Faults        [endOfFaultKinds]uint64
 	Rules         [node.LastRule + 1]uint64 // How often each rule of the core applied.
-	// Members that still had a grant before the final probe.
+	// The nodes that still had lock state before every lock was acquired one last time.
 	LeftBefore   uint64
 	LongestWait  float64 // The longest wait after the faults, in lease TTLs.
-	LongestToken float64 // The longest such wait for a fencing token.
+	LongestToken float64 // The longest wait for a fencing token after the faults.
 	LongestPair  float64 // The longest time that a duplicate process survived.
 }
 

@@ -13,7 +13,7 @@ type Scenario struct {
 	Name  string
 	Shows string
 
-	mutant mutant.Mutant // The mutant that the scenario exposes, or zero.
+	mutant mutant.Mutant // The deliberate bug that the scenario exposes, or zero.
 	kind   string        // The checker that catches the mutant.
 	length node.Duration // The length in lease TTLs.
 	spares int           // The number of extra nodes that may become members.
@@ -87,7 +87,7 @@ const (
 	leafC
 	firstClient
 	secondClient
-	// newA and newB are the spares.
+	// newA and newB are extra nodes that a scenario may add to the members.
 	newA
 	newB
 	scenarioNodes
@@ -197,7 +197,7 @@ func holderIsPartitioned(s *script) {
 
 // In holderMovesToRestarted, a holder loses the root and switches to a leaf that has just
 // restarted. The leaf's earlier grant is still valid for another client, which lacks only the root.
-// The root's quarantine ends first.
+// The root has restarted too, and its startup wait ends first.
 func holderMovesToRestarted(s *script) {
 	s.partition(400, 1125, firstClient, leafC, true) // The client uses the root and the other leaf.
 	s.partition(400, 900, secondClient, leafA, true)
@@ -210,9 +210,10 @@ func holderMovesToRestarted(s *script) {
 	s.unlock(4500, secondClient)
 }
 
-// In tokenCommittedByPredecessor, a leaf accepts a token and restarts. With the mutant, the leaf
-// reads the marks of the others before the root accepts the same token. The commit then counts the
-// leaf's previous incarnation, and the next holder commits at the two leaves.
+// In tokenCommittedByPredecessor, a leaf accepts a token and restarts. With the deliberate bug, the
+// leaf reads the highest tokens of the other members before the root accepts the same token. The
+// commit then counts the leaf's previous incarnation, and the next holder commits at the two
+// leaves.
 func tokenCommittedByPredecessor(s *script) {
 	s.partition(300, 1400, firstClient, leafC, true) // The client uses the root and the other leaf.
 	s.lock(600, firstClient)
@@ -226,12 +227,13 @@ func tokenCommittedByPredecessor(s *script) {
 	s.unlock(2900, secondClient)
 }
 
-// In substitutedKeepsGrant, a leaf is substituted while it is unreachable. No message is lost
-// afterwards, so no member may have a grant left after the last Unlock.
+// In substitutedKeepsGrant, a client replaces a leaf of its quorum by another member while that
+// leaf is unreachable. No message is lost afterwards, so no member may have a grant left after the
+// last Unlock.
 func substitutedKeepsGrant(s *script) {
 	s.partition(0, 305, secondClient, leafC, true)
 	s.lock(300, firstClient)
-	s.lock(310, secondClient) // It uses the root and the other leaf.
+	s.lock(310, secondClient) // The second client uses the root and the other leaf.
 	s.partition(450, 790, secondClient, leafA, true)
 	s.unlock(800, firstClient)
 	s.unlock(815, secondClient)
@@ -275,7 +277,7 @@ func waiterCrashes(s *script) {
 
 // In grantedCrashes, a client crashes with the grant of a leaf while it waits for the root.
 func grantedCrashes(s *script) {
-	s.lock(100, firstClient) // It uses the root and a leaf.
+	s.lock(100, firstClient) // The first client uses the root and a leaf.
 	s.partition(190, 310, secondClient, leafA, true)
 	s.lock(200, secondClient)
 	s.restart(300, secondClient, 0)

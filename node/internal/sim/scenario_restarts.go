@@ -54,15 +54,15 @@ func restartScenarios() []Scenario {
 	}
 }
 
-// restartCleanly restarts a node after the given downtime. It makes all callers of the scenario
-// resumable.
+// restartCleanly restarts a node after the given downtime. It makes all Lock calls of the scenario
+// survive clean restarts.
 func (s *script) restartCleanly(when, away node.Duration, who int) {
 	s.opt.Restart.Resumable = 1
 	s.at(when, func() { s.restarter.restart(s.procs[who], away*s.opt.TTL/1000) })
 }
 
-// In allUpgraded, a path is not a majority of the five members, so a new lease depends on
-// short-lived votes.
+// In allUpgraded, a tree quorum is not a majority of the five members. A new lease therefore also
+// depends on the other members' short-lived support for tree quorums.
 func allUpgraded(s *script) {
 	members := []int{leafA, root, leafC, newA, newB}
 	s.give(-3000, s.list(members...), restarts, append(members, firstClient)...)

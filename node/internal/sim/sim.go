@@ -42,7 +42,7 @@ type sim struct {
 	tracing   bool // Trace lines are recorded, or a watcher is attached.
 	keepLines int
 	lines     []string
-	see       func(Mark, []Lane) // The watcher, or nil.
+	see       func(Mark, []Lane) // The function passed to Watch, or nil.
 	lanes     []Lane
 }
 
@@ -222,7 +222,7 @@ func (s *sim) heal() {
 }
 
 // checkProgress checks periodically whether all calls have ended. When they have, it waits for the
-// sessions of dead nodes to expire and then starts the final probe.
+// sessions of dead nodes to expire and then acquires every lock one last time.
 func (s *sim) checkProgress() {
 	s.report(s.served.check(s.now))
 	s.checkPairs()
@@ -271,7 +271,7 @@ func (s *sim) checkProbe() {
 	})
 }
 
-// fail reports that the core behaved differently from what the driver or the scenario expects.
+// fail reports that the core behaved differently from what the simulator or the scenario expects.
 func (s *sim) fail(format string, args ...any) {
 	s.report(&Violation{Kind: "driver", Text: fmt.Sprintf(format, args...)})
 }

@@ -10,7 +10,7 @@ import (
 // MarkKind is a kind of Mark.
 type MarkKind uint8
 
-// The kinds of marks.
+// The kinds of things that can happen in a run.
 const (
 	MarkNote  MarkKind = iota + 1 // Text describes a fault, a call or a violation.
 	MarkEvent                     // The core of Who emitted Event, which Text describes.
@@ -25,7 +25,7 @@ type Mark struct {
 	At      node.Duration // The true time since the start of the run.
 	Who     int           // The process that the mark concerns, or -1.
 	From    int
-	Message *node.Message // It is valid only during the call of the watcher.
+	Message *node.Message // The message. It is valid only during the callback of Watch.
 	Age     node.Duration
 	Event   node.EventType
 	Lock    string // The lock that the mark concerns, if any.
@@ -33,7 +33,7 @@ type Mark struct {
 	Minor   bool // The mark is routine, like a heartbeat.
 }
 
-// Lane is the state of one process.
+// Lane is the state of one process, which a diagram draws as one column.
 type Lane struct {
 	Up, Paused bool
 	Holds      []string // The locks that the process believes it holds.
@@ -61,7 +61,8 @@ func (o Options) Names() []string {
 func (o Options) isSpare(i int) bool { return i >= o.Members+max(0, o.Clients-o.Change.Spares) }
 
 func (o Options) nodeName(i int) string {
-	// A spare's name sorts between the members' names, so adding it changes their ranks.
+	// The name of a client that may become a member sorts between the members' names, so adding it
+	// changes their positions in the tree.
 	if o.isSpare(i) {
 		return fmt.Sprintf("m%02dx", o.Members+o.Clients-1-i)
 	}
@@ -71,7 +72,7 @@ func (o Options) nodeName(i int) string {
 	return fmt.Sprintf("m%02d", i)
 }
 
-// mark passes a mark to the watcher, if there is one.
+// mark reports something that happened to the function that was passed to Watch, if there is one.
 func (s *sim) mark(m Mark) {
 	if s.see == nil {
 		return
