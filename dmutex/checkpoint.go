@@ -35,8 +35,8 @@ type checkpoint struct {
 	Marks    []*marker        `json:"marks"`
 }
 
-// savedCall is the loop's state of a call that survives a restart. A waiting call has only the first
-// three fields. The other fields are those of leaseState.
+// savedCall is a Lock call that survives a restart. A call that was still waiting has only ID, Lock
+// and Ticket. The other fields describe a lease, and mirror those of leaseState.
 type savedCall struct {
 	ID       node.CallID    `json:"id"`
 	Lock     string         `json:"lock"`
@@ -86,7 +86,8 @@ func (n *Node) startLoop() (*loop, error) {
 		}
 	}
 	if cold != nil {
-		if cfg.Standalone && cold.problem != nil { // Callers of the previous process may still hold locks.
+		// Programs may still hold locks that the previous process granted.
+		if cfg.Standalone && cold.problem != nil {
 			cfg.PersistentState.Quarantine = max(cfg.PersistentState.Quarantine, node.Duration(n.cfg.startupWait()))
 		}
 		cfg.StartMode = cold.reason
@@ -149,8 +150,8 @@ func (n *Node) openStateDir() (listFile, *checkpoint, *coldStart) {
 
 func (n *Node) checkpointPath() string { return filepath.Join(n.cfg.StateDir, checkpointFile) }
 
-// testCheckpoint writes and removes an empty checkpoint. A problem then shows at the start, and not at
-// the stop, when callers rely on the checkpoint.
+// testCheckpoint writes and removes an empty checkpoint. A problem then shows at the start, and not
+// at the stop, when lock holders rely on the checkpoint to keep their leases.
 func testCheckpoint(path string) error {
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

@@ -134,8 +134,8 @@ const (
 	LossReplaced = node.LossReplaced
 	// LossOverdue means that the lease exceeded the limit of [WithMaxHold].
 	LossOverdue LossReason = "overdue"
-	// LossGivenUp means that a caller of an agent abandoned its work because the lease was about to
-	// expire.
+	// LossGivenUp means that a program that locks through an agent abandoned its work because the
+	// lease was about to expire.
 	LossGivenUp LossReason = "given_up"
 )
 
@@ -199,7 +199,8 @@ func inField(field string, err error) error {
 		return nil
 	}
 	joined, ok := err.(interface{ Unwrap() []error })
-	if !ok || errors.Join(joined.Unwrap()...).Error() != err.Error() { // One sentence can wrap several errors.
+	// An error from fmt.Errorf with several %w stays whole.
+	if !ok || errors.Join(joined.Unwrap()...).Error() != err.Error() {
 		return &FieldError{Field: field, Err: err}
 	}
 	var errs []error

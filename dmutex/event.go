@@ -21,7 +21,7 @@ const eventQueueSize = 1024
 // EventKind is the kind of an [Event]. Later versions may add kinds.
 type EventKind string
 
-// Events about the callers of this node. They all set Lock.
+// Events about the Lock calls and leases of this node. They all set Lock.
 const (
 	// EventAcquired reports a new lease. It sets RequestID, LeaseID, Label and Waited.
 	EventAcquired EventKind = "acquired"
@@ -75,8 +75,8 @@ const (
 	// EventRequested reports that this node sent a request to the members. If the request replaces a
 	// withdrawn one, it sets Replaces.
 	EventRequested EventKind = "requested"
-	// EventWithdrawn reports that this node withdrew a request, because fewer than a majority of the
-	// members are up. Its callers continue to wait.
+	// EventWithdrawn reports that this node withdrew a request, because fewer than a majority of
+	// the members are up. The Lock calls behind the request continue to wait.
 	EventWithdrawn EventKind = "withdrawn"
 	// EventToken reports that a lease has received its fencing token. It sets LeaseID and Token.
 	EventToken EventKind = "token"
@@ -215,7 +215,8 @@ func newEmitter(cfg *Config) *emitter {
 	}
 }
 
-// wants reports whether anyone receives events of the kind. Frequent events are only built if so.
+// wants reports whether anyone receives events of the kind. Callers use it to avoid building
+// frequent events that nobody receives.
 func (em *emitter) wants(kind EventKind) bool {
 	return em.delivers(kind) || em.log.Enabled(kind.level())
 }

@@ -74,7 +74,8 @@ func (n *Node) force(ctx context.Context, lock string, lease ident.Lease, who st
 		return n.closedError()
 	}
 	defer n.rounds.close(round)
-	retry := time.NewTicker(max(n.cfg.LeaseTTL/8, 100*time.Millisecond)) // This is well below the members' rate limit.
+	// The retries stay well below the members' rate limit for forced unlocks.
+	retry := time.NewTicker(max(n.cfg.LeaseTTL/8, 100*time.Millisecond))
 	defer retry.Stop()
 	for {
 		restarted := false

@@ -132,8 +132,9 @@ func (c *Config) checkHosts(ctx context.Context) (warnings []string, err error) 
 // checkMachine returns an error if this machine belongs to another member. Two processes would then
 // run under one name and stop each other. The addresses in found correspond to c.Peers.
 //
-// A machine behind NAT has none of the addresses, and passes. A machine whose host name matches this
-// node's host also passes, because the resolved addresses are then probably out of date.
+// The check passes on a machine behind NAT, which has none of the members' addresses. It also
+// passes if the machine's host name matches this node's configured host, because the resolved
+// addresses are then probably out of date.
 func (c *Config) checkMachine(found [][]netip.AddrPort) error {
 	own := slices.IndexFunc(c.Peers, func(p Peer) bool { return p.Name == c.Name })
 	if own < 0 || len(found[own]) == 0 || addr.IsLocal(found[own]) || addr.IsHostname(c.Peers[own].Addr) {

@@ -16,7 +16,8 @@ import (
 const (
 	// maxInspectTime bounds how long an inspection waits for members.
 	maxInspectTime = 2 * time.Second
-	// retryTicks is the number of ticks after which an unanswered query is repeated.
+	// retryTicks is the number of an inspection's ticks, each a twenty-fourth of the lease TTL,
+	// after which an unanswered query is repeated.
 	retryTicks = 4
 	// availabilityBatch is the number of locks whose availability is computed in one step.
 	availabilityBatch = 64
@@ -56,7 +57,8 @@ func (n *Node) Inspect(ctx context.Context, lock string) (status.Cluster, error)
 		m := &c.Members[i]
 		if reports.Answered(m.Name) {
 			addReport(m, &reports.Of(m.Name).Report)
-		} else if m.State != status.StateLeft || c.NoQuorum { // A former member knows of no lock.
+			// The silence of a former member hides no lock.
+		} else if m.State != status.StateLeft || c.NoQuorum {
 			c.Silent = append(c.Silent, m.Name)
 		}
 	}

@@ -16,9 +16,9 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// yieldInterval is the number of Unlock calls after which a caller yields its processor. A caller of
-// a cached lock never blocks, and could otherwise starve the goroutine that receives the requests of
-// other nodes.
+// yieldInterval is the number of Unlock calls after which a caller yields its processor. A
+// goroutine that repeatedly locks and unlocks an uncontended lock may never block, and could
+// otherwise starve the goroutine that receives the requests of other nodes.
 const yieldInterval = 8
 
 // Lease is a held lock. The node renews the lease for as long as it runs and reaches a quorum, so a
@@ -161,9 +161,10 @@ type leaseState struct {
 	ended    chan struct{} // closed when cause is set
 
 	// These fields belong to the loop.
-	since          node.Instant // when the lock was acquired
-	limit          node.Instant // when the lease ends by itself, or zero
-	detached       bool         // whether the node holds the lock until limit without a caller
+	since node.Instant // when the lock was acquired
+	limit node.Instant // when the lease ends by itself, or zero
+	// whether the node keeps the lock until limit, although no program will unlock it
+	detached       bool
 	tokenRequested node.Instant // when the pending token was first requested, or zero
 	renewal        renewal
 
@@ -349,9 +350,9 @@ func (l *leaseState) tokenError(ctx context.Context) error {
 type renewal struct {
 	deadline node.Instant  // the latest deadline that was observed
 	at       node.Instant  // when the deadline was last observed to advance
-	span     node.Duration // the time that remained then
+	span     node.Duration // the lease's remaining time when the deadline last advanced
 
-	losing  bool     // whether EventLosing has been emitted since then
+	losing  bool     // whether EventLosing has been emitted since the deadline last advanced
 	missing []string // the members that were silent when EventLosing was emitted
 }
 
@@ -365,9 +366,10 @@ func (r *renewal) observe(deadline, now node.Instant) bool {
 	return advanced
 }
 
-// warnAt returns when the lease counts as about to be lost. A deadline normally advances 16 times per
-// TTL, so the warning comes after four missed renewals. A lease that depends on short-lived votes may
-// not last that long, and is warned about when an eighth of its span is left.
+// warnAt returns when the lease counts as about to be lost. A deadline normally advances 16 times
+// per TTL, so the warning comes after four missed renewals. A lease that lacks the grants of a
+// majority, or that uses the majority fallback, is extended by shorter periods and may not last
+// that long. Such a lease is warned about when an eighth of its last period is left.
 func (r *renewal) warnAt(ttl time.Duration) node.Instant {
 	return r.deadline.Add(-max(r.span-node.Duration(ttl/4), r.span/8))
 }

@@ -19,17 +19,19 @@ import (
 // maxCloseWait bounds how long Close waits for holders to unlock.
 const maxCloseWait = 2 * time.Second
 
-// loop drives the core. It passes inputs to the core, and turns the core's output into messages,
-// results of calls and events. All access goes through [Node.step], and nothing in a step blocks.
+// loop drives the core, which is the protocol state machine of package node. It passes inputs to
+// the core, and turns the core's output into messages, results of calls and events. All access goes
+// through [Node.step], and nothing in a step blocks.
 type loop struct {
 	node *Node
 	core *node.Node
 	now  node.Instant // the time of the current step; reading the clock is a system call
 
-	calls     map[node.CallID]*call       // the calls that wait
-	leases    map[node.CallID]*leaseState // the leases that the core still holds
-	unclaimed map[ticket]node.CallID      // the calls and leases of the previous process without a caller
-	marks     map[string]*marker          // the markers of DoOnce, by lease ID
+	calls  map[node.CallID]*call       // the calls that wait
+	leases map[node.CallID]*leaseState // the leases that the core still holds
+	// the calls and leases restored after a restart whose program has not reconnected
+	unclaimed map[ticket]node.CallID
+	marks     map[string]*marker // the markers of DoOnce, by lease ID
 	lastCall  node.CallID
 	unchecked []node.CallID // the leases that the current round of checkLeases has not reached yet
 
@@ -45,14 +47,15 @@ type loop struct {
 	closeBy    node.Instant // once Close was called: when it stops waiting for holders
 	replaced   bool         // whether another process has taken this node's name
 	crashed    bool         // whether a test has crashed the node
-	checkpoint *checkpoint  // what the last step left for the next process, or nil
+	checkpoint *checkpoint  // the state saved for the next process when the node stopped, or nil
 }
 
 // alarms are the times at which the loop has work of its own. A zero alarm is not set.
 type alarms struct {
-	check  node.Instant // the next periodic check of members and leases
-	limit  node.Instant // the earliest time at which a lease may reach its time limit
-	claims node.Instant // the end of the time in which waiters of the previous process may return
+	check node.Instant // the next periodic check of members and leases
+	limit node.Instant // the earliest time at which a lease may reach its time limit
+	// when restored waiting calls are canceled unless their program has reconnected
+	claims node.Instant
 }
 
 // ticket identifies a call across a restart.
@@ -169,7 +172,7 @@ func (l *loop) handle(e *node.Event) {
 		l.invalid++
 		n.monitor.invalidMessage(e.Peer, e.Text)
 	case node.EventPeerMismatch:
-		if !n.monitor.isOtherMember(e.Peer) { // The periodic check reports members.
+		if !n.monitor.isOtherMember(e.Peer) { // monitor.check already warns about members.
 			n.monitor.configMismatch(e.Peer, 0)
 		}
 	default:
@@ -295,7 +298,8 @@ func (l *loop) unlock(lease *leaseState) bool {
 	}
 	delete(l.leases, lease.id.Call)
 	if !lease.end(ErrUnlocked) {
-		return false // The lease had ended earlier, and the lock was only held to let its holder stop.
+		// The lease had ended earlier. The lock was kept only to give its holder time to stop.
+		return false
 	}
 	l.ended(lease, "")
 	if l.node.events.wants(EventReleased) {
@@ -494,7 +498,7 @@ func (l *loop) beginClose() {
 	for id, lease := range l.leases {
 		switch {
 		case l.survives(lease):
-		case lease.detached: // No caller will unlock it, so the members let it expire.
+		case lease.detached: // No program will unlock this lease, so the members let it expire.
 			lease.end(lease.loss(LossClosed))
 			delete(l.leases, id)
 		default:
@@ -562,8 +566,9 @@ func (l *loop) suspend() *checkpoint {
 	return saved
 }
 
-// resume restores the calls and leases of the previous process. It claims detached leases at once,
-// because they have no caller that could do so.
+// resume restores the calls and leases of the previous process. A restored lease is normally not
+// renewed until its program reconnects. Detached leases have no such program, so resume renews them
+// at once.
 func (l *loop) resume(saved *checkpoint) {
 	for _, m := range saved.Marks { // The work is still done, even if the start is not clean.
 		if m != nil && saved.Core.Name == l.node.cfg.Name {
@@ -592,8 +597,8 @@ func (l *loop) resume(saved *checkpoint) {
 	}
 }
 
-// claim gives a new call the lease or the queue position that was saved under its ticket. It reports
-// whether there was one.
+// claim gives a new call the lease or the queue position that the previous process saved under the
+// same ticket, which identifies a call across a restart. It reports whether there was one.
 func (l *loop) claim(c *call, try bool) bool {
 	if lease := l.claimLease(c); lease != nil {
 		c.result <- result{lease: lease}
@@ -624,7 +629,7 @@ func (l *loop) claimLease(c *call) *leaseState {
 func (l *loop) cancelUnclaimed() {
 	l.alarms.claims = 0
 	for _, c := range l.calls {
-		if c.values == nil { // Only the calls that resume created have no context.
+		if c.values == nil { // Only restored calls that no program has claimed lack a context.
 			l.cancel(c)
 		}
 	}

@@ -93,7 +93,7 @@ func (m *monitor) check(core *node.Node, now node.Instant, resolver *transport.R
 
 // checkQuorum warns if this node cannot acquire locks, and reports whether that is the case.
 func (m *monitor) checkQuorum(s node.Status, delay time.Duration) bool {
-	s.Quarantined = false // The node's own startup wait ends by itself.
+	s.Quarantined = false // Do not warn about this node's own startup wait, which ends by itself.
 	err := quorumError(&s)
 	if err == nil {
 		return false

@@ -8,8 +8,8 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// applyMutant disables the rule that the environment names. Only test builds with this file's
-// build tag have this function.
+// applyMutant enables the deliberate protocol bug that the environment variable MUTANT names. This
+// version is compiled only into test builds with the tag "mutant".
 func applyMutant(c *node.Config) error {
 	if fault := os.Getenv("MUTANT"); fault != "" {
 		return c.Mutate(fault)

@@ -21,8 +21,8 @@ import (
 // disconnectTimeout bounds how long a node takes to close its connections, whatever its peers do.
 const disconnectTimeout = 2 * time.Second
 
-// network connects a node to its peers. It passes incoming messages to the loop, and turns the
-// observations of the transport into hints for the core.
+// network connects a node to its peers. It passes incoming messages to the loop, and reports
+// refused and closed connections to the core, which then detects failed peers sooner.
 type network struct {
 	node    *Node
 	refused *mtls.Watcher // counts and reports failed TLS handshakes
@@ -68,11 +68,13 @@ func (w *network) open() error {
 // connectionLimits derives the transport's timeouts from the lease TTL.
 func connectionLimits(ttl time.Duration) transport.Limits {
 	return transport.Limits{
-		// The core has already repeated a message that has been queued for this long.
+		// A message that has been queued for this long can be dropped, because the core has already
+		// sent it again.
 		QueueAge:   min(2*time.Second, ttl/2),
 		BackoffMax: min(time.Second, ttl/4),
 		Dial:       max(250*time.Millisecond, min(5*time.Second, ttl/2)),
-		// Keep-alives are a quarter of the TTL apart, and their replies take an eighth at most.
+		// A connection is suspect after this silence: keep-alives are at most a quarter of the TTL
+		// apart, and their replies take at most an eighth.
 		Silence: max(250*time.Millisecond, ttl*3/8),
 	}
 }
@@ -161,7 +163,7 @@ func (w *network) refreshAddresses() addrcache.Cache {
 	return known
 }
 
-// saveAddresses updates the address file. The caller holds the node's relisting slot.
+// saveAddresses updates the address file. The caller must hold the semaphore Node.relisting.
 func (w *network) saveAddresses() {
 	dir := w.node.cfg.StateDir
 	if dir == "" || w.resolver == nil {
@@ -250,8 +252,8 @@ func (w *network) closePort() {
 	}
 }
 
-// hint passes an observation to the loop without blocking. A dropped hint only means that the core
-// notices the same thing after a timeout.
+// hint reports a refused or closed connection, or a similar observation about a peer, to the loop
+// without blocking. If the report is dropped, the core notices the same failure after a timeout.
 func (w *network) hint(kind node.HintKind, peer string) {
 	select {
 	case w.node.hints <- node.Hint{Kind: kind, Peer: peer}:

@@ -40,7 +40,8 @@ func newRounds() *rounds {
 // open waits for a slot, and starts a round that can buffer the given number of answers. It returns nil
 // if ctx ends or the node stops first.
 func (r *rounds) open(ctx context.Context, in slots, stopped <-chan struct{}, buffer int) *round {
-	if ctx.Err() != nil { // Otherwise select might prefer a free slot.
+	// Check first, because select might pick a free slot although ctx has ended.
+	if ctx.Err() != nil {
 		return nil
 	}
 	select {

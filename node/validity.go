@@ -126,8 +126,9 @@ func (v *validity) deadlinesUnder(r *request, l *list, s listSet) deadlines {
 	}
 	for rank, i := range l.peers {
 		p := &v.peers[i]
-		// A member counts toward holding by a tree quorum if it grants or supports tree quorums. It
-		// counts toward holding by a majority only if it both grants and supports majorities.
+		// A tree quorum needs the backing of a majority, and a member backs it if the member grants
+		// the lock or supports tree quorums. The majority fallback counts a member only if the
+		// member both grants the lock and supports majorities.
 		votes[rank] = max(grants[rank], int64(p.treeVote.until(ofVotes)))
 		grants[rank] = min(grants[rank], int64(p.majorityVote.until(ofVotes)))
 	}
@@ -173,8 +174,8 @@ func (v *validity) validGrants(r *request, now Instant) quorum.Set {
 
 // holdsByTree reports whether a tree quorum can sustain the lease, so that the holder may stop
 // asking for the majority fallback (R33). It counts only members that are up and that either grant
-// the lock or still support tree quorums. If the lease has ever depended on the fallback, it counts
-// only the members that grant.
+// the lock or still support tree quorums. If the lease has come to depend on the fallback, it
+// counts only the members that grant.
 func (v *validity) holdsByTree(r *request, up quorum.Set) bool {
 	grants := v.validGrants(r, v.now).Intersect(up)
 	all := grants

@@ -40,7 +40,8 @@ func (st *site) runCheck(ctx context.Context, s *service, addr netip.Addr) (seen
 // failure says nothing about the server.
 func isLocalFailure(err error, addr netip.Addr) bool {
 	if call, ok := errors.AsType[*os.SyscallError](err); ok && call.Syscall == "socket" {
-		return true // For example, the process has no free file descriptors.
+		// Creating a socket fails only for local reasons, such as a lack of file descriptors.
+		return true
 	}
 	switch errno, _ := errors.AsType[syscall.Errno](err); errno {
 	case syscall.EADDRNOTAVAIL, syscall.ENOBUFS, syscall.ENOMEM, syscall.EPERM:

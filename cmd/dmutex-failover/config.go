@@ -18,8 +18,8 @@ import (
 	"github.com/treequorum/dmutex/transport/addrcache"
 )
 
-// maxVotes limits the number of sites times the number of addresses, because each site reads all
-// votes from all other sites once a second.
+// maxVotes limits the number of sites times the number of addresses. Each site publishes its check
+// result (vote) for each address, and reads the results of all other sites once a second.
 const maxVotes = 200
 
 // config holds the settings of the configuration file, and the values that are derived from them.

@@ -36,7 +36,8 @@ func newExporter() exporter {
 	}
 }
 
-// setVotes exports the latest vote counts.
+// setVotes exports how many sites currently consider each address up, and how many consider it
+// down.
 func (m exporter) setVotes(services []*service, all votes) {
 	for _, s := range services {
 		for _, addr := range s.all() {

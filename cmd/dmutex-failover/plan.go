@@ -18,7 +18,8 @@ const (
 type change struct {
 	action action
 	addr   netip.Addr
-	// conditions must all be true for the change to be correct. The first one is its cause.
+	// conditions must all be true for the change to be correct. The first condition is the reason
+	// for the change.
 	conditions []condition
 }
 

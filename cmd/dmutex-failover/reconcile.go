@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// rereadInterval is how often a record is read while the votes stay the same. Someone else may
-	// have changed the record.
+	// rereadInterval is how often a record is read while the sites' check results stay the same.
+	// Someone else may have changed the record.
 	rereadInterval = time.Minute
 	// opTimeout limits each of three operations: reading a record, waiting for its lock, and all
 	// work under that lock.
@@ -27,8 +27,9 @@ const (
 // verdict is absent.
 type verdicts map[netip.Addr]verdict
 
-// agreed returns the verdicts that have enough votes, including the vote of this site. If both
-// verdicts for an address have enough votes, up takes precedence.
+// agreed returns, for each address, the check result (up or down) that at least Agree sites report,
+// provided that this site is one of them. If enough sites report up and enough report down, up
+// takes precedence.
 func (st *site) agreed(s *service, all votes) verdicts {
 	agreed := verdicts{}
 	for _, addr := range s.all() {
@@ -44,7 +45,8 @@ func (st *site) agreed(s *service, all votes) verdicts {
 	return agreed
 }
 
-// reconcileLoop keeps a record consistent with the vote counts. It returns when counts is closed.
+// reconcileLoop updates a DNS record whenever the sites' check results call for a change. It
+// returns when counts is closed.
 func (st *site) reconcileLoop(ctx context.Context, s *service, counts <-chan votes) {
 	var settled verdicts // The last verdicts that required no change.
 	var until time.Time  // The time at which the record must be read again.
@@ -94,8 +96,8 @@ func (st *site) reconcile(ctx context.Context, s *service, agreed verdicts) (boo
 }
 
 // apply makes a change, and must be called under the lock. The wait for the lock may have been
-// long, so apply first reads the record, checks the servers and counts the votes again. It counts
-// last, so that the votes are recent.
+// long, so apply first reads the record, checks the servers and counts the votes again. The votes,
+// which are the other sites' check results, are counted last so that they are recent.
 func (st *site) apply(ctx context.Context, s *service, agreed verdicts, c change) error {
 	skip := func(why string) error {
 		st.recordDecision(s, "skipped", "action", c.action, "address", c.addr, "why", why)
@@ -148,8 +150,9 @@ func (st *site) apply(ctx context.Context, s *service, agreed verdicts, c change
 // confirm starts a check of the server in each condition. It returns a function that waits for the
 // results and reports the first condition that this site could not confirm.
 //
-// Votes alone are not enough, because a vote remains until the next check ends. When all servers
-// fail together, one of them can be agreed to be down while another is still agreed to be up.
+// The results that the sites have published are not enough, because each remains in place until
+// that site's next check ends. When all servers fail together, the sites may already agree that one
+// is down while they still agree that another is up.
 func (st *site) confirm(ctx context.Context, s *service, conditions []condition) func() error {
 	var results []func() (verdict, string)
 	for _, cond := range conditions {

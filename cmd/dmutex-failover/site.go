@@ -9,14 +9,15 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 )
 
-// site is one instance of the program. It checks the servers, votes on the results, and competes
-// with the other sites to update the records.
+// site is one instance of the program. It checks the servers, publishes the results to the other
+// sites, and competes with the other sites to update the records.
 type site struct {
 	*config
 	node    *dmutex.Node
 	log     *slog.Logger
 	metrics exporter
-	recount chan struct{} // Signals that this site has voted or changed a record.
+	// Signals that this site has published a check result or changed a record.
+	recount chan struct{}
 }
 
 func newSite(cfg *config, node *dmutex.Node, log *slog.Logger) *site {

@@ -13,9 +13,10 @@ import (
 
 // verdict is the result of checking a server.
 //
-// A site votes by holding the lock VERDICT/NAME/ADDRESS/SITE, so its vote expires when the site
-// dies or is partitioned. Sites also vote for up. The absence of a down vote would prove nothing,
-// because a site may have just started or may not monitor that server.
+// A site publishes its verdict, which is called voting, by holding the lock
+// VERDICT/NAME/ADDRESS/SITE, so its vote expires when the site dies or is partitioned. Sites also
+// vote for up. The absence of a down vote would prove nothing, because a site may have just started
+// or may not monitor that server.
 type verdict string
 
 const (
@@ -24,13 +25,15 @@ const (
 	down    verdict = "down"
 )
 
-// ballot returns the lock name that all votes for one verdict share, without the site at its end.
+// ballot returns VERDICT/NAME/ADDRESS. A site reports that verdict for the address by holding the
+// lock with this prefix and the site's own name.
 func ballot(v verdict, s *service, addr netip.Addr) string {
 	return string(v) + "/" + s.Name + "/" + addr.String()
 }
 
-// checkLoop checks one address at every interval until ctx ends. It votes after enough consecutive
-// equal results, and withdraws the vote at the first result that differs.
+// checkLoop checks one address at every interval until ctx ends. It publishes a result to the other
+// sites (votes) after enough consecutive equal results, and withdraws that result at the first
+// result that differs.
 func (st *site) checkLoop(ctx context.Context, s *service, addr netip.Addr) {
 	ticker := time.NewTicker(st.Interval)
 	defer ticker.Stop()
@@ -57,8 +60,9 @@ func (st *site) checkLoop(ctx context.Context, s *service, addr netip.Addr) {
 	}
 }
 
-// vote holds the lock of this site for a ballot in the background, and acquires it again after a
-// loss. The returned function releases the lock.
+// vote publishes a check result to the other sites by holding the lock ballot/SITE in the
+// background. It acquires the lock again after a loss. The returned function withdraws the result
+// by releasing the lock.
 func (st *site) vote(ctx context.Context, ballot, why string) (withdraw func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	// A label must not contain control characters, and ASCII can be truncated at any byte.
@@ -71,7 +75,7 @@ func (st *site) vote(ctx context.Context, ballot, why string) (withdraw func()) 
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		for again := true; again; again = wait(ctx, time.After(time.Second)) {
-			// The node logs why a lock is lost, and which members do not answer.
+			// Ignore the error: the node logs why a lock is lost, and which members do not answer.
 			_ = st.node.Do(ctx, ballot+"/"+st.node.Name(), hold, dmutex.WithLabel(label[:min(len(label), dmutex.MaxLabelBytes)]))
 		}
 	})
@@ -81,11 +85,11 @@ func (st *site) vote(ctx context.Context, ballot, why string) (withdraw func()) 
 	}
 }
 
-// votes maps each ballot to the sites that vote for it.
+// votes maps each VERDICT/NAME/ADDRESS to the sites that report that verdict for the address.
 type votes map[string][]string
 
-// count inspects the cluster and returns the current votes. It fails if fewer than a majority of
-// the sites answer.
+// count inspects the cluster and returns the check results that the sites currently publish. It
+// fails if fewer than a majority of the sites answer.
 func (st *site) count(ctx context.Context) (votes, error) {
 	cluster, err := st.node.Inspect(ctx, "")
 	if err != nil {
@@ -93,8 +97,8 @@ func (st *site) count(ctx context.Context) (votes, error) {
 	}
 	all := votes{}
 	for _, lock := range cluster.Locks {
-		// Members remember the lock of a dead site until it expires, so count only the votes that
-		// their own site has confirmed.
+		// Members remember the lock of a dead site until it expires, so count a lock only if the
+		// site that holds it has confirmed that itself.
 		if h := lock.Holder; h != nil && h.Holds && h.Confirmed {
 			if ballot, own := strings.CutSuffix(lock.Name, "/"+h.Node); own {
 				all[ballot] = append(all[ballot], h.Node)
@@ -104,12 +108,13 @@ func (st *site) count(ctx context.Context) (votes, error) {
 	return all, nil
 }
 
-// countLoop counts the votes once a second, and after each requestCount. Each channel holds only
-// the latest count. The channels are closed when ctx ends.
+// countLoop collects the check results of all sites once a second, and after each requestCount.
+// Each channel holds only the latest count. The channels are closed when ctx ends.
 func (st *site) countLoop(ctx context.Context, counts []chan votes) {
 	for ctx.Err() == nil {
 		next := time.After(time.Second)
-		// Ignore the error: without votes no record changes, and the node logs the missing members.
+		// Ignore the error: without the sites' check results no record changes, and the node logs
+		// the missing members.
 		all, _ := st.count(ctx)
 		st.metrics.setVotes(st.Services, all)
 		for _, c := range counts {

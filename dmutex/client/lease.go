@@ -20,7 +20,7 @@ type Lease struct {
 	secret     string
 	ttl        time.Duration
 	resumable  bool // The lease survives a clean restart of the agent.
-	supervised bool // The caller enforces the deadline; see Options.Process.
+	supervised bool // The program enforces the deadline itself; see Options.Process.
 	onRenewal  func(error)
 
 	ctx          context.Context //nolint:containedctx // It is the lease's own context.
@@ -81,8 +81,9 @@ func (l *Lease) Context() context.Context {
 	return l.ctx
 }
 
-// Draining returns a channel that is closed when the agent begins to stop without a successor. The
-// caller should finish its work and unlock. The agent renews the lease for another 25 seconds.
+// Draining returns a channel that is closed when the agent begins to shut down for good, as opposed
+// to restarting. The caller should finish its work and unlock. The agent renews the lease for
+// another 25 seconds.
 func (l *Lease) Draining() <-chan struct{} { return l.draining }
 
 // Deadline returns the reading of [Config.Clock] until which no other caller can acquire the lock,

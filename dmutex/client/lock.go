@@ -16,8 +16,8 @@ const (
 	acquireTimeout = 5 * time.Second
 	// responseSlack is how long after the end of a limited wait the agent must have responded.
 	responseSlack = 500 * time.Millisecond
-	// prefetchTime is how long the agent delays a lease for its fencing token. It must be shorter
-	// than responseSlack.
+	// prefetchTime is how long the agent may delay its response to include the lease's fencing
+	// token. The value must be shorter than responseSlack.
 	prefetchTime = 250 * time.Millisecond
 	// maxWait is the longest wait that the agent accepts. Each acquire call restarts it.
 	maxWait = 24 * time.Hour
@@ -26,8 +26,9 @@ const (
 	overloadedPause = 500 * time.Millisecond // Frequent retries would add to the agent's load.
 
 	// These are the limits on retrying while the agent is unavailable.
-	tryPatience     = time.Second     // TryLock must not fail because of a restart.
-	startupPatience = 2 * time.Second // An agent that has never responded may not exist.
+	// TryLock retries this long, to outlast a restart of the agent.
+	tryPatience     = time.Second
+	startupPatience = 2 * time.Second // If no agent has ever responded, the address may be wrong.
 )
 
 // codeWaiting is the code of the 202 response to an acquire call that is still queued.
@@ -156,7 +157,8 @@ func (a *acquisition) poll(ctx context.Context) (*Lease, error) {
 	}
 	lease := newLease(a, &response)
 	if fresh := lease.update(&response, sent); !fresh {
-		// The wait or a pause of this process has used up the validity. The same call renews it.
+		// The lease's reported validity has mostly passed, because the call waited or this process
+		// was paused. Repeating the acquire call renews the lease.
 		if response.ValidMS == 0 {
 			sleep(ctx, retryPause)
 		}

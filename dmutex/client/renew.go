@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// firstWatchDelay postpones the first watch call. A lease that is released sooner costs only two
-	// calls on one connection.
+	// firstWatchDelay postpones the first renewal (watch call) of a lease. A lease that is released
+	// sooner costs only an acquire and a release call on one connection.
 	firstWatchDelay = 25 * time.Millisecond
 	// minRenewInterval limits the rate of renewals, however quickly the agent responds.
 	minRenewInterval = 5 * time.Millisecond
@@ -72,7 +72,8 @@ func (r *leaseResponse) deadline(sent, received time.Duration) time.Duration {
 }
 
 // update applies the response to a request that was sent at the given time. It reports whether the
-// response is fresh, which means that more than half of its validity remains.
+// response is fresh, which means that more than half of the lease time that it reports still
+// remains.
 func (l *Lease) update(r *leaseResponse, sent time.Duration) (fresh bool) {
 	now := l.client.cfg.Clock()
 	l.mu.Lock()
@@ -120,8 +121,9 @@ func (l *Lease) keepRenewing(ctx context.Context) {
 	}
 }
 
-// renewInterval returns how long a watch call waits. The agent's own deadline advances sixteen times
-// per TTL. When members are down, that deadline is closer and advances more often.
+// renewInterval returns how long the agent should wait before it answers a renewal. The agent
+// extends a lease sixteen times per TTL. When members are down, the deadline is closer and is
+// extended more often, so the client renews more often too.
 func (l *Lease) renewInterval() time.Duration {
 	if l.untilDeadline() < l.ttl/2 {
 		return l.ttl / 64
@@ -188,7 +190,8 @@ func (l *Lease) Monitor(ctx context.Context) (net.Conn, error) {
 		_ = conn.Close()
 		return nil, err
 	}
-	// The response of a restarting agent carries the deadline by which its successor must respond.
+	// If the agent stops for a restart, its response carries the lease's final deadline. The
+	// restarted agent must renew the lease before then.
 	go func() {
 		var last leaseResponse
 		if response, err := http.ReadResponse(bufio.NewReader(conn), request); err == nil && decodeResponse(response, &last) == nil {

@@ -30,7 +30,7 @@ type Options struct {
 	// nodes must share, such as LeaseTTL, must be equal for all names.
 	Config func(name string) dmutex.Config
 	// Seed drives the random choices of the network. It does not make a run repeatable, because
-	// goroutines that are runnable at the same time run in any order, even in a bubble.
+	// goroutines that are runnable at the same time run in any order, even under testing/synctest.
 	Seed uint64
 }
 

@@ -1,8 +1,8 @@
 // Package proxy is the interface for programs that acquire locks on behalf of other processes, as
 // the dmutex agent does. Call dmutex.Node.Proxy to obtain a [Node].
 //
-// The callers of such a program outlive it. Their leases must therefore survive a restart of the
-// program, and their deadlines must be readable in another process.
+// The processes on whose behalf such a program locks may outlive the program. Their leases must
+// therefore survive its restart, and their deadlines must be readable in another process.
 //
 // This package is not covered by the compatibility promise of package dmutex.
 package proxy

@@ -130,7 +130,8 @@ type Member struct {
 	RTT Duration `json:"rtt_ms"`
 	// Vote is the kind of quorum that the member currently supports: "tree", "majority" or "none".
 	Vote string `json:"vote,omitempty"`
-	// Session is the number of the reporting node's session at the member.
+	// Session numbers the member's record of the reporting node. The number rises when the member
+	// has timed that node out and later hears from it again.
 	Session uint64 `json:"session,omitempty"`
 	// NoAnswerAt is set if the member cannot reach the reporting node, although the reporting node
 	// reaches the member. It is the address that the member dials.

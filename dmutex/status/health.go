@@ -93,7 +93,7 @@ func (c *Cluster) outlook(t *tally, lists []List) (Health, string) {
 		spare, soon = c.weakest(lists)
 	}
 	if len(t.unreaching) > 0 {
-		spare-- // For those members, the inspecting node is down.
+		spare-- // For the members that cannot reach it, the inspecting node is down.
 	}
 	switch {
 	case len(lists) > 1 && !c.Available && soon:
@@ -154,7 +154,7 @@ type tally struct {
 	mismatch []string
 	left     []string
 
-	unreaching []string // members in any state that get no answer from the inspecting node
+	unreaching []string // members that cannot reach the inspecting node, whatever their state
 }
 
 func tallyOf(members []Member) tally {

@@ -1,5 +1,5 @@
-// Package doctable compares a table in a document with the one that the code has. It is
-// for tests.
+// Package doctable lets a test compare a table in a document with the table that the code
+// generates.
 package doctable
 
 import (
@@ -8,9 +8,9 @@ import (
 	"testing"
 )
 
-// Check fails the test when the document at path has another table between the lines
-// begin and end; with update it writes the table there instead. again is the command that
-// does so.
+// Check fails the test if the text between the markers begin and end in the document at path
+// differs from table. If update is set, Check writes table there instead. The argument again is the
+// command that updates the document, for the failure message.
 func Check(t *testing.T, path, begin, end, table string, update bool, again string) {
 	t.Helper()
 	text, err := os.ReadFile(path)

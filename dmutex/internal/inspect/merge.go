@@ -115,7 +115,8 @@ func (all *Reports) hasEnded(r *request, lock string) bool {
 	}
 	l := all.lockReport(r.Node, lock)
 	if l == nil || l.State == 0 {
-		return !report.More || lock <= report.Last() // Otherwise the lock may be on a missing page.
+		// A lock beyond the last page may just not have been listed.
+		return !report.More || lock <= report.Last()
 	}
 	return r.ID.Counter < l.ID.Counter
 }
@@ -138,7 +139,8 @@ func (r *request) confirmed() bool {
 }
 
 // outranks reports whether r is more likely to hold the lock than other, which may be nil. A
-// request is a candidate if its node confirms it, or if its node is silent and it has a grant.
+// request can be the holder only if its own node confirms that, or if its node did not answer and
+// some member has granted the request.
 func (r *request) outranks(other *request) bool {
 	switch {
 	case !r.confirmed() && (r.own != nil || len(r.grants) == 0):
@@ -155,7 +157,8 @@ func (r *request) outranks(other *request) bool {
 	return r.Since < other.Since
 }
 
-// callers returns the listed callers behind the request. Members know only the first one.
+// callers returns the Lock calls that share the request. If the requesting node did not answer, the
+// result has only the first call, because members know no others.
 func (r *request) callers() []status.Caller {
 	reports := []node.CallerReport{{Label: r.Label, PID: r.PID, Since: r.Since}}
 	if r.own != nil && len(r.own.Callers) > 0 {
