@@ -59,7 +59,7 @@ func (s *site) change(from, to []string, give way) {
 	}
 	s.awaitOneList(to...)
 	s.t.Logf("ok   %v to %v: one list in force after %.1f s", from, to, time.Since(began).Seconds())
-	s.stop(without(from, to)...)
+	s.retire(without(from, to)...)
 	time.Sleep(s.ttl) // what the old list has granted runs out
 }
 
@@ -109,7 +109,7 @@ func TestReplaceUnderSameName(t *testing.T) {
 		}
 		t.Logf("ok   all have found the new h3 after %.1f s", time.Since(began).Seconds())
 		time.Sleep(ttl)
-		s.stop("h2") // from now on each lock needs the new one
+		s.retire("h2") // from now on each lock needs the new one
 		time.Sleep(2 * ttl)
 		s.jobs.expectUndisturbed()
 	})
@@ -133,7 +133,7 @@ func TestStatefulSet(t *testing.T) {
 		t.Logf("ok   one list in force after %.1f s", time.Since(began).Seconds())
 		time.Sleep(ttl) // what the old list has granted runs out
 		s.jobs.expectUndisturbed()
-		s.stop("h1", "h2") // which the old list could not do without
+		s.retire("h1", "h2") // which the old list could not do without
 		s.lock(clientHost, "last", "--wait", "10s", "--", "true").want(0)
 	})
 }

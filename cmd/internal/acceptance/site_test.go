@@ -127,6 +127,15 @@ func (s *site) stop(names ...string) {
 	}
 }
 
+// retire stops agents that will not return, as "systemctl stop" does. After SIGTERM, their leases
+// would stay reserved for a successor until they expire.
+func (s *site) retire(names ...string) {
+	for _, name := range names {
+		s.jobs.excuse(name)
+		s.must(s.Drain(s.t.Context(), name))
+	}
+}
+
 // restart and reload are the two ways to give a list to an agent that runs.
 func (s *site) restart(list []string, name string) {
 	s.stop(name)

@@ -374,13 +374,24 @@ func (f *Fleet) Kill(name string) error {
 	return a.Kill()
 }
 
-// Shutdown sends SIGTERM to an agent and returns when it has exited.
+// Shutdown sends SIGTERM to an agent and returns when it has exited. An agent with a state directory
+// leaves its leases to a successor.
 func (f *Fleet) Shutdown(ctx context.Context, name string) error {
+	return f.shutDown(ctx, name, syscall.SIGTERM)
+}
+
+// Drain sends SIGINT to an agent and returns when it has exited. The agent first waits for its
+// leases to be released.
+func (f *Fleet) Drain(ctx context.Context, name string) error {
+	return f.shutDown(ctx, name, syscall.SIGINT)
+}
+
+func (f *Fleet) shutDown(ctx context.Context, name string, sig syscall.Signal) error {
 	a, err := f.take(name)
 	if err != nil {
 		return err
 	}
-	if err := a.Signal(syscall.SIGTERM); err != nil {
+	if err := a.Signal(sig); err != nil {
 		return err
 	}
 	if err := a.wait(ctx); err != nil {
