@@ -105,9 +105,9 @@ func (n *Node) startLoop() (*loop, error) {
 	case cold == nil:
 		n.events.emit(Event{Kind: EventNotice, Message: "clean start: this node resumes from its checkpoint"})
 	case cold.problem != nil:
-		n.events.emit(Event{Kind: EventWarning, Message: "no clean start: " + cold.reason, Err: cold.problem})
+		n.events.emit(Event{Kind: EventWarning, Message: "starting from scratch: " + cold.reason, Err: cold.problem})
 	case n.cfg.StateDir != "" && !n.cfg.Standalone:
-		n.events.emit(Event{Kind: EventNotice, Message: "no clean start: " + cold.reason})
+		n.events.emit(Event{Kind: EventNotice, Message: "starting from scratch: " + cold.reason})
 	}
 	return newLoop(n, core, saved), nil
 }

@@ -76,7 +76,7 @@ func checkFiles(dir string, names ...string) error {
 	if len(missing) == 0 {
 		return nil
 	}
-	return fmt.Errorf("%s has no %s: dmutex keygen creates a directory for each node; use that directory, or copy its files here",
+	return fmt.Errorf("the directory %s has no %s: dmutex keygen creates a directory for each node; use that directory, or copy its files here",
 		dir, commas(missing))
 }
 

@@ -27,7 +27,8 @@ const (
 
 // Config configures a [Client]. The zero value connects to the agent on this machine.
 type Config struct {
-	// Addr is the host:port of the agent's HTTP API. The default is DefaultAddr.
+	// Addr is the host:port of the agent's HTTP API, without "http://". The default is DefaultAddr.
+	// Unlike the dmutex command, this package does not read DMUTEX_API.
 	Addr string
 	// ResolvedAddr is the IP address and port of Addr, if the caller has already resolved it.
 	ResolvedAddr string
@@ -101,6 +102,9 @@ func (c *Client) newRequest(target string, body any) (*http.Request, error) {
 			return nil, err
 		}
 		method, content = http.MethodPost, bytes.NewReader(text)
+	}
+	if strings.Contains(c.cfg.Addr, "/") {
+		return nil, fmt.Errorf("the agent's address %q must have the form host:port, without http://", c.cfg.Addr)
 	}
 	request, err := http.NewRequest(method, "http://"+c.cfg.Addr+target, content)
 	if err != nil {

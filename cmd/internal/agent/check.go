@@ -114,7 +114,10 @@ func (c *config) effective(listen string) []Setting {
 	var all []Setting
 	c.settings().VisitAll(func(flag *pflag.Flag) {
 		s := Setting{Name: flag.Name, Value: flag.Value.String(), Source: c.sourceOf(flag.Name)}
-		if s.Name == "listen" {
+		switch {
+		case c.invalid[s.Name]:
+			s.Value = "(invalid)"
+		case s.Name == "listen":
 			s.Value = listen
 		}
 		all = append(all, s)

@@ -221,7 +221,7 @@ func (h *history) failed(e *dmutex.Event) {
 	}
 	failure := entry{last: e.Time, text: e.Lock + " not acquired: " + strings.ReplaceAll(e.Reason, "_", " "), detail: after(e.Waited)}
 	if e.Node != "" {
-		failure.detail += "; " + e.Node + " was first"
+		failure.detail += "; " + e.Node + " was ahead"
 	}
 	if len(e.Missing) > 0 {
 		failure.detail += "; no answer from " + strings.Join(e.Missing, ", ")

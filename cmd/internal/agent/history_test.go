@@ -69,7 +69,7 @@ func TestHistoryDescribesTheEventsOfANode(t *testing.T) {
 			"n03 is down",
 			"n03: member does not answer; locks keep working while a majority answers: check that it is running at this address (addr n03:1)",
 			"n03 is up",
-			"weekly not acquired: busy; n02 was first",
+			"weekly not acquired: busy; n02 was ahead",
 			"report acquired by job",
 			"n02 is down",
 			"n03 is down",

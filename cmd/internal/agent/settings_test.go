@@ -261,3 +261,10 @@ func TestMisspelledSettingsGetASuggestion(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckDoesNotShowADefaultForAnInvalidValue(t *testing.T) {
+	got := Check(t.Context(), Options{Flags: parsedFlags(t, "--profile", "WAN"), Dev: true}).Settings[0]
+	if want := (Setting{Name: "profile", Value: "(invalid)", Source: "--profile"}); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}

@@ -7,7 +7,7 @@
 // "dmutex lock". A secret identifies each lease, so a lease does not depend on a connection. It
 // lasts while it is renewed, or while its command runs.
 //
-// A call passes through these files: request.go decodes it, calls.go implements it, table.go finds
+// A call passes through these files: request.go decodes it, leasecalls.go implements it, table.go finds
 // or admits its lease, and lease.go follows the lease from the wait to its end. expiry.go decides
 // when a lease ends without a release. shutdown.go drains the leases or passes them to the next
 // agent. node.go adapts the library.

@@ -169,7 +169,8 @@ func newMembersCommand(streams Streams) *cobra.Command {
 		Long: `members summarizes the health of the cluster, and lists the members as one agent sees them.
 A member is "down" if no member reaches it, and "unreachable from here" if only this agent
 cannot reach it. A member that is "starting" will grant locks in a moment. VOTE is the kind
-of quorum that the member supports: a path of the tree, or a majority.
+of quorum that the member supports: a path of the tree, or a majority. SESSION numbers the
+session that this agent has with the member, and changes when a new one begins.
 
 The last lines show which members made a clean restart, and why the others did not. A clean
 restart does not change STARTED.
@@ -191,7 +192,7 @@ func newTreeCommand(streams Streams) *cobra.Command {
 		Short: "Draw the quorum tree of a lock",
 		Long: `tree draws the quorum tree of the lock NAME. Each member is marked [+] up, [x] down,
 [~] starting or [-] left. The members from which this agent would request the lock now are
-marked with "<- quorum".`,
+marked with "<- quorum". Without NAME, tree draws an example and marks no quorum.`,
 		Example: `  dmutex tree
   dmutex tree nightly --watch`,
 	}, 1, streams)

@@ -27,7 +27,7 @@ func (s *Server) acquire(ctx context.Context, name string, request *acquireReque
 	if hasRetiredToken(ctx) && !s.leases.has(ticketOf(name, secret)) {
 		return nil, errUnauthorized()
 	}
-	l, err := s.openLease(name, secret, request)
+	l, err := s.openAndLockLease(name, secret, request)
 	if err != nil {
 		return nil, err
 	}
@@ -59,9 +59,9 @@ func (s *Server) acquire(ctx context.Context, name string, request *acquireReque
 	return response, nil
 }
 
-// openLease returns the lease for an acquire call, with its mutex held. It creates the lease unless
+// openAndLockLease returns the lease for an acquire call, with its mutex held. It creates the lease unless
 // the call repeats an earlier one.
-func (s *Server) openLease(name, secret string, request *acquireRequest) (*lease, error) {
+func (s *Server) openAndLockLease(name, secret string, request *acquireRequest) (*lease, error) {
 	created := s.newLease(name, ticketOf(name, secret), terms{
 		TTL: milliseconds(request.TTLMS), Once: milliseconds(min(request.OnceMS, maxOnceMS)), Polls: request.PollMS > 0,
 		SharedClock: request.BootID != "" && request.BootID == s.cfg.BootID,
