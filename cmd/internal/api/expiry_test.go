@@ -133,3 +133,16 @@ func TestSlowLogDoesNotDelayTheEndOfALease(t *testing.T) {
 		sleep(time.Minute)
 	})
 }
+
+// While a command runs, a response can promise more than the TTL of the lease. That promise must hold
+// even if the command exits and its caller stops renewing.
+func TestPromiseOutlastsTheCommandOfALivingCaller(t *testing.T) {
+	atSite(t, 3, false, func(t *testing.T, s *site) {
+		lease := s.want("200", "x/acquire", `{"ttl_ms":300,`+callerField+"}")
+		promised := s.want("200", "x/watch", lease.with(commandField)).deadline
+		s.processes.kill(guardPID, groupPID, orphanPID)
+		if early := promised.Sub(s.rival("n02")); early > 0 {
+			t.Errorf("a rival acquired the lock %v before the promised deadline", early)
+		}
+	})
+}

@@ -37,7 +37,6 @@ type lease struct {
 	held          proxy.Lease
 	stopNotify    func() bool // It cancels the notification of the end of held.
 	reported      bool        // A response has told the caller that it holds the lock.
-	token         uint64
 	fetchingToken bool
 
 	checkTimer *time.Timer   // It calls check.
@@ -61,6 +60,8 @@ type terms struct {
 	Command client.Command `json:"command,omitzero"`
 	// InitStart is the start time of process 1, which identifies the agent's PID namespace.
 	InitStart uint64 `json:"init_start,omitempty"`
+	// Token is the fencing token, or zero if it has not been fetched.
+	Token uint64 `json:"token,omitempty"`
 	// Once is the once_ms of the acquire call.
 	Once time.Duration `json:"once_ns,omitempty"`
 	// Began is when the work under the lock began.
@@ -257,24 +258,26 @@ func (l *lease) fetchToken() {
 		}
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.token = token
+		l.terms.Token = token
 		l.notify()
 	}(l.held)
 }
 
-func (l *lease) hasToken() bool { return l.token != 0 }
+func (l *lease) hasToken() bool { return l.terms.Token != 0 }
 
 // report returns the response that promises the lock to the caller. The caller must hold l.mu.
 func (l *lease) report() *leaseResponse {
 	cfg := &l.server.cfg
 	l.reported = true
 	deadline := l.held.Deadline()
-	if !l.supervisesCommand() {
-		deadline = min(deadline, l.terms.Expires)
+	if l.supervisesCommand() {
+		// The promise must hold even if the command exits and its caller never renews again.
+		l.terms.Expires = max(l.terms.Expires, deadline)
 	}
+	deadline = min(deadline, l.terms.Expires)
 	now := cfg.Clock()
 	response := &leaseResponse{
-		ID: l.held.ID(), TTLMS: l.terms.TTL.Milliseconds(), Token: l.token,
+		ID: l.held.ID(), TTLMS: l.terms.TTL.Milliseconds(), Token: l.terms.Token,
 		// The agent's clock may run fast while the caller's clock runs slow.
 		ValidMS:   int64(float64(max(0, deadline-now).Milliseconds()) * (1 - cfg.Drift) / (1 + cfg.Drift)),
 		Resumable: cfg.Locks.Suspends(), Draining: l.server.isDraining(), Restarting: l.suspended,

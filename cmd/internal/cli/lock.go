@@ -64,8 +64,9 @@ Without CMD, lock holds the lock until its standard input is closed or it receiv
 A background job in a script often reads from /dev/null, which counts as closed.
 
 lock does not wait for processes that CMD leaves in the background. If a signal killed CMD,
-lock terminates those processes before it releases the lock. If lock was started with SIGHUP
-or SIGINT ignored, as by nohup, CMD ignores them too. Other signals are reset.
+lock terminates those processes before it releases the lock, and gives them up to 10 seconds
+to exit. If lock was started with SIGHUP or SIGINT ignored, as by nohup, CMD ignores them too.
+Other signals are reset.
 
 If the lock is about to be lost, for example because this machine is partitioned, CMD and its
 descendants are terminated before anyone else can acquire the lock. They receive SIGTERM two
@@ -85,9 +86,10 @@ has about 25 seconds to exit.
 
 After the lock is lost, the following may still be running:
 
-  - processes that left CMD's process group (setsid, timeout, set -m), if lock and the guard
-    were both killed with SIGKILL
-  - CMD, if lock, the guard and the agent are all stopped or dead
+  - processes that left CMD's process group (setsid, timeout, set -m), if the guard was killed
+    with SIGKILL and lock is dead or stopped
+  - CMD, if lock and the guard are both stopped; the agent then keeps the lock for CMD,
+    unless the agent fails or loses contact with the members
   - processes that this user may not kill (sudo), if the agent is dead too
   - work that CMD has passed to a daemon or to another machine
   - everything, for a moment, after it was paused as a whole (SIGSTOP, a paused machine);
