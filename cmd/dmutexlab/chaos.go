@@ -23,7 +23,8 @@ import (
 	"github.com/treequorum/dmutex/dmutex/client"
 )
 
-// maxChaosNodes limits the cluster, because each ordered pair of agents needs a relay.
+// maxChaosNodes limits the size of the cluster, because each ordered pair of agents needs its own
+// fault-injecting relay.
 const maxChaosNodes = 15
 
 const chaosHelp = `chaos starts agents on 127.0.0.1 and connects them through relays that can delay, drop and
@@ -161,7 +162,8 @@ func (c *chaosCommand) run(ctx context.Context, cmd *cobra.Command, plan *chaos.
 	case runtime.GOOS != "linux":
 		return errors.New("chaos requires Linux: try dmutexlab demo or dmutexlab sim instead")
 	}
-	if err := c.writeSVG(nil); err != nil { // Find out now, not after an hour of faults.
+	// Find out now whether the file is writable, not after an hour of faults.
+	if err := c.writeSVG(nil); err != nil {
 		return err
 	}
 	if !c.json {
@@ -228,7 +230,8 @@ func (c *chaosCommand) agentFlags(dir, name string) []string {
 	case !c.plain:
 		flags = append(flags, "--keys", filepath.Join(dir, name))
 	case c.netns:
-		flags = append(flags, "--insecure") // The namespaces are private to this run.
+		// No certificates are needed, because the network namespaces are private to this run.
+		flags = append(flags, "--insecure")
 	}
 	return flags
 }

@@ -109,7 +109,8 @@ func dialEtcd(ctx context.Context, addrs []string) (client, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Grant the lease separately, so that ctx limits the wait for the cluster but not the session.
+	// Create the etcd lease separately, so that ctx limits the wait for the cluster but not the
+	// lifetime of the session.
 	lease, err := conn.Grant(ctx, int64(ttl/time.Second))
 	if err != nil {
 		return nil, fmt.Errorf("no lease: %w", err)

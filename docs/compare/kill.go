@@ -14,8 +14,9 @@ const (
 	kills   = 3       // The number of kills per system and round.
 )
 
-// killHolders measures all systems concurrently, because they mostly wait. The failover time
-// depends on the age of the last renewal, so the kills are spread over the renewal interval.
+// killHolders measures how long a lock stays blocked after its holder is killed. It measures all
+// systems concurrently, because they mostly wait. The failover time depends on the age of the last
+// renewal, so the kills are spread over the renewal interval.
 func killHolders(ctx context.Context, set []*cluster, t *table) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()

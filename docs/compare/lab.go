@@ -21,7 +21,7 @@ type lab struct {
 	servers sync.WaitGroup
 }
 
-// A cluster is a running system.
+// A cluster is the running servers of one lock system under comparison.
 type cluster struct {
 	system
 	delay   time.Duration
@@ -32,7 +32,8 @@ type cluster struct {
 
 func newLab(fail context.CancelCauseFunc) (*lab, error) {
 	dir, err := os.MkdirTemp("", "dmutex-compare-")
-	// Stay below the ephemeral range, where an outgoing connection could take a server's port.
+	// Choose ports below the ephemeral range, where an outgoing connection could take a server's
+	// port.
 	return &lab{dir: dir, fail: fail, port: 20000 + rand.N(10000)}, err
 }
 
@@ -52,12 +53,14 @@ func (l *lab) startAll(ctx context.Context, systems []system, delay time.Duratio
 		}
 		set = append(set, &cluster{system: s, delay: delay, ports: clients, peers: peers})
 	}
-	for _, c := range set { // Start last, because a forking child briefly inherits the port that freeAddr is probing.
+	// Start the servers last, because a forking child briefly inherits the port that freeAddr is
+	// probing.
+	for _, c := range set {
 		for i := range c.servers {
 			l.servers.Go(func() { l.fail(fmt.Errorf("%s: %w", c.title, l.serve(ctx, c.program, c.args(i, c.ports, c.peers)))) })
 		}
 	}
-	// A new dmutex member has a startup wait of 1.1 TTLs. The other servers start meanwhile.
+	// A new dmutex member grants no locks for 1.1 TTLs. The other servers start meanwhile.
 	if err := sleep(ctx, ttl*3/2); err != nil {
 		return nil, err
 	}
@@ -69,7 +72,8 @@ func (l *lab) startAll(ctx context.Context, systems []system, delay time.Duratio
 	return set, nil
 }
 
-// connect also uses each client, so that no measurement pays for a new connection.
+// connect creates the cluster's clients and uses each of them once, so that no measurement pays for
+// a new connection.
 func (c *cluster) connect(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()

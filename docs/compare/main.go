@@ -86,8 +86,8 @@ func compare(ctx context.Context, o options, out, progress io.Writer) error {
 	return err
 }
 
-// round measures each cell once. A set contains the clusters that have the same delay. They run in
-// random order, so that noise on the machine favors none of them.
+// round measures each workload once on each system. A set contains the clusters that have the same
+// delay. They run in random order, so that noise on the machine favors none of them.
 func round(ctx context.Context, sets [][]*cluster, d time.Duration, t *table) error {
 	for _, set := range sets {
 		for _, measure := range []workload{freeLock, sameLock, manyLocks, contend, handOver} {
@@ -101,7 +101,8 @@ func round(ctx context.Context, sets [][]*cluster, d time.Duration, t *table) er
 				t.add(set[i].title, set[i].delay, figures...)
 			}
 		}
-		if set[0].delay == 0 { // A delay is negligible compared with the TTL.
+		// Measure failover only without a network delay, which is negligible compared with the TTL.
+		if set[0].delay == 0 {
 			if err := killHolders(ctx, set, t); err != nil {
 				return err
 			}

@@ -12,11 +12,11 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 )
 
-// A system is a column of the table.
+// A system is one of the lock implementations under comparison, and a column of the table.
 type system struct {
 	title   string
 	servers int
-	program string // Empty for this executable.
+	program string // The server program, or empty for this executable.
 	// args returns the arguments of server i. Each server has a port for clients, and may use
 	// another for its peers.
 	args func(i int, clients, peers ports) []string
@@ -37,7 +37,7 @@ func allSystems() []system {
 	}
 }
 
-// installed returns the systems that can run here, and names the others.
+// installed returns the systems that can run here, and prints the names of the missing ones to w.
 func installed(w io.Writer) []system {
 	return slices.DeleteFunc(allSystems(), func(s system) bool {
 		if _, err := exec.LookPath(s.program); s.program == "" || err == nil {

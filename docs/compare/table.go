@@ -27,7 +27,7 @@ type row struct {
 	values map[string][]float64 // by column
 }
 
-// A table has its rows in the order of their first figures.
+// A table holds the results. Its rows are in the order in which they were first measured.
 type table struct{ rows []row }
 
 func (t *table) add(column string, delay time.Duration, figures ...figure) {
@@ -69,7 +69,7 @@ func median(values []float64) float64 {
 	return (s[(len(s)-1)/2] + s[len(s)/2]) / 2
 }
 
-// twoDigits rounds v, because a third digit would only show noise.
+// twoDigits rounds v to two significant digits, because a third digit would only show noise.
 func twoDigits(v float64) string {
 	v, _ = strconv.ParseFloat(fmt.Sprintf("%.2g", v), 64)
 	if v < 10 {

@@ -21,10 +21,11 @@ const (
 
 var errOverlap = errors.New("two clients held one lock at once")
 
-// A workload measures for about d.
+// A workload runs one benchmark with the given clients for about d.
 type workload func(ctx context.Context, clients []client, d time.Duration) ([]figure, error)
 
-// freeLock also times Lock alone, because pairs favor an Unlock that does not wait for an answer.
+// freeLock measures locking and unlocking an uncontended lock. It also times Lock alone, because
+// the combined time favors an Unlock that does not wait for an answer.
 func freeLock(ctx context.Context, clients []client, d time.Duration) ([]figure, error) {
 	var waits []float64
 	pairs, seconds, err := repeat(ctx, 1, d, func(ctx context.Context, _ int) error {
@@ -43,7 +44,8 @@ func sameLock(ctx context.Context, clients []client, d time.Duration) ([]figure,
 	return []figure{{"the same lock again and again", pairs / seconds, showRate}}, err
 }
 
-// manyLocks uses new names, because dmutex would otherwise cache the locks and send nothing.
+// manyLocks measures the throughput of uncontended locks. Each lock has a new name, because dmutex
+// would otherwise cache the locks and send nothing.
 func manyLocks(ctx context.Context, clients []client, d time.Duration) ([]figure, error) {
 	pairs, seconds, err := repeat(ctx, goroutines, d, func(ctx context.Context, _ int) error { return pair(ctx, clients[0], newName(), nil) })
 	return []figure{{fmt.Sprintf("%d goroutines take free locks", goroutines), pairs / seconds, showRate}}, err

@@ -28,8 +28,10 @@ const (
 
 	interval = 500 * time.Millisecond
 	oneWay   = 40 * time.Millisecond
-	// tooRecent is the age of news that cannot stop an update. An answer goes to a site, its vote to the site that
-	// acts, and the update takes three trips with TCP's handshake. The rest is for the processes to run.
+	// tooRecent is how long a server must have been up before its recovery can prevent a removal.
+	// The server's response travels to a site, that site's vote travels to the site that updates
+	// DNS, and the update takes three one-way trips including the TCP handshake. The remaining 100
+	// ms allow for scheduling delays.
 	tooRecent = 5*oneWay + 100*time.Millisecond
 
 	failoverConfig = `
@@ -44,6 +46,8 @@ service = [{name = "www.example.com", zone = "example.com", addresses = ["%s"], 
 `
 )
 
+// TestFailoverRemoves checks that the address of a failed web server is removed from the DNS record
+// promptly, and by exactly one update.
 func TestFailoverRemoves(t *testing.T) {
 	withFailover(t, func(t testing.TB, f *failover) {
 		var took []time.Duration
@@ -53,7 +57,7 @@ func TestFailoverRemoves(t *testing.T) {
 			}
 			died := f.die()
 			took = append(took, f.awaitRecord(f.addrs[1:]).done.Sub(died))
-			time.Sleep(2 * time.Second) // for the others in line
+			time.Sleep(2 * time.Second) // Give the sites that wait for the lock time to send a duplicate update.
 			f.wantUpdates(2*i+1, 0)
 		}
 		within(t, "the address is gone", slices.Max(took), failures*interval+time.Second)
@@ -62,7 +66,8 @@ func TestFailoverRemoves(t *testing.T) {
 	})
 }
 
-// The active site fails while its update is in flight.
+// TestFailoverIsFinished checks that an address is removed exactly once if the site that removes it
+// is killed or partitioned while its DNS update is in flight.
 func TestFailoverIsFinished(t *testing.T) {
 	for name, inject := range map[string]func(*failover, string){"killed": (*failover).killSite, "cut off": (*failover).cutSite} {
 		t.Run(name+", and its update comes late", func(t *testing.T) {
@@ -75,7 +80,9 @@ func TestFailoverIsFinished(t *testing.T) {
 				expect(t, len(first.gaveUp) > 0 && next.came.After(<-first.gaveUp), "the first had given up by then")
 				f.deliver(first)
 				f.wantUpdates(1, 1)
-				f.revive() // now the addresses are as the first site has read them
+				// Restore the addresses that the first site read. Its stale update must still be
+				// refused.
+				f.revive()
 				f.deliver(first)
 				f.wantUpdates(2, 2)
 			})
@@ -85,7 +92,8 @@ func TestFailoverIsFinished(t *testing.T) {
 				first := f.holdRemoval()
 				inject(f, first.from)
 				f.deliver(first)
-				time.Sleep(*cutTTL*11/10 + 5*time.Second) // for the others in line
+				// Give the other sites time to acquire the lock and send a duplicate update.
+				time.Sleep(*cutTTL*11/10 + 5*time.Second)
 				f.wantUpdates(1, 0)
 				f.revive()
 				f.wantUpdates(2, 0)
@@ -94,6 +102,8 @@ func TestFailoverIsFinished(t *testing.T) {
 	}
 }
 
+// TestFailoverFlaps makes the web servers fail and recover at random. DNS updates must never
+// overlap, empty the record, or remove a server that enough sites have known to be up.
 func TestFailoverFlaps(t *testing.T) {
 	seed := cmp.Or(*firstSeed, rand.Uint64())
 	withFailover(t, func(t testing.TB, f *failover) {
@@ -113,14 +123,16 @@ func TestFailoverFlaps(t *testing.T) {
 			}
 		}
 		f.wantUpdates(len(updates), 0)
-		// With less than that, one was sent before the answer to the other had arrived.
+		// A gap of less than a round trip means that an update was sent before the response to the
+		// previous update had arrived.
 		expect(t, gap > 2*oneWay, "one update at a time: %.3f s between the closest two", gap.Seconds())
 		always(t, fewest > 0, "fewest addresses in the record: %d", fewest)
 		f.checkRemovals(updates)
 	})
 }
 
-// flap has a server go down, mostly for all sites, and come back. The times are around what a removal takes.
+// flap makes a web server fail and recover repeatedly. It usually fails the health checks of all
+// sites. Each state lasts about as long as the removal of an address takes, so that the two race.
 func (f *failover) flap(w *webserver, r *rand.Rand) {
 	pause := func() { time.Sleep(interval + time.Duration(r.Int64N(int64(10*interval)))) }
 	for began := time.Now(); time.Since(began) < *flapFor; {
@@ -128,13 +140,16 @@ func (f *failover) flap(w *webserver, r *rand.Rand) {
 		r.Shuffle(watchers, func(i, j int) { sites[i], sites[j] = sites[j], sites[i] })
 		w.failFor(sites[:min(watchers, 1+r.IntN(2*watchers))])
 		pause()
-		w.failFor(sites[:r.IntN(agree)]) // these still find it down, and have to heed the others
+		// The server recovers, except for a minority of sites, which must accept the majority's
+		// verdict.
+		w.failFor(sites[:r.IntN(agree)])
 		pause()
 	}
 	w.failFor(nil)
 }
 
-// checkRemovals relies only on the responses of the web servers, not on what the sites report.
+// checkRemovals fails the test if an address was removed although enough sites had seen its server
+// up in time. It relies only on the responses of the web servers, not on what the sites report.
 func (f *failover) checkRemovals(updates []update) {
 	var removals, crossed, wrong int
 	var late []time.Duration
@@ -160,7 +175,8 @@ func (f *failover) checkRemovals(updates []update) {
 	f.t.Logf("     %d came after the server was back, by %v", len(late), late)
 }
 
-// failover is five dmutex-failover, two web servers and a name server, each on a host of its own.
+// failover is a test setup with five dmutex-failover processes (the sites), two web servers and a
+// name server. Each runs on its own simulated host.
 type failover struct {
 	*cluster
 
@@ -216,7 +232,7 @@ func startFailover(t testing.TB, program string) *failover {
 	return f
 }
 
-// awaitAllUp waits until each site votes for each server.
+// awaitAllUp waits until the metrics show that every site considers every web server up.
 func (f *failover) awaitAllUp() {
 	all := regexp.MustCompile(fmt.Sprintf(`dmutex_failover_votes.*"up"} %d`, watchers))
 	waitFor(f.t, "the votes of all sites", func() bool {
@@ -231,7 +247,9 @@ func (f *failover) awaitAllUp() {
 	})
 }
 
-// die has the first server fail at the worst moment: the sites started together, and most have just checked it.
+// die makes the first web server fail, and returns the time of the failure. It chooses the moment
+// just after most sites have checked the server, so that detection takes longest. Such a moment
+// exists because the sites started together.
 func (f *failover) die() time.Time {
 	w := f.servers[f.addrs[0]]
 	most := func() bool { return w.checkedSince(time.Now().Add(-interval/2)) >= agree }
@@ -241,13 +259,16 @@ func (f *failover) die() time.Time {
 	return time.Now()
 }
 
+// revive makes the first web server healthy again, and waits until its address is back in the DNS
+// record.
 func (f *failover) revive() {
 	f.servers[f.addrs[0]].failFor(nil)
 	f.awaitRecord(f.addrs)
-	time.Sleep(2 * time.Second) // for the others in line
+	time.Sleep(2 * time.Second) // Let the sites that wait for the lock finish their turns.
 }
 
-// holdRemoval lets the first server die, and returns the update, which knotd has not seen.
+// holdRemoval makes the first web server fail, and intercepts the DNS update that removes its
+// address. It returns the update, which the name server (knotd) has not received.
 func (f *failover) holdRemoval() *message {
 	f.ns.trap <- struct{}{}
 	f.die()
@@ -255,6 +276,7 @@ func (f *failover) holdRemoval() *message {
 	return <-f.ns.held
 }
 
+// deliver passes an intercepted DNS update to the name server.
 func (f *failover) deliver(m *message) {
 	_, err := f.ns.pass(m)
 	f.must(err)
@@ -262,7 +284,8 @@ func (f *failover) deliver(m *message) {
 
 func (f *failover) killSite(site string) { f.must(f.processes[site].Kill()) }
 
-// cutSite leaves it the web servers and the name server.
+// cutSite partitions a site from the other sites. The site can still reach the web servers and the
+// name server.
 func (f *failover) cutSite(site string) {
 	f.Faults().SetAll(func(from, to string) dmutextest.Link {
 		ends := []string{ipOf(f.address(from)), ipOf(f.address(to))}
@@ -270,7 +293,8 @@ func (f *failover) cutSite(site string) {
 	})
 }
 
-// awaitRecord waits until the latest update has left these addresses.
+// awaitRecord waits until the DNS record contains exactly these addresses after an update, and
+// returns that update.
 func (f *failover) awaitRecord(addrs []string) (last update) {
 	waitFor(f.t, fmt.Sprint("the record to be ", addrs), func() bool {
 		if all := f.ns.passed(); len(all) > 0 {
@@ -281,7 +305,9 @@ func (f *failover) awaitRecord(addrs []string) (last update) {
 	return last
 }
 
-// wantUpdates accounts for all that knotd has got. Only a record that has changed is a reason to refuse one.
+// wantUpdates checks how many DNS updates the name server has applied and refused, and that it has
+// received no others. A refusal counts only if its reason is that the record had changed since the
+// site read it.
 func (f *failover) wantUpdates(applied, refused int) {
 	f.t.Helper()
 	all, serial, got := f.ns.passed(), f.ns.serial(), map[int]int{}

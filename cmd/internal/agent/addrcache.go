@@ -17,8 +17,9 @@ import (
 // has a host name. With this file a restart does not wait for a name server.
 const apiAddressFile = "api-address.json"
 
-// savedAPI returns the IP address and port of --api after a restart. It waits only briefly for a
-// name server. It returns --api itself if there is no saved address that this agent may use.
+// savedAPI returns the IP address and port for --api, using the address that the previous agent
+// saved if a name server does not answer quickly. It returns --api itself if there is no saved
+// address that this agent may use.
 func (c *config) savedAPI(ctx context.Context) string {
 	if c.node.StateDir == "" {
 		return c.api
@@ -31,8 +32,8 @@ func (c *config) savedAPI(ctx context.Context) string {
 	return addr
 }
 
-// saveAPIAddress saves the address on which the API listens. It then resolves --api. If the name
-// has moved, it saves the new address for the next start instead.
+// saveAPIAddress saves the address on which the API listens. It then resolves --api. If the host
+// name now resolves to another address, it saves the new address for the next start instead.
 func (c *config) saveAPIAddress(ctx context.Context, bound netip.AddrPort, log logrus.FieldLogger) {
 	cache := addrcache.Cache{c.api: {netip.AddrPortFrom(bound.Addr().Unmap(), bound.Port())}}
 	save := func() {

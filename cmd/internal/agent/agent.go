@@ -77,8 +77,8 @@ func (a *agent) start(ctx context.Context) (err error) {
 	if a.listener, err = c.listenAPI(ctx); err != nil {
 		return err
 	}
-	// Start removes the checkpoint, and only a clean shutdown writes it again. So the signals must
-	// be caught from here on.
+	// Starting the node removes its checkpoint file, and only a clean shutdown writes a new one. So
+	// SIGINT and SIGTERM must be caught from here on.
 	signal.Notify(a.stops, os.Interrupt, syscall.SIGTERM)
 	if a.node, err = dmutex.Start(c.node); err != nil {
 		_ = a.listener.Close()
@@ -131,7 +131,8 @@ func (a *agent) serve(ctx context.Context) error {
 		return nil
 	case sig := <-a.stops:
 		a.log.WithField(logfield.Signal, sig.String()).Info("agent is closing; a second signal ends it at once")
-		if sig == os.Interrupt { // SIGTERM announces a restart. After SIGINT no successor is expected.
+		// SIGTERM announces a restart. After SIGINT no new agent will take over the leases.
+		if sig == os.Interrupt {
 			a.server.Drain()
 		}
 		return nil
@@ -146,16 +147,16 @@ func (a *agent) serve(ctx context.Context) error {
 	}
 }
 
-// shutdown drains the agent if necessary, and then closes the node and the API. If commands are
-// still running after the time limit, their locks are not released. The members then keep those
-// locks until the leases expire.
+// shutdown waits for the holders to finish unless their leases can be saved for the next agent, and
+// then closes the node and the API. If commands are still running after the time limit, their locks
+// are not released. The members then keep those locks until the leases expire.
 func (a *agent) shutdown(ctx context.Context) error {
 	const (
-		// closeMargin is added to a third of the TTL, during which the node renews the leases that it
-		// saves.
+		// closeMargin is part of the time limit for closing the node. It is added to a third of the
+		// TTL, during which the node renews the leases that it saves for the next agent.
 		closeMargin = 5 * time.Second
-		// drainMargin is added to the TTL. It must exceed the time for which a draining agent renews
-		// leases.
+		// drainMargin plus the TTL is the time limit for holders to finish when the agent stops. It
+		// must exceed the time for which a stopping agent renews leases.
 		drainMargin = 30 * time.Second
 		// debounce is the time during which a second signal is ignored. Terminating a process group
 		// often delivers two signals at once.

@@ -76,8 +76,8 @@ func (c *config) completeAPI(ctx context.Context) error {
 	return errors.Join(c.withSources(tokenErr, TokenFileFlag), c.withSources(addrErr, "api"))
 }
 
-// listenAPI opens the port of the API. It waits for a slow name server only if the saved address
-// cannot be used.
+// listenAPI opens the port of the API. It waits for a slow name server only if the IP address that
+// the previous agent saved cannot be used.
 func (c *config) listenAPI(ctx context.Context) (*net.TCPListener, error) {
 	if saved := c.savedAPI(ctx); saved != c.api {
 		if listener, err := c.listenAt(saved); err == nil {

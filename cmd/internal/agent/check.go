@@ -109,7 +109,8 @@ func (c *config) hints() []string {
 	return []string{}
 }
 
-// effective lists the value and the source of every setting. The node would listen on listen.
+// effective lists the value and the source of every setting. The argument listen is the address on
+// which the node would listen.
 func (c *config) effective(listen string) []Setting {
 	var all []Setting
 	c.settings().VisitAll(func(flag *pflag.Flag) {

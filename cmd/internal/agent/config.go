@@ -51,7 +51,8 @@ type config struct {
 	keysStamp  string // the fingerprint of the files in keysDir just before they were read
 	unreadable bool   // whether File could not be read, so that a missing setting may be in it
 
-	sources map[string]string // the source of each setting that does not have its default
+	// The flag, variable or line of the file that set each setting, unless it has its default.
+	sources map[string]string
 	invalid map[string]bool   // the settings whose values were rejected and reported
 	parsed  map[string]string // the value of each setting before anything was derived
 }

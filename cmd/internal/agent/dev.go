@@ -13,10 +13,10 @@ import (
 // devName is the name of the only member of a --dev cluster.
 const devName = "dev"
 
-// devStateDir creates the state directory of --dev. From it, the next agent at the same API address
-// learns that commands may still be running. The path does not depend on the home directory, so that
-// it is the same from a terminal and from cron. An agent on a random port has no successor, and
-// therefore no directory.
+// devStateDir creates the state directory of --dev. From that directory, the next agent at the same
+// API address learns that commands may still be running under locks. The path does not depend on
+// the home directory, so that it is the same from a terminal and from cron. An agent on a random
+// port gets no directory, because no later agent takes over its address.
 func devStateDir(address string) (string, error) {
 	addr, err := net.ResolveTCPAddr("tcp", address)
 	if err != nil || addr.Port == 0 {

@@ -24,15 +24,17 @@ const (
 	MaxHistory = 1000
 	// historySpan is the age at which an entry is no longer shown.
 	historySpan = time.Hour
-	// mergeWindow is how soon an event must recur to be merged with its predecessor. A lock that cron
-	// acquires every minute has one entry, and a lock that it acquires every hour has one per run.
+	// mergeWindow is how soon an event must recur to share a history entry with its previous
+	// occurrence. A lock that cron acquires every minute has one entry, and a lock that it acquires
+	// every hour has one per run.
 	mergeWindow = 2 * time.Minute
 )
 
-// history describes the last hour of an agent to people. It receives the events of the node through
-// record, and the agent's own log lines through a hook.
+// history keeps a readable list of what happened at an agent during the last hour. It receives the
+// events of the node through record, and the agent's own log lines through a hook.
 type history struct {
-	quietUntil time.Time                   // Until then the members are still finding each other.
+	// Until this time, events about members are omitted, because the members are still connecting.
+	quietUntil time.Time
 	node       atomic.Pointer[dmutex.Node] // It is nil until the node has started.
 
 	mu       sync.Mutex
@@ -50,7 +52,7 @@ type entry struct {
 	warning     bool
 	first, last time.Time
 	count       int
-	order       uint64 // the position among all entries that were added
+	order       uint64 // the sequence number of the entry, in the order of addition
 }
 
 // entryKey identifies the entries that can be merged. Exactly one of its fields is set.
@@ -64,7 +66,7 @@ func (e *entry) key() entryKey {
 }
 
 // add records an entry, and merges it with the previous equal entry if that one is recent. The
-// agent calls add twice for every lock, so it runs in constant time.
+// agent calls add twice for every lock, so add must run in constant time.
 func (h *history) add(e entry) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -111,8 +113,8 @@ func (h *history) take(key entryKey, now time.Time) *entry {
 	return h.remove(element)
 }
 
-// takeAcquired removes and returns the entry that a lock was acquired, so that the entry of its
-// release can replace it. It returns nil if there is no recent one.
+// takeAcquired removes and returns the entry that reports the acquisition of a lock, so that the
+// entry of its release can replace it. It returns nil if there is no recent one.
 func (h *history) takeAcquired(lock string, now time.Time) *entry {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -150,7 +152,7 @@ func (h *history) entries() []status.HistoryEntry {
 	return entries
 }
 
-// record adds an event of the node, if it is of interest to people.
+// record adds an event of the node to the history, if the event is of interest to an operator.
 func (h *history) record(e dmutex.Event) {
 	switch e.Kind {
 	case dmutex.EventAcquired:
@@ -237,8 +239,9 @@ func after(d time.Duration) string {
 	return " after " + status.Duration(d).String()
 }
 
-// message adds a notice or a warning. The subject is the lock or the member that it concerns, if any.
-// Notices with a subject are omitted, because other entries already cover locks and members.
+// message adds a notice or a warning to the history. The subject is the lock or the member that it
+// concerns, if any. Notices with a subject are omitted, because other entries already cover locks
+// and members.
 func (h *history) message(at time.Time, subject, text string, warning bool, fields logrus.Fields) {
 	switch {
 	case !warning && subject == "":
@@ -292,7 +295,8 @@ func (h *history) Fire(e *logrus.Entry) error {
 // nodeLogKey marks the context of the node's log lines.
 type nodeLogKey struct{}
 
-// attach makes the history follow a log, and the node that will be started with cfg.
+// attach makes the history record the lines of log, and the events of the node that will be started
+// with cfg.
 func (h *history) attach(log *logrus.Logger, cfg *dmutex.Config) {
 	h.quietUntil = time.Now().Add(cfg.LeaseTTL)
 	log.AddHook(h)

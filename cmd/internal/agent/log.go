@@ -77,7 +77,8 @@ func (f *asyncFormatter) Format(entry *logrus.Entry) ([]byte, error) {
 	if dropped > 0 {
 		annotated := *entry
 		annotated.Data = maps.Clone(entry.Data)
-		byNode, _ := entry.Data[logfield.LinesLost].(int) // The node has its own queue.
+		// The node counts the lines that its own log queue has dropped.
+		byNode, _ := entry.Data[logfield.LinesLost].(int)
 		annotated.Data[logfield.LinesLost] = dropped + int64(byNode)
 		entry = &annotated
 	}

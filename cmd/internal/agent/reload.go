@@ -108,7 +108,9 @@ func (r *reloader) reloadSettings() error {
 		return err
 	}
 	if log := r.log.Logger; next.logLevel != log.GetLevel() {
-		log.SetLevel(max(next.logLevel, log.GetLevel())) // The more verbose level is more likely to show the line.
+		// Log the change at the more verbose of the old and new levels, so that it is likely to be
+		// shown.
+		log.SetLevel(max(next.logLevel, log.GetLevel()))
 		r.log.WithField(logfield.Level, next.logLevel.String()).Info("changed the log level")
 		log.SetLevel(next.logLevel)
 	}

@@ -22,8 +22,8 @@ const EnvPrefix = "DMUTEX_"
 const stateVariable = "STATE_DIRECTORY"
 
 // settings returns one flag for each setting, bound to its field in c. The default of each flag is
-// the current value of its field. The flags are in the order in which they are applied. The profile
-// is first, because it resets the configuration of the node.
+// the current value of its field. The flags are in the order in which they are applied. The setting
+// "profile" is first, because it resets the configuration of the node.
 func (c *config) settings() *pflag.FlagSet {
 	s := pflag.NewFlagSet("", pflag.ContinueOnError)
 	s.SortFlags = false

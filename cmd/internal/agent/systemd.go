@@ -56,7 +56,7 @@ func reportToSystemd(ctx context.Context, ready func() error, log logrus.FieldLo
 }
 
 // reportStopping notifies systemd that the agent is stopping. It waits only briefly, because a busy
-// systemd must not delay a restart during which leases are running out.
+// systemd must not delay a restart, during which nobody renews the leases.
 func reportStopping() {
 	const timeout = 50 * time.Millisecond
 	done := make(chan struct{})

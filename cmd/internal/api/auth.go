@@ -25,12 +25,13 @@ const bearerPrefix = "Bearer "
 // while the refusals continue, up to an hour.
 const firstLogInterval = 10 * time.Second
 
-// maxRetiredTokens is the number of replaced tokens that remain valid for existing leases.
+// maxRetiredTokens is the number of replaced API tokens that remain valid for existing leases.
 const maxRetiredTokens = 16
 
 type tokenHash = [sha256.Size]byte
 
-// retiredTokenKey is the context key that marks a request with a replaced token.
+// retiredTokenKey is the context key that marks a request with an API token that has since been
+// replaced.
 type retiredTokenKey struct{}
 
 // authenticator checks API tokens. It is safe for concurrent use.
@@ -39,13 +40,14 @@ type authenticator struct {
 	current atomic.Pointer[tokenHash] // It is nil if no token is required.
 
 	mu       sync.Mutex
-	retired  []tokenHash   // The replaced tokens, oldest first.
+	retired  []tokenHash   // The replaced API tokens, oldest first.
 	refused  int           // The number of refused requests since the last log line.
 	loggedAt time.Time     // The time of the last log line.
 	interval time.Duration // The time until the next log line is allowed.
 }
 
-// rotate replaces the token, and keeps the previous one valid for the leases that already exist.
+// rotate replaces the API token, and keeps the previous one valid for the leases that already
+// exist.
 func (a *authenticator) rotate(token string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -55,7 +57,7 @@ func (a *authenticator) rotate(token string) {
 	a.setToken(token)
 }
 
-// setToken sets the token. If it is empty, no token is required.
+// setToken sets the API token. If it is empty, no token is required.
 func (a *authenticator) setToken(token string) {
 	if token == "" {
 		a.current.Store(nil)
@@ -64,8 +66,8 @@ func (a *authenticator) setToken(token string) {
 	a.current.Store(new(sha256.Sum256([]byte(token))))
 }
 
-// hashOf returns the hash of the request's token, which is empty if the header is malformed.
-// Comparing hashes keeps the timing independent of the correct token.
+// hashOf returns the hash of the request's API token. A malformed Authorization header counts as an
+// empty token. Comparing hashes keeps the timing independent of the correct token.
 func hashOf(r *http.Request) tokenHash {
 	values := r.Header.Values("Authorization")
 	if len(values) != 1 || len(values[0]) < len(bearerPrefix) || !strings.EqualFold(values[0][:len(bearerPrefix)], bearerPrefix) {
@@ -84,7 +86,8 @@ func (a *authenticator) accepts(r *http.Request) bool {
 	return subtle.ConstantTimeCompare(got[:], want[:]) == 1
 }
 
-// acceptsRetired reports whether the request is a lease call with a replaced token.
+// acceptsRetired reports whether the request is an acquire, renew, watch or release call that
+// carries a replaced API token.
 func (a *authenticator) acceptsRetired(r *http.Request) bool {
 	if r.Method != http.MethodPost || !slices.Contains([]string{"acquire", "renew", "watch", "release"}, callName(r)) {
 		return false
@@ -96,7 +99,7 @@ func (a *authenticator) acceptsRetired(r *http.Request) bool {
 
 func (a *authenticator) requiresToken() bool { return a.current.Load() != nil }
 
-// isPublic reports whether a path needs no token. These paths reveal only whether the agent is
+// isPublic reports whether a path needs no API token. These paths reveal only whether the agent is
 // running and ready. The files of the status page contain no data.
 func isPublic(path string) bool {
 	return path == rootPath || path == healthPath || path == readyPath || ui.Serves(path)

@@ -9,15 +9,15 @@
 //
 // A call passes through these files: request.go decodes it, leasecalls.go implements it, table.go finds
 // or admits its lease, and lease.go follows the lease from the wait to its end. expiry.go decides
-// when a lease ends without a release. shutdown.go drains the leases or passes them to the next
-// agent. node.go adapts the library.
+// when a lease ends without a release. When the agent stops, shutdown.go waits for the leases to
+// end or passes them to the next agent.
 //
-// # Looking at the cluster
+// # Inspecting the cluster
 //
-// GET /v1/locks, /v1/locks/{name}, /v1/members, /v1/tree and /v1/snapshot ask all
-// members, wait 2 s at most, and say who did not answer. GET /v1/watch sends
-// snapshots as server-sent events. GET /v1/events tells what happened at the node in the
-// last hour. POST /v1/locks/{name}/force ends a hold.
+// GET /v1/cluster and GET /v1/locks/{name} query all members, wait for 2 s at most, and name the
+// members that did not respond. GET /v1/status describes the agent's own node, and GET /v1/events
+// lists the agent's events of the last hour. POST /v1/locks/{name}/force ends a lease without its
+// holder's consent. status.go implements these endpoints.
 //
 // # Authentication
 //

@@ -10,8 +10,8 @@ import (
 )
 
 // One rule decides how long a lease lasts: while it is renewed, or while its command runs. If the
-// agent sees that the caller and its command have exited, it does not wait for the TTL. All methods
-// in this file except check require that the caller holds l.mu.
+// agent sees that the caller and its command have exited, it releases the lock without waiting for
+// the TTL. All methods in this file except check require that the caller holds l.mu.
 
 // processCheckInterval is the time between two checks of the processes of a lease.
 const processCheckInterval = 100 * time.Millisecond
@@ -36,13 +36,14 @@ func (s *Server) canSee(p client.Process) bool {
 }
 
 // extend keeps the lease for at least d from now. It never shortens the lease, so concurrent calls
-// cannot revoke each other's promises.
+// cannot cut short the time that another response has promised.
 func (l *lease) extend(d time.Duration) {
 	l.terms.Expires = max(l.terms.Expires, l.server.cfg.Clock()+d)
 }
 
-// shorten ends the lease within d, unless it is renewed or its command is running. If the lease has
-// been reported, d must be at least the cluster's TTL, which bounds every promise.
+// shorten ends the lease within d, unless it is renewed or its command is running. If a response
+// has told the caller that it holds the lock, d must be at least the cluster's TTL, because a
+// response may promise the lock for that long.
 func (l *lease) shorten(d time.Duration) {
 	l.terms.Expires = min(l.terms.Expires, l.server.cfg.Clock()+d)
 }
@@ -64,8 +65,9 @@ func (l *lease) register(command client.Command) error {
 		l.saveIfStopping()
 	}
 	if l.server.isRestarting() {
-		// The node may already have saved the lease. A successor that did not know the command
-		// would release the lock as soon as the caller died, so the command must not start yet.
+		// The agent is restarting, and the node may already have saved the lease without this
+		// command. The next agent would then release the lock as soon as the caller died, even if
+		// the command still ran. So the command must not start yet.
 		return errClosing()
 	}
 	return nil
@@ -81,8 +83,9 @@ func (l *lease) callerAlive() bool {
 	return l.server.cfg.Processes.Alive(l.terms.Caller.PID, l.terms.Caller.Start)
 }
 
-// commandRuns reports whether any process of the command may be running. The guard outlives the
-// processes that have left the command's group. If the guard is killed, the caller inherits them.
+// commandRuns reports whether any process of the command may be running. Processes that have left
+// the command's group are covered by the guard, the command's parent, which exits after them. If
+// the guard is killed, they become children of the calling process.
 func (l *lease) commandRuns() bool {
 	if !l.supervisesCommand() {
 		return false
@@ -93,11 +96,13 @@ func (l *lease) commandRuns() bool {
 		l.callerAlive() && processes.HasChild(l.terms.Caller.PID)
 }
 
-// isAcquiring reports whether an open acquire call keeps the request alive.
+// isAcquiring reports whether an acquire call is still blocked on this lease, which therefore must
+// not expire.
 func (l *lease) isAcquiring() bool { return l.calls > 0 && !l.reported }
 
-// scheduleCheck arranges the next call of check. It must be called at the end of each call of the
-// API. While a call is open, the caller is alive and its processes need no checks.
+// scheduleCheck sets the timer that checks whether the lease has expired. It must be called at the
+// end of each call of the API. While a call is open, the caller is alive and its processes need no
+// checks.
 func (l *lease) scheduleCheck() {
 	if l.ended != nil || l.isAcquiring() {
 		return
@@ -115,7 +120,8 @@ func (l *lease) scheduleCheck() {
 	l.checkTimer.Reset(delay)
 }
 
-// check applies the rule.
+// check runs on a timer. It ends the lease if the lease has expired, and schedules the next check
+// otherwise.
 func (l *lease) check() {
 	l.mu.Lock()
 	reason := l.expire()
@@ -128,7 +134,8 @@ func (l *lease) check() {
 	}
 }
 
-// expire ends the lease if the rule no longer keeps it. It returns the reason, or "".
+// expire ends the lease if no command runs under it and its caller has either exited or not renewed
+// in time. It returns the reason, or "" if it did not end the lease.
 func (l *lease) expire() client.Reason {
 	if l.ended != nil || l.isAcquiring() {
 		return ""
@@ -147,7 +154,8 @@ func (l *lease) expire() client.Reason {
 	if l.commandRuns() {
 		return ""
 	}
-	// A guard kills the command of a caller that does not renew, so that work was aborted as well.
+	// If a caller stops renewing, the guard process of its command kills the command. The work was
+	// then aborted, so the lease counts as lost.
 	gaveUp := reason == client.ReasonTTL && l.supervisesCommand()
 	if l.held != nil && !gaveUp {
 		unrenewed, _ := l.held.Renewal()

@@ -12,14 +12,15 @@ import (
 )
 
 const (
-	// cacheTime is how long the result of an inspection is reused after it has arrived.
+	// cacheTime is how long the result of Node.Inspect is reused after it has arrived.
 	cacheTime = 400 * time.Millisecond
 	// maxCached bounds the number of different locks that status pages can show at the same time.
 	maxCached = 8
 )
 
-// inspectionCache shares inspections between requests. However many status pages poll an agent, the
-// members then answer only a few inspections per second.
+// inspectionCache shares the results of Node.Inspect, which queries every member, between HTTP
+// requests. However many status pages poll an agent, the members then answer only a few queries per
+// second.
 type inspectionCache struct {
 	node Node
 
@@ -27,7 +28,7 @@ type inspectionCache struct {
 	byLock map[string]*inspection
 }
 
-// inspection is an inspection that is in progress or has finished recently.
+// inspection is a call of Node.Inspect that is in progress or has finished recently.
 type inspection struct {
 	done    chan struct{} // closed when cluster and err are set
 	cluster status.Cluster
@@ -59,7 +60,8 @@ func (c *inspectionCache) inspect(ctx context.Context, lock string) (status.Clus
 	return in.cluster, in.err
 }
 
-// find returns the current inspection for a lock. If isNew is set, the caller has to perform it.
+// find returns the current inspection for a lock. If isNew is set, the caller has to call
+// Node.Inspect and store the result.
 func (c *inspectionCache) find(lock string) (in *inspection, isNew bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -18,7 +18,7 @@ import (
 type lease struct {
 	server *Server
 	name   string // The name of the lock.
-	ticket string // The key of the lease; see ticketOf.
+	ticket string // The key in the lease table: a hash of the lock's name and the caller's secret.
 
 	mu        sync.Mutex
 	terms     terms
@@ -30,12 +30,12 @@ type lease struct {
 	// These fields describe the wait for the lock.
 	waiting    status.Waiting
 	cancelWait context.CancelCauseFunc
-	waitTimer  *time.Timer // It calls cancelWait when wait_ms has passed. It is nil for a try.
+	waitTimer  *time.Timer // It calls cancelWait when wait_ms has passed. It is nil if wait_ms is 0.
 	retriable  bool        // The caller chose the secret, so it can repeat the acquire call.
 
 	// These fields are set once the lock is held.
 	held          proxy.Lease
-	stopNotify    func() bool // It cancels the notification of the end of held.
+	stopNotify    func() bool // It cancels the callback that runs when the node's lease ends.
 	reported      bool        // A response has told the caller that it holds the lock.
 	fetchingToken bool
 
@@ -43,14 +43,16 @@ type lease struct {
 	checkAt    time.Duration // The time at which checkTimer is due.
 }
 
-// terms is the part of a lease that is saved for the next agent. That agent may be another version,
-// so fields may be added but not changed. Times are readings of ServerConfig.Clock.
+// terms is the part of a lease that is saved for the next agent process during a restart. That
+// agent may be another version, so fields may be added but not changed. Times are readings of
+// ServerConfig.Clock.
 type terms struct {
 	// TTL is how long a renewal keeps the lease.
 	TTL time.Duration `json:"ttl_ns"`
 	// Expires is the end of the lease, unless it is renewed or its command is running.
 	Expires time.Duration `json:"expires_ns"`
-	// Polls is true if the caller always has a call open, for which a connection is reserved.
+	// Polls is true if the caller acquired with poll_ms. Such a caller always has a call open, so
+	// one connection is reserved for it.
 	Polls bool `json:"polls,omitempty"`
 	// SharedClock is true if the caller reads the same clock as the agent.
 	SharedClock bool `json:"shared_clock,omitempty"`
@@ -72,7 +74,9 @@ type terms struct {
 func (l *lease) startWaiting(request *acquireRequest) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	l.cancelWait = cancel
-	// Most callers hold their locks for a long time, so spare grants are worth their messages.
+	// Most callers hold their locks for a long time, so LongHold is the default. It collects grants
+	// from more members than a quorum needs, which costs messages but lets the lease survive a
+	// member's failure.
 	opts := proxy.Request{
 		Lock: l.name, Try: request.WaitMS == 0, Label: request.Label, Ticket: l.ticket, LongHold: !request.Brief, OnWaiting: l.onWaiting,
 	}
@@ -98,7 +102,8 @@ func (l *lease) onWaiting(w status.Waiting) {
 	l.waiting = w
 }
 
-// onResult handles the end of the wait.
+// onResult handles the end of the wait for the lock, which yields either the node's lease or an
+// error.
 func (l *lease) onResult(held proxy.Lease, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -123,7 +128,8 @@ func (l *lease) stopWaiting() {
 	}
 }
 
-// adopt attaches the node's lease. The caller must hold l.mu.
+// adopt stores the lease that the node has acquired for this caller, and watches for its end. The
+// caller must hold l.mu.
 func (l *lease) adopt(held proxy.Lease) {
 	l.held = held
 	l.stopNotify = context.AfterFunc(held.Context(), func() {
@@ -135,7 +141,8 @@ func (l *lease) adopt(held proxy.Lease) {
 	l.notify()
 }
 
-// sync ends the lease if the node's lease has ended. The caller must hold l.mu.
+// sync ends this record of the caller if the underlying lease at the node, l.held, has ended. The
+// caller must hold l.mu.
 func (l *lease) sync() {
 	if l.ended != nil || l.held == nil {
 		return
@@ -194,9 +201,10 @@ func (l *lease) end(response *client.Error) {
 	if l.checkTimer != nil {
 		l.checkTimer.Stop()
 	}
-	// A request that never reached its caller as a lease is forgotten, so that a retry with the same
-	// secret starts afresh. A released request is remembered, so that a delayed duplicate does not.
-	// A wait that fails between two polls is remembered for the next poll.
+	// Decide whether later calls with the same secret learn why the lease ended. If the caller
+	// never learned that it held the lock, the request is forgotten, so that a retry starts afresh.
+	// A released request is remembered, so that a delayed duplicate does not acquire the lock
+	// again. A wait that fails between two polls is remembered for the next poll.
 	betweenPolls := l.terms.Polls && l.calls == 0 && isWaitFailure(response)
 	l.server.leases.retire(l, l.reported || response.Reason == client.ReasonReleased || betweenPolls)
 	l.notify()

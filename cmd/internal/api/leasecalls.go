@@ -12,13 +12,16 @@ import (
 // This file implements the four calls of the lease protocol, which docs/HTTP.md describes.
 
 const (
-	// requiredTokenTime is how long acquire holds a lock while it waits for a required token.
+	// requiredTokenTime is how long acquire holds a lock while it waits for a required fencing
+	// token.
 	requiredTokenTime = 2 * time.Second
-	// untilWaitEnds is the timeout of an acquire call without poll_ms. It exceeds every wait.
+	// untilWaitEnds is the timeout of an acquire call without poll_ms. It exceeds the largest
+	// wait_ms, so the wait for the lock always ends first.
 	untilWaitEnds = 2 * maxWaitMS * time.Millisecond
 )
 
-// codeWaiting is the code of the 202 response to an acquire call whose poll_ms has passed.
+// codeWaiting is the code of the 202 response, which an acquire call receives if its poll_ms passes
+// while the request is still queued.
 const codeWaiting client.Code = "waiting"
 
 // acquire serves POST /v1/locks/{name}/acquire.
@@ -48,8 +51,8 @@ func (s *Server) acquire(ctx context.Context, name string, request *acquireReque
 		l.extend(s.cfg.TTL)
 		return nil, &client.Error{Code: codeWaiting, Message: "the request is still queued; repeat the call", Waiting: l.waiting}
 	}
-	// A proxy may accept this response although the caller has gone. Therefore a long TTL takes
-	// effect only with the first renewal.
+	// An HTTP proxy may accept this response although the caller has disconnected. A long ttl_ms
+	// would then block the lock for nothing, so it takes effect only with the first renewal.
 	if !l.reported {
 		l.terms.Expires = 0
 	}
@@ -117,7 +120,8 @@ func (l *lease) awaitToken(ctx context.Context, request *acquireRequest) error {
 	return nil
 }
 
-// refuse ends a request that has not been reported as a lease. The caller must hold l.mu.
+// refuse ends a request whose caller has not yet been told that it holds the lock, and releases the
+// lock if it was acquired. The caller must hold l.mu.
 func (l *lease) refuse(response *client.Error) {
 	if l.ended == nil && l.held != nil {
 		_ = l.held.Unlock() // Nobody works under the lease, so it does not matter if it was lost.
@@ -165,7 +169,8 @@ func (s *Server) watch(ctx context.Context, name string, request *watchRequest) 
 	}
 	wasDraining := s.isDraining()
 	changed := func() bool { return request.Token && l.hasToken() || s.isDraining() != wasDraining }
-	// If no connection is available for a blocking call, the renewal is reported immediately.
+	// The error means that too many calls are blocking already. The watch then responds at once,
+	// like a plain renewal.
 	_ = l.await(ctx, milliseconds(request.WaitMS), changed)
 	if l.sync(); l.ended != nil && !l.suspended {
 		return nil, l.ended

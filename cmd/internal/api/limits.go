@@ -14,7 +14,8 @@ import (
 const (
 	// MaxLeases is the default limit on the callers that hold a lock or wait for one.
 	MaxLeases = 10_000
-	// maxExtraConns is the number of connections that are kept free of blocking calls.
+	// maxExtraConns is the number of connections that blocking calls may not use, so that short
+	// requests are still answered.
 	maxExtraConns = 256
 	// idleGrace is how long a connection may wait between requests, or before its first request,
 	// while other connections are waiting to be accepted.
@@ -27,15 +28,15 @@ const (
 	warnEvery = time.Minute
 )
 
-// limits divide the resources of a server. Long requests cannot use all connections, so probes and
-// refusals are always answered.
+// limits divide the resources of a server. Long requests cannot use all connections, so health
+// checks and error responses always get through.
 type limits struct {
 	leases  int // Callers that hold a lock or wait for one.
 	conns   int // All connections.
 	blocked int // Connections that are reserved for blocking acquire and watch calls.
 }
 
-// limits returns the current limits.
+// limits returns the current limits on leases and connections.
 func (s *Server) limits() limits {
 	conns := max(1, min(s.cfg.MaxConns(), 2*s.cfg.MaxLeases+maxExtraConns))
 	blocked := conns - min(maxExtraConns, conns/3)
@@ -135,7 +136,7 @@ func (l *connLimiter) closeWhenFull(next http.Handler) http.Handler {
 	})
 }
 
-// track follows the state of a connection.
+// track records when a connection opens, becomes idle or active, and closes.
 func (l *connLimiter) track(conn net.Conn, state http.ConnState) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -15,7 +15,8 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// locksPath is followed by the escaped name of a lock, and in a POST by the name of a call.
+// locksPath is the URL prefix of all locks. It is followed by the escaped name of a lock, and in a
+// POST by the name of a call, such as acquire.
 const locksPath = "/v1/locks/"
 
 // These are the limits on the body of a call.

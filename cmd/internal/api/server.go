@@ -37,7 +37,7 @@ const (
 
 // ServerConfig configures a [Server]. Node, Locks, TTL, Clock, Processes and Log are required.
 type ServerConfig struct {
-	// Node reports on the cluster.
+	// Node answers the queries about locks and members, and performs forced unlocks.
 	Node Node
 	// Locks acquires the locks on behalf of callers.
 	Locks proxy.Node
@@ -45,17 +45,19 @@ type ServerConfig struct {
 	TTL time.Duration
 	// Drift is the cluster's dmutex.Config.MaxClockDrift.
 	Drift float64
-	// Clock is the clock of proxy.Lease.Deadline.
+	// Clock reads the clock on which proxy.Lease.Deadline is measured.
 	Clock func() time.Duration
-	// BootID identifies Clock. If it is empty, the agent does not supervise processes.
+	// BootID identifies the current boot of this machine, so that a caller with the same ID is
+	// known to read the same Clock. If it is empty, the agent does not watch the processes of
+	// callers.
 	BootID string
-	// Processes reports on the processes of callers.
+	// Processes reports whether callers and their commands are still running.
 	Processes Processes
 	// Log receives the server's log.
 	Log logrus.FieldLogger
 	// Metrics serves GET /metrics, unless it is nil.
 	Metrics http.Handler
-	// History returns the recent history, newest first. If it is nil, GET /v1/events fails.
+	// History returns the agent's recent events, newest first. If it is nil, GET /v1/events fails.
 	History func() []status.HistoryEntry
 	// Token is the API token that requests must carry, unless it is empty.
 	Token string
@@ -104,7 +106,7 @@ func NewServer(cfg ServerConfig) *Server {
 	return s
 }
 
-// SetToken changes the token that requests must carry. The previous token remains valid for the
+// SetToken changes the API token that requests must carry. The previous token remains valid for the
 // callers that already hold a lock or wait for one, because they could not renew otherwise.
 func (s *Server) SetToken(token string) { s.auth.rotate(token) }
 
@@ -182,8 +184,8 @@ func (s *Server) health(w http.ResponseWriter, _ *http.Request) {
 	writeJSON(w, http.StatusOK, map[string]string{"status": "ok"})
 }
 
-// ready serves GET /readyz. It responds with 503 while the node cannot acquire locks. The details
-// name members, so they require the token.
+// ready serves GET /readyz. It responds with 503 while the node cannot acquire locks. The reason
+// names members, so only a request with the API token receives it.
 func (s *Server) ready(w http.ResponseWriter, r *http.Request) {
 	err := s.cfg.Node.Ready()
 	if s.isClosing() {

@@ -9,10 +9,11 @@ import (
 	"github.com/treequorum/dmutex/dmutex/client"
 )
 
-// An agent stops in one of two ways. If a successor can take over, the agent saves its leases and
-// exits at once. Otherwise it drains: it asks the holders to finish, and waits for them.
+// An agent stops in one of two ways. If the next agent process can take over, the agent saves its
+// leases and exits at once. Otherwise it drains: it asks the holders to finish, and waits for them.
 
-// drainTime is how long a draining agent continues to renew leases.
+// drainTime is how long a stopping agent continues to renew leases while it waits for their holders
+// to finish.
 const drainTime = 25 * time.Second
 
 // stopMode records how a server is stopping.
@@ -31,11 +32,12 @@ func (s *Server) drainIsOver() bool {
 	return s.isDraining() && s.cfg.Clock()-s.stop.Load().since >= drainTime
 }
 
-// Drain makes the server drain although its node could save the leases. Call it before Shutdown if
-// no successor is expected. It does not block.
+// Drain makes the server ask the holders to finish, even if its node could save their leases for
+// the next agent. Call it before Shutdown if the agent will not be restarted. It does not block.
 func (s *Server) Drain() { s.beginStop(true) }
 
-// beginStop stops admitting callers and prepares each lease. Only the first call has an effect.
+// beginStop stops admitting callers and prepares each lease for the restart or the stop. Only the
+// first call has an effect.
 func (s *Server) beginStop(drain bool) {
 	if !s.stop.CompareAndSwap(nil, &stopMode{drain: drain, since: s.cfg.Clock()}) {
 		return
@@ -52,7 +54,8 @@ func (l *lease) prepareStop(drain bool) {
 	switch {
 	case l.ended != nil:
 	case !l.reported && (drain || !l.retriable):
-		// This caller cannot return to a successor, where its request would only block others.
+		// Either no agent follows, or this waiter cannot repeat its acquire call there. Its request
+		// would only block other waiters.
 		l.refuse(errClosing())
 	case drain:
 		l.shorten(l.server.cfg.TTL)
@@ -71,7 +74,7 @@ func (l *lease) prepareStop(drain bool) {
 func (s *Server) Shutdown(ctx context.Context, closeNode func() error) error {
 	s.beginStop(!s.cfg.Locks.Suspends())
 	var err error
-	responseTime := 100 * time.Millisecond // Commands are waiting for the successor.
+	responseTime := 100 * time.Millisecond // It is short because running commands are waiting for the next agent.
 	if s.isDraining() {
 		responseTime = time.Second
 		select {
@@ -91,8 +94,8 @@ func (s *Server) Shutdown(ctx context.Context, closeNode func() error) error {
 	return err
 }
 
-// saveIfStopping passes the terms to the node, which saves them with its lease when it closes. The
-// caller must hold l.mu.
+// saveIfStopping passes the lease's TTL, expiry and processes (l.terms) to the node if the agent is
+// restarting. The node saves them for the next agent when it closes. The caller must hold l.mu.
 func (l *lease) saveIfStopping() {
 	if l.held == nil || !l.server.isRestarting() {
 		return
@@ -104,8 +107,9 @@ func (l *lease) saveIfStopping() {
 	l.held.SetNote(note)
 }
 
-// restoreLeases takes over the leases of the previous agent. A lease without terms was granted too
-// late to be saved. It expires unless its caller repeats the acquire call.
+// restoreLeases takes over the leases of the previous agent. It skips a lease that was granted too
+// late for its TTL and expiry to be saved. Such a lease expires unless its caller repeats the
+// acquire call.
 func (s *Server) restoreLeases() {
 	for _, saved := range s.cfg.Locks.Unclaimed() {
 		var t terms
@@ -122,8 +126,9 @@ func (s *Server) restoreLeases() {
 		}
 		l.mu.Lock()
 		l.reported = true
-		// The previous agent may have renewed the lease after it saved the terms. It also promised
-		// more than Expires if it could see a command. The cluster's TTL bounds both promises.
+		// The saved expiry may be earlier than what the caller was promised. The previous agent may
+		// have renewed the lease after saving it, and it promised more than Expires if it could see
+		// a command. Neither promise exceeds the cluster's TTL.
 		l.extend(s.cfg.TTL)
 		s.leases.restore(l)
 		l.adopt(held)

@@ -118,7 +118,8 @@ type forceRequest struct {
 	LeaseID string `json:"lease_id"`
 }
 
-// validate only checks that the requester is named. The node checks the contents of both fields.
+// validate only checks that the field who names the operator. The node checks the contents of both
+// fields.
 func (r *forceRequest) validate() error {
 	if r.Who == "" {
 		return badRequest("who is missing: name the person or the program that forces the unlock")

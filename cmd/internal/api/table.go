@@ -24,7 +24,7 @@ type leaseTable struct {
 	log    logrus.FieldLogger
 
 	mu         sync.Mutex
-	active     map[string]*lease // The leases that wait for a lock or hold one, by ticket.
+	active     map[string]*lease // The leases that wait for a lock or hold one, by the key from ticketOf.
 	ended      map[string]*client.Error
 	endedOrder []string      // The keys of ended, oldest first.
 	conns      int           // The connections that are reserved for blocking calls.
@@ -40,14 +40,14 @@ func newLeaseTable(limits func() limits, log logrus.FieldLogger) *leaseTable {
 	}
 }
 
-// ticketOf returns the key of a lease. The node writes the ticket to a file, so the ticket must not
-// reveal the secret.
+// ticketOf returns the key of a lease, called its ticket. The ticket is a hash, because the node
+// writes it to a file and it must not reveal the caller's secret.
 func ticketOf(name, secret string) string {
 	sum := sha256.Sum256([]byte(name + "\x00" + secret))
 	return hex.EncodeToString(sum[:])
 }
 
-// find returns the active lease with this ticket, or the reason why there is none.
+// find returns the active lease with this key (see ticketOf), or the reason why there is none.
 func (t *leaseTable) find(ticket string) (*lease, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -63,14 +63,14 @@ func (t *leaseTable) find(ticket string) (*lease, error) {
 	}
 }
 
-// has reports whether an active lease has this ticket.
+// has reports whether an active lease has this key (see ticketOf).
 func (t *leaseTable) has(ticket string) bool {
 	_, err := t.find(ticket)
 	return err == nil
 }
 
-// admit adds l to the table and returns it. If an active lease has the same ticket, admit returns
-// that lease instead.
+// admit adds l to the table and returns it. If an active lease has the same lock name and secret,
+// admit returns that lease instead.
 func (t *leaseTable) admit(l *lease) (*lease, error) {
 	limits := t.limits()
 	t.mu.Lock()

@@ -9,7 +9,8 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
-// never is the value of "healthy since" for a node or link that is impaired.
+// never is the time since which an impaired node or link counts as healthy. It is later than any
+// real time.
 const never = time.Duration(math.MaxInt64)
 
 // connectivity tracks which seconds of a run are quorate. A second is quorate if, at every moment
@@ -26,8 +27,8 @@ type connectivity struct {
 
 	now        health
 	lostQuorum bool     // Whether the majority was missing during the current second.
-	broken     [][]bool // Whether each direction is unusable.
-	quorate    []bool   // Whether each finished second was quorate.
+	broken     [][]bool // Whether traffic from node i to node j is impaired, at [i][j].
+	quorate    []bool   // For each finished second, whether a healthy, connected majority existed throughout.
 }
 
 // health records since when each node and each pair of nodes has been healthy.
@@ -57,7 +58,8 @@ func newConnectivity(nodes []string, ttl, settle, now time.Duration) *connectivi
 	return c
 }
 
-// up records that a node is running. A fresh node counts only after its startup wait.
+// up records that a node is running. If fresh is set, the node has just started, and counts as
+// healthy only after the startup wait in which it grants nothing.
 func (c *connectivity) up(node string, fresh bool, now time.Duration) {
 	from := now
 	if fresh {
@@ -75,8 +77,8 @@ func (c *connectivity) set(node string, from, now time.Duration) {
 	c.check(now)
 }
 
-// link records the combined effect of all faults on one direction. It needs the combined effect
-// because delays that are harmless separately can add up.
+// link records the combined effect of all faults on the traffic from one node to another. It needs
+// the combined effect because delays that are harmless separately can add up.
 func (c *connectivity) link(from, to string, l dmutextest.Link, now time.Duration) {
 	i, j := slices.Index(c.nodes, from), slices.Index(c.nodes, to)
 	before := c.broken[i][j] || c.broken[j][i]
@@ -94,15 +96,16 @@ func (c *connectivity) link(from, to string, l dmutextest.Link, now time.Duratio
 	c.check(now)
 }
 
-// check records whether the majority is missing now. Health only improves between two changes, so
-// it is enough to check after each change and at the start of each second.
+// check records whether a healthy, connected majority is missing now. Health only improves between
+// two changes, so it is enough to check after each change and at the start of each second.
 func (c *connectivity) check(now time.Duration) {
 	if now >= c.start && !c.now.majority(now-c.settle) {
 		c.lostQuorum = true
 	}
 }
 
-// advance closes all seconds that have ended by now.
+// advance records, for each second that has ended by now, whether it had a healthy, connected
+// majority.
 func (c *connectivity) advance(now time.Duration) {
 	for {
 		end := c.start + time.Duration(len(c.quorate)+1)*time.Second
@@ -184,13 +187,15 @@ func (s *service) second(at time.Duration) int {
 type Availability struct {
 	Seconds  int     `json:"seconds"`  // The length of the plan.
 	Quorate  int     `json:"quorate"`  // The seconds with a healthy, connected majority throughout.
-	Served   int     `json:"served"`   // The quorate seconds in which a lock was held.
-	Acquired int     `json:"acquired"` // The quorate seconds in which a lock was acquired.
+	Served   int     `json:"served"`   // Of the seconds in Quorate, those in which a lock was held.
+	Acquired int     `json:"acquired"` // Of the seconds in Quorate, those in which a lock was acquired.
 	Ratio    float64 `json:"ratio"`    // Served divided by Quorate, or 1 if Quorate is zero.
-	Without  []int   `json:"without"`  // The first quorate seconds in which no lock was held.
+	// The first seconds in which a healthy majority existed but no lock was held.
+	Without []int `json:"without"`
 }
 
-// MinRatio is the fraction of the quorate seconds in which a lock must have been held.
+// MinRatio is the fraction of the seconds with a healthy, connected majority in which some lock
+// must have been held for a run to pass.
 const MinRatio = 0.9
 
 // checkAvailability fails the report if locks were unavailable although a quorum was connected.
@@ -204,7 +209,8 @@ func (r *run) checkAvailability(report *Report) {
 	}
 }
 
-// availability compares the recorded seconds with the quorate ones.
+// availability compares the seconds in which a lock was held or acquired with those that had a
+// healthy, connected majority.
 func (s *service) availability(quorate []bool, seconds int) Availability {
 	const most = 50
 	a := Availability{Seconds: min(seconds, maxSeconds), Ratio: 1, Without: []int{}}

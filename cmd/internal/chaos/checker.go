@@ -31,14 +31,14 @@ func (c *Counts) add(other Counts) {
 	c.TokenFaults += other.TokenFaults
 }
 
-// interval is the time during which a worker held a lock. All times are on the target's clock.
+// interval is the time during which a worker held a lock. All times are on the clock of Target.Now.
 type interval struct {
 	worker   int
 	seq      uint64        // Numbers the leases of one worker.
 	acquired time.Duration // When Acquire returned.
 	entered  time.Duration // When the checker learned of the lease.
 	deadline time.Duration // The latest deadline that the worker has reported.
-	ended    time.Duration // When the worker left, or the deadline if that came first.
+	ended    time.Duration // When the worker finished its work, or the deadline if that came first.
 
 	// successor is when the next lease was acquired after this one had expired, or zero. A renewal
 	// that is reported late can still reveal an overlap with that lease.
@@ -54,19 +54,19 @@ type interval struct {
 //
 // A checker does no I/O and reads no clock. It is not safe for concurrent use.
 type checker struct {
-	onEnd   func(interval) // Called for each lease when its worker leaves. It may be nil.
+	onEnd   func(interval) // Called for each lease when its worker has finished. It may be nil.
 	current []interval     // The valid leases. There is more than one only after an overlap.
-	expired []interval     // The leases whose deadline passed before their worker left.
+	expired []interval     // The leases whose deadline passed before their worker finished.
 
 	lastEnd    time.Duration // The latest end of any lease.
-	lastWorker int           // The worker that entered most recently.
-	lastToken  uint64        // The highest token so far.
+	lastWorker int           // The worker that reported a new lease most recently.
+	lastToken  uint64        // The highest fencing token so far.
 
 	counts Counts
 }
 
 // enter records a new lease, and counts an overlap if another worker held the lock when the lease
-// was acquired. It returns an error if the worker has not left its previous lease.
+// was acquired. It returns an error if the worker has not reported the end of its previous lease.
 func (c *checker) enter(in interval) error {
 	for _, open := range slices.Concat(c.current, c.expired) {
 		if open.worker == in.worker {
@@ -135,7 +135,7 @@ func (c *checker) leave(worker int, seq uint64, deadline, now time.Duration) err
 }
 
 // token checks that the fencing token of a valid lease is higher than all earlier tokens. The token
-// of an expired lease is ignored, because its successor may have reported a token already.
+// of an expired lease is ignored, because the next holder may have reported a higher token already.
 func (c *checker) token(worker int, seq, token uint64) {
 	if find(c.current, worker, seq) < 0 {
 		return

@@ -21,7 +21,8 @@ type DemoOptions struct {
 
 // Validate checks that the options suit a cluster of the given size.
 func (o *DemoOptions) Validate(nodes int) error {
-	// The first victim must be able to vote again before the second one is killed.
+	// The node that is killed first must be able to grant locks again before the second node is
+	// killed.
 	shortest, longest := 6*o.TTL, 10*time.Minute
 	err := validateSize(nodes)
 	if o.For < shortest || o.For > longest {
@@ -88,7 +89,7 @@ func (s *story) restarted(node string) {
 }
 
 func (s *story) holding(node string, token uint64) {
-	if s.run.healed() { // The workers now pass the lock on too quickly to follow.
+	if s.run.healed() { // After the faults, the workers pass the lock on too quickly to narrate.
 		return
 	}
 	var remark string

@@ -16,12 +16,13 @@ type injector struct {
 
 	mu           sync.Mutex
 	connectivity *connectivity
-	alias        map[string]string             // Maps each node of the plan to the node that plays its part.
-	active       map[string]int                // The number of faults from which each node has not recovered.
-	down         map[string]bool               // The nodes that are stopped or paused.
-	links        map[route]map[*injection]bool // The active faults on each direction.
-	injected     []*injection
-	skipped      int // The number of faults that were skipped.
+	// Maps each node that the plan names to the node that receives its faults; see swap.
+	alias    map[string]string
+	active   map[string]int                // The number of faults from which each node has not recovered.
+	down     map[string]bool               // The nodes that are stopped or paused.
+	links    map[route]map[*injection]bool // The active faults for each sender and receiver.
+	injected []*injection
+	skipped  int // The number of faults that were skipped.
 }
 
 type route struct{ from, to string }
@@ -30,7 +31,7 @@ type route struct{ from, to string }
 type injection struct {
 	Fault
 
-	begin, end time.Duration // Relative to the start of the plan. The end is zero until then.
+	begin, end time.Duration // Relative to the start of the plan. end is zero while the fault lasts.
 }
 
 func newInjector(r *run, base dmutextest.Link) *injector {
@@ -109,7 +110,8 @@ func (i *injector) resolve(planned *Fault) (*injection, bool) {
 	return f, true
 }
 
-// preferred returns the node at which the fault aims, or an empty string if there is none.
+// preferred returns the lock holder or tree root that Fault.Prefer selects, or an empty string if
+// there is none.
 func (i *injector) preferred(f *Fault) (node string) {
 	switch f.Prefer {
 	case preferHolder:
@@ -120,8 +122,9 @@ func (i *injector) preferred(f *Fault) (node string) {
 	return node
 }
 
-// swap exchanges the parts of two nodes for the rest of the plan, provided that both are healthy.
-// Exchanging them preserves the plan's guarantee of a connected majority.
+// swap makes each of two nodes receive the other's faults for the rest of the plan, provided that
+// both are healthy. Exchanging all their faults preserves the plan's guarantee of a connected
+// majority.
 func (i *injector) swap(planned, preferred string) {
 	now := i.alias[planned]
 	veteran := i.alias[i.run.plan.Veteran]
@@ -227,7 +230,8 @@ func (i *injector) pause(ctx context.Context, f *injection) error {
 	return nil
 }
 
-// markUp records that a node is running again. A fresh node is still in its startup wait.
+// markUp records that a node is running again. fresh is true if the node has just started and
+// grants nothing yet.
 func (i *injector) markUp(node string, fresh bool) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
@@ -256,7 +260,7 @@ func (i *injector) relink(f *injection, on bool) {
 	})
 }
 
-// merged returns the combined effect of all active faults on one direction.
+// merged returns the combined effect of all active faults on the traffic from one node to another.
 func (i *injector) merged(way route) dmutextest.Link {
 	l := i.base
 	for f := range i.links[way] {

@@ -13,8 +13,9 @@ type Leaks struct {
 	Fresh   Usage   `json:"fresh"`
 }
 
-// checkLeaks fails the report if the veteran, which has run through the second half of the plan,
-// uses far more resources than it does after a restart. The workers must have stopped.
+// checkLeaks fails the report if the node that has run through the second half of the plan
+// (Plan.Veteran) uses far more resources than it does after a restart. The workers must have
+// stopped.
 func (r *run) checkLeaks(ctx context.Context, report *Report) {
 	report.Leaks = Leaks{Node: r.plan.Veteran, Seconds: (r.For / 2).Seconds()}
 	r.logf("Measuring the resources of %s before and after a restart.", r.plan.Veteran)
@@ -47,8 +48,9 @@ func (r *run) idleUsage(ctx context.Context, node string) (Usage, error) {
 	return r.target.Usage(ctx, node)
 }
 
-// compareUsage allows the old process 1.5 times the goroutines and descriptors of the fresh one and
-// twice its memory, each plus a constant.
+// compareUsage fails the report if the long-running process seems to leak. It allows that process
+// 1.5 times the goroutines and descriptors of the restarted one and twice its memory, each plus a
+// constant.
 func (r *Report) compareUsage() {
 	const goroutines, descriptors, memory = 20, 20, 32 << 20
 	old, fresh := r.Leaks.Old, r.Leaks.Fresh

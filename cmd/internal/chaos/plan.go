@@ -81,9 +81,9 @@ type planner struct {
 	rand           *rand.Rand
 	veteran        string
 	faults         []Fault
-	pending        []Kind                   // The shuffled kinds that are next in line.
+	pending        []Kind                   // The kinds of faults to try next, in random order.
 	healthyAt      map[string]time.Duration // When each node has recovered from its last fault.
-	exclusiveUntil time.Duration            // When the last exclusive fault ends.
+	exclusiveUntil time.Duration            // When the last fault that must not overlap any other ends.
 	rollingUntil   time.Duration            // When the last rolling restart ends.
 }
 
@@ -103,7 +103,7 @@ func (p *planner) fill() {
 }
 
 // next adds the first pending kind of fault that fits at the given time. If none fits, it may add a
-// harmless fault instead.
+// fault that impairs no node instead.
 func (p *planner) next(at time.Duration) {
 	if len(p.pending) <= len(p.kinds)/3 {
 		more := slices.Clone(p.kinds)
@@ -119,7 +119,7 @@ func (p *planner) next(at time.Duration) {
 	p.placeHarmless(at)
 }
 
-// placeHarmless adds a harmless fault, with a probability of one third.
+// placeHarmless adds a fault that impairs no node, with a probability of one third.
 func (p *planner) placeHarmless(at time.Duration) {
 	k := []Kind{Break, Ripple}[p.rand.IntN(2)]
 	if p.rand.IntN(3) == 0 && slices.Contains(p.kinds, k) {

@@ -24,17 +24,19 @@ type Report struct {
 	Workers int           `json:"workers"`
 	Locks   int           `json:"locks"`
 
-	Faults  map[Kind]int `json:"faults"` // The number of injected faults of each kind.
-	Total   int          `json:"faults_total"`
-	Skipped int          `json:"faults_skipped"` // The number of faults whose node was still down.
+	Faults map[Kind]int `json:"faults"` // The number of injected faults of each kind.
+	Total  int          `json:"faults_total"`
+	// The number of faults that were skipped because their node was still down.
+	Skipped int `json:"faults_skipped"`
 
 	Counts
 	Reused uint64 `json:"reused,omitempty"` // The number of leases that came from a cached lock.
 
-	Availability Availability   `json:"availability,omitzero"` // Demo does not check availability.
-	Healing      Healing        `json:"healing"`
-	Leaks        Leaks          `json:"leaks,omitzero"` // Demo does not check for leaks.
-	Errors       map[string]int `json:"errors"`         // Errors from Acquire, which faults make normal.
+	Availability Availability `json:"availability,omitzero"` // Demo does not check availability.
+	Healing      Healing      `json:"healing"`
+	Leaks        Leaks        `json:"leaks,omitzero"` // Demo does not check for leaks.
+	// Counts of the errors from Acquire, which are expected during faults.
+	Errors map[string]int `json:"errors"`
 
 	timeline *timeline
 	injected []*injection
@@ -42,9 +44,10 @@ type Report struct {
 
 // Healing describes how quickly the workers acquired locks after the faults had ended.
 type Healing struct {
-	LongestMS float64  `json:"longest_ms"` // The longest wait, counted from the end of the faults at the earliest.
-	BoundMS   float64  `json:"bound_ms"`   // The longest wait that is allowed.
-	Stuck     []string `json:"stuck"`      // The workers that acquired no lock within the bound.
+	// The longest wait for a lock, not counting any time before the faults ended.
+	LongestMS float64  `json:"longest_ms"`
+	BoundMS   float64  `json:"bound_ms"` // The longest wait that is allowed.
+	Stuck     []string `json:"stuck"`    // The workers that acquired no lock within the bound.
 }
 
 // Err returns nil if all checks passed. Otherwise it returns an error that matches [ErrVerdict] and

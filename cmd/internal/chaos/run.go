@@ -80,7 +80,7 @@ func Run(ctx context.Context, target Target, o Options) (*Report, error) {
 	o.Workers, o.Locks = cmp.Or(o.Workers, DefaultWorkers), cmp.Or(o.Locks, DefaultLocks)
 	var locks []string
 	if o.Cached {
-		locks = append(locks, cachedLock) // It comes first, so that faults aim at its holder.
+		locks = append(locks, cachedLock) // It comes first, because faults that aim at a holder use the first lock.
 	}
 	for i := range o.Locks {
 		locks = append(locks, fmt.Sprintf("chaos-%d", i+1))
@@ -106,8 +106,8 @@ type run struct {
 	locks    []string
 	workers  []*worker
 	injector *injector
-	// pace is the length of every lease in the fault phase. If it is zero, the lengths are random
-	// and workers sometimes cancel their calls.
+	// pace is how long workers hold each lock while faults are injected. If it is zero, the lengths
+	// are random and workers sometimes cancel their calls.
 	pace time.Duration
 
 	root     string        // The root of the first lock's quorum tree.
@@ -242,8 +242,8 @@ func (r *run) healed() bool { return r.healedAt.Load() != 0 }
 // elapsed returns the time since the start of the fault phase. It is negative before that.
 func (r *run) elapsed() time.Duration { return r.target.Now() - r.start }
 
-// enter reports a new lease to the checker. The worker called Acquire at the time called. If the
-// checker rejects the report, enter aborts the run and returns false.
+// enter reports a new lease to the checker. The argument called is the time at which the worker
+// called Acquire. If the checker rejects the report, enter aborts the run and returns false.
 func (r *run) enter(w *worker, lock string, called time.Duration, in interval) bool {
 	return r.check(w, lock, func(c *checker) error {
 		in.entered = r.target.Now()
@@ -274,8 +274,8 @@ func (r *run) token(w *worker, lock string, token uint64) {
 // leave reports to the checker that the worker is about to release its lease.
 func (r *run) leave(w *worker, lock string, lease Lease) {
 	r.check(w, lock, func(c *checker) error {
-		// Read the deadline before the clock. A renewal that arrives later cannot have covered a
-		// moment at which another worker was already admitted.
+		// Read the lease's deadline before the clock, so that a renewal that arrives after the
+		// work has ended does not extend the reported interval.
 		return c.leave(w.number, w.seq, lease.Deadline(), r.target.Now())
 	})
 }
@@ -345,7 +345,7 @@ type narrator interface {
 	injecting(f *Fault)
 	// restarted is called when a node responds again after a fault had stopped it.
 	restarted(node string)
-	// holding is called when a worker on the node holds a lock and has received its token.
+	// holding is called when a worker on the node holds a lock and has received its fencing token.
 	holding(node string, token uint64)
 }
 

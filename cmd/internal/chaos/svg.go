@@ -32,7 +32,7 @@ func newTimeline(nodes, locks []string, start, span time.Duration) *timeline {
 	return &timeline{nodes: nodes, locks: locks, start: start, span: span, columns: make(map[string]map[string][]bool)}
 }
 
-// record adds a lease. It ignores the locks that do not fit into a lane.
+// record adds a lease. It ignores the locks that do not fit into the node's row of the chart.
 func (t *timeline) record(node, lock string, from, to time.Duration) {
 	if slices.Index(t.locks, lock) >= svgLane/svgPerLock-1 || to < t.start || from > t.start+t.span {
 		return
@@ -96,7 +96,7 @@ func (t *timeline) shade(b *strings.Builder, f *injection) {
 	}
 }
 
-// bars draws one bar for each run of marked columns.
+// bars draws one bar for each stretch of pixel columns in which a lock was held.
 func (t *timeline) bars(b *strings.Builder, columns []bool, y int, color string) {
 	for x := 0; x < len(columns); x++ {
 		if !columns[x] {

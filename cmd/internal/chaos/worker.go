@@ -21,7 +21,7 @@ type worker struct {
 	rand   *rand.Rand
 
 	seq         uint64        // The number of the current or latest lease.
-	nextVisit   time.Duration // When the worker next requests cachedLock outside its own turn.
+	nextVisit   time.Duration // When the worker next requests cachedLock while another node is its main user.
 	lastRequest string        // The request ID of the worker's latest lease of cachedLock.
 
 	// recovery is how long the worker waited for its first lease after the faults. It is zero until
@@ -50,9 +50,10 @@ func (w *worker) work(ctx context.Context) {
 
 // nextLock chooses the lock to acquire next.
 //
-// The nodes take turns of 8 lease TTLs with cachedLock, and another node interrupts a turn about
-// every 4 lease TTLs. Only the first worker of each node takes part. A second worker could receive
-// the lock through a local handoff, which would be mistaken for caching.
+// The nodes take turns of 8 lease TTLs in which they acquire cachedLock constantly, and another
+// node interrupts a turn about every 4 lease TTLs. Only the first worker of each node takes part. A
+// second worker could receive the lock through a local handoff, which would be mistaken for
+// caching.
 func (w *worker) nextLock() string {
 	r, nodes := w.run, time.Duration(len(w.run.plan.Nodes))
 	now := r.target.Now()
@@ -63,7 +64,8 @@ func (w *worker) nextLock() string {
 	return r.locks[len(r.locks)-r.Locks+w.rand.IntN(r.Locks)]
 }
 
-// countReuse counts a lease of cachedLock if it needed no new request.
+// countReuse counts a lease of cachedLock if the node served it from its cache, without a new
+// request to the members.
 func (w *worker) countReuse(lock string, lease Lease) {
 	if lock != cachedLock {
 		return
@@ -114,7 +116,7 @@ func (w *worker) hold(ctx context.Context, lock string, called time.Duration, le
 		}
 		w.run.renew(w, lock, lease.Deadline())
 		pause := min(w.run.TTL/16, workEnds-at)
-		if reported == 0 { // Poll for the token.
+		if reported == 0 { // The fencing token has not arrived yet, so poll for it.
 			pause = min(w.run.TTL/16, time.Millisecond)
 		}
 		select {

@@ -31,8 +31,9 @@ func agentError(err error) error {
 	return &exitError{status: status, err: err}
 }
 
-// howToStart returns advice on starting the agent of the machine with this file system. It never
-// recommends --dev, because a cron job would then run on every machine.
+// howToStart returns advice on how to start an agent, based on what is installed in the file system
+// machine. It never recommends --dev, because each machine would then have its own locks, and a
+// cron job would run on all of them.
 func howToStart(machine fs.FS) string {
 	for _, units := range []string{"etc/systemd/system", "usr/lib/systemd/system"} {
 		if _, err := fs.Stat(machine, units+"/dmutex-agent.service"); err == nil {

@@ -42,7 +42,8 @@ func (e *exitError) Error() string {
 
 func (e *exitError) Unwrap() error { return e.err }
 
-// endedBy returns the error with which the program dies of a signal that it has caught.
+// endedBy returns the error that makes the program kill itself with sig, a signal that it has
+// caught.
 func endedBy(sig os.Signal) *exitError {
 	s, _ := sig.(syscall.Signal)
 	return &exitError{status: exitSignal + int(s), death: runner.Death{Signal: s}}

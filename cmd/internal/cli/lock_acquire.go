@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	// silentWait is how long "dmutex lock" waits before it reports the reason.
+	// silentWait is how long "dmutex lock" waits for a lock before it prints why it is waiting.
 	silentWait = 2 * time.Second
 	// silentOutage is how long the agent may be unavailable before that is reported, if standard
 	// error is not a terminal. Cron mails all output, and a restart is not worth a mail.
@@ -38,8 +38,8 @@ type lockRun struct {
 	lastContact time.Time // When the agent last confirmed that the request is queued.
 }
 
-// notStartedError means that a lease ended before any work began under it. It is safe to acquire
-// the lock again.
+// notStartedError means that a lease ended before any work began under it. It is therefore safe to
+// acquire the lock again.
 type notStartedError struct{ error }
 
 // runLock acquires the lock, runs the command, and releases the lock.
@@ -106,7 +106,7 @@ func cancelOnSignal(ctx context.Context, signals <-chan os.Signal) (_ context.Co
 	}
 }
 
-// acquire blocks until work can begin under the lease.
+// acquire blocks until the lock is held and work can begin under the lease.
 func (r *lockRun) acquire(ctx context.Context, lease *commandLease) error {
 	if err := r.checkNotNested(ctx); err != nil {
 		return err
@@ -143,8 +143,9 @@ func (r *lockRun) acquire(ctx context.Context, lease *commandLease) error {
 // waitLeft returns the remaining time of --wait.
 func (r *lockRun) waitLeft() time.Duration { return max(0, *r.opts.wait-time.Since(r.began)) }
 
-// checkNotNested refuses to wait for a lock under which this process is running. A process can
-// inherit the environment variable and outlive the lease, so the agent must confirm the lease.
+// checkNotNested refuses to wait for a lock that an enclosing "dmutex lock" holds, which would
+// deadlock. A process can inherit DMUTEX_LOCKS and outlive the lease, so the agent must confirm
+// that the lease is still held.
 func (r *lockRun) checkNotNested(ctx context.Context) error {
 	var ids []string
 	for line := range strings.Lines(os.Getenv(outerLocks)) {
@@ -184,9 +185,9 @@ func (r *lockRun) awaitToken(ctx context.Context, lease *commandLease) error {
 			return ctx.Err()
 		case !errors.Is(err, context.DeadlineExceeded) || lease.mustStop():
 			return lease.notStarted()
-		case lease.agentWasAwayWithin(patience): // A restarted agent gets the same time.
+		case lease.agentWasAwayWithin(patience): // The agent was unavailable, so wait for the token once more.
 		case !r.opts.requireToken:
-			if console.IsTerminal(r.files.err) { // Cron would mail this, and most commands need no token.
+			if console.IsTerminal(r.files.err) { // Cron would mail this warning, and most commands need no token.
 				r.printf("no fencing token for %s yet: %s; DMUTEX_TOKEN is empty (--require-token waits for one)", r.opts.name, tokenAdvice)
 			}
 			return nil

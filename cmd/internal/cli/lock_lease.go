@@ -25,11 +25,12 @@ type commandLease struct {
 	grace    time.Duration
 	token    uint64 // The fencing token, or 0.
 
-	mu             sync.Mutex
-	lastErr        error         // The outcome of the latest renewal.
-	agentAwayAt    time.Time     // When a renewal last failed because the agent was unavailable.
-	agentStopped   bool          // The agent has announced a restart, and no successor has responded.
-	warnedDeadline time.Duration // The deadline at the time of the latest warning.
+	mu           sync.Mutex
+	lastErr      error     // The outcome of the latest renewal.
+	agentAwayAt  time.Time // When a renewal last failed because the agent was unavailable.
+	agentStopped bool      // The agent has announced a restart, and the next agent has not responded yet.
+	// The lease's deadline when the user was last warned that it is not being extended.
+	warnedDeadline time.Duration
 }
 
 func newCommandLease(run *lockRun) *commandLease {
@@ -106,7 +107,7 @@ func (l *commandLease) awaitUsable(ctx context.Context) error {
 }
 
 // notStarted returns the error for a lease that ended before any work began. A forced unlock is an
-// operator's decision, so it is final.
+// operator's decision, so the lock is not acquired again after one.
 func (l *commandLease) notStarted() error {
 	lost := l.lostError()
 	if failure, ok := errors.AsType[*client.Error](context.Cause(l.Context())); ok && failure.Reason == client.ReasonForced {

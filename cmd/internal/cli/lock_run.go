@@ -17,7 +17,8 @@ import (
 	"github.com/treequorum/dmutex/dmutex/client"
 )
 
-// giveUpTime limits the release after a loss. The agent is usually unavailable then.
+// giveUpTime limits the release call after a lease was lost. It is short because the agent is
+// usually unavailable then.
 const giveUpTime = 100 * time.Millisecond
 
 // runCommand runs the command under the lease, and then releases the lease.
@@ -74,7 +75,7 @@ func (r *lockRun) exitOf(result runner.Result, err error) error {
 }
 
 // giveUp releases a lease whose work was aborted, so that waiters need not wait for it to expire.
-// It returns exit.
+// It returns its argument exit unchanged.
 func giveUp(ctx context.Context, lease *commandLease, exit error) error {
 	ctx, cancel := context.WithTimeout(ctx, giveUpTime)
 	defer cancel()

@@ -43,7 +43,7 @@ type view struct {
 	noQuorum bool   // whether the agent has no quorum, so that the command exits with exitUnavailable
 }
 
-// command completes cmd, which accepts up to maxArgs lock names.
+// command adds the query's flags and behavior to cmd, which accepts up to maxArgs lock names.
 func (q *query) command(cmd *cobra.Command, maxArgs int, streams Streams) *cobra.Command {
 	q.out = streams.Out
 	cmd.Args = func(cmd *cobra.Command, args []string) error {

@@ -36,7 +36,7 @@ func timeCell(t time.Time, layout string) string {
 	return t.UTC().Format(layout)
 }
 
-// locksText renders the list of locks, followed by the jobs that are done.
+// locksText renders the list of locks, followed by the --once jobs that are done.
 func locksText(c *status.Cluster) string {
 	var held []status.Lock
 	var done [][]string
@@ -81,7 +81,8 @@ func holdersTable(locks ...status.Lock) string {
 	return console.Table(rows)
 }
 
-// holderName returns the holder's node, in parentheses if it is only first in line.
+// holderName returns the holder's node, in parentheses if that node is first in the queue but not
+// known to hold the lock.
 func holderName(h *status.Holder) string {
 	if h.Holds {
 		return h.Node
@@ -189,7 +190,8 @@ func stateText(state status.MemberState) string {
 	}
 }
 
-// startsText describes how the members last started. Members that started alike share a line.
+// startsText describes whether each member last started from a checkpoint or from scratch. Members
+// with the same description share a line.
 func startsText(members []status.Member) string {
 	names := make(map[string][]string)
 	for i := range members {

@@ -155,8 +155,8 @@ func (o *unlockOptions) run(ctx context.Context, streams Streams) error {
 	return err
 }
 
-// explain converts the error of a forced unlock. If the lease has ended, it names the current holder,
-// which the holder's node does not report.
+// explain converts the error of a forced unlock to a message for the operator. If the lease has
+// already ended, explain looks up the lock's current holder, because the error does not name it.
 func (o *unlockOptions) explain(ctx context.Context, err error) error {
 	if client.CodeOf(err) == client.CodeNotHeld && o.lease != "" {
 		lock, inspectErr := o.agent.client().InspectLock(ctx, o.name)
@@ -182,8 +182,9 @@ func (o *unlockOptions) wrongLease(holder *status.Holder) error {
 	return &exitError{status: exitFailure, err: err}
 }
 
-// hasOtherLease reports whether the lock is certainly not held by the given lease. It only compares the
-// requests. The holder's node distinguishes the leases of one request.
+// hasOtherLease reports whether the lock is certainly not held by the given lease. It compares only
+// the request IDs within the lease IDs, because only the holder's node knows which lease of a
+// request is current.
 func hasOtherLease(l *status.Lock, lease string) bool {
 	if l.Holder == nil {
 		return len(l.Missing) == 0

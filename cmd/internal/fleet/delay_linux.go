@@ -18,8 +18,8 @@ const (
 	maxInFlight = 4096 // Frames per link. The kernel queues further frames, and eventually drops them.
 )
 
-// addSlowLink connects a host to the bridge through this process, because not every kernel has
-// netem.
+// addSlowLink connects a host to the bridge through this process, which delays each frame. Not
+// every kernel has netem to do that.
 func (h *hosts) addSlowLink(ns, port string, delay time.Duration) error {
 	host, err := h.addTap(ns, hostLink)
 	if err != nil {

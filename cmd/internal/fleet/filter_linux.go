@@ -68,7 +68,7 @@ func (h *hosts) rules(to string) []string {
 	return rules
 }
 
-// actions returns the nft statements that implement a link.
+// actions returns the nft statements that apply the faults in l to incoming packets.
 func actions(l dmutextest.Link, reset bool) []string {
 	const drop, tcp = "counter drop", "meta l4proto tcp "
 	switch {
@@ -98,7 +98,7 @@ func (h *hosts) change(f func()) {
 	}
 }
 
-// check panics if the direction does not exist, as dmutextest.Faults requires.
+// check panics if there is no link between the two nodes, as dmutextest.Faults requires.
 func (h *hosts) check(from, to string) {
 	if from == to || !slices.Contains(h.names, from) || !slices.Contains(h.names, to) {
 		panic(fmt.Sprintf("no link from %q to %q", from, to))

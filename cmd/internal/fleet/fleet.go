@@ -39,7 +39,8 @@ type Config struct {
 	Members, Others []string
 	// Program is the dmutex program, with any arguments that precede the subcommand.
 	Program []string
-	// ProgramOn, if set, returns the program that currently replaces Program on one host, or nil.
+	// ProgramOn, if set, returns the program to run on the named host instead of Program, or nil to
+	// keep Program.
 	ProgramOn func(name string) []string
 	// Env is added to the environment of every process that the fleet starts.
 	Env []string
@@ -165,7 +166,7 @@ func (f *Fleet) commandOn(name string, args []string) *exec.Cmd {
 
 func (f *Fleet) command(line []string) *exec.Cmd {
 	cmd := exec.Command(line[0], line[1:]...) //nolint:noctx // The process outlives this call, and Close kills it.
-	// Drop the settings of any agent that the user runs on this machine.
+	// Drop the inherited DMUTEX_ variables, which may describe a real agent on this machine.
 	settings := func(variable string) bool { return strings.HasPrefix(variable, "DMUTEX_") }
 	cmd.Env = append(slices.DeleteFunc(os.Environ(), settings), f.cfg.Env...)
 	return cmd
@@ -181,7 +182,7 @@ func (f *Fleet) API(name string) string { return f.net.api(name) }
 // address.
 func (f *Fleet) Peers(name string) []dmutex.Peer { return f.net.peers(name) }
 
-// Client returns the client of an agent's API. All callers share it, and so its connections.
+// Client returns the client of an agent's API. All callers share that client and its connections.
 func (f *Fleet) Client(name string) *client.Client {
 	cfg := client.Config{Addr: f.net.api(name), Dial: f.net.dial(name), Clock: proxy.Now, BootID: runner.BootID()}
 	shared, _ := f.clients.LoadOrStore(name+" "+cfg.Addr, client.New(cfg))

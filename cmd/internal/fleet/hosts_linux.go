@@ -25,10 +25,11 @@ import (
 const (
 	maxHosts = 64
 	prefix   = "dmutex-" // Namespaces are named dmutex-PID-SERIAL-NUMBER.
-	hub      = "hub"     // This replaces NUMBER in the name of the bridge's namespace.
+	hub      = "hub"     // The suffix of the namespace that holds the bridge, in place of a host's number.
 	hostLink = "eth0"
 	hostPort = "7946"
-	hostAPI  = "127.0.0.1:7980" // Each host has its own loopback interface.
+	// All agents can use this address, because each host has its own loopback interface.
+	hostAPI = "127.0.0.1:7980"
 	// commandTimeout limits one call of ip or nft, which normally takes milliseconds.
 	commandTimeout = 20 * time.Second
 )
@@ -186,7 +187,8 @@ func (h *hosts) peers(string) []dmutex.Peer {
 
 func (h *hosts) api(string) string { return hostAPI }
 
-// on wraps the command in programs that call exec, so that signals reach the command itself.
+// on wraps a command so that it runs in a host's namespace. The wrappers call exec, so signals
+// reach the command itself.
 func (h *hosts) on(name string, command []string) []string {
 	if h.file != "" { // ip gives each command a private mount namespace.
 		command = append([]string{"sh", "-c", `mount --bind "$0" /etc/hosts && exec "$@"`, h.file}, command...)

@@ -16,7 +16,8 @@ import (
 // releaseTime is how long an agent may take to confirm a release.
 const releaseTime = 250 * time.Millisecond
 
-// These errors omit the agent's address, so that a report can count them.
+// These errors omit the agent's address, so that a report can count equal errors from different
+// agents together.
 var (
 	errDown    = errors.New("the agent is not running")
 	errTimeout = errors.New("the agent did not respond")
@@ -49,7 +50,8 @@ func (f *Fleet) Acquire(ctx context.Context, node, lock string) (chaos.Lease, er
 	return l, nil
 }
 
-// summarize reduces an error to its kind.
+// summarize replaces an error of Acquire by a general one without details, so that a report can
+// count equal errors.
 func summarize(err error) error {
 	unreachable, ok := errors.AsType[*client.UnreachableError](err)
 	switch {

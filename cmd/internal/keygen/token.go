@@ -8,7 +8,7 @@ import (
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
-// These are the sizes of generated and of accepted tokens.
+// These are the sizes of generated and of accepted API tokens.
 const (
 	secretBytes   = 32
 	minTokenBytes = 16

@@ -11,16 +11,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// child is the guard's handle on the command.
+// child represents the user's command within the guard, the helper process that is its parent.
 type child struct {
 	pid    int
-	start  uint64 // The start time; see Group.
+	start  uint64 // The start time of the process, which distinguishes it from a later one with the same ID.
 	gate   int
 	events chan message // It delivers reportStopped and reportExited, and is then closed.
 }
 
-// startChild starts the command behind its gate, in a new process group. The command inherits the
-// standard streams of this process.
+// startChild creates the command's process in a new process group. The process waits on a pipe,
+// called the gate, and executes the command only after open is called. It inherits the standard
+// streams of this process.
 func startChild(path string, argv []string) (*child, error) {
 	var pipe [2]int
 	if err := unix.Pipe2(pipe[:], unix.O_CLOEXEC); err != nil {
@@ -79,14 +80,14 @@ func (c *child) wait() {
 	}
 }
 
-// open opens the gate, so that the command executes.
+// open writes to the pipe on which the child waits, so that the child executes the command.
 func (c *child) open() {
-	_, _ = unix.Write(c.gate, []byte{1}) // If the gate has died, wait reports that.
+	_, _ = unix.Write(c.gate, []byte{1}) // If the child has died, wait reports that.
 	closeAll(c.gate)
 }
 
 // signal sends sig to the command's group, if the group still exists. After a request to terminate
-// it continues stopped members, so that they can handle the request.
+// it continues the stopped processes of the group, so that they can handle the request.
 func (c *child) signal(sig unix.Signal) {
 	_ = unix.Kill(-c.pid, sig)
 	switch sig {

@@ -14,15 +14,16 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// These first arguments start this program as a gate or as a guard.
+// As its first argument, one of these makes this program act as a helper process: the gate, which
+// waits and then executes the command, or the guard, which is the command's parent.
 const (
 	gateArgument  = "__gate"
 	guardArgument = "__guard"
 )
 
 // Helper must be called at the start of a program that calls [Run], with the arguments after the
-// program's name. If Run started this process as a gate or a guard, Helper performs that role, and
-// returns the exit status and true.
+// program's name. If Run started this process as one of its helpers (the gate or the guard; see the
+// package documentation), Helper performs that role, and returns the exit status and true.
 func Helper(args []string, stderr io.Writer) (status int, is bool) {
 	switch {
 	case len(args) > 0 && args[0] == gateArgument:
@@ -39,9 +40,9 @@ func refuseDirectCall(stderr io.Writer) (status int) {
 	return usage
 }
 
-// runGate waits until the guard writes a byte to a pipe, and then executes the command. It returns
-// only if the guard has died or the command cannot be executed. The arguments are the pipe's
-// descriptor, the guard's process ID, the command's path, and the command's argv.
+// runGate waits until its parent, the guard, writes a byte to a pipe, and then executes the
+// command. It returns only if the guard has died or the command cannot be executed. The arguments
+// are the pipe's descriptor, the guard's process ID, the command's path, and the command's argv.
 func runGate(args []string, stderr io.Writer) int {
 	if len(args) < 4 {
 		return refuseDirectCall(stderr)
@@ -59,7 +60,7 @@ func runGate(args []string, stderr io.Writer) int {
 		return statusCannotExecute
 	}
 	if os.Getppid() != parent || !waitForByte(fd) {
-		return statusSignal + int(unix.SIGKILL) // The guard has died, so nobody reads this status.
+		return statusSignal + int(unix.SIGKILL) // The parent has died, so nobody reads this status.
 	}
 	return execute(args[2], args[3:], stderr)
 }

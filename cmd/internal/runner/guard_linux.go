@@ -12,15 +12,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// guardConfig is the first argument of a guard, encoded as JSON. The command's path and argv follow
-// it.
+// guardConfig is the first argument of the guard process, the command's parent, encoded as JSON.
+// The command's path and argv follow it.
 type guardConfig struct {
-	Control, Events              int // The descriptors for orders and for reports.
+	// The descriptors for receiving orders from, and sending reports to, the process that called
+	// Run.
+	Control, Events              int
 	Grace, Limit, Tick, Deadline time.Duration
 }
 
-// guard is the parent of the command. It terminates the command when the deadline approaches on its
-// own clock, or when the supervisor dies.
+// guard is the helper process that is the parent of the command. It terminates the command when the
+// lease's deadline approaches on its own clock, or when the supervisor (the process that called
+// Run) dies.
 type guard struct {
 	guardConfig
 
@@ -29,20 +32,21 @@ type guard struct {
 	relay     relay
 	cleanUpAt time.Duration // When the command's leftover processes are terminated, or 0.
 	schedule  schedule
-	mayOpen   bool // The supervisor has ordered the gate to be opened.
-	opened    bool // The gate is open.
-	suspended bool // The supervisor is stopped together with the command.
-	orphaned  bool // The supervisor has exited.
+	mayOpen   bool // The supervisor (the parent process) has allowed the command to execute.
+	opened    bool // The child has been told to execute the command.
+	suspended bool // The supervisor (the parent process) is stopped together with the command, as by Ctrl-Z.
+	orphaned  bool // The supervisor (the parent process) has exited.
 	exited    bool // The command itself has exited.
-	over      bool // All of its processes have exited, so their IDs may be reused.
+	over      bool // All of the command's processes have exited, so their IDs may be reused.
 	dismissed bool
-	unsent    []message // Reports that are not yet sent, at most one of each kind.
+	unsent    []message // Messages to the parent process that are not yet sent, at most one of each kind.
 
-	connection []int // The connection to the agent, while the supervisor is suspended.
+	connection []int // The connection to the agent, which is watched while the job is suspended.
 }
 
-// runGuard is the main function of the guard. It returns when the supervisor dismisses it, or when
-// the supervisor and all processes of the command have exited.
+// runGuard is the main function of the guard, the command's parent. It returns when the supervisor
+// (the process that called Run) orders it to exit, or when the supervisor and all processes of the
+// command have exited.
 func runGuard(args []string, stderr io.Writer) int {
 	g := &guard{relay: newRelay(), signals: make(chan os.Signal, 16)}
 	if len(args) < 3 || json.Unmarshal([]byte(args[0]), &g.guardConfig) != nil {
@@ -89,20 +93,22 @@ func (g *guard) setUp() error {
 	return nil
 }
 
-// loop returns when there is nothing left to guard.
+// loop handles orders, signals and the lease's deadline until the guard process can exit.
 func (g *guard) loop() {
 	readable := newReadiness(g.Control)
 	defer readable.stop()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
-		// Orders are read before the clock, because a deadline that arrives late is still valid.
+		// Read the supervisor's messages before the clock. One of them may extend the lease's
+		// deadline, and that extension is valid even if it arrives late.
 		g.readOrders(readable)
 		g.forwardSignals()
 		if g.poll() {
 			return
 		}
-		// The gate opens only after the clock was checked, because the guard may have been stopped.
+		// Let the command execute only after the deadline was checked, because this process may
+		// have been stopped while the lease ran out.
 		if g.mayOpen && !g.opened && !g.schedule.ending {
 			g.opened = true
 			g.child.open()
@@ -121,7 +127,7 @@ func (g *guard) loop() {
 	}
 }
 
-// readOrders handles all pending orders.
+// readOrders handles all pending messages from the supervisor, the process that called Run.
 func (g *guard) readOrders(readable *readiness) {
 	for !g.orphaned {
 		r, passed, err := receiveMessage(g.Control)
@@ -137,7 +143,9 @@ func (g *guard) readOrders(readable *readiness) {
 	}
 }
 
-// setSuspended closes the previous connection, so that the agent notices when the supervisor dies.
+// setSuspended records whether the job is suspended, and which connection to the agent to watch
+// meanwhile. It closes the previous connection, because an open copy would keep the agent from
+// noticing the death of the process that called Run.
 func (g *guard) setSuspended(suspended bool, connection []int) {
 	closeAll(g.connection...)
 	g.suspended, g.connection = suspended, connection
@@ -167,7 +175,8 @@ func (g *guard) onOrder(r message, passed []int) {
 	}
 }
 
-// onOrphaned terminates the command, because nobody renews its lease any more.
+// onOrphaned terminates the command after the process that called Run has died, because nobody
+// renews the lease any more.
 func (g *guard) onOrphaned() {
 	g.orphaned = true
 	g.setSuspended(false, nil)
@@ -192,8 +201,9 @@ func (g *guard) terminate(delay time.Duration) {
 	g.forwardSignals()
 }
 
-// reportTermination notifies the supervisor that the command is being terminated. It must precede
-// the report of the exit, so that the supervisor can interpret the status.
+// reportTermination notifies the supervisor (the process that called Run) that the command is being
+// terminated. This report must precede the report of the exit, so that the supervisor knows that
+// the command did not exit by itself.
 func (g *guard) reportTermination() {
 	r := message{kind: reportTerminating}
 	if g.schedule.overdue {
@@ -206,9 +216,10 @@ func (g *guard) reportTermination() {
 	g.flush()
 }
 
-// poll reads the clock and takes the actions that are due. It reports whether the guard should
-// exit. After the command and the deadline have both ended, the guard exits even if the supervisor
-// is alive. The supervisor may be stopped, and the agent keeps the lease while the guard runs.
+// poll reads the clock and terminates or kills the command if that is due. It reports whether the
+// guard should exit. After the command and the deadline have both ended, the guard exits even if
+// its parent, the supervisor, is alive. Otherwise a stopped supervisor would block the lock,
+// because the agent keeps the lease while the guard runs.
 func (g *guard) poll() bool {
 	switch {
 	case g.dismissed, g.over:
@@ -235,9 +246,9 @@ func (g *guard) poll() bool {
 // paused reports whether the command is suspended and not being terminated.
 func (g *guard) paused() bool { return g.suspended && !g.schedule.ending }
 
-// pollSuspended supervises a suspended job. A stopped command is not terminated at the deadline,
-// because the supervisor checks the lease before it continues the command. If any of its processes
-// runs anyway, all of them are killed.
+// pollSuspended watches a job that is suspended, as by Ctrl-Z. A stopped command is not terminated
+// at the deadline, because the supervisor (the process that called Run) checks the lease before it
+// continues the command. If any of the command's processes runs anyway, all of them are killed.
 //
 // The guard wakes the supervisor when Config.Limit is reached. It also wakes the supervisor when
 // the agent closes the connection. Either the agent is restarting and the supervisor must contact
@@ -286,8 +297,9 @@ func (g *guard) onChild(r message, open bool) {
 	g.report(r)
 }
 
-// report queues a report, unless one of the same kind is still queued. Two pending stops would stop
-// the supervisor only once anyway.
+// report queues a message to the supervisor (the parent process), unless one of the same kind is
+// still queued. Nothing is lost: two pending reports that the command has stopped would suspend the
+// supervisor only once.
 func (g *guard) report(r message) {
 	for _, u := range g.unsent {
 		if u.kind == r.kind {
@@ -329,7 +341,8 @@ func newReadiness(fd int) *readiness {
 	return r
 }
 
-// arm requests the next signal, unless it has already been requested.
+// arm requests one value on the channel ready when the descriptor is readable, unless a request is
+// already pending.
 func (r *readiness) arm() {
 	if !r.waiting {
 		r.waiting = true

@@ -14,7 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// guardHandle is the supervisor's handle on the guard.
+// guardHandle lets the process that called Run control the guard, the helper process that is the
+// command's parent.
 type guardHandle struct {
 	group   Group
 	control int
@@ -22,13 +23,14 @@ type guardHandle struct {
 	gone    chan struct{} // It is closed when the guard has been reaped.
 }
 
-// startGuard starts the guard, which starts the command behind its gate.
+// startGuard starts the guard, the helper process that becomes the command's parent. The command
+// does not execute until the guard receives orderOpen.
 func startGuard(cfg *Config) (*guardHandle, error) {
 	control, events, err := pipes()
 	if err != nil {
 		return nil, fmt.Errorf("cannot make a pipe for the command: %w", err)
 	}
-	// The guard may be stopped, and writing to it must not block the supervisor.
+	// The guard process may be stopped, and a write to it must not block this process.
 	err = errors.Join(unix.SetNonblock(control[1], true), unix.SetNonblock(events[0], true))
 	if err == nil {
 		var pid int
@@ -81,7 +83,7 @@ func duplicate(conn net.Conn) (fds []int) {
 	return fds
 }
 
-// awaitStart waits until the command is at its gate.
+// awaitStart waits until the command's process exists and is waiting for permission to execute.
 func (g *guardHandle) awaitStart() error {
 	const patience = 10 * time.Second
 	timer := time.NewTimer(patience)
@@ -117,7 +119,7 @@ func (g *guardHandle) read(events *os.File) {
 	}
 }
 
-// wait reaps the guard, and the orphans that the supervisor inherits meanwhile.
+// wait reaps the guard process, and any orphaned descendants that this process inherits meanwhile.
 func (g *guardHandle) wait() {
 	defer close(g.gone)
 	for {
@@ -128,8 +130,8 @@ func (g *guardHandle) wait() {
 	}
 }
 
-// wake continues the guard if it has been stopped. A stopped guard could neither terminate the
-// command nor report its exit, so the lock would stay held.
+// wake continues the guard, the command's parent process, if it has been stopped. A stopped guard
+// could neither terminate the command nor report its exit, so the lock would stay held.
 func (g *guardHandle) wake() {
 	if (Processes{}).StartTime(g.group.Guard) == g.group.GuardStart {
 		wake(g.group.Guard)
@@ -143,21 +145,21 @@ func wake(pid int) {
 	}
 }
 
-// send sends an order to the guard, and reports whether the order was queued.
+// send sends a message to the guard process, and reports whether the message was queued.
 func (g *guardHandle) send(kind messageKind, value time.Duration) bool {
 	return sendMessage(g.control, message{kind: kind, value: uint64(value)}) == nil
 }
 
-// suspend notifies the guard that the supervisor is about to stop, and passes it the connection to
-// poll.
+// suspend notifies the guard process that this process is about to be suspended. It passes on the
+// connection to the agent, which the guard watches meanwhile.
 func (g *guardHandle) suspend(connection []int) {
 	if len(connection) == 0 || unix.Sendmsg(g.control, message{kind: orderSuspend}.bytes(), unix.UnixRights(connection...), nil, 0) != nil {
 		g.send(orderSuspend, 0)
 	}
 }
 
-// dismiss makes the guard exit, and leaves the remaining processes running. It must be called
-// exactly once.
+// dismiss makes the guard process exit, and leaves the command's remaining processes running. It
+// must be called exactly once.
 func (g *guardHandle) dismiss() {
 	const patience = time.Second
 	g.send(orderExit, 0)
@@ -166,7 +168,7 @@ func (g *guardHandle) dismiss() {
 	defer timer.Stop()
 	select {
 	case <-g.gone:
-	case <-timer.C: // The guard is stopped.
+	case <-timer.C: // The guard process is probably stopped, so do not wait for it.
 		_ = unix.Kill(g.group.Guard, unix.SIGKILL)
 	}
 }
@@ -174,8 +176,8 @@ func (g *guardHandle) dismiss() {
 // signal sends sig to the command's group, if the group still exists.
 func (g *guardHandle) signal(sig unix.Signal) { _ = unix.Kill(-g.group.ID, sig) }
 
-// forward makes the guard forward a signal to the command.
+// forward makes the guard process, the command's parent, forward a signal to the command.
 func (g *guardHandle) forward(sig unix.Signal) { g.send(orderForward, time.Duration(sig)) }
 
-// terminate makes the guard terminate the command, and kill it before the deadline.
+// terminate makes the guard process terminate the command, and kill it before the given deadline.
 func (g *guardHandle) terminate(deadline time.Duration) { g.send(orderTerminate, deadline) }

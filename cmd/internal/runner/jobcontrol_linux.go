@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// onSignal handles a signal that the supervisor has received. While the command has the terminal,
+// onSignal handles a signal that this process has received. While the command has the terminal,
 // keyboard signals go to the command directly.
 func (s *supervisor) onSignal(received os.Signal) {
 	sig, ok := received.(unix.Signal)
@@ -36,8 +36,9 @@ func (s *supervisor) onSignal(received os.Signal) {
 	}
 }
 
-// deathBy returns how the supervisor should exit after sig has killed the command. It dies of the
-// same signal if the signal was meant for both.
+// deathBy returns how this process should exit after sig has killed the command. This process kills
+// itself with the same signal if it had forwarded the signal, or if the signal came from the
+// keyboard.
 func (s *supervisor) deathBy(sig unix.Signal) Death {
 	switch {
 	case s.forwarded&(1<<sig) != 0:
@@ -48,16 +49,17 @@ func (s *supervisor) deathBy(sig unix.Signal) Death {
 	return Death{}
 }
 
-// stopCommand asks the command to stop. The supervisor stops only after the command has, because it
-// must keep supervising a command that ignores the request.
+// stopCommand asks the command to suspend itself, as Ctrl-Z does. This process is suspended only
+// after the command is, because it must keep enforcing the lease on a command that ignores the
+// request.
 func (s *supervisor) stopCommand() {
 	s.stopForwarded = true
 	s.guard.signal(unix.SIGTSTP)
 }
 
-// onStopped handles a stop of the command. If the command needs the terminal, the supervisor lends
-// it. If the stop came from the keyboard or from a forwarded signal, the supervisor stops as well,
-// as a shell expects.
+// onStopped is called when a signal has suspended the command. If the command needs the terminal,
+// it is moved to the foreground. If the signal came from the keyboard or was forwarded, this
+// process suspends itself too, as a shell expects.
 func (s *supervisor) onStopped(sig unix.Signal) {
 	wanted := sig == unix.SIGTTIN || sig == unix.SIGTTOU
 	switch {
@@ -68,7 +70,7 @@ func (s *supervisor) onStopped(sig unix.Signal) {
 	case wanted && s.terminal != nil && !hasJobControl():
 		s.hangUp()
 	case s.terminal.stopsJob(sig, s.guard.group.ID):
-		s.suspend(0, sig) // Stop the supervisor's whole group.
+		s.suspend(0, sig) // Stop the whole process group of this process.
 	case s.stopForwarded:
 		s.suspend(os.Getpid(), sig)
 	}
@@ -83,7 +85,7 @@ func (s *supervisor) continueStragglers() {
 		return
 	}
 	if stat, err := readStat(s.guard.group.ID); err != nil || stat.state == 'T' {
-		return // The guard reports a stop of the command itself.
+		return // If the command itself has stopped, its parent reports that and onStopped handles it.
 	}
 	for _, stat := range descendants(s.guard.group.ID, s.guard.group.Guard) {
 		if stat.pgrp == s.guard.group.ID && stat.state == 'T' {
@@ -103,9 +105,9 @@ func (s *supervisor) hangUp() {
 	s.guard.forward(unix.SIGHUP)
 }
 
-// suspend stops target, so that the shell sees a stopped job. The target is the supervisor's ID, or
-// 0 for its group. After the supervisor is continued, it checks the lease, and only then continues
-// the command.
+// suspend stops target, so that the shell sees a stopped job. The target is the ID of this process,
+// or 0 for its group. After this process is continued, suspend checks the lease, and only then
+// continues the command.
 func (s *supervisor) suspend(target int, sig unix.Signal) {
 	s.lentUntil = 0
 	s.terminal.take(s.guard.group.ID)
@@ -133,9 +135,9 @@ func (s *supervisor) suspend(target int, sig unix.Signal) {
 	s.guard.send(orderResume, 0)
 }
 
-// sleep stops target until the supervisor is continued. It returns true if the agent has closed the
-// connection. In that case the guard has probably woken the supervisor, and the command must stay
-// suspended.
+// sleep stops target until this process is continued. It returns true if the agent has closed the
+// connection. In that case the guard process, not the user, has probably sent SIGCONT, and the
+// command must stay suspended.
 func (s *supervisor) sleep(target int, sig unix.Signal, continued <-chan os.Signal) bool {
 	const stopTime = 250 * time.Millisecond // The stop signal has taken effect by then.
 	conn, ok := s.awaitAgent(continued)
@@ -163,9 +165,9 @@ func (s *supervisor) sleep(target int, sig unix.Signal, continued <-chan os.Sign
 	return ended
 }
 
-// awaitAgent returns a connection from Config.Monitor. Without one, the suspended job would not
-// notice a forced unlock. awaitAgent gives up if the job is continued or the command must be
-// terminated.
+// awaitAgent returns a connection to the agent, which it opens with Config.Monitor. Without one,
+// the suspended job would not notice a forced unlock. awaitAgent gives up if the job is continued
+// or the command must be terminated.
 func (s *supervisor) awaitAgent(continued <-chan os.Signal) (conn net.Conn, ok bool) {
 	const pause = 20 * time.Millisecond
 	if s.cfg.Monitor == nil {
@@ -181,8 +183,8 @@ func (s *supervisor) awaitAgent(continued <-chan os.Signal) (conn net.Conn, ok b
 	return nil, false
 }
 
-// awaitRenewal gives the client time to learn what happened to the lease during the suspension. The
-// command remains stopped meanwhile.
+// awaitRenewal gives the agent's client in this process time to learn what happened to the lease
+// during the suspension. The command remains stopped meanwhile.
 func (s *supervisor) awaitRenewal() {
 	const (
 		readLoss = 100 * time.Millisecond

@@ -23,7 +23,7 @@ type schedule struct {
 	grace   time.Duration
 	limit   time.Duration // See Config.Limit.
 	ending  bool
-	overdue bool // Termination began because of the limit, not because of the lease.
+	overdue bool // Termination began because of Config.Limit, not because of the lease.
 	killed  bool
 	killAt  time.Duration
 }

@@ -8,37 +8,41 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// messageKind is the type of a message between the supervisor and the guard.
+// messageKind is the type of a message between the supervisor (the process that called Run) and the
+// guard (the command's parent).
 type messageKind uint64
 
-// The supervisor sends these orders to the guard.
+// The supervisor (the process that called Run) sends these orders to the guard, the command's
+// parent.
 const (
-	orderDeadline  messageKind = iota + 1 // The deadline has moved to value.
-	orderOpen                             // Open the gate.
+	orderDeadline  messageKind = iota + 1 // The lease's deadline has moved to value.
+	orderOpen                             // Let the waiting child execute the command.
 	orderTerminate                        // Terminate the command, and kill it before the deadline in value.
 	orderForward                          // Forward the signal in value to the command.
 	orderCleanUp                          // Terminate the processes that the command has left behind.
-	// The supervisor is about to stop. A connection to the agent may be attached.
+	// The sender is about to be suspended. A connection to the agent may be attached.
 	orderSuspend
-	orderResume // The supervisor has been continued, so continue the command.
+	orderResume // The sender is no longer suspended, so continue the command.
 	orderExit   // Exit, and leave the remaining processes running.
 )
 
-// The guard sends these reports to the supervisor.
+// The guard (the command's parent) sends these reports to the supervisor, the process that called
+// Run.
 const (
-	// The command waits at its gate. value is its ID, and extra is its start time.
+	// The command's process exists, but waits for orderOpen. value is its process ID, and extra is
+	// its start time.
 	reportStarted messageKind = iota + 101
 	reportFailed              // The command could not be started. value is the errno.
 	reportStopped             // The signal in value has stopped the command.
 	// The guard is terminating the command. value is 1 if the reason is Config.Limit. extra is 1 if
-	// the gate was never opened.
+	// the command never began to execute.
 	reportTerminating
 	// The command has exited with the status in value. extra is 1 if a signal killed it.
 	reportExited
 )
 
-// message is an order or a report. All messages have the same size, which is small enough that the
-// kernel writes each one atomically.
+// message is an order to the guard process or a report from it. All messages have the same size,
+// which is small enough that the kernel writes each one atomically.
 type message struct {
 	kind         messageKind
 	value, extra uint64

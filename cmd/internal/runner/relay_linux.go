@@ -11,11 +11,12 @@ const (
 	// broadcastSpread is the longest time between the first and the last delivery of a signal that
 	// is sent to many processes, even on a busy machine.
 	broadcastSpread = 200 * time.Millisecond
-	// repeatWindow is how long after a SIGTERM the command is spared another one.
+	// repeatWindow is how long after a SIGTERM no second SIGTERM is sent to the command.
 	repeatWindow = 5 * time.Second
 )
 
-// relay decides which signals the guard forwards to the command. It has no clock of its own.
+// relay decides which signals the guard, the command's parent process, forwards to the command. It
+// has no clock of its own.
 //
 // systemd stops a service by signaling each of its processes, and so do a shutdown and pkill. The
 // command then already has the signal, and many programs treat a second one as a request to exit
@@ -43,14 +44,14 @@ func (r *relay) recordDelivery(sig unix.Signal, now time.Duration, all bool) {
 	delete(r.due, sig)
 }
 
-// forward schedules a signal that the supervisor has received. As in the kernel, a signal that
-// arrives again while it is pending is delivered once.
+// forward schedules the delivery to the command of a signal that the process that called Run has
+// received. As in the kernel, a signal that arrives again while it is pending is delivered once.
 func (r *relay) forward(sig unix.Signal, now time.Duration) {
 	r.enqueue(sig, now, broadcastSpread, broadcastSpread)
 }
 
 // terminate schedules SIGTERM within delay. At host shutdown the agent and the command are signaled
-// together, so the command may already have it.
+// together, so the command may already have received SIGTERM.
 func (r *relay) terminate(now, delay time.Duration) {
 	r.enqueue(unix.SIGTERM, now, delay, repeatWindow)
 }
@@ -104,7 +105,9 @@ func (g *guard) onSignal(sig os.Signal) {
 // forwardSignals sends the signals that are due to the command and to the processes that it has
 // left behind.
 func (g *guard) forwardSignals() {
-	for len(g.signals) > 0 { // The guard may have been paused for longer than broadcastSpread.
+	// Read this process's own signals first. It may have been paused, and they show which signals
+	// the command already has.
+	for len(g.signals) > 0 {
 		g.onSignal(<-g.signals)
 	}
 	if g.over || g.paused() {

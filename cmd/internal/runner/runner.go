@@ -14,7 +14,7 @@ import (
 // of Register is wrapped with it.
 var ErrNotRegistered = errors.New("the command was not run, because it could not be registered with the agent")
 
-// ErrGuardGone means that the command was killed because its guard process died.
+// ErrGuardGone means that the command was killed because its parent, the guard process, died.
 var ErrGuardGone = errors.New("the guard process of the command was killed, and so was the command")
 
 // These are the exit statuses that shells use.
@@ -37,8 +37,9 @@ type Lease interface {
 	Renewed() <-chan struct{}
 }
 
-// Group identifies the command's process group and its guard. The start times are field 22 of
-// /proc/PID/stat. They distinguish these processes from later ones with the same IDs.
+// Group identifies the command's process group and the guard, the helper process that is the
+// command's parent. The start times are field 22 of /proc/PID/stat. They distinguish these
+// processes from later ones with the same IDs.
 type Group struct {
 	ID          int
 	LeaderStart uint64
@@ -53,8 +54,9 @@ type Config struct {
 	Env                   []string
 	Stdin, Stdout, Stderr *os.File // The command inherits these files.
 	Lease                 Lease
-	// Monitor opens a connection that the agent closes when the lease ends or the agent stops. The
-	// guard polls it while this process is suspended together with the command. It may be nil.
+	// Monitor opens a connection that the agent closes when the lease ends or the agent stops. A
+	// helper process watches the connection while this process is suspended together with the
+	// command. Monitor may be nil.
 	Monitor func() (net.Conn, error)
 	// Grace is the time between SIGTERM and SIGKILL, and between SIGKILL and the deadline.
 	Grace time.Duration
@@ -64,8 +66,8 @@ type Config struct {
 	// Tick is the longest time between two readings of the clock. Timers stop while the machine
 	// sleeps, but the lease does not.
 	Tick time.Duration
-	// Register reports the group to the agent. The command starts only after Register has returned
-	// nil. It is called on its own goroutine.
+	// Register reports the command's process group to the agent. The command starts only after
+	// Register has returned nil. It is called on its own goroutine.
 	Register func(Group) error
 	// Signals delivers the signals to forward to the command. The channel must come from [Signals].
 	Signals chan os.Signal

@@ -26,8 +26,8 @@ func spawn(args, env []string, streams [3]uintptr, fds []int, attr syscall.SysPr
 	})
 }
 
-// pipes creates two close-on-exec channels and returns their ends. The first is a socket pair, so
-// that it can carry descriptors. The second is a pipe.
+// pipes creates two close-on-exec channels for talking to a child process, and returns their ends.
+// The first is a socket pair, so that it can carry descriptors. The second is a pipe.
 func pipes() (first, second [2]int, err error) {
 	if first, err = unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0); err != nil {
 		return first, second, err

@@ -7,7 +7,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// supervisor supervises one command under one lease.
+// supervisor is the state of one call of Run. It enforces the lease on the command, together with
+// the guard, the helper process that is the command's parent.
 type supervisor struct {
 	cfg           *Config
 	guard         *guardHandle
@@ -16,16 +17,19 @@ type supervisor struct {
 	registered    <-chan error
 	lost          <-chan struct{}
 	draining      <-chan struct{}
-	sentDeadline  time.Duration // The latest deadline that was sent to the guard.
+	sentDeadline  time.Duration // The latest lease deadline that was sent to the guard process.
 	failure       error         // Why the command was killed or never ran, if the lease is not the cause.
 	forwarded     uint64        // One bit for each signal that was forwarded to the command.
 	stopForwarded bool          // A stop signal was forwarded to the command.
-	lentUntil     time.Duration // Until then a process may still stop for a terminal that it now has.
-	hungUp        bool          // The command was sent SIGHUP because it cannot have the terminal.
-	exited        bool          // The command itself has exited.
-	cleaningUp    bool          // Its leftover processes are being terminated, while the lease is healthy.
-	overdue       bool          // The guard terminated the command because of Config.Limit.
-	result        Result
+	// Until this time, processes of the command may still stop for the terminal although they have
+	// just received it.
+	lentUntil time.Duration
+	hungUp    bool // The command was sent SIGHUP because it cannot have the terminal.
+	exited    bool // The command itself has exited.
+	// The command's leftover processes are being terminated, while the lease is healthy.
+	cleaningUp bool
+	overdue    bool // The command was terminated because of Config.Limit.
+	result     Result
 }
 
 // Run runs a command under a lease and blocks until the command has exited. If Run terminates the
@@ -69,14 +73,15 @@ func Run(cfg *Config) (Result, error) {
 	return s.result, s.failure
 }
 
-// register reports the group to the agent in the background.
+// register reports the command's process group to the agent in the background.
 func (s *supervisor) register() {
 	answer := make(chan error, 1)
 	s.registered = answer
 	go func() { answer <- s.cfg.Register(s.guard.group) }()
 }
 
-// loop returns when the command has ended.
+// loop handles signals, changes of the lease and messages from the guard process until the command
+// has ended.
 func (s *supervisor) loop() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
@@ -107,8 +112,8 @@ func (s *supervisor) loop() {
 	}
 }
 
-// poll reads the clock and takes the actions that are due. It reports whether the command has
-// ended.
+// poll reads the clock and terminates or kills the command if the lease requires that. It reports
+// whether the command has ended.
 func (s *supervisor) poll() bool {
 	if s.exited && !s.schedule.ending {
 		return true
@@ -132,11 +137,12 @@ func (s *supervisor) poll() bool {
 	return len(descendants(s.guard.group.ID, s.guard.group.Guard)) == 0
 }
 
-// killAll kills all descendants except the guard, which must exit last.
+// killAll kills all descendants except the guard process. The guard must exit last, because the
+// agent keeps the lease while it runs.
 func (s *supervisor) killAll() int { return killAll(s.guard.group.ID, s.guard.group.Guard) }
 
-// sendDeadline sends the deadline to the guard if it has moved. A failed send is repeated by the
-// next call.
+// sendDeadline sends the lease's deadline to the guard process if the deadline has moved. A failed
+// send is repeated by the next call.
 func (s *supervisor) sendDeadline() {
 	if deadline := s.cfg.Lease.Deadline(); deadline != s.sentDeadline && s.guard.send(orderDeadline, deadline) {
 		s.sentDeadline = deadline
@@ -156,8 +162,8 @@ func (s *supervisor) wait() time.Duration {
 	return wait
 }
 
-// onDraining asks the command to exit because the agent is draining. The command is not killed for
-// as long as the agent renews the lease.
+// onDraining asks the command to exit because the agent is stopping and waits for its holders to
+// finish. The command is not killed for as long as the agent renews the lease.
 func (s *supervisor) onDraining() {
 	if s.schedule.ending {
 		return
@@ -166,7 +172,8 @@ func (s *supervisor) onDraining() {
 	s.guard.terminate(never)
 }
 
-// onReport handles a report of the guard. open is false if the guard has exited.
+// onReport handles a message from the guard, the command's parent process. open is false if the
+// guard has exited.
 func (s *supervisor) onReport(event message, open bool) {
 	if !open {
 		s.guard.events = nil
@@ -179,7 +186,7 @@ func (s *supervisor) onReport(event message, open bool) {
 	case reportTerminating:
 		s.overdue = event.value == 1
 		s.result.NotStarted = s.result.NotStarted || event.extra == 1
-		if !s.schedule.ending { // The guard noticed the deadline first.
+		if !s.schedule.ending { // The guard process noticed the approaching deadline before this process did.
 			s.schedule.end(s.cfg.Lease.Deadline())
 		}
 	case reportExited:
@@ -209,7 +216,8 @@ func (s *supervisor) cleanUp() {
 	s.guard.send(orderCleanUp, 0)
 }
 
-// onGuardGone kills the remaining processes. The kernel has already killed the command itself.
+// onGuardGone kills the command's remaining processes after the command's parent, the guard, has
+// died. The kernel has already killed the command itself.
 func (s *supervisor) onGuardGone() {
 	if s.exited {
 		return

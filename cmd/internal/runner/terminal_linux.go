@@ -12,7 +12,7 @@ import (
 type terminal struct {
 	fd    int
 	input bool // The terminal is the command's standard input.
-	group int  // The process group of the supervisor.
+	group int  // The process group of this process.
 	lent  bool // The command gets the terminal whenever the job is in the foreground.
 }
 
@@ -32,7 +32,7 @@ func controllingTerminal(stdin *os.File) *terminal {
 	return t
 }
 
-// isOurs reports whether the supervisor's group is in the foreground.
+// isOurs reports whether the group of this process is in the foreground.
 func (t *terminal) isOurs() bool { return t != nil && t.isWith(t.group) }
 
 // isWith reports whether group is in the foreground.
@@ -55,15 +55,15 @@ func (t *terminal) lend(group int) bool {
 	return t.isWith(group)
 }
 
-// give moves group to the foreground if the terminal is lent to it and the supervisor is in the
-// foreground.
+// give moves group to the foreground if lend was called and this process is in the foreground.
 func (t *terminal) give(group int) {
 	if t != nil && t.lent && t.isOurs() {
 		_ = unix.IoctlSetPointerInt(t.fd, unix.TIOCSPGRP, group)
 	}
 }
 
-// reclaim undoes lend, and reports whether group had the terminal.
+// reclaim takes the terminal back from group and stops lending it. It reports whether group had the
+// terminal.
 func (t *terminal) reclaim(group int) bool {
 	if !t.isWith(group) {
 		return false
@@ -73,7 +73,7 @@ func (t *terminal) reclaim(group int) bool {
 	return true
 }
 
-// take moves the supervisor back to the foreground if group is there.
+// take moves this process's group back to the foreground if group is in the foreground.
 func (t *terminal) take(group int) {
 	if !t.isWith(group) {
 		return
@@ -98,8 +98,9 @@ func (t *terminal) stopsJob(sig unix.Signal, group int) bool {
 	return t != nil && (sig != unix.SIGSTOP || t.input || t.isWith(group))
 }
 
-// sharesJob reports whether the supervisor's group contains processes other than its ancestors. For
-// example, the pager in "dmutex lock NAME -- CMD | less" needs the terminal itself.
+// sharesJob reports whether the group of this process contains other processes than this one and
+// its ancestors. For example, the pager in "dmutex lock NAME -- CMD | less" needs the terminal
+// itself.
 func sharesJob() bool {
 	self, group := os.Getpid(), unix.Getpgrp()
 	parents := make(map[int]int)
@@ -113,9 +114,9 @@ func sharesJob() bool {
 	return slices.ContainsFunc(job, func(pid int) bool { return !isDescendant(self, pid, parents) })
 }
 
-// hasJobControl reports whether a shell could continue the supervisor's group after a stop. That is
-// the case if a member has a parent in the same session but outside the group. The kernel applies
-// the same test before it lets the terminal stop a group.
+// hasJobControl reports whether a shell could continue the group of this process after a stop. That
+// is the case if a process in the group has a parent in the same session but outside the group. The
+// kernel applies the same test before it lets the terminal stop a group.
 func hasJobControl() bool {
 	self, err := readStat(os.Getpid())
 	if err != nil {

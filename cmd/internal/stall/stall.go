@@ -23,7 +23,7 @@ type monitor struct {
 
 // lateness is the worst scheduling delay that a monitor has observed.
 type lateness struct {
-	second time.Duration // The highest total delay within one window.
+	second time.Duration // The highest sum of delays within one second.
 	pause  time.Duration // The longest single delay.
 }
 

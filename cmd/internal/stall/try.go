@@ -9,9 +9,10 @@ import (
 )
 
 const (
-	maxAttempts    = 8                      // The limit of attempts for one test.
-	stallThreshold = 50 * time.Millisecond  // A stall of this length within one second may explain a failure.
-	longPause      = 750 * time.Millisecond // If every attempt had such a pause, the test is inconclusive.
+	maxAttempts    = 8                     // The limit of attempts for one test.
+	stallThreshold = 50 * time.Millisecond // A stall of this length within one second may explain a failure.
+	// If the machine paused this long in every attempt, the test is skipped.
+	longPause = 750 * time.Millisecond
 )
 
 // Try runs f, and runs it again if it fails while the machine is stalling. The test fails if f
@@ -55,8 +56,8 @@ const (
 	failed
 )
 
-// decide returns the verdict for an attempt during which the machine stalled for late. Every
-// attempt so far has had a pause of the length least or longer.
+// decide returns what Try does after an attempt. late is how long the machine stalled during this
+// attempt. least is the shortest of the longest pauses of all attempts so far.
 func decide(r *attempt, late, least time.Duration, try int) verdict {
 	switch {
 	case !r.failed && r.skipped:
@@ -86,7 +87,8 @@ func run(t testing.TB, f func(t testing.TB)) *attempt {
 	return a
 }
 
-// attempt is the t of one attempt. It records failures instead of failing the test.
+// attempt is the testing.TB that Try passes to one run of the test function. It records failures
+// instead of failing the test.
 type attempt struct {
 	testing.TB
 
