@@ -94,8 +94,9 @@ func (s *Server) Shutdown(ctx context.Context, closeNode func() error) error {
 	return err
 }
 
-// saveIfStopping passes the lease's TTL, expiry and processes (l.terms) to the node if the agent is
-// restarting. The node saves them for the next agent when it closes. The caller must hold l.mu.
+// saveIfStopping passes the lease's TTL, expiry, token and processes (l.terms) to the node if the
+// agent is restarting. The node saves them for the next agent when it closes. The caller must hold
+// l.mu.
 func (l *lease) saveIfStopping() {
 	if l.held == nil || !l.server.isRestarting() {
 		return
@@ -126,9 +127,9 @@ func (s *Server) restoreLeases() {
 		}
 		l.mu.Lock()
 		l.reported = true
-		// The saved expiry may be earlier than what the caller was promised. The previous agent may
-		// have renewed the lease after saving it, and it promised more than Expires if it could see
-		// a command. Neither promise exceeds the cluster's TTL.
+		// The saved expiry may be earlier than what the caller was promised, because the previous
+		// agent may have responded again after it saved the lease. No such promise exceeds the
+		// cluster's TTL.
 		l.extend(s.cfg.TTL)
 		s.leases.restore(l)
 		l.adopt(held)
