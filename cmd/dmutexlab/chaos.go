@@ -94,7 +94,7 @@ func (c *chaosCommand) addFlags(flags *pflag.FlagSet) {
 	flags.BoolVar(&c.plain, "plain", false, "run without TLS, and therefore without flipped bits")
 	flags.IntVar(&c.options.Workers, "workers", chaos.DefaultWorkers, "number of workers on each agent")
 	flags.IntVar(&c.options.Locks, "locks", chaos.DefaultLocks, "number of locks for which the workers compete")
-	flags.BoolVar(&c.options.Cached, "kept", false, "add a lock that one worker acquires constantly, so that its agent caches it")
+	flags.BoolVar(&c.options.Cached, "cached", false, "add a lock that one worker acquires constantly, so that its agent caches it")
 	flags.BoolVar(&c.netns, "netns", false, "run each agent in a network namespace and partition them in the kernel (needs root, ip and nft)")
 	flags.BoolVar(&c.json, "json", false, "print only the report, as one JSON object")
 	flags.BoolVar(&c.plan, "plan", false, "print the fault schedule as one JSON object, and exit")

@@ -41,7 +41,7 @@ const (
 
 var errMalformed = errors.New("gossip: malformed message")
 
-// header identifies the first message of a packet.
+// header holds the fields that were read from the first message of a packet.
 type header struct {
 	kind  byte
 	seqNo uint32 // set for pings and acknowledgments
