@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/coreos/go-systemd/v22/daemon"
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/cmd/internal/api"
@@ -58,10 +59,12 @@ func Run(ctx context.Context, opts Options, stderr io.Writer) error {
 	background, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go newReloader(background, a).run(background, hangups)
-	go reportToSystemd(background, a.node.Ready, a.log)
+	systemd := dialSystemd(a.log)
+	defer systemd.close()
+	go systemd.report(background, a.node.Ready)
 
 	failure := a.serve(ctx)
-	reportStopping()
+	systemd.notify(daemon.SdNotifyStopping)
 	return errors.Join(failure, a.shutdown(context.WithoutCancel(ctx)))
 }
 
@@ -69,6 +72,9 @@ func Run(ctx context.Context, opts Options, stderr io.Writer) error {
 func (a *agent) start(ctx context.Context) (err error) {
 	c, events := a.config, new(history)
 	events.attach(a.log.Logger, &c.node)
+	for _, name := range unknownVariables(os.Environ()) {
+		a.log.WithField(logfield.Variable, name).Warn("this environment variable is not a setting, and is ignored" + suggestVariable(name))
+	}
 	if c.Dev {
 		if c.node.StateDir, err = devStateDir(c.api); err != nil {
 			return fmt.Errorf("cannot start: %w", err)
@@ -99,9 +105,6 @@ func (a *agent) isExposed() bool { return !a.listener.Addr().(*net.TCPAddr).IP.I
 
 // logWarnings logs what is unusual about the configuration.
 func (a *agent) logWarnings() {
-	for _, name := range unknownVariables(os.Environ()) {
-		a.log.WithField(logfield.Variable, name).Warn("this environment variable is not a setting, and is ignored" + suggestVariable(name))
-	}
 	if a.isExposed() {
 		a.log.WithField(logfield.API, a.listener.Addr().String()).
 			Warn("other machines can reach the API, and its token is not encrypted: use a network that you trust, or a tunnel")

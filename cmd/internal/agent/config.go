@@ -127,7 +127,7 @@ func (c *config) complete(ctx context.Context) error {
 	}
 	errs = append(errs, c.loadCredentials(), c.withSources(c.deriveName(), "listen"))
 	var skip []string // Each mistake is reported once, without its consequences.
-	if len(c.node.Peers) == 0 {
+	if len(c.node.Peers) == 0 && (c.sources["peers"] == "" || c.invalid["peers"]) {
 		skip = append(skip, "peers")
 	}
 	if c.invalid["peers"] || c.invalid["name"] || c.node.Name == "" && c.sources["name"] == "" {

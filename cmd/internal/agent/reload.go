@@ -102,9 +102,9 @@ func (r *reloader) reloadSettings() error {
 		return err
 	}
 	next, err := read(r.config.Options)
-	// The name and the role may come from the certificate, which read does not load. The peers are
-	// validated by setPeers.
-	if err = errors.Join(err, next.validate("name", "client", "peers", "state")); err != nil {
+	// The name and the role may come from the certificate, which read does not load. setPeers checks
+	// them against the new peers.
+	if err = errors.Join(err, next.validate("name", "client", "state")); err != nil {
 		return err
 	}
 	if log := r.log.Logger; next.logLevel != log.GetLevel() {

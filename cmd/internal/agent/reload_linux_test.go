@@ -19,7 +19,10 @@ import (
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
-const day = 24 * time.Hour
+const (
+	day       = 24 * time.Hour
+	somePeers = "\npeers = [\"a\"]"
+)
 
 // reloadTest runs a reloader in virtual time, on real files. It also acts as the certificates.
 type reloadTest struct {
@@ -59,7 +62,7 @@ func runReloadTest(t *testing.T, f func(r *reloadTest)) {
 		r := &reloadTest{t: t, dir: dir, hangups: make(chan os.Signal), expires: time.Now().Add(365 * day)}
 		r.log, r.lines = test.NewNullLogger()
 		r.write("token", keygen.NewSecret())
-		r.write("agent.toml", `ttl = "2s"`)
+		r.write("agent.toml", `ttl = "2s"`+somePeers)
 		c, err := read(Options{Flags: parsedFlags(t, "--keys", dir, "--api-token-file", r.path("token")), File: r.path("agent.toml")})
 		if err != nil {
 			t.Fatal(err)
@@ -147,9 +150,13 @@ func TestSIGHUPAppliesTheLogLevelAndNamesOtherChanges(t *testing.T) {
 			{"ttl = \"2s\"\nlog-level = \"error\"", logrus.ErrorLevel, "changed the log level", 1},
 			{"ttl = \"4s\"\ncluster = \"x\"", logrus.InfoLevel, "needs a restart: cluster, ttl changed", 1},
 			{"ttl = 4\nlog-level = \"debug\"", logrus.InfoLevel, "cannot reload the settings", 1},
+			{"peers = [\"a=h\", \"a=h\"]\nlog-level = \"debug\"", logrus.InfoLevel, "listed twice", 1},
 			{"ttl = \"1ms\"", logrus.InfoLevel, "cannot reload the settings", 1},
 			{"ttl = \"2s\"", logrus.InfoLevel, "settings", 0},
 		} {
+			if !strings.Contains(step.file, "peers") {
+				step.file += somePeers
+			}
 			r.write("agent.toml", step.file)
 			r.hangUp()
 			r.wantLines(step.text, step.lines)

@@ -12,7 +12,7 @@ import (
 	"github.com/sirupsen/logrus/hooks/test"
 )
 
-// startReporting runs reportToSystemd with a watchdog. The node reports the errors that are sent on
+// startReporting runs notifier.report with a watchdog. The node reports the errors that are sent on
 // the returned channel, and hangs in between. The returned function reads the next notification, or
 // returns "" after a timeout.
 func startReporting(t *testing.T) (readiness chan<- error, next func(timeout time.Duration) string) {
@@ -28,7 +28,10 @@ func startReporting(t *testing.T) (readiness chan<- error, next func(timeout tim
 	go func() {
 		defer close(done)
 		log, _ := test.NewNullLogger()
-		reportToSystemd(t.Context(), func() error { return <-results }, log)
+		n := dialSystemd(log)
+		defer n.close()
+		_ = os.Remove(path) // The notifier must not need another socket.
+		n.report(t.Context(), func() error { return <-results })
 	}()
 	t.Cleanup(func() {
 		close(results)
@@ -68,7 +71,7 @@ func TestSystemdFollowsTheNode(t *testing.T) {
 func TestNothingIsReportedWithoutSystemd(t *testing.T) {
 	t.Setenv("NOTIFY_SOCKET", "")
 	log, lines := test.NewNullLogger()
-	reportToSystemd(t.Context(), func() error { panic("the node is polled") }, log)
+	dialSystemd(log).report(t.Context(), func() error { panic("the node is polled") })
 	if entry := lines.LastEntry(); entry != nil {
 		t.Errorf("logged %q, want nothing", entry.Message)
 	}

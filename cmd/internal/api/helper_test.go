@@ -114,6 +114,9 @@ func (n *fakeNode) InspectLock(_ context.Context, name string) (status.Lock, err
 func (n *fakeNode) ForceUnlock(_ context.Context, lock, leaseID, who string) (status.Forced, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	if who == "" {
+		return status.Forced{}, dmutex.ErrInvalidName
+	}
 	n.forces = append(n.forces, who+" "+leaseID)
 	return status.Forced{Lock: lock, Node: "b", RequestID: "b.1.2.3", LeaseID: "b.1.2.3.4"}, n.forceErr
 }

@@ -55,6 +55,7 @@ func TestCheckExplainsErrors(t *testing.T) {
 		{"all interfaces", "peers = [\"a=0.0.0.0:1\", \"b=[::]:2\"]", nil, nil, []string{"a.toml:1: peers", "0.0.0.0:1 stands for all", "[::]:2 stands"}},
 		{"port 0", "", map[string]string{"DMUTEX_PEERS": "a=h:1,b=h:0"}, nil, []string{"DMUTEX_PEERS: ", "other nodes cannot dial port"}},
 		{"not on the list", peers + "name = \"x\"", nil, nil, []string{`a.toml:2: name: "x" is not one of the peers`}},
+		{"an empty list of peers", "peers = []", nil, nil, []string{"a.toml:1: peers: ", "list every member"}},
 		{"no peers", "", nil, nil, []string{"list all members with --peers"}},
 		{"no peers in the file", "log-level = \"info\"", nil, nil, []string{"list all members in ", "a.toml, as in peers = ["}},
 		{"profile", "", map[string]string{"DMUTEX_PROFILE": "moon"}, nil, []string{"DMUTEX_PROFILE: ", "use local, lan or wan"}},
@@ -106,7 +107,7 @@ func TestCheckExplainsErrors(t *testing.T) {
 			if strings.Contains(stderr, "listen on  ") {
 				t.Errorf("an error names an empty address:\n%s", stderr)
 			}
-			if test.name != "all at once" && test.name != "no peers" && strings.Contains(stderr, "no peers") && strings.Contains(test.file, "peers") {
+			if test.name != "all at once" && test.name != "an empty list of peers" && strings.Contains(stderr, "no peers") && strings.Contains(test.file, "peers") {
 				t.Errorf("the file has peers, but the errors are\n%s", stderr)
 			}
 		})

@@ -1,11 +1,12 @@
 package runner
 
 import (
+	"bytes"
 	"errors"
-	"slices"
-	"strings"
+	"fmt"
+	"os"
+	"strconv"
 
-	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -89,39 +90,71 @@ func (s procStat) running() bool {
 // otherThreads reports whether a process has running threads although its main thread has exited.
 // Such a process looks like a zombie.
 func otherThreads(pid int) bool {
-	threads, err := procfs.AllThreads(pid)
+	tasks, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", pid))
 	if err != nil {
 		return outOfResources(err)
 	}
-	return slices.ContainsFunc(threads, func(thread procfs.Proc) bool {
-		s, err := thread.Stat()
-		return outOfResources(err) || err == nil && !strings.Contains("ZXx", s.State)
-	})
+	for _, task := range tasks {
+		text, err := os.ReadFile(fmt.Sprintf("/proc/%d/task/%s/stat", pid, task.Name()))
+		if outOfResources(err) {
+			return true
+		}
+		if s, err := parseStat(text); err == nil && s.state != 'Z' && s.state != 'X' && s.state != 'x' {
+			return true
+		}
+	}
+	return false
 }
 
 func readStat(pid int) (procStat, error) {
-	p, err := procfs.NewProc(pid)
+	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
 	if err != nil {
 		return procStat{}, err
 	}
-	return statOf(p)
+	return parseStat(text)
 }
 
-func statOf(p procfs.Proc) (procStat, error) {
-	s, err := p.Stat()
-	if err != nil {
-		return procStat{}, err
+// parseStat parses a line of the form "pid (comm) state ppid pgrp ...". comm can contain any
+// character, so the fields are counted from the last closing parenthesis.
+//
+// It parses only the fields that it needs. Package procfs parses all of them, and fails in a 32-bit
+// program if a process has 4 GiB of virtual memory. That process would then count as dead.
+func parseStat(text []byte) (procStat, error) {
+	const startField = 22 - 3 // Fields are numbered from 1, and the state is field 3.
+	open, end := bytes.IndexByte(text, '('), bytes.LastIndexByte(text, ')')
+	if open < 1 || end < open {
+		return procStat{}, fmt.Errorf("process status %q has no name in parentheses", text)
 	}
-	return procStat{pid: s.PID, ppid: s.PPID, pgrp: s.PGRP, session: s.Session, state: s.State[0], start: s.Starttime}, nil
+	fields := bytes.Fields(text[end+1:])
+	if len(fields) <= startField || len(fields[0]) != 1 {
+		return procStat{}, fmt.Errorf("process status %q has too few fields", text)
+	}
+	s := procStat{state: fields[0][0]}
+	var errs [5]error
+	s.pid, errs[0] = strconv.Atoi(string(bytes.TrimSpace(text[:open])))
+	s.ppid, errs[1] = strconv.Atoi(string(fields[1]))
+	s.pgrp, errs[2] = strconv.Atoi(string(fields[2]))
+	s.session, errs[3] = strconv.Atoi(string(fields[3]))
+	s.start, errs[4] = strconv.ParseUint(string(fields[startField]), 10, 64)
+	return s, errors.Join(errs[:]...)
 }
 
 // scanProcesses calls f for each visible process, and skips those that exit during the scan. It
 // returns false if it may have missed a process for lack of resources.
 func scanProcesses(f func(procStat)) (complete bool) {
-	all, err := procfs.AllProcs()
+	dir, err := os.Open("/proc")
+	if err != nil {
+		return !outOfResources(err)
+	}
+	defer func() { _ = dir.Close() }()
+	names, err := dir.Readdirnames(-1)
 	complete = !outOfResources(err)
-	for _, p := range all {
-		s, err := statOf(p)
+	for _, name := range names {
+		pid, err := strconv.Atoi(name)
+		if err != nil {
+			continue
+		}
+		s, err := readStat(pid)
 		if err == nil {
 			f(s)
 		}
