@@ -41,11 +41,12 @@ tidy: ## fails when go.mod is not tidy
 bench: ## costs of a lock: ns, allocations and messages
 	go test ./dmutex ./node ./quorum ./transport -run '^$$' -bench . -benchmem
 
-fuzz: ## each fuzz target for a minute, and 5000 seeds of the simulator
+# The inputs of package node are long. Without a limit, minimizing one of them takes the whole minute.
+fuzz: ## each fuzz target for about a minute, and 5000 seeds of the simulator
 	go test ./quorum -run '^$$' -fuzz . -fuzztime 60s
 	go test ./transport -run '^$$' -fuzz . -fuzztime 60s
 	go test ./transport/gossip -run '^$$' -fuzz . -fuzztime 60s
-	go test ./node -run '^$$' -fuzz . -fuzztime 60s
+	go test ./node -run '^$$' -fuzz . -fuzztime 60000x -fuzzminimizetime 10x
 	go test ./dmutex/internal/ident -run '^$$' -fuzz . -fuzztime 60s
 	go test ./cmd/internal/api -run '^$$' -fuzz . -fuzztime 60s
 	go test -tags slow ./node/internal/sim -run TestFresh -fresh 5000
