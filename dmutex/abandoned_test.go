@@ -1,42 +1,22 @@
 package dmutex_test
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"runtime"
 	"strings"
-	"sync"
 	"testing"
-	"time"
 
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 )
-
-// syncBuffer is a buffer that is safe for concurrent use.
-type syncBuffer struct {
-	mu  sync.Mutex
-	buf bytes.Buffer
-}
-
-func (b *syncBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.buf.Write(p)
-}
-
-func (b *syncBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.buf.String()
-}
 
 // The lock of a dropped lease stays held, because work may still be running under it. A lease that
 // was unlocked, or whose context is still in use, causes no warning.
 func TestDroppedLeaseIsLoggedWithItsCallSite(t *testing.T) {
-	var out syncBuffer
+	var out testutil.Log
 	logger := logrus.New()
 	logger.SetOutput(&out)
 	cfg := dmutex.DefaultLocalConfig()
@@ -59,11 +39,10 @@ func TestDroppedLeaseIsLoggedWithItsCallSite(t *testing.T) {
 	work, stop := context.WithCancel(lock("at work").Context())
 	defer stop()
 	lock("dropped")
-	for began := time.Now(); !strings.Contains(out.String(), "lock=dropped"); time.Sleep(cfg.LeaseTTL / 16) {
-		if runtime.GC(); time.Since(began) > 30*time.Second {
-			t.Fatalf("after 30 s the log says %q", out.String())
-		}
-	}
+	testutil.Eventually(t, "a warning about the dropped lease", func() bool {
+		runtime.GC()
+		return strings.Contains(out.String(), "lock=dropped")
+	})
 	if got := out.String(); strings.Count(got, "\n") != 1 || !strings.Contains(got, "abandoned_test.go:") || !strings.Contains(got, "lease_id=a.") {
 		t.Errorf("the log says %q, want one line about the dropped lease and where it was taken", got)
 	}

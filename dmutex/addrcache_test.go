@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 )
 
 // nameServer resolves the hosts of a table. While it is down, it does not answer.
@@ -51,7 +53,7 @@ func (s *nameServer) lookup(ctx context.Context, addr string) ([]netip.AddrPort,
 // awaitSaved waits until the state directory of cfg contains the address.
 func awaitSaved(t *testing.T, cfg *Config, addr string) {
 	t.Helper()
-	eventually(t, addr+" to be saved", func() bool {
+	testutil.Eventually(t, addr+" to be saved", func() bool {
 		text, _ := os.ReadFile(filepath.Join(cfg.StateDir, "addresses.json"))
 		return strings.Contains(string(text), addr)
 	})
@@ -90,7 +92,7 @@ func TestRestartNeedsNoNameServer(t *testing.T) {
 	if got := dns.longest.Load(); time.Duration(got) > configs[0].LeaseTTL/32 {
 		t.Errorf("Start waited for a lookup with a timeout of %v, want at most LeaseTTL/32", time.Duration(got))
 	}
-	eventually(t, "n01 to reach n02 at "+other, func() bool { m := nodes[0].Status().Members[1]; return m.Responds() })
+	testutil.Eventually(t, "n01 to reach n02 at "+other, func() bool { m := nodes[0].Status().Members[1]; return m.Responds() })
 }
 
 // The saved addresses belong to this machine and to another member by now. They must neither
@@ -132,7 +134,7 @@ func TestRestartFollowsAMovedNameAndWarnsOfUnknownHosts(t *testing.T) {
 	}
 	awaitSaved(t, &cfg, addr)
 	dns.hosts.Store(&map[string]string{"h1.example": "127.0.0.2"})
-	log, out := logrus.New(), new(lockedBuffer)
+	log, out := logrus.New(), new(testutil.Log)
 	log.SetOutput(out)
 	cfg.Logger, cfg.Peers = log, append(cfg.Peers, Peer{"b", "typo.example:1"})
 	n = restartNode(t, n, cfg)
@@ -141,8 +143,8 @@ func TestRestartFollowsAMovedNameAndWarnsOfUnknownHosts(t *testing.T) {
 		t.Errorf("the member listens on %s, want %s", n.Addr(), want)
 	}
 	var lines string
-	eventually(t, "the warning about typo.example", func() bool {
-		lines += strings.Join(out.take(), "\n")
+	testutil.Eventually(t, "the warning about typo.example", func() bool {
+		lines += strings.Join(out.Take(), "\n")
 		return strings.Contains(lines, "typo.example cannot be found")
 	})
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/sirupsen/logrus/hooks/test"
 
+	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 	"github.com/treequorum/dmutex/dmutex/logfield"
 	"github.com/treequorum/dmutex/transport"
 )
@@ -205,19 +206,19 @@ func TestPeersReconnectByHostNameWithoutANameServer(t *testing.T) {
 		last = *c
 	})
 	defer func() { closeAll(t, nodes) }()
-	eventually(t, "gossip to have found all", func() bool { return allAlive(nodes[0]) })
+	testutil.Eventually(t, "gossip to have found all", func() bool { return allAlive(nodes[0]) })
 	away.Store(true)
 	seen := func() bool { m := nodes[0].Status().Members[2]; return m.Responds() }
 	if err := nodes[2].Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "n03 to be gone", func() bool { return !seen() })
+	testutil.Eventually(t, "n03 to be gone", func() bool { return !seen() })
 	again, err := Start(last)
 	if err != nil {
 		t.Fatal(err)
 	}
 	nodes[2] = again
-	eventually(t, "n01 to reach n03 where it was", seen)
+	testutil.Eventually(t, "n01 to reach n03 where it was", seen)
 }
 
 // The test assumes that this machine has no address in 192.0.2.0/24.

@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 )
 
 // lockMessages returns the number of messages that the nodes have sent, excluding keep-alives.
@@ -39,11 +41,7 @@ func startSteadyWith(b *testing.B, members int, change func(*Config)) []*Node {
 		}
 		return true
 	}
-	for deadline := time.Now().Add(20 * time.Second); !steady(); time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			b.Fatal("members do not vote for the tree 20 s after the start")
-		}
-	}
+	testutil.Eventually(b, "all members to vote for the tree", steady)
 	return nodes
 }
 

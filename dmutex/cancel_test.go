@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/testbed"
 	"github.com/treequorum/dmutex/node"
 )
 
@@ -44,7 +45,7 @@ func TestTimedOutLockDoesNotAcquireLater(t *testing.T) {
 		w := newWorld(t, 3).startWithSameTree() // n02 is the root.
 		defer w.close()
 		a, b := w.client("a"), w.client("b")
-		w.net.SetDelay("a", "n02", 3*patience, 3*patience)
+		w.net.Set("a", "n02", testbed.Link{Delay: 3 * patience})
 		var arrived atomic.Bool
 		w.tap.watch(func(m *node.Message) {
 			if m.From == "a" && m.To == "n02" && m.Type == node.MsgRequest {
@@ -99,9 +100,9 @@ func TestCanceledLockReturnsAtOnceAndLeavesNoState(t *testing.T) {
 				after = time.Duration(rnd.Int64N(int64(2 * lanTTL)))
 			}
 			if blackHole && round%4 == 0 {
-				time.AfterFunc(after/2, func() { w.net.Isolate("a", true) })
+				time.AfterFunc(after/2, func() { w.net.SetOffline("a", true) })
 			} else if blackHole {
-				w.net.Isolate("a", true)
+				w.net.SetOffline("a", true)
 			}
 			next := lockLater(ctx, a.Mutex("x"))
 			time.Sleep(after)
@@ -109,7 +110,7 @@ func TestCanceledLockReturnsAtOnceAndLeavesNoState(t *testing.T) {
 			cancel()
 			g := receive(t, next)
 			if g.lease != nil { // The call succeeded before it was canceled.
-				w.net.Isolate("a", false)
+				w.net.SetOffline("a", false)
 				_ = g.lease.Unlock()
 				return
 			}
@@ -125,7 +126,7 @@ func TestCanceledLockReturnsAtOnceAndLeavesNoState(t *testing.T) {
 				time.Sleep(2 * oneWay) // A Grant that was in flight is released.
 				w.expectNoState()
 			}
-			w.net.Isolate("a", false)
+			w.net.SetOffline("a", false)
 			healed := time.Now()
 			if held != nil {
 				mustUnlock(t, held)

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 )
 
 var updateChanges = flag.Bool("update-changes", false, "write what nodes say into testdata/changes")
@@ -21,7 +23,7 @@ var updateChanges = flag.Bool("update-changes", false, "write what nodes say int
 type site struct {
 	*world
 	dir string
-	log lockedBuffer
+	log testutil.Log
 }
 
 // atSite runs a test in virtual time, after these steps.
@@ -71,14 +73,14 @@ func (s *site) step(what, name string, peers []Peer) error {
 			c.Peers, c.Client, c.StateDir, c.Logger = peers, what == "client", filepath.Dir(s.file(name)), log
 		})
 	case "set":
-		return s.nodes[name].SetPeers(peers)
+		return s.hosts.Node(name).SetPeers(peers)
 	case "stop":
 		s.stop(name)
 	case "wipe":
 		s.stop(name)
 		return os.Remove(s.file(name))
 	case "cut", "mend":
-		s.net.Isolate(name, what == "cut")
+		s.net.SetOffline(name, what == "cut")
 	default:
 		return fmt.Errorf("no step is called %q", what)
 	}
@@ -86,21 +88,20 @@ func (s *site) step(what, name string, peers []Peer) error {
 }
 
 func (s *site) stop(name string) {
-	if n := s.nodes[name]; n != nil {
+	if n := s.hosts.Node(name); n != nil {
 		_ = n.Close(s.t.Context())
-		delete(s.nodes, name)
 	}
 }
 
 // words returns what the nodes say, unless it is nothing, and which have logged a warning since the last call.
 func (s *site) words() string {
 	by := make(map[string]string)
-	log := s.log.take()
-	for _, name := range slices.Sorted(maps.Keys(s.nodes)) {
-		lists := s.nodes[name].Status().Lists
+	log := s.log.Take()
+	for _, name := range slices.Sorted(maps.Keys(s.hosts.Running())) {
+		lists := s.hosts.Node(name).Status().Lists
 		by["say: "+lists.Summary] += name
 		by["advise: "+lists.Advice] += name
-		if !statusOf(s.nodes[name]).HasQuorum {
+		if !statusOf(s.hosts.Node(name)).HasQuorum {
 			by["get no locks"] += name
 		}
 		if slices.ContainsFunc(log, func(l string) bool { return !strings.HasPrefix(l, "info") && strings.Contains(l, "node="+name) }) {

@@ -17,12 +17,12 @@ import (
 // run starts or restarts a member of the cluster a, b, c without advancing the time further.
 func (s *site) run(name string) *Node {
 	_ = s.step("run", name, peersOf("abc")) // This step cannot fail.
-	return s.nodes[name]
+	return s.hosts.Node(name)
 }
 
 func (s *site) wantBusy(lock string, busy bool) {
 	s.t.Helper()
-	lease, err := s.nodes["c"].Mutex(lock).TryLock(s.t.Context())
+	lease, err := s.hosts.Node("c").Mutex(lock).TryLock(s.t.Context())
 	if errors.Is(err, ErrBusy) != busy || !busy && (err != nil || lease.Unlock() != nil) {
 		s.t.Errorf("%s: got %v, want busy: %v", lock, err, busy)
 	}
@@ -30,7 +30,7 @@ func (s *site) wantBusy(lock string, busy bool) {
 
 func TestLeaseWithATicketSurvivesCleanRestarts(t *testing.T) {
 	atSite(t, "run abc abc, wait", func(t *testing.T, s *site) {
-		before, plain := mustLock(t, s.nodes["a"].Mutex("l", withTicket("t"))), mustLock(t, s.nodes["a"].Mutex("plain"))
+		before, plain := mustLock(t, s.hosts.Node("a").Mutex("l", withTicket("t"))), mustLock(t, s.hosts.Node("a").Mutex("plain"))
 		token, _ := before.Token(t.Context())
 		proxyLease{before}.SetNote([]byte("note"))
 		s.run("a")
@@ -73,11 +73,11 @@ func TestResumedMemberIsReadyAfterOneRoundTrip(t *testing.T) {
 
 func TestUnclaimedLeaseEndsAtItsDeadline(t *testing.T) {
 	atSite(t, "run abc abc, wait", func(t *testing.T, s *site) {
-		lease := mustLock(t, s.nodes["a"].Mutex("l", withTicket("t")))
+		lease := mustLock(t, s.hosts.Node("a").Mutex("l", withTicket("t")))
 		s.run("a")
-		go func() { _, _ = s.nodes["b"].ForceUnlock(t.Context(), "l", "", "operator") }()
-		mustUnlock(t, mustLock(t, s.nodes["c"].Mutex("l")))
-		if late := time.Duration(s.nodes["c"].now()) - (proxyLease{lease}).Deadline(); late < 0 || late > lanTTL/100 {
+		go func() { _, _ = s.hosts.Node("b").ForceUnlock(t.Context(), "l", "", "operator") }()
+		mustUnlock(t, mustLock(t, s.hosts.Node("c").Mutex("l")))
+		if late := time.Duration(s.hosts.Node("c").now()) - (proxyLease{lease}).Deadline(); late < 0 || late > lanTTL/100 {
 			t.Errorf("the next caller acquired the lock %v after the deadline, want a round trip", late)
 		}
 	})
@@ -85,10 +85,10 @@ func TestUnclaimedLeaseEndsAtItsDeadline(t *testing.T) {
 
 func TestWaitersWithTicketsKeepTheirPlaces(t *testing.T) {
 	atSite(t, "run abc abc, wait", func(t *testing.T, s *site) {
-		lease, served := mustLock(t, s.nodes["b"].Mutex("l")), make(chan string, 8)
+		lease, served := mustLock(t, s.hosts.Node("b").Mutex("l")), make(chan string, 8)
 		wait := func(name string, tickets ...string) {
 			for _, ticket := range tickets {
-				n := s.nodes[name]
+				n := s.hosts.Node(name)
 				go func() {
 					_ = n.Do(t.Context(), "l", func(context.Context) error { served <- ticket; return nil }, withTicket(ticket))
 				}()
@@ -114,12 +114,12 @@ func TestDetachedLeasesSurviveCleanRestarts(t *testing.T) {
 	atSite(t, "run abc abc, wait", func(t *testing.T, s *site) {
 		once := func(name string, want bool) {
 			t.Helper()
-			if ran, err := s.nodes[name].DoOnce(t.Context(), "job", time.Hour, func(context.Context) error { return nil }); ran != want || err != nil {
+			if ran, err := s.hosts.Node(name).DoOnce(t.Context(), "job", time.Hour, func(context.Context) error { return nil }); ran != want || err != nil {
 				t.Errorf("ran %v, %v; want %v", ran, err, want)
 			}
 		}
 		once("a", true)
-		detached := mustLock(t, s.nodes["a"].Mutex("detached"))
+		detached := mustLock(t, s.hosts.Node("a").Mutex("detached"))
 		if err := detached.detach(detached.since, 8*lanTTL); err != nil {
 			t.Fatal(err)
 		}
@@ -130,7 +130,7 @@ func TestDetachedLeasesSurviveCleanRestarts(t *testing.T) {
 		s.wantBusy("detached", false)
 		s.do("stop a, wait, run a abc, wait") // The checkpoint is too old for a clean start.
 		once("b", false)
-		if _, err := s.nodes["b"].ForceUnlock(t.Context(), "job"+DoneSuffix, "", "operator"); err != nil {
+		if _, err := s.hosts.Node("b").ForceUnlock(t.Context(), "job"+DoneSuffix, "", "operator"); err != nil {
 			t.Fatal(err)
 		}
 		s.do("wait, run a abc")
@@ -146,7 +146,7 @@ func TestWorkThatIsMarkedTwiceHasOneMark(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		_, _ = s.nodes["b"].ForceUnlock(t.Context(), "job"+DoneSuffix, "", "operator")
+		_, _ = s.hosts.Node("b").ForceUnlock(t.Context(), "job"+DoneSuffix, "", "operator")
 		s.do("wait")
 		s.wantBusy("job"+DoneSuffix, false)
 	})
@@ -169,7 +169,7 @@ func checkpointFaults() map[string]checkpointFault {
 		"before the last boot": edited(`"clock":"`, `"clock":"0`),
 		"incomplete":           func(_ *site, path string, text []byte) error { return os.Truncate(path, int64(len(text)/2)) },
 		"too long":             func(s *site, _ string, _ []byte) error { s.do("wait"); return nil },
-		"not stop cleanly":     func(s *site, _ string, _ []byte) error { crash(s.run("a")); return nil },
+		"not stop cleanly":     func(s *site, _ string, _ []byte) error { s.run("a"); s.hosts.Kill("a"); return nil },
 		"no list file":         func(s *site, _ string, _ []byte) error { return os.Remove(s.file("a")) },
 		"a copy":               func(_ *site, path string, text []byte) error { return statedir.Replace(path, text) },
 		"is a copy":            func(_ *site, path string, _ []byte) error { return os.Link(path, path+".saved") },
@@ -219,7 +219,8 @@ func TestStandaloneNodeWaitsOnlyIfLeasesMayRemain(t *testing.T) {
 		const quarantine = lanTTL * 11 / 10
 		start(lanTTL, 0)
 		s.do("stop a, wait")
-		crash(start(lanTTL, 0))
+		start(lanTTL, 0)
+		s.hosts.Kill("a")
 		start(lanTTL, quarantine)
 		s.do("stop a, wait")
 		mustLock(t, start(lanTTL, quarantine).Mutex("l", withTicket("t")))

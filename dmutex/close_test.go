@@ -4,10 +4,11 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 )
 
 func TestCloseEndsCallsAndLeases(t *testing.T) {
@@ -51,35 +52,34 @@ func TestCloseWaitsForHoldersToUnlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
-		var inside atomic.Int32
+		resource := testutil.NewResource(t)
 		const stopping = 200 * time.Millisecond
 		started, ended := make(chan struct{}), make(chan error, 1)
 		go func() {
 			ended <- w.node(1).Do(context.Background(), "x", func(ctx context.Context) error {
-				inside.Add(1)
+				leave := resource.Enter("n01")
 				close(started)
 				<-ctx.Done()
 				time.Sleep(stopping)
-				inside.Add(-1)
+				leave()
 				return nil
 			})
 		}()
 		receive(t, started)
-		got := make(chan int32, 1)
+		served := make(chan struct{})
 		go func() {
 			lease := mustLock(t, w.node(2).Mutex("x"))
-			others := inside.Load()
+			leave := resource.Enter("n02")
+			leave()
 			mustUnlock(t, lease)
-			got <- others
+			close(served)
 		}()
 		time.Sleep(time.Second)
 		begin := time.Now()
 		if err := w.node(1).Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
-		if others := receive(t, got); others != 0 {
-			t.Error("the next holder acquired the lock before the closed node's holder had stopped")
-		}
+		receive(t, served)
 		if took := time.Since(begin); took > stopping+time.Second/10 {
 			t.Errorf("close and handoff took %v, want little more than the holder's %v", took, stopping)
 		}

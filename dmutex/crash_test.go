@@ -30,7 +30,7 @@ func TestRestartedMemberGrantsNothingDuringItsStartupWait(t *testing.T) {
 						granted = time.Now()
 					}
 				})
-				w.net.Isolate("a", cut)
+				w.net.SetOffline("a", cut)
 				next := lockLater(t.Context(), b.Mutex("x"))
 				var free time.Time
 				if cut {

@@ -39,7 +39,7 @@ func TestNoQuorumErrorNamesTheMissingMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
-		w.net.Isolate("n01", true)
+		w.net.SetOffline("n01", true)
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 		defer cancel()
 		_, err := w.node(1).Mutex("x").Lock(ctx)
@@ -50,7 +50,7 @@ func TestNoQuorumErrorNamesTheMissingMembers(t *testing.T) {
 		if err := w.node(1).Ready(); !errors.Is(err, ErrNoQuorum) {
 			t.Errorf("ready: %v, want ErrNoQuorum", err)
 		}
-		w.net.Isolate("n01", false)
+		w.net.SetOffline("n01", false)
 		begin := time.Now()
 		mustUnlock(t, mustLock(t, w.node(1).Mutex("x")))
 		if took := time.Since(begin); took > 5*time.Second {

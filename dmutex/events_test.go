@@ -126,10 +126,10 @@ func TestEventsOfLosses(t *testing.T) {
 		}
 		cut := mustLock(t, w.node(1).Mutex("x", WithLongHold()))
 		time.Sleep(time.Second)
-		w.net.Isolate("n01", true)
+		w.net.SetOffline("n01", true)
 		<-cut.Context().Done()
 		time.Sleep(2 * lanTTL)
-		w.net.Isolate("n01", false)
+		w.net.SetOffline("n01", false)
 		time.Sleep(lanTTL)
 		for _, c := range []struct {
 			node, id string

@@ -38,21 +38,21 @@ func TestForceUnlock(t *testing.T) {
 			defer w.close()
 			w.client("c1")
 			w.client("c2")
-			lease := mustLock(t, w.nodes[c.holder].Mutex("L"))
+			lease := mustLock(t, w.hosts.Node(c.holder).Mutex("L"))
 			token, err := lease.Token(context.Background())
 			if err != nil {
 				t.Fatal(err)
 			}
-			waiter := waitInBackground(t, w.nodes[c.waiter].Mutex("L"))
+			waiter := waitInBackground(t, w.hosts.Node(c.waiter).Mutex("L"))
 			time.Sleep(time.Second)
-			seen := inspectLock(t, w.nodes[c.operator], "L").Holder.LeaseID
+			seen := inspectLock(t, w.hosts.Node(c.operator), "L").Holder.LeaseID
 			began := time.Now()
 			notified := make(chan time.Duration, 1)
 			go func() {
 				<-lease.Context().Done()
 				notified <- time.Since(began)
 			}()
-			forced, err := force(t, w.nodes[c.operator], seen)
+			forced, err := force(t, w.hosts.Node(c.operator), seen)
 			if err != nil || forced.Node != c.holder || forced.LeaseID != seen {
 				t.Errorf("%+v: want the lease of %s ended, got %+v, %v", c, c.holder, forced, err)
 			}
@@ -70,7 +70,7 @@ func TestForceUnlock(t *testing.T) {
 			if higher, err := next.Token(context.Background()); err != nil || higher <= token {
 				t.Errorf("%+v: want a token above %d, got %d, %v", c, token, higher, err)
 			}
-			lateForce(t, w.nodes[c.operator], seen, next)
+			lateForce(t, w.hosts.Node(c.operator), seen, next)
 		})
 	}
 }
@@ -126,8 +126,7 @@ func TestForceUnlockOfAPartitionedHolder(t *testing.T) {
 		defer w.close()
 		lease := mustLock(t, w.node(2).Mutex("L", WithLongHold()))
 		time.Sleep(time.Second)
-		w.net.SetLink("n01", "n02", false)
-		w.net.SetLink("n02", "n01", false)
+		w.link("n01", "n02", false)
 		if _, err := force(t, w.node(1)); err != nil {
 			t.Errorf("want ForceUnlock to succeed through n03, got %v", err)
 		}
@@ -136,7 +135,7 @@ func TestForceUnlockOfAPartitionedHolder(t *testing.T) {
 		}
 		_ = mustLock(t, w.node(2).Mutex("L", WithLongHold()))
 		time.Sleep(time.Second)
-		w.net.Isolate("n02", true)
+		w.net.SetOffline("n02", true)
 		began := time.Now()
 		ctx, cancel := context.WithTimeout(context.Background(), 2500*time.Millisecond)
 		defer cancel()
@@ -188,7 +187,7 @@ func TestForceUnlockDoesNotWaitForInspections(t *testing.T) {
 		defer w.close()
 		lease := mustLock(t, w.node(1).Mutex("L", WithLongHold()))
 		time.Sleep(time.Second)
-		w.net.SetLink("n03", "n02", false) // Inspections now wait for n03.
+		w.net.SetCut("n03", "n02", true) // Inspections now wait for n03.
 		inspected := make(chan error, 10*maxInspections)
 		for range cap(inspected) {
 			go func() { _, err := w.node(2).Inspect(context.Background(), ""); inspected <- err }()

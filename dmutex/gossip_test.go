@@ -13,8 +13,7 @@ func TestMembersDistinguishDownFromUnreachable(t *testing.T) {
 		w := newWorld(t, 3).startEach(func(c *Config) { c.hooks.Gossip = true })
 		defer w.close()
 		setLink := func(up bool) {
-			w.net.SetLink("n01", "n03", up)
-			w.net.SetLink("n03", "n01", up)
+			w.link("n01", "n03", up)
 			time.Sleep(time.Minute)
 		}
 		third := func() status.Member { return w.node(1).Status().Members[2] }
@@ -29,7 +28,7 @@ func TestMembersDistinguishDownFromUnreachable(t *testing.T) {
 		}
 
 		crashed := time.Now()
-		crash(w.node(3))
+		w.hosts.Kill("n03")
 		for range 60 {
 			time.Sleep(time.Second / 4)
 			if m := third(); m.State == status.StateUnreachable {

@@ -1,19 +1,17 @@
 package dmutex
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"flag"
 	"runtime"
-	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/sirupsen/logrus"
 	"go.uber.org/goleak"
 
+	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
@@ -140,73 +138,9 @@ func receive[T any](t testing.TB, from <-chan T) T {
 	panic("unreachable")
 }
 
-// patience is how long a test on real sockets waits for something that must happen.
-const patience = 20 * time.Second
-
-// eventually polls until ok reports true, and fails the test if that takes longer than patience.
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	late := time.NewTimer(patience)
-	defer late.Stop()
-	for !ok() {
-		select {
-		case <-tick.C:
-		case <-late.C:
-			t.Fatalf("after %v still waiting for %s", patience, what)
-		}
-	}
-}
-
-// lockedBuffer collects a log. It is safe for concurrent use.
-type lockedBuffer struct {
-	mu  sync.Mutex
-	buf bytes.Buffer
-}
-
-func (b *lockedBuffer) Write(p []byte) (int, error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.buf.Write(p)
-}
-
-func (b *lockedBuffer) String() string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.buf.String()
-}
-
-// take returns the lines since the last call, without their timestamps.
-func (b *lockedBuffer) take() []string {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	text := b.buf.String()
-	b.buf.Reset()
-	var lines []string
-	for line := range strings.Lines(text) {
-		_, rest, _ := strings.Cut(line, "level=")
-		lines = append(lines, strings.TrimSpace(rest))
-	}
-	return lines
-}
-
-// wantLine fails the test unless exactly one line was logged and that line contains all texts.
-func (b *lockedBuffer) wantLine(t *testing.T, when string, texts ...string) {
-	t.Helper()
-	got := b.take()
-	ok := len(got) == 1
-	for _, text := range texts {
-		ok = ok && strings.Contains(got[0], text)
-	}
-	if !ok {
-		t.Errorf("%s the log has %d lines, want one with %q:\n%s", when, len(got), texts, strings.Join(got, "\n"))
-	}
-}
-
 // startLogged starts a node and returns its log.
-func startLogged(w *world, name string) *lockedBuffer {
-	out := new(lockedBuffer)
+func startLogged(w *world, name string) *testutil.Log {
+	out := new(testutil.Log)
 	log := logrus.New()
 	log.SetOutput(out)
 	w.start(name, func(c *Config) { c.Logger = log })

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/history"
+	"github.com/treequorum/dmutex/dmutex/internal/testbed"
 )
 
 // record collects operations, together with the intervals in which they took effect.
@@ -74,10 +75,9 @@ func (r *record) check(t *testing.T) {
 func TestHistoryIsLinearizableUnderFaults(t *testing.T) {
 	var h record
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 5)
-		w.net = newFakeNetwork(faults{
-			seed: 7, minDelay: time.Millisecond, maxDelay: 30 * time.Millisecond, loss: 0.05, duplicate: 0.1, reorder: true,
-		})
+		w := newSeededWorld(t, 5, 7)
+		w.net.SetAll(testbed.Link{Delay: time.Millisecond, Jitter: 29 * time.Millisecond, Loss: 0.05})
+		w.net.SetDisorder(testbed.Disorder{Duplicate: 0.1, Reorder: true})
 		w.startAll()
 		defer w.close()
 		h.epoch = time.Now()
@@ -87,9 +87,9 @@ func TestHistoryIsLinearizableUnderFaults(t *testing.T) {
 		}
 		for i := range 5 {
 			time.Sleep(2 * time.Second)
-			w.net.Isolate(w.peers[i].Name, true)
+			w.net.SetOffline(w.peers[i].Name, true)
 			time.Sleep(2 * time.Second)
-			w.net.Isolate(w.peers[i].Name, false)
+			w.net.SetOffline(w.peers[i].Name, false)
 		}
 		wg.Wait()
 	})

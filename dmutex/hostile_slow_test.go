@@ -7,6 +7,7 @@ import (
 	"net"
 	"testing"
 
+	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
@@ -28,12 +29,12 @@ func TestIncompleteHandshakesAreLimitedAndTimeOut(t *testing.T) {
 		conns = append(conns, conn)
 		_, _ = conn.Write(starts[i%len(starts)]) // Ignore the error: excess connections are closed.
 	}
-	eventually(t, "most connections to be refused", func() bool { return snapshot(g.target()).Port.TooManyPending >= sockets-300 })
+	testutil.Eventually(t, "most connections to be refused", func() bool { return snapshot(g.target()).Port.TooManyPending >= sockets-300 })
 	if open := snapshot(g.target()).Port.Open; open > 300 {
 		t.Errorf("%d connections are open, want at most 256 incomplete ones and those of the members", open)
 	}
 	g.expectHandoffs()
-	eventually(t, "the other connections to time out", func() bool { return snapshot(g.target()).Port.Open < 30 })
+	testutil.Eventually(t, "the other connections to time out", func() bool { return snapshot(g.target()).Port.Open < 30 })
 	g.expectHandoffs()
 }
 
@@ -81,7 +82,7 @@ func TestRemovingACAEndsItsConnections(t *testing.T) {
 	receive(t, lost.Context().Done())
 	mustUnlock(t, mustLock(t, nodes[0].Mutex("x")))
 	for _, n := range nodes {
-		eventually(t, n.Name()+" to refuse it again", func() bool { return snapshot(n).Refused[mtls.ReasonUnknownCA] > 1 })
+		testutil.Eventually(t, n.Name()+" to refuse it again", func() bool { return snapshot(n).Refused[mtls.ReasonUnknownCA] > 1 })
 	}
 	if s := snapshot(nodes[0]).Transport; s.Revoked == 0 {
 		t.Errorf("counted %+v, want connections closed", s)

@@ -12,12 +12,12 @@ import (
 	"net"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/sirupsen/logrus"
 
+	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport"
 	"github.com/treequorum/dmutex/transport/mtls"
@@ -25,17 +25,16 @@ import (
 
 // busyCluster is a cluster with TLS whose members constantly hand off one lock.
 type busyCluster struct {
-	t      *testing.T
-	ca     *testCA
-	nodes  []*Node
-	log    lockedBuffer
-	passed atomic.Int64 // the number of leases so far
-	inside atomic.Int32
+	t        *testing.T
+	ca       *testCA
+	nodes    []*Node
+	log      testutil.Log
+	resource *testutil.Resource
 }
 
 func newBusyCluster(t *testing.T) *busyCluster {
 	t.Helper()
-	g := &busyCluster{t: t, ca: newTestCA(t)}
+	g := &busyCluster{t: t, ca: newTestCA(t), resource: testutil.NewResource(t)}
 	logger := logrus.New()
 	logger.SetOutput(&g.log)
 	g.nodes = startTCPWith(t, 3, func(c *Config) {
@@ -65,11 +64,8 @@ func (g *busyCluster) pass(ctx context.Context, n *Node) {
 			}
 			return
 		}
-		if g.inside.Add(1) != 1 {
-			g.t.Error("two holders")
-		}
-		g.passed.Add(1)
-		g.inside.Add(-1)
+		leave := g.resource.Enter(n.Name())
+		leave()
 		if err := lease.Unlock(); err != nil && ctx.Err() == nil {
 			g.t.Errorf("%s: unlock: %v", n.Name(), err)
 		}
@@ -79,8 +75,8 @@ func (g *busyCluster) pass(ctx context.Context, n *Node) {
 // expectHandoffs waits until the lock has been acquired 20 more times.
 func (g *busyCluster) expectHandoffs() {
 	g.t.Helper()
-	from := g.passed.Load()
-	eventually(g.t, "the lock to be handed off", func() bool { return g.passed.Load() >= from+20 })
+	from := g.resource.Total()
+	testutil.Eventually(g.t, "the lock to be handed off", func() bool { return g.resource.Total() >= from+20 })
 }
 
 // target returns the node that is attacked.
@@ -102,7 +98,7 @@ func (g *busyCluster) probe(config *tls.Config, send []byte) []byte {
 		g.t.Fatal(err)
 	}
 	defer conn.Close()
-	if err := conn.SetDeadline(time.Now().Add(patience)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(testutil.Patience)); err != nil {
 		g.t.Fatal(err)
 	}
 	if config != nil {
@@ -111,7 +107,7 @@ func (g *busyCluster) probe(config *tls.Config, send []byte) []byte {
 	_, _ = conn.Write(send) // A refusal shows up in the read below.
 	got, err := io.ReadAll(conn)
 	if ne, ok := err.(net.Error); ok && ne.Timeout() { //nolint:errorlint // as it comes from the socket
-		g.t.Errorf("still open after %v", patience)
+		g.t.Errorf("still open after %v", testutil.Patience)
 	}
 	return got
 }
@@ -150,8 +146,8 @@ func TestUnauthenticatedPeersAreRefused(t *testing.T) {
 			if got := g.probe(c.config, c.send); len(got) > 0 {
 				t.Errorf("the peer received %q, want nothing", got)
 			}
-			eventually(t, "the refusal to be counted", func() bool { return counted() > before })
-			eventually(t, fmt.Sprintf("the log to say %q", c.reason), func() bool { return strings.Contains(g.log.String(), string(c.reason)) })
+			testutil.Eventually(t, "the refusal to be counted", func() bool { return counted() > before })
+			testutil.Eventually(t, fmt.Sprintf("the log to say %q", c.reason), func() bool { return strings.Contains(g.log.String(), string(c.reason)) })
 			g.expectHandoffs()
 		})
 	}
@@ -189,7 +185,7 @@ func TestNodeSendsNothingToAnImposter(t *testing.T) {
 			}
 			defer client.Close(context.Background())
 			mustUnlock(t, mustLock(t, client.Mutex("x")))
-			eventually(t, "the imposter to be counted", func() bool { return snapshot(client).Refused[c.want] > 0 })
+			testutil.Eventually(t, "the imposter to be counted", func() bool { return snapshot(client).Refused[c.want] > 0 })
 			select {
 			case got := <-heard:
 				t.Errorf("the imposter received %q", got)
@@ -265,7 +261,7 @@ func TestConnectionFloodLeavesNothingOpen(t *testing.T) {
 	began := time.Now()
 	mustUnlock(t, mustLock(t, client.Mutex("x")))
 	t.Logf("a new client acquired its first lock after %v", time.Since(began))
-	eventually(t, "the remaining connections to close", func() bool { return snapshot(g.target()).Port.Open < 30 })
+	testutil.Eventually(t, "the remaining connections to close", func() bool { return snapshot(g.target()).Port.Open < 30 })
 }
 
 // inbox is a transport handler that queues the messages that it receives.
@@ -314,7 +310,7 @@ func TestHostileClientWithACertificateStopsNoMember(t *testing.T) {
 			client.Send(lie)
 		}
 		sent += 2001
-		eventually(t, "the hostile messages to be sent", func() bool { s := client.Stats(); return s.FramesOut+s.DroppedFull == sent })
+		testutil.Eventually(t, "the hostile messages to be sent", func() bool { s := client.Stats(); return s.FramesOut+s.DroppedFull == sent })
 	}
 	g.expectHandoffs()
 	for _, n := range g.nodes {

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
 )
@@ -87,7 +88,7 @@ func TestMemberKeepsItsIdentityAtANewAddress(t *testing.T) {
 	for receive(t, notified).Holder != "n01" {
 	}
 	// After a third of the lease TTL, the waiter has yielded its grants to the holder.
-	eventually(t, "the holder to have the grants of all members", func() bool {
+	testutil.Eventually(t, "the holder to have the grants of all members", func() bool {
 		l, err := nodes[0].InspectLock(ctx, "x")
 		return err == nil && l.Holder != nil && len(l.Holder.Granted) == len(peers)
 	})
@@ -101,7 +102,7 @@ func TestMemberKeepsItsIdentityAtANewAddress(t *testing.T) {
 		t.Errorf("the old address %s still accepts connections", old)
 	}
 	moved := time.Now()
-	eventually(t, "all members to see n04 again", func() bool { return allSee(nodes, nodes[root]) })
+	testutil.Eventually(t, "all members to see n04 again", func() bool { return allSee(nodes, nodes[root]) })
 	t.Logf("the waiter moved: all members see it after %v", time.Since(moved).Round(time.Millisecond))
 	mustUnlock(t, held)
 	g := receive(t, waiting)
@@ -127,14 +128,14 @@ func TestMemberKeepsItsIdentityAtANewAddress(t *testing.T) {
 	took := second.at.Sub(moved)
 	t.Logf("the holder moved: the next caller acquired the lock after %v", took.Round(time.Millisecond))
 	// TestNextHolderAcquiresSoonAfterACrash checks the exact bound.
-	if ttl := nodes[0].cfg.LeaseTTL; took < ttl*8/10 || took > ttl*11/10+patience {
+	if ttl := nodes[0].cfg.LeaseTTL; took < ttl*8/10 || took > ttl*11/10+testutil.Patience {
 		t.Errorf("the next caller acquired the lock after %v, want about one lease TTL", took)
 	}
 	if after, err := second.lease.Token(t.Context()); err != nil || after <= token {
 		t.Errorf("token %d after %d, %v; want a higher one", after, token, err)
 	}
 	mustUnlock(t, second.lease)
-	eventually(t, "all members to see n04 again", func() bool { return allSee(nodes, nodes[root]) })
+	testutil.Eventually(t, "all members to see n04 again", func() bool { return allSee(nodes, nodes[root]) })
 	mustUnlock(t, mustLock(t, nodes[root].Mutex("x")))
 }
 

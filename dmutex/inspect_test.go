@@ -22,7 +22,7 @@ func TestInspectFromEachNode(t *testing.T) {
 				defer w.close()
 				w.client("c1")
 				w.client("c2")
-				lease := mustLock(t, w.nodes[holder].Mutex("L", WithLabel("backup"), withPID(4711)))
+				lease := mustLock(t, w.hosts.Node(holder).Mutex("L", WithLabel("backup"), withPID(4711)))
 				token, err := lease.Token(context.Background())
 				if err != nil {
 					t.Fatal(err)
@@ -31,9 +31,9 @@ func TestInspectFromEachNode(t *testing.T) {
 				last := w.node(size)
 				first := waitInBackground(t, last.Mutex("L", WithLabel("one")))
 				time.Sleep(100 * time.Millisecond)
-				second := waitInBackground(t, w.nodes["c2"].Mutex("L", withPID(12)))
+				second := waitInBackground(t, w.hosts.Node("c2").Mutex("L", withPID(12)))
 				time.Sleep(400 * time.Millisecond)
-				for name, n := range w.nodes {
+				for name, n := range w.hosts.Running() {
 					began := time.Now()
 					info := inspectLock(t, n, "L")
 					if took := time.Since(began); took > 5*oneWay {
@@ -127,7 +127,7 @@ func TestInspectNamesTheMissingMembers(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
 		for i, dead := range []string{"n03", "n02"} {
-			w.net.Isolate(dead, true)
+			w.net.SetOffline(dead, true)
 			began := time.Now()
 			info, err := w.node(1).InspectLock(t.Context(), "L")
 			if tooFew, ok := errors.AsType[*NoQuorumError](err); ok != (i == 1) || ok && !slices.Equal(tooFew.Missing, info.Missing) {
@@ -164,7 +164,7 @@ func TestInspectOmitsStaleDataOfSilentMembers(t *testing.T) {
 		if m := look("n02"); m.State != status.StateUp || m.RTT == 0 || m.Vote == "" || m.Session == 0 {
 			t.Errorf("want all fields of a member that answers, got %+v", m)
 		}
-		w.net.Isolate("n02", true)
+		w.net.SetOffline("n02", true)
 		time.Sleep(lanTTL)
 		if m := look("n02"); m.Responds() || m.RTT != 0 || m.Vote != "" || m.Session != 0 || m.Started.IsZero() {
 			t.Errorf("want only the start time of a silent member, got %+v", m)

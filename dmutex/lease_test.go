@@ -26,7 +26,7 @@ func TestBlockedCallbacksDelayNeitherLeasesNorClose(t *testing.T) {
 		ended := held.Context()
 		time.Sleep(time.Second)
 		next := lockLater(t.Context(), two.Mutex("held"))
-		w.net.Isolate("n01", true)
+		w.net.SetOffline("n01", true)
 		g := receive(t, next)
 		if g.err != nil || ended.Err() == nil {
 			t.Errorf("the next Lock: %v; the previous lease's context: %v; want nil and an ended context", g.err, ended.Err())
@@ -241,7 +241,7 @@ func TestEachOfManyLeasesHasACurrentDeadlineAndIsWarnedBeforeItsLoss(t *testing.
 				t.Fatalf("lock %s has %v left, want at least %v", lease.Name(), got, want)
 			}
 		}
-		w.net.Isolate("n01", true)
+		w.net.SetOffline("n01", true)
 		time.Sleep(lanTTL * 2 / 3)
 		if got := warned.Load(); got != manyLeases {
 			t.Errorf("%d leases were warned within two thirds of the lease TTL, want %d", got, manyLeases)

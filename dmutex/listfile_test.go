@@ -56,7 +56,7 @@ func TestListFileIsAheadOfMessagesAndShrinks(t *testing.T) {
 // Cut off from a and b, only its file tells c that these may hold by the old list.
 func TestListFileKeepsTheOldListInForce(t *testing.T) {
 	atSite(t, "run abc abc, wait, cut ab, run cde abcde, wait", func(t *testing.T, s *site) {
-		if _, err := s.nodes["d"].Mutex("l").TryLock(t.Context()); !errors.Is(err, ErrNoQuorum) {
+		if _, err := s.hosts.Node("d").Mutex("l").TryLock(t.Context()); !errors.Is(err, ErrNoQuorum) {
 			t.Errorf("got %v, want ErrNoQuorum", err)
 		}
 	})
@@ -77,12 +77,7 @@ func TestListFileKeepsFromStarting(t *testing.T) {
 			if err := os.WriteFile(s.file("a"), []byte(text), 0o600); err != nil {
 				t.Fatal(err)
 			}
-			cfg := DefaultLANConfig()
-			cfg.Name, cfg.Peers, cfg.StateDir, cfg.hooks.Transport = "a", peersOf("ab"), filepath.Dir(s.file("a")), s.net.Join("a")
-			n, err := Start(cfg)
-			if err == nil {
-				s.nodes["a"] = n
-			}
+			_, err := s.tryStart("a", func(c *Config) { c.Peers, c.StateDir = peersOf("ab"), filepath.Dir(s.file("a")) })
 			if err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), s.file("a")) {
 				t.Errorf("%s: got %v, want %q and the path", text, err, want)
 			}
@@ -94,7 +89,7 @@ func TestListFileThatCannotBeWrittenStopsNoLock(t *testing.T) {
 	atSite(t, "run abc abc, wait, set ab ab", func(t *testing.T, s *site) {
 		s.block("a")
 		s.do("run a ab, wait") // a restart with the same peers writes nothing
-		mustUnlock(t, mustLock(t, s.nodes["a"].Mutex("l")))
+		mustUnlock(t, mustLock(t, s.hosts.Node("a").Mutex("l")))
 		if got := strings.Count(s.log.String(), "the list file is out of date"); got != 1 {
 			t.Errorf("%d warnings, want 1", got)
 		}
@@ -108,7 +103,7 @@ func TestListFileThatCannotBeWrittenStopsNoLock(t *testing.T) {
 func TestListFileKeepsALongerFormerTTL(t *testing.T) {
 	atSite(t, "run a a, wait", func(t *testing.T, s *site) {
 		for i, ttl := range []time.Duration{lanTTL, lanTTL, time.Second} {
-			crash(s.nodes["a"])
+			s.hosts.Kill("a")
 			n := s.start("a", func(c *Config) {
 				c.Peers, c.StateDir, c.LeaseTTL = peersOf("a"), filepath.Dir(s.file("a")), time.Second
 			})

@@ -8,13 +8,15 @@ import (
 	"time"
 
 	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 )
 
 // One member becomes three, one of these moves, and then it leaves: with TLS and gossip, and without a warning.
 func TestSetPeersOverTCP(t *testing.T) {
 	t.Parallel()
 	const ttl = 2 * time.Second
-	ca, peers, log, out := newTestCA(t), freePeers(t, 4), logrus.New(), new(lockedBuffer)
+	ca, peers, log, out := newTestCA(t), freePeers(t, 4), logrus.New(), new(testutil.Log)
 	log.SetOutput(out)
 	log.SetLevel(logrus.WarnLevel)
 	var nodes []*Node
@@ -33,8 +35,8 @@ func TestSetPeersOverTCP(t *testing.T) {
 	a := start("n01", peers[:1])
 	lease := mustLock(t, a.Mutex("held"))
 	b, c := start("n02", peers[:3]), start("n03", peers[:3])
-	eventually(t, "the new members", func() bool { return b.Ready() == nil && c.Ready() == nil })
-	defer takeTurns(t, patience, a, b)()
+	testutil.Eventually(t, "the new members", func() bool { return b.Ready() == nil && c.Ready() == nil })
+	defer takeTurns(t, testutil.Patience, a, b)()
 	setPeersOn(t, peers[:3], a)
 	closeAll(t, []*Node{c})
 	peers[2].Addr = peers[3].Addr
@@ -42,9 +44,9 @@ func TestSetPeersOverTCP(t *testing.T) {
 	setPeersOn(t, peers[:3], a, b)
 	setPeersOn(t, peers[:2], a, b)
 	closeAll(t, []*Node{c})
-	eventually(t, "n03 to be forgotten", func() bool { return spelled(a) == "n01n02" && !a.net.gossip.Member("n03").Alive })
+	testutil.Eventually(t, "n03 to be forgotten", func() bool { return spelled(a) == "n01n02" && !a.net.gossip.Member("n03").Alive })
 	mustUnlock(t, lease)
-	for _, line := range out.take() {
+	for _, line := range out.Take() {
 		if !strings.Contains(line, "member does not answer") { // so it seems on a busy machine; TestWordsOfAChange sees to that one
 			t.Errorf("want no warning: %s", line)
 		}

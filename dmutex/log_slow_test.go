@@ -16,10 +16,10 @@ func TestRecurringConditionIsLoggedRarely(t *testing.T) {
 		defer w.close()
 		out := startLogged(w, "n01")
 		for range 24 * 60 {
-			w.nodes["n01"].monitor.acceptFailed(errors.New("too many open files"))
+			w.hosts.Node("n01").monitor.acceptFailed(errors.New("too many open files"))
 			time.Sleep(time.Minute)
 		}
-		if got := out.take(); len(got) > 8 {
+		if got := out.Take(); len(got) > 8 {
 			t.Errorf("%d lines in a day: %q", len(got), got)
 		}
 	})

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/testbed"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport"
 )
@@ -51,10 +52,8 @@ func TestPartitionedHolderIsNotifiedBeforeTheNextHolderAcquires(t *testing.T) {
 func partitionHolder(t *testing.T, seed uint64, inbound, outbound bool) (notified, acquired time.Duration) {
 	rnd := rand.New(rand.NewPCG(seed, 0))
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, []int{3, 5, 7}[seed%3])
-		w.net = newFakeNetwork(faults{
-			seed: seed, minDelay: time.Millisecond, maxDelay: time.Duration(1+rnd.IntN(50)) * time.Millisecond,
-		})
+		w := newSeededWorld(t, []int{3, 5, 7}[seed%3], seed)
+		w.net.SetAll(testbed.Link{Delay: time.Millisecond, Jitter: time.Duration(rnd.IntN(50)) * time.Millisecond})
 		w.startAll()
 		defer w.close()
 		held := mustLock(t, w.node(1).Mutex("x"))
@@ -66,8 +65,8 @@ func partitionHolder(t *testing.T, seed uint64, inbound, outbound bool) (notifie
 		time.Sleep(time.Duration(rnd.Int64N(int64(2 * lanTTL))))
 		up := func(up bool) {
 			for _, p := range w.peers[1:] {
-				w.net.SetLink(p.Name, "n01", up || !inbound)
-				w.net.SetLink("n01", p.Name, up || !outbound)
+				w.net.SetCut(p.Name, "n01", !up && inbound)
+				w.net.SetCut("n01", p.Name, !up && outbound)
 			}
 		}
 		expectWaiting(t, second, "n01 holds")
@@ -138,7 +137,7 @@ func TestNextHolderAcquiresSoonAfterACrash(t *testing.T) {
 			w := newWorld(t, members).startAll()
 			defer w.close()
 			name := fmt.Sprintf("n%02d", rnd.IntN(members)+1)
-			mustLock(t, w.nodes[name].Mutex("x"))
+			mustLock(t, w.hosts.Node(name).Mutex("x"))
 			b := w.client("b")
 			next := lockLater(t.Context(), b.Mutex("x"))
 			time.Sleep(time.Duration(rnd.Int64N(int64(2 * lanTTL))))
@@ -166,7 +165,7 @@ func TestLossIsVisibleImmediatelyAfterAPause(t *testing.T) {
 		defer w.close()
 		lease := mustLock(t, w.node(1).Mutex("x"))
 		// Simulate a pause of two lease TTLs after which no goroutine has run.
-		w.jump.Add(int64(6 * time.Second))
+		w.hosts.AdvanceClocks(6 * time.Second)
 		if left := lease.Remaining(); left != 0 {
 			t.Errorf("remaining %v after a pause of two lease TTLs, want 0", left)
 		}
@@ -311,9 +310,9 @@ func TestGiveUpCountsAsOneLossAndReleasesTheLock(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
 		lease := mustLock(t, w.node(1).Mutex("x", WithLongHold()))
-		w.net.Isolate("n01", true)
+		w.net.SetOffline("n01", true)
 		time.Sleep(2 * time.Second)
-		w.net.Isolate("n01", false)
+		w.net.SetOffline("n01", false)
 		(proxyLease{lease}).GiveUp()
 		(proxyLease{lease}).GiveUp()
 		lost, ok := errors.AsType[*LostError](context.Cause(lease.Context()))

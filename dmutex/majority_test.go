@@ -57,10 +57,10 @@ func TestMajorityGrantsLocksWhenATreePathIsDown(t *testing.T) {
 		}
 		// Wait until the startup wait is over and all votes are for the tree again.
 		time.Sleep(12 * time.Second)
-		sent := lockMessages(slices.Collect(maps.Values(w.nodes)))
+		sent := lockMessages(slices.Collect(maps.Values(w.hosts.Running())))
 		mustUnlock(t, mustLock(t, w.node(7).Mutex("free")))
 		time.Sleep(time.Second)
-		if got := lockMessages(slices.Collect(maps.Values(w.nodes))) - sent; got != 6 {
+		if got := lockMessages(slices.Collect(maps.Values(w.hosts.Running()))) - sent; got != 6 {
 			t.Errorf("a lock costs %d messages after the three returned, want 6", got)
 		}
 	})
@@ -77,8 +77,7 @@ func TestDisjointPathAndMajorityNeverBothHold(t *testing.T) {
 		split := func(up bool) {
 			for _, a := range []string{"n01", "n02", "n04"} {
 				for _, b := range []string{"n03", "n05", "n06", "n07"} {
-					w.net.SetLink(a, b, up)
-					w.net.SetLink(b, a, up)
+					w.link(a, b, up)
 				}
 			}
 		}

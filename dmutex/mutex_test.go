@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/testbed"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
 )
@@ -45,7 +46,7 @@ func TestHandoffTimeDoesNotDependOnTheLeaseTTL(t *testing.T) {
 		t.Run(rtt.String(), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, 7)
-				w.net = newFakeNetwork(faults{seed: 1, minDelay: rtt / 2, maxDelay: rtt / 2})
+				w.net.SetAll(testbed.Link{Delay: rtt / 2})
 				w.startEach(func(c *Config) { c.LeaseTTL = 15 * time.Second })
 				defer w.close()
 				took := w.releases(t, 60, 5)
@@ -121,7 +122,7 @@ func TestConcurrentTryLocksNameTheWinner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const rounds, delay = 100, 40 * time.Millisecond
 		w := newWorld(t, 7)
-		w.net = newFakeNetwork(faults{seed: 1, minDelay: delay, maxDelay: delay})
+		w.net.SetAll(testbed.Link{Delay: delay})
 		w.startAll()
 		defer w.close()
 		random := rand.New(rand.NewPCG(1, 2))
@@ -151,7 +152,7 @@ func tryOnAll(t *testing.T, w *world, lock string, random *rand.Rand) (holder st
 	var mu sync.Mutex
 	var all sync.WaitGroup
 	failed = make(map[string]error)
-	for name, n := range w.nodes {
+	for name, n := range w.hosts.Running() {
 		late := time.Duration(random.Int64N(int64(20 * time.Millisecond)))
 		all.Go(func() {
 			time.Sleep(late)
@@ -170,8 +171,8 @@ func tryOnAll(t *testing.T, w *world, lock string, random *rand.Rand) (holder st
 		})
 	}
 	all.Wait()
-	if len(failed) != len(w.nodes)-1 {
-		t.Errorf("%s: %d of %d tries failed, want all but one", lock, len(failed), len(w.nodes))
+	if len(failed) != len(w.hosts.Running())-1 {
+		t.Errorf("%s: %d of %d tries failed, want all but one", lock, len(failed), len(w.hosts.Running()))
 	}
 	return holder, failed
 }
@@ -214,7 +215,7 @@ func TestWaiterWakesHoweverALeaseEnds(t *testing.T) {
 		{"close, holder does not unlock", lanTTL/4 + 2*oneWay, func(_ *world, a *Node, _ *Lease) { _ = a.Close(context.Background()) }},
 		{"crash", session, func(w *world, _ *Node, _ *Lease) { w.crash("a") }},
 		{"crash and restart", session, func(w *world, _ *Node, _ *Lease) { w.restart("a") }},
-		{"partitioned", session, func(w *world, _ *Node, _ *Lease) { w.net.Isolate("a", true) }},
+		{"partitioned", session, func(w *world, _ *Node, _ *Lease) { w.net.SetOffline("a", true) }},
 		{"paused", session, func(_ *world, a *Node, _ *Lease) { pause(a, 4*lanTTL) }},
 	} {
 		t.Run(c.how, func(t *testing.T) {
@@ -252,7 +253,7 @@ func TestDeadWaitersCostOneTimeoutInTotal(t *testing.T) {
 		defer w.close()
 		// The holder must survive the message loss.
 		held := mustLock(t, w.client("a").Mutex("x", WithLongHold()))
-		w.net.SetFaults(0.1, 0)
+		w.net.SetAll(testbed.Link{Delay: oneWay, Loss: 0.1})
 		first := make(chan lockResult, waiters)
 		var wg sync.WaitGroup
 		ctx, cancel := context.WithCancel(t.Context())
@@ -348,9 +349,9 @@ func TestLateUnlockDoesNotAffectTheNextHolder(t *testing.T) {
 		defer w.close()
 		shared := w.node(1).Mutex("x")
 		first := mustLock(t, shared)
-		w.net.Isolate("n01", true)
+		w.net.SetOffline("n01", true)
 		lostAt(t, first, LossPartitioned)
-		w.net.Isolate("n01", false)
+		w.net.SetOffline("n01", false)
 		second := mustLock(t, shared)
 		if err := first.Unlock(); !errors.Is(err, ErrLost) {
 			t.Errorf("unlock by the first: %v, want ErrLost", err)

@@ -12,6 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/testbed"
+	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/quorum"
 )
@@ -36,12 +38,12 @@ func TestQuorumsCountUnreachableMembers(t *testing.T) {
 					w.link("b", m, false)
 				}
 				b := w.client("b")
-				r := newResource(t)
+				r := testutil.NewResource(t)
 				done := make(chan struct{})
 				go func() {
 					defer close(done)
 					for range visits {
-						if err := r.visit(context.Background(), a.Mutex("x"), time.Millisecond); err != nil {
+						if err := visit(context.Background(), r, a.Mutex("x"), time.Millisecond); err != nil {
 							t.Errorf("a: %v", err)
 						}
 					}
@@ -49,7 +51,7 @@ func TestQuorumsCountUnreachableMembers(t *testing.T) {
 				byMajority := 0
 				for range visits {
 					lease := mustLock(t, b.Mutex("x"))
-					r.enter("b")
+					leave := r.Enter("b")
 					var by quorum.Set
 					for _, m := range w.tap.granters("b", "x") {
 						if slices.Contains(cut, m) {
@@ -63,13 +65,13 @@ func TestQuorumsCountUnreachableMembers(t *testing.T) {
 							t.Errorf("b holds by %v: neither a quorum of the tree nor a majority of seven", by)
 						}
 					}
-					r.leave("b")
+					leave()
 					mustUnlock(t, lease)
 				}
 				receive(t, done)
-				t.Logf("%v; b held by a majority without a quorum of the tree %d times", r.entries, byMajority)
-				if r.entries["a"] != visits || r.entries["b"] != visits {
-					t.Errorf("visits %v, want %d each", r.entries, visits)
+				t.Logf("%v; b held by a majority without a quorum of the tree %d times", r.Visits(), byMajority)
+				if r.Visits()["a"] != visits || r.Visits()["b"] != visits {
+					t.Errorf("visits %v, want %d each", r.Visits(), visits)
 				}
 				if want := name == "a path"; (byMajority > 0) != want {
 					t.Errorf("held by a majority %d times, want some: %v", byMajority, want)
@@ -111,24 +113,24 @@ func TestLocksWorkDuringPartialPartitions(t *testing.T) {
 				for i := range c.members {
 					nodes = append(nodes, w.node(i+1))
 				}
-				r := newResource(t)
-				stop := r.visitors("x", 300*time.Millisecond, 10*time.Second, nodes...)
+				r := testutil.NewResource(t)
+				stop := visitors(t, r, "x", 300*time.Millisecond, 10*time.Second, nodes...)
 				time.Sleep(5 * time.Second)
 				var broken, whole time.Duration
 				inBroken := 0
 				for range scaled(10) { // Alternate between 30 seconds with and without the partition.
-					r.gap()
-					before := r.count()
+					r.Gap()
+					before := r.Total()
 					set(c.see)
 					time.Sleep(30 * time.Second)
-					broken = max(broken, r.gap())
-					inBroken += r.count() - before
+					broken = max(broken, r.Gap())
+					inBroken += r.Total() - before
 					set(func(int, int, int) bool { return true })
 					time.Sleep(30 * time.Second)
-					whole = max(whole, r.gap())
+					whole = max(whole, r.Gap())
 				}
 				stop()
-				t.Logf("%d visits, %d of them while broken; longest gap %v broken, %v whole; %v", r.count(), inBroken, broken, whole, r.entries)
+				t.Logf("%d visits, %d of them while broken; longest gap %v broken, %v whole; %v", r.Total(), inBroken, broken, whole, r.Visits())
 				if limit := 2*lanTTL + lanTTL/2; whole > limit {
 					t.Errorf("%v without a visit after healing, want at most %v", whole, limit)
 				}
@@ -154,11 +156,11 @@ func TestPausedMembersLeaveNoCallBlocked(t *testing.T) {
 		if !fullSize {
 			away = time.Minute
 		}
-		var resources [names]*resource
+		var resources [names]*testutil.Resource
 		var stops []func()
 		for i := range names {
-			resources[i] = newResource(t)
-			stops = append(stops, resources[i].visitors(fmt.Sprint(i), 250*time.Millisecond, 30*time.Second,
+			resources[i] = testutil.NewResource(t)
+			stops = append(stops, visitors(t, resources[i], fmt.Sprint(i), 250*time.Millisecond, 30*time.Second,
 				w.node(1), w.node(i%3+2), w.node(5), w.node(6), w.node(7)))
 		}
 		time.Sleep(5 * time.Second)
@@ -167,20 +169,20 @@ func TestPausedMembersLeaveNoCallBlocked(t *testing.T) {
 		var resumed []<-chan struct{}
 		hanging := make(chan lockResult, len(paused))
 		for _, p := range paused {
-			resumed = append(resumed, pause(w.nodes[p.Name], away))
+			resumed = append(resumed, pause(w.hosts.Node(p.Name), away))
 			ctx, cancel := context.WithTimeout(context.Background(), 2*away)
 			defer cancel()
-			go func() { hanging <- <-lockLater(ctx, w.nodes[p.Name].Mutex("other")) }()
+			go func() { hanging <- <-lockLater(ctx, w.hosts.Node(p.Name).Mutex("other")) }()
 		}
 		var before [names]int
 		for i, r := range resources {
-			before[i] = r.count()
-			r.gap()
+			before[i] = r.Total()
+			r.Gap()
 		}
 		time.Sleep(away * 4 / 5)
 		for i, r := range resources {
-			gap := r.gap()
-			t.Logf("lock %d: %d visits while three were paused, at most %v apart", i, r.count()-before[i], gap)
+			gap := r.Gap()
+			t.Logf("lock %d: %d visits while three were paused, at most %v apart", i, r.Total()-before[i], gap)
 			if gap > lanTTL*11/10+2*time.Second {
 				t.Errorf("lock %d: %v without a visit while a majority ran", i, gap)
 			}
@@ -204,7 +206,7 @@ func TestPausedMembersLeaveNoCallBlocked(t *testing.T) {
 			stop() // This waits for the calls in progress, which time out after 30 seconds.
 		}
 		for i, r := range resources {
-			if gap := r.gap(); gap > time.Minute {
+			if gap := r.Gap(); gap > time.Minute {
 				t.Errorf("lock %d was stuck for %v", i, gap)
 			}
 			mustUnlock(t, mustLock(t, w.node(1).Mutex(fmt.Sprint(i))))
@@ -232,7 +234,7 @@ func TestSilentMemberCostsOneTimeout(t *testing.T) {
 		}
 		before := locks(200)
 		for _, gone := range []string{"n04", "n02"} {
-			w.net.Isolate(gone, true)
+			w.net.SetOffline(gone, true)
 			begin := time.Now()
 			mustUnlock(t, mustLock(t, n.Mutex("first")))
 			first := time.Since(begin)
@@ -245,7 +247,7 @@ func TestSilentMemberCostsOneTimeout(t *testing.T) {
 			if worst := after[len(after)-1]; worst > 2*before[len(before)-1] {
 				t.Errorf("a lock took %v from 2s after %s went down, want at most twice the %v before", worst, gone, before[len(before)-1])
 			}
-			w.net.Isolate(gone, false)
+			w.net.SetOffline(gone, false)
 			time.Sleep(3 * lanTTL)
 		}
 	})
@@ -269,7 +271,7 @@ func TestAnySilentMemberAtMostDoublesTheLockTime(t *testing.T) {
 				return d
 			}
 			before := worst()
-			w.net.Isolate(w.peers[gone-1].Name, true)
+			w.net.SetOffline(w.peers[gone-1].Name, true)
 			time.Sleep(2 * time.Second)
 			after := worst()
 			t.Logf("n%02d down: a lock took %v at most, %v before", gone, after, before)
@@ -295,7 +297,7 @@ func TestWaitingWithoutAQuorumIsIdle(t *testing.T) {
 		}
 		time.Sleep(4 * time.Second)
 		for _, p := range w.peers[3:] {
-			w.net.Isolate(p.Name, true)
+			w.net.SetOffline(p.Name, true)
 		}
 		time.Sleep(lanTTL) // Wait until the votes of the missing members have expired.
 		n := w.node(1)
@@ -334,7 +336,7 @@ func TestManyCallersOutlastTheLossOfTheQuorum(t *testing.T) {
 		w := newWorld(t, 7).startAll()
 		defer w.close()
 		for _, p := range w.peers[3:] {
-			w.net.Isolate(p.Name, true)
+			w.net.SetOffline(p.Name, true)
 		}
 		time.Sleep(lanTTL)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -385,7 +387,7 @@ func TestManyCallersOutlastTheLossOfTheQuorum(t *testing.T) {
 		}
 		healed := time.Now()
 		for _, p := range w.peers[3:] {
-			w.net.Isolate(p.Name, false)
+			w.net.SetOffline(p.Name, false)
 		}
 		served.Wait()
 		took := time.Since(healed)
@@ -420,13 +422,13 @@ func TestLostGrantsDoNotCauseTwoHolders(t *testing.T) {
 				again++
 			}
 		})
-		r := newResource(t)
-		stop := r.visitors("x", 5*time.Millisecond, lanTTL/2, b)
+		r := testutil.NewResource(t)
+		stop := visitors(t, r, "x", 5*time.Millisecond, lanTTL/2, b)
 		visits := 0
 		for i := range 200 {
 			// Half of the calls time out before their Request is repeated.
 			ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i%2*15+1)*100*time.Millisecond)
-			if err := r.visit(ctx, a.Mutex("x"), 5*time.Millisecond); err == nil {
+			if err := visit(ctx, r, a.Mutex("x"), 5*time.Millisecond); err == nil {
 				visits++
 			} else if !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("a: %v", err)
@@ -436,8 +438,8 @@ func TestLostGrantsDoNotCauseTwoHolders(t *testing.T) {
 		stop()
 		w.tap.set(nil, nil)
 		w.tap.watch(nil)
-		t.Logf("%d Grants lost, %d sent again, a in %d times of 200 calls, b %d times", len(lost), again, visits, r.entries["b"])
-		if len(lost) < 200 || again < 50 || visits < 50 || r.entries["b"] < 50 {
+		t.Logf("%d Grants lost, %d sent again, a in %d times of 200 calls, b %d times", len(lost), again, visits, r.Visits()["b"])
+		if len(lost) < 200 || again < 50 || visits < 50 || r.Visits()["b"] < 50 {
 			t.Error("want at least 200 lost, 50 of them sent again, and both in 50 times")
 		}
 		time.Sleep(time.Second)
@@ -454,7 +456,8 @@ func TestHandoffsSurviveReorderedAndDuplicatedMessages(t *testing.T) {
 		t.Run(fmt.Sprint(members), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := newWorld(t, members)
-				w.net = newFakeNetwork(faults{seed: 20, maxDelay: most, duplicate: 1, reorder: true})
+				w.net.SetAll(testbed.Link{Jitter: most})
+				w.net.SetDisorder(testbed.Disorder{Duplicate: 1, Reorder: true})
 				// With this TTL, a round trip of 2 seconds does not count as late.
 				w.startEach(func(c *Config) { c.LeaseTTL = 50 * time.Second })
 				defer w.close()

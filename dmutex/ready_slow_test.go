@@ -22,9 +22,9 @@ func TestHealedPartitionIsNotReportedAsUnreachable(t *testing.T) {
 		ttl := w.node(3).cfg.LeaseTTL
 		time.Sleep(2 * ttl)
 		for span := ttl / 2; span < 5*ttl; span += ttl / 20 {
-			w.net.Isolate("n03", true)
+			w.net.SetOffline("n03", true)
 			results, _ := watchReady(w.node(3), span)
-			w.net.Isolate("n03", false)
+			w.net.SetOffline("n03", false)
 			after, _ := watchReady(w.node(3), 5*ttl)
 			if results = append(results, after...); slices.Contains(results, ErrUnreachable.Error()) || results[len(results)-1] != isReady {
 				t.Errorf("partitioned for %v: Ready returned %v", span, results)

@@ -7,6 +7,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/testbed"
 )
 
 // warnings collects the EventLosing and EventRenewed events of n01.
@@ -45,7 +47,7 @@ func TestLosingEventPrecedesTheLoss(t *testing.T) {
 				lease := mustLock(t, w.node(1).Mutex("x", tt.opts...))
 				ended := lease.Context()
 				time.Sleep(tt.held)
-				w.net.Isolate("n01", true)
+				w.net.SetOffline("n01", true)
 				receive(t, ended.Done())
 				lostAt := time.Now()
 				synctest.Wait() // Wait for the callback.
@@ -86,12 +88,12 @@ func TestRenewedEventFollowsLosingIfThePartitionHeals(t *testing.T) {
 		lease := mustLock(t, w.node(1).Mutex("x", WithLongHold()))
 		time.Sleep(2 * time.Second)
 		for i := range 3 {
-			w.net.Isolate("n01", true)
+			w.net.SetOffline("n01", true)
 			time.Sleep(1800 * time.Millisecond) // The lease lasts 2.7 seconds without a renewal.
 			if !isLosing(lease) {
 				t.Errorf("partition %d: the lease is not reported as about to be lost", i)
 			}
-			w.net.Isolate("n01", false)
+			w.net.SetOffline("n01", false)
 			time.Sleep(3 * time.Second)
 			if isLosing(lease) {
 				t.Errorf("healed %d: the lease is still about to be lost", i)
@@ -116,11 +118,7 @@ func TestNoLosingEventOnASlowButSteadyNetwork(t *testing.T) {
 	for _, oneWay := range []time.Duration{10 * time.Millisecond, 150 * time.Millisecond, 250 * time.Millisecond} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newWorld(t, 5)
-			for _, from := range w.peers {
-				for _, to := range w.peers {
-					w.net.SetDelay(from.Name, to.Name, oneWay, oneWay)
-				}
-			}
+			w.net.SetAll(testbed.Link{Delay: oneWay})
 			var seen warnings
 			w.startEach(seen.listen)
 			defer w.close()
@@ -184,11 +182,11 @@ func TestRenewalsContinueAfterFailures(t *testing.T) {
 		quorum := w.tap.granters("a", "x")
 		cut := func(round int, lost bool) {
 			if round%2 == 1 { // Partition the holder from all members, now that it has spare grants.
-				w.net.Isolate("a", lost)
+				w.net.SetOffline("a", lost)
 				return
 			}
 			for _, name := range quorum {
-				w.net.Isolate(name, lost)
+				w.net.SetOffline(name, lost)
 			}
 		}
 		least := lanTTL
@@ -244,7 +242,7 @@ func TestNoLosingEventAfterTheLoss(t *testing.T) {
 		w := newWorld(t, 3).startEach(seen.listen)
 		defer w.close()
 		lostAt(t, mustLock(t, w.node(1).Mutex("x", WithLongHold(), WithMaxHold(time.Second))), LossOverdue)
-		w.net.Isolate("n01", true)
+		w.net.SetOffline("n01", true)
 		time.Sleep(2 * lanTTL)
 		synctest.Wait()
 		if len(seen.events) > 0 {

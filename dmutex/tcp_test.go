@@ -43,6 +43,12 @@ func closeAll(t testing.TB, nodes []*Node) {
 	wg.Wait()
 }
 
+// crash kills a node on real sockets, as the death of its process would.
+func crash(n *Node) {
+	close(n.cfg.hooks.Crash)
+	<-n.Done()
+}
+
 // startTCP starts a cluster on real sockets, and waits until it grants locks.
 func startTCP(t testing.TB, members int) []*Node {
 	t.Helper()

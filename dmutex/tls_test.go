@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
@@ -175,7 +176,7 @@ func TestTLSEndToEnd(t *testing.T) {
 		mustUnlock(t, lease)
 	}
 	for _, n := range nodes {
-		eventually(t, "gossip to show all members as up", func() bool { return allAlive(n) })
+		testutil.Eventually(t, "gossip to show all members as up", func() bool { return allAlive(n) })
 		s := snapshot(n)
 		delete(s.Refused, mtls.ReasonByPeer) // A member that is still starting closes connections.
 		if len(s.Refused) > 0 {

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
@@ -140,7 +141,7 @@ func TestVersionsMix(t *testing.T) {
 	}
 	ready := func() {
 		for name, n := range nodes {
-			eventually(t, name+" to be ready", func() bool {
+			testutil.Eventually(t, name+" to be ready", func() bool {
 				for _, m := range n.Status().Members {
 					if m.State != status.StateUp || m.Vote != "tree" {
 						return false
@@ -167,7 +168,7 @@ func TestVersionsMix(t *testing.T) {
 		nodes[p.Name] = v.start(p.Name)
 		ready()
 		before := passed.Load()
-		eventually(t, "further locks to be acquired", func() bool { return passed.Load() > before+10 })
+		testutil.Eventually(t, "further locks to be acquired", func() bool { return passed.Load() > before+10 })
 	}
 	stop()
 	if err := held.Unlock(); err != nil {

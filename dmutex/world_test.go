@@ -1,30 +1,27 @@
 package dmutex
 
 import (
-	"context"
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/meter"
+	"github.com/treequorum/dmutex/dmutex/internal/testbed"
 	"github.com/treequorum/dmutex/dmutex/internal/testhook"
 	"github.com/treequorum/dmutex/node"
 )
 
-// world is a cluster on an in-memory network. Inside a synctest bubble its time is virtual, so the
-// time bounds in the tests hold exactly. Unlike dmutextest, which imports this package, a world can
-// drop individual messages, pause a node and replace its clocks.
+// world is a cluster on the in-memory testbed, which also runs the clusters of dmutextest. It adds
+// the shortcuts that need this package's internals. Inside a synctest bubble its time is virtual, so
+// the time bounds in the tests hold exactly.
 type world struct {
 	t     *testing.T
-	net   *fakeNetwork
+	net   *testbed.Network
+	hosts *testbed.Hosts[*Node]
 	tap   *wiretap
-	epoch time.Time
 	peers []Peer
-	nodes map[string]*Node
-	jump  atomic.Int64 // an offset for all clocks, which simulates a pause of all nodes
 }
 
 const (
@@ -32,12 +29,13 @@ const (
 	lanTTL = 3 * time.Second       // the lease TTL of DefaultLANConfig
 )
 
-func newWorld(t *testing.T, members int) *world {
-	t.Helper()
-	w := &world{
-		t: t, epoch: time.Now(), nodes: make(map[string]*Node), tap: newWiretap(),
-		net: newFakeNetwork(faults{seed: 1, minDelay: oneWay, maxDelay: oneWay}),
-	}
+func newWorld(t *testing.T, members int) *world { return newSeededWorld(t, members, 1) }
+
+// newSeededWorld is like newWorld, with a seed for the random choices of the network.
+func newSeededWorld(t *testing.T, members int, seed uint64) *world {
+	net := testbed.NewNetwork(seed)
+	net.SetAll(testbed.Link{Delay: oneWay})
+	w := &world{t: t, net: net, hosts: testbed.NewHosts[*Node](net, 0), tap: newWiretap()}
 	for i := range members {
 		name := fmt.Sprintf("n%02d", i+1)
 		w.peers = append(w.peers, Peer{Name: name, Addr: name + ":1"})
@@ -48,22 +46,24 @@ func newWorld(t *testing.T, members int) *world {
 // start starts one node. If change is not nil, it may alter the node's configuration.
 func (w *world) start(name string, change func(*Config)) *Node {
 	w.t.Helper()
-	cfg := DefaultLANConfig()
-	cfg.Name, cfg.Peers = name, w.peers
-	cfg.hooks = testhook.Hooks{
-		Now:       func() time.Duration { return time.Since(w.epoch) + time.Hour + time.Duration(w.jump.Load()) },
-		Transport: w.tap.on(w.net.Join(name)), Seed: uint64(len(w.nodes) + 1),
-		NewMutex: newPausable,
-	}
-	if change != nil {
-		change(&cfg)
-	}
-	n, err := Start(cfg)
+	n, err := w.tryStart(name, change)
 	if err != nil {
 		w.t.Fatalf("start %s: %v", name, err)
 	}
-	w.nodes[name] = n
 	return n
+}
+
+// tryStart is like start, for a node that may fail to start.
+func (w *world) tryStart(name string, change func(*Config)) (*Node, error) {
+	return w.hosts.Start(name, func(hooks testhook.Hooks) (*Node, error) {
+		hooks.Transport, hooks.NewMutex = w.tap.on(hooks.Transport), newPausable
+		cfg := DefaultLANConfig()
+		cfg.Name, cfg.Peers, cfg.hooks = name, w.peers, hooks
+		if change != nil {
+			change(&cfg)
+		}
+		return Start(cfg)
+	})
 }
 
 // pausable is a mutex that lets virtual time advance while a goroutine waits for it. See pause.
@@ -88,20 +88,12 @@ func (w *world) startEach(change func(*Config)) *world {
 }
 
 func (w *world) close() {
-	for name, n := range w.nodes {
-		if err := n.Close(context.Background()); err != nil {
-			w.t.Errorf("close %s: %v", name, err)
-		}
+	if err := w.hosts.Close(); err != nil {
+		w.t.Error(err)
 	}
 }
 
-func (w *world) node(i int) *Node { return w.nodes[w.peers[i-1].Name] }
-
-// crash ends a node as the death of its process would.
-func crash(n *Node) {
-	close(n.cfg.hooks.Crash)
-	<-n.Done()
-}
+func (w *world) node(i int) *Node { return w.hosts.Node(w.peers[i-1].Name) }
 
 // withPID sets the option that only a proxy can set.
 func withPID(pid int) Option { return func(o *lockOptions) { o.pid = pid } }
@@ -112,15 +104,12 @@ func snapshot(n *Node) meter.Snapshot {
 	return s
 }
 
-// crash stops a node without any message to the other nodes.
+// crash stops a node as a power failure would: the other nodes do not even see its connections
+// close.
 func (w *world) crash(name string) {
-	w.t.Helper()
-	w.net.Isolate(name, true)
-	if err := w.nodes[name].Close(context.Background()); err != nil {
-		w.t.Fatalf("close %s: %v", name, err)
-	}
-	delete(w.nodes, name)
-	w.net.Isolate(name, false)
+	w.net.SetOffline(name, true)
+	w.hosts.Kill(name)
+	w.net.SetOffline(name, false)
 }
 
 // sameTree gives all locks the same quorum tree. With seven members, n04 is the root, and n04, n02
@@ -143,14 +132,14 @@ func (w *world) client(name string) *Node {
 
 // link blocks or unblocks both directions between two nodes.
 func (w *world) link(a, b string, up bool) {
-	w.net.SetLink(a, b, up)
-	w.net.SetLink(b, a, up)
+	w.net.SetCut(a, b, !up)
+	w.net.SetCut(b, a, !up)
 }
 
 // restart crashes a node, and starts it again without any state.
 func (w *world) restart(name string) *Node {
 	w.t.Helper()
-	cfg := w.nodes[name].cfg
+	cfg := w.hosts.Node(name).cfg
 	w.crash(name)
 	return w.start(name, func(c *Config) {
 		c.Client, c.LeaseTTL, c.hooks.NoRotation, c.hooks.TreeOnly = cfg.Client, cfg.LeaseTTL, cfg.hooks.NoRotation, cfg.hooks.TreeOnly
@@ -169,7 +158,7 @@ func (w *world) holdByOnePath() *Lease {
 
 // sent returns the number of messages that all nodes have sent.
 func (w *world) sent() (sum uint64) {
-	for _, n := range w.nodes {
+	for _, n := range w.hosts.Running() {
 		s := n.Status().Counters
 		sum += s.LockMessages + s.KeepAlives
 	}
@@ -184,7 +173,7 @@ func (w *world) sinceDeadline(l *Lease) time.Duration {
 // expectNoState fails the test if any node still has a lock or a request.
 func (w *world) expectNoState() {
 	w.t.Helper()
-	for name, n := range w.nodes {
+	for name, n := range w.hosts.Running() {
 		if s := statusOf(n); s.Locks != 0 || s.Requests != 0 {
 			w.t.Errorf("%s still has %d locks and %d requests, want 0", name, s.Locks, s.Requests)
 		}

@@ -4,13 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/internal/testbed"
 	"github.com/treequorum/dmutex/dmutex/internal/testhook"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
@@ -44,12 +43,7 @@ type Cluster struct {
 	clients []string
 	links   *Links  // Nil if the network is in memory.
 	memory  *memory // Nil if the network uses real sockets.
-	epoch   time.Time
-
-	mu     sync.Mutex
-	nodes  map[string]*dmutex.Node
-	crash  map[string]func() // Crashes the named node.
-	starts uint64
+	hosts   *testbed.Hosts[*dmutex.Node]
 }
 
 // New starts a cluster on loopback sockets that are connected through [Links]. It blocks until all
@@ -102,19 +96,18 @@ func start(ctx context.Context, opts Options, inMemory bool) (*Cluster, error) {
 	if opts.Nodes == 0 {
 		opts.Nodes = 3
 	}
-	c := &Cluster{
-		opts: opts, members: numbered("n", opts.Nodes), clients: numbered("c", opts.Clients),
-		epoch: time.Now(), nodes: make(map[string]*dmutex.Node), crash: make(map[string]func()),
-	}
+	c := &Cluster{opts: opts, members: numbered("n", opts.Nodes), clients: numbered("c", opts.Clients)}
 	cfg := LinksConfig{Members: c.members, Clients: c.clients, Seed: opts.Seed}
 	if inMemory {
 		c.memory = newMemory(cfg)
+		c.hosts = testbed.NewHosts[*dmutex.Node](c.memory.net, opts.Seed)
 	} else {
 		links, err := NewLinks(cfg)
 		if err != nil {
 			return nil, err
 		}
 		c.links = links
+		c.hosts = testbed.NewHosts[*dmutex.Node](nil, opts.Seed)
 	}
 	for _, name := range c.Names() {
 		if _, err := c.start(name); err != nil {
@@ -149,9 +142,7 @@ func (c *Cluster) Links() Faults {
 
 // Node returns the named node. After Kill it returns the stopped node, until Restart replaces it.
 func (c *Cluster) Node(name string) *dmutex.Node {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	n := c.nodes[name]
+	n := c.hosts.Node(name)
 	if n == nil {
 		panic(fmt.Sprintf("dmutextest: no node %q: the nodes are %q", name, c.Names()))
 	}
@@ -166,12 +157,8 @@ func (c *Cluster) Node(name string) *dmutex.Node {
 // [dmutex.LossClosed]. To simulate a power failure, in which no connection is closed, isolate the
 // node before killing it.
 func (c *Cluster) Kill(name string) {
-	n := c.Node(name)
-	c.mu.Lock()
-	crash := c.crash[name]
-	c.mu.Unlock()
-	crash()
-	<-n.Done()
+	c.Node(name) // This panics if the name is unknown.
+	c.hosts.Kill(name)
 }
 
 // Restart starts a new process for the named node, after killing the old one if necessary. On real
@@ -184,14 +171,12 @@ func (c *Cluster) Restart(name string) (*dmutex.Node, error) {
 
 // start starts a node and points the relays to its address.
 func (c *Cluster) start(name string) (*dmutex.Node, error) {
-	hooks := testhook.Hooks{Crash: make(chan struct{})}
-	n, err := dmutex.Start(c.config(name, hooks))
+	n, err := c.hosts.Start(name, func(hooks testhook.Hooks) (*dmutex.Node, error) {
+		return dmutex.Start(c.config(name, hooks))
+	})
 	if err != nil {
 		return nil, fmt.Errorf("dmutextest: start %s: %w", name, err)
 	}
-	c.mu.Lock()
-	c.nodes[name], c.crash[name] = n, sync.OnceFunc(func() { close(hooks.Crash) })
-	c.mu.Unlock()
 	if c.links != nil && n.Addr() != "" {
 		return n, c.links.SetTarget(name, n.Addr())
 	}
@@ -204,10 +189,6 @@ func (c *Cluster) config(name string, hooks testhook.Hooks) dmutex.Config {
 		cfg = c.opts.Config(name)
 	}
 	cfg.Name, cfg.Client = name, slices.Contains(c.clients, name)
-	c.mu.Lock()
-	c.starts++
-	hooks.Seed = c.opts.Seed<<16 + c.starts
-	c.mu.Unlock()
 	if c.links != nil {
 		cfg.Peers, cfg.Listen = c.links.Peers(name), ""
 		if !cfg.Client {
@@ -215,8 +196,6 @@ func (c *Cluster) config(name string, hooks testhook.Hooks) dmutex.Config {
 		}
 	} else {
 		cfg.Peers, cfg.Listen = c.memory.peers(c.members), ""
-		hooks.Transport = c.memory.net.Join(name)
-		hooks.Now = func() time.Duration { return time.Since(c.epoch) + time.Hour }
 	}
 	cfg.Hook(hooks)
 	return cfg
@@ -241,10 +220,7 @@ func (c *Cluster) AwaitReady(ctx context.Context) error {
 }
 
 func (c *Cluster) ready() error {
-	c.mu.Lock()
-	nodes := maps.Clone(c.nodes)
-	c.mu.Unlock()
-	maps.DeleteFunc(nodes, func(_ string, n *dmutex.Node) bool { return n.Err() != nil })
+	nodes := c.hosts.Running()
 	for name, n := range nodes {
 		if err := n.Ready(); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
@@ -261,22 +237,9 @@ func (c *Cluster) ready() error {
 // Close shuts down all nodes gracefully and closes the network. It returns when all goroutines of
 // the cluster have exited.
 func (c *Cluster) Close() error {
-	c.mu.Lock()
-	nodes := maps.Clone(c.nodes)
-	c.mu.Unlock()
-	var wg sync.WaitGroup
-	errs := make(chan error, len(nodes))
-	for _, n := range nodes {
-		wg.Go(func() { errs <- n.Close(context.Background()) })
-	}
-	wg.Wait()
-	close(errs)
-	var failed error
-	for err := range errs {
-		failed = errors.Join(failed, err)
-	}
+	err := c.hosts.Close()
 	if c.links != nil {
-		failed = errors.Join(failed, c.links.Close())
+		err = errors.Join(err, c.links.Close())
 	}
-	return failed
+	return err
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 )
 
 var (
@@ -26,19 +27,14 @@ func TestFlippedBitsCauseNoOverlap(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), *flipFor)
 	defer cancel()
 	c.Links().SetAll(func(_, _ string) dmutextest.Link { return dmutextest.Link{Flip: *flips} })
-	var holder sync.Mutex
-	var passed int
+	resource := testutil.NewResource(t)
 	var all sync.WaitGroup
 	for _, name := range c.Names() {
 		all.Go(func() {
 			for ctx.Err() == nil {
 				err := c.Node(name).Do(ctx, "x", func(context.Context) error {
-					if !holder.TryLock() {
-						t.Error("two holders")
-						return nil
-					}
-					defer holder.Unlock()
-					passed++
+					leave := resource.Enter(name)
+					leave()
 					return nil
 				})
 				_ = err // The call may lose the lock or time out.
@@ -70,5 +66,5 @@ func TestFlippedBitsCauseNoOverlap(t *testing.T) {
 			}
 		}
 	}
-	t.Logf("%d bits flipped, the lock was acquired %d times meanwhile; served within %v", flipped, passed, longest)
+	t.Logf("%d bits flipped, the lock was acquired %d times meanwhile; served within %v", flipped, resource.Total(), longest)
 }

@@ -12,6 +12,9 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/treequorum/dmutex/dmutex/internal/testbed"
+	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 )
 
 // echo is a fake member that returns all data. It counts the connections that have reached it.
@@ -129,15 +132,6 @@ func expectSilence(t testing.TB, c net.Conn) {
 	}
 }
 
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for end := time.Now().Add(20 * time.Second); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(end) {
-			t.Fatalf("not within 20 s: %s", what)
-		}
-	}
-}
-
 func TestLinksPassEverything(t *testing.T) {
 	l, _ := newTestLinks(t)
 	c := dial(t, l)
@@ -152,7 +146,7 @@ func TestLinksPassEverything(t *testing.T) {
 	if rest, err := io.ReadAll(c); err != nil || len(rest) != 0 {
 		t.Errorf("after the end: %q, %v", rest, err)
 	}
-	eventually(t, "no connection is left", func() bool { return len(l.open()) == 0 })
+	testutil.Eventually(t, "no connection is left", func() bool { return len(l.open()) == 0 })
 }
 
 func TestLinksPreserveDataUnderEveryFault(t *testing.T) {
@@ -210,10 +204,11 @@ func TestLinksHealEndsDelays(t *testing.T) {
 
 // A chunk must notice a change of the Link between being read and being held.
 func TestLinksHealBetweenDrawAndHold(t *testing.T) {
-	d := newDirection(1, "a", "b")
-	d.change(func(now *Link) { *now = Link{Delay: time.Hour} })
-	due, by := d.chunk([]byte("x"), time.Now())
-	d.change(func(now *Link) { *now = Link{} })
+	network := testbed.NewNetwork(1)
+	d := network.Direction("a", "b")
+	network.Set("a", "b", testbed.Link{Delay: time.Hour})
+	due, by := d.Chunk([]byte("x"), time.Now())
+	network.Set("a", "b", testbed.Link{})
 	p := newPipe(&conn{done: make(chan struct{})}, d)
 	held := make(chan bool)
 	go func() { held <- p.hold(chunk{due: due, linkChanged: by}) }()
@@ -235,7 +230,7 @@ func TestLinksKeepOrder(t *testing.T) {
 	l.Set("a", "b", Link{Delay: 100 * time.Millisecond})
 	send(t, c, "first")
 	p := l.open()[0].forward
-	eventually(t, "the data is in transit, or delivered if the machine stalled", func() bool {
+	testutil.Eventually(t, "the data is in transit, or delivered if the machine stalled", func() bool {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		return p.held > 0 || l.Counters("a", "b").Bytes > 1
@@ -276,9 +271,9 @@ func TestLinksDropAbandonedConnections(t *testing.T) {
 	l.Isolate("a")
 	c := dial(t, l)
 	send(t, c, "x")
-	eventually(t, "the relay has it", func() bool { return len(l.open()) == 1 })
+	testutil.Eventually(t, "the relay has it", func() bool { return len(l.open()) == 1 })
 	_ = c.Close()
-	eventually(t, "the connection is forgotten", func() bool { return len(l.open()) == 0 })
+	testutil.Eventually(t, "the connection is forgotten", func() bool { return len(l.open()) == 0 })
 	l.Heal()
 	d := dial(t, l)
 	send(t, d, "y")
@@ -326,7 +321,7 @@ func TestLinksHoldABoundedAmount(t *testing.T) {
 		defer p.mu.Unlock()
 		return p.held
 	}
-	eventually(t, "the relay is full", func() bool { return held() >= maxHeld })
+	testutil.Eventually(t, "the relay is full", func() bool { return held() >= maxHeld })
 	if n := held(); n >= maxHeld+chunkBytes {
 		t.Errorf("%d bytes are held, want less than %d", n, maxHeld+chunkBytes)
 	}
@@ -358,7 +353,7 @@ func TestLinksLoss(t *testing.T) {
 		send(t, c, "y")
 		receive(t, c, "y")
 	}
-	if late, took := l.Counters("a", "b").Delayed, time.Since(start); late == 0 || took < firstRetransmission {
+	if late, took := l.Counters("a", "b").Delayed, time.Since(start); late == 0 || took < 200*time.Millisecond {
 		t.Errorf("%d chunks repeated, in %v: want one, 200 ms late", late, took)
 	}
 }
@@ -454,7 +449,7 @@ func TestLinksIsolateKeepsTheGroup(t *testing.T) {
 	defer l.Close()
 	l.SetAll(func(string, string) Link { return Link{Delay: time.Second} })
 	l.Isolate("a", "b")
-	for _, p := range l.matrix.pairs() {
+	for _, p := range l.pairs {
 		inside := func(s string) bool { return s < "c" }
 		want := Link{Delay: time.Second, Cut: inside(p.from) != inside(p.to)}
 		if got := l.Link(p.from, p.to); got != want {
@@ -493,7 +488,7 @@ func TestLinksLeaveNothingBehind(t *testing.T) {
 	l.Isolate("b")
 	waiting := dial(t, l)
 	send(t, waiting, "z")
-	eventually(t, "both are open", func() bool { return len(l.open()) == 2 })
+	testutil.Eventually(t, "both are open", func() bool { return len(l.open()) == 2 })
 	for range 2 {
 		if err := l.Close(); err != nil {
 			t.Error(err)

@@ -1,24 +1,17 @@
 package dmutextest
 
 import (
-	"time"
-
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/transport"
 )
 
 // memory injects faults into an in-memory network.
-type memory struct {
-	*matrix
-	net *transport.Network
-}
+type memory struct{ *matrix }
 
 var _ Faults = (*memory)(nil)
 
 func newMemory(cfg LinksConfig) *memory {
-	m := &memory{matrix: newMatrix(cfg.names(), cfg.Seed, cfg.linked)}
+	m := &memory{matrix: newMatrix(cfg)}
 	m.inMemory = true
-	m.net = transport.NewNetwork(func(from, to string) []time.Time { return m.dir(from, to).message(time.Now()) })
 	return m
 }
 
@@ -32,4 +25,4 @@ func (m *memory) peers(members []string) []dmutex.Peer {
 }
 
 // Break implements [Faults]. It only checks the names.
-func (m *memory) Break(a, b string) { m.dir(a, b) }
+func (m *memory) Break(a, b string) { m.check(a, b) }

@@ -1,0 +1,121 @@
+package testbed
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/testhook"
+)
+
+// Node is the part of dmutex.Node that [Hosts] needs.
+type Node interface {
+	Close(context.Context) error
+	Done() <-chan struct{}
+	Err() error
+}
+
+// Hosts runs one node under each name. Its methods are safe for concurrent use.
+type Hosts[N Node] struct {
+	net   *Network // Nil if the nodes use real sockets.
+	epoch time.Time
+	ahead atomic.Int64 // The sum of all calls of AdvanceClocks, in nanoseconds.
+	seed  atomic.Uint64
+
+	mu        sync.Mutex
+	processes map[string]process[N] // The latest process of each name, even if it has stopped.
+}
+
+// process is one run of a node.
+type process[N Node] struct {
+	node  N
+	crash chan struct{}
+}
+
+// NewHosts returns hosts on which no node runs yet. If net is nil, the nodes use real sockets and
+// the real clock. The seeds of the nodes are derived from seed.
+func NewHosts[N Node](net *Network, seed uint64) *Hosts[N] {
+	h := &Hosts[N]{net: net, epoch: time.Now(), processes: make(map[string]process[N])}
+	h.seed.Store(seed << 16)
+	return h
+}
+
+// Start calls start, which must start the named node with the given hooks. The previous node of
+// that name must have stopped.
+func (h *Hosts[N]) Start(name string, start func(testhook.Hooks) (N, error)) (N, error) {
+	hooks := testhook.Hooks{Seed: h.seed.Add(1), Crash: make(chan struct{})}
+	if h.net != nil {
+		hooks.Transport, hooks.Now = h.net.Join(name), h.now
+	}
+	n, err := start(hooks)
+	if err != nil {
+		return n, err
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.processes[name] = process[N]{node: n, crash: hooks.Crash}
+	return n, nil
+}
+
+// now is the clock of the nodes on an in-memory network. It is virtual inside a synctest bubble.
+func (h *Hosts[N]) now() time.Duration {
+	const uptime = time.Hour // The clock of a real host does not start at zero either.
+	return uptime + time.Since(h.epoch) + time.Duration(h.ahead.Load())
+}
+
+// AdvanceClocks makes the clocks of all nodes on an in-memory network jump forward, as if all hosts
+// had been suspended for d.
+func (h *Hosts[N]) AdvanceClocks(d time.Duration) { h.ahead.Add(int64(d)) }
+
+// Node returns the latest node of a name, even if it has stopped. It returns the zero N if no node
+// of that name has been started.
+func (h *Hosts[N]) Node(name string) N {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return h.processes[name].node
+}
+
+// Running returns the nodes that have not stopped, by name. The caller owns the map.
+func (h *Hosts[N]) Running() map[string]N {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	nodes := make(map[string]N)
+	for name, p := range h.processes {
+		if p.node.Err() == nil {
+			nodes[name] = p.node
+		}
+	}
+	return nodes
+}
+
+// Kill stops a node as kill -9 stops a process, and returns when the node has stopped completely.
+// The node must have been started, but it may have stopped already.
+func (h *Hosts[N]) Kill(name string) {
+	h.mu.Lock()
+	p := h.processes[name]
+	select {
+	case <-p.crash:
+	default:
+		close(p.crash)
+	}
+	h.mu.Unlock()
+	<-p.node.Done()
+}
+
+// Close shuts down all nodes gracefully, and returns when they have stopped completely.
+func (h *Hosts[N]) Close() error {
+	h.mu.Lock()
+	processes := slices.Collect(maps.Values(h.processes))
+	h.mu.Unlock()
+	errs := make([]error, len(processes))
+	var wg sync.WaitGroup
+	for i, p := range processes {
+		wg.Go(func() { errs[i] = p.node.Close(context.Background()) })
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}
