@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/miekg/dns"
+
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 )
 
 const (
@@ -69,13 +71,11 @@ func startKnot(t *testing.T) string {
 	knot.Stderr = t.Output()
 	must(t, knot.Start())
 	t.Cleanup(func() { knot.Wait() })
-	for began := time.Now(); time.Since(began) < opTimeout; time.Sleep(10 * time.Millisecond) {
-		if answer, err := dns.Exchange(new(dns.Msg).SetQuestion("example.com.", dns.TypeSOA), at); err == nil && answer.Authoritative {
-			return at
-		}
-	}
-	t.Fatal("knotd does not answer")
-	return ""
+	poll.Until(t, opTimeout, "knotd answers", func() bool {
+		answer, err := dns.Exchange(new(dns.Msg).SetQuestion("example.com.", dns.TypeSOA), at)
+		return err == nil && answer.Authoritative
+	})
+	return at
 }
 
 func newTestRecord(t *testing.T, s *service, at, key string) record {

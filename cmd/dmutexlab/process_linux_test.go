@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -18,6 +19,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/chaos"
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
@@ -208,16 +210,7 @@ func TestDemoLeavesNoAgentBehind(t *testing.T) {
 // awaitDeath waits until the agents have exited.
 func awaitDeath(t testing.TB, dirs []string) {
 	t.Helper()
-	poll := time.NewTicker(10 * time.Millisecond)
-	defer poll.Stop()
-	limit := time.After(30 * time.Second)
-	for _, dir := range dirs {
-		for isAgent(dir) {
-			select {
-			case <-poll.C:
-			case <-limit:
-				t.Fatalf("%s is still running 30 s after its parent exited", dir)
-			}
-		}
-	}
+	poll.Until(t, 30*time.Second, fmt.Sprint("the agents exit after their parent: ", dirs), func() bool {
+		return !slices.ContainsFunc(dirs, isAgent)
+	})
 }

@@ -108,18 +108,3 @@ func within(t testing.TB, what string, got, bound time.Duration) {
 	}
 	t.Logf("%s %s: %.4f s, bound %.4f s", word, what, got.Seconds(), bound.Seconds())
 }
-
-// waitFor polls ok every 10 ms until it returns true.
-func waitFor(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	deadline := time.After(patience)
-	ticker := time.NewTicker(10 * time.Millisecond)
-	defer ticker.Stop()
-	for !ok() {
-		select {
-		case <-ticker.C:
-		case <-deadline:
-			t.Fatalf("waited %v for %s", patience, what)
-		}
-	}
-}

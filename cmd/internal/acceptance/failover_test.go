@@ -20,6 +20,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
@@ -235,7 +236,7 @@ func startFailover(t testing.TB, program string) *failover {
 // awaitAllUp waits until the metrics show that every site considers every web server up.
 func (f *failover) awaitAllUp() {
 	all := regexp.MustCompile(fmt.Sprintf(`dmutex_failover_votes.*"up"} %d`, watchers))
-	waitFor(f.t, "the votes of all sites", func() bool {
+	poll.Until(f.t, patience, "the votes of all sites", func() bool {
 		time.Sleep(interval / 5)
 		resp, err := f.HTTP("h1").Get("http://127.0.0.1:9100/metrics")
 		if err != nil {
@@ -253,8 +254,8 @@ func (f *failover) awaitAllUp() {
 func (f *failover) die() time.Time {
 	w := f.servers[f.addrs[0]]
 	most := func() bool { return w.checkedSince(time.Now().Add(-interval/2)) >= agree }
-	waitFor(f.t, "a pause between checks", func() bool { return !most() })
-	waitFor(f.t, "checks", most)
+	poll.Until(f.t, patience, "a pause between checks", func() bool { return !most() })
+	poll.Until(f.t, patience, "checks", most)
 	w.failFor(f.sites)
 	return time.Now()
 }
@@ -272,7 +273,7 @@ func (f *failover) revive() {
 func (f *failover) holdRemoval() *message {
 	f.ns.trap <- struct{}{}
 	f.die()
-	waitFor(f.t, "an update", func() bool { return len(f.ns.held) > 0 })
+	poll.Until(f.t, patience, "an update", func() bool { return len(f.ns.held) > 0 })
 	return <-f.ns.held
 }
 
@@ -296,7 +297,7 @@ func (f *failover) cutSite(site string) {
 // awaitRecord waits until the DNS record contains exactly these addresses after an update, and
 // returns that update.
 func (f *failover) awaitRecord(addrs []string) (last update) {
-	waitFor(f.t, fmt.Sprint("the record to be ", addrs), func() bool {
+	poll.Until(f.t, patience, fmt.Sprint("the record to be ", addrs), func() bool {
 		if all := f.ns.passed(); len(all) > 0 {
 			last = all[len(all)-1]
 		}

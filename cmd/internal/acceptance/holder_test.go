@@ -12,13 +12,15 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 )
 
 // hold starts a command that holds a lock until it receives SIGTERM, and waits until it runs.
 func (c *cluster) hold(agent, name string, j journal) *program {
 	c.t.Helper()
 	holder := c.lock(agent, name, j.worker("holder", 1_000_000)...)
-	waitFor(c.t, "the holder's command", func() bool { return j.has("holder", 0) })
+	poll.Until(c.t, patience, "the holder's command", func() bool { return j.has("holder", 0) })
 	return holder
 }
 
@@ -134,12 +136,12 @@ func TestStopAll(t *testing.T) {
 		})
 		stopped := time.Now()
 		signal(t, syscall.SIGSTOP, append(others, command)...)
-		waitFor(t, "the waiter's command", func() bool { return c.journal.has("waiter", 0) })
+		poll.Until(t, patience, "the waiter's command", func() bool { return c.journal.has("waiter", 0) })
 		entries := c.journal.entries(t)
 		within(t, "next holder after the stop", by(entries, "waiter")[0].at.Sub(stopped), bound)
 		time.Sleep(max(0, 2*ttl-time.Since(stopped)))
 		signal(t, syscall.SIGCONT, command) // Let the command write before its supervisors resume.
-		waitFor(t, "a late write", func() bool { return c.journal.has("holder", len(by(entries, "holder"))) })
+		poll.Until(t, patience, "a late write", func() bool { return c.journal.has("holder", len(by(entries, "holder"))) })
 		signal(t, syscall.SIGCONT, others...)
 		c.holder.want(70)
 		c.waiter.want(0)
@@ -196,7 +198,7 @@ func TestKillLock(t *testing.T) {
 				t.Fatal(err)
 			}
 			holder := c.lock("n1", name, "--", "sh", "-c", "timeout 60 sh "+script+"; true")
-			waitFor(t, "the holder's command", func() bool { return j.has("holder", 0) })
+			poll.Until(t, patience, "the holder's command", func() bool { return j.has("holder", 0) })
 			killed := time.Now()
 			if err := holder.Signal(syscall.SIGKILL); err != nil {
 				t.Fatal(err)

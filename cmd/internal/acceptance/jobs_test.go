@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/chaos"
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 )
 
 const (
@@ -162,7 +163,7 @@ func (j *jobs) holds(agents ...string) (count int) {
 // awaitMore waits until the agents have acquired more than the given number of leases.
 func (j *jobs) awaitMore(than int, agents ...string) {
 	j.c.t.Helper()
-	waitFor(j.c.t, fmt.Sprint("a lock at ", agents), func() bool { return j.holds(agents...) > than })
+	poll.Until(j.c.t, patience, fmt.Sprint("a lock at ", agents), func() bool { return j.holds(agents...) > than })
 }
 
 // describe formats a job with times of day, to match the logs of the agents.
@@ -178,24 +179,29 @@ func (j *jobs) expectSafe() {
 	j.end()
 	held := slices.DeleteFunc(slices.Clone(j.done), func(r job) bool { return r.began == 0 || r.end < r.began })
 	slices.SortFunc(held, func(a, b job) int { return cmp.Compare(a.began, b.began) })
-	var overlaps, tokenFaults int
-	last, highest := make(map[string]job), make(map[string]uint64)
+	byLock := make(map[string][]job)
 	for _, r := range held {
-		faults := overlaps + tokenFaults
-		if r.began < last[r.lock].end {
-			overlaps++
-		}
-		if r.token != 0 && r.token <= highest[r.lock] {
-			tokenFaults++
-		}
-		if faults == 0 && overlaps+tokenFaults > 0 {
-			j.c.t.Logf("     first of all %s after %s", j.describe(r), j.describe(last[r.lock]))
-		}
-		if highest[r.lock] = max(highest[r.lock], r.token); r.end > last[r.lock].end {
-			last[r.lock] = r
-		}
+		byLock[r.lock] = append(byLock[r.lock], r)
 	}
-	always(j.c.t, overlaps+tokenFaults == 0, "%d leases: %d overlaps, %d tokens that did not rise", len(held), overlaps, tokenFaults)
+	var violations int
+	for _, ofLock := range byLock {
+		violations += j.countViolations(ofLock)
+	}
+	always(j.c.t, violations == 0, "%d leases: %d with an overlap or a token that did not rise", len(held), violations)
+}
+
+// countViolations checks the sorted jobs of one lock, and logs the first violation.
+func (j *jobs) countViolations(held []job) int {
+	leases := make([]chaos.Finished, len(held))
+	for i, r := range held {
+		leases[i] = chaos.Finished{Acquired: r.began, Ended: r.end, Token: r.token}
+	}
+	violations := chaos.Check(leases)
+	if len(violations) > 0 {
+		first := violations[0]
+		j.c.t.Logf("     first violation: %s after %s", j.describe(held[first]), j.describe(held[first-1]))
+	}
+	return len(violations)
 }
 
 // expectUndisturbed calls expectSafe. It also checks that no job failed or waited long, except on

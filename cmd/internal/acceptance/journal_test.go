@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/chaos"
 )
 
 // journal is the path of a file to which commands under a lock append what they do.
@@ -90,21 +92,19 @@ func by(entries []entry, who string) []entry {
 	return own
 }
 
-// overlaps counts the lines that a worker wrote after another worker had started. Under mutual
-// exclusion, the lines of each worker form one block.
+// overlaps counts the workers that started before an earlier worker had written its last line. Line
+// numbers serve as the clock, because the order of the lines is exact.
 func overlaps(entries []entry) int {
-	count, current := 0, ""
-	seen := make(map[string]bool)
-	for _, e := range entries {
-		switch {
-		case e.who == current:
-		case seen[e.who]:
-			count++
-		default:
-			current, seen[e.who] = e.who, true
+	var leases []chaos.Finished
+	index := make(map[string]int) // The index of each worker's lease.
+	for line, e := range entries {
+		if _, seen := index[e.who]; !seen {
+			index[e.who] = len(leases)
+			leases = append(leases, chaos.Finished{Acquired: time.Duration(line)})
 		}
+		leases[index[e.who]].Ended = time.Duration(line)
 	}
-	return count
+	return len(chaos.Check(leases))
 }
 
 // lateWrites counts the lines that a worker wrote after another worker had started. A resource that
@@ -133,7 +133,8 @@ func TestOverlapCheckCanFail(t *testing.T) {
 	}{
 		{"one after the other", "aaabbbcc", 0},
 		{"a line of a while b is in", "aababb", 1},
-		{"interleaved", "ababab", 2},
+		{"interleaved", "ababab", 1},
+		{"two workers while a is in", "abca", 2},
 	} {
 		var entries []entry
 		for _, w := range c.who {

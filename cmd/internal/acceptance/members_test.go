@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 )
 
 // A client holds a lock for a minute while another client waits for it. Meanwhile each of five
@@ -56,7 +57,7 @@ func TestCommandsShowHoldersAndFailures(t *testing.T) {
 	check(t, func(t testing.TB) {
 		c := startContest(t, 100_000)
 		see := func(agent string, want int, words []string, args ...string) (output string) {
-			waitFor(t, fmt.Sprintf("%q in %v at %s", words, args, agent), func() bool {
+			poll.Until(t, patience, fmt.Sprintf("%q in %v at %s", words, args, agent), func() bool {
 				p := c.dmutex(agent, args...)
 				status := p.wait()
 				output = p.output()

@@ -16,6 +16,7 @@ import (
 	"github.com/miekg/dns"
 
 	"github.com/treequorum/dmutex/cmd/internal/freeport"
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 )
 
 const (
@@ -81,7 +82,7 @@ func (c *cluster) startNameserver(host string, addrs []string) *nameserver {
 	c.must(os.WriteFile(filepath.Join(dir, "example.com.zone"), []byte(zone), 0o600))
 	c.must(os.WriteFile(filepath.Join(dir, "knot.conf"), []byte(config), 0o600))
 	c.daemon("knotd", exec.Command("knotd", "-c", filepath.Join(dir, "knot.conf")))
-	waitFor(c.t, "knotd", func() bool { return n.addresses() != nil })
+	poll.Until(c.t, patience, "knotd", func() bool { return n.addresses() != nil })
 	l, err := c.Listen(host, 53)
 	c.must(err)
 	c.t.Cleanup(func() { l.Close() })

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/chaos"
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
@@ -125,7 +126,7 @@ func (c *cluster) lostBy(happens func()) (lost losses) {
 		c.t.Cleanup(lease.Release)
 		leases = append(leases, lease)
 		commands = append(commands, c.lock(name, "command of "+name, "--", "sh", "-c", j.writerFunc(name)+"; say in; exec sleep 60"))
-		waitFor(c.t, "the command of "+name, func() bool { return j.has(name, 0) })
+		poll.Until(c.t, patience, "the command of "+name, func() bool { return j.has(name, 0) })
 	}
 	settle()
 	happens()

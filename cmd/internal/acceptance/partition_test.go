@@ -11,6 +11,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/chaos"
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
@@ -69,7 +70,7 @@ func partitionHolder(t testing.TB, links func(from, to string) dmutextest.Link) 
 	}})
 	j := newJournal(t)
 	holder := c.lock("n1", "job", "--", "sh", "-c", stubborn(j))
-	waitFor(t, "the holder's command", func() bool { return j.has("holder", 0) })
+	poll.Until(t, patience, "the holder's command", func() bool { return j.has("holder", 0) })
 	probe := c.acquire("n1", "probe") // Unlike the command, the API reveals deadlines.
 	defer probe.Release()
 	waiter := c.lock("n3", "job", j.worker("waiter", 0)...)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
@@ -34,7 +35,7 @@ func (c *cluster) lineUp(lock string, agents ...string) *queue {
 		script := fmt.Sprintf(`%s; trap '' TERM; say in; while sleep 0.1; [ ! -e %s.end ]; do say tick; done; say out`,
 			q.journal.writerFunc(fmt.Sprint(i)), q.journal)
 		q.programs = append(q.programs, c.lock(agent, lock, "--wait", "10m", "--", "sh", "-c", script))
-		waitFor(c.t, fmt.Sprint("place ", i, " in the queue of ", lock), func() bool {
+		poll.Until(c.t, patience, fmt.Sprint("place ", i, " in the queue of ", lock), func() bool {
 			answer, err := c.Client(agents[0]).InspectLock(c.t.Context(), lock)
 			return err == nil && answer.Waiting == i && q.journal.has("0", 0)
 		})
@@ -163,7 +164,7 @@ func TestRestartUnderOnce(t *testing.T) {
 		var locks []*program
 		for _, agent := range hosts(3) {
 			locks = append(locks, s.lock(agent, "nightly", append([]string{"--once", "1h"}, j.worker(agent, 250)...)...))
-			waitFor(t, "the job", func() bool { return j.has("h1", 10) })
+			poll.Until(t, patience, "the job", func() bool { return j.has("h1", 10) })
 		}
 		s.roll(hosts(3)...)
 		for _, lock := range locks {

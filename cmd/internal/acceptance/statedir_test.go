@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
@@ -249,7 +250,7 @@ func TestBadStateDirectory(t *testing.T) {
 				s.start(hosts(3), next)
 				s.expectStartupWait(next, m.words)
 				s.lock(next, "next", "--wait", "30s", "--", "true").want(0)
-				waitFor(t, "the waiter's turn", func() bool { return q.journal.has("1", 0) })
+				poll.Until(t, patience, "the waiter's turn", func() bool { return q.journal.has("1", 0) })
 				q.programs[0].want(70)
 				_, entries := q.end(t)
 				expect(t, overlaps(entries) == 0, "%d overlaps", overlaps(entries))

@@ -160,6 +160,34 @@ func (c *checker) expire(now time.Duration) {
 	}
 }
 
+// Finished is a lease that has ended.
+type Finished struct {
+	// Acquired and Ended bound the time in which the lease was valid. All leases share one clock.
+	Acquired, Ended time.Duration
+	// Token is the fencing token, or zero if the lease had none.
+	Token uint64
+}
+
+// Check applies the checker of a run to leases that were recorded elsewhere. The leases must belong
+// to one lock, and be sorted by Acquired. Check returns the indexes of those that overlap an earlier
+// lease, or whose token is not higher than all earlier tokens.
+func Check(leases []Finished) (violations []int) {
+	var c checker
+	for i, l := range leases {
+		before := c.counts.Overlaps + c.counts.TokenFaults
+		// Each lease has its own worker, which enters and leaves once, so neither call can fail.
+		_ = c.enter(interval{worker: i, acquired: l.Acquired, entered: l.Acquired, deadline: l.Ended})
+		if l.Token != 0 {
+			c.token(i, 0, l.Token)
+		}
+		_ = c.leave(i, 0, l.Ended, l.Ended)
+		if c.counts.Overlaps+c.counts.TokenFaults > before {
+			violations = append(violations, i)
+		}
+	}
+	return violations
+}
+
 func find(list []interval, worker int, seq uint64) int {
 	return slices.IndexFunc(list, func(in interval) bool { return in.worker == worker && in.seq == seq })
 }

@@ -249,3 +249,21 @@ func randomRun(r *rand.Rand) (events []event, intervals []interval) {
 	slices.SortStableFunc(events, func(a, b event) int { return cmp.Compare(a.at, b.at) })
 	return events, intervals
 }
+
+func TestCheckFindsViolationsInRecordedLeases(t *testing.T) {
+	for _, tc := range []struct {
+		name   string
+		leases []Finished
+		want   []int
+	}{
+		{"one after the other", []Finished{{1, 5, 1}, {5, 5, 0}, {5, 9, 2}}, nil},
+		{"an overlap", []Finished{{1, 5, 1}, {4, 9, 2}}, []int{1}},
+		{"two leases within another", []Finished{{1, 9, 1}, {2, 3, 2}, {4, 5, 3}, {9, 10, 4}}, []int{1, 2}},
+		{"a repeated token", []Finished{{1, 2, 7}, {3, 4, 0}, {5, 6, 7}}, []int{2}},
+		{"a lower token of a lease without duration", []Finished{{1, 2, 7}, {3, 3, 6}}, []int{1}},
+	} {
+		if got := Check(tc.leases); !slices.Equal(got, tc.want) {
+			t.Errorf("%s: violations at %v, want %v", tc.name, got, tc.want)
+		}
+	}
+}

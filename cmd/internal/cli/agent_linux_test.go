@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 )
 
 // An agent that receives SIGHUP while it reads its settings survives, and reloads once it is up. The
@@ -29,7 +31,7 @@ func TestSIGHUPDuringTheStartIsNotLost(t *testing.T) {
 		pipe *os.File
 		err  error
 	)
-	eventually(t, "the agent begins to read its settings", func() bool {
+	poll.Until(t, patience, "the agent begins to read its settings", func() bool {
 		pipe, err = os.OpenFile(file, os.O_WRONLY|syscall.O_NONBLOCK, 0) // This fails until the pipe has a reader.
 		return err == nil
 	})
@@ -45,7 +47,7 @@ func TestSIGHUPDuringTheStartIsNotLost(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	eventually(t, "the agent applies the current log level", func() bool {
+	poll.Until(t, patience, "the agent applies the current log level", func() bool {
 		return len(p.exit) > 0 || strings.Contains(p.stderr.String(), "changed the log level")
 	})
 	p.signal(syscall.SIGTERM)

@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
@@ -61,7 +62,7 @@ func TestCallersCannotUseUpTheFileDescriptors(t *testing.T) {
 		excess := launch(t, address, "lock", "b", "--try", "--", "true")
 		excess.want(exitBusy)
 		excess.wantMessage("limit of open files")
-		eventually(t, "the agent logs the limit", func() bool { return strings.Contains(agent.stderr.String(), "limit of open files") })
+		poll.Until(t, patience, "the agent logs the limit", func() bool { return strings.Contains(agent.stderr.String(), "limit of open files") })
 		_ = job.stdin.Close()
 		job.want(0)
 		if text := agent.stderr.String(); strings.Contains(text, syscall.EMFILE.Error()) {
@@ -100,7 +101,7 @@ func TestAdviceFollowsFromTheError(t *testing.T) {
 		agent, address := startAgent(t, "--name", "a", "--peers", "a="+freeAddresses(t, 1)[0], "--state", t.TempDir())
 		limitOpenFiles(t, agent, 3)
 		openConns(t, address, 1, "")
-		eventually(t, "the agent logs the failures", func() bool {
+		poll.Until(t, patience, "the agent logs the failures", func() bool {
 			text := agent.stderr.String()
 			return strings.Contains(text, "the list file is out of date") && strings.Contains(text, "the API cannot accept")
 		})

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
@@ -79,10 +80,10 @@ func TestStoppedLockKillsItsCommand(t *testing.T) {
 		p := launch(t, api, "lock", "a", "--", "sh", "-c", "trap '' TERM; "+loop)
 		pid := p.number()
 		p.signal(syscall.SIGSTOP)
-		eventually(t, "lock has stopped", func() bool { return stopped(t, p.cmd.Process.Pid) })
+		poll.Until(t, patience, "lock has stopped", func() bool { return stopped(t, p.cmd.Process.Pid) })
 		agent.signal(syscall.SIGKILL)
 		began := time.Now()
-		eventually(t, "the command is dead", func() bool { return !runs(pid) })
+		poll.Until(t, patience, "the command is dead", func() bool { return !runs(pid) })
 		if took := time.Since(began); took > testTTL {
 			t.Errorf("the command was killed %v after the last renewal, want less than %v", took, testTTL)
 		}
@@ -102,9 +103,9 @@ func TestForcedUnlockEndsASuspendedJob(t *testing.T) {
 		p := launchJob(t, address, "lock", "a", "--", "sh", "-c", "echo $$; exec sleep 60")
 		pid := p.number()
 		p.signal(syscall.SIGTSTP)
-		eventually(t, "the job is suspended", func() bool { return stopped(t, p.cmd.Process.Pid) && stopped(t, pid) })
+		poll.Until(t, patience, "the job is suspended", func() bool { return stopped(t, p.cmd.Process.Pid) && stopped(t, pid) })
 		launch(t, address, "unlock", "--force", "--yes", "a").want(0)
-		eventually(t, "the command is dead", func() bool { return !runs(pid) })
+		poll.Until(t, patience, "the command is dead", func() bool { return !runs(pid) })
 		p.want(exitLost)
 	})
 }
@@ -139,10 +140,10 @@ func TestSecondSignalEndsTheAgentAtOnce(t *testing.T) {
 		p := launch(t, api, "lock", "a", "--", "sh", "-c", "trap '' TERM; "+loop)
 		p.number()
 		agent.signal(syscall.SIGTERM)
-		eventually(t, "the agent closes", func() bool { return strings.Contains(agent.stderr.String(), "second signal") })
+		poll.Until(t, patience, "the agent closes", func() bool { return strings.Contains(agent.stderr.String(), "second signal") })
 		first := time.Now()
 		agent.signal(syscall.SIGTERM) // This signal counts as part of the first one.
-		eventually(t, "a while", func() bool { return time.Since(first) > 600*time.Millisecond })
+		poll.Until(t, patience, "a while", func() bool { return time.Since(first) > 600*time.Millisecond })
 		select {
 		case status := <-agent.exit:
 			t.Fatalf("the agent has ended with status %d by a signal that came together with the first", status)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/freeport"
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 	"github.com/treequorum/dmutex/dmutex/client"
@@ -164,7 +165,7 @@ func TestLockWithoutACommand(t *testing.T) {
 			"signal":         func(p *process) { p.signal(syscall.SIGTERM) },
 		} {
 			p := launch(t, api, "lock", "a")
-			eventually(t, "it says that it holds the lock", func() bool { return strings.Contains(p.stderr.String(), "dmutex: holding a, token ") })
+			poll.Until(t, patience, "it says that it holds the lock", func() bool { return strings.Contains(p.stderr.String(), "dmutex: holding a, token ") })
 			launch(t, api, "lock", "a", "--try", "--", "true").want(exitBusy)
 			end(p)
 			p.want(0)

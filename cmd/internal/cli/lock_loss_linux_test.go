@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
@@ -30,7 +31,7 @@ func TestLockIsAcquiredAgainIfItWasLostBeforeTheCommandStarted(t *testing.T) {
 				forward.ErrorHandler = func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) }
 				fail := sync.OnceFunc(func() {
 					_ = agent.cmd.Process.Signal(sig)
-					eventually(t, "the agent has failed", func() bool { return !runs(agent.cmd.Process.Pid) || stopped(t, agent.cmd.Process.Pid) })
+					poll.Until(t, patience, "the agent has failed", func() bool { return !runs(agent.cmd.Process.Pid) || stopped(t, agent.cmd.Process.Pid) })
 				})
 				proxy := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 					body, _ := io.ReadAll(r.Body)
@@ -42,7 +43,7 @@ func TestLockIsAcquiredAgainIfItWasLostBeforeTheCommandStarted(t *testing.T) {
 				}))
 				t.Cleanup(proxy.Close)
 				p := launch(t, proxy.Listener.Addr().String(), "lock", "a", "--", "echo", "ran")
-				eventually(t, "lock has noticed the loss", func() bool { return strings.Contains(p.stderr.String(), "lost a") })
+				poll.Until(t, patience, "lock has noticed the loss", func() bool { return strings.Contains(p.stderr.String(), "lost a") })
 				if sig == syscall.SIGSTOP {
 					agent.signal(syscall.SIGCONT)
 				} else {
@@ -116,7 +117,7 @@ func TestLateRenewalStillCountsAsALoss(t *testing.T) {
 		others(f.Continue)
 		p.want(exitLost)
 		p.wantMessage("lost a (not renewed in time: the members answered too late)")
-		eventually(t, "the loss among the events", func() bool {
+		poll.Until(t, patience, "the loss among the events", func() bool {
 			events, _ := f.On("n3", "events").Output()
 			return strings.Contains(string(events), "was lost: given up")
 		})

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
@@ -28,7 +29,7 @@ func TestSuspendedWaiterDoesNotBlockOthers(t *testing.T) {
 		awaitWaiters(t, address, 2)
 		for _, p := range []*process{patient, hasty} {
 			p.signal(syscall.SIGSTOP)
-			eventually(t, "it is stopped", func() bool { return stopped(t, p.cmd.Process.Pid) })
+			poll.Until(t, patience, "it is stopped", func() bool { return stopped(t, p.cmd.Process.Pid) })
 		}
 		_ = holder.stdin.Close()
 		holder.want(0)
@@ -38,7 +39,7 @@ func TestSuspendedWaiterDoesNotBlockOthers(t *testing.T) {
 			p.signal(syscall.SIGCONT)
 		}
 		hasty.want(exitBusy)
-		eventually(t, "the first asks again", func() bool { return strings.Contains(patient.stderr.String(), "asking again") })
+		poll.Until(t, patience, "the first asks again", func() bool { return strings.Contains(patient.stderr.String(), "asking again") })
 		_ = next.stdin.Close()
 		next.want(0)
 		patient.wantLine("ran")
@@ -141,7 +142,7 @@ func TestLockWaitsForTheAgentToListen(t *testing.T) {
 			t.Errorf("it gave up after %v, want 3s", took)
 		}
 		p = launch(t, address, "lock", "a", "--wait", "25s", "--", "true")
-		eventually(t, "it says what it waits for", func() bool {
+		poll.Until(t, patience, "it says what it waits for", func() bool {
 			return strings.Contains(p.stderr.String(), "waiting for a: no agent answers at "+address)
 		})
 		q := launch(t, address, "lock", "a", "--", "true")

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
@@ -26,7 +27,7 @@ func TestMembersShowsTheClusterWideView(t *testing.T) {
 		c, _ := start("c", addrs[2])
 		awaitState := func(state string) {
 			row := regexp.MustCompile(`(?m)^c +\[x\] ` + state + ` +` + addrs[2] + ` .* \d{4}-\d\d-\d\d$`)
-			eventually(t, "a row that matches "+row.String(), func() bool {
+			poll.Until(t, patience, "a row that matches "+row.String(), func() bool {
 				_, out, _ := run(t, "members", "--api", api)
 				return row.MatchString(out)
 			})

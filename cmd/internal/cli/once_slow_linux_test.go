@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
@@ -130,7 +131,7 @@ func TestMaxHoldEndsTheJob(t *testing.T) {
 			if took := time.Since(began); took < 3*time.Second {
 				t.Errorf("told to end after %v, want 3 s", took)
 			}
-			eventually(t, "what left the group is ended, too", func() bool { return !runs(pid) })
+			poll.Until(t, patience, "what left the group is ended, too", func() bool { return !runs(pid) })
 			if stop == syscall.SIGSTOP {
 				p.signal(syscall.SIGCONT)
 			}

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 	"github.com/treequorum/dmutex/dmutex"
 )
@@ -34,7 +35,7 @@ func TestHangUpTakesThePeers(t *testing.T) {
 		seen := len(p.stderr.String())
 		writePeers(t, file, step.peers)
 		p.signal(syscall.SIGHUP)
-		eventually(t, step.says, func() bool { return strings.Contains(p.stderr.String()[seen:], step.says) })
+		poll.Until(t, patience, step.says, func() bool { return strings.Contains(p.stderr.String()[seen:], step.says) })
 		status, err := (&apiAccess{addr: address}).client().Status(t.Context())
 		if err != nil || status.Peers["b"] != step.bAt || strings.Contains(p.stderr.String(), "needs a restart") {
 			t.Errorf("%s: %+v, %v; want b at %s, without a restart", step.peers, status.Peers, err, step.bAt)
@@ -49,7 +50,7 @@ func TestFormerMemberStarts(t *testing.T) {
 		writePeers(t, file, "b=127.0.0.1:1,a="+freeAddresses(t, 1)[0])
 		p, address := startAgent(t, "--config", file, "--state", state)
 		writePeers(t, file, "b=127.0.0.1:1")
-		eventually(t, "--check says that a leaves", func() bool {
+		poll.Until(t, patience, "--check says that a leaves", func() bool {
 			var out buffer
 			Run(t.Context(), []string{"agent", "--check", "--json", "--config", file, "--api", address}, Streams{Out: &out, Err: &out})
 			return strings.Contains(strings.Join(strings.Fields(out.String()), ""), `"leaving":["a"],"moving":[],"reload":false`)
@@ -83,7 +84,7 @@ func TestMemberThatHasLeftIsNeitherDownNorSilent(t *testing.T) {
 		c, _ := startAgent(t, "--name", "c", "--peers", three, "--state", state)
 		says := func(command, want string) {
 			t.Helper()
-			eventually(t, command+" says "+want, func() bool {
+			poll.Until(t, patience, command+" says "+want, func() bool {
 				var out buffer
 				Run(t.Context(), []string{command, "--api", address}, Streams{Out: &out, Err: &out})
 				return strings.Contains(out.String(), want)

@@ -20,6 +20,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
@@ -220,26 +221,11 @@ func (p *process) signal(sig syscall.Signal) {
 	}
 }
 
-// eventually polls a condition until it is true.
-func eventually(t testing.TB, what string, condition func() bool) {
-	t.Helper()
-	deadline := time.After(patience)
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for !condition() {
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatalf("not within %v: %s", patience, what)
-		}
-	}
-}
-
 // awaitWaiters waits until n callers are waiting for the lock a.
 func awaitWaiters(t testing.TB, address string, n int) {
 	t.Helper()
 	client := (&apiAccess{addr: address}).client()
-	eventually(t, fmt.Sprintf("%d wait for a", n), func() bool {
+	poll.Until(t, patience, fmt.Sprintf("%d wait for a", n), func() bool {
 		answer, err := client.InspectLock(context.Background(), "a")
 		return err == nil && answer.Waiting == n
 	})
@@ -287,7 +273,7 @@ func startAgent(t testing.TB, args ...string) (*process, string) {
 	args = append([]string{"agent", "--api", "127.0.0.1:0", "--ttl", testTTL.String(), "--log-format", "json"}, args...)
 	p := launch(t, "", args...)
 	var api string
-	eventually(t, "the agent has started", func() bool {
+	poll.Until(t, patience, "the agent has started", func() bool {
 		select {
 		case status := <-p.exit:
 			if text := p.stderr.String(); strings.Contains(text, "another process listens there") || strings.Contains(text, " is taken") {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
@@ -44,7 +45,7 @@ func TestForcedUnlockHandsTheLockToTheWaiter(t *testing.T) {
 		first := victim.number()
 		next := launch(t, apis[1], "lock", "nightly", "--", "sh", "-c", `echo $DMUTEX_TOKEN; cat`)
 		for _, addr := range apis {
-			eventually(t, "both are seen from "+addr, func() bool {
+			poll.Until(t, patience, "both are seen from "+addr, func() bool {
 				var answer status.Lock
 				err := json.Unmarshal([]byte(shown(t, addr, "locks", "nightly", "--json")), &answer)
 				h, w := answer.Holder, answer.Waiters
@@ -87,7 +88,7 @@ func TestForcedUnlockHandsTheLockToTheWaiter(t *testing.T) {
 			t.Errorf("the next holder's token is %d, the victim's was %d", second, first)
 		}
 		for name, what := range map[string]string{"a": "where the holder was", "c": "where it was asked for"} {
-			eventually(t, "an audit line "+what, func() bool {
+			poll.Until(t, patience, "an audit line "+what, func() bool {
 				for line := range strings.Lines(read(t, logs, name+".log")) {
 					all := true
 					for _, field := range []string{
@@ -123,14 +124,14 @@ func TestQueriesShowFailedMembers(t *testing.T) {
 		}
 		kill(t, f, "b")
 		killed := time.Now()
-		eventually(t, "the tree marks b as down", func() bool { return strings.Contains(shown(t, apis[0], "tree"), "b [x] down") })
+		poll.Until(t, patience, "the tree marks b as down", func() bool { return strings.Contains(shown(t, apis[0], "tree"), "b [x] down") })
 		t.Logf("b shows as down %v after kill -9, with a TTL of %v", time.Since(killed), testTTL)
 		const oneDown = "3 members, 2 up; b is down; if one more fails, no lock can be acquired\n"
 		if text := shown(t, apis[0], "members"); !strings.HasPrefix(text, oneDown) {
 			t.Errorf("members says %s", text)
 		}
 		kill(t, f, "c")
-		eventually(t, "it says what would be enough", func() bool {
+		poll.Until(t, patience, "it says what would be enough", func() bool {
 			return strings.Contains(shown(t, apis[0], "locks", "nightly"), "b, c are missing; it is enough if ")
 		})
 		const alone = "This agent reaches no other member; no lock can be acquired here until b or c is up\n"

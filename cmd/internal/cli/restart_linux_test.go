@@ -7,6 +7,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
@@ -37,7 +38,7 @@ func TestCallersDoNotNoticeARestart(t *testing.T) {
 		restart(func() {})
 		restart(func() {
 			_ = job.stdin.Close()
-			eventually(t, "the job is over", func() bool { return !runs(pid) })
+			poll.Until(t, patience, "the job is over", func() bool { return !runs(pid) })
 		})
 		first.wantLine("first")
 		awaitWaiters(t, address, 1)
@@ -59,9 +60,9 @@ func TestSuspendedJobOutlivesARestart(t *testing.T) {
 		pid := p.number()
 		suspended := func() bool { return stopped(t, p.cmd.Process.Pid) && stopped(t, pid) }
 		p.signal(syscall.SIGTSTP)
-		eventually(t, "the job is suspended", suspended)
-		restart(func() { eventually(t, "lock looks for its agent", func() bool { return !suspended() }) })
-		eventually(t, "the job is suspended again", suspended)
+		poll.Until(t, patience, "the job is suspended", suspended)
+		restart(func() { poll.Until(t, patience, "lock looks for its agent", func() bool { return !suspended() }) })
+		poll.Until(t, patience, "the job is suspended again", suspended)
 		launch(t, address, "unlock", "--force", "--yes", "a").want(0)
 		p.want(exitLost)
 		if runs(pid) {

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
@@ -137,7 +138,7 @@ func TestAgentDoesNotWaitForTheReaderOfItsLog(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		address := freeAddresses(t, 1)[0]
 		agent, _ := launchBlocked(t, "", "agent", "--dev", "--api", address, "--log-level", "debug", "--ttl", testTTL.String())
-		eventually(t, "the agent listens", func() bool {
+		poll.Until(t, patience, "the agent listens", func() bool {
 			conn, err := net.Dial("tcp", address)
 			if err == nil {
 				_ = conn.Close()
@@ -162,7 +163,7 @@ func TestLockDoesNotWaitForTheReaderOfItsMessages(t *testing.T) {
 		waiter, out := launchBlocked(t, address, "lock", "a", "--wait", "1h", "--", "echo", "ran")
 		other, _ := launchBlocked(t, address, "lock", "a", "--wait", "1h", "--", "echo", "ran")
 		talks := launch(t, address, "lock", "a", "--wait", "1h", "--", "true")
-		eventually(t, "waiters that began before have said so", func() bool { return strings.Contains(talks.stderr.String(), "waiting for a") })
+		poll.Until(t, patience, "waiters that began before have said so", func() bool { return strings.Contains(talks.stderr.String(), "waiting for a") })
 		if status := endWithin(t, other, 5*time.Second); status != -int(syscall.SIGTERM) {
 			t.Errorf("a waiter that got SIGTERM ended with status %d", status)
 		}

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
@@ -58,7 +59,7 @@ func (c *tlsCluster) hangUp(message string) {
 	for i, a := range c.agents {
 		before := strings.Count(a.stderr.String(), message)
 		a.signal(syscall.SIGHUP)
-		eventually(c.t, fmt.Sprintf("agent %d says %q", i, message), func() bool { return strings.Count(a.stderr.String(), message) > before })
+		poll.Until(c.t, patience, fmt.Sprintf("agent %d says %q", i, message), func() bool { return strings.Count(a.stderr.String(), message) > before })
 	}
 }
 
@@ -127,7 +128,7 @@ func TestCredentialsRotateWhileALockIsHeld(t *testing.T) {
 
 		c.writeOf("a", "tls.key", c.read(filepath.Join(next, "b"), "tls.key"))
 		c.agents[0].signal(syscall.SIGHUP)
-		eventually(t, "the agent says that key and certificate differ", func() bool {
+		poll.Until(t, patience, "the agent says that key and certificate differ", func() bool {
 			return strings.Contains(c.agents[0].stderr.String(), "cannot reload the certificates")
 		})
 		if _, err := fmt.Fprintln(holder.stdin); err != nil {

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
@@ -25,14 +26,14 @@ func TestGuardKillsTheCommandOfAStoppedSupervisor(t *testing.T) {
 		pid := s.number()
 		deadline := limit + testGrace
 		s.setDeadline(deadline)
-		eventually(t, "the deadline was told", func() bool { return Now() > deadline-900*time.Millisecond })
+		poll.Until(t, patience, "the deadline was told", func() bool { return Now() > deadline-900*time.Millisecond })
 		s.signal(syscall.SIGSTOP)
-		eventually(t, "the program has stopped", func() bool { return stateOf(s.cmd.Process.Pid) == 'T' })
-		eventually(t, "the command is dead", func() bool { return !runs(pid) })
+		poll.Until(t, patience, "the program has stopped", func() bool { return stateOf(s.cmd.Process.Pid) == 'T' })
+		poll.Until(t, patience, "the command is dead", func() bool { return !runs(pid) })
 		if at := Now(); at < deadline-2*testGrace || at >= deadline {
 			t.Errorf("the command was killed %v before the deadline, want G = %v", deadline-at, testGrace)
 		}
-		eventually(t, "the guard is gone", func() bool { return !(Processes{}).Alive(g.Guard, g.GuardStart) })
+		poll.Until(t, patience, "the guard is gone", func() bool { return !(Processes{}).Alive(g.Guard, g.GuardStart) })
 		if at := Now(); at < deadline {
 			t.Errorf("the guard went %v before the deadline", deadline-at)
 		}
@@ -70,8 +71,8 @@ func TestCommandDiesWithItsSupervisor(t *testing.T) {
 					s.wantLine("up")
 				}
 				s.signal(syscall.SIGKILL)
-				eventually(t, "the command is dead", func() bool { return !runs(g.ID) })
-				eventually(t, "the guard is gone", func() bool { return !runs(g.Guard) })
+				poll.Until(t, patience, "the command is dead", func() bool { return !runs(g.ID) })
+				poll.Until(t, patience, "the guard is gone", func() bool { return !runs(g.Guard) })
 				if text, _ := io.ReadAll(s.stdout); behind && len(text) != 0 {
 					t.Errorf("the command ran and printed %q", text)
 				}
@@ -109,7 +110,7 @@ while :; do sleep 0.05; done`
 				t.Fatalf("process %d of %v was not given its grace", pid, pids)
 			}
 		}
-		eventually(t, "the guard is gone", func() bool { return !runs(g.Guard) })
+		poll.Until(t, patience, "the guard is gone", func() bool { return !runs(g.Guard) })
 		for _, pid := range pids {
 			if runs(pid) {
 				t.Errorf("process %d of %v still runs after the guard", pid, pids)
@@ -140,7 +141,7 @@ func TestGuardOutlivesSignals(t *testing.T) {
 		}
 		s.signal(syscall.SIGWINCH)
 		s.want(4, false)
-		eventually(t, "the guard is gone", func() bool { return !runs(g.Guard) })
+		poll.Until(t, patience, "the guard is gone", func() bool { return !runs(g.Guard) })
 	})
 }
 
@@ -183,7 +184,7 @@ func TestStoppedGuardDoesNotDelayTermination(t *testing.T) {
 		}
 		deadline := Now() + 1500*time.Millisecond
 		s.setDeadline(deadline)
-		eventually(t, "the command is dead", func() bool { return !runs(pid) })
+		poll.Until(t, patience, "the command is dead", func() bool { return !runs(pid) })
 		if at := Now(); at >= deadline {
 			t.Errorf("killed %v after the deadline", at-deadline)
 		}

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
@@ -86,7 +87,7 @@ func TestSignalsEndAStoppedCommand(t *testing.T) {
 			stall.Try(t, func(t testing.TB) {
 				s := start(t, subjectOptions{}, "sh", "-c", `echo $$; kill -STOP $$; read x`)
 				pid := s.number()
-				eventually(t, "the command has stopped", func() bool { return stateOf(pid) == 'T' })
+				poll.Until(t, patience, "the command has stopped", func() bool { return stateOf(pid) == 'T' })
 				s.signal(sig)
 				s.want(statusSignal+int(sig), false)
 			})
@@ -178,7 +179,7 @@ func TestLossWhileSuspendedIsSeenFirst(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		s := startCatcher(t, subjectOptions{attr: &syscall.SysProcAttr{Setpgid: true}}, "CONT")
 		s.signal(unix.SIGTSTP)
-		eventually(t, "the program has stopped", func() bool { return stateOf(s.cmd.Process.Pid) == 'T' })
+		poll.Until(t, patience, "the program has stopped", func() bool { return stateOf(s.cmd.Process.Pid) == 'T' })
 		s.send("lost")
 		s.signal(unix.SIGCONT)
 		s.want(0, true)
@@ -195,7 +196,7 @@ func TestContinuedCommandIsContinuedOnce(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		s := startCatcher(t, subjectOptions{attr: &syscall.SysProcAttr{Setpgid: true}}, "CONT", "WINCH:4")
 		s.signal(unix.SIGTSTP)
-		eventually(t, "the program has stopped", func() bool { return stateOf(s.cmd.Process.Pid) == 'T' })
+		poll.Until(t, patience, "the program has stopped", func() bool { return stateOf(s.cmd.Process.Pid) == 'T' })
 		s.signal(unix.SIGCONT)
 		s.wantLine("CONT")
 		s.signal(unix.SIGWINCH) // A second SIGCONT would arrive before this signal.

@@ -6,6 +6,7 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
@@ -46,7 +47,7 @@ func TestSignalToAllArrivesOnce(t *testing.T) {
 				}
 				s.wantLine("TERM")
 				sent := Now()
-				eventually(t, "the grace is over", func() bool { return Now() > sent+2*broadcastSpread+testGrace })
+				poll.Until(t, patience, "the grace is over", func() bool { return Now() > sent+2*broadcastSpread+testGrace })
 				s.signal(syscall.SIGWINCH)
 				s.wantLine("WINCH")
 				if o := s.result(); o.lost || o.status != 4 && o.status != statusSignal+int(syscall.SIGTERM) {

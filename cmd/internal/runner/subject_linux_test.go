@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 )
 
 // subject is a running supervisor.
@@ -129,7 +131,7 @@ func (s *subject) end() {
 	}
 	if guard := int(s.guard.Load()); guard > 1 {
 		_ = unix.Kill(guard, unix.SIGCONT)
-		eventually(s.t, "the guard is gone", func() bool { return !runs(guard) })
+		poll.Until(s.t, patience, "the guard is gone", func() bool { return !runs(guard) })
 	}
 	if s.t.Failed() {
 		s.t.Logf("standard error: %s", s.stderr.String())
@@ -236,21 +238,6 @@ func (s *subject) signal(sig os.Signal) {
 	s.t.Helper()
 	if err := s.cmd.Process.Signal(sig); err != nil {
 		s.t.Fatal(err)
-	}
-}
-
-// eventually waits for a condition that no channel reports.
-func eventually(t testing.TB, what string, condition func() bool) {
-	t.Helper()
-	deadline := time.After(patience)
-	tick := time.NewTicker(5 * time.Millisecond)
-	defer tick.Stop()
-	for !condition() {
-		select {
-		case <-tick.C:
-		case <-deadline:
-			t.Fatalf("not within %v: %s", patience, what)
-		}
 	}
 }
 

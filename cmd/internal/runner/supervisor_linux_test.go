@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
@@ -249,7 +250,7 @@ func TestStoppedCommandIsKilled(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		s := start(t, subjectOptions{}, "sh", "-c", `echo $$; kill -STOP $$; exit 1`)
 		pid := s.number()
-		eventually(t, "the command has stopped itself", func() bool { return stateOf(pid) == 'T' })
+		poll.Until(t, patience, "the command has stopped itself", func() bool { return stateOf(pid) == 'T' })
 		deadline := Now() + 600*time.Millisecond
 		s.setDeadline(deadline)
 		if o := s.want(0, true); o.at >= deadline {
@@ -267,7 +268,7 @@ func TestStoppedCommandSeesTerm(t *testing.T) {
 		if err := syscall.Kill(g.ID, syscall.SIGSTOP); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the command has stopped", func() bool { return stateOf(g.ID) == 'T' })
+		poll.Until(t, patience, "the command has stopped", func() bool { return stateOf(g.ID) == 'T' })
 		s.send("closing")
 		s.wantLine("TERM")
 		s.want(0, true)
@@ -351,7 +352,7 @@ func TestZombiesAreDead(t *testing.T) {
 		t.Error("a process with another start time counts as the same one")
 	}
 	_ = in.Close()
-	eventually(t, "the process is a zombie", func() bool { return stateOf(pid) == 'Z' })
+	poll.Until(t, patience, "the process is a zombie", func() bool { return stateOf(pid) == 'Z' })
 	if err := unix.Kill(-pid, 0); err != nil {
 		t.Errorf("a zombie's group cannot be signaled: %v; this test proves nothing", err)
 	}
@@ -382,5 +383,5 @@ func TestGroupOutlivesItsLeader(t *testing.T) {
 	if err := syscall.Kill(child, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the group is dead", func() bool { return !Processes{}.GroupAlive(group, 1) })
+	poll.Until(t, patience, "the group is dead", func() bool { return !Processes{}.GroupAlive(group, 1) })
 }

@@ -1,0 +1,26 @@
+// Package poll lets a test wait for a condition that no channel reports, such as the state of
+// another process.
+package poll
+
+import (
+	"testing"
+	"time"
+)
+
+const interval = 10 * time.Millisecond
+
+// Until calls ok repeatedly until it reports true. It fails the test if that takes longer than
+// limit. The failure message includes what, which describes the condition.
+func Until(t testing.TB, limit time.Duration, what string, ok func() bool) {
+	t.Helper()
+	deadline := time.After(limit)
+	tick := time.NewTicker(interval)
+	defer tick.Stop()
+	for !ok() {
+		select {
+		case <-tick.C:
+		case <-deadline:
+			t.Fatalf("timed out after %v: %s", limit, what)
+		}
+	}
+}
