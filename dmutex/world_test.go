@@ -14,8 +14,8 @@ import (
 )
 
 // world is a cluster on the in-memory testbed, which also runs the clusters of dmutextest. It adds
-// the shortcuts that need this package's internals. Inside a synctest bubble its time is virtual, so
-// the time bounds in the tests hold exactly.
+// the shortcuts that need this package's internals. Inside a synctest bubble its time is virtual,
+// so the time bounds in the tests hold exactly.
 type world struct {
 	t     *testing.T
 	net   *testbed.Network

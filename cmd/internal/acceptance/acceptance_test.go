@@ -46,7 +46,7 @@ var (
 	kills      = flag.Int("kills", 30, "how many restarts are interrupted by kill -9")
 	jobFor     = flag.Duration("job-for", time.Minute, "how long the jobs of TestUpgrade run")
 	awayFor    = flag.Duration("away-for", ttl*6/10, "how long the agent of TestRestartSlowly is stopped")
-	deaths     = flag.Int("deaths", 1, "how often the server of TestFailoverRemoves dies")
+	deaths     = flag.Int("deaths", 1, "how often the web server of TestFailoverRemoves fails")
 	flapFor    = flag.Duration("flap-for", time.Minute, "how long the servers of TestFailoverFlaps come and go")
 	older      = flag.String("older", "", "the program that TestUpgrade begins with, and that TestHTTPRate compares with (default this build)")
 	forgetful  = flag.String("forgetful", "", "a program from before clean restarts, for TestRollback")

@@ -25,7 +25,9 @@ import (
 )
 
 const (
-	watchers, agree, failures = 5, 3, 3
+	siteCount = 5
+	majority  = 3 // How many sites must agree that a server is down or up.
+	failures  = 3 // How many health checks in a row must fail before a site considers a server down.
 
 	interval = 500 * time.Millisecond
 	oneWay   = 40 * time.Millisecond
@@ -54,50 +56,50 @@ func TestFailoverRemoves(t *testing.T) {
 		var took []time.Duration
 		for i := range *deaths {
 			if i > 0 {
-				f.revive()
+				f.recoverFirstServer()
 			}
-			died := f.die()
-			took = append(took, f.awaitRecord(f.addrs[1:]).done.Sub(died))
+			failed := f.failFirstServer()
+			took = append(took, f.awaitRecord(f.addrs[1:]).answered.Sub(failed))
 			time.Sleep(2 * time.Second) // Give the sites that wait for the lock time to send a duplicate update.
-			f.wantUpdates(2*i+1, 0)
+			f.expectUpdates(2*i+1, 0)
 		}
-		within(t, "the address is gone", slices.Max(took), failures*interval+time.Second)
+		within(t, "time until the address was removed", slices.Max(took), failures*interval+time.Second)
 		expect(t, slices.Min(took) > (failures-1)*interval && slices.Min(took) <= failures*interval+time.Second,
-			"%d deaths: gone after %s (least, median, most)", len(took), span(took))
+			"%d server failures: the address was removed after %s (minimum, median, maximum)", len(took), span(took))
 	})
 }
 
-// TestFailoverIsFinished checks that an address is removed exactly once if the site that removes it
-// is killed or partitioned while its DNS update is in flight.
-func TestFailoverIsFinished(t *testing.T) {
-	for name, inject := range map[string]func(*failover, string){"killed": (*failover).killSite, "cut off": (*failover).cutSite} {
-		t.Run(name+", and its update comes late", func(t *testing.T) {
+// TestFailoverCompletesAnInterruptedRemoval checks that an address is removed exactly once if the
+// site that removes it is killed or partitioned while its DNS update is in flight.
+func TestFailoverCompletesAnInterruptedRemoval(t *testing.T) {
+	for name, inject := range map[string]func(*failover, string){"killed": (*failover).killSite, "partitioned": (*failover).partitionSite} {
+		t.Run(name+", and its update arrives late", func(t *testing.T) {
 			withFailover(t, func(t testing.TB, f *failover) {
-				first := f.holdRemoval()
+				first := f.interceptRemoval()
 				inject(f, first.from)
 				next := f.awaitRecord(f.addrs[1:])
-				within(t, "the address is gone", next.done.Sub(first.came), *cutTTL*11/10+3*time.Second)
-				expect(t, next.from != first.from, "%s began, %s finished", first.from, next.from)
-				expect(t, len(first.gaveUp) > 0 && next.came.After(<-first.gaveUp), "the first had given up by then")
+				within(t, "time until the address was removed", next.answered.Sub(first.received), *cutTTL*11/10+3*time.Second)
+				expect(t, next.from != first.from, "site %s began the removal, and site %s completed it", first.from, next.from)
+				expect(t, len(first.abandoned) > 0 && next.received.After(<-first.abandoned), "the first site abandoned its update before the second site sent one")
 				f.deliver(first)
-				f.wantUpdates(1, 1)
+				f.expectUpdates(1, 1)
 				// Restore the addresses that the first site read. Its stale update must still be
 				// refused.
-				f.revive()
+				f.recoverFirstServer()
 				f.deliver(first)
-				f.wantUpdates(2, 2)
+				f.expectUpdates(2, 2)
 			})
 		})
-		t.Run(name+", and its update comes in time", func(t *testing.T) {
+		t.Run(name+", and its update arrives in time", func(t *testing.T) {
 			withFailover(t, func(_ testing.TB, f *failover) {
-				first := f.holdRemoval()
+				first := f.interceptRemoval()
 				inject(f, first.from)
 				f.deliver(first)
 				// Give the other sites time to acquire the lock and send a duplicate update.
 				time.Sleep(*cutTTL*11/10 + 5*time.Second)
-				f.wantUpdates(1, 0)
-				f.revive()
-				f.wantUpdates(2, 0)
+				f.expectUpdates(1, 0)
+				f.recoverFirstServer()
+				f.expectUpdates(2, 0)
 			})
 		})
 	}
@@ -108,7 +110,7 @@ func TestFailoverIsFinished(t *testing.T) {
 func TestFailoverFlaps(t *testing.T) {
 	seed := cmp.Or(*firstSeed, rand.Uint64())
 	withFailover(t, func(t testing.TB, f *failover) {
-		t.Logf("     the same flaps again: .ci/acceptance -run FailoverFlaps -flap-for %v -seed %d", *flapFor, seed)
+		t.Logf("     replay: .ci/acceptance -run FailoverFlaps -flap-for %v -seed %d", *flapFor, seed)
 		var wg sync.WaitGroup
 		for i, addr := range f.addrs {
 			wg.Go(func() { f.flap(f.servers[addr], rand.New(rand.NewPCG(seed, uint64(i)))) })
@@ -117,17 +119,17 @@ func TestFailoverFlaps(t *testing.T) {
 		f.awaitAllUp()
 		time.Sleep(tooRecent)
 		f.awaitRecord(f.addrs)
-		updates, gap, fewest := f.ns.passed(), patience, len(f.addrs)
+		updates, gap, fewest := f.ns.forwarded(), patience, len(f.addrs)
 		for i, u := range updates {
-			if fewest = min(fewest, len(u.left)); i > 0 {
-				gap = min(gap, u.came.Sub(updates[i-1].done))
+			if fewest = min(fewest, len(u.addrs)); i > 0 {
+				gap = min(gap, u.received.Sub(updates[i-1].answered))
 			}
 		}
-		f.wantUpdates(len(updates), 0)
+		f.expectUpdates(len(updates), 0)
 		// A gap of less than a round trip means that an update was sent before the response to the
 		// previous update had arrived.
-		expect(t, gap > 2*oneWay, "one update at a time: %.3f s between the closest two", gap.Seconds())
-		always(t, fewest > 0, "fewest addresses in the record: %d", fewest)
+		expect(t, gap > 2*oneWay, "updates do not overlap: the shortest gap between two updates was %.3f s", gap.Seconds())
+		always(t, fewest > 0, "the record always contained at least %d addresses", fewest)
 		f.checkRemovals(updates)
 	})
 }
@@ -138,12 +140,12 @@ func (f *failover) flap(w *webserver, r *rand.Rand) {
 	pause := func() { time.Sleep(interval + time.Duration(r.Int64N(int64(10*interval)))) }
 	for began := time.Now(); time.Since(began) < *flapFor; {
 		sites := slices.Clone(f.sites)
-		r.Shuffle(watchers, func(i, j int) { sites[i], sites[j] = sites[j], sites[i] })
-		w.failFor(sites[:min(watchers, 1+r.IntN(2*watchers))])
+		r.Shuffle(siteCount, func(i, j int) { sites[i], sites[j] = sites[j], sites[i] })
+		w.failFor(sites[:min(siteCount, 1+r.IntN(2*siteCount))])
 		pause()
 		// The server recovers, except for a minority of sites, which must accept the majority's
 		// verdict.
-		w.failFor(sites[:r.IntN(agree)])
+		w.failFor(sites[:r.IntN(majority)])
 		pause()
 	}
 	w.failFor(nil)
@@ -152,28 +154,28 @@ func (f *failover) flap(w *webserver, r *rand.Rand) {
 // checkRemovals fails the test if an address was removed although enough sites had seen its server
 // up in time. It relies only on the responses of the web servers, not on what the sites report.
 func (f *failover) checkRemovals(updates []update) {
-	var removals, crossed, wrong int
+	var removals, raced, wrong int
 	var late []time.Duration
 	before := f.addrs
 	for _, u := range updates {
-		for _, addr := range without(before, u.left) {
+		for _, addr := range without(before, u.addrs) {
 			removals++
 			w := f.servers[addr]
-			if back := w.backFor(u.done); back > 0 {
-				late = append(late, back.Round(time.Millisecond))
+			if healthy := w.recoveredFor(u.answered); healthy > 0 {
+				late = append(late, healthy.Round(time.Millisecond))
 			}
-			if arrived := u.done.Add(-oneWay); w.reportedUp(u.came.Add(-tooRecent), u.came) >= agree {
+			if arrived := u.answered.Add(-oneWay); w.reportedUp(u.received.Add(-tooRecent), u.received) >= majority {
 				wrong++
-			} else if w.reportedUp(arrived, arrived) >= agree {
-				crossed++
+			} else if w.reportedUp(arrived, arrived) >= majority {
+				raced++
 			}
 		}
-		before = u.left
+		before = u.addrs
 	}
 	slices.Sort(late)
-	expect(f.t, removals > 0 && wrong == 0, "%d removals, %d of a server that %d sites had seen up for %v", removals, wrong, agree, tooRecent)
-	f.t.Logf("     %d of a server that as many had only just seen up", crossed)
-	f.t.Logf("     %d came after the server was back, by %v", len(late), late)
+	expect(f.t, removals > 0 && wrong == 0, "%d removals, of which %d removed a server that %d sites had seen up for %v", removals, wrong, majority, tooRecent)
+	f.t.Logf("     %d removals raced with a recovery that %d sites had seen for a shorter time", raced, majority)
+	f.t.Logf("     %d removals were applied after the server had recovered, with delays of %v", len(late), late)
 }
 
 // failover is a test setup with five dmutex-failover processes (the sites), two web servers and a
@@ -181,12 +183,14 @@ func (f *failover) checkRemovals(updates []update) {
 type failover struct {
 	*cluster
 
-	sites, addrs []string // the IP addresses of the sites, and of the web servers
+	sites, addrs []string // The IP addresses of the sites and of the web servers.
 	processes    map[string]*fleet.Process
 	servers      map[string]*webserver
 	ns           *nameserver
 }
 
+// withFailover builds dmutex-failover and runs a test with it. It skips the test if the machine
+// lacks knotd or simulated hosts.
 func withFailover(t *testing.T, test func(t testing.TB, f *failover)) {
 	if _, err := os.Stat(fleet.TapDevice); err != nil {
 		t.Skip(err)
@@ -203,7 +207,7 @@ func withFailover(t *testing.T, test func(t testing.TB, f *failover)) {
 
 func startFailover(t testing.TB, program string) *failover {
 	f := &failover{processes: map[string]*fleet.Process{}, servers: map[string]*webserver{}}
-	dir, names, webs := t.TempDir(), hosts(watchers), []string{"web1", "web2"}
+	dir, names, webs := t.TempDir(), hosts(siteCount), []string{"web1", "web2"}
 	f.cluster = newCluster(t, fleet.Config{
 		Members: slices.Concat(names, webs, []string{"ns"}), Network: fleet.Hosts, Delay: oneWay,
 		ProgramOn: func(string) []string { return []string{program} },
@@ -235,8 +239,8 @@ func startFailover(t testing.TB, program string) *failover {
 
 // awaitAllUp waits until the metrics show that every site considers every web server up.
 func (f *failover) awaitAllUp() {
-	all := regexp.MustCompile(fmt.Sprintf(`dmutex_failover_votes.*"up"} %d`, watchers))
-	poll.Until(f.t, patience, "the votes of all sites", func() bool {
+	all := regexp.MustCompile(fmt.Sprintf(`dmutex_failover_votes.*"up"} %d`, siteCount))
+	poll.Until(f.t, patience, "all sites vote that all servers are up", func() bool {
 		time.Sleep(interval / 5)
 		resp, err := f.HTTP("h1").Get("http://127.0.0.1:9100/metrics")
 		if err != nil {
@@ -248,46 +252,46 @@ func (f *failover) awaitAllUp() {
 	})
 }
 
-// die makes the first web server fail, and returns the time of the failure. It chooses the moment
-// just after most sites have checked the server, so that detection takes longest. Such a moment
-// exists because the sites started together.
-func (f *failover) die() time.Time {
+// failFirstServer makes the first web server fail, and returns the time of the failure. It chooses
+// the moment just after most sites have checked the server, so that detection takes longest. Such a
+// moment exists because the sites started together.
+func (f *failover) failFirstServer() time.Time {
 	w := f.servers[f.addrs[0]]
-	most := func() bool { return w.checkedSince(time.Now().Add(-interval/2)) >= agree }
-	poll.Until(f.t, patience, "a pause between checks", func() bool { return !most() })
-	poll.Until(f.t, patience, "checks", most)
+	most := func() bool { return w.checksSince(time.Now().Add(-interval/2)) >= majority }
+	poll.Until(f.t, patience, "a pause between health checks begins", func() bool { return !most() })
+	poll.Until(f.t, patience, "most sites check the server", most)
 	w.failFor(f.sites)
 	return time.Now()
 }
 
-// revive makes the first web server healthy again, and waits until its address is back in the DNS
-// record.
-func (f *failover) revive() {
+// recoverFirstServer makes the first web server healthy again, and waits until its address is back
+// in the DNS record.
+func (f *failover) recoverFirstServer() {
 	f.servers[f.addrs[0]].failFor(nil)
 	f.awaitRecord(f.addrs)
 	time.Sleep(2 * time.Second) // Let the sites that wait for the lock finish their turns.
 }
 
-// holdRemoval makes the first web server fail, and intercepts the DNS update that removes its
+// interceptRemoval makes the first web server fail, and intercepts the DNS update that removes its
 // address. It returns the update, which the name server (knotd) has not received.
-func (f *failover) holdRemoval() *message {
-	f.ns.trap <- struct{}{}
-	f.die()
-	poll.Until(f.t, patience, "an update", func() bool { return len(f.ns.held) > 0 })
-	return <-f.ns.held
+func (f *failover) interceptRemoval() *message {
+	f.ns.interceptNext <- struct{}{}
+	f.failFirstServer()
+	poll.Until(f.t, patience, "a site sends an update", func() bool { return len(f.ns.intercepted) > 0 })
+	return <-f.ns.intercepted
 }
 
 // deliver passes an intercepted DNS update to the name server.
 func (f *failover) deliver(m *message) {
-	_, err := f.ns.pass(m)
+	_, err := f.ns.forward(m)
 	f.must(err)
 }
 
 func (f *failover) killSite(site string) { f.must(f.processes[site].Kill()) }
 
-// cutSite partitions a site from the other sites. The site can still reach the web servers and the
-// name server.
-func (f *failover) cutSite(site string) {
+// partitionSite partitions a site from the other sites. The site can still reach the web servers
+// and the name server.
+func (f *failover) partitionSite(site string) {
 	f.Faults().SetAll(func(from, to string) dmutextest.Link {
 		ends := []string{ipOf(f.address(from)), ipOf(f.address(to))}
 		return dmutextest.Link{Cut: slices.Contains(ends, site) && len(without(ends, f.sites)) == 0}
@@ -297,25 +301,25 @@ func (f *failover) cutSite(site string) {
 // awaitRecord waits until the DNS record contains exactly these addresses after an update, and
 // returns that update.
 func (f *failover) awaitRecord(addrs []string) (last update) {
-	poll.Until(f.t, patience, fmt.Sprint("the record to be ", addrs), func() bool {
-		if all := f.ns.passed(); len(all) > 0 {
+	poll.Until(f.t, patience, fmt.Sprint("the record contains exactly ", addrs), func() bool {
+		if all := f.ns.forwarded(); len(all) > 0 {
 			last = all[len(all)-1]
 		}
-		return slices.Equal(last.left, addrs)
+		return slices.Equal(last.addrs, addrs)
 	})
 	return last
 }
 
-// wantUpdates checks how many DNS updates the name server has applied and refused, and that it has
-// received no others. A refusal counts only if its reason is that the record had changed since the
-// site read it.
-func (f *failover) wantUpdates(applied, refused int) {
+// expectUpdates checks how many DNS updates the name server has applied and refused, and that it
+// has received no others. A refusal counts only if its reason is that the record had changed since
+// the site read it.
+func (f *failover) expectUpdates(applied, refused int) {
 	f.t.Helper()
-	all, serial, got := f.ns.passed(), f.ns.serial(), map[int]int{}
+	all, serial, got := f.ns.forwarded(), f.ns.serial(), map[int]int{}
 	for _, u := range all {
 		got[u.rcode]++
 	}
 	stale := got[dns.RcodeNXRrset] + got[dns.RcodeYXRrset]
 	expect(f.t, serial == fmt.Sprint(applied) && stale == refused && len(all) == applied+refused,
-		"%d updates: zone serial %s, %d refused; want %d and %d", len(all), serial, stale, applied, refused)
+		"%d updates: %s applied and %d refused as stale, want %d applied and %d refused", len(all), serial, stale, applied, refused)
 }

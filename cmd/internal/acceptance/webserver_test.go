@@ -9,25 +9,28 @@ import (
 	"time"
 )
 
-// webserver fails for selected sites, and records its responses to each. Sites are identified by IP
-// address.
+// webserver is the target of the health checks. It fails the checks of selected sites, and records
+// every response. Sites are identified by IP address.
 type webserver struct {
-	mu      sync.Mutex
-	phases  []phase
-	answers []answer
+	mu        sync.Mutex
+	phases    []phase    // All phases in chronological order. The last one is current.
+	responses []response // All responses in chronological order.
 }
 
+// phase is a period in which the server fails the health checks of a fixed set of sites.
 type phase struct {
 	since   time.Time
 	downFor []string
 }
 
-type answer struct {
+// response is the result of one health check.
+type response struct {
 	at   time.Time
 	site string
 	up   bool
 }
 
+// startWebserver starts a healthy web server on the given host.
 func (c *cluster) startWebserver(host string) *webserver {
 	l, err := c.Listen(host, 80)
 	c.must(err)
@@ -44,31 +47,35 @@ func (w *webserver) ServeHTTP(out http.ResponseWriter, r *http.Request) {
 	defer w.mu.Unlock()
 	site := ipOf(r.RemoteAddr)
 	up := !slices.Contains(w.phases[len(w.phases)-1].downFor, site)
-	if w.answers = append(w.answers, answer{time.Now(), site, up}); !up {
+	w.responses = append(w.responses, response{time.Now(), site, up})
+	if !up {
 		out.WriteHeader(http.StatusServiceUnavailable)
 	}
 }
 
+// failFor makes the server fail the health checks of the given sites, and pass those of all others.
 func (w *webserver) failFor(sites []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.phases = append(w.phases, phase{time.Now(), sites})
 }
 
-// checkedSince counts the checks after a moment.
-func (w *webserver) checkedSince(since time.Time) int {
+// checksSince returns the number of health checks that the server has answered since the given
+// time.
+func (w *webserver) checksSince(since time.Time) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	before, _ := slices.BinarySearchFunc(w.answers, since, func(a answer, t time.Time) int { return a.at.Compare(t) })
-	return len(w.answers) - before
+	before, _ := slices.BinarySearchFunc(w.responses, since, func(a response, t time.Time) int { return a.at.Compare(t) })
+	return len(w.responses) - before
 }
 
-// reportedUp counts the sites whose latest answer was "up" for all of a stretch of time.
+// reportedUp returns the number of sites that had reason to consider the server up during the whole
+// interval. Such a site passed its last health check before from, and failed none before to.
 func (w *webserver) reportedUp(from, to time.Time) int {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	sites := map[string]bool{}
-	for _, a := range w.answers {
+	for _, a := range w.responses {
 		if a.up && a.at.Before(from) {
 			sites[a.site] = true
 		} else if !a.up && a.at.Before(to) {
@@ -78,15 +85,16 @@ func (w *webserver) reportedUp(from, to time.Time) int {
 	return len(sites)
 }
 
-// backFor is how long it had been up for enough sites at a moment, whether or not they knew.
-func (w *webserver) backFor(at time.Time) (back time.Duration) {
+// recoveredFor returns how long the server had been healthy for a majority of the sites at the
+// given time, or zero if it was not. The sites need not have checked the server during that period.
+func (w *webserver) recoveredFor(at time.Time) (healthy time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, p := range slices.Backward(w.phases) {
-		if p.since.Before(at) && watchers-len(p.downFor) < agree {
+		if p.since.Before(at) && siteCount-len(p.downFor) < majority {
 			break
 		}
-		back = max(0, at.Sub(p.since))
+		healthy = max(0, at.Sub(p.since))
 	}
-	return back
+	return healthy
 }

@@ -169,8 +169,8 @@ type Finished struct {
 }
 
 // Check applies the checker of a run to leases that were recorded elsewhere. The leases must belong
-// to one lock, and be sorted by Acquired. Check returns the indexes of those that overlap an earlier
-// lease, or whose token is not higher than all earlier tokens.
+// to one lock, and be sorted by Acquired. Check returns the indexes of those that overlap an
+// earlier lease, or whose token is not higher than all earlier tokens.
 func Check(leases []Finished) (violations []int) {
 	var c checker
 	for i, l := range leases {
