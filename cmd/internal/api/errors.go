@@ -68,7 +68,7 @@ func errClosing() *client.Error {
 
 func errBadPath() error {
 	return withStatus(http.StatusNotFound, badRequest("the path must be %s and the name of a lock as one escaped segment "+
-		"(write / as %%2F); in a POST, /acquire, /renew, /watch or /release must follow", locksPath))
+		"(write / as %%2F); in a POST, /acquire, /renew, /watch or /release must follow; to list all locks, use GET /v1/cluster", locksPath))
 }
 
 // statusError is an error whose HTTP status does not follow from its code.

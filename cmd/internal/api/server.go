@@ -131,11 +131,11 @@ func (s *Server) Handler() http.Handler {
 	return limitBody(checkOrigin(s.auth.checkToken(requireName(mux)), func() bool { return s.cfg.AnyHost && s.auth.requiresToken() }))
 }
 
-// requireName refuses an empty lock name. The mux would otherwise redirect //acquire to a lock
-// named "acquire".
+// requireName refuses a path that lacks the name of a lock. The mux would otherwise redirect
+// /v1/locks to /v1/locks/, and /v1/locks//acquire to a lock named "acquire".
 func requireName(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.HasPrefix(r.URL.EscapedPath(), locksPath+"/") {
+		if path := r.URL.EscapedPath(); path+"/" == locksPath || strings.HasPrefix(path, locksPath+"/") {
 			writeError(w, errBadPath())
 			return
 		}

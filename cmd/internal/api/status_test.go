@@ -99,6 +99,16 @@ func TestStatusRequestsAreValidated(t *testing.T) {
 	})
 }
 
+func TestRequestForAllLocksNamesTheRightPath(t *testing.T) {
+	inWorld(t, 0, func(t *testing.T, w *world) {
+		for _, path := range []string{"/v1/locks", "/v1/locks/"} {
+			if code, body := w.raw(get(path)); code != 404 || !strings.Contains(body, "GET /v1/cluster") {
+				t.Errorf("GET %s: %d %s, want 404 and the path that lists the locks", path, code, body)
+			}
+		}
+	})
+}
+
 func TestCachedRequestsShareAnInspection(t *testing.T) {
 	inWorld(t, 0, func(t *testing.T, w *world) {
 		wantInspections := func(path string, want int64) {
