@@ -137,8 +137,12 @@ func (c *Config) validateOwnEntry() error {
 	if c.ownAddr() != "" { // The node is a former member.
 		return nil
 	}
-	return inField("Name", fmt.Errorf("%q is not one of the peers (%s): add it to them, or run this node as a client",
-		c.Name, commas(slices.Sorted(maps.Keys(c.addresses())))))
+	remedy := "add it to them, or run this node as a client"
+	if c.TLS != nil { // The certificate fixes the name and the role, so this node cannot become a client.
+		remedy = fmt.Sprintf("a member must be listed under the name in its certificate; write its entry as %q on all nodes, "+
+			`or create a certificate for the listed name with "dmutex keygen"`, c.Name+"=ADDRESS")
+	}
+	return inField("Name", fmt.Errorf("%q is not one of the peers (%s): %s", c.Name, commas(slices.Sorted(maps.Keys(c.addresses()))), remedy))
 }
 
 // addresses returns the addresses of all peers by name.

@@ -88,7 +88,7 @@ func TestInvalidCredentialsAreExplained(t *testing.T) {
 		}},
 		{"another cluster", file("a"), []string{"--cluster=prod"}, "", []string{"this node is dmutex://prod/member/a"}},
 		{"a client's as a member", file("ops"), []string{"--name=a", "--client=false"}, "", []string{"this node is dmutex://dmutex/member/a"}},
-		{"not on the list", file("x"), nil, "", []string{`certificate: "x" is not one of the peers`}},
+		{"not on the list", file("x"), nil, "", []string{`certificate: "x" is not one of the peers`, `"x=ADDRESS"`, "dmutex keygen"}},
 		{"another key", with(map[string]string{"tls.key": file("b", "tls.key")}), nil, "", []string{"tls.crt and ", "does not match"}},
 		{"swapped", with(map[string]string{"tls.key": file("a", "tls.crt"), "tls.crt": file("a", "tls.key")}), nil, "", []string{"tls.crt and ", "switched"}},
 		{"another CA", with(map[string]string{"ca.crt": filepath.Join(other, "ca.crt")}), nil, "", []string{"tls.crt: ", "unknown CA"}},
