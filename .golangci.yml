@@ -65,6 +65,7 @@ linters:
             - github.com/treequorum/dmutex/transport/addrcache
             - github.com/treequorum/dmutex/node/simcmd
             - github.com/treequorum/dmutex/transport/advice
+            - github.com/treequorum/dmutex/transport/async
             - github.com/treequorum/dmutex/transport/fdlimit
             - github.com/treequorum/dmutex/transport/mtls # its files
         example: # people copy it

@@ -8,15 +8,18 @@ import (
 
 	"github.com/sirupsen/logrus"
 
-	"github.com/treequorum/dmutex/dmutex/internal/async"
 	"github.com/treequorum/dmutex/dmutex/internal/ident"
 	"github.com/treequorum/dmutex/dmutex/internal/logging"
 	"github.com/treequorum/dmutex/dmutex/logfield"
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // eventQueueSize is the number of events that can wait for a slow Config.OnEvent.
 const eventQueueSize = 1024
+
+// callbackTimeout bounds how long a node that stops waits for callbacks that block.
+const callbackTimeout = time.Second
 
 // EventKind is the kind of an [Event]. Later versions may add kinds.
 type EventKind string
@@ -211,7 +214,7 @@ type emitter struct {
 func newEmitter(cfg *Config) *emitter {
 	return &emitter{
 		self: cfg.Name, log: logging.New(cfg.Name, cfg.Logger, cfg.Slog),
-		onEvent: cfg.OnEvent, protocol: cfg.ProtocolEvents, queue: async.NewQueue(eventQueueSize),
+		onEvent: cfg.OnEvent, protocol: cfg.ProtocolEvents, queue: async.NewQueue(eventQueueSize, callbackTimeout),
 	}
 }
 

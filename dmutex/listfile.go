@@ -10,10 +10,10 @@ import (
 	"path/filepath"
 	"slices"
 
-	"github.com/treequorum/dmutex/dmutex/internal/async"
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport/advice"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // ListFile is the name of the file in [Config].StateDir in which a member keeps its lists.

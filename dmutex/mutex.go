@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/treequorum/dmutex/dmutex/internal/async"
 	"github.com/treequorum/dmutex/dmutex/internal/ident"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // Do acquires the named lock, calls f, and releases the lock when f returns or panics.

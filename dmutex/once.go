@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/internal/async"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // While somebody holds the lock NAME:done with the label "done", the work under the lock NAME is

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/treequorum/dmutex/transport/async"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
@@ -62,14 +63,11 @@ func (d *dialer) skipBackoff() {
 		return
 	}
 	d.seenAt = time.Now()
-	select {
-	case d.seen <- struct{}{}:
-	default:
-	}
+	async.Signal(d.seen)
 }
 
 // stopped reports whether the dialer has been retired or the transport is closing.
-func (d *dialer) stopped() bool { return d.ctx.Err() != nil || isClosed(d.t.closing) }
+func (d *dialer) stopped() bool { return d.ctx.Err() != nil || async.IsClosed(d.t.closing) }
 
 // run maintains a connection for as long as one is needed, until the dialer is stopped.
 func (d *dialer) run() {
@@ -135,10 +133,8 @@ func (d *dialer) replaceIfSilent(l *link) <-chan *link {
 func (d *dialer) wait() bool {
 	if d.failures > 0 {
 		// The time that the failed attempt took counts toward the backoff.
-		pause := time.NewTimer(d.backoff() - time.Since(d.tried))
-		defer pause.Stop()
 		select {
-		case <-pause.C:
+		case <-time.After(d.backoff() - time.Since(d.tried)):
 		case <-d.seen:
 		case <-d.ctx.Done():
 			return false

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 const (
@@ -144,7 +145,7 @@ func (l *link) deliver(m node.Message) {
 		l.t.count.add(&l.t.count.Misaddressed, 1)
 		return
 	}
-	if isClosed(l.t.closing) {
+	if async.IsClosed(l.t.closing) {
 		return
 	}
 	if p := l.process.Load(); !gossip && (p == nil || *p != m.FromIncarnation) {
@@ -183,7 +184,7 @@ func (l *link) flush() bool {
 	defer func() { <-l.writing }()
 	count := &l.t.count
 	for {
-		if !l.inbound && l.unanswered() >= l.t.limits.Silence && !isClosed(l.t.closing) {
+		if !l.inbound && l.unanswered() >= l.t.limits.Silence && !async.IsClosed(l.t.closing) {
 			return true // The peer is silent, so keep the messages for a connection that works.
 		}
 		var frames int

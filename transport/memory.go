@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // maxInFlight limits the messages that are in flight to one node.
@@ -103,7 +104,7 @@ func (m *memoryNode) Start(h Handler) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
-	case isClosed(m.done):
+	case async.IsClosed(m.done):
 		return fmt.Errorf("%w: join the network again", ErrClosed)
 	case m.handler != nil:
 		return ErrStarted
@@ -122,7 +123,7 @@ func (m *memoryNode) SetPeers(map[string]string) {}
 // Send implements [Transport].
 func (m *memoryNode) Send(msg node.Message) {
 	m.mu.Lock()
-	open := m.handler != nil && !isClosed(m.done)
+	open := m.handler != nil && !async.IsClosed(m.done)
 	if !open || msg.From != m.name || msg.To == m.name {
 		m.mu.Unlock()
 		m.count.add(&m.count.DroppedNoRoute, 1)
@@ -164,10 +165,7 @@ func (m *memoryNode) put(p envelope) bool {
 		i--
 	}
 	m.inFlight = slices.Insert(m.inFlight, i, p)
-	select {
-	case m.ready <- struct{}{}:
-	default:
-	}
+	async.Signal(m.ready)
 	if len(m.inFlight) <= maxInFlight {
 		return true
 	}
@@ -182,7 +180,7 @@ func (m *memoryNode) Stats() Stats { return m.count.stats() }
 // flight.
 func (m *memoryNode) Close(ctx context.Context) error {
 	m.mu.Lock()
-	if !isClosed(m.done) {
+	if !async.IsClosed(m.done) {
 		m.net.leave(m)
 		close(m.done)
 	}
@@ -219,7 +217,7 @@ func (m *memoryNode) deliver() {
 	var dec decoder
 	timer := time.NewTimer(0)
 	defer timer.Stop()
-	for !isClosed(m.done) {
+	for !async.IsClosed(m.done) {
 		p, wait := m.next()
 		if wait <= 0 {
 			m.open(p, &dec)

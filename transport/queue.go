@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // queue holds the encoded frames of one connection until its writer takes them. It limits their
@@ -66,12 +67,7 @@ func (q *queue) put(m *node.Message, now time.Time) {
 	}
 }
 
-func (q *queue) wake() {
-	select {
-	case q.ready <- struct{}{}:
-	default:
-	}
-}
+func (q *queue) wake() { async.Signal(q.ready) }
 
 // take moves frames from the queue to dst and returns their number. It stops at maxBatch bytes but
 // takes at least one frame. It drops frames that have waited too long.

@@ -174,13 +174,11 @@ func (r *Resolver) find(ctx context.Context, addr string) (known []netip.AddrPor
 	}
 	if busy, left := h.running, time.Until(h.began.Add(maxLookupWait)); busy != nil && left > 0 {
 		r.mu.Unlock()
-		timer := time.NewTimer(left)
 		select {
 		case <-busy:
-		case <-timer.C:
+		case <-time.After(left):
 		case <-ctx.Done():
 		}
-		timer.Stop()
 		r.mu.Lock()
 	}
 	return slices.Clone(h.known), nil, h.noAddress(addr)

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 const (
@@ -72,7 +73,7 @@ func (t *TCP) Start(h Handler) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch {
-	case isClosed(t.closing):
+	case async.IsClosed(t.closing):
 		return fmt.Errorf("%w: create a new transport to start again", ErrClosed)
 	case t.handler != nil:
 		return ErrStarted
@@ -101,7 +102,7 @@ func (t *TCP) queueFor(m *node.Message) *queue {
 	t.mu.RLock()
 	d, known := t.dialers[m.To]
 	links := t.inbound[m.To]
-	open := t.handler != nil && !isClosed(t.closing)
+	open := t.handler != nil && !async.IsClosed(t.closing)
 	var back *link
 	if len(links) > 0 && m.Type.FromMember() {
 		back = linkTo(links, m.ToIncarnation)
@@ -138,7 +139,7 @@ func linkTo(links []*link, process node.Incarnation) *link {
 func (t *TCP) queueForNewPeer(name string) *queue {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if _, listed := t.addrs[name]; !listed || isClosed(t.closing) {
+	if _, listed := t.addrs[name]; !listed || async.IsClosed(t.closing) {
 		return nil
 	}
 	if t.dialers[name] == nil {
@@ -167,7 +168,7 @@ func (t *TCP) SetPeers(addrs map[string]string) {
 func (t *TCP) setAddrs(addrs map[string]string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if isClosed(t.closing) {
+	if async.IsClosed(t.closing) {
 		return
 	}
 	t.addrs = maps.Clone(addrs)
@@ -202,7 +203,7 @@ func (t *TCP) Stats() Stats {
 // that arrive during Close are not delivered.
 func (t *TCP) Close(ctx context.Context) error {
 	t.mu.Lock()
-	if !isClosed(t.closing) {
+	if !async.IsClosed(t.closing) {
 		close(t.closing)
 		if t.handler != nil && t.cfg.Port != nil {
 			t.cfg.Port.setAcceptor(nil)
@@ -217,22 +218,16 @@ func (t *TCP) Close(ctx context.Context) error {
 		t.wg.Wait()
 		close(done)
 	}()
-	drain := time.NewTimer(t.limits.Drain)
-	defer drain.Stop()
 	select {
 	case <-done:
 	case <-ctx.Done():
-	case <-drain.C:
+	case <-time.After(t.limits.Drain):
 	}
 	t.abort()
-	grace := time.NewTimer(closeGrace)
-	defer grace.Stop()
-	select {
-	case <-done:
-		return nil
-	case <-grace.C:
+	if !async.Wait(closeGrace, done) {
 		return errors.New("transport: close: a Handler call is still blocked: Deliver must return when its owner shuts down")
 	}
+	return nil
 }
 
 // abort cancels all dials and closes all connections.
@@ -255,7 +250,7 @@ func (t *TCP) allLinks() []*link {
 func (t *TCP) addLink(l *link) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if isClosed(t.closing) {
+	if async.IsClosed(t.closing) {
 		return false
 	}
 	t.links[l] = struct{}{}
@@ -287,7 +282,7 @@ func (t *TCP) removeLink(l *link) bool {
 	rest := slices.DeleteFunc(t.inbound[l.peer], func(other *link) bool { return other == l })
 	if len(rest) == 0 {
 		delete(t.inbound, l.peer)
-		return !isClosed(t.closing)
+		return !async.IsClosed(t.closing)
 	}
 	t.inbound[l.peer] = rest
 	return false
@@ -298,7 +293,7 @@ func (t *TCP) removeLink(l *link) bool {
 func (t *TCP) accepted(conn net.Conn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if isClosed(t.closing) {
+	if async.IsClosed(t.closing) {
 		_ = conn.Close()
 		return
 	}
@@ -330,7 +325,7 @@ func (t *TCP) serveInbound(conn net.Conn) {
 // inboundFailed counts an inbound connection whose handshake failed, and reports a mismatch to the
 // handler.
 func (t *TCP) inboundFailed(err error, name string, addr net.Addr) {
-	if isClosed(t.closing) {
+	if async.IsClosed(t.closing) {
 		return
 	}
 	t.cfg.Watch.Refused(err, name, addr, true)

@@ -68,13 +68,3 @@ type Transport interface {
 	// an error if a goroutine is still blocked in the Handler. A second call waits for the first.
 	Close(ctx context.Context) error
 }
-
-// isClosed reports whether c is closed. Nothing may ever be sent on c.
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
-}

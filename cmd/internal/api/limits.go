@@ -9,6 +9,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/transport/advice"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 const (
@@ -150,9 +151,6 @@ func (l *connLimiter) track(conn net.Conn, state http.ConnState) {
 	case http.StateActive:
 	case http.StateClosed, http.StateHijacked:
 		l.open--
-		select {
-		case l.freed <- struct{}{}:
-		default:
-		}
+		async.Signal(l.freed)
 	}
 }

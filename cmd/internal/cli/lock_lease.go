@@ -12,6 +12,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // commandLease adapts a client's lease to [runner.Lease]. It also records the outcome of renewals,
@@ -67,10 +68,7 @@ func (l *commandLease) onRenewal(err error) {
 		l.agentStopped, l.agentAwayAt = l.agentStopped || code == client.CodeClosed, time.Now()
 	}
 	l.lastErr = err
-	select {
-	case l.renewed <- struct{}{}:
-	default:
-	}
+	async.Signal(l.renewed)
 }
 
 func (l *commandLease) agentWasAwayWithin(d time.Duration) bool {
@@ -82,14 +80,7 @@ func (l *commandLease) agentWasAwayWithin(d time.Duration) bool {
 // mustStop reports whether the lease is so close to its end that no work may continue.
 func (l *commandLease) mustStop() bool { return l.Remaining() <= l.grace }
 
-func (l *commandLease) isDraining() bool {
-	select {
-	case <-l.Draining():
-		return true
-	default:
-		return false
-	}
-}
+func (l *commandLease) isDraining() bool { return async.IsClosed(l.Draining()) }
 
 // awaitUsable blocks until the deadline is far enough away that a command would not be terminated
 // immediately. While members are down, a new lease can be short at first.

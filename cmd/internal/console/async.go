@@ -3,8 +3,9 @@ package console
 import (
 	"bytes"
 	"io"
-	"sync"
 	"time"
+
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 const (
@@ -18,37 +19,21 @@ const (
 // therefore cannot block a program that has leases to renew. Its methods are safe for concurrent
 // use.
 type AsyncWriter struct {
-	mu     sync.Mutex
-	closed bool
-	queue  chan []byte
-	done   chan struct{} // closed when the queue is closed and empty
+	w     io.Writer
+	queue *async.Queue
 }
 
 // NewAsyncWriter returns an AsyncWriter that writes to w. The caller must call Close.
 func NewAsyncWriter(w io.Writer) *AsyncWriter {
-	a := &AsyncWriter{queue: make(chan []byte, QueueSize), done: make(chan struct{})}
-	go func() {
-		defer close(a.done)
-		for p := range a.queue {
-			_, _ = w.Write(p) // The program keeps running if its reader is gone.
-		}
-	}()
-	return a
+	return &AsyncWriter{w: w, queue: async.NewQueue(QueueSize, FlushTimeout)}
 }
 
-// TryWrite queues a copy of p without blocking. It reports false if p was dropped.
+// TryWrite queues a copy of p without blocking. It reports false if the queue is full.
 func (a *AsyncWriter) TryWrite(p []byte) bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.closed {
-		return false
-	}
-	select {
-	case a.queue <- bytes.Clone(p):
-		return true
-	default:
-		return false
-	}
+	p = bytes.Clone(p)
+	return a.queue.Put(func() {
+		_, _ = a.w.Write(p) // The program keeps running if its reader is gone.
+	})
 }
 
 // Write implements [io.Writer]. It never blocks, and never fails.
@@ -58,15 +43,5 @@ func (a *AsyncWriter) Write(p []byte) (int, error) {
 }
 
 // Close waits for the queued writes, for [FlushTimeout] at most. Later writes are dropped.
-func (a *AsyncWriter) Close() {
-	a.mu.Lock()
-	if !a.closed {
-		a.closed = true
-		close(a.queue)
-	}
-	a.mu.Unlock()
-	select {
-	case <-a.done:
-	case <-time.After(FlushTimeout):
-	}
-}
+// Close must be called only once.
+func (a *AsyncWriter) Close() { a.queue.Close() }

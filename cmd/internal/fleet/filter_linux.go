@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // resetTime is how long Break answers every segment between two nodes with a reset. This is long
@@ -92,10 +93,7 @@ func (h *hosts) change(f func()) {
 	h.mu.Lock()
 	f()
 	h.mu.Unlock()
-	select {
-	case h.wake <- struct{}{}:
-	default: // An update is already pending, and it will include this change.
-	}
+	async.Signal(h.wake)
 }
 
 // check panics if there is no link between the two nodes, as dmutextest.Faults requires.

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // guardHandle lets the process that called Run control the guard, the helper process that is the
@@ -86,8 +88,6 @@ func duplicate(conn net.Conn) (fds []int) {
 // awaitStart waits until the command's process exists and is waiting for permission to execute.
 func (g *guardHandle) awaitStart() error {
 	const patience = 10 * time.Second
-	timer := time.NewTimer(patience)
-	defer timer.Stop()
 	var err error
 	select {
 	case r := <-g.events:
@@ -100,7 +100,7 @@ func (g *guardHandle) awaitStart() error {
 		default:
 			err = ErrGuardGone
 		}
-	case <-timer.C:
+	case <-time.After(patience):
 		err = fmt.Errorf("it did not begin within %v", patience)
 	}
 	g.dismiss()
@@ -164,11 +164,7 @@ func (g *guardHandle) dismiss() {
 	const patience = time.Second
 	g.send(orderExit, 0)
 	closeAll(g.control)
-	timer := time.NewTimer(patience)
-	defer timer.Stop()
-	select {
-	case <-g.gone:
-	case <-timer.C: // The guard process is probably stopped, so do not wait for it.
+	if !async.Wait(patience, g.gone) { // The guard process is probably stopped, so do not wait for it.
 		_ = unix.Kill(g.group.Guard, unix.SIGKILL)
 	}
 }

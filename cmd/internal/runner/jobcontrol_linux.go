@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // onSignal handles a signal that this process has received. While the command has the terminal,
@@ -124,7 +126,7 @@ func (s *supervisor) suspend(target int, sig unix.Signal) {
 			target = os.Getpid() // The rest of the job is still stopped.
 		}
 	}
-	if isClosed(s.lost) {
+	if async.IsClosed(s.lost) {
 		s.schedule.killNow(Now())
 	}
 	if s.poll() || s.schedule.ending {
@@ -173,7 +175,7 @@ func (s *supervisor) awaitAgent(continued <-chan os.Signal) (conn net.Conn, ok b
 	if s.cfg.Monitor == nil {
 		return nil, true
 	}
-	for len(continued) == 0 && !isClosed(s.cfg.Lease.Lost()) && Now() < s.schedule.due(s.cfg.Lease.Deadline()) {
+	for len(continued) == 0 && !async.IsClosed(s.cfg.Lease.Lost()) && Now() < s.schedule.due(s.cfg.Lease.Deadline()) {
 		s.sendDeadline()
 		if conn, err := s.cfg.Monitor(); err == nil {
 			return conn, true

@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // supervisor is the state of one call of Run. It enforces the lease on the command, together with
@@ -195,7 +197,7 @@ func (s *supervisor) onReport(event message, open bool) {
 		// The command counts as successful only if it exited by itself, within the lease.
 		switch {
 		case s.schedule.ending:
-		case isClosed(s.lost) || Now() >= s.cfg.Lease.Deadline():
+		case async.IsClosed(s.lost) || Now() >= s.cfg.Lease.Deadline():
 			s.schedule.killNow(Now())
 		case event.extra == 1:
 			s.result.Death = s.deathBy(unix.Signal(s.result.Status - statusSignal))
@@ -243,13 +245,4 @@ func (s *supervisor) onRegistered(err error) {
 	}
 	s.failure = fmt.Errorf("%w: %w", ErrNotRegistered, err)
 	s.guard.signal(unix.SIGKILL)
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
 }

@@ -13,8 +13,8 @@ import (
 	"github.com/sirupsen/logrus"
 	bridge "github.com/sirupsen/logrus/hooks/slog"
 
-	"github.com/treequorum/dmutex/dmutex/internal/async"
 	"github.com/treequorum/dmutex/dmutex/logfield"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
 // queueSize is the number of lines that can wait for a slow destination. Further lines are dropped
@@ -34,7 +34,7 @@ type Logger struct {
 // New returns a Logger that adds the node's name to each line. At most one of toLogrus and toSlog
 // may be set. If neither is set, the Logger discards everything. The caller must call Close.
 func New(node string, toLogrus logrus.FieldLogger, toSlog *slog.Logger) *Logger {
-	l := &Logger{slog: toSlog, queue: async.NewQueue(queueSize)}
+	l := &Logger{slog: toSlog, queue: async.NewQueue(queueSize, time.Second)}
 	if toSlog != nil {
 		toLogrus = forwardTo(toSlog)
 	}

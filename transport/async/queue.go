@@ -1,5 +1,3 @@
-// Package async calls user-supplied functions without letting them block a node. A slow logger or
-// callback must never delay the renewal of leases.
 package async
 
 import (
@@ -7,22 +5,21 @@ import (
 	"time"
 )
 
-// closeTimeout bounds how long [Queue.Close] waits for a function that blocks.
-const closeTimeout = time.Second
-
 // Queue runs functions in order on its own goroutine. When it is full, it drops new functions and
 // counts them. Its methods are safe for concurrent use.
 type Queue struct {
 	calls     chan func() // never closed, so that Put is safe after Close
 	closing   chan struct{}
 	done      chan struct{}
-	abandoned atomic.Bool // set when Close has given up waiting
+	timeout   time.Duration // how long Close waits
+	abandoned atomic.Bool   // set when Close has given up waiting
 	dropped   atomic.Uint64
 }
 
-// NewQueue starts a queue with room for size functions. The caller must call Close.
-func NewQueue(size int) *Queue {
-	q := &Queue{calls: make(chan func(), size), closing: make(chan struct{}), done: make(chan struct{})}
+// NewQueue starts a queue with room for size functions. The caller must call Close, which blocks
+// for closeTimeout at most.
+func NewQueue(size int, closeTimeout time.Duration) *Queue {
+	q := &Queue{calls: make(chan func(), size), closing: make(chan struct{}), done: make(chan struct{}), timeout: closeTimeout}
 	go q.run()
 	return q
 }
@@ -56,23 +53,11 @@ func (q *Queue) Put(call func()) bool {
 // Dropped returns the number of functions that were dropped.
 func (q *Queue) Dropped() uint64 { return q.dropped.Load() }
 
-// Close waits for the queued functions, for one second at most. No function starts after Close has
-// returned.
+// Close waits until the queued functions have run or the queue's timeout expires. No function
+// starts after Close has returned. Close must be called only once.
 func (q *Queue) Close() {
 	close(q.closing)
-	if !Wait(closeTimeout, q.done) {
+	if !Wait(q.timeout, q.done) {
 		q.abandoned.Store(true)
-	}
-}
-
-// Wait blocks until done is closed or the timeout expires. It reports whether done was closed.
-func Wait(timeout time.Duration, done <-chan struct{}) bool {
-	timer := time.NewTimer(timeout)
-	defer timer.Stop()
-	select {
-	case <-done:
-		return true
-	case <-timer.C:
-		return false
 	}
 }

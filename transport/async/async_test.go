@@ -10,8 +10,8 @@ import (
 
 func TestFullQueueDropsNewFunctionsAndCloseRunsTheRest(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		q := NewQueue(2)
-		q.Put(func() { time.Sleep(closeTimeout / 2) })
+		q := NewQueue(2, time.Second)
+		q.Put(func() { time.Sleep(time.Second / 2) })
 		synctest.Wait()
 		var ran []int
 		for i := range 5 {
