@@ -27,14 +27,13 @@ const addressFile = "addresses.json"
 // Check examines the environment in which a valid configuration would run. It resolves the host
 // names of all peers and reads StateDir, but changes nothing. It blocks for 4 seconds at most.
 //
-// Check returns the address on which the node would listen, which is empty if the node would not
-// listen. The warnings describe problems that do not prevent a start, such as a host name that
-// cannot be resolved. [Start] logs the same warnings.
+// The warnings describe problems that do not prevent a start, such as a host name that cannot be
+// resolved. [Start] logs the same warnings.
 //
 // The error is a [FieldError] if this machine has the address of another member and not that of
 // Name. That happens when a configuration was copied from another host.
-func (c *Config) Check(ctx context.Context) (listen string, warnings []string, err error) {
-	listen, warning := c.listenAddr(ctx)
+func (c *Config) Check(ctx context.Context) (warnings []string, err error) {
+	_, warning := c.listenAddr(ctx)
 	warnings, err = c.checkHosts(ctx)
 	if warning != "" {
 		warnings = slices.Insert(warnings, 0, warning)
@@ -42,7 +41,15 @@ func (c *Config) Check(ctx context.Context) (listen string, warnings []string, e
 	if _, err := c.readListFile(); err != nil && !errors.Is(err, errDamaged) {
 		warnings = append(warnings, "a node of this user cannot use the state directory, so a restart would end its leases: "+err.Error())
 	}
-	return listen, warnings, err
+	return warnings, err
+}
+
+// ListenAddr returns the address on which a node with this valid configuration would listen, as
+// host:port. The address is empty if the node would not listen. ListenAddr may have to resolve host
+// names, and blocks for 2 seconds at most.
+func (c *Config) ListenAddr(ctx context.Context) string {
+	listen, _ := c.listenAddr(ctx)
+	return listen
 }
 
 // savedAddresses returns the addresses that the previous process of this node saved, or nil.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
 // Use [errors.Is] to test for these errors. [BusyError], [NoQuorumError] and [LostError] carry
@@ -186,7 +187,7 @@ type FieldError struct {
 
 // Error names the field and explains the problem.
 func (e *FieldError) Error() string {
-	return "dmutex: Config." + e.Field + ": " + withoutPrefix(e.Err)
+	return "dmutex: Config." + e.Field + ": " + advice.TrimPrefixes(e.Err.Error())
 }
 
 // Unwrap returns Err.
@@ -195,17 +196,9 @@ func (e *FieldError) Unwrap() error { return e.Err }
 // inField attributes err to a field of Config. If err joins several errors, each of them gets its
 // own FieldError. The result is nil if err is nil.
 func inField(field string, err error) error {
-	if err == nil {
-		return nil
-	}
-	joined, ok := err.(interface{ Unwrap() []error })
-	// An error from fmt.Errorf with several %w stays whole.
-	if !ok || errors.Join(joined.Unwrap()...).Error() != err.Error() {
-		return &FieldError{Field: field, Err: err}
-	}
-	var errs []error
-	for _, one := range joined.Unwrap() {
-		errs = append(errs, inField(field, one))
+	errs := advice.Split(err)
+	for i, one := range errs {
+		errs[i] = &FieldError{Field: field, Err: one}
 	}
 	return errors.Join(errs...)
 }
@@ -241,6 +234,3 @@ func unwrapped(sentinel, cause error) []error {
 	}
 	return []error{sentinel, cause}
 }
-
-// withoutPrefix returns the text of an error without the name of this package.
-func withoutPrefix(err error) string { return strings.TrimPrefix(err.Error(), "dmutex: ") }

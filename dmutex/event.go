@@ -12,6 +12,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/logging"
 	"github.com/treequorum/dmutex/dmutex/logfield"
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport/advice"
 	"github.com/treequorum/dmutex/transport/async"
 )
 
@@ -185,7 +186,7 @@ func (e *Event) fields() logrus.Fields {
 		fields[logfield.Missing] = slices.Clone(e.Missing)
 	}
 	if e.Err != nil {
-		fields[logfield.Error] = withoutPrefix(e.Err)
+		fields[logfield.Error] = advice.TrimPrefixes(e.Err.Error())
 	}
 	if e.Kind == EventEnded {
 		fields[logfield.Granted] = e.Granted

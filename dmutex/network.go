@@ -135,7 +135,7 @@ func (w *network) recheckHosts(cfg *Config, listen string) {
 	}()
 	warnings, err := cfg.checkHosts(ctx)
 	if err != nil {
-		warnings = append(warnings, withoutPrefix(err))
+		warnings = append(warnings, advice.TrimPrefixes(err.Error()))
 	}
 	if ctx.Err() == nil {
 		w.node.events.warn(warnings...)

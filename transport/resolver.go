@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/treequorum/dmutex/transport/addrcache"
 )
 
 const (
@@ -29,17 +31,13 @@ const (
 	backgroundRefresh = 30 * time.Second
 )
 
-// Lookup resolves "host:port" to addresses, the preferred one first. It must return when its
-// context ends.
-type Lookup func(ctx context.Context, addr string) ([]netip.AddrPort, error)
-
 // Resolver resolves and caches the host names of peers. A slow or unavailable name server does not
 // prevent a dial to a peer whose address was known before. Lookups run in the background and only
 // on demand. For each name there is at most one at a time and one per second.
 //
 // A Resolver is safe for concurrent use. A nil Resolver can dial only IP addresses.
 type Resolver struct {
-	lookup Lookup
+	lookup addrcache.Lookup
 	ctx    context.Context //nolint:containedctx // Lookups outlive the calls that start them.
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // running lookups
@@ -61,7 +59,7 @@ type host struct {
 
 // NewResolver returns a Resolver that uses lookup, which is usually [addrcache.SystemLookup]. The
 // caller must close it.
-func NewResolver(lookup Lookup) *Resolver {
+func NewResolver(lookup addrcache.Lookup) *Resolver {
 	r := &Resolver{lookup: lookup, hosts: make(map[string]*host)}
 	r.ctx, r.cancel = context.WithCancel(context.Background())
 	return r

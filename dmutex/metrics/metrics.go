@@ -8,6 +8,7 @@
 package metrics
 
 import (
+	"strings"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -87,7 +88,7 @@ func newCollector(source meter.Source) *collector {
 // observedCounter adds a counter with at most one label. The given values of the label start at zero,
 // so that Prometheus sees their first increase.
 func (c *collector) observedCounter(name, label, help string, values ...string) *prometheus.CounterVec {
-	f := family{name: name, kind: "counter", labels: labels(label), help: help}
+	f := family{name: name, kind: "counter", labels: strings.Fields(label), help: help}
 	counter := prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, f.labels)
 	for _, value := range values {
 		counter.WithLabelValues(value)

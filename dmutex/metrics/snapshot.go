@@ -13,13 +13,10 @@ import (
 
 // This file defines the metrics that are read from a snapshot of the node.
 
-// labels splits a space-separated list of label names.
-func labels(names string) []string { return strings.Fields(names) }
-
-// add adds a metric. By the convention of Prometheus, it is a counter if its name ends in "_total", and
-// a gauge otherwise.
+// add adds a metric. By the convention of Prometheus, it is a counter if its name ends in "_total",
+// and a gauge otherwise. The names in labelNames are separated by spaces.
 func (c *collector) add(name, labelNames, help string, read func(*meter.Snapshot, emitFunc)) {
-	f := family{name: name, kind: "gauge", labels: labels(labelNames), help: help, read: read}
+	f := family{name: name, kind: "gauge", labels: strings.Fields(labelNames), help: help, read: read}
 	if strings.HasSuffix(name, "_total") {
 		f.kind = "counter"
 	}

@@ -65,8 +65,9 @@ func (c Cache) Save(path string) error {
 	return os.Rename(path+".next", path)
 }
 
-// Lookup resolves "host:port" and returns the preferred address first.
-type Lookup = func(ctx context.Context, addr string) ([]netip.AddrPort, error)
+// Lookup resolves "host:port" to addresses, the preferred one first. It must return when its
+// context ends.
+type Lookup func(ctx context.Context, addr string) ([]netip.AddrPort, error)
 
 // ListenAddr returns the address on which a restarting process should listen for addr. That is the
 // result of lookup if it arrives within the timeout, and the saved address otherwise. ListenAddr

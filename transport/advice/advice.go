@@ -1,5 +1,6 @@
-// Package advice adds to an error of the operating system what an operator can do about it. The
-// advice depends only on the error, so callers do not guess at the cause.
+// Package advice prepares errors for the operators who read them. Above all, it adds to an error of
+// the operating system what an operator can do about it. The advice depends only on the error, so
+// callers do not guess at the cause.
 package advice
 
 import (

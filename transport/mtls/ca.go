@@ -1,6 +1,7 @@
 package mtls
 
 import (
+	"bytes"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -91,4 +92,25 @@ func NewKey() (crypto.Signer, []byte, error) {
 // EncodeCert returns the PEM encoding of a certificate.
 func EncodeCert(cert *x509.Certificate) []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert.Raw})
+}
+
+// DecodeCerts returns the certificates in a PEM text, which may have none. It fails if the text has
+// a block that is damaged or is not a certificate.
+func DecodeCerts(text []byte) ([]*x509.Certificate, error) {
+	var certs []*x509.Certificate
+	for block, rest := pem.Decode(text); block != nil; block, rest = pem.Decode(rest) {
+		if block.Type != "CERTIFICATE" {
+			return nil, fmt.Errorf("found a %.40q block: the file must contain only certificates", block.Type)
+		}
+		cert, err := x509.ParseCertificate(block.Bytes)
+		if err != nil {
+			return nil, fmt.Errorf("certificate %d: %w", len(certs)+1, err)
+		}
+		certs = append(certs, cert)
+	}
+	// pem.Decode silently skips blocks that it cannot parse.
+	if begun := bytes.Count(text, []byte("-----BEGIN ")); begun != len(certs) {
+		return nil, fmt.Errorf("%d certificates begin, but only %d can be read: the file is damaged or still being written", begun, len(certs))
+	}
+	return certs, nil
 }

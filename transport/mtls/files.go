@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
-	"strings"
 )
 
 // These are the files in a node's directory. A Kubernetes Secret of type TLS uses the same names.
@@ -51,20 +50,4 @@ func ReadSecret(path string) ([]byte, error) {
 			"and replace the secret if other users may have read it", path, mode)
 	}
 	return ReadFile(path)
-}
-
-// SecretLines reads a file with [ReadSecret] and returns its lines. It omits empty lines and lines
-// that start with #.
-func SecretLines(path string) ([]string, error) {
-	text, err := ReadSecret(path)
-	if err != nil {
-		return nil, err
-	}
-	var lines []string
-	for line := range strings.Lines(string(text)) {
-		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
-			lines = append(lines, line)
-		}
-	}
-	return lines, nil
 }

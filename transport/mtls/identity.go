@@ -94,9 +94,9 @@ func fromURI(u *url.URL) (Identity, error) {
 	return id, id.validate()
 }
 
-// identityOf returns the identity in a certificate. It refuses a certificate with several
+// IdentityOf returns the identity in a certificate. It refuses a certificate with several
 // identities as ambiguous, and it ignores URIs of other schemes.
-func identityOf(cert *x509.Certificate) (Identity, error) {
+func IdentityOf(cert *x509.Certificate) (Identity, error) {
 	var found *url.URL
 	for _, u := range cert.URIs {
 		if u.Scheme != scheme {

@@ -28,7 +28,7 @@ func (s *state) verify(presented []*x509.Certificate, usage x509.ExtKeyUsage, no
 		return nil, Refusalf(ReasonOther, "the peer presented %d certificates, but at most %d are allowed", len(presented), maxChain)
 	}
 	leaf := presented[0]
-	id, err := identityOf(leaf)
+	id, err := IdentityOf(leaf)
 	if err != nil {
 		return nil, Refusalf(ReasonWrongName, "%v", err)
 	}
@@ -55,12 +55,7 @@ func (s *state) verify(presented []*x509.Certificate, usage x509.ExtKeyUsage, no
 func validUntil(chains [][]*x509.Certificate) time.Time {
 	var latest time.Time
 	for _, chain := range chains {
-		end := chain[0].NotAfter
-		for _, cert := range chain[1:] {
-			if cert.NotAfter.Before(end) {
-				end = cert.NotAfter
-			}
-		}
+		end := slices.MinFunc(chain, func(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }).NotAfter
 		if end.After(latest) {
 			latest = end
 		}

@@ -10,12 +10,11 @@ import (
 	"syscall"
 
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
+	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/transport/advice"
 )
 
 const (
-	// DefaultAPI is the address at which an agent serves its HTTP API by default.
-	DefaultAPI = "127.0.0.1:7980"
 	// TokenFileFlag is the flag that names the file with the API token.
 	TokenFileFlag = "api-token-file"
 	// TokenVariable is the environment variable that holds the API token itself. There is no such
@@ -51,19 +50,19 @@ func LoadToken(file string) (string, error) {
 func ResolveAPI(addr string, hasToken bool) (*net.TCPAddr, error) {
 	host, _, err := net.SplitHostPort(addr)
 	if err != nil || strings.Contains(addr, "/") {
-		return nil, &ConfigError{fmt.Errorf("--api %q: write the address as host:port, without http://, like %s", addr, DefaultAPI)}
+		return nil, &ConfigError{fmt.Errorf("--api %q: write the address as host:port, without http://, like %s", addr, client.DefaultAddr)}
 	}
 	resolved, err := net.ResolveTCPAddr("tcp", addr)
 	switch lookup, isLookup := errors.AsType[*net.DNSError](err); {
 	case advice.For(err) != "":
 		return nil, fmt.Errorf("--api %q: %w", addr, err)
 	case isLookup && lookup.Name == host:
-		return nil, &ConfigError{fmt.Errorf("--api %q: cannot resolve %s: %w; use an IP address, like %s", addr, host, err, DefaultAPI)}
+		return nil, &ConfigError{fmt.Errorf("--api %q: cannot resolve %s: %w; use an IP address, like %s", addr, host, err, client.DefaultAddr)}
 	case err != nil:
-		return nil, &ConfigError{fmt.Errorf("--api %q: %w; write the address as host:port, like %s", addr, err, DefaultAPI)}
+		return nil, &ConfigError{fmt.Errorf("--api %q: %w; write the address as host:port, like %s", addr, err, client.DefaultAddr)}
 	case !resolved.IP.IsLoopback() && !hasToken:
 		return nil, &ConfigError{fmt.Errorf("--api %s is not a loopback address like %s, so the API needs a token: "+
-			`create one with "dmutex keygen --out FILE" and pass it with --%s`, addr, DefaultAPI, TokenFileFlag)}
+			`create one with "dmutex keygen --out FILE" and pass it with --%s`, addr, client.DefaultAddr, TokenFileFlag)}
 	}
 	return resolved, nil
 }

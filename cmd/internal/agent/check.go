@@ -53,9 +53,9 @@ func Check(ctx context.Context, opts Options) *Report {
 		c.node.StateDir, c.sources["state"] = running.StateDir, "running agent"
 		err = errors.Join(err, c.complete(ctx))
 	}
-	listen, warnings, hostErr := c.node.Check(ctx)
+	warnings, hostErr := c.node.Check(ctx)
 	r := &Report{
-		Version: reportVersion, Settings: c.effective(listen), Warnings: append([]string{}, slices.Compact(warnings)...), Hints: c.hints(),
+		Version: reportVersion, Settings: c.effective(c.node.ListenAddr(ctx)), Warnings: append([]string{}, slices.Compact(warnings)...), Hints: c.hints(),
 		Errors: console.Messages(errors.Join(err, c.attribute(hostErr))),
 	}
 	if running != nil && len(r.Errors) == 0 {

@@ -11,8 +11,9 @@ import (
 	"github.com/sirupsen/logrus"
 	"github.com/spf13/pflag"
 
-	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
 // ConfigVariable is the environment variable that names the configuration file.
@@ -59,7 +60,7 @@ type config struct {
 
 func defaultConfig() *config {
 	return &config{
-		node: dmutex.DefaultLANConfig(), profile: "lan", api: DefaultAPI, logLevel: logrus.InfoLevel, logFormat: "text",
+		node: dmutex.DefaultLANConfig(), profile: "lan", api: client.DefaultAddr, logLevel: logrus.InfoLevel, logFormat: "text",
 		sources: make(map[string]string), invalid: make(map[string]bool), parsed: make(map[string]string),
 	}
 }
@@ -100,7 +101,7 @@ func (c *config) apply(setting *pflag.Flag, in input) error {
 		return nil
 	}
 	var errs []error
-	for _, err := range console.SplitErrors(parse(setting, in.text)) {
+	for _, err := range advice.Split(parse(setting, in.text)) {
 		c.invalid[setting.Name] = true
 		errs = append(errs, fmt.Errorf("%s: %w", in.source, err))
 	}
@@ -147,7 +148,7 @@ func (c *config) noPeersError() error {
 // validate returns the library's errors about the configuration of the node, except those about the
 // settings in skip.
 func (c *config) validate(skip ...string) error {
-	errs := slices.DeleteFunc(console.SplitErrors(c.node.Validate()), func(err error) bool {
+	errs := slices.DeleteFunc(advice.Split(c.node.Validate()), func(err error) bool {
 		invalid, ok := errors.AsType[*dmutex.FieldError](err)
 		return ok && slices.Contains(skip, settingOf(invalid.Field))
 	})
@@ -163,7 +164,7 @@ func settingOf(field string) string {
 // attribute replaces the field name of each [dmutex.FieldError] in err by the place where the user
 // can correct the value.
 func (c *config) attribute(err error) error {
-	errs := console.SplitErrors(err)
+	errs := advice.Split(err)
 	for i, err := range errs {
 		if invalid, ok := errors.AsType[*dmutex.FieldError](err); ok {
 			setting := settingOf(invalid.Field)

@@ -83,7 +83,7 @@ func (c *config) checkExposed(ctx context.Context) error {
 	}
 	listen := cmp.Or(c.node.Listen, c.ownAddress())
 	if c.hasLeft() { // A former member listens on the address in its list file.
-		listen, _, _ = c.node.Check(ctx)
+		listen = c.node.ListenAddr(ctx)
 	}
 	if listen != "" && !c.node.Client && !addrcache.IsLoopback(listen) {
 		return fmt.Errorf("this node would listen on %s without certificates, so anybody who reaches it could acquire every lock: %s", listen, remedy)

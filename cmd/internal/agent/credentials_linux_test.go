@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
 // testKeys creates a CA and certificates, and returns their directory.
@@ -117,7 +117,7 @@ func TestInvalidCredentialsAreExplained(t *testing.T) {
 					t.Errorf("got %v, want an error about %q", err, want)
 				}
 			}
-			if n := len(console.SplitErrors(err)); n > 1 {
+			if n := len(advice.Split(err)); n > 1 {
 				t.Errorf("got %d errors, want one:\n%v", n, err)
 			}
 		})

@@ -13,10 +13,10 @@ import (
 
 	"github.com/sirupsen/logrus"
 
-	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/logfield"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
 const (
@@ -164,7 +164,7 @@ func (h *history) record(e dmutex.Event) {
 	case dmutex.EventLost:
 		lost := dmutex.LostError{Lock: e.Lock, Reason: dmutex.LossReason(e.Reason), Unrenewed: e.Unrenewed, Missing: e.Missing, By: e.By}
 		text := fmt.Sprintf("lock %q was lost", e.Lock)
-		h.add(entry{last: e.Time, text: text, detail: strings.TrimPrefix(console.TrimPrefixes(lost.Error()), text), warning: true})
+		h.add(entry{last: e.Time, text: text, detail: strings.TrimPrefix(advice.TrimPrefixes(lost.Error()), text), warning: true})
 	case dmutex.EventMemberUp, dmutex.EventMemberStarting, dmutex.EventMemberDown:
 		h.member(&e)
 	case dmutex.EventNotice, dmutex.EventResolved, dmutex.EventWarning:
@@ -257,7 +257,7 @@ func (h *history) message(at time.Time, subject, text string, warning bool, fiel
 func details(fields logrus.Fields) string {
 	var text string
 	if err := fieldText(fields, logfield.Error); err != "" {
-		text = ": " + console.TrimPrefixes(err)
+		text = ": " + advice.TrimPrefixes(err)
 	}
 	var parts []string
 	for _, name := range []string{

@@ -36,7 +36,7 @@ func (c *config) takePeers(ctx context.Context, node *dmutex.Node, log logrus.Fi
 		if maps.Equal(next.addresses(), current.addresses()) {
 			return
 		}
-		listen, warnings, err := next.node.Check(ctx)
+		warnings, err := next.node.Check(ctx)
 		if err = errors.Join(err, next.checkExposed(ctx)); err == nil {
 			err = node.SetPeers(peers)
 		}
@@ -46,7 +46,7 @@ func (c *config) takePeers(ctx context.Context, node *dmutex.Node, log logrus.Fi
 		}
 		current = next
 		log.WithField(logfield.Members, len(peers)).Info("took the new peers")
-		if listens, _, _ := c.node.Check(ctx); listen != listens {
+		if listens, listen := c.node.ListenAddr(ctx), next.node.ListenAddr(ctx); listen != listens {
 			warnings = append(warnings, "needs a restart: this agent still listens on "+listens+", not on "+listen)
 		}
 		for _, warning := range warnings {

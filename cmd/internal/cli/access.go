@@ -23,14 +23,14 @@ type apiAccess struct {
 
 // define adds the flags.
 func (a *apiAccess) define(flags *pflag.FlagSet) {
-	flags.StringVar(&a.addr, "api", "", "address of the agent's HTTP API; also DMUTEX_API; default "+agent.DefaultAPI)
+	flags.StringVar(&a.addr, "api", "", "address of the agent's HTTP API; also DMUTEX_API; default "+client.DefaultAddr)
 	flags.StringVar(&a.tokenFile, agent.TokenFileFlag, "",
 		"file with the agent's API token; also DMUTEX_API_TOKEN_FILE, or the token itself in "+agent.TokenVariable)
 }
 
 // complete takes the values that no flag has set from the environment, and validates them.
 func (a *apiAccess) complete() (err error) {
-	a.addr = cmp.Or(a.addr, os.Getenv(agent.Variable("api")), agent.DefaultAPI)
+	a.addr = cmp.Or(a.addr, os.Getenv(agent.Variable("api")), client.DefaultAddr)
 	a.tokenFile = cmp.Or(a.tokenFile, os.Getenv(agent.Variable(agent.TokenFileFlag)))
 	if a.token, err = agent.LoadToken(a.tokenFile); err != nil {
 		return usageErrorf("%w", err)

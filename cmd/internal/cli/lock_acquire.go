@@ -14,6 +14,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
 const (
@@ -238,5 +239,5 @@ func (r *lockRun) reportWaiting(lock, reason string) {
 // printf prints a message to standard error. It never blocks, so a slow reader cannot delay the
 // handling of signals or of a lost lease.
 func (r *lockRun) printf(format string, args ...any) {
-	_, _ = fmt.Fprintf(r.messages, console.Prefix+format+"\n", args...)
+	_, _ = fmt.Fprintf(r.messages, advice.Prefix+format+"\n", args...)
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
 // defineJob defines the flags for jobs that are started by a clock, on many machines.
@@ -64,7 +65,7 @@ func (r *lockRun) finish(ctx context.Context, lease *commandLease) {
 	switch {
 	case err == nil:
 	case client.CodeOf(err) == client.CodeNoQuorum:
-		r.printf("%s", console.TrimPrefixes(console.Escape(err.Error())))
+		r.printf("%s", advice.TrimPrefixes(console.Escape(err.Error())))
 	default:
 		r.printf("%s is done, but another host may run it again: %s", r.opts.name, console.Escape(err.Error()))
 	}

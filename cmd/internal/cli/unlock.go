@@ -11,7 +11,6 @@ import (
 	"os/user"
 	"strings"
 	"unicode"
-	"unicode/utf8"
 
 	"github.com/spf13/cobra"
 
@@ -114,11 +113,7 @@ func label(words []string) string {
 		}
 		return r
 	}, text)
-	for len(text) > dmutex.MaxLabelBytes {
-		_, size := utf8.DecodeLastRuneInString(text)
-		text = text[:len(text)-size]
-	}
-	return text
+	return strings.ToValidUTF8(text[:min(len(text), dmutex.MaxLabelBytes)], "") // The limit may split the last character.
 }
 
 func (o *unlockOptions) run(ctx context.Context, streams Streams) error {

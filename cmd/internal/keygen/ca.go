@@ -1,7 +1,6 @@
 package keygen
 
 import (
-	"bytes"
 	"cmp"
 	"crypto"
 	"crypto/x509"
@@ -212,24 +211,12 @@ func readCerts(path string) ([]*x509.Certificate, error) {
 	if err != nil {
 		return nil, err
 	}
-	var certs []*x509.Certificate
-	for rest := bytes.TrimSpace(text); len(rest) > 0; rest = bytes.TrimSpace(rest) {
-		var block *pem.Block
-		if block, rest = pem.Decode(rest); block == nil {
-			break
-		}
-		cert, err := x509.ParseCertificate(block.Bytes)
-		if err != nil {
-			return nil, fmt.Errorf("%s: %w", path, err)
-		}
-		certs = append(certs, cert)
-	}
-	if len(certs) == 0 {
+	certs, err := mtls.DecodeCerts(text)
+	switch {
+	case err != nil:
+		return nil, fmt.Errorf("%s: %w; restore the file, or remove it if an earlier run was interrupted", path, err)
+	case len(certs) == 0:
 		return nil, fmt.Errorf("%s holds no certificate in PEM format: remove it if an earlier run was interrupted", path)
-	}
-	// pem.Decode silently skips blocks that it cannot parse.
-	if begun := bytes.Count(text, []byte("-----BEGIN ")); begun != len(certs) {
-		return nil, fmt.Errorf("%s: %d certificates begin, but only %d can be read: replace the damaged file", path, begun, len(certs))
 	}
 	return certs, nil
 }

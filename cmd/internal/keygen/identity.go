@@ -2,10 +2,8 @@ package keygen
 
 import (
 	"fmt"
-	"net/url"
 	"os"
 	"path/filepath"
-	"strings"
 
 	"github.com/treequorum/dmutex/transport/mtls"
 )
@@ -35,17 +33,10 @@ func nodesIn(dir string) ([]Node, error) {
 		case err != nil:
 			return nil, err
 		}
-		for _, uri := range certs[0].URIs {
-			if node := nodeOf(uri); node.dirName() == e.Name() {
-				nodes = append(nodes, node)
-			}
+		id, err := mtls.IdentityOf(certs[0])
+		if node := (Node{Member: id.Role == mtls.RoleMember, Name: id.Name}); err == nil && node.dirName() == e.Name() {
+			nodes = append(nodes, node)
 		}
 	}
 	return nodes, nil
-}
-
-// nodeOf returns the node that an identity URI names.
-func nodeOf(identity *url.URL) Node {
-	role, name, _ := strings.Cut(strings.TrimPrefix(identity.Path, "/"), "/")
-	return Node{Member: role == "member", Name: name}
 }

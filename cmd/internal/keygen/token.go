@@ -4,6 +4,7 @@ import (
 	"crypto/rand"
 	"encoding/base64"
 	"fmt"
+	"strings"
 
 	"github.com/treequorum/dmutex/transport/mtls"
 )
@@ -28,11 +29,17 @@ func WriteSecret(path string) error {
 }
 
 // ReadToken reads the token for an agent's API from a file. The token is one line of 16 to 512
-// characters.
+// characters. Empty lines and lines that start with # are ignored.
 func ReadToken(path string) (string, error) {
-	lines, err := mtls.SecretLines(path)
+	text, err := mtls.ReadSecret(path)
 	if err != nil {
 		return "", err
+	}
+	var lines []string
+	for line := range strings.Lines(string(text)) {
+		if line = strings.TrimSpace(line); line != "" && !strings.HasPrefix(line, "#") {
+			lines = append(lines, line)
+		}
 	}
 	if len(lines) != 1 {
 		return "", fmt.Errorf("%s has %d lines, but a token is one line: create one with dmutex keygen --out FILE", path, len(lines))

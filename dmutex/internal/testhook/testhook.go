@@ -23,7 +23,7 @@ type Hooks struct {
 	// Gossip runs gossip over Transport. It is off by default, because no seed controls memberlist.
 	Gossip bool
 	// Lookup resolves host names.
-	Lookup transport.Lookup
+	Lookup addrcache.Lookup
 	// NewMutex creates the mutex that guards the core. Tests that pause a node need a channel-based
 	// mutex, because a goroutine that waits for a sync.Mutex stops virtual time.
 	NewMutex func() sync.Locker
