@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -105,11 +104,7 @@ func (c *chaosCommand) addFlags(flags *pflag.FlagSet) {
 // prepare checks the flags and returns the plan that they select.
 func (c *chaosCommand) prepare() (plan *chaos.Plan, err error) {
 	o := &c.options
-	switch {
-	case o.Workers < 1 || o.Locks < 1: // Package chaos would read zero as the default.
-		return nil, fmt.Errorf("--workers %d --locks %d: choose 1 to %d workers per agent and 1 to %d locks",
-			o.Workers, o.Locks, chaos.MaxWorkers, chaos.MaxLocks)
-	case c.nodes < chaos.MinNodes || c.nodes > maxChaosNodes:
+	if c.nodes < chaos.MinNodes || c.nodes > maxChaosNodes {
 		return nil, fmt.Errorf("%d nodes are not supported: choose %d to %d", c.nodes, chaos.MinNodes, maxChaosNodes)
 	}
 	if o.Kinds, err = c.kinds(); err != nil {
@@ -118,7 +113,7 @@ func (c *chaosCommand) prepare() (plan *chaos.Plan, err error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
 	}
-	return chaos.NewPlan(chaos.PlanOptions{Nodes: fleet.Names(c.nodes), For: o.For, TTL: o.TTL, Seed: o.Seed, Kinds: o.Kinds})
+	return chaos.NewPlan(fleet.Names(c.nodes), *o)
 }
 
 // kinds returns the kinds of faults to inject. By default it omits the kinds that the selected
@@ -179,8 +174,7 @@ func (c *chaosCommand) run(ctx context.Context, cmd *cobra.Command, plan *chaos.
 	} else {
 		fmt.Fprintf(out, "\n%sTo repeat this run: %s\n", report.Text(), c.commandLine(cmd.Flags()))
 	}
-	var svg bytes.Buffer
-	return errors.Join(err, report.SVG(&svg), c.writeSVG(svg.Bytes()), report.Err())
+	return errors.Join(err, c.writeSVG([]byte(report.SVG())), report.Err())
 }
 
 func (c *chaosCommand) introduce(out io.Writer, plan *chaos.Plan) {

@@ -41,11 +41,11 @@ func TestUsageErrors(t *testing.T) {
 		"chaos --rtt 1s":                   "a round trip of 1s",
 		"chaos --netns --rtt 1ms":          "--netns",
 		"chaos --netns --faults kill,slow": "--netns",
-		"chaos --workers 0":                "--workers 0 ",
-		"chaos --workers -1":               "--workers -1 ",
+		"chaos --workers 0":                "0 workers",
+		"chaos --workers -1":               "-1 workers",
 		"chaos --workers 65":               "65 workers",
-		"chaos --locks 0":                  "--locks 0:",
-		"chaos --locks=-1":                 "--locks -1:",
+		"chaos --locks 0":                  "0 locks",
+		"chaos --locks=-1":                 "-1 locks",
 	} {
 		status, stdout, stderr := runInProcess(strings.Fields(args)...)
 		if status != exitUsage || stdout != "" || !strings.Contains(stderr, want) || strings.Count(stderr, "\n") != 1 {

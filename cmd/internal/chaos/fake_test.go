@@ -47,7 +47,7 @@ func newFakeCluster(n int, defect string) *fakeCluster {
 
 func (f *fakeCluster) Nodes() []string            { return f.names }
 func (f *fakeCluster) Now() time.Duration         { return time.Since(f.epoch) + time.Hour }
-func (f *fakeCluster) Faults() dmutextest.Faults  { return fakeLinks{f} }
+func (f *fakeCluster) Faults() Network            { return fakeLinks{f} }
 func (f *fakeCluster) Move(string) error          { return nil }
 func (f *fakeCluster) Stop(node string) error     { return f.change(node, "stop", true) }
 func (f *fakeCluster) Continue(node string) error { return f.change(node, "continue", true) }
@@ -190,12 +190,6 @@ func (f fakeLinks) SetAll(each func(from, to string) dmutextest.Link) {
 	}
 }
 
-func (f fakeLinks) Link(from, to string) dmutextest.Link {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.links[route{from, to}]
-}
-
 func (f fakeLinks) Isolate(...string) {}
 func (f fakeLinks) Heal()             {}
 
@@ -204,5 +198,3 @@ func (f fakeLinks) Break(string, string) {
 	defer f.mu.Unlock()
 	f.resets++
 }
-
-func (f fakeLinks) Counters(string, string) dmutextest.Counters { return dmutextest.Counters{} }

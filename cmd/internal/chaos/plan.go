@@ -31,19 +31,10 @@ type Plan struct {
 	Veteran string `json:"veteran"`
 }
 
-// PlanOptions determines a plan completely.
-type PlanOptions struct {
-	Nodes []string      // The names of MinNodes to MaxNodes members.
-	For   time.Duration // All faults begin and end within this time.
-	TTL   time.Duration // The lease TTL of the cluster, which is the plan's unit of time.
-	Seed  uint64
-	Kinds []Kind // Nil selects all kinds.
-}
-
-// NewPlan returns the plan for o. The same options always produce the same plan. With seven nodes
-// and all kinds of faults, about two faults begin per lease TTL.
-func NewPlan(o PlanOptions) (*Plan, error) {
-	if err := validateSize(len(o.Nodes)); err != nil {
+// NewPlan returns the plan for MinNodes to MaxNodes members. The same arguments always produce the
+// same plan. With seven nodes and all kinds of faults, about two faults begin per lease TTL.
+func NewPlan(nodes []string, o Options) (*Plan, error) {
+	if err := validateSize(len(nodes)); err != nil {
 		return nil, err
 	}
 	switch {
@@ -59,11 +50,13 @@ func NewPlan(o PlanOptions) (*Plan, error) {
 	if len(kinds) == 0 {
 		return nil, errors.New("there are no kinds of faults to inject: select at least one")
 	}
-	p := &planner{PlanOptions: o, kinds: kinds, rand: rand.New(rand.NewPCG(o.Seed, uint64(len(o.Nodes)))), healthyAt: make(map[string]time.Duration)}
-	p.Nodes = slices.Sorted(slices.Values(o.Nodes))
-	p.veteran = p.Nodes[p.rand.IntN(len(p.Nodes))]
+	p := &planner{
+		Plan:  Plan{Seed: o.Seed, TTL: o.TTL, For: o.For, Nodes: slices.Sorted(slices.Values(nodes))},
+		kinds: kinds, rand: rand.New(rand.NewPCG(o.Seed, uint64(len(nodes)))), healthyAt: make(map[string]time.Duration),
+	}
+	p.Veteran = p.Nodes[p.rand.IntN(len(p.Nodes))]
 	p.fill()
-	return &Plan{Seed: o.Seed, TTL: o.TTL, For: o.For, Nodes: p.Nodes, Faults: p.faults, Veteran: p.veteran}, nil
+	return &p.Plan, nil
 }
 
 func validateSize(nodes int) error {
@@ -75,12 +68,10 @@ func validateSize(nodes int) error {
 
 // planner builds a plan in chronological order.
 type planner struct {
-	PlanOptions
+	Plan
 
 	kinds          []Kind
 	rand           *rand.Rand
-	veteran        string
-	faults         []Fault
 	pending        []Kind                   // The kinds of faults to try next, in random order.
 	healthyAt      map[string]time.Duration // When each node has recovered from its last fault.
 	exclusiveUntil time.Duration            // When the last fault that must not overlap any other ends.
@@ -91,8 +82,8 @@ type planner struct {
 func (p *planner) fill() {
 	for at := p.ttls(0.25, 0.75); ; at += p.ttls(0.15, 0.45) {
 		switch {
-		case at >= p.For-p.TTL || len(p.faults) >= maxFaults:
-			slices.SortStableFunc(p.faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
+		case at >= p.For-p.TTL || len(p.Faults) >= maxFaults:
+			slices.SortStableFunc(p.Faults, func(a, b Fault) int { return cmp.Compare(a.At, b.At) })
 			return
 		case at < p.exclusiveUntil:
 			p.placeHarmless(at)
@@ -165,7 +156,7 @@ func (p *planner) placeRolling(at time.Duration) bool {
 	const step, down = 1.8, 0.15
 	order := p.shuffled()
 	if at+p.unit(step)*time.Duration(len(order)) > p.For/2 {
-		order = slices.DeleteFunc(order, func(n string) bool { return n == p.veteran })
+		order = slices.DeleteFunc(order, func(n string) bool { return n == p.Veteran })
 	}
 	end := at + p.unit(step)*time.Duration(len(order))
 	again := p.rollingUntil > 0 && at < p.rollingUntil+p.For/3
@@ -216,7 +207,7 @@ func (p *planner) placeExclusive(k Kind, at time.Duration) bool {
 	return true
 }
 
-func (p *planner) add(f Fault) { p.faults = append(p.faults, f) }
+func (p *planner) add(f Fault) { p.Faults = append(p.Faults, f) }
 
 // tolerated returns how many nodes may be impaired at the same time.
 func (p *planner) tolerated() int { return (len(p.Nodes) - 1) / 2 }
@@ -229,7 +220,7 @@ func (p *planner) impaired(at time.Duration) int {
 // healthy returns the nodes that are healthy at the given time, in random order.
 func (p *planner) healthy(at time.Duration, spareVeteran bool) []string {
 	return slices.DeleteFunc(p.shuffled(), func(n string) bool {
-		return p.healthyAt[n] > at || spareVeteran && n == p.veteran
+		return p.healthyAt[n] > at || spareVeteran && n == p.Veteran
 	})
 }
 

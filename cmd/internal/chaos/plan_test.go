@@ -16,9 +16,9 @@ func names(n int) []string {
 	return list
 }
 
-func mustPlan(t *testing.T, o PlanOptions) *Plan {
+func mustPlan(t *testing.T, nodes int, o Options) *Plan {
 	t.Helper()
-	p, err := NewPlan(o)
+	p, err := NewPlan(names(nodes), o)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,8 +29,8 @@ func mustPlan(t *testing.T, o PlanOptions) *Plan {
 func TestPlanKeepsAMajority(t *testing.T) {
 	for _, n := range []int{3, 4, 5, 7, 15} {
 		for seed := range uint64(40) {
-			o := PlanOptions{Nodes: names(n), For: 120 * time.Second, TTL: time.Second, Seed: seed}
-			p := mustPlan(t, o)
+			o := Options{For: 120 * time.Second, TTL: time.Second, Seed: seed}
+			p := mustPlan(t, n, o)
 			checkPlan(t, p)
 			if n >= 5 && len(p.Faults) < 200 {
 				t.Errorf("%d nodes, seed %d: %d faults in 120 T, want at least 200", n, seed, len(p.Faults))
@@ -42,7 +42,7 @@ func TestPlanKeepsAMajority(t *testing.T) {
 			if len(seen) != len(Kinds()) {
 				t.Errorf("%d nodes, seed %d: only the kinds %v, want all %d", n, seed, seen, len(Kinds()))
 			}
-			if again := mustPlan(t, o); !reflect.DeepEqual(p, again) {
+			if again := mustPlan(t, n, o); !reflect.DeepEqual(p, again) {
 				t.Fatalf("%d nodes, seed %d: the plan is not the same again", n, seed)
 			}
 			if t.Failed() {
@@ -106,7 +106,7 @@ func TestPlanUsesOnlySelectedKinds(t *testing.T) {
 	if err != nil || !slices.Equal(kinds, []Kind{Kill, Stop}) {
 		t.Fatalf("ParseKinds: %v, %v", kinds, err)
 	}
-	p := mustPlan(t, PlanOptions{Nodes: names(7), For: time.Minute, TTL: time.Second, Seed: 1, Kinds: kinds})
+	p := mustPlan(t, 7, Options{For: time.Minute, TTL: time.Second, Seed: 1, Kinds: kinds})
 	for _, f := range p.Faults {
 		if !slices.Contains(kinds, f.Kind) {
 			t.Fatalf("%s was not asked for", &f)
@@ -121,18 +121,18 @@ func TestPlanUsesOnlySelectedKinds(t *testing.T) {
 }
 
 func TestPlanRejectsInvalidOptions(t *testing.T) {
-	good := PlanOptions{Nodes: names(3), For: time.Minute, TTL: time.Second}
-	for name, spoil := range map[string]func(*PlanOptions){
-		"too few nodes":  func(o *PlanOptions) { o.Nodes = names(2) },
-		"too many nodes": func(o *PlanOptions) { o.Nodes = names(MaxNodes + 1) },
-		"too short":      func(o *PlanOptions) { o.For = 7 * time.Second },
-		"too long":       func(o *PlanOptions) { o.For = 1000 * time.Hour },
-		"no TTL":         func(o *PlanOptions) { o.TTL = 0 },
-		"no kinds":       func(o *PlanOptions) { o.Kinds = []Kind{} },
+	for name, test := range map[string]struct {
+		nodes   int
+		options Options
+	}{
+		"too few nodes":  {2, Options{For: time.Minute, TTL: time.Second}},
+		"too many nodes": {MaxNodes + 1, Options{For: time.Minute, TTL: time.Second}},
+		"too short":      {3, Options{For: 7 * time.Second, TTL: time.Second}},
+		"too long":       {3, Options{For: 1000 * time.Hour, TTL: time.Second}},
+		"no TTL":         {3, Options{For: time.Minute}},
+		"no kinds":       {3, Options{For: time.Minute, TTL: time.Second, Kinds: []Kind{}}},
 	} {
-		o := good
-		spoil(&o)
-		if _, err := NewPlan(o); err == nil {
+		if _, err := NewPlan(names(test.nodes), test.options); err == nil {
 			t.Errorf("%s: no error", name)
 		}
 	}

@@ -62,11 +62,7 @@ func TestReportGolden(t *testing.T) {
 	}
 	golden(t, "report.json", string(text)+"\n")
 	golden(t, "report.txt", r.Text())
-	var b strings.Builder
-	if err := r.SVG(&b); err != nil {
-		t.Fatal(err)
-	}
-	golden(t, "report.svg", b.String())
+	golden(t, "report.svg", r.SVG())
 }
 
 // A fault is skipped if its node is still down from an earlier fault.

@@ -14,7 +14,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// Defaults and limits of Options.
+// Typical values and limits of Options.
 const (
 	DefaultLocks   = 3
 	DefaultWorkers = 2
@@ -25,7 +25,7 @@ const (
 // ErrInterrupted means that the context was canceled before the run finished.
 var ErrInterrupted = errors.New("interrupted before a verdict was reached")
 
-// Options configures [Run].
+// Options configures [Run]. For, TTL, Seed and Kinds determine the plan.
 type Options struct {
 	// For is the length of the fault phase. It must be at least 8 lease TTLs.
 	For time.Duration
@@ -35,9 +35,9 @@ type Options struct {
 	Seed uint64
 	// Kinds lists the kinds of faults to inject. Nil selects all kinds.
 	Kinds []Kind
-	// Workers is the number of workers on each node. Zero selects DefaultWorkers.
+	// Workers is the number of workers on each node.
 	Workers int
-	// Locks is the number of locks for which the workers compete. Zero selects DefaultLocks.
+	// Locks is the number of locks for which the workers compete.
 	Locks int
 	// RTT is a constant round-trip time between all nodes. It must be at most TTL/20.
 	RTT time.Duration
@@ -52,10 +52,10 @@ type Options struct {
 // Validate checks the workload and the round-trip time. [NewPlan] checks the other options.
 func (o *Options) Validate() error {
 	var errs []error
-	if o.Workers < 0 || o.Workers > MaxWorkers {
+	if o.Workers < 1 || o.Workers > MaxWorkers {
 		errs = append(errs, fmt.Errorf("%d workers per node are not supported: choose 1 to %d", o.Workers, MaxWorkers))
 	}
-	if o.Locks < 0 || o.Locks > MaxLocks {
+	if o.Locks < 1 || o.Locks > MaxLocks {
 		errs = append(errs, fmt.Errorf("%d locks are not supported: choose 1 to %d", o.Locks, MaxLocks))
 	}
 	if o.RTT < 0 || o.RTT > o.TTL/20 {
@@ -73,11 +73,10 @@ func Run(ctx context.Context, target Target, o Options) (*Report, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
 	}
-	plan, err := NewPlan(PlanOptions{Nodes: target.Nodes(), For: o.For, TTL: o.TTL, Seed: o.Seed, Kinds: o.Kinds})
+	plan, err := NewPlan(target.Nodes(), o)
 	if err != nil {
 		return nil, err
 	}
-	o.Workers, o.Locks = cmp.Or(o.Workers, DefaultWorkers), cmp.Or(o.Locks, DefaultLocks)
 	var locks []string
 	if o.Cached {
 		locks = append(locks, cachedLock) // It comes first, because faults that aim at a holder use the first lock.

@@ -1,7 +1,6 @@
 package chaos
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"encoding/xml"
@@ -16,9 +15,10 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
-// runFake runs a fake cluster in virtual time.
+// runFake runs a fake cluster with the default workload in virtual time.
 func runFake(t *testing.T, f *fakeCluster, o Options) *Report {
 	t.Helper()
+	o.Workers, o.Locks = DefaultWorkers, DefaultLocks
 	report, err := Run(t.Context(), f, o)
 	if err != nil {
 		t.Fatal(err)
@@ -66,15 +66,12 @@ func TestRunPassesACorrectCluster(t *testing.T) {
 // checkSVG checks that the SVG is well-formed and has a title for each fault.
 func checkSVG(t *testing.T, r *Report) {
 	t.Helper()
-	var b bytes.Buffer
-	if err := r.SVG(&b); err != nil {
-		t.Fatal(err)
-	}
-	titles := strings.Count(b.String(), "<title>")
+	svg := r.SVG()
+	titles := strings.Count(svg, "<title>")
 	if titles < r.Total {
 		t.Errorf("the SVG has %d shades, want one for each of %d faults at least", titles, r.Total)
 	}
-	d := xml.NewDecoder(&b)
+	d := xml.NewDecoder(strings.NewReader(svg))
 	for {
 		if _, err := d.Token(); errors.Is(err, io.EOF) {
 			break
@@ -130,7 +127,7 @@ func TestRunEndsWithItsContext(t *testing.T) {
 		f := newFakeCluster(3, "")
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
-		if _, err := Run(ctx, f, Options{For: time.Minute, TTL: f.ttl}); !errors.Is(err, ErrInterrupted) {
+		if _, err := Run(ctx, f, Options{For: time.Minute, TTL: f.ttl, Workers: 1, Locks: 1}); !errors.Is(err, ErrInterrupted) {
 			t.Errorf("got %v, want ErrInterrupted", err)
 		}
 	})
@@ -141,15 +138,15 @@ func TestRunWithoutAVerdict(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(3, "")
 		f.nodes["n02"].up = true // This makes Start fail.
-		if _, err := Run(t.Context(), f, Options{For: time.Minute, TTL: f.ttl}); err == nil || !strings.Contains(err.Error(), "n02") {
+		if _, err := Run(t.Context(), f, Options{For: time.Minute, TTL: f.ttl, Workers: 1, Locks: 1}); err == nil || !strings.Contains(err.Error(), "n02") {
 			t.Errorf("got %v, want an error that names n02", err)
 		}
 	})
 	for name, o := range map[string]Options{
-		"too many workers":  {For: time.Minute, TTL: time.Second, Workers: MaxWorkers + 1},
-		"too many locks":    {For: time.Minute, TTL: time.Second, Locks: MaxLocks + 1},
-		"a long round trip": {For: time.Minute, TTL: time.Second, RTT: time.Second},
-		"too short":         {For: time.Second, TTL: time.Second},
+		"too many workers":  {For: time.Minute, TTL: time.Second, Workers: MaxWorkers + 1, Locks: 1},
+		"too many locks":    {For: time.Minute, TTL: time.Second, Workers: 1, Locks: MaxLocks + 1},
+		"a long round trip": {For: time.Minute, TTL: time.Second, Workers: 1, Locks: 1, RTT: time.Second},
+		"too short":         {For: time.Second, TTL: time.Second, Workers: 1, Locks: 1},
 	} {
 		if _, err := Run(t.Context(), newFakeCluster(3, ""), o); err == nil {
 			t.Errorf("%s: no error", name)

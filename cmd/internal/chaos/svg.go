@@ -1,9 +1,8 @@
 package chaos
 
 import (
-	"encoding/xml"
 	"fmt"
-	"io"
+	"html"
 	"slices"
 	"strings"
 	"time"
@@ -55,7 +54,7 @@ func (t *timeline) x(at time.Duration) int { return int(int64(at) * svgWidth / i
 
 // SVG draws the run with one lane for each node. Leases are bars with one color per lock. Faults
 // are shaded areas behind the bars, and their tooltips describe them.
-func (r *Report) SVG(w io.Writer) error {
+func (r *Report) SVG() string {
 	t := r.timeline
 	var b strings.Builder
 	height := svgTop + svgLane*len(t.nodes) + svgFoot
@@ -65,12 +64,12 @@ func (r *Report) SVG(w io.Writer) error {
 	if !r.OK {
 		verdict = "FAIL"
 	}
-	fmt.Fprintf(&b, `<rect width="100%%" height="100%%" fill="white"/><text x="%d" y="18">%s</text>`+"\n", svgLeft, escaped(fmt.Sprintf(
+	fmt.Fprintf(&b, `<rect width="100%%" height="100%%" fill="white"/><text x="%d" y="18">%s</text>`+"\n", svgLeft, html.EscapeString(fmt.Sprintf(
 		"%s: %d nodes, seed %d, %v, %d faults, %d leases, %d overlaps", verdict, r.Nodes, r.Seed, r.For, r.Total, r.Acquisitions, r.Overlaps)))
 	for i, node := range t.nodes {
 		y := svgTop + i*svgLane
 		fmt.Fprintf(&b, `<text x="4" y="%d">%s</text><line x1="%d" y1="%d" x2="%d" y2="%d" stroke="#ddd"/>`+"\n",
-			y+svgLane/2+4, escaped(node), svgLeft, y+svgLane, svgLeft+svgWidth, y+svgLane)
+			y+svgLane/2+4, html.EscapeString(node), svgLeft, y+svgLane, svgLeft+svgWidth, y+svgLane)
 	}
 	for _, f := range r.injected[:min(len(r.injected), maxShades)] {
 		t.shade(&b, f)
@@ -82,8 +81,7 @@ func (r *Report) SVG(w io.Writer) error {
 	}
 	t.axis(&b, svgTop+svgLane*len(t.nodes))
 	b.WriteString("</svg>\n")
-	_, err := io.WriteString(w, b.String())
-	return err
+	return b.String()
 }
 
 // shade draws a fault behind the lanes of the nodes that it hit.
@@ -92,7 +90,7 @@ func (t *timeline) shade(b *strings.Builder, f *injection) {
 	for _, node := range f.Nodes {
 		fmt.Fprintf(b, `<rect x="%d" y="%d" width="%d" height="%d" fill="%s" fill-opacity="0.35"><title>%s</title></rect>`+"\n",
 			svgLeft+from, svgTop+slices.Index(t.nodes, node)*svgLane+1, to-from, svgLane-2, shadeOf(f.Kind),
-			escaped(fmt.Sprintf("%s, at %.2f s", f, f.begin.Seconds())))
+			html.EscapeString(fmt.Sprintf("%s, at %.2f s", f, f.begin.Seconds())))
 	}
 }
 
@@ -144,10 +142,4 @@ func shadeOf(k Kind) string {
 func colorOf(lock int) string {
 	colors := [...]string{"#1f77b4", "#2ca02c", "#17becf", "#8c564b", "#e377c2", "#000000", "#7f7f7f", "#393b79"}
 	return colors[lock%len(colors)]
-}
-
-func escaped(text string) string {
-	var b strings.Builder
-	_ = xml.EscapeText(&b, []byte(text)) // Writing to a Builder cannot fail.
-	return b.String()
 }

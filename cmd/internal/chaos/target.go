@@ -19,7 +19,7 @@ type Target interface {
 	Now() time.Duration
 	// Faults returns the network between the nodes. It is only used for network faults and for
 	// Options.RTT.
-	Faults() dmutextest.Faults
+	Faults() Network
 	// Tree returns the quorum tree of a lock in preorder. It is called while all nodes are running.
 	Tree(ctx context.Context, lock string) ([]status.TreeMember, error)
 
@@ -46,6 +46,16 @@ type Target interface {
 	// Acquire waits for a lock through the given node until ctx is done. It fails if the node is
 	// down or exits during the call.
 	Acquire(ctx context.Context, node, lock string) (Lease, error)
+}
+
+// Network is the part of [dmutextest.Faults] that both relays and packet filters provide. That
+// interface documents the methods.
+type Network interface {
+	Set(from, to string, l dmutextest.Link)
+	SetAll(f func(from, to string) dmutextest.Link)
+	Isolate(names ...string)
+	Heal()
+	Break(a, b string)
 }
 
 // Lease is a lock that a worker holds. A lease outlives the node that granted it: the worker may

@@ -96,20 +96,20 @@ func (h *hosts) change(f func()) {
 	async.Signal(h.wake)
 }
 
-// check panics if there is no link between the two nodes, as dmutextest.Faults requires.
+// check panics if there is no link between the two nodes, as chaos.Network requires.
 func (h *hosts) check(from, to string) {
 	if from == to || !slices.Contains(h.names, from) || !slices.Contains(h.names, to) {
 		panic(fmt.Sprintf("no link from %q to %q", from, to))
 	}
 }
 
-// Set implements dmutextest.Faults. It takes effect within tens of milliseconds.
+// Set implements chaos.Network. It takes effect within tens of milliseconds.
 func (h *hosts) Set(from, to string, l dmutextest.Link) {
 	h.check(from, to)
 	h.change(func() { h.links[[2]string{from, to}] = l })
 }
 
-// SetAll implements dmutextest.Faults.
+// SetAll implements chaos.Network.
 func (h *hosts) SetAll(f func(from, to string) dmutextest.Link) {
 	h.change(func() {
 		for dir := range h.links {
@@ -118,15 +118,7 @@ func (h *hosts) SetAll(f func(from, to string) dmutextest.Link) {
 	})
 }
 
-// Link implements dmutextest.Faults.
-func (h *hosts) Link(from, to string) dmutextest.Link {
-	h.check(from, to)
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	return h.links[[2]string{from, to}]
-}
-
-// Isolate implements dmutextest.Faults.
+// Isolate implements chaos.Network.
 func (h *hosts) Isolate(names ...string) {
 	h.change(func() {
 		for dir, l := range h.links {
@@ -138,10 +130,10 @@ func (h *hosts) Isolate(names ...string) {
 	})
 }
 
-// Heal implements dmutextest.Faults.
+// Heal implements chaos.Network.
 func (h *hosts) Heal() { h.SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{} }) }
 
-// Break implements dmutextest.Faults. It also refuses new connections for a moment.
+// Break implements chaos.Network. It also refuses new connections for a moment.
 func (h *hosts) Break(a, b string) {
 	h.check(a, b)
 	set := func(by int) {
@@ -152,10 +144,4 @@ func (h *hosts) Break(a, b string) {
 	}
 	set(1)
 	time.AfterFunc(resetTime, func() { set(-1) })
-}
-
-// Counters implements dmutextest.Faults. It always returns zeros.
-func (h *hosts) Counters(from, to string) dmutextest.Counters {
-	h.check(from, to)
-	return dmutextest.Counters{}
 }

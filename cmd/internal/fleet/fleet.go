@@ -17,10 +17,10 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/chaos"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
@@ -195,7 +195,7 @@ func (f *Fleet) HTTP(name string) *http.Client {
 }
 
 // Faults returns the network between the members, or nil if the network is [Direct].
-func (f *Fleet) Faults() dmutextest.Faults { return f.net.faults() }
+func (f *Fleet) Faults() chaos.Network { return f.net.faults() }
 
 // Nodes returns the names of the members.
 func (f *Fleet) Nodes() []string { return f.cfg.Members }

@@ -18,6 +18,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/treequorum/dmutex/cmd/internal/chaos"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
@@ -57,8 +58,8 @@ type hosts struct {
 }
 
 var (
-	_ network           = (*hosts)(nil)
-	_ dmutextest.Faults = (*hosts)(nil)
+	_ network       = (*hosts)(nil)
+	_ chaos.Network = (*hosts)(nil)
 )
 
 // HostsAvailable returns nil if this machine supports [Hosts], or an error that lists what is
@@ -248,7 +249,7 @@ func (h *hosts) move(string) error {
 	return errors.New("a host in a namespace cannot change its address")
 }
 
-func (h *hosts) faults() dmutextest.Faults { return h }
+func (h *hosts) faults() chaos.Network { return h }
 
 // close removes the hosts, on which no process may be running. It also reports any failed update of
 // a packet filter, because a fault may then have been missing from the run.

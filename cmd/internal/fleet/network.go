@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/treequorum/dmutex/cmd/internal/chaos"
 	"github.com/treequorum/dmutex/cmd/internal/freeport"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
@@ -40,7 +41,7 @@ type network interface {
 	// move assigns a new address to a member, for its next start.
 	move(member string) error
 	// faults returns nil if the network cannot inject faults.
-	faults() dmutextest.Faults
+	faults() chaos.Network
 	close() error
 }
 
@@ -133,7 +134,7 @@ func (l *loopback) dial(string) func(context.Context, string, string) (net.Conn,
 
 func (l *loopback) on(_ string, command []string) []string { return command }
 
-func (l *loopback) faults() dmutextest.Faults {
+func (l *loopback) faults() chaos.Network {
 	if l.links == nil {
 		return nil // An interface that holds a nil *Links would not be nil.
 	}
