@@ -3,7 +3,6 @@ package logging
 
 import (
 	"context"
-	"io"
 	"log/slog"
 	"maps"
 	"slices"
@@ -23,8 +22,9 @@ const queueSize = 256
 
 // Logger writes lines on its own goroutine. Its methods are safe for concurrent use.
 type Logger struct {
-	entry *logrus.Entry // nil if nothing is logged
-	slog  *slog.Logger  // the final destination, if the user chose log/slog
+	node  string
+	entry *logrus.Entry // the destination if the user chose logrus, or nil
+	slog  *slog.Logger  // the destination if the user chose log/slog, or nil
 	queue *async.Queue
 
 	mu   sync.Mutex
@@ -34,10 +34,7 @@ type Logger struct {
 // New returns a Logger that adds the node's name to each line. At most one of toLogrus and toSlog
 // may be set. If neither is set, the Logger discards everything. The caller must call Close.
 func New(node string, toLogrus logrus.FieldLogger, toSlog *slog.Logger) *Logger {
-	l := &Logger{slog: toSlog, queue: async.NewQueue(queueSize, time.Second)}
-	if toSlog != nil {
-		toLogrus = forwardTo(toSlog)
-	}
+	l := &Logger{node: node, slog: toSlog, queue: async.NewQueue(queueSize, time.Second)}
 	if toLogrus != nil {
 		l.entry = toLogrus.WithField(logfield.Node, node)
 	}
@@ -46,10 +43,10 @@ func New(node string, toLogrus logrus.FieldLogger, toSlog *slog.Logger) *Logger 
 
 // Enabled reports whether the destination currently accepts lines of the given level.
 func (l *Logger) Enabled(level logrus.Level) bool {
-	if l.entry == nil || l.entry.Logger == nil {
-		return false
+	if l.slog != nil {
+		return l.slog.Enabled(context.Background(), bridge.Level(level).Level())
 	}
-	return l.entry.Logger.IsLevelEnabled(level) && (l.slog == nil || slogHook{l.slog}.enabled(level))
+	return l.entry != nil && l.entry.Logger != nil && l.entry.Logger.IsLevelEnabled(level)
 }
 
 // Log queues a line and takes ownership of fields. The line carries the given time, however slow
@@ -60,7 +57,7 @@ func (l *Logger) Log(at time.Time, level logrus.Level, text string, fields logru
 	if l.lost > 0 {
 		fields[logfield.LinesLost] = l.lost
 	}
-	if l.queue.Put(func() { l.entry.WithTime(at).WithFields(fields).Log(level, text) }) {
+	if l.queue.Put(func() { l.write(at, level, text, fields) }) {
 		l.lost = 0
 	} else {
 		l.lost++
@@ -73,36 +70,19 @@ func (l *Logger) Dropped() uint64 { return l.queue.Dropped() }
 // Close waits for the queued lines, for one second at most.
 func (l *Logger) Close() { l.queue.Close() }
 
-// forwardTo returns a logrus logger that forwards lines of all levels, because the level of a
-// slog.Logger can change at any time.
-func forwardTo(to *slog.Logger) *logrus.Logger {
-	log := logrus.New()
-	log.SetOutput(io.Discard)
-	log.SetLevel(logrus.DebugLevel)
-	log.AddHook(slogHook{to})
-	return log
-}
-
-// slogHook forwards lines with their fields sorted. The hook that comes with logrus emits the
-// fields in random order.
-type slogHook struct{ to *slog.Logger }
-
-// Levels implements logrus.Hook.
-func (slogHook) Levels() []logrus.Level { return logrus.AllLevels }
-
-// Fire implements logrus.Hook.
-func (h slogHook) Fire(e *logrus.Entry) error {
-	if h.enabled(e.Level) {
-		line := slog.NewRecord(e.Time, bridge.Level(e.Level).Level(), e.Message, 0)
-		for _, field := range slices.Sorted(maps.Keys(e.Data)) {
-			line.Add(field, e.Data[field])
+// write passes a line to the destination, and may block. The hook that comes with logrus is not
+// used for log/slog, because it emits the fields in random order.
+func (l *Logger) write(at time.Time, level logrus.Level, text string, fields logrus.Fields) {
+	switch {
+	case !l.Enabled(level): // The level may have changed while the line was queued.
+	case l.slog == nil:
+		l.entry.WithTime(at).WithFields(fields).Log(level, text)
+	default:
+		fields[logfield.Node] = l.node
+		line := slog.NewRecord(at, bridge.Level(level).Level(), text, 0)
+		for _, field := range slices.Sorted(maps.Keys(fields)) {
+			line.Add(field, fields[field])
 		}
-		// Like slog itself, ignore the error. Logrus would print it to standard error.
-		_ = h.to.Handler().Handle(context.Background(), line)
+		_ = l.slog.Handler().Handle(context.Background(), line) // Package slog ignores this error too.
 	}
-	return nil
-}
-
-func (h slogHook) enabled(level logrus.Level) bool {
-	return h.to.Enabled(context.Background(), bridge.Level(level).Level())
 }
