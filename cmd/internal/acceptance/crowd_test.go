@@ -20,32 +20,34 @@ import (
 // them acquire the lock. The test does not run in parallel, because other tests would distort its
 // results.
 func TestCrowd(t *testing.T) {
-	const waiters = 1000
-	c := startMembers(t, 3)
-	first, err := c.client("first").Mutex("crowded").Lock(t.Context())
-	if err != nil {
-		t.Fatal(err)
-	}
-	var served atomic.Int32
-	var wg sync.WaitGroup
-	for i := range waiters {
-		n := c.client(fmt.Sprint("w", i))
-		wg.Go(func() {
-			if err := n.Do(t.Context(), "crowded", func(context.Context) error { served.Add(1); return nil }); err != nil {
-				t.Error(err)
-			}
-		})
-		time.Sleep(ttl / waiters) // The waiters arrive one by one.
-	}
-	time.Sleep(2 * ttl)
-	for i, busy := range c.busy(5 * ttl) {
-		within(t, "CPU time per second of "+c.Nodes()[i], busy, time.Second/10)
-	}
-	began := time.Now()
-	expect(t, first.Unlock() == nil, "the holder had its lock all the time")
-	wg.Wait()
-	t.Logf("     a handoff took %.2f ms on average", ms(time.Since(began)/waiters))
-	expect(t, served.Load() == waiters, "%d of %d had the lock", served.Load(), waiters)
+	alone(t, func(t testing.TB) {
+		const waiters = 1000
+		c := startMembers(t, 3)
+		first, err := c.client("first").Mutex("crowded").Lock(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		var served atomic.Int32
+		var wg sync.WaitGroup
+		for i := range waiters {
+			n := c.client(fmt.Sprint("w", i))
+			wg.Go(func() {
+				if err := n.Do(t.Context(), "crowded", func(context.Context) error { served.Add(1); return nil }); err != nil {
+					t.Error(err)
+				}
+			})
+			time.Sleep(ttl / waiters) // The waiters arrive one by one.
+		}
+		time.Sleep(2 * ttl)
+		for i, busy := range c.busy(5 * ttl) {
+			within(t, "CPU time per second of "+c.Nodes()[i], busy, time.Second/10)
+		}
+		began := time.Now()
+		expect(t, first.Unlock() == nil, "the holder had its lock all the time")
+		wg.Wait()
+		t.Logf("     a handoff took %.2f ms on average", ms(time.Since(began)/waiters))
+		expect(t, served.Load() == waiters, "%d of %d had the lock", served.Load(), waiters)
+	})
 }
 
 // client starts a client node in this process.

@@ -31,66 +31,72 @@ const (
 // The tests in this file do not run in parallel with others, which would distort their results.
 
 func TestManyLocksCostLittleCPU(t *testing.T) {
-	const period = 4 * ttl
-	_, h := startHolder(t, 3)
-	var base time.Duration
-	for _, locks := range []int{1, 1000, maxLocks} {
-		h.wantHeld(locks, locks)
-		time.Sleep(ttl) // The holder requests the grants of all members after a third of the TTL.
-		before := cpuTime(t, h.Process)
-		time.Sleep(period)
-		perSecond := (cpuTime(t, h.Process) - before) / (period / time.Second)
-		t.Logf("     %d held locks: %.2f %% of a core", locks, 100*perSecond.Seconds())
-		if locks == 1 {
-			base = perSecond
-			continue
+	alone(t, func(t testing.TB) {
+		const period = 4 * ttl
+		_, h := startHolder(t, 3)
+		var base time.Duration
+		for _, locks := range []int{1, 1000, maxLocks} {
+			h.wantHeld(locks, locks)
+			time.Sleep(ttl) // The holder requests the grants of all members after a third of the TTL.
+			before := cpuTime(t, h.Process)
+			time.Sleep(period)
+			perSecond := (cpuTime(t, h.Process) - before) / (period / time.Second)
+			t.Logf("     %d held locks: %.2f %% of a core", locks, 100*perSecond.Seconds())
+			if locks == 1 {
+				base = perSecond
+				continue
+			}
+			what := fmt.Sprintf("CPU time per second for %d locks, beyond that for one", locks)
+			within(t, what, perSecond-base, time.Duration(locks)*5*time.Microsecond)
 		}
-		what := fmt.Sprintf("CPU time per second for %d locks, beyond that for one", locks)
-		within(t, what, perSecond-base, time.Duration(locks)*5*time.Microsecond)
-	}
-	h.wantHeld(maxLocks+1, maxLocks)
+		h.wantHeld(maxLocks+1, maxLocks)
+	})
 }
 
 func TestManyLocksSurviveOnATenthOfACore(t *testing.T) {
-	c, h := startHolder(t, 3)
-	h.wantHeld(maxLocks, maxLocks)
-	time.Sleep(ttl)
-	defer h.throttle()()
-	time.Sleep(4 * ttl)
-	h.wantHeld(0, maxLocks)
+	alone(t, func(t testing.TB) {
+		c, h := startHolder(t, 3)
+		h.wantHeld(maxLocks, maxLocks)
+		time.Sleep(ttl)
+		defer h.throttle()()
+		time.Sleep(4 * ttl)
+		h.wantHeld(0, maxLocks)
 
-	t.Log("     n1 crashes and restarts")
-	c.kill("n1")
-	time.Sleep(ttl)
-	c.launch("n1")
-	c.awaitReady("n1")
-	time.Sleep(4 * ttl)
-	h.wantHeld(0, maxLocks)
+		t.Log("     n1 crashes and restarts")
+		c.kill("n1")
+		time.Sleep(ttl)
+		c.launch("n1")
+		c.awaitReady("n1")
+		time.Sleep(4 * ttl)
+		h.wantHeld(0, maxLocks)
 
-	t.Log("     n2 crashes, so every lock depends on a new grant from n1")
-	c.kill("n2")
-	time.Sleep(3 * ttl)
-	h.wantHeld(0, maxLocks)
+		t.Log("     n2 crashes, so every lock depends on a new grant from n1")
+		c.kill("n2")
+		time.Sleep(3 * ttl)
+		h.wantHeld(0, maxLocks)
+	})
 }
 
 func TestManyLocksSurviveWhenSeveralMembersFail(t *testing.T) {
-	c, h := startHolder(t, 7)
-	h.wantHeld(maxLocks, maxLocks)
-	time.Sleep(ttl)
-	defer h.throttle()()
-	for _, victims := range [][]string{{"n1", "n2", "n3"}, {"n4", "n5", "n6"}} {
-		t.Logf("     %v crash and restart", victims)
-		for _, name := range victims {
-			c.kill(name)
+	alone(t, func(t testing.TB) {
+		c, h := startHolder(t, 7)
+		h.wantHeld(maxLocks, maxLocks)
+		time.Sleep(ttl)
+		defer h.throttle()()
+		for _, victims := range [][]string{{"n1", "n2", "n3"}, {"n4", "n5", "n6"}} {
+			t.Logf("     %v crash and restart", victims)
+			for _, name := range victims {
+				c.kill(name)
+			}
+			time.Sleep(2 * ttl)
+			for _, name := range victims {
+				c.launch(name)
+			}
+			c.awaitReady(victims...)
+			time.Sleep(6 * ttl)
+			h.wantHeld(0, maxLocks)
 		}
-		time.Sleep(2 * ttl)
-		for _, name := range victims {
-			c.launch(name)
-		}
-		c.awaitReady(victims...)
-		time.Sleep(6 * ttl)
-		h.wantHeld(0, maxLocks)
-	}
+	})
 }
 
 // lockHolder is a process that embeds the last member and holds many locks.
