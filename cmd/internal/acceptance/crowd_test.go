@@ -14,13 +14,14 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 // A thousand nodes that wait for one lock cost each member at most a tenth of a core, and all of
 // them acquire the lock. The test does not run in parallel, because other tests would distort its
 // results.
 func TestCrowd(t *testing.T) {
-	alone(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		const waiters = 1000
 		c := startMembers(t, 3)
 		first, err := c.client("first").Mutex("crowded").Lock(t.Context())

@@ -19,6 +19,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 const (
@@ -31,7 +32,7 @@ const (
 // The tests in this file do not run in parallel with others, which would distort their results.
 
 func TestManyLocksCostLittleCPU(t *testing.T) {
-	alone(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		const period = 4 * ttl
 		_, h := startHolder(t, 3)
 		var base time.Duration
@@ -54,7 +55,7 @@ func TestManyLocksCostLittleCPU(t *testing.T) {
 }
 
 func TestManyLocksSurviveOnATenthOfACore(t *testing.T) {
-	alone(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		c, h := startHolder(t, 3)
 		h.wantHeld(maxLocks, maxLocks)
 		time.Sleep(ttl)
@@ -78,7 +79,7 @@ func TestManyLocksSurviveOnATenthOfACore(t *testing.T) {
 }
 
 func TestManyLocksSurviveWhenSeveralMembersFail(t *testing.T) {
-	alone(t, func(t testing.TB) {
+	stall.Try(t, func(t testing.TB) {
 		c, h := startHolder(t, 7)
 		h.wantHeld(maxLocks, maxLocks)
 		time.Sleep(ttl)
