@@ -1,0 +1,35 @@
+// Package spec is the specification of the dmutex protocol: the statement of why a lock has at most
+// one holder, and why its fencing tokens rise.
+//
+// The specification is plain Go, and it is used in two ways. A test translates it to SMT-LIB, and
+// the solvers z3 and cvc5 prove its theorems for any number of members, requesters and steps. The
+// simulator executes it beside the real protocol cores, and fails a run in which a core takes a
+// step that the specification does not allow. The rules are therefore proved, and simulated runs
+// are checked against them. The code of package node is not verified.
+//
+// The package exists to be read, and it is not part of the compatibility promise.
+//
+// # Reading the specification
+//
+//	lock.go   the state, the steps of members and requesters, and when a lock is held
+//	token.go  the steps that commit a fencing token
+//	proof.go  the assumptions, the theorems, and the invariants from which the theorems follow
+//	run.go    what it takes to execute the specification; the solvers do not read this file
+//
+// A method of [Lock] without a result is a step. Any step may happen at any time and with any
+// arguments, provided that each condition that it passes to require is true. Each condition starts
+// with the numbers of its rules in the documentation of package node.
+//
+// The specification allows more than the protocol does. Members grant and vote as they like, and
+// requesters yield when they like, so queues, timestamps and Inquire do not appear. There is no
+// network either. A message that was sent may be used at any later time, any number of times, or
+// never, which covers loss, duplication, delay and reordering. A pause or a crash is simply the
+// absence of steps.
+//
+// # What is not proved
+//
+// The specification says nothing about liveness. It assumes that the set of members is fixed, and
+// that a member never forgets its token high-water mark. Its integers do not overflow. The
+// translator is part of this project and must be trusted; docs/internals/TESTING.md describes how
+// it is tested.
+package spec

@@ -1,0 +1,285 @@
+package spec
+
+// These types are names. Two names can only be compared for equality.
+type (
+	// Member is a node that grants locks.
+	Member uint8
+	// Incarnation distinguishes the processes that run under one member's name.
+	Incarnation uint32
+	// Requester is one incarnation of a node that acquires locks. A node that starts again without
+	// its state is a new requester (R12).
+	Requester uint32
+)
+
+// Time is true time. No node can read it, but theoremDrift shows that each interval below can be
+// measured on a clock that drifts.
+type Time int64
+
+// Process is one incarnation of a member. A clean restart preserves all of the state below (R46),
+// so it is not a step.
+type Process struct {
+	Member      Member
+	Incarnation Incarnation
+}
+
+// Link connects a member's process with a requester.
+type Link struct {
+	From Process
+	To   Requester
+}
+
+// Grant is a member's permission for one request. Request is the counter of the request's ID, and
+// Number is the grant number.
+type Grant struct {
+	Link
+	Session, Request, Number int
+}
+
+// Reply is the part that all replies of a member have in common. Echo is when the requester sent
+// the latest message that the member has received.
+type Reply struct {
+	Link
+	Session int
+	Echo    Time
+	Vote    Vote
+}
+
+// Vote is the kind of quorum that a member promises to support.
+type Vote int
+
+// The votes.
+const (
+	NoVote Vote = iota
+	VoteTree
+	VoteMajority
+)
+
+// Lease is a caller's possession of the lock, together with the evidence that justifies it.
+type Lease struct {
+	Request        int
+	Deadline       Time
+	Tree, Majority Quorum             // The quorums on which the lease relies.
+	Evidence       map[Member]Support // What the members of those quorums have sent.
+}
+
+// Support is what one member contributes to a lease. Any part may be missing.
+type Support struct {
+	Grant   Grant
+	Renewal Reply // The reply that keeps the grant valid.
+	Voted   Reply // The reply that carries the member's vote.
+}
+
+// Settings never change, and all nodes agree on them (R29).
+type Settings struct {
+	TTL     Time // How long a reply keeps a grant valid. This is T in package node.
+	VoteTTL Time // How long a vote is valid. This is T/3 in package node.
+	// TreeOnly disables the majority rule, so that the tree rule needs no votes.
+	TreeOnly bool
+	// IsTreeQuorum and IsMajority recognize the two kinds of quorum.
+	IsTreeQuorum, IsMajority func(Quorum) bool
+}
+
+// request is one request at one member's process.
+type request struct {
+	Link
+	id int
+}
+
+// Lock is the state of one lock in the whole cluster. Initially, everything except the settings is
+// zero.
+type Lock struct {
+	monitor
+	Settings
+	now Time
+
+	// This is the state of the members.
+	running   map[Member]Incarnation // The process that has most recently ended its quarantine.
+	repliedAt map[Member]Time        // When any process of the member last replied.
+	session   map[Link]int           // The number of the current session.
+	echoed    map[Link]Time          // The latest echo in any reply.
+	grant     map[Process]Grant      // The latest grant.
+	vote      map[Process]Vote       // The latest vote.
+	votedAt   map[Process]Time       // When a reply last carried that vote.
+
+	// This is the state of the requesters.
+	ended   map[Requester]int   // All requests up to this one have ended.
+	yielded map[request]int     // All grants up to this number have been yielded.
+	lease   map[Requester]Lease // The latest lease.
+
+	// These sets contain every message that was ever sent.
+	grants  map[Grant]bool
+	replies map[Reply]bool
+
+	tokens
+}
+
+// Wait lets time pass.
+func (s *Lock) Wait(d Time) {
+	s.require("time does not run backward", d >= 0)
+	s.now += d
+}
+
+// The steps of a member follow.
+
+// Start ends the quarantine of a process that was born without any state. The process cannot know
+// what its predecessors have promised, so it waits until all such promises have expired.
+func (s *Lock) Start(p Process, born Time) {
+	s.require("a process is born after its predecessor's last reply", s.repliedAt[p.Member] <= born)
+	s.require("R13: the quarantine lasts for one TTL", born+s.TTL <= s.now)
+	s.running[p.Member] = p.Incarnation
+}
+
+// Give grants a request.
+func (s *Lock) Give(g Grant) {
+	s.require("R1: a member grants only after its previous grant has ended", s.IsFree(g.From))
+	s.require("R10: a grant belongs to the current session", g.Session == s.session[g.Link])
+	s.grant[g.From] = g
+	s.grants[g] = true
+}
+
+// Answer sends a reply, which renews the requester's grant and may carry a vote.
+func (s *Lock) Answer(r Reply) {
+	p := r.From
+	s.require("R13, R47: only a member's current process replies, and only after its quarantine",
+		s.running[p.Member] == p.Incarnation)
+	s.require("R17: an echo is not in the future", r.Echo <= s.now)
+	s.require("R10: a reply belongs to the current session", r.Session == s.session[r.Link])
+	if r.Vote != NoVote {
+		s.require("R14: a member changes its vote only after the previous vote has expired",
+			r.Vote == s.vote[p] || s.votedAt[p]+s.VoteTTL <= s.now)
+		s.vote[p] = r.Vote
+		s.votedAt[p] = s.now
+	}
+	s.repliedAt[p.Member] = s.now
+	s.echoed[r.Link] = max(s.echoed[r.Link], r.Echo)
+	s.replies[r] = true
+}
+
+// EndSession ends a session together with its grant. A session without a grant may end at any time
+// (R15, R32).
+func (s *Lock) EndSession(l Link, next int) {
+	hasGrant := !s.IsFree(l.From) && s.grant[l.From].Link == l
+	s.require("R10: a session with a grant ends only after one TTL of silence",
+		!hasGrant || s.IsSilent(l))
+	s.require("R10: the next session has a higher number", next > s.session[l])
+	s.session[l] = next
+}
+
+// IsFree reports whether the latest grant of a process has ended. A member never revokes a grant in
+// any other way, not even if an operator forces the lock (R35).
+func (s *Lock) IsFree(p Process) bool {
+	g := s.grant[p]
+	return s.IsReturned(g) || g.Session < s.session[g.Link]
+}
+
+// IsSilent reports whether all replies on a link have expired.
+func (s *Lock) IsSilent(l Link) bool { return s.echoed[l]+s.TTL <= s.now }
+
+// IsReturned reports whether the owner of a grant has yielded it (R7), or has ended its request
+// (R5, R8, R9).
+func (s *Lock) IsReturned(g Grant) bool {
+	return g.Number <= s.yielded[request{g.Link, g.Request}] || g.Request <= s.ended[g.To]
+}
+
+// The steps of a requester follow.
+
+// Acquire gives the lock to a local caller. It does not matter whether the grants are new, cached
+// (R51) or inherited from the previous local caller.
+func (s *Lock) Acquire(r Requester, l Lease) {
+	s.require("R19, R34: a lease begins only with a quorum", s.mayAcquire(r, l))
+	s.lease[r] = l
+	s.proposing[r] = false
+}
+
+func (s *Lock) mayAcquire(r Requester, l Lease) bool {
+	return s.rule("R25: the callers of one requester take turns", !s.Holds(r)) && s.justifies(r, l)
+}
+
+// Renew reports a new deadline to the holder.
+func (s *Lock) Renew(r Requester, l Lease) {
+	s.require("R20: a lease is not renewed after its deadline", s.Holds(r))
+	s.require("R19, R34: a lease is renewed only with a quorum", s.justifies(r, l))
+	s.lease[r] = l
+}
+
+// Unlock ends a lease before its deadline. This is a step of the caller, which stops relying on the
+// lease. A caller that cannot be notified therefore keeps its lease (R49).
+func (s *Lock) Unlock(r Requester) {
+	s.lease[r] = Lease{Deadline: s.now}
+}
+
+// Yield returns all grants up to a number that one process has given to a request.
+func (s *Lock) Yield(l Link, id, number int) {
+	key := request{l, id}
+	s.require("R18: a holder does not yield", !s.Holds(l.To) || number <= s.yielded[key])
+	s.yielded[key] = max(s.yielded[key], number)
+}
+
+// EndRequest ends a request and all earlier requests of the same requester.
+func (s *Lock) EndRequest(r Requester, id int) {
+	s.require("R54: a request does not end before its lease", !s.Holds(r) || id < s.lease[r].Request)
+	s.ended[r] = max(s.ended[r], id)
+}
+
+// Holds reports whether a caller of the requester relies on a lease.
+func (s *Lock) Holds(r Requester) bool { return s.now < s.lease[r].Deadline }
+
+// The conditions for holding a lock follow.
+
+// justifies reports whether the evidence of a lease satisfies one of the two rules until the
+// lease's deadline.
+func (s *Lock) justifies(r Requester, l Lease) bool {
+	return s.treeRule(r, l) || !s.TreeOnly && s.majorityRule(r, l)
+}
+
+// treeRule is R19: a tree quorum grants, and a majority of members each grant or vote for the tree.
+func (s *Lock) treeRule(r Requester, l Lease) bool {
+	granted := every(l.Tree, func(m Member) bool { return s.Grants(m, r, l) })
+	backed := every(l.Majority, func(m Member) bool {
+		return s.Grants(m, r, l) || s.Votes(m, VoteTree, l)
+	})
+	return s.rule("R19: the granting members are a tree quorum", s.IsTreeQuorum(l.Tree)) &&
+		s.rule("R19: each member of the tree quorum grants", granted) &&
+		s.rule("R19: a majority grants or votes for the tree",
+			s.TreeOnly || s.IsMajority(l.Majority) && backed)
+}
+
+// majorityRule is R34: a majority of members each grant and vote for the majority.
+func (s *Lock) majorityRule(r Requester, l Lease) bool {
+	granted := every(l.Majority, func(m Member) bool { return s.Grants(m, r, l) })
+	voted := every(l.Majority, func(m Member) bool { return s.Votes(m, VoteMajority, l) })
+	return s.rule("R34: the granting members are a majority", s.IsMajority(l.Majority)) &&
+		s.rule("R34: each member of the majority grants", granted) &&
+		s.rule("R34: each member of the majority votes for the majority", voted)
+}
+
+// Grants reports whether the evidence of a lease shows that a member grants the lock to the
+// requester until the lease's deadline.
+func (s *Lock) Grants(m Member, r Requester, l Lease) bool {
+	g, renewal := l.Evidence[m].Grant, l.Evidence[m].Renewal
+	return s.rule("R11: a grant counts only for the member that gave it", g.From.Member == m) &&
+		s.rule("R12: a grant counts only for the requester that received it", g.To == r) &&
+		s.rule("R8: a grant counts only for its own request", g.Request == l.Request) &&
+		s.renews(renewal, g) &&
+		s.rule("R17: a grant is valid for one TTL from the echo", l.Deadline <= renewal.Echo+s.TTL)
+}
+
+// renews reports whether a reply extends the validity of a grant. A reply from an earlier session
+// may do so, because its echo precedes the session of the grant.
+func (s *Lock) renews(r Reply, g Grant) bool {
+	return s.rule("the grant was sent", s.grants[g]) &&
+		s.rule("the renewal was sent", s.replies[r]) &&
+		s.rule("R18: a grant that was returned never counts again", !s.IsReturned(g)) &&
+		s.rule("R17: only the process that gave a grant renews it", r.Link == g.Link) &&
+		s.rule("R11: a later session does not renew a grant", r.Session <= g.Session)
+}
+
+// Votes reports whether the evidence of a lease shows that a member casts the given vote until the
+// lease's deadline.
+func (s *Lock) Votes(m Member, v Vote, l Lease) bool {
+	r := l.Evidence[m].Voted
+	return s.rule("R11: a vote counts only for the member that cast it", r.From.Member == m) &&
+		s.rule("the vote was sent", s.replies[r]) &&
+		s.rule("R14: a vote counts only for its own kind of quorum", r.Vote == v) &&
+		s.rule("R14: a vote is valid for its TTL from the echo", l.Deadline <= r.Echo+s.VoteTTL)
+}

@@ -1,0 +1,110 @@
+package spec
+
+// The solvers prove that each invariant is true initially, and that each step preserves it if all
+// invariants were true before the step. They then prove each theorem from the invariants. An
+// assumption, an invariant or a theorem is a claim about all values of its arguments.
+
+// The assumptions follow. The proof does not assume that a tree quorum intersects a majority,
+// because that is false.
+
+// assumeTreeQuorumsIntersect is the property that package quorum provides.
+func (s *Lock) assumeTreeQuorumsIntersect(a, b Quorum) bool {
+	return implies(s.IsTreeQuorum(a) && s.IsTreeQuorum(b), intersect(a, b))
+}
+
+func (s *Lock) assumeMajoritiesIntersect(a, b Quorum) bool {
+	return implies(s.IsMajority(a) && s.IsMajority(b), intersect(a, b))
+}
+
+// assumeVotesAreShorter lets the quarantine cover the votes of a predecessor as well as its grants.
+func (s *Lock) assumeVotesAreShorter() bool { return s.VoteTTL <= s.TTL }
+
+// The theorems follow.
+
+// theoremExclusion is I1: no lease can begin while any other lease lasts.
+func (s *Lock) theoremExclusion(r Requester, l Lease, holder Requester) bool {
+	begins := s.mayAcquire(r, l) && s.now < l.Deadline
+	return implies(begins, !s.Holds(holder))
+}
+
+// theoremTokensRise is I3: a token that can be committed is higher than every token that has been
+// committed.
+func (s *Lock) theoremTokensRise(p Proposal, q Quorum, earlier commit) bool {
+	return implies(s.mayCommit(p, q) && s.commits[earlier], p.Token > earlier.token)
+}
+
+// theoremDrift connects true time to clocks whose rate is wrong by at most the fraction d. While
+// the true time elapsed passes, a requester's clock advances by requester, and a member's clock
+// advances by member. A requester that relies on a reply for interval*(1-d) stops before the true
+// interval is over. A member that waits for interval*(1+d) waits at least for the true interval.
+func (s *Lock) theoremDrift(interval, d, elapsed, requester, member float64) bool {
+	bounded := 0 <= d && d < 1 && requester >= elapsed*(1-d) && member <= elapsed*(1+d)
+	stopsInTime := implies(requester < interval*(1-d), elapsed < interval)
+	waitsEnough := implies(member >= interval*(1+d), elapsed >= interval)
+	return implies(bounded, stopsInTime && waitsEnough)
+}
+
+// The invariants follow, in the order in which they build on each other.
+
+// invariantReplies states that a member accounts for all of its replies, and that the replies of
+// its previous processes have expired.
+func (s *Lock) invariantReplies(r Reply) bool {
+	m := r.From.Member
+	accounted := r.Echo <= s.echoed[r.Link] && r.Echo <= s.repliedAt[m] && r.Echo <= s.now
+	current := s.running[m] == r.From.Incarnation
+	return implies(s.replies[r], accounted && (current || r.Echo+s.TTL <= s.now))
+}
+
+// invariantGrants states that a member keeps a grant until the grant is returned or its session
+// ends.
+func (s *Lock) invariantGrants(g Grant) bool {
+	kept := s.IsReturned(g) || s.grant[g.From] == g
+	return implies(s.grants[g], g.Session < s.session[g.Link] || g.Session == s.session[g.Link] && kept)
+}
+
+// invariantValidGrants states that the session of a valid grant has not ended. The member therefore
+// still has that grant, and it has no other valid grant.
+func (s *Lock) invariantValidGrants(g Grant, r Reply) bool {
+	return implies(s.renews(r, g) && s.now < r.Echo+s.TTL, g.Session == s.session[g.Link])
+}
+
+// invariantValidVotes states that a valid vote is the member's latest vote.
+func (s *Lock) invariantValidVotes(r Reply) bool {
+	valid := s.replies[r] && r.Vote != NoVote && s.now < r.Echo+s.VoteTTL
+	return implies(valid, s.vote[r.From] == r.Vote && r.Echo <= s.votedAt[r.From])
+}
+
+// invariantLeases states that the evidence of a lease remains good for as long as the lease lasts.
+func (s *Lock) invariantLeases(r Requester) bool {
+	return implies(s.Holds(r), s.justifies(r, s.lease[r]))
+}
+
+// invariantOneHolder is the core of the argument. Two leases under the same rule share a granting
+// member, which has only one valid grant. Two leases under different rules share a member of their
+// majorities. That member would need either two valid grants or two different valid votes.
+func (s *Lock) invariantOneHolder(a, b Requester) bool {
+	return implies(s.Holds(a) && s.Holds(b), a == b)
+}
+
+// invariantMarks states that a member's mark covers every token that the member has accepted.
+func (s *Lock) invariantMarks(a acceptance) bool {
+	return implies(s.acceptances[a], s.proposals[a.proposal] && a.proposal.Token <= s.mark[a.by])
+}
+
+// invariantCommits states that a majority remembers every committed token.
+func (s *Lock) invariantCommits(c commit, m Member) bool {
+	return implies(s.commits[c], s.IsMajority(c.by) && implies(c.by.Has(m), c.token <= s.mark[m]))
+}
+
+// invariantProposals states that a member of an earlier commit accepts the holder's proposal only
+// if that proposal is higher. The proposal was made during the holder's lease, so the member
+// accepted it after every earlier commit.
+func (s *Lock) invariantProposals(r Requester, c commit, m Member) bool {
+	p := s.proposal[r]
+	accepted := s.Holds(r) && s.proposing[r] && s.HasAccepted(m, p)
+	return implies(accepted && s.commits[c] && c.by.Has(m), p.Token > c.token)
+}
+
+func implies(premise, conclusion bool) bool { return !premise || conclusion }
+
+func intersect(a, b Quorum) bool { return !every(a, func(m Member) bool { return !b.Has(m) }) }

@@ -1,0 +1,106 @@
+package spec
+
+import (
+	"fmt"
+	"maps"
+	"math/bits"
+)
+
+// The solvers do not read this file. The translator has its own definitions of Quorum.Has, every,
+// monitor.rule and monitor.require, and it refuses a specification that uses anything else from
+// here.
+
+// Quorum is a set of members, with one bit for each. To the solvers it is a name that stands for a
+// set of any size.
+type Quorum uint64
+
+// Has reports whether m is in q.
+func (q Quorum) Has(m Member) bool { return q>>m&1 != 0 }
+
+// With returns the union of q and m, which must be less than 64.
+func (q Quorum) With(m Member) Quorum { return q | 1<<m }
+
+// every reports whether ok is true for each member of q.
+func every(q Quorum, ok func(Member) bool) bool {
+	for ; q != 0; q &= q - 1 {
+		if !ok(Member(bits.TrailingZeros64(uint64(q)))) {
+			return false
+		}
+	}
+	return true
+}
+
+// monitor records which conditions were false while the specification ran.
+type monitor struct {
+	err    error  // The first required condition that was false.
+	failed string // The latest condition that was false.
+	waived string // A condition that a test treats as true, to show what the condition prevents.
+}
+
+// rule gives a condition a name, and returns its value.
+func (m *monitor) rule(name string, holds bool) bool {
+	if holds || name == m.waived {
+		return true
+	}
+	m.failed = name
+	return false
+}
+
+// require states a condition without which the current step is not allowed.
+func (m *monitor) require(name string, holds bool) {
+	if !m.rule(name, holds) && m.err == nil {
+		m.err = fmt.Errorf("the step violates %q", name)
+	}
+}
+
+// Err returns an error that names the first condition that a step has violated, or nil if all steps
+// were allowed. The state is meaningless after a violation.
+func (m *monitor) Err() error { return m.err }
+
+// Why returns the name of the condition that makes a predicate such as [Lock.Grants] false. It
+// returns the empty string if the predicate is true.
+func (m *monitor) Why(predicate func() bool) string {
+	if m.failed = ""; predicate() {
+		return ""
+	}
+	return m.failed
+}
+
+// New returns the initial state of a lock. A Lock is not safe for concurrent use. It keeps the
+// Evidence of each lease that is passed to a step, so the caller must not modify that map
+// afterwards.
+func New(settings Settings) *Lock {
+	return &Lock{
+		Settings: settings,
+		running:  map[Member]Incarnation{}, repliedAt: map[Member]Time{},
+		session: map[Link]int{}, echoed: map[Link]Time{},
+		grant: map[Process]Grant{}, vote: map[Process]Vote{}, votedAt: map[Process]Time{},
+		ended: map[Requester]int{}, yielded: map[request]int{}, lease: map[Requester]Lease{},
+		grants: map[Grant]bool{}, replies: map[Reply]bool{},
+		tokens: tokens{
+			mark: map[Member]Token{}, proposing: map[Requester]bool{},
+			proposal: map[Requester]Proposal{}, proposals: map[Proposal]bool{},
+			acceptances: map[acceptance]bool{}, commits: map[commit]bool{},
+		},
+	}
+}
+
+// Now returns the current time.
+func (s *Lock) Now() Time { return s.now }
+
+// Session returns the number of a link's current session.
+func (s *Lock) Session(l Link) int { return s.session[l] }
+
+// LatestGrant returns the latest grant of a process, which may have ended.
+func (s *Lock) LatestGrant(p Process) Grant { return s.grant[p] }
+
+// Compact frees the memory of replies that have expired. Such replies cannot justify a lease, so
+// Compact does not change which steps are allowed.
+func (s *Lock) Compact() {
+	maps.DeleteFunc(s.replies, func(r Reply, _ bool) bool { return r.Echo+s.TTL <= s.now })
+}
+
+// ForgetMark erases a member's token high-water mark. It is not a step of the specification, and
+// theoremTokensRise does not apply to a run that calls it. It lets the simulator keep checking the
+// remaining conditions after a member has lost its state.
+func (s *Lock) ForgetMark(m Member) { delete(s.mark, m) }
