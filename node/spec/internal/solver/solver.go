@@ -1,0 +1,73 @@
+// Package solver runs SMT solvers for the tests of the specification.
+package solver
+
+import (
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// required is the environment variable that lists the solvers, separated by commas, whose absence
+// fails a test. Otherwise a test without its solver is skipped.
+const required = "REQUIRE_SOLVERS"
+
+// The answers of a solver.
+const (
+	Sat     = "sat"
+	Unsat   = "unsat"
+	Unknown = "unknown"
+)
+
+// Solver is an installed solver. Its limit is an amount of work and not a time, so a busy machine
+// gets the same answers as an idle one.
+type Solver struct {
+	// CPU is the processor time that the solver has used so far.
+	CPU time.Duration
+
+	t       testing.TB
+	command []string
+	options string
+}
+
+// Z3 returns the solver z3. It skips or fails the test if z3 is not installed.
+func Z3(t testing.TB) *Solver {
+	t.Helper()
+	return find(t, "(set-option :rlimit 3000000)\n", "z3", "-in")
+}
+
+// CVC5 returns the solver cvc5. It skips or fails the test if cvc5 is not installed.
+func CVC5(t testing.TB) *Solver {
+	t.Helper()
+	return find(t, "", "cvc5", "--lang=smt2", "--rlimit-per=3000000", "--full-saturate-quant")
+}
+
+func find(t testing.TB, options string, command ...string) *Solver {
+	t.Helper()
+	name := command[0]
+	if _, err := exec.LookPath(name); err != nil {
+		if slices.Contains(strings.Split(os.Getenv(required), ","), name) {
+			t.Fatalf("%s demands the solver %s: %v", required, name, err)
+		}
+		t.Skipf("NOT CHECKED: this test needs the solver %s; install it with \"apt-get install %[1]s\"", name)
+	}
+	return &Solver{t: t, command: command, options: options}
+}
+
+// Check returns the answer to each script, which must contain exactly one check-sat command. Any
+// other output of the solver, such as an error message, fails the test.
+func (s *Solver) Check(scripts ...string) []string {
+	s.t.Helper()
+	cmd := exec.CommandContext(s.t.Context(), s.command[0], s.command[1:]...)
+	cmd.Stdin = strings.NewReader(s.options + strings.Join(scripts, "(reset)\n"+s.options))
+	output, err := cmd.CombinedOutput()
+	answers := strings.Fields(string(output))
+	unexpected := func(answer string) bool { return answer != Sat && answer != Unsat && answer != Unknown }
+	if err != nil || len(answers) != len(scripts) || slices.ContainsFunc(answers, unexpected) {
+		s.t.Fatalf("%s did not answer %d scripts (%v):\n%.2000s", s.command[0], len(scripts), err, output)
+	}
+	s.CPU += cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
+	return answers
+}

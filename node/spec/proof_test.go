@@ -1,0 +1,49 @@
+package spec
+
+import (
+	"os"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/node/spec/internal/smt"
+	"github.com/treequorum/dmutex/node/spec/internal/solver"
+)
+
+func load(t *testing.T) *smt.Spec {
+	t.Helper()
+	spec, err := smt.Load(os.DirFS("."))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return spec
+}
+
+func scripts(obligations []smt.Obligation) (all []string) {
+	for _, o := range obligations {
+		all = append(all, o.Script)
+	}
+	return all
+}
+
+// prove fails the test unless the solver proves every obligation.
+func prove(t *testing.T, s *solver.Solver, obligations []smt.Obligation) {
+	t.Helper()
+	proved := 0
+	for i, answer := range s.Check(scripts(obligations)...) {
+		switch answer {
+		case solver.Unsat:
+			proved++
+		case solver.Sat:
+			t.Errorf("%s has a counterexample", obligations[i].Name)
+		default:
+			t.Errorf("%s is undecided within the solver's limit", obligations[i].Name)
+		}
+	}
+	t.Logf("%d of %d obligations proved in %v of CPU time",
+		proved, len(obligations), s.CPU.Round(time.Millisecond))
+}
+
+func TestProof(t *testing.T) {
+	obligations := load(t).Obligations("") // The translation is checked even without a solver.
+	prove(t, solver.Z3(t), obligations)
+}
