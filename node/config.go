@@ -70,6 +70,8 @@ type Config struct {
 	// Mutants enables deliberate bugs, to test the checkers. Only packages below node can construct
 	// a set that is not empty.
 	Mutants mutant.Set
+
+	tap tap // The simulator's observer, or nil.
 }
 
 const (

@@ -11,12 +11,25 @@ import (
 // The methods in this file serve the simulator and the exhaustive search. Each takes a mutant.Key,
 // which only packages below node can construct.
 
+// tap observes a node from inside its steps. It sees the node's messages to itself, which are not
+// part of the output, and it sees messages and events in the order in which they occur. Its methods
+// must not call the node.
+type tap interface {
+	Sent(Message)
+	Received(Message)
+	Emitted(Event)
+}
+
+// SetTap makes the node that uses this Config report to t.
+func (c *Config) SetTap(_ mutant.Key, t tap) { c.tap = t }
+
 // Clone returns a deep copy, so that a search can follow several futures of one node. The node's
-// output must have been taken.
+// output must have been taken. The copy has no tap.
 func (n *Node) Clone(mutant.Key) *Node {
 	c := new(Node)
 	*c = *n
 	c.link()
+	c.tap = nil
 	c.out, c.inbox, c.free, c.marked = Output{}, nil, nil, nil
 	c.lists = slices.Clone(n.lists)
 	c.nearest, c.values = slices.Clone(n.nearest), slices.Clone(n.values)

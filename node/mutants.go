@@ -31,6 +31,24 @@ func (tm *timing) mutate(b mutant.Set) {
 	if b.Has(mutant.CachedForever) {
 		tm.cache = 1000 * tm.ttl
 	}
+	tm.mutateDrift(b)
+}
+
+// mutateDrift applies the mutants that each omit the drift bound from one duration.
+func (tm *timing) mutateDrift(b mutant.Set) {
+	exact := newTiming(tm.ttl, 0)
+	switch {
+	case b.Has(mutant.SessionIgnoresDrift):
+		tm.sessionTimeout = exact.sessionTimeout
+	case b.Has(mutant.QuarantineIgnoresDrift):
+		tm.quarantine = exact.quarantine
+	case b.Has(mutant.VoteIgnoresDrift):
+		tm.voteValidity = exact.voteValidity
+	case b.Has(mutant.VoteGapIgnoresDrift):
+		tm.voteGap = exact.voteGap
+	case b.Has(mutant.GrantIgnoresDrift):
+		tm.grantValidity = exact.grantValidity
+	}
 }
 
 // mutateCachedGrants injects a bug for tests: it renews all grants and votes as if every member had

@@ -46,7 +46,7 @@ type shared struct {
 func (sh *shared) init(cfg *Config, now Instant, wall int64) {
 	*sh = shared{
 		cfg: *cfg, mutants: cfg.Mutants, timing: newTiming(cfg.LeaseTTL, cfg.Drift),
-		inc: cfg.Incarnation, now: now,
+		inc: cfg.Incarnation, now: now, outbox: outbox{tap: cfg.tap},
 		hybridClock: hybridClock{wallOffset: wall - int64(now), agreedOffset: wall - int64(now)},
 	}
 	sh.cfg.Members, sh.cfg.Limits = slices.Sorted(slices.Values(cfg.Members)), cfg.Limits.orDefault()
@@ -62,6 +62,9 @@ func (sh *shared) send(m *Message) {
 	m.Fingerprint = sh.fingerprint
 	m.Timestamp = sh.nextTimestamp(sh.now)
 	m.List, m.Young = sh.list, sh.young() // R37
+	if sh.tap != nil {
+		sh.tap.Sent(*m)
+	}
 	if m.To == sh.cfg.Name {
 		sh.inbox = append(sh.inbox, *m)
 		return
@@ -122,10 +125,16 @@ func (sh *shared) spelledFor(hash uint64) *Lists {
 type outbox struct {
 	out       Output
 	observing bool // Node.Observe has enabled the events that trace requests and grants.
+	tap       tap  // The simulator's observer. It is nil in production.
 }
 
 // emit queues an event for Node.TakeOutput.
-func (o *outbox) emit(e Event) { o.out.Events = append(o.out.Events, e) }
+func (o *outbox) emit(e Event) {
+	if o.tap != nil {
+		o.tap.Emitted(e)
+	}
+	o.out.Events = append(o.out.Events, e)
+}
 
 // observe queues an event only if Node.Observe has enabled tracing.
 func (o *outbox) observe(e Event) {

@@ -72,6 +72,9 @@ func (p *pacer) due(n *Node) { n.markNextBatch() }
 
 // receive validates the header of a message and dispatches the message to the right role.
 func (n *Node) receive(m *Message) {
+	if n.tap != nil {
+		n.tap.Received(*m)
+	}
 	if n.stopped || m.To != n.cfg.Name || m.FromIncarnation.IsZero() {
 		return
 	}

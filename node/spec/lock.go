@@ -3,12 +3,12 @@ package spec
 // These types are names. Two names can only be compared for equality.
 type (
 	// Member is a node that grants locks.
-	Member uint8
+	Member uint32
 	// Incarnation distinguishes the processes that run under one member's name.
 	Incarnation uint32
 	// Requester is one incarnation of a node that acquires locks. A node that starts again without
 	// its state is a new requester (R12).
-	Requester uint32
+	Requester uint64
 )
 
 // Time is true time. No node can read it, but theoremDrift shows that each interval below can be

@@ -49,7 +49,7 @@ func (m *monitor) rule(name string, holds bool) bool {
 // require states a condition without which the current step is not allowed.
 func (m *monitor) require(name string, holds bool) {
 	if !m.rule(name, holds) && m.err == nil {
-		m.err = fmt.Errorf("the step violates %q", name)
+		m.err = fmt.Errorf("violated %q", name)
 	}
 }
 

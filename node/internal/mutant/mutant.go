@@ -110,14 +110,19 @@ const (
 	PlaceNotSaved       // R50: A resumed waiter loses its place.
 	// R51: A cached lock is reused without a validity check.
 	CachedBlindly
-	CachedForever         // R51: A cached lock never expires.
-	CachedUnderContention // R51: A lock is cached while another node waits.
-	CachedAsHeld          // R51: A lock is cached that members consider held.
-	CacheNotReleased      // R52: Contention does not release a cached lock.
-	EndlessBackOff        // R53: The retry interval grows without bound.
-	NoGrace               // R26: A TryLock does not wait for a Release in flight.
-	DeadlineRetracted     // R54: A deadline can move back.
-	SuspectGranted        // R2: A silent node gets the grant if it waits alone.
+	CachedForever          // R51: A cached lock never expires.
+	CachedUnderContention  // R51: A lock is cached while another node waits.
+	CachedAsHeld           // R51: A lock is cached that members consider held.
+	CacheNotReleased       // R52: Contention does not release a cached lock.
+	EndlessBackOff         // R53: The retry interval grows without bound.
+	NoGrace                // R26: A TryLock does not wait for a Release in flight.
+	DeadlineRetracted      // R54: A deadline can move back.
+	SuspectGranted         // R2: A silent node gets the grant if it waits alone.
+	SessionIgnoresDrift    // R10: A session times out after T instead of T(1+d).
+	QuarantineIgnoresDrift // R13: The startup wait lasts T instead of T(1+d).
+	VoteIgnoresDrift       // R14: A vote is valid for T/3 instead of T/3(1-d).
+	VoteGapIgnoresDrift    // R14: A member changes its vote after T/3 instead of T/3(1+d).
+	GrantIgnoresDrift      // R17: A grant is valid for T instead of T(1-d).
 	// The node is given the wall clock in place of the monotonic clock.
 	WallClock
 	endOfMutants

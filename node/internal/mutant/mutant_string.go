@@ -96,13 +96,18 @@ func _() {
 	_ = x[NoGrace-86]
 	_ = x[DeadlineRetracted-87]
 	_ = x[SuspectGranted-88]
-	_ = x[WallClock-89]
-	_ = x[endOfMutants-90]
+	_ = x[SessionIgnoresDrift-89]
+	_ = x[QuarantineIgnoresDrift-90]
+	_ = x[VoteIgnoresDrift-91]
+	_ = x[VoteGapIgnoresDrift-92]
+	_ = x[GrantIgnoresDrift-93]
+	_ = x[WallClock-94]
+	_ = x[endOfMutants-95]
 }
 
-const _Mutant_name = "ManyGrantsNoInquireLatestFirstDeadServedNoYieldNumbersNoVoteSilenceLongVotesVoteFromOtherEchoQuarantineVotesNoVotesReleaseEndsAnySilenceFreesShortLeaseNoSessionNumbersStaleIncarnationNoQuarantineShortQuarantineQuarantineHoldingOneRequestQueuedIsFinalFreshFromReceiptPreviousRenewedYieldForgottenYieldOnlyNamedYieldNotRepeatedMajorityOfGrantsInputBeforeTimeLossForgivenNoDetourNoSilenceNoProbesNoWithdrawalHandoffForeverRenewAfterUnlockPredecessorIsRivalOwnTimeOnlyNotReplacedNoReleaseOfReplacedTokenWithoutCommitTokenByOneTokenByGrantersHighWaterNotReadHighWaterInQuarantineHighWaterOfOneFewerForceFreesAnyListVotesOfAnyListAllListsOnlyQuarantineRenewsNotTakenUpTakenUpAtOnceLeftByHalfLeftByFewerYoungHasLeftFloorsNotCarriedFloorsOfHalfRecordIgnoredHeirsNotRecordedFormerListForgottenClientsSilentOwnTTLOnlyGrantsNotSavedVotesNotSavedHighWaterNotSavedQuarantineNotSavedIDsNotSavedProposalNotSavedReleasedAndSavedCheckpointUsedTwiceOtherClockOldCheckpointEchoesFreshDowntimeIgnoredResumedWithNewListNotDrainedUnclaimedRenewedUnclaimedForcedUnclaimedReleasedPlaceNotSavedCachedBlindlyCachedForeverCachedUnderContentionCachedAsHeldCacheNotReleasedEndlessBackOffNoGraceDeadlineRetractedSuspectGrantedWallClockendOfMutants"
+const _Mutant_name = "ManyGrantsNoInquireLatestFirstDeadServedNoYieldNumbersNoVoteSilenceLongVotesVoteFromOtherEchoQuarantineVotesNoVotesReleaseEndsAnySilenceFreesShortLeaseNoSessionNumbersStaleIncarnationNoQuarantineShortQuarantineQuarantineHoldingOneRequestQueuedIsFinalFreshFromReceiptPreviousRenewedYieldForgottenYieldOnlyNamedYieldNotRepeatedMajorityOfGrantsInputBeforeTimeLossForgivenNoDetourNoSilenceNoProbesNoWithdrawalHandoffForeverRenewAfterUnlockPredecessorIsRivalOwnTimeOnlyNotReplacedNoReleaseOfReplacedTokenWithoutCommitTokenByOneTokenByGrantersHighWaterNotReadHighWaterInQuarantineHighWaterOfOneFewerForceFreesAnyListVotesOfAnyListAllListsOnlyQuarantineRenewsNotTakenUpTakenUpAtOnceLeftByHalfLeftByFewerYoungHasLeftFloorsNotCarriedFloorsOfHalfRecordIgnoredHeirsNotRecordedFormerListForgottenClientsSilentOwnTTLOnlyGrantsNotSavedVotesNotSavedHighWaterNotSavedQuarantineNotSavedIDsNotSavedProposalNotSavedReleasedAndSavedCheckpointUsedTwiceOtherClockOldCheckpointEchoesFreshDowntimeIgnoredResumedWithNewListNotDrainedUnclaimedRenewedUnclaimedForcedUnclaimedReleasedPlaceNotSavedCachedBlindlyCachedForeverCachedUnderContentionCachedAsHeldCacheNotReleasedEndlessBackOffNoGraceDeadlineRetractedSuspectGrantedSessionIgnoresDriftQuarantineIgnoresDriftVoteIgnoresDriftVoteGapIgnoresDriftGrantIgnoresDriftWallClockendOfMutants"
 
-var _Mutant_index = [...]uint16{0, 10, 19, 30, 40, 54, 67, 76, 93, 108, 115, 129, 141, 151, 167, 183, 195, 210, 227, 237, 250, 266, 281, 295, 309, 325, 341, 356, 368, 376, 385, 393, 405, 419, 435, 453, 464, 475, 494, 512, 522, 537, 553, 574, 593, 603, 610, 624, 636, 652, 662, 675, 685, 696, 708, 724, 736, 749, 765, 784, 797, 807, 821, 834, 851, 869, 880, 896, 912, 931, 941, 954, 965, 980, 998, 1008, 1024, 1039, 1056, 1069, 1082, 1095, 1116, 1128, 1144, 1158, 1165, 1182, 1196, 1205, 1217}
+var _Mutant_index = [...]uint16{0, 10, 19, 30, 40, 54, 67, 76, 93, 108, 115, 129, 141, 151, 167, 183, 195, 210, 227, 237, 250, 266, 281, 295, 309, 325, 341, 356, 368, 376, 385, 393, 405, 419, 435, 453, 464, 475, 494, 512, 522, 537, 553, 574, 593, 603, 610, 624, 636, 652, 662, 675, 685, 696, 708, 724, 736, 749, 765, 784, 797, 807, 821, 834, 851, 869, 880, 896, 912, 931, 941, 954, 965, 980, 998, 1008, 1024, 1039, 1056, 1069, 1082, 1095, 1116, 1128, 1144, 1158, 1165, 1182, 1196, 1215, 1237, 1253, 1272, 1289, 1298, 1310}
 
 func (i Mutant) String() string {
 	idx := int(i) - 1

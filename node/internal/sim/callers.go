@@ -22,6 +22,8 @@ type call struct {
 	life       int
 	slot       int
 	lock       string
+	try        bool // The call is a TryLock.
+	canceled   bool // The caller has canceled the call.
 	holds      bool
 	started    moment
 	acquired   moment
@@ -34,6 +36,7 @@ type call struct {
 	claim      *claim
 	resumable  bool   // The application survives a restart of its node.
 	unclaimed  bool   // The node's process has ended, and the application has not reconnected.
+	detached   bool   // The application keeps relying on the lease after its node has shut down.
 	orphaned   *claim // The lease that the application relies on until it reconnects.
 }
 
@@ -112,7 +115,7 @@ func (s *callers) newCall(p *process, slot int, lock string) *call {
 }
 
 func (s *callers) ask(c *call, options node.CallOptions) {
-	options.Resumable = c.resumable
+	options.Resumable, c.try = c.resumable, options.Try
 	wants := "wants"
 	if options.Try {
 		wants = "tries"
@@ -128,6 +131,7 @@ func (s *callers) cancel(c *call) {
 		return
 	}
 	now := c.who.now()
+	c.canceled = true
 	waits := c.who.core.Cancel(now, c.id)
 	c.who.collect(now)
 	if waits {
@@ -180,7 +184,7 @@ func (s *callers) unlock(c *call) {
 	if s.calls[c.id] != c || !c.holds || c.unclaimed {
 		return
 	}
-	if s.healed && !s.half && c.wantsToken && c.token == 0 {
+	if s.healed && c.wantsToken && c.token == 0 && (!s.half || !s.excuse(excuseMissingToken)) {
 		s.requestToken(c)
 		s.after(s.opt.TTL/16, func() { c.who.awake(c.life, func() { s.unlock(c) }) })
 		return
@@ -188,6 +192,7 @@ func (s *callers) unlock(c *call) {
 	p := c.who
 	s.traceCall(c, "unlocks %s", c.lock)
 	now := p.now()
+	p.participant.unlock(c)
 	held := p.core.Unlock(now, c.id)
 	if held != (now < c.claim.deadline) {
 		s.fail("%s call %d unlocks at %d, deadline %d, held %v", p.name, c.id, now, c.claim.deadline, held)
@@ -265,10 +270,11 @@ func (s *callers) callEvent(p *process, c *call, e *node.Event) {
 		s.scheduleUnlock(c)
 	case node.EventFailed:
 		s.stats.Failed++
+		s.checkFailure(c, e)
 		s.finish(c)
 	case node.EventLost:
 		s.stats.Lost++
-		s.checkOrderlyLoss(c, e)
+		s.checkLost(c, e)
 		s.endClaim(c)
 		s.finish(c)
 	case node.EventToken:

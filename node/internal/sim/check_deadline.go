@@ -73,15 +73,20 @@ func (p *process) checkLoss(e *node.Event) {
 	switch e.Loss {
 	case node.LossForced, node.LossClosed:
 		// An operator ended the lease, or the holder closed its own node.
-		p.endPromise(e.Call)
+		if p.sim.excuse(excuseEarlyEnd) {
+			p.endPromise(e.Call)
+		}
 	case node.LossReplaced:
 		// The node stops and notifies its holders at once (R30). The holders may still work until
 		// their reported deadlines, so the node must not release the lock.
+		if p.sim.excuse(excuseDuplicateLoss) {
+			return
+		}
 	case node.LossExpired, node.LossPartitioned:
-		for _, x := range p.promises {
-			if x.call == e.Call && p.now() < x.deadline {
-				p.brokePromise(x, "reports the lease as lost")
-			}
+	}
+	for _, x := range p.promises {
+		if x.call == e.Call && p.now() < x.deadline {
+			p.brokePromise(x, "reports the lease as lost")
 		}
 	}
 }

@@ -28,8 +28,9 @@ func (c *claim) live(t moment) bool { return c.clock.read(t) < c.deadline }
 type exclusion struct {
 	claims map[string][]*claim
 	// Reports whether an overlap is outside the failure model. It may be nil.
-	doubt func(a, b *claim) bool
-	grace node.Duration // How long a running node may take to notice that a deadline has passed.
+	doubt  func(a, b *claim) bool
+	grace  node.Duration // The true time by which a running node may be late for a timer.
+	excuse func(Excuse) bool
 }
 
 // begin records that a holder has acquired a lock, and checks that no other holder has the lock.
@@ -72,12 +73,13 @@ func (x *exclusion) check(t moment, c *claim) *Violation {
 	for _, o := range x.claims[c.lock] {
 		switch {
 		case o == c:
-		case o.live(t) && x.doubt != nil && x.doubt(c, o):
+		case o.live(t) && x.doubt != nil && x.doubt(c, o) && x.excuse(excuseDuplicateHolders):
 		case o.live(t):
 			return &Violation{Kind: "exclusion", At: node.Duration(t), Text: fmt.Sprintf(
 				"%s call %d holds %s, and so does %s call %d, whose clock shows %d and deadline %d",
 				c.who, c.call, c.lock, o.who, o.call, o.clock.read(t), o.deadline)}
-		case !o.late() && o.clock.read(t) > o.deadline.Add(x.grace):
+		case (o.late() || t <= o.clock.when(o.deadline).add(x.grace)) && x.excuse(excuseLateNotice):
+		default:
 			return &Violation{Kind: "notified", At: node.Duration(t), Text: fmt.Sprintf(
 				"%s call %d holds %s, and %s call %d, whose deadline %d has passed at %d, was not notified",
 				c.who, c.call, c.lock, o.who, o.call, o.deadline, o.clock.read(t))}
@@ -110,6 +112,7 @@ func (s *sim) endClaim(c *call) {
 func (s *sim) watchClaims(p *process, now node.Instant) {
 	for _, c := range p.claims {
 		if until, held := p.core.Deadline(now, c.call); held && until != c.deadline {
+			p.participant.renew(c.lock, until)
 			p.reportedDeadline(c.call, until)
 			s.report(s.exclusion.renewed(s.now, c, until))
 		}

@@ -9,7 +9,7 @@ import (
 )
 
 func newExclusion() *exclusion {
-	return &exclusion{claims: make(map[string][]*claim), grace: 10}
+	return &exclusion{claims: make(map[string][]*claim), grace: 10, excuse: acceptAll}
 }
 
 // claimOf returns a claim that lasts until the given clock shows deadline.

@@ -19,26 +19,18 @@ func leftover(name string, s node.Status) *Violation {
 		name, s.Locks, s.Requests)}
 }
 
-func (s *sim) checkLeftover() {
+func (s *sim) checkLeftover() { s.report(s.findLeftover()) }
+
+// findLeftover describes the first node that still has a grant, a queue, a request or a second
+// member list. It returns nil if there is none.
+func (s *sim) findLeftover() *Violation {
 	for _, p := range s.procs {
 		if p.core == nil {
 			continue
 		}
 		if v := leftover(p.name, p.core.Status(p.now())); v != nil {
-			s.report(v)
-			return
+			return v
 		}
 	}
-}
-
-// countLeftover counts the nodes that still have a grant, a queue, a request or a second member
-// list.
-func (s *sim) countLeftover() uint64 {
-	count := uint64(0)
-	for _, p := range s.procs {
-		if p.core != nil && leftover(p.name, p.core.Status(p.now())) != nil {
-			count++
-		}
-	}
-	return count
+	return nil
 }

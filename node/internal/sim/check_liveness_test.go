@@ -10,7 +10,7 @@ import (
 
 func TestServedSeesWhoWaitsTooLong(t *testing.T) {
 	p, q := &process{name: "p"}, &process{name: "q"}
-	s := &served{waiting: make(map[node.CallID]*call), bound: 100, ttl: 10, since: 1000}
+	s := &served{waiting: make(map[node.CallID]*call), bound: 100, ttl: 10, since: 1000, excuse: acceptAll}
 	early, late := &call{id: 1, who: p, started: 10}, &call{id: 2, who: q, started: 1050}
 	s.waits(early)
 	s.waits(late)

@@ -6,14 +6,30 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// checkOrderlyLoss checks that an orderly membership change or restart costs no running caller its
-// lease. The exception is case 4 of PROTOCOL.md: a node dies with a grant that a new holder needs.
-func (s *sim) checkOrderlyLoss(c *call, e *node.Event) {
-	switch died := s.changes.died; {
-	case !s.opt.Change.Orderly && !s.opt.Restart.Orderly || s.quiet || e.Loss == node.LossClosed:
-	case died != 0 && died < c.acquired.add(s.opt.TTL/2) && c.acquired < died.add(s.opt.TTL*3/2):
-		s.stats.LossesExcused++
-	default:
-		s.report(&Violation{Kind: "lost", Text: fmt.Sprintf("%s call %d has lost %s in an orderly change or restart: %v", c.who.name, c.id, c.lock, e.Loss)})
+// checkLost checks that no lease expires on a healthy cluster, or during an orderly membership
+// change or restart.
+func (s *sim) checkLost(c *call, e *node.Event) {
+	if e.Loss != node.LossExpired && e.Loss != node.LossPartitioned {
+		return // checkLoss covers the other reasons.
 	}
+	orderly := (s.opt.Change.Orderly || s.opt.Restart.Orderly) && !s.quiet
+	// This is case 4 of PROTOCOL.md: a node dies with a grant that a new holder needs.
+	died := s.changes.died
+	nearDeath := died != 0 && died < c.acquired.add(s.opt.TTL/2) && c.acquired < died.add(s.opt.TTL*3/2)
+	switch {
+	case !orderly && c.acquired < s.healthySince() && s.excuse(excuseLossInFaults):
+	case orderly && nearDeath && s.excuse(excuseDeadWaiter):
+	default:
+		s.report(&Violation{Kind: "lost", Text: fmt.Sprintf(
+			"%s call %d has lost %s although no fault explains that: %v", c.who.name, c.id, c.lock, e.Loss)})
+	}
+}
+
+// healthySince returns when the cluster had recovered from its last fault, or never if a fault
+// persists.
+func (s *sim) healthySince() moment {
+	if !s.quiet || s.half || s.pairsRun() {
+		return never
+	}
+	return max(s.quietAt, s.pairEnded, s.repairedAt).add(settledAfter * s.opt.TTL)
 }

@@ -6,11 +6,12 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// served checks liveness. After the faults, every waiter must get its lock or an error within a
+// served checks liveness. After the faults, every waiter must get its lock within a
 // bound, and every holder must get its token.
 type served struct {
 	waiting map[node.CallID]*call
 	exempt  *process // The process that is still partitioned, or nil.
+	excuse  func(Excuse) bool
 	bound   node.Duration
 	ttl     node.Duration
 	since   moment  // When the faults ended, or never.
@@ -35,7 +36,7 @@ func (s *served) over() bool {
 			return false
 		}
 	}
-	return true
+	return len(s.waiting) == 0 || s.excuse(excusePartitionedWaiter)
 }
 
 // check reports the call with the lowest ID that has exceeded the bound. Choosing by ID keeps the
@@ -43,10 +44,11 @@ func (s *served) over() bool {
 func (s *served) check(now moment) *Violation {
 	var worst *call
 	for _, c := range s.waiting {
-		if c.who == s.exempt {
+		late := now.sub(max(c.started, s.since)) > s.bound
+		if !late || c.who == s.exempt && s.excuse(excusePartitionedWaiter) {
 			continue
 		}
-		if late := now.sub(max(c.started, s.since)) > s.bound; late && (worst == nil || c.id < worst.id) {
+		if worst == nil || c.id < worst.id {
 			worst = c
 		}
 	}
@@ -59,4 +61,16 @@ func (s *served) check(now moment) *Violation {
 	}
 	return &Violation{Kind: "served", At: node.Duration(now), Text: fmt.Sprintf("%s call %d for %s, of %s, still %s",
 		worst.who.name, worst.id, worst.lock, seconds(node.Duration(worst.started)), state)}
+}
+
+// checkFailure checks that a call fails only if it is a TryLock, if its caller cancels it, or if its
+// node closes.
+func (s *sim) checkFailure(c *call, e *node.Event) {
+	switch {
+	case c.try, c.canceled, e.Failure == node.FailClosed:
+	case e.Failure == node.FailMismatch && s.excuse(excuseMismatch):
+	default:
+		s.report(&Violation{Kind: "served", Text: fmt.Sprintf(
+			"%s call %d for %s fails instead of waiting: %v", c.who.name, c.id, c.lock, e.Failure)})
+	}
 }

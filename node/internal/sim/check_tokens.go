@@ -17,9 +17,8 @@ type tokens struct {
 	// The running members that have relearned the highest tokens since their start.
 	recovered quorum.Set
 	locks     map[string]*lockTokens
-	excused   uint64
+	excuse    func(Excuse) bool
 	doubting  func() bool // Reports whether a member runs twice or recently did. It may be nil.
-	doubted   uint64      // The out-of-order tokens that were blamed on a member running twice.
 }
 
 type lockTokens struct {
@@ -36,9 +35,12 @@ type leasedToken struct {
 	who   string
 }
 
-func newTokens(members int, walls bool) *tokens {
+func newTokens(members int, walls bool, excuse func(Excuse) bool) *tokens {
 	only := []quorum.Set{quorum.All(members)}
-	return &tokens{lists: func() []quorum.Set { return only }, walls: walls, locks: make(map[string]*lockTokens)}
+	return &tokens{
+		lists: func() []quorum.Set { return only }, walls: walls, excuse: excuse,
+		locks: make(map[string]*lockTokens),
+	}
 }
 
 func (t *tokens) lock(name string) *lockTokens {
@@ -52,7 +54,7 @@ func (t *tokens) lock(name string) *lockTokens {
 
 // lease returns the number of a new lease.
 func (t *tokens) lease(lock string) int {
-	t.excuse()
+	t.noteLimits()
 	l := t.lock(lock)
 	l.leases++
 	return l.leases
@@ -62,18 +64,18 @@ func (t *tokens) lease(lock string) int {
 // since its start.
 func (t *tokens) setRecovered(member int, knows bool) {
 	if t.recovered.Has(member) != knows {
-		t.excuse() // The lists may have changed since the last check.
+		t.noteLimits() // The lists may have changed since the last check.
 		if t.recovered = t.recovered.Without(member); knows {
 			t.recovered = t.recovered.With(member)
 		}
-		t.excuse()
+		t.noteLimits()
 	}
 }
 
-// excuse allows later tokens to be lower than those issued so far if wall clocks are wrong and a
+// noteLimits allows later tokens to be lower than those issued so far if wall clocks are wrong and a
 // majority has lost its state. It allows the same if a member runs twice or recently did, because
 // neither process knows the tokens that the other accepted.
-func (t *tokens) excuse() {
+func (t *tokens) noteLimits() {
 	if t.doubting != nil && t.doubting() {
 		for _, l := range t.locks {
 			l.doubted = l.leases
@@ -94,18 +96,14 @@ func (t *tokens) forget() {
 // committed checks a token. It must be above the tokens of earlier leases and below those of later
 // leases.
 func (t *tokens) committed(lock string, lease int, token uint64, who string) *Violation {
-	t.excuse()
+	t.noteLimits()
 	l := t.lock(lock)
 	for _, o := range l.committed {
 		if o.lease == lease || (o.lease < lease) == (o.token < token) && o.token != token {
 			continue
 		}
-		if min(o.lease, lease) <= l.doubted {
-			t.doubted++
-			continue
-		}
-		if min(o.lease, lease) <= l.excused {
-			t.excused++
+		if earlier := min(o.lease, lease); earlier <= l.doubted && t.excuse(excuseDuplicateTokens) ||
+			earlier <= l.excused && t.excuse(excuseForgottenTokens) {
 			continue
 		}
 		return &Violation{Kind: "tokens", Text: fmt.Sprintf("lease %d of %s, of %s, has token %d, lease %d, of %s, has %d",

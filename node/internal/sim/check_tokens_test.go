@@ -8,9 +8,11 @@ import (
 	"github.com/treequorum/dmutex/quorum"
 )
 
+func acceptAll(Excuse) bool { return true }
+
 // knowing returns a checker for three running members that have recovered their high-water marks.
 func knowing(walls bool) *tokens {
-	k := newTokens(3, walls)
+	k := newTokens(3, walls, acceptAll)
 	for i := range 3 {
 		k.setRecovered(i, true)
 	}
@@ -45,7 +47,8 @@ func TestTokensMayFallOnce(t *testing.T) {
 		{"a minority", true, 1, "tokens", 0},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			k := knowing(tt.walls)
+			k, excused := knowing(tt.walls), uint64(0)
+			k.excuse = func(e Excuse) bool { excused++; return e == excuseForgottenTokens }
 			wantKind(t, k.committed("L", k.lease("L"), 10, "a"), "")
 			for i := range tt.lose {
 				k.setRecovered(i, false)
@@ -54,8 +57,8 @@ func TestTokensMayFallOnce(t *testing.T) {
 				k.setRecovered(i, true)
 			}
 			wantKind(t, k.committed("L", k.lease("L"), 5, "b"), tt.kind)
-			if k.excused != tt.excused {
-				t.Errorf("%d excused, want %d", k.excused, tt.excused)
+			if excused != tt.excused {
+				t.Errorf("%d excused, want %d", excused, tt.excused)
 			}
 			if tt.kind == "" {
 				// The exception applies only once.

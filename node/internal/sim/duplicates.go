@@ -16,7 +16,7 @@ import (
 //   - Once both processes are connected, one of them stops within replacedWithin (R30), and the
 //     other nodes are still served. This takes longer while other members also run twice.
 //   - Two members with one name can give that name's grant to two nodes, and no node can detect it.
-//     An overlap is counted in Stats.HoldsDoubted instead of failing the run, provided that both
+//     An overlap is counted in Stats.Excused instead of failing the run, provided that both
 //     processes ran recently and no other member has granted both holders. Falling tokens are
 //     treated likewise.
 type pair struct {
@@ -98,7 +98,7 @@ func (s *sim) pairEnds(p *process) {
 	if p.place < s.opt.Members {
 		s.pairEnded = s.now
 	}
-	s.tokens.excuse()
+	s.tokens.noteLimits()
 }
 
 // doubtedMembers returns the members that run twice or recently did.
@@ -146,7 +146,9 @@ func (s *sim) checkPairs() {
 // checkReplaced checks that a process that reports being replaced really had a duplicate. Its own
 // predecessor does not count.
 func (s *sim) checkReplaced(p *process) {
-	if t := p.twin(); !p.superseded && (t == nil || t.core == nil && t.ended < p.born) {
+	t := p.twin()
+	alone := t == nil || t.core == nil && t.ended < p.born
+	if alone && (!p.superseded || !s.excuse(excuseRollback)) {
 		s.report(&Violation{Kind: "replaced", Text: fmt.Sprintf("%s reports a duplicate, but none has run since it started at %s",
 			p.name, seconds(node.Duration(p.born)))})
 	}
@@ -192,11 +194,7 @@ func (s *sim) doubtful(a, b *claim) bool {
 		return false
 	}
 	x, y := a.counts(), b.counts()
-	if !x.Minus(x.Minus(y)).Minus(names).Empty() {
-		return false
-	}
-	s.stats.HoldsDoubted++
-	return true
+	return x.Intersect(y).Minus(names).Empty()
 }
 
 // counts returns the members whose grants a process counts for a lock now.

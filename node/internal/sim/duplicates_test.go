@@ -96,14 +96,12 @@ func TestTokensMayFallBesideAPair(t *testing.T) {
 	k := knowing(false)
 	wantKind(t, k.committed("L", k.lease("L"), 10, "a"), "")
 	recently := true
+	k.excuse = func(e Excuse) bool { return e == excuseDuplicateTokens }
 	k.doubting = func() bool { return recently }
 	wantKind(t, k.committed("L", k.lease("L"), 8, "b"), "")
-	k.excuse()
+	k.noteLimits()
 	recently = false
 	wantKind(t, k.committed("L", k.lease("L"), 9, "c"), "")
-	if k.doubted == 0 {
-		t.Error("want them counted")
-	}
 	wantKind(t, k.committed("L", k.lease("L"), 7, "d"), "tokens")
 }
 

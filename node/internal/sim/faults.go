@@ -262,8 +262,9 @@ func (s *injector) shutdown(p *process) {
 	}
 	now := p.now()
 	s.trace("%s SHUTS DOWN", p.name)
-	// A single node has no other member that could keep its grants.
-	if alone := s.opt.Members+s.opt.Clients == 1; chance(s.rand, 0.3) && !alone {
+	// The next process of a standalone node without persistent state grants at once.
+	forgets := s.opt.Members+s.opt.Clients == 1 && !s.opt.Change.Records
+	if chance(s.rand, 0.3) && !forgets {
 		s.detachAll(p, now)
 	}
 	p.sayGoodbye()
@@ -279,6 +280,7 @@ func (s *injector) detachAll(p *process, now node.Instant) {
 	core, clock := p.core.Clone(mutant.Key{}), p.clock
 	for _, c := range p.claims {
 		p.core.Detach(now, c.call, now, now.Add(s.opt.TTL))
+		s.callers.calls[c.call].detached = true
 		detached := *c
 		detached.clock, detached.late = &clock, func() bool { return true }
 		detached.counts = func() quorum.Set {

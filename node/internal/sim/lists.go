@@ -307,6 +307,7 @@ func (s *changes) give(p *process, c settings, reload bool) {
 	s.noteLists()
 	p.config = c
 	if reload && p.core != nil && !p.paused && c.ttl == p.runs.ttl {
+		s.spec.useSettings(c)
 		now := p.now()
 		if p.core.SetMembers(now, c.list, nil) == nil {
 			s.trace("%s RELOADS with %v", p.name, c.list)

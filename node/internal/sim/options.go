@@ -33,6 +33,8 @@ type Options struct {
 	Change         ChangeOptions
 	Restart        RestartOptions
 	Mutants        mutant.Set
+	Without        Excuse // An excuse that the checkers do not accept in this run, or zero.
+	NoSpec         bool   // The run is not checked against the specification.
 
 	scenario *Scenario // The scripted scenario that replaces the random events, or nil.
 }

@@ -41,6 +41,7 @@ type process struct {
 	polledAt    node.Instant // When the token checker last polled this node.
 	replaced    bool         // The core has emitted EventReplaced.
 	acquired    bool         // The core has emitted EventAcquired in this step.
+	participant *participant // The running incarnation in the check against the specification.
 	claims      []*claim
 	slots       []slot
 }
@@ -76,6 +77,7 @@ func (s *sim) launch(p *process) {
 	}
 	core, left := s.restarter.resume(p, &cfg)
 	if left == nil {
+		s.spec.attach(p, &cfg, cfg.Incarnation)
 		var err error
 		if core, err = node.New(cfg, now, p.wall()); err != nil {
 			s.fail("%s does not start: %v", p.name, err)

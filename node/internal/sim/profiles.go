@@ -225,7 +225,12 @@ func drawChange(r *rand.Rand, ttl node.Duration) ChangeOptions {
 // nodes restart one at a time.
 func CleanRestartsProfile(o *Options) {
 	r, ttl := rand.New(rand.NewPCG(o.Seed, 4)), o.TTL
-	o.Members, o.Clients = min(o.Members, 7), max(o.Clients, 1)
+	o.Members = min(o.Members, 7)
+	if o.Members+o.Clients == 1 {
+		o.Change.Records = true // A standalone node needs its persistent state for the startup wait.
+	} else {
+		o.Clients = max(o.Clients, 1)
+	}
 	o.Restart = RestartOptions{
 		Every: ttl / 4 * pick[node.Duration](r, 1, 2, 8), Away: ttl / 64 * pick[node.Duration](r, 1, 8, 32, 96),
 		Resumable: pick(r, 0.3, 1), Many: pick(r, 0, 0.3), Mishap: pick(r, 0, 0.02, 0.1),

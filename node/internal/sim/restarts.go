@@ -164,6 +164,7 @@ func (s *restarter) resume(p *process, cfg *node.Config) (*node.Node, *saved) {
 	if err := json.Unmarshal(left.checkpoint, &checkpoint); err != nil {
 		s.fail("%s cannot read its checkpoint: %v", p.name, err)
 	}
+	s.spec.attach(p, cfg, checkpoint.Incarnation)
 	core, err := node.Resume(*cfg, &checkpoint, p.now(), p.wall())
 	if err != nil {
 		s.trace("%s cannot resume: %v", p.name, err)

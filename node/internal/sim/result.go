@@ -28,21 +28,18 @@ type Stats struct {
 	Lost          uint64
 	Canceled      uint64
 	Tokens        uint64
-	TokensExcused uint64 // Out-of-order tokens after a majority lost its state.
-	TokensDoubted uint64 // Out-of-order tokens while a member ran twice.
-	HoldsDoubted  uint64 // Overlapping leases while a member ran twice.
 	Replaced      uint64 // Processes that stopped because of a newer incarnation.
 	Lists         uint64 // Membership changes that operators began.
-	LossesExcused uint64 // Leases lost in an orderly change just after a crash.
 	Resumed       uint64 // Processes that resumed from a checkpoint.
 	Claimed       uint64 // Leases whose owner reconnected after a clean restart.
+	SpecDeadlines uint64 // Deadlines that were checked against the specification.
+	SpecTokens    uint64 // Tokens that were checked against the specification.
 	Faults        [endOfFaultKinds]uint64
 	Rules         [node.LastRule + 1]uint64 // How often each rule of the core applied.
-	// The nodes that still had lock state before every lock was acquired one last time.
-	LeftBefore   uint64
-	LongestWait  float64 // The longest wait after the faults, in lease TTLs.
-	LongestToken float64 // The longest wait for a fencing token after the faults.
-	LongestPair  float64 // The longest time that a duplicate process survived.
+	Excused       [endOfExcuses]uint64      // How often each excuse applied.
+	LongestWait   float64                   // The longest wait after the faults, in lease TTLs.
+	LongestToken  float64                   // The longest wait for a fencing token after the faults.
+	LongestPair   float64                   // The longest time that a duplicate process survived.
 }
 
 // Add adds o to s.
@@ -56,17 +53,17 @@ func (s *Stats) Add(o Stats) {
 	s.Lost += o.Lost
 	s.Canceled += o.Canceled
 	s.Tokens += o.Tokens
-	s.TokensExcused += o.TokensExcused
-	s.TokensDoubted += o.TokensDoubted
-	s.HoldsDoubted += o.HoldsDoubted
+	s.SpecDeadlines += o.SpecDeadlines
+	s.SpecTokens += o.SpecTokens
 	s.Resumed += o.Resumed
 	s.Claimed += o.Claimed
 	s.Lists += o.Lists
-	s.LossesExcused += o.LossesExcused
 	s.Replaced += o.Replaced
-	s.LeftBefore += o.LeftBefore
 	for i, n := range o.Faults {
 		s.Faults[i] += n
+	}
+	for i, n := range o.Excused {
+		s.Excused[i] += n
 	}
 	for i, n := range o.Rules {
 		s.Rules[i] += n
@@ -107,15 +104,21 @@ func (s *sim) countRules(p *process) {
 	}
 }
 
-// String formats the counters on two lines.
+// String formats the counters on four lines.
 func (s Stats) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s of cluster time, %d messages (%d lost), %d acquired, %d failed, %d lost, %d canceled, "+
-		"%d tokens (%d excused, %d doubted), %d holds doubted, %d replaced, %d new lists (%d losses excused), %d kept a grant, "+
-		"%d clean restarts (%d leases claimed), longest wait %.1fT, for a token %.1fT, longest pair %.1fT\nfaults:",
+		"%d tokens, %d replaced, %d new lists, %d clean restarts (%d leases claimed), "+
+		"longest wait %.1fT, for a token %.1fT, longest pair %.1fT\n",
 		seconds(s.Virtual), s.Messages, s.LostMessages, s.Acquired, s.Failed, s.Lost, s.Canceled, s.Tokens,
-		s.TokensExcused, s.TokensDoubted, s.HoldsDoubted, s.Replaced, s.Lists, s.LossesExcused, s.LeftBefore,
-		s.Resumed, s.Claimed, s.LongestWait, s.LongestToken, s.LongestPair)
+		s.Replaced, s.Lists, s.Resumed, s.Claimed, s.LongestWait, s.LongestToken, s.LongestPair)
+	fmt.Fprintf(&b, "specification: %d deadlines and %d tokens checked; the check ended early in %d runs, "+
+		"because the members or the lease TTL changed\nexcused:",
+		s.SpecDeadlines, s.SpecTokens, s.Excused[excuseNewSettings])
+	for e := Excuse(1); e < endOfExcuses; e++ {
+		fmt.Fprintf(&b, " %v %d", e, s.Excused[e])
+	}
+	b.WriteString("\nfaults:")
 	for k := FaultKind(1); k < endOfFaultKinds; k++ {
 		fmt.Fprintf(&b, " %v %d", k, s.Faults[k])
 	}

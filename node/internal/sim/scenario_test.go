@@ -24,7 +24,10 @@ func TestScenarios(t *testing.T) {
 			if sc.mutant == 0 {
 				return
 			}
-			r := Run(sc.Options(true), 2000)
+			// The check against the specification would end the run before the mutant does harm.
+			o := sc.Options(true)
+			o.NoSpec = true
+			r := Run(o, 2000)
 			wantKind(t, r.Violation, sc.kind)
 			if t.Failed() {
 				t.Log(r.Report())

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"flag"
+	"fmt"
 	"slices"
 	"testing"
 
@@ -83,9 +84,15 @@ func TestRunsRepeat(t *testing.T) {
 
 // BenchmarkRun measures the speed of the simulator in simulated seconds per second.
 func BenchmarkRun(b *testing.B) {
-	var virtual float64
-	for i := range b.N {
-		virtual += float64(Run(FromSeed(uint64(i%100)+1), 0).Stats.Virtual) / 1e9
+	for _, noSpec := range []bool{false, true} {
+		b.Run(fmt.Sprintf("NoSpec=%v", noSpec), func(b *testing.B) {
+			var virtual float64
+			for i := range b.N {
+				o := FromSeed(uint64(i%100) + 1)
+				o.NoSpec = noSpec
+				virtual += float64(Run(o, 0).Stats.Virtual) / 1e9
+			}
+			b.ReportMetric(virtual/b.Elapsed().Seconds(), "cluster-s/s")
+		})
 	}
-	b.ReportMetric(virtual/b.Elapsed().Seconds(), "cluster-s/s")
 }

@@ -31,7 +31,9 @@ type sim struct {
 	half       bool // Some nodes are still partitioned or down.
 	finished   bool
 	healedAt   moment
+	repairedAt moment // When the latest persistent fault ended, or the last member list was rolled out.
 	violation  *Violation
+	spec       *conformance
 	exclusion  exclusion
 	tokens     *tokens
 	served     served
@@ -67,7 +69,6 @@ func (s *sim) result() *Result {
 		s.countRules(p)
 	}
 	s.stats.Virtual = node.Duration(s.now)
-	s.stats.TokensExcused, s.stats.TokensDoubted = s.tokens.excused, s.tokens.doubted
 	s.stats.LongestWait = s.served.longest
 	r := &Result{Options: s.opt, Violation: s.violation, Stats: s.stats, Digest: s.hash, Trace: s.lines}
 	if len(r.Trace) > s.keepLines {
@@ -89,12 +90,13 @@ func newSim(o Options, lines int) *sim {
 	s := &sim{
 		opt: o, rand: rand.New(rand.NewPCG(o.Seed, 2)), net: newNetwork(o.Net),
 		byName:     make(map[string]*process),
-		exclusion:  exclusion{claims: make(map[string][]*claim), grace: o.TTL/16 + 2*o.Faults.Lazy},
-		tokens:     newTokens(o.Members, o.Faults.Walls),
 		served:     served{waiting: make(map[node.CallID]*call), bound: servedBound(o), ttl: o.TTL, since: never},
 		overtaking: newOvertaking(o),
 		tracing:    lines > 0, keepLines: lines, hash: 14695981039346656037,
 	}
+	s.exclusion = exclusion{claims: make(map[string][]*claim), grace: o.Faults.Lazy, excuse: s.excuse}
+	s.tokens = newTokens(o.Members, o.Faults.Walls, s.excuse)
+	s.served.excuse = s.excuse
 	s.callers = callers{sim: s, calls: make(map[node.CallID]*call)}
 	s.injector, s.restarter = injector{s}, restarter{s}
 	s.changes = changes{sim: s, goal: settings{o.Names()[:o.Members], o.TTL}}
@@ -105,6 +107,7 @@ func newSim(o Options, lines int) *sim {
 		name := o.nodeName(i)
 		s.byName[name] = s.newMachine(name, i)
 	}
+	s.spec = newConformance(s)
 	s.exclusion.doubt = s.doubtful
 	s.tokens.doubting = func() bool { return !s.doubtedMembers().Empty() }
 	return s
@@ -204,6 +207,7 @@ func (s *sim) heal() {
 	}
 	s.healed, s.healedAt, s.served.since = true, s.now, s.now
 	s.net.reset()
+	s.repairedAt = s.now
 	s.changes.finish()
 	s.injector.healHalf()
 	for _, p := range s.procs {
@@ -233,7 +237,7 @@ func (s *sim) checkProgress() {
 	case s.half:
 		s.trace("THE LAST FAULTS END")
 		s.net.reset()
-		s.half, s.served.exempt, s.served.since = false, nil, s.now
+		s.half, s.served.exempt, s.served.since, s.repairedAt = false, nil, s.now, s.now
 		for _, p := range s.procs {
 			p.down = false
 			s.start(p)
@@ -251,7 +255,9 @@ func (s *sim) checkProgress() {
 // probe acquires each lock once more from all members. A grant whose Release was lost legitimately
 // remains until another node requests the lock. After the probe, any remaining grant is a bug.
 func (s *sim) probe() {
-	s.stats.LeftBefore += s.countLeftover()
+	if v := s.findLeftover(); v != nil && !s.excuse(excuseStaleGrant) {
+		s.report(v)
+	}
 	for i := range s.opt.Locks {
 		p := s.procs[s.rand.IntN(len(s.procs))].running()
 		s.after(0, func() { p.awake(p.life, func() { s.callers.takeOnce(p, lockName(i)) }) })

@@ -271,7 +271,7 @@ func hashRules() map[string]visit {
 	skip("peer.unreachableAt", "peer.lastKeepAlive", "peer.unreachableFor", "Message.UnreachableAt")
 	// These fields are scratch space, or are empty between steps.
 	skip("requestTable.free", "requestTable.marked", "requester.validity")
-	skip("peerTable.nearest", "peerTable.values", "outbox.out")
+	skip("peerTable.nearest", "peerTable.values", "outbox.out", "outbox.tap")
 	// These fields are constant, or follow from other fields.
 	skip("shared.cfg", "shared.timing", "shared.fingerprint", "shared.spelled")
 	skip("peerTable.index", "peerTable.self", "list.trees", "request.tree")

@@ -1,0 +1,277 @@
+package sim
+
+import (
+	"fmt"
+	"math"
+
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/node/spec"
+	"github.com/treequorum/dmutex/quorum"
+)
+
+// conformance checks that everything a core does is a step of the specification in package spec.
+// The other checkers wait for harm, such as two holders, which takes several coincidences. This one
+// fails at the first step that could lead to harm.
+//
+// The check sees only messages, events and reported deadlines, and never the state of a core. Each
+// machine is a separate spec.Member, so the check continues while two processes run under one name.
+type conformance struct {
+	*sim
+	initial      settings // The check ends when a node runs with other settings.
+	stopped      bool
+	locks        []*specLock
+	participants map[node.Incarnation]*participant
+	compactedAt  moment
+}
+
+// specLock is the specification's state for one lock.
+type specLock struct {
+	*spec.Lock
+	name  string
+	index int
+	tree  *quorum.Tree
+}
+
+// rounding is a margin for the simulated clocks, which are rounded to whole nanoseconds at each
+// reading and at each change of their rate.
+const rounding spec.Time = 50
+
+func newConformance(s *sim) *conformance {
+	c := &conformance{
+		sim: s, initial: s.changes.goal, stopped: s.opt.NoSpec,
+		participants: make(map[node.Incarnation]*participant),
+	}
+	c.reset()
+	return c
+}
+
+// reset puts all locks into the initial state of the specification.
+func (c *conformance) reset() {
+	c.locks = nil
+	for i := range c.opt.Locks {
+		l := &specLock{name: lockName(i), index: i, tree: c.tree(lockName(i))}
+		l.Lock = spec.New(spec.Settings{
+			TTL: spec.Time(c.opt.TTL) - rounding, VoteTTL: spec.Time(c.opt.TTL)/3 - rounding,
+			TreeOnly:     c.opt.TreeOnly,
+			IsTreeQuorum: func(q spec.Quorum) bool { return l.tree.Contains(c.names(q)) },
+			IsMajority:   func(q spec.Quorum) bool { return c.names(q).Len() >= quorum.Majority(c.opt.Members) },
+		})
+		c.locks = append(c.locks, l)
+	}
+}
+
+// lock returns the lock with the given name, or nil if the name is empty.
+func (c *conformance) lock(name string) *specLock {
+	for _, l := range c.locks {
+		if l.name == name {
+			return l
+		}
+	}
+	return nil
+}
+
+// names converts a set of machines to the set of member names under which they run.
+func (c *conformance) names(q spec.Quorum) quorum.Set {
+	var names quorum.Set
+	for _, p := range c.procs {
+		if q.Has(spec.Member(p.index)) && p.place < c.opt.Members {
+			names = names.With(p.place)
+		}
+	}
+	return names
+}
+
+// useSettings ends the check if a node is about to run with other members or another lease TTL.
+// The specification does not cover such a change.
+func (c *conformance) useSettings(next settings) {
+	if !c.stopped && !next.equal(c.initial) && c.excuse(excuseNewSettings) {
+		c.stopped = true
+	}
+}
+
+// attach makes the check follow the core that is about to start on a machine as the given
+// incarnation. The incarnation is already known if the core resumes from a checkpoint.
+func (c *conformance) attach(p *process, cfg *node.Config, inc node.Incarnation) {
+	if c.useSettings(p.config); c.stopped {
+		return
+	}
+	if c.participants[inc] == nil {
+		c.participants[inc] = c.newParticipant(p, cfg.Standalone && cfg.PersistentState.Quarantine == 0)
+	}
+	p.participant = c.participants[inc]
+	cfg.SetTap(mutant.Key{}, p.participant)
+}
+
+// participant is one incarnation of a node, in the terms of the specification.
+type participant struct {
+	*conformance
+	machine   *process
+	process   spec.Process
+	requester spec.Requester
+	born      spec.Time
+	started   bool // The member has taken the step Start.
+
+	sentAt   map[node.Instant]spec.Time // The true time of each send time on the node's clock.
+	received evidence
+	leases   []specLease // The latest lease of each lock.
+}
+
+func (c *conformance) newParticipant(p *process, skipsQuarantine bool) *participant {
+	number := len(c.participants) + 1
+	pt := &participant{
+		conformance: c, machine: p, requester: spec.Requester(number), born: spec.Time(c.now),
+		process: spec.Process{Member: spec.Member(p.index), Incarnation: spec.Incarnation(number)},
+		sentAt:  make(map[node.Instant]spec.Time), leases: make([]specLease, c.opt.Locks),
+	}
+	if skipsQuarantine && (number == 1 || c.excuse(excuseStandalone)) {
+		// All holders of a standalone node die with its process, so each process is a new cluster.
+		// The first process of a cluster has no predecessor, and needs no quarantine.
+		c.reset()
+		pt.process.Incarnation, pt.started = 0, true
+	}
+	return pt
+}
+
+// advance brings the specification to the current time. It returns false if the check has ended.
+func (pt *participant) advance() bool {
+	if pt == nil || pt.stopped || pt.violation != nil {
+		return false
+	}
+	compact := pt.now > pt.compactedAt.add(pt.opt.TTL)
+	if compact {
+		pt.compactedAt = pt.now
+	}
+	for _, l := range pt.locks {
+		if l.Wait(spec.Time(pt.now) - l.Now()); compact {
+			l.Compact()
+		}
+		// The specification's deadline allows for the slowest clock. The holder's real clock may
+		// reach the deadline sooner.
+		if l.Holds(pt.requester) && pt.machine.now() >= pt.leases[l.index].deadline {
+			l.Unlock(pt.requester)
+		}
+	}
+	return true
+}
+
+// violate reports the condition that a step of a lock has violated. The remaining arguments
+// describe what the core has done.
+func (pt *participant) violate(l *specLock, format string, args ...any) {
+	pt.report(&Violation{Kind: "spec", Text: fmt.Sprintf("%s: %v; in step %d, %s %s",
+		l.name, l.Err(), pt.stats.Events, pt.machine.name, fmt.Sprintf(format, args...))})
+}
+
+// Sent implements the core's tap. It takes the steps that a message stands for.
+func (pt *participant) Sent(m node.Message) {
+	if !pt.advance() {
+		return
+	}
+	if m.Type.FromMember() {
+		pt.sendAsMember(&m)
+	} else {
+		pt.sendAsRequester(&m)
+	}
+	for _, l := range pt.locks {
+		if l.Err() != nil {
+			pt.violate(l, "sends %s to %s", m.String(), m.To)
+		}
+	}
+}
+
+func (pt *participant) sendAsRequester(m *node.Message) {
+	if _, known := pt.sentAt[m.Sent]; !known {
+		pt.sentAt[m.Sent] = spec.Time(pt.now)
+	}
+	l, id := pt.lock(m.Lock), int(m.ID.Counter)
+	switch {
+	case m.Type == node.MsgGoodbye: // R15
+		for _, l := range pt.locks {
+			l.EndRequest(pt.requester, math.MaxInt)
+		}
+	case m.ID.Incarnation != m.FromIncarnation: // Members ignore the IDs of other requesters.
+	case m.Type == node.MsgRequest: // R5
+		l.EndRequest(pt.requester, id-1)
+	case m.Type == node.MsgRelease, m.Type == node.MsgValidateReply && m.State == node.StateEnded:
+		l.EndRequest(pt.requester, id)
+	case m.Type == node.MsgYield:
+		l.Yield(spec.Link{From: pt.participants[m.ToIncarnation].process, To: pt.requester}, id, int(m.Number))
+	case m.Type == node.MsgCommit:
+		pt.propose(l, spec.Proposal{By: pt.requester, Request: id, Token: spec.Token(m.Token)})
+	}
+}
+
+func (pt *participant) sendAsMember(m *node.Message) {
+	r, counts := pt.reply(m)
+	if !counts {
+		return
+	}
+	for _, l := range pt.locks {
+		if !pt.started {
+			l.Start(pt.process, pt.born)
+			pt.forgetMark(l)
+		}
+		if l.Session(r.Link) != r.Session {
+			l.EndSession(r.Link, r.Session)
+		}
+	}
+	pt.started = true
+	switch l := pt.lock(m.Lock); {
+	case m.Type == node.MsgGrant:
+		pt.give(l, grantOf(m, r))
+	case m.Accepted && !l.HasAccepted(pt.process.Member, proposalOf(m, r)):
+		l.Accept(pt.process.Member, proposalOf(m, r))
+	}
+	for _, l := range pt.locks {
+		l.Answer(r)
+	}
+}
+
+// forgetMark erases the token high-water mark that a previous process of this member has left.
+func (pt *participant) forgetMark(l *specLock) {
+	if pt.machine.life > 1 && pt.excuse(excuseForgottenMark) {
+		l.ForgetMark(pt.process.Member)
+	}
+}
+
+// give takes the step Give, unless the member only repeats its grant. No message announces that a
+// session has timed out, so give first ends the session of the previous grant if that is allowed.
+func (pt *participant) give(l *specLock, g spec.Grant) {
+	previous := l.LatestGrant(pt.process)
+	if g == previous {
+		return
+	}
+	if !l.IsFree(pt.process) && l.IsSilent(previous.Link) {
+		l.EndSession(previous.Link, previous.Session+1)
+	}
+	free := l.IsFree(pt.process)
+	// A member revokes a grant silently, so the mistake that violates R1 lies in the past.
+	if l.Give(g); !free {
+		pt.violate(l, "gives grant n%d, but its grant n%d for request #%d was not yielded (R7), that request "+
+			"has not ended (R5, R8, R9), and the session has not been silent for one TTL (R10)",
+			g.Number, previous.Number, previous.Request)
+	}
+}
+
+// reply converts a member's message to a reply of the specification. It returns false if the
+// message promises nothing, which is the case for refusals and for messages from the quarantine.
+func (c *conformance) reply(m *node.Message) (spec.Reply, bool) {
+	promises := !m.Quarantined || m.Vote != node.VoteNone || m.Type == node.MsgGrant || m.Accepted
+	if m.Session == 0 || !promises {
+		return spec.Reply{}, false
+	}
+	from, to := c.participants[m.FromIncarnation], c.participants[m.ToIncarnation]
+	votes := [...]spec.Vote{node.VoteTree: spec.VoteTree, node.VoteMajority: spec.VoteMajority}
+	return spec.Reply{
+		Link: spec.Link{From: from.process, To: to.requester}, Session: int(m.Session),
+		Echo: to.sentAt[m.Echo], Vote: votes[m.Vote],
+	}, true
+}
+
+func grantOf(m *node.Message, r spec.Reply) spec.Grant {
+	return spec.Grant{Link: r.Link, Session: r.Session, Request: int(m.ID.Counter), Number: int(m.Number)}
+}
+
+func proposalOf(m *node.Message, r spec.Reply) spec.Proposal {
+	return spec.Proposal{By: r.To, Request: int(m.ID.Counter), Token: spec.Token(m.Token)}
+}

@@ -1,0 +1,221 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/spec"
+)
+
+// This file checks leases and tokens against the specification. The specification demands evidence
+// for each deadline, so the check searches the replies that the requester has received.
+
+// specLease is what the check knows about a requester's latest lease of one lock.
+type specLease struct {
+	call      node.CallID
+	request   int
+	deadline  node.Instant  // The highest reported deadline, on the holder's clock.
+	proposal  spec.Proposal // The latest token proposal during this lease.
+	accepted  spec.Quorum   // The members whose acceptance of that proposal has arrived.
+	committed spec.Token    // The token that was delivered, or zero.
+}
+
+// evidence holds the replies and grants that a requester has received and that may still count.
+type evidence []fromMember
+
+// fromMember is the evidence from one machine.
+type fromMember struct {
+	replies []spec.Reply
+	grants  []lockGrant
+}
+
+type lockGrant struct {
+	spec.Grant
+	lock *specLock
+}
+
+// Received implements the core's tap. It collects the evidence for later deadlines and tokens.
+func (pt *participant) Received(m node.Message) {
+	if !pt.advance() || !m.Type.FromMember() || pt.participants[m.ToIncarnation] != pt {
+		return
+	}
+	r, counts := pt.reply(&m)
+	if !counts {
+		return
+	}
+	member := r.From.Member
+	pt.received = append(pt.received, make(evidence, max(0, int(member)+1-len(pt.received)))...)
+	from := &pt.received[member]
+	from.replies = append(slices.DeleteFunc(from.replies, func(old spec.Reply) bool {
+		outdated := old.Link == r.Link && old.Session == r.Session && old.Vote == r.Vote && old.Echo <= r.Echo
+		return outdated || old.Echo+spec.Time(pt.opt.TTL) <= spec.Time(pt.now)
+	}), r)
+	switch l := pt.lock(m.Lock); {
+	case m.Type == node.MsgGrant:
+		g := lockGrant{grantOf(&m, r), l}
+		from.grants = append(slices.DeleteFunc(from.grants, func(old lockGrant) bool {
+			return old == g || old.lock.IsReturned(old.Grant)
+		}), g)
+	case m.Accepted && pt.leases[l.index].proposal == proposalOf(&m, r):
+		pt.leases[l.index].accepted = pt.leases[l.index].accepted.With(member)
+	}
+}
+
+// Emitted implements the core's tap. It takes the steps that an event stands for.
+func (pt *participant) Emitted(e node.Event) {
+	if !pt.advance() {
+		return
+	}
+	switch l := pt.lock(e.Lock); e.Type {
+	case node.EventAcquired:
+		pt.leases[l.index] = specLease{call: e.Call, request: int(e.ID.Counter)}
+		pt.extend(l, e.Deadline, l.Acquire)
+	case node.EventToken:
+		pt.commit(l, spec.Token(e.Token))
+	case node.EventLost:
+		// Only a forced unlock and the shutdown of the node end a lease before its deadline, and only
+		// if the caller can be notified.
+		c := pt.callers.calls[e.Call]
+		if (e.Loss == node.LossForced || e.Loss == node.LossClosed) && !c.unclaimed && !c.detached {
+			l.Unlock(pt.requester)
+		}
+	default:
+	}
+}
+
+// unlock is called just before a caller unlocks.
+func (pt *participant) unlock(c *call) {
+	if pt.advance() && pt.leases[pt.lock(c.lock).index].call == c.id {
+		pt.lock(c.lock).Unlock(pt.requester)
+	}
+}
+
+// renew is called with each new deadline that the core reports for a lease.
+func (pt *participant) renew(lock string, deadline node.Instant) {
+	if !pt.advance() {
+		return
+	}
+	if l := pt.lock(lock); deadline > pt.leases[l.index].deadline {
+		pt.extend(l, deadline, l.Renew)
+	}
+}
+
+// extend takes the step Acquire or Renew for a deadline on the holder's clock. The deadline must be
+// safe even if that clock runs as slowly as the drift bound allows from now on.
+func (pt *participant) extend(l *specLock, deadline node.Instant, step func(spec.Requester, spec.Lease)) {
+	pt.stats.SpecDeadlines++
+	pt.leases[l.index].deadline = deadline
+	remaining := spec.Time(deadline.Sub(pt.machine.now()))
+	slowest := spec.Time(float64(remaining) * million / float64(million-pt.opt.Drift))
+	lease := pt.justify(l, spec.Time(pt.now)+slowest-2*rounding)
+	if step(pt.requester, lease); l.Err() != nil {
+		pt.violate(l, "reports a deadline that may be as late as %s%s",
+			seconds(node.Duration(lease.Deadline)), pt.explain(l, lease))
+	}
+}
+
+// justify returns a lease with the best evidence that the requester has received. It tries the tree
+// rule first. The specification decides whether the evidence suffices.
+func (pt *participant) justify(l *specLock, deadline spec.Time) spec.Lease {
+	lease := spec.Lease{
+		Request: pt.leases[l.index].request, Deadline: deadline,
+		Evidence: make(map[spec.Member]spec.Support, len(pt.received)),
+	}
+	lease.Tree = pt.membersWhere(func(m spec.Member) bool { return pt.findGrant(l, m, lease) })
+	lease.Majority = pt.membersWhere(func(m spec.Member) bool {
+		return lease.Tree.Has(m) || pt.findVote(l, m, spec.VoteTree, lease)
+	})
+	if !l.IsTreeQuorum(lease.Tree) || !l.TreeOnly && !l.IsMajority(lease.Majority) {
+		lease.Majority = pt.membersWhere(func(m spec.Member) bool {
+			return lease.Tree.Has(m) && pt.findVote(l, m, spec.VoteMajority, lease)
+		})
+	}
+	return lease
+}
+
+// membersWhere returns the members that have sent evidence and for which ok is true.
+func (pt *participant) membersWhere(ok func(spec.Member) bool) spec.Quorum {
+	var q spec.Quorum
+	for i := range pt.received {
+		if m := spec.Member(i); ok(m) {
+			q = q.With(m)
+		}
+	}
+	return q
+}
+
+// findGrant puts a valid grant of a member into the lease's evidence, and reports whether there is
+// one. If there is none, the evidence is left with the most recent grant and reply.
+func (pt *participant) findGrant(l *specLock, m spec.Member, lease spec.Lease) bool {
+	for _, g := range pt.received[m].grants {
+		if g.lock != l {
+			continue
+		}
+		for _, r := range pt.received[m].replies {
+			lease.Evidence[m] = spec.Support{Grant: g.Grant, Renewal: r}
+			if l.Grants(m, pt.requester, lease) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// findVote puts a valid vote of a member into the lease's evidence, and reports whether there is
+// one.
+func (pt *participant) findVote(l *specLock, m spec.Member, v spec.Vote, lease spec.Lease) bool {
+	support := lease.Evidence[m]
+	for _, r := range pt.received[m].replies {
+		if r.Vote != v {
+			continue
+		}
+		support.Voted = r
+		if lease.Evidence[m] = support; l.Votes(m, v, lease) {
+			return true
+		}
+	}
+	return false
+}
+
+// explain describes, for each member, the condition that keeps its grant or its vote from counting.
+func (pt *participant) explain(l *specLock, lease spec.Lease) string {
+	var b strings.Builder
+	for i := range pt.received {
+		m := spec.Member(i)
+		support := lease.Evidence[m]
+		describe := func(what string, present bool, counts func() bool) {
+			if why := l.Why(counts); present && why == "" {
+				fmt.Fprintf(&b, "\n\tthe %s of %s counts", what, pt.procs[i].name)
+			} else if present {
+				fmt.Fprintf(&b, "\n\tthe %s of %s does not count: %s", what, pt.procs[i].name, why)
+			}
+		}
+		describe("grant", support.Grant != spec.Grant{}, func() bool { return l.Grants(m, pt.requester, lease) })
+		describe("vote", support.Voted != spec.Reply{}, func() bool { return l.Votes(m, support.Voted.Vote, lease) })
+	}
+	return b.String()
+}
+
+// propose takes the step Propose, unless the lease only repeats its proposal.
+func (pt *participant) propose(l *specLock, p spec.Proposal) {
+	if lease := &pt.leases[l.index]; lease.proposal != p {
+		lease.proposal, lease.accepted = p, 0
+		l.Propose(p)
+	}
+}
+
+// commit takes the step Commit, unless the core only repeats the token of the lease.
+func (pt *participant) commit(l *specLock, token spec.Token) {
+	lease := &pt.leases[l.index]
+	if lease.committed == token {
+		return
+	}
+	pt.stats.SpecTokens++
+	lease.committed = token
+	l.Commit(spec.Proposal{By: pt.requester, Request: lease.request, Token: token}, lease.accepted)
+	if l.Err() != nil {
+		pt.violate(l, "delivers token %d", token)
+	}
+}
