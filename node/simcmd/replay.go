@@ -17,7 +17,7 @@ const reportLines = 200
 
 // replay holds the flags of the replay command.
 type replay struct {
-	profile profile
+	variant
 	seed    uint64
 	trace   bool
 	lines   int
@@ -54,7 +54,7 @@ beginning of a seed that passes. Times count from the start of the run.`,
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	flags.Uint64Var(&r.seed, "seed", 0, "the seed")
-	flags.Var(&r.profile, "profile", profileUsage())
+	r.addFlags(cmd)
 	flags.BoolVar(&r.trace, "trace", false, "draw what happened, even if the seed passes")
 	flags.DurationVar(&r.begin, "from", 0, "draw from this time on")
 	flags.DurationVar(&r.end, "to", 0, "draw up to this time (default: the end)")
@@ -79,7 +79,7 @@ const (
 )
 
 func (r *replay) run(out io.Writer) error {
-	o := r.profile.draw(r.seed)
+	o := r.draw(r.seed)
 	if err := r.check(o); err != nil {
 		return err
 	}
@@ -121,13 +121,24 @@ func (r *replay) showFailure(out io.Writer, full *sim.Result) error {
 	}
 	r.show(out, shown)
 	if !r.trace {
-		seed := fmt.Sprint(full.Options.Seed)
-		if full.Options.Profile != "" {
-			seed += " --profile " + full.Options.Profile
-		}
-		fmt.Fprintf(out, "draw it: go run ./cmd/dmutexlab sim replay --seed %s --trace\n", seed)
+		fmt.Fprintf(out, "draw it: go run ./cmd/dmutexlab sim replay %s --trace\n", flagsOf(full.Options))
 	}
 	return errFailed
+}
+
+// flagsOf returns the flags with which the replay command draws the given options.
+func flagsOf(o sim.Options) string {
+	flags := fmt.Sprint("--seed ", o.Seed)
+	if o.Profile != "" {
+		flags += " --profile " + o.Profile
+	}
+	if o.Without != 0 {
+		flags += " --without " + o.Without.String()
+	}
+	if o.NoSpec {
+		flags += " --no-spec"
+	}
+	return flags
 }
 
 // show prints the trace of a run.

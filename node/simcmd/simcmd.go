@@ -83,15 +83,44 @@ func (a *profile) Set(name string) error {
 	return nil
 }
 
-func (a *profile) draw(seed uint64) sim.Options {
+// excuse is the flag that names one of [sim.Excuses].
+type excuse struct{ sim.Excuse }
+
+func (e *excuse) Type() string { return "name" }
+
+func (e *excuse) Set(name string) error {
+	named, ok := sim.ExcuseNamed(name)
+	if !ok {
+		return errors.New("unknown excuse; docs/internals/TESTING.md lists the excuses")
+	}
+	e.Excuse = named
+	return nil
+}
+
+// variant holds the flags that modify the run of a seed.
+type variant struct {
+	profile profile
+	without excuse
+	noSpec  bool
+}
+
+func (v *variant) addFlags(cmd *cobra.Command) {
+	cmd.Flags().Var(&v.profile, "profile", profileUsage())
+	cmd.Flags().Var(&v.without, "without", "fail in a situation that the checkers normally excuse, such as duplicate-holders")
+	cmd.Flags().BoolVar(&v.noSpec, "no-spec", false, "do not check the steps against the specification")
+}
+
+// draw returns the options of a seed.
+func (v *variant) draw(seed uint64) sim.Options {
 	o := sim.FromSeed(seed)
-	sim.Profiles()[string(*a)](&o)
+	sim.Profiles()[string(v.profile)](&o)
+	o.Without, o.NoSpec = v.without.Excuse, v.noSpec
 	return o
 }
 
 // settings holds the flags of the run command.
 type settings struct {
-	profile profile
+	variant
 	seeds   uint64
 	first   uint64
 	workers int
@@ -109,7 +138,7 @@ func newRunCommand() *cobra.Command {
 	}
 	cmd.Flags().Uint64Var(&s.seeds, "seeds", 1000, "how many seeds to run")
 	cmd.Flags().Uint64Var(&s.first, "first", 0, "the first seed (default: derived from the current time)")
-	cmd.Flags().Var(&s.profile, "profile", profileUsage())
+	s.addFlags(cmd)
 	cmd.Flags().IntVar(&s.workers, "workers", runtime.GOMAXPROCS(0), "how many seeds to run in parallel")
 	cmd.Flags().DurationVar(&s.every, "progress", 10*time.Second, "how often to report progress")
 	return cmd
@@ -180,7 +209,7 @@ func work(ctx context.Context, t *tally, s settings) {
 		if _, _, failed := t.snapshot(); i >= s.seeds || failed != nil {
 			return
 		}
-		t.add(sim.Run(s.profile.draw(s.first+i), 0))
+		t.add(sim.Run(s.draw(s.first+i), 0))
 	}
 }
 

@@ -30,7 +30,7 @@ func (s *Lock) theoremExclusion(r Requester, l Lease, holder Requester) bool {
 // theoremTokensRise is I3: a token that can be committed is higher than every token that has been
 // committed.
 func (s *Lock) theoremTokensRise(p Proposal, q Quorum, earlier commit) bool {
-	return implies(s.mayCommit(p, q) && s.commits[earlier], p.Token > earlier.token)
+	return implies(s.MayCommit(p, q) && s.commits[earlier], p.Token > earlier.token)
 }
 
 // theoremDrift connects true time to clocks whose rate is wrong by at most the fraction d. While

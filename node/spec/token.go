@@ -56,12 +56,13 @@ func (s *Lock) Accept(m Member, p Proposal) {
 
 // Commit delivers a token to the holder.
 func (s *Lock) Commit(p Proposal, q Quorum) {
-	s.require("R27: a token is delivered only after it is committed", s.mayCommit(p, q))
+	s.require("R27: a token is delivered only after it is committed", s.MayCommit(p, q))
 	s.proposing[p.By] = false
 	s.commits[commit{p.Token, q}] = true
 }
 
-func (s *Lock) mayCommit(p Proposal, q Quorum) bool {
+// MayCommit reports whether a proposal is committed by the acceptances of the members in q.
+func (s *Lock) MayCommit(p Proposal, q Quorum) bool {
 	current := s.proposing[p.By] && s.proposal[p.By] == p
 	accepted := every(q, func(m Member) bool { return s.HasAccepted(m, p) })
 	return s.rule("R20: only a holder commits a token", s.Holds(p.By)) &&

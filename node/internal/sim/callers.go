@@ -192,6 +192,7 @@ func (s *callers) unlock(c *call) {
 	p := c.who
 	s.traceCall(c, "unlocks %s", c.lock)
 	now := p.now()
+	p.core.Tick(now) // The timers that are due run while the caller still holds the lock.
 	p.participant.unlock(c)
 	held := p.core.Unlock(now, c.id)
 	if held != (now < c.claim.deadline) {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/spec"
+	"github.com/treequorum/dmutex/quorum"
 )
 
 // This file checks leases and tokens against the specification. The specification demands evidence
@@ -110,6 +111,10 @@ func (pt *participant) extend(l *specLock, deadline node.Instant, step func(spec
 	remaining := spec.Time(deadline.Sub(pt.machine.now()))
 	slowest := spec.Time(float64(remaining) * million / float64(million-pt.opt.Drift))
 	lease := pt.justify(l, spec.Time(pt.now)+slowest-2*rounding)
+	if pt.mixesDuplicates(l, lease) && pt.excuse(excuseMixedDuplicates) {
+		pt.stopped = true
+		return
+	}
 	if step(pt.requester, lease); l.Err() != nil {
 		pt.violate(l, "reports a deadline that may be as late as %s%s",
 			seconds(node.Duration(lease.Deadline)), pt.explain(l, lease))
@@ -133,6 +138,16 @@ func (pt *participant) justify(l *specLock, deadline spec.Time) spec.Lease {
 		})
 	}
 	return lease
+}
+
+// mixesDuplicates reports whether a lease lacks a quorum, but would satisfy the majority rule if the
+// grant of one process could be combined with the vote of another process under the same name.
+func (pt *participant) mixesDuplicates(l *specLock, lease spec.Lease) bool {
+	if len(pt.pairs) == 0 || l.TreeOnly || l.IsMajority(lease.Majority) {
+		return false
+	}
+	voting := pt.membersWhere(func(m spec.Member) bool { return pt.findVote(l, m, spec.VoteMajority, lease) })
+	return pt.names(lease.Tree).Intersect(pt.names(voting)).Len() >= quorum.Majority(pt.opt.Members)
 }
 
 // membersWhere returns the members that have sent evidence and for which ok is true.
@@ -214,8 +229,9 @@ func (pt *participant) commit(l *specLock, token spec.Token) {
 	}
 	pt.stats.SpecTokens++
 	lease.committed = token
-	l.Commit(spec.Proposal{By: pt.requester, Request: lease.request, Token: token}, lease.accepted)
-	if l.Err() != nil {
-		pt.violate(l, "delivers token %d", token)
+	p := spec.Proposal{By: pt.requester, Request: lease.request, Token: token}
+	why := l.Why(func() bool { return l.MayCommit(p, lease.accepted) })
+	if l.Commit(p, lease.accepted); l.Err() != nil {
+		pt.violate(l, "delivers token %d\n\tthis condition is false: %s", token, why)
 	}
 }

@@ -35,6 +35,7 @@ const (
 	excuseOvertaken
 	excuseStaleGrant
 	excuseNewSettings
+	excuseMixedDuplicates
 	excuseStandalone
 	endOfExcuses
 )
@@ -137,6 +138,11 @@ func specExcuses() []Limit {
 		"The check against the specification ends when a node runs with other members or another lease " +
 			"TTL. The other checkers continue.",
 		"The proof does not cover a change of the members or of `ttl`.",
+	}, {
+		"mixed-duplicates",
+		"The check against the specification ends when a lease combines the grant of one process with the " +
+			"vote of another process under the same name. The other checkers continue.",
+		"A copy of a member that runs beside the original, such as a cloned virtual machine, can cause two holders.",
 	}, {
 		"standalone",
 		"The check against the specification treats each process of a standalone node without a state " +

@@ -112,9 +112,9 @@ func (s Stats) String() string {
 		"longest wait %.1fT, for a token %.1fT, longest pair %.1fT\n",
 		seconds(s.Virtual), s.Messages, s.LostMessages, s.Acquired, s.Failed, s.Lost, s.Canceled, s.Tokens,
 		s.Replaced, s.Lists, s.Resumed, s.Claimed, s.LongestWait, s.LongestToken, s.LongestPair)
-	fmt.Fprintf(&b, "specification: %d deadlines and %d tokens checked; the check ended early in %d runs, "+
-		"because the members or the lease TTL changed\nexcused:",
-		s.SpecDeadlines, s.SpecTokens, s.Excused[excuseNewSettings])
+	fmt.Fprintf(&b, "specification: %d deadlines and %d tokens checked; the check ended early in %d runs "+
+		"because the members or the lease TTL changed, and in %d because a member ran twice\nexcused:",
+		s.SpecDeadlines, s.SpecTokens, s.Excused[excuseNewSettings], s.Excused[excuseMixedDuplicates])
 	for e := Excuse(1); e < endOfExcuses; e++ {
 		fmt.Fprintf(&b, " %v %d", e, s.Excused[e])
 	}
