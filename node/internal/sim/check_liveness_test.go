@@ -34,3 +34,33 @@ func TestLeftoverSeesWhatIsKept(t *testing.T) {
 	wantKind(t, leftover("m", node.Status{Locks: 1}), "leftover")
 	wantKind(t, leftover("m", node.Status{Requests: 1}), "leftover")
 }
+
+// A call that waits may fail only because its caller or its node ended it.
+func TestServedSeesACallThatFails(t *testing.T) {
+	for _, tt := range []struct {
+		call    call
+		failure node.FailureReason
+		kind    string
+	}{
+		{call{}, node.FailNoQuorum, "served"},
+		{call{}, node.FailOverloaded, "served"},
+		{call{}, node.FailClosed, ""},
+		{call{try: true}, node.FailBusy, ""},
+		{call{canceled: true}, node.FailBusy, ""},
+	} {
+		s := play(0, func(*script) {})
+		tt.call.who = s.procs[root]
+		s.checkFailure(&tt.call, &node.Event{Failure: tt.failure})
+		wantKind(t, s.violation, tt.kind)
+	}
+}
+
+// A lease that began on a healthy cluster must not expire.
+func TestLostSeesALossWithoutAFault(t *testing.T) {
+	for acquired, kind := range map[node.Duration]string{settledAfter*node.Second - 1: "", settledAfter * node.Second: "lost"} {
+		s := play(0, func(*script) {})
+		s.quiet = true
+		s.checkLost(&call{who: s.procs[root], acquired: moment(acquired)}, &node.Event{Loss: node.LossExpired})
+		wantKind(t, s.violation, kind)
+	}
+}

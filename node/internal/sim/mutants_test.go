@@ -3,7 +3,10 @@
 package sim
 
 import (
+	"cmp"
 	"flag"
+	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -72,6 +75,11 @@ func findings() []finding {
 		{mutant.UnclaimedForced, "clean", 600},
 		{mutant.CachedBlindly, "cached", 400},
 		{mutant.DeadlineRetracted, "late", 200},
+		{mutant.SessionIgnoresDrift, "restarts", 5},
+		{mutant.QuarantineIgnoresDrift, "restarts", 5},
+		{mutant.VoteIgnoresDrift, "drift", 5},
+		{mutant.VoteGapIgnoresDrift, "drift", 5},
+		{mutant.GrantIgnoresDrift, "restarts", 5},
 		{mutant.WallClock, "tokens", 20},
 	}
 }
@@ -134,28 +142,54 @@ func TestEveryMutantIsListed(t *testing.T) {
 	}
 }
 
-// TestSurvey counts how many seeds expose each mutant.
+// TestSurvey prints a Markdown table of how many seeds expose each mutant, without and with the check
+// against the specification. Each mutant runs with the profile of its finding, unless -profile is
+// set. A mutant that only a scenario covers runs with a profile that resembles the scenario.
 func TestSurvey(t *testing.T) {
 	if *survey == 0 {
 		t.Skip("no -survey")
 	}
-	for _, f := range mutant.All() {
-		if *mutantFlag != "" && *mutantFlag != f.String() {
+	table := "| mutant | profile | without | with |\n|---|---|--:|--:|\n"
+	var totalWithout, totalWith int
+	for _, m := range mutant.All() {
+		if *mutantFlag != "" && *mutantFlag != m.String() {
 			continue
 		}
-		start, found := time.Now(), map[string]int{}
-		first := uint64(0)
-		for seed := *firstFlag + 1; seed <= *firstFlag+*survey; seed++ {
-			o := FromSeed(seed)
-			Profiles()[*profileFlag](&o)
-			o.Mutants = mutant.Of(f)
-			if v := Run(o, 0).Violation; v != nil {
-				found[v.Kind]++
-				if first == 0 {
-					first = seed
-				}
-			}
-		}
-		t.Logf("%-20v %v, first %d, in %.1fs", f, found, first, time.Since(start).Seconds())
+		profile := cmp.Or(*profileFlag, profileOf(m))
+		without, with := countFailures(m, profile, true), countFailures(m, profile, false)
+		totalWithout, totalWith = totalWithout+without, totalWith+with
+		table += fmt.Sprintf("| %v | %s | %d | %d |\n", m, profile, without, with)
 	}
+	t.Logf("seeds of %d that fail:\n%s| all | | %d | %d |", *survey, table, totalWithout, totalWith)
+}
+
+// profileOf returns the profile that is most likely to expose a mutant.
+func profileOf(m mutant.Mutant) string {
+	for _, f := range findings() {
+		if f.fault == m {
+			return f.profile
+		}
+	}
+	for profile, scenarios := range map[string][]Scenario{
+		"lists": listScenarios(), "clean": restartScenarios(), "cached": speedScenarios(),
+	} {
+		if slices.ContainsFunc(scenarios, func(sc Scenario) bool { return sc.mutant == m }) {
+			return profile
+		}
+	}
+	return "restarts"
+}
+
+// countFailures returns how many of the surveyed seeds fail with a mutant.
+func countFailures(m mutant.Mutant, profile string, noSpec bool) int {
+	failures := 0
+	for seed := *firstFlag + 1; seed <= *firstFlag+*survey; seed++ {
+		o := FromSeed(seed)
+		Profiles()[profile](&o)
+		o.Mutants, o.NoSpec = mutant.Of(m), noSpec
+		if Run(o, 0).Violation != nil {
+			failures++
+		}
+	}
+	return failures
 }

@@ -17,6 +17,7 @@ func Profiles() map[string]func(*Options) {
 		"pauses": PausesProfile, "delays": DelaysProfile, "tries": TriesProfile, "crowds": CrowdsProfile,
 		"duplicates": DuplicatesProfile, "reboots": RebootsProfile, "force": ForceProfile, "lists": ListsProfile,
 		"clean": CleanRestartsProfile, "clean-votes": SavedVotesProfile, "cached": CachedProfile, "late": LateMessagesProfile,
+		"drift": DriftProfile,
 	}
 }
 
@@ -78,6 +79,13 @@ func VotesProfile(o *Options) {
 		Every: ttl, Lasts: ttl / 2,
 		Kinds: []FaultKind{FaultPath, FaultPath, FaultCrash},
 	}
+}
+
+// DriftProfile is VotesProfile with clocks that are as fast or as slow as the largest drift bound
+// allows.
+func DriftProfile(o *Options) {
+	VotesProfile(o)
+	o.Profile, o.Drift, o.Faults.Extreme = "drift", 200_000, true
 }
 
 // PausesProfile pauses holders for about one lease TTL while other nodes wait.
