@@ -31,6 +31,7 @@
 //	restarts.go, lists.go    clean restarts and membership changes
 //	duplicates.go            two processes under one name
 //	scenario*.go             scripted runs
+//	insertion.go             restarts at every step of a scenario
 //	check_*.go               one checker each
 //	trace.go, watch.go       traces
 //	result.go                results and statistics

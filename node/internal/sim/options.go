@@ -36,7 +36,8 @@ type Options struct {
 	Without        Excuse // An excuse that the checkers do not accept in this run, or zero.
 	NoSpec         bool   // The run is not checked against the specification.
 
-	scenario *Scenario // The scripted scenario that replaces the random events, or nil.
+	scenario  *Scenario // The scripted scenario that replaces the random events, or nil.
+	insertion Insertion // The restart that is added to the scenario, or zero.
 }
 
 // HalfHealed is a fault that persists for a while after the others have ended. It must not keep the

@@ -220,7 +220,7 @@ func (p *process) tick() {
 // collect processes the deadlines, messages and events that a call of the core has produced.
 func (p *process) collect(now node.Instant) {
 	s := p.sim
-	p.touched = now
+	p.touched, s.active = now, p
 	s.watchClaims(p, now)
 	p.takeOutput()
 	if p.acquired {

@@ -7,7 +7,7 @@ import (
 	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
-// Scenario is a scripted run without randomness. It has three members and two clients, exact
+// Scenario is a scripted run without randomness. It has three or five members, two clients, exact
 // clocks, a lease TTL of one second, and a message delay of one millisecond. All checkers apply.
 type Scenario struct {
 	Name  string
@@ -17,6 +17,7 @@ type Scenario struct {
 	kind   string        // The checker that catches the mutant.
 	length node.Duration // The length in lease TTLs.
 	spares int           // The number of extra nodes that may become members.
+	five   bool          // The cluster has five members instead of three.
 	plays  func(*script)
 }
 
@@ -25,6 +26,10 @@ func Scenarios() []Scenario {
 	return slices.Concat([]Scenario{
 		{Name: "handoff", Shows: "two clients want the lock; the second one gets it when the first unlocks", length: 1, plays: handoff},
 		{Name: "deadline", Shows: "a partitioned holder loses the lock at its deadline, before another node acquires it", length: 3, plays: holderIsPartitioned},
+		{
+			Name: "majority", Shows: "no tree quorum of five members is connected; a majority grants the lock until the partition ends",
+			length: 3, five: true, plays: majorityTakesOver,
+		},
 		{
 			Name: "restarted", Shows: "a holder loses the root, and switches to a leaf that has just restarted", length: 6,
 			mutant: mutant.QuarantineHolding, kind: "exclusion", plays: holderMovesToRestarted,
@@ -74,6 +79,9 @@ func (sc *Scenario) Options(mutated bool) Options {
 		Seed: 1, Members: 3, Clients: 2 + sc.spares, Locks: 1, TTL: node.Second, NoRotation: true, Net: NetOptions{Delay: node.Millisecond},
 		Faulty: sc.length * node.Second, Change: ChangeOptions{Spares: sc.spares}, scenario: sc,
 	}
+	if sc.five {
+		o.Members = 5
+	}
 	if mutated && sc.mutant != 0 {
 		o.Mutants = mutant.Of(sc.mutant)
 	}
@@ -93,10 +101,18 @@ const (
 	scenarioNodes
 )
 
+// These constants number the nodes of a scenario with five members, after the members 0 to 4.
+const (
+	firstClientOfFive = 5 + iota
+	secondClientOfFive
+)
+
 // script schedules the events of a scenario. Its times are milliseconds after ScenarioStart.
 type script struct {
 	*sim
 	made [scenarioNodes]*call // The latest call of each node.
+	// The calls that wait for their node to come back from a restart, in the order of the script.
+	postponed [scenarioNodes][]func()
 }
 
 // ScenarioStart is the time by which the cluster has fully started.
@@ -110,14 +126,14 @@ func (s *sim) perform(sc *Scenario) {
 	}
 	script := &script{sim: s}
 	sc.plays(script)
-	script.at(1000*sc.length, func() {
+	script.expect(1000*sc.length, func() {
 		for who, c := range script.made {
 			if c != nil && c.acquired == 0 {
 				s.fail("%s never had the lock", s.procs[who].name)
 			}
 		}
-		s.finished = true
 	})
+	script.at(1000*sc.length, s.finishScenario)
 }
 
 // at schedules f.
@@ -125,11 +141,44 @@ func (s *script) at(when node.Duration, f func()) {
 	s.events.put(event{at: moment(ScenarioStart).add(when * s.opt.TTL / 1000), kind: eventDo, do: f})
 }
 
+// expect schedules a check of the scenario's outcome. An inserted restart may change the outcome, so
+// it cancels the remaining checks of the script. The checkers of the simulator still apply.
+func (s *script) expect(when node.Duration, check func()) {
+	s.at(when, func() {
+		if !s.inserted() {
+			check()
+		}
+	})
+}
+
+// call schedules a call of a node's application. The call waits while the node is down, and while the
+// application is reconnecting.
+func (s *script) call(when node.Duration, who int, f func()) {
+	s.at(when, func() {
+		if s.postponed[who] = append(s.postponed[who], f); len(s.postponed[who]) == 1 {
+			s.makeCalls(who)
+		}
+	})
+}
+
+// makeCalls makes the postponed calls of a node as soon as that is possible.
+func (s *script) makeCalls(who int) {
+	p := s.procs[who]
+	if p.core == nil || slices.ContainsFunc(p.slots, func(x slot) bool { return x.call != nil && x.call.unclaimed }) {
+		s.after(s.opt.TTL/100, func() { s.makeCalls(who) })
+		return
+	}
+	for _, f := range s.postponed[who] {
+		f()
+	}
+	s.postponed[who] = nil
+}
+
 // lock makes a node request the lock and hold it until unlock.
 func (s *script) lock(when node.Duration, who int) { s.lockWith(when, who, node.CallOptions{}) }
 
 func (s *script) lockWith(when node.Duration, who int, opt node.CallOptions) {
-	s.at(when, func() {
+	s.call(when, who, func() {
 		p := s.procs[who]
 		p.slots = append(p.slots, slot{last: true})
 		c := s.callers.newCall(p, len(p.slots)-1, lockName(0))
@@ -139,21 +188,33 @@ func (s *script) lockWith(when node.Duration, who int, opt node.CallOptions) {
 	})
 }
 
+// unlock ends the lease of a node's latest call. If an inserted restart has delayed that lease, the
+// caller unlocks soon after it acquires the lock, so that the other callers still get their turn.
 func (s *script) unlock(when node.Duration, who int) {
-	s.at(when, func() { s.sim.callers.unlock(s.made[who]) })
+	s.call(when, who, func() {
+		c := s.made[who]
+		c.scripted = c.holds || !s.inserted()
+		s.callers.unlock(c)
+	})
 }
 
 // holds asserts that a node holds the lock at the given time.
 func (s *script) holds(when node.Duration, who int) {
-	s.at(when, func() {
+	s.expect(when, func() {
 		if c := s.made[who]; !c.holds || s.callers.calls[c.id] != c {
 			s.fail("%s does not hold the lock", s.procs[who].name)
 		}
 	})
 }
 
+// token requests the fencing token of a node's latest call. If an inserted restart has delayed the
+// lease, the caller requests the token before it unlocks.
 func (s *script) token(when node.Duration, who int) {
-	s.at(when, func() { s.callers.requestToken(s.made[who]) })
+	s.call(when, who, func() {
+		c := s.made[who]
+		c.wantsToken = !c.holds && s.inserted()
+		s.callers.requestToken(c)
+	})
 }
 
 // partition blocks the link from a to b, or both directions, for an interval.
@@ -170,7 +231,7 @@ func (s *script) restart(when node.Duration, who int, back node.Duration) {
 	s.at(when, func() {
 		p := s.procs[who]
 		s.stop(p, "CRASHES")
-		s.made[who] = nil
+		s.made[who], s.postponed[who] = nil, nil
 		p.wallOff -= back
 		s.start(p)
 	})
@@ -193,6 +254,18 @@ func holderIsPartitioned(s *script) {
 	}
 	s.lock(400, secondClient)
 	s.unlock(2500, secondClient)
+}
+
+// In majorityTakesOver, the partition takes a path from the root to a leaf, which every tree quorum
+// intersects. The members change their votes to the majority, and later back to the tree.
+func majorityTakesOver(s *script) {
+	s.lock(100, firstClientOfFive)
+	s.token(150, firstClientOfFive)
+	s.split(200, 1600, 3, 4)
+	s.lock(300, secondClientOfFive)
+	s.unlock(400, firstClientOfFive)
+	s.token(1400, secondClientOfFive)
+	s.holds(2900, secondClientOfFive)
 }
 
 // In holderMovesToRestarted, a holder loses the root and switches to a leaf that has just
@@ -237,7 +310,7 @@ func substitutedKeepsGrant(s *script) {
 	s.partition(450, 790, secondClient, leafA, true)
 	s.unlock(800, firstClient)
 	s.unlock(815, secondClient)
-	s.at(820, func() { s.checkLeftover() })
+	s.expect(820, s.checkLeftover)
 }
 
 // In deafClientKeepsGrant, the root misses a Release, and the client receives nothing from the root
@@ -247,7 +320,7 @@ func deafClientKeepsGrant(s *script) {
 	s.partition(390, 410, firstClient, root, false)
 	s.partition(390, 4900, root, firstClient, false)
 	s.unlock(400, firstClient)
-	s.at(4000, func() { s.checkLeftover() })
+	s.expect(4000, s.checkLeftover)
 }
 
 // In membersPartitionedInTurn, two of the three members are connected at any time.

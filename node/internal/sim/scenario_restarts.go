@@ -10,7 +10,7 @@ func restartScenarios() []Scenario {
 	return []Scenario{
 		{
 			Name: "upgrade", Shows: "a holder's node restarts just after it got the lock, then all members do; it keeps the lock", length: 3,
-			mutant: mutant.NotDrained, kind: "driver", spares: 2, plays: allUpgraded,
+			mutant: mutant.NotDrained, kind: "driver", five: true, plays: allUpgraded,
 		},
 		{
 			Name: "place", Shows: "a waiter's node restarts; the waiter is still served first", length: 1,
@@ -64,15 +64,13 @@ func (s *script) restartCleanly(when, away node.Duration, who int) {
 // In allUpgraded, a tree quorum is not a majority of the five members. A new lease therefore also
 // depends on the other members' short-lived support for tree quorums.
 func allUpgraded(s *script) {
-	members := []int{leafA, root, leafC, newA, newB}
-	s.give(-3000, s.list(members...), restarts, append(members, firstClient)...)
-	s.partition(0, 500, firstClient, newB, true)
-	s.lock(500, firstClient)
-	s.restartCleanly(510, 700, firstClient)
-	for i, member := range members {
+	s.partition(0, 500, firstClientOfFive, 1, true)
+	s.lock(500, firstClientOfFive)
+	s.restartCleanly(510, 700, firstClientOfFive)
+	for i, member := range []int{0, 2, 4, 3, 1} {
 		s.restartCleanly(node.Duration(1400+220*i), 200, member)
 	}
-	s.holds(2900, firstClient)
+	s.holds(2900, firstClientOfFive)
 }
 
 func waiterRestarts(s *script) {
@@ -112,7 +110,12 @@ func restartInQuarantine(s *script) {
 func rebootAfterStop(s *script) {
 	s.onlyRootKnows(0)
 	s.restartCleanly(100, 50, root)
-	s.at(120, func() { s.procs[root].setClock(s.procs[root].now().Add(s.opt.TTL / 2)) })
+	s.at(120, func() {
+		p := s.procs[root]
+		s.stop(p, "CRASHES") // An inserted restart may have left the process running.
+		p.setClock(p.now().Add(s.opt.TTL / 2))
+	})
+	s.at(150, func() { s.start(s.procs[root]) })
 }
 
 func rolledBack(s *script) {
@@ -134,10 +137,10 @@ func tokenAfterRestart(s *script) {
 	var first *call
 	s.lock(100, firstClient)
 	s.token(440, firstClient) // By now the client has all grants.
-	s.at(450, func() { first = s.made[firstClient] })
+	s.call(450, firstClient, func() { first = s.made[firstClient] })
 	s.lock(460, firstClient)
 	s.restartCleanly(500, 100, firstClient)
-	s.at(700, func() { s.callers.unlock(first) })
+	s.call(700, firstClient, func() { s.callers.unlock(first) })
 	s.token(800, firstClient)
 }
 
@@ -148,5 +151,6 @@ func stoppedAgain(s *script) {
 	s.at(400, func() {
 		s.start(s.procs[firstClient])
 		s.procs[firstClient].sayGoodbye()
+		s.stop(s.procs[firstClient], "SHUTS DOWN")
 	})
 }

@@ -69,7 +69,7 @@ func cachedDuringPartition(s *script) {
 func cachedButUnused(s *script) {
 	locksOften(s, "")
 	s.unlock(185, firstClient)
-	s.at(228, func() { s.checkLeftover() })
+	s.expect(228, s.checkLeftover)
 }
 
 func wantedWhileHeld(s *script) {

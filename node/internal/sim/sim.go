@@ -17,6 +17,7 @@ type sim struct {
 	net    *network
 	procs  []*process
 	byName map[string]*process
+	active *process // The process whose core had the latest input.
 
 	callers   callers
 	injector  injector
@@ -30,6 +31,7 @@ type sim struct {
 	healed     bool
 	half       bool // Some nodes are still partitioned or down.
 	finished   bool
+	insertedAt moment // When the inserted restart began, or never.
 	healedAt   moment
 	repairedAt moment // When the latest persistent fault ended, or the last member list was rolled out.
 	violation  *Violation
@@ -91,8 +93,8 @@ func newSim(o Options, lines int) *sim {
 		opt: o, rand: rand.New(rand.NewPCG(o.Seed, 2)), net: newNetwork(o.Net),
 		byName:     make(map[string]*process),
 		served:     served{waiting: make(map[node.CallID]*call), bound: servedBound(o), ttl: o.TTL, since: never},
-		overtaking: newOvertaking(o),
-		tracing:    lines > 0, keepLines: lines, hash: 14695981039346656037,
+		overtaking: newOvertaking(o), insertedAt: never,
+		tracing: lines > 0, keepLines: lines, hash: 14695981039346656037,
 	}
 	s.exclusion = exclusion{claims: make(map[string][]*claim), grace: o.Faults.Lazy, excuse: s.excuse}
 	s.tokens = newTokens(o.Members, o.Faults.Walls, s.excuse)
@@ -142,6 +144,7 @@ func (s *sim) run() {
 			return
 		}
 		s.handle(&e)
+		s.insertRestart()
 	}
 }
 

@@ -1,0 +1,117 @@
+package sim
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/treequorum/dmutex/node"
+)
+
+// A scenario shows one feature, but bugs tend to hide where two features meet. This file combines
+// every scenario with restarts, by inserting one restart into each replay.
+
+// Insertion is a restart that is added to a scenario.
+type Insertion struct {
+	Node     string
+	Step     uint64 // The step of the simulator after which the node stops. The first step is 1.
+	Crash    bool   // The process is killed instead of being stopped cleanly.
+	Downtime node.Duration
+}
+
+// String formats the insertion as flags of the command "dmutexlab sim scenario".
+func (in Insertion) String() string {
+	flag := "restart"
+	if in.Crash {
+		flag = "crash"
+	}
+	return fmt.Sprintf("--%s %s@%d --downtime %v", flag, in.Node, in.Step, time.Duration(in.Downtime))
+}
+
+// With returns the options of a scenario with an inserted restart. All callers outlive their node's
+// process. They reconnect after a clean restart, and they rely on their deadlines after a crash.
+func (o Options) With(in Insertion) Options {
+	o.insertion, o.Restart.Resumable = in, 1
+	return o
+}
+
+// inserted reports whether the inserted restart has begun.
+func (s *sim) inserted() bool { return s.insertedAt != never }
+
+// finishScenario ends a scenario. A restart that was inserted near the end gets two more lease TTLs,
+// which cover the downtime and the quarantine.
+func (s *sim) finishScenario() {
+	if s.inserted() {
+		if end := s.insertedAt.add(2 * s.opt.TTL); s.now < end {
+			s.after(end.sub(s.now), s.finishScenario)
+			return
+		}
+	}
+	s.finished = true
+}
+
+// insertRestart begins the inserted restart if the current step is the one that it follows.
+func (s *sim) insertRestart() {
+	in := &s.opt.insertion
+	if in.Step != s.stats.Events {
+		return
+	}
+	p := s.byName[in.Node]
+	s.insertedAt = s.now
+	if !in.Crash {
+		s.restarter.restart(p, in.Downtime)
+		return
+	}
+	s.stop(p, "CRASHES")
+	s.after(in.Downtime, func() { s.start(p) })
+}
+
+// insertions returns the restarts with which a scenario is replayed: a clean restart and a crash,
+// each with two downtimes, at each running node after each step in which a core had an input.
+//
+// Many steps happen at the same instant. A message takes time, so a restart neither affects nor
+// depends on a simultaneous step of another node. Of a series of such steps, only the first one is
+// followed by a restart of the node. The others would give the same run, except for the order in
+// which simultaneous messages arrive.
+//
+// The result is nil if the members or the lease TTL change in the scenario, because the
+// specification does not cover such runs.
+func (sc *Scenario) insertions() []Insertion {
+	var all []Insertion
+	s := newSim(sc.Options(false).With(Insertion{}), 0)
+	s.perform(sc)
+	covered := make(map[*process]bool) // The nodes whose restart would repeat the previous one.
+	for !s.finished {
+		e, _ := s.events.take()
+		if e.at != s.now || e.kind == eventDo { // The time has advanced, or the script may have acted.
+			clear(covered)
+		}
+		s.active = nil
+		if s.handle(&e); s.active == nil {
+			continue
+		}
+		covered[s.active] = false
+		for _, p := range s.procs {
+			if p.core != nil && !covered[p] {
+				all, covered[p] = append(all, s.insertionsAt(p)...), true
+			}
+		}
+	}
+	if s.stats.Excused[excuseNewSettings] > 0 {
+		return nil
+	}
+	return all
+}
+
+// insertionsAt returns the restarts of one node after the current step. Without downtime, the new
+// process receives the messages that were sent to the old one. With half a lease TTL of downtime,
+// those messages are lost and votes expire, but grants and the checkpoint are still valid.
+func (s *sim) insertionsAt(p *process) []Insertion {
+	var all []Insertion
+	for _, downtime := range []node.Duration{0, s.opt.TTL / 2} {
+		all = append(all, Insertion{p.name, s.stats.Events, true, downtime})
+		if !p.stopping {
+			all = append(all, Insertion{p.name, s.stats.Events, false, downtime})
+		}
+	}
+	return all
+}

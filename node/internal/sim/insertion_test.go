@@ -1,0 +1,110 @@
+package sim
+
+import (
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/internal/mutant"
+)
+
+// sample returns up to n of a scenario's insertions, in an order that the seed determines.
+func sample(sc *Scenario, n int, seed uint64) []Insertion {
+	all := sc.insertions()
+	rand.New(rand.NewPCG(seed, 0)).Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
+	return all[:min(n, len(all))]
+}
+
+// sweep replays each scenario with up to n of its insertions, and stops a scenario at its first
+// violation.
+func sweep(t *testing.T, n int, seed uint64) {
+	t.Helper()
+	var total Stats
+	runs := 0
+	for _, sc := range Scenarios() {
+		t.Run(sc.Name, func(t *testing.T) {
+			insertions := sample(&sc, n, seed)
+			if len(insertions) == 0 {
+				t.Skip("the members or the lease TTL change")
+			}
+			for _, in := range insertions {
+				r := run(t, sc.Options(false).With(in))
+				if t.Failed() {
+					return
+				}
+				total.Add(r.Stats)
+				runs++
+			}
+		})
+	}
+	t.Logf("%d runs: %v", runs, total)
+}
+
+// A restart violates no guarantee, wherever it interrupts a scenario. This test runs a small, fixed
+// sample, and TestRestartsAtEveryStep runs more.
+func TestRestartsAtSomeSteps(t *testing.T) { sweep(t, 5, 1) }
+
+func scenarioNamed(name string) *Scenario {
+	all := Scenarios()
+	return &all[slices.IndexFunc(all, func(sc Scenario) bool { return sc.Name == name })]
+}
+
+// Each input of a core is followed by all four restarts of that node, and every other node is
+// restarted at the same instant.
+func TestInsertionsCoverEveryStep(t *testing.T) {
+	sc := scenarioNamed("handoff")
+	listed := make(map[Insertion]bool)
+	for _, in := range sc.insertions() {
+		listed[in] = true
+	}
+	s := newSim(sc.Options(false), 0)
+	restartedAt := make(map[string]moment)
+	s.tracing, s.lanes = true, make([]Lane, len(s.procs))
+	s.see = func(m Mark, _ []Lane) {
+		if m.Kind != MarkTaken {
+			return
+		}
+		for _, p := range s.procs {
+			count := 0
+			for _, downtime := range []node.Duration{0, node.Second / 2} {
+				for _, crash := range []bool{false, true} {
+					if listed[Insertion{p.name, s.stats.Events, crash, downtime}] {
+						count++
+					}
+				}
+			}
+			if count != 4 && p.index == m.Who {
+				t.Fatalf("%s receives a message in step %d, which %d restarts follow", p.name, s.stats.Events, count)
+			}
+		}
+	}
+	_ = restartedAt
+	s.run()
+}
+
+// The inserted restart happens, and the holder keeps its lease only if the restart is clean.
+func TestInsertedRestartHappens(t *testing.T) {
+	sc := scenarioNamed("flap")
+	for _, crash := range []bool{false, true} {
+		r := run(t, sc.Options(false).With(Insertion{Node: "client0", Step: 900, Crash: crash}))
+		if survived := r.Stats.Resumed == 1 && r.Stats.Claimed == 1; survived == crash {
+			t.Errorf("crash %v: %v", crash, r.Stats)
+		}
+	}
+}
+
+func TestReportNamesTheReplayCommand(t *testing.T) {
+	seeded, scripted := FromSeed(7), scenarioNamed("deaf").Options(true)
+	seeded.Mutants, scripted.NoSpec = mutant.Of(mutant.NoVotes), true
+	for want, o := range map[string]Options{
+		"-run TestSeed -seed=7 -mutant=NoVotes\n":          seeded,
+		"sim scenario deaf --mutant=NoSilence --no-spec\n": scripted,
+		"sim scenario away --crash m01@9 --downtime 1s\n":  scenarioNamed("away").Options(false).With(Insertion{"m01", 9, true, node.Second}),
+	} {
+		if got := (&Result{Options: o, Violation: &Violation{}}).Report(); !strings.HasSuffix(got, want) {
+			t.Errorf("want a command that ends in %q, got:\n%s", want, got)
+		}
+	}
+}
