@@ -1,36 +1,63 @@
 package simcmd
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"io"
+	"slices"
+	"strconv"
+	"strings"
 	"text/tabwriter"
 	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/node/internal/sim"
 )
 
+// scenarioFlags holds the flags of the scenario command.
+type scenarioFlags struct {
+	replay
+	mutant         string
+	restart, crash string
+	downtime       time.Duration
+}
+
+// ownMutant is the value of --mutant without a name.
+const ownMutant = "own"
+
 func newScenarioCommand() *cobra.Command {
-	var mutated bool
-	r := replay{begin: time.Duration(sim.ScenarioStart), style: style{width: 160}}
+	f := scenarioFlags{replay: replay{begin: time.Duration(sim.ScenarioStart), style: style{width: 160}}}
 	cmd := &cobra.Command{
 		Use:   "scenario [NAME]",
 		Short: "Run a scripted scenario and draw its messages",
 		Long: "A scenario is a short scripted run of the real protocol core that demonstrates one behavior.\n" +
 			"Without a name, the command lists all scenarios.",
-		Example: "  dmutexlab sim scenario\n  dmutexlab sim scenario deadline\n  dmutexlab sim scenario deaf --mutant",
-		Args:    cobra.MaximumNArgs(1),
+		Example: `  dmutexlab sim scenario
+  dmutexlab sim scenario deadline
+  dmutexlab sim scenario deaf --mutant
+  dmutexlab sim scenario handoff --restart client0@800 --downtime 500ms`,
+		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 0 {
 				return listScenarios(cmd.OutOrStdout())
 			}
-			return r.scenario(cmd.OutOrStdout(), args[0], mutated)
+			return f.play(cmd.OutOrStdout(), args[0])
 		},
 	}
-	cmd.Flags().BoolVar(&mutated, "mutant", false, "enable the deliberate bug that the scenario exposes")
-	cmd.Flags().BoolVar(&r.minor, "all", false, allUsage)
-	cmd.Flags().BoolVar(&r.ascii, "ascii", false, "draw with ASCII only")
+	flags := cmd.Flags()
+	flags.StringVar(&f.mutant, "mutant", "", "enable the deliberate bug that the scenario exposes, or the one with this `name`")
+	flags.Lookup("mutant").NoOptDefVal = ownMutant
+	flags.StringVar(&f.restart, "restart", "", "restart a node cleanly after a step of the simulator, given as `NODE@STEP`")
+	flags.StringVar(&f.crash, "crash", "", "kill and restart a node after a step of the simulator, given as `NODE@STEP`")
+	flags.DurationVar(&f.downtime, "downtime", 0, "how long the node of --restart or --crash stays down")
+	flags.BoolVar(&f.noSpec, "no-spec", false, "do not check the steps against the specification")
+	flags.BoolVar(&f.minor, "all", false, allUsage)
+	flags.BoolVar(&f.ascii, "ascii", false, "draw with ASCII only")
+	cmd.MarkFlagsMutuallyExclusive("restart", "crash")
 	return cmd
 }
 
@@ -42,21 +69,65 @@ func listScenarios(out io.Writer) error {
 	return w.Flush()
 }
 
-func (r *replay) scenario(out io.Writer, name string, mutated bool) error {
-	for _, sc := range sim.Scenarios() {
-		if sc.Name != name {
-			continue
-		}
-		if mutated && sc.Mutant() == "" {
-			return fmt.Errorf("scenario %s has no mutant; leave out --mutant", name)
-		}
-		run := sim.Run(sc.Options(mutated), 0)
-		fmt.Fprintf(out, "%s: %s\n", sc.Name, sc.Shows)
-		r.show(out, run)
-		if run.Violation != nil {
-			fmt.Fprintf(out, "FAIL, as expected with the mutant %s: %v\n", sc.Mutant(), run.Violation)
-		}
-		return nil
+// play runs and draws the named scenario.
+func (f *scenarioFlags) play(out io.Writer, name string) error {
+	all := sim.Scenarios()
+	i := slices.IndexFunc(all, func(sc sim.Scenario) bool { return sc.Name == name })
+	if i < 0 {
+		return fmt.Errorf("unknown scenario %q; dmutexlab sim scenario lists them", name)
 	}
-	return fmt.Errorf("unknown scenario %q; dmutexlab sim scenario lists them", name)
+	sc := &all[i]
+	o, err := f.options(sc)
+	if err != nil {
+		return err
+	}
+	run := sim.Run(o, 0)
+	fmt.Fprintf(out, "%s: %s\n", sc.Name, sc.Shows)
+	f.show(out, run)
+	switch {
+	case run.Violation == nil:
+	case f.mutant != "":
+		fmt.Fprintf(out, "FAIL, as expected with the mutant %s: %v\n", f.mutant, run.Violation)
+	default:
+		fmt.Fprintf(out, "FAIL: %v\n", run.Violation)
+		return errFailed
+	}
+	return nil
+}
+
+// options returns the options of a scenario as the flags modify them.
+func (f *scenarioFlags) options(sc *sim.Scenario) (sim.Options, error) {
+	o := sc.Options(false)
+	o.NoSpec = f.noSpec
+	if f.mutant == ownMutant {
+		if f.mutant = sc.Mutant(); f.mutant == "" {
+			return o, fmt.Errorf("scenario %s has no mutant; leave out --mutant", sc.Name)
+		}
+	}
+	if m, ok := mutant.Named(f.mutant); ok {
+		o.Mutants = mutant.Of(m)
+	} else if f.mutant != "" {
+		return o, fmt.Errorf("unknown mutant %q; node/internal/mutant lists the names", f.mutant)
+	}
+	if f.restart == "" && f.crash == "" {
+		return o, nil
+	}
+	f.begin = 0 // The restart may happen before the script begins.
+	in, err := f.insertion(sc)
+	return o.With(in), err
+}
+
+// insertion returns the restart that --restart or --crash describes.
+func (f *scenarioFlags) insertion(sc *sim.Scenario) (sim.Insertion, error) {
+	o, point := sc.Options(false).With(sim.Insertion{}), cmp.Or(f.restart, f.crash)
+	name, number, _ := strings.Cut(point, "@")
+	step, err := strconv.ParseUint(number, 10, 64)
+	if steps := sim.Run(o, 0).Stats.Events; err != nil || step == 0 || step > steps || !slices.Contains(o.Names(), name) {
+		return sim.Insertion{}, fmt.Errorf("%q is not NODE@STEP; give one of the nodes %s, and a step from 1 to %d",
+			point, strings.Join(o.Names(), ", "), steps)
+	}
+	if f.downtime < 0 {
+		return sim.Insertion{}, errors.New("--downtime must not be negative")
+	}
+	return sim.Insertion{Node: name, Step: step, Crash: f.crash != "", Downtime: node.Duration(f.downtime)}, nil
 }

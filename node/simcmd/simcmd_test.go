@@ -130,6 +130,12 @@ func TestScenarioIsDrawn(t *testing.T) {
 		{[]string{"scenario", "deadline"}, "LOST call 1 lock0: partitioned", 0},
 		{[]string{"scenario", "deaf", "--mutant"}, "FAIL, as expected", 0},
 		{[]string{"scenario", "handoff", "--mutant"}, "leave out --mutant", 64},
+		{[]string{"scenario", "handoff", "--mutant=Nothing"}, "unknown mutant", 64},
+		{[]string{"scenario", "handoff", "--restart", "m01@100"}, "RESUMES FROM ITS CHECKPOINT", 0},
+		{[]string{"scenario", "handoff", "--crash", "m01@100", "--downtime", "500ms"}, "CRASHES", 0},
+		{[]string{"scenario", "handoff", "--restart", "m01@100", "--mutant=QuarantineNotSaved"}, "FAIL, as expected", 0},
+		{[]string{"scenario", "handoff", "--crash", "m07@100"}, "give one of the nodes m00,", 64},
+		{[]string{"scenario", "handoff", "--crash", "m01@100000"}, "a step from 1 to", 64},
 		{[]string{"scenario", "dead"}, "dmutexlab sim scenario lists them", 64},
 	} {
 		var out strings.Builder

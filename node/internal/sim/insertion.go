@@ -86,7 +86,11 @@ func (sc *Scenario) insertions() []Insertion {
 			clear(covered)
 		}
 		s.active = nil
-		if s.handle(&e); s.active == nil {
+		s.handle(&e)
+		if s.stats.Excused[excuseNewSettings] > 0 {
+			return nil
+		}
+		if s.active == nil {
 			continue
 		}
 		covered[s.active] = false
@@ -95,9 +99,6 @@ func (sc *Scenario) insertions() []Insertion {
 				all, covered[p] = append(all, s.insertionsAt(p)...), true
 			}
 		}
-	}
-	if s.stats.Excused[excuseNewSettings] > 0 {
-		return nil
 	}
 	return all
 }

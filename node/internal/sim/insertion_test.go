@@ -51,37 +51,34 @@ func scenarioNamed(name string) *Scenario {
 	return &all[slices.IndexFunc(all, func(sc Scenario) bool { return sc.Name == name })]
 }
 
-// Each input of a core is followed by all four restarts of that node, and every other node is
-// restarted at the same instant.
+// Each message that a node receives is followed by all four restarts of that node, and every other
+// node is restarted at the same instant.
 func TestInsertionsCoverEveryStep(t *testing.T) {
 	sc := scenarioNamed("handoff")
-	listed := make(map[Insertion]bool)
+	type point struct {
+		node string
+		step uint64
+	}
+	restarts := make(map[point]int)
 	for _, in := range sc.insertions() {
-		listed[in] = true
+		restarts[point{in.Node, in.Step}]++
 	}
 	s := newSim(sc.Options(false), 0)
+	s.perform(sc)
 	restartedAt := make(map[string]moment)
-	s.tracing, s.lanes = true, make([]Lane, len(s.procs))
-	s.see = func(m Mark, _ []Lane) {
-		if m.Kind != MarkTaken {
-			return
-		}
+	for !s.finished {
+		e, _ := s.events.take()
+		s.handle(&e)
 		for _, p := range s.procs {
-			count := 0
-			for _, downtime := range []node.Duration{0, node.Second / 2} {
-				for _, crash := range []bool{false, true} {
-					if listed[Insertion{p.name, s.stats.Events, crash, downtime}] {
-						count++
-					}
-				}
+			all := restarts[point{p.name, s.stats.Events}] == 4
+			if all {
+				restartedAt[p.name] = s.now
 			}
-			if count != 4 && p.index == m.Who {
-				t.Fatalf("%s receives a message in step %d, which %d restarts follow", p.name, s.stats.Events, count)
+			if e.kind == eventDeliver && (restartedAt[p.name] != s.now || p.index == int(e.who) && !all) {
+				t.Fatalf("%s is not restarted after step %d", p.name, s.stats.Events)
 			}
 		}
 	}
-	_ = restartedAt
-	s.run()
 }
 
 // The inserted restart happens, and the holder keeps its lease only if the restart is clean.

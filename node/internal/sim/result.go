@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
 // Violation describes a broken guarantee.
@@ -142,12 +143,31 @@ func (r *Result) Report() string {
 	for _, line := range r.Trace {
 		b.WriteString(line + "\n")
 	}
-	fmt.Fprintf(&b, "VIOLATION of %v\nreplay: go test ./node/internal/sim -count=1 -run TestSeed -seed=%d", r.Violation, r.Options.Seed)
-	if r.Options.Profile != "" {
-		fmt.Fprintf(&b, " -profile=%s", r.Options.Profile)
-	}
-	b.WriteString("\n")
+	fmt.Fprintf(&b, "VIOLATION of %v\nreplay: %s\n", r.Violation, r.Options.replayCommand())
 	return b.String()
+}
+
+// replayCommand returns the command that repeats the run of a seed or of a scenario.
+func (o Options) replayCommand() string {
+	command, dash := fmt.Sprintf("go test ./node/internal/sim -count=1 -run TestSeed -seed=%d", o.Seed), " -"
+	if o.scenario != nil {
+		command, dash = "go run ./cmd/dmutexlab sim scenario "+o.scenario.Name, " --"
+	}
+	if o.Profile != "" {
+		command += dash + "profile=" + o.Profile
+	}
+	for _, m := range mutant.All() {
+		if o.Mutants.Has(m) {
+			command += dash + "mutant=" + m.String()
+		}
+	}
+	if o.NoSpec {
+		command += dash + "no-spec"
+	}
+	if o.insertion.Step != 0 {
+		command += " " + o.insertion.String()
+	}
+	return command
 }
 
 func seconds(d node.Duration) string { return fmt.Sprintf("%.6fs", float64(d)/float64(node.Second)) }

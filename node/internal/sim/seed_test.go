@@ -14,6 +14,7 @@ var (
 	linesFlag   = flag.Int("lines", 400, "how many lines of its trace TestSeed prints when it fails")
 	traceFlag   = flag.Bool("show", false, "whether TestSeed prints the trace of a seed that passes")
 	mutantFlag  = flag.String("mutant", "", "the mutant with which TestSeed and TestSurvey run")
+	noSpecFlag  = flag.Bool("no-spec", false, "whether TestSeed omits the check against the specification")
 	profileFlag = flag.String("profile", "", "the profile of TestSeed, TestFresh and TestSurvey")
 )
 
@@ -34,6 +35,7 @@ func TestSeed(t *testing.T) {
 	}
 	o := FromSeed(*seedFlag)
 	Profiles()[*profileFlag](&o)
+	o.NoSpec = *noSpecFlag
 	if f, ok := mutant.Named(*mutantFlag); ok {
 		o.Mutants = mutant.Of(f)
 	}
