@@ -18,18 +18,15 @@ func load(t *testing.T) *smt.Spec {
 	return spec
 }
 
-func scripts(obligations []smt.Obligation) (all []string) {
-	for _, o := range obligations {
-		all = append(all, o.Script)
-	}
-	return all
-}
-
 // prove fails the test unless the solver proves every obligation.
 func prove(t *testing.T, s *solver.Solver, obligations []smt.Obligation) {
 	t.Helper()
+	var scripts []string
+	for _, o := range obligations {
+		scripts = append(scripts, o.Script())
+	}
 	proved := 0
-	for i, answer := range s.Check(scripts(obligations)...) {
+	for i, answer := range s.Check(scripts...) {
 		switch answer {
 		case solver.Unsat:
 			proved++

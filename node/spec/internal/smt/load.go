@@ -66,20 +66,25 @@ func Load(dir fs.FS) (spec *Spec, err error) {
 			s.addFile(file)
 		}
 	}
-	// Symbolic execution visits every statement of every function that it reaches, so translating
-	// the specification once checks all of those functions.
-	if len(s.Obligations("")) == 0 {
-		return nil, s.refuse(files[0].Pos(), "the specification has no invariant and no theorem").error
-	}
-	for _, step := range s.steps {
-		s.newQuery("").callWithUnknowns(step)
+	s.checkBodies()
+	return s, nil
+}
+
+// checkBodies translates each step and each claim once. Symbolic execution visits every statement
+// of every function that it reaches, so afterwards no obligation can be refused.
+func (s *Spec) checkBodies() {
+	s.newQuery("").assume(s.invariants)
+	for _, fn := range slices.Concat(s.steps, s.theorems) {
+		s.newQuery("").callWithUnknowns(fn)
 	}
 	for _, fn := range s.funcs {
 		if !fn.reached {
-			return nil, s.refuse(fn.Pos(), "no step or claim uses %s; is its name misspelled?", fn.Name()).error
+			panic(s.refuse(fn.Pos(), "no step or claim uses %s; is its name misspelled?", fn.Name()))
 		}
 	}
-	return s, nil
+	if len(s.invariants)+len(s.theorems) == 0 {
+		panic(s.refuse(s.pkg.Scope().Lookup("Lock").Pos(), "Lock has no invariant and no theorem"))
+	}
 }
 
 func (s *Spec) parse(dir fs.FS) (files []*ast.File, err error) {

@@ -11,9 +11,9 @@ import (
 // Obligation is one part of the proof.
 type Obligation struct {
 	Name string
-	// Script is an SMT-LIB script that asks for a counterexample. The answer "unsat" proves the
+	// Script returns an SMT-LIB script that asks for a counterexample. The answer "unsat" proves the
 	// obligation.
-	Script string
+	Script func() string
 }
 
 // Premises returns the names of all conditions and assumptions. Each of them can be waived.
@@ -28,20 +28,24 @@ func (s *Spec) Premises() []string {
 // Obligations returns everything that must be proved. If waived is the name of a condition, that
 // condition is always true. If it is the name of an assumption, that assumption is not made.
 func (s *Spec) Obligations(waived string) (all []Obligation) {
+	// Each obligation claims that a function is true in the state that setUp produces.
+	add := func(claim *function, when string, setUp func(*query)) {
+		all = append(all, Obligation{claim.Name() + when, func() string {
+			q := s.newQuery(waived)
+			setUp(q)
+			return q.script(apply("not", q.callWithUnknowns(claim).(term)))
+		}})
+	}
 	for _, theorem := range s.theorems {
-		q := s.newQuery(waived)
-		q.assume(s.invariants)
-		all = append(all, q.prove(theorem, ""))
+		add(theorem, "", func(q *query) { q.assume(s.invariants) })
 	}
 	for _, invariant := range s.invariants {
-		q := s.newQuery(waived)
-		q.state = q.withSettings(s.zero(s.lock).(record))
-		all = append(all, q.prove(invariant, " initially"))
+		add(invariant, " initially", func(q *query) { q.state = q.withSettings(s.zero(s.lock).(record)) })
 		for _, step := range s.steps {
-			q := s.newQuery(waived)
-			q.assume(s.invariants)
-			q.callWithUnknowns(step)
-			all = append(all, q.prove(invariant, " after "+step.Name()))
+			add(invariant, " after "+step.Name(), func(q *query) {
+				q.assume(s.invariants)
+				q.callWithUnknowns(step)
+			})
 		}
 	}
 	return all
@@ -133,11 +137,6 @@ func (q *query) assume(claims []*function) {
 			q.facts = append(q.facts, q.forall(params, func(args record) term { return q.call(fn, args).(term) }))
 		}
 	}
-}
-
-// prove returns the obligation that the facts imply a claim in the current state.
-func (q *query) prove(claim *function, when string) Obligation {
-	return Obligation{claim.Name() + when, q.script(apply("not", q.callWithUnknowns(claim).(term)))}
 }
 
 // script asks whether the facts and the goal can be true together.

@@ -38,10 +38,16 @@ func sortOf(t types.Type) string {
 	if named, ok := t.(*types.Named); ok && basic.Info()&types.IsUnsigned != 0 {
 		return "Name." + named.Obj().Name()
 	}
-	return map[types.BasicKind]string{
-		types.Bool: "Bool", types.UntypedBool: "Bool",
-		types.Int: "Int", types.Int64: "Int", types.Float64: "Real",
-	}[basic.Kind()]
+	switch basic.Kind() {
+	case types.Bool, types.UntypedBool:
+		return "Bool"
+	case types.Int, types.Int64:
+		return "Int"
+	case types.Float64:
+		return "Real"
+	default:
+		return ""
+	}
 }
 
 func isNumber(t types.Type) bool { return sortOf(t) == "Int" || sortOf(t) == "Real" }

@@ -35,13 +35,16 @@ type Solver struct {
 // Z3 returns the solver z3. It skips or fails the test if z3 is not installed.
 func Z3(t testing.TB) *Solver {
 	t.Helper()
-	return find(t, "(set-option :rlimit 3000000)\n", "z3", "-in")
+	return find(t, "(set-option :rlimit 1000000)\n", "z3", "-in")
 }
 
 // CVC5 returns the solver cvc5. It skips or fails the test if cvc5 is not installed.
 func CVC5(t testing.TB) *Solver {
 	t.Helper()
-	return find(t, "", "cvc5", "--lang=smt2", "--rlimit-per=3000000", "--full-saturate-quant")
+	// By default cvc5 gives up when no pattern matches a quantifier. It also merges nested
+	// quantifiers, and then fails to find their instances.
+	return find(t, "", "cvc5", "--lang=smt2", "--rlimit-per=1000000",
+		"--full-saturate-quant", "--prenex-quant=none")
 }
 
 func find(t testing.TB, options string, command ...string) *Solver {

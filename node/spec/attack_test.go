@@ -1,0 +1,173 @@
+package spec
+
+import "testing"
+
+// attack is a run that violates a theorem, and that only one condition prevents.
+type attack struct {
+	waived  string
+	members int
+	outcome string
+	run     func(c *cluster)
+}
+
+// Of three members, any two are a tree quorum. Of five, the members 3 and 4 are a tree quorum that
+// does not intersect the majority 0, 1, 2. Of seven, the members 0, 1 and 3 are a tree quorum.
+var attacks = []attack{
+	{"R1: a member grants only after its previous grant has ended", 3, twoHolders, func(c *cluster) {
+		c.acquire(x, 0, 1)
+		c.acquire(y, 1, 2)
+	}},
+	{"R8: a grant counts only for its own request", 3, twoHolders, func(c *cluster) {
+		c.give(x, VoteTree, 0, 1)
+		l := c.leaseOn(x, of(0, 1), of(0, 1))
+		l.Request = 2
+		c.begin(x, l)
+		c.EndRequest(x, 1)
+		c.acquire(y, 1, 2)
+	}},
+	{"R10: a session with a grant ends only after one TTL of silence", 3, twoHolders, func(c *cluster) {
+		c.acquire(x, 0, 1)
+		c.EndSession(c.link(1, x), 1)
+		c.acquire(y, 1, 2)
+	}},
+	{"R11: a grant counts only for the member that gave it", 3, twoHolders, func(c *cluster) {
+		c.give(x, VoteTree, 0)
+		c.evidence[x][1] = c.evidence[x][0]
+		c.begin(x, c.leaseOn(x, of(0, 1), of(0, 1)))
+		c.acquire(y, 1, 2)
+	}},
+	{"R11: a vote counts only for the member that cast it", 5, twoHolders, func(c *cluster) {
+		c.give(x, VoteTree, 3, 4)
+		c.evidence[x][0] = c.evidence[x][3]
+		c.begin(x, c.leaseOn(x, of(3, 4), of(0, 3, 4)))
+		c.acquireByMajority(y, VoteMajority, 0, 1, 2)
+	}},
+	{"R12: a grant counts only for the requester that received it", 3, twoHolders, func(c *cluster) {
+		c.acquire(x, 0, 1)
+		c.begin(y, c.leaseOn(x, of(0, 1), of(0, 1)))
+	}},
+	{"R13: the quarantine lasts for one TTL", 3, twoHolders, func(c *cluster) {
+		c.acquire(x, 0, 1)
+		c.Start(Process{1, 2}, c.now)
+		c.acquire(y, 1, 2)
+	}},
+	{"R14: a member changes its vote only after the previous vote has expired", 5, twoHolders, func(c *cluster) {
+		c.give(x, VoteTree, 3, 4)
+		c.answer(x, VoteTree, 0)
+		c.begin(x, c.leaseOn(x, of(3, 4), of(0, 3, 4)))
+		c.acquireByMajority(y, VoteMajority, 0, 1, 2)
+	}},
+	{"R14: a vote counts only for its own kind of quorum", 5, twoHolders, func(c *cluster) {
+		c.give(x, VoteTree, 3, 4)
+		c.answer(x, VoteMajority, 0)
+		c.begin(x, c.leaseOn(x, of(3, 4), of(0, 3, 4)))
+		c.acquireByMajority(y, VoteMajority, 0, 1, 2)
+	}},
+	{"R14: a vote is valid for its TTL from the echo", 7, twoHolders, func(c *cluster) {
+		c.give(x, VoteTree, 0, 1, 3)
+		c.answer(x, VoteTree, 2)
+		c.Wait(voteTTL)
+		c.begin(x, c.leaseOn(x, of(0, 1, 3), of(0, 1, 2, 3)))
+		c.acquireByMajority(y, VoteMajority, 2, 4, 5, 6)
+	}},
+	{"R18: a grant that was returned never counts again", 3, twoHolders, func(c *cluster) {
+		c.give(x, VoteTree, 0, 1)
+		c.Yield(c.link(1, x), 1, c.number)
+		c.acquire(y, 1, 2)
+		c.begin(x, c.leaseOn(x, of(0, 1), of(0, 1)))
+	}},
+	{"R18: a holder does not yield", 3, twoHolders, func(c *cluster) {
+		c.acquire(x, 0, 1)
+		c.Yield(c.link(1, x), 1, c.number)
+		c.acquire(y, 1, 2)
+	}},
+	{"R25: the callers of one requester take turns", 3, twoHolders, func(c *cluster) {
+		c.acquire(x, 0, 1)
+		c.begin(x, c.leaseOn(x, of(0, 1), of(0, 1)))
+	}},
+	{"R34: each member of the majority votes for the majority", 5, twoHolders, func(c *cluster) {
+		c.give(x, VoteTree, 3, 4)
+		c.answer(x, VoteTree, 0)
+		c.begin(x, c.leaseOn(x, of(3, 4), of(0, 3, 4)))
+		c.acquireByMajority(y, VoteTree, 0, 1, 2)
+	}},
+	{"R54: a request does not end before its lease", 3, twoHolders, func(c *cluster) {
+		c.acquire(x, 0, 1)
+		c.EndRequest(x, 1)
+		c.acquire(y, 1, 2)
+	}},
+	{"the vote was sent", 5, twoHolders, func(c *cluster) {
+		c.give(x, VoteTree, 3, 4)
+		c.evidence[x][0] = Support{Voted: Reply{c.link(0, x), 0, c.now, VoteTree}}
+		c.begin(x, c.leaseOn(x, of(3, 4), of(0, 3, 4)))
+		c.acquireByMajority(y, VoteMajority, 0, 1, 2)
+	}},
+	{"R20: only a holder commits a token", 3, fallingToken, func(c *cluster) {
+		overtakeProposal(c)
+		c.deliver(x, 1, 0, 1)
+	}},
+	{"R27: a lease commits only its own latest proposal", 3, fallingToken, func(c *cluster) {
+		overtakeProposal(c)
+		c.acquire(x, 0, 1)
+		c.deliver(x, 1, 0, 1)
+	}},
+	{"R27: a request never proposes the same token twice", 3, fallingToken, func(c *cluster) {
+		overtakeProposal(c)
+		c.acquire(x, 0, 1)
+		c.propose(x, 1)
+		c.deliver(x, 1, 0, 1)
+	}},
+	{"R27: a member accepts only tokens above its high-water mark", 3, fallingToken, func(c *cluster) {
+		handOffAfterToken(c)
+		c.commit(y, 1, 1, 2)
+	}},
+	{"R27: each member of the majority has accepted the token", 3, fallingToken, func(c *cluster) {
+		handOffAfterToken(c)
+		c.propose(y, 1, 2)
+		c.deliver(y, 1, 1, 2)
+	}},
+	{"R27: the accepting members are a majority", 3, fallingToken, func(c *cluster) {
+		handOffAfterToken(c)
+		c.commit(y, 1, 2)
+	}},
+}
+
+// overtakeProposal lets a majority accept the token 1 from x. Before x learns that, y acquires the
+// lock, commits the token 2 and releases the lock.
+func overtakeProposal(c *cluster) {
+	c.acquire(x, 0, 1)
+	c.propose(x, 1, 0, 1)
+	c.release(x)
+	c.acquire(y, 1, 2)
+	c.commit(y, 2, 1, 2)
+	c.release(y)
+}
+
+// handOffAfterToken lets x commit the token 2 without member 2, and then gives the lock to y.
+func handOffAfterToken(c *cluster) {
+	c.acquire(x, 0, 1)
+	c.commit(x, 2, 0, 1)
+	c.release(x)
+	c.acquire(y, 1, 2)
+}
+
+// The solver shows that the proof fails without a condition. These runs show that a theorem itself
+// is false without it.
+func TestAttacks(t *testing.T) {
+	for _, a := range attacks {
+		t.Run(a.waived, func(t *testing.T) {
+			c := newCluster(t, a.members)
+			if a.run(c); c.Err() == nil {
+				t.Error("the specification allows the attack")
+			}
+			c = newCluster(t, a.members)
+			c.waived = a.waived
+			if a.run(c); c.Err() != nil {
+				t.Fatalf("another condition prevents the attack: %v", c.Err())
+			}
+			if got := c.outcome(); got != a.outcome {
+				t.Errorf("the attack ends with %s, want %s", got, a.outcome)
+			}
+		})
+	}
+}

@@ -1,0 +1,54 @@
+//go:build slow
+
+package spec
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/node/spec/internal/solver"
+)
+
+func TestProofWithSecondSolver(t *testing.T) {
+	prove(t, solver.CVC5(t), load(t).Obligations(""))
+}
+
+// A proof that cannot fail shows nothing, so the proof must fail without any one of its conditions
+// and assumptions. A counterexample also shows that the remaining premises do not contradict each
+// other.
+//
+// The solver cannot always construct a counterexample, and "unknown" alone would be weak evidence.
+// That answer therefore counts only if TestAttacks breaks a theorem without the same premise.
+func TestProofNeedsEachPremise(t *testing.T) {
+	spec, z3 := load(t), solver.Z3(t)
+	var original []string
+	var order []int // Obligations that have failed come first, because they tend to fail again.
+	for i, o := range spec.Obligations("") {
+		original, order = append(original, o.Script()), append(order, i)
+	}
+	count := map[string]int{}
+	for _, premise := range spec.Premises() {
+		obligations := spec.Obligations(premise)
+		attacked := slices.ContainsFunc(attacks, func(a attack) bool { return a.waived == premise })
+		var answer string
+		position := slices.IndexFunc(order, func(i int) bool {
+			script := obligations[i].Script()
+			if script == original[i] {
+				return false
+			}
+			answer = z3.Check(script)[0]
+			return answer == solver.Sat || answer == solver.Unknown && attacked
+		})
+		if position < 0 {
+			t.Errorf("%q has neither a counterexample nor an attack: remove it, or add an attack", premise)
+			continue
+		}
+		failed := order[position]
+		order = slices.Insert(slices.Delete(order, position, position+1), 0, failed)
+		count[answer]++
+		t.Logf("without %q: %s is %s", premise, obligations[failed].Name, answer)
+	}
+	t.Logf("%d premises: %d with a counterexample, %d undecided but with an attack, in %v of CPU time",
+		len(spec.Premises()), count[solver.Sat], count[solver.Unknown], z3.CPU.Round(time.Millisecond))
+}
