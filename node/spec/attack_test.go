@@ -2,7 +2,7 @@ package spec
 
 import "testing"
 
-// attack is a run that violates a theorem, and that only one condition prevents.
+// attack is a run that violates a theorem, and that only one condition or assumption prevents.
 type attack struct {
 	waived  string
 	members int
@@ -70,6 +70,13 @@ var attacks = []attack{
 		c.begin(x, c.leaseOn(x, of(0, 1, 3), of(0, 1, 2, 3)))
 		c.acquireByMajority(y, VoteMajority, 2, 4, 5, 6)
 	}},
+	{"R17: a grant is valid for one TTL from the echo", 3, twoHolders, func(c *cluster) {
+		c.give(x, VoteTree, 0, 1)
+		c.Wait(ttl)
+		c.EndSession(c.link(1, x), 1)
+		c.acquire(y, 1, 2)
+		c.begin(x, c.leaseOn(x, of(0, 1), of(0, 1)))
+	}},
 	{"R18: a grant that was returned never counts again", 3, twoHolders, func(c *cluster) {
 		c.give(x, VoteTree, 0, 1)
 		c.Yield(c.link(1, x), 1, c.number)
@@ -96,9 +103,32 @@ var attacks = []attack{
 		c.EndRequest(x, 1)
 		c.acquire(y, 1, 2)
 	}},
+	{"the renewal was sent", 3, twoHolders, func(c *cluster) {
+		c.give(x, VoteTree, 0, 1)
+		c.Wait(ttl)
+		c.EndSession(c.link(1, x), 1)
+		c.acquire(y, 1, 2)
+		c.answer(x, VoteTree, 0)
+		forged := c.evidence[x][1]
+		forged.Renewal.Echo = c.now
+		c.evidence[x][1] = forged
+		c.begin(x, c.leaseOn(x, of(0, 1), of(0, 1)))
+	}},
 	{"the vote was sent", 5, twoHolders, func(c *cluster) {
 		c.give(x, VoteTree, 3, 4)
 		c.evidence[x][0] = Support{Voted: Reply{c.link(0, x), 0, c.now, VoteTree}}
+		c.begin(x, c.leaseOn(x, of(3, 4), of(0, 3, 4)))
+		c.acquireByMajority(y, VoteMajority, 0, 1, 2)
+	}},
+	{"assumeVotesAreShorter", 5, twoHolders, func(c *cluster) {
+		if c.waived == "assumeVotesAreShorter" {
+			c.VoteTTL = 2 * ttl
+		}
+		c.Wait(ttl)
+		c.answer(x, VoteTree, 0)
+		c.Wait(ttl)
+		c.Start(Process{0, 2}, c.now-ttl)
+		c.give(x, VoteTree, 3, 4)
 		c.begin(x, c.leaseOn(x, of(3, 4), of(0, 3, 4)))
 		c.acquireByMajority(y, VoteMajority, 0, 1, 2)
 	}},

@@ -3,12 +3,16 @@
 package spec
 
 import (
+	"flag"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/treequorum/dmutex/node/spec/internal/solver"
 )
+
+var allPremises = flag.Bool("all-premises", false,
+	"also ask the solver about the premises for which TestAttacks has an attack")
 
 func TestProofWithSecondSolver(t *testing.T) {
 	prove(t, solver.CVC5(t), load(t).Obligations(""))
@@ -20,6 +24,8 @@ func TestProofWithSecondSolver(t *testing.T) {
 //
 // The solver cannot always construct a counterexample, and "unknown" alone would be weak evidence.
 // That answer therefore counts only if TestAttacks breaks a theorem without the same premise.
+// Such an attack is stronger evidence than any answer, so the solver is asked only with
+// -all-premises.
 func TestProofNeedsEachPremise(t *testing.T) {
 	spec, z3 := load(t), solver.Z3(t)
 	var original []string
@@ -31,6 +37,9 @@ func TestProofNeedsEachPremise(t *testing.T) {
 	for _, premise := range spec.Premises() {
 		obligations := spec.Obligations(premise)
 		attacked := slices.ContainsFunc(attacks, func(a attack) bool { return a.waived == premise })
+		if attacked && !*allPremises {
+			continue
+		}
 		var answer string
 		position := slices.IndexFunc(order, func(i int) bool {
 			script := obligations[i].Script()
@@ -49,6 +58,6 @@ func TestProofNeedsEachPremise(t *testing.T) {
 		count[answer]++
 		t.Logf("without %q: %s is %s", premise, obligations[failed].Name, answer)
 	}
-	t.Logf("%d premises: %d with a counterexample, %d undecided but with an attack, in %v of CPU time",
-		len(spec.Premises()), count[solver.Sat], count[solver.Unknown], z3.CPU.Round(time.Millisecond))
+	t.Logf("%d premises, %d with an attack; the solver answered %v in %v of CPU time",
+		len(spec.Premises()), len(attacks), count, z3.CPU.Round(time.Millisecond))
 }

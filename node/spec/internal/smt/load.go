@@ -179,6 +179,9 @@ func (s *Spec) addFile(file *ast.File) {
 
 func (s *Spec) addFunction(decl *ast.FuncDecl) {
 	fn := &function{Func: s.info.Defs[decl.Name].(*types.Func), body: decl.Body}
+	if fn.body == nil {
+		panic(s.refuse(fn.Pos(), "a function without a body is not supported"))
+	}
 	s.checkSignature(fn.Pos(), fn.Signature())
 	receiver, results := fn.Signature().Recv(), fn.Signature().Results()
 	if receiver != nil && receiver.Type().String() != "*spec.Lock" {

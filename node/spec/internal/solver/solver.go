@@ -63,13 +63,29 @@ func find(t testing.TB, options string, command ...string) *Solver {
 // other output of the solver, such as an error message, fails the test.
 func (s *Solver) Check(scripts ...string) []string {
 	s.t.Helper()
+	return s.run(strings.Join(scripts, "(reset)\n"+s.options), len(scripts))
+}
+
+// CheckEach reports for each goal whether it can be true together with the assertions of a prefix.
+// For small goals, that is much faster than one script for each.
+func (s *Solver) CheckEach(prefix string, goals []string) []string {
+	s.t.Helper()
+	var input strings.Builder
+	for _, goal := range goals {
+		input.WriteString("(push 1) (assert " + goal + ") (check-sat) (pop 1)\n")
+	}
+	return s.run(prefix+input.String(), len(goals))
+}
+
+func (s *Solver) run(input string, questions int) []string {
+	s.t.Helper()
 	cmd := exec.CommandContext(s.t.Context(), s.command[0], s.command[1:]...)
-	cmd.Stdin = strings.NewReader(s.options + strings.Join(scripts, "(reset)\n"+s.options))
+	cmd.Stdin = strings.NewReader(s.options + input)
 	output, err := cmd.CombinedOutput()
 	answers := strings.Fields(string(output))
 	unexpected := func(answer string) bool { return answer != Sat && answer != Unsat && answer != Unknown }
-	if err != nil || len(answers) != len(scripts) || slices.ContainsFunc(answers, unexpected) {
-		s.t.Fatalf("%s did not answer %d scripts (%v):\n%.2000s", s.command[0], len(scripts), err, output)
+	if err != nil || len(answers) != questions || slices.ContainsFunc(answers, unexpected) {
+		s.t.Fatalf("%s did not answer %d questions (%v):\n%.2000s", s.command[0], questions, err, output)
 	}
 	s.CPU += cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
 	return answers
