@@ -155,6 +155,9 @@ linters:
         linters: [funlen, gochecknoglobals, exhaustive, errcheck, unparam, containedctx, forbidigo]
       - path: cmd/.*/main\.go
         linters: [forbidigo]
+      # Only the solvers use the claims. The translator refuses any other function that is unused.
+      - path: node/spec/proof\.go
+        linters: [unused]
       - path: node/internal/sim/
         linters: [forbidigo]
 formatters:

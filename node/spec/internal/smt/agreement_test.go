@@ -61,7 +61,11 @@ func checkAgreement(t *testing.T, dir string, opening []step, initial func(seed 
 		outcomes[fn] = map[bool]int{}
 	}
 	for seed := range 20 {
-		w := &walk{rand.New(rand.NewPCG(uint64(seed), 0)), func() machine { return initial(seed) }, slices.Clone(opening)}
+		w := &walk{
+			Rand:    rand.New(rand.NewPCG(uint64(seed), 0)),
+			initial: func() machine { return initial(seed) },
+			steps:   slices.Clone(opening),
+		}
 		var comparisons []comparison
 		for _, i := range w.Perm(2 * len(s.steps)) {
 			fn := s.steps[i/2]
@@ -96,7 +100,8 @@ type comparison struct {
 	before, after machine
 }
 
-// disagreement returns the index of a comparison in which the translation may differ from Go, or -1.
+// disagreement returns the index of a comparison in which the translation may differ from Go. It
+// returns -1 if there is none.
 func disagreement(s *Spec, z3 *solver.Solver, comparisons []comparison) int {
 	q := s.newQuery("")
 	q.facts = nil

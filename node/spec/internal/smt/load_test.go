@@ -102,7 +102,7 @@ func TestRefusedDeclarations(t *testing.T) {
 		{`func (s *Lock) theoremX() int { return 0 }`, "a claim must return"},
 		{`func (s *Lock) invariantX(b Box) bool { return true }`, "cannot take a map"},
 		{`func (s *Lock) assumeX() bool { return s.n == 0 }`, "only the settings"},
-		{`func (s *Lock) assumeX() bool { return s.f() }; func (s *Lock) f() bool { return s.count == 0 }`, "only the settings"},
+		{`func (s *Lock) assumeX() bool { return s.count == 0 }`, "only the settings"},
 
 		// Functions with a result are pure.
 		{`func (s *Lock) theoremX() bool { s.n = 1; return true }`, "only := and a final return"},

@@ -11,8 +11,8 @@ import (
 // Obligation is one part of the proof.
 type Obligation struct {
 	Name string
-	// Script returns an SMT-LIB script that asks for a counterexample. The answer "unsat" proves the
-	// obligation.
+	// Script returns an SMT-LIB script that asks for a counterexample. The answer "unsat" proves
+	// the obligation.
 	Script func() string
 }
 
@@ -134,7 +134,8 @@ func (q *query) assume(claims []*function) {
 			panic(q.refuse(fn.Pos(), "an assumption or an invariant cannot take a map"))
 		}
 		if fn.Name() != q.waived {
-			q.facts = append(q.facts, q.forall(params, func(args record) term { return q.call(fn, args).(term) }))
+			holds := func(args record) term { return q.call(fn, args).(term) }
+			q.facts = append(q.facts, q.forall(params, holds))
 		}
 	}
 }

@@ -61,6 +61,13 @@ func TestObligations(t *testing.T) {
 			func (s *Lock) invariantN() bool { return s.n == 0 }
 			func (s *Lock) invariantM(k int) bool { return s.m[k] == 0 }`, "", nil},
 		{
+			"a step and an invariant have independent arguments", `
+			func (s *Lock) Set(k int) { s.m[k+1] = 1 }
+			func (s *Lock) invariantM(k int) bool { return s.m[k] == 0 }`,
+			"",
+			[]string{"invariantM after Set"},
+		},
+		{
 			"unknown values are independent", `
 			func (s *Lock) theoremNames(a, b, c Member) bool { return a == b || b == c || a == c }
 			func (s *Lock) theoremMaps(k int) bool { return s.m[k] == s.other[k] }

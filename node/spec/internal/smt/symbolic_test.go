@@ -17,7 +17,8 @@ func name(typeName string, n int) term {
 	return fmt.Sprintf("name%d.%s", n, typeName)
 }
 
-// defineNames declares a constant for each name in the runs, and defines the members of each quorum.
+// defineNames declares a constant for each name in the runs, and defines the members of each
+// quorum.
 func defineNames(q *query) {
 	for _, typeName := range q.pkg.Scope().Names() {
 		if sortOf(q.pkg.Scope().Lookup(typeName).Type()) != "Name."+typeName {

@@ -75,8 +75,8 @@ func (s *Spec) constant(at token.Pos, t types.Type, c constant.Value) term {
 func tupleStruct(params *types.Tuple) *types.Struct {
 	var fields []*types.Var
 	for i := range params.Len() {
-		param := params.At(i)
-		fields = append(fields, types.NewField(token.NoPos, nil, fmt.Sprint(i, param.Name()), param.Type(), false))
+		name := fmt.Sprint(i, params.At(i).Name()) // The number distinguishes unnamed parameters.
+		fields = append(fields, types.NewField(token.NoPos, nil, name, params.At(i).Type(), false))
 	}
 	return types.NewStruct(fields, nil)
 }

@@ -54,7 +54,8 @@ func (w *walk) replay() machine {
 	return m
 }
 
-// find searches for arguments with which Go allows or refuses a step. An allowed step joins the run.
+// find searches for arguments with which Go allows or refuses a step. An allowed step joins the
+// run.
 func (w *walk) find(fn *function, allowed bool) (comparison, bool) {
 	before := w.replay()
 	for range 20 {

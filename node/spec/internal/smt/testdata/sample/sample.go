@@ -136,12 +136,15 @@ func (s *Lock) Compare(a, b int, p, q bool, x, y Pair) {
 	}
 }
 
-// Nest has nested quantifiers, and calls a function of the settings.
+// Nest has nested quantifiers whose variables have the same name. It also calls a function of the
+// settings.
 func (s *Lock) Nest(p, q Quorum, m Member) {
-	ordered := every(p, func(a Member) bool {
-		return every(q, func(b Member) bool { return s.Rank(a, b) >= 0 })
-	})
-	s.require("the quorums are ordered", s.rule("m is outside", !p.Has(m)) && ordered)
+	ordered := every(p, func(m Member) bool { return s.outranks(m, q) })
+	s.require("the quorums are ordered", s.rule("m is inside", p.Has(m)) && ordered)
+}
+
+func (s *Lock) outranks(a Member, q Quorum) bool {
+	return every(q, func(m Member) bool { return s.Rank(a, m) >= 0 })
 }
 
 func (s *Lock) theoremNothing() bool { return true }
