@@ -106,6 +106,16 @@ func (rq *requester) extractResumable(r *request) savedRequest {
 // gave. If Resume fails, start the node with [New] instead. The error explains the reason to an
 // operator.
 func Resume(cfg Config, cp *Checkpoint, now Instant, wall int64) (*Node, error) {
+	n, err := restore(cfg, cp, now, wall)
+	if err != nil {
+		return nil, err
+	}
+	n.settle(now)
+	return n, nil
+}
+
+// restore returns the node that a checkpoint describes, as it is before its first step.
+func restore(cfg Config, cp *Checkpoint, now Instant, wall int64) (*Node, error) {
 	previous := cfg
 	previous.Members, previous.Incarnation = cp.Members, cp.Incarnation
 	n, err := newNode(&previous, now, wall)
@@ -128,7 +138,6 @@ func Resume(cfg Config, cp *Checkpoint, now Instant, wall int64) (*Node, error) 
 	if n.setMembers(cfg.Members, cfg.Addrs) != nil { // R43
 		return nil, errors.New("its list of members has changed in a way that needs a fresh start")
 	}
-	n.settle(now)
 	return n, nil
 }
 

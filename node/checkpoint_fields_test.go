@@ -1,0 +1,111 @@
+package node
+
+// This file lists the fields that a clean restart changes. TestCheckpointPreservesEveryField demands
+// that all other fields survive. If you add a field, either save it in checkpoint.go or list it here.
+
+// change is what a clean restart may do to a field.
+type change uint8
+
+const (
+	preserved change = iota // The field keeps its value.
+	dropped                 // The field, with everything in it, may have any value afterwards.
+	derived                 // Like dropped, but the field is computed from others and may get the same value again.
+	raised                  // The field is a number that may only rise.
+	assigned                // The field is not zero afterwards, whatever it was before.
+)
+
+// opaque reports whether the content of a field is exempt as a whole.
+func (c change) opaque() bool { return c == dropped || c == derived }
+
+// exemption lists fields, as "type.field", that a clean restart changes for the same reason.
+type exemption struct {
+	change change
+	fields string // The names are separated by white space.
+	reason string // Why the change is safe.
+}
+
+func sharedExemptions() []exemption {
+	return []exemption{
+		{dropped, "shared.cfg shared.mutants outbox.observing outbox.tap", "The driver configures each process, and Resume refuses incompatible settings."},
+		{dropped, "shared.closed shared.stopped", "Suspend sets them to silence the old process."},
+		{dropped, "shared.late shared.reexamine shared.inbox outbox.out", "They describe only the current step."},
+		{assigned, "shared.stalled shared.resumedAt", "They record the restart, so that the downtime is not blamed on other nodes."},
+		{dropped, "shared.stats", "Statistics are counted per process, and no rule reads them."},
+		{raised, "hybridClock.clock", "Each restored request draws a timestamp, and timestamps only have to rise."},
+		{raised, "list.named", "Resume names the configured list again. A later time only keeps a list for longer."},
+		{derived, "peerTable.nearest peerTable.values validity.grants validity.votes", "They are scratch space."},
+		{derived, "list.trees request.tree", "They cache trees that are computed from the member lists."},
+		{dropped, "shared.timers timer.seq timer.owner shared.peerTimer highWater.timer lockState.timer request.timer", "The first step sets these timers again. They repeat messages, and no deadline depends on them."},
+		{dropped, "admin.totalLimits admin.sessionlessLimits session.limits", "A restart allows one more burst of admin messages."},
+		{dropped, "admin.forced admin.forcedNext", "A repeated Force is then answered as if the lease had ended by itself. It cannot end another lease."},
+	}
+}
+
+func peerExemptions() []exemption {
+	return []exemption{
+		{raised, "peer.lastMessage", "A later time only delays the acceptance of a lower incarnation (R11)."},
+		{dropped, "peer.names peer.own peer.hash peer.unknown peer.client peer.settled", "The next reply names the lists again. Until then, the member does not help to drop a list (R40)."},
+		{dropped, "peer.vote", "It only selects the members to ask. The terms of the votes are saved."},
+		{
+			dropped, `peer.unreachableAt peer.lastKeepAlive peer.unreachableFor peer.lastReply peer.lastSent
+			peer.awaitingSince peer.graceUntil peer.measured peer.lastAckSent peer.failed peer.up peer.upChangedAt`,
+			"They belong to the failure detector, on which safety does not depend.",
+		},
+		{
+			dropped, "peer.reportsRival peer.notReady peer.starting peer.noHighWater peer.mismatch peer.mismatchAt",
+			"The member repeats each of these conditions in its next reply.",
+		},
+		{dropped, "peer.window requestTable.pacer request.postponed", "They only postpone Requests, and all Requests are sent again."},
+	}
+}
+
+func memberExemptions() []exemption {
+	return []exemption{
+		{dropped, "member.queued lockState.queue", "The requesters repeat the requests that were queued (R16)."},
+		{derived, "member.majorityRequests sessionTable.clients", "They count sessions, and are counted again for the saved ones."},
+		{raised, "member.namedAt", "A later time only delays the adoption of another list (R39)."},
+		{raised, "highWater.base", "It rises to the highest accepted token, which is a safe bound for every lock."},
+		{dropped, "highWater.byLock highWater.order", "The raised base covers the token of each lock."},
+		{dropped, "highWater.replied highWater.recovered", "The member queries the others again, which only delays its recovery (R28)."},
+		{dropped, "session.timer", "It is set to the timeout of the session, which follows from lastHeard."},
+		{raised, "session.sentAt", "It becomes lastHeard, which only delays the acceptance of an older send time."},
+		{assigned, "session.resumed", "It makes the member validate the session's grants (R47)."},
+		{dropped, "session.disconnected session.skipped session.young", "They are hints about the requester, which its next message replaces."},
+		{dropped, "session.goodbye", "A session that said Goodbye has no grant, so it is not saved."},
+		{dropped, "session.ended session.rotatedAt", "A delayed Request may then get a grant that nobody uses, which Validate ends (R3, R9)."},
+		{dropped, "grantState.holds grantState.validated grantState.inquired", "The member validates the grant again, and repeats Inquire if a request waits."},
+		{dropped, "queuedRequest.queuedAt queuedRequest.ahead", "They describe the time in the queue, and only granted requests are saved."},
+	}
+}
+
+func requesterExemptions() []exemption {
+	return []exemption{
+		{raised, "requestTable.counter", "Each restored request draws an ID, and IDs only have to rise (R5)."},
+		{derived, "requestTable.marked requestTable.free request.marked request.index", "They are the bookkeeping of the request table, which is built again."},
+		{derived, "requestTable.holding requestTable.cached", "They count requests, and are counted again for the saved ones."},
+		{assigned, "requestTable.earliestDeadline", "It is computed again from the saved leases."},
+		{dropped, "requester.drainingSince", "The restart ends the drain (R48)."},
+		{dropped, "lockCache.streaks request.contested request.reused request.cachedUntil", "They only decide whether a lock is cached after its lease (R51)."},
+		{assigned, "request.announced", "The members may know that the lock is held, so it must not be cached (R51)."},
+		{assigned, "request.contacted request.targets progress.resend", "The holder requests grants from all members again, and later releases all of them."},
+		{
+			dropped, `heartbeat.lastKeepAlive heartbeat.votesWanted heartbeat.treeLostAt heartbeat.askedMajority request.wantsVotes
+			request.byMajority request.treeLostAt request.noQuorumSince request.heldSince request.blocked`,
+			"They only decide which grants and votes the node asks for. The deadline depends on the replies alone.",
+		},
+		{dropped, "request.contendedSince request.handoffs request.handoffStart", "The limit on local handoffs starts again, which delays other nodes once (R25)."},
+		{
+			dropped, "progress.sent progress.sentInc progress.sentSession progress.sentInfo progress.deferred progress.backOff progress.staleSince",
+			"They time the repetition of a Request, and the Request is sent again at once.",
+		},
+		{
+			dropped, `progress.queued progress.full progress.owner progress.ownerTime progress.ownerInfo progress.ownerHolds
+			progress.ownerSince progress.queuedAt progress.ahead caller.reported`,
+			"They describe a member's queue, which the next Queued reports again.",
+		},
+		{dropped, "progress.commit tokenCommit.active", "The caller requests its token again, and gets one above request.proposed, which is saved (R27)."},
+		{dropped, "caller.try caller.tryUntil caller.busyAt", "They matter only while a TryLock waits, and such a call fails at the stop."},
+		{dropped, "caller.pending", "A caller that has not been notified of its lease is saved as a waiter."},
+		{assigned, "caller.awaitingClaim", "The program that made the call must reconnect (R49)."},
+	}
+}
