@@ -81,9 +81,13 @@ func sampleStates(t *testing.T, visit func(*Node)) {
 	c.fly(c.sent[slices.IndexFunc(c.sent, func(m Message) bool { return m.From == "b" && m.To == "d" })]) // A late duplicate.
 	advance(1, Millisecond)
 
-	// A member restarts, and then the root and a leaf are down, so that the others vote for majorities.
+	// A member restarts, and its recovery of the high-water marks takes a while.
 	c.start("a")
+	c.filter = func(m *Message) verdict { return when(m.Type == MsgHighWater, drop) }
 	advance(5, oneT/4)
+	c.filter = nil
+
+	// The root and a leaf are down, so that the others vote for majorities.
 	c.crash("d")
 	c.crash("e")
 	c.lockWith("c", "O", opt)
