@@ -100,8 +100,9 @@ func (r *reloadTest) wantReloads(after time.Duration, want int, when string) {
 	r.t.Helper()
 	time.Sleep(after)
 	synctest.Wait()
-	if r.reloads != want {
-		r.t.Errorf("%s: got %d reloads, want %d", when, r.reloads, want)
+	var got int
+	if r.locked(func() { got = r.reloads }); got != want {
+		r.t.Errorf("%s: got %d reloads, want %d", when, got, want)
 	}
 }
 

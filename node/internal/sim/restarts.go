@@ -99,10 +99,11 @@ func (s *restarter) suspend(p *process) {
 	if err != nil {
 		s.fail("%s cannot write its checkpoint: %v", p.name, err)
 	}
-	left := &saved{checkpoint: text}
+	left, deadlines := &saved{checkpoint: text}, checkpoint.Deadlines()
 	for i := range p.slots {
 		if c := p.slots[i].call; c != nil {
 			left.calls = append(left.calls, c)
+			p.participant.renew(c.lock, deadlines[c.id])
 		}
 	}
 	if p.saved = left; p.replaced || s.mishap() {

@@ -72,7 +72,7 @@ func TestWatchSeesTheViolation(t *testing.T) {
 	Profiles()["restarts"](&o)
 	o.Mutants = mutant.Of(mutant.ManyGrants)
 	w, r := watch(o)
-	if r.Violation == nil || !strings.HasPrefix(w.last.Text, "VIOLATION exclusion") || w.last.At != r.Violation.At {
+	if r.Violation == nil || !strings.HasPrefix(w.last.Text, "VIOLATION spec") || w.last.At != r.Violation.At {
 		t.Errorf("violation %v, last mark %+v; want it to be the violation", r.Violation, w.last)
 	}
 }
