@@ -28,8 +28,16 @@
 //
 // # What is not proved
 //
-// The specification says nothing about liveness. It assumes that the set of members is fixed, and
-// that a member never forgets its token high-water mark. Its integers do not overflow. The
-// translator is part of this project and must be trusted; docs/internals/TESTING.md describes how
-// it is tested.
+// The specification says nothing about liveness. It makes these assumptions:
+//
+//   - The set of members and the lease TTL never change.
+//   - Only one process at a time runs under a member's name.
+//   - A member never forgets its token high-water mark.
+//   - Integers do not overflow.
+//
+// The steps use true time. theoremDrift proves that drifting clocks can measure the intervals, but
+// only the simulator checks that the nodes measure them in that way.
+//
+// The translator is part of this project and must be trusted. docs/internals/TESTING.md describes
+// how it is tested.
 package spec
