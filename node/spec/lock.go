@@ -145,8 +145,9 @@ func (s *Lock) Answer(r Reply) {
 	s.require("R17: an echo is not in the future", r.Echo <= s.now)
 	s.require("R10: a reply belongs to the current session", r.Session == s.session[r.Link])
 	if r.Vote != NoVote {
+		changes := s.vote[p] != NoVote && s.vote[p] != r.Vote
 		s.require("R14: a member changes its vote only after the previous vote has expired",
-			r.Vote == s.vote[p] || s.votedAt[p]+s.VoteTTL <= s.now)
+			!changes || s.votedAt[p]+s.VoteTTL <= s.now)
 		s.vote[p] = r.Vote
 		s.votedAt[p] = s.now
 	}
