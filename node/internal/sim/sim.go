@@ -291,7 +291,6 @@ func (s *sim) report(v *Violation) {
 	}
 	v.At = node.Duration(s.now)
 	s.violation = v
-	s.trace("VIOLATION %v", v)
 }
 
 func (s *sim) someLock() string { return lockName(s.rand.IntN(s.opt.Locks)) }
