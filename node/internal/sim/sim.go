@@ -146,6 +146,9 @@ func (s *sim) run() {
 		s.handle(&e)
 		s.insertRestart()
 	}
+	if s.violation != nil { // The step that caused the violation has been traced completely.
+		s.trace("VIOLATION %v", s.violation)
+	}
 }
 
 // begin starts all nodes and schedules the faults and the phases.
