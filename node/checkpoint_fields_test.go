@@ -34,6 +34,7 @@ func sharedExemptions() []exemption {
 		{raised, "hybridClock.clock", "Each restored request draws a timestamp, and timestamps only have to rise."},
 		{raised, "list.named", "Resume names the configured list again. A later time only keeps a list for longer."},
 		{derived, "peerTable.nearest peerTable.values validity.grants validity.votes", "They are scratch space."},
+		{derived, "shared.spelled", "It spells out shared.names, with the latest addresses."},
 		{derived, "list.trees request.tree", "They cache trees that are computed from the member lists."},
 		{dropped, "shared.timers timer.seq timer.owner shared.peerTimer highWater.timer lockState.timer request.timer", "The first step sets these timers again. They repeat messages, and no deadline depends on them."},
 		{dropped, "admin.totalLimits admin.sessionlessLimits session.limits", "A restart allows one more burst of admin messages."},

@@ -36,6 +36,21 @@ func TestCheckpointPreservesEveryField(t *testing.T) {
 	}
 }
 
+// A field may be saved correctly in ordinary states and wrongly in others, so the round trip must also
+// preserve the states that random inputs produce.
+func TestCheckpointPreservesRandomStates(t *testing.T) {
+	for seed := range uint64(20) {
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+			a, step := newAudit(t), 0
+			play(t, randomBytes(seed, 3000), func(n *Node) {
+				if step++; step%16 == 0 && !n.closed && !n.stopped {
+					a.roundTrip(n)
+				}
+			})
+		})
+	}
+}
+
 // sampleStates passes nodes in many different states to visit, which must not modify them.
 func sampleStates(t *testing.T, visit func(*Node)) {
 	t.Helper()
@@ -71,6 +86,11 @@ func sampleStates(t *testing.T, visit func(*Node)) {
 	advance(3, Millisecond)
 	c.unlock("x", first)
 	advance(3, Millisecond)
+	c.token("b", second, 0)
+	advance(2, Millisecond)
+	c.unlock("b", second) // The next local caller inherits the request, but not the token.
+	second++
+	advance(1, Millisecond)
 	c.token("b", second, 0)
 	c.nodes["b"].Detach(c.clock("b"), second, c.clock("b"), c.clock("b").Add(9*oneT))
 	opt.LongHold = true
@@ -145,10 +165,11 @@ func (a *audit) roundTrip(original *Node) {
 	for _, call := range slices.Sorted(maps.Keys(n.callers.byID)) {
 		n.Deadline(n.now, call) // The deadline of a lease is computed on demand.
 	}
+	n.nextTimestamp(n.now) // The logical clock is capped on demand, too (R31).
 	before := a.flatten(survivingPart(n.Clone(mutant.Key{})))
 	cp := n.Suspend(n.now)
 	a.flatten(cp)
-	if n.clock != original.clock {
+	if len(cp.Deadlines()) < len(original.requests) {
 		// Suspend has sent Releases, which may have reached the node's own member.
 		ofRequester := func(path string, _ value) bool {
 			return strings.HasPrefix(path, ".node.requester") || strings.HasPrefix(path, ".places")
@@ -163,7 +184,7 @@ func (a *audit) roundTrip(original *Node) {
 	if err := checkInvariants(resumed); err != nil {
 		a.t.Fatalf("node %s after its restart: %v", n.cfg.Name, err)
 	}
-	if hw := &resumed.highWater; hw.round != 0 && !hw.known && hw.pos == 0 {
+	if hw := &resumed.highWater; hw.round != 0 && !hw.known && hw.pos == 0 && !resumed.quarantined {
 		a.t.Fatalf("node %s does not continue to recover its high-water marks", n.cfg.Name)
 	}
 }

@@ -202,7 +202,9 @@ func (h *hostile) do() {
 		h.n.Tick(h.now)
 	case 2, 3, 4:
 		h.call++
-		h.n.Lock(h.now, h.call, h.pick("L", "M", "N"), CallOptions{Try: h.next(4) == 0, Watch: h.next(2) == 0, LongHold: h.next(4) == 0})
+		h.n.Lock(h.now, h.call, h.pick("L", "M", "N"), CallOptions{
+			Try: h.next(4) == 0, Watch: h.next(2) == 0, LongHold: h.next(4) == 0, Resumable: h.call%4 != 0,
+		})
 	case 5:
 		h.n.Unlock(h.now, h.someCall())
 	case 6:
@@ -232,8 +234,9 @@ func (h *hostile) do() {
 	}
 }
 
-// play runs one sequence and checks the invariants after every call.
-func play(t *testing.T, data []byte) {
+// play runs one sequence and checks the invariants after every call. It also passes the node to visit
+// after every call.
+func play(t *testing.T, data []byte, visit func(*Node)) {
 	t.Helper()
 	h := &hostile{data: data}
 	h.changes = h.next(2) == 0
@@ -248,6 +251,7 @@ func play(t *testing.T, data []byte) {
 	for len(h.data) > 0 {
 		h.do()
 		h.take()
+		visit(h.n)
 		if len(h.all) > 10_000 {
 			t.Fatalf("%d messages by one call", len(h.all))
 		}
@@ -269,7 +273,7 @@ func FuzzNode(f *testing.F) {
 		if len(data) > 1<<14 {
 			return
 		}
-		play(t, data)
+		play(t, data, func(*Node) {})
 	})
 }
 
@@ -295,7 +299,7 @@ func TestAnySequenceKeepsTheInvariants(t *testing.T) {
 					t.Logf("seed %d", seed)
 				}
 			}()
-			play(t, randomBytes(seed, 3000))
+			play(t, randomBytes(seed, 3000), func(*Node) {})
 		}()
 	}
 	// The sequences must reach states in which something can go wrong.

@@ -224,6 +224,8 @@ func checkRequest(n *Node, r *request) error {
 		return errors.New("R51: kept from others")
 	case l.lease != nil && !holds(n, l.name, n.now):
 		return errors.New("I2: a lease is kept after its deadline")
+	case l.lease != nil && r.promised < n.earliestDeadline:
+		return fmt.Errorf("R20: the lease ends at %d, but the next check is at %d", r.promised, n.earliestDeadline)
 	case l.lease != nil && n.callers.byID[l.lease.id] != l.lease:
 		return errors.New("the lease is of no call")
 	case r.timer.pos == 0:

@@ -205,7 +205,9 @@ func (mb *member) findOrOpenSession(m *Message) *session {
 	}
 	full := len(mb.byName[key.name]) >= maxIncarnations
 	for _, s := range slices.Clone(mb.byName[key.name]) {
-		if full && mb.grantedTo(s) == nil {
+		evict := full && mb.grantedTo(s) == nil
+		mb.mutants.Override(mutant.GrantsEvicted, &evict, full)
+		if evict {
 			mb.endSession(s, EndSuperseded)
 			s.goodbye = true
 		}

@@ -2,6 +2,7 @@ package node
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 	"testing"
 )
@@ -14,6 +15,7 @@ type solo struct {
 	incs     map[string]Incarnation // The incarnations of the other nodes.
 	sessions map[string]uint64      // This node's session at each member.
 	votes    map[string]Vote
+	history  history
 	events   []Event
 	out      []Message // The messages of the last step, without heartbeats.
 	all      []Message // The messages of the last step, with heartbeats.
@@ -57,7 +59,7 @@ func (s *solo) take() []Message {
 			s.out = append(s.out, s.all[i])
 		}
 	}
-	if err := checkInvariants(s.n); err != nil {
+	if err := errors.Join(checkInvariants(s.n), s.history.check(s.n, s.all)); err != nil {
 		s.tb.Fatalf("at %d: %v", s.now, err)
 	}
 	return s.out

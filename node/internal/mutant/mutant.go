@@ -123,6 +123,7 @@ const (
 	VoteIgnoresDrift       // R14: A vote is valid for T/3 instead of T/3(1-d).
 	VoteGapIgnoresDrift    // R14: A member changes its vote after T/3 instead of T/3(1+d).
 	GrantIgnoresDrift      // R17: A grant is valid for T instead of T(1-d).
+	GrantsEvicted          // R32: A session with a grant is ended to make room for a new one.
 	// The node is given the wall clock in place of the monotonic clock.
 	WallClock
 	endOfMutants

@@ -69,6 +69,7 @@ func (s *sim) checkFailure(c *call, e *node.Event) {
 	switch {
 	case c.try, c.canceled, e.Failure == node.FailClosed:
 	case e.Failure == node.FailMismatch && s.excuse(excuseMismatch):
+	case e.Failure == node.FailOverloaded && s.opt.hasTightLimits() && s.excuse(excuseOverloaded):
 	default:
 		s.report(&Violation{Kind: "served", Text: fmt.Sprintf(
 			"%s call %d for %s fails instead of waiting: %v", c.who.name, c.id, c.lock, e.Failure)})

@@ -32,6 +32,7 @@ const (
 	excuseDeadWaiter
 	excusePartitionedWaiter
 	excuseMismatch
+	excuseOverloaded
 	excuseOvertaken
 	excuseStaleGrant
 	excuseNewSettings
@@ -121,6 +122,10 @@ func livenessExcuses() []Limit {
 		"mismatch",
 		"A call fails instead of waiting, because members have other settings.",
 		"A call fails if too few members are up and a member has other settings.",
+	}, {
+		"overloaded",
+		"A call fails instead of waiting, in a run with very small limits for queues and tables.",
+		"Further calls fail with `ErrOverloaded`.",
 	}, {
 		"overtaken",
 		"A waiter is overtaken during the faults, while a node runs twice, or less than five lease TTLs after either.",

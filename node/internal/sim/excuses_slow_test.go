@@ -20,7 +20,7 @@ func TestEveryExcuseIsNeeded(t *testing.T) {
 		excuseDuplicateLoss: "duplicates", excuseForgottenTokens: "tokens", excuseForgottenMark: "tokens",
 		excuseEarlyEnd: "force", excuseLateNotice: "pauses", excuseLossInFaults: "pauses",
 		excuseDeadWaiter: "lists", excuseMismatch: "lists", excuseStaleGrant: "reboots",
-		excuseNewSettings: "lists", excuseRollback: "clean",
+		excuseNewSettings: "lists", excuseRollback: "clean", excuseOverloaded: "limits",
 	}
 	for e := Excuse(1); e < endOfExcuses; e++ {
 		t.Run(e.String(), func(t *testing.T) {

@@ -228,9 +228,12 @@ func (s *injector) crash(p *process) {
 
 // loop crashes a process repeatedly, shortly after each start.
 func (s *injector) loop(p *process) {
-	d := node.Duration(0)
-	for range 2 + s.rand.IntN(10) {
-		d += upTo(s.rand, s.opt.TTL/4)
+	d, crashes, gap := node.Duration(0), 2+s.rand.IntN(10), s.opt.TTL/4
+	if s.opt.Faults.FastLoops {
+		crashes, gap = 10*crashes, gap/16
+	}
+	for range crashes {
+		d += upTo(s.rand, gap)
 		s.after(d, func() { s.restart(p) })
 	}
 }

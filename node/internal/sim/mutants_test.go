@@ -71,8 +71,6 @@ func findings() []finding {
 		{mutant.IDsNotSaved, "clean", 250},
 		{mutant.ReleasedAndSaved, "clean", 10},
 		{mutant.DowntimeIgnored, "clean", 400},
-		{mutant.UnclaimedRenewed, "clean", 300},
-		{mutant.UnclaimedForced, "clean", 600},
 		{mutant.CachedBlindly, "cached", 400},
 		{mutant.DeadlineRetracted, "late", 200},
 		{mutant.SessionIgnoresDrift, "restarts", 5},
@@ -80,6 +78,7 @@ func findings() []finding {
 		{mutant.VoteIgnoresDrift, "drift", 5},
 		{mutant.VoteGapIgnoresDrift, "drift", 5},
 		{mutant.GrantIgnoresDrift, "restarts", 5},
+		{mutant.GrantsEvicted, "limits", 10},
 		{mutant.WallClock, "tokens", 20},
 	}
 }

@@ -21,20 +21,19 @@ type Options struct {
 	Drift        int64         // The drift bound in parts per million.
 	NoRotation   bool
 	TreeOnly     bool
-	EagerCaching bool // Nodes cache locks sooner and for longer (R51).
-	// The value of node.Limits.HighWaterMarks, or zero for the default.
-	HighWaterMarks int
-	Faulty         node.Duration // The length of the fault phase.
-	Busy           node.Duration // How long the workload continues without faults.
-	Half           HalfHealed    // The fault that persists at first when the others end.
-	Net            NetOptions
-	Calls          CallOptions
-	Faults         FaultOptions
-	Change         ChangeOptions
-	Restart        RestartOptions
-	Mutants        mutant.Set
-	Without        Excuse // An excuse that the checkers do not accept in this run, or zero.
-	NoSpec         bool   // The run is not checked against the specification.
+	EagerCaching bool          // Nodes cache locks sooner and for longer (R51).
+	Limits       node.Limits   // Zero fields take their defaults.
+	Faulty       node.Duration // The length of the fault phase.
+	Busy         node.Duration // How long the workload continues without faults.
+	Half         HalfHealed    // The fault that persists at first when the others end.
+	Net          NetOptions
+	Calls        CallOptions
+	Faults       FaultOptions
+	Change       ChangeOptions
+	Restart      RestartOptions
+	Mutants      mutant.Set
+	Without      Excuse // An excuse that the checkers do not accept in this run, or zero.
+	NoSpec       bool   // The run is not checked against the specification.
 
 	scenario  *Scenario // The scripted scenario that replaces the random events, or nil.
 	insertion Insertion // The restart that is added to the scenario, or zero.
@@ -85,9 +84,11 @@ type FaultOptions struct {
 	Every   node.Duration // The mean time between faults, or zero for none.
 	Lasts   node.Duration // The mean length of a fault.
 	Kinds   []FaultKind
-	Walls   bool          // Wall clocks are wrong by decades, and jump.
-	Extreme bool          // Clock rates are at the limit of the drift bound.
-	Lazy    node.Duration // The maximum delay of a Tick.
+	Walls   bool // Wall clocks are wrong by decades, and jump.
+	Extreme bool // Clock rates are at the limit of the drift bound.
+	// Crash loops are so fast that members reach their limit of sessions for one node.
+	FastLoops bool
+	Lazy      node.Duration // The maximum delay of a Tick.
 }
 
 // FromSeed derives the options of a run from a seed. Each seed enables only a subset of the fault
@@ -95,15 +96,15 @@ type FaultOptions struct {
 func FromSeed(seed uint64) Options {
 	r := rand.New(rand.NewPCG(seed, 1))
 	o := Options{
-		Seed:           seed,
-		Members:        pick(r, 1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7, 7, 7, 7, 8, 9, 10, 11, 12, 13, 14, 15),
-		Clients:        r.IntN(4),
-		Locks:          pick(r, 1, 1, 1, 2, 3),
-		TTL:            pick[node.Duration](r, 200, 1000, 3000, 10_000, 30_000) * node.Millisecond,
-		Drift:          pick(r, int64(0), 10_000, 50_000, 100_000, 100_000, 200_000),
-		NoRotation:     chance(r, 0.3),
-		TreeOnly:       chance(r, 0.15),
-		HighWaterMarks: pick(r, 0, 0, 0, 1, 2),
+		Seed:       seed,
+		Members:    pick(r, 1, 2, 3, 3, 3, 3, 4, 5, 5, 5, 6, 7, 7, 7, 7, 8, 9, 10, 11, 12, 13, 14, 15),
+		Clients:    r.IntN(4),
+		Locks:      pick(r, 1, 1, 1, 2, 3),
+		TTL:        pick[node.Duration](r, 200, 1000, 3000, 10_000, 30_000) * node.Millisecond,
+		Drift:      pick(r, int64(0), 10_000, 50_000, 100_000, 100_000, 200_000),
+		NoRotation: chance(r, 0.3),
+		TreeOnly:   chance(r, 0.15),
+		Limits:     node.Limits{HighWaterMarks: pick(r, 0, 0, 0, 1, 2)},
 	}
 	o.Faulty = o.TTL * node.Duration(pick(r, 15, 25, 40, 60))
 	if o.Members+o.Clients > 9 {
@@ -236,3 +237,6 @@ func (o Options) String() string {
 	}
 	return b.String()
 }
+
+// hasTightLimits reports whether the workload can fill a queue or a table.
+func (o *Options) hasTightLimits() bool { return o.Limits.Queue+o.Limits.Locks+o.Limits.Calls > 0 }

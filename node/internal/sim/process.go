@@ -70,7 +70,7 @@ func (s *sim) launch(p *process) {
 		NoRotation: s.opt.NoRotation, TreeOnly: s.opt.TreeOnly,
 		Standalone:  s.opt.Members == 1 && s.opt.Clients == 0,
 		Incarnation: node.Incarnation{Start: p.wall(), Random: s.rand.Uint64() | 1},
-		Limits:      node.Limits{HighWaterMarks: s.opt.HighWaterMarks}, Mutants: s.opt.Mutants,
+		Limits:      s.opt.Limits, Mutants: s.opt.Mutants,
 	}
 	if s.opt.EagerCaching {
 		cfg.Mutants = cfg.Mutants.With(mutant.EagerCaching)

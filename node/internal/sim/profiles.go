@@ -17,7 +17,7 @@ func Profiles() map[string]func(*Options) {
 		"pauses": PausesProfile, "delays": DelaysProfile, "tries": TriesProfile, "crowds": CrowdsProfile,
 		"duplicates": DuplicatesProfile, "reboots": RebootsProfile, "force": ForceProfile, "lists": ListsProfile,
 		"clean": CleanRestartsProfile, "clean-votes": SavedVotesProfile, "cached": CachedProfile, "late": LateMessagesProfile,
-		"drift": DriftProfile,
+		"drift": DriftProfile, "limits": LimitsProfile,
 	}
 }
 
@@ -167,6 +167,22 @@ func ForceProfile(o *Options) {
 	o.Net = NetOptions{Delay: ttl / 1000, Jitter: ttl / 100}
 	o.Calls = CallOptions{Slots: 1, Think: ttl / 16, Hold: ttl, Token: 0.3, Force: 0.5}
 	o.Faults = FaultOptions{Every: ttl, Lasts: ttl / 2, Kinds: []FaultKind{FaultPause, FaultCutOneWay, FaultIsolate}}
+}
+
+// LimitsProfile makes nodes reach the limits of their queues and tables (R32), while holders and
+// waiters crash in fast loops.
+func LimitsProfile(o *Options) {
+	o.Profile = "limits"
+	r, ttl := rand.New(rand.NewPCG(o.Seed, 7)), o.TTL
+	o.Members, o.Clients, o.Locks, o.Half = 3+2*(o.Members%2), 1+o.Clients%3, 2, HealAll
+	o.Faulty = 20 * ttl
+	o.Limits = node.Limits{Queue: r.IntN(3), Locks: r.IntN(2), Calls: r.IntN(3), HighWaterMarks: 1}
+	o.Net = NetOptions{Delay: ttl / 1000, Jitter: ttl / 200}
+	o.Calls = CallOptions{Slots: 2, Think: ttl / 8, Hold: ttl / 2, LongHold: 0.1, Token: 0.3}
+	o.Faults = FaultOptions{
+		Every: ttl, Lasts: ttl / 2, FastLoops: true,
+		Kinds: []FaultKind{FaultLoop, FaultLoop, FaultHint, FaultCutTwoWay, FaultShutdown},
+	}
 }
 
 // CrowdsProfile makes many callers on each node compete for one briefly held lock, without faults.

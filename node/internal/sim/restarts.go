@@ -190,7 +190,7 @@ func (s *restarter) awaitCallers(p *process, calls []*call) {
 		if s.mishap() {
 			within = s.opt.TTL
 		}
-		if !s.mishap() {
+		if !s.mishap() && !c.dead {
 			s.after(upTo(s.rand, within), func() { p.awake(life, func() { s.claim(c) }) })
 		}
 		s.after(s.opt.TTL/4, func() {

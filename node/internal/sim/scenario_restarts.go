@@ -32,6 +32,14 @@ func restartScenarios() []Scenario {
 			mutant: mutant.UnclaimedReleased, kind: "exclusion", plays: stoppedAgain,
 		},
 		{
+			Name: "forced", Shows: "an operator forces a lease whose holder is not back from a restart; the lock stays held", length: 2,
+			mutant: mutant.UnclaimedForced, kind: "exclusion", plays: forcedWhileUnclaimed,
+		},
+		{
+			Name: "abandoned", Shows: "a holder does not come back after a restart; its lease ends at its deadline", length: 2,
+			mutant: mutant.UnclaimedRenewed, kind: "driver", plays: holderNeverReconnects,
+		},
+		{
 			Name: "twice", Shows: "a member crashes soon after a clean restart; it finds no checkpoint and enters quarantine", length: 3,
 			mutant: mutant.CheckpointUsedTwice, kind: "exclusion", plays: crashAfterRestart,
 		},
@@ -152,5 +160,25 @@ func stoppedAgain(s *script) {
 		s.start(s.procs[firstClient])
 		s.procs[firstClient].sayGoodbye()
 		s.stop(s.procs[firstClient], "SHUTS DOWN")
+	})
+}
+
+func holderNeverReconnects(s *script) {
+	s.lock(100, firstClient)
+	s.lock(200, secondClient)
+	s.at(290, func() {
+		if c := s.made[firstClient]; c != nil {
+			c.dead = true
+		}
+	})
+	s.restartCleanly(300, 50, firstClient)
+}
+
+func forcedWhileUnclaimed(s *script) {
+	holderNeverReconnects(s)
+	s.at(400, func() {
+		if c := s.made[firstClient]; c != nil {
+			s.callers.watchedBy(c, 0)
+		}
 	})
 }
