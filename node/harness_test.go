@@ -2,6 +2,7 @@ package node
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"testing"
@@ -49,7 +50,8 @@ type cluster struct {
 	calls   CallID
 	starts  int
 	walls   map[string]int64 // The error of each wall clock.
-	lying   bool             // A member lies, so it may grant two requests at once.
+	history history
+	lying   bool // A member lies, so it may grant two requests at once.
 }
 
 // letters returns the names a, b, c and so on for n members.
@@ -148,7 +150,7 @@ func (c *cluster) collect(name string) {
 	for i := range out.Messages {
 		c.post(out.Messages[i])
 	}
-	if err := checkInvariants(n); err != nil {
+	if err := errors.Join(checkInvariants(n), c.history.check(n, out.Messages)); err != nil {
 		c.tb.Fatalf("at %d, node %s: %v", c.now, name, err)
 	}
 	c.checkHolders()

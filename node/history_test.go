@@ -1,47 +1,48 @@
 package node
 
-import (
-	"fmt"
-	"maps"
-	"slices"
-)
+import "fmt"
 
 // history checks the conditions that relate one step of a node to the previous step. The zero value
-// is ready for a new node.
+// is ready for use.
 type history struct {
-	of      *Node
-	highest map[string]int64 // The previous values of the quantities that never decrease.
+	previous map[*Node]quantities // The result of increasing after each node's latest step.
 }
 
-// increasing returns the quantities that must never decrease, because other nodes rely on them.
-func increasing(n *Node) map[string]int64 {
-	return map[string]int64{
-		"the end of the quarantine": int64(n.quarantine.at),
-		"the end of the youth":      int64(n.youngUntil),
-		"the end of the refusals":   int64(n.refusesUntil),
-		"the time of the last vote": int64(n.votedAt),
-		"the request counter":       int64(n.counter),
-		"the grant number":          int64(n.grantNumber),
-		"the session number":        int64(n.sessionNumber),
-		"the highest token":         int64(n.highWater.highest),
-		"the base mark":             int64(n.highWater.base),
+type quantities [9]struct {
+	name  string
+	value int64
+}
+
+// increasing returns the quantities that must never decrease, because other nodes rely on them. The
+// highest token comes first.
+func increasing(n *Node) quantities {
+	return quantities{
+		{"the highest token", int64(n.highWater.highest)},
+		{"the base mark", int64(n.highWater.base)},
+		{"the end of the quarantine", int64(n.quarantine.at)},
+		{"the end of the grace period", int64(n.youngUntil)},
+		{"the end of the refusals", int64(n.refusesUntil)},
+		{"the time of the latest vote", int64(n.votedAt)},
+		{"the request counter", int64(n.counter)},
+		{"the grant number", int64(n.grantNumber)},
+		{"the session number", int64(n.sessionNumber)},
 	}
 }
 
 // check is called after each step, with the messages that the step has produced.
 func (h *history) check(n *Node, sent []Message) error {
-	if h.of != n {
-		*h = history{of: n}
+	if h.previous == nil {
+		h.previous = make(map[*Node]quantities)
 	}
-	before, after := h.highest, increasing(n)
-	h.highest = after
-	for _, name := range slices.Sorted(maps.Keys(before)) {
-		if after[name] < before[name] {
-			return fmt.Errorf("%s has decreased from %d to %d", name, before[name], after[name])
+	before, after := h.previous[n], increasing(n)
+	h.previous[n] = after
+	for i, q := range after {
+		if q.value < before[i].value {
+			return fmt.Errorf("%s has decreased from %d to %d", q.name, before[i].value, q.value)
 		}
 	}
 	for i := range sent {
-		if problem := misreports(n, &sent[i], uint64(before["the highest token"])); problem != "" {
+		if problem := misreports(n, &sent[i], uint64(before[0].value)); problem != "" {
 			return fmt.Errorf("%s %s", show(&sent[i]), problem)
 		}
 	}

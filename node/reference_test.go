@@ -28,7 +28,13 @@ func newRandomState(t *testing.T, seed uint64) *randomState {
 		names := slices.DeleteFunc(letters(5), func(name string) bool { return name != "b" && s.rand.IntN(3) == 0 })
 		s.learn(&Lists{Names: [][]string{names}}, s.now)
 	}
-	s.names |= s.someLists()
+	return s
+}
+
+// shuffle draws new replies, and new lists for the member to name.
+func (s *randomState) shuffle() {
+	s.names = s.own | s.someLists()
+	s.highWater.known, s.highWater.replied, s.highWater.recovered = false, quorum.Set{}, quorum.Set{}
 	s.req.local.commit = tokenCommit{active: true, token: 7}
 	for i := range s.peers {
 		p, pr := &s.peers[i], &s.req.progress[i]
@@ -39,7 +45,6 @@ func newRandomState(t *testing.T, seed uint64) *randomState {
 		pr.inc, pr.session = Incarnation{Start: int64(s.usually(1, 2))}, s.usually(1, 2)
 		pr.commit.inc, pr.commit.session = Incarnation{Start: int64(s.usually(1, 2))}, s.usually(1, 2)
 	}
-	return s
 }
 
 func (s *randomState) usually(common, rare uint64) uint64 {
@@ -152,20 +157,23 @@ func TestDecisionsAgreeWithTheRulesInRandomStates(t *testing.T) {
 			return s.highWater.known, s.mayFinishRecovery()
 		},
 	} {
-		const seeds = 2000
+		const seeds, rounds = 200, 200
 		duringChange := 0
 		for seed := range uint64(seeds) {
 			s := newRandomState(t, seed)
-			decided, allowed := decide(s)
-			if decided && !allowed {
-				t.Fatalf("seed %d: the node decides to %s, but the rules do not allow that", seed, name)
-			}
-			if decided && s.changing() {
-				duringChange++
+			for round := range rounds {
+				s.shuffle()
+				decided, allowed := decide(s)
+				if decided && !allowed {
+					t.Fatalf("seed %d, round %d: the node decides to %s, but the rules do not allow that", seed, round, name)
+				}
+				if decided && s.changing() {
+					duringChange++
+				}
 			}
 		}
-		if duringChange < seeds/50 {
-			t.Errorf("only %d of %d nodes decide to %s during a change, which proves too little", duringChange, seeds, name)
+		if duringChange < seeds*rounds/50 {
+			t.Errorf("only %d nodes decide to %s during a change, which proves too little", duringChange, name)
 		}
 	}
 }

@@ -196,11 +196,14 @@ func (s *Lock) mayAcquire(r Requester, l Lease) bool {
 	return s.rule("R25: the callers of one requester take turns", !s.Holds(r)) && s.justifies(r, l)
 }
 
-// Renew reports a new deadline to the holder.
+// Renew reports a new deadline to the holder. The holder relies on the highest deadline that was
+// reported, so a lower one changes nothing (R54).
 func (s *Lock) Renew(r Requester, l Lease) {
 	s.require("R20: a lease is not renewed after its deadline", s.Holds(r))
 	s.require("R19, R34: a lease is renewed only with a quorum", s.justifies(r, l))
-	s.lease[r] = l
+	if l.Deadline > s.lease[r].Deadline {
+		s.lease[r] = l
+	}
 }
 
 // Unlock ends a lease before its deadline. This is a step of the caller, which stops relying on the

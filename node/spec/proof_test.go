@@ -2,7 +2,10 @@ package spec
 
 import (
 	"os"
+	"path/filepath"
+	"strings"
 	"testing"
+	"testing/fstest"
 	"time"
 
 	"github.com/treequorum/dmutex/node/spec/internal/smt"
@@ -43,4 +46,32 @@ func prove(t *testing.T, s *solver.Solver, obligations []smt.Obligation) {
 func TestProof(t *testing.T) {
 	obligations := load(t).Obligations("") // The translation is checked even without a solver.
 	prove(t, solver.Z3(t), obligations)
+}
+
+// Contradictory assumptions or invariants would prove anything. These claims are false, so the
+// solver must not prove them.
+func TestProofIsNotVacuous(t *testing.T) {
+	dir := fstest.MapFS{"false.go": {Data: []byte(`package spec
+func (s *Lock) theoremFalseNoHolder(r Requester) bool { return !s.Holds(r) }
+func (s *Lock) theoremFalseNoToken(c commit) bool { return !s.commits[c] }`)}}
+	names, err := filepath.Glob("*.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range names {
+		text, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		dir[name] = &fstest.MapFile{Data: text}
+	}
+	spec, err := smt.Load(dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, o := range spec.Obligations("") {
+		if strings.HasPrefix(o.Name, "theoremFalse") && solver.Z3(t).Check(o.Script())[0] == solver.Unsat {
+			t.Errorf("%s was proved", o.Name)
+		}
+	}
 }

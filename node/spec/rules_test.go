@@ -34,7 +34,8 @@ var notNeededForSafety = map[string]string{
 
 // notSpecifiedYet lists the rules on which safety depends, but which the specification replaces
 // with assumptions: a member never forgets its high-water mark, and the members and the TTL never
-// change.
+// change. R27 also demands that acceptances are still valid at the commit. That clause matters only
+// if a member can forget its mark, so it belongs with R28.
 var notSpecifiedYet = []string{"R28", "R37", "R38", "R39", "R40", "R41", "R42", "R43", "R44", "R45"}
 
 // findRules returns the distinct matches of a pattern's group in the files.

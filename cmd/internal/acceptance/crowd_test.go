@@ -13,8 +13,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
-	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
+	"github.com/treequorum/dmutex/dmutex"
 )
 
 // A thousand nodes that wait for one lock cost each member at most a tenth of a core, and all of

@@ -18,8 +18,8 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
-	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
+	"github.com/treequorum/dmutex/dmutex"
 )
 
 const (

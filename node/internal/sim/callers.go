@@ -44,8 +44,9 @@ type call struct {
 // callers generates the workload. Each caller pauses, locks, holds and unlocks in a loop.
 type callers struct {
 	*sim
-	last  node.CallID
-	calls map[node.CallID]*call // The calls that wait or hold.
+	last   node.CallID
+	calls  map[node.CallID]*call // The calls that wait or hold.
+	forced map[forcedLease]bool
 }
 
 // start schedules the first calls of a process that has just started.

@@ -73,13 +73,13 @@ func (p *process) checkLoss(e *node.Event) {
 	switch e.Loss {
 	case node.LossForced, node.LossClosed:
 		// An operator ended the lease, or the holder closed its own node.
-		if p.sim.excuse(excuseEarlyEnd) {
+		if p.mayEndEarly(e) && p.sim.excuse(excuseEarlyEnd) {
 			p.endPromise(e.Call)
 		}
 	case node.LossReplaced:
 		// The node stops and notifies its holders at once (R30). The holders may still work until
 		// their reported deadlines, so the node must not release the lock.
-		if p.sim.excuse(excuseDuplicateLoss) {
+		if p.closing && p.sim.excuse(excuseDuplicateLoss) {
 			return
 		}
 	case node.LossExpired, node.LossPartitioned:

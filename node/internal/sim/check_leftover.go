@@ -19,18 +19,17 @@ func leftover(name string, s node.Status) *Violation {
 		name, s.Locks, s.Requests)}
 }
 
-func (s *sim) checkLeftover() { s.report(s.findLeftover()) }
-
-// findLeftover describes the first node that still has a grant, a queue, a request or a second
-// member list. It returns nil if there is none.
-func (s *sim) findLeftover() *Violation {
+// checkLeftover checks all running nodes. If beforeProbe is set, a member may still have state for
+// a request whose Release was lost.
+func (s *sim) checkLeftover(beforeProbe bool) {
 	for _, p := range s.procs {
 		if p.core == nil {
 			continue
 		}
-		if v := leftover(p.name, p.core.Status(p.now())); v != nil {
-			return v
+		status := p.core.Status(p.now())
+		if beforeProbe && status.Locks > 0 && s.excuse(excuseStaleGrant) {
+			status.Locks = 0
 		}
+		s.report(leftover(p.name, status))
 	}
-	return nil
 }

@@ -44,7 +44,8 @@ func TestServedSeesACallThatFails(t *testing.T) {
 	}{
 		{call{}, node.FailNoQuorum, "served"},
 		{call{}, node.FailOverloaded, "served"},
-		{call{}, node.FailClosed, ""},
+		{call{}, node.FailClosed, "served"},
+		{call{}, node.FailMismatch, "served"},
 		{call{try: true}, node.FailBusy, ""},
 		{call{canceled: true}, node.FailBusy, ""},
 	} {

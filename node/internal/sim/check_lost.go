@@ -17,7 +17,7 @@ func (s *sim) checkLost(c *call, e *node.Event) {
 	died := s.changes.died
 	nearDeath := died != 0 && died < c.acquired.add(s.opt.TTL/2) && c.acquired < died.add(s.opt.TTL*3/2)
 	switch {
-	case !orderly && c.acquired < s.healthySince() && s.excuse(excuseLossInFaults):
+	case !orderly && s.opt.hasFaults() && c.acquired < s.healthySince() && s.excuse(excuseLossInFaults):
 	case orderly && nearDeath && s.excuse(excuseDeadWaiter):
 	default:
 		s.report(&Violation{Kind: "lost", Text: fmt.Sprintf(

@@ -67,8 +67,9 @@ func (s *served) check(now moment) *Violation {
 // node closes.
 func (s *sim) checkFailure(c *call, e *node.Event) {
 	switch {
-	case c.try, c.canceled, e.Failure == node.FailClosed:
-	case e.Failure == node.FailMismatch && s.excuse(excuseMismatch):
+	case c.canceled, e.Failure == node.FailClosed && c.who.closing:
+	case c.try && e.Failure != node.FailClosed && s.excuse(excuseFailedTry):
+	case e.Failure == node.FailMismatch && s.mismatched && s.excuse(excuseMismatch):
 	case e.Failure == node.FailOverloaded && s.opt.hasTightLimits() && s.excuse(excuseOverloaded):
 	default:
 		s.report(&Violation{Kind: "served", Text: fmt.Sprintf(

@@ -31,6 +31,7 @@ const (
 	excuseLossInFaults
 	excuseDeadWaiter
 	excusePartitionedWaiter
+	excuseFailedTry
 	excuseMismatch
 	excuseOverloaded
 	excuseOvertaken
@@ -102,8 +103,9 @@ func leaseExcuses() []Limit {
 		"A holder that is paused at its deadline detects the loss only when it runs again.",
 	}, {
 		"loss-in-faults",
-		"A lease is lost that began during the faults, or less than five lease TTLs after them. This does " +
-			"not apply to runs whose only faults are orderly restarts or membership changes.",
+		"A lease is lost that began during the faults, or less than five lease TTLs after them, unless the " +
+			"only faults are orderly restarts or membership changes. The simulator does not measure the " +
+			"outages. Tests in package dmutex cover those that a lease must survive.",
 		"It can lose its lock in any longer outage.",
 	}, {
 		"dead-waiter",
@@ -115,24 +117,31 @@ func leaseExcuses() []Limit {
 func livenessExcuses() []Limit {
 	return []Limit{{
 		"partitioned-waiter",
-		"A node that is still partially partitioned after the other faults have ended does not get its lock.",
+		"A node that reaches no quorum after the other faults have ended does not get its lock.",
 		"Nodes acquire locks while any majority of the members is up and connected, provided that no node " +
 			"has a longer `ttl`.",
 	}, {
+		"failed-try",
+		"A TryLock fails, even if the lock is free. Scenarios and tests in package node check its result.",
+		"A call that only tries can fail although the lock is free, for example if replies are late.",
+	}, {
 		"mismatch",
-		"A call fails instead of waiting, because members have other settings.",
-		"A call fails if too few members are up and a member has other settings.",
+		"A call fails instead of waiting, after a process with other settings has used a member's name.",
+		"A call fails if too few members are up and a process with other settings uses a member's name.",
 	}, {
 		"overloaded",
 		"A call fails instead of waiting, in a run with very small limits for queues and tables.",
 		"Further calls fail with `ErrOverloaded`.",
 	}, {
 		"overtaken",
-		"A waiter is overtaken during the faults, while a node runs twice, or less than five lease TTLs after either.",
-		"Just after a partition, a waiter can be overtaken until the members hear from it again.",
+		"A waiter is overtaken during the faults, while a node runs twice, or less than five lease TTLs after " +
+			"either. Order is not checked for the last call of each caller, or during the first half of a " +
+			"lease TTL in which the members know a request.",
+		"A waiter can be overtaken until the members have heard from it, and during or just after a fault " +
+			"such as a partition.",
 	}, {
 		"stale-grant",
-		"A member still has a grant after all calls have ended. The grant must end at the next request for the lock.",
+		"A member still has a grant or a queue after all calls have ended. Both must end at the next request.",
 		"If the message that releases a lock is lost, a member keeps its grant until another node requests the lock.",
 	}}
 }
@@ -172,16 +181,29 @@ func machineRestraints() []Limit {
 		"The tests cover wall clocks that are wrong by up to 50 years.",
 	}, {
 		"lies",
-		"No message is forged or corrupted. Tests in package node cover wrong messages.",
+		"No message is forged or corrupted, except for KeepAlives with other settings. Tests in package " +
+			"node cover wrong messages.",
 		"No node is malicious.",
 	}, {
 		"snapshots",
-		"No checkpoint or persistent state is copied or rolled back.",
+		"No checkpoint or persistent state is copied or rolled back, so a duplicate always starts without state.",
 		"An agent cannot detect that its whole file system was rolled back to a snapshot.",
 	}, {
 		"lone duplicate",
-		"The only member of a cluster never runs twice. No member runs twice while the members change.",
+		"The only member of a cluster never runs twice.",
 		"One of the two processes stops only when two other members see both, and it can be the original.",
+	}, {
+		"broken disks",
+		"The state directory of a current member is never wiped, and only a checkpoint can fail to be written.",
+		"An agent that warns that it cannot use its state directory runs without one.",
+	}, {
+		"reboots",
+		"No holder outlives a reboot of its node's machine. Holders do outlive crashes of the node.",
+		"That terminates its jobs, but does not cause two holders.",
+	}, {
+		"sizes",
+		"A cluster has at most 15 members, or 7 if its members change. The limit of clients is never reached.",
+		"Simulated clusters have up to 15 members and a few clients.",
 	}, {
 		"standalone holders",
 		"No lease outlives the process of a standalone node without a state directory.",
@@ -203,8 +225,13 @@ func operatorRestraints() []Limit {
 		"Changing several names at once can cause two holders, with or without state directories.",
 	}, {
 		"returning hosts",
-		"A removed host returns only with an empty disk and the current member list.",
+		"A host that an orderly change has removed returns only with an empty disk and the current list. " +
+			"In other changes, a removed host keeps running and eventually gets the current list.",
 		"A removed host must not start again.",
+	}, {
+		"duplicates in changes",
+		"No member runs twice in a run whose members change.",
+		"A copy of a member that runs beside the original, such as a cloned virtual machine, can cause two holders.",
 	}, {
 		"second cluster",
 		"All nodes start with the same member list.",
@@ -212,8 +239,12 @@ func operatorRestraints() []Limit {
 	}, {
 		"lease TTLs",
 		"The lease TTL changes only if members have state directories, and all nodes have the same TTL " +
-			"when the faults end. The drift bound never changes.",
-		"You can change `ttl` or `max-clock-drift` with a rolling restart if every member has a state directory.",
+			"when the faults end.",
+		"Without state directories, stop all agents before you lower either value.",
+	}, {
+		"drift changes",
+		"The drift bound never changes.",
+		"The simulator tests changes of `ttl`, but not of `max-clock-drift`.",
 	}}
 }
 

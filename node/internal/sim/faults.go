@@ -371,6 +371,7 @@ func (s *injector) mislead(p *process) {
 			p.core.Hint(now, node.Hint{Kind: hints[choice], Peer: about.name})
 		} else if about != p {
 			// Somebody started a process under that name with other settings.
+			s.mismatched = true
 			p.core.Step(now, node.Message{
 				Type: node.MsgKeepAlive, From: about.name, To: p.name, FromIncarnation: node.Incarnation{Start: 1}, Sent: 1,
 			})

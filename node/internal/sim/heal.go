@@ -67,7 +67,10 @@ func (s *injector) keepPartitioned(n int) {
 		some[s.rand.IntN(n)] = true
 	}
 	some[v.index] = false
-	s.served.exempt = v
+	// In the other cases, v still reaches a majority, which is enough unless the fallback is off.
+	if s.opt.Half == KeepHalf || s.opt.TreeOnly {
+		s.served.exempt = v
+	}
 	s.trace("%s STAYS PARTITIONED (kind %d, members %v)", v.name, s.opt.Half, some)
 	for _, p := range s.procs {
 		if p == v {

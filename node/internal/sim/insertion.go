@@ -38,15 +38,38 @@ func (o Options) With(in Insertion) Options {
 func (s *sim) inserted() bool { return s.insertedAt != never }
 
 // finishScenario ends a scenario. A restart that was inserted near the end gets two more lease TTLs,
-// which cover the downtime and the quarantine.
+// which cover the downtime and the quarantine. The faults then end, and the restarted node must be
+// able to acquire the lock.
 func (s *sim) finishScenario() {
-	if s.inserted() {
-		if end := s.insertedAt.add(2 * s.opt.TTL); s.now < end {
-			s.after(end.sub(s.now), s.finishScenario)
-			return
+	if !s.inserted() {
+		s.finished = true
+		return
+	}
+	s.after(max(0, s.insertedAt.add(2*s.opt.TTL).sub(s.now)), func() {
+		s.trace("ALL FAULTS END")
+		s.quiet, s.quietAt, s.served.since = true, s.now, s.now
+		s.net.reset()
+		for _, p := range s.procs {
+			s.start(p)
+		}
+		s.callers.takeOnce(s.byName[s.opt.insertion.Node], lockName(0))
+		s.awaitLastCalls()
+	})
+}
+
+// awaitLastCalls makes the holders of a script unlock, and ends the run when all calls have been
+// served.
+func (s *sim) awaitLastCalls() {
+	for _, p := range s.procs {
+		for i := range p.slots {
+			if c := p.slots[i].call; c != nil {
+				s.callers.unlock(c)
+			}
 		}
 	}
-	s.finished = true
+	s.report(s.served.check(s.now))
+	s.finished = s.served.over()
+	s.after(s.opt.TTL/64, s.awaitLastCalls)
 }
 
 // insertRestart begins the inserted restart if the current step is the one that it follows.

@@ -352,6 +352,7 @@ func (s *changes) finish() {
 // sayGoodbye shuts the core down, if it can act.
 func (p *process) sayGoodbye() {
 	if now := p.now(); p.core != nil && !p.paused {
+		p.closing = true
 		p.core.Shutdown(now)
 		p.collect(now)
 	}

@@ -2,8 +2,25 @@ package sim
 
 import "github.com/treequorum/dmutex/node"
 
+// forcedLease is a lease that an operator has tried to force. A call of zero stands for every lease of
+// the request.
+type forcedLease struct {
+	request node.RequestID
+	call    node.CallID
+}
+
+// mayEndEarly reports whether the simulator has given a core a reason to end a lease before its
+// deadline. The reason that the core reports is not enough.
+func (p *process) mayEndEarly(lost *node.Event) bool {
+	forced := p.sim.callers.forced
+	if lost.Loss == node.LossForced {
+		return forced[forcedLease{lost.ID, lost.Call}] || forced[forcedLease{lost.ID, 0}]
+	}
+	return lost.Loss == node.LossClosed && p.closing
+}
+
 // watchedBy makes an operator look up a lease and force it a little later, possibly after the lock
-// has passed to another caller. The checkers treat a forced lease like any other lost lease.
+// has passed to another caller.
 func (s *callers) watchedBy(c *call, d node.Duration) {
 	s.after(upTo(s.rand, d), func() {
 		c.who.awake(c.life, func() {
@@ -34,6 +51,7 @@ func (s *callers) forceLater(lock, holder string, id node.RequestID, lease node.
 				p.core.Inspect(now, member.name, 1, lock, "")
 				p.collect(now)
 			}
+			s.forced[forcedLease{id, lease}] = true
 			p.core.Force(now, 1, lock, holder, id, lease, "operator")
 			p.collect(now)
 		})

@@ -240,3 +240,9 @@ func (o Options) String() string {
 
 // hasTightLimits reports whether the workload can fill a queue or a table.
 func (o *Options) hasTightLimits() bool { return o.Limits.Queue+o.Limits.Locks+o.Limits.Calls > 0 }
+
+// hasFaults reports whether the run has any faults, restarts or membership changes.
+func (o *Options) hasFaults() bool {
+	injected := o.Faults.Every > 0 && len(o.Faults.Kinds) > 0 || o.Half != HealAll || o.scenario != nil
+	return injected || o.Net.Loss > 0 || o.Net.Late > 0 || o.Change.Every > 0 || o.Restart.Every > 0
+}

@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"slices"
+
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/internal/mutant"
 )
@@ -30,6 +32,7 @@ type process struct {
 	began       moment           // When the latest process started.
 	ended       moment           // When the previous process ended.
 	paused      bool
+	closing     bool   // The core was shut down, suspended or replaced, so it may end its calls.
 	stopping    bool   // A clean stop is in progress.
 	born        moment // When the incarnation began.
 	superseded  bool   // Another process has run on this machine since the checkpoint.
@@ -89,6 +92,7 @@ func (s *sim) launch(p *process) {
 	p.core, p.paused, p.replaced, p.acquired, p.wakeAt, p.touched, p.polledAt = core, false, false, false, never, now, now
 	s.changes.noteLists()
 	p.began, p.runs = s.now, p.config
+	s.mismatched = s.mismatched || p.runs.ttl != s.opt.TTL || s.opt.TreeOnly && s.stats.Lists > 0
 	p.saveState()
 	s.trace("%s starts, clock %d, %+d ppm", p.name, now, p.clock.ppm)
 	s.callers.start(p)
@@ -109,7 +113,7 @@ func (s *sim) stop(p *process, why string) {
 	s.trace("%s %s", p.name, why)
 	s.countRules(p)
 	p.saveState()
-	p.core, p.paused, p.stopping, p.ended = nil, false, false, s.now
+	p.core, p.paused, p.stopping, p.closing, p.ended = nil, false, false, false, s.now
 	p.life++
 	s.disconnect(p)
 	s.pairEnds(p)
@@ -240,6 +244,7 @@ func (p *process) collect(now node.Instant) {
 func (p *process) takeOutput() {
 	s := p.sim
 	out := p.core.TakeOutput()
+	p.closing = p.closing || slices.ContainsFunc(out.Events, func(e node.Event) bool { return e.Type == node.EventReplaced })
 	p.checkPromises(&out)
 	for i := range out.Messages {
 		m := &out.Messages[i]

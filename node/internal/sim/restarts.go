@@ -93,6 +93,7 @@ func (s *restarter) restart(p *process, away node.Duration) bool {
 // suspend stops a process and writes its checkpoint.
 func (s *restarter) suspend(p *process) {
 	s.watchClaims(p, p.now())
+	p.closing = true
 	checkpoint := p.core.Suspend(p.now())
 	p.takeOutput()
 	text, err := json.Marshal(checkpoint)

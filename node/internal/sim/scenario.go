@@ -142,7 +142,7 @@ func (s *script) at(when node.Duration, f func()) {
 }
 
 // expect schedules a check of the scenario's outcome. An inserted restart may change the outcome, so
-// it cancels the remaining checks of the script. The checkers of the simulator still apply.
+// it cancels the remaining checks of the script. The safety checkers still apply.
 func (s *script) expect(when node.Duration, check func()) {
 	s.at(when, func() {
 		if !s.inserted() {
@@ -310,7 +310,7 @@ func substitutedKeepsGrant(s *script) {
 	s.partition(450, 790, secondClient, leafA, true)
 	s.unlock(800, firstClient)
 	s.unlock(815, secondClient)
-	s.expect(820, s.checkLeftover)
+	s.expect(820, func() { s.checkLeftover(false) })
 }
 
 // In deafClientKeepsGrant, the root misses a Release, and the client receives nothing from the root
@@ -320,7 +320,7 @@ func deafClientKeepsGrant(s *script) {
 	s.partition(390, 410, firstClient, root, false)
 	s.partition(390, 4900, root, firstClient, false)
 	s.unlock(400, firstClient)
-	s.expect(4000, s.checkLeftover)
+	s.expect(4000, func() { s.checkLeftover(false) })
 }
 
 // In membersPartitionedInTurn, two of the three members are connected at any time.

@@ -69,7 +69,7 @@ func cachedDuringPartition(s *script) {
 func cachedButUnused(s *script) {
 	locksOften(s, "")
 	s.unlock(185, firstClient)
-	s.expect(228, s.checkLeftover)
+	s.expect(228, func() { s.checkLeftover(false) })
 }
 
 func wantedWhileHeld(s *script) {

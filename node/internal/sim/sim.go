@@ -28,6 +28,7 @@ type sim struct {
 	quietAt    moment
 	pairs      []*pair // The node names that have a second machine.
 	pairEnded  moment  // When a duplicate member last stopped.
+	mismatched bool    // Some process has run with other settings, or an impostor has claimed to.
 	healed     bool
 	half       bool // Some nodes are still partitioned or down.
 	finished   bool
@@ -99,7 +100,7 @@ func newSim(o Options, lines int) *sim {
 	s.exclusion = exclusion{claims: make(map[string][]*claim), grace: o.Faults.Lazy, excuse: s.excuse}
 	s.tokens = newTokens(o.Members, o.Faults.Walls, s.excuse)
 	s.served.excuse = s.excuse
-	s.callers = callers{sim: s, calls: make(map[node.CallID]*call)}
+	s.callers = callers{sim: s, calls: make(map[node.CallID]*call), forced: make(map[forcedLease]bool)}
 	s.injector, s.restarter = injector{s}, restarter{s}
 	s.changes = changes{sim: s, goal: settings{o.Names()[:o.Members], o.TTL}}
 	if o.Change.Spares > 0 {
@@ -261,9 +262,7 @@ func (s *sim) checkProgress() {
 // probe acquires each lock once more from all members. A grant whose Release was lost legitimately
 // remains until another node requests the lock. After the probe, any remaining grant is a bug.
 func (s *sim) probe() {
-	if v := s.findLeftover(); v != nil && !s.excuse(excuseStaleGrant) {
-		s.report(v)
-	}
+	s.checkLeftover(true)
 	for i := range s.opt.Locks {
 		p := s.procs[s.rand.IntN(len(s.procs))].running()
 		s.after(0, func() { p.awake(p.life, func() { s.callers.takeOnce(p, lockName(i)) }) })
@@ -278,7 +277,7 @@ func (s *sim) checkProbe() {
 		return
 	}
 	s.after(s.opt.TTL/2, func() {
-		s.checkLeftover()
+		s.checkLeftover(false)
 		s.finished = true
 	})
 }

@@ -105,7 +105,8 @@ func (s *Spec) parse(dir fs.FS) (files []*ast.File, err error) {
 			return nil, err
 		}
 		// The compiler may skip a file because of an underscore in its name, as in x_windows.go.
-		if strings.Contains(name, "_") || name[0] == '.' || strings.Contains(string(text), "//go:build") {
+		constrained := strings.Contains(string(text), "//go:build") || strings.Contains(string(text), "+build")
+		if strings.Contains(name, "_") || name[0] == '.' || constrained {
 			panic(s.refuse(file.Pos(), "the file may have a build constraint"))
 		}
 		files = append(files, file)
@@ -192,7 +193,10 @@ func (s *Spec) addFunction(decl *ast.FuncDecl) {
 		"assume": &s.assumptions, "invariant": &s.invariants, "theorem": &s.theorems,
 	}
 	for prefix, list := range claims {
-		if strings.HasPrefix(fn.Name(), prefix) {
+		if rest, found := strings.CutPrefix(fn.Name(), prefix); found {
+			if rest != "" && !token.IsExported(rest) {
+				panic(s.refuse(fn.Pos(), "the name is ambiguous, because it starts like the name of a claim"))
+			}
 			if results.String() != "(bool)" {
 				panic(s.refuse(fn.Pos(), "a claim must return an unnamed bool"))
 			}

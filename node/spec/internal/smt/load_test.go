@@ -209,6 +209,8 @@ func TestRefusedFiles(t *testing.T) {
 	for name, text := range map[string]string{
 		"new.go":       "package p; var global int",
 		"y_windows.go": "package p",
+		"legacy.go":    "// +build ignore\n\npackage p",
+		"helper.go":    "package p; func assumedPositive(n int) bool { return n > 0 }",
 		"ignored.go":   "//go:build ignore\n\npackage p",
 	} {
 		dir := program("")
