@@ -21,11 +21,12 @@ type randomState struct {
 
 func newRandomState(t *testing.T, seed uint64) *randomState {
 	t.Helper()
-	solo := newSolo(t, "a", 3, nil)
+	// From five members on, a majority need not contain a tree quorum.
+	solo := newSolo(t, "a", 3+2*int(seed%3), nil)
 	solo.lock(1, CallOptions{})
 	s := &randomState{Node: solo.n, rand: rand.New(rand.NewPCG(seed, 1)), req: solo.n.requests[0]}
 	for range s.rand.IntN(3) {
-		names := slices.DeleteFunc(letters(5), func(name string) bool { return name != "b" && s.rand.IntN(3) == 0 })
+		names := slices.DeleteFunc(letters(7), func(name string) bool { return name != "b" && s.rand.IntN(3) == 0 })
 		s.learn(&Lists{Names: [][]string{names}}, s.now)
 	}
 	return s
@@ -58,7 +59,7 @@ func (s *randomState) someLists() listSet { return listSet(1 + s.rand.IntN(int(s
 
 func (s *randomState) someTerms() terms {
 	var ts terms
-	for range s.rand.IntN(3) {
+	for range s.rand.IntN(5) {
 		ts = append(ts, term{s.someLists(), s.now.Add(Duration(s.rand.IntN(10) - 1))})
 	}
 	return ts
