@@ -1,7 +1,8 @@
 package node
 
-// This file lists the fields that a clean restart changes. TestCheckpointPreservesEveryField demands
-// that all other fields survive. If you add a field, either save it in checkpoint.go or list it here.
+// This file lists the fields that a clean restart changes. TestCheckpointPreservesEveryField
+// demands that all other fields survive. If you add a field, either save it in checkpoint.go or
+// list it here.
 
 // change is what a clean restart may do to a field.
 type change uint8

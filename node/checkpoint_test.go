@@ -13,8 +13,8 @@ import (
 	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
-// A clean restart changes no field of a node, except for those in checkpoint_fields_test.go. A field
-// that is zero in all samples would pass without being saved, so that fails the test too.
+// A clean restart changes no field of a node, except for those in checkpoint_fields_test.go. A
+// field that is zero in all samples would pass without being saved, so that fails the test too.
 func TestCheckpointPreservesEveryField(t *testing.T) {
 	a := newAudit(t)
 	sampleStates(t, a.roundTrip)
@@ -36,8 +36,8 @@ func TestCheckpointPreservesEveryField(t *testing.T) {
 	}
 }
 
-// A field may be saved correctly in ordinary states and wrongly in others, so the round trip must also
-// preserve the states that random inputs produce.
+// A field may be saved correctly in ordinary states and wrongly in others, so the round trip must
+// also preserve the states that random inputs produce.
 func TestCheckpointPreservesRandomStates(t *testing.T) {
 	for seed := range uint64(20) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
@@ -189,8 +189,8 @@ func (a *audit) roundTrip(original *Node) {
 	}
 }
 
-// start returns the successor of a suspended node. The argument how is Resume, or restore to omit the
-// first step, in which the node renews its own session and votes.
+// start returns the successor of a suspended node. The argument how is Resume, or restore to omit
+// the first step, in which the node renews its own session and votes.
 func (a *audit) start(how func(Config, *Checkpoint, Instant, int64) (*Node, error), old *Node, cp *Checkpoint) *Node {
 	text, err := json.Marshal(cp)
 	if cp = new(Checkpoint); err != nil || json.Unmarshal(text, cp) != nil {
@@ -216,7 +216,8 @@ type survivors struct {
 	places map[string]Timestamp
 }
 
-// survivingPart removes the objects that a clean restart ends (R46). The node is unusable afterwards.
+// survivingPart removes the objects that a clean restart ends (R46). The node is unusable
+// afterwards.
 func survivingPart(n *Node) survivors {
 	removeUngranted(n)
 	return survivors{n, removeEndingCalls(n)}
@@ -239,8 +240,9 @@ func removeUngranted(n *Node) {
 	})
 }
 
-// removeEndingCalls removes the calls that are not resumable, the TryLocks that wait, and the requests
-// without a lease. It returns the timestamps of those requests for which callers still wait.
+// removeEndingCalls removes the calls that are not resumable, the TryLocks that wait, and the
+// requests without a lease. It returns the timestamps of those requests for which callers still
+// wait.
 func removeEndingCalls(n *Node) map[string]Timestamp {
 	places := make(map[string]Timestamp)
 	maps.DeleteFunc(n.callers.byID, func(_ CallID, c *caller) bool {

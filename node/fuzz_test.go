@@ -234,8 +234,8 @@ func (h *hostile) do() {
 	}
 }
 
-// play runs one sequence and checks the invariants after every call. It also passes the node to visit
-// after every call.
+// play runs one sequence and checks the invariants after every call. It also passes the node to
+// visit after every call.
 func play(t *testing.T, data []byte, visit func(*Node)) {
 	t.Helper()
 	h := &hostile{data: data}

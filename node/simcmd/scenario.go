@@ -49,7 +49,7 @@ func newScenarioCommand() *cobra.Command {
 		},
 	}
 	flags := cmd.Flags()
-	flags.StringVar(&f.mutant, "mutant", "", "enable the deliberate bug that the scenario exposes, or the one with this `name`")
+	flags.StringVar(&f.mutant, "mutant", "", "enable the deliberate bug that the scenario exposes, or another one with --mutant=`NAME`")
 	flags.Lookup("mutant").NoOptDefVal = ownMutant
 	flags.StringVar(&f.restart, "restart", "", "restart a node cleanly after a step of the simulator, given as `NODE@STEP`")
 	flags.StringVar(&f.crash, "crash", "", "kill and restart a node after a step of the simulator, given as `NODE@STEP`")

@@ -14,11 +14,11 @@
 //	lock.go   the state, the steps of members and requesters, and when a lock is held
 //	token.go  the steps that commit a fencing token
 //	proof.go  the assumptions, the theorems, and the invariants from which the theorems follow
-//	run.go    what it takes to execute the specification; the solvers do not read this file
+//	run.go    the code that executes the specification; the solvers do not read this file
 //
 // A method of [Lock] without a result is a step. Any step may happen at any time and with any
-// arguments, provided that each condition that it passes to require is true. Each condition starts
-// with the numbers of its rules in the documentation of package node.
+// arguments, provided that each condition that it passes to require is true. A condition that
+// corresponds to rules in the documentation of package node starts with their numbers.
 //
 // The specification allows more than the protocol does. Members grant and vote as they like, and
 // requesters yield when they like, so queues, timestamps and Inquire do not appear. There is no

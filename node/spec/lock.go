@@ -1,5 +1,24 @@
 package spec
 
+// This file states the rules that give a lock at most one holder. Members give grants, and a
+// requester holds the lock while it has valid grants from a quorum. The lock is safe because:
+//
+//  1. A member has at most one valid grant. It grants again only after the owner has returned the
+//     grant, or after the grant has expired (Give, EndSession). A member that has lost its state
+//     first waits for one TTL, which is called its quarantine (Start).
+//  2. A lease never outlasts the grants and votes on which it relies (Grants, Votes), and a holder
+//     does not return those grants (Yield, EndRequest).
+//  3. Two tree quorums always share a member, and so do two majorities. That member cannot grant
+//     both requesters, so two leases cannot rely on the same kind of quorum.
+//  4. A tree quorum can be smaller than a majority, and need not intersect one. Each kind of lease
+//     therefore needs the support of a majority (treeRule, majorityRule). The member that those
+//     majorities share would need two valid grants, or two different valid votes (Answer).
+//
+// A method of Lock without a result is a step, which may happen whenever each condition that it
+// passes to require is true. The method rule only gives a condition a name. Numbers such as R1
+// refer to the rules in node/doc.go. The package comment lists the assumptions, and proof.go has
+// the proof.
+
 // These types are names. Two names can only be compared for equality.
 type (
 	// Member is a node that grants locks.
@@ -22,21 +41,23 @@ type Process struct {
 	Incarnation Incarnation
 }
 
-// Link connects a member's process with a requester.
+// Link connects a member's process with a requester. The process numbers the sessions on each link,
+// and a grant ends with its session.
 type Link struct {
 	From Process
 	To   Requester
 }
 
-// Grant is a member's permission for one request. Request is the counter of the request's ID, and
-// Number is the grant number.
+// Grant is a member's permission for one request. Request numbers the requests of one requester.
+// Number distinguishes the grants that one request receives from one process.
 type Grant struct {
 	Link
 	Session, Request, Number int
 }
 
 // Reply is the part that all replies of a member have in common. Echo is when the requester sent
-// the latest message that the member has received.
+// the latest message that the member has received. The reply's validity is measured from the echo,
+// so a delay in the network cannot extend a grant or a vote.
 type Reply struct {
 	Link
 	Session int

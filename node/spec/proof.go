@@ -21,22 +21,23 @@ func (s *Lock) assumeVotesAreShorter() bool { return s.VoteTTL <= s.TTL }
 
 // The theorems follow.
 
-// theoremExclusion is I1: no lease can begin while any other lease lasts.
+// theoremExclusion is I1 of package node: no lease can begin while any other lease lasts.
 func (s *Lock) theoremExclusion(r Requester, l Lease, holder Requester) bool {
 	begins := s.mayAcquire(r, l) && s.now < l.Deadline
 	return implies(begins, !s.Holds(holder))
 }
 
-// theoremTokensRise is I3: a token that can be committed is higher than every token that has been
-// committed.
+// theoremTokensRise is I3 of package node: a token that can be committed is higher than every token
+// that has been committed.
 func (s *Lock) theoremTokensRise(p Proposal, q Quorum, earlier commit) bool {
 	return implies(s.MayCommit(p, q) && s.commits[earlier], p.Token > earlier.token)
 }
 
-// theoremDrift connects true time to clocks whose rate is wrong by at most the fraction d. While
-// the true time elapsed passes, a requester's clock advances by requester, and a member's clock
-// advances by member. A requester that relies on a reply for interval*(1-d) stops before the true
-// interval is over. A member that waits for interval*(1+d) waits at least for the true interval.
+// theoremDrift connects true time to clocks whose rate is wrong by at most the fraction d. The
+// arguments elapsed, requester and member are the length of one period in true time, on a
+// requester's clock and on a member's clock. A requester that relies on a reply for interval*(1-d)
+// stops before the true interval is over. A member that waits for interval*(1+d) waits at least for
+// the true interval.
 func (s *Lock) theoremDrift(interval, d, elapsed, requester, member float64) bool {
 	bounded := 0 <= d && d < 1 && requester >= elapsed*(1-d) && member <= elapsed*(1+d)
 	stopsInTime := implies(requester < interval*(1-d), elapsed < interval)

@@ -54,7 +54,7 @@ func findRules(t *testing.T, pattern string, files ...string) (rules []string) {
 	return slices.Compact(rules)
 }
 
-// Whoever adds a rule to package node must decide whether safety depends on it.
+// The author of a new rule in package node must decide whether safety depends on it.
 func TestEachRuleIsAccountedFor(t *testing.T) {
 	groups := map[string][]string{}
 	for group, rules := range map[string][]string{

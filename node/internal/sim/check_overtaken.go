@@ -112,7 +112,7 @@ func (w *waiter) passed(now moment, who int, t turn, slack node.Duration) string
 // watchOvertaking is called when a call acquires its lock.
 func (s *sim) watchOvertaking(c *call) {
 	o := &s.overtaking
-	if s.healed { // Each caller makes only one more call, and the checker served covers that call.
+	if s.healed { // Each caller makes only one more call, and the checker "served" covers that call.
 		return
 	}
 	_, time := c.who.core.ValidGrants(mutant.Key{}, c.who.now(), c.lock)

@@ -6,8 +6,8 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// served checks liveness. After the faults, every waiter must get its lock within a
-// bound, and every holder must get its token.
+// served checks liveness. After the faults, every waiter must get its lock within a bound, and
+// every holder must get its token.
 type served struct {
 	waiting map[node.CallID]*call
 	exempt  *process // The process that is still partitioned, or nil.
@@ -63,8 +63,8 @@ func (s *served) check(now moment) *Violation {
 		worst.who.name, worst.id, worst.lock, seconds(node.Duration(worst.started)), state)}
 }
 
-// checkFailure checks that a call fails only if it is a TryLock, if its caller cancels it, or if its
-// node closes.
+// checkFailure checks that a call fails only if its caller cancels it, if its node closes, or with
+// an excuse.
 func (s *sim) checkFailure(c *call, e *node.Event) {
 	switch {
 	case c.canceled, e.Failure == node.FailClosed && c.who.closing:

@@ -11,8 +11,8 @@ import (
 )
 
 // conformance checks that everything a core does is a step of the specification in package spec.
-// The other checkers wait for harm, such as two holders, which takes several coincidences. This one
-// fails at the first step that could lead to harm.
+// The other checkers wait for harm, such as two holders, which takes several coincidences. This
+// check fails at the first step that could lead to harm.
 //
 // The check sees only messages, events and reported deadlines, and never the state of a core. Each
 // machine is a separate spec.Member, so the check continues while two processes run under one name.
@@ -245,7 +245,7 @@ func (pt *participant) give(l *specLock, g spec.Grant) {
 		l.EndSession(previous.Link, previous.Session+1)
 	}
 	free := l.IsFree(pt.process)
-	// A member revokes a grant silently, so the mistake that violates R1 lies in the past.
+	// A member revokes a grant silently, so the violation of R1 shows only at its next grant.
 	if l.Give(g); !free {
 		pt.violate(l, "gives grant n%d, but its grant n%d for request #%d was not yielded (R7), that request "+
 			"has not ended (R5, R8, R9), and the session has not been silent for one TTL (R10)",

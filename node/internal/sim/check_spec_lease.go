@@ -76,8 +76,8 @@ func (pt *participant) Emitted(e node.Event) {
 	case node.EventToken:
 		pt.commit(l, spec.Token(e.Token))
 	case node.EventLost:
-		// Only a forced unlock and the shutdown of the node end a lease before its deadline, and only
-		// if the caller can be notified.
+		// Only a forced unlock and the shutdown of the node end a lease before its deadline, and
+		// only if the caller can be notified.
 		c := pt.callers.calls[e.Call]
 		if pt.machine.mayEndEarly(&e) && !c.unclaimed && !c.detached {
 			l.Unlock(pt.requester)
@@ -140,8 +140,8 @@ func (pt *participant) justify(l *specLock, deadline spec.Time) spec.Lease {
 	return lease
 }
 
-// mixesDuplicates reports whether a lease lacks a quorum, but would satisfy the majority rule if the
-// grant of one process could be combined with the vote of another process under the same name.
+// mixesDuplicates reports whether a lease lacks a quorum, but would satisfy the majority rule if
+// the grant of one process could be combined with the vote of another process under the same name.
 func (pt *participant) mixesDuplicates(l *specLock, lease spec.Lease) bool {
 	if len(pt.pairs) == 0 || l.TreeOnly || l.IsMajority(lease.Majority) {
 		return false

@@ -7,7 +7,8 @@ import (
 	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
-// A violation of the specification must name the rule that the mutant breaks, the step and the seed.
+// A violation of the specification must name the rule that the mutant breaks, the step and the
+// seed.
 func TestSpecViolationNamesTheRule(t *testing.T) {
 	for _, tt := range []struct {
 		mutant  mutant.Mutant

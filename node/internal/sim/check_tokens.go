@@ -72,8 +72,8 @@ func (t *tokens) setRecovered(member int, knows bool) {
 	}
 }
 
-// noteLimits allows later tokens to be lower than those issued so far if wall clocks are wrong and a
-// majority has lost its state. It allows the same if a member runs twice or recently did, because
+// noteLimits allows later tokens to be lower than those issued so far if wall clocks are wrong and
+// a majority has lost its state. It allows the same if a member runs twice or recently did, because
 // neither process knows the tokens that the other accepted.
 func (t *tokens) noteLimits() {
 	if t.doubting != nil && t.doubting() {

@@ -32,7 +32,9 @@
 //	duplicates.go            two processes under one name
 //	scenario*.go             scripted runs
 //	insertion.go             restarts at every step of a scenario
-//	check_*.go               one checker each
+//	check_spec*.go           the check of each step against package spec
+//	check_*.go               the other checkers, one in each file
+//	excuses.go               what the checkers tolerate, and the faults that are avoided
 //	trace.go, watch.go       traces
 //	result.go                results and statistics
 package sim

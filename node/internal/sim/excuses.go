@@ -2,10 +2,10 @@ package sim
 
 import "slices"
 
-// This file lists everything that the simulator does not demand of the protocol: the situations that
-// a checker tolerates, and the faults that the generator avoids. Each entry quotes the sentence of
-// docs/GUARANTEES.md that admits it. A test verifies the quotations, and generates the table in
-// docs/internals/TESTING.md from these lists.
+// This file lists everything that the simulator does not demand of the protocol: the situations
+// that a checker tolerates, and the faults that the generator avoids. Each entry quotes the
+// sentence of docs/GUARANTEES.md that admits it. A test verifies the quotations, and generates the
+// table in docs/internals/TESTING.md from these lists.
 
 // Limit is one situation in which the simulator does not demand a guarantee.
 type Limit struct {
@@ -14,8 +14,8 @@ type Limit struct {
 	Admission string // The sentence of docs/GUARANTEES.md that admits the limit.
 }
 
-// Excuse identifies a situation that a checker tolerates. A checker may tolerate a situation only by
-// calling sim.excuse.
+// Excuse identifies a situation that a checker tolerates. A checker may tolerate a situation only
+// by calling sim.excuse.
 type Excuse uint8
 
 const (

@@ -37,9 +37,9 @@ func (o Options) With(in Insertion) Options {
 // inserted reports whether the inserted restart has begun.
 func (s *sim) inserted() bool { return s.insertedAt != never }
 
-// finishScenario ends a scenario. A restart that was inserted near the end gets two more lease TTLs,
-// which cover the downtime and the quarantine. The faults then end, and the restarted node must be
-// able to acquire the lock.
+// finishScenario ends a scenario. A restart that was inserted near the end gets two more lease
+// TTLs, which cover the downtime and the quarantine. The faults then end, and the restarted node
+// must be able to acquire the lock.
 func (s *sim) finishScenario() {
 	if !s.inserted() {
 		s.finished = true

@@ -141,9 +141,10 @@ func TestEveryMutantIsListed(t *testing.T) {
 	}
 }
 
-// TestSurvey prints a Markdown table of how many seeds expose each mutant, without and with the check
-// against the specification. Each mutant runs with the profile of its finding, unless -profile is
-// set. A mutant that only a scenario covers runs with a profile that resembles the scenario.
+// TestSurvey prints a Markdown table of how many seeds expose each mutant, without and with the
+// check against the specification. Each mutant runs with the profile of its finding, unless
+// -profile is set. A mutant that only a scenario covers runs with a profile that resembles the
+// scenario.
 func TestSurvey(t *testing.T) {
 	if *survey == 0 {
 		t.Skip("no -survey")

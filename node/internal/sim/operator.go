@@ -2,8 +2,8 @@ package sim
 
 import "github.com/treequorum/dmutex/node"
 
-// forcedLease is a lease that an operator has tried to force. A call of zero stands for every lease of
-// the request.
+// forcedLease is a lease that an operator has tried to force. A call of zero stands for every lease
+// of the request.
 type forcedLease struct {
 	request node.RequestID
 	call    node.CallID

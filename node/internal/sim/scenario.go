@@ -141,8 +141,8 @@ func (s *script) at(when node.Duration, f func()) {
 	s.events.put(event{at: moment(ScenarioStart).add(when * s.opt.TTL / 1000), kind: eventDo, do: f})
 }
 
-// expect schedules a check of the scenario's outcome. An inserted restart may change the outcome, so
-// it cancels the remaining checks of the script. The safety checkers still apply.
+// expect schedules a check of the scenario's outcome. An inserted restart may change the outcome,
+// so it cancels the remaining checks of the script. The safety checkers still apply.
 func (s *script) expect(when node.Duration, check func()) {
 	s.at(when, func() {
 		if !s.inserted() {
@@ -151,8 +151,8 @@ func (s *script) expect(when node.Duration, check func()) {
 	})
 }
 
-// call schedules a call of a node's application. The call waits while the node is down, and while the
-// application is reconnecting.
+// call schedules a call of a node's application. The call waits while the node is down, and while
+// the application is reconnecting.
 func (s *script) call(when node.Duration, who int, f func()) {
 	s.at(when, func() {
 		if s.postponed[who] = append(s.postponed[who], f); len(s.postponed[who]) == 1 {
