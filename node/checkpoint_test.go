@@ -113,15 +113,19 @@ func sampleStates(t *testing.T, visit func(*Node)) {
 	c.lockWith("c", "O", opt)
 	advance(5, oneT/4)
 
-	// The member list changes.
+	sampleListChange(c, advance)
+	visit(afterManyListChanges(c.nodes["c"]))
+}
+
+// sampleListChange gives two members another list, and samples the states during the change.
+func sampleListChange(c *cluster, advance func(times int, d Duration)) {
 	for _, name := range []string{"a", "b"} {
 		if err := c.nodes[name].SetMembers(c.clock(name), letters(4), nil); err != nil {
-			t.Fatal(err)
+			c.tb.Fatal(err)
 		}
 		advance(2, oneT/4)
 	}
 	advance(1, oneT) // The change outlasts the members' grace period.
-	visit(afterManyListChanges(c.nodes["c"]))
 }
 
 func when(condition bool, v verdict) verdict {

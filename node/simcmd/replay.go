@@ -121,24 +121,9 @@ func (r *replay) showFailure(out io.Writer, full *sim.Result) error {
 	}
 	r.show(out, shown)
 	if !r.trace {
-		fmt.Fprintf(out, "draw it: go run ./cmd/dmutexlab sim replay %s --trace\n", flagsOf(full.Options))
+		fmt.Fprintf(out, "draw it: %s\n", full.Options.ReplayCommand())
 	}
 	return errFailed
-}
-
-// flagsOf returns the flags with which the replay command draws the given options.
-func flagsOf(o sim.Options) string {
-	flags := fmt.Sprint("--seed ", o.Seed)
-	if o.Profile != "" {
-		flags += " --profile " + o.Profile
-	}
-	if o.Without != 0 {
-		flags += " --without " + o.Without.String()
-	}
-	if o.NoSpec {
-		flags += " --no-spec"
-	}
-	return flags
 }
 
 // show prints the trace of a run.

@@ -54,7 +54,7 @@ func newScenarioCommand() *cobra.Command {
 	flags.StringVar(&f.restart, "restart", "", "restart a node cleanly after a step of the simulator, given as `NODE@STEP`")
 	flags.StringVar(&f.crash, "crash", "", "kill and restart a node after a step of the simulator, given as `NODE@STEP`")
 	flags.DurationVar(&f.downtime, "downtime", 0, "how long the node of --restart or --crash stays down")
-	flags.BoolVar(&f.noSpec, "no-spec", false, "do not check the steps against the specification")
+	flags.BoolVar(&f.noSpec, "no-spec", false, noSpecUsage)
 	flags.BoolVar(&f.minor, "all", false, allUsage)
 	flags.BoolVar(&f.ascii, "ascii", false, "draw with ASCII only")
 	cmd.MarkFlagsMutuallyExclusive("restart", "crash")

@@ -22,6 +22,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/node/internal/sim"
 )
 
@@ -97,24 +98,47 @@ func (e *excuse) Set(name string) error {
 	return nil
 }
 
+// mutantFlag is the flag that names a deliberate bug.
+type mutantFlag struct {
+	name string
+	set  mutant.Set
+}
+
+func (f *mutantFlag) String() string { return f.name }
+
+func (f *mutantFlag) Type() string { return "name" }
+
+func (f *mutantFlag) Set(name string) error {
+	m, ok := mutant.Named(name)
+	if !ok {
+		return errors.New("unknown mutant; docs/internals/MUTANTS.md lists the names")
+	}
+	f.name, f.set = name, mutant.Of(m)
+	return nil
+}
+
+const noSpecUsage = "do not check the steps against the specification"
+
 // variant holds the flags that modify the run of a seed.
 type variant struct {
 	profile profile
 	without excuse
+	mutant  mutantFlag
 	noSpec  bool
 }
 
 func (v *variant) addFlags(cmd *cobra.Command) {
 	cmd.Flags().Var(&v.profile, "profile", profileUsage())
 	cmd.Flags().Var(&v.without, "without", "fail in a situation that the checkers normally excuse, such as duplicate-holders")
-	cmd.Flags().BoolVar(&v.noSpec, "no-spec", false, "do not check the steps against the specification")
+	cmd.Flags().Var(&v.mutant, "mutant", "enable a deliberate bug; docs/internals/MUTANTS.md lists the names")
+	cmd.Flags().BoolVar(&v.noSpec, "no-spec", false, noSpecUsage)
 }
 
 // draw returns the options of a seed.
 func (v *variant) draw(seed uint64) sim.Options {
 	o := sim.FromSeed(seed)
 	sim.Profiles()[string(v.profile)](&o)
-	o.Without, o.NoSpec = v.without.Excuse, v.noSpec
+	o.Without, o.Mutants, o.NoSpec = v.without.Excuse, v.mutant.set, v.noSpec
 	return o
 }
 

@@ -36,7 +36,7 @@ func TestSpecViolationNamesTheRule(t *testing.T) {
 				if r.Violation == nil || r.Violation.Kind != "spec" || !strings.Contains(r.Violation.Text, tt.want) {
 					continue
 				}
-				if report := r.Report(); !strings.Contains(report, "in step ") || !strings.Contains(report, "-seed=") {
+				if report := r.Report(); !strings.Contains(report, "in step ") || !strings.Contains(report, "--seed ") {
 					t.Errorf("the report lacks the step or the seed:\n%s", report)
 				}
 				t.Logf("seed %d: %v", seed, r.Violation)

@@ -54,7 +54,7 @@ func (t *tokens) lock(name string) *lockTokens {
 
 // lease returns the number of a new lease.
 func (t *tokens) lease(lock string) int {
-	t.noteLimits()
+	t.noteExcuses()
 	l := t.lock(lock)
 	l.leases++
 	return l.leases
@@ -64,18 +64,18 @@ func (t *tokens) lease(lock string) int {
 // since its start.
 func (t *tokens) setRecovered(member int, knows bool) {
 	if t.recovered.Has(member) != knows {
-		t.noteLimits() // The lists may have changed since the last check.
+		t.noteExcuses() // The lists may have changed since the last check.
 		if t.recovered = t.recovered.Without(member); knows {
 			t.recovered = t.recovered.With(member)
 		}
-		t.noteLimits()
+		t.noteExcuses()
 	}
 }
 
-// noteLimits allows later tokens to be lower than those issued so far if wall clocks are wrong and
+// noteExcuses allows later tokens to be lower than those issued so far if wall clocks are wrong and
 // a majority has lost its state. It allows the same if a member runs twice or recently did, because
 // neither process knows the tokens that the other accepted.
-func (t *tokens) noteLimits() {
+func (t *tokens) noteExcuses() {
 	if t.doubting != nil && t.doubting() {
 		for _, l := range t.locks {
 			l.doubted = l.leases
@@ -96,7 +96,7 @@ func (t *tokens) forget() {
 // committed checks a token. It must be above the tokens of earlier leases and below those of later
 // leases.
 func (t *tokens) committed(lock string, lease int, token uint64, who string) *Violation {
-	t.noteLimits()
+	t.noteExcuses()
 	l := t.lock(lock)
 	for _, o := range l.committed {
 		if o.lease == lease || (o.lease < lease) == (o.token < token) && o.token != token {

@@ -98,7 +98,7 @@ func (s *sim) pairEnds(p *process) {
 	if p.place < s.opt.Members {
 		s.pairEnded = s.now
 	}
-	s.tokens.noteLimits()
+	s.tokens.noteExcuses()
 }
 
 // doubtedMembers returns the members that run twice or recently did.

@@ -99,7 +99,7 @@ func TestTokensMayFallBesideAPair(t *testing.T) {
 	k.excuse = func(e Excuse) bool { return e == excuseDuplicateTokens }
 	k.doubting = func() bool { return recently }
 	wantKind(t, k.committed("L", k.lease("L"), 8, "b"), "")
-	k.noteLimits()
+	k.noteExcuses()
 	recently = false
 	wantKind(t, k.committed("L", k.lease("L"), 9, "c"), "")
 	wantKind(t, k.committed("L", k.lease("L"), 7, "d"), "tokens")

@@ -7,11 +7,11 @@ import "slices"
 // sentence of docs/GUARANTEES.md that admits it. A test verifies the quotations, and generates the
 // table in docs/internals/TESTING.md from these lists.
 
-// Limit is one situation in which the simulator does not demand a guarantee.
-type Limit struct {
+// Exception is one situation in which the simulator does not demand a guarantee.
+type Exception struct {
 	Name      string // The name in summaries and flags.
 	Situation string
-	Admission string // The sentence of docs/GUARANTEES.md that admits the limit.
+	Admission string // The sentence of docs/GUARANTEES.md that admits the exception.
 }
 
 // Excuse identifies a situation that a checker tolerates. A checker may tolerate a situation only
@@ -44,12 +44,12 @@ const (
 
 // Excuses returns the situations that the checkers tolerate. The index of an entry is its Excuse
 // minus one.
-func Excuses() []Limit {
+func Excuses() []Exception {
 	return slices.Concat(duplicateExcuses(), tokenExcuses(), leaseExcuses(), livenessExcuses(), specExcuses())
 }
 
-func duplicateExcuses() []Limit {
-	return []Limit{{
+func duplicateExcuses() []Exception {
+	return []Exception{{
 		"duplicate-holders",
 		"Two nodes hold a lock while a member runs twice, or within two lease TTLs afterwards, and no " +
 			"other member has granted both.",
@@ -71,8 +71,8 @@ func duplicateExcuses() []Limit {
 	}}
 }
 
-func tokenExcuses() []Limit {
-	return []Limit{{
+func tokenExcuses() []Exception {
+	return []Exception{{
 		"forgotten-tokens",
 		"A token is lower than an earlier one while wall clocks are wrong, after a majority lost its state " +
 			"or a new member stopped waiting for the old ones.",
@@ -90,8 +90,8 @@ func tokenExcuses() []Limit {
 	}}
 }
 
-func leaseExcuses() []Limit {
-	return []Limit{{
+func leaseExcuses() []Exception {
+	return []Exception{{
 		"early-end",
 		"A lease ends before its reported deadline because it was forced, or because its node was closed.",
 		"No other node acquires the lock before that deadline, unless the holder unlocks it or closes its " +
@@ -114,8 +114,8 @@ func leaseExcuses() []Limit {
 	}}
 }
 
-func livenessExcuses() []Limit {
-	return []Limit{{
+func livenessExcuses() []Exception {
+	return []Exception{{
 		"partitioned-waiter",
 		"A node that reaches no quorum after the other faults have ended does not get its lock.",
 		"Nodes acquire locks while any majority of the members is up and connected, provided that no node " +
@@ -146,8 +146,8 @@ func livenessExcuses() []Limit {
 	}}
 }
 
-func specExcuses() []Limit {
-	return []Limit{{
+func specExcuses() []Exception {
+	return []Exception{{
 		"new-settings",
 		"The check against the specification ends when a node runs with other members or another lease " +
 			"TTL. The other checkers continue.",
@@ -166,12 +166,12 @@ func specExcuses() []Limit {
 }
 
 // Restraints returns the faults that the generator avoids.
-func Restraints() []Limit {
+func Restraints() []Exception {
 	return slices.Concat(machineRestraints(), operatorRestraints())
 }
 
-func machineRestraints() []Limit {
-	return []Limit{{
+func machineRestraints() []Exception {
+	return []Exception{{
 		"clock rates",
 		"No monotonic clock stops, jumps or leaves the drift bound.",
 		"A clock must advance by 0.9 to 1.1 seconds per second (the setting `max-clock-drift`).",
@@ -199,7 +199,7 @@ func machineRestraints() []Limit {
 	}, {
 		"reboots",
 		"No holder outlives a reboot of its node's machine. Holders do outlive crashes of the node.",
-		"That terminates its jobs, but does not cause two holders.",
+		"Starting from scratch terminates the agent's jobs, but does not cause two holders.",
 	}, {
 		"sizes",
 		"A cluster has at most 15 members, or 7 if its members change. The limit of clients is never reached.",
@@ -217,8 +217,8 @@ func machineRestraints() []Limit {
 	}}
 }
 
-func operatorRestraints() []Limit {
-	return []Limit{{
+func operatorRestraints() []Exception {
+	return []Exception{{
 		"wide changes",
 		"A new member list is used only if each of its majorities intersects each majority of every list " +
 			"in use, or contains a member that has recorded such a list. At most 11 lists are in use at once.",
@@ -250,7 +250,7 @@ func operatorRestraints() []Limit {
 
 // ExcuseNamed returns the excuse with the given name, or false if there is none.
 func ExcuseNamed(name string) (Excuse, bool) {
-	i := slices.IndexFunc(Excuses(), func(l Limit) bool { return l.Name == name })
+	i := slices.IndexFunc(Excuses(), func(l Exception) bool { return l.Name == name })
 	return Excuse(i + 1), i >= 0
 }
 

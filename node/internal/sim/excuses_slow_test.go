@@ -17,7 +17,7 @@ func TestEveryExcuseIsNeeded(t *testing.T) {
 	}
 	profiles := map[Excuse]string{
 		excuseDuplicateHolders: "duplicates", excuseDuplicateTokens: "duplicates",
-		excuseDuplicateLoss: "duplicates", excuseForgottenTokens: "tokens", excuseForgottenMark: "tokens",
+		excuseDuplicateLoss: "duplicates", excuseMixedDuplicates: "duplicates", excuseForgottenTokens: "tokens", excuseForgottenMark: "tokens",
 		excuseEarlyEnd: "force", excuseLateNotice: "pauses", excuseLossInFaults: "pauses",
 		excuseDeadWaiter: "lists", excuseMismatch: "lists", excuseStaleGrant: "reboots",
 		excuseNewSettings: "lists", excuseRollback: "clean", excuseOverloaded: "limits",

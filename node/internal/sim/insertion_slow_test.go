@@ -48,7 +48,7 @@ func TestInsertedRestartsCatchMutants(t *testing.T) {
 				o := sc.Options(false).With(in)
 				o.Mutants = mutant.Of(m)
 				if v := Run(o, 0).Violation; v != nil {
-					t.Logf("insertion %d: %s: %v", i+1, o.replayCommand(), v)
+					t.Logf("insertion %d: %s: %v", i+1, o.ReplayCommand(), v)
 					run(t, sc.Options(false).With(in)) // The correct core must pass the same run.
 					return
 				}

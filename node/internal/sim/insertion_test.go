@@ -96,7 +96,7 @@ func TestReportNamesTheReplayCommand(t *testing.T) {
 	seeded, scripted := FromSeed(7), scenarioNamed("deaf").Options(true)
 	seeded.Mutants, scripted.NoSpec = mutant.Of(mutant.NoVotes), true
 	for want, o := range map[string]Options{
-		"-run TestSeed -seed=7 -mutant=NoVotes\n":          seeded,
+		"sim replay --seed 7 --mutant=NoVotes --trace\n":   seeded,
 		"sim scenario deaf --mutant=NoSilence --no-spec\n": scripted,
 		"sim scenario away --crash m01@9 --downtime 1s\n":  scenarioNamed("away").Options(false).With(Insertion{"m01", 9, true, node.Second}),
 	} {

@@ -13,7 +13,10 @@ import (
 	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
-var survey = flag.Uint64("survey", 0, "how many seeds TestSurvey runs with each mutant")
+var (
+	survey     = flag.Uint64("survey", 0, "how many seeds TestSurvey runs with each mutant")
+	mutantFlag = flag.String("mutant", "", "the only mutant that TestSurvey runs")
+)
 
 // finding states with which profile and within how many seeds a mutant is caught. The bound is
 // about five times the average.
@@ -83,11 +86,21 @@ func findings() []finding {
 	}
 }
 
-// find returns the first seed that exposes the mutant, and the violation. The correct core must
+// knownSeed returns the seed with which the search for a mutant starts. For the mutants that take
+// longest to find, that is the seed that found them when this table was last updated.
+func knownSeed(m mutant.Mutant) uint64 {
+	return max(1, map[mutant.Mutant]uint64{
+		mutant.NotTakenUp: 63, mutant.AnyList: 59, mutant.HighWaterOfOneFewer: 66, mutant.HighWaterNotRead: 18,
+		mutant.NoWithdrawal: 14, mutant.InputBeforeTime: 181, mutant.QueuedIsFinal: 26,
+	}[m])
+}
+
+// find returns a seed that exposes the mutant, and the violation. The correct core must
 // pass the same seed, or else the checkers are wrong.
 func find(t *testing.T, f finding) (uint64, *Violation) {
 	t.Helper()
-	for seed := uint64(1); seed <= f.seeds; seed++ {
+	for i := range f.seeds {
+		seed := 1 + (knownSeed(f.fault)-1+i)%f.seeds
 		o := FromSeed(seed)
 		Profiles()[f.profile](&o)
 		o.Mutants = mutant.Of(f.fault)

@@ -143,29 +143,35 @@ func (r *Result) Report() string {
 	for _, line := range r.Trace {
 		b.WriteString(line + "\n")
 	}
-	fmt.Fprintf(&b, "VIOLATION of %v\nreplay: %s\n", r.Violation, r.Options.replayCommand())
+	fmt.Fprintf(&b, "VIOLATION of %v\nreplay: %s\n", r.Violation, r.Options.ReplayCommand())
 	return b.String()
 }
 
-// replayCommand returns the command that repeats the run of a seed or of a scenario.
-func (o Options) replayCommand() string {
-	command, dash := fmt.Sprintf("go test ./node/internal/sim -count=1 -run TestSeed -seed=%d", o.Seed), " -"
+// ReplayCommand returns the command that repeats and draws the run of a seed or of a scenario.
+func (o Options) ReplayCommand() string {
+	command := fmt.Sprintf("go run ./cmd/dmutexlab sim replay --seed %d", o.Seed)
 	if o.scenario != nil {
-		command, dash = "go run ./cmd/dmutexlab sim scenario "+o.scenario.Name, " --"
+		command = "go run ./cmd/dmutexlab sim scenario " + o.scenario.Name
 	}
 	if o.Profile != "" {
-		command += dash + "profile=" + o.Profile
+		command += " --profile " + o.Profile
 	}
 	for _, m := range mutant.All() {
 		if o.Mutants.Has(m) {
-			command += dash + "mutant=" + m.String()
+			command += " --mutant=" + m.String()
 		}
 	}
+	if o.Without != 0 {
+		command += " --without " + o.Without.String()
+	}
 	if o.NoSpec {
-		command += dash + "no-spec"
+		command += " --no-spec"
 	}
 	if o.insertion.Step != 0 {
 		command += " " + o.insertion.String()
+	}
+	if o.scenario == nil {
+		command += " --trace"
 	}
 	return command
 }

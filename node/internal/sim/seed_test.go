@@ -1,51 +1,22 @@
 package sim
 
 import (
-	"flag"
 	"fmt"
 	"slices"
 	"testing"
-
-	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
-var (
-	seedFlag    = flag.Uint64("seed", 0, "the seed that TestSeed runs")
-	linesFlag   = flag.Int("lines", 400, "how many lines of its trace TestSeed prints when it fails")
-	traceFlag   = flag.Bool("show", false, "whether TestSeed prints the trace of a seed that passes")
-	mutantFlag  = flag.String("mutant", "", "the mutant with which TestSeed and TestSurvey run")
-	noSpecFlag  = flag.Bool("no-spec", false, "whether TestSeed omits the check against the specification")
-	profileFlag = flag.String("profile", "", "the profile of TestSeed, TestFresh and TestSurvey")
-)
+// reportLines is the number of trace lines in the report of a failed run.
+const reportLines = 400
 
 // run runs a seed, and runs it again with a trace if it fails.
 func run(t *testing.T, o Options) *Result {
 	t.Helper()
 	r := Run(o, 0)
 	if r.Violation != nil {
-		t.Error(Run(o, *linesFlag).Report())
+		t.Error(Run(o, reportLines).Report())
 	}
 	return r
-}
-
-// TestSeed replays one seed: go test ./node/internal/sim -run TestSeed -seed=N.
-func TestSeed(t *testing.T) {
-	if *seedFlag == 0 {
-		t.Skip("no -seed")
-	}
-	o := FromSeed(*seedFlag)
-	Profiles()[*profileFlag](&o)
-	o.NoSpec = *noSpecFlag
-	if f, ok := mutant.Named(*mutantFlag); ok {
-		o.Mutants = mutant.Of(f)
-	}
-	r := run(t, o)
-	t.Logf("%v\n%v", r.Options, r.Stats)
-	if *traceFlag && r.Violation == nil {
-		for _, line := range Run(o, *linesFlag).Trace {
-			t.Log(line)
-		}
-	}
 }
 
 // TestRegressions runs the seeds that once found bugs, and a few seeds of each profile.

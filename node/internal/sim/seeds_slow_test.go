@@ -12,8 +12,9 @@ import (
 )
 
 var (
-	freshFlag = flag.Uint64("fresh", 300, "how many seeds TestFresh runs")
-	firstFlag = flag.Uint64("first", 0, "the first seed of TestFresh (default: derived from the time)")
+	freshFlag   = flag.Uint64("fresh", 300, "how many seeds TestFresh runs")
+	profileFlag = flag.String("profile", "", "the profile of TestFresh and TestSurvey")
+	firstFlag   = flag.Uint64("first", 0, "the first seed of TestFresh (default: derived from the time)")
 )
 
 // TestFresh runs new seeds, which it derives from the current time.

@@ -119,7 +119,7 @@ func TestRefusedDeclarations(t *testing.T) {
 
 func TestRefusedSteps(t *testing.T) {
 	const statement = "this statement is not supported"
-	for _, c := range []struct{ body, reason string }{
+	expectRefusedSteps(t, []refusedStep{
 		{`return`, statement},
 		{`if n > 0 { return }`, statement},
 		{`if n > 0 { s.n = 1 } else { s.n = 2 }`, statement},
@@ -161,7 +161,11 @@ func TestRefusedSteps(t *testing.T) {
 		{`s.n = (*s).n`, "the field failed"},
 		{`delete(s.m, n)`, "delete is not supported"},
 		{`s.require("c", s.m == nil)`, "nil is not supported"},
+	})
+}
 
+func TestRefusedExpressions(t *testing.T) {
+	expectRefusedSteps(t, []refusedStep{
 		// Names are opaque.
 		{`s.who = 1`, "a constant of type spec.Member"},
 		{`s.who = Member(n)`, "the expression"},
@@ -199,7 +203,15 @@ func TestRefusedSteps(t *testing.T) {
 		{`s.require("c", true); s.require("c", false)`, "empty or already in use"},
 		{`s.require("c", s.rule("c", true))`, "empty or already in use"},
 		{`s.require("c" + "d", true)`, "string literal"},
-	} {
+	})
+}
+
+// refusedStep is the body of a step, and a part of the error with which it must be refused.
+type refusedStep struct{ body, reason string }
+
+func expectRefusedSteps(t *testing.T, cases []refusedStep) {
+	t.Helper()
+	for _, c := range cases {
 		step := "func (s *Lock) Step(n int, m Member, q Quorum, b Box) { " + c.body + " }"
 		expectRefusal(t, program(step), "x.go:2:", c.reason)
 	}

@@ -7,7 +7,12 @@ import (
 	"github.com/treequorum/dmutex/node/spec/internal/solver"
 )
 
-// Each program has exactly the listed obligations that are false. All others must be proved.
+// obligationCase is a program with exactly the listed false obligations. All others must be proved.
+type obligationCase struct {
+	name, declarations, waived string
+	want                       []string
+}
+
 func TestObligations(t *testing.T) {
 	const counter = `
 		func (s *Lock) Add(d int) { s.require("d is positive", d > 0); s.n += d }
@@ -16,10 +21,7 @@ func TestObligations(t *testing.T) {
 	const limited = `
 		func (s *Lock) assumePositive(n int) bool { return s.F(n) > 0 }
 		func (s *Lock) invariantF() bool { return s.F(s.n) != 0 }`
-	for _, c := range []struct {
-		name, declarations, waived string
-		want                       []string
-	}{
+	checkObligations(t, []obligationCase{
 		{"an inductive invariant implies a theorem", counter, "", nil},
 		{"a waived condition is true", counter, "d is positive", []string{"invariantN after Add"}},
 		{"an assumption is available", limited, "", nil},
@@ -47,6 +49,11 @@ func TestObligations(t *testing.T) {
 			"",
 			[]string{"theoremZero", "theoremSame"},
 		},
+	})
+}
+
+func TestObligationsOfSteps(t *testing.T) {
+	checkObligations(t, []obligationCase{
 		{
 			"each step is checked against each invariant", `
 			func (s *Lock) First() { s.n = 1 }
@@ -82,7 +89,12 @@ func TestObligations(t *testing.T) {
 			func (s *Lock) Has(m Member) bool { return true }
 			func (s *Lock) every(n int) bool { return n == 1 }
 			func (s *Lock) theoremShadows(m Member) bool { return s.Has(m) && s.every(max(1, 2)) }`, "", nil},
-	} {
+	})
+}
+
+func checkObligations(t *testing.T, cases []obligationCase) {
+	t.Helper()
+	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			spec, err := Load(program(c.declarations))
 			if err != nil {
