@@ -51,7 +51,7 @@ func TestServedSeesACallThatFails(t *testing.T) {
 	} {
 		s := play(0, func(*script) {})
 		tt.call.who = s.procs[root]
-		s.checkFailure(&tt.call, &node.Event{Failure: tt.failure})
+		s.callers.checkFailure(&tt.call, &node.Event{Failure: tt.failure})
 		wantKind(t, s.violation, tt.kind)
 	}
 }
@@ -61,7 +61,7 @@ func TestLostSeesALossWithoutAFault(t *testing.T) {
 	for acquired, kind := range map[node.Duration]string{settledAfter*node.Second - 1: "", settledAfter * node.Second: "lost"} {
 		s := play(0, func(*script) {})
 		s.quiet = true
-		s.checkLost(&call{who: s.procs[root], acquired: moment(acquired)}, &node.Event{Loss: node.LossExpired})
+		s.callers.checkLost(&call{who: s.procs[root], acquired: moment(acquired)}, &node.Event{Loss: node.LossExpired})
 		wantKind(t, s.violation, kind)
 	}
 }

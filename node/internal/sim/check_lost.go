@@ -8,7 +8,7 @@ import (
 
 // checkLost checks that no lease expires on a healthy cluster, or during an orderly membership
 // change or restart.
-func (s *sim) checkLost(c *call, e *node.Event) {
+func (s *callers) checkLost(c *call, e *node.Event) {
 	if e.Loss != node.LossExpired && e.Loss != node.LossPartitioned {
 		return // checkLoss covers the other reasons.
 	}
@@ -27,7 +27,7 @@ func (s *sim) checkLost(c *call, e *node.Event) {
 
 // healthySince returns when the cluster had recovered from its last fault, or never if a fault
 // persists.
-func (s *sim) healthySince() moment {
+func (s *callers) healthySince() moment {
 	if !s.quiet || s.half || s.pairsRun() {
 		return never
 	}

@@ -65,7 +65,7 @@ func (s *served) check(now moment) *Violation {
 
 // checkFailure checks that a call fails only if its caller cancels it, if its node closes, or with
 // an excuse.
-func (s *sim) checkFailure(c *call, e *node.Event) {
+func (s *callers) checkFailure(c *call, e *node.Event) {
 	switch {
 	case c.canceled, e.Failure == node.FailClosed && c.who.closing:
 	case c.try && e.Failure != node.FailClosed && s.excuse(excuseFailedTry):

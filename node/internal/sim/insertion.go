@@ -40,7 +40,7 @@ func (s *sim) inserted() bool { return s.insertedAt != never }
 // finishScenario ends a scenario. A restart that was inserted near the end gets two more lease
 // TTLs, which cover the downtime and the quarantine. The faults then end, and the restarted node
 // must be able to acquire the lock.
-func (s *sim) finishScenario() {
+func (s *script) finishScenario() {
 	if !s.inserted() {
 		s.finished = true
 		return
@@ -59,7 +59,7 @@ func (s *sim) finishScenario() {
 
 // awaitLastCalls makes the holders of a script unlock, and ends the run when all calls have been
 // served.
-func (s *sim) awaitLastCalls() {
+func (s *script) awaitLastCalls() {
 	for _, p := range s.procs {
 		for i := range p.slots {
 			if c := p.slots[i].call; c != nil {
@@ -73,7 +73,7 @@ func (s *sim) awaitLastCalls() {
 }
 
 // insertRestart begins the inserted restart if the current step is the one that it follows.
-func (s *sim) insertRestart() {
+func (s *restarter) insertRestart() {
 	in := &s.opt.insertion
 	if in.Step != s.stats.Events {
 		return
@@ -81,7 +81,7 @@ func (s *sim) insertRestart() {
 	p := s.byName[in.Node]
 	s.insertedAt = s.now
 	if !in.Crash {
-		s.restarter.restart(p, in.Downtime)
+		s.restart(p, in.Downtime)
 		return
 	}
 	s.stop(p, "CRASHES")

@@ -133,7 +133,7 @@ func (s *sim) perform(sc *Scenario) {
 			}
 		}
 	})
-	script.at(1000*sc.length, s.finishScenario)
+	script.at(1000*sc.length, script.finishScenario)
 }
 
 // at schedules f.

@@ -145,7 +145,7 @@ func (s *sim) run() {
 			return
 		}
 		s.handle(&e)
-		s.insertRestart()
+		s.restarter.insertRestart()
 	}
 	if s.violation != nil { // The step that caused the violation has been traced completely.
 		s.trace("VIOLATION %v", s.violation)
