@@ -102,7 +102,7 @@
 //	R2  Queue order
 //	    - Requests of holders come first. Other requests are ordered by timestamp, and then by a
 //	      hash of the ID.
-//	    - A member suspects a node that has been silent for more than T/4.
+//	    - A member suspects a node that has been silent for T/4 + T/24.
 //	    - A member also suspects a node whose connection has ended.
 //	    - The first request whose node is not suspected gets the grant.
 //	    - If all waiting nodes are suspected, the member grants nothing until it hears from one of
