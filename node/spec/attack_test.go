@@ -103,6 +103,25 @@ var attacks = []attack{
 		c.EndRequest(x, 1)
 		c.acquire(y, 1, 2)
 	}},
+	{"R20: a lease is not renewed after its deadline", 3, fallingToken, func(c *cluster) {
+		c.acquire(x, 0, 1)
+		c.propose(x, 1, 0, 1)
+		c.Wait(ttl)
+		c.EndSession(c.link(1, x), 1)
+		c.acquire(y, 1, 2)
+		c.commit(y, 2, 1, 2)
+		c.release(y)
+		c.give(x, VoteTree, 1, 2)
+		c.Renew(x, c.leaseOn(x, of(1, 2), of(1, 2)))
+		c.deliver(x, 1, 0, 1)
+	}},
+	{"the grant was sent", 3, twoHolders, func(c *cluster) {
+		c.give(x, VoteTree, 0)
+		c.evidence[x][1] = Support{Grant: Grant{c.link(1, x), 0, 1, 1}}
+		c.answer(x, VoteTree, 1)
+		c.begin(x, c.leaseOn(x, of(0, 1), of(0, 1)))
+		c.acquire(y, 1, 2)
+	}},
 	{"the renewal was sent", 3, twoHolders, func(c *cluster) {
 		c.give(x, VoteTree, 0, 1)
 		c.Wait(ttl)
