@@ -7,10 +7,10 @@
 // "dmutex lock". A secret identifies each lease, so a lease does not depend on a connection. It
 // lasts while it is renewed, or while its command runs.
 //
-// A call passes through these files: request.go decodes it, leasecalls.go implements it, table.go finds
-// or admits its lease, and lease.go follows the lease from the wait to its end. expiry.go decides
-// when a lease ends without a release. When the agent stops, shutdown.go waits for the leases to
-// end or passes them to the next agent.
+// A call passes through these files: post.go routes it, bodies.go decodes it, leasecalls.go
+// implements it, table.go finds or admits its lease, and lease.go follows the lease from the wait
+// to its end. expiry.go decides when a lease ends without a release. When the agent stops,
+// shutdown.go waits for the leases to end or passes them to the next agent.
 //
 // # Inspecting the cluster
 //

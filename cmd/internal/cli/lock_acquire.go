@@ -14,7 +14,6 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
-	"github.com/treequorum/dmutex/transport/advice"
 )
 
 const (
@@ -26,86 +25,6 @@ const (
 	// tokenAdvice explains why there can be a lease without a fencing token.
 	tokenAdvice = "restarted members must first ask the others for the highest token; start the members that are down"
 )
-
-// lockRun is one invocation of "dmutex lock".
-type lockRun struct {
-	opts     *lockOptions
-	files    lockFiles
-	program  string               // The path of the command, or empty if there is no command.
-	messages *console.AsyncWriter // Writes to standard error without blocking.
-	began    time.Time
-
-	lastReport  string    // The reason for waiting that was reported last.
-	lastContact time.Time // When the agent last confirmed that the request is queued.
-}
-
-// notStartedError means that a lease ended before any work began under it. It is therefore safe to
-// acquire the lock again.
-type notStartedError struct{ error }
-
-// runLock acquires the lock, runs the command, and releases the lock.
-func runLock(ctx context.Context, opts *lockOptions, files lockFiles) error {
-	r := &lockRun{opts: opts, files: files, began: time.Now()}
-	if len(opts.command) > 0 {
-		path, status, err := runner.Find(opts.command[0])
-		if err != nil {
-			return &exitError{status: status, err: err}
-		}
-		r.program = path
-	}
-	runner.SurviveBrokenPipes()
-	r.messages = console.NewAsyncWriter(files.err)
-	defer r.messages.Close()
-	for {
-		err := r.attempt(ctx)
-		if _, again := errors.AsType[notStartedError](err); !again {
-			return err
-		}
-		r.reportRetry(err)
-	}
-}
-
-// attempt acquires one lease and works under it.
-func (r *lockRun) attempt(ctx context.Context) error {
-	signals, stop := runner.Signals()
-	defer stop()
-	lease := newCommandLease(r)
-	waiting, stopWaiting := cancelOnSignal(ctx, signals)
-	err := r.acquire(waiting, lease)
-	if sig := stopWaiting(); sig != nil {
-		err = endedBy(sig)
-	}
-	switch {
-	case err != nil:
-		if lease.Lease != nil {
-			_ = lease.Unlock(ctx) // If this fails, the lease expires.
-		}
-		return r.opts.whenBusy(err)
-	case r.program == "":
-		return r.holdUntilEOF(ctx, lease, signals)
-	}
-	return r.runCommand(ctx, lease, signals)
-}
-
-// cancelOnSignal returns a context that is canceled when a signal arrives. The function stop ends
-// the monitoring and returns that signal, or nil.
-func cancelOnSignal(ctx context.Context, signals <-chan os.Signal) (_ context.Context, stop func() os.Signal) {
-	ctx, cancel := context.WithCancel(ctx)
-	received := make(chan os.Signal, 1)
-	go func() {
-		defer close(received)
-		select {
-		case sig := <-signals:
-			received <- sig
-			cancel()
-		case <-ctx.Done():
-		}
-	}()
-	return ctx, func() os.Signal {
-		cancel()
-		return <-received
-	}
-}
 
 // acquire blocks until the lock is held and work can begin under the lease.
 func (r *lockRun) acquire(ctx context.Context, lease *commandLease) error {
@@ -234,10 +153,4 @@ func (r *lockRun) reportWaiting(lock, reason string) {
 		r.printf("waiting for %s: %s", lock, reason)
 		r.lastReport = reason
 	}
-}
-
-// printf prints a message to standard error. It never blocks, so a slow reader cannot delay the
-// handling of signals or of a lost lease.
-func (r *lockRun) printf(format string, args ...any) {
-	_, _ = fmt.Fprintf(r.messages, advice.Prefix+format+"\n", args...)
 }

@@ -4,136 +4,96 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"net"
 	"os"
-	"slices"
-	"strconv"
-	"strings"
 	"time"
 
-	"github.com/treequorum/dmutex/cmd/internal/agent"
+	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
-	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/transport/advice"
 )
 
-// giveUpTime limits the release call after a lease was lost. It is short because the agent is
-// usually unavailable then.
-const giveUpTime = 100 * time.Millisecond
+// lockRun is one invocation of "dmutex lock".
+type lockRun struct {
+	opts     *lockOptions
+	files    lockFiles
+	program  string               // The path of the command, or empty if there is no command.
+	messages *console.AsyncWriter // Writes to standard error without blocking.
+	began    time.Time
 
-// runCommand runs the command under the lease, and then releases the lease.
-func (r *lockRun) runCommand(ctx context.Context, lease *commandLease, signals chan os.Signal) error {
-	result, err := runner.Run(&runner.Config{
-		Path: r.program, Args: r.opts.command, Env: r.environment(lease), Stdin: r.files.in, Stdout: r.files.out, Stderr: r.files.err,
-		Lease: lease, Grace: lease.grace, Limit: r.limit(), Tick: lease.TTL() / 16, Signals: signals,
-		Register: func(g runner.Group) error {
-			return lease.Register(ctx, client.Command{
-				Group: client.Process{PID: g.ID, Start: g.LeaderStart}, Guard: client.Process{PID: g.Guard, Start: g.GuardStart},
-			})
-		},
-		Monitor: func() (net.Conn, error) {
-			limited, cancel := context.WithTimeout(ctx, lease.grace)
-			defer cancel()
-			return lease.Monitor(limited)
-		},
-	})
-	switch {
-	case result.NotStarted && (result.Lost || errors.Is(err, client.ErrLost)):
-		if result.Interrupt != nil {
-			return giveUp(ctx, lease, endedBy(result.Interrupt))
+	lastReport  string    // The reason for waiting that was reported last.
+	lastContact time.Time // When the agent last confirmed that the request is queued.
+}
+
+// notStartedError means that a lease ended before any work began under it. It is therefore safe to
+// acquire the lock again.
+type notStartedError struct{ error }
+
+// runLock acquires the lock, runs the command, and releases the lock.
+func runLock(ctx context.Context, opts *lockOptions, files lockFiles) error {
+	r := &lockRun{opts: opts, files: files, began: time.Now()}
+	if len(opts.command) > 0 {
+		path, status, err := runner.Find(opts.command[0])
+		if err != nil {
+			return &exitError{status: status, err: err}
 		}
-		return giveUp(ctx, lease, lease.notStarted())
-	case result.Lost:
-		return giveUp(ctx, lease, lease.lostError())
+		r.program = path
 	}
-	exit := r.exitOf(result, err)
-	if exit == nil && r.opts.once > 0 {
-		r.finish(ctx, lease)
-		return nil
+	runner.SurviveBrokenPipes()
+	r.messages = console.NewAsyncWriter(files.err)
+	defer r.messages.Close()
+	for {
+		err := r.attempt(ctx)
+		if _, again := errors.AsType[notStartedError](err); !again {
+			return err
+		}
+		r.reportRetry(err)
 	}
-	_ = lease.Unlock(ctx) // If this fails, the agent sees this process exit, or the lease expires.
-	return exit
 }
 
-// exitOf returns how "dmutex lock" exits after a command that did not lose its lease.
-func (r *lockRun) exitOf(result runner.Result, err error) error {
+// attempt acquires one lease and works under it.
+func (r *lockRun) attempt(ctx context.Context) error {
+	signals, stop := runner.Signals()
+	defer stop()
+	lease := newCommandLease(r)
+	waiting, stopWaiting := cancelOnSignal(ctx, signals)
+	err := r.acquire(waiting, lease)
+	if sig := stopWaiting(); sig != nil {
+		err = endedBy(sig)
+	}
 	switch {
-	case result.Overdue:
-		return &exitError{status: exitOverdue, err: fmt.Errorf("%s was terminated after %v (--max-hold)", r.opts.name, r.opts.maxHold)}
-	case errors.Is(err, runner.ErrNotRegistered):
-		return &exitError{status: exitUnavailable, err: err}
-	case result.Status != 0:
-		return &exitError{status: result.Status, err: err, death: result.Death}
 	case err != nil:
-		return &exitError{status: exitFailure, err: err}
-	case result.Interrupt != nil && r.opts.once > 0:
-		exit := endedBy(result.Interrupt)
-		exit.err = fmt.Errorf("%s was interrupted by a signal (%v), so it does not count as done", r.opts.name, result.Interrupt)
-		return exit
+		if lease.Lease != nil {
+			_ = lease.Unlock(ctx) // If this fails, the lease expires.
+		}
+		return r.opts.whenBusy(err)
+	case r.program == "":
+		return r.holdUntilEOF(ctx, lease, signals)
 	}
-	return nil
+	return r.runCommand(ctx, lease, signals)
 }
 
-// giveUp releases a lease whose work was aborted, so that waiters need not wait for it to expire.
-// It returns its argument exit unchanged.
-func giveUp(ctx context.Context, lease *commandLease, exit error) error {
-	ctx, cancel := context.WithTimeout(ctx, giveUpTime)
-	defer cancel()
-	_ = lease.GiveUp(ctx)
-	return exit
-}
-
-// environment returns the environment of this process with the variables that describe the lease.
-func (r *lockRun) environment(lease *commandLease) []string {
-	const name, token, all = agent.EnvPrefix + "LOCK=", agent.EnvPrefix + "TOKEN=", outerLocks + "="
-	env := slices.DeleteFunc(os.Environ(), func(v string) bool {
-		return strings.HasPrefix(v, name) || strings.HasPrefix(v, token) || strings.HasPrefix(v, all)
-	})
-	tokenText := ""
-	if lease.token != 0 {
-		tokenText = strconv.FormatUint(lease.token, 10)
-	}
-	locks := strings.TrimPrefix(os.Getenv(outerLocks)+"\n"+lease.ID()+" "+r.opts.name, "\n")
-	return append(env, name+r.opts.name, all+locks, token+tokenText)
-}
-
-// holdUntilEOF holds the lock without a command, until standard input is closed or a signal arrives.
-func (r *lockRun) holdUntilEOF(ctx context.Context, lease *commandLease, signals <-chan os.Signal) error {
-	tokenText := ""
-	if lease.token != 0 {
-		tokenText = fmt.Sprintf(", token %d,", lease.token)
-	}
-	r.printf("holding %s%s until standard input is closed or a signal arrives", r.opts.name, tokenText)
-	eof := notifyEOF(r.files.in)
-	ticker := time.NewTicker(lease.TTL() / 16)
-	defer ticker.Stop()
-	for !lease.mustStop() && !lease.isDraining() {
+// cancelOnSignal returns a context that is canceled when a signal arrives. The function stop ends
+// the monitoring and returns that signal, or nil.
+func cancelOnSignal(ctx context.Context, signals <-chan os.Signal) (_ context.Context, stop func() os.Signal) {
+	ctx, cancel := context.WithCancel(ctx)
+	received := make(chan os.Signal, 1)
+	go func() {
+		defer close(received)
 		select {
-		case <-ticker.C:
-			continue
-		case <-lease.Lost():
-			continue
-		case <-lease.Draining():
-			continue
-		case <-eof:
-		case <-signals:
+		case sig := <-signals:
+			received <- sig
+			cancel()
 		case <-ctx.Done():
 		}
-		_ = lease.Unlock(context.WithoutCancel(ctx)) // If this fails, the lease expires.
-		return nil
+	}()
+	return ctx, func() os.Signal {
+		cancel()
+		return <-received
 	}
-	return giveUp(ctx, lease, lease.lostError())
 }
 
-// notifyEOF returns a channel that is closed at the end of the input. A read error does not count,
-// so a background job whose input is a terminal holds the lock until it receives a signal.
-func notifyEOF(input io.Reader) <-chan struct{} {
-	runner.IgnoreTerminalInput()
-	eof := make(chan struct{})
-	go func() {
-		if _, err := io.Copy(io.Discard, input); err == nil {
-			close(eof)
-		}
-	}()
-	return eof
+// printf prints a message to standard error. It never blocks, so a slow reader cannot delay the
+// handling of signals or of a lost lease.
+func (r *lockRun) printf(format string, args ...any) {
+	_, _ = fmt.Fprintf(r.messages, advice.Prefix+format+"\n", args...)
 }

@@ -2,22 +2,15 @@ package api
 
 import (
 	"bytes"
-	"context"
 	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
-	"net/url"
-	"strings"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
-
-// locksPath is the URL prefix of all locks. It is followed by the escaped name of a lock, and in a
-// POST by the name of a call, such as acquire.
-const locksPath = "/v1/locks/"
 
 // These are the limits on the body of a call.
 const (
@@ -130,63 +123,6 @@ func validateSecret(secret string) error {
 		return badRequest(`send {"secret": "..."} with the complete secret that acquire returned`)
 	}
 	return nil
-}
-
-// post routes POST /v1/locks/{name}/{call}.
-func (s *Server) post(w http.ResponseWriter, r *http.Request) {
-	call := callName(r)
-	name, ok := lockName(r, "/"+call)
-	switch {
-	case !ok:
-		writeError(w, errBadPath())
-	case call == "acquire":
-		serveCall(w, r, name, &acquireRequest{TTLMS: s.cfg.TTL.Milliseconds()}, s.acquire)
-	case call == "renew":
-		serveCall(w, r, name, &renewRequest{}, s.renew)
-	case call == "watch":
-		serveCall(w, r, name, &watchRequest{}, s.watch)
-	case call == "release":
-		serveCall(w, r, name, &releaseRequest{}, s.release)
-	case call == "force":
-		s.force(w, r, name)
-	default:
-		writeError(w, errBadPath())
-	}
-}
-
-// callName returns the part of the path that follows the name of the lock.
-func callName(r *http.Request) string {
-	_, call, _ := strings.Cut(strings.TrimPrefix(r.URL.EscapedPath(), locksPath), "/")
-	return call
-}
-
-// lockName returns the name of the lock in a path that ends with suffix. It parses the escaped path,
-// because a pattern's wildcard does not distinguish "%2F" from "/".
-func lockName(r *http.Request, suffix string) (string, bool) {
-	segment := strings.TrimSuffix(strings.TrimPrefix(r.URL.EscapedPath(), locksPath), suffix)
-	name, err := url.PathUnescape(segment)
-	return name, err == nil && name != "" && !strings.Contains(segment, "/")
-}
-
-// serveCall decodes the request into body, which holds the defaults, and responds with the result of
-// call.
-func serveCall[B requestBody](w http.ResponseWriter, r *http.Request, name string, body B, call func(context.Context, string, B) (any, error)) {
-	if err := readBody(w, r, body); err != nil {
-		writeError(w, err)
-		return
-	}
-	began := time.Now()
-	result, err := call(r.Context(), name, body)
-	if time.Since(began) >= minPollTime {
-		// A polling caller keeps its connection even if all connections are in use. Otherwise each
-		// renewal would have to wait behind new connections.
-		w.Header().Del("Connection")
-	}
-	if err != nil {
-		writeJSON(w, statusOf(err), ErrorOf(err))
-		return
-	}
-	writeJSON(w, http.StatusOK, result)
 }
 
 // readBody decodes and validates a body. It rejects unknown fields, because people write these
