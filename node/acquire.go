@@ -89,7 +89,7 @@ func (rq *requester) reissue(r *request) {
 // form a majority.
 func (rq *requester) targetsSuffice(r *request, up quorum.Set) bool {
 	return !rq.changing() && r.targets.Minus(up).Empty() &&
-		rq.treeOf(r, &rq.lists[0]).Contains(r.targets) && rq.votesSuffice(r.targets)
+		rq.treeOf(r, rq.latest()).Contains(r.targets) && rq.votesSuffice(r.targets)
 }
 
 // votesSuffice reports whether a majority of members are either in s or have promised not to
@@ -98,7 +98,7 @@ func (rq *requester) targetsSuffice(r *request, up quorum.Set) bool {
 func (sh *shared) votesSuffice(s quorum.Set) bool {
 	missing := quorum.Majority(len(sh.peers)) - s.Len()
 	for i := 0; i < len(sh.peers) && missing > 0; i++ {
-		if !s.Has(i) && sh.peers[i].treeVote.until(anyLists) > sh.now {
+		if !s.Has(i) && sh.peers[i].treeVote.under(sh.latest().Version) > sh.now {
 			missing--
 		}
 	}
@@ -109,12 +109,12 @@ func (sh *shared) votesSuffice(s quorum.Set) bool {
 // majority of members must also either grant or permit tree quorums (VoteTree), so chooseTargets
 // adds the nearest members until that holds. Grants that are already in hand are not released.
 func (rq *requester) chooseTargets(r *request, up quorum.Set) {
-	r.targets = rq.selectQuorum(rq.treeOf(r, &rq.lists[0]), up, rq.values)
+	r.targets = rq.selectQuorum(rq.treeOf(r, rq.latest()), up, rq.values)
 	if rq.votesSuffice(r.targets) {
 		return
 	}
 	for _, i := range rq.nearestFirst() {
-		if up.Has(i) && rq.peers[i].treeVote.until(anyLists) <= rq.now && !rq.votesSuffice(r.targets) {
+		if up.Has(i) && rq.peers[i].treeVote.under(rq.latest().Version) <= rq.now && !rq.votesSuffice(r.targets) {
 			r.targets = r.targets.With(i)
 		}
 	}

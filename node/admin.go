@@ -155,7 +155,7 @@ func (ad *admin) accepts(m *Message) bool {
 		return ad.peer(m.From) != nil && m.ToIncarnation == ad.inc
 	}
 	if !ad.grantsTo(m.From) {
-		ad.refuse(m, ReasonNotMember) // R44
+		ad.refuse(m, ReasonNotMember)
 		return false
 	}
 	if probe := m.Type == MsgInspect && m.Round == 0; !probe && ad.overLimit(m) {

@@ -1,8 +1,9 @@
 package node
 
 import (
-	"math/bits"
 	"slices"
+
+	"github.com/treequorum/dmutex/node/membership"
 )
 
 // Checkpoint is the state that a node needs to continue in another process as if it had only been
@@ -15,7 +16,8 @@ type Checkpoint struct {
 	Name        string
 	Fingerprint uint64
 	Standalone  bool
-	Members     []string // The configured member list.
+	CanVote     bool // The node had a state directory, or was a member of a fixed list.
+	Directory   uint64
 	Incarnation Incarnation
 	Stopped     Instant   // When Suspend was called.
 	Clock       Timestamp // The hybrid logical clock.
@@ -23,49 +25,45 @@ type Checkpoint struct {
 	Agreed  int64
 	Counter uint64 // The counter of the latest request ID.
 
-	Lists    []savedList
-	Peers    []savedPeer
-	Member   savedMember
-	Requests []savedRequest
+	// The configurations in use, the current one first. There are none if the node knew none.
+	Configurations []*membership.Configuration
+	LearnedAt      Instant
+	Peers          []savedPeer
+	Member         savedMember
+	Requests       []savedRequest
 }
 
-// The following types mirror list, peer, member, session, queuedRequest, request, progress and
+// The following types mirror peer, member, session, queuedRequest, request, progress and
 // caller. They are separate types so that refactoring the core cannot change the format by
 // accident.
 
-type savedList struct {
-	Names []string
-	Bit   listSet
-	Named Instant
-	Old   bool
-}
-
 type savedPeer struct {
-	Name, Addr             string
-	Inc                    Incarnation
-	Session                uint64
-	Grants, Tree, Majority terms
-	Previous               []previousIncarnation
-	RoundTrip              Duration
-	Wall                   int64
+	Name, Addr     string
+	Inc            Incarnation
+	Session, Named uint64
+	Grants, Tree   expiry
+	Majority       Instant
+	Previous       []previousIncarnation
+	RoundTrip      Duration
+	Wall           int64
 }
 
 type savedMember struct {
-	Started, Quarantine, YoungUntil Instant
-	SessionNumber, GrantNumber      uint64
-	Names, Former                   listSet
-	TookUp, RefusesUntil            Instant
-	Voted                           Vote
-	VotedAt                         Instant
-	HighWaterKnown                  bool
-	HighWater, HighWaterRound       uint64
-	Sessions                        []savedSession // Only the sessions that have a grant.
+	Quarantine, SettledAt      Instant
+	SessionNumber, GrantNumber uint64
+	Named                      uint64
+	IsVoter                    bool
+	Voted                      Vote
+	VotedAt                    Instant
+	HighWaterKnown             bool
+	HighWater, HighWaterRound  uint64
+	Sessions                   []savedSession // Only the sessions that have a grant.
 }
 
 type savedSession struct {
 	Name                              string
 	Inc                               Incarnation
-	Number                            uint64
+	Number, Directory                 uint64
 	Sent, LastHeard, OpenedAt, Echoed Instant
 	WantsMajority                     bool
 	Grants                            []savedGrant
@@ -91,7 +89,6 @@ type savedLease struct {
 	ID              uint64
 	Caller          savedCaller
 	Until           Instant
-	By              listSet
 	Proposed, Token uint64
 	Progress        map[string]savedProgress // The keys are member names.
 }
@@ -131,19 +128,31 @@ func (cp *Checkpoint) Deadlines() map[CallID]Instant {
 
 // valid reports whether the checkpoint is consistent enough to build a node from it.
 func (cp *Checkpoint) valid() bool {
-	var all Lists
-	var known listSet
-	for _, l := range cp.Lists {
-		if bits.OnesCount16(uint16(l.Bit&^known)) != 1 || l.Bit&known != 0 {
-			return false
-		}
-		all.Names, known = append(all.Names, l.Names), known|l.Bit
+	configs := cp.Configurations
+	if len(configs) > 2 || slices.ContainsFunc(configs, func(c *membership.Configuration) bool {
+		return !c.Committed() || !c.Valid()
+	}) || len(configs) == 2 && !configs[0].Follows(configs[1]) {
+		return false
 	}
-	return all.valid() && all.fit() && known.includes(cp.Member.Names) && cp.distinct() &&
-		(all.has(cp.Members) || !slices.Contains(cp.Members, cp.Name)) &&
-		slices.EqualFunc(all.Everybody(), cp.Peers, func(name string, p savedPeer) bool {
-			return name == p.Name
-		})
+	var names []string
+	for _, c := range configs {
+		if len(c.Voters) > len(names) {
+			names = c.Names()
+		}
+	}
+	return cp.distinct() && slices.EqualFunc(names, cp.Peers, func(name string, p savedPeer) bool { return name == p.Name })
+}
+
+// membership returns what a client knew about the cluster. A client has no other place to keep it.
+func (cp *Checkpoint) membership() membership.State {
+	s := membership.State{Addrs: make(map[string]string)}
+	if len(cp.Configurations) > 0 {
+		s.Configuration = cp.Configurations[0]
+	}
+	for _, p := range cp.Peers {
+		s.Addrs[p.Name] = p.Addr
+	}
+	return s
 }
 
 // distinct reports whether no session, grant, request or call appears twice.
@@ -173,47 +182,51 @@ func (cp *Checkpoint) distinct() bool {
 func (sh *shared) saveShared() *Checkpoint {
 	cp := &Checkpoint{
 		Name: sh.cfg.Name, Fingerprint: sh.fingerprint, Standalone: sh.cfg.Standalone,
-		Members: sh.cfg.Members, Incarnation: sh.inc, Stopped: sh.now, Clock: sh.clock,
-		Agreed: sh.agreedOffset,
+		CanVote: sh.membership.CanVote(), Directory: sh.membership.Self().Directory, Incarnation: sh.inc,
+		Stopped: sh.now, Clock: sh.clock, Agreed: sh.agreedOffset, LearnedAt: sh.learnedAt,
 	}
-	for _, l := range sh.lists {
-		cp.Lists = append(cp.Lists, savedList{l.names, l.bit, l.named, l.old})
+	if !sh.latest().Committed() {
+		return cp
+	}
+	for _, l := range sh.layouts {
+		cp.Configurations = append(cp.Configurations, l.Configuration)
 	}
 	for i := range sh.peers {
 		p := &sh.peers[i]
 		cp.Peers = append(cp.Peers, savedPeer{
 			Name: p.name, Addr: p.addr, Inc: p.inc, Session: p.session, Grants: p.grants,
 			Tree: p.treeVote, Majority: p.majorityVote, Previous: p.previous,
-			RoundTrip: p.roundTrip, Wall: p.wallOffset,
+			Named: p.named, RoundTrip: p.roundTrip, Wall: p.wallOffset,
 		})
 	}
 	return cp
 }
 
-// loadShared restores the clock, the lists and the peers.
+// loadShared restores the clock, the configurations and the peers.
 func (n *Node) loadShared(cp *Checkpoint) {
 	n.clock, n.agreedOffset = cp.Clock, cp.Agreed
-	for _, saved := range cp.Lists {
-		l := newList(saved.Names, saved.Bit, saved.Named)
-		l.old = saved.Old
-		n.lists = append(n.lists, l)
+	n.learnedAt = cp.LearnedAt
+	configs := cp.Configurations
+	// The state directory may be ahead of the checkpoint. If it is not, share its configuration, so
+	// that the node sees no change.
+	if latest := n.membership.Configuration(); len(configs) == 0 {
+		configs = []*membership.Configuration{latest}
+	} else if latest.Version == configs[0].Version {
+		configs[0] = latest
 	}
-	n.renumber()
+	n.setLayouts(configs)
 	for i := range cp.Peers {
 		p, s := &n.peers[i], &cp.Peers[i]
 		p.addr = s.Addr
 		p.inc = s.Inc
 		p.session = s.Session
+		p.named = s.Named
 		p.lastMessage = cp.Stopped
 		p.roundTrip = s.RoundTrip
 		p.wallOffset = s.Wall
 		p.grants, p.treeVote, p.majorityVote, p.previous = s.Grants, s.Tree, s.Majority, s.Previous
 	}
-	if slices.Contains(cp.Members, cp.Name) {
-		n.own = n.find(cp.Members).bit
-	}
-	n.name(n.own | cp.Member.Names)
-	n.tellLists()
+	n.heartbeat.keepAliveSoon()
 }
 
 // saveMember saves the grants that the member has given, and which kind of quorum it last supported
@@ -222,9 +235,8 @@ func (n *Node) loadShared(cp *Checkpoint) {
 // which is a safe bound for every lock.
 func (mb *member) saveMember() savedMember {
 	m := savedMember{
-		Started: mb.started, Quarantine: mb.quarantine.at, YoungUntil: mb.youngUntil,
-		SessionNumber: mb.sessionNumber, GrantNumber: mb.grantNumber, Names: mb.names,
-		Former: mb.former, TookUp: mb.tookUp, RefusesUntil: mb.refusesUntil, Voted: mb.voted,
+		Quarantine: mb.quarantine.at, SettledAt: mb.settledAt, Named: mb.named, IsVoter: mb.isVoter,
+		SessionNumber: mb.sessionNumber, GrantNumber: mb.grantNumber, Voted: mb.voted,
 		VotedAt: mb.votedAt, HighWaterKnown: mb.highWater.known, HighWater: mb.highWater.highest,
 		HighWaterRound: mb.highWater.round,
 	}
@@ -240,7 +252,7 @@ func (mb *member) saveMember() savedMember {
 			}
 			if grants != nil {
 				m.Sessions = append(m.Sessions, savedSession{
-					Name: name, Inc: s.key.inc, Number: s.number, Sent: s.sent,
+					Name: name, Inc: s.key.inc, Number: s.number, Directory: s.directory, Sent: s.sent,
 					LastHeard: s.lastHeard, OpenedAt: s.openedAt, Echoed: s.echoed,
 					WantsMajority: s.wantsMajority, Grants: grants,
 				})
@@ -252,25 +264,26 @@ func (mb *member) saveMember() savedMember {
 
 // loadMember restores the member's grants and sessions, and restarts its timers.
 func (mb *member) loadMember(m *savedMember, stopped Instant) {
-	mb.started = m.Started
 	mb.quarantine.at = m.Quarantine
-	mb.youngUntil = m.YoungUntil
+	mb.named, mb.isVoter, mb.settledAt = m.Named, m.IsVoter, m.SettledAt
 	mb.sessionNumber = m.SessionNumber
 	mb.grantNumber = m.GrantNumber
-	mb.former = m.Former & mb.names
-	mb.tookUp = m.TookUp
-	mb.refusesUntil = m.RefusesUntil
 	mb.voted = m.Voted
 	mb.votedAt = m.VotedAt
 	mb.highWater.known, mb.highWater.round = m.HighWaterKnown, m.HighWaterRound
 	mb.highWater.raise(m.HighWater)
-	if mb.quarantined = m.Quarantine > stopped; mb.quarantined {
+	mb.highWater.raise(mb.latest().HighWater) // R42
+	if mb.quarantined = m.Quarantine > stopped || !mb.quarantineIsWritten(); mb.quarantined {
 		mb.timers.set(&mb.quarantine, m.Quarantine)
-	} else if mb.isMember() {
+	} else if mb.isVoter && !mb.highWater.known {
 		mb.timers.set(&mb.highWater, mb.now)
+	}
+	if m.SettledAt > stopped {
+		mb.timers.set(&mb.settling, m.SettledAt)
 	}
 	for _, saved := range m.Sessions {
 		s := mb.openSession(sessionKey{saved.Name, saved.Inc}, saved.Number, saved.LastHeard)
+		s.directory = saved.Directory
 		s.sent = saved.Sent
 		s.sentAt = saved.LastHeard
 		s.openedAt = saved.OpenedAt
@@ -296,7 +309,6 @@ func (rq *requester) saveLease(r *request) *savedLease {
 		ID: r.id.Counter, Caller: r.local.lease.save(), Until: rq.validity.leaseDeadlines(r).until,
 		Proposed: r.proposed, Progress: make(map[string]savedProgress),
 	}
-	lease.By = r.by // leaseDeadlines has just updated r.by.
 	if r.local.commit.done {
 		lease.Token = r.local.commit.token
 	}
@@ -334,7 +346,6 @@ func (rq *requester) loadRequest(saved *savedRequest) {
 	l.commit = tokenCommit{done: lease.Token != 0, token: lease.Token}
 	r.id.Counter = lease.ID
 	r.promised = lease.Until
-	r.by = lease.By
 	r.proposed = lease.Proposed
 	r.announced = true
 	rq.setState(r, requestHolding)

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/node/membership"
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -23,12 +24,15 @@ type Limits struct {
 	// The number of locks whose highest fencing token a member stores separately.
 	HighWaterMarks int
 	Calls          int // The number of calls that wait or hold at this node.
+	// The number of fencing tokens that a member reserves with one write to its state directory.
+	TokenReserve int
 }
 
 // DefaultLimits returns the values that replace zero fields of [Limits].
 func DefaultLimits() Limits {
 	return Limits{
 		Queue: 4096, Locks: 1_000_000, Clients: 10_000, HighWaterMarks: 100_000, Calls: 10_000,
+		TokenReserve: 1 << 20,
 	}
 }
 
@@ -37,12 +41,17 @@ func DefaultLimits() Limits {
 type Config struct {
 	// Name identifies this node within the cluster.
 	Name string
-	// Members lists the names of the members, in any order. A node that is not listed is a client.
+	// Members lists the names that should be the voters, in any order. A node that is not listed is
+	// a client.
 	Members []string
 	// Addrs maps member names to addresses. The node passes the addresses on to other nodes.
 	Addrs map[string]string
-	// PersistentState is the state that the previous process stored, or zero if there is none.
-	PersistentState PersistentState
+	// Bootstrap lists the founders of a new cluster, in any order. It has an effect only while it
+	// equals Members and every founder's state directory is empty.
+	Bootstrap []string
+	// PersistentState is the content of the state directory, or nil if the node has none. Members
+	// without a directory have a fixed list, and must all have the same Members.
+	PersistentState *PersistentState
 	// Cluster is the name of the cluster.
 	Cluster string
 	// LeaseTTL is the time from which all timeouts are derived, from 1 ms to 300 s.
@@ -52,7 +61,8 @@ type Config struct {
 	// NoRotation gives the quorum trees of all locks the same root.
 	NoRotation bool
 	// TreeOnly disables the fallback in which any majority of members can grant a lock. A lock is
-	// then unavailable while no tree quorum is up.
+	// then unavailable while no tree quorum is up. The quorums of two different trees need not
+	// intersect, so TreeOnly requires a fixed list.
 	TreeOnly bool
 	// Standalone makes the node a single member that serves only its own process. Such a node
 	// grants locks as soon as it starts, unless PersistentState shows that grants of an earlier
@@ -93,8 +103,14 @@ func (c *Config) validate() error {
 	if len(slices.Compact(sorted)) != len(c.Members) {
 		errs = append(errs, errors.New("node: a member is listed twice"))
 	}
-	if len(c.PersistentState.Lists.Names) > 0 && !c.PersistentState.Valid() {
+	if slices.Contains(c.Members, "") {
+		errs = append(errs, errors.New("node: the name of a member is empty"))
+	}
+	if c.PersistentState != nil && !c.PersistentState.Valid() {
 		errs = append(errs, errors.New("node: the persistent state is damaged"))
+	}
+	if c.PersistentState != nil && c.TreeOnly && !c.Standalone {
+		errs = append(errs, errors.New("node: TreeOnly requires a fixed list, so PersistentState must be nil"))
 	}
 	if c.LeaseTTL < Millisecond || c.LeaseTTL > maxTTL {
 		errs = append(errs, fmt.Errorf("node: lease TTL of %d ns is out of range", int64(c.LeaseTTL)))
@@ -111,8 +127,13 @@ func (c *Config) validate() error {
 	return errors.Join(errs...)
 }
 
-// list returns the configured member list. Members must already be sorted.
-func (c *Config) list() *Lists { return &Lists{Names: [][]string{c.Members}, Addrs: c.Addrs} }
+// desired returns the settings that the membership machine tries to reach.
+func (c *Config) desired() membership.Desired {
+	return membership.Desired{
+		Peers: slices.Sorted(slices.Values(c.Members)), Addrs: c.Addrs,
+		Bootstrap: slices.Sorted(slices.Values(c.Bootstrap)),
+	}
+}
 
 func (l Limits) orDefault() Limits {
 	def := DefaultLimits()
@@ -126,11 +147,11 @@ func (l Limits) orDefault() Limits {
 		Queue: pick(l.Queue, def.Queue), Locks: pick(l.Locks, def.Locks),
 		Clients:        pick(l.Clients, def.Clients),
 		HighWaterMarks: pick(l.HighWaterMarks, def.HighWaterMarks), Calls: pick(l.Calls, def.Calls),
+		TokenReserve: pick(l.TokenReserve, def.TokenReserve),
 	}
 }
 
-// fingerprint hashes the settings that must be equal throughout a cluster. With TreeOnly it also
-// covers the member list, because the quorums of two different trees need not intersect.
+// fingerprint hashes the settings that must be equal throughout a cluster.
 func (c *Config) fingerprint() uint64 {
 	h := newHash()
 	h.number(ProtocolVersion)
@@ -139,9 +160,6 @@ func (c *Config) fingerprint() uint64 {
 	h.number(uint64(c.Drift))
 	h.flag(c.NoRotation)
 	h.flag(c.TreeOnly)
-	if c.TreeOnly {
-		h.number(c.list().hash())
-	}
 	return uint64(h)
 }
 

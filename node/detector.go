@@ -14,7 +14,7 @@ type peerTimer struct{ timer }
 
 // isUp reports whether the member is worth sending requests to (R21).
 func (sh *shared) isUp(p *peer) bool {
-	return !p.failed && !p.notReady && !p.mismatch && !sh.suspected(p)
+	return !p.failed && !p.notReady && !p.mismatch && !sh.suspected(p) && !sh.isBehind(p)
 }
 
 // suspected reports whether the member has not replied for a whole lease TTL (R22). Such a member
@@ -98,7 +98,7 @@ func (sh *shared) checkReplyTimeout(p *peer) Instant {
 // setMismatch records whether the member runs with incompatible settings (R29).
 func (sh *shared) setMismatch(p *peer, differs bool) {
 	if differs {
-		p.mismatchAt, p.hash = sh.now, 0 // The member's list of members may differ too.
+		p.mismatchAt = sh.now
 	}
 	if differs == p.mismatch {
 		return

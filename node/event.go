@@ -22,8 +22,10 @@ const (
 	EventWaiting
 	// EventPeerMismatch reports that Peer runs with incompatible settings.
 	EventPeerMismatch
-	// EventLists reports the Lists that the node knows now. The node talks to all their members.
-	EventLists
+	// EventPeers reports the Voters of the configurations in use, and the Addrs of all nodes to
+	// which this node may send. It occurs at the start and after each change. Neither the slice nor
+	// the map may be modified.
+	EventPeers
 	// EventPeerUp reports that Peer is now considered up.
 	EventPeerUp
 	// EventPeerDown reports that Peer is no longer considered up.
@@ -177,7 +179,8 @@ type Event struct {
 	Round  uint64
 	Ended  bool
 	Report *Report
-	Lists  *Lists
+	Voters []string
+	Addrs  map[string]string
 }
 
 // Output holds the messages that the node wants sent and the events that it wants delivered. Both
@@ -185,4 +188,8 @@ type Event struct {
 type Output struct {
 	Messages []Message // The messages to send, in order.
 	Events   []Event   // The events to deliver, in order.
+	// Write is a state that the driver must store durably, or nil. The driver must not wait for the
+	// disk before it steps the node again, and must report the result to [Node.Written]. At most one
+	// write is outstanding. The state is immutable, and stays valid.
+	Write *PersistentState
 }

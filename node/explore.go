@@ -31,24 +31,19 @@ func (n *Node) Clone(mutant.Key) *Node {
 	c.link()
 	c.tap = nil
 	c.out, c.inbox, c.free, c.marked = Output{}, nil, nil, nil
-	c.lists = slices.Clone(n.lists)
+	c.membership = n.membership.Clone(host{c})
 	c.nearest, c.values = slices.Clone(n.nearest), slices.Clone(n.values)
 	c.validity.resize(len(n.peers))
 	c.peers = slices.Clone(n.peers)
 	for i := range c.peers {
 		p := &c.peers[i]
 		p.previous = slices.Clone(p.previous)
-		p.grants = slices.Clone(p.grants)
-		p.treeVote = slices.Clone(p.treeVote)
-		p.majorityVote = slices.Clone(p.majorityVote)
 		p.window.backlog = slices.Clone(p.window.backlog)
-		for j := range p.previous {
-			p.previous[j].Grants = slices.Clone(p.previous[j].Grants)
-		}
 	}
 	c.timers.heap = make([]*timer, len(n.timers.heap))
 	c.relinkTimer(&c.peerTimer)
 	c.relinkTimer(&c.quarantine)
+	c.relinkTimer(&c.settling)
 	c.relinkTimer(&c.highWater)
 	c.highWater.byLock = cloneMap(n.highWater.byLock, identity)
 	c.highWater.order = slices.Clone(n.highWater.order)
@@ -191,6 +186,3 @@ func (n *Node) NextExpiry(mutant.Key) Instant {
 	}
 	return end
 }
-
-// Named returns the lists that this member names (R37).
-func (n *Node) Named(mutant.Key) *Lists { return n.spelled }

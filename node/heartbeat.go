@@ -104,7 +104,7 @@ func (hb *heartbeat) handleProbeReply(p *peer) {
 func (hb *heartbeat) updateVoteRequest(r *request, up quorum.Set) {
 	switch {
 	case hb.cfg.TreeOnly:
-	case !hb.underSome(up, func(l *list, up quorum.Set) bool { return hb.treeOf(r, l).Contains(up) }):
+	case !hb.treeOf(r, hb.latest()).Contains(hb.latest().ranks(up)):
 		r.treeLostAt, hb.treeLostAt = hb.now, hb.now
 		hb.requestVotes(r)
 	case !r.wantsVotes:

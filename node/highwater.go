@@ -11,8 +11,9 @@ import (
 // The table is bounded. When a lock is evicted, its mark is folded into a base mark that applies to
 // all locks outside the table. A mark that is too high only makes tokens jump, which is harmless.
 //
-// A member that restarts has lost its marks, and must recover them from the other members before it
-// accepts a token (R28). The timer repeats that query.
+// A member that crashes loses its marks. With a state directory, it continues from a ceiling that
+// it has written ahead of all its tokens (R41). Without one, it must recover the marks from the
+// other members before it accepts a token (R28). The timer repeats that query.
 type highWater struct {
 	*shared
 	timer
@@ -22,6 +23,7 @@ type highWater struct {
 	highest uint64                   // The highest token accepted or learned, over all locks.
 	byLock  map[string]acceptedToken // The latest token accepted for each lock.
 	order   []string                 // The keys of byLock, oldest first.
+	ceiling uint64                   // The ceiling that is written, or that is about to be written.
 
 	round     uint64     // The current recovery attempt, or zero before the first.
 	replied   quorum.Set // The members that have replied in this round.
@@ -43,21 +45,51 @@ func (hw *highWater) raise(mark uint64) {
 	hw.base, hw.highest = max(hw.base, mark), max(hw.highest, mark)
 }
 
-// wallMark returns the wall clock in microseconds. A member that starts accepts only fencing tokens
-// above this value, so tokens keep rising even after all members have lost their state, provided
-// that the wall clocks are correct.
+// start sets the marks of a member that has no checkpoint.
+func (hw *highWater) start() {
+	if !hw.disk.present || hw.cfg.Standalone {
+		hw.raise(hw.wallMark())
+	}
+	if hw.disk.present && !hw.mutants.Has(mutant.CeilingForgotten) { // R41
+		hw.raise(hw.disk.written.Ceiling)
+	}
+	hw.known = hw.disk.present
+	hw.raise(hw.latest().HighWater) // R42
+	hw.reserve(hw.highest)
+}
+
+// reserve keeps the ceiling well above a token, so that no later token waits for a write (R41).
+func (hw *highWater) reserve(token uint64) {
+	if step := hw.cfg.Limits.TokenReserve; hw.disk.present && token+uint64(step+1)/2 > hw.ceiling {
+		hw.countRule(41)
+		hw.ceiling = min(token+uint64(step), MaxToken)
+	}
+}
+
+// mayAccept reports whether the member would remember a token through a crash (R28, R41).
+func (hw *highWater) mayAccept(token uint64) bool {
+	covered := !hw.disk.present || token <= hw.disk.written.Ceiling
+	hw.mutants.Override(mutant.CeilingExceeded, &covered, true)
+	return hw.known && covered
+}
+
+// acceptsTokens reports whether the member could accept a token above all that it knows.
+func (hw *highWater) acceptsTokens() bool { return hw.mayAccept(hw.highest + 1) }
+
+// wallMark returns the wall clock in microseconds. A member without a state directory accepts only
+// fencing tokens above this value when it starts. Tokens then keep rising even after all members
+// have lost their state, provided that the wall clocks are correct.
 func (hw *highWater) wallMark() uint64 { return uint64(hw.wallTime(hw.now) / 1000) }
 
-// handleCommit replies to a token proposal (R27). A restarted member refuses every proposal until
-// it has relearned the highest accepted tokens from the other members. Such a refusal leaves
-// HighWater at zero.
+// handleCommit replies to a token proposal (R27). If the member cannot accept the token
+// yet, its refusal leaves HighWater at zero.
 func (mb *member) handleCommit(s *session, m *Message) {
 	if mb.quarantined {
 		mb.notReady(s, m, ReasonQuarantined)
 		return
 	}
 	reply := Message{Type: MsgCommitted, Lock: m.Lock, ID: m.ID, Token: m.Token}
-	if mb.highWater.known {
+	if mb.highWater.reserve(m.Token); mb.highWater.mayAccept(m.Token) {
 		base := mb.highWater.base
 		reply.Accepted = mb.highWater.accept(m.Lock, acceptedToken{m.Token, m.From, m.ID}, mb.cfg.Limits.HighWaterMarks)
 		reply.HighWater = mb.highWater.of(m.Lock)
@@ -70,10 +102,11 @@ func (mb *member) handleCommit(s *session, m *Message) {
 
 // accept reports whether a proposed fencing token is accepted, and records the token if it is. A
 // token is accepted if it is above all earlier tokens of the lock, or if the same request repeats
-// its proposal.
+// its proposal. A repetition is refused if the base mark has reached the token in the meantime,
+// because the mark of a new configuration may cover a higher token (R42).
 func (hw *highWater) accept(lock string, want acceptedToken, limit int) bool {
 	if want.token <= hw.of(lock) {
-		return hw.byLock[lock] == want
+		return hw.byLock[lock] == want && want.token > hw.base
 	}
 	if _, listed := hw.byLock[lock]; !listed {
 		if len(hw.byLock) >= limit {
@@ -128,66 +161,28 @@ func (hw *highWater) queryMembers() {
 // handleHighWater records the highest fencing token that another member has accepted, so that this
 // restarted member accepts only higher ones (R28).
 func (hw *highWater) handleHighWater(p *peer, m *Message) {
-	if !hw.known && m.Round == hw.round && hw.round != 0 {
+	if !hw.known && m.Round == hw.round && hw.round != 0 && p.id != hw.self {
 		hw.raise(m.HighWater)
-		hw.noteReply(p, m.HighWaterKnown)
+		hw.replied = hw.replied.With(p.id)
+		if m.HighWaterKnown {
+			hw.recovered = hw.recovered.With(p.id)
+		}
+		hw.checkRecovered()
 	}
-}
-
-// noteReply records that a member has answered the query for its highest fencing token. The
-// argument recovered is false if that member has itself restarted and not yet relearned its tokens.
-func (hw *highWater) noteReply(p *peer, recovered bool) {
-	hw.replied = hw.replied.With(p.id)
-	if recovered {
-		hw.recovered = hw.recovered.With(p.id)
-	}
-	hw.checkRecovered()
 }
 
 // checkRecovered lets a restarted member accept fencing tokens again once enough members have
-// replied under each list that this member names (R28, R41).
+// replied (R28). Either the members that replied and still know their tokens intersect every
+// majority that can have committed a token, or all other members have replied.
 func (hw *highWater) checkRecovered() {
-	if !hw.known && hw.round != 0 &&
-		(hw.underEach(hw.names, hw.recoveredUnder) || hw.names != hw.own && hw.recoveredInChange()) {
+	members := len(hw.peers)
+	enough := members - quorum.Majority(members) + 1
+	if hw.mutants.Has(mutant.HighWaterOfOneFewer) {
+		enough--
+	}
+	if !hw.known && hw.round != 0 && (hw.recovered.Len() >= enough || hw.replied.Len() == members-1) {
 		hw.known = true
 		hw.countRule(28)
 		hw.timers.stop(hw)
 	}
-}
-
-// recoveredUnder reports whether enough members of one list have reported their highest fencing
-// token (R28). Either the members that replied and still know their tokens intersect every majority
-// that can have committed a token, or all other members have replied.
-func (hw *highWater) recoveredUnder(l *list) bool {
-	enough := l.blocking()
-	changing := hw.changing()
-	hw.mutants.Override(mutant.FloorsOfHalf, &changing, false)
-	if changing { // R41: the token may have been committed under a list with one name fewer.
-		enough = l.majority()
-	}
-	if hw.mutants.Has(mutant.HighWaterOfOneFewer) {
-		enough--
-	}
-	return hw.recovered.Intersect(l.members).Len() >= enough ||
-		l.members.Without(hw.self).Minus(hw.replied).Empty()
-}
-
-// recoveredInChange lets new members join while old members are dead (R41). The recovered members
-// suffice if they could commit a token themselves. After a long wait, any majority of the
-// configured list suffices, and token order then relies on the wall clocks.
-func (hw *highWater) recoveredInChange() bool {
-	own := hw.mainList()
-	if hw.now >= hw.youngUntil.Add(hw.timing.ownHighWater) &&
-		hw.replied.With(hw.self).Intersect(own.members).Len() >= own.majority() {
-		return true
-	}
-	recovered := hw.recovered
-	for i := range recovered.All() {
-		if hw.peers[i].names == 0 {
-			recovered = recovered.Without(i)
-		}
-	}
-	return hw.underSome(recovered, func(l *list, recovered quorum.Set) bool {
-		return hw.names.has(l) && recovered.Len() >= l.majority()
-	})
 }

@@ -137,7 +137,7 @@ func (rq *requester) lose(r *request) {
 // drift bound, for example because this virtual machine was paused. Another node may hold those
 // locks already, so their deadlines are recomputed (R54).
 func (rq *requester) sessionEnded(p *peer) {
-	if p.grants.until(anyLists) <= rq.now {
+	if p.grants.under(anyVersion) <= rq.now {
 		return
 	}
 	for _, r := range rq.requests {

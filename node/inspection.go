@@ -20,7 +20,7 @@ type Report struct {
 	Version     string // The version of the node's program.
 	StartMode   string // How the node's process started.
 	Member      bool   // The node is a member and not a client.
-	Changing    bool   // The node knows several lists, so only it can interpret Granting.
+	Changing    bool   // The node uses two configurations, so only it can interpret Granting.
 
 	Quarantined    bool
 	QuarantineLeft Duration
@@ -89,14 +89,14 @@ func (n *Node) Report(now Instant, lock, after string) *Report {
 
 func (n *Node) report(lock, after string) *Report {
 	r := &Report{
-		Node: n.cfg.Name, Incarnation: n.inc, Version: n.cfg.Version, Member: n.isMember(),
-		Changing: n.changing(), Quarantined: n.quarantined, HighWaterKnown: n.highWater.known,
+		Node: n.cfg.Name, Incarnation: n.inc, Version: n.cfg.Version, Member: n.isVoter,
+		Changing: n.changing(), Quarantined: n.quarantined, HighWaterKnown: n.highWater.acceptsTokens(),
 		Vote: n.voted, Sessions: uint32(len(n.sessions)), Locks: uint32(len(n.locks)),
 		Requests: uint32(len(n.requests)), StartMode: n.cfg.StartMode,
 	}
 	if n.quarantined {
 		r.Vote = VoteNone
-		r.QuarantineLeft = n.quarantine.at.Sub(n.now)
+		r.QuarantineLeft = max(0, n.quarantine.at.Sub(n.now))
 	}
 	names := []string{lock}
 	if lock == "" {

@@ -14,7 +14,6 @@ type member struct {
 	grantNumber uint64                // The latest grant number, which is shared by all locks.
 	highWater   highWater             // The fencing tokens that this member has accepted.
 
-	started     Instant         // When this incarnation started.
 	quarantined bool            // The member has just started and must not grant yet (R13).
 	quarantine  quarantineTimer // Fires when the member may begin to grant.
 
@@ -22,26 +21,33 @@ type member struct {
 	votedAt          Instant // When a reply last carried the vote in voted.
 	majorityRequests int     // The number of requesters that ask for the majority fallback.
 
-	former       listSet // The named lists that were once its own, or their heirs (R42).
-	namedAt      Instant // When it began to name its current lists.
-	tookUp       Instant // When it last added a list (R41).
-	refusesUntil Instant // It refuses all messages until then, for lack of room (R39).
+	settledAt Instant       // When its replies under earlier versions have all expired (R39).
+	settling  settlingTimer // Fires when the member may name a new version, or is settled.
 }
 
 // startMember starts a member that has no memory of its earlier grants. The member grants nothing
 // until those grants must have expired. This wait is called the quarantine (R13).
 func (mb *member) startMember() {
-	mb.highWater.raise(mb.highWater.wallMark())
-	mb.started = mb.now
-	recoverNow := mb.cfg.Standalone
-	mb.mutants.Override(mutant.HighWaterInQuarantine, &recoverNow, mb.isMember())
-	if recoverNow {
+	mb.named, mb.isVoter = mb.latest().Version, mb.membership.IsVoter()
+	if !mb.membership.CanVote() {
+		return
+	}
+	mb.highWater.start()
+	wait := mb.timing.quarantine
+	if mb.cfg.Standalone { // Its leases end with its process, unless its directory says otherwise.
+		wait = 0
+	}
+	// R45: the previous process may have granted under a longer lease TTL.
+	if written := mb.disk.written.Quarantine; written > wait && !mb.mutants.Has(mutant.OwnTTLOnly) {
+		mb.countRule(45)
+		wait = written
+	}
+	if !mb.disk.present && (wait == 0 || mb.mutants.Has(mutant.HighWaterInQuarantine)) {
 		mb.highWater.startRecovery()
 	}
-	if !mb.cfg.Standalone {
-		mb.extendQuarantine(mb.timing.quarantine) // R13
+	if mb.quarantined = wait > 0 || !mb.quarantineIsWritten(); mb.quarantined {
+		mb.timers.set(&mb.quarantine, mb.now.Add(wait))
 	}
-	mb.extendQuarantine(mb.cfg.PersistentState.Quarantine)
 }
 
 // serve handles a message from a requester.
@@ -73,7 +79,7 @@ func (mb *member) serve(m *Message) {
 		s.goodbye = true
 		mb.timers.set(s, mb.now.Add(mb.timing.staleAfter))
 	case MsgGrant, MsgQueued, MsgInquire, MsgValidate, MsgKeepAliveAck, MsgCommitted, MsgHighWater,
-		MsgNotReady,
+		MsgNotReady, MsgMembership, MsgMembershipReply,
 		MsgInspect, MsgInspection, MsgForce, MsgForced, MsgRelay, MsgRelayed, MsgGossip, maxMessageType:
 	}
 	if s.skipped { // The requester was passed over while silent, and is back (R2).
@@ -118,11 +124,12 @@ func (mb *member) notReady(s *session, m *Message, reason NotReadyReason) {
 // The member supports majorities while any requester asks for that fallback, and tree quorums
 // otherwise. Before it switches, it supports neither kind until its previous vote has expired at
 // every requester. Without that pause, a tree quorum and a disjoint majority could both count on
-// this member and hold the same lock.
+// this member and hold the same lock. A new configuration has another tree, so it causes a similar
+// pause (R39).
 func (mb *member) vote() Vote {
 	quarantined := mb.quarantined
 	mb.mutants.Override(mutant.QuarantineVotes, &quarantined, false)
-	if quarantined { // R13
+	if quarantined || !mb.isVoter { // R13, R37
 		return VoteNone
 	}
 	wanted := VoteTree
@@ -133,6 +140,11 @@ func (mb *member) vote() Vote {
 	mb.mutants.Override(mutant.NoVoteSilence, &tooSoon, false)
 	if tooSoon {
 		mb.countRule(14)
+		return VoteNone
+	}
+	unsettled := mb.named != mb.latest().Version || mb.now < mb.settledAt && !mb.mutants.Has(mutant.TreeVoteAtOnce)
+	if wanted == VoteTree && unsettled {
+		mb.countRule(39)
 		return VoteNone
 	}
 	mb.voted, mb.votedAt = wanted, mb.now
@@ -160,43 +172,18 @@ func (mb *member) setVoteRequest(s *session, wantsMajority bool) {
 // grants nothing until all grants of its predecessor have expired (R13).
 type quarantineTimer struct{ timer }
 
-// extendQuarantine keeps the member from granting until at least d after its start, because the
-// previous process may have granted under a longer lease TTL (R45). For the same time the node
-// reports itself as recently started ("young"), even if it is now a client (R40).
-func (mb *member) extendQuarantine(d Duration) {
-	until := mb.started.Add(d)
-	if until <= max(mb.now, mb.quarantine.at) {
+// endQuarantine ends the startup wait, so that the member may grant. A member without a state
+// directory starts to relearn the highest fencing tokens from the other members.
+func (n *Node) endQuarantine() {
+	if !n.quarantineIsWritten() { // R45: Node.Written sets the timer again.
 		return
 	}
-	if d > mb.timing.quarantine {
-		if mb.mutants.Has(mutant.OwnTTLOnly) {
-			return
-		}
-		mb.countRule(45)
+	n.quarantined = false
+	n.observe(Event{Type: EventQuarantineOver})
+	if !n.disk.present && !n.mutants.Has(mutant.HighWaterInQuarantine) {
+		n.highWater.startRecovery()
 	}
-	if mb.youngUntil = max(mb.youngUntil, until); mb.isMember() {
-		mb.quarantined = true
-		mb.timers.set(&mb.quarantine, until)
+	if n.cfg.Standalone { // The requester need not wait for its next KeepAlive to notice.
+		n.heartbeat.keepAliveSoon()
 	}
-}
-
-// observeQuarantine extends this member's startup wait to d, the startup wait of a node with
-// incompatible settings, because this member's previous process may have used those settings (R45).
-// A member that is already granting stops again only if no persistent state has revealed the lease
-// TTL of its previous process.
-func (mb *member) observeQuarantine(d Duration) {
-	if !mb.cfg.Standalone && (mb.quarantined || mb.cfg.PersistentState.Quarantine == 0) {
-		mb.extendQuarantine(d)
-	}
-}
-
-// endQuarantine ends the startup wait, so that the member may grant. It also starts to relearn the
-// highest fencing tokens from the other members.
-func (mb *member) endQuarantine() {
-	mb.quarantined = false
-	mb.observe(Event{Type: EventQuarantineOver})
-	if mb.mutants.Has(mutant.HighWaterInQuarantine) {
-		return
-	}
-	mb.highWater.startRecovery()
 }

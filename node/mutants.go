@@ -1,8 +1,6 @@
 package node
 
 import (
-	"slices"
-
 	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/quorum"
 )
@@ -59,8 +57,8 @@ func (lc *lockCache) mutateCachedGrants() {
 	}
 	for i := range lc.peers {
 		p := &lc.peers[i]
-		p.grants.renew(p.names, lc.now.Add(lc.timing.grantValidity), lc.now)
-		p.treeVote.renew(p.names, lc.now.Add(lc.timing.voteValidity), lc.now)
+		p.grants.renew(p.named, lc.now.Add(lc.timing.grantValidity))
+		p.treeVote.renew(p.named, lc.now.Add(lc.timing.voteValidity))
 	}
 }
 
@@ -168,23 +166,23 @@ func (sh *shared) mutateVote(p *peer, m *Message) (Vote, Instant) {
 	if vote == VoteNone {
 		vote = p.vote
 	}
-	return vote, p.grants.until(anyLists).Add(-sh.timing.grantValidity)
+	return vote, p.grants.under(anyVersion).Add(-sh.timing.grantValidity)
 }
 
-// mutateLists returns the lists that a reply may name for its grant, and for its vote, to count
-// under s.
-func (sh *shared) mutateLists(s listSet) (grants, votes listSet) {
+// mutateVersion returns the version that a reply must name for its grant, and for its vote, to
+// count under the given version. Only a bug injected for tests makes them differ from it.
+func (sh *shared) mutateVersion(version uint64) (grants, votes uint64) {
 	switch {
-	case sh.mutants.Has(mutant.AnyList):
-		return anyLists, anyLists
-	case sh.mutants.Has(mutant.VotesOfAnyList):
-		return s, anyLists
+	case sh.mutants.Has(mutant.GrantsOfAnyVersion):
+		return anyVersion, version
+	case sh.mutants.Has(mutant.VotesOfAnyVersion):
+		return version, anyVersion
 	}
-	return s, s
+	return version, version
 }
 
 // mutateCheckpoint injects bugs for tests: it corrupts a checkpoint before it is loaded.
-func (sh *shared) mutateCheckpoint(cp *Checkpoint, members []string) {
+func (sh *shared) mutateCheckpoint(cp *Checkpoint) {
 	switch {
 	case sh.mutants.Has(mutant.GrantsNotSaved):
 		cp.Member.Sessions = nil
@@ -196,12 +194,12 @@ func (sh *shared) mutateCheckpoint(cp *Checkpoint, members []string) {
 		cp.Member.Quarantine = min(cp.Member.Quarantine, cp.Stopped+1)
 	case sh.mutants.Has(mutant.IDsNotSaved):
 		cp.Counter = 0
-	case sh.mutants.Has(mutant.ResumedWithNewList) && !slices.Equal(members, cp.Members):
-		sh.mutants = mutant.Of(mutant.FormerListForgotten)
+	case sh.mutants.Has(mutant.SettlingNotSaved):
+		cp.Member.SettledAt = 0
 	case sh.mutants.Has(mutant.EchoesFresh):
-		for _, p := range cp.Peers {
-			for i := range p.Grants {
-				p.Grants[i].Until += sh.now - cp.Stopped
+		for i := range cp.Peers {
+			for j := range cp.Peers[i].Grants {
+				cp.Peers[i].Grants[j].Until += sh.now - cp.Stopped
 			}
 		}
 	}

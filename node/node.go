@@ -1,9 +1,12 @@
 package node
 
-import "github.com/treequorum/dmutex/node/internal/mutant"
+import (
+	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/node/membership"
+)
 
-// Node is the protocol state machine of one node. Every node is a requester. A node whose name is
-// among the configured members is also a member.
+// Node is the protocol state machine of one node. Every node is a requester. A node that is a
+// voter of the configuration is also a member.
 //
 // A Node performs no I/O, reads no clock and starts no goroutine, and none of its methods blocks.
 // Its driver, the code that owns the Node, passes the current time to each call, sends the messages
@@ -27,17 +30,17 @@ func New(cfg Config, now Instant, wall int64) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := n.startLists(); err != nil {
-		return nil, err
-	}
-	n.startRequester()
+	n.startMembership(&cfg, membership.State{})
+	n.setLayouts([]*membership.Configuration{n.membership.Configuration()})
+	n.publishPeers()
 	n.startMember()
+	n.startRequester()
 	n.settle(now)
 	return n, nil
 }
 
-// newNode returns a node with empty state. The caller must load the member lists, either from the
-// configuration or from a checkpoint.
+// newNode returns a node with empty state. The caller must start the membership machine and set
+// the layouts.
 func newNode(cfg *Config, now Instant, wall int64) (*Node, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
@@ -51,6 +54,7 @@ func newNode(cfg *Config, now Instant, wall int64) (*Node, error) {
 	n.byName = make(map[string][]*session)
 	n.locks = make(map[string]*lockState)
 	n.highWater.byLock = make(map[string]acceptedToken)
+	n.highWater.ceiling = n.disk.written.Ceiling
 	n.link()
 	return n, nil
 }
@@ -82,10 +86,11 @@ func (n *Node) Step(now Instant, m Message) {
 // Tick advances the time and runs the timers that are due.
 func (n *Node) Tick(now Instant) { n.settle(now) }
 
-// TakeOutput returns the messages and events produced since the previous call of TakeOutput. The
-// result is valid only until the next call of any method.
+// TakeOutput returns the messages, events and write produced since the previous call of
+// TakeOutput. The result is valid only until the next call of any method.
 func (n *Node) TakeOutput() Output {
 	out := n.out
+	out.Write = n.nextWrite()
 	// Reusing the arrays keeps the common path free of allocations.
 	n.out = Output{Messages: n.out.Messages[:0], Events: n.out.Events[:0]}
 	return out
@@ -100,8 +105,8 @@ func (n *Node) NextTick() Instant {
 }
 
 // SetWallClock reports the wall clock in nanoseconds since the Unix epoch. It should be called
-// periodically. The wall clock seeds timestamps and fencing tokens. Mutual exclusion does not
-// depend on it.
+// periodically. The wall clock seeds timestamps, and the fencing tokens of a new cluster or of
+// members without a state directory. Mutual exclusion does not depend on it.
 func (n *Node) SetWallClock(now Instant, wall int64) {
 	n.settle(now)
 	n.wallOffset = wall - int64(n.now)

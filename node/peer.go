@@ -14,23 +14,19 @@ type peer struct {
 	id   int    // The member's index in peerTable.peers.
 	addr string // The member's address, or empty if it is unknown.
 
-	// These fields concern member lists.
-	names   listSet // The lists that its latest reply named (R37), or none if unknown.
-	own     listSet // The first of the named lists.
-	hash    uint64  // The hash of the named lists.
-	unknown uint64  // The latest unknown hash that this node has queried.
-	client  bool    // The node reports that it is not a member.
-	settled Instant // When it was last known not to be young (R40), or zero.
+	directory uint64 // The member's directory ID, or zero in a fixed list (R37).
+	named     uint64 // The highest version that its current process has named (R38), or zero.
+	client    bool   // The node reports that it is not a voter.
 
 	// These fields decide how long the member's grants, and its support for a kind of quorum (its
 	// vote), remain valid.
 	inc          Incarnation           // The member's current incarnation (R11).
 	lastMessage  Instant               // When the member's current process last sent any message.
 	session      uint64                // The number of this node's session at the member.
-	grants       terms                 // When the member's grants to this node expire (R17).
+	grants       expiry                // When the member's grants to this node expire (R17).
 	previous     []previousIncarnation // Earlier incarnations whose grants may still be valid.
-	treeVote     terms                 // When its support for tree quorums expires (R14).
-	majorityVote terms                 // When its support for majorities expires (R14).
+	treeVote     expiry                // When its support for tree quorums expires (R14).
+	majorityVote Instant               // When its support for majorities expires (R14).
 	vote         Vote                  // The kind of quorum that the member last supported.
 
 	// These fields detect links that work in only one direction.
@@ -66,7 +62,7 @@ type peer struct {
 type previousIncarnation struct {
 	Inc     Incarnation
 	Session uint64
-	Grants  terms
+	Grants  expiry
 }
 
 // maxPrevious bounds the previous incarnations that are remembered for one member. An incarnation
@@ -74,17 +70,17 @@ type previousIncarnation struct {
 const maxPrevious = 4
 
 // validUntil returns when a grant from the given incarnation and session expires (R17), or zero if
-// that session is unknown. It considers only replies that named no list outside s (R38).
-func (p *peer) validUntil(inc Incarnation, session uint64, s listSet) Instant {
+// that session is unknown. It considers only replies that named the given version (R38).
+func (p *peer) validUntil(inc Incarnation, session, version uint64) Instant {
 	if inc == p.inc {
 		if session != p.session {
 			return 0
 		}
-		return p.grants.until(s)
+		return p.grants.under(version)
 	}
 	for _, f := range p.previous {
 		if f.Inc == inc && f.Session == session {
-			return f.Grants.until(s)
+			return f.Grants.under(version)
 		}
 	}
 	return 0
@@ -203,15 +199,9 @@ func (sh *shared) sendKeepAlive(p *peer, needMajority bool) {
 	probe := sh.suspected(p)
 	sh.mutants.Override(mutant.NoProbes, &probe, false)
 	if probe {
-		sh.send(&Message{
-			Type: MsgInspect, To: p.name, ToIncarnation: p.inc, Sent: sh.now,
-			Lists: sh.spelledFor(0), Quarantine: sh.timing.quarantine,
-		})
+		sh.send(&Message{Type: MsgInspect, To: p.name, ToIncarnation: p.inc, Sent: sh.now})
 	}
-	sh.sendToMember(p, Message{
-		Type: MsgKeepAlive, Echo: p.lastAckSent, NeedMajority: needMajority,
-		Lists: sh.spelledFor(p.hash), Quarantine: sh.timing.quarantine,
-	})
+	sh.sendToMember(p, Message{Type: MsgKeepAlive, Echo: p.lastAckSent, NeedMajority: needMajority})
 }
 
 // isStaleIncarnation reports whether inc is an outdated incarnation of the member (R11). A lower
@@ -232,13 +222,13 @@ func (sh *shared) observeIncarnation(p *peer, inc Incarnation) {
 	if inc == p.inc {
 		return
 	}
-	if !p.inc.IsZero() && p.grants.until(anyLists) > sh.now {
+	if !p.inc.IsZero() && p.grants.under(anyVersion) > sh.now {
 		p.previous = append(p.previous, previousIncarnation{p.inc, p.session, p.grants})
 		if len(p.previous) > maxPrevious {
 			p.previous = p.previous[1:]
 		}
 	}
-	p.inc, p.session, p.grants = inc, 0, nil
+	p.inc, p.session, p.grants = inc, 0, expiry{}
 	// If this incarnation was wrongly taken for replaced, restore its session number and the
 	// validity of its grants.
 	if i := slices.IndexFunc(p.previous, func(f previousIncarnation) bool { return f.Inc == inc }); i >= 0 {
@@ -246,7 +236,7 @@ func (sh *shared) observeIncarnation(p *peer, inc Incarnation) {
 		p.previous = slices.Delete(p.previous, i, i+1)
 	}
 	p.lastReply, p.awaitingSince, p.lastAckSent, p.unreachableAt = sh.now, 0, 0, ""
-	p.names, p.own, p.hash, p.client, p.settled = 0, 0, 0, false, 0
+	p.named, p.client = 0, false
 	p.failed, p.notReady, p.starting = false, false, false
 	sh.reexamine = true
 	sh.updateUp(p)
@@ -263,13 +253,11 @@ func (sh *shared) acceptReply(p *peer, m *Message) bool {
 		}
 		sh.handleEcho(p, m)
 	}
-	p.lastReply, p.client = sh.now, m.fromClient()
+	p.lastReply, p.client = sh.now, m.Reason == ReasonNotMember
 	switch {
 	case m.Type == MsgNotReady && m.Reason != ReasonQueueFull:
 		p.notReady, p.starting = true, m.Reason == ReasonQuarantined
-	case m.Type == MsgGrant || m.Type == MsgQueued || m.Vote != VoteNone:
-		// A member acknowledges KeepAlives even during its startup wait. Only a Grant, a Queued, or
-		// support for some kind of quorum shows that the wait is over.
+	case m.Session != 0 && !m.Quarantined: // A member acknowledges KeepAlives in its quarantine too.
 		p.notReady, p.starting = false, false
 	}
 	sh.updateUp(p)
@@ -289,7 +277,7 @@ func (sh *shared) acceptSession(p *peer, session uint64) bool {
 		if sh.now < p.lastReply.Add(sh.timing.staleAfter) {
 			return false
 		}
-		p.grants = nil // The expiry times belong to the higher session, not to this one.
+		p.grants = expiry{} // The expiry times belong to the higher session, not to this one.
 	}
 	sh.reexamine = sh.reexamine || p.session != 0
 	p.session = session
@@ -307,21 +295,19 @@ func (sh *shared) handleEcho(p *peer, m *Message) {
 	if m.Echo <= 0 || m.Echo > sh.now {
 		return
 	}
-	// R38: a reply from the quarantine renews nothing. Otherwise the member's first grant would
-	// count under the lists that it named before it had heard from the other members.
-	if !m.Quarantined {
-		p.grants.renew(p.names, m.Echo.Add(sh.timing.grantValidity), sh.now)
+	if !m.Quarantined { // R13
+		p.grants.renew(m.Version, m.Echo.Add(sh.timing.grantValidity))
 	}
 	if sh.mutants.Has(mutant.FreshFromReceipt) {
-		p.grants.renew(p.names, sh.now.Add(sh.timing.grantValidity), sh.now)
+		p.grants.renew(m.Version, sh.now.Add(sh.timing.grantValidity))
 	}
 	vote, echo := sh.mutateVote(p, m)
 	p.vote = vote
 	switch vote { // A reply extends only the kind of quorum that it supports.
 	case VoteTree:
-		p.treeVote.renew(p.names, echo.Add(sh.timing.voteValidity), sh.now)
+		p.treeVote.renew(m.Version, echo.Add(sh.timing.voteValidity))
 	case VoteMajority:
-		p.majorityVote.renew(p.names, echo.Add(sh.timing.voteValidity), sh.now)
+		p.majorityVote = max(p.majorityVote, echo.Add(sh.timing.voteValidity))
 	case VoteNone:
 	}
 	// A round trip of about a lease TTL or more indicates a stalled process and not a slow network,

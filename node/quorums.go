@@ -4,10 +4,10 @@ import "github.com/treequorum/dmutex/quorum"
 
 // tree returns the quorum tree of a lock. Each lock name has its own rotation, which spreads the
 // load of being the root over all members.
-func (c *Config) tree(l *list, lock string) *quorum.Tree {
+func (c *Config) tree(l *layout, lock string) *quorum.Tree {
 	rotation := 0
 	if !c.NoRotation {
-		rotation = quorum.Rotation(lock, len(l.names))
+		rotation = quorum.Rotation(lock, len(l.Voters))
 	}
 	return l.rotated(rotation)
 }
@@ -15,8 +15,8 @@ func (c *Config) tree(l *list, lock string) *quorum.Tree {
 // anyTree reports whether ok is true for the tree of some lock. The function ok must be based on
 // isQuorum. Without TreeOnly, isQuorum depends only on the size of the tree, so anyTree checks only
 // one rotation.
-func (c *Config) anyTree(l *list, ok func(*quorum.Tree) bool) bool {
-	rotations := len(l.names)
+func (c *Config) anyTree(l *layout, ok func(*quorum.Tree) bool) bool {
+	rotations := len(l.Voters)
 	if c.NoRotation || !c.TreeOnly {
 		rotations = 1
 	}
@@ -37,9 +37,9 @@ func (c *Config) isQuorum(tree *quorum.Tree, up quorum.Set) bool {
 	return up.Len() >= quorum.Majority(tree.Size())
 }
 
-// treeOf returns the quorum tree of the request's lock under a list, and caches it in the request.
-func (sh *shared) treeOf(r *request, l *list) *quorum.Tree {
-	if r.tree.Size() != len(l.names) { // The tree depends only on the length of the list.
+// treeOf returns the quorum tree of the request's lock in a configuration, and caches it in the request.
+func (sh *shared) treeOf(r *request, l *layout) *quorum.Tree {
+	if r.tree.Size() != len(l.Voters) { // The tree depends only on the number of voters.
 		r.tree = sh.cfg.tree(l, r.local.name)
 	}
 	return r.tree
@@ -47,21 +47,21 @@ func (sh *shared) treeOf(r *request, l *list) *quorum.Tree {
 
 // hasQuorum reports whether the given members are enough to grant the request's lock.
 func (sh *shared) hasQuorum(r *request, up quorum.Set) bool {
-	return sh.underSome(up, func(l *list, up quorum.Set) bool {
+	return sh.underAny(up, func(l *layout, up quorum.Set) bool {
 		return sh.cfg.isQuorum(sh.treeOf(r, l), up)
 	})
 }
 
 // hasQuorumForAll reports whether the given members are enough to grant every lock.
 func (sh *shared) hasQuorumForAll(up quorum.Set) bool {
-	return sh.underSome(up, func(l *list, up quorum.Set) bool {
+	return sh.underAny(up, func(l *layout, up quorum.Set) bool {
 		return !sh.cfg.anyTree(l, func(tree *quorum.Tree) bool { return !sh.cfg.isQuorum(tree, up) })
 	})
 }
 
 // selectQuorum returns a tree quorum among the members that are up, and prefers this node and the
-// nearest members (R21). It returns all members if there is no such quorum, or if several lists are
-// known (R38). It uses costs as scratch space.
+// nearest members (R21). It returns all members if there is no such quorum, and while the members
+// change (R40). It uses costs as scratch space.
 func (sh *shared) selectQuorum(tree *quorum.Tree, up quorum.Set, costs []int64) quorum.Set {
 	if sh.changing() {
 		return quorum.All(len(sh.peers))

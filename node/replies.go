@@ -22,7 +22,7 @@ func (rq *requester) handleReply(p *peer, m *Message) {
 	case MsgKeepAliveAck:
 		rq.handleKeepAliveAck(p, m)
 	case MsgRequest, MsgYield, MsgRelease, MsgValidateReply, MsgKeepAlive, MsgCommit,
-		MsgReadHighWater, MsgHighWater, MsgGoodbye,
+		MsgReadHighWater, MsgHighWater, MsgGoodbye, MsgMembership, MsgMembershipReply,
 		MsgInspect, MsgInspection, MsgForce, MsgForced, MsgRelay, MsgRelayed, MsgGossip, maxMessageType:
 	}
 }
@@ -201,7 +201,7 @@ func (rq *requester) handleValidate(p *peer, m *Message) {
 func (rq *requester) handleNotReady(p *peer, m *Message) {
 	switch r := rq.current(m); {
 	case r == nil:
-	case m.Reason == ReasonQuarantined:
+	case m.Reason == ReasonQuarantined, m.Reason == ReasonNotMember:
 		r.progress[p.id].resend = true
 	case r.state == requestWaiting && m.Reason == ReasonQueueFull:
 		r.progress[p.id].full = true

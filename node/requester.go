@@ -64,8 +64,7 @@ type request struct {
 	targets   quorum.Set // The members whose grants are wanted now.
 	blocked   quorum.Set // The members whose grant belongs to a node that may be dead.
 
-	by     listSet             // The lists under which it holds, or came closest (R38).
-	yields map[string]progress // What it yielded to members that are no longer on any list.
+	yields map[string]progress // What it yielded to members that have been removed.
 
 	wantsVotes     bool    // The request needs the majority fallback (R33).
 	byMajority     bool    // At some point, only the majority fallback upheld the lease.
@@ -169,7 +168,7 @@ func (rq *requester) newRequest(l *localLock) {
 	clear(r.progress)
 	rq.counter++
 	*r = request{
-		progress: r.progress, local: l, tree: rq.cfg.tree(&rq.lists[0], l.name),
+		progress: r.progress, local: l, tree: rq.cfg.tree(rq.latest(), l.name),
 		time: rq.nextTimestamp(rq.now), id: RequestID{rq.inc, rq.counter}, index: len(rq.requests),
 	}
 	l.req = r

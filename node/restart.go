@@ -117,27 +117,26 @@ func Resume(cfg Config, cp *Checkpoint, now Instant, wall int64) (*Node, error) 
 // restore returns the node that a checkpoint describes, as it is before its first step.
 func restore(cfg Config, cp *Checkpoint, now Instant, wall int64) (*Node, error) {
 	previous := cfg
-	previous.Members, previous.Incarnation = cp.Members, cp.Incarnation
+	previous.Incarnation = cp.Incarnation
 	n, err := newNode(&previous, now, wall)
 	if err != nil || !cp.valid() {
 		return nil, errors.New("its checkpoint is damaged")
 	}
+	n.startMembership(&cfg, cp.membership())
 	if err := n.checkResumable(cp); err != nil {
 		return nil, err
 	}
 	n.countRule(47)
-	n.mutateCheckpoint(cp, cfg.Members)
+	n.mutateCheckpoint(cp)
 	n.loadShared(cp)
 	n.loadMember(&cp.Member, cp.Stopped)
 	n.counter = cp.Counter
 	for i := range cp.Requests {
 		n.loadRequest(&cp.Requests[i])
 	}
-	n.stalled, n.resumedAt = true, now
+	n.stalled = true
 	n.expire()
-	if n.setMembers(cfg.Members, cfg.Addrs) != nil { // R43
-		return nil, errors.New("its list of members has changed in a way that needs a fresh start")
-	}
+	n.followMembership()
 	return n, nil
 }
 
@@ -149,11 +148,15 @@ func restore(cfg Config, cp *Checkpoint, now Instant, wall int64) (*Node, error)
 func (sh *shared) checkResumable(cp *Checkpoint) error {
 	tooOld := sh.now >= cp.Stopped.Add(sh.timing.grantValidity)
 	sh.mutants.Override(mutant.OldCheckpoint, &tooOld, false)
-	switch {
+	switch latest := sh.membership.Configuration(); {
 	case cp.Name != sh.cfg.Name:
 		return errors.New("its checkpoint belongs to another node")
 	case cp.Fingerprint != sh.fingerprint || cp.Standalone != sh.cfg.Standalone:
 		return errors.New("its settings have changed")
+	case cp.CanVote != sh.membership.CanVote() || cp.Directory != sh.membership.Self().Directory:
+		return errors.New("its role or its state directory has changed")
+	case len(cp.Configurations) > 0 && (cp.Configurations[0].Cluster != latest.Cluster || cp.Configurations[0].Version > latest.Version):
+		return errors.New("its checkpoint has another list of members")
 	case cp.Stopped > sh.now:
 		return errors.New("its clock has gone back")
 	case tooOld:
@@ -195,24 +198,4 @@ func (rq *requester) handleResumedMember(p *peer, m *Message) {
 	for _, r := range rq.requests {
 		r.progress[p.id].resend, rq.reexamine = true, true
 	}
-}
-
-// awaitingContact returns the members that this node has not exchanged messages with in both
-// directions since it resumed. The node may have come back at an address that the others do not
-// know. The result is nil if the remaining members are a quorum, or if the node resumed more than
-// one quarantine ago.
-func (sh *shared) awaitingContact() []string {
-	if sh.resumedAt == 0 || sh.now >= sh.resumedAt.Add(sh.timing.quarantine) || !sh.isMember() {
-		return nil
-	}
-	var heard quorum.Set
-	for i := range sh.peers {
-		if p := &sh.peers[i]; i == sh.self || p.lastAckSent != 0 && p.lastKeepAlive != 0 {
-			heard = heard.With(i)
-		}
-	}
-	if sh.hasQuorumForAll(heard) {
-		return nil
-	}
-	return sh.namesOf(quorum.All(len(sh.peers)).Minus(heard))
 }

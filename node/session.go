@@ -31,14 +31,14 @@ type session struct {
 	echoed Instant
 	// The connection has ended, so the requester may be dead.
 	disconnected bool
-	young        bool // The requester was young when it was last heard (R37).
+	directory    uint64 // The directory ID of the requester, or zero if it has none.
 	// A lock was left free because this requester was waiting for it but was silent (R2).
 	skipped bool
 	// The requester has shut down, and its delayed messages are ignored (R15).
 	goodbye bool
 	// The session is from a checkpoint and may have missed a Release.
 	resumed       bool
-	client        bool                      // The requester was on no list when the session began.
+	client        bool                      // The requester was no voter when the session began.
 	wantsMajority bool                      // The requester asks for the majority fallback.
 	requests      map[string]*queuedRequest // The granted or queued requests, by lock name.
 	// ended holds the counter of the latest ended request of each lock, so that a delayed Request
@@ -131,7 +131,7 @@ func (st *sessionTable) forgetSession(s *session) {
 // (R12). That is the case if a higher incarnation of the node is known, and the requester has not
 // confirmed receiving anything that this member sent during the session.
 func (st *sessionTable) isSuperseded(s *session) bool {
-	higher := func(o *session) bool { return o.key.inc.Compare(s.key.inc) > 0 }
+	higher := func(o *session) bool { return o.directory == s.directory && o.key.inc.Compare(s.key.inc) > 0 }
 	if s.echoed >= s.openedAt || !slices.ContainsFunc(st.byName[s.key.name], higher) {
 		return false
 	}
@@ -139,9 +139,9 @@ func (st *sessionTable) isSuperseded(s *session) bool {
 	return true
 }
 
-// rival returns the highest other incarnation that is provably running under the name of s (R30).
-// The proof is that the other incarnation has confirmed a reply that this member sent after s
-// began.
+// rival returns the highest other incarnation that is provably running with the name and the
+// directory of s (R30). The proof is that the other incarnation has confirmed a reply that this
+// member sent after s began.
 //
 // Late messages alone prove nothing. Suppose that a node runs as incarnation 9 with a fast wall
 // clock, and restarts as incarnation 5 with a correct one. Messages from 9 may still arrive, but
@@ -151,11 +151,22 @@ func (st *sessionTable) rival(s *session) Incarnation {
 	for _, o := range st.byName[s.key.name] {
 		running := o.echoed > s.openedAt
 		st.mutants.Override(mutant.PredecessorIsRival, &running, true)
-		if o != s && !o.goodbye && running && o.key.inc.Compare(highest) > 0 {
+		if o != s && o.directory == s.directory && !o.goodbye && running && o.key.inc.Compare(highest) > 0 {
 			highest = o.key.inc
 		}
 	}
 	return highest
+}
+
+// runsTwice reports whether two processes under a name have each confirmed a reply that this member
+// sent after it first heard from the other one.
+func (st *sessionTable) runsTwice(name string) bool {
+	same := st.byName[name]
+	return slices.ContainsFunc(same, func(a *session) bool {
+		return slices.ContainsFunc(same, func(b *session) bool {
+			return a != b && a.echoed > b.openedAt && b.echoed > a.openedAt
+		})
+	})
 }
 
 // renewSession renews and returns the session of a message's sender. It returns nil if the message
@@ -166,9 +177,6 @@ func (mb *member) renewSession(m *Message) *session {
 	switch {
 	case !mb.grantsTo(m.From):
 		mb.refuse(m, ReasonNotMember)
-		return nil
-	case mb.now < mb.refusesUntil: // R39
-		mb.refuse(m, ReasonLists)
 		return nil
 	case stale: // R11
 		mb.countRule(11)
@@ -183,7 +191,7 @@ func (mb *member) renewSession(m *Message) *session {
 		mb.countRule(15)
 		return nil
 	}
-	s.lastHeard, s.disconnected, s.young = mb.now, false, m.Young
+	s.lastHeard, s.disconnected, s.directory = mb.now, false, m.Directory
 	// Remember the requester's highest send time, which replies echo. A lower send time is accepted
 	// eventually, so that one wrong value does not persist.
 	if m.Sent >= s.sent || mb.now >= s.sentAt.Add(mb.timing.staleAfter) {
@@ -272,8 +280,8 @@ func (mb *member) handleKeepAlive(s *session, m *Message) {
 	}
 	mb.reply(s, Message{
 		Type: MsgKeepAliveAck, Rival: mb.rival(s), UnreachableAt: mb.unreachableAddr(m.From),
-		Sent: mb.now, Wall: mb.wallTime(mb.now), HighWaterKnown: mb.highWater.known,
-		HighWater: mb.highWater.highest, Lists: mb.spelledFor(m.List),
+		Sent: mb.now, Wall: mb.wallTime(mb.now), HighWaterKnown: mb.highWater.acceptsTokens(),
+		HighWater: mb.highWater.highest,
 	})
 	if s.resumed { // R47: a Release may have arrived while this member was restarting.
 		s.resumed = false

@@ -4,36 +4,40 @@ import (
 	"slices"
 
 	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/node/membership"
 )
 
 // shared is the state that both roles of a node use: the configuration, the time, what is known
 // about each member, and the pending output. It contains neither the node's grants nor its
 // requests.
 type shared struct {
-	cfg    Config // The configuration, with sorted members and default limits filled in.
+	cfg    Config // The settings at the start, with default limits filled in.
 	timing timing
 	// A hash of the settings that must be equal throughout the cluster (R29).
 	fingerprint uint64
 	inc         Incarnation // This node's incarnation.
 
-	now       Instant // The time of the current step.
-	late      bool    // The current step runs noticeably later than a timer was due.
-	stalled   bool    // The process was paused for a long time before the current step.
-	resumedAt Instant // When the node resumed from a checkpoint, or zero after a fresh start.
-	closed    bool    // The node was shut down and refuses new calls.
-	stopped   bool    // The node ignores all messages: it was replaced, or it left a lease behind.
+	now     Instant // The time of the current step.
+	late    bool    // The current step runs noticeably later than a timer was due.
+	stalled bool    // The process was paused for a long time before the current step.
+	closed  bool    // The node was shut down and refuses new calls.
+	stopped bool    // The node ignores all messages: it was replaced, or it left a lease behind.
 	hybridClock
 
 	peerTable
 	peerTimer peerTimer
 	reexamine bool // A peer's state has changed, so all requests must be examined again.
 
-	lists      []list  // The lists that this node knows. It is never empty.
-	own        listSet // The configured list. It is empty for a client.
-	names      listSet // The lists that this member names (R37).
-	spelled    *Lists  // The named lists in full.
-	list       uint64  // The hash of the named lists.
-	youngUntil Instant
+	membership *membership.Machine // Decides the configurations.
+	layouts    []layout            // The current configuration, and possibly the previous one (R40).
+	learnedAt  Instant             // When the current configuration was adopted.
+	named      uint64              // The version that this node names in its replies (R38).
+	isVoter    bool                // This node is a voter of the named version (R37).
+	published  struct {            // The content of the latest EventPeers.
+		Addrs  map[string]string
+		Voters []string
+	}
+	disk disk
 
 	outbox
 	inbox   []Message // Messages from this node to itself, which are handled in the same step.
@@ -42,14 +46,17 @@ type shared struct {
 	mutants mutant.Set // The deliberate bugs that a test has enabled. It is empty in production.
 }
 
-// init initializes everything but the member lists. It copies cfg.
+// init initializes everything but membership. It copies cfg.
 func (sh *shared) init(cfg *Config, now Instant, wall int64) {
 	*sh = shared{
 		cfg: *cfg, mutants: cfg.Mutants, timing: newTiming(cfg.LeaseTTL, cfg.Drift),
 		inc: cfg.Incarnation, now: now, outbox: outbox{tap: cfg.tap},
 		hybridClock: hybridClock{wallOffset: wall - int64(now), agreedOffset: wall - int64(now)},
 	}
-	sh.cfg.Members, sh.cfg.Limits = slices.Sorted(slices.Values(cfg.Members)), cfg.Limits.orDefault()
+	sh.cfg.Limits = cfg.Limits.orDefault()
+	if cfg.PersistentState != nil {
+		sh.disk = disk{present: true, written: *cfg.PersistentState}
+	}
 	sh.fingerprint = sh.cfg.fingerprint()
 	sh.timing.mutate(cfg.Mutants)
 }
@@ -61,7 +68,10 @@ func (sh *shared) send(m *Message) {
 	m.FromIncarnation = sh.inc
 	m.Fingerprint = sh.fingerprint
 	m.Timestamp = sh.nextTimestamp(sh.now)
-	m.List, m.Young = sh.list, sh.young() // R37
+	m.Directory, m.Cluster, m.Version = sh.membership.Self().Directory, sh.latest().Cluster, sh.latest().Version
+	if m.Type.FromMember() {
+		m.Version = sh.named // R38
+	}
 	if sh.tap != nil {
 		sh.tap.Sent(*m)
 	}
@@ -77,13 +87,16 @@ func (sh *shared) send(m *Message) {
 // only to itself: it skips the startup wait (R13), which is safe only because all of its lock
 // holders die with its process.
 func (sh *shared) grantsTo(name string) bool {
-	return sh.isMember() && (!sh.cfg.Standalone || name == sh.cfg.Name)
+	return sh.isVoter && (!sh.cfg.Standalone || name == sh.cfg.Name)
 }
 
 // handleMismatch refuses a message from a node with incompatible settings (R29). A member with
 // incompatible settings does not count as up.
 func (sh *shared) handleMismatch(p *peer, m *Message) {
 	sh.countRule(29)
+	if m.Cluster != 0 && m.Directory != 0 {
+		sh.membership.DelayBootstrap()
+	}
 	if p == nil || p.id == sh.self {
 		sh.emit(Event{Type: EventPeerMismatch, Peer: m.From})
 	} else {
@@ -98,27 +111,13 @@ func (sh *shared) refuse(m *Message, reason NotReadyReason) {
 	if !m.Type.opensSession() && m.Type != MsgInspect {
 		return
 	}
-	reply := Message{
+	if reason == ReasonNotMember && sh.membership.CanVote() && !sh.latest().Committed() {
+		reason = ReasonQuarantined // The node waits for the bootstrap, so it is still starting.
+	}
+	sh.send(&Message{
 		Type: MsgNotReady, To: m.From, ToIncarnation: m.FromIncarnation, Echo: m.Sent, Lock: m.Lock,
-		ID: m.ID, Reason: reason, Quarantine: sh.timing.quarantine, Lists: sh.spelledFor(m.List),
-	}
-	redirect := !sh.isMember() && reply.fromClient()
-	sh.mutants.Override(mutant.ClientsSilent, &redirect, false)
-	if redirect { // R44
-		if named := sh.known() &^ sh.unnamedSince(sh.now.Add(-sh.timing.ttl)); named != 0 {
-			reply.Lists = sh.spell(named)
-		}
-	}
-	sh.send(&reply)
-}
-
-// spelledFor returns the lists that this member names if the receiver knows a different hash (R37).
-// Otherwise it returns nil.
-func (sh *shared) spelledFor(hash uint64) *Lists {
-	if hash == sh.list || !sh.isMember() {
-		return nil
-	}
-	return sh.spelled
+		ID: m.ID, Reason: reason,
+	})
 }
 
 // outbox collects the output of a node until Node.TakeOutput is called.

@@ -1,10 +1,10 @@
 package node
 
 import (
-	"cmp"
 	"slices"
 	"strings"
 
+	"github.com/treequorum/dmutex/node/membership"
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -33,7 +33,8 @@ type PeerStatus struct {
 	Up            bool   // This node is willing to send requests to the member.
 	Starting      bool   // The member replies, but is still in its startup wait.
 	Mismatch      bool   // The member runs with incompatible settings.
-	Client        bool   // The node reports that it is no longer a member.
+	Client        bool   // The node reports that it is not a voter.
+	Behind        bool   // The member still uses an earlier version, so it counts as down.
 	UnreachableAt string // The address at which the member cannot reach this node, if any.
 	Incarnation   Incarnation
 	Session       uint64   // This node's session number at the member.
@@ -41,30 +42,24 @@ type PeerStatus struct {
 	Vote          Vote     // The kind of quorum that the member last supported.
 }
 
-// ListStatus is a list of members as this node sees it. Members that do not answer are left out.
-type ListStatus struct {
-	Members []string // sorted; not to be written
-	Own     bool     // that of this node's configuration
-	Old     bool     // it was in force when this member got its own one
-	NamedBy []string // members whose answers count only for a requester that satisfies it (R38)
-	OwnOf   []string // those of them whose own list it is
-}
-
 // Status is a snapshot of what a node knows about itself and its peers.
 type Status struct {
 	Incarnation    Incarnation
 	Quarantined    bool
 	QuarantineLeft Duration // The remaining wait before this member may grant.
-	HighWaterKnown bool     // The member has relearned the highest fencing tokens (R28).
+	HighWaterKnown bool     // The member accepts fencing tokens (R28, R41).
 	// How much longer the first attempt to relearn the fencing tokens may take.
 	HighWaterDue    Duration
-	Stopped         bool         // The node ignores all messages.
-	Majority        int          // The size of a majority of the configured members.
-	Lists           []ListStatus // All lists that the node knows.
-	Refusing        bool         // The member has heard of a list that it cannot name (R39).
+	Stopped         bool // The node ignores all messages.
+	Majority        int  // The size of a majority of the voters.
+	Membership      membership.Status
+	Voter           bool         // This node grants locks once its quarantine is over.
+	Settled         bool         // This node is a voter and has completed the latest change (R39).
+	DiskFailing     bool         // The latest write to the state directory failed.
+	Duplicates      []string     // The voters under whose names two processes run, sorted.
 	HasQuorum       bool         // The members that are up are enough to grant locks.
-	AwaitingContact []string     // The members still needed for a quorum after a clean restart.
-	Peers           []PeerStatus // The members of all lists, sorted by name.
+	AwaitingContact []string     // The voters that lack contact, if the others are no quorum.
+	Peers           []PeerStatus // The voters of the configurations in use, sorted by name.
 	Locks           int          // The number of locks with state at this member.
 	Sessions        int          // The number of requester processes that this member serves.
 	Requests        int          // The number of requests that this node has made.
@@ -75,27 +70,24 @@ type Status struct {
 func (n *Node) Status(now Instant) Status {
 	n.settle(now)
 	s := Status{
-		Incarnation: n.inc, Quarantined: n.quarantined, HighWaterKnown: n.highWater.known,
-		Stopped: n.stopped, Majority: n.mainList().majority(),
-		Refusing: n.isMember() && n.now < n.refusesUntil, Locks: len(n.locks),
+		Incarnation: n.inc, Quarantined: n.quarantined, HighWaterKnown: n.highWater.acceptsTokens(),
+		Stopped: n.stopped, Majority: n.latest().majority(), Membership: n.membership.Status(),
+		Voter: n.isVoter, Settled: n.settled(), DiskFailing: n.disk.failing, Locks: len(n.locks),
 		Sessions: len(n.sessions), Requests: len(n.requests),
 	}
 	if s.Quarantined {
-		s.QuarantineLeft = n.quarantine.at.Sub(n.now)
+		s.QuarantineLeft = max(0, n.quarantine.at.Sub(n.now))
 	}
-	if n.isMember() && !s.Quarantined && !s.HighWaterKnown {
+	if n.isVoter && !s.Quarantined && !n.highWater.known {
 		s.HighWaterDue = max(0, n.quarantine.at.Add(n.timing.holderRetry).Sub(n.now))
 	}
 	s.Queued = n.queued
 	s.HasQuorum, s.AwaitingContact = n.hasQuorumForAll(n.upSet()), n.awaitingContact()
-	for i := range n.lists {
-		s.Lists = append(s.Lists, n.listStatus(&n.lists[i]))
-	}
 	for i := range n.peers {
 		p := &n.peers[i]
 		status := PeerStatus{
 			Name: p.name, Self: i == n.self, Up: n.isUp(p), Starting: p.starting,
-			Mismatch: p.mismatch, Client: p.client && !n.suspected(p),
+			Mismatch: p.mismatch, Client: p.client && !n.suspected(p), Behind: n.isBehind(p) && !n.suspected(p),
 			Incarnation: p.inc, Session: p.session, Vote: p.vote,
 		}
 		if !n.suspected(p) {
@@ -105,27 +97,31 @@ func (n *Node) Status(now Instant) Status {
 			status.RoundTrip = p.roundTrip
 		}
 		s.Peers = append(s.Peers, status)
-	}
-	return s
-}
-
-func (sh *shared) listStatus(l *list) ListStatus {
-	s := ListStatus{Members: l.names, Own: slices.Equal(l.names, sh.cfg.Members), Old: l.old}
-	for i := range sh.peers {
-		if p := &sh.peers[i]; p.names.has(l) && !sh.suspected(p) {
-			s.NamedBy = append(s.NamedBy, p.name)
-			if p.own.has(l) {
-				s.OwnOf = append(s.OwnOf, p.name)
-			}
+		if n.runsTwice(p.name) || slices.Contains(s.Membership.Duplicates, p.name) {
+			s.Duplicates = append(s.Duplicates, p.name)
 		}
 	}
 	return s
 }
 
-// mainList returns the list to display. That is the configured list, or the most recently learned
-// list for a client that has forgotten the configured one.
-func (sh *shared) mainList() *list {
-	return cmp.Or(sh.find(sh.cfg.Members), &sh.lists[len(sh.lists)-1])
+// awaitingContact returns the voters that do not exchange messages with this node, if the remaining
+// ones are too few to grant locks. It returns nil otherwise.
+//
+// A voter also needs the other voters to reach it. It may have restarted at an address that they
+// do not know yet, and a rolling restart must not stop the next voter before they do.
+func (sh *shared) awaitingContact() []string {
+	var reached quorum.Set
+	for i := range sh.peers {
+		p := &sh.peers[i]
+		reaches := !sh.isVoter || p.lastKeepAlive != 0 && sh.now < p.lastKeepAlive.Add(sh.timing.ttl)
+		if i == sh.self || p.lastAckSent != 0 && reaches {
+			reached = reached.With(i)
+		}
+	}
+	if sh.hasQuorumForAll(reached) {
+		return nil
+	}
+	return sh.namesOf(quorum.All(len(sh.peers)).Minus(reached))
 }
 
 // UnreachableFrom returns the members that reply to this node but cannot reach it, and the
@@ -155,10 +151,8 @@ func (n *Node) UnreachableFrom(now Instant) (by []string, at string) {
 }
 
 // Tree returns the quorum tree of a lock and the member names, indexed by their number in the tree.
-// The caller must not modify the names.
 func (n *Node) Tree(lock string) (*quorum.Tree, []string) {
-	l := n.mainList()
-	return n.cfg.tree(l, lock), l.names
+	return n.cfg.tree(n.latest(), lock), n.latest().Names()
 }
 
 // Availability describes whether a set of members can grant a lock.
@@ -172,15 +166,15 @@ type Availability struct {
 func (n *Node) Availability(lock string, reachable []string) Availability {
 	up := n.numbersOf(reachable)
 	suffice := func(up quorum.Set) bool {
-		return n.underSome(up, func(l *list, up quorum.Set) bool {
+		return n.underAny(up, func(l *layout, up quorum.Set) bool {
 			return n.cfg.isQuorum(n.cfg.tree(l, lock), up)
 		})
 	}
-	tree := n.cfg.tree(n.mainList(), lock)
+	tree := n.cfg.tree(n.latest(), lock)
 	o := Availability{Quorum: n.namesOf(n.selectQuorum(tree, up, n.values)), Available: suffice(up)}
 	switch {
 	case o.Available:
-	case n.cfg.TreeOnly && !n.changing():
+	case n.cfg.TreeOnly:
 		o.Needed = n.namesOf(tree.Missing(up))
 	default:
 		more := quorum.All(len(n.peers)).Minus(up)

@@ -1,6 +1,9 @@
 package node
 
-import "github.com/treequorum/dmutex/node/internal/mutant"
+import (
+	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/node/membership"
+)
 
 // Every input goes through a node in the same three phases:
 //
@@ -56,9 +59,11 @@ func (n *Node) advance(now Instant) {
 
 // The following methods route each timer to the role that set it.
 
-func (t *peerTimer) due(n *Node) { n.forgetLists(); n.checkPeers() }
+func (t *peerTimer) due(n *Node) { n.advanceMembership(); n.checkPeers() }
 
-func (t *quarantineTimer) due(n *Node) { n.endQuarantine() }
+func (t *quarantineTimer) due(n *Node) { n.endQuarantine(); n.advanceMembership() }
+
+func (t *settlingTimer) due(n *Node) { n.advanceMembership() }
 
 func (hw *highWater) due(n *Node) { n.highWater.queryMembers() }
 
@@ -70,7 +75,7 @@ func (r *request) due(n *Node) { n.markPaced(r) }
 
 func (p *pacer) due(n *Node) { n.markNextBatch() }
 
-// receive validates the header of a message and dispatches the message to the right role.
+// receive validates the header of a message and passes it on.
 func (n *Node) receive(m *Message) {
 	if n.tap != nil {
 		n.tap.Received(*m)
@@ -82,20 +87,25 @@ func (n *Node) receive(m *Message) {
 		n.emit(Event{Type: EventDropped, Peer: m.From, Text: text})
 		return
 	}
-	// This precedes the fingerprint check, because a node with other settings may still hold a lock
-	// under its list.
-	if m.Lists != nil {
-		n.takeUp(m)
-	}
-	p := n.peer(m.From)
 	if m.Fingerprint != n.fingerprint {
-		n.observeQuarantine(m.Quarantine)
-		n.handleMismatch(p, m)
+		n.handleMismatch(n.voter(m.header().Voter), m)
 		return
 	}
 	if m.From == n.cfg.Name && m.FromIncarnation != n.inc {
 		return // Another process uses this node's name. The members report that (R30).
 	}
+	switch {
+	case m.Type == MsgMembership || m.Type == MsgMembershipReply:
+		n.handleMembership(m)
+	case n.admits(m):
+		n.dispatch(m)
+	default:
+		n.countRule(37)
+	}
+}
+
+// dispatch passes a message of the lock protocol to the right role.
+func (n *Node) dispatch(m *Message) {
 	seen := max(m.Timestamp, m.RequestTime)
 	ahead := seen > n.clock
 	n.mutants.Override(mutant.OwnTimeOnly, &ahead, false)
@@ -103,7 +113,8 @@ func (n *Node) receive(m *Message) {
 		n.clock = seen
 		n.countRule(31)
 	}
-	if p != nil {
+	p := n.voter(m.header().Voter)
+	if p != nil && (m.Cluster == n.latest().Cluster || m.Cluster == 0) {
 		n.setMismatch(p, false)
 		n.observeIncarnation(p, m.FromIncarnation)
 	}
@@ -129,10 +140,8 @@ func rangeError(m *Message) string {
 		return "timestamp out of range"
 	case m.Token > MaxToken || m.HighWater > MaxToken:
 		return "token out of range"
-	case m.Quarantine > maxQuarantine:
-		return "lease TTL out of range"
-	case m.Lists != nil && !m.Lists.valid():
-		return "invalid list of members"
+	case m.Version > membership.MaxVersion, m.Membership != nil && !m.Membership.Valid():
+		return "invalid configuration"
 	}
 	return ""
 }
@@ -141,9 +150,6 @@ func rangeError(m *Message) string {
 // session, and uses any other reply to extend the member's grants. It then passes a report of the
 // highest fencing token to this node's member role, and every other reply to the requester role.
 func (n *Node) dispatchReply(p *peer, m *Message) {
-	if p == nil {
-		return
-	}
 	toCurrent, fromCurrent := m.ToIncarnation == n.inc, m.FromIncarnation == p.inc
 	n.mutants.Override(mutant.StaleIncarnation, &toCurrent, true)
 	n.mutants.Override(mutant.StaleIncarnation, &fromCurrent, true)
@@ -154,35 +160,16 @@ func (n *Node) dispatchReply(p *peer, m *Message) {
 		n.countRule(11)
 		return
 	}
-	// The settings are equal, so the sender is a version that refuses other lists without spelling
-	// out its own.
-	if m.Reason == ReasonFingerprint {
-		n.cannotName()
-	}
-	if !n.namesAgain(p, m) {
-		if !n.hearLists(p, m) {
-			m.Echo = 0 // R38: a reply that names unknown lists renews nothing.
-		}
-		p = n.peer(m.From)
-	}
-	if p != nil && m.Session > p.session {
+	if m.Session > p.session {
 		n.sessionEnded(p)
 	}
-	if p == nil || !n.acceptReply(p, m) {
-		return
-	}
-	if n.names != n.own {
-		n.hearSettled(p, m)
-		n.dropLists()
-	}
+	n.noteVersion(p, m)
 	switch {
-	// The lists that it names matter (R41), so the member is queried again.
-	case m.Type == MsgHighWater && m.Echo == 0:
+	case !n.acceptReply(p, m):
 	case m.Type == MsgHighWater:
 		n.highWater.handleHighWater(p, m)
-	case m.fromClient():
-		n.highWater.noteReply(p, false) // R41
 	default:
+		n.highWater.reserve(m.HighWater) // R41
 		n.handleReply(p, m)
 	}
 }

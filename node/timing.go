@@ -45,10 +45,8 @@ type timing struct {
 	// within this time (R24).
 	voteMargin    Duration
 	rememberEnded Duration // The minimum time for which an ended request ID is remembered.
-	unnamed       Duration // A list that nobody has named for this long is forgotten.
 	drain         Duration // How long a clean stop waits for renewed deadlines (R48).
 	drainNoQuorum Duration // How long a clean stop waits while fewer than a majority are up.
-	ownHighWater  Duration // After this, recovery uses only the configured list (R41).
 }
 
 const million = 1_000_000
@@ -91,10 +89,8 @@ func newTiming(ttl Duration, drift int64) timing {
 		// late.
 		voteMargin:    ttl / 6,
 		rememberEnded: ttl / 4,
-		unnamed:       2 * ttl,
 		drain:         ttl / 8,
 		drainNoQuorum: ttl / 3,
-		ownHighWater:  4 * ttl,
 	}
 }
 

@@ -1,13 +1,13 @@
 package node
 
 import (
-	"slices"
-
+	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/node/membership"
 	"github.com/treequorum/dmutex/quorum"
 )
 
 // MaxToken is the highest fencing token. A message with a higher token is invalid.
-const MaxToken uint64 = 1 << 62
+const MaxToken = membership.MaxToken
 
 // committer obtains fencing tokens for leases (R27). It proposes a token above every token that
 // members have reported for the lock, and delivers the token once a majority of members has
@@ -32,6 +32,7 @@ type commitProgress struct {
 	accepted  uint64      // The latest token that the member accepted.
 	inc       Incarnation // The incarnation that accepted the token.
 	session   uint64      // The session in which the token was accepted.
+	version   uint64      // The version that the member named when it accepted the token.
 	refusedAt Instant     // When the member replied that it cannot accept any token yet.
 }
 
@@ -92,7 +93,7 @@ func (tc *committer) workCommit(r *request) {
 	chosen := 0
 	for _, granting := range [2]bool{true, false} {
 		for _, i := range tc.nearestFirst() {
-			if (tc.changing() || chosen < tc.lists[0].majority()) &&
+			if (tc.changing() || chosen < tc.latest().majority()) &&
 				(tc.validity.grantExpiry(r, i) > tc.now) == granting && tc.canCommit(r, i) {
 				chosen++
 				tc.sendCommit(r, i)
@@ -112,7 +113,7 @@ func (tc *committer) canCommit(r *request, i int) bool {
 // recently.
 func (tc *committer) sendCommit(r *request, i int) {
 	p, c, token := &tc.peers[i], &r.progress[i].commit, r.local.commit.token
-	if tc.accepted(r, i, anyLists) ||
+	if tc.accepted(r, i, p.named) ||
 		c.sentToken == token && tc.now < c.sent.Add(tc.timing.holderRetry) {
 		return
 	}
@@ -121,30 +122,32 @@ func (tc *committer) sendCommit(r *request, i int) {
 }
 
 // accepted reports whether member i has accepted the current proposal in a session that is still
-// valid. An older acceptance does not count, because the member may have restarted and forgotten
-// it.
-func (tc *committer) accepted(r *request, i int, s listSet) bool {
+// valid under the given version (R42). An older acceptance does not count, because the member may
+// have restarted and forgotten it. Neither does an acceptance that named an earlier version,
+// because the member did not know the high-water mark of the given version then.
+func (tc *committer) accepted(r *request, i int, version uint64) bool {
 	c := &r.progress[i].commit
-	return c.accepted == r.local.commit.token && tc.peers[i].validUntil(c.inc, c.session, s) > tc.now
+	knew := c.version >= version
+	tc.mutants.Override(mutant.AcceptanceOfAnyVersion, &knew, true)
+	return c.accepted == r.local.commit.token && knew && tc.peers[i].validUntil(c.inc, c.session, version) > tc.now
 }
 
-// isCommitted reports whether a majority has accepted the proposal (R27). If several lists are
-// known, it takes a majority of every list of some set (R38).
+// isCommitted reports whether a majority of the voters of one version has accepted the proposal
+// (R27, R42).
 func (tc *committer) isCommitted(r *request) bool {
-	return slices.ContainsFunc(tc.candidates(make([]listSet, 0, MaxLists)), func(s listSet) bool {
+	for i := range tc.layouts {
+		l := &tc.layouts[i]
 		var accepted quorum.Set
-		for i := range r.progress {
-			if tc.accepted(r, i, s) {
+		for _, i := range l.peers {
+			if tc.accepted(r, i, l.Version) {
 				accepted = accepted.With(i)
 			}
 		}
-		if tc.mutateCommit(r, accepted) {
+		if accepted.Len() >= l.majority() || tc.mutateCommit(r, accepted) {
 			return true
 		}
-		return tc.underEach(s, func(l *list) bool {
-			return accepted.Intersect(l.members).Len() >= l.majority()
-		})
-	})
+	}
+	return false
 }
 
 // handleCommitted records a member's reply to a proposal. If the member has already accepted an
@@ -158,11 +161,11 @@ func (tc *committer) handleCommitted(p *peer, m *Message) {
 	c := &r.progress[p.id].commit
 	switch {
 	case m.Accepted:
-		c.accepted, c.inc, c.session = m.Token, m.FromIncarnation, m.Session
+		c.accepted, c.inc, c.session, c.version = m.Token, m.FromIncarnation, m.Session, m.Version
 	case m.HighWater >= m.Token:
 		tc.propose(r, m.HighWater)
 	default:
-		// The member has restarted and has not relearned the highest tokens yet (R28).
+		// The member has yet to relearn the highest tokens (R28), or to raise its ceiling (R41).
 		c.refusedAt, c.sentToken, p.noHighWater = tc.now, 0, true
 	}
 	tc.table.mark(r)

@@ -67,45 +67,29 @@ func (v *validity) leaseDeadlines(r *request) deadlines {
 	return d
 }
 
-// deadlines computes until when the replies received so far entitle a request to its lock. If
-// several lists are known, the rules must be satisfied under every list of some set, and the best
-// set wins (R38).
+// deadlines computes until when the replies received so far entitle a request to its lock. While
+// the members change, the better of the current and the previous configuration wins (R40).
 func (v *validity) deadlines(r *request) deadlines {
-	if !v.changing() {
-		r.by = v.lists[0].bit
-		return v.deadlinesUnder(r, &v.lists[0], r.by)
+	if !v.latest().Committed() {
+		return deadlines{}
 	}
-	v.countRule(38)
-	sets := make([]listSet, 0, MaxLists)
-	by := r.by & v.known()
-	if v.mutants.Has(mutant.AllListsOnly) {
-		by = 0
-	}
-	// The previous set remains a candidate even if no member names exactly that set any more.
-	if by != 0 {
-		sets = append(sets, by)
-	}
-	var best deadlines
-	for _, s := range v.candidates(sets) {
-		least := deadlines{forever, forever, forever}
-		if v.underEach(s, func(l *list) bool {
-			d := v.deadlinesUnder(r, l, s)
-			least = deadlines{min(least.tree, d.tree), min(least.until, d.until), min(least.votes, d.votes)}
-			return least.until > best.until
-		}) {
-			best, r.by = least, s
+	d := v.deadlinesUnder(r, v.latest())
+	if v.changing() {
+		v.countRule(40)
+		if previous := v.deadlinesUnder(r, &v.layouts[1]); previous.until > d.until {
+			return previous
 		}
 	}
-	return best
+	return d
 }
 
 // deadlinesUnder computes until when a request holds its lock by a tree quorum (R19) or by a
-// majority (R34) of one member list. It considers only replies that named no list outside s.
+// majority (R34) of one configuration. It considers only replies that named its version (R38).
 //
 // Each grant and each vote is represented by its expiry time. "A or B" is then the maximum of two
 // times, "A and B" is the minimum, and "a majority" is the k-th largest.
-func (v *validity) deadlinesUnder(r *request, l *list, s listSet) deadlines {
-	ofGrants, ofVotes := v.mutateLists(s)
+func (v *validity) deadlinesUnder(r *request, l *layout) deadlines {
+	ofGrants, ofVotes := v.mutateVersion(l.Version)
 	grants, votes, count := v.grants[:len(l.peers)], v.votes[:len(l.peers)], 0
 	for rank, i := range l.peers {
 		if grants[rank] = 0; r.progress[i].number != 0 {
@@ -129,8 +113,8 @@ func (v *validity) deadlinesUnder(r *request, l *list, s listSet) deadlines {
 		// A tree quorum needs the backing of a majority, and a member backs it if the member grants
 		// the lock or supports tree quorums. The majority fallback counts a member only if the
 		// member both grants the lock and supports majorities.
-		votes[rank] = max(grants[rank], int64(p.treeVote.until(ofVotes)))
-		grants[rank] = min(grants[rank], int64(p.majorityVote.until(ofVotes)))
+		votes[rank] = max(grants[rank], int64(p.treeVote.under(ofVotes)))
+		grants[rank] = min(grants[rank], int64(p.majorityVote))
 	}
 	forTree := Instant(kthLargest(votes, l.majority()))
 	tree = min(tree, forTree)
@@ -141,20 +125,20 @@ func (v *validity) deadlinesUnder(r *request, l *list, s listSet) deadlines {
 
 // grantExpiry returns when the grant of member i expires (R17), or zero if there is no grant.
 func (v *validity) grantExpiry(r *request, i int) Instant {
-	return v.grantExpiryUnder(r, i, anyLists)
+	return v.grantExpiryUnder(r, i, anyVersion)
 }
 
-// grantExpiryUnder is like grantExpiry, but considers only replies that named no list outside s
-// (R38).
-func (v *validity) grantExpiryUnder(r *request, i int, s listSet) Instant {
+// grantExpiryUnder is like grantExpiry, but considers only replies that named the given
+// version (R38).
+func (v *validity) grantExpiryUnder(r *request, i int, version uint64) Instant {
 	pr := &r.progress[i]
 	if pr.number == 0 {
 		return 0
 	}
 	if v.mutateGrantValidity(pr, &v.peers[i]) {
-		return v.peers[i].grants.until(s)
+		return v.peers[i].grants.under(version)
 	}
-	until := v.peers[i].validUntil(pr.inc, pr.session, s)
+	until := v.peers[i].validUntil(pr.inc, pr.session, version)
 	if until <= v.now {
 		v.countRule(17)
 	}
@@ -177,14 +161,15 @@ func (v *validity) validGrants(r *request, now Instant) quorum.Set {
 // the lock or still support tree quorums. If the lease has come to depend on the fallback, it
 // counts only the members that grant.
 func (v *validity) holdsByTree(r *request, up quorum.Set) bool {
-	grants := v.validGrants(r, v.now).Intersect(up)
-	all := grants
-	for i := range up.All() {
-		if p := &v.peers[i]; !r.byMajority && p.vote == VoteTree && p.treeVote.until(anyLists) > v.now {
-			all = all.With(i)
+	l := v.latest()
+	var grants, votes quorum.Set
+	for i := range up.Intersect(l.members).All() {
+		if v.grantExpiryUnder(r, i, l.Version) > v.now {
+			grants = grants.With(i)
+		}
+		if p := &v.peers[i]; !r.byMajority && p.vote == VoteTree && p.treeVote.under(l.Version) > v.now {
+			votes = votes.With(i)
 		}
 	}
-	return v.underSome(all, func(l *list, all quorum.Set) bool {
-		return v.treeOf(r, l).Contains(all.Intersect(l.ranks(grants))) && all.Len() >= l.majority()
-	})
+	return v.treeOf(r, l).Contains(l.ranks(grants)) && grants.Union(votes).Len() >= l.majority()
 }

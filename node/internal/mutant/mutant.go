@@ -11,7 +11,7 @@ package mutant
 type Mutant uint8
 
 // The deliberate bugs. Each comment describes the wrong behavior, after the number of the rule in
-// package node that the bug violates.
+// package node or package membership that the bug violates.
 const (
 	ManyGrants     Mutant = iota + 1 // R1: A member grants every request.
 	NoInquire                        // R6: A member never sends Inquire.
@@ -41,73 +41,72 @@ const (
 	QueuedIsFinal // R16: A queued Request is never repeated.
 	// R17: Validity is measured from the receipt of a reply.
 	FreshFromReceipt
-	PreviousRenewed       // R17: A member renews its predecessor's grants.
-	YieldForgotten        // R18: A duplicate of a yielded grant counts.
-	YieldOnlyNamed        // R18: Only a grant that has arrived is yielded.
-	YieldNotRepeated      // R18: A lost Yield is never repeated.
-	MajorityOfGrants      // R19: Any majority of grants counts as a tree quorum.
-	InputBeforeTime       // R20: Input is handled before deadlines are checked.
-	LossForgiven          // R20: A late reply revives a lease.
-	NoDetour              // R21: A waiter does not route around a dead owner.
-	NoSilence             // R22: A member that never replies still gets KeepAlives.
-	NoProbes              // R22: A silent member is never contacted again.
-	NoWithdrawal          // R23: A request without a majority is not withdrawn.
-	HandoffForever        // R25: Local handoffs are unbounded.
-	RenewAfterUnlock      // A node keeps its grants after Unlock.
-	PredecessorIsRival    // R30: A dead process is reported as a duplicate.
-	OwnTimeOnly           // R31: Timestamps ignore those of other nodes.
-	NotReplaced           // R30: A replaced node keeps running.
-	NoReleaseOfReplaced   // Substituted members get no Release.
-	TokenWithoutCommit    // R27: The first proposal becomes the token.
-	TokenByOne            // R27: One acceptance commits a token.
-	TokenByGranters       // R27: A tree quorum commits a token.
-	HighWaterNotRead      // R28: A restarted member does not relearn the highest tokens.
-	HighWaterInQuarantine // R28: The highest tokens are relearned before the startup wait ends.
-	HighWaterOfOneFewer   // R28: The highest tokens are relearned from too few members.
-	ForceFrees            // R35: A member revokes the grant of a forced lease.
-	// R38: grants and votes count whatever lists their answers name
-	AnyList
-	VotesOfAnyList // R38: votes do
-	AllListsOnly   // R38: a lock is held only by all known lists together
-	// R38: a first grant counts by answers from the quarantine
-	QuarantineRenews
-	NotTakenUp    // R39: a member names its own list only
-	TakenUpAtOnce // R39: it does not let the other one go first
-	// R40: half of a list drops it without hearing the other half
-	LeftByHalf
-	// R40: a list is dropped when one member too few has left it
-	LeftByFewer
-	YoungHasLeft // R40: young members count as having left
-	// R41: a list is dropped without the floors of its members
-	FloorsNotCarried
-	// R41: the floors of half of a list suffice while lists change
-	FloorsOfHalf
-	// R42: a member that starts does not name the lists of its record
-	RecordIgnored
-	// R42: a list leaves the record, and those that it was left for do not enter it
-	HeirsNotRecorded
-	// R43: a member that gets another list forgets the former one
-	FormerListForgotten
-	ClientsSilent       // R44: a client does not say whom to ask
-	OwnTTLOnly          // R45: The startup wait ignores an earlier, longer lease TTL.
-	GrantsNotSaved      // R46: The checkpoint lacks the grants.
-	VotesNotSaved       // R46: The checkpoint lacks the kind of quorum last supported.
-	HighWaterNotSaved   // R46: The checkpoint lacks the highest accepted token.
-	QuarantineNotSaved  // R46: The checkpoint lacks the remaining startup wait.
-	IDsNotSaved         // R46: Request IDs restart from zero.
-	ProposalNotSaved    // R46: The checkpoint lacks the latest proposed token.
-	ReleasedAndSaved    // R46: A saved lease is also released.
-	CheckpointUsedTwice // R47: A used checkpoint is not removed.
-	OtherClock          // R47: A checkpoint is used after a reboot.
-	OldCheckpoint       // R47: A checkpoint of any age is used.
-	EchoesFresh         // R47: The downtime does not count against grants.
-	DowntimeIgnored     // R47: The downtime does not count against deadlines.
-	ResumedWithNewList  // R47: A member that resumes forgets its previous list.
-	NotDrained          // R48: A node stops without first extending its leases.
-	UnclaimedRenewed    // R49: A restored lease is renewed before its owner reconnects.
-	UnclaimedForced     // R49: A Force ends a restored lease before its owner reconnects.
-	UnclaimedReleased   // R49: Shutdown releases a restored lease before its owner reconnects.
-	PlaceNotSaved       // R50: A resumed waiter loses its place.
+	PreviousRenewed        // R17: A member renews its predecessor's grants.
+	YieldForgotten         // R18: A duplicate of a yielded grant counts.
+	YieldOnlyNamed         // R18: Only a grant that has arrived is yielded.
+	YieldNotRepeated       // R18: A lost Yield is never repeated.
+	MajorityOfGrants       // R19: Any majority of grants counts as a tree quorum.
+	InputBeforeTime        // R20: Input is handled before deadlines are checked.
+	LossForgiven           // R20: A late reply revives a lease.
+	NoDetour               // R21: A waiter does not route around a dead owner.
+	NoSilence              // R22: A member that never replies still gets KeepAlives.
+	NoProbes               // R22: A silent member is never contacted again.
+	NoWithdrawal           // R23: A request without a majority is not withdrawn.
+	HandoffForever         // R25: Local handoffs are unbounded.
+	RenewAfterUnlock       // A node keeps its grants after Unlock.
+	PredecessorIsRival     // R30: A dead process is reported as a duplicate.
+	OwnTimeOnly            // R31: Timestamps ignore those of other nodes.
+	NotReplaced            // R30: A replaced node keeps running.
+	NoReleaseOfReplaced    // Substituted members get no Release.
+	TokenWithoutCommit     // R27: The first proposal becomes the token.
+	TokenByOne             // R27: One acceptance commits a token.
+	TokenByGranters        // R27: A tree quorum commits a token.
+	HighWaterNotRead       // R28: A restarted member does not relearn the highest tokens.
+	HighWaterInQuarantine  // R28: The highest tokens are relearned before the startup wait ends.
+	HighWaterOfOneFewer    // R28: The highest tokens are relearned from too few members.
+	ForceFrees             // R35: A member revokes the grant of a forced lease.
+	QuarantineRenews       // R13: Replies from the startup wait renew grants.
+	DirectoryIDReused      // M1: A wiped directory gets the same ID again.
+	BootstrapByMajority    // M2: A majority of the bootstrap list founds a cluster.
+	FoundersNotAwaited     // M2: Version 1 is committed before all founders have written it.
+	UsedBeforeWritten      // M3: A configuration is used before it is written.
+	SeveralVotersAtOnce    // M4: One step adds all learners.
+	DirectorySwapped       // M4: One step replaces the directory of a voter.
+	MinorityDecides        // M4: One reply completes a phase of Paxos.
+	PromiseBroken          // M4: A voter accepts a ballot below its promise.
+	AcceptedValueIgnored   // M4: A proposer ignores the values in the promises.
+	UnsettledDecides       // M4: A voter that is not settled takes part in Paxos.
+	RepliedBeforeWritten   // M4: A voter replies before its promise or value is written.
+	EmptyLearnerAdded      // M5: A learner is added before it has written the configuration.
+	GrantsOfAnyVersion     // R38: A grant counts under any version.
+	VotesOfAnyVersion      // R38: A vote for the tree counts under any version.
+	NamedAtOnce            // R39: A member names a new version while its vote for the tree is valid.
+	TreeVoteAtOnce         // R39: A member votes for the tree before it is settled.
+	PreviousVersionDropped // R40: A requester uses only the latest version.
+	CeilingExceeded        // R41: A member accepts a token above its written ceiling.
+	CeilingForgotten       // R41: A member that crashed does not continue from its ceiling.
+	HighWaterNotCarried    // R42: A member ignores the high-water mark of a new configuration.
+	AcceptanceOfAnyVersion // R42: An acceptance counts under a later version than it named.
+	QuarantineNotWritten   // R45: A member grants before its longer lease TTL is written.
+	OwnTTLOnly             // R45: The startup wait ignores an earlier, longer lease TTL.
+	GrantsNotSaved         // R46: The checkpoint lacks the grants.
+	VotesNotSaved          // R46: The checkpoint lacks the kind of quorum last supported.
+	HighWaterNotSaved      // R46: The checkpoint lacks the highest accepted token.
+	QuarantineNotSaved     // R46: The checkpoint lacks the remaining startup wait.
+	IDsNotSaved            // R46: Request IDs restart from zero.
+	ProposalNotSaved       // R46: The checkpoint lacks the latest proposed token.
+	ReleasedAndSaved       // R46: A saved lease is also released.
+	CheckpointUsedTwice    // R47: A used checkpoint is not removed.
+	OtherClock             // R47: A checkpoint is used after a reboot.
+	OldCheckpoint          // R47: A checkpoint of any age is used.
+	EchoesFresh            // R47: The downtime does not count against grants.
+	DowntimeIgnored        // R47: The downtime does not count against deadlines.
+	SettlingNotSaved       // R46: The checkpoint lacks the time at which the member is settled.
+	NotDrained             // R48: A node stops without first extending its leases.
+	UnclaimedRenewed       // R49: A restored lease is renewed before its owner reconnects.
+	UnclaimedForced        // R49: A Force ends a restored lease before its owner reconnects.
+	UnclaimedReleased      // R49: Shutdown releases a restored lease before its owner reconnects.
+	PlaceNotSaved          // R50: A resumed waiter loses its place.
 	// R51: A cached lock is reused without a validity check.
 	CachedBlindly
 	CachedForever          // R51: A cached lock never expires.

@@ -1,0 +1,112 @@
+package node
+
+import (
+	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/node/membership"
+)
+
+// PersistentState is what a node keeps in its state directory. The zero value is an empty
+// directory. The driver stores it as JSON, so the names of its fields must never change.
+type PersistentState struct {
+	Membership membership.State
+	// Ceiling is at least as high as every fencing token that the member has accepted (R41).
+	Ceiling uint64
+	// Quarantine is the longest T(1+d) under which a reply of the member may still be valid (R45).
+	Quarantine Duration
+}
+
+// Valid reports whether a node could have written s.
+func (s PersistentState) Valid() bool {
+	return s.Membership.Valid() && s.Ceiling <= MaxToken && 0 <= s.Quarantine && s.Quarantine <= maxQuarantine
+}
+
+// recoveryGap is how far Recover raises the tokens. It exceeds what the lost voters can plausibly
+// have accepted without this node.
+const recoveryGap = 1 << 32
+
+// Recover returns the state in which the named node is the only voter of its cluster. It is the
+// remedy for a majority that is lost for good, and it is unsafe if that majority is still running.
+// The node must be stopped, and its checkpoint must be removed. The argument random is any random
+// number. Recover returns an error if s belongs to no cluster.
+func (s PersistentState) Recover(name string, random uint64) (PersistentState, error) {
+	mark := s.Ceiling
+	if c := s.Membership.Configuration; c != nil {
+		mark = max(mark, c.HighWater)
+	}
+	recovered, err := s.Membership.Recover(name, mark+recoveryGap, random)
+	if err != nil {
+		return PersistentState{}, err
+	}
+	return PersistentState{Membership: recovered, Ceiling: mark + recoveryGap, Quarantine: s.Quarantine}, nil
+}
+
+// disk tracks the writes to the state directory. A node acts only on what is written (R43).
+type disk struct {
+	present bool            // The node has a state directory.
+	written PersistentState // The state that the latest successful write stored.
+
+	writing           *PersistentState  // The outstanding write, or nil.
+	writingMembership *membership.State // The result of membership.Machine.State in that write.
+	failing           bool              // The latest write failed.
+	retryAt           Instant           // No write starts before this time.
+}
+
+// PersistentState returns the state that is known to be written. It is zero without a directory.
+func (n *Node) PersistentState() PersistentState { return n.disk.written }
+
+// Written reports the result of the write that [Output].Write requested. The argument ok must be
+// true only if the state will survive a power failure. After a failure, the directory may contain
+// either the previous or the new state, and the node requests another write later.
+func (n *Node) Written(now Instant, ok bool) {
+	n.settle(now)
+	defer n.settle(now)
+	d := &n.disk
+	state := d.writing
+	if state == nil {
+		return
+	}
+	if d.writing, d.failing = nil, !ok; !ok {
+		n.countRule(43)
+		d.retryAt = n.now.Add(n.timing.retry)
+		return
+	}
+	d.written = *state
+	if !n.cfg.Standalone {
+		n.membership.Written(d.writingMembership)
+		n.followMembership()
+	}
+	if n.quarantined && n.now >= n.quarantine.at { // The quarantine was waiting for this write.
+		n.timers.set(&n.quarantine, n.now)
+	}
+}
+
+// nextWrite returns the state to write, or nil if no write is due.
+func (mb *member) nextWrite() *PersistentState {
+	d := &mb.disk
+	if !d.present || d.writing != nil || mb.now < d.retryAt || mb.stopped {
+		return nil
+	}
+	state, quarantine := mb.membership.State(), mb.timing.quarantine
+	if mb.quarantined { // R45: replies of the previous process may still be valid.
+		quarantine = max(quarantine, d.written.Quarantine)
+	}
+	if c := state.Configuration; c != nil {
+		mb.highWater.reserve(c.HighWater)
+	}
+	if mb.membership.IsWritten() && mb.highWater.ceiling == d.written.Ceiling &&
+		quarantine == d.written.Quarantine && !d.failing {
+		return nil
+	}
+	d.writing = &PersistentState{Membership: *state, Ceiling: mb.highWater.ceiling, Quarantine: quarantine}
+	if d.writingMembership = state; mb.cfg.Standalone { // Preserve what the directory knew of a cluster.
+		d.writing.Membership = d.written.Membership
+	}
+	return d.writing
+}
+
+// quarantineIsWritten reports whether the next process would wait long enough for the replies of
+// this one to expire (R45).
+func (sh *shared) quarantineIsWritten() bool {
+	return !sh.disk.present || sh.disk.written.Quarantine >= sh.timing.quarantine ||
+		sh.mutants.Has(mutant.QuarantineNotWritten)
+}

@@ -1,0 +1,166 @@
+package membership
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/treequorum/dmutex/node/internal/mutant"
+)
+
+// proposer is the state of this voter's attempts to choose the next version (M4).
+type proposer struct {
+	id       uint64 // The Proposer of this process's ballots.
+	round    uint64 // The highest round that this voter has used or seen.
+	attempts int    // The number of ballots that this voter has started for this version.
+	next     int64  // No ballot starts before this time, so that the current one can finish.
+
+	ballot    Ballot
+	awaited   Kind           // Promise or Accepted, or zero if no ballot is in progress.
+	replied   []string       // The voters that have sent the awaited reply.
+	value     *Configuration // The value to propose.
+	valueFrom Ballot         // The ballot in which a voter accepted value, or zero if it is new.
+	highWater uint64         // The highest token in the promises.
+}
+
+// request is a Prepare or an Accept that this voter has agreed to.
+type request struct {
+	from string
+	*Message
+}
+
+// maxDoublings bounds the backoff between ballots, which lets slow disks finish a ballot.
+const maxDoublings = 4
+
+// mayDecide reports whether this node may take part in choosing the next version.
+func (m *Machine) mayDecide() bool {
+	settled := m.host.Settled()
+	m.cfg.Mutants.Override(mutant.UnsettledDecides, &settled, m.IsVoter())
+	return m.cfg.Durable && settled && m.state.Configuration == m.written.Configuration
+}
+
+// propose starts a ballot if a step is due, or if this voter has accepted a value.
+func (m *Machine) propose() {
+	p := &m.proposer
+	if !m.mayDecide() || m.host.Now() < p.next {
+		return
+	}
+	value := cmp.Or(m.state.Value, m.nextStep())
+	if value == nil {
+		return
+	}
+	p.round = min(max(p.round, m.state.Promised.Round)+1, MaxVersion)
+	if p.ballot.Round == p.round { // Only a faulty voter can use up the rounds.
+		return
+	}
+	p.ballot, p.value, p.valueFrom, p.highWater = Ballot{p.round, p.id}, value, Ballot{}, 0
+	m.backOff()
+	p.attempts++
+	m.broadcast(&Message{Kind: Prepare, Ballot: p.ballot}, Promise)
+}
+
+// backOff postpones this voter's next ballot by a random time that grows with its attempts.
+func (m *Machine) backOff() {
+	delay := m.cfg.TTL / 4 << min(m.proposer.attempts, maxDoublings)
+	m.proposer.next = m.host.Now() + delay + int64(m.draw()%uint64(delay))
+}
+
+// broadcast sends a request to every voter, and begins to count the replies of the given kind.
+func (m *Machine) broadcast(msg *Message, awaited Kind) {
+	m.proposer.awaited, m.proposer.replied = awaited, nil
+	for _, v := range m.state.Configuration.Voters {
+		m.host.Send(v.Name, msg)
+	}
+}
+
+// handlePaxos handles a message of another voter that uses the same version as this voter.
+func (m *Machine) handlePaxos(from Header, msg *Message) {
+	c := m.state.Configuration
+	if !m.mayDecide() || from.Cluster != c.Cluster || from.Version != c.Version || !c.Has(from.Voter) {
+		return
+	}
+	m.proposer.round = max(m.proposer.round, msg.Ballot.Round)
+	if !msg.Kind.IsReply() {
+		m.handleRequest(request{from.Name, msg})
+	} else if msg.Kind == m.proposer.awaited && msg.Ballot == m.proposer.ballot {
+		m.handleReply(from.Name, msg)
+	}
+}
+
+// handleRequest promises a ballot or accepts a value, unless a higher ballot has been promised.
+func (m *Machine) handleRequest(r request) {
+	superseded := r.Ballot.compare(m.state.Promised) < 0
+	m.cfg.Mutants.Override(mutant.PromiseBroken, &superseded, false)
+	if superseded {
+		m.host.Send(r.from, &Message{Kind: Reject, Ballot: m.state.Promised})
+		return
+	}
+	if r.Kind == Accept && !m.isNextVersion(r.Configuration) {
+		return
+	}
+	m.update(func(s *State) {
+		if s.Promised = r.Ballot; r.Kind == Accept {
+			s.Accepted, s.Value = r.Ballot, r.Configuration
+		}
+	})
+	m.pending = r
+	m.backOff()
+	if m.cfg.Mutants.Has(mutant.RepliedBeforeWritten) {
+		m.reply(m.state)
+	}
+}
+
+// isNextVersion reports whether a value may follow the current configuration.
+func (m *Machine) isNextVersion(value *Configuration) bool {
+	wide := m.cfg.Mutants.Has(mutant.SeveralVotersAtOnce) || m.cfg.Mutants.Has(mutant.DirectorySwapped)
+	return value != nil && (value.Follows(m.state.Configuration) || wide)
+}
+
+// replyIfWritten answers the pending request if the written state contains its effect.
+func (m *Machine) replyIfWritten() {
+	r, s := m.pending, m.written
+	if r.Message != nil && s.Promised == r.Ballot && (r.Kind == Prepare || s.Accepted == r.Ballot) {
+		m.reply(s)
+	}
+}
+
+// reply answers the pending request according to s.
+func (m *Machine) reply(s *State) {
+	r := m.pending
+	m.pending = request{}
+	if r.Kind == Accept {
+		m.host.Send(r.from, &Message{Kind: Accepted, Ballot: r.Ballot})
+		return
+	}
+	m.host.Send(r.from, &Message{
+		Kind: Promise, Ballot: r.Ballot, Accepted: s.Accepted, Configuration: s.Value,
+		HighWater: m.host.HighWater(),
+	})
+}
+
+// handleReply counts a reply to the current phase of this voter's ballot.
+func (m *Machine) handleReply(from string, msg *Message) {
+	p := &m.proposer
+	if slices.Contains(p.replied, from) {
+		return
+	}
+	p.replied, p.highWater = append(p.replied, from), max(p.highWater, msg.HighWater)
+	newer := m.isNextVersion(msg.Configuration) && msg.Accepted.compare(p.valueFrom) > 0
+	m.cfg.Mutants.Override(mutant.AcceptedValueIgnored, &newer, false)
+	if newer {
+		p.value, p.valueFrom = msg.Configuration, msg.Accepted
+	}
+	enough := len(p.replied) >= m.state.Configuration.majority()
+	m.cfg.Mutants.Override(mutant.MinorityDecides, &enough, true)
+	switch {
+	case !enough:
+	case msg.Kind == Accepted:
+		m.commit(p.value)
+	default:
+		if p.valueFrom == (Ballot{}) { // No value can have been chosen, so this voter is free.
+			value := *p.value
+			value.Version, value.HighWater = m.state.Configuration.Version+1, p.highWater
+			p.value = &value
+		}
+		m.broadcast(&Message{Kind: Accept, Ballot: p.ballot, Configuration: p.value}, Accepted)
+	}
+}

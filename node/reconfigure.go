@@ -1,0 +1,181 @@
+package node
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/node/membership"
+)
+
+// This file connects a node to its membership.Machine.
+
+// ErrFixedList is the error of [Node.SetPeers] for a change that needs state directories.
+var ErrFixedList = membership.ErrFixedList
+
+// SetPeers replaces [Config].Members, Addrs and Bootstrap. The node keeps the map, which must not be
+// modified afterwards. The configuration follows later, when a majority of the voters agree.
+//
+// A member of a fixed list can change only addresses, and gets [ErrFixedList] otherwise. A client
+// cannot list itself. After an error, nothing has changed.
+func (n *Node) SetPeers(now Instant, members []string, addrs map[string]string, bootstrap []string) error {
+	n.settle(now)
+	defer n.settle(now)
+	next := n.cfg
+	next.Members, next.Addrs, next.Bootstrap = members, addrs, bootstrap
+	if err := next.validate(); err != nil {
+		return err
+	}
+	defer n.followMembership()
+	return n.membership.SetDesired(next.desired())
+}
+
+// Configuration returns the latest committed configuration that the node uses, or nil if the node
+// knows none. The result must not be modified.
+func (n *Node) Configuration() *membership.Configuration {
+	if c := n.latest().Configuration; c.Committed() {
+		return c
+	}
+	return nil
+}
+
+// startMembership creates the membership machine. Without a state directory, the machine starts
+// from known, which is what a client has kept in its checkpoint.
+func (n *Node) startMembership(cfg *Config, known membership.State) {
+	durable := n.disk.present && !cfg.Standalone
+	if durable {
+		known = n.disk.written.Membership
+	}
+	seed := newHash()
+	seed.text(cfg.Name)
+	seed.number(uint64(cfg.Incarnation.Start))
+	seed.number(cfg.Incarnation.Random)
+	n.membership = membership.New(membership.Config{
+		Desired: cfg.desired(), Name: cfg.Name, TTL: int64(cfg.LeaseTTL), Seed: uint64(seed),
+		Durable: durable, State: known, Mutants: cfg.Mutants,
+	}, host{n})
+}
+
+// followMembership applies the results of a call of the membership machine to both roles. It may
+// replace the peer table, so no *peer may be kept across it.
+func (n *Node) followMembership() {
+	if next := n.membership.Configuration(); next != n.latest().Configuration {
+		n.useConfiguration(next)
+		if !n.mutants.Has(mutant.HighWaterNotCarried) {
+			n.highWater.raise(next.HighWater) // R42
+		}
+	}
+	n.nameLatestVersion()
+	n.publishPeers()
+}
+
+// advanceMembership runs the periodic work of the membership machine.
+func (n *Node) advanceMembership() {
+	if !n.closed && !n.stopped {
+		n.nameLatestVersion()
+		n.retirePrevious()
+		n.membership.Advance()
+		n.followMembership()
+	}
+}
+
+// publishPeers emits EventPeers if the voters or any address have changed.
+func (sh *shared) publishPeers() {
+	addrs, voters := make(map[string]string), make([]string, len(sh.peers))
+	for _, name := range sh.membership.Peers() {
+		addrs[name] = sh.membership.Addr(name)
+	}
+	for i := range sh.peers {
+		p := &sh.peers[i]
+		p.addr = cmp.Or(sh.membership.Addr(p.name), p.addr) // A removed voter keeps its address.
+		addrs[p.name], voters[i] = p.addr, p.name
+	}
+	maps.DeleteFunc(addrs, func(_, addr string) bool { return addr == "" })
+	if !maps.Equal(addrs, sh.published.Addrs) || !slices.Equal(voters, sh.published.Voters) {
+		sh.published.Addrs, sh.published.Voters = addrs, voters
+		sh.emit(Event{Type: EventPeers, Addrs: addrs, Voters: voters})
+	}
+}
+
+// handleMembership passes a message to the membership machine.
+func (n *Node) handleMembership(m *Message) {
+	if m.Membership == nil || m.Membership.Kind.IsReply() != m.Type.FromMember() || n.closed {
+		return
+	}
+	n.membership.Step(m.header(), m.Membership)
+	n.followMembership()
+	switch p := n.peer(m.From); {
+	case p == nil || p.id == n.self:
+	case n.membership.InConflict(m.Membership):
+		// A process with another directory must not make a voter that replies look mismatched.
+		if p.directory == 0 || p.failed { // R29
+			n.setMismatch(p, true)
+		}
+	case !n.isUp(p) && p == n.voter(m.header().Voter) && m.Version == n.latest().Version && m.Version > 0:
+		n.sendKeepAlive(p, n.heartbeat.askedMajority) // The voter may have just begun to grant.
+	}
+}
+
+// admits reports whether a message of the lock protocol may be handled (R37). It also makes sure
+// that the sender and this node learn of each other's configuration if the two differ.
+func (sh *shared) admits(m *Message) bool {
+	c, from := sh.latest(), m.header()
+	otherCluster := m.Cluster != c.Cluster && m.Cluster != 0
+	if m.Type.FromMember() {
+		return !otherCluster && sh.voter(from.Voter) != nil
+	}
+	otherDirectory := sh.voter(from.Voter) == nil && c.HasName(m.From)
+	periodic := m.Type == MsgKeepAlive || m.Type == MsgInspect && m.Round == 0
+	if periodic && (otherCluster || otherDirectory || m.Version != c.Version) {
+		sh.membership.Inform(from)
+	}
+	// A node without a configuration refuses every request, so it may as well say so.
+	return !otherDirectory && (!otherCluster || !c.Committed())
+}
+
+// noteVersion records the version that a member's reply names. If that version is unknown, or if
+// the member has fallen behind, the two nodes exchange their configurations.
+func (sh *shared) noteVersion(p *peer, m *Message) {
+	higher := m.Version > p.named
+	if higher {
+		p.named, sh.reexamine = m.Version, sh.reexamine || p.named != 0
+	}
+	if higher && m.Version > sh.latest().Version ||
+		m.Type == MsgKeepAliveAck && sh.isBehind(p) && sh.membership.CanVote() {
+		sh.membership.Greet(p.name)
+	}
+}
+
+// host implements membership.Host.
+type host struct{ n *Node }
+
+func (h host) Now() int64 { return int64(h.n.now) }
+
+func (h host) Send(to string, m *membership.Message) {
+	t := MsgMembership
+	if m.Kind.IsReply() {
+		t = MsgMembershipReply
+	}
+	if !h.n.closed && !h.n.stopped && !h.n.cfg.Standalone {
+		h.n.send(&Message{Type: t, To: to, Membership: m})
+	}
+}
+
+func (h host) Ready() bool { return !h.n.quarantined && !h.n.disk.failing }
+
+func (h host) Settled() bool {
+	return h.n.settled() && h.n.latest().Configuration == h.n.membership.Configuration()
+}
+
+func (h host) HighWater() uint64 { return h.n.highWater.highest }
+
+func (h host) WallMark() uint64 { return h.n.highWater.wallMark() }
+
+func (h host) Liveness(voter string) (heard int64, up bool) {
+	p := h.n.peer(voter)
+	if p == nil { // The voter is new, and the peer table has yet to follow.
+		return int64(h.n.now), false
+	}
+	return int64(p.lastReply), h.n.isUp(p)
+}

@@ -1,0 +1,261 @@
+package node
+
+import (
+	"slices"
+
+	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/node/membership"
+	"github.com/treequorum/dmutex/quorum"
+)
+
+// Package membership decides the configurations. This file keeps leases safe while one version
+// follows another: a member names one version in each reply (R38, R39), and a requester holds a
+// lock under one version at a time (R40).
+//
+// Majorities of consecutive versions intersect, but their trees need not. The member that two such
+// majorities share therefore pauses its votes for the tree, so that no vote under one version is
+// valid together with a grant under the other:
+//
+//	time        0              T/3(1+d)                 T/3(1+d) + T(1+d)
+//	            learns v+1     names v+1                is settled
+//	grants      under v        under v+1                under v+1
+//	tree votes  none           none                     under v+1
+
+// layout is a configuration in the form in which a requester evaluates it.
+type layout struct {
+	*membership.Configuration
+	members quorum.Set     // The voters, by their numbers among the peers.
+	peers   []int          // The number of each voter, by its rank in the trees.
+	trees   []*quorum.Tree // The trees by rotation. Each is built when it is first needed.
+}
+
+func (l *layout) majority() int { return quorum.Majority(len(l.Voters)) }
+
+// rotated returns the tree with the given rotation.
+func (l *layout) rotated(rotation int) *quorum.Tree {
+	if l.trees[rotation] == nil {
+		// New cannot fail, because the configuration is valid and the rotation is in range.
+		l.trees[rotation], _ = quorum.New(len(l.Voters), rotation)
+	}
+	return l.trees[rotation]
+}
+
+// ranks converts a set of peers to the ranks of the voters among them.
+func (l *layout) ranks(peers quorum.Set) quorum.Set {
+	if l.members == quorum.All(len(l.Voters)) {
+		return peers.Intersect(l.members)
+	}
+	var ranks quorum.Set
+	for rank, i := range l.peers {
+		if peers.Has(i) {
+			ranks = ranks.With(rank)
+		}
+	}
+	return ranks
+}
+
+// expiry records until when a member's replies are valid under each version that they named (R38).
+// It keeps two versions, because a requester uses no more. It is part of the [Checkpoint] format.
+type expiry [2]struct {
+	Version uint64
+	Until   Instant
+}
+
+// renew records a reply that named a version. A third version replaces the one that expires first.
+func (e *expiry) renew(version uint64, until Instant) {
+	slot := &e[0]
+	if e[0].Version != version && (e[1].Version == version || e[1].Until < e[0].Until) {
+		slot = &e[1]
+	}
+	if slot.Version != version || slot.Until < until {
+		slot.Version, slot.Until = version, until
+	}
+}
+
+// anyVersion is an argument of expiry.under that matches every reply.
+const anyVersion = ^uint64(0)
+
+// under returns until when the replies that named a version are valid, or zero if there were none.
+func (e *expiry) under(version uint64) Instant {
+	var until Instant
+	for _, slot := range e {
+		if slot.Version == version || version == anyVersion {
+			until = max(until, slot.Until)
+		}
+	}
+	return until
+}
+
+// latest returns the current configuration, which is the latest one that this node has written.
+func (sh *shared) latest() *layout { return &sh.layouts[0] }
+
+// changing reports whether the requester still uses the previous configuration too (R40).
+func (sh *shared) changing() bool { return len(sh.layouts) > 1 }
+
+// underAny reports whether ok is true for some configuration in use. It passes ok the ranks of the
+// voters in up.
+func (sh *shared) underAny(up quorum.Set, ok func(l *layout, up quorum.Set) bool) bool {
+	for i := range sh.layouts {
+		if l := &sh.layouts[i]; ok(l, l.ranks(up)) {
+			return true
+		}
+	}
+	return false
+}
+
+// isBehind reports whether a member should have named the current version by now. Its grants will
+// not count, so it is treated as down. The usual cause is a full disk (R43).
+func (sh *shared) isBehind(p *peer) bool {
+	return p.named != 0 && p.named < sh.latest().Version && sh.now >= sh.learnedAt.Add(sh.timing.staleAfter)
+}
+
+// useConfiguration makes the requester use a new configuration. The requester keeps the previous
+// one if it is the immediate predecessor. No lock can be held under any older version (R40).
+func (rq *requester) useConfiguration(next *membership.Configuration) {
+	configs := []*membership.Configuration{next}
+	if previous := rq.latest().Configuration; next.Follows(previous) && !rq.mutants.Has(mutant.PreviousVersionDropped) {
+		configs = append(configs, previous)
+	}
+	rq.learnedAt = rq.now
+	rq.setLayouts(configs)
+	rq.heartbeat.keepAliveSoon()
+}
+
+// retirePrevious stops using the previous configuration once a majority votes under the current
+// one, and every held lock is valid under the current one (R40).
+func (rq *requester) retirePrevious() {
+	if !rq.changing() {
+		return
+	}
+	l, votes := rq.latest(), 0
+	for _, i := range l.peers {
+		p := &rq.peers[i]
+		if max(p.treeVote.under(l.Version), min(p.majorityVote, p.grants.under(l.Version))) > rq.now {
+			votes++
+		}
+	}
+	if votes >= l.majority() && !slices.ContainsFunc(rq.requests, func(r *request) bool {
+		return r.state == requestHolding && rq.validity.deadlinesUnder(r, l).until <= rq.now
+	}) {
+		rq.setLayouts([]*membership.Configuration{l.Configuration})
+	}
+}
+
+// setLayouts makes the voters of the given configurations the peers. The first configuration is the
+// current one. With a single configuration, a peer's number is its rank in the trees.
+func (rq *requester) setLayouts(configs []*membership.Configuration) {
+	// Consecutive versions differ by one voter, so the larger one contains the other.
+	largest := slices.MaxFunc(configs, func(a, b *membership.Configuration) int { return len(a.Voters) - len(b.Voters) })
+	before := rq.peers
+	was := rq.replacePeers(largest)
+	rq.layouts = make([]layout, len(configs))
+	for i, c := range configs {
+		members := rq.numbersOf(c.Names())
+		rq.layouts[i] = layout{c, members, slices.Collect(members.All()), make([]*quorum.Tree, len(c.Voters))}
+	}
+	rq.validity.resize(len(rq.peers))
+	rq.free, rq.reexamine = nil, true
+	for _, r := range rq.requests {
+		r.renumber(was, before, rq.peers)
+	}
+}
+
+// replacePeers builds the peer table for the voters of c, and returns the previous number of each
+// peer. A name that has another directory is a new peer, with no grants and no votes (R37).
+func (sh *shared) replacePeers(c *membership.Configuration) numbering {
+	table := peerTable{
+		index: make(map[string]int), self: -1,
+		nearest: make([]int, len(c.Voters)), values: make([]int64, len(c.Voters)),
+	}
+	var was numbering
+	for i, v := range c.Voters {
+		p := peer{name: v.Name, id: -1, lastReply: sh.now, roundTrip: sh.timing.replyTimeout, up: true}
+		if known := sh.voter(v); known != nil && (sh.latest().Cluster == c.Cluster || !sh.latest().Committed()) {
+			p = *known
+		}
+		if v == sh.membership.Self() || v.Name == sh.cfg.Name && !c.Committed() {
+			table.self, p.inc, p.roundTrip = i, sh.inc, 0
+		}
+		was = append(was, p.id)
+		p.id, p.directory, table.index[v.Name] = i, v.Directory, i
+		table.peers = append(table.peers, p)
+	}
+	sh.peerTable = table
+	return was
+}
+
+// voter returns the peer with the name and the directory ID of v, or nil if there is none (R37).
+// While no configuration is known, the name suffices, because no reply counts yet.
+func (sh *shared) voter(v membership.Voter) *peer {
+	if p := sh.peer(v.Name); p != nil && (p.directory == v.Directory || !sh.latest().Committed()) {
+		return p
+	}
+	return nil
+}
+
+// numbering maps the number of each peer to its previous number, or to -1 if the peer is new.
+type numbering []int
+
+// of converts a set from the previous numbers to the new ones.
+func (was numbering) of(before quorum.Set) quorum.Set {
+	var s quorum.Set
+	for i, j := range was {
+		if before.Has(j) {
+			s = s.With(i)
+		}
+	}
+	return s
+}
+
+// renumber adapts a request to a new peer table.
+//
+// A removed member gets no Release. If the member were added again, that Release could arrive after
+// a new Request and free a grant that is in use. For the same case, the request remembers what it
+// has yielded to the member (R18).
+func (r *request) renumber(was numbering, before, peers []peer) {
+	for i, pr := range r.progress {
+		if pr.yielded != 0 && !slices.Contains(was, i) {
+			if r.yields == nil {
+				r.yields = make(map[string]progress)
+			}
+			r.yields[before[i].name] = progress{yielded: pr.yielded, yieldedInc: pr.yieldedInc}
+		}
+	}
+	all := make([]progress, len(peers))
+	for i, j := range was {
+		if all[i] = r.yields[peers[i].name]; j >= 0 {
+			all[i] = r.progress[j]
+		}
+	}
+	r.progress, r.contacted, r.targets, r.blocked = all, was.of(r.contacted), was.of(r.targets), was.of(r.blocked)
+}
+
+// settlingTimer fires when a member may name a new version, and again when it is settled.
+type settlingTimer struct{ timer }
+
+// nameLatestVersion makes this member name the current version in its replies, as soon as its last
+// vote for the tree has expired (R39). Until then it goes on granting, even if it was removed.
+func (mb *member) nameLatestVersion() {
+	version := mb.latest().Version
+	if mb.named == version {
+		return
+	}
+	until := mb.votedAt.Add(mb.timing.voteGap)
+	tooSoon := mb.voted == VoteTree && mb.now < until
+	mb.mutants.Override(mutant.NamedAtOnce, &tooSoon, false)
+	if tooSoon {
+		mb.timers.set(&mb.settling, until)
+		return
+	}
+	mb.named, mb.isVoter = version, mb.membership.IsVoter()
+	if version > 1 && mb.membership.CanVote() { // No reply counts under a version before the first.
+		mb.settledAt = mb.now.Add(mb.timing.sessionTimeout)
+		mb.timers.set(&mb.settling, mb.settledAt)
+	}
+}
+
+// settled reports whether this member is a voter, and none of its replies counts under an earlier
+// version any more (R39). After a crash, the quarantine is that wait.
+func (mb *member) settled() bool {
+	return mb.isVoter && !mb.quarantined && mb.named == mb.latest().Version && mb.now >= mb.settledAt
+}
