@@ -156,7 +156,7 @@ func newRunCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "run",
 		Short:   "Run many seeds",
-		Example: "  dmutexlab sim run --seeds 20000\n  dmutexlab sim run --seeds 1000 --first 1\n  dmutexlab sim run --profile lists",
+		Example: "  dmutexlab sim run --seeds 20000\n  dmutexlab sim run --seeds 1000 --first 1\n  dmutexlab sim run --profile membership",
 		Args:    cobra.NoArgs,
 		RunE:    func(cmd *cobra.Command, _ []string) error { return runSeeds(cmd.Context(), cmd.OutOrStdout(), s) },
 	}
@@ -245,7 +245,8 @@ func rate(done uint64, stats sim.Stats, took time.Duration) string {
 
 func summary(ctx context.Context, out io.Writer, t *tally, took time.Duration) error {
 	done, stats, failed := t.snapshot()
-	fmt.Fprintf(out, "%d seeds in %.1f s: %s\n%v\n%s\n", done, took.Seconds(), rate(done, stats, took), stats, stats.RuleCounts())
+	fmt.Fprintf(out, "%d seeds in %.1f s: %s\n%v\n%s\n%s", done, took.Seconds(), rate(done, stats, took), stats,
+		stats.RuleCounts(), stats.EndingCounts())
 	if failed != nil {
 		return new(replay).showFailure(out, failed)
 	}
@@ -254,7 +255,7 @@ func summary(ctx context.Context, out io.Writer, t *tally, took time.Duration) e
 		return err
 	}
 	if silent := stats.Silent(); len(silent) > 0 {
-		fmt.Fprintf(out, "rules that never applied: %v; try more seeds, or --profile lists, clean or cached\n", silent)
+		fmt.Fprintf(out, "rules that never applied: %v; try more seeds, or --profile membership, clean or cached\n", silent)
 	}
 	fmt.Fprintln(out, "PASS: no guarantee was violated")
 	return nil

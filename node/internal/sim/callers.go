@@ -186,7 +186,7 @@ func (s *callers) unlock(c *call) {
 	if s.calls[c.id] != c || !c.holds || c.unclaimed {
 		return
 	}
-	if s.healed && c.wantsToken && c.token == 0 && (!s.half || !s.excuse(excuseMissingToken)) {
+	if s.healed && c.wantsToken && c.token == 0 && (s.opt.Directories || !s.half || !s.excuse(excuseMissingToken)) {
 		s.requestToken(c)
 		s.after(s.opt.TTL/16, func() { c.who.awake(c.life, func() { s.unlock(c) }) })
 		return
@@ -252,7 +252,7 @@ func (s *callers) handleEvent(p *process, e *node.Event) {
 		s.checkReplaced(p)
 	case node.EventDropped:
 		s.fail("%s: %s", p.name, describeEvent(e, p.now()))
-	case node.EventWaiting, node.EventPeerUp, node.EventPeerDown, node.EventPeerStarting, node.EventPeerMismatch, node.EventLists,
+	case node.EventWaiting, node.EventPeerUp, node.EventPeerDown, node.EventPeerStarting, node.EventPeerMismatch, node.EventPeers,
 		node.EventInspection, node.EventForced, node.EventRequested, node.EventWithdrawn, node.EventGranted, node.EventQueued,
 		node.EventEnded, node.EventQuarantineOver:
 	}
@@ -286,7 +286,7 @@ func (s *callers) callEvent(p *process, c *call, e *node.Event) {
 		if c.asked != 0 && s.healed {
 			s.stats.LongestToken = max(s.stats.LongestToken, float64(s.now.sub(max(c.asked, s.healedAt)))/float64(s.opt.TTL))
 		}
-		s.report(s.tokens.committed(c.lock, c.lease, c.token, p.name))
+		s.report(s.tokens.committed(c.lock, leasedToken{c.lease, c.token, p.name, c.claim.cluster}))
 	default:
 	}
 }

@@ -14,6 +14,7 @@ type claim struct {
 	lock     string
 	who      string
 	call     node.CallID
+	cluster  uint64 // The ID of the cluster that has granted the lease.
 	clock    *clock
 	deadline node.Instant      // The deadline when the core last ran.
 	late     func() bool       // Reports whether the holder was unable to notice the deadline.
@@ -73,6 +74,7 @@ func (x *exclusion) check(t moment, c *claim) *Violation {
 	for _, o := range x.claims[c.lock] {
 		switch {
 		case o == c:
+		case o.cluster != c.cluster && x.excuse(excuseSecondBootstrap):
 		case o.live(t) && x.doubt != nil && x.doubt(c, o) && x.excuse(excuseDuplicateHolders):
 		case o.live(t):
 			return &Violation{Kind: "exclusion", At: node.Duration(t), Text: fmt.Sprintf(
@@ -92,7 +94,7 @@ func (x *exclusion) check(t moment, c *claim) *Violation {
 func (s *sim) beginClaim(c *call, deadline node.Instant) {
 	p := c.who
 	c.claim = &claim{
-		lock: c.lock, who: p.name, call: c.id, clock: &p.clock, deadline: deadline,
+		lock: c.lock, who: p.name, call: c.id, cluster: p.cluster(), clock: &p.clock, deadline: deadline,
 		late: func() bool { return p.paused }, counts: func() quorum.Set { return p.counts(c.lock) },
 	}
 	p.claims = append(p.claims, c.claim)

@@ -6,12 +6,9 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// leftover checks that no grant, queue, request or second list remains after all calls have ended
-// and the sessions of dead nodes have expired.
+// leftover checks that no grant, queue or request remains after all calls have ended and the
+// sessions of dead nodes have expired.
 func leftover(name string, s node.Status) *Violation {
-	if len(s.Lists) > 1 {
-		return &Violation{Kind: "leftover", Text: fmt.Sprintf("%s knows several lists though all members have one: %+v", name, s.Lists)}
-	}
 	if s.Locks == 0 && s.Requests == 0 {
 		return nil
 	}

@@ -14,7 +14,7 @@ func (s *callers) checkLost(c *call, e *node.Event) {
 	}
 	orderly := (s.opt.Change.Orderly || s.opt.Restart.Orderly) && !s.quiet
 	// This is case 4 of PROTOCOL.md: a node dies with a grant that a new holder needs.
-	died := s.changes.died
+	died := s.operators.died
 	nearDeath := died != 0 && died < c.acquired.add(s.opt.TTL/2) && c.acquired < died.add(s.opt.TTL*3/2)
 	switch {
 	case !orderly && s.opt.hasFaults() && c.acquired < s.healthySince() && s.excuse(excuseLossInFaults):
@@ -28,7 +28,7 @@ func (s *callers) checkLost(c *call, e *node.Event) {
 // healthySince returns when the cluster had recovered from its last fault, or never if a fault
 // persists.
 func (s *callers) healthySince() moment {
-	if !s.quiet || s.half || s.pairsRun() {
+	if !s.quiet || s.repair.active || s.half || s.pairsRun() {
 		return never
 	}
 	return max(s.quietAt, s.pairEnded, s.repairedAt).add(settledAfter * s.opt.TTL)

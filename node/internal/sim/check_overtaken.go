@@ -170,10 +170,10 @@ func (p *process) waitsWith(lock string) node.Timestamp {
 // quorum of the tree nor a majority.
 func (s *sim) knownToEnough(name, lock string, time node.Timestamp) bool {
 	var without quorum.Set
-	for i, p := range s.procs[:s.opt.Members] {
+	for i, p := range s.voters {
 		if p = p.running(); p.core == nil || !p.core.HasRequest(mutant.Key{}, lock, name, time) {
 			without = without.With(i)
 		}
 	}
-	return !s.tree(lock).Contains(without) && without.Len() < quorum.Majority(s.opt.Members)
+	return !s.tree(lock).Contains(without) && without.Len() < quorum.Majority(len(s.voters))
 }

@@ -3,9 +3,11 @@ package sim
 import (
 	"fmt"
 	"math"
+	"slices"
 
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/node/membership"
 	"github.com/treequorum/dmutex/node/spec"
 	"github.com/treequorum/dmutex/quorum"
 )
@@ -18,7 +20,6 @@ import (
 // machine is a separate spec.Member, so the check continues while two processes run under one name.
 type conformance struct {
 	*sim
-	initial      settings // The check ends when a node runs with other settings.
 	stopped      bool
 	locks        []*specLock
 	participants map[node.Incarnation]*participant
@@ -39,7 +40,7 @@ const rounding spec.Time = 50
 
 func newConformance(s *sim) *conformance {
 	c := &conformance{
-		sim: s, initial: s.changes.goal, stopped: s.opt.NoSpec,
+		sim: s, stopped: s.opt.NoSpec,
 		participants: make(map[node.Incarnation]*participant),
 	}
 	c.reset()
@@ -82,10 +83,14 @@ func (c *conformance) names(q spec.Quorum) quorum.Set {
 	return names
 }
 
-// useSettings ends the check if a node is about to run with other members or another lease TTL.
-// The specification does not cover such a change.
-func (c *conformance) useSettings(next settings) {
-	if !c.stopped && !next.equal(c.initial) && c.excuse(excuseNewSettings) {
+// useConfiguration ends the check at any configuration but the first one of the initial members.
+func (c *conformance) useConfiguration(next *membership.Configuration) {
+	c.stopIf(len(c.history.versions) > 1 || !slices.Equal(next.Names(), c.operators.lists[0]))
+}
+
+// stopIf ends the check if the members or the lease TTL have changed.
+func (c *conformance) stopIf(changed bool) {
+	if changed && !c.stopped && c.excuse(excuseNewSettings) {
 		c.stopped = true
 	}
 }
@@ -93,11 +98,11 @@ func (c *conformance) useSettings(next settings) {
 // attach makes the check follow the core that is about to start on a machine as the given
 // incarnation. The incarnation is already known if the core resumes from a checkpoint.
 func (c *conformance) attach(p *process, cfg *node.Config, inc node.Incarnation) {
-	if c.useSettings(p.config); c.stopped {
+	if c.stopIf(p.config.ttl != c.opt.TTL); c.stopped {
 		return
 	}
 	if c.participants[inc] == nil {
-		c.participants[inc] = c.newParticipant(p, cfg.Standalone && cfg.PersistentState.Quarantine == 0)
+		c.participants[inc] = c.newParticipant(p, cfg.Standalone)
 	}
 	p.participant = c.participants[inc]
 	cfg.SetTap(mutant.Key{}, p.participant)
@@ -117,16 +122,16 @@ type participant struct {
 	leases   []specLease // The latest lease of each lock.
 }
 
-func (c *conformance) newParticipant(p *process, skipsQuarantine bool) *participant {
+func (c *conformance) newParticipant(p *process, standalone bool) *participant {
 	number := len(c.participants) + 1
 	pt := &participant{
 		conformance: c, machine: p, requester: spec.Requester(number), born: spec.Time(c.now),
 		process: spec.Process{Member: spec.Member(p.index), Incarnation: spec.Incarnation(number)},
 		sentAt:  make(map[node.Instant]spec.Time), leases: make([]specLease, c.opt.Locks),
 	}
-	if skipsQuarantine && (number == 1 || c.excuse(excuseStandalone)) {
-		// All holders of a standalone node die with its process, so each process is a new cluster.
-		// The first process of a cluster has no predecessor, and needs no quarantine.
+	if standalone && (c.stats.Acquired == 0 || !c.opt.Directories && c.excuse(excuseStandalone)) {
+		// A standalone node that has never granted a lock needs no quarantine. Without a directory,
+		// all its holders die with its process, so each process is a new cluster.
 		c.reset()
 		pt.process.Incarnation, pt.started = 0, true
 	}
@@ -227,9 +232,10 @@ func (pt *participant) sendAsMember(m *node.Message) {
 	}
 }
 
-// forgetMark erases the token high-water mark that a previous process of this member has left.
+// forgetMark erases the token high-water mark that a previous process of this member has left,
+// unless the member has a state directory.
 func (pt *participant) forgetMark(l *specLock) {
-	if pt.machine.life > 1 && pt.excuse(excuseForgottenMark) {
+	if !pt.opt.Directories && pt.machine.life > 1 && pt.excuse(excuseForgottenMark) {
 		l.ForgetMark(pt.process.Member)
 	}
 }

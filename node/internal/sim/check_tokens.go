@@ -9,11 +9,11 @@ import (
 )
 
 // tokens checks that the fencing tokens of a lock rise from lease to lease (I3), even across
-// restarts. The one exception requires both wrong wall clocks and a majority that has lost its
-// state or was given up on (R41).
+// restarts. Members with state directories have no excuse within one cluster. Members with a fixed
+// list are excused if wall clocks are wrong and a majority has lost its state.
 type tokens struct {
-	lists func() []quorum.Set // Returns the member lists that may be in use.
-	walls bool                // Wall clocks are wrong.
+	members int
+	walls   bool // The members have a fixed list, and their wall clocks are wrong.
 	// The running members that have relearned the highest tokens since their start.
 	recovered quorum.Set
 	locks     map[string]*lockTokens
@@ -30,15 +30,15 @@ type lockTokens struct {
 }
 
 type leasedToken struct {
-	lease int
-	token uint64
-	who   string
+	lease   int
+	token   uint64
+	who     string
+	cluster uint64
 }
 
 func newTokens(members int, walls bool, excuse func(Excuse) bool) *tokens {
-	only := []quorum.Set{quorum.All(members)}
 	return &tokens{
-		lists: func() []quorum.Set { return only }, walls: walls, excuse: excuse,
+		members: members, walls: walls, excuse: excuse,
 		locks: make(map[string]*lockTokens),
 	}
 }
@@ -64,7 +64,6 @@ func (t *tokens) lease(lock string) int {
 // since its start.
 func (t *tokens) setRecovered(member int, knows bool) {
 	if t.recovered.Has(member) != knows {
-		t.noteExcuses() // The lists may have changed since the last check.
 		if t.recovered = t.recovered.Without(member); knows {
 			t.recovered = t.recovered.With(member)
 		}
@@ -81,54 +80,46 @@ func (t *tokens) noteExcuses() {
 			l.doubted = l.leases
 		}
 	}
-	if t.walls && slices.ContainsFunc(t.lists(), func(l quorum.Set) bool { return l.Minus(t.recovered).Len() > l.Len()/2 }) {
-		t.forget()
-	}
-}
-
-// forget records that the leases so far do not constrain later tokens.
-func (t *tokens) forget() {
-	for _, l := range t.locks {
-		l.excused = l.leases
+	if t.walls && t.members-t.recovered.Len() > t.members/2 {
+		for _, l := range t.locks {
+			l.excused = l.leases
+		}
 	}
 }
 
 // committed checks a token. It must be above the tokens of earlier leases and below those of later
 // leases.
-func (t *tokens) committed(lock string, lease int, token uint64, who string) *Violation {
+func (t *tokens) committed(lock string, c leasedToken) *Violation {
 	t.noteExcuses()
 	l := t.lock(lock)
 	for _, o := range l.committed {
-		if o.lease == lease || (o.lease < lease) == (o.token < token) && o.token != token {
+		if o.lease == c.lease || (o.lease < c.lease) == (o.token < c.token) && o.token != c.token {
 			continue
 		}
-		if earlier := min(o.lease, lease); earlier <= l.doubted && t.excuse(excuseDuplicateTokens) ||
-			earlier <= l.excused && t.excuse(excuseForgottenTokens) {
-			continue
+		switch earlier := min(o.lease, c.lease); {
+		case o.cluster != c.cluster && t.excuse(excuseSecondBootstrap):
+		case earlier <= l.doubted && t.excuse(excuseDuplicateTokens):
+		case earlier <= l.excused && t.excuse(excuseForgottenTokens):
+		default:
+			return &Violation{Kind: "tokens", Text: fmt.Sprintf("lease %d of %s, of %s, has token %d, lease %d, of %s, has %d",
+				c.lease, lock, c.who, c.token, o.lease, o.who, o.token)}
 		}
-		return &Violation{Kind: "tokens", Text: fmt.Sprintf("lease %d of %s, of %s, has token %d, lease %d, of %s, has %d",
-			lease, lock, who, token, o.lease, o.who, o.token)}
 	}
-	l.committed = append(l.committed, leasedToken{lease, token, who})
-	// Old tokens can be dropped. A token that falls below them also falls below the newer ones that
-	// remain.
-	if len(l.committed) > 64 {
-		l.committed = append(l.committed[:0], l.committed[32:]...)
+	// The oldest token of a cluster can be dropped. A token that falls below it also falls below the
+	// newer ones that remain.
+	oldest := slices.IndexFunc(l.committed, func(o leasedToken) bool { return o.cluster == c.cluster })
+	if l.committed = append(l.committed, c); oldest >= 0 && len(l.committed)-oldest > 48 {
+		l.committed = slices.Delete(l.committed, oldest, oldest+1)
 	}
 	return nil
 }
 
-// watchHighWater polls whether a restarted member has relearned the highest fencing tokens.
-// Noticing that late only makes the token checker slightly more lenient.
+// watchHighWater polls whether a restarted member with a fixed list has relearned the highest
+// fencing tokens. Noticing that late only makes the token checker slightly more lenient.
 func (s *sim) watchHighWater(p *process, now node.Instant) {
-	if s.tokens.recovered.Has(p.place) || now < p.polledAt.Add(s.opt.TTL/8) || !slices.Contains(p.runs.list, p.name) {
+	if s.opt.Directories || p.place >= s.opt.Members || s.tokens.recovered.Has(p.place) || now < p.polledAt.Add(s.opt.TTL/8) {
 		return
 	}
 	p.polledAt = now
-	status := p.core.Status(now)
-	s.tokens.setRecovered(p.place, status.HighWaterKnown)
-	// R41: the member stops waiting for the others.
-	if s.tokens.walls && len(status.Lists) > 1 && s.now.sub(p.born) > 4*p.runs.ttl {
-		s.tokens.forget()
-	}
+	s.tokens.setRecovered(p.place, p.core.Status(now).HighWaterKnown)
 }

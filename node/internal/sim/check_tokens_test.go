@@ -22,14 +22,14 @@ func knowing(walls bool) *tokens {
 func TestTokensMustRise(t *testing.T) {
 	k := knowing(true)
 	first, second, third := k.lease("L"), k.lease("L"), k.lease("L")
-	wantKind(t, k.committed("L", first, 10, "a"), "")
-	wantKind(t, k.committed("L", third, 30, "c"), "")
-	wantKind(t, k.committed("other", k.lease("other"), 5, "a"), "")
-	wantKind(t, k.committed("L", first, 10, "a"), "") // The same token is delivered again.
+	wantKind(t, k.committed("L", leasedToken{first, 10, "a", 0}), "")
+	wantKind(t, k.committed("L", leasedToken{third, 30, "c", 0}), "")
+	wantKind(t, k.committed("other", leasedToken{k.lease("other"), 5, "a", 0}), "")
+	wantKind(t, k.committed("L", leasedToken{first, 10, "a", 0}), "") // The same token is delivered again.
 	for _, token := range []uint64{9, 10, 30, 31} {
-		wantKind(t, k.committed("L", second, token, "b"), "tokens")
+		wantKind(t, k.committed("L", leasedToken{second, token, "b", 0}), "tokens")
 	}
-	wantKind(t, k.committed("L", second, 20, "b"), "")
+	wantKind(t, k.committed("L", leasedToken{second, 20, "b", 0}), "")
 }
 
 // If a majority has lost its state and wall clocks are wrong, later tokens may be lower than
@@ -49,34 +49,32 @@ func TestTokensMayFallOnce(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			k, excused := knowing(tt.walls), uint64(0)
 			k.excuse = func(e Excuse) bool { excused++; return e == excuseForgottenTokens }
-			wantKind(t, k.committed("L", k.lease("L"), 10, "a"), "")
+			wantKind(t, k.committed("L", leasedToken{k.lease("L"), 10, "a", 0}), "")
 			for i := range tt.lose {
 				k.setRecovered(i, false)
 			}
 			for i := range tt.lose {
 				k.setRecovered(i, true)
 			}
-			wantKind(t, k.committed("L", k.lease("L"), 5, "b"), tt.kind)
+			wantKind(t, k.committed("L", leasedToken{k.lease("L"), 5, "b", 0}), tt.kind)
 			if excused != tt.excused {
 				t.Errorf("%d excused, want %d", excused, tt.excused)
 			}
 			if tt.kind == "" {
 				// The exception applies only once.
-				wantKind(t, k.committed("L", k.lease("L"), 4, "c"), "tokens")
+				wantKind(t, k.committed("L", leasedToken{k.lease("L"), 4, "c", 0}), "tokens")
 			}
 		})
 	}
 }
 
-// A list may come into use while its members know nothing, and no lease need begin meanwhile. Seed
-// 105013578 of the profile lists: the only member of a new list has never heard of the former one's
-// tokens.
-func TestTokensMayFallUnderAListOfNewcomers(t *testing.T) {
-	for walls, kind := range map[bool]string{true: "", false: "tokens"} {
-		k := knowing(walls)
-		wantKind(t, k.committed("L", k.lease("L"), 10, "a"), "")
-		k.lists = func() []quorum.Set { return []quorum.Set{quorum.Set{}.With(3)} }
-		k.setRecovered(3, true)
-		wantKind(t, k.committed("L", k.lease("L"), 5, "d"), kind)
+// Tokens of different clusters are unrelated, but they must still rise within each cluster.
+func TestTokensRiseWithinEachCluster(t *testing.T) {
+	k := knowing(false)
+	k.excuse = func(e Excuse) bool { return e == excuseSecondBootstrap }
+	wantKind(t, k.committed("L", leasedToken{k.lease("L"), 1000, "a", 1}), "")
+	for token := range uint64(100) {
+		wantKind(t, k.committed("L", leasedToken{k.lease("L"), token, "b", 2}), "")
 	}
+	wantKind(t, k.committed("L", leasedToken{k.lease("L"), 999, "a", 1}), "tokens")
 }

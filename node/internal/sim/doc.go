@@ -15,20 +15,24 @@
 //
 // # Phases
 //
-// During the fault phase only safety is checked. Some seeds continue with a quiet period, in which
-// the workload goes on without faults and no waiter may starve. The final phase checks liveness:
-// every waiter must get the lock or an error within a bound, and no grant may be left over.
+// During the fault phase only safety is checked. If the members may have changed, a repair follows,
+// in which every node gets one list and the cluster must reach that list. Some seeds continue with a
+// quiet period, in which the workload goes on without faults and no waiter may starve. The final
+// phase checks liveness: every waiter must get the lock or an error within a bound, and no grant may
+// be left over.
 //
 // # Files
 //
 //	options.go, profiles.go  what a seed decides
 //	sim.go, events.go        the event loop and the phases
 //	clock.go, network.go     clocks and message delivery
-//	process.go               a core and its driver
-//	callers.go, operator.go  the workload
+//	process.go, disk.go      a core, its driver and its state directory
+//	callers.go, force.go     the workload
 //	faults.go, targets.go    fault injection
 //	heal.go                  faults that persist into the final phase
-//	restarts.go, lists.go    clean restarts and membership changes
+//	restarts.go              clean restarts
+//	operators*.go            edits of the list, wipes and retired hosts
+//	repair.go                the phase in which the cluster must reach the final list
 //	duplicates.go            two processes under one name
 //	scenario*.go             scripted runs
 //	insertion.go             restarts at every step of a scenario

@@ -12,10 +12,12 @@ import (
 // only one runs at a time, and FaultDuplicate violates that assumption. The checkers then demand
 // the following:
 //
+//   - The duplicate of a host has an empty directory or a detected copy, so it is another member.
+//     All guarantees apply, and neither process stops. An operator switches one of them off.
 //   - Two clients with one name are separate requesters, so all guarantees apply to them.
 //   - Once both processes are connected, one of them stops within replacedWithin (R30), and the
 //     other nodes are still served. This takes longer while other members also run twice.
-//   - Two members with one name can give that name's grant to two nodes, and no node can detect it.
+//   - Two members without directories can give one name's grant to two nodes, which no node detects.
 //     An overlap is counted in Stats.Excused instead of failing the run, provided that both
 //     processes ran recently and no other member has granted both holders. Falling tokens are
 //     treated likewise.
@@ -71,7 +73,8 @@ func (p *process) running() *process {
 
 // startDuplicate starts a second process under the name of a running one.
 func (s *sim) startDuplicate(p *process) {
-	alone := s.opt.Members == 1 && p.place == 0 // Only other members can report a duplicate.
+	// Only other members can report a duplicate of a member without a directory.
+	alone := s.opt.Members == 1 && p.place == 0 && !s.opt.hasMembership()
 	if p.core == nil || p.twinRuns() || alone {
 		return
 	}
@@ -82,13 +85,39 @@ func (s *sim) startDuplicate(p *process) {
 	}
 	p.pair.routing, p.pair.senders = routing(s.rand.IntN(int(endOfRoutings))), s.rand.Uint64()
 	s.trace("%s: A SECOND process of that name starts", p.name)
-	p.pair.both, p.pair.doubted = s.now, never
+	if p.pair.both = s.now; p.isHost() {
+		s.injector.prepareTwin(p, p.twin())
+	} else {
+		p.pair.doubted = never
+	}
 	s.launch(p.twin())
+}
+
+// prepareTwin gives the duplicate of a host an empty directory or a copy, unless the duplicate has
+// become the voter. It schedules the end of the duplicate.
+func (s *injector) prepareTwin(p, twin *process) {
+	twin.config, twin.down = p.config, false
+	if !twin.votesIn(s.history.latest) {
+		twin.disk, twin.saved = pick(s.rand, disk{}, p.disk.copy()), nil
+	}
+	if s.opt.Faults.Lasts == 0 {
+		return // A scenario decides.
+	}
+	s.after(2*s.lasts(), func() {
+		if !s.quiet {
+			s.stop(twin, "IS SWITCHED OFF")
+			s.start(p)
+		}
+	})
 }
 
 // pairEnds records that one of two processes with the same name has stopped.
 func (s *sim) pairEnds(p *process) {
 	if p.pair == nil || p.pair.both == never {
+		return
+	}
+	if p.isHost() {
+		p.pair.both = never
 		return
 	}
 	if s.quiet {
@@ -144,10 +173,10 @@ func (s *sim) checkPairs() {
 }
 
 // checkReplaced checks that a process that reports being replaced really had a duplicate. Its own
-// predecessor does not count.
+// predecessor does not count, and neither does a process with another state directory.
 func (s *sim) checkReplaced(p *process) {
 	t := p.twin()
-	alone := t == nil || t.core == nil && t.ended < p.born
+	alone := t == nil || p.hasDirectory || t.core == nil && t.ended < p.born
 	if alone && (!p.superseded || !s.excuse(excuseRollback)) {
 		s.report(&Violation{Kind: "replaced", Text: fmt.Sprintf("%s reports a duplicate, but none has run since it started at %s",
 			p.name, seconds(node.Duration(p.born)))})

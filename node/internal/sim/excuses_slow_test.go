@@ -17,10 +17,11 @@ func TestEveryExcuseIsNeeded(t *testing.T) {
 	}
 	profiles := map[Excuse]string{
 		excuseDuplicateHolders: "duplicates", excuseDuplicateTokens: "duplicates",
-		excuseDuplicateLoss: "duplicates", excuseMixedDuplicates: "duplicates", excuseForgottenTokens: "tokens", excuseForgottenMark: "tokens",
+		excuseDuplicateLoss: "duplicates", excuseMixedDuplicates: "duplicates",
+		excuseForgottenTokens: "fixed", excuseForgottenMark: "fixed", excuseSecondBootstrap: "membership",
 		excuseEarlyEnd: "force", excuseLateNotice: "pauses", excuseLossInFaults: "pauses",
-		excuseDeadWaiter: "lists", excuseMismatch: "lists", excuseStaleGrant: "reboots",
-		excuseNewSettings: "lists", excuseRollback: "clean", excuseOverloaded: "limits",
+		excuseDeadWaiter: "orderly", excuseMismatch: "membership", excuseStaleGrant: "reboots",
+		excuseNewSettings: "membership", excuseRollback: "clean", excuseOverloaded: "limits",
 	}
 	for e := Excuse(1); e < endOfExcuses; e++ {
 		t.Run(e.String(), func(t *testing.T) {

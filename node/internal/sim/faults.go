@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"slices"
+
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/quorum"
@@ -11,7 +13,7 @@ type FaultKind uint8
 
 // The kinds of faults.
 const (
-	FaultCrash     FaultKind = iota + 1 // One process crashes and restarts without state.
+	FaultCrash     FaultKind = iota + 1 // One process crashes and restarts without a checkpoint.
 	FaultCrashMany                      // Several processes crash at once.
 	FaultReboot                         // One machine reboots, which resets both of its clocks.
 	// One process shuts down, possibly without releasing its leases.
@@ -36,6 +38,7 @@ const (
 	FaultStall     // Links hold messages back and deliver them in a burst.
 	FaultForget    // A firewall drops the connections of one process.
 	FaultLoop      // One process is in a crash loop.
+	FaultFullDisk  // Every write of one host fails.
 	endOfFaultKinds
 )
 
@@ -48,7 +51,7 @@ func (k FaultKind) String() string {
 		FaultDeaf: "deaf", FaultMute: "mute", FaultSplit: "split", FaultBridge: "bridge",
 		FaultPath: "path", FaultSlow: "slow", FaultStorm: "storm", FaultRate: "rate",
 		FaultWall: "wall", FaultHint: "hint", FaultSwizzle: "swizzle", FaultDuplicate: "duplicate",
-		FaultStall: "stall", FaultForget: "forget", FaultLoop: "loop",
+		FaultStall: "stall", FaultForget: "forget", FaultLoop: "loop", FaultFullDisk: "full-disk",
 	}[k]
 }
 
@@ -66,11 +69,21 @@ func (s *injector) next() {
 		if s.quiet {
 			return
 		}
-		kind := f.Kinds[s.rand.IntN(len(f.Kinds))]
-		s.stats.Faults[kind]++
-		s.inject(kind)
+		if s.faultsAllowed() {
+			kind := f.Kinds[s.rand.IntN(len(f.Kinds))]
+			s.stats.Faults[kind]++
+			s.inject(kind)
+		}
 		s.next()
 	})
+}
+
+// clear ends the faults of the network and of the disks.
+func (s *injector) clear() {
+	s.net.reset()
+	for _, p := range s.procs {
+		p.disk.full = false
+	}
 }
 
 func (s *injector) inject(kind FaultKind) {
@@ -107,6 +120,8 @@ func (s *injector) inject(kind FaultKind) {
 		s.startDuplicate(s.target())
 	case FaultLoop:
 		s.loop(s.target())
+	case FaultFullDisk:
+		s.fillDisk(s.aMember(), 4*s.lasts())
 	case FaultStall:
 		s.stall(s.target())
 	case FaultCutOneWay, FaultCutTwoWay, FaultIsolate, FaultForget, FaultDeaf, FaultMute, FaultSplit, FaultBridge, FaultPath:
@@ -166,6 +181,11 @@ func (s *injector) swizzle(a *process) {
 			}
 		})
 	}
+}
+
+// split partitions some machines from all others for d.
+func (s *injector) split(d node.Duration, side []*process) {
+	s.partitionFor(d, func(from, to *process) bool { return slices.Contains(side, from) != slices.Contains(side, to) })
 }
 
 // partition blocks the selected links for a random time.
@@ -265,8 +285,8 @@ func (s *injector) shutdown(p *process) {
 	}
 	now := p.now()
 	s.trace("%s SHUTS DOWN", p.name)
-	// The next process of a standalone node without persistent state grants at once.
-	forgets := s.opt.Members+s.opt.Clients == 1 && !s.opt.Change.Records
+	// The next process of a standalone node without a state directory grants at once.
+	forgets := s.opt.nodes() == 1 && !s.opt.Directories
 	if chance(s.rand, 0.3) && !forgets {
 		s.detachAll(p, now)
 	}

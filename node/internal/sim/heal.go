@@ -4,7 +4,7 @@ import "github.com/treequorum/dmutex/quorum"
 
 // healHalf applies the fault that persists after the others have ended.
 func (s *injector) healHalf() {
-	n := s.opt.Members
+	n := len(s.voters)
 	s.half = n >= 3 && !s.pairsRun() // A duplicate process is a persistent fault already.
 	if s.pairsRun() {
 		return
@@ -31,8 +31,8 @@ func (s *injector) keepDown() {
 			return
 		}
 	}
-	for i, p := range s.procs[:s.opt.Members] {
-		if !up.Has(i) {
+	for i, p := range s.voters {
+		if p = p.running(); !up.Has(i) {
 			s.stop(p, "STAYS DOWN")
 			p.down = true
 		}
@@ -41,7 +41,7 @@ func (s *injector) keepDown() {
 
 // aMajority picks a majority of the members that often contains no tree quorum.
 func (s *injector) aMajority() quorum.Set {
-	n := s.opt.Members
+	n := len(s.voters)
 	up := quorum.All(n)
 	t := s.tree(s.someLock())
 	for v := t.Root(); up.Len() > quorum.Majority(n); {
@@ -64,7 +64,7 @@ func (s *injector) keepPartitioned(n int) {
 	v := s.target()
 	some := make([]bool, len(s.procs))
 	for range 1 + s.rand.IntN((n-1)/2) {
-		some[s.rand.IntN(n)] = true
+		some[s.voters[s.rand.IntN(n)].running().index] = true
 	}
 	some[v.index] = false
 	// In the other cases, v still reaches a majority, which is enough unless the fallback is off.

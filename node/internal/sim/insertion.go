@@ -48,7 +48,7 @@ func (s *script) finishScenario() {
 	s.after(max(0, s.insertedAt.add(2*s.opt.TTL).sub(s.now)), func() {
 		s.trace("ALL FAULTS END")
 		s.quiet, s.quietAt, s.served.since = true, s.now, s.now
-		s.net.reset()
+		s.injector.clear()
 		for _, p := range s.procs {
 			s.start(p)
 		}

@@ -64,10 +64,8 @@ func findings() []finding {
 		{mutant.TokenWithoutCommit, "tokens", 5},
 		{mutant.TokenByOne, "tokens", 5},
 		{mutant.TokenByGranters, "tokens", 200},
-		{mutant.HighWaterNotRead, "tokens", 200},
-		{mutant.HighWaterOfOneFewer, "tokens", 400},
-		{mutant.AnyList, "lists", 300},
-		{mutant.NotTakenUp, "lists", 200},
+		{mutant.HighWaterNotRead, "fixed", 200},
+		{mutant.HighWaterOfOneFewer, "fixed", 400},
 		{mutant.GrantsNotSaved, "clean", 50},
 		{mutant.VotesNotSaved, "clean-votes", 200},
 		{mutant.HighWaterNotSaved, "clean", 25},
@@ -90,7 +88,7 @@ func findings() []finding {
 // longest to find, that is the seed that found them when this table was last updated.
 func knownSeed(m mutant.Mutant) uint64 {
 	return max(1, map[mutant.Mutant]uint64{
-		mutant.NotTakenUp: 63, mutant.AnyList: 59, mutant.HighWaterOfOneFewer: 66, mutant.HighWaterNotRead: 18,
+		mutant.HighWaterOfOneFewer: 66, mutant.HighWaterNotRead: 18,
 		mutant.NoWithdrawal: 14, mutant.InputBeforeTime: 181, mutant.QueuedIsFinal: 26,
 	}[m])
 }
@@ -184,7 +182,7 @@ func profileOf(m mutant.Mutant) string {
 		}
 	}
 	for profile, scenarios := range map[string][]Scenario{
-		"lists": listScenarios(), "clean": restartScenarios(), "cached": speedScenarios(),
+		"membership": membershipScenarios(), "clean": restartScenarios(), "cached": speedScenarios(),
 	} {
 		if slices.ContainsFunc(scenarios, func(sc Scenario) bool { return sc.mutant == m }) {
 			return profile

@@ -57,6 +57,10 @@ func (s *sim) send(from *process, m *node.Message) {
 		return
 	}
 	s.traceSent(from, m)
+	if !m.Type.FromMember() && from.dials[m.To] == "" { // A reply uses the connection of the request.
+		s.traceLost(from, to, m, "no address")
+		return
+	}
 	if s.net.partitions[from.index][to.index] > 0 || s.net.opt.Loss > 0 && chance(s.rand, s.net.opt.Loss) {
 		s.stats.LostMessages++
 		s.traceLost(from, to, m, "on its way")

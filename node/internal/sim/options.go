@@ -15,7 +15,8 @@ type Options struct {
 	Seed         uint64
 	Profile      string // The profile that was applied, for the replay command.
 	Members      int    // The number of members, from 1 to 15.
-	Clients      int    // From 0 to 3, plus the clients that may later become members.
+	Clients      int    // The number of clients, from 0 to 3.
+	Directories  bool   // The members have state directories instead of a fixed list.
 	Locks        int
 	TTL          node.Duration // The lease TTL.
 	Drift        int64         // The drift bound in parts per million.
@@ -27,6 +28,7 @@ type Options struct {
 	Busy         node.Duration // How long the workload continues without faults.
 	Half         HalfHealed    // The fault that persists at first when the others end.
 	Net          NetOptions
+	Disk         DiskOptions
 	Calls        CallOptions
 	Faults       FaultOptions
 	Change       ChangeOptions
@@ -85,6 +87,7 @@ type FaultOptions struct {
 	Lasts   node.Duration // The mean length of a fault.
 	Kinds   []FaultKind
 	Walls   bool // Wall clocks are wrong by decades, and jump.
+	Early   bool // The faults do not wait for the bootstrap.
 	Extreme bool // Clock rates are at the limit of the drift bound.
 	// Crash loops are so fast that members reach their limit of sessions for one node.
 	FastLoops bool
@@ -119,11 +122,23 @@ func FromSeed(seed uint64) Options {
 	if chance(r, 0.2) {
 		o.Busy = 10 * o.TTL
 	}
-	// Calls.Force is drawn last, so that it does not affect the other options of a seed.
+	// New options are drawn last, so that they do not affect the other options of a seed.
 	if chance(r, 0.2) {
 		o.Calls.Force = pick(r, 0.05, 0.3)
 	}
+	o.Directories, o.Faults.Early, o.Disk = chance(r, 0.85) && !o.TreeOnly, chance(r, 0.1), drawDisk(r, o.TTL)
+	if chance(r, 0.3) {
+		o.Faults.Kinds = append(o.Faults.Kinds, FaultFullDisk)
+	}
 	return o
+}
+
+func drawDisk(r *rand.Rand, ttl node.Duration) DiskOptions {
+	return DiskOptions{
+		Write: ttl / pick[node.Duration](r, 10_000, 1000, 100, 20),
+		Slow:  pick(r, 0, 0, 0.02, 0.2),
+		Fail:  pick(r, 0, 0, 0.02, 0.2),
+	}
 }
 
 func drawNet(r *rand.Rand, ttl node.Duration) NetOptions {
@@ -168,7 +183,7 @@ func drawFaults(r *rand.Rand, ttl node.Duration) FaultOptions {
 		f.Lazy = ttl / pick[node.Duration](r, 1000, 100, 20)
 	}
 	share := pick(r, 0.15, 0.3, 0.6, 1)
-	for k := FaultKind(1); k < endOfFaultKinds; k++ {
+	for k := FaultKind(1); k < FaultFullDisk; k++ {
 		if chance(r, share) {
 			f.Kinds = append(f.Kinds, k)
 		}
@@ -199,6 +214,8 @@ func (o Options) String() string {
 		name string
 		on   bool
 	}{
+		{"fixed list", !o.Directories},
+		{"early faults", o.Faults.Early},
 		{"no rotation", o.NoRotation},
 		{"tree only", o.TreeOnly},
 		{"eager", o.EagerCaching},
@@ -229,14 +246,28 @@ func (o Options) String() string {
 	if o.Calls.Again > 0 {
 		fmt.Fprintf(&b, " again %g within %.3fT", o.Calls.Again, float64(o.Calls.Pause)/t)
 	}
+	if o.Directories {
+		fmt.Fprintf(&b, "; writes take %.4fT slow %g fail %g", float64(o.Disk.Write)/t, o.Disk.Slow, o.Disk.Fail)
+	}
 	if o.Change.Every > 0 {
-		fmt.Fprintf(&b, "; lists change: %+v", o.Change)
+		fmt.Fprintf(&b, "; operators: %+v", o.Change)
 	}
 	if o.Restart.Away > 0 {
 		fmt.Fprintf(&b, "; clean restarts: %+v", o.Restart)
 	}
 	return b.String()
 }
+
+// nodes returns the number of node names: the members, the clients and the spare hosts.
+func (o *Options) nodes() int { return o.Members + o.Clients + o.Change.Spares }
+
+func (o *Options) isClient(i int) bool { return i >= o.Members && !o.isSpare(i) }
+
+func (o *Options) isSpare(i int) bool { return i >= o.Members+o.Clients }
+
+// hasMembership reports whether the members commit configurations. Members with a fixed list and a
+// standalone node do not.
+func (o *Options) hasMembership() bool { return o.Directories && o.nodes() > 1 }
 
 // hasTightLimits reports whether the workload can fill a queue or a table.
 func (o *Options) hasTightLimits() bool { return o.Limits.Queue+o.Limits.Locks+o.Limits.Calls > 0 }

@@ -11,42 +11,45 @@ import (
 // state of the code that steps the core. The machine's clock and disk survive restarts.
 type process struct {
 	sim      *sim
-	index    int   // The index in sim.procs: members, then clients, then duplicates.
+	index    int   // The index in sim.procs: members, clients, spare hosts, and then duplicates.
 	place    int   // The index of the first machine with this name.
 	pair     *pair // The two machines with this name, or nil if there is only one.
 	name     string
 	clock    clock
-	wallOff  node.Duration        // The error of the wall clock.
-	config   settings             // The settings for the next start.
-	state    node.PersistentState // The persistent state on the disk.
-	saved    *saved               // The checkpoint on the disk.
-	promises promises             // The reported deadlines that have not passed yet.
+	wallOff  node.Duration // The error of the wall clock.
+	config   settings      // The settings for the next start.
+	disk     disk          // The state directory, which only a host uses.
+	saved    *saved        // The checkpoint on the disk.
+	promises promises      // The reported deadlines that have not passed yet.
 	// The leases of applications that have outlived their node's process.
 	orphaned []*claim
 
-	core        *node.Node       // The running core, or nil.
-	runs        settings         // The settings of the current or latest process.
-	incarnation node.Incarnation // The incarnation in the latest message.
-	down        bool             // The process must not start.
-	life        int              // A count of starts and stops, which invalidates old events.
-	began       moment           // When the latest process started.
-	ended       moment           // When the previous process ended.
-	paused      bool
-	closing     bool   // The core was shut down, suspended or replaced, so it may end its calls.
-	stopping    bool   // A clean stop is in progress.
-	born        moment // When the incarnation began.
-	superseded  bool   // Another process has run on this machine since the checkpoint.
-	resumeAt    moment
-	inbox       []int32  // The messages that arrived during the pause.
-	waiting     []func() // The calls that were made during the pause.
-	wakeAt      moment   // The time of the wake event that is still valid.
-	touched     node.Instant
-	polledAt    node.Instant // When the token checker last polled this node.
-	replaced    bool         // The core has emitted EventReplaced.
-	acquired    bool         // The core has emitted EventAcquired in this step.
-	participant *participant // The running incarnation in the check against the specification.
-	claims      []*claim
-	slots       []slot
+	core         *node.Node        // The running core, or nil.
+	runs         settings          // The settings of the current or latest process.
+	incarnation  node.Incarnation  // The incarnation in the latest message.
+	down         bool              // The process must not start until the machine is switched on.
+	removed      bool              // The machine is gone for good.
+	hasDirectory bool              // The current or latest process uses the state directory.
+	dials        map[string]string // The addresses that the core has reported to its transport.
+	life         int               // A count of starts and stops, which invalidates old events.
+	began        moment            // When the latest process started.
+	ended        moment            // When the previous process ended.
+	paused       bool
+	closing      bool   // The core was shut down, suspended or replaced, so it may end its calls.
+	stopping     bool   // A clean stop is in progress.
+	born         moment // When the incarnation began.
+	superseded   bool   // Another process has run on this machine since the checkpoint.
+	resumeAt     moment
+	inbox        []int32  // The messages that arrived during the pause.
+	waiting      []func() // The calls that were made during the pause.
+	wakeAt       moment   // The time of the wake event that is still valid.
+	touched      node.Instant
+	polledAt     node.Instant // When the token checker last polled this node.
+	replaced     bool         // The core has emitted EventReplaced.
+	acquired     bool         // The core has emitted EventAcquired in this step.
+	participant  *participant // The running incarnation in the check against the specification.
+	claims       []*claim
+	slots        []slot
 }
 
 func (p *process) now() node.Instant { return p.clock.read(p.sim.now) }
@@ -59,25 +62,53 @@ const wallStart = int64(1_700_000_000) * int64(node.Second)
 
 // start launches a core unless one is already running under this name.
 func (s *sim) start(p *process) {
-	if p.core == nil && !p.down && !p.twinRuns() {
+	if p.core == nil && !p.down && !p.removed && !p.twinRuns() {
 		s.launch(p)
 	}
+}
+
+// coreConfig returns the configuration of the next process. A host uses its state directory if it
+// is in its own list, or if it has been a member before. Any other node is a client.
+func (p *process) coreConfig() node.Config {
+	s := p.sim
+	cfg := node.Config{
+		Name: p.name, Members: p.config.peers, Addrs: addresses(p.config.peers), Cluster: "sim",
+		LeaseTTL: p.config.ttl, Drift: s.opt.Drift, NoRotation: s.opt.NoRotation, TreeOnly: s.opt.TreeOnly,
+		Incarnation: node.Incarnation{Start: p.wall(), Random: s.rand.Uint64() | 1},
+		Standalone:  s.opt.nodes() == 1, Limits: s.opt.Limits, Mutants: s.opt.Mutants,
+	}
+	used := p.disk.directory() != 0 || p.configuration() != nil
+	if p.hasDirectory = p.isHost() && (used || slices.Contains(p.config.peers, p.name)); p.hasDirectory {
+		cfg.PersistentState, cfg.Bootstrap = p.disk.open(), p.bootstrapLine(p.config)
+	}
+	if s.opt.EagerCaching {
+		cfg.Mutants = cfg.Mutants.With(mutant.EagerCaching)
+	}
+	return cfg
+}
+
+// bootstrapLine returns the bootstrap line of the settings, or nil if the node may not have it.
+func (p *process) bootstrapLine(c settings) []string {
+	if p.hasDirectory && p.sim.opt.hasMembership() && slices.Contains(c.bootstrap, p.name) {
+		return c.bootstrap
+	}
+	return nil
+}
+
+// addresses returns the addresses of the named nodes.
+func addresses(names []string) map[string]string {
+	addrs := make(map[string]string, len(names))
+	for _, name := range names {
+		addrs[name] = name + ":1"
+	}
+	return addrs
 }
 
 // launch runs a new core. It resumes from a checkpoint if the machine has one.
 func (s *sim) launch(p *process) {
 	p.life++
 	now := p.now()
-	cfg := node.Config{
-		Name: p.name, Members: p.config.list, PersistentState: p.state, Cluster: "sim", LeaseTTL: p.config.ttl, Drift: s.opt.Drift,
-		NoRotation: s.opt.NoRotation, TreeOnly: s.opt.TreeOnly,
-		Standalone:  s.opt.Members == 1 && s.opt.Clients == 0,
-		Incarnation: node.Incarnation{Start: p.wall(), Random: s.rand.Uint64() | 1},
-		Limits:      s.opt.Limits, Mutants: s.opt.Mutants,
-	}
-	if s.opt.EagerCaching {
-		cfg.Mutants = cfg.Mutants.With(mutant.EagerCaching)
-	}
+	cfg := p.coreConfig()
 	core, left := s.restarter.resume(p, &cfg)
 	if left == nil {
 		s.spec.attach(p, &cfg, cfg.Incarnation)
@@ -90,10 +121,8 @@ func (s *sim) launch(p *process) {
 	}
 	p.superseded = left != nil && (p.superseded || left.skipped)
 	p.core, p.paused, p.replaced, p.acquired, p.wakeAt, p.touched, p.polledAt = core, false, false, false, never, now, now
-	s.changes.noteLists()
-	p.began, p.runs = s.now, p.config
-	s.mismatched = s.mismatched || p.runs.ttl != s.opt.TTL || s.opt.TreeOnly && s.stats.Lists > 0
-	p.saveState()
+	p.began, p.runs, p.dials = s.now, p.config, cfg.Addrs
+	s.mismatched = s.mismatched || p.runs.ttl != s.opt.TTL
 	s.trace("%s starts, clock %d, %+d ppm", p.name, now, p.clock.ppm)
 	s.callers.start(p)
 	if left != nil {
@@ -112,7 +141,7 @@ func (s *sim) stop(p *process, why string) {
 	}
 	s.trace("%s %s", p.name, why)
 	s.countRules(p)
-	p.saveState()
+	p.tearWrite()
 	p.core, p.paused, p.stopping, p.closing, p.ended = nil, false, false, false, s.now
 	p.life++
 	s.disconnect(p)
@@ -128,6 +157,15 @@ func (s *sim) stop(p *process, why string) {
 	s.callers.dropCalls(p)
 	if p.saved == nil || p.saved.skipped {
 		s.tokens.setRecovered(p.place, false)
+	}
+}
+
+// sayGoodbye shuts the core down, if it can act.
+func (p *process) sayGoodbye() {
+	if now := p.now(); p.core != nil && !p.paused {
+		p.closing = true
+		p.core.Shutdown(now)
+		p.collect(now)
 	}
 }
 
@@ -246,6 +284,14 @@ func (p *process) takeOutput() {
 	out := p.core.TakeOutput()
 	p.closing = p.closing || slices.ContainsFunc(out.Events, func(e node.Event) bool { return e.Type == node.EventReplaced })
 	p.checkPromises(&out)
+	if out.Write != nil {
+		p.write(*out.Write)
+	}
+	for i := range out.Events { // The messages of this step may need the new addresses.
+		if e := &out.Events[i]; e.Type == node.EventPeers {
+			p.dials = e.Addrs
+		}
+	}
 	for i := range out.Messages {
 		m := &out.Messages[i]
 		p.incarnation = m.FromIncarnation

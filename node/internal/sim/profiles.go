@@ -2,7 +2,6 @@ package sim
 
 import (
 	"math/rand/v2"
-	"slices"
 
 	"github.com/treequorum/dmutex/node"
 )
@@ -15,7 +14,8 @@ func Profiles() map[string]func(*Options) {
 	return map[string]func(*Options){
 		"": func(*Options) {}, "tokens": TokensProfile, "restarts": RestartsProfile, "votes": VotesProfile,
 		"pauses": PausesProfile, "delays": DelaysProfile, "tries": TriesProfile, "crowds": CrowdsProfile,
-		"duplicates": DuplicatesProfile, "reboots": RebootsProfile, "force": ForceProfile, "lists": ListsProfile,
+		"duplicates": DuplicatesProfile, "reboots": RebootsProfile, "force": ForceProfile,
+		"membership": MembershipProfile, "orderly": OrderlyProfile, "fixed": FixedListProfile,
 		"clean": CleanRestartsProfile, "clean-votes": SavedVotesProfile, "cached": CachedProfile, "late": LateMessagesProfile,
 		"drift": DriftProfile, "limits": LimitsProfile,
 	}
@@ -34,6 +34,12 @@ func TokensProfile(o *Options) {
 		Every: ttl, Lasts: ttl, Walls: true,
 		Kinds: []FaultKind{FaultCrash, FaultReboot, FaultWall, FaultCutTwoWay, FaultIsolate, FaultPause},
 	}
+}
+
+// FixedListProfile is TokensProfile for members without state directories.
+func FixedListProfile(o *Options) {
+	TokensProfile(o)
+	o.Profile, o.Directories = "fixed", false
 }
 
 // RestartsProfile combines immediate restarts, extreme clock rates and partitioned holders, while
@@ -117,7 +123,7 @@ func LateMessagesProfile(o *Options) {
 	r, ttl := rand.New(rand.NewPCG(o.Seed, 6)), o.TTL
 	if chance(r, 0.5) {
 		o.Members = min(o.Members, 7)
-		Profiles()[pick(r, "", "", "lists", "clean", "cached", "reboots", "votes", "force")](o)
+		Profiles()[pick(r, "", "", "membership", "clean", "cached", "reboots", "votes", "force")](o)
 		o.Change.Orderly, o.Restart.Orderly = false, false
 	} else {
 		o.Members, o.Clients, o.Locks = pick(r, 1, 3, 3, 5), 1+r.IntN(2), 1
@@ -196,75 +202,96 @@ func CrowdsProfile(o *Options) {
 	o.Faults = FaultOptions{}
 }
 
-// ListsProfile has operators change a list of 1 to 7 members all the time. Each is a quarter of the
-// seeds: under the faults that were drawn; under splits and crashes; with tokens and wrong wall
-// clocks; and in good order.
-func ListsProfile(o *Options) {
-	o.Profile = "lists"
+// MembershipProfile has operators who follow no rules change a cluster of up to seven hosts. A
+// third of the seeds add clean restarts, and a sixth add cached locks.
+func MembershipProfile(o *Options) {
+	r := rand.New(rand.NewPCG(o.Seed, 8))
+	addOperators(o)
+	if chance(r, 1.0/3) {
+		o.Restart = drawRestarts(r, o.TTL)
+		o.Restart.Every *= 4
+	}
+	if chance(r, 1.0/6) {
+		addCaching(r, o)
+	}
+	o.Profile = "membership"
+}
+
+// addOperators adds operators who follow no rules. A quarter of the seeds keep the faults that were
+// drawn. The others have partitions and crashes, or wrong wall clocks and a token for every lease,
+// or only the faults that the operators cause.
+func addOperators(o *Options) {
 	r, ttl := rand.New(rand.NewPCG(o.Seed, 3)), o.TTL
-	o.Change = drawChange(r, ttl)
-	o.Members, o.Clients = pick(r, 1, 2, 3, 3, 3, 3, 4, 5, 5, 6, 7), 1+o.Change.Spares
-	o.Half, o.Busy, o.Faulty = HealAll, 0, 24*ttl
-	o.TreeOnly = o.TreeOnly && o.Change.Records && o.Seed%4 < 2
-	o.Faults.Kinds = slices.DeleteFunc(o.Faults.Kinds, func(k FaultKind) bool { return k == FaultDuplicate })
-	if o.Seed%4 == 0 {
+	o.Members, o.Clients, o.Directories, o.TreeOnly = pick(r, 1, 2, 3, 3, 3, 3, 4, 5, 5), 1+r.IntN(2), true, false
+	o.Faulty, o.Busy = 30*ttl, 0
+	o.Change = ChangeOptions{
+		Spares: max(pick(r, 4, 5, 5, 6, 7)-o.Members, 1), Every: ttl * pick[node.Duration](r, 1, 2, 4, 8) / 2,
+		Restart: pick(r, 0, 0, 0.3, 1), TTL: pick(r, 0, 0, 0, 0.3), Bootstrap: pick(r, 0, 0, 0.1),
+		Retire: pick(r, 0, 0.1, 0.3), Wipe: pick(r, 0, 0.1, 0.4), Reckless: chance(r, 0.3), Ambush: pick(r, 0, 0.3, 0.8),
+	}
+	kind := r.IntN(4)
+	if kind == 0 {
+		o.Calls.Slots, o.Calls.Think = 1, max(o.Calls.Think, ttl/4)
 		return
 	}
-	o.Locks, o.Net = 1, NetOptions{Delay: ttl / 1000, Jitter: ttl / 200}
-	o.Calls = CallOptions{Slots: 1, Think: ttl * pick[node.Duration](r, 1, 16, 64) / 16, Hold: ttl / 2, LongHold: 0.1, Spread: 0.2, Token: 0.3}
-	switch o.Seed % 4 {
+	o.Locks, o.Net = 1, NetOptions{Delay: ttl / 1000, Jitter: ttl / pick[node.Duration](r, 1000, 200, 20)}
+	o.Calls = CallOptions{
+		Slots: 1, Think: ttl * pick[node.Duration](r, 1, 4, 16) / 4, Hold: ttl / pick[node.Duration](r, 2, 8),
+		LongHold: pick(r, 0, 0.1), Spread: pick(r, 0, 0.2), Token: 0.5,
+	}
+	o.Faults = FaultOptions{Every: ttl * pick[node.Duration](r, 1, 2, 4), Lasts: ttl, Extreme: true, Walls: true, Early: o.Faults.Early}
+	switch kind {
 	case 1:
-		o.Change.Divide, o.Change.Hasty, o.Calls.Think = 0.8, o.Change.Hasty/10, ttl/4
-		o.Faults = FaultOptions{
-			Every: ttl * pick[node.Duration](r, 1, 4, 8), Lasts: ttl, Extreme: true,
-			Kinds: []FaultKind{FaultSplit, FaultSplit, FaultPath, FaultIsolate, FaultCutTwoWay, FaultCutOneWay, FaultCrash, FaultPause},
+		o.Faults.Kinds = []FaultKind{
+			FaultSplit, FaultSplit, FaultPath, FaultIsolate, FaultCutTwoWay, FaultCutOneWay, FaultCrash, FaultPause, FaultDuplicate,
 		}
 	case 2:
-		o.Calls.Token, o.Calls.LongHold, o.Change.Gap, o.Change.Burst = 1, 0, 2*ttl, 0
-		o.Faults = FaultOptions{Every: 2 * ttl, Lasts: ttl, Walls: true, Kinds: []FaultKind{FaultSplit, FaultCutTwoWay, FaultIsolate}}
-	case 3:
-		o.Faults = FaultOptions{Extreme: o.Faults.Extreme}
-		o.Change = ChangeOptions{Spares: o.Change.Spares, Records: o.Change.Records, Every: ttl / 2, Gap: ttl / 4, Orderly: true, Wide: 0.5}
-		if o.Members < 3 || chance(r, 0.6) {
-			o.Change.Reload, o.Change.Dead, o.Change.Burst = 1, 0.5, pick(r, 0, 0.8)
-		} else {
-			o.Change.Least = 3 // two cannot do without one that restarts
-		}
+		o.Calls.Token = 1
+		o.Faults.Kinds = []FaultKind{FaultSplit, FaultCutTwoWay, FaultReboot, FaultCrashMany, FaultWall, FaultFullDisk}
 	}
 }
 
-func drawChange(r *rand.Rand, ttl node.Duration) ChangeOptions {
-	c := ChangeOptions{
-		Spares: 1 + r.IntN(3), Every: ttl / 2, Gap: ttl / pick[node.Duration](r, 1, 2, 8), Records: chance(r, 0.6),
-		Back: pick(r, 0, 0.5), Hasty: pick(r, 0, 0.1, 0.5), Split: pick(r, 0, 0.5), Reload: pick(r, 0, 0.5, 1), Burst: pick(r, 0, 0.5),
+// OrderlyProfile has operators change the members as the guide says, without faults. No lease may
+// be lost, and every change must complete.
+func OrderlyProfile(o *Options) {
+	r, ttl := rand.New(rand.NewPCG(o.Seed, 9)), o.TTL
+	addOperators(o)
+	o.Profile, o.Locks, o.Faults = "orderly", 1, FaultOptions{Extreme: o.Faults.Extreme, Walls: o.Faults.Walls}
+	o.Net, o.Disk = NetOptions{Delay: ttl / 1000, Jitter: ttl / 200}, DiskOptions{Write: ttl / 100}
+	o.Calls = CallOptions{Slots: 1, Think: ttl * pick[node.Duration](r, 1, 16, 64) / 16, Hold: ttl / 2, LongHold: 0.1, Spread: 0.2, Token: 0.3}
+	o.Change = ChangeOptions{Spares: o.Change.Spares, Every: ttl / 2, Orderly: true}
+	switch {
+	case o.Members < 3 || chance(r, 0.5):
+		o.Change.Dead = 0.5
+	case chance(r, 0.5):
+		o.Change.Restart, o.Restart = 1, RestartOptions{Away: ttl / 8, Resumable: 1}
+	default:
+		o.Change.Restart = 0.5
 	}
-	if c.Records {
-		c.Wide, c.TTL = 0.8, pick(r, 0, 0, 0.5)
+}
+
+func drawRestarts(r *rand.Rand, ttl node.Duration) RestartOptions {
+	return RestartOptions{
+		Every: ttl / 4 * pick[node.Duration](r, 1, 2, 8), Away: ttl / 64 * pick[node.Duration](r, 1, 8, 32, 96),
+		Resumable: pick(r, 0.3, 1), Many: pick(r, 0, 0.3), Mishap: pick(r, 0, 0.02, 0.1),
 	}
-	return c
 }
 
 // CleanRestartsProfile adds clean restarts, and lock holders that survive them, to another profile.
-// In half of the seeds that is ListsProfile. In one seed of twelve there are no faults, and the
+// In a quarter of the seeds the members change. In one seed of twelve there are no faults, and the
 // nodes restart one at a time.
 func CleanRestartsProfile(o *Options) {
 	r, ttl := rand.New(rand.NewPCG(o.Seed, 4)), o.TTL
 	o.Members = min(o.Members, 7)
 	if o.Members+o.Clients == 1 {
-		o.Change.Records = true // A standalone node needs its persistent state for the startup wait.
+		o.Directories, o.TreeOnly = true, false // A standalone node needs a directory for the startup wait.
 	} else {
 		o.Clients = max(o.Clients, 1)
 	}
-	o.Restart = RestartOptions{
-		Every: ttl / 4 * pick[node.Duration](r, 1, 2, 8), Away: ttl / 64 * pick[node.Duration](r, 1, 8, 32, 96),
-		Resumable: pick(r, 0.3, 1), Many: pick(r, 0, 0.3), Mishap: pick(r, 0, 0.02, 0.1),
-	}
+	o.Restart = drawRestarts(r, ttl)
 	switch share := r.IntN(12); {
-	case share < 6:
-		ListsProfile(o)
-		if o.Change.Records = true; o.Change.Orderly {
-			o.Restart = RestartOptions{Away: ttl / 8, Resumable: 1}
-		}
+	case share < 3:
+		addOperators(o)
 	case share < 11:
 		Profiles()[pick(r, "", "", "", "tokens", "restarts", "votes", "pauses", "delays", "force", "reboots")](o)
 	default:
@@ -286,14 +313,21 @@ func SavedVotesProfile(o *Options) {
 func CachedProfile(o *Options) {
 	r, ttl := rand.New(rand.NewPCG(o.Seed, 5)), o.TTL
 	o.Members = min(o.Members, 7)
-	Profiles()[pick(r, "", "", "", "lists", "lists", "clean", "clean", "tokens", "restarts", "restarts", "votes", "pauses", "force", "reboots", "duplicates")](o)
+	Profiles()[pick(r, "", "", "", "membership", "orderly", "clean", "clean", "tokens", "restarts", "restarts", "votes", "pauses", "force", "reboots", "duplicates")](o)
 	// With one or two members, a holder has no other members to ask for grants, so it keeps caching
 	// the lock during a partition.
 	if o.Profile == "restarts" {
 		o.Members, o.Faults.Every, o.Faults.Lasts = 1+r.IntN(2), 2*ttl, 2*ttl
 		o.Faults.Kinds = []FaultKind{FaultIsolate, FaultCutTwoWay, FaultCutOneWay, FaultCrash}
 	}
-	o.Profile, o.EagerCaching, o.Faulty = "cached", chance(r, 0.5), min(o.Faulty, 24*ttl)
+	o.Profile, o.Faulty = "cached", min(o.Faulty, 24*ttl)
+	addCaching(r, o)
+}
+
+// addCaching changes the workload so that nodes cache locks.
+func addCaching(r *rand.Rand, o *Options) {
+	ttl := o.TTL
+	o.EagerCaching = chance(r, 0.5)
 	o.Net.Jitter, o.Net.Late = min(o.Net.Jitter, ttl/200), o.Net.Late/4
 	c := &o.Calls
 	c.Think = ttl / 2 * node.Duration((o.Members+o.Clients)*c.Slots) * pick[node.Duration](r, 1, 2, 4)

@@ -46,7 +46,7 @@ func (s *restarter) next() {
 			group = s.injector.group()
 		}
 		for _, p := range group {
-			if !opt.Orderly || s.allBack() {
+			if s.faultsAllowed() && (!opt.Orderly || s.allBack()) {
 				s.restart(p, upTo(s.rand, opt.Away))
 			}
 		}
@@ -90,12 +90,15 @@ func (s *restarter) restart(p *process, away node.Duration) bool {
 	return true
 }
 
-// suspend stops a process and writes its checkpoint.
+// suspend stops a process and writes its checkpoint. The driver lets an outstanding write finish.
 func (s *restarter) suspend(p *process) {
 	s.watchClaims(p, p.now())
 	p.closing = true
 	checkpoint := p.core.Suspend(p.now())
 	p.takeOutput()
+	if p.disk.writing != nil {
+		p.finishWrite()
+	}
 	text, err := json.Marshal(checkpoint)
 	if err != nil {
 		s.fail("%s cannot write its checkpoint: %v", p.name, err)
@@ -107,7 +110,7 @@ func (s *restarter) suspend(p *process) {
 			p.participant.renew(c.lock, deadlines[c.id])
 		}
 	}
-	if p.saved = left; p.replaced || s.mishap() {
+	if p.saved = left; p.replaced || p.disk.full || s.mishap() {
 		p.saved = nil
 	}
 	s.stop(p, "STOPS CLEANLY")
@@ -119,15 +122,15 @@ func (s *restarter) suspend(p *process) {
 }
 
 // setClock simulates the effects of a reboot: the machine's monotonic clock restarts at the given
-// reading, the applications on the machine die with their leases, and the checkpoint becomes
-// unusable.
+// reading, the applications on the machine die with their leases, the checkpoint becomes
+// unusable, and the disk loses what was not synced.
 func (p *process) setClock(reading node.Instant) {
 	s := p.sim
 	p.clock = clock{base: s.now, local: reading, ppm: p.clock.ppm}
 	for _, c := range p.orphaned {
 		s.exclusion.end(c)
 	}
-	p.promises = nil
+	p.promises, p.disk.unsynced = nil, nil
 	if p.orphaned = nil; !s.opt.Mutants.Has(mutant.OtherClock) {
 		p.saved = nil
 	}

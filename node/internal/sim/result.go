@@ -20,17 +20,24 @@ func (v Violation) String() string { return fmt.Sprintf("%s at %s: %s", v.Kind, 
 
 // Stats count what happened in a run.
 type Stats struct {
-	Virtual       node.Duration // The true time that was simulated.
-	Events        uint64
-	Messages      uint64
-	LostMessages  uint64
-	Acquired      uint64
-	Failed        uint64
-	Lost          uint64
-	Canceled      uint64
-	Tokens        uint64
-	Replaced      uint64 // Processes that stopped because of a newer incarnation.
-	Lists         uint64 // Membership changes that operators began.
+	Virtual      node.Duration // The true time that was simulated.
+	Events       uint64
+	Messages     uint64
+	LostMessages uint64
+	Acquired     uint64
+	Failed       uint64
+	Lost         uint64
+	Canceled     uint64
+	Tokens       uint64
+	Replaced     uint64               // Processes that stopped because of a newer incarnation.
+	Edits        uint64               // Lists that operators gave to nodes.
+	Steps        uint64               // Configurations that were committed after a bootstrap.
+	Wipes        uint64               // State directories that were wiped or replaced by a copy.
+	Writes       uint64               // Writes to state directories.
+	TornWrites   uint64               // Writes that failed or were interrupted.
+	Endings      [endOfEndings]uint64 // How many repairs had each ending.
+	// How many repairs ended by themselves, by the whole lease TTLs that they took.
+	Convergence   [convergedWithin + 1]uint64
 	Resumed       uint64 // Processes that resumed from a checkpoint.
 	Claimed       uint64 // Leases whose owner reconnected after a clean restart.
 	SpecDeadlines uint64 // Deadlines that were checked against the specification.
@@ -58,20 +65,55 @@ func (s *Stats) Add(o Stats) {
 	s.SpecTokens += o.SpecTokens
 	s.Resumed += o.Resumed
 	s.Claimed += o.Claimed
-	s.Lists += o.Lists
+	s.Edits += o.Edits
+	s.Steps += o.Steps
+	s.Wipes += o.Wipes
+	s.Writes += o.Writes
+	s.TornWrites += o.TornWrites
 	s.Replaced += o.Replaced
-	for i, n := range o.Faults {
-		s.Faults[i] += n
-	}
-	for i, n := range o.Excused {
-		s.Excused[i] += n
-	}
-	for i, n := range o.Rules {
-		s.Rules[i] += n
-	}
+	addCounts(s.Faults[:], o.Faults[:])
+	addCounts(s.Excused[:], o.Excused[:])
+	addCounts(s.Rules[:], o.Rules[:])
+	addCounts(s.Endings[:], o.Endings[:])
+	addCounts(s.Convergence[:], o.Convergence[:])
 	s.LongestWait = max(s.LongestWait, o.LongestWait)
 	s.LongestToken = max(s.LongestToken, o.LongestToken)
 	s.LongestPair = max(s.LongestPair, o.LongestPair)
+}
+
+func addCounts(sums, counts []uint64) {
+	for i, n := range counts {
+		sums[i] += n
+	}
+}
+
+// EndingCounts formats how the runs that needed a repair reached their final list, with one line
+// for each ending that occurred. It returns the empty string if no run needed a repair.
+func (s Stats) EndingCounts() string {
+	var b strings.Builder
+	for e, n := range s.Endings {
+		if n == 0 {
+			continue
+		}
+		if b.Len() == 0 {
+			b.WriteString("seeds in which every node got one list at the end:\n")
+		}
+		fmt.Fprintf(&b, "%8d %v", n, Ending(e))
+		if Ending(e) == endedByItself {
+			fmt.Fprintf(&b, ", half of them within %dT and all within %dT", s.convergedIn((n+1)/2), s.convergedIn(n))
+		}
+		b.WriteString("\n")
+	}
+	return b.String()
+}
+
+// convergedIn returns the lease TTLs within which the n fastest repairs ended by themselves.
+func (s Stats) convergedIn(n uint64) int {
+	ttls := 0
+	for sum := uint64(0); sum < n; ttls++ {
+		sum += s.Convergence[ttls]
+	}
+	return ttls
 }
 
 // RuleCounts formats how often each rule of package node applied.
@@ -105,14 +147,16 @@ func (s *sim) countRules(p *process) {
 	}
 }
 
-// String formats the counters on four lines.
+// String formats the counters on five lines.
 func (s Stats) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s of cluster time, %d messages (%d lost), %d acquired, %d failed, %d lost, %d canceled, "+
-		"%d tokens, %d replaced, %d new lists, %d clean restarts (%d leases claimed), "+
+		"%d tokens, %d replaced, %d clean restarts (%d leases claimed), "+
 		"longest wait %.1fT, for a token %.1fT, longest pair %.1fT\n",
 		seconds(s.Virtual), s.Messages, s.LostMessages, s.Acquired, s.Failed, s.Lost, s.Canceled, s.Tokens,
-		s.Replaced, s.Lists, s.Resumed, s.Claimed, s.LongestWait, s.LongestToken, s.LongestPair)
+		s.Replaced, s.Resumed, s.Claimed, s.LongestWait, s.LongestToken, s.LongestPair)
+	fmt.Fprintf(&b, "membership: %d edits of the list, %d committed steps, %d wipes, %d writes (%d torn)\n",
+		s.Edits, s.Steps, s.Wipes, s.Writes, s.TornWrites)
 	fmt.Fprintf(&b, "specification: %d deadlines and %d tokens checked; the check ended early in %d runs "+
 		"because the members or the lease TTL changed, and in %d because a member ran twice\nexcused:",
 		s.SpecDeadlines, s.SpecTokens, s.Excused[excuseNewSettings], s.Excused[excuseMixedDuplicates])

@@ -7,8 +7,9 @@ import (
 	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
-// Scenario is a scripted run without randomness. It has three or five members, two clients, exact
-// clocks, a lease TTL of one second, and a message delay of one millisecond. All checkers apply.
+// Scenario is a scripted run without randomness. It has one, three or five members, two clients,
+// exact clocks, and a lease TTL of one second. A message takes one millisecond, and a write takes at
+// most as long. All checkers apply.
 type Scenario struct {
 	Name  string
 	Shows string
@@ -16,8 +17,10 @@ type Scenario struct {
 	mutant mutant.Mutant // The deliberate bug that the scenario exposes, or zero.
 	kind   string        // The checker that catches the mutant.
 	length node.Duration // The length in lease TTLs.
-	spares int           // The number of extra nodes that may become members.
+	spares int           // The number of spare hosts, which are switched off at first.
+	fixed  bool          // The members have a fixed list instead of state directories.
 	five   bool          // The cluster has five members instead of three.
+	alone  bool          // The cluster has one member instead of three.
 	plays  func(*script)
 }
 
@@ -36,7 +39,7 @@ func Scenarios() []Scenario {
 		},
 		{
 			Name: "token", Shows: "a token commit counts the reply of a member that has restarted since", length: 6,
-			mutant: mutant.HighWaterInQuarantine, kind: "tokens", plays: tokenCommittedByPredecessor,
+			mutant: mutant.HighWaterInQuarantine, kind: "tokens", fixed: true, plays: tokenCommittedByPredecessor,
 		},
 		{
 			Name: "substitute", Shows: "a substituted member also gets a Release", length: 1,
@@ -62,7 +65,7 @@ func Scenarios() []Scenario {
 			Name: "detour", Shows: "a leaf has granted the lock to a client that crashed; the next waiter uses the other leaf", length: 1,
 			mutant: mutant.NoDetour, kind: "driver", plays: grantedCrashes,
 		},
-	}, listScenarios(), restartScenarios(), speedScenarios())
+	}, membershipScenarios(), restartScenarios(), speedScenarios())
 }
 
 // Mutant returns the name of the mutant that the scenario exposes, or the empty string.
@@ -76,11 +79,13 @@ func (sc *Scenario) Mutant() string {
 // Options returns the options that run the scenario, with or without its mutant.
 func (sc *Scenario) Options(mutated bool) Options {
 	o := Options{
-		Seed: 1, Members: 3, Clients: 2 + sc.spares, Locks: 1, TTL: node.Second, NoRotation: true, Net: NetOptions{Delay: node.Millisecond},
-		Faulty: sc.length * node.Second, Change: ChangeOptions{Spares: sc.spares}, scenario: sc,
+		Seed: 1, Members: 3, Clients: 2, Directories: !sc.fixed, Locks: 1, TTL: node.Second, NoRotation: true, Net: NetOptions{Delay: node.Millisecond},
+		Disk: DiskOptions{Write: node.Millisecond}, Faulty: sc.length * node.Second, Change: ChangeOptions{Spares: sc.spares}, scenario: sc,
 	}
 	if sc.five {
 		o.Members = 5
+	} else if sc.alone {
+		o.Members = 1
 	}
 	if mutated && sc.mutant != 0 {
 		o.Mutants = mutant.Of(sc.mutant)
@@ -95,11 +100,10 @@ const (
 	leafC
 	firstClient
 	secondClient
-	// newA and newB are extra nodes that a scenario may add to the members.
-	newA
-	newB
-	scenarioNodes
 )
+
+// scenarioNodes is the highest number of nodes in a scenario.
+const scenarioNodes = 9
 
 // These constants number the nodes of a scenario with five members, after the members 0 to 4.
 const (
@@ -223,6 +227,17 @@ func (s *script) partition(from, to node.Duration, a, b int, both bool) {
 		s.sim.injector.partitionFor((to-from)*s.opt.TTL/1000, func(x, y *process) bool {
 			return x == s.procs[a] && y == s.procs[b] || both && x == s.procs[b] && y == s.procs[a]
 		})
+	})
+}
+
+// split partitions some nodes from all others for an interval.
+func (s *script) split(from, to node.Duration, who ...int) {
+	s.at(from, func() {
+		var side []*process
+		for _, i := range who {
+			side = append(side, s.procs[i])
+		}
+		s.injector.split((to-from)*s.opt.TTL/1000, side)
 	})
 }
 

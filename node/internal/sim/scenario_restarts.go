@@ -21,13 +21,6 @@ func restartScenarios() []Scenario {
 			mutant: mutant.OldCheckpoint, kind: "exclusion", plays: rolledBack,
 		},
 		{
-			Name: "relist", Shows: "a member restarts cleanly with a new list, cut off; it goes on naming the old one", length: 6,
-			mutant: mutant.ResumedWithNewList, kind: "exclusion", spares: 2, plays: func(s *script) {
-				s.opt.Restart.Away = s.opt.TTL / 10
-				changedApart(s, restarts)
-			},
-		},
-		{
 			Name: "unclaimed", Shows: "a node shuts down before the holder is back from its restart; the lock stays held", length: 2,
 			mutant: mutant.UnclaimedReleased, kind: "exclusion", plays: stoppedAgain,
 		},

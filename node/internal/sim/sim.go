@@ -3,6 +3,7 @@ package sim
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/quorum"
@@ -17,11 +18,13 @@ type sim struct {
 	net    *network
 	procs  []*process
 	byName map[string]*process
-	active *process // The process whose core had the latest input.
+	voters []*process // The first machine of each member in the latest configuration.
+	active *process   // The process whose core had the latest input.
 
 	callers   callers
 	injector  injector
-	changes   changes
+	operators operators
+	repair    repair
 	restarter restarter
 
 	quiet      bool // No more faults are injected.
@@ -34,9 +37,10 @@ type sim struct {
 	finished   bool
 	insertedAt moment // When the inserted restart began, or never.
 	healedAt   moment
-	repairedAt moment // When the latest persistent fault ended, or the last member list was rolled out.
+	repairedAt moment // When the latest persistent fault ended.
 	violation  *Violation
 	spec       *conformance
+	history    history
 	exclusion  exclusion
 	tokens     *tokens
 	served     served
@@ -53,9 +57,8 @@ type sim struct {
 
 // These constants bound the liveness phase, in lease TTLs.
 const (
-	servedWithin   = 9 // The longest wait for a lock, even with the slowest clocks.
-	settleTime     = 3 // The time for the grants of dead nodes to expire.
-	listsEndWithin = 3 // The extra time for old lists to be dropped.
+	servedWithin = 9 // The longest wait for a lock, even with the slowest clocks.
+	settleTime   = 3 // The time for the grants of dead nodes to expire.
 )
 
 // Run simulates a cluster until the first violation or the end of the run. The result includes the
@@ -84,12 +87,11 @@ func (s *sim) result() *Result {
 // recovery, plus the time for every other caller to acquire the lock, commit a token and release
 // the lock.
 func servedBound(o Options) node.Duration {
-	callers := node.Duration((o.Members + o.Clients) * o.Calls.Slots)
+	callers := node.Duration(o.nodes() * o.Calls.Slots)
 	return servedWithin*o.TTL + callers*4*(o.Net.Delay+o.Net.Jitter)
 }
 
 func newSim(o Options, lines int) *sim {
-	nodes := o.Members + o.Clients
 	s := &sim{
 		opt: o, rand: rand.New(rand.NewPCG(o.Seed, 2)), net: newNetwork(o.Net),
 		byName:     make(map[string]*process),
@@ -98,18 +100,16 @@ func newSim(o Options, lines int) *sim {
 		tracing: lines > 0, keepLines: lines, hash: 14695981039346656037,
 	}
 	s.exclusion = exclusion{claims: make(map[string][]*claim), grace: o.Faults.Lazy, excuse: s.excuse}
-	s.tokens = newTokens(o.Members, o.Faults.Walls, s.excuse)
+	s.tokens = newTokens(o.Members, o.Faults.Walls && !o.Directories, s.excuse)
 	s.served.excuse = s.excuse
 	s.callers = callers{sim: s, calls: make(map[node.CallID]*call), forced: make(map[forcedLease]bool)}
 	s.injector, s.restarter = injector{s}, restarter{s}
-	s.changes = changes{sim: s, goal: settings{o.Names()[:o.Members], o.TTL}}
-	if o.Change.Spares > 0 {
-		s.tokens.lists = func() []quorum.Set { return s.changes.places(false) }
-	}
-	for i := range nodes {
-		name := o.nodeName(i)
+	s.operators = operators{sim: s, lists: [][]string{o.Names()[:o.Members]}}
+	s.repair, s.history = repair{sim: s}, newHistory(s)
+	for i, name := range o.Names() {
 		s.byName[name] = s.newMachine(name, i)
 	}
+	s.voters = slices.Clone(s.procs[:o.Members])
 	s.spec = newConformance(s)
 	s.exclusion.doubt = s.doubtful
 	s.tokens.doubting = func() bool { return !s.doubtedMembers().Empty() }
@@ -118,7 +118,8 @@ func newSim(o Options, lines int) *sim {
 
 // newMachine adds a machine on which a process of that name may run.
 func (s *sim) newMachine(name string, place int) *process {
-	p := &process{sim: s, index: len(s.procs), place: place, name: name, config: s.changes.goal}
+	p := &process{sim: s, index: len(s.procs), place: place, name: name, down: s.opt.isSpare(place)}
+	p.config = settings{peers: s.operators.lists[0], bootstrap: s.operators.lists[0], ttl: s.opt.TTL}
 	p.clock = clock{base: s.now, local: node.Instant(1 + upTo(s.rand, 1_000_000*node.Second)), ppm: s.injector.rate()}
 	if s.opt.Faults.Walls {
 		p.wallOff = s.injector.wallOffset()
@@ -158,12 +159,15 @@ func (s *sim) begin() {
 		s.after(upTo(s.rand, s.opt.TTL/2), func() { s.start(p) })
 	}
 	s.injector.next()
-	s.changes.next()
+	s.operators.next()
 	s.restarter.next()
-	if s.opt.Busy > 0 {
-		s.after(s.opt.Faulty, s.startQuietPeriod)
-	}
-	s.after(s.opt.Faulty+s.opt.Busy, s.heal)
+	s.after(s.opt.Faulty, s.endFaults)
+}
+
+// faultsAllowed reports whether a fault may be injected now. Most runs wait for the bootstrap,
+// because a cluster whose founders never run together grants no lock.
+func (s *sim) faultsAllowed() bool {
+	return !s.opt.hasMembership() || s.opt.Faults.Early || s.history.latest != nil
 }
 
 func (s *sim) handle(e *event) {
@@ -180,15 +184,33 @@ func (s *sim) handle(e *event) {
 	}
 }
 
+// endFaults ends the fault phase. The repair follows if it is needed, then the quiet period if the
+// run has one, and then the liveness phase.
+func (s *sim) endFaults() {
+	next := s.heal
+	if s.opt.Busy > 0 {
+		next = func() {
+			s.startQuietPeriod()
+			s.overtaking.since = s.now.add(settledAfter * s.opt.TTL)
+			s.after(s.opt.Busy, s.heal)
+		}
+	}
+	if !s.repair.needed() {
+		next()
+		return
+	}
+	s.startQuietPeriod()
+	s.repair.begin(next)
+}
+
 // startQuietPeriod ends all faults while the callers continue.
 func (s *sim) startQuietPeriod() {
 	s.trace("THE FAULTS END")
 	s.quiet, s.quietAt = true, s.now
-	s.net.reset()
+	s.injector.clear()
 	for _, p := range s.procs {
 		s.revive(p)
 	}
-	s.overtaking.since = s.now.add(settledAfter * s.opt.TTL)
 }
 
 // revive starts a process that is down, or resumes one that is paused. It reports whether the
@@ -213,9 +235,8 @@ func (s *sim) heal() {
 		s.quiet, s.quietAt = true, s.now
 	}
 	s.healed, s.healedAt, s.served.since = true, s.now, s.now
-	s.net.reset()
+	s.injector.clear()
 	s.repairedAt = s.now
-	s.changes.finish()
 	s.injector.healHalf()
 	for _, p := range s.procs {
 		if !s.revive(p) {
@@ -252,11 +273,7 @@ func (s *sim) checkProgress() {
 		s.after(s.opt.TTL/4, s.checkProgress)
 		return
 	}
-	wait := settleTime * s.opt.TTL
-	if s.stats.Lists > 0 {
-		wait += listsEndWithin * s.opt.TTL
-	}
-	s.after(wait, s.probe)
+	s.after(settleTime*s.opt.TTL, s.probe)
 }
 
 // probe acquires each lock once more from all members. A grant whose Release was lost legitimately
@@ -303,9 +320,9 @@ func lockName(i int) string { return fmt.Sprintf("lock%d", i) }
 func (s *sim) tree(lock string) *quorum.Tree {
 	rotation := 0
 	if !s.opt.NoRotation {
-		rotation = quorum.Rotation(lock, s.opt.Members)
+		rotation = quorum.Rotation(lock, len(s.voters))
 	}
-	t, err := quorum.New(s.opt.Members, rotation)
+	t, err := quorum.New(len(s.voters), rotation)
 	if err != nil {
 		s.fail("no tree: %v", err)
 	}

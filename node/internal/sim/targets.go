@@ -31,7 +31,7 @@ func (s *injector) aMember() *process {
 	case 1:
 		return s.nearRoot()
 	}
-	return s.procs[s.rand.IntN(s.opt.Members)]
+	return pick(s.rand, s.voters...)
 }
 
 // someCaller picks the process of a call that holds or waits. It returns nil if there is none.
@@ -50,18 +50,18 @@ func (s *injector) someCaller(holds bool) *process {
 	return found[s.rand.IntN(len(found))]
 }
 
-func (s *injector) root() *process { return s.procs[s.tree(s.someLock()).Root()] }
+func (s *injector) root() *process { return s.voters[s.tree(s.someLock()).Root()] }
 
 func (s *injector) nearRoot() *process {
 	t := s.tree(s.someLock())
 	left, right := t.Children(t.Root())
 	if left >= 0 && chance(s.rand, 0.5) {
-		return s.procs[left]
+		return s.voters[left]
 	}
 	if right >= 0 {
-		return s.procs[right]
+		return s.voters[right]
 	}
-	return s.procs[t.Root()]
+	return s.voters[t.Root()]
 }
 
 // group picks a random subset of the processes. It is never empty, and it leaves out at least one
@@ -77,14 +77,14 @@ func (s *injector) path() []*process {
 	var path []*process
 	t := s.tree(s.someLock())
 	for v := t.Root(); v >= 0; {
-		path = append(path, s.procs[v])
+		path = append(path, s.voters[v])
 		left, right := t.Children(v)
 		v = right
 		if left >= 0 && chance(s.rand, 0.5) {
 			v = left
 		}
 	}
-	for _, p := range s.procs[s.opt.Members:] {
+	for _, p := range without(s.procs, s.voters) {
 		if chance(s.rand, 0.5) {
 			path = append(path, p)
 		}

@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/membership"
 )
 
 // trace records a line if tracing is enabled. A text that begins with the name of a process is
@@ -47,7 +48,7 @@ func (s *sim) traceEvent(p *process, e *node.Event) {
 // minor reports whether events of this type are frequent and rarely interesting.
 func minor(t node.EventType) bool {
 	switch t {
-	case node.EventWaiting, node.EventPeerUp, node.EventPeerDown, node.EventPeerStarting:
+	case node.EventWaiting, node.EventPeerUp, node.EventPeerDown, node.EventPeerStarting, node.EventPeers:
 		return true
 	default:
 		return false
@@ -102,6 +103,31 @@ func describe(m *node.Message) string {
 	return fmt.Sprintf("%v, time %d sent %d", m, m.RequestTime, m.Sent)
 }
 
+// describeConfiguration formats a configuration, which may be nil. It abbreviates the IDs.
+func describeConfiguration(c *membership.Configuration) string {
+	if c == nil {
+		return "no configuration"
+	}
+	voters := make([]string, len(c.Voters))
+	for i, v := range c.Voters {
+		voters[i] = fmt.Sprintf("%s/%04x", v.Name, uint16(v.Directory))
+	}
+	return fmt.Sprintf("version %d of cluster %04x %v with mark %d", c.Version, uint16(c.Cluster), voters, c.HighWater)
+}
+
+// describeState formats the content of a state directory.
+func describeState(s *node.PersistentState) string {
+	m := &s.Membership
+	text := fmt.Sprintf("directory %04x, %s, ceiling %d", uint16(m.Directory), describeConfiguration(m.Configuration), s.Ceiling)
+	if m.Promised.Round > 0 {
+		text += fmt.Sprintf(", promised round %d", m.Promised.Round)
+	}
+	if m.Value != nil {
+		text += fmt.Sprintf(", accepted %v in round %d", m.Value.Names(), m.Accepted.Round)
+	}
+	return text
+}
+
 // describeEvent formats an event that was emitted at now.
 func describeEvent(e *node.Event, now node.Instant) string {
 	switch e.Type {
@@ -117,8 +143,8 @@ func describeEvent(e *node.Event, now node.Instant) string {
 		return fmt.Sprintf("call %d %s waits behind %d of %s", e.Call, e.Lock, e.Wait.Ahead, e.Wait.Owner)
 	case node.EventPeerMismatch:
 		return "peer has other settings: " + e.Peer
-	case node.EventLists:
-		return "knows the lists " + e.Lists.String()
+	case node.EventPeers:
+		return fmt.Sprint("uses the voters ", e.Voters)
 	case node.EventPeerUp:
 		return "peer up: " + e.Peer
 	case node.EventPeerDown:

@@ -48,28 +48,20 @@ func Watch(o Options, see func(m Mark, lanes []Lane)) *Result {
 	return s.result()
 }
 
-// Names returns the names of the processes of a run: members first, then clients.
+// Names returns the names of the processes of a run: the members, the clients, and the spare hosts.
 func (o Options) Names() []string {
-	names := make([]string, o.Members+o.Clients)
+	names := make([]string, o.nodes())
 	for i := range names {
-		names[i] = o.nodeName(i)
+		switch {
+		case o.isClient(i):
+			names[i] = fmt.Sprintf("client%d", i-o.Members)
+		case o.isSpare(i):
+			names[i] = fmt.Sprintf("m%02d", i-o.Clients)
+		default:
+			names[i] = fmt.Sprintf("m%02d", i)
+		}
 	}
 	return names
-}
-
-// isSpare reports whether that node is one of the clients that may become members: the last ones.
-func (o Options) isSpare(i int) bool { return i >= o.Members+max(0, o.Clients-o.Change.Spares) }
-
-func (o Options) nodeName(i int) string {
-	// The name of a client that may become a member sorts between the members' names, so adding it
-	// changes their positions in the tree.
-	if o.isSpare(i) {
-		return fmt.Sprintf("m%02dx", o.Members+o.Clients-1-i)
-	}
-	if i >= o.Members {
-		return fmt.Sprintf("client%d", i-o.Members)
-	}
-	return fmt.Sprintf("m%02d", i)
 }
 
 // mark reports something that happened to the function that was passed to Watch, if there is one.

@@ -69,7 +69,7 @@ func (h *hasher) world(w *world) uint64 {
 		}
 	}
 	for _, n := range [...]int{
-		w.cut, w.left.Wakes, w.left.Sleeps, w.left.Lost, w.left.Doubled, w.left.Restarts, w.left.Cuts, w.left.Cancels, w.left.Relists,
+		w.cut, w.left.Wakes, w.left.Sleeps, w.left.Lost, w.left.Doubled, w.left.Restarts, w.left.Cuts, w.left.Cancels, w.left.Reloads,
 	} {
 		h.add(uint64(n))
 	}

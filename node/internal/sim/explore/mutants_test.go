@@ -51,7 +51,6 @@ func findings() []finds {
 		{mutant: mutant.LossForgiven, scenario: "late1", kind: Revived},
 		{mutant: mutant.TokenWithoutCommit, scenario: "tokens3", kind: Tokens},
 		{mutant: mutant.CachedBlindly, with: mutant.Of(mutant.CachedForever), scenario: "cachedSleep1", kind: TwoHolders, skip: TwoGrants},
-		{mutant: mutant.AnyList, scenario: "leave2", kind: TwoHolders},
 		{mutant: mutant.TokenByOne, scenario: "tokens3", kind: Tokens},
 		{mutant: mutant.HighWaterNotRead, scenario: "marks3", kind: Tokens},
 		{mutant: mutant.HighWaterOfOneFewer, scenario: "marks3", kind: Tokens},

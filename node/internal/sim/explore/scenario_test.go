@@ -24,8 +24,8 @@
 // # What is left out
 //
 // All clocks run at the same rate. KeepAlives and their replies arrive at once unless the scenario
-// says otherwise. While a node is paused, messages between the other nodes also arrive at once. The
-// simulator in the parent package covers these cases.
+// says otherwise, and so do Hellos. While a node is paused, messages between the other nodes also
+// arrive at once. A write takes no time. The simulator in the parent package covers these cases.
 package explore
 
 import (
@@ -46,21 +46,22 @@ type Scenario struct {
 	Locks      int   // How often each requester requests the lock.
 	Depth      int   // The length of a path, unless -depth overrides it.
 
-	TreeOnly   bool
-	Eager      bool // Locks are cached from the first Unlock on (R51).
-	Tokens     bool // Every holder requests a token.
-	KeepAlives bool // Heartbeats are also delivered in every order.
-	WallBack   bool // A restarted member's wall clock is a day behind, so its incarnation falls.
+	Directories bool // The members have state directories, and a write takes no time.
+	TreeOnly    bool
+	Eager       bool // Locks are cached from the first Unlock on (R51).
+	Tokens      bool // Every holder requests a token.
+	KeepAlives  bool // Heartbeats are also delivered in every order.
+	WallBack    bool // A restarted member's wall clock is a day behind, so its incarnation falls.
 
-	Wakes    int // How often time advances to the next timer.
-	Sleeps   int // How often time advances to the end of a session or a quarantine.
-	Lost     int // The number of lost messages.
-	Doubled  int // The number of duplicated messages.
-	Restarts int // The number of restarts without any state.
-	Cuts     int // How often one node is partitioned from all others.
-	Relists  int // nodes that get the list Next: while they run, unless they join or leave by it
-	Next     []string
-	Cancels  int // The number of canceled calls.
+	Wakes    int      // How often time advances to the next timer.
+	Sleeps   int      // How often time advances to the end of a session or a quarantine.
+	Lost     int      // The number of lost messages.
+	Doubled  int      // The number of duplicated messages.
+	Restarts int      // The number of restarts without a checkpoint.
+	Cuts     int      // How often one node is partitioned from all others.
+	Reloads  int      // The number of members that reload with Next as their peers.
+	Next     []string // The next peers. The other nodes that it names are learners from the start.
+	Cancels  int      // The number of canceled calls.
 
 	Sleepers []int              // The nodes that may be paused. Nil means all, and -1 means none.
 	Victims  []int              // The nodes that may restart or be partitioned. Nil means all.
@@ -183,11 +184,23 @@ func Scenarios() []Scenario {
 			Name: "waits1", Members: 1, Clients: 2, Requesters: []int{1, 2}, Locks: 1, Wakes: 1, Sleeps: 1, Restarts: 1,
 			Sleepers: []int{-1}, Victims: []int{0}, Always: talk, Depth: 7,
 		},
-		// Each node gets another list when it likes.
-		{Name: "join3", Members: 3, Clients: 1, Requesters: members, Locks: 1, Next: strings.Fields("a b c d"), Relists: 3, Sleeps: 1, Sleepers: []int{-1}, Always: talk, Depth: 4},
-		{Name: "leave2", Members: 2, Requesters: []int{0, 1}, Locks: 1, Next: []string{"a"}, Relists: 1, Victims: []int{0}, Sleeps: 2, Sleepers: []int{-1}, Always: talk, Depth: 6},
-		{Name: "leave4", Members: 4, Requesters: []int{0, 3}, Locks: 1, Next: strings.Fields("a b c"), Relists: 2, Cuts: 1, Always: talk, Depth: 4},
-		{Name: "replace3", Members: 3, Clients: 1, Requesters: members, Locks: 1, Next: strings.Fields("b c d"), Relists: 3, Sleeps: 1, Sleepers: []int{-1}, Always: talk, Depth: 4},
+		// In these scenarios the members have directories, and each member may reload at any time.
+		{
+			Name: "ceiling3", Members: 3, Directories: true, Requesters: members, Locks: 1, Tokens: true, WallBack: true,
+			Sleeps: 1, Restarts: 2, Sleepers: []int{-1}, Victims: []int{0, 1}, Always: talk, Depth: 5,
+		},
+		{
+			Name: "join2", Members: 2, Clients: 1, Directories: true, Requesters: members, Locks: 1, Next: strings.Fields("a b c"),
+			Reloads: 2, Sleeps: 1, Sleepers: []int{-1}, Always: talk, Depth: 6,
+		},
+		{
+			Name: "leave2", Members: 2, Directories: true, Requesters: []int{0, 1}, Locks: 1, Next: []string{"a"},
+			Reloads: 2, Sleeps: 1, Restarts: 1, Sleepers: []int{-1}, Always: talk, Depth: 6,
+		},
+		{
+			Name: "replace3", Members: 3, Clients: 1, Directories: true, Requesters: members, Locks: 1, Next: strings.Fields("b c d"),
+			Reloads: 2, Sleeps: 1, Cuts: 1, Sleepers: []int{-1}, Victims: []int{0, 1}, Always: talk, Depth: 4,
+		},
 		// In these scenarios nodes cache the lock between callers.
 		{Name: "cached3", Members: 3, Requesters: members, Locks: 2, Eager: true, Depth: 11},
 		{Name: "cachedFaults3", Members: 3, Requesters: members, Locks: 2, Eager: true, Lost: 1, Doubled: 1, Wakes: 1, Depth: 6},

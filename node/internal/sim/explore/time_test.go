@@ -27,7 +27,7 @@ const (
 	actLose
 	actDouble
 	actCancel
-	actRelist
+	actReload
 )
 
 // choice is something that can happen in a world.
@@ -69,8 +69,8 @@ func (w *world) choices() []choice {
 		if w.sc.Victims != nil && !slices.Contains(w.sc.Victims, i) {
 			continue
 		}
-		if w.left.Relists > 0 && !w.places[i].relisted {
-			cs = append(cs, choice{act: actRelist, who: i})
+		if w.left.Reloads > 0 && !w.places[i].reloaded {
+			cs = append(cs, choice{act: actReload, who: i})
 		}
 		if w.left.Restarts > 0 {
 			cs = append(cs, choice{act: actRestart, who: i})
@@ -139,9 +139,9 @@ func (w *world) do(c choice) {
 		w.left.Restarts--
 		w.start(c.who)
 		w.check()
-	case actRelist:
-		w.left.Relists--
-		w.relist(c.who)
+	case actReload:
+		w.left.Reloads--
+		w.reload(c.who)
 	case actCut:
 		w.left.Cuts--
 		w.cut = c.who

@@ -63,8 +63,8 @@ func (w *world) name(c choice) string {
 		return who + " sleeps until its own deadline"
 	case actRestart:
 		return who + " restarts with nothing in memory"
-	case actRelist:
-		return who + " gets the next list"
+	case actReload:
+		return who + " reloads with the next peers"
 	case actCut:
 		return who + " is cut off"
 	case actHeal:

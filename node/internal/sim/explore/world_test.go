@@ -6,6 +6,7 @@ import (
 
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/node/membership"
 )
 
 const (
@@ -34,8 +35,9 @@ const (
 type place struct {
 	core     *node.Node // The core is shared with other worlds until it is modified.
 	own      bool
-	life     int64 // The number of starts.
-	relisted bool  // has the list Next
+	life     int64                 // The number of starts.
+	reloaded bool                  // The node has Next as its peers.
+	state    *node.PersistentState // The immutable content of the state directory, or nil.
 
 	want     want
 	left     int // The number of calls that the node will still make.
@@ -81,6 +83,11 @@ func begin(sc Scenario) *world {
 	}
 	w.rush = true
 	for i := range w.nodes {
+		p := &w.places[i]
+		p.reloaded = i >= sc.Members && slices.Contains(sc.Next, w.names[i])
+		if sc.Directories && (i < sc.Members || p.reloaded) {
+			p.state = new(node.PersistentState)
+		}
 		w.start(i)
 	}
 	w.settle()
@@ -99,12 +106,15 @@ func (w *world) start(i int) {
 	if p.life > 1 && w.sc.WallBack {
 		wall, start = wall-day, 100-p.life
 	}
-	members := w.names[:w.sc.Members]
-	if p.relisted {
+	members, bootstrap := w.names[:w.sc.Members], []string(nil)
+	if p.reloaded {
 		members = w.sc.Next
+	} else if p.state != nil {
+		bootstrap = members
 	}
 	core, err := node.New(node.Config{
-		Name: w.names[i], Members: members, Cluster: "explore", LeaseTTL: ttl, Drift: drift,
+		Name: w.names[i], Members: members, Bootstrap: bootstrap, PersistentState: p.state,
+		Cluster: "explore", LeaseTTL: ttl, Drift: drift,
 		NoRotation: true, TreeOnly: w.sc.TreeOnly, Incarnation: node.Incarnation{Start: start, Random: uint64(i + 1)}, Mutants: w.sc.Mutants,
 	}, w.now, wall)
 	if err != nil {
@@ -116,14 +126,14 @@ func (w *world) start(i int) {
 	w.collect(i)
 }
 
-// relist gives a node the list Next.
-func (w *world) relist(i int) {
-	w.places[i].relisted = true
-	var err error
-	w.call(i, func(c *node.Node) { err = c.SetMembers(w.now, w.sc.Next, nil) })
-	if err != nil {
-		w.start(i)
-	}
+// reload gives a member Next as its peers.
+func (w *world) reload(i int) {
+	w.places[i].reloaded = true
+	w.call(i, func(c *node.Node) {
+		if err := c.SetPeers(w.now, w.sc.Next, nil, nil); err != nil {
+			w.fail(Panic, "%s does not reload: %v", w.names[i], err)
+		}
+	})
 }
 
 // fork returns a copy that shares the cores until they are called.
@@ -172,6 +182,11 @@ func (w *world) collect(i int) {
 		for _, e := range slices.Clone(out.Events) {
 			again = w.handleEvent(p, w.names[i], &e) || again
 		}
+		if out.Write != nil {
+			state := *out.Write
+			p.state, again = &state, true
+			p.core.Written(w.now, true)
+		}
 	}
 }
 
@@ -212,7 +227,7 @@ func (w *world) handleEvent(p *place, name string, e *node.Event) bool {
 
 // post puts a message in flight, or schedules it for immediate delivery.
 func (w *world) post(m *node.Message) {
-	keeps := m.Type.IsHeartbeat()
+	keeps := m.Type.IsHeartbeat() || m.Membership != nil && m.Membership.Kind <= membership.HelloReply
 	from, to := w.index(m.From), w.index(m.To)
 	if w.cut >= 0 && (w.cut == to || w.cut == from) || keeps && to == w.asleep ||
 		!w.over && slices.Contains(w.sc.Always, m.Type) {
@@ -280,7 +295,7 @@ func (w *world) judgePair(p, q *place, first, second string) {
 	if p.want == holding && q.want == holding && p.deadline > w.now && q.deadline > w.now {
 		w.fail(TwoHolders, "%s holds until %v and %s until %v", first, moment(p.deadline), second, moment(q.deadline))
 	}
-	if w.sc.Next != nil { // with other lists nodes number the members differently
+	if w.sc.Next != nil { // Nodes with different configurations number the members differently.
 		return
 	}
 	a, _ := p.core.ValidGrants(mutant.Key{}, w.now, lockName)

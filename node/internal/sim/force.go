@@ -47,7 +47,7 @@ func (s *callers) forceLater(lock, holder string, id node.RequestID, lease node.
 		p.awake(life, func() {
 			s.trace("%s forces %s of %x call %d", p.name, lock, id.Counter, lease)
 			now := p.now()
-			for _, member := range s.procs[:s.opt.Members] {
+			for _, member := range s.voters {
 				p.core.Inspect(now, member.name, 1, lock, "")
 				p.collect(now)
 			}

@@ -1,0 +1,117 @@
+package sim
+
+import (
+	"maps"
+
+	"github.com/treequorum/dmutex/node"
+)
+
+// DiskOptions describe the disks on which members have their state directories.
+type DiskOptions struct {
+	Write node.Duration // The maximum duration of a normal write.
+	Slow  float64       // The share of writes that take up to two lease TTLs.
+	Fail  float64       // The share of writes that fail.
+}
+
+// disk is the state directory of one machine. A write replaces the state atomically. A write that
+// fails or is interrupted is torn: it leaves the old state or the new state, and the new state may
+// not have been synced.
+type disk struct {
+	state    node.PersistentState  // The state that survives a reboot.
+	unsynced *node.PersistentState // The state that a torn write has left in the page cache, or nil.
+	writing  *node.PersistentState // The outstanding write, or nil.
+	full     bool                  // Every write fails, and leaves the old state.
+}
+
+// read returns the state that a new process would find.
+func (d *disk) read() node.PersistentState {
+	if d.unsynced != nil {
+		return *d.unsynced
+	}
+	return d.state
+}
+
+// directory returns the directory ID, or zero if the directory has none yet.
+func (d *disk) directory() uint64 { return d.read().Membership.Directory }
+
+// open returns the state for a new process. The driver syncs the directory first, because the core
+// treats the state that it starts with as written.
+func (d *disk) open() *node.PersistentState {
+	state := d.read()
+	d.state, d.unsynced = state, nil
+	return &state
+}
+
+// copy returns a disk with a copy of the directory's files. The driver detects such a copy, and
+// reports it to the core as a state without a directory ID.
+func (d *disk) copy() disk {
+	state := d.read()
+	state.Membership.Directory, state.Membership.Addrs = 0, maps.Clone(state.Membership.Addrs)
+	return disk{state: state}
+}
+
+// isHost reports whether the machine has a state directory. Clients have none.
+func (p *process) isHost() bool { return p.sim.opt.Directories && !p.sim.opt.isClient(p.place) }
+
+// write begins a write that the core has asked for, and schedules its end.
+func (p *process) write(state node.PersistentState) {
+	s, opt, life := p.sim, &p.sim.opt.Disk, p.life
+	if !p.hasDirectory || p.disk.writing != nil || !state.Valid() {
+		s.fail("%s writes without a directory, during another write, or an invalid state: %+v", p.name, state)
+		return
+	}
+	s.stats.Writes++
+	s.trace("%s writes %s", p.name, describeState(&state))
+	p.disk.writing = &state
+	s.history.observe(p, state.Membership.Configuration)
+	d := upTo(s.rand, opt.Write)
+	if !s.quiet && chance(s.rand, opt.Slow) {
+		d = upTo(s.rand, 2*s.opt.TTL)
+	}
+	s.after(d, func() {
+		if p.life == life && p.disk.writing == &state {
+			ok := p.finishWrite()
+			p.hint(life, func(now node.Instant) { p.core.Written(now, ok) })
+		}
+	})
+}
+
+// finishWrite ends the outstanding write, and reports whether it has succeeded.
+func (p *process) finishWrite() bool {
+	s, d := p.sim, &p.disk
+	if d.full || !s.quiet && chance(s.rand, s.opt.Disk.Fail) {
+		s.trace("%s FAILS TO WRITE", p.name)
+		p.tearWrite()
+		return false
+	}
+	s.trace("%s has written", p.name)
+	d.state, d.unsynced, d.writing = *d.writing, nil, nil
+	return true
+}
+
+// tearWrite ends the outstanding write, if there is one, with an outcome that the core never learns.
+func (p *process) tearWrite() {
+	s, d := p.sim, &p.disk
+	if d.writing == nil {
+		return
+	}
+	s.stats.TornWrites++
+	switch outcome := s.rand.IntN(3); {
+	case d.full || outcome == 0:
+	case outcome == 1:
+		d.unsynced = d.writing
+	default:
+		d.state, d.unsynced = *d.writing, nil
+	}
+	d.writing = nil
+}
+
+// fillDisk makes all writes of a machine fail for d.
+func (s *injector) fillDisk(p *process, d node.Duration) {
+	if !p.isHost() || p.disk.full {
+		return
+	}
+	s.trace("%s has a FULL DISK for %s", p.name, seconds(d))
+	p.disk.full = true
+	s.after(d, func() { p.disk.full = false })
+}

@@ -1,0 +1,243 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/membership"
+	"github.com/treequorum/dmutex/quorum"
+)
+
+// Ending describes how a cluster reached its final list. If several endings apply to a run, the
+// highest one counts.
+type Ending uint8
+
+const (
+	endedByItself      Ending = iota // The operators only gave the list to every node.
+	endedLateBootstrap               // The faults had prevented the bootstrap.
+	endedRecovered                   // Half of the voters had lost their directories.
+	endedCommitLost                  // Every directory that knew the last commit was lost.
+	endedClusterLost                 // No directory knew the cluster, so the hosts founded a new one.
+	endedSecondCluster               // Empty hosts had founded another cluster.
+	endOfEndings
+)
+
+// String describes the ending in the summary of a run.
+func (e Ending) String() string {
+	return [endOfEndings]string{
+		endedByItself:      "reached the final list by themselves",
+		endedLateBootstrap: "reached it after a bootstrap that the faults had prevented",
+		endedRecovered:     "needed recover, because half of the voters had lost their directories",
+		endedCommitLost:    "needed recover, because every directory that knew the last commit was lost",
+		endedClusterLost:   "needed a new bootstrap, because no directory knew the cluster",
+		endedSecondCluster: "had a second bootstrap on empty hosts; the older cluster was wiped",
+	}[e]
+}
+
+// These constants bound the repair, in lease TTLs.
+const (
+	stalledAfter    = 10 // The longest time without a commit.
+	convergedWithin = 60 // The longest time until the final list is reached.
+)
+
+// repair is the phase between the faults and the liveness checks in which operators give one list
+// to every node. The cluster must reach that list by itself if a majority of the voters have kept
+// their directories. Otherwise the operators run recover, or bootstrap a new cluster.
+type repair struct {
+	*sim
+	active   bool
+	final    settings
+	ending   Ending
+	began    moment
+	seen     *membership.Configuration // The latest configuration at the previous poll.
+	seenAt   moment                    // When the cluster last made progress, or was helped.
+	finished func()
+}
+
+// needed reports whether the members of the cluster may differ from the list of some node.
+func (r *repair) needed() bool {
+	if !r.opt.hasMembership() {
+		return false
+	}
+	hasTwin := slices.ContainsFunc(r.pairs, func(x *pair) bool { return x.machines[0].isHost() })
+	return r.opt.Change.Every > 0 || hasTwin || slices.ContainsFunc(r.operators.hosts(), func(p *process) bool {
+		return p.configuration() == nil
+	})
+}
+
+// begin gives the final list to every node, and calls finished when the cluster has reached it.
+func (r *repair) begin(finished func()) {
+	r.active, r.finished, r.began, r.seenAt = true, finished, r.now, r.now
+	r.final = settings{peers: r.operators.lists[0], ttl: r.opt.TTL}
+	if r.opt.Change.Every > 0 {
+		r.final.peers = r.operators.drawList()
+	}
+	r.trace("THE FINAL LIST is %v", r.final.peers)
+	if r.history.latest == nil {
+		r.ending, r.final.bootstrap = endedLateBootstrap, r.final.peers
+	}
+	r.removeTwins()
+	r.giveFinalList()
+	r.poll()
+}
+
+// removeTwins switches one of two hosts with the same name off for good. It keeps the voter.
+func (r *repair) removeTwins() {
+	for _, x := range r.pairs {
+		if p := x.machines[1]; p.isHost() {
+			if p.votesIn(r.history.latest) {
+				p = p.twin()
+			}
+			r.operators.switchOff(p)
+			p.removed = true
+		}
+	}
+}
+
+func (r *repair) giveFinalList() {
+	for _, p := range r.procs {
+		if !p.removed {
+			r.operators.give(p, r.final, byReload)
+		}
+	}
+}
+
+func (r *repair) poll() {
+	known := r.wipeOtherClusters()
+	if known != r.seen {
+		r.seen, r.seenAt = known, r.now
+	}
+	switch {
+	case r.reached(r.final.peers):
+		r.finish()
+		return
+	case r.now.sub(r.began) > convergedWithin*r.opt.TTL:
+		r.violate("the configuration keeps changing")
+	case r.now.sub(r.seenAt) > stalledAfter*r.opt.TTL:
+		r.seenAt = r.now
+		r.help(known)
+	}
+	r.after(r.opt.TTL/4, r.poll)
+}
+
+func (r *repair) finish() {
+	r.trace("THE FINAL LIST IS REACHED")
+	if len(r.history.clusters) > 1 && r.ending != endedClusterLost {
+		r.ending = endedSecondCluster
+	}
+	r.stats.Endings[r.ending]++
+	if r.ending == endedByItself {
+		r.stats.Convergence[r.now.sub(r.began)/r.opt.TTL]++
+	}
+	r.active, r.quietAt = false, r.now
+	r.finished()
+}
+
+// reached reports whether the listed hosts are settled voters, whether there is no other voter, and
+// whether every node that is switched on knows that configuration.
+func (r *repair) reached(list []string) bool {
+	c := r.byName[list[0]].running().configuration()
+	if c == nil || !slices.Equal(c.Names(), list) {
+		return false
+	}
+	return !slices.ContainsFunc(r.procs, func(p *process) bool {
+		if p.core == nil {
+			return !p.down && !p.twinRuns()
+		}
+		own := p.core.Configuration()
+		if own == nil || own.Cluster != c.Cluster || own.Version != c.Version || p.stopping || p.paused {
+			return true
+		}
+		if !slices.Contains(list, p.name) {
+			return false
+		}
+		// A voter that has accepted a step completes that step, whatever the list says.
+		state := p.disk.read().Membership
+		return !p.votesIn(c) || state.Value != nil || p.disk.writing != nil || !p.core.Status(p.now()).Settled
+	})
+}
+
+// configuration returns the committed configuration in the machine's directory, or nil.
+func (p *process) configuration() *membership.Configuration {
+	if c := p.disk.read().Membership.Configuration; c.Committed() {
+		return c
+	}
+	return nil
+}
+
+// wipeOtherClusters keeps the newest cluster that a directory knows, and wipes the hosts of all
+// other clusters. It returns the latest configuration that a directory knows, or nil.
+func (r *repair) wipeOtherClusters() *membership.Configuration {
+	var known *membership.Configuration
+	age := func(c *membership.Configuration) int { return -slices.Index(r.history.clusters, c.Cluster) }
+	hosts := r.operators.hosts()
+	for _, p := range hosts {
+		c := p.configuration()
+		if c != nil && (known == nil || age(c) < age(known) || c.Cluster == known.Cluster && c.Version > known.Version) {
+			known = c
+		}
+	}
+	for _, p := range hosts {
+		if c := p.configuration(); c != nil && c.Cluster != known.Cluster {
+			r.operators.wipe(p)
+			r.start(p)
+		}
+	}
+	if known != nil && known.Cluster != r.history.latest.Cluster {
+		r.history.useConfiguration(known)
+	}
+	return known
+}
+
+// help is called when the cluster has stalled at the given configuration, which may be nil.
+func (r *repair) help(known *membership.Configuration) {
+	switch {
+	case known == nil && r.final.bootstrap == nil:
+		r.ending, r.final.bootstrap = endedClusterLost, r.final.peers
+		r.giveFinalList()
+	case known == nil:
+		r.violate("the bootstrap has stalled")
+	case r.hasMajority(known):
+		r.violate("the change has stalled, although a majority of the voters have their directories")
+	case r.hasMajority(r.history.latest):
+		r.recover(known, endedCommitLost)
+	default:
+		r.recover(known, endedRecovered)
+	}
+}
+
+// hasMajority reports whether a majority of the voters of c have their directories.
+func (r *repair) hasMajority(c *membership.Configuration) bool {
+	intact := slices.DeleteFunc(r.operators.hosts(), func(p *process) bool { return !p.votesIn(c) })
+	return len(intact) >= quorum.Majority(len(c.Voters))
+}
+
+// recover makes one of the hosts that know the given configuration the only voter.
+func (r *repair) recover(known *membership.Configuration, ending Ending) {
+	r.ending = max(r.ending, ending)
+	survivors := slices.DeleteFunc(r.operators.hosts(), func(p *process) bool {
+		return p.configuration() == nil || p.configuration().Version != known.Version
+	})
+	r.operators.recover(pick(r.rand, survivors...))
+}
+
+// recover does what the command "dmutex recover" does: it stops a host, rewrites its state, and
+// removes its checkpoint. It then starts the host again.
+func (s *operators) recover(p *process) {
+	s.stop(p, "is stopped")
+	s.trace("%s IS RECOVERED", p.name)
+	state, err := p.disk.open().Recover(p.name, s.rand.Uint64())
+	if err != nil {
+		s.fail("%s cannot be recovered: %v", p.name, err)
+		return
+	}
+	p.disk.state, p.saved = state, nil
+	s.history.observe(p, state.Membership.Configuration)
+	s.start(p)
+}
+
+func (r *repair) violate(what string) {
+	r.report(&Violation{Kind: "converged", Text: fmt.Sprintf("every node has had the list %v since %s, but %s; the latest is %s",
+		r.final.peers, seconds(node.Duration(r.began)), what, describeConfiguration(r.seen))})
+}

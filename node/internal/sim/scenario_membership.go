@@ -1,0 +1,266 @@
+package sim
+
+import (
+	"slices"
+
+	"github.com/treequorum/dmutex/node"
+)
+
+// membershipScenarios returns the scenarios in which operators change the members, or in which the
+// state directories matter. The file scenario_hosts.go explains the letters that name the nodes.
+func membershipScenarios() []Scenario {
+	return slices.Concat(changeScenarios(), carelessScenarios(), directoryScenarios(), versionScenarios())
+}
+
+// changeScenarios returns the changes that must complete while a holder keeps its lock.
+func changeScenarios() []Scenario {
+	return []Scenario{
+		{
+			Name: "replace", Shows: "a dead member is replaced, and then another one dies; the holder keeps the lock",
+			length: 9, spares: 1, plays: deadIsReplaced,
+		},
+		{
+			Name: "move", Shows: "all three hosts are replaced; a client with the old list keeps the lock",
+			length: 14, spares: 3, plays: allReplaced,
+		},
+		{
+			Name: "wiped", Shows: "a member returns with an empty disk under its old name; the holder keeps the lock",
+			length: 7, plays: wipedReturns,
+		},
+		{
+			Name: "rollout", Shows: "three members become five by clean restarts, which also interrupt each step; the holder keeps the lock",
+			length: 8, spares: 2, plays: changeAcrossRestarts,
+		},
+		{
+			Name: "recover", Shows: "two of three directories are lost; recover restores the cluster, and tokens keep rising",
+			length: 12, plays: majorityIsLost,
+		},
+	}
+}
+
+// carelessScenarios returns careless changes, which give two holders unless configurations are
+// numbered and committed.
+func carelessScenarios() []Scenario {
+	return []Scenario{
+		{
+			Name: "sleeper", Shows: "a member is down during one change, and starts in a partition during the next; one side holds",
+			length: 16, spares: 4, plays: sleepsThroughChange,
+		},
+		{
+			Name: "usurpers", Shows: "two new hosts list only each other and a member that is down; they wait",
+			length: 6, spares: 2, plays: newHostsListDeadMember,
+		},
+		{
+			Name: "defector", Shows: "a member restarts in a partition with two new hosts as its peers; the change stalls",
+			length: 9, spares: 2, plays: memberDefects,
+		},
+		{
+			Name: "swap", Shows: "one member is replaced on one side of a partition while the others restart; the change stalls",
+			length: 8, spares: 1, plays: swapInPartition,
+		},
+		{
+			Name: "veterans", Shows: "two removed hosts return and join one member in a partition; they wait",
+			length: 16, spares: 2, plays: removedHostsReturn,
+		},
+		{
+			Name: "grow", Shows: "one member grows to three, but the new hosts cannot reach it; they wait",
+			length: 9, alone: true, spares: 2, plays: growsWhileUnreachable,
+		},
+	}
+}
+
+// directoryScenarios returns the scenarios in which the state directory of a member matters.
+func directoryScenarios() []Scenario {
+	return []Scenario{
+		{
+			Name: "quorum", Shows: "one member is dead and another one crashes; the remaining majority commits a token",
+			length: 5, plays: tokenFromMajority,
+		},
+		{
+			Name: "blackout", Shows: "all members lose power and boot a day behind, and one stays down; the next token is higher",
+			length: 7, plays: allBootBehind,
+		},
+		{
+			Name: "copy", Shows: "a copy of a member runs beside the original, which a client cannot reach; the client waits",
+			length: 4, plays: copyRunsBeside,
+		},
+		{
+			Name: "impatient", Shows: "a client with a much longer lease TTL contacts members that have just started; only it is refused",
+			length: 3, plays: clientWithLongTTL,
+		},
+		{
+			Name: "ttl", Shows: "two members restart with a shorter lease TTL; their quarantine follows the longer one",
+			length: 4, plays: shorterTTL,
+		},
+	}
+}
+
+const day = 24 * 3600 * node.Second
+
+func deadIsReplaced(s *script) {
+	s.lock(0, firstClient)
+	s.switchOff(200, "a")
+	s.give(1000, "bcd", "bcd", byReload)
+	s.hasVoters(5000, "bcd")
+	s.switchOff(6000, "c")
+	s.holds(8900, firstClient)
+}
+
+func allReplaced(s *script) {
+	s.lock(0, firstClient)
+	s.give(500, "abcdef", "def", byReload)
+	s.hasVoters(11_000, "def")
+	s.switchOff(12_000, "abc")
+	s.holds(13_900, firstClient)
+}
+
+func wipedReturns(s *script) {
+	s.lock(0, firstClient)
+	s.wipe(500, "b")
+	s.hasVoters(4000, "abc")
+	s.switchOff(5500, "a")
+	s.holds(6900, firstClient)
+}
+
+func changeAcrossRestarts(s *script) {
+	s.opt.Restart = RestartOptions{Away: s.opt.TTL / 10, Resumable: 1}
+	s.lock(0, firstClient)
+	s.give(0, "de", "abcde", byReload)
+	for i := range node.Duration(12) {
+		s.give(1200+300*i, "abc"[i%3:i%3+1], "abcde", byCleanRestart)
+	}
+	s.restartCleanly(2000, 100, firstClient)
+	s.hasVoters(5000, "abcde")
+	s.switchOff(6000, "ab")
+	s.holds(7900, firstClient)
+}
+
+func majorityIsLost(s *script) {
+	s.isolate(0, 1500, "c")
+	s.fence(500, 'x')
+	s.wipe(1200, "ab")
+	s.lock(2000, secondClient)
+	s.waits(4000, 'y')
+	s.each(4000, "c", s.operators.recover)
+	s.token(7000, secondClient)
+	s.unlock(7500, secondClient)
+	s.hasVoters(10_000, "abc")
+	s.fence(11_000, 'x')
+}
+
+// In sleepsThroughChange, c is down while d and e join. It starts with the next list, together with
+// b and the new hosts f and g. Those four would be a majority of that list.
+func sleepsThroughChange(s *script) {
+	s.switchOff(0, "c")
+	s.give(1000, "abde", "abcde", byReload)
+	s.hasVoters(6000, "abcde")
+	s.isolate(8000, 13_000, "adex")
+	s.give(8100, "bcfg", "abcfg", byCrash)
+	s.contend(10_500, 12_900, "fxy")
+	s.holds(12_800, firstClient)
+	s.waits(12_800, 'f')
+}
+
+func newHostsListDeadMember(s *script) {
+	s.switchOff(0, "c")
+	s.give(500, "de", "cde", byReload)
+	s.contend(3000, 5900, "da")
+	s.waits(5800, 'd')
+	s.hasVoters(5800, "abc")
+}
+
+func memberDefects(s *script) {
+	s.give(0, "c", "abc", byCrash)
+	s.isolate(100, 8000, "abx")
+	s.give(200, "de", "cde", byReload)
+	s.give(4000, "c", "cde", byCrash)
+	s.contend(6000, 7900, "dx")
+	s.holds(7800, firstClient)
+	s.waits(7800, 'd')
+	s.hasVoters(7800, "abc")
+}
+
+func swapInPartition(s *script) {
+	s.give(0, "cd", "bcd", byCrash)
+	s.isolate(3000, 7000, "abx")
+	s.give(3100, "ab", "abc", byCrash)
+	s.contend(5000, 6900, "dx")
+	s.holds(6800, firstClient)
+	s.waits(6800, 'd')
+	s.hasVoters(6800, "abc")
+}
+
+// In removedHostsReturn, d and e have been voters, but they were off when they were removed. With c
+// they are a majority of the last configuration that they know.
+func removedHostsReturn(s *script) {
+	s.give(0, "abcde", "abcde", byReload)
+	s.hasVoters(4500, "abcde")
+	s.switchOff(4500, "de")
+	s.give(4500, "abc", "abc", byReload)
+	s.hasVoters(9000, "abc")
+	s.isolate(10_000, 15_000, "abx")
+	s.give(10_200, "cde", "cde", byReload)
+	s.contend(13_000, 14_900, "dx")
+	s.holds(14_800, firstClient)
+	s.waits(14_800, 'd')
+}
+
+func growsWhileUnreachable(s *script) {
+	s.separate(0, 4000, "a", "bc")
+	s.give(0, "abc", "abc", byReload)
+	s.contend(2000, 3900, "bx")
+	s.holds(3800, s.index('x'))
+	s.waits(3800, 'b')
+	s.hasVoters(8000, "abc")
+}
+
+func tokenFromMajority(s *script) {
+	s.switchOff(0, "c")
+	s.fence(500, 'x')
+	s.switchOff(1100, "b")
+	s.switchOn(2100, "b")
+	s.fence(3700, 'y')
+}
+
+// In allBootBehind, one wall clock is also a day ahead during an earlier start.
+func allBootBehind(s *script) {
+	s.setWall(0, "b", day)
+	s.switchOn(0, "b")
+	s.fence(1500, 'x')
+	s.switchOff(2100, "abcxy")
+	s.setWall(2100, "abcxy", -day)
+	s.switchOn(4000, "acxy")
+	s.fence(5500, 'y')
+}
+
+// In copyRunsBeside, x reaches a and the original b. The client y reaches c and the copy of b.
+func copyRunsBeside(s *script) {
+	s.separate(0, 3900, "x", "c")
+	s.separate(0, 3900, "yc", "ab")
+	s.lock(100, firstClient)
+	s.each(200, "b", func(b *process) {
+		if s.startDuplicate(b); b.pair == nil { // An inserted restart may have stopped b.
+			return
+		}
+		b.pair.routing, b.pair.senders = bySender, 1<<leafC|1<<secondClient
+		s.operators.replaceDisk(b.twin(), b.disk.copy(), "gets a COPY of the directory")
+		s.launch(b.twin())
+	})
+	s.contend(2000, 3800, "y")
+	s.holds(3700, firstClient)
+	s.waits(3700, 'y')
+}
+
+func clientWithLongTTL(s *script) {
+	s.switchOn(0, "abc")
+	s.setTTL(100, "y", 100*s.opt.TTL)
+	s.fence(1500, 'x')
+	s.fence(2200, 'a')
+}
+
+func shorterTTL(s *script) {
+	s.lock(0, firstClient)
+	s.setTTL(500, "ab", s.opt.TTL/3)
+	s.lock(900, root)
+	s.lock(1700, root) // The first call may fail, because no majority with the same TTL is ready.
+}
