@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/addr"
+	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/transport/addrcache"
 	"github.com/treequorum/dmutex/transport/advice"
 )
@@ -38,8 +39,8 @@ func (c *Config) Check(ctx context.Context) (warnings []string, err error) {
 	if warning != "" {
 		warnings = slices.Insert(warnings, 0, warning)
 	}
-	if _, err := c.readListFile(); err != nil && !errors.Is(err, errDamaged) {
-		warnings = append(warnings, "a node of this user cannot use the state directory, so a restart would end its leases: "+err.Error())
+	if _, err := c.peekState(); err != nil && !errors.Is(err, statedir.ErrRefused) { // Validate reports a refusal.
+		warnings = append(warnings, "a node of this user would not start: "+err.Error())
 	}
 	return warnings, err
 }
@@ -52,13 +53,16 @@ func (c *Config) ListenAddr(ctx context.Context) string {
 	return listen
 }
 
-// savedAddresses returns the addresses that the previous process of this node saved, or nil.
-func (c *Config) savedAddresses() addrcache.Cache {
-	if _, err := c.readListFile(); err != nil || c.StateDir == "" {
-		return nil
+// addressPath returns the path of the address file, or an empty string if the node has none.
+func (c *Config) addressPath() string {
+	if c.StateDir == "" || c.hooks.Disk != nil {
+		return ""
 	}
-	return addrcache.Load(filepath.Join(c.StateDir, addressFile))
+	return filepath.Join(c.StateDir, addressFile)
 }
+
+// savedAddresses returns the addresses that the previous process of this node saved, or nil.
+func (c *Config) savedAddresses() addrcache.Cache { return addrcache.Load(c.addressPath()) }
 
 // listenAddr returns the address on which the node listens, and a warning if other members will
 // probably not reach that address. It resolves only host names that have no saved address.

@@ -43,6 +43,9 @@ var (
 
 	// ErrStarting is returned by [Node.Ready] during a member's startup wait.
 	ErrStarting = errors.New("dmutex: this member is in its startup wait")
+	// ErrNotSettled is returned by [Node.Ready] if a member is not a voter yet, or if the voters have
+	// just changed.
+	ErrNotSettled = errors.New("dmutex: this member is not a settled voter yet")
 	// ErrUnreachable is returned by [Node.Ready] if most other members cannot reach this member. The
 	// member can then acquire locks, but cannot grant them to other nodes.
 	ErrUnreachable = errors.New("dmutex: this member is unreachable")
@@ -212,6 +215,8 @@ func mismatchError(members []string, cause error) error {
 	}
 	return err
 }
+
+func commas(names []string) string { return strings.Join(names, ", ") }
 
 // subject joins names with the singular or the plural form of a verb.
 func subject(names []string, one, several string) string {

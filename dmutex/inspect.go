@@ -140,7 +140,7 @@ func (n *Node) addAvailability(reports *inspect.Reports, name string, locks []st
 
 // collect gathers the reports of this node and of all members. It covers all locks if lock is empty.
 func (n *Node) collect(ctx context.Context, lock string) (*inspect.Reports, error) {
-	round := n.rounds.open(ctx, n.rounds.inspections, n.stopped, 4*(int(n.members.Load())+4))
+	round := n.rounds.open(ctx, n.rounds.inspections, n.stopped, 4*(int(n.voters.Load())+4))
 	switch {
 	case round == nil && ctx.Err() != nil:
 		return nil, fmt.Errorf("dmutex: the context ended before the inspection began: %w", contextError(ctx))

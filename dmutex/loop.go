@@ -38,6 +38,7 @@ type loop struct {
 	timer  *time.Timer
 	wakeAt node.Instant // when the timer fires, or zero if it has fired
 	alarms alarms
+	disk   diskHealth
 
 	observers []meter.Observer
 	received  [len(node.Stats{}.Sent)]uint64 // the number of received messages by type
@@ -140,6 +141,9 @@ func (l *loop) flush() {
 		l.handle(&out.Events[i])
 	}
 	l.node.net.send(out.Messages)
+	if out.Write != nil {
+		l.write(out.Write)
+	}
 }
 
 // handle processes one event of the core.
@@ -163,8 +167,8 @@ func (l *loop) handle(e *node.Event) {
 		}
 	case node.EventInspection, node.EventForced:
 		n.rounds.deliver(e)
-	case node.EventLists:
-		n.talkTo(e.Lists)
+	case node.EventPeers:
+		n.followPeers(e)
 	case node.EventReplaced:
 		l.replaced = true
 		n.events.emit(Event{Kind: EventWarning, Message: "this node is stopping", Err: ErrReplaced})
@@ -399,7 +403,7 @@ func (l *loop) check() {
 	l.alarms.check = l.after(n.cfg.LeaseTTL / 16)
 	l.core.Observe(n.events.wants(EventRequested)) // The log level can change at any time.
 	l.core.SetWallClock(l.now, n.cfg.hooks.Wall().UnixNano())
-	n.monitor.check(l.core, l.now, n.net.resolver)
+	n.monitor.check(l)
 	if l.now < l.closeBy {
 		l.checkBy(l.closeBy)
 	}

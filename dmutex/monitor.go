@@ -3,6 +3,7 @@ package dmutex
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"maps"
 	"net"
 	"slices"
@@ -10,7 +11,6 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/warn"
-	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport"
 	"github.com/treequorum/dmutex/transport/advice"
@@ -24,6 +24,8 @@ const (
 	// unresolvedTime is how long lookups must fail before they cause a warning. A lookup that gets
 	// no answer takes at least 10 seconds, so one warning can then name all affected hosts.
 	unresolvedTime = 20 * time.Second
+	// maxNotices bounds the notices that the log gets about one version of the configuration.
+	maxNotices = 256
 )
 
 // monitor warns about conditions that an operator should correct. Only the loop may call check and
@@ -37,11 +39,15 @@ type monitor struct {
 	// These fields hold the results of the last check.
 	silent   []string // the members that did not answer
 	noQuorum bool
-	lists    string // the summary of the membership change in progress
+	voters   []string // the voters of the active configurations
+	version  uint64   // the version of the configuration
+	hint     string   // the request to delete the bootstrap list, once it is logged
+	// when each notice about the membership was first due under this version, or zero once it is logged
+	notices map[string]node.Instant
 }
 
 func newMonitor(cfg *Config, events *emitter) *monitor {
-	m := &monitor{events: events, conditions: warn.NewTracker(events.emit), ttl: cfg.LeaseTTL}
+	m := &monitor{events: events, conditions: warn.NewTracker(events.emit), ttl: cfg.LeaseTTL, notices: make(map[string]node.Instant)}
 	m.addrs.Store(new(cfg.addresses()))
 	return m
 }
@@ -57,31 +63,20 @@ func (m *monitor) observe(key string, delay time.Duration, warning Event, resolv
 }
 
 // check examines the members, and warns about anything that keeps this node from reaching them.
-func (m *monitor) check(core *node.Node, now node.Instant, resolver *transport.Resolver) {
-	s := core.Status(now)
-	m.silent = change{s}.silent()
+func (m *monitor) check(l *loop) {
+	s := l.core.Status(l.now)
+	m.silent = silentMembers(&s)
 	if !m.events.wants(EventWarning) {
 		return
 	}
+	m.checkMembership(l, &s)
 	delay := min(m.ttl, restartTime)
 	if m.noQuorum = m.checkQuorum(s, delay); m.noQuorum {
 		delay = warn.Never // The warning about the quorum already names the missing members.
 	}
-	lists := change{s}.status()
-	if lists.Summary != m.lists {
-		m.lists = lists.Summary
-		m.events.emit(Event{Kind: EventNotice, Message: cmp.Or(lists.Summary, "1 list in force: the change of members is over")})
-	}
-	for i := range s.Peers {
-		p := &s.Peers[i]
-		if slices.ContainsFunc(lists.Lists, func(l status.List) bool { return l.InForce && slices.Contains(l.Members, p.Name) }) {
-			m.checkMember(p, delay)
-		} else {
-			m.conditions.Forget("silent " + p.Name) // A former member may be switched off for good.
-		}
-	}
-	m.checkNames(resolver)
-	if by, at := core.UnreachableFrom(now); len(by) > 0 {
+	m.checkMembers(&s, delay)
+	m.checkNames(l.node.net.resolver)
+	if by, at := l.core.UnreachableFrom(l.now); len(by) > 0 {
 		m.observe("unreachable", delay, Event{
 			Message: "other members cannot reach this node, although it reaches them; locks keep working without its grants: " +
 				"check its address, and that firewalls and NAT let TCP through",
@@ -89,6 +84,67 @@ func (m *monitor) check(core *node.Node, now node.Instant, resolver *transport.R
 		}, "the other members reach this node again")
 	}
 	m.conditions.Sweep()
+}
+
+// silentMembers returns the other members that do not answer.
+func silentMembers(s *node.Status) []string {
+	var names []string
+	for _, p := range s.Peers {
+		if !p.Up && !p.Starting && !p.Self && !p.Client && !p.Mismatch && !p.Behind {
+			names = append(names, p.Name)
+		}
+	}
+	return names
+}
+
+// checkMembership logs each committed configuration, what the next one waits for, and the problems
+// of the membership.
+func (m *monitor) checkMembership(l *loop, s *node.Status) {
+	ms := &s.Membership
+	if ms.Version != m.version && !ms.Fixed {
+		m.version = ms.Version
+		clear(m.notices)
+		m.events.emit(Event{
+			Kind: EventNotice, Message: fmt.Sprintf("configuration %d is committed: the voters are %s, and this node is a %s",
+				ms.Version, commas(ms.Voters), ms.Role),
+		})
+	}
+	for _, text := range ms.Pending {
+		m.notice(l, text)
+	}
+	if hint := bootstrapHint(s, l.node.desired.Load()); hint != "" && hint != m.hint {
+		m.hint = hint
+		m.events.emit(Event{Kind: EventNotice, Message: hint})
+	}
+	for _, p := range l.problems(s) {
+		m.observe(p.key, 0, Event{Message: p.text}, p.resolved)
+	}
+}
+
+// notice logs a text once for each version of the configuration. It waits for two lease TTLs first,
+// because a change that proceeds normally needs no explanation.
+func (m *monitor) notice(l *loop, text string) {
+	switch first, seen := m.notices[text]; {
+	case !seen && len(m.notices) < maxNotices:
+		m.notices[text] = l.now
+	case first != 0 && l.since(first) >= 2*m.ttl:
+		m.notices[text] = 0
+		m.events.emit(Event{Kind: EventNotice, Message: text})
+	}
+}
+
+// checkMembers warns about the voters that do not take part.
+func (m *monitor) checkMembers(s *node.Status, delay time.Duration) {
+	for _, name := range m.voters {
+		if _, stays := slices.BinarySearchFunc(s.Peers, name, func(p node.PeerStatus, name string) int { return cmp.Compare(p.Name, name) }); !stays {
+			m.conditions.Forget("silent " + name) // A former member may be switched off for good.
+		}
+	}
+	m.voters = m.voters[:0]
+	for i := range s.Peers {
+		m.voters = append(m.voters, s.Peers[i].Name)
+		m.checkMember(&s.Peers[i], delay)
+	}
 }
 
 // checkQuorum warns if this node cannot acquire locks, and reports whether that is the case.
@@ -114,7 +170,7 @@ func (m *monitor) checkQuorum(s node.Status, delay time.Duration) bool {
 // checkMember warns about a member that does not answer or has an incompatible configuration.
 func (m *monitor) checkMember(p *node.PeerStatus, delay time.Duration) {
 	switch {
-	case p.Self || p.Client:
+	case p.Self || p.Client || p.Behind:
 	case p.Up || p.Starting:
 		m.conditions.Interrupt(refusalKey(mtls.ReasonByPeer, p.Name))
 	case p.Mismatch:

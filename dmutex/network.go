@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"maps"
 	"net/netip"
-	"path/filepath"
 	"slices"
 	"time"
 
@@ -27,16 +26,17 @@ type network struct {
 	node    *Node
 	refused *mtls.Watcher // counts and reports failed TLS handshakes
 
+	ownAddr   string              // Config.ownAddr at the start
 	resolver  *transport.Resolver // nil if the node does not use TCP
 	port      *transport.Port     // nil if the node does not listen
 	transport transport.Transport // nil for a standalone node
-	gossip    *gossip.Gossip      // nil unless the node is a member
+	gossip    *gossip.Gossip      // nil for a client and for a standalone node
 }
 
 var _ transport.Handler = (*network)(nil)
 
 func newNetwork(n *Node) *network {
-	return &network{node: n, refused: mtls.NewWatcher(n.monitor.tlsRefused)}
+	return &network{node: n, ownAddr: n.cfg.ownAddr(), refused: mtls.NewWatcher(n.monitor.tlsRefused)}
 }
 
 // open opens the port and starts the transport and gossip.
@@ -82,7 +82,7 @@ func connectionLimits(ttl time.Duration) transport.Limits {
 // resolveAndListen starts to resolve host names, and opens the port of a member. A node that has no
 // saved addresses checks the host names first. Any other node checks them in the background.
 func (w *network) resolveAndListen() error {
-	cfg := w.node.cfg // Copy it, because Start may still change StateDir.
+	cfg := &w.node.cfg
 	saved := cfg.savedAddresses()
 	w.resolver = transport.NewResolver(cfg.hooks.Lookup)
 	w.resolver.Restore(saved)
@@ -102,7 +102,7 @@ func (w *network) resolveAndListen() error {
 		}
 	}
 	if saved != nil {
-		w.node.background.Go(func() { w.recheckHosts(&cfg, listen) })
+		w.node.background.Go(func() { w.recheckHosts(cfg, listen) })
 	}
 	return nil
 }
@@ -155,7 +155,7 @@ func (w *network) recheckHosts(cfg *Config, listen string) {
 // known addresses of all host names that this node uses. It does not wait.
 func (w *network) refreshAddresses() addrcache.Cache {
 	cfg, known := &w.node.cfg, make(addrcache.Cache)
-	for _, addr := range append(slices.Collect(maps.Values(*w.node.monitor.addrs.Load())), cfg.Listen, cfg.ownAddr()) {
+	for _, addr := range append(slices.Collect(maps.Values(*w.node.monitor.addrs.Load())), cfg.Listen, w.ownAddr) {
 		if addrcache.NeedsLookup(addr) {
 			known[addr] = w.resolver.Known(addr)
 		}
@@ -163,23 +163,23 @@ func (w *network) refreshAddresses() addrcache.Cache {
 	return known
 }
 
-// saveAddresses updates the address file. The caller must hold the semaphore Node.relisting.
+// saveAddresses updates the address file. Calls must not overlap.
 func (w *network) saveAddresses() {
-	dir := w.node.cfg.StateDir
-	if dir == "" || w.resolver == nil {
+	path := w.node.cfg.addressPath()
+	if path == "" || w.resolver == nil {
 		return
 	}
-	if err := w.refreshAddresses().Save(filepath.Join(dir, addressFile)); err != nil {
+	if err := w.refreshAddresses().Save(path); err != nil {
 		w.node.monitor.observe("address file", 0, Event{
 			Message: "cannot save the addresses of host names; the next start may have to wait for a name server", Err: advice.Add(err),
 		}, "the addresses of host names are saved again")
 	}
 }
 
-// startGossip joins the gossip of the members. Clients do not take part.
+// startGossip joins the gossip of the members. Learners and former members take part, clients do not.
 func (w *network) startGossip() (err error) {
 	cfg := &w.node.cfg
-	if !cfg.isListed() {
+	if cfg.Client {
 		return nil
 	}
 	members, addrs := cfg.members()
@@ -200,13 +200,14 @@ func (w *network) startGossip() (err error) {
 	return nil
 }
 
-// setPeers makes the transport and gossip follow the members that the core knows.
-func (w *network) setPeers(lists *node.Lists) {
+// setPeers makes the transport and gossip follow the nodes that the core knows. A voter may lack an
+// address.
+func (w *network) setPeers(addrs map[string]string, voters []string) {
 	if w.transport != nil {
-		w.transport.SetPeers(lists.Addrs)
+		w.transport.SetPeers(addrs)
 	}
 	if w.gossip != nil {
-		w.gossip.SetMembers(lists.Everybody())
+		w.gossip.SetMembers(slices.Concat(slices.Collect(maps.Keys(addrs)), voters))
 	}
 }
 

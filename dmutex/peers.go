@@ -100,7 +100,7 @@ func (c *Config) validatePeers() error {
 		}
 		seen[p.Name], owners[p.Addr] = true, p.Name
 	}
-	return errors.Join(inField("Peers", errors.Join(errs...)), c.validateOwnEntry())
+	return inField("Peers", errors.Join(errs...))
 }
 
 // checkPeerAddr checks the address of a peer. This node never dials its own address, so that address
@@ -118,12 +118,9 @@ func (c *Config) checkPeerAddr(p Peer) error {
 	return addr.CheckDial(p.Addr)
 }
 
-// validateOwnEntry checks that a member is one of its own peers, and that a client is not.
+// validateOwnEntry checks that a member that starts is one of its own peers, or a former member.
 func (c *Config) validateOwnEntry() error {
-	switch {
-	case c.Client && c.isListed():
-		return inField("Client", fmt.Errorf("client %q is on the list of peers: run it as a member, or give it another name", c.Name))
-	case c.Client, c.isListed(), len(c.Peers) == 0:
+	if c.Client || c.isListed() || len(c.Peers) == 0 {
 		return nil
 	}
 	for _, p := range c.Peers {
@@ -134,7 +131,10 @@ func (c *Config) validateOwnEntry() error {
 				c.Name, p.Addr, p.Name, c.Name+"="+p.Addr))
 		}
 	}
-	if c.ownAddr() != "" { // The node is a former member.
+	if state, _ := c.peekState(); state != nil && !c.Standalone { // The node is a former member.
+		if c.Listen == "" && c.ownAddr() == "" {
+			return inField("Listen", fmt.Errorf("%q is no longer one of the peers, and has no saved address: set the listen address", c.Name))
+		}
 		return nil
 	}
 	remedy := "add it to them, or run this node as a client"
@@ -165,6 +165,8 @@ func (c *Config) ownAddr() string {
 	if c.isListed() {
 		return c.addresses()[c.Name]
 	}
-	previous, _ := c.readListFile() // Start reports the error.
-	return previous.Addr
+	if state, _ := c.peekState(); state != nil { // Start reports the error.
+		return state.Membership.Addrs[c.Name]
+	}
+	return ""
 }

@@ -28,7 +28,8 @@
 //
 // A connection starts with a four-byte preamble, after which both ends send frames. A frame has a
 // length, a checksum and a payload of 1 to [MaxFrame] bytes (frame.go). The first frame in each
-// direction is a hello (handshake.go). Every later frame is one message (codec.go and fields.go).
+// direction is a hello (handshake.go). Every later frame is one message (codec.go, fields.go and
+// membership.go).
 //
 // # The path of a message
 //
@@ -46,7 +47,8 @@
 // listed. A client must use the name in its certificate, or any name if the certificate has none.
 // A client may never use the name of a listed member.
 //
-// With or without TLS, a message whose sender differs from the hello is dropped and counted. The
+// With or without TLS, a message whose sender differs from the hello is dropped and counted. So is
+// a reply on an inbound connection, and a message of a client that claims a directory ID. The
 // connection stays open, because the peer is known and would only dial again.
 //
 // # Goroutines

@@ -139,9 +139,13 @@ func (l *link) flushReplies() bool {
 // deliver passes a message to the handler if the connection may carry it. The dialing end sends
 // requests and the accepting end sends replies, each under the name in its hello. Without this
 // check one node could impersonate another.
+//
+// A client may not claim a directory ID, because the core accepts configurations from any sender that
+// has one. A client cannot send replies, because it accepts no connections.
 func (l *link) deliver(m node.Message) {
 	gossip := m.Type == node.MsgGossip // Only members gossip, and gossip carries no incarnation.
-	if m.From != l.peer || m.To != l.t.cfg.Name || m.Type.FromMember() == l.inbound || gossip && l.client {
+	membersOnly := gossip || m.Directory != 0
+	if m.From != l.peer || m.To != l.t.cfg.Name || m.Type.FromMember() == l.inbound || membersOnly && l.client {
 		l.t.count.add(&l.t.count.Misaddressed, 1)
 		return
 	}
@@ -151,11 +155,6 @@ func (l *link) deliver(m node.Message) {
 	if p := l.process.Load(); !gossip && (p == nil || *p != m.FromIncarnation) {
 		process := m.FromIncarnation
 		l.process.Store(&process)
-	}
-	// Members adopt a member list that includes its sender. A client must not become a member that
-	// way.
-	if l.client {
-		m.Lists = nil
 	}
 	l.t.handler.Deliver(m)
 }

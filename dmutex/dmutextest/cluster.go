@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/internal/testbed"
 	"github.com/treequorum/dmutex/dmutex/internal/testhook"
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -25,16 +26,20 @@ type Options struct {
 	// Clients is the number of client nodes. They are named c01, c02 and so on.
 	Clients int
 	// Config returns the configuration of the named node. If it is nil, all nodes use
-	// DefaultLocalConfig. The cluster overwrites Name, Peers, Listen and Client. Settings that all
-	// nodes must share, such as LeaseTTL, must be equal for all names.
+	// DefaultLocalConfig. The cluster overwrites Name, Peers, Bootstrap, Listen and Client. Settings
+	// that all nodes must share, such as LeaseTTL, must be equal for all names.
 	Config func(name string) dmutex.Config
+	// NoStateDirs runs the members without state directories, and therefore with a fixed list of
+	// members. Otherwise, each member whose Config has no StateDir gets a state directory in memory,
+	// which survives Kill and Restart.
+	NoStateDirs bool
 	// Seed drives the random choices of the network. It does not make a run repeatable, because
 	// goroutines that are runnable at the same time run in any order, even under testing/synctest.
 	Seed uint64
 }
 
 // Cluster is a cluster of nodes in this process. Its methods are safe for concurrent use, except
-// that Kill, Restart and Close must not be called concurrently with each other.
+// that Kill, Wipe, Restart and Close must not be called concurrently with each other.
 //
 // Methods that take a node's name panic if there is no such node.
 type Cluster struct {
@@ -44,6 +49,7 @@ type Cluster struct {
 	links   *Links  // Nil if the network is in memory.
 	memory  *memory // Nil if the network uses real sockets.
 	hosts   *testbed.Hosts[*dmutex.Node]
+	disks   map[string]*statedir.Memory // The state directories in memory. It does not change after the start.
 }
 
 // New starts a cluster on loopback sockets that are connected through [Links]. It blocks until all
@@ -97,6 +103,7 @@ func start(ctx context.Context, opts Options, inMemory bool) (*Cluster, error) {
 		opts.Nodes = 3
 	}
 	c := &Cluster{opts: opts, members: numbered("n", opts.Nodes), clients: numbered("c", opts.Clients)}
+	c.disks = make(map[string]*statedir.Memory)
 	cfg := LinksConfig{Members: c.members, Clients: c.clients, Seed: opts.Seed}
 	if inMemory {
 		c.memory = newMemory(cfg)
@@ -169,6 +176,27 @@ func (c *Cluster) Restart(name string) (*dmutex.Node, error) {
 	return c.start(name)
 }
 
+// Wipe kills the named member and empties its state directory, as the loss of its disk would. After
+// Restart, the node joins as a new member, which needs a majority of the voters. If all members are
+// wiped, they found a new cluster. Wipe panics if the node has no state directory in memory.
+func (c *Cluster) Wipe(name string) {
+	disk := c.disk(name)
+	c.Kill(name)
+	disk.Wipe()
+}
+
+// SetDiskFull makes all writes to the state directory of the named member fail, or succeed again.
+// It panics if the node has no state directory in memory.
+func (c *Cluster) SetDiskFull(name string, full bool) { c.disk(name).SetFull(full) }
+
+func (c *Cluster) disk(name string) *statedir.Memory {
+	c.Node(name) // This panics if the name is unknown.
+	if c.disks[name] == nil {
+		panic(fmt.Sprintf("dmutextest: node %q has no state directory in memory", name))
+	}
+	return c.disks[name]
+}
+
 // start starts a node and points the relays to its address.
 func (c *Cluster) start(name string) (*dmutex.Node, error) {
 	n, err := c.hosts.Start(name, func(hooks testhook.Hooks) (*dmutex.Node, error) {
@@ -196,6 +224,19 @@ func (c *Cluster) config(name string, hooks testhook.Hooks) dmutex.Config {
 		}
 	} else {
 		cfg.Peers, cfg.Listen = c.memory.peers(c.members), ""
+	}
+	cfg.Bootstrap = nil
+	switch {
+	case c.opts.NoStateDirs:
+		cfg.StateDir = ""
+	case !cfg.Client:
+		cfg.Bootstrap = c.members
+		if cfg.StateDir == "" {
+			if c.disks[name] == nil {
+				c.disks[name] = new(statedir.Memory)
+			}
+			cfg.StateDir, hooks.Disk = statedir.MemoryPath, c.disks[name]
+		}
 	}
 	cfg.Hook(hooks)
 	return cfg

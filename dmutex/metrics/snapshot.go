@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/treequorum/dmutex/dmutex/internal/meter"
+	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport/mtls"
 )
@@ -94,8 +95,6 @@ func (c *collector) addMemberMetrics() {
 		return votes
 	})
 	addValue(c, "dmutex_majority_members", "Number of members that form a majority.", func(s *meter.Snapshot) int { return s.Status.Majority })
-	addValue(c, "dmutex_lists_in_force", "Lists of members in force, as this node sees it; more than 1 while the members change.",
-		func(s *meter.Snapshot) int { return s.ListsInForce })
 	addValue(c, "dmutex_quorum_up", "1 while the members that are up can grant every lock.",
 		func(s *meter.Snapshot) int { return oneIf(s.Status.HasQuorum) })
 	addValue(c, "dmutex_starting", "1 while this member is in its startup wait.", func(s *meter.Snapshot) int { return oneIf(s.Status.Quarantined) })
@@ -111,6 +110,21 @@ func (c *collector) addMemberMetrics() {
 		})
 	addValue(c, "dmutex_invalid_messages_total", "Messages that were dropped because they violate the protocol.",
 		func(s *meter.Snapshot) uint64 { return s.InvalidMessages })
+}
+
+func (c *collector) addMembershipMetrics() {
+	addValue(c, "dmutex_configuration_version", "Version of the latest committed configuration that this node uses, or 0 if it knows none.",
+		func(s *meter.Snapshot) uint64 { return s.Status.Membership.Version })
+	addCounts(c, "dmutex_role", "role", "1 for the role of this node, which is voter, learner or client, and 0 for the other roles.",
+		func(s *meter.Snapshot) map[string]int {
+			roles := map[string]int{status.RoleVoter: 0, status.RoleLearner: 0, status.RoleClient: 0}
+			roles[string(s.Status.Membership.Role)] = 1
+			return roles
+		})
+	addValue(c, "dmutex_state_dir_failing", "1 while the state directory cannot be written, for example because its disk is full.",
+		func(s *meter.Snapshot) int { return oneIf(s.DiskFailing) })
+	addValue(c, "dmutex_warnings", "Warnings about the membership and the state directory that the status of this node shows.",
+		func(s *meter.Snapshot) int { return s.Warnings })
 }
 
 func (c *collector) addTransportMetrics() {

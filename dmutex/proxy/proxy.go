@@ -42,8 +42,13 @@ type Node interface {
 	Unclaimed() []Unclaimed
 
 	// Suspends reports whether closing the node saves the calls that have a ticket. That requires
-	// Linux and a usable state directory.
+	// Linux and a state directory.
 	Suspends() bool
+
+	// Reconfigure is dmutex.Node.SetPeers for a program that reloads its settings. It also replaces
+	// dmutex.Config.Bootstrap. The map holds the address of each peer by its name. Reconfigure copies
+	// its arguments and does not wait.
+	Reconfigure(peers map[string]string, bootstrap []string) error
 }
 
 // Request describes one call of [Node.Lock].

@@ -19,21 +19,30 @@ type Node struct {
 	MaxClockDrift float64 `json:"max_clock_drift"`
 	// Peers maps the names of the configured members to their addresses.
 	Peers map[string]string `json:"peers"`
-	// StateDir is the configured state directory. It is empty if the node has none or cannot use it.
+	// StateDir is the configured state directory. It is empty if the node has none.
 	StateDir string `json:"state_dir,omitempty"`
 	// CertificateExpiry is when the node's certificate expires. It is zero without TLS.
 	CertificateExpiry time.Time `json:"certificate_expiry,omitzero"`
 	// Start is [CleanStart], or the reason why the node could not continue from a checkpoint.
 	Start string `json:"start"`
 
-	// Ready reports whether the node can be expected to acquire and to grant locks.
+	// Ready reports whether the node is a settled voter that a majority of the voters can reach, or a
+	// client that reaches a majority.
 	Ready bool `json:"ready"`
 	// Reason explains why the node is not ready.
 	Reason string `json:"reason,omitempty"`
-	// Members are the members of the cluster, sorted by name.
+	// Members are the voters, sorted by name. Right after a change, they include the voters of the
+	// previous configuration. They are the peers while the node knows no configuration.
 	Members []Member `json:"members"`
-	// Lists describes the progress of a membership change.
-	Lists Lists `json:"lists"`
+	// Membership describes the configuration, and the progress of a change.
+	Membership Membership `json:"membership"`
+	// Warnings are sentences about problems that an operator should correct: a full disk, a member that
+	// runs twice, a peer that belongs to another cluster, or a bootstrap list with a single name. Each
+	// names the problem, and says after a colon what to do.
+	Warnings []string `json:"warnings,omitempty"`
+	// Hints are sentences that recommend an action but do not affect the health. One asks to delete
+	// the bootstrap list after the first start.
+	Hints []string `json:"hints,omitempty"`
 
 	// Leases is the number of locks that callers of this node hold.
 	Leases int `json:"leases"`
@@ -175,20 +184,37 @@ type TreeMember struct {
 	Parent string `json:"parent,omitempty"`
 }
 
-// Lists says how far a change of the members has come, as one node sees it.
-type Lists struct {
-	InForce int    `json:"in_force"`        // how many of them are in force; the change is over at 1
-	Summary string `json:"summary"`         // for people: "2 lists in force: h5 still has the old one"; empty when all is as usual
-	Advice  string `json:"advice"`          // for people: what is left to do; empty: nothing
-	Lists   []List `json:"lists,omitempty"` // that this node knows
-}
+// The roles of a node.
+const (
+	// RoleVoter means that the node is in the configuration, and grants locks.
+	RoleVoter = "voter"
+	// RoleLearner means that the node is one of its own peers, and waits to become a voter.
+	RoleLearner = "learner"
+	// RoleClient means that the node only acquires locks. A former member is a client.
+	RoleClient = "client"
+)
 
-// List is a list of members.
-type List struct {
-	Members []string `json:"members"`         // sorted
-	Own     bool     `json:"own"`             // it is this node's peers
-	InForce bool     `json:"in_force"`        // a member that stays still has it, or waits for it to end
-	Nodes   []string `json:"nodes,omitempty"` // the members that answer and have it as their peers, sorted
+// Membership is the configuration of the cluster, as one node knows it.
+type Membership struct {
+	// Cluster is the ID that the cluster got at its first start, in hexadecimal. It is empty if the
+	// node knows none.
+	Cluster string `json:"cluster,omitempty"`
+	// Version numbers the configurations. It is zero until the node knows a committed one.
+	Version uint64 `json:"version"`
+	// Fixed reports that the members have no state directories, so that the voters cannot change.
+	Fixed bool `json:"fixed,omitempty"`
+	// Role is [RoleVoter], [RoleLearner] or [RoleClient].
+	Role string `json:"role"`
+	// Settled reports that the node is a voter, and that no lease under an earlier configuration can
+	// still rely on it. Only settled voters take the next step of a change.
+	Settled bool `json:"settled"`
+	// Voters are the names of the members that grant locks, in sorted order.
+	Voters []string `json:"voters"`
+	// Learners are the names of the nodes that wait to become voters, in sorted order.
+	Learners []string `json:"learners,omitempty"`
+	// Pending are sentences that say what the first start or the next step of a change waits for, and
+	// which nodes may be switched off.
+	Pending []string `json:"pending,omitempty"`
 }
 
 // History is the record that an agent keeps of its last hour.

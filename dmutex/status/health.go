@@ -2,6 +2,7 @@ package status
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -33,24 +34,31 @@ const (
 )
 
 // Assess computes Health and Summary from the other fields. The summary first names problems of the
-// inspecting node, then the members that are missing, and finally the consequence for locks.
+// inspecting node, then the members that are missing, then the consequence for locks, and finally
+// the problems in Warnings.
 func (c *Cluster) Assess() {
 	if c.Standalone {
 		c.Health, c.Summary = HealthPassing, "This agent runs alone (--dev): its locks are valid on this machine only"
 		return
 	}
-	members, lists := c.counted()
-	t := tallyOf(members)
+	if m := &c.Membership; m.Role == RoleLearner && m.Version == 0 {
+		c.Health, c.Summary = HealthCritical, strings.Join(slices.Concat([]string{"This agent has not joined a cluster yet"}, m.Pending), "; ")
+		return
+	}
+	t := tallyOf(c.voters())
 	var parts []string
-	expiry := c.expiry()
-	if expiry != "" {
+	if expiry := c.expiry(); expiry != "" {
 		parts = append(parts, expiry)
 	}
+	if change := c.change(); change != "" {
+		parts = append(parts, change)
+	}
+	troubled := len(parts) > 0 || len(c.Warnings) > 0
 	if len(t.unreaching) > 0 {
 		parts = append(parts, "this agent cannot be reached by "+enumerate(t.unreaching, "and"))
 	}
 	overview, complete := t.overview()
-	health, outlook := c.outlook(&t, lists)
+	health, outlook := c.outlook(&t)
 	if complete {
 		t.down, t.starting = nil, nil
 	}
@@ -58,12 +66,28 @@ func (c *Cluster) Assess() {
 	if outlook != "" {
 		parts = append(parts, outlook)
 	}
-	if (expiry != "" || c.Lists.Summary != "") && health == HealthPassing {
+	for _, warning := range c.Warnings {
+		problem, _, _ := strings.Cut(warning, ": ")
+		parts = append(parts, problem)
+	}
+	if troubled && health == HealthPassing {
 		health = HealthWarning
 	}
 	// The first part never begins with a member's name, so it is safe to capitalize.
 	text := strings.Join(parts, "; ")
 	c.Health, c.Summary = health, strings.ToUpper(text[:1])+text[1:]
+}
+
+// change returns a phrase if the members are not yet those that the operator wants. The peers of a
+// client may be out of date without harm.
+func (c *Cluster) change() string {
+	switch m := &c.Membership; {
+	case m.Role == RoleLearner:
+		return "this agent is not a voter yet"
+	case m.Role == RoleVoter && (len(m.Learners) > 0 || !slices.Equal(m.Voters, slices.Sorted(maps.Keys(c.Peers)))):
+		return "a change of the members is in progress"
+	}
+	return ""
 }
 
 // expiry returns a warning if the certificate of the inspecting node expires soon.
@@ -83,26 +107,17 @@ func (c *Cluster) expiry() string {
 
 // outlook describes the consequence for locks. If its text names the members that are down, it
 // removes them from the tally, so that the summary names them once.
-func (c *Cluster) outlook(t *tally, lists []List) (Health, string) {
+func (c *Cluster) outlook(t *tally) (Health, string) {
 	health, more := HealthWarning, " more"
 	if t.up == t.all && len(t.unreaching) == 0 {
 		health, more = HealthPassing, ""
 	}
-	spare, soon := t.spare(), true
-	if len(lists) > 1 {
-		spare, soon = c.weakest(lists)
-	}
+	spare := t.spare()
 	if len(t.unreaching) > 0 {
 		spare-- // For the members that cannot reach it, the inspecting node is down.
 	}
 	switch {
-	case len(lists) > 1 && !c.Available && soon:
-		return HealthWarning, inAMoment
-	case len(lists) > 1 && !c.Available:
-		return HealthCritical, noLockUntil + "a majority of each list is up"
-	case len(lists) > 1 && spare <= 0: // The outcome depends on which member fails.
-		return health, fmt.Sprintf("if one%s fails, locks may stop", more)
-	case len(lists) <= 1 && (!c.Available || t.spare() < 0):
+	case !c.Available || t.spare() < 0:
 		return t.recovery()
 	case t.all == 1:
 		return health, ""
@@ -114,34 +129,12 @@ func (c *Cluster) outlook(t *tally, lists []List) (Health, string) {
 	return health, fmt.Sprintf("locks keep working even if %d%s fail", spare, more)
 }
 
-// on returns the members that are on one of some lists.
-func (c *Cluster) on(lists ...List) []Member {
-	return slices.DeleteFunc(slices.Clone(c.Members), func(m Member) bool {
-		return !slices.ContainsFunc(lists, func(l List) bool { return slices.Contains(l.Members, m.Name) })
-	})
-}
-
-// counted returns the members of the lists in force, and the lists of which a lock may need a
-// majority: those in force, and any other that one of these members still has.
-func (c *Cluster) counted() ([]Member, []List) {
-	members := c.on(slices.DeleteFunc(slices.Clone(c.Lists.Lists), func(l List) bool { return !l.InForce })...)
-	if len(members) == 0 {
-		return c.Members, nil
+// voters returns the members without those that only the previous configuration has.
+func (c *Cluster) voters() []Member {
+	if len(c.Membership.Voters) == 0 {
+		return c.Members
 	}
-	return members, slices.DeleteFunc(slices.Clone(c.Lists.Lists), func(l List) bool {
-		return !l.InForce && !slices.ContainsFunc(members, func(m Member) bool { return slices.Contains(l.Nodes, m.Name) })
-	})
-}
-
-// weakest returns the number of failures that every list tolerates. It also reports whether every
-// list will have a majority once the starting members are ready.
-func (c *Cluster) weakest(lists []List) (spare int, soon bool) {
-	spare, soon = len(c.Members), true
-	for _, l := range lists {
-		t := tallyOf(c.on(l))
-		spare, soon = min(spare, t.spare()), soon && t.spare()+len(t.starting) >= 0
-	}
-	return spare, soon
+	return slices.DeleteFunc(slices.Clone(c.Members), func(m Member) bool { return !slices.Contains(c.Membership.Voters, m.Name) })
 }
 
 // tally groups members by their state.

@@ -96,8 +96,11 @@ func (all *Reports) Granters() (able, missing []string) {
 // report. During a membership change, that takes a majority of each configuration.
 func (all *Reports) HasQuorum() bool {
 	able, _ := all.Granters()
-	return len(able) >= all.Status.Majority && (len(all.Status.Lists) <= 1 || all.Status.HasQuorum)
+	return len(able) >= all.Status.Majority && (!all.changing() || all.Status.HasQuorum)
 }
+
+// changing reports whether the inspecting node also uses voters of the previous configuration.
+func (all *Reports) changing() bool { return len(all.Status.Peers) > len(all.Status.Membership.Voters) }
 
 // AwaitsClient reports whether a member has granted the lock to a client that has not answered yet.
 // Members relay an inspection of a single lock to such a client.

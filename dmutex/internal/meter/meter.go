@@ -39,10 +39,11 @@ type Snapshot struct {
 	Status node.Status
 	Core   node.Stats
 
-	Leases       int      // number of held locks
-	Waiting      int      // number of waiting calls
-	Done         []string // locks whose work this node records as done
-	ListsInForce int
+	Leases      int      // number of held locks
+	Waiting     int      // number of waiting calls
+	Done        []string // locks whose work this node records as done
+	Warnings    int      // number of warnings in the status
+	DiskFailing bool     // whether the state directory cannot be written
 
 	Received        [len(node.Stats{}.Sent)]uint64 // received messages by type
 	InvalidMessages uint64

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/transport"
 	"github.com/treequorum/dmutex/transport/addrcache"
@@ -22,6 +23,8 @@ type Hooks struct {
 	Transport transport.Transport
 	// Gossip runs gossip over Transport. It is off by default, because no seed controls memberlist.
 	Gossip bool
+	// Disk replaces the directory that Config.StateDir names.
+	Disk statedir.Disk
 	// Lookup resolves host names.
 	Lookup addrcache.Lookup
 	// NewMutex creates the mutex that guards the core. Tests that pause a node need a channel-based

@@ -11,6 +11,9 @@ import (
 	"github.com/treequorum/dmutex/dmutex/proxy"
 )
 
+// This file implements the interfaces of packages proxy and meter. They give the agent, and programs
+// like it, access to a node beyond the public API. No network traffic is proxied here.
+
 // Proxy returns the interface for programs that acquire locks on behalf of other processes, as the
 // agent does. It is not covered by the compatibility promise of this package.
 func (n *Node) Proxy() proxy.Node { return proxyNode{n} }
@@ -63,6 +66,11 @@ func (p proxyNode) Unclaimed() []proxy.Unclaimed {
 	return all
 }
 
+// Reconfigure implements proxy.Node.
+func (p proxyNode) Reconfigure(peers map[string]string, bootstrap []string) error {
+	return p.node.reconfigure(func(c *Config) { c.Peers, c.Bootstrap = peerList(peers), bootstrap })
+}
+
 // Suspends implements proxy.Node.
 func (p proxyNode) Suspends() bool { return p.node.state.checkpoints }
 
@@ -79,10 +87,11 @@ func (p proxyNode) Snapshot() (s meter.Snapshot, ok bool) {
 			Status: l.core.Status(l.now), Core: l.core.Stats(), Leases: len(l.leases), Waiting: len(l.calls), Done: l.done(),
 			Received: l.received, InvalidMessages: l.invalid,
 		}
+		s.DiskFailing, s.Warnings = l.diskProblem(&s.Status) != "", len(l.problems(&s.Status))
 	}) {
 		return s, false
 	}
-	s.ListsInForce, s.CertificateExpiry = change{s.Status}.status().InForce, n.cfg.certificateExpiry()
+	s.CertificateExpiry = n.cfg.certificateExpiry()
 	s.EventsDropped, s.LinesDropped, s.Refused = n.events.queue.Dropped(), n.events.log.Dropped(), n.net.refused.Stats()
 	if n.net.transport != nil {
 		s.Transport = n.net.transport.Stats()

@@ -1,0 +1,82 @@
+package statedir
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"strings"
+
+	"golang.org/x/sys/unix"
+)
+
+// minFreeBytes is the free space below which Check reports a full disk. It is enough for the state
+// file of a large cluster.
+const minFreeBytes = 32 << 10
+
+// Lock implements [Disk].
+func (d OS) Lock() (unlock func(), err error) {
+	if err := d.create(); err != nil {
+		return nil, err
+	}
+	dir, err := os.Open(string(d))
+	if err != nil {
+		return nil, err
+	}
+	// Other errors mean that the file system has no locks. The node's port then still excludes a
+	// second process with the same settings.
+	if errors.Is(unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB), unix.EWOULDBLOCK) {
+		_ = dir.Close()
+		return nil, &fs.PathError{Op: "lock", Path: string(d), Err: errLocked}
+	}
+	return func() {
+		// Closing alone is not enough, because a child that is being started shares the descriptor.
+		_ = unix.Flock(int(dir.Fd()), unix.LOCK_UN)
+		_ = dir.Close()
+	}, nil
+}
+
+// Check implements [Disk]. It does not notice an exhausted quota.
+func (d OS) Check() error {
+	err := unix.Access(string(d), unix.W_OK|unix.X_OK)
+	var stat unix.Statfs_t
+	if err == nil && unix.Statfs(string(d), &stat) == nil {
+		free := stat.Bavail
+		if os.Geteuid() == 0 {
+			free = stat.Bfree
+		}
+		// A file system without a limit reports a total of zero.
+		if stat.Blocks > 0 && free*uint64(stat.Bsize) < minFreeBytes || stat.Files > 0 && stat.Ffree == 0 {
+			err = unix.ENOSPC
+		}
+	}
+	if err != nil {
+		return &fs.PathError{Op: "write to", Path: string(d), Err: err}
+	}
+	return nil
+}
+
+// Stat implements [Disk].
+func (d OS) Stat(name string) (FileInfo, error) {
+	path := d.Path(name)
+	var stat unix.Stat_t
+	if err := unix.Lstat(path, &stat); err != nil {
+		return FileInfo{}, &fs.PathError{Op: "stat", Path: path, Err: err}
+	}
+	info := FileInfo{Inode: stat.Ino, Private: int(stat.Uid) == os.Geteuid() && stat.Nlink == 1}
+	var more unix.Statx_t
+	if unix.Statx(unix.AT_FDCWD, path, 0, unix.STATX_BTIME, &more) == nil && more.Mask&unix.STATX_BTIME != 0 {
+		info.Birth = more.Btime.Sec*1e9 + int64(more.Btime.Nsec)
+	}
+	return info, nil
+}
+
+// ClockID identifies this process's CLOCK_BOOTTIME, or returns an empty string if it cannot. The
+// boot ID alone is not enough, because a container in a time namespace shares its host's boot ID.
+func ClockID() string {
+	boot, err := os.ReadFile("/proc/sys/kernel/random/boot_id")
+	if err != nil {
+		return ""
+	}
+	offsets, _ := os.ReadFile("/proc/self/timens_offsets") // Kernels without time namespaces lack it.
+	return strings.Join(strings.Fields(string(boot)+string(offsets)), " ")
+}

@@ -1,0 +1,97 @@
+package statedir
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport/advice"
+)
+
+// The files in a state directory.
+const (
+	StateFile = "state.json"
+	IDFile    = "id"
+	// nextFile holds a new state until it replaces the state file. Nobody ever reads it.
+	nextFile = StateFile + ".next"
+)
+
+// format increases only when older versions must not use the state file. Every format starts with
+// the same checksum line, and has the field "format".
+const format = 1
+
+// ErrRefused marks a state file that was read, but that a node must not use.
+var ErrRefused = errors.New("cannot use the state file")
+
+// stateFile is the content of the state file, apart from its checksum. Later versions may add fields.
+type stateFile struct {
+	Format int    `json:"format"`
+	Name   string `json:"name"`
+	// IDBirth is the birth time of the ID file, or zero if it has never been readable.
+	IDBirth int64                `json:"id_birth_ns"`
+	State   node.PersistentState `json:"state"`
+}
+
+// checksumLine returns the start of a state file. Its checksum covers all bytes that follow it.
+func checksumLine(rest []byte) []byte {
+	return fmt.Appendf(nil, `{"checksum": "%08x",`, crc32.Checksum(rest, crc32.MakeTable(crc32.Castagnoli)))
+}
+
+func (f *stateFile) encode() ([]byte, error) {
+	text, err := json.MarshalIndent(f, "", "  ")
+	if err != nil {
+		return nil, err
+	}
+	rest := append(text[len("{"):], '\n')
+	return append(checksumLine(rest), rest...), nil
+}
+
+// decode parses the state file of the named node. It returns a description of the problem and its
+// remedy, or an empty string.
+func (f *stateFile) decode(text []byte, name string) (problem string) {
+	const damaged = "it is damaged: check the disk, remove the file, and start this node again; the node then joins as a new member, " +
+		"which needs a majority of the voters; never restore the file from a backup"
+	rest := text[min(len(text), len(checksumLine(nil))):]
+	if !bytes.HasPrefix(text, checksumLine(rest)) {
+		return damaged
+	}
+	switch err := json.Unmarshal(text, f); {
+	case f.Format > format:
+		return fmt.Sprintf("it has format %d, and this version of dmutex reads format %d: run the later version that wrote it", f.Format, format)
+	case err != nil, f.Format != format, !f.State.Valid():
+		return damaged
+	case f.Name != name:
+		return fmt.Sprintf("it belongs to the node %q, and this node is %q: correct the name, or give each node its own directory", f.Name, name)
+	}
+	return ""
+}
+
+// readStateFile returns nil, nil if there is no state file.
+func readStateFile(disk Disk, name string) (*stateFile, error) {
+	text, err := disk.Read(StateFile)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("cannot read the state file: %w", advice.Add(err))
+	}
+	var f stateFile
+	if problem := f.decode(text, name); problem != "" {
+		return nil, fmt.Errorf("%w %s: %s", ErrRefused, disk.Path(StateFile), problem)
+	}
+	return &f, nil
+}
+
+// Peek returns the state of the named node, or nil if there is no state file. It neither locks nor
+// changes the directory, so its result must not be given to a node. Its errors say what to do.
+func Peek(disk Disk, name string) (*node.PersistentState, error) {
+	f, err := readStateFile(disk, name)
+	if f == nil {
+		return nil, err
+	}
+	return &f.State, nil
+}

@@ -1,0 +1,155 @@
+package statedir
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"syscall"
+
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport/advice"
+)
+
+// idText is the content of the ID file. It is only for people.
+const idText = "dmutex uses the birth time of this file to recognize a copy of this directory. Do not remove or replace it.\n"
+
+// Origin says what [Open] found in a state directory.
+type Origin int
+
+// The origins of a state.
+const (
+	Empty    Origin = iota // The directory has no state file.
+	Original               // The state file was written in this directory, as far as can be told.
+	Copied                 // The state file was written in another directory.
+)
+
+// Store is a locked state directory. Write must not be called concurrently with itself or with Close.
+type Store struct {
+	// Origin says what Open found.
+	Origin Origin
+	// State is the state that Open found. If the directory is a copy, its directory ID is zero, so
+	// that the node draws a new one and keeps the rest.
+	State node.PersistentState
+
+	disk    Disk
+	name    string
+	idBirth int64 // The birth time of the ID file that the state file is to record.
+	unlock  func()
+}
+
+// Open locks the state directory of the named node and reads its state. It creates the directory if
+// necessary. An intact directory opens even if its disk is full or read-only. The errors say what to
+// do. The caller must close the Store.
+func Open(disk Disk, name string) (*Store, error) {
+	unlock, err := disk.Lock()
+	if err != nil {
+		return nil, fmt.Errorf("cannot use the state directory: %w", advice.Add(err))
+	}
+	s := &Store{disk: disk, name: name, unlock: unlock}
+	if err := s.load(); err != nil {
+		s.Close()
+		return nil, err
+	}
+	return s, nil
+}
+
+func (s *Store) load() error {
+	f, err := readStateFile(s.disk, s.name)
+	if f == nil {
+		return err
+	}
+	// The previous process may have died between its rename and its sync. This node is about to rely
+	// on what it has read, so a power failure must not bring the older file back.
+	if err := s.disk.Sync(); err != nil && !errors.Is(err, syscall.EROFS) {
+		return writeError(err)
+	}
+	birth, err := s.ensureID()
+	if err != nil {
+		return writeError(err)
+	}
+	s.Origin, s.State, s.idBirth = Original, f.State, cmp.Or(birth, f.IDBirth)
+	// Mistaking all directories for copies would stop a cluster, so only birth times are compared.
+	// Device and inode numbers can change at a reboot, and owners and links at any time.
+	if birth != 0 && f.IDBirth != 0 && birth != f.IDBirth {
+		s.Origin, s.State.Membership.Directory = Copied, 0
+	}
+	return nil
+}
+
+// ensureID creates the ID file if it is missing. It returns the file's birth time, or zero if that
+// is not readable.
+func (s *Store) ensureID() (birth int64, err error) {
+	info, err := s.disk.Stat(IDFile)
+	if !errors.Is(err, fs.ErrNotExist) {
+		return info.Birth, nil
+	}
+	if err := s.create(IDFile, []byte(idText)); err != nil {
+		return 0, err
+	}
+	info, _ = s.disk.Stat(IDFile) // After an error the birth time is zero.
+	return info.Birth, s.disk.Sync()
+}
+
+// create creates a file whose content is durable. Every user who may enter the directory can read
+// the file, so that a node can use a state file that root has written during a recovery.
+func (s *Store) create(name string, text []byte) error {
+	if err := s.disk.Create(name, 0o644); err != nil {
+		return err
+	}
+	return s.disk.Write(name, text, true)
+}
+
+// Write replaces the state durably and atomically. After an error or a crash, the next Open finds
+// either the new state or the previous one.
+func (s *Store) Write(state *node.PersistentState) error {
+	if err := s.write(state); err != nil {
+		return writeError(err)
+	}
+	return nil
+}
+
+func (s *Store) write(state *node.PersistentState) (err error) {
+	if s.Origin == Empty && s.idBirth == 0 {
+		if s.idBirth, err = s.ensureID(); err != nil {
+			return err
+		}
+	}
+	text, err := (&stateFile{Format: format, Name: s.name, IDBirth: s.idBirth, State: *state}).encode()
+	if err != nil {
+		return err
+	}
+	_ = s.disk.Remove(nextFile) // If an earlier attempt has left a file that stays, create fails.
+	if err := s.create(nextFile, text); err != nil {
+		return err
+	}
+	if err := s.disk.Rename(nextFile, StateFile); err != nil {
+		return err
+	}
+	return s.disk.Sync()
+}
+
+// Check returns an error if a write is likely to fail. It writes nothing.
+func (s *Store) Check() error {
+	if err := s.disk.Check(); err != nil {
+		return writeError(err)
+	}
+	return nil
+}
+
+func writeError(err error) error {
+	return fmt.Errorf("the state directory is not writable: %w", advice.Add(err))
+}
+
+// Close unlocks the directory.
+func (s *Store) Close() { s.unlock() }
+
+// Take reads a file and removes it durably. If two processes take the same file, at most one of
+// them succeeds. The error matches [fs.ErrNotExist] if there is no such file.
+func Take(disk Disk, name string) ([]byte, error) {
+	text, err := disk.Read(name)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	return text, errors.Join(err, disk.Remove(name), disk.Sync())
+}

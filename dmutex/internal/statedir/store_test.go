@@ -1,0 +1,308 @@
+package statedir
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/membership"
+)
+
+// sampleState returns a state in which every field is set. States with different n differ.
+func sampleState(n uint64) *node.PersistentState {
+	a, b := membership.Voter{Name: "a", Directory: 1 << 63}, membership.Voter{Name: "b", Directory: 2}
+	return &node.PersistentState{Ceiling: n, Quarantine: 3, Membership: membership.State{
+		Directory:     a.Directory,
+		Configuration: &membership.Configuration{Cluster: 4, Version: 5, Voters: []membership.Voter{a, b}, HighWater: 6},
+		Promised:      membership.Ballot{Round: 9, Proposer: 10}, Accepted: membership.Ballot{Round: 7, Proposer: 8},
+		Value: &membership.Configuration{Cluster: 4, Version: 6, Voters: []membership.Voter{a}, HighWater: 11},
+		Addrs: map[string]string{"a": "h:1"},
+	}}
+}
+
+// look opens the directory of the node a, and closes it again.
+func look(t *testing.T, disk Disk) *Store {
+	t.Helper()
+	s, err := Open(disk, "a")
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.Close()
+	return s
+}
+
+// save writes sampleState(n) as a new process of the node a.
+func save(disk Disk, n uint64) error {
+	s, err := Open(disk, "a")
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	return s.Write(sampleState(n))
+}
+
+func mustSave[D Disk](t *testing.T, disk D, n uint64) D {
+	t.Helper()
+	if err := save(disk, n); err != nil {
+		t.Fatal(err)
+	}
+	return disk
+}
+
+func wantOriginal(t *testing.T, disk Disk, n uint64) {
+	t.Helper()
+	if s := look(t, disk); s.Origin != Original || !reflect.DeepEqual(&s.State, sampleState(n)) {
+		t.Errorf("got origin %d and %+v, want the original with %+v", s.Origin, s.State, sampleState(n))
+	}
+}
+
+// Later versions must read this file, so its fields can be extended but never changed.
+func TestFormatIsStable(t *testing.T) {
+	const want = `GOLDEN`
+	text, err := (&stateFile{Format: format, Name: "a", IDBirth: 12, State: *sampleState(1)}).encode()
+	if got := strings.Join(strings.Fields(string(text)), ""); err != nil || got != want {
+		t.Errorf("got %v and\n%s\nwant\n%s", err, got, want)
+	}
+}
+
+// resealed returns a state file with one replacement and a correct checksum.
+func resealed(text []byte, old, with string) []byte {
+	rest := bytes.Replace(text[len(checksumLine(nil)):], []byte(old), []byte(with), 1)
+	return append(checksumLine(rest), rest...)
+}
+
+func TestDamagedOrForeignFileIsRefused(t *testing.T) {
+	disk := mustSave(t, new(Memory), 1)
+	text, _ := disk.Read(StateFile)
+	refused := func(what string, content []byte, want string) {
+		t.Helper()
+		_ = disk.Write(StateFile, content, true)
+		_, err := Open(disk, "a")
+		if !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), disk.Path(StateFile)) {
+			t.Fatalf("%s: got %v, want a refusal with the path and %q", what, err, want)
+		}
+	}
+	const remedy = "remove the file, and start this node again"
+	for length := range text {
+		refused(fmt.Sprintf("truncated to %d bytes", length), text[:length], remedy)
+	}
+	for bit := range 8 * len(text) {
+		flipped := slices.Clone(text)
+		flipped[bit/8] ^= 1 << (bit % 8)
+		refused(fmt.Sprintf("bit %d flipped", bit), flipped, remedy)
+	}
+	refused("zeros", make([]byte, len(text)), remedy)
+	refused("an invalid state", resealed(text, `"Name": "b"`, `"Name": "a"`), remedy)
+	refused("no format", resealed(text, `"format": 1,`, ""), remedy)
+	refused("a later format", resealed(text, `"format": 1`, `"format": 2, "name": 7`), "run the later version")
+	refused("another node", resealed(text, `"name": "a"`, `"name": "z"`), `belongs to the node "z"`)
+
+	_ = disk.Write(StateFile, resealed(text, `"format": 1`, `"format": 1, "later": [1]`), true)
+	wantOriginal(t, disk, 1) // An unknown field is no reason to refuse.
+}
+
+// unreadable is a disk on which no file can be read.
+type unreadable struct{ Disk }
+
+func (d unreadable) Read(name string) ([]byte, error) {
+	return nil, &fs.PathError{Op: "read", Path: d.Path(name), Err: syscall.EIO}
+}
+
+func TestUnreadableFileIsNotAnEmptyDirectory(t *testing.T) {
+	if _, err := Open(unreadable{mustSave(t, new(Memory), 1)}, "a"); !errors.Is(err, syscall.EIO) || !strings.Contains(err.Error(), "check the disk") {
+		t.Errorf("got %v, want an error with advice", err)
+	}
+}
+
+func TestFullDiskKeepsTheState(t *testing.T) {
+	disk := mustSave(t, new(Memory), 1)
+	disk.SetFull(true)
+	for _, err := range []error{save(disk, 2), look(t, disk).Check()} {
+		if !errors.Is(err, syscall.ENOSPC) || !strings.Contains(err.Error(), "free some space") {
+			t.Errorf("got %v, want ENOSPC with advice", err)
+		}
+	}
+	wantOriginal(t, disk, 1)
+	disk.SetFull(false)
+	wantOriginal(t, mustSave(t, disk, 3), 3)
+}
+
+// restated is a disk that describes its files differently.
+type restated struct {
+	Disk
+	change func(*FileInfo) error
+}
+
+func (d restated) Stat(name string) (FileInfo, error) {
+	info, err := d.Disk.Stat(name)
+	if err == nil {
+		err = d.change(&info)
+	}
+	return info, err
+}
+
+func TestOnlyTwoDifferentBirthTimesMeanACopy(t *testing.T) {
+	same := func(*FileInfo) error { return nil }
+	noBirth := func(inode uint64) func(*FileInfo) error {
+		return func(i *FileInfo) error { i.Birth, i.Inode = 0, inode; return nil }
+	}
+	for name, c := range map[string][2]func(*FileInfo) error{
+		"another inode number":        {same, func(i *FileInfo) error { i.Inode++; return nil }},
+		"another owner or a link":     {same, func(i *FileInfo) error { i.Private = false; return nil }},
+		"no birth times":              {noBirth(1), noBirth(2)},
+		"birth times have gone":       {same, noBirth(0)},
+		"birth times have come":       {noBirth(0), same},
+		"the ID file cannot be asked": {same, func(i *FileInfo) error { *i = FileInfo{}; return syscall.EIO }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			disk := new(Memory)
+			mustSave(t, restated{disk, c[0]}, 1)
+			wantOriginal(t, restated{disk, c[1]}, 1)
+			mustSave(t, restated{disk, c[1]}, 2)
+			wantOriginal(t, disk, 2)
+			if got := look(t, disk.Copy()).Origin; (got == Copied) == (name == "no birth times") {
+				t.Errorf("a copy has origin %d, want it recognized if a birth time was ever readable", got)
+			}
+		})
+	}
+}
+
+func TestCopyKeepsAllButTheDirectoryID(t *testing.T) {
+	original := mustSave(t, new(Memory), 1)
+	whole, onlyState := original.Copy(), original.Copy()
+	_ = onlyState.Remove(IDFile)
+	want := sampleState(1)
+	want.Membership.Directory = 0
+	for _, disk := range []*Memory{whole, onlyState} {
+		for range 2 { // It stays a copy until the node has written its new ID.
+			if s := look(t, disk); s.Origin != Copied || !reflect.DeepEqual(&s.State, want) {
+				t.Errorf("got origin %d and %+v, want a copy with %+v", s.Origin, s.State, want)
+			}
+		}
+		wantOriginal(t, mustSave(t, disk, 2), 2)
+	}
+	wantOriginal(t, original, 1)
+}
+
+var errCrashed = errors.New("crashed")
+
+// crashing is a disk whose process dies after a number of operations. It remembers what a power
+// failure could then leave behind.
+type crashing struct {
+	*Memory
+	left    int                   // The operations until the crash.
+	durable map[string]memoryFile // The names as of the last Sync.
+	synced  map[int64][]byte      // The durable content of each file, by its birth time.
+}
+
+func newCrashing() *crashing {
+	return &crashing{Memory: new(Memory), left: 1 << 30, synced: make(map[int64][]byte)}
+}
+
+func (d *crashing) do(operation func() error) error {
+	if d.left--; d.left < 0 {
+		return errCrashed
+	}
+	return operation()
+}
+
+func (d *crashing) Create(name string, perm fs.FileMode) error {
+	return d.do(func() error { return d.Memory.Create(name, perm) })
+}
+
+func (d *crashing) Rename(from, to string) error {
+	return d.do(func() error { return d.Memory.Rename(from, to) })
+}
+
+func (d *crashing) Remove(name string) error {
+	return d.do(func() error { return d.Memory.Remove(name) })
+}
+
+func (d *crashing) Sync() error {
+	return d.do(func() error { d.durable = maps.Clone(d.files); return nil })
+}
+
+// Write takes up to three operations: half of the text, all of it, and the sync.
+func (d *crashing) Write(name string, text []byte, sync bool) error {
+	_ = d.do(func() error { return d.Memory.Write(name, text[:len(text)/2], false) })
+	if err := d.do(func() error { return d.Memory.Write(name, text, false) }); err != nil || !sync {
+		return err
+	}
+	return d.do(func() error { d.synced[d.files[name].birth] = text; return nil })
+}
+
+// afterPowerFailure returns every directory that a power failure can leave. Each name is as of the
+// last Sync or as of now, and each file has lost what was not synced.
+func (d *crashing) afterPowerFailure() []*Memory {
+	names := []string{StateFile, IDFile, nextFile}
+	var all []*Memory
+	for choice := range 1 << len(names) {
+		m := &Memory{files: make(map[string]memoryFile)}
+		for i, name := range names {
+			if f, ok := []map[string]memoryFile{d.durable, d.files}[choice>>i&1][name]; ok {
+				m.files[name] = memoryFile{text: d.synced[f.birth], birth: f.birth}
+			}
+		}
+		all = append(all, m)
+	}
+	return all
+}
+
+// wantOneOf checks that a node starts with one of the given samples, and can write. Sample 0 stands
+// for an empty directory.
+func wantOneOf(t *testing.T, when string, disks []*Memory, samples ...uint64) {
+	t.Helper()
+	for _, disk := range disks {
+		s, err := Open(disk, "a")
+		if err != nil {
+			t.Fatalf("%s: %v", when, err)
+		}
+		s.Close()
+		if n := s.State.Ceiling; !slices.Contains(samples, n) || s.Origin == Copied || n > 0 && !reflect.DeepEqual(&s.State, sampleState(n)) {
+			t.Fatalf("%s: got origin %d and %+v, want one of the samples %v", when, s.Origin, s.State, samples)
+		}
+		wantOriginal(t, mustSave(t, disk, 9), 9)
+	}
+}
+
+// A first process writes once or not at all, and a second one dies at each of its operations. A third
+// one then starts and dies at each of its operations. The power may fail after either.
+func TestCrashAtEveryOperation(t *testing.T) {
+	for before := range uint64(2) {
+		for second, secondDone := 0, false; !secondDone; second++ {
+			for third, thirdDone := 0, false; !thirdDone; third++ {
+				when := fmt.Sprintf("after %d writes, crashes at the operations %d and %d", before, second, third)
+				disk, possible := newCrashing(), []uint64{before, 2}
+				if before > 0 {
+					mustSave(t, disk, before)
+				}
+				disk.left = second
+				if secondDone = save(disk, 2) == nil; secondDone {
+					possible = []uint64{2}
+				}
+				wantOneOf(t, when, disk.afterPowerFailure(), possible...)
+
+				disk.left = third
+				if s, err := Open(disk, "a"); err == nil {
+					// The node acts on what it has read, so that state must not be lost any more.
+					possible = []uint64{s.State.Ceiling, 3}
+					if thirdDone = s.Write(sampleState(3)) == nil; thirdDone {
+						possible = []uint64{3}
+					}
+					s.Close()
+				} else if !errors.Is(err, errCrashed) {
+					t.Fatalf("%s: %v", when, err)
+				}
+				wantOneOf(t, when, append(disk.afterPowerFailure(), disk.Memory), possible...)
+			}
+		}
+	}
+}

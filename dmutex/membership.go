@@ -1,0 +1,132 @@
+package dmutex
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/treequorum/dmutex/dmutex/internal/addr"
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/membership"
+)
+
+// desired holds the settings that can change while a node runs. It is immutable.
+type desired struct {
+	peers     map[string]string // the addresses of Config.Peers, by name
+	bootstrap []string
+}
+
+func (c *Config) desired() *desired { return &desired{c.addresses(), slices.Clone(c.Bootstrap)} }
+
+// SetPeers replaces [Config].Peers while the node runs. It copies peers, and waits neither for the
+// network nor for the disk. The node keeps its listening address. Pass the new peers to the next
+// [Start] as well.
+//
+// Peers are only the desired members. A node becomes a voter when a majority of the voters list it,
+// and is removed when a majority no longer list it. The voters commit one such step at a time,
+// while locks stay held. Call SetPeers on the members in any order; a wrong list can only stall the
+// change. Status().Membership shows what the next step waits for. A member may leave itself out,
+// and must then keep running until it is no longer a voter. Clients follow the voters by themselves.
+//
+// A member without a [Config].StateDir has a fixed list of members. It accepts other addresses, but
+// other names are a [FieldError] for StateDir. The other errors are a FieldError for invalid peers,
+// and [ErrClosed]. After an error, nothing has changed.
+func (n *Node) SetPeers(peers []Peer) error {
+	return n.reconfigure(func(c *Config) { c.Peers = peers })
+}
+
+// reconfigure passes the peers and the bootstrap list that edit leaves in a configuration to the core.
+func (n *Node) reconfigure(edit func(*Config)) (err error) {
+	if !n.step(func(l *loop) {
+		current, next := n.desired.Load(), n.cfg
+		next.Peers, next.Bootstrap = peerList(current.peers), current.bootstrap
+		edit(&next)
+		if err = errors.Join(next.validateRole(), next.validatePeers(), next.validateBootstrap()); err != nil {
+			return
+		}
+		members, addrs := next.members()
+		switch err = l.core.SetPeers(l.now, members, addrs, slices.Clone(next.Bootstrap)); {
+		case errors.Is(err, node.ErrFixedList):
+			err = inField("StateDir", errFixedList)
+		case err != nil:
+			err = inField("Peers", err)
+		default:
+			n.desired.Store(next.desired())
+		}
+	}) {
+		return n.closedError()
+	}
+	return err
+}
+
+var errFixedList = errors.New("a member without a state directory has a fixed list of members, in which only addresses can change: " +
+	"to change the names, stop all members for longer than the lease TTL, and start them with the new peers or with state directories")
+
+// peerList returns the peers with the given addresses, sorted by name.
+func peerList(addrs map[string]string) []Peer {
+	var peers []Peer
+	for _, name := range slices.Sorted(maps.Keys(addrs)) {
+		peers = append(peers, Peer{Name: name, Addr: addrs[name]})
+	}
+	return peers
+}
+
+// members returns the sorted names of Peers, and the addresses that the core may pass on.
+func (c *Config) members() (names []string, addrs map[string]string) {
+	addrs = c.addresses()
+	names = slices.Sorted(maps.Keys(addrs))
+	if addr.CheckDial(addrs[c.Name]) != nil { // The address only says where to listen.
+		delete(addrs, c.Name)
+	}
+	return names, addrs
+}
+
+// validateBootstrap accepts names that are not among the peers, because the list may have been left
+// in place while the members changed.
+func (c *Config) validateBootstrap() error {
+	var errs []error
+	switch {
+	case len(c.Bootstrap) == 0:
+	case c.Client:
+		errs = append(errs, errors.New("a client takes no part in the first start of a cluster: remove the bootstrap list"))
+	case c.Standalone:
+		errs = append(errs, errors.New("a standalone node needs no bootstrap: remove the bootstrap list"))
+	case c.StateDir == "":
+		errs = append(errs, errors.New("only members with a state directory bootstrap a cluster: set the state directory, or remove the bootstrap list"))
+	case len(c.Bootstrap) > MaxMembers:
+		errs = append(errs, fmt.Errorf("the bootstrap list has %d names, but at most %d can be members", len(c.Bootstrap), MaxMembers))
+	case !slices.Contains(c.Bootstrap, c.Name):
+		errs = append(errs, fmt.Errorf("the bootstrap list (%s) does not include this node, %q: for a first start, list the names of all peers; "+
+			"to join an existing cluster, remove the bootstrap list", commas(c.Bootstrap), c.Name))
+	default:
+		for i, name := range c.Bootstrap {
+			errs = append(errs, checkName("name in the bootstrap list", name, MaxNodeNameBytes))
+			if slices.Index(c.Bootstrap, name) < i {
+				errs = append(errs, fmt.Errorf("%q is in the bootstrap list twice: remove one of the entries", name))
+			}
+		}
+	}
+	return inField("Bootstrap", errors.Join(errs...))
+}
+
+// followPeers makes all parts of the node follow an EventPeers of the core.
+func (n *Node) followPeers(e *node.Event) {
+	addrs := maps.Clone(e.Addrs)
+	n.voters.Store(int32(len(e.Voters)))
+	n.monitor.addrs.Store(&addrs)
+	n.net.setPeers(addrs, e.Voters)
+}
+
+// membershipStatus converts the core's view of the membership. The result shares no memory with it.
+func membershipStatus(m *membership.Status, settled bool) status.Membership {
+	s := status.Membership{
+		Version: m.Version, Fixed: m.Fixed, Role: string(m.Role), Settled: settled,
+		Voters: append([]string{}, m.Voters...), Learners: slices.Clone(m.Learners), Pending: slices.Clone(m.Pending),
+	}
+	if m.Cluster != 0 {
+		s.Cluster = fmt.Sprintf("%016x", m.Cluster)
+	}
+	return s
+}

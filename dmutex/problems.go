@@ -1,0 +1,88 @@
+package dmutex
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+
+	"github.com/treequorum/dmutex/node"
+)
+
+// problem is a lasting condition of the membership or of the state directory that an operator should
+// correct. The status shows it while it lasts, and the log reports its beginning and its end.
+type problem struct {
+	key      string // identifies the condition
+	text     string // names the condition, and says after a colon what to do
+	resolved string // reports that the condition is over
+}
+
+// problems returns the current problems of a node whose core has the given status.
+func (l *loop) problems(s *node.Status) []problem {
+	var all []problem
+	if text := l.diskProblem(s); text != "" {
+		all = append(all, problem{"disk", text, "the state directory is writable again"})
+	}
+	for _, p := range s.Peers {
+		if p.Behind {
+			all = append(all, problem{
+				"behind " + p.Name, p.Name + " is stuck at an older configuration and counts as down: check whether its disk is full",
+				p.Name + " is no longer stuck at an older configuration",
+			})
+		}
+	}
+	for _, name := range s.Duplicates {
+		all = append(all, problem{
+			"duplicate " + l.node.monitor.keyOf(name), name + " runs twice: stop one of the two processes",
+			"no member runs twice any more",
+		})
+	}
+	for _, c := range s.Membership.Conflicts {
+		all = append(all, problem{"conflict " + l.node.monitor.keyOf(c.Name), c.Name + " " + c.Reason, "the conflict with " + c.Name + " is over"})
+	}
+	desired := l.node.desired.Load()
+	if s.Membership.NeedsBootstrap {
+		all = append(all, problem{"no cluster", firstStartAdvice(desired), "this node has found its cluster"})
+	}
+	if s.Membership.Version > 0 && len(desired.bootstrap) == 1 {
+		all = append(all, problem{
+			"bootstrap", "the bootstrap setting is still present: delete it, because this node alone would found a second cluster " +
+				"if it lost its state directory", "the bootstrap setting has been deleted",
+		})
+	}
+	return all
+}
+
+// diskProblem describes why the state directory cannot be written, or returns an empty string.
+func (l *loop) diskProblem(s *node.Status) string {
+	const consequence = "; until then, this node cannot follow a change of the members or restart cleanly"
+	switch d := &l.disk; {
+	case d.writeErr != nil && s.DiskFailing:
+		return d.writeErr.Error() + consequence
+	case d.checkErr != nil:
+		return d.checkErr.Error() + consequence
+	case d.writeBegan != 0 && l.since(d.writeBegan) > l.node.cfg.LeaseTTL:
+		return "a write to the state directory does not finish: check the disk and the kernel log" + consequence
+	}
+	return ""
+}
+
+// firstStartAdvice says what to write if an empty node is to found a cluster.
+func firstStartAdvice(d *desired) string {
+	var quoted []string
+	for _, name := range slices.Sorted(maps.Keys(d.peers)) {
+		quoted = append(quoted, strconv.Quote(name))
+	}
+	return fmt.Sprintf("this node has an empty state directory and finds no cluster: for a first start, set bootstrap = [%s] on each of "+
+		"these nodes; to join an existing cluster, check that its members run at the addresses in peers", commas(quoted))
+}
+
+// bootstrapHint asks to delete a bootstrap list that has served its purpose, or returns an empty
+// string. A list with a single name is a problem instead.
+func bootstrapHint(s *node.Status, d *desired) string {
+	if s.Membership.Version == 0 || len(d.bootstrap) < 2 {
+		return ""
+	}
+	return "the first start is over: delete the bootstrap setting, because its nodes would found a second cluster " +
+		"if all of them lost their state directories"
+}

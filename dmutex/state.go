@@ -1,0 +1,169 @@
+package dmutex
+
+import (
+	"errors"
+	"io/fs"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/statedir"
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node"
+)
+
+// stateDir is a node's state directory. Its fields do not change after Start.
+type stateDir struct {
+	store  *statedir.Store            // nil if the node has no state directory
+	writes chan *node.PersistentState // the write that the core has requested; there is at most one
+
+	start       string // status.CleanStart, or why the node did not resume from a checkpoint
+	checkpoints bool   // whether Close writes a checkpoint
+}
+
+func (s *stateDir) resumed() bool { return s.start == status.CleanStart }
+
+func (s *stateDir) close() {
+	if s.store != nil {
+		s.store.Close()
+	}
+}
+
+// diskHealth is what the loop knows about the disk of the state directory.
+type diskHealth struct {
+	writeErr   error        // the result of the last write
+	checkErr   error        // the result of the last check for free space
+	writeBegan node.Instant // when the outstanding write was requested, or zero if there is none
+}
+
+// disk returns the files of StateDir, which must be set.
+func (c *Config) disk() statedir.Disk {
+	if c.hooks.Disk != nil {
+		return c.hooks.Disk
+	}
+	return statedir.OS(c.StateDir)
+}
+
+// peekState reads the state file without locking the directory. The state is nil if there is none.
+func (c *Config) peekState() (*node.PersistentState, error) {
+	if c.StateDir == "" {
+		return nil, nil
+	}
+	return statedir.Peek(c.disk(), c.Name)
+}
+
+// validateStateFile reports a state file that is damaged or belongs to another node. Only Start
+// reports a file that cannot be read, because another user may be validating the configuration.
+func (c *Config) validateStateFile() error {
+	if _, err := c.peekState(); errors.Is(err, statedir.ErrRefused) {
+		return inField("StateDir", err)
+	}
+	return nil
+}
+
+// startLoop opens the state directory, and creates the core and its loop.
+func (n *Node) startLoop() (*loop, error) {
+	diskErr, err := n.openStateDir()
+	if err != nil {
+		return nil, inField("StateDir", err)
+	}
+	core, saved, err := n.startCore()
+	if err != nil {
+		return nil, err
+	}
+	l := newLoop(n, core, saved)
+	l.disk.checkErr = diskErr
+	select {
+	case state := <-n.state.writes:
+		err := n.state.store.Write(state)
+		if err != nil && !n.runsWithoutWriting(err) {
+			return nil, inField("StateDir", err)
+		}
+		l.now = n.now()
+		l.written(err)
+		l.flush()
+	default:
+	}
+	if s := n.state.store; s != nil && s.Origin == statedir.Copied && s.State.Membership.Configuration != nil && !n.cfg.Client {
+		n.events.warn("the state directory is a copy, so this node joins as a new member, which needs a majority of the voters: " +
+			"if the original directory is still in use, stop one of the two nodes")
+	}
+	return l, nil
+}
+
+// openStateDir locks and reads the state directory, if the node has one. If the directory cannot be
+// written but the node can run nevertheless, diskErr is the reason.
+func (n *Node) openStateDir() (diskErr, err error) {
+	if n.cfg.StateDir == "" {
+		return nil, nil
+	}
+	if n.state.store, err = statedir.Open(n.cfg.disk(), n.cfg.Name); err != nil {
+		return nil, err
+	}
+	n.state.writes, n.state.checkpoints = make(chan *node.PersistentState, 1), statedir.ClockID() != ""
+	if diskErr = n.state.store.Check(); diskErr != nil && !n.runsWithoutWriting(diskErr) {
+		return nil, diskErr
+	}
+	return diskErr, nil
+}
+
+// runsWithoutWriting reports whether the node starts although its state directory fails with err.
+// A member that has its own intact state file goes on granting locks on a full disk, and a client
+// needs no state file. A missing permission is a mistake in the setup, which does not end by itself.
+func (n *Node) runsWithoutWriting(err error) bool {
+	return !errors.Is(err, fs.ErrPermission) && !n.cfg.Standalone && (n.cfg.Client || n.state.store.Origin == statedir.Original)
+}
+
+// write passes a write that the core has requested to maintainStateDir. It does not block, because
+// the core requests no further write before it has learned the result.
+func (l *loop) write(state *node.PersistentState) {
+	l.disk.writeBegan = l.now
+	l.node.state.writes <- state
+}
+
+// written reports the result of a write to the core.
+func (l *loop) written(err error) {
+	l.disk.writeErr, l.disk.writeBegan = err, 0
+	l.core.Written(l.now, err == nil)
+}
+
+// maintainStateDir does all work on the state directory until the node stops. It has its own
+// goroutine because the loop must not wait for a disk.
+func (n *Node) maintainStateDir() {
+	store := n.state.store
+	if store == nil {
+		return
+	}
+	ticker := time.NewTicker(n.cfg.LeaseTTL / 4)
+	defer ticker.Stop()
+	for {
+		select {
+		case state := <-n.state.writes:
+			err := store.Write(state)
+			n.step(func(l *loop) { l.written(err) })
+		case <-ticker.C:
+			err := store.Check()
+			n.step(func(l *loop) { l.disk.checkErr = err })
+			n.net.saveAddresses()
+		case <-n.stopped:
+			return
+		}
+	}
+}
+
+// saveState updates the state directory after the loop and maintainStateDir have ended. The
+// checkpoint may be nil.
+func (n *Node) saveState(core *node.Node, saved *checkpoint) {
+	if n.state.store == nil {
+		return
+	}
+	if saved != nil {
+		n.saveCheckpoint(saved)
+	}
+	n.net.saveAddresses()
+	// The startup wait of a standalone node protects callers that still rely on its locks. If there is
+	// no such caller, the next process does not need to wait.
+	if n.cfg.Standalone && (saved == nil || saved.Core.Grants() == 0) && !core.Status(n.now()).Quarantined {
+		state := core.PersistentState()
+		state.Quarantine = 0
+		_ = n.state.store.Write(&state) // After an error, the next process merely waits.
+	}
+}
