@@ -66,7 +66,7 @@ func (n *Node) currentLease(ctx context.Context, name string) (string, error) {
 
 // force repeats the request to end a lease until the holder's node answers.
 func (n *Node) force(ctx context.Context, lock string, lease ident.Lease, who string) error {
-	round := n.rounds.open(ctx, n.rounds.forces, n.stopped, int(n.members.Load())+4)
+	round := n.rounds.open(ctx, n.rounds.forces, n.stopped, int(n.voters.Load())+4)
 	switch {
 	case round == nil && ctx.Err() != nil:
 		return n.holderSilent(ctx, lock)

@@ -334,7 +334,7 @@ func (l *leaseState) tokenError(ctx context.Context) error {
 	if ended {
 		return l.endError()
 	}
-	err := &NoQuorumError{Lock: l.name, Members: int(l.node.members.Load()), forToken: true, cause: contextError(ctx)}
+	err := &NoQuorumError{Lock: l.name, Members: int(l.node.voters.Load()), forToken: true, cause: contextError(ctx)}
 	for _, m := range l.node.Status().Members {
 		switch {
 		case m.State == status.StateStarting:

@@ -189,7 +189,7 @@ func (m *Mutex) failure(e *node.Event, cause error) error {
 		return &BusyError{Waiting: waitingOf(m.node.cfg.Name, e), cause: cause}
 	case node.FailNoQuorum:
 		return &NoQuorumError{
-			Lock: m.name, Missing: e.Wait.Unreachable, Starting: e.Wait.Starting, Members: int(m.node.members.Load()), cause: cause,
+			Lock: m.name, Missing: e.Wait.Unreachable, Starting: e.Wait.Starting, Members: int(m.node.voters.Load()), cause: cause,
 		}
 	case node.FailMismatch:
 		return mismatchError(e.Wait.Mismatched, cause)

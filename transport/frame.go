@@ -21,6 +21,7 @@ const (
 	MaxStart    = 128        // bytes of the description of how a process started
 	MaxAddr     = 300        // bytes of a host:port
 	maxDepth    = 16         // nesting depth of arrays
+	MaxMembers  = 127        // voters of a configuration, and peers of a node
 )
 
 // A frame is a header followed by a payload. The header holds the payload's length (2 bytes), the

@@ -5,7 +5,6 @@ import (
 	"math"
 	"slices"
 
-	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/membership"
 )
 
@@ -16,7 +15,7 @@ import (
 const (
 	// maxRows allows the peers, the voters and the addresses to have no name in common. The addresses
 	// include that of the sender.
-	maxRows = 3*node.MaxMembers + 1
+	maxRows = 3*MaxMembers + 1
 	// rowOverhead is the most that a row takes in addition to the text of its name and its address.
 	rowOverhead = 17
 	// maxTableBytes leaves room in a frame for the other fields, and for those of later versions.

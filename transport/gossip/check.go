@@ -9,7 +9,7 @@ import (
 	"github.com/vmihailenco/msgpack/v5"
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
 
-	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/transport"
 )
 
 // memberlist allocates memory according to the lengths and counts that a message claims, and it
@@ -36,7 +36,7 @@ const (
 	maxFields      = 16      // memberlist's largest message has eight fields
 	maxValueBytes  = 256
 	// maxNodes leaves room for former members, which memberlist remembers for a while.
-	maxNodes = 3 * node.MaxMembers
+	maxNodes = 3 * transport.MaxMembers
 )
 
 var errMalformed = errors.New("gossip: malformed message")

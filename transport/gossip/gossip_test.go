@@ -224,7 +224,7 @@ func TestSetMembers(t *testing.T) {
 // The state of the largest cluster, with the longest names and metadata, must fit in one frame.
 func TestLargestStateFitsOneFrame(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, numbered(node.MaxMembers, strings.Repeat("n", transport.MaxNodeName-3))...)
+		c := newCluster(t, numbered(transport.MaxMembers, strings.Repeat("n", transport.MaxNodeName-3))...)
 		g, other := c.start(c.names[0]), c.names[1]
 		metadata := Metadata{strings.Repeat("v", maxVersionBytes), strings.Repeat("a", maxAddrBytes), time.Unix(2e9, 0)}
 		state := message(msgPushPull, fields{"Nodes": len(c.names) - 1})
@@ -236,7 +236,7 @@ func TestLargestStateFitsOneFrame(t *testing.T) {
 		synctest.Wait()
 		const headerBytes = 512
 		c.locked(func() {
-			if c.largest < node.MaxMembers*maxValueBytes || c.largest > transport.MaxFrame-headerBytes {
+			if c.largest < transport.MaxMembers*maxValueBytes || c.largest > transport.MaxFrame-headerBytes {
 				t.Errorf("the state has %d bytes, want all members within a frame of %d", c.largest, transport.MaxFrame)
 			}
 		})

@@ -34,6 +34,7 @@ type Store struct {
 
 	disk    Disk
 	name    string
+	hasID   bool  // Whether the ID file is durable.
 	idBirth int64 // The birth time of the ID file that the state file is to record.
 	unlock  func()
 }
@@ -64,11 +65,14 @@ func (s *Store) load() error {
 	if err := s.disk.Sync(); err != nil && !errors.Is(err, syscall.EROFS) {
 		return writeError(err)
 	}
-	birth, err := s.ensureID()
-	if err != nil {
-		return writeError(err)
+	info, err := s.disk.Stat(IDFile) // After an error the birth time is zero.
+	birth := info.Birth
+	if errors.Is(err, fs.ErrNotExist) { // Somebody has copied only the state file.
+		if birth, err = s.createID(); err != nil {
+			return writeError(err)
+		}
 	}
-	s.Origin, s.State, s.idBirth = Original, f.State, cmp.Or(birth, f.IDBirth)
+	s.Origin, s.State, s.hasID, s.idBirth = Original, f.State, true, cmp.Or(birth, f.IDBirth)
 	// Mistaking all directories for copies would stop a cluster, so only birth times are compared.
 	// Device and inode numbers can change at a reboot, and owners and links at any time.
 	if birth != 0 && f.IDBirth != 0 && birth != f.IDBirth {
@@ -77,23 +81,22 @@ func (s *Store) load() error {
 	return nil
 }
 
-// ensureID creates the ID file if it is missing. It returns the file's birth time, or zero if that
-// is not readable.
-func (s *Store) ensureID() (birth int64, err error) {
-	info, err := s.disk.Stat(IDFile)
-	if !errors.Is(err, fs.ErrNotExist) {
-		return info.Birth, nil
-	}
+// createID creates the ID file durably. It returns the birth time, or zero if that is not readable.
+func (s *Store) createID() (birth int64, err error) {
 	if err := s.create(IDFile, []byte(idText)); err != nil {
 		return 0, err
 	}
-	info, _ = s.disk.Stat(IDFile) // After an error the birth time is zero.
+	info, _ := s.disk.Stat(IDFile)
 	return info.Birth, s.disk.Sync()
 }
 
-// create creates a file whose content is durable. Every user who may enter the directory can read
-// the file, so that a node can use a state file that root has written during a recovery.
+// create creates a file whose content is durable, in place of any that an earlier attempt has left.
+// Every user who may enter the directory can read the file, so that a node can use a state file that
+// root has written during a recovery.
 func (s *Store) create(name string, text []byte) error {
+	if err := s.disk.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
 	if err := s.disk.Create(name, 0o644); err != nil {
 		return err
 	}
@@ -110,16 +113,16 @@ func (s *Store) Write(state *node.PersistentState) error {
 }
 
 func (s *Store) write(state *node.PersistentState) (err error) {
-	if s.Origin == Empty && s.idBirth == 0 {
-		if s.idBirth, err = s.ensureID(); err != nil {
+	if !s.hasID { // An earlier process may have left an ID file that is not durable, so replace it.
+		if s.idBirth, err = s.createID(); err != nil {
 			return err
 		}
+		s.hasID = true
 	}
 	text, err := (&stateFile{Format: format, Name: s.name, IDBirth: s.idBirth, State: *state}).encode()
 	if err != nil {
 		return err
 	}
-	_ = s.disk.Remove(nextFile) // If an earlier attempt has left a file that stays, create fails.
 	if err := s.create(nextFile, text); err != nil {
 		return err
 	}

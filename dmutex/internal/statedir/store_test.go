@@ -66,7 +66,11 @@ func wantOriginal(t *testing.T, disk Disk, n uint64) {
 
 // Later versions must read this file, so its fields can be extended but never changed.
 func TestFormatIsStable(t *testing.T) {
-	const want = `GOLDEN`
+	const want = `{"checksum":"24944f37","format":1,"name":"a","id_birth_ns":12,"state":{"Membership":{"Directory":9223372036854775808,` +
+		`"Configuration":{"Cluster":4,"Version":5,"Voters":[{"Name":"a","Directory":9223372036854775808},{"Name":"b","Directory":2}],"HighWater":6},` +
+		`"Promised":{"Round":9,"Proposer":10},"Accepted":{"Round":7,"Proposer":8},` +
+		`"Value":{"Cluster":4,"Version":6,"Voters":[{"Name":"a","Directory":9223372036854775808}],"HighWater":11},` +
+		`"Addrs":{"a":"h:1"}},"Ceiling":1,"Quarantine":3}}`
 	text, err := (&stateFile{Format: format, Name: "a", IDBirth: 12, State: *sampleState(1)}).encode()
 	if got := strings.Join(strings.Fields(string(text)), ""); err != nil || got != want {
 		t.Errorf("got %v and\n%s\nwant\n%s", err, got, want)
