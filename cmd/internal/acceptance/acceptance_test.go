@@ -40,7 +40,7 @@ var (
 	cutTTL     = flag.Duration("cut-ttl", ttl, "lease TTL of the partition tests")
 	blockedFor = flag.Duration("blocked-for", 12*time.Second, "how long the callers of TestBlocked wait without a quorum")
 	logs       = flag.String("logs", "", "directory for the logs of the agents")
-	roundTrip  = flag.Duration("round-trip", 40*time.Millisecond, "round-trip time between hosts whose list of members changes")
+	roundTrip  = flag.Duration("round-trip", 40*time.Millisecond, "round-trip time between hosts whose members change")
 	orders     = flag.Uint64("orders", 30, "in how many random orders the steps of a change are done")
 	firstSeed  = flag.Uint64("seed", 0, "seed for the first order, the moments of kills, and flapping (default random)")
 	kills      = flag.Int("kills", 30, "how many restarts are interrupted by kill -9")
@@ -49,7 +49,7 @@ var (
 	deaths     = flag.Int("deaths", 1, "how often the web server of TestFailoverRemoves fails")
 	flapFor    = flag.Duration("flap-for", time.Minute, "how long the servers of TestFailoverFlaps come and go")
 	older      = flag.String("older", "", "the program that TestUpgrade begins with, and that TestHTTPRate compares with (default this build)")
-	forgetful  = flag.String("forgetful", "", "a program from before clean restarts, for TestRollback")
+	killAtCall = flag.Int("call", 0, "the only system call after which TestKillAtEachSystemCall kills (default each)")
 )
 
 func TestMain(m *testing.M) {

@@ -39,7 +39,9 @@ const (
 
 	failoverConfig = `
 peers = ["%s"]
+bootstrap = ["%s"]
 keys = %q
+state = %q
 ttl = "%v"
 interval = "%v"
 failures = %d
@@ -227,7 +229,8 @@ func startFailover(t testing.TB, program string) *failover {
 	}
 	for i, name := range names {
 		config := fmt.Appendf(nil, failoverConfig,
-			strings.Join(peers, `", "`), "keys/"+name, *cutTTL, interval, failures, ipOf(f.address("ns")), strings.Join(f.addrs, `", "`))
+			strings.Join(peers, `", "`), strings.Join(names, `", "`), "keys/"+name, f.StateDir(name),
+			*cutTTL, interval, failures, ipOf(f.address("ns")), strings.Join(f.addrs, `", "`))
 		f.must(os.WriteFile(filepath.Join(dir, name+".toml"), config, 0o600))
 		cmd := f.On(name, "--config", name+".toml")
 		cmd.Dir = dir

@@ -123,7 +123,7 @@ func startHolder(t testing.TB, members int) (*cluster, *lockHolder) {
 		peers = append(peers, p.Name+"="+p.Addr)
 	}
 	cmd := exec.Command(os.Args[0])
-	cmd.Env = append(os.Environ(), holderVariable+"="+strings.Join(peers, ","), "GOMAXPROCS=1")
+	cmd.Env = append(os.Environ(), holderVariable+"="+strings.Join(peers, ","), "DMUTEX_STATE="+c.StateDir(names[members-1]), "GOMAXPROCS=1")
 	in, inErr := cmd.StdinPipe()
 	out, outErr := cmd.StdoutPipe()
 	c.must(errors.Join(inErr, outErr))
@@ -166,6 +166,7 @@ func runHolder(peers string) int {
 	cfg := dmutex.DefaultLANConfig()
 	cfg.Peers, _ = dmutex.ParsePeers(strings.Split(peers, ",")) // Start rejects an empty list.
 	cfg.Name, cfg.Slog = fmt.Sprint("n", len(cfg.Peers)), slog.Default()
+	cfg.Bootstrap, cfg.StateDir = fleet.Names(len(cfg.Peers)), os.Getenv("DMUTEX_STATE")
 	node, err := dmutex.Start(cfg)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)

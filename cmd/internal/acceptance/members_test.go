@@ -98,7 +98,9 @@ func TestBadConfigurationsAreExplained(t *testing.T) {
 			what, want string
 			args       []string
 		}{
-			{"a port that is taken", c.address("n1"), []string{"--name", "n1", "--peers", list, "--api", "127.0.0.1:0"}},
+			{"a port that is taken", c.address("n1"), []string{"--name", "n1", "--peers", list, "--api", "127.0.0.1:0", "--state", t.TempDir()}},
+			{"no state directory", "add --state", []string{"--name", "n1", "--peers", list, "--api", "127.0.0.1:0"}},
+			{"a state directory in use", "another node", []string{"--name", "n1", "--peers", "n1=127.0.0.1:1", "--api", "127.0.0.1:0", "--state", c.StateDir("n1")}},
 			{"an API port that is taken", c.API("n1"), []string{"--dev", "--api", c.API("n1")}},
 			{"a list without oneself", "x", []string{"--name", "x", "--peers", list, "--api", "127.0.0.1:0"}},
 			{"a name twice", "twice", []string{"--name", "n1", "--peers", list + ",n2=127.0.0.1:1", "--api", "127.0.0.1:0"}},

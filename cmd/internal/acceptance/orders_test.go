@@ -10,8 +10,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/treequorum/dmutex/dmutex/dmutextest"
 )
 
 // step is something that an operator or the network does.
@@ -36,10 +34,11 @@ func inOrders(t *testing.T, f func(t testing.TB, r *rand.Rand)) {
 	}
 }
 
-// outwait lets a quarantine pass, and leaves time for harm after it.
+// outwait lets a startup wait pass, and leaves time for a violation after it.
 func (s *site) outwait() { time.Sleep(s.ttl * 3 / 2) }
 
-// play does steps in a random order. In the end, without cuts, these agents must get locks.
+// play performs the steps in a random order, and heals the network. The agents must then acquire
+// locks.
 func (s *site) play(r *rand.Rand, steps []step, agents ...string) {
 	s.t.Helper()
 	r.Shuffle(len(steps), func(a, b int) { steps[a], steps[b] = steps[b], steps[a] })
@@ -56,8 +55,8 @@ func (s *site) play(r *rand.Rand, steps []step, agents ...string) {
 	}
 }
 
-// Three grow to five, without state directories, and the operator stops halfway: h1 and h2 are a majority
-// of the old list, and the others one of the new list.
+// Three members are to become five, and the operator stops halfway. h1 and h2 are a majority of their
+// own peers, and so are h3, h4 and h5.
 func TestHalfway(t *testing.T) {
 	inOrders(t, func(t testing.TB, r *rand.Rand) {
 		s, list := startSite(t, setup{ttl: shortTTL}, hosts(3)), hosts(5)
@@ -70,53 +69,48 @@ func TestHalfway(t *testing.T) {
 			{"lock at h1", func() { s.jobs.contend(s.ttl/4, "h1") }},
 			{"lock at h4", func() { s.jobs.contend(s.ttl/4, "h4") }},
 		}, "h1", "h4")
-		// While all reach all, the first to ask gets every grant, which hides wrong rules. By now the
-		// two sides know of each other, so a cut between them must do no harm.
+		// Without a partition the first request gets every grant, which would hide a wrong quorum.
 		s.Faults().Isolate("h1", "h2")
 		s.outwait()
 		s.outwait()
 	})
 }
 
-// drawCut cuts one or two hosts off until the next cut, but not from so many bridges. Only with a
-// bridge can both sides reach a majority of lists that differ by one name.
-func (s *site) drawCut(r *rand.Rand, all []string, bridges int) step {
+// randomPartition separates one or two hosts from the others until the next partition. The given
+// number of bridges still reach both sides. Only with a bridge can both sides reach a majority of
+// two consecutive configurations.
+func (s *site) randomPartition(r *rand.Rand, all []string, bridges int) step {
 	all = slices.Clone(all)
 	r.Shuffle(len(all), func(a, b int) { all[a], all[b] = all[b], all[a] })
 	n := 1 + r.IntN(2)
 	side, other := all[:n], all[n+bridges:]
-	across := func(a, b string) bool { return slices.Contains(side, a) && slices.Contains(other, b) }
-	return step{fmt.Sprint("cut ", side, " from ", other), func() {
-		s.Faults().SetAll(func(from, to string) dmutextest.Link {
-			return dmutextest.Link{Cut: across(from, to) || across(to, from)}
-		})
+	return step{fmt.Sprint("partition ", side, " from ", other), func() {
+		s.partition(side, other)
 		s.outwait()
 	}}
 }
 
-// One name more or less needs no state directories, wherever the network is cut and whoever is forgotten.
-func TestHalfwayCutOff(t *testing.T) {
+// Any change of the members is safe in any order, wherever the network is partitioned.
+func TestChangeDuringPartitions(t *testing.T) {
 	inOrders(t, func(t testing.TB, r *rand.Rand) {
-		all := hosts(4 + r.IntN(2))
-		from, to := all[:len(all)-1], all
-		if r.IntN(2) == 0 {
-			from, to = to, from
-		}
+		all := hosts(5)
+		from, to := all[:3+r.IntN(2)], all[r.IntN(3):]
 		t.Logf("     %v to %v", from, to)
 		s := startSite(t, setup{ttl: shortTTL}, from)
 		defer s.jobs.expectSafe()
 		s.jobs.contend(s.ttl/10, all...)
 		var steps []step
-		for _, name := range to[1:] {
+		for _, name := range all {
 			switch {
 			case !slices.Contains(from, name):
 				steps = append(steps, step{"start " + name, func() { s.start(to, name) }})
 			case r.IntN(2) == 0:
 				steps = append(steps, step{"restart " + name, func() { s.restart(to, name) }})
 			default:
-				steps = append(steps, step{"SIGHUP " + name, func() { s.reload(to, name) }})
+				steps = append(steps, step{"reload " + name, func() { s.reload(to, name) }})
 			}
 		}
-		s.play(r, append(steps, s.drawCut(r, all, 0), s.drawCut(r, all, 1)), to...)
+		s.play(r, append(steps, s.randomPartition(r, all, 0), s.randomPartition(r, all, 1)), to...)
+		s.awaitVoters(to, to...)
 	})
 }

@@ -123,7 +123,7 @@ func (s *site) roll(names ...string) {
 func TestRestart(t *testing.T) {
 	needsHosts(t)
 	check(t, func(t testing.TB) {
-		s, once := startSite(t, setup{ttl: ttl, state: true}, hosts(3)), newJournal(t)
+		s, once := startSite(t, setup{ttl: ttl}, hosts(3)), newJournal(t)
 		runOnce := func(agent string) {
 			s.lock(agent, "nightly", append([]string{"--once", "1h"}, once.worker(agent, 0)...)...).want(0)
 		}
@@ -141,7 +141,7 @@ func TestRestart(t *testing.T) {
 // Jobs survive two consecutive restarts, and a restart that takes most of the lease TTL.
 func TestRestartSlowly(t *testing.T) {
 	alone(t, func(t testing.TB) {
-		s := startSite(t, setup{ttl: ttl, state: true}, hosts(3))
+		s := startSite(t, setup{ttl: ttl}, hosts(3))
 		here, there := s.lineUp("here", "h1", "h2"), s.lineUp("there", "h2", "h1", "h3")
 		s.restart(hosts(3), "h1")
 		s.restart(hosts(3), "h1")
@@ -160,7 +160,7 @@ func TestRestartSlowly(t *testing.T) {
 func TestRestartUnderOnce(t *testing.T) {
 	needsHosts(t)
 	check(t, func(t testing.TB) {
-		s, j := startSite(t, setup{ttl: ttl, state: true}, hosts(3)), newJournal(t)
+		s, j := startSite(t, setup{ttl: ttl}, hosts(3)), newJournal(t)
 		var locks []*program
 		for _, agent := range hosts(3) {
 			locks = append(locks, s.lock(agent, "nightly", append([]string{"--once", "1h"}, j.worker(agent, 250)...)...))
@@ -193,7 +193,7 @@ func TestUpgrade(t *testing.T) {
 				programs[name] = []string{*older}
 			}
 		}
-		s := startSite(t, setup{ttl: ttl, state: true, roundTrip: *roundTrip, programs: programs}, list).busy(list)
+		s := startSite(t, setup{ttl: ttl, roundTrip: *roundTrip, programs: programs}, list).busy(list)
 		queues := s.lineUpFive()
 		began := time.Now()
 		s.roll(list...)
@@ -209,7 +209,7 @@ func TestUpgrade(t *testing.T) {
 func TestRestartAll(t *testing.T) {
 	alone(t, func(t testing.TB) {
 		list := hosts(5)
-		s := startSite(t, setup{ttl: ttl, state: true, roundTrip: *roundTrip}, list)
+		s := startSite(t, setup{ttl: ttl, roundTrip: *roundTrip}, list)
 		queues := s.lineUpFive()
 		began := time.Now()
 		errs := make([]error, len(list))
@@ -229,41 +229,13 @@ func TestRestartAll(t *testing.T) {
 // Three members become five and three again by restarts, under jobs.
 func TestRestartWithNewPeers(t *testing.T) {
 	alone(t, func(t testing.TB) {
-		s := startBusy(t, true, hosts(3))
+		s := startBusy(t, hosts(3))
 		first, last := s.lineUp("first", "h1", "h2", "h3"), s.lineUp("last", "h3", "h2", "h1")
 		s.change(hosts(3), hosts(5), (*site).restart)
 		s.expectClean(hosts(3)...)
 		s.change(hosts(5), hosts(3), (*site).restart)
 		s.expectServed(first, last)
 		s.jobs.expectUndisturbed()
-	})
-}
-
-// h3 runs a build without clean restarts throughout. h1 is rolled back to that build and upgraded
-// again. It must not resume from the checkpoint that the older build has left in place.
-func TestRollback(t *testing.T) {
-	if *forgetful == "" {
-		t.Skip("needs -forgetful")
-	}
-	alone(t, func(t testing.TB) {
-		list, old := hosts(3), []string{*forgetful}
-		s := startSite(t, setup{ttl: ttl, state: true, programs: map[string][]string{"h3": old}}, list).busy(list)
-		q := s.lineUp("beside", "h2", "h3")
-		s.roll("h1", "h2")
-		s.expectClean("h1", "h2")
-		s.awaitMembers("h3", "members are up")
-		ended := s.lineUp("rolled back", "h1", "h2")
-		s.programs["h1"] = old
-		s.restart(list, "h1")
-		s.serve("h1")
-		statuses, entries := ended.end(t)
-		always(t, overlaps(entries) == 0, "%s: %d overlaps, exit statuses %v", ended.lock, overlaps(entries), statuses)
-		delete(s.programs, "h1")
-		s.restart(list, "h1")
-		s.expectStartupWait("h1", "too long")
-		s.serve("h1")
-		s.expectServed(q)
-		s.jobs.expectSafe()
 	})
 }
 

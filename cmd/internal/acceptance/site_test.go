@@ -3,6 +3,7 @@
 package acceptance
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"net"
@@ -10,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"syscall"
 	"testing"
@@ -17,6 +19,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
@@ -28,7 +31,6 @@ const (
 // setup describes how the agents of a site are started.
 type setup struct {
 	ttl       time.Duration
-	state     bool // Whether the agents have state directories.
 	roundTrip time.Duration
 	programs  map[string][]string // The hosts that run another program than this build.
 }
@@ -38,8 +40,9 @@ type site struct {
 	*cluster
 	setup
 
-	dir  string
-	jobs *jobs
+	dir     string
+	jobs    *jobs
+	volumes map[string]string // The hosts that use the state directory of another host.
 }
 
 // hosts returns the names h1 to hN.
@@ -51,16 +54,16 @@ func hosts(n int) []string {
 	return names
 }
 
-// startSite makes a site, and starts the members of the first list.
+// startSite creates a site, and bootstraps a cluster of the listed members.
 func startSite(t testing.TB, with setup, list []string) *site {
 	t.Helper()
 	s := newSite(t, with)
-	s.start(list, list...)
+	s.bootstrap(list, list...)
 	s.awaitReadyz(list...)
 	return s
 }
 
-// newSite makes the hosts h1 to h8, client and spare.
+// newSite creates the hosts h1 to h8, clientHost and spare.
 func newSite(t testing.TB, with setup) *site {
 	t.Helper()
 	if _, err := os.Stat(fleet.TapDevice); err != nil && with.roundTrip > 0 {
@@ -89,12 +92,9 @@ func (s *site) flags(host string) []string {
 		flags = append(flags, "--log-level", "debug")
 	}
 	if host == clientHost {
-		return append(flags, "--client")
+		return append(flags, "--client", "--state", "") // A client needs no state directory.
 	}
-	if s.state {
-		flags = append(flags, "--state", s.path(host))
-	}
-	return flags
+	return append(flags, "--state", s.StateDir(cmp.Or(s.volumes[host], host)))
 }
 
 // publish makes the names h1, h2 and so on resolve to the given hosts.
@@ -107,14 +107,27 @@ func (s *site) publish(at []string) {
 	s.must(os.WriteFile(s.path("hosts"), text, 0o600))
 }
 
-func (s *site) configure(list []string, host string) {
-	s.must(os.WriteFile(s.path(host+".toml"), []byte(`peers = ["`+strings.Join(list, `", "`)+`"]`), 0o600))
+// configure writes the configuration file of a host, with the list as the value of each setting.
+func (s *site) configure(list []string, host string, settings ...string) {
+	var text []byte
+	for _, setting := range settings {
+		text = fmt.Appendf(text, "%s = [\"%s\"]\n", setting, strings.Join(list, `", "`))
+	}
+	s.must(os.WriteFile(s.path(host+".toml"), text, 0o600))
 }
 
-// start starts agents with a list, and does not wait until they are ready.
+// bootstrap starts agents that may form a new cluster, and does not wait until they are ready.
+func (s *site) bootstrap(list []string, names ...string) {
+	for _, name := range names {
+		s.configure(list, name, "peers", "bootstrap")
+		s.launch(name)
+	}
+}
+
+// start starts agents with the list as their peers, and does not wait until they are ready.
 func (s *site) start(list []string, names ...string) {
 	for _, name := range names {
-		s.configure(list, name)
+		s.configure(list, name, "peers")
 		s.launch(name)
 	}
 }
@@ -136,14 +149,14 @@ func (s *site) retire(names ...string) {
 	}
 }
 
-// restart and reload are the two ways to give a list to an agent that runs.
+// restart and reload are the two ways to give new peers to a running agent.
 func (s *site) restart(list []string, name string) {
 	s.stop(name)
 	s.start(list, name)
 }
 
 func (s *site) reload(list []string, name string) {
-	s.configure(list, name)
+	s.configure(list, name, "peers")
 	agent, err := s.Agent(name)
 	s.must(err)
 	s.must(agent.Signal(syscall.SIGHUP))
@@ -190,16 +203,48 @@ func (s *site) awaitReadyz(names ...string) {
 	}
 }
 
-// awaitOneList waits until nothing is left to do but to stop those that leave.
-func (s *site) awaitOneList(names ...string) {
+// awaitVoters waits until the named agents report exactly these voters.
+func (s *site) awaitVoters(voters []string, names ...string) {
 	s.t.Helper()
 	for _, name := range names {
-		s.await("one list in force at "+name, func() (string, bool) {
-			m, err := s.Client(name).Inspect(s.t.Context(), client.Query{})
-			over := m.Lists.Advice == "" || strings.Contains(m.Lists.Advice, ": stop ")
-			return fmt.Sprintf("%+v, %v", m.Lists, err), err == nil && m.Lists.InForce == 1 && over
-		})
+		for version := uint64(0); ; { // Each step of the change has its own time limit.
+			var m status.Membership
+			s.await(fmt.Sprint("the voters ", voters, " at ", name), func() (string, bool) {
+				m = s.membership(name)
+				return fmt.Sprintf("%+v", m), m.Version > version
+			})
+			if version = m.Version; slices.Equal(m.Voters, voters) {
+				break
+			}
+		}
 	}
+}
+
+func (s *site) membership(name string) status.Membership {
+	s.t.Helper()
+	node, err := s.Status(s.t.Context(), name)
+	s.must(err)
+	return node.Membership
+}
+
+// token runs a command under a lock at an agent, and returns its fencing token.
+func (s *site) token(name string) uint64 {
+	s.t.Helper()
+	p := s.lock(name, "token", "--require-token", "--wait", "30s", "--", "sh", "-c", "echo $DMUTEX_TOKEN")
+	p.wait()
+	token, err := strconv.ParseUint(strings.TrimSpace(p.out.String()), 10, 64)
+	if err != nil {
+		s.t.Fatalf("FAIL no fencing token at %s: %s", name, p.output())
+	}
+	return token
+}
+
+// partition separates the two sides. Hosts that are on neither side reach all others.
+func (s *site) partition(side, other []string) {
+	across := func(a, b string) bool { return slices.Contains(side, a) && slices.Contains(other, b) }
+	s.Faults().SetAll(func(from, to string) dmutextest.Link {
+		return dmutextest.Link{Cut: across(from, to) || across(to, from)}
+	})
 }
 
 func (s *site) awaitAllUp(name string) {

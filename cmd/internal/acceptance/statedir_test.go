@@ -11,6 +11,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
@@ -29,8 +30,10 @@ const (
 	wholeFile = "a whole file"
 )
 
+func (s *site) stateFile(host, name string) string { return filepath.Join(s.StateDir(host), name) }
+
 func (s *site) checkpointState(host string) string {
-	switch text, err := os.ReadFile(s.path(host, "checkpoint.json")); {
+	switch text, err := os.ReadFile(s.stateFile(host, "checkpoint.json")); {
 	case err != nil:
 		return noFile
 	case json.Valid(text):
@@ -42,7 +45,7 @@ func (s *site) checkpointState(host string) string {
 // editCheckpoint modifies the file in place, because the agent would reject a new file as a copy.
 func (s *site) editCheckpoint(host string, edit func([]byte) []byte) {
 	s.t.Helper()
-	path := s.path(host, "checkpoint.json")
+	path := s.stateFile(host, "checkpoint.json")
 	text, err := os.ReadFile(path)
 	s.must(err)
 	s.must(os.WriteFile(path, edit(text), 0o600))
@@ -152,7 +155,7 @@ func TestCrashInRestart(t *testing.T) {
 		seed := cmp.Or(*firstSeed, uint64(rand.Uint32()))
 		t.Logf("     replay: .ci/acceptance -run CrashInRestart -seed %d", seed)
 		k := &killer{random: rand.New(rand.NewPCG(seed, 0))}
-		k.site = startSite(t, setup{ttl: 2 * shortTTL, state: true, roundTrip: *roundTrip}, hosts(5))
+		k.site = startSite(t, setup{ttl: 2 * shortTTL, roundTrip: *roundTrip}, hosts(5))
 		k.jobs.contend(moment, hosts(5)...)
 		began := time.Now()
 		k.stop("h1")
@@ -178,7 +181,7 @@ func TestCrashInRestart(t *testing.T) {
 func (s *site) sh(script string) {
 	s.t.Helper()
 	cmd := exec.CommandContext(s.t.Context(), "sh", "-ec", script)
-	cmd.Dir = s.dir
+	cmd.Dir = filepath.Dir(s.StateDir("h1"))
 	if output, err := cmd.CombinedOutput(); err != nil {
 		s.t.Fatalf("%s: %v: %s", script, err, output)
 	}
@@ -239,7 +242,7 @@ func TestBadStateDirectory(t *testing.T) {
 	for _, m := range stateFaults() {
 		t.Run(m.name, func(t *testing.T) {
 			check(t, func(t testing.TB) {
-				s := newSite(t, setup{ttl: ttl, state: true})
+				s := newSite(t, setup{ttl: ttl})
 				s.programs = map[string][]string{"h3": {"setpriv", "--bounding-set=-all", s.Command().Path}} // Root would otherwise ignore permissions.
 				s.sh("mkdir h3; mount -t tmpfs -o size=64k,mode=700 tmpfs h3")
 				t.Cleanup(func() { s.must(syscall.Unmount(s.path("h3"), syscall.MNT_DETACH)) })

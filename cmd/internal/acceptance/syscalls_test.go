@@ -1,0 +1,158 @@
+//go:build acceptance && linux
+
+package acceptance
+
+import (
+	"bufio"
+	"cmp"
+	"fmt"
+	"os"
+	"os/exec"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+
+	"github.com/treequorum/dmutex/cmd/internal/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
+	"github.com/treequorum/dmutex/transport/async"
+)
+
+// writeCalls are the system calls of which a write to the state directory consists. A question mark
+// tells strace that some architectures lack the call.
+const writeCalls = "mkdirat,openat,fchmod,fchown,write,fsync,close,?renameat,renameat2,unlinkat"
+
+// TestKillAtEachSystemCall kills h3 after the first system call on its state directory, then in a new
+// cluster after the second one, and so on. The run covers every kind of write: the bootstrap, a token
+// ceiling, the steps of Paxos, a new configuration, and a checkpoint. h3 must then start as the same
+// voter, and a majority that needs h3 must issue a higher token.
+func TestKillAtEachSystemCall(t *testing.T) {
+	needsHosts(t)
+	if _, err := exec.LookPath("strace"); err != nil {
+		t.Skip(err)
+	}
+	t.Parallel()
+	const shards = 3
+	for shard := range shards {
+		t.Run(fmt.Sprint("shard ", shard), func(t *testing.T) {
+			t.Parallel()
+			for call, killed := shard+1, true; killed && call <= cmp.Or(*killAtCall, call); call += shards {
+				if call == cmp.Or(*killAtCall, call) {
+					stall.Try(t, func(t testing.TB) { killed = killAfterCall(t, call) })
+				}
+			}
+		})
+	}
+}
+
+// killAfterCall reports false if the run had fewer system calls, so that h3 was not killed.
+func killAfterCall(t testing.TB, call int) bool {
+	t.Logf("     replay: .ci/acceptance -run KillAtEachSystemCall -call %d", call)
+	s := newSite(t, setup{ttl: shortTTL})
+	victim := newVictim(s, call)
+	s.jobs.contend(moment, "h1", "h2")
+	if !victim.liveUntilKilled() {
+		expect(t, victim.calls.Load() > 50, "the whole run has %d system calls on the state directory", victim.calls.Load())
+		return false
+	}
+	t.Logf("     killed after call %d: %s", call, *victim.lastCall.Load())
+	<-victim.process.Done()
+	s.programs = nil
+	s.launch("h3")
+	s.awaitVoters(victim.peers, victim.peers...)
+	s.awaitReadyz(victim.peers...)
+	version, want := s.membership("h3").Version, uint64(len(victim.peers)-2)
+	expect(t, version == want, "h3 is a voter of version %d, want %d", version, want)
+	before := s.token("h1")
+	s.kill("h1")
+	expectHigherToken(t, before, s.token("h3"))
+	s.jobs.expectSafe()
+	return true
+}
+
+// victim is the agent of h3 under strace. strace stops the agent after each system call on the state
+// directory, and the victim then either continues it or kills it.
+type victim struct {
+	*site
+
+	process  *fleet.Process
+	peers    []string // The peers of h1 and h2.
+	killAt   int64
+	calls    atomic.Int64
+	lastCall atomic.Pointer[string]
+}
+
+func newVictim(s *site, killAt int) *victim {
+	v, trace := &victim{site: s, peers: hosts(3), killAt: int64(killAt)}, s.path("trace")
+	s.must(syscall.Mkfifo(trace, 0o600))
+	pipe, err := os.OpenFile(trace, os.O_RDWR, 0) // The pipe stays open from one process to the next.
+	s.must(err)
+	s.t.Cleanup(func() { _ = pipe.Close() })
+	go v.follow(bufio.NewScanner(pipe))
+	// strace's own option "when" counts the calls of each thread separately, so it cannot be used.
+	strace := []string{"strace", "-D", "-f", "-y", "-qq", "-o", trace, "-e", "trace=" + writeCalls, "-e", "inject=" + writeCalls + ":signal=STOP"}
+	for _, file := range []string{"", "id", "state.json", "state.json.next", "checkpoint.json", "addresses.json", "addresses.json.next"} {
+		strace = append(strace, "-P", s.stateFile("h3", file))
+	}
+	s.programs = map[string][]string{"h3": append(strace, s.Command().Path)}
+	return v
+}
+
+// follow reads the output of strace, in which each line begins with a thread ID.
+func (v *victim) follow(trace *bufio.Scanner) {
+	for trace.Scan() {
+		id, event, _ := strings.Cut(trace.Text(), " ")
+		thread, _ := strconv.Atoi(id)
+		switch event = strings.TrimSpace(event); {
+		case v.isKilled():
+		case strings.HasPrefix(event, "--- SIGSTOP"):
+			signal := syscall.SIGCONT
+			if v.calls.Add(1) == v.killAt {
+				signal = syscall.SIGKILL
+			}
+			_ = syscall.Kill(thread, signal)
+		case strings.Contains(event, v.StateDir("h3")):
+			v.lastCall.Store(new(strings.ReplaceAll(event, v.StateDir("h3"), ".")))
+		}
+	}
+}
+
+func (v *victim) isKilled() bool { return v.calls.Load() >= v.killAt }
+
+// liveUntilKilled takes h3 through a bootstrap, the addition of h4 and a clean restart. It returns true
+// as soon as h3 is killed.
+func (v *victim) liveUntilKilled() bool {
+	v.bootstrap(hosts(3), "h1", "h2")
+	v.configure(hosts(3), "h3", "peers", "bootstrap")
+	v.run()
+	if v.killedBefore("the first locks", func() bool { return v.isReady(1) && v.jobs.holds("h1") > 4 }) {
+		return true
+	}
+	v.peers = hosts(4)
+	v.start(v.peers, "h4")
+	v.reload(v.peers, "h1")
+	v.reload(v.peers, "h2")
+	if v.killedBefore("the addition of h4", func() bool { return v.isReady(2) }) {
+		return true
+	}
+	v.must(v.process.Signal(syscall.SIGTERM))
+	if v.killedBefore("the stop", func() bool { return async.IsClosed(v.process.Done()) }) {
+		return true
+	}
+	v.run()
+	return v.killedBefore("the restart", func() bool { return v.isReady(2) })
+}
+
+func (v *victim) run() { v.process = v.daemon("h3", v.AgentCommand("h3")) }
+
+func (v *victim) isReady(version uint64) bool {
+	node, err := v.Status(v.t.Context(), "h3")
+	return err == nil && node.Ready && node.Membership.Version == version
+}
+
+// killedBefore waits until h3 is killed or done returns true, and reports whether h3 was killed.
+func (v *victim) killedBefore(what string, done func() bool) bool {
+	v.await(what, func() (string, bool) { return v.process.Stderr(), v.isKilled() || done() })
+	return v.isKilled()
+}
