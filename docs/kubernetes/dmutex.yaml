@@ -14,17 +14,21 @@
 # A sidecar that is not one of these members needs a client certificate. A Go program can instead
 # embed the library as a client.
 #
-# Add or remove one member at a time. Changing several at once can cause two holders of a lock.
+# When all three pods are ready, delete the bootstrap line below and apply again. Otherwise three pods
+# with new volumes could form a second cluster.
 #
-# To add dmutex-3, create its certificate and its secret as above. Add it to peers, volumeMounts and volumes,
-# set replicas to 4, and apply. The new pod starts, and a rolling update gives the other pods the new
-# list. Wait until "dmutex members" shows one list before you add dmutex-4. Locks that are held in a
-# restarting pod are lost. Other locks can be lost as well if the cluster's DNS caches the old address
-# of a restarted pod.
+# To grow from three members to five:
 #
-# To remove the last member, take it out of peers, change nothing else, and apply. Delete the pods that
-# stay one by one, and wait until each is ready again. When "dmutex members" tells you to stop the
-# removed member, lower replicas by one, take its volume out, and apply.
+#   1. Create the certificates and the secrets of dmutex-3 and dmutex-4 as above.
+#   2. Add both to peers, volumeMounts and volumes, and apply. Wait for the rolling update.
+#   3. Set replicas to 5, and apply. The new pods become ready when they are voters.
+#
+# Keep this order. A new pod is not ready until a majority of the voters list it, so it would block the
+# rolling update that gives them the new peers. Locks that are held in a restarting pod are lost.
+#
+# To shrink again, take the last members out of peers, change nothing else, and apply. Delete the pods
+# one by one, beginning with dmutex-0, and wait until each is ready again. When "dmutex members" no
+# longer shows the removed members as voters, lower replicas, take their volumes out, and apply.
 apiVersion: v1
 kind: Service
 metadata:
@@ -44,6 +48,7 @@ metadata:
 data:
   agent.toml: |
     peers          = ["dmutex-0=dmutex-0.dmutex", "dmutex-1=dmutex-1.dmutex", "dmutex-2=dmutex-2.dmutex"]
+    bootstrap      = ["dmutex-0", "dmutex-1", "dmutex-2"]
     api            = "0.0.0.0:7980" # The probes need this. Requests for data and locks require the token.
     api-token-file = "/keys/api/api.token"
     state          = "/state"
@@ -66,7 +71,6 @@ spec:
   serviceName: dmutex
   replicas: 3
   podManagementPolicy: Parallel # No member becomes ready on its own.
-  minReadySeconds: 5 # This covers the startup wait of 3.3 s, which scales with ttl.
   selector:
     matchLabels: {app: dmutex}
   template:
@@ -135,7 +139,8 @@ spec:
         - {name: dmutex-1, secret: {secretName: dmutex-1, defaultMode: 0440}}
         - {name: dmutex-2, secret: {secretName: dmutex-2, defaultMode: 0440}}
         - {name: api, secret: {secretName: dmutex-api, defaultMode: 0440}}
-  # A member stores its peers and its lease TTL here. An emptyDir would be lost in a rolling update.
+  # This is the state directory. A pod with an empty volume joins as a new member. If half of the
+  # volumes are lost at once, locks stop until you run "dmutex recover". Never restore a snapshot.
   # Do not rely on clean restarts: the new pod would have to start on the same machine within 2.7 s
   # (this scales with ttl).
   volumeClaimTemplates:
@@ -144,4 +149,5 @@ spec:
         accessModes: [ReadWriteOnce]
         resources:
           requests: {storage: 1Gi} # The files are small. Use the minimum of your storage class.
-  persistentVolumeClaimRetentionPolicy: {whenScaled: Delete} # a pod that joins later must not find an old list
+  # With the volumes retained, scaling down too far can be undone by scaling up again.
+  persistentVolumeClaimRetentionPolicy: {whenScaled: Retain}
