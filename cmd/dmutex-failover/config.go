@@ -25,7 +25,7 @@ const maxVotes = 200
 // config holds the settings of the configuration file, and the values that are derived from them.
 // See docs/FAILOVER.md for the settings.
 type config struct {
-	Peers                        []string
+	Peers, Bootstrap             []string
 	Keys, Listen, State, Metrics string
 	TTL, Interval, Timeout       time.Duration
 	Agree, Failures, Successes   int
@@ -87,6 +87,7 @@ func (c *config) initNode(name string) (err error) {
 	n := &c.node
 	*n = dmutex.DefaultWANConfig()
 	n.Name, n.Listen, n.StateDir, n.LeaseTTL = name, c.Listen, c.State, cmp.Or(c.TTL, n.LeaseTTL)
+	n.Bootstrap = c.Bootstrap
 	if n.Peers, err = dmutex.ParsePeers(c.Peers); err == nil && c.Keys != "" {
 		err = n.LoadCredentials(c.Keys)
 	}
@@ -98,6 +99,8 @@ func (c *config) initNode(name string) (err error) {
 		return errors.New("set keys to a directory from dmutex keygen: without certificates, anyone could vote")
 	case n.Name == "" || n.Client:
 		return errors.New("this site has no member name: set keys to a member's credentials, or pass --name")
+	case c.State == "":
+		return errors.New(`each site needs a state directory of its own: add the line state = "/var/lib/dmutex-failover"`)
 	}
 	return n.Validate()
 }

@@ -193,7 +193,7 @@ func (c *chaosCommand) introduce(out io.Writer, plan *chaos.Plan) {
 func (c *chaosCommand) injectFaults(ctx context.Context) (report *chaos.Report, err error) {
 	dir, err := os.MkdirTemp("", "dmutex-chaos-")
 	if err != nil {
-		return nil, fmt.Errorf("create a directory for credentials and state: %w", err)
+		return nil, fmt.Errorf("create a directory for credentials: %w", err)
 	}
 	defer os.RemoveAll(dir)
 	cluster := newClusterName("chaos")
@@ -219,15 +219,14 @@ func (c *chaosCommand) injectFaults(ctx context.Context) (report *chaos.Report, 
 }
 
 func (c *chaosCommand) agentFlags(dir, name string) []string {
-	flags := []string{"--state", filepath.Join(dir, "state", name)}
 	switch {
 	case !c.plain:
-		flags = append(flags, "--keys", filepath.Join(dir, name))
+		return []string{"--keys", filepath.Join(dir, name)}
 	case c.netns:
 		// No certificates are needed, because the network namespaces are private to this run.
-		flags = append(flags, "--insecure")
+		return []string{"--insecure"}
 	}
-	return flags
+	return nil
 }
 
 // issueCertificates writes the credentials of each member to a subdirectory of dir.

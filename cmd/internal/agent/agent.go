@@ -112,9 +112,8 @@ func (a *agent) logWarnings() {
 	switch {
 	case a.config.Dev:
 		a.log.Warn("this agent runs alone (--dev): its locks only exclude callers of this agent")
-	case a.config.hasLeft():
-		a.log.Warn("this agent is no longer on its list of peers: it grants nothing, and tells others where the members are; " +
-			`stop it once "dmutex members" shows that the change is over`)
+	case a.config.isLeaving():
+		a.log.Warn(`this agent is not one of its own peers: stop it once "dmutex members" no longer shows it as a voter`)
 	}
 }
 

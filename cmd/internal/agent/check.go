@@ -24,10 +24,8 @@ type Report struct {
 	Version  int       `json:"version"`
 	Settings []Setting `json:"settings"`
 	// Expires is the time at which the node's certificate expires, if it has one.
-	Expires time.Time `json:"expires,omitzero"`
-	// Change is nil if the running agent has the same peers, or if no agent is running.
-	Change   *peerChange `json:"change,omitempty"`
-	Warnings []string    `json:"warnings"`
+	Expires  time.Time `json:"expires,omitzero"`
+	Warnings []string  `json:"warnings"`
 	// Hints describe valid choices for which a better alternative exists.
 	Hints []string `json:"hints"`
 	// Errors is empty if an agent can start with these settings.
@@ -47,8 +45,9 @@ type Setting struct {
 // settings with those of this node's agent if that is running.
 func Check(ctx context.Context, opts Options) *Report {
 	c, err := load(ctx, opts)
-	running := c.askRunning(ctx)
-	if c.borrowsState(running) { // The state directory can affect the validation.
+	running := c.runningAgent(ctx)
+	if running != nil && running.StateDir != "" && c.sources["state"] == "" {
+		// systemd passes the state directory to the service, but not to the shell that runs --check.
 		c, err = read(opts)
 		c.node.StateDir, c.sources["state"] = running.StateDir, "running agent"
 		err = errors.Join(err, c.complete(ctx))
@@ -59,7 +58,7 @@ func Check(ctx context.Context, opts Options) *Report {
 		Errors: console.Messages(errors.Join(err, c.attribute(hostErr))),
 	}
 	if running != nil && len(r.Errors) == 0 {
-		r.compare(c, running)
+		r.Warnings = append(r.Warnings, c.timingWarnings(running)...)
 	}
 	if c.node.TLS != nil {
 		if r.Expires = c.node.TLS.Expires(); time.Until(r.Expires) < status.ExpiryWarning {
@@ -78,7 +77,7 @@ func (r *Report) Print(stdout, stderr io.Writer) error {
 	for _, s := range r.Settings {
 		rows = append(rows, []string{s.Name, cmp.Or(s.Value, "-"), s.Source})
 	}
-	if _, err := io.WriteString(stdout, console.Table(rows)+r.Change.text()); err != nil {
+	if _, err := io.WriteString(stdout, console.Table(rows)); err != nil {
 		return err
 	}
 	list := func(kind string, messages []string) {

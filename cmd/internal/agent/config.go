@@ -132,7 +132,10 @@ func (c *config) complete(ctx context.Context) error {
 		skip = append(skip, "peers")
 	}
 	if c.invalid["peers"] || c.invalid["name"] || c.node.Name == "" && c.sources["name"] == "" {
-		skip = append(skip, "name", "keys")
+		skip = append(skip, "name", "keys", "bootstrap")
+	}
+	if c.lacksStateDir() {
+		errs, skip = append(errs, c.noStateDirError()), append(skip, "bootstrap")
 	}
 	return errors.Join(append(errs, c.validate(skip...), c.withSources(c.checkExposed(ctx), "listen", "peers"), c.completeAPI(ctx))...)
 }
@@ -143,6 +146,19 @@ func (c *config) noPeersError() error {
 			"or list all members with --peers; to try dmutex on this machine alone, use --dev")
 	}
 	return fmt.Errorf(`there are no peers: list all members in %s, as in peers = ["h1.example.net", "h2.example.net", "h3.example.net"]`, c.File)
+}
+
+// lacksStateDir reports whether this node is a member without a state directory. The library would
+// run such a member with a fixed list of peers, which has weaker guarantees.
+func (c *config) lacksStateDir() bool {
+	return c.node.StateDir == "" && !c.invalid["state"] && !c.unreadable && !c.node.Client && c.ownAddress() != ""
+}
+
+func (c *config) noStateDirError() error {
+	if c.File == "" {
+		return errors.New("a member needs a state directory of its own: add --state /var/lib/dmutex, or another directory that survives a reboot")
+	}
+	return fmt.Errorf(`a member needs a state directory of its own: add the line state = "/var/lib/dmutex" to %s`, c.File)
 }
 
 // validate returns the library's errors about the configuration of the node, except those about the

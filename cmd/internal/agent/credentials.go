@@ -82,7 +82,7 @@ func (c *config) checkExposed(ctx context.Context) error {
 		}
 	}
 	listen := cmp.Or(c.node.Listen, c.ownAddress())
-	if c.hasLeft() { // A former member listens on the address in its list file.
+	if c.isLeaving() { // Such a node listens on the address in its state directory.
 		listen = c.node.ListenAddr(ctx)
 	}
 	if listen != "" && !c.node.Client && !addrcache.IsLoopback(listen) {

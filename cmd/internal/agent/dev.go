@@ -23,7 +23,7 @@ func devStateDir(address string) (string, error) {
 		return "", nil //nolint:nilerr // An invalid address is reported when the agent listens on it.
 	}
 	dir := filepath.Join(os.TempDir(), fmt.Sprintf("dmutex-dev-%d-%s", os.Geteuid(), strings.ReplaceAll(addr.String(), ":", "-")))
-	if errors.Is(os.Mkdir(dir, 0o700), fs.ErrExist) && !isOwnDir(dir) { // The node warns of other errors.
+	if errors.Is(os.Mkdir(dir, 0o700), fs.ErrExist) && !isOwnDir(dir) { // The node reports other errors.
 		return "", fmt.Errorf("%s is not a directory of this user: remove it, or set TMPDIR", dir)
 	}
 	return dir, nil

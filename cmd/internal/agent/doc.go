@@ -3,5 +3,5 @@
 // certificates and reports to systemd.
 //
 // [Run] is the place to start reading. [Check] validates the same settings without starting
-// anything.
+// anything, and [Recover] uses them to repair the state directory of a stopped agent.
 package agent

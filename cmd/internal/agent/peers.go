@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 
 	"github.com/sirupsen/logrus"
 
@@ -11,13 +12,13 @@ import (
 	"github.com/treequorum/dmutex/dmutex/logfield"
 )
 
-// hasLeft reports whether this node's peers leave it out, though it is not a client. Only a former
-// member may start that way.
-func (c *config) hasLeft() bool {
+// isLeaving reports whether this node is missing from its own peers although it is not a client.
+// That is valid only for a node whose state directory shows that it is or was a member.
+func (c *config) isLeaving() bool {
 	return !c.node.Client && !c.node.Standalone && c.node.Name != "" && len(c.node.Peers) > 0 && c.ownAddress() == ""
 }
 
-// addresses returns those of the peers, by name.
+// addresses returns the addresses of the peers, by name.
 func (c *config) addresses() map[string]string {
 	peers := make(map[string]string, len(c.node.Peers))
 	for _, p := range c.node.Peers {
@@ -26,26 +27,27 @@ func (c *config) addresses() map[string]string {
 	return peers
 }
 
-// takePeers returns what SIGHUP does with the peers that it has read. They are checked against
-// the settings that the agent runs with, whatever else has changed in the file.
-func (c *config) takePeers(ctx context.Context, node *dmutex.Node, log logrus.FieldLogger) func([]dmutex.Peer) {
-	current := *c // a copy, since other goroutines read c
-	return func(peers []dmutex.Peer) {
+// reconfigurer returns the function that applies reloaded values of "peers" and "bootstrap" to the
+// node. The function validates them against the other settings of the running agent, even if those
+// have changed in the file. It does not wait for the members to change.
+func (c *config) reconfigurer(ctx context.Context, node *dmutex.Node, log logrus.FieldLogger) func([]dmutex.Peer, []string) {
+	current := *c // This is a copy, because other goroutines read c.
+	return func(peers []dmutex.Peer, bootstrap []string) {
 		next := current
-		next.node.Peers = peers
-		if maps.Equal(next.addresses(), current.addresses()) {
+		next.node.Peers, next.node.Bootstrap = peers, bootstrap
+		if maps.Equal(next.addresses(), current.addresses()) && slices.Equal(bootstrap, current.node.Bootstrap) {
 			return
 		}
 		warnings, err := next.node.Check(ctx)
 		if err = errors.Join(err, next.checkExposed(ctx)); err == nil {
-			err = node.SetPeers(peers)
+			err = node.Proxy().Reconfigure(peers, bootstrap)
 		}
 		if err != nil {
-			log.WithError(c.attribute(err)).Error("cannot use the new peers; went on with the old")
+			log.WithError(c.attribute(err)).Error("cannot apply the new peers and bootstrap settings; the previous values remain")
 			return
 		}
 		current = next
-		log.WithField(logfield.Members, len(peers)).Info("took the new peers")
+		log.WithField(logfield.Members, len(peers)).Info("applied the new peers and bootstrap settings")
 		if listens, listen := c.node.ListenAddr(ctx), next.node.ListenAddr(ctx); listen != listens {
 			warnings = append(warnings, "needs a restart: this agent still listens on "+listens+", not on "+listen)
 		}

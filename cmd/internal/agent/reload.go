@@ -41,7 +41,7 @@ type reloader struct {
 	config   *config
 	log      *logrus.Entry
 	certs    certificates // nil if the agent has no certificates
-	setPeers func([]dmutex.Peer)
+	setPeers func(peers []dmutex.Peer, bootstrap []string)
 	setToken func(string)
 
 	stamp  string    // the fingerprint of the certificate files just before they were last read
@@ -50,7 +50,7 @@ type reloader struct {
 
 func newReloader(ctx context.Context, a *agent) *reloader {
 	c := a.config
-	r := &reloader{config: c, log: a.log, setPeers: c.takePeers(ctx, a.node, a.log), setToken: a.server.SetToken, stamp: c.keysStamp}
+	r := &reloader{config: c, log: a.log, setPeers: c.reconfigurer(ctx, a.node, a.log), setToken: a.server.SetToken, stamp: c.keysStamp}
 	if c.node.TLS != nil {
 		r.certs = c.node.TLS
 	}
@@ -95,16 +95,16 @@ func (r *reloader) reloadAll() {
 	}
 }
 
-// reloadSettings applies a new log level and new peers. It logs which other settings have changed,
-// because those need a restart.
+// reloadSettings applies the settings "log-level", "peers" and "bootstrap". It logs which other
+// settings have changed, because those need a restart.
 func (r *reloader) reloadSettings() error {
 	if err := checkRegular(r.config.File); err != nil {
 		return err
 	}
 	next, err := read(r.config.Options)
 	// The name and the role may come from the certificate, which read does not load. setPeers checks
-	// them against the new peers.
-	if err = errors.Join(err, next.validate("name", "client", "state")); err != nil {
+	// them against the new peers and the new bootstrap setting.
+	if err = errors.Join(err, next.validate("name", "client", "state", "bootstrap")); err != nil {
 		return err
 	}
 	if log := r.log.Logger; next.logLevel != log.GetLevel() {
@@ -114,9 +114,9 @@ func (r *reloader) reloadSettings() error {
 		r.log.WithField(logfield.Level, next.logLevel.String()).Info("changed the log level")
 		log.SetLevel(next.logLevel)
 	}
-	r.setPeers(next.node.Peers)
+	r.setPeers(next.node.Peers, next.node.Bootstrap)
 	changed := slices.DeleteFunc(slices.Sorted(maps.Keys(next.parsed)), func(name string) bool {
-		return name == "log-level" || name == "peers" || next.parsed[name] == r.config.parsed[name]
+		return name == "log-level" || name == "peers" || name == "bootstrap" || next.parsed[name] == r.config.parsed[name]
 	})
 	if names := strings.Join(changed, ", "); names != "" {
 		r.log.WithField(logfield.Settings, names).Warnf("needs a restart: %s changed in the file, but this agent still uses the old values", names)

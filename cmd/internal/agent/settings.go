@@ -34,6 +34,8 @@ func (c *config) settings() *pflag.FlagSet {
 		"with --keys and a host name, all interfaces)")
 	s.Var(peersValue{&c.node.Peers}, "peers", "all members including this node, as [NAME=]HOST[:PORT]; "+
 		"separate them by commas or repeat the flag (default port 7946)")
+	s.Var(namesValue{&c.node.Bootstrap}, "bootstrap", "names of all peers, for the first start of a new cluster; "+
+		"delete this setting once the cluster is ready")
 	s.Var(boolValue{&c.node.Client}, "client", "acquire locks without being a member; a client does not listen for other nodes")
 	s.StringVar(&c.node.Cluster, "cluster", c.node.Cluster, "name of the cluster")
 	s.DurationVar(&c.node.LeaseTTL, "ttl", c.node.LeaseTTL, "lease TTL: how long a silent holder keeps its lock, from 200ms to 5m; "+
@@ -42,8 +44,8 @@ func (c *config) settings() *pflag.FlagSet {
 		"largest error in the rate of any clock, above 0 and at most 0.2; must be the same on all nodes")
 	s.StringVar(&c.keysDir, "keys", c.keysDir, `directory with this node's certificates, as created by "dmutex keygen"`)
 	s.Var(boolValue{&c.insecure}, "insecure", "run without certificates; everybody on the network can then acquire locks")
-	s.StringVar(&c.node.StateDir, "state", c.node.StateDir, "state directory, which preserves locks across a restart and makes changes of "+
-		"--peers and --ttl safe (default: $"+stateVariable+" from systemd)")
+	s.StringVar(&c.node.StateDir, "state", c.node.StateDir, "state directory, which every member needs; it also preserves "+
+		"locks across a restart (default: $"+stateVariable+" from systemd)")
 	s.StringVar(&c.api, "api", c.api, "address of the HTTP API, as host:port; must be a loopback address unless there is an API token")
 	s.StringVar(&c.tokenFile, TokenFileFlag, c.tokenFile, "file with the token that requests to the API must carry")
 	s.TextVar(&c.logLevel, "log-level", c.logLevel, "error, warn, info or debug")
@@ -215,6 +217,17 @@ func (b boolValue) Set(text string) (err error) {
 		*b.value, err = strconv.ParseBool(text)
 	}
 	return err
+}
+
+// namesValue is the [pflag.Value] of a comma-separated list of names.
+type namesValue struct{ names *[]string }
+
+func (v namesValue) String() string { return strings.Join(*v.names, ",") }
+func (v namesValue) Type() string   { return "list" }
+
+func (v namesValue) Set(text string) error {
+	*v.names = SplitList(text)
+	return nil
 }
 
 // peersValue is the [pflag.Value] of a comma-separated list of peers.

@@ -184,8 +184,8 @@ func (s *Server) health(w http.ResponseWriter, _ *http.Request) {
 	writeJSON(w, http.StatusOK, map[string]string{"status": "ok"})
 }
 
-// ready serves GET /readyz. It responds with 503 while the node cannot acquire locks. The reason
-// names members, so only a request with the API token receives it.
+// ready serves GET /readyz. It responds with 503 while [dmutex.Node.Ready] returns an error. The
+// reason names members, so only a request with the API token receives it.
 func (s *Server) ready(w http.ResponseWriter, r *http.Request) {
 	err := s.cfg.Node.Ready()
 	if s.isClosing() {
@@ -196,11 +196,8 @@ func (s *Server) ready(w http.ResponseWriter, r *http.Request) {
 		code, body = http.StatusServiceUnavailable, readiness{Status: "not ready", Reason: err.Error()}
 	}
 	if !s.auth.accepts(r) {
-		writeJSON(w, code, readiness{Status: body.Status})
-		return
+		body.Reason = ""
 	}
-	lists := s.cfg.Node.Status().Lists
-	body.Lists, body.Advice = lists.Summary, lists.Advice
 	writeJSON(w, code, body)
 }
 
@@ -208,8 +205,6 @@ func (s *Server) ready(w http.ResponseWriter, r *http.Request) {
 type readiness struct {
 	Status string `json:"status"`
 	Reason string `json:"reason,omitempty"`
-	Lists  string `json:"lists,omitempty"`
-	Advice string `json:"advice,omitempty"`
 }
 
 // writeError responds with an error and closes the connection, because the body may be unread.

@@ -14,34 +14,39 @@ import (
 const agentHelp = `agent runs one member of the cluster, or a client with --client. It runs until it receives
 SIGINT or SIGTERM, and a second signal ends it at once. Members can start in any order. A
 member that has just started grants nothing for about one lease TTL, because it cannot know
-what it granted before. It skips this startup wait after a clean stop with a state directory.
+what it granted before. It skips this startup wait after a clean restart.
 
 Every setting is a flag, an environment variable (such as DMUTEX_MAX_CLOCK_DRIFT), and a key
 in the TOML file of --config. Flags override the environment, and the environment overrides
 the file. This file can be the same on all hosts:
 
-  peers = ["h1.example.net", "h2.example.net", "h3.example.net"]
-  keys  = "/etc/dmutex"
+  peers     = ["h1.example.net", "h2.example.net", "h3.example.net"]
+  bootstrap = ["h1.example.net", "h2.example.net", "h3.example.net"]
+  keys      = "/etc/dmutex"
+  state     = "/var/lib/dmutex"
+
+Every member needs a state directory of its own that survives a reboot. A new cluster forms
+when all members in bootstrap are running with empty state directories. Delete bootstrap
+afterwards. An empty member without it waits until an existing cluster adds it.
 
 "dmutex keygen" creates a directory of certificates for each node. The certificate tells the
 agent which node it is. Without certificates, an agent listens only on loopback addresses,
 unless you pass --insecure.
 
-SIGHUP reloads the certificates, the API token, and the peers and log-level in the file. The
-log names any other settings that have changed and need a restart. Changed certificates are
-also noticed within a minute without a signal. An invalid file is logged and ignored.
+SIGHUP reloads the certificates, the API token, and peers, bootstrap and log-level in the
+file. The log names any other settings that have changed and need a restart. Changed
+certificates are also noticed within a minute. An invalid file is logged and ignored.
 
-Add or remove one member at a time: changing several at once can cause two holders. To add
-a member, start it with the new peers. Once it is ready, give the other members the same
-peers and send them SIGHUP. Locks stay held. "dmutex members" shows the remaining steps.
+To change the members, edit peers on all hosts and send SIGHUP, in any order. A name joins
+when a majority of the voters list it, and leaves when a majority no longer do. Locks stay
+held. "dmutex members" shows what the next step waits for.
 
---check prints the value and the source of each setting, reports all errors, and exits. If
-this node's agent is running, --check also explains how to apply new peers or a new --ttl.
+--check prints the value and the source of each setting, reports all errors, and exits.
 
-The API serves /readyz (200 if this node can acquire locks, otherwise 503 with the reason),
-/healthz (503 if the node hangs), /metrics, and a status page at /ui. With --api-token-file,
-requests must carry the token, and the API may listen on a public address. The API is not
-encrypted.
+The API serves /readyz (200 for a voter or a client that is in contact with a majority of the
+voters, otherwise 503 with the reason), /healthz (503 if the node hangs), /metrics, and a
+status page at /ui. With --api-token-file, requests must carry the token, and the API may
+listen on a public address. The API is not encrypted.
 
 SIGTERM restarts without interrupting commands, if the agent has a state directory (--state,
 on Linux). Commands keep running and waiters keep their places, provided that the next agent
@@ -61,12 +66,12 @@ func newAgentCommand(streams Streams) *cobra.Command {
 	var opts agent.Options
 	var check, asJSON bool
 	cmd := &cobra.Command{
-		Use:   "agent --peers LIST --keys DIR",
+		Use:   "agent --peers LIST --keys DIR --state DIR",
 		Short: "Run one node of the cluster, with an HTTP API for programs on this machine",
 		Long:  agentHelp,
 		Example: `  dmutex agent --dev
-  dmutex agent --name a --peers a=127.0.0.1:7946,b=127.0.0.1:7947,c=127.0.0.1:7948
-  dmutex agent --keys /etc/dmutex --peers h1.example.net,h2.example.net,h3.example.net
+  dmutex agent --name a --state a --bootstrap a,b,c --peers a=127.0.0.1:7946,b=127.0.0.1:7947,c=127.0.0.1:7948
+  dmutex agent --keys /etc/dmutex --state /var/lib/dmutex --peers h1.example.net,h2.example.net,h3.example.net
   dmutex agent --config /etc/dmutex.toml --log-format json
   dmutex agent --config /etc/dmutex.toml --check`,
 		Args: checkAgentArgs,

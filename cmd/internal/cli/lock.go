@@ -42,9 +42,9 @@ lock receives, and gets these environment variables:
   DMUTEX_LOCK    the name of the lock
   DMUTEX_LOCKS   the locks under which CMD runs, one lease ID and name per line;
                  CMD cannot acquire these locks again
-  DMUTEX_TOKEN   the fencing token, a number that increases from holder to holder. After
-                 members start or restart it can be empty, unless you pass
-                 --require-token, and it can be lower if their wall clocks were wrong
+  DMUTEX_TOKEN   the fencing token, a number that increases from holder to holder. It is
+                 empty if a majority of the members does not record it within a second,
+                 unless you pass --require-token
 
 For a job that runs on one of many machines, put the same line with --once into the cron
 of each. One machine runs CMD. The others wait until it has succeeded, then exit with 0

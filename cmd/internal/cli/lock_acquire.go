@@ -23,7 +23,7 @@ const (
 	// error is not a terminal. Cron mails all output, and a restart is not worth a mail.
 	silentOutage = 10 * time.Second
 	// tokenAdvice explains why there can be a lease without a fencing token.
-	tokenAdvice = "restarted members must first ask the others for the highest token; start the members that are down"
+	tokenAdvice = `a majority of the members must record it, and "dmutex status" shows which are down or cannot write to their disks`
 )
 
 // acquire blocks until the lock is held and work can begin under the lease.

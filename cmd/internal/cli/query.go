@@ -165,7 +165,7 @@ func newMembersCommand(streams Streams) *cobra.Command {
 	}}
 	return q.command(&cobra.Command{
 		Use:   "members",
-		Short: "Show which members are up",
+		Short: "Show the voters, which of them are up, and the progress of a change",
 		Long: `members summarizes the health of the cluster, and lists the members as one agent sees them.
 A member is "down" if no member reaches it, and "unreachable from here" if only this agent
 cannot reach it. A member that is "starting" will grant locks in a moment. VOTE is the kind
@@ -175,8 +175,9 @@ session that this agent has with the member, and changes when a new one begins.
 The last lines show which members made a clean restart, and why the others did not. A clean
 restart does not change STARTED.
 
-While the members change, it shows those of all lists, and says who still has the old list
-and what is left to do.`,
+The lines below the summary show the configuration. The voters grant locks. A learner is in
+its own peers, and waits to become a voter. "Pending" says what the next change of the voters
+waits for, and which agents may be switched off. "Warning" reports problems such as a full disk.`,
 		Example: `  dmutex members
   dmutex members --api 127.0.0.1:7981 --watch`,
 	}, 0, streams)

@@ -126,16 +126,37 @@ func lockText(l *status.Lock) string {
 	return b.String()
 }
 
-// summaryText renders the health of the cluster, and the progress of a membership change.
+// summaryText renders the health of the cluster, its configuration, and the agent's warnings.
 func summaryText(c *status.Cluster) string {
-	text := line("%s", c.Summary)
-	if c.Lists.Summary != "" {
-		text += line("%s", c.Lists.Summary)
+	var b strings.Builder
+	b.WriteString(line("%s", c.Summary))
+	if !c.Standalone {
+		b.WriteString(configurationText(&c.Membership))
 	}
-	if c.Lists.Advice != "" {
-		text += line("To do: %s", c.Lists.Advice)
+	for _, step := range c.Membership.Pending {
+		b.WriteString(line("Pending: %s", step))
 	}
-	return text + "\n"
+	for _, warning := range c.Warnings {
+		b.WriteString(line("Warning: %s", warning))
+	}
+	return b.String() + "\n"
+}
+
+// configurationText renders the version of the configuration, its voters and the learners.
+func configurationText(m *status.Membership) string {
+	var text string
+	switch voters := strings.Join(m.Voters, ", "); {
+	case m.Fixed:
+		text = line("Voters (a fixed list, without state directories): %s", voters)
+	case m.Version == 0:
+		text = "Voters: none are known yet\n"
+	default:
+		text = line("Voters (configuration version %d): %s", m.Version, voters)
+	}
+	if len(m.Learners) > 0 {
+		text += line("Learners: %s", strings.Join(m.Learners, ", "))
+	}
+	return text
 }
 
 func membersText(members []status.Member) string {

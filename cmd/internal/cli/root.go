@@ -94,6 +94,6 @@ machine runs an agent, and "dmutex lock" runs a command while it holds a lock.`,
 	lock, locks, unlock := newLockCommand(streams), newLocksCommand(streams), newUnlockCommand(streams)
 	completeLockNames(lock, locks, unlock)
 	root.AddCommand(newAgentCommand(streams), lock, locks, unlock, newKeygenCommand(streams), newMembersCommand(streams),
-		newTreeCommand(streams), newStatusCommand(streams), newEventsCommand(streams), newVersionCommand())
+		newTreeCommand(streams), newStatusCommand(streams), newEventsCommand(streams), newRecoverCommand(streams), newVersionCommand())
 	return root
 }

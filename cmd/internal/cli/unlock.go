@@ -1,10 +1,8 @@
 package cli
 
 import (
-	"bufio"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -78,7 +76,7 @@ func (o *unlockOptions) check(streams Streams) error {
 	switch {
 	case !o.force:
 		return usageErrorf("only its holder can unlock %[1]s: stop that program, or run dmutex unlock --force %[1]s", console.Escape(o.name))
-	case !o.yes && (streams.In == nil || !console.IsTerminal(streams.In)):
+	case !o.yes && !canConfirm(streams):
 		return usageErrorf("there is no terminal for a confirmation: check the holder with dmutex locks, then add --yes")
 	}
 	if err := checkName("--as", o.who, 0, dmutex.MaxLabelBytes); err != nil {
@@ -200,10 +198,6 @@ func (o *unlockOptions) confirm(h *status.Holder, streams Streams) error {
 	if h.PID != 0 {
 		about += fmt.Sprintf(", pid %d", h.PID)
 	}
-	fmt.Fprintf(streams.Err, "%s\nEnd this lease? Its command is killed at once with SIGKILL, and cannot clean up. [y/N] ", console.Escape(about))
-	reply, _ := bufio.NewReader(io.LimitReader(streams.In, 64)).ReadString('\n')
-	if reply = strings.ToLower(strings.TrimSpace(reply)); reply != "y" && reply != "yes" {
-		return &exitError{status: exitFailure, err: errors.New("nothing was changed")}
-	}
-	return nil
+	fmt.Fprintln(streams.Err, console.Escape(about))
+	return confirm(streams, "End this lease? Its command is killed at once with SIGKILL, and cannot clean up.")
 }

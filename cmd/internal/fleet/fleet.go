@@ -49,9 +49,9 @@ type Config struct {
 	// Tokens makes [Fleet.Acquire] fetch a fencing token for each lease.
 	Tokens bool
 	// Flags, if set, is called at each start of an agent. It returns the flags to pass in addition
-	// to --name, --peers and --api.
+	// to --name, --peers, --bootstrap, --state and --api.
 	Flags func(name string) []string
-	// NoPeers omits --peers, which would override a configuration file.
+	// NoPeers omits --peers and --bootstrap, which would override a configuration file.
 	NoPeers bool
 	// Network connects the members. Seed drives the random choices of [Relays].
 	Network Network
@@ -68,6 +68,7 @@ type Config struct {
 // that start, stop, pause and resume an agent must not be called concurrently for the same agent.
 type Fleet struct {
 	cfg      Config
+	dir      string // The temporary directory that contains the agents' state directories.
 	net      network
 	launcher *launcher
 	clients  sync.Map // The *client.Client for each agent and address.
@@ -99,7 +100,8 @@ func Build(ctx context.Context, dir string) (string, error) {
 	return path, nil
 }
 
-// New returns a fleet without starting any agent. The caller must close it.
+// New returns a fleet without starting any agent. Each agent gets an empty state directory, and the
+// members bootstrap a cluster when all of them are running. The caller must close the fleet.
 func New(cfg Config) (*Fleet, error) {
 	f := &Fleet{cfg: cfg, agents: make(map[string]*Process)}
 	var err error
@@ -109,18 +111,22 @@ func New(cfg Config) (*Fleet, error) {
 	if err := f.net.choose(); err != nil {
 		return nil, errors.Join(err, f.net.close())
 	}
+	if f.dir, err = os.MkdirTemp("", "dmutex-fleet-"); err != nil {
+		return nil, errors.Join(fmt.Errorf("create the state directories: %w", err), f.net.close())
+	}
 	f.launcher = newLauncher()
 	return f, nil
 }
 
-// Close kills all agents. On Linux it also kills all other processes that the fleet has started.
+// Close kills all agents and removes their state directories. On Linux it also kills all other
+// processes that the fleet has started.
 func (f *Fleet) Close() error {
 	err := f.killAll()
 	for _, c := range f.clients.Range {
 		c.(*client.Client).Close()
 	}
 	f.launcher.close()
-	return errors.Join(err, f.net.close())
+	return errors.Join(err, f.net.close(), os.RemoveAll(f.dir))
 }
 
 func (f *Fleet) killAll() error {
@@ -177,6 +183,9 @@ func (f *Fleet) Run(cmd *exec.Cmd) (*Process, error) { return f.launcher.start(c
 
 // API returns the address of an agent's HTTP API.
 func (f *Fleet) API(name string) string { return f.net.api(name) }
+
+// StateDir returns the path of an agent's state directory. The agent creates the directory.
+func (f *Fleet) StateDir(name string) string { return filepath.Join(f.dir, name) }
 
 // Peers returns the members as the named agent sees them. The agent's own entry is its listen
 // address.
@@ -323,9 +332,12 @@ func (f *Fleet) flags(name string) []string {
 	for _, p := range f.net.peers(name) {
 		peers = append(peers, p.Name+"="+p.Addr)
 	}
-	flags := []string{"--name", name, "--api", f.net.api(name)}
+	flags := []string{"--name", name, "--api", f.net.api(name), "--state", f.StateDir(name)}
 	if !f.cfg.NoPeers {
 		flags = append(flags, "--peers", strings.Join(peers, ","))
+	}
+	if !f.cfg.NoPeers && slices.Contains(f.cfg.Members, name) {
+		flags = append(flags, "--bootstrap", strings.Join(f.cfg.Members, ","))
 	}
 	if f.cfg.Flags != nil {
 		flags = append(flags, f.cfg.Flags(name)...)
@@ -375,8 +387,8 @@ func (f *Fleet) Kill(name string) error {
 	return a.Kill()
 }
 
-// Shutdown sends SIGTERM to an agent and returns when it has exited. An agent with a state directory
-// leaves its leases to a successor.
+// Shutdown sends SIGTERM to an agent and returns when it has exited. On Linux, the agent leaves its
+// leases to a successor.
 func (f *Fleet) Shutdown(ctx context.Context, name string) error {
 	return f.shutDown(ctx, name, syscall.SIGTERM)
 }

@@ -3,7 +3,7 @@
 
 import { Drawing } from "./draw.js";
 import { Feed } from "./feed.js";
-import { ago, changeText, count, detailsText, doneJob, holderName, hostOf, placeOf, printable, some, duration, startsText, stateOf, stateText, whyNot } from "./format.js";
+import { ago, configurationText, count, detailsText, doneJob, holderName, hostOf, noticesText, placeOf, printable, some, duration, startsText, stateOf, stateText, whyNot } from "./format.js";
 
 const MAX_LOCKS = 100; // the number of rows in the table of locks
 const FEW_LOCKS = 9; // With fewer locks, the search field is hidden.
@@ -284,6 +284,7 @@ function showMembers(s) {
     return row;
   };
   sync($("members").tBodies[0], s.members, (m) => m.name, fresh, update);
+  setText($("configuration"), configurationText(s));
   setText($("starts"), startsText(s.members));
 }
 
@@ -334,9 +335,9 @@ function showHealth() {
   $("health").dataset.health = problem || !live ? "" : shown.health;
   const text = problem?.why ?? { locked: "This agent requires a token", invalid: feed.text }[feed.kind] ?? (live ? shown.summary : "Connecting to the agent …");
   setText($("health-text"), printable(text));
-  const change = live && !problem ? changeText(shown.lists) : "";
-  setText($("change"), change);
-  $("change").hidden = !change;
+  const notices = live && !problem ? noticesText(shown) : "";
+  setText($("notices"), notices);
+  $("notices").hidden = !notices;
   $("health-more").hidden = !problem;
   $("retry").hidden = problem?.state !== "disconnected";
   if (problem) setText($("health-more"), staleness(problem, now));

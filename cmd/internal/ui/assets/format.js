@@ -87,9 +87,20 @@ export function detailsText(m) {
   return [m.addr, m.version, expiry].filter(Boolean).map(printable).join(", ");
 }
 
-/** changeText says how far a change of the members has come, and what is left to do. */
-export function changeText(lists) {
-  return [lists?.summary, lists?.advice && "To do: " + lists.advice].filter(Boolean).map(printable).join("\n");
+/** noticesText lists what the next change of the voters waits for, and the agent's warnings. */
+export function noticesText(cluster) {
+  const pending = (cluster.membership?.pending ?? []).map((step) => "Pending: " + step);
+  const warnings = (cluster.warnings ?? []).map((warning) => "Warning: " + warning);
+  return [...pending, ...warnings].map(printable).join("\n");
+}
+
+/** configurationText gives the version of the configuration, its voters and the learners. */
+export function configurationText({ standalone, membership: m }) {
+  if (standalone || !m) return "";
+  const list = (all) => (all ?? []).map(printable).join(", ");
+  const kind = m.fixed ? "a fixed list, without state directories" : "configuration version " + m.version;
+  const voters = m.fixed || m.version ? `Voters (${kind}): ${list(m.voters)}.` : "No voters are known yet.";
+  return voters + (m.learners?.length ? ` Learners: ${list(m.learners)}.` : "");
 }
 
 /** hostOf returns a function that removes the domain that all names share. */

@@ -1,0 +1,25 @@
+package cli
+
+import (
+	"bufio"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/treequorum/dmutex/cmd/internal/console"
+)
+
+// canConfirm reports whether an operator can answer a question.
+func canConfirm(streams Streams) bool { return streams.In != nil && console.IsTerminal(streams.In) }
+
+// confirm asks the operator a question on the terminal. It returns nil only if the answer is yes.
+func confirm(streams Streams, question string) error {
+	const maxReplyBytes = 64
+	fmt.Fprintf(streams.Err, "%s [y/N] ", question)
+	reply, _ := bufio.NewReader(io.LimitReader(streams.In, maxReplyBytes)).ReadString('\n')
+	if reply = strings.ToLower(strings.TrimSpace(reply)); reply != "y" && reply != "yes" {
+		return &exitError{status: exitFailure, err: errors.New("nothing was changed")}
+	}
+	return nil
+}
