@@ -17,6 +17,7 @@ check = "tcp://:80"
 `
 	validConfig = `# more
 peers = ["a=127.0.0.1:1", "b=127.0.0.1:2", "c=127.0.0.1:3", "d=127.0.0.1:4"]
+state = "state"
 dns = {server = "ns", secret-file = "tsig"}` + validService
 )
 
@@ -60,6 +61,8 @@ func TestInvalidConfigIsRejected(t *testing.T) {
 		{"127.0.0.1:2", "192.0.2.1:2", "set keys"},
 		{"127.0.0.1:2", "", "b="},
 		{"a=", "e=", `"a"`},
+		{`state = "state"`, "", `add the line state = "/var/lib/dmutex-failover"`},
+		{"# more", `bootstrap = ["b", "c"]`, "bootstrap"},
 		{"# more", "agree = 5", "agree must be 1 to 4"},
 		{"# more", "agree = -1", "agree must be 1 to 4"},
 		{"# more", "failures = 0", "1 or more"},

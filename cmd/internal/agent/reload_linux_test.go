@@ -69,7 +69,7 @@ func runReloadTest(t *testing.T, f func(r *reloadTest)) {
 		}
 		go (&reloader{
 			config: c, log: logrus.NewEntry(r.log), certs: r, stamp: fingerprint(mtls.Files(dir)),
-			setPeers: func([]dmutex.Peer) {}, setToken: func(token string) { r.token = token },
+			setPeers: func([]dmutex.Peer, []string) {}, setToken: func(token string) { r.token = token },
 		}).run(t.Context(), r.hangups)
 		synctest.Wait()
 		f(r)
@@ -152,6 +152,7 @@ func TestSIGHUPAppliesTheLogLevelAndNamesOtherChanges(t *testing.T) {
 			{"ttl = \"4s\"\ncluster = \"x\"", logrus.InfoLevel, "needs a restart: cluster, ttl changed", 1},
 			{"ttl = 4\nlog-level = \"debug\"", logrus.InfoLevel, "cannot reload the settings", 1},
 			{"peers = [\"a=h\", \"a=h\"]\nlog-level = \"debug\"", logrus.InfoLevel, "listed twice", 1},
+			{"ttl = \"2s\"\nbootstrap = [\"a\"]", logrus.InfoLevel, "needs a restart", 0},
 			{"ttl = \"1ms\"", logrus.InfoLevel, "cannot reload the settings", 1},
 			{"ttl = \"2s\"", logrus.InfoLevel, "settings", 0},
 		} {

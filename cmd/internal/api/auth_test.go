@@ -160,16 +160,3 @@ func TestAnyHostNeedsAToken(t *testing.T) {
 		want("the token alone", 403)
 	})
 }
-
-// A change of the members leaves an agent ready. What it says about the change names members.
-func TestReadyDuringAChange(t *testing.T) {
-	inWorld(t, 0, func(t *testing.T, w *world) {
-		w.server.SetToken(testToken)
-		w.node.lists = status.Lists{Summary: "h5 still has the old one", Advice: "reload h5"}
-		for header, names := range map[string]int{"Accept: */*": 0, "Authorization: Bearer " + testToken: 2} {
-			if status, body := w.raw(get("/readyz", header)); status != 200 || strings.Count(body, "h5") != names {
-				t.Errorf("%s: %d %s, want 200 and h5 named %d times", header, status, body, names)
-			}
-		}
-	})
-}

@@ -69,7 +69,6 @@ func (l *pipeListener) dial(ctx context.Context, _, _ string) (net.Conn, error) 
 
 // fakeNode is a node with scripted status. The tests of leases use a real cluster instead.
 type fakeNode struct {
-	lists    status.Lists
 	notReady error
 	forceErr error
 
@@ -123,7 +122,7 @@ func (n *fakeNode) ForceUnlock(_ context.Context, lock, leaseID, who string) (st
 
 func (n *fakeNode) Ready() error { return n.notReady }
 
-func (n *fakeNode) Status() status.Node { return status.Node{Name: "a", Lists: n.lists} }
+func (n *fakeNode) Status() status.Node { return status.Node{Name: "a"} }
 
 // world is a server with a fake node, and a client, in virtual time.
 type world struct {

@@ -26,7 +26,7 @@ func TestSIGHUPDuringTheStartIsNotLost(t *testing.T) {
 		t.Fatal(err)
 	}
 	addrs := freeAddresses(t, 1)
-	p := launch(t, "", "agent", "--config", file, "--api", "127.0.0.1:0")
+	p := launch(t, "", "agent", "--config", file, "--api", "127.0.0.1:0", "--state", t.TempDir())
 	var (
 		pipe *os.File
 		err  error

@@ -56,6 +56,8 @@ func TestCheckExplainsErrors(t *testing.T) {
 		{"all interfaces", "peers = [\"a=0.0.0.0:1\", \"b=[::]:2\"]", nil, nil, []string{"a.toml:1: peers", "0.0.0.0:1 stands for all", "[::]:2 stands"}},
 		{"port 0", "", map[string]string{"DMUTEX_PEERS": "a=h:1,b=h:0"}, nil, []string{"DMUTEX_PEERS: ", "other nodes cannot dial port"}},
 		{"not on the list", peers + "name = \"x\"", nil, nil, []string{`a.toml:2: name: "x" is not one of the peers`}},
+		{"no state directory", peers + "name = \"a\"", nil, nil, []string{`add the line state = "/var/lib/dmutex" to `, "a.toml"}},
+		{"bootstrap without this node", peers + "bootstrap = [\"b\"]", nil, []string{"--name", "a", "--state", t.TempDir()}, []string{"a.toml:2: bootstrap: "}},
 		{"an empty list of peers", "peers = []", nil, nil, []string{"a.toml:1: peers: ", "list every member"}},
 		{"no peers", "", nil, nil, []string{"list all members with --peers"}},
 		{"no peers in the file", "log-level = \"info\"", nil, nil, []string{"list all members in ", "a.toml, as in peers = ["}},
@@ -123,16 +125,26 @@ func TestCheckHintsAtEvenNumbers(t *testing.T) {
 		"a=127.0.0.1:1,b=127.0.0.1:2,c=127.0.0.1:3":               "",
 		"a=127.0.0.1:1,b=127.0.0.1:2,c=127.0.0.1:3,d=127.0.0.1:4": "hint: 4 members survive no more failures than 3",
 	} {
-		status, _, stderr := checkAgent(t, "", "--name", "a", "--peers", peers)
+		status, _, stderr := checkAgent(t, "", "--name", "a", "--peers", peers, "--state", t.TempDir())
 		if status != exitOK || want == "" && stderr != "" || !strings.Contains(stderr, want) {
 			t.Errorf("%s: status %d, %q; want 0 and %q", peers, status, stderr, want)
 		}
 	}
 }
 
+// An empty node whose bootstrap setting differs from its peers would wait forever.
+func TestCheckWarnsOfABootstrapThatDiffersFromThePeers(t *testing.T) {
+	for bootstrap, warns := range map[string]bool{"c,b,a": false, "a,b": true, "a,b,x": true} {
+		status, _, stderr := checkAgent(t, "", "--name", "a", "--peers", "a=127.0.0.1:1,b=127.0.0.1:2,c=127.0.0.1:3", "--state", t.TempDir(), "--bootstrap", bootstrap)
+		if status != exitOK || strings.Contains(stderr, "bootstrap") != warns {
+			t.Errorf("%s: status %d, %q; want 0, and a warning: %t", bootstrap, status, stderr, warns)
+		}
+	}
+}
+
 // Members on other machines cannot reach a member that listens on a loopback address.
 func TestCheckWarnsOfLoopback(t *testing.T) {
-	status, out, stderr := checkAgent(t, "", "--name", "a", "--peers", "a=127.0.0.1:1,b=10.0.0.2:1,c=10.0.0.3:1")
+	status, out, stderr := checkAgent(t, "", "--name", "a", "--peers", "a=127.0.0.1:1,b=10.0.0.2:1,c=10.0.0.3:1", "--state", t.TempDir())
 	if status != exitOK || !strings.Contains(stderr, "warning: this member listens on 127.0.0.1:1") || !strings.Contains(stderr, "set the listen address") {
 		t.Errorf("status %d, %q, %s; want a warning about the listen address", status, stderr, out)
 	}
@@ -143,7 +155,7 @@ func TestCheckPrintsWhereSettingsAreFrom(t *testing.T) {
 	t.Setenv("DMUTEX_API_TOKEN", strings.Repeat("s", 44))
 	t.Setenv("DMUTEX_LOG_LEVELS", "x")
 	file := "# members\npeers = [\n  \"a=127.0.0.1:1\",\n  \"b=127.0.0.1:2\",\n]\n"
-	args := []string{"--name", "b", "--profile", "wan", "--json"}
+	args := []string{"--name", "b", "--profile", "wan", "--state", t.TempDir(), "--json"}
 	status, out, stderr := checkAgent(t, file, args...)
 	if status != exitOK {
 		t.Fatalf("status %d: %s%s", status, out, stderr)
@@ -165,7 +177,7 @@ func TestCheckPrintsWhereSettingsAreFrom(t *testing.T) {
 			t.Errorf("%s is %q, want %q", name, got[name], want)
 		}
 	}
-	if len(report.Settings) != 16 || report.Version != 1 || len(report.Errors) != 0 {
+	if len(report.Settings) != 17 || report.Version != 1 || len(report.Errors) != 0 {
 		t.Errorf("%d settings, version %d, errors %q", len(report.Settings), report.Version, report.Errors)
 	}
 	if strings.Contains(out, "ssss") {
@@ -174,7 +186,7 @@ func TestCheckPrintsWhereSettingsAreFrom(t *testing.T) {
 	if len(report.Warnings) != 1 || !strings.Contains(report.Warnings[0], "did you mean DMUTEX_LOG_LEVEL?") {
 		t.Errorf("warnings %q", report.Warnings)
 	}
-	status, out, _ = checkAgent(t, file, args[:4]...)
+	status, out, _ = checkAgent(t, file, args[:6]...)
 	if status != exitOK || !strings.Contains(out, "the configuration is valid") || !strings.Contains(out, "a.toml:2") {
 		t.Errorf("status %d: %s", status, out)
 	}
@@ -195,7 +207,7 @@ func TestCheckShowsTheSettingsFromTheCertificate(t *testing.T) {
 		"a":   {"name a certificate", "cluster prod certificate", "client false certificate", "listen 127.0.0.1:1 peers"},
 		"ops": {"name ops certificate", "cluster prod certificate", "client true certificate", "listen - default"},
 	} {
-		status, out, stderr := checkAgent(t, "", "--peers", "a=127.0.0.1:1,b=127.0.0.1:2,c=127.0.0.1:3", "--keys", filepath.Join(dir, node))
+		status, out, stderr := checkAgent(t, "", "--peers", "a=127.0.0.1:1,b=127.0.0.1:2,c=127.0.0.1:3", "--keys", filepath.Join(dir, node), "--state", t.TempDir())
 		if status != exitOK {
 			t.Fatalf("%s: status %d, %s", node, status, stderr)
 		}

@@ -113,6 +113,8 @@ func TestUsageErrors(t *testing.T) {
 		{[]string{"agent", "--peers", "a=h:1,b=h:2", "--name", "c", "--client", "--listen", ":1"}, "remove either --listen or --client"},
 		{[]string{"agent", "--peers", "a=h:1,b=h:2,c=h:3"}, "--name a, b or c"},
 		{[]string{"agent", "--dev", "--client=perhaps"}, "--client"},
+		{[]string{"agent", "--peers", "a=127.0.0.1:1", "--name", "a"}, "add --state /var/lib/dmutex"},
+		{[]string{"recover"}, "--config"},
 		{[]string{"agent", "x"}, "x"},
 		{[]string{"agent"}, "--peers"},
 		{[]string{"agent", "--ttl", "3"}, "--ttl"},
@@ -193,7 +195,7 @@ func TestTakenPortsSayWhatToDo(t *testing.T) {
 	addr := taken.Addr().String()
 	for _, args := range [][]string{
 		{"agent", "--dev", "--api", addr},
-		{"agent", "--peers", "a=" + addr, "--listen", addr, "--api", "127.0.0.1:0"},
+		{"agent", "--peers", "a=" + addr, "--listen", addr, "--api", "127.0.0.1:0", "--state", t.TempDir()},
 	} {
 		status, _, stderr := run(t, args...)
 		if status != exitFailure || !strings.Contains(stderr, addr) || !strings.Contains(stderr, "choose another") {

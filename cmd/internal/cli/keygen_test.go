@@ -125,7 +125,7 @@ func TestCertificatesMatchPeersWithPorts(t *testing.T) {
 			t.Fatalf("keygen for %s: status %d, %s", test.members, status, stderr)
 		}
 		keys, _ := filepath.Glob(filepath.Join(dir, test.directory))
-		status, stdout, stderr := run(t, "agent", "--check", "--api", "127.0.0.1:2", "--keys", keys[0], "--peers", test.peers)
+		status, stdout, stderr := run(t, "agent", "--check", "--api", "127.0.0.1:2", "--keys", keys[0], "--state", t.TempDir(), "--peers", test.peers)
 		if status != 0 || !strings.Contains(stdout, " "+test.peers+" ") {
 			t.Errorf("peers %s: got status %d, want 0 and these peers:\n%s%s", test.peers, status, stdout, stderr)
 		}

@@ -75,7 +75,7 @@ func TestPeerConnectionsCannotUseUpTheFileDescriptors(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		port := freeAddresses(t, 1)[0]
-		agent, address := startAgent(t, "--name", "a", "--peers", "a="+port, "--ttl", "200ms")
+		agent, address := startFounder(t, "a="+port, "--name", "a", "--ttl", "200ms")
 		limitOpenFiles(t, agent, 100)
 		openConns(t, port, 150, "")
 		// The agent accepts connections in order. When it closes this one, it has seen all others.
@@ -98,12 +98,12 @@ func TestPeerConnectionsCannotUseUpTheFileDescriptors(t *testing.T) {
 func TestAdviceFollowsFromTheError(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		agent, address := startAgent(t, "--name", "a", "--peers", "a="+freeAddresses(t, 1)[0], "--state", t.TempDir())
+		agent, address := startFounder(t, "a="+freeAddresses(t, 1)[0], "--name", "a")
 		limitOpenFiles(t, agent, 3)
 		openConns(t, address, 1, "")
 		poll.Until(t, patience, "the agent logs the failures", func() bool {
 			text := agent.stderr.String()
-			return strings.Contains(text, "the list file is out of date") && strings.Contains(text, "the API cannot accept")
+			return strings.Contains(text, "state directory") && strings.Contains(text, "the API cannot accept")
 		})
 		for line := range strings.Lines(agent.stderr.String()) {
 			if strings.Contains(line, syscall.EMFILE.Error()) && strings.Count(line, "raise the limit of open files") != 1 {

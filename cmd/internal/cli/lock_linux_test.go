@@ -179,7 +179,7 @@ func TestLockWithoutAQuorumNamesTheMissingMembers(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		peers := freeAddresses(t, 3)
-		_, api := startAgent(t, "--peers", strings.Join(peers, ","), "--listen", peers[0])
+		_, api := startFounder(t, strings.Join(peers, ","), "--listen", peers[0])
 		for _, args := range [][]string{{"--try"}, {"--wait", "300ms"}} {
 			p := launch(t, api, append(append([]string{"lock", "a"}, args...), "--", "true")...)
 			p.want(exitUnavailable)

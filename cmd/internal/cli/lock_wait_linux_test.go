@@ -3,6 +3,7 @@
 package cli
 
 import (
+	"context"
 	"io"
 	"net"
 	"os"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
+	"github.com/treequorum/dmutex/dmutex"
 )
 
 // A suspended waiter that is granted the lock must not block others. When it is continued, it
@@ -89,15 +91,23 @@ func TestLimitedWaitEndsThoughTheAgentHangs(t *testing.T) {
 	})
 }
 
-// A new cluster with a missing member grants locks but issues no tokens.
+// Members without state directories grant locks while one of them has never started, but they issue
+// no tokens. The agent is their client.
 func TestWaitForARequiredTokenIsLimited(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		peers := freeAddresses(t, 3)
-		var address string
 		for _, peer := range peers[:2] {
-			_, address = startAgent(t, "--peers", strings.Join(peers, ","), "--listen", peer, "--name", peer)
+			cfg := dmutex.DefaultLANConfig()
+			cfg.Name, cfg.LeaseTTL = peer, testTTL
+			cfg.Peers, _ = dmutex.ParsePeers(peers) // Start rejects an empty list.
+			member, err := dmutex.Start(cfg)
+			if err != nil {
+				stall.Excuse(t, "a member does not start: %v", err)
+			}
+			t.Cleanup(func() { _ = member.Close(context.Background()) })
 		}
+		_, address := startAgent(t, "--peers", strings.Join(peers, ","), "--client", "--name", "app")
 		p := launch(t, address, "lock", "a", "--wait", "20s", "--", "sh", "-c", `echo "token:$DMUTEX_TOKEN"`)
 		p.wantLine("token:")
 		p.want(0)
@@ -110,7 +120,7 @@ func TestWaitForARequiredTokenIsLimited(t *testing.T) {
 		for _, how := range [][]string{{"--try"}, {"--wait", "6s"}} {
 			p := launch(t, address, append(append([]string{"lock", "a", "--require-token"}, how...), "--", "echo", "ran")...)
 			p.want(exitUnavailable)
-			p.wantMessage("must first ask the others")
+			p.wantMessage("a majority of the members must record it")
 			if how[0] == "--wait" {
 				p.wantMessage("holding a, waiting for its fencing token")
 			}

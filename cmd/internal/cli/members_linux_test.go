@@ -20,7 +20,7 @@ func TestMembersShowsTheClusterWideView(t *testing.T) {
 		keys := testKeys(t, 30, keygen.Node{Member: true, Name: "a"}, keygen.Node{Member: true, Name: "b"}, keygen.Node{Member: true, Name: "c"})
 		start := func(name, addrOfC string) (*process, string) {
 			peers := fmt.Sprintf("a=%s,b=%s,c=%s", addrs[0], addrs[1], addrOfC)
-			return startAgent(t, "--keys", filepath.Join(keys, name), "--peers", peers)
+			return startFounder(t, peers, "--keys", filepath.Join(keys, name))
 		}
 		_, api := start("a", addrs[3]) // Nothing listens there, so only b can reach c.
 		start("b", addrs[2])

@@ -12,25 +12,24 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
-	"github.com/treequorum/dmutex/dmutex"
 )
 
-func writePeers(t testing.TB, file, peers string) {
+func writePeers(t testing.TB, file, peers string, more ...string) {
 	t.Helper()
-	if err := os.WriteFile(file, fmt.Appendf(nil, "name = \"a\"\npeers = %q\n", peers), 0o600); err != nil {
+	if err := os.WriteFile(file, fmt.Appendf(nil, "name = \"a\"\npeers = %q\n%s", peers, strings.Join(more, "\n")), 0o600); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func TestHangUpTakesThePeers(t *testing.T) {
+func TestSIGHUPAppliesThePeers(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "a.toml")
 	writePeers(t, file, "b=127.0.0.1:1")
 	p, address := startAgent(t, "--config", file, "--client")
 	for _, step := range []struct{ peers, says, bAt string }{
-		{"b=127.0.0.1:2", "took the new peers", "127.0.0.1:2"},
+		{"b=127.0.0.1:2", "applied the new peers", "127.0.0.1:2"},
 		{"b=192.0.2.1:1", "without certificates", "127.0.0.1:2"},
 		{"b=127.0.0.1:3,a=127.0.0.1:4", "is on the list of peers", "127.0.0.1:2"},
-		{"b=127.0.0.1:1", "took the new peers", "127.0.0.1:1"}, // those of the start
+		{"b=127.0.0.1:1", "applied the new peers", "127.0.0.1:1"}, // those of the start
 	} {
 		seen := len(p.stderr.String())
 		writePeers(t, file, step.peers)
@@ -43,61 +42,60 @@ func TestHangUpTakesThePeers(t *testing.T) {
 	}
 }
 
-// A member is removed from its peers. --check learns the state directory from the running agent.
-func TestFormerMemberStarts(t *testing.T) {
-	stall.Try(t, func(t testing.TB) {
-		state, file := t.TempDir(), filepath.Join(t.TempDir(), "a.toml")
-		writePeers(t, file, "b=127.0.0.1:1,a="+freeAddresses(t, 1)[0])
-		p, address := startAgent(t, "--config", file, "--state", state)
-		writePeers(t, file, "b=127.0.0.1:1")
-		poll.Until(t, patience, "--check says that a leaves", func() bool {
-			var out buffer
-			Run(t.Context(), []string{"agent", "--check", "--json", "--config", file, "--api", address}, Streams{Out: &out, Err: &out})
-			return strings.Contains(strings.Join(strings.Fields(out.String()), ""), `"leaving":["a"],"moving":[],"reload":false`)
-		})
-		p.signal(syscall.SIGTERM)
-		p.want(exitOK)
-		p, _ = startAgent(t, "--config", file, "--state", state)
-		p.wantMessage("no longer on its list of peers")
+// awaitOutput runs a command at an agent until its output contains a text, or no longer does.
+func awaitOutput(t testing.TB, address, command, text string, present bool) {
+	t.Helper()
+	poll.Until(t, patience, fmt.Sprintf("%s prints %q: %t", command, text, present), func() bool {
+		_, out, _ := run(t, command, "--api", address)
+		return out != "" && strings.Contains(out, text) == present
 	})
 }
 
-// A former member listens where its list file says, and needs keys there like any other.
-func TestFormerMemberIsNotExposed(t *testing.T) {
+func TestSIGHUPAppliesTheBootstrapSetting(t *testing.T) {
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		file, peers := filepath.Join(t.TempDir(), "a.toml"), "a="+freeAddresses(t, 1)[0]
+		writePeers(t, file, peers)
+		p, address := startAgent(t, "--config", file, "--state", t.TempDir(), "--ttl", "500ms")
+		awaitOutput(t, address, "members", "Pending: this node waits to be added", true)
+		writePeers(t, file, peers, `bootstrap = ["a"]`)
+		p.signal(syscall.SIGHUP)
+		awaitOutput(t, address, "members", "Voters (configuration version 1): a", true)
+		awaitOutput(t, address, "status", "Warning: ", true) // This one name could form a second cluster.
+		writePeers(t, file, peers)
+		p.signal(syscall.SIGHUP)
+		awaitOutput(t, address, "status", "Warning: ", false)
+	})
+}
+
+// A member that is no longer among its own peers starts, because it is a voter until it is removed.
+func TestLeavingMemberStarts(t *testing.T) {
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		state := t.TempDir()
+		p, address := startFounder(t, "a="+freeAddresses(t, 1)[0], "--name", "a", "--state", state, "--ttl", "500ms")
+		awaitOutput(t, address, "status", ", ready;", true)
+		leaving := []string{"--name", "a", "--peers", "b=127.0.0.1:1"}
+		// --check learns the state directory from the running agent.
+		if status, _, stderr := run(t, append([]string{"agent", "--check", "--api", address}, leaving...)...); status != exitOK {
+			t.Errorf("--check: status %d: %s", status, stderr)
+		}
+		p.signal(syscall.SIGTERM)
+		p.want(exitOK)
+		p, _ = startAgent(t, append(leaving, "--state", state)...)
+		p.wantMessage("not one of its own peers")
+	})
+}
+
+// A leaving member listens on the address in its state directory, and needs certificates there.
+func TestLeavingMemberIsNotExposed(t *testing.T) {
 	state := t.TempDir()
+	p, address := startFounder(t, "a=192.0.2.1:1", "--name", "a", "--listen", freeAddresses(t, 1)[0], "--state", state, "--ttl", "500ms")
+	awaitOutput(t, address, "status", ", ready;", true)
+	p.signal(syscall.SIGTERM)
+	p.want(exitOK)
 	t.Setenv("STATE_DIRECTORY", state+":/another")
-	if err := os.WriteFile(filepath.Join(state, dmutex.ListFile), []byte(`{"name":"a","addr":"192.0.2.1:1","lists":[["a","b"]]}`), 0o600); err != nil {
-		t.Fatal(err)
-	}
 	if status, _, stderr := checkAgent(t, "", "--name", "a", "--peers", "b=127.0.0.1:1"); !strings.Contains(stderr, "192.0.2.1:1 without certificates") {
 		t.Errorf("status %d: %s", status, stderr)
 	}
-}
-
-func TestMemberThatHasLeftIsNeitherDownNorSilent(t *testing.T) {
-	stall.Try(t, func(t testing.TB) {
-		state, addrs := t.TempDir(), freeAddresses(t, 3)
-		two := "a=" + addrs[0] + ",b=" + addrs[1]
-		three := two + ",c=" + addrs[2]
-		_, address := startAgent(t, "--name", "a", "--peers", three)
-		b, _ := startAgent(t, "--name", "b", "--peers", three)
-		c, _ := startAgent(t, "--name", "c", "--peers", three, "--state", state)
-		says := func(command, want string) {
-			t.Helper()
-			poll.Until(t, patience, command+" says "+want, func() bool {
-				var out buffer
-				Run(t.Context(), []string{command, "--api", address}, Streams{Out: &out, Err: &out})
-				return strings.Contains(out.String(), want)
-			})
-		}
-		says("status", "All 3 members are up")
-		c.signal(syscall.SIGTERM)
-		c.want(exitOK)
-		startAgent(t, "--name", "c", "--peers", two, "--state", state)
-		says("events", "  c has left") // a line of its own, not the one about lists
-		says("status", "no lock has a holder or a waiter")
-		b.signal(syscall.SIGTERM)
-		says("events", "b is down")
-		says("status", "unknown: no quorum")
-	})
 }

@@ -46,6 +46,19 @@ POSITION  NODE  WAITING  PID  LABEL
 and 2 more
 down or starting: c
 `},
+		"change": {summaryText(&status.Cluster{Summary: "All is well.", Node: status.Node{
+			Membership: status.Membership{Version: 4, Voters: []string{"a", "b"}, Learners: []string{"c"}, Pending: []string{"c is about to be added"}},
+			Warnings:   []string{"the disk is full"},
+		}}), `
+All is well.
+Voters (configuration version 4): a, b
+Learners: c
+Pending: c is about to be added
+Warning: the disk is full
+
+`},
+		"no configuration": {configurationText(&status.Membership{}), "\nVoters: none are known yet\n"},
+		"fixed list":       {configurationText(&status.Membership{Fixed: true, Voters: []string{"a"}}), "\nVoters (a fixed list, without state directories): a\n"},
 		"members": {membersText([]status.Member{
 			{Name: "a", State: status.StateUp, Self: true, Vote: "tree", Started: time.Date(2026, 1, 2, 3, 4, 5, 0, time.UTC), Version: "v1.2.3", Addr: "h1:7946", CertificateExpiry: time.Date(2027, 1, 2, 3, 4, 5, 0, time.UTC)},
 			{Name: "b", State: status.StateStarting, StartupWait: 900 * ms, RTT: ms / 4, Session: 3},

@@ -86,17 +86,6 @@ func TestJobCleansUpBeforeACrashedDevAgentGrantsAgain(t *testing.T) {
 	})
 }
 
-func TestCheckWarnsOfACopiedStateDirectory(t *testing.T) {
-	dir := t.TempDir()
-	if err := os.WriteFile(dir+"/lists.json", []byte(`{"name":"b","lists":[["a","b"]]}`), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	status, _, stderr := run(t, "agent", "--check", "--name", "a", "--peers", "a=127.0.0.1:1", "--api", "127.0.0.1:2", "--state", dir)
-	if status != 0 || !strings.Contains(stderr, `belongs to "b"`) {
-		t.Errorf("got %d, %q; want a warning", status, stderr)
-	}
-}
-
 func TestAgentUsesTheSavedAPIAddressOnlyWithoutAnAnswer(t *testing.T) {
 	t.Parallel()
 	// The resolver rejects a name with an empty label without contacting a name server.

@@ -47,7 +47,7 @@ func startTLSCluster(t testing.TB) *tlsCluster {
 	}
 	c.dir = testKeys(t, 30, append(c.nodes, keygen.Node{Name: "ops"})...)
 	for _, n := range c.nodes {
-		agent, api := startAgent(t, "--keys", filepath.Join(c.dir, n.Name), "--peers", c.peers)
+		agent, api := startFounder(t, c.peers, "--keys", filepath.Join(c.dir, n.Name))
 		c.agents, c.apis = append(c.agents, agent), append(c.apis, api)
 	}
 	return c

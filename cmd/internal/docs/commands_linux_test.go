@@ -114,7 +114,7 @@ ssh h1 "cd $PWD; dmutex lock long -- sh -c 'touch held; while [ -e held ]; do sl
 until [ -e held ]; do sleep 0.1; done
 `
 	const release = "until ssh h1 dmutex members | grep 'All 3 members are up'; do sleep 0.1; done\nrm held\nwait $holder\n"
-	const advised = "until ssh h1 dmutex members | grep 'too few of the members'; do sleep 0.1; done\n"
+	const advised = "until ssh h1 dmutex members | grep 'dmutex recover'; do sleep 0.1; done\n"
 	return hold + strings.Join(steps[:last], "") + release,
 		hold + dies("h3") + sameName + dies("h3") + newName + release + dies("h2") + dies("h4") + advised + steps[last]
 }

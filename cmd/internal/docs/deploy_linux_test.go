@@ -70,6 +70,9 @@ scp keys/h1.example.net/* h2:/etc/dmutex/
 ssh h2 bash -u <<'END'
 echo 'peers = ["h1.example.net", "h2.example.net", "h3.example.net"]' >/etc/dmutex/agent.toml
 echo 'keys = "/etc/dmutex"' >>/etc/dmutex/agent.toml
+dmutex agent --config /etc/dmutex/agent.toml
+# prints: add the line state = "/var/lib/dmutex" to /etc/dmutex/agent.toml
+echo 'state = "/var/lib/dmutex"' >>/etc/dmutex/agent.toml
 dmutex agent --check --config /etc/dmutex/agent.toml
 # prints: error: /etc/dmutex/agent.toml:2: keys: these are the credentials of h1.example.net, but this machine is h2.example.net: install those of h2.example.net
 dmutex agent --config /etc/dmutex/agent.toml
@@ -97,7 +100,7 @@ func packagedSettings(t testing.TB, bin string) string {
 	t.Helper()
 	dir := t.TempDir()
 	run(t, dir, filepath.Join(bin, "dmutex"), "keygen", "--ca", "keys", "--member", "h1.example.net")
-	text := strings.NewReplacer("#peers", "peers", "/etc/dmutex", dir+"/keys/h1.example.net").Replace(read(t, "cmd/dmutex/packaging/agent.toml"))
+	text := strings.NewReplacer("#peers", "peers", "#bootstrap", "bootstrap", "/var/lib/dmutex", dir+"/state", "/etc/dmutex", dir+"/keys/h1.example.net").Replace(read(t, "cmd/dmutex/packaging/agent.toml"))
 	config := filepath.Join(dir, "agent.toml")
 	if err := os.WriteFile(config, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
@@ -132,7 +135,7 @@ func testKubernetes(t testing.TB, bin string) {
 	_, toml, _ := strings.Cut(text, "agent.toml: |\n")
 	toml, _, _ = strings.Cut(toml, "---")
 	config := filepath.Join(dir, "agent.toml")
-	if err := os.WriteFile(config, []byte(strings.ReplaceAll(toml, "/keys", dir+"/mounted/keys")), 0o600); err != nil {
+	if err := os.WriteFile(config, []byte(strings.NewReplacer("/keys", dir+"/mounted/keys", "/state", dir+"/state").Replace(toml)), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	_, args, _ := strings.Cut(text, "args:\n")

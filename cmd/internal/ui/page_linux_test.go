@@ -347,17 +347,17 @@ func testAccessible(t testing.TB, browser chromium) {
 	}
 }
 
-// The page says how far a change of the members has come, for as long as it lasts.
+// The page shows the configuration. It also shows pending steps and warnings while there are any.
 func testChange(t testing.TB, browser chromium) {
 	node := cluster(7)
 	p := open(t, browser, serve(t, node, ""), wide, high)
 	p.await("it is live", isLive)
 	node.change(func(s *status.Cluster) {
-		s.Lists = status.Lists{Summary: "2 lists in force: n2 still has the old one", Advice: "give n2 the same peers as n1, then reload"}
-		s.Members[6].State = status.StateLeft
+		s.Membership = status.Membership{Version: 4, Voters: []string{"n1", "n2"}, Learners: []string{"n8"}, Pending: []string{"n8 is about to be added"}}
+		s.Warnings = []string{"the disk is full"}
 	})
-	p.shows("#change", "n2 still has the old one\nTo do: give n2")
-	p.shows("#members tr[data-key=n7]", "left")
-	node.change(func(s *status.Cluster) { s.Lists = status.Lists{} })
-	p.await("the change is over", `document.querySelector("#change").hidden`)
+	p.shows("#notices", "Pending: n8 is about to be added\nWarning: the disk is full")
+	p.shows("#configuration", "Voters (configuration version 4): n1, n2. Learners: n8.")
+	node.change(func(s *status.Cluster) { s.Membership.Pending, s.Warnings = nil, nil })
+	p.await("the change is over", `document.querySelector("#notices").hidden`)
 }

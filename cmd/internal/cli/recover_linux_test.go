@@ -1,0 +1,49 @@
+//go:build slow
+
+package cli
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/treequorum/dmutex/cmd/internal/fleet"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
+)
+
+func TestRecover(t *testing.T) {
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		f := startMembers(t, fleet.Config{Members: []string{"a", "b", "c"}, Flags: func(string) []string { return []string{"--ttl", "1s"} }})
+		awaitOutput(t, f.API("a"), "status", ", ready;", true)
+		kill(t, f, "b", "c")
+		stateFile := filepath.Join(f.StateDir("a"), "state.json")
+		recover := func(want int, text string, more ...string) {
+			t.Helper()
+			before, _ := os.ReadFile(stateFile)
+			args := append([]string{"recover"}, f.AgentCommand("a").Args[2:]...)
+			status, out, stderr := run(t, append(args, more...)...)
+			after, _ := os.ReadFile(stateFile)
+			if changed := string(before) != string(after); status != want || !strings.Contains(stderr+out, text) || changed != (want == exitOK) {
+				t.Fatalf("status %d, changed: %t, output:\n%s%s\nwant status %d and %q", status, changed, stderr, out, want, text)
+			}
+		}
+		recover(exitFailure, "another node is running", "--yes")
+		kill(t, f, "a")
+		recover(exitUsage, "make a the only voter, and remove these voters: b, c")
+		recover(exitUsage, "add --yes")
+
+		const nobody = 65534
+		isRoot := os.Chown(f.StateDir("a"), nobody, nobody) == nil && os.Chown(stateFile, nobody, nobody) == nil
+		recover(exitOK, "a lock can have two holders", "--yes")
+		if info, err := os.Stat(stateFile); err != nil || isRoot && info.Sys().(*syscall.Stat_t).Uid != nobody {
+			t.Errorf("the state file has not kept its owner: %v", err)
+		}
+		if err := f.Start(t.Context(), "a"); err != nil {
+			t.Fatal(err)
+		}
+		launch(t, f.API("a"), "lock", "x", "--require-token", "--wait", "20s", "--", "true").want(exitOK)
+	})
+}
