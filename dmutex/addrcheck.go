@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/addr"
-	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/transport/addrcache"
 	"github.com/treequorum/dmutex/transport/advice"
 )
@@ -39,10 +38,7 @@ func (c *Config) Check(ctx context.Context) (warnings []string, err error) {
 	if warning != "" {
 		warnings = slices.Insert(warnings, 0, warning)
 	}
-	if _, err := c.peekState(); err != nil && !errors.Is(err, statedir.ErrRefused) { // Validate reports a refusal.
-		warnings = append(warnings, "a node of this user would not start: "+err.Error())
-	}
-	return warnings, err
+	return append(warnings, c.stateWarnings()...), err
 }
 
 // ListenAddr returns the address on which a node with this valid configuration would listen, as

@@ -21,7 +21,8 @@ import (
 //
 // The argument cfg is the member's configuration. Recover locks the state directory, and calls
 // confirm once with the configuration that the member knew last. It changes the directory only if
-// confirm returns true. It waits for the disk, and does not use the network.
+// confirm returns true. It waits for the disk, and does not use the network. On Linux, the files
+// keep the owner of the directory if root calls Recover.
 //
 // Recover returns an error if cfg is invalid, if a node is running with the directory, if the
 // directory holds no configuration or cannot be written, or if confirm returns false.
@@ -42,6 +43,9 @@ func Recover(cfg Config, confirm func(status.Membership) bool) error {
 		return inField("StateDir", err)
 	}
 	defer store.Close()
+	if dir, ok := disk.(statedir.OS); ok {
+		defer dir.RestoreOwner()
+	}
 	if c := store.State.Membership.Configuration; c == nil || c.Version == 0 {
 		return inField("StateDir", errEmpty)
 	}

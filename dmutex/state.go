@@ -2,7 +2,9 @@ package dmutex
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
+	"slices"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
@@ -55,6 +57,22 @@ func (c *Config) peekState() (*node.PersistentState, error) {
 func (c *Config) validateStateFile() error {
 	if _, err := c.peekState(); errors.Is(err, statedir.ErrRefused) {
 		return inField("StateDir", err)
+	}
+	return nil
+}
+
+// stateWarnings returns the warnings of [Config.Check] that depend on the state directory.
+func (c *Config) stateWarnings() []string {
+	state, err := c.peekState()
+	peers, _ := c.members()
+	switch {
+	case errors.Is(err, statedir.ErrRefused): // Validate reports a refusal.
+	case err != nil:
+		return []string{"a node of this user would not start: " + err.Error()}
+	case state != nil && state.Membership.Configuration != nil: // The node ignores the bootstrap list.
+	case len(c.Bootstrap) > 0 && !slices.Equal(slices.Sorted(slices.Values(c.Bootstrap)), peers):
+		return []string{fmt.Sprintf("the bootstrap list (%s) differs from the names of the peers (%s), so this empty node will not found "+
+			"a cluster: for a first start, make them equal; to join an existing cluster, remove the bootstrap list", commas(c.Bootstrap), commas(peers))}
 	}
 	return nil
 }

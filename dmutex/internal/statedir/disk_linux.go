@@ -55,6 +55,16 @@ func (d OS) Check() error {
 	return nil
 }
 
+// RestoreOwner gives the files that a [Store] writes to the owner of the directory. It is for root,
+// who may have run a recovery. It ignores errors, because the files are readable for all users.
+func (d OS) RestoreOwner() {
+	var dir unix.Stat_t
+	if os.Geteuid() == 0 && unix.Stat(string(d), &dir) == nil {
+		_ = os.Lchown(d.Path(IDFile), int(dir.Uid), int(dir.Gid))
+		_ = os.Lchown(d.Path(StateFile), int(dir.Uid), int(dir.Gid))
+	}
+}
+
 // Stat implements [Disk].
 func (d OS) Stat(name string) (FileInfo, error) {
 	path := d.Path(name)

@@ -14,6 +14,9 @@ func (d OS) Check() error {
 	return err
 }
 
+// RestoreOwner does nothing on this system.
+func (OS) RestoreOwner() {}
+
 // Stat implements [Disk]. It only checks that the file exists.
 func (d OS) Stat(name string) (FileInfo, error) {
 	_, err := os.Stat(d.Path(name))
