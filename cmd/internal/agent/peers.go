@@ -40,7 +40,7 @@ func (c *config) reconfigurer(ctx context.Context, node *dmutex.Node, log logrus
 		}
 		warnings, err := next.node.Check(ctx)
 		if err = errors.Join(err, next.checkExposed(ctx)); err == nil {
-			err = node.Proxy().Reconfigure(peers, bootstrap)
+			err = node.Proxy().Reconfigure(next.addresses(), bootstrap)
 		}
 		if err != nil {
 			log.WithError(c.attribute(err)).Error("cannot apply the new peers and bootstrap settings; the previous values remain")

@@ -11,7 +11,6 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 const testToken = "a-token-of-a-test-0123456789"

@@ -103,6 +103,8 @@ func (n *fakeNode) Inspect(ctx context.Context, lock string) (status.Cluster, er
 
 func (n *fakeNode) Suspends() bool { return false }
 
+func (n *fakeNode) Reconfigure(map[string]string, []string) error { return errors.ErrUnsupported }
+
 func (n *fakeNode) InspectLock(_ context.Context, name string) (status.Lock, error) {
 	if name == "bad" {
 		return status.Lock{}, &client.Error{Code: client.CodeInvalidName, Message: "a bad name"}

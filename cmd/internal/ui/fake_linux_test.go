@@ -54,6 +54,8 @@ func (n *fakeNode) Inspect(ctx context.Context, name string) (status.Cluster, er
 
 func (n *fakeNode) Suspends() bool { return false }
 
+func (*fakeNode) Reconfigure(map[string]string, []string) error { return errors.ErrUnsupported }
+
 func (n *fakeNode) InspectLock(_ context.Context, name string) (status.Lock, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
