@@ -122,7 +122,7 @@ func TestR51_NodesThatLockOncePayNothing(t *testing.T) {
 	c.run(oneT)
 	for _, name := range c.names {
 		want := 9
-		if c.nodes[name].isMember() {
+		if c.nodes[name].isVoter {
 			want = 6
 		}
 		if got := c.take(name, "L", 1, CallOptions{}); got != want {

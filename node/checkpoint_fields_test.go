@@ -30,13 +30,13 @@ func sharedExemptions() []exemption {
 		{dropped, "shared.cfg shared.mutants outbox.observing outbox.tap", "The driver configures each process, and Resume refuses incompatible settings."},
 		{dropped, "shared.closed shared.stopped", "Suspend sets them to silence the old process."},
 		{dropped, "shared.late shared.reexamine shared.inbox outbox.out", "They describe only the current step."},
-		{assigned, "shared.stalled shared.resumedAt", "They record the restart, so that the downtime is not blamed on other nodes."},
+		{assigned, "shared.stalled", "It records the restart, so that the downtime is not blamed on other nodes."},
 		{dropped, "shared.stats", "Statistics are counted per process, and no rule reads them."},
 		{raised, "hybridClock.clock", "Each restored request draws a timestamp, and timestamps only have to rise."},
-		{raised, "list.named", "Resume names the configured list again. A later time only keeps a list for longer."},
+		{derived, "shared.membership shared.disk highWater.ceiling", "They are loaded from the state directory, and what was not written may be lost."},
 		{derived, "peerTable.nearest peerTable.values validity.grants validity.votes", "They are scratch space."},
-		{derived, "shared.spelled", "It spells out shared.names, with the latest addresses."},
-		{derived, "list.trees request.tree", "They cache trees that are computed from the member lists."},
+		{derived, "shared.published", "The new process reports its peers again."},
+		{derived, "layout.trees request.tree", "They cache trees that are computed from the configurations."},
 		{dropped, "shared.timers timer.seq timer.owner shared.peerTimer highWater.timer lockState.timer request.timer", "The first step sets these timers again. They repeat messages, and no deadline depends on them."},
 		{dropped, "admin.totalLimits admin.sessionlessLimits session.limits", "A restart allows one more burst of admin messages."},
 		{dropped, "admin.forced admin.forcedNext", "A repeated Force is then answered as if the lease had ended by itself. It cannot end another lease."},
@@ -46,7 +46,7 @@ func sharedExemptions() []exemption {
 func peerExemptions() []exemption {
 	return []exemption{
 		{raised, "peer.lastMessage", "A later time only delays the acceptance of a lower incarnation (R11)."},
-		{dropped, "peer.names peer.own peer.hash peer.unknown peer.client peer.settled", "The next reply names the lists again. Until then, the member does not help to drop a list (R40)."},
+		{dropped, "peer.client", "It is only displayed, and the next reply sets it again."},
 		{dropped, "peer.vote", "It only selects the members to ask. The terms of the votes are saved."},
 		{
 			dropped, `peer.unreachableAt peer.lastKeepAlive peer.unreachableFor peer.lastReply peer.lastSent
@@ -65,14 +65,14 @@ func memberExemptions() []exemption {
 	return []exemption{
 		{dropped, "member.queued lockState.queue", "The requesters repeat the requests that were queued (R16)."},
 		{derived, "member.majorityRequests sessionTable.clients", "They count sessions, and are counted again for the saved ones."},
-		{raised, "member.namedAt", "A later time only delays the adoption of another list (R39)."},
+		{derived, "member.settling", "It is set again from member.settledAt and member.votedAt (R39)."},
 		{raised, "highWater.base", "It rises to the highest accepted token, which is a safe bound for every lock."},
 		{dropped, "highWater.byLock highWater.order", "The raised base covers the token of each lock."},
 		{dropped, "highWater.replied highWater.recovered", "The member queries the others again, which only delays its recovery (R28)."},
 		{dropped, "session.timer", "It is set to the timeout of the session, which follows from lastHeard."},
 		{raised, "session.sentAt", "It becomes lastHeard, which only delays the acceptance of an older send time."},
 		{assigned, "session.resumed", "It makes the member validate the session's grants (R47)."},
-		{dropped, "session.disconnected session.skipped session.young", "They are hints about the requester, which its next message replaces."},
+		{dropped, "session.disconnected session.skipped", "They are hints about the requester, which its next message replaces."},
 		{dropped, "session.goodbye", "A session that said Goodbye has no grant, so it is not saved."},
 		{dropped, "session.ended session.rotatedAt", "A delayed Request may then get a grant that nobody uses, which Validate ends (R3, R9)."},
 		{dropped, "grantState.holds grantState.validated grantState.inquired", "The member validates the grant again, and repeats Inquire if a request waits."},

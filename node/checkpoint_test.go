@@ -43,7 +43,7 @@ func TestCheckpointPreservesRandomStates(t *testing.T) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			a, step := newAudit(t), 0
 			play(t, randomBytes(seed, 3000), func(n *Node) {
-				if step++; step%16 == 0 && !n.closed && !n.stopped {
+				if step++; step%16 == 0 && !n.closed && !n.stopped && n.Configuration() != nil {
 					a.roundTrip(n)
 				}
 			})
@@ -113,19 +113,25 @@ func sampleStates(t *testing.T, visit func(*Node)) {
 	c.lockWith("c", "O", opt)
 	advance(5, oneT/4)
 
-	sampleListChange(c, advance)
-	visit(afterManyListChanges(c.nodes["c"]))
+	visit(withRemovedYield(c.nodes["c"]))
+	sampleChange(t, visit)
 }
 
-// sampleListChange gives two members another list, and samples the states during the change.
-func sampleListChange(c *cluster, advance func(times int, d Duration)) {
-	for _, name := range []string{"a", "b"} {
-		if err := c.nodes[name].SetMembers(c.clock(name), letters(4), nil); err != nil {
-			c.tb.Fatal(err)
+// sampleChange samples the states of a cluster with state directories while it adds a member.
+func sampleChange(t *testing.T, visit func(*Node)) {
+	t.Helper()
+	c := durableCluster(t, 3)
+	c.token("a", c.lockWith("a", "L", CallOptions{Resumable: true}), oneT/8)
+	c.join("d", letters(4))
+	c.setPeers(letters(4), "a", "b", "c")
+	for range 12 {
+		c.run(oneT / 4)
+		for _, name := range c.names {
+			c.nodes[name].Tick(c.clock(name))
+			c.collect(name)
+			visit(c.nodes[name])
 		}
-		advance(2, oneT/4)
 	}
-	advance(1, oneT) // The change outlasts the members' grace period.
 }
 
 func when(condition bool, v verdict) verdict {
@@ -135,11 +141,9 @@ func when(condition bool, v verdict) verdict {
 	return pass
 }
 
-// afterManyListChanges returns a copy of a holder of lock O, with the state that only a long series
-// of list changes would leave behind.
-func afterManyListChanges(holder *Node) *Node {
+// withRemovedYield returns a copy of a holder of lock O that has yielded to a removed member.
+func withRemovedYield(holder *Node) *Node {
 	n := holder.Clone(mutant.Key{})
-	n.refusesUntil = n.now.Add(oneT)
 	n.locals["O"].req.yields = map[string]progress{"retired": {yielded: 3, yieldedInc: Incarnation{4, 5}}}
 	return n
 }
@@ -202,7 +206,11 @@ func (a *audit) start(how func(Config, *Checkpoint, Instant, int64) (*Node, erro
 	}
 	cfg := old.cfg
 	cfg.Incarnation = Incarnation{Start: 1, Random: 1}
-	if old.isMember() {
+	cfg.Members = old.membership.Peers()
+	if old.disk.present {
+		cfg.PersistentState = new(old.PersistentState())
+	}
+	if !old.membership.CanVote() {
 		cfg.Addrs = nil // The addresses must come from the checkpoint.
 	}
 	n, err := how(cfg, cp, old.now, int64(old.now)+old.wallOffset)

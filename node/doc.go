@@ -16,8 +16,7 @@
 //   - A member grants. For each lock it has one grant to give, and a queue of waiting requests.
 //   - A requester collects grants from members, and holds the lock while its grants form a quorum.
 //
-// Every node is a requester. A node that is not among the configured members is a client, and has
-// only that role.
+// Every node is a requester. A node that is not a voter of the configuration has only that role.
 //
 // A requester normally needs the grants of a tree quorum ([quorum.Tree]), which is much smaller
 // than a majority. If too many members are down for any tree quorum, it falls back to a majority.
@@ -28,7 +27,7 @@
 // Grants are leases. A requester stops relying on a grant before the member gives it to another
 // node, provided that no clock's rate is wrong by more than the drift bound. Below, T is the lease
 // TTL and d is the drift bound. docs/internals/PROTOCOL.md gives examples and the safety argument.
-// Package node/spec states the safety rules formally, and proves them for a fixed set of members.
+// Package node/spec states the safety rules formally, and proves them.
 //
 // # Terms
 //
@@ -44,20 +43,23 @@
 //	cached lock      A request that keeps its grants between two local callers.
 //	detached lease   A lease that the driver holds until a fixed time. See Node.Detach.
 //	unclaimed lease  A lease from a checkpoint whose caller has not reconnected yet.
-//	own list         The members in a node's configuration.
-//	young            A node is young for T(1+d) after it starts or its own list changes.
+//	configuration    One version of the set of voters. See package membership.
+//	voter            A member of a configuration, identified by its name and its directory ID.
+//	ceiling          A written bound on the fencing tokens that a member has accepted.
 //
 // # Reading the code
 //
 // Start with node.go, which has the API, and step.go, which shows how an input passes through a
 // node. The member is in member.go, session.go and grants.go. The requester is in requester.go,
-// which lists its other files. validity.go contains the safety rule.
+// which lists its other files. validity.go contains the safety rule. A reader who is not
+// interested in changes of the members can skip versions.go, reconfigure.go and disk.go.
 //
 // # Messages
 //
 // Every message identifies its sender and receiver by name and incarnation. It also carries a
-// fingerprint of the settings, a hash of the member lists, and a timestamp. A message to a member
-// carries its send time. A reply carries the echo, the session number and the member's vote.
+// fingerprint of the settings, a cluster ID, a directory ID, a version and a timestamp. A message
+// to a member carries its send time. A reply carries the echo, the session number and the member's
+// vote.
 //
 //	Request        to member     Asks for the grant of a lock.
 //	Grant          to requester  Gives the grant, under a grant number.
@@ -75,6 +77,11 @@
 //	HighWater      to requester  Reports the highest token accepted for any lock.
 //	NotReady       to requester  Refuses a message and gives the reason.
 //	Goodbye        to member     Ends the session at shutdown.
+//
+// Two types carry the messages of package membership, outside any session.
+//
+//	Membership       to member     Carries a Hello, a Prepare or an Accept.
+//	MembershipReply  to requester  Carries the reply to one of them.
 //
 // The admin messages are outside the lock protocol (R36). Any node may send them.
 //
@@ -143,6 +150,7 @@
 //	      The echo proves that the process is running, with a wall clock that was set back.
 //	R13 Quarantine
 //	    - For T(1+d) after it starts, a member gives no grant, casts no vote and accepts no token.
+//	    - A reply from that time renews nothing.
 //	R14 Vote changes
 //	    - A member's vote for a kind of quorum is valid for T/3(1-d) from the send time that the
 //	      reply echoes.
@@ -203,12 +211,13 @@
 //	    - A fencing token is committed when a majority has accepted it and all of those replies are
 //	      still valid.
 //	R28 High-water recovery
-//	    - A restarted member accepts tokens only after it has read the high-water marks of enough
-//	      other members.
+//	    - A restarted member without a state directory accepts tokens only after it has read the
+//	      high-water marks of enough other members.
+//	    - It accepts only tokens above its wall clock in microseconds.
 //	R29 Matching settings
 //	    - Nodes with different settings refuse each other.
 //	R30 Duplicate processes
-//	    - A node stops when two members report a higher incarnation that runs under its name.
+//	    - A node stops when two members report a higher incarnation with its name and directory ID.
 //	    - One report suffices if there is no second member that could report.
 //	    - A member reports only an incarnation that has echoed a time after the start of the lower
 //	      incarnation's session.
@@ -241,48 +250,61 @@
 //	    - A probe is an Inspect that asks for nothing. It always gets a reply, and that reply does
 //	      count as a sign of life.
 //
-// The set of members changes by these rules:
+// Package membership decides which nodes are the voters, through numbered configurations. Leases and
+// tokens stay safe from one version to the next by these rules:
 //
-//	R37 Every message of a member names lists: its own, and those that it took up; and says
-//	    whether it is young. It spells them out for a node that may not know their hash.
-//	R38 A requester holds, and fixes a token, when there is a set of lists under each of which
-//	    R19 or R34, or R27, is satisfied by answers that name no list outside the set. Answers in
-//	    a quarantine, or with an unknown hash, renew nothing. It learns lists from answers, asks all
-//	    members while it knows several, and forgets one that nobody has named for 2T.
-//	R39 A member takes up the own list of another member with which it names no list in common,
-//	    unless only that one is young. If it is not young, and a majority has its own list, it does
-//	    so only when the other one answers what it names now. Without room it refuses everybody.
-//	R40 A member that is not young, and knows its floors, drops a list that it took up once every
-//	    majority of it has a member that has left: one that is not young, and has another own
-//	    list, which this member names. Clients count only when all others have left. It must hear
-//	    a majority of the list, each a client or with an own list that it names.
-//	R41 It takes the floors of those that have left, and of its wall clock. R28 must hold under each
-//	    list that it names, by a majority while it knows several. While it names several,
-//	    those who could fix a token suffice, too; and 4T after its youth any majority of its own list.
-//	R42 A member that starts names the lists of its record, too: the own lists of its former
-//	    process, as far as that still named them; for one that it dropped, those that members left it for.
-//	R43 A member that gets another own list while it runs takes up the former one, and is young
-//	    again. It grants and votes as ever.
-//	R44 A client that is asked as a member says so, and which lists members named in the last T.
+//	R37 Voters
+//	    - Only a voter grants, votes and accepts tokens.
+//	    - A message with another cluster ID is dropped.
+//	    - A message is also dropped if its sender has a voter's name but another directory ID.
+//	    - When a name gets another directory ID, a requester forgets its grants and votes.
+//	R38 One version in each reply
+//	    - A reply names one version, and renews grants and votes for the tree only under it.
+//	    - A vote for the majority counts under any version.
+//	R39 Settling
+//	    - A voter that knows a later version casts no vote for the tree.
+//	    - It goes on granting until it names that version, even if it has been removed.
+//	    - It names the later version T/3(1+d) after its last vote for the tree.
+//	    - It is settled T(1+d) after that, and only then votes for the tree again.
+//	    - After a crash, the quarantine replaces both waits.
+//	R40 Holding under two versions
+//	    - A request holds the lock if it satisfies R19 or R34 under one version.
+//	    - That version must be the latest one that the requester knows, or the one before.
+//	    - The requester asks the voters of both until a majority votes under the later one, and all
+//	      of its leases are valid under it.
+//	R41 Token ceilings
+//	    - A member with a state directory accepts no token above its written ceiling.
+//	    - After a crash, that ceiling is its high-water mark.
+//	    - When it sees a token within 2^19 of its ceiling, it writes a ceiling 2^20 above that token.
+//	R42 Tokens across versions
+//	    - A member raises its high-water mark to that of each configuration that it adopts.
+//	    - A token is committed when R27 is satisfied under one version.
+//	    - An acceptance does not count under a later version than it named.
+//	R43 Writes
+//	    - A node uses a configuration or a ceiling only after it is written.
+//	    - A node that cannot write goes on granting under the version that it has.
+//	    - Requesters treat a member as down if it names an old version T/2 after a change.
+//	R44 Fixed lists
+//	    - Members without state directories have one configuration, which never changes.
+//	    - Its cluster ID is a hash of their names.
+//	    - Members of different lists refuse each other, as do members with and without directories.
 //
 // Nodes restart by these rules:
 //
 //	R45 Quarantine length
-//	    - The quarantine lasts for the longest T(1+d) that the member knows of.
-//	    - The member learns such values from its persistent state, and from other nodes even if it
-//	      refuses them.
-//	    - A member or a client stays young for as long as that quarantine lasts.
+//	    - The quarantine lasts for the longer of the present T(1+d) and the written one.
+//	    - A member with a state directory grants only after it has written its T(1+d).
 //	R46 Checkpoint
 //	    - A node that stops cleanly and has a disk writes a checkpoint instead of sending Goodbye.
-//	    - The checkpoint contains its counters, grants, vote, highest mark, lists and resumable
-//	      calls.
+//	    - The checkpoint contains its counters, grants, vote, highest mark, named version and
+//	      resumable calls.
 //	    - The leases of resumable calls are not released.
 //	R47 Resume
 //	    - At most one process may resume from a checkpoint.
 //	    - That process must have the same settings and the same clock, and it must start within
 //	      T(1-d).
 //	    - It continues as the same incarnation, and validates its grants.
-//	    - If its member list has changed, R43 applies.
+//	    - It must have the same directory ID, and the same or a later configuration.
 //	R48 Drain
 //	    - Before a clean stop, holders request grants from all members.
 //	    - The node waits until each resumable lease is claimed, renewed, and valid for T(1-d) -
@@ -350,5 +372,7 @@
 //   - Take all times from one monotonic clock that keeps running while the machine is suspended.
 //   - Call [Node.Tick] at the time that [Node.NextTick] returns, and at least every T/16.
 //   - Send the messages from [Node.TakeOutput] in order. Losing any of them is safe.
+//   - Store each [Output].Write durably, and report the result to [Node.Written].
+//   - Drop any message of a client's connection that has a directory ID or is a reply.
 //   - Call [Node.SetWallClock] periodically.
 package node

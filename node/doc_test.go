@@ -17,11 +17,11 @@ const (
 	lastInvariant = 5
 )
 
-// source returns the contents of the package's files, by file name.
-func source(t *testing.T) map[string]string {
+// source returns the contents of the Go files in a directory, by file name.
+func source(t *testing.T, dir string) map[string]string {
 	t.Helper()
-	paths, err := filepath.Glob("*.go")
-	if err != nil || len(paths) < 10 {
+	paths, err := filepath.Glob(filepath.Join(dir, "*.go"))
+	if err != nil || len(paths) < 8 {
 		t.Fatalf("found %d files of the package: %v", len(paths), err)
 	}
 	files := map[string]string{}
@@ -56,7 +56,7 @@ func numbers(files map[string]string, which func(name string) bool, expression s
 // Every rule must appear in doc.go, in a code comment and in the name of a test. Every invariant
 // must appear in doc.go and in the name of a test. No other numbers may appear.
 func TestRulesAreListedImplementedAndTested(t *testing.T) {
-	files := source(t)
+	files := source(t, ".")
 	doc := func(name string) bool { return name == "doc.go" }
 	test := func(name string) bool { return strings.HasSuffix(name, "_test.go") }
 	code := func(name string) bool { return !doc(name) && !test(name) && name != "mutants.go" }
@@ -94,7 +94,7 @@ func TestRulesAreListedImplementedAndTested(t *testing.T) {
 
 // The table in doc.go must list every message type with its direction.
 func TestMessagesAreListed(t *testing.T) {
-	doc := source(t)["doc.go"]
+	doc := source(t, ".")["doc.go"]
 	for which := MsgRequest; which < maxMessageType; which++ {
 		direction := "to member"
 		if which.FromMember() {

@@ -1,10 +1,12 @@
 package node
 
 import (
-	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
+
+	"github.com/treequorum/dmutex/node/membership"
 )
 
 // hostile turns fuzz data into calls and into plausible, forged or late messages for one node. It
@@ -15,7 +17,7 @@ type hostile struct {
 	call CallID
 	last []Message // The recent Requests, which grantLast can grant.
 
-	changes bool // Member lists change too, which makes locks hard to get.
+	changes bool // The configuration changes too, which makes locks hard to get.
 }
 
 // next returns a number below n. It returns 0 once the data is exhausted.
@@ -79,56 +81,54 @@ func (h *hostile) instant() Instant {
 	}
 }
 
-// list is mostly some of a few names; or so long that two do not fit, or not valid.
-func (h *hostile) list() []string {
-	switch h.next(16) {
-	case 0:
-		return manyNames(h.pick("m", "n"), MaxMembers/2+h.next(MaxMembers))
-	case 1:
+// names returns a few names, which are occasionally not a valid list.
+func (h *hostile) names() []string {
+	if h.next(16) == 0 {
 		return []string{h.pick("a", "b", ""), h.pick("a", "b")}
+	}
+	bits := h.next(64)
+	return slices.DeleteFunc([]string{"a", "b", "c", "d", "x", "y"}, func(string) bool {
+		out := bits&1 == 0
+		bits >>= 1
+		return out
+	})
+}
+
+// configuration usually returns a valid successor of the node's configuration, and otherwise an
+// arbitrary one.
+func (h *hostile) configuration() *membership.Configuration {
+	names, version := h.n.latest().Names(), h.n.latest().Version+1
+	switch name := h.pick("a", "b", "c", "d", "x"); {
+	case h.next(4) == 0:
+		names, version = h.names(), version+uint64(h.next(4))-2
+	case slices.Contains(names, name):
+		names = slices.DeleteFunc(names, func(other string) bool { return other == name })
 	default:
-		bits := h.next(64)
-		return slices.DeleteFunc([]string{"a", "b", "c", "d", "x", "y"}, func(string) bool {
-			out := bits&1 == 0
-			bits >>= 1
-			return out
-		})
+		names = slices.Sorted(slices.Values(append(names, name)))
+	}
+	c := configuration(version, strings.Join(names, ""))
+	c.HighWater = uint64(h.next(8))
+	if len(c.Voters) > 0 && h.next(16) == 0 {
+		c.Voters[0].Directory++
+	}
+	return c
+}
+
+// membership returns a message of package membership.
+func (h *hostile) membership() *membership.Message {
+	ballot := func() membership.Ballot { return membership.Ballot{Round: uint64(h.next(4)), Proposer: 1} }
+	return &membership.Message{
+		Kind: membership.Kind(h.next(9)), Peers: h.names(), Ready: h.next(4) != 0, Configuration: h.configuration(),
+		Addrs: map[string]string{h.pick("a", "d"): h.pick("here", "there")}, Ballot: ballot(), Accepted: ballot(),
 	}
 }
 
-// manyNames is a list of "a" and so many others.
-func manyNames(prefix string, count int) []string {
-	names := []string{"a"}
-	for i := range count {
-		names = append(names, fmt.Sprintf("%s%03d", prefix, i))
+// write completes the outstanding write. The next process must be able to read what was written.
+func (h *hostile) write() {
+	if w := h.n.disk.writing; w != nil && !w.Valid() {
+		h.tb.Fatalf("the node writes a state that is not valid: %+v", w)
 	}
-	return names
-}
-
-// lists are some that the node knows, and others; now and then none, or too many.
-func (h *hostile) lists() *Lists {
-	ls := &Lists{Addrs: map[string]string{h.pick("a", "d", "nobody"): h.pick("here", "there", "")}}
-	for range []int{1, 1, 1, 2, 2, 3, 0, MaxLists + 1}[h.next(8)] {
-		names := h.n.lists[h.next(len(h.n.lists))].names
-		if h.next(2) == 0 {
-			names = h.list()
-		}
-		ls.Names = append(ls.Names, names)
-	}
-	return ls
-}
-
-// reload gives the node another list. What a member would write down, its next process must be able
-// to read.
-func (h *hostile) reload() {
-	members, was := h.list(), h.n.cfg.Members
-	record, foreseen := h.n.PersistentStateWith(members, nil)
-	if foreseen == nil && h.n.isMember() && !record.Valid() {
-		h.tb.Fatalf("the record with %v is not valid: %v", members, &record.Lists)
-	}
-	if err := h.n.SetMembers(h.now, members, nil); err != nil && !slices.Equal(h.n.cfg.Members, was) {
-		h.tb.Fatalf("it has taken %v in spite of: %v", members, err)
-	}
+	h.n.Written(h.now, h.next(8) != 0)
 }
 
 // fillAlternatives copies random values into the fields that other message types use, so that one
@@ -142,25 +142,30 @@ func fillAlternatives(m *Message) {
 func (h *hostile) message() Message {
 	m := Message{
 		Type: MessageType(h.next(int(maxMessageType) + 1)), From: h.pick("a", "b", "c", "x", "y", h.n.cfg.Name),
-		To: h.n.cfg.Name, FromIncarnation: h.incarnation(), ToIncarnation: h.n.inc, Fingerprint: h.n.fingerprint, List: h.n.list,
+		To: h.n.cfg.Name, FromIncarnation: h.incarnation(), ToIncarnation: h.n.inc, Fingerprint: h.n.fingerprint,
 		Timestamp: Timestamp(h.next(256)), Sent: h.instant(), Echo: h.instant(), Session: uint64(h.next(4)),
 		Vote: Vote(h.next(4)), Lock: h.pick("L", "L", "M", "N", ""), ID: h.id(), RequestTime: Timestamp(h.next(8)),
 		Holding: h.next(4) == 0, Number: h.number(), Token: h.number(), HighWater: h.number(), Accepted: h.next(2) == 0,
 		Ahead: uint32(h.next(256)), Owner: "y", OwnerHolds: h.next(2) == 0, State: RequestState(h.next(5)),
 		NeedMajority: h.next(2) == 0, Round: uint64(h.next(3)), Reason: NotReadyReason(h.next(int(maxNotReadyReason) + 1)),
-		Young: h.next(4) == 0, Quarantined: h.next(8) == 0,
+		Quarantined: h.next(8) == 0,
 	}
 	fillAlternatives(&m)
+	m.Cluster, m.Version = h.n.latest().Cluster, h.n.latest().Version
+	if p := h.n.peer(m.From); p != nil {
+		m.Directory = p.directory
+	}
 	if h.changes && h.next(3) == 0 {
-		m.Lists = h.lists()
-		m.List = m.Lists.hash()
+		m.Type, m.Membership = MsgMembership, h.membership()
+		if m.Membership.Kind.IsReply() {
+			m.Type = MsgMembershipReply
+		}
 	}
 	switch h.next(16) {
 	case 0:
 		m.ToIncarnation = h.incarnation()
 	case 1:
 		m.Fingerprint++
-		m.Quarantine = []Duration{0, oneT, 2 * oneT, 3 * oneT, maxQuarantine, maxQuarantine + 1, -1 << 63, 1<<63 - 1}[h.next(8)]
 	case 2:
 		m.Timestamp = MaxTimestamp + Timestamp(h.next(2))
 	case 3:
@@ -169,7 +174,9 @@ func (h *hostile) message() Message {
 	case 4:
 		m.To = "somebody else"
 	case 5:
-		m.List++
+		m.Version += uint64(h.next(3)) - 1
+	case 6:
+		m.Cluster, m.Directory = uint64(h.next(3)), uint64(h.next(3))
 	}
 	return m
 }
@@ -181,7 +188,7 @@ func (h *hostile) grantLast() {
 	}
 	m := h.last[0]
 	h.last = h.last[1:]
-	if h.n.peer(m.To) == nil { // it is on no list any more
+	if h.n.peer(m.To) == nil { // The member has been removed.
 		return
 	}
 	h.answer(m.To, Message{
@@ -223,12 +230,10 @@ func (h *hostile) do() {
 		h.grantLast()
 	case 15:
 		if h.changes {
-			h.reload()
+			_ = h.n.SetPeers(h.now, h.names(), nil, nil) // Invalid names must change nothing.
 		}
-	case 16: // a member that is past its youth: so lists are dropped
-		if p := &h.n.peers[h.next(len(h.n.peers))]; h.changes {
-			h.answer(p.name, Message{Type: MsgKeepAliveAck, HighWaterKnown: true, FromIncarnation: p.inc, Session: p.session})
-		}
+	case 16, 17:
+		h.write()
 	default:
 		h.n.Step(h.now, h.message())
 	}
@@ -241,8 +246,10 @@ func play(t *testing.T, data []byte, visit func(*Node)) {
 	h := &hostile{data: data}
 	h.changes = h.next(2) == 0
 	limits := func(c *Config) {
-		c.Limits = Limits{Queue: 3, Locks: 3, Clients: 3, HighWaterMarks: 2, Calls: 8}
-		c.TreeOnly = h.next(4) == 0
+		c.Limits = Limits{Queue: 3, Locks: 3, Clients: 3, HighWaterMarks: 2, Calls: 8, TokenReserve: 4}
+		if c.TreeOnly = h.next(4) == 0; h.changes && !c.TreeOnly {
+			c.PersistentState = voterState(c.Name, configuration(1, "abc"))
+		}
 	}
 	h.solo = newSolo(t, h.pick("b", "b", "a", "x"), 3, limits)
 	if h.next(4) > 0 {

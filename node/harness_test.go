@@ -50,8 +50,12 @@ type cluster struct {
 	calls   CallID
 	starts  int
 	walls   map[string]int64 // The error of each wall clock.
-	history history
-	lying   bool // A member lies, so it may grant two requests at once.
+	// disks holds the state directory of each node that has one. A write takes no time, unless the
+	// disk is in stuck. Writes to a disk in full fail.
+	disks       map[string]*PersistentState
+	full, stuck map[string]bool
+	history     history
+	lying       bool // A member lies, so it may grant two requests at once.
 }
 
 // letters returns the names a, b, c and so on for n members.
@@ -70,6 +74,7 @@ func newCluster(tb testing.TB, n int, change func(*Config)) *cluster {
 	c := &cluster{
 		tb: tb, now: 1_000_000, members: letters(n), nodes: map[string]*Node{}, offset: map[string]Duration{},
 		rate: map[string]int64{}, change: change, delay: Millisecond, events: map[string][]Event{},
+		full: map[string]bool{}, stuck: map[string]bool{},
 	}
 	for _, name := range c.members {
 		c.start(name)
@@ -95,12 +100,13 @@ func testConfig(name string, members []string) Config {
 	}
 }
 
-// start starts the named node without any state, and replaces the node if it is running.
+// start starts the named node without a checkpoint, and replaces the node if it is running.
 func (c *cluster) start(name string) *Node {
 	c.tb.Helper()
 	c.starts++
 	cfg := testConfig(name, c.members)
 	cfg.Incarnation.Start = int64(c.now) + int64(c.starts)
+	cfg.PersistentState = c.disks[name]
 	if c.change != nil {
 		c.change(&cfg)
 	}
@@ -154,6 +160,20 @@ func (c *cluster) collect(name string) {
 		c.tb.Fatalf("at %d, node %s: %v", c.now, name, err)
 	}
 	c.checkHolders()
+	if out.Write != nil && !c.stuck[name] {
+		c.finishWrite(name)
+	}
+}
+
+// finishWrite completes the outstanding write of a node.
+func (c *cluster) finishWrite(name string) {
+	c.tb.Helper()
+	n := c.nodes[name]
+	if !c.full[name] && c.disks != nil {
+		c.disks[name] = n.disk.writing
+	}
+	n.Written(c.clock(name), !c.full[name])
+	c.collect(name)
 }
 
 func (c *cluster) post(m Message) {

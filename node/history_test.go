@@ -8,7 +8,7 @@ type history struct {
 	previous map[*Node]quantities // The result of increasing after each node's latest step.
 }
 
-type quantities [9]struct {
+type quantities [10]struct {
 	name  string
 	value int64
 }
@@ -20,13 +20,21 @@ func increasing(n *Node) quantities {
 		{"the highest token", int64(n.highWater.highest)},
 		{"the base mark", int64(n.highWater.base)},
 		{"the end of the quarantine", int64(n.quarantine.at)},
-		{"the end of the grace period", int64(n.youngUntil)},
-		{"the end of the refusals", int64(n.refusesUntil)},
+		{"the written ceiling", int64(n.disk.written.Ceiling)},
+		{"the time at which the member is settled", int64(n.settledAt)},
+		{"the written version", writtenVersion(n)},
 		{"the time of the latest vote", int64(n.votedAt)},
 		{"the request counter", int64(n.counter)},
 		{"the grant number", int64(n.grantNumber)},
 		{"the session number", int64(n.sessionNumber)},
 	}
+}
+
+func writtenVersion(n *Node) int64 {
+	if c := n.disk.written.Membership.Configuration; c != nil {
+		return int64(c.Version)
+	}
+	return 0
 }
 
 // check is called after each step, with the messages that the step has produced.
@@ -53,16 +61,15 @@ func (h *history) check(n *Node, sent []Message) error {
 // string. The argument highest is the sender's highest token before the step.
 func misreports(n *Node, m *Message, highest uint64) string {
 	reportsTokens := m.Type == MsgHighWater || m.Type == MsgKeepAliveAck
-	// These messages reach nodes with other settings, which learn the quarantine from them (R45).
-	reportsQuarantine := m.Type == MsgKeepAlive || m.Type == MsgInspect && m.Round == 0 ||
-		m.Type == MsgNotReady && m.Session == 0
 	switch {
 	case reportsTokens && m.HighWater < highest:
 		return fmt.Sprintf("reports %d as the highest token, want at least %d", m.HighWater, highest)
 	case reportsTokens && m.HighWaterKnown && !n.highWater.known:
 		return "reports that the member has recovered its marks, but it has not"
-	case reportsQuarantine && m.Quarantine != n.timing.quarantine:
-		return fmt.Sprintf("reports a quarantine of %d ns, want %d", m.Quarantine, n.timing.quarantine)
+	case m.Type == MsgCommitted && m.Accepted && n.disk.present && m.Token > n.disk.written.Ceiling:
+		return "accepts a token above the written ceiling"
+	case n.disk.present && !n.cfg.Standalone && int64(m.Version) > writtenVersion(n):
+		return "names a version that is not written"
 	}
 	return ""
 }

@@ -5,6 +5,8 @@ import (
 	"runtime"
 	"slices"
 	"testing"
+
+	"github.com/treequorum/dmutex/node/membership"
 )
 
 // The tests in this file play a node that lies under its own name. The transport prevents it from
@@ -171,7 +173,7 @@ func (c *cluster) forge(m Message) {
 	}
 	m.ID.Incarnation = m.FromIncarnation
 	for _, name := range c.members {
-		m.To, m.ToIncarnation, m.Fingerprint, m.List = name, c.nodes[name].inc, c.nodes[name].fingerprint, c.nodes[name].list
+		m.To, m.ToIncarnation, m.Fingerprint, m.Version = name, c.nodes[name].inc, c.nodes[name].fingerprint, 1
 		c.nodes[name].Step(c.clock(name), m)
 		c.collect(name)
 	}
@@ -327,38 +329,22 @@ func TestEndlessRequestsUseBoundedMemory(t *testing.T) {
 	s.one(s.release("y", 1), "x", MsgGrant)
 }
 
-func TestR37_ListsAndTimesOutOfRangeAreDropped(t *testing.T) {
-	for what, m := range map[string]Message{
-		"no list":       {Lists: &Lists{}},
-		"an empty list": {Lists: &Lists{Names: [][]string{{"a"}, {}}}},
-		"not sorted":    {Lists: listsOf("da")},
-		"a name twice":  {Lists: listsOf("aad")},
-		"too long a T":  {Quarantine: maxQuarantine + 1},
+func TestInvalidConfigurationsAreDropped(t *testing.T) {
+	voters := []membership.Voter{{Name: "a", Directory: 1}, {Name: "b", Directory: 2}}
+	for what, c := range map[string]membership.Configuration{
+		"no voters":         {Cluster: 1, Version: 2},
+		"no cluster ID":     {Version: 2, Voters: voters},
+		"not sorted":        {Cluster: 1, Version: 2, Voters: []membership.Voter{voters[1], voters[0]}},
+		"a name twice":      {Cluster: 1, Version: 2, Voters: []membership.Voter{voters[0], voters[0]}},
+		"some directories":  {Cluster: 1, Version: 1, Voters: []membership.Voter{voters[0], {Name: "b"}}},
+		"fixed but changed": {Cluster: 1, Version: 2, Voters: []membership.Voter{{Name: "a"}}},
+		"the last version":  {Cluster: 1, Version: membership.MaxVersion + 1, Voters: voters},
+		"the last token":    {Cluster: 1, Version: 2, Voters: voters, HighWater: MaxToken + 1},
 	} {
 		s := newMember(t, nil)
-		m.Type = MsgKeepAlive
-		if s.ask("a", m); len(s.all) > 0 || findEvent(s.events, EventDropped, 0) == nil {
-			t.Errorf("%s: want it dropped and told, got %v", what, shows(s.all))
+		s.ask("a", Message{Type: MsgMembership, Membership: &membership.Message{Kind: membership.Hello, Configuration: &c}})
+		if len(s.all) > 0 || findEvent(s.events, EventDropped, 0) == nil {
+			t.Errorf("%s: got %v, want the message dropped and reported", what, shows(s.all))
 		}
-		s.wantNamed("abc")
-	}
-}
-
-// A member names new lists without end, short and long ones: they stay within the limits, cost no
-// lock that others grant, and are forgotten.
-func TestR32_ListsWithoutEnd(t *testing.T) {
-	s := newHolder(t)
-	for i := range 500 {
-		if i < 400 {
-			ls := &Lists{Names: [][]string{manyNames(fmt.Sprint("m", i), 1+i/200*(i%150))}}
-			s.answer("c", Message{Type: MsgKeepAliveAck, Lists: ls, List: ls.hash()})
-		}
-		s.settled("abc", "a", "b")
-		if s.wait(oneT / 32); !s.n.spell(anyLists).fit() || s.lost(1) {
-			t.Fatalf("round %d: %d lists, %d peers, lock lost: %v", i, len(s.n.lists), len(s.n.peers), s.lost(1))
-		}
-	}
-	if len(s.n.peers) != 3 {
-		t.Errorf("it knows %v, want abc alone", s.n.spell(anyLists))
 	}
 }

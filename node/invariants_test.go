@@ -11,27 +11,24 @@ import (
 
 // checkInvariants checks the conditions that must hold for a node between any two calls.
 func checkInvariants(n *Node) error {
-	return errors.Join(checkTimers(n), checkLocks(n), checkSessions(n), checkFloors(n), checkRequests(n), checkLists(n), checkIdle(n))
+	return errors.Join(checkTimers(n), checkLocks(n), checkSessions(n), checkFloors(n), checkRequests(n), checkLayouts(n), checkIdle(n))
 }
 
-// checkLists: the peers are the members of the known lists, and nothing refers to another list or
-// peer.
-func checkLists(n *Node) error {
-	var known listSet
-	var listed quorum.Set
-	for i := range n.lists {
-		l := &n.lists[i]
-		if l.bit == 0 || known.has(l) || l.members.Len() != len(l.names) || l.members != n.numbersOf(l.names) {
-			return fmt.Errorf("list %v has bit %b beside %b, and the members %v", l.names, l.bit, known, l.members)
+// checkLayouts checks that the peers are exactly the voters of the configurations in use.
+func checkLayouts(n *Node) error {
+	var voters quorum.Set
+	for _, l := range n.layouts {
+		if l.members.Len() != len(l.Voters) || l.members != n.numbersOf(l.Names()) {
+			return fmt.Errorf("%v has the members %v", l.Configuration, l.members)
 		}
-		known, listed = known|l.bit, listed.Union(l.members)
+		voters = voters.Union(l.members)
 	}
-	if known == 0 || listed.Len() != len(n.peers) || !known.includes(n.names) || !n.names.includes(n.own|n.former) {
-		return fmt.Errorf("%d of %d peers are listed; lists known %b, named %b, recorded %b", listed.Len(), len(n.peers), known, n.names, n.own|n.former)
+	if voters.Len() != len(n.peers) || n.changing() && !n.latest().Follows(n.layouts[1].Configuration) {
+		return fmt.Errorf("the node has %d peers for the configurations %v", len(n.peers), n.layouts)
 	}
 	for i := range n.peers {
-		if p := &n.peers[i]; p.id != i || !known.includes(p.names) || p.grants.until(anyLists) > max(n.now, p.grants.until(known)) {
-			return fmt.Errorf("peer %d has number %d, names %b and counts by %v; known are %b", i, p.id, p.names, p.grants, known)
+		if n.peers[i].id != i {
+			return fmt.Errorf("peer %d has number %d", i, n.peers[i].id)
 		}
 	}
 	if slices.ContainsFunc(n.requests, func(r *request) bool { return len(r.progress) != len(n.peers) }) {
@@ -262,7 +259,7 @@ func TestInvariantsAreChecked(t *testing.T) {
 		"position": func(n *Node) { n.requests[0].index = 3 },
 		"lease":    func(n *Node) { n.requests[0].state = requestHolding },
 		"calls":    func(n *Node) { n.callers.byID[99] = &caller{} },
-		"lists":    func(n *Node) { n.peers[0].names = anyLists },
+		"peers":    func(n *Node) { n.peers[0].id = 7 },
 		"inbox":    func(n *Node) { n.inbox = append(n.inbox, Message{}) },
 	}
 	for name, damage := range breaks {

@@ -3,8 +3,9 @@ package node
 import (
 	"flag"
 	"math/rand/v2"
-	"strings"
 	"testing"
+
+	"github.com/treequorum/dmutex/node/membership"
 )
 
 // lies is the number of hostile messages that TestOneWrongMessageHarmsNobody sends. For a thorough
@@ -50,11 +51,13 @@ func (l *liar) timestamp(right Timestamp) Timestamp {
 	return lie(l, right, 0, 1, MaxTimestamp, MaxTimestamp-1, MaxTimestamp+1, Timestamp(l.Int64()))
 }
 
-// lists returns any lists except those that other members would adopt, because those can
-// legitimately stop the cluster (R39).
-func (l *liar) lists() *Lists {
-	right := strings.Join(l.c.members, "")
-	return listsOf(pick(l.Rand, right, right+" xyz", "bcx "+right, right+" "+right, "xyz", "", "ba", "aa"))
+// membership returns a message of package membership with a wrong configuration.
+func (l *liar) membership() *membership.Message {
+	c := &membership.Configuration{Cluster: l.number(1), Version: l.number(1), HighWater: l.number(0)}
+	for _, name := range pick(l.Rand, "abc", "bcx", "xyz", "", "ba") {
+		c.Voters = append(c.Voters, membership.Voter{Name: string(name), Directory: l.Uint64N(2)})
+	}
+	return &membership.Message{Kind: membership.Kind(l.IntN(9)), Configuration: c}
 }
 
 // message returns a message for a node. It refers to a request of that node, or to one that the
@@ -63,21 +66,19 @@ func (l *liar) message(to *Node) Message {
 	now, wall := l.c.clock(to.cfg.Name), Timestamp(l.c.now)
 	m := Message{
 		Type: MessageType(1 + l.IntN(int(maxMessageType)-1)), From: l.name, To: to.cfg.Name, FromIncarnation: l.incarnation(l.own),
-		ToIncarnation: l.incarnation(to.inc), Fingerprint: l.number(to.fingerprint), List: l.number(to.list),
+		ToIncarnation: l.incarnation(to.inc), Fingerprint: l.number(to.fingerprint),
+		Cluster: l.number(to.latest().Cluster), Version: l.number(1), Directory: lie(l, uint64(0), 1),
 		Timestamp: l.timestamp(wall), Vote: pick(l.Rand, VoteTree, VoteTree, VoteMajority, VoteNone),
 		Lock: pick(l.Rand, "L", "M"), ID: RequestID{l.incarnation(l.own), l.number(l.Uint64N(9))}, RequestTime: l.timestamp(wall),
 		Holding: l.IntN(4) == 0, Number: l.number(l.Uint64N(9)), Accepted: l.IntN(2) == 0, Ahead: l.Uint32(),
 		Owner: pick(l.Rand, l.c.names...), OwnerHolds: l.IntN(2) == 0, Since: Duration(l.Int64()), State: RequestState(l.IntN(5)),
 		NeedMajority: l.IntN(2) == 0, Rival: l.incarnation(Incarnation{}), Wall: l.timestamp(wall),
 		Round: l.number(to.highWater.round), Reason: NotReadyReason(l.IntN(int(maxNotReadyReason))),
-		Young: l.IntN(4) == 0, Quarantined: lie(l, false, true),
-		// A long quarantine would legitimately stop the cluster (R45).
-		Quarantine: lie(l, to.timing.quarantine, 0, -1<<63, 2*oneT, maxQuarantine+1, 1<<63-1),
+		Quarantined: lie(l, false, true),
 	}
 	fillAlternatives(&m)
-	if l.IntN(12) == 0 {
-		m.Lists = l.lists()
-		m.List = l.number(m.Lists.hash())
+	if m.Type == MsgMembership || m.Type == MsgMembershipReply {
+		m.Membership = l.membership()
 	}
 	if !m.Type.FromMember() {
 		m.Sent, m.Echo = l.instant(l.c.clock(l.name)), l.instant(now)
@@ -200,7 +201,7 @@ func TestR18_WrongNumberDoesNotLast(t *testing.T) {
 	for _, name := range []string{"b"} {
 		m := Message{
 			Type: MsgInquire, From: name, To: "c", FromIncarnation: c.nodes[name].inc, ToIncarnation: c.nodes["c"].inc,
-			Fingerprint: c.nodes["c"].fingerprint, List: c.nodes["c"].list, Timestamp: 1, Lock: "L", ID: r.id, Number: 1 << 63,
+			Fingerprint: c.nodes["c"].fingerprint, Version: 1, Timestamp: 1, Lock: "L", ID: r.id, Number: 1 << 63,
 		}
 		c.nodes["c"].Step(c.clock("c"), m)
 		c.collect("c")

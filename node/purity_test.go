@@ -17,8 +17,9 @@ import (
 // randomness or I/O.
 func allowedImports() []string {
 	return []string{
-		"cmp", "container/heap", "errors", "fmt", "iter", "math", "math/bits", "slices", "strconv", "strings",
+		"cmp", "container/heap", "errors", "fmt", "hash/fnv", "encoding/binary", "iter", "maps", "math", "math/bits", "slices", "strconv", "strings",
 		"github.com/treequorum/dmutex/quorum", "github.com/treequorum/dmutex/node/internal/mutant",
+		"github.com/treequorum/dmutex/node/membership",
 	}
 }
 
@@ -89,6 +90,10 @@ func impure(node ast.Node, info *types.Info) string {
 	switch x := node.(type) {
 	case *ast.GoStmt:
 		return "go statement"
+	case *ast.SelectorExpr:
+		if name := types.ExprString(x); name == "maps.All" || name == "maps.Keys" || name == "maps.Values" {
+			return "iterator over a map"
+		}
 	case *ast.SelectStmt:
 		return "select"
 	case *ast.ChanType:
@@ -109,10 +114,12 @@ func impure(node ast.Node, info *types.Info) string {
 }
 
 func TestPackageIsPure(t *testing.T) {
-	files := source(t)
-	maps.DeleteFunc(files, func(name, _ string) bool { return strings.HasSuffix(name, "_test.go") })
-	for _, what := range impurities(t, files) {
-		t.Error(what)
+	for _, dir := range []string{".", "membership"} {
+		files := source(t, dir)
+		maps.DeleteFunc(files, func(name, _ string) bool { return strings.HasSuffix(name, "_test.go") })
+		for _, what := range impurities(t, files) {
+			t.Error(what)
+		}
 	}
 }
 
@@ -128,11 +135,12 @@ func f(m map[int]int, c chan int) {
 	c <- 1
 	select {}
 	_ = time.Now()
+	_ = maps.Keys(m)
 }
 func sortedKeys(m map[int]int) { for range m {} }
 `
 	found := impurities(t, map[string]string{"x.go": impure})
-	if len(found) != 8 { // The channel type counts as one.
-		t.Errorf("want 8 impurities, got %d: %v", len(found), found)
+	if len(found) != 9 { // The channel type counts as one.
+		t.Errorf("want 9 impurities, got %d: %v", len(found), found)
 	}
 }

@@ -109,7 +109,7 @@ func (n *Node) handleMembership(m *Message) {
 	case p == nil || p.id == n.self:
 	case n.membership.InConflict(m.Membership):
 		// A process with another directory must not make a voter that replies look mismatched.
-		if p.directory == 0 || p.failed { // R29
+		if p.directory == 0 || p.failed { // R44
 			n.setMismatch(p, true)
 		}
 	case !n.isUp(p) && p == n.voter(m.header().Voter) && m.Version == n.latest().Version && m.Version > 0:

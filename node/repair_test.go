@@ -85,8 +85,7 @@ func TestR21_RefusedAndNotReadyMembersAreSubstituted(t *testing.T) {
 			t.Errorf("%s: still up", name)
 		}
 		if name == "quarantined" {
-			// The member replies but does not vote.
-			s.n.Step(s.now, s.fill("a", Message{Type: MsgKeepAliveAck, Session: 1, Echo: s.now}))
+			s.n.Step(s.now, s.fill("a", Message{Type: MsgKeepAliveAck, Quarantined: true, Session: 1, Echo: s.now}))
 			if s.n.Status(s.now).Peers[0].Up {
 				t.Error("up again though it is quarantined")
 			}

@@ -93,11 +93,10 @@ func TestR47_GrantsAreValidatedOnce(t *testing.T) {
 	s.none(s.ask("x", Message{Type: MsgKeepAlive}), "x", MsgValidate)
 }
 
-func TestR47_AnotherListMakesItYoung(t *testing.T) {
+func TestR47_CheckpointOfAnotherFixedListIsRefused(t *testing.T) {
 	s := newMember(t, nil)
-	n, err := Resume(testConfig("b", letters(4)), s.suspend(), s.now, 0)
-	if err != nil || n.spelled.String() != "[[a b c d] [a b c]]" || n.youngUntil != s.now.Add(n.timing.quarantine) || n.quarantined {
-		t.Errorf("want both lists, a new youth and no quarantine, got %v, %+v", err, n.Status(s.now))
+	if _, err := Resume(testConfig("b", letters(4)), s.suspend(), s.now, 0); err == nil {
+		t.Error("the member resumes with another list, want a fresh start")
 	}
 }
 
@@ -106,7 +105,7 @@ func TestR47_UnusableCheckpointIsRefused(t *testing.T) {
 	for want, change := range map[string]func(*Config, *Checkpoint){
 		"another node": func(c *Config, _ *Checkpoint) { c.Name = "a" },
 		"settings":     func(c *Config, _ *Checkpoint) { c.Drift++ },
-		"fresh start":  func(c *Config, _ *Checkpoint) { c.Members = []string{"a", "c"} },
+		"its role":     func(c *Config, _ *Checkpoint) { c.Members = []string{"a", "c"} },
 		"gone back":    func(_ *Config, cp *Checkpoint) { cp.Stopped++ },
 		"too long":     func(_ *Config, cp *Checkpoint) { cp.Stopped = cp.Stopped.Add(-fresh) },
 		"damaged":      func(_ *Config, cp *Checkpoint) { cp.Peers = nil },
@@ -218,7 +217,7 @@ func TestCheckpointOfVersion1IsRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	if n, err := resumeFile(text); err != nil || !n.Claim(n.now, 1) || !n.Unlock(n.now, 1) || !n.Claim(n.now, 2) {
-		t.Errorf("want a holder and one who waits, got %v", err)
+		t.Errorf("want a holder and a waiter, got %v", err)
 	}
 }
 

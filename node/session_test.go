@@ -217,8 +217,8 @@ func TestR11_LowerSessionStartsStale(t *testing.T) {
 	s.waitWith(s.n.timing.staleAfter+oneT/100, "b", "c")
 	// This is a late reply.
 	s.answer("a", Message{Type: MsgKeepAliveAck, Echo: until.Add(-s.n.timing.grantValidity)})
-	if p := &s.n.peers[0]; p.session != 1 || p.grants.until(anyLists) != until {
-		t.Errorf("want session 1 to count until %d, got session %d until %d", until, p.session, p.grants.until(anyLists))
+	if p := &s.n.peers[0]; p.session != 1 || p.grants.under(anyVersion) != until {
+		t.Errorf("want session 1 to count until %d, got session %d until %d", until, p.session, p.grants.under(anyVersion))
 	}
 }
 
@@ -369,7 +369,7 @@ func TestR14_VoteCountsFromItsEcho(t *testing.T) {
 	s.ack("a")
 	s.answer("a", Message{Type: MsgKeepAliveAck, Vote: VoteMajority})
 	const counts = 300_000_000 // T/3(1-d)
-	if until := s.n.peers[0].treeVote.until(anyLists); until != sent.Add(counts) {
+	if until := s.n.peers[0].treeVote.under(anyVersion); until != sent.Add(counts) {
 		t.Errorf("want the vote to count for %d from its echo, got %d", int64(counts), until.Sub(sent))
 	}
 }

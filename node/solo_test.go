@@ -5,6 +5,8 @@ import (
 	"errors"
 	"slices"
 	"testing"
+
+	"github.com/treequorum/dmutex/node/membership"
 )
 
 // solo is a single node. The test plays all other nodes, one message at a time.
@@ -34,7 +36,32 @@ func newSolo(tb testing.TB, name string, n int, change func(*Config)) *solo {
 		tb.Fatal(err)
 	}
 	s.take()
+	if !s.n.membership.CanVote() {
+		s.teach("a", fixedConfiguration(tb, cfg.Members))
+	}
 	return s
+}
+
+// fixedConfiguration returns the configuration of members without state directories.
+func fixedConfiguration(tb testing.TB, members []string) *membership.Configuration {
+	tb.Helper()
+	n, err := New(testConfig(members[0], members), 1, 1)
+	if err != nil {
+		tb.Fatal(err)
+	}
+	return n.Configuration()
+}
+
+// teach sends the node a configuration from one of its voters.
+func (s *solo) teach(name string, c *membership.Configuration) {
+	s.tb.Helper()
+	m := s.fill(name, Message{
+		Type: MsgMembershipReply, Cluster: c.Cluster, Version: c.Version,
+		Membership: &membership.Message{Kind: membership.HelloReply, Configuration: c},
+	})
+	m.Directory = c.Voters[slices.Index(c.Names(), name)].Directory
+	s.n.Step(s.now, m)
+	s.take()
 }
 
 // newMember returns member b of three, after its quarantine and the recovery of its high-water
@@ -89,7 +116,11 @@ func (s *solo) inc(name string) Incarnation {
 
 // fill completes the header of a message to the node from another one.
 func (s *solo) fill(name string, m Message) Message {
-	m.From, m.To, m.Fingerprint, m.List = name, s.n.cfg.Name, s.n.fingerprint, cmp.Or(m.List, s.n.list)
+	m.From, m.To, m.Fingerprint = name, s.n.cfg.Name, s.n.fingerprint
+	m.Cluster, m.Version = cmp.Or(m.Cluster, s.n.latest().Cluster), cmp.Or(m.Version, s.n.latest().Version)
+	if p := s.n.peer(name); p != nil {
+		m.Directory = cmp.Or(m.Directory, p.directory)
+	}
 	if m.FromIncarnation.IsZero() {
 		m.FromIncarnation = s.inc(name)
 	}

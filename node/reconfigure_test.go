@@ -1,0 +1,278 @@
+package node
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/treequorum/dmutex/node/membership"
+)
+
+// emptyCluster starts n nodes with empty state directories, and with themselves as the bootstrap.
+func emptyCluster(tb testing.TB, n int) *cluster {
+	tb.Helper()
+	c := newCluster(tb, 0, func(cfg *Config) { cfg.Bootstrap = letters(n) })
+	c.disks = map[string]*PersistentState{}
+	for _, name := range letters(n) {
+		c.join(name, letters(n))
+	}
+	return c
+}
+
+// durableCluster returns a cluster of n settled voters with state directories.
+func durableCluster(tb testing.TB, n int) *cluster {
+	tb.Helper()
+	c := emptyCluster(tb, n)
+	c.run(2 * oneT)
+	c.wantVoters(strings.Join(letters(n), ""), letters(n)...)
+	c.reset()
+	return c
+}
+
+// join starts a node with an empty state directory and the given peers.
+func (c *cluster) join(name string, peers []string) {
+	c.tb.Helper()
+	c.members, c.disks[name] = peers, new(PersistentState)
+	c.start(name)
+}
+
+// setPeers reloads the named nodes.
+func (c *cluster) setPeers(peers []string, names ...string) {
+	c.tb.Helper()
+	for _, name := range names {
+		if err := c.nodes[name].SetPeers(c.clock(name), peers, nil, nil); err != nil {
+			c.tb.Fatal(err)
+		}
+		c.collect(name)
+	}
+}
+
+// wantVoters checks that the named nodes use a configuration whose voters are the given letters.
+func (c *cluster) wantVoters(want string, names ...string) {
+	c.tb.Helper()
+	for _, name := range names {
+		if s := c.membership(name); strings.Join(s.Voters, "") != want {
+			c.tb.Fatalf("%s has the status %+v, want the voters %q", name, s, want)
+		}
+	}
+}
+
+func (c *cluster) membership(name string) membership.Status {
+	return c.nodes[name].Status(c.clock(name)).Membership
+}
+
+// wantPending checks that a node explains its next step with the given clause.
+func (c *cluster) wantPending(name, want string) {
+	c.tb.Helper()
+	if got := c.membership(name).Pending; !slices.Contains(got, want) {
+		c.tb.Errorf("%s reports %q, want %q", name, got, want)
+	}
+}
+
+func TestM1_WipedMemberReturnsAsANewVoter(t *testing.T) {
+	c := durableCluster(t, 3)
+	held, old := c.lock("a", "L"), c.disks["c"].Membership.Directory
+	c.run(oneT)
+	c.join("c", letters(3))
+	c.run(oneT / 4)
+	c.wantPending("a", "c has a new state directory, which replaces the previous one when that one is silent")
+	c.run(4 * oneT)
+	config := c.nodes["a"].Configuration()
+	if config.Version != 3 || config.Voters[2].Directory == old || !c.nodes["c"].isVoter || c.event("a", EventLost, held) != nil {
+		t.Errorf("got %+v, want a new directory for c in version 3 and no lost lease", config)
+	}
+}
+
+func TestM1_ClientCannotAnnounceAConfiguration(t *testing.T) {
+	s := newVoter(t)
+	s.ask("y", Message{Type: MsgMembership, Membership: &membership.Message{Kind: membership.Hello, Configuration: configuration(2, "ab")}})
+	if s.n.disk.writing != nil {
+		t.Error("the voter adopts a configuration from a node without a directory")
+	}
+}
+
+func TestM2_BootstrapWaitsForEveryFounder(t *testing.T) {
+	c := emptyCluster(t, 3)
+	c.crash("c")
+	c.run(5 * oneT)
+	c.wantVoters("", "a", "b")
+	c.wantPending("a", "the first start waits for c, which does not answer")
+	c.start("c")
+	c.run(c.nodes["c"].timing.quarantine + 10*Millisecond)
+	c.wantVoters("abc", "a", "b", "c")
+}
+
+func TestM2_EmptyNodeWithoutBootstrapWaits(t *testing.T) {
+	c := newCluster(t, 0, nil)
+	c.disks = map[string]*PersistentState{}
+	c.join("a", letters(1))
+	if c.run(5 * oneT); !c.membership("a").NeedsBootstrap {
+		t.Errorf("got %+v, want the node to ask for a bootstrap list", c.membership("a"))
+	}
+}
+
+func TestM2_BootstrapSurvivesAWipedFounder(t *testing.T) {
+	c := emptyCluster(t, 3)
+	c.run(oneT)
+	c.stuck["c"] = true
+	c.run(oneT)
+	c.wantPending("a", "the first start waits for c")
+	c.stuck["c"] = false
+	c.join("c", letters(3))
+	c.run(4 * oneT)
+	c.wantVoters("abc", "a", "b", "c")
+}
+
+func TestM2_NoBootstrapBesideAClusterWithOtherSettings(t *testing.T) {
+	c := durableCluster(t, 3)
+	c.change = func(cfg *Config) { cfg.Bootstrap, cfg.Drift = letters(1), testDrift/2 }
+	c.join("a", letters(1))
+	c.run(5 * oneT)
+	c.wantVoters("", "a")
+}
+
+func TestM3_ClientFollowsFromItsOldPeers(t *testing.T) {
+	c := durableCluster(t, 3)
+	c.start("x")
+	held := c.lock("x", "L")
+	c.run(3 * Millisecond)
+	c.mustAcquire("x", held) // Learning the first configuration costs no round trip.
+	first := c.token("x", held, oneT/8)
+	next := []string{"d", "e", "f"}
+	for _, name := range next {
+		c.join(name, next)
+	}
+	c.setPeers(next, "a", "b", "c")
+	c.run(12 * oneT)
+	c.wantVoters("def", "x", "d", "a")
+	c.wantPending("d", "a is removed and may be switched off")
+	c.unlock("x", held)
+	for _, name := range letters(3) {
+		c.crash(name)
+	}
+	call := c.lock("x", "L")
+	c.run(oneT / 8)
+	if token := c.token("x", call, oneT/8); first == 0 || token <= first || c.event("x", EventLost, held) != nil {
+		t.Errorf("got token %d after %d, want a higher one and no lost lease", token, first)
+	}
+}
+
+func TestM3_ClientMovesToANewCluster(t *testing.T) {
+	c := durableCluster(t, 3)
+	c.start("x")
+	c.run(oneT)
+	for _, name := range letters(3) {
+		c.join(name, letters(3))
+	}
+	call := c.lock("x", "L")
+	c.run(3 * oneT)
+	c.mustAcquire("x", call)
+}
+
+func TestM4_StableClusterSendsNoMembershipMessage(t *testing.T) {
+	c := durableCluster(t, 3)
+	c.start("b") // Not even a crash causes one.
+	c.run(10 * oneT)
+	if total, byType := c.count(); total > 0 {
+		t.Errorf("the cluster sends %v, want only KeepAlives", byType)
+	}
+}
+
+func TestM4_AcceptedValueIsFinishedAfterTheEditIsUndone(t *testing.T) {
+	c := durableCluster(t, 3)
+	c.filter = func(m *Message) verdict {
+		return when(m.Membership != nil && m.Membership.Kind == membership.Accepted, drop)
+	}
+	c.setPeers(letters(2), "a", "b", "c")
+	c.run(oneT / 8)
+	c.setPeers(letters(3), "a", "b", "c")
+	c.filter = nil
+	c.run(6 * oneT)
+	if c.wantVoters("abc", "a"); c.membership("a").Version != 3 {
+		t.Errorf("got version %d, want c removed in version 2 and added in version 3", c.membership("a").Version)
+	}
+}
+
+func TestM5_NameJoinsWhenAMajorityListsIt(t *testing.T) {
+	c := durableCluster(t, 3)
+	c.join("d", letters(4))
+	c.setPeers(letters(4), "a")
+	c.run(4 * oneT)
+	c.wantVoters("abc", "a", "d")
+	c.wantPending("b", "d is listed by 1 of 3 voters, and joins when 2 list it")
+	c.setPeers(letters(4), "b")
+	c.run(oneT / 8)
+	c.wantVoters("abcd", "a", "b", "c", "d")
+}
+
+func TestM5_NoStepLeavesTheClusterWithoutAMajority(t *testing.T) {
+	c := durableCluster(t, 3)
+	c.crash("b")
+	c.run(oneT)
+	c.setPeers(letters(2), "a", "c")
+	c.run(5 * oneT)
+	c.wantVoters("abc", "a")
+	c.wantPending("a", "the next step waits until a majority of the resulting voters is up")
+}
+
+func TestM6_SurvivorRecovers(t *testing.T) {
+	c := durableCluster(t, 3)
+	call := c.lock("b", "L")
+	c.run(oneT / 8)
+	first := c.token("b", call, oneT/8)
+	recovered, err := c.disks["a"].Recover("a", 5)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.disks["a"] = &recovered
+	c.join("b", letters(3))
+	c.join("c", letters(3))
+	c.start("a")
+	c.run(5 * oneT)
+	c.wantVoters("abc", "a", "b", "c")
+	call = c.lock("c", "L")
+	c.run(oneT / 8)
+	if token := c.token("c", call, oneT/8); token <= first+recoveryGap {
+		t.Errorf("got token %d after %d, want a jump of 2^32", token, first)
+	}
+}
+
+func TestR43_MemberWithAFullDiskIsSubstituted(t *testing.T) {
+	c := durableCluster(t, 3)
+	c.join("d", letters(4))
+	c.run(2 * oneT)
+	c.full["c"] = true // It is the root of the tree of four.
+	held := c.lock("a", "L")
+	c.setPeers(letters(4), "a", "b", "c")
+	c.run(4 * oneT)
+	call := c.lock("b", "M")
+	c.run(oneT)
+	c.mustAcquire("b", call)
+	if s := c.nodes["a"].Status(c.clock("a")); !s.Peers[2].Behind || c.event("a", EventLost, held) != nil {
+		t.Errorf("got %+v, want c behind and no lost lease", s.Peers[2])
+	}
+}
+
+func TestR44_FixedListRefusesOthers(t *testing.T) {
+	for want, change := range map[string]func(*Config){
+		"has other peers":       func(cfg *Config) { cfg.Members = letters(4) },
+		"has a state directory": func(cfg *Config) { cfg.PersistentState = new(PersistentState) },
+	} {
+		c := readyCluster(t, 3, nil)
+		c.change = change
+		c.start("c")
+		c.run(oneT / 2)
+		call := c.lock("c", "L")
+		c.run(oneT / 2)
+		if e := c.event("c", EventFailed, call); e == nil || e.Failure != FailMismatch {
+			t.Errorf("%s: the call ends with %+v, want %v", want, e, FailMismatch)
+		}
+		if got := c.membership("a").Conflicts; len(got) != 1 || !strings.HasPrefix(got[0].Reason, want) {
+			t.Errorf("a reports %q, want that c %s", got, want)
+		}
+		if err := c.nodes["a"].SetPeers(c.clock("a"), letters(4), nil, nil); !errors.Is(err, ErrFixedList) {
+			t.Errorf("SetPeers returns %v, want %v", err, ErrFixedList)
+		}
+	}
+}

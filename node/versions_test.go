@@ -1,0 +1,264 @@
+package node
+
+import (
+	"testing"
+
+	"github.com/treequorum/dmutex/node/membership"
+)
+
+// configuration returns a version of cluster 1. Each letter of names is a voter, whose directory ID
+// is the code of that letter.
+func configuration(version uint64, names string) *membership.Configuration {
+	c := &membership.Configuration{Cluster: 1, Version: version}
+	for _, letter := range names {
+		c.Voters = append(c.Voters, membership.Voter{Name: string(letter), Directory: uint64(letter)})
+	}
+	return c
+}
+
+// voterState returns the directory of a node that has written a configuration.
+func voterState(name string, c *membership.Configuration) *PersistentState {
+	return &PersistentState{
+		Membership: membership.State{Directory: uint64(name[0]), Configuration: c},
+		Ceiling:    100, Quarantine: newTiming(testTTL, testDrift).quarantine,
+	}
+}
+
+// write completes the node's outstanding write, and any writes that follow from it.
+func (s *solo) write(ok bool) {
+	s.tb.Helper()
+	if s.n.disk.writing == nil {
+		s.tb.Fatal("no write is outstanding")
+	}
+	for s.n.disk.writing != nil {
+		s.n.Written(s.now, ok)
+		s.take()
+	}
+}
+
+// newVoter returns the settled voter b of version 1 of a, b and c. Its high-water mark is 100.
+func newVoter(tb testing.TB) *solo {
+	tb.Helper()
+	s := newSolo(tb, "b", 3, func(cfg *Config) {
+		cfg.PersistentState, cfg.Limits.TokenReserve = voterState("b", configuration(1, "abc")), 10
+	})
+	s.write(true)
+	s.waitWith(s.n.timing.quarantine, "a", "c")
+	return s
+}
+
+// newVersionedClient returns a client that has learned the given configurations in order, and that
+// requests "L".
+func newVersionedClient(tb testing.TB, configs ...*membership.Configuration) *solo {
+	tb.Helper()
+	s := &solo{tb: tb, now: 1_000_000}
+	var err error
+	if s.n, err = New(testConfig("x", letters(3)), s.now, 0); err != nil {
+		tb.Fatal(err)
+	}
+	for _, c := range configs {
+		s.teach("a", c)
+	}
+	s.lock(1, CallOptions{})
+	return s
+}
+
+// grantUnder grants "L" on behalf of each letter of names, in replies that name a version.
+func (s *solo) grantUnder(version uint64, names string) {
+	s.tb.Helper()
+	for _, letter := range names {
+		s.answer(string(letter), Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, Version: version})
+	}
+}
+
+// renewal returns the member's reply to a KeepAlive of the client y.
+func (s *solo) renewal() Message {
+	s.tb.Helper()
+	s.keepAlive("y")
+	return s.one(s.all, "y", MsgKeepAliveAck)
+}
+
+// commit proposes a token to the member, and returns the reply.
+func (s *solo) commit(token uint64) Message {
+	s.tb.Helper()
+	return s.one(s.ask("y", Message{Type: MsgCommit, Lock: "L", ID: RequestID{Counter: 1}, Token: token}), "y", MsgCommitted)
+}
+
+func TestR37_OtherClustersAndDirectoriesAreIgnored(t *testing.T) {
+	for what, m := range map[string]Message{"another cluster": {Cluster: 2}, "another directory": {Directory: 7}} {
+		member := newVoter(t)
+		m.Type, m.Lock, m.ID.Counter = MsgRequest, "L", 1
+		if out := member.ask("a", m); len(out) > 0 {
+			t.Errorf("%s: the member sends %v, want nothing", what, shows(out))
+		}
+		client := newVersionedClient(t, configuration(1, "abc"))
+		client.grantUnder(1, "a")
+		m.Type, m.ID, m.Number = MsgGrant, client.id(), 1
+		if client.answer("b", m); client.acquired(1) {
+			t.Errorf("%s: the grant counts", what)
+		}
+		if client.grantUnder(1, "b"); !client.acquired(1) {
+			t.Errorf("%s: the grant of the real voter does not count", what)
+		}
+	}
+}
+
+func TestR37_VotesOfAReplacedDirectoryAreForgotten(t *testing.T) {
+	s := newVersionedClient(t, configuration(1, "abc"))
+	s.answer("c", Message{Type: MsgKeepAliveAck, Vote: VoteMajority})
+	replaced := configuration(3, "abc")
+	replaced.Voters[2].Directory++
+	if s.teach("a", replaced); s.n.peer("c").majorityVote != 0 {
+		t.Error("the vote of the previous directory counts for the new one")
+	}
+}
+
+func TestR38_GrantsOfDifferentVersionsDoNotAddUp(t *testing.T) {
+	s := newVersionedClient(t, configuration(1, "abc"), configuration(2, "ab"))
+	s.grantUnder(1, "a")
+	if s.grantUnder(2, "b"); s.acquired(1) {
+		t.Fatal("the client holds with one grant under each version")
+	}
+	if s.answer("a", Message{Type: MsgKeepAliveAck, Version: 2}); !s.acquired(1) {
+		t.Error("the client does not hold after both members have named version 2")
+	}
+}
+
+func TestR39_MemberPausesItsTreeVotes(t *testing.T) {
+	s := newVoter(t)
+	s.renewal()
+	s.teach("a", configuration(2, "abcd"))
+	s.write(true)
+	for _, step := range []struct {
+		after   Duration
+		version uint64
+		vote    Vote
+	}{
+		{0, 1, VoteNone},
+		{s.n.timing.voteGap - 1, 1, VoteNone},
+		{1, 2, VoteNone},
+		{s.n.timing.sessionTimeout - 1, 2, VoteNone},
+		{1, 2, VoteTree},
+	} {
+		s.waitWith(step.after, "a", "c", "d")
+		if m := s.renewal(); m.Version != step.version || m.Vote != step.vote || s.n.settled() != (step.vote == VoteTree) {
+			t.Fatalf("got version %d, vote %v and settled %v, want %+v", m.Version, m.Vote, s.n.settled(), step)
+		}
+	}
+}
+
+func TestR39_RemovedMemberGrantsUntilItNamesTheVersion(t *testing.T) {
+	s := newVoter(t)
+	s.renewal()
+	s.teach("a", configuration(2, "ac"))
+	s.write(true)
+	s.one(s.request("y", 1, 1), "y", MsgGrant)
+	s.wait(s.n.timing.voteGap)
+	if m := s.one(s.request("y", 2, 1), "y", MsgNotReady); m.Reason != ReasonNotMember {
+		t.Errorf("got the reason %v, want %v", m.Reason, ReasonNotMember)
+	}
+}
+
+func TestR40_OnlyThePreviousVersionStillCounts(t *testing.T) {
+	for latest, want := range map[uint64]bool{2: true, 3: false} {
+		s := newVersionedClient(t, configuration(1, "abc"), configuration(latest, "abcd"))
+		if s.grantUnder(1, "abc"); s.acquired(1) != want {
+			t.Errorf("the client knows version %d and holds under version 1: got %v, want %v", latest, !want, want)
+		}
+	}
+}
+
+func TestR41_TokensStayBelowTheWrittenCeiling(t *testing.T) {
+	s := newVoter(t)
+	if m := s.commit(100); m.Accepted || m.HighWater != 100 {
+		t.Fatalf("got %v, want a refusal with the ceiling of the previous process", &m)
+	}
+	if m := s.commit(105); !m.Accepted || s.n.disk.writing != nil {
+		t.Fatalf("got %v and the write %v, want an acceptance without a write", &m, s.n.disk.writing)
+	}
+	if m := s.commit(106); !m.Accepted || s.n.disk.writing.Ceiling != 116 {
+		t.Fatalf("got %v, want an acceptance and a write of the ceiling 116 ahead of time", &m)
+	}
+	if m := s.commit(111); m.Accepted {
+		t.Fatal("the member accepts a token above the ceiling that it has written")
+	}
+	if s.write(true); !s.commit(111).Accepted {
+		t.Error("the member refuses a token below its new ceiling")
+	}
+}
+
+func TestR41_CeilingFollowsTheMarksOfOtherMembers(t *testing.T) {
+	s := newVoter(t)
+	s.answer("a", Message{Type: MsgKeepAliveAck, HighWater: 5000})
+	if s.write(true); !s.commit(5001).Accepted {
+		t.Error("the first token after a crash of another member waits for a write")
+	}
+}
+
+func TestR42_ConfigurationRaisesTheMark(t *testing.T) {
+	s := newVoter(t)
+	s.commit(101)
+	next := configuration(2, "ab")
+	next.HighWater = 103
+	s.teach("a", next)
+	if s.write(true); s.commit(101).Accepted || s.commit(103).Accepted || !s.commit(104).Accepted {
+		t.Error("want only tokens above 103 accepted, even if a lower one was accepted before")
+	}
+}
+
+func TestR42_AcceptanceDoesNotCountUnderALaterVersion(t *testing.T) {
+	s := newVersionedClient(t, configuration(1, "abcd"), configuration(2, "abc"))
+	s.grantUnder(1, "abcd")
+	s.n.RequestToken(s.now, 1)
+	for _, version := range []uint64{1, 2} {
+		for _, name := range []string{"a", "b"} {
+			s.answer(name, Message{Type: MsgKeepAliveAck, Version: 2})
+			s.answer(name, Message{Type: MsgCommitted, Lock: "L", ID: s.id(), Token: 1, Accepted: true, Version: version})
+		}
+		if committed := findEvent(s.events, EventToken, 1) != nil; committed != (version == 2) {
+			t.Fatalf("a and b have accepted under version %d: got committed %v", version, committed)
+		}
+	}
+}
+
+func TestR43_NothingIsUsedBeforeItIsWritten(t *testing.T) {
+	s := newVoter(t)
+	s.teach("a", configuration(2, "abcd"))
+	s.write(false)
+	if m := s.renewal(); m.Version != 1 || m.Vote != VoteTree || !s.n.Status(s.now).DiskFailing {
+		t.Fatalf("after a failed write, got version %d and vote %v, want version 1 with a vote and a warning", m.Version, m.Vote)
+	}
+	s.wait(2 * s.n.timing.retry)
+	if s.write(true); s.n.Configuration().Version != 2 || s.n.Status(s.now).DiskFailing {
+		t.Errorf("after the second write, the member uses %v", s.n.Configuration())
+	}
+}
+
+func TestR45_QuarantineUsesTheLongerTTL(t *testing.T) {
+	s := newSolo(t, "b", 3, func(cfg *Config) {
+		cfg.PersistentState = voterState("b", configuration(1, "abc"))
+		cfg.PersistentState.Quarantine = 5 * oneT
+	})
+	s.write(true)
+	s.wait(5*oneT - 1)
+	s.one(s.request("y", 1, 1), "y", MsgNotReady)
+	if got := s.n.PersistentState().Quarantine; got != 5*oneT {
+		t.Errorf("during the quarantine, %d ns is written, want the longer value", got)
+	}
+	s.wait(1)
+	s.one(s.request("y", 1, 1), "y", MsgGrant)
+	if s.write(true); s.n.PersistentState().Quarantine != s.n.timing.quarantine {
+		t.Error("the next process would still wait for the longer TTL")
+	}
+}
+
+func TestR45_LongerTTLIsWrittenBeforeTheFirstGrant(t *testing.T) {
+	s := newSolo(t, "b", 3, func(cfg *Config) {
+		cfg.PersistentState = voterState("b", configuration(1, "abc"))
+		cfg.PersistentState.Quarantine /= 2
+	})
+	s.wait(3 * oneT)
+	s.one(s.request("y", 1, 1), "y", MsgNotReady)
+	s.write(true)
+	s.one(s.request("y", 1, 1), "y", MsgGrant)
+}
