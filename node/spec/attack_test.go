@@ -1,6 +1,9 @@
 package spec
 
-import "testing"
+import (
+	"slices"
+	"testing"
+)
 
 // attack is a run that violates a theorem, and that only one condition or assumption prevents.
 type attack struct {
@@ -12,7 +15,7 @@ type attack struct {
 
 // Of three members, any two are a tree quorum. Of five, the members 3 and 4 are a tree quorum that
 // does not intersect the majority 0, 1, 2. Of seven, the members 0, 1 and 3 are a tree quorum.
-var attacks = []attack{
+var lockAttacks = []attack{
 	{"R1: a member grants only after its previous grant has ended", 3, twoHolders, func(c *cluster) {
 		c.acquire(x, 0, 1)
 		c.acquire(y, 1, 2)
@@ -88,6 +91,13 @@ var attacks = []attack{
 		c.Yield(c.link(1, x), 1, c.number)
 		c.acquire(y, 1, 2)
 	}},
+	{"R19, R34: a lease is renewed only with a quorum", 3, twoHolders, func(c *cluster) {
+		c.acquire(x, 0, 1)
+		c.Renew(x, Lease{Request: 1, Deadline: c.now + 2*ttl})
+		c.Wait(ttl)
+		c.EndSession(c.link(1, x), 1)
+		c.acquire(y, 1, 2)
+	}},
 	{"R25: the callers of one requester take turns", 3, twoHolders, func(c *cluster) {
 		c.acquire(x, 0, 1)
 		c.begin(x, c.leaseOn(x, of(0, 1), of(0, 1)))
@@ -113,6 +123,7 @@ var attacks = []attack{
 		c.release(y)
 		c.give(x, VoteTree, 1, 2)
 		c.Renew(x, c.leaseOn(x, of(1, 2), of(1, 2)))
+		c.answer(x, VoteTree, 0)
 		c.deliver(x, 1, 0, 1)
 	}},
 	{"the grant was sent", 3, twoHolders, func(c *cluster) {
@@ -135,7 +146,7 @@ var attacks = []attack{
 	}},
 	{"the vote was sent", 5, twoHolders, func(c *cluster) {
 		c.give(x, VoteTree, 3, 4)
-		c.evidence[x][0] = Support{Voted: Reply{c.link(0, x), 0, c.now, VoteTree}}
+		c.evidence[x][0] = Support{Voted: Reply{c.link(0, x), 0, c.now, VoteTree, 0}}
 		c.begin(x, c.leaseOn(x, of(3, 4), of(0, 3, 4)))
 		c.acquireByMajority(y, VoteMajority, 0, 1, 2)
 	}},
@@ -180,6 +191,8 @@ var attacks = []attack{
 		c.commit(y, 1, 2)
 	}},
 }
+
+var attacks = slices.Concat(lockAttacks, versionAttacks)
 
 // overtakeProposal lets a majority accept the token 1 from x. Before x learns that, y acquires the
 // lock, commits the token 2 and releases the lock.

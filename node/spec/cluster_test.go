@@ -2,7 +2,6 @@ package spec
 
 import (
 	"maps"
-	"math/bits"
 	"slices"
 	"testing"
 
@@ -19,37 +18,47 @@ const (
 type cluster struct {
 	*Lock
 	evidence map[Requester]map[Member]Support
-	number   int     // The latest grant number.
-	tokens   []Token // The committed tokens, in the order of their commits.
-	overlap  bool    // A lease began while another lease lasted.
+	voters   []Quorum // The voters of each version.
+	number   int      // The latest grant number.
+	tokens   []Token  // The committed tokens, in the order of their commits.
+	under    Version  // The version that new leases and commits rely on.
+	overlap  bool     // A lease began while another lease lasted.
 }
 
 // newCluster returns a cluster whose members have all ended their quarantine.
 func newCluster(t *testing.T, size int) *cluster {
 	t.Helper()
-	tree, err := quorum.New(size, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := &cluster{evidence: map[Requester]map[Member]Support{x: {}, y: {}}}
+	c := &cluster{evidence: map[Requester]map[Member]Support{x: {}, y: {}}, voters: []Quorum{1<<size - 1}}
 	c.Lock = New(Settings{
 		TTL: ttl, VoteTTL: voteTTL,
-		IsMajority: func(q Quorum) bool { return bits.OnesCount64(uint64(q)) >= quorum.Majority(size) },
-		IsTreeQuorum: func(q Quorum) bool {
-			var set quorum.Set
-			for m := range size {
-				if q.Has(Member(m)) {
-					set = set.With(m)
-				}
-			}
-			return tree.Contains(set)
+		IsMajority: func(v Version, q Quorum) bool {
+			ranks, size := c.ranks(v, q)
+			return ranks.Len() >= quorum.Majority(size)
+		},
+		IsTreeQuorum: func(v Version, q Quorum) bool {
+			ranks, size := c.ranks(v, q)
+			tree, err := quorum.New(size, 0)
+			return err == nil && tree.Contains(ranks)
 		},
 	})
 	c.Wait(ttl)
-	for m := range size {
-		c.Start(Process{Member(m), 1}, 0)
+	for m := range Member(8) {
+		c.Start(Process{m, 1}, 0)
 	}
 	return c
+}
+
+// ranks returns the ranks that the members of q have in a version, and the number of its voters.
+func (c *cluster) ranks(v Version, q Quorum) (ranks quorum.Set, size int) {
+	for m := range Member(8) {
+		if c.voters[v].Has(m) {
+			if q.Has(m) {
+				ranks = ranks.With(size)
+			}
+			size++
+		}
+	}
+	return ranks, size
 }
 
 func of(members ...Member) (q Quorum) {
@@ -64,7 +73,7 @@ func (c *cluster) link(m Member, r Requester) Link { return Link{Process{m, c.ru
 // answer makes each member send a reply with the vote v to the requester.
 func (c *cluster) answer(r Requester, v Vote, members ...Member) {
 	for _, m := range members {
-		reply := Reply{c.link(m, r), c.session[c.link(m, r)], c.now, v}
+		reply := Reply{c.link(m, r), c.session[c.link(m, r)], c.now, v, c.named[m]}
 		c.Answer(reply)
 		c.evidence[r][m] = Support{c.evidence[r][m].Grant, reply, reply}
 	}
@@ -83,7 +92,7 @@ func (c *cluster) give(r Requester, v Vote, members ...Member) {
 
 // leaseOn returns a lease that relies on the given quorums, and lasts as long as a new vote.
 func (c *cluster) leaseOn(r Requester, tree, majority Quorum) Lease {
-	return Lease{1, c.now + voteTTL, tree, majority, maps.Clone(c.evidence[r])}
+	return Lease{1, c.now + voteTTL, tree, majority, maps.Clone(c.evidence[r]), c.under}
 }
 
 func (c *cluster) begin(r Requester, l Lease) {
@@ -116,13 +125,14 @@ func (c *cluster) release(r Requester) {
 func (c *cluster) propose(r Requester, token Token, members ...Member) {
 	c.Propose(Proposal{r, 1, token})
 	for _, m := range members {
+		c.Reserve(m, max(c.ceiling[m], token))
 		c.Accept(m, Proposal{r, 1, token})
 	}
 }
 
 // deliver commits a token that the members are supposed to have accepted.
 func (c *cluster) deliver(r Requester, token Token, members ...Member) {
-	c.Commit(Proposal{r, 1, token}, of(members...))
+	c.Commit(Proposal{r, 1, token}, c.under, of(members...))
 	c.tokens = append(c.tokens, token)
 }
 
@@ -130,6 +140,30 @@ func (c *cluster) deliver(r Requester, token Token, members ...Member) {
 func (c *cluster) commit(r Requester, token Token, members ...Member) {
 	c.propose(r, token, members...)
 	c.deliver(r, token, members...)
+}
+
+// name makes the members name the latest version.
+func (c *cluster) name(members ...Member) {
+	for _, m := range members {
+		c.Name(m, c.latest)
+	}
+}
+
+// promise returns the promises of the members, with a mark that covers them.
+func (c *cluster) promise(members ...Member) Choice {
+	choice := Choice{Majority: of(members...), Evidence: map[Member]Promise{}}
+	for _, m := range members {
+		choice.Evidence[m] = Promise{m, c.named[m], c.mark[m]}
+		choice.Mark = max(choice.Mark, c.mark[m])
+		c.Promise(choice.Evidence[m])
+	}
+	return choice
+}
+
+// choose commits a version with the given voters. New leases and commits rely on that version.
+func (c *cluster) choose(voters Quorum, choice Choice) {
+	c.Choose(choice)
+	c.voters, c.under = append(c.voters, voters), c.latest
 }
 
 // The outcomes of a run.
@@ -172,9 +206,11 @@ func TestLeasesAndTokensAreReachable(t *testing.T) {
 func TestRealQuorumsSatisfyTheAssumptions(t *testing.T) {
 	for size := 1; size <= 7; size++ {
 		c := newCluster(t, size)
-		for a := range Quorum(1) << size {
-			for b := range Quorum(1) << size {
-				if !c.assumeTreeQuorumsIntersect(a, b) || !c.assumeMajoritiesIntersect(a, b) {
+		c.voters = append(c.voters, c.voters[0].With(Member(size)))
+		for a := range Quorum(2) << size {
+			for b := range Quorum(2) << size {
+				if !c.assumeTreeQuorumsIntersect(0, a, b) || !c.assumeMajoritiesIntersect(0, 0, a, b) ||
+					!c.assumeMajoritiesIntersect(0, 1, a, b) {
 					t.Fatalf("with %d members, the quorums %b and %b do not intersect", size, a, b)
 				}
 			}

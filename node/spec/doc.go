@@ -2,7 +2,7 @@
 // one holder, and why its fencing tokens rise.
 //
 // The specification is plain Go, and it is used in two ways. A test translates it to SMT-LIB, and
-// the solvers z3 and cvc5 prove its theorems for any number of members, requesters and steps. The
+// the solvers z3 and cvc5 prove its theorems for any number of members, versions and steps. The
 // simulator executes it beside the real protocol cores, and fails a run in which a core takes a
 // step that the specification does not allow. The rules are therefore proved, and simulated runs
 // are checked against them. The code of package node is not verified.
@@ -11,10 +11,11 @@
 //
 // # Reading the specification
 //
-//	lock.go   the state, the steps of members and requesters, and when a lock is held
-//	token.go  the steps that commit a fencing token
-//	proof.go  the assumptions, the theorems, and the invariants from which the theorems follow
-//	run.go    the code that executes the specification; the solvers do not read this file
+//	lock.go     the state, the steps of members and requesters, and when a lock is held
+//	token.go    the steps that commit a fencing token, and the ceilings that outlast a crash
+//	version.go  the steps that change the members
+//	proof.go    the assumptions, the theorems, and the invariants from which the theorems follow
+//	run.go      the code that executes the specification; the solvers do not read this file
 //
 // A method of [Lock] without a result is a step. Any step may happen at any time and with any
 // arguments, provided that each condition that it passes to require is true. A condition that
@@ -30,9 +31,11 @@
 //
 // The specification says nothing about liveness. It makes these assumptions:
 //
-//   - The set of members and the lease TTL never change.
-//   - Only one process at a time runs under a member's name.
-//   - A member never forgets its token high-water mark.
+//   - All nodes agree on the voters of each version, and consecutive versions differ by one voter.
+//     The Spin models in node/membership/model check that within bounds.
+//   - The lease TTL never changes.
+//   - Only one process at a time uses a member's state directory, which is never rolled back.
+//   - Tokens are covered only if the members have state directories.
 //   - Integers do not overflow.
 //
 // The steps use true time. theoremDrift proves that drifting clocks can measure the intervals, but

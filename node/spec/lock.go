@@ -21,7 +21,8 @@ package spec
 
 // These types are names. Two names can only be compared for equality.
 type (
-	// Member is a node that grants locks.
+	// Member is a node that grants locks. A node that has lost its state directory is another member
+	// (R37), and a reply of one member never counts for another.
 	Member uint32
 	// Incarnation distinguishes the processes that run under one member's name.
 	Incarnation uint32
@@ -63,6 +64,7 @@ type Reply struct {
 	Session int
 	Echo    Time
 	Vote    Vote
+	Version Version
 }
 
 // Vote is the kind of quorum that a member promises to support.
@@ -81,6 +83,7 @@ type Lease struct {
 	Deadline       Time
 	Tree, Majority Quorum             // The quorums on which the lease relies.
 	Evidence       map[Member]Support // What the members of those quorums have sent.
+	Version        Version            // The version of those quorums (R40).
 }
 
 // Support is what one member contributes to a lease. Any part may be missing.
@@ -96,8 +99,8 @@ type Settings struct {
 	VoteTTL Time // How long a vote is valid. This is T/3 in package node.
 	// TreeOnly disables the majority rule, so that the tree rule needs no votes.
 	TreeOnly bool
-	// IsTreeQuorum and IsMajority recognize the two kinds of quorum.
-	IsTreeQuorum, IsMajority func(Quorum) bool
+	// IsTreeQuorum and IsMajority recognize the two kinds of quorum of each version.
+	IsTreeQuorum, IsMajority func(Version, Quorum) bool
 }
 
 // request is one request at one member's process.
@@ -132,6 +135,7 @@ type Lock struct {
 	replies map[Reply]bool
 
 	tokens
+	versions
 }
 
 // Wait lets time pass.
@@ -165,6 +169,9 @@ func (s *Lock) Answer(r Reply) {
 		s.running[p.Member] == p.Incarnation)
 	s.require("R17: an echo is not in the future", r.Echo <= s.now)
 	s.require("R10: a reply belongs to the current session", r.Session == s.session[r.Link])
+	s.require("R38: a reply names the member's version", r.Version == s.named[p.Member])
+	s.require("R39: only a settled member votes for the tree",
+		r.Vote != VoteTree || s.IsSettled(p.Member))
 	if r.Vote != NoVote {
 		changes := s.vote[p] != NoVote && s.vote[p] != r.Vote
 		s.require("R14: a member changes its vote only after the previous vote has expired",
@@ -174,6 +181,8 @@ func (s *Lock) Answer(r Reply) {
 	}
 	s.repliedAt[p.Member] = s.now
 	s.echoed[r.Link] = max(s.echoed[r.Link], r.Echo)
+	key := naming{p.Member, r.Version}
+	s.validUntil[key] = max(s.validUntil[key], r.Echo+s.TTL)
 	s.replies[r] = true
 }
 
@@ -263,17 +272,17 @@ func (s *Lock) treeRule(r Requester, l Lease) bool {
 	backed := every(l.Majority, func(m Member) bool {
 		return s.Grants(m, r, l) || s.Votes(m, VoteTree, l)
 	})
-	return s.rule("R19: the granting members are a tree quorum", s.IsTreeQuorum(l.Tree)) &&
+	return s.rule("R19: the granting members are a tree quorum", s.IsTreeQuorum(l.Version, l.Tree)) &&
 		s.rule("R19: each member of the tree quorum grants", granted) &&
 		s.rule("R19: a majority grants or votes for the tree",
-			s.TreeOnly || s.IsMajority(l.Majority) && backed)
+			s.TreeOnly || s.IsMajority(l.Version, l.Majority) && backed)
 }
 
 // majorityRule is R34: a majority of members each grant and vote for the majority.
 func (s *Lock) majorityRule(r Requester, l Lease) bool {
 	granted := every(l.Majority, func(m Member) bool { return s.Grants(m, r, l) })
 	voted := every(l.Majority, func(m Member) bool { return s.Votes(m, VoteMajority, l) })
-	return s.rule("R34: the granting members are a majority", s.IsMajority(l.Majority)) &&
+	return s.rule("R34: the granting members are a majority", s.IsMajority(l.Version, l.Majority)) &&
 		s.rule("R34: each member of the majority grants", granted) &&
 		s.rule("R34: each member of the majority votes for the majority", voted)
 }
@@ -286,6 +295,7 @@ func (s *Lock) Grants(m Member, r Requester, l Lease) bool {
 		s.rule("R12: a grant counts only for the requester that received it", g.To == r) &&
 		s.rule("R8: a grant counts only for its own request", g.Request == l.Request) &&
 		s.renews(renewal, g) &&
+		s.rule("R38: a grant counts only under the version that renews it", renewal.Version == l.Version) &&
 		s.rule("R17: a grant is valid for one TTL from the echo", l.Deadline <= renewal.Echo+s.TTL)
 }
 
@@ -306,5 +316,7 @@ func (s *Lock) Votes(m Member, v Vote, l Lease) bool {
 	return s.rule("R11: a vote counts only for the member that cast it", r.From.Member == m) &&
 		s.rule("the vote was sent", s.replies[r]) &&
 		s.rule("R14: a vote counts only for its own kind of quorum", r.Vote == v) &&
+		s.rule("R38: a vote for the tree counts only under its own version",
+			v != VoteTree || r.Version == l.Version) &&
 		s.rule("R14: a vote is valid for its TTL from the echo", l.Deadline <= r.Echo+s.VoteTTL)
 }

@@ -7,13 +7,15 @@ package spec
 // The assumptions follow. The proof does not assume that a tree quorum intersects a majority,
 // because that is false.
 
-// assumeTreeQuorumsIntersect is the property that package quorum provides.
-func (s *Lock) assumeTreeQuorumsIntersect(a, b Quorum) bool {
-	return implies(s.IsTreeQuorum(a) && s.IsTreeQuorum(b), intersect(a, b))
+// assumeTreeQuorumsIntersect is the property that package quorum provides. The trees of
+// different versions need not intersect.
+func (s *Lock) assumeTreeQuorumsIntersect(v Version, a, b Quorum) bool {
+	return implies(s.IsTreeQuorum(v, a) && s.IsTreeQuorum(v, b), intersect(a, b))
 }
 
-func (s *Lock) assumeMajoritiesIntersect(a, b Quorum) bool {
-	return implies(s.IsMajority(a) && s.IsMajority(b), intersect(a, b))
+// assumeMajoritiesIntersect holds for consecutive versions because they differ by one voter.
+func (s *Lock) assumeMajoritiesIntersect(v, w Version, a, b Quorum) bool {
+	return implies(v <= w && w <= v+1 && s.IsMajority(v, a) && s.IsMajority(w, b), intersect(a, b))
 }
 
 // assumeVotesAreShorter lets the quarantine cover the votes of a predecessor as well as its grants.
@@ -29,8 +31,8 @@ func (s *Lock) theoremExclusion(r Requester, l Lease, holder Requester) bool {
 
 // theoremTokensRise is I3 of package node: a token that can be committed is higher than every token
 // that has been committed.
-func (s *Lock) theoremTokensRise(p Proposal, q Quorum, earlier commit) bool {
-	return implies(s.MayCommit(p, q) && s.commits[earlier], p.Token > earlier.token)
+func (s *Lock) theoremTokensRise(p Proposal, v Version, q Quorum, earlier commit) bool {
+	return implies(s.MayCommit(p, v, q) && s.commits[earlier], p.Token > earlier.token)
 }
 
 // theoremDrift connects true time to clocks whose rate is wrong by at most the fraction d. The
@@ -75,26 +77,78 @@ func (s *Lock) invariantValidVotes(r Reply) bool {
 	return implies(valid, s.vote[r.From] == r.Vote && r.Echo <= s.votedAt[r.From])
 }
 
-// invariantLeases states that the evidence of a lease remains good for as long as the lease lasts.
+// invariantNaming states that a member's replies are valid only under the version that it names,
+// or under earlier versions until it is settled.
+func (s *Lock) invariantNaming(m Member, v Version) bool {
+	until := s.validUntil[naming{m, v}]
+	return 0 <= s.now && 0 <= s.named[m] && s.promised[m] <= s.named[m] && s.named[m] <= s.latest &&
+		implies(v < 0 || v > s.named[m] || v < s.promised[m], until <= s.now) &&
+		implies(v != s.named[m], until <= max(s.now, s.settledAt[m]))
+}
+
+// invariantVersionsOfReplies states that a valid vote for the tree belongs to a settled member and
+// to the version that the member names.
+func (s *Lock) invariantVersionsOfReplies(r Reply) bool {
+	m := r.From.Member
+	validForTree := r.Vote == VoteTree && s.now < r.Echo+s.VoteTTL
+	return implies(s.replies[r], r.Echo+s.TTL <= s.validUntil[naming{m, r.Version}] &&
+		implies(validForTree, r.Version == s.named[m] && s.IsSettled(m)))
+}
+
+// invariantPromises states that a promise stays in force, and that it passes on the mark of its
+// configuration.
+func (s *Lock) invariantPromises(p Promise) bool {
+	return implies(s.promises[p], p.Version <= s.promised[p.By] && p.Mark >= s.versionMark[p.Version])
+}
+
+// invariantOldVersions states that only the latest two versions are in use. Every majority of an
+// older version contains a member whose replies under that version have expired for good.
+func (s *Lock) invariantOldVersions(v Version, q Quorum) bool {
+	usable := every(q, func(m Member) bool { return s.promised[m] <= v })
+	return implies(s.TreeOnly, s.latest == 0) &&
+		implies(0 <= v && v+1 < s.latest && s.IsMajority(v, q), !usable)
+}
+
+// invariantLeases states that the evidence of a lease remains good for as long as the lease lasts,
+// and that it belongs to one of the latest two versions.
 func (s *Lock) invariantLeases(r Requester) bool {
-	return implies(s.Holds(r), s.justifies(r, s.lease[r]))
+	l := s.lease[r]
+	return implies(s.Holds(r), s.justifies(r, l) && s.latest <= l.Version+1 && l.Version <= s.latest)
 }
 
 // invariantOneHolder is the core of the argument. Two leases under the same rule share a granting
 // member, which has only one valid grant. Two leases under different rules share a member of their
 // majorities. That member would need either two valid grants or two different valid votes.
+// Two leases under different versions also share a member of their majorities. That member would
+// need either two valid grants, or a vote for the tree and a reply under another version.
 func (s *Lock) invariantOneHolder(a, b Requester) bool {
 	return implies(s.Holds(a) && s.Holds(b), a == b)
 }
 
-// invariantMarks states that a member's mark covers every token that the member has accepted.
+// invariantMarks states that a member's mark and its ceiling cover every token that it has accepted.
 func (s *Lock) invariantMarks(a acceptance) bool {
-	return implies(s.acceptances[a], s.proposals[a.proposal] && a.proposal.Token <= s.mark[a.by])
+	t, under := a.proposal.Token, s.acceptedUnder[a]
+	return s.versionMark[s.named[a.by]] <= s.mark[a.by] &&
+		implies(s.acceptances[a], s.proposals[a.proposal] && t <= s.mark[a.by] && t <= s.ceiling[a.by] &&
+			under <= s.named[a.by] && t > s.versionMark[under])
 }
 
-// invariantCommits states that a majority remembers every committed token.
+// invariantCommits states that a majority remembers every committed token, even through crashes.
 func (s *Lock) invariantCommits(c commit, m Member) bool {
-	return implies(s.commits[c], s.IsMajority(c.by) && implies(c.by.Has(m), c.token <= s.mark[m]))
+	remembers := c.token <= s.mark[m] && c.token <= s.ceiling[m] && c.version <= s.named[m]
+	return implies(s.commits[c], s.IsMajority(c.version, c.by) && implies(c.by.Has(m), remembers))
+}
+
+// invariantPromisedMarks states that the members of a commit report its token in every promise
+// under a later version.
+func (s *Lock) invariantPromisedMarks(c commit, p Promise) bool {
+	return implies(s.commits[c] && s.promises[p] && c.by.Has(p.By) && c.version < p.Version, c.token <= p.Mark)
+}
+
+// invariantVersionMarks states that a configuration's mark covers the tokens of all versions except
+// its own and the previous one. The majorities of those two versions intersect its own.
+func (s *Lock) invariantVersionMarks(c commit, v Version) bool {
+	return implies(s.commits[c] && c.version+1 < v && v <= s.latest, c.token <= s.versionMark[v])
 }
 
 // invariantProposals states that a member of an earlier commit accepts the holder's proposal only

@@ -45,7 +45,7 @@ func prove(t *testing.T, s *solver.Solver, obligations []smt.Obligation) {
 
 func TestProof(t *testing.T) {
 	obligations := load(t).Obligations("") // The translation is checked even without a solver.
-	prove(t, solver.Z3(t), obligations)
+	prove(t, solver.PatientZ3(t), obligations)
 }
 
 // Contradictory assumptions or invariants would prove anything. These claims are false, so the

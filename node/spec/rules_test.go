@@ -32,11 +32,10 @@ var notNeededForSafety = map[string]string{
 	"R56": "Pacing delays only renewals, and a lease without a renewal ends at its deadline.",
 }
 
-// notSpecifiedYet lists the rules on which safety depends, but which the specification replaces
-// with assumptions: a member never forgets its high-water mark, and the members and the TTL never
-// change. R27 also demands that acceptances are still valid at the commit. That clause matters only
-// if a member can forget its mark, so it belongs with R28.
-var notSpecifiedYet = []string{"R28", "R37", "R38", "R39", "R40", "R41", "R42", "R43", "R44", "R45"}
+// outsideTheProof lists the rules on which safety depends, but whose situations the specification
+// excludes. Only the simulator checks them. R28 restores the mark of a member that has no state
+// directory, and R45 covers a change of the TTL.
+var outsideTheProof = []string{"R28", "R45"}
 
 // findRules returns the distinct matches of a pattern's group in the files.
 func findRules(t *testing.T, pattern string, files ...string) (rules []string) {
@@ -58,9 +57,9 @@ func findRules(t *testing.T, pattern string, files ...string) (rules []string) {
 func TestEachRuleIsAccountedFor(t *testing.T) {
 	groups := map[string][]string{}
 	for group, rules := range map[string][]string{
-		"the specification":  findRules(t, `\b(R\d+)\b`, "lock.go", "token.go"),
+		"the specification":  findRules(t, `\b(R\d+)\b`, "lock.go", "token.go", "version.go"),
 		"notNeededForSafety": slices.Collect(maps.Keys(notNeededForSafety)),
-		"notSpecifiedYet":    notSpecifiedYet,
+		"outsideTheProof":    outsideTheProof,
 	} {
 		for _, rule := range rules {
 			groups[rule] = append(groups[rule], group)
@@ -69,7 +68,7 @@ func TestEachRuleIsAccountedFor(t *testing.T) {
 	for _, rule := range findRules(t, `(?m)^//\t(R\d+) `, "../doc.go") {
 		if len(groups[rule]) != 1 {
 			t.Errorf("%s is in %q, but it must be in exactly one of the specification, "+
-				"notNeededForSafety and notSpecifiedYet", rule, groups[rule])
+				"notNeededForSafety and outsideTheProof", rule, groups[rule])
 		}
 		delete(groups, rule)
 	}

@@ -81,6 +81,12 @@ func New(settings Settings) *Lock {
 			mark: map[Member]Token{}, proposing: map[Requester]bool{},
 			proposal: map[Requester]Proposal{}, proposals: map[Proposal]bool{},
 			acceptances: map[acceptance]bool{}, commits: map[commit]bool{},
+			ceiling: map[Member]Token{}, acceptedUnder: map[acceptance]Version{},
+		},
+		versions: versions{
+			versionMark: map[Version]Token{}, named: map[Member]Version{},
+			validUntil: map[naming]Time{}, settledAt: map[Member]Time{},
+			promised: map[Member]Version{}, promises: map[Promise]bool{},
 		},
 	}
 }
@@ -94,6 +100,15 @@ func (s *Lock) Session(l Link) int { return s.session[l] }
 // LatestGrant returns the latest grant of a process, which may have ended.
 func (s *Lock) LatestGrant(p Process) Grant { return s.grant[p] }
 
+// Named returns the version that a member names.
+func (s *Lock) Named(m Member) Version { return s.named[m] }
+
+// Latest returns the latest version that was chosen.
+func (s *Lock) Latest() Version { return s.latest }
+
+// Ceiling returns the written ceiling of a member.
+func (s *Lock) Ceiling(m Member) Token { return s.ceiling[m] }
+
 // Compact frees the memory of replies that have expired. Such replies cannot justify a lease, so
 // Compact does not change which steps are allowed.
 func (s *Lock) Compact() {
@@ -102,5 +117,5 @@ func (s *Lock) Compact() {
 
 // ForgetMark erases a member's token high-water mark. It is not a step of the specification, and
 // theoremTokensRise does not apply to a run that calls it. It lets the simulator keep checking the
-// remaining conditions after a member has lost its state.
+// remaining conditions after a member without a state directory has crashed.
 func (s *Lock) ForgetMark(m Member) { delete(s.mark, m) }
