@@ -169,7 +169,7 @@ func (n *Node) dispatchReply(p *peer, m *Message) {
 	case m.Type == MsgHighWater:
 		n.highWater.handleHighWater(p, m)
 	default:
-		n.highWater.reserve(m.HighWater) // R41
+		n.highWater.reserveReported(m.HighWater) // R41
 		n.handleReply(p, m)
 	}
 }

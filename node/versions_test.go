@@ -195,6 +195,15 @@ func TestR41_CeilingFollowsTheMarksOfOtherMembers(t *testing.T) {
 	}
 }
 
+func TestR41_OneWrongTokenDoesNotUseUpTheRange(t *testing.T) {
+	s := newVoter(t)
+	s.commit(MaxToken)
+	s.answer("a", Message{Type: MsgKeepAliveAck, HighWater: MaxToken})
+	if s.write(true); s.n.PersistentState().Ceiling > 2*maxCeilingJump || s.commit(MaxToken).Accepted {
+		t.Errorf("the ceiling is %d, want about %d", s.n.PersistentState().Ceiling, maxCeilingJump)
+	}
+}
+
 func TestR42_ConfigurationRaisesTheMark(t *testing.T) {
 	s := newVoter(t)
 	s.commit(101)
