@@ -325,7 +325,8 @@ func (ct *callTable) waitInfo(l *localLock) WaitInfo {
 		p := &ct.peers[i]
 		switch {
 		case p.client: // The node is no longer a member.
-		case p.starting && !p.failed && !ct.suspected(p):
+		// Before the bootstrap, nobody acknowledges KeepAlives, so every node counts as failed.
+		case p.starting && (!p.failed || !ct.latest().Committed()) && !ct.suspected(p):
 			info.Starting = append(info.Starting, p.name)
 		case ct.isUp(p):
 		default:
