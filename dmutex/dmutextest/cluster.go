@@ -230,7 +230,9 @@ func (c *Cluster) config(name string, hooks testhook.Hooks) dmutex.Config {
 	case c.opts.NoStateDirs:
 		cfg.StateDir = ""
 	case !cfg.Client:
-		cfg.Bootstrap = c.members
+		if !cfg.Standalone {
+			cfg.Bootstrap = c.members
+		}
 		if cfg.StateDir == "" {
 			if c.disks[name] == nil {
 				c.disks[name] = new(statedir.Memory)
