@@ -186,7 +186,7 @@ func TestRecover(t *testing.T) {
 		recover := func(args ...string) *program {
 			return s.dmutex("h1", slices.Concat([]string{"recover"}, s.flags("h1"), args)...)
 		}
-		recover("--yes").want(1) // The agent is still running.
+		recover("--yes").want(64) // The agent is still running.
 		s.stop("h1")
 		unconfirmed := recover()
 		unconfirmed.want(64)

@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"syscall"
@@ -42,10 +43,10 @@ func (s *site) checkpointState(host string) string {
 	return halfFile
 }
 
-// editCheckpoint modifies the file in place, because the agent would reject a new file as a copy.
-func (s *site) editCheckpoint(host string, edit func([]byte) []byte) {
+// editFile modifies a file in place, because the agent would reject a new file as a copy.
+func (s *site) editFile(host, name string, edit func([]byte) []byte) {
 	s.t.Helper()
-	path := s.stateFile(host, "checkpoint.json")
+	path := s.stateFile(host, name)
 	text, err := os.ReadFile(path)
 	s.must(err)
 	s.must(os.WriteFile(path, edit(text), 0o600))
@@ -122,7 +123,7 @@ func (k *killer) strike(host string, way int) string {
 		return k.inStart(host, noFile, k.upTo(k.startFor/4))
 	default:
 		k.stop(host)
-		k.editCheckpoint(host, func(text []byte) []byte { return text[:k.random.IntN(len(text)-1)] })
+		k.editFile(host, "checkpoint.json", func(text []byte) []byte { return text[:k.random.IntN(len(text)-1)] })
 		return "by truncating the file"
 	}
 }
@@ -207,27 +208,20 @@ func stateFaults() []stateFault {
 		{"full", "cannot write", between("! cat /dev/zero >h3/ballast", "", "h3")},
 		{"read-only at the stop", "cannot write", between("mount -o remount,ro h3", "", "h3")},
 		{"read-only at the start", "cannot write", between("", "mount -o remount,ro h3", "h3")},
-		{"of another user", "cannot use", between("", "chown -R 65534:65534 h3; chmod 700 h3", "h3")},
-		{"of another node", "cannot use", func(s *site) string {
-			s.stop("h3", "h2")
-			s.sh("cp -a h2/. h3")
-			s.launch("h2")
-			return "h3"
-		}},
 		{"copied to a second host", "a copy", func(s *site) string {
 			s.publish([]string{"h1", "h2", spare})
 			return between("", "cp -a h3 "+spare, spare)(s)
 		}},
-		{"restored after it was used", "a copy", func(s *site) string {
-			s.launch(between("", "cp -a h3 backup", "h3")(s))
+		{"with a checkpoint that was already used", "a copy", func(s *site) string {
+			s.launch(between("", "cp -a h3/checkpoint.json backup", "h3")(s))
 			s.expectClean("h3")
 			s.kill("h3")
-			s.sh("cp -a backup/. h3")
+			s.sh("cp -a backup h3/checkpoint.json")
 			return "h3"
 		}},
 		{"from before the last boot", "last boot", func(s *site) string {
 			s.stop("h3")
-			s.editCheckpoint("h3", func(text []byte) []byte {
+			s.editFile("h3", "checkpoint.json", func(text []byte) []byte {
 				return bytes.ReplaceAll(text, []byte(runner.BootID()), []byte("00000000-0000-0000-0000-000000000000"))
 			})
 			return "h3"
@@ -235,18 +229,26 @@ func stateFaults() []stateFault {
 	}
 }
 
-// An agent that cannot trust its state directory reports that, and performs the startup wait.
+// newSiteWithSmallDisk creates a site in which h3 has a disk of 128 KiB, and respects permissions even
+// if the test runs as root.
+func newSiteWithSmallDisk(t testing.TB, ttl time.Duration) *site {
+	t.Helper()
+	s := newSite(t, setup{ttl: ttl})
+	s.programs = map[string][]string{"h3": {"setpriv", "--bounding-set=-all", s.Command().Path}}
+	s.sh("mkdir h3; mount -t tmpfs -o size=128k,mode=700 tmpfs h3")
+	t.Cleanup(func() { s.must(syscall.Unmount(s.StateDir("h3"), syscall.MNT_DETACH)) })
+	return s
+}
+
+// An agent that cannot trust its checkpoint reports that, and performs the startup wait.
 func TestBadStateDirectory(t *testing.T) {
 	needsHosts(t)
 	t.Parallel()
 	for _, m := range stateFaults() {
 		t.Run(m.name, func(t *testing.T) {
 			check(t, func(t testing.TB) {
-				s := newSite(t, setup{ttl: ttl})
-				s.programs = map[string][]string{"h3": {"setpriv", "--bounding-set=-all", s.Command().Path}} // Root would otherwise ignore permissions.
-				s.sh("mkdir h3; mount -t tmpfs -o size=64k,mode=700 tmpfs h3")
-				t.Cleanup(func() { s.must(syscall.Unmount(s.path("h3"), syscall.MNT_DETACH)) })
-				s.start(hosts(3), hosts(3)...)
+				s := newSiteWithSmallDisk(t, ttl)
+				s.bootstrap(hosts(3), hosts(3)...)
 				s.awaitReadyz(hosts(3)...)
 				q := s.lineUp("job", "h3", "h1")
 				next := m.apply(s)
@@ -260,4 +262,88 @@ func TestBadStateDirectory(t *testing.T) {
 			})
 		})
 	}
+}
+
+// expectRefusal checks that the agent of h3 does not start, and that its message contains the advice.
+func (s *site) expectRefusal(advice string) {
+	s.t.Helper()
+	p := s.dmutex("h3", append([]string{"agent"}, s.flags("h3")...)...)
+	status := p.wait()
+	expect(s.t, status == 64 && strings.Contains(p.output(), advice), "exit status %d: %s", status, p.output())
+}
+
+// An agent refuses a state directory that it cannot use, and its advice works.
+func TestUnusableStateDirectory(t *testing.T) {
+	needsHosts(t)
+	t.Parallel()
+	edit := func(change func([]byte) []byte) func(*site) {
+		return func(s *site) { s.editFile("h3", "state.json", change) }
+	}
+	script := func(text string) func(*site) { return func(s *site) { s.sh(text) } }
+	const remove = "rm h3/state.json"
+	for name, test := range map[string]struct {
+		damage      func(*site)
+		advice, fix string
+	}{
+		"truncated":       {edit(func(text []byte) []byte { return text[:len(text)/2] }), "remove the file", remove},
+		"empty file":      {edit(func([]byte) []byte { return nil }), "remove the file", remove},
+		"flipped bit":     {edit(flipBitOfCeiling), "remove the file", remove},
+		"of another node": {script("cp h2/state.json h3"), "give each node its own directory", remove},
+		"of another user": {script("chown -R 65534 h3"), "permission", "chown -R 0 h3"},
+		"empty and full":  {script("rm h3/*; ! cat /dev/zero >h3/ballast"), "space", "rm h3/ballast"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			check(t, func(t testing.TB) {
+				s := newSiteWithSmallDisk(t, shortTTL)
+				s.bootstrap(hosts(3), hosts(3)...)
+				s.jobs.contend(moment, hosts(3)...)
+				s.awaitReadyz(hosts(3)...)
+				before := s.token("h3")
+				s.kill("h3")
+				test.damage(s)
+				s.expectRefusal(test.advice)
+				s.sh(test.fix)
+				s.launch("h3")
+				s.awaitReadyz("h3")
+				s.kill("h1") // From now on each token needs h3.
+				expectHigherToken(t, before, s.token("h3"))
+				s.jobs.expectSafe()
+			})
+		})
+	}
+}
+
+// flipBitOfCeiling changes one digit of the token ceiling, so that the file is still valid JSON.
+func flipBitOfCeiling(text []byte) []byte {
+	text[regexp.MustCompile(`(?i)"ceiling": \d{3}`).FindIndex(text)[1]] ^= 1
+	return text
+}
+
+// A member with a full disk keeps granting locks, and warns. It misses a change of the voters, and
+// catches up when its disk has room again.
+func TestFullDisk(t *testing.T) {
+	needsHosts(t)
+	check(t, func(t testing.TB) {
+		s, list := newSiteWithSmallDisk(t, shortTTL), hosts(4)
+		s.bootstrap(hosts(3), hosts(3)...)
+		s.jobs.contend(moment, "h1", "h2")
+		s.awaitReadyz(hosts(3)...)
+		before := s.token("h1")
+		s.sh("! cat /dev/zero >h3/ballast")
+		s.awaitMembers("h3", "no space left")
+		s.kill("h2") // From now on each token needs h3.
+		expectHigherToken(t, before, s.token("h1"))
+
+		s.start(list, "h2", "h4")
+		s.reload(list, "h1")
+		s.awaitVoters(list, "h1", "h2", "h4")
+		s.awaitMembers("h1", "Warning: h3 is stuck at an older configuration")
+		before = s.token("h1")
+		s.sh("rm h3/ballast")
+		s.awaitVoters(list, "h3")
+		s.awaitReadyz(list...)
+		s.kill("h2")
+		expectHigherToken(t, before, s.token("h3"))
+		s.jobs.expectSafe()
+	})
 }

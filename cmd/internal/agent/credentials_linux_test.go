@@ -102,7 +102,7 @@ func TestInvalidCredentialsAreExplained(t *testing.T) {
 				t.Skip("this machine has no name of its own")
 			}
 			peers := "--peers=a=10.0.0.1:1,b=10.0.0.2:1"
-			c, err := settingsFrom(t, append([]string{peers, "--keys", test.keys}, test.flags...), nil, "", false)
+			c, err := settingsFrom(t, append([]string{peers, "--keys", test.keys, "--state", t.TempDir()}, test.flags...), nil, "", false)
 			if err == nil {
 				err = c.complete(t.Context())
 			}
@@ -145,7 +145,7 @@ func TestNodeWithoutCertificatesStaysOnLoopback(t *testing.T) {
 		{[]string{there, "--name=x", "--client", "--insecure"}, ""},
 	}
 	for _, test := range tests {
-		c, err := settingsFrom(t, test.flags, nil, "", false)
+		c, err := settingsFrom(t, append(test.flags, "--state", t.TempDir()), nil, "", false)
 		if err == nil {
 			err = c.complete(t.Context())
 		}

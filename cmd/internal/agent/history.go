@@ -33,7 +33,8 @@ const (
 // history keeps a readable list of what happened at an agent during the last hour. It receives the
 // events of the node through record, and the agent's own log lines through a hook.
 type history struct {
-	// Until this time, events about members are omitted, because the members are still connecting.
+	// Until this time, events about members are omitted, because the members are still connecting or
+	// in their startup wait.
 	quietUntil time.Time
 	node       atomic.Pointer[dmutex.Node] // It is nil until the node has started.
 
@@ -298,7 +299,7 @@ type nodeLogKey struct{}
 // attach makes the history record the lines of log, and the events of the node that will be started
 // with cfg.
 func (h *history) attach(log *logrus.Logger, cfg *dmutex.Config) {
-	h.quietUntil = time.Now().Add(cfg.LeaseTTL)
+	h.quietUntil = time.Now().Add(cfg.LeaseTTL * 3 / 2)
 	log.AddHook(h)
 	cfg.Logger, cfg.OnEvent = log.WithContext(context.WithValue(context.Background(), nodeLogKey{}, true)), h.record
 }

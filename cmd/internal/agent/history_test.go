@@ -65,6 +65,9 @@ func TestHistoryDescribesTheEventsOfANode(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		got := strings.Split(events.seen(), "\n")
 		want := []string{
+			"starting without a checkpoint: its state directory is empty",
+			"configuration 1 is committed: the voters are n01, n02, n03, and this node is a voter",
+			"the first start is over: delete the bootstrap setting, because its nodes would found a second cluster if all of them lost their state directories",
 			"nightly acquired by job and released after 2s",
 			"n03 is down",
 			"n03: member does not answer; locks keep working while a majority answers: check that it is running at this address (addr n03:1)",

@@ -46,7 +46,7 @@ func atSite(t *testing.T, members int, withState bool, f func(t *testing.T, s *s
 		if withState {
 			s.stateDir = t.TempDir()
 		}
-		s.cluster = dmutextest.NewMemory(t, dmutextest.Options{Nodes: members, Config: func(name string) dmutex.Config {
+		s.cluster = dmutextest.NewMemory(t, dmutextest.Options{Nodes: members, NoStateDirs: !withState, Config: func(name string) dmutex.Config {
 			cfg := dmutex.DefaultLocalConfig()
 			cfg.LeaseTTL, cfg.Standalone = testTTL, members == 1
 			if name == "n01" {

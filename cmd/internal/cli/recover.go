@@ -31,8 +31,8 @@ For the same reason, never run recover on two members.
 recover shows what it will do, and asks for confirmation. It refuses to run while the agent
 does. It accepts all settings of "dmutex agent", as flags, as variables or in a file.
 
-The exit status is 0 if the member is now the only voter, 64 for a usage error or invalid
-settings, and otherwise 1.`
+The exit status is 0 if the member is now the only voter, and 1 if you decline. It is 64 for
+a usage error, for invalid settings, and for a state directory that is empty or in use.`
 
 const recoverRisks = `If the removed voters are only partitioned, or ever start again with their state directories,
 a lock can have two holders and fencing tokens can fall. Make sure that the lost hosts are

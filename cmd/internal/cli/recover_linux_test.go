@@ -30,7 +30,7 @@ func TestRecover(t *testing.T) {
 				t.Fatalf("status %d, changed: %t, output:\n%s%s\nwant status %d and %q", status, changed, stderr, out, want, text)
 			}
 		}
-		recover(exitFailure, "another node is running", "--yes")
+		recover(exitUsage, "another node is running", "--yes")
 		kill(t, f, "a")
 		recover(exitUsage, "make a the only voter, and remove these voters: b, c")
 		recover(exitUsage, "add --yes")
