@@ -2,11 +2,7 @@
 
 package sim
 
-import (
-	"testing"
-
-	"github.com/treequorum/dmutex/quorum"
-)
+import "testing"
 
 func acceptAll(Excuse) bool { return true }
 

@@ -127,6 +127,7 @@ func FromSeed(seed uint64) Options {
 		o.Calls.Force = pick(r, 0.05, 0.3)
 	}
 	o.Directories, o.Faults.Early, o.Disk = chance(r, 0.85) && !o.TreeOnly, chance(r, 0.1), drawDisk(r, o.TTL)
+	o.Limits.TokenReserve = pick(r, 0, 1, 4, 32) // A small reserve makes tokens reach the ceiling.
 	if chance(r, 0.3) {
 		o.Faults.Kinds = append(o.Faults.Kinds, FaultFullDisk)
 	}

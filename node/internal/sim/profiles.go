@@ -182,7 +182,7 @@ func LimitsProfile(o *Options) {
 	r, ttl := rand.New(rand.NewPCG(o.Seed, 7)), o.TTL
 	o.Members, o.Clients, o.Locks, o.Half = 3+2*(o.Members%2), 1+o.Clients%3, 2, HealAll
 	o.Faulty = 20 * ttl
-	o.Limits = node.Limits{Queue: r.IntN(3), Locks: r.IntN(2), Calls: r.IntN(3), HighWaterMarks: 1}
+	o.Limits = node.Limits{Queue: r.IntN(3), Locks: r.IntN(2), Calls: r.IntN(3), HighWaterMarks: 1, TokenReserve: 1}
 	o.Net = NetOptions{Delay: ttl / 1000, Jitter: ttl / 200}
 	o.Calls = CallOptions{Slots: 2, Think: ttl / 8, Hold: ttl / 2, LongHold: 0.1, Token: 0.3}
 	o.Faults = FaultOptions{
