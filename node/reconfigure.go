@@ -112,6 +112,8 @@ func (n *Node) handleMembership(m *Message) {
 		if p.directory == 0 || p.failed { // R44
 			n.setMismatch(p, true)
 		}
+	case m.Membership.Kind != membership.Hello:
+		// A HelloReply may be the response to a KeepAlive, so it must not cause another KeepAlive.
 	case !n.isUp(p) && p == n.voter(m.header().Voter) && m.Version == n.latest().Version && m.Version > 0:
 		n.sendKeepAlive(p, n.heartbeat.askedMajority) // The voter may have just begun to grant.
 	}

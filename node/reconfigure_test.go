@@ -84,6 +84,17 @@ func TestM1_WipedMemberReturnsAsANewVoter(t *testing.T) {
 	}
 }
 
+// A voter responds to the KeepAlive of an unknown directory with a HelloReply. If that reply caused
+// another KeepAlive, the two nodes would exchange messages as fast as the network allows.
+func TestM1_WipedMemberDoesNotFloodTheVoters(t *testing.T) {
+	c := durableCluster(t, 3)
+	c.join("c", letters(3))
+	c.run(oneT / 4)
+	if _, byType := c.count(); byType[MsgMembershipReply] > 40 {
+		t.Errorf("got %d membership replies within T/4, want at most 40", byType[MsgMembershipReply])
+	}
+}
+
 func TestM1_ClientCannotAnnounceAConfiguration(t *testing.T) {
 	s := newVoter(t)
 	s.ask("y", Message{Type: MsgMembership, Membership: &membership.Message{Kind: membership.Hello, Configuration: configuration(2, "ab")}})
