@@ -56,6 +56,9 @@ func (s *sim) send(from *process, m *node.Message) {
 		s.fail("%s sends to %q, which nobody is called", from.name, m.To)
 		return
 	}
+	if m.Membership != nil {
+		s.report(s.flood.count(s.now, &s.opt))
+	}
 	s.traceSent(from, m)
 	if !m.Type.FromMember() && from.dials[m.To] == "" { // A reply uses the connection of the request.
 		s.traceLost(from, to, m, "no address")

@@ -44,6 +44,7 @@ type sim struct {
 	exclusion  exclusion
 	tokens     *tokens
 	served     served
+	flood      flood
 	overtaking overtaking
 
 	stats     Stats

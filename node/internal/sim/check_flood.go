@@ -1,0 +1,24 @@
+package sim
+
+import "fmt"
+
+// flood checks that membership messages do not provoke each other without end. A node sends Hellos
+// four times in each lease TTL, and whenever its state changes, so the limit leaves much room.
+type flood struct {
+	since    moment // When the current lease TTL of the count began.
+	messages int
+}
+
+// floodLimit is the number of membership messages in one lease TTL, for each pair of nodes.
+const floodLimit = 40
+
+// count records that a node has sent a membership message.
+func (f *flood) count(now moment, o *Options) *Violation {
+	if now.sub(f.since) > o.TTL {
+		*f = flood{since: now}
+	}
+	if f.messages++; f.messages <= floodLimit*o.nodes()*o.nodes() {
+		return nil
+	}
+	return &Violation{Kind: "flood", Text: fmt.Sprintf("%d membership messages were sent within one lease TTL", f.messages)}
+}
