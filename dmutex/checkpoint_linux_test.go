@@ -16,21 +16,21 @@ import (
 
 // run starts or restarts a member of the cluster a, b, c without advancing the time further.
 func (s *site) run(name string) *Node {
-	_ = s.step("run", name, peersOf("abc")) // This step cannot fail.
-	return s.hosts.Node(name)
+	_ = s.step("run", name, "abc") // This step cannot fail.
+	return s.at(name)
 }
 
 func (s *site) wantBusy(lock string, busy bool) {
 	s.t.Helper()
-	lease, err := s.hosts.Node("c").Mutex(lock).TryLock(s.t.Context())
+	lease, err := s.at("c").Mutex(lock).TryLock(s.t.Context())
 	if errors.Is(err, ErrBusy) != busy || !busy && (err != nil || lease.Unlock() != nil) {
 		s.t.Errorf("%s: got %v, want busy: %v", lock, err, busy)
 	}
 }
 
 func TestLeaseWithATicketSurvivesCleanRestarts(t *testing.T) {
-	atSite(t, "run abc abc, wait", func(t *testing.T, s *site) {
-		before, plain := mustLock(t, s.hosts.Node("a").Mutex("l", withTicket("t"))), mustLock(t, s.hosts.Node("a").Mutex("plain"))
+	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+		before, plain := mustLock(t, s.at("a").Mutex("l", withTicket("t"))), mustLock(t, s.at("a").Mutex("plain"))
 		token, _ := before.Token(t.Context())
 		proxyLease{before}.SetNote([]byte("note"))
 		s.run("a")
@@ -59,11 +59,11 @@ func TestLeaseWithATicketSurvivesCleanRestarts(t *testing.T) {
 }
 
 func TestResumedMemberIsReadyAfterOneRoundTrip(t *testing.T) {
-	atSite(t, "run abc abc, wait, cut a", func(t *testing.T, s *site) {
+	atSite(t, "found abc abc, wait, cut a", func(t *testing.T, s *site) {
 		if err := s.run("a").Ready(); !errors.Is(err, ErrNoQuorum) {
 			t.Errorf("partitioned: got %v, want ErrNoQuorum", err)
 		}
-		s.do("mend a")
+		s.do("heal a")
 		a := s.run("a")
 		if time.Sleep(lanTTL / 100); a.Ready() != nil {
 			t.Errorf("after a round trip: %v", a.Ready())
@@ -72,23 +72,23 @@ func TestResumedMemberIsReadyAfterOneRoundTrip(t *testing.T) {
 }
 
 func TestUnclaimedLeaseEndsAtItsDeadline(t *testing.T) {
-	atSite(t, "run abc abc, wait", func(t *testing.T, s *site) {
-		lease := mustLock(t, s.hosts.Node("a").Mutex("l", withTicket("t")))
+	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+		lease := mustLock(t, s.at("a").Mutex("l", withTicket("t")))
 		s.run("a")
-		go func() { _, _ = s.hosts.Node("b").ForceUnlock(t.Context(), "l", "", "operator") }()
-		mustUnlock(t, mustLock(t, s.hosts.Node("c").Mutex("l")))
-		if late := time.Duration(s.hosts.Node("c").now()) - (proxyLease{lease}).Deadline(); late < 0 || late > lanTTL/100 {
+		go func() { _, _ = s.at("b").ForceUnlock(t.Context(), "l", "", "operator") }()
+		mustUnlock(t, mustLock(t, s.at("c").Mutex("l")))
+		if late := time.Duration(s.at("c").now()) - (proxyLease{lease}).Deadline(); late < 0 || late > lanTTL/100 {
 			t.Errorf("the next caller acquired the lock %v after the deadline, want a round trip", late)
 		}
 	})
 }
 
 func TestWaitersWithTicketsKeepTheirPlaces(t *testing.T) {
-	atSite(t, "run abc abc, wait", func(t *testing.T, s *site) {
-		lease, served := mustLock(t, s.hosts.Node("b").Mutex("l")), make(chan string, 8)
+	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+		lease, served := mustLock(t, s.at("b").Mutex("l")), make(chan string, 8)
 		wait := func(name string, tickets ...string) {
 			for _, ticket := range tickets {
-				n := s.hosts.Node(name)
+				n := s.at(name)
 				go func() {
 					_ = n.Do(t.Context(), "l", func(context.Context) error { served <- ticket; return nil }, withTicket(ticket))
 				}()
@@ -111,15 +111,15 @@ func TestWaitersWithTicketsKeepTheirPlaces(t *testing.T) {
 }
 
 func TestDetachedLeasesSurviveCleanRestarts(t *testing.T) {
-	atSite(t, "run abc abc, wait", func(t *testing.T, s *site) {
+	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
 		once := func(name string, want bool) {
 			t.Helper()
-			if ran, err := s.hosts.Node(name).DoOnce(t.Context(), "job", time.Hour, func(context.Context) error { return nil }); ran != want || err != nil {
+			if ran, err := s.at(name).DoOnce(t.Context(), "job", time.Hour, func(context.Context) error { return nil }); ran != want || err != nil {
 				t.Errorf("ran %v, %v; want %v", ran, err, want)
 			}
 		}
 		once("a", true)
-		detached := mustLock(t, s.hosts.Node("a").Mutex("detached"))
+		detached := mustLock(t, s.at("a").Mutex("detached"))
 		if err := detached.detach(detached.since, 8*lanTTL); err != nil {
 			t.Fatal(err)
 		}
@@ -130,7 +130,7 @@ func TestDetachedLeasesSurviveCleanRestarts(t *testing.T) {
 		s.wantBusy("detached", false)
 		s.do("stop a, wait, run a abc, wait") // The checkpoint is too old for a clean start.
 		once("b", false)
-		if _, err := s.hosts.Node("b").ForceUnlock(t.Context(), "job"+DoneSuffix, "", "operator"); err != nil {
+		if _, err := s.at("b").ForceUnlock(t.Context(), "job"+DoneSuffix, "", "operator"); err != nil {
 			t.Fatal(err)
 		}
 		s.do("wait, run a abc")
@@ -140,13 +140,13 @@ func TestDetachedLeasesSurviveCleanRestarts(t *testing.T) {
 
 // A caller that has missed the answer says it again, to the next process.
 func TestWorkThatIsMarkedTwiceHasOneMark(t *testing.T) {
-	atSite(t, "run abc abc, wait", func(t *testing.T, s *site) {
+	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
 		for range 2 {
 			if err := mustLock(t, s.run("a").Mutex("job", withTicket("t"))).markDone(time.Hour, 0); err != nil {
 				t.Fatal(err)
 			}
 		}
-		_, _ = s.hosts.Node("b").ForceUnlock(t.Context(), "job"+DoneSuffix, "", "operator")
+		_, _ = s.at("b").ForceUnlock(t.Context(), "job"+DoneSuffix, "", "operator")
 		s.do("wait")
 		s.wantBusy("job"+DoneSuffix, false)
 	})
@@ -170,32 +170,30 @@ func checkpointFaults() map[string]checkpointFault {
 		"incomplete":           func(_ *site, path string, text []byte) error { return os.Truncate(path, int64(len(text)/2)) },
 		"too long":             func(s *site, _ string, _ []byte) error { s.do("wait"); return nil },
 		"not stop cleanly":     func(s *site, _ string, _ []byte) error { s.run("a"); s.hosts.Kill("a"); return nil },
-		"no list file":         func(s *site, _ string, _ []byte) error { return os.Remove(s.file("a")) },
-		"a copy":               func(_ *site, path string, text []byte) error { return statedir.Replace(path, text) },
-		"is a copy":            func(_ *site, path string, _ []byte) error { return os.Link(path, path+".saved") },
-		"cannot use":           func(s *site, _ string, _ []byte) error { return os.Rename(s.file("b"), s.file("a")) },
-		"cannot write": func(_ *site, path string, _ []byte) error {
-			return errors.Join(os.Remove(path), os.MkdirAll(filepath.Join(path, "in the way"), 0o700))
+		"is empty":             func(s *site, _ string, _ []byte) error { return s.disk("a").Remove(statedir.StateFile) },
+		"checkpoint is a copy": func(_ *site, path string, text []byte) error {
+			return errors.Join(os.WriteFile(path+".copy", text, 0o600), os.Rename(path+".copy", path))
 		},
-		"cannot use its": func(s *site, path string, _ []byte) error {
-			unlock, err := statedir.Lock(filepath.Dir(path))
-			s.t.Cleanup(unlock)
-			return err
+		"another user": func(_ *site, path string, _ []byte) error { return os.Link(path, path+".saved") },
+		"cannot read and remove": func(_ *site, path string, _ []byte) error {
+			return errors.Join(os.Remove(path), os.MkdirAll(filepath.Join(path, "in the way"), 0o700))
 		},
 	}
 }
 
 func TestColdStartReportsItsReason(t *testing.T) {
 	for why, happen := range checkpointFaults() {
-		atSite(t, "run ab abc, wait, stop a", func(t *testing.T, s *site) {
-			path := filepath.Join(s.dir, "a", checkpointFile)
+		atSite(t, "found bc abc", func(t *testing.T, s *site) {
+			s.dir = t.TempDir()
+			s.do("found a abc, wait, stop a")
+			path := s.disk("a").Path(checkpointFile)
 			text, err := os.ReadFile(path)
 			if err := errors.Join(err, happen(s, path, text)); err != nil {
 				t.Fatal(err)
 			}
 			a := s.run("a")
 			got := a.state
-			if got.resumed() != (why == "") || statusOf(a).Quarantined == got.resumed() || got.checkpoints == strings.HasPrefix(why, "cannot") {
+			if got.resumed() != (why == "") || statusOf(a).Quarantined == got.resumed() {
 				t.Errorf("%q: got %+v, quarantined: %v", why, got, statusOf(a).Quarantined)
 			}
 			if mustUnlock(t, mustLock(t, a.Mutex("l"))); !strings.Contains(got.start, why) || !strings.Contains(s.log.String(), got.start) {
@@ -210,7 +208,7 @@ func TestStandaloneNodeWaitsOnlyIfLeasesMayRemain(t *testing.T) {
 		start := func(ttl, want time.Duration) *Node {
 			t.Helper()
 			s.stop("a")
-			n := s.start("a", func(c *Config) { c.Peers, c.Standalone, c.StateDir, c.LeaseTTL = peersOf("a"), true, s.dir, ttl })
+			n := s.start("a", func(c *Config) { s.settings("run", "a", "a")(c); c.Standalone, c.LeaseTTL = true, ttl })
 			if got := time.Duration(statusOf(n).QuarantineLeft); got != want {
 				t.Errorf("the startup wait is %v, want %v", got, want)
 			}

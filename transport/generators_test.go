@@ -36,9 +36,9 @@ func genMessage(typ node.MessageType) *rapid.Generator[node.Message] {
 			From: genText(1, MaxNodeName).Draw(t, "from"), To: genText(1, MaxNodeName).Draw(t, "to"),
 			FromIncarnation: genIncarnation().Draw(t, "from inc"), ToIncarnation: genIncarnation().Draw(t, "to inc"),
 			Fingerprint: rapid.Uint64().Draw(t, "fingerprint"),
-			List:        rapid.Uint64().Draw(t, "list"),
-			Timestamp:   node.Timestamp(rapid.Int64Range(0, int64(node.MaxTimestamp)).Draw(t, "timestamp")),
-			Sent:        node.Instant(rapid.Int64Min(0).Draw(t, "sent")), Echo: node.Instant(rapid.Int64Min(0).Draw(t, "echo")),
+			Cluster:     rapid.Uint64().Draw(t, "cluster"), Directory: rapid.Uint64().Draw(t, "directory"), Version: rapid.Uint64().Draw(t, "version"),
+			Timestamp: node.Timestamp(rapid.Int64Range(0, int64(node.MaxTimestamp)).Draw(t, "timestamp")),
+			Sent:      node.Instant(rapid.Int64Min(0).Draw(t, "sent")), Echo: node.Instant(rapid.Int64Min(0).Draw(t, "echo")),
 			Session: rapid.Uint64().Draw(t, "session"), Vote: node.Vote(rapid.Uint8Max(2).Draw(t, "vote")),
 			Lock:              genText(1, MaxLockName).Draw(t, "lock"),
 			ID:                node.RequestID{Incarnation: genIncarnation().Draw(t, "id"), Counter: rapid.Uint64().Draw(t, "counter")},
@@ -73,10 +73,8 @@ func genMessage(typ node.MessageType) *rapid.Generator[node.Message] {
 			Reason:            node.NotReadyReason(rapid.Uint8Range(1, 7).Draw(t, "reason")),
 			After:             genText(0, MaxLockName).Draw(t, "after"),
 			Report:            genReport().Draw(t, "report"),
-			Quarantine:        node.Duration(rapid.Int64Min(0).Draw(t, "quarantine")),
-			Young:             rapid.Bool().Draw(t, "young"),
 			Quarantined:       rapid.Bool().Draw(t, "quarantined"),
-			Lists:             rapid.Ptr(rapid.Custom(drawLists), true).Draw(t, "lists"),
+			Membership:        rapid.Custom(drawMembership).Draw(t, "membership"),
 		}
 		return onlyFieldsOf(full)
 	})
@@ -87,8 +85,8 @@ func genMessage(typ node.MessageType) *rapid.Generator[node.Message] {
 func onlyFieldsOf(m node.Message) node.Message {
 	out := node.Message{
 		Type: m.Type, From: m.From, To: m.To, FromIncarnation: m.FromIncarnation,
-		ToIncarnation: m.ToIncarnation, Fingerprint: m.Fingerprint, List: m.List, Timestamp: m.Timestamp,
-		Young: m.Young, Quarantined: m.Quarantined, Lists: m.Lists,
+		ToIncarnation: m.ToIncarnation, Fingerprint: m.Fingerprint, Timestamp: m.Timestamp,
+		Cluster: m.Cluster, Directory: m.Directory, Version: m.Version, Quarantined: m.Quarantined,
 	}
 	if m.Type.FromMember() {
 		out.Echo, out.Session, out.Vote = m.Echo, m.Session, m.Vote
@@ -97,7 +95,7 @@ func onlyFieldsOf(m node.Message) node.Message {
 	}
 	switch m.Type {
 	case node.MsgKeepAlive:
-		out.Echo, out.NeedMajority, out.Quarantine = m.Echo, m.NeedMajority, m.Quarantine
+		out.Echo, out.NeedMajority = m.Echo, m.NeedMajority
 		return out
 	case node.MsgKeepAliveAck:
 		out.Rival, out.UnreachableAt, out.Sent, out.Wall = m.Rival, m.UnreachableAt, m.Sent, m.Wall
@@ -111,11 +109,14 @@ func onlyFieldsOf(m node.Message) node.Message {
 		return out
 	case node.MsgGoodbye:
 		return out
+	case node.MsgMembership, node.MsgMembershipReply:
+		out.Membership = m.Membership
+		return out
 	case node.MsgGossip:
 		out.Payload = "p\x00\xff"
 		return out
 	case node.MsgInspect:
-		out.Lock, out.Round, out.After, out.Quarantine = m.Lock, m.Round, m.After, m.Quarantine
+		out.Lock, out.Round, out.After = m.Lock, m.Round, m.After
 		return out
 	case node.MsgInspection:
 		out.Round, out.Report = m.Round, m.Report
@@ -141,7 +142,7 @@ func onlyFieldsOf(m node.Message) node.Message {
 	case node.MsgCommitted:
 		out.Token, out.Accepted, out.HighWater = m.Token, m.Accepted, m.HighWater
 	case node.MsgNotReady:
-		out.Reason, out.Quarantine = m.Reason, m.Quarantine
+		out.Reason = m.Reason
 	case node.MsgForce:
 		out.Round, out.Lease, out.ForcedBy, out.Holder = m.Round, m.Lease, m.ForcedBy, m.Holder
 	case node.MsgForced:

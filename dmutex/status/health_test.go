@@ -117,27 +117,31 @@ func TestSummaryOfTheAgentItself(t *testing.T) {
 	}
 }
 
-// While the members change, what can fail is counted list by list.
-func TestSummaryOfSeveralLists(t *testing.T) {
-	inForce := func(names string) List { return List{Members: strings.Split(names, ""), InForce: true} }
-	over := func(names, node string) List { return List{Members: strings.Split(names, ""), Nodes: []string{node}} }
-	for _, c := range []struct {
-		members    string
-		old, next  List
-		obtainable bool
-		want       string
+func TestSummaryOfTheMembership(t *testing.T) {
+	const allUp, changing = "ll 3 members are up; locks keep working even if one fails", "warning: A change of the members is in progress; a"
+	for _, test := range []struct {
+		want   string
+		change func(*Cluster)
 	}{
-		{"a+ b+ c+ d+ e+", inForce("abc"), inForce("abcde"), true, "warning: All 5 members are up; locks keep working even if one fails"},
-		{"a+ b+ c+ d+ e+", over("abc", "c"), inForce("abcde"), true, "warning: All 5 members are up; locks keep working even if one fails"},
-		{"a+ b+ c+ d+ e-", over("abcde", "d"), inForce("abc"), true, "warning: All 3 members are up; locks keep working even if one fails"},
-		{"a+ b+ c- d+", inForce("abc"), inForce("abd"), true, "warning: 4 members, 3 up; c is down; if one more fails, locks may stop"},
-		{"a+ b~ cl d+", inForce("abc"), inForce("abd"), false, "warning: 4 members, 2 up; b has just started; c has left; " + inAMoment},
-		{"a+ b- c- d+ e+", inForce("abc"), inForce("ade"), false, "critical: 5 members, 3 up; b and c are down; " + noLockUntil + "a majority of each list is up"},
+		{"passing: A" + allUp, func(c *Cluster) { // The member d belongs only to the previous configuration.
+			c.Members = append(c.Members, Member{Name: "d", State: StateDown})
+			c.Membership.Pending, c.Hints = []string{"d is removed and may be switched off"}, []string{"delete it"}
+		}},
+		{"passing: A" + allUp, func(c *Cluster) { c.Membership.Role, c.Peers = RoleClient, nil }},
+		{"warning: A" + allUp + "; the disk is full", func(c *Cluster) { c.Warnings = []string{"the disk is full: free it"} }},
+		{changing + allUp, func(c *Cluster) { delete(c.Peers, "c") }},
+		{changing + allUp, func(c *Cluster) { c.Membership.Learners = []string{"d"} }},
+		{"warning: This agent is not a voter yet; a" + allUp, func(c *Cluster) { c.Membership.Role = RoleLearner }},
+		{"critical: This agent has not joined a cluster yet; it waits for b", func(c *Cluster) {
+			c.Membership = Membership{Role: RoleLearner, Pending: []string{"it waits for b"}}
+		}},
 	} {
-		s := clusterOf(c.members)
-		s.Available, s.Lists = c.obtainable, Lists{Summary: "a change", Lists: []List{c.old, c.next}}
-		if s.Assess(); string(s.Health)+": "+s.Summary != c.want {
-			t.Errorf("%s:\n got %s: %s\nwant %s", c.members, s.Health, s.Summary, c.want)
+		c := clusterOf("a+ b+ c+")
+		c.Peers = map[string]string{"a": "a:1", "b": "b:1", "c": "c:1"}
+		c.Membership = Membership{Version: 2, Role: RoleVoter, Voters: []string{"a", "b", "c"}}
+		test.change(c)
+		if c.Assess(); string(c.Health)+": "+c.Summary != test.want {
+			t.Errorf("got %s: %s\nwant %s", c.Health, c.Summary, test.want)
 		}
 	}
 }

@@ -12,7 +12,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport"
 )
 

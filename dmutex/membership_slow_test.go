@@ -1,0 +1,99 @@
+//go:build slow
+
+package dmutex
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/statedir"
+	"github.com/treequorum/dmutex/dmutex/internal/testutil"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+// tcpStarter returns a function that starts nodes with TLS and gossip, and closes them with the test.
+func tcpStarter(t *testing.T) func(name string, peers []Peer, change func(*Config)) *Node {
+	ca := newTestCA(t)
+	return func(name string, peers []Peer, change func(*Config)) *Node {
+		t.Helper()
+		cfg := DefaultLocalConfig()
+		cfg.Name, cfg.Peers, cfg.LeaseTTL, cfg.StateDir = name, peers, 2*time.Second, t.TempDir()
+		if change != nil {
+			change(&cfg)
+		}
+		secure(t, ca, &cfg)
+		n, err := Start(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { closeAll(t, []*Node{n}) })
+		return n
+	}
+}
+
+// setPeersOn waits until the nodes have the peers as their voters, and see all of them up.
+func setPeersOn(t testing.TB, peers []Peer, nodes ...*Node) {
+	t.Helper()
+	for _, n := range nodes {
+		if err := n.SetPeers(peers); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for _, n := range nodes {
+		testutil.Eventually(t, n.Name()+" to see the new voters", func() bool {
+			return slices.EqualFunc(n.Status().Members, peers, func(m status.Member, p Peer) bool {
+				return m.Name == p.Name && m.State == status.StateUp
+			})
+		})
+	}
+}
+
+// One member becomes three. One of these moves to another address, and then the first one leaves. Only
+// real sockets show that the transport and gossip follow.
+func TestMembersChangeOverTCP(t *testing.T) {
+	t.Parallel()
+	start, peers := tcpStarter(t), freePeers(t, 4)
+	asClient := func(c *Config) { c.Client, c.StateDir = true, "" }
+	a := start("n01", peers[:1], func(c *Config) { c.Bootstrap = []string{"n01"} })
+	x := start("x", peers[:1], asClient)
+	lease := mustLock(t, x.Mutex("held"))
+	b, c := start("n02", peers[:3], nil), start("n03", peers[:3], nil)
+	defer takeTurns(t, testutil.Patience, x, b)()
+	setPeersOn(t, peers[:3], a, b, c)
+	testutil.Eventually(t, "gossip about the new members", func() bool { return countAlive(a, peers[:3]) == 3 })
+
+	closeAll(t, []*Node{c})
+	peers[2].Addr = peers[3].Addr
+	c = start("n03", peers[:3], func(cfg *Config) { cfg.StateDir = c.cfg.StateDir })
+	if err := a.SetPeers(peers[1:3]); err != nil {
+		t.Fatal(err)
+	}
+	setPeersOn(t, peers[1:3], b, c)
+	testutil.Eventually(t, "n01 to be forgotten", func() bool { return !b.net.gossip.Member("n01").Alive && votersOf(a) == "n02n03" })
+
+	closeAll(t, []*Node{a})
+	a = start("n01", peers[1:3], func(cfg *Config) { cfg.StateDir = a.cfg.StateDir })
+	if a.Addr() != peers[0].Addr {
+		t.Errorf("the former member listens on %s, want %s", a.Addr(), peers[0].Addr)
+	}
+	mustUnlock(t, mustLock(t, start("y", peers[:1], asClient).Mutex("l")))
+	mustUnlock(t, lease)
+}
+
+// M05: a second process runs with a copy of a member's directory.
+func TestStatusWarnsOfAMemberThatRunsTwice(t *testing.T) {
+	t.Parallel()
+	start, peers, disk := tcpStarter(t), freePeers(t, 3), new(statedir.Memory)
+	names := []string{"n01", "n02"}
+	a := start("n01", peers[:2], func(c *Config) { c.Bootstrap = names })
+	b := start("n02", peers[:2], func(c *Config) { c.Bootstrap, c.hooks.Disk = names, disk })
+	lease := mustLock(t, b.Mutex("l"))
+	twin := start("n02", peers[:2], func(c *Config) { c.Listen, c.hooks.Disk = peers[2].Addr, disk.Copy() })
+	testutil.Eventually(t, "the warning", func() bool { return strings.Contains(strings.Join(a.Status().Warnings, ""), "n02 runs twice") })
+	if role := twin.Status().Membership.Role; role != status.RoleLearner {
+		t.Errorf("the copy is a %s, want a learner", role)
+	}
+	mustUnlock(t, lease)
+}

@@ -1,0 +1,398 @@
+package dmutex
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/warn"
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node"
+)
+
+// The member a and the client x hold a lock each, and take turns with a third one. The client keeps
+// its first peers.
+func TestMembersChangeWhileLocksContinue(t *testing.T) {
+	for name, c := range map[string]struct{ from, steps, to string }{
+		"1 to 3":              {"a", "run bc abc, set a abc, wait", "abc"},
+		"3 to 5":              {"abc", "run de abcde, set abc abcde, wait, stop bc", "abcde"},
+		"3 to 5 by restarts":  {"abc", "run de abcde, run b abcde, wait, run c abcde, wait", "abcde"},
+		"3 to 5 and back":     {"abc", "run de abcde, set abc abcde, wait, set abcde abc, wait, stop cde", "abc"},
+		"7 to 3 at once":      {"abcdefg", "set abcdefg abc, wait, wait, stop defg", "abc"},
+		"3 to 1":              {"abc", "set abc a, wait, stop bc", "a"},
+		"a dead member":       {"abc", "kill c, run d abd, set ab abd, wait, stop b", "abd"},
+		"a wiped member":      {"abc", "wipe c, run c abc, wait, wait, stop b", "abc"},
+		"all three replaced":  {"abc", "run def def, set abc def, wait, wait, wait, stop bc", "def"},
+		"a typing error":      {"abc", "set a abz, wait", "abc"},
+		"a name never starts": {"abc", "set abc abz, wait", "abc"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			atSite(t, fmt.Sprintf("found %[1]s %[1]s, client x %[1]s, wait", c.from), func(t *testing.T, s *site) {
+				a, x := s.at("a"), s.at("x")
+				leases := []*Lease{mustLock(t, a.Mutex("a")), mustLock(t, x.Mutex("x"))}
+				defer takeTurns(t, time.Second, a, x)()
+				s.do(c.steps + ", wait")
+				s.wantVoters("ax", c.to)
+				for _, lease := range leases {
+					mustUnlock(t, lease)
+				}
+			})
+		})
+	}
+}
+
+func TestStableConfigurationSendsNoMembershipMessage(t *testing.T) {
+	for _, steps := range []string{
+		"found abc abc, client x abc",
+		"fixed abc abc, client x abc",
+		"found abc abc, client x abc, wait, run d abd, set abc abd, wait", // The former member c keeps running.
+		"found abc abc, wait, kill c, client x abc",
+	} {
+		atSite(t, steps+", wait", func(t *testing.T, s *site) {
+			defer takeTurns(t, time.Second, s.at("a"), s.at("x"))()
+			sent := func() (sum uint64) {
+				for _, n := range s.hosts.Running() {
+					counts := snapshot(n).Core.Sent
+					sum += counts[node.MsgMembership] + counts[node.MsgMembershipReply]
+				}
+				return sum
+			}
+			before := sent()
+			s.do("wait, wait")
+			if before == 0 || sent() != before {
+				t.Errorf("%s: %d messages at first and %d later, want some and then no more", steps, before, sent()-before)
+			}
+		})
+	}
+}
+
+func TestSetPeersThatFailsChangesNothing(t *testing.T) {
+	atSite(t, "found abc abc, client x abc, fixed fg fg, wait", func(t *testing.T, s *site) {
+		s.start("s", func(c *Config) { c.Peers, c.Standalone = peersOf("s"), true })
+		for _, c := range []struct {
+			on, want string
+			peers    []Peer
+		}{
+			{"a", "no peers", nil},
+			{"a", "listed twice", peersOf("abb")},
+			{"a", "address of peer", append(peersOf("abc"), Peer{"d", "no port"})},
+			{"x", "is on the list of peers", peersOf("abcx")},
+			{"f", "Config.StateDir: a member without a state directory", peersOf("fgh")},
+			{"f", "Config.StateDir", peersOf("g")},
+			{"s", "only member", peersOf("su")},
+			{"s", "only member", peersOf("u")},
+		} {
+			before := s.at(c.on).Status()
+			err := s.at(c.on).SetPeers(c.peers)
+			if _, ok := errors.AsType[*FieldError](err); !ok || !strings.Contains(err.Error(), c.want) {
+				t.Errorf("%s: got %v, want a FieldError with %q", c.on, err, c.want)
+			}
+			if after := s.at(c.on).Status(); !reflect.DeepEqual(after.Peers, before.Peers) || !reflect.DeepEqual(after.Membership, before.Membership) {
+				t.Errorf("%s: the status is now %+v, want %+v", c.want, after, before)
+			}
+		}
+		s.stop("a")
+		if err := s.at("a").SetPeers(peersOf("ab")); !errors.Is(err, ErrClosed) {
+			t.Errorf("after Close: %v, want ErrClosed", err)
+		}
+	})
+}
+
+func TestFixedListAcceptsOtherAddresses(t *testing.T) {
+	atSite(t, "fixed abc abc, client x a, wait", func(t *testing.T, s *site) {
+		a := s.at("a")
+		if err := a.SetPeers(append(peersOf("ab"), Peer{"c", "moved:1"})); err != nil {
+			t.Fatal(err)
+		}
+		if got := a.Status(); got.Peers["c"] != "moved:1" || a.monitor.addresses("c") != "moved:1" || !got.Membership.Fixed {
+			t.Errorf("got %+v, want a fixed list in which c has moved", got)
+		}
+		s.do("stop a, wait") // The client has learned the other members from a.
+		s.wantVoters("x", "abc")
+		s.tokenAbove(0, "x", time.Second)
+	})
+}
+
+func TestClientFindsTheMembersThroughAFormerOne(t *testing.T) {
+	const replaced = "found abc abc, wait, run def def, set abc def, wait, wait, wait, stop ab, kill c, run c def, client x abc, wait"
+	atSite(t, replaced, func(t *testing.T, s *site) {
+		s.wantVoters("cx", "def")
+		if role := s.at("c").Status().Membership.Role; role != status.RoleClient {
+			t.Errorf("the former member is a %s, want a client", role)
+		}
+		token := s.tokenAbove(s.tokenAbove(0, "c", time.Second), "x", time.Second)
+
+		s.do("stop c, client y abc, wait")
+		if err := s.at("y").Ready(); !errors.Is(err, ErrNoQuorum) {
+			t.Errorf("a client whose peers are all gone: %v, want ErrNoQuorum", err)
+		}
+		s.do("set y e")
+		s.tokenAbove(token, "y", time.Second)
+	})
+}
+
+// M01
+func TestMajorityIsEnoughForTokens(t *testing.T) {
+	for _, how := range []string{"stop", "kill"} {
+		atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+			token := s.tokenAbove(0, "a", time.Second)
+			s.do("kill c, " + how + " b, wait, run b abc")
+			s.tokenAbove(token, "a", lanTTL)
+		})
+	}
+}
+
+// M02
+func TestTokensRiseWhateverTheWallClocksSay(t *testing.T) {
+	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+		first := s.tokenAbove(0, "a", time.Second)
+		s.walls["b"] = 24 * time.Hour
+		s.do("kill b, run b abc, wait")
+		token := s.tokenAbove(first, "b", time.Second)
+		if token-first > uint64(time.Hour.Microseconds()) {
+			t.Errorf("the token has jumped by %d, want no effect of the wall clock", token-first)
+		}
+		for _, wall := range []time.Duration{0, -time.Hour, 0} {
+			s.walls = map[string]time.Duration{"a": wall, "b": wall, "c": wall}
+			s.do("stop abc, wait, run abc abc")
+			token = s.tokenAbove(token, "c", lanTTL)
+		}
+	})
+}
+
+func TestTokenRisesAfterAPowerFailureOfAll(t *testing.T) {
+	for down, up := range map[string]string{"a": "bc", "b": "ca", "c": "ab"} {
+		atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+			token := s.tokenAbove(s.tokenAbove(0, up[:1], time.Second), down, time.Second)
+			s.do("kill abc")
+			for _, name := range letters(up) {
+				s.walls[name] = -24 * time.Hour
+				s.start(name, s.settings("run", name, "abc"))
+			}
+			began := time.Now()
+			s.tokenAbove(token, up[:1], 2*lanTTL)
+			t.Logf("without %s, the token took %.2f lease TTLs", down, float64(time.Since(began))/float64(lanTTL))
+		})
+	}
+}
+
+// M03: the only member holds a lock, and the two new nodes cannot reach it.
+func TestNewNodesWaitForTheClusterThatTheyJoin(t *testing.T) {
+	for verb, want := range map[string]string{"run": "waits to be added", "found": "waits for a, which does not answer"} {
+		atSite(t, "found a a, wait", func(t *testing.T, s *site) {
+			lease := mustLock(t, s.at("a").Mutex("l"))
+			s.split("a", "bc", true)
+			s.do(verb + " bc abc, wait")
+			if err := s.wantNoLock("b"); !errors.Is(err, ErrNoQuorum) || !strings.Contains(err.Error(), "no answer from a") {
+				t.Errorf("Lock: %v, want ErrNoQuorum that names a", err)
+			}
+			if err := s.at("b").Ready(); !errors.Is(err, ErrNotSettled) || !strings.Contains(err.Error(), want) {
+				t.Errorf("Ready: %v, want ErrNotSettled with %q", err, want)
+			}
+			s.wantLogged("b", 1, "info", want)
+			s.split("a", "bc", false)
+			s.do("set a abc, wait, wait")
+			s.wantVoters("abc", "abc")
+			mustUnlock(t, lease)
+		})
+	}
+}
+
+// M04: m sleeps through one change, and returns in a partition during the next one.
+func TestMemberThatMissedAChangeCausesNoSecondHolder(t *testing.T) {
+	atSite(t, "found azm azm, wait, kill m, run bc azmbc, set az azmbc, wait, wait", func(t *testing.T, s *site) {
+		s.wantVoters("a", "abcmz")
+		s.do("run de azmde, wait, set z azmde")
+		s.split("abc", "zmde", true)
+		s.do("kill de, run dem azmde")
+		lease := mustLock(t, s.at("a").Mutex("l"))
+		for _, name := range letters("dmz") {
+			_ = s.wantNoLock(name)
+		}
+		s.split("abc", "zmde", false)
+		s.do("set abc azmde, wait, wait, wait")
+		s.wantVoters("azmde", "ademz")
+		mustUnlock(t, lease)
+	})
+}
+
+// M06
+func TestClientWithALongTTLStopsNobody(t *testing.T) {
+	atSite(t, "found abc abc", func(t *testing.T, s *site) {
+		x := s.start("x", func(c *Config) { c.Peers, c.Client, c.LeaseTTL = peersOf("abc"), true, MaxLeaseTTL })
+		token := s.tokenAbove(0, "a", lanTTL)
+		s.do("kill bc, run bc abc")
+		s.tokenAbove(token, "a", lanTTL)
+		if _, err := x.Mutex("l").Lock(t.Context()); !errors.Is(err, ErrConfigMismatch) {
+			t.Errorf("the client: %v, want ErrConfigMismatch", err)
+		}
+	})
+}
+
+func TestEmptyNodeSaysWhatToWriteForAFirstStart(t *testing.T) {
+	atSite(t, "run abc abc, wait, wait", func(t *testing.T, s *site) {
+		s.wantWarning("a", `set bootstrap = ["a", "b", "c"] on each`)
+		s.wantLogged("a", 1, "warning", "")
+		s.wantLogged("a", 1, "warning", "set bootstrap = ")
+		if err := s.wantNoLock("a"); !errors.Is(err, ErrNoQuorum) || !strings.Contains(err.Error(), "not voters: a, b, c") {
+			t.Errorf("Lock: %v, want ErrNoQuorum that names the nodes", err)
+		}
+		if info, _ := s.at("a").Inspect(t.Context(), "l"); info.Health != status.HealthCritical || !strings.Contains(info.Summary, "has not joined") {
+			t.Errorf("got %s: %s, want that the node has not joined a cluster", info.Health, info.Summary)
+		}
+		for _, name := range letters("abc") {
+			if err := s.at(name).Proxy().Reconfigure(s.at(name).Status().Peers, letters("cba")); err != nil {
+				t.Fatal(err)
+			}
+		}
+		s.do("wait")
+		s.wantVoters("abc", "abc")
+		s.wantWarning("a", "")
+	})
+}
+
+// A node that joins a running cluster must never be told to found one.
+func TestJoiningNodeWarnsOfNothing(t *testing.T) {
+	atSite(t, "found abc abc, wait, run d abcd, wait, wait", func(t *testing.T, s *site) {
+		s.wantLogged("d", 0, "warning", "")
+		s.wantLogged("d", 1, "info", "d is listed by 0 of 3 voters")
+		if err := s.at("d").Ready(); !errors.Is(err, ErrNotSettled) {
+			t.Errorf("Ready of a learner: %v, want ErrNotSettled", err)
+		}
+		s.tokenAbove(0, "d", time.Second)
+	})
+}
+
+func TestBootstrapListIsToBeDeleted(t *testing.T) {
+	for _, c := range []struct {
+		peers, level string
+		health       status.Health
+	}{{"a", "warning", status.HealthWarning}, {"abc", "info", status.HealthPassing}} {
+		atSite(t, fmt.Sprintf("found %[1]s %[1]s", c.peers), func(t *testing.T, s *site) {
+			want := func(requests int, health status.Health) {
+				t.Helper()
+				info, err := s.at("a").Inspect(t.Context(), "")
+				if got := slices.Concat(info.Warnings, info.Hints); err != nil || len(got) != requests || info.Health != health {
+					t.Errorf("%s: got %s with %q and %v, want %s with %d requests", c.peers, info.Health, got, err, health, requests)
+				}
+			}
+			s.wantWarning("a", "")
+			s.do("wait, set a " + c.peers) // SetPeers keeps the bootstrap list.
+			want(1, c.health)
+			s.wantLogged("a", 1, c.level, "bootstrap")
+			if err := s.at("a").Proxy().Reconfigure(s.at("a").Status().Peers, nil); err != nil {
+				t.Fatal(err)
+			}
+			want(0, status.HealthPassing)
+		})
+	}
+}
+
+func TestBootstrapIsValidated(t *testing.T) {
+	for want, change := range map[string]func(*Config){
+		"set the state directory":   func(c *Config) { c.StateDir = "" },
+		"a client takes no part":    func(c *Config) { c.Name, c.Client = "x", true },
+		"a standalone node":         func(c *Config) { c.Peers, c.Standalone = peersOf("a"), true },
+		"does not include this":     func(c *Config) { c.Bootstrap = letters("bc") },
+		"the bootstrap list twice":  func(c *Config) { c.Bootstrap = letters("aba") },
+		"bootstrap list is empty":   func(c *Config) { c.Bootstrap = []string{"a", ""} },
+		"at most 127 can be member": func(c *Config) { c.Bootstrap = make([]string, MaxMembers+1) },
+	} {
+		cfg := DefaultLANConfig()
+		cfg.Name, cfg.Peers, cfg.Bootstrap, cfg.StateDir = "a", peersOf("abc"), letters("abc"), t.TempDir()
+		change(&cfg)
+		if err, ok := errors.AsType[*FieldError](cfg.Validate()); !ok || err.Field != "Bootstrap" || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want a FieldError for Bootstrap with %q", cfg.Validate(), want)
+		}
+	}
+}
+
+func TestMembersThatCannotFormOneClusterSayWhy(t *testing.T) {
+	for _, c := range []struct{ steps, ofA, ofC string }{
+		{"fixed ab abc, found c abc", "c has a state directory", "a has no state directory"},
+		{"found abc abc, wait, fixed c abc", "c has no state directory", "a has a state directory"},
+		{"fixed ab abc, fixed c abcd", "c has other peers", "a has other peers"},
+		{"found ab ab, found c c, wait, set abc abc", "c belongs to another cluster", "a belongs to another cluster"},
+	} {
+		atSite(t, c.steps+", wait", func(t *testing.T, s *site) {
+			for name, want := range map[string]string{"a": c.ofA, "c": c.ofC} {
+				if got := strings.Join(s.at(name).Status().Warnings, "\n"); !strings.Contains(got, want) {
+					t.Errorf("%s: %s has the warnings %q, want %q", c.steps, name, got, want)
+				}
+				s.wantLogged(name, 1, "warning", want)
+				s.wantLogged(name, 0, "warning", "lease TTL") // That advice would mislead.
+			}
+			mustLock(t, s.at("a").Mutex("l"))
+			if strings.HasPrefix(c.steps, "found ab ab") { // Two clusters have their own locks.
+				return
+			}
+			if err := s.wantNoLock("c"); !errors.Is(err, ErrConfigMismatch) || !strings.Contains(err.Error(), c.ofC) {
+				t.Errorf("%s: Lock returns %v, want ErrConfigMismatch with %q", c.steps, err, c.ofC)
+			}
+		})
+	}
+}
+
+func TestVoterIsReadyOnlyWhenItIsSettled(t *testing.T) {
+	atSite(t, "found abc abc, wait, run d abcd, wait", func(t *testing.T, s *site) {
+		s.do("set abc abcd")
+		for _, name := range letters("ad") {
+			if got := s.at(name).Status(); got.Membership.Version != 2 || got.Membership.Settled || !errors.Is(s.at(name).Ready(), ErrNotSettled) {
+				t.Errorf("%s has %+v and is ready: %v, want an unsettled voter of version 2", name, got.Membership, got.Ready)
+			}
+		}
+		time.Sleep(lanTTL * 11 / 10)
+		s.wantVoters("abcd", "abcd")
+		s.do("kill d, wait")
+		s.wantVoters("abc", "abcd") // Readiness does not depend on a spare member.
+	})
+}
+
+// A rolling restart stops the next member at the moment at which this one is ready.
+func TestReadyMemberAcceptsTokens(t *testing.T) {
+	for _, steps := range []string{"fixed abc abc, wait, fixed a abc", "found abc abc, wait, kill a, run a abc"} {
+		atSite(t, steps, func(t *testing.T, s *site) {
+			for began := time.Now(); s.at("a").Ready() != nil && time.Since(began) < 2*lanTTL; {
+				time.Sleep(time.Millisecond)
+			}
+			if !statusOf(s.at("a")).HighWaterKnown {
+				t.Errorf("%s: the member does not accept tokens yet", steps)
+			}
+		})
+	}
+}
+
+// Right after a change, the two nodes number the members differently.
+func TestInspectDuringAChange(t *testing.T) {
+	atSite(t, "found cde cde, wait, run a acde, wait", func(t *testing.T, s *site) {
+		lease := mustLock(t, s.at("e").Mutex("l"))
+		defer mustUnlock(t, lease)
+		if info, _ := s.at("c").Inspect(t.Context(), ""); info.Health != status.HealthWarning || !slices.Equal(info.Membership.Learners, letters("a")) {
+			t.Errorf("got %s with %+v, want a warning and the learner a", info.Health, info.Membership)
+		}
+		s.do("set cde acde")
+		for range 20 {
+			info, err := s.at("a").Inspect(t.Context(), "")
+			if err != nil || len(info.Members) != 4 || len(info.Locks) != 1 || info.Locks[0].Holder.Node != "e" || len(info.Locks[0].Holder.Granted) < 2 {
+				t.Fatalf("got %+v, %v, want 4 members and the lock of e", info, err)
+			}
+			time.Sleep(lanTTL / 8)
+		}
+	})
+}
+
+func TestLogHasEachVersionAndForgetsARemovedMember(t *testing.T) {
+	atSite(t, "found abc abc, wait, stop c, wait, run d abd, set ab abd, wait, wait", func(t *testing.T, s *site) {
+		time.Sleep(2 * warn.QuietPeriod)
+		for version, voters := range []string{"a, b, c", "a, b", "a, b, d"} {
+			s.wantLogged("a", 1, "info", fmt.Sprintf("configuration %d is committed: the voters are %s, and this node is a voter", version+1, voters))
+		}
+		s.wantLogged("a", 1, "info", "c is removed and may be switched off")
+		s.wantLogged("a", 1, "warning", "member does not answer")
+		s.wantLogged("a", 0, "info", "answers again")
+	})
+}

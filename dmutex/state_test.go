@@ -1,0 +1,198 @@
+package dmutex
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/internal/statedir"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+func wantStateDirError(t *testing.T, err error, want string) {
+	t.Helper()
+	if field, ok := errors.AsType[*FieldError](err); !ok || field.Field != "StateDir" || !strings.Contains(err.Error(), want) {
+		t.Errorf("got %v, want a FieldError for StateDir with %q", err, want)
+	}
+}
+
+// faultyDisk calls a function before each write, and passes Check whatever the disk's state is.
+type faultyDisk struct {
+	statedir.Disk
+	beforeWrite func() error
+}
+
+func (d faultyDisk) Check() error { return nil }
+
+func (d faultyDisk) Write(name string, text []byte, sync bool) error {
+	if err := d.beforeWrite(); err != nil {
+		return err
+	}
+	return d.Disk.Write(name, text, sync)
+}
+
+func failingWith(disk statedir.Disk, err error) statedir.Disk {
+	return faultyDisk{disk, func() error { return &fs.PathError{Op: "write", Path: disk.Path(""), Err: err} }}
+}
+
+func TestUnusableStateDirIsAnError(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "file")
+	if err := os.WriteFile(file, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for want, prepare := range map[string]func(s *site){
+		"is damaged":              func(s *site) { _ = s.disk("a").Write(statedir.StateFile, []byte("{}"), true) },
+		`belongs to the node "b"`: func(s *site) { s.disks["a"] = s.memory("b").Copy() },
+		"another node is running": func(s *site) { _, _ = s.disk("a").Lock() },
+		"that path is a file":     func(s *site) { s.disks["a"] = statedir.OS(filepath.Join(file, "a")) },
+		"free some space":         func(s *site) { s.do("wipe a, fill a") },
+		"no space left":           func(s *site) { s.disks["a"] = s.memory("a").Copy(); s.do("fill a") },
+		"the first write":         func(s *site) { s.disks["a"] = failingWith(new(statedir.Memory), errors.New("the first write")) },
+		"give this user access":   func(s *site) { s.disks["a"] = failingWith(s.disk("a"), fs.ErrPermission) },
+	} {
+		atSite(t, "found ab ab, wait, kill a", func(t *testing.T, s *site) {
+			prepare(s)
+			_, err := s.tryStart("a", s.settings("run", "a", "ab"))
+			wantStateDirError(t, err, want)
+			s.disks["a"] = nil
+			s.do("run a ab") // The failed start has released the node's name on the network.
+		})
+	}
+}
+
+func TestMemberOnAFullDiskGrantsAndWarns(t *testing.T) {
+	atSite(t, "found abc abc, wait, run a abc, fill a", func(t *testing.T, s *site) {
+		s.wantWarning("a", "free some space") // No write has failed yet.
+		s.do("kill ac, run a abc, wait")
+		s.wantWarning("a", "free some space")
+		s.wantLogged("a", 2, "warning", "the state directory is not writable") // Each process warns once.
+		mustUnlock(t, mustLock(t, s.at("b").Mutex("l")))                       // The lock needs the grant of a.
+		if info, _ := s.at("a").Inspect(t.Context(), ""); info.Health != status.HealthWarning || !snapshot(s.at("a")).DiskFailing {
+			t.Errorf("got %s: %s, want a warning, also in the metrics", info.Health, info.Summary)
+		}
+		s.do("free a")
+		s.wantWarning("a", "")
+		s.tokenAbove(0, "b", time.Second)
+	})
+}
+
+func TestMemberOnAFullDiskCatchesUpWithAChange(t *testing.T) {
+	atSite(t, "found abc abc, wait, fill c, run d abcd, set abc abcd, wait, wait", func(t *testing.T, s *site) {
+		s.wantWarning("a", "c is stuck at an older configuration")
+		s.wantLogged("a", 0, "warning", "does not answer")
+		s.tokenAbove(0, "a", time.Second)
+		s.do("free c, wait")
+		s.wantVoters("abcd", "abcd")
+		s.wantWarning("a", "")
+	})
+}
+
+func TestSlowDiskDelaysNoLockButDelaysClose(t *testing.T) {
+	atSite(t, "found abc abc, wait, stop a", func(t *testing.T, s *site) {
+		var slow, writing atomic.Bool
+		s.disks["a"] = faultyDisk{s.disk("a"), func() error {
+			if slow.CompareAndSwap(true, false) {
+				writing.Store(true)
+				defer writing.Store(false)
+				time.Sleep(20 * lanTTL)
+			}
+			return nil
+		}}
+		s.do("run a abc, wait, kill c")
+		stop := takeTurns(t, time.Second, s.at("a"), s.at("b"))
+		slow.Store(true)
+		if err := s.at("a").SetPeers(append(peersOf("ab"), Peer{"c", "moved:1"})); err != nil {
+			t.Fatal(err)
+		}
+		s.do("wait")
+		stop()
+		s.wantWarning("a", "does not finish")
+		if s.stop("a"); writing.Load() {
+			t.Error("Close has returned while the state file can still change")
+		}
+	})
+}
+
+func TestCopiedDirectoryJoinsAsANewMember(t *testing.T) {
+	atSite(t, "found abc abc, wait, stop b", func(t *testing.T, s *site) {
+		token := s.tokenAbove(0, "a", time.Second)
+		s.disks["b"] = s.memory("b").Copy()
+		s.do("run b abc")
+		s.wantLogged("b", 1, "warning", "the state directory is a copy")
+		if got := s.at("b").Status(); got.Membership.Role != status.RoleLearner || got.Membership.Version != 1 || got.Start == status.CleanStart {
+			t.Errorf("got %+v, want a learner that knows version 1 and has not resumed", got)
+		}
+		s.do("wait, wait, run b abc, kill c")
+		s.wantLogged("b", 1, "warning", "the state directory is a copy")
+		s.tokenAbove(token, "b", time.Second)
+	})
+}
+
+// The longer startup wait outlasts a restart within it, and is forgotten after it.
+func TestStateFileKeepsALongerPreviousTTL(t *testing.T) {
+	atSite(t, "found a a, wait", func(t *testing.T, s *site) {
+		for i, ttl := range []time.Duration{lanTTL, lanTTL, time.Second} {
+			s.hosts.Kill("a")
+			n := s.start("a", func(c *Config) { s.settings("run", "a", "a")(c); c.LeaseTTL = time.Second })
+			if got, want := time.Duration(statusOf(n).QuarantineLeft), ttl*11/10; got != want {
+				t.Errorf("start %d waits for %v, want %v", i+1, got, want)
+			}
+			time.Sleep(time.Duration(i+1) * lanTTL * 2 / 3)
+		}
+	})
+}
+
+// recover calls Recover for a member of the cluster a, b, c. It returns what Recover has asked to confirm.
+func (s *site) recover(verb, name string, answer bool) (asked status.Membership, err error) {
+	cfg := DefaultLANConfig()
+	s.settings(verb, name, "abc")(&cfg)
+	err = Recover(cfg, func(m status.Membership) bool { asked = m; return answer })
+	return asked, err
+}
+
+func TestRecoverFromALostMajority(t *testing.T) {
+	for _, copied := range []bool{false, true} {
+		atSite(t, "found abc abc, client x abc, wait, cut a", func(t *testing.T, s *site) {
+			token := s.tokenAbove(0, "b", lanTTL) // The survivor does not know this token.
+			s.do("wipe bc, heal a, run bc abc, wait")
+			_ = s.wantNoLock("a")
+			s.stop("a")
+			if copied {
+				s.disks["a"] = s.memory("a").Copy()
+			}
+			asked, err := s.recover("run", "a", true)
+			if err != nil || asked.Version != 1 || strings.Join(asked.Voters, "") != "abc" || asked.Cluster != s.at("b").Status().Membership.Cluster {
+				t.Fatalf("got %v after the question about %+v, want version 1 of the cluster", err, asked)
+			}
+			if _, err := s.disk("a").Stat(checkpointFile); err == nil {
+				t.Error("the checkpoint still exists")
+			}
+			s.do("run a abc, wait, wait")
+			s.wantVoters("abcx", "abc")
+			s.tokenAbove(token, "x", time.Second)
+		})
+	}
+}
+
+func TestRecoverThatFailsChangesNothing(t *testing.T) {
+	atSite(t, "run c abc, stop c, found ab ab, wait, stop a", func(t *testing.T, s *site) {
+		if _, err := s.recover("run", "a", false); err == nil || !strings.Contains(err.Error(), "not confirmed") {
+			t.Errorf("got %v, want that the recovery was not confirmed", err)
+		}
+		for want, try := range map[string][2]string{
+			"another node is running": {"run", "b"}, "holds no configuration": {"run", "c"}, "only a member with": {"fixed", "a"},
+		} {
+			asked, err := s.recover(try[0], try[1], true)
+			if wantStateDirError(t, err, want); asked.Voters != nil {
+				t.Errorf("%s: Recover has asked for a confirmation", want)
+			}
+		}
+		s.do("run a ab")
+		s.wantVoters("ab", "ab")
+	})
+}
