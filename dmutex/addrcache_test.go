@@ -79,14 +79,18 @@ func TestRestartNeedsNoNameServer(t *testing.T) {
 	var other string
 	nodes := startTCPWith(t, 2, func(c *Config) {
 		other = c.Peers[1].Addr
-		named := []Peer{{"n03", "gone.example:1"}}
+		var named []Peer
 		for _, p := range c.Peers {
 			named = append(named, Peer{p.Name, strings.Replace(p.Addr, "127.0.0.1", p.Name+".example", 1)})
 		}
-		c.Peers, c.StateDir, c.hooks.Lookup = named, t.TempDir(), dns.lookup
+		c.Peers, c.Bootstrap, c.StateDir, c.hooks.Lookup = named, []string{"n01", "n02"}, t.TempDir(), dns.lookup
 		configs = append(configs, *c)
 	})
 	defer func() { closeAll(t, nodes) }()
+	configs[0].Peers = append(configs[0].Peers, Peer{"n03", "gone.example:1"})
+	if err := nodes[0].SetPeers(configs[0].Peers); err != nil {
+		t.Fatal(err)
+	}
 	dns.down.Store(true)
 	nodes[0] = restartNode(t, nodes[0], configs[0])
 	if got := dns.longest.Load(); time.Duration(got) > configs[0].LeaseTTL/32 {

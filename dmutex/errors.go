@@ -3,11 +3,13 @@ package dmutex
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/membership"
 	"github.com/treequorum/dmutex/transport/advice"
 )
 
@@ -46,8 +48,8 @@ var (
 	// ErrNotSettled is returned by [Node.Ready] if a member is not a voter yet, or if the voters have
 	// just changed.
 	ErrNotSettled = errors.New("dmutex: this member is not a settled voter yet")
-	// ErrUnreachable is returned by [Node.Ready] if most other members cannot reach this member. The
-	// member can then acquire locks, but cannot grant them to other nodes.
+	// ErrUnreachable is returned by [Node.Ready] if fewer than a majority of the voters reach this
+	// voter. The voter may still acquire locks, but cannot grant them to those nodes.
 	ErrUnreachable = errors.New("dmutex: this member is unreachable")
 	// ErrClosed means that the node was closed or has stopped by itself.
 	ErrClosed = errors.New("dmutex: node is closed")
@@ -83,21 +85,27 @@ type NoQuorumError struct {
 	Starting []string
 	// Members is the number of members in the cluster.
 	Members int
+	// Joining is set if this node has not joined a cluster yet. It says what the node waits for.
+	Joining string
 
 	forToken bool  // whether only the fencing token is missing
 	cause    error // the context's error, or nil
 }
 
 // tokenAdvice explains why a minority of missing members can delay a fencing token.
-const tokenAdvice = "restarted members must first learn the highest token from the others; start the members that are down"
+const tokenAdvice = "a member accepts no token while its disk is full, or after a restart without a state directory " +
+	"until it has heard the others; start the members that are down"
 
 // Error names the missing members.
 func (e *NoQuorumError) Error() string {
 	var reasons []string
+	if e.Joining != "" {
+		reasons = append(reasons, "this node has not joined a cluster yet", e.Joining)
+	}
 	if len(e.Missing) > 0 {
 		reasons = append(reasons, fmt.Sprintf("no answer from %s (%d of %d members)", commas(e.Missing), len(e.Missing), e.Members))
 	}
-	if len(e.Starting) > 0 {
+	if len(e.Starting) > 0 && e.Joining == "" { // Nodes without a cluster also count as starting.
 		reasons = append(reasons, "waiting for the startup of "+commas(e.Starting))
 	}
 	switch {
@@ -206,14 +214,18 @@ func inField(field string, err error) error {
 	return errors.Join(errs...)
 }
 
-// mismatchError names the members that run with an incompatible configuration. The cause may be nil.
-func mismatchError(members []string, cause error) error {
-	err := fmt.Errorf("%w: %s with other settings than this node: the cluster name, the lease TTL and the clock drift "+
-		"must be the same on every node", ErrConfigMismatch, subject(members, "runs", "run"))
-	if cause != nil {
-		return fmt.Errorf("%w: %w", err, cause)
+// mismatchError names the members that run with an incompatible configuration. If the core knows a
+// conflict with one of them, the error describes that conflict. The cause may be nil.
+func mismatchError(members []string, conflicts []membership.Conflict, cause error) error {
+	text := subject(members, "runs", "run") + " with other settings than this node: the cluster name, the lease TTL and the clock drift " +
+		"must be the same on every node"
+	if i := slices.IndexFunc(conflicts, func(c membership.Conflict) bool { return slices.Contains(members, c.Name) }); i >= 0 {
+		text = conflicts[i].Name + " " + conflicts[i].Reason
 	}
-	return err
+	if cause != nil {
+		return fmt.Errorf("%w: %s: %w", ErrConfigMismatch, text, cause)
+	}
+	return fmt.Errorf("%w: %s", ErrConfigMismatch, text)
 }
 
 func commas(names []string) string { return strings.Join(names, ", ") }

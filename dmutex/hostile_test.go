@@ -86,7 +86,7 @@ func (g *busyCluster) target() *Node { return g.nodes[0] }
 // kind, version, role (1 for a member, 2 for a client), cluster, name and expected peer name.
 func rawHello(role byte, name, expected string) []byte {
 	text := func(s string) string { return string([]byte{0xa0 | byte(len(s))}) + s }
-	payload := "\x96\x00\x01" + string(role) + text("dmutex") + text(name) + text(expected)
+	payload := "\x96\x00" + string(rune(node.ProtocolVersion)) + string(role) + text("dmutex") + text(name) + text(expected)
 	return appendFrame([]byte("DMX\x01"), []byte(payload))
 }
 

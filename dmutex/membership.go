@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/treequorum/dmutex/dmutex/internal/addr"
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -117,6 +118,22 @@ func (n *Node) followPeers(e *node.Event) {
 	n.voters.Store(int32(len(e.Voters)))
 	n.monitor.addrs.Store(&addrs)
 	n.net.setPeers(addrs, e.Voters)
+}
+
+// membership returns the core's view of the membership, which is empty after the node has stopped.
+func (n *Node) membership() *membership.Status {
+	var s membership.Status
+	n.step(func(l *loop) { s = l.core.Status(l.now).Membership })
+	return &s
+}
+
+// joining says what a node waits for that has not joined a cluster. It returns an empty string for any
+// other node, and for a founder that only waits for its own startup.
+func joining(m *membership.Status) string {
+	if m.Version > 0 {
+		return ""
+	}
+	return strings.Join(m.Pending, "; ")
 }
 
 // membershipStatus converts the core's view of the membership. The result shares no memory with it.

@@ -238,8 +238,9 @@ func TestEmptyNodeSaysWhatToWriteForAFirstStart(t *testing.T) {
 		s.wantWarning("a", `set bootstrap = ["a", "b", "c"] on each`)
 		s.wantLogged("a", 1, "warning", "")
 		s.wantLogged("a", 1, "warning", "set bootstrap = ")
-		if err := s.wantNoLock("a"); !errors.Is(err, ErrNoQuorum) || !strings.Contains(err.Error(), "not voters: a, b, c") {
-			t.Errorf("Lock: %v, want ErrNoQuorum that names the nodes", err)
+		if err := s.wantNoLock("a"); !errors.Is(err, ErrNoQuorum) || !strings.Contains(err.Error(), "has not joined a cluster yet") ||
+			strings.Contains(err.Error(), "no answer") {
+			t.Errorf("Lock: %v, want ErrNoQuorum because the node has not joined, although all answer", err)
 		}
 		if info, _ := s.at("a").Inspect(t.Context(), "l"); info.Health != status.HealthCritical || !strings.Contains(info.Summary, "has not joined") {
 			t.Errorf("got %s: %s, want that the node has not joined a cluster", info.Health, info.Summary)

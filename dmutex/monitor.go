@@ -12,6 +12,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/internal/warn"
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/membership"
 	"github.com/treequorum/dmutex/transport"
 	"github.com/treequorum/dmutex/transport/advice"
 	"github.com/treequorum/dmutex/transport/mtls"
@@ -103,14 +104,16 @@ func (m *monitor) checkMembership(l *loop, s *node.Status) {
 	ms := &s.Membership
 	if ms.Version != m.version && !ms.Fixed {
 		m.version = ms.Version
-		clear(m.notices)
+		maps.DeleteFunc(m.notices, func(text string, _ node.Instant) bool { return !slices.Contains(ms.Pending, text) })
 		m.events.emit(Event{
 			Kind: EventNotice, Message: fmt.Sprintf("configuration %d is committed: the voters are %s, and this node is a %s",
 				ms.Version, commas(ms.Voters), ms.Role),
 		})
 	}
 	for _, text := range ms.Pending {
-		m.notice(l, text)
+		if !ms.NeedsBootstrap { // The warning about that says more.
+			m.notice(l, text)
+		}
 	}
 	if hint := bootstrapHint(s, l.node.desired.Load()); hint != "" && hint != m.hint {
 		m.hint = hint
@@ -121,7 +124,7 @@ func (m *monitor) checkMembership(l *loop, s *node.Status) {
 	}
 }
 
-// notice logs a text once for each version of the configuration. It waits for two lease TTLs first,
+// notice logs a text at most once for each version of the configuration. It waits for two lease TTLs first,
 // because a change that proceeds normally needs no explanation.
 func (m *monitor) notice(l *loop, text string) {
 	switch first, seen := m.notices[text]; {
@@ -143,7 +146,10 @@ func (m *monitor) checkMembers(s *node.Status, delay time.Duration) {
 	m.voters = m.voters[:0]
 	for i := range s.Peers {
 		m.voters = append(m.voters, s.Peers[i].Name)
-		m.checkMember(&s.Peers[i], delay)
+		// A conflict has its own warning, which gives the reason.
+		if !slices.ContainsFunc(s.Membership.Conflicts, func(c membership.Conflict) bool { return c.Name == s.Peers[i].Name }) {
+			m.checkMember(&s.Peers[i], delay)
+		}
 	}
 }
 
@@ -156,6 +162,8 @@ func (m *monitor) checkQuorum(s node.Status, delay time.Duration) bool {
 	}
 	warning := Event{Message: "no lock can be acquired through this node", Err: err}
 	switch tooFew, ok := errors.AsType[*NoQuorumError](err); {
+	case s.Membership.NeedsBootstrap:
+		delay = warn.Never // Another warning says what to write for a first start.
 	case !ok:
 		delay = 0 // A configuration mismatch does not end by itself.
 	case len(tooFew.Starting) > 0 && tooFew.Members-len(tooFew.Missing) >= s.Majority:

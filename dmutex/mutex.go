@@ -189,10 +189,11 @@ func (m *Mutex) failure(e *node.Event, cause error) error {
 		return &BusyError{Waiting: waitingOf(m.node.cfg.Name, e), cause: cause}
 	case node.FailNoQuorum:
 		return &NoQuorumError{
-			Lock: m.name, Missing: e.Wait.Unreachable, Starting: e.Wait.Starting, Members: int(m.node.voters.Load()), cause: cause,
+			Lock: m.name, Missing: e.Wait.Unreachable, Starting: e.Wait.Starting, Members: int(m.node.voters.Load()),
+			Joining: joining(m.node.membership()), cause: cause,
 		}
 	case node.FailMismatch:
-		return mismatchError(e.Wait.Mismatched, cause)
+		return mismatchError(e.Wait.Mismatched, m.node.membership().Conflicts, cause)
 	case node.FailOverloaded:
 		return fmt.Errorf("%w: lock %q: this node has reached its limit of %d calls that hold or wait for a lock, "+
 			"or too many nodes wait for this lock; try again later", ErrOverloaded, m.name, node.DefaultLimits().Calls)

@@ -195,10 +195,11 @@ func TestDoneWorkIsRemembered(t *testing.T) {
 			t.Error(err)
 		}
 		expect("when its node was closed", "n03", false)
+		c.Wipe("n02")
 		if _, err := c.Restart("n02"); err != nil {
 			t.Fatal(err)
 		}
-		expect("when its node was closed and started again", "n02", false)
+		expect("when its node was closed and started again without its state", "n02", false)
 		time.Sleep(2 * clusterTTL)
 		expect("2 T later", "n03", true)
 	})

@@ -93,26 +93,24 @@ func TestMemberIsUnreachableOnlyAfterOneTTL(t *testing.T) {
 	})
 }
 
-func TestMemberStaysReadyIfOnlyOnePeerCannotReachIt(t *testing.T) {
+func TestMemberIsReadyWhileAMajorityReachesIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3).startAll()
 		defer w.close()
 		ttl := w.node(1).cfg.LeaseTTL
 		w.hide("n03", "n01")
-		check := func(when string) {
-			t.Helper()
-			if results, _ := watchReady(w.node(3), 5*ttl); !slices.Equal(results, []string{isReady}) {
-				t.Errorf("%s Ready returned %v", when, results)
-			}
-			if m := w.node(3).Status().Members; m[0].NoAnswerAt != "n03:1" || m[1].NoAnswerAt != "" || m[2].NoAnswerAt != "" {
-				t.Errorf("%s Members: %+v, want n01 to get no answer at n03:1, and nobody else", when, m)
-			}
+		if results, _ := watchReady(w.node(3), 5*ttl); !slices.Equal(results, []string{isReady}) {
+			t.Errorf("with all up, Ready returned %v", results)
 		}
-		check("with all up")
+		if m := w.node(3).Status().Members; m[0].NoAnswerAt != "n03:1" || m[1].NoAnswerAt != "" || m[2].NoAnswerAt != "" {
+			t.Errorf("Members: %+v, want n01 to get no answer at n03:1, and nobody else", m)
+		}
 		if err := w.node(2).Close(t.Context()); err != nil {
 			t.Error(err)
 		}
-		check("with n02 gone")
+		if results, _ := watchReady(w.node(3), 5*ttl); !slices.Equal(results, []string{isReady, ErrUnreachable.Error()}) {
+			t.Errorf("with n02 gone, no other voter reaches n03, but Ready returned %v", results)
+		}
 	})
 }
 

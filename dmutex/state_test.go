@@ -124,8 +124,8 @@ func TestCopiedDirectoryJoinsAsANewMember(t *testing.T) {
 		s.disks["b"] = s.memory("b").Copy()
 		s.do("run b abc")
 		s.wantLogged("b", 1, "warning", "the state directory is a copy")
-		if got := s.at("b").Status(); got.Membership.Role != status.RoleLearner || got.Membership.Version != 1 || got.Start == status.CleanStart {
-			t.Errorf("got %+v, want a learner that knows version 1 and has not resumed", got)
+		if got := s.at("b").Status(); got.Membership.Role != status.RoleLearner || got.Membership.Version == 0 || got.Start == status.CleanStart {
+			t.Errorf("got %+v, want a learner that knows the cluster and has not resumed", got)
 		}
 		s.do("wait, wait, run b abc, kill c")
 		s.wantLogged("b", 1, "warning", "the state directory is a copy")

@@ -185,7 +185,7 @@ func TestBothEndsReportMismatch(t *testing.T) {
 		other  [2]string
 	}{
 		"cluster": {MismatchCluster, func(_ *tcpFabric, b *TCP) { b.own.cluster = "prod" }, [2]string{"test", "prod"}, [2]string{"prod", "test"}},
-		"version": {MismatchVersion, func(_ *tcpFabric, b *TCP) { b.own.version = 2 }, [2]string{"1", "2"}, [2]string{"2", "1"}},
+		"version": {MismatchVersion, func(_ *tcpFabric, b *TCP) { b.own.version = 3 }, [2]string{"2", "3"}, [2]string{"3", "2"}},
 		"name":    {MismatchName, func(f *tcpFabric, _ *TCP) { f.list("c", f.addrs["b"]) }, [2]string{"c", "b"}, [2]string{"b", "c"}},
 	}
 	for name, c := range cases {

@@ -22,7 +22,7 @@ func ErrorOf(err error) *client.Error {
 		return &client.Error{Code: client.CodeBusy, Message: message, Waiting: e.Waiting}
 	}
 	if e, ok := errors.AsType[*dmutex.NoQuorumError](err); ok {
-		message := (&dmutex.NoQuorumError{Lock: e.Lock, Missing: e.Missing, Starting: e.Starting, Members: e.Members}).Error()
+		message := (&dmutex.NoQuorumError{Lock: e.Lock, Missing: e.Missing, Starting: e.Starting, Members: e.Members, Joining: e.Joining}).Error()
 		return &client.Error{Code: client.CodeNoQuorum, Message: message, Waiting: status.Waiting{Missing: e.Missing, Starting: e.Starting}}
 	}
 	return &client.Error{Code: codeOf(err), Message: err.Error()}
