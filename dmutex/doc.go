@@ -45,7 +45,7 @@
 //
 // # How it works
 //
-// Every node knows the same members, and arranges them in a binary tree. To acquire a lock, a node
+// Every node knows the members, and arranges them in a binary tree. To acquire a lock, a node
 // requests grants from the members on one path from the root to a leaf. That takes one round trip
 // and O(log n) messages. A failed member is replaced by the paths below it. If no path is left, a
 // majority of the members grants the lock instead.
@@ -53,12 +53,14 @@
 // # Guarantees
 //
 // At most one caller in the cluster holds a lock at a time. This holds through crashes, restarts,
-// pauses and partitions, and when messages are lost, delayed or duplicated. It has three conditions:
+// pauses and partitions, and when messages are lost, delayed or duplicated. It has two conditions:
 //
 //   - The rate of every clock stays within [Config].MaxClockDrift of real time. A virtual machine
 //     whose clock stops while it is paused violates this condition.
-//   - At most one process runs under each node name.
-//   - Members are added or removed one at a time.
+//   - No state directory is rolled back or cloned at block level. Without state directories, at most
+//     one process runs under each member's name.
+//
+// The file docs/GUARANTEES.md lists the actions of an operator that are outside this promise.
 //
 // A holder keeps its lock as long as its node runs and reaches a quorum. If the node cannot reach a
 // quorum, the lease's context ends before any other caller acquires the lock.
@@ -68,6 +70,16 @@
 //
 // A lock cannot stop a process that was paused between checking its lease and writing to a
 // resource. Where that matters, let the resource check the fencing token from [Lease.Token].
+//
+// # State directories and changing the members
+//
+// The members in the program above have no state directory, so their list is fixed. Give each member a
+// [Config].StateDir to change the members while locks stay held ([Node.SetPeers]). With state
+// directories, a majority of the members is always enough for fencing tokens, and tokens do not depend
+// on wall clocks. The first start of such a cluster needs [Config].Bootstrap. If half or more of the
+// directories are lost, locks stop until an operator calls [Recover].
+//
+// A client needs neither a state directory nor a bootstrap list, and works with both kinds of cluster.
 //
 // # Starting and stopping
 //

@@ -193,7 +193,7 @@ func TestNewNodesWaitForTheClusterThatTheyJoin(t *testing.T) {
 			if err := s.at("b").Ready(); !errors.Is(err, ErrNotSettled) || !strings.Contains(err.Error(), want) {
 				t.Errorf("Ready: %v, want ErrNotSettled with %q", err, want)
 			}
-			s.wantLogged("b", 1, "info", want)
+			s.wantLogged("b", 1, "warning", "no answer from a")
 			s.split("a", "bc", false)
 			s.do("set a abc, wait, wait")
 			s.wantVoters("abc", "abc")
@@ -324,7 +324,7 @@ func TestMembersThatCannotFormOneClusterSayWhy(t *testing.T) {
 				if got := strings.Join(s.at(name).Status().Warnings, "\n"); !strings.Contains(got, want) {
 					t.Errorf("%s: %s has the warnings %q, want %q", c.steps, name, got, want)
 				}
-				s.wantLogged(name, 1, "warning", want)
+				s.wantLogged(name, 1, "warning", `msg="`+want)
 				s.wantLogged(name, 0, "warning", "lease TTL") // That advice would mislead.
 			}
 			mustLock(t, s.at("a").Mutex("l"))

@@ -162,7 +162,7 @@ func (m *monitor) checkQuorum(s node.Status, delay time.Duration) bool {
 	}
 	warning := Event{Message: "no lock can be acquired through this node", Err: err}
 	switch tooFew, ok := errors.AsType[*NoQuorumError](err); {
-	case s.Membership.NeedsBootstrap:
+	case s.Membership.NeedsBootstrap && len(m.silent) == 0:
 		delay = warn.Never // Another warning says what to write for a first start.
 	case !ok:
 		delay = 0 // A configuration mismatch does not end by itself.

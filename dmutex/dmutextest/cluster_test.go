@@ -298,3 +298,67 @@ func TestFailedStartLeavesNothingRunning(t *testing.T) {
 		}
 	}
 }
+
+// token returns the fencing token of a new lease.
+func token(t *testing.T, n *dmutex.Node) (token uint64) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	if err := n.Do(ctx, "l", func(ctx context.Context) (err error) {
+		lease, _ := dmutex.LeaseFrom(ctx)
+		token, err = lease.Token(ctx)
+		return err
+	}); err != nil {
+		t.Fatal(err)
+	}
+	return token
+}
+
+// The network has no delay, so virtual time would stand still if two nodes kept answering each other.
+func TestWipedMemberJoinsAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := dmutextest.NewMemory(t, dmutextest.Options{})
+		before := token(t, c.Node("n01"))
+		for _, step := range []struct {
+			stop    func(string)
+			version uint64
+		}{{c.Kill, 1}, {c.Wipe, 3}} {
+			step.stop("n01")
+			n, err := c.Restart("n01")
+			if err := errors.Join(err, c.AwaitReady(t.Context())); err != nil {
+				t.Fatal(err)
+			}
+			if got := n.Status().Membership; got.Version != step.version || token(t, n) <= before {
+				t.Errorf("got %+v, want version %d and a higher token", got, step.version)
+			}
+		}
+	})
+}
+
+func TestFullDiskCausesAWarning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := dmutextest.NewMemory(t, dmutextest.Options{})
+		for _, full := range []bool{true, false} {
+			c.SetDiskFull("n02", full)
+			time.Sleep(time.Second)
+			if got := c.Node("n02").Status().Warnings; (len(got) > 0) != full {
+				t.Errorf("full: %v, but the warnings are %q", full, got)
+			}
+		}
+	})
+}
+
+func TestMembersWithoutStateDirsHaveAFixedList(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := dmutextest.NewMemory(t, dmutextest.Options{NoStateDirs: true, Clients: 1})
+		if got := c.Node("c01").Status().Membership; !got.Fixed || token(t, c.Node("c01")) == 0 {
+			t.Errorf("got %+v, want a fixed list that issues tokens", got)
+		}
+		defer func() {
+			if recover() == nil {
+				t.Error("Wipe has accepted a node without a state directory")
+			}
+		}()
+		c.Wipe("n01")
+	})
+}

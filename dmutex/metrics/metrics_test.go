@@ -88,6 +88,11 @@ func TestCallsAndLeasesAreCounted(t *testing.T) {
 			"dmutex_member_up{n01}":                 1,
 			"dmutex_member_up{n02}":                 0,
 			"dmutex_majority_members":               2,
+			"dmutex_configuration_version":          1,
+			"dmutex_role{voter}":                    1,
+			"dmutex_role{learner}":                  0,
+			"dmutex_state_dir_failing":              0,
+			"dmutex_warnings":                       0,
 			"dmutex_quorum_up":                      0,
 			"dmutex_member_round_trip_seconds{n02}": 0.02,
 		})
@@ -294,4 +299,19 @@ func (r reading) want(t *testing.T, want map[string]float64) {
 			t.Errorf("%s is %v, want %v", name, got, value)
 		}
 	}
+}
+
+func TestMetricsOfALearnerAndOfAFullDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := dmutextest.NewMemory(t, dmutextest.Options{})
+		c.SetDiskFull("n01", true)
+		c.Wipe("n02")
+		learner, err := c.Restart("n02")
+		if err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second / 3)
+		read(t, NewCollector(c.Node("n01"))).want(t, map[string]float64{"dmutex_state_dir_failing": 1, "dmutex_warnings": 1})
+		read(t, NewCollector(learner)).want(t, map[string]float64{"dmutex_role{voter}": 0, "dmutex_role{learner}": 1})
+	})
 }

@@ -71,7 +71,10 @@ func memberArgs(i int, clients, _ ports) []string {
 
 func runMember(ctx context.Context, name, listen string, addrs []string) error {
 	cfg := dmutexConfig(name, addrs)
-	cfg.Listen = listen
+	cfg.Listen, cfg.StateDir = listen, "dmutex" // Each server runs in its own directory.
+	for _, p := range cfg.Peers {
+		cfg.Bootstrap = append(cfg.Bootstrap, p.Name)
+	}
 	node, err := dmutex.Start(cfg)
 	if err != nil {
 		return err
