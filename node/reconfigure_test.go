@@ -89,9 +89,9 @@ func TestM1_WipedMemberReturnsAsANewVoter(t *testing.T) {
 func TestM1_WipedMemberDoesNotFloodTheVoters(t *testing.T) {
 	c := durableCluster(t, 3)
 	c.join("c", letters(3))
-	c.run(oneT / 4)
-	if _, byType := c.count(); byType[MsgMembershipReply] > 40 {
-		t.Errorf("got %d membership replies within T/4, want at most 40", byType[MsgMembershipReply])
+	c.run(oneT)
+	if _, byType := c.count(); byType[MsgMembershipReply] > 100 {
+		t.Errorf("got %d membership replies within T, want at most 100", byType[MsgMembershipReply])
 	}
 }
 

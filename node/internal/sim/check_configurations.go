@@ -3,18 +3,20 @@ package sim
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/treequorum/dmutex/node/membership"
 )
 
 // history records the committed configurations of a run. It checks that each version of a cluster
-// has one configuration, that neighboring versions differ by one voter, and that no directory is a
-// voter in two clusters.
+// has one configuration, that neighboring versions differ by one voter, that no directory is a
+// voter in two clusters, and that a cluster is founded only by all hosts of a bootstrap line.
 type history struct {
 	*sim
 	versions  map[version]*membership.Configuration
 	clusters  []uint64                  // The cluster IDs, in the order of their bootstraps.
 	clusterOf map[uint64]uint64         // The cluster of each directory that has been a voter.
+	founders  map[string]bool           // The bootstrap lines that cores have had.
 	latest    *membership.Configuration // The highest version of the newest cluster, or nil.
 }
 
@@ -22,8 +24,14 @@ type history struct {
 type version struct{ cluster, number uint64 }
 
 func newHistory(s *sim) history {
-	return history{sim: s, versions: make(map[version]*membership.Configuration), clusterOf: make(map[uint64]uint64)}
+	return history{
+		sim: s, versions: make(map[version]*membership.Configuration),
+		clusterOf: make(map[uint64]uint64), founders: make(map[string]bool),
+	}
 }
+
+// allowBootstrap records that a core has been given a bootstrap line.
+func (h *history) allowBootstrap(names []string) { h.founders[strings.Join(names, " ")] = true }
 
 // observe checks a configuration that a node writes or uses. It ignores nil, and a bootstrap
 // proposal.
@@ -58,6 +66,9 @@ func (h *history) checkNew(c *membership.Configuration) {
 		if len(without(before.Voters, c.Voters))+len(without(c.Voters, before.Voters)) != 1 {
 			h.violate("%s follows %s, so the step is not one voter", describeConfiguration(c), describeConfiguration(before))
 		}
+	}
+	if c.Version == 1 && !h.founders[strings.Join(c.Names(), " ")] {
+		h.violate("the voters of %s are in no bootstrap line", describeConfiguration(c))
 	}
 	for _, v := range c.Voters {
 		if other, voted := h.clusterOf[v.Directory]; voted && other != c.Cluster {

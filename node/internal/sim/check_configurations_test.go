@@ -26,10 +26,14 @@ func TestHistorySeesConflictingConfigurations(t *testing.T) {
 		"other voters in one version": {configurationOf(1, 1, 1, 2), "configurations"},
 		"two voters less":             {configurationOf(1, 2, 1), "configurations"},
 		"a swapped directory":         {configurationOf(1, 2, 1, 2, 4), "configurations"},
+		"too few founders":            {configurationOf(2, 1, 4, 5), "configurations"},
 		"a directory in two clusters": {configurationOf(2, 1, 4, 5, 3), "configurations"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := newSim(scenarioNamed("handoff").Options(false), 0)
+			o := scenarioNamed("handoff").Options(false)
+			o.NoSpec = true
+			s := newSim(o, 0)
+			s.history.allowBootstrap(s.operators.lists[0])
 			s.history.observe(s.procs[0], configurationOf(1, 1, 1, 2, 3))
 			s.history.observe(s.procs[1], tt.next)
 			wantKind(t, s.violation, tt.kind)

@@ -3,7 +3,6 @@ package sim
 import (
 	"fmt"
 	"math"
-	"slices"
 
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/internal/mutant"
@@ -17,11 +16,13 @@ import (
 // check fails at the first step that could lead to harm.
 //
 // The check sees only messages, events and reported deadlines, and never the state of a core. Each
-// machine is a separate spec.Member, so the check continues while two processes run under one name.
+// state directory is a separate spec.Member. With a fixed list, each machine is one. The check
+// therefore continues while two processes run under one name.
 type conformance struct {
 	*sim
 	stopped      bool
 	locks        []*specLock
+	versions     specVersions
 	participants map[node.Incarnation]*participant
 	compactedAt  moment
 }
@@ -31,7 +32,7 @@ type specLock struct {
 	*spec.Lock
 	name  string
 	index int
-	tree  *quorum.Tree
+	trees map[int]*quorum.Tree // The quorum trees, by their number of voters.
 }
 
 // rounding is a margin for the simulated clocks, which are rounded to whole nanoseconds at each
@@ -51,12 +52,18 @@ func newConformance(s *sim) *conformance {
 func (c *conformance) reset() {
 	c.locks = nil
 	for i := range c.opt.Locks {
-		l := &specLock{name: lockName(i), index: i, tree: c.tree(lockName(i))}
+		l := &specLock{name: lockName(i), index: i, trees: make(map[int]*quorum.Tree)}
 		l.Lock = spec.New(spec.Settings{
 			TTL: spec.Time(c.opt.TTL) - rounding, VoteTTL: spec.Time(c.opt.TTL)/3 - rounding,
-			TreeOnly:     c.opt.TreeOnly,
-			IsTreeQuorum: func(q spec.Quorum) bool { return l.tree.Contains(c.names(q)) },
-			IsMajority:   func(q spec.Quorum) bool { return c.names(q).Len() >= quorum.Majority(c.opt.Members) },
+			TreeOnly: c.opt.TreeOnly,
+			IsTreeQuorum: func(v spec.Version, q spec.Quorum) bool {
+				n := c.size(v)
+				if l.trees[n] == nil {
+					l.trees[n] = c.treeOf(l.name, n)
+				}
+				return l.trees[n].Contains(c.ranks(v, q))
+			},
+			IsMajority: func(v spec.Version, q spec.Quorum) bool { return c.ranks(v, q).Len() >= quorum.Majority(c.size(v)) },
 		})
 		c.locks = append(c.locks, l)
 	}
@@ -72,25 +79,9 @@ func (c *conformance) lock(name string) *specLock {
 	return nil
 }
 
-// names converts a set of machines to the set of member names under which they run.
-func (c *conformance) names(q spec.Quorum) quorum.Set {
-	var names quorum.Set
-	for _, p := range c.procs {
-		if q.Has(spec.Member(p.index)) && p.place < c.opt.Members {
-			names = names.With(p.place)
-		}
-	}
-	return names
-}
-
-// useConfiguration ends the check at any configuration but the first one of the initial members.
-func (c *conformance) useConfiguration(next *membership.Configuration) {
-	c.stopIf(len(c.history.versions) > 1 || !slices.Equal(next.Names(), c.operators.lists[0]))
-}
-
-// stopIf ends the check if the members or the lease TTL have changed.
-func (c *conformance) stopIf(changed bool) {
-	if changed && !c.stopped && c.excuse(excuseNewSettings) {
+// stopIf ends the check if something has happened that the specification does not cover.
+func (c *conformance) stopIf(uncovered bool) {
+	if uncovered && !c.stopped && c.excuse(excuseNewSettings) {
 		c.stopped = true
 	}
 }
@@ -111,11 +102,12 @@ func (c *conformance) attach(p *process, cfg *node.Config, inc node.Incarnation)
 // participant is one incarnation of a node, in the terms of the specification.
 type participant struct {
 	*conformance
-	machine   *process
-	process   spec.Process
-	requester spec.Requester
-	born      spec.Time
-	started   bool // The member has taken the step Start.
+	machine      *process
+	process      spec.Process
+	requester    spec.Requester
+	born         spec.Time
+	foundCeiling spec.Token // The ceiling in the state directory when the incarnation began.
+	started      bool       // The member has taken the step Start.
 
 	sentAt   map[node.Instant]spec.Time // The true time of each send time on the node's clock.
 	received evidence
@@ -128,6 +120,7 @@ func (c *conformance) newParticipant(p *process, standalone bool) *participant {
 		conformance: c, machine: p, requester: spec.Requester(number), born: spec.Time(c.now),
 		process: spec.Process{Member: spec.Member(p.index), Incarnation: spec.Incarnation(number)},
 		sentAt:  make(map[node.Instant]spec.Time), leases: make([]specLease, c.opt.Locks),
+		foundCeiling: spec.Token(p.written.Ceiling),
 	}
 	if standalone && (c.stats.Acquired == 0 || !c.opt.Directories && c.excuse(excuseStandalone)) {
 		// A standalone node that has never granted a lock needs no quarantine. Without a directory,
@@ -172,9 +165,12 @@ func (pt *participant) Sent(m node.Message) {
 	if !pt.advance() {
 		return
 	}
-	if m.Type.FromMember() {
+	switch {
+	case m.Membership != nil && m.Membership.Kind == membership.Promise:
+		pt.promise(&m)
+	case m.Type.FromMember():
 		pt.sendAsMember(&m)
-	} else {
+	default:
 		pt.sendAsRequester(&m)
 	}
 	for _, l := range pt.locks {
@@ -207,36 +203,23 @@ func (pt *participant) sendAsRequester(m *node.Message) {
 }
 
 func (pt *participant) sendAsMember(m *node.Message) {
-	r, counts := pt.reply(m)
-	if !counts {
+	if !promisesAnything(m) || !pt.actAsMember(m) {
 		return
 	}
+	r := pt.reply(m)
 	for _, l := range pt.locks {
-		if !pt.started {
-			l.Start(pt.process, pt.born)
-			pt.forgetMark(l)
-		}
 		if l.Session(r.Link) != r.Session {
 			l.EndSession(r.Link, r.Session)
 		}
 	}
-	pt.started = true
 	switch l := pt.lock(m.Lock); {
 	case m.Type == node.MsgGrant:
 		pt.give(l, grantOf(m, r))
-	case m.Accepted && !l.HasAccepted(pt.process.Member, proposalOf(m, r)):
-		l.Accept(pt.process.Member, proposalOf(m, r))
+	case m.Accepted:
+		pt.accept(l, proposalOf(m, r))
 	}
 	for _, l := range pt.locks {
 		l.Answer(r)
-	}
-}
-
-// forgetMark erases the token high-water mark that a previous process of this member has left,
-// unless the member has a state directory.
-func (pt *participant) forgetMark(l *specLock) {
-	if !pt.opt.Directories && pt.machine.life > 1 && pt.excuse(excuseForgottenMark) {
-		l.ForgetMark(pt.process.Member)
 	}
 }
 
@@ -259,19 +242,20 @@ func (pt *participant) give(l *specLock, g spec.Grant) {
 	}
 }
 
-// reply converts a member's message to a reply of the specification. It returns false if the
-// message promises nothing, which is the case for refusals and for messages from the quarantine.
-func (c *conformance) reply(m *node.Message) (spec.Reply, bool) {
-	promises := !m.Quarantined || m.Vote != node.VoteNone || m.Type == node.MsgGrant || m.Accepted
-	if m.Session == 0 || !promises {
-		return spec.Reply{}, false
-	}
+// promisesAnything reports whether a member's message is a reply of the specification. Refusals and
+// messages from the quarantine are not.
+func promisesAnything(m *node.Message) bool {
+	return m.Session != 0 && (!m.Quarantined || m.Vote != node.VoteNone || m.Type == node.MsgGrant || m.Accepted)
+}
+
+// reply converts a member's message to a reply of the specification.
+func (c *conformance) reply(m *node.Message) spec.Reply {
 	from, to := c.participants[m.FromIncarnation], c.participants[m.ToIncarnation]
 	votes := [...]spec.Vote{node.VoteTree: spec.VoteTree, node.VoteMajority: spec.VoteMajority}
 	return spec.Reply{
 		Link: spec.Link{From: from.process, To: to.requester}, Session: int(m.Session),
-		Echo: to.sentAt[m.Echo], Vote: votes[m.Vote],
-	}, true
+		Echo: to.sentAt[m.Echo], Vote: votes[m.Vote], Version: specVersion(m.Version),
+	}
 }
 
 func grantOf(m *node.Message, r spec.Reply) spec.Grant {

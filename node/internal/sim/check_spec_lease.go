@@ -15,19 +15,21 @@ import (
 
 // specLease is what the check knows about a requester's latest lease of one lock.
 type specLease struct {
-	call      node.CallID
-	request   int
-	deadline  node.Instant  // The highest reported deadline, on the holder's clock.
-	proposal  spec.Proposal // The latest token proposal during this lease.
-	accepted  spec.Quorum   // The members whose acceptance of that proposal has arrived.
-	committed spec.Token    // The token that was delivered, or zero.
+	call     node.CallID
+	request  int
+	deadline node.Instant  // The highest reported deadline, on the holder's clock.
+	proposal spec.Proposal // The latest token proposal during this lease.
+	// The latest version that each member has named in an acceptance of that proposal.
+	accepted  map[spec.Member]spec.Version
+	committed spec.Token // The token that was delivered, or zero.
 }
 
 // evidence holds the replies and grants that a requester has received and that may still count.
 type evidence []fromMember
 
-// fromMember is the evidence from one machine.
+// fromMember is the evidence from one member.
 type fromMember struct {
+	name    string
 	replies []spec.Reply
 	grants  []lockGrant
 }
@@ -39,18 +41,16 @@ type lockGrant struct {
 
 // Received implements the core's tap. It collects the evidence for later deadlines and tokens.
 func (pt *participant) Received(m node.Message) {
-	if !pt.advance() || !m.Type.FromMember() || pt.participants[m.ToIncarnation] != pt {
+	if !pt.advance() || !m.Type.FromMember() || pt.participants[m.ToIncarnation] != pt || !promisesAnything(&m) {
 		return
 	}
-	r, counts := pt.reply(&m)
-	if !counts {
-		return
-	}
+	r := pt.reply(&m)
 	member := r.From.Member
 	pt.received = append(pt.received, make(evidence, max(0, int(member)+1-len(pt.received)))...)
 	from := &pt.received[member]
+	from.name = m.From
 	from.replies = append(slices.DeleteFunc(from.replies, func(old spec.Reply) bool {
-		outdated := old.Link == r.Link && old.Session == r.Session && old.Vote == r.Vote && old.Echo <= r.Echo
+		outdated := old.Link == r.Link && old.Session == r.Session && old.Vote == r.Vote && old.Version == r.Version && old.Echo <= r.Echo
 		return outdated || old.Echo+spec.Time(pt.opt.TTL) <= spec.Time(pt.now)
 	}), r)
 	switch l := pt.lock(m.Lock); {
@@ -60,7 +60,7 @@ func (pt *participant) Received(m node.Message) {
 			return old == g || old.lock.IsReturned(old.Grant)
 		}), g)
 	case m.Accepted && pt.leases[l.index].proposal == proposalOf(&m, r):
-		pt.leases[l.index].accepted = pt.leases[l.index].accepted.With(member)
+		pt.leases[l.index].accepted[member] = max(pt.leases[l.index].accepted[member], r.Version)
 	}
 }
 
@@ -110,7 +110,12 @@ func (pt *participant) extend(l *specLock, deadline node.Instant, step func(spec
 	pt.leases[l.index].deadline = deadline
 	remaining := spec.Time(deadline.Sub(pt.machine.now()))
 	slowest := spec.Time(float64(remaining) * million / float64(million-pt.opt.Drift))
-	lease := pt.justify(l, spec.Time(pt.now)+slowest-2*rounding)
+	lease, enough := pt.justify(l, l.Latest(), spec.Time(pt.now)+slowest-2*rounding)
+	if !enough && l.Latest() > 0 { // No lease can rely on a version before the previous one.
+		if previous, enough := pt.justify(l, l.Latest()-1, lease.Deadline); enough {
+			lease = previous
+		}
+	}
 	if pt.mixesDuplicates(l, lease) && pt.excuse(excuseMixedDuplicates) {
 		pt.stopped = true
 		return
@@ -121,33 +126,35 @@ func (pt *participant) extend(l *specLock, deadline node.Instant, step func(spec
 	}
 }
 
-// justify returns a lease with the best evidence that the requester has received. It tries the tree
-// rule first. The specification decides whether the evidence suffices.
-func (pt *participant) justify(l *specLock, deadline spec.Time) spec.Lease {
+// justify returns a lease with the best evidence that the requester has received under a version,
+// and reports whether that evidence seems to suffice. It tries the tree rule first. The
+// specification has the last word.
+func (pt *participant) justify(l *specLock, v spec.Version, deadline spec.Time) (spec.Lease, bool) {
 	lease := spec.Lease{
-		Request: pt.leases[l.index].request, Deadline: deadline,
+		Request: pt.leases[l.index].request, Deadline: deadline, Version: v,
 		Evidence: make(map[spec.Member]spec.Support, len(pt.received)),
 	}
 	lease.Tree = pt.membersWhere(func(m spec.Member) bool { return pt.findGrant(l, m, lease) })
 	lease.Majority = pt.membersWhere(func(m spec.Member) bool {
 		return lease.Tree.Has(m) || pt.findVote(l, m, spec.VoteTree, lease)
 	})
-	if !l.IsTreeQuorum(lease.Tree) || !l.TreeOnly && !l.IsMajority(lease.Majority) {
-		lease.Majority = pt.membersWhere(func(m spec.Member) bool {
-			return lease.Tree.Has(m) && pt.findVote(l, m, spec.VoteMajority, lease)
-		})
+	if l.IsTreeQuorum(v, lease.Tree) && (l.TreeOnly || l.IsMajority(v, lease.Majority)) {
+		return lease, true
 	}
-	return lease
+	lease.Majority = pt.membersWhere(func(m spec.Member) bool {
+		return lease.Tree.Has(m) && pt.findVote(l, m, spec.VoteMajority, lease)
+	})
+	return lease, l.IsMajority(v, lease.Majority)
 }
 
 // mixesDuplicates reports whether a lease lacks a quorum, but would satisfy the majority rule if
 // the grant of one process could be combined with the vote of another process under the same name.
 func (pt *participant) mixesDuplicates(l *specLock, lease spec.Lease) bool {
-	if len(pt.pairs) == 0 || l.TreeOnly || l.IsMajority(lease.Majority) {
+	if len(pt.pairs) == 0 || pt.opt.Directories || l.TreeOnly || l.IsMajority(0, lease.Majority) {
 		return false
 	}
 	voting := pt.membersWhere(func(m spec.Member) bool { return pt.findVote(l, m, spec.VoteMajority, lease) })
-	return pt.names(lease.Tree).Intersect(pt.names(voting)).Len() >= quorum.Majority(pt.opt.Members)
+	return pt.ranks(0, lease.Tree).Intersect(pt.ranks(0, voting)).Len() >= quorum.Majority(pt.opt.Members)
 }
 
 // membersWhere returns the members that have sent evidence and for which ok is true.
@@ -202,9 +209,9 @@ func (pt *participant) explain(l *specLock, lease spec.Lease) string {
 		support := lease.Evidence[m]
 		describe := func(what string, present bool, counts func() bool) {
 			if why := l.Why(counts); present && why == "" {
-				fmt.Fprintf(&b, "\n\tthe %s of %s counts", what, pt.procs[i].name)
+				fmt.Fprintf(&b, "\n\tthe %s of %s counts", what, pt.received[i].name)
 			} else if present {
-				fmt.Fprintf(&b, "\n\tthe %s of %s does not count: %s", what, pt.procs[i].name, why)
+				fmt.Fprintf(&b, "\n\tthe %s of %s does not count: %s", what, pt.received[i].name, why)
 			}
 		}
 		describe("grant", support.Grant != spec.Grant{}, func() bool { return l.Grants(m, pt.requester, lease) })
@@ -216,7 +223,7 @@ func (pt *participant) explain(l *specLock, lease spec.Lease) string {
 // propose takes the step Propose, unless the lease only repeats its proposal.
 func (pt *participant) propose(l *specLock, p spec.Proposal) {
 	if lease := &pt.leases[l.index]; lease.proposal != p {
-		lease.proposal, lease.accepted = p, 0
+		lease.proposal, lease.accepted = p, make(map[spec.Member]spec.Version)
 		l.Propose(p)
 	}
 }
@@ -230,8 +237,24 @@ func (pt *participant) commit(l *specLock, token spec.Token) {
 	pt.stats.SpecTokens++
 	lease.committed = token
 	p := spec.Proposal{By: pt.requester, Request: lease.request, Token: token}
-	why := l.Why(func() bool { return l.MayCommit(p, lease.accepted) })
-	if l.Commit(p, lease.accepted); l.Err() != nil {
+	v := l.Latest()
+	if v > 0 && !l.MayCommit(p, v, pt.acceptedUnder(lease, v)) && l.IsMajority(v-1, pt.acceptedUnder(lease, v-1)) {
+		v--
+	}
+	accepted := pt.acceptedUnder(lease, v)
+	why := l.Why(func() bool { return l.MayCommit(p, v, accepted) })
+	if l.Commit(p, v, accepted); l.Err() != nil {
 		pt.violate(l, "delivers token %d\n\tthis condition is false: %s", token, why)
 	}
+}
+
+// acceptedUnder returns the members whose acceptance of a lease's proposal counts under a version.
+func (pt *participant) acceptedUnder(lease *specLease, v spec.Version) spec.Quorum {
+	valid := func(r spec.Reply) bool {
+		return r.Version == v && spec.Time(pt.now) < r.Echo+spec.Time(pt.opt.TTL)-rounding
+	}
+	return pt.membersWhere(func(m spec.Member) bool {
+		named, accepted := lease.accepted[m]
+		return accepted && named >= v && slices.ContainsFunc(pt.received[m].replies, valid)
+	})
 }

@@ -71,7 +71,12 @@ func (p *process) write(state node.PersistentState) {
 	s.after(d, func() {
 		if p.life == life && p.disk.writing == &state {
 			ok := p.finishWrite()
-			p.hint(life, func(now node.Instant) { p.core.Written(now, ok) })
+			p.hint(life, func(now node.Instant) {
+				if ok {
+					p.written = state
+				}
+				p.core.Written(now, ok)
+			})
 		}
 	})
 }

@@ -141,10 +141,10 @@ func limitExcuses() []Exception {
 		"A new lease can also be lost if a member of its quorum dies while that member waits for the same lock.",
 	}, {
 		limits, "new-settings",
-		"The check against the specification ends when a second configuration is committed, or when a " +
-			"node runs with another lease TTL. The other checkers continue.",
-		"That check does not cover a change of the members or of `ttl`, for which the simulator relies on " +
-			"its other checkers.",
+		"The check against the specification ends when a node runs with another lease TTL, after " +
+			"`recover` or a second bootstrap, or when 64 directories have been voters. The other checkers continue.",
+		"That check does not cover a change of `ttl`, a recovery or a second bootstrap, for which the " +
+			"simulator relies on its other checkers.",
 	}}
 }
 

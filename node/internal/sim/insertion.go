@@ -96,8 +96,8 @@ func (s *restarter) insertRestart() {
 // followed by a restart of the node. The others would give the same run, except for the order in
 // which simultaneous messages arrive.
 //
-// The result is nil if the members or the lease TTL change in the scenario, because the
-// specification does not cover such runs.
+// The result is nil if the specification does not cover the scenario, because the lease TTL changes,
+// or because of a recovery or a second bootstrap.
 func (sc *Scenario) insertions() []Insertion {
 	var all []Insertion
 	s := newSim(sc.Options(false).With(Insertion{}), 0)

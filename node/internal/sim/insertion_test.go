@@ -27,7 +27,7 @@ func sweep(t *testing.T, n int, seed uint64) {
 		t.Run(sc.Name, func(t *testing.T) {
 			insertions := sample(&sc, n, seed)
 			if len(insertions) == 0 {
-				t.Skip("the members or the lease TTL change")
+				t.Skip("the specification does not cover the scenario")
 			}
 			for _, in := range insertions {
 				r := run(t, sc.Options(false).With(in))

@@ -10,7 +10,8 @@ type network struct {
 	free       []int32
 	partitions [][]int // The number of faults that block each link, by sender and receiver.
 	slow       []node.Duration
-	stalled    [][]moment // The time until which each link holds its messages back.
+	stalled    [][]moment               // The time until which each link holds its messages back.
+	loses      func(*node.Message) bool // Selects the messages that a scenario loses. It may be nil.
 }
 
 func newNetwork(opt NetOptions) *network { return &network{opt: opt} }
@@ -32,6 +33,7 @@ func (n *network) reset() {
 		clear(n.stalled[i])
 	}
 	clear(n.slow)
+	n.loses = nil
 }
 
 // slot stores a copy of a message that is sent now.
@@ -64,7 +66,8 @@ func (s *sim) send(from *process, m *node.Message) {
 		s.traceLost(from, to, m, "no address")
 		return
 	}
-	if s.net.partitions[from.index][to.index] > 0 || s.net.opt.Loss > 0 && chance(s.rand, s.net.opt.Loss) {
+	blocked := s.net.partitions[from.index][to.index] > 0 || s.net.loses != nil && s.net.loses(m)
+	if blocked || s.net.opt.Loss > 0 && chance(s.rand, s.net.opt.Loss) {
 		s.stats.LostMessages++
 		s.traceLost(from, to, m, "on its way")
 		s.refuse(from, to)

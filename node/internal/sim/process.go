@@ -24,16 +24,17 @@ type process struct {
 	// The leases of applications that have outlived their node's process.
 	orphaned []*claim
 
-	core         *node.Node        // The running core, or nil.
-	runs         settings          // The settings of the current or latest process.
-	incarnation  node.Incarnation  // The incarnation in the latest message.
-	down         bool              // The process must not start until the machine is switched on.
-	removed      bool              // The machine is gone for good.
-	hasDirectory bool              // The current or latest process uses the state directory.
-	dials        map[string]string // The addresses that the core has reported to its transport.
-	life         int               // A count of starts and stops, which invalidates old events.
-	began        moment            // When the latest process started.
-	ended        moment            // When the previous process ended.
+	core         *node.Node           // The running core, or nil.
+	runs         settings             // The settings of the current or latest process.
+	incarnation  node.Incarnation     // The incarnation in the latest message.
+	down         bool                 // The process must not start until the machine is switched on.
+	removed      bool                 // The machine is gone for good.
+	hasDirectory bool                 // The current or latest process uses the state directory.
+	written      node.PersistentState // The state that the core was last told is written.
+	dials        map[string]string    // The addresses that the core has reported to its transport.
+	life         int                  // A count of starts and stops, which invalidates old events.
+	began        moment               // When the latest process started.
+	ended        moment               // When the previous process ended.
 	paused       bool
 	closing      bool   // The core was shut down, suspended or replaced, so it may end its calls.
 	stopping     bool   // A clean stop is in progress.
@@ -80,6 +81,7 @@ func (p *process) coreConfig() node.Config {
 	used := p.disk.directory() != 0 || p.configuration() != nil
 	if p.hasDirectory = p.isHost() && (used || slices.Contains(p.config.peers, p.name)); p.hasDirectory {
 		cfg.PersistentState, cfg.Bootstrap = p.disk.open(), p.bootstrapLine(p.config)
+		p.written = *cfg.PersistentState
 	}
 	if s.opt.EagerCaching {
 		cfg.Mutants = cfg.Mutants.With(mutant.EagerCaching)
@@ -87,9 +89,10 @@ func (p *process) coreConfig() node.Config {
 	return cfg
 }
 
-// bootstrapLine returns the bootstrap line of the settings, or nil if the node may not have it.
+// bootstrapLine returns the bootstrap line to pass to the core, or nil if the node may not have it.
 func (p *process) bootstrapLine(c settings) []string {
 	if p.hasDirectory && p.sim.opt.hasMembership() && slices.Contains(c.bootstrap, p.name) {
+		p.sim.history.allowBootstrap(c.bootstrap)
 		return c.bootstrap
 	}
 	return nil
@@ -296,6 +299,7 @@ func (p *process) takeOutput() {
 		m := &out.Messages[i]
 		p.incarnation = m.FromIncarnation
 		s.digest(uint64(m.Type), m.Number+uint64(m.Lease), uint64(m.Timestamp))
+		p.checkWritten(m)
 		s.send(p, m)
 	}
 	for i := range out.Events {

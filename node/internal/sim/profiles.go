@@ -237,7 +237,7 @@ func addOperators(o *Options) {
 	o.Locks, o.Net = 1, NetOptions{Delay: ttl / 1000, Jitter: ttl / pick[node.Duration](r, 1000, 200, 20)}
 	o.Calls = CallOptions{
 		Slots: 1, Think: ttl * pick[node.Duration](r, 1, 4, 16) / 4, Hold: ttl / pick[node.Duration](r, 2, 8),
-		LongHold: pick(r, 0, 0.1), Spread: pick(r, 0, 0.2), Token: 0.5,
+		LongHold: pick(r, 0, 0.1), Spread: pick(r, 0, 0.2), Token: pick(r, 0.05, 0.5, 0.5),
 	}
 	o.Faults = FaultOptions{Every: ttl * pick[node.Duration](r, 1, 2, 4), Lasts: ttl, Extreme: true, Walls: true, Early: o.Faults.Early}
 	switch kind {

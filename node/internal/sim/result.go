@@ -158,7 +158,7 @@ func (s Stats) String() string {
 	fmt.Fprintf(&b, "membership: %d edits of the list, %d committed steps, %d wipes, %d writes (%d torn)\n",
 		s.Edits, s.Steps, s.Wipes, s.Writes, s.TornWrites)
 	fmt.Fprintf(&b, "specification: %d deadlines and %d tokens checked; the check ended early in %d runs "+
-		"because the members or the lease TTL changed, and in %d because a member ran twice\nexcused:",
+		"because of another lease TTL, a recovery or a second bootstrap, and in %d because a member ran twice\nexcused:",
 		s.SpecDeadlines, s.SpecTokens, s.Excused[excuseNewSettings], s.Excused[excuseMixedDuplicates])
 	for e := Excuse(1); e < endOfExcuses; e++ {
 		fmt.Fprintf(&b, " %v %d", e, s.Excused[e])

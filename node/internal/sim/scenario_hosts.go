@@ -95,6 +95,26 @@ func (s *script) separate(from, to node.Duration, these, those string) {
 	}
 }
 
+// loseCommits loses the token proposals from some nodes to others for an interval.
+func (s *script) loseCommits(from, to node.Duration, senders, receivers string) {
+	s.at(from, func() {
+		s.net.loses = func(m *node.Message) bool {
+			return m.Type == node.MsgCommit && slices.Contains(s.list(senders), m.From) && slices.Contains(s.list(receivers), m.To)
+		}
+	})
+	s.at(to, func() { s.net.loses = nil })
+}
+
+// fillDisks makes the writes of some hosts fail for an interval.
+func (s *script) fillDisks(from, to node.Duration, who string) {
+	s.each(from, who, func(p *process) { s.injector.fillDisk(p, (to-from)*s.opt.TTL/1000) })
+}
+
+// setBootstrap edits the bootstrap line of some hosts. They read it together with their next list.
+func (s *script) setBootstrap(when node.Duration, who, founders string) {
+	s.each(when, who, func(p *process) { p.config.bootstrap = s.list(founders) })
+}
+
 // setWall sets the error of the wall clocks of some machines.
 func (s *script) setWall(when node.Duration, who string, off node.Duration) {
 	s.each(when, who, func(p *process) { p.wallOff = off })
@@ -121,12 +141,17 @@ func (s *script) fence(when node.Duration, letter rune) {
 	who := s.index(letter)
 	s.lock(when, who)
 	s.token(when+400, who)
-	s.expect(when+499, func() {
-		if s.made[who].token == 0 {
-			s.fail("%s has no token", s.procs[who].name)
+	s.hasToken(when+499, letter)
+	s.unlock(when+500, who)
+}
+
+// hasToken asserts that the latest call of a node has got its fencing token by the given time.
+func (s *script) hasToken(when node.Duration, letter rune) {
+	s.expect(when, func() {
+		if c := s.made[s.index(letter)]; c.token == 0 {
+			s.fail("%s has no token", c.who.name)
 		}
 	})
-	s.unlock(when+500, who)
 }
 
 // waits asserts that the latest call of a node has not acquired the lock by the given time.

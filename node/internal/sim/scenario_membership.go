@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
 // membershipScenarios returns the scenarios in which operators change the members, or in which the
@@ -21,7 +22,7 @@ func changeScenarios() []Scenario {
 		},
 		{
 			Name: "move", Shows: "all three hosts are replaced; a client with the old list keeps the lock",
-			length: 14, spares: 3, plays: allReplaced,
+			mutant: mutant.PreviousVersionDropped, kind: "driver", length: 14, spares: 3, plays: allReplaced,
 		},
 		{
 			Name: "wiped", Shows: "a member returns with an empty disk under its old name; the holder keeps the lock",
@@ -64,7 +65,11 @@ func carelessScenarios() []Scenario {
 		},
 		{
 			Name: "grow", Shows: "one member grows to three, but the new hosts cannot reach it; they wait",
-			length: 9, alone: true, spares: 2, plays: growsWhileUnreachable,
+			mutant: mutant.BootstrapByMajority, kind: "configurations", length: 9, alone: true, spares: 2, plays: growsWhileUnreachable,
+		},
+		{
+			Name: "unaware", Shows: "a learner that hears nobody is not added, so it may found a cluster of its own",
+			mutant: mutant.EmptyLearnerAdded, kind: "configurations", length: 4, spares: 1, plays: deafLearnerBootstraps,
 		},
 	}
 }
@@ -90,7 +95,19 @@ func directoryScenarios() []Scenario {
 		},
 		{
 			Name: "ttl", Shows: "two members restart with a shorter lease TTL; their quarantine follows the longer one",
-			length: 4, plays: shorterTTL,
+			mutant: mutant.OwnTTLOnly, kind: "exclusion", length: 4, plays: shorterTTL,
+		},
+		{
+			Name: "unwritten", Shows: "two members with full disks restart with a longer lease TTL; they grant nothing until it is written",
+			mutant: mutant.QuarantineNotWritten, kind: "exclusion", length: 5, plays: longerTTLOnFullDisk,
+		},
+		{
+			Name: "ceiling", Shows: "all members crash twice while their disks are full; tokens wait for a higher ceiling",
+			mutant: mutant.CeilingExceeded, kind: "tokens", length: 6, plays: crashesOnFullDisks,
+		},
+		{
+			Name: "amnesia", Shows: "one of the two members that know a token is wiped; it no longer counts toward a majority",
+			mutant: mutant.DirectoryIDReused, kind: "tokens", length: 8, plays: witnessIsWiped,
 		},
 	}
 }
@@ -207,11 +224,22 @@ func removedHostsReturn(s *script) {
 
 func growsWhileUnreachable(s *script) {
 	s.separate(0, 4000, "a", "bc")
+	s.setBootstrap(0, "bc", "abc")
 	s.give(0, "abc", "abc", byReload)
 	s.contend(2000, 3900, "bx")
 	s.holds(3800, s.index('x'))
 	s.waits(3800, 'b')
 	s.hasVoters(8000, "abc")
+}
+
+func deafLearnerBootstraps(s *script) {
+	for member := range firstClient {
+		s.partition(0, 4000, member, s.index('d'), false)
+	}
+	s.give(0, "abcd", "abcd", byReload)
+	s.setBootstrap(3000, "d", "d")
+	s.give(3000, "d", "d", byReload)
+	s.hasVoters(3500, "d")
 }
 
 func tokenFromMajority(s *script) {
@@ -263,4 +291,36 @@ func shorterTTL(s *script) {
 	s.setTTL(500, "ab", s.opt.TTL/3)
 	s.lock(900, root)
 	s.lock(1700, root) // The first call may fail, because no majority with the same TTL is ready.
+}
+
+func longerTTLOnFullDisk(s *script) {
+	s.setTTL(0, "aby", s.opt.TTL/3)
+	s.fillDisks(1500, 4500, "ab")
+	s.setTTL(1600, "ab", s.opt.TTL)
+	s.contend(2900, 4500, "x")
+	s.setTTL(3000, "ab", s.opt.TTL/3)
+	s.contend(3500, 4500, "y")
+}
+
+func crashesOnFullDisks(s *script) {
+	s.fillDisks(0, 4500, "abc")
+	s.switchOn(100, "abc")
+	s.lock(1500, firstClient)
+	s.token(1600, firstClient)
+	s.unlock(2000, firstClient)
+	s.switchOn(2100, "abc")
+	s.lock(3500, secondClient)
+	s.token(3600, secondClient)
+	s.hasToken(5500, 'y')
+}
+
+func witnessIsWiped(s *script) {
+	s.isolate(0, 1500, "c")
+	s.fence(500, 'x')
+	s.isolate(1100, 4000, "a")
+	s.wipe(1200, "b")
+	s.lock(3000, secondClient)
+	s.token(3500, secondClient)
+	s.waits(3900, 'y')
+	s.hasVoters(7900, "abc")
 }

@@ -317,13 +317,16 @@ func (s *sim) someLock() string { return lockName(s.rand.IntN(s.opt.Locks)) }
 
 func lockName(i int) string { return fmt.Sprintf("lock%d", i) }
 
-// tree returns the quorum tree of a lock, as the members compute it.
-func (s *sim) tree(lock string) *quorum.Tree {
+// tree returns the quorum tree of a lock, as the current members compute it.
+func (s *sim) tree(lock string) *quorum.Tree { return s.treeOf(lock, len(s.voters)) }
+
+// treeOf returns the quorum tree of a lock for the given number of members.
+func (s *sim) treeOf(lock string, members int) *quorum.Tree {
 	rotation := 0
 	if !s.opt.NoRotation {
-		rotation = quorum.Rotation(lock, len(s.voters))
+		rotation = quorum.Rotation(lock, members)
 	}
-	t, err := quorum.New(len(s.voters), rotation)
+	t, err := quorum.New(members, rotation)
 	if err != nil {
 		s.fail("no tree: %v", err)
 	}
