@@ -72,6 +72,7 @@ If the lock is about to be lost, for example because this machine is partitioned
 descendants are terminated before anyone else can acquire the lock. They receive SIGTERM two
 grace periods before the lease's deadline, and SIGKILL one grace period before it. This does
 not depend on the agent, and a guard process does it if lock itself is stopped or killed.
+If the guard cannot act either, the kernel kills CMD's process group.
 After "dmutex unlock --force" they receive SIGKILL immediately. If the lock is lost before CMD
 has started, lock acquires it again.
 
@@ -86,13 +87,12 @@ has about 25 seconds to exit.
 
 After the lock is lost, the following may still be running:
 
-  - processes that left CMD's process group (setsid, timeout, set -m), if the guard was killed
-    with SIGKILL and lock is dead or stopped
-  - CMD, if lock and the guard are both stopped; the agent then keeps the lock for CMD,
-    unless the agent fails or loses contact with the members
+  - processes that left CMD's process group (setsid, timeout, set -m), if lock and the guard
+    are both stopped or killed
+  - for up to 2 seconds, a suspended CMD that is continued just after its guard was stopped
   - processes that this user may not kill (sudo), if the agent is dead too
   - work that CMD has passed to a daemon or to another machine
-  - everything, for a moment, after it was paused as a whole (SIGSTOP, a paused machine);
+  - everything, for a moment, after the whole machine was paused or asleep;
     only the fencing token protects against this
   - on macOS and Windows, which have no guard: CMD, if lock was killed, and the descendants
     of CMD in any case

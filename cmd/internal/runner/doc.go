@@ -16,14 +16,16 @@
 // period before the deadline, the guard and the supervisor both send SIGKILL to the group and to
 // every descendant that has left it. Both are subreapers, so they can find these descendants.
 //
-// Either process can fail without endangering the lock:
+// Either process, or both, can fail without endangering the lock:
 //
 //   - If the supervisor is stopped, the guard still acts, because it knows the latest deadline.
 //   - If the supervisor dies, the guard terminates the command immediately and exits last.
 //   - If the guard is stopped, the supervisor continues it.
-//   - If the guard dies, the kernel kills the command (PDEATHSIG) and the supervisor kills the rest.
-//   - If both die, the agent keeps the lease while the command's group exists. Processes that have
-//     left the group with setsid or setpgid are then out of reach.
+//   - If the guard dies, the kernel kills the command's group and the supervisor kills the rest.
+//   - If both are stopped, a timer in the kernel kills the guard shortly before the deadline.
+//
+// If neither process can act, descendants that have left the group with setsid or setpgid are out
+// of reach. deadman_linux.go explains the kernel's part.
 //
 // # The gate
 //

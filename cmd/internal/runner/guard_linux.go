@@ -28,6 +28,7 @@ type guard struct {
 	guardConfig
 
 	child     *child
+	deadman   *deadman       // It is nil if the kernel does not provide one.
 	signals   chan os.Signal // The signals that the guard itself receives.
 	relay     relay
 	cleanUpAt time.Duration // When the command's leftover processes are terminated, or 0.
@@ -64,6 +65,10 @@ func runGuard(args []string, stderr io.Writer) int {
 		}
 		_ = sendMessage(g.Events, message{kind: reportFailed, value: uint64(errno)})
 		return statusCannotExecute
+	}
+	// A sandbox may forbid the system calls. The guard and the supervisor still enforce the lease.
+	if d, err := newDeadman(g.child.pid); err == nil {
+		g.deadman = d
 	}
 	g.report(message{kind: reportStarted, value: uint64(g.child.pid), extra: g.child.start})
 	g.loop()
@@ -104,7 +109,8 @@ func (g *guard) loop() {
 		// deadline, and that extension is valid even if it arrives late.
 		g.readOrders(readable)
 		g.forwardSignals()
-		if g.poll() {
+		done := g.poll()
+		if g.deadman.set(g.lastResort()); done {
 			return
 		}
 		// Let the command execute only after the deadline was checked, because this process may
@@ -241,6 +247,20 @@ func (g *guard) poll() bool {
 	}
 	g.over = g.schedule.ending && g.exited && !reap()
 	return g.over && g.orphaned
+}
+
+// lastResort returns when the kernel must kill the command unless the guard has run again. It
+// returns zero if no process is left that the lease must limit.
+func (g *guard) lastResort() time.Duration {
+	const whileSuspended = 2 * time.Second
+	at := g.Deadline - g.schedule.grace/2
+	switch {
+	case !g.mayOpen, g.dismissed, g.over, g.schedule.killed, g.exited && !g.schedule.ending:
+		return 0
+	case g.paused(): // A stopped command may outlast the deadline, for as long as the guard watches it.
+		return max(at, Now()+whileSuspended)
+	}
+	return at
 }
 
 // paused reports whether the command is suspended and not being terminated.

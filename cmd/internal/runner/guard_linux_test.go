@@ -42,6 +42,45 @@ func TestGuardKillsTheCommandOfAStoppedSupervisor(t *testing.T) {
 	})
 }
 
+// stubbornGroup is a command with a child in its group. It prints the IDs of both processes.
+const stubbornGroup = `trap '' TERM; sleep 1000 & echo $!; echo $$; wait`
+
+func TestKernelKillsTheGroupIfSupervisorAndGuardAreStopped(t *testing.T) {
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		deadline := Now() + 2*time.Second
+		s := start(t, subjectOptions{}, "sh", "-c", stubbornGroup)
+		g, child, command := s.group(), s.number(), s.number()
+		s.setDeadline(deadline)
+		poll.Until(t, patience, "the guard knows the deadline", func() bool { return Now() > deadline-time.Second })
+		s.signal(syscall.SIGSTOP)
+		poll.Until(t, patience, "the supervisor has stopped", func() bool { return stateOf(s.cmd.Process.Pid) == 'T' })
+		if err := unix.Kill(g.Guard, unix.SIGSTOP); err != nil {
+			t.Fatal(err)
+		}
+		poll.Until(t, patience, "the group is dead", func() bool { return !runs(child) && !runs(command) })
+		if at := Now(); at < deadline-testGrace || at >= deadline {
+			t.Errorf("the group was killed %v before the deadline, want %v", deadline-at, testGrace/2)
+		}
+		s.signal(syscall.SIGCONT)
+		s.want(0, true)
+	})
+}
+
+func TestKernelKillsTheGroupIfTheGuardDiesBesideAStoppedSupervisor(t *testing.T) {
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		s := start(t, subjectOptions{}, "sh", "-c", stubbornGroup)
+		g, child := s.group(), s.number()
+		s.signal(syscall.SIGSTOP)
+		poll.Until(t, patience, "the supervisor has stopped", func() bool { return stateOf(s.cmd.Process.Pid) == 'T' })
+		if err := unix.Kill(g.Guard, unix.SIGKILL); err != nil {
+			t.Fatal(err)
+		}
+		poll.Until(t, patience, "the command's child is dead", func() bool { return !runs(child) })
+	})
+}
+
 // A stopped guard could not report that the command has exited.
 func TestStoppedGuardIsWoken(t *testing.T) {
 	t.Parallel()

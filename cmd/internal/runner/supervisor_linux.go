@@ -226,7 +226,8 @@ func (s *supervisor) onGuardGone() {
 	}
 	s.exited = true
 	s.result.Status = statusSignal + int(unix.SIGKILL)
-	if !s.schedule.ending {
+	// Close to the deadline, the guard was probably stopped and its own timer has killed it.
+	if !s.schedule.ending && Now() < s.sentDeadline-s.cfg.Grace {
 		s.failure = ErrGuardGone
 	}
 	s.schedule.killNow(Now())
