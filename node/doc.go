@@ -50,7 +50,7 @@
 // # Reading the code
 //
 // Start with node.go, which has the API, and step.go, which shows how an input passes through a
-// node. The member is in member.go, session.go and grants.go. The requester is in requester.go,
+// node. The member is in member.go, session.go and member_grants.go. The requester is in requester.go,
 // which lists its other files. validity.go contains the safety rule. A reader who is not
 // interested in changes of the members can skip versions.go, reconfigure.go and disk.go.
 //

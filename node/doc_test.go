@@ -92,6 +92,19 @@ func TestRulesAreListedImplementedAndTested(t *testing.T) {
 	}
 }
 
+// Every rule of package membership must appear in a comment of its code, and in the name of a test
+// in this package, where the machine runs inside real nodes.
+func TestMembershipRulesAreImplementedAndTested(t *testing.T) {
+	files := source(t, "membership")
+	doc := func(name string) bool { return filepath.Base(name) == "doc.go" }
+	rules := numbers(files, doc, `^//\t(M\d+) `)
+	inCode := numbers(files, func(name string) bool { return !doc(name) }, `//.*?\b(M\d+)\b`)
+	inTests := numbers(source(t, "."), func(string) bool { return true }, `^func Test(M\d+)_`)
+	if len(rules) == 0 || !slices.Equal(rules, inCode) || !slices.Equal(rules, inTests) {
+		t.Errorf("doc.go has the rules %v, the code has %v, and the tests have %v", rules, inCode, inTests)
+	}
+}
+
 // The table in doc.go must list every message type with its direction.
 func TestMessagesAreListed(t *testing.T) {
 	doc := source(t, ".")["doc.go"]

@@ -1,9 +1,6 @@
 package node
 
-import (
-	"github.com/treequorum/dmutex/node/internal/mutant"
-	"github.com/treequorum/dmutex/node/membership"
-)
+import "github.com/treequorum/dmutex/node/membership"
 
 // Node is the protocol state machine of one node. Every node is a requester. A node that is a
 // voter of the configuration is also a member.
@@ -70,21 +67,6 @@ func (n *Node) link() {
 	n.cache.shared, n.cache.table = sh, table
 	n.admin.shared, n.admin.node = sh, n
 }
-
-// Step handles a message from another node. Messages may be lost, duplicated, delayed or reordered.
-// Step drops messages that are invalid.
-func (n *Node) Step(now Instant, m Message) {
-	if n.mutants.Has(mutant.InputBeforeTime) {
-		n.now = max(n.now, now)
-	} else {
-		n.settle(now)
-	}
-	n.receive(&m)
-	n.settle(now)
-}
-
-// Tick advances the time and runs the timers that are due.
-func (n *Node) Tick(now Instant) { n.settle(now) }
 
 // TakeOutput returns the messages, events and write produced since the previous call of
 // TakeOutput. The result is valid only until the next call of any method.

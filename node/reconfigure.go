@@ -114,23 +114,24 @@ func (n *Node) handleMembership(m *Message) {
 		}
 	case m.Membership.Kind != membership.Hello:
 		// A HelloReply may be the response to a KeepAlive, so it must not cause another KeepAlive.
-	case !n.isUp(p) && p == n.voter(m.header().Voter) && m.Version == n.latest().Version && m.Version > 0:
+	case !n.isUp(p) && p == n.voter(m.sender()) && m.Version == n.latest().Version && m.Version > 0:
 		n.sendKeepAlive(p, n.heartbeat.askedMajority) // The voter may have just begun to grant.
 	}
 }
 
 // admits reports whether a message of the lock protocol may be handled (R37). It also makes sure
-// that the sender and this node learn of each other's configuration if the two differ.
-func (sh *shared) admits(m *Message) bool {
-	c, from := sh.latest(), m.header()
+// that the sender and this node learn of each other's configuration if the two differ. The argument
+// p is the sender, or nil if the sender is not a voter.
+func (sh *shared) admits(p *peer, m *Message) bool {
+	c := sh.latest()
 	otherCluster := m.Cluster != c.Cluster && m.Cluster != 0
 	if m.Type.FromMember() {
-		return !otherCluster && sh.voter(from.Voter) != nil
+		return !otherCluster && p != nil
 	}
-	otherDirectory := sh.voter(from.Voter) == nil && c.HasName(m.From)
+	otherDirectory := p == nil && c.HasName(m.From)
 	periodic := m.Type == MsgKeepAlive || m.Type == MsgInspect && m.Round == 0
 	if periodic && (otherCluster || otherDirectory || m.Version != c.Version) {
-		sh.membership.Inform(from)
+		sh.membership.Inform(m.header())
 	}
 	// A node without a configuration refuses every request, so it may as well say so.
 	return !otherDirectory && (!otherCluster || !c.Committed())

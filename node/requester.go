@@ -10,7 +10,7 @@ import (
 // requester is the role that acquires and holds locks. It drives each request through its states,
 // and delegates everything else to the parts below.
 //
-// The life of a request is spread over these files, in order: callers.go, acquire.go, replies.go,
+// The life of a request is spread over these files, in order: callers.go, acquire.go, requester_replies.go,
 // validity.go and holder.go.
 type requester struct {
 	*shared

@@ -15,6 +15,21 @@ import (
 // Leases must expire before the input is handled. Otherwise a reply that arrives after a lease's
 // deadline could revive the lease (R20).
 
+// Step handles a message from another node. Messages may be lost, duplicated, delayed or reordered.
+// Step drops messages that are invalid.
+func (n *Node) Step(now Instant, m Message) {
+	if n.mutants.Has(mutant.InputBeforeTime) {
+		n.now = max(n.now, now)
+	} else {
+		n.settle(now)
+	}
+	n.receive(&m)
+	n.settle(now)
+}
+
+// Tick advances the time and runs the timers that are due.
+func (n *Node) Tick(now Instant) { n.settle(now) }
+
 // settle advances the time and then works until nothing is left to do. The node's messages to
 // itself, due timers and requests that await examination can each produce more of the others, so
 // settle loops over all three.
@@ -87,8 +102,9 @@ func (n *Node) receive(m *Message) {
 		n.emit(Event{Type: EventDropped, Peer: m.From, Text: text})
 		return
 	}
+	p := n.voter(m.sender())
 	if m.Fingerprint != n.fingerprint {
-		n.handleMismatch(n.voter(m.header().Voter), m)
+		n.handleMismatch(p, m)
 		return
 	}
 	if m.From == n.cfg.Name && m.FromIncarnation != n.inc {
@@ -97,15 +113,16 @@ func (n *Node) receive(m *Message) {
 	switch {
 	case m.Type == MsgMembership || m.Type == MsgMembershipReply:
 		n.handleMembership(m)
-	case n.admits(m):
-		n.dispatch(m)
+	case n.admits(p, m):
+		n.dispatch(p, m)
 	default:
 		n.countRule(37)
 	}
 }
 
-// dispatch passes a message of the lock protocol to the right role.
-func (n *Node) dispatch(m *Message) {
+// dispatch passes a message of the lock protocol to the right role. The argument p is the sender,
+// or nil if the sender is not a voter.
+func (n *Node) dispatch(p *peer, m *Message) {
 	seen := max(m.Timestamp, m.RequestTime)
 	ahead := seen > n.clock
 	n.mutants.Override(mutant.OwnTimeOnly, &ahead, false)
@@ -113,7 +130,6 @@ func (n *Node) dispatch(m *Message) {
 		n.clock = seen
 		n.countRule(31)
 	}
-	p := n.voter(m.header().Voter)
 	if p != nil && (m.Cluster == n.latest().Cluster || m.Cluster == 0) {
 		n.setMismatch(p, false)
 		n.observeIncarnation(p, m.FromIncarnation)
