@@ -60,8 +60,8 @@ func TestLeaseWithATicketSurvivesCleanRestarts(t *testing.T) {
 
 func TestResumedMemberIsReadyAfterOneRoundTrip(t *testing.T) {
 	atSite(t, "found abc abc, wait, cut a", func(t *testing.T, s *site) {
-		if err := s.run("a").Ready(); !errors.Is(err, ErrUnreachable) {
-			t.Errorf("partitioned: got %v, want ErrUnreachable", err)
+		if err := s.run("a").Ready(); !errors.Is(err, ErrNoQuorum) {
+			t.Errorf("partitioned: got %v, want ErrNoQuorum", err)
 		}
 		s.do("heal a")
 		a := s.run("a")

@@ -116,7 +116,7 @@ func TestTokenErrorNamesTheMissingMembers(t *testing.T) {
 		defer cancel()
 		_, err := lease.Token(ctx)
 		const want = `dmutex: lock "x" is held, but has no fencing token yet: no answer from n03 (1 of 3 members); ` +
-			`restarted members must first learn the highest token from the others; start the members that are down: `
+			tokenAdvice + ": "
 		if !errors.Is(err, ErrNoQuorum) || !errors.Is(err, context.DeadlineExceeded) || !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("token: %v, want %s", err, want)
 		}

@@ -87,7 +87,9 @@ func TestMemberIsUnreachableOnlyAfterOneTTL(t *testing.T) {
 			}
 		}
 		w.hide("n03", "n01", "n02")
-		if results, after := watchReady(w.node(3), 9*ttl); !slices.Equal(results, []string{isReady, ErrUnreachable.Error()}) || after < ttl/2 || after > ttl+5*oneWay {
+		// The member misses the others' keep-alives a moment before they report the reason.
+		want := []string{isReady, ErrNoQuorum.Error(), ErrUnreachable.Error()}
+		if results, after := watchReady(w.node(3), 9*ttl); !slices.Equal(results, want) || after < ttl/2 || after > ttl+5*oneWay {
 			t.Errorf("Ready returned %v, the last after %v; want the change after one lease TTL", results, after)
 		}
 	})

@@ -101,7 +101,11 @@ func startTLS(t testing.TB, ca *testCA, members int) []*Node {
 // secure gives a member its certificate.
 func secure(t testing.TB, ca *testCA, c *Config) {
 	t.Helper()
-	c.TLS = newTLS(t, ca, ca.Member(c.Cluster, c.Name))
+	issue := ca.Member
+	if c.Client {
+		issue = ca.Client
+	}
+	c.TLS = newTLS(t, ca, issue(c.Cluster, c.Name))
 }
 
 // allAlive reports whether the node's gossip shows every member as alive.
