@@ -88,10 +88,29 @@ func TestM1_WipedMemberReturnsAsANewVoter(t *testing.T) {
 // another KeepAlive, the two nodes would exchange messages as fast as the network allows.
 func TestM1_WipedMemberDoesNotFloodTheVoters(t *testing.T) {
 	c := durableCluster(t, 3)
+	c.stuck["a"], c.stuck["b"] = true, true // The voters cannot replace the previous directory yet.
 	c.join("c", letters(3))
-	c.run(oneT)
-	if _, byType := c.count(); byType[MsgMembershipReply] > 100 {
-		t.Errorf("got %d membership replies within T, want at most 100", byType[MsgMembershipReply])
+	c.run(2 * oneT)
+	if _, byType := c.count(); byType[MsgMembershipReply] > 200 {
+		t.Errorf("got %d membership replies within 2T, want at most 200", byType[MsgMembershipReply])
+	}
+}
+
+// Voters name a new version up to T/3 after they learn it, and an idle node hears from them only
+// every T/4. That delay must not make a voter look as if it were stuck at the previous version.
+func TestR39_HealthyVoterIsNotBehindDuringAChange(t *testing.T) {
+	for phase := range Duration(8) {
+		c := durableCluster(t, 5)
+		c.run(phase * oneT / 32)
+		clear(c.events)
+		c.setPeers(letters(4), letters(5)...)
+		c.run(2 * oneT)
+		c.wantVoters("abcd", letters(4)...)
+		for _, name := range letters(4) {
+			if slices.ContainsFunc(c.events[name], func(e Event) bool { return e.Type == EventPeerDown && e.Peer != "e" }) {
+				t.Errorf("phase %d: %s reports a healthy voter as down", phase, name)
+			}
+		}
 	}
 }
 

@@ -104,9 +104,10 @@ func (sh *shared) underAny(up quorum.Set, ok func(l *layout, up quorum.Set) bool
 }
 
 // isBehind reports whether a member should have named the current version by now. Its grants will
-// not count, so it is treated as down. The usual cause is a full disk (R43).
+// not count, so it is treated as down. The usual cause is a full disk (R43). Only a recent reply
+// shows that, because an idle requester may not have heard from the member since its pause (R39).
 func (sh *shared) isBehind(p *peer) bool {
-	return p.named != 0 && p.named < sh.latest().Version && sh.now >= sh.learnedAt.Add(sh.timing.staleAfter)
+	return p.named != 0 && p.named < sh.latest().Version && p.lastReply >= sh.learnedAt.Add(sh.timing.staleAfter)
 }
 
 // useConfiguration makes the requester use a new configuration. The requester keeps the previous
