@@ -324,8 +324,8 @@ func substitutedKeepsGrant(s *script) {
 	s.lock(310, secondClient) // The second client uses the root and the other leaf.
 	s.partition(450, 790, secondClient, leafA, true)
 	s.unlock(800, firstClient)
-	s.unlock(815, secondClient)
-	s.expect(820, func() { s.checkLeftover(false) })
+	s.unlock(825, secondClient)
+	s.expect(830, func() { s.checkLeftover(false) })
 }
 
 // In deafClientKeepsGrant, the root misses a Release, and the client receives nothing from the root

@@ -22,7 +22,7 @@ func changeScenarios() []Scenario {
 		},
 		{
 			Name: "move", Shows: "all three hosts are replaced; a client with the old list keeps the lock",
-			mutant: mutant.PreviousVersionDropped, kind: "driver", length: 14, spares: 3, plays: allReplaced,
+			length: 14, spares: 3, plays: allReplaced,
 		},
 		{
 			Name: "wiped", Shows: "a member returns with an empty disk under its old name; the holder keeps the lock",

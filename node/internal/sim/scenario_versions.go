@@ -7,10 +7,13 @@ import (
 // versionScenarios returns the scenarios in which a lease or a token meets a change of the version.
 //
 // Most of them use five members. The tree of five members has the root d, whose children are b and
-// e, and b has the children a and c. The tree of four members has the third one as its root, and the
-// root and the fourth one are a quorum.
+// e, and b has the children a and c. In the tree of four members, the first two are a quorum.
 func versionScenarios() []Scenario {
 	return []Scenario{
+		{
+			Name: "seamless", Shows: "a lock is requested just after a commit; it is granted at once under the previous version", length: 3,
+			mutant: mutant.PreviousVersionDropped, kind: "driver", spares: 1, plays: lockDuringChange,
+		},
 		{
 			Name: "renamed", Shows: "a lease depends on votes under one version; the voters wait before they grant under the next", length: 3,
 			mutant: mutant.NamedAtOnce, kind: "exclusion", five: true, plays: votesOutliveVersion,
@@ -34,6 +37,14 @@ func versionScenarios() []Scenario {
 	}
 }
 
+func lockDuringChange(s *script) {
+	s.give(0, "d", "abcd", byReload)
+	s.give(2000, "abc", "abcd", byReload)
+	s.hasVoters(2020, "abcd")
+	s.lock(2020, leafA)
+	s.holds(2030, leafA)
+}
+
 // In votesOutliveVersion, x holds by the grants of d and e and by the votes of the others. Those
 // others remove e, and are a tree quorum of the next version.
 func votesOutliveVersion(s *script) {
@@ -43,14 +54,14 @@ func votesOutliveVersion(s *script) {
 	s.lock(520, s.index('c'))
 }
 
-// In restartBeforeSettled, x holds by the grants of a, b and d. Without d, c and e are a tree quorum
-// that needs only one vote, which a must not cast while its grant counts under the old version.
+// In restartBeforeSettled, x holds by the grants of c, d and e. Without e, a and b are a tree quorum
+// that needs only one vote, which c must not cast while its grant counts under the old version.
 func restartBeforeSettled(s *script) {
-	s.separate(-1000, 3000, "x", "ce")
+	s.separate(-1000, 3000, "x", "ab")
 	s.lock(500, firstClientOfFive)
 	s.isolate(1000, 3000, "x")
-	s.give(1000, "abce", "abce", byReload)
-	s.restartCleanly(1400, 10, s.index('a'))
+	s.give(1000, "abcd", "abcd", byReload)
+	s.restartCleanly(1400, 10, s.index('c'))
 	s.lock(1450, secondClientOfFive)
 }
 
@@ -70,18 +81,18 @@ func tokenFromSuccessor(s *script) {
 	s.fence(6000, 'y')
 }
 
-// In minorityBecomesMajority, a, b and e accept the token of x just after version 2 has removed e,
-// so the mark of version 2 does not cover that token. Then y proposes the same token, which only c
-// and d accept. They are a majority of version 3, whose mark they did not know when they accepted.
+// In minorityBecomesMajority, c, d and e accept the token of x just after version 2 has removed e,
+// so the mark of version 2 does not cover that token. Then y proposes the same token, which only a
+// and b accept. They are a majority of version 3, whose mark they did not know when they accepted.
 func minorityBecomesMajority(s *script) {
-	s.loseCommits(0, 1500, "x", "cd")
+	s.loseCommits(0, 1500, "x", "ab")
 	s.lock(0, firstClientOfFive)
 	s.give(1000, "abcde", "abcd", byReload)
 	s.token(1030, firstClientOfFive)
 	s.unlock(1300, firstClientOfFive)
-	s.loseCommits(3000, 6000, "y", "ab")
+	s.loseCommits(3000, 6000, "y", "cd")
 	s.lock(3500, secondClientOfFive)
 	s.token(3510, secondClientOfFive)
-	s.give(3600, "abcd", "acd", byReload)
+	s.give(3600, "abcd", "abc", byReload)
 	s.hasToken(5000, 'y')
 }
