@@ -18,7 +18,7 @@ import (
 // translation allows the step exactly if Go does, and that it then produces the same state.
 
 func TestSampleAgreesWithGo(t *testing.T) {
-	checkAgreement(t, "testdata/sample", nil, func(int) machine {
+	checkAgreement(t, "testdata/sample", func(int) []step { return nil }, func(int) machine {
 		rank := func(a, b sample.Member) int { return int(a) - int(b) }
 		return sample.New(sample.Settings{Limit: 1, Rank: rank})
 	})
@@ -28,29 +28,41 @@ func TestSpecificationAgreesWithGo(t *testing.T) {
 	// Random steps would hardly ever reach a lease, so each run starts with one.
 	lease := spec.Lease{Request: 1, Deadline: 3, Tree: 1, Majority: 3, Evidence: map[spec.Member]spec.Support{}}
 	proposal := spec.Proposal{Request: 1, Token: 1}
+	choice := spec.Choice{Majority: 3, Evidence: map[spec.Member]spec.Promise{}}
 	opening := []step{newStep("Wait", spec.Time(2))}
 	for m := range spec.Member(members) {
 		link := spec.Link{From: spec.Process{Member: m}}
 		grant := spec.Grant{Link: link, Request: 1, Number: 1}
 		reply := spec.Reply{Link: link, Echo: 1, Vote: spec.VoteTree}
 		lease.Evidence[m] = spec.Support{Grant: grant, Renewal: reply, Voted: reply}
-		opening = append(opening, newStep("Give", grant), newStep("Answer", reply))
+		choice.Evidence[m] = spec.Promise{By: m}
+		opening = append(opening, newStep("Give", grant), newStep("Answer", reply),
+			newStep("Reserve", m, spec.Token(1)), newStep("Promise", choice.Evidence[m]))
 	}
 	opening = append(opening, newStep("Acquire", spec.Requester(0), lease), newStep("Propose", proposal),
 		newStep("Accept", spec.Member(0), proposal), newStep("Accept", spec.Member(1), proposal))
 
-	checkAgreement(t, "../..", opening, func(seed int) machine {
+	openingOf := func(seed int) []step {
+		if seed%3 == 1 { // These runs also start with a second version.
+			return append(slices.Clone(opening), newStep("Choose", choice))
+		}
+		return slices.Clone(opening)
+	}
+
+	// The symbolic form of a function covers only the first few versions.
+	covered := func(v spec.Version) bool { return 0 <= v && v < names }
+	checkAgreement(t, "../..", openingOf, func(seed int) machine {
 		return spec.New(spec.Settings{
 			TTL: 3, VoteTTL: 2, TreeOnly: seed%3 == 0,
-			IsTreeQuorum: func(q spec.Quorum) bool { return q.Has(0) },
-			IsMajority:   func(q spec.Quorum) bool { return q.Has(0) && q.Has(1) },
+			IsTreeQuorum: func(v spec.Version, q spec.Quorum) bool { return covered(v) && q.Has(0) },
+			IsMajority:   func(v spec.Version, q spec.Quorum) bool { return covered(v) && (q == 3 || v > 0) },
 		})
 	})
 }
 
 // checkAgreement compares one run for each seed. Each step must be allowed in some run, and each
 // step with a condition must also be refused in some run.
-func checkAgreement(t *testing.T, dir string, opening []step, initial func(seed int) machine) {
+func checkAgreement(t *testing.T, dir string, opening func(seed int) []step, initial func(seed int) machine) {
 	s, err := Load(os.DirFS(dir))
 	if err != nil {
 		t.Fatal(err)
@@ -64,7 +76,7 @@ func checkAgreement(t *testing.T, dir string, opening []step, initial func(seed 
 		w := &walk{
 			Rand:    rand.New(rand.NewPCG(uint64(seed), 0)),
 			initial: func() machine { return initial(seed) },
-			steps:   slices.Clone(opening),
+			steps:   opening(seed),
 		}
 		var comparisons []comparison
 		for _, i := range w.Perm(2 * len(s.steps)) {
