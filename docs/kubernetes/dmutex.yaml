@@ -24,7 +24,8 @@
 #   3. Set replicas to 5, and apply. The new pods become ready when they are voters.
 #
 # Keep this order. A new pod is not ready until a majority of the voters list it, so it would block the
-# rolling update that gives them the new peers. Locks that are held in a restarting pod are lost.
+# rolling update that gives them the new peers. Locks that are held in a restarting pod are lost. After
+# each change of the voters, all pods are not ready for a few seconds, although they keep granting locks.
 #
 # To shrink again, take the last members out of peers, change nothing else, and apply. Delete the pods
 # one by one, beginning with dmutex-0, and wait until each is ready again. When "dmutex members" no
@@ -71,6 +72,9 @@ spec:
   serviceName: dmutex
   replicas: 3
   podManagementPolicy: Parallel # No member becomes ready on its own.
+  # A restarted pod is ready when a majority of the voters reach it. Other voters and clients may still
+  # have its old address, so wait for longer than the DNS cache (30 s in CoreDNS) before the next pod.
+  minReadySeconds: 35
   selector:
     matchLabels: {app: dmutex}
   template:

@@ -17,6 +17,7 @@ func TestGrowFromOneUnreachableMember(t *testing.T) {
 	check(t, func(t testing.TB) {
 		s, list := startSite(t, setup{ttl: shortTTL}, hosts(1)), hosts(3)
 		s.Faults().Isolate("h1")
+		s.awaitPartition("h3", "h1")
 		s.jobs.contend(s.ttl/4, list...)
 		s.bootstrap(list, "h2", "h3")
 		s.awaitMembers("h2", "waits for h1")
@@ -46,6 +47,7 @@ func TestMemberSleepsThroughAChange(t *testing.T) {
 		s.reload(second, "h2")
 		s.outwait()
 		s.Faults().Isolate("h1", "h4", "h5")
+		s.awaitPartition("h7", "h5")
 		s.kill("h6", "h7")
 		s.start(second, "h3", "h6", "h7")
 		s.jobs.contend(s.ttl/4, "h1", "h6")
@@ -60,13 +62,11 @@ func TestMemberSleepsThroughAChange(t *testing.T) {
 	})
 }
 
-// A copy of h3 runs beside the original, with the same credentials and copied files. The copy cannot
-// reach h1.
+// A copy of h3 runs beside the original, with the same credentials and copied files.
 func TestCopiedMember(t *testing.T) {
 	needsHosts(t)
 	check(t, func(t testing.TB) {
 		s := startSite(t, setup{ttl: shortTTL}, hosts(3))
-		s.partition([]string{"h1"}, []string{spare})
 		s.sh("cp -a h3 " + spare)
 		s.startTwin()
 		s.jobs.contend(s.ttl/4, "h1", spare)
@@ -85,15 +85,19 @@ func TestClonedMemberIsReported(t *testing.T) {
 	needsHosts(t)
 	check(t, func(t testing.TB) {
 		s := startSite(t, setup{ttl: shortTTL}, hosts(3))
-		s.partition([]string{"h1"}, []string{spare})
 		s.sh("cp -al h3 " + spare)
 		s.startTwin()
 		s.awaitMembers("h2", "Warning: h3 runs twice")
 	})
 }
 
-// startTwin starts a second h3 on the spare host. Only the twin's own peers have its address.
-func (s *site) startTwin() { s.start([]string{"h1", "h2", "h3=" + s.address(spare)}, spare) }
+// startTwin starts a second h3 on the spare host. It cannot reach h1, and only its own peers have its
+// address.
+func (s *site) startTwin() {
+	s.partition([]string{"h1"}, []string{spare})
+	s.awaitPartition(spare, "h1")
+	s.start([]string{"h1", "h2", "h3=" + s.address(spare)}, spare)
+}
 
 // A client with a much longer lease TTL runs in the first seconds of a cluster. Only that client is
 // refused.

@@ -4,6 +4,7 @@ package acceptance
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"io"
 	"net"
@@ -244,6 +245,22 @@ func (s *site) partition(side, other []string) {
 	across := func(a, b string) bool { return slices.Contains(side, a) && slices.Contains(other, b) }
 	s.Faults().SetAll(func(from, to string) dmutextest.Link {
 		return dmutextest.Link{Cut: across(from, to) || across(to, from)}
+	})
+}
+
+// awaitPartition waits until packets from one host to another vanish. Faults take effect
+// asynchronously.
+func (s *site) awaitPartition(from, to string) {
+	s.t.Helper()
+	dial := s.HTTP(from).Transport.(*http.Transport).DialContext
+	s.await("the partition", func() (string, bool) {
+		ctx, cancel := context.WithTimeout(s.t.Context(), s.ttl/4)
+		defer cancel()
+		conn, err := dial(ctx, "tcp", s.address(to))
+		if err == nil {
+			_ = conn.Close()
+		}
+		return fmt.Sprint(err), os.IsTimeout(err)
 	})
 }
 
