@@ -50,6 +50,7 @@ func (h *history) observe(p *process, c *membership.Configuration) {
 	h.versions[version{c.Cluster, c.Version}] = c
 	if !slices.Contains(h.clusters, c.Cluster) {
 		h.clusters, h.latest = append(h.clusters, c.Cluster), c
+		h.mismatched = h.mismatched || len(h.clusters) > 1
 	} else {
 		h.stats.Steps++
 	}

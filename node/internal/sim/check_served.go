@@ -69,7 +69,7 @@ func (s *callers) checkFailure(c *call, e *node.Event) {
 	switch {
 	case c.canceled, e.Failure == node.FailClosed && c.who.closing:
 	case c.try && e.Failure != node.FailClosed && s.excuse(excuseFailedTry):
-	case e.Failure == node.FailMismatch && s.mismatched && s.excuse(excuseMismatch):
+	case e.Failure == node.FailMismatch && s.mismatched && s.now < s.healthySince() && s.excuse(excuseMismatch):
 	case e.Failure == node.FailOverloaded && s.opt.hasTightLimits() && s.excuse(excuseOverloaded):
 	default:
 		s.report(&Violation{Kind: "served", Text: fmt.Sprintf(

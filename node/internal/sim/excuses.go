@@ -159,7 +159,8 @@ func livenessExcuses() []Exception {
 		"A call that only tries can fail although the lock is free, for example if replies are late.",
 	}, {
 		limits, "mismatch",
-		"A call fails instead of waiting, after a process with other settings has used a member's name.",
+		"A call fails instead of waiting, after a process with other settings or of another cluster has " +
+			"used a member's name. The excuse ends five lease TTLs after the faults.",
 		"A call fails if too few members are up and a process with other settings uses a member's name.",
 	}, {
 		limits, "overloaded",

@@ -33,7 +33,7 @@ func TestInsertedRestartsCatchMutants(t *testing.T) {
 		mutant.GrantsNotSaved:     "handoff",
 		mutant.VotesNotSaved:      "token",
 		mutant.HighWaterNotSaved:  "token",
-		mutant.QuarantineNotSaved: "deadline",
+		mutant.QuarantineNotSaved: "token",
 		mutant.IDsNotSaved:        "cached",
 		mutant.ReleasedAndSaved:   "handoff",
 		mutant.EchoesFresh:        "deadline",

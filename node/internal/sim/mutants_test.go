@@ -101,8 +101,8 @@ func findings() []finding {
 // longest to find, that is the seed that found them when this table was last updated.
 func knownSeed(m mutant.Mutant) uint64 {
 	return max(1, map[mutant.Mutant]uint64{
-		mutant.HighWaterOfOneFewer: 66, mutant.HighWaterNotRead: 18,
-		mutant.NoWithdrawal: 14, mutant.InputBeforeTime: 181, mutant.QueuedIsFinal: 26,
+		mutant.HighWaterOfOneFewer: 225, mutant.HighWaterNotRead: 50, mutant.DeadlineRetracted: 31, mutant.LossForgiven: 16,
+		mutant.NoWithdrawal: 20, mutant.InputBeforeTime: 112, mutant.QueuedIsFinal: 34,
 	}[m])
 }
 

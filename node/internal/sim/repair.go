@@ -201,9 +201,9 @@ func (r *repair) help(known *membership.Configuration) {
 	case r.hasMajority(known):
 		r.violate("the change has stalled, although a majority of the voters have their directories")
 	case r.hasMajority(r.history.latest):
-		r.recover(known, endedCommitLost)
+		r.recover(endedCommitLost)
 	default:
-		r.recover(known, endedRecovered)
+		r.recover(endedRecovered)
 	}
 }
 
@@ -213,12 +213,10 @@ func (r *repair) hasMajority(c *membership.Configuration) bool {
 	return len(intact) >= quorum.Majority(len(c.Voters))
 }
 
-// recover makes one of the hosts that know the given configuration the only voter.
-func (r *repair) recover(known *membership.Configuration, ending Ending) {
+// recover makes any host that knows the cluster the only voter, even one with an old version.
+func (r *repair) recover(ending Ending) {
 	r.ending = max(r.ending, ending)
-	survivors := slices.DeleteFunc(r.operators.hosts(), func(p *process) bool {
-		return p.configuration() == nil || p.configuration().Version != known.Version
-	})
+	survivors := slices.DeleteFunc(r.operators.hosts(), func(p *process) bool { return p.configuration() == nil })
 	r.operators.recover(pick(r.rand, survivors...))
 }
 

@@ -31,7 +31,7 @@ type sim struct {
 	quietAt    moment
 	pairs      []*pair // The node names that have a second machine.
 	pairEnded  moment  // When a duplicate member last stopped.
-	mismatched bool    // Some process has run with other settings, or an impostor has claimed to.
+	mismatched bool    // Some process has run with other settings or in a second cluster, or an impostor has claimed to.
 	healed     bool
 	half       bool // Some nodes are still partitioned or down.
 	finished   bool

@@ -250,7 +250,11 @@ func hashRules() map[string]visit {
 		"timers.heap":              timersOf,
 		"request.local":            nameOf,
 		"lockState.grant":          requestOf,
-		"shared.youngUntil":        ahead,
+		"shared.learnedAt":         ahead,
+		// Package membership keeps its instants as plain numbers.
+		"Machine.greetedAt": ahead, "Machine.bootstrapAfter": ahead, "proposer.next": ahead,
+		"contact.since": ahead, "contact.at": ahead, "removal.at": ahead,
+		"Machine.cfg": peersOf,
 	}
 	skip := func(fields ...string) {
 		for _, field := range fields {
@@ -259,25 +263,26 @@ func hashRules() map[string]visit {
 	}
 	// These fields matter only in situations that no world has: two processes with one name, wrong
 	// send times, or different lease TTLs.
-	skip("peer.lastAckSent", "session.sentAt", "session.openedAt", "session.echoed", "member.started")
+	skip("peer.lastAckSent", "session.sentAt", "session.openedAt", "session.echoed")
 	// These fields point to state that is hashed elsewhere.
 	skip("sessionTable.byName", "callTable.byID", "caller.local", "localLock.req", "queuedRequest.session")
 	skip("member.shared", "sessionTable.shared", "highWater.shared", "admin.shared", "admin.node")
+	skip("Machine.host")
 	skip("requester.shared", "requestTable.shared", "lockCache.shared", "lockCache.table")
 	skip("heartbeat.shared", "heartbeat.table", "heartbeat.validity")
 	skip("callTable.shared", "callTable.table", "callTable.validity", "requester.tokens")
 	// These fields are only displayed, and decide nothing.
-	skip("queuedRequest.queuedAt", "caller.calledAt", "list.old", "shared.stats")
+	skip("queuedRequest.queuedAt", "caller.calledAt", "shared.stats")
 	skip("peer.unreachableAt", "peer.lastKeepAlive", "peer.unreachableFor", "Message.UnreachableAt")
 	// These fields are scratch space, or are empty between steps.
 	skip("requestTable.free", "requestTable.marked", "requester.validity")
 	skip("peerTable.nearest", "peerTable.values", "outbox.out", "outbox.tap")
 	// These fields are constant, or follow from other fields.
-	skip("shared.cfg", "shared.timing", "shared.fingerprint", "shared.spelled")
-	skip("peerTable.index", "peerTable.self", "list.trees", "request.tree")
+	skip("shared.cfg", "shared.timing", "shared.fingerprint", "shared.published", "Machine.placeholder")
+	skip("peerTable.index", "peerTable.self", "layout.trees", "layout.peers")
 	// Timers are hashed through the heap, where only their order matters.
 	skip("timers.seq", "peerTimer.timer", "highWater.timer", "quarantineTimer.timer")
-	skip("request.timer", "session.timer", "lockState.timer", "pacer.timer")
+	skip("request.timer", "session.timer", "lockState.timer", "pacer.timer", "settlingTimer.timer")
 	rules["lockState.queue"] = func(h *hasher, v reflect.Value) {
 		h.add(uint64(v.Len()))
 		for i := range v.Len() {
@@ -288,6 +293,14 @@ func hashRules() map[string]visit {
 }
 
 func nameOf(h *hasher, v reflect.Value) { h.text(v.Elem().FieldByName("name").String()) }
+
+// peersOf hashes the only setting of the membership machine that changes during a search.
+func peersOf(h *hasher, v reflect.Value) {
+	peers := v.FieldByName("Peers")
+	for i := range peers.Len() {
+		h.text(peers.Index(i).String())
+	}
+}
 
 // requestOf hashes the identity of a request at a member. The request's content is hashed with its
 // session.

@@ -64,7 +64,7 @@ func compareMerged(sc Scenario, depth, every int, change func(h *hasher)) (compa
 
 // States with the same hash must have the same futures.
 func TestHashIsHonest(t *testing.T) {
-	for _, name := range []string{"order3", "again3", "wakes3", "sleep2", "restart3", "tokens3", "late2", "previous1"} {
+	for _, name := range []string{"order3", "again3", "wakes3", "sleep2", "restart3", "tokens3", "late2", "previous1", "leave2"} {
 		sc := scenario(t, name)
 		compared, differ, paths := compareMerged(sc, min(sc.Depth, 8), 16, nil)
 		if differ > 0 {
@@ -102,9 +102,15 @@ func TestHashRulesAreUsed(t *testing.T) {
 
 // A node and its clone must share no mutable memory.
 func TestCloneSharesNothing(t *testing.T) {
-	sc := scenario(t, "restart3")
-	sc.Tokens = true
-	w := begin(sc)
+	for _, name := range []string{"restart3", "replace3"} {
+		sc := scenario(t, name)
+		sc.Tokens = true
+		checkClones(t, begin(sc))
+	}
+}
+
+func checkClones(t *testing.T, w *world) {
+	t.Helper()
 	for step := range 40 {
 		cs := w.choices()
 		if len(cs) == 0 {
@@ -161,7 +167,9 @@ func pointers(v reflect.Value, where string, all map[uintptr]string) {
 		for i := range v.NumField() {
 			switch name := v.Type().Name() + "." + v.Type().Field(i).Name; name {
 			// These fields are immutable.
-			case "shared.cfg", "peerTable.index", "shared.spelled", "list.names", "list.peers", "list.trees", "request.tree":
+			case "shared.cfg", "peerTable.index", "shared.layouts", "shared.published", "shared.disk",
+				"Machine.cfg", "Machine.state", "Machine.written", "Machine.placeholder", "Machine.pending",
+				"contact.Message", "proposer.value":
 			// These fields are dropped or replaced as a whole.
 			case "outbox.out", "shared.inbox", "requestTable.free", "requestTable.marked", "caller.reported":
 			default:

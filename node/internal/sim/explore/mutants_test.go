@@ -51,6 +51,8 @@ func findings() []finds {
 		{mutant: mutant.LossForgiven, scenario: "late1", kind: Revived},
 		{mutant: mutant.TokenWithoutCommit, scenario: "tokens3", kind: Tokens},
 		{mutant: mutant.CachedBlindly, with: mutant.Of(mutant.CachedForever), scenario: "cachedSleep1", kind: TwoHolders, skip: TwoGrants},
+		{mutant: mutant.GrantsOfAnyVersion, scenario: "join2", kind: TwoHolders},
+		{mutant: mutant.CeilingForgotten, scenario: "ceiling3", kind: Tokens},
 		{mutant: mutant.TokenByOne, scenario: "tokens3", kind: Tokens},
 		{mutant: mutant.HighWaterNotRead, scenario: "marks3", kind: Tokens},
 		{mutant: mutant.HighWaterOfOneFewer, scenario: "marks3", kind: Tokens},

@@ -195,7 +195,7 @@ func Scenarios() []Scenario {
 		},
 		{
 			Name: "leave2", Members: 2, Directories: true, Requesters: []int{0, 1}, Locks: 1, Next: []string{"a"},
-			Reloads: 2, Sleeps: 1, Restarts: 1, Sleepers: []int{-1}, Always: talk, Depth: 6,
+			Reloads: 2, Sleeps: 1, Restarts: 1, Sleepers: []int{-1}, Always: talk, Depth: 5,
 		},
 		{
 			Name: "replace3", Members: 3, Clients: 1, Directories: true, Requesters: members, Locks: 1, Next: strings.Fields("b c d"),
