@@ -23,6 +23,14 @@ func TestRunPassesAndSumsUp(t *testing.T) {
 	}
 }
 
+func TestRunCountsTheEndings(t *testing.T) {
+	var out strings.Builder
+	status := Main([]string{"run", "--profile", "membership", "--seeds", "3", "--first", "1"}, &out, &out)
+	if want := "reached the final list by themselves, half of them within"; status != 0 || !strings.Contains(out.String(), want) {
+		t.Errorf("status %d, want 0 and %q in:\n%s", status, want, out.String())
+	}
+}
+
 func TestReplayShowsATrace(t *testing.T) {
 	var out, errOut bytes.Buffer
 	if status := Main([]string{"replay", "--seed", "3", "--trace", "--lines", "50"}, &out, &errOut); status != 0 {
@@ -133,7 +141,7 @@ func TestScenarioIsDrawn(t *testing.T) {
 		{[]string{"scenario", "handoff", "--mutant=Nothing"}, "unknown mutant", 64},
 		{[]string{"scenario", "handoff", "--restart", "m01@100"}, "RESUMES FROM ITS CHECKPOINT", 0},
 		{[]string{"scenario", "handoff", "--crash", "m01@100", "--downtime", "500ms"}, "CRASHES", 0},
-		{[]string{"scenario", "handoff", "--restart", "m01@100", "--mutant=QuarantineNotSaved"}, "FAIL, as expected", 0},
+		{[]string{"scenario", "token", "--restart", "m01@100", "--mutant=QuarantineNotSaved"}, "FAIL, as expected", 0},
 		{[]string{"scenario", "handoff", "--crash", "m07@100"}, "give one of the nodes m00,", 64},
 		{[]string{"scenario", "handoff", "--crash", "m01@100000"}, "a step from 1 to", 64},
 		{[]string{"scenario", "dead"}, "dmutexlab sim scenario lists them", 64},

@@ -23,7 +23,7 @@ func (p *process) checkWritten(m *node.Message) {
 // unwritten names what a message depends on and the written state lacks. It returns the empty
 // string if there is nothing.
 func unwritten(m *node.Message, written *node.PersistentState, ttl node.Duration) string {
-	state, paxos := &written.Membership, m.Membership
+	state, body := &written.Membership, m.Membership
 	switch {
 	case m.Version > 0 && (state.Configuration == nil || m.Version > state.Configuration.Version):
 		return "that version"
@@ -31,9 +31,9 @@ func unwritten(m *node.Message, written *node.PersistentState, ttl node.Duration
 		return "a ceiling for that token"
 	case (m.Type == node.MsgGrant || m.Vote != node.VoteNone) && written.Quarantine < ttl:
 		return "its lease TTL"
-	case paxos != nil && paxos.Kind == membership.Promise && paxos.Ballot != state.Promised:
+	case body != nil && body.Kind == membership.Promise && body.Ballot != state.Promised:
 		return "that promise"
-	case paxos != nil && paxos.Kind == membership.Accepted && paxos.Ballot != state.Accepted:
+	case body != nil && body.Kind == membership.Accepted && body.Ballot != state.Accepted:
 		return "that value"
 	}
 	return ""

@@ -38,8 +38,8 @@ func (o Options) With(in Insertion) Options {
 func (s *sim) inserted() bool { return s.insertedAt != never }
 
 // finishScenario ends a scenario. A restart that was inserted near the end gets two more lease
-// TTLs, which cover the downtime and the quarantine. The faults then end, and the restarted node
-// must be able to acquire the lock.
+// TTLs, which cover the downtime and the quarantine. The faults then end, and the first list is
+// restored if the members may have changed. The restarted node must then be able to acquire the lock.
 func (s *script) finishScenario() {
 	if !s.inserted() {
 		s.finished = true
@@ -47,14 +47,24 @@ func (s *script) finishScenario() {
 	}
 	s.after(max(0, s.insertedAt.add(2*s.opt.TTL).sub(s.now)), func() {
 		s.trace("ALL FAULTS END")
-		s.quiet, s.quietAt, s.served.since = true, s.now, s.now
+		s.quiet, s.quietAt = true, s.now
 		s.injector.clear()
 		for _, p := range s.procs {
+			p.down = false
 			s.start(p)
 		}
-		s.callers.takeOnce(s.byName[s.opt.insertion.Node], lockName(0))
-		s.awaitLastCalls()
+		if s.repair.needed() {
+			s.repair.begin(s.makeLastCall)
+		} else {
+			s.makeLastCall()
+		}
 	})
+}
+
+func (s *script) makeLastCall() {
+	s.served.since = s.now
+	s.callers.takeOnce(s.byName[s.opt.insertion.Node].running(), lockName(0))
+	s.awaitLastCalls()
 }
 
 // awaitLastCalls makes the holders of a script unlock, and ends the run when all calls have been
@@ -96,6 +106,9 @@ func (s *restarter) insertRestart() {
 // followed by a restart of the node. The others would give the same run, except for the order in
 // which simultaneous messages arrive.
 //
+// The scenarios about membership are too long for that. Their restarts follow only the steps of the
+// script in which a write begins or ends.
+//
 // The result is nil if the specification does not cover the scenario, because the lease TTL changes,
 // or because of a recovery or a second bootstrap.
 func (sc *Scenario) insertions() []Insertion {
@@ -109,21 +122,33 @@ func (sc *Scenario) insertions() []Insertion {
 			clear(covered)
 		}
 		s.active = nil
+		before := s.writeEvents()
 		s.handle(&e)
 		if s.stats.Excused[excuseNewSettings] > 0 {
 			return nil
 		}
-		if s.active == nil {
+		if s.active == nil || sc.membership && (s.now < moment(ScenarioStart) || s.writeEvents() == before) {
 			continue
 		}
 		covered[s.active] = false
 		for _, p := range s.procs {
-			if p.core != nil && !covered[p] {
+			if p.core != nil && p.index == p.place && !covered[p] {
 				all, covered[p] = append(all, s.insertionsAt(p)...), true
 			}
 		}
 	}
 	return all
+}
+
+// writeEvents returns how often a write has begun or ended.
+func (s *sim) writeEvents() uint64 {
+	n := 2 * s.stats.Writes
+	for _, p := range s.procs {
+		if p.disk.writing != nil {
+			n--
+		}
+	}
+	return n
 }
 
 // insertionsAt returns the restarts of one node after the current step. Without downtime, the new

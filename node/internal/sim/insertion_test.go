@@ -25,9 +25,13 @@ func sweep(t *testing.T, n int, seed uint64) {
 	runs := 0
 	for _, sc := range Scenarios() {
 		t.Run(sc.Name, func(t *testing.T) {
-			insertions := sample(&sc, n, seed)
+			size := n
+			if sc.membership { // These scenarios take several times as long.
+				size = max(1, n/8)
+			}
+			insertions := sample(&sc, size, seed)
 			if len(insertions) == 0 {
-				t.Skip("the specification does not cover the scenario")
+				t.Skip("the specification does not cover the scenario, or no node writes in it")
 			}
 			for _, in := range insertions {
 				r := run(t, sc.Options(false).With(in))

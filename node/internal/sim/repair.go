@@ -61,7 +61,7 @@ func (r *repair) needed() bool {
 		return false
 	}
 	hasTwin := slices.ContainsFunc(r.pairs, func(x *pair) bool { return x.machines[0].isHost() })
-	return r.opt.Change.Every > 0 || hasTwin || slices.ContainsFunc(r.operators.hosts(), func(p *process) bool {
+	return r.opt.Change.Spares > 0 || r.stats.Wipes > 0 || hasTwin || slices.ContainsFunc(r.operators.hosts(), func(p *process) bool {
 		return p.configuration() == nil
 	})
 }

@@ -14,14 +14,15 @@ type Scenario struct {
 	Name  string
 	Shows string
 
-	mutant mutant.Mutant // The deliberate bug that the scenario exposes, or zero.
-	kind   string        // The checker that catches the mutant.
-	length node.Duration // The length in lease TTLs.
-	spares int           // The number of spare hosts, which are switched off at first.
-	fixed  bool          // The members have a fixed list instead of state directories.
-	five   bool          // The cluster has five members instead of three.
-	alone  bool          // The cluster has one member instead of three.
-	plays  func(*script)
+	mutant     mutant.Mutant // The deliberate bug that the scenario exposes, or zero.
+	kind       string        // The checker that catches the mutant.
+	length     node.Duration // The length in lease TTLs.
+	spares     int           // The number of spare hosts, which are switched off at first.
+	fixed      bool          // The members have a fixed list instead of state directories.
+	five       bool          // The cluster has five members instead of three.
+	alone      bool          // The cluster has one member instead of three.
+	membership bool          // The scenario is one of membershipScenarios.
+	plays      func(*script)
 }
 
 // Scenarios returns all scenarios. The first ones demonstrate normal operation.

@@ -10,7 +10,11 @@ import (
 // membershipScenarios returns the scenarios in which operators change the members, or in which the
 // state directories matter. The file scenario_hosts.go explains the letters that name the nodes.
 func membershipScenarios() []Scenario {
-	return slices.Concat(changeScenarios(), carelessScenarios(), directoryScenarios(), versionScenarios())
+	all := slices.Concat(changeScenarios(), carelessScenarios(), directoryScenarios(), versionScenarios())
+	for i := range all {
+		all[i].membership = true
+	}
+	return all
 }
 
 // changeScenarios returns the changes that must complete while a holder keeps its lock.

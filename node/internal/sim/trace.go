@@ -55,6 +55,12 @@ func minor(t node.EventType) bool {
 	}
 }
 
+// routine reports whether a message is a heartbeat, a Hello or a HelloReply.
+func routine(m *node.Message) bool {
+	body := m.Membership
+	return m.Type.IsHeartbeat() || body != nil && (body.Kind == membership.Hello || body.Kind == membership.HelloReply)
+}
+
 func (s *sim) traceSent(from *process, m *node.Message) {
 	if s.tracing && !m.Type.IsHeartbeat() {
 		s.keepLine(fmt.Sprintf("%s -> %s %s", from.name, m.To, describe(m)))
@@ -70,7 +76,7 @@ func (s *sim) traceTaken(p *process, m *node.Message, sent moment) {
 	}
 	s.mark(Mark{
 		Kind: MarkTaken, Who: p.place, From: s.byName[m.From].index, Message: m, Lock: m.Lock,
-		Age: s.now.sub(sent), Minor: m.Type.IsHeartbeat(),
+		Age: s.now.sub(sent), Minor: routine(m),
 	})
 }
 
@@ -78,7 +84,7 @@ func (s *sim) traceTaken(p *process, m *node.Message, sent moment) {
 func (s *sim) traceLost(from, to *process, m *node.Message, where string) {
 	if s.tracing {
 		s.mark(Mark{
-			Kind: MarkLost, Who: to.place, From: from.place, Message: m, Lock: m.Lock, Text: where, Minor: m.Type.IsHeartbeat(),
+			Kind: MarkLost, Who: to.place, From: from.place, Message: m, Lock: m.Lock, Text: where, Minor: routine(m),
 		})
 	}
 }
@@ -97,8 +103,11 @@ func (s *sim) keepLine(text string) {
 
 // describe formats a message with the times that determine its order.
 func describe(m *node.Message) string {
+	if m.Membership != nil {
+		return m.String()
+	}
 	if m.Type.FromMember() {
-		return fmt.Sprintf("%v, session %d echo %d vote %v", m, m.Session, m.Echo, m.Vote)
+		return fmt.Sprintf("%v, version %d session %d echo %d vote %v", m, m.Version, m.Session, m.Echo, m.Vote)
 	}
 	return fmt.Sprintf("%v, time %d sent %d", m, m.RequestTime, m.Sent)
 }
