@@ -331,8 +331,10 @@ func TestMembersThatCannotFormOneClusterSayWhy(t *testing.T) {
 			if strings.HasPrefix(c.steps, "found ab ab") { // Two clusters have their own locks.
 				return
 			}
-			if err := s.wantNoLock("c"); !errors.Is(err, ErrConfigMismatch) || !strings.Contains(err.Error(), c.ofC) {
-				t.Errorf("%s: Lock returns %v, want ErrConfigMismatch with %q", c.steps, err, c.ofC)
+			for _, err := range []error{s.wantNoLock("c"), s.at("c").Ready()} {
+				if !errors.Is(err, ErrConfigMismatch) || !strings.Contains(err.Error(), c.ofC) {
+					t.Errorf("%s: got %v, want ErrConfigMismatch with %q from Lock and from Ready", c.steps, err, c.ofC)
+				}
 			}
 		})
 	}
