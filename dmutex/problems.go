@@ -55,7 +55,10 @@ func (l *loop) problems(s *node.Status) []problem {
 
 // diskProblem describes why the state directory cannot be written, or returns an empty string.
 func (l *loop) diskProblem(s *node.Status) string {
-	const consequence = "; until then, this node cannot follow a change of the members or restart cleanly"
+	consequence := "; until then, this member cannot follow a change of the voters, reserve more fencing tokens or restart cleanly"
+	if l.node.cfg.Client {
+		consequence = "; until then, this client cannot restart cleanly"
+	}
 	switch d := &l.disk; {
 	case d.writeErr != nil && s.DiskFailing:
 		return d.writeErr.Error() + consequence

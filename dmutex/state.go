@@ -77,23 +77,24 @@ func (c *Config) stateWarnings() []string {
 	return nil
 }
 
-// startLoop opens the state directory, and creates the core and its loop.
-func (n *Node) startLoop() (*loop, error) {
+// startLoop opens the state directory, and creates the core and its loop. It also does the core's first
+// write, so that Start reports a directory that the node cannot use.
+func (n *Node) startLoop() error {
 	diskErr, err := n.openStateDir()
 	if err != nil {
-		return nil, inField("StateDir", err)
+		return inField("StateDir", err)
 	}
 	core, saved, err := n.startCore()
 	if err != nil {
-		return nil, err
+		return err
 	}
 	l := newLoop(n, core, saved)
-	l.disk.checkErr = diskErr
+	n.loop, l.disk.checkErr = l, diskErr
 	select {
 	case state := <-n.state.writes:
 		err := n.state.store.Write(state)
 		if err != nil && !n.runsWithoutWriting(err) {
-			return nil, inField("StateDir", err)
+			return inField("StateDir", err)
 		}
 		l.now = n.now()
 		l.written(err)
@@ -104,7 +105,7 @@ func (n *Node) startLoop() (*loop, error) {
 		n.events.warn("the state directory is a copy, so this node joins as a new member, which needs a majority of the voters: " +
 			"if the original directory is still in use, stop one of the two nodes")
 	}
-	return l, nil
+	return nil
 }
 
 // openStateDir locks and reads the state directory, if the node has one. If the directory cannot be
