@@ -11,8 +11,8 @@ import (
 	"github.com/treequorum/dmutex/dmutex/proxy"
 )
 
-// This file implements the interfaces of packages proxy and meter. They give the agent, and programs
-// like it, access to a node beyond the public API. No network traffic is proxied here.
+// This file implements the interfaces of packages proxy and meter. They give the agent, and
+// programs like it, access to a node beyond the public API. No network traffic is proxied here.
 
 // Proxy returns the interface for programs that acquire locks on behalf of other processes, as the
 // agent does. It is not covered by the compatibility promise of this package.

@@ -103,8 +103,8 @@ func (n *Node) findCheckpoint() (*checkpoint, *coldStart) {
 }
 
 // checkpointID distinguishes the checkpoint file from its copies. It returns an empty string if the
-// file is missing, belongs to another user or has a second hard link. An inode number can be reused,
-// but not with the same birth time.
+// file is missing, belongs to another user or has a second hard link. An inode number can be
+// reused, but not with the same birth time.
 func checkpointID(disk statedir.Disk) string {
 	info, err := disk.Stat(checkpointFile)
 	if err != nil || !info.Private {

@@ -73,13 +73,14 @@
 //
 // # State directories and changing the members
 //
-// The members in the program above have no state directory, so their list is fixed. Give each member a
-// [Config].StateDir to change the members while locks stay held ([Node.SetPeers]). With state
-// directories, a majority of the members is always enough for fencing tokens, and tokens do not depend
-// on wall clocks. The first start of such a cluster needs [Config].Bootstrap. If half or more of the
-// directories are lost, locks stop until an operator calls [Recover].
+// The members in the program above have no state directory, so their list is fixed. Give each
+// member a [Config].StateDir to change the members while locks stay held ([Node.SetPeers]). With
+// state directories, a majority of the members is always enough for fencing tokens, and tokens do
+// not depend on wall clocks. The first start of such a cluster needs [Config].Bootstrap. If half or
+// more of the directories are lost, locks stop until an operator calls [Recover].
 //
-// A client needs neither a state directory nor a bootstrap list, and works with both kinds of cluster.
+// A client needs neither a state directory nor a bootstrap list, and works with both kinds of
+// cluster.
 //
 // # Starting and stopping
 //

@@ -45,8 +45,8 @@ var (
 
 	// ErrStarting is returned by [Node.Ready] during a member's startup wait.
 	ErrStarting = errors.New("dmutex: this member is in its startup wait")
-	// ErrNotSettled is returned by [Node.Ready] if a member is not a voter yet, or if the voters have
-	// just changed.
+	// ErrNotSettled is returned by [Node.Ready] if a member is not a voter yet, or if the voters
+	// have just changed.
 	ErrNotSettled = errors.New("dmutex: this member is not a settled voter yet")
 	// ErrUnreachable is returned by [Node.Ready] if fewer than a majority of the voters reach this
 	// voter. The voter may still acquire locks, but cannot grant them to those nodes.

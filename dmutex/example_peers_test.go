@@ -24,8 +24,8 @@ func ExampleConfig_bootstrap() {
 	// Output: <nil>
 }
 
-// Host d replaces host c while locks stay held. Start d with the new peers, an empty state directory
-// and no bootstrap list. Then run this on the other members, in any order.
+// Host d replaces host c while locks stay held. Start d with the new peers, an empty state
+// directory and no bootstrap list. Then run this on the other members, in any order.
 func ExampleNode_SetPeers() {
 	var n *dmutex.Node // A member with a state directory, whose peers are a, b and c.
 

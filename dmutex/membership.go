@@ -29,7 +29,8 @@ func (c *Config) desired() *desired { return &desired{c.addresses(), slices.Clon
 // and is removed when a majority no longer list it. The voters commit one such step at a time,
 // while locks stay held. Call SetPeers on the members in any order; a wrong list can only stall the
 // change. Status().Membership shows what the next step waits for. A member may leave itself out,
-// and must then keep running until it is no longer a voter. Clients follow the voters by themselves.
+// and must then keep running until it is no longer a voter. Clients follow the voters by
+// themselves.
 //
 // A member without a [Config].StateDir has a fixed list of members. It accepts other addresses, but
 // other names are a [FieldError] for StateDir. The other errors are a FieldError for invalid peers,
@@ -38,7 +39,8 @@ func (n *Node) SetPeers(peers []Peer) error {
 	return n.reconfigure(func(c *Config) { c.Peers = peers })
 }
 
-// reconfigure passes the peers and the bootstrap list that edit leaves in a configuration to the core.
+// reconfigure passes the peers and the bootstrap list that edit leaves in a configuration to the
+// core.
 func (n *Node) reconfigure(edit func(*Config)) (err error) {
 	if !n.step(func(l *loop) {
 		current, next := n.desired.Load(), n.cfg
@@ -127,8 +129,8 @@ func (n *Node) membership() *membership.Status {
 	return &s
 }
 
-// joining says what a node waits for that has not joined a cluster. It returns an empty string for any
-// other node, and for a founder that only waits for its own startup.
+// joining says what a node waits for that has not joined a cluster. It returns an empty string for
+// any other node, and for a founder that only waits for its own startup.
 func joining(m *membership.Status) string {
 	if m.Version > 0 {
 		return ""

@@ -13,7 +13,8 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// tcpStarter returns a function that starts nodes with TLS and gossip, and closes them with the test.
+// tcpStarter returns a function that starts nodes with TLS and gossip, and closes them with the
+// test.
 func tcpStarter(t *testing.T) func(name string, peers []Peer, change func(*Config)) *Node {
 	ca := newTestCA(t)
 	return func(name string, peers []Peer, change func(*Config)) *Node {
@@ -50,8 +51,8 @@ func setPeersOn(t testing.TB, peers []Peer, nodes ...*Node) {
 	}
 }
 
-// One member becomes three. One of these moves to another address, and then the first one leaves. Only
-// real sockets show that the transport and gossip follow.
+// One member becomes three. One of these moves to another address, and then the first one leaves.
+// Only real sockets show that the transport and gossip follow.
 func TestMembersChangeOverTCP(t *testing.T) {
 	t.Parallel()
 	start, peers := tcpStarter(t), freePeers(t, 4)

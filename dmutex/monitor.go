@@ -43,7 +43,8 @@ type monitor struct {
 	voters   []string // the voters of the active configurations
 	version  uint64   // the version of the configuration
 	hint     string   // the request to delete the bootstrap list, once it is logged
-	// when each notice about the membership was first due under this version, or zero once it is logged
+	// when each notice about the membership was first due under this version, or zero once it is
+	// logged
 	notices map[string]node.Instant
 }
 
@@ -124,8 +125,8 @@ func (m *monitor) checkMembership(l *loop, s *node.Status) {
 	}
 }
 
-// notice logs a text at most once for each version of the configuration. It waits for two lease TTLs first,
-// because a change that proceeds normally needs no explanation.
+// notice logs a text at most once for each version of the configuration. It waits for two lease
+// TTLs first, because a change that proceeds normally needs no explanation.
 func (m *monitor) notice(l *loop, text string) {
 	switch first, seen := m.notices[text]; {
 	case !seen && len(m.notices) < maxNotices:

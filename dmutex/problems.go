@@ -9,8 +9,9 @@ import (
 	"github.com/treequorum/dmutex/node"
 )
 
-// problem is a lasting condition of the membership or of the state directory that an operator should
-// correct. The status shows it while it lasts, and the log reports its beginning and its end.
+// problem is a lasting condition of the membership or of the state directory that an operator
+// should correct. The status shows it while it lasts, and the log reports its beginning and its
+// end.
 type problem struct {
 	key      string // identifies the condition
 	text     string // names the condition, and says after a colon what to do

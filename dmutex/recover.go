@@ -13,8 +13,8 @@ import (
 
 // Recover makes a stopped member the only voter of its cluster. Use it on one surviving member, and
 // only if half or more of the voters have lost their state directories for good. When the member
-// starts again, it grants locks alone, and adds the running nodes among its Peers as voters. Fencing
-// tokens continue from a much higher value.
+// starts again, it grants locks alone, and adds the running nodes among its Peers as voters.
+// Fencing tokens continue from a much higher value.
 //
 // Recover is outside the guarantees. If the lost voters are in fact running, for example behind a
 // partition, a lock can have two holders.

@@ -18,7 +18,8 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 )
 
-// site is a world whose nodes have one letter as their name, a state directory each, and a shared log.
+// site is a world whose nodes have one letter as their name, a state directory each, and a shared
+// log.
 type site struct {
 	*world
 	dir   string                   // the parent of the state directories, or empty if they are in memory
@@ -62,8 +63,8 @@ func (s *site) disk(name string) statedir.Disk {
 
 func (s *site) memory(name string) *statedir.Memory { return s.disk(name).(*statedir.Memory) }
 
-// do takes steps such as "run de abcde, set abc abcde, wait". Each step has a verb, the nodes to which
-// it applies, and their peers. After the last step, do lets half a lease TTL pass.
+// do takes steps such as "run de abcde, set abc abcde, wait". Each step has a verb, the nodes to
+// which it applies, and their peers. After the last step, do lets half a lease TTL pass.
 func (s *site) do(steps string) {
 	s.t.Helper()
 	for step := range strings.SplitSeq(steps, ", ") {
@@ -104,8 +105,8 @@ func (s *site) step(verb, name, peers string) (err error) {
 	return err
 }
 
-// settings configures a member with a bootstrap list ("found"), a member without one ("run"), a member
-// without a state directory ("fixed"), or a client.
+// settings configures a member with a bootstrap list ("found"), a member without one ("run"), a
+// member without a state directory ("fixed"), or a client.
 func (s *site) settings(verb, name, peers string) func(*Config) {
 	log, wall := logrus.New(), s.walls[name]
 	log.SetOutput(&s.log)
@@ -202,8 +203,8 @@ func (s *site) tokenAbove(last uint64, name string, limit time.Duration) uint64 
 	return token
 }
 
-// takeTurns lets the nodes acquire a lock in turn until stop is called. Each must get a higher token
-// within the limit.
+// takeTurns lets the nodes acquire a lock in turn until stop is called. Each must get a higher
+// token within the limit.
 func takeTurns(t testing.TB, limit time.Duration, nodes ...*Node) (stop func()) {
 	t.Helper()
 	var wg sync.WaitGroup

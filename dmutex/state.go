@@ -77,8 +77,8 @@ func (c *Config) stateWarnings() []string {
 	return nil
 }
 
-// startLoop opens the state directory, and creates the core and its loop. It also does the core's first
-// write, so that Start reports a directory that the node cannot use.
+// startLoop opens the state directory, and creates the core and its loop. It also does the core's
+// first write, so that Start reports a directory that the node cannot use.
 func (n *Node) startLoop() error {
 	diskErr, err := n.openStateDir()
 	if err != nil {
@@ -124,9 +124,10 @@ func (n *Node) openStateDir() (diskErr, err error) {
 	return diskErr, nil
 }
 
-// runsWithoutWriting reports whether the node starts although its state directory fails with err.
-// A member that has its own intact state file goes on granting locks on a full disk, and a client
-// needs no state file. A missing permission is a mistake in the setup, which does not end by itself.
+// runsWithoutWriting reports whether the node starts although its state directory fails with err. A
+// member that has its own intact state file goes on granting locks on a full disk, and a client
+// needs no state file. A missing permission is a mistake in the setup, which does not end by
+// itself.
 func (n *Node) runsWithoutWriting(err error) bool {
 	return !errors.Is(err, fs.ErrPermission) && !n.cfg.Standalone && (n.cfg.Client || n.state.store.Origin == statedir.Original)
 }
@@ -178,8 +179,8 @@ func (n *Node) saveState(core *node.Node, saved *checkpoint) {
 		n.saveCheckpoint(saved)
 	}
 	n.net.saveAddresses()
-	// The startup wait of a standalone node protects callers that still rely on its locks. If there is
-	// no such caller, the next process does not need to wait.
+	// The startup wait of a standalone node protects callers that still rely on its locks. If there
+	// is no such caller, the next process does not need to wait.
 	if n.cfg.Standalone && (saved == nil || saved.Core.Grants() == 0) && !core.Status(n.now()).Quarantined {
 		state := core.PersistentState()
 		state.Quarantine = 0

@@ -148,7 +148,8 @@ func TestStateFileKeepsALongerPreviousTTL(t *testing.T) {
 	})
 }
 
-// recover calls Recover for a member of the cluster a, b, c. It returns what Recover has asked to confirm.
+// recover calls Recover for a member of the cluster a, b, c. It returns what Recover has asked to
+// confirm.
 func (s *site) recover(verb, name string, answer bool) (asked status.Membership, err error) {
 	cfg := DefaultLANConfig()
 	s.settings(verb, name, "abc")(&cfg)

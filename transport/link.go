@@ -140,8 +140,8 @@ func (l *link) flushReplies() bool {
 // requests and the accepting end sends replies, each under the name in its hello. Without this
 // check one node could impersonate another.
 //
-// A client may not claim a directory ID, because the core accepts configurations from any sender that
-// has one. A client cannot send replies, because it accepts no connections.
+// A client may not claim a directory ID, because the core accepts configurations from any sender
+// that has one. A client cannot send replies, because it accepts no connections.
 func (l *link) deliver(m node.Message) {
 	gossip := m.Type == node.MsgGossip // Only members gossip, and gossip carries no incarnation.
 	membersOnly := gossip || m.Directory != 0

@@ -13,8 +13,8 @@ import (
 // largest cluster fits one frame even with the longest names and addresses.
 
 const (
-	// maxRows allows the peers, the voters and the addresses to have no name in common. The addresses
-	// include that of the sender.
+	// maxRows allows the peers, the voters and the addresses to have no name in common. The
+	// addresses include that of the sender.
 	maxRows = 3*MaxMembers + 1
 	// rowOverhead is the most that a row takes in addition to the text of its name and its address.
 	rowOverhead = 17
@@ -59,7 +59,8 @@ func (c *coder) ballot(field string, b *membership.Ballot) {
 	num(c, field, &b.Proposer, 0, math.MaxUint64)
 }
 
-// configuration visits an optional configuration without its voters. An empty array stands for none.
+// configuration visits an optional configuration without its voters. An empty array stands for
+// none.
 func (c *coder) configuration(config **membership.Configuration) {
 	outer := c.begin("configuration")
 	if c.enc == nil && c.array.values > 0 {
@@ -89,8 +90,8 @@ func (c *coder) table(rows *[]row) {
 	})
 }
 
-// rowsOf returns the table for a message. Addresses are only hints, so it omits those that do not fit.
-// That takes more than 128 distinct names, with names and addresses close to their limits.
+// rowsOf returns the table for a message. Addresses are only hints, so it omits those that do not
+// fit. That takes more than 128 distinct names, with names and addresses close to their limits.
 func rowsOf(m *membership.Message) []row {
 	byName := make(map[string]row)
 	for name, addr := range m.Addrs {

@@ -66,8 +66,8 @@ func drawMembership(t *rapid.T) *membership.Message {
 	return m
 }
 
-// largestHello returns a Hello in which every value has its maximum size. The first peer is the voter
-// with the given number.
+// largestHello returns a Hello in which every value has its maximum size. The first peer is the
+// voter with the given number.
 func largestHello(firstPeer, addrBytes int) node.Message {
 	const most = 1<<64 - 1
 	name := func(i int) string { return fmt.Sprintf("%0*d", MaxNodeName, i) }

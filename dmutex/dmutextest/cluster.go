@@ -26,12 +26,12 @@ type Options struct {
 	// Clients is the number of client nodes. They are named c01, c02 and so on.
 	Clients int
 	// Config returns the configuration of the named node. If it is nil, all nodes use
-	// DefaultLocalConfig. The cluster overwrites Name, Peers, Bootstrap, Listen and Client. Settings
-	// that all nodes must share, such as LeaseTTL, must be equal for all names.
+	// DefaultLocalConfig. The cluster overwrites Name, Peers, Bootstrap, Listen and Client.
+	// Settings that all nodes must share, such as LeaseTTL, must be equal for all names.
 	Config func(name string) dmutex.Config
 	// NoStateDirs runs the members without state directories, and therefore with a fixed list of
-	// members. Otherwise, each member whose Config has no StateDir gets a state directory in memory,
-	// which survives Kill and Restart.
+	// members. Otherwise, each member whose Config has no StateDir gets a state directory in
+	// memory, which survives Kill and Restart.
 	NoStateDirs bool
 	// Seed drives the random choices of the network. It does not make a run repeatable, because
 	// goroutines that are runnable at the same time run in any order, even under testing/synctest.

@@ -314,7 +314,7 @@ func token(t *testing.T, n *dmutex.Node) (token uint64) {
 	return token
 }
 
-// The network has no delay, so virtual time would stand still if two nodes kept answering each other.
+// The network has no delay, so virtual time would stop if two nodes kept answering each other.
 func TestWipedMemberJoinsAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := dmutextest.NewMemory(t, dmutextest.Options{})

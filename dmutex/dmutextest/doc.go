@@ -1,7 +1,7 @@
 // Package dmutextest runs clusters of dmutex nodes inside a test and injects faults into them. It
 // can delay, drop and corrupt traffic, partition nodes in one or both directions, kill and restart
-// nodes, and wipe or fill their disks. Use it to check that your program stops working when it loses
-// a lock.
+// nodes, and wipe or fill their disks. Use it to check that your program stops working when it
+// loses a lock.
 //
 //	c := dmutextest.NewMemory(t, dmutextest.Options{Nodes: 3})
 //	lease, err := c.Node("n01").Mutex("report").Lock(ctx)

@@ -46,8 +46,8 @@ type Node interface {
 	Suspends() bool
 
 	// Reconfigure is dmutex.Node.SetPeers for a program that reloads its settings. It also replaces
-	// dmutex.Config.Bootstrap. The map holds the address of each peer by its name. Reconfigure copies
-	// its arguments and does not wait.
+	// dmutex.Config.Bootstrap. The map holds the address of each peer by its name. Reconfigure
+	// copies its arguments and does not wait.
 	Reconfigure(peers map[string]string, bootstrap []string) error
 }
 

@@ -26,8 +26,8 @@ type Node struct {
 	// Start is [CleanStart], or the reason why the node could not continue from a checkpoint.
 	Start string `json:"start"`
 
-	// Ready reports whether the node is a settled voter that a majority of the voters can reach, or a
-	// client that reaches a majority.
+	// Ready reports whether the node is a settled voter that a majority of the voters can reach, or
+	// a client that reaches a majority.
 	Ready bool `json:"ready"`
 	// Reason explains why the node is not ready.
 	Reason string `json:"reason,omitempty"`
@@ -36,9 +36,9 @@ type Node struct {
 	Members []Member `json:"members"`
 	// Membership describes the configuration, and the progress of a change.
 	Membership Membership `json:"membership"`
-	// Warnings are sentences about problems that an operator should correct: a full disk, a member that
-	// runs twice, a peer that belongs to another cluster, or a bootstrap list with a single name. Each
-	// names the problem, and says after a colon what to do.
+	// Warnings are sentences about problems that an operator should correct: a full disk, a member
+	// that runs twice, a peer that belongs to another cluster, or a bootstrap list with a single
+	// name. Each names the problem, and says after a colon what to do.
 	Warnings []string `json:"warnings,omitempty"`
 	// Hints are sentences that recommend an action but do not affect the health. One asks to delete
 	// the bootstrap list after the first start.
@@ -205,15 +205,15 @@ type Membership struct {
 	Fixed bool `json:"fixed,omitempty"`
 	// Role is [RoleVoter], [RoleLearner] or [RoleClient].
 	Role string `json:"role"`
-	// Settled reports that the node is a voter, and that no lease under an earlier configuration can
-	// still rely on it. Only settled voters take the next step of a change.
+	// Settled reports that the node is a voter, and that no lease under an earlier configuration
+	// can still rely on it. Only settled voters take the next step of a change.
 	Settled bool `json:"settled"`
 	// Voters are the names of the members that grant locks, in sorted order.
 	Voters []string `json:"voters"`
 	// Learners are the names of the nodes that wait to become voters, in sorted order.
 	Learners []string `json:"learners,omitempty"`
-	// Pending are sentences that say what the first start or the next step of a change waits for, and
-	// which nodes may be switched off.
+	// Pending are sentences that say what the first start or the next step of a change waits for,
+	// and which nodes may be switched off.
 	Pending []string `json:"pending,omitempty"`
 }
 

@@ -113,8 +113,8 @@ func (d OS) create() error {
 		if err := parent.create(); err != nil {
 			return err
 		}
-		// The parent may be unreadable. If a power failure loses the directory, the node starts as a
-		// new member, which is safe.
+		// The parent may be unreadable. If a power failure loses the directory, the node starts as
+		// a new member, which is safe.
 		defer func() { _ = parent.Sync() }()
 	}
 	return os.MkdirAll(string(d), 0o750)

@@ -4,8 +4,8 @@ package statedir
 
 import "os"
 
-// Lock implements [Disk]. It only creates the directory. On this system, nothing but the node's port
-// excludes a second process with the same settings.
+// Lock implements [Disk]. It only creates the directory. On this system, nothing but the node's
+// port excludes a second process with the same settings.
 func (d OS) Lock() (unlock func(), err error) { return func() {}, d.create() }
 
 // Check implements [Disk]. It only checks that the directory exists.

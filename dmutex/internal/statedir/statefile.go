@@ -27,7 +27,8 @@ const format = 1
 // ErrRefused marks a state file that was read, but that a node must not use.
 var ErrRefused = errors.New("cannot use the state file")
 
-// stateFile is the content of the state file, apart from its checksum. Later versions may add fields.
+// stateFile is the content of the state file, apart from its checksum. Later versions may add
+// fields.
 type stateFile struct {
 	Format int    `json:"format"`
 	Name   string `json:"name"`

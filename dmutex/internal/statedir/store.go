@@ -24,7 +24,8 @@ const (
 	Copied                 // The state file was written in another directory.
 )
 
-// Store is a locked state directory. Write must not be called concurrently with itself or with Close.
+// Store is a locked state directory. Write must not be called concurrently with itself or with
+// Close.
 type Store struct {
 	// Origin says what Open found.
 	Origin Origin
@@ -40,8 +41,8 @@ type Store struct {
 }
 
 // Open locks the state directory of the named node and reads its state. It creates the directory if
-// necessary. An intact directory opens even if its disk is full or read-only. The errors say what to
-// do. The caller must close the Store.
+// necessary. An intact directory opens even if its disk is full or read-only. The errors say what
+// to do. The caller must close the Store.
 func Open(disk Disk, name string) (*Store, error) {
 	unlock, err := disk.Lock()
 	if err != nil {
@@ -60,8 +61,8 @@ func (s *Store) load() error {
 	if f == nil {
 		return err
 	}
-	// The previous process may have died between its rename and its sync. This node is about to rely
-	// on what it has read, so a power failure must not bring the older file back.
+	// The previous process may have died between its rename and its sync. This node is about to
+	// rely on what it has read, so a power failure must not bring the older file back.
 	if err := s.disk.Sync(); err != nil && !errors.Is(err, syscall.EROFS) {
 		return writeError(err)
 	}
@@ -91,8 +92,8 @@ func (s *Store) createID() (birth int64, err error) {
 }
 
 // create creates a file whose content is durable, in place of any that an earlier attempt has left.
-// Every user who may enter the directory can read the file, so that a node can use a state file that
-// root has written during a recovery.
+// Every user who may enter the directory can read the file, so that a node can use a state file
+// that root has written during a recovery.
 func (s *Store) create(name string, text []byte) error {
 	if err := s.disk.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err

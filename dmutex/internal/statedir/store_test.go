@@ -234,7 +234,7 @@ func (d *crashing) Sync() error {
 	return d.do(func() error { d.durable = maps.Clone(d.files); return nil })
 }
 
-// Write takes up to three operations: half of the text, all of it, and the sync.
+// Write has two or three operations: half of the text, all of it, and the sync.
 func (d *crashing) Write(name string, text []byte, sync bool) error {
 	_ = d.do(func() error { return d.Memory.Write(name, text[:len(text)/2], false) })
 	if err := d.do(func() error { return d.Memory.Write(name, text, false) }); err != nil || !sync {
@@ -277,8 +277,8 @@ func wantOneOf(t *testing.T, when string, disks []*Memory, samples ...uint64) {
 	}
 }
 
-// A first process writes once or not at all, and a second one dies at each of its operations. A third
-// one then starts and dies at each of its operations. The power may fail after either.
+// A first process writes once or not at all, and a second one dies at each of its operations. A
+// third one then starts and dies at each of its operations. The power may fail after either.
 func TestCrashAtEveryOperation(t *testing.T) {
 	for before := range uint64(2) {
 		for second, secondDone := 0, false; !secondDone; second++ {
