@@ -41,15 +41,15 @@ func (c *Cluster) Assess() {
 		c.Health, c.Summary = HealthPassing, "This agent runs alone (--dev): its locks are valid on this machine only"
 		return
 	}
-	if m := &c.Membership; m.Role == RoleLearner && m.Version == 0 {
-		c.Health, c.Summary = HealthCritical, strings.Join(slices.Concat([]string{"This agent has not joined a cluster yet"}, m.Pending), "; ")
-		return
-	}
-	t := tallyOf(c.voters())
 	var parts []string
 	if expiry := c.expiry(); expiry != "" {
 		parts = append(parts, expiry)
 	}
+	if m := &c.Membership; m.Role == RoleLearner && m.Version == 0 {
+		c.Health, c.Summary = HealthCritical, sentence(slices.Concat(parts, []string{"this agent has not joined a cluster yet"}, m.Pending))
+		return
+	}
+	t := tallyOf(c.voters())
 	if change := c.change(); change != "" {
 		parts = append(parts, change)
 	}
@@ -73,9 +73,14 @@ func (c *Cluster) Assess() {
 	if troubled && health == HealthPassing {
 		health = HealthWarning
 	}
-	// The first part never begins with a member's name, so it is safe to capitalize.
+	c.Health, c.Summary = health, sentence(parts)
+}
+
+// sentence joins the parts of a summary. It capitalizes the first part, which must therefore not
+// begin with a member's name.
+func sentence(parts []string) string {
 	text := strings.Join(parts, "; ")
-	c.Health, c.Summary = health, strings.ToUpper(text[:1])+text[1:]
+	return strings.ToUpper(text[:1]) + text[1:]
 }
 
 // change returns a phrase if the members are not yet those that the operator wants. The peers of a
