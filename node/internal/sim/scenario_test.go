@@ -18,19 +18,15 @@ func play(length node.Duration, plays func(*script)) *sim {
 func TestScenarios(t *testing.T) {
 	for _, sc := range Scenarios() {
 		t.Run(sc.Name, func(t *testing.T) {
-			if r := Run(sc.Options(false), 2000); r.Violation != nil {
-				t.Errorf("the correct core: %s", r.Report())
-			}
+			run(t, sc.Options(false))
 			if sc.mutant == 0 {
 				return
 			}
 			// The check against the specification would end the run before the mutant does harm.
 			o := sc.Options(true)
 			o.NoSpec = true
-			r := Run(o, 2000)
-			wantKind(t, r.Violation, sc.kind)
-			if t.Failed() {
-				t.Log(r.Report())
+			if wantKind(t, Run(o, 0).Violation, sc.kind); t.Failed() {
+				t.Log(Run(o, reportLines).Report())
 			}
 		})
 	}

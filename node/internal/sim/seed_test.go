@@ -27,8 +27,8 @@ func TestRegressions(t *testing.T) {
 		o := FromSeed(seed)
 		// These faults did not exist when the seeds were found.
 		o.Faults.Kinds = slices.DeleteFunc(o.Faults.Kinds, func(k FaultKind) bool { return k >= FaultSwizzle })
-		// Force did not exist either.
-		o.Calls.Force = 0
+		// Force and state directories did not exist either.
+		o.Calls.Force, o.Directories = 0, false
 		run(t, o)
 	}
 	for name, profile := range Profiles() {
@@ -44,14 +44,18 @@ func TestRegressions(t *testing.T) {
 
 // A seed determines the whole run, with or without tracing.
 func TestRunsRepeat(t *testing.T) {
-	for seed := uint64(1); seed <= 3; seed++ {
-		a, b := Run(FromSeed(seed), 0), Run(FromSeed(seed), 10)
+	digests := make(map[uint64]bool)
+	for i, profile := range []string{"", "fixed", "membership", "membership"} {
+		o := FromSeed(uint64(i) + 1)
+		Profiles()[profile](&o)
+		a, b := Run(o, 0), Run(o, 10)
 		if a.Digest != b.Digest || a.Stats != b.Stats {
-			t.Errorf("seed %d: digests %x and %x, %v and %v", seed, a.Digest, b.Digest, a.Stats, b.Stats)
+			t.Errorf("seed %d: digests %x and %x, %v and %v", o.Seed, a.Digest, b.Digest, a.Stats, b.Stats)
 		}
-		if other := Run(FromSeed(seed+1000), 0); other.Digest == a.Digest {
-			t.Errorf("seeds %d and %d give the same digest %x", seed, seed+1000, a.Digest)
+		if digests[a.Digest] {
+			t.Errorf("seed %d has the digest %x of another seed", o.Seed, a.Digest)
 		}
+		digests[a.Digest] = true
 	}
 }
 
