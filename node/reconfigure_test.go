@@ -154,6 +154,30 @@ func TestM2_BootstrapSurvivesAWipedFounder(t *testing.T) {
 	c.wantVoters("abc", "a", "b", "c")
 }
 
+// A founder may have committed the proposal although the others have not heard of it. If the others
+// withdrew after a wrong edit of their peers, that cluster would lose its majority for good.
+func TestM2_EditOfThePeersAloneDoesNotWithdrawAProposal(t *testing.T) {
+	c := emptyCluster(t, 3)
+	c.filter = func(m *Message) verdict {
+		if m.From == "a" && m.Membership != nil && m.Membership.Configuration != nil {
+			return drop
+		}
+		return pass
+	}
+	c.run(2 * oneT)
+	c.wantVoters("abc", "a")
+	c.crash("a")
+	c.setPeers([]string{"b", "c"}, "b", "c")
+	c.run(3 * oneT)
+	c.filter = nil
+	c.start("a")
+	c.setPeers(letters(3), "b", "c")
+	c.run(2 * oneT)
+	if !c.nodes["b"].isVoter || !c.nodes["c"].isVoter {
+		t.Errorf("b and c have the status %+v and %+v, want voters", c.membership("b"), c.membership("c"))
+	}
+}
+
 func TestM2_NoBootstrapBesideAClusterWithOtherSettings(t *testing.T) {
 	c := durableCluster(t, 3)
 	c.change = func(cfg *Config) { cfg.Bootstrap, cfg.Drift = letters(1), testDrift/2 }

@@ -53,6 +53,7 @@
 //	    - Version 1 is committed when every founder has written the proposal.
 //	    - The high-water mark of version 1 is the founders' highest wall clock, in microseconds.
 //	    - A node withdraws from an uncommitted proposal only by drawing a new directory ID.
+//	    - It withdraws only to join a committed cluster, or while its peers equal its bootstrap list.
 //	M3  Learning
 //	    - A node adopts any higher version of its cluster, and uses that version once it is written.
 //	    - A node takes its first configuration from one of its peers, or from a voter.
