@@ -11,6 +11,7 @@ type network struct {
 	partitions [][]int // The number of faults that block each link, by sender and receiver.
 	slow       []node.Duration
 	stalled    [][]moment               // The time until which each link holds its messages back.
+	paxosUntil moment                   // When the last message of Paxos that is in flight arrives.
 	loses      func(*node.Message) bool // Selects the messages that a scenario loses. It may be nil.
 }
 
@@ -88,6 +89,9 @@ func (s *sim) deliverLater(from, to *process, m *node.Message) {
 		delay += min(upTo(s.rand, opt.MostLate), max(0, moment(s.opt.Faulty).sub(s.now))+4*s.opt.TTL)
 	}
 	at := max(s.now.add(delay), s.net.stalled[from.index][to.index])
+	if m.Membership != nil && !routine(m) {
+		s.net.paxosUntil = max(s.net.paxosUntil, at)
+	}
 	s.events.put(event{at: at, kind: eventDeliver, who: int32(to.index), arg: s.net.slot(m, s.now)})
 }
 

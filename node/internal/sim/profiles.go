@@ -229,6 +229,9 @@ func addOperators(o *Options) {
 		Restart: pick(r, 0, 0, 0.3, 1), TTL: pick(r, 0, 0, 0, 0.3), Bootstrap: pick(r, 0, 0, 0.1),
 		Retire: pick(r, 0, 0.1, 0.3), Wipe: pick(r, 0, 0.1, 0.4), Reckless: chance(r, 0.3), Ambush: pick(r, 0, 0.3, 0.8),
 	}
+	if o.Faults.Early { // Few edits meet a bootstrap in progress, unless they are frequent.
+		o.Faulty, o.Change.Every, o.Change.Bootstrap = 12*ttl, ttl/2, pick(r, 0, 0.5)
+	}
 	kind := r.IntN(4)
 	if kind == 0 {
 		o.Calls.Slots, o.Calls.Think = 1, max(o.Calls.Think, ttl/4)
@@ -256,7 +259,8 @@ func addOperators(o *Options) {
 func OrderlyProfile(o *Options) {
 	r, ttl := rand.New(rand.NewPCG(o.Seed, 9)), o.TTL
 	addOperators(o)
-	o.Profile, o.Locks, o.Faults = "orderly", 1, FaultOptions{Extreme: o.Faults.Extreme, Walls: o.Faults.Walls}
+	o.Profile, o.Locks, o.Faulty = "orderly", 1, 30*ttl
+	o.Faults = FaultOptions{Extreme: o.Faults.Extreme, Walls: o.Faults.Walls}
 	o.Net, o.Disk = NetOptions{Delay: ttl / 1000, Jitter: ttl / 200}, DiskOptions{Write: ttl / 100}
 	o.Calls = CallOptions{Slots: 1, Think: ttl * pick[node.Duration](r, 1, 16, 64) / 16, Hold: ttl / 2, LongHold: 0.1, Spread: 0.2, Token: 0.3}
 	o.Change = ChangeOptions{Spares: o.Change.Spares, Every: ttl / 2, Orderly: true}

@@ -60,10 +60,14 @@ func (r *repair) needed() bool {
 	if !r.opt.hasMembership() {
 		return false
 	}
-	hasTwin := slices.ContainsFunc(r.pairs, func(x *pair) bool { return x.machines[0].isHost() })
-	return r.opt.Change.Spares > 0 || r.stats.Wipes > 0 || hasTwin || slices.ContainsFunc(r.operators.hosts(), func(p *process) bool {
+	return r.opt.Change.Spares > 0 || r.mayHaveLostDirectory() || slices.ContainsFunc(r.operators.hosts(), func(p *process) bool {
 		return p.configuration() == nil
 	})
+}
+
+// mayHaveLostDirectory reports whether a host was wiped or had a twin.
+func (r *repair) mayHaveLostDirectory() bool {
+	return r.stats.Wipes > 0 || slices.ContainsFunc(r.pairs, func(x *pair) bool { return x.machines[0].isHost() })
 }
 
 // begin gives the final list to every node, and calls finished when the cluster has reached it.
@@ -138,7 +142,8 @@ func (r *repair) finish() {
 // whether every node that is switched on knows that configuration.
 func (r *repair) reached(list []string) bool {
 	c := r.byName[list[0]].running().configuration()
-	if c == nil || !slices.Equal(c.Names(), list) {
+	// A ballot in progress may still commit a step that an earlier list has asked for.
+	if c == nil || !slices.Equal(c.Names(), list) || r.now <= r.net.paxosUntil {
 		return false
 	}
 	return !slices.ContainsFunc(r.procs, func(p *process) bool {
@@ -153,8 +158,11 @@ func (r *repair) reached(list []string) bool {
 			return false
 		}
 		// A voter that has accepted a step completes that step, whatever the list says.
-		state := p.disk.read().Membership
-		return !p.votesIn(c) || state.Value != nil || p.disk.writing != nil || !p.core.Status(p.now()).Settled
+		if !p.votesIn(c) || p.disk.read().Membership.Value != nil || p.disk.writing != nil {
+			return true
+		}
+		status := p.core.Status(p.now())
+		return !status.Settled || status.DiskFailing
 	})
 }
 
@@ -193,6 +201,9 @@ func (r *repair) wipeOtherClusters() *membership.Configuration {
 // help is called when the cluster has stalled at the given configuration, which may be nil.
 func (r *repair) help(known *membership.Configuration) {
 	switch {
+	// A founder that gets another bootstrap line may give up its directory ID, which is a wipe.
+	case r.history.latest != nil && !r.mayHaveLostDirectory() && len(r.history.founders) == 1:
+		r.violate("the change has stalled, although no host was wiped")
 	case known == nil && r.final.bootstrap == nil:
 		r.ending, r.final.bootstrap = endedClusterLost, r.final.peers
 		r.giveFinalList()
