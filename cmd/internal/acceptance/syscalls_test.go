@@ -92,7 +92,8 @@ func newVictim(s *site, killAt int) *victim {
 	go v.follow(bufio.NewScanner(pipe))
 	// strace's own option "when" counts the calls of each thread separately, so it cannot be used.
 	strace := []string{"strace", "-D", "-f", "-y", "-qq", "-o", trace, "-e", "trace=" + writeCalls, "-e", "inject=" + writeCalls + ":signal=STOP"}
-	for _, file := range []string{"", "id", "state.json", "state.json.next", "checkpoint.json", "addresses.json", "addresses.json.next"} {
+	// The cache of addresses is left out. A timer drives its calls, which would renumber the others.
+	for _, file := range []string{"", "id", "state.json", "state.json.next", "checkpoint.json"} {
 		strace = append(strace, "-P", s.stateFile("h3", file))
 	}
 	s.programs = map[string][]string{"h3": append(strace, s.Command().Path)}
@@ -113,7 +114,7 @@ func (v *victim) follow(trace *bufio.Scanner) {
 			}
 			_ = syscall.Kill(thread, signal)
 		case strings.Contains(event, v.StateDir("h3")):
-			v.lastCall.Store(new(strings.ReplaceAll(event, v.StateDir("h3"), ".")))
+			v.lastCall.Store(new(strings.ReplaceAll(event, v.StateDir("h3"), "STATE")))
 		}
 	}
 }
