@@ -23,11 +23,11 @@ import (
 // tells strace that some architectures lack the call.
 const writeCalls = "mkdirat,openat,fchmod,fchown,write,fsync,close,?renameat,renameat2,unlinkat"
 
-// TestKillAtEachSystemCall kills h3 after the first system call on its state directory, then in a new
+// TestCrashAtEachSystemCall kills h3 after the first system call on its state directory, then in a new
 // cluster after the second one, and so on. The run covers every kind of write: the bootstrap, a token
 // ceiling, the steps of Paxos, a new configuration, and a checkpoint. h3 must then start as the same
 // voter, and a majority that needs h3 must issue a higher token.
-func TestKillAtEachSystemCall(t *testing.T) {
+func TestCrashAtEachSystemCall(t *testing.T) {
 	needsHosts(t)
 	if _, err := exec.LookPath("strace"); err != nil {
 		t.Skip(err)
@@ -48,7 +48,7 @@ func TestKillAtEachSystemCall(t *testing.T) {
 
 // killAfterCall reports false if the run had fewer system calls, so that h3 was not killed.
 func killAfterCall(t testing.TB, call int) bool {
-	t.Logf("     replay: .ci/acceptance -run KillAtEachSystemCall -call %d", call)
+	t.Logf("     replay: .ci/acceptance -run CrashAtEachSystemCall -call %d", call)
 	s := newSite(t, setup{ttl: shortTTL})
 	victim := newVictim(s, call)
 	s.jobs.contend(moment, "h1", "h2")
