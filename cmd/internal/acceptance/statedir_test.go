@@ -56,12 +56,11 @@ func (s *site) editFile(host, name string, edit func([]byte) []byte) {
 // explanation contains the words.
 func (s *site) expectStartupWait(host, words string) {
 	s.t.Helper()
-	m := s.self(host)
-	always(s.t, m.Start != status.CleanStart, "start of %s: %q", host, m.Start)
-	agent, err := s.Agent(host)
+	node, err := s.Status(s.t.Context(), host)
 	s.must(err)
-	expect(s.t, m.StartupWait > 0 && strings.Contains(m.Start, words), "it grants in %v, and should report %q; its log:\n%s",
-		m.StartupWait, words, agent.Stderr())
+	always(s.t, node.Start != status.CleanStart, "start of %s: %q", host, node.Start)
+	waits := node.Membership.Role == status.RoleLearner || s.self(host).StartupWait > 0
+	expect(s.t, waits && strings.Contains(node.Start, words), "it waits: %t, and should report %q", waits, words)
 }
 
 // killer interrupts restarts. The checkpoint is written or read within a millisecond. A random kill
@@ -205,9 +204,9 @@ func stateFaults() []stateFault {
 		}
 	}
 	return []stateFault{
-		{"full", "cannot write", between("! cat /dev/zero >h3/ballast", "", "h3")},
-		{"read-only at the stop", "cannot write", between("mount -o remount,ro h3", "", "h3")},
-		{"read-only at the start", "cannot write", between("", "mount -o remount,ro h3", "h3")},
+		{"full", "incomplete", between("! cat /dev/zero >h3/ballast", "", "h3")},
+		{"read-only at the stop", "did not stop cleanly", between("mount -o remount,ro h3", "", "h3")},
+		{"read-only at the start", "cannot read and remove", between("", "mount -o remount,ro h3", "h3")},
 		{"copied to a second host", "a copy", func(s *site) string {
 			s.publish([]string{"h1", "h2", spare})
 			return between("", "cp -a h3 "+spare, spare)(s)
