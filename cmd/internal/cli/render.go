@@ -139,6 +139,9 @@ func summaryText(c *status.Cluster) string {
 	for _, warning := range c.Warnings {
 		b.WriteString(line("Warning: %s", warning))
 	}
+	for _, hint := range c.Hints {
+		b.WriteString(line("Hint: %s", hint))
+	}
 	if c.Health == status.HealthCritical && c.Membership.Version > 0 && !c.Membership.Fixed {
 		b.WriteString("If half of the voters or more are lost for good, see \"dmutex recover --help\".\n")
 	}

@@ -91,7 +91,8 @@ export function detailsText(m) {
 export function noticesText(cluster) {
   const pending = (cluster.membership?.pending ?? []).map((step) => "Pending: " + step);
   const warnings = (cluster.warnings ?? []).map((warning) => "Warning: " + warning);
-  return [...pending, ...warnings].map(printable).join("\n");
+  const hints = (cluster.hints ?? []).map((hint) => "Hint: " + hint);
+  return [...pending, ...warnings, ...hints].map(printable).join("\n");
 }
 
 /** configurationText gives the version of the configuration, its voters and the learners. */
