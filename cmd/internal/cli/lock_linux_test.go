@@ -183,7 +183,7 @@ func TestLockWithoutAQuorumNamesTheMissingMembers(t *testing.T) {
 		for _, args := range [][]string{{"--try"}, {"--wait", "300ms"}} {
 			p := launch(t, api, append(append([]string{"lock", "a"}, args...), "--", "true")...)
 			p.want(exitUnavailable)
-			p.wantMessage("waiting for the startup of " + peers[0])
+			p.wantMessage("has not joined a cluster yet")
 			p.wantMessage(peers[1])
 		}
 	})
