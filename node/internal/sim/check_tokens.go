@@ -105,8 +105,8 @@ func (t *tokens) committed(lock string, c leasedToken) *Violation {
 				c.lease, lock, c.who, c.token, o.lease, o.who, o.token)}
 		}
 	}
-	// The oldest token of a cluster can be dropped. A token that falls below it also falls below the
-	// newer ones that remain.
+	// The oldest token of a cluster can be dropped. A token that falls below it also falls below
+	// the newer ones that remain.
 	oldest := slices.IndexFunc(l.committed, func(o leasedToken) bool { return o.cluster == c.cluster })
 	if l.committed = append(l.committed, c); oldest >= 0 && len(l.committed)-oldest > 48 {
 		l.committed = slices.Delete(l.committed, oldest, oldest+1)
@@ -116,7 +116,8 @@ func (t *tokens) committed(lock string, c leasedToken) *Violation {
 
 // watchHighWater polls whether a restarted member with a fixed list has relearned the highest
 // fencing tokens. Noticing that late only makes the token checker slightly more lenient.
-func (s *sim) watchHighWater(p *process, now node.Instant) {
+func (p *process) watchHighWater(now node.Instant) {
+	s := p.sim
 	if s.opt.Directories || p.place >= s.opt.Members || s.tokens.recovered.Has(p.place) || now < p.polledAt.Add(s.opt.TTL/8) {
 		return
 	}

@@ -94,7 +94,8 @@ func (p *process) finishWrite() bool {
 	return true
 }
 
-// tearWrite ends the outstanding write, if there is one, with an outcome that the core never learns.
+// tearWrite ends the outstanding write, if there is one, with an outcome that the core never
+// learns.
 func (p *process) tearWrite() {
 	s, d := p.sim, &p.disk
 	if d.writing == nil {

@@ -16,10 +16,10 @@
 // # Phases
 //
 // During the fault phase only safety is checked. If the members may have changed, a repair follows,
-// in which every node gets one list and the cluster must reach that list. Some seeds continue with a
-// quiet period, in which the workload goes on without faults and no waiter may starve. The final
-// phase checks liveness: every waiter must get the lock or an error within a bound, and no grant may
-// be left over.
+// in which every node gets one list and the cluster must reach that list. Some seeds continue with
+// a quiet period, in which the workload goes on without faults and no waiter may starve. The final
+// phase checks liveness: every waiter must get the lock or an error within a bound, and no grant
+// may be left over.
 //
 // # Files
 //

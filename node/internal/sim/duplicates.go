@@ -17,7 +17,7 @@ import (
 //   - Two clients with one name are separate requesters, so all guarantees apply to them.
 //   - Once both processes are connected, one of them stops within replacedWithin (R30), and the
 //     other nodes are still served. This takes longer while other members also run twice.
-//   - Two members without directories can give one name's grant to two nodes, which no node detects.
+//   - Two members of a fixed list can give one name's grant to two nodes, which no node detects.
 //     An overlap is counted in Stats.Excused instead of failing the run, provided that both
 //     processes ran recently and no other member has granted both holders. Falling tokens are
 //     treated likewise.

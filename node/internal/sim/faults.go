@@ -69,13 +69,19 @@ func (s *injector) next() {
 		if s.quiet {
 			return
 		}
-		if s.faultsAllowed() {
+		if s.allowed() {
 			kind := f.Kinds[s.rand.IntN(len(f.Kinds))]
 			s.stats.Faults[kind]++
 			s.inject(kind)
 		}
 		s.next()
 	})
+}
+
+// allowed reports whether a fault may be injected now. Most runs wait for the bootstrap,
+// because a cluster whose founders never run together grants no lock.
+func (s *injector) allowed() bool {
+	return !s.opt.hasMembership() || s.opt.Faults.Early || s.history.latest != nil
 }
 
 // clear ends the faults of the network and of the disks.

@@ -39,7 +39,8 @@ func (s *sim) inserted() bool { return s.insertedAt != never }
 
 // finishScenario ends a scenario. A restart that was inserted near the end gets two more lease
 // TTLs, which cover the downtime and the quarantine. The faults then end, and the first list is
-// restored if the members may have changed. The restarted node must then be able to acquire the lock.
+// restored if the members may have changed. The restarted node must then be able to acquire the
+// lock.
 func (s *script) finishScenario() {
 	if !s.inserted() {
 		s.finished = true
@@ -109,8 +110,8 @@ func (s *restarter) insertRestart() {
 // The scenarios about membership are too long for that. Their restarts follow only the steps of the
 // script in which a write begins or ends.
 //
-// The result is nil if the specification does not cover the scenario, because the lease TTL changes,
-// or because of a recovery or a second bootstrap.
+// The result is nil if the specification does not cover the scenario, because the lease TTL
+// changes, or because of a recovery or a second bootstrap.
 func (sc *Scenario) insertions() []Insertion {
 	var all []Insertion
 	s := newSim(sc.Options(false).With(Insertion{}), 0)
@@ -122,18 +123,18 @@ func (sc *Scenario) insertions() []Insertion {
 			clear(covered)
 		}
 		s.active = nil
-		before := s.writeEvents()
+		before := s.restarter.writeEvents()
 		s.handle(&e)
 		if s.stats.Excused[excuseNewSettings] > 0 {
 			return nil
 		}
-		if s.active == nil || sc.membership && (s.now < moment(ScenarioStart) || s.writeEvents() == before) {
+		if s.active == nil || sc.membership && (s.now < moment(ScenarioStart) || s.restarter.writeEvents() == before) {
 			continue
 		}
 		covered[s.active] = false
 		for _, p := range s.procs {
 			if p.core != nil && p.index == p.place && !covered[p] {
-				all, covered[p] = append(all, s.insertionsAt(p)...), true
+				all, covered[p] = append(all, s.restarter.insertionsAt(p)...), true
 			}
 		}
 	}
@@ -141,7 +142,7 @@ func (sc *Scenario) insertions() []Insertion {
 }
 
 // writeEvents returns how often a write has begun or ended.
-func (s *sim) writeEvents() uint64 {
+func (s *restarter) writeEvents() uint64 {
 	n := 2 * s.stats.Writes
 	for _, p := range s.procs {
 		if p.disk.writing != nil {
@@ -154,7 +155,7 @@ func (s *sim) writeEvents() uint64 {
 // insertionsAt returns the restarts of one node after the current step. Without downtime, the new
 // process receives the messages that were sent to the old one. With half a lease TTL of downtime,
 // those messages are lost and votes expire, but grants and the checkpoint are still valid.
-func (s *sim) insertionsAt(p *process) []Insertion {
+func (s *restarter) insertionsAt(p *process) []Insertion {
 	var all []Insertion
 	for _, downtime := range []node.Duration{0, s.opt.TTL / 2} {
 		all = append(all, Insertion{p.name, s.stats.Events, true, downtime})

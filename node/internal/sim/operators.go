@@ -60,7 +60,7 @@ func (s *operators) next() {
 		case s.quiet:
 		case opt.Orderly:
 			s.changeInOrder()
-		case s.faultsAllowed():
+		case s.injector.allowed():
 			s.edit()
 			s.damage(pick(s.rand, s.hosts()...))
 			fallthrough

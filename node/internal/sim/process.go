@@ -258,7 +258,7 @@ func (p *process) step(slot int32) {
 func (p *process) tick() {
 	now := p.now()
 	p.core.Tick(now)
-	p.sim.watchHighWater(p, now)
+	p.watchHighWater(now)
 	p.collect(now)
 }
 

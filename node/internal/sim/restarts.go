@@ -46,7 +46,7 @@ func (s *restarter) next() {
 			group = s.injector.group()
 		}
 		for _, p := range group {
-			if s.faultsAllowed() && (!opt.Orderly || s.allBack()) {
+			if s.injector.allowed() && (!opt.Orderly || s.allBack()) {
 				s.restart(p, upTo(s.rand, opt.Away))
 			}
 		}

@@ -8,8 +8,8 @@ import (
 )
 
 // Scenario is a scripted run without randomness. It has one, three or five members, two clients,
-// exact clocks, and a lease TTL of one second. A message takes one millisecond, and a write takes at
-// most as long. All checkers apply.
+// exact clocks, and a lease TTL of one second. A message takes one millisecond, and a write takes
+// at most as long. All checkers apply.
 type Scenario struct {
 	Name  string
 	Shows string

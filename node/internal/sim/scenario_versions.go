@@ -54,8 +54,9 @@ func votesOutliveVersion(s *script) {
 	s.lock(520, s.index('c'))
 }
 
-// In restartBeforeSettled, x holds by the grants of c, d and e. Without e, a and b are a tree quorum
-// that needs only one vote, which c must not cast while its grant counts under the old version.
+// In restartBeforeSettled, x holds by the grants of c, d and e. Without e, a and b are a tree
+// quorum that needs only one vote, which c must not cast while its grant counts under the old
+// version.
 func restartBeforeSettled(s *script) {
 	s.separate(-1000, 3000, "x", "ab")
 	s.lock(500, firstClientOfFive)

@@ -165,12 +165,6 @@ func (s *sim) begin() {
 	s.after(s.opt.Faulty, s.endFaults)
 }
 
-// faultsAllowed reports whether a fault may be injected now. Most runs wait for the bootstrap,
-// because a cluster whose founders never run together grants no lock.
-func (s *sim) faultsAllowed() bool {
-	return !s.opt.hasMembership() || s.opt.Faults.Early || s.history.latest != nil
-}
-
 func (s *sim) handle(e *event) {
 	s.now = e.at
 	s.stats.Events++

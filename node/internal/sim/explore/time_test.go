@@ -248,8 +248,8 @@ func (w *world) nextEnd() node.Instant {
 // endBound is the time within which all waiters must be served after the faults end.
 const endBound = 12 * ttl
 
-// checkLiveness ends all faults, delivers the messages in flight, and advances the time until every waiter
-// has acquired and released the lock.
+// checkLiveness ends all faults, delivers the messages in flight, and advances the time until every
+// waiter has acquired and released the lock.
 func (w *world) checkLiveness() *Violation {
 	w.tell("%v  faults end, time goes on", moment(w.now))
 	w.cut, w.rush, w.over = -1, true, true
