@@ -114,6 +114,42 @@ func TestR39_HealthyVoterIsNotBehindDuringAChange(t *testing.T) {
 	}
 }
 
+// A node that is partitioned during a change never retires the previous configuration. It must not
+// count on members that have left that version behind, or it would keep their grants forever.
+func TestR40_PartitionedNodeWithdrawsDespiteThePreviousVersion(t *testing.T) {
+	c := durableCluster(t, 3)
+	c.join("d", letters(4))
+	c.run(2 * oneT)
+	c.setPeers(letters(4), letters(3)...)
+	c.run(oneT / 8)
+	c.wantVoters("abcd", letters(4)...)
+	c.filter = func(m *Message) verdict { // Node c reaches only b. The two are a majority of version 1.
+		if (m.From == "c" || m.To == "c") && m.From != "b" && m.To != "b" {
+			return drop
+		}
+		return pass
+	}
+	c.run(2 * oneT)
+	c.lock("c", "L")
+	c.run(oneT)
+	call := c.lock("a", "L")
+	c.run(2 * oneT)
+	c.mustAcquire("a", call)
+}
+
+// A removed voter never acknowledges a KeepAlive, and may respond to it with another Hello.
+func TestR40_HelloOfARemovedVoterCausesNoKeepAlive(t *testing.T) {
+	s := newVoter(t)
+	next := configuration(2, "ab")
+	s.teach("a", next)
+	s.write(true)
+	s.n.Hint(s.now, Hint{Kind: HintRefused, Peer: "c"})
+	s.take()
+	hello := &membership.Message{Kind: membership.Hello, Configuration: next}
+	s.ask("c", Message{Type: MsgMembership, Version: 2, Membership: hello})
+	s.none(s.all, "c", MsgKeepAlive)
+}
+
 func TestM1_ClientCannotAnnounceAConfiguration(t *testing.T) {
 	s := newVoter(t)
 	s.ask("y", Message{Type: MsgMembership, Membership: &membership.Message{Kind: membership.Hello, Configuration: configuration(2, "ab")}})

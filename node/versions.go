@@ -93,10 +93,19 @@ func (sh *shared) latest() *layout { return &sh.layouts[0] }
 func (sh *shared) changing() bool { return len(sh.layouts) > 1 }
 
 // underAny reports whether ok is true for some configuration in use. It passes ok the ranks of the
-// voters in up.
+// voters in up. For the previous configuration, it leaves out the voters that name a later version,
+// because their replies will never count under the previous one again.
 func (sh *shared) underAny(up quorum.Set, ok func(l *layout, up quorum.Set) bool) bool {
 	for i := range sh.layouts {
-		if l := &sh.layouts[i]; ok(l, l.ranks(up)) {
+		l := &sh.layouts[i]
+		if i > 0 {
+			for j := range up.All() {
+				if sh.peers[j].named > l.Version {
+					up = up.Without(j)
+				}
+			}
+		}
+		if ok(l, l.ranks(up)) {
 			return true
 		}
 	}
