@@ -28,3 +28,11 @@ func TestTornWriteOutcomes(t *testing.T) {
 		}
 	}
 }
+
+// A clone that keeps the directory ID is outside the guarantee, and the simulator sees the harm.
+func TestUndetectedCloneGivesTwoHolders(t *testing.T) {
+	clone := func(d *disk) disk { return disk{state: d.read()} }
+	o := (&Scenario{length: 4, plays: func(s *script) { copyRunsBeside(s, clone) }}).Options(false)
+	o.NoSpec = true
+	wantKind(t, Run(o, 0).Violation, "exclusion")
+}

@@ -4,6 +4,7 @@ package sim
 
 import (
 	"flag"
+	"slices"
 	"testing"
 )
 
@@ -29,6 +30,9 @@ func TestEveryExcuseIsNeeded(t *testing.T) {
 				o := FromSeed(seed)
 				Profiles()[profiles[e]](&o)
 				o.Without = e
+				if slices.Contains(fixedListExcuses(), Excuses()[e-1]) {
+					o.Directories = false
+				}
 				if v := Run(o, 0).Violation; v != nil {
 					t.Logf("seed %d: %v", seed, v)
 					if o.Without = 0; run(t, o).Stats.Excused[e] == 0 {

@@ -87,11 +87,11 @@ func directoryScenarios() []Scenario {
 		},
 		{
 			Name: "blackout", Shows: "all members lose power and boot a day behind, and one stays down; the next token is higher",
-			length: 7, plays: allBootBehind,
+			mutant: mutant.CeilingForgotten, kind: "tokens", length: 7, plays: allBootBehind,
 		},
 		{
 			Name: "copy", Shows: "a copy of a member runs beside the original, which a client cannot reach; the client waits",
-			length: 4, plays: copyRunsBeside,
+			length: 4, plays: func(s *script) { copyRunsBeside(s, (*disk).copy) },
 		},
 		{
 			Name: "impatient", Shows: "a client with a much longer lease TTL contacts members that have just started; only it is refused",
@@ -266,17 +266,17 @@ func allBootBehind(s *script) {
 }
 
 // In copyRunsBeside, x reaches a and the original b. The client y reaches c and the copy of b.
-func copyRunsBeside(s *script) {
-	s.separate(0, 3900, "x", "c")
-	s.separate(0, 3900, "yc", "ab")
+func copyRunsBeside(s *script, duplicate func(*disk) disk) {
+	s.isolate(0, 3900, "cy")
 	s.lock(100, firstClient)
 	s.each(200, "b", func(b *process) {
 		if s.startDuplicate(b); b.pair == nil { // An inserted restart may have stopped b.
 			return
 		}
 		b.pair.routing, b.pair.senders = bySender, 1<<leafC|1<<secondClient
-		s.operators.replaceDisk(b.twin(), b.disk.copy(), "gets a COPY of the directory")
+		s.operators.replaceDisk(b.twin(), duplicate(&b.disk), "gets a COPY of the directory")
 		s.launch(b.twin())
+		s.injector.split(4*s.opt.TTL, append(s.named("cy"), b.twin()))
 	})
 	s.contend(2000, 3800, "y")
 	s.holds(3700, firstClient)
