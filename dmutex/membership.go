@@ -86,8 +86,8 @@ func (c *Config) members() (names []string, addrs map[string]string) {
 	return names, addrs
 }
 
-// validateBootstrap accepts names that are not among the peers, because the list may have been left
-// in place while the members changed.
+// validateBootstrap accepts a list that differs from the peers, even one that omits this node. The
+// list may have been left in a shared file while the members changed, and it then has no effect.
 func (c *Config) validateBootstrap() error {
 	var errs []error
 	switch {
@@ -100,9 +100,6 @@ func (c *Config) validateBootstrap() error {
 		errs = append(errs, errors.New("only members with a state directory bootstrap a cluster: set the state directory, or remove the bootstrap list"))
 	case len(c.Bootstrap) > MaxMembers:
 		errs = append(errs, fmt.Errorf("the bootstrap list has %d names, but at most %d can be members", len(c.Bootstrap), MaxMembers))
-	case !slices.Contains(c.Bootstrap, c.Name):
-		errs = append(errs, fmt.Errorf("the bootstrap list (%s) does not include this node, %q: for a first start, list the names of all peers; "+
-			"to join an existing cluster, remove the bootstrap list", commas(c.Bootstrap), c.Name))
 	default:
 		for i, name := range c.Bootstrap {
 			errs = append(errs, checkName("name in the bootstrap list", name, MaxNodeNameBytes))

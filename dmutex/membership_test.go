@@ -298,7 +298,6 @@ func TestBootstrapIsValidated(t *testing.T) {
 		"set the state directory":   func(c *Config) { c.StateDir = "" },
 		"a client takes no part":    func(c *Config) { c.Name, c.Client = "x", true },
 		"a standalone node":         func(c *Config) { c.Peers, c.Standalone = peersOf("a"), true },
-		"does not include this":     func(c *Config) { c.Bootstrap = letters("bc") },
 		"the bootstrap list twice":  func(c *Config) { c.Bootstrap = letters("aba") },
 		"bootstrap list is empty":   func(c *Config) { c.Bootstrap = []string{"a", ""} },
 		"at most 127 can be member": func(c *Config) { c.Bootstrap = make([]string, MaxMembers+1) },

@@ -119,7 +119,7 @@ func (c *cluster) replay(old []Message, sender string) {
 		c.collect(m.To)
 		if l := n.locks["L"]; l != nil && (l.grant != nil && l.grant.session.key.name == sender ||
 			slices.ContainsFunc(l.queue, func(q *queuedRequest) bool { return q.session.key.name == sender })) {
-			c.tb.Errorf("%s took up %s again by an old message", m.To, show(&m))
+			c.tb.Errorf("%s queued %s again because of an old message", m.To, show(&m))
 		}
 	}
 }

@@ -243,7 +243,7 @@ func TestR28_AllOthersAreEnoughThoughNobodyKnows(t *testing.T) {
 		t.Errorf("want the marks known, at 7777777, got %v, %d", s.n.Status(s.now).HighWaterKnown, s.n.highWater.base)
 	}
 	if m := s.one(s.ask("x", Message{Type: MsgReadHighWater, Round: 9}), "x", MsgHighWater); !m.HighWaterKnown || m.HighWater != 7777777 || m.Round != 9 {
-		t.Errorf("want Floors 7777777 of round 9, got %+v", m)
+		t.Errorf("want HighWater 7777777 of round 9, got %+v", m)
 	}
 }
 

@@ -17,7 +17,7 @@ func (m *Machine) bootstrap() {
 		first := *proposal
 		first.Version = 1
 		for _, v := range proposal.Voters {
-			if c := m.contactOf(v); c != nil && c.Configuration != nil {
+			if c := m.contacts.of(v); c != nil && c.Configuration != nil {
 				first.HighWater = max(first.HighWater, c.Configuration.HighWater)
 			}
 		}
@@ -38,7 +38,7 @@ func (m *Machine) proposeFounders() {
 	}
 	var founders []Voter
 	for _, name := range m.cfg.Peers {
-		if c := m.contactNamed(name); m.obstacle(c) == "" {
+		if c := m.contacts.named(name); m.obstacle(c) == "" {
 			founders = append(founders, c.Voter)
 		}
 	}
@@ -81,7 +81,7 @@ func (m *Machine) adoptProposal(proposal *Configuration) {
 func (m *Machine) missingFounders(proposal *Configuration) []string {
 	var missing []string
 	for _, v := range proposal.Voters {
-		if c := m.contactOf(v); c == nil || c.Configuration == nil || c.Configuration.Cluster != proposal.Cluster {
+		if c := m.contacts.of(v); c == nil || c.Configuration == nil || c.Configuration.Cluster != proposal.Cluster {
 			missing = append(missing, v.Name)
 		}
 	}
@@ -99,12 +99,12 @@ func (m *Machine) isHopeless(proposal *Configuration) bool {
 		return false
 	}
 	for _, name := range m.cfg.Peers {
-		if c := m.contactNamed(name); c == nil || !c.Ready || c.Configuration.Committed() {
+		if c := m.contacts.named(name); c == nil || !c.Ready || c.Configuration.Committed() {
 			return false
 		}
 	}
 	return slices.ContainsFunc(proposal.Voters, func(v Voter) bool {
-		c := m.contactOf(v)
+		c := m.contacts.of(v)
 		return c == nil || c.Configuration != nil && c.Configuration.Cluster != proposal.Cluster
 	})
 }

@@ -4,57 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"slices"
-
-	"github.com/treequorum/dmutex/quorum"
 )
-
-// contact is the latest Hello or HelloReply of one node.
-type contact struct {
-	Voter
-	*Message
-	since, at int64 // When the node was first heard, and when it was last heard.
-}
-
-// maxContacts bounds the remembered contacts. It allows every voter to be replaced at once, and
-// every name to be in use twice.
-const maxContacts = 4 * quorum.MaxMembers
-
-// record remembers a Hello. Contacts stay ordered by the time at which they were last heard.
-func (m *Machine) record(from Voter, msg *Message) {
-	c := contact{Voter: from, Message: msg, since: m.host.Now(), at: m.host.Now()}
-	if i := slices.IndexFunc(m.contacts, func(o contact) bool { return o.Voter == from }); i >= 0 {
-		c.since = m.contacts[i].since
-		m.contacts = slices.Delete(m.contacts, i, i+1)
-	} else if len(m.contacts) >= maxContacts {
-		m.contacts = slices.Delete(m.contacts, 0, 1)
-	}
-	m.contacts = append(m.contacts, c)
-}
-
-// forgetSilent forgets the contacts that have not been heard for T.
-func (m *Machine) forgetSilent() {
-	m.contacts = slices.DeleteFunc(m.contacts, func(c contact) bool { return !m.within(c.at, m.cfg.TTL) })
-}
-
-// latest returns the most recent contact that matches, or nil if there is none.
-func (m *Machine) latest(matches func(*contact) bool) *contact {
-	for i := range slices.Backward(m.contacts) {
-		if matches(&m.contacts[i]) {
-			return &m.contacts[i]
-		}
-	}
-	return nil
-}
-
-// contactOf returns the contact with the name and the directory ID of v, or nil.
-func (m *Machine) contactOf(v Voter) *contact {
-	return m.latest(func(c *contact) bool { return c.Voter == v })
-}
-
-// contactNamed returns the most recent contact with the given name, or nil.
-func (m *Machine) contactNamed(name string) *contact {
-	return m.latest(func(c *contact) bool { return c.Name == name })
-}
 
 // hello returns a message that describes this node.
 func (m *Machine) hello(kind Kind) *Message {
@@ -148,7 +98,7 @@ func (m *Machine) handleHello(from Voter, msg *Message) {
 			return
 		}
 	}
-	m.record(from, msg)
+	m.contacts.record(from, msg, m.host.Now())
 	c := msg.Configuration
 	switch {
 	case c == nil, m.fixed():

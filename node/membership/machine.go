@@ -70,7 +70,7 @@ type Machine struct {
 	state, written *State
 	placeholder    *Configuration // The result of Configuration while none is committed.
 
-	contacts  []contact // The latest Hello of each node, including this one.
+	contacts  contacts  // The latest Hello of each node, including this one.
 	greetedAt int64     // When Hellos were last sent.
 	ready     bool      // The result of Host.Ready in the latest call of Advance.
 	removed   []removal // The voters that were removed recently.
@@ -221,7 +221,7 @@ func (m *Machine) Step(from Header, msg *Message) {
 // Advance does the work that is due. It must be called at least every T/4, and should be called
 // when the node becomes ready or settled.
 func (m *Machine) Advance() {
-	m.forgetSilent()
+	m.contacts.forget(m.host.Now() - m.cfg.TTL)
 	wasReady := m.ready
 	m.ready = m.host.Ready()
 	if (m.ready != wasReady || !m.within(m.greetedAt, m.cfg.TTL/4)) && !m.atRest() {
@@ -230,7 +230,7 @@ func (m *Machine) Advance() {
 	if !m.cfg.Durable || m.written.Directory == 0 || !m.IsWritten() || !m.ready {
 		return
 	}
-	m.record(m.Self(), m.hello(Hello))
+	m.contacts.record(m.Self(), m.hello(Hello), m.host.Now())
 	if m.state.Configuration.Committed() {
 		m.propose()
 	} else {

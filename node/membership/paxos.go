@@ -44,7 +44,7 @@ func (m *Machine) propose() {
 	if !m.mayDecide() || m.host.Now() < p.next {
 		return
 	}
-	value := cmp.Or(m.state.Value, m.nextStep())
+	value := cmp.Or(m.state.Value, planner{m}.nextStep())
 	if value == nil {
 		return
 	}

@@ -84,12 +84,12 @@ func (m *Machine) Status() Status {
 		s.Learners = append(s.Learners, m.cfg.Name)
 	}
 	s.Learners = union(s.Learners)
-	switch {
+	switch r := (reporter{planner{m}}); {
 	case c.Committed():
-		s.Voters, s.Duplicates, s.Pending = c.Names(), m.duplicates(), m.pendingSteps()
+		s.Voters, s.Duplicates, s.Pending = c.Names(), r.duplicates(), r.pendingSteps()
 	case s.Role == RoleLearner:
 		s.NeedsBootstrap = m.state.Configuration == nil && m.cfg.Bootstrap == nil && m.ready && s.Conflicts == nil
-		s.Pending = m.pendingBootstrap()
+		s.Pending = r.pendingBootstrap()
 	}
 	return s
 }
@@ -127,13 +127,16 @@ func (m *Machine) conflict(msg *Message) string {
 	return ""
 }
 
+// reporter explains the planner's view to an operator.
+type reporter struct{ planner }
+
 // duplicates returns the voters that have replied well after another directory began to use their
 // name.
-func (m *Machine) duplicates() []string {
+func (r reporter) duplicates() []string {
 	var names []string
-	for _, v := range m.Configuration().Voters {
-		if other := m.successor(v); other != nil {
-			if heard, up := m.host.Liveness(v.Name); up && heard > other.since+m.cfg.TTL/8 {
+	for _, v := range r.Configuration().Voters {
+		if other := r.successor(v); other != nil {
+			if heard, up := r.host.Liveness(v.Name); up && heard > other.since+r.cfg.TTL/8 {
 				names = append(names, v.Name)
 			}
 		}
@@ -142,22 +145,22 @@ func (m *Machine) duplicates() []string {
 }
 
 // pendingBootstrap describes what a node without a committed configuration waits for.
-func (m *Machine) pendingBootstrap() []string {
-	switch proposal := m.state.Configuration; {
+func (r reporter) pendingBootstrap() []string {
+	switch proposal := r.state.Configuration; {
 	case proposal.Committed():
 		return []string{"this node has yet to write the configuration to its state directory"}
 	case proposal != nil:
-		return []string{"the first start waits for " + strings.Join(m.missingFounders(proposal), ", ")}
-	case m.cfg.Bootstrap == nil:
+		return []string{"the first start waits for " + strings.Join(r.missingFounders(proposal), ", ")}
+	case r.cfg.Bootstrap == nil:
 		return []string{"this node waits to be added to a cluster"}
-	case !slices.Equal(m.cfg.Bootstrap, m.cfg.Peers):
+	case !slices.Equal(r.cfg.Bootstrap, r.cfg.Peers):
 		return []string{"this node waits to be added to a cluster, because its bootstrap list differs from its peers"}
-	case m.host.Now() < m.bootstrapAfter:
+	case r.host.Now() < r.bootstrapAfter:
 		return []string{"this node does not found a cluster, because it hears one that has other settings"}
 	}
 	var pending []string
-	for _, name := range m.cfg.Peers {
-		if obstacle := m.obstacle(m.contactNamed(name)); obstacle != "" && name != m.cfg.Name {
+	for _, name := range r.cfg.Peers {
+		if obstacle := r.obstacle(r.contacts.named(name)); obstacle != "" && name != r.cfg.Name {
 			pending = append(pending, fmt.Sprintf("the first start waits for %s, which %s", name, obstacle))
 		}
 	}
@@ -165,48 +168,48 @@ func (m *Machine) pendingBootstrap() []string {
 }
 
 // pendingSteps describes the differences between the configuration and the voters' peers.
-func (m *Machine) pendingSteps() []string {
-	if !m.cfg.Durable {
+func (r reporter) pendingSteps() []string {
+	if !r.cfg.Durable {
 		return nil
 	}
-	c, candidates := m.Configuration(), m.candidates()
-	if m.listed() && !c.HasName(m.cfg.Name) {
-		candidates = union(candidates, []string{m.cfg.Name})
+	c, candidates := r.Configuration(), r.candidates()
+	if r.listed() && !c.HasName(r.cfg.Name) {
+		candidates = union(candidates, []string{r.cfg.Name})
 	}
 	var pending []string
 	for _, name := range candidates {
-		pending = append(pending, m.pendingAddition(name))
+		pending = append(pending, r.pendingAddition(name))
 	}
 	for _, v := range c.Voters {
-		if text := m.pendingRemoval(v); text != "" {
+		if text := r.pendingRemoval(v); text != "" {
 			pending = append(pending, text)
 		}
 	}
-	if len(m.steps()) > 0 && m.nextStep() == nil {
+	if len(r.steps()) > 0 && r.nextStep() == nil {
 		pending = append(pending, "the next step waits until a majority of the resulting voters is up")
 	}
-	for _, r := range m.removed {
-		if m.within(r.at, removalsShown*m.cfg.TTL) && !slices.Contains(candidates, r.name) {
-			pending = append(pending, r.name+" is removed and may be switched off")
+	for _, gone := range r.removed {
+		if r.within(gone.at, removalsShown*r.cfg.TTL) && !slices.Contains(candidates, gone.name) {
+			pending = append(pending, gone.name+" is removed and may be switched off")
 		}
 	}
 	return pending
 }
 
 // pendingAddition describes what the addition of a name waits for.
-func (m *Machine) pendingAddition(name string) string {
-	c, learner := m.Configuration(), m.contactNamed(name)
-	listed, _ := m.countListing(name)
+func (r reporter) pendingAddition(name string) string {
+	c, learner := r.Configuration(), r.contacts.named(name)
+	listed, _ := r.countListing(name)
 	switch {
 	case listed < c.majority():
 		return fmt.Sprintf("%s is listed by %d of %d voters, and joins when %d list it", name, listed, len(c.Voters), c.majority())
-	case m.readyLearner(name) != nil:
+	case r.readyLearner(name) != nil:
 		return name + " is about to be added"
-	case learner == nil && name != m.cfg.Name:
+	case learner == nil && name != r.cfg.Name:
 		return name + " is to be added, but does not answer"
 	case learner != nil && !slices.Contains(learner.Peers, name):
 		return name + " is to be added, but is not among its own peers"
-	case learner != nil && m.InConflict(learner.Message):
+	case learner != nil && r.InConflict(learner.Message):
 		return name + " is to be added, but cannot join this cluster"
 	}
 	return name + " is to be added when it has finished starting"
@@ -214,11 +217,11 @@ func (m *Machine) pendingAddition(name string) string {
 
 // pendingRemoval describes what the removal of a voter waits for. It returns an empty string if
 // nothing suggests a removal.
-func (m *Machine) pendingRemoval(v Voter) string {
-	c, missing := m.Configuration(), m.missingNames()
-	_, unlisted := m.countListing(v.Name)
+func (r reporter) pendingRemoval(v Voter) string {
+	c, missing := r.Configuration(), r.missingNames()
+	_, unlisted := r.countListing(v.Name)
 	switch {
-	case v.Name == m.cfg.Name && v != m.Self(), m.successor(v) != nil:
+	case v.Name == r.cfg.Name && v != r.Self(), r.successor(v) != nil:
 		return v.Name + " has a new state directory, which replaces the previous one when that one is silent"
 	case unlisted == 0:
 		return ""

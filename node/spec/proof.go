@@ -95,7 +95,7 @@ func (s *Lock) invariantVersionsOfReplies(r Reply) bool {
 		implies(validForTree, r.Version == s.named[m] && s.IsSettled(m)))
 }
 
-// invariantPromises states that a promise stays in force, and that it passes on the mark of its
+// invariantPromises states that a promise is never withdrawn, and that it passes on the mark of its
 // configuration.
 func (s *Lock) invariantPromises(p Promise) bool {
 	return implies(s.promises[p], p.Version <= s.promised[p.By] && p.Mark >= s.versionMark[p.Version])
