@@ -199,6 +199,7 @@
 //	    - After holding for T/3, it requests grants from all members.
 //	    - It requests grants from all members at once if the tree votes that its lease depends on
 //	      expire within T/6.
+//	    - It also does so if a member of its quorum has restarted since it gave its grant.
 //	R25 Bounded handoffs
 //	    - Once other nodes wait, a node hands the lock to at most 8 more local callers, for at most
 //	      T/4. Then it releases the lock.

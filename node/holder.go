@@ -46,7 +46,7 @@ func (rq *requester) workHolding(r *request) {
 	switch {
 	case r.targets == all:
 	case r.wantsVotes, r.local.lease.longHold, late, rq.changing(), rq.drainingSince != 0,
-		rq.now >= r.heldSince.Add(rq.timing.askAll):
+		rq.reliesOnPredecessor(r), rq.now >= r.heldSince.Add(rq.timing.askAll):
 		r.targets = all // R24
 		rq.countRule(24)
 	case !r.targets.Minus(up).Empty():
@@ -56,6 +56,17 @@ func (rq *requester) workHolding(r *request) {
 	rq.sendRequests(r)
 	rq.tokens.workCommit(r)
 	rq.scheduleHolder(r, until, d.votes)
+}
+
+// reliesOnPredecessor reports whether a request has a grant from a member that has restarted since.
+// Such a grant is still valid, but it will not be renewed (R17).
+func (rq *requester) reliesOnPredecessor(r *request) bool {
+	for i := range r.targets.All() {
+		if pr := &r.progress[i]; pr.number != 0 && pr.inc != rq.peers[i].inc {
+			return true
+		}
+	}
+	return false
 }
 
 // scheduleHolder sets the timer of a holding request. The timer fires at the deadline at the

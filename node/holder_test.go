@@ -251,3 +251,27 @@ func TestR54_UnclaimedLeaseKeepsItsDeadlineWhenAMemberEndsTheSessionEarly(t *tes
 		t.Errorf("the unclaimed lease was lost and the node sent %v, want it to last until its deadline", shows(s.out))
 	}
 }
+
+// A waiter may complete its quorum with the grant of a member that has restarted since. That grant
+// is never renewed, and may expire before the holder would normally ask the other members.
+func TestR24_HolderReplacesTheGrantOfARestartedMember(t *testing.T) {
+	c := readyCluster(t, 3, nil)
+	c.start("x")
+	c.run(oneT)
+	c.filter = func(m *Message) verdict {
+		if m.Type == MsgGrant && m.From == "b" {
+			return hold
+		}
+		return pass
+	}
+	call := c.lock("x", "L")
+	c.run(10 * Millisecond)
+	c.start("a")
+	c.run(oneT * 2 / 3)
+	c.filter = nil
+	c.free(func(*Message) bool { return true })
+	c.run(oneT)
+	if c.mustAcquire("x", call); c.event("x", EventLost, call) != nil {
+		t.Error("x has lost the lock, although b and c were up")
+	}
+}
