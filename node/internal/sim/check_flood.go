@@ -22,3 +22,9 @@ func (f *flood) count(now moment, o *Options) *Violation {
 	}
 	return &Violation{Kind: "flood", Text: fmt.Sprintf("%d membership messages were sent within one lease TTL", f.messages)}
 }
+
+// allowBacklog makes room for a process that works off its inbox after a pause. Each of those
+// messages may cause one Hello and its reply.
+func (f *flood) allowBacklog(now moment, inbox int) {
+	*f = flood{since: now, messages: min(f.messages, 0) - 2*inbox}
+}

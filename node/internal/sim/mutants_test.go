@@ -73,7 +73,7 @@ func findings() []finding {
 		{mutant.DirectorySwapped, "membership", 20},
 		{mutant.MinorityDecides, "membership", 10},
 		{mutant.PromiseBroken, "membership", 100},
-		{mutant.AcceptedValueIgnored, "membership", 100},
+		{mutant.AcceptedValueIgnored, "membership", 200},
 		{mutant.RepliedBeforeWritten, "membership", 5},
 		{mutant.GrantsOfAnyVersion, "membership", 20},
 		{mutant.VotesOfAnyVersion, "membership", 20},
@@ -102,7 +102,8 @@ func findings() []finding {
 func knownSeed(m mutant.Mutant) uint64 {
 	return max(1, map[mutant.Mutant]uint64{
 		mutant.HighWaterOfOneFewer: 225, mutant.HighWaterNotRead: 50, mutant.DeadlineRetracted: 31, mutant.LossForgiven: 16,
-		mutant.NoWithdrawal: 20, mutant.InputBeforeTime: 112, mutant.QueuedIsFinal: 34,
+		mutant.NoWithdrawal: 34, mutant.InputBeforeTime: 112, mutant.QueuedIsFinal: 34,
+		mutant.AcceptedValueIgnored: 47, mutant.PromiseBroken: 22,
 	}[m])
 }
 

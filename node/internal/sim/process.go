@@ -222,6 +222,7 @@ func (s *sim) resume(p *process) {
 	}
 	inbox, waiting, life := p.inbox, p.waiting, p.life
 	p.inbox, p.waiting = nil, nil
+	s.flood.allowBacklog(s.now, len(inbox))
 	for i := range waiting {
 		if order != 2 {
 			p.awake(life, waiting[i])
