@@ -10,7 +10,7 @@
 // A test fails if a guarantee is violated: two commands run at once, a stale write is accepted, an
 // exit status is wrong, or a waiter is never served. Times are printed next to their bounds. A busy
 // machine may exceed a bound, so most times are only marked LATE. The exceptions are the waits
-// during a membership change and after an outage.
+// during a membership change, after an outage, and after a power failure.
 package acceptance
 
 import (
