@@ -48,7 +48,7 @@ func sweep(t *testing.T, n int, seed uint64) {
 
 // A restart violates no guarantee, wherever it interrupts a scenario. This test runs a small, fixed
 // sample, and TestRestartsAtEveryStep runs more.
-func TestRestartsAtSomeSteps(t *testing.T) { sweep(t, 5, 1) }
+func TestRestartsAtSomeSteps(t *testing.T) { sweep(t, 3, 1) }
 
 func scenarioNamed(name string) *Scenario {
 	all := Scenarios()

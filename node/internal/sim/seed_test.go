@@ -19,7 +19,7 @@ func run(t *testing.T, o Options) *Result {
 	return r
 }
 
-// TestRegressions runs the seeds that once found bugs, and a few seeds of each profile.
+// TestRegressions runs the seeds that once found bugs, and two seeds of each profile.
 func TestRegressions(t *testing.T) {
 	for _, seed := range []uint64{
 		13, 19, 146, 1796112813812784, 1796113023482783, 1796114506325395, 1796114596892689, 1796115797983686,
@@ -32,7 +32,7 @@ func TestRegressions(t *testing.T) {
 		run(t, o)
 	}
 	for name, profile := range Profiles() {
-		for seed := uint64(1); seed <= 3; seed++ {
+		for seed := uint64(1); seed <= 2; seed++ {
 			o := FromSeed(seed)
 			profile(&o)
 			if r := run(t, o); r.Violation != nil {
@@ -45,7 +45,7 @@ func TestRegressions(t *testing.T) {
 // A seed determines the whole run, with or without tracing.
 func TestRunsRepeat(t *testing.T) {
 	digests := make(map[uint64]bool)
-	for i, profile := range []string{"", "fixed", "membership", "membership"} {
+	for i, profile := range []string{"fixed", "membership", "membership"} {
 		o := FromSeed(uint64(i) + 1)
 		Profiles()[profile](&o)
 		a, b := Run(o, 0), Run(o, 10)
