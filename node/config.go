@@ -109,6 +109,9 @@ func (c *Config) validate() error {
 	if c.PersistentState != nil && !c.PersistentState.Valid() {
 		errs = append(errs, errors.New("node: the persistent state is damaged"))
 	}
+	if c.PersistentState != nil && c.Standalone && c.PersistentState.Membership.Configuration.Committed() {
+		errs = append(errs, errors.New("node: the state directory belongs to a cluster: give a standalone node its own"))
+	}
 	if c.PersistentState != nil && c.TreeOnly && !c.Standalone {
 		errs = append(errs, errors.New("node: TreeOnly requires a fixed list, so PersistentState must be nil"))
 	}

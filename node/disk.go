@@ -90,7 +90,7 @@ func (mb *member) nextWrite() *PersistentState {
 	if mb.quarantined { // R45: replies of the previous process may still be valid.
 		quarantine = max(quarantine, d.written.Quarantine)
 	}
-	if c := state.Configuration; c != nil {
+	if c := state.Configuration; c.Committed() {
 		mb.highWater.reserve(c.HighWater)
 	}
 	if mb.membership.IsWritten() && mb.highWater.ceiling == d.written.Ceiling &&

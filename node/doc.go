@@ -277,7 +277,8 @@
 //	    - A member with a state directory accepts no token above its written ceiling.
 //	    - After a crash, that ceiling is its high-water mark.
 //	    - When it sees a token within 2^19 of its ceiling, it writes a ceiling 2^20 above that token.
-//	    - The tokens of other nodes raise the ceiling by at most about 2^32 in one write.
+//	    - In one write, a proposal raises the ceiling by at most about 2^32, and the mark of another
+//	      voter at most doubles it.
 //	R42 Tokens across versions
 //	    - A member raises its high-water mark to that of each configuration that it adopts.
 //	    - A token is committed when R27 is satisfied under one version.

@@ -66,13 +66,19 @@ func (hw *highWater) reserve(token uint64) {
 	}
 }
 
-// maxCeilingJump bounds how far the tokens of other nodes can raise the ceiling in one write. The
-// ceiling is permanent, so one wrong message must not use up the range of tokens.
+// maxCeilingJump bounds how far a proposal can raise the ceiling in one write. The ceiling is
+// permanent, so one wrong message must not use up the range of tokens.
 const maxCeilingJump = 1 << 32
 
-// reserveReported is like reserve, for a token that another node has reported or proposed.
-func (hw *highWater) reserveReported(token uint64) {
+// reserveProposed is like reserve, for a token that any node may have proposed.
+func (hw *highWater) reserveProposed(token uint64) {
 	hw.reserve(min(token, hw.disk.written.Ceiling+maxCeilingJump))
+}
+
+// reserveReported is like reserve, for the mark of a voter. Such a mark may be far ahead if the voter
+// has run standalone before, so it may double the ceiling.
+func (hw *highWater) reserveReported(mark uint64) {
+	hw.reserve(min(mark, 2*hw.disk.written.Ceiling+maxCeilingJump))
 }
 
 // mayAccept reports whether the member would remember a token through a crash (R28, R41).
@@ -98,7 +104,7 @@ func (mb *member) handleCommit(s *session, m *Message) {
 		return
 	}
 	reply := Message{Type: MsgCommitted, Lock: m.Lock, ID: m.ID, Token: m.Token}
-	if mb.highWater.reserveReported(m.Token); mb.highWater.mayAccept(m.Token) {
+	if mb.highWater.reserveProposed(m.Token); mb.highWater.mayAccept(m.Token) {
 		base := mb.highWater.base
 		reply.Accepted = mb.highWater.accept(m.Lock, acceptedToken{m.Token, m.From, m.ID}, mb.cfg.Limits.HighWaterMarks)
 		reply.HighWater = mb.highWater.of(m.Lock)

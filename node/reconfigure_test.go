@@ -260,6 +260,40 @@ func TestM3_ClientMovesToANewCluster(t *testing.T) {
 	c.mustAcquire("x", call)
 }
 
+// foundOther starts a second cluster.
+func (c *cluster) foundOther(names ...string) {
+	c.tb.Helper()
+	c.change = func(cfg *Config) { cfg.Bootstrap = names }
+	for _, name := range names {
+		c.join(name, names)
+	}
+	c.run(2 * oneT)
+}
+
+func TestM3_ClientFollowsCorrectedPeersToAnotherCluster(t *testing.T) {
+	c := durableCluster(t, 3)
+	c.foundOther("d", "e", "f")
+	c.start("x")
+	c.run(oneT)
+	c.wantVoters("def", "x")
+	c.setPeers(letters(3), "x")
+	c.run(oneT / 8)
+	c.wantVoters("abc", "x")
+}
+
+func TestM3_ClientDoesNotFollowOneReusedHost(t *testing.T) {
+	c := durableCluster(t, 3)
+	c.start("x")
+	c.setPeers(letters(2), "a", "b", "c")
+	c.run(3 * oneT)
+	c.foundOther("c")
+	c.filter = func(m *Message) verdict { return when(m.From == "x" && m.To != "c", drop) }
+	c.run(4 * oneT)
+	if c.wantVoters("ab", "x"); len(c.membership("x").Conflicts) != 1 {
+		t.Errorf("got %+v, want a warning about c", c.membership("x"))
+	}
+}
+
 func TestM4_StableClusterSendsNoMembershipMessage(t *testing.T) {
 	c := durableCluster(t, 3)
 	c.start("b") // Not even a crash causes one.
@@ -304,6 +338,45 @@ func TestM5_NoStepLeavesTheClusterWithoutAMajority(t *testing.T) {
 	c.run(5 * oneT)
 	c.wantVoters("abc", "a")
 	c.wantPending("a", "the next step waits until a majority of the resulting voters is up")
+}
+
+func TestM5_LearnerThatCannotBeDialedIsNotAdded(t *testing.T) {
+	c := durableCluster(t, 1)
+	c.filter = func(m *Message) verdict { return when(m.To == "b" && !m.Type.FromMember(), drop) }
+	c.join("b", letters(2))
+	c.setPeers(letters(2), "a")
+	c.run(4 * oneT)
+	c.wantVoters("a", "a", "b")
+	c.wantPending("a", "b is to be added, but this node cannot reach it: check its address, and that firewalls let TCP through")
+	c.filter = nil
+	c.run(oneT / 2)
+	c.wantVoters("ab", "a", "b")
+}
+
+func TestM5_LatePromiseDoesNotReviveAnUndoneEdit(t *testing.T) {
+	c := durableCluster(t, 1)
+	c.join("b", letters(2))
+	c.run(2 * oneT)
+	c.full["a"] = true
+	c.setPeers(letters(2), "a")
+	c.run(oneT)
+	c.setPeers(letters(1), "a")
+	c.crash("b")
+	c.run(oneT)
+	c.full["a"] = false
+	c.run(4 * oneT)
+	c.wantVoters("a", "a")
+}
+
+func TestM5_NoStepReliesOnAFullDisk(t *testing.T) {
+	c := durableCluster(t, 3)
+	c.full["c"] = true // No write has failed yet, so c still reports that it is ready.
+	c.filter = func(m *Message) verdict {
+		return when(m.From == "c" && m.Membership != nil && !m.Membership.Ready, drop)
+	}
+	c.setPeers([]string{"a", "c"}, "a", "b")
+	c.run(4 * oneT)
+	c.wantVoters("abc", "a", "b")
 }
 
 func TestM6_SurvivorRecovers(t *testing.T) {

@@ -195,11 +195,24 @@ func TestR41_CeilingFollowsTheMarksOfOtherMembers(t *testing.T) {
 	}
 }
 
+func TestR41_CeilingCatchesUpWithAVoterThatIsFarAhead(t *testing.T) {
+	const mark = 1 << 51 // This is about the wall clock in microseconds.
+	s := newVoter(t)
+	for range 20 {
+		if s.answer("a", Message{Type: MsgKeepAliveAck, HighWater: mark}); s.n.disk.writing != nil {
+			s.write(true)
+		}
+	}
+	if !s.commit(mark + 1).Accepted {
+		t.Errorf("after 20 writes, the ceiling is only %d", s.n.PersistentState().Ceiling)
+	}
+}
+
 func TestR41_OneWrongTokenDoesNotUseUpTheRange(t *testing.T) {
 	s := newVoter(t)
 	s.commit(MaxToken)
 	s.answer("a", Message{Type: MsgKeepAliveAck, HighWater: MaxToken})
-	if s.write(true); s.n.PersistentState().Ceiling > 2*maxCeilingJump || s.commit(MaxToken).Accepted {
+	if s.write(true); s.n.PersistentState().Ceiling > 3*maxCeilingJump || s.commit(MaxToken).Accepted {
 		t.Errorf("the ceiling is %d, want about %d", s.n.PersistentState().Ceiling, maxCeilingJump)
 	}
 }

@@ -11,6 +11,8 @@ type contact struct {
 	Voter
 	*Message
 	since, at int64 // When the node was first heard, and when it was last heard.
+	// When the node last replied, which proves that this node can dial it. It is zero if it has not.
+	repliedAt int64
 }
 
 // contacts are ordered by the time at which they were last heard.
@@ -24,10 +26,13 @@ const maxContacts = 4 * quorum.MaxMembers
 func (cs *contacts) record(from Voter, msg *Message, now int64) {
 	c := contact{Voter: from, Message: msg, since: now, at: now}
 	if i := slices.IndexFunc(*cs, func(o contact) bool { return o.Voter == from }); i >= 0 {
-		c.since = (*cs)[i].since
+		c.since, c.repliedAt = (*cs)[i].since, (*cs)[i].repliedAt
 		*cs = slices.Delete(*cs, i, i+1)
 	} else if len(*cs) >= maxContacts {
 		*cs = slices.Delete(*cs, 0, 1)
+	}
+	if msg.Kind == HelloReply {
+		c.repliedAt = now
 	}
 	*cs = append(*cs, c)
 }

@@ -58,8 +58,8 @@
 //	    - A node adopts any higher version of its cluster, and uses that version once it is written.
 //	    - A node takes its first configuration from one of its peers, or from a voter.
 //	    - A node that has written a committed configuration never joins another cluster.
-//	    - A client without a directory follows its peers to another cluster after it has heard no
-//	      voter for 2T.
+//	    - A client without a directory can follow a majority of its peers to another cluster.
+//	    - It does so after it has heard no voter for 2T, or when it gets peers that are no voters.
 //	M4  Committing
 //	    - Version v+1 has one voter more than version v, or one voter less.
 //	    - A majority of the voters of v chooses v+1 by Paxos.
@@ -72,8 +72,10 @@
 //	    - It removes a voter that has been silent for T/2 while another directory uses its name.
 //	    - It removes a voter that has been silent for T and that a majority no longer lists.
 //	    - It adds a ready learner that a majority lists and that has written the current version.
+//	      The learner must have replied to the proposer, which shows that it can be dialed.
 //	    - It removes a voter that a majority no longer lists, unless a listed name is still missing.
 //	    - It skips a step if fewer than a majority of the resulting voters are up.
+//	    - It chooses the step after the promises, and counts only the voters that have promised.
 //	M6  Recovery
 //	    - An operator can make one stopped node the only voter, under a much higher version.
 //	    - Recovery is unsafe if a majority of the previous voters is still running.

@@ -49,7 +49,7 @@ func (m *Machine) atRest() bool {
 	switch {
 	case m.fixed():
 		return true
-	case !c.Committed(), m.countHeard(m.cfg.TTL/2) < c.majority():
+	case !c.Committed(), m.unconfirmed, m.countHeard(m.cfg.TTL/2) < c.majority():
 		return false
 	case m.IsVoter():
 		return slices.EqualFunc(c.Voters, m.cfg.Peers, func(v Voter, name string) bool { return v.Name == name })
@@ -123,16 +123,29 @@ func (m *Machine) learn(from Voter, c *Configuration) {
 			m.commit(c)
 		}
 	case own.Cluster == c.Cluster:
-		if c.Version > own.Version {
+		if m.unconfirmed = m.unconfirmed && !fromPeer; c.Version > own.Version {
 			m.commit(c)
 		}
 	case !fromPeer:
 	case !own.Committed(): // M2
 		m.resetIdentity()
 		m.commit(c)
-	case !m.cfg.Durable && m.countHeard(2*m.cfg.TTL) == 0:
+	case !m.cfg.Durable && (m.unconfirmed || m.countHeard(2*m.cfg.TTL) == 0) && m.mostPeersAreIn(c.Cluster):
+		m.unconfirmed = false
 		m.commit(c)
 	}
+}
+
+// mostPeersAreIn reports whether a majority of this node's peers belongs to the given cluster. One
+// peer is not enough, because the host of a removed member may have been reused.
+func (m *Machine) mostPeersAreIn(cluster uint64) bool {
+	count := 0
+	for _, name := range m.cfg.Peers {
+		if c := m.contacts.named(name); c != nil && c.Configuration.Committed() && c.Configuration.Cluster == cluster {
+			count++
+		}
+	}
+	return 2*count > len(m.cfg.Peers)
 }
 
 // commit makes c the latest configuration, and starts a new instance of Paxos.

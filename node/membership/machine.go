@@ -77,6 +77,10 @@ type Machine struct {
 	// No bootstrap is proposed before this time, because a cluster with other settings exists.
 	bootstrapAfter int64
 
+	// This client has got peers that may belong to another cluster, and none of them has answered
+	// with its own cluster yet (M3).
+	unconfirmed bool
+
 	proposer proposer
 	pending  request // The Prepare or Accept whose reply waits for a write.
 	random   uint64
@@ -96,6 +100,7 @@ func New(cfg Config, host Host) *Machine {
 		m.resetIdentity()
 	}
 	m.updateAddrs(nil)
+	m.checkPeers()
 	return m
 }
 
@@ -159,10 +164,18 @@ func (m *Machine) SetDesired(d Desired) error {
 	m.updateAddrs(nil)
 	if changed {
 		m.placeholder = placeholder(d.Peers)
+		m.checkPeers()
 		m.greet()
 	}
 	m.Advance()
 	return nil
+}
+
+// checkPeers is called when the node gets its peers. If a client knows none of them as a voter, the
+// operator may want it to use another cluster.
+func (m *Machine) checkPeers() {
+	c := m.Configuration()
+	m.unconfirmed = !m.CanVote() && c.Committed() && !slices.ContainsFunc(m.cfg.Peers, c.HasName)
 }
 
 // State returns the state that must be written. The pointer changes only if the state does.

@@ -1,7 +1,6 @@
 package membership
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/treequorum/dmutex/node/internal/mutant"
@@ -17,8 +16,8 @@ type proposer struct {
 	ballot    Ballot
 	awaited   Kind           // Promise or Accepted, or zero if no ballot is in progress.
 	replied   []string       // The voters that have sent the awaited reply.
-	value     *Configuration // The value to propose.
-	valueFrom Ballot         // The ballot in which a voter accepted value, or zero if it is new.
+	value     *Configuration // The latest value in the promises, and later the proposed value.
+	valueFrom Ballot         // The ballot in which a voter accepted value, or zero.
 	highWater uint64         // The highest token in the promises.
 }
 
@@ -44,15 +43,14 @@ func (m *Machine) propose() {
 	if !m.mayDecide() || m.host.Now() < p.next {
 		return
 	}
-	value := cmp.Or(m.state.Value, planner{m}.nextStep())
-	if value == nil {
+	if m.state.Value == nil && (planner{m}).nextStep(m.state.Configuration.Names()) == nil {
 		return
 	}
 	p.round = min(max(p.round, m.state.Promised.Round)+1, MaxVersion)
 	if p.ballot.Round == p.round { // Only a faulty voter can use up the rounds.
 		return
 	}
-	p.ballot, p.value, p.valueFrom, p.highWater = Ballot{p.round, p.id}, value, Ballot{}, 0
+	p.ballot, p.value, p.valueFrom, p.highWater = Ballot{p.round, p.id}, nil, Ballot{}, 0
 	m.backOff()
 	p.attempts++
 	m.broadcast(&Message{Kind: Prepare, Ballot: p.ballot}, Promise)
@@ -156,11 +154,24 @@ func (m *Machine) handleReply(from string, msg *Message) {
 	case msg.Kind == Accepted:
 		m.commit(p.value)
 	default:
-		if p.valueFrom == (Ballot{}) { // No value can have been chosen, so this voter is free.
-			value := *p.value
-			value.Version, value.HighWater = m.state.Configuration.Version+1, p.highWater
-			p.value = &value
-		}
-		m.broadcast(&Message{Kind: Accept, Ballot: p.ballot, Configuration: p.value}, Accepted)
+		m.proposeValue()
 	}
+}
+
+// proposeValue starts the second phase of a ballot that a majority has promised.
+//
+// If no promise contains a value, this voter is free to choose. It chooses the step only now, because
+// the promises may have been delayed while an operator undid the edit. It relies only on the voters
+// that have promised, because they have just proved that they can write (M5). If they are too few
+// for any step, the ballot waits for further promises.
+func (m *Machine) proposeValue() {
+	p := &m.proposer
+	if p.value == nil {
+		step := planner{m}.nextStep(p.replied)
+		if step == nil {
+			return
+		}
+		p.value = &Configuration{Cluster: step.Cluster, Version: step.Version + 1, Voters: step.Voters, HighWater: p.highWater}
+	}
+	m.broadcast(&Message{Kind: Accept, Ballot: p.ballot, Configuration: p.value}, Accepted)
 }

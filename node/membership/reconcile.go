@@ -12,11 +12,13 @@ import (
 // member can therefore return while a rollout is half done.
 type planner struct{ *Machine }
 
-// nextStep returns the voters that should come next, or nil if no step is due.
-func (p planner) nextStep() *Configuration {
-	steps := p.steps()
-	if i := slices.IndexFunc(steps, p.hasMajorityUp); i >= 0 {
-		return steps[i]
+// nextStep returns the voters that should come next, or nil if no step is due. Only the voters
+// with the given names count as up.
+func (p planner) nextStep(among []string) *Configuration {
+	for _, step := range p.steps() {
+		if p.hasMajorityUp(step, among) {
+			return step
+		}
 	}
 	return nil
 }
@@ -90,8 +92,14 @@ func (p planner) readyLearner(name string) *contact {
 			c.Configuration.Version == config.Version
 		p.cfg.Mutants.Override(mutant.EmptyLearnerAdded, &current, c.Directory != 0)
 		return c.Name == name && c.Ready && current && slices.Contains(c.Peers, name) &&
-			p.within(c.at, p.cfg.TTL/2)
+			p.isDialable(c)
 	})
+}
+
+// isDialable reports whether a node has recently replied to this one. A voter that nobody can dial
+// would count toward the majority without ever granting.
+func (p planner) isDialable(c *contact) bool {
+	return c.repliedAt != 0 && p.within(c.repliedAt, p.cfg.TTL/2)
 }
 
 // successor returns the node that uses a voter's name with another directory, or nil.
@@ -104,22 +112,23 @@ func (p planner) successor(v Voter) *contact {
 
 // hasMajorityUp reports whether a majority of the voters of next is up. A step must not leave the
 // cluster without a quorum, because no later step could repair that.
-func (p planner) hasMajorityUp(next *Configuration) bool {
+func (p planner) hasMajorityUp(next *Configuration, among []string) bool {
 	count := 0
 	for _, v := range next.Voters {
-		if !p.Configuration().Has(v) || p.isUp(v) {
+		if !p.Configuration().Has(v) || slices.Contains(among, v.Name) && p.isUp(v) {
 			count++
 		}
 	}
 	return count >= next.majority()
 }
 
-// isUp reports whether a voter can grant locks. A voter counts as down once another directory has
-// been heard under its name.
+// isUp reports whether a voter can grant locks. A voter counts as down if it cannot write, or
+// once another directory has been heard under its name.
 func (p planner) isUp(v Voter) bool {
 	heard, up := p.host.Liveness(v.Name)
 	other := p.successor(v)
-	return up && p.within(heard, p.cfg.TTL/2) && (other == nil || other.at < heard)
+	own := p.contacts.of(v)
+	return up && (own == nil || own.Ready) && p.within(heard, p.cfg.TTL/2) && (other == nil || other.at < heard)
 }
 
 // mutateRemoval returns next. With a bug injected for tests, the step that removes a voter also

@@ -104,20 +104,23 @@ func (m *Machine) role() Role {
 	return RoleClient
 }
 
-// InConflict reports whether the sender of a message cannot be in one cluster with this node.
-func (m *Machine) InConflict(msg *Message) bool { return m.conflict(msg) != "" }
+// InConflict reports whether the sender of a message can never be in one cluster with this node.
+// That is not true for a client, which may move to another cluster (M3).
+func (m *Machine) InConflict(msg *Message) bool { return m.CanVote() && m.conflict(msg) != "" }
 
 // conflict returns why the sender of a Hello cannot be in one cluster with this node. It returns an
-// empty string if the sender can. A client follows any cluster, so it has no conflicts.
+// empty string if the sender can.
 func (m *Machine) conflict(msg *Message) string {
 	own, theirs := m.state.Configuration, msg.Configuration
 	switch {
-	case !m.CanVote() || msg.Peers == nil:
+	case msg.Peers == nil:
 	case m.fixed() && !theirs.Fixed():
 		return "has a state directory, but this member has none: give one to every member or to none"
-	case !m.fixed() && theirs.Fixed():
+	case m.cfg.Durable && theirs.Fixed():
 		return "has no state directory, but this member has one: give one to every member or to none"
 	case !own.Committed() || !theirs.Committed() || own.Cluster == theirs.Cluster:
+	case !m.CanVote():
+		return "belongs to another cluster than the one that this client uses: check the peers of this client, and restart it"
 	case m.fixed():
 		return "has other peers: members without state directories must all have the same peers"
 	default:
@@ -185,7 +188,7 @@ func (r reporter) pendingSteps() []string {
 			pending = append(pending, text)
 		}
 	}
-	if len(r.steps()) > 0 && r.nextStep() == nil {
+	if len(r.steps()) > 0 && r.nextStep(c.Names()) == nil {
 		pending = append(pending, "the next step waits until a majority of the resulting voters is up")
 	}
 	for _, gone := range r.removed {
@@ -211,6 +214,8 @@ func (r reporter) pendingAddition(name string) string {
 		return name + " is to be added, but is not among its own peers"
 	case learner != nil && r.InConflict(learner.Message):
 		return name + " is to be added, but cannot join this cluster"
+	case learner != nil && name != r.cfg.Name && r.IsVoter() && slices.Contains(r.cfg.Peers, name) && !r.isDialable(learner):
+		return name + " is to be added, but this node cannot reach it: check its address, and that firewalls let TCP through"
 	}
 	return name + " is to be added when it has finished starting"
 }
