@@ -63,6 +63,7 @@ func (n *Node) followMembership() {
 	if next := n.membership.Configuration(); next != n.latest().Configuration {
 		n.useConfiguration(next)
 		if !n.mutants.Has(mutant.HighWaterNotCarried) {
+			n.countRule(42)
 			n.highWater.raise(next.HighWater) // R42
 		}
 	}
@@ -82,20 +83,25 @@ func (n *Node) advanceMembership() {
 
 // publishPeers emits EventPeers if the voters or any address have changed.
 func (sh *shared) publishPeers() {
-	addrs, voters := make(map[string]string), make([]string, len(sh.peers))
-	for _, name := range sh.membership.Peers() {
-		addrs[name] = sh.membership.Addr(name)
+	peers, last := sh.membership.Peers(), &sh.published
+	unchanged := slices.EqualFunc(sh.peers, last.Voters, func(p peer, name string) bool {
+		return p.name == name && p.addr == last.Addrs[name] && cmp.Or(sh.membership.Addr(name), p.addr) == p.addr
+	})
+	if unchanged && slices.Equal(peers, last.peers) &&
+		!slices.ContainsFunc(peers, func(name string) bool { return sh.membership.Addr(name) != last.Addrs[name] }) {
+		return
+	}
+	last.peers, last.Addrs, last.Voters = peers, make(map[string]string), nil
+	for _, name := range peers {
+		last.Addrs[name] = sh.membership.Addr(name)
 	}
 	for i := range sh.peers {
 		p := &sh.peers[i]
 		p.addr = cmp.Or(sh.membership.Addr(p.name), p.addr) // A removed voter keeps its address.
-		addrs[p.name], voters[i] = p.addr, p.name
+		last.Addrs[p.name], last.Voters = p.addr, append(last.Voters, p.name)
 	}
-	maps.DeleteFunc(addrs, func(_, addr string) bool { return addr == "" })
-	if !maps.Equal(addrs, sh.published.Addrs) || !slices.Equal(voters, sh.published.Voters) {
-		sh.published.Addrs, sh.published.Voters = addrs, voters
-		sh.emit(Event{Type: EventPeers, Addrs: addrs, Voters: voters})
-	}
+	maps.DeleteFunc(last.Addrs, func(_, addr string) bool { return addr == "" })
+	sh.emit(Event{Type: EventPeers, Addrs: last.Addrs, Voters: last.Voters})
 }
 
 // handleMembership passes a message to the membership machine.

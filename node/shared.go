@@ -36,6 +36,7 @@ type shared struct {
 	published  struct {            // The content of the latest EventPeers.
 		Addrs  map[string]string
 		Voters []string
+		peers  []string // The desired peers at that time.
 	}
 	disk disk
 

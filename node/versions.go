@@ -257,6 +257,7 @@ func (mb *member) nameLatestVersion() {
 		mb.timers.set(&mb.settling, until)
 		return
 	}
+	mb.countRule(38)
 	mb.named, mb.isVoter = version, mb.membership.IsVoter()
 	if version > 1 && mb.membership.CanVote() { // No reply counts under a version before the first.
 		mb.settledAt = mb.now.Add(mb.timing.sessionTimeout)

@@ -72,8 +72,8 @@ func carelessScenarios() []Scenario {
 			mutant: mutant.BootstrapByMajority, kind: "configurations", length: 9, alone: true, spares: 2, plays: growsWhileUnreachable,
 		},
 		{
-			Name: "unaware", Shows: "a learner that hears nobody is not added, so it may found a cluster of its own",
-			mutant: mutant.EmptyLearnerAdded, kind: "configurations", length: 4, spares: 1, plays: deafLearnerBootstraps,
+			Name: "unaware", Shows: "a learner that has written nothing is not added, so it may found a cluster of its own",
+			mutant: mutant.EmptyLearnerAdded, kind: "configurations", length: 4, spares: 1, plays: emptyLearnerBootstraps,
 		},
 	}
 }
@@ -236,14 +236,17 @@ func growsWhileUnreachable(s *script) {
 	s.hasVoters(8000, "abc")
 }
 
-func deafLearnerBootstraps(s *script) {
-	for member := range firstClient {
-		s.partition(0, 4000, member, s.index('d'), false)
-	}
-	s.give(0, "abcd", "abcd", byReload)
+func emptyLearnerBootstraps(s *script) {
+	s.isolate(0, 1400, "d")
+	s.give(0, "d", "abcd", byReload)
+	s.fillDisks(1300, 2000, "d")
+	s.give(1401, "abc", "abcd", byReload)
+	s.isolate(1450, 4000, "d")
+	s.switchOff(1500, "d")
+	s.switchOn(2100, "d")
 	s.setBootstrap(3000, "d", "d")
 	s.give(3000, "d", "d", byReload)
-	s.hasVoters(3500, "d")
+	s.hasVoters(3700, "d")
 }
 
 func tokenFromMajority(s *script) {
