@@ -57,7 +57,7 @@ func TestCheckExplainsErrors(t *testing.T) {
 		{"port 0", "", map[string]string{"DMUTEX_PEERS": "a=h:1,b=h:0"}, nil, []string{"DMUTEX_PEERS: ", "other nodes cannot dial port"}},
 		{"not on the list", peers + "name = \"x\"", nil, nil, []string{`a.toml:2: name: "x" is not one of the peers`}},
 		{"no state directory", peers + "name = \"a\"", nil, nil, []string{`add the line state = "/var/lib/dmutex" to `, "a.toml"}},
-		{"bootstrap without this node", peers + "bootstrap = [\"b\"]", nil, []string{"--name", "a", "--state", t.TempDir()}, []string{"a.toml:2: bootstrap: "}},
+		{"a name twice in bootstrap", peers + "bootstrap = [\"b\", \"b\"]", nil, []string{"--name", "a", "--state", t.TempDir()}, []string{"a.toml:2: bootstrap: "}},
 		{"an empty list of peers", "peers = []", nil, nil, []string{"a.toml:1: peers: ", "list every member"}},
 		{"no peers", "", nil, nil, []string{"list all members with --peers"}},
 		{"no peers in the file", "log-level = \"info\"", nil, nil, []string{"list all members in ", "a.toml, as in peers = ["}},
@@ -134,7 +134,7 @@ func TestCheckHintsAtEvenNumbers(t *testing.T) {
 
 // An empty node whose bootstrap setting differs from its peers would wait forever.
 func TestCheckWarnsOfABootstrapThatDiffersFromThePeers(t *testing.T) {
-	for bootstrap, warns := range map[string]bool{"c,b,a": false, "a,b": true, "a,b,x": true} {
+	for bootstrap, warns := range map[string]bool{"c,b,a": false, "a,b": true, "a,b,x": true, "b,c": true} {
 		status, _, stderr := checkAgent(t, "", "--name", "a", "--peers", "a=127.0.0.1:1,b=127.0.0.1:2,c=127.0.0.1:3", "--state", t.TempDir(), "--bootstrap", bootstrap)
 		if status != exitOK || strings.Contains(stderr, "bootstrap") != warns {
 			t.Errorf("%s: status %d, %q; want 0, and a warning: %t", bootstrap, status, stderr, warns)
