@@ -92,8 +92,8 @@ func (m *Machine) missingFounders(proposal *Configuration) []string {
 // peer answers and knows no committed configuration, while some founder is gone or has written
 // another proposal. A founder is gone if it was wiped, or was taken out of the peers.
 //
-// A founder that is gone may have committed the proposal, and a withdrawal then costs that cluster a
-// voter. The node therefore withdraws only while its settings ask it to found a cluster.
+// A founder that is gone may have committed the proposal, and a withdrawal then costs that cluster
+// a voter. The node therefore withdraws only while its settings ask it to found a cluster.
 func (m *Machine) isHopeless(proposal *Configuration) bool {
 	if !slices.Equal(m.cfg.Peers, m.cfg.Bootstrap) {
 		return false

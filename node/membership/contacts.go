@@ -11,7 +11,8 @@ type contact struct {
 	Voter
 	*Message
 	since, at int64 // When the node was first heard, and when it was last heard.
-	// When the node last replied, which proves that this node can dial it. It is zero if it has not.
+	// The time of the node's last HelloReply, or zero if there was none. A reply proves that this
+	// node can dial the other one.
 	repliedAt int64
 }
 

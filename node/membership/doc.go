@@ -5,10 +5,11 @@
 // only while the members change. Locks need no leader and no log, and a cluster whose
 // configuration is stable sends no message of this package.
 //
-// Like package node, this package is a deterministic state machine. Package node is its only user,
-// and its API may change in any release. A [Machine] learns about locks only through its [Host],
-// and the lock protocol uses only the result of [Machine.Configuration]. Rules R37 to R42 of package
-// node explain how leases and fencing tokens stay safe while the configuration changes.
+// Like package node, this package is a deterministic state machine. Only package node runs it, and
+// its API may change in any release. A [Machine] learns about locks only through its [Host]. The
+// lock protocol depends on the result of [Machine.Configuration], and not on Paxos. Rules R37 to
+// R42 of package node explain how leases and fencing tokens stay safe while the configuration
+// changes.
 //
 // # Terms
 //
@@ -16,7 +17,7 @@
 //	directory ID   A random number that identifies one state directory.
 //	peers          The names that an operator wants as voters: the desired configuration.
 //	voter          A node whose name and directory ID are in the configuration.
-//	learner        A node that has a state directory and is among its own peers, but is no voter.
+//	learner        A node with a state directory that is among its own peers, but is not a voter.
 //	client         Any other node.
 //	written        Stored durably. No message depends on a state before that state is written.
 //	settled        A voter is settled when none of its replies counts under an earlier version.
@@ -53,13 +54,14 @@
 //	    - Version 1 is committed when every founder has written the proposal.
 //	    - The high-water mark of version 1 is the founders' highest wall clock, in microseconds.
 //	    - A node withdraws from an uncommitted proposal only by drawing a new directory ID.
-//	    - It withdraws only to join a committed cluster, or while its peers equal its bootstrap list.
+//	    - It withdraws only to join a committed cluster, or while its peers equal its bootstrap
+//	      list.
 //	M3  Learning
 //	    - A node adopts any higher version of its cluster, and uses that version once it is written.
 //	    - A node takes its first configuration from one of its peers, or from a voter.
 //	    - A node that has written a committed configuration never joins another cluster.
 //	    - A client without a directory can follow a majority of its peers to another cluster.
-//	    - It does so after it has heard no voter for 2T, or when it gets peers that are no voters.
+//	    - The client does so if no voter has replied for 2T, or if none of its peers is a voter.
 //	M4  Committing
 //	    - Version v+1 has one voter more than version v, or one voter less.
 //	    - A majority of the voters of v chooses v+1 by Paxos.
@@ -88,5 +90,5 @@
 // hosts return. Two clusters never share a voter, because a directory has written its cluster ID
 // before it becomes one. Nobody uses a configuration before it is committed.
 //
-// The directory model contains Spin models of these rules.
+// The subdirectory "model" contains Spin models of these rules.
 package membership

@@ -23,7 +23,7 @@ type Host interface {
 	HighWater() uint64
 	// WallMark returns the wall clock in microseconds.
 	WallMark() uint64
-	// Liveness returns when a voter last replied, and whether it is able to grant locks.
+	// Liveness returns the time of a voter's last reply, and whether it is able to grant locks.
 	Liveness(voter string) (heard int64, up bool)
 }
 
@@ -65,8 +65,9 @@ type Machine struct {
 	host Host
 	cfg  Config
 
-	// The machine decides by state, but its messages report only written. A crash can therefore
-	// never take back anything that another node has heard.
+	// The field state is the latest state, and written is the latest one that is durable. Decisions
+	// use state, but messages depend only on written. A crash can therefore never undo anything
+	// that another node has received.
 	state, written *State
 	placeholder    *Configuration // The result of Configuration while none is committed.
 
@@ -77,8 +78,8 @@ type Machine struct {
 	// No bootstrap is proposed before this time, because a cluster with other settings exists.
 	bootstrapAfter int64
 
-	// This client has got peers that may belong to another cluster, and none of them has answered
-	// with its own cluster yet (M3).
+	// This node is a client whose peers may belong to another cluster. No peer has confirmed yet
+	// that it belongs to the cluster that the client uses (M3).
 	unconfirmed bool
 
 	proposer proposer
@@ -100,7 +101,7 @@ func New(cfg Config, host Host) *Machine {
 		m.resetIdentity()
 	}
 	m.updateAddrs(nil)
-	m.checkPeers()
+	m.updateUnconfirmed()
 	return m
 }
 
@@ -164,16 +165,16 @@ func (m *Machine) SetDesired(d Desired) error {
 	m.updateAddrs(nil)
 	if changed {
 		m.placeholder = placeholder(d.Peers)
-		m.checkPeers()
+		m.updateUnconfirmed()
 		m.greet()
 	}
 	m.Advance()
 	return nil
 }
 
-// checkPeers is called when the node gets its peers. If a client knows none of them as a voter, the
-// operator may want it to use another cluster.
-func (m *Machine) checkPeers() {
+// updateUnconfirmed sets unconfirmed after the peers were set. If none of a client's peers is a
+// voter, the operator may want the client to use another cluster.
+func (m *Machine) updateUnconfirmed() {
 	c := m.Configuration()
 	m.unconfirmed = !m.CanVote() && c.Committed() && !slices.ContainsFunc(m.cfg.Peers, c.HasName)
 }

@@ -21,7 +21,7 @@ type proposer struct {
 	highWater uint64         // The highest token in the promises.
 }
 
-// request is a Prepare or an Accept that this voter has agreed to.
+// request is a Prepare or an Accept, together with the name of its sender.
 type request struct {
 	from string
 	*Message
@@ -160,10 +160,10 @@ func (m *Machine) handleReply(from string, msg *Message) {
 
 // proposeValue starts the second phase of a ballot that a majority has promised.
 //
-// If no promise contains a value, this voter is free to choose. It chooses the step only now, because
-// the promises may have been delayed while an operator undid the edit. It relies only on the voters
-// that have promised, because they have just proved that they can write (M5). If they are too few
-// for any step, the ballot waits for further promises.
+// If no promise contains a value, this voter is free to choose. It chooses the step only now,
+// because the promises may have been delayed while an operator undid the edit. It relies only on
+// the voters that have promised, because they have just proved that they can write (M5). If they
+// are too few for any step, the ballot waits for further promises.
 func (m *Machine) proposeValue() {
 	p := &m.proposer
 	if p.value == nil {

@@ -7,13 +7,13 @@ import (
 	"github.com/treequorum/dmutex/quorum"
 )
 
-// planner chooses the step that moves the configuration toward the voters' peers (M5). It only reads
-// the machine. It counts the voters that list each name, and does not compare whole lists. A wiped
-// member can therefore return while a rollout is half done.
+// planner chooses the step that moves the configuration toward the voters' peers (M5). It only
+// reads the machine. It counts the voters that list each name, and does not compare whole lists. A
+// wiped member can therefore return while a rollout is half done.
 type planner struct{ *Machine }
 
-// nextStep returns the voters that should come next, or nil if no step is due. Only the voters
-// with the given names count as up.
+// nextStep returns a configuration with the voters that should come next, or nil if no step is due.
+// Its version is still the current one. Only the voters named in among can count as up.
 func (p planner) nextStep(among []string) *Configuration {
 	for _, step := range p.steps() {
 		if p.hasMajorityUp(step, among) {

@@ -5,7 +5,8 @@ import (
 	"errors"
 )
 
-// Ballot orders the attempts to choose the next configuration. No ballot is used twice.
+// Ballot orders the attempts to choose the next configuration. No ballot is used twice for one
+// version. The rounds start again with each version.
 type Ballot struct {
 	Round uint64
 	// Proposer is a random number that identifies the proposing process.
@@ -17,7 +18,8 @@ func (b Ballot) compare(o Ballot) int {
 }
 
 // State is what a node keeps in its state directory about membership. The zero value is an empty
-// directory. A State is immutable. It is stored as JSON, so the names of its fields must not change.
+// directory. A State is immutable. It is stored as JSON, so the names of its fields must not
+// change.
 type State struct {
 	// Directory is the directory ID. If it is zero, the machine draws a new ID. A driver that
 	// detects a copied directory therefore only has to reset this field (M1).
