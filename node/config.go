@@ -24,7 +24,8 @@ type Limits struct {
 	// The number of locks whose highest fencing token a member stores separately.
 	HighWaterMarks int
 	Calls          int // The number of calls that wait or hold at this node.
-	// The number of fencing tokens that a member reserves with one write to its state directory.
+	// TokenReserve is the number of fencing tokens that a member reserves with one write to its
+	// state directory.
 	TokenReserve int
 }
 
@@ -41,8 +42,8 @@ func DefaultLimits() Limits {
 type Config struct {
 	// Name identifies this node within the cluster.
 	Name string
-	// Members lists the names that should be the voters, in any order. A node that is not listed is
-	// a client.
+	// Members lists the names that should be the voters, in any order. Package membership calls
+	// them the peers. A node that is not listed is a client, unless it is still a voter.
 	Members []string
 	// Addrs maps member names to addresses. The node passes the addresses on to other nodes.
 	Addrs map[string]string

@@ -46,13 +46,14 @@
 //	configuration    One version of the set of voters. See package membership.
 //	voter            A member of a configuration, identified by its name and its directory ID.
 //	ceiling          A written bound on the fencing tokens that a member has accepted.
+//	named version    The version under which a member's replies count. Each reply carries it.
 //
 // # Reading the code
 //
 // Start with node.go, which has the API, and step.go, which shows how an input passes through a
-// node. The member is in member.go, session.go and member_grants.go. The requester is in requester.go,
-// which lists its other files. validity.go contains the safety rule. A reader who is not
-// interested in changes of the members can skip versions.go, reconfigure.go and disk.go.
+// node. The member is in member.go, session.go and member_grants.go. The requester is in
+// requester.go, which lists its other files. validity.go contains the safety rule. A reader who is
+// not interested in changes of the members can skip versions.go, reconfigure.go and disk.go.
 //
 // # Messages
 //
@@ -251,8 +252,8 @@
 //	    - A probe is an Inspect that asks for nothing. It always gets a reply, and that reply does
 //	      count as a sign of life.
 //
-// Package membership decides which nodes are the voters, through numbered configurations. Leases and
-// tokens stay safe from one version to the next by these rules:
+// Package membership decides which nodes are the voters, through numbered configurations. Leases
+// and tokens stay safe from one version to the next by these rules:
 //
 //	R37 Voters
 //	    - Only a voter grants, votes and accepts tokens.
@@ -264,7 +265,7 @@
 //	    - A vote for the majority counts under any version.
 //	R39 Settling
 //	    - A voter that knows a later version casts no vote for the tree.
-//	    - It goes on granting until it names that version, even if it has been removed.
+//	    - It keeps granting until it names that version, even if it has been removed.
 //	    - It names the later version T/3(1+d) after its last vote for the tree.
 //	    - It is settled T(1+d) after that, and only then votes for the tree again.
 //	    - After a crash, the quarantine replaces both waits.
@@ -276,7 +277,8 @@
 //	R41 Token ceilings
 //	    - A member with a state directory accepts no token above its written ceiling.
 //	    - After a crash, that ceiling is its high-water mark.
-//	    - When it sees a token within 2^19 of its ceiling, it writes a ceiling 2^20 above that token.
+//	    - When it sees a token within 2^19 of its ceiling, it writes a ceiling 2^20 above that
+//	      token.
 //	    - In one write, a proposal raises the ceiling by at most about 2^32, and the mark of another
 //	      voter at most doubles it.
 //	R42 Tokens across versions
@@ -285,7 +287,7 @@
 //	    - An acceptance does not count under a later version than it named.
 //	R43 Writes
 //	    - A node uses a configuration or a ceiling only after it is written.
-//	    - A node that cannot write goes on granting under the version that it has.
+//	    - A node that cannot write keeps granting under the version that it has.
 //	    - Requesters treat a member as down if it names an old version T/2 after a change.
 //	R44 Fixed lists
 //	    - Members without state directories have one configuration, which never changes.
@@ -298,7 +300,8 @@
 //	    - The quarantine lasts for the longer of the present T(1+d) and the written one.
 //	    - A member with a state directory grants only after it has written its T(1+d).
 //	R46 Checkpoint
-//	    - A node that stops cleanly and has a disk writes a checkpoint instead of sending Goodbye.
+//	    - A node that has a state directory and stops cleanly writes a checkpoint instead of sending
+//	      Goodbye.
 //	    - The checkpoint contains its counters, grants, vote, highest mark, named version and
 //	      resumable calls.
 //	    - The leases of resumable calls are not released.

@@ -189,7 +189,7 @@ type Output struct {
 	Messages []Message // The messages to send, in order.
 	Events   []Event   // The events to deliver, in order.
 	// Write is a state that the driver must store durably, or nil. The driver must not wait for the
-	// disk before it steps the node again, and must report the result to [Node.Written]. At most one
-	// write is outstanding. The state is immutable, and stays valid.
+	// disk before it steps the node again, and must report the result to [Node.Written]. At most
+	// one write is outstanding. The state is immutable, and stays valid.
 	Write *PersistentState
 }

@@ -17,7 +17,7 @@ import (
 type highWater struct {
 	*shared
 	timer
-	// The member has relearned the highest tokens since it started.
+	// The member knows a bound on its earlier tokens, from its ceiling or from the other members.
 	known   bool
 	base    uint64                   // No token up to this value is accepted for any lock.
 	highest uint64                   // The highest token accepted or learned, over all locks.
@@ -75,8 +75,8 @@ func (hw *highWater) reserveProposed(token uint64) {
 	hw.reserve(min(token, hw.disk.written.Ceiling+maxCeilingJump))
 }
 
-// reserveReported is like reserve, for the mark of a voter. Such a mark may be far ahead if the voter
-// has run standalone before, so it may double the ceiling.
+// reserveReported is like reserve, for the mark of a voter. Such a mark may be far ahead if the
+// voter has run standalone before, so it may double the ceiling.
 func (hw *highWater) reserveReported(mark uint64) {
 	hw.reserve(min(mark, 2*hw.disk.written.Ceiling+maxCeilingJump))
 }

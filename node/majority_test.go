@@ -2,8 +2,8 @@ package node
 
 import "testing"
 
-// requestsMajority reports whether the latest KeepAlive to a member requests majority votes, and whether there
-// was a KeepAlive at all.
+// requestsMajority reports whether the latest KeepAlive to a member requests majority votes, and
+// whether there was a KeepAlive at all.
 func requestsMajority(out []Message, name string) (need, said bool) {
 	for _, m := range out {
 		if m.Type == MsgKeepAlive && m.To == name {

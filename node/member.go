@@ -21,7 +21,7 @@ type member struct {
 	votedAt          Instant // When a reply last carried the vote in voted.
 	majorityRequests int     // The number of requesters that ask for the majority fallback.
 
-	settledAt Instant       // When its replies under earlier versions have all expired (R39).
+	settledAt Instant       // When all replies under earlier versions have expired (R39).
 	settling  settlingTimer // Fires when the member may name a new version, or is settled.
 }
 

@@ -15,7 +15,7 @@ type peer struct {
 	addr string // The member's address, or empty if it is unknown.
 
 	directory uint64 // The member's directory ID, or zero in a fixed list (R37).
-	named     uint64 // The highest version that its current process has named (R38), or zero.
+	named     uint64 // The highest version that the member's current process has named (R38).
 	client    bool   // The node reports that it is not a voter.
 
 	// These fields decide how long the member's grants, and its support for a kind of quorum (its
@@ -25,8 +25,8 @@ type peer struct {
 	session      uint64                // The number of this node's session at the member.
 	grants       expiry                // When the member's grants to this node expire (R17).
 	previous     []previousIncarnation // Earlier incarnations whose grants may still be valid.
-	treeVote     expiry                // When its support for tree quorums expires (R14).
-	majorityVote Instant               // When its support for majorities expires (R14).
+	treeVote     expiry                // When the member's vote for tree quorums expires (R14).
+	majorityVote Instant               // When the member's vote for majorities expires (R14).
 	vote         Vote                  // The kind of quorum that the member last supported.
 
 	// These fields detect links that work in only one direction.

@@ -37,7 +37,8 @@ func (c *Config) isQuorum(tree *quorum.Tree, up quorum.Set) bool {
 	return up.Len() >= quorum.Majority(tree.Size())
 }
 
-// treeOf returns the quorum tree of the request's lock in a configuration, and caches it in the request.
+// treeOf returns the quorum tree of the request's lock in a configuration, and caches it in the
+// request.
 func (sh *shared) treeOf(r *request, l *layout) *quorum.Tree {
 	if r.tree.Size() != len(l.Voters) { // The tree depends only on the number of voters.
 		r.tree = sh.cfg.tree(l, r.local.name)

@@ -14,8 +14,8 @@ import (
 // ErrFixedList is the error of [Node.SetPeers] for a change that needs state directories.
 var ErrFixedList = membership.ErrFixedList
 
-// SetPeers replaces [Config].Members, Addrs and Bootstrap. The node keeps the map, which must not be
-// modified afterwards. The configuration follows later, when a majority of the voters agree.
+// SetPeers replaces [Config].Members, Addrs and Bootstrap. The node keeps the map, which must not
+// be modified afterwards. The configuration follows later, when a majority of the voters agree.
 //
 // A member of a fixed list can change only addresses, and gets [ErrFixedList] otherwise. A client
 // cannot list itself. After an error, nothing has changed.
@@ -139,7 +139,7 @@ func (sh *shared) admits(p *peer, m *Message) bool {
 	if periodic && (otherCluster || otherDirectory || m.Version != c.Version) {
 		sh.membership.Inform(m.header())
 	}
-	// A node without a configuration refuses every request, so it may as well say so.
+	// A node without a configuration admits requests of any cluster, but only to refuse them.
 	return !otherDirectory && (!otherCluster || !c.Committed())
 }
 

@@ -10,8 +10,8 @@ import (
 // requester is the role that acquires and holds locks. It drives each request through its states,
 // and delegates everything else to the parts below.
 //
-// The life of a request is spread over these files, in order: callers.go, acquire.go, requester_replies.go,
-// validity.go and holder.go.
+// The life of a request is spread over these files, in order: callers.go, acquire.go,
+// requester_replies.go, validity.go and holder.go.
 type requester struct {
 	*shared
 	requestTable
@@ -64,7 +64,7 @@ type request struct {
 	targets   quorum.Set // The members whose grants are wanted now.
 	blocked   quorum.Set // The members whose grant belongs to a node that may be dead.
 
-	yields map[string]progress // What it yielded to members that have been removed.
+	yields map[string]progress // The grants that were yielded to removed members, by name (R18).
 
 	wantsVotes     bool    // The request needs the majority fallback (R33).
 	byMajority     bool    // At some point, only the majority fallback upheld the lease.

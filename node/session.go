@@ -38,7 +38,7 @@ type session struct {
 	goodbye bool
 	// The session is from a checkpoint and may have missed a Release.
 	resumed       bool
-	client        bool                      // The requester was no voter when the session began.
+	client        bool                      // The requester was not a voter when the session began.
 	wantsMajority bool                      // The requester asks for the majority fallback.
 	requests      map[string]*queuedRequest // The granted or queued requests, by lock name.
 	// ended holds the counter of the latest ended request of each lock, so that a delayed Request

@@ -58,7 +58,7 @@ type Status struct {
 	DiskFailing     bool         // The latest write to the state directory failed.
 	Duplicates      []string     // The voters under whose names two processes run, sorted.
 	HasQuorum       bool         // The members that are up are enough to grant locks.
-	AwaitingContact []string     // The voters that lack contact, if the others are no quorum.
+	AwaitingContact []string     // The voters that are out of contact, if the rest are not a quorum.
 	Peers           []PeerStatus // The voters of the configurations in use, sorted by name.
 	Locks           int          // The number of locks with state at this member.
 	Sessions        int          // The number of requester processes that this member serves.

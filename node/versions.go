@@ -244,7 +244,7 @@ func (r *request) renumber(was numbering, before, peers []peer) {
 type settlingTimer struct{ timer }
 
 // nameLatestVersion makes this member name the current version in its replies, as soon as its last
-// vote for the tree has expired (R39). Until then it goes on granting, even if it was removed.
+// vote for the tree has expired (R39). Until then it keeps granting, even if it was removed.
 func (mb *member) nameLatestVersion() {
 	version := mb.latest().Version
 	if mb.named == version {

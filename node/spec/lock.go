@@ -21,8 +21,8 @@ package spec
 
 // These types are names. Two names can only be compared for equality.
 type (
-	// Member is a node that grants locks. A node that has lost its state directory is another member
-	// (R37), and a reply of one member never counts for another.
+	// Member is a node that grants locks. A node that has lost its state directory is another
+	// member (R37), and a reply of one member never counts for another.
 	Member uint32
 	// Incarnation distinguishes the processes that run under one member's name.
 	Incarnation uint32

@@ -125,7 +125,8 @@ func (s *Lock) invariantOneHolder(a, b Requester) bool {
 	return implies(s.Holds(a) && s.Holds(b), a == b)
 }
 
-// invariantMarks states that a member's mark and its ceiling cover every token that it has accepted.
+// invariantMarks states that a member's mark and its ceiling cover every token that it has
+// accepted.
 func (s *Lock) invariantMarks(a acceptance) bool {
 	t, under := a.proposal.Token, s.acceptedUnder[a]
 	return s.versionMark[s.named[a.by]] <= s.mark[a.by] &&

@@ -69,7 +69,7 @@ func (s *sim) start(p *process) {
 }
 
 // coreConfig returns the configuration of the next process. A host uses its state directory if it
-// is in its own list, or if it has been a member before. Any other node is a client.
+// is among its own peers, or if it has been a member before. Any other node is a client.
 func (p *process) coreConfig() node.Config {
 	s := p.sim
 	cfg := node.Config{
