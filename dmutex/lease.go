@@ -24,8 +24,8 @@ const yieldInterval = 8
 // Lease is a held lock. The node renews the lease for as long as it runs and reaches a quorum, so a
 // lease has no time limit of its own. Its methods are safe for concurrent use.
 //
-// If the program drops a Lease without calling Unlock, the lock stays held, because work may still be
-// running under it. The node then logs a warning with the location of the Lock call.
+// If the program drops a Lease without calling Unlock, the lock stays held, because work may still
+// be running under it. The node then logs a warning with the location of the Lock call.
 // [Node.ForceUnlock] frees such a lock, and [WithMaxHold] prevents the situation.
 type Lease struct {
 	// The node refers only to the state. The garbage collector can therefore tell when the program
@@ -53,13 +53,13 @@ func (l *Lease) Name() string { return l.name }
 func (l *Lease) ID() string { return l.id.String() }
 
 // RequestID identifies the request through which the node acquired the lock. It is a prefix of
-// [Lease.ID]. Members only know requests, so use RequestID to search their logs. Consecutive leases on
-// one node can share a request.
+// [Lease.ID]. Members only know requests, so use RequestID to search their logs. Consecutive leases
+// on one node can share a request.
 func (l *Lease) RequestID() string { return l.id.RequestID() }
 
-// Context returns a context that ends when the lease ends. [context.Cause] then returns a [LostError]
-// or [ErrUnlocked]. If the lease expired while this process was paused, the returned context has
-// already ended.
+// Context returns a context that ends when the lease ends. [context.Cause] then returns a
+// [LostError] or [ErrUnlocked]. If the lease expired while this process was paused, the returned
+// context has already ended.
 //
 // The context has the values of the context that was passed to Lock, but not its deadline or its
 // cancellation.
@@ -76,9 +76,9 @@ func (l *Lease) Context() context.Context {
 	return context.WithValue(l.ctx, leaseKey{}, l)
 }
 
-// Remaining returns how long the lock stays held if no member answers from now on. It returns zero if
-// the lease has ended. Remaining reads the clock on each call, so the result is also correct just
-// after this process was paused. It does not wait for the network.
+// Remaining returns how long the lock stays held if no member answers from now on. It returns zero
+// if the lease has ended. Remaining reads the clock on each call, so the result is also correct
+// just after this process was paused. It does not wait for the network.
 func (l *Lease) Remaining() time.Duration {
 	if l.refresh(); l.hasEnded() {
 		return 0
@@ -91,15 +91,20 @@ func (l *Lease) Remaining() time.Duration {
 // usually takes one round trip. Call it early in a separate goroutine to overlap it with other
 // work.
 //
-// Members keep tokens in memory, which has two consequences. First, if no majority remembers the
-// previous tokens, Token blocks until every member has answered. That happens after the first start
-// of a cluster, and when a member restarts while another member is down. The lock stays held in
-// the meantime, so give ctx a deadline. Second, after a majority has forgotten the tokens, new
-// tokens continue from the members' wall clocks. A token can then be lower than an earlier one if
-// those clocks are behind, or if one of them was ahead at an earlier start.
+// If the members have state directories ([Config].StateDir), any majority that can write to its
+// directories is enough, and tokens keep rising whatever the wall clocks show.
+//
+// Members without state directories keep tokens in memory, which has two consequences. First, if no
+// majority remembers the previous tokens, Token blocks until every member has answered. That
+// happens after the first start of a cluster, and when a member restarts while another member is
+// down. The lock stays held in the meantime, so give ctx a deadline. Second, after a majority has
+// forgotten the tokens, new tokens continue from the members' wall clocks. A token can then be
+// lower than an earlier one if those clocks are behind, or if one of them was ahead at an earlier
+// start.
 //
 // If ctx ends first, Token returns a [NoQuorumError]. If the lease ends first, it returns a
-// [LostError], [ErrNotHeld] or [ErrClosed]. Once Token has succeeded, it always returns the same token.
+// [LostError], [ErrNotHeld] or [ErrClosed]. Once Token has succeeded, it always returns the same
+// token.
 func (l *Lease) Token(ctx context.Context) (uint64, error) {
 	issued := l.tokenIssued()
 	if isClosed(issued) {
@@ -210,8 +215,9 @@ func (l *leaseState) event(kind EventKind, message string) Event {
 	return Event{Kind: kind, Message: message, Lock: l.name, LeaseID: id, RequestID: id[:strings.LastIndexByte(id, '.')]}
 }
 
-// isHeld reports whether the lease is still valid. If its last known deadline has passed, isHeld first
-// lets the loop process that, because the loop may not have run since this process was paused.
+// isHeld reports whether the lease is still valid. If its last known deadline has passed, isHeld
+// first lets the loop process that, because the loop may not have run since this process was
+// paused.
 func (l *leaseState) isHeld() bool {
 	if l.untilDeadline() <= 0 {
 		l.refresh()
