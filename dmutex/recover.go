@@ -19,8 +19,8 @@ import (
 // Recover is outside the guarantees. If the lost voters are in fact running, for example behind a
 // partition, a lock can have two holders.
 //
-// The argument cfg is the member's configuration. Recover locks the state directory, and calls
-// confirm once with the configuration that the member knew last. It changes the directory only if
+// The argument cfg is the Config with which the member runs. Recover locks the state directory, and
+// calls confirm once with the voters that the member knew last. It changes the state only if
 // confirm returns true. It waits for the disk, and does not use the network. On Linux, the files
 // keep the owner of the directory if root calls Recover.
 //
@@ -46,7 +46,7 @@ func Recover(cfg Config, confirm func(status.Membership) bool) error {
 	if dir, ok := disk.(statedir.OS); ok {
 		defer dir.RestoreOwner()
 	}
-	if c := store.State.Membership.Configuration; c == nil || c.Version == 0 {
+	if !store.State.Membership.Configuration.Committed() {
 		return inField("StateDir", errEmpty)
 	}
 	state, random := store.State, cfg.hooks.WithDefaults().Seed
@@ -70,12 +70,9 @@ func Recover(cfg Config, confirm func(status.Membership) bool) error {
 // storedMembership describes the configuration in the state of the named member.
 func storedMembership(state *membership.State, name string) status.Membership {
 	c := state.Configuration
-	m := membership.Status{Cluster: c.Cluster, Version: c.Version, Role: status.RoleLearner}
-	for _, v := range c.Voters {
-		m.Voters = append(m.Voters, v.Name)
-		if v.Name == name && v.Directory == state.Directory {
-			m.Role = status.RoleVoter
-		}
+	m := membership.Status{Cluster: c.Cluster, Version: c.Version, Role: membership.RoleLearner, Voters: c.Names()}
+	if c.Has(membership.Voter{Name: name, Directory: state.Directory}) {
+		m.Role = membership.RoleVoter
 	}
 	return membershipStatus(&m, false)
 }
