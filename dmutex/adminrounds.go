@@ -13,8 +13,8 @@ const (
 	maxForces      = 4
 )
 
-// rounds routes the answers to inspections and forced unlocks from the loop to their callers. A round
-// is one such operation, and its number is part of all its messages.
+// rounds routes the answers to inspections and forced unlocks from the loop to their callers. A
+// round is one such operation, and its number is part of all its messages.
 type rounds struct {
 	inspections, forces slots
 
@@ -37,8 +37,8 @@ func newRounds() *rounds {
 	return &rounds{inspections: make(slots, maxInspections), forces: make(slots, maxForces), active: make(map[uint64]chan node.Event)}
 }
 
-// open waits for a slot, and starts a round that can buffer the given number of answers. It returns nil
-// if ctx ends or the node stops first.
+// open waits for a slot, and starts a round that can buffer the given number of answers. It returns
+// nil if ctx ends or the node stops first.
 func (r *rounds) open(ctx context.Context, in slots, stopped <-chan struct{}, buffer int) *round {
 	// Check first, because select might pick a free slot although ctx has ended.
 	if ctx.Err() != nil {
@@ -65,8 +65,8 @@ func (r *rounds) close(round *round) {
 	<-round.slots
 }
 
-// deliver passes an answer to its round without blocking. If the round has ended or its buffer is full,
-// the answer is dropped like a message that was lost in the network.
+// deliver passes an answer to its round without blocking. If the round has ended or its buffer is
+// full, the answer is dropped like a message that was lost in the network.
 func (r *rounds) deliver(e *node.Event) {
 	r.mu.Lock()
 	answers := r.active[e.Round]

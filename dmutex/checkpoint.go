@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// checkpointFile is the file in the state directory that Close writes and the next Start removes.
+	// checkpointFile is the file in the state directory that Close writes and the next Start
+	// removes.
 	checkpointFile = "checkpoint.json"
 	// checkpointFormat increases only when older versions must not use the file.
 	checkpointFormat = 1
@@ -21,8 +22,8 @@ const (
 	maxSavedGrants = 10_000
 )
 
-// checkpoint is what a clean stop leaves for the next process. With it, a restart looks like a pause
-// to the rest of the cluster. Later versions may add fields.
+// checkpoint is what a clean stop leaves for the next process. With it, a restart looks like a
+// pause to the rest of the cluster. Later versions may add fields.
 type checkpoint struct {
 	Format   int              `json:"format"`
 	ClockID  string           `json:"clock"` // the clock to which all times in the file refer
@@ -113,9 +114,9 @@ func checkpointID(disk statedir.Disk) string {
 	return fmt.Sprintf("%d %d", info.Inode, info.Birth)
 }
 
-// takeCheckpoint reads the checkpoint and removes it, so that no two processes resume from it (R47). It
-// returns nil, nil if there is no checkpoint. A checkpoint that cannot be removed is harmless, because
-// it becomes too old during this node's startup wait.
+// takeCheckpoint reads the checkpoint and removes it, so that no two processes resume from it
+// (R47). It returns nil, nil if there is no checkpoint. A checkpoint that cannot be removed is
+// harmless, because it becomes too old during this node's startup wait.
 func takeCheckpoint(disk statedir.Disk) (*checkpoint, *coldStart) {
 	path, fileID := disk.Path(checkpointFile), checkpointID(disk)
 	text, err := statedir.Take(disk, checkpointFile)
@@ -139,8 +140,8 @@ func takeCheckpoint(disk statedir.Disk) (*checkpoint, *coldStart) {
 	return &saved, nil
 }
 
-// writeCheckpoint does not sync the file. A checkpoint is useless after a reboot, and a partial one is
-// not valid JSON.
+// writeCheckpoint does not sync the file. A checkpoint is useless after a reboot, and a partial one
+// is not valid JSON.
 func writeCheckpoint(disk statedir.Disk, saved *checkpoint) error {
 	if err := disk.Create(checkpointFile, 0o600); err != nil {
 		return err

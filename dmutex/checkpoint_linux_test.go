@@ -97,8 +97,8 @@ func TestWaitersWithTicketsKeepTheirPlaces(t *testing.T) {
 		}
 		wait("a", "1", "2", "dead")
 		wait("c", "3")
-		// No real process restarts in zero time. Without the pause, a member could process the end of
-		// the old connections after the first message of the new process.
+		// No real process restarts in zero time. Without the pause, a member could process the end
+		// of the old connections after the first message of the new process.
 		s.stop("a")
 		time.Sleep(time.Millisecond)
 		s.run("a")

@@ -57,8 +57,8 @@
 //
 //   - The rate of every clock stays within [Config].MaxClockDrift of real time. A virtual machine
 //     whose clock stops while it is paused violates this condition.
-//   - No state directory is rolled back or cloned at block level. Without state directories, at most
-//     one process runs under each member's name.
+//   - No state directory is rolled back or cloned at block level. Without state directories, at
+//     most one process runs under each member's name.
 //
 // The file docs/GUARANTEES.md lists the actions of an operator that are outside this promise.
 //
@@ -85,9 +85,9 @@
 // # Starting and stopping
 //
 // A member that starts does not know what its previous process granted. It therefore grants nothing
-// during a startup wait of LeaseTTL × (1 + MaxClockDrift), which is 3.3 seconds by default. The other
-// members keep granting locks in the meantime. If all members start together, Lock blocks for that
-// time. On Linux, [Config].StateDir lets a member skip the wait after a clean restart.
+// during a startup wait of LeaseTTL × (1 + MaxClockDrift), which is 3.3 seconds by default. The
+// other members keep granting locks in the meantime. If all members start together, Lock blocks for
+// that time. On Linux, [Config].StateDir lets a member skip the wait after a clean restart.
 //
 // # Security
 //

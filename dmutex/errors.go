@@ -162,8 +162,8 @@ type LostError struct {
 	// Unrenewed is how long before the loss the lease was last renewed. It is zero if the loss was
 	// not caused by missing renewals.
 	Unrenewed time.Duration
-	// Missing lists the members that did not answer when the renewals stopped, sorted by name. It is
-	// usually empty if this process was paused.
+	// Missing lists the members that did not answer when the renewals stopped, sorted by name. It
+	// is usually empty if this process was paused.
 	Missing []string
 	// By identifies the operator who forced the unlock, in the operator's own words.
 	By string

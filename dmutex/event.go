@@ -29,19 +29,19 @@ type EventKind string
 const (
 	// EventAcquired reports a new lease. It sets RequestID, LeaseID, Label and Waited.
 	EventAcquired EventKind = "acquired"
-	// EventFailed reports a call that ended without the lock. It sets RequestID, Waited, Missing and
-	// Reason, which is "busy", "no_quorum", "config_mismatch", "overloaded", "closed" or "canceled".
-	// Node and Label describe the caller that was first in line, if one is known.
+	// EventFailed reports a call that ended without the lock. It sets RequestID, Waited, Missing
+	// and Reason, which is "busy", "no_quorum", "config_mismatch", "overloaded", "closed" or
+	// "canceled". Node and Label describe the caller that was first in line, if one is known.
 	EventFailed EventKind = "failed"
 	// EventReleased reports that a lease was unlocked. It sets RequestID, LeaseID and Held.
 	EventReleased EventKind = "released"
 	// EventLosing warns that a lease has not been renewed for a quarter of the lease TTL, or is
-	// otherwise close to its deadline. It sets RequestID, LeaseID, Unrenewed, Remaining and Missing.
-	// A lease can be lost without this warning, for example while the process is paused. On a node
-	// with more than 256 leases, the warning can be late by a quarter of the lease TTL.
+	// otherwise close to its deadline. It sets RequestID, LeaseID, Unrenewed, Remaining and
+	// Missing. A lease can be lost without this warning, for example while the process is paused.
+	// On a node with more than 256 leases, the warning can be late by a quarter of the lease TTL.
 	EventLosing EventKind = "losing"
-	// EventRenewed reports that a lease was renewed after EventLosing. It sets RequestID, LeaseID and
-	// Remaining.
+	// EventRenewed reports that a lease was renewed after EventLosing. It sets RequestID, LeaseID
+	// and Remaining.
 	EventRenewed EventKind = "renewed"
 	// EventLost reports that a lease ended before it was unlocked. It sets RequestID, LeaseID and
 	// Held. Reason, Unrenewed, Missing and By are those of the [LostError].
@@ -73,11 +73,11 @@ const (
 	EventResolved EventKind = "resolved"
 )
 
-// Events about the protocol, which require [Config].ProtocolEvents. They all set Lock and RequestID,
-// except for EventStarted. The events at a member also set Node to the requesting node.
+// Events about the protocol, which require [Config].ProtocolEvents. They all set Lock and
+// RequestID, except for EventStarted. The events at a member also set Node to the requesting node.
 const (
-	// EventRequested reports that this node sent a request to the members. If the request replaces a
-	// withdrawn one, it sets Replaces.
+	// EventRequested reports that this node sent a request to the members. If the request replaces
+	// a withdrawn one, it sets Replaces.
 	EventRequested EventKind = "requested"
 	// EventWithdrawn reports that this node withdrew a request, because fewer than a majority of
 	// the members are up. The Lock calls behind the request continue to wait.
@@ -89,7 +89,8 @@ const (
 	// EventQueued reports that this member queued a request. It sets Behind.
 	EventQueued EventKind = "queued"
 	// EventEnded reports that a request or its grant ended at this member. It sets Granted and
-	// Reason, which is "released", "stale", "yielded", "superseded", "session_expired" or "shutdown".
+	// Reason, which is "released", "stale", "yielded", "superseded", "session_expired" or
+	// "shutdown".
 	EventEnded EventKind = "ended"
 	// EventStarted reports that the startup wait of this member is over.
 	EventStarted EventKind = "started"
@@ -116,7 +117,8 @@ type Event struct {
 	// Token is a fencing token.
 	Token uint64
 
-	// Node is the other node that the event concerns. A warning may name several, separated by commas.
+	// Node is the other node that the event concerns. A warning may name several, separated by
+	// commas.
 	Node string
 	// Addr is the network address that a warning concerns. It may also be a comma-separated list.
 	Addr string
@@ -239,7 +241,8 @@ func (em *emitter) emit(e Event) {
 	if em.log.Enabled(level) {
 		fields := e.fields()
 		if e.Kind == EventLost && e.Reason == string(LossForced) {
-			// The agent that forced the unlock logs the same fields, so that an audit finds both lines.
+			// The agent that forced the unlock logs the same fields, so that an audit finds both
+			// lines.
 			fields[logfield.Audit], fields[logfield.Holder] = true, em.self
 		}
 		em.log.Log(e.Time, level, e.Message, fields)

@@ -11,21 +11,22 @@ import (
 )
 
 // ForceUnlock ends a lease on any node of the cluster. The holder's node ends the lease with
-// [LossForced] and releases the lock. The holder's program still has to stop by itself, as after any
-// loss. Until it does, it can write to a resource that does not check fencing tokens.
+// [LossForced] and releases the lock. The holder's program still has to stop by itself, as after
+// any loss. Until it does, it can write to a resource that does not check fencing tokens.
 //
 // The leaseID selects the lease; take it from an inspection. If that lease has already ended, its
-// successor is not affected. If leaseID is empty, ForceUnlock inspects the lock and ends the lease that
-// it finds. The who argument identifies the operator and the motive in 1 to 128 bytes, and is passed to
-// the holder.
+// successor is not affected. If leaseID is empty, ForceUnlock inspects the lock and ends the lease
+// that it finds. The who argument identifies the operator and the motive in 1 to 128 bytes, and is
+// passed to the holder.
 //
 // ForceUnlock blocks until the holder's node has confirmed, or until ctx ends. Repeating a recent
 // successful call with the same leaseID succeeds again, so it is safe to retry.
 //
 // ForceUnlock returns [ErrNotHeld] if the lock is free or the lease has ended. It returns
-// [ErrHolderSilent] if the holder's node does not answer, which includes the time in which that node
-// restarts. The lease of a dead or partitioned node ends by itself, LeaseTTL × (1 + MaxClockDrift) after
-// the members last heard from it. The other errors are [ErrInvalidName] and [ErrClosed].
+// [ErrHolderSilent] if the holder's node does not answer, which includes the time in which that
+// node restarts. The lease of a dead or partitioned node ends by itself,
+// LeaseTTL × (1 + MaxClockDrift) after the members last heard from it. The other errors are
+// [ErrInvalidName] and [ErrClosed].
 func (n *Node) ForceUnlock(ctx context.Context, lock, leaseID, who string) (status.Forced, error) {
 	err := errors.Join(checkName("lock name", lock, MaxLockNameBytes), checkName("who", who, MaxLabelBytes))
 	if err == nil && leaseID == "" {

@@ -23,17 +23,17 @@ const (
 	availabilityBatch = 64
 )
 
-// Inspect asks all members for their state, and reports the holder and the waiters of every lock. If
-// lock is not empty, the result also describes that lock and its quorum tree. See also
+// Inspect asks all members for their state, and reports the holder and the waiters of every lock.
+// If lock is not empty, the result also describes that lock and its quorum tree. See also
 // [Node.InspectLock], which is cheaper if only one lock matters.
 //
-// Inspect returns as soon as all members that are up have answered. It waits for 2 seconds or one lease
-// TTL, whichever is shorter. If ctx ends earlier, Inspect returns the answers that it has. A member
-// answers at most 32 queries of one node per second, and fewer if it has thousands of locks.
+// Inspect returns as soon as all members that are up have answered. It waits for 2 seconds or one
+// lease TTL, whichever is shorter. If ctx ends earlier, Inspect returns the answers that it has. A
+// member answers at most 32 queries of one node per second, and fewer if it has thousands of locks.
 //
 // If fewer than a majority of the members answer, Inspect returns a partial result together with a
-// [NoQuorumError]. The other errors are [ErrInvalidName], [ErrClosed], and the error of a ctx that ended
-// before any member was asked.
+// [NoQuorumError]. The other errors are [ErrInvalidName], [ErrClosed], and the error of a ctx that
+// ended before any member was asked.
 func (n *Node) Inspect(ctx context.Context, lock string) (status.Cluster, error) {
 	var named status.Lock
 	var namedErr error
@@ -109,8 +109,8 @@ func (n *Node) tree(lock string) (places []status.TreeMember) {
 	return places
 }
 
-// addAvailability records for each lock whether the members that answered could grant it. It returns a
-// NoQuorumError if so few members answered that the reports may omit a holder.
+// addAvailability records for each lock whether the members that answered could grant it. It
+// returns a NoQuorumError if so few members answered that the reports may omit a holder.
 func (n *Node) addAvailability(reports *inspect.Reports, name string, locks []status.Lock) error {
 	able, missing := reports.Granters()
 	for batch := range slices.Chunk(locks, availabilityBatch) {
@@ -138,7 +138,8 @@ func (n *Node) addAvailability(reports *inspect.Reports, name string, locks []st
 	return err
 }
 
-// collect gathers the reports of this node and of all members. It covers all locks if lock is empty.
+// collect gathers the reports of this node and of all members. It covers all locks if lock is
+// empty.
 func (n *Node) collect(ctx context.Context, lock string) (*inspect.Reports, error) {
 	round := n.rounds.open(ctx, n.rounds.inspections, n.stopped, 4*(int(n.voters.Load())+4))
 	switch {
@@ -175,7 +176,8 @@ func (n *Node) collect(ctx context.Context, lock string) (*inspect.Reports, erro
 	return &in.Reports, n.Err()
 }
 
-// inspection is an inspection in progress. It measures time in ticks of a twenty-fourth of the lease TTL.
+// inspection is an inspection in progress. It measures time in ticks of a twenty-fourth of the
+// lease TTL.
 type inspection struct {
 	inspect.Reports
 

@@ -396,8 +396,9 @@ func (l *loop) tick() {
 	}
 }
 
-// check is the periodic check of members and leases. It runs at least 16 times per lease TTL. That also
-// bounds how late the node notices a sleep of the machine, during which Go's timers do not advance.
+// check is the periodic check of members and leases. It runs at least 16 times per lease TTL. That
+// also bounds how late the node notices a sleep of the machine, during which Go's timers do not
+// advance.
 func (l *loop) check() {
 	n := l.node
 	l.alarms.check = l.after(n.cfg.LeaseTTL / 16)
@@ -441,8 +442,8 @@ func (l *loop) checkLeases() {
 	}
 }
 
-// readDeadline copies the current deadline of a lease from the core. It reports false if the core no
-// longer holds the lease.
+// readDeadline copies the current deadline of a lease from the core. It reports false if the core
+// no longer holds the lease.
 func (l *loop) readDeadline(lease *leaseState) (node.Instant, bool) {
 	deadline, ok := l.core.Deadline(l.now, lease.id.Call)
 	if ok {
@@ -486,7 +487,8 @@ func (l *loop) survives(lease *leaseState) bool {
 }
 
 // beginClose ends the calls and leases that will not survive the stop. Their locks stay held until
-// the holders unlock them, so that no other node acquires a lock while its holder is still stopping.
+// the holders unlock them, so that no other node acquires a lock while its holder is still
+// stopping.
 func (l *loop) beginClose() {
 	l.closeBy = l.after(min(l.node.cfg.LeaseTTL/4, maxCloseWait))
 	l.checkBy(l.closeBy)
@@ -617,7 +619,8 @@ func (l *loop) claim(c *call, try bool) bool {
 	return true
 }
 
-// claimLease gives a call the lease that was saved under its ticket. It returns nil if there is none.
+// claimLease gives a call the lease that was saved under its ticket. It returns nil if there is
+// none.
 func (l *loop) claimLease(c *call) *leaseState {
 	lease := l.leases[l.unclaimed[c.ticket()]]
 	if lease == nil || lease.hasEnded() || !l.core.Claim(l.now, lease.id.Call) {

@@ -39,8 +39,8 @@ func (n *Node) SetPeers(peers []Peer) error {
 	return n.reconfigure(func(c *Config) { c.Peers = peers })
 }
 
-// reconfigure passes the peers and the bootstrap list that edit leaves in a configuration to the
-// core.
+// reconfigure calls edit with a copy of the node's current Config. It validates the resulting peers
+// and bootstrap list, and passes them to the core.
 func (n *Node) reconfigure(edit func(*Config)) (err error) {
 	if !n.step(func(l *loop) {
 		current, next := n.desired.Load(), n.cfg
@@ -126,8 +126,8 @@ func (n *Node) membership() *membership.Status {
 	return &s
 }
 
-// joining says what a node waits for that has not joined a cluster. It returns an empty string for
-// any other node, and for a founder that only waits for its own startup.
+// joining describes what a node is waiting for before it can join a cluster. It returns an empty
+// string if the node has joined one, or if it is a founder that only waits for its own startup.
 func joining(m *membership.Status) string {
 	if m.Version > 0 {
 		return ""

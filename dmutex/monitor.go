@@ -40,11 +40,11 @@ type monitor struct {
 	// These fields hold the results of the last check.
 	silent   []string // the members that did not answer
 	noQuorum bool
-	voters   []string // the voters of the active configurations
+	voters   []string // the voters of the configurations in use
 	version  uint64   // the version of the configuration
 	hint     string   // the request to delete the bootstrap list, once it is logged
-	// when each notice about the membership was first due under this version, or zero once it is
-	// logged
+	// notices maps each pending step of the membership to the time at which it was first seen under
+	// this version. The time is zero once the step has been logged.
 	notices map[string]node.Instant
 }
 
@@ -112,7 +112,7 @@ func (m *monitor) checkMembership(l *loop, s *node.Status) {
 		})
 	}
 	for _, text := range ms.Pending {
-		if !ms.NeedsBootstrap { // The warning about that says more.
+		if !ms.NeedsBootstrap { // The warning about the missing bootstrap list has more detail.
 			m.notice(l, text)
 		}
 	}
@@ -164,7 +164,7 @@ func (m *monitor) checkQuorum(s node.Status, delay time.Duration) bool {
 	warning := Event{Message: "no lock can be acquired through this node", Err: err}
 	switch tooFew, ok := errors.AsType[*NoQuorumError](err); {
 	case s.Membership.NeedsBootstrap && len(m.silent) == 0:
-		delay = warn.Never // Another warning says what to write for a first start.
+		delay = warn.Never // Another warning names the setting for a first start.
 	case !ok:
 		delay = 0 // A configuration mismatch does not end by itself.
 	case len(tooFew.Starting) > 0 && tooFew.Members-len(tooFew.Missing) >= s.Majority:
@@ -282,8 +282,8 @@ func (m *monitor) isOtherMember(name string) bool {
 	return ok && name != m.events.self
 }
 
-// keyOf returns the part of a condition's key that stands for a node. All non-members share one key,
-// because they choose their own names and could otherwise create any number of conditions.
+// keyOf returns the part of a condition's key that stands for a node. All non-members share one
+// key, because they choose their own names and could otherwise create any number of conditions.
 func (m *monitor) keyOf(name string) string {
 	if m.isOtherMember(name) {
 		return name

@@ -13,12 +13,13 @@ import (
 
 // Do acquires the named lock, calls f, and releases the lock when f returns or panics.
 //
-// The context that f receives is derived from ctx, and also ends when the lock is lost. The function
-// must stop its work then. The lock stays held until f returns, even after ctx has ended. Use
-// [LeaseFrom] in f to obtain the lease and its fencing token.
+// The context that f receives is derived from ctx, and also ends when the lock is lost. The
+// function must stop its work then. The lock stays held until f returns, even after ctx has ended.
+// Use [LeaseFrom] in f to obtain the lease and its fencing token.
 //
-// If the lock cannot be acquired, Do returns the error of [Mutex.Lock] without calling f. Otherwise it
-// returns the error of f. If the lock was lost before f returned, the error also matches [LostError].
+// If the lock cannot be acquired, Do returns the error of [Mutex.Lock] without calling f. Otherwise
+// it returns the error of f. If the lock was lost before f returned, the error also matches
+// [LostError].
 func (n *Node) Do(ctx context.Context, name string, f func(ctx context.Context) error, opts ...Option) error {
 	lease, err := n.Mutex(name, opts...).Lock(ctx)
 	if err != nil {
@@ -27,8 +28,8 @@ func (n *Node) Do(ctx context.Context, name string, f func(ctx context.Context) 
 	return lease.do(ctx, f)
 }
 
-// TryDo is like [Node.Do], but uses [Mutex.TryLock]. If the lock is busy, TryDo returns a [BusyError]
-// without calling f.
+// TryDo is like [Node.Do], but uses [Mutex.TryLock]. If the lock is busy, TryDo returns a
+// [BusyError] without calling f.
 func (n *Node) TryDo(ctx context.Context, name string, f func(ctx context.Context) error, opts ...Option) error {
 	lease, err := n.Mutex(name, opts...).TryLock(ctx)
 	if err != nil {
@@ -68,15 +69,16 @@ func (n *Node) Mutex(name string, opts ...Option) *Mutex {
 // are served in the order of their calls. While other nodes wait, a node hands the lock to at most
 // eight more of its own callers, for at most a quarter of the lease TTL.
 //
-// A node may cache a lock that it has acquired eight times in a row without contention. It then keeps
-// its grants for a twenty-fourth of the lease TTL after each Unlock, so that the next Lock needs no
-// message. Another node waits one round trip longer for a cached lock. If the caching node crashes at
-// that moment, other nodes wait as if it had held the lock. [WithLongHold] disables caching.
+// A node may cache a lock that it has acquired eight times in a row without contention. It then
+// keeps its grants for a twenty-fourth of the lease TTL after each Unlock, so that the next Lock
+// needs no message. Another node waits one round trip longer for a cached lock. If the caching node
+// crashes at that moment, other nodes wait as if it had held the lock. [WithLongHold] disables
+// caching.
 //
 // When ctx ends, Lock returns at once with an error that matches ctx's error. The error is a
 // [BusyError] if another caller was ahead, and a [NoQuorumError] if too few members answered. Lock
-// can also fail with [ErrInvalidName], [ErrClosed], [ErrConfigMismatch] or [ErrOverloaded]. After any
-// error, the lock is not held and the call has left the queue.
+// can also fail with [ErrInvalidName], [ErrClosed], [ErrConfigMismatch] or [ErrOverloaded]. After
+// any error, the lock is not held and the call has left the queue.
 //
 // Locks are not reentrant. If ctx is derived from the context of a lease that holds this lock on
 // this node, as in a nested call of [Node.Do], Lock returns [ErrDeadlock].
@@ -100,9 +102,9 @@ func (m *Mutex) heldIn(ctx context.Context) bool {
 }
 
 // TryLock acquires the lock only if it is free. It blocks for at most two round trips to a quorum
-// plus a twenty-fourth of the lease TTL. If another node holds the lock, TryLock waits up to 10 ms for
-// a release that may be in flight, and then returns a [BusyError]. Its other errors are those of
-// [Mutex.Lock].
+// plus a twenty-fourth of the lease TTL. If another node holds the lock, TryLock waits up to 10 ms
+// for a release that may be in flight, and then returns a [BusyError]. Its other errors are those
+// of [Mutex.Lock].
 func (m *Mutex) TryLock(ctx context.Context) (*Lease, error) { return m.lock(ctx, true) }
 
 // call is a Lock or TryLock in progress.
@@ -181,8 +183,8 @@ func (m *Mutex) acquire(ctx context.Context, try bool, waiting *async.Notifier[s
 	return r.lease, nil
 }
 
-// failure converts the core's report of a failed call to an error. The cause is the context's error,
-// or nil if the call failed for another reason.
+// failure converts the core's report of a failed call to an error. The cause is the context's
+// error, or nil if the call failed for another reason.
 func (m *Mutex) failure(e *node.Event, cause error) error {
 	switch e.Failure {
 	case node.FailBusy:

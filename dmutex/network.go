@@ -176,8 +176,8 @@ func (w *network) saveAddresses() {
 	}
 }
 
-// startGossip joins the gossip of the members. Learners and former members take part, clients do
-// not.
+// startGossip joins the gossip of the members. Learners and former members take part, but
+// clients do not.
 func (w *network) startGossip() (err error) {
 	cfg := &w.node.cfg
 	if cfg.Client {

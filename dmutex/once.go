@@ -137,7 +137,8 @@ type marker struct {
 }
 
 // run holds the lock until its time is over, or somebody ends the hold by force. After a loss it
-// takes it again. When another node did the work, too, it waits behind that: its time may end later.
+// takes it again. When another node did the work, too, it waits behind that: its time may end
+// later.
 func (m *marker) run() {
 	mutex := m.node.Mutex(m.Lock, WithLabel(DoneLabel), withTicket(fmt.Sprint(m.Since, m.Until)), WithLongHold(), OnWaiting(func(w status.Waiting) {
 		if w.Label == DoneLabel {

@@ -103,8 +103,8 @@ func (c *Config) validatePeers() error {
 	return inField("Peers", errors.Join(errs...))
 }
 
-// checkPeerAddr checks the address of a peer. This node never dials its own address, so that address
-// only has to be valid for listening.
+// checkPeerAddr checks the address of a peer. This node never dials its own address, so that
+// address only has to be valid for listening.
 func (c *Config) checkPeerAddr(p Peer) error {
 	if c.Standalone {
 		return nil

@@ -71,7 +71,7 @@ func (l *loop) diskProblem(s *node.Status) string {
 	return ""
 }
 
-// firstStartAdvice says what to write if an empty node is to found a cluster.
+// firstStartAdvice names the setting with which an empty node would found a cluster.
 func firstStartAdvice(d *desired) string {
 	var quoted []string
 	for _, name := range slices.Sorted(maps.Keys(d.peers)) {
@@ -81,8 +81,8 @@ func firstStartAdvice(d *desired) string {
 		"these nodes; to join an existing cluster, check that its members run at the addresses in peers", commas(quoted))
 }
 
-// bootstrapHint asks to delete a bootstrap list that has served its purpose, or returns an empty
-// string. A list with a single name is a problem instead.
+// bootstrapHint returns the advice to delete a bootstrap list that has served its purpose, or an
+// empty string. A list with a single name is reported as a problem instead.
 func bootstrapHint(s *node.Status, d *desired) string {
 	if s.Membership.Version == 0 || len(d.bootstrap) < 2 {
 		return ""

@@ -125,7 +125,7 @@ func (n *Node) openStateDir() (diskErr, err error) {
 }
 
 // runsWithoutWriting reports whether the node starts although its state directory fails with err. A
-// member that has its own intact state file goes on granting locks on a full disk, and a client
+// member that has its own intact state file keeps granting locks on a full disk, and a client
 // needs no state file. A missing permission is a mistake in the setup, which does not end by
 // itself.
 func (n *Node) runsWithoutWriting(err error) bool {

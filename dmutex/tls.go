@@ -29,9 +29,9 @@ type TLS struct {
 	creds *mtls.Credentials
 }
 
-// NewTLS parses PEM-encoded credentials. The ca argument holds one or more CA certificates. The cert
-// argument holds the node's certificate, followed by any intermediate certificates. NewTLS fails if
-// the certificate is not valid now, or if none of the CAs has signed it.
+// NewTLS parses PEM-encoded credentials. The ca argument holds one or more CA certificates. The
+// cert argument holds the node's certificate, followed by any intermediate certificates. NewTLS
+// fails if the certificate is not valid now, or if none of the CAs has signed it.
 func NewTLS(ca, cert, key []byte) (*TLS, error) {
 	creds, err := mtls.New(ca, cert, key)
 	if err != nil {
@@ -44,9 +44,9 @@ func NewTLS(ca, cert, key []byte) (*TLS, error) {
 // the files ca.crt, tls.crt and tls.key, with the contents that [NewTLS] describes. A private key
 // that every user of the machine can read is rejected.
 //
-// LoadCredentials sets TLS, and copies Name, Cluster and Client from the certificate. It fails if one
-// of those fields already has a conflicting value; the default cluster name does not conflict. A
-// certificate without a name leaves Name unchanged. After an error, c is unchanged.
+// LoadCredentials sets TLS, and copies Name, Cluster and Client from the certificate. It fails if
+// one of those fields already has a conflicting value; the default cluster name does not conflict.
+// A certificate without a name leaves Name unchanged. After an error, c is unchanged.
 func (c *Config) LoadCredentials(dir string) error {
 	if err := checkFiles(dir, mtls.CAFile, mtls.CertFile, mtls.KeyFile); err != nil {
 		return inField("TLS", err)

@@ -120,8 +120,8 @@ func (l *Lease) lose(cause error) {
 	l.stopRenewing()
 }
 
-// Token returns the fencing token, a number that is higher than the tokens of earlier leases of this
-// lock. Send it with each write to a resource that can reject stale writers.
+// Token returns the fencing token, a number that is higher than the tokens of earlier leases of
+// this lock. Send it with each write to a resource that can reject stale writers.
 //
 // If the token is already known, Token returns it even if ctx is done. Otherwise it blocks until
 // the members have agreed on a token, the lease ends, or ctx is done. After members have restarted,
@@ -144,8 +144,9 @@ func (l *Lease) Token(ctx context.Context) (uint64, error) {
 // acquires the lock immediately. Unlock returns nil if the lock was held until now, and an error
 // that matches [ErrLost] if it was not. A second call returns [ErrUnlocked].
 //
-// Unlock waits one second for the agent to respond. If the agent is restarting, Unlock retries until
-// the deadline of the lease or until ctx is done. If it fails, the lease expires within its TTL.
+// Unlock waits one second for the agent to respond. If the agent is restarting, Unlock retries
+// until the deadline of the lease or until ctx is done. If it fails, the lease expires within its
+// TTL.
 func (l *Lease) Unlock(ctx context.Context) error {
 	return l.release(ctx, releaseRequest{}, releaseTimeout)
 }

@@ -137,7 +137,8 @@ func (a *acquisition) run(ctx context.Context) (*Lease, error) {
 	}
 }
 
-// poll makes one acquire call. It returns neither a lease nor an error if the call must be repeated.
+// poll makes one acquire call. It returns neither a lease nor an error if the call must be
+// repeated.
 func (a *acquisition) poll(ctx context.Context) (*Lease, error) {
 	request, timeout := a.request()
 	var response leaseResponse

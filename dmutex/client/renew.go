@@ -63,8 +63,8 @@ func (r *leaseResponse) warning() error {
 // deadline returns the deadline on the client's clock, given the times at which the request was
 // sent and the response was received.
 func (r *leaseResponse) deadline(sent, received time.Duration) time.Duration {
-	// Equal boot IDs do not prove that the clocks are equal, because of time namespaces. The agent's
-	// reading must also lie between the client's two readings.
+	// Equal boot IDs do not prove that the clocks are equal, because of time namespaces. The
+	// agent's reading must also lie between the client's two readings.
 	if now := time.Duration(r.NowNS); r.DeadlineNS != 0 && sent <= now && now <= received {
 		return time.Duration(r.DeadlineNS)
 	}

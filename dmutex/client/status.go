@@ -24,8 +24,8 @@ type Query struct {
 
 // Status returns what the agent knows without asking other nodes.
 //
-// Status, Inspect, InspectLock, History and ForceUnlock block for 8 seconds at most and do not retry.
-// Their error is an [*Error], an [*UnreachableError], or the cause of ctx.
+// Status, Inspect, InspectLock, History and ForceUnlock block for 8 seconds at most and do not
+// retry. Their error is an [*Error], an [*UnreachableError], or the cause of ctx.
 func (c *Client) Status(ctx context.Context) (status.Node, error) {
 	return call[status.Node](ctx, c, "/v1/status", nil)
 }
@@ -50,9 +50,10 @@ func (c *Client) History(ctx context.Context) (status.History, error) {
 	return call[status.History](ctx, c, "/v1/events?limit=1000", nil)
 }
 
-// ForceUnlock ends a lease on any node of the cluster. If leaseID is empty, it ends the current lease.
-// The who argument identifies the operator and the motive in 1 to 128 bytes. The error has
-// [CodeNotHeld] if there is no such lease, and [CodeHolderSilent] if the holder's node does not answer.
+// ForceUnlock ends a lease on any node of the cluster. If leaseID is empty, it ends the current
+// lease. The who argument identifies the operator and the motive in 1 to 128 bytes. The error has
+// [CodeNotHeld] if there is no such lease, and [CodeHolderSilent] if the holder's node does not
+// answer.
 func (c *Client) ForceUnlock(ctx context.Context, name, leaseID, who string) (status.Forced, error) {
 	return call[status.Forced](ctx, c, lockPath(name)+"/force", map[string]string{"lease_id": leaseID, "who": who})
 }

@@ -49,7 +49,7 @@ type Cluster struct {
 	links   *Links  // Nil if the network is in memory.
 	memory  *memory // Nil if the network uses real sockets.
 	hosts   *testbed.Hosts[*dmutex.Node]
-	disks   map[string]*statedir.Memory // The state directories in memory. It does not change after the start.
+	disks   map[string]*statedir.Memory // The state directories in memory, by node name.
 }
 
 // New starts a cluster on loopback sockets that are connected through [Links]. It blocks until all

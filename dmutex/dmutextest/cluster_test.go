@@ -114,7 +114,8 @@ func TestKillReleasesNothing(t *testing.T) {
 }
 
 // Kill closes the node's connections, so the members learn that a waiter has died. Otherwise they
-// would grant the lock to the dead waiter, and the next waiter would wait for its session to expire.
+// would grant the lock to the dead waiter, and the next waiter would wait for its session to
+// expire.
 func TestKillClosesConnections(t *testing.T) {
 	onBoth(t, dmutextest.Options{Clients: 1}, func(t *testing.T, c *dmutextest.Cluster) {
 		lease := lock(t, c.Node("n01"), "x")

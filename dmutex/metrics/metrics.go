@@ -1,5 +1,5 @@
-// Package metrics exports a dmutex node to Prometheus. The file docs/METRICS.md lists the metrics and
-// suggests alerts.
+// Package metrics exports a dmutex node to Prometheus. The file docs/METRICS.md lists the metrics
+// and suggests alerts.
 //
 //	prometheus.MustRegister(metrics.NewCollector(node))
 //
@@ -21,20 +21,20 @@ import (
 // acquired is the outcome of a successful call. The other outcomes are the reasons for a failure.
 const acquired = "acquired"
 
-// NewCollector returns a collector for a node. Call it once, right after [dmutex.Start], because calls
-// and leases are only counted from then on. Collecting does not use the network. A node that has
-// stopped exports nothing.
+// NewCollector returns a collector for a node. Call it once, right after [dmutex.Start], because
+// calls and leases are only counted from then on. Collecting does not use the network. A node that
+// has stopped exports nothing.
 //
-// The caller registers the collector, and unregisters it before registering that of another node. To
-// export several nodes at once, give each its own label with [prometheus.WrapRegistererWith].
+// The caller registers the collector, and unregisters it before registering that of another node.
+// To export several nodes at once, give each its own label with [prometheus.WrapRegistererWith].
 func NewCollector(n *dmutex.Node) prometheus.Collector {
 	c := newCollector(n.Proxy().(meter.Source))
 	c.source.Observe(c)
 	return c
 }
 
-// collector exports two kinds of metrics. It observes calls and leases as they end, and reads everything
-// else from a snapshot of the node at each scrape.
+// collector exports two kinds of metrics. It observes calls and leases as they end, and reads
+// everything else from a snapshot of the node at each scrape.
 type collector struct {
 	source   meter.Source
 	families []family // all metrics, in the order of the documentation
@@ -86,8 +86,8 @@ func newCollector(source meter.Source) *collector {
 	return c
 }
 
-// observedCounter adds a counter with at most one label. The given values of the label start at zero,
-// so that Prometheus sees their first increase.
+// observedCounter adds a counter with at most one label. The given values of the label start at
+// zero, so that Prometheus sees their first increase.
 func (c *collector) observedCounter(name, label, help string, values ...string) *prometheus.CounterVec {
 	f := family{name: name, kind: "counter", labels: strings.Fields(label), help: help}
 	counter := prometheus.NewCounterVec(prometheus.CounterOpts{Name: name, Help: help}, f.labels)

@@ -31,8 +31,8 @@ type Node interface {
 	// dmutex.Mutex.Lock.
 	Lock(ctx context.Context, r Request) (Lease, error)
 
-	// Claim returns the lease that the previous process saved under a ticket. The lease keeps its ID
-	// and its fencing token, and its context has the values of ctx. Claim does not wait for the
+	// Claim returns the lease that the previous process saved under a ticket. The lease keeps its
+	// ID and its fencing token, and its context has the values of ctx. Claim does not wait for the
 	// network. It returns dmutex.ErrNotHeld if there is no such lease, if the lease has ended, or
 	// if the lease was claimed before.
 	Claim(ctx context.Context, lock, ticket string) (Lease, error)
@@ -71,8 +71,8 @@ type Request struct {
 	//
 	// If the node suspends, a lease with a ticket ends with [ErrSuspended], and [Node.Claim]
 	// recovers it in the next process. A waiting call with a ticket ends with dmutex.ErrClosed. A
-	// call with the same ticket regains its place in the queue if it reaches the next process within
-	// a quarter of the lease TTL or half a second, whichever is longer.
+	// call with the same ticket regains its place in the queue if it reaches the next process
+	// within a quarter of the lease TTL or half a second, whichever is longer.
 	Ticket string
 }
 
@@ -99,8 +99,8 @@ type Lease interface {
 	// metrics and the log count the lease as lost.
 	GiveUp()
 
-	// SetNote stores a copy of note with the lease, for [Node.Unclaimed] in the next process. A note
-	// of more than [MaxNoteBytes] is discarded.
+	// SetNote stores a copy of note with the lease, for [Node.Unclaimed] in the next process. A
+	// note of more than [MaxNoteBytes] is discarded.
 	SetNote(note []byte)
 
 	// WasDone and MarkDone are the two halves of dmutex.Node.DoOnce.

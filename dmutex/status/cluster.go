@@ -8,8 +8,8 @@ type Node struct {
 	Version int `json:"version"`
 	// Name is the name of the node.
 	Name string `json:"node"`
-	// Addr is the host:port on which the node listens. It is empty for a client and for a standalone
-	// node.
+	// Addr is the host:port on which the node listens. It is empty for a client and for a
+	// standalone node.
 	Addr string `json:"addr,omitempty"`
 	// Standalone reports whether the node is a cluster of its own that serves only one machine.
 	Standalone bool `json:"standalone,omitempty"`
@@ -85,8 +85,8 @@ type Cluster struct {
 	Available bool `json:"available"`
 	// Silent lists the members that did not answer the inspection in time, sorted by name.
 	Silent []string `json:"silent,omitempty"`
-	// NoQuorum reports that fewer than a majority of the members answered. Locks may then omit locks
-	// that are held.
+	// NoQuorum reports that fewer than a majority of the members answered. Locks may then omit
+	// locks that are held.
 	NoQuorum bool `json:"no_quorum"`
 
 	// Locks are the locks that have a holder or a waiter, sorted by name.

@@ -55,8 +55,9 @@ func (d OS) Check() error {
 	return nil
 }
 
-// RestoreOwner gives the files that a [Store] writes to the owner of the directory. It is for root,
-// who may have run a recovery. It ignores errors, because the files are readable for all users.
+// RestoreOwner makes the owner of the directory also own the files that a [Store] writes. It has an
+// effect only if the process runs as root, as a recovery may. It ignores errors, because all users
+// can read the files.
 func (d OS) RestoreOwner() {
 	var dir unix.Stat_t
 	if os.Geteuid() == 0 && unix.Stat(string(d), &dir) == nil {

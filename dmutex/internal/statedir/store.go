@@ -68,7 +68,7 @@ func (s *Store) load() error {
 	}
 	info, err := s.disk.Stat(IDFile) // After an error the birth time is zero.
 	birth := info.Birth
-	if errors.Is(err, fs.ErrNotExist) { // Somebody has copied only the state file.
+	if errors.Is(err, fs.ErrNotExist) { // Only the state file was copied.
 		if birth, err = s.createID(); err != nil {
 			return writeError(err)
 		}

@@ -10,7 +10,8 @@ import (
 
 const (
 	// QuietPeriod is how long a condition must be absent before it counts as resolved. The period
-	// doubles each time that the condition returns. Conditions must be observed more often than this.
+	// doubles each time that the condition returns. Conditions must be observed more often than
+	// this.
 	QuietPeriod = 20 * time.Second
 	// maxQuietPeriod bounds the doubling. A condition that is absent for so long is forgotten.
 	maxQuietPeriod = time.Hour
