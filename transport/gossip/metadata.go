@@ -22,7 +22,8 @@ type Metadata struct {
 	Version string
 	// Addr is the member's host:port according to its own configuration, at most 160 bytes.
 	Addr string
-	// CertExpiry is when the member's certificate expires, in whole seconds. It is zero without TLS.
+	// CertExpiry is when the member's certificate expires, in whole seconds. It is zero without
+	// TLS.
 	CertExpiry time.Time
 }
 
