@@ -41,6 +41,7 @@ type monitor struct {
 	silent   []string // the members that did not answer
 	noQuorum bool
 	voters   []string // the voters of the configurations in use
+	cluster  uint64   // the ID of the cluster
 	version  uint64   // the version of the configuration
 	hint     string   // the request to delete the bootstrap list, once it is logged
 	// notices maps each pending step of the membership to the time at which it was first seen under
@@ -103,8 +104,8 @@ func silentMembers(s *node.Status) []string {
 // of the membership.
 func (m *monitor) checkMembership(l *loop, s *node.Status) {
 	ms := &s.Membership
-	if ms.Version != m.version && !ms.Fixed {
-		m.version = ms.Version
+	if (ms.Cluster != m.cluster || ms.Version != m.version) && !ms.Fixed {
+		m.cluster, m.version = ms.Cluster, ms.Version
 		maps.DeleteFunc(m.notices, func(text string, _ node.Instant) bool { return !slices.Contains(ms.Pending, text) })
 		m.events.emit(Event{
 			Kind: EventNotice, Message: fmt.Sprintf("configuration %d is committed: the voters are %s, and this node is a %s",

@@ -47,8 +47,8 @@ func (l *loop) problems(s *node.Status) []problem {
 	}
 	if s.Membership.Version > 0 && len(desired.bootstrap) == 1 {
 		all = append(all, problem{
-			"bootstrap", "the bootstrap setting is still present: delete it, because this node alone would found a second cluster " +
-				"if it lost its state directory", "the bootstrap setting has been deleted",
+			"bootstrap", "the bootstrap setting is still present: delete it, because " + desired.bootstrap[0] +
+				" alone could found a second cluster if it lost its state directory", "the bootstrap setting has been deleted",
 		})
 	}
 	return all

@@ -156,7 +156,7 @@ func (sh *shared) checkResumable(cp *Checkpoint) error {
 	case cp.CanVote != sh.membership.CanVote() || cp.Directory != sh.membership.Self().Directory:
 		return errors.New("its role or its state directory has changed")
 	case len(cp.Configurations) > 0 && (cp.Configurations[0].Cluster != latest.Cluster || cp.Configurations[0].Version > latest.Version):
-		return errors.New("its checkpoint has another list of members")
+		return errors.New("its checkpoint belongs to another cluster or a later configuration")
 	case cp.Stopped > sh.now:
 		return errors.New("its clock has gone back")
 	case tooOld:
