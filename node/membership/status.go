@@ -192,7 +192,9 @@ func (r reporter) pendingSteps() []string {
 		pending = append(pending, "the next step waits until a majority of the resulting voters is up")
 	}
 	for _, gone := range r.removed {
-		if r.within(gone.at, removalsShown*r.cfg.TTL) && !slices.Contains(candidates, gone.name) {
+		// Leases under the previous version rely on the removed voter until the others are settled.
+		needed := r.within(gone.at, r.cfg.TTL*3/2)
+		if !needed && r.within(gone.at, removalsShown*r.cfg.TTL) && !slices.Contains(candidates, gone.name) {
 			pending = append(pending, gone.name+" is removed and may be switched off")
 		}
 	}
@@ -216,6 +218,8 @@ func (r reporter) pendingAddition(name string) string {
 		return name + " is to be added, but cannot join this cluster"
 	case learner != nil && name != r.cfg.Name && r.IsVoter() && slices.Contains(r.cfg.Peers, name) && !r.isDialable(learner):
 		return name + " is to be added, but this node cannot reach it: check its address, and that firewalls let TCP through"
+	case name == r.cfg.Name && r.ready:
+		return name + " is to be added when the voters reach it: if that takes long, check its address in their peers"
 	}
 	return name + " is to be added when it has finished starting"
 }
@@ -233,7 +237,7 @@ func (r reporter) pendingRemoval(v Voter) string {
 	case unlisted < c.majority():
 		return fmt.Sprintf("%s is no longer listed by %d of %d voters, and leaves when %d do not list it",
 			v.Name, unlisted, len(c.Voters), c.majority())
-	case missing != nil:
+	case missing != nil && r.isUp(v):
 		return fmt.Sprintf("%s is to be removed after the addition of %s", v.Name, strings.Join(missing, ", "))
 	}
 	return v.Name + " is about to be removed"

@@ -142,7 +142,7 @@ func summaryText(c *status.Cluster) string {
 	for _, hint := range c.Hints {
 		b.WriteString(line("Hint: %s", hint))
 	}
-	if c.Health == status.HealthCritical && c.Membership.Version > 0 && !c.Membership.Fixed {
+	if c.Health == status.HealthCritical && c.Membership.Role == status.RoleVoter && !c.Membership.Fixed {
 		b.WriteString("If half of the voters or more are lost for good, see \"dmutex recover --help\".\n")
 	}
 	return b.String() + "\n"
