@@ -177,6 +177,8 @@ func (h host) Settled() bool {
 	return h.n.settled() && h.n.latest().Configuration == h.n.membership.Configuration()
 }
 
+func (h host) Holding() bool { return h.n.holding > 0 }
+
 func (h host) HighWater() uint64 { return h.n.highWater.highest }
 
 func (h host) WallMark() uint64 { return h.n.highWater.wallMark() }

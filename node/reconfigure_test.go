@@ -274,10 +274,13 @@ func TestM3_ClientFollowsCorrectedPeersToAnotherCluster(t *testing.T) {
 	c := durableCluster(t, 3)
 	c.foundOther("d", "e", "f")
 	c.start("x")
+	held := c.lock("x", "L")
 	c.run(oneT)
-	c.wantVoters("def", "x")
 	c.setPeers(letters(3), "x")
-	c.run(oneT / 8)
+	c.run(2 * oneT)
+	c.wantVoters("def", "x") // The grants of a, b and c must not extend a lease of the other cluster.
+	c.unlock("x", held)
+	c.run(oneT / 2)
 	c.wantVoters("abc", "x")
 }
 

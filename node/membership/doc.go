@@ -62,6 +62,7 @@
 //	    - A node that has written a committed configuration never joins another cluster.
 //	    - A client without a directory can follow a majority of its peers to another cluster.
 //	    - The client does so if no voter has replied for 2T, or if none of its peers is a voter.
+//	    - It never changes its cluster while it holds a lock.
 //	M4  Committing
 //	    - Version v+1 has one voter more than version v, or one voter less.
 //	    - A majority of the voters of v chooses v+1 by Paxos.

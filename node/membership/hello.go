@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+
+	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
 // hello returns a message that describes this node.
@@ -130,7 +132,10 @@ func (m *Machine) learn(from Voter, c *Configuration) {
 	case !own.Committed(): // M2
 		m.resetIdentity()
 		m.commit(c)
-	case !m.cfg.Durable && (m.unconfirmed || m.countHeard(2*m.cfg.TTL) == 0) && m.mostPeersAreIn(c.Cluster):
+	case m.cfg.Durable:
+	case m.host.Holding() && !m.cfg.Mutants.Has(mutant.LeaseChangesCluster):
+		// Another cluster must not renew a lease of this one.
+	case (m.unconfirmed || m.countHeard(2*m.cfg.TTL) == 0) && m.mostPeersAreIn(c.Cluster):
 		m.unconfirmed = false
 		m.commit(c)
 	}

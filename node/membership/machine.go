@@ -19,6 +19,8 @@ type Host interface {
 	// Settled reports whether the node is a voter of [Machine.Configuration], and none of its
 	// replies counts under an earlier version any more.
 	Settled() bool
+	// Holding reports whether the node holds any lock.
+	Holding() bool
 	// HighWater returns the highest fencing token that the node knows.
 	HighWater() uint64
 	// WallMark returns the wall clock in microseconds.

@@ -120,7 +120,7 @@ func (m *Machine) conflict(msg *Message) string {
 		return "has no state directory, but this member has one: give one to every member or to none"
 	case !own.Committed() || !theirs.Committed() || own.Cluster == theirs.Cluster:
 	case !m.CanVote():
-		return "belongs to another cluster than the one that this client uses: check the peers of this client, and restart it"
+		return "belongs to another cluster than the one that this client uses: check the peers of this client; it can change its cluster only while it holds no lock"
 	case m.fixed():
 		return "has other peers: members without state directories must all have the same peers"
 	default:

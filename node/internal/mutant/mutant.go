@@ -70,6 +70,7 @@ const (
 	BootstrapByMajority    // M2: A majority of the bootstrap list founds a cluster.
 	FoundersNotAwaited     // M2: Version 1 is committed before all founders have written it.
 	UsedBeforeWritten      // M3: A configuration is used before it is written.
+	LeaseChangesCluster    // M3: A client moves to another cluster while it holds a lock.
 	SeveralVotersAtOnce    // M4: One step adds all learners.
 	DirectorySwapped       // M4: One step replaces the directory of a voter.
 	MinorityDecides        // M4: One reply completes a phase of Paxos.

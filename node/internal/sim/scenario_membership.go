@@ -75,6 +75,10 @@ func carelessScenarios() []Scenario {
 			Name: "unaware", Shows: "a learner that has written nothing is not added, so it may found a cluster of its own",
 			mutant: mutant.EmptyLearnerAdded, kind: "configurations", length: 4, spares: 1, plays: emptyLearnerBootstraps,
 		},
+		{
+			Name: "emigrant", Shows: "a holder is given the peers of another cluster, and stays until it has released its lock",
+			mutant: mutant.LeaseChangesCluster, kind: "exclusion", length: 5, spares: 1, plays: holderGetsOtherPeers,
+		},
 	}
 }
 
@@ -247,6 +251,13 @@ func emptyLearnerBootstraps(s *script) {
 	s.setBootstrap(3000, "d", "d")
 	s.give(3000, "d", "d", byReload)
 	s.hasVoters(3700, "d")
+}
+
+func holderGetsOtherPeers(s *script) {
+	s.setBootstrap(0, "d", "d")
+	s.give(0, "d", "d", byReload)
+	s.contend(1000, 4000, "xy")
+	s.give(1500, "x", "d", byReload)
 }
 
 func tokenFromMajority(s *script) {
