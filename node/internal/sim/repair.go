@@ -158,7 +158,9 @@ func (r *repair) reached(list []string) bool {
 			return false
 		}
 		// A voter that has accepted a step completes that step, whatever the list says.
-		if !p.votesIn(c) || p.disk.read().Membership.Value != nil || p.disk.writing != nil {
+		// Writes of the ceiling go on for as long as tokens are committed, so they do not matter.
+		accepting := p.disk.writing != nil && p.disk.writing.Membership.Value != nil
+		if !p.votesIn(c) || p.disk.read().Membership.Value != nil || accepting {
 			return true
 		}
 		status := p.core.Status(p.now())
