@@ -14,7 +14,7 @@ type peerTimer struct{ timer }
 
 // isUp reports whether the member is worth sending requests to (R21).
 func (sh *shared) isUp(p *peer) bool {
-	return !p.failed && !p.notReady && !p.mismatch && !sh.suspected(p) && !sh.isBehind(p)
+	return !p.failed && !p.notReady && !p.mismatch && !p.behind && !sh.suspected(p)
 }
 
 // suspected reports whether the member has not replied for a whole lease TTL (R22). Such a member
@@ -41,6 +41,7 @@ func (sh *shared) upSet() quorum.Set {
 // updateUp checks whether the member has gone up or down. A change makes all requests reconsider
 // which members they contact.
 func (sh *shared) updateUp(p *peer) {
+	p.behind = sh.isBehind(p)
 	up := sh.isUp(p)
 	if up == p.up {
 		return

@@ -112,7 +112,7 @@ func (mb *member) handleCommit(s *session, m *Message) {
 			mb.countRule(32)
 		}
 	}
-	mb.reply(s, reply)
+	mb.reply(s, &reply)
 }
 
 // accept reports whether a proposed fencing token is accepted, and records the token if it is. A
@@ -167,7 +167,7 @@ func (hw *highWater) queryMembers() {
 	}
 	for i := range hw.peers {
 		if i != hw.self && !hw.recovered.Has(i) {
-			hw.sendToMember(&hw.peers[i], Message{Type: MsgReadHighWater, Round: hw.round})
+			hw.sendToMember(&hw.peers[i], &Message{Type: MsgReadHighWater, Round: hw.round})
 		}
 	}
 	hw.timers.set(hw, hw.now.Add(hw.timing.retry))

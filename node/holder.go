@@ -95,7 +95,7 @@ func (rq *requester) announceHolder(r *request) {
 	for i := range r.progress {
 		if pr := &r.progress[i]; pr.number != 0 && pr.sentInfo != info {
 			pr.sentInfo, r.announced = info, true
-			rq.sendToMember(&rq.peers[i], Message{
+			rq.sendToMember(&rq.peers[i], &Message{
 				Type: MsgValidateReply, Lock: r.local.name, ID: r.id, RequestTime: r.time,
 				Number: pr.number, State: StateHolding, Label: info.label, PID: info.pid,
 				Since: r.heldFor(rq.now),

@@ -50,15 +50,15 @@ func (mb *member) startMember() {
 	}
 }
 
-// serve handles a message from a requester.
-func (mb *member) serve(m *Message) {
+// serve handles a message from a requester. The argument p is nil unless the requester is a voter.
+func (mb *member) serve(p *peer, m *Message) {
 	s := mb.renewSession(m)
 	if s == nil {
 		return
 	}
 	switch m.Type {
 	case MsgKeepAlive:
-		mb.handleKeepAlive(s, m)
+		mb.handleKeepAlive(s, p, m)
 	case MsgRequest:
 		mb.handleRequest(s, m)
 	case MsgYield:
@@ -70,7 +70,7 @@ func (mb *member) serve(m *Message) {
 	case MsgCommit:
 		mb.handleCommit(s, m)
 	case MsgReadHighWater:
-		mb.reply(s, Message{
+		mb.reply(s, &Message{
 			Type: MsgHighWater, Round: m.Round, HighWaterKnown: mb.highWater.known,
 			HighWater: mb.highWater.highest,
 		})
@@ -106,17 +106,17 @@ func (mb *member) addressed(m *Message) bool {
 // reply sends a message to the requester of a session. It adds the session number, the kind of
 // quorum that this member supports, and the requester's latest send time, from which the requester
 // computes how long its grants are valid.
-func (mb *member) reply(s *session, m Message) {
+func (mb *member) reply(s *session, m *Message) {
 	m.To, m.ToIncarnation = s.key.name, s.key.inc
 	m.Session, m.Echo, m.Vote = s.number, s.sent, mb.vote()
 	m.Quarantined = mb.quarantined
-	mb.mutateReply(&m)
-	mb.send(&m)
+	mb.mutateReply(m)
+	mb.send(m)
 }
 
 // notReady replies with NotReady to a message from the requester of session s.
 func (mb *member) notReady(s *session, m *Message, reason NotReadyReason) {
-	mb.reply(s, Message{Type: MsgNotReady, Lock: m.Lock, ID: m.ID, Reason: reason})
+	mb.reply(s, &Message{Type: MsgNotReady, Lock: m.Lock, ID: m.ID, Reason: reason})
 }
 
 // vote returns the kind of quorum that this member supports in a reply that is sent now (R14).

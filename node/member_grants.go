@@ -187,7 +187,7 @@ func (mb *member) grantNext(l *lockState) {
 
 // sendGrant sends the current grant to its owner.
 func (mb *member) sendGrant(l *lockState) {
-	mb.reply(l.grant.session, Message{
+	mb.reply(l.grant.session, &Message{
 		Type: MsgGrant, Lock: l.name, ID: l.grant.requestID(), Number: l.number,
 		HighWater: mb.highWater.of(l.name),
 	})
@@ -196,7 +196,7 @@ func (mb *member) sendGrant(l *lockState) {
 // sendQueued notifies a waiter of its position and of the owner of the grant.
 func (mb *member) sendQueued(l *lockState, q *queuedRequest) {
 	q.ahead = slices.Index(l.queue, q) + 1
-	mb.reply(q.session, Message{
+	mb.reply(q.session, &Message{
 		Type: MsgQueued, Lock: l.name, ID: q.requestID(), Ahead: uint32(q.ahead),
 		Owner: l.grant.session.key.name, RequestTime: l.grant.time, OwnerHolds: l.holds,
 		Label: l.grant.info.label, PID: l.grant.info.pid, Since: mb.now.Sub(l.since),
@@ -228,7 +228,7 @@ func (mb *member) inquire(l *lockState, q *queuedRequest) {
 	}
 	l.inquired = mb.now
 	mb.countRule(6)
-	mb.reply(l.grant.session, Message{
+	mb.reply(l.grant.session, &Message{
 		Type: MsgInquire, Lock: l.name, ID: l.grant.requestID(), Number: l.number,
 		Contender: q.session.key.name, RequestTime: q.time,
 		Label: q.info.label, PID: q.info.pid, Since: mb.now.Sub(q.queuedAt),
@@ -251,7 +251,7 @@ func (mb *member) validateSoon(l *lockState) {
 func (mb *member) validate(l *lockState) {
 	l.validated = mb.now
 	mb.countRule(9)
-	mb.reply(l.grant.session, Message{
+	mb.reply(l.grant.session, &Message{
 		Type: MsgValidate, Lock: l.name, ID: l.grant.requestID(), Number: l.number,
 	})
 }

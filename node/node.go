@@ -71,11 +71,10 @@ func (n *Node) link() {
 // TakeOutput returns the messages, events and write produced since the previous call of
 // TakeOutput. The result is valid only until the next call of any method.
 func (n *Node) TakeOutput() Output {
-	out := n.out
-	out.Write = n.nextWrite()
+	messages, events := n.out.Messages, n.out.Events
 	// Reusing the arrays keeps the common path free of allocations.
-	n.out = Output{Messages: n.out.Messages[:0], Events: n.out.Events[:0]}
-	return out
+	n.out.Messages, n.out.Events = messages[:0], events[:0]
+	return Output{Messages: messages, Events: events, Write: n.nextWrite()}
 }
 
 // NextTick returns when Tick must be called next. A call of any other method may change that time.

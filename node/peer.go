@@ -51,6 +51,7 @@ type peer struct {
 	starting    bool    // The member refuses requests because it has just started.
 	noHighWater bool    // The member cannot accept tokens yet (R28).
 	mismatch    bool    // The member runs with incompatible settings (R29).
+	behind      bool    // The result of isBehind when it was last evaluated by updateUp.
 	up          bool    // The result of isUp when it was last evaluated by updateUp.
 	upChangedAt Instant // When up last changed.
 	mismatchAt  Instant // When the mismatch was last confirmed.
@@ -175,7 +176,7 @@ func (pt *peerTable) anyMismatch() bool {
 // sendToMember sends a message as a requester. Every such message carries its send time and keeps
 // this node's grants at the member alive. A member that has not replied for a lease TTL gets only
 // Release and Goodbye, so that it eventually frees the grants that this node cannot use (R22).
-func (sh *shared) sendToMember(p *peer, m Message) {
+func (sh *shared) sendToMember(p *peer, m *Message) {
 	if sh.suspected(p) && m.Type != MsgRelease && m.Type != MsgGoodbye {
 		sh.countRule(22)
 		return
@@ -190,7 +191,7 @@ func (sh *shared) sendToMember(p *peer, m Message) {
 			sh.awaitReply(p, sh.now)
 		}
 	}
-	sh.send(&m)
+	sh.send(m)
 }
 
 // sendKeepAlive renews this node's grants at a member. A member that has not replied for a lease
@@ -201,7 +202,7 @@ func (sh *shared) sendKeepAlive(p *peer, needMajority bool) {
 	if probe {
 		sh.send(&Message{Type: MsgInspect, To: p.name, ToIncarnation: p.inc, Sent: sh.now})
 	}
-	sh.sendToMember(p, Message{Type: MsgKeepAlive, Echo: p.lastAckSent, NeedMajority: needMajority})
+	sh.sendToMember(p, &Message{Type: MsgKeepAlive, Echo: p.lastAckSent, NeedMajority: needMajority})
 }
 
 // isStaleIncarnation reports whether inc is an outdated incarnation of the member (R11). A lower

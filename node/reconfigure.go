@@ -126,15 +126,17 @@ func (n *Node) handleMembership(m *Message) {
 }
 
 // admits reports whether a message of the lock protocol may be handled (R37). It also makes sure
-// that the sender and this node learn of each other's configuration if the two differ. The argument
-// p is the sender, or nil if the sender is not a voter.
-func (sh *shared) admits(p *peer, m *Message) bool {
+// that the sender and this node learn of each other's configuration if the two differ.
+//
+// The argument p is the sender, or nil if the sender is not a voter. The argument namesake is the
+// peer with the sender's name, whatever its directory is, or nil if there is none.
+func (sh *shared) admits(p, namesake *peer, m *Message) bool {
 	c := sh.latest()
 	otherCluster := m.Cluster != c.Cluster && m.Cluster != 0
 	if m.Type.FromMember() {
 		return !otherCluster && p != nil
 	}
-	otherDirectory := p == nil && c.HasName(m.From)
+	otherDirectory := p == nil && namesake != nil && c.members.Has(namesake.id)
 	periodic := m.Type == MsgKeepAlive || m.Type == MsgInspect && m.Round == 0
 	if periodic && (otherCluster || otherDirectory || m.Version != c.Version) {
 		sh.membership.Inform(m.header())

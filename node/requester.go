@@ -214,7 +214,7 @@ func (rq *requester) releaseAll(r *request) {
 		if rq.mutants.Has(mutant.NoReleaseOfReplaced) && !r.targets.Has(i) {
 			continue
 		}
-		rq.sendToMember(&rq.peers[i], Message{Type: MsgRelease, Lock: r.local.name, ID: r.id})
+		rq.sendToMember(&rq.peers[i], &Message{Type: MsgRelease, Lock: r.local.name, ID: r.id})
 	}
 	r.contacted = quorum.Set{}
 }
@@ -234,7 +234,7 @@ func (rq *requester) shutdown() {
 	rq.endAll(FailClosed, LossClosed)
 	for i := range rq.peers {
 		if i != rq.self && !abandoned {
-			rq.sendToMember(&rq.peers[i], Message{Type: MsgGoodbye})
+			rq.sendToMember(&rq.peers[i], &Message{Type: MsgGoodbye})
 		}
 	}
 	rq.stopped = abandoned // Stay silent: answering a Validate would free the kept grants.

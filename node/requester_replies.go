@@ -32,7 +32,7 @@ func (rq *requester) handleReply(p *peer, m *Message) {
 func (rq *requester) currentOrRelease(p *peer, m *Message) *request {
 	r := rq.current(m)
 	if r == nil {
-		rq.sendToMember(p, Message{Type: MsgRelease, Lock: m.Lock, ID: m.ID})
+		rq.sendToMember(p, &Message{Type: MsgRelease, Lock: m.Lock, ID: m.ID})
 	}
 	return r
 }
@@ -135,7 +135,7 @@ func (pr *progress) canYieldTo(inc Incarnation) bool {
 
 // yield returns a grant to the incarnation that sent m.
 func (rq *requester) yield(p *peer, m *Message, number uint64) {
-	rq.sendToMember(p, Message{
+	rq.sendToMember(p, &Message{
 		Type: MsgYield, ToIncarnation: m.FromIncarnation, Lock: m.Lock, ID: m.ID, Number: number,
 	})
 }
@@ -193,7 +193,7 @@ func (rq *requester) handleValidate(p *peer, m *Message) {
 	if r == nil && rq.mutants.Has(mutant.RenewAfterUnlock) {
 		reply.State = StateHolding
 	}
-	rq.sendToMember(p, reply)
+	rq.sendToMember(p, &reply)
 }
 
 // handleNotReady records the effect of a refusal on one request. acceptReply has already recorded

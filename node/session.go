@@ -269,7 +269,7 @@ func (mb *member) grantedTo(s *session) []*lockState {
 }
 
 // handleKeepAlive acknowledges a KeepAlive.
-func (mb *member) handleKeepAlive(s *session, m *Message) {
+func (mb *member) handleKeepAlive(s *session, p *peer, m *Message) {
 	// A KeepAlive that arrives out of order must not change whether the requester asks for the
 	// majority fallback.
 	if m.Sent == s.sent {
@@ -278,8 +278,8 @@ func (mb *member) handleKeepAlive(s *session, m *Message) {
 	if m.ToIncarnation == mb.inc {
 		s.echoed = m.Echo
 	}
-	mb.reply(s, Message{
-		Type: MsgKeepAliveAck, Rival: mb.rival(s), UnreachableAt: mb.unreachableAddr(m.From),
+	mb.reply(s, &Message{
+		Type: MsgKeepAliveAck, Rival: mb.rival(s), UnreachableAt: mb.unreachableAddr(p),
 		Sent: mb.now, Wall: mb.wallTime(mb.now), HighWaterKnown: mb.highWater.acceptsTokens(),
 		HighWater: mb.highWater.highest,
 	})
@@ -294,8 +294,7 @@ func (mb *member) handleKeepAlive(s *session, m *Message) {
 // unreachableAddr detects a member whose KeepAlives arrive but which does not reply to this node.
 // That member cannot notice the problem itself, so it is sent the address that this node dials. The
 // result is empty if the member does reply.
-func (mb *member) unreachableAddr(from string) string {
-	p := mb.peer(from)
+func (mb *member) unreachableAddr(p *peer) string {
 	if p == nil || p.id == mb.self {
 		return ""
 	}
@@ -315,7 +314,7 @@ func (mb *member) unreachableAddr(from string) string {
 	if p.unreachableFor < mb.timing.unreachable {
 		return ""
 	}
-	return cmp.Or(p.addr, from)
+	return cmp.Or(p.addr, p.name)
 }
 
 // handleDisconnect marks the sessions of a node whose connections have ended. Its grants stay,

@@ -102,7 +102,8 @@ func (n *Node) receive(m *Message) {
 		n.emit(Event{Type: EventDropped, Peer: m.From, Text: text})
 		return
 	}
-	p := n.voter(m.sender())
+	namesake := n.peer(m.From)
+	p := n.withDirectory(namesake, m.Directory)
 	if m.Fingerprint != n.fingerprint {
 		n.handleMismatch(p, m)
 		return
@@ -113,7 +114,7 @@ func (n *Node) receive(m *Message) {
 	switch {
 	case m.Type == MsgMembership || m.Type == MsgMembershipReply:
 		n.handleMembership(m)
-	case n.admits(p, m):
+	case n.admits(p, namesake, m):
 		n.dispatch(p, m)
 	default:
 		n.countRule(37)
@@ -140,7 +141,7 @@ func (n *Node) dispatch(p *peer, m *Message) {
 	case m.Type.FromMember():
 		n.dispatchReply(p, m)
 	default:
-		n.serve(m)
+		n.serve(p, m)
 		if m.Type == MsgKeepAlive && p != nil {
 			n.handleResumedMember(p, m)
 		}

@@ -118,7 +118,7 @@ func (tc *committer) sendCommit(r *request, i int) {
 		return
 	}
 	c.sent, c.sentToken, c.refusedAt = tc.now, token, 0
-	tc.sendToMember(p, Message{Type: MsgCommit, Lock: r.local.name, ID: r.id, Token: token})
+	tc.sendToMember(p, &Message{Type: MsgCommit, Lock: r.local.name, ID: r.id, Token: token})
 }
 
 // accepted reports whether member i has accepted the current proposal in a session that is still

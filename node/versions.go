@@ -180,7 +180,7 @@ func (sh *shared) replacePeers(c *membership.Configuration) numbering {
 	var was numbering
 	for i, v := range c.Voters {
 		p := peer{name: v.Name, id: -1, lastReply: sh.now, roundTrip: sh.timing.replyTimeout, up: true}
-		if known := sh.voter(v); known != nil && (sh.latest().Cluster == c.Cluster || !sh.latest().Committed()) {
+		if known := sh.withDirectory(sh.peer(v.Name), v.Directory); known != nil && (sh.latest().Cluster == c.Cluster || !sh.latest().Committed()) {
 			p = *known
 		}
 		if v == sh.membership.Self() || v.Name == sh.cfg.Name && !c.Committed() {
@@ -194,10 +194,10 @@ func (sh *shared) replacePeers(c *membership.Configuration) numbering {
 	return was
 }
 
-// voter returns the peer with the name and the directory ID of v, or nil if there is none (R37).
-// While no configuration is known, the name suffices, because no reply counts yet.
-func (sh *shared) voter(v membership.Voter) *peer {
-	if p := sh.peer(v.Name); p != nil && (p.directory == v.Directory || !sh.latest().Committed()) {
+// withDirectory returns p if that peer has the given directory ID, and nil otherwise (R37). While no
+// configuration is known, any ID matches, because no reply counts yet. The argument p may be nil.
+func (sh *shared) withDirectory(p *peer, directory uint64) *peer {
+	if p != nil && (p.directory == directory || !sh.latest().Committed()) {
 		return p
 	}
 	return nil
