@@ -45,6 +45,9 @@ type disk struct {
 	present bool            // The node has a state directory.
 	written PersistentState // The state that the latest successful write stored.
 
+	// The node may have sent messages without a directory ID until this time.
+	anonymousUntil Instant
+
 	writing           *PersistentState  // The outstanding write, or nil.
 	writingMembership *membership.State // The result of membership.Machine.State in that write.
 	failing           bool              // The latest write failed.
@@ -69,6 +72,9 @@ func (n *Node) Written(now Instant, ok bool) {
 		n.countRule(43)
 		d.retryAt = n.now.Add(n.timing.retry)
 		return
+	}
+	if d.anonymousUntil == forever {
+		d.anonymousUntil = n.now
 	}
 	d.written = *state
 	if !n.cfg.Standalone {

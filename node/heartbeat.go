@@ -156,7 +156,8 @@ func (hb *heartbeat) needsMajority() bool {
 func (rq *requester) handleKeepAliveAck(p *peer, m *Message) {
 	p.unreachableAt = m.UnreachableAt
 	p.lastAckSent = m.Sent
-	p.reportsRival = m.Rival.Compare(rq.inc) > 0
+	// Until its directory ID is written, a node cannot be told apart from another one with its name.
+	p.reportsRival = m.Rival.Compare(rq.inc) > 0 && m.Echo > rq.disk.anonymousUntil
 	// Use the member's wall clock only if the reply was prompt. A delayed reading would make that
 	// clock appear to be behind.
 	if rq.now < m.Echo.Add(rq.timing.staleAfter) {

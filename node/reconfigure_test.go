@@ -150,6 +150,16 @@ func TestR40_HelloOfARemovedVoterCausesNoKeepAlive(t *testing.T) {
 	s.none(s.all, "c", MsgKeepAlive)
 }
 
+func TestM1_NodesWithoutAWrittenIDDoNotReplaceEachOther(t *testing.T) {
+	s := newSolo(t, "d", 4, func(cfg *Config) { cfg.PersistentState = new(PersistentState) })
+	for _, name := range letters(2) {
+		s.answer(name, Message{Type: MsgKeepAliveAck, Rival: Incarnation{Start: 9}})
+	}
+	if s.n.stopped {
+		t.Error("the node has stopped because of a process that may have another directory")
+	}
+}
+
 func TestM1_ClientCannotAnnounceAConfiguration(t *testing.T) {
 	s := newVoter(t)
 	s.ask("y", Message{Type: MsgMembership, Membership: &membership.Message{Kind: membership.Hello, Configuration: configuration(2, "ab")}})

@@ -57,6 +57,9 @@ func (sh *shared) init(cfg *Config, now Instant, wall int64) {
 	sh.cfg.Limits = cfg.Limits.orDefault()
 	if cfg.PersistentState != nil {
 		sh.disk = disk{present: true, written: *cfg.PersistentState}
+		if cfg.PersistentState.Membership.Directory == 0 {
+			sh.disk.anonymousUntil = forever
+		}
 	}
 	sh.fingerprint = sh.cfg.fingerprint()
 	sh.timing.mutate(cfg.Mutants)
