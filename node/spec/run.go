@@ -106,9 +106,6 @@ func (s *Lock) Named(m Member) Version { return s.named[m] }
 // Latest returns the latest version that was chosen.
 func (s *Lock) Latest() Version { return s.latest }
 
-// Ceiling returns the written ceiling of a member.
-func (s *Lock) Ceiling(m Member) Token { return s.ceiling[m] }
-
 // Compact frees the memory of replies that have expired. Such replies cannot justify a lease, so
 // Compact does not change which steps are allowed.
 func (s *Lock) Compact() {
