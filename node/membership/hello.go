@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/quorum"
 )
 
 // hello returns a message that describes this node.
@@ -150,7 +151,7 @@ func (m *Machine) mostPeersAreIn(cluster uint64) bool {
 			count++
 		}
 	}
-	return 2*count > len(m.cfg.Peers)
+	return count >= quorum.Majority(len(m.cfg.Peers))
 }
 
 // commit makes c the latest configuration, and starts a new instance of Paxos.
