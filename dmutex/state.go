@@ -73,6 +73,9 @@ func (c *Config) stateWarnings() []string {
 	case len(c.Bootstrap) > 0 && !slices.Equal(slices.Sorted(slices.Values(c.Bootstrap)), peers):
 		return []string{fmt.Sprintf("the bootstrap list (%s) differs from the names of the peers (%s), so this empty node will not found "+
 			"a cluster: for a first start, make them equal; to join an existing cluster, remove the bootstrap list", commas(c.Bootstrap), commas(peers))}
+	case len(c.Bootstrap) == 0 && c.StateDir != "" && !c.Client && !c.Standalone:
+		return []string{"the state directory is empty and there is no bootstrap list, so this node will wait until a running cluster " +
+			"adds it: for the first start of a new cluster, set the bootstrap list to the names of all peers"}
 	}
 	return nil
 }

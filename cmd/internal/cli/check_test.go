@@ -126,15 +126,16 @@ func TestCheckHintsAtEvenNumbers(t *testing.T) {
 		"a=127.0.0.1:1,b=127.0.0.1:2,c=127.0.0.1:3,d=127.0.0.1:4": "hint: 4 members survive no more failures than 3",
 	} {
 		status, _, stderr := checkAgent(t, "", "--name", "a", "--peers", peers, "--state", t.TempDir())
-		if status != exitOK || want == "" && stderr != "" || !strings.Contains(stderr, want) {
+		if status != exitOK || want == "" && strings.Contains(stderr, "hint") || !strings.Contains(stderr, want) {
 			t.Errorf("%s: status %d, %q; want 0 and %q", peers, status, stderr, want)
 		}
 	}
 }
 
-// An empty node whose bootstrap setting differs from its peers would wait forever.
+// An empty node whose bootstrap setting differs from its peers would wait forever. An empty node
+// without that setting waits to be added to a cluster.
 func TestCheckWarnsOfABootstrapThatDiffersFromThePeers(t *testing.T) {
-	for bootstrap, warns := range map[string]bool{"c,b,a": false, "a,b": true, "a,b,x": true, "b,c": true} {
+	for bootstrap, warns := range map[string]bool{"c,b,a": false, "a,b": true, "a,b,x": true, "b,c": true, "": true} {
 		status, _, stderr := checkAgent(t, "", "--name", "a", "--peers", "a=127.0.0.1:1,b=127.0.0.1:2,c=127.0.0.1:3", "--state", t.TempDir(), "--bootstrap", bootstrap)
 		if status != exitOK || strings.Contains(stderr, "bootstrap") != warns {
 			t.Errorf("%s: status %d, %q; want 0, and a warning: %t", bootstrap, status, stderr, warns)
@@ -154,7 +155,7 @@ func TestCheckPrintsWhereSettingsAreFrom(t *testing.T) {
 	t.Setenv("DMUTEX_LOG_LEVEL", "debug")
 	t.Setenv("DMUTEX_API_TOKEN", strings.Repeat("s", 44))
 	t.Setenv("DMUTEX_LOG_LEVELS", "x")
-	file := "# members\npeers = [\n  \"a=127.0.0.1:1\",\n  \"b=127.0.0.1:2\",\n]\n"
+	file := "# members\npeers = [\n  \"a=127.0.0.1:1\",\n  \"b=127.0.0.1:2\",\n]\nbootstrap = [\"a\", \"b\"]\n"
 	args := []string{"--name", "b", "--profile", "wan", "--state", t.TempDir(), "--json"}
 	status, out, stderr := checkAgent(t, file, args...)
 	if status != exitOK {
