@@ -2,19 +2,54 @@ package agent
 
 import (
 	"context"
+	"net"
+	"slices"
+	"sync"
+	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
+// probeTimeout is how long Recover waits for the voters to accept a connection.
+const probeTimeout = 2 * time.Second
+
+// Recovery describes the situation in which [Recover] is about to act.
+type Recovery struct {
+	// Member is the name of the member that becomes the only voter.
+	Member string
+	// Current is the configuration in the member's state directory.
+	Current status.Membership
+	// Reachable lists the voters whose addresses accept a connection. It includes Member if another
+	// process has that member's address, which suggests that this machine is a clone.
+	Reachable []string
+}
+
 // Recover makes the stopped member with these settings the only voter of its cluster, as
-// [dmutex.Recover] does. It first calls confirm with the name of the member and the configuration in
-// its state directory, and changes nothing unless confirm returns true. The error contains a
-// [*ConfigError] if the settings are invalid.
-func Recover(ctx context.Context, opts Options, confirm func(name string, current status.Membership) bool) error {
+// [dmutex.Recover] does. It first tries to connect to the voters for up to 2 seconds, and calls
+// confirm. It changes nothing unless confirm returns true. The error contains a [*ConfigError] if
+// the settings are invalid.
+func Recover(ctx context.Context, opts Options, confirm func(Recovery) bool) error {
 	c, err := load(ctx, opts)
 	if err != nil {
 		return &ConfigError{err}
 	}
-	return c.attribute(dmutex.Recover(c.node, func(current status.Membership) bool { return confirm(c.node.Name, current) }))
+	return c.attribute(dmutex.Recover(c.node, func(current status.Membership) bool {
+		return confirm(Recovery{Member: c.node.Name, Current: current, Reachable: c.reachable(ctx, current.Voters)})
+	}))
+}
+
+// reachable returns the names whose addresses in the setting "peers" accept a TCP connection.
+func (c *config) reachable(ctx context.Context, names []string) []string {
+	addresses, accepted := c.addresses(), make([]string, len(names))
+	var wg sync.WaitGroup
+	for i, name := range names {
+		wg.Go(func() {
+			if conn, err := (&net.Dialer{Timeout: probeTimeout}).DialContext(ctx, "tcp", addresses[name]); err == nil {
+				accepted[i], _ = name, conn.Close()
+			}
+		})
+	}
+	wg.Wait()
+	return slices.DeleteFunc(accepted, func(name string) bool { return name == "" })
 }

@@ -13,7 +13,6 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
-	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 const recoverHelp = `recover restores a cluster that has lost half of its voters or more for good, together with
@@ -29,10 +28,14 @@ return with their state directories, a lock can have two holders and fencing tok
 For the same reason, never run recover on two members.
 
 recover shows what it will do, and asks for confirmation. It refuses to run while the agent
-does. It accepts all settings of "dmutex agent", as flags, as variables or in a file.
+does. It tries to connect to each voter in the peers, and names those that accept. If they are
+a majority, it refuses even with --yes. Stop the agents that run with empty state directories
+under the names of lost voters first. recover accepts all settings of "dmutex agent", as
+flags, as variables or in a file.
 
 The exit status is 0 if the member is now the only voter, and 1 if you decline. It is 64 for
-a usage error, for invalid settings, and for a state directory that is empty or in use.`
+a usage error, for invalid settings, for a state directory that is empty or in use, and if a
+majority of the voters accept connections.`
 
 const recoverRisks = `If the removed voters are only partitioned, or ever start again with their state directories,
 a lock can have two holders and fencing tokens can fall. Make sure that the lost hosts are
@@ -71,9 +74,15 @@ func newRecoverCommand(streams Streams) *cobra.Command {
 func runRecover(ctx context.Context, opts agent.Options, yes bool, streams Streams) error {
 	var member string
 	var refusal error
-	err := agent.Recover(ctx, opts, func(name string, current status.Membership) bool {
-		member = name
-		fmt.Fprint(streams.Err, recoveryPlan(name, current))
+	err := agent.Recover(ctx, opts, func(r agent.Recovery) bool {
+		if len(r.Reachable) > len(r.Current.Voters)/2 {
+			refusal = usageErrorf("a majority of the voters accept connections (%s), so the cluster may be healthy, and nothing was changed: "+
+				`run "dmutex members" on those hosts; if they have lost their state directories, stop their agents and run recover again`,
+				strings.Join(r.Reachable, ", "))
+			return false
+		}
+		member = r.Member
+		fmt.Fprint(streams.Err, recoveryPlan(&r))
 		switch {
 		case yes:
 		case !canConfirm(streams):
@@ -91,9 +100,14 @@ func runRecover(ctx context.Context, opts agent.Options, yes bool, streams Strea
 }
 
 // recoveryPlan describes what recover does to the member, and what that risks.
-func recoveryPlan(member string, current status.Membership) string {
-	removed := slices.DeleteFunc(slices.Clone(current.Voters), func(name string) bool { return name == member })
-	return configurationText(&current) +
-		line("recover will make %s the only voter, and remove these voters: %s", member, cmp.Or(strings.Join(removed, ", "), "none")) +
+func recoveryPlan(r *agent.Recovery) string {
+	removed := slices.DeleteFunc(slices.Clone(r.Current.Voters), func(name string) bool { return name == r.Member })
+	plan := configurationText(&r.Current) +
+		line("recover will make %s the only voter, and remove these voters: %s", r.Member, cmp.Or(strings.Join(removed, ", "), "none")) +
 		"\n" + recoverRisks + "\n"
+	if len(r.Reachable) > 0 {
+		plan += line("WARNING: these voters accept connections, so they may be running: %s", strings.Join(r.Reachable, ", ")) +
+			"Run \"dmutex members\" on those hosts first. If it reports a quorum, do not recover.\n\n"
+	}
+	return plan
 }

@@ -18,7 +18,6 @@ func TestRecover(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		f := startMembers(t, fleet.Config{Members: []string{"a", "b", "c"}, Flags: func(string) []string { return []string{"--ttl", "1s"} }})
 		awaitOutput(t, f.API("a"), "status", ", ready;", true)
-		kill(t, f, "b", "c")
 		stateFile := filepath.Join(f.StateDir("a"), "state.json")
 		recover := func(want int, text string, more ...string) {
 			t.Helper()
@@ -32,6 +31,10 @@ func TestRecover(t *testing.T) {
 		}
 		recover(exitUsage, "another node is running", "--yes")
 		kill(t, f, "a")
+		recover(exitUsage, "a majority of the voters accept connections (b, c)", "--yes")
+		kill(t, f, "b")
+		recover(exitUsage, "they may be running: c")
+		kill(t, f, "c")
 		recover(exitUsage, "make a the only voter, and remove these voters: b, c")
 		recover(exitUsage, "add --yes")
 
