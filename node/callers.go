@@ -117,6 +117,7 @@ func (rq *requester) unlock(call CallID) bool {
 		return false
 	}
 	c.local.lease = nil
+	rq.valueMachine.End(uint64(call))
 	delete(rq.callers.byID, call)
 	if r := c.local.req; !c.longHold && rq.cache.shouldCache(r) {
 		rq.cache.add(r)
@@ -229,6 +230,7 @@ func (ct *callTable) endLease(l *localLock, loss LossReason, forcedBy string) {
 		l.queue = slices.Insert(l.queue, 0, c)
 		return
 	}
+	ct.valueMachine.End(uint64(c.id))
 	ct.stats.Lost++
 	ct.emit(Event{
 		Type: EventLost, Call: c.id, Lock: l.name, ID: l.req.id, Loss: loss, ForcedBy: forcedBy,

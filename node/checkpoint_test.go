@@ -179,10 +179,10 @@ func (a *audit) roundTrip(original *Node) {
 	a.flatten(cp)
 	if len(cp.Deadlines()) < len(original.requests) {
 		// Suspend has sent Releases, which may have reached the node's own member.
-		ofRequester := func(path string, _ value) bool {
+		ofRequester := func(path string, _ leaf) bool {
 			return strings.HasPrefix(path, ".node.requester") || strings.HasPrefix(path, ".places")
 		}
-		maps.DeleteFunc(before, func(path string, v value) bool { return !ofRequester(path, v) })
+		maps.DeleteFunc(before, func(path string, v leaf) bool { return !ofRequester(path, v) })
 		suspended := a.flatten(survivingPart(n))
 		maps.DeleteFunc(suspended, ofRequester)
 		maps.Copy(before, suspended)
@@ -281,7 +281,7 @@ func removeEndingCalls(n *Node) map[string]Timestamp {
 }
 
 // compare fails the test if a field has changed in a way that no exemption allows.
-func (a *audit) compare(name string, before, after map[string]value) {
+func (a *audit) compare(name string, before, after map[string]leaf) {
 	all := maps.Clone(before)
 	maps.Copy(all, after)
 	for path, v := range all {
@@ -306,8 +306,8 @@ func (a *audit) compare(name string, before, after map[string]value) {
 	}
 }
 
-// value is the content of one field of one object.
-type value struct {
+// leaf is the content of one field of one object.
+type leaf struct {
 	field  string // The name of the field, as "type.field".
 	text   string // The text is empty if the value is zero.
 	number int64
@@ -316,7 +316,7 @@ type value struct {
 // flattener lists the values that are reachable from an object, by their paths.
 type flattener struct {
 	*audit
-	values map[string]value
+	values map[string]leaf
 	paths  map[address]string // The first path to each struct. A later pointer to it has that path as its value.
 }
 
@@ -325,8 +325,8 @@ type address struct {
 	of reflect.Type
 }
 
-func (a *audit) flatten(object any) map[string]value {
-	f := flattener{a, make(map[string]value), make(map[address]string)}
+func (a *audit) flatten(object any) map[string]leaf {
+	f := flattener{a, make(map[string]leaf), make(map[address]string)}
 	f.walk(reflect.ValueOf(object), "", "")
 	return f.values
 }
@@ -334,17 +334,17 @@ func (a *audit) flatten(object any) map[string]value {
 func (f *flattener) walk(v reflect.Value, path, field string) {
 	if isEmpty(v) {
 		if f.exemptions[field].change == assigned {
-			f.values[path] = value{field: field}
+			f.values[path] = leaf{field: field}
 		}
 		return
 	}
 	f.nonZero[field] = true
 	switch kind := v.Kind(); {
 	case f.exemptions[field].change.opaque(), kind == reflect.Struct && !isOurs(v.Type()):
-		f.values[path] = value{field: field, text: fmt.Sprint(v)}
+		f.values[path] = leaf{field: field, text: fmt.Sprint(v)}
 	case kind == reflect.Pointer:
 		if first, seen := f.paths[address{v.Pointer(), v.Type().Elem()}]; seen {
-			f.values[path] = value{field: field, text: "&" + first}
+			f.values[path] = leaf{field: field, text: "&" + first}
 		} else {
 			f.walk(v.Elem(), path, field)
 		}
@@ -366,13 +366,13 @@ func (f *flattener) walk(v reflect.Value, path, field string) {
 			f.walk(v.MapIndex(key), fmt.Sprintf("%s[%v]", path, key), field)
 		}
 	case field == "timer.pos": // The position in the heap is arbitrary, but the timer must remain set.
-		f.values[path] = value{field: field, text: "set"}
+		f.values[path] = leaf{field: field, text: "set"}
 	case v.CanInt():
-		f.values[path] = value{field, fmt.Sprint(v), v.Int()}
+		f.values[path] = leaf{field, fmt.Sprint(v), v.Int()}
 	case v.CanUint():
-		f.values[path] = value{field, fmt.Sprint(v), int64(v.Uint())}
+		f.values[path] = leaf{field, fmt.Sprint(v), int64(v.Uint())}
 	default:
-		f.values[path] = value{field: field, text: fmt.Sprint(v)}
+		f.values[path] = leaf{field: field, text: fmt.Sprint(v)}
 	}
 }
 

@@ -1,12 +1,14 @@
 package node
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 
 	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/node/membership"
+	"github.com/treequorum/dmutex/node/value"
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -27,13 +29,14 @@ type Limits struct {
 	// TokenReserve is the number of fencing tokens that a member reserves with one write to its
 	// state directory.
 	TokenReserve int
+	Values       int // The number of records above which a member refuses values for new locks.
 }
 
 // DefaultLimits returns the values that replace zero fields of [Limits].
 func DefaultLimits() Limits {
 	return Limits{
 		Queue: 4096, Locks: 1_000_000, Clients: 10_000, HighWaterMarks: 100_000, Calls: 10_000,
-		TokenReserve: 1 << 20,
+		TokenReserve: 1 << 20, Values: 100_000,
 	}
 }
 
@@ -53,12 +56,18 @@ type Config struct {
 	// PersistentState is the content of the state directory, or nil if the node has none. Members
 	// without a directory have a fixed list, and must all have the same Members.
 	PersistentState *PersistentState
+	// Records is the content of the log of values in the state directory. The records may be in any
+	// order, and may include several for one key.
+	Records []*value.Record
 	// Cluster is the name of the cluster.
 	Cluster string
 	// LeaseTTL is the time from which all timeouts are derived, from 1 ms to 300 s.
 	LeaseTTL Duration
 	// Drift bounds the error in the rate of any clock, in parts per million.
 	Drift int64
+	// ClockError bounds the error of the wall clocks of a majority of the voters. Only the expiry of
+	// values depends on it. Zero means five minutes. Only tests should set it.
+	ClockError Duration
 	// NoRotation gives the quorum trees of all locks the same root.
 	NoRotation bool
 	// TreeOnly disables the fallback in which any majority of members can grant a lock. A lock is
@@ -107,7 +116,8 @@ func (c *Config) validate() error {
 	if slices.Contains(c.Members, "") {
 		errs = append(errs, errors.New("node: the name of a member is empty"))
 	}
-	if c.PersistentState != nil && !c.PersistentState.Valid() {
+	if c.PersistentState != nil && !c.PersistentState.Valid() ||
+		slices.ContainsFunc(c.Records, func(r *value.Record) bool { return !r.Valid() }) {
 		errs = append(errs, errors.New("node: the persistent state is damaged"))
 	}
 	if c.PersistentState != nil && c.Standalone && c.PersistentState.Membership.Configuration.Committed() {
@@ -131,6 +141,18 @@ func (c *Config) validate() error {
 	return errors.Join(errs...)
 }
 
+// clockError returns ClockError or its default.
+func (c *Config) clockError() Duration { return cmp.Or(c.ClockError, 300*Second) }
+
+// seed returns a random number that differs between processes.
+func (c *Config) seed() uint64 {
+	h := newHash()
+	h.text(c.Name)
+	h.number(uint64(c.Incarnation.Start))
+	h.number(c.Incarnation.Random)
+	return uint64(h)
+}
+
 // desired returns the settings that the membership machine tries to reach.
 func (c *Config) desired() membership.Desired {
 	return membership.Desired{
@@ -151,7 +173,7 @@ func (l Limits) orDefault() Limits {
 		Queue: pick(l.Queue, def.Queue), Locks: pick(l.Locks, def.Locks),
 		Clients:        pick(l.Clients, def.Clients),
 		HighWaterMarks: pick(l.HighWaterMarks, def.HighWaterMarks), Calls: pick(l.Calls, def.Calls),
-		TokenReserve: pick(l.TokenReserve, def.TokenReserve),
+		TokenReserve: pick(l.TokenReserve, def.TokenReserve), Values: pick(l.Values, def.Values),
 	}
 }
 

@@ -13,11 +13,14 @@ type PersistentState struct {
 	Ceiling uint64
 	// Quarantine is the longest T(1+d) under which a reply of the member may still be valid (R45).
 	Quarantine Duration
+	// Copied is the latest version for which the member has copied all values (V9 of package value).
+	Copied uint64
 }
 
 // Valid reports whether a node could have written s.
 func (s PersistentState) Valid() bool {
-	return s.Membership.Valid() && s.Ceiling <= MaxToken && 0 <= s.Quarantine && s.Quarantine <= maxQuarantine
+	return s.Membership.Valid() && s.Ceiling <= MaxToken && s.Copied <= membership.MaxVersion &&
+		0 <= s.Quarantine && s.Quarantine <= maxQuarantine
 }
 
 // recoveryGap is how far Recover raises the tokens. It exceeds what the lost voters can plausibly
@@ -99,11 +102,12 @@ func (mb *member) nextWrite() *PersistentState {
 	if c := state.Configuration; c.Committed() {
 		mb.highWater.reserve(c.HighWater)
 	}
-	if mb.membership.IsWritten() && mb.highWater.ceiling == d.written.Ceiling &&
+	copied := mb.valueMachine.Copied()
+	if mb.membership.IsWritten() && mb.highWater.ceiling == d.written.Ceiling && copied == d.written.Copied &&
 		quarantine == d.written.Quarantine && !d.failing {
 		return nil
 	}
-	d.writing = &PersistentState{Membership: *state, Ceiling: mb.highWater.ceiling, Quarantine: quarantine}
+	d.writing = &PersistentState{Membership: *state, Ceiling: mb.highWater.ceiling, Quarantine: quarantine, Copied: copied}
 	if d.writingMembership = state; mb.cfg.Standalone { // Preserve what the directory knew of a cluster.
 		d.writing.Membership = d.written.Membership
 	}

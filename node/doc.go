@@ -54,6 +54,7 @@
 // node. The member is in member.go, session.go and member_grants.go. The requester is in
 // requester.go, which lists its other files. validity.go contains the safety rule. A reader who is
 // not interested in changes of the members can skip versions.go, reconfigure.go and disk.go.
+// Package value keeps a durable value for each lock, and values.go connects it to the node.
 //
 // # Messages
 //
@@ -83,6 +84,11 @@
 //
 //	Membership       to member     Carries a Hello, a Prepare or an Accept.
 //	MembershipReply  to requester  Carries the reply to one of them.
+//
+// Two types carry the messages of package value, also outside any session.
+//
+//	Value          to member     Carries a Read, a Store or a Scan.
+//	ValueReply     to requester  Carries the reply to one of them.
 //
 // The admin messages are outside the lock protocol (R36). Any node may send them.
 //
@@ -379,6 +385,7 @@
 //   - Call [Node.Tick] at the time that [Node.NextTick] returns, and at least every T/16.
 //   - Send the messages from [Node.TakeOutput] in order. Losing any of them is safe.
 //   - Store each [Output].Write durably, and report the result to [Node.Written].
+//   - Add each [Output].Append to the log durably, and report the result to [Values.Appended].
 //   - Drop any message of a client's connection that has a directory ID or is a reply.
 //   - Call [Node.SetWallClock] periodically.
 package node

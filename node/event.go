@@ -1,5 +1,7 @@
 package node
 
+import "github.com/treequorum/dmutex/node/value"
+
 // CallID identifies one call of [Node.Lock] and the lease that results from it. The code that calls
 // Lock chooses the ID and must never reuse it.
 type CallID uint64
@@ -44,6 +46,9 @@ const (
 	// EventForced delivers the reply of Peer to the Force call with the same Round. Ended reports
 	// whether the lease was ended by force.
 	EventForced
+	// EventValue delivers the result of an operation of [Values] in Value. It sets Call for a Read
+	// or a Write, and Round for a Scan.
+	EventValue
 
 	// The remaining events are emitted only while [Node.Observe] is on.
 
@@ -179,6 +184,7 @@ type Event struct {
 	Round  uint64
 	Ended  bool
 	Report *Report
+	Value  *value.Result
 	Voters []string
 	Addrs  map[string]string
 }
@@ -192,4 +198,8 @@ type Output struct {
 	// disk before it steps the node again, and must report the result to [Node.Written]. At most
 	// one write is outstanding. The state is immutable, and stays valid.
 	Write *PersistentState
+	// Append is a batch that the driver must add to the log of values durably, or nil. The driver
+	// must report the result to [Values.Appended]. At most one batch is outstanding, independently
+	// of Write. The batch is immutable, and stays valid.
+	Append *value.Batch
 }

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+
+	"github.com/treequorum/dmutex/node/value"
 )
 
 // Most tests use a lease TTL of 1 s and a drift bound of 10 %.
@@ -54,8 +56,12 @@ type cluster struct {
 	// disk is in stuck. Writes to a disk in full fail.
 	disks       map[string]*PersistentState
 	full, stuck map[string]bool
-	history     history
-	lying       bool // A member lies, so it may grant two requests at once.
+	// logs holds the log of values in each state directory. The outstanding batch of a node in
+	// syncing is not finished before finishAppend is called.
+	logs    map[string][]*value.Record
+	syncing map[string]bool
+	history history
+	lying   bool // A member lies, so it may grant two requests at once.
 }
 
 // letters returns the names a, b, c and so on for n members.
@@ -74,7 +80,8 @@ func newCluster(tb testing.TB, n int, change func(*Config)) *cluster {
 	c := &cluster{
 		tb: tb, now: 1_000_000, members: letters(n), nodes: map[string]*Node{}, offset: map[string]Duration{},
 		rate: map[string]int64{}, change: change, delay: Millisecond, events: map[string][]Event{},
-		full: map[string]bool{}, stuck: map[string]bool{},
+		full: map[string]bool{}, stuck: map[string]bool{}, logs: map[string][]*value.Record{},
+		syncing: map[string]bool{},
 	}
 	for _, name := range c.members {
 		c.start(name)
@@ -106,7 +113,7 @@ func (c *cluster) start(name string) *Node {
 	c.starts++
 	cfg := testConfig(name, c.members)
 	cfg.Incarnation.Start = int64(c.now) + int64(c.starts)
-	cfg.PersistentState = c.disks[name]
+	cfg.PersistentState, cfg.Records = c.disks[name], c.logs[name]
 	if c.change != nil {
 		c.change(&cfg)
 	}
@@ -163,6 +170,20 @@ func (c *cluster) collect(name string) {
 	if out.Write != nil && !c.stuck[name] {
 		c.finishWrite(name)
 	}
+	if out.Append != nil && !c.syncing[name] {
+		c.finishAppend(name)
+	}
+}
+
+// finishAppend completes the outstanding batch of a node.
+func (c *cluster) finishAppend(name string) {
+	c.tb.Helper()
+	values := c.nodes[name].Values()
+	if !c.full[name] {
+		c.logs[name] = values.Records()
+	}
+	values.Appended(c.clock(name), !c.full[name])
+	c.collect(name)
 }
 
 // finishWrite completes the outstanding write of a node.

@@ -161,7 +161,7 @@ func (rq *requester) handleKeepAliveAck(p *peer, m *Message) {
 	// Use the member's wall clock only if the reply was prompt. A delayed reading would make that
 	// clock appear to be behind.
 	if rq.now < m.Echo.Add(rq.timing.staleAfter) {
-		p.wallOffset = int64(m.Wall) - int64(rq.now)
+		p.wallOffset, p.wallAt = int64(m.Wall)-int64(rq.now), rq.now
 		rq.updateAgreedTime()
 	}
 	if p.noHighWater && m.HighWaterKnown {

@@ -79,7 +79,7 @@ func (mb *member) serve(p *peer, m *Message) {
 		s.goodbye = true
 		mb.timers.set(s, mb.now.Add(mb.timing.staleAfter))
 	case MsgGrant, MsgQueued, MsgInquire, MsgValidate, MsgKeepAliveAck, MsgCommitted, MsgHighWater,
-		MsgNotReady, MsgMembership, MsgMembershipReply,
+		MsgNotReady, MsgMembership, MsgMembershipReply, MsgValue, MsgValueReply,
 		MsgInspect, MsgInspection, MsgForce, MsgForced, MsgRelay, MsgRelayed, MsgGossip, maxMessageType:
 	}
 	if s.skipped { // The requester was passed over while silent, and is back (R2).

@@ -28,6 +28,7 @@ func New(cfg Config, now Instant, wall int64) (*Node, error) {
 		return nil, err
 	}
 	n.startMembership(&cfg, membership.State{})
+	n.startValues(&cfg)
 	n.setLayouts([]*membership.Configuration{n.membership.Configuration()})
 	n.publishPeers()
 	n.startMember()
@@ -36,8 +37,8 @@ func New(cfg Config, now Instant, wall int64) (*Node, error) {
 	return n, nil
 }
 
-// newNode returns a node with empty state. The caller must start the membership machine and set
-// the layouts.
+// newNode returns a node with empty state. The caller must start the membership machine and
+// the value machine, and set the layouts.
 func newNode(cfg *Config, now Instant, wall int64) (*Node, error) {
 	if err := cfg.validate(); err != nil {
 		return nil, err
@@ -68,13 +69,13 @@ func (n *Node) link() {
 	n.admin.shared, n.admin.node = sh, n
 }
 
-// TakeOutput returns the messages, events and write produced since the previous call of
+// TakeOutput returns the messages, events and writes produced since the previous call of
 // TakeOutput. The result is valid only until the next call of any method.
 func (n *Node) TakeOutput() Output {
 	messages, events := n.out.Messages, n.out.Events
 	// Reusing the arrays keeps the common path free of allocations.
 	n.out.Messages, n.out.Events = messages[:0], events[:0]
-	return Output{Messages: messages, Events: events, Write: n.nextWrite()}
+	return Output{Messages: messages, Events: events, Write: n.nextWrite(), Append: n.valueMachine.NextBatch()}
 }
 
 // NextTick returns when Tick must be called next. A call of any other method may change that time.
@@ -87,7 +88,8 @@ func (n *Node) NextTick() Instant {
 
 // SetWallClock reports the wall clock in nanoseconds since the Unix epoch. It should be called
 // periodically. The wall clock seeds timestamps, and the fencing tokens of a new cluster or of
-// members without a state directory. Mutual exclusion does not depend on it.
+// members without a state directory. It also lets values expire. Mutual exclusion does not depend
+// on it.
 func (n *Node) SetWallClock(now Instant, wall int64) {
 	n.settle(now)
 	n.wallOffset = wall - int64(n.now)

@@ -41,6 +41,7 @@ type peer struct {
 	roundTrip     Duration // The smoothed round-trip time.
 	measured      bool     // The round-trip time is a measurement and not the default.
 	wallOffset    int64    // The member's wall clock minus this node's clock, or zero.
+	wallAt        Instant  // When wallOffset was measured, or zero.
 	lastAckSent   Instant  // The send time of its latest KeepAliveAck, on its clock.
 	reportsRival  bool     // The member sees a newer process under this node's name (R30).
 

@@ -19,7 +19,7 @@ func allowedImports() []string {
 	return []string{
 		"cmp", "container/heap", "errors", "fmt", "hash/fnv", "encoding/binary", "iter", "maps", "math", "math/bits", "slices", "strconv", "strings",
 		"github.com/treequorum/dmutex/quorum", "github.com/treequorum/dmutex/node/internal/mutant",
-		"github.com/treequorum/dmutex/node/membership",
+		"github.com/treequorum/dmutex/node/membership", "github.com/treequorum/dmutex/node/value",
 	}
 }
 
@@ -114,7 +114,7 @@ func impure(node ast.Node, info *types.Info) string {
 }
 
 func TestPackageIsPure(t *testing.T) {
-	for _, dir := range []string{".", "membership"} {
+	for _, dir := range []string{".", "membership", "value"} {
 		files := source(t, dir)
 		maps.DeleteFunc(files, func(name, _ string) bool { return strings.HasSuffix(name, "_test.go") })
 		for _, what := range impurities(t, files) {

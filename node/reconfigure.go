@@ -47,12 +47,8 @@ func (n *Node) startMembership(cfg *Config, known membership.State) {
 	if durable {
 		known = n.disk.written.Membership
 	}
-	seed := newHash()
-	seed.text(cfg.Name)
-	seed.number(uint64(cfg.Incarnation.Start))
-	seed.number(cfg.Incarnation.Random)
 	n.membership = membership.New(membership.Config{
-		Desired: cfg.desired(), Name: cfg.Name, TTL: int64(cfg.LeaseTTL), Seed: uint64(seed),
+		Desired: cfg.desired(), Name: cfg.Name, TTL: int64(cfg.LeaseTTL), Seed: cfg.seed(),
 		Durable: durable, State: known, Mutants: cfg.Mutants,
 	}, host{n})
 }
@@ -176,7 +172,8 @@ func (h host) Send(to string, m *membership.Message) {
 func (h host) Ready() bool { return !h.n.quarantined && !h.n.disk.failing }
 
 func (h host) Settled() bool {
-	return h.n.settled() && h.n.latest().Configuration == h.n.membership.Configuration()
+	return h.n.settled() && h.n.latest().Configuration == h.n.membership.Configuration() &&
+		!h.n.valueMachine.Copying()
 }
 
 func (h host) Holding() bool { return h.n.holding > 0 }

@@ -33,7 +33,7 @@ func durableCluster(tb testing.TB, n int) *cluster {
 // join starts a node with an empty state directory and the given peers.
 func (c *cluster) join(name string, peers []string) {
 	c.tb.Helper()
-	c.members, c.disks[name] = peers, new(PersistentState)
+	c.members, c.disks[name], c.logs[name] = peers, new(PersistentState), nil
 	c.start(name)
 }
 

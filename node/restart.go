@@ -81,6 +81,7 @@ func (rq *requester) extractResumable(r *request) savedRequest {
 	default:
 		saved.Lease = rq.saveLease(r)
 		l.lease = nil
+		rq.valueMachine.End(uint64(c.id))
 		abandon := true
 		rq.mutants.Override(mutant.ReleasedAndSaved, &abandon, false)
 		if abandon {
@@ -123,6 +124,7 @@ func restore(cfg Config, cp *Checkpoint, now Instant, wall int64) (*Node, error)
 		return nil, errors.New("its checkpoint is damaged")
 	}
 	n.startMembership(&cfg, cp.membership())
+	n.startValues(&cfg)
 	if err := n.checkResumable(cp); err != nil {
 		return nil, err
 	}

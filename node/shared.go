@@ -5,6 +5,7 @@ import (
 
 	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/node/membership"
+	"github.com/treequorum/dmutex/node/value"
 )
 
 // shared is the state that both roles of a node use: the configuration, the time, what is known
@@ -38,7 +39,8 @@ type shared struct {
 		Voters []string
 		peers  []string // The desired peers at that time.
 	}
-	disk disk
+	disk         disk
+	valueMachine *value.Machine // Stores, reads and writes the values of locks.
 
 	outbox
 	inbox   []Message // Messages from this node to itself, which are handled in the same step.
@@ -47,14 +49,14 @@ type shared struct {
 	mutants mutant.Set // The deliberate bugs that a test has enabled. It is empty in production.
 }
 
-// init initializes everything but membership. It copies cfg.
+// init initializes everything but membership and values. It copies cfg.
 func (sh *shared) init(cfg *Config, now Instant, wall int64) {
 	*sh = shared{
 		cfg: *cfg, mutants: cfg.Mutants, timing: newTiming(cfg.LeaseTTL, cfg.Drift),
 		inc: cfg.Incarnation, now: now, outbox: outbox{tap: cfg.tap},
 		hybridClock: hybridClock{wallOffset: wall - int64(now), agreedOffset: wall - int64(now)},
 	}
-	sh.cfg.Limits = cfg.Limits.orDefault()
+	sh.cfg.Limits, sh.cfg.Records = cfg.Limits.orDefault(), nil
 	if cfg.PersistentState != nil {
 		sh.disk = disk{present: true, written: *cfg.PersistentState}
 		if cfg.PersistentState.Membership.Directory == 0 {

@@ -55,7 +55,9 @@ type Status struct {
 	Membership      membership.Status
 	Voter           bool         // This node grants locks once its quarantine is over.
 	Settled         bool         // This node is a voter and has completed the latest change (R39).
-	DiskFailing     bool         // The latest write to the state directory failed.
+	DiskFailing     bool         // The latest write of the state or of the log of values failed.
+	Copying         bool         // This voter has yet to copy the values after a change of the members.
+	Values          int          // The number of records of values at this member.
 	Duplicates      []string     // The voters under whose names two processes run, sorted.
 	HasQuorum       bool         // The members that are up are enough to grant locks.
 	AwaitingContact []string     // The voters that are out of contact, if the rest are not a quorum.
@@ -72,7 +74,8 @@ func (n *Node) Status(now Instant) Status {
 	s := Status{
 		Incarnation: n.inc, Quarantined: n.quarantined, HighWaterKnown: n.highWater.acceptsTokens(),
 		Stopped: n.stopped, Majority: n.latest().majority(), Membership: n.membership.Status(),
-		Voter: n.isVoter, Settled: n.settled(), DiskFailing: n.disk.failing, Locks: len(n.locks),
+		Voter: n.isVoter, Settled: n.settled(), DiskFailing: n.disk.failing || n.valueMachine.Failing(),
+		Copying: n.valueMachine.Copying(), Values: n.valueMachine.Len(), Locks: len(n.locks),
 		Sessions: len(n.sessions), Requests: len(n.requests),
 	}
 	if s.Quarantined {

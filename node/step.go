@@ -74,7 +74,7 @@ func (n *Node) advance(now Instant) {
 
 // The following methods route each timer to the role that set it.
 
-func (t *peerTimer) due(n *Node) { n.advanceMembership(); n.checkPeers() }
+func (t *peerTimer) due(n *Node) { n.advanceMembership(); n.checkPeers(); n.valueMachine.Advance() }
 
 func (t *quarantineTimer) due(n *Node) { n.endQuarantine(); n.advanceMembership() }
 
@@ -138,6 +138,8 @@ func (n *Node) dispatch(p *peer, m *Message) {
 	switch {
 	case m.Type.isAdmin(): // R36
 		n.admin.handle(m)
+	case m.Type == MsgValue || m.Type == MsgValueReply:
+		n.handleValue(m)
 	case m.Type.FromMember():
 		n.dispatchReply(p, m)
 	default:
@@ -159,6 +161,8 @@ func rangeError(m *Message) string {
 		return "token out of range"
 	case m.Version > membership.MaxVersion, m.Membership != nil && !m.Membership.Valid():
 		return "invalid configuration"
+	case m.Value != nil && !m.Value.Valid():
+		return "invalid value"
 	}
 	return ""
 }

@@ -45,15 +45,21 @@ func (tc *committer) requestToken(c *caller) {
 	case l.commit.done:
 		tc.emit(Event{Type: EventToken, Call: c.id, Lock: l.name, Token: l.commit.token})
 	case !l.commit.active:
-		mark := l.req.proposed
-		for i := range l.req.progress {
-			if pr := &l.req.progress[i]; pr.number != 0 {
-				mark = max(mark, pr.highWater)
-			}
-		}
-		tc.propose(l.req, mark)
+		tc.propose(l.req, l.req.highestToken())
 		tc.table.mark(l.req)
 	}
+}
+
+// highestToken returns the highest token that the request has proposed, or that a Grant in hand has
+// reported.
+func (r *request) highestToken() uint64 {
+	highest := r.proposed
+	for i := range r.progress {
+		if pr := &r.progress[i]; pr.number != 0 {
+			highest = max(highest, pr.highWater)
+		}
+	}
+	return highest
 }
 
 // propose proposes the next token above mark. Each token belongs to one lease, so a later lease

@@ -20,7 +20,8 @@
 //	learner        A node with a state directory that is among its own peers, but is not a voter.
 //	client         Any other node.
 //	written        Stored durably. No message depends on a state before that state is written.
-//	settled        A voter is settled when none of its replies counts under an earlier version.
+//	settled        A voter is settled when none of its replies counts under an earlier version,
+//	               and it has copied the values of the locks (V9 of package value).
 //	ready          A node is ready when its quarantine is over and its latest write succeeded.
 //	fixed list     The configuration of members that have no state directories. It never changes.
 //

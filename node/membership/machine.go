@@ -16,8 +16,8 @@ type Host interface {
 	Send(to string, m *Message)
 	// Ready reports whether the node's quarantine is over and its latest write succeeded.
 	Ready() bool
-	// Settled reports whether the node is a voter of [Machine.Configuration], and none of its
-	// replies counts under an earlier version any more.
+	// Settled reports whether the node is a voter of [Machine.Configuration], and no longer needs
+	// an earlier version. None of its replies counts under one, and it has copied all values.
 	Settled() bool
 	// Holding reports whether the node holds any lock.
 	Holding() bool

@@ -11,7 +11,7 @@ package mutant
 type Mutant uint8
 
 // The deliberate bugs. Each comment describes the wrong behavior, after the number of the rule in
-// package node or package membership that the bug violates.
+// package node, membership or value that the bug violates.
 const (
 	ManyGrants     Mutant = iota + 1 // R1: A member grants every request.
 	NoInquire                        // R6: A member never sends Inquire.
@@ -124,6 +124,23 @@ const (
 	VoteGapIgnoresDrift    // R14: A member changes its vote after T/3 instead of T/3(1+d).
 	GrantIgnoresDrift      // R17: A grant is valid for T instead of T(1-d).
 	GrantsEvicted          // R32: A session with a grant is ended to make room for a new one.
+	StoredUnderAnyVersion  // V1: A StoreReply counts under any version.
+	NoWriteBack            // V3: A value counts as read without a write.
+	WriteBackIfDifferent   // V3: A value is written back only if the promises differ.
+	ExpiryNotWritten       // V3: An expired value counts as read without a write.
+	StoredBelowMark        // V4: A member stores a record whose ballot is below its mark.
+	StoredBeforeSynced     // V4: A member replies before the record is in its log.
+	LogIgnored             // V4: A member keeps its records only in memory.
+	NoNewBallot            // V5: A writer keeps its ballot after a refusal.
+	ConflictIgnored        // V5: A writer overwrites the record of a later holder.
+	ExpiryByOwnClock       // V6: A node judges expiry by its own wall clock.
+	LateClockTrusted       // V6: A value is live until the clocks of a majority reach its expiry.
+	ForgottenAtExpiry      // V7: A member forgets a record when its value expires.
+	KeepNotExtended        // V7: A late expiry is written together with its longer Keep.
+	UnfinishedKeepTrusted  // V7: The Keep of an unfinished write permits a late expiry.
+	NoTransfer             // V9: A voter of a new version copies no records.
+	TransferFromAnyVersion // V9: A voter copies from voters that do not name the new version yet.
+	TransferNotSynced      // V9: A transfer is complete before its records are in the log.
 	// The node is given the wall clock in place of the monotonic clock.
 	WallClock
 	endOfMutants
@@ -153,7 +170,7 @@ func Named(name string) (Mutant, bool) {
 }
 
 // Set is a set of mutants. The zero value enables none.
-type Set struct{ bits [2]uint64 }
+type Set struct{ bits [3]uint64 }
 
 // Of returns the set of the given mutants.
 func Of(mutants ...Mutant) Set { return new(Set).With(mutants...) }

@@ -111,13 +111,30 @@ func _() {
 	_ = x[VoteGapIgnoresDrift-101]
 	_ = x[GrantIgnoresDrift-102]
 	_ = x[GrantsEvicted-103]
-	_ = x[WallClock-104]
-	_ = x[endOfMutants-105]
+	_ = x[StoredUnderAnyVersion-104]
+	_ = x[NoWriteBack-105]
+	_ = x[WriteBackIfDifferent-106]
+	_ = x[ExpiryNotWritten-107]
+	_ = x[StoredBelowMark-108]
+	_ = x[StoredBeforeSynced-109]
+	_ = x[LogIgnored-110]
+	_ = x[NoNewBallot-111]
+	_ = x[ConflictIgnored-112]
+	_ = x[ExpiryByOwnClock-113]
+	_ = x[LateClockTrusted-114]
+	_ = x[ForgottenAtExpiry-115]
+	_ = x[KeepNotExtended-116]
+	_ = x[UnfinishedKeepTrusted-117]
+	_ = x[NoTransfer-118]
+	_ = x[TransferFromAnyVersion-119]
+	_ = x[TransferNotSynced-120]
+	_ = x[WallClock-121]
+	_ = x[endOfMutants-122]
 }
 
-const _Mutant_name = "ManyGrantsNoInquireLatestFirstDeadServedNoYieldNumbersNoVoteSilenceLongVotesVoteFromOtherEchoQuarantineVotesNoVotesReleaseEndsAnySilenceFreesShortLeaseNoSessionNumbersStaleIncarnationNoQuarantineShortQuarantineQuarantineHoldingOneRequestQueuedIsFinalFreshFromReceiptPreviousRenewedYieldForgottenYieldOnlyNamedYieldNotRepeatedMajorityOfGrantsInputBeforeTimeLossForgivenNoDetourNoSilenceNoProbesNoWithdrawalHandoffForeverRenewAfterUnlockPredecessorIsRivalOwnTimeOnlyNotReplacedNoReleaseOfReplacedTokenWithoutCommitTokenByOneTokenByGrantersHighWaterNotReadHighWaterInQuarantineHighWaterOfOneFewerForceFreesQuarantineRenewsDirectoryIDReusedBootstrapByMajorityFoundersNotAwaitedUsedBeforeWrittenLeaseChangesClusterSeveralVotersAtOnceDirectorySwappedMinorityDecidesPromiseBrokenAcceptedValueIgnoredUnsettledDecidesRepliedBeforeWrittenEmptyLearnerAddedGrantsOfAnyVersionVotesOfAnyVersionNamedAtOnceTreeVoteAtOncePreviousVersionDroppedCeilingExceededCeilingForgottenHighWaterNotCarriedAcceptanceOfAnyVersionQuarantineNotWrittenOwnTTLOnlyGrantsNotSavedVotesNotSavedHighWaterNotSavedQuarantineNotSavedIDsNotSavedProposalNotSavedReleasedAndSavedCheckpointUsedTwiceOtherClockOldCheckpointEchoesFreshDowntimeIgnoredSettlingNotSavedNotDrainedUnclaimedRenewedUnclaimedForcedUnclaimedReleasedPlaceNotSavedCachedBlindlyCachedForeverCachedUnderContentionCachedAsHeldCacheNotReleasedEndlessBackOffNoGraceDeadlineRetractedSuspectGrantedSessionIgnoresDriftQuarantineIgnoresDriftVoteIgnoresDriftVoteGapIgnoresDriftGrantIgnoresDriftGrantsEvictedWallClockendOfMutants"
+const _Mutant_name = "ManyGrantsNoInquireLatestFirstDeadServedNoYieldNumbersNoVoteSilenceLongVotesVoteFromOtherEchoQuarantineVotesNoVotesReleaseEndsAnySilenceFreesShortLeaseNoSessionNumbersStaleIncarnationNoQuarantineShortQuarantineQuarantineHoldingOneRequestQueuedIsFinalFreshFromReceiptPreviousRenewedYieldForgottenYieldOnlyNamedYieldNotRepeatedMajorityOfGrantsInputBeforeTimeLossForgivenNoDetourNoSilenceNoProbesNoWithdrawalHandoffForeverRenewAfterUnlockPredecessorIsRivalOwnTimeOnlyNotReplacedNoReleaseOfReplacedTokenWithoutCommitTokenByOneTokenByGrantersHighWaterNotReadHighWaterInQuarantineHighWaterOfOneFewerForceFreesQuarantineRenewsDirectoryIDReusedBootstrapByMajorityFoundersNotAwaitedUsedBeforeWrittenLeaseChangesClusterSeveralVotersAtOnceDirectorySwappedMinorityDecidesPromiseBrokenAcceptedValueIgnoredUnsettledDecidesRepliedBeforeWrittenEmptyLearnerAddedGrantsOfAnyVersionVotesOfAnyVersionNamedAtOnceTreeVoteAtOncePreviousVersionDroppedCeilingExceededCeilingForgottenHighWaterNotCarriedAcceptanceOfAnyVersionQuarantineNotWrittenOwnTTLOnlyGrantsNotSavedVotesNotSavedHighWaterNotSavedQuarantineNotSavedIDsNotSavedProposalNotSavedReleasedAndSavedCheckpointUsedTwiceOtherClockOldCheckpointEchoesFreshDowntimeIgnoredSettlingNotSavedNotDrainedUnclaimedRenewedUnclaimedForcedUnclaimedReleasedPlaceNotSavedCachedBlindlyCachedForeverCachedUnderContentionCachedAsHeldCacheNotReleasedEndlessBackOffNoGraceDeadlineRetractedSuspectGrantedSessionIgnoresDriftQuarantineIgnoresDriftVoteIgnoresDriftVoteGapIgnoresDriftGrantIgnoresDriftGrantsEvictedStoredUnderAnyVersionNoWriteBackWriteBackIfDifferentExpiryNotWrittenStoredBelowMarkStoredBeforeSyncedLogIgnoredNoNewBallotConflictIgnoredExpiryByOwnClockLateClockTrustedForgottenAtExpiryKeepNotExtendedUnfinishedKeepTrustedNoTransferTransferFromAnyVersionTransferNotSyncedWallClockendOfMutants"
 
-var _Mutant_index = [...]uint16{0, 10, 19, 30, 40, 54, 67, 76, 93, 108, 115, 129, 141, 151, 167, 183, 195, 210, 227, 237, 250, 266, 281, 295, 309, 325, 341, 356, 368, 376, 385, 393, 405, 419, 435, 453, 464, 475, 494, 512, 522, 537, 553, 574, 593, 603, 619, 636, 655, 673, 690, 709, 728, 744, 759, 772, 792, 808, 828, 845, 863, 880, 891, 905, 927, 942, 958, 977, 999, 1019, 1029, 1043, 1056, 1073, 1091, 1102, 1118, 1134, 1153, 1163, 1176, 1187, 1202, 1218, 1228, 1244, 1259, 1276, 1289, 1302, 1315, 1336, 1348, 1364, 1378, 1385, 1402, 1416, 1435, 1457, 1473, 1492, 1509, 1522, 1531, 1543}
+var _Mutant_index = [...]uint16{0, 10, 19, 30, 40, 54, 67, 76, 93, 108, 115, 129, 141, 151, 167, 183, 195, 210, 227, 237, 250, 266, 281, 295, 309, 325, 341, 356, 368, 376, 385, 393, 405, 419, 435, 453, 464, 475, 494, 512, 522, 537, 553, 574, 593, 603, 619, 636, 655, 673, 690, 709, 728, 744, 759, 772, 792, 808, 828, 845, 863, 880, 891, 905, 927, 942, 958, 977, 999, 1019, 1029, 1043, 1056, 1073, 1091, 1102, 1118, 1134, 1153, 1163, 1176, 1187, 1202, 1218, 1228, 1244, 1259, 1276, 1289, 1302, 1315, 1336, 1348, 1364, 1378, 1385, 1402, 1416, 1435, 1457, 1473, 1492, 1509, 1522, 1543, 1554, 1574, 1590, 1605, 1623, 1633, 1644, 1659, 1675, 1691, 1708, 1723, 1744, 1754, 1776, 1793, 1802, 1814}
 
 func (i Mutant) String() string {
 	idx := int(i) - 1

@@ -1,0 +1,71 @@
+package value
+
+import (
+	"slices"
+
+	"github.com/treequorum/dmutex/node/internal/mutant"
+)
+
+// This file contains everything that depends on wall clocks. If the clocks of a majority are within
+// G of the true time, then Host.WallClocks returns times with these properties:
+//
+//	reached <= true time + G
+//	bound   >= true time - G
+//
+// Each decision uses the time that errs on the safe side.
+
+// liveValue returns v, or no value if v has expired (V6). The second result is false if the wall
+// clocks do not show which is the case.
+func (m *Machine) liveValue(v Value) (Value, bool) {
+	if v.Expires == 0 {
+		return v, true
+	}
+	reached, bound, ok := m.host.WallClocks()
+	if ok && v.Expires <= reached {
+		return Value{}, true
+	}
+	return v, ok && (v.Expires > bound-2*m.cfg.ClockError || m.cfg.Mutants.Has(mutant.LateClockTrusted))
+}
+
+// successor returns the record that a writer stores after current, in order to write goal (V7). The
+// record has the value of current if the Keep must be extended first. It has no ballot yet. The
+// result is nil if the wall clocks are not known.
+func (m *Machine) successor(current *Record, goal Value) *Record {
+	reached, bound, ok := m.host.WallClocks()
+	if !ok {
+		return nil
+	}
+	margin := 2 * m.cfg.ClockError
+	r := &Record{Key: current.Key, Value: goal, Keep: max(current.Keep, min(bound+margin, Never)), Secured: current.Secured}
+	if m.cfg.Mutants.Has(mutant.UnfinishedKeepTrusted) {
+		r.Secured = current.Keep
+	}
+	if end := goal.end(); end > max(r.Secured, reached+margin) {
+		// Twice the lifetime spares the following writes with the same lifetime this extra step.
+		r.Keep = max(r.Keep, end+min(end-reached, Never-end))
+		if !m.cfg.Mutants.Has(mutant.KeepNotExtended) {
+			r.Value = current.Value
+		}
+	}
+	return r
+}
+
+// sweep periodically forgets the records that no reader needs any more (V7).
+//
+// Every older record of the same key expires at most 2G after Keep. The clocks can make this member
+// forget G too early, and a reader can take a value for live 3G too long. The sum is 6G.
+func (m *Machine) sweep() {
+	if m.Len() == 0 || m.host.Now() < m.sweepAt {
+		return
+	}
+	reached, _, ok := m.host.WallClocks()
+	if !ok {
+		return
+	}
+	m.sweepAt = m.host.Now() + m.cfg.ClockError/4
+	m.table.entries = slices.DeleteFunc(m.table.entries, func(e entry) bool {
+		outdated := e.Keep <= reached-6*m.cfg.ClockError
+		m.cfg.Mutants.Override(mutant.ForgottenAtExpiry, &outdated, e.end() <= reached)
+		return outdated
+	})
+}

@@ -1,0 +1,158 @@
+package value
+
+import (
+	"slices"
+
+	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/node/membership"
+)
+
+// Host is what a [Machine] needs from the node that contains it. Only Report may call the machine,
+// and only its method End.
+type Host interface {
+	// Now returns the time of the current step, in nanoseconds on the node's monotonic clock.
+	Now() int64
+	// WallClocks returns the latest time that the wall clocks of a majority of the voters have
+	// reached, and the earliest time that those of a majority have not passed. It returns false if
+	// fewer than a majority have reported their clocks recently.
+	WallClocks() (reached, bound int64, ok bool)
+	// Configurations returns the configurations in use, the latest one first. There is at least one.
+	Configurations() []*membership.Configuration
+	// IsVoter reports whether the node has a state directory, and is a voter of the latest
+	// configuration.
+	IsVoter() bool
+	// Send queues a message for the named node, which may be this node. Losing it is safe.
+	Send(to string, m *Message)
+
+	// HighWater returns the member's token high-water mark for a lock.
+	HighWater(lock string) uint64
+	// Covers reports whether the member accepts tokens, and has written a ceiling that covers the
+	// ballot. If the ceiling is too low, Covers begins to raise it.
+	Covers(ballot uint64) bool
+	// Promise accepts a covered ballot as a token of a lock. It returns false if the ballot is not
+	// above the high-water mark, unless the same round of the same node repeats its ballot.
+	Promise(lock string, ballot uint64, from string, round uint64) bool
+
+	// NextBallot returns a token above mark that the lease of a call has not proposed before.
+	NextBallot(call, mark uint64) uint64
+	// Report delivers the result of a call's Read or Write, or of the Scan with the given round. The
+	// other identifier is zero.
+	Report(call, round uint64, result *Result)
+}
+
+// Result is the outcome of a Read, a Write or a Scan. It is immutable.
+type Result struct {
+	// Failure is zero if the operation has succeeded.
+	Failure Failure
+	// Members are the sorted names of the members whose refusals caused the failure.
+	Members []string
+	// Value is the value that a Read has found, or that a Write has written.
+	Value Value
+	// Records are the records that a Scan has found, sorted by lock name. Each has a live value.
+	Records []*Record
+	// Next is the [Query].After of a Scan's next page. It is empty after the last page.
+	Next string
+}
+
+// Config configures a [Machine].
+type Config struct {
+	// TTL is the lease TTL in nanoseconds.
+	TTL int64
+	// ClockError bounds the error of the wall clocks of a majority, in nanoseconds.
+	ClockError int64
+	// Limit is the number of records above which a member refuses new keys.
+	Limit int
+	// Seed is the source of round numbers. It must be random, and must differ between processes.
+	Seed uint64
+	// Durable reports that the node has a state directory.
+	Durable bool
+	// Copied is the result of [Machine.Copied] that the state directory contains.
+	Copied uint64
+	// Mutants enables deliberate bugs, to test the checkers.
+	Mutants mutant.Set
+}
+
+// Machine is the value state machine of one node. It has the roles of a member, which stores
+// records, and of a requester, which reads and writes them. It performs no I/O, and none of its
+// methods blocks. It is not safe for concurrent use.
+type Machine struct {
+	host Host
+	cfg  Config
+
+	table    table
+	unsynced []envelope // The Stores whose replies wait for the log.
+	sweepAt  int64      // When the table is next searched for records to forget.
+	transfer transfer
+
+	lastRound uint64
+	writers   []*writer // The writers are sorted by call.
+	scans     []*scan
+}
+
+// envelope is a message together with the identity of its sender.
+type envelope struct {
+	from membership.Header
+	*Message
+}
+
+// New returns a machine whose log contains the given records. The records must be valid. They may
+// be in any order, and may include several for one key.
+func New(cfg Config, records []*Record, host Host) *Machine {
+	if cfg.Mutants.Has(mutant.LogIgnored) {
+		records = nil
+	}
+	// Halving the seed keeps the round numbers from wrapping around to zero.
+	return &Machine{
+		host: host, cfg: cfg, table: newTable(records), transfer: transfer{copied: cfg.Copied}, lastRound: cfg.Seed / 2,
+	}
+}
+
+// Clone returns an independent copy of the machine that uses another host.
+func (m *Machine) Clone(host Host) *Machine {
+	c := *m
+	c.host, c.unsynced, c.writers, c.scans = host, slices.Clone(m.unsynced), nil, nil
+	c.table.entries, c.table.pending = slices.Clone(m.table.entries), slices.Clone(m.table.pending)
+	c.transfer.round = m.transfer.clone()
+	for _, w := range m.writers {
+		d := *w
+		d.round = w.clone()
+		c.writers = append(c.writers, &d)
+	}
+	for _, s := range m.scans {
+		c.scans = append(c.scans, &scan{s.clone()})
+	}
+	return &c
+}
+
+// Step handles a message from a node of the same cluster. The message must be valid, and a request
+// must be passed only to a voter. Messages may be lost, duplicated or reordered.
+func (m *Machine) Step(from membership.Header, msg *Message) {
+	switch e := (envelope{from, msg}); msg.Kind {
+	case Read:
+		m.handleRead(e)
+	case Store:
+		m.handleStore(e)
+	case Scan:
+		m.handleScan(e)
+	case ReadReply, StoreReply:
+		if i := slices.IndexFunc(m.writers, func(w *writer) bool { return w.awaits(msg) }); i >= 0 {
+			m.handleWriterReply(m.writers[i], e)
+		}
+	case ScanReply:
+		m.handleScanReply(e)
+	}
+}
+
+// Advance repeats requests, and does all other work that is due. It must be called at least every
+// T/4, and should be called when the configuration changes.
+func (m *Machine) Advance() {
+	for _, w := range slices.Clone(m.writers) {
+		m.advanceWriter(w)
+	}
+	m.scans = slices.DeleteFunc(m.scans, m.advanceScan)
+	m.advanceTransfer()
+	m.sweep()
+}
+
+// elapsed reports whether at least d has passed since the given time.
+func (m *Machine) elapsed(since, d int64) bool { return m.host.Now() >= since+d }

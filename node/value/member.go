@@ -1,0 +1,90 @@
+package value
+
+import "github.com/treequorum/dmutex/node/internal/mutant"
+
+// This file contains the member's side of the protocol, which Paxos calls the acceptor.
+
+// maxUnsynced bounds the Stores that wait for a slow disk. A member drops further Stores, and their
+// writers repeat them.
+const maxUnsynced = 10_000
+
+// handleRead promises a ballot and reports the member's record (V2).
+func (m *Machine) handleRead(e envelope) {
+	if !m.admit(e, e.Key, e.Ballot) {
+		return
+	}
+	records := m.table.get(e.Key)
+	if records != nil && e.Ballot <= records[0].Ballot || !m.host.Promise(e.Key.Lock, e.Ballot, e.from.Name, e.Round) {
+		m.reply(e, Message{Refusal: Superseded, Ballot: m.mark(e.Key)})
+		return
+	}
+	m.reply(e, Message{Records: records})
+}
+
+// handleStore stores a record, and replies once the record is in the log (V4).
+//
+// A Store that waits for the log passes through handleStore again afterwards. The reply names the
+// member's version at that time, so the ballot must also satisfy the mark of that version.
+func (m *Machine) handleStore(e envelope) {
+	r := e.Records[0]
+	if len(m.unsynced) >= maxUnsynced || !m.admit(e, r.Key, r.Ballot) {
+		return
+	}
+	superseded := r.Ballot < m.mark(r.Key)
+	m.cfg.Mutants.Override(mutant.StoredBelowMark, &superseded, false)
+	if superseded {
+		m.reply(e, Message{Refusal: Superseded, Ballot: m.mark(r.Key)})
+		return
+	}
+	durable := m.table.put(r) <= m.table.synced
+	m.cfg.Mutants.Override(mutant.StoredBeforeSynced, &durable, true)
+	if !durable {
+		m.unsynced = append(m.unsynced, e)
+		return
+	}
+	m.reply(e, Message{})
+}
+
+// handleScan reports one record or a page of records (V8).
+func (m *Machine) handleScan(e envelope) {
+	switch {
+	case !m.cfg.Durable: // V10
+		m.reply(e, Message{Refusal: NoDirectory})
+	case e.Single:
+		m.reply(e, Message{Records: m.table.get(e.Key)})
+	default:
+		records, more := m.table.page(e.Key)
+		m.reply(e, Message{Records: records, More: more})
+	}
+}
+
+// admit reports whether the member can handle a Read or a Store (V10). If the obstacle is lasting,
+// admit sends a refusal. A ceiling that is too low is about to rise, so that case gets no reply.
+func (m *Machine) admit(e envelope, key Key, ballot uint64) bool {
+	switch _, known := m.table.find(key); {
+	case !m.cfg.Durable:
+		m.reply(e, Message{Refusal: NoDirectory})
+	case m.table.failing:
+		m.reply(e, Message{Refusal: DiskFailed})
+	case !known && m.Len() >= m.cfg.Limit:
+		m.reply(e, Message{Refusal: Full})
+	default:
+		return m.host.Covers(ballot)
+	}
+	return false
+}
+
+// mark returns the lowest ballot under which the member may store a record for a key.
+func (m *Machine) mark(key Key) uint64 {
+	mark := m.host.HighWater(key.Lock)
+	if i, found := m.table.find(key); found {
+		mark = max(mark, m.table.entries[i].Ballot)
+	}
+	return mark
+}
+
+// reply completes a message and sends it as the reply to a request.
+func (m *Machine) reply(request envelope, reply Message) {
+	reply.Kind, reply.Round = request.Kind.reply(), request.Round
+	m.host.Send(request.from.Name, &reply)
+}

@@ -1,0 +1,94 @@
+package value
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/treequorum/dmutex/node/membership"
+)
+
+// MaxData is the maximum size of a value in bytes.
+const MaxData = 1024
+
+// Never is later than every expiry. All wall-clock times in this package are nanoseconds since the
+// Unix epoch, from zero to Never.
+const Never int64 = 1 << 62
+
+// Space separates values that have different purposes. A lock has one value in each space. The
+// numbers are part of the wire format and of the log. A member also stores and transfers the
+// records of spaces that it does not know.
+type Space uint8
+
+// The spaces.
+const (
+	SpaceUser Space = iota // The value that a program reads and writes.
+	SpaceJob               // The last success of the job that runs under the lock.
+)
+
+// Key identifies a value.
+type Key struct {
+	Space Space
+	Lock  string
+}
+
+// Compare returns -1, 0 or +1. It orders keys by space, then by lock name.
+func (k Key) Compare(o Key) int {
+	return cmp.Or(cmp.Compare(k.Space, o.Space), cmp.Compare(k.Lock, o.Lock))
+}
+
+// Value is the content of a register. The zero Value means that there is none.
+type Value struct {
+	// Data has at most MaxData bytes, which need not be UTF-8.
+	Data string
+	// Expires is the time from which the value reads as none. Zero means that it never expires.
+	Expires int64
+}
+
+// Valid reports whether the size and the expiry of v are in range. A value without data must have
+// no expiry.
+func (v Value) Valid() bool {
+	return len(v.Data) <= MaxData && 0 <= v.Expires && v.Expires < Never && (v.Data != "" || v.Expires == 0)
+}
+
+// end returns the time from which v reads as none.
+func (v Value) end() int64 {
+	if v.Data == "" {
+		return 0
+	}
+	return cmp.Or(v.Expires, Never)
+}
+
+// Record is what a member stores for one key. It is immutable, so it may be shared.
+type Record struct {
+	Key
+	Value
+	// Ballot identifies the writer, and Sequence counts the writes of that writer.
+	Ballot, Sequence uint64
+	// Keep is the time until which members must remember the record, even without a value (V7).
+	Keep int64
+	// Secured is the Keep of an earlier write that is known to be finished, or zero (V7).
+	Secured int64
+}
+
+// Valid reports whether all fields of r are in range.
+func (r *Record) Valid() bool {
+	return r != nil && r.Lock != "" && r.Value.Valid() && 0 < r.Ballot && r.Ballot <= membership.MaxToken &&
+		0 <= r.Secured && r.Secured <= r.Keep && r.Keep <= Never
+}
+
+// compareAge returns a positive number if r is newer than o, and a negative one if r is older.
+func (r *Record) compareAge(o *Record) int {
+	return cmp.Or(cmp.Compare(r.Ballot, o.Ballot), cmp.Compare(r.Sequence, o.Sequence))
+}
+
+// String summarizes the record for traces.
+func (r *Record) String() string {
+	return fmt.Sprintf("%d.%d %.16q", r.Ballot, r.Sequence, r.Data)
+}
+
+// newest returns the newest record of each key, sorted by key. It modifies its argument.
+func newest(records []*Record) []*Record {
+	slices.SortFunc(records, func(a, b *Record) int { return cmp.Or(a.Compare(b.Key), b.compareAge(a)) })
+	return slices.CompactFunc(records, func(a, b *Record) bool { return a.Key == b.Key })
+}

@@ -1,0 +1,128 @@
+package value
+
+import (
+	"slices"
+
+	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/node/membership"
+	"github.com/treequorum/dmutex/quorum"
+)
+
+// round collects the replies of a majority to one request (V1). The zero value is no round.
+type round struct {
+	request *Message
+	replies []envelope // The latest reply of each voter.
+	began   int64      // When the request was first sent.
+	sent    int64      // When the request was last sent.
+}
+
+func (r *round) clone() round { return round{r.request, slices.Clone(r.replies), r.began, r.sent} }
+
+// awaits reports whether a message is a reply in this round.
+func (r *round) awaits(reply *Message) bool { return r.request != nil && reply.answers(r.request) }
+
+// add records a reply. It keeps an earlier reply of the same voter that names a later version.
+func (r *round) add(e envelope) {
+	switch i := slices.IndexFunc(r.replies, func(o envelope) bool { return o.from.Voter == e.from.Voter }); {
+	case i < 0:
+		r.replies = append(r.replies, e)
+	case e.from.Version >= r.replies[i].from.Version:
+		r.replies[i] = e
+	}
+}
+
+// newRound numbers a request and returns its round. It does not send the request.
+func (m *Machine) newRound(request Message) round {
+	m.lastRound++
+	request.Round = m.lastRound
+	return round{request: &request, began: m.host.Now(), sent: m.host.Now()}
+}
+
+// broadcast sends the request of a round to each voter whose reply does not count under the latest
+// version yet.
+func (m *Machine) broadcast(r *round) {
+	configs := m.host.Configurations()
+	var names []string
+	for _, c := range configs {
+		names = append(names, c.Names()...)
+	}
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		if !slices.ContainsFunc(r.replies, func(e envelope) bool { return e.from.Name == name && e.countsUnder(configs[0]) }) {
+			m.host.Send(name, r.request)
+		}
+	}
+	r.sent = m.host.Now()
+}
+
+// repeat broadcasts the request of a round again if the replies are overdue.
+func (m *Machine) repeat(r *round) {
+	if m.elapsed(r.sent, m.cfg.TTL/8) {
+		m.broadcast(r)
+	}
+}
+
+// countsUnder reports whether a reply is the consent of a voter of c, and names the version of c.
+func (e envelope) countsUnder(c *membership.Configuration) bool {
+	return e.Refusal == 0 && e.from.Version == c.Version && c.Has(e.from.Voter)
+}
+
+// majority returns the replies that complete a round under one of the given configurations. It
+// returns nil if the round is not complete (V1).
+func (m *Machine) majority(r *round, configs []*membership.Configuration) []envelope {
+	for _, c := range configs {
+		var replies []envelope
+		for _, e := range r.replies {
+			if m.cfg.Mutants.Has(mutant.StoredUnderAnyVersion) && e.Kind == StoreReply ||
+				m.cfg.Mutants.Has(mutant.TransferFromAnyVersion) && e.Kind == ScanReply {
+				e.from.Version = c.Version
+			}
+			if e.countsUnder(c) {
+				replies = append(replies, e)
+			}
+		}
+		if len(replies) >= quorum.Majority(len(c.Voters)) {
+			return replies
+		}
+	}
+	return nil
+}
+
+// refusal returns the failure of an incomplete round, or nil if the round should continue. A round
+// fails at once if the refusals leave no majority. It fails after T if there is any refusal, because
+// the other voters are then evidently too few.
+func (m *Machine) refusal(r *round) *Result {
+	configs := m.host.Configurations()
+	var result Result
+	for _, e := range r.replies {
+		if e.Refusal != 0 && configs[0].Has(e.from.Voter) {
+			result.Failure, result.Members = e.Refusal, append(result.Members, e.from.Name)
+		}
+	}
+	if result.Members == nil {
+		return nil
+	}
+	voters := len(configs[0].Voters)
+	if voters-len(result.Members) >= quorum.Majority(voters) && !m.elapsed(r.began, m.cfg.TTL) {
+		return nil
+	}
+	slices.Sort(result.Members)
+	return &result
+}
+
+// merge returns the newest record of each key among the replies, sorted by key. If some reply is
+// not the last page of its sender, merge returns only the keys that every reply covers. The last
+// of those records is then where the next page begins.
+func merge(replies []envelope) (records []*Record, more bool) {
+	for _, e := range replies {
+		records = append(records, e.Records...)
+	}
+	records = newest(records)
+	for _, e := range replies {
+		if e.More {
+			last := e.Records[len(e.Records)-1].Key
+			records, more = slices.DeleteFunc(records, func(r *Record) bool { return r.Compare(last) > 0 }), true
+		}
+	}
+	return records, more
+}

@@ -1,0 +1,179 @@
+package value
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/node/membership"
+)
+
+// writer is the state of one lease that uses a value. Paxos calls this role the proposer.
+type writer struct {
+	round // The Read or Store in progress, if any.
+	call  uint64
+
+	ballot   uint64 // The latest ballot that a majority has promised, or zero.
+	sequence uint64 // The sequence number of the latest Store.
+	current  Record // The record that was read, and later the latest finished write.
+	finished bool   // The record in current is a finished write of this writer (V3).
+
+	busy      bool   // An operation is in progress.
+	busySince int64  // When the operation or its latest round began.
+	goal      *Value // The value of the Write in progress, or nil during a Read.
+}
+
+// findWriter returns the index at which the writer of a call is, or at which it would be inserted.
+func (m *Machine) findWriter(call uint64) (int, bool) {
+	return slices.BinarySearchFunc(m.writers, call, func(w *writer, call uint64) int { return cmp.Compare(w.call, call) })
+}
+
+// Read starts to read the value of a key for a call that holds the key's lock. The result is
+// tentative until a Write has succeeded (V3). A call may have one operation in progress.
+func (m *Machine) Read(call uint64, key Key) {
+	i, found := m.findWriter(call)
+	switch {
+	case !found:
+		m.writers = slices.Insert(m.writers, i, &writer{call: call, current: Record{Key: key}})
+	case m.writers[i].busy:
+		m.host.Report(call, 0, &Result{Failure: Invalid})
+		return
+	case m.writers[i].current.Key != key:
+		m.writers[i] = &writer{call: call, current: Record{Key: key}}
+	}
+	w := m.writers[i]
+	w.busy, w.busySince = true, m.host.Now()
+	if w.ballot == 0 {
+		m.prepare(w, 0)
+	} else {
+		m.proceed(w)
+	}
+}
+
+// Write starts to replace the value of a key. The call's latest Read must have been a successful
+// one of the same key, and no Write may have failed since.
+func (m *Machine) Write(call uint64, key Key, v Value) {
+	i, found := m.findWriter(call)
+	if !found || m.writers[i].busy || m.writers[i].current.Key != key || !v.Valid() {
+		m.host.Report(call, 0, &Result{Failure: Invalid})
+		return
+	}
+	w := m.writers[i]
+	w.busy, w.busySince, w.goal = true, m.host.Now(), &v
+	m.proceed(w)
+}
+
+// End forgets the writer of a call whose lease has ended. An operation in progress gets no result.
+func (m *Machine) End(call uint64) {
+	if i, found := m.findWriter(call); found {
+		m.writers = slices.Delete(m.writers, i, i+1)
+	}
+}
+
+// prepare sends a Read under a new ballot that is above mark (V2).
+func (m *Machine) prepare(w *writer, mark uint64) {
+	ballot := m.host.NextBallot(w.call, mark)
+	if ballot > membership.MaxToken { // Only a faulty member can use up the tokens.
+		m.fail(w, &Result{Failure: Invalid})
+		return
+	}
+	w.round = m.newRound(Message{Kind: Read, Key: w.current.Key, Ballot: ballot})
+	m.broadcast(&w.round)
+}
+
+// proceed takes the next step of an operation that has a ballot and no round in progress. If that
+// step needs wall clocks that are not known, advanceWriter calls proceed again.
+func (m *Machine) proceed(w *writer) {
+	switch {
+	case w.goal == nil:
+		if v, known := m.liveValue(w.current.Value); known {
+			m.succeed(w, v)
+		}
+	case w.finished && w.current.Value == *w.goal, m.mutateWrite(w): // V3
+		m.succeed(w, *w.goal)
+	default:
+		if r := m.successor(&w.current, *w.goal); r != nil {
+			w.sequence++
+			r.Ballot, r.Sequence = w.ballot, w.sequence
+			w.round = m.newRound(Message{Kind: Store, Records: []*Record{r}})
+			m.broadcast(&w.round)
+		}
+	}
+}
+
+// handleWriterReply counts a ReadReply or a StoreReply.
+func (m *Machine) handleWriterReply(w *writer, e envelope) {
+	if e.Refusal == Superseded { // V5
+		if w.request.Kind == Read || !m.cfg.Mutants.Has(mutant.NoNewBallot) {
+			m.prepare(w, e.Ballot)
+		}
+		return
+	}
+	w.add(e)
+	m.checkRound(w)
+}
+
+// checkRound ends the round of a writer if the round is complete, or if it has failed.
+func (m *Machine) checkRound(w *writer) {
+	replies := m.majority(&w.round, m.host.Configurations())
+	if replies == nil {
+		if failure := m.refusal(&w.round); failure != nil {
+			m.fail(w, failure)
+		}
+		return
+	}
+	request := w.request
+	w.round, w.busySince = round{}, m.host.Now()
+	if request.Kind == Store {
+		w.current, w.finished = *request.Records[0], true
+		w.current.Secured = w.current.Keep // V7
+	} else if !m.takeBallot(w, request.Ballot, replies) {
+		m.fail(w, &Result{Failure: Conflict})
+		return
+	}
+	m.proceed(w)
+}
+
+// takeBallot makes a writer use a ballot that a majority has promised. It returns false if another
+// holder has written the value since the writer's previous ballot (V5).
+func (m *Machine) takeBallot(w *writer, ballot uint64, promises []envelope) bool {
+	records, _ := merge(promises)
+	previous := w.ballot
+	w.ballot = ballot
+	if previous != 0 {
+		// A refused Store may have reached some members, so only another write settles the value.
+		w.finished = false
+		return records == nil || records[0].Ballot <= previous || m.cfg.Mutants.Has(mutant.ConflictIgnored)
+	}
+	if records != nil { // V3
+		w.current = *records[0]
+	}
+	m.mutateRead(w, promises)
+	return true
+}
+
+// advanceWriter repeats the request of a writer, or retries a step that waits for the wall clocks.
+func (m *Machine) advanceWriter(w *writer) {
+	switch {
+	case w.request != nil:
+		m.repeat(&w.round)
+		m.checkRound(w)
+	case !w.busy:
+	case m.elapsed(w.busySince, m.cfg.TTL): // V6
+		m.fail(w, &Result{Failure: ClocksDisagree})
+	default:
+		m.proceed(w)
+	}
+}
+
+func (m *Machine) succeed(w *writer, v Value) {
+	w.busy, w.goal = false, nil
+	m.host.Report(w.call, 0, &Result{Value: v})
+}
+
+// fail ends an operation and forgets the writer, so that the next Read takes a new ballot. That
+// settles whether a failed Write has happened.
+func (m *Machine) fail(w *writer, failure *Result) {
+	m.End(w.call)
+	m.host.Report(w.call, 0, failure)
+}

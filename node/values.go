@@ -1,0 +1,170 @@
+package node
+
+import (
+	"slices"
+
+	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/node/membership"
+	"github.com/treequorum/dmutex/node/value"
+)
+
+// This file connects a node to its value.Machine.
+
+// Values gives access to the durable values of a node's locks. Package value describes them. Its
+// methods are methods of the [Node] in every respect: they do not block, they are not safe for
+// concurrent use, and they may produce output.
+type Values struct{ n *Node }
+
+// Values returns the part of the node's API that concerns values.
+func (n *Node) Values() Values { return Values{n} }
+
+// Read starts to read the value of a call's lock. It returns false if the call holds no lease.
+// Otherwise the result is [EventValue], unless the lease ends first. A call may have one Read or
+// Write in progress.
+//
+// The value in the result is tentative, because it may stem from a write that has failed. It counts
+// as read only after a Write has succeeded, which may write the same value. A failed Read has
+// changed nothing.
+func (v Values) Read(now Instant, call CallID, space value.Space) bool {
+	v.n.settle(now)
+	defer v.n.settle(now)
+	c := v.n.callers.lease(call)
+	if c != nil {
+		v.n.valueMachine.Read(uint64(call), value.Key{Space: space, Lock: c.local.name})
+	}
+	return c != nil
+}
+
+// Write starts to replace the value that the call's latest Read has returned. It returns false if
+// the call holds no lease. Otherwise the result is [EventValue], unless the lease ends first. A
+// Write that fails or gets no result may still have happened, and must be followed by a Read.
+func (v Values) Write(now Instant, call CallID, space value.Space, next value.Value) bool {
+	v.n.settle(now)
+	defer v.n.settle(now)
+	c := v.n.callers.lease(call)
+	if c != nil {
+		v.n.valueMachine.Write(uint64(call), value.Key{Space: space, Lock: c.local.name}, next)
+	}
+	return c != nil
+}
+
+// Scan starts to read one value or one page of values without their locks. The result is
+// [EventValue] with the returned round. It arrives within a lease TTL and a quarter.
+func (v Values) Scan(now Instant, q value.Query) (round uint64) {
+	v.n.settle(now)
+	defer v.n.settle(now)
+	return v.n.valueMachine.Scan(q)
+}
+
+// Time returns the time by which values expire, in nanoseconds since the Unix epoch. It is the time
+// that the wall clocks of a majority of the voters have reached. The second result is false if
+// fewer than a majority have reported their clocks within a lease TTL.
+func (v Values) Time(now Instant) (int64, bool) {
+	v.n.settle(now)
+	reached, _, ok := valueHost{host{v.n}}.WallClocks()
+	return reached, ok
+}
+
+// Appended reports the result of the batch that [Output].Append requested. The argument ok must be
+// true only if the batch, all earlier batches and [Config].Records will survive a power failure.
+// After a failure, the node requests another batch later.
+func (v Values) Appended(now Instant, ok bool) {
+	v.n.settle(now)
+	v.n.valueMachine.Appended(ok)
+	v.n.settle(now)
+}
+
+// Records returns the member's records in a new slice. A log that contains them may replace the
+// present log and the outstanding batch.
+func (v Values) Records() []*value.Record { return v.n.valueMachine.Records() }
+
+// startValues creates the value machine.
+func (n *Node) startValues(cfg *Config) {
+	n.valueMachine = value.New(value.Config{
+		TTL: int64(cfg.LeaseTTL), ClockError: int64(cfg.clockError()), Limit: n.cfg.Limits.Values,
+		Seed: cfg.seed(), Durable: n.disk.present, Copied: n.disk.written.Copied, Mutants: cfg.Mutants,
+	}, cfg.Records, valueHost{host{n}})
+}
+
+// handleValue passes a message to the value machine. Value messages belong to no session, because
+// their effects are durable.
+func (n *Node) handleValue(m *Message) {
+	ours := n.latest().Committed() && m.Cluster == n.latest().Cluster
+	reply := m.Type.FromMember()
+	if ours && m.Value != nil && m.Value.Kind.IsReply() == reply && (reply || n.grantsTo(m.From)) {
+		n.valueMachine.Step(m.header(), m.Value)
+	}
+}
+
+// valueHost implements value.Host.
+type valueHost struct{ host }
+
+func (h valueHost) WallClocks() (reached, bound int64, ok bool) {
+	n := h.n
+	if n.mutants.Has(mutant.ExpiryByOwnClock) {
+		return int64(n.wallTime(n.now)), int64(n.wallTime(n.now)), true
+	}
+	var clocks []int64
+	for _, i := range n.latest().peers {
+		if p := &n.peers[i]; p.wallAt != 0 && n.now < p.wallAt.Add(n.timing.ttl) {
+			clocks = append(clocks, min(max(0, int64(n.now)+p.wallOffset), value.Never))
+		}
+	}
+	majority := n.latest().majority()
+	if len(clocks) < majority {
+		return 0, 0, false
+	}
+	slices.Sort(clocks)
+	return clocks[len(clocks)-majority], clocks[majority-1], true
+}
+
+func (h valueHost) Configurations() []*membership.Configuration {
+	var configs []*membership.Configuration
+	for _, l := range h.n.layouts {
+		configs = append(configs, l.Configuration)
+	}
+	return configs
+}
+
+func (h valueHost) IsVoter() bool {
+	return h.n.latest().Committed() && h.n.disk.present && h.n.latest().Has(h.n.membership.Self())
+}
+
+func (h valueHost) Send(to string, m *value.Message) {
+	t := MsgValue
+	if m.Kind.IsReply() {
+		t = MsgValueReply
+	}
+	if !h.n.closed && !h.n.stopped {
+		h.n.send(&Message{Type: t, To: to, Value: m})
+	}
+}
+
+func (h valueHost) HighWater(lock string) uint64 { return h.n.highWater.of(lock) }
+
+func (h valueHost) Covers(ballot uint64) bool {
+	h.n.highWater.reserveProposed(ballot)
+	return !h.n.quarantined && h.n.highWater.mayAccept(ballot)
+}
+
+func (h valueHost) Promise(lock string, ballot uint64, from string, round uint64) bool {
+	// No request has an ID without an incarnation, so a ballot never passes for a repeated Commit.
+	return h.n.highWater.accept(lock, acceptedToken{ballot, from, RequestID{Counter: round}}, h.n.cfg.Limits.HighWaterMarks)
+}
+
+func (h valueHost) NextBallot(call, mark uint64) uint64 {
+	r := h.n.callers.byID[CallID(call)].local.req
+	ballot := max(r.highestToken(), mark) + 1
+	r.proposed = min(ballot, MaxToken)
+	return ballot
+}
+
+func (h valueHost) Report(call, round uint64, result *value.Result) {
+	h.n.emit(Event{Type: EventValue, Call: CallID(call), Round: round, Value: result})
+	if result.Failure == value.Conflict {
+		// Another node has held the lock, so this lease has expired on the clocks of the members.
+		l := h.n.callers.byID[CallID(call)].local
+		h.n.callers.endLease(l, LossExpired, "")
+		h.n.endRequest(l.req)
+	}
+}
