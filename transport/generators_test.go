@@ -75,6 +75,7 @@ func genMessage(typ node.MessageType) *rapid.Generator[node.Message] {
 			Report:            genReport().Draw(t, "report"),
 			Quarantined:       rapid.Bool().Draw(t, "quarantined"),
 			Membership:        rapid.Custom(drawMembership).Draw(t, "membership"),
+			Value:             rapid.Custom(drawValueMessage).Draw(t, "value"),
 		}
 		return onlyFieldsOf(full)
 	})
@@ -111,6 +112,9 @@ func onlyFieldsOf(m node.Message) node.Message {
 		return out
 	case node.MsgMembership, node.MsgMembershipReply:
 		out.Membership = m.Membership
+		return out
+	case node.MsgValue, node.MsgValueReply:
+		out.Value = m.Value
 		return out
 	case node.MsgGossip:
 		out.Payload = "p\x00\xff"

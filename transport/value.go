@@ -1,0 +1,57 @@
+package transport
+
+import (
+	"fmt"
+	"math"
+
+	"github.com/treequorum/dmutex/node/value"
+)
+
+// maxRecords is the most records that one page can hold. The core counts 64 bytes for the numbers
+// of each record, which is more than their encoding takes, so a full page fits a frame.
+const maxRecords = value.PageBytes / 64
+
+// valueMessage visits the fields of a MsgValue or a MsgValueReply.
+func (c *coder) valueMessage(message **value.Message) {
+	switch {
+	case c.enc == nil:
+		*message = new(value.Message)
+	case *message == nil:
+		c.fail("value message", "is missing")
+		return
+	}
+	m := *message
+	num(c, "kind", &m.Kind, 1, math.MaxUint8) // A later version may add kinds.
+	num(c, "round", &m.Round, 0, math.MaxUint64)
+	c.key(&m.Key, 0) // A scan of all locks names none.
+	num(c, "ballot", &m.Ballot, 0, math.MaxUint64)
+	c.flag("single", &m.Single)
+	list(c, "records", &m.Records, maxRecords, c.record)
+	c.flag("more", &m.More)
+	num(c, "refusal", &m.Refusal, 0, math.MaxUint8)
+}
+
+func (c *coder) key(k *value.Key, minLen int) {
+	num(c, "space", &k.Space, 0, math.MaxUint8)
+	c.text("lock", &k.Lock, minLen, MaxLockName)
+}
+
+func (c *coder) record(record **value.Record) {
+	switch {
+	case c.enc == nil:
+		*record = new(value.Record)
+	case *record == nil:
+		c.fail("record", "is missing")
+		return
+	}
+	r := *record
+	c.key(&r.Key, 1)
+	if c.bytes("data", &r.Data); len(r.Data) > value.MaxData {
+		c.fail("data", fmt.Sprintf("has %d bytes, at most %d are allowed", len(r.Data), value.MaxData))
+	}
+	num(c, "expires", &r.Expires, 0, uint64(value.Never))
+	num(c, "record's ballot", &r.Ballot, 0, math.MaxUint64)
+	num(c, "sequence number", &r.Sequence, 0, math.MaxUint64)
+	num(c, "keep", &r.Keep, 0, uint64(value.Never))
+	num(c, "secured", &r.Secured, 0, uint64(value.Never))
+}

@@ -1,0 +1,87 @@
+package transport
+
+import (
+	"errors"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+
+	"pgregory.net/rapid"
+
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/value"
+)
+
+// sampleValueMessage returns a message with small, distinct values.
+func sampleValueMessage() *value.Message {
+	return &value.Message{
+		Kind: 2, Round: 60, Key: value.Key{Space: 1, Lock: "k"}, Ballot: 61, Single: true, More: true, Refusal: 3,
+		Records: []*value.Record{{
+			Key: value.Key{Space: 1, Lock: "r"}, Value: value.Value{Data: "\x00\xff", Expires: 62}, Ballot: 63, Sequence: 64, Keep: 66, Secured: 65,
+		}},
+	}
+}
+
+// goldenValueMessage is the encoding of sampleValueMessage.
+const goldenValueMessage = "99023c01a16b3dc391" + "9801a172a200ff3e3f404241" + "c303"
+
+func drawValueMessage(t *rapid.T) *value.Message {
+	key := func(minLen int) value.Key {
+		return value.Key{Space: value.Space(rapid.Uint8().Draw(t, "space")), Lock: genText(minLen, MaxLockName).Draw(t, "lock")}
+	}
+	instant := rapid.Int64Range(0, value.Never)
+	m := &value.Message{
+		Kind: value.Kind(rapid.Uint8Min(1).Draw(t, "kind")), Round: rapid.Uint64().Draw(t, "round"), Key: key(0),
+		Ballot: rapid.Uint64().Draw(t, "ballot"), Single: rapid.Bool().Draw(t, "single"), More: rapid.Bool().Draw(t, "more"),
+		Refusal: value.Failure(rapid.Uint8().Draw(t, "refusal")),
+	}
+	for range rapid.IntRange(0, 2).Draw(t, "records") {
+		m.Records = append(m.Records, &value.Record{
+			Key:    key(1),
+			Value:  value.Value{Data: string(rapid.SliceOfN(rapid.Byte(), 0, value.MaxData).Draw(t, "data")), Expires: instant.Draw(t, "expires")},
+			Ballot: rapid.Uint64().Draw(t, "ballot"), Sequence: rapid.Uint64().Draw(t, "sequence"),
+			Keep: instant.Draw(t, "keep"), Secured: instant.Draw(t, "secured"),
+		})
+	}
+	return m
+}
+
+func TestFullPageFitsAFrame(t *testing.T) {
+	for _, size := range [][2]int{{1, 0}, {32, 0}, {MaxLockName, 0}, {1, value.MaxData}, {MaxLockName, value.MaxData}} {
+		r := &value.Record{
+			Key: value.Key{Lock: strings.Repeat("n", size[0])}, Value: value.Value{Data: strings.Repeat("d", size[1]), Expires: value.Never - 1},
+			Ballot: math.MaxUint64, Sequence: math.MaxUint64, Keep: value.Never, Secured: value.Never,
+		}
+		m := sample(node.MsgValueReply)
+		m.From, m.To, m.Value.Key.Lock = strings.Repeat("f", MaxNodeName), strings.Repeat("t", MaxNodeName), strings.Repeat("k", MaxLockName)
+		m.Value.Records = slices.Repeat([]*value.Record{r}, value.PageBytes/(64+size[0]+size[1])+1)
+		p := encode(t, m)
+		if back, err := new(decoder).message(p); err != nil || !same(back, m) || len(p) > MaxFrame-2<<10 {
+			t.Errorf("names of %d bytes and data of %d: %d bytes and %v, want a frame with room for later fields", size[0], size[1], len(p), err)
+		}
+	}
+}
+
+func TestRecordsAreValidated(t *testing.T) {
+	m := sample(node.MsgValueReply)
+	valid := string(encode(t, m))
+	const record = "\x98\x01\xa1r\xa2\x00\xff\x3e\x3f\x40\x42\x41"
+	for want, c := range map[string][2]string{
+		"data has 1025 bytes":    {"\xa2\x00\xff", "\xda\x04\x01" + strings.Repeat("d", value.MaxData+1)},
+		"lock is empty":          {"\xa1r", "\xa0"},
+		"has the control":        {"\xa1r", "\xa1\n"},
+		"keep is":                {"\x40\x42", "\x40\xcf\x40\x00\x00\x00\x00\x00\x00\x01"},
+		"lock is missing":        {record, "\x90"},
+		"records has 641 values": {"\x91" + record, "\xdc\x02\x81" + strings.Repeat(record, 641)},
+	} {
+		_, err := new(decoder).message([]byte(strings.Replace(valid, c[0], c[1], 1)))
+		if !errors.Is(err, ErrInvalidFrame) || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want ErrInvalidFrame with %q", err, want)
+		}
+	}
+	m.Value.Records[0] = nil
+	if _, err := encodeMessage(&m); !errors.Is(err, ErrInvalidMessage) {
+		t.Errorf("a nil record: got %v, want ErrInvalidMessage", err)
+	}
+}
