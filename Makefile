@@ -48,6 +48,7 @@ fuzz: ## each fuzz target for about a minute, and 5000 seeds of the simulator
 	go test ./transport/gossip -run '^$$' -fuzz . -fuzztime 60s
 	go test ./node -run '^$$' -fuzz . -fuzztime 60000x -fuzzminimizetime 10x
 	go test ./dmutex/internal/ident -run '^$$' -fuzz . -fuzztime 60s
+	go test ./dmutex/internal/statedir -run '^$$' -fuzz . -fuzztime 60s
 	go test ./cmd/internal/api -run '^$$' -fuzz . -fuzztime 60s
 	go test -tags slow ./node/internal/sim -run TestFresh -fresh 5000
 

@@ -4,6 +4,9 @@
 // [IDFile] is written once. The state file records the birth time of the ID file, which no program
 // that copies files can preserve. A copy of the directory can therefore be told from the original.
 //
+// The file [LogFile] holds the records of the member's values; see [Log]. It is created before the
+// first state file, which records its ID. A node therefore notices if its values are missing.
+//
 // All access goes through a [Disk], which is either a real directory ([OS]) or a [Memory].
 package statedir
 
@@ -33,6 +36,8 @@ type Disk interface {
 	Create(name string, perm fs.FileMode) error
 	// Write fills an empty file. If sync is set, the content is durable when Write returns.
 	Write(name string, text []byte, sync bool) error
+	// Append adds text to the end of a file. The text is durable when Append returns.
+	Append(name string, text []byte) error
 	// Rename atomically replaces the file to with the file from.
 	Rename(from, to string) error
 	// Remove removes a file.
@@ -74,8 +79,13 @@ func (d OS) Create(name string, perm fs.FileMode) error {
 }
 
 // Write implements [Disk].
-func (d OS) Write(name string, text []byte, sync bool) error {
-	file, err := os.OpenFile(d.Path(name), os.O_WRONLY, 0)
+func (d OS) Write(name string, text []byte, sync bool) error { return d.write(name, 0, text, sync) }
+
+// Append implements [Disk].
+func (d OS) Append(name string, text []byte) error { return d.write(name, os.O_APPEND, text, true) }
+
+func (d OS) write(name string, flag int, text []byte, sync bool) error {
+	file, err := os.OpenFile(d.Path(name), os.O_WRONLY|flag, 0)
 	if err != nil {
 		return err
 	}

@@ -26,7 +26,7 @@ type memoryFile struct {
 	birth int64
 }
 
-// SetFull fills the disk, or frees it. On a full disk, Write and Check fail.
+// SetFull fills the disk, or frees it. On a full disk, Write, Append and Check fail.
 func (m *Memory) SetFull(full bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -132,6 +132,14 @@ func (m *Memory) Write(name string, text []byte, _ bool) error {
 		return err
 	}
 	return m.withFile("open", name, func(f memoryFile) { m.files[name] = memoryFile{slices.Clone(text), f.birth} })
+}
+
+// Append implements [Disk].
+func (m *Memory) Append(name string, text []byte) error {
+	if err := m.Check(); err != nil {
+		return err
+	}
+	return m.withFile("open", name, func(f memoryFile) { m.files[name] = memoryFile{append(f.text, text...), f.birth} })
 }
 
 // Rename implements [Disk].

@@ -16,16 +16,17 @@ import (
 const (
 	StateFile = "state.json"
 	IDFile    = "id"
-	// nextFile holds a new state until it replaces the state file. Nobody ever reads it.
-	nextFile = StateFile + ".next"
+	LogFile   = "values.log"
+	// nextSuffix marks the new content of a file until it replaces that file. It is never read.
+	nextSuffix = ".next"
 )
 
 // format increases only when older versions must not use the state file. Every format starts with
 // the same checksum line, and has the field "format".
 const format = 1
 
-// ErrRefused marks a state file that was read, but that a node must not use.
-var ErrRefused = errors.New("cannot use the state file")
+// ErrRefused marks a state file or a log that a node must not use.
+var ErrRefused = errors.New("cannot use the file")
 
 // stateFile is the content of the state file, apart from its checksum. Later versions may add
 // fields.
@@ -34,13 +35,16 @@ type stateFile struct {
 	Name   string `json:"name"`
 	// IDBirth is the birth time of the ID file, or zero if it has never been readable.
 	IDBirth int64                `json:"id_birth_ns"`
+	LogID   uint64               `json:"log_id"`
 	State   node.PersistentState `json:"state"`
 }
 
 // checksumLine returns the start of a state file. Its checksum covers all bytes that follow it.
 func checksumLine(rest []byte) []byte {
-	return fmt.Appendf(nil, `{"checksum": "%08x",`, crc32.Checksum(rest, crc32.MakeTable(crc32.Castagnoli)))
+	return fmt.Appendf(nil, `{"checksum": "%08x",`, checksum(rest))
 }
+
+func checksum(text []byte) uint32 { return crc32.Checksum(text, crc32.MakeTable(crc32.Castagnoli)) }
 
 func (f *stateFile) encode() ([]byte, error) {
 	text, err := json.MarshalIndent(f, "", "  ")
@@ -88,11 +92,15 @@ func readStateFile(disk Disk, name string) (*stateFile, error) {
 }
 
 // Peek returns the state of the named node, or nil if there is no state file. It neither locks nor
-// changes the directory, so its result must not be given to a node. Its errors say what to do.
+// changes the directory, so its result must not be given to a node. It notices a missing log,
+// but does not read the log. Its errors say what to do.
 func Peek(disk Disk, name string) (*node.PersistentState, error) {
 	f, err := readStateFile(disk, name)
 	if f == nil {
 		return nil, err
+	}
+	if _, err := disk.Stat(LogFile); errors.Is(err, fs.ErrNotExist) {
+		return nil, refuseLog(disk, errLogMissing)
 	}
 	return &f.State, nil
 }

@@ -8,11 +8,16 @@ import (
 	"syscall"
 
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/value"
 	"github.com/treequorum/dmutex/transport/advice"
 )
 
 // idText is the content of the ID file. It is only for people.
 const idText = "dmutex uses the birth time of this file to recognize a copy of this directory. Do not remove or replace it.\n"
+
+// publicPerm lets every user who may enter the directory read a file. A node can then use a state
+// file that root has written during a recovery.
+const publicPerm = 0o644
 
 // Origin says what [Open] found in a state directory.
 type Origin int
@@ -32,6 +37,11 @@ type Store struct {
 	// State is the state that Open found. If the directory is a copy, its directory ID is zero, so
 	// that the node draws a new one and keeps the rest.
 	State node.PersistentState
+	// Records are the records that Open found in the log, including those that were superseded. The
+	// caller owns them.
+	Records []*value.Record
+	// Log stores new records. In an empty directory, it must not be used before the first Write.
+	Log Log
 
 	disk    Disk
 	name    string
@@ -40,15 +50,15 @@ type Store struct {
 	unlock  func()
 }
 
-// Open locks the state directory of the named node and reads its state. It creates the directory if
-// necessary. An intact directory opens even if its disk is full or read-only. The errors say what
-// to do. The caller must close the Store.
+// Open locks the state directory of the named node and reads its state and its log. It creates the
+// directory if necessary. An intact directory opens even if its disk is full or read-only. The
+// errors say what to do. The caller must close the Store.
 func Open(disk Disk, name string) (*Store, error) {
 	unlock, err := disk.Lock()
 	if err != nil {
 		return nil, fmt.Errorf("cannot use the state directory: %w", advice.Add(err))
 	}
-	s := &Store{disk: disk, name: name, unlock: unlock}
+	s := &Store{Log: Log{disk: disk}, disk: disk, name: name, unlock: unlock}
 	if err := s.load(); err != nil {
 		s.Close()
 		return nil, err
@@ -65,6 +75,9 @@ func (s *Store) load() error {
 	// rely on what it has read, so a power failure must not bring the older file back.
 	if err := s.disk.Sync(); err != nil && !errors.Is(err, syscall.EROFS) {
 		return writeError(err)
+	}
+	if s.Records, err = s.Log.load(f.LogID); err != nil {
+		return err
 	}
 	info, err := s.disk.Stat(IDFile) // After an error the birth time is zero.
 	birth := info.Birth
@@ -84,7 +97,7 @@ func (s *Store) load() error {
 
 // createID creates the ID file durably. It returns the birth time, or zero if that is not readable.
 func (s *Store) createID() (birth int64, err error) {
-	if err := s.create(IDFile, []byte(idText)); err != nil {
+	if err := create(s.disk, IDFile, publicPerm, []byte(idText)); err != nil {
 		return 0, err
 	}
 	info, _ := s.disk.Stat(IDFile)
@@ -92,16 +105,27 @@ func (s *Store) createID() (birth int64, err error) {
 }
 
 // create creates a file whose content is durable, in place of any that an earlier attempt has left.
-// Every user who may enter the directory can read the file, so that a node can use a state file
-// that root has written during a recovery.
-func (s *Store) create(name string, text []byte) error {
-	if err := s.disk.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+func create(disk Disk, name string, perm fs.FileMode, text []byte) error {
+	if err := disk.Remove(name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	if err := s.disk.Create(name, 0o644); err != nil {
+	if err := disk.Create(name, perm); err != nil {
 		return err
 	}
-	return s.disk.Write(name, text, true)
+	return disk.Write(name, text, true)
+}
+
+// replace creates or replaces a file durably and atomically.
+func replace(disk Disk, name string, perm fs.FileMode, text []byte) error {
+	next := name + nextSuffix
+	if err := create(disk, next, perm, text); err != nil {
+		_ = disk.Remove(next) // A partial file would keep a nearly full disk full.
+		return err
+	}
+	if err := disk.Rename(next, name); err != nil {
+		return err
+	}
+	return disk.Sync()
 }
 
 // Write replaces the state durably and atomically. After an error or a crash, the next Open finds
@@ -120,17 +144,16 @@ func (s *Store) write(state *node.PersistentState) (err error) {
 		}
 		s.hasID = true
 	}
-	text, err := (&stateFile{Format: format, Name: s.name, IDBirth: s.idBirth, State: *state}).encode()
+	if s.Log.id == 0 { // A log without a state file is from a previous member.
+		if err := s.Log.create(); err != nil {
+			return err
+		}
+	}
+	text, err := (&stateFile{Format: format, Name: s.name, IDBirth: s.idBirth, LogID: s.Log.id, State: *state}).encode()
 	if err != nil {
 		return err
 	}
-	if err := s.create(nextFile, text); err != nil {
-		return err
-	}
-	if err := s.disk.Rename(nextFile, StateFile); err != nil {
-		return err
-	}
-	return s.disk.Sync()
+	return replace(s.disk, StateFile, publicPerm, text)
 }
 
 // Check returns an error if a write is likely to fail. It writes nothing.

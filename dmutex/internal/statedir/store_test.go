@@ -19,7 +19,7 @@ import (
 // sampleState returns a state in which every field is set. States with different n differ.
 func sampleState(n uint64) *node.PersistentState {
 	a, b := membership.Voter{Name: "a", Directory: 1 << 63}, membership.Voter{Name: "b", Directory: 2}
-	return &node.PersistentState{Ceiling: n, Quarantine: 3, Membership: membership.State{
+	return &node.PersistentState{Ceiling: n, Quarantine: 3, Copied: 5, Membership: membership.State{
 		Directory:     a.Directory,
 		Configuration: &membership.Configuration{Cluster: 4, Version: 5, Voters: []membership.Voter{a, b}, HighWater: 6},
 		Promised:      membership.Ballot{Round: 9, Proposer: 10}, Accepted: membership.Ballot{Round: 7, Proposer: 8},
@@ -66,12 +66,12 @@ func wantOriginal(t *testing.T, disk Disk, n uint64) {
 
 // Later versions must read this file, so its fields can be extended but never changed.
 func TestFormatIsStable(t *testing.T) {
-	const want = `{"checksum":"24944f37","format":1,"name":"a","id_birth_ns":12,"state":{"Membership":{"Directory":9223372036854775808,` +
+	const want = `{"checksum":"0856fa71","format":1,"name":"a","id_birth_ns":12,"log_id":13,"state":{"Membership":{"Directory":9223372036854775808,` +
 		`"Configuration":{"Cluster":4,"Version":5,"Voters":[{"Name":"a","Directory":9223372036854775808},{"Name":"b","Directory":2}],"HighWater":6},` +
 		`"Promised":{"Round":9,"Proposer":10},"Accepted":{"Round":7,"Proposer":8},` +
 		`"Value":{"Cluster":4,"Version":6,"Voters":[{"Name":"a","Directory":9223372036854775808}],"HighWater":11},` +
-		`"Addrs":{"a":"h:1"}},"Ceiling":1,"Quarantine":3}}`
-	text, err := (&stateFile{Format: format, Name: "a", IDBirth: 12, State: *sampleState(1)}).encode()
+		`"Addrs":{"a":"h:1"}},"Ceiling":1,"Quarantine":3,"Copied":5}}`
+	text, err := (&stateFile{Format: format, Name: "a", IDBirth: 12, LogID: 13, State: *sampleState(1)}).encode()
 	if got := strings.Join(strings.Fields(string(text)), ""); err != nil || got != want {
 		t.Errorf("got %v and\n%s\nwant\n%s", err, got, want)
 	}
@@ -243,10 +243,17 @@ func (d *crashing) Write(name string, text []byte, sync bool) error {
 	return d.do(func() error { d.synced[d.files[name].birth] = text; return nil })
 }
 
+// Append has three operations: half of the text, the rest, and the sync.
+func (d *crashing) Append(name string, text []byte) error {
+	_ = d.do(func() error { return d.Memory.Append(name, text[:len(text)/2]) })
+	_ = d.do(func() error { return d.Memory.Append(name, text[len(text)/2:]) })
+	return d.do(func() error { d.synced[d.files[name].birth] = d.files[name].text; return nil })
+}
+
 // afterPowerFailure returns every directory that a power failure can leave. Each name is as of the
 // last Sync or as of now, and each file has lost what was not synced.
 func (d *crashing) afterPowerFailure() []*Memory {
-	names := []string{StateFile, IDFile, nextFile}
+	names := []string{StateFile, IDFile, LogFile, StateFile + nextSuffix}
 	var all []*Memory
 	for choice := range 1 << len(names) {
 		m := &Memory{files: make(map[string]memoryFile)}
