@@ -28,6 +28,7 @@ type cluster struct {
 	ports   ports // The ports for clients.
 	peers   ports
 	clients []client
+	updater updater // Nil if the system has no dialUpdater.
 }
 
 func newLab(fail context.CancelCauseFunc) (*lab, error) {
@@ -86,6 +87,11 @@ func (c *cluster) connect(ctx context.Context) error {
 	})
 	if err == nil {
 		_, err = manyLocks(ctx, c.clients, 200*time.Millisecond)
+	}
+	if err == nil && c.dialUpdater != nil {
+		if c.updater, err = c.dialUpdater(c.ports.reach); err == nil {
+			_, err = c.updater(ctx, newName())
+		}
 	}
 	return err
 }

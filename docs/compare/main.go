@@ -101,6 +101,9 @@ func round(ctx context.Context, sets [][]*cluster, d time.Duration, t *table) er
 				t.add(set[i].title, set[i].delay, figures...)
 			}
 		}
+		if err := measureUpdates(ctx, set, d, t); err != nil {
+			return err
+		}
 		// Measure failover only without a network delay, which is negligible compared with the TTL.
 		if set[0].delay == 0 {
 			if err := killHolders(ctx, set, t); err != nil {

@@ -21,6 +21,8 @@ type system struct {
 	// another for its peers.
 	args func(i int, clients, peers ports) []string
 	dial func(ctx context.Context, addrs []string) (client, error)
+	// dialUpdater is nil if the system does not store values durably.
+	dialUpdater func(addrs []string) (updater, error)
 }
 
 // ports holds the address on which each server listens, and the address at which others reach it.
@@ -29,11 +31,11 @@ type ports struct{ listen, reach []string }
 
 func allSystems() []system {
 	return []system{
-		{"dmutex, 3 members", 3, "", memberArgs, dialDmutex},
-		{"redsync, 1 Redis", 1, "redis-server", redisArgs, dialRedsync},
-		{"redsync, 3 Redis", 3, "redis-server", redisArgs, dialRedsync},
-		{"redislock, 1 Redis", 1, "redis-server", redisArgs, dialRedislock},
-		{"etcd, 3 members", 3, "etcd", etcdArgs, dialEtcd},
+		{"dmutex, 3 members", 3, "", memberArgs, dialDmutex, dialDmutexUpdater},
+		{"redsync, 1 Redis", 1, "redis-server", redisArgs, dialRedsync, nil},
+		{"redsync, 3 Redis", 3, "redis-server", redisArgs, dialRedsync, nil},
+		{"redislock, 1 Redis", 1, "redis-server", redisArgs, dialRedislock, nil},
+		{"etcd, 3 members", 3, "etcd", etcdArgs, dialEtcd, dialEtcdUpdater},
 	}
 }
 

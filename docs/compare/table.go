@@ -56,7 +56,12 @@ func (t *table) markdown(columns []system) string {
 		if i > 0 && r.delay != t.rows[i-1].delay {
 			line(fmt.Sprintf("**with a round trip of %g ms**", float64(r.delay)/1e6), func(string) string { return "" })
 		}
-		line(r.label, func(title string) string { return r.show(median(r.values[title])) })
+		line(r.label, func(title string) string {
+			if len(r.values[title]) == 0 {
+				return ""
+			}
+			return r.show(median(r.values[title]))
+		})
 	}
 	return b.String()
 }

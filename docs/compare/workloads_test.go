@@ -31,3 +31,10 @@ func TestFailedUnlockFailsTheRun(t *testing.T) {
 		}
 	}
 }
+
+func TestLostUpdateFailsTheRun(t *testing.T) {
+	forgetful := func(context.Context, string) (uint64, error) { return 1, nil }
+	if _, err := updateRate(t.Context(), forgetful, 1, time.Second); !errors.Is(err, errLostUpdate) {
+		t.Errorf("got %v, want %v", err, errLostUpdate)
+	}
+}
