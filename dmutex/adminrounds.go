@@ -26,6 +26,23 @@ type rounds struct {
 // slots is a semaphore. It holds one element for each operation in progress.
 type slots chan struct{}
 
+// acquire waits for a free slot. It reports false if ctx ends or stop is closed first.
+func (s slots) acquire(ctx context.Context, stop <-chan struct{}) bool {
+	// Check first, because select might pick a free slot although ctx has ended.
+	if ctx.Err() != nil {
+		return false
+	}
+	select {
+	case s <- struct{}{}:
+		return true
+	case <-ctx.Done():
+	case <-stop:
+	}
+	return false
+}
+
+func (s slots) release() { <-s }
+
 // round is an operation in progress.
 type round struct {
 	number  uint64
@@ -40,15 +57,7 @@ func newRounds() *rounds {
 // open waits for a slot, and starts a round that can buffer the given number of answers. It returns
 // nil if ctx ends or the node stops first.
 func (r *rounds) open(ctx context.Context, in slots, stopped <-chan struct{}, buffer int) *round {
-	// Check first, because select might pick a free slot although ctx has ended.
-	if ctx.Err() != nil {
-		return nil
-	}
-	select {
-	case in <- struct{}{}:
-	case <-ctx.Done():
-		return nil
-	case <-stopped:
+	if !in.acquire(ctx, stopped) {
 		return nil
 	}
 	r.mu.Lock()
@@ -62,7 +71,7 @@ func (r *rounds) close(round *round) {
 	r.mu.Lock()
 	delete(r.active, round.number)
 	r.mu.Unlock()
-	<-round.slots
+	round.slots.release()
 }
 
 // deliver passes an answer to its round without blocking. If the round has ended or its buffer is

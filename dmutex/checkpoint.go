@@ -31,21 +31,19 @@ type checkpoint struct {
 	Core     *node.Checkpoint `json:"node"`
 	LastCall node.CallID      `json:"last_call"`
 	Calls    []savedCall      `json:"calls"`
-	Marks    []*marker        `json:"marks"`
 }
 
 // savedCall is a Lock call that survives a restart. A call that was still waiting has only ID, Lock
 // and Ticket. The other fields describe a lease, and mirror those of leaseState.
 type savedCall struct {
-	ID       node.CallID    `json:"id"`
-	Lock     string         `json:"lock"`
-	Ticket   string         `json:"ticket,omitempty"`
-	Request  node.RequestID `json:"request,omitzero"`
-	Label    string         `json:"label,omitempty"`
-	Note     []byte         `json:"note,omitempty"`
-	Since    node.Instant   `json:"since,omitempty"`
-	Limit    node.Instant   `json:"limit,omitempty"`
-	Detached bool           `json:"detached,omitempty"`
+	ID      node.CallID    `json:"id"`
+	Lock    string         `json:"lock"`
+	Ticket  string         `json:"ticket,omitempty"`
+	Request node.RequestID `json:"request,omitzero"`
+	Label   string         `json:"label,omitempty"`
+	Note    []byte         `json:"note,omitempty"`
+	Since   node.Instant   `json:"since,omitempty"`
+	Limit   node.Instant   `json:"limit,omitempty"`
 }
 
 // coldStart explains why a node cannot resume from a checkpoint.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // run starts or restarts a member of the cluster a, b, c without advancing the time further.
@@ -110,45 +111,17 @@ func TestWaitersWithTicketsKeepTheirPlaces(t *testing.T) {
 	})
 }
 
-func TestDetachedLeasesSurviveCleanRestarts(t *testing.T) {
+// A caller that has missed the answer repeats its call to the next process.
+func TestClaimedLeaseRecordsItsJob(t *testing.T) {
 	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
-		once := func(name string, want bool) {
-			t.Helper()
-			if ran, err := s.at(name).DoOnce(t.Context(), "job", time.Hour, func(context.Context) error { return nil }); ran != want || err != nil {
-				t.Errorf("ran %v, %v; want %v", ran, err, want)
-			}
-		}
-		once("a", true)
-		detached := mustLock(t, s.at("a").Mutex("detached"))
-		if err := detached.detach(detached.since, 8*lanTTL); err != nil {
-			t.Fatal(err)
-		}
-		s.do("run a abc, run a abc, wait")
-		once("b", false)
-		s.wantBusy("detached", true)
-		s.do("wait")
-		s.wantBusy("detached", false)
-		s.do("stop a, wait, run a abc, wait") // The checkpoint is too old for a clean start.
-		once("b", false)
-		if _, err := s.at("b").ForceUnlock(t.Context(), "job"+DoneSuffix, "", "operator"); err != nil {
-			t.Fatal(err)
-		}
-		s.do("wait, run a abc")
-		once("b", true)
-	})
-}
-
-// A caller that has missed the answer says it again, to the next process.
-func TestWorkThatIsMarkedTwiceHasOneMark(t *testing.T) {
-	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+		run := status.Job{Asked: time.Now(), Began: time.Now(), Ended: time.Now()}
 		for range 2 {
-			if err := mustLock(t, s.run("a").Mutex("job", withTicket("t"))).markDone(time.Hour, 0); err != nil {
+			if err := mustLock(t, s.run("a").Mutex("job", withTicket("t"))).recordJob(t.Context(), time.Hour, run); err != nil {
 				t.Fatal(err)
 			}
 		}
-		_, _ = s.at("b").ForceUnlock(t.Context(), "job"+DoneSuffix, "", "operator")
-		s.do("wait")
-		s.wantBusy("job"+DoneSuffix, false)
+		s.do("kill a, wait")
+		s.wantRun("b", false)
 	})
 }
 

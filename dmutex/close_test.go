@@ -185,25 +185,3 @@ func TestCloseEndsALeaseThatItHandsOff(t *testing.T) {
 		})
 	}
 }
-
-// Without a checkpoint, the members let a detached lease expire. Other leases are released.
-func TestCloseDoesNotReleaseADetachedLease(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3).startAll()
-		defer w.close()
-		mustLock(t, w.node(1).Mutex("other"))
-		lease := mustLock(t, w.node(1).Mutex("detached"))
-		if err := errors.Join(lease.detach(lease.since, time.Hour), w.node(1).Close(t.Context())); err != nil {
-			t.Fatal(err)
-		}
-		closed := time.Now()
-		lockUnlock(t, w.node(2).Mutex("other"))
-		if took := time.Since(closed); took > lanTTL/4 {
-			t.Errorf("the other lock was free after %v, want at most %v", took, lanTTL/4)
-		}
-		lockUnlock(t, w.node(2).Mutex("detached"))
-		if took := time.Since(closed); took < lanTTL || took > lanTTL*5/4 {
-			t.Errorf("the detached lock was free after %v, want %v to %v", took, lanTTL, lanTTL*5/4)
-		}
-	})
-}

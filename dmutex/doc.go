@@ -82,6 +82,13 @@
 // A client needs neither a state directory nor a bootstrap list, and works with both kinds of
 // cluster.
 //
+// # Values and scheduled jobs
+//
+// If the members have state directories, each lock has a durable [Value] of up to 1 KiB, which only
+// its holder can write ([Node.Update], [Lease.Update]). [Node.DoOnce] builds on that to run a
+// scheduled job on one of many hosts, at least once. A lock that uses no value never waits for a
+// disk.
+//
 // # Starting and stopping
 //
 // A member that starts does not know what its previous process granted. It therefore grants nothing

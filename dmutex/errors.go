@@ -33,7 +33,7 @@ var (
 	ErrDeadlock = errors.New("dmutex: deadlock")
 	// ErrOverloaded means that a limit has been reached, and that the caller should try again
 	// later. At most 10,000 calls of one node can hold or wait for locks, and at most 4,096 nodes
-	// can wait for one lock.
+	// can wait for one lock. The members store at most 100,000 values.
 	ErrOverloaded = errors.New("dmutex: overloaded")
 	// ErrInvalidName means that a name, a label or a lease ID is empty, too long or malformed.
 	ErrInvalidName = errors.New("dmutex: invalid name")
@@ -42,6 +42,20 @@ var (
 	ErrConfigMismatch = errors.New("dmutex: configuration mismatch")
 	// ErrHolderSilent means that the holder's node did not confirm a forced unlock.
 	ErrHolderSilent = errors.New("dmutex: the holder's node does not answer")
+
+	// ErrValueTooLarge means that a value has more than [MaxValueBytes]. Nothing was written.
+	ErrValueTooLarge = errors.New("dmutex: value is too large")
+	// ErrNoStateDir means that the members cannot store values or the records of jobs, because they
+	// run without a [Config].StateDir.
+	ErrNoStateDir = errors.New("dmutex: members have no state directory")
+	// ErrDiskFailed means that too few members can write to their state directories.
+	ErrDiskFailed = errors.New("dmutex: members cannot write to their state directories")
+	// ErrClocksDisagree means that wall clocks are too far apart to decide whether a value has
+	// expired or whether a job is due.
+	ErrClocksDisagree = errors.New("dmutex: wall clocks disagree")
+	// ErrNotMarked means that a job of [Node.DoOnce] has succeeded, but that its success may not
+	// have been recorded. Another node may then run the job again.
+	ErrNotMarked = errors.New("dmutex: the job's success was not recorded, so the job may run again")
 
 	// ErrStarting is returned by [Node.Ready] during a member's startup wait.
 	ErrStarting = errors.New("dmutex: this member is in its startup wait")

@@ -57,25 +57,6 @@ func ExampleNode_Do() {
 	// <nil>
 }
 
-// All hosts ask for the same job, say at three each night, and one of them runs it.
-func ExampleNode_DoOnce() {
-	ctx := context.Background()
-	n := startStandalone()
-	defer n.Close(ctx)
-
-	for range 2 {
-		ran, err := n.DoOnce(ctx, "nightly", 12*time.Hour, func(context.Context) error {
-			fmt.Println("backing up")
-			return nil
-		})
-		fmt.Println(ran, err)
-	}
-	// Output:
-	// backing up
-	// true <nil>
-	// false <nil>
-}
-
 // A time limit keeps a blocked function from holding the lock forever.
 func ExampleWithMaxHold() {
 	ctx := context.Background()

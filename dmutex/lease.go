@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/ident"
-	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
 )
 
@@ -157,19 +156,16 @@ type leaseState struct {
 	ticket string
 
 	// These fields are set before the holder receives the lease.
-	values    context.Context //nolint:containedctx // Only its values are passed on to ctx.
-	onWaiting func(status.Waiting)
-	callers   [8]uintptr // the stack of the Lock call, for the warning about a dropped lease
+	values  context.Context //nolint:containedctx // Only its values are passed on to ctx.
+	callers [8]uintptr      // the stack of the Lock call, for the warning about a dropped lease
 
 	deadline atomic.Int64  // the last deadline that the loop read from the core
 	dropped  atomic.Bool   // set when the garbage collector has freed the Lease
 	ended    chan struct{} // closed when cause is set
 
 	// These fields belong to the loop.
-	since node.Instant // when the lock was acquired
-	limit node.Instant // when the lease ends by itself, or zero
-	// whether the node keeps the lock until limit, although no program will unlock it
-	detached       bool
+	since          node.Instant // when the lock was acquired
+	limit          node.Instant // when the lease ends by itself, or zero
 	tokenRequested node.Instant // when the pending token was first requested, or zero
 	renewal        renewal
 
@@ -181,10 +177,11 @@ type leaseState struct {
 	note     []byte
 	token    uint64
 	issued   chan struct{} // closed when token is set; created on first use
+	updates  *valueQueue
 }
 
 // assignTo makes the lease the result of a call.
-func (l *leaseState) assignTo(c *call) { l.values, l.onWaiting = c.values, c.mutex.opts.onWaiting }
+func (l *leaseState) assignTo(c *call) { l.values = c.values }
 
 // handOut returns the Lease for the holder. If warnings are enabled, it arranges for the loop to
 // notice when the holder drops the Lease. The cleanup may only set a flag, because it runs on a
@@ -266,17 +263,6 @@ func (l *leaseState) unlock() error {
 	return l.endError()
 }
 
-// detach makes the node hold the lock for another d. Inspections show it as held from since.
-func (l *leaseState) detach(since node.Instant, d time.Duration) error {
-	if !l.node.step(func(loop *loop) { loop.detach(l, since, d) }) {
-		return l.node.closedError()
-	}
-	if l.hasEnded() {
-		return l.endError()
-	}
-	return nil
-}
-
 // end ends the lease with a cause. It reports false, and keeps the first cause, if the lease has
 // already ended.
 func (l *leaseState) end(cause error) bool {
@@ -330,25 +316,21 @@ func (l *leaseState) setToken(token uint64) {
 	}
 }
 
+// hasCause is hasEnded for a caller whose context has ended. A context that is derived from the
+// lease's context ends just before l.ended is closed, and taking the mutex waits for that.
+func (l *leaseState) hasCause() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.cause != nil
+}
+
 // tokenError explains why the token has not arrived before ctx ended.
 func (l *leaseState) tokenError(ctx context.Context) error {
-	// If ctx is derived from the lease's context, it ends just before l.ended is closed. Taking the
-	// mutex waits for that.
-	l.mu.Lock()
-	ended := l.cause != nil
-	l.mu.Unlock()
-	if ended {
+	if l.hasCause() {
 		return l.endError()
 	}
-	err := &NoQuorumError{Lock: l.name, Members: int(l.node.voters.Load()), forToken: true, cause: contextError(ctx)}
-	for _, m := range l.node.Status().Members {
-		switch {
-		case m.State == status.StateStarting:
-			err.Starting = append(err.Starting, m.Name)
-		case m.State != status.StateUp && !m.Self:
-			err.Missing = append(err.Missing, m.Name)
-		}
-	}
+	err := l.node.absentMembers()
+	err.Lock, err.forToken, err.cause = l.name, true, contextError(ctx)
 	return err
 }
 

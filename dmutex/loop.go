@@ -6,14 +6,13 @@ import (
 	"maps"
 	"math"
 	"slices"
-	"strings"
-	"sync"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/ident"
 	"github.com/treequorum/dmutex/dmutex/internal/meter"
 	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/value"
 )
 
 // maxCloseWait bounds how long Close waits for holders to unlock.
@@ -31,9 +30,11 @@ type loop struct {
 	leases map[node.CallID]*leaseState // the leases that the core still holds
 	// the calls and leases restored after a restart whose program has not reconnected
 	unclaimed map[ticket]node.CallID
-	marks     map[string]*marker // the markers of DoOnce, by lease ID
 	lastCall  node.CallID
 	unchecked []node.CallID // the leases that the current round of checkLeases has not reached yet
+
+	scans map[uint64]chan<- value.Result // the reads without a lock that are in progress, by round
+	jobs  jobCache
 
 	timer  *time.Timer
 	wakeAt node.Instant // when the timer fires, or zero if it has fired
@@ -64,14 +65,14 @@ type ticket struct{ lock, text string }
 
 func (c *call) ticket() ticket { return ticket{c.mutex.name, c.mutex.opts.ticket} }
 
-// newLoop returns the loop for a core. The checkpoint of the previous process may be nil.
+// newLoop returns the loop for a core. It uses the checkpoint only if the core has resumed from it.
 func newLoop(n *Node, core *node.Node, saved *checkpoint) *loop {
 	l := &loop{
 		node: n, core: core, now: n.now(), timer: time.NewTimer(0),
 		calls: make(map[node.CallID]*call), leases: make(map[node.CallID]*leaseState),
-		unclaimed: make(map[ticket]node.CallID), marks: make(map[string]*marker),
+		unclaimed: make(map[ticket]node.CallID), scans: make(map[uint64]chan<- value.Result),
 	}
-	if saved != nil {
+	if n.state.resumed() {
 		l.resume(saved)
 	}
 	core.Observe(n.events.wants(EventRequested))
@@ -144,6 +145,9 @@ func (l *loop) flush() {
 	if out.Write != nil {
 		l.write(out.Write)
 	}
+	if out.Append != nil {
+		l.append(out.Append)
+	}
 }
 
 // handle processes one event of the core.
@@ -167,6 +171,8 @@ func (l *loop) handle(e *node.Event) {
 		}
 	case node.EventInspection, node.EventForced:
 		n.rounds.deliver(e)
+	case node.EventValue:
+		l.valueResult(e)
 	case node.EventPeers:
 		n.followPeers(e)
 	case node.EventReplaced:
@@ -343,13 +349,6 @@ func (l *loop) ended(lease *leaseState, reason LossReason) {
 	}
 }
 
-// detach makes the node hold a lock for another d. Inspections show it as held from since.
-func (l *loop) detach(lease *leaseState, since node.Instant, d time.Duration) {
-	lease.detached = true
-	l.setLimit(lease, d)
-	l.core.Detach(l.now, lease.id.Call, since, lease.limit)
-}
-
 // setLimit makes a lease end by itself after d.
 func (l *loop) setLimit(lease *leaseState, d time.Duration) {
 	lease.limit = l.after(min(max(d, 0), math.MaxInt64/2))
@@ -369,7 +368,7 @@ func (l *loop) enforceLimits() {
 		case lease.limit == 0:
 		case l.now < lease.limit:
 			l.enforceLimitsBy(max(lease.limit, earliest))
-		case lease.detached || lease.hasEnded():
+		case lease.hasEnded():
 			l.unlock(lease)
 		default:
 			// The holder gets one lease TTL to stop its work before the lock is released.
@@ -431,7 +430,7 @@ func (l *loop) checkLeases() {
 			continue
 		}
 		left--
-		if lease.dropped.CompareAndSwap(true, false) && !lease.detached {
+		if lease.dropped.CompareAndSwap(true, false) {
 			l.node.events.emit(lease.event(EventWarning, fmt.Sprintf("the lease from %s was dropped without Unlock: "+
 				"the lock stays held until this node stops or an operator forces an unlock", lease.lockSite())))
 		}
@@ -483,7 +482,7 @@ func (l *loop) checkRenewal(lease *leaseState) {
 
 // survives reports whether the checkpoint will pass a lease on to the next process.
 func (l *loop) survives(lease *leaseState) bool {
-	return l.node.state.checkpoints && (lease.detached || lease.ticket != "") && !lease.hasEnded()
+	return l.node.state.checkpoints && lease.ticket != "" && !lease.hasEnded()
 }
 
 // beginClose ends the calls and leases that will not survive the stop. Their locks stay held until
@@ -501,13 +500,8 @@ func (l *loop) beginClose() {
 		l.core.Drain(l.now)
 	}
 	l.flush() // Canceling a call may have handed its lock to the next caller.
-	for id, lease := range l.leases {
-		switch {
-		case l.survives(lease):
-		case lease.detached: // No program will unlock this lease, so the members let it expire.
-			lease.end(lease.loss(LossClosed))
-			delete(l.leases, id)
-		default:
+	for _, lease := range l.leases {
+		if !l.survives(lease) {
 			l.lose(lease, LossClosed, "")
 		}
 	}
@@ -551,7 +545,7 @@ func (l *loop) endLeases() {
 
 // suspend stops the core, and returns the checkpoint for the next process.
 func (l *loop) suspend() *checkpoint {
-	saved := &checkpoint{Core: l.core.Suspend(l.now), LastCall: l.lastCall, Marks: slices.Collect(maps.Values(l.marks))}
+	saved := &checkpoint{Core: l.core.Suspend(l.now), LastCall: l.lastCall}
 	l.flush() // This ends all calls and leases that do not survive.
 	for id, c := range l.calls {
 		saved.Calls = append(saved.Calls, savedCall{ID: id, Lock: c.mutex.name, Ticket: c.mutex.opts.ticket})
@@ -564,7 +558,7 @@ func (l *loop) suspend() *checkpoint {
 			lease.mu.Lock()
 			saved.Calls = append(saved.Calls, savedCall{
 				ID: id, Lock: lease.name, Ticket: lease.ticket, Request: lease.id.Request, Label: lease.label, Note: lease.note,
-				Since: lease.since, Limit: lease.limit, Detached: lease.detached,
+				Since: lease.since, Limit: lease.limit,
 			})
 			lease.mu.Unlock()
 		}
@@ -572,18 +566,9 @@ func (l *loop) suspend() *checkpoint {
 	return saved
 }
 
-// resume restores the calls and leases of the previous process. A restored lease is normally not
-// renewed until its program reconnects. Detached leases have no such program, so resume renews them
-// at once.
+// resume restores the calls and leases of the previous process. A restored lease is not renewed
+// until its program reconnects.
 func (l *loop) resume(saved *checkpoint) {
-	for _, m := range saved.Marks { // The work is still done, even if the start is not clean.
-		if m != nil && saved.Core.Name == l.node.cfg.Name {
-			l.mark(m)
-		}
-	}
-	if !l.node.state.resumed() {
-		return
-	}
 	l.lastCall, l.alarms.limit, l.alarms.claims = saved.LastCall, l.now, l.after(max(l.node.cfg.LeaseTTL/4, time.Second/2))
 	deadlines := saved.Core.Deadlines()
 	for _, s := range saved.Calls {
@@ -596,10 +581,7 @@ func (l *loop) resume(saved *checkpoint) {
 			continue
 		}
 		lease := l.newLease(c, s.Request, deadlines[s.ID])
-		lease.note, lease.since, lease.limit, lease.detached = s.Note, s.Since, s.Limit, s.Detached
-		if s.Detached {
-			l.core.Claim(l.now, s.ID)
-		}
+		lease.note, lease.since, lease.limit = s.Note, s.Since, s.Limit
 	}
 }
 
@@ -640,31 +622,4 @@ func (l *loop) cancelUnclaimed() {
 			l.cancel(c)
 		}
 	}
-}
-
-// DoOnce.
-
-// mark runs a marker, unless its hold has one, and remembers it for the next process until it ends.
-func (l *loop) mark(m *marker) (known <-chan struct{}) {
-	if first := l.marks[m.Hold]; first != nil {
-		return first.known
-	}
-	l.marks[m.Hold] = m
-	m.node, m.known, m.marked = l.node, make(chan struct{}), sync.OnceFunc(func() { close(m.known) })
-	l.node.background.Go(func() {
-		m.run()
-		l.node.step(func(l *loop) { delete(l.marks, m.Hold) })
-	})
-	return m.known
-}
-
-// done lists the locks under which the work is done, as far as this node remembers it.
-func (l *loop) done() []string {
-	var locks []string
-	for _, lease := range l.leases {
-		if lock, ok := strings.CutSuffix(lease.name, DoneSuffix); ok && lease.label == DoneLabel {
-			locks = append(locks, lock)
-		}
-	}
-	return locks
 }

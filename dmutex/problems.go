@@ -24,6 +24,12 @@ func (l *loop) problems(s *node.Status) []problem {
 	if text := l.diskProblem(s); text != "" {
 		all = append(all, problem{"disk", text, "the state directory is writable again"})
 	}
+	if limit := node.DefaultLimits().Values; s.Values >= limit/10*9 {
+		all = append(all, problem{
+			"values", fmt.Sprintf("this member stores at least 90%% of the %d values that fit: use fewer names, or give the values an expiry; "+
+				"at the limit, values under new names are refused", limit), "this member has enough room for values again",
+		})
+	}
 	for _, p := range s.Peers {
 		if p.Behind {
 			all = append(all, problem{
@@ -56,16 +62,19 @@ func (l *loop) problems(s *node.Status) []problem {
 
 // diskProblem describes why the state directory cannot be written, or returns an empty string.
 func (l *loop) diskProblem(s *node.Status) string {
-	consequence := "; until then, this member cannot follow a change of the voters, reserve more fencing tokens or restart cleanly"
+	consequence := "; until then, this member cannot follow a change of the voters, reserve more fencing tokens, store values or restart cleanly"
 	if l.node.cfg.Client {
 		consequence = "; until then, this client cannot restart cleanly"
 	}
+	overdue := func(began node.Instant) bool { return began != 0 && l.since(began) > l.node.cfg.LeaseTTL }
 	switch d := &l.disk; {
 	case d.writeErr != nil && s.DiskFailing:
 		return d.writeErr.Error() + consequence
+	case d.appendErr != nil && s.DiskFailing:
+		return d.appendErr.Error() + consequence
 	case d.checkErr != nil:
 		return d.checkErr.Error() + consequence
-	case d.writeBegan != 0 && l.since(d.writeBegan) > l.node.cfg.LeaseTTL:
+	case overdue(d.writeBegan), overdue(d.appendBegan):
 		return "a write to the state directory does not finish: check the disk and the kernel log" + consequence
 	}
 	return ""

@@ -9,6 +9,8 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/internal/meter"
 	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node"
 )
 
 // This file implements the interfaces of packages proxy and meter. They give the agent, and
@@ -58,7 +60,7 @@ func (p proxyNode) Unclaimed() []proxy.Unclaimed {
 	var all []proxy.Unclaimed
 	p.node.step(func(l *loop) {
 		for _, id := range slices.Sorted(maps.Values(l.unclaimed)) {
-			if lease := l.leases[id]; lease != nil && !lease.detached {
+			if lease := l.leases[id]; lease != nil {
 				all = append(all, proxy.Unclaimed{Lock: lease.name, Ticket: lease.ticket, Note: slices.Clone(lease.note)})
 			}
 		}
@@ -84,7 +86,7 @@ func (p proxyNode) Snapshot() (s meter.Snapshot, ok bool) {
 	n := p.node
 	if !n.step(func(l *loop) {
 		s = meter.Snapshot{
-			Status: l.core.Status(l.now), Core: l.core.Stats(), Leases: len(l.leases), Waiting: len(l.calls), Done: l.done(),
+			Status: l.core.Status(l.now), Core: l.core.Stats(), Leases: len(l.leases), Waiting: len(l.calls),
 			Received: l.received, InvalidMessages: l.invalid,
 		}
 		s.DiskFailing, s.Warnings = l.diskProblem(&s.Status) != "", len(l.problems(&s.Status))
@@ -100,6 +102,42 @@ func (p proxyNode) Snapshot() (s meter.Snapshot, ok bool) {
 		s.Port = n.net.port.Stats()
 	}
 	return s, true
+}
+
+// Limits of the list of jobs that package metrics exports.
+const (
+	maxCachedJobs = 1000
+	jobCacheAge   = 10 * time.Second
+)
+
+// jobCache holds the latest list of jobs for package metrics. It belongs to the loop.
+type jobCache struct {
+	list       []status.Job
+	refreshing bool
+	staleAt    node.Instant
+}
+
+// Jobs implements meter.Source.
+func (p proxyNode) Jobs() (jobs []status.Job) {
+	n := p.node
+	n.step(func(l *loop) {
+		if jobs = l.jobs.list; !l.jobs.refreshing && l.now >= l.jobs.staleAt {
+			l.jobs.refreshing = true
+			n.background.Go(n.refreshJobCache)
+		}
+	})
+	return jobs
+}
+
+// refreshJobCache asks the members for the jobs. After an error, the cache keeps its list.
+func (n *Node) refreshJobCache() {
+	jobs, err := n.jobs(context.Background(), maxCachedJobs)
+	n.step(func(l *loop) {
+		l.jobs.refreshing, l.jobs.staleAt = false, l.after(jobCacheAge)
+		if err == nil {
+			l.jobs.list = jobs
+		}
+	})
 }
 
 // proxyLease implements proxy.Lease.
@@ -141,8 +179,20 @@ func (l proxyLease) SetNote(note []byte) {
 	}
 }
 
-// WasDone implements proxy.Lease.
-func (l proxyLease) WasDone(ctx context.Context) (bool, error) { return l.wasDone(ctx) }
+// Update implements proxy.Lease.
+func (l proxyLease) Update(ctx context.Context, f func([]byte, time.Time) ([]byte, time.Time)) error {
+	return l.Lease.Update(ctx, func(v Value) Value {
+		v.Data, v.Expires = f(v.Data, v.Expires)
+		return v
+	})
+}
 
-// MarkDone implements proxy.Lease.
-func (l proxyLease) MarkDone(window, took time.Duration) error { return l.markDone(window, took) }
+// CheckJob implements proxy.Lease.
+func (l proxyLease) CheckJob(ctx context.Context, window time.Duration, asked, now time.Time) (proxy.JobCheck, error) {
+	return l.checkJob(ctx, window, asked, now)
+}
+
+// RecordJob implements proxy.Lease.
+func (l proxyLease) RecordJob(ctx context.Context, window time.Duration, run status.Job) error {
+	return l.recordJob(ctx, window, run)
+}

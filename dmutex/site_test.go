@@ -22,6 +22,7 @@ import (
 // log.
 type site struct {
 	*world
+	ttl   time.Duration
 	dir   string                   // the parent of the state directories, or empty if they are in memory
 	disks map[string]statedir.Disk // the state directories by name
 	walls map[string]time.Duration // the error of each wall clock, from the node's next start
@@ -31,8 +32,14 @@ type site struct {
 // atSite runs a test in virtual time, after the given steps.
 func atSite(t *testing.T, steps string, test func(*testing.T, *site)) {
 	t.Helper()
+	atSiteWithTTL(t, lanTTL, steps, test)
+}
+
+// atSiteWithTTL is atSite with another lease TTL. A long TTL makes long spans of virtual time cheap.
+func atSiteWithTTL(t *testing.T, ttl time.Duration, steps string, test func(*testing.T, *site)) {
+	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		s := &site{world: newWorld(t, 0), disks: make(map[string]statedir.Disk), walls: make(map[string]time.Duration)}
+		s := &site{world: newWorld(t, 0), ttl: ttl, disks: make(map[string]statedir.Disk), walls: make(map[string]time.Duration)}
 		defer s.close()
 		s.do(steps)
 		test(t, s)
@@ -69,7 +76,7 @@ func (s *site) do(steps string) {
 	s.t.Helper()
 	for step := range strings.SplitSeq(steps, ", ") {
 		if step == "wait" {
-			time.Sleep(4 * lanTTL)
+			time.Sleep(4 * s.ttl)
 		}
 		words := append(strings.Fields(step), "", "", "")
 		for _, name := range letters(words[1]) {
@@ -78,7 +85,7 @@ func (s *site) do(steps string) {
 			}
 		}
 	}
-	time.Sleep(lanTTL / 2)
+	time.Sleep(s.ttl / 2)
 }
 
 func (s *site) step(verb, name, peers string) (err error) {
@@ -111,7 +118,7 @@ func (s *site) settings(verb, name, peers string) func(*Config) {
 	log, wall := logrus.New(), s.walls[name]
 	log.SetOutput(&s.log)
 	return func(c *Config) {
-		c.Name, c.Peers, c.Client, c.Logger = name, peersOf(peers), verb == "client", log
+		c.Name, c.Peers, c.Client, c.Logger, c.LeaseTTL = name, peersOf(peers), verb == "client", log, s.ttl
 		c.hooks.Wall = func() time.Time { return time.Now().Add(wall) }
 		if verb == "found" || verb == "run" {
 			c.StateDir, c.hooks.Disk = s.disk(name).Path(""), s.disk(name)

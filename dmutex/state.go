@@ -10,12 +10,14 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/value"
 )
 
 // stateDir is a node's state directory. Its fields do not change after Start.
 type stateDir struct {
-	store  *statedir.Store            // nil if the node has no state directory
-	writes chan *node.PersistentState // the write that the core has requested; there is at most one
+	store   *statedir.Store            // nil if the node has no state directory
+	writes  chan *node.PersistentState // the write that the core has requested; there is at most one
+	appends chan logWrite              // the batch that the core has issued; there is at most one
 
 	start       string // status.CleanStart, or why the node did not resume from a checkpoint
 	checkpoints bool   // whether Close writes a checkpoint
@@ -34,6 +36,15 @@ type diskHealth struct {
 	writeErr   error        // the result of the last write
 	checkErr   error        // the result of the last check for free space
 	writeBegan node.Instant // when the outstanding write was requested, or zero if there is none
+
+	appendErr   error        // the result of the last write to the log of values
+	appendBegan node.Instant // when the outstanding batch was issued, or zero if there is none
+}
+
+// logWrite is a write to the log of values.
+type logWrite struct {
+	records []*value.Record
+	rewrite bool // whether the records replace the content of the log
 }
 
 // disk returns the files of StateDir, which must be set.
@@ -91,6 +102,9 @@ func (n *Node) startLoop() error {
 	if err != nil {
 		return err
 	}
+	if n.state.store != nil {
+		n.state.store.Records = nil // The core has kept those that it needs.
+	}
 	l := newLoop(n, core, saved)
 	n.loop, l.disk.checkErr = l, diskErr
 	select {
@@ -121,10 +135,23 @@ func (n *Node) openStateDir() (diskErr, err error) {
 		return nil, err
 	}
 	n.state.writes, n.state.checkpoints = make(chan *node.PersistentState, 1), statedir.ClockID() != ""
+	n.state.appends = make(chan logWrite, 1)
 	if diskErr = n.state.store.Check(); diskErr != nil && !n.runsWithoutWriting(diskErr) {
 		return nil, diskErr
 	}
-	return diskErr, nil
+	return diskErr, n.discardStandaloneValues()
+}
+
+// discardStandaloneValues durably deletes the values that a member has stored as a standalone node.
+// They would otherwise compete with the values of the cluster that the member is about to join.
+func (n *Node) discardStandaloneValues() error {
+	store := n.state.store
+	if n.cfg.Standalone || n.cfg.Client || len(store.Records) == 0 || store.State.Membership.Configuration.Committed() {
+		return nil
+	}
+	n.events.warn("deleting the values and the records of jobs that this node stored while it ran alone, because it now joins a cluster")
+	store.Records = nil
+	return store.Log.Rewrite(nil)
 }
 
 // runsWithoutWriting reports whether the node starts although its state directory fails with err. A
@@ -148,13 +175,10 @@ func (l *loop) written(err error) {
 	l.core.Written(l.now, err == nil)
 }
 
-// maintainStateDir does all work on the state directory until the node stops. It has its own
+// maintainStateDir writes the state file and checks the disk until the node stops. It has its own
 // goroutine because the loop must not wait for a disk.
 func (n *Node) maintainStateDir() {
 	store := n.state.store
-	if store == nil {
-		return
-	}
 	ticker := time.NewTicker(n.cfg.LeaseTTL / 4)
 	defer ticker.Stop()
 	for {
@@ -166,6 +190,39 @@ func (n *Node) maintainStateDir() {
 			err := store.Check()
 			n.step(func(l *loop) { l.disk.checkErr = err })
 			n.net.saveAddresses()
+		case <-n.stopped:
+			return
+		}
+	}
+}
+
+// append passes a batch of records to maintainLog. It does not block, because the core issues no
+// further batch before it has learned the result. For the same reason, the log is not in use now.
+func (l *loop) append(batch *value.Batch) {
+	write := logWrite{records: batch.Records}
+	if l.node.state.store.Log.NeedsRewrite() {
+		write = logWrite{records: l.core.Values().Records(), rewrite: true}
+	}
+	l.disk.appendBegan = l.now
+	l.node.state.appends <- write
+}
+
+// maintainLog writes the log of values until the node stops. It has its own goroutine because
+// rewriting a large log must not delay a write of the state file.
+func (n *Node) maintainLog() {
+	log := &n.state.store.Log
+	for {
+		select {
+		case write := <-n.state.appends:
+			save := log.Append
+			if write.rewrite {
+				save = log.Rewrite
+			}
+			err := save(write.records)
+			n.step(func(l *loop) {
+				l.disk.appendErr, l.disk.appendBegan = err, 0
+				l.core.Values().Appended(l.now, err == nil)
+			})
 		case <-n.stopped:
 			return
 		}

@@ -1,7 +1,6 @@
 package dmutex
 
 import (
-	"context"
 	"errors"
 	"io/fs"
 	"os"
@@ -196,19 +195,5 @@ func TestRecoverThatFailsChangesNothing(t *testing.T) {
 		}
 		s.do("run a ab")
 		s.wantVoters("ab", "ab")
-	})
-}
-
-// The marker of DoOnce from the checkpoint is already running when the first write fails.
-func TestFailedStartStopsWhatItHasRestored(t *testing.T) {
-	atSite(t, "found a a, wait", func(t *testing.T, s *site) {
-		if _, err := s.at("a").DoOnce(t.Context(), "job", time.Hour, func(context.Context) error { return nil }); err != nil {
-			t.Fatal(err)
-		}
-		s.stop("a")
-		_ = s.disk("a").Remove(statedir.StateFile)
-		s.disks["a"] = failingWith(s.disk("a"), fs.ErrPermission)
-		_, err := s.tryStart("a", s.settings("run", "a", "a"))
-		wantStateDirError(t, err, "not writable")
 	})
 }

@@ -22,8 +22,10 @@ import (
 const acquired = "acquired"
 
 // NewCollector returns a collector for a node. Call it once, right after [dmutex.Start], because
-// calls and leases are only counted from then on. Collecting does not use the network. A node that
-// has stopped exports nothing.
+// calls and leases are only counted from then on. A node that has stopped exports nothing.
+//
+// Collecting never waits for the network. It exports the last successes of jobs from a cache, and
+// refreshes that cache in the background, at most once in 10 seconds.
 //
 // The caller registers the collector, and unregisters it before registering that of another node.
 // To export several nodes at once, give each its own label with [prometheus.WrapRegistererWith].
@@ -79,6 +81,7 @@ func newCollector(source meter.Source) *collector {
 		string(dmutex.LossReplaced), string(dmutex.LossForced), string(dmutex.LossOverdue))
 	c.tokens = c.observedCounter("dmutex_tokens_total", "", "Fencing tokens that leases have received.").WithLabelValues()
 	c.addLockMetrics()
+	c.addValueMetrics()
 	c.addMemberMetrics()
 	c.addMembershipMetrics()
 	c.addTransportMetrics()

@@ -1,6 +1,7 @@
 package metrics
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"flag"
@@ -20,6 +21,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/internal/doctable"
 	"github.com/treequorum/dmutex/dmutex/internal/meter"
+	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
 )
 
@@ -145,8 +147,10 @@ func TestWaitersHandoffsAndMessagesAreCounted(t *testing.T) {
 type busySource struct{ meter.Source }
 
 func (busySource) Snapshot() (meter.Snapshot, bool) {
-	return meter.Snapshot{Status: node.Status{Peers: []node.PeerStatus{{Name: "a"}}}, Done: []string{"x"}, CertificateExpiry: time.Now()}, true
+	return meter.Snapshot{Status: node.Status{Peers: []node.PeerStatus{{Name: "a"}}}, CertificateExpiry: time.Now()}, true
 }
+
+func (busySource) Jobs() []status.Job { return []status.Job{{Name: "x", Ended: time.Now()}} }
 
 func TestMetricsFollowTheConventionsOfPrometheus(t *testing.T) {
 	c, registry := newCollector(busySource{}), prometheus.NewPedanticRegistry()
@@ -313,5 +317,38 @@ func TestMetricsOfALearnerAndOfAFullDisk(t *testing.T) {
 		time.Sleep(time.Second / 3)
 		read(t, NewCollector(c.Node("n01"))).want(t, map[string]float64{"dmutex_state_dir_failing": 1, "dmutex_warnings": 1})
 		read(t, NewCollector(learner)).want(t, map[string]float64{"dmutex_role{voter}": 0, "dmutex_role{learner}": 1})
+	})
+}
+
+func TestLastSuccessOfAJobIsExportedOnEveryNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, collectors := startCluster(t)
+		var ended time.Time
+		if _, err := c.Node("n01").DoOnce(t.Context(), "job", time.Hour, func(context.Context) error {
+			time.Sleep(5 * time.Second)
+			ended = time.Now()
+			return nil
+		}); err != nil {
+			t.Fatal(err)
+		}
+		c.Kill("n01")
+		const scans = "dmutex_messages_total{sent,Value}"
+		var last reading
+		for range 30 { // These scrapes cause three scans, each of which asks the two other members.
+			began := time.Now()
+			if last = read(t, collectors[1]); time.Since(began) > 0 {
+				t.Fatal("a scrape has waited for the network")
+			}
+			time.Sleep(time.Second)
+		}
+		want := map[string]float64{"dmutex_job_last_success_timestamp_seconds{job}": float64(ended.Unix()), "dmutex_values": 1, scans: 6}
+		last.want(t, want)
+		read(t, collectors[2]).want(t, map[string]float64{scans: 0}) // This is the node's first scrape.
+
+		c.Kill("n03")
+		read(t, collectors[1])
+		time.Sleep(time.Minute)
+		delete(want, scans)
+		read(t, collectors[1]).want(t, want) // A failed scan keeps the previous list.
 	})
 }

@@ -68,16 +68,22 @@ func (c *collector) addLockMetrics() {
 		func(s *meter.Snapshot) uint64 { return s.Core.Rules[24] })
 	addValue(c, "dmutex_withdrawals_total", "Requests that were withdrawn because fewer than a majority were up (rule R23).",
 		func(s *meter.Snapshot) uint64 { return s.Core.Rules[23] })
-	c.add("dmutex_done", "lock", "1 while this node remembers that the work under the lock is done (DoOnce, dmutex lock --once).",
-		func(s *meter.Snapshot, emit emitFunc) {
-			for _, lock := range s.Done {
-				emit(1, lock)
-			}
-		})
 	addValue(c, "dmutex_events_dropped_total", "Events that were dropped because Config.OnEvent was too slow.",
 		func(s *meter.Snapshot) uint64 { return s.EventsDropped })
 	addValue(c, "dmutex_log_lines_lost_total", "Log lines that were dropped because the logger was too slow.",
 		func(s *meter.Snapshot) uint64 { return s.LinesDropped })
+}
+
+func (c *collector) addValueMetrics() {
+	addValue(c, "dmutex_values", "Values, records of jobs and deleted values that this member stores. At most 100,000 fit.",
+		func(s *meter.Snapshot) int { return s.Status.Values })
+	c.add("dmutex_job_last_success_timestamp_seconds", "lock",
+		"Unix time at which the last successful run of the job ended (DoOnce, dmutex lock --once), on whichever host.",
+		func(_ *meter.Snapshot, emit emitFunc) {
+			for _, job := range c.source.Jobs() {
+				emit(float64(job.Ended.Unix()), job.Name)
+			}
+		})
 }
 
 func (c *collector) addMemberMetrics() {
@@ -123,7 +129,7 @@ func (c *collector) addMembershipMetrics() {
 		})
 	addValue(c, "dmutex_state_dir_failing", "1 while the state directory cannot be written, for example because its disk is full.",
 		func(s *meter.Snapshot) int { return oneIf(s.DiskFailing) })
-	addValue(c, "dmutex_warnings", "Warnings about the membership and the state directory that the status of this node shows.",
+	addValue(c, "dmutex_warnings", "Warnings about the membership, the state directory and the values that the status of this node shows.",
 		func(s *meter.Snapshot) int { return s.Warnings })
 }
 

@@ -20,6 +20,10 @@ import (
 // MaxNoteBytes is the maximum size of a note. See [Lease.SetNote].
 const MaxNoteBytes = 4096
 
+// MaxJobWait is how long a job may wait for its lock. The record of a success outlasts the job's
+// window by this time, so a caller that has waited longer might miss a run.
+const MaxJobWait = 7 * 24 * time.Hour
+
 // ErrSuspended is part of the cause of a lease's context when the node was closed and has saved the
 // lease for its next process. The lock stays held until [Lease.Deadline]. The cause also matches
 // dmutex.ErrClosed.
@@ -76,8 +80,8 @@ type Request struct {
 	Ticket string
 }
 
-// Lease is a held lock. Its methods are safe for concurrent use. Only Token, WasDone and MarkDone
-// wait for the network.
+// Lease is a held lock. Its methods are safe for concurrent use. Only the methods that take a
+// context wait for the network.
 type Lease interface {
 	// The methods of this group are those of dmutex.Lease.
 	ID() string
@@ -103,9 +107,33 @@ type Lease interface {
 	// note of more than [MaxNoteBytes] is discarded.
 	SetNote(note []byte)
 
-	// WasDone and MarkDone are the two halves of dmutex.Node.DoOnce.
-	WasDone(ctx context.Context) (bool, error)
-	MarkDone(window, took time.Duration) error
+	// Update is dmutex.Lease.Update. The function receives and returns the fields of a dmutex.Value.
+	Update(ctx context.Context, f func(data []byte, expires time.Time) ([]byte, time.Time)) error
+
+	// CheckJob decides whether the job that has the lock's name is due, as dmutex.Node.DoOnce does
+	// before it calls its function. The window must be positive. The times are readings of the wall
+	// clock of the process that runs the job: asked is from before it waited for the lock, and now
+	// is its current time.
+	//
+	// The errors are those of dmutex.Lease.Value, dmutex.ErrClocksDisagree if now is too far ahead,
+	// and context.DeadlineExceeded if the wait was longer than [MaxJobWait]. The job must not run
+	// after an error.
+	CheckJob(ctx context.Context, window time.Duration, asked, now time.Time) (JobCheck, error)
+
+	// RecordJob records a successful run of the job. Call it before Unlock. It ignores run.Name, and
+	// uses the node's name if run.Host is empty. It may be repeated, also on a claimed lease. Every
+	// error matches dmutex.ErrNotMarked, and wraps an error of dmutex.Lease.Update.
+	RecordJob(ctx context.Context, window time.Duration, run status.Job) error
+}
+
+// JobCheck is the result of [Lease.CheckJob].
+type JobCheck struct {
+	// Due reports whether the job must run.
+	Due bool
+	// Last is the job's last success. It is zero if there is none, or if it was ignored.
+	Last status.Job
+	// Warning explains why the last success was ignored. It is usually empty.
+	Warning string
 }
 
 // Unclaimed is a lease of the previous process whose caller has not returned yet.

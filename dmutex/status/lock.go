@@ -80,9 +80,6 @@ type Holder struct {
 	Confirmed bool `json:"confirmed"`
 	// Remaining is the time until the lease expires if no member answers from now on.
 	Remaining Duration `json:"remaining_ms"`
-	// Detached is how much longer the node will keep the lock on its own, after the program that
-	// acquired it has finished. It is zero for an ordinary lease.
-	Detached Duration `json:"detached_ms,omitempty"`
 	// Rule is the kind of quorum by which the lock is held: "tree" or "majority".
 	Rule string `json:"rule,omitempty"`
 }

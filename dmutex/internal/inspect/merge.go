@@ -197,7 +197,7 @@ func (all *Reports) holder(r *request) *status.Holder {
 	id := ident.Lease{Node: r.Node, Request: r.ID}
 	if own := r.own; own != nil {
 		h.Holds, h.Confirmed, h.Token, h.Rule = true, true, own.Token, own.Rule.String()
-		h.Remaining, h.Detached, id.Call = status.Duration(own.Remaining), status.Duration(own.Detached), own.Lease
+		h.Remaining, id.Call = status.Duration(own.Remaining), own.Lease
 		// During a membership change, the two nodes may number the members differently.
 		if !all.Of(r.Node).Changing && !all.Of(all.Self).Changing && !all.changing() {
 			h.Granted = all.membersIn(own.Granting)

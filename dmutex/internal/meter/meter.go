@@ -5,6 +5,7 @@ package meter
 import (
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport"
 	"github.com/treequorum/dmutex/transport/mtls"
@@ -14,6 +15,9 @@ import (
 type Source interface {
 	// Snapshot returns the node's current figures. It reports false after the node has stopped.
 	Snapshot() (Snapshot, bool)
+	// Jobs returns the last successes of the jobs from a cache, without waiting for the network. If
+	// the cache is stale, Jobs starts to refresh it for a later call. The result must not be changed.
+	Jobs() []status.Job
 	// Observe adds an observer for the rest of the node's life.
 	Observe(o Observer)
 }
@@ -39,11 +43,10 @@ type Snapshot struct {
 	Status node.Status
 	Core   node.Stats
 
-	Leases      int      // number of held locks
-	Waiting     int      // number of waiting calls
-	Done        []string // locks whose work this node records as done
-	Warnings    int      // number of warnings in the status
-	DiskFailing bool     // whether the state directory cannot be written
+	Leases      int  // number of held locks
+	Waiting     int  // number of waiting calls
+	Warnings    int  // number of warnings in the status
+	DiskFailing bool // whether the state directory cannot be written
 
 	Received        [len(node.Stats{}.Sent)]uint64 // received messages by type
 	InvalidMessages uint64

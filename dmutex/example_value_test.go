@@ -1,0 +1,130 @@
+package dmutex_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
+)
+
+// Every host asks for the same job when its timer fires, and one of them runs it. The members need
+// state directories, in which they record the job's last success.
+func ExampleNode_DoOnce() {
+	ctx := context.Background()
+	dir, err := os.MkdirTemp("", "dmutex") // A real directory must survive a reboot.
+	if err != nil {
+		panic(err)
+	}
+	defer os.RemoveAll(dir)
+
+	cfg := dmutex.DefaultLocalConfig()
+	cfg.Name = "a"
+	cfg.Peers = []dmutex.Peer{{Name: "a", Addr: "127.0.0.1:0"}} // A real cluster lists several.
+	cfg.StateDir = dir
+	cfg.Bootstrap = []string{"a"} // The names of all peers, for the first start only.
+	n, err := dmutex.Start(cfg)
+	if err != nil {
+		panic(err)
+	}
+	defer n.Close(ctx)
+
+	for range 2 {
+		ran, err := n.DoOnce(ctx, "nightly", 12*time.Hour, func(context.Context) error {
+			fmt.Println("backing up")
+			return nil
+		})
+		fmt.Println(ran, err)
+	}
+	// Output:
+	// backing up
+	// true <nil>
+	// false <nil>
+}
+
+// startWithStateDir starts a standalone node with a temporary state directory.
+func startWithStateDir() (n *dmutex.Node, stop func()) {
+	dir, err := os.MkdirTemp("", "dmutex")
+	if err != nil {
+		panic(err)
+	}
+	cfg := dmutex.DefaultWANConfig()
+	cfg.Name, cfg.Peers, cfg.Standalone, cfg.StateDir = "a", []dmutex.Peer{{Name: "a"}}, true, dir
+	if n, err = dmutex.Start(cfg); err != nil {
+		panic(err)
+	}
+	return n, func() {
+		_ = n.Close(context.Background())
+		os.RemoveAll(dir)
+	}
+}
+
+func ExampleNode_Jobs() {
+	ctx := context.Background()
+	n, stop := startWithStateDir()
+	defer stop()
+
+	_, _ = n.DoOnce(ctx, "nightly", 12*time.Hour, func(context.Context) error { return nil })
+	jobs, err := n.Jobs(ctx)
+	if err != nil {
+		panic(err)
+	}
+	for _, job := range jobs {
+		fmt.Println(job.Name, "last succeeded on", job.Host)
+	}
+	fmt.Println(n.ForgetJob(ctx, "nightly")) // The next DoOnce runs the job again.
+	// Output:
+	// nightly last succeeded on a
+	// <nil>
+}
+
+// A compare-and-swap claims the right to reboot, which no other host gets for an hour or until the
+// value is deleted. The claim outlasts the reboot, because no lock is held in the meantime.
+func ExampleNode_Update() {
+	ctx := context.Background()
+	n, stop := startWithStateDir()
+	defer stop()
+
+	for _, host := range []string{"h1", "h2"} {
+		claimed := false
+		err := n.Update(ctx, "reboot", func(old dmutex.Value) dmutex.Value {
+			if claimed = len(old.Data) == 0 || string(old.Data) == host; !claimed {
+				return old
+			}
+			return dmutex.Value{Data: []byte(host), Expires: n.Now().Add(time.Hour)}
+		})
+		fmt.Println(host, "may reboot:", claimed && err == nil)
+	}
+	v, err := n.PeekValue(ctx, "reboot")
+	fmt.Println(string(v.Data), err)
+	// Output:
+	// h1 may reboot: true
+	// h2 may reboot: false
+	// h1 <nil>
+}
+
+// A holder saves its progress, so that the next holder continues where it stopped.
+func ExampleLease_Update() {
+	ctx := context.Background()
+	n, stop := startWithStateDir()
+	defer stop()
+
+	for _, step := range []string{"v1", "v2"} {
+		err := n.Do(ctx, "schema", func(ctx context.Context) error {
+			lease, _ := dmutex.LeaseFrom(ctx)
+			current, err := lease.Value(ctx)
+			if err != nil {
+				return err
+			}
+			fmt.Printf("migrating from %q to %q\n", current.Data, step)
+			return lease.Update(ctx, func(dmutex.Value) dmutex.Value { return dmutex.Value{Data: []byte(step)} })
+		})
+		if err != nil {
+			panic(err)
+		}
+	}
+	// Output:
+	// migrating from "" to "v1"
+	// migrating from "v1" to "v2"
+}

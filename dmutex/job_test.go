@@ -1,0 +1,268 @@
+package dmutex
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node/value"
+)
+
+const day = 24 * time.Hour
+
+// wantRun asks for the job "job" with a window of 12 hours, and checks whether it runs.
+func (s *site) wantRun(name string, want bool) {
+	s.t.Helper()
+	ran, err := s.at(name).DoOnce(s.t.Context(), "job", day/2, func(context.Context) error { return nil }, WithMaxWait(10*s.ttl))
+	if ran != want || err != nil {
+		s.t.Errorf("%s: ran is %v and the error is %v, want %v and nil", name, ran, err, want)
+	}
+}
+
+// schedule is a timer that fires on the hosts a, b and c, each by its own wall clock.
+type schedule struct {
+	ticks          int
+	period, window time.Duration
+	job            func(run int) error // The first run is 0. A nil job succeeds at once.
+}
+
+// follow runs a schedule whose first tick is 2 minutes from now. It returns when each run began,
+// counted from that tick, and the errors by host.
+func (s *site) follow(plan schedule) (runs []time.Duration, errs map[string][]error) {
+	var mu sync.Mutex
+	var wg sync.WaitGroup
+	first := time.Now().Add(2 * time.Minute)
+	errs = make(map[string][]error)
+	job := func(context.Context) error {
+		mu.Lock()
+		run := len(runs)
+		runs = append(runs, time.Since(first))
+		mu.Unlock()
+		if plan.job == nil {
+			return nil
+		}
+		return plan.job(run)
+	}
+	for tick := range plan.ticks {
+		for _, host := range letters("abc") {
+			wg.Go(func() {
+				time.Sleep(time.Until(first) + time.Duration(tick)*plan.period - s.walls[host]%day)
+				if _, err := s.at(host).DoOnce(s.t.Context(), "job", plan.window, job); err != nil {
+					mu.Lock()
+					defer mu.Unlock()
+					errs[host] = append(errs[host], err)
+				}
+			})
+		}
+	}
+	wg.Wait()
+	return runs, errs
+}
+
+// J01: the record of a success does not depend on the host that ran the job.
+func TestJobStaysDone(t *testing.T) {
+	for name, c := range map[string]struct{ runner, steps string }{
+		"its host is killed":                 {"a", "kill a, wait"},
+		"its host reboots":                   {"a", "kill a, run a abc, wait"},
+		"its host is partitioned":            {"a", "cut a, wait"},
+		"its sidecar exits":                  {"x", "stop x, wait"},
+		"all reboot, and its host stays off": {"a", "kill abc, wait, run bc abc, wait"},
+		"each disk is replaced":              {"a", "wipe a, run a abc, wait, wait, wipe b, run b abc, wait, wait, wipe c, run c abc, wait, wait"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			atSite(t, "found abc abc, client x abc, wait", func(t *testing.T, s *site) {
+				s.wantRun(c.runner, true)
+				s.do(c.steps)
+				s.wantRun("b", false)
+				if jobs, err := s.at("c").Jobs(t.Context()); err != nil || len(jobs) != 1 || jobs[0].Host != c.runner {
+					t.Errorf("Jobs returned %+v and %v, want the run on %s", jobs, err, c.runner)
+				}
+			})
+		})
+	}
+}
+
+// J02, and clocks that differ.
+func TestJobRunsEachMinute(t *testing.T) {
+	for name, c := range map[string]struct {
+		ttl, job, skew time.Duration
+		failures       int
+	}{
+		"a long job":           {ttl: 10 * time.Second, job: 40 * time.Second},
+		"a long lease TTL":     {ttl: 40 * time.Second, job: time.Second},
+		"a clock 30 s ahead":   {ttl: 10 * time.Second, skew: 30 * time.Second},
+		"a clock 90 s behind":  {ttl: 10 * time.Second, skew: -90 * time.Second},
+		"a clock a year ahead": {ttl: 10 * time.Second, skew: 365 * day, failures: 10},
+	} {
+		t.Run(name, func(t *testing.T) {
+			atSiteWithTTL(t, c.ttl, "", func(t *testing.T, s *site) {
+				s.walls["c"] = c.skew
+				s.do("found abc abc, wait")
+				runs, errs := s.follow(schedule{10, time.Minute, 20 * time.Second, func(int) error { time.Sleep(c.job); return nil }})
+				if len(runs) != 10 || len(errs["a"])+len(errs["b"]) > 0 || len(errs["c"]) != c.failures {
+					t.Errorf("the job ran at %v with the errors %v, want 10 runs and %d errors on c", runs, errs, c.failures)
+				}
+				for _, err := range errs["c"] {
+					wantError(t, err, ErrClocksDisagree, "correct the clock")
+				}
+			})
+		})
+	}
+}
+
+// The calls that pile up behind a hung job cause one more run, and each of them warns once.
+func TestJobThatHangsRunsOnceMore(t *testing.T) {
+	for _, outcome := range []error{nil, errors.New("failed")} {
+		atSiteWithTTL(t, time.Minute, "found abc abc, wait", func(t *testing.T, s *site) {
+			runs, _ := s.follow(schedule{26, time.Minute, 20 * time.Second, func(run int) error {
+				if run > 0 {
+					return nil
+				}
+				time.Sleep(25*time.Minute + 10*time.Second)
+				return outcome
+			}})
+			if len(runs) != 2 {
+				t.Errorf("after the outcome %v, the job ran at %v, want twice", outcome, runs)
+			}
+			// The holder does not wait, and the three calls of the last tick wait for only 10 seconds.
+			if got := strings.Count(s.log.String(), "check whether the holder hangs"); got != 25*3-1 {
+				t.Errorf("got %d warnings, want one for each call that waited for longer than the window", got)
+			}
+		})
+	}
+}
+
+// J03: a host is partitioned from just before the first night's tick.
+func TestJobRunsEachNightDespiteAPartition(t *testing.T) {
+	for _, length := range []time.Duration{15 * time.Hour, 30 * time.Hour} {
+		atSiteWithTTL(t, MaxLeaseTTL, "found abc abc, wait", func(t *testing.T, s *site) {
+			s.net.SetOffline("c", true)
+			time.AfterFunc(length, func() { s.net.SetOffline("c", false) })
+			runs, errs := s.follow(schedule{ticks: 3, period: day, window: day / 2})
+			for i := range runs {
+				runs[i] = runs[i].Truncate(time.Hour)
+			}
+			if !slices.Equal(runs, []time.Duration{0, day, 2 * day}) || len(errs) > 0 {
+				t.Errorf("with a partition of %v, the job ran at %v with the errors %v, want once each night", length, runs, errs)
+			}
+		})
+	}
+}
+
+// J04: all connections stall from just before the window ends until after the next tick.
+func TestDueJobRunsAfterAnOutage(t *testing.T) {
+	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+		for at, offline := range map[time.Duration]bool{19 * time.Second: true, 65 * time.Second: false} {
+			time.AfterFunc(2*time.Minute+at, func() { s.net.SetOffline("a", offline); s.net.SetOffline("b", offline) })
+		}
+		if runs, errs := s.follow(schedule{ticks: 3, period: time.Minute, window: 20 * time.Second}); len(runs) != 3 || len(errs) > 0 {
+			t.Errorf("the job ran at %v with the errors %v, want 3 runs", runs, errs)
+		}
+	})
+}
+
+func TestJobRunsAgainIfItsSuccessWasNotRecorded(t *testing.T) {
+	for name, c := range map[string]struct {
+		fault, repair string
+		cause         error
+	}{
+		"its host dies":           {"kill a", "wait", ErrLost},
+		"its host is partitioned": {"cut a", "wait, heal a", ErrLost},
+		"the disks are full":      {"fill abc", "kill abc, free abc, run abc abc, wait", ErrDiskFailed},
+	} {
+		t.Run(name, func(t *testing.T) {
+			atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+				ran, err := s.at("a").DoOnce(t.Context(), "job", day/2, func(context.Context) error { s.do(c.fault); return nil })
+				if !ran || !errors.Is(err, ErrNotMarked) || !errors.Is(err, c.cause) {
+					t.Errorf("ran is %v and the error is %v, want ErrNotMarked and %v", ran, err, c.cause)
+				}
+				s.do(c.repair)
+				s.wantRun("b", true)
+			})
+		})
+	}
+}
+
+// O4 ignores a record from the future, and O7 refuses to guess.
+func TestJobWithADoubtfulRecord(t *testing.T) {
+	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+		now, future := time.Now(), time.Now().Add(day/2+2*time.Minute)
+		for i, run := range []status.Job{{Asked: future, Began: now}, {Asked: now, Began: future}} {
+			lease := proxyLease{mustLock(t, s.at("a").Mutex("job"))}
+			err := lease.RecordJob(t.Context(), day/2, run)
+			_, late := lease.CheckJob(t.Context(), day/2, now.Add(-proxy.MaxJobWait-time.Second), now)
+			wantError(t, late, context.DeadlineExceeded, "more than 7 days ago")
+			if err = errors.Join(err, lease.Unlock()); err != nil {
+				t.Fatal(err)
+			}
+			s.wantRun("b", true)
+			s.wantRun("b", false)
+			s.wantLogged("b", i+1, "warning", "check the clock of a")
+		}
+		if err := s.at("a").Mutex("job").update(t.Context(), value.SpaceJob, setTo("garbage")); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := s.at("b").DoOnce(t.Context(), "job", day, nil); err == nil || !strings.Contains(err.Error(), "forget the job") {
+			t.Errorf("got %v, want an error with advice", err)
+		}
+	})
+}
+
+func TestJobGivesUpAfterSevenDaysAndItsRecordExpires(t *testing.T) {
+	atSiteWithTTL(t, MaxLeaseTTL, "found a a, wait", func(t *testing.T, s *site) {
+		s.wantRun("a", true)
+		lease, began := mustLock(t, s.at("a").Mutex("job")), time.Now()
+		_, err := s.at("a").DoOnce(t.Context(), "job", day/2, nil)
+		if wantError(t, err, ErrBusy, "deadline exceeded"); time.Since(began) != 7*day {
+			t.Errorf("DoOnce waited for %v, want 7 days", time.Since(began))
+		}
+		mustUnlock(t, lease)
+		for want := 1; want >= 0; want-- {
+			time.Sleep(day/2 - time.Hour)
+			if jobs, err := s.at("a").Jobs(t.Context()); err != nil || len(jobs) != want {
+				t.Errorf("after %v, Jobs returned %+v and %v, want %d", time.Since(began), jobs, err, want)
+			}
+		}
+	})
+}
+
+func TestJobsAreListedAndForgotten(t *testing.T) {
+	atSite(t, "found abc abc, client x abc, wait", func(t *testing.T, s *site) {
+		const count = 250 // With long names, the list has several pages.
+		name := func(i int) string { return fmt.Sprintf("%0*d", MaxLockNameBytes, i) }
+		asked := time.Now()
+		var wg sync.WaitGroup
+		for i := range count {
+			wg.Go(func() {
+				_, _ = s.at("a").DoOnce(t.Context(), name(i), day, func(context.Context) error { time.Sleep(time.Second); return nil })
+			})
+		}
+		wg.Wait()
+		s.wantRun("a", true)
+		s.set("b", "job", "") // The lock's own value is separate from the job's record.
+		s.wantRun("b", false)
+		if err := s.at("x").ForgetJob(t.Context(), "job"); err != nil {
+			t.Error(err)
+		}
+		jobs, err := s.at("x").Jobs(t.Context())
+		if err != nil || len(jobs) != count {
+			t.Fatalf("got %d jobs and %v, want %d", len(jobs), err, count)
+		}
+		for i, job := range jobs {
+			if job.Name != name(i) || job.Host != "a" || !job.Asked.Equal(asked) || !job.Began.After(asked) || job.Ended.Sub(job.Began) != time.Second {
+				t.Fatalf("job %d is %+v, want a run of one second on a", i, job)
+			}
+		}
+		s.wantRun("b", true)
+		if _, err := s.at("a").DoOnce(t.Context(), "job", 0, nil); err == nil {
+			t.Error("a window of zero was accepted")
+		}
+	})
+}

@@ -1,0 +1,288 @@
+package dmutex
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/value"
+)
+
+// MaxValueBytes is the maximum size of a value's data.
+const MaxValueBytes = value.MaxData
+
+// maxScans bounds the concurrent reads without a lock on one node. Further reads wait. The pages
+// that answer this many reads fit the queue of a connection.
+const maxScans = 16
+
+// Value is the small durable value of a lock. Only the lock's holder can write it. The zero Value
+// stands for a lock that has no value.
+//
+// Values need members with state directories ([Config].StateDir), and so does a standalone node.
+type Value struct {
+	// Data has at most [MaxValueBytes] bytes. Writing empty data deletes the value.
+	Data []byte
+	// Expires is when the value is deleted, by the members' time; see [Node.Now]. The zero time
+	// means that the value never expires, and so does any time after the year 2116.
+	//
+	// A cluster stores at most 100,000 values. The name of a value that has once been written
+	// without an expiry counts toward that limit forever, even after the value is deleted.
+	Expires time.Time
+}
+
+func valueOf(v value.Value) Value {
+	switch {
+	case v.Data == "":
+		return Value{}
+	case v.Expires == 0:
+		return Value{Data: []byte(v.Data)}
+	}
+	return Value{Data: []byte(v.Data), Expires: time.Unix(0, v.Expires)}
+}
+
+// stored converts a value to the form that the core uses.
+func (v Value) stored() value.Value {
+	switch {
+	case len(v.Data) == 0 || v.Expires.IsZero() || !v.Expires.Before(time.Unix(0, value.Never)):
+		return value.Value{Data: string(v.Data)}
+	case !v.Expires.After(time.Unix(0, 0)): // The value has expired long ago.
+		return value.Value{}
+	}
+	return value.Value{Data: string(v.Data), Expires: v.Expires.UnixNano()}
+}
+
+// Update replaces the lock's value with the result of f, which receives the current value. It
+// blocks until a majority of the members has synced the result to disk. The first Update of a lease
+// usually takes two round trips, and each further one takes one.
+//
+// Once Update has returned nil, every later holder finds the new value or a later one until it
+// expires, whatever crashes or reboots. That assumes that a majority of the members keeps its state
+// directories. After an error, the write may or may not have happened. The next successful Update
+// or [Lease.Value] settles that for good.
+//
+// Update calls f at most once, on the caller's goroutine. The function owns its argument, and
+// Update copies the result. Act on the value that f received only after Update has returned nil,
+// because it may stem from a write that is not settled yet. The updates of one lease run one at a
+// time, so f must not call Update or Value.
+//
+// If ctx ends first, the error matches ctx's error. If the lease ends first, the error is a
+// [LostError], [ErrNotHeld] or [ErrClosed]. The other errors are [ErrValueTooLarge],
+// [ErrOverloaded] if the members cannot store another value, [ErrNoStateDir], [ErrDiskFailed],
+// [ErrClocksDisagree] and [ErrNoQuorum]. The lock stays held after these errors.
+func (l *Lease) Update(ctx context.Context, f func(old Value) Value) error {
+	return l.update(ctx, value.SpaceUser, f)
+}
+
+// Value returns the lock's value, or the zero Value if it has none. The caller owns the result.
+//
+// Value is a [Lease.Update] that changes nothing, and it blocks and fails in the same way. Once
+// either has succeeded, Value needs no further messages.
+func (l *Lease) Value(ctx context.Context) (Value, error) { return l.read(ctx, value.SpaceUser) }
+
+// Update acquires the named lock, calls [Lease.Update], and releases the lock. It returns the
+// errors of [Mutex.Lock] and of Lease.Update.
+func (n *Node) Update(ctx context.Context, name string, f func(old Value) Value, opts ...Option) error {
+	return n.Mutex(name, opts...).update(ctx, value.SpaceUser, f)
+}
+
+// PeekValue returns the value of the named lock without acquiring the lock, or the zero Value if it
+// has none. It blocks until a majority of the members has answered, or for about one lease TTL. The
+// caller owns the result.
+//
+// The result reflects every Update that returned nil before the call. It may also show a write that
+// has not finished and later vanishes. Use PeekValue to display a value, and [Node.Update] to act on
+// one.
+//
+// The errors are [ErrInvalidName], [ErrNoQuorum], [ErrNoStateDir], [ErrClocksDisagree],
+// [ErrClosed], and the error of ctx.
+func (n *Node) PeekValue(ctx context.Context, name string) (Value, error) {
+	if err := checkName("lock name", name, MaxLockNameBytes); err != nil {
+		return Value{}, err
+	}
+	page, err := n.scan(ctx, value.Query{Space: value.SpaceUser, Lock: name})
+	if err != nil || len(page.Records) == 0 {
+		return Value{}, err
+	}
+	return valueOf(page.Records[0].Value), nil
+}
+
+// Now returns the members' time, by which values expire. It is the time that the wall clocks of a
+// majority of the members have reached, so a minority of wrong clocks does not affect it. Now does
+// not wait for the network. It returns this machine's time if no majority has answered within the
+// last lease TTL.
+func (n *Node) Now() time.Time {
+	now, _ := n.membersTime()
+	return now
+}
+
+// membersTime implements [Node.Now], and also reports whether the members' time is known.
+func (n *Node) membersTime() (now time.Time, known bool) {
+	var nanoseconds int64
+	n.step(func(l *loop) { nanoseconds, known = l.core.Values().Time(l.now) })
+	if !known {
+		return n.cfg.hooks.Wall(), false
+	}
+	return time.Unix(0, nanoseconds), true
+}
+
+// update updates a value under a lease of its own.
+func (m *Mutex) update(ctx context.Context, space value.Space, f func(Value) Value) error {
+	lease, err := m.Lock(ctx)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = lease.Unlock() }() // A write that has finished stands, even if the lease is lost.
+	return lease.update(ctx, space, f)
+}
+
+// valueQueue serializes the updates of one lease, because the core accepts one operation at a time.
+type valueQueue struct {
+	turn    slots             // holds an element while an update runs
+	results chan value.Result // receives the result of each operation from the loop
+	// whether a result is still to be received; only the update that has the turn uses this field
+	outstanding bool
+}
+
+// valueQueue returns the lease's queue. It is created on first use, to keep Lock cheap.
+func (l *leaseState) valueQueue() *valueQueue {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.updates == nil {
+		l.updates = &valueQueue{turn: make(slots, 1), results: make(chan value.Result, 1)}
+	}
+	return l.updates
+}
+
+// read returns a settled value, by writing back what it has read.
+func (l *leaseState) read(ctx context.Context, space value.Space) (Value, error) {
+	var current Value
+	if err := l.update(ctx, space, func(old Value) Value { current = old; return old }); err != nil {
+		return Value{}, err
+	}
+	return current, nil
+}
+
+// update implements [Lease.Update] for either of the lock's values.
+func (l *leaseState) update(ctx context.Context, space value.Space, f func(Value) Value) error {
+	q := l.valueQueue()
+	if !q.turn.acquire(ctx, l.ended) {
+		return l.interrupted(ctx)
+	}
+	defer q.turn.release()
+	if q.outstanding { // The previous caller has given up, but its operation continues.
+		if _, ok := l.await(ctx, q); !ok {
+			return l.interrupted(ctx)
+		}
+	}
+	old, err := l.operate(ctx, q, func(loop *loop) bool { return loop.core.Values().Read(loop.now, l.id.Call, space) })
+	if err != nil {
+		return err
+	}
+	next := f(valueOf(old)).stored()
+	if len(next.Data) > MaxValueBytes {
+		return fmt.Errorf("%w: %d bytes for lock %q, but at most %d fit: store the data elsewhere, and a reference to it here",
+			ErrValueTooLarge, len(next.Data), l.name, MaxValueBytes)
+	}
+	_, err = l.operate(ctx, q, func(loop *loop) bool { return loop.core.Values().Write(loop.now, l.id.Call, space, next) })
+	return err
+}
+
+// operate starts a read or a write in the core, and waits for its result.
+func (l *leaseState) operate(ctx context.Context, q *valueQueue, start func(*loop) bool) (value.Value, error) {
+	if ctx.Err() != nil {
+		return value.Value{}, l.interrupted(ctx)
+	}
+	// The core still holds an overdue lease that has ended, but its holder must not write.
+	if !l.node.step(func(loop *loop) { q.outstanding = !l.hasEnded() && start(loop) }) {
+		<-l.node.done // The node ends all leases while it stops.
+	}
+	if !q.outstanding {
+		return value.Value{}, l.endError()
+	}
+	result, ok := l.await(ctx, q)
+	switch {
+	case !ok:
+		return value.Value{}, l.interrupted(ctx)
+	case result.Failure == value.Conflict:
+		l.refresh() // The step that reported the conflict also ends the lease.
+		return value.Value{}, l.endError()
+	}
+	return result.Value, l.node.valueError(l.name, &result)
+}
+
+// await waits for the result of the outstanding operation. It reports false if ctx or the lease ends
+// first.
+func (l *leaseState) await(ctx context.Context, q *valueQueue) (value.Result, bool) {
+	select {
+	case result := <-q.results:
+		q.outstanding = false
+		return result, true
+	case <-ctx.Done():
+	case <-l.ended:
+	}
+	return value.Result{}, false
+}
+
+// interrupted returns the error of an update whose context or lease has ended.
+func (l *leaseState) interrupted(ctx context.Context) error {
+	if l.hasCause() {
+		return l.endError()
+	}
+	return fmt.Errorf("dmutex: the context ended before a majority of the members had confirmed the value of lock %q: %w", l.name, contextError(ctx))
+}
+
+// scan reads one page of records from a majority of the members, without any lock.
+func (n *Node) scan(ctx context.Context, query value.Query) (value.Result, error) {
+	results := make(chan value.Result, 1)
+	if n.scans.acquire(ctx, n.stopped) && n.step(func(l *loop) { l.scans[l.core.Values().Scan(l.now, query)] = results }) {
+		select {
+		case page := <-results:
+			return page, n.valueError(query.Lock, &page)
+		case <-ctx.Done():
+		case <-n.stopped:
+		}
+	}
+	if err := n.Err(); err != nil {
+		return value.Result{}, err
+	}
+	return value.Result{}, fmt.Errorf("dmutex: the context ended before a majority of the members had answered: %w", contextError(ctx))
+}
+
+// valueResult passes the result of a read, a write or a scan to its caller.
+func (l *loop) valueResult(e *node.Event) {
+	if lease := l.leases[e.Call]; lease != nil {
+		lease.valueQueue().results <- *e.Value
+	} else if results := l.scans[e.Round]; results != nil {
+		delete(l.scans, e.Round)
+		l.node.scans.release()
+		results <- *e.Value
+	}
+}
+
+// valueError converts the failure of an operation on the values of a lock, or of all locks if the
+// name is empty. It returns nil if the operation has succeeded.
+func (n *Node) valueError(lock string, r *value.Result) error {
+	members := commas(r.Members)
+	switch r.Failure {
+	case 0:
+		return nil
+	case value.NoDirectory:
+		return fmt.Errorf("%w (%s): values and the records of jobs need one, so set Config.StateDir, or state for an agent, "+
+			"on every member", ErrNoStateDir, members)
+	case value.DiskFailed:
+		return fmt.Errorf("%w (%s): check the warnings in the status of these members", ErrDiskFailed, members)
+	case value.Full:
+		return fmt.Errorf("%w: the members (%s) have no room for a value of lock %q, because they store at most %d values: "+
+			"use fewer names, or give the values an expiry", ErrOverloaded, members, lock, node.DefaultLimits().Values)
+	case value.ClocksDisagree:
+		return fmt.Errorf("%w, so it is unknown whether a value has expired: synchronize the clocks of the members", ErrClocksDisagree)
+	case value.NoQuorum:
+		err := n.absentMembers()
+		err.Lock = lock
+		return err
+	default:
+		return errors.New("dmutex: the members refused the value as invalid: run the same version on all nodes")
+	}
+}
