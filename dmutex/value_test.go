@@ -177,7 +177,7 @@ func (d stallingLog) Append(name string, text []byte) error {
 func TestSlowLogDelaysOnlyUpdates(t *testing.T) {
 	atSite(t, "", func(t *testing.T, s *site) {
 		s.disks["a"] = stallingLog{s.disk("a")}
-		s.do("found a a, wait")
+		s.do("found a a, wait, run a a")
 		s.set("a", "l", "") // The first write rewrites the log.
 		done := make(chan error, 1)
 		go func() { done <- s.at("a").Update(t.Context(), "l", increment) }()
