@@ -33,19 +33,21 @@ const addressFile = "addresses.json"
 // The error is a [FieldError] if this machine has the address of another member and not that of
 // Name. That happens when a configuration was copied from another host.
 func (c *Config) Check(ctx context.Context) (warnings []string, err error) {
-	_, warning := c.listenAddr(ctx)
+	state, stateErr := c.peekState()
+	_, warning := c.listenAddr(ctx, c.ownAddr(state))
 	warnings, err = c.checkHosts(ctx)
 	if warning != "" {
 		warnings = slices.Insert(warnings, 0, warning)
 	}
-	return append(warnings, c.stateWarnings()...), err
+	return append(warnings, c.stateWarnings(state, stateErr)...), err
 }
 
 // ListenAddr returns the address on which a node with this valid configuration would listen, as
 // host:port. The address is empty if the node would not listen. ListenAddr may have to resolve host
 // names, and blocks for 2 seconds at most.
 func (c *Config) ListenAddr(ctx context.Context) string {
-	listen, _ := c.listenAddr(ctx)
+	state, _ := c.peekState() // Validate and Start report the error.
+	listen, _ := c.listenAddr(ctx, c.ownAddr(state))
 	return listen
 }
 
@@ -62,13 +64,13 @@ func (c *Config) savedAddresses() addrcache.Cache { return addrcache.Load(c.addr
 
 // listenAddr returns the address on which the node listens, and a warning if other members will
 // probably not reach that address. It resolves only host names that have no saved address.
-func (c *Config) listenAddr(ctx context.Context) (listen, warning string) {
+func (c *Config) listenAddr(ctx context.Context, ownAddr string) (listen, warning string) {
 	if c.Client || c.Standalone {
 		return "", ""
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
-	listen = cmp.Or(c.Listen, c.ownAddr())
+	listen = cmp.Or(c.Listen, ownAddr)
 	_, port, _ := net.SplitHostPort(listen) // Validate has checked the address.
 	if c.Listen == "" && c.TLS != nil && addrcache.NeedsLookup(listen) && !addrcache.IsLoopback(listen) {
 		return ":" + port, ""

@@ -62,12 +62,12 @@ func TestListenAddr(t *testing.T) {
 		cfg := DefaultLANConfig()
 		cfg.Name, cfg.Listen, cfg.hooks.Lookup = "a", c.listen, hosts
 		cfg.Peers = []Peer{{"b", c.other}, {"a", c.own}}
-		got, warning := cfg.listenAddr(t.Context())
+		got, warning := cfg.listenAddr(t.Context(), cfg.ownAddr(nil))
 		if got != c.want || (warning == "") != (c.warns == "") || !strings.Contains(warning, c.warns) {
 			t.Errorf("%+v: got %q, warning %q", c, got, warning)
 		}
 		cfg.Client = true
-		if got, warning := cfg.listenAddr(t.Context()); got != "" || warning != "" {
+		if got, warning := cfg.listenAddr(t.Context(), cfg.ownAddr(nil)); got != "" || warning != "" {
 			t.Errorf("%+v: a client listens on %q, %q", c, got, warning)
 		}
 	}
@@ -92,7 +92,7 @@ func TestListenAddrWithTLS(t *testing.T) {
 			}
 			return []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:1")}, nil
 		}
-		if got, warning := cfg.listenAddr(t.Context()); got != c.want || warning != "" {
+		if got, warning := cfg.listenAddr(t.Context(), cfg.ownAddr(nil)); got != c.want || warning != "" {
 			t.Errorf("%+v: got %q, warning %q", c, got, warning)
 		}
 	}

@@ -35,8 +35,8 @@ type network struct {
 
 var _ transport.Handler = (*network)(nil)
 
-func newNetwork(n *Node) *network {
-	return &network{node: n, ownAddr: n.cfg.ownAddr(), refused: mtls.NewWatcher(n.monitor.tlsRefused)}
+func newNetwork(n *Node, ownAddr string) *network {
+	return &network{node: n, ownAddr: ownAddr, refused: mtls.NewWatcher(n.monitor.tlsRefused)}
 }
 
 // open opens the port and starts the transport and gossip.
@@ -94,7 +94,7 @@ func (w *network) resolveAndListen() error {
 		}
 		w.node.events.warn(warnings...)
 	}
-	listen, warning := cfg.listenAddr(context.Background())
+	listen, warning := cfg.listenAddr(context.Background(), w.ownAddr)
 	w.node.events.warn(warning)
 	if !cfg.Client {
 		if err := w.listen(listen, saved); err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex/internal/addr"
 	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/transport"
 )
 
@@ -119,7 +120,7 @@ func (c *Config) checkPeerAddr(p Peer) error {
 }
 
 // validateOwnEntry checks that a member that starts is one of its own peers, or a former member.
-func (c *Config) validateOwnEntry() error {
+func (c *Config) validateOwnEntry(state *node.PersistentState) error {
 	if c.Client || c.isListed() || len(c.Peers) == 0 {
 		return nil
 	}
@@ -131,8 +132,8 @@ func (c *Config) validateOwnEntry() error {
 				c.Name, p.Addr, p.Name, c.Name+"="+p.Addr))
 		}
 	}
-	if state, _ := c.peekState(); state != nil && !c.Standalone { // The node is a former member.
-		if c.Listen == "" && c.ownAddr() == "" {
+	if state != nil && !c.Standalone { // The node is a former member.
+		if c.Listen == "" && c.ownAddr(state) == "" {
 			return inField("Listen", fmt.Errorf("%q is no longer one of the peers, and has no saved address: set the listen address", c.Name))
 		}
 		return nil
@@ -160,12 +161,12 @@ func (c *Config) isListed() bool {
 }
 
 // ownAddr returns this node's address in Peers. For a former member, it returns the address that
-// the node had when it last was a member.
-func (c *Config) ownAddr() string {
+// the node had when it last was a member. The state may be nil.
+func (c *Config) ownAddr(state *node.PersistentState) string {
 	if c.isListed() {
 		return c.addresses()[c.Name]
 	}
-	if state, _ := c.peekState(); state != nil { // Start reports the error.
+	if state != nil {
 		return state.Membership.Addrs[c.Name]
 	}
 	return ""

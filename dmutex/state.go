@@ -63,18 +63,8 @@ func (c *Config) peekState() (*node.PersistentState, error) {
 	return statedir.Peek(c.disk(), c.Name)
 }
 
-// validateStateFile reports a state file that is damaged or belongs to another node. Only Start
-// reports a file that cannot be read, because another user may be validating the configuration.
-func (c *Config) validateStateFile() error {
-	if _, err := c.peekState(); errors.Is(err, statedir.ErrRefused) {
-		return inField("StateDir", err)
-	}
-	return nil
-}
-
-// stateWarnings returns the warnings of [Config.Check] that depend on the state directory.
-func (c *Config) stateWarnings() []string {
-	state, err := c.peekState()
+// stateWarnings returns the warnings of [Config.Check] for the results of peekState.
+func (c *Config) stateWarnings(state *node.PersistentState, err error) []string {
 	peers, _ := c.members()
 	switch {
 	case errors.Is(err, statedir.ErrRefused): // Validate reports a refusal.
