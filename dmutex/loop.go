@@ -12,6 +12,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/meter"
 	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/membership"
 	"github.com/treequorum/dmutex/node/value"
 )
 
@@ -33,8 +34,9 @@ type loop struct {
 	lastCall  node.CallID
 	unchecked []node.CallID // the leases that the current round of checkLeases has not reached yet
 
-	scans map[uint64]chan<- value.Result // the reads without a lock that are in progress, by round
-	jobs  jobCache
+	scans      map[uint64]chan<- value.Result // the reads without a lock that are in progress, by round
+	jobs       jobCache
+	membership *membership.Status // the result of membershipStatus in the current flush, or nil
 
 	timer  *time.Timer
 	wakeAt node.Instant // when the timer fires, or zero if it has fired
@@ -138,6 +140,7 @@ func (l *loop) finishStep() {
 // learn of its loss before the Release lets another node acquire the lock.
 func (l *loop) flush() {
 	out := l.core.TakeOutput()
+	l.membership = nil
 	for i := range out.Events {
 		l.handle(&out.Events[i])
 	}
@@ -262,7 +265,11 @@ func (l *loop) failed(e *node.Event) {
 			Reason: string(reason), Waited: l.since(c.began), Node: e.Wait.Owner, Label: e.Wait.Label, Missing: e.Wait.Unreachable,
 		})
 	}
-	c.result <- result{failed: &failed}
+	r := result{failed: &failed}
+	if failed.Failure == node.FailNoQuorum || failed.Failure == node.FailMismatch {
+		r.membership = l.membershipStatus()
+	}
+	c.result <- r
 }
 
 // Leases.

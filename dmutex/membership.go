@@ -119,11 +119,13 @@ func (n *Node) followPeers(e *node.Event) {
 	n.net.setPeers(addrs, e.Voters)
 }
 
-// membership returns the core's view of the membership, which is empty after the node has stopped.
-func (n *Node) membership() *membership.Status {
-	var s membership.Status
-	n.step(func(l *loop) { s = l.core.Status(l.now).Membership })
-	return &s
+// membershipStatus returns the core's view of the membership. All calls that fail in one flush
+// share the result, because thousands of calls can fail together.
+func (l *loop) membershipStatus() *membership.Status {
+	if l.membership == nil {
+		l.membership = new(l.core.Membership())
+	}
+	return l.membership
 }
 
 // joining describes what a node is waiting for before it can join a cluster. It returns an empty

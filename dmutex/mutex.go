@@ -8,6 +8,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/ident"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/membership"
 	"github.com/treequorum/dmutex/transport/async"
 )
 
@@ -120,10 +121,11 @@ type call struct {
 	canceled bool // whether the caller's context has ended
 }
 
-// result is the outcome of a call. Exactly one of its fields is set.
+// result is the outcome of a call. Either lease or failed is set.
 type result struct {
-	lease  *leaseState
-	failed *node.Event
+	lease      *leaseState
+	failed     *node.Event
+	membership *membership.Status // set if the failure is a missing quorum or a mismatch
 }
 
 // lock acquires a lease that is still valid when lock returns. If the process was paused for so
@@ -175,7 +177,7 @@ func (m *Mutex) acquire(ctx context.Context, try bool, waiting *async.Notifier[s
 	}
 	switch {
 	case r.lease == nil:
-		return nil, m.failure(r.failed, cause)
+		return nil, m.failure(r, cause)
 	case ctx.Err() != nil:
 		_ = r.lease.unlock() // Ignore the error: a lost lease is released too.
 		return nil, fmt.Errorf("dmutex: lock %q: acquired only after the context ended, and released again: %w", m.name, contextError(ctx))
@@ -185,17 +187,18 @@ func (m *Mutex) acquire(ctx context.Context, try bool, waiting *async.Notifier[s
 
 // failure converts the core's report of a failed call to an error. The cause is the context's
 // error, or nil if the call failed for another reason.
-func (m *Mutex) failure(e *node.Event, cause error) error {
+func (m *Mutex) failure(r result, cause error) error {
+	e := r.failed
 	switch e.Failure {
 	case node.FailBusy:
 		return &BusyError{Waiting: waitingOf(m.node.cfg.Name, e), cause: cause}
 	case node.FailNoQuorum:
 		return &NoQuorumError{
 			Lock: m.name, Missing: e.Wait.Unreachable, Starting: e.Wait.Starting, Members: int(m.node.voters.Load()),
-			Joining: joining(m.node.membership()), cause: cause,
+			Joining: joining(r.membership), cause: cause,
 		}
 	case node.FailMismatch:
-		return mismatchError(e.Wait.Mismatched, m.node.membership().Conflicts, cause)
+		return mismatchError(e.Wait.Mismatched, r.membership.Conflicts, cause)
 	case node.FailOverloaded:
 		return fmt.Errorf("%w: lock %q: this node has reached its limit of %d calls that hold or wait for a lock, "+
 			"or too many nodes wait for this lock; try again later", ErrOverloaded, m.name, node.DefaultLimits().Calls)

@@ -107,6 +107,10 @@ func (n *Node) Status(now Instant) Status {
 	return s
 }
 
+// Membership returns the field of that name in [Status]. Unlike [Node.Status], it changes nothing,
+// so it may be called while the output is being processed.
+func (n *Node) Membership() membership.Status { return n.membership.Status() }
+
 // awaitingContact returns the voters that do not exchange messages with this node, if the remaining
 // ones are too few to grant locks. It returns nil otherwise.
 //
