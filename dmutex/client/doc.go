@@ -37,6 +37,12 @@
 // process can be paused right after such a check. Only a fencing token protects against that: see
 // [Lease.Token].
 //
+// # Values and jobs
+//
+// Each lock has a small durable [Value], which only its holder can change: see [Client.SetValue]
+// and [Lease.SetValue]. For a job that several machines start and only one should run, acquire the
+// lock, call [Lease.CheckDue], do the work, and call [Lease.RecordSuccess] before you unlock.
+//
 // # Supervising a command
 //
 // A program that runs a command under a lock, as "dmutex lock" does, sets [Options.Process] and

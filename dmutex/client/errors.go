@@ -15,6 +15,8 @@ var (
 	ErrBusy = errors.New("dmutex: lock is busy")
 	// ErrLost means that a lease ended before it was unlocked.
 	ErrLost = errors.New("dmutex: lock was lost")
+	// ErrMismatch means that a compare-and-swap found other data than it expected.
+	ErrMismatch = errors.New("dmutex: value is not the expected one")
 	// ErrUnlocked is the cause of a lease's context after [Lease.Unlock].
 	ErrUnlocked = errors.New("dmutex: lock was unlocked")
 )
@@ -26,7 +28,9 @@ type Code string
 const (
 	CodeBusy           Code = "busy"            // Another caller holds the lock or is ahead in its queue.
 	CodeNotHeld        Code = "not_held"        // The lease has ended, or nobody holds the lock.
-	CodeDone           Code = "done"            // The work was already done; see Options.Once.
+	CodeMismatch       Code = "value_mismatch"  // A compare-and-swap found other data.
+	CodeNoStorage      Code = "no_storage"      // Too few members have a working state directory.
+	CodeClockSkew      Code = "clock_skew"      // The wall clocks of the caller or the members disagree.
 	CodeNoQuorum       Code = "no_quorum"       // Too few members respond.
 	CodeConfigMismatch Code = "config_mismatch" // The members have incompatible settings.
 	CodeOverloaded     Code = "overloaded"      // The agent has reached a limit.
@@ -63,6 +67,8 @@ type Error struct {
 	Reason Reason `json:"reason,omitempty"`
 	// By identifies the operator who ended the lease. It is set only with ReasonForced.
 	By string `json:"by,omitempty"`
+	// Value is the present value of the lock. It is set only with CodeMismatch.
+	Value *Value `json:"value,omitempty"`
 
 	// Waiting describes the lock, as far as the agent knows it. In an error about the caller's own
 	// lease, Since is the time since the members last renewed that lease.
@@ -72,9 +78,9 @@ type Error struct {
 // Error returns the message.
 func (e *Error) Error() string { return strings.TrimPrefix(e.Message, "dmutex: ") }
 
-// Is reports whether e matches [ErrBusy] or [ErrLost].
+// Is reports whether e matches [ErrBusy], [ErrLost] or [ErrMismatch].
 func (e *Error) Is(target error) bool {
-	return target == ErrBusy && e.Code == CodeBusy || target == ErrLost && e.Reason != ""
+	return target == ErrBusy && e.Code == CodeBusy || target == ErrLost && e.Reason != "" || target == ErrMismatch && e.Code == CodeMismatch
 }
 
 // UnreachableError means that no agent responded.

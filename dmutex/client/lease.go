@@ -38,11 +38,6 @@ type Lease struct {
 type releaseRequest struct {
 	Secret string `json:"secret"`
 	GaveUp bool   `json:"gave_up,omitempty"`
-	Done   bool   `json:"done,omitempty"`
-}
-
-type releaseResponse struct {
-	Warning string `json:"warning"`
 }
 
 func newLease(a *acquisition, response *leaseResponse) *Lease {
@@ -148,21 +143,16 @@ func (l *Lease) Token(ctx context.Context) (uint64, error) {
 // until the deadline of the lease or until ctx is done. If it fails, the lease expires within its
 // TTL.
 func (l *Lease) Unlock(ctx context.Context) error {
-	return l.release(ctx, releaseRequest{}, releaseTimeout)
+	return l.release(ctx, releaseRequest{})
 }
 
 // GiveUp is like [Lease.Unlock], for a caller that has aborted its work because the deadline was
 // near. The agent's events, metrics and log count the lease as lost.
 func (l *Lease) GiveUp(ctx context.Context) error {
-	return l.release(ctx, releaseRequest{GaveUp: true}, releaseTimeout)
+	return l.release(ctx, releaseRequest{GaveUp: true})
 }
 
-// Finish is like [Lease.Unlock], but first records the work as done for [Options.Once].
-func (l *Lease) Finish(ctx context.Context) error {
-	return l.release(ctx, releaseRequest{Done: true}, 2*l.ttl+releaseTimeout)
-}
-
-func (l *Lease) release(ctx context.Context, request releaseRequest, timeout time.Duration) error {
+func (l *Lease) release(ctx context.Context, request releaseRequest) error {
 	l.checkDeadline()
 	l.mu.Lock()
 	again := l.released
@@ -175,29 +165,25 @@ func (l *Lease) release(ctx context.Context, request releaseRequest, timeout tim
 		return ErrUnlocked
 	}
 	l.cancel(ErrUnlocked)
-	defer l.stopRenewing() // Renewals continue meanwhile, because Finish can take longer than the TTL.
+	defer l.stopRenewing() // Renewals continue meanwhile, because they report a loss.
 	request.Secret = l.secret
-	err := l.sendRelease(ctx, request, timeout)
-	if cause := context.Cause(l.ctx); !errors.Is(cause, ErrUnlocked) {
+	err := l.callAcrossRestarts(ctx, "release", request, &struct{}{}, releaseTimeout)
+	switch cause := context.Cause(l.ctx); {
+	case !errors.Is(cause, ErrUnlocked):
 		return cause
+	case reasonOf(err) == ReasonReleased: // An earlier call succeeded, but its response was lost.
+		return nil
 	}
 	return err
 }
 
-// sendRelease repeats the release call for as long as a restarted agent could still hold the lease.
-func (l *Lease) sendRelease(ctx context.Context, request releaseRequest, timeout time.Duration) error {
+// callAcrossRestarts repeats a call for as long as a restarted agent could still hold the lease.
+func (l *Lease) callAcrossRestarts(ctx context.Context, call string, request, result any, timeout time.Duration) error {
 	for {
-		var response releaseResponse
-		err := l.client.callLease(ctx, l.name, "release", request, &response, timeout)
+		err := l.client.callLease(ctx, l.name, call, request, result, timeout)
 		unreachable, _ := errors.AsType[*UnreachableError](err)
-		switch {
-		case response.Warning != "":
-			return &Error{Code: CodeNoQuorum, Message: response.Warning}
-		case reasonOf(err) == ReasonReleased: // An earlier call succeeded, but its response was lost.
-			return nil
-		case !isTemporary(err), !l.resumable, unreachable != nil && unreachable.Timeout > 0:
-			return err
-		case l.untilDeadline() <= 0, !sleep(ctx, retryPause):
+		restarting := CodeOf(err) == CodeClosed || unreachable != nil && unreachable.Timeout == 0
+		if !restarting || !l.resumable || l.untilDeadline() <= 0 || !sleep(ctx, retryPause) {
 			return err
 		}
 	}

@@ -51,8 +51,6 @@ type Options struct {
 	// agent may keep such a lease without renewals, the lease's context is not canceled when the
 	// deadline passes. The caller must enforce [Lease.Deadline] itself.
 	Process Process
-	// Once makes the call fail with CodeDone if [Lease.Finish] was called within that time.
-	Once time.Duration
 
 	// OnWaiting is called every two seconds while Lock waits in the queue.
 	OnWaiting func(status.Waiting)
@@ -82,7 +80,6 @@ type acquireRequest struct {
 	Brief       bool    `json:"brief,omitempty"`
 	BootID      string  `json:"boot_id,omitempty"`
 	Process     Process `json:"process,omitzero"`
-	OnceMS      int64   `json:"once_ms,omitempty"`
 }
 
 // Lock waits until the caller holds the lock, opts.MaxWait has passed, or ctx is done. The context
@@ -180,7 +177,7 @@ func (a *acquisition) request() (acquireRequest, time.Duration) {
 	}
 	request := acquireRequest{
 		Secret: a.secret, WaitMS: ceilMS(wait), PollMS: pollTime.Milliseconds(), Label: a.opts.Label,
-		Brief: a.opts.Brief, BootID: a.client.cfg.BootID, Process: a.opts.Process, OnceMS: ceilMS(a.opts.Once),
+		Brief: a.opts.Brief, BootID: a.client.cfg.BootID, Process: a.opts.Process,
 	}
 	if a.opts.PrefetchToken {
 		request.TokenWaitMS = prefetchTime.Milliseconds()
@@ -223,7 +220,7 @@ func (a *acquisition) prepareRetry(ctx context.Context, err error) {
 func (a *acquisition) withdraw(ctx context.Context) {
 	const timeout = 250 * time.Millisecond
 	_ = a.client.callLease(context.WithoutCancel(ctx), a.name, "release", releaseRequest{Secret: a.secret},
-		&releaseResponse{}, timeout)
+		&struct{}{}, timeout)
 }
 
 // ceilMS converts d to milliseconds, rounding up so that a positive duration stays positive.

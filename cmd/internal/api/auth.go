@@ -86,10 +86,12 @@ func (a *authenticator) accepts(r *http.Request) bool {
 	return subtle.ConstantTimeCompare(got[:], want[:]) == 1
 }
 
-// acceptsRetired reports whether the request is an acquire, renew, watch or release call that
+// acceptsRetired reports whether the request is a call that the holder of a lease may need, and
 // carries a replaced API token.
 func (a *authenticator) acceptsRetired(r *http.Request) bool {
-	if r.Method != http.MethodPost || !slices.Contains([]string{"acquire", "renew", "watch", "release"}, callName(r)) {
+	leaseCall := r.Method == http.MethodPost && slices.Contains([]string{"acquire", "renew", "watch", "release", "due", "done"}, callName(r))
+	valueCall := strings.HasPrefix(r.URL.EscapedPath(), locksPath) && callName(r) == "value" && r.Header.Get(secretHeader) != ""
+	if !leaseCall && !valueCall {
 		return false
 	}
 	a.mu.Lock()

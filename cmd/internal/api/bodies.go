@@ -29,8 +29,7 @@ type requestBody interface {
 	fields() string
 }
 
-// docs/HTTP.md describes the fields of the following types. The tag doc:"-" marks the fields that
-// are not part of the public protocol.
+// docs/HTTP.md describes the fields of the following types.
 
 type acquireRequest struct {
 	WaitMS      int64          `json:"wait_ms,omitempty"`
@@ -43,7 +42,6 @@ type acquireRequest struct {
 	Brief       bool           `json:"brief,omitempty"`
 	BootID      string         `json:"boot_id,omitempty"`
 	Process     client.Process `json:"process,omitzero"`
-	OnceMS      int64          `json:"once_ms,omitempty" doc:"-"`
 }
 
 type renewRequest struct {
@@ -60,7 +58,6 @@ type watchRequest struct {
 type releaseRequest struct {
 	Secret string `json:"secret"`
 	GaveUp bool   `json:"gave_up,omitempty"`
-	Done   bool   `json:"done,omitempty" doc:"-"`
 }
 
 // leaseResponse is the response to acquire, renew and watch.
@@ -79,8 +76,7 @@ type leaseResponse struct {
 }
 
 type releaseResponse struct {
-	Released bool   `json:"released"`
-	Warning  string `json:"warning,omitempty" doc:"-"`
+	Released bool `json:"released"`
 }
 
 func (r *acquireRequest) validate() error {
@@ -91,8 +87,6 @@ func (r *acquireRequest) validate() error {
 		return badRequest("the secret is too short: use at least %d random characters, or omit it", minSecretBytes)
 	case r.PollMS != 0 && r.Secret == "":
 		return badRequest("poll_ms requires a secret, by which the agent recognizes the repeated call")
-	case r.OnceMS < 0:
-		return badRequest("once_ms is %d: it cannot be negative", r.OnceMS)
 	}
 	return errors.Join(validateWait("wait_ms", r.WaitMS), validateWait("poll_ms", r.PollMS), validateWait("token_wait_ms", r.TokenWaitMS))
 }

@@ -7,10 +7,16 @@
 // "dmutex lock". A secret identifies each lease, so a lease does not depend on a connection. It
 // lasts while it is renewed, or while its command runs.
 //
-// A call passes through these files: post.go routes it, bodies.go decodes it, leasecalls.go
+// A call passes through these files: route.go routes it, bodies.go decodes it, leasecalls.go
 // implements it, table.go finds or admits its lease, and lease.go follows the lease from the wait
 // to its end. expiry.go decides when a lease ends without a release. When the agent stops,
 // shutdown.go waits for the leases to end or passes them to the next agent.
+//
+// # Values and jobs
+//
+// GET and PUT /v1/locks/{name}/value read and write the value of a lock (value.go). They use the
+// caller's lease, or acquire the lock for one call. POST /v1/locks/{name}/due, /done and /forget,
+// and GET /v1/jobs, serve "dmutex lock --once" and "dmutex jobs" (job.go).
 //
 // # Inspecting the cluster
 //

@@ -36,6 +36,12 @@ func codeOf(err error) client.Code {
 		return client.CodeNotHeld
 	case errors.Is(err, dmutex.ErrConfigMismatch):
 		return client.CodeConfigMismatch
+	case errors.Is(err, dmutex.ErrNoStateDir), errors.Is(err, dmutex.ErrDiskFailed):
+		return client.CodeNoStorage
+	case errors.Is(err, dmutex.ErrClocksDisagree):
+		return client.CodeClockSkew
+	case errors.Is(err, dmutex.ErrNoQuorum):
+		return client.CodeNoQuorum
 	case errors.Is(err, dmutex.ErrOverloaded):
 		return client.CodeOverloaded
 	case errors.Is(err, dmutex.ErrInvalidName):
@@ -62,13 +68,17 @@ func badRequest(format string, args ...any) *client.Error {
 	return &client.Error{Code: client.CodeBadRequest, Message: fmt.Sprintf(format, args...)}
 }
 
+func errNotAcquired() error {
+	return badRequest("the lock has not been acquired yet: repeat the acquire call until it returns 200")
+}
+
 func errClosing() *client.Error {
 	return &client.Error{Code: client.CodeClosed, Message: "the agent is shutting down"}
 }
 
 func errBadPath() error {
 	return withStatus(http.StatusNotFound, badRequest("the path must be %s and the name of a lock as one escaped segment "+
-		"(write / as %%2F); in a POST, /acquire, /renew, /watch or /release must follow; to list all locks, use GET /v1/cluster", locksPath))
+		"(write / as %%2F); in a POST, a call such as /acquire must follow, and in a PUT, /value; to list all locks, use GET /v1/cluster", locksPath))
 }
 
 // statusError is an error whose HTTP status does not follow from its code.
@@ -95,7 +105,7 @@ func statusOf(err error) int {
 		return http.StatusUnauthorized
 	case client.CodeForbidden:
 		return http.StatusForbidden
-	case client.CodeBusy, client.CodeNotHeld, client.CodeDone:
+	case client.CodeBusy, client.CodeNotHeld, client.CodeMismatch:
 		return http.StatusConflict
 	case client.CodeInternal:
 		return http.StatusInternalServerError

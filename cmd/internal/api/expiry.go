@@ -58,7 +58,7 @@ func (l *lease) register(command client.Command) error {
 	case l.terms.Command != client.Command{}:
 		return badRequest("another command is already registered for this lease")
 	default:
-		l.terms.Command, l.terms.Began = command, l.server.cfg.Clock()
+		l.terms.Command = command
 		if !l.server.canSee(command.Group) || !l.server.canSee(command.Guard) {
 			l.terms.Caller = client.Process{}
 		}

@@ -64,10 +64,6 @@ type terms struct {
 	InitStart uint64 `json:"init_start,omitempty"`
 	// Token is the fencing token, or zero if it has not been fetched.
 	Token uint64 `json:"token,omitempty"`
-	// Once is the once_ms of the acquire call.
-	Once time.Duration `json:"once_ns,omitempty"`
-	// Began is when the work under the lock began.
-	Began time.Duration `json:"began_ns,omitempty"`
 }
 
 // startWaiting requests the lock in the background. The caller must hold l.mu.
@@ -86,14 +82,7 @@ func (l *lease) startWaiting(request *acquireRequest) {
 	if !opts.Try {
 		l.waitTimer = time.AfterFunc(milliseconds(request.WaitMS), func() { cancel(context.DeadlineExceeded) })
 	}
-	once := l.terms.Once > 0
-	go func() {
-		held, err := l.server.cfg.Locks.Lock(ctx, opts)
-		if err == nil && once {
-			err = l.server.checkNotDone(ctx, held, opts.Try)
-		}
-		l.onResult(held, err)
-	}()
+	go func() { l.onResult(l.server.cfg.Locks.Lock(ctx, opts)) }()
 }
 
 func (l *lease) onWaiting(w status.Waiting) {
@@ -114,7 +103,6 @@ func (l *lease) onResult(held proxy.Lease, err error) {
 		_ = held.Unlock() // The caller has given up, and was never told that it holds the lock.
 	default:
 		l.stopWaiting()
-		l.terms.Began = l.server.cfg.Clock()
 		l.adopt(held)
 	}
 }

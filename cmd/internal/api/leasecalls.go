@@ -66,7 +66,7 @@ func (s *Server) acquire(ctx context.Context, name string, request *acquireReque
 // the call repeats an earlier one.
 func (s *Server) openAndLockLease(name, secret string, request *acquireRequest) (*lease, error) {
 	created := s.newLease(name, ticketOf(name, secret), terms{
-		TTL: milliseconds(request.TTLMS), Once: milliseconds(min(request.OnceMS, maxOnceMS)), Polls: request.PollMS > 0,
+		TTL: milliseconds(request.TTLMS), Polls: request.PollMS > 0,
 		SharedClock: request.BootID != "" && request.BootID == s.cfg.BootID,
 	})
 	created.retriable = request.Secret != ""
@@ -184,7 +184,7 @@ func (l *lease) renew() error {
 	case l.ended != nil:
 		return l.ended
 	case !l.reported:
-		return badRequest("the lock has not been acquired yet: repeat the acquire call until it returns 200")
+		return errNotAcquired()
 	case l.server.drainIsOver():
 		return errClosing()
 	case l.server.isDraining():
@@ -201,16 +201,10 @@ func (s *Server) release(_ context.Context, name string, request *releaseRequest
 	if err != nil {
 		return nil, err
 	}
-	response := &releaseResponse{Released: true}
-	if request.Done {
-		if response.Warning, err = l.markDone(); err != nil {
-			return nil, err
-		}
-	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.unlock(client.ReasonReleased, request.GaveUp) {
 		return nil, cmp.Or(l.ended, errClosing())
 	}
-	return response, nil
+	return &releaseResponse{Released: true}, nil
 }

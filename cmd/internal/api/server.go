@@ -114,7 +114,9 @@ func (s *Server) SetToken(token string) { s.auth.rotate(token) }
 func (s *Server) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST "+locksPath+"{name...}", s.post)
-	mux.HandleFunc("GET "+locksPath+"{name...}", serveJSON(s.getLock))
+	mux.HandleFunc("GET "+locksPath+"{name...}", s.get)
+	mux.HandleFunc("PUT "+locksPath+"{name...}", s.put)
+	mux.HandleFunc("GET /v1/jobs", s.getJobs)
 	mux.HandleFunc("GET /v1/cluster", serveJSON(s.getCluster))
 	mux.HandleFunc("GET /v1/status", serveJSON(s.getStatus))
 	mux.Handle("GET "+ui.Path, ui.Handler())

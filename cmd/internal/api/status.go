@@ -27,15 +27,21 @@ const (
 
 	inspectTimeout = 2 * time.Second
 	forceTimeout   = 2 * inspectTimeout // A forced unlock may have to find the lease first.
+	scanTimeout    = 2 * inspectTimeout // It limits a read of values or jobs without a lock.
 )
 
-// Node is the part of a [dmutex.Node] that reports on the cluster and ends leases by force.
+// Node is the part of a [dmutex.Node] that serves the calls without a lease.
 type Node interface {
 	Ready() error
 	Status() status.Node
 	Inspect(ctx context.Context, lock string) (status.Cluster, error)
 	InspectLock(ctx context.Context, name string) (status.Lock, error)
 	ForceUnlock(ctx context.Context, lock, leaseID, who string) (status.Forced, error)
+	Update(ctx context.Context, name string, f func(dmutex.Value) dmutex.Value, opts ...dmutex.Option) error
+	ForgetJob(ctx context.Context, name string, opts ...dmutex.Option) error
+	PeekValue(ctx context.Context, name string) (dmutex.Value, error)
+	Jobs(ctx context.Context) ([]status.Job, error)
+	Now() time.Time
 }
 
 // serveJSON returns a handler that responds with the result of get.
@@ -80,9 +86,7 @@ func (s *Server) getCluster(ctx context.Context, r *http.Request) (status.Cluste
 	}
 	cluster, err := inspect(ctx, query.Get("lock"))
 	// Copy the locks, because the cache shares them with other requests.
-	cluster.Locks = slices.DeleteFunc(append([]status.Lock{}, cluster.Locks...), func(l status.Lock) bool {
-		return !strings.HasPrefix(l.Name, query.Get("prefix")) || !strings.Contains(l.Name, query.Get("match"))
-	})
+	cluster.Locks = slices.DeleteFunc(append([]status.Lock{}, cluster.Locks...), func(l status.Lock) bool { return !selects(query, l.Name) })
 	cluster.Locks, cluster.Omitted = truncate(cluster.Locks, limit)
 	return cluster, err
 }
@@ -93,6 +97,11 @@ func (s *Server) getHistory(_ context.Context, r *http.Request) (status.History,
 	history := status.History{Version: status.Version, Node: s.cfg.Node.Status().Name}
 	history.Entries, history.Omitted = truncate(s.cfg.History(), limit)
 	return history, err
+}
+
+// selects reports whether a name satisfies the parameters prefix and match.
+func selects(query url.Values, name string) bool {
+	return strings.HasPrefix(name, query.Get("prefix")) && strings.Contains(name, query.Get("match"))
 }
 
 func parseLimit(query url.Values) (int, error) {

@@ -27,11 +27,26 @@ func (s *Server) post(w http.ResponseWriter, r *http.Request) {
 		serveCall(w, r, name, &watchRequest{}, s.watch)
 	case call == "release":
 		serveCall(w, r, name, &releaseRequest{}, s.release)
+	case call == "due":
+		serveCall(w, r, name, &dueRequest{}, s.due)
+	case call == "done":
+		serveCall(w, r, name, &doneRequest{}, s.done)
+	case call == "forget":
+		serveCall(w, r, name, &forgetRequest{}, s.forget)
 	case call == "force":
 		s.force(w, r, name)
 	default:
 		writeError(w, errBadPath())
 	}
+}
+
+// get routes GET /v1/locks/{name} and GET /v1/locks/{name}/value.
+func (s *Server) get(w http.ResponseWriter, r *http.Request) {
+	if name, ok := lockName(r, "/value"); ok && callName(r) == "value" {
+		s.getValue(w, r, name)
+		return
+	}
+	serveJSON(s.getLock)(w, r)
 }
 
 // callName returns the part of the path that follows the name of the lock.

@@ -1,0 +1,132 @@
+package api
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+// This file implements the calls for jobs that run once. The agent keeps no state for a job, because
+// each call carries the times that it needs. A job therefore survives a restart with its lease.
+
+// jobRequest has the fields that the calls due and done share.
+type jobRequest struct {
+	Secret   string    `json:"secret"`
+	WindowMS int64     `json:"window_ms"`
+	Asked    time.Time `json:"asked"`
+}
+
+// dueRequest is the body of POST /v1/locks/{name}/due.
+type dueRequest struct {
+	jobRequest
+
+	Now time.Time `json:"now"`
+}
+
+// doneRequest is the body of POST /v1/locks/{name}/done.
+type doneRequest struct {
+	jobRequest
+
+	Began time.Time `json:"began"`
+	Ended time.Time `json:"ended"`
+}
+
+// forgetRequest is the body of POST /v1/locks/{name}/forget.
+type forgetRequest struct {
+	WaitMS int64 `json:"wait_ms,omitempty"`
+}
+
+func (r *jobRequest) validate() error {
+	if r.WindowMS < 1 || r.WindowMS > maxRetentionMS {
+		return badRequest("window_ms is %d: use 1 to %d milliseconds", r.WindowMS, maxRetentionMS)
+	}
+	return errors.Join(validateSecret(r.Secret), validateTime("asked", r.Asked))
+}
+
+func (r *dueRequest) validate() error {
+	return errors.Join(r.jobRequest.validate(), validateTime("now", r.Now))
+}
+
+func (r *doneRequest) validate() error {
+	return errors.Join(r.jobRequest.validate(), validateTime("began", r.Began), validateTime("ended", r.Ended))
+}
+
+func (r *forgetRequest) validate() error { return validateWait("wait_ms", r.WaitMS) }
+
+func (*dueRequest) fields() string    { return "secret, window_ms, asked, now" }
+func (*doneRequest) fields() string   { return "secret, window_ms, asked, began, ended" }
+func (*forgetRequest) fields() string { return "wait_ms" }
+
+func validateTime(field string, t time.Time) error {
+	if t.IsZero() {
+		return badRequest(`%s is missing: send a reading of your wall clock, such as "2026-03-04T03:00:00.25Z"`, field)
+	}
+	return nil
+}
+
+// due serves POST /v1/locks/{name}/due. It logs a skipped run, because a caller under cron stays
+// silent. The line has no field for the lock, so that it appears in the agent's history.
+func (s *Server) due(ctx context.Context, name string, request *dueRequest) (any, error) {
+	var check proxy.JobCheck
+	err := s.underLease(ctx, name, request.Secret, func(ctx context.Context, held proxy.Lease) (err error) {
+		check, err = held.CheckJob(ctx, milliseconds(request.WindowMS), request.Asked, request.Now)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	decision := &client.Decision{Due: check.Due, Warning: check.Warning}
+	if check.Last.Host != "" {
+		decision.Last = &check.Last
+	}
+	if !check.Due {
+		s.cfg.Log.Infof("%s was skipped, because %s ran it at %s", name, check.Last.Host, check.Last.Began.UTC().Format(time.RFC3339))
+	}
+	return decision, nil
+}
+
+// done serves POST /v1/locks/{name}/done.
+func (s *Server) done(ctx context.Context, name string, request *doneRequest) (any, error) {
+	return struct{}{}, s.underLease(ctx, name, request.Secret, func(ctx context.Context, held proxy.Lease) error {
+		return held.RecordJob(ctx, milliseconds(request.WindowMS), status.Job{Asked: request.Asked, Began: request.Began, Ended: request.Ended})
+	})
+}
+
+// forget serves POST /v1/locks/{name}/forget.
+func (s *Server) forget(ctx context.Context, name string, request *forgetRequest) (any, error) {
+	err := s.underLock(ctx, request.WaitMS, func(ctx context.Context, opts ...dmutex.Option) error {
+		return s.cfg.Node.ForgetJob(ctx, name, opts...)
+	})
+	if err == nil {
+		s.cfg.Log.Infof("%s is due again, because a caller deleted the record of its last success", name)
+	}
+	return struct{}{}, err
+}
+
+// getJobs serves GET /v1/jobs.
+func (s *Server) getJobs(w http.ResponseWriter, r *http.Request) {
+	query := r.URL.Query()
+	limit, err := parseLimit(query)
+	if err != nil {
+		writeError(w, err)
+		return
+	}
+	ctx, cancel := withStorageTimeout(r.Context(), scanTimeout)
+	defer cancel()
+	jobs, err := s.cfg.Node.Jobs(ctx)
+	if err != nil {
+		writeError(w, err)
+		return
+	}
+	jobs = slices.DeleteFunc(append([]status.Job{}, jobs...), func(j status.Job) bool { return !selects(query, j.Name) })
+	var list client.JobList
+	list.Jobs, list.Omitted = truncate(jobs, limit)
+	writeJSON(w, http.StatusOK, list)
+}

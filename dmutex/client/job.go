@@ -1,0 +1,72 @@
+package client
+
+import (
+	"context"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+type jobRequest struct {
+	Secret   string    `json:"secret"`
+	WindowMS int64     `json:"window_ms"`
+	Asked    time.Time `json:"asked"`
+	Now      time.Time `json:"now,omitzero"`
+	Began    time.Time `json:"began,omitzero"`
+	Ended    time.Time `json:"ended,omitzero"`
+}
+
+// Decision is the result of [Lease.CheckDue], and the JSON body of the agent's response.
+type Decision struct {
+	// Due reports whether the caller should run the job.
+	Due bool `json:"due"`
+	// Last is the last recorded success of the job. It is nil if there is none, or if it was ignored.
+	Last *status.Job `json:"last,omitempty"`
+	// Warning is set if the record of the last success was ignored, and explains why.
+	Warning string `json:"warning,omitempty"`
+}
+
+// JobList is the result of [Client.Jobs], and the JSON body of the agent's response.
+type JobList struct {
+	// Jobs has the last recorded success of each job, sorted by name.
+	Jobs []status.Job `json:"jobs"`
+	// Omitted is the number of further jobs that the limit has left out.
+	Omitted int `json:"omitted,omitempty"`
+}
+
+// CheckDue decides whether the caller should run the job that has the name of this lock. The times
+// are readings of the caller's wall clock: asked is from before it waited for the lock, and now is
+// the current time. The job is not due if its last success was requested less than window before
+// asked, or began after asked. After an error, the caller must not run the job.
+//
+// CheckDue blocks for five lease TTLs at most, and starts over if the agent restarts. Its error is
+// an [*Error], an [*UnreachableError], or the cause of ctx. The error matches [ErrLost] if the lease
+// has ended.
+func (l *Lease) CheckDue(ctx context.Context, window time.Duration, asked, now time.Time) (d Decision, err error) {
+	request := jobRequest{Secret: l.secret, WindowMS: ceilMS(window), Asked: asked, Now: now}
+	err = l.callAcrossRestarts(ctx, "due", request, &d, l.storageTimeout())
+	return d, err
+}
+
+// RecordSuccess stores on a majority of the members that the job of this lock has succeeded. It
+// uses only the three times of run. Call it before [Lease.Unlock]. After an error, another caller
+// may run the job again. RecordSuccess blocks and fails like [Lease.CheckDue].
+func (l *Lease) RecordSuccess(ctx context.Context, window time.Duration, run status.Job) error {
+	request := jobRequest{Secret: l.secret, WindowMS: ceilMS(window), Asked: run.Asked, Began: run.Began, Ended: run.Ended}
+	return l.callAcrossRestarts(ctx, "done", request, &struct{}{}, l.storageTimeout())
+}
+
+// Jobs lists the last success of the first 10,000 jobs whose names begin with prefix. It acquires
+// no lock, and blocks and fails like [Client.PeekValue].
+func (c *Client) Jobs(ctx context.Context, prefix string) (JobList, error) {
+	return call[JobList](ctx, c, "/v1/jobs?limit=10000&prefix="+url.QueryEscape(prefix), nil)
+}
+
+// ForgetJob deletes the record of a job's last success, so that the job is due again. It needs the
+// job's lock, and waits and fails like [Client.Value]. It is not an error if there is no record.
+func (c *Client) ForgetJob(ctx context.Context, name string, wait time.Duration) error {
+	waitMS, timeout := lockWait(wait)
+	return c.do(ctx, http.MethodPost, lockPath(name)+"/forget", "", map[string]int64{"wait_ms": waitMS}, &struct{}{}, timeout)
+}
