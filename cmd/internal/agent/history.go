@@ -193,35 +193,23 @@ func (h *history) member(e *dmutex.Event) {
 }
 
 func (h *history) acquired(e *dmutex.Event) {
-	job, isMark := strings.CutSuffix(e.Lock, dmutex.DoneSuffix)
-	switch {
-	case isMark && e.Label == dmutex.DoneLabel:
-		h.add(entry{last: e.Time, text: job + " is done"})
-	case isMark: // A caller checked whether the job is done.
-	case e.Label != "":
-		h.add(entry{last: e.Time, text: e.Lock + " acquired by " + e.Label, lock: e.Lock})
-	default:
-		h.add(entry{last: e.Time, text: e.Lock + " acquired", lock: e.Lock})
+	text := e.Lock + " acquired"
+	if e.Label != "" {
+		text += " by " + e.Label
 	}
+	h.add(entry{last: e.Time, text: text, lock: e.Lock})
 }
 
 func (h *history) released(e *dmutex.Event) {
 	switch acquired := h.takeAcquired(e.Lock, e.Time); {
 	case acquired != nil:
 		h.add(entry{last: e.Time, text: acquired.text + " and released", detail: after(e.Held)})
-	case e.Held >= mergeWindow && !strings.HasSuffix(e.Lock, dmutex.DoneSuffix):
+	case e.Held >= mergeWindow:
 		h.add(entry{last: e.Time, text: e.Lock + " released", detail: after(e.Held)})
 	}
 }
 
 func (h *history) failed(e *dmutex.Event) {
-	if job, isMark := strings.CutSuffix(e.Lock, dmutex.DoneSuffix); isMark {
-		if e.Label == dmutex.DoneLabel { // The holder of the job's lock found the job done.
-			h.takeAcquired(job, e.Time)
-			h.add(entry{last: e.Time, text: job + " was done already", detail: ", by " + e.Node})
-		}
-		return
-	}
 	failure := entry{last: e.Time, text: e.Lock + " not acquired: " + strings.ReplaceAll(e.Reason, "_", " "), detail: after(e.Waited)}
 	if e.Node != "" {
 		failure.detail += "; " + e.Node + " was ahead"

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -13,9 +14,9 @@ import (
 )
 
 const (
-	// completionTimeout bounds the query for lock names, because the user's shell is waiting.
+	// completionTimeout bounds the query for names, because the user's shell is waiting.
 	completionTimeout = 300 * time.Millisecond
-	// completionLimit is the largest number of lock names that are offered.
+	// completionLimit is the largest number of names that are offered.
 	completionLimit = 1000
 )
 
@@ -37,30 +38,46 @@ func completeLockNames(cmds ...*cobra.Command) {
 			if len(args) > 0 {
 				return nil, cobra.ShellCompDirectiveDefault
 			}
-			return lockNames(cmd.Context(), cmd.Flags(), prefix), cobra.ShellCompDirectiveNoFileComp
+			return completeNames(cmd, prefix, lockNames)
 		}
 	}
 }
 
-// lockNames returns the names of the locks that have a prefix, or nil if the agent does not answer.
-func lockNames(ctx context.Context, flags *pflag.FlagSet, prefix string) []string {
+// completeJobNames makes the shell complete the argument and the flag --forget of "dmutex jobs".
+func completeJobNames(cmd *cobra.Command) {
+	cmd.ValidArgsFunction = func(cmd *cobra.Command, _ []string, prefix string) ([]string, cobra.ShellCompDirective) {
+		return completeNames(cmd, prefix, jobNames)
+	}
+	_ = cmd.RegisterFlagCompletionFunc("forget", cmd.ValidArgsFunction) // It fails only for an unknown flag or a duplicate.
+}
+
+// completeNames offers the names that list returns for a prefix. It offers none if the agent does
+// not answer.
+func completeNames(cmd *cobra.Command, prefix string, list func(context.Context, *client.Client, string) []string) ([]string, cobra.ShellCompDirective) {
 	var access apiAccess
-	access.addr, _ = flags.GetString("api")
-	access.tokenFile, _ = flags.GetString(agent.TokenFileFlag)
+	access.addr, _ = cmd.Flags().GetString("api")
+	access.tokenFile, _ = cmd.Flags().GetString(agent.TokenFileFlag)
 	if access.complete() != nil {
-		return nil
+		return nil, cobra.ShellCompDirectiveNoFileComp
 	}
-	ctx, cancel := context.WithTimeout(ctx, completionTimeout)
+	ctx, cancel := context.WithTimeout(cmd.Context(), completionTimeout)
 	defer cancel()
-	cluster, err := access.client().Inspect(ctx, client.Query{Prefix: prefix, Limit: completionLimit})
-	if err != nil {
-		return nil
-	}
-	var names []string
+	names := slices.DeleteFunc(list(ctx, access.client(), prefix), func(name string) bool { return console.Escape(name) != name })
+	return names[:min(len(names), completionLimit)], cobra.ShellCompDirectiveNoFileComp
+}
+
+func lockNames(ctx context.Context, agent *client.Client, prefix string) (names []string) {
+	cluster, _ := agent.Inspect(ctx, client.Query{Prefix: prefix, Limit: completionLimit})
 	for _, l := range cluster.Locks {
-		if console.Escape(l.Name) == l.Name {
-			names = append(names, l.Name)
-		}
+		names = append(names, l.Name)
+	}
+	return names
+}
+
+func jobNames(ctx context.Context, agent *client.Client, prefix string) (names []string) {
+	list, _ := agent.Jobs(ctx, prefix)
+	for _, j := range list.Jobs {
+		names = append(names, j.Name)
 	}
 	return names
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/proxy"
 )
 
@@ -29,7 +30,7 @@ type lockOptions struct {
 	requireToken bool
 	label        string
 	grace        time.Duration // Zero means a twelfth of the lease TTL.
-	once         time.Duration // 0: each time
+	once         time.Duration // The window of a job. Zero means that the command always runs.
 	busyStatus   int
 	maxHold      time.Duration // Zero means no limit.
 	agent        apiAccess
@@ -46,19 +47,21 @@ lock receives, and gets these environment variables:
                  empty if a majority of the members does not record it within a second,
                  unless you pass --require-token
 
-For a job that runs on one of many machines, put the same line with --once into the cron
-of each. One machine runs CMD. The others wait until it has succeeded, then exit with 0
-and print nothing. If CMD fails or is interrupted, or its machine dies, the next machine
-runs it. Only the agent that ran CMD remembers the success, and only while that agent runs
-and is connected. CMD can therefore run more than once, and must be safe to repeat.
+To run a job on one of many machines, put the same line with --once into the crontab of each.
+One machine runs CMD, and a majority of the members records its success on disk. The other
+machines wait for that, and then exit with 0 and print nothing. If CMD fails, is interrupted
+or exceeds --max-hold, the next machine runs it. So does the next machine if the success could
+not be recorded, for example because the first machine died. CMD therefore runs at least once,
+and must be safe to repeat.
 
-  dmutex locks NAME:done                  did it run, where, and when?
-  dmutex unlock --force --yes NAME:done   let it run again
+  dmutex jobs                  shows where and when each job last succeeded
+  dmutex jobs --forget NAME    lets a job run again
 
-Give --once less than the time between two runs, and more than the machines' clocks may
-differ, such as 12h for a nightly job. A job also counts as done for a while after it ends.
-That period is --once or one minute, whichever is shorter, plus 6 seconds (twice --ttl). A run
-that is due in that period is skipped.
+A run is skipped if the last successful run was requested less than --once earlier, or began
+after this run was requested. Each machine reads its own clock for this. Choose about half the
+time between two runs, such as 12h for a nightly job, and run cron in UTC. Add --max-hold,
+because all later runs wait behind a job that hangs. A run that has waited for longer than
+--once prints one warning, and gives up after 7 days.
 
 Without CMD, lock holds the lock until its standard input is closed or it receives a signal.
 A background job in a script often reads from /dev/null, which counts as closed.
@@ -103,7 +106,7 @@ Exit status: that of CMD, or 128 + n if signal n killed CMD. With --once it is a
 lock received signal n (HUP, INT, QUIT or TERM) and CMD then exited with 0. Otherwise:
 
   64    invalid usage
-  69    no quorum, or no agent responds
+  69    no quorum, no agent responds, or it is unknown whether a job with --once is due
   70    the lock was lost while CMD ran, and CMD was terminated
   75    another caller holds the lock (--try, --wait); see --busy-status
   124   CMD ran for longer than --max-hold, and was terminated
@@ -116,7 +119,7 @@ const lockExamples = `  dmutex lock nightly -- ./backup.sh
 
   # /etc/cron.d/backup, the same on each machine
   PATH=/usr/local/bin:/usr/bin:/bin
-  0 3 * * *  root  dmutex lock nightly --once 12h -- /usr/local/bin/backup`
+  0 3 * * *  root  dmutex lock nightly --once 12h --max-hold 2h -- /usr/local/bin/backup`
 
 func newLockCommand(streams Streams) *cobra.Command {
 	var o lockOptions
@@ -145,7 +148,9 @@ func newLockCommand(streams Streams) *cobra.Command {
 	flags.BoolVar(&o.requireToken, "require-token", false, "do not start CMD without a fencing token")
 	flags.StringVar(&o.label, "label", "", "text that describes the holder on all nodes, at most 128 bytes; the default is the first three words of CMD")
 	flags.DurationVar(&o.grace, "grace", 0, "time between SIGTERM and SIGKILL; the default is 1/12 of the lease TTL (250ms), and the maximum is 1/4")
-	o.defineJob(flags)
+	flags.Var((*daysValue)(&o.once), "once", "skip CMD if a run that was requested within this time, such as 12h or 3d, has succeeded on any machine")
+	flags.Var((*daysValue)(&o.maxHold), "max-hold", "terminate CMD after this time, such as 2h, and exit with 124; SIGKILL follows SIGTERM after --grace")
+	flags.IntVar(&o.busyStatus, "busy-status", exitBusy, "exit status if another caller holds the lock, in case CMD itself uses 75; 0 also suppresses the message")
 	o.agent.define(flags)
 	return cmd
 }
@@ -184,18 +189,35 @@ func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
 		return usageErrorf("--wait %v: a time cannot be negative", wait)
 	case flags.Changed("grace") && o.grace <= 0:
 		return usageErrorf("--grace %v: it must be more than 0", o.grace)
+	case (o.once > 0 || o.maxHold > 0) && len(o.command) == 0:
+		return usageErrorf("a job with --once or --max-hold needs a command: write -- CMD after the flags")
+	case o.busyStatus < 0 || o.busyStatus > 255:
+		return usageErrorf("--busy-status %d: a status is 0 to 255", o.busyStatus)
 	case flags.Changed("wait") && wait == 0:
 		o.try = true // A wait of zero could never succeed.
 	case flags.Changed("wait"):
 		o.wait = &wait
 	}
-	if err := errors.Join(o.checkJob(flags), o.agent.complete()); err != nil {
+	if err := o.agent.complete(); err != nil {
 		return err
 	}
 	if !flags.Changed("label") {
 		o.label = label(o.command)
 	}
 	return checkName("label", o.label, 0, dmutex.MaxLabelBytes)
+}
+
+// applyBusyStatus gives the error of a busy lock the status of --busy-status. It returns any other
+// error unchanged.
+func (o *lockOptions) applyBusyStatus(err error) error {
+	failure, ok := errors.AsType[*client.Error](err)
+	switch {
+	case !ok || failure.Code != client.CodeBusy:
+		return err
+	case o.busyStatus == exitOK:
+		return &exitError{status: exitOK}
+	}
+	return &exitError{status: o.busyStatus, err: failure}
 }
 
 // checkName validates a name as the agent would, so that a mistake is reported even if no agent is

@@ -28,12 +28,17 @@ const (
 
 // acquire blocks until the lock is held and work can begin under the lease.
 func (r *lockRun) acquire(ctx context.Context, lease *commandLease) error {
+	agent := r.opts.agent.client()
 	if err := r.checkNotNested(ctx); err != nil {
 		return err
 	}
-	agent := r.opts.agent.client()
+	if r.opts.once > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = r.limitJobWait(ctx)
+		defer cancel()
+	}
 	lock, opts := agent.Lock, client.Options{
-		Label: r.opts.label, PrefetchToken: true, Once: r.opts.once,
+		Label: r.opts.label, PrefetchToken: true,
 		Process:   client.Process{PID: os.Getpid(), Start: runner.Processes{}.StartTime(os.Getpid())},
 		OnWaiting: r.onWaiting, OnRetry: r.onRetry, OnRenewal: lease.onRenewal,
 	}
@@ -44,15 +49,17 @@ func (r *lockRun) acquire(ctx context.Context, lease *commandLease) error {
 		lock = agent.TryLock
 	}
 	held, err := lock(ctx, r.opts.name, opts)
-	if client.CodeOf(err) == client.CodeDone {
-		return r.doneBefore(ctx)
-	}
 	if err != nil {
 		return agentError(err)
 	}
 	lease.attach(held)
 	if limit := held.TTL() / 4; lease.grace > limit {
 		return usageErrorf("--grace %v is too long for a lease TTL of %v: choose at most %v", lease.grace, held.TTL(), limit)
+	}
+	if r.opts.once > 0 {
+		if err := r.checkDue(ctx, lease); err != nil {
+			return err
+		}
 	}
 	if err := r.awaitToken(ctx, lease); err != nil {
 		return err
@@ -63,29 +70,34 @@ func (r *lockRun) acquire(ctx context.Context, lease *commandLease) error {
 // waitLeft returns the remaining time of --wait.
 func (r *lockRun) waitLeft() time.Duration { return max(0, *r.opts.wait-time.Since(r.began)) }
 
+// checkNotNested uses at most half of --wait for the function of the same name.
+func (r *lockRun) checkNotNested(ctx context.Context) error {
+	if r.opts.wait != nil {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, r.waitLeft()/2)
+		defer cancel()
+	}
+	return checkNotNested(ctx, r.opts.agent.client(), r.opts.name)
+}
+
 // checkNotNested refuses to wait for a lock that an enclosing "dmutex lock" holds, which would
 // deadlock. A process can inherit DMUTEX_LOCKS and outlive the lease, so the agent must confirm
 // that the lease is still held.
-func (r *lockRun) checkNotNested(ctx context.Context) error {
+func checkNotNested(ctx context.Context, agent *client.Client, lock string) error {
 	var ids []string
 	for line := range strings.Lines(os.Getenv(outerLocks)) {
-		if id, name, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " "); name == r.opts.name {
+		if id, name, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " "); name == lock {
 			ids = append(ids, id)
 		}
 	}
 	if len(ids) == 0 {
 		return nil
 	}
-	if r.opts.wait != nil {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, r.waitLeft()/2)
-		defer cancel()
-	}
-	answer, err := r.opts.agent.client().InspectLock(ctx, r.opts.name)
+	answer, err := agent.InspectLock(ctx, lock)
 	if err != nil || answer.Holder == nil || !slices.Contains(ids, answer.Holder.LeaseID) {
-		return nil // If the agent is unavailable, the acquire call reports that.
+		return nil // If the agent is unavailable, the next call reports that.
 	}
-	return usageErrorf("this process runs under the lock %s already and would wait for itself; run the command directly", r.opts.name)
+	return usageErrorf("this process runs under the lock %s already and would wait for itself; use another name, or do this outside the lock", lock)
 }
 
 // awaitToken waits briefly for the fencing token. With --require-token it waits for as long as it
@@ -124,6 +136,7 @@ func (r *lockRun) awaitToken(ctx context.Context, lease *commandLease) error {
 // members, because waiting for another holder or for a startup is normal.
 func (r *lockRun) onWaiting(w status.Waiting) {
 	r.lastContact = time.Now()
+	r.warnOfLongWait(&w)
 	if console.IsTerminal(r.files.err) || w.Holder == "" && len(w.Missing) > 0 && len(w.Starting) == 0 {
 		reason := status.Waiting{Holder: w.Holder, Holds: w.Holds, Label: w.Label, PID: w.PID, Missing: w.Missing, Starting: w.Starting}
 		r.reportWaiting(cmp.Or(w.Lock, r.opts.name), console.Escape(reason.String()))

@@ -23,9 +23,13 @@ const giveUpTime = 100 * time.Millisecond
 
 // runCommand runs the command under the lease, and then releases the lease.
 func (r *lockRun) runCommand(ctx context.Context, lease *commandLease, signals chan os.Signal) error {
+	began, limit := time.Now(), time.Duration(0)
+	if r.opts.maxHold > 0 {
+		limit = runner.Now() + r.opts.maxHold
+	}
 	result, err := runner.Run(&runner.Config{
 		Path: r.program, Args: r.opts.command, Env: r.environment(lease), Stdin: r.files.in, Stdout: r.files.out, Stderr: r.files.err,
-		Lease: lease, Grace: lease.grace, Limit: r.limit(), Tick: lease.TTL() / 16, Signals: signals,
+		Lease: lease, Grace: lease.grace, Limit: limit, Tick: lease.TTL() / 16, Signals: signals,
 		Register: func(g runner.Group) error {
 			return lease.Register(ctx, client.Command{
 				Group: client.Process{PID: g.ID, Start: g.LeaderStart}, Guard: client.Process{PID: g.Guard, Start: g.GuardStart},
@@ -48,8 +52,7 @@ func (r *lockRun) runCommand(ctx context.Context, lease *commandLease, signals c
 	}
 	exit := r.exitOf(result, err)
 	if exit == nil && r.opts.once > 0 {
-		r.finish(ctx, lease)
-		return nil
+		r.recordSuccess(ctx, lease, began)
 	}
 	_ = lease.Unlock(ctx) // If this fails, the agent sees this process exit, or the lease expires.
 	return exit

@@ -18,10 +18,11 @@ type lockRun struct {
 	files    lockFiles
 	program  string               // The path of the command, or empty if there is no command.
 	messages *console.AsyncWriter // Writes to standard error without blocking.
-	began    time.Time
+	began    time.Time            // When the lock was first requested.
 
 	lastReport  string    // The reason for waiting that was reported last.
 	lastContact time.Time // When the agent last confirmed that the request is queued.
+	warned      bool      // The warning about a wait of more than --once has been printed.
 }
 
 // notStartedError means that a lease ended before any work began under it. It is therefore safe to
@@ -65,7 +66,7 @@ func (r *lockRun) attempt(ctx context.Context) error {
 		if lease.Lease != nil {
 			_ = lease.Unlock(ctx) // If this fails, the lease expires.
 		}
-		return r.opts.whenBusy(err)
+		return r.opts.applyBusyStatus(err)
 	case r.program == "":
 		return r.holdUntilEOF(ctx, lease, signals)
 	}

@@ -133,9 +133,9 @@ func newLocksCommand(streams Streams) *cobra.Command {
 		}
 		lock, err := agent.InspectLock(ctx, name)
 		text := lockText(&lock)
-		if err == nil && lock.Holder == nil {
-			if mark, err := agent.InspectLock(ctx, name+dmutex.DoneSuffix); err == nil && doneJob(&mark) != "" {
-				text += lockText(&mark)
+		if err == nil && lock.Available {
+			if job, _ := findJob(ctx, agent, name); job != nil { // Members without state directories have no jobs.
+				text += line("%s", lastRunText(job, time.Now()))
 			}
 		}
 		return view{response: lock, text: text, noQuorum: !lock.Available}, err
@@ -143,10 +143,10 @@ func newLocksCommand(streams Streams) *cobra.Command {
 	return q.command(&cobra.Command{
 		Use:   "locks [NAME | PREFIX/]",
 		Short: "Show the holders and the waiters of locks",
-		Long: `locks lists the locks that have a holder or a waiter, and the jobs that are done ("dmutex
-lock --once"). The agent asks all members, which takes 2 seconds at most. With NAME, locks
-lists all waiters of that lock, and any members that are missing for a quorum. A name that
-ends in a slash selects all locks that begin with it.
+		Long: `locks lists the locks that have a holder or a waiter. The agent asks all members, which takes
+2 seconds at most. With NAME, locks lists all waiters of that lock, any members that are
+missing for a quorum, and the last success of the job with that name ("dmutex lock --once").
+A name that ends in a slash selects all locks that begin with it.
 
 A holder in parentheses is first in line, but may not hold the lock yet.
 

@@ -36,17 +36,10 @@ func timeCell(t time.Time, layout string) string {
 	return t.UTC().Format(layout)
 }
 
-// locksText renders the list of locks, followed by the --once jobs that are done.
+// locksText renders the list of locks.
 func locksText(c *status.Cluster) string {
-	var held []status.Lock
-	var done [][]string
 	var notes strings.Builder
 	for _, l := range c.Locks {
-		if job := doneJob(&l); job != "" {
-			done = append(done, doneRow(job, l.Holder))
-			continue
-		}
-		held = append(held, l)
 		if why := l.WhyUnavailable(); why != "" {
 			notes.WriteString(line("%s %s", l.Name, why))
 		}
@@ -54,17 +47,14 @@ func locksText(c *status.Cluster) string {
 	if c.Truncated || c.Omitted > 0 {
 		notes.WriteString("there are more locks than are shown; name one to see it\n")
 	}
-	text := holdersTable(held...)
+	text := holdersTable(c.Locks...)
 	switch {
-	case len(held) == 0 && c.NoQuorum:
+	case len(c.Locks) == 0 && c.NoQuorum:
 		text = "the holders of locks are unknown: no quorum\n"
-	case len(held) == 0:
+	case len(c.Locks) == 0:
 		text = "no lock has a holder or a waiter\n"
 	case c.NoQuorum:
 		text += "the holders of other locks are unknown: no quorum\n"
-	}
-	if len(done) > 0 {
-		text += "\n" + console.Table(done)
 	}
 	return text + notes.String()
 }
@@ -93,11 +83,7 @@ func holderName(h *status.Holder) string {
 // lockText renders one lock with all its waiters.
 func lockText(l *status.Lock) string {
 	var b strings.Builder
-	if text := doneText(l, time.Now()); text != "" {
-		b.WriteString(line("%s", text))
-	}
 	switch h := l.Holder; {
-	case doneJob(l) != "": // The line above already describes the holder.
 	case h != nil:
 		b.WriteString(holdersTable(*l) + line("lease %s, granted by %s", h.LeaseID, strings.Join(h.Granted, ", ")))
 	case !l.Available:

@@ -76,7 +76,7 @@ func NewCommand(streams Streams) *cobra.Command {
 machine runs an agent, and "dmutex lock" runs a command while it holds a lock.`,
 		Example: `  dmutex lock nightly -- ./backup.sh                # run it on one machine at a time
   dmutex lock nightly --once 12h -- ./backup.sh     # in every machine's crontab: one of them runs it
-  dmutex locks nightly:done                         # did it run, where, and when?
+  dmutex jobs                                       # show where and when each job last succeeded
   dmutex status                                     # show the cluster's health and the lock holders`,
 		Version:       versionText(),
 		SilenceErrors: true,
@@ -92,8 +92,10 @@ machine runs an agent, and "dmutex lock" runs a command while it holds a lock.`,
 		return usageErrorf("%w; see %s --help", err, cmd.CommandPath())
 	})
 	lock, locks, unlock := newLockCommand(streams), newLocksCommand(streams), newUnlockCommand(streams)
-	completeLockNames(lock, locks, unlock)
-	root.AddCommand(newAgentCommand(streams), lock, locks, unlock, newKeygenCommand(streams), newMembersCommand(streams),
+	value, jobs := newValueCommand(streams), newJobsCommand(streams)
+	completeLockNames(lock, locks, unlock, value)
+	completeJobNames(jobs)
+	root.AddCommand(newAgentCommand(streams), lock, locks, unlock, value, jobs, newKeygenCommand(streams), newMembersCommand(streams),
 		newTreeCommand(streams), newStatusCommand(streams), newEventsCommand(streams), newRecoverCommand(streams), newVersionCommand())
 	return root
 }

@@ -140,11 +140,7 @@ func (o *unlockOptions) run(ctx context.Context, streams Streams) error {
 	if err != nil {
 		return o.explain(ctx, err)
 	}
-	text := line("%s no longer holds %s (lease %s)", forced.Node, forced.Lock, forced.LeaseID)
-	if job, isMark := strings.CutSuffix(forced.Lock, dmutex.DoneSuffix); isMark {
-		text = line("%s no longer counts as done", job)
-	}
-	_, err = io.WriteString(streams.Out, text)
+	_, err = io.WriteString(streams.Out, line("%s no longer holds %s (lease %s)", forced.Node, forced.Lock, forced.LeaseID))
 	return err
 }
 

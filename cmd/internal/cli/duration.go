@@ -1,0 +1,45 @@
+package cli
+
+import (
+	"errors"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	day = 24 * time.Hour
+	// maxDays limits --once and --for to the ten years that an agent accepts.
+	maxDays = 3650
+)
+
+// daysValue is a duration flag that also accepts a leading number of days, as in 30d or 1d12h.
+type daysValue time.Duration
+
+// Set implements pflag.Value.
+func (v *daysValue) Set(text string) error {
+	days, rest, hasDays := strings.Cut(text, "d")
+	if !hasDays {
+		days, rest = "0", text
+	} else if rest == "" {
+		rest = "0"
+	}
+	count, daysErr := strconv.ParseUint(days, 10, 16)
+	d, err := time.ParseDuration(rest)
+	if daysErr != nil || err != nil || d < 0 || d > (maxDays-time.Duration(count))*day || count == 0 && d == 0 {
+		return errors.New("use a time such as 90s, 12h or 30d, which must be more than 0 and at most 3650d")
+	}
+	*v = daysValue(time.Duration(count)*day + d)
+	return nil
+}
+
+// String implements pflag.Value.
+func (v *daysValue) String() string {
+	if *v == 0 {
+		return "" // The help then shows no default.
+	}
+	return time.Duration(*v).String()
+}
+
+// Type implements pflag.Value.
+func (*daysValue) Type() string { return "duration" }

@@ -1,0 +1,161 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"github.com/treequorum/dmutex/cmd/internal/console"
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/client"
+)
+
+// defaultLockWait is how long a command waits for a lock that it needs only for a moment.
+const defaultLockWait = 30 * time.Second
+
+const valueHelp = `value prints or changes the value of the lock NAME. A value has at most 1,024 bytes. It is
+stored on a majority of the members, and survives any crash or reboot. Use it to coordinate,
+not to store data.
+
+Without flags, value prints the value and a newline, or nothing if there is no value. It does
+not acquire the lock. It may show a failed write that later disappears, so use --if to act on
+a value.
+
+--set, --delete and --if acquire the lock for a moment, and wait while another caller holds
+it. A command that runs under "dmutex lock NAME" therefore cannot use them for that NAME.
+
+With --if, value compares and changes the value in one step. --if '' expects that there is no
+value. If the value differs, nothing changes, and value prints the present value and exits
+with 1. Without --set or --delete, --if only compares.
+
+A value without --for never expires, and its name counts toward the limit of 100,000 values
+even after it is deleted. The record of a job with --once is separate; see "dmutex jobs".
+
+Exit status:
+
+  0     success
+  1     the value differs from --if
+  64    invalid usage, or the value is too large
+  69    no quorum, no agent responds, or the members cannot store values
+  70    the lock was lost
+  75    another caller held the lock for all of --wait, or a limit was reached
+
+After 69 or 70, a write may have happened. Use --if to find out.`
+
+// valueOptions are the arguments and flags of "dmutex value".
+type valueOptions struct {
+	name     string
+	set      string
+	delete   bool
+	expected string
+	compares bool // --if was given.
+	ttl      daysValue
+	wait     *daysValue
+	agent    apiAccess
+}
+
+func newValueCommand(streams Streams) *cobra.Command {
+	var o valueOptions
+	cmd := &cobra.Command{
+		Use:   "value NAME [--set TEXT [--for TIME] | --delete] [--if TEXT]",
+		Short: "Print or change the durable value of a lock",
+		Long:  valueHelp,
+		Example: `  dmutex value schema --set 41
+  dmutex value schema
+  dmutex value schema --if 41 --set 42 || echo "exit status $?"
+  dmutex value maintenance --if '' --set "$(hostname)" --for 30d
+  dmutex value maintenance --if "$(hostname)" --delete`,
+		Args: usageArgs(cobra.ExactArgs(1)),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			o.name, o.compares = args[0], cmd.Flags().Changed("if")
+			if err := o.check(cmd.Flags()); err != nil {
+				return err
+			}
+			return o.run(cmd.Context(), streams.Out)
+		},
+	}
+	flags := cmd.Flags()
+	flags.SortFlags = false
+	flags.StringVar(&o.set, "set", "", "store this `TEXT` as the value")
+	flags.Var(&o.ttl, "for", "let the value of --set expire after this time, such as 12h or 30d; the default is never")
+	flags.BoolVar(&o.delete, "delete", false, "delete the value")
+	flags.StringVar(&o.expected, "if", "", "succeed only if the value is this `TEXT`; '' means that there is no value")
+	o.wait = defineLockWait(flags)
+	o.agent.define(flags)
+	return cmd
+}
+
+// defineLockWait adds the flag --wait to a command that needs a lock only for a moment.
+func defineLockWait(flags *pflag.FlagSet) *daysValue {
+	wait := daysValue(defaultLockWait)
+	flags.Var(&wait, "wait", "give up if the lock is not available within this time; the limit is a day")
+	return &wait
+}
+
+func (o *valueOptions) check(flags *pflag.FlagSet) error {
+	switch size := max(len(o.set), len(o.expected)); {
+	case flags.Changed("set") && o.delete:
+		return usageErrorf("--set and --delete exclude each other")
+	case flags.Changed("set") && o.set == "": // An unset shell variable must not delete the value.
+		return usageErrorf("the text of --set is empty: use --delete to delete the value")
+	case o.ttl != 0 && o.set == "":
+		return usageErrorf("--for needs --set")
+	case size > dmutex.MaxValueBytes:
+		return usageErrorf("the text has %d bytes, but a value has at most %d", size, dmutex.MaxValueBytes)
+	}
+	if err := checkName("lock name", o.name, 1, dmutex.MaxLockNameBytes); err != nil {
+		return err
+	}
+	return o.agent.complete()
+}
+
+func (o *valueOptions) run(ctx context.Context, out io.Writer) error {
+	agent, wait, writes := o.agent.client(), time.Duration(*o.wait), o.set != "" || o.delete
+	if !writes && !o.compares {
+		value, err := agent.PeekValue(ctx, o.name)
+		if err != nil {
+			return agentError(err)
+		}
+		return printValue(out, value)
+	}
+	err := checkNotNested(ctx, agent, o.name)
+	if err != nil {
+		return err
+	}
+	var value client.Value
+	if writes {
+		write := client.Write{Data: []byte(o.set), TTL: time.Duration(o.ttl), Compare: o.compares, If: []byte(o.expected)}
+		value, err = agent.SetValue(ctx, o.name, write, wait)
+	} else if value, err = agent.Value(ctx, o.name, wait); err == nil && string(value.Data) != o.expected {
+		err = client.ErrMismatch
+	}
+	switch {
+	case errors.Is(err, client.ErrMismatch):
+		return &exitError{status: exitFailure, err: printValue(out, value)}
+	case err != nil:
+		return agentError(err)
+	}
+	return nil
+}
+
+// printValue prints the data of a value and a newline, unless there is no value. It escapes the
+// data only for a terminal, so that a script receives the exact bytes.
+func printValue(out io.Writer, value client.Value) error {
+	text := string(value.Data)
+	if text == "" {
+		return nil
+	}
+	if console.IsTerminal(out) {
+		text = console.Escape(text)
+		if !value.Expires.IsZero() {
+			text += "  (expires at " + timeCell(value.Expires, time.RFC3339) + ")"
+		}
+	}
+	_, err := fmt.Fprintln(out, text)
+	return err
+}
