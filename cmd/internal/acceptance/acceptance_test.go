@@ -49,6 +49,7 @@ var (
 	deaths     = flag.Int("deaths", 1, "how often the web server of TestFailoverRemoves fails")
 	flapFor    = flag.Duration("flap-for", time.Minute, "how long the servers of TestFailoverFlaps come and go")
 	older      = flag.String("older", "", "the program that TestUpgrade begins with, and that TestHTTPRate compares with (default this build)")
+	ticks      = flag.Int("ticks", 2, "for how many minutes TestCron runs")
 	killAtCall = flag.Int("call", 0, "the only system call after which TestCrashAtEachSystemCall kills (default each)")
 )
 

@@ -5,6 +5,7 @@ package acceptance
 import (
 	"bufio"
 	"cmp"
+	"context"
 	"fmt"
 	"os"
 	"os/exec"
@@ -13,9 +14,11 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
+	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/transport/async"
 )
 
@@ -25,8 +28,9 @@ const writeCalls = "mkdirat,openat,fchmod,fchown,write,fsync,close,?renameat,ren
 
 // TestCrashAtEachSystemCall kills h3 after the first system call on its state directory, then in a new
 // cluster after the second one, and so on. The run covers every kind of write: the bootstrap, a token
-// ceiling, the steps of Paxos, a new configuration, and a checkpoint. h3 must then start as the same
-// voter, and a majority that needs h3 must issue a higher token.
+// ceiling, the steps of Paxos, a new configuration, a checkpoint, and the creation of values.log, its
+// rewriting and an append to it. h3 must then start as the same voter. A majority that needs h3 must
+// issue a higher token, and find the last acknowledged value or a later one.
 func TestCrashAtEachSystemCall(t *testing.T) {
 	needsHosts(t)
 	if _, err := exec.LookPath("strace"); err != nil {
@@ -67,6 +71,11 @@ func killAfterCall(t testing.TB, call int) bool {
 	before := s.token("h1")
 	s.kill("h1")
 	expectHigherToken(t, before, s.token("h3"))
+	value, err := s.Client("h3").Value(t.Context(), "counter", patience)
+	s.must(err)
+	found, _ := strconv.ParseInt(string(value.Data), 10, 64)
+	written := victim.written.Load()
+	always(t, found == written || found == written+1, "the value is %d, and %d was acknowledged", found, written)
 	s.jobs.expectSafe()
 	return true
 }
@@ -80,6 +89,7 @@ type victim struct {
 	peers    []string // The peers of h1 and h2.
 	killAt   int64
 	calls    atomic.Int64
+	written  atomic.Int64 // The last value whose write was acknowledged.
 	lastCall atomic.Pointer[string]
 }
 
@@ -93,7 +103,7 @@ func newVictim(s *site, killAt int) *victim {
 	// strace's own option "when" counts the calls of each thread separately, so it cannot be used.
 	strace := []string{"strace", "-D", "-f", "-y", "-qq", "-o", trace, "-e", "trace=" + writeCalls, "-e", "inject=" + writeCalls + ":signal=STOP"}
 	// The cache of addresses is left out. A timer drives its calls, which would renumber the others.
-	for _, file := range []string{"", "id", "state.json", "state.json.next", "checkpoint.json"} {
+	for _, file := range []string{"", "id", "state.json", "state.json.next", "checkpoint.json", "values.log", "values.log.next"} {
 		strace = append(strace, "-P", s.stateFile("h3", file))
 	}
 	s.programs = map[string][]string{"h3": append(strace, s.Command().Path)}
@@ -121,13 +131,13 @@ func (v *victim) follow(trace *bufio.Scanner) {
 
 func (v *victim) isKilled() bool { return v.calls.Load() >= v.killAt }
 
-// liveUntilKilled takes h3 through a bootstrap, the addition of h4 and a clean restart. It returns true
-// as soon as h3 is killed.
+// liveUntilKilled takes h3 through a bootstrap, writes of a value, the addition of h4, a clean restart
+// and further writes. It returns true as soon as h3 is killed.
 func (v *victim) liveUntilKilled() bool {
 	v.bootstrap(hosts(3), "h1", "h2")
 	v.configure(hosts(3), "h3", "peers", "bootstrap")
 	v.run()
-	if v.killedBefore("the first locks", func() bool { return v.isReady(1) && v.jobs.holds("h1") > 4 }) {
+	if v.killedBefore("the first locks", func() bool { return v.isReady(1) && v.jobs.holds("h1") > 4 }) || v.killedDuringWrites() {
 		return true
 	}
 	v.peers = hosts(4)
@@ -142,7 +152,31 @@ func (v *victim) liveUntilKilled() bool {
 		return true
 	}
 	v.run()
-	return v.killedBefore("the restart", func() bool { return v.isReady(2) })
+	return v.killedBefore("the restart", func() bool { return v.isReady(2) }) || v.killedDuringWrites()
+}
+
+// killedDuringWrites increments a value twice at h1. A partition keeps the writes from h2, so that
+// each one needs the log of h3. The partition remains if h3 is killed.
+func (v *victim) killedDuringWrites() bool {
+	v.partition([]string{"h1"}, []string{"h2"})
+	v.awaitPartition("h1", "h2")
+	ctx, cancel := context.WithCancel(v.t.Context())
+	goal, stopped := v.written.Load()+2, make(chan struct{})
+	go func() {
+		defer close(stopped)
+		for ; v.written.Load() < goal && ctx.Err() == nil; time.Sleep(moment) {
+			next := strconv.AppendInt(nil, v.written.Load()+1, 10)
+			if _, err := v.Client("h1").SetValue(ctx, "counter", client.Write{Data: next}, 0); err == nil {
+				v.written.Add(1)
+			}
+		}
+	}()
+	defer func() { cancel(); <-stopped }()
+	if v.killedBefore("the writes", func() bool { return v.written.Load() == goal }) {
+		return true
+	}
+	v.Faults().Heal()
+	return false
 }
 
 func (v *victim) run() { v.process = v.daemon("h3", v.AgentCommand("h3")) }
