@@ -141,6 +141,9 @@ const (
 	NoTransfer             // V9: A voter of a new version copies no records.
 	TransferFromAnyVersion // V9: A voter copies from voters that do not name the new version yet.
 	TransferNotSynced      // V9: A transfer is complete before its records are in the log.
+	LogNotSynced           // The driver reports a batch without syncing the log.
+	LogNeverRewritten      // The driver appends to a log whose content may not be synced.
+	DirectoryRestored      // An operator restores the log of values from a backup.
 	// The node is given the wall clock in place of the monotonic clock.
 	WallClock
 	endOfMutants

@@ -34,11 +34,13 @@ type call struct {
 	token      uint64
 	lease      int // The number of this lease among those of its lock, from 1.
 	claim      *claim
-	resumable  bool   // The application survives a restart of its node.
-	unclaimed  bool   // The node's process has ended, and the application has not reconnected.
-	dead       bool   // The application has died, so it never reconnects.
-	detached   bool   // The application keeps relying on the lease after its node has shut down.
-	orphaned   *claim // The lease that the application relies on until it reconnects.
+	updates    []*update // The updates of values that remain. The first one is in progress.
+	impatient  bool      // The caller unlocks even if updates remain.
+	resumable  bool      // The application survives a restart of its node.
+	unclaimed  bool      // The node's process has ended, and the application has not reconnected.
+	dead       bool      // The application has died, so it never reconnects.
+	detached   bool      // The application keeps relying on the lease after its node has shut down.
+	orphaned   *claim    // The lease that the application relies on until it reconnects.
 }
 
 // callers generates the workload. Each caller pauses, locks, holds and unlocks in a loop.
@@ -165,6 +167,7 @@ func (s *callers) scheduleUnlock(c *call) {
 	if opt.Force > 0 && chance(s.rand, opt.Force) && !s.healed {
 		s.watchedBy(c, d)
 	}
+	s.values.planUpdates(c, d)
 	if c.wantsToken {
 		s.after(upTo(s.rand, d/4), func() { c.who.awake(c.life, func() { s.requestToken(c) }) })
 	}
@@ -181,7 +184,8 @@ func (s *callers) requestToken(c *call) {
 }
 
 // unlock ends a lease. After the faults have ended, a holder that wants a fencing token keeps the
-// lock until the token arrives, so that a token that never arrives is detected.
+// lock until the token arrives, so that a token that never arrives is detected. Likewise, a holder
+// waits for its updates of values.
 func (s *callers) unlock(c *call) {
 	if s.calls[c.id] != c || !c.holds || c.unclaimed {
 		return
@@ -189,6 +193,10 @@ func (s *callers) unlock(c *call) {
 	if s.healed && c.wantsToken && c.token == 0 && (s.opt.Directories || !s.half || !s.excuse(excuseMissingToken)) {
 		s.requestToken(c)
 		s.after(s.opt.TTL/16, func() { c.who.awake(c.life, func() { s.unlock(c) }) })
+		return
+	}
+	if len(c.updates) > 0 && !c.scripted && (s.healed || !c.impatient) {
+		s.after(s.opt.TTL/64, func() { c.who.awake(c.life, func() { s.unlock(c) }) })
 		return
 	}
 	p := c.who
@@ -214,6 +222,7 @@ func (s *callers) unlock(c *call) {
 func (s *callers) finish(c *call) {
 	delete(s.calls, c.id)
 	s.served.ends(c)
+	s.values.dropUpdates(c)
 	if c.who.life == c.life {
 		c.who.slots[c.slot].call = nil
 		s.think(c.who, c.slot)
@@ -226,6 +235,7 @@ func (s *callers) dropCalls(p *process) {
 		if c := p.slots[i].call; c != nil {
 			delete(s.calls, c.id)
 			s.served.ends(c)
+			s.values.dropUpdates(c)
 			p.slots[i].call = nil
 			if c.resumable {
 				s.restarter.outlive(c)
@@ -246,6 +256,8 @@ func (s *callers) handleEvent(p *process, e *node.Event) {
 			return
 		}
 		s.callEvent(p, c, e)
+	case node.EventValue:
+		s.values.handleEvent(p, e)
 	case node.EventReplaced:
 		s.stats.Replaced++
 		p.replaced = true

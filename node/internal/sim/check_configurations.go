@@ -47,6 +47,7 @@ func (h *history) observe(p *process, c *membership.Configuration) {
 	}
 	h.trace("%s COMMITS %s", p.name, describeConfiguration(c))
 	h.checkNew(c)
+	h.registers.watchWalls(c)
 	h.versions[version{c.Cluster, c.Version}] = c
 	if !slices.Contains(h.clusters, c.Cluster) {
 		h.clusters, h.latest = append(h.clusters, c.Cluster), c

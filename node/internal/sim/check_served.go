@@ -7,7 +7,7 @@ import (
 )
 
 // served checks liveness. After the faults, every waiter must get its lock within a bound, and
-// every holder must get its token.
+// every holder must get its token and finish its updates of values.
 type served struct {
 	waiting map[node.CallID]*call
 	exempt  *process // The process that is still partitioned, or nil.
@@ -57,7 +57,8 @@ func (s *served) check(now moment) *Violation {
 	}
 	state := "waits"
 	if worst.holds {
-		state = fmt.Sprintf("holds since %s and wants a token (%v, has %d)", seconds(node.Duration(worst.acquired)), worst.wantsToken, worst.token)
+		state = fmt.Sprintf("holds since %s and wants a token (%v, has %d) and %d updates of values",
+			seconds(node.Duration(worst.acquired)), worst.wantsToken, worst.token, len(worst.updates))
 	}
 	return &Violation{Kind: "served", At: node.Duration(now), Text: fmt.Sprintf("%s call %d for %s, of %s, still %s",
 		worst.who.name, worst.id, worst.lock, seconds(node.Duration(worst.started)), state)}

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"maps"
+	"math/rand/v2"
 
 	"github.com/treequorum/dmutex/node"
 )
@@ -20,7 +21,8 @@ type disk struct {
 	state    node.PersistentState  // The state that survives a reboot.
 	unsynced *node.PersistentState // The state that a torn write has left in the page cache, or nil.
 	writing  *node.PersistentState // The outstanding write, or nil.
-	full     bool                  // Every write fails, and leaves the old state.
+	log      valueLog
+	full     bool // Every write fails, and leaves the old state.
 }
 
 // read returns the state that a new process would find.
@@ -47,7 +49,7 @@ func (d *disk) open() *node.PersistentState {
 func (d *disk) copy() disk {
 	state := d.read()
 	state.Membership.Directory, state.Membership.Addrs = 0, maps.Clone(state.Membership.Addrs)
-	return disk{state: state}
+	return disk{state: state, log: valueLog{durable: d.log.cached, cached: d.log.cached}}
 }
 
 // isHost reports whether the machine has a state directory. Clients have none.
@@ -55,7 +57,7 @@ func (p *process) isHost() bool { return p.sim.opt.Directories && !p.sim.opt.isC
 
 // write begins a write that the core has asked for, and schedules its end.
 func (p *process) write(state node.PersistentState) {
-	s, opt, life := p.sim, &p.sim.opt.Disk, p.life
+	s, life := p.sim, p.life
 	if !p.hasDirectory || p.disk.writing != nil || !state.Valid() {
 		s.fail("%s writes without a directory, during another write, or an invalid state: %+v", p.name, state)
 		return
@@ -64,11 +66,7 @@ func (p *process) write(state node.PersistentState) {
 	s.trace("%s writes %s", p.name, describeState(&state))
 	p.disk.writing = &state
 	s.history.observe(p, state.Membership.Configuration)
-	d := upTo(s.rand, opt.Write)
-	if !s.quiet && chance(s.rand, opt.Slow) {
-		d = upTo(s.rand, 2*s.opt.TTL)
-	}
-	s.after(d, func() {
+	s.after(s.writeTime(s.rand), func() {
 		if p.life == life && p.disk.writing == &state {
 			ok := p.finishWrite()
 			p.hint(life, func(now node.Instant) {
@@ -79,6 +77,15 @@ func (p *process) write(state node.PersistentState) {
 			})
 		}
 	})
+}
+
+// writeTime draws the duration of a write and its sync.
+func (s *sim) writeTime(r *rand.Rand) node.Duration {
+	d := upTo(r, s.opt.Disk.Write)
+	if !s.quiet && chance(r, s.opt.Disk.Slow) {
+		d = upTo(r, 2*s.opt.TTL)
+	}
+	return d
 }
 
 // finishWrite ends the outstanding write, and reports whether it has succeeded.

@@ -27,7 +27,9 @@
 //	sim.go, events.go        the event loop and the phases
 //	clock.go, network.go     clocks and message delivery
 //	process.go, disk.go      a core, its driver and its state directory
+//	valuelog.go              the log of values in a state directory
 //	callers.go, force.go     the workload
+//	values.go                the workload that uses values, and power failures
 //	faults.go, targets.go    fault injection
 //	heal.go                  faults that persist into the final phase
 //	restarts.go              clean restarts

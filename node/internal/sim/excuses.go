@@ -31,6 +31,8 @@ const (
 	excuseSecondBootstrap Excuse = iota + 1
 	excuseEarlyEnd
 	excuseLateNotice
+	excuseRecoveredValues
+	excuseWrongExpiry
 	excuseForgottenTokens
 	excuseForgottenMark
 	excuseMissingToken
@@ -49,6 +51,8 @@ const (
 	excuseOverloaded
 	excuseOvertaken
 	excuseStaleGrant
+	excuseValueInFaults
+	excuseFullStore
 	endOfExcuses
 )
 
@@ -62,8 +66,8 @@ func safetyExcuses() []Exception {
 	return []Exception{{
 		guarantees, "second-bootstrap",
 		"Two leases overlap, or a token is not higher than an earlier one, and the leases belong to " +
-			"clusters with different IDs.",
-		"Two clusters do not exclude each other, and their tokens are unrelated.",
+			"clusters with different IDs. Each cluster has its own values.",
+		"Two clusters do not exclude each other, and their tokens and values are unrelated.",
 	}, {
 		guarantees, "early-end",
 		"A lease ends before its reported deadline because it was forced, or because its node was closed.",
@@ -74,6 +78,16 @@ func safetyExcuses() []Exception {
 		"A holder whose deadline has passed is not notified before the next lease begins, because its " +
 			"process is paused, stopped or late for a timer.",
 		"A holder that is paused at its deadline detects the loss only when it runs again.",
+	}, {
+		guarantees, "recovered-values",
+		"An operation misses a write from before `recover`, or finds an older value from before it.",
+		"Recovery can also lose the latest writes of values, and bring earlier values back.",
+	}, {
+		guarantees, "wrong-expiry",
+		"The voters of some configuration had no majority of correct wall clocks. A lock that has had a value " +
+			"with an expiry loses its value early, keeps it too long or gets an earlier one back, or an operation " +
+			"fails because the clocks disagree.",
+		"Otherwise a value with an expiry can disappear early, stay too long or return.",
 	}}
 }
 
@@ -177,6 +191,16 @@ func livenessExcuses() []Exception {
 		limits, "stale-grant",
 		"A member still has a grant or a queue after all calls have ended. Both must end at the next request.",
 		"If the message that releases a lock is lost, a member keeps its grant until another node requests the lock.",
+	}, {
+		limits, "value-in-faults",
+		"An operation on a value fails for lack of a majority, of disks or of agreeing clocks. It began during " +
+			"the faults, or less than five lease TTLs after them. A holder that retries must still succeed in time.",
+		"An operation on a value can fail unless a majority of the members is connected, can write to its disks " +
+			"and agrees on the time.",
+	}, {
+		limits, "full-store",
+		"An update fails because the store is full, in a run with a very small limit for values.",
+		"A write under a further name fails with `ErrOverloaded`.",
 	}}
 }
 
@@ -193,9 +217,14 @@ func safetyRestraints() []Exception {
 		"No state directory is rolled back, and every copy of a directory is detected.",
 		"A member cannot detect that its disk was restored from a snapshot or cloned with its virtual machine.",
 	}, {
+		guarantees, "damaged logs",
+		"A log of values never loses a record that was synced. Tests in package dmutex cover damaged logs.",
+		"Damage to the last synced batch of the log of values looks like an interrupted write, so it counts as a " +
+			"rolled-back directory.",
+	}, {
 		guarantees, "recovery",
 		"Operators run `recover` only when half of the voters have lost their directories for good. No " +
-			"excuse applies afterwards.",
+			"excuse for leases or tokens applies afterwards.",
 		"Recovery can cause two holders and a falling token if the lost members are still running or return.",
 	}, {
 		guarantees, "lies",

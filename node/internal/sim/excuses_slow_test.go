@@ -23,6 +23,7 @@ func TestEveryExcuseIsNeeded(t *testing.T) {
 		excuseEarlyEnd: "force", excuseLateNotice: "pauses", excuseLossInFaults: "pauses",
 		excuseDeadWaiter: "orderly", excuseMismatch: "membership", excuseStaleGrant: "reboots",
 		excuseNewSettings: "membership", excuseRollback: "clean", excuseOverloaded: "limits",
+		excuseRecoveredValues: "values", excuseWrongExpiry: "values", excuseValueInFaults: "values", excuseFullStore: "values",
 	}
 	for e := Excuse(1); e < endOfExcuses; e++ {
 		t.Run(e.String(), func(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-var update = flag.Bool("update", false, "rewrite the table of exceptions in docs/internals/TESTING.md")
+var updateFlag = flag.Bool("update", false, "rewrite the table of exceptions in docs/internals/TESTING.md")
 
 const (
 	docsDirectory = "../../../docs/"
@@ -40,7 +40,7 @@ func TestExceptionsAreDocumented(t *testing.T) {
 	switch {
 	case !found:
 		t.Fatalf("TESTING.md lacks the lines %q and %q", tableStart, tableEnd)
-	case *update:
+	case *updateFlag:
 		if err := os.WriteFile(testingFile, []byte(before+tableStart+table+tableEnd+after), 0o644); err != nil {
 			t.Fatal(err)
 		}

@@ -279,7 +279,7 @@ func (s *injector) reboot(p *process) {
 	s.stop(p, "REBOOTS")
 	p.setClock(node.Instant(1 + upTo(s.rand, s.opt.TTL)))
 	if s.opt.Faults.Walls {
-		p.wallOff = s.wallOffset()
+		p.wallOff = s.wallOffset(p)
 	}
 	s.after(s.lasts(), func() { s.start(p) })
 }
@@ -361,7 +361,7 @@ func (s *injector) rate() int64 {
 func (s *injector) jump(p *process) {
 	if s.opt.Faults.Walls {
 		was := p.wallOff
-		p.wallOff = s.wallOffset()
+		p.wallOff = s.wallOffset(p)
 		s.trace("%s wall clock jumps to %s", p.name, seconds(p.wallOff))
 		s.mutateClock(p, p.wallOff-was)
 	}
@@ -381,8 +381,12 @@ func (s *injector) mutateClock(p *process, jump node.Duration) {
 }
 
 // wallOffset draws the error of a wall clock, which can be up to fifty years.
-func (s *injector) wallOffset() node.Duration {
+func (s *injector) wallOffset(p *process) node.Duration {
 	most := pick(s.rand, s.opt.TTL, 3600*node.Second, 50*365*86_400*node.Second)
+	if p.hasCorrectWall() { // The delay of a reading and the drift since then add to the error.
+		most = s.opt.Values.ClockError - s.opt.TTL*3/2
+		return pick(s.rand, -most, most, upTo(s.rand, 2*most)-most)
+	}
 	return upTo(s.rand, 2*most) - most
 }
 

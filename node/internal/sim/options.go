@@ -30,6 +30,7 @@ type Options struct {
 	Net          NetOptions
 	Disk         DiskOptions
 	Calls        CallOptions
+	Values       ValueOptions
 	Faults       FaultOptions
 	Change       ChangeOptions
 	Restart      RestartOptions
@@ -250,6 +251,9 @@ func (o Options) String() string {
 	if o.Directories {
 		fmt.Fprintf(&b, "; writes take %.4fT slow %g fail %g", float64(o.Disk.Write)/t, o.Disk.Slow, o.Disk.Fail)
 	}
+	if o.Values.Use > 0 {
+		fmt.Fprintf(&b, "; at most %d values: %+v", o.Limits.Values, o.Values)
+	}
 	if o.Change.Every > 0 {
 		fmt.Fprintf(&b, "; operators: %+v", o.Change)
 	}
@@ -276,5 +280,5 @@ func (o *Options) hasTightLimits() bool { return o.Limits.Queue+o.Limits.Locks+o
 // hasFaults reports whether the run has any faults, restarts or membership changes.
 func (o *Options) hasFaults() bool {
 	injected := o.Faults.Every > 0 && len(o.Faults.Kinds) > 0 || o.Half != HealAll || o.scenario != nil
-	return injected || o.Net.Loss > 0 || o.Net.Late > 0 || o.Change.Every > 0 || o.Restart.Every > 0
+	return injected || o.Net.Loss > 0 || o.Net.Late > 0 || o.Change.Every > 0 || o.Restart.Every > 0 || o.Values.Blackout > 0
 }

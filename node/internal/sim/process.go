@@ -56,7 +56,17 @@ type process struct {
 func (p *process) now() node.Instant { return p.clock.read(p.sim.now) }
 
 // wall returns the wall clock in nanoseconds.
-func (p *process) wall() int64 { return wallStart + int64(p.sim.now) + int64(p.wallOff) }
+func (p *process) wall() int64 { return trueWall(p.sim.now) + int64(p.wallOff) }
+
+// trueWall returns the reading of a correct wall clock in nanoseconds.
+func trueWall(t moment) int64 { return wallStart + int64(t) }
+
+// hasCorrectWall reports whether the machine's wall clock stays within the error that values
+// tolerate. Nothing is assumed about the clocks of clients.
+func (p *process) hasCorrectWall() bool {
+	o := &p.sim.opt
+	return o.Values.Use > 0 && p.isHost() && (p.place+int(o.Seed%16))%o.nodes() >= o.Values.WrongWalls
+}
 
 // wallStart is the correct wall time at the start of a run.
 const wallStart = int64(1_700_000_000) * int64(node.Second)
@@ -77,11 +87,15 @@ func (p *process) coreConfig() node.Config {
 		LeaseTTL: p.config.ttl, Drift: s.opt.Drift, NoRotation: s.opt.NoRotation, TreeOnly: s.opt.TreeOnly,
 		Incarnation: node.Incarnation{Start: p.wall(), Random: s.rand.Uint64() | 1},
 		Standalone:  s.opt.nodes() == 1, Limits: s.opt.Limits, Mutants: s.opt.Mutants,
+		ClockError: s.opt.Values.ClockError,
 	}
 	used := p.disk.directory() != 0 || p.configuration() != nil
 	if p.hasDirectory = p.isHost() && (used || slices.Contains(p.config.peers, p.name)); p.hasDirectory {
 		cfg.PersistentState, cfg.Bootstrap = p.disk.open(), p.bootstrapLine(p.config)
-		p.written = *cfg.PersistentState
+		p.written, cfg.Records = *cfg.PersistentState, p.openLog()
+	}
+	if s.opt.Values.BrokenLock {
+		cfg.Mutants = cfg.Mutants.With(mutant.ManyGrants)
 	}
 	if s.opt.EagerCaching {
 		cfg.Mutants = cfg.Mutants.With(mutant.EagerCaching)
@@ -145,6 +159,7 @@ func (s *sim) stop(p *process, why string) {
 	s.trace("%s %s", p.name, why)
 	s.countRules(p)
 	p.tearWrite()
+	p.tearAppend()
 	p.core, p.paused, p.stopping, p.closing, p.ended = nil, false, false, false, s.now
 	p.life++
 	s.disconnect(p)
@@ -290,6 +305,9 @@ func (p *process) takeOutput() {
 	p.checkPromises(&out)
 	if out.Write != nil {
 		p.write(*out.Write)
+	}
+	if out.Append != nil {
+		p.appendBatch(out.Append)
 	}
 	for i := range out.Events { // The messages of this step may need the new addresses.
 		if e := &out.Events[i]; e.Type == node.EventPeers {

@@ -17,7 +17,7 @@ func Profiles() map[string]func(*Options) {
 		"duplicates": DuplicatesProfile, "reboots": RebootsProfile, "force": ForceProfile,
 		"membership": MembershipProfile, "orderly": OrderlyProfile, "fixed": FixedListProfile,
 		"clean": CleanRestartsProfile, "clean-votes": SavedVotesProfile, "cached": CachedProfile, "late": LateMessagesProfile,
-		"drift": DriftProfile, "limits": LimitsProfile,
+		"drift": DriftProfile, "limits": LimitsProfile, "values": ValuesProfile,
 	}
 }
 
@@ -340,5 +340,41 @@ func addCaching(r *rand.Rand, o *Options) {
 	c.Regular, c.Again, c.Pause = r.IntN(o.Members+o.Clients), pick(r, 0.1, 0.1, 0.9), ttl/23
 	if o.EagerCaching {
 		c.LongHold, c.Pause = 10*c.LongHold, ttl/pick[node.Duration](r, 3, 4, 16)
+	}
+}
+
+// ValuesProfile adds values to another profile. In half of the seeds the members change, and hosts
+// are wiped. Some seeds break the lock, and some have enough values to fill several pages.
+func ValuesProfile(o *Options) {
+	r, ttl := rand.New(rand.NewPCG(o.Seed, 10)), o.TTL
+	o.Members = min(o.Members, 7)
+	base := pick(r, "membership", "membership", "membership", "membership", "membership", "orderly",
+		"", "", "clean", "cached", "tokens", "restarts", "delays", "force")
+	Profiles()[base](o)
+	o.Profile, o.Directories, o.TreeOnly, o.Faulty = "values", true, false, min(o.Faulty, 30*ttl)
+	o.Calls.Hold, o.Calls.LongHold = min(o.Calls.Hold, ttl/2), o.Calls.LongHold/4
+	o.Limits.Values = pick(r, 0, 0, 0, 0, 0, 1, 2)
+	o.Values = ValueOptions{
+		Use: pick(r, 0.3, 1, 1), Impatient: pick(r, 0, 0.3, 1), Job: pick(r, 0, 0.3), Expiring: pick(r, 0, 0.5, 1, 1),
+		PeekEvery: ttl / pick[node.Duration](r, 1, 4), ClockError: ttl * pick[node.Duration](r, 2, 2, 4, 100),
+		WrongWalls: min(pick(r, 0, 1, 1, 2), (o.Members-1)/2),
+	}
+	if o.Values.ClockError < 10*ttl { // Drift during a long pause must not exceed the error.
+		o.Drift = min(o.Drift, 10_000)
+	}
+	if o.Locks > o.Limits.HighWaterMarks+1 { // More writers would evict each other's ballots forever.
+		o.Limits.HighWaterMarks = 0
+	}
+	if o.Change.Orderly || o.Restart.Orderly {
+		return
+	}
+	o.Values.Blackout = pick(r, 0, 0.01, 0.05)
+	switch r.IntN(10) {
+	case 0, 1:
+		o.Values.BrokenLock, o.NoSpec = true, true
+	case 2: // The check against the specification would be slow with so many locks.
+		o.Locks, o.NoSpec, o.Limits.Values, o.Limits.HighWaterMarks = 50, true, 0, 0
+		o.Values.Large, o.Values.Use, o.Values.Job, o.Values.Expiring, o.Values.PeekEvery = true, 1, 0, o.Values.Expiring/4, ttl
+		o.Calls.Think, o.Calls.Hold, o.Calls.Again = ttl/4, ttl/16, 0
 	}
 }

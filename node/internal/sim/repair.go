@@ -243,7 +243,7 @@ func (s *operators) recover(p *process) {
 		s.fail("%s cannot be recovered: %v", p.name, err)
 		return
 	}
-	p.disk.state, p.saved = state, nil
+	p.disk.state, p.saved, s.registers.recoveredAt = state, nil, s.now
 	s.history.observe(p, state.Membership.Configuration)
 	s.start(p)
 }

@@ -130,7 +130,7 @@ func (p *process) setClock(reading node.Instant) {
 	for _, c := range p.orphaned {
 		s.exclusion.end(c)
 	}
-	p.promises, p.disk.unsynced = nil, nil
+	p.promises, p.disk.unsynced, p.disk.log.cached = nil, nil, p.disk.log.durable
 	if p.orphaned = nil; !s.opt.Mutants.Has(mutant.OtherClock) {
 		p.saved = nil
 	}

@@ -20,22 +20,29 @@ func (v Violation) String() string { return fmt.Sprintf("%s at %s: %s", v.Kind, 
 
 // Stats count what happened in a run.
 type Stats struct {
-	Virtual      node.Duration // The true time that was simulated.
-	Events       uint64
-	Messages     uint64
-	LostMessages uint64
-	Acquired     uint64
-	Failed       uint64
-	Lost         uint64
-	Canceled     uint64
-	Tokens       uint64
-	Replaced     uint64               // Processes that stopped because of a newer incarnation.
-	Edits        uint64               // Lists that operators gave to nodes.
-	Steps        uint64               // Configurations that were committed after a bootstrap.
-	Wipes        uint64               // State directories that were wiped or replaced by a copy.
-	Writes       uint64               // Writes to state directories.
-	TornWrites   uint64               // Writes that failed or were interrupted.
-	Endings      [endOfEndings]uint64 // How many repairs had each ending.
+	Virtual       node.Duration // The true time that was simulated.
+	Events        uint64
+	Messages      uint64
+	LostMessages  uint64
+	Acquired      uint64
+	Failed        uint64
+	Lost          uint64
+	Canceled      uint64
+	Tokens        uint64
+	Replaced      uint64 // Processes that stopped because of a newer incarnation.
+	Edits         uint64 // Lists that operators gave to nodes.
+	Steps         uint64 // Configurations that were committed after a bootstrap.
+	Wipes         uint64 // State directories that were wiped or replaced by a copy.
+	Writes        uint64 // Writes to state directories.
+	TornWrites    uint64 // Writes that failed or were interrupted.
+	Appends       uint64 // Writes to the logs of values.
+	TornAppends   uint64 // Writes to those logs that failed or were interrupted.
+	Updates       uint64 // Updates of values that were acknowledged, including reads.
+	FailedUpdates uint64
+	Peeks         uint64               // Pages that were read without the lock.
+	FurtherPages  uint64               // Pages that were followed by another page.
+	Blackouts     uint64               // Power failures of all hosts.
+	Endings       [endOfEndings]uint64 // How many repairs had each ending.
 	// How many repairs ended by themselves, by the whole lease TTLs that they took.
 	Convergence   [convergedWithin + 1]uint64
 	Resumed       uint64 // Processes that resumed from a checkpoint.
@@ -70,6 +77,13 @@ func (s *Stats) Add(o Stats) {
 	s.Wipes += o.Wipes
 	s.Writes += o.Writes
 	s.TornWrites += o.TornWrites
+	s.Appends += o.Appends
+	s.TornAppends += o.TornAppends
+	s.Updates += o.Updates
+	s.FailedUpdates += o.FailedUpdates
+	s.Peeks += o.Peeks
+	s.FurtherPages += o.FurtherPages
+	s.Blackouts += o.Blackouts
 	s.Replaced += o.Replaced
 	addCounts(s.Faults[:], o.Faults[:])
 	addCounts(s.Excused[:], o.Excused[:])
@@ -147,7 +161,7 @@ func (s *sim) countRules(p *process) {
 	}
 }
 
-// String formats the counters on five lines.
+// String formats the counters on six lines.
 func (s Stats) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s of cluster time, %d messages (%d lost), %d acquired, %d failed, %d lost, %d canceled, "+
@@ -157,6 +171,8 @@ func (s Stats) String() string {
 		s.Replaced, s.Resumed, s.Claimed, s.LongestWait, s.LongestToken, s.LongestPair)
 	fmt.Fprintf(&b, "membership: %d edits of the list, %d committed steps, %d wipes, %d writes (%d torn)\n",
 		s.Edits, s.Steps, s.Wipes, s.Writes, s.TornWrites)
+	fmt.Fprintf(&b, "values: %d updates (%d more failed), %d peeks (%d full pages), %d writes to logs (%d torn), %d blackouts\n",
+		s.Updates, s.FailedUpdates, s.Peeks, s.FurtherPages, s.Appends, s.TornAppends, s.Blackouts)
 	fmt.Fprintf(&b, "specification: %d deadlines and %d tokens checked; the check ended early in %d runs "+
 		"because of another lease TTL, a recovery or a second bootstrap, and in %d because a member ran twice\nexcused:",
 		s.SpecDeadlines, s.SpecTokens, s.Excused[excuseNewSettings], s.Excused[excuseMixedDuplicates])

@@ -22,6 +22,7 @@ type sim struct {
 	active *process   // The process whose core had the latest input.
 
 	callers   callers
+	values    values
 	injector  injector
 	operators operators
 	repair    repair
@@ -43,6 +44,7 @@ type sim struct {
 	history    history
 	exclusion  exclusion
 	tokens     *tokens
+	registers  registers
 	served     served
 	flood      flood
 	overtaking overtaking
@@ -85,11 +87,15 @@ func (s *sim) result() *Result {
 }
 
 // servedBound returns the longest acceptable wait after the faults end. It allows time for
-// recovery, plus the time for every other caller to acquire the lock, commit a token and release
-// the lock.
+// recovery, plus the time for every other caller to acquire the lock, commit a token, update
+// values and release the lock.
 func servedBound(o Options) node.Duration {
 	callers := node.Duration(o.nodes() * o.Calls.Slots)
-	return servedWithin*o.TTL + callers*4*(o.Net.Delay+o.Net.Jitter)
+	turn := 4 * (o.Net.Delay + o.Net.Jitter)
+	if o.Values.Use > 0 { // A lease makes up to four updates, and the callers pause in between.
+		turn += 4 * (2*turn + 2*o.Disk.Write + o.TTL/8)
+	}
+	return servedWithin*o.TTL + callers*turn
 }
 
 func newSim(o Options, lines int) *sim {
@@ -104,6 +110,8 @@ func newSim(o Options, lines int) *sim {
 	s.tokens = newTokens(o.Members, o.Faults.Walls && !o.Directories, s.excuse)
 	s.served.excuse = s.excuse
 	s.callers = callers{sim: s, calls: make(map[node.CallID]*call), forced: make(map[forcedLease]bool)}
+	s.values = values{sim: s, rand: rand.New(rand.NewPCG(o.Seed, 11)), peeks: make(map[peekID]*peek)}
+	s.registers = registers{sim: s, byKey: make(map[registerKey]*register)}
 	s.injector, s.restarter = injector{s}, restarter{s}
 	s.operators = operators{sim: s, lists: [][]string{o.Names()[:o.Members]}}
 	s.repair, s.history = repair{sim: s}, newHistory(s)
@@ -123,7 +131,7 @@ func (s *sim) newMachine(name string, place int) *process {
 	p.config = settings{peers: s.operators.lists[0], bootstrap: s.operators.lists[0], ttl: s.opt.TTL}
 	p.clock = clock{base: s.now, local: node.Instant(1 + upTo(s.rand, 1_000_000*node.Second)), ppm: s.injector.rate()}
 	if s.opt.Faults.Walls {
-		p.wallOff = s.injector.wallOffset()
+		p.wallOff = s.injector.wallOffset(p)
 	}
 	s.procs = append(s.procs, p)
 	s.net.grow()
@@ -162,6 +170,7 @@ func (s *sim) begin() {
 	s.injector.next()
 	s.operators.next()
 	s.restarter.next()
+	s.values.nextPeek()
 	s.after(s.opt.Faulty, s.endFaults)
 }
 
@@ -182,6 +191,9 @@ func (s *sim) handle(e *event) {
 // endFaults ends the fault phase. The repair follows if it is needed, then the quiet period if the
 // run has one, and then the liveness phase.
 func (s *sim) endFaults() {
+	if s.finished = s.opt.Values.BrokenLock; s.finished { // A broken lock guarantees no liveness.
+		return
+	}
 	next := s.heal
 	if s.opt.Busy > 0 {
 		next = func() {
@@ -300,7 +312,7 @@ func (s *sim) fail(format string, args ...any) {
 }
 
 func (s *sim) report(v *Violation) {
-	if v == nil || s.violation != nil {
+	if v == nil || s.violation != nil || s.opt.Values.BrokenLock && v.Kind != "values" {
 		return
 	}
 	v.At = node.Duration(s.now)

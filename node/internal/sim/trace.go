@@ -1,11 +1,13 @@
 package sim
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/membership"
+	"github.com/treequorum/dmutex/node/value"
 )
 
 // trace records a line if tracing is enabled. A text that begins with the name of a process is
@@ -106,6 +108,9 @@ func describe(m *node.Message) string {
 	if m.Membership != nil {
 		return m.String()
 	}
+	if m.Value != nil {
+		return fmt.Sprintf("%v, version %d", m, m.Version)
+	}
 	if m.Type.FromMember() {
 		return fmt.Sprintf("%v, version %d session %d echo %d vote %v", m, m.Version, m.Session, m.Echo, m.Vote)
 	}
@@ -148,6 +153,8 @@ func describeEvent(e *node.Event, now node.Instant) string {
 		return fmt.Sprintf("LOST call %d %s: %v", e.Call, e.Lock, e.Loss)
 	case node.EventToken:
 		return fmt.Sprintf("TOKEN call %d %s is %d", e.Call, e.Lock, e.Token)
+	case node.EventValue:
+		return describeResult(e)
 	case node.EventWaiting:
 		return fmt.Sprintf("call %d %s waits behind %d of %s", e.Call, e.Lock, e.Wait.Ahead, e.Wait.Owner)
 	case node.EventPeerMismatch:
@@ -171,4 +178,32 @@ func describeEvent(e *node.Event, now node.Instant) string {
 	case node.EventRequested, node.EventWithdrawn, node.EventGranted, node.EventQueued, node.EventEnded, node.EventQuarantineOver:
 	} // The simulator does not enable Observe, because the trace shows the messages.
 	return "unknown event"
+}
+
+func describeKey(k value.Key) string {
+	if k.Space == value.SpaceJob {
+		return "the job " + k.Lock
+	}
+	return "the value of " + k.Lock
+}
+
+// describeValue formats a value. Its expiry is relative to the start of the run.
+func describeValue(v value.Value) string {
+	text := cmp.Or(strings.TrimSpace(v.Data), "none")
+	if v.Expires != 0 {
+		text += " until " + seconds(node.Duration(v.Expires-wallStart))
+	}
+	return text
+}
+
+// describeResult formats the result of a read, a write or a peek.
+func describeResult(e *node.Event) string {
+	switch r := e.Value; {
+	case r.Failure != 0:
+		return fmt.Sprintf("call %d round %d FAILS: %v at %v", e.Call, e.Round, r.Failure, r.Members)
+	case e.Call == 0:
+		return fmt.Sprintf("round %d finds %d values", e.Round, len(r.Records))
+	default:
+		return fmt.Sprintf("call %d has the RESULT %s", e.Call, describeValue(r.Value))
+	}
 }

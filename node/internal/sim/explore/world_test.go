@@ -187,6 +187,10 @@ func (w *world) collect(i int) {
 			p.state, again = &state, true
 			p.core.Written(w.now, true)
 		}
+		if out.Append != nil { // The search uses no values, but a change of the members syncs the log.
+			again = true
+			p.core.Values().Appended(w.now, true)
+		}
 	}
 }
 

@@ -1,0 +1,240 @@
+package sim
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/membership"
+	"github.com/treequorum/dmutex/node/value"
+)
+
+// registers checks that the values of locks are linearizable. It sees only what callers see, and it
+// does not assume that a lock has one holder.
+//
+// Each write is an attempt to replace the value that its caller has found. An attempt can follow
+// another one if it has found the value that the other one wrote. Any two acknowledged attempts
+// must be connected by a chain of such steps, in the order of real time. The chain may pass through
+// attempts that failed, because a failed write may have happened.
+//
+// A read is an attempt that writes what it has found. Once a read has reported that a value has
+// expired, no chain therefore leads back to that value.
+type registers struct {
+	*sim
+	byKey       map[registerKey]*register
+	recoveredAt moment // When an operator last ran recover, or zero.
+	wallsWrong  bool   // The voters of some configuration had no majority of correct wall clocks.
+}
+
+// registerKey identifies a value within a run.
+type registerKey struct {
+	value.Key
+	cluster uint64
+}
+
+// register is the history of one value.
+type register struct {
+	attempts []*attempt // In the order of their writes. The first one stands for the initial state.
+	expiring bool       // Some attempt has written a value that expires.
+}
+
+// attempt is one write, together with the read before it.
+type attempt struct {
+	register     *register
+	key          value.Key
+	who          string
+	found, wrote value.Value
+	began        moment // When the read began.
+	sent         moment // When the write began.
+	ended        moment // When the write succeeded or failed or the lease ended, or never.
+	acknowledged bool
+	// When an attempt was acknowledged that began after this one had ended, or never. An operation
+	// that begins later cannot find the value of this attempt.
+	superseded moment
+}
+
+// of returns the register of a key in a cluster.
+func (rs *registers) of(cluster uint64, key value.Key) *register {
+	if all := rs.history.clusters; len(all) > 0 && cluster != all[0] && !rs.excuse(excuseSecondBootstrap) {
+		cluster = all[0]
+	}
+	r := rs.byKey[registerKey{key, cluster}]
+	if r == nil {
+		r = &register{attempts: []*attempt{{who: "the initial state", acknowledged: true, superseded: never}}}
+		rs.byKey[registerKey{key, cluster}] = r
+	}
+	return r
+}
+
+// begin records that an update has begun to write.
+func (rs *registers) begin(c *call, u *update, found, wrote value.Value) *attempt {
+	r := rs.of(c.claim.cluster, u.key)
+	a := &attempt{
+		register: r, key: u.key, who: fmt.Sprintf("%s call %d", c.who.name, c.id), found: found, wrote: wrote,
+		began: u.began, sent: rs.now, ended: never, superseded: never,
+	}
+	r.attempts, r.expiring = append(r.attempts, a), r.expiring || wrote.Expires != 0
+	return a
+}
+
+// abandon records that the caller will never learn the outcome of an attempt. It ignores nil.
+func (rs *registers) abandon(a *attempt) {
+	if a != nil {
+		a.ended = rs.now
+	}
+}
+
+// acknowledge checks an attempt that has succeeded against the other acknowledged attempts.
+func (rs *registers) acknowledge(a *attempt) {
+	r := a.register
+	if rs.opt.Values.BrokenLock && a.sent == rs.now && a.wrote == a.found {
+		// The lease has repeated a read from its memory, which is the only step that needs the lock.
+		r.attempts = without(r.attempts, []*attempt{a})
+		return
+	}
+	rs.stats.Updates++
+	a.ended, a.acknowledged = rs.now, true
+	for _, other := range r.attempts {
+		if other == a || !other.acknowledged || other.superseded < a.began {
+			continue
+		}
+		before := rs.predecessors(a, other.began)
+		ordered := slices.Contains(before, other) || other.ended >= a.began && slices.Contains(rs.predecessors(other, a.began), a)
+		if !ordered && !rs.excused(r, other, before) {
+			rs.violate("%s of %s: %v does not follow %v", describeKey(a.key), a.who, a, other)
+		}
+	}
+	rs.checkNotExpired(a.key, a.found, a.began)
+	for _, old := range r.attempts {
+		if old != a && old.ended <= a.began {
+			old.superseded = min(old.superseded, rs.now)
+		}
+	}
+}
+
+// predecessors returns an attempt, and the attempts from which a chain leads to it. It ignores the
+// attempts that were superseded before the given time.
+func (rs *registers) predecessors(a *attempt, since moment) []*attempt {
+	all := []*attempt{a}
+	for i := 0; i < len(all); i++ {
+		next := all[i]
+		for _, p := range a.register.attempts {
+			if p.superseded >= max(since, next.began) && p.sent <= next.ended &&
+				rs.explains(p, next.found, next.sent) && !slices.Contains(all, p) {
+				all = append(all, p)
+			}
+		}
+	}
+	return all
+}
+
+// explains reports whether a read that ended at the given time may find v after attempt p.
+func (rs *registers) explains(p *attempt, v value.Value, ended moment) bool {
+	expired := p.wrote.Expires != 0 && p.wrote.Expires <= trueWall(ended)+int64(rs.opt.Values.ClockError)
+	return p.wrote == v || v == value.Value{} && expired
+}
+
+// checkNotExpired checks that a read does not find a value long after its expiry (V6).
+func (rs *registers) checkNotExpired(key value.Key, found value.Value, began moment) {
+	late := found.Expires != 0 && found.Expires+3*int64(rs.opt.Values.ClockError) < trueWall(began)
+	if late && (!rs.wallsWrong || !rs.excuse(excuseWrongExpiry)) {
+		rs.violate("%s is %s for a read that began at %s", describeKey(key), describeValue(found), seconds(node.Duration(began)))
+	}
+}
+
+// excused reports whether an operation may have missed an acknowledged attempt. The argument chain
+// holds the operation and its predecessors.
+func (rs *registers) excused(r *register, missed *attempt, chain []*attempt) bool {
+	old := func(p *attempt) bool {
+		return p.sent < rs.recoveredAt && (p == missed || p.wrote.Data != "" &&
+			slices.ContainsFunc(chain, func(a *attempt) bool { return a.found == p.wrote }))
+	}
+	return slices.ContainsFunc(r.attempts, old) && rs.excuse(excuseRecoveredValues) ||
+		rs.wallsWrong && r.expiring && rs.excuse(excuseWrongExpiry)
+}
+
+// checkPage checks that a page includes every write that was acknowledged before the peek began.
+func (rs *registers) checkPage(k *peek, page *value.Result) {
+	rs.stats.Peeks++
+	rest := page.Records
+	names := make([]string, rs.opt.Locks)
+	for i := range names {
+		names[i] = lockName(i)
+	}
+	for _, name := range slices.Sorted(slices.Values(names)) {
+		if name <= k.query.After || page.Next != "" && name > page.Next || k.query.Lock != "" && name != k.query.Lock {
+			continue
+		}
+		key, found := value.Key{Space: k.query.Space, Lock: name}, value.Value{}
+		if len(rest) > 0 && rest[0].Key == key {
+			found, rest = rest[0].Value, rest[1:]
+		}
+		rs.checkPeeked(k, key, found)
+	}
+	if len(rest) > 0 {
+		rs.violate("%s finds %s in the page for %+v, which ends at %q", k.who.name, describeKey(rest[0].Key), k.query, page.Next)
+	}
+}
+
+func (rs *registers) checkPeeked(k *peek, key value.Key, found value.Value) {
+	r := rs.of(k.who.cluster(), key)
+	rs.checkNotExpired(key, found, k.began)
+	var latest *attempt
+	for _, p := range r.attempts {
+		if p.superseded >= k.began && rs.explains(p, found, rs.now) {
+			return
+		}
+		if p.acknowledged && p.ended <= k.began {
+			latest = p
+		}
+	}
+	if !rs.excused(r, latest, []*attempt{{found: found}}) {
+		rs.violate("%s of %s: a peek that began at %s finds %s after %v",
+			describeKey(key), k.who.name, seconds(node.Duration(k.began)), describeValue(found), latest)
+	}
+}
+
+// watchWalls notes whether the voters of a new configuration lack a majority of correct wall clocks.
+func (rs *registers) watchWalls(c *membership.Configuration) {
+	wrong := slices.DeleteFunc(c.Names(), func(name string) bool { return rs.byName[name].hasCorrectWall() })
+	rs.wallsWrong = rs.wallsWrong || 2*len(wrong) >= len(c.Voters)
+}
+
+func (rs *registers) violate(format string, args ...any) {
+	rs.report(&Violation{Kind: "values", Text: fmt.Sprintf(format, args...)})
+}
+
+// String describes an attempt in a violation.
+func (a *attempt) String() string {
+	return fmt.Sprintf("the update from %s to %s (%s, %s to %s)", describeValue(a.found), describeValue(a.wrote),
+		a.who, seconds(node.Duration(a.began)), seconds(node.Duration(a.ended)))
+}
+
+// checkValueFailure checks that an operation on a value fails only with an excuse.
+func (s *values) checkValueFailure(p *process, began moment, failure value.Failure) {
+	faulty := (s.opt.hasFaults() || s.opt.Disk.Fail+s.opt.Disk.Slow > 0) && began < s.callers.healthySince()
+	switch {
+	case failure == value.Full && s.opt.Limits.Values > 0 && s.excuse(excuseFullStore):
+	case failure == value.Conflict && s.opt.Values.BrokenLock:
+	case failure == value.ClocksDisagree && s.registers.wallsWrong && s.excuse(excuseWrongExpiry):
+	case slices.Contains([]value.Failure{value.DiskFailed, value.NoQuorum, value.ClocksDisagree}, failure) &&
+		faulty && s.excuse(excuseValueInFaults):
+	default:
+		s.report(&Violation{Kind: "served", Text: fmt.Sprintf(
+			"the operation on a value that %s began at %s fails: %v", p.name, seconds(node.Duration(began)), failure)})
+	}
+}
+
+// checkPeekEnded checks that a peek has ended in time. It waits for a process that is paused.
+func (s *values) checkPeekEnded(id peekID) {
+	k := s.peeks[id]
+	if k == nil {
+		return
+	}
+	k.who.awake(k.life, func() {
+		if k.who.tick(); s.peeks[id] != nil && k.who.life == k.life && !k.who.stopping {
+			s.report(&Violation{Kind: "served", Text: fmt.Sprintf(
+				"the peek that %s began at %s has not ended", k.who.name, seconds(node.Duration(k.began)))})
+		}
+	})
+}

@@ -1,0 +1,110 @@
+package sim
+
+import (
+	"slices"
+
+	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/node/value"
+)
+
+// valueLog is the file of a state directory that holds the records of values. The slices are never
+// modified, so copies of a disk may share them.
+type valueLog struct {
+	durable []*value.Record // The records that survive a reboot.
+	cached  []*value.Record // The records that a new process would find.
+	writing *logWrite       // The outstanding write, or nil.
+	// The length above which the driver rewrites the log. It is zero after a start or a failure, so
+	// that the next batch rewrites the log.
+	limit int
+}
+
+// logWrite is an append to the log, or a rewrite that replaces the log atomically.
+type logWrite struct {
+	records []*value.Record
+	rewrite bool
+}
+
+// logSlack is how many records the log may grow beyond twice the size of its latest rewrite.
+const logSlack = 16
+
+// onto returns the content of a log after the first n records of the write have reached it. A
+// rewrite has no effect until it is complete.
+func (w *logWrite) onto(log []*value.Record, n int) []*value.Record {
+	switch {
+	case !w.rewrite:
+		return slices.Concat(log, w.records[:n])
+	case n == len(w.records):
+		return w.records
+	}
+	return log
+}
+
+// openLog returns the records for a new process. Like the real driver, it syncs nothing. It discards
+// the records of a directory that has never been in a cluster, unless the node is standalone.
+func (p *process) openLog() []*value.Record {
+	log := &p.disk.log
+	if p.sim.opt.hasMembership() && p.configuration() == nil {
+		*log = valueLog{}
+	}
+	log.limit = 0
+	return slices.Clone(log.cached)
+}
+
+// appendBatch begins to store a batch that the core has issued, and schedules the end of the write.
+func (p *process) appendBatch(batch *value.Batch) {
+	s, log, life := p.sim, &p.disk.log, p.life
+	if !p.hasDirectory || log.writing != nil || slices.ContainsFunc(batch.Records, func(r *value.Record) bool { return !r.Valid() }) {
+		s.fail("%s appends without a directory, during another append, or an invalid record", p.name)
+		return
+	}
+	w := &logWrite{records: slices.Clone(batch.Records)}
+	if len(log.cached) >= log.limit && !s.opt.Mutants.Has(mutant.LogNeverRewritten) {
+		w = &logWrite{records: p.core.Values().Records(), rewrite: true}
+	}
+	s.stats.Appends++
+	s.trace("%s logs %d records (rewrite %v)", p.name, len(w.records), w.rewrite)
+	log.writing = w
+	s.after(s.writeTime(s.values.rand), func() {
+		if p.life == life && log.writing == w {
+			ok := p.finishAppend()
+			p.hint(life, func(now node.Instant) { p.core.Values().Appended(now, ok) })
+		}
+	})
+}
+
+// finishAppend ends the outstanding write to the log, and reports whether it has succeeded. A sync
+// covers only the records of its own write, because the kernel drops those of a failed sync.
+func (p *process) finishAppend() bool {
+	s, log := p.sim, &p.disk.log
+	if p.disk.full || !s.quiet && chance(s.values.rand, s.opt.Disk.Fail) {
+		s.trace("%s FAILS TO LOG", p.name)
+		p.tearAppend()
+		return false
+	}
+	s.trace("%s has logged", p.name)
+	w := log.writing
+	log.cached, log.writing = w.onto(log.cached, len(w.records)), nil
+	if !s.opt.Mutants.Has(mutant.LogNotSynced) {
+		log.durable = w.onto(log.durable, len(w.records))
+	}
+	if w.rewrite {
+		log.limit = 2*len(w.records) + logSlack
+	}
+	return true
+}
+
+// tearAppend ends the outstanding write to the log, if there is one. Any prefix of the write reaches
+// the page cache, and any prefix of that reaches the disk.
+func (p *process) tearAppend() {
+	log, r := &p.disk.log, p.sim.values.rand
+	w := log.writing
+	if w == nil {
+		return
+	}
+	p.sim.stats.TornAppends++
+	cached := pick(r, r.IntN(len(w.records)+1), len(w.records))
+	durable := pick(r, 0, r.IntN(cached+1), cached)
+	log.cached, log.durable = w.onto(log.cached, cached), w.onto(log.durable, durable)
+	log.writing, log.limit = nil, 0
+}
