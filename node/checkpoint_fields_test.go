@@ -34,6 +34,7 @@ func sharedExemptions() []exemption {
 		{dropped, "shared.stats", "Statistics are counted per process, and no rule reads them."},
 		{raised, "hybridClock.clock", "Each restored request draws a timestamp, and timestamps only have to rise."},
 		{derived, "shared.membership shared.disk highWater.ceiling", "They are loaded from the state directory, and what was not written may be lost."},
+		{derived, "shared.valueMachine", "The records are loaded from the log. A resumed lease reads its value again under a new ballot."},
 		{derived, "peerTable.nearest peerTable.values validity.grants validity.votes", "They are scratch space."},
 		{derived, "shared.published", "The new process reports its peers again."},
 		{derived, "layout.trees request.tree", "They cache trees that are computed from the configurations."},
@@ -47,6 +48,7 @@ func peerExemptions() []exemption {
 	return []exemption{
 		{raised, "peer.lastMessage", "A later time only delays the acceptance of a lower incarnation (R11)."},
 		{dropped, "peer.client", "It is only displayed, and the next reply sets it again."},
+		{dropped, "peer.wallAt", "Values wait for the next reading of the member's wall clock."},
 		{dropped, "peer.vote", "It only selects the members to ask. The terms of the votes are saved."},
 		{
 			dropped, `peer.unreachableAt peer.lastKeepAlive peer.unreachableFor peer.lastReply peer.lastSent

@@ -92,16 +92,18 @@ func TestRulesAreListedImplementedAndTested(t *testing.T) {
 	}
 }
 
-// Every rule of package membership must appear in a comment of its code, and in the name of a test
-// in this package, where the machine runs inside real nodes.
-func TestMembershipRulesAreImplementedAndTested(t *testing.T) {
-	files := source(t, "membership")
-	doc := func(name string) bool { return filepath.Base(name) == "doc.go" }
-	rules := numbers(files, doc, `^//\t(M\d+) `)
-	inCode := numbers(files, func(name string) bool { return !doc(name) }, `//.*?\b(M\d+)\b`)
-	inTests := numbers(source(t, "."), func(string) bool { return true }, `^func Test(M\d+)_`)
-	if len(rules) == 0 || !slices.Equal(rules, inCode) || !slices.Equal(rules, inTests) {
-		t.Errorf("doc.go has the rules %v, the code has %v, and the tests have %v", rules, inCode, inTests)
+// Every rule of the packages membership and value must appear in a comment of its code, and in the
+// name of a test in this package, where the machines run inside real nodes.
+func TestRulesOfSubpackagesAreImplementedAndTested(t *testing.T) {
+	for _, pkg := range []struct{ dir, rule string }{{"membership", `(M\d+)`}, {"value", `(V\d+)`}} {
+		files := source(t, pkg.dir)
+		doc := func(name string) bool { return filepath.Base(name) == "doc.go" }
+		rules := numbers(files, doc, `^//\t`+pkg.rule+` `)
+		inCode := numbers(files, func(name string) bool { return !doc(name) }, `//.*?\b`+pkg.rule+`\b`)
+		inTests := numbers(source(t, "."), func(string) bool { return true }, `^func Test`+pkg.rule+`_`)
+		if len(rules) == 0 || !slices.Equal(rules, inCode) || !slices.Equal(rules, inTests) {
+			t.Errorf("%s/doc.go has the rules %v, the code has %v, and the tests have %v", pkg.dir, rules, inCode, inTests)
+		}
 	}
 }
 

@@ -29,10 +29,12 @@
 //
 // # What is not proved
 //
-// The specification says nothing about liveness. It makes these assumptions:
+// The specification says nothing about liveness, or about the values of locks. The Spin models in
+// node/model check the rules of values within bounds. The specification makes these
+// assumptions:
 //
 //   - All nodes agree on the voters of each version, and consecutive versions differ by one voter.
-//     The Spin models in node/membership/model check that within bounds.
+//     The Spin models in node/model check that within bounds.
 //   - The lease TTL never changes.
 //   - Only one process at a time uses a member's state directory, which is never rolled back.
 //   - Tokens are covered only if the members have state directories.

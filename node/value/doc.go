@@ -94,5 +94,5 @@
 // by the time that any member forgets the later write. A value without an expiry has an endless
 // Keep, so the record of its deletion is never forgotten.
 //
-// The subdirectory "model" contains Spin models of these rules.
+// The directory node/model contains Spin models of these rules.
 package value

@@ -1,5 +1,5 @@
 /*
- * Definitions that both models share.
+ * Definitions that the models share.
  *
  * A set of hosts is a bit mask. Each host is wiped at most once, so a host has at most two state
  * directories: its first one, and a new one. A set of directories is therefore a pair of masks: the

@@ -1,0 +1,549 @@
+package node
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/node/value"
+)
+
+// clockError is G in these tests.
+const clockError = oneT
+
+// valueCluster returns a cluster of n voters with state directories and the given mutants.
+func valueCluster(tb testing.TB, n int, mutants ...mutant.Mutant) *cluster {
+	tb.Helper()
+	c := newCluster(tb, 0, func(cfg *Config) {
+		cfg.Bootstrap, cfg.ClockError, cfg.Mutants, cfg.Limits.Values = letters(n), clockError, mutant.Of(mutants...), 300
+	})
+	c.disks = map[string]*PersistentState{}
+	for _, name := range letters(n) {
+		c.join(name, letters(n))
+	}
+	c.run(2 * oneT)
+	c.reset()
+	return c
+}
+
+// holder is a lease that uses the value of its lock.
+type holder struct {
+	*cluster
+	name string
+	call CallID
+}
+
+// acquire waits until the named node holds a lock.
+func (c *cluster) acquire(name, lock string) holder {
+	c.tb.Helper()
+	call := c.lock(name, lock)
+	c.await(name, 4*oneT, func(e *Event) bool { return e.Type == EventAcquired && e.Call == call })
+	c.mustAcquire(name, call)
+	return holder{c, name, call}
+}
+
+// await runs the cluster until a node has emitted a matching event, or until d has passed. It returns
+// the event, or nil.
+func (c *cluster) await(name string, d Duration, match func(*Event) bool) *Event {
+	c.tb.Helper()
+	for end := c.now.Add(d); ; c.run(Millisecond) {
+		if i := slices.IndexFunc(c.events[name], func(e Event) bool { return match(&e) }); i >= 0 {
+			return &c.events[name][i]
+		}
+		if c.now >= end {
+			return nil
+		}
+	}
+}
+
+// result starts an operation, and waits up to d for its result. It returns nil if there is none.
+func (c *cluster) result(name string, d Duration, start func(Values, Instant)) *value.Result {
+	c.tb.Helper()
+	c.events[name] = slices.DeleteFunc(c.events[name], func(e Event) bool { return e.Type == EventValue })
+	start(c.nodes[name].Values(), c.clock(name))
+	c.collect(name)
+	if e := c.await(name, d, func(e *Event) bool { return e.Type == EventValue }); e != nil {
+		return e.Value
+	}
+	return nil
+}
+
+func (h holder) read() *value.Result {
+	h.tb.Helper()
+	return h.result(h.name, 2*oneT, func(v Values, now Instant) { v.Read(now, h.call, value.SpaceUser) })
+}
+
+// write waits up to d for the result.
+func (h holder) write(next value.Value, d Duration) *value.Result {
+	h.tb.Helper()
+	return h.result(h.name, d, func(v Values, now Instant) { v.Write(now, h.call, value.SpaceUser, next) })
+}
+
+// must returns the value of a successful result.
+func (c *cluster) must(result *value.Result) value.Value {
+	c.tb.Helper()
+	if result == nil || result.Failure != 0 {
+		c.tb.Fatalf("got the result %+v, want a success", result)
+	}
+	return result.Value
+}
+
+// set writes a value under a lease of its own.
+func (c *cluster) set(name, lock string, v value.Value) {
+	c.tb.Helper()
+	h := c.acquire(name, lock)
+	c.must(h.read())
+	c.must(h.write(v, 2*oneT))
+	c.unlock(name, h.call)
+}
+
+// get reads the data of lock L under a lease of its own, and writes the value back.
+func (c *cluster) get(name string) string {
+	c.tb.Helper()
+	h := c.acquire(name, "L")
+	defer c.unlock(name, h.call)
+	return c.must(h.write(c.must(h.read()), 2*oneT)).Data
+}
+
+// abandon reads lock L at the given members, and then stores a value only at the node itself.
+func (c *cluster) abandon(name, readAt string, v value.Value) {
+	c.tb.Helper()
+	h := c.acquire(name, "L")
+	c.only(readAt)
+	c.must(h.read())
+	c.only(name)
+	h.write(v, oneT/16)
+	c.unlock(name, h.call)
+}
+
+// only drops the requests of package value, except for those to the members with the given letters.
+func (c *cluster) only(members string) {
+	c.filter = func(m *Message) verdict {
+		if m.Type == MsgValue && !strings.Contains(members, m.To) {
+			return drop
+		}
+		return pass
+	}
+}
+
+func (c *cluster) scan(name string, q value.Query) *value.Result {
+	c.tb.Helper()
+	return c.result(name, 2*oneT, func(v Values, now Instant) { v.Scan(now, q) })
+}
+
+// expiring returns a value that expires after d. Without errors, the wall clocks show the true time.
+func (c *cluster) expiring(data string, d Duration) value.Value {
+	return value.Value{Data: data, Expires: int64(c.now.Add(d))}
+}
+
+// restart crashes the named nodes at the same time, and waits for the end of their quarantine.
+func (c *cluster) restart(names ...string) {
+	c.tb.Helper()
+	for _, name := range names {
+		c.syncing[name] = false
+		c.start(name)
+	}
+	c.run(2 * oneT)
+}
+
+// setWall gives the wall clock of a node an error.
+func (c *cluster) setWall(name string, off Duration) {
+	c.nodes[name].SetWallClock(c.clock(name), int64(c.now.Add(off)))
+	c.collect(name)
+}
+
+// wantStory checks that a story ends as wanted, and that it ends differently with each mutant.
+func wantStory(t *testing.T, members int, want string, story func(*cluster) string, mutants ...mutant.Mutant) {
+	t.Helper()
+	if got := story(valueCluster(t, members)); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+	for _, m := range mutants {
+		if story(valueCluster(t, members, m)) == want {
+			t.Errorf("the story does not catch the mutant %v", m)
+		}
+	}
+}
+
+// outcome describes a result for wantStory.
+func outcome(r *value.Result) string {
+	switch {
+	case r == nil:
+		return "no result"
+	case r.Failure != 0:
+		return strings.TrimSpace(fmt.Sprint(r.Failure, " ", strings.Join(r.Members, "")))
+	}
+	return "ok " + r.Value.Data
+}
+
+// Members a and b are a majority of version 1. Their replies do not finish a write if that of b names
+// version 2, because other voters may have copied the records of b before the write arrived.
+func TestV1_RepliesOfDifferentVersionsDoNotAddUp(t *testing.T) {
+	wantStory(t, 3, "no result", func(c *cluster) string {
+		h := c.acquire("a", "L")
+		c.must(h.read())
+		c.must(h.write(c.expiring("old", oneT), oneT))
+		var late []Message
+		c.filter = func(m *Message) verdict {
+			if m.Type == MsgValue && m.Value.Kind == value.Store && m.To == "b" {
+				late = append(late, *m)
+			}
+			return pass
+		}
+		c.syncing["b"], c.syncing["c"] = true, true
+		h.write(c.expiring("new", oneT), oneT/16)
+		reply := Message{
+			Type: MsgValueReply, From: "b", To: "a", FromIncarnation: c.nodes["b"].inc, Fingerprint: c.nodes["b"].fingerprint,
+			Cluster: late[0].Cluster, Directory: c.disks["b"].Membership.Directory, Version: 2,
+			Value: &value.Message{Kind: value.StoreReply, Round: late[0].Value.Round},
+		}
+		return outcome(c.result("a", oneT/16, func(_ Values, now Instant) { c.nodes["a"].Step(now, reply) }))
+	}, mutant.StoredUnderAnyVersion)
+}
+
+func TestV2_BallotsAndFencingTokensShareOneSequence(t *testing.T) {
+	c := valueCluster(t, 3)
+	c.set("a", "L", value.Value{Data: "x"})
+	ballot := c.logs["a"][0].Ballot
+	h := c.acquire("b", "L")
+	token := c.token("b", h.call, oneT/8)
+	c.must(h.write(c.must(h.read()), oneT))
+	if next := c.logs["b"][0].Ballot; token <= ballot || next <= token {
+		t.Errorf("got ballot %d, token %d and ballot %d, want rising numbers", ballot, token, next)
+	}
+}
+
+func TestV3_ReadHidesAnUnfinishedWrite(t *testing.T) {
+	wantStory(t, 3, `"" ""`, func(c *cluster) string {
+		c.abandon("c", "abc", c.expiring("failed", 2*oneT))
+		c.only("ab")
+		first := c.get("a")
+		c.only("bc")
+		return fmt.Sprintf("%q %q", first, c.get("b"))
+	}, mutant.NoWriteBack, mutant.WriteBackIfDifferent)
+}
+
+func TestV3_ExpiredValueDoesNotReturnWhenTheClocksGoBack(t *testing.T) {
+	wantStory(t, 3, `"" ""`, func(c *cluster) string {
+		c.set("a", "L", c.expiring("x", oneT))
+		c.run(oneT)
+		first := c.get("a")
+		for _, name := range letters(3) {
+			c.setWall(name, -clockError)
+		}
+		c.run(oneT / 2)
+		return fmt.Sprintf("%q %q", first, c.get("b"))
+	}, mutant.ExpiryNotWritten)
+}
+
+// The numbers are those in docs/internals/PROTOCOL.md.
+func TestV3_RoundsOfEachOperation(t *testing.T) {
+	c := valueCluster(t, 3)
+	c.only("ab")
+	wantRounds := func(what string, want int, operation func()) {
+		t.Helper()
+		c.reset()
+		operation()
+		if _, byType := c.count(); byType[MsgValueReply] != want {
+			t.Errorf("%s takes %d rounds, want %d", what, byType[MsgValueReply], want)
+		}
+	}
+	var h holder
+	wantRounds("a lock with a token", 0, func() { h = c.acquire("a", "L"); c.token("a", h.call, oneT) })
+	wantRounds("a first read", 2, func() { c.must(h.write(c.must(h.read()), oneT)) })
+	wantRounds("a second read", 0, func() { c.must(h.write(c.must(h.read()), oneT)) })
+	wantRounds("a further write", 1, func() { c.must(h.write(c.expiring("x", oneT), oneT)) })
+	wantRounds("a write with a later expiry", 2, func() { c.must(h.write(c.expiring("y", 100*oneT), oneT)) })
+	c.unlock("a", h.call)
+	wantRounds("an update with the same lifetime", 2, func() { c.set("a", "L", c.expiring("z", 100*oneT)) })
+}
+
+func TestV4_FinishedWriteSurvivesAPowerFailure(t *testing.T) {
+	wantStory(t, 3, "durable", func(c *cluster) string {
+		h := c.acquire("a", "L")
+		c.must(h.read())
+		c.must(h.write(value.Value{Data: "old"}, oneT))
+		for _, name := range letters(3) {
+			c.syncing[name] = true
+		}
+		if h.write(value.Value{Data: "durable"}, oneT/2) == nil {
+			c.must(c.result("a", oneT/16, func(Values, Instant) { c.finishAppend("a"); c.finishAppend("b") }))
+		}
+		c.restart(letters(3)...)
+		return c.get("c")
+	}, mutant.StoredBeforeSynced, mutant.LogIgnored)
+}
+
+// rivalWrite stores a record at all members, as a second holder with a higher ballot would.
+func (c *cluster) rivalWrite(data string) {
+	c.tb.Helper()
+	r := *c.logs["a"][0]
+	r.Ballot, r.Data = r.Ballot+10, data
+	for _, name := range letters(3) {
+		c.nodes[name].Step(c.clock(name), Message{
+			Type: MsgValue, From: "x", To: name, FromIncarnation: Incarnation{Start: 1}, Fingerprint: c.nodes[name].fingerprint,
+			Cluster: c.nodes[name].latest().Cluster, Value: &value.Message{Kind: value.Store, Records: []*value.Record{&r}},
+		})
+		c.collect(name)
+	}
+}
+
+func TestV5_HolderThatFindsALaterWriteLosesItsLease(t *testing.T) {
+	wantStory(t, 3, "conflict, lost true, rival", func(c *cluster) string {
+		h := c.acquire("a", "L")
+		c.must(h.read())
+		c.must(h.write(value.Value{Data: "first"}, oneT))
+		c.rivalWrite("rival")
+		result := outcome(h.write(value.Value{Data: "second"}, oneT))
+		lost := c.event("a", EventLost, h.call) != nil
+		c.unlock("a", h.call)
+		return fmt.Sprintf("%s, lost %v, %s", result, lost, c.get("b"))
+	}, mutant.StoredBelowMark, mutant.ConflictIgnored)
+}
+
+func TestV5_HolderKeepsWritingAfterMembersRestart(t *testing.T) {
+	wantStory(t, 3, "ok second", func(c *cluster) string {
+		h := c.acquire("a", "L")
+		c.must(h.read())
+		c.must(h.write(value.Value{Data: "first"}, oneT))
+		c.run(oneT)
+		c.restart("b")
+		c.restart("c")
+		return outcome(h.write(value.Value{Data: "second"}, oneT))
+	}, mutant.NoNewBallot)
+}
+
+func TestV6_OneWrongClockDoesNotEndAValue(t *testing.T) {
+	wantStory(t, 3, "x", func(c *cluster) string {
+		c.set("a", "L", c.expiring("x", 100*oneT))
+		c.setWall("b", 1000*oneT)
+		c.run(oneT)
+		return c.get("b")
+	}, mutant.ExpiryByOwnClock)
+}
+
+// The two members that are up cannot tell which of their clocks is right.
+func TestV6_ReadFailsIfTheClocksLeaveTheExpiryOpen(t *testing.T) {
+	wantStory(t, 3, "clocks disagree, clocks disagree, ok forever", func(c *cluster) string {
+		c.run(10 * oneT)
+		c.set("a", "L", c.expiring("x", oneT))
+		c.set("a", "M", value.Value{Data: "forever"})
+		c.crash("c")
+		c.setWall("b", -10*oneT)
+		c.run(4 * oneT)
+		return fmt.Sprintf("%s, %s, %s", outcome(c.acquire("a", "L").read()), outcome(c.scan("a", value.Query{Lock: "L"})), outcome(c.acquire("a", "M").read()))
+	}, mutant.LateClockTrusted)
+}
+
+func TestV7_OlderValueDoesNotOutliveItsSuccessor(t *testing.T) {
+	replaceAndRead := func(c *cluster) string {
+		c.only("ab")
+		c.set("a", "L", c.expiring("short", oneT))
+		c.run(10 * oneT)
+		c.only("bc")
+		return c.get("b")
+	}
+	wantStory(t, 3, "", func(c *cluster) string {
+		c.set("a", "L", c.expiring("finished", 100*oneT))
+		return replaceAndRead(c)
+	}, mutant.ForgottenAtExpiry)
+	wantStory(t, 3, "", func(c *cluster) string {
+		c.abandon("c", "abc", c.expiring("unfinished", 100*oneT))
+		return replaceAndRead(c)
+	}, mutant.KeepNotExtended)
+	wantStory(t, 3, "", func(c *cluster) string {
+		c.abandon("c", "abc", c.expiring("unfinished", 100*oneT))
+		c.abandon("c", "bc", c.expiring("also unfinished", 100*oneT))
+		return replaceAndRead(c)
+	}, mutant.UnfinishedKeepTrusted)
+}
+
+func TestV7_MemberForgetsARecord6GAfterItsKeep(t *testing.T) {
+	c := valueCluster(t, 3)
+	c.set("a", "L", c.expiring("x", oneT))
+	c.set("a", "M", value.Value{Data: "forever"})
+	for _, step := range []struct {
+		after Duration
+		want  int
+	}{{8*clockError - oneT/8, 2}, {oneT, 1}} {
+		if c.run(step.after); c.nodes["b"].Status(c.clock("b")).Values != step.want {
+			t.Errorf("at %d, b has the records %v, want %d", c.now, c.nodes["b"].Values().Records(), step.want)
+		}
+	}
+}
+
+// fill writes count values of the maximum size, at changing majorities. It returns the lock names.
+func (c *cluster) fill(count int) []string {
+	c.tb.Helper()
+	var locks []string
+	for i := range count {
+		at := []string{"ab", "bc", "ca"}[i%3]
+		c.only(at)
+		locks = append(locks, fmt.Sprintf("L%03d", i))
+		c.set(at[:1], locks[i], value.Value{Data: strings.Repeat("x", value.MaxData)})
+	}
+	c.filter = nil
+	return locks
+}
+
+// list returns the names of the locks that have a value.
+func (c *cluster) list(name string, space value.Space) []string {
+	c.tb.Helper()
+	var locks []string
+	for q := (value.Query{Space: space}); ; {
+		page := c.scan(name, q)
+		c.must(page)
+		for _, r := range page.Records {
+			locks = append(locks, r.Lock)
+		}
+		if q.After = page.Next; q.After == "" {
+			return locks
+		}
+	}
+}
+
+func TestV8_ScanMergesThePagesOfAMajority(t *testing.T) {
+	c := valueCluster(t, 3)
+	want := c.fill(130)
+	c.set("a", want[0], value.Value{})
+	h := c.acquire("a", "job")
+	c.must(c.result("a", oneT, func(v Values, now Instant) { v.Read(now, h.call, value.SpaceJob) }))
+	c.must(c.result("a", oneT, func(v Values, now Instant) { v.Write(now, h.call, value.SpaceJob, value.Value{Data: "ran"}) }))
+	c.crash("c")
+	c.start("a") // A scan does not wait for the end of the quarantine.
+	c.start("b")
+	c.start("client")
+	if got := c.list("client", value.SpaceUser); !slices.Equal(got, want[1:]) || !c.nodes["a"].quarantined {
+		t.Errorf("got the values of %v, want those of %v during the quarantine", got, want[1:])
+	}
+	if got := c.list("client", value.SpaceJob); !slices.Equal(got, []string{"job"}) {
+		t.Errorf("got the jobs %v, want only job", got)
+	}
+	c.crash("b")
+	if got := outcome(c.scan("client", value.Query{Lock: want[1]})); got != "no quorum" {
+		t.Errorf("without a majority, a scan gives %q, want no quorum", got)
+	}
+}
+
+func TestV9_ValuesSurviveTheReplacementOfAllMembers(t *testing.T) {
+	wantStory(t, 3, "60 values", func(c *cluster) string {
+		c.fill(60)
+		for _, name := range []string{"d", "e", "f"} {
+			c.join(name, []string{"d", "e", "f"})
+		}
+		c.setPeers([]string{"d", "e", "f"}, letters(3)...)
+		c.run(16 * oneT)
+		c.wantVoters("def", "d", "e", "f")
+		for _, name := range letters(4) {
+			c.crash(name)
+		}
+		c.reset()
+		c.restart("e", "f")
+		if _, byType := c.count(); byType[MsgValue] != 0 {
+			t.Errorf("a restart causes %d value messages, want none", byType[MsgValue])
+		}
+		return fmt.Sprint(len(c.list("e", value.SpaceUser)), " values")
+	}, mutant.NoTransfer)
+}
+
+func TestV9_TransferWaitsForTheLog(t *testing.T) {
+	wantStory(t, 3, "true false", func(c *cluster) string {
+		c.fill(1)
+		c.syncing["d"] = true
+		c.join("d", letters(4))
+		c.setPeers(letters(4), letters(3)...)
+		c.run(4 * oneT)
+		before := c.nodes["d"].Status(c.clock("d")).Copying
+		c.finishAppend("d")
+		return fmt.Sprint(before, c.nodes["d"].Status(c.clock("d")).Copying)
+	}, mutant.TransferNotSynced)
+}
+
+// Only the proposer and d can write version 2. The other two voters could still finish a write under
+// version 1.
+func TestV9_TransferWaitsForSourcesThatNameTheVersion(t *testing.T) {
+	wantStory(t, 3, "true", func(c *cluster) string {
+		c.join("d", letters(4))
+		c.run(2 * oneT)
+		c.filter = func(m *Message) verdict {
+			if m.Membership != nil && m.Membership.Configuration.Committed() && m.Version == 2 {
+				for _, name := range letters(3) {
+					c.stuck[name] = c.disks[name].Membership.Configuration.Version == 1
+				}
+			}
+			return pass
+		}
+		c.setPeers(letters(4), letters(3)...)
+		c.run(4 * oneT)
+		c.wantVoters("abcd", "d")
+		return fmt.Sprint(c.nodes["d"].Status(c.clock("d")).Copying)
+	}, mutant.TransferFromAnyVersion)
+}
+
+func TestV10_MembersWithoutDirectoriesRefuseAtOnce(t *testing.T) {
+	c := readyCluster(t, 3, nil)
+	h, began := c.acquire("a", "L"), c.now
+	got := outcome(h.read()) + ", " + outcome(c.scan("a", value.Query{Lock: "L"}))
+	if want := "no state directory ab, no state directory ab"; got != want || c.now > began.Add(10*Millisecond) {
+		t.Errorf("got %q after %d ns, want %q at once", got, c.now.Sub(began), want)
+	}
+}
+
+func TestV10_FailedDisksStopValuesButNotLocks(t *testing.T) {
+	c := valueCluster(t, 3)
+	h := c.acquire("a", "L")
+	c.must(h.read())
+	c.full["b"] = true
+	c.must(h.write(value.Value{Data: "first"}, oneT))
+	c.full["c"] = true
+	if got := outcome(h.write(value.Value{Data: "second"}, oneT/16)); got != "disk failed bc" || !c.nodes["b"].Status(c.clock("b")).DiskFailing {
+		t.Errorf("got %q, want the failed disks of b and c at once", got)
+	}
+	c.full["c"] = false
+	c.run(oneT / 2)
+	c.must(h.write(c.must(h.read()), oneT))
+	c.crash("c")
+	if got := outcome(h.write(value.Value{Data: "third"}, 2*oneT)); got != "disk failed b" || c.event("a", EventLost, h.call) != nil {
+		t.Errorf("got %q, want the failed disk of b, and no lost lease", got)
+	}
+}
+
+func TestV10_FullTableRefusesOnlyNewKeys(t *testing.T) {
+	c := valueCluster(t, 3)
+	for i := range 300 {
+		r := &value.Record{Key: value.Key{Lock: fmt.Sprint(i)}, Ballot: 1, Keep: value.Never}
+		c.logs["a"], c.logs["b"] = append(c.logs["a"], r), append(c.logs["b"], r)
+	}
+	c.restart("a", "b")
+	if got := outcome(c.acquire("a", "L").read()); got != "full ab" {
+		t.Errorf("a new key gives %q, want full at a and b", got)
+	}
+	c.set("b", "7", value.Value{Data: "y"})
+}
+
+func TestV10_StoreWithAHugeBallotDoesNotBlockTheValue(t *testing.T) {
+	c := valueCluster(t, 3)
+	c.set("a", "L", value.Value{Data: "x"})
+	huge := *c.logs["a"][0]
+	huge.Ballot = MaxToken - 10
+	c.logs["a"][0] = &huge
+	c.rivalWrite("wrong")
+	c.run(oneT)
+	if got := c.get("b"); got != "x" {
+		t.Errorf("got %q, want x", got)
+	}
+}
+
+func TestValueOperationsInTheWrongOrderFail(t *testing.T) {
+	c := valueCluster(t, 3)
+	h := c.acquire("a", "L")
+	before := outcome(h.write(value.Value{Data: "x"}, 0))
+	c.must(h.read())
+	large := outcome(h.write(value.Value{Data: strings.Repeat("x", value.MaxData+1)}, 0))
+	c.unlock("a", h.call)
+	if before != "invalid" || large != "invalid" || c.nodes["a"].Values().Read(c.clock("a"), h.call, value.SpaceUser) {
+		t.Errorf("got %q before a read and %q for a large value, want invalid for both, and no read after the lease", before, large)
+	}
+}
