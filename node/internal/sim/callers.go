@@ -149,6 +149,7 @@ func (s *callers) cancel(c *call) {
 // scheduleUnlock decides how long a new lease lasts, and what happens during it.
 func (s *callers) scheduleUnlock(c *call) {
 	if c.scripted {
+		s.values.readLater(c, 0)
 		return
 	}
 	opt := &s.opt.Calls

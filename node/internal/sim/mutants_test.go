@@ -94,6 +94,14 @@ func findings() []finding {
 		{mutant.GrantIgnoresDrift, "restarts", 5},
 		{mutant.GrantsEvicted, "limits", 10},
 		{mutant.WallClock, "tokens", 20},
+		{mutant.NoWriteBack, "values", 100},
+		{mutant.StoredBelowMark, "values", 100},
+		{mutant.StoredBeforeSynced, "values", 50},
+		{mutant.LogIgnored, "values", 20},
+		{mutant.NoNewBallot, "values", 20},
+		{mutant.ConflictIgnored, "values", 100},
+		{mutant.ExpiryByOwnClock, "values", 30},
+		{mutant.LogNotSynced, "values", 50},
 	}
 }
 
@@ -104,6 +112,8 @@ func knownSeed(m mutant.Mutant) uint64 {
 		mutant.HighWaterOfOneFewer: 225, mutant.HighWaterNotRead: 50, mutant.DeadlineRetracted: 31, mutant.LossForgiven: 16,
 		mutant.NoWithdrawal: 34, mutant.InputBeforeTime: 112, mutant.QueuedIsFinal: 34,
 		mutant.AcceptedValueIgnored: 47, mutant.PromiseBroken: 22,
+		mutant.NoWriteBack: 16, mutant.StoredBelowMark: 14, mutant.ConflictIgnored: 19, mutant.StoredBeforeSynced: 6,
+		mutant.LogNotSynced: 6,
 	}[m])
 }
 
@@ -196,7 +206,7 @@ func profileOf(m mutant.Mutant) string {
 		}
 	}
 	for profile, scenarios := range map[string][]Scenario{
-		"membership": membershipScenarios(), "clean": restartScenarios(), "cached": speedScenarios(),
+		"membership": membershipScenarios(), "clean": restartScenarios(), "cached": speedScenarios(), "values": valueScenarios(),
 	} {
 		if slices.ContainsFunc(scenarios, func(sc Scenario) bool { return sc.mutant == m }) {
 			return profile

@@ -373,8 +373,8 @@ func ValuesProfile(o *Options) {
 	case 0, 1:
 		o.Values.BrokenLock, o.NoSpec = true, true
 	case 2: // The check against the specification would be slow with so many locks.
-		o.Locks, o.NoSpec, o.Limits.Values, o.Limits.HighWaterMarks = 50, true, 0, 0
-		o.Values.Large, o.Values.Use, o.Values.Job, o.Values.Expiring, o.Values.PeekEvery = true, 1, 0, o.Values.Expiring/4, ttl
-		o.Calls.Think, o.Calls.Hold, o.Calls.Again = ttl/4, ttl/16, 0
+		o.Locks, o.NoSpec, o.Limits.Values, o.Limits.HighWaterMarks = 70, true, 0, 0
+		o.Values.Large, o.Values.Use, o.Values.Job, o.Values.Expiring, o.Values.PeekEvery = true, 1, 0, o.Values.Expiring/8, ttl/2
+		o.Calls.Think, o.Calls.Hold, o.Calls.Again = ttl/8, ttl/32, 0
 	}
 }

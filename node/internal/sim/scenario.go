@@ -21,7 +21,9 @@ type Scenario struct {
 	fixed      bool          // The members have a fixed list instead of state directories.
 	five       bool          // The cluster has five members instead of three.
 	alone      bool          // The cluster has one member instead of three.
-	membership bool          // The scenario is one of membershipScenarios.
+	membership bool          // The scenario is one of membershipScenarios or valueScenarios.
+	values     bool          // The scenario is one of valueScenarios.
+	locks      int           // The number of locks, if there are several.
 	plays      func(*script)
 }
 
@@ -66,7 +68,7 @@ func Scenarios() []Scenario {
 			Name: "detour", Shows: "a leaf has granted the lock to a client that crashed; the next waiter uses the other leaf", length: 1,
 			mutant: mutant.NoDetour, kind: "driver", plays: grantedCrashes,
 		},
-	}, membershipScenarios(), restartScenarios(), speedScenarios())
+	}, membershipScenarios(), restartScenarios(), speedScenarios(), valueScenarios())
 }
 
 // Mutant returns the name of the mutant that the scenario exposes, or the empty string.
@@ -80,13 +82,16 @@ func (sc *Scenario) Mutant() string {
 // Options returns the options that run the scenario, with or without its mutant.
 func (sc *Scenario) Options(mutated bool) Options {
 	o := Options{
-		Seed: 1, Members: 3, Clients: 2, Directories: !sc.fixed, Locks: 1, TTL: node.Second, NoRotation: true, Net: NetOptions{Delay: node.Millisecond},
+		Seed: 1, Members: 3, Clients: 2, Directories: !sc.fixed, Locks: max(1, sc.locks), TTL: node.Second, NoRotation: true, Net: NetOptions{Delay: node.Millisecond},
 		Disk: DiskOptions{Write: node.Millisecond}, Faulty: sc.length * node.Second, Change: ChangeOptions{Spares: sc.spares}, scenario: sc,
 	}
 	if sc.five {
 		o.Members = 5
 	} else if sc.alone {
 		o.Members = 1
+	}
+	if sc.values {
+		o.Values = ValueOptions{Use: 1, ClockError: node.Second}
 	}
 	if mutated && sc.mutant != 0 {
 		o.Mutants = mutant.Of(sc.mutant)
@@ -183,14 +188,17 @@ func (s *script) makeCalls(who int) {
 func (s *script) lock(when node.Duration, who int) { s.lockWith(when, who, node.CallOptions{}) }
 
 func (s *script) lockWith(when node.Duration, who int, opt node.CallOptions) {
-	s.call(when, who, func() {
-		p := s.procs[who]
-		p.slots = append(p.slots, slot{last: true})
-		c := s.callers.newCall(p, len(p.slots)-1, lockName(0))
-		c.scripted, c.resumable = true, s.opt.Restart.Resumable > 0
-		s.made[who] = c
-		s.callers.ask(c, opt)
-	})
+	s.call(when, who, func() { s.callers.ask(s.newCall(who, lockName(0)), opt) })
+}
+
+// newCall returns a call of a node whose end the script decides.
+func (s *script) newCall(who int, lock string) *call {
+	p := s.procs[who]
+	p.slots = append(p.slots, slot{last: true})
+	c := s.callers.newCall(p, len(p.slots)-1, lock)
+	c.scripted, c.resumable = true, s.opt.Restart.Resumable > 0
+	s.made[who] = c
+	return c
 }
 
 // unlock ends the lease of a node's latest call. If an inserted restart has delayed that lease, the

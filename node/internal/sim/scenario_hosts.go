@@ -97,12 +97,17 @@ func (s *script) separate(from, to node.Duration, these, those string) {
 
 // loseCommits loses the token proposals from some nodes to others for an interval.
 func (s *script) loseCommits(from, to node.Duration, senders, receivers string) {
-	s.at(from, func() {
-		s.net.loses = func(m *node.Message) bool {
-			return m.Type == node.MsgCommit && slices.Contains(s.list(senders), m.From) && slices.Contains(s.list(receivers), m.To)
-		}
+	s.lose(from, to, func(m *node.Message) bool {
+		return m.Type == node.MsgCommit && slices.Contains(s.list(senders), m.From) && slices.Contains(s.list(receivers), m.To)
 	})
-	s.at(to, func() { s.net.loses = nil })
+}
+
+// lose loses the selected messages for an interval.
+func (s *script) lose(from, to node.Duration, selects func(*node.Message) bool) {
+	active, others := false, s.net.loses
+	s.net.loses = func(m *node.Message) bool { return active && selects(m) || others != nil && others(m) }
+	s.at(from, func() { active = true })
+	s.at(to, func() { active = false })
 }
 
 // fillDisks makes the writes of some hosts fail for an interval.

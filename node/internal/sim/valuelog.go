@@ -17,6 +17,7 @@ type valueLog struct {
 	// The length above which the driver rewrites the log. It is zero after a start or a failure, so
 	// that the next batch rewrites the log.
 	limit int
+	hangs bool // Writes reach the page cache, but their syncs never return.
 }
 
 // logWrite is an append to the log, or a rewrite that replaces the log atomically.
@@ -45,7 +46,7 @@ func (w *logWrite) onto(log []*value.Record, n int) []*value.Record {
 func (p *process) openLog() []*value.Record {
 	log := &p.disk.log
 	if p.sim.opt.hasMembership() && p.configuration() == nil {
-		*log = valueLog{}
+		log.cached, log.durable = nil, nil
 	}
 	log.limit = 0
 	return slices.Clone(log.cached)
@@ -66,7 +67,7 @@ func (p *process) appendBatch(batch *value.Batch) {
 	s.trace("%s logs %d records (rewrite %v)", p.name, len(w.records), w.rewrite)
 	log.writing = w
 	s.after(s.writeTime(s.values.rand), func() {
-		if p.life == life && log.writing == w {
+		if p.life == life && log.writing == w && !log.hangs {
 			ok := p.finishAppend()
 			p.hint(life, func(now node.Instant) { p.core.Values().Appended(now, ok) })
 		}
@@ -105,6 +106,9 @@ func (p *process) tearAppend() {
 	p.sim.stats.TornAppends++
 	cached := pick(r, r.IntN(len(w.records)+1), len(w.records))
 	durable := pick(r, 0, r.IntN(cached+1), cached)
+	if log.hangs {
+		cached, durable = len(w.records), 0
+	}
 	log.cached, log.durable = w.onto(log.cached, cached), w.onto(log.durable, durable)
 	log.writing, log.limit = nil, 0
 }

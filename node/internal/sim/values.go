@@ -182,7 +182,7 @@ func (s *values) handleEvent(p *process, e *node.Event) {
 	case u.kind == giveUp:
 		s.nextUpdate(c)
 	default:
-		s.later(c, pick(s.rand, 0, 0, upTo(s.rand, s.opt.TTL/16)), func(u *update, now node.Instant) {
+		s.later(c, s.thinkTime(c), func(u *update, now node.Instant) {
 			s.write(c, u, result.Value, now)
 		})
 	}
@@ -212,7 +212,15 @@ func (s *values) retry(c *call, u *update, failure value.Failure) {
 
 func (s *values) nextUpdate(c *call) {
 	c.updates = c.updates[1:]
-	s.readLater(c, pick(s.rand, 0, upTo(s.rand, s.opt.TTL/16)))
+	s.readLater(c, s.thinkTime(c))
+}
+
+// thinkTime draws the time between two operations of a lease.
+func (s *values) thinkTime(c *call) node.Duration {
+	if c.scripted {
+		return 0
+	}
+	return pick(s.rand, 0, 0, upTo(s.rand, s.opt.TTL/16))
 }
 
 // dropUpdates forgets the updates of a call whose lease or process has ended.
