@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/node/membership"
 	"github.com/treequorum/dmutex/node/value"
 )
 
@@ -468,7 +469,7 @@ func TestV9_TransferWaitsForSourcesThatNameTheVersion(t *testing.T) {
 		c.join("d", letters(4))
 		c.run(2 * oneT)
 		c.filter = func(m *Message) verdict {
-			if m.Membership != nil && m.Membership.Configuration.Committed() && m.Version == 2 {
+			if m.Membership != nil && m.Membership.Kind == membership.Hello && m.Membership.Configuration.Version == 2 {
 				for _, name := range letters(3) {
 					c.stuck[name] = c.disks[name].Membership.Configuration.Version == 1
 				}
