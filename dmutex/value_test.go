@@ -64,6 +64,7 @@ func TestValueSurvivesARebootOfAllMembers(t *testing.T) {
 		s.wantValue("x", "l", "")
 		largest := strings.Repeat("\x00\xff", MaxValueBytes/2)
 		s.set("x", "l", largest)
+		s.set("a", "idle", "1") // Each start is followed by a rewrite of the log, which must keep this value.
 		s.set("a", "deleted", "soon")
 		s.set("b", "deleted", "")
 		wantError(t, s.update("a", "l", setTo(largest+"!")), ErrValueTooLarge, "1025 bytes")
@@ -72,6 +73,8 @@ func TestValueSurvivesARebootOfAllMembers(t *testing.T) {
 			s.wantValue("x", "l", largest)
 			s.wantValue("c", "deleted", "")
 		}
+		s.do("run abc abc, wait")
+		s.wantValue("b", "idle", "1")
 	})
 }
 
