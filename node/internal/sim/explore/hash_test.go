@@ -251,9 +251,9 @@ func hashRules() map[string]visit {
 		"request.local":            nameOf,
 		"lockState.grant":          requestOf,
 		"shared.learnedAt":         ahead,
-		// Package membership keeps its instants as plain numbers.
+		// Packages membership and value keep their instants as plain numbers.
 		"Machine.greetedAt": ahead, "Machine.bootstrapAfter": ahead, "proposer.next": ahead,
-		"contact.since": ahead, "contact.at": ahead, "removal.at": ahead,
+		"contact.since": ahead, "contact.at": ahead, "removal.at": ahead, "round.began": ahead, "round.sent": ahead,
 		"Machine.cfg": peersOf,
 	}
 	skip := func(fields ...string) {
@@ -264,6 +264,8 @@ func hashRules() map[string]visit {
 	// These fields matter only in situations that no world has: two processes with one name, wrong
 	// send times, or different lease TTLs.
 	skip("peer.lastAckSent", "session.sentAt", "session.openedAt", "session.echoed")
+	// This field matters only for the expiry of values, and no world has a value.
+	skip("peer.wallAt")
 	// These fields point to state that is hashed elsewhere.
 	skip("sessionTable.byName", "callTable.byID", "caller.local", "localLock.req", "queuedRequest.session")
 	skip("member.shared", "sessionTable.shared", "highWater.shared", "admin.shared", "admin.node")
@@ -294,9 +296,13 @@ func hashRules() map[string]visit {
 
 func nameOf(h *hasher, v reflect.Value) { h.text(v.Elem().FieldByName("name").String()) }
 
-// peersOf hashes the only setting of the membership machine that changes during a search.
+// peersOf hashes the only setting of the membership machine that changes during a search. The
+// settings of the value machine, whose type has the same name, never change.
 func peersOf(h *hasher, v reflect.Value) {
 	peers := v.FieldByName("Peers")
+	if !peers.IsValid() {
+		return
+	}
 	for i := range peers.Len() {
 		h.text(peers.Index(i).String())
 	}

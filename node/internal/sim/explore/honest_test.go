@@ -169,7 +169,7 @@ func pointers(v reflect.Value, where string, all map[uintptr]string) {
 			// These fields are immutable.
 			case "shared.cfg", "peerTable.index", "shared.layouts", "shared.published", "shared.disk",
 				"Machine.cfg", "Machine.state", "Machine.written", "Machine.placeholder", "Machine.pending",
-				"contact.Message", "proposer.value":
+				"contact.Message", "proposer.value", "round.request", "envelope.Message", "transfer.sources":
 			// These fields are dropped or replaced as a whole.
 			case "outbox.out", "shared.inbox", "requestTable.free", "requestTable.marked", "caller.reported":
 			default:

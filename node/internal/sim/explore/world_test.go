@@ -231,7 +231,8 @@ func (w *world) handleEvent(p *place, name string, e *node.Event) bool {
 
 // post puts a message in flight, or schedules it for immediate delivery.
 func (w *world) post(m *node.Message) {
-	keeps := m.Type.IsHeartbeat() || m.Membership != nil && m.Membership.Kind <= membership.HelloReply
+	// The transfer of values copies nothing here, so the order of its messages is of no interest.
+	keeps := m.Type.IsHeartbeat() || m.Value != nil || m.Membership != nil && m.Membership.Kind <= membership.HelloReply
 	from, to := w.index(m.From), w.index(m.To)
 	if w.cut >= 0 && (w.cut == to || w.cut == from) || keeps && to == w.asleep ||
 		!w.over && slices.Contains(w.sc.Always, m.Type) {
