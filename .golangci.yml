@@ -76,10 +76,10 @@ linters:
           files: ["!**/transport/gossip/*.go"]
           deny:
             - {pkg: github.com/hashicorp/memberlist, desc: only transport/gossip knows memberlist}
-        checker-only: # programs must not carry the checker
-          files: ["!**/internal/history/*.go", "!$test"]
+        checker-only: # of the programs, only dmutexlab may carry the checker
+          files: ["!**/internal/history/*.go", "!**/internal/chaos/linearizability.go", "!$test"]
           deny:
-            - {pkg: github.com/anishathalye/porcupine, desc: only tests check histories}
+            - {pkg: github.com/anishathalye/porcupine, desc: only tests and dmutexlab check histories}
             - {pkg: github.com/treequorum/dmutex/dmutex/internal/history, desc: only tests check histories}
         browser-only: # programs must not carry it
           files: ["!$test"]

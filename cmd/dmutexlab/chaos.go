@@ -32,6 +32,7 @@ moves and partitions the agents. The seed determines the schedule. chaos require
 
 A checker outside the cluster passes the run if all of the following hold:
   - No lock ever had two holders, and fencing tokens increased.
+  - With --values, the history of each counter was linearizable, so no acknowledged write was lost.
   - A lock was held in 90 % of the seconds in which a majority was connected.
   - Every worker acquired a lock soon after the last fault.
   - The longest-running agent used about the same resources as after a restart.
@@ -94,6 +95,7 @@ func (c *chaosCommand) addFlags(flags *pflag.FlagSet) {
 	flags.IntVar(&c.options.Workers, "workers", chaos.DefaultWorkers, "number of workers on each agent")
 	flags.IntVar(&c.options.Locks, "locks", chaos.DefaultLocks, "number of locks for which the workers compete")
 	flags.BoolVar(&c.options.Cached, "cached", false, "add a lock that one worker acquires constantly, so that its agent caches it")
+	flags.BoolVar(&c.options.Values, "values", false, "add workers that increment counters in the values of locks by compare-and-swap")
 	flags.BoolVar(&c.netns, "netns", false, "run each agent in a network namespace and partition them in the kernel (needs root, ip and nft)")
 	flags.BoolVar(&c.json, "json", false, "print only the report, as one JSON object")
 	flags.BoolVar(&c.plan, "plan", false, "print the fault schedule as one JSON object, and exit")

@@ -3,7 +3,8 @@
 // "dmutexlab demo".
 //
 // A [Target] is the cluster under test. [Run] injects the random faults of a [Plan] and checks
-// mutual exclusion, the order of fencing tokens, availability, recovery and resource leaks:
+// mutual exclusion, the order of fencing tokens, the linearizability of values, availability,
+// recovery and resource leaks:
 //
 //	report, err := chaos.Run(ctx, target, chaos.Options{For: time.Minute, Seed: 1, TTL: time.Second})
 //	if err == nil {

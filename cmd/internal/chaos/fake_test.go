@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -22,6 +23,7 @@ type fakeCluster struct {
 	mu     sync.Mutex
 	nodes  map[string]*fakeNode
 	locks  map[string]*fakeLease // The latest lease of each lock.
+	values map[string]string
 	tokens uint64
 	links  map[route]dmutextest.Link
 	calls  []string // The operations on nodes, in order.
@@ -36,7 +38,7 @@ type fakeNode struct {
 
 func newFakeCluster(n int, defect string) *fakeCluster {
 	f := &fakeCluster{
-		names: names(n), ttl: time.Second, epoch: time.Now(), defect: defect,
+		names: names(n), ttl: time.Second, epoch: time.Now(), defect: defect, values: make(map[string]string),
 		nodes: make(map[string]*fakeNode), locks: make(map[string]*fakeLease), links: make(map[route]dmutextest.Link),
 	}
 	for _, name := range f.names {
@@ -90,6 +92,9 @@ func (f *fakeCluster) change(node, how string, up bool) error {
 	case "kill", "shutdown":
 		n.up, n.stopped = false, false
 		n.incarnation++
+		if f.defect == "values in memory" && !slices.ContainsFunc(f.names, func(name string) bool { return f.nodes[name].up }) {
+			clear(f.values)
+		}
 		for _, l := range f.locks {
 			if l.node == node && f.defect == "a kill frees the lock" {
 				l.over = true
@@ -138,6 +143,25 @@ func (f *fakeCluster) Acquire(ctx context.Context, node, lock string) (Lease, er
 			return nil, ctx.Err()
 		}
 	}
+}
+
+func (f *fakeCluster) ReadValue(ctx context.Context, node, lock string) (string, error) {
+	return f.CompareAndSwap(ctx, node, lock, "no value equals this one", "")
+}
+
+// CompareAndSwap takes effect on a paused node too, but the caller then gets an error.
+func (f *fakeCluster) CompareAndSwap(_ context.Context, node, lock, expected, next string) (string, error) {
+	time.Sleep(time.Millisecond)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	n, found := f.nodes[node], f.values[lock]
+	if n.up && found == expected {
+		f.values[lock] = next
+	}
+	if !n.up || n.stopped {
+		return "", errors.New("no reply")
+	}
+	return found, nil
 }
 
 // fakeLease is renewed whenever its worker reads the deadline, as long as its node is running.

@@ -2,6 +2,7 @@ package chaos
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync"
 	"time"
@@ -193,12 +194,16 @@ func (i *injector) apply(ctx context.Context, f *injection) error {
 	}
 }
 
-// outage stops nodes by calling end, and later restarts them.
+// outage stops nodes by calling end for all of them at once, and later restarts them.
 func (i *injector) outage(ctx context.Context, f *injection, end func(string) error) error {
-	for _, n := range f.Nodes {
-		if err := end(n); err != nil {
-			return err
-		}
+	var ending sync.WaitGroup
+	errs := make([]error, len(f.Nodes))
+	for k, n := range f.Nodes {
+		ending.Go(func() { errs[k] = end(n) })
+	}
+	ending.Wait()
+	if err := errors.Join(errs...); err != nil {
+		return err
 	}
 	if !sleep(ctx, f.For) {
 		return nil

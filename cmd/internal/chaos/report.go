@@ -32,6 +32,7 @@ type Report struct {
 	Counts
 	Reused uint64 `json:"reused,omitempty"` // The number of leases that came from a cached lock.
 
+	Values       Values       `json:"values,omitzero"`
 	Availability Availability `json:"availability,omitzero"` // Demo does not check availability.
 	Healing      Healing      `json:"healing"`
 	Leaks        Leaks        `json:"leaks,omitzero"` // Demo does not check for leaks.
@@ -127,6 +128,10 @@ func (r *Report) Text() string {
 	}
 	row("overlaps", "%d", r.Overlaps)
 	row("tokens", "%d checked, %d out of order", r.Tokens, r.TokenFaults)
+	if v := r.Values; v.Counters > 0 {
+		row("values", "%d swaps acknowledged, %d with an unknown outcome, %d reads; the %d counters add up to %d",
+			v.Swaps, v.Unknown, v.Reads, v.Counters, v.Sum)
+	}
 	a := r.Availability
 	row("availability", "%.1f %%: a connected majority existed in %d of %d seconds; a lock was held in %d of them, and acquired in %d",
 		100*a.Ratio, a.Quorate, a.Seconds, a.Served, a.Acquired)

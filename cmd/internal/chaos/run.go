@@ -44,6 +44,9 @@ type Options struct {
 	// Cached adds a lock that one worker at a time acquires constantly and the others rarely, so that
 	// nodes cache it.
 	Cached bool
+	// Values adds one worker on each node that increments counters in the values of further locks.
+	// The history of each counter must be linearizable.
+	Values bool
 	// Log receives one line for each event, with the time since the start of the fault phase. Calls
 	// never overlap. It may be nil.
 	Log func(at time.Duration, text string)
@@ -89,7 +92,9 @@ func Run(ctx context.Context, target Target, o Options) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.checkAvailability(report)
+	if r.checkAvailability(report); r.Values {
+		r.counters.check(ctx, report)
+	}
 	if r.checkLeaks(ctx, report); ctx.Err() != nil {
 		return nil, ErrInterrupted
 	}
@@ -104,6 +109,7 @@ type run struct {
 	plan     *Plan
 	locks    []string
 	workers  []*worker
+	counters counters
 	injector *injector
 	// pace is how long workers hold each lock while faults are injected. If it is zero, the lengths
 	// are random and workers sometimes cancel their calls.
@@ -134,6 +140,7 @@ func newRun(target Target, o Options, plan *Plan, locks []string) *run {
 		checkers: make(map[string]*checker), errors: make(map[string]int),
 	}
 	r.narrator = faultLog{r}
+	r.counters = counters{run: r, history: make(map[string][]operation)}
 	for _, lock := range locks {
 		r.checkers[lock] = &checker{onEnd: func(in interval) {
 			r.service.record(in.entered, in.ended)
@@ -198,6 +205,12 @@ func (r *run) runWorkload(ctx context.Context) Healing {
 	defer stop()
 	for _, w := range r.workers {
 		workers.Go(func() { w.work(ctx) })
+	}
+	for i, node := range r.plan.Nodes {
+		if r.Values {
+			random := rand.New(rand.NewPCG(r.Seed, uint64(len(r.workers)+i)+1))
+			workers.Go(func() { r.counters.work(ctx, node, random) })
+		}
 	}
 	if r.injector.play(ctx); ctx.Err() != nil {
 		return Healing{}

@@ -30,12 +30,15 @@ func TestRunPassesACorrectCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(7, "")
 		rtt := 10 * time.Millisecond
-		r := runFake(t, f, Options{For: 2 * time.Minute, TTL: f.ttl, Seed: 1, RTT: rtt})
+		r := runFake(t, f, Options{For: 2 * time.Minute, TTL: f.ttl, Seed: 1, RTT: rtt, Values: true})
 		if err := r.Err(); err != nil {
 			t.Fatalf("%v\n%s", err, r.Text())
 		}
 		if r.Total < 200 || len(r.Faults) != len(Kinds()) || r.Skipped > 0 {
 			t.Errorf("%d faults of %d kinds, %d skipped; want at least 200 of %d kinds, 0 skipped", r.Total, len(r.Faults), r.Skipped, len(Kinds()))
+		}
+		if v := r.Values; v.Sum <= v.Swaps || v.Sum > v.Swaps+v.Unknown {
+			t.Errorf("the counters are %+v, want a sum that includes some swaps with an unknown outcome", v)
 		}
 		if r.Expired != 0 {
 			t.Errorf("%d workers finished after their deadline, want none", r.Expired)
@@ -89,15 +92,18 @@ func TestRunDetectsEachDefect(t *testing.T) {
 		"stuck":                 "acquired no lock within",
 		"rare":                  "a lock was held in",
 		"never caches":          "no node cached",
+		"values in memory":      "not linearizable",
 		"leak":                  "goroutines",
 	} {
 		t.Run(defect, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newFakeCluster(5, defect)
-				r := runFake(t, f, Options{For: time.Minute, TTL: f.ttl, Seed: 3, Cached: defect == "never caches"})
-				err := r.Err()
-				if !errors.Is(err, ErrVerdict) || !strings.Contains(err.Error(), want) || len(r.Failures) != 1 {
-					t.Errorf("the verdict is %v, want one failure that says %q", err, want)
+				r := runFake(t, f, Options{
+					For: time.Minute, TTL: f.ttl, Seed: 3, Cached: defect == "never caches", Values: defect == "values in memory",
+				})
+				err, other := r.Err(), func(failure string) bool { return !strings.Contains(failure, want) }
+				if !errors.Is(err, ErrVerdict) || slices.ContainsFunc(r.Failures, other) {
+					t.Errorf("the verdict is %v, want only failures that say %q", err, want)
 				}
 				if !strings.Contains(r.Text(), "FAIL: ") {
 					t.Errorf("the text has no FAIL:\n%s", r.Text())

@@ -46,6 +46,11 @@ type Target interface {
 	// Acquire waits for a lock through the given node until ctx is done. It fails if the node is
 	// down or exits during the call.
 	Acquire(ctx context.Context, node, lock string) (Lease, error)
+	// ReadValue reads the value of a lock under that lock. The empty string stands for no value.
+	ReadValue(ctx context.Context, node, lock string) (string, error)
+	// CompareAndSwap writes next if the value of the lock equals expected. It returns the value that
+	// it found. After an error, the write may have happened.
+	CompareAndSwap(ctx context.Context, node, lock, expected, next string) (found string, err error)
 }
 
 // Network is the part of [dmutextest.Faults] that both relays and packet filters provide. That
