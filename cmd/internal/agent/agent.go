@@ -24,12 +24,13 @@ import (
 
 // agent is a running node with its HTTP API.
 type agent struct {
-	config   *config
-	log      *logrus.Entry
-	node     *dmutex.Node
-	server   *api.Server
-	listener *net.TCPListener
-	stops    chan os.Signal // receives SIGINT and SIGTERM
+	config    *config
+	log       *logrus.Entry
+	node      *dmutex.Node
+	server    *api.Server
+	listener  *net.TCPListener
+	stops     chan os.Signal // receives SIGINT and SIGTERM
+	temporary bool           // whether the state directory is removed when the agent stops
 }
 
 // Run runs an agent until it receives SIGINT or SIGTERM, ctx ends, or the node fails. It writes its
@@ -52,6 +53,14 @@ func Run(ctx context.Context, opts Options, stderr io.Writer) error {
 	defer closeLog()
 	a := &agent{config: c, log: log.WithField(logfield.Node, c.node.Name), stops: make(chan os.Signal, 2)}
 	defer signal.Stop(a.stops)
+	if c.Dev {
+		if c.node.StateDir, a.temporary, err = devStateDir(c.api); err != nil {
+			return fmt.Errorf("cannot start: %w", err)
+		}
+		if a.temporary {
+			defer os.RemoveAll(c.node.StateDir)
+		}
+	}
 	if err := a.start(ctx); err != nil {
 		return err
 	}
@@ -75,11 +84,6 @@ func (a *agent) start(ctx context.Context) (err error) {
 	for _, name := range unknownVariables(os.Environ()) {
 		a.log.WithField(logfield.Variable, name).Warn("this environment variable is not a setting, and is ignored" + suggestVariable(name))
 	}
-	if c.Dev {
-		if c.node.StateDir, err = devStateDir(c.api); err != nil {
-			return fmt.Errorf("cannot start: %w", err)
-		}
-	}
 	if a.listener, err = c.listenAPI(ctx); err != nil {
 		return err
 	}
@@ -91,8 +95,12 @@ func (a *agent) start(ctx context.Context) (err error) {
 		return fmt.Errorf("cannot start: %w", c.attribute(err))
 	}
 	events.node.Store(a.node)
+	locks := a.node.Proxy()
+	if a.temporary {
+		locks = withoutSuccessor{locks}
+	}
 	a.server = api.NewServer(api.ServerConfig{
-		Node: a.node, Locks: a.node.Proxy(), TTL: c.node.LeaseTTL, Drift: c.node.MaxClockDrift,
+		Node: a.node, Locks: locks, TTL: c.node.LeaseTTL, Drift: c.node.MaxClockDrift,
 		Clock: proxy.Now, BootID: runner.BootID(), Processes: runner.Processes{}, Log: a.log,
 		Token: c.token, AnyHost: a.isExposed(), Metrics: metricsHandler(a.node), History: events.entries,
 	})

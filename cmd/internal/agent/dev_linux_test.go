@@ -8,12 +8,12 @@ import (
 
 func TestDevRejectsAPlantedStateDirectory(t *testing.T) {
 	t.Setenv("TMPDIR", t.TempDir())
-	dir, _ := devStateDir("127.0.0.1:1")
+	dir, _, _ := devStateDir("127.0.0.1:1")
 	t.Setenv("HOME", "")
-	if again, err := devStateDir("127.0.0.1:1"); again != dir || errors.Join(err, os.Remove(dir), os.Symlink(t.TempDir(), dir)) != nil {
+	if again, _, err := devStateDir("127.0.0.1:1"); again != dir || errors.Join(err, os.Remove(dir), os.Symlink(t.TempDir(), dir)) != nil {
 		t.Fatalf("got %q, %v; want the directory %q again", again, err, dir)
 	}
-	if _, err := devStateDir("127.0.0.1:1"); err == nil {
+	if _, _, err := devStateDir("127.0.0.1:1"); err == nil {
 		t.Error("a symbolic link was accepted")
 	}
 }

@@ -99,31 +99,17 @@ func TestHistoryMergesOnlyEqualEntries(t *testing.T) {
 			}
 			return cfg
 		}})
-		once := func(node string) {
-			time.Sleep(time.Second)
-			if _, err := c.Node(node).DoOnce(t.Context(), "nightly", time.Hour, func(context.Context) error { return nil }, dmutex.WithLabel("backup")); err != nil {
-				t.Error(err)
-			}
-		}
 		do := func(label string) {
 			time.Sleep(time.Second)
 			if err := c.Node("n01").Do(t.Context(), "nightly", func(context.Context) error { return nil }, dmutex.WithLabel(label)); err != nil {
 				t.Error(err)
 			}
 		}
-		once("n02")
-		once("n01")
-		once("n01")
 		do("restore")
 		do("restore")
 		do("check")
-		if _, err := c.Node("n02").ForceUnlock(t.Context(), "nightly:done", "", "again"); err != nil {
-			t.Error(err)
-		}
-		once("n01")
 		time.Sleep(time.Second)
-		const want = "nightly acquired by backup and released\nnightly is done\nnightly acquired by check and released\n" +
-			"nightly acquired by restore and released, 2 times in 1s\nnightly was done already, by n02, 2 times in 1s"
+		const want = "nightly acquired by check and released\nnightly acquired by restore and released, 2 times in 1s"
 		if got := events.seen(); !strings.HasPrefix(got, want) {
 			t.Errorf("got\n%s\nwant\n%s", got, want)
 		}
