@@ -24,6 +24,8 @@ import (
 
 // fakeNode reports the state that a test has set.
 type fakeNode struct {
+	api.Node // The page calls none of the remaining methods.
+
 	mu     sync.Mutex
 	shows  status.Cluster
 	events []status.HistoryEntry
@@ -91,8 +93,9 @@ func (n *fakeNode) Lock(context.Context, proxy.Request) (proxy.Lease, error) {
 	return nil, errors.New("the page acquires no locks")
 }
 
-func (n *fakeNode) ForceUnlock(context.Context, string, string, string) (status.Forced, error) {
-	return status.Forced{}, errors.New("the page forces no unlocks")
+func (n *fakeNode) Jobs(context.Context) ([]status.Job, error) {
+	began := time.Date(2026, 1, 2, 3, 0, 1, 0, time.UTC)
+	return []status.Job{{Name: "backup", Host: "n2", Began: began, Ended: began.Add(724 * time.Second)}}, nil
 }
 
 func (n *fakeNode) Claim(context.Context, string, string) (proxy.Lease, error) {
@@ -198,10 +201,6 @@ func cluster(n int) *fakeNode {
 			Name: "stuck", Missing: missing, Needed: missing[:min(2, len(missing))], Waiting: 1, Path: []string{},
 			Holder:  &status.Holder{Caller: status.Caller{Node: n2, Since: 100 * ms}, LeaseID: "2.2.3.4"},
 			Waiters: []status.Waiter{{Caller: status.Caller{Node: s.Members[0].Name, Since: 2000 * ms}, Position: 1}},
-		},
-		{
-			Name: "backup:done", Available: true,
-			Holder: &status.Holder{Caller: status.Caller{Node: n2, Label: "done", Since: 724_000 * ms}, Holds: true, Detached: 3_600_000 * ms, Confirmed: true, LeaseID: "3.2.3.4"},
 		},
 	}
 	return &fakeNode{shows: s, events: []status.HistoryEntry{

@@ -61,7 +61,9 @@ func testWords(t testing.TB, browser chromium) {
 	} {
 		p.await(member+" is "+want, fmt.Sprintf(`[...document.querySelector("#members tr[data-key=%s]").cells].map((c) => c.innerText.trim()).join("|") === %s`, member, quote(want)))
 	}
-	p.await("a job that is done is no lock", `document.querySelector("#done").innerText === "backup done by n02 12m ago" && document.querySelectorAll("#locks tbody tr").length === 3`)
+	p.await("the last success of the job", `[...document.querySelectorAll("#jobs tbody :is(th, td)")].map((c) => c.innerText.trim()).join("|") ===
+		"backup|n2|2026-01-02 03:00:01 UTC|12m4s"`)
+	p.shows("#jobs-part", "Last success of each job")
 	p.do(chromedp.Click("#locks tr:nth-child(2) a"))
 	p.shows("#lock-title", "nightly")
 	for _, fact := range []string{"n01", "1m2", "42", "backup.sh --all", "4711", "1.2.3.4"} {
@@ -212,8 +214,8 @@ func testMany(t testing.TB, browser chromium) {
 	node.manyLocks(400)
 	p := open(t, browser, serve(t, node, ""), wide, high)
 	p.await("it is live", isLive)
-	p.await("a hundred are shown", `document.querySelectorAll("#locks tbody tr, #done li").length === 100`)
-	p.shows("#locks-note", "304 more locks are not shown")
+	p.await("a hundred are shown", `document.querySelectorAll("#locks tbody tr").length === 100`)
+	p.shows("#locks-note", "303 more locks are not shown")
 	p.text(`(() => { window.first = document.querySelector("#locks tbody tr"); window.touched = 0;
 		new MutationObserver((all) => all.forEach((m) => { if (m.type === "childList" && m.target.closest("#locks tbody") === m.target) window.touched++; }))
 			.observe(document.querySelector("#locks tbody"), {childList: true, subtree: true}); })()`)

@@ -54,7 +54,7 @@ func TestAllFilesAndReferencesAreServed(t *testing.T) {
 func TestFilesUseNoUnsafeConstructs(t *testing.T) {
 	wrong := regexp.MustCompile(`innerHTML|outerHTML|insertAdjacentHTML|document\.write|DOMParser|\beval\(|new Function|javascript:|` +
 		`\sstyle=|\son[a-z]+=|<style|localStorage|document\.cookie|@import|url\(|` +
-		`\bDate\b`) // The browser's wall clock may be wrong.
+		`\bDate\b(?:[^.]|\.now)`) // The browser's wall clock may be wrong. Date.parse does not read it.
 	address := regexp.MustCompile(`(?:https?:)?//[a-z0-9.-]+\.[a-z]+`)
 	files, err := fs.Glob(assets, "assets/*")
 	if err != nil {

@@ -3,15 +3,16 @@
 
 import { Drawing } from "./draw.js";
 import { Feed } from "./feed.js";
-import { ago, configurationText, count, detailsText, doneJob, holderName, hostOf, noticesText, placeOf, printable, some, duration, startsText, stateOf, stateText, whyNot } from "./format.js";
+import { ago, configurationText, count, detailsText, holderName, hostOf, noticesText, placeOf, printable, some, duration, startsText, stateOf, stateText, utc, whyNot } from "./format.js";
 
-const MAX_LOCKS = 100; // the number of rows in the table of locks
+const MAX_LOCKS = 100; // the number of rows in the tables of locks and jobs
 const FEW_LOCKS = 9; // With fewer locks, the search field is hidden.
 const FEW_EVENTS = 12; // the number of events that are shown at first
 const MAX_EVENTS = 1000;
 const DEBOUNCE = 300; // ms between the last keystroke and the search
 const ANNOUNCE_INTERVAL = 3000; // ms
 const EVENTS_INTERVAL = 5000; // ms
+const JOBS_INTERVAL = 10000; // ms
 const UNKNOWN = "unknown: no quorum";
 
 const $ = (id) => document.getElementById(id);
@@ -133,9 +134,8 @@ function snapshot(s) {
     place.state = member && stateOf(member);
     place.on_path = s.lock?.path.includes(place.name) ?? false;
   }
-  s.done = s.locks.filter(doneJob);
-  s.locks = s.locks.filter((lock) => !doneJob(lock));
   const changed = shown?.summary !== s.summary || JSON.stringify(shown.locks.map(holderOf)) !== JSON.stringify(s.locks.map(holderOf));
+  const first = !shown;
   shown = s;
   $("board").hidden = false;
   setText($("node"), printable(s.node));
@@ -147,6 +147,7 @@ function snapshot(s) {
   showMembers(s);
   showHealth();
   if (changed) fetchEvents(); // Otherwise the history would lag until its next poll.
+  if (first) fetchJobs();
 }
 
 const holderOf = (lock) => lock.holder?.lease_id;
@@ -175,17 +176,8 @@ function showLocks(s) {
   };
   sync($("locks").tBodies[0], s.locks, (l) => l.name, fresh, update);
   $("locks").hidden = s.locks.length === 0;
-  $("search").hidden = s.locks.length + s.done.length + s.omitted < FEW_LOCKS && !$("filter").value;
+  $("search").hidden = s.locks.length + s.omitted < FEW_LOCKS && !$("filter").value;
   setText($("locks-note"), locksNote(s));
-  const fill = (item, lock) => {
-    if (!item.firstChild) item.append(make("a", "name"), " ", make("span"), " ", make("span", "ago"));
-    const [job, by, when] = item.children;
-    job.href = addressOf(lock.name);
-    setText(job, printable(doneJob(lock)));
-    setText(by, `done by ${printable(lock.holder.node)}`);
-    setClock(when, lock.holder.since_ms, ago);
-  };
-  fillList($("done"), s.done, fill);
 }
 
 function locksNote(s) {
@@ -318,6 +310,33 @@ async function fetchEvents() {
   setText($("more"), `Show all ${answer.entries.length + (answer.omitted ?? 0)}`);
 }
 
+// ---- Jobs
+
+// fetchJobs shows the last success of each job. The section stays hidden while there is no job.
+async function fetchJobs() {
+  if (feed.kind !== "live") return;
+  const answer = shown?.no_quorum ? null : await feed.get("v1/jobs?limit=" + MAX_LOCKS);
+  if (!answer) {
+    setText($("jobs-note"), "This list may be out of date, because the members did not answer");
+    return;
+  }
+  const update = (row, job) => {
+    const [name, host, began, took] = row.cells;
+    setText(name.firstChild, printable(job.name));
+    setText(host, printable(job.host));
+    setText(began, utc(job.began));
+    setText(took, duration(Math.max(0, Date.parse(job.ended) - Date.parse(job.began))));
+  };
+  const fresh = () => {
+    const row = cells("th", "", "name", "", "num");
+    row.cells[0].append(make("span", "name"));
+    return row;
+  };
+  sync($("jobs").tBodies[0], answer.jobs, (job) => job.name, fresh, update);
+  $("jobs-part").hidden = answer.jobs.length === 0;
+  setText($("jobs-note"), answer.omitted ? `${count(answer.omitted, "more job is", "more jobs are")} not shown; run “dmutex jobs”` : "");
+}
+
 // ---- Connection state
 
 // showHealth writes the headline, which is the health of the cluster or the reason why it is unknown.
@@ -426,4 +445,5 @@ new ResizeObserver(() => shown && drawing.show(shown)).observe($("tree"));
 setInterval(tick, 250);
 setInterval(tickClocks, 1000);
 setInterval(fetchEvents, EVENTS_INTERVAL);
+setInterval(fetchJobs, JOBS_INTERVAL);
 choose();

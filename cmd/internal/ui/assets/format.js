@@ -35,10 +35,9 @@ export function whyNot(lock) {
     (some ? `; it is enough if ${enough.join(" and ")} ${enough.length === 1 ? "comes" : "come"} back` : "");
 }
 
-/** doneJob is the job that a lock says to be done; empty for all other locks. */
-export function doneJob(lock) {
-  const suffix = ":done";
-  return lock.holder?.label === "done" && lock.name.endsWith(suffix) ? lock.name.slice(0, -suffix.length) : "";
+/** utc formats a time that the agent has sent, in RFC 3339 format and in UTC. */
+export function utc(time) {
+  return printable(time).slice(0, 19).replace("T", " ") + " UTC";
 }
 
 /** holderName puts the name in parentheses unless the holder is known to hold the lock. */
@@ -77,7 +76,7 @@ export function stateText(m) {
   if (m.state === "mismatch") return "other settings";
   if (m.no_answer_at) return "cannot reach this agent at " + printable(m.no_answer_at);
   if (m.state === "unreachable") return "unreachable from here";
-  if (m.state === "down" && m.down_since) return `down since ${m.down_since.slice(0, 19).replace("T", " ")} UTC`;
+  if (m.state === "down" && m.down_since) return `down since ${utc(m.down_since)}`;
   return stateOf(m);
 }
 
