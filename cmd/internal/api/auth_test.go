@@ -11,6 +11,7 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 const testToken = "a-token-of-a-test-0123456789"
@@ -94,7 +95,7 @@ func TestUnauthenticatedRequestIsRefusedBeforeItsBodyIsRead(t *testing.T) {
 }
 
 func TestReplacedTokenIsValidOnlyForExistingLeases(t *testing.T) {
-	atSite(t, 1, false, func(t *testing.T, s *site) {
+	atSite(t, 1, true, func(t *testing.T, s *site) {
 		s.server.SetToken(testToken)
 		if _, err := s.client.Lock(t.Context(), "x", client.Options{}); client.CodeOf(err) != client.CodeUnauthorized {
 			t.Errorf("without a token: got %v, want unauthorized", err)
@@ -109,6 +110,14 @@ func TestReplacedTokenIsValidOnlyForExistingLeases(t *testing.T) {
 		}
 		if _, err := s.client.ForceUnlock(t.Context(), "x", "", "ops"); client.CodeOf(err) != client.CodeUnauthorized {
 			t.Errorf("a forced unlock with the replaced token: got %v, want unauthorized", err)
+		}
+		if _, err := s.client.SetValue(t.Context(), "y", client.Write{}, 0); client.CodeOf(err) != client.CodeUnauthorized {
+			t.Errorf("a write without a lease and with the replaced token: got %v, want unauthorized", err)
+		}
+		_, valueErr := holder.Value(t.Context())
+		now := time.Now()
+		if err := errors.Join(valueErr, holder.RecordSuccess(t.Context(), time.Hour, status.Job{Asked: now, Began: now, Ended: now})); err != nil {
+			t.Errorf("the holder with the replaced token: %v", err)
 		}
 		s.unlock(holder)
 		s.unlock(<-waiter)

@@ -145,34 +145,3 @@ func TestClientKeepsItsDeadlineIfTheAgentForgetsTheLease(t *testing.T) {
 		<-lease.Context().Done()
 	})
 }
-
-func TestFinishedWorkIsNotRepeatedAfterARestart(t *testing.T) {
-	atSite(t, 3, true, func(t *testing.T, s *site) {
-		once := client.Options{Once: time.Minute}
-		lease := s.lock(once)
-		sleep(20 * time.Second)
-		s.stop()
-		finished := inBackground(func() error { return lease.Finish(t.Context()) })
-		s.start()
-		if err := <-finished; err != nil {
-			t.Errorf("Finish during a restart: %v", err)
-		}
-		if _, err := s.client.TryLock(t.Context(), "x", once); client.CodeOf(err) != client.CodeDone {
-			t.Errorf("got %v, want done", err)
-		}
-		sleep(2 * time.Minute)
-		s.unlock(s.lock(once))
-	})
-}
-
-func TestTryToDoOnceDoesNotWaitForLong(t *testing.T) {
-	atSite(t, 3, false, func(t *testing.T, s *site) {
-		s.want("200", "x:done/renew", s.want("200", "x:done/acquire", `{"ttl_ms":60000}`).body())
-		began := time.Now()
-		_, err := s.client.TryLock(t.Context(), "x", client.Options{Once: time.Hour})
-		if !errors.Is(err, client.ErrBusy) || time.Since(began) > 2*testTTL {
-			t.Errorf("got %v after %v, want busy within two TTLs", err, time.Since(began))
-		}
-		s.wantHeld(false, "after the try")
-	})
-}

@@ -15,7 +15,7 @@ func FuzzRequestBody(f *testing.F) {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
-		for _, body := range []requestBody{&acquireRequest{TTLMS: minTTLMS}, &watchRequest{}, &releaseRequest{}} {
+		for _, body := range []requestBody{&acquireRequest{TTLMS: minTTLMS}, &watchRequest{}, &releaseRequest{}, &writeRequest{}, &doneRequest{}} {
 			err := readBody(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(text)), body)
 			if err == nil && len(text) > maxBodyBytes || err != nil && client.CodeOf(err) != client.CodeBadRequest {
 				t.Errorf("%T of %d bytes: got %v", body, len(text), err)

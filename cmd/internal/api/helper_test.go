@@ -69,6 +69,8 @@ func (l *pipeListener) dial(ctx context.Context, _, _ string) (net.Conn, error) 
 
 // fakeNode is a node with scripted status. The tests of leases use a real cluster instead.
 type fakeNode struct {
+	Node // It is nil, so the methods for values and jobs panic.
+
 	notReady error
 	forceErr error
 

@@ -11,8 +11,10 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // specPart is any object of docs/openapi.json.
@@ -67,12 +69,12 @@ func checkSchema(t *testing.T, schema specPart, value any) {
 	var names []string
 	for _, field := range reflect.VisibleFields(reflect.TypeOf(value).Elem()) {
 		name, options, _ := strings.Cut(field.Tag.Get("json"), ",")
-		if name == "" || field.Tag.Get("doc") == "-" {
+		if name == "" {
 			continue
 		}
 		names = append(names, name)
 		want := types[field.Type.Kind()]
-		if strings.Contains(options, "string") {
+		if strings.Contains(options, "string") || field.Type == reflect.TypeFor[[]byte]() || field.Type == reflect.TypeFor[time.Time]() {
 			want = "string"
 		}
 		property := schema.at("properties")[name]
@@ -98,6 +100,9 @@ func TestOpenAPIHasTheRealFields(t *testing.T) {
 		"/renew":   {&renewRequest{}, &leaseResponse{}},
 		"/watch":   {&watchRequest{}, &leaseResponse{}},
 		"/release": {&releaseRequest{}, &releaseResponse{}},
+		"/due":     {&dueRequest{}, &client.Decision{}},
+		"/done":    {&doneRequest{}, &struct{}{}},
+		"/forget":  {&forgetRequest{}, &struct{}{}},
 	} {
 		checkSchema(t, spec.call(suffix, "requestBody", "content", "application/json", "schema"), bodies[0])
 		for status := range spec.call(suffix, "responses") {
@@ -107,6 +112,9 @@ func TestOpenAPIHasTheRealFields(t *testing.T) {
 			}
 			checkSchema(t, spec.call(suffix, "responses", status, "content", "application/json", "schema"), body)
 		}
+	}
+	for name, body := range map[string]any{"WriteRequest": &writeRequest{}, "Value": &client.Value{}, "JobList": &client.JobList{}, "Job": &status.Job{}} {
+		checkSchema(t, spec.at("components", "schemas", name), body)
 	}
 	for field, limits := range map[string][2]float64{"wait_ms": {0, maxWaitMS}, "ttl_ms": {minTTLMS, maxTTLMS}} {
 		if said := spec.at("components", "schemas", "AcquireRequest", "properties", field); said["minimum"] != limits[0] || said["maximum"] != limits[1] {

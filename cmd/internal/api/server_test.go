@@ -59,7 +59,7 @@ func TestMalformedHTTPIsRefused(t *testing.T) {
 			post("x/acquire", "{}", "X-Filler: "+strings.Repeat("x", 4*maxHeaderBytes)): 431,
 			post("x/acquire", strings.Repeat("x", 100*maxBodyBytes)):                    413,
 			strings.TrimSuffix(post("x/acquire", "{}"), "}"):                            408,
-			strings.Replace(get("/v1/locks/x"), "GET", "PUT", 1):                        405,
+			strings.Replace(get("/v1/locks/x"), "GET", "PATCH", 1):                      405,
 			post("x", "{}"):  404,
 			post("", "{}"):   404,
 			get("/v2/locks"): 404,

@@ -7,10 +7,6 @@ import (
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/client"
-	"github.com/treequorum/dmutex/dmutex/proxy"
 )
 
 func TestLeaseAndItsTTLSurviveRestarts(t *testing.T) {
@@ -121,19 +117,6 @@ func TestDrainNeverReleasesTheLockOfARunningCommand(t *testing.T) {
 		}
 		s.wantHeld(true, "after Shutdown has given up")
 		s.processes.kill(callerPID, guardPID, groupPID)
-	})
-}
-
-// closingLease is a lease whose node closes during the check of a job. All other methods panic.
-type closingLease struct{ proxy.Lease }
-
-func (closingLease) WasDone(context.Context) (bool, error) { return false, dmutex.ErrClosed }
-
-func TestJobKeepsItsTurnDuringARestart(t *testing.T) {
-	atSite(t, 3, true, func(t *testing.T, s *site) {
-		if err := s.server.checkNotDone(t.Context(), closingLease{}, false); client.CodeOf(err) != client.CodeClosed {
-			t.Errorf("got %v, want the code %s", err, client.CodeClosed)
-		}
 	})
 }
 

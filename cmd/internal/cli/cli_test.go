@@ -115,6 +115,7 @@ func TestUsageErrors(t *testing.T) {
 		{[]string{"agent", "--dev", "--client=perhaps"}, "--client"},
 		{[]string{"agent", "--peers", "a=127.0.0.1:1", "--name", "a"}, "add --state /var/lib/dmutex"},
 		{[]string{"recover"}, "--config"},
+		{[]string{"jobs", "--forget", "a", "b"}, "one NAME"},
 		{[]string{"agent", "x"}, "x"},
 		{[]string{"agent"}, "--peers"},
 		{[]string{"agent", "--ttl", "3"}, "--ttl"},
@@ -264,7 +265,7 @@ func TestExitStatusesAreDocumented(t *testing.T) {
 		}
 	}
 	for _, command := range [][]string{
-		{"locks"}, {"members"}, {"tree"}, {"status"}, {"unlock", "--force", "x", "--yes"}, {"lock", "x", "--try"},
+		{"locks"}, {"jobs"}, {"value", "x"}, {"value", "x", "--delete"}, {"members"}, {"tree"}, {"status"}, {"unlock", "--force", "x", "--yes"}, {"lock", "x", "--try"},
 	} {
 		if status, _, _ := run(t, append(command, "--api", "127.0.0.1:1")...); status != exitUnavailable {
 			t.Errorf("%q without an agent: status %d, want %d as in the table", command, status, exitUnavailable)

@@ -15,6 +15,8 @@ func TestCompletions(t *testing.T) {
 		"agent --log-format ": "text\njson\n:4",
 		"unlock --force ":     ":4",
 		"locks ":              ":4",
+		"value ":              ":4",
+		"jobs --forget ":      ":4",
 		"lock ":               ":4",
 	} {
 		var out, stderr bytes.Buffer

@@ -9,33 +9,48 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
-func TestOncePassesTheStatusOn(t *testing.T) {
+func TestOnceRunsUntilItHasSucceeded(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		_, api := startAgent(t, "--dev")
-		for _, status := range []int{exitBusy, 3} { // it failed, so it runs again
+		for _, status := range []int{exitBusy, 3} { // A failed run is not recorded.
 			p := launch(t, api, "lock", "a", "--once", "1h", "--", "sh", "-c", fmt.Sprintf("echo ran; exit %d", status))
 			p.wantLine("ran")
 			p.want(status)
 		}
-		for _, want := range []string{"ran", ""} {
-			p := launch(t, api, "lock", "a", "--once", "1h", "--", "echo", "ran")
+		once := func(want string) {
+			t.Helper()
+			p := launch(t, api, "lock", "a", "--once", "1d", "--", "echo", "ran")
 			p.wantLine(want)
 			p.want(0)
 			if text := p.stderr.String(); text != "" {
-				t.Errorf("it wrote %q though all is well", text)
+				t.Errorf("cron would mail %q", text)
 			}
 		}
-		if text := atTerminal(t, api, "lock", "a", "--once", "1h", "--", "echo", "ran"); !strings.HasPrefix(text, "dmutex: nothing to do: a was done by ") {
+		once("ran")
+		launch(t, api, "value", "a", "--set", "this is not the record").want(0)
+		once("")
+		if text := atTerminal(t, api, "lock", "a", "--once", "1h", "--", "echo", "ran"); !strings.HasPrefix(text, "dmutex: skipped: a last succeeded on dev") {
 			t.Errorf("at a terminal it wrote %q, want why nothing ran", text)
 		}
-		for _, name := range []string{"a", "a:done"} { // whichever somebody thinks of
-			if text := shown(t, api, "locks", name); !strings.Contains(text, "a was done by ") {
-				t.Errorf("dmutex locks %s says %q, want who did it", name, text)
+		for command, want := range map[string]string{
+			"locks a": "a last succeeded on dev", "jobs": "\na    dev ", "jobs b": "no job has", "events": "a was skipped, because dev ran it at ",
+		} {
+			if text := shown(t, api, strings.Fields(command)...); !strings.Contains(text, want) {
+				t.Errorf("dmutex %s prints %q, want %q", command, text, want)
 			}
 		}
-		launch(t, api, "lock", "a:done", "--try", "--", "true").want(exitBusy)
+		launch(t, api, "__complete", "jobs", "--forget", "").wantLine("a")
+		launch(t, api, "jobs", "--forget", "b").want(exitFailure)
+		launch(t, api, "jobs", "--forget", "a").want(0)
+		once("ran")
+	})
+}
 
+func TestBusyStatus(t *testing.T) {
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		_, api := startAgent(t, "--dev")
 		holder := launch(t, api, "lock", "b", "--", "sh", "-c", "echo in; cat")
 		holder.wantLine("in")
 		p := launch(t, api, "lock", "b", "--try", "--busy-status", "200", "--", "true")
@@ -74,7 +89,7 @@ func TestInterruptedJobDoesNotCountAsDone(t *testing.T) {
 	})
 }
 
-func TestJobFlagsThatCannotBeMeant(t *testing.T) {
+func TestInvalidJobFlags(t *testing.T) {
 	for _, test := range []struct {
 		args []string
 		want string
@@ -84,7 +99,6 @@ func TestJobFlagsThatCannotBeMeant(t *testing.T) {
 		{[]string{"a", "--once", "12h"}, "needs a command"},
 		{[]string{"a", "--max-hold", "2h"}, "needs a command"},
 		{[]string{"a", "--busy-status", "256", "--", "true"}, "0 to 255"},
-		{[]string{strings.Repeat("a", 251), "--once", "12h", "--", "true"}, "250"},
 	} {
 		if status, _, stderr := run(t, append([]string{"lock"}, test.args...)...); status != exitUsage || !strings.Contains(stderr, test.want) {
 			t.Errorf("%.60q: status %d, %q, want %d and %q", test.args, status, stderr, exitUsage, test.want)

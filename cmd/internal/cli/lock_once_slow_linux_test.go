@@ -19,7 +19,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
-// cronLine is the command that the help of lock shows for cron, with these programs.
+// cronLine returns the command that the help of lock shows for cron, with the given programs.
 func cronLine(t testing.TB, dmutex, backup string) string {
 	t.Helper()
 	_, line, ok := strings.Cut(newLockCommand(Streams{}).Example, "\n  0 3 * * *  root  dmutex ")
@@ -38,7 +38,7 @@ func cronRun(t testing.TB, line string, hosts *fleet.Fleet) string {
 	for i, name := range hosts.Nodes() {
 		api := hosts.API(name)
 		wg.Go(func() {
-			time.Sleep(time.Duration(i%3) * 100 * time.Millisecond) // clocks differ
+			time.Sleep(time.Duration(i%3) * 100 * time.Millisecond) // The clocks of the hosts differ.
 			cmd := exec.Command("/bin/sh", "-c", line)
 			cmd.Env = []string{
 				"SHELL=/bin/sh", "PATH=/usr/bin:/bin", "HOME=/root", "LOGNAME=root", fleet.ProgramVariable + "=1", "GORACE=atexit_sleep_ms=0", "DMUTEX_API=" + api,
@@ -56,8 +56,8 @@ func cronRun(t testing.TB, line string, hosts *fleet.Fleet) string {
 	return mail.String()
 }
 
-// The line for cron, on five hosts at once: one runs the job, however short it is, and
-// nothing is mailed. When it fails there, the next host runs it.
+// Five hosts run the line for cron at the same time. One of them runs the job, however short it is,
+// and cron has nothing to mail. If the job fails, the next host runs it.
 func TestCronLineRunsOnce(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
@@ -91,12 +91,12 @@ func TestCronLineRunsOnce(t *testing.T) {
 				t.Errorf("job %q: ran %d times, want %d", test.job, got, test.runs)
 			}
 			_ = os.Remove(filepath.Join(dir, "runs"))
-			launch(t, hosts.API("n1"), "unlock", "--force", "--yes", "nightly:done").want(0)
+			launch(t, hosts.API("n1"), "jobs", "--forget", "nightly").want(0)
 		}
 	})
 }
 
-// A job runs while a majority is up, and says so when none is.
+// A job runs while a majority is up. Without a majority, it fails with a message.
 func TestOnceNeedsAMajority(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
@@ -116,8 +116,8 @@ func TestOnceNeedsAMajority(t *testing.T) {
 	})
 }
 
-// A job that hangs is ended after --max-hold, with all that it has started, also when lock
-// itself is stopped, and when both are suspended.
+// A hung job and its descendants are terminated after --max-hold, even if lock is stopped or the
+// whole job is suspended. Such a run is not recorded.
 func TestMaxHoldEndsTheJob(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
@@ -129,9 +129,9 @@ func TestMaxHoldEndsTheJob(t *testing.T) {
 			p.signal(stop)
 			p.wantLine("told")
 			if took := time.Since(began); took < 3*time.Second {
-				t.Errorf("told to end after %v, want 3 s", took)
+				t.Errorf("the job received SIGTERM after %v, want 3 s", took)
 			}
-			poll.Until(t, patience, "what left the group is ended, too", func() bool { return !runs(pid) })
+			poll.Until(t, patience, "the process that left the group has exited", func() bool { return !runs(pid) })
 			if stop == syscall.SIGSTOP {
 				p.signal(syscall.SIGCONT)
 			}
@@ -140,26 +140,6 @@ func TestMaxHoldEndsTheJob(t *testing.T) {
 		}
 		p := launch(t, api, "lock", "a", "--once", "1h", "--max-hold", "1h", "--", "echo", "next")
 		p.wantLine("next")
-		p.want(0)
-	})
-}
-
-// Whoever has the lock NAME:done for a reason of his own is waited for, as whoever has NAME:
-// cron has nothing to mail until the wait is over, and then it says which lock is busy.
-func TestOnceWaitsInSilence(t *testing.T) {
-	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		_, api := startAgent(t, "--dev")
-		holder := launch(t, api, "lock", "a:done", "--label", "looks around", "--", "sh", "-c", "echo in; cat")
-		holder.wantLine("in")
-		p := launch(t, api, "lock", "a", "--once", "1h", "--wait", "2500ms", "--", "echo", "ran")
-		p.want(exitBusy)
-		if text := p.stderr.String(); strings.Count(text, "\n") != 1 || !strings.HasPrefix(text, `dmutex: lock "a:done" is busy: `) || !strings.Contains(text, "(looks around, pid ") {
-			t.Errorf("it wrote %q, want one line: who has a:done", text)
-		}
-		p = launch(t, api, "lock", "a", "--once", "1h", "--", "echo", "ran")
-		_ = holder.stdin.Close()
-		p.wantLine("ran")
 		p.want(0)
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
@@ -14,24 +15,22 @@ func TestLookTexts(t *testing.T) {
 		Holder:  &status.Holder{Caller: status.Caller{Node: "a", Label: "x\x1b[2J", PID: 7, Since: 61_400 * ms}, Holds: true, Remaining: 2_400 * ms, Token: 5, Rule: "tree", Confirmed: true, LeaseID: "1.2.3.4", Granted: []string{"a", "b"}},
 		Waiters: []status.Waiter{{Caller: status.Caller{Node: "b", Since: 1200 * ms, PID: 8}, Position: 1}},
 	}
-	done := status.Lock{Name: "backup:done", Holder: &status.Holder{Caller: status.Caller{Node: "h1", Label: "done", Since: 720_000 * ms}, Holds: true, Detached: 39_600_000 * ms}}
-	byHand := status.Lock{Name: "report:done", Holder: &status.Holder{Caller: status.Caller{Node: "h2", Label: "done", Since: 5000 * ms}, Holds: true}}
+	began := time.Date(2026, 3, 4, 3, 0, 7, 0, time.UTC)
+	job := status.Job{Name: "backup", Host: "h2", Began: began, Ended: began.Add(12 * time.Minute)}
 	stuck := status.Lock{Name: "other", Missing: []string{"b", "c"}, Needed: []string{"b"}, Holder: &status.Holder{Caller: status.Caller{Node: "c"}}}
 	for name, test := range map[string]struct{ got, want string }{
-		"locks": {locksText(&status.Cluster{Locks: []status.Lock{done, held, stuck, byHand}, Truncated: true, NoQuorum: false}), `
+		"locks": {locksText(&status.Cluster{Locks: []status.Lock{held, stuck}, Truncated: true, NoQuorum: false}), `
 LOCK     HOLDER  FOR   WAITING  PID  TOKEN  LABEL
 nightly  a       1m1s  3        7    5      x\x1b[2J
 other    (c)     0s    0        -    -      -
-
-backup  done by h1  12m0s ago  counts for another 11h0m0s
-report  done by h2  5s ago
 other cannot be acquired: b, c are missing; it is enough if b comes back
 there are more locks than are shown; name one to see it
 `},
-		"only done": {locksText(&status.Cluster{Locks: []status.Lock{done}, Truncated: false, NoQuorum: false}), `
-no lock has a holder or a waiter
-
-backup  done by h1  12m0s ago  counts for another 11h0m0s
+		"jobs": {jobsText(client.JobList{Jobs: []status.Job{job, {Name: "unreadable"}}, Omitted: 2}, began.Add(7*time.Hour)), `
+JOB         HOST  STARTED               AGO     TOOK
+backup      h2    2026-03-04T03:00:07Z  7h0m0s  12m0s
+unreadable  -     -                     -       -
+and 2 more; give a prefix to see them
 `},
 		"none":         {locksText(&status.Cluster{Locks: nil, Truncated: false, NoQuorum: false}), "\nno lock has a holder or a waiter\n"},
 		"no quorum":    {locksText(&status.Cluster{Locks: nil, Truncated: false, NoQuorum: true}), "\nthe holders of locks are unknown: no quorum\n"},

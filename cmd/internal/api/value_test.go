@@ -1,0 +1,164 @@
+package api
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/client"
+)
+
+// wantValue checks the result of a call that returns a value.
+func (s *site) wantValue(data string, wantErr error) func(client.Value, error) {
+	return func(v client.Value, err error) {
+		s.t.Helper()
+		if string(v.Data) != data || !errors.Is(err, wantErr) {
+			s.t.Errorf("got %.40q and %v, want %.40q and %v", v.Data, err, data, wantErr)
+		}
+	}
+}
+
+func swap(old, next string) client.Write {
+	return client.Write{Data: []byte(next), Compare: true, If: []byte(old)}
+}
+
+func TestValueIsWrittenComparedAndDeleted(t *testing.T) {
+	atSite(t, 3, true, func(t *testing.T, s *site) {
+		ctx, c := t.Context(), s.client
+		binary := strings.Repeat("\x00\xff\n\"", dmutex.MaxValueBytes/4)
+		s.wantValue("", nil)(c.PeekValue(ctx, "a/value"))
+		s.wantValue("", client.ErrMismatch)(c.SetValue(ctx, "a/value", swap("old", "new"), 0))
+		s.wantValue(binary, nil)(c.SetValue(ctx, "a/value", swap("", binary), 0))
+		s.wantValue(binary, client.ErrMismatch)(c.SetValue(ctx, "a/value", swap("", "new"), 0))
+		s.wantValue(binary, nil)(c.PeekValue(ctx, "a/value"))
+		s.wantValue("", nil)(c.PeekValue(ctx, "a"))
+		s.wantValue("new", nil)(c.SetValue(ctx, "a/value", swap(binary, "new"), 0))
+		s.wantValue("new", nil)(c.Value(ctx, "a/value", 0))
+		s.wantValue("", nil)(c.SetValue(ctx, "a/value", client.Write{}, 0))
+		s.wantValue("", nil)(c.Value(ctx, "a/value", 0))
+		if lock, err := c.InspectLock(ctx, "value"); err != nil || lock.Name != "value" {
+			t.Errorf(`the lock named "value": got %+v and %v`, lock, err)
+		}
+	})
+}
+
+func TestValueExpires(t *testing.T) {
+	atSite(t, 3, true, func(t *testing.T, s *site) {
+		written, err := s.client.SetValue(t.Context(), "x", client.Write{Data: []byte("a"), TTL: time.Minute}, 0)
+		sleep(50 * time.Second)
+		// A failed comparison must keep the expiry.
+		if v, _ := s.client.SetValue(t.Context(), "x", swap("b", "c"), 0); err != nil || v.Expires.IsZero() || !v.Expires.Equal(written.Expires) {
+			t.Errorf("the value expires at %v, but the write returned %v and %v", v.Expires, written.Expires, err)
+		}
+		sleep(15 * time.Second)
+		s.wantValue("", nil)(s.client.Value(t.Context(), "x", 0))
+	})
+}
+
+func TestConcurrentSwapsLoseNoIncrement(t *testing.T) {
+	atSite(t, 3, true, func(t *testing.T, s *site) {
+		var wg sync.WaitGroup
+		for range 8 {
+			wg.Go(func() {
+				seen, err := client.Value{}, client.ErrMismatch
+				for errors.Is(err, client.ErrMismatch) {
+					count, _ := strconv.Atoi(string(seen.Data))
+					seen, err = s.client.SetValue(t.Context(), "x", swap(string(seen.Data), strconv.Itoa(count+1)), 0)
+				}
+			})
+		}
+		wg.Wait()
+		s.wantValue("8", nil)(s.client.Value(t.Context(), "x", 0))
+	})
+}
+
+func TestOnlyTheHolderWritesAValue(t *testing.T) {
+	atSite(t, 3, true, func(t *testing.T, s *site) {
+		ctx, lease := t.Context(), s.lock(client.Options{})
+		s.wantValue("a", nil)(lease.SetValue(ctx, swap("", "a")))
+		s.wantValue("a", client.ErrMismatch)(lease.SetValue(ctx, swap("", "b")))
+		s.wantValue("", client.ErrBusy)(s.client.SetValue(ctx, "x", swap("a", "b"), 2*bodyTimeout))
+		s.wantValue("", client.ErrBusy)(s.client.Value(ctx, "x", 2*bodyTimeout))
+		s.wantValue("a", nil)(s.client.PeekValue(ctx, "x"))
+		s.restart()
+		s.wantValue("a", nil)(lease.Value(ctx))
+		s.unlock(lease)
+		s.wantValue("", client.ErrLost)(lease.SetValue(ctx, swap("a", "b")))
+		s.wantValue("a", nil)(s.client.Value(ctx, "x", 0))
+	})
+}
+
+func TestValuesNeedStateDirectories(t *testing.T) {
+	atSite(t, 3, false, func(t *testing.T, s *site) {
+		if _, err := s.client.SetValue(t.Context(), "x", swap("", "a"), 0); client.CodeOf(err) != client.CodeNoStorage {
+			t.Errorf("got %v, want the code %s", err, client.CodeNoStorage)
+		}
+	})
+}
+
+func TestValuesNeedAQuorum(t *testing.T) {
+	atSite(t, 3, true, func(t *testing.T, s *site) {
+		s.cluster.Links().Isolate("n01")
+		sleep(testTTL)
+		_, peekErr := s.client.PeekValue(t.Context(), "x")
+		_, writeErr := s.client.SetValue(t.Context(), "x", swap("", "a"), time.Second)
+		_, jobsErr := s.client.Jobs(t.Context(), "")
+		for i, err := range []error{peekErr, writeErr, jobsErr} {
+			if client.CodeOf(err) != client.CodeNoQuorum {
+				t.Errorf("call %d: got %v, want the code %s", i, err, client.CodeNoQuorum)
+			}
+		}
+	})
+}
+
+// stuckNode is a node whose members never confirm a write.
+type stuckNode struct{ *fakeNode }
+
+func (stuckNode) Update(ctx context.Context, _ string, _ func(dmutex.Value) dmutex.Value, _ ...dmutex.Option) error {
+	<-ctx.Done()
+	return errors.Join(ctx.Err(), context.Cause(ctx))
+}
+
+// The code busy would promise that nothing has changed.
+func TestUnconfirmedWriteIsNotReportedAsBusy(t *testing.T) {
+	inWorld(t, 0, func(t *testing.T, w *world) {
+		w.server.cfg.Node = stuckNode{w.node}
+		if _, err := w.client.SetValue(t.Context(), "x", swap("", "a"), time.Second); client.CodeOf(err) != client.CodeNoQuorum {
+			t.Errorf("got %v, want the code %s", err, client.CodeNoQuorum)
+		}
+	})
+}
+
+func TestBadValueRequestsChangeNothing(t *testing.T) {
+	tooLarge, _ := json.Marshal(bytes.Repeat([]byte("x"), dmutex.MaxValueBytes+1))
+	put := func(target, body string) string {
+		return http.MethodPut + strings.TrimPrefix(post(target, body), http.MethodPost)
+	}
+	inWorld(t, 0, func(t *testing.T, w *world) { // The fake node panics if a request reaches its values.
+		for request, want := range map[string]string{
+			put("x/value", ""):                                                                "data is missing",
+			put("x/value", `{"data":"not base64"}`):                                           "base64",
+			put("x/value", `{"data":`+string(tooLarge)+`}`):                                   "at most 1024",
+			put("x/value", `{"data":"YQ==","ttl_ms":-1}`):                                     "ttl_ms is -1",
+			put("x/value", `{"data":"YQ==","if":"YQ=="}`):                                     "if_data",
+			put("x", `{"data":""}`):                                                           "/value",
+			put("value", `{"data":""}`):                                                       "/value",
+			get(locksPath + "x/value?setled=true"):                                            "settled=true",
+			get(locksPath + "x/value?settled=true&wait_ms=-1"):                                "wait_ms is -1",
+			post("x/due", "{"+ownSecret+"}"):                                                  "window_ms",
+			post("x/done", "{"+ownSecret+`,"window_ms":1000,"asked":"2026-03-04T03:00:00Z"}`): "began is missing",
+		} {
+			if status, body := w.raw(request); status/100 != 4 || !strings.Contains(body, want) {
+				t.Errorf("%.120q: got %d %s, want a refusal with %q", request, status, body, want)
+			}
+		}
+	})
+}
