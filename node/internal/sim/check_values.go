@@ -142,6 +142,14 @@ func (rs *registers) checkNotExpired(key value.Key, found value.Value, began mom
 	}
 }
 
+// checkTime checks the members' time, from which a caller counts the lifetime of a value (V6).
+func (rs *registers) checkTime(p *process, wall int64) {
+	off, g := node.Duration(wall-trueWall(rs.now)), rs.opt.Values.ClockError
+	if (off > g || off < -3*g) && (!rs.wallsWrong || !rs.excuse(excuseWrongExpiry)) {
+		rs.violate("the members' time at %s is wrong by %s", p.name, seconds(off))
+	}
+}
+
 // excused reports whether an operation may have missed an acknowledged attempt. The argument chain
 // holds the operation and its predecessors.
 func (rs *registers) excused(r *register, missed *attempt, chain []*attempt) bool {

@@ -258,7 +258,8 @@ func limitRestraints() []Exception {
 	}, {
 		limits, "endless faults",
 		"The faults end, and every late message arrives within four lease TTLs afterwards. A majority then " +
-			"stays connected, with round trips of at most 0.14 lease TTLs, and its disks work.",
+			"stays connected, with round trips of at most 0.14 lease TTLs, and its disks work. Wrong wall " +
+			"clocks are corrected if a node might otherwise reach no majority of correct ones.",
 		"Nodes acquire locks and fencing tokens while any majority of the members is up and connected.",
 	}, {
 		limits, "drift changes",

@@ -245,6 +245,7 @@ func (s *sim) heal() {
 	s.injector.clear()
 	s.repairedAt = s.now
 	s.injector.healHalf()
+	s.values.correctWalls()
 	for _, p := range s.procs {
 		if !s.revive(p) {
 			continue

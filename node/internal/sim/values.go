@@ -154,7 +154,9 @@ func (s *values) newValue(p *process, lifetime node.Duration, now node.Instant) 
 	}
 	if lifetime > 0 {
 		from, known := p.core.Values().Time(now)
-		if !known {
+		if known {
+			s.registers.checkTime(p, from)
+		} else {
 			from = trueWall(s.now)
 		}
 		v.Expires = from + int64(lifetime)
@@ -247,6 +249,19 @@ func (s *values) blackout() {
 func (s *values) losePower(p *process) {
 	s.stop(p, "LOSES POWER")
 	p.setClock(node.Instant(1 + upTo(s.rand, s.opt.TTL)))
+}
+
+// correctWalls corrects the wrong wall clocks when the liveness phase begins, unless every node
+// reaches a majority of correct ones anyway.
+func (s *values) correctWalls() {
+	if s.opt.Values.Use == 0 || !s.half && !s.registers.wallsWrong {
+		return
+	}
+	for _, p := range s.operators.hosts() {
+		if !p.hasCorrectWall() {
+			p.wallOff = 0
+		}
+	}
 }
 
 // nextPeek schedules the next read without the lock, until the liveness phase is under way.
