@@ -24,7 +24,7 @@ import (
 //   - O5. A caller whose own clock is that far ahead fails, because its record would be ignored.
 //   - O6. A success is recorded before the lock is released.
 //   - O7. A caller fails if it cannot read the record, or if it has waited for so long that a record
-//     may have expired in the meantime.
+//     may have expired in the meantime. It also fails if the members' clocks disagree.
 
 // jobClockSlack is how much more than a job's window a wall clock may be ahead (O4, O5).
 const jobClockSlack = time.Minute
@@ -100,7 +100,10 @@ func (l *leaseState) checkJob(ctx context.Context, window time.Duration, asked, 
 	if err != nil { // O7
 		return check, err
 	}
-	members := l.node.Now()
+	members, failure := l.node.membersTime()
+	if failure == value.ClocksDisagree { // O7: a success could not be recorded.
+		return check, l.node.valueError(l.name, &value.Result{Failure: failure})
+	}
 	horizon := members.Add(window).Add(jobClockSlack)
 	if now.After(horizon) { // O5
 		return check, fmt.Errorf("%w: the clock of this host is %v ahead of the members, so job %q does not run here: correct the clock",

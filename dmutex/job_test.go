@@ -117,6 +117,21 @@ func TestJobRunsEachMinute(t *testing.T) {
 	}
 }
 
+// With c down, the members cannot tell that the clock of b is wrong. A record that b wrote would
+// have expired for everyone else.
+func TestJobFailsWhileTheClocksOfTheMembersDisagree(t *testing.T) {
+	atSite(t, "", func(t *testing.T, s *site) {
+		s.walls["b"] = -365 * day
+		s.do("found abc abc, wait, kill c, wait")
+		for _, name := range []string{"a", "b"} {
+			ran, err := s.at(name).DoOnce(t.Context(), "job", day/2, func(context.Context) error { return nil })
+			if wantError(t, err, ErrClocksDisagree, "synchronize the clocks"); ran {
+				t.Errorf("the job ran on %s", name)
+			}
+		}
+	})
+}
+
 // The calls that pile up behind a hung job cause one more run, and each of them warns once.
 func TestJobThatHangsRunsOnceMore(t *testing.T) {
 	for _, outcome := range []error{nil, errors.New("failed")} {

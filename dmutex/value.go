@@ -111,20 +111,21 @@ func (n *Node) PeekValue(ctx context.Context, name string) (Value, error) {
 // Now returns the members' time, by which values expire. It is the time that the wall clocks of a
 // majority of the members have reached, so a minority of wrong clocks does not affect it. Now does
 // not wait for the network. It returns this machine's time if no majority has answered within the
-// last lease TTL.
+// last lease TTL, or if the clocks of the members that have answered disagree. In the second case,
+// an Update that sets a new expiry fails with [ErrClocksDisagree].
 func (n *Node) Now() time.Time {
 	now, _ := n.membersTime()
 	return now
 }
 
-// membersTime implements [Node.Now], and also reports whether the members' time is known.
-func (n *Node) membersTime() (now time.Time, known bool) {
+// membersTime implements [Node.Now], and also reports why the members' time is unknown, if it is.
+func (n *Node) membersTime() (now time.Time, failure value.Failure) {
 	var nanoseconds int64
-	n.step(func(l *loop) { nanoseconds, known = l.core.Values().Time(l.now) })
-	if !known {
-		return n.cfg.hooks.Wall(), false
+	n.step(func(l *loop) { nanoseconds, failure = l.core.Values().Time(l.now) })
+	if failure != 0 {
+		return n.cfg.hooks.Wall(), failure
 	}
-	return time.Unix(0, nanoseconds), true
+	return time.Unix(0, nanoseconds), 0
 }
 
 // update updates a value under a lease of its own.
@@ -277,7 +278,7 @@ func (n *Node) valueError(lock string, r *value.Result) error {
 		return fmt.Errorf("%w: the members (%s) have no room for a value of lock %q, because they store at most %d values: "+
 			"use fewer names, or give the values an expiry", ErrOverloaded, members, lock, node.DefaultLimits().Values)
 	case value.ClocksDisagree:
-		return fmt.Errorf("%w, so it is unknown whether a value has expired: synchronize the clocks of the members", ErrClocksDisagree)
+		return fmt.Errorf("%w, so the expiry of a value cannot be determined: synchronize the clocks of the members", ErrClocksDisagree)
 	case value.NoQuorum:
 		err := n.absentMembers()
 		err.Lock = lock

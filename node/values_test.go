@@ -338,6 +338,23 @@ func TestV6_ReadFailsIfTheClocksLeaveTheExpiryOpen(t *testing.T) {
 	}, mutant.LateClockTrusted)
 }
 
+// With one member down, the time that a majority has reached is that of the clock that is behind. A
+// value whose lifetime counts from that time would vanish when the third member returns.
+func TestV6_NoExpiryIsSetWhileTheClocksDisagree(t *testing.T) {
+	wantStory(t, 3, "clocks disagree, clocks disagree, ok old", func(c *cluster) string {
+		c.run(10 * oneT)
+		c.set("a", "L", c.expiring("old", 100*oneT))
+		c.crash("c")
+		c.setWall("b", -10*oneT)
+		c.run(2 * oneT)
+		_, failure := c.nodes["a"].Values().Time(c.clock("a"))
+		h := c.acquire("a", "L")
+		c.must(h.read())
+		refused := h.write(c.expiring("new", -5*oneT), 2*oneT)
+		return fmt.Sprintf("%v, %s, %s", failure, outcome(refused), outcome(h.write(c.must(h.read()), oneT)))
+	})
+}
+
 func TestV7_OlderValueDoesNotOutliveItsSuccessor(t *testing.T) {
 	replaceAndRead := func(c *cluster) string {
 		c.only("ab")

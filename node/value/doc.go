@@ -58,6 +58,9 @@
 //	    - A value has expired when the clocks of a majority have reached its expiry.
 //	    - A value is live if the clocks of a majority are less than 2G beyond its expiry.
 //	    - A read of a value that is neither expired nor live fails after T.
+//	    - The clocks disagree if the time that a majority has reached is more than 2G before the time
+//	      that a majority has not passed. A write of a new expiry then fails after T, because its
+//	      caller had no reliable time to count from.
 //	V7  Forgetting
 //	    - A record's Keep is at least the Keep that its writer has read, and at least 2G from now.
 //	    - A write may expire up to 2G from now, or up to the Keep of a finished write.

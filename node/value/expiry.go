@@ -14,6 +14,20 @@ import (
 //
 // Each decision uses the time that errs on the safe side.
 
+// Time returns the time from which to count the lifetime of a value (V6). The failure is NoQuorum if
+// too few wall clocks are known, and ClocksDisagree if no majority of them can be correct. In that
+// case, the time that a majority has reached may be that of a single wrong clock.
+func (m *Machine) Time() (int64, Failure) {
+	switch reached, bound, ok := m.host.WallClocks(); {
+	case !ok:
+		return 0, NoQuorum
+	case bound-reached > 2*m.cfg.ClockError:
+		return 0, ClocksDisagree
+	default:
+		return reached, 0
+	}
+}
+
 // liveValue returns v, or no value if v has expired (V6). The second result is false if the wall
 // clocks do not show which is the case.
 func (m *Machine) liveValue(v Value) (Value, bool) {
@@ -29,10 +43,10 @@ func (m *Machine) liveValue(v Value) (Value, bool) {
 
 // successor returns the record that a writer stores after current, in order to write goal (V7). The
 // record has the value of current if the Keep must be extended first. It has no ballot yet. The
-// result is nil if the wall clocks are not known.
+// result is nil if the wall clocks are not known, or if they disagree and goal has a new expiry (V6).
 func (m *Machine) successor(current *Record, goal Value) *Record {
 	reached, bound, ok := m.host.WallClocks()
-	if !ok {
+	if _, failure := m.Time(); !ok || failure != 0 && goal.Expires != 0 && goal.Expires != current.Expires {
 		return nil
 	}
 	margin := 2 * m.cfg.ClockError

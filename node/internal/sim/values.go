@@ -153,8 +153,8 @@ func (s *values) newValue(p *process, lifetime node.Duration, now node.Instant) 
 		v.Data += strings.Repeat(" ", value.MaxData-len(v.Data))
 	}
 	if lifetime > 0 {
-		from, known := p.core.Values().Time(now)
-		if known {
+		from, failure := p.core.Values().Time(now)
+		if failure == 0 {
 			s.registers.checkTime(p, from)
 		} else {
 			from = trueWall(s.now)
