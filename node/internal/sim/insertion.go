@@ -107,8 +107,8 @@ func (s *restarter) insertRestart() {
 // followed by a restart of the node. The others would give the same run, except for the order in
 // which simultaneous messages arrive.
 //
-// The scenarios about membership are too long for that. Their restarts follow only the steps of the
-// script in which a write begins or ends.
+// The scenarios about membership and values are too long for that. Their restarts follow only the
+// steps of the script in which a write of the state or of the log begins or ends.
 //
 // The result is nil if the specification does not cover the scenario, because the lease TTL
 // changes, or because of a recovery or a second bootstrap.
@@ -143,9 +143,12 @@ func (sc *Scenario) insertions() []Insertion {
 
 // writeEvents returns how often a write has begun or ended.
 func (s *restarter) writeEvents() uint64 {
-	n := 2 * s.stats.Writes
+	n := 2 * (s.stats.Writes + s.stats.Appends)
 	for _, p := range s.procs {
 		if p.disk.writing != nil {
+			n--
+		}
+		if p.disk.log.writing != nil {
 			n--
 		}
 	}

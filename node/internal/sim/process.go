@@ -65,7 +65,8 @@ func trueWall(t moment) int64 { return wallStart + int64(t) }
 // tolerate. Nothing is assumed about the clocks of clients.
 func (p *process) hasCorrectWall() bool {
 	o := &p.sim.opt
-	return o.Values.Use > 0 && p.isHost() && (p.place+int(o.Seed%16))%o.nodes() >= o.Values.WrongWalls
+	wrong := min(o.Values.WrongWalls, (o.Members-1)/2) // At first, the wrong clocks are a minority.
+	return o.Values.Use > 0 && p.isHost() && (p.place+int(o.Seed%16))%o.nodes() >= wrong
 }
 
 // wallStart is the correct wall time at the start of a run.

@@ -357,7 +357,7 @@ func ValuesProfile(o *Options) {
 	o.Values = ValueOptions{
 		Use: pick(r, 0.3, 1, 1), Impatient: pick(r, 0, 0.3, 1), Job: pick(r, 0, 0.3), Expiring: pick(r, 0, 0.5, 1, 1),
 		PeekEvery: ttl / pick[node.Duration](r, 1, 4), ClockError: ttl * pick[node.Duration](r, 2, 2, 4, 100),
-		WrongWalls: min(pick(r, 0, 1, 1, 2), (o.Members-1)/2),
+		WrongWalls: pick(r, 0, 1, 1, 2),
 	}
 	if o.Values.ClockError < 10*ttl { // Drift during a long pause must not exceed the error.
 		o.Drift = min(o.Drift, 10_000)

@@ -18,7 +18,7 @@ type ValueOptions struct {
 	Large      bool          // Values have the maximum size, so that they fill several pages.
 	PeekEvery  node.Duration // The mean time between two reads without the lock, or zero for none.
 	ClockError node.Duration // The error of wall clocks that the nodes tolerate.
-	WrongWalls int           // The number of machines whose wall clocks may exceed that error.
+	WrongWalls int           // The most hosts whose wall clocks may exceed that error.
 	Blackout   float64       // The share of acknowledged writes after which all hosts lose power.
 	// Members grant every request, so that only the protocol of values keeps updates in order.
 	BrokenLock bool
