@@ -23,15 +23,15 @@ import (
 //   - O4. A record that is more than a window and a minute ahead of the members' time is ignored.
 //   - O5. A caller whose own clock is that far ahead fails, because its record would be ignored.
 //   - O6. A success is recorded before the lock is released.
-//   - O7. A caller fails if it cannot read the record, or if it has waited for so long that a record
-//     may have expired in the meantime. It also fails if the members' clocks disagree.
+//   - O7. A caller fails if it cannot read the record, or if it has waited for so long that a
+//     record may have expired in the meantime. It also fails if the members' clocks disagree.
 
 // jobClockSlack is how much more than a job's window a wall clock may be ahead (O4, O5).
 const jobClockSlack = time.Minute
 
 // DoOnce runs a scheduled job on one of the nodes that ask for it, such as a nightly report that
-// every host's timer starts. It is like [Node.Do], but skips f if the job has already succeeded. The
-// result ran reports whether f was called.
+// every host's timer starts. It is like [Node.Do], but skips f if the job has already succeeded.
+// The result ran reports whether f was called.
 //
 // The job is skipped if its last success was requested less than window before this call, or began
 // after this call. Choose a window that is longer than the spread of the hosts' timers and shorter
@@ -39,9 +39,9 @@ const jobClockSlack = time.Minute
 //
 // When f returns nil, DoOnce records the success on a majority of the members before it releases
 // the lock. The record survives any crash or reboot, and expires after window plus 7 days. If f
-// fails, the next caller runs the job. The job also runs again if its success could not be recorded,
-// for example because its host died first. DoOnce therefore runs a job at least once, and f must be
-// safe to repeat.
+// fails, the next caller runs the job. The job also runs again if its success could not be
+// recorded, for example because its host died first. DoOnce therefore runs a job at least once, and
+// f must be safe to repeat.
 //
 // A call that has waited for the lock for longer than window logs one warning, because the job that
 // holds the lock may hang; see [WithMaxHold]. The call fails after it has waited for 7 days.
@@ -180,9 +180,9 @@ func (n *Node) jobs(ctx context.Context, limit int) ([]status.Job, error) {
 	}
 }
 
-// ForgetJob deletes the record of a job's last success, so that the next [Node.DoOnce] runs the job.
-// It acquires the job's lock, and therefore waits for a run that is in progress. It returns nil if
-// the job has no record. Its errors are those of [Node.Update].
+// ForgetJob deletes the record of a job's last success, so that the next [Node.DoOnce] runs the
+// job. It acquires the job's lock, and therefore waits for a run that is in progress. It returns
+// nil if the job has no record. Its errors are those of [Node.Update].
 func (n *Node) ForgetJob(ctx context.Context, name string, opts ...Option) error {
 	return n.Mutex(name, opts...).update(ctx, value.SpaceJob, func(Value) Value { return Value{} })
 }

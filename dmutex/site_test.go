@@ -35,7 +35,8 @@ func atSite(t *testing.T, steps string, test func(*testing.T, *site)) {
 	atSiteWithTTL(t, lanTTL, steps, test)
 }
 
-// atSiteWithTTL is atSite with another lease TTL. A long TTL makes long spans of virtual time cheap.
+// atSiteWithTTL is atSite with another lease TTL. A long TTL makes long spans of virtual time
+// cheap.
 func atSiteWithTTL(t *testing.T, ttl time.Duration, steps string, test func(*testing.T, *site)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {

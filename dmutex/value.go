@@ -92,8 +92,8 @@ func (n *Node) Update(ctx context.Context, name string, f func(old Value) Value,
 // caller owns the result.
 //
 // The result reflects every Update that returned nil before the call. It may also show a write that
-// has not finished and later vanishes. Use PeekValue to display a value, and [Node.Update] to act on
-// one.
+// has not finished and later vanishes. Use PeekValue to display a value, and [Node.Update] to act
+// on one.
 //
 // The errors are [ErrInvalidName], [ErrNoQuorum], [ErrNoStateDir], [ErrClocksDisagree],
 // [ErrClosed], and the error of ctx.
@@ -213,8 +213,8 @@ func (l *leaseState) operate(ctx context.Context, q *valueQueue, start func(*loo
 	return result.Value, l.node.valueError(l.name, &result)
 }
 
-// await waits for the result of the outstanding operation. It reports false if ctx or the lease ends
-// first.
+// await waits for the result of the outstanding operation. It reports false if ctx or the lease
+// ends first.
 func (l *leaseState) await(ctx context.Context, q *valueQueue) (value.Result, bool) {
 	select {
 	case result := <-q.results:

@@ -15,8 +15,8 @@ import (
 
 var fullStore = flag.Bool("full-store", false, "run TestFullStoreStartsAndTransfers, which needs about 2 GB of memory")
 
-// TestFullStoreStartsAndTransfers uses real files and sockets with TLS. It logs how long a start and
-// the addition of a member take with the most values that fit, and fails if a lease is lost.
+// TestFullStoreStartsAndTransfers uses real files and sockets with TLS. It logs how long a start
+// and the addition of a member take with the most values that fit, and fails if a lease is lost.
 func TestFullStoreStartsAndTransfers(t *testing.T) {
 	if !*fullStore {
 		t.Skip("this test needs -full-store")
