@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -16,10 +17,11 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 )
 
-// hold starts a command that holds a lock until it receives SIGTERM, and waits until it runs.
-func (c *cluster) hold(agent, name string, j journal) *program {
+// hold starts a command that holds a lock until it receives SIGTERM, and waits until it runs. The
+// wrapper, if there is one, is a program with its arguments that starts the command.
+func (c *cluster) hold(agent, name string, j journal, wrapper ...string) *program {
 	c.t.Helper()
-	holder := c.lock(agent, name, j.worker("holder", 1_000_000)...)
+	holder := c.lock(agent, name, slices.Insert(j.worker("holder", 1_000_000), 1, wrapper...)...)
 	poll.Until(c.t, patience, "the holder's command", func() bool { return j.has("holder", 0) })
 	return holder
 }
@@ -34,10 +36,11 @@ type contest struct {
 }
 
 // startContest starts a contest in which the waiter's command runs for the given number of ticks.
-func startContest(t testing.TB, ticks int) *contest {
+// The wrapper is that of the holder's command.
+func startContest(t testing.TB, ticks int, wrapper ...string) *contest {
 	t.Helper()
 	c := &contest{cluster: startMembers(t, 7), journal: newJournal(t)}
-	c.holder = c.hold("n1", "job", c.journal)
+	c.holder = c.hold("n1", "job", c.journal, wrapper...)
 	c.waiter = c.lock("n7", "job", c.journal.worker("waiter", ticks)...)
 	time.Sleep(2 * time.Second) // Let the lease reach its steady state.
 	return c
@@ -117,38 +120,68 @@ func TestKillTwo(t *testing.T) {
 	})
 }
 
-// The agent, "dmutex lock" and the command are all paused for two lease TTLs. Only the fencing
-// token can then reject the command's late writes.
+// The agent, "dmutex lock" and its guard are all paused for two lease TTLs. The kernel then kills the
+// command's process group before the next command starts.
 func TestStopAll(t *testing.T) {
 	check(t, func(t testing.TB) {
-		c := startContest(t, 400)
-		agent, err := c.Agent("n1")
-		if err != nil {
-			t.Fatal(err)
-		}
-		guard := childOf(t, c.holder.PID())
-		command := -childOf(t, guard) // A negative PID addresses the process group.
-		others := []int{guard, c.holder.PID(), agent.PID()}
-		t.Cleanup(func() { // Leave no paused process behind.
-			for _, pid := range append(others, command) {
-				_ = syscall.Kill(pid, syscall.SIGCONT)
-			}
+		c := startContest(t, 20)
+		supervisors := c.supervisors()
+		c.pause(supervisors...)
+		signal(t, syscall.SIGCONT, supervisors...)
+		c.holder.want(70)
+		c.turns()
+		count := overlaps(c.journal.entries(t))
+		expect(t, count == 0, "the waiter had it after the holder, overlaps %d", count)
+	})
+}
+
+// A process that has left the command's process group is paused together with its supervisors. Only
+// the fencing token can then reject its late writes.
+func TestStopAllWithAnotherProcessGroup(t *testing.T) {
+	check(t, func(t testing.TB) {
+		c := startContest(t, 400, "setsid", "--fork", "--wait")
+		supervisors := c.supervisors()
+		group := -childOf(t, childOf(t, supervisors[0])) // A negative PID addresses the process group.
+		c.pause(append(supervisors, group)...)
+		signal(t, syscall.SIGCONT, group) // Let the process write before its supervisors resume.
+		poll.Until(t, patience, "a late write", func() bool {
+			entries, _ := c.journal.read() // An error means that a line is incomplete.
+			refused, accepted := lateWrites(entries, "holder")
+			return refused+accepted > 0
 		})
-		stopped := time.Now()
-		signal(t, syscall.SIGSTOP, append(others, command)...)
-		poll.Until(t, patience, "the waiter's command", func() bool { return c.journal.has("waiter", 0) })
-		entries := c.journal.entries(t)
-		within(t, "next holder after the stop", by(entries, "waiter")[0].at.Sub(stopped), bound)
-		time.Sleep(max(0, 2*ttl-time.Since(stopped)))
-		signal(t, syscall.SIGCONT, command) // Let the command write before its supervisors resume.
-		poll.Until(t, patience, "a late write", func() bool { return c.journal.has("holder", len(by(entries, "holder"))) })
-		signal(t, syscall.SIGCONT, others...)
+		signal(t, syscall.SIGCONT, supervisors...)
 		c.holder.want(70)
 		c.waiter.want(0)
 		refused, accepted := lateWrites(c.journal.entries(t), "holder")
 		always(t, accepted == 0, "late writes: %d accepted", accepted)
 		expect(t, refused > 0, "late writes: %d refused by the token", refused)
 	})
+}
+
+// supervisors returns the PIDs of the holder's guard, of its "dmutex lock" and of its agent.
+func (c *contest) supervisors() []int {
+	c.t.Helper()
+	agent, err := c.Agent("n1")
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return []int{childOf(c.t, c.holder.PID()), c.holder.PID(), agent.PID()}
+}
+
+// pause stops processes. It returns when the waiter's command has started and two lease TTLs have
+// passed.
+func (c *contest) pause(pids ...int) {
+	c.t.Helper()
+	c.t.Cleanup(func() { // Leave no paused process behind.
+		for _, pid := range pids {
+			_ = syscall.Kill(pid, syscall.SIGCONT)
+		}
+	})
+	stopped := time.Now()
+	signal(c.t, syscall.SIGSTOP, pids...)
+	poll.Until(c.t, patience, "the waiter's command", func() bool { return c.journal.has("waiter", 0) })
+	within(c.t, "next holder after the stop", by(c.journal.entries(c.t), "waiter")[0].at.Sub(stopped), bound)
+	time.Sleep(max(0, 2*ttl-time.Since(stopped)))
 }
 
 func signal(t testing.TB, s syscall.Signal, pids ...int) {
