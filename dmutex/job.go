@@ -22,6 +22,7 @@ import (
 //   - O3. The job is skipped if the caller asked before the last success began.
 //   - O4. A record that is more than a window and a minute ahead of the members' time is ignored.
 //   - O5. A caller whose own clock is that far ahead fails, because its record would be ignored.
+//     A caller whose clock is that far behind warns when it skips the job.
 //   - O6. A success is recorded before the lock is released.
 //   - O7. A caller fails if it cannot read the record, or if it has waited for so long that a
 //     record may have expired in the meantime. It also fails if the members' clocks disagree.
@@ -118,9 +119,15 @@ func (l *leaseState) checkJob(ctx context.Context, window time.Duration, asked, 
 	case last.Asked.After(horizon) || last.Began.After(horizon): // O4
 		check.Due, check.Warning = true, fmt.Sprintf("ignoring the last success of the job, because its time %s lies in the future: "+
 			"check the clock of %s", last.Began.Format(time.RFC3339), last.Host)
-		l.node.events.emit(l.event(EventWarning, check.Warning))
 	default:
 		check.Due, check.Last = asked.Sub(last.Asked) >= window && !asked.Before(last.Began), last // O2, O3
+		if behind := members.Sub(now); !check.Due && behind-jobClockSlack > window {
+			check.Warning = fmt.Sprintf("skipping the job, but the clock of this host is %v behind the members, so the job may be due: "+
+				"correct the clock", behind.Round(time.Second))
+		}
+	}
+	if check.Warning != "" {
+		l.node.events.emit(l.event(EventWarning, check.Warning))
 	}
 	return check, nil
 }

@@ -117,6 +117,19 @@ func TestJobRunsEachMinute(t *testing.T) {
 	}
 }
 
+func TestHostWhoseClockIsBehindWarnsWhenItSkips(t *testing.T) {
+	atSite(t, "", func(t *testing.T, s *site) {
+		s.walls["c"] = -365 * day
+		s.do("found abc abc, wait")
+		s.wantRun("a", true)
+		s.wantRun("b", false)
+		s.wantRun("c", false)
+		if got := strings.Count(s.log.String(), "behind the members, so the job may be due"); got != 1 {
+			t.Errorf("got %d warnings about the clock, want the one of c", got)
+		}
+	})
+}
+
 // With c down, the members cannot tell that the clock of b is wrong. A record that b wrote would
 // have expired for everyone else.
 func TestJobFailsWhileTheClocksOfTheMembersDisagree(t *testing.T) {

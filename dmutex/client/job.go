@@ -24,7 +24,7 @@ type Decision struct {
 	Due bool `json:"due"`
 	// Last is the last recorded success of the job. It is nil if there is none, or if it was ignored.
 	Last *status.Job `json:"last,omitempty"`
-	// Warning is set if the record of the last success was ignored, and explains why.
+	// Warning describes a wrong clock that has affected the decision. It is usually empty.
 	Warning string `json:"warning,omitempty"`
 }
 

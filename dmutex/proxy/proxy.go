@@ -132,7 +132,7 @@ type JobCheck struct {
 	Due bool
 	// Last is the job's last success. It is zero if there is none, or if it was ignored.
 	Last status.Job
-	// Warning explains why the last success was ignored. It is usually empty.
+	// Warning describes a wrong clock that has affected the decision. It is usually empty.
 	Warning string
 }
 
