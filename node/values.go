@@ -58,8 +58,8 @@ func (v Values) Scan(now Instant, q value.Query) (round uint64) {
 
 // Time returns the time by which values expire, in nanoseconds since the Unix epoch. It is the time
 // that the wall clocks of a majority of the voters have reached. The failure is NoQuorum if fewer
-// than a majority have reported their clocks within a lease TTL. It is ClocksDisagree if those clocks
-// are too far apart.
+// than a majority have reported their clocks within a lease TTL. It is ClocksDisagree if those
+// clocks are too far apart.
 func (v Values) Time(now Instant) (int64, value.Failure) {
 	v.n.settle(now)
 	return v.n.valueMachine.Time()

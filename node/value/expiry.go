@@ -14,9 +14,9 @@ import (
 //
 // Each decision uses the time that errs on the safe side.
 
-// Time returns the time from which to count the lifetime of a value (V6). The failure is NoQuorum if
-// too few wall clocks are known, and ClocksDisagree if no majority of them can be correct. In that
-// case, the time that a majority has reached may be that of a single wrong clock.
+// Time returns the time from which to count the lifetime of a value (V6). The failure is NoQuorum
+// if too few wall clocks are known, and ClocksDisagree if no majority of them can be correct. In
+// that case, the time that a majority has reached may be that of a single wrong clock.
 func (m *Machine) Time() (int64, Failure) {
 	switch reached, bound, ok := m.host.WallClocks(); {
 	case !ok:
@@ -43,7 +43,8 @@ func (m *Machine) liveValue(v Value) (Value, bool) {
 
 // successor returns the record that a writer stores after current, in order to write goal (V7). The
 // record has the value of current if the Keep must be extended first. It has no ballot yet. The
-// result is nil if the wall clocks are not known, or if they disagree and goal has a new expiry (V6).
+// result is nil if the wall clocks are not known, or if they disagree and goal has a new expiry
+// (V6).
 func (m *Machine) successor(current *Record, goal Value) *Record {
 	reached, bound, ok := m.host.WallClocks()
 	if _, failure := m.Time(); !ok || failure != 0 && goal.Expires != 0 && goal.Expires != current.Expires {

@@ -133,7 +133,7 @@ const (
 	LogIgnored             // V4: A member keeps its records only in memory.
 	NoNewBallot            // V5: A writer keeps its ballot after a refusal.
 	ConflictIgnored        // V5: A writer overwrites the record of a later holder.
-	ExpiryByOwnClock       // V6: A node judges expiry by its own wall clock.
+	ExpiryByOwnClock       // V6: Values expire by the wall clock of the reading node.
 	LateClockTrusted       // V6: A value is live until the clocks of a majority reach its expiry.
 	ForgottenAtExpiry      // V7: A member forgets a record when its value expires.
 	KeepNotExtended        // V7: A late expiry is written together with its longer Keep.

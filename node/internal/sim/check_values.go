@@ -202,7 +202,8 @@ func (rs *registers) checkPeeked(k *peek, key value.Key, found value.Value) {
 	}
 }
 
-// watchWalls notes whether the voters of a new configuration lack a majority of correct wall clocks.
+// watchWalls notes whether the voters of a new configuration lack a majority of correct wall
+// clocks.
 func (rs *registers) watchWalls(c *membership.Configuration) {
 	wrong := slices.DeleteFunc(c.Names(), func(name string) bool { return rs.byName[name].hasCorrectWall() })
 	rs.wallsWrong = rs.wallsWrong || 2*len(wrong) >= len(c.Voters)

@@ -111,8 +111,8 @@ func knownSeed(m mutant.Mutant) uint64 {
 	return max(1, map[mutant.Mutant]uint64{
 		mutant.HighWaterOfOneFewer: 225, mutant.HighWaterNotRead: 50, mutant.DeadlineRetracted: 31, mutant.LossForgiven: 16,
 		mutant.NoWithdrawal: 34, mutant.InputBeforeTime: 112, mutant.QueuedIsFinal: 34,
-		mutant.AcceptedValueIgnored: 47, mutant.PromiseBroken: 22,
-		mutant.NoWriteBack: 16, mutant.StoredBelowMark: 14, mutant.ConflictIgnored: 19, mutant.StoredBeforeSynced: 6,
+		mutant.AcceptedValueIgnored: 63, mutant.PromiseBroken: 24,
+		mutant.NoWriteBack: 16, mutant.StoredBelowMark: 15, mutant.ConflictIgnored: 19, mutant.StoredBeforeSynced: 6,
 		mutant.LogNotSynced: 6,
 	}[m])
 }

@@ -372,6 +372,8 @@ func ValuesProfile(o *Options) {
 	switch r.IntN(10) {
 	case 0, 1:
 		o.Values.BrokenLock, o.NoSpec = true, true
+		// Holders outbid each other's ballots once in each round trip, so a fast network is costly.
+		o.Calls.Slots, o.Net.Delay = 1, max(o.Net.Delay, ttl/100)
 	case 2: // The check against the specification would be slow with so many locks.
 		o.Locks, o.NoSpec, o.Limits.Values, o.Limits.HighWaterMarks = 70, true, 0, 0
 		o.Values.Large, o.Values.Use, o.Values.Job, o.Values.Expiring, o.Values.PeekEvery = true, 1, 0, o.Values.Expiring/8, ttl/2

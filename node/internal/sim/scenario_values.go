@@ -85,8 +85,8 @@ func (s *script) try(from, to node.Duration, letter rune, how change) {
 	s.tryLock(from, to, letter, lockName(0), how)
 }
 
-// tryLock is like try for any lock. It updates the value in each of the given spaces, and by default
-// in the space of users.
+// tryLock is like try for any lock. It updates the value in each of the given spaces, and by
+// default in the space of users.
 func (s *script) tryLock(from, to node.Duration, letter rune, lock string, how change, spaces ...value.Space) {
 	who := s.index(letter)
 	s.call(from, who, func() {
@@ -191,8 +191,8 @@ func writeStraddlesChange(s *script) {
 	s.update(6000, 6900, 'y', change{kind: writeBack})
 }
 
-// In successorLosesPower, b replaces a while its syncs hang. They work again after b has crashed, or
-// after it has lost power.
+// In successorLosesPower, b replaces a while its syncs hang. They work again after b has crashed,
+// or after it has lost power.
 func successorLosesPower(s *script, crashes bool) {
 	s.update(0, 100, 'x', change{kind: writeNew})
 	s.each(0, "b", func(p *process) { p.disk.log.hangs = true })
@@ -237,8 +237,8 @@ func deletionIsMissed(s *script) {
 	s.update(1500, 1600, 'y', change{kind: writeBack})
 }
 
-// In lastingWritesFail, each write reads from c and reaches only c. A read at a and b then hides the
-// writes, and its record is forgotten.
+// In lastingWritesFail, each write reads from c and reaches only c. A read at a and b then hides
+// the writes, and its record is forgotten.
 func lastingWritesFail(s *script, writes node.Duration) {
 	s.loseRequests(0, 400, "a", value.Read)
 	s.loseRequests(0, 400, "ab", value.Store)

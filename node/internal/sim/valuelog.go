@@ -41,8 +41,9 @@ func (w *logWrite) onto(log []*value.Record, n int) []*value.Record {
 	return log
 }
 
-// openLog returns the records for a new process. Like the real driver, it syncs nothing. It discards
-// the records of a directory that has never been in a cluster, unless the node is standalone.
+// openLog returns the records for a new process. Like the real driver, it syncs nothing. It
+// discards the records of a directory that has never been in a cluster, unless the node is
+// standalone.
 func (p *process) openLog() []*value.Record {
 	log := &p.disk.log
 	if p.sim.opt.hasMembership() && p.configuration() == nil {
@@ -95,8 +96,8 @@ func (p *process) finishAppend() bool {
 	return true
 }
 
-// tearAppend ends the outstanding write to the log, if there is one. Any prefix of the write reaches
-// the page cache, and any prefix of that reaches the disk.
+// tearAppend ends the outstanding write to the log, if there is one. Any prefix of the write
+// reaches the page cache, and any prefix of that reaches the disk.
 func (p *process) tearAppend() {
 	log, r := &p.disk.log, p.sim.values.rand
 	w := log.writing

@@ -199,7 +199,8 @@ func (s *values) acknowledge(c *call, u *update) {
 }
 
 // retry repeats an update that has failed. A caller gives up if the store is full, and sometimes
-// during the faults. Afterwards it keeps its lock, so that an update that never succeeds is detected.
+// during the faults. Afterwards it keeps its lock, so that an update that never succeeds is
+// detected.
 func (s *values) retry(c *call, u *update, failure value.Failure) {
 	s.stats.FailedUpdates++
 	s.checkValueFailure(c.who, u.began, failure)
