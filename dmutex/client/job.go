@@ -42,8 +42,8 @@ type JobList struct {
 // asked, or began after asked. After an error, the caller must not run the job.
 //
 // CheckDue blocks for five lease TTLs at most, and starts over if the agent restarts. Its error is
-// an [*Error], an [*UnreachableError], or the cause of ctx. The error matches [ErrLost] if the lease
-// has ended.
+// an [*Error], an [*UnreachableError], or the cause of ctx. The error matches [ErrLost] if the
+// lease has ended.
 func (l *Lease) CheckDue(ctx context.Context, window time.Duration, asked, now time.Time) (d Decision, err error) {
 	request := jobRequest{Secret: l.secret, WindowMS: ceilMS(window), Asked: asked, Now: now}
 	err = l.callAcrossRestarts(ctx, "due", request, &d, l.storageTimeout())

@@ -35,9 +35,9 @@ cron -f & "$@"`
 	latestBoot = 12 * time.Second
 )
 
-// TestCron runs Debian's cron on five hosts, which start the same job every minute. In every minute,
-// some hosts lose power and reboot. Every minute must have exactly one recorded success, and the job
-// may run again only if its host died before the success was acknowledged.
+// TestCron runs Debian's cron on five hosts, which start the same job every minute. In every
+// minute, some hosts lose power and reboot. Every minute must have exactly one recorded success,
+// and the job may run again only if its host died before the success was acknowledged.
 func TestCron(t *testing.T) {
 	needsHosts(t)
 	if _, err := exec.LookPath("cron"); err != nil {
@@ -60,8 +60,8 @@ func TestCron(t *testing.T) {
 }
 
 // cronHosts is a cluster whose hosts run cron. The journal has the lines "in" and "out" of the job,
-// and a line for the exit of each "dmutex lock": "ok" if it was silent about the record, "unsure" if
-// it warned that the job may run again, and "failed" if its status was not 0.
+// and a line for the exit of each "dmutex lock": "ok" if it was silent about the record, "unsure"
+// if it warned that the job may run again, and "failed" if its status was not 0.
 type cronHosts struct {
 	*cluster
 

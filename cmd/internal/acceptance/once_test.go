@@ -192,7 +192,8 @@ func TestOnceBehindAHungJob(t *testing.T) {
 	}
 }
 
-// A host is partitioned from just before 03:00 until 18:00. The job runs once on each of three days.
+// A host is partitioned from just before 03:00 until 18:00. The job runs once on each of three
+// days.
 func TestOnceAfterALongPartition(t *testing.T) {
 	needsHosts(t)
 	check(t, func(t testing.TB) {

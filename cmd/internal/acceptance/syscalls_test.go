@@ -28,9 +28,9 @@ const writeCalls = "mkdirat,openat,fchmod,fchown,write,fsync,close,?renameat,ren
 
 // TestCrashAtEachSystemCall kills h3 after the first system call on its state directory, then in a new
 // cluster after the second one, and so on. The run covers every kind of write: the bootstrap, a token
-// ceiling, the steps of Paxos, a new configuration, a checkpoint, and the creation of values.log, its
-// rewriting and an append to it. h3 must then start as the same voter. A majority that needs h3 must
-// issue a higher token, and find the last acknowledged value or a later one.
+// ceiling, the steps of Paxos, a new configuration, a checkpoint, and the creation of values.log,
+// its rewriting and an append to it. h3 must then start as the same voter. A majority that needs h3
+// must issue a higher token, and find the last acknowledged value or a later one.
 func TestCrashAtEachSystemCall(t *testing.T) {
 	needsHosts(t)
 	if _, err := exec.LookPath("strace"); err != nil {
@@ -131,8 +131,8 @@ func (v *victim) follow(trace *bufio.Scanner) {
 
 func (v *victim) isKilled() bool { return v.calls.Load() >= v.killAt }
 
-// liveUntilKilled takes h3 through a bootstrap, writes of a value, the addition of h4, a clean restart
-// and further writes. It returns true as soon as h3 is killed.
+// liveUntilKilled takes h3 through a bootstrap, writes of a value, the addition of h4, a clean
+// restart and further writes. It returns true as soon as h3 is killed.
 func (v *victim) liveUntilKilled() bool {
 	v.bootstrap(hosts(3), "h1", "h2")
 	v.configure(hosts(3), "h3", "peers", "bootstrap")

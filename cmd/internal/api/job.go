@@ -13,8 +13,9 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// This file implements the calls for jobs that run once. The agent keeps no state for a job, because
-// each call carries the times that it needs. A job therefore survives a restart with its lease.
+// This file implements the calls for jobs that run once. The agent keeps no state for a job,
+// because each call carries the times that it needs. A job therefore survives a restart with its
+// lease.
 
 // jobRequest has the fields that the calls due and done share.
 type jobRequest struct {

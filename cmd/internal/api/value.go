@@ -128,8 +128,8 @@ func valueResponse(v dmutex.Value) *client.Value {
 	return &client.Value{Data: append([]byte{}, v.Data...), Expires: v.Expires.UTC()} // A nil slice would be encoded as null.
 }
 
-// update replaces the value of a lock by the result of f, and returns that result. It uses the lease
-// with the secret. Without a secret, it acquires the lock for this call alone.
+// update replaces the value of a lock by the result of f, and returns that result. It uses the
+// lease with the secret. Without a secret, it acquires the lock for this call alone.
 func (s *Server) update(ctx context.Context, name, secret string, waitMS int64, f func(dmutex.Value) dmutex.Value) (next dmutex.Value, err error) {
 	if secret == "" {
 		err = s.underLock(ctx, waitMS, func(ctx context.Context, opts ...dmutex.Option) error {

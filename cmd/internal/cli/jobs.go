@@ -61,7 +61,8 @@ func newJobsCommand(streams Streams) *cobra.Command {
 	return cmd
 }
 
-// forgetJob implements "dmutex jobs --forget". It looks the job up first, to report a mistyped name.
+// forgetJob implements "dmutex jobs --forget". It looks the job up first, to report a mistyped
+// name.
 func forgetJob(ctx context.Context, agent *client.Client, name string, wait time.Duration, out io.Writer) error {
 	switch job, err := findJob(ctx, agent, name); {
 	case err != nil:

@@ -15,7 +15,8 @@ import (
 // This file implements "dmutex lock --once". The agent's node decides whether the job is due, from
 // the readings of this machine's wall clock.
 
-// limitJobWait ends the wait for the lock when the record of a run may have expired in the meantime.
+// limitJobWait ends the wait for the lock when the record of a run may have expired in the
+// meantime.
 func (r *lockRun) limitJobWait(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithDeadlineCause(ctx, r.began.Add(proxy.MaxJobWait),
 		fmt.Errorf(`%s was not run, because it has waited for its lock for 7 days: check "dmutex locks %[1]s"`, r.opts.name))
