@@ -31,7 +31,7 @@ func sweep(t *testing.T, n int, seed uint64) {
 			}
 			insertions := sample(&sc, size, seed)
 			if len(insertions) == 0 {
-				t.Skip("the specification does not cover the scenario, or no node writes in it")
+				t.Skip("the specification does not cover the scenario, or it has no writes or too many")
 			}
 			for _, in := range insertions {
 				r := run(t, sc.Options(false).With(in))
