@@ -1,0 +1,53 @@
+package api
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+
+	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/dmutex/logfield"
+)
+
+// forceRequest is the body of POST /v1/locks/{name}/force.
+type forceRequest struct {
+	Who     string `json:"who"`
+	LeaseID string `json:"lease_id"`
+}
+
+// validate only checks that the field who names the operator. The node checks the contents of both
+// fields.
+func (r *forceRequest) validate() error {
+	if r.Who == "" {
+		return badRequest("who is missing: name the person or the program that forces the unlock")
+	}
+	return nil
+}
+
+func (*forceRequest) fields() string { return "who, lease_id" }
+
+// force serves POST /v1/locks/{name}/force. It writes an audit line whether or not it succeeds.
+func (s *Server) force(w http.ResponseWriter, r *http.Request, name string) {
+	var request forceRequest
+	if err := readBody(w, r, &request); err != nil {
+		writeError(w, err)
+		return
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), forceTimeout)
+	defer cancel()
+	forced, err := s.cfg.Node.ForceUnlock(ctx, name, request.LeaseID, request.Who)
+	outcome := "ended"
+	if err != nil {
+		outcome = ErrorOf(err).Message
+	}
+	s.cfg.Log.WithFields(logrus.Fields{
+		logfield.Audit: true, logfield.Lock: name, logfield.Holder: forced.Node, logfield.LeaseID: cmp.Or(forced.LeaseID, request.LeaseID),
+		logfield.Who: request.Who, logfield.From: r.RemoteAddr, logfield.Outcome: outcome,
+	}).Warn("an operator requested a forced unlock")
+	if err != nil {
+		writeError(w, err)
+		return
+	}
+	writeJSON(w, http.StatusOK, forced)
+}
