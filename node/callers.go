@@ -42,7 +42,6 @@ type caller struct {
 	since         Instant  // When the caller got the lease.
 	calledAt      Instant  // When the call began.
 	pending       bool     // The caller has the lease but has not been notified yet.
-	detachedUntil Instant  // The time until which Node.Detach keeps the lease, or zero.
 	local         *localLock
 }
 

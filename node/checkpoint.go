@@ -99,11 +99,11 @@ type savedProgress struct {
 }
 
 type savedCaller struct {
-	ID                             CallID
-	Label                          string
-	PID                            int `json:",omitzero"`
-	LongHold, Watch                bool
-	CalledAt, Since, DetachedUntil Instant
+	ID              CallID
+	Label           string
+	PID             int `json:",omitzero"`
+	LongHold, Watch bool
+	CalledAt, Since Instant
 }
 
 // Grants returns the number of grants that the node had given as a member.
@@ -368,7 +368,7 @@ func (rq *requester) loadRequest(saved *savedRequest) {
 func (c *caller) save() savedCaller {
 	return savedCaller{
 		ID: c.id, Label: c.info.label, PID: c.info.pid, LongHold: c.longHold, Watch: c.watch,
-		CalledAt: c.calledAt, Since: c.since, DetachedUntil: c.detachedUntil,
+		CalledAt: c.calledAt, Since: c.since,
 	}
 }
 
@@ -377,7 +377,7 @@ func (c *caller) save() savedCaller {
 func (ct *callTable) loadCaller(s savedCaller, l *localLock) *caller {
 	ct.byID[s.ID] = &caller{
 		id: s.ID, info: callerInfo{s.Label, s.PID}, longHold: s.LongHold, watch: s.Watch,
-		calledAt: s.CalledAt, since: s.Since, detachedUntil: s.DetachedUntil, resumable: true,
+		calledAt: s.CalledAt, since: s.Since, resumable: true,
 		awaitingClaim: true, local: l,
 	}
 	return ct.byID[s.ID]

@@ -92,7 +92,6 @@ func sampleStates(t *testing.T, visit func(*Node)) {
 	second++
 	advance(1, Millisecond)
 	c.token("b", second, 0)
-	c.nodes["b"].Detach(c.clock("b"), second, c.clock("b"), c.clock("b").Add(9*oneT))
 	opt.LongHold = true
 	c.lockWith("x", "M", opt)
 	c.lock("a", "N")

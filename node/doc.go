@@ -41,7 +41,6 @@
 //	high-water mark  The highest fencing token that a member has accepted for a lock.
 //	long hold        A call that wants grants from all members. See CallOptions.LongHold.
 //	cached lock      A request that keeps its grants between two local callers.
-//	detached lease   A lease that the driver holds until a fixed time. See Node.Detach.
 //	unclaimed lease  A lease from a checkpoint whose caller has not reconnected yet.
 //	configuration    One version of the set of voters. See package membership.
 //	voter            A member of a configuration, identified by its name and its directory ID.

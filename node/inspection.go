@@ -54,7 +54,6 @@ type LockReport struct {
 	Lease     CallID   // The call that holds the lock, or zero.
 	Rule      Vote     // The kind of quorum by which the lock is held.
 	Remaining Duration // The time until the lease's deadline.
-	Detached  Duration // How much longer Node.Detach keeps the lease, or zero.
 	Token     uint64   // The committed fencing token, or zero.
 	// Granting is a bit set of the members whose grants are valid. Bit i%64 of word i/64 stands for
 	// the i-th member in name order.
@@ -176,7 +175,6 @@ func (rq *requester) reportLocal(r *LockReport, l *localLock) {
 			r.Rule = VoteMajority
 		}
 		r.Remaining = max(0, d.until.Sub(rq.now))
-		r.Detached = max(0, c.detachedUntil.Sub(rq.now))
 		if l.commit.done {
 			r.Token = l.commit.token
 		}

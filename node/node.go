@@ -141,22 +141,12 @@ func (n *Node) Deadline(now Instant, call CallID) (Instant, bool) {
 	return until, until > n.now
 }
 
-// Detach records that a call's lease is to be kept until the given time, even if the program that
-// acquired it exits. Other nodes are shown since as the start of the lease. A detached lease is not
-// released by [Node.Shutdown] or [Node.Suspend].
-func (n *Node) Detach(now Instant, call CallID, since, until Instant) {
-	n.settle(now)
-	if c := n.callers.lease(call); c != nil {
-		c.since, c.detachedUntil, c.resumable = since, until, true
-	}
-}
-
 // Shutdown fails all waiting calls, releases all leases, sends Goodbye to the members, and refuses
 // later calls.
 //
-// Shutdown does not release a lease that was passed to [Node.Detach], or a lease that was restored
-// by [Resume] and still awaits [Node.Claim]. If there is such a lease, Shutdown sends no Goodbye,
-// and the members keep its grants until they time this node out.
+// Shutdown does not release a lease that was restored by [Resume] and still awaits [Node.Claim]. If
+// there is such a lease, Shutdown sends no Goodbye, and the members keep its grants until they time
+// this node out.
 func (n *Node) Shutdown(now Instant) {
 	n.settle(now)
 	if !n.closed && !n.stopped {

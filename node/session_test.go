@@ -431,32 +431,6 @@ func TestR15_ShutdownSaysGoodbye(t *testing.T) {
 	}
 }
 
-// A detached lease outlives the shutdown of its node by T(1+d). The node sends no Release, no
-// Goodbye and no ValidateReply that would end it. All other locks are released.
-func TestR10_DetachedLeasesOutliveShutdown(t *testing.T) {
-	c := readyCluster(t, 3, nil)
-	kept, other := c.lock("a", "kept"), c.lock("a", "other")
-	// Wait until all members have granted the locks. Otherwise a member could grant them to another
-	// node once a is down.
-	c.run(oneT)
-	c.nodes["a"].Detach(c.clock("a"), kept, c.clock("a"), c.clock("a").Add(100*oneT))
-	c.mustAcquire("a", other)
-	waits, free := c.lock("b", "kept"), c.lock("b", "other")
-	c.run(5 * Millisecond)
-	end := c.now
-	c.nodes["a"].Shutdown(c.clock("a"))
-	c.collect("a")
-	if took := until(c, "b", EventAcquired, free); took > oneT/4 {
-		t.Errorf("the other lock was free after %d ms, want it released", took/Millisecond)
-	}
-	until(c, "b", EventAcquired, waits)
-	// The timeout starts when b last heard a, up to T/8 before the shutdown.
-	session := c.nodes["b"].timing.sessionTimeout
-	if took := c.now.Sub(end); took < session-oneT/8 || took > session+oneT/8 {
-		t.Errorf("the kept lock was free after %d ms, want T(1+d) = %d", took/Millisecond, session/Millisecond)
-	}
-}
-
 // A client can restart any number of times if each of its processes sends Goodbye.
 func TestR15_CleanStartsHaveNoLimit(t *testing.T) {
 	c := readyCluster(t, 3, nil)

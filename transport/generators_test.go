@@ -190,7 +190,7 @@ func genLockReport() *rapid.Generator[node.LockReport] {
 			Queued: rapid.Uint32().Draw(t, "queued"), State: node.RequestState(rapid.Uint8Max(3).Draw(t, "state")),
 			ID:    node.RequestID{Incarnation: genIncarnation().Draw(t, "id"), Counter: rapid.Uint64().Draw(t, "counter")},
 			Lease: node.CallID(rapid.Uint64().Draw(t, "lease")), Rule: node.Vote(rapid.Uint8Max(2).Draw(t, "rule")),
-			Remaining: node.Duration(rapid.Int64Min(0).Draw(t, "remaining")), Detached: node.Duration(rapid.Int64Min(0).Draw(t, "kept")), Token: rapid.Uint64().Draw(t, "token"),
+			Remaining: node.Duration(rapid.Int64Min(0).Draw(t, "remaining")), Token: rapid.Uint64().Draw(t, "token"),
 			Granting: [2]uint64{rapid.Uint64().Draw(t, "low"), rapid.Uint64().Draw(t, "high")}, CallerCount: rapid.Uint32().Draw(t, "calling"),
 		}
 		if rapid.Bool().Draw(t, "granted") {

@@ -39,7 +39,6 @@ type call struct {
 	resumable  bool      // The application survives a restart of its node.
 	unclaimed  bool      // The node's process has ended, and the application has not reconnected.
 	dead       bool      // The application has died, so it never reconnects.
-	detached   bool      // The application keeps relying on the lease after its node has shut down.
 	orphaned   *claim    // The lease that the application relies on until it reconnects.
 }
 

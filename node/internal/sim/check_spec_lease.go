@@ -79,7 +79,7 @@ func (pt *participant) Emitted(e node.Event) {
 		// Only a forced unlock and the shutdown of the node end a lease before its deadline, and
 		// only if the caller can be notified.
 		c := pt.callers.calls[e.Call]
-		if pt.machine.mayEndEarly(&e) && !c.unclaimed && !c.detached {
+		if pt.machine.mayEndEarly(&e) && !c.unclaimed {
 			l.Unlock(pt.requester)
 		}
 	default:

@@ -71,26 +71,6 @@ func TestOverlapIsAttributedToADuplicateMember(t *testing.T) {
 	wantKind(t, r.violation, "")
 }
 
-// A lease that outlives a shutdown counts only the grants that are still valid later.
-func TestDetachedLeaseCountsOnlyValidGrants(t *testing.T) {
-	play(3, func(s *script) {
-		s.lock(100, firstClient)
-		s.at(500, func() {
-			p := s.procs[firstClient]
-			s.sim.injector.detachAll(p, p.now())
-			kept := s.exclusion.claims[s.made[firstClient].claim.lock][1]
-			if kept.counts().Empty() {
-				t.Error("at the shutdown: want the grants that it held by")
-			}
-			s.at(500+1000, func() {
-				if got := kept.counts(); !got.Empty() {
-					t.Errorf("after T it counts %v, want nothing", got)
-				}
-			})
-		})
-	})
-}
-
 // Tokens may fall while a member runs twice, but not afterwards.
 func TestTokensMayFallBesideAPair(t *testing.T) {
 	k := knowing(false)

@@ -5,7 +5,6 @@ import (
 
 	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/internal/mutant"
-	"github.com/treequorum/dmutex/quorum"
 )
 
 // FaultKind is a kind of fault.
@@ -289,36 +288,10 @@ func (s *injector) shutdown(p *process) {
 	if p.core == nil || p.paused {
 		return
 	}
-	now := p.now()
 	s.trace("%s SHUTS DOWN", p.name)
-	// The next process of a standalone node without a state directory grants at once.
-	forgets := s.opt.nodes() == 1 && !s.opt.Directories
-	if chance(s.rand, 0.3) && !forgets {
-		s.detachAll(p, now)
-	}
 	p.sayGoodbye()
 	s.stop(p, "ends")
 	s.after(s.lasts(), func() { s.start(p) })
-}
-
-// detachAll calls Node.Detach for all leases of a node that is about to shut down, so that the
-// shutdown does not release them. No other node may acquire those locks before their last known
-// deadlines.
-func (s *injector) detachAll(p *process, now node.Instant) {
-	// A copy of the node from before the shutdown shows which grants remain valid.
-	core, clock := p.core.Clone(mutant.Key{}), p.clock
-	for _, c := range p.claims {
-		p.core.Detach(now, c.call, now, now.Add(s.opt.TTL))
-		s.callers.calls[c.call].detached = true
-		detached := *c
-		detached.clock, detached.late = &clock, func() bool { return true }
-		detached.counts = func() quorum.Set {
-			members, _ := core.ValidGrants(mutant.Key{}, clock.read(s.now), detached.lock)
-			return members
-		}
-		s.exclusion.claims[c.lock] = append(s.exclusion.claims[c.lock], &detached)
-		s.after(2*s.opt.TTL, func() { s.exclusion.end(&detached) })
-	}
 }
 
 func (s *injector) slow(p *process) {
