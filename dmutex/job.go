@@ -163,6 +163,16 @@ func decodeJob(name string, data []byte) status.Job {
 	return status.Job{Name: name, Host: r.Host, Asked: r.Asked, Began: r.Began, Ended: r.Ended}
 }
 
+// Job returns the last success of the named job, or the zero Job if the job has no record. It
+// acquires no lock, and blocks and fails like [Node.PeekValue].
+func (n *Node) Job(ctx context.Context, name string) (status.Job, error) {
+	record, err := n.peek(ctx, value.SpaceJob, name)
+	if len(record.Data) == 0 {
+		return status.Job{}, err
+	}
+	return decodeJob(name, record.Data), nil
+}
+
 // Jobs returns the last success of every job of [Node.DoOnce] and "dmutex lock --once", sorted by
 // name. It omits jobs whose records have expired. The caller owns the result.
 //

@@ -98,10 +98,15 @@ func (n *Node) Update(ctx context.Context, name string, f func(old Value) Value,
 // The errors are [ErrInvalidName], [ErrNoQuorum], [ErrNoStateDir], [ErrClocksDisagree],
 // [ErrClosed], and the error of ctx.
 func (n *Node) PeekValue(ctx context.Context, name string) (Value, error) {
+	return n.peek(ctx, value.SpaceUser, name)
+}
+
+// peek implements [Node.PeekValue] for either of a lock's values.
+func (n *Node) peek(ctx context.Context, space value.Space, name string) (Value, error) {
 	if err := checkName("lock name", name, MaxLockNameBytes); err != nil {
 		return Value{}, err
 	}
-	page, err := n.scan(ctx, value.Query{Space: value.SpaceUser, Lock: name})
+	page, err := n.scan(ctx, value.Query{Space: space, Lock: name})
 	if err != nil || len(page.Records) == 0 {
 		return Value{}, err
 	}

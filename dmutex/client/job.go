@@ -58,6 +58,16 @@ func (l *Lease) RecordSuccess(ctx context.Context, window time.Duration, run sta
 	return l.callAcrossRestarts(ctx, "done", request, &struct{}{}, l.storageTimeout())
 }
 
+// Job returns the last success of the named job, or the zero Job if the job has no record. It
+// acquires no lock, and blocks and fails like [Client.PeekValue].
+func (c *Client) Job(ctx context.Context, name string) (status.Job, error) {
+	list, err := call[JobList](ctx, c, "/v1/jobs?name="+url.QueryEscape(name), nil)
+	if err != nil || len(list.Jobs) == 0 {
+		return status.Job{}, err
+	}
+	return list.Jobs[0], nil
+}
+
 // Jobs lists the last success of the first 10,000 jobs whose names begin with prefix. It acquires
 // no lock, and blocks and fails like [Client.PeekValue].
 func (c *Client) Jobs(ctx context.Context, prefix string) (JobList, error) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"net/url"
 	"slices"
 	"time"
 
@@ -121,13 +122,25 @@ func (s *Server) getJobs(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := withStorageTimeout(r.Context(), scanTimeout)
 	defer cancel()
-	jobs, err := s.cfg.Node.Jobs(ctx)
+	jobs, err := s.readJobs(ctx, query)
 	if err != nil {
 		writeError(w, err)
 		return
 	}
-	jobs = slices.DeleteFunc(append([]status.Job{}, jobs...), func(j status.Job) bool { return !selects(query, j.Name) })
+	jobs = slices.DeleteFunc(jobs, func(j status.Job) bool { return !selects(query, j.Name) })
 	var list client.JobList
 	list.Jobs, list.Omitted = truncate(jobs, limit)
 	writeJSON(w, http.StatusOK, list)
+}
+
+// readJobs reads the job that the parameter name selects, or all jobs without that parameter.
+func (s *Server) readJobs(ctx context.Context, query url.Values) ([]status.Job, error) {
+	if !query.Has("name") {
+		return s.cfg.Node.Jobs(ctx)
+	}
+	job, err := s.cfg.Node.Job(ctx, query.Get("name"))
+	if job.Name == "" {
+		return []status.Job{}, err // A nil slice would be encoded as null.
+	}
+	return []status.Job{job}, nil
 }

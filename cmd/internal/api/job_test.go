@@ -45,9 +45,21 @@ func TestJobIsRecordedAcrossARestart(t *testing.T) {
 				t.Errorf("prefix %q: got %+v and %v, want %d jobs", prefix, list, err, want)
 			}
 		}
+		wantHost := func(name, want string) {
+			t.Helper()
+			if job, err := s.client.Job(ctx, name); err != nil || job.Host != want {
+				t.Errorf("job %q: got %+v and %v, want the host %q", name, job, err, want)
+			}
+		}
+		wantHost("x", "n01")
+		wantHost("w", "")
+		if _, err := s.client.Job(ctx, ""); client.CodeOf(err) != client.CodeInvalidName {
+			t.Errorf("a job without a name: got %v, want the code %s", err, client.CodeInvalidName)
+		}
 		if err := s.client.ForgetJob(ctx, "x", time.Second); err != nil {
 			t.Error(err)
 		}
+		wantHost("x", "")
 		lease = s.lock(client.Options{})
 		wantDue(true, time.Second)
 		s.unlock(lease)

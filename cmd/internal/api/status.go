@@ -36,6 +36,7 @@ type Node interface {
 	Update(ctx context.Context, name string, f func(dmutex.Value) dmutex.Value, opts ...dmutex.Option) error
 	ForgetJob(ctx context.Context, name string, opts ...dmutex.Option) error
 	PeekValue(ctx context.Context, name string) (dmutex.Value, error)
+	Job(ctx context.Context, name string) (status.Job, error)
 	Jobs(ctx context.Context) ([]status.Job, error)
 	Now() time.Time
 }

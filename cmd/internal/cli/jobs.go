@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"time"
 
@@ -64,10 +63,10 @@ func newJobsCommand(streams Streams) *cobra.Command {
 // forgetJob implements "dmutex jobs --forget". It looks the job up first, to report a mistyped
 // name.
 func forgetJob(ctx context.Context, agent *client.Client, name string, wait time.Duration, out io.Writer) error {
-	switch job, err := findJob(ctx, agent, name); {
+	switch job, err := agent.Job(ctx, name); {
 	case err != nil:
 		return agentError(err)
-	case job == nil:
+	case job.Name == "":
 		return fmt.Errorf(`%s has no recorded success, so it is due already; "dmutex jobs" lists the names`, name)
 	}
 	if err := checkNotNested(ctx, agent, name); err != nil {
@@ -78,15 +77,6 @@ func forgetJob(ctx context.Context, agent *client.Client, name string, wait time
 	}
 	_, err := io.WriteString(out, line("%s is due again", name))
 	return err
-}
-
-// findJob returns the last success of the named job, or nil if there is none.
-func findJob(ctx context.Context, agent *client.Client, name string) (*status.Job, error) {
-	list, err := agent.Jobs(ctx, name)
-	if i := slices.IndexFunc(list.Jobs, func(j status.Job) bool { return j.Name == name }); i >= 0 {
-		return &list.Jobs[i], nil
-	}
-	return nil, err
 }
 
 func jobsText(list client.JobList, now time.Time) string {

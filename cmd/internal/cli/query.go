@@ -134,8 +134,8 @@ func newLocksCommand(streams Streams) *cobra.Command {
 		lock, err := agent.InspectLock(ctx, name)
 		text := lockText(&lock)
 		if err == nil && lock.Available {
-			if job, _ := findJob(ctx, agent, name); job != nil { // Members without state directories have no jobs.
-				text += line("%s", lastRunText(job, time.Now()))
+			if job, _ := agent.Job(ctx, name); job.Name != "" { // Members without state directories have no jobs.
+				text += line("%s", lastRunText(&job, time.Now()))
 			}
 		}
 		return view{response: lock, text: text, noQuorum: !lock.Available}, err
