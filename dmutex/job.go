@@ -91,8 +91,8 @@ func (m *Mutex) lockForJob(ctx context.Context, window time.Duration) (*Lease, e
 }
 
 // checkJob implements proxy.Lease.CheckJob.
-func (l *leaseState) checkJob(ctx context.Context, window time.Duration, asked, now time.Time) (proxy.JobCheck, error) {
-	var check proxy.JobCheck
+func (l *leaseState) checkJob(ctx context.Context, window time.Duration, asked, now time.Time) (status.JobCheck, error) {
+	var check status.JobCheck
 	if now.Sub(asked) > proxy.MaxJobWait { // O7
 		return check, fmt.Errorf("dmutex: job %q was requested more than 7 days ago, so it is unknown whether it has run since: %w",
 			l.name, context.DeadlineExceeded)

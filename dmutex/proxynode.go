@@ -188,7 +188,7 @@ func (l proxyLease) Update(ctx context.Context, f func([]byte, time.Time) ([]byt
 }
 
 // CheckJob implements proxy.Lease.
-func (l proxyLease) CheckJob(ctx context.Context, window time.Duration, asked, now time.Time) (proxy.JobCheck, error) {
+func (l proxyLease) CheckJob(ctx context.Context, window time.Duration, asked, now time.Time) (status.JobCheck, error) {
 	return l.checkJob(ctx, window, asked, now)
 }
 

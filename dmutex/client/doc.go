@@ -41,7 +41,7 @@
 //
 // Each lock has a small durable [Value], which only its holder can change: see [Client.SetValue]
 // and [Lease.SetValue]. For a job that several machines start and only one should run, acquire the
-// lock, call [Lease.CheckDue], do the work, and call [Lease.RecordSuccess] before you unlock.
+// lock, call [Lease.CheckJob], do the work, and call [Lease.RecordJob] before you unlock.
 //
 // # Supervising a command
 //

@@ -18,16 +18,6 @@ type jobRequest struct {
 	Ended    time.Time `json:"ended,omitzero"`
 }
 
-// Decision is the result of [Lease.CheckDue], and the JSON body of the agent's response.
-type Decision struct {
-	// Due reports whether the caller should run the job.
-	Due bool `json:"due"`
-	// Last is the last recorded success of the job. It is nil if there is none, or if it was ignored.
-	Last *status.Job `json:"last,omitempty"`
-	// Warning describes a wrong clock that has affected the decision. It is usually empty.
-	Warning string `json:"warning,omitempty"`
-}
-
 // JobList is the result of [Client.Jobs], and the JSON body of the agent's response.
 type JobList struct {
 	// Jobs has the last recorded success of each job, sorted by name.
@@ -36,24 +26,24 @@ type JobList struct {
 	Omitted int `json:"omitted,omitempty"`
 }
 
-// CheckDue decides whether the caller should run the job that has the name of this lock. The times
+// CheckJob decides whether the caller should run the job that has the name of this lock. The times
 // are readings of the caller's wall clock: asked is from before it waited for the lock, and now is
 // the current time. The job is not due if its last success was requested less than window before
 // asked, or began after asked. After an error, the caller must not run the job.
 //
-// CheckDue blocks for five lease TTLs at most, and starts over if the agent restarts. Its error is
+// CheckJob blocks for five lease TTLs at most, and starts over if the agent restarts. Its error is
 // an [*Error], an [*UnreachableError], or the cause of ctx. The error matches [ErrLost] if the
 // lease has ended.
-func (l *Lease) CheckDue(ctx context.Context, window time.Duration, asked, now time.Time) (d Decision, err error) {
+func (l *Lease) CheckJob(ctx context.Context, window time.Duration, asked, now time.Time) (check status.JobCheck, err error) {
 	request := jobRequest{Secret: l.secret, WindowMS: ceilMS(window), Asked: asked, Now: now}
-	err = l.callAcrossRestarts(ctx, "due", request, &d, l.storageTimeout())
-	return d, err
+	err = l.callAcrossRestarts(ctx, "due", request, &check, l.storageTimeout())
+	return check, err
 }
 
-// RecordSuccess stores on a majority of the members that the job of this lock has succeeded. It
+// RecordJob stores on a majority of the members that the job of this lock has succeeded. It
 // uses only the three times of run. Call it before [Lease.Unlock]. After an error, another caller
-// may run the job again. RecordSuccess blocks and fails like [Lease.CheckDue].
-func (l *Lease) RecordSuccess(ctx context.Context, window time.Duration, run status.Job) error {
+// may run the job again. RecordJob blocks and fails like [Lease.CheckJob].
+func (l *Lease) RecordJob(ctx context.Context, window time.Duration, run status.Job) error {
 	request := jobRequest{Secret: l.secret, WindowMS: ceilMS(window), Asked: run.Asked, Began: run.Began, Ended: run.Ended}
 	return l.callAcrossRestarts(ctx, "done", request, &struct{}{}, l.storageTimeout())
 }

@@ -118,22 +118,12 @@ type Lease interface {
 	// The errors are those of dmutex.Lease.Value, dmutex.ErrClocksDisagree if now is too far ahead,
 	// and context.DeadlineExceeded if the wait was longer than [MaxJobWait]. The job must not run
 	// after an error.
-	CheckJob(ctx context.Context, window time.Duration, asked, now time.Time) (JobCheck, error)
+	CheckJob(ctx context.Context, window time.Duration, asked, now time.Time) (status.JobCheck, error)
 
 	// RecordJob records a successful run of the job. Call it before Unlock. It ignores run.Name, and
 	// uses the node's name if run.Host is empty. It may be repeated, also on a claimed lease. Every
 	// error matches dmutex.ErrNotMarked, and wraps an error of dmutex.Lease.Update.
 	RecordJob(ctx context.Context, window time.Duration, run status.Job) error
-}
-
-// JobCheck is the result of [Lease.CheckJob].
-type JobCheck struct {
-	// Due reports whether the job must run.
-	Due bool
-	// Last is the job's last success. It is zero if there is none, or if it was ignored.
-	Last status.Job
-	// Warning describes a wrong clock that has affected the decision. It is usually empty.
-	Warning string
 }
 
 // Unclaimed is a lease of the previous process whose caller has not returned yet.

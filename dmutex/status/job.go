@@ -16,3 +16,13 @@ type Job struct {
 	// Ended is when the run ended.
 	Ended time.Time `json:"ended"`
 }
+
+// JobCheck is the decision whether a job is due.
+type JobCheck struct {
+	// Due reports whether the caller must run the job.
+	Due bool `json:"due"`
+	// Last is the job's last success. It is zero if there is none, or if it was ignored.
+	Last Job `json:"last,omitzero"`
+	// Warning describes a wrong clock that has affected the decision. It is usually empty.
+	Warning string `json:"warning,omitempty"`
+}

@@ -116,7 +116,7 @@ func TestReplacedTokenIsValidOnlyForExistingLeases(t *testing.T) {
 		}
 		_, valueErr := holder.Value(t.Context())
 		now := time.Now()
-		if err := errors.Join(valueErr, holder.RecordSuccess(t.Context(), time.Hour, status.Job{Asked: now, Began: now, Ended: now})); err != nil {
+		if err := errors.Join(valueErr, holder.RecordJob(t.Context(), time.Hour, status.Job{Asked: now, Began: now, Ended: now})); err != nil {
 			t.Errorf("the holder with the replaced token: %v", err)
 		}
 		s.unlock(holder)

@@ -76,7 +76,7 @@ func validateTime(field string, t time.Time) error {
 // due serves POST /v1/locks/{name}/due. It logs a skipped run, because a caller under cron stays
 // silent. The line has no field for the lock, so that it appears in the agent's history.
 func (s *Server) due(ctx context.Context, name string, request *dueRequest) (any, error) {
-	var check proxy.JobCheck
+	var check status.JobCheck
 	err := s.underLease(ctx, name, request.Secret, func(ctx context.Context, held proxy.Lease) (err error) {
 		check, err = held.CheckJob(ctx, milliseconds(request.WindowMS), request.Asked, request.Now)
 		return err
@@ -84,14 +84,10 @@ func (s *Server) due(ctx context.Context, name string, request *dueRequest) (any
 	if err != nil {
 		return nil, err
 	}
-	decision := &client.Decision{Due: check.Due, Warning: check.Warning}
-	if check.Last.Host != "" {
-		decision.Last = &check.Last
-	}
 	if !check.Due {
 		s.cfg.Log.Infof("%s was skipped, because %s ran it at %s", name, check.Last.Host, check.Last.Began.UTC().Format(time.RFC3339))
 	}
-	return decision, nil
+	return check, nil
 }
 
 // done serves POST /v1/locks/{name}/done.

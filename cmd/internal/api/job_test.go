@@ -12,9 +12,9 @@ import (
 func TestJobIsRecordedAcrossARestart(t *testing.T) {
 	atSite(t, 3, true, func(t *testing.T, s *site) {
 		ctx, lease, asked := t.Context(), s.lock(client.Options{}), s.cluster.Node("n01").Now()
-		wantDue := func(want bool, after time.Duration) client.Decision {
+		wantDue := func(want bool, after time.Duration) status.JobCheck {
 			t.Helper()
-			d, err := lease.CheckDue(ctx, time.Minute, asked.Add(after), asked.Add(after))
+			d, err := lease.CheckJob(ctx, time.Minute, asked.Add(after), asked.Add(after))
 			if err != nil || d.Due != want {
 				t.Errorf("after %v: got %+v and %v, want due: %t", after, d, err, want)
 			}
@@ -23,16 +23,16 @@ func TestJobIsRecordedAcrossARestart(t *testing.T) {
 		wantDue(true, 0)
 		s.stop()
 		run := status.Job{Asked: asked, Began: asked.Add(time.Second), Ended: asked.Add(3 * time.Second)}
-		recorded := inBackground(func() error { return lease.RecordSuccess(ctx, time.Minute, run) })
+		recorded := inBackground(func() error { return lease.RecordJob(ctx, time.Minute, run) })
 		s.start()
 		if err := <-recorded; err != nil {
-			t.Errorf("RecordSuccess during a restart: %v", err)
+			t.Errorf("RecordJob during a restart: %v", err)
 		}
-		if last := wantDue(false, 59*time.Second).Last; last == nil || last.Host != "n01" || !last.Ended.Equal(run.Ended) {
+		if last := wantDue(false, 59*time.Second).Last; last.Host != "n01" || !last.Ended.Equal(run.Ended) {
 			t.Errorf("the last success is %+v, want %+v on n01", last, run)
 		}
 		wantDue(true, time.Minute)
-		if _, err := lease.CheckDue(ctx, time.Minute, asked.Add(time.Hour), asked.Add(time.Hour)); client.CodeOf(err) != client.CodeClockSkew {
+		if _, err := lease.CheckJob(ctx, time.Minute, asked.Add(time.Hour), asked.Add(time.Hour)); client.CodeOf(err) != client.CodeClockSkew {
 			t.Errorf("with a clock that is an hour ahead: got %v, want the code %s", err, client.CodeClockSkew)
 		}
 		s.wantValue("", nil)(lease.SetValue(ctx, client.Write{})) // The value is separate from the record.

@@ -100,7 +100,7 @@ func TestOpenAPIHasTheRealFields(t *testing.T) {
 		"/renew":   {&renewRequest{}, &leaseResponse{}},
 		"/watch":   {&watchRequest{}, &leaseResponse{}},
 		"/release": {&releaseRequest{}, &releaseResponse{}},
-		"/due":     {&dueRequest{}, &client.Decision{}},
+		"/due":     {&dueRequest{}, &status.JobCheck{}},
 		"/done":    {&doneRequest{}, &struct{}{}},
 		"/forget":  {&forgetRequest{}, &struct{}{}},
 	} {

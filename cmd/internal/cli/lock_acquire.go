@@ -57,7 +57,7 @@ func (r *lockRun) acquire(ctx context.Context, lease *commandLease) error {
 		return usageErrorf("--grace %v is too long for a lease TTL of %v: choose at most %v", lease.grace, held.TTL(), limit)
 	}
 	if r.opts.once > 0 {
-		if err := r.checkDue(ctx, lease); err != nil {
+		if err := r.checkJob(ctx, lease); err != nil {
 			return err
 		}
 	}

@@ -52,7 +52,7 @@ func (r *lockRun) runCommand(ctx context.Context, lease *commandLease, signals c
 	}
 	exit := r.exitOf(result, err)
 	if exit == nil && r.opts.once > 0 {
-		r.recordSuccess(ctx, lease, began)
+		r.recordJob(ctx, lease, began)
 	}
 	_ = lease.Unlock(ctx) // If this fails, the agent sees this process exit, or the lease expires.
 	return exit

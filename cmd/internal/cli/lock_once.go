@@ -36,30 +36,30 @@ func (r *lockRun) warnOfLongWait(w *status.Waiting) {
 	r.printf("%s has waited for longer than --once %v: %s%s", r.opts.name, r.opts.once, console.Escape(w.String()), advice)
 }
 
-// checkDue returns nil if the job must run. If the job is skipped, the error has the status exitOK.
-func (r *lockRun) checkDue(ctx context.Context, lease *commandLease) error {
-	decision, err := lease.CheckDue(ctx, r.opts.once, r.began, time.Now())
+// checkJob returns nil if the job must run. If the job is skipped, the error has the status exitOK.
+func (r *lockRun) checkJob(ctx context.Context, lease *commandLease) error {
+	check, err := lease.CheckJob(ctx, r.opts.once, r.began, time.Now())
 	switch {
 	case err != nil && ctx.Err() == nil && (errors.Is(err, client.ErrLost) || lease.mustStop()):
 		return lease.notStarted()
 	case err != nil:
 		return agentError(fmt.Errorf("%s was not run, because it is unknown whether it is due: %w", r.opts.name, err))
-	case decision.Warning != "":
-		r.printf("%s: %s", r.opts.name, console.Escape(decision.Warning))
+	case check.Warning != "":
+		r.printf("%s: %s", r.opts.name, console.Escape(check.Warning))
 	}
-	if decision.Due {
+	if check.Due {
 		return nil
 	}
-	if decision.Last != nil && console.IsTerminal(r.files.err) { // Cron would mail this message. The agent logs it too.
-		r.printf(`skipped: %s; to run it again, use "dmutex jobs --forget %s"`, console.Escape(lastRunText(decision.Last, time.Now())), r.opts.name)
+	if console.IsTerminal(r.files.err) { // Cron would mail this message. The agent logs it too.
+		r.printf(`skipped: %s; to run it again, use "dmutex jobs --forget %s"`, console.Escape(lastRunText(&check.Last, time.Now())), r.opts.name)
 	}
 	return &exitError{status: exitOK}
 }
 
-// recordSuccess records that the job, which began at the given time, has just succeeded. A failure
+// recordJob records that the job, which began at the given time, has just succeeded. A failure
 // does not change the exit status, because a caller that retried would run the job again.
-func (r *lockRun) recordSuccess(ctx context.Context, lease *commandLease, began time.Time) {
-	if err := lease.RecordSuccess(ctx, r.opts.once, status.Job{Asked: r.began, Began: began, Ended: time.Now()}); err != nil {
+func (r *lockRun) recordJob(ctx context.Context, lease *commandLease, began time.Time) {
+	if err := lease.RecordJob(ctx, r.opts.once, status.Job{Asked: r.began, Began: began, Ended: time.Now()}); err != nil {
 		r.printf("%s has succeeded, but may run again, because its success may not have been recorded: %s", r.opts.name, console.Escape(err.Error()))
 	}
 }
