@@ -94,6 +94,20 @@ func (c *Client) callLease(ctx context.Context, name, call string, body, result 
 	return c.send(ctx, request, result, timeout)
 }
 
+// do sends one request and decodes the response. If secret is not empty, the request refers to the
+// lease with that secret.
+func (c *Client) do(ctx context.Context, method, target, secret string, body, result any, timeout time.Duration) error {
+	request, err := c.newRequest(target, body)
+	if err != nil {
+		return err
+	}
+	request.Method = method
+	if secret != "" {
+		request.Header.Set("Lease-Secret", secret)
+	}
+	return c.send(ctx, request, result, timeout)
+}
+
 func (c *Client) newRequest(target string, body any) (*http.Request, error) {
 	method, content := http.MethodGet, io.Reader(nil)
 	if body != nil {

@@ -118,17 +118,3 @@ func presentValue(v Value, err error) Value {
 	}
 	return v
 }
-
-// do sends one request and decodes the response. If secret is not empty, the request refers to the
-// lease with that secret.
-func (c *Client) do(ctx context.Context, method, target, secret string, body, result any, timeout time.Duration) error {
-	request, err := c.newRequest(target, body)
-	if err != nil {
-		return err
-	}
-	request.Method = method
-	if secret != "" {
-		request.Header.Set("Lease-Secret", secret)
-	}
-	return c.send(ctx, request, result, timeout)
-}
