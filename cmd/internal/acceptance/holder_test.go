@@ -120,8 +120,8 @@ func TestKillTwo(t *testing.T) {
 	})
 }
 
-// The agent, "dmutex lock" and its guard are all paused for two lease TTLs. The kernel then kills the
-// command's process group before the next command starts.
+// The agent, "dmutex lock" and its guard are all paused for two lease TTLs. The kernel then kills
+// the command's process group before the next command starts.
 func TestStopAll(t *testing.T) {
 	check(t, func(t testing.TB) {
 		c := startContest(t, 20)

@@ -53,7 +53,7 @@ func TestInvalidCallsAreRefused(t *testing.T) {
 	atSite(t, 1, false, func(t *testing.T, s *site) {
 		for _, body := range []string{
 			`{"ttl":5000}`, `{"ttl_ms":0}`, `{"ttl_ms":3600001}`, `{"wait_ms":-1}`, `{"wait_ms":86400001}`, `{"wait_ms":1.5}`,
-			`wait_ms=1`, `{}{}`, `{`, `[]`, `{"secret":"x"}`, `{"poll_ms":1}`, `{"once_ms":-1}`,
+			`wait_ms=1`, `{}{}`, `{`, `[]`, `{"secret":"x"}`, `{"poll_ms":1}`,
 		} {
 			for _, call := range []string{"acquire", "renew", "watch", "release"} {
 				s.want("400 bad_request", "x/"+call, body)

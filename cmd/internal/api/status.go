@@ -23,7 +23,7 @@ const (
 
 	inspectTimeout = 2 * time.Second
 	forceTimeout   = 2 * inspectTimeout // A forced unlock may have to find the lease first.
-	scanTimeout    = 2 * inspectTimeout // It limits a read of values or jobs without a lock.
+	scanTimeout    = 2 * inspectTimeout // The limit for a read of values or jobs without a lock.
 )
 
 // Node is the part of a [dmutex.Node] that serves the calls without a lease.

@@ -146,7 +146,7 @@ func (s *Server) update(ctx context.Context, name, secret string, waitMS int64, 
 	return next, err
 }
 
-// underLease calls work with the node's lease of a caller. It does not renew that lease.
+// underLease calls work with the lease that has the given secret. It does not renew that lease.
 func (s *Server) underLease(ctx context.Context, name, secret string, work func(context.Context, proxy.Lease) error) error {
 	l, err := s.leases.find(ticketOf(name, secret))
 	if err != nil {

@@ -50,9 +50,9 @@ lock receives, and gets these environment variables:
 To run a job on one of many machines, put the same line with --once into the crontab of each.
 One machine runs CMD, and a majority of the members records its success on disk. The other
 machines wait for that, and then exit with 0 and print nothing. If CMD fails, is interrupted
-or exceeds --max-hold, the next machine runs it. So does the next machine if the success could
-not be recorded, for example because the first machine died. CMD therefore runs at least once,
-and must be safe to repeat.
+or exceeds --max-hold, the next machine runs it. The next machine also runs it if the success
+could not be recorded, for example because the first machine died. CMD therefore runs at least
+once, and must be safe to repeat.
 
   dmutex jobs                  shows where and when each job last succeeded
   dmutex jobs --forget NAME    lets a job run again

@@ -68,9 +68,10 @@ func (r *lockRun) acquire(ctx context.Context, lease *commandLease) error {
 }
 
 // waitLeft returns the remaining time of --wait.
-func (r *lockRun) waitLeft() time.Duration { return max(0, *r.opts.wait-time.Since(r.began)) }
+func (r *lockRun) waitLeft() time.Duration { return max(0, *r.opts.wait-time.Since(r.asked)) }
 
-// checkNotNested uses at most half of --wait for the function of the same name.
+// checkNotNested refuses a lock that an enclosing "dmutex lock" holds. The check takes at most half
+// of the remaining --wait.
 func (r *lockRun) checkNotNested(ctx context.Context) error {
 	if r.opts.wait != nil {
 		var cancel context.CancelFunc
@@ -162,7 +163,7 @@ func (r *lockRun) reportRetry(err error) {
 
 // reportWaiting prints the reason for a long wait, unless it has not changed.
 func (r *lockRun) reportWaiting(lock, reason string) {
-	if reason != r.lastReport && time.Since(r.began) >= silentWait {
+	if reason != r.lastReport && time.Since(r.asked) >= silentWait {
 		r.printf("waiting for %s: %s", lock, reason)
 		r.lastReport = reason
 	}

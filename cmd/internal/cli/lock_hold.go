@@ -71,7 +71,7 @@ func (r *lockRun) exitOf(result runner.Result, err error) error {
 		return &exitError{status: exitFailure, err: err}
 	case result.Interrupt != nil && r.opts.once > 0:
 		exit := endedBy(result.Interrupt)
-		exit.err = fmt.Errorf("%s was interrupted by a signal (%v), so it does not count as done", r.opts.name, result.Interrupt)
+		exit.err = fmt.Errorf("%s was interrupted by a signal (%v), so no success is recorded", r.opts.name, result.Interrupt)
 		return exit
 	}
 	return nil

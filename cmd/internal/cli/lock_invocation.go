@@ -18,7 +18,7 @@ type lockRun struct {
 	files    lockFiles
 	program  string               // The path of the command, or empty if there is no command.
 	messages *console.AsyncWriter // Writes to standard error without blocking.
-	began    time.Time            // When the lock was first requested.
+	asked    time.Time            // When the lock was first requested.
 
 	lastReport  string    // The reason for waiting that was reported last.
 	lastContact time.Time // When the agent last confirmed that the request is queued.
@@ -31,7 +31,7 @@ type notStartedError struct{ error }
 
 // runLock acquires the lock, runs the command, and releases the lock.
 func runLock(ctx context.Context, opts *lockOptions, files lockFiles) error {
-	r := &lockRun{opts: opts, files: files, began: time.Now()}
+	r := &lockRun{opts: opts, files: files, asked: time.Now()}
 	if len(opts.command) > 0 {
 		path, status, err := runner.Find(opts.command[0])
 		if err != nil {

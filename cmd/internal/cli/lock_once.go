@@ -15,17 +15,17 @@ import (
 // This file implements "dmutex lock --once". The agent's node decides whether the job is due, from
 // the readings of this machine's wall clock.
 
-// limitJobWait ends the wait for the lock when the record of a run may have expired in the
-// meantime.
+// limitJobWait returns a context that ends the wait for the lock after 7 days. By then, the record
+// of another machine's run may have expired.
 func (r *lockRun) limitJobWait(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithDeadlineCause(ctx, r.began.Add(proxy.MaxJobWait),
+	return context.WithDeadlineCause(ctx, r.asked.Add(proxy.MaxJobWait),
 		fmt.Errorf(`%s was not run, because it has waited for its lock for 7 days: check "dmutex locks %[1]s"`, r.opts.name))
 }
 
 // warnOfLongWait warns once if a job has waited for its lock for longer than its window. Behind a
 // hung job, each scheduled run would otherwise join the queue silently.
 func (r *lockRun) warnOfLongWait(w *status.Waiting) {
-	if r.opts.once == 0 || r.warned || time.Since(r.began) <= r.opts.once {
+	if r.opts.once == 0 || r.warned || time.Since(r.asked) <= r.opts.once {
 		return
 	}
 	r.warned = true
@@ -38,7 +38,7 @@ func (r *lockRun) warnOfLongWait(w *status.Waiting) {
 
 // checkJob returns nil if the job must run. If the job is skipped, the error has the status exitOK.
 func (r *lockRun) checkJob(ctx context.Context, lease *commandLease) error {
-	check, err := lease.CheckJob(ctx, r.opts.once, r.began, time.Now())
+	check, err := lease.CheckJob(ctx, r.opts.once, r.asked, time.Now())
 	switch {
 	case err != nil && ctx.Err() == nil && (errors.Is(err, client.ErrLost) || lease.mustStop()):
 		return lease.notStarted()
@@ -59,7 +59,7 @@ func (r *lockRun) checkJob(ctx context.Context, lease *commandLease) error {
 // recordJob records that the job, which began at the given time, has just succeeded. A failure
 // does not change the exit status, because a caller that retried would run the job again.
 func (r *lockRun) recordJob(ctx context.Context, lease *commandLease, began time.Time) {
-	if err := lease.RecordJob(ctx, r.opts.once, status.Job{Asked: r.began, Began: began, Ended: time.Now()}); err != nil {
+	if err := lease.RecordJob(ctx, r.opts.once, status.Job{Asked: r.asked, Began: began, Ended: time.Now()}); err != nil {
 		r.printf("%s has succeeded, but may run again, because its success may not have been recorded: %s", r.opts.name, console.Escape(err.Error()))
 	}
 }

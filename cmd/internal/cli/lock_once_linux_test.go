@@ -65,7 +65,7 @@ func TestBusyStatus(t *testing.T) {
 }
 
 // A job that handles a signal can exit with 0 before its work is complete (hashicorp/nomad#3691).
-func TestInterruptedJobDoesNotCountAsDone(t *testing.T) {
+func TestInterruptedJobIsNotRecorded(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		_, api := startAgent(t, "--dev")
@@ -75,7 +75,7 @@ func TestInterruptedJobDoesNotCountAsDone(t *testing.T) {
 			p.wantLine("started")
 			p.signal(sig)
 			p.want(-int(sig))
-			p.wantMessage("does not count as done")
+			p.wantMessage("no success is recorded")
 		}
 		p := launch(t, api, "lock", "a", "--once", "1h", "--", "sh", "-c", job)
 		p.wantLine("started")

@@ -29,9 +29,9 @@ For the same reason, never run recover on two members.
 
 recover shows what it will do, and asks for confirmation. It refuses to run while the agent
 does. It tries to connect to each voter in the peers, and names those that accept. If they are
-a majority, it refuses even with --yes. Stop the agents that run with empty state directories
-under the names of lost voters first. recover accepts all settings of "dmutex agent", as
-flags, as variables or in a file.
+a majority, it refuses even with --yes. If a lost voter's agent runs again with an empty state
+directory, stop that agent first. recover accepts all settings of "dmutex agent", as flags, as
+variables or in a file.
 
 The exit status is 0 if the member is now the only voter, and 1 if you decline. It is 64 for
 a usage error, for invalid settings, for a state directory that is empty or in use, and if a
