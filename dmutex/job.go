@@ -24,8 +24,8 @@ import (
 //   - O5. A caller whose own clock is that far ahead fails, because its record would be ignored.
 //     A caller whose clock is that far behind warns when it skips the job.
 //   - O6. A success is recorded before the lock is released.
-//   - O7. A caller fails if it cannot read the record, or if it has waited for so long that a
-//     record may have expired in the meantime. It also fails if the members' clocks disagree.
+//   - O7. A caller fails if it cannot read the record, or if the members' clocks disagree.
+//     It also fails if it has waited for so long that a record may have expired in the meantime.
 
 // jobClockSlack is how much more than a job's window a wall clock may be ahead (O4, O5).
 const jobClockSlack = time.Minute

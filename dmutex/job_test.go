@@ -66,7 +66,7 @@ func (s *site) follow(plan schedule) (runs []time.Duration, errs map[string][]er
 	return runs, errs
 }
 
-// J01: the record of a success does not depend on the host that ran the job.
+// The record of a success does not depend on the host that ran the job.
 func TestJobStaysDone(t *testing.T) {
 	for name, c := range map[string]struct{ runner, steps string }{
 		"its host is killed":                 {"a", "kill a, wait"},
@@ -89,7 +89,7 @@ func TestJobStaysDone(t *testing.T) {
 	}
 }
 
-// J02, and clocks that differ.
+// No tick is skipped or repeated, whatever the job's duration, the lease TTL and the clock of c.
 func TestJobRunsEachMinute(t *testing.T) {
 	for name, c := range map[string]struct {
 		ttl, job, skew time.Duration
@@ -167,7 +167,7 @@ func TestJobThatHangsRunsOnceMore(t *testing.T) {
 	}
 }
 
-// J03: a host is partitioned from just before the first night's tick.
+// A host is partitioned from just before the first night's tick.
 func TestJobRunsEachNightDespiteAPartition(t *testing.T) {
 	for _, length := range []time.Duration{15 * time.Hour, 30 * time.Hour} {
 		atSiteWithTTL(t, MaxLeaseTTL, "found abc abc, wait", func(t *testing.T, s *site) {
@@ -184,7 +184,7 @@ func TestJobRunsEachNightDespiteAPartition(t *testing.T) {
 	}
 }
 
-// J04: all connections stall from just before the window ends until after the next tick.
+// All connections stall from just before the window ends until after the next tick.
 func TestDueJobRunsAfterAnOutage(t *testing.T) {
 	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
 		for at, offline := range map[time.Duration]bool{19 * time.Second: true, 65 * time.Second: false} {
@@ -218,7 +218,7 @@ func TestJobRunsAgainIfItsSuccessWasNotRecorded(t *testing.T) {
 	}
 }
 
-// O4 ignores a record from the future, and O7 refuses to guess.
+// A record from the future is ignored (O4), and an unreadable one makes the call fail (O7).
 func TestJobWithADoubtfulRecord(t *testing.T) {
 	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
 		now, future := time.Now(), time.Now().Add(day/2+2*time.Minute)

@@ -316,8 +316,8 @@ func (l *leaseState) setToken(token uint64) {
 	}
 }
 
-// hasCause is hasEnded for a caller whose context has ended. A context that is derived from the
-// lease's context ends just before l.ended is closed, and taking the mutex waits for that.
+// hasCause reports whether the lease has ended. Unlike hasEnded, it is already true when a context
+// that is derived from the lease's context ends, which happens just before l.ended is closed.
 func (l *leaseState) hasCause() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -219,8 +219,8 @@ func (n *Node) maintainLog() {
 	}
 }
 
-// saveState updates the state directory after the loop and maintainStateDir have ended. The
-// checkpoint may be nil.
+// saveState updates the state directory after the loop, maintainStateDir and maintainLog have
+// ended. The checkpoint may be nil.
 func (n *Node) saveState(core *node.Node, saved *checkpoint) {
 	if n.state.store == nil {
 		return

@@ -20,7 +20,7 @@ const maxScans = 16
 // Value is the small durable value of a lock. Only the lock's holder can write it. The zero Value
 // stands for a lock that has no value.
 //
-// Values need members with state directories ([Config].StateDir), and so does a standalone node.
+// Values work only if the members have a [Config].StateDir. That includes a standalone node.
 type Value struct {
 	// Data has at most [MaxValueBytes] bytes. Writing empty data deletes the value.
 	Data []byte
@@ -60,12 +60,12 @@ func (v Value) stored() value.Value {
 // Once Update has returned nil, every later holder finds the new value or a later one until it
 // expires, whatever crashes or reboots. That assumes that a majority of the members keeps its state
 // directories. After an error, the write may or may not have happened. The next successful Update
-// or [Lease.Value] settles that for good.
+// or [Lease.Value] shows which is the case, and that outcome is final.
 //
 // Update calls f at most once, on the caller's goroutine. The function owns its argument, and
 // Update copies the result. Act on the value that f received only after Update has returned nil,
-// because it may stem from a write that is not settled yet. The updates of one lease run one at a
-// time, so f must not call Update or Value.
+// because it may stem from a failed write that later disappears. The updates of one lease run one
+// at a time, so f must not call Update or Value.
 //
 // If ctx ends first, the error matches ctx's error. If the lease ends first, the error is a
 // [LostError], [ErrNotHeld] or [ErrClosed]. The other errors are [ErrValueTooLarge],
@@ -133,7 +133,7 @@ func (n *Node) membersTime() (now time.Time, failure value.Failure) {
 	return time.Unix(0, nanoseconds), 0
 }
 
-// update updates a value under a lease of its own.
+// update acquires the lock, updates one of its values, and releases the lock.
 func (m *Mutex) update(ctx context.Context, space value.Space, f func(Value) Value) error {
 	lease, err := m.Lock(ctx)
 	if err != nil {
@@ -161,7 +161,8 @@ func (l *leaseState) valueQueue() *valueQueue {
 	return l.updates
 }
 
-// read returns a settled value, by writing back what it has read.
+// read implements [Lease.Value] for either of the lock's values. It writes back what it has read,
+// so that no later read can find an older value.
 func (l *leaseState) read(ctx context.Context, space value.Space) (Value, error) {
 	var current Value
 	if err := l.update(ctx, space, func(old Value) Value { current = old; return old }); err != nil {
@@ -275,8 +276,8 @@ func (n *Node) valueError(lock string, r *value.Result) error {
 	case 0:
 		return nil
 	case value.NoDirectory:
-		return fmt.Errorf("%w (%s): values and the records of jobs need one, so set Config.StateDir, or state for an agent, "+
-			"on every member", ErrNoStateDir, members)
+		return fmt.Errorf("%w (%s): values and the records of jobs need one, so set Config.StateDir on every member, "+
+			`or the setting "state" on every agent`, ErrNoStateDir, members)
 	case value.DiskFailed:
 		return fmt.Errorf("%w (%s): check the warnings in the status of these members", ErrDiskFailed, members)
 	case value.Full:
