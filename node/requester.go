@@ -221,9 +221,9 @@ func (rq *requester) releaseAll(r *request) {
 
 // shutdown ends all calls and says Goodbye to the members.
 //
-// A lease must outlive the shutdown if its owner has not reconnected since a restart (R49). If there
-// is such a lease, the node releases only the other locks and then falls silent. The members keep
-// the remaining grants until they time this node out (R10).
+// A lease must outlive the shutdown if its owner has not reconnected since a restart (R49). If
+// there is such a lease, the node releases only the other locks and then falls silent. The members
+// keep the remaining grants until they time this node out (R10).
 func (rq *requester) shutdown() {
 	abandoned := rq.abandonGrants(func(c *caller) bool {
 		unclaimed := c.unclaimed()

@@ -45,8 +45,8 @@ func (c *cluster) acquire(name, lock string) holder {
 	return holder{c, name, call}
 }
 
-// await runs the cluster until a node has emitted a matching event, or until d has passed. It returns
-// the event, or nil.
+// await runs the cluster until a node has emitted a matching event, or until d has passed. It
+// returns the event, or nil.
 func (c *cluster) await(name string, d Duration, match func(*Event) bool) *Event {
 	c.tb.Helper()
 	for end := c.now.Add(d); ; c.run(Millisecond) {
@@ -134,7 +134,8 @@ func (c *cluster) scan(name string, q value.Query) *value.Result {
 	return c.result(name, 2*oneT, func(v Values, now Instant) { v.Scan(now, q) })
 }
 
-// expiring returns a value that expires after d. Without errors, the wall clocks show the true time.
+// expiring returns a value that expires after d. Without errors, the wall clocks show the true
+// time.
 func (c *cluster) expiring(data string, d Duration) value.Value {
 	return value.Value{Data: data, Expires: int64(c.now.Add(d))}
 }
@@ -179,8 +180,8 @@ func outcome(r *value.Result) string {
 	return "ok " + r.Value.Data
 }
 
-// Members a and b are a majority of version 1. Their replies do not finish a write if that of b names
-// version 2, because other voters may have copied the records of b before the write arrived.
+// Members a and b are a majority of version 1. Their replies do not finish a write if that of b
+// names version 2, because other voters may have copied the records of b before the write arrived.
 func TestV1_RepliesOfDifferentVersionsDoNotAddUp(t *testing.T) {
 	wantStory(t, 3, "no result", func(c *cluster) string {
 		h := c.acquire("a", "L")
@@ -479,8 +480,8 @@ func TestV9_TransferWaitsForTheLog(t *testing.T) {
 	}, mutant.TransferNotSynced)
 }
 
-// Only the proposer and d can write version 2. The other two voters could still finish a write under
-// version 1.
+// Only the proposer and d can write version 2. The other two voters could still finish a write
+// under version 1.
 func TestV9_TransferWaitsForSourcesThatNameTheVersion(t *testing.T) {
 	wantStory(t, 3, "true", func(c *cluster) string {
 		c.join("d", letters(4))

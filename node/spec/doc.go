@@ -30,8 +30,7 @@
 // # What is not proved
 //
 // The specification says nothing about liveness, or about the values of locks. The Spin models in
-// node/model check the rules of values within bounds. The specification makes these
-// assumptions:
+// node/model check the rules of values within bounds. The specification makes these assumptions:
 //
 //   - All nodes agree on the voters of each version, and consecutive versions differ by one voter.
 //     The Spin models in node/model check that within bounds.

@@ -17,6 +17,7 @@
 //	mark      The higher of a lock's token high-water mark and the ballot of its record.
 //	round     One request to the voters, which is repeated until a majority has replied.
 //	finished  A write is finished when its round is complete.
+//	Keep      The time until which members must remember a record, even if its value has expired.
 //	log       The file in which a member stores its records.
 //
 // T is the lease TTL. G is the error that the wall clocks of a majority of the voters must not
@@ -42,8 +43,8 @@
 //	    - The ballot must also be above that of the member's record.
 //	V3  Reading
 //	    - The writer takes the newest record among the promises.
-//	    - The value counts as read only after the writer has finished a write, if only of the same
-//	      value. That write hides every older write that is unfinished.
+//	    - The value counts as read only after the writer has finished a write.
+//	    - That write may repeat the value. It hides every older write that is unfinished.
 //	    - Later reads of the same lease need no messages.
 //	V4  Storing
 //	    - A member refuses a record whose ballot is below its mark.

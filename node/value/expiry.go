@@ -56,7 +56,7 @@ func (m *Machine) successor(current *Record, goal Value) *Record {
 		r.Secured = current.Keep
 	}
 	if end := goal.end(); end > max(r.Secured, reached+margin) {
-		// Twice the lifetime spares the following writes with the same lifetime this extra step.
+		// Keep grows by twice the lifetime, so that the next writes need not extend it again.
 		r.Keep = max(r.Keep, end+min(end-reached, Never-end))
 		if !m.cfg.Mutants.Has(mutant.KeepNotExtended) {
 			r.Value = current.Value

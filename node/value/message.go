@@ -47,7 +47,7 @@ const (
 	NoDirectory            // Members have no state directory.
 	DiskFailed             // Members cannot write their logs.
 	Full                   // Members have no room for another key.
-	NoQuorum               // No majority has replied to a scan.
+	NoQuorum               // No majority has replied to a scan, or has reported its wall clocks.
 	ClocksDisagree         // The wall clocks of the voters are too far apart to decide on an expiry.
 	Conflict               // Another holder has written the value, so the lease is lost.
 	Invalid                // The value is out of range, or the operations are in the wrong order.

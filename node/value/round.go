@@ -89,8 +89,8 @@ func (m *Machine) majority(r *round, configs []*membership.Configuration) []enve
 }
 
 // refusal returns the failure of an incomplete round, or nil if the round should continue. A round
-// fails at once if the refusals leave no majority. It fails after T if there is any refusal, because
-// the other voters are then evidently too few.
+// fails at once if the refusals leave no majority. It fails after T if there is any refusal,
+// because the other voters are then evidently too few.
 func (m *Machine) refusal(r *round) *Result {
 	configs := m.host.Configurations()
 	var result Result

@@ -10,8 +10,8 @@ import (
 //
 // A majority of version v+2 need not share a voter with a majority of version v. It does share one
 // with the majority of v+1 that chose it, so each of those voters must first have every write that
-// was finished under v. A voter that names v+1 acknowledges no further write under v, so the replies
-// of a majority that names v+1 contain them all.
+// was finished under v. A voter that names v+1 acknowledges no further write under v, so the
+// replies of a majority that names v+1 contain them all.
 type transfer struct {
 	round          // The Scan of the current page, if it is in progress.
 	copied  uint64 // The latest version whose transfer is complete.
