@@ -74,8 +74,8 @@ func validateTime(field string, t time.Time) error {
 }
 
 // due serves POST /v1/locks/{name}/due. It logs a skipped run, because "dmutex lock" prints
-// nothing under cron. The log line has no field for the lock, because the agent's history omits the
-// lines that have one.
+// nothing under cron. The log line has no field for the lock, because the agent's history omits
+// informational lines that have one.
 func (s *Server) due(ctx context.Context, name string, request *dueRequest) (any, error) {
 	var check status.JobCheck
 	err := s.underLease(ctx, name, request.Secret, func(ctx context.Context, held proxy.Lease) (err error) {
