@@ -113,12 +113,21 @@ func (n *Node) tree(lock string) (places []status.TreeMember) {
 // returns a NoQuorumError if so few members answered that the reports may omit a holder.
 func (n *Node) addAvailability(reports *inspect.Reports, name string, locks []status.Lock) error {
 	able, missing := reports.Granters()
+	var silent, starting []string
+	for _, member := range missing {
+		if reports.Of(member).Quarantined {
+			starting = append(starting, member)
+		} else {
+			silent = append(silent, member)
+		}
+	}
 	for batch := range slices.Chunk(locks, availabilityBatch) {
 		if !n.step(func(l *loop) {
 			for i := range batch {
 				lock := &batch[i]
 				a := l.core.Availability(lock.Name, able)
-				lock.Missing, lock.Available, lock.Needed, lock.Path = missing, a.Available, a.Needed, a.Quorum
+				lock.Missing, lock.Starting = missing, starting
+				lock.Available, lock.Needed, lock.Path = a.Available, a.Needed, a.Quorum
 			}
 		}) {
 			return n.closedError()
@@ -127,15 +136,7 @@ func (n *Node) addAvailability(reports *inspect.Reports, name string, locks []st
 	if reports.HasQuorum() {
 		return nil
 	}
-	err := &NoQuorumError{Lock: name, Members: len(reports.Members)}
-	for _, member := range missing {
-		if reports.Of(member).Quarantined {
-			err.Starting = append(err.Starting, member)
-		} else {
-			err.Missing = append(err.Missing, member)
-		}
-	}
-	return err
+	return &NoQuorumError{Lock: name, Missing: silent, Starting: starting, Members: len(reports.Members)}
 }
 
 // collect gathers the reports of this node and of all members. It covers all locks if lock is

@@ -235,3 +235,13 @@ func TestInspectFloodIsLimited(t *testing.T) {
 		}
 	})
 }
+
+func TestInspectDistinguishesStartingMembers(t *testing.T) {
+	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+		s.do("kill abc, run abc abc")
+		time.Sleep(lanTTL / 2)
+		if info, _ := s.at("a").InspectLock(t.Context(), "l"); !info.AwaitsStartup() {
+			t.Errorf("got %+v, want that all missing members are starting", info)
+		}
+	})
+}

@@ -130,11 +130,11 @@ func (l *loop) membershipStatus() *membership.Status {
 
 // joining describes what a node is waiting for before it can join a cluster. It returns an empty
 // string if the node has joined one, or if it is a founder that only waits for its own startup.
-func joining(m *membership.Status) string {
-	if m.Version > 0 {
+func joining(version uint64, pending []string) string {
+	if version > 0 {
 		return ""
 	}
-	return strings.Join(m.Pending, "; ")
+	return strings.Join(pending, "; ")
 }
 
 // membershipStatus converts the core's view of the membership. The result shares no memory with it.

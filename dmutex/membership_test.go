@@ -242,6 +242,9 @@ func TestEmptyNodeSaysWhatToWriteForAFirstStart(t *testing.T) {
 			strings.Contains(err.Error(), "no answer") {
 			t.Errorf("Lock: %v, want ErrNoQuorum because the node has not joined, although all answer", err)
 		}
+		if _, err := s.at("a").Jobs(t.Context()); !errors.Is(err, ErrNoQuorum) || !strings.Contains(err.Error(), "has not joined a cluster yet") {
+			t.Errorf("Jobs: %v, want ErrNoQuorum because the node has not joined", err)
+		}
 		if info, _ := s.at("a").Inspect(t.Context(), "l"); info.Health != status.HealthCritical || !strings.Contains(info.Summary, "has not joined") {
 			t.Errorf("got %s: %s, want that the node has not joined a cluster", info.Health, info.Summary)
 		}

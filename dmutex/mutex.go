@@ -195,7 +195,7 @@ func (m *Mutex) failure(r result, cause error) error {
 	case node.FailNoQuorum:
 		return &NoQuorumError{
 			Lock: m.name, Missing: e.Wait.Unreachable, Starting: e.Wait.Starting, Members: int(m.node.voters.Load()),
-			Joining: joining(r.membership), cause: cause,
+			Joining: joining(r.membership.Version, r.membership.Pending), cause: cause,
 		}
 	case node.FailMismatch:
 		return mismatchError(e.Wait.Mismatched, r.membership.Conflicts, cause)

@@ -62,9 +62,9 @@ func (l *loop) problems(s *node.Status) []problem {
 
 // diskProblem describes why the state directory cannot be written, or returns an empty string.
 func (l *loop) diskProblem(s *node.Status) string {
-	consequence := "; until then, this member cannot follow a change of the voters, reserve more fencing tokens, store values or restart cleanly"
+	consequence := "; while this lasts, this member cannot follow a change of the voters, reserve more fencing tokens, store values or restart cleanly"
 	if l.node.cfg.Client {
-		consequence = "; until then, this client cannot restart cleanly"
+		consequence = "; while this lasts, this client cannot restart cleanly"
 	}
 	overdue := func(began node.Instant) bool { return began != 0 && l.since(began) > l.node.cfg.LeaseTTL }
 	switch d := &l.disk; {

@@ -81,8 +81,12 @@ func (l *Lease) Update(ctx context.Context, f func(old Value) Value) error {
 // either has succeeded, Value needs no further messages.
 func (l *Lease) Value(ctx context.Context) (Value, error) { return l.read(ctx, value.SpaceUser) }
 
-// Update acquires the named lock, calls [Lease.Update], and releases the lock. It returns the
+// Update acquires the named lock, calls [Lease.Update], and releases the lock. To leave the value
+// as it is, f returns its argument. Returning the zero Value deletes the value. Update returns the
 // errors of [Mutex.Lock] and of Lease.Update.
+//
+// Inside [Node.Do] or [Node.DoOnce] of the same lock, Update fails with [ErrDeadlock]. Call
+// Lease.Update on the lease from [LeaseFrom] instead.
 func (n *Node) Update(ctx context.Context, name string, f func(old Value) Value, opts ...Option) error {
 	return n.Mutex(name, opts...).update(ctx, value.SpaceUser, f)
 }

@@ -23,6 +23,8 @@ type Lock struct {
 
 	// Missing lists the members that did not answer or are in their startup wait, sorted by name.
 	Missing []string `json:"missing,omitempty"`
+	// Starting lists the members in Missing that are in their startup wait.
+	Starting []string `json:"starting,omitempty"`
 	// Available reports whether the members that are not missing can grant the lock.
 	Available bool `json:"available"`
 	// Needed is set if the lock is not available. It is one of the smallest sets of missing members
@@ -32,11 +34,20 @@ type Lock struct {
 	Path []string `json:"path,omitempty"`
 }
 
+// AwaitsStartup reports whether the lock is unavailable only because members are in their startup
+// wait.
+func (l *Lock) AwaitsStartup() bool {
+	return !l.Available && len(l.Starting) > 0 && len(l.Starting) == len(l.Missing)
+}
+
 // WhyUnavailable explains in one sentence why nobody can acquire the lock. It returns an empty
 // string if the lock is available.
 func (l *Lock) WhyUnavailable() string {
 	if l.Available {
 		return ""
+	}
+	if l.AwaitsStartup() {
+		return "cannot be acquired yet: waiting for the startup of " + strings.Join(l.Starting, ", ")
 	}
 	text := fmt.Sprintf("cannot be acquired: %s %s missing", strings.Join(l.Missing, ", "), plural(len(l.Missing), "is", "are"))
 	if n := len(l.Needed); 0 < n && n < len(l.Missing) {

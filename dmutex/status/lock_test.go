@@ -12,6 +12,8 @@ func TestWhyUnavailable(t *testing.T) {
 		"cannot be acquired: b, c are missing; it is enough if b comes back":         {Missing: []string{"b", "c"}, Needed: []string{"b"}},
 		"cannot be acquired: b, c, d are missing; it is enough if b and c come back": {Missing: []string{"b", "c", "d"}, Needed: []string{"b", "c"}},
 		"cannot be acquired: b, c are missing":                                       {Missing: []string{"b", "c"}, Needed: []string{"b", "c"}},
+		"cannot be acquired yet: waiting for the startup of a, b":                    {Missing: []string{"a", "b"}, Starting: []string{"a", "b"}},
+		"cannot be acquired: a, b are missing":                                       {Missing: []string{"a", "b"}, Starting: []string{"a"}},
 		"cannot be acquired: b is missing":                                           {Missing: []string{"b"}},
 	} {
 		if got := l.WhyUnavailable(); got != want {

@@ -29,6 +29,10 @@ export function ago(ms) {
 export function whyNot(lock) {
   if (lock.available) return "";
   const missing = names(lock.missing);
+  const starting = names(lock.starting);
+  if (starting.length && starting.length === missing.length) {
+    return `cannot be acquired yet: waiting for the startup of ${starting.join(", ")}`;
+  }
   const enough = names(lock.needed);
   const some = enough.length && enough.length < missing.length;
   return `cannot be acquired: ${missing.join(", ")} ${missing.length === 1 ? "is" : "are"} missing` +
