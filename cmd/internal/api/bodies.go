@@ -2,10 +2,13 @@ package api
 
 import (
 	"bytes"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
+	"reflect"
+	"strings"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/client"
@@ -134,11 +137,43 @@ func readBody(w http.ResponseWriter, r *http.Request, body requestBody) error {
 	d := json.NewDecoder(bytes.NewReader(text))
 	d.DisallowUnknownFields()
 	if err := d.Decode(body); err != nil && !errors.Is(err, io.EOF) {
-		return badRequest("the body must be a JSON object (fields: %s): %v", body.fields(), err)
+		return errBadJSON(body, err)
 	}
 	if _, err := d.Token(); !errors.Is(err, io.EOF) {
 		return badRequest("the body must be one JSON object, with nothing after it")
 	}
 	_ = http.NewResponseController(w).SetReadDeadline(time.Time{}) // A call may block for longer than limitBody allows.
 	return body.validate()
+}
+
+// errBadJSON explains why a body cannot be decoded, without naming Go types.
+func errBadJSON(body requestBody, err error) error {
+	if _, ok := errors.AsType[base64.CorruptInputError](err); ok {
+		return badRequest(`data and if_data must be strings in base64, such as "NDE=" for the text 41`)
+	}
+	switch e, ok := errors.AsType[*json.UnmarshalTypeError](err); {
+	case !ok:
+		return badRequest("the body must be a JSON object (fields: %s): %v", body.fields(), err)
+	case e.Field == "":
+		return badRequest("the body must be a JSON object (fields: %s), not a JSON %s", body.fields(), e.Value)
+	default:
+		field := e.Field[strings.LastIndex(e.Field, ".")+1:] // The path includes embedded Go types.
+		return badRequest("the field %s has the wrong type: use %s, not the JSON %s", field, jsonType(e.Type), e.Value)
+	}
+}
+
+// jsonType describes the JSON values that a field of type t accepts.
+func jsonType(t reflect.Type) string {
+	switch t.Kind() {
+	case reflect.Slice:
+		return "a string in base64"
+	case reflect.String:
+		return "a string"
+	case reflect.Bool:
+		return "true or false"
+	case reflect.Struct:
+		return "an object"
+	default:
+		return "an integer"
+	}
 }

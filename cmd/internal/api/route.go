@@ -35,6 +35,8 @@ func (s *Server) post(w http.ResponseWriter, r *http.Request) {
 		serveCall(w, r, name, &forgetRequest{}, s.forget)
 	case call == "force":
 		s.force(w, r, name)
+	case call == "value": // curl sends a POST if it has a body but no -X.
+		writeError(w, withStatus(http.StatusNotFound, badRequest("use PUT to write a value, as in curl -X PUT, and GET to read it")))
 	default:
 		writeError(w, errBadPath())
 	}
