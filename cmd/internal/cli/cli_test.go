@@ -116,6 +116,7 @@ func TestUsageErrors(t *testing.T) {
 		{[]string{"agent", "--peers", "a=127.0.0.1:1", "--name", "a"}, "add --state /var/lib/dmutex"},
 		{[]string{"recover"}, "--config"},
 		{[]string{"jobs", "--forget", "a", "b"}, "one NAME"},
+		{[]string{"value"}, "needs the NAME"},
 		{[]string{"agent", "x"}, "x"},
 		{[]string{"agent"}, "--peers"},
 		{[]string{"agent", "--ttl", "3"}, "--ttl"},

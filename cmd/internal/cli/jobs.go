@@ -16,9 +16,9 @@ import (
 )
 
 const jobsHelp = `jobs lists the last success of each job of "dmutex lock --once": the host, the start and the
-duration. With PREFIX, it lists only the jobs whose names begin with it. Any agent can answer,
-even after all machines have rebooted. A job is listed until its --once time and 7 more days
-have passed. Failed runs are not recorded.
+duration. With PREFIX, it lists only the jobs whose names begin with it. Any agent can answer
+while a majority of the members is up, even after all machines have rebooted. A job is listed
+until its --once time and 7 more days have passed. Failed runs are not recorded.
 
 With --forget, jobs deletes the record of one job, so that the next "dmutex lock --once" runs
 it. If the job is running, --forget waits for it to end.
@@ -29,6 +29,9 @@ The exit status is 0 on success, 1 if the job to forget has no record, 64 for a 
 func newJobsCommand(streams Streams) *cobra.Command {
 	q := &query{fetch: func(ctx context.Context, agent *client.Client, prefix string) (view, error) {
 		list, err := agent.Jobs(ctx, prefix)
+		if len(list.Jobs) == 0 && prefix != "" {
+			return view{response: list, text: line("no job whose name begins with %s has a recorded success", prefix)}, err
+		}
 		return view{response: list, text: jobsText(list, time.Now())}, err
 	}}
 	cmd := q.command(&cobra.Command{

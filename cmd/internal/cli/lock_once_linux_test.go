@@ -34,7 +34,8 @@ func TestOnceRunsUntilItHasSucceeded(t *testing.T) {
 			t.Errorf("at a terminal it wrote %q, want why nothing ran", text)
 		}
 		for command, want := range map[string]string{
-			"locks a": "a last succeeded on dev", "jobs": "\na    dev ", "jobs b": "no job has", "events": "a was skipped, because dev ran it at ",
+			"locks a": "a last succeeded on dev", "jobs": "\na    dev ", "jobs b": "no job whose name begins with b has",
+			"events": "a was skipped, because dev ran it at ",
 		} {
 			if text := shown(t, api, strings.Fields(command)...); !strings.Contains(text, want) {
 				t.Errorf("dmutex %s prints %q, want %q", command, text, want)

@@ -22,19 +22,21 @@ const valueHelp = `value prints or changes the value of the lock NAME. A value h
 stored on a majority of the members, and survives any crash or reboot. Use it to coordinate,
 not to store data.
 
-Without flags, value prints the value and a newline, or nothing if there is no value. It does
-not acquire the lock. It may show a failed write that later disappears, so use --if to act on
-a value.
+Without flags, value prints the value and a newline, or nothing if there is no value. Both
+cases exit with 0. At a terminal, value also prints the expiry. This read does not acquire the
+lock. It may show a failed write that later disappears, so use --if to act on a value.
 
 --set, --delete and --if acquire the lock for a moment, and wait while another caller holds
-it. A command that runs under "dmutex lock NAME" therefore cannot use them for that NAME.
+it. A command that runs under "dmutex lock NAME" therefore cannot use them for that NAME. To
+save its progress, such a command can use the value of another name, such as NAME/progress.
 
 With --if, value compares and changes the value in one step. --if '' expects that there is no
 value. If the value differs, nothing changes, and value prints the present value and exits
 with 1. Without --set or --delete, --if only compares.
 
-A value without --for never expires, and its name counts toward the limit of 100,000 values
-even after it is deleted. The record of a job with --once is separate; see "dmutex jobs".
+Each --set replaces the previous expiry. A value without --for never expires, and its name
+counts toward the limit of 100,000 values even after it is deleted. No command lists the
+values. The record of a job with --once is separate; see "dmutex jobs".
 
 Exit status:
 
@@ -70,7 +72,7 @@ func newValueCommand(streams Streams) *cobra.Command {
   dmutex value schema --if 41 --set 42 || echo "exit status $?"
   dmutex value maintenance --if '' --set "$(hostname)" --for 30d
   dmutex value maintenance --if "$(hostname)" --delete`,
-		Args: usageArgs(cobra.ExactArgs(1)),
+		Args: usageArgs(checkValueArgs),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			o.name, o.compares = args[0], cmd.Flags().Changed("if")
 			if err := o.check(cmd.Flags()); err != nil {
@@ -90,6 +92,18 @@ func newValueCommand(streams Streams) *cobra.Command {
 	return cmd
 }
 
+// checkValueArgs accepts one name. It corrects the likely guesses "value NAME TEXT" and
+// "value set NAME TEXT".
+func checkValueArgs(_ *cobra.Command, args []string) error {
+	switch {
+	case len(args) == 0:
+		return errors.New("value needs the NAME of a lock")
+	case len(args) > 1:
+		return fmt.Errorf(`unexpected %q: write "dmutex value NAME" to read, or "dmutex value NAME --set TEXT" to write`, args[1])
+	}
+	return nil
+}
+
 // defineLockWait adds the flag --wait to a command that needs a lock only for a moment.
 func defineLockWait(flags *pflag.FlagSet) *daysValue {
 	wait := daysValue(defaultLockWait)
@@ -106,7 +120,8 @@ func (o *valueOptions) check(flags *pflag.FlagSet) error {
 	case o.ttl != 0 && o.set == "":
 		return usageErrorf("--for needs --set")
 	case size > dmutex.MaxValueBytes:
-		return usageErrorf("the text has %d bytes, but a value has at most %d", size, dmutex.MaxValueBytes)
+		return usageErrorf("the text has %d bytes, but a value has at most %d: store the data elsewhere, and a reference to it here",
+			size, dmutex.MaxValueBytes)
 	}
 	if err := checkName("lock name", o.name, 1, dmutex.MaxLockNameBytes); err != nil {
 		return err

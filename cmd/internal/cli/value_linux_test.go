@@ -51,6 +51,7 @@ func TestValueUsageErrors(t *testing.T) {
 		"needs --set":  {"--for", "1h"},
 		"at most 1024": {"--set", strings.Repeat("x", 1025)},
 		"such as 90s":  {"--set", "x", "--for", "1w"},
+		"--set TEXT":   {"41"},
 	} {
 		if status, _, stderr := run(t, append([]string{"value", "a"}, args...)...); status != exitUsage || !strings.Contains(stderr, want) {
 			t.Errorf("%.60q: status %d, %q; want %d and %q", args, status, stderr, exitUsage, want)
