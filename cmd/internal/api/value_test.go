@@ -144,20 +144,21 @@ func TestBadValueRequestsChangeNothing(t *testing.T) {
 	}
 	inWorld(t, 0, func(t *testing.T, w *world) { // The fake node panics if a request reaches its values.
 		for request, want := range map[string]string{
-			put("x/value", ""):                                                                "data is missing",
-			put("x/value", `{"data":"not base64"}`):                                           "strings in base64",
-			put("x/value", `{"data":41}`):                                                     "data has the wrong type",
-			post("x/due", `{"window_ms":"1"}`):                                                "the field window_ms has the wrong type: use an integer",
-			put("x/value", `41`):                                                              "wait_ms), not a JSON number",
-			post("x/value", `{"data":"YQ=="}`):                                                "use PUT",
-			put("x/value", `{"data":`+string(tooLarge)+`}`):                                   "at most 1024",
-			put("x/value", `{"data":"YQ==","ttl_ms":-1}`):                                     "ttl_ms is -1",
-			put("x/value", `{"data":"YQ==","if":"YQ=="}`):                                     "if_data",
-			put("x", `{"data":""}`):                                                           "/value",
-			put("value", `{"data":""}`):                                                       "/value",
-			get(locksPath + "x/value?setled=true"):                                            "settled=true",
-			get(locksPath + "x/value?settled=true&wait_ms=-1"):                                "wait_ms is -1",
-			post("x/due", "{"+ownSecret+"}"):                                                  "window_ms",
+			put("x/value", ""):                                 "data is missing",
+			put("x/value", `{"data":"not base64"}`):            "strings in base64",
+			put("x/value", `{"data":41}`):                      "data has the wrong type",
+			post("x/due", `{"window_ms":"1"}`):                 "the field window_ms has the wrong type: use an integer",
+			put("x/value", `41`):                               "wait_ms), not a JSON number",
+			post("x/value", `{"data":"YQ=="}`):                 "use PUT",
+			put("x/value", `{"data":`+string(tooLarge)+`}`):    "at most 1024",
+			put("x/value", `{"data":"YQ==","ttl_ms":-1}`):      "ttl_ms is -1",
+			put("x/value", `{"data":"YQ==","if":"YQ=="}`):      "if_data",
+			put("x", `{"data":""}`):                            "/value",
+			put("value", `{"data":""}`):                        "/value",
+			get(locksPath + "x/value?setled=true"):             "settled=true",
+			get(locksPath + "x/value?settled=true&wait_ms=-1"): "wait_ms is -1",
+			post("x/due", "{"+ownSecret+"}"):                   "window_ms",
+
 			post("x/done", "{"+ownSecret+`,"window_ms":1000,"asked":"2026-03-04T03:00:00Z"}`): "began is missing",
 		} {
 			if status, body := w.raw(request); status/100 != 4 || !strings.Contains(body, want) {
