@@ -133,7 +133,8 @@ func (n *Node) openStateDir() (diskErr, err error) {
 }
 
 // discardStandaloneValues durably deletes the values that a member has stored as a standalone node.
-// They would otherwise compete with the values of the cluster that the member is about to join.
+// They would otherwise compete with the values of the cluster that the member is about to join. A
+// directory with a committed configuration has no such values, because a standalone node refuses it.
 func (n *Node) discardStandaloneValues() error {
 	store := n.state.store
 	if n.cfg.Standalone || n.cfg.Client || len(store.Records) == 0 || store.State.Membership.Configuration.Committed() {

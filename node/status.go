@@ -73,7 +73,7 @@ func (n *Node) Status(now Instant) Status {
 	n.settle(now)
 	s := Status{
 		Incarnation: n.inc, Quarantined: n.quarantined, HighWaterKnown: n.highWater.acceptsTokens(),
-		Stopped: n.stopped, Majority: n.latest().majority(), Membership: n.membership.Status(),
+		Stopped: n.stopped, Majority: n.latest().majority(), Membership: n.Membership(),
 		Voter: n.isVoter, Settled: n.settled(), DiskFailing: n.disk.failing || n.valueMachine.Failing(),
 		Copying: n.valueMachine.Copying(), Values: n.valueMachine.Len(), Locks: len(n.locks),
 		Sessions: len(n.sessions), Requests: len(n.requests),
@@ -109,7 +109,13 @@ func (n *Node) Status(now Instant) Status {
 
 // Membership returns the field of that name in [Status]. Unlike [Node.Status], it changes nothing,
 // so it may be called while the output is being processed.
-func (n *Node) Membership() membership.Status { return n.membership.Status() }
+func (n *Node) Membership() membership.Status {
+	s := n.membership.Status()
+	if n.valueMachine.Len() > 0 && n.valueMachine.Copying() {
+		s.Pending = append(s.Pending, n.cfg.Name+" is copying the values of the locks, and the next step waits until a majority has done so")
+	}
+	return s
+}
 
 // awaitingContact returns the voters that do not exchange messages with this node, if the remaining
 // ones are too few to grant locks. It returns nil otherwise.

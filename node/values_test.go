@@ -475,6 +475,9 @@ func TestV9_TransferWaitsForTheLog(t *testing.T) {
 		c.setPeers(letters(4), letters(3)...)
 		c.run(4 * oneT)
 		before := c.nodes["d"].Status(c.clock("d")).Copying
+		if before {
+			c.wantPending("d", "d is copying the values of the locks, and the next step waits until a majority has done so")
+		}
 		c.finishAppend("d")
 		return fmt.Sprint(before, c.nodes["d"].Status(c.clock("d")).Copying)
 	}, mutant.TransferNotSynced)

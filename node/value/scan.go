@@ -14,9 +14,6 @@ type Query struct {
 // scan is a read of records without their locks (V8).
 type scan struct{ round }
 
-// maxScans bounds the scans that a node has in progress.
-const maxScans = 10_000
-
 // Scan starts to read records without their locks, and returns the round that identifies the
 // result. The result arrives within about T. It must not be the reason for an action that needs the
 // latest value, because it can show a write that is never finished.
@@ -26,12 +23,8 @@ func (m *Machine) Scan(q Query) uint64 {
 		request.Key.Lock, request.Single = q.Lock, true
 	}
 	s := &scan{m.newRound(request)}
-	if len(m.scans) >= maxScans {
-		m.host.Report(0, s.request.Round, &Result{Failure: Full})
-	} else {
-		m.scans = append(m.scans, s)
-		m.broadcast(&s.round)
-	}
+	m.scans = append(m.scans, s)
+	m.broadcast(&s.round)
 	return s.request.Round
 }
 
