@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/addr"
+	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/transport/addrcache"
 	"github.com/treequorum/dmutex/transport/advice"
 )
@@ -31,13 +32,17 @@ const addressFile = "addresses.json"
 // resolved. [Start] logs the same warnings.
 //
 // The error is a [FieldError] if this machine has the address of another member and not that of
-// Name. That happens when a configuration was copied from another host.
+// Name. That happens when a configuration was copied from another host. The error is also a
+// FieldError if the log of values in StateDir is damaged, which [Config.Validate] does not read.
 func (c *Config) Check(ctx context.Context) (warnings []string, err error) {
 	state, stateErr := c.peekState()
 	_, warning := c.listenAddr(ctx, c.ownAddr(state))
 	warnings, err = c.checkHosts(ctx)
 	if warning != "" {
 		warnings = slices.Insert(warnings, 0, warning)
+	}
+	if c.StateDir != "" {
+		err = errors.Join(err, inField("StateDir", statedir.CheckLog(c.disk(), c.Name)))
 	}
 	return append(warnings, c.stateWarnings(state, stateErr)...), err
 }

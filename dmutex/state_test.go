@@ -65,6 +65,23 @@ func TestUnusableStateDirIsAnError(t *testing.T) {
 	}
 }
 
+func TestCheckReportsADamagedLog(t *testing.T) {
+	cfg := DefaultLocalConfig()
+	cfg.Name, cfg.Standalone, cfg.StateDir = "a", true, t.TempDir()
+	n, err := Start(cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := cfg.Check(t.Context()); errors.Join(err, n.Close(t.Context())) != nil {
+		t.Fatalf("an intact directory gives the error %v", err)
+	}
+	if err := os.WriteFile(filepath.Join(cfg.StateDir, statedir.LogFile), []byte("damaged"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	_, err = cfg.Check(t.Context())
+	wantStateDirError(t, err, statedir.LogFile)
+}
+
 func TestMemberOnAFullDiskGrantsAndWarns(t *testing.T) {
 	atSite(t, "found abc abc, wait, run a abc, fill a", func(t *testing.T, s *site) {
 		s.wantWarning("a", "free some space") // No write has failed yet.

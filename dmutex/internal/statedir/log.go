@@ -47,6 +47,19 @@ func (l *Log) load(id uint64) ([]*value.Record, error) {
 	return records, nil
 }
 
+// CheckLog reads the whole log of the named node without locking the directory. It returns an error
+// only if [Open] would refuse the content of the log. [Peek] reports a log that is missing.
+func CheckLog(disk Disk, name string) error {
+	f, _ := readStateFile(disk, name)
+	if f == nil {
+		return nil
+	}
+	if _, err := (&Log{disk: disk}).load(f.LogID); errors.Is(err, ErrRefused) && !errors.Is(err, errLogMissing) {
+		return err
+	}
+	return nil
+}
+
 // create replaces any file with an empty log that has a new ID.
 func (l *Log) create() error {
 	id := rand.Uint64() | 1
