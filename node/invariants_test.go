@@ -225,7 +225,7 @@ func checkRequest(n *Node, r *request) error {
 		return fmt.Errorf("R20: the lease ends at %d, but the next check is at %d", r.promised, n.earliestDeadline)
 	case l.lease != nil && n.callers.byID[l.lease.id] != l.lease:
 		return errors.New("the lease is of no call")
-	case r.timer.pos == 0:
+	case r.timer.pos == 0 && (n.pacer.pos == 0 || !slices.Contains(n.pacer.backlog, r)): // R56
 		return errors.New("nothing wakes it")
 	case r.state == requestWithdrawn && !r.contacted.Empty():
 		return errors.New("withdrawn, not released")

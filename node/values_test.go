@@ -558,6 +558,41 @@ func TestV10_StoreWithAHugeBallotDoesNotBlockTheValue(t *testing.T) {
 	}
 }
 
+// A burst of value messages would push the KeepAlives out of the queue of a connection, and the node
+// would lose all its leases.
+func TestV10_OperationsBeyondTheLimitWait(t *testing.T) {
+	const leases, limit = 300, 256
+	c := valueCluster(t, 3)
+	var calls []CallID
+	for i := range leases {
+		calls = append(calls, c.lock("a", fmt.Sprint(i)))
+	}
+	c.run(oneT / 4)
+	rounds := map[uint64]bool{}
+	c.filter = func(m *Message) verdict {
+		if m.Type == MsgValue {
+			rounds[m.Value.Round] = true
+			return drop
+		}
+		return pass
+	}
+	for _, call := range calls {
+		c.nodes["a"].Values().Read(c.clock("a"), call, value.SpaceUser)
+		c.collect("a")
+	}
+	c.unlock("a", calls[0])        // This operation has started, so it makes room for another one.
+	c.unlock("a", calls[leases-1]) // This operation has not started.
+	if c.run(oneT / 4); len(rounds) != limit+1 {
+		t.Errorf("%d operations have started, want %d", len(rounds), limit+1)
+	}
+	c.filter = nil
+	c.run(oneT / 4)
+	succeeded := slices.DeleteFunc(c.events["a"], func(e Event) bool { return e.Type != EventValue || e.Value.Failure != 0 })
+	if len(succeeded) != leases-2 {
+		t.Errorf("%d operations have succeeded, want %d", len(succeeded), leases-2)
+	}
+}
+
 func TestValueOperationsInTheWrongOrderFail(t *testing.T) {
 	c := valueCluster(t, 3)
 	h := c.acquire("a", "L")

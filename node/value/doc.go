@@ -79,6 +79,7 @@
 //	    - A member refuses Reads and Stores while its log cannot be written.
 //	    - A member whose table is full refuses new keys, except in a transfer.
 //	    - A member stores no ballot above its written token ceiling.
+//	    - A node works on at most 256 reads and writes at the same time. Further ones wait.
 //
 // # Why it is safe
 //

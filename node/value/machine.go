@@ -84,9 +84,11 @@ type Machine struct {
 	sweepAt  int64      // When the table is next searched for records to forget.
 	transfer transfer
 
-	lastRound uint64
-	writers   []*writer // The writers are sorted by call.
-	scans     []*scan
+	lastRound  uint64
+	writers    []*writer // The writers are sorted by call.
+	operations []*writer // The writers that have a Read or a Write in progress, oldest first.
+	started    int       // The number of operations that have started. The later ones wait.
+	scans      []*scan
 }
 
 // envelope is a message together with the identity of its sender.
@@ -110,13 +112,17 @@ func New(cfg Config, records []*Record, host Host) *Machine {
 // Clone returns an independent copy of the machine that uses another host.
 func (m *Machine) Clone(host Host) *Machine {
 	c := *m
-	c.host, c.unsynced, c.writers, c.scans = host, slices.Clone(m.unsynced), nil, nil
+	c.host, c.unsynced, c.writers, c.operations, c.scans = host, slices.Clone(m.unsynced), nil, nil, nil
 	c.table.entries, c.table.pending = slices.Clone(m.table.entries), slices.Clone(m.table.pending)
 	c.transfer.round = m.transfer.clone()
 	for _, w := range m.writers {
 		d := *w
 		d.round = w.clone()
 		c.writers = append(c.writers, &d)
+	}
+	for _, w := range m.operations {
+		i, _ := c.findWriter(w.call)
+		c.operations = append(c.operations, c.writers[i])
 	}
 	for _, s := range m.scans {
 		c.scans = append(c.scans, &scan{s.clone()})
@@ -135,8 +141,9 @@ func (m *Machine) Step(from membership.Header, msg *Message) {
 	case Scan:
 		m.handleScan(e)
 	case ReadReply, StoreReply:
-		if i := slices.IndexFunc(m.writers, func(w *writer) bool { return w.awaits(msg) }); i >= 0 {
-			m.handleWriterReply(m.writers[i], e)
+		if i := slices.IndexFunc(m.operations[:m.started], func(w *writer) bool { return w.awaits(msg) }); i >= 0 {
+			m.handleWriterReply(m.operations[i], e)
+			m.startOperations()
 		}
 	case ScanReply:
 		m.handleScanReply(e)
@@ -146,9 +153,10 @@ func (m *Machine) Step(from membership.Header, msg *Message) {
 // Advance repeats requests, and does all other work that is due. It must be called at least every
 // T/4, and should be called when the configuration changes.
 func (m *Machine) Advance() {
-	for _, w := range slices.Clone(m.writers) {
+	for _, w := range slices.Clone(m.operations[:m.started]) {
 		m.advanceWriter(w)
 	}
+	m.startOperations()
 	m.scans = slices.DeleteFunc(m.scans, m.advanceScan)
 	m.advanceTransfer()
 	m.sweep()

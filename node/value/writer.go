@@ -18,10 +18,14 @@ type writer struct {
 	current  Record // The record that was read, and later the latest finished write.
 	finished bool   // The record in current is a finished write of this writer (V3).
 
-	busy      bool   // An operation is in progress.
+	busy      bool   // The writer is among the machine's operations.
 	busySince int64  // When the operation or its latest round began.
 	goal      *Value // The value of the Write in progress, or nil during a Read.
 }
+
+// maxStarted bounds the operations that a node works on at the same time (V10). Their requests fit
+// the queue of a connection, so they do not displace the messages that renew the node's leases.
+const maxStarted = 256
 
 // findWriter returns the index at which the writer of a call is, or at which it would be inserted.
 func (m *Machine) findWriter(call uint64) (int, bool) {
@@ -41,13 +45,7 @@ func (m *Machine) Read(call uint64, key Key) {
 	case m.writers[i].current.Key != key:
 		m.writers[i] = &writer{call: call, current: Record{Key: key}}
 	}
-	w := m.writers[i]
-	w.busy, w.busySince = true, m.host.Now()
-	if w.ballot == 0 {
-		m.prepare(w, 0)
-	} else {
-		m.proceed(w)
-	}
+	m.addOperation(m.writers[i], nil)
 }
 
 // Write starts to replace the value of a key. The call's latest Read must have been a successful
@@ -58,16 +56,46 @@ func (m *Machine) Write(call uint64, key Key, v Value) {
 		m.host.Report(call, 0, &Result{Failure: Invalid})
 		return
 	}
-	w := m.writers[i]
-	w.busy, w.busySince, w.goal = true, m.host.Now(), &v
-	m.proceed(w)
+	m.addOperation(m.writers[i], &v)
 }
 
 // End forgets the writer of a call whose lease has ended. An operation in progress gets no result.
 func (m *Machine) End(call uint64) {
 	if i, found := m.findWriter(call); found {
+		m.removeOperation(m.writers[i])
 		m.writers = slices.Delete(m.writers, i, i+1)
 	}
+}
+
+// addOperation queues a Write of goal, or a Read if goal is nil.
+func (m *Machine) addOperation(w *writer, goal *Value) {
+	w.busy, w.goal, m.operations = true, goal, append(m.operations, w)
+	m.startOperations()
+}
+
+// startOperations starts the oldest queued operations for which there is room (V10).
+func (m *Machine) startOperations() {
+	for m.started < min(len(m.operations), maxStarted) {
+		w := m.operations[m.started]
+		m.started++
+		if w.busySince = m.host.Now(); w.ballot == 0 {
+			m.prepare(w, 0)
+		} else {
+			m.proceed(w)
+		}
+	}
+}
+
+// removeOperation ends the operation of a writer, if it has one.
+func (m *Machine) removeOperation(w *writer) {
+	if !w.busy {
+		return
+	}
+	i := slices.Index(m.operations, w)
+	if i < m.started {
+		m.started--
+	}
+	w.busy, w.goal, m.operations = false, nil, slices.Delete(m.operations, i, i+1)
 }
 
 // prepare sends a Read under a new ballot that is above mark (V2).
@@ -158,7 +186,6 @@ func (m *Machine) advanceWriter(w *writer) {
 	case w.request != nil:
 		m.repeat(&w.round)
 		m.checkRound(w)
-	case !w.busy:
 	case m.elapsed(w.busySince, m.cfg.TTL): // V6
 		m.fail(w, &Result{Failure: ClocksDisagree})
 	default:
@@ -167,7 +194,7 @@ func (m *Machine) advanceWriter(w *writer) {
 }
 
 func (m *Machine) succeed(w *writer, v Value) {
-	w.busy, w.goal = false, nil
+	m.removeOperation(w)
 	m.host.Report(w.call, 0, &Result{Value: v})
 }
 
