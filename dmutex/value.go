@@ -120,8 +120,8 @@ func (n *Node) peek(ctx context.Context, space value.Space, name string) (Value,
 // Now returns the members' time, by which values expire. It is the time that the wall clocks of a
 // majority of the members have reached, so a minority of wrong clocks does not affect it. Now does
 // not wait for the network. It returns this machine's time if no majority has answered within the
-// last lease TTL, or if the clocks of the members that have answered disagree. In the second case,
-// an Update that sets a new expiry fails with [ErrClocksDisagree].
+// last lease TTL, or if the clocks of the members that have answered disagree. An Update that sets a
+// new expiry fails in both cases, so call Now inside the function that you pass to Update.
 func (n *Node) Now() time.Time {
 	now, _ := n.membersTime()
 	return now

@@ -102,6 +102,20 @@ func TestValueExpiresByTheMembersTime(t *testing.T) {
 	})
 }
 
+// While c is partitioned, Now on b falls back to a clock that is a year behind. If the write waited
+// for c to return, it would succeed with a value that has already expired.
+func TestExpiryNeverCountsFromOneWrongClock(t *testing.T) {
+	atSite(t, "", func(t *testing.T, s *site) {
+		s.walls["b"] = -365 * day
+		s.do("found abc abc, wait, cut c, wait")
+		err := s.update("b", "l", func(Value) Value {
+			s.net.SetOffline("c", false)
+			return Value{Data: []byte("v"), Expires: s.at("b").Now().Add(time.Hour)}
+		})
+		wantError(t, err, ErrClocksDisagree, "synchronize the clocks")
+	})
+}
+
 func TestUpdatesOfALeaseRunOneAtATime(t *testing.T) {
 	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
 		lease := mustLock(t, s.at("a").Mutex("l"))

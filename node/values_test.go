@@ -356,6 +356,26 @@ func TestV6_NoExpiryIsSetWhileTheClocksDisagree(t *testing.T) {
 	})
 }
 
+// The caller of a Read counts the lifetime of its next value from the members' time.
+func TestV6_ReadWaitsForTheWallClocks(t *testing.T) {
+	c := valueCluster(t, 3)
+	h := c.acquire("a", "L")
+	c.filter = func(m *Message) verdict {
+		if m.Type == MsgKeepAliveAck {
+			return drop
+		}
+		return pass
+	}
+	for i := range c.nodes["a"].peers {
+		c.nodes["a"].peers[i].wallAt = 0
+	}
+	early := c.result("a", oneT/16, func(v Values, now Instant) { v.Read(now, h.call, value.SpaceUser) })
+	c.filter = nil
+	if late := c.result("a", oneT/2, func(Values, Instant) {}); early != nil || outcome(late) != "ok " {
+		t.Errorf("got %q without the clocks and %q with them, want a result only with them", outcome(early), outcome(late))
+	}
+}
+
 func TestV7_OlderValueDoesNotOutliveItsSuccessor(t *testing.T) {
 	replaceAndRead := func(c *cluster) string {
 		c.only("ab")

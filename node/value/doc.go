@@ -60,8 +60,10 @@
 //	    - A value is live if the clocks of a majority are less than 2G beyond its expiry.
 //	    - A read of a value that is neither expired nor live fails after T.
 //	    - The clocks disagree if the time that a majority has reached is more than 2G before the time
-//	      that a majority has not passed. A write of a new expiry then fails after T, because its
+//	      that a majority has not passed.
+//	    - A write of a new expiry fails at once if the clocks are unknown or disagree, because its
 //	      caller had no reliable time to count from.
+//	    - A writer's first read therefore waits until the clocks of a majority are known.
 //	V7  Forgetting
 //	    - A record's Keep is at least the Keep that its writer has read, and at least 2G from now.
 //	    - A write may expire up to 2G from now, or up to the Keep of a finished write.

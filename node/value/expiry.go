@@ -43,11 +43,10 @@ func (m *Machine) liveValue(v Value) (Value, bool) {
 
 // successor returns the record that a writer stores after current, in order to write goal (V7). The
 // record has the value of current if the Keep must be extended first. It has no ballot yet. The
-// result is nil if the wall clocks are not known, or if they disagree and goal has a new expiry
-// (V6).
+// result is nil if the wall clocks are not known.
 func (m *Machine) successor(current *Record, goal Value) *Record {
 	reached, bound, ok := m.host.WallClocks()
-	if _, failure := m.Time(); !ok || failure != 0 && goal.Expires != 0 && goal.Expires != current.Expires {
+	if !ok {
 		return nil
 	}
 	margin := 2 * m.cfg.ClockError

@@ -56,7 +56,12 @@ func (m *Machine) Write(call uint64, key Key, v Value) {
 		m.host.Report(call, 0, &Result{Failure: Invalid})
 		return
 	}
-	m.addOperation(m.writers[i], &v)
+	w := m.writers[i]
+	if _, failure := m.Time(); failure != 0 && v.Expires != 0 && v.Expires != w.current.Expires {
+		m.fail(w, &Result{Failure: failure}) // V6: waiting for the clocks would not correct the expiry.
+		return
+	}
+	m.addOperation(w, &v)
 }
 
 // End forgets the writer of a call whose lease has ended. An operation in progress gets no result.
@@ -114,7 +119,8 @@ func (m *Machine) prepare(w *writer, mark uint64) {
 func (m *Machine) proceed(w *writer) {
 	switch {
 	case w.goal == nil:
-		if v, known := m.liveValue(w.current.Value); known {
+		_, failure := m.Time()
+		if v, known := m.liveValue(w.current.Value); known && (failure != NoQuorum || w.finished) { // V6
 			m.succeed(w, v)
 		}
 	case w.finished && w.current.Value == *w.goal, m.mutateWrite(w): // V3
