@@ -144,8 +144,14 @@ func (h valueHost) Send(to string, m *value.Message) {
 func (h valueHost) HighWater(lock string) uint64 { return h.n.highWater.of(lock) }
 
 func (h valueHost) Covers(ballot uint64) bool {
-	h.n.highWater.reserveProposed(ballot)
-	return !h.n.quarantined && h.n.highWater.mayAccept(ballot)
+	hw := &h.n.highWater
+	if hw.reserveProposed(ballot); h.n.quarantined || !hw.mayAccept(ballot) {
+		return false
+	}
+	// The other voters and the next configuration learn of the ballot in this way. A new voter can
+	// then copy its record at once.
+	hw.highest = max(hw.highest, ballot)
+	return true
 }
 
 func (h valueHost) Promise(lock string, ballot uint64, from string, round uint64) bool {

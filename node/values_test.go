@@ -524,6 +524,27 @@ func TestV9_TransferWaitsForSourcesThatNameTheVersion(t *testing.T) {
 	}, mutant.TransferFromAnyVersion)
 }
 
+// Each wrong Store raises the ceilings by one step, until they cover its ballot. A new voter must not
+// need as many attempts to copy that record.
+func TestV9_HighBallotDoesNotDelayTheTransfer(t *testing.T) {
+	c := valueCluster(t, 3)
+	c.set("a", "L", value.Value{Data: "x"})
+	high := *c.logs["a"][0]
+	high.Ballot += 100 * maxCeilingJump
+	c.logs["a"][0] = &high
+	for range 110 {
+		c.rivalWrite("wrong")
+		c.run(Millisecond)
+	}
+	c.join("d", letters(4))
+	c.setPeers(letters(4), letters(3)...)
+	c.run(6 * oneT)
+	c.wantVoters("abcd", "d")
+	if s := c.nodes["d"].Status(c.clock("d")); s.Copying || s.Values != 1 {
+		t.Errorf("d has %d values and Copying is %v, want a complete transfer", s.Values, s.Copying)
+	}
+}
+
 func TestV10_MembersWithoutDirectoriesRefuseAtOnce(t *testing.T) {
 	c := readyCluster(t, 3, nil)
 	h, began := c.acquire("a", "L"), c.now

@@ -27,7 +27,8 @@ type Host interface {
 	// HighWater returns the member's token high-water mark for a lock.
 	HighWater(lock string) uint64
 	// Covers reports whether the member accepts tokens, and has written a ceiling that covers the
-	// ballot. If the ceiling is too low, Covers begins to raise it.
+	// ballot. If the ceiling is too low, Covers begins to raise it. A covered ballot counts as a
+	// token that the member has learned.
 	Covers(ballot uint64) bool
 	// Promise accepts a covered ballot as a token of a lock. It returns false if the ballot is not
 	// above the high-water mark, unless the same round of the same node repeats its ballot.
