@@ -586,6 +586,21 @@ func TestV10_FullTableRefusesOnlyNewKeys(t *testing.T) {
 	c.set("b", "7", value.Value{Data: "y"})
 }
 
+// If only some members refused the Store, the caller would be told that the store is full, and the
+// value would appear nevertheless.
+func TestV10_TableThatFillsUpAfterTheReadAcceptsTheWrite(t *testing.T) {
+	c := valueCluster(t, 3)
+	for i := range 299 {
+		r := &value.Record{Key: value.Key{Lock: fmt.Sprint(i)}, Ballot: 1, Keep: value.Never}
+		c.logs["a"], c.logs["b"] = append(c.logs["a"], r), append(c.logs["b"], r)
+	}
+	c.restart("a", "b")
+	h := c.acquire("a", "L")
+	c.must(h.read())
+	c.set("b", "last", value.Value{Data: "y"})
+	c.must(h.write(c.expiring("x", oneT), oneT))
+}
+
 func TestV10_StoreWithAHugeBallotDoesNotBlockTheValue(t *testing.T) {
 	c := valueCluster(t, 3)
 	c.set("a", "L", value.Value{Data: "x"})

@@ -79,7 +79,8 @@
 //	V10 Limits
 //	    - A member without a state directory refuses every request.
 //	    - A member refuses Reads and Stores while its log cannot be written.
-//	    - A member whose table is full refuses new keys, except in a transfer.
+//	    - A member whose table is full refuses Reads of new keys.
+//	    - The limit for Stores is a tenth higher, and a transfer has no limit.
 //	    - A member stores no ballot above its written token ceiling.
 //	    - A node works on at most 256 reads and writes at the same time. Further ones wait.
 //

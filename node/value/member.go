@@ -61,12 +61,16 @@ func (m *Machine) handleScan(e envelope) {
 // admit reports whether the member can handle a Read or a Store (V10). If the obstacle is lasting,
 // admit sends a refusal. A ceiling that is too low is about to rise, so that case gets no reply.
 func (m *Machine) admit(e envelope, key Key, ballot uint64) bool {
+	limit := m.cfg.Limit
+	if e.Kind == Store { // A writer whose Read was admitted should be able to finish.
+		limit += limit / 10
+	}
 	switch _, known := m.table.find(key); {
 	case !m.cfg.Durable:
 		m.reply(e, Message{Refusal: NoDirectory})
 	case m.table.failing:
 		m.reply(e, Message{Refusal: DiskFailed})
-	case !known && m.Len() >= m.cfg.Limit:
+	case !known && m.Len() >= limit:
 		m.reply(e, Message{Refusal: Full})
 	default:
 		return m.host.Covers(ballot)
