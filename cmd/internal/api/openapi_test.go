@@ -74,7 +74,7 @@ func checkSchema(t *testing.T, schema specPart, value any) {
 		}
 		names = append(names, name)
 		want := types[field.Type.Kind()]
-		if strings.Contains(options, "string") || field.Type == reflect.TypeFor[[]byte]() || field.Type == reflect.TypeFor[time.Time]() {
+		if strings.Contains(options, "string") || field.Type.AssignableTo(reflect.TypeFor[[]byte]()) || field.Type == reflect.TypeFor[time.Time]() {
 			want = "string"
 		}
 		property := schema.at("properties")[name]

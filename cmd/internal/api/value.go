@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -31,10 +32,22 @@ const (
 
 // writeRequest is the body of PUT /v1/locks/{name}/value. A nil slice means a missing field.
 type writeRequest struct {
-	Data   []byte `json:"data"`
-	TTLMS  int64  `json:"ttl_ms,omitempty"`
-	IfData []byte `json:"if_data,omitempty"`
-	WaitMS int64  `json:"wait_ms,omitempty"`
+	Data   []byte       `json:"data"`
+	TTLMS  int64        `json:"ttl_ms,omitempty"`
+	IfData expectedData `json:"if_data,omitempty"`
+	WaitMS int64        `json:"wait_ms,omitempty"`
+}
+
+// expectedData is the data that a compare-and-swap expects.
+type expectedData []byte
+
+// UnmarshalJSON rejects null. A caller may use null to mean "no value", and must not get an
+// unconditional write instead.
+func (d *expectedData) UnmarshalJSON(text []byte) error {
+	if string(text) == "null" {
+		return errors.New(`if_data is null: send "" to expect no value, or omit it to write in any case`)
+	}
+	return json.Unmarshal(text, (*[]byte)(d))
 }
 
 func (r *writeRequest) validate() error {

@@ -153,6 +153,7 @@ func TestBadValueRequestsChangeNothing(t *testing.T) {
 			put("x/value", `{"data":`+string(tooLarge)+`}`):    "at most 1024",
 			put("x/value", `{"data":"YQ==","ttl_ms":-1}`):      "ttl_ms is -1",
 			put("x/value", `{"data":"YQ==","if":"YQ=="}`):      "if_data",
+			put("x/value", `{"data":"YQ==","if_data":null}`):   "if_data is null",
 			put("x", `{"data":""}`):                            "/value",
 			put("value", `{"data":""}`):                        "/value",
 			get(locksPath + "x/value?setled=true"):             "settled=true",
