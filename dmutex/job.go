@@ -22,12 +22,13 @@ import (
 //   - O3. The job is skipped if the caller asked before the last success began.
 //   - O4. A record that is more than a window and a minute ahead of the members' time is ignored.
 //   - O5. A caller whose own clock is that far ahead fails, because its record would be ignored.
-//     A caller whose clock is that far behind warns when it skips the job.
+//     A caller whose clock is that far behind fails if the job is due, because its record would
+//     not stop another run. Otherwise that caller warns when it skips the job.
 //   - O6. A success is recorded before the lock is released.
 //   - O7. A caller fails if it cannot read the record, or if the members' clocks disagree.
 //     It also fails if it has waited for so long that a record may have expired in the meantime.
 
-// jobClockSlack is how much more than a job's window a wall clock may be ahead (O4, O5).
+// jobClockSlack is how much more than a job's window a wall clock may be wrong (O4, O5).
 const jobClockSlack = time.Minute
 
 // DoOnce runs a scheduled job on one of the nodes that ask for it, such as a nightly report that
@@ -49,9 +50,10 @@ const jobClockSlack = time.Minute
 //
 // If ran is false, the errors are those of [Mutex.Lock] and [Lease.Value]. In particular, the error
 // is [ErrNoStateDir] unless the members have a [Config].StateDir. It is [ErrClocksDisagree] if this
-// machine's clock is more than window plus a minute ahead of the members' clocks. If ran is true,
-// the error is that of Do, or [ErrNotMarked] if f returned nil but its success was not recorded. A
-// run whose ctx has ended is never recorded, because f may have stopped early.
+// machine's clock is more than window plus a minute ahead of the members' clocks, or if it is that
+// far behind and the job is due. If ran is true, the error is that of Do, or [ErrNotMarked] if f
+// returned nil but its success was not recorded. A run whose ctx has ended is never recorded,
+// because f may have stopped early.
 func (n *Node) DoOnce(ctx context.Context, name string, window time.Duration, f func(ctx context.Context) error, opts ...Option) (ran bool, err error) {
 	if window <= 0 {
 		return false, fmt.Errorf("dmutex: the window of job %q is %v: choose a positive duration, such as half the time between two runs", name, window)
@@ -102,7 +104,7 @@ func (l *leaseState) checkJob(ctx context.Context, window time.Duration, asked, 
 		return check, err
 	}
 	members, failure := l.node.membersTime()
-	if failure == value.ClocksDisagree { // O7: a success could not be recorded.
+	if failure != 0 { // O7: a success could not be recorded.
 		return check, l.node.valueError(l.name, &value.Result{Failure: failure})
 	}
 	horizon := members.Add(window).Add(jobClockSlack)
@@ -121,10 +123,14 @@ func (l *leaseState) checkJob(ctx context.Context, window time.Duration, asked, 
 			"check the clock of %s", last.Began.Format(time.RFC3339), last.Host)
 	default:
 		check.Due, check.Last = asked.Sub(last.Asked) >= window && !asked.Before(last.Began), last // O2, O3
-		if behind := members.Sub(now); !check.Due && behind-jobClockSlack > window {
-			check.Warning = fmt.Sprintf("skipping the job, but the clock of this host is %v behind the members, so the job may be due: "+
-				"correct the clock", behind.Round(time.Second))
+	}
+	if behind := members.Sub(now); behind-jobClockSlack > window { // O5
+		if check.Due {
+			return status.JobCheck{}, fmt.Errorf("%w: the clock of this host is %v behind the members, so job %q does not run here: "+
+				"correct the clock", ErrClocksDisagree, behind.Round(time.Second), l.name)
 		}
+		check.Warning = fmt.Sprintf("skipping the job, but the clock of this host is %v behind the members, so the job may be due: "+
+			"correct the clock", behind.Round(time.Second))
 	}
 	if check.Warning != "" {
 		l.node.events.emit(l.event(EventWarning, check.Warning))

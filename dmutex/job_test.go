@@ -117,13 +117,17 @@ func TestJobRunsEachMinute(t *testing.T) {
 	}
 }
 
-func TestHostWhoseClockIsBehindWarnsWhenItSkips(t *testing.T) {
+// The record of a run on c would look a year old, so the other hosts would run the job again.
+func TestHostWhoseClockIsBehindDoesNotRunAndWarnsWhenItSkips(t *testing.T) {
 	atSite(t, "", func(t *testing.T, s *site) {
 		s.walls["c"] = -365 * day
 		s.do("found abc abc, wait")
+		_, err := s.at("c").DoOnce(t.Context(), "job", day/2, func(context.Context) error { return nil })
+		wantError(t, err, ErrClocksDisagree, "correct the clock")
 		s.wantRun("a", true)
 		s.wantRun("b", false)
 		s.wantRun("c", false)
+		s.do("") // The log is written in the background.
 		if got := strings.Count(s.log.String(), "behind the members, so the job may be due"); got != 1 {
 			t.Errorf("got %d warnings about the clock, want the one of c", got)
 		}
