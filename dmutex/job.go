@@ -95,9 +95,9 @@ func (m *Mutex) lockForJob(ctx context.Context, window time.Duration) (*Lease, e
 // checkJob implements proxy.Lease.CheckJob.
 func (l *leaseState) checkJob(ctx context.Context, window time.Duration, asked, now time.Time) (status.JobCheck, error) {
 	var check status.JobCheck
-	if now.Sub(asked) > proxy.MaxJobWait { // O7
-		return check, fmt.Errorf("dmutex: job %q was requested more than 7 days ago, so it is unknown whether it has run since: %w",
-			l.name, context.DeadlineExceeded)
+	if now.Sub(asked) > proxy.MaxJobWait { // O7: the wait is limited, so the clock has jumped.
+		return check, fmt.Errorf("%w: by the clock of this host, job %q was requested more than 7 days ago, so it is unknown whether "+
+			"it has run since: check the clock, and start the job again", ErrClocksDisagree, l.name)
 	}
 	record, err := l.read(ctx, value.SpaceJob)
 	if err != nil { // O7

@@ -230,7 +230,7 @@ func TestJobWithADoubtfulRecord(t *testing.T) {
 			lease := proxyLease{mustLock(t, s.at("a").Mutex("job"))}
 			err := lease.RecordJob(t.Context(), day/2, run)
 			_, late := lease.CheckJob(t.Context(), day/2, now.Add(-proxy.MaxJobWait-time.Second), now)
-			wantError(t, late, context.DeadlineExceeded, "more than 7 days ago")
+			wantError(t, late, ErrClocksDisagree, "more than 7 days ago")
 			if err = errors.Join(err, lease.Unlock()); err != nil {
 				t.Fatal(err)
 			}
