@@ -166,6 +166,9 @@ func decodeJob(name string, data []byte) status.Job {
 	if json.Unmarshal(data, &r) != nil || checkName("host", r.Host, MaxValueBytes) != nil {
 		return status.Job{Name: name}
 	}
+	if _, err := json.Marshal(r); err != nil { // Go parses some times that it refuses to encode.
+		return status.Job{Name: name}
+	}
 	return status.Job{Name: name, Host: r.Host, Asked: r.Asked, Began: r.Began, Ended: r.Ended}
 }
 

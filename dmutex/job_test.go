@@ -247,6 +247,14 @@ func TestJobWithADoubtfulRecord(t *testing.T) {
 	})
 }
 
+// Go parses this time, but cannot encode it. One such job would make the whole list unavailable.
+func TestJobWithAnInvalidTimeIsUnreadable(t *testing.T) {
+	job := decodeJob("job", []byte(`{"host":"a","asked":"2026-03-04T03:00:00Z","began":"2026-03-04T03:00:00+24:00"}`))
+	if job != (status.Job{Name: "job"}) {
+		t.Errorf("got %+v, want only the name", job)
+	}
+}
+
 func TestJobGivesUpAfterSevenDaysAndItsRecordExpires(t *testing.T) {
 	atSiteWithTTL(t, MaxLeaseTTL, "found a a, wait", func(t *testing.T, s *site) {
 		s.wantRun("a", true)
