@@ -67,7 +67,7 @@ func TestUnusableStateDirIsAnError(t *testing.T) {
 
 func TestCheckReportsADamagedLog(t *testing.T) {
 	cfg := DefaultLocalConfig()
-	cfg.Name, cfg.Standalone, cfg.StateDir = "a", true, t.TempDir()
+	cfg.Name, cfg.Peers, cfg.Standalone, cfg.StateDir = "a", []Peer{{Name: "a"}}, true, t.TempDir()
 	n, err := Start(cfg)
 	if err != nil {
 		t.Fatal(err)
