@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
@@ -130,6 +131,7 @@ func (stuckNode) Update(ctx context.Context, _ string, _ func(dmutex.Value) dmut
 // The code busy would promise that nothing has changed.
 func TestUnconfirmedWriteIsNotReportedAsBusy(t *testing.T) {
 	inWorld(t, 0, func(t *testing.T, w *world) {
+		synctest.Wait() // The server reads its configuration when it starts.
 		w.server.cfg.Node = stuckNode{w.node}
 		if _, err := w.client.SetValue(t.Context(), "x", swap("", "a"), time.Second); client.CodeOf(err) != client.CodeNoQuorum {
 			t.Errorf("got %v, want the code %s", err, client.CodeNoQuorum)

@@ -10,7 +10,7 @@ import (
 // DiskOptions describe the disks on which members have their state directories.
 type DiskOptions struct {
 	Write node.Duration // The maximum duration of a normal write.
-	Slow  float64       // The share of writes that take up to two lease TTLs.
+	Slow  float64       // The share of writes that last up to two lease TTLs.
 	Fail  float64       // The share of writes that fail.
 }
 
