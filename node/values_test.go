@@ -2,6 +2,7 @@ package node
 
 import (
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -658,5 +659,44 @@ func TestValueOperationsInTheWrongOrderFail(t *testing.T) {
 	c.unlock("a", h.call)
 	if before != "invalid" || large != "invalid" || c.nodes["a"].Values().Read(c.clock("a"), h.call, value.SpaceUser) {
 		t.Errorf("got %q before a read and %q for a large value, want invalid for both, and no read after the lease", before, large)
+	}
+}
+
+// A member sends random replies to real requests, and random requests of its own. The other members
+// are silent in half of the rounds, so that its replies decide the outcome.
+func TestWrongValueMessagesCrashNobodyAndEndNoLease(t *testing.T) {
+	const seed = 1
+	random, c := rand.New(rand.NewPCG(seed, 0)), valueCluster(t, 3)
+	h := c.acquire("a", "L")
+	number := func() uint64 { return []uint64{0, 1, c.nodes["b"].highWater.highest, MaxToken}[random.IntN(4)] }
+	for i := range 20 {
+		c.filter = func(m *Message) verdict {
+			if m.Value == nil {
+				return pass
+			}
+			wrong := value.Message{
+				Kind: m.Value.Kind, Round: m.Value.Round, Key: m.Value.Key, Ballot: number(), More: random.IntN(4) == 0,
+				Single: random.IntN(2) == 0, Refusal: value.Failure(i % 10),
+			}
+			if random.IntN(2) == 0 {
+				wrong.Records = []*value.Record{{Key: value.Key{Space: value.Space(random.IntN(3)), Lock: "M"}, Ballot: number()}}
+			}
+			if m.From == "b" {
+				m.Value = &wrong
+			} else if m.To == "c" && i/10%2 == 0 {
+				return drop
+			}
+			return pass
+		}
+		for _, name := range []string{"a", "b"} {
+			c.nodes[name].Values().Scan(c.clock(name), value.Query{})
+			c.nodes[name].Values().Read(c.clock(name), h.call, value.SpaceUser)
+			c.collect(name)
+		}
+		if c.run(oneT * 3 / 2); c.event("a", EventLost, h.call) != nil {
+			t.Fatalf("seed %d, round %d: the lease is lost", seed, i)
+		}
+		c.unlock("a", h.call)
+		h = c.acquire("a", "L")
 	}
 }

@@ -50,7 +50,7 @@ const (
 	NoQuorum               // No majority has replied to a scan, or has reported its wall clocks.
 	ClocksDisagree         // The wall clocks of the voters are too far apart to decide on an expiry.
 	Conflict               // Another holder has written the value, so the lease is lost.
-	Invalid                // The value is out of range, or the operations are in the wrong order.
+	Invalid                // The operation is invalid, or members refuse it for an unknown reason.
 )
 
 // String describes the failure.

@@ -106,6 +106,9 @@ func (m *Machine) refusal(r *round) *Result {
 	if voters-len(result.Members) >= quorum.Majority(voters) && !m.elapsed(r.began, m.cfg.TTL) {
 		return nil
 	}
+	if result.Failure < NoDirectory || result.Failure > Full { // A member cannot report other failures.
+		result.Failure = Invalid
+	}
 	slices.Sort(result.Members)
 	return &result
 }
