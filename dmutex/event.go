@@ -51,6 +51,12 @@ const (
 	EventForced EventKind = "forced"
 )
 
+// EventNewHolder reports that the exclusive holder of a watched lock has changed; see [Node.Watch].
+// Every voter emits it while any node watches the lock, and so does a client that watches the lock.
+// It sets Lock and Previous. Node, RequestID and Label describe the new holder. On a voter, Reason is
+// how the previous grant ended there, in the words of [EventEnded].
+const EventNewHolder EventKind = "new_holder"
+
 // Events about the members, as this node sees them. They all set Node.
 const (
 	// EventMemberUp reports that a member answers and can grant locks.
@@ -114,12 +120,18 @@ type Event struct {
 	LeaseID string
 	// Label is the label of a caller. See [WithLabel].
 	Label string
+	// Shared reports whether the call or the lease is that of a reader. See [Shared].
+	Shared bool
+	// Slot is the slot of a semaphore that the lease holds, or zero. See [Lease.Slot].
+	Slot int
 	// Token is a fencing token.
 	Token uint64
 
 	// Node is the other node that the event concerns. A warning may name several, separated by
 	// commas.
 	Node string
+	// Previous is the node that held the lock before Node.
+	Previous string
 	// Addr is the network address that a warning concerns. It may also be a comma-separated list.
 	Addr string
 	// Missing lists the members that do not answer, sorted by name.

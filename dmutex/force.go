@@ -57,8 +57,8 @@ func (n *Node) currentLease(ctx context.Context, name string) (string, error) {
 	switch {
 	case err != nil && !errors.Is(err, ErrNoQuorum):
 		return "", err
-	case lock.Holder != nil:
-		return lock.Holder.LeaseID, nil
+	case len(lock.Holders) > 0:
+		return lock.Holders[0].LeaseID, nil
 	case !lock.Available:
 		return "", fmt.Errorf("%w: no answer from %s, and no other member knows the holder of %q", ErrHolderSilent, commas(lock.Missing), name)
 	}

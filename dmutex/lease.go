@@ -47,6 +47,10 @@ func LeaseFrom(ctx context.Context) (*Lease, bool) {
 // Name returns the name of the lock.
 func (l *Lease) Name() string { return l.name }
 
+// Slot returns the slot of a [Semaphore] that the lease holds, from 1 to the semaphore's limit. No
+// two leases hold the same slot at a time. Slot returns zero for the lease of a [Mutex].
+func (l *Lease) Slot() int { return l.slot }
+
 // ID returns an identifier that is unique to this lease. The logs, events and inspections of all
 // nodes use it, and [Node.ForceUnlock] accepts it.
 func (l *Lease) ID() string { return l.id.String() }
@@ -154,6 +158,8 @@ type leaseState struct {
 	name   string
 	label  string
 	ticket string
+	shared bool // whether the holder is a reader
+	slot   int  // the slot of a semaphore, or zero
 
 	// These fields are set before the holder receives the lease.
 	values  context.Context //nolint:containedctx // Only its values are passed on to ctx.

@@ -67,6 +67,11 @@ type Request struct {
 	PID int
 	// LongHold has the effect of dmutex.WithLongHold.
 	LongHold bool
+	// Shared has the effect of dmutex.Shared.
+	Shared bool
+	// Limit acquires one of so many slots, like dmutex.Node.Semaphore. It is zero for a mutex. A limit
+	// outside 0 to dmutex.MaxLimit, or a limit together with Shared, fails with dmutex.ErrInvalidUse.
+	Limit int
 	// OnWaiting has the effect of dmutex.OnWaiting. It may be nil.
 	OnWaiting func(status.Waiting)
 
@@ -86,6 +91,7 @@ type Lease interface {
 	// The methods of this group are those of dmutex.Lease.
 	ID() string
 	RequestID() string
+	Slot() int
 	Context() context.Context
 	Token(ctx context.Context) (uint64, error)
 	Remaining() time.Duration

@@ -14,8 +14,10 @@ import (
 type Lock struct {
 	Name string `json:"name"`
 
-	// Holder is the caller that holds the lock or is first in line. It is nil if there is none.
-	Holder *Holder `json:"holder,omitempty"`
+	// Holders are the callers that hold the lock or are first in line: nobody, one exclusive holder,
+	// the readers of a shared lock, or the holders of a semaphore in the order of their slots. It is
+	// never nil. A member reports at most 128 readers, so the list may omit readers on clients.
+	Holders []Holder `json:"holders"`
 	// Waiters are the first waiting callers, in the order in which they will be served.
 	Waiters []Waiter `json:"waiters"`
 	// Waiting is the total number of known waiters, including any that are left out of Waiters.
@@ -67,8 +69,17 @@ type Caller struct {
 	// Since is how long the caller has held the lock, or how long it has waited for it.
 	Since Duration `json:"since_ms"`
 	// RequestID identifies the node's request to the members. It is the same in the logs and events
-	// of all nodes. All callers of one node share one request for a lock.
+	// of all nodes. The callers of one node share one request for a lock, but each reader has its own.
 	RequestID string `json:"request_id"`
+
+	// Shared reports whether the caller is a reader, which holds the lock together with other readers.
+	Shared bool `json:"shared,omitempty"`
+	// Limit is the number of slots that the caller of a semaphore has named. It is zero for all other
+	// callers.
+	Limit int `json:"limit,omitempty"`
+	// Slot is the slot of a semaphore that the caller holds, from 1 to Limit. It is zero for a waiter,
+	// and for a caller that does not use a semaphore.
+	Slot int `json:"slot,omitempty"`
 }
 
 // Holder is the caller that holds a lock or is first in line for it.
@@ -125,6 +136,13 @@ type Waiting struct {
 	PID int `json:"pid,omitempty"`
 	// Since is how long Holder has held the lock.
 	Since Duration `json:"since_ms,omitempty"`
+	// Shared reports whether the caller on the Holder node is a reader. There may be more readers.
+	Shared bool `json:"shared,omitempty"`
+	// Limit is the limit of the caller on the Holder node, or zero if it does not use a semaphore.
+	Limit int `json:"limit,omitempty"`
+	// Warning is set once the call has waited behind a caller with a different limit. It is a sentence
+	// for a person, and does not change during the rest of the call.
+	Warning string `json:"warning,omitempty"`
 
 	// Missing lists the members that do not answer, sorted by name.
 	Missing []string `json:"missing,omitempty"`
@@ -137,6 +155,10 @@ type Waiting struct {
 func (w Waiting) String() string {
 	var reasons []string
 	switch {
+	case w.Holds && w.Limit > 1:
+		reasons = append(reasons, fmt.Sprintf("none of %d slots is free, one is held by %s%s", w.Limit, w.Holder, w.caller()))
+	case w.Holds && w.Shared:
+		reasons = append(reasons, "held by a reader on "+w.Holder+w.caller())
 	case w.Holds:
 		reasons = append(reasons, "held by "+w.Holder+w.caller())
 	case w.Holder != "":
@@ -160,6 +182,12 @@ func (w Waiting) Blocker() string {
 	since := time.Duration(w.Since).Round(time.Millisecond)
 	if since >= 10*time.Second {
 		since = since.Round(time.Second)
+	}
+	switch {
+	case w.Limit > 1:
+		return fmt.Sprintf("%s has held one of its %d slots for %v%s", w.Holder, w.Limit, since, w.caller())
+	case w.Shared:
+		return fmt.Sprintf("a reader on %s has held it for %v%s", w.Holder, since, w.caller())
 	}
 	return fmt.Sprintf("%s has held it for %v%s", w.Holder, since, w.caller())
 }

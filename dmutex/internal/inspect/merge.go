@@ -21,7 +21,7 @@ func (all *Reports) Locks() []status.Lock {
 	}
 	locks := []status.Lock{}
 	for _, name := range slices.Sorted(maps.Keys(names)) {
-		if l := all.Lock(name); l.Holder != nil || l.Waiting > 0 {
+		if l := all.Lock(name); len(l.Holders) > 0 || l.Waiting > 0 {
 			locks = append(locks, l)
 		}
 	}
@@ -30,7 +30,7 @@ func (all *Reports) Locks() []status.Lock {
 
 // Lock merges the reports about one lock. It does not set the fields that describe availability.
 func (all *Reports) Lock(name string) status.Lock {
-	lock := status.Lock{Name: name, Waiters: []status.Waiter{}, Waiting: all.unlisted(name)}
+	lock := status.Lock{Name: name, Holders: []status.Holder{}, Waiters: []status.Waiter{}, Waiting: all.unlisted(name)}
 	requests := all.requests(name)
 	var holder *request
 	for _, r := range requests {
@@ -39,7 +39,7 @@ func (all *Reports) Lock(name string) status.Lock {
 		}
 	}
 	if holder != nil {
-		lock.Holder = all.holder(holder)
+		lock.Holders = append(lock.Holders, *all.holder(holder))
 		holder.addWaiters(&lock, true)
 	}
 	for _, r := range requests {
