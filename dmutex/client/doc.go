@@ -37,6 +37,13 @@
 // process can be paused right after such a check. Only a fencing token protects against that: see
 // [Lease.Token].
 //
+// # Semaphores, readers, several locks and leaders
+//
+// [Options.Limit] admits a number of callers at a time, and [Options.Shared] admits any number of
+// readers or one writer. [Client.LockAll] acquires several locks without the risk of a deadlock. To
+// elect a leader, let each candidate call Lock with its address as [Options.Label]. Followers find
+// the leader with [Client.Watch].
+//
 // # Values and jobs
 //
 // Each lock has a small durable [Value], which only its holder can change: see [Client.SetValue]

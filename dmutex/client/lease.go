@@ -17,6 +17,7 @@ type Lease struct {
 	client     *Client
 	name       string
 	id         string
+	slot       int
 	secret     string
 	ttl        time.Duration
 	resumable  bool // The lease survives a clean restart of the agent.
@@ -42,7 +43,7 @@ type releaseRequest struct {
 
 func newLease(a *acquisition, response *leaseResponse) *Lease {
 	return &Lease{
-		client: a.client, name: a.name, id: response.ID, secret: a.secret,
+		client: a.client, name: a.name, id: response.ID, slot: response.Slot, secret: a.secret,
 		ttl: time.Duration(response.TTLMS) * time.Millisecond, resumable: response.Resumable,
 		supervised: a.opts.Process != Process{}, onRenewal: a.opts.OnRenewal, draining: make(chan struct{}),
 	}
@@ -65,6 +66,10 @@ func (l *Lease) Name() string { return l.name }
 
 // ID returns the ID of the lease, as it appears in logs and in "dmutex locks".
 func (l *Lease) ID() string { return l.id }
+
+// Slot returns the slot of the semaphore that the lease holds, from 1 to [Options.Limit]. It returns
+// zero if the lock was acquired without a limit.
+func (l *Lease) Slot() int { return l.slot }
 
 // TTL returns the cluster's lease TTL.
 func (l *Lease) TTL() time.Duration { return l.ttl }
@@ -116,7 +121,9 @@ func (l *Lease) lose(cause error) {
 }
 
 // Token returns the fencing token, a number that is higher than the tokens of earlier leases of
-// this lock. Send it with each write to a resource that can reject stale writers.
+// this lock. Send it with each write to a resource that can reject stale writers. Each slot of a
+// semaphore has its own tokens, so the tokens of different slots are not comparable. For a shared
+// lease, the error has [CodeBadRequest].
 //
 // If the token is already known, Token returns it even if ctx is done. Otherwise it blocks until
 // the members have agreed on a token, the lease ends, or ctx is done. After members have restarted,

@@ -41,8 +41,15 @@ type Options struct {
 	// MaxWait limits how long Lock waits. Zero means no limit. Unlike a context deadline, it
 	// produces an error that explains why the lock was not available.
 	MaxWait time.Duration
+	// Shared makes the caller a reader, which holds the lock together with other readers. A caller
+	// without Shared is a writer. A reader has no fencing token, and cannot use the lock's value.
+	Shared bool
+	// Limit makes the lock a semaphore with 1 to 256 slots, of which the caller acquires one. Zero
+	// means a mutex. It cannot be combined with Shared. All callers should use the same limit: if
+	// they differ, the highest applies, and OnWaiting receives a warning.
+	Limit int
 	// PrefetchToken makes the agent return the fencing token together with the lease, which saves
-	// a call in [Lease.Token].
+	// a call in [Lease.Token]. It has no effect with Shared.
 	PrefetchToken bool
 	// Brief declares that the lock will be held only for a moment. The agent then sends fewer
 	// messages, and may cache the lock for its next caller.
@@ -76,6 +83,8 @@ type acquireRequest struct {
 	WaitMS      int64   `json:"wait_ms,omitempty"`
 	PollMS      int64   `json:"poll_ms"`
 	Label       string  `json:"label,omitempty"`
+	Shared      bool    `json:"shared,omitempty"`
+	Limit       int     `json:"limit,omitempty"`
 	TokenWaitMS int64   `json:"token_wait_ms,omitempty"`
 	Brief       bool    `json:"brief,omitempty"`
 	BootID      string  `json:"boot_id,omitempty"`
@@ -92,14 +101,13 @@ type acquireRequest struct {
 // The error is an [*Error], an [*UnreachableError], or the cause of ctx. It matches [ErrBusy] if
 // MaxWait passed while another caller held the lock.
 func (c *Client) Lock(ctx context.Context, name string, opts Options) (*Lease, error) {
-	return (&acquisition{client: c, name: name, opts: opts}).run(ctx)
+	return (&acquisition{client: c, name: name, opts: opts, start: time.Now()}).run(ctx)
 }
 
 // TryLock is like [Client.Lock], but it does not wait in the queue. If the agent is unavailable,
 // TryLock retries for one second.
 func (c *Client) TryLock(ctx context.Context, name string, opts Options) (*Lease, error) {
-	opts.MaxWait = 0
-	return (&acquisition{client: c, name: name, opts: opts, try: true}).run(ctx)
+	return (&acquisition{client: c, name: name, opts: opts, try: true, start: time.Now()}).run(ctx)
 }
 
 // acquisition is one call of Lock or TryLock. It repeats the acquire call with the same secret, by
@@ -110,11 +118,11 @@ type acquisition struct {
 	opts   Options
 	try    bool
 	secret string
-	start  time.Time
+	start  time.Time // MaxWait counts from this time.
 }
 
 func (a *acquisition) run(ctx context.Context) (*Lease, error) {
-	a.secret, a.start = rand.Text(), time.Now()
+	a.secret = rand.Text()
 	for {
 		lease, err := a.poll(ctx)
 		if lease != nil {
@@ -177,9 +185,9 @@ func (a *acquisition) request() (acquireRequest, time.Duration) {
 	}
 	request := acquireRequest{
 		Secret: a.secret, WaitMS: ceilMS(wait), PollMS: pollTime.Milliseconds(), Label: a.opts.Label,
-		Brief: a.opts.Brief, BootID: a.client.cfg.BootID, Process: a.opts.Process,
+		Shared: a.opts.Shared, Limit: a.opts.Limit, Brief: a.opts.Brief, BootID: a.client.cfg.BootID, Process: a.opts.Process,
 	}
-	if a.opts.PrefetchToken {
+	if a.opts.PrefetchToken && !a.opts.Shared {
 		request.TokenWaitMS = prefetchTime.Milliseconds()
 	}
 	return request, timeout

@@ -40,6 +40,7 @@ type leaseResponse struct {
 	ID         string          `json:"id"`
 	ValidMS    int64           `json:"valid_ms"`
 	TTLMS      int64           `json:"ttl_ms"`
+	Slot       int             `json:"slot"`
 	Token      uint64          `json:"token,string"`
 	Losing     *status.Waiting `json:"losing"`
 	Resumable  bool            `json:"resumable"`

@@ -89,7 +89,8 @@ func (c *Client) SetValue(ctx context.Context, name string, w Write, wait time.D
 
 // Value returns the value of the lock. It blocks for five lease TTLs at most and does not retry.
 // Its error is an [*Error], an [*UnreachableError], or the cause of ctx. The error matches
-// [ErrLost] if the lease has ended.
+// [ErrLost] if the lease has ended. For a shared lease or a slot it has [CodeBadRequest]; use
+// [Client.PeekValue] instead.
 func (l *Lease) Value(ctx context.Context) (v Value, err error) {
 	err = l.client.do(ctx, http.MethodGet, lockPath(l.name)+"/value", l.secret, nil, &v, l.storageTimeout())
 	return v, err

@@ -36,6 +36,7 @@ type history struct {
 	// Until this time, events about members are omitted, because the members are still connecting or
 	// in their startup wait.
 	quietUntil time.Time
+	self       string                      // The name of the node.
 	node       atomic.Pointer[dmutex.Node] // It is nil until the node has started.
 
 	mu       sync.Mutex
@@ -49,7 +50,7 @@ type history struct {
 type entry struct {
 	text        string // the part of the description that all occurrences share
 	detail      string // the part that only applies to the last occurrence
-	lock        string // set if the entry reports a lock that is still held
+	lease       string // the result of leaseKey, if the entry reports a lock that is still held
 	warning     bool
 	first, last time.Time
 	count       int
@@ -57,11 +58,11 @@ type entry struct {
 }
 
 // entryKey identifies the entries that can be merged. Exactly one of its fields is set.
-type entryKey struct{ lock, text string }
+type entryKey struct{ lease, text string }
 
 func (e *entry) key() entryKey {
-	if e.lock != "" {
-		return entryKey{lock: e.lock}
+	if e.lease != "" {
+		return entryKey{lease: e.lease}
 	}
 	return entryKey{text: e.text}
 }
@@ -73,7 +74,7 @@ func (h *history) add(e entry) {
 	defer h.mu.Unlock()
 	h.added++
 	e.first, e.count, e.order = e.last, 1, h.added
-	if e.lock == "" {
+	if e.lease == "" {
 		if old := h.take(e.key(), e.last); old != nil {
 			e.first, e.count = old.first, old.count+1
 		}
@@ -114,12 +115,20 @@ func (h *history) take(key entryKey, now time.Time) *entry {
 	return h.remove(element)
 }
 
+// leaseKey identifies a lease among those that the node holds at the same time.
+func leaseKey(e *dmutex.Event) string {
+	if e.Shared || e.Slot > 0 {
+		return e.Lock + "\x00" + e.LeaseID
+	}
+	return e.Lock
+}
+
 // takeAcquired removes and returns the entry that reports the acquisition of a lock, so that the
 // entry of its release can replace it. It returns nil if there is no recent one.
-func (h *history) takeAcquired(lock string, now time.Time) *entry {
+func (h *history) takeAcquired(e *dmutex.Event) *entry {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.take(entryKey{lock: lock}, now)
+	return h.take(entryKey{lease: leaseKey(e)}, e.Time)
 }
 
 // newestFirst returns all entries. The caller must not modify them.
@@ -160,6 +169,8 @@ func (h *history) record(e dmutex.Event) {
 		h.acquired(&e)
 	case dmutex.EventReleased:
 		h.released(&e)
+	case dmutex.EventNewHolder:
+		h.failover(&e)
 	case dmutex.EventFailed:
 		h.failed(&e)
 	case dmutex.EventLost:
@@ -192,20 +203,56 @@ func (h *history) member(e *dmutex.Event) {
 	}
 }
 
+// subjectOf names the lock of an event, and the kind of the lease unless it is exclusive.
+func subjectOf(e *dmutex.Event) string {
+	switch {
+	case e.Shared:
+		return e.Lock + " (shared)"
+	case e.Slot > 0:
+		return fmt.Sprintf("%s (slot %d)", e.Lock, e.Slot)
+	}
+	return e.Lock
+}
+
+// failover records that a watched lock has a new holder. If that holder is a caller of this agent,
+// the entry replaces the one about its acquisition. A handoff between two callers of this agent is
+// omitted, because the entries about their leases describe it.
+func (h *history) failover(e *dmutex.Event) {
+	if e.Node == h.self {
+		if e.Previous == h.self {
+			return
+		}
+		h.takeAcquired(e)
+	}
+	failover := entry{last: e.Time, text: fmt.Sprintf("%s failed over from %s to %s", e.Lock, e.Previous, e.Node)}
+	if e.Label != "" {
+		failover.detail = " (" + e.Label + ")"
+	}
+	switch e.Reason {
+	case "released", "stale":
+		failover.detail += "; " + e.Previous + " released it"
+	case "session_expired":
+		failover.detail += "; " + e.Previous + " stopped answering"
+	case "shutdown":
+		failover.detail += "; " + e.Previous + " shut down"
+	}
+	h.add(failover)
+}
+
 func (h *history) acquired(e *dmutex.Event) {
-	text := e.Lock + " acquired"
+	text := subjectOf(e) + " acquired"
 	if e.Label != "" {
 		text += " by " + e.Label
 	}
-	h.add(entry{last: e.Time, text: text, lock: e.Lock})
+	h.add(entry{last: e.Time, text: text, lease: leaseKey(e)})
 }
 
 func (h *history) released(e *dmutex.Event) {
-	switch acquired := h.takeAcquired(e.Lock, e.Time); {
+	switch acquired := h.takeAcquired(e); {
 	case acquired != nil:
 		h.add(entry{last: e.Time, text: acquired.text + " and released", detail: after(e.Held)})
 	case e.Held >= mergeWindow:
-		h.add(entry{last: e.Time, text: e.Lock + " released", detail: after(e.Held)})
+		h.add(entry{last: e.Time, text: subjectOf(e) + " released", detail: after(e.Held)})
 	}
 }
 
@@ -287,7 +334,7 @@ type nodeLogKey struct{}
 // attach makes the history record the lines of log, and the events of the node that will be started
 // with cfg.
 func (h *history) attach(log *logrus.Logger, cfg *dmutex.Config) {
-	h.quietUntil = time.Now().Add(cfg.LeaseTTL * 3 / 2)
+	h.self, h.quietUntil = cfg.Name, time.Now().Add(cfg.LeaseTTL*3/2)
 	log.AddHook(h)
 	cfg.Logger, cfg.OnEvent = log.WithContext(context.WithValue(context.Background(), nodeLogKey{}, true)), h.record
 }

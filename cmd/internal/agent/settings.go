@@ -134,16 +134,21 @@ func Variable(setting string) string {
 // unknownVariables returns the variables in environ that have the prefix of dmutex, but no meaning.
 // They are probably misspelled settings.
 func unknownVariables(environ []string) []string {
-	// "dmutex lock" passes LOCK, LOCKS and TOKEN to its command, which may start an agent.
-	known := []string{ConfigVariable, TokenVariable, EnvPrefix + "LOCK", EnvPrefix + "LOCKS", EnvPrefix + "TOKEN"}
+	// "dmutex lock" passes LOCK, LOCKS, SLOT and the tokens to its command, which may start an agent.
+	known := []string{ConfigVariable, TokenVariable, EnvPrefix + "LOCK", EnvPrefix + "LOCKS", EnvPrefix + "SLOT", EnvPrefix + "TOKEN"}
 	settingFlags().VisitAll(func(setting *pflag.Flag) { known = append(known, Variable(setting.Name)) })
 	var unknown []string
 	for _, entry := range environ {
-		if name, _, _ := strings.Cut(entry, "="); strings.HasPrefix(name, EnvPrefix) && !slices.Contains(known, name) {
+		if name, _, _ := strings.Cut(entry, "="); strings.HasPrefix(name, EnvPrefix) && !slices.Contains(known, name) && !isNumberedToken(name) {
 			unknown = append(unknown, name)
 		}
 	}
 	return unknown
+}
+
+// isNumberedToken reports whether name is a variable such as DMUTEX_TOKEN_2.
+func isNumberedToken(name string) bool {
+	return strings.TrimRight(name, "0123456789") == EnvPrefix+"TOKEN_"
 }
 
 // SplitList returns the items of comma-separated lists. It omits empty items.

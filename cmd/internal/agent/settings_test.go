@@ -204,7 +204,7 @@ func TestBooleansAcceptYesAndNo(t *testing.T) {
 
 func TestUnknownVariablesAreNoticed(t *testing.T) {
 	got := unknownVariables([]string{
-		"PATH=/bin", "DMUTEX_API=x", "DMUTEX_PEERS=x", "DMUTEX_MAX_CLOCK_DRIFT=x", "DMUTEX_CONFIG=x", "DMUTEX_LOCK=x", "DMUTEX_LOCKS=x", "DMUTEX_TOKEN=1", "DMUTEX_API_TOKEN=x", "DMUTEX_API_TOKEN_FILE=x",
+		"PATH=/bin", "DMUTEX_API=x", "DMUTEX_PEERS=x", "DMUTEX_MAX_CLOCK_DRIFT=x", "DMUTEX_CONFIG=x", "DMUTEX_LOCK=x", "DMUTEX_LOCKS=x", "DMUTEX_TOKEN=1", "DMUTEX_TOKEN_2=1", "DMUTEX_SLOT=1", "DMUTEX_API_TOKEN=x", "DMUTEX_API_TOKEN_FILE=x",
 		"DMUTEX_PEER=a", "DMUTEX_=b",
 	})
 	if want := []string{"DMUTEX_PEER", "DMUTEX_"}; !reflect.DeepEqual(got, want) {

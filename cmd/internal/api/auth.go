@@ -102,9 +102,9 @@ func (a *authenticator) acceptsRetired(r *http.Request) bool {
 func (a *authenticator) requiresToken() bool { return a.current.Load() != nil }
 
 // isPublic reports whether a path needs no API token. These paths reveal only whether the agent is
-// running and ready. The files of the status page contain no data.
+// running, ready, and the leader for a given lock. The files of the status page contain no data.
 func isPublic(path string) bool {
-	return path == rootPath || path == healthPath || path == readyPath || ui.Serves(path)
+	return path == rootPath || path == healthPath || path == readyPath || path == leaderPath || ui.Serves(path)
 }
 
 // checkToken refuses unauthenticated requests before their bodies are read.

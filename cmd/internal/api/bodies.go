@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
@@ -38,6 +39,8 @@ type acquireRequest struct {
 	WaitMS      int64          `json:"wait_ms,omitempty"`
 	TTLMS       int64          `json:"ttl_ms,omitempty"`
 	Label       string         `json:"label,omitempty"`
+	Shared      bool           `json:"shared,omitempty"`
+	Limit       int            `json:"limit,omitempty"`
 	Token       bool           `json:"token,omitempty"`
 	Secret      string         `json:"secret,omitempty"`
 	PollMS      int64          `json:"poll_ms,omitempty"`
@@ -69,6 +72,7 @@ type leaseResponse struct {
 	ID         string          `json:"id"`
 	ValidMS    int64           `json:"valid_ms"`
 	TTLMS      int64           `json:"ttl_ms"`
+	Slot       int             `json:"slot,omitempty"`
 	Token      uint64          `json:"token,omitempty,string"` // JavaScript rounds numbers above 2^53.
 	Losing     *status.Waiting `json:"losing,omitempty"`
 	Resumable  bool            `json:"resumable,omitempty"`
@@ -90,6 +94,12 @@ func (r *acquireRequest) validate() error {
 		return badRequest("the secret is too short: use at least %d random characters, or omit it", minSecretBytes)
 	case r.PollMS != 0 && r.Secret == "":
 		return badRequest("poll_ms requires a secret, by which the agent recognizes the repeated call")
+	case r.Limit < 0 || r.Limit > dmutex.MaxLimit:
+		return badRequest("limit is %d: use 1 to %d slots, or omit it for a mutex", r.Limit, dmutex.MaxLimit)
+	case r.Shared && r.Limit != 0:
+		return badRequest("shared and limit exclude each other: use shared for any number of readers, or limit for a semaphore")
+	case r.Shared && (r.Token || r.TokenWaitMS != 0):
+		return errSharedToken()
 	}
 	return errors.Join(validateWait("wait_ms", r.WaitMS), validateWait("poll_ms", r.PollMS), validateWait("token_wait_ms", r.TokenWaitMS))
 }
@@ -102,7 +112,7 @@ func (r *watchRequest) validate() error {
 }
 
 func (*acquireRequest) fields() string {
-	return "wait_ms, ttl_ms, label, token, secret, poll_ms, token_wait_ms, brief, boot_id, process"
+	return "wait_ms, ttl_ms, label, shared, limit, token, secret, poll_ms, token_wait_ms, brief, boot_id, process"
 }
 func (*renewRequest) fields() string   { return "secret" }
 func (*watchRequest) fields() string   { return "secret, wait_ms, token, command" }

@@ -18,6 +18,11 @@
 // caller's lease, or acquire the lock for one call. POST /v1/locks/{name}/due, /done and /forget,
 // and GET /v1/jobs, serve "dmutex lock --once" and "dmutex jobs" (job.go).
 //
+// # Leader election
+//
+// GET /v1/locks/{name}/holders is a long poll for the holders of a lock (holders.go). GET /leaderz
+// tells a load balancer whether a caller of this agent holds a lock exclusively.
+//
 // # Inspecting the cluster
 //
 // GET /v1/cluster and GET /v1/locks/{name} query all members, wait for 2 s at most, and name the
@@ -30,4 +35,5 @@
 // An agent that has an API token responds with 401, before it reads the body, to a request without
 // the header "Authorization: Bearer TOKEN". GET /healthz and the files of the status page need no
 // token. GET /readyz reveals to a caller without the token only whether the agent is ready.
+// GET /leaderz needs no token either.
 package api

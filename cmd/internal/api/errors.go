@@ -46,6 +46,8 @@ func codeOf(err error) client.Code {
 		return client.CodeOverloaded
 	case errors.Is(err, dmutex.ErrInvalidName):
 		return client.CodeInvalidName
+	case errors.Is(err, dmutex.ErrInvalidUse):
+		return client.CodeBadRequest
 	case errors.Is(err, dmutex.ErrClosed):
 		return client.CodeClosed
 	case errors.Is(err, context.DeadlineExceeded): // The lock was granted just as the wait ended.
@@ -70,6 +72,14 @@ func badRequest(format string, args ...any) *client.Error {
 
 func errNotAcquired() error {
 	return badRequest("the lock has not been acquired yet: repeat the acquire call until it returns 200")
+}
+
+func errMembersTooSlow() error {
+	return &client.Error{Code: client.CodeNoQuorum, Message: `too few members responded in time: try again, and check "dmutex members"`}
+}
+
+func errSharedToken() error {
+	return badRequest("a shared lease has no fencing token, because readers would fence each other off: ask for a token only with an exclusive lease")
 }
 
 func errClosing() *client.Error {

@@ -51,6 +51,8 @@ type terms struct {
 	TTL time.Duration `json:"ttl_ns"`
 	// Expires is the end of the lease, unless it is renewed or its command is running.
 	Expires time.Duration `json:"expires_ns"`
+	// Shared is true if the caller is a reader.
+	Shared bool `json:"shared,omitempty"`
 	// Polls is true if the caller acquired with poll_ms. Such a caller always has a call open, so
 	// one connection is reserved for it.
 	Polls bool `json:"polls,omitempty"`
@@ -75,6 +77,7 @@ func (l *lease) startWaiting(request *acquireRequest) {
 	// member's failure.
 	opts := proxy.Request{
 		Lock: l.name, Try: request.WaitMS == 0, Label: request.Label, Ticket: l.ticket, LongHold: !request.Brief, OnWaiting: l.onWaiting,
+		Shared: request.Shared, Limit: request.Limit,
 	}
 	if request.Process.PID > 1 {
 		opts.PID = request.Process.PID
@@ -88,7 +91,11 @@ func (l *lease) startWaiting(request *acquireRequest) {
 func (l *lease) onWaiting(w status.Waiting) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	warns := w.Warning != l.waiting.Warning
 	l.waiting = w
+	if warns {
+		l.notify()
+	}
 }
 
 // onResult handles the end of the wait for the lock, which yields either the node's lease or an
@@ -120,6 +127,9 @@ func (l *lease) stopWaiting() {
 // caller must hold l.mu.
 func (l *lease) adopt(held proxy.Lease) {
 	l.held = held
+	if !l.terms.Shared && held.Slot() == 0 {
+		l.server.leases.setExclusive(l)
+	}
 	l.stopNotify = context.AfterFunc(held.Context(), func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
@@ -261,6 +271,14 @@ func (l *lease) fetchToken() {
 
 func (l *lease) hasToken() bool { return l.terms.Token != 0 }
 
+// isValid reports whether the caller holds the lock now, and has been told so.
+func (l *lease) isValid() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.sync()
+	return l.ended == nil && l.reported && l.held.Remaining() > 0
+}
+
 // report returns the response that promises the lock to the caller. The caller must hold l.mu.
 func (l *lease) report() *leaseResponse {
 	cfg := &l.server.cfg
@@ -273,7 +291,7 @@ func (l *lease) report() *leaseResponse {
 	deadline = min(deadline, l.terms.Expires)
 	now := cfg.Clock()
 	response := &leaseResponse{
-		ID: l.held.ID(), TTLMS: l.terms.TTL.Milliseconds(), Token: l.terms.Token,
+		ID: l.held.ID(), Slot: l.held.Slot(), TTLMS: l.terms.TTL.Milliseconds(), Token: l.terms.Token,
 		// The agent's clock may run fast while the caller's clock runs slow.
 		ValidMS:   int64(float64(max(0, deadline-now).Milliseconds()) * (1 - cfg.Drift) / (1 + cfg.Drift)),
 		Resumable: cfg.Locks.Suspends(), Draining: l.server.isDraining(), Restarting: l.suspended,

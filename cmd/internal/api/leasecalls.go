@@ -36,7 +36,11 @@ func (s *Server) acquire(ctx context.Context, name string, request *acquireReque
 	}
 	defer l.mu.Unlock()
 	defer l.scheduleCheck()
-	err = l.await(ctx, cmp.Or(milliseconds(request.PollMS), untilWaitEnds), func() bool { return l.held != nil })
+	// A poll returns a new warning at once, because the wait may end before the poll does.
+	warning := l.waiting.Warning
+	err = l.await(ctx, cmp.Or(milliseconds(request.PollMS), untilWaitEnds), func() bool {
+		return l.held != nil || request.PollMS > 0 && l.waiting.Warning != warning
+	})
 	if err == nil && l.held != nil {
 		err = l.awaitToken(ctx, request)
 	}
@@ -66,7 +70,7 @@ func (s *Server) acquire(ctx context.Context, name string, request *acquireReque
 // the call repeats an earlier one.
 func (s *Server) openAndLockLease(name, secret string, request *acquireRequest) (*lease, error) {
 	created := s.newLease(name, ticketOf(name, secret), terms{
-		TTL: milliseconds(request.TTLMS), Polls: request.PollMS > 0,
+		TTL: milliseconds(request.TTLMS), Shared: request.Shared, Polls: request.PollMS > 0,
 		SharedClock: request.BootID != "" && request.BootID == s.cfg.BootID,
 	})
 	created.retriable = request.Secret != ""
@@ -102,7 +106,7 @@ func (l *lease) awaitToken(ctx context.Context, request *acquireRequest) error {
 	if request.Token {
 		timeout = requiredTokenTime
 	}
-	if timeout == 0 {
+	if timeout == 0 || l.terms.Shared {
 		return nil
 	}
 	l.fetchToken()
@@ -156,6 +160,9 @@ func (s *Server) watch(ctx context.Context, name string, request *watchRequest) 
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	defer l.scheduleCheck()
+	if request.Token && l.terms.Shared {
+		return nil, errSharedToken()
+	}
 	if err := l.renew(); err != nil {
 		return nil, err
 	}

@@ -42,13 +42,17 @@ func (s *Server) post(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// get routes GET /v1/locks/{name} and GET /v1/locks/{name}/value.
+// get routes GET /v1/locks/{name}, and the paths /value and /holders below it.
 func (s *Server) get(w http.ResponseWriter, r *http.Request) {
-	if name, ok := lockName(r, "/value"); ok && callName(r) == "value" {
+	call := callName(r)
+	switch name, ok := lockName(r, "/"+call); {
+	case ok && call == "value":
 		s.getValue(w, r, name)
-		return
+	case ok && call == "holders":
+		s.getHolders(w, r, name)
+	default:
+		serveJSON(s.getLock)(w, r)
 	}
-	serveJSON(s.getLock)(w, r)
 }
 
 // callName returns the part of the path that follows the name of the lock.

@@ -30,6 +30,7 @@ const (
 // These are the paths outside of /v1.
 const (
 	healthPath  = "/healthz"
+	leaderPath  = "/leaderz"
 	metricsPath = "/metrics"
 	readyPath   = "/readyz"
 	rootPath    = "/"
@@ -78,6 +79,7 @@ type Server struct {
 	auth     *authenticator
 	leases   *leaseTable
 	cache    *inspectionCache
+	watches  *watchTable
 	liveness liveness
 
 	stop    atomic.Pointer[stopMode] // It is nil until the server begins to stop.
@@ -94,6 +96,7 @@ func NewServer(cfg ServerConfig) *Server {
 	s := &Server{cfg: cfg, auth: &authenticator{log: cfg.Log}, closing: make(chan struct{})}
 	s.leases = newLeaseTable(s.limits, cfg.Log)
 	s.cache = newInspectionCache(cfg.Node)
+	s.watches = &watchTable{node: cfg.Node, byLock: make(map[string]*holderWatch)}
 	s.auth.setToken(cfg.Token)
 	s.http = &http.Server{
 		Handler:           s.Handler(),
@@ -130,6 +133,7 @@ func (s *Server) Handler() http.Handler {
 	}
 	mux.HandleFunc("GET "+healthPath, s.health)
 	mux.HandleFunc("GET "+readyPath, s.ready)
+	mux.HandleFunc("GET "+leaderPath, s.leader)
 	return limitBody(checkOrigin(s.auth.checkToken(requireName(mux)), func() bool { return s.cfg.AnyHost && s.auth.requiresToken() }))
 }
 
@@ -203,7 +207,23 @@ func (s *Server) ready(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, code, body)
 }
 
-// readiness is the response to GET /readyz.
+// leader serves GET /leaderz?lock=NAME. It responds with 200 if a caller of this agent holds the
+// lock exclusively, and with 503 otherwise. It needs no API token, because a load balancer should
+// not have the right to unlock. It therefore reveals nothing else, not even whether the lock is in
+// use, and it sends no message to other nodes.
+func (s *Server) leader(w http.ResponseWriter, r *http.Request) {
+	name := r.URL.Query().Get("lock")
+	switch l := s.leases.findExclusive(name); {
+	case name == "":
+		writeError(w, badRequest("the name of the lock is missing: use %s?lock=NAME", leaderPath))
+	case l != nil && l.isValid():
+		writeJSON(w, http.StatusOK, readiness{Status: "leader"})
+	default:
+		writeJSON(w, http.StatusServiceUnavailable, readiness{Status: "not the leader"})
+	}
+}
+
+// readiness is the response to GET /readyz and GET /leaderz.
 type readiness struct {
 	Status string `json:"status"`
 	Reason string `json:"reason,omitempty"`

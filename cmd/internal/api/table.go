@@ -25,6 +25,7 @@ type leaseTable struct {
 
 	mu         sync.Mutex
 	active     map[string]*lease // The leases that wait for a lock or hold one, by the key from ticketOf.
+	exclusive  map[string]*lease // The active leases that hold a lock exclusively, by the lock's name.
 	ended      map[string]*client.Error
 	endedOrder []string      // The keys of ended, oldest first.
 	conns      int           // The connections that are reserved for blocking calls.
@@ -36,7 +37,7 @@ type leaseTable struct {
 func newLeaseTable(limits func() limits, log logrus.FieldLogger) *leaseTable {
 	return &leaseTable{
 		limits: limits, log: log,
-		active: map[string]*lease{}, ended: map[string]*client.Error{}, empty: make(chan struct{}),
+		active: map[string]*lease{}, exclusive: map[string]*lease{}, ended: map[string]*client.Error{}, empty: make(chan struct{}),
 	}
 }
 
@@ -110,11 +111,28 @@ func (t *leaseTable) insert(l *lease) {
 	}
 }
 
+// setExclusive records that an active lease has acquired its lock exclusively.
+func (t *leaseTable) setExclusive(l *lease) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.exclusive[l.name] = l
+}
+
+// findExclusive returns the active lease that holds the lock exclusively, or nil.
+func (t *leaseTable) findExclusive(name string) *lease {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.exclusive[name]
+}
+
 // retire removes a lease that has ended. If remember is set, find reports why it ended.
 func (t *leaseTable) retire(l *lease, remember bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.active, l.ticket)
+	if t.exclusive[l.name] == l {
+		delete(t.exclusive, l.name)
+	}
 	if l.terms.Polls {
 		t.conns--
 	}

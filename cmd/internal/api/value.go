@@ -206,6 +206,5 @@ func (s *Server) underLock(ctx context.Context, waitMS int64, work func(context.
 // withStorageTimeout limits a read or a write. A plain timeout would be reported as "busy", which
 // tells the caller that nothing has changed.
 func withStorageTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, timeout,
-		&client.Error{Code: client.CodeNoQuorum, Message: `too few members responded in time: try again, and check "dmutex members"`})
+	return context.WithTimeoutCause(ctx, timeout, errMembersTooSlow())
 }

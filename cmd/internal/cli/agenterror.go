@@ -19,7 +19,7 @@ func agentError(err error) error {
 	switch client.CodeOf(err) {
 	case client.CodeBusy, client.CodeOverloaded:
 		status = exitBusy
-	case client.CodeInvalidName, client.CodeUnauthorized:
+	case client.CodeInvalidName, client.CodeBadRequest, client.CodeUnauthorized:
 		status = exitUsage
 	case client.CodeNotHeld:
 		status = exitFailure

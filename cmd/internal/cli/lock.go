@@ -1,9 +1,12 @@
 package cli
 
 import (
+	"cmp"
 	"errors"
+	"fmt"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -11,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
+	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/proxy"
@@ -23,7 +27,9 @@ const outerLocks = agent.EnvPrefix + "LOCKS"
 
 // lockOptions are the arguments and flags of "dmutex lock".
 type lockOptions struct {
-	name         string
+	names        []string // The locks, in the order of the command line.
+	shared       bool
+	limit        int      // The number of slots of a semaphore. Zero means a mutex.
 	command      []string // If it is empty, the lock is held until standard input is closed.
 	wait         *time.Duration
 	try          bool
@@ -43,9 +49,22 @@ lock receives, and gets these environment variables:
   DMUTEX_LOCK    the name of the lock
   DMUTEX_LOCKS   the locks under which CMD runs, one lease ID and name per line;
                  CMD cannot acquire these locks again
+  DMUTEX_SLOT    with --limit N, the slot that CMD holds, from 1 to N
   DMUTEX_TOKEN   the fencing token, a number that increases from holder to holder. It is
                  empty if a majority of the members does not record it within a second,
-                 unless you pass --require-token
+                 unless you pass --require-token. It is always empty with --shared
+
+With --limit N, the lock is a semaphore: up to N commands run at a time. Each slot has its own
+fencing tokens, so the tokens of different slots are not comparable. If callers disagree on N,
+the highest applies, and a caller that has to wait prints a warning.
+
+With --shared, CMD is a reader. Any number of readers run at a time, but never together with a
+writer, which is a caller without --shared. Neither readers nor writers starve.
+
+With several names, lock acquires all of them in sorted order, so that two such commands cannot
+deadlock. If one is lost while lock waits for another, lock releases all and begins again. CMD
+is terminated if any of them is lost. DMUTEX_TOKEN_1, DMUTEX_TOKEN_2 and so on have the tokens
+in the order of the command line. DMUTEX_LOCK and DMUTEX_TOKEN describe the first name.
 
 To run a job on one of many machines, put the same line with --once into the crontab of each.
 One machine runs CMD, and a majority of the members records its success on disk. The other
@@ -116,6 +135,9 @@ lock received signal n (HUP, INT, QUIT or TERM) and CMD then exited with 0. Othe
 const lockExamples = `  dmutex lock nightly -- ./backup.sh
   dmutex lock nightly --wait 30s -- sh -c 'echo "token $DMUTEX_TOKEN"'
   dmutex lock nightly --try -- true || echo "busy: $?"
+  dmutex lock db --limit 5 -- sh -c 'echo "slot $DMUTEX_SLOT"'
+  dmutex lock config --shared -- cat /etc/app.conf
+  dmutex lock accounts/ann accounts/bob -- ./transfer.sh
 
   # /etc/cron.d/backup, the same on each machine
   PATH=/usr/local/bin:/usr/bin:/bin
@@ -125,7 +147,7 @@ func newLockCommand(streams Streams) *cobra.Command {
 	var o lockOptions
 	var wait time.Duration
 	cmd := &cobra.Command{
-		Use:   "lock NAME [-- CMD ARGS...]",
+		Use:   "lock NAME... [-- CMD ARGS...]",
 		Short: "Run a command while holding a lock",
 		Long:  lockHelp, Example: lockExamples,
 		Args: func(cmd *cobra.Command, args []string) error { return o.arguments(args, cmd.ArgsLenAtDash()) },
@@ -142,6 +164,9 @@ func newLockCommand(streams Streams) *cobra.Command {
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
+	flags.BoolVarP(&o.shared, "shared", "s", false, "hold the lock together with other readers")
+	flags.VarPF(negated{&o.shared}, "exclusive", "x", "hold the lock alone; this is the default, and the last of -s and -x applies").NoOptDefVal = "true"
+	flags.IntVar(&o.limit, "limit", 0, fmt.Sprintf("let up to `N` commands hold the lock at a time, at most %d", dmutex.MaxLimit))
 	flags.DurationVar(&wait, "wait", 0, "give up after this time, such as 30s; the default is to wait forever, "+
 		"but only 2s for an agent that has never responded")
 	flags.BoolVar(&o.try, "try", false, "give up immediately if the lock is held, and after a second if no agent responds")
@@ -155,7 +180,7 @@ func newLockCommand(streams Streams) *cobra.Command {
 	return cmd
 }
 
-// arguments separates NAME from CMD. dash is the number of arguments before "--", or -1 if there is
+// arguments separates the names from CMD. dash is the number of arguments before "--", or -1 if there is
 // no "--".
 func (o *lockOptions) arguments(args []string, dash int) error {
 	if dash == 0 && len(args) > 0 && strings.HasPrefix(args[0], "-") && args[0] != "--" {
@@ -171,14 +196,33 @@ func (o *lockOptions) arguments(args []string, dash int) error {
 	switch {
 	case len(before) == 0:
 		return usageErrorf("lock needs the NAME of a lock; see dmutex lock --help")
-	case len(before) > 1:
-		return usageErrorf(`unexpected %q: write -- before the command, as in "dmutex lock NAME -- CMD"`, before[1])
+	case len(before) > 1 && dash < 0:
+		return usageErrorf(`unexpected %q: write -- before the command, as in "dmutex lock NAME -- CMD", `+
+			`or "dmutex lock NAME -- sh -c 'LINE'" for a line of shell code`, before[1])
 	case dash >= 0 && len(o.command) == 0, dash >= 0 && o.command[0] == "":
 		return usageErrorf("there is no command after --")
 	}
-	o.name = before[0]
-	return checkName("lock name", o.name, 1, dmutex.MaxLockNameBytes)
+	o.names = before
+	return cmp.Or(o.checkNames(), checkOtherSyntax(o.names, o.command))
 }
+
+func (o *lockOptions) checkNames() error {
+	if len(o.names) > runner.MaxLocks {
+		return usageErrorf("there are %d names: a command can hold at most %d locks", len(o.names), runner.MaxLocks)
+	}
+	for i, name := range o.names {
+		if err := checkName("lock name", name, 1, dmutex.MaxLockNameBytes); err != nil {
+			return err
+		}
+		if slices.Contains(o.names[:i], name) {
+			return usageErrorf("%s is named twice: name each lock once", name)
+		}
+	}
+	return nil
+}
+
+// subject names the locks in a message.
+func (o *lockOptions) subject() string { return strings.Join(o.names, ", ") }
 
 // check validates the options and fills in the defaults.
 func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
@@ -198,6 +242,9 @@ func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
 	case flags.Changed("wait"):
 		o.wait = &wait
 	}
+	if err := o.checkKind(flags); err != nil {
+		return err
+	}
 	if err := o.agent.complete(); err != nil {
 		return err
 	}
@@ -206,6 +253,42 @@ func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
 	}
 	return checkName("label", o.label, 0, dmutex.MaxLabelBytes)
 }
+
+// checkKind refuses the combinations that a shared lock, a semaphore or several locks do not support.
+func (o *lockOptions) checkKind(flags *pflag.FlagSet) error {
+	several := len(o.names) > 1
+	switch {
+	case flags.Changed("limit") && (o.limit < 1 || o.limit > dmutex.MaxLimit):
+		return usageErrorf("--limit %d: choose 1 to %d", o.limit, dmutex.MaxLimit)
+	case o.limit > 0 && o.shared:
+		return usageErrorf("--shared and --limit exclude each other: use --shared for any number of readers, or --limit for a semaphore")
+	case o.limit > 0 && several:
+		return usageErrorf("--limit applies to one lock: nest the commands in the order of their names, " +
+			`as in "dmutex lock a --limit 5 -- dmutex lock b -- CMD"`)
+	case o.once > 0 && (o.shared || o.limit > 0 || several):
+		return usageErrorf("--once needs one exclusive lock, so it cannot be combined with --shared, --limit or several names: " +
+			`give the job a lock of its own, as in "dmutex lock JOB --once 12h -- dmutex lock ... -- CMD"`)
+	case o.shared && o.requireToken:
+		return usageErrorf("a shared lock has no fencing token, because readers would fence each other off: remove --require-token or --shared")
+	}
+	return nil
+}
+
+// negated is a boolean flag that stores its opposite in the variable of another flag.
+type negated struct{ other *bool }
+
+// Set implements pflag.Value.
+func (n negated) Set(text string) error {
+	value, err := strconv.ParseBool(text)
+	*n.other = !value
+	return err
+}
+
+// String implements pflag.Value.
+func (negated) String() string { return "false" } // The help then shows no default.
+
+// Type implements pflag.Value.
+func (negated) Type() string { return "bool" }
 
 // applyBusyStatus gives the error of a busy lock the status of --busy-status. It returns any other
 // error unchanged.

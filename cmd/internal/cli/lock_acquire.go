@@ -22,13 +22,16 @@ const (
 	// silentOutage is how long the agent may be unavailable before that is reported, if standard
 	// error is not a terminal. Cron mails all output, and a restart is not worth a mail.
 	silentOutage = 10 * time.Second
+	// longNestedWait is how long a nested "dmutex lock" waits before it warns of a deadlock.
+	longNestedWait = 10 * time.Second
+	// nestingCheckTime limits the query for that warning, which delays the next poll for the lock.
+	nestingCheckTime = 500 * time.Millisecond
 	// tokenAdvice explains why there can be a lease without a fencing token.
 	tokenAdvice = `a majority of the members must record it, and "dmutex status" shows which are down or cannot write to their disks`
 )
 
-// acquire blocks until the lock is held and work can begin under the lease.
-func (r *lockRun) acquire(ctx context.Context, lease *commandLease) error {
-	agent := r.opts.agent.client()
+// acquire blocks until all locks are held and work can begin under their leases.
+func (r *lockRun) acquire(ctx context.Context, leases *leaseSet) error {
 	if err := r.checkNotNested(ctx); err != nil {
 		return err
 	}
@@ -37,34 +40,53 @@ func (r *lockRun) acquire(ctx context.Context, lease *commandLease) error {
 		ctx, cancel = r.limitJobWait(ctx)
 		defer cancel()
 	}
-	lock, opts := agent.Lock, client.Options{
-		Label: r.opts.label, PrefetchToken: true,
+	if err := r.lockAll(ctx, leases); err != nil {
+		return err
+	}
+	if limit := leases.ttl() / 4; leases.grace > limit {
+		return usageErrorf("--grace %v is too long for a lease TTL of %v: choose at most %v", leases.grace, leases.ttl(), limit)
+	}
+	if r.opts.once > 0 {
+		if err := r.checkJob(ctx, leases.each[0]); err != nil {
+			return err
+		}
+	}
+	for _, lease := range leases.each {
+		if err := r.awaitToken(ctx, lease); err != nil {
+			return err
+		}
+	}
+	return leases.awaitUsable(ctx)
+}
+
+// lockAll acquires the locks, and attaches their leases to the set.
+func (r *lockRun) lockAll(ctx context.Context, leases *leaseSet) error {
+	agent := r.opts.agent.client()
+	lock, opts := agent.LockAll, client.Options{
+		Label: r.opts.label, Shared: r.opts.shared, Limit: r.opts.limit, PrefetchToken: true,
 		Process:   client.Process{PID: os.Getpid(), Start: runner.Processes{}.StartTime(os.Getpid())},
-		OnWaiting: r.onWaiting, OnRetry: r.onRetry, OnRenewal: lease.onRenewal,
+		OnWaiting: func(w status.Waiting) { r.onWaiting(ctx, &w) }, OnRetry: r.onRetry,
 	}
 	if r.opts.wait != nil {
 		opts.MaxWait = r.waitLeft()
 	}
 	if r.opts.try || r.opts.wait != nil && opts.MaxWait == 0 {
-		lock = agent.TryLock
+		lock = agent.TryLockAll
 	}
-	held, err := lock(ctx, r.opts.name, opts)
+	locks := make(map[string]client.Options)
+	for i, name := range r.opts.names {
+		opts.OnRenewal = leases.each[i].onRenewal
+		locks[name] = opts
+	}
+	held, err := lock(ctx, locks)
 	if err != nil {
+		if failure, ok := errors.AsType[*client.Error](err); ok {
+			r.warnOfLimit(&failure.Waiting)
+		}
 		return agentError(err)
 	}
-	lease.attach(held)
-	if limit := held.TTL() / 4; lease.grace > limit {
-		return usageErrorf("--grace %v is too long for a lease TTL of %v: choose at most %v", lease.grace, held.TTL(), limit)
-	}
-	if r.opts.once > 0 {
-		if err := r.checkJob(ctx, lease); err != nil {
-			return err
-		}
-	}
-	if err := r.awaitToken(ctx, lease); err != nil {
-		return err
-	}
-	return lease.awaitUsable(ctx)
+	leases.attach(held)
+	return nil
 }
 
 // waitLeft returns the remaining time of --wait.
@@ -78,32 +100,64 @@ func (r *lockRun) checkNotNested(ctx context.Context) error {
 		ctx, cancel = context.WithTimeout(ctx, r.waitLeft()/2)
 		defer cancel()
 	}
-	return checkNotNested(ctx, r.opts.agent.client(), r.opts.name)
+	return checkNotNested(ctx, r.opts.agent.client(), r.opts.names...)
 }
 
-// checkNotNested refuses to wait for a lock that an enclosing "dmutex lock" holds, which would
-// deadlock. A process can inherit DMUTEX_LOCKS and outlive the lease, so the agent must confirm
-// that the lease is still held.
-func checkNotNested(ctx context.Context, agent *client.Client, lock string) error {
-	var ids []string
+// checkNotNested refuses to wait for a lock that an enclosing "dmutex lock" holds, which could
+// deadlock.
+func checkNotNested(ctx context.Context, agent *client.Client, locks ...string) error {
+	if lock := enclosingLock(ctx, agent, func(name string) bool { return slices.Contains(locks, name) }); lock != "" {
+		return usageErrorf("this process runs under the lock %s already and would wait for itself; use another name, or do this outside the lock", lock)
+	}
+	return nil
+}
+
+// enclosingLock returns a lock that an enclosing "dmutex lock" holds and whose name matches, or "".
+// A process can inherit DMUTEX_LOCKS and outlive the lease, so the agent must confirm that the lease
+// is still held.
+func enclosingLock(ctx context.Context, agent *client.Client, matches func(name string) bool) string {
 	for line := range strings.Lines(os.Getenv(outerLocks)) {
-		if id, name, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " "); name == lock {
-			ids = append(ids, id)
+		id, name, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
+		if !matches(name) {
+			continue
+		}
+		lock, _ := agent.InspectLock(ctx, name) // If the agent is unavailable, the next call reports that.
+		if slices.ContainsFunc(lock.Holders, func(h status.Holder) bool { return h.LeaseID == id }) {
+			return name
 		}
 	}
-	if len(ids) == 0 {
-		return nil
+	return ""
+}
+
+// warnOfNesting warns once of a long wait under an enclosing "dmutex lock", because that wait may be
+// a deadlock.
+func (r *lockRun) warnOfNesting(ctx context.Context, w *status.Waiting) {
+	if r.checkedNesting || !w.Holds || time.Since(r.asked) < longNestedWait {
+		return
 	}
-	answer, err := agent.InspectLock(ctx, lock)
-	if err != nil || answer.Holder == nil || !slices.Contains(ids, answer.Holder.LeaseID) {
-		return nil // If the agent is unavailable, the next call reports that.
+	r.checkedNesting = true
+	ctx, cancel := context.WithTimeout(ctx, nestingCheckTime)
+	defer cancel()
+	if outer := console.Escape(enclosingLock(ctx, r.opts.agent.client(), func(string) bool { return true })); outer != "" {
+		r.printf(`waiting for %[1]s while %[2]s is held: %[3]s; if that caller waits for %[2]s, this is a deadlock. `+
+			`To prevent it, acquire both with "dmutex lock %[2]s %[1]s -- CMD"`, console.Escape(w.Lock), outer, console.Escape(w.Blocker()))
 	}
-	return usageErrorf("this process runs under the lock %s already and would wait for itself; use another name, or do this outside the lock", lock)
+}
+
+// warnOfLimit warns once if the callers of the lock disagree on its limit.
+func (r *lockRun) warnOfLimit(w *status.Waiting) {
+	if w.Warning != "" && !r.warnedOfLimit {
+		r.warnedOfLimit = true
+		r.printf("warning: %s", console.Escape(w.Warning))
+	}
 }
 
 // awaitToken waits briefly for the fencing token. With --require-token it waits for as long as it
 // would wait for the lock.
 func (r *lockRun) awaitToken(ctx context.Context, lease *commandLease) error {
+	if r.opts.shared {
+		return nil
+	}
 	patience := min(time.Second, lease.TTL()/4)
 	acquired, reported := time.Now(), false
 	for {
@@ -121,26 +175,27 @@ func (r *lockRun) awaitToken(ctx context.Context, lease *commandLease) error {
 		case lease.agentWasAwayWithin(patience): // The agent was unavailable, so wait for the token once more.
 		case !r.opts.requireToken:
 			if console.IsTerminal(r.files.err) { // Cron would mail this warning, and most commands need no token.
-				r.printf("no fencing token for %s yet: %s; DMUTEX_TOKEN is empty (--require-token waits for one)", r.opts.name, tokenAdvice)
+				r.printf("no fencing token for %s yet: %s; DMUTEX_TOKEN is empty (--require-token waits for one)", lease.Name(), tokenAdvice)
 			}
 			return nil
 		case r.opts.try || r.opts.wait != nil && r.waitLeft() == 0:
-			return &exitError{status: exitUnavailable, err: fmt.Errorf("no fencing token for %s yet: %s", r.opts.name, tokenAdvice)}
+			return &exitError{status: exitUnavailable, err: fmt.Errorf("no fencing token for %s yet: %s", lease.Name(), tokenAdvice)}
 		case !reported && time.Since(acquired) >= silentWait:
 			reported = true
-			r.printf("holding %s, waiting for its fencing token: %s", r.opts.name, tokenAdvice)
+			r.printf("holding %s, waiting for its fencing token: %s", lease.Name(), tokenAdvice)
 		}
 	}
 }
 
 // onWaiting reports why the lock is not available. Without a terminal it reports only missing
 // members, because waiting for another holder or for a startup is normal.
-func (r *lockRun) onWaiting(w status.Waiting) {
+func (r *lockRun) onWaiting(ctx context.Context, w *status.Waiting) {
 	r.lastContact = time.Now()
-	r.warnOfLongWait(&w)
+	r.warnOfLimit(w)
+	r.warnOfLongWait(w)
+	r.warnOfNesting(ctx, w)
 	if console.IsTerminal(r.files.err) || w.Holder == "" && len(w.Missing) > 0 && len(w.Starting) == 0 {
-		reason := status.Waiting{Holder: w.Holder, Holds: w.Holds, Label: w.Label, PID: w.PID, Missing: w.Missing, Starting: w.Starting}
-		r.reportWaiting(cmp.Or(w.Lock, r.opts.name), console.Escape(reason.String()))
+		r.reportWaiting(cmp.Or(w.Lock, r.opts.subject()), console.Escape(w.String()))
 	}
 }
 
@@ -153,7 +208,7 @@ func (r *lockRun) onRetry(err error) {
 		r.lastContact = time.Now() // The agent has responded, and is probably restarting.
 	}
 	if console.IsTerminal(r.files.err) || time.Since(r.lastContact) >= silentOutage {
-		r.reportWaiting(r.opts.name, agentError(err).Error())
+		r.reportWaiting(r.opts.subject(), agentError(err).Error())
 	}
 }
 

@@ -15,46 +15,35 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/transport/async"
 )
 
-// giveUpTime limits the release call after a lease was lost. It is short because the agent is
-// usually unavailable then.
-const giveUpTime = 100 * time.Millisecond
-
-// runCommand runs the command under the lease, and then releases the lease.
-func (r *lockRun) runCommand(ctx context.Context, lease *commandLease, signals chan os.Signal) error {
+// runCommand runs the command under the leases, and then releases them.
+func (r *lockRun) runCommand(ctx context.Context, leases *leaseSet, signals chan os.Signal) error {
 	began, limit := time.Now(), time.Duration(0)
 	if r.opts.maxHold > 0 {
 		limit = runner.Now() + r.opts.maxHold
 	}
 	result, err := runner.Run(&runner.Config{
-		Path: r.program, Args: r.opts.command, Env: r.environment(lease), Stdin: r.files.in, Stdout: r.files.out, Stderr: r.files.err,
-		Lease: lease, Grace: lease.grace, Limit: limit, Tick: lease.TTL() / 16, Signals: signals,
-		Register: func(g runner.Group) error {
-			return lease.Register(ctx, client.Command{
-				Group: client.Process{PID: g.ID, Start: g.LeaderStart}, Guard: client.Process{PID: g.Guard, Start: g.GuardStart},
-			})
-		},
-		Monitor: func() (net.Conn, error) {
-			limited, cancel := context.WithTimeout(ctx, lease.grace)
-			defer cancel()
-			return lease.Monitor(limited)
-		},
+		Path: r.program, Args: r.opts.command, Env: environment(leases), Stdin: r.files.in, Stdout: r.files.out, Stderr: r.files.err,
+		Lease: leases, Grace: leases.grace, Limit: limit, Tick: leases.ttl() / 16, Signals: signals,
+		Register: func(g runner.Group) error { return leases.register(ctx, g) },
+		Monitor:  func() ([]net.Conn, error) { return leases.monitor(ctx) },
 	})
 	switch {
 	case result.NotStarted && (result.Lost || errors.Is(err, client.ErrLost)):
 		if result.Interrupt != nil {
-			return giveUp(ctx, lease, endedBy(result.Interrupt))
+			return leases.giveUp(ctx, endedBy(result.Interrupt))
 		}
-		return giveUp(ctx, lease, lease.notStarted())
+		return leases.giveUp(ctx, leases.weakest().notStarted())
 	case result.Lost:
-		return giveUp(ctx, lease, lease.lostError())
+		return leases.giveUp(ctx, leases.weakest().lostError())
 	}
 	exit := r.exitOf(result, err)
 	if exit == nil && r.opts.once > 0 {
-		r.recordJob(ctx, lease, began)
+		r.recordJob(ctx, leases.each[0], began)
 	}
-	_ = lease.Unlock(ctx) // If this fails, the agent sees this process exit, or the lease expires.
+	_ = leases.held.Unlock(ctx) // If this fails, the agent sees this process exit, or the leases expire.
 	return exit
 }
 
@@ -62,7 +51,7 @@ func (r *lockRun) runCommand(ctx context.Context, lease *commandLease, signals c
 func (r *lockRun) exitOf(result runner.Result, err error) error {
 	switch {
 	case result.Overdue:
-		return &exitError{status: exitOverdue, err: fmt.Errorf("%s was terminated after %v (--max-hold)", r.opts.name, r.opts.maxHold)}
+		return &exitError{status: exitOverdue, err: fmt.Errorf("%s was terminated after %v (--max-hold)", r.opts.subject(), r.opts.maxHold)}
 	case errors.Is(err, runner.ErrNotRegistered):
 		return &exitError{status: exitUnavailable, err: err}
 	case result.Status != 0:
@@ -71,50 +60,62 @@ func (r *lockRun) exitOf(result runner.Result, err error) error {
 		return &exitError{status: exitFailure, err: err}
 	case result.Interrupt != nil && r.opts.once > 0:
 		exit := endedBy(result.Interrupt)
-		exit.err = fmt.Errorf("%s was interrupted by a signal (%v), so no success is recorded", r.opts.name, result.Interrupt)
+		exit.err = fmt.Errorf("%s was interrupted by a signal (%v), so no success is recorded", r.opts.subject(), result.Interrupt)
 		return exit
 	}
 	return nil
 }
 
-// giveUp releases a lease whose work was aborted, so that waiters need not wait for it to expire.
-// It returns its argument exit unchanged.
-func giveUp(ctx context.Context, lease *commandLease, exit error) error {
-	ctx, cancel := context.WithTimeout(ctx, giveUpTime)
-	defer cancel()
-	_ = lease.GiveUp(ctx)
-	return exit
-}
-
-// environment returns the environment of this process with the variables that describe the lease.
-func (r *lockRun) environment(lease *commandLease) []string {
-	const name, token, all = agent.EnvPrefix + "LOCK=", agent.EnvPrefix + "TOKEN=", outerLocks + "="
+// environment returns the environment of this process with the variables that describe the leases.
+// It removes those of an enclosing "dmutex lock", except that it extends DMUTEX_LOCKS.
+func environment(leases *leaseSet) []string {
+	const lock, slot, token = agent.EnvPrefix + "LOCK", agent.EnvPrefix + "SLOT", agent.EnvPrefix + "TOKEN"
 	env := slices.DeleteFunc(os.Environ(), func(v string) bool {
-		return strings.HasPrefix(v, name) || strings.HasPrefix(v, token) || strings.HasPrefix(v, all)
+		name, _, _ := strings.Cut(v, "=")
+		return slices.Contains([]string{lock, outerLocks, slot, token, token + "_"}, strings.TrimRight(name, "0123456789"))
 	})
-	tokenText := ""
-	if lease.token != 0 {
-		tokenText = strconv.FormatUint(lease.token, 10)
+	locks, first := os.Getenv(outerLocks), leases.each[0]
+	for i, l := range leases.each {
+		locks += "\n" + l.ID() + " " + l.Name()
+		if len(leases.each) > 1 {
+			env = append(env, fmt.Sprintf("%s_%d=%s", token, i+1, tokenText(l.token)))
+		}
 	}
-	locks := strings.TrimPrefix(os.Getenv(outerLocks)+"\n"+lease.ID()+" "+r.opts.name, "\n")
-	return append(env, name+r.opts.name, all+locks, token+tokenText)
+	if first.Slot() > 0 {
+		env = append(env, slot+"="+strconv.Itoa(first.Slot()))
+	}
+	return append(env, lock+"="+first.Name(), outerLocks+"="+strings.TrimPrefix(locks, "\n"), token+"="+tokenText(first.token))
 }
 
-// holdUntilEOF holds the lock without a command, until standard input is closed or a signal arrives.
-func (r *lockRun) holdUntilEOF(ctx context.Context, lease *commandLease, signals <-chan os.Signal) error {
-	tokenText := ""
-	if lease.token != 0 {
-		tokenText = fmt.Sprintf(", token %d,", lease.token)
+// tokenText formats a fencing token. It returns an empty string for zero.
+func tokenText(token uint64) string {
+	if token == 0 {
+		return ""
 	}
-	r.printf("holding %s%s until standard input is closed or a signal arrives", r.opts.name, tokenText)
+	return strconv.FormatUint(token, 10)
+}
+
+// holdUntilEOF holds one lock without a command, until standard input is closed or a signal arrives.
+func (r *lockRun) holdUntilEOF(ctx context.Context, leases *leaseSet, signals <-chan os.Signal) error {
+	lease, details := leases.each[0], ""
+	if lease.Slot() > 0 {
+		details = fmt.Sprintf(", slot %d", lease.Slot())
+	}
+	if lease.token != 0 {
+		details += fmt.Sprintf(", token %d", lease.token)
+	}
+	if details != "" {
+		details += ","
+	}
+	r.printf("holding %s%s until standard input is closed or a signal arrives", lease.Name(), details)
 	eof := notifyEOF(r.files.in)
 	ticker := time.NewTicker(lease.TTL() / 16)
 	defer ticker.Stop()
-	for !lease.mustStop() && !lease.isDraining() {
+	for !lease.mustStop() && !async.IsClosed(lease.Draining()) {
 		select {
 		case <-ticker.C:
 			continue
-		case <-lease.Lost():
+		case <-leases.Lost():
 			continue
 		case <-lease.Draining():
 			continue
@@ -125,7 +126,7 @@ func (r *lockRun) holdUntilEOF(ctx context.Context, lease *commandLease, signals
 		_ = lease.Unlock(context.WithoutCancel(ctx)) // If this fails, the lease expires.
 		return nil
 	}
-	return giveUp(ctx, lease, lease.lostError())
+	return leases.giveUp(ctx, lease.lostError())
 }
 
 // notifyEOF returns a channel that is closed at the end of the input. A read error does not count,

@@ -20,9 +20,11 @@ type lockRun struct {
 	messages *console.AsyncWriter // Writes to standard error without blocking.
 	asked    time.Time            // When the lock was first requested.
 
-	lastReport  string    // The reason for waiting that was reported last.
-	lastContact time.Time // When the agent last confirmed that the request is queued.
-	warned      bool      // The warning about a wait of more than --once has been printed.
+	lastReport     string    // The reason for waiting that was reported last.
+	lastContact    time.Time // When the agent last confirmed that the request is queued.
+	warned         bool      // The warning about a wait of more than --once has been printed.
+	warnedOfLimit  bool      // The warning about callers with another limit has been printed.
+	checkedNesting bool      // The wait has been long enough to check for an enclosing lock.
 }
 
 // notStartedError means that a lease ended before any work began under it. It is therefore safe to
@@ -51,26 +53,24 @@ func runLock(ctx context.Context, opts *lockOptions, files lockFiles) error {
 	}
 }
 
-// attempt acquires one lease and works under it.
+// attempt acquires each lock once, and works under the leases.
 func (r *lockRun) attempt(ctx context.Context) error {
 	signals, stop := runner.Signals()
 	defer stop()
-	lease := newCommandLease(r)
+	leases := newLeaseSet(r)
 	waiting, stopWaiting := cancelOnSignal(ctx, signals)
-	err := r.acquire(waiting, lease)
+	err := r.acquire(waiting, leases)
 	if sig := stopWaiting(); sig != nil {
 		err = endedBy(sig)
 	}
 	switch {
 	case err != nil:
-		if lease.Lease != nil {
-			_ = lease.Unlock(ctx) // If this fails, the lease expires.
-		}
+		_ = leases.held.Unlock(ctx) // If this fails, the leases expire.
 		return r.opts.applyBusyStatus(err)
 	case r.program == "":
-		return r.holdUntilEOF(ctx, lease, signals)
+		return r.holdUntilEOF(ctx, leases, signals)
 	}
-	return r.runCommand(ctx, lease, signals)
+	return r.runCommand(ctx, leases, signals)
 }
 
 // cancelOnSignal returns a context that is canceled when a signal arrives. The function stop ends

@@ -1,7 +1,6 @@
 package cli
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,16 +14,13 @@ import (
 	"github.com/treequorum/dmutex/transport/async"
 )
 
-// commandLease adapts a client's lease to [runner.Lease]. It also records the outcome of renewals,
-// so that it can explain a loss.
+// commandLease is the lease of one lock. It records the outcome of renewals, so that it can explain
+// a loss.
 type commandLease struct {
-	*client.Lease // It is nil until the lock is acquired.
+	*client.Lease // It is nil until all locks are acquired.
 
-	run      *lockRun
-	attached chan struct{} // Closed when Lease is set.
-	renewed  chan struct{}
-	grace    time.Duration
-	token    uint64 // The fencing token, or 0.
+	set   *leaseSet
+	token uint64 // The fencing token, or 0.
 
 	mu           sync.Mutex
 	lastErr      error     // The outcome of the latest renewal.
@@ -34,24 +30,11 @@ type commandLease struct {
 	warnedDeadline time.Duration
 }
 
-func newCommandLease(run *lockRun) *commandLease {
-	return &commandLease{run: run, attached: make(chan struct{}), renewed: make(chan struct{}, 1)}
-}
-
-func (l *commandLease) attach(lease *client.Lease) {
-	l.Lease, l.grace = lease, cmp.Or(l.run.opts.grace, lease.TTL()/12)
-	close(l.attached)
-}
-
-// Lost implements [runner.Lease].
-func (l *commandLease) Lost() <-chan struct{} { return l.Context().Done() }
-
-// Renewed implements [runner.Lease].
-func (l *commandLease) Renewed() <-chan struct{} { return l.renewed }
-
 // onRenewal records the outcome of a renewal. It warns when the members stop extending the lease.
 func (l *commandLease) onRenewal(err error) {
-	<-l.attached
+	if !async.IsClosed(l.set.attached) { // The client is still waiting for another lock.
+		return
+	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	failure, _ := errors.AsType[*client.Error](err)
@@ -61,14 +44,14 @@ func (l *commandLease) onRenewal(err error) {
 	case code == client.CodeNoQuorum:
 		l.agentStopped, l.warnedDeadline = false, l.Deadline()
 		if client.CodeOf(l.lastErr) != client.CodeNoQuorum {
-			l.run.printf("%s has not been renewed%s; unless that changes, it is lost in %v",
+			l.set.run.printf("%s has not been renewed%s; unless that changes, it is lost in %v",
 				l.Name(), describeStall(failure), l.Remaining().Round(time.Millisecond))
 		}
 	default:
 		l.agentStopped, l.agentAwayAt = l.agentStopped || code == client.CodeClosed, time.Now()
 	}
 	l.lastErr = err
-	async.Signal(l.renewed)
+	async.Signal(l.set.renewed)
 }
 
 func (l *commandLease) agentWasAwayWithin(d time.Duration) bool {
@@ -78,24 +61,7 @@ func (l *commandLease) agentWasAwayWithin(d time.Duration) bool {
 }
 
 // mustStop reports whether the lease is so close to its end that no work may continue.
-func (l *commandLease) mustStop() bool { return l.Remaining() <= l.grace }
-
-func (l *commandLease) isDraining() bool { return async.IsClosed(l.Draining()) }
-
-// awaitUsable blocks until the deadline is far enough away that a command would not be terminated
-// immediately. While members are down, a new lease can be short at first.
-func (l *commandLease) awaitUsable(ctx context.Context) error {
-	for l.Remaining() <= 2*l.grace {
-		select {
-		case <-l.renewed:
-		case <-time.After(l.Remaining()):
-			return l.notStarted()
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-	return nil
-}
+func (l *commandLease) mustStop() bool { return l.Remaining() <= l.set.grace }
 
 // notStarted returns the error for a lease that ended before any work began. A forced unlock is an
 // operator's decision, so the lock is not acquired again after one.
@@ -120,7 +86,7 @@ func (l *commandLease) lossReason() string {
 	defer l.mu.Unlock()
 	unreachable, _ := errors.AsType[*client.UnreachableError](l.lastErr)
 	switch {
-	case l.isDraining():
+	case async.IsClosed(l.Draining()):
 		return "the agent is shutting down"
 	case l.agentStopped:
 		return "the agent was stopped, and no agent took the lock over in time; if one runs, its log says why"

@@ -19,7 +19,7 @@ import (
 // of another machine's run may have expired.
 func (r *lockRun) limitJobWait(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithDeadlineCause(ctx, r.asked.Add(proxy.MaxJobWait),
-		fmt.Errorf(`%s was not run, because it has waited for its lock for 7 days: check "dmutex locks %[1]s"`, r.opts.name))
+		fmt.Errorf(`%s was not run, because it has waited for its lock for 7 days: check "dmutex locks %[1]s"`, r.opts.subject()))
 }
 
 // warnOfLongWait warns once if a job has waited for its lock for longer than its window. Behind a
@@ -33,7 +33,7 @@ func (r *lockRun) warnOfLongWait(w *status.Waiting) {
 	if w.Holds {
 		advice = "; if that run hangs, end it, and limit the job with --max-hold"
 	}
-	r.printf("%s has waited for longer than --once %v: %s%s", r.opts.name, r.opts.once, console.Escape(w.String()), advice)
+	r.printf("%s has waited for longer than --once %v: %s%s", r.opts.subject(), r.opts.once, console.Escape(w.String()), advice)
 }
 
 // checkJob returns nil if the job must run. If the job is skipped, the error has the status exitOK.
@@ -43,15 +43,15 @@ func (r *lockRun) checkJob(ctx context.Context, lease *commandLease) error {
 	case err != nil && ctx.Err() == nil && (errors.Is(err, client.ErrLost) || lease.mustStop()):
 		return lease.notStarted()
 	case err != nil:
-		return agentError(fmt.Errorf("%s was not run, because it is unknown whether it is due: %w", r.opts.name, err))
+		return agentError(fmt.Errorf("%s was not run, because it is unknown whether it is due: %w", r.opts.subject(), err))
 	case check.Warning != "":
-		r.printf("%s: %s", r.opts.name, console.Escape(check.Warning))
+		r.printf("%s: %s", r.opts.subject(), console.Escape(check.Warning))
 	}
 	if check.Due {
 		return nil
 	}
 	if console.IsTerminal(r.files.err) { // Cron would mail this message. The agent logs it too.
-		r.printf(`skipped: %s; to run it again, use "dmutex jobs --forget %s"`, console.Escape(lastRunText(&check.Last, time.Now())), r.opts.name)
+		r.printf(`skipped: %s; to run it again, use "dmutex jobs --forget %s"`, console.Escape(lastRunText(&check.Last, time.Now())), r.opts.subject())
 	}
 	return &exitError{status: exitOK}
 }
@@ -60,6 +60,6 @@ func (r *lockRun) checkJob(ctx context.Context, lease *commandLease) error {
 // does not change the exit status, because a caller that retried would run the job again.
 func (r *lockRun) recordJob(ctx context.Context, lease *commandLease, began time.Time) {
 	if err := lease.RecordJob(ctx, r.opts.once, status.Job{Asked: r.asked, Began: began, Ended: time.Now()}); err != nil {
-		r.printf("%s has succeeded, but may run again, because its success may not have been recorded: %s", r.opts.name, console.Escape(err.Error()))
+		r.printf("%s has succeeded, but may run again, because its success may not have been recorded: %s", r.opts.subject(), console.Escape(err.Error()))
 	}
 }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -34,6 +35,9 @@ type query struct {
 
 	// fetch queries the agent. The name is the command's argument, or empty.
 	fetch func(ctx context.Context, agent *client.Client, name string) (view, error)
+	// follow replaces the repeated queries of --watch if the argument is the name of a lock. It may be
+	// nil.
+	follow func(ctx context.Context, name string) error
 }
 
 // view is the result of one query.
@@ -61,7 +65,7 @@ func (q *query) command(cmd *cobra.Command, maxArgs int, streams Streams) *cobra
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	flags.BoolVar(&q.json, "json", false, "print the agent's response as one line of JSON")
-	flags.BoolVar(&q.watch, "watch", false, "repeat every second until interrupted")
+	flags.BoolVar(&q.watch, "watch", false, "keep the output up to date until interrupted")
 	q.agent.define(flags)
 	return cmd
 }
@@ -69,6 +73,9 @@ func (q *query) command(cmd *cobra.Command, maxArgs int, streams Streams) *cobra
 // run executes the command. With --watch, only the first query has to succeed, so that the user can
 // watch an agent restart.
 func (q *query) run(ctx context.Context, name string) error {
+	if q.watch && q.follow != nil && !isPrefix(name) {
+		return q.follow(ctx, name)
+	}
 	v, err := q.once(ctx, name)
 	if err != nil {
 		return agentError(err)
@@ -121,9 +128,60 @@ func (q *query) once(ctx context.Context, name string) (view, error) {
 	return v, err
 }
 
+// isPrefix reports whether the argument of "dmutex locks" selects several locks.
+func isPrefix(name string) bool { return name == "" || strings.HasSuffix(name, "/") }
+
+// holdersLine is one line of "dmutex locks NAME --watch --json".
+type holdersLine struct {
+	Name    string          `json:"name"`
+	Holders []status.Holder `json:"holders"`
+	Error   string          `json:"error,omitempty"` // It is set while the holders are unknown.
+}
+
+func (l *holdersLine) text() string {
+	var holders []string
+	for i := range l.Holders {
+		holders = append(holders, holderText(&l.Holders[i]))
+	}
+	state := "is held by " + cmp.Or(strings.Join(holders, ", "), "nobody")
+	if l.Error != "" {
+		state = "has an unknown holder: " + l.Error
+	}
+	return line("%s  %s %s", time.Now().Format(time.TimeOnly), l.Name, state)
+}
+
+// followHolders prints a line with the holders of a lock, and another one at each change, until ctx
+// ends. The agent has to respond only at first.
+func (q *query) followHolders(ctx context.Context, name string) error {
+	var err error
+	responded := false
+	for holders, watchErr := range q.agent.client().Watch(ctx, name) {
+		l := holdersLine{Name: name, Holders: append([]status.Holder{}, holders...)} // A nil slice would be encoded as null.
+		if err = watchErr; err != nil {
+			if !responded && client.CodeOf(err) != client.CodeNoQuorum {
+				break
+			}
+			l.Error = err.Error()
+		}
+		responded = true
+		text := l.text()
+		if q.json {
+			encoded, _ := json.Marshal(l) // Plain fields cannot fail to encode.
+			text = string(encoded) + "\n"
+		}
+		if _, err := io.WriteString(q.out, text); err != nil {
+			return err
+		}
+	}
+	if ctx.Err() != nil {
+		return nil
+	}
+	return agentError(err)
+}
+
 func newLocksCommand(streams Streams) *cobra.Command {
 	q := &query{fetch: func(ctx context.Context, agent *client.Client, name string) (view, error) {
-		if name == "" || strings.HasSuffix(name, "/") {
+		if isPrefix(name) {
 			cluster, err := agent.Inspect(ctx, client.Query{Prefix: name, Limit: api.MaxLimit})
 			text := locksText(&cluster)
 			if name != "" && len(cluster.Locks) == 0 {
@@ -140,6 +198,7 @@ func newLocksCommand(streams Streams) *cobra.Command {
 		}
 		return view{response: lock, text: text, noQuorum: !lock.Available}, err
 	}}
+	q.follow = q.followHolders
 	return q.command(&cobra.Command{
 		Use:   "locks [NAME | PREFIX/]",
 		Short: "Show the holders and the waiters of locks",
@@ -148,13 +207,18 @@ func newLocksCommand(streams Streams) *cobra.Command {
 missing for a quorum, and the last success of the job with that name ("dmutex lock --once").
 A name that ends in a slash selects all locks that begin with it.
 
-A holder in parentheses is first in line, but may not hold the lock yet.
+The readers of a shared lock and the slots of a semaphore have one row each, below the name of
+their lock. A holder in parentheses is first in line, but may not hold the lock yet.
+
+With NAME, --watch does not poll. It prints the holders, and another line as soon as they
+change, so a follower can use it to find a leader. While the holders are unknown, the line says
+why; with --json, it has the field "error" and no holders.
 
 If the agent has no quorum, holders may be missing from the output, and the exit status is 69.`,
 		Example: `  dmutex locks
   dmutex locks nightly --watch
   dmutex locks down/
-  dmutex locks --json | jq -r '.locks[] | .name + " " + .holder.node'`,
+  dmutex locks --json | jq -r '.locks[] | .name + " " + .holders[].node'`,
 	}, 1, streams)
 }
 

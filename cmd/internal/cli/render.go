@@ -59,16 +59,66 @@ func locksText(c *status.Cluster) string {
 	return text + notes.String()
 }
 
+// holdersTable renders one row for each holder. The name of a lock appears only in its first row.
+// The column KIND appears only if a holder is a reader or holds a slot.
 func holdersTable(locks ...status.Lock) string {
-	rows := [][]string{{"LOCK", "HOLDER", "FOR", "WAITING", "PID", "TOKEN", "LABEL"}}
+	const kindColumn = 2
+	rows, hasKinds := [][]string{{"LOCK", "HOLDER", "KIND", "FOR", "WAITING", "PID", "TOKEN", "LABEL"}}, false
 	for _, l := range locks {
-		row := []string{l.Name, "-", "-", fmt.Sprint(l.Waiting), "-", "-", "-"}
-		if h := l.Holder; h != nil {
-			row = []string{l.Name, holderName(h), h.Since.String(), fmt.Sprint(l.Waiting), cell(h.PID), cell(h.Token), cell(h.Label)}
+		name, waiting := l.Name, fmt.Sprint(l.Waiting)
+		if len(l.Holders) == 0 {
+			rows = append(rows, []string{name, "-", "-", "-", waiting, "-", "-", "-"})
 		}
-		rows = append(rows, row)
+		for _, h := range l.Holders {
+			kind := kindText(&h.Caller)
+			rows = append(rows, []string{name, holderName(&h), cmp.Or(kind, "exclusive"), h.Since.String(), waiting, cell(h.PID), cell(h.Token), cell(h.Label)})
+			name, waiting, hasKinds = "", "", hasKinds || kind != ""
+		}
+	}
+	return tableWithOptionalColumn(rows, kindColumn, hasKinds)
+}
+
+func waitersTable(waiters []status.Waiter) string {
+	const kindColumn = 2
+	rows, hasKinds := [][]string{{"POSITION", "NODE", "KIND", "WAITING", "PID", "LABEL"}}, false
+	for _, w := range waiters {
+		kind := kindText(&w.Caller)
+		rows = append(rows, []string{fmt.Sprint(w.Position), w.Node, cmp.Or(kind, "exclusive"), w.Since.String(), cell(w.PID), cell(w.Label)})
+		hasKinds = hasKinds || kind != ""
+	}
+	return tableWithOptionalColumn(rows, kindColumn, hasKinds)
+}
+
+func tableWithOptionalColumn(rows [][]string, column int, show bool) string {
+	for i := 0; i < len(rows) && !show; i++ {
+		rows[i] = slices.Delete(rows[i], column, column+1)
 	}
 	return console.Table(rows)
+}
+
+// kindText describes a reader or the caller of a semaphore. It is empty for the caller of a mutex.
+func kindText(c *status.Caller) string {
+	switch {
+	case c.Shared:
+		return "shared"
+	case c.Slot > 0:
+		return fmt.Sprintf("slot %d of %d", c.Slot, c.Limit)
+	case c.Limit > 0:
+		return fmt.Sprintf("limit %d", c.Limit)
+	}
+	return ""
+}
+
+// holderText describes a holder by its node and, as far as they are known, its kind, label and process.
+func holderText(h *status.Holder) string {
+	details := []string{kindText(&h.Caller), h.Label}
+	if h.PID != 0 {
+		details = append(details, fmt.Sprint("pid ", h.PID))
+	}
+	if details = slices.DeleteFunc(details, func(d string) bool { return d == "" }); len(details) == 0 {
+		return h.Node
+	}
+	return h.Node + " (" + strings.Join(details, ", ") + ")"
 }
 
 // holderName returns the holder's node, in parentheses if that node is first in the queue but not
@@ -83,9 +133,12 @@ func holderName(h *status.Holder) string {
 // lockText renders one lock with all its waiters.
 func lockText(l *status.Lock) string {
 	var b strings.Builder
-	switch h := l.Holder; {
-	case h != nil:
-		b.WriteString(holdersTable(*l) + line("lease %s, granted by %s", h.LeaseID, strings.Join(h.Granted, ", ")))
+	switch {
+	case len(l.Holders) > 0:
+		b.WriteString(holdersTable(*l))
+		for _, h := range l.Holders {
+			b.WriteString(line("lease %s, granted by %s", h.LeaseID, strings.Join(h.Granted, ", ")))
+		}
 	case !l.Available:
 		b.WriteString(line("the holder of %s is unknown: no quorum", l.Name))
 	case l.Waiting == 0:
@@ -94,11 +147,7 @@ func lockText(l *status.Lock) string {
 		b.WriteString(line("%s has no known holder", l.Name))
 	}
 	if len(l.Waiters) > 0 {
-		rows := [][]string{{"POSITION", "NODE", "WAITING", "PID", "LABEL"}}
-		for _, w := range l.Waiters {
-			rows = append(rows, []string{fmt.Sprint(w.Position), w.Node, w.Since.String(), cell(w.PID), cell(w.Label)})
-		}
-		b.WriteString(console.Table(rows))
+		b.WriteString(waitersTable(l.Waiters))
 	}
 	if more := l.Waiting - len(l.Waiters); more > 0 {
 		b.WriteString(line("and %d more", more))

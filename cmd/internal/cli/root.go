@@ -36,6 +36,12 @@ func execute(ctx context.Context, args []string, streams Streams) (status int, d
 	}
 	root := NewCommand(streams)
 	root.SetArgs(args)
+	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
+		if cmd.Name() == "lock" {
+			err = explainLockFlag(err, args)
+		}
+		return usageErrorf("%w; see %s --help", err, cmd.CommandPath())
+	})
 	err := checkCommand(root, args)
 	if err == nil {
 		err = root.ExecuteContext(ctx)
@@ -88,9 +94,6 @@ machine runs an agent, and "dmutex lock" runs a command while it holds a lock.`,
 	root.SetIn(streams.In)
 	root.SetOut(streams.Out)
 	root.SetErr(streams.Err)
-	root.SetFlagErrorFunc(func(cmd *cobra.Command, err error) error {
-		return usageErrorf("%w; see %s --help", err, cmd.CommandPath())
-	})
 	lock, locks, unlock := newLockCommand(streams), newLocksCommand(streams), newUnlockCommand(streams)
 	value, jobs := newValueCommand(streams), newJobsCommand(streams)
 	completeLockNames(lock, locks, unlock, value)

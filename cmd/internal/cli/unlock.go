@@ -3,10 +3,12 @@ package cli
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"os/user"
+	"slices"
 	"strings"
 	"unicode"
 
@@ -23,6 +25,7 @@ type unlockOptions struct {
 	name  string
 	force bool
 	yes   bool
+	all   bool
 	lease string
 	who   string
 	agent apiAccess
@@ -38,13 +41,16 @@ func newUnlockCommand(streams Streams) *cobra.Command {
 SIGTERM and cannot clean up. The next waiter acquires the lock at the same moment, possibly
 while the killed command is still exiting, so the resource should check fencing tokens.
 
+A shared lock or a semaphore can have several holders. Choose one with --lease, or end all
+leases that "dmutex locks NAME" lists with --all.
+
 If the holder's agent does not answer, unlock changes nothing. The lock of a machine that is
 dead or partitioned becomes free by itself.
 
 This agent and the holder's agent both log a line with audit=true.
 
-The exit status is 0 if the lease was ended, 1 if the lock is free or has another lease, 69 if
-this agent or the holder's agent does not answer, and 64 for a usage error.`,
+The exit status is 0 if the lease was ended, 1 if the lock is free, has another lease or needs
+--all, 69 if this agent or the holder's agent does not answer, and 64 for a usage error.`,
 		Example: `  dmutex unlock --force nightly
   dmutex locks nightly                                  # shows the lease ID
   dmutex unlock --force nightly --lease a.18c3f0a1b2c3d4e5.9f8e7d6c5b4a3921.1f.1 --yes --as "ops, ticket 4711"`,
@@ -66,6 +72,7 @@ this agent or the holder's agent does not answer, and 64 for a usage error.`,
 	flags.SortFlags = false
 	flags.BoolVar(&o.force, "force", false, "required, because the lease belongs to another program")
 	flags.StringVar(&o.lease, "lease", "", "end only the lease with this ID, as shown by dmutex locks NAME")
+	flags.BoolVar(&o.all, "all", false, "end the leases of all readers, or of all slots of a semaphore")
 	flags.BoolVar(&o.yes, "yes", false, "do not ask for confirmation")
 	flags.StringVar(&o.who, "as", "", "who ends the lease and why, at most 128 bytes; default USER@HOST")
 	o.agent.define(flags)
@@ -76,6 +83,8 @@ func (o *unlockOptions) check(streams Streams) error {
 	switch {
 	case !o.force:
 		return usageErrorf("only its holder can unlock %[1]s: stop that program, or run dmutex unlock --force %[1]s", console.Escape(o.name))
+	case o.all && o.lease != "":
+		return usageErrorf("--all and --lease exclude each other")
 	case !o.yes && !canConfirm(streams):
 		return usageErrorf("there is no terminal for a confirmation: check the holder with dmutex locks, then add --yes")
 	}
@@ -119,81 +128,107 @@ func (o *unlockOptions) run(ctx context.Context, streams Streams) error {
 	if err != nil {
 		return agentError(err)
 	}
-	holder := lock.Holder
-	switch {
-	case holder == nil && o.lease == "" && !lock.Available:
-		return &exitError{status: exitUnavailable, err: fmt.Errorf("the holder of %s is unknown, and the lock %s", o.name, lock.WhyUnavailable())}
-	case holder == nil && o.lease == "":
-		return &exitError{status: exitFailure, err: fmt.Errorf("nobody holds %s", o.name)}
-	case o.lease != "" && hasOtherLease(&lock, o.lease):
-		return o.wrongLease(holder)
-	case holder != nil && !o.yes:
-		if err := o.confirm(holder, streams); err != nil {
-			return err
+	holders, err := o.choose(&lock)
+	if err == nil && len(lock.Holders) > 0 && !o.yes {
+		err = o.confirm(holders, streams)
+	}
+	if err != nil {
+		return err
+	}
+	if o.lease != "" {
+		return o.forceLease(ctx, o.lease, streams.Out)
+	}
+	var errs []error
+	for _, h := range holders { // End the leases that the operator has seen, and never later ones.
+		if err := o.forceLease(ctx, h.LeaseID, streams.Out); !o.all || client.CodeOf(err) != client.CodeNotHeld {
+			errs = append(errs, err)
 		}
 	}
-	lease := o.lease
-	if lease == "" {
-		lease = holder.LeaseID // End the lease that the operator has seen, and never a later one.
-	}
-	forced, err := o.agent.client().ForceUnlock(ctx, o.name, lease, o.who)
-	if err != nil {
-		return o.explain(ctx, err)
-	}
-	_, err = io.WriteString(streams.Out, line("%s no longer holds %s (lease %s)", forced.Node, forced.Lock, forced.LeaseID))
-	return err
+	return errors.Join(errs...)
 }
 
-// explain converts the error of a forced unlock to a message for the operator. If the lease has
-// already ended, explain looks up the lock's current holder, because the error does not name it.
-func (o *unlockOptions) explain(ctx context.Context, err error) error {
+// choose returns the holders whose leases the operator wants to end. With --lease, the result is
+// empty if that lease may exist although the inspection does not show it.
+func (o *unlockOptions) choose(lock *status.Lock) ([]status.Holder, error) {
+	switch holders := lock.Holders; {
+	case o.lease != "":
+		i := slices.IndexFunc(holders, func(h status.Holder) bool { return requestOf(h.LeaseID) == requestOf(o.lease) })
+		if i >= 0 {
+			return holders[i : i+1], nil
+		}
+		if listsAllLeases(lock) {
+			return nil, o.wrongLease(holders)
+		}
+		return nil, nil
+	case len(holders) == 0 && !lock.Available:
+		return nil, &exitError{status: exitUnavailable, err: fmt.Errorf("the holder of %s is unknown, and the lock %s", o.name, lock.WhyUnavailable())}
+	case len(holders) == 0:
+		return nil, &exitError{status: exitFailure, err: fmt.Errorf("nobody holds %s", o.name)}
+	case len(holders) > 1 && !o.all:
+		return nil, &exitError{status: exitFailure, err: fmt.Errorf(
+			`%s has %d holders: add --all, or choose one with --lease ID from "dmutex locks %[1]s". Nothing was changed`, o.name, len(holders))}
+	default:
+		return holders, nil
+	}
+}
+
+// forceLease ends one lease. If that lease has already ended, forceLease looks up the lock's current
+// holders, because the agent's error does not name them.
+func (o *unlockOptions) forceLease(ctx context.Context, lease string, out io.Writer) error {
+	forced, err := o.agent.client().ForceUnlock(ctx, o.name, lease, o.who)
+	if err == nil {
+		_, err = io.WriteString(out, line("%s no longer holds %s (lease %s)", forced.Node, forced.Lock, forced.LeaseID))
+		return err
+	}
 	if client.CodeOf(err) == client.CodeNotHeld && o.lease != "" {
-		lock, inspectErr := o.agent.client().InspectLock(ctx, o.name)
-		if h := lock.Holder; inspectErr == nil && h != nil && h.Holds && h.LeaseID != o.lease {
-			return o.wrongLease(h)
+		lock, _ := o.agent.client().InspectLock(ctx, o.name) // Without holders, the agent's error is enough.
+		if others := slices.DeleteFunc(lock.Holders, func(h status.Holder) bool { return !h.Holds || h.LeaseID == o.lease }); len(others) > 0 {
+			return o.wrongLease(others)
 		}
 	}
 	return agentError(err)
 }
 
-// wrongLease returns the error for a --lease that is not the current lease. The operator may have
+// wrongLease returns the error for a --lease that is not a current lease. The operator may have
 // mistyped the ID, or copied a request ID from a log.
-func (o *unlockOptions) wrongLease(holder *status.Holder) error {
+func (o *unlockOptions) wrongLease(holders []status.Holder) error {
 	var err error
-	switch {
-	case holder == nil:
+	switch i := slices.IndexFunc(holders, func(h status.Holder) bool { return h.RequestID == o.lease }); {
+	case len(holders) == 0:
 		err = fmt.Errorf("nobody holds %s; the lease %s has ended or is mistyped", o.name, o.lease)
-	case o.lease == holder.RequestID:
-		err = fmt.Errorf("%s is a request ID; its lease of %s is %s. Nothing was changed", o.lease, o.name, holder.LeaseID)
+	case i >= 0:
+		err = fmt.Errorf("%s is a request ID; its lease of %s is %s. Nothing was changed", o.lease, o.name, holders[i].LeaseID)
+	case len(holders) > 1:
+		err = fmt.Errorf(`"dmutex locks %s" lists %d other leases; %s has ended or is mistyped. Nothing was changed`, o.name, len(holders), o.lease)
 	default:
-		err = fmt.Errorf("%s holds %s with the lease %s; %s has ended or is mistyped. Nothing was changed", holder.Node, o.name, holder.LeaseID, o.lease)
+		err = fmt.Errorf("%s holds %s with the lease %s; %s has ended or is mistyped. Nothing was changed", holders[0].Node, o.name, holders[0].LeaseID, o.lease)
 	}
 	return &exitError{status: exitFailure, err: err}
 }
 
-// hasOtherLease reports whether the lock is certainly not held by the given lease. It compares only
-// the request IDs within the lease IDs, because only the holder's node knows which lease of a
-// request is current.
-func hasOtherLease(l *status.Lock, lease string) bool {
-	if l.Holder == nil {
+// listsAllLeases reports whether the lock certainly has no lease other than the listed ones.
+func listsAllLeases(l *status.Lock) bool {
+	if len(l.Holders) == 0 {
 		return len(l.Missing) == 0
 	}
-	request := func(id string) string { // It returns the three numbers that identify the request.
-		parts := strings.Split(id, ".")
-		return strings.Join(parts[max(0, len(parts)-4):len(parts)-1], ".")
-	}
-	return l.Holder.Confirmed && request(l.Holder.LeaseID) != request(lease)
+	h := &l.Holders[0]
+	return h.Confirmed && kindText(&h.Caller) == "" // A list of readers or slots may be incomplete.
+}
+
+// requestOf returns the three numbers in a lease ID that identify its request. Only the holder's node
+// knows which lease of a request is current.
+func requestOf(leaseID string) string {
+	parts := strings.Split(leaseID, ".")
+	return strings.Join(parts[max(0, len(parts)-4):len(parts)-1], ".")
 }
 
 // confirm asks the operator for confirmation on the terminal.
-func (o *unlockOptions) confirm(h *status.Holder, streams Streams) error {
-	about := fmt.Sprintf("%s has held %s for %v", h.Node, o.name, h.Since)
-	if h.Label != "" {
-		about += fmt.Sprintf(" (%s)", h.Label)
+func (o *unlockOptions) confirm(holders []status.Holder, streams Streams) error {
+	for _, h := range holders {
+		fmt.Fprint(streams.Err, line("%s has held %s for %v", holderText(&h), o.name, h.Since))
 	}
-	if h.PID != 0 {
-		about += fmt.Sprintf(", pid %d", h.PID)
+	if len(holders) > 1 {
+		return confirm(streams, "End all of these leases? Their commands are killed at once with SIGKILL, and cannot clean up.")
 	}
-	fmt.Fprintln(streams.Err, console.Escape(about))
 	return confirm(streams, "End this lease? Its command is killed at once with SIGKILL, and cannot clean up.")
 }

@@ -42,7 +42,7 @@ type guard struct {
 	dismissed bool
 	unsent    []message // Messages to the parent process that are not yet sent, at most one of each kind.
 
-	connection []int // The connection to the agent, which is watched while the job is suspended.
+	connections []int // The connections to the agent, which are watched while the job is suspended.
 }
 
 // runGuard is the main function of the guard, the command's parent. It returns when the supervisor
@@ -149,12 +149,12 @@ func (g *guard) readOrders(readable *readiness) {
 	}
 }
 
-// setSuspended records whether the job is suspended, and which connection to the agent to watch
-// meanwhile. It closes the previous connection, because an open copy would keep the agent from
+// setSuspended records whether the job is suspended, and which connections to the agent to watch
+// meanwhile. It closes the previous connections, because an open copy would keep the agent from
 // noticing the death of the process that called Run.
-func (g *guard) setSuspended(suspended bool, connection []int) {
-	closeAll(g.connection...)
-	g.suspended, g.connection = suspended, connection
+func (g *guard) setSuspended(suspended bool, connections []int) {
+	closeAll(g.connections...)
+	g.suspended, g.connections = suspended, connections
 }
 
 func (g *guard) onOrder(r message, passed []int) {
@@ -271,11 +271,11 @@ func (g *guard) paused() bool { return g.suspended && !g.schedule.ending }
 // continues the command. If any of the command's processes runs anyway, all of them are killed.
 //
 // The guard wakes the supervisor when Config.Limit is reached. It also wakes the supervisor when
-// the agent closes the connection. Either the agent is restarting and the supervisor must contact
+// the agent closes a connection. Either the agent is restarting and the supervisor must contact
 // its successor, or the lease was forced and a single SIGCONT would run the command without the
 // lock.
 func (g *guard) pollSuspended() {
-	if g.schedule.limit != 0 && Now() >= g.schedule.limit || peerClosed(g.connection) {
+	if g.schedule.limit != 0 && Now() >= g.schedule.limit || peerClosed(g.connections) {
 		wake(os.Getppid())
 	}
 	if Now() < g.Deadline-g.schedule.grace {

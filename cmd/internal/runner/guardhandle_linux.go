@@ -58,10 +58,9 @@ func startGuard(cfg *Config) (*guardHandle, error) {
 	return nil, fmt.Errorf("cannot start this program again to run the command: %w", err)
 }
 
-// peerClosed reports whether the agent has closed the connection. It returns false if there is no
-// connection.
-func peerClosed(connection []int) bool {
-	return slices.ContainsFunc(connection, func(fd int) bool {
+// peerClosed reports whether the agent has closed any of the connections.
+func peerClosed(connections []int) bool {
+	return slices.ContainsFunc(connections, func(fd int) bool {
 		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}, 0)
 		return err == nil && n > 0
 	})
@@ -151,9 +150,9 @@ func (g *guardHandle) send(kind messageKind, value time.Duration) bool {
 }
 
 // suspend notifies the guard process that this process is about to be suspended. It passes on the
-// connection to the agent, which the guard watches meanwhile.
-func (g *guardHandle) suspend(connection []int) {
-	if len(connection) == 0 || unix.Sendmsg(g.control, message{kind: orderSuspend}.bytes(), unix.UnixRights(connection...), nil, 0) != nil {
+// connections to the agent, which the guard watches meanwhile.
+func (g *guardHandle) suspend(connections []int) {
+	if len(connections) == 0 || unix.Sendmsg(g.control, message{kind: orderSuspend}.bytes(), unix.UnixRights(connections...), nil, 0) != nil {
 		g.send(orderSuspend, 0)
 	}
 }

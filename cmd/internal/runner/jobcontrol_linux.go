@@ -137,20 +137,21 @@ func (s *supervisor) suspend(target int, sig unix.Signal) {
 	s.guard.send(orderResume, 0)
 }
 
-// sleep stops target until this process is continued. It returns true if the agent has closed the
+// sleep stops target until this process is continued. It returns true if the agent has closed a
 // connection. In that case the guard process, not the user, has probably sent SIGCONT, and the
 // command must stay suspended.
 func (s *supervisor) sleep(target int, sig unix.Signal, continued <-chan os.Signal) bool {
 	const stopTime = 250 * time.Millisecond // The stop signal has taken effect by then.
-	conn, ok := s.awaitAgent(continued)
+	conns, ok := s.awaitAgent(continued)
 	if !ok {
 		return false
 	}
-	if conn != nil {
+	var connections []int
+	for _, conn := range conns {
 		defer func() { _ = conn.Close() }()
+		connections = append(connections, duplicate(conn)...)
 	}
-	connection := duplicate(conn)
-	s.guard.suspend(connection)
+	s.guard.suspend(connections)
 	_ = unix.Kill(target, sig)
 	select {
 	case <-continued:
@@ -161,24 +162,24 @@ func (s *supervisor) sleep(target int, sig unix.Signal, continued <-chan os.Sign
 		}
 	}
 	// The shell's fg command passes the terminal to the job.
-	ended := peerClosed(connection) && !s.terminal.isOurs()
-	closeAll(connection...)
+	ended := peerClosed(connections) && !s.terminal.isOurs()
+	closeAll(connections...)
 	s.awaitRenewal()
 	return ended
 }
 
-// awaitAgent returns a connection to the agent, which it opens with Config.Monitor. Without one,
+// awaitAgent returns connections to the agent, which it opens with Config.Monitor. Without them,
 // the suspended job would not notice a forced unlock. awaitAgent gives up if the job is continued
 // or the command must be terminated.
-func (s *supervisor) awaitAgent(continued <-chan os.Signal) (conn net.Conn, ok bool) {
+func (s *supervisor) awaitAgent(continued <-chan os.Signal) (conns []net.Conn, ok bool) {
 	const pause = 20 * time.Millisecond
 	if s.cfg.Monitor == nil {
 		return nil, true
 	}
 	for len(continued) == 0 && !async.IsClosed(s.cfg.Lease.Lost()) && Now() < s.schedule.due(s.cfg.Lease.Deadline()) {
 		s.sendDeadline()
-		if conn, err := s.cfg.Monitor(); err == nil {
-			return conn, true
+		if conns, err := s.cfg.Monitor(); err == nil {
+			return conns, true
 		}
 		time.Sleep(pause)
 	}

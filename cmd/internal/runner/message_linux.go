@@ -20,7 +20,7 @@ const (
 	orderTerminate                        // Terminate the command, and kill it before the deadline in value.
 	orderForward                          // Forward the signal in value to the command.
 	orderCleanUp                          // Terminate the processes that the command has left behind.
-	// The sender is about to be suspended. A connection to the agent may be attached.
+	// The sender is about to be suspended. Connections to the agent may be attached.
 	orderSuspend
 	orderResume // The sender is no longer suspended, so continue the command.
 	orderExit   // Exit, and leave the remaining processes running.
@@ -79,7 +79,7 @@ func sendMessage(fd int, r message) error {
 // returns unix.EAGAIN if there is no message, and io.EOF if the writer has exited.
 func receiveMessage(fd int) (r message, passed []int, err error) {
 	var b [messageSize]byte
-	rights := make([]byte, unix.CmsgSpace(4))
+	rights := make([]byte, unix.CmsgSpace(4*MaxLocks))
 	for {
 		n, size, _, _, err := unix.Recvmsg(fd, b[:], rights, unix.MSG_CMSG_CLOEXEC)
 		switch {

@@ -17,6 +17,9 @@ var ErrNotRegistered = errors.New("the command was not run, because it could not
 // ErrGuardGone means that the command was killed because its parent, the guard process, died.
 var ErrGuardGone = errors.New("the guard process of the command was killed, and so was the command")
 
+// MaxLocks is the number of locks under which one command can run.
+const MaxLocks = 64
+
 // These are the exit statuses that shells use.
 const (
 	statusCannotExecute = 126
@@ -54,10 +57,10 @@ type Config struct {
 	Env                   []string
 	Stdin, Stdout, Stderr *os.File // The command inherits these files.
 	Lease                 Lease
-	// Monitor opens a connection that the agent closes when the lease ends or the agent stops. A
-	// helper process watches the connection while this process is suspended together with the
-	// command. Monitor may be nil.
-	Monitor func() (net.Conn, error)
+	// Monitor opens one connection for each lock, at most MaxLocks, which the agent closes when that
+	// lock is lost or the agent stops. A helper process watches the connections while this process is
+	// suspended together with the command. Monitor may be nil.
+	Monitor func() ([]net.Conn, error)
 	// Grace is the time between SIGTERM and SIGKILL, and between SIGKILL and the deadline.
 	Grace time.Duration
 	// Limit is the time at which the command is terminated even if the lease is healthy. Zero means

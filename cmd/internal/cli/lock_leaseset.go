@@ -1,0 +1,127 @@
+package cli
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/runner"
+	"github.com/treequorum/dmutex/dmutex/client"
+)
+
+// giveUpTime limits the release calls after a lease was lost. It is short because the agent is
+// usually unavailable then.
+const giveUpTime = 100 * time.Millisecond
+
+// leaseSet adapts the leases of all locks of a command to [runner.Lease]. The set ends with the
+// first of its leases.
+type leaseSet struct {
+	run      *lockRun
+	each     []*commandLease // One for each lock, in the order of the command line.
+	renewed  chan struct{}
+	attached chan struct{} // Closed when all locks are acquired, and the fields below are set.
+
+	held  client.Leases
+	lost  <-chan struct{}
+	grace time.Duration
+}
+
+func newLeaseSet(run *lockRun) *leaseSet {
+	s := &leaseSet{run: run, attached: make(chan struct{}), renewed: make(chan struct{}, 1)}
+	for range run.opts.names {
+		s.each = append(s.each, &commandLease{set: s})
+	}
+	return s
+}
+
+func (s *leaseSet) attach(held client.Leases) {
+	for _, lease := range held {
+		s.each[slices.Index(s.run.opts.names, lease.Name())].Lease = lease
+	}
+	s.held, s.lost = held, held.Context().Done()
+	s.grace = cmp.Or(s.run.opts.grace, s.ttl()/12)
+	close(s.attached)
+}
+
+func (s *leaseSet) ttl() time.Duration { return s.held[0].TTL() }
+
+// Deadline implements [runner.Lease]. It returns the earliest deadline.
+func (s *leaseSet) Deadline() time.Duration {
+	earliest := s.held[0].Deadline()
+	for _, lease := range s.held[1:] {
+		earliest = min(earliest, lease.Deadline())
+	}
+	return earliest
+}
+
+// Lost implements [runner.Lease].
+func (s *leaseSet) Lost() <-chan struct{} { return s.lost }
+
+// Draining implements [runner.Lease]. All leases have the same agent, so any of them can report it.
+func (s *leaseSet) Draining() <-chan struct{} { return s.held[0].Draining() }
+
+// Renewed implements [runner.Lease].
+func (s *leaseSet) Renewed() <-chan struct{} { return s.renewed }
+
+// weakest returns a lease that has ended, or else the lease with the earliest deadline.
+func (s *leaseSet) weakest() *commandLease {
+	if i := slices.IndexFunc(s.each, func(l *commandLease) bool { return l.Context().Err() != nil }); i >= 0 {
+		return s.each[i]
+	}
+	return slices.MinFunc(s.each, func(a, b *commandLease) int { return cmp.Compare(a.Deadline(), b.Deadline()) })
+}
+
+// awaitUsable blocks until the deadline is far enough away that a command would not be terminated
+// immediately. While members are down, a new lease can be short at first.
+func (s *leaseSet) awaitUsable(ctx context.Context) error {
+	for l := s.weakest(); l.Remaining() <= 2*s.grace; l = s.weakest() {
+		select {
+		case <-s.renewed:
+		case <-time.After(l.Remaining()):
+			return l.notStarted()
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
+}
+
+// register reports the command to the agent, once for each lease.
+func (s *leaseSet) register(ctx context.Context, g runner.Group) error {
+	command := client.Command{Group: client.Process{PID: g.ID, Start: g.LeaderStart}, Guard: client.Process{PID: g.Guard, Start: g.GuardStart}}
+	for _, lease := range s.held {
+		if err := lease.Register(ctx, command); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// monitor opens one connection for each lease. See [client.Lease.Monitor].
+func (s *leaseSet) monitor(ctx context.Context) (conns []net.Conn, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, s.grace)
+	defer cancel()
+	for _, lease := range s.held {
+		conn, err := lease.Monitor(ctx)
+		if err != nil {
+			for _, opened := range conns {
+				_ = opened.Close()
+			}
+			return nil, err
+		}
+		conns = append(conns, conn)
+	}
+	return conns, nil
+}
+
+// giveUp releases the leases after their work was aborted, so that waiters need not wait for them to
+// expire. Only the weakest lease counts as lost. giveUp returns its argument exit unchanged.
+func (s *leaseSet) giveUp(ctx context.Context, exit error) error {
+	ctx, cancel := context.WithTimeout(ctx, giveUpTime)
+	defer cancel()
+	_ = s.weakest().GiveUp(ctx)
+	_ = s.held.Unlock(ctx)
+	return exit
+}

@@ -1,0 +1,113 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"time"
+)
+
+// errEarlierLost ends the wait for a lock because a lock that was acquired before it has ended.
+var errEarlierLost = errors.New("dmutex: an earlier lock was lost")
+
+// Leases are the leases of [Client.LockAll], sorted by the names of their locks.
+type Leases []*Lease
+
+// LockAll acquires several locks, each with its own options:
+//
+//	leases, err := agent.LockAll(ctx, map[string]client.Options{from: {}, to: {}})
+//
+// It acquires the locks one by one, sorted by name, so that callers cannot deadlock each other. If
+// a lock is lost while LockAll waits for a later one, LockAll releases all locks and begins again.
+// Each MaxWait counts from the call of LockAll.
+//
+// LockAll blocks and fails like [Client.Lock]. After an error, no lock is held. Otherwise the caller
+// must call [Leases.Unlock].
+func (c *Client) LockAll(ctx context.Context, locks map[string]Options) (Leases, error) {
+	return c.lockAll(ctx, locks, false)
+}
+
+// TryLockAll is like [Client.LockAll], but acquires each lock like [Client.TryLock].
+func (c *Client) TryLockAll(ctx context.Context, locks map[string]Options) (Leases, error) {
+	return c.lockAll(ctx, locks, true)
+}
+
+func (c *Client) lockAll(ctx context.Context, locks map[string]Options, try bool) (Leases, error) {
+	if len(locks) == 0 {
+		return nil, &Error{Code: CodeBadRequest, Message: "LockAll needs at least one lock"}
+	}
+	var held Leases
+	for names, start := slices.Sorted(maps.Keys(locks)), time.Now(); len(held) < len(names); {
+		name := names[len(held)]
+		err := held.add(ctx, &acquisition{client: c, name: name, opts: locks[name], try: try, start: start})
+		if err == nil {
+			continue
+		}
+		_ = held.Unlock(context.WithoutCancel(ctx)) // If this fails, the leases expire.
+		if held = nil; !errors.Is(err, errEarlierLost) {
+			return nil, err
+		}
+	}
+	return held, nil
+}
+
+// add acquires one more lock. It returns errEarlierLost if one of the leases ends meanwhile, or if
+// the agent begins to drain and therefore waits for the leases.
+func (ls *Leases) add(ctx context.Context, a *acquisition) error {
+	earlier := *ls
+	if len(earlier) > 0 {
+		var cancel context.CancelCauseFunc
+		ctx, cancel = context.WithCancelCause(ctx)
+		defer cancel(nil)
+		go func() {
+			select {
+			case <-earlier.Context().Done():
+			case <-earlier[0].Draining():
+			case <-ctx.Done():
+			}
+			cancel(errEarlierLost)
+		}()
+	}
+	lease, err := a.run(ctx)
+	if err != nil {
+		return err
+	}
+	*ls = append(earlier, lease)
+	// The context of a supervised lease does not end at its deadline.
+	if slices.ContainsFunc(earlier, func(l *Lease) bool { return l.Remaining() == 0 }) {
+		return errEarlierLost
+	}
+	return nil
+}
+
+// Context returns a context that is canceled when the first of the leases ends, with the cause of
+// that lease's context. Each call creates a context that is in use until then, so keep the result.
+func (ls Leases) Context() context.Context {
+	if len(ls) == 1 {
+		return ls[0].Context()
+	}
+	ctx, cancel := context.WithCancelCause(context.WithoutCancel(ls[0].ctx))
+	for _, l := range ls {
+		l.propagateEnd(cancel)
+	}
+	return ctx
+}
+
+// propagateEnd calls cancel when the lease ends. If the lease has already ended, it does so before
+// it returns.
+func (l *Lease) propagateEnd(cancel context.CancelCauseFunc) {
+	end := func() { cancel(context.Cause(l.ctx)) }
+	if context.AfterFunc(l.Context(), end); l.ctx.Err() != nil {
+		end()
+	}
+}
+
+// Unlock calls [Lease.Unlock] for each lease, last one first, and joins the errors.
+func (ls Leases) Unlock(ctx context.Context) error {
+	var errs []error
+	for _, l := range slices.Backward(ls) {
+		errs = append(errs, l.Unlock(ctx))
+	}
+	return errors.Join(errs...)
+}

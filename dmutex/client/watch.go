@@ -1,0 +1,53 @@
+package client
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+// watchPause is the time between two polls of Watch while the holders are unknown.
+const watchPause = 200 * time.Millisecond
+
+type holdersResponse struct {
+	Index   string          `json:"index"`
+	Holders []status.Holder `json:"holders"`
+}
+
+// Watch yields the current holders of a lock, and then the holders after each change: nobody, one
+// exclusive holder, all readers, or the holders of a semaphore's slots. It may skip a short lease.
+// The caller owns each slice. The result is a hint, and never a right to act: a holder that has died
+// is shown until its lease has expired.
+//
+//	for holders, err := range agent.Watch(ctx, "leader") {
+//		if err == nil && len(holders) > 0 {
+//			log.Print("the leader is at ", holders[0].Label)
+//		}
+//	}
+//
+// If the agent is unavailable or has no quorum, Watch yields one error, keeps trying, and yields the
+// holders when they are known again. Any other error, such as an invalid name, ends the sequence.
+// Each error is an [*Error] or an [*UnreachableError]. The sequence ends without an error when ctx
+// is done.
+func (c *Client) Watch(ctx context.Context, name string) iter.Seq2[[]status.Holder, error] {
+	return func(yield func([]status.Holder, error) bool) {
+		for index, failed := "", false; ; {
+			var response holdersResponse
+			target := fmt.Sprintf("%s/holders?index=%s&wait_ms=%d", lockPath(name), url.QueryEscape(index), pollTime.Milliseconds())
+			err := c.do(ctx, http.MethodGet, target, "", nil, &response, acquireTimeout)
+			final := err != nil && !isTemporary(err) && CodeOf(err) != CodeNoQuorum
+			changed := final || response.Index != index || (err != nil) != failed
+			if ctx.Err() != nil || changed && !yield(response.Holders, err) || final {
+				return
+			}
+			if index, failed = response.Index, err != nil; index == "" {
+				sleep(ctx, watchPause)
+			}
+		}
+	}
+}
