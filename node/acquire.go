@@ -159,11 +159,11 @@ func (rq *requester) sendRequests(r *request) {
 		pr.sentInfo = r.callerInfo()
 		pr.resend = false
 		rq.mutateRetry(pr, mutant.OneRequest)
-		rq.sendToMember(p, &Message{
+		pr.announced = r.state == requestHolding
+		rq.sendToMember(p, pr.sentInfo.describe(&Message{
 			Type: MsgRequest, Lock: r.local.name, ID: r.id, RequestTime: r.time,
-			Holding: r.state == requestHolding, Label: pr.sentInfo.label, PID: pr.sentInfo.pid,
-			Since: r.heldFor(rq.now),
-		})
+			Holding: r.state == requestHolding, Since: r.heldFor(rq.now),
+		}))
 	}
 }
 

@@ -42,7 +42,7 @@ type admin struct {
 
 // adminLimits holds the rate limits for admin messages. Force has a separate limit, so that a busy
 // status page cannot prevent an operator from ending a lease.
-type adminLimits struct{ inspect, force bucket }
+type adminLimits struct{ inspect, force, watch bucket }
 
 // bucket is a leaky bucket, represented by the time at which it will be empty.
 type bucket struct{ emptyAt Instant }
@@ -126,9 +126,13 @@ func (ad *admin) handle(m *Message) {
 			Type: MsgInspection, To: m.From, ToIncarnation: m.FromIncarnation, Round: m.Round,
 			Report: ad.node.report(m.Lock, m.After),
 		})
-		if s := ad.grantedClient(m.Lock); s != nil {
-			ad.relay(m, s, ad.node.locks[m.Lock].grant.requestID(), false)
+		if q := ad.grantedClient(m.Lock); q != nil {
+			ad.relay(m, q.session, q.requestID(), false)
 		}
+	case MsgWatch:
+		ad.node.watchTable.handleWatch(m)
+	case MsgWatchReply:
+		ad.node.observer.handleReply(m)
 	case MsgForce:
 		ad.handleForce(m)
 	case MsgRelayed:
@@ -158,7 +162,7 @@ func (ad *admin) accepts(m *Message) bool {
 		ad.refuse(m, ReasonNotMember)
 		return false
 	}
-	if probe := m.Type == MsgInspect && m.Round == 0; !probe && ad.overLimit(m) {
+	if probe := m.Type == MsgInspect && m.Round == 0; !probe && m.Type != MsgWatch && ad.overLimit(m) {
 		ad.countRule(36)
 		return false
 	}
@@ -187,14 +191,14 @@ func (ad *admin) overLimit(m *Message) bool {
 	return false
 }
 
-// grantedClient returns the session of the client that has the grant for a lock. It returns nil if
-// the lock is free or granted to a member, because members can be inspected directly.
-func (ad *admin) grantedClient(lock string) *session {
+// grantedClient returns the request of the client that has the exclusive grant for a lock. It
+// returns nil if the lock is free, shared or granted to a member. Members can be inspected directly.
+func (ad *admin) grantedClient(lock string) *queuedRequest {
 	l := ad.node.locks[lock]
-	if l == nil || l.grant == nil || ad.peer(l.grant.session.key.name) != nil {
+	if l == nil || len(l.grants) == 0 || l.isShared() || ad.peer(l.grants[0].session.key.name) != nil {
 		return nil
 	}
-	return l.grant.session
+	return l.grants[0]
 }
 
 // relay forwards an Inspect or a Force to a node that requests locks from this member. The original
@@ -269,8 +273,8 @@ func (ad *admin) defersForce(lock string, id RequestID) bool {
 	if ad.mutants.Has(mutant.UnclaimedForced) {
 		return false
 	}
-	l := ad.node.locals[lock]
-	return l != nil && l.req.id == id && l.lease != nil && l.lease.unclaimed()
+	l := ad.node.withRequest(lock, id)
+	return l != nil && l.lease != nil && l.lease.unclaimed()
 }
 
 // endForced ends the specified lease of this node as lost (R35), and leaves any other lease alone.
@@ -282,8 +286,8 @@ func (ad *admin) endForced(lock string, id RequestID, lease CallID, forcedBy str
 			return true
 		}
 	}
-	l := ad.node.locals[lock]
-	if l == nil || l.lease == nil || id != l.req.id || lease != 0 && l.lease.id != lease {
+	l := ad.node.withRequest(lock, id)
+	if l == nil || l.lease == nil || lease != 0 && l.lease.id != lease {
 		return false
 	}
 	ad.countRule(35)

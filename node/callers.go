@@ -24,6 +24,12 @@ type CallOptions struct {
 	// Resumable declares that the program that wants the lock is a separate process, which survives
 	// a restart of this node. [Node.Suspend] saves such a call for the node's next process.
 	Resumable bool
+	// Shared makes the caller a reader, which may hold the lock together with other readers (R57).
+	// Its lease has no fencing token and no value.
+	Shared bool
+	// Limit makes the lock a semaphore with 1 to [MaxSlots] slots, of which the call acquires one
+	// (R59). Its lease has no value. Zero means a mutex. Limit must be zero if Shared is set.
+	Limit int
 }
 
 // caller is one call of Lock, and the lease that results from it.
@@ -43,40 +49,64 @@ type caller struct {
 	calledAt      Instant  // When the call began.
 	pending       bool     // The caller has the lease but has not been notified yet.
 	local         *localLock
+	limitReported bool // EventLimitMismatch has been emitted.
+
+	// The semaphore call on whose behalf this caller waits, or nil. Such a caller has the ID of that
+	// call, emits no events and is not in callTable.byID.
+	semaphore *semaphoreCall
+	failure   FailureReason // Why a caller with a semaphore has failed, or empty.
 }
+
+func (c *caller) hasLease() bool { return c.local.lease == c }
+
+// isQueued reports whether a caller with a semaphore has found its lock taken.
+func (c *caller) isQueued() bool { return c.reported.Queued }
+
+// isTurn reports whether the caller only waits for, or holds, the turn at a semaphore.
+func (c *caller) isTurn() bool { return c.semaphore != nil && c.semaphore.turn == c }
+
+func (l *localLock) isShare() bool { return parseName(l.name).Role == RoleShare }
 
 // tryDeadline returns when a TryLock fails.
 func (c *caller) tryDeadline() Instant { return min(c.tryUntil, cmp.Or(c.busyAt, c.tryUntil)) }
 
-// startCall adds a caller to the local queue of a lock, and starts a request if there is none.
+// startCall starts a call of any kind, unless the node is closed or overloaded.
 func (rq *requester) startCall(call CallID, lock string, opt CallOptions) {
+	name, room := lock, true
+	if opt.Shared {
+		name, room = rq.unusedShare(lock)
+	}
 	switch {
 	case rq.closed || rq.stopped:
 		rq.emit(Event{Type: EventFailed, Call: call, Lock: lock, Failure: FailClosed})
 		return
-	case len(rq.callers.byID) >= rq.cfg.Limits.Calls: // R32
+	case !room || len(rq.callers.byID)+len(rq.semaphores.waiting) >= rq.cfg.Limits.Calls: // R32
 		rq.countRule(32)
 		rq.emit(Event{Type: EventFailed, Call: call, Lock: lock, Failure: FailOverloaded})
 		return
 	}
-	l := rq.locals[lock]
-	if l == nil {
-		l = &localLock{name: lock}
-		rq.locals[lock] = l
-	}
 	c := &caller{
-		id: call, info: callerInfo{opt.Label, max(0, opt.PID)}, try: opt.Try,
+		id: call, info: callerInfo{opt.Label, max(0, opt.PID), opt.Limit}, try: opt.Try,
 		longHold: opt.LongHold, watch: opt.Watch, resumable: opt.Resumable, calledAt: rq.now,
-		local: l,
+	}
+	if opt.Limit > 1 {
+		rq.semaphores.start(lock, c)
+		return
 	}
 	rq.callers.byID[call] = c
-	l.queue = append(l.queue, c)
+	rq.enqueue(c, name)
+}
+
+// enqueue adds a caller to the local queue of a lock, and starts a request if there is none.
+func (rq *requester) enqueue(c *caller, name string) {
+	l := rq.local(name)
+	c.local, l.queue = l, append(l.queue, c)
 	switch {
-	case opt.Try && l.lease != nil: // R26
+	case c.try && l.lease != nil: // R26
 		rq.callers.fail(l, failTries)
 	case l.req == nil:
 		rq.newRequest(l)
-	case opt.Try, opt.Watch, l.req.state == requestCached:
+	case c.try, c.watch, c.semaphore != nil, l.req.state == requestCached:
 		rq.mark(l.req)
 	}
 }
@@ -84,12 +114,21 @@ func (rq *requester) startCall(call CallID, lock string, opt CallOptions) {
 // cancel fails a Lock call for which no EventAcquired has been emitted. It reports whether there
 // was such a call.
 func (rq *requester) cancel(call CallID) bool {
+	if s := rq.semaphores.waiting[call]; s != nil {
+		rq.semaphores.cancel(s)
+		return true
+	}
 	c := rq.callers.byID[call]
-	if c == nil || c.local.lease == c && !c.pending {
+	if c == nil || c.hasLease() && !c.pending {
 		return false
 	}
-	l := c.local
-	failure, hasLease := rq.callers.failureReason(l.req), l.lease == c
+	rq.abort(c, rq.callers.failureReason(c.local.req))
+	return true
+}
+
+// abort fails one caller that has not been notified of a lease.
+func (rq *requester) abort(c *caller, failure FailureReason) {
+	l, hasLease := c.local, c.hasLease()
 	// The lock was assigned to this call, but EventAcquired has not been emitted yet. Put the call
 	// back into the queue, so that it fails like any other waiter.
 	if hasLease {
@@ -106,7 +145,25 @@ func (rq *requester) cancel(call CallID) bool {
 	} else {
 		rq.mark(l.req)
 	}
-	return true
+}
+
+// notifyAcquired notifies the caller of its lease.
+func (rq *requester) notifyAcquired(r *request, until Instant) {
+	c := r.local.lease
+	if c.semaphore != nil {
+		rq.semaphores.promote(c)
+	}
+	c.pending = false
+	rq.stats.Acquired++
+	e := Event{
+		Type: EventAcquired, Call: c.id, Lock: r.local.name, ID: r.id, Deadline: until,
+		Grants: rq.validity.validGrants(r, rq.now).Len(),
+	}
+	if r.handoffStart != 0 {
+		e.HandedOff, e.HandoffTime = true, rq.now.Sub(r.handoffStart)
+		r.handoffStart = 0
+	}
+	rq.emit(e)
 }
 
 // unlock ends a lease. The lock is then cached, handed to the next local caller, or released.
@@ -118,7 +175,7 @@ func (rq *requester) unlock(call CallID) bool {
 	c.local.lease = nil
 	rq.valueMachine.End(uint64(call))
 	delete(rq.callers.byID, call)
-	if r := c.local.req; !c.longHold && rq.cache.shouldCache(r) {
+	if r := c.local.req; !c.longHold && c.info.limit == 0 && rq.cache.shouldCache(r) {
 		rq.cache.add(r)
 	} else {
 		rq.passOn(c.local)
@@ -177,6 +234,14 @@ func (ct *callTable) lease(call CallID) *caller {
 	return nil
 }
 
+// exclusiveLease is like lease, but returns nil for a reader and for the holder of a slot.
+func (ct *callTable) exclusiveLease(call CallID) *caller {
+	if c := ct.lease(call); c != nil && c.info.limit == 0 && !c.local.isShare() {
+		return c
+	}
+	return nil
+}
+
 // startLease gives a held lock to the first local caller. notifyAcquired reports the lease later.
 func (ct *callTable) startLease(l *localLock) {
 	c := l.queue[0]
@@ -185,39 +250,34 @@ func (ct *callTable) startLease(l *localLock) {
 	l.lease, c.since, c.pending = c, ct.now, true
 	l.commit = tokenCommit{}
 	ct.table.mark(l.req)
+	ct.wake(c)
 }
 
-// notifyAcquired notifies the caller of its lease once the lease is stable enough to be useful
-// (R19).
+// mayNotify reports whether it is time to notify the caller of its lease, because the lease is now
+// stable enough to be useful (R19).
 //
 // Normally the deadline must be far enough away for all members to reply before it. Otherwise a
 // lease that rests on replies that are about to expire might be lost immediately. A call with
 // CallOptions.LongHold waits for a more distant deadline, which only the grants of a majority can
 // give. Without those grants, one late KeepAlive would interrupt the caller's work. The
 // notification is never delayed by more than timing.notifyBy.
-func (ct *callTable) notifyAcquired(r *request, until Instant, up quorum.Set) {
+func (ct *callTable) mayNotify(r *request, until Instant, up quorum.Set) bool {
 	c := r.local.lease
-	if !c.pending || c.awaitingClaim {
-		return
+	if !c.pending || c.awaitingClaim || c.isTurn() {
+		return false
 	}
 	margin := ct.timing.replyTimeoutFor(ct.maxRoundTrip(up))
 	if c.longHold {
 		margin = ct.timing.longHoldMargin
 	}
-	if until < ct.now.Add(margin) && ct.now < c.since.Add(ct.timing.notifyBy) {
-		return
+	return until >= ct.now.Add(margin) || ct.now >= c.since.Add(ct.timing.notifyBy)
+}
+
+// wake makes the semaphore call of a caller, if there is one, take its next step.
+func (ct *callTable) wake(c *caller) {
+	if c.semaphore != nil {
+		ct.timers.set(c.semaphore, ct.now)
 	}
-	c.pending = false
-	ct.stats.Acquired++
-	e := Event{
-		Type: EventAcquired, Call: c.id, Lock: r.local.name, ID: r.id, Deadline: until,
-		Grants: ct.validity.validGrants(r, ct.now).Len(),
-	}
-	if r.handoffStart != 0 {
-		e.HandedOff, e.HandoffTime = true, ct.now.Sub(r.handoffStart)
-		r.handoffStart = 0
-	}
-	ct.emit(e)
 }
 
 // endLease ends a lease as lost. A caller that was never notified of the lease returns to the head
@@ -227,6 +287,7 @@ func (ct *callTable) endLease(l *localLock, loss LossReason, forcedBy string) {
 	l.lease = nil
 	if c.pending {
 		l.queue = slices.Insert(l.queue, 0, c)
+		ct.wake(c)
 		return
 	}
 	ct.valueMachine.End(uint64(c.id))
@@ -243,6 +304,11 @@ func (ct *callTable) fail(l *localLock, why func(*caller) FailureReason) {
 		failure := why(c)
 		if failure == "" {
 			return false
+		}
+		if c.semaphore != nil {
+			c.failure, c.reported = failure, ct.waitInfo(l)
+			ct.wake(c)
+			return true
 		}
 		ct.emit(Event{
 			Type: EventFailed, Call: c.id, Lock: l.name, ID: l.req.id, Failure: failure,
@@ -326,8 +392,7 @@ func (ct *callTable) waitInfo(l *localLock) WaitInfo {
 		p := &ct.peers[i]
 		switch {
 		case p.client: // The node is no longer a member.
-		// Before the bootstrap, nobody acknowledges KeepAlives, so every node counts as failed.
-		case p.starting && (!p.failed || !ct.latest().Committed()) && !ct.suspected(p):
+		case ct.isStarting(p):
 			info.Starting = append(info.Starting, p.name)
 		case ct.isUp(p):
 		default:
@@ -342,7 +407,7 @@ func (ct *callTable) waitInfo(l *localLock) WaitInfo {
 		info.OwnerHolds = true
 		info.Since = ct.now.Sub(l.lease.since)
 		info.Queued = true
-		info.Label, info.PID = l.lease.info.label, l.lease.info.pid
+		info.Label, info.PID, info.Limit = l.lease.info.label, l.lease.info.pid, l.lease.info.limit
 		return info
 	}
 	var first Timestamp // The request timestamp of the node in info.Owner.
@@ -359,7 +424,8 @@ func (ct *callTable) waitInfo(l *localLock) WaitInfo {
 			info.Owner = pr.owner
 			info.OwnerHolds = pr.ownerHolds
 			info.Since = pr.ownerSince + ct.now.Sub(pr.queuedAt)
-			info.Label, info.PID = pr.ownerInfo.label, pr.ownerInfo.pid
+			info.OwnerShares = pr.ownerShares
+			info.Label, info.PID, info.Limit = pr.ownerInfo.label, pr.ownerInfo.pid, pr.ownerInfo.limit
 		}
 		info.Queued = true
 		info.Ahead = max(info.Ahead, pr.ahead)
@@ -367,26 +433,55 @@ func (ct *callTable) waitInfo(l *localLock) WaitInfo {
 	return info
 }
 
-// notifyWaiters emits EventWaiting for each waiting call that set CallOptions.Watch, if the call's
-// WaitInfo has changed.
+// notifyWaiters reports what a request waits for to the callers that need to know.
 func (ct *callTable) notifyWaiters(r *request) {
-	watched := slices.ContainsFunc(r.local.queue, func(c *caller) bool { return c.watch })
-	if !watched {
+	l := r.local
+	interested := func(c *caller) bool { return c.watch || c.semaphore != nil }
+	if len(l.queue) == 0 || !slices.ContainsFunc(l.queue, interested) && !r.behindSemaphore() {
 		return
 	}
-	info := ct.waitInfo(r.local)
-	for _, c := range r.local.queue {
-		if c.watch && !c.awaitingClaim && !sameWaitInfo(c.reported, info) {
+	info := ct.waitInfo(l)
+	for _, c := range l.queue {
+		if c.semaphore == nil {
+			ct.notifyWaiter(c, l.name, r.id, &info)
+		} else if !sameWaitInfo(&c.reported, &info) {
 			c.reported = info
-			ct.emit(Event{Type: EventWaiting, Call: c.id, Lock: r.local.name, ID: r.id, Wait: info})
+			ct.wake(c)
 		}
 	}
 }
 
+// behindSemaphore reports whether the request's callers wait behind the caller of a semaphore.
+func (r *request) behindSemaphore() bool {
+	for i := range r.progress {
+		if r.progress[i].ownerInfo.limit > 1 {
+			return true
+		}
+	}
+	return r.callerInfo().limit > 1
+}
+
+// notifyWaiter emits EventLimitMismatch if the call waits behind a caller with another limit. It
+// emits EventWaiting if the call set CallOptions.Watch and its WaitInfo has changed.
+func (ct *callTable) notifyWaiter(c *caller, name string, id RequestID, info *WaitInfo) {
+	if c.awaitingClaim {
+		return
+	}
+	if info.Queued && max(1, info.Limit) != max(1, c.info.limit) && !c.limitReported {
+		c.limitReported = true
+		ct.emit(Event{Type: EventLimitMismatch, Call: c.id, Lock: name, ID: id, Wait: *info})
+	}
+	if c.watch && !sameWaitInfo(&c.reported, info) {
+		c.reported = *info
+		ct.emit(Event{Type: EventWaiting, Call: c.id, Lock: name, ID: id, Wait: *info})
+	}
+}
+
 // sameWaitInfo compares all fields except Since, which changes continuously.
-func sameWaitInfo(a, b WaitInfo) bool {
+func sameWaitInfo(a, b *WaitInfo) bool {
 	return a.Queued == b.Queued && a.Owner == b.Owner && a.OwnerHolds == b.OwnerHolds &&
-		a.Label == b.Label && a.PID == b.PID && a.Ahead == b.Ahead &&
+		a.OwnerShares == b.OwnerShares && a.Label == b.Label && a.PID == b.PID && a.Limit == b.Limit &&
+		a.Ahead == b.Ahead &&
 		slices.Equal(a.Unreachable, b.Unreachable) && slices.Equal(a.Starting, b.Starting) &&
 		slices.Equal(a.Mismatched, b.Mismatched)
 }

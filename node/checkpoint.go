@@ -71,7 +71,7 @@ type savedSession struct {
 
 type savedGrant struct {
 	Lock, Label string
-	PID         int `json:",omitzero"`
+	PID, Limit  int `json:",omitzero"`
 	ID, Number  uint64
 	Time        Timestamp
 	Holding     bool
@@ -101,7 +101,7 @@ type savedProgress struct {
 type savedCaller struct {
 	ID              CallID
 	Label           string
-	PID             int `json:",omitzero"`
+	PID, Limit      int `json:",omitzero"`
 	LongHold, Watch bool
 	CalledAt, Since Instant
 }
@@ -155,20 +155,36 @@ func (cp *Checkpoint) membership() membership.State {
 	return s
 }
 
-// distinct reports whether no session, grant, request or call appears twice.
+// distinct reports whether no session, request or call appears twice, and no lock has conflicting
+// grants.
 func (cp *Checkpoint) distinct() bool {
-	type granted string
+	type granted struct {
+		name    string
+		session sessionKey // It is zero unless the grant is a share.
+	}
+	shared := make(map[string]bool) // Whether the grants of each lock are shares.
 	seen, count := make(map[any]bool), 0
 	add := func(key any) { seen[key], count = true, count+1 }
 	for _, s := range cp.Member.Sessions {
 		add(sessionKey{s.Name, s.Inc})
 		for _, g := range s.Grants {
-			add(granted(g.Lock))
+			lock, key := grantedAs(g.Lock), granted{name: g.Lock}
+			if lock != g.Lock {
+				key.session = sessionKey{s.Name, s.Inc}
+			}
+			if wasShared, ok := shared[lock]; g.Number == 0 || ok && wasShared != (lock != g.Lock) {
+				return false
+			}
+			shared[lock] = lock != g.Lock
+			add(key)
 		}
 	}
 	for _, r := range cp.Requests {
 		add(r.Lock)
 		for _, c := range r.Queue {
+			if parseName(r.Lock).Role == RoleQueue && (c.Limit < 2 || c.Limit > MaxSlots) {
+				return false
+			}
 			add(c.ID)
 		}
 		if r.Lease != nil {
@@ -243,11 +259,10 @@ func (mb *member) saveMember() savedMember {
 	for _, name := range sortedKeys(mb.byName) {
 		for _, s := range mb.byName[name] {
 			var grants []savedGrant
-			for _, l := range mb.grantedTo(s) {
-				q := l.grant
+			for _, q := range s.grants() {
 				grants = append(grants, savedGrant{
-					Lock: l.name, Label: q.info.label, PID: q.info.pid, ID: q.id, Number: l.number,
-					Time: q.time, Holding: q.holding, Since: l.since,
+					Lock: q.name, Label: q.info.label, PID: q.info.pid, Limit: q.info.limit, ID: q.id,
+					Number: q.number, Time: q.time, Holding: q.holding, Since: q.since,
 				})
 			}
 			if grants != nil {
@@ -291,14 +306,13 @@ func (mb *member) loadMember(m *savedMember, stopped Instant) {
 		s.resumed = true
 		mb.setVoteRequest(s, saved.WantsMajority)
 		for _, g := range saved.Grants {
+			l := mb.lockState(grantedAs(g.Lock))
 			q := &queuedRequest{
-				session: s, id: g.ID, time: g.Time, holding: g.Holding,
-				info: callerInfo{g.Label, g.PID}, queuedAt: g.Since,
+				session: s, name: g.Lock, shared: g.Lock != l.name, id: g.ID, time: g.Time, holding: g.Holding,
+				info: callerInfo{g.Label, g.PID, g.Limit}, queuedAt: g.Since,
+				grantState: grantState{number: g.Number, since: g.Since},
 			}
-			s.requests[g.Lock] = q
-			mb.locks[g.Lock] = &lockState{
-				name: g.Lock, grant: q, grantState: grantState{number: g.Number, since: g.Since},
-			}
+			s.requests[g.Lock], l.grants = q, append(l.grants, q)
 		}
 	}
 }
@@ -330,10 +344,12 @@ func (rq *requester) saveLease(r *request) *savedLease {
 // loadRequest restores a request. A request that was waiting gets a new ID but keeps its timestamp,
 // and therefore its place in the queues (R50).
 func (rq *requester) loadRequest(saved *savedRequest) {
-	l := &localLock{name: saved.Lock}
-	rq.locals[l.name] = l
+	l := rq.local(saved.Lock)
 	for _, c := range saved.Queue {
 		l.queue = append(l.queue, rq.callers.loadCaller(c, l))
+	}
+	if parseName(l.name).Role == RoleQueue {
+		rq.semaphores.resume(l)
 	}
 	rq.newRequest(l)
 	r, lease := l.req, saved.Lease
@@ -367,8 +383,8 @@ func (rq *requester) loadRequest(saved *savedRequest) {
 
 func (c *caller) save() savedCaller {
 	return savedCaller{
-		ID: c.id, Label: c.info.label, PID: c.info.pid, LongHold: c.longHold, Watch: c.watch,
-		CalledAt: c.calledAt, Since: c.since,
+		ID: c.id, Label: c.info.label, PID: c.info.pid, Limit: c.info.limit, LongHold: c.longHold,
+		Watch: c.watch, CalledAt: c.calledAt, Since: c.since,
 	}
 }
 
@@ -376,7 +392,7 @@ func (c *caller) save() savedCaller {
 // program that made it reconnects (see Node.Claim).
 func (ct *callTable) loadCaller(s savedCaller, l *localLock) *caller {
 	ct.byID[s.ID] = &caller{
-		id: s.ID, info: callerInfo{s.Label, s.PID}, longHold: s.LongHold, watch: s.Watch,
+		id: s.ID, info: callerInfo{s.Label, s.PID, s.Limit}, longHold: s.LongHold, watch: s.Watch,
 		calledAt: s.CalledAt, since: s.Since, resumable: true,
 		awaitingClaim: true, local: l,
 	}

@@ -239,10 +239,10 @@ func survivingPart(n *Node) survivors {
 func removeUngranted(n *Node) {
 	maps.DeleteFunc(n.locks, func(_ string, l *lockState) bool {
 		l.queue = nil
-		return l.grant == nil
+		return len(l.grants) == 0
 	})
 	maps.DeleteFunc(n.sessions, func(_ sessionKey, s *session) bool {
-		maps.DeleteFunc(s.requests, func(lock string, q *queuedRequest) bool { return n.locks[lock] == nil || n.locks[lock].grant != q })
+		maps.DeleteFunc(s.requests, func(_ string, q *queuedRequest) bool { return !q.isGranted() })
 		return len(s.requests) == 0
 	})
 	maps.DeleteFunc(n.byName, func(name string, same []*session) bool {

@@ -158,3 +158,9 @@ func (n *Node) applyHint(p *peer, kind HintKind) {
 	}
 	n.updateUp(p)
 }
+
+// isStarting reports whether a member responds but must not grant locks yet.
+func (sh *shared) isStarting(p *peer) bool {
+	// Before the bootstrap, nobody acknowledges KeepAlives, so every node counts as failed.
+	return p.starting && (!p.failed || !sh.latest().Committed()) && !sh.suspected(p)
+}

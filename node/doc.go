@@ -13,7 +13,7 @@
 //
 // There is no leader and no replicated log. A node has two roles:
 //
-//   - A member grants. For each lock it has one grant to give, and a queue of waiting requests.
+//   - A member grants. For each lock it has one exclusive grant to give, and a queue of waiting requests.
 //   - A requester collects grants from members, and holds the lock while its grants form a quorum.
 //
 // Every node is a requester. A node that is not a voter of the configuration has only that role.
@@ -45,6 +45,10 @@
 //	configuration    One version of the set of voters. See package membership.
 //	voter            A member of a configuration, identified by its name and its directory ID.
 //	ceiling          A written bound on the fencing tokens that a member has accepted.
+//	share            A reader's request. It is a lock of its own, in the queue of the shared lock.
+//	slot             One of the locks that make up a semaphore.
+//	turn             The lock at which the callers of a full semaphore wait.
+//	observer         A node that watches who holds a lock.
 //	named version    The version under which a member's replies count. Each reply carries it.
 //
 // # Reading the code
@@ -53,6 +57,7 @@
 // node. The member is in member.go, session.go and member_grants.go. The requester is in
 // requester.go, which lists its other files. validity.go contains the safety rule. A reader who is
 // not interested in changes of the members can skip versions.go, reconfigure.go and disk.go.
+// name.go, semaphore.go, watchers.go and observer.go add the other kinds of locks, and watches.
 // Package value keeps a durable value for each lock, and values.go connects it to the node.
 //
 // # Messages
@@ -97,6 +102,8 @@
 //	Forced         to requester  Carries the holder's reply.
 //	Relay          to requester  Forwards a Force to a holder, or an Inspect to a client.
 //	Relayed        to member     Carries the reply to a Relay.
+//	Watch          to member     Starts or renews the watch of a lock.
+//	WatchReply     to requester  Lists the grants of a watched lock.
 //
 // One more type shares the connections, but the driver handles it and the core ignores it.
 //
@@ -109,8 +116,8 @@
 //
 // Members grant by these rules:
 //
-//	R1  One grant at a time
-//	    - A member has at most one grant for each lock.
+//	R1  One exclusive grant at a time
+//	    - A member grants a lock either to one exclusive request, or to any number of shares.
 //	    - Each grant has a higher number than the previous one.
 //	R2  Queue order
 //	    - Requests of holders come first. Other requests are ordered by timestamp, and then by a
@@ -130,14 +137,15 @@
 //	R5  Superseded requests
 //	    - A higher ID from a requester ends its earlier request for the same lock.
 //	R6  Inquire
-//	    - A member sends Inquire while a waiting request has priority over the granted one.
+//	    - A member sends Inquire for each grant over which a waiting request has priority.
+//	    - A share causes no Inquire for another share.
 //	R7  Yield
 //	    - A Yield takes effect only if it carries the number of the current grant.
 //	    - The member replies with Queued.
 //	R8  Release
 //	    - A Release ends its own request ID and no other, whatever the grant number is.
 //	R9  Validate
-//	    - A member validates its grant while another request waits.
+//	    - A member validates its grants while another request waits.
 //	    - The reply "ended" ends the request.
 //	    - A missing reply does not end the request.
 //	R10 Session timeout
@@ -234,7 +242,8 @@
 //	    - A timestamp is never behind the time that the wall clocks of a majority have reached.
 //	    - Timestamps follow those that the node receives, up to one year beyond that time.
 //	R32 Limits
-//	    - The numbers of queued requests, locks, sessions, high-water marks and callers are bounded.
+//	    - The numbers of queued requests, locks, sessions, high-water marks, callers, shares and
+//	      watches are bounded.
 //	    - A holder is admitted to a queue even if the queue is full.
 //	    - If a node has too many sessions, those without a grant are ended to make room.
 //	R33 Requesting majority votes
@@ -368,10 +377,48 @@
 //	    - The requester re-examines at most 256 of them in each T/512.
 //	    - Pacing never delays a loss (R20).
 //
+// Shared locks and semaphores are built from ordinary locks by these rules:
+//
+//	R57 Shares
+//	    - Each reader requests a share, which its node treats as a lock of its own.
+//	    - A share has the quorum tree of the shared lock, and members queue it at that lock.
+//	    - A share has no fencing token and no value.
+//	R58 Readers and writers use one queue
+//	    - A member grants from the head of the queue for as long as R1 allows it.
+//	    - A share therefore waits behind an earlier exclusive request, even if the lock is shared.
+//	R59 Semaphores
+//	    - A semaphore with the limit N consists of N slots. The first slot is the lock itself.
+//	    - A call first requests one slot, which it chooses pseudorandomly.
+//	    - If that slot is taken, the call withdraws the request and waits for the turn.
+//	    - The call that has the turn requests all slots, and keeps the first one that it acquires.
+//	    - The turn only orders the calls. A call that loses the turn waits for it again.
+//	R60 TryLock of a semaphore
+//	    - A TryLock does not wait for the turn.
+//	    - It requests 1, 3, 7 and so on of the slots, more whenever all of those are taken.
+//
+// Nodes watch locks by these rules:
+//
+//	R61 Watches
+//	    - A member replies to a Watch with the grants of the lock and of its slots.
+//	    - For T after a Watch, it reports each change of those grants, at most 16 times per second.
+//	    - It validates the grants of a watched lock every T/4.
+//	    - A quarantined member does not reply.
+//	R62 Observers
+//	    - An observer renews its watch at every member after T/2, or after T/8 without a reply.
+//	    - It discards a member's reply after 3T/4.
+//	    - It reports a request as a holder if some member has been told that the request holds.
+//	    - It hides a request that a majority of the members has not granted.
+//	    - Of two requests that conflict, it prefers the one with more grants, then the younger one.
+//	    - It reports once that the holders are unknown if fewer than a majority have replied.
+//	R63 Watched holders
+//	    - Grant and Validate report whether the lock is watched.
+//	    - The holder of a watched lock announces itself to the members that have granted it.
+//	    - It requests grants from all members at once, and does not cache the lock.
+//
 // # Invariants
 //
-//	I1 No two nodes hold the same lock at the same instant.
-//	I2 A holder is notified of its loss before another node acquires the lock.
+//	I1 No two callers hold the same lock at the same instant, unless both are readers.
+//	I2 A holder is notified of its loss before a conflicting caller acquires the lock.
 //	I3 Each fencing token of a lock is higher than the token of every earlier lease.
 //	I4 A member's grant belongs to a live session, and the granted request is not in the queue.
 //	I5 A lease does not expire, and is not released, before the highest deadline reported for it.

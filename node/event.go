@@ -50,7 +50,7 @@ const (
 	// or a Write, and Round for a Scan.
 	EventValue
 
-	// The remaining events are emitted only while [Node.Observe] is on.
+	// The events of this group are emitted only while [Node.Observe] is on.
 
 	// EventRequested reports that this node started to request Lock under ID. If the request
 	// replaces a withdrawn one (R23), Previous is the ID of the withdrawn request.
@@ -68,6 +68,19 @@ const (
 	EventEnded
 	// EventQuarantineOver reports that this member may grant locks from now on.
 	EventQuarantineOver
+
+	// The events of this group concern semaphores and watched locks.
+
+	// EventLimitMismatch reports that Call waits behind a caller that uses another limit for Lock.
+	// Wait describes that caller. A mutex has a limit of one. The event occurs once for a call.
+	EventLimitMismatch
+	// EventHolders reports the Holders of a Lock that this node watches. If fewer than a majority of
+	// the members answer, it sets Failure to FailNoQuorum instead, and Wait names the others.
+	EventHolders
+	// EventNewHolder reports that a watched Lock has another exclusive holder. Holders contains the
+	// previous holder and the new one. A voter emits the event if any node watches the lock, and
+	// sets End if it knows how the previous grant ended. A client emits it if it watches the lock.
+	EventNewHolder
 )
 
 // FailureReason explains why a call ended without the lock. The values are public: they appear
@@ -133,10 +146,14 @@ type WaitInfo struct {
 	Owner string
 	// OwnerHolds reports whether Owner is known to hold the lock.
 	OwnerHolds bool
+	// OwnerShares reports whether Owner's caller is a reader.
+	OwnerShares bool
 	// Label is the label of Owner's caller.
 	Label string
 	// PID is the process ID of Owner's caller, or zero if it is unknown.
 	PID int
+	// Limit is the limit of the semaphore of Owner's caller, or zero if it uses no semaphore.
+	Limit int
 	// Since is how long Owner's caller has held the lock, or how long Owner has had the grant.
 	Since Duration
 	// Ahead is the number of requests ahead of this one at the member where the most are ahead.
@@ -155,7 +172,7 @@ type WaitInfo struct {
 type Event struct {
 	Type EventType
 	Call CallID
-	Lock string
+	Lock string    // The name of the lock, which may be an internal one. See LockName.
 	ID   RequestID // The request that the event concerns, or zero if there was none.
 	Peer string
 
@@ -180,13 +197,14 @@ type Event struct {
 	WasGranted bool
 
 	// These fields belong to the remaining events.
-	Text   string
-	Round  uint64
-	Ended  bool
-	Report *Report
-	Value  *value.Result
-	Voters []string
-	Addrs  map[string]string
+	Text    string
+	Round   uint64
+	Ended   bool
+	Report  *Report
+	Value   *value.Result
+	Holders []WaitReport // It is immutable, and stays valid.
+	Voters  []string
+	Addrs   map[string]string
 }
 
 // Output holds the messages that the node wants sent and the events that it wants delivered. Both

@@ -196,7 +196,7 @@ func TestI4_GrantsAndRequestsGoWithTheSession(t *testing.T) {
 	s.keepAlive("y")
 	for _, lock := range []string{"1", "2", "3", "4"} {
 		l := s.n.locks[lock]
-		if l == nil || l.grant.session.key.name != "y" || len(l.queue) != 0 {
+		if l == nil || l.grants[0].session.key.name != "y" || len(l.queue) != 0 {
 			t.Errorf("lock %s: want y alone", lock)
 		}
 	}

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"math"
 	"slices"
 
@@ -50,6 +51,7 @@ func (n *Node) Clone(mutant.Key) *Node {
 	c.highWater.order = slices.Clone(n.highWater.order)
 	c.cloneMember(n)
 	c.cloneRequester(n)
+	c.cloneWatches(n)
 	return c
 }
 
@@ -77,6 +79,7 @@ func (n *Node) cloneMember(from *Node) {
 				return &f
 			})
 			d.ended = [2]map[string]uint64{cloneMap(s.ended[0], identity), cloneMap(s.ended[1], identity)}
+			d.watches = cloneMap(s.watches, identity)
 			n.relinkTimer(d)
 			n.sessions[d.key] = d
 		}
@@ -91,30 +94,49 @@ func (n *Node) cloneMember(from *Node) {
 	n.locks = cloneMap(from.locks, func(l *lockState) *lockState {
 		d := new(lockState)
 		*d = *l
-		entry := func(q *queuedRequest) *queuedRequest { return n.sessions[q.session.key].requests[l.name] }
-		if d.grant != nil {
-			d.grant = entry(l.grant)
-		}
-		d.queue = slices.Clone(l.queue)
-		for i, q := range l.queue {
-			d.queue[i] = entry(q)
-		}
+		entry := func(q *queuedRequest) *queuedRequest { return n.sessions[q.session.key].requests[q.name] }
+		d.grants, d.queue, d.inline = cloneSlice(l.grants, entry), cloneSlice(l.queue, entry), [1]*queuedRequest{}
 		n.relinkTimer(d)
 		return d
+	})
+	n.lockNames = cloneMap(from.lockNames, slices.Clone)
+}
+
+func (n *Node) cloneWatches(from *Node) {
+	n.watchTable.watched = cloneMap(from.watchTable.watched, func(w *watchedLock) *watchedLock {
+		d := *w
+		d.watchers = cloneSlice(w.watchers, func(s *session) *session {
+			if from.sessions[s.key] != s { // The session has ended, so the next poll will remove it.
+				return &session{key: s.key}
+			}
+			return n.sessions[s.key]
+		})
+		n.relinkTimer(&d)
+		return &d
+	})
+	n.observer.watches = cloneMap(from.observer.watches, func(w *watch) *watch {
+		d := *w
+		d.answers = cloneMap(w.answers, identity)
+		n.relinkTimer(&d)
+		return &d
 	})
 }
 
 func (n *Node) cloneRequester(from *Node) {
 	n.callers.byID = make(map[CallID]*caller, len(from.callers.byID))
 	n.requests, n.cache.streaks = slices.Clone(from.requests), cloneMap(from.cache.streaks, identity)
+	n.localNames = cloneMap(from.localNames, slices.Clone)
+	n.semaphores.waiting = cloneMap(from.semaphores.waiting, func(s *semaphoreCall) *semaphoreCall {
+		d := *s
+		d.attempts = slices.Clone(s.attempts)
+		n.relinkTimer(&d)
+		return &d
+	})
 	n.locals = cloneMap(from.locals, func(l *localLock) *localLock {
 		d := new(localLock)
 		*d = *l
-		call := func(c *caller) *caller { e := *c; e.local = d; n.callers.byID[e.id] = &e; return &e }
-		d.queue = slices.Clone(l.queue)
-		for i, c := range l.queue {
-			d.queue[i] = call(c)
-		}
+		call := func(c *caller) *caller { return n.cloneCaller(c, d) }
+		d.queue = cloneSlice(l.queue, call)
 		if l.lease != nil {
 			d.lease = call(l.lease)
 		}
@@ -138,12 +160,36 @@ func (n *Node) cloneRequester(from *Node) {
 	}
 }
 
+// cloneCaller copies a caller of the cloned lock l, and puts the copy where its original is listed.
+func (n *Node) cloneCaller(c *caller, l *localLock) *caller {
+	d := *c
+	d.local, d.semaphore = l, n.semaphores.waiting[c.id]
+	switch s := d.semaphore; {
+	case s == nil:
+		n.callers.byID[d.id] = &d
+	case s.turn == c:
+		s.turn = &d
+	default:
+		s.attempts[slices.Index(s.attempts, c)] = &d
+	}
+	return &d
+}
+
+// cloneSlice copies a slice and clones each element.
+func cloneSlice[V any](s []V, clone func(V) V) []V {
+	c := slices.Clone(s)
+	for i := range c {
+		c[i] = clone(c[i])
+	}
+	return c
+}
+
 // cloneMap copies a map and clones each value. A nil map stays nil.
-func cloneMap[V any](m map[string]V, clone func(V) V) map[string]V {
+func cloneMap[K cmp.Ordered, V any](m map[K]V, clone func(V) V) map[K]V {
 	if m == nil {
 		return nil
 	}
-	c := make(map[string]V, len(m))
+	c := make(map[K]V, len(m))
 	for _, k := range sortedKeys(m) {
 		c[k] = clone(m[k])
 	}
@@ -165,12 +211,12 @@ func (n *Node) ValidGrants(_ mutant.Key, now Instant, lock string) (quorum.Set, 
 // HasRequest reports whether this member has granted or queued a request with the given node name
 // and timestamp.
 func (n *Node) HasRequest(_ mutant.Key, lock, name string, time Timestamp) bool {
-	l := n.locks[lock]
+	l := n.locks[grantedAs(lock)]
 	if l == nil {
 		return false
 	}
 	is := func(q *queuedRequest) bool { return q.time == time && q.session.key.name == name }
-	return l.grant != nil && is(l.grant) || slices.ContainsFunc(l.queue, is)
+	return slices.ContainsFunc(l.grants, is) || slices.ContainsFunc(l.queue, is)
 }
 
 // NextExpiry returns when this member will next end a session or its quarantine, if it receives no

@@ -37,7 +37,9 @@ func (rq *requester) workHolding(r *request) {
 	rq.earliestDeadline = min(rq.earliestDeadline, until)
 	up := rq.upSet()
 	rq.announceHolder(r)
-	rq.callers.notifyAcquired(r, until, up)
+	if rq.callers.mayNotify(r, until, up) {
+		rq.notifyAcquired(r, until)
+	}
 	rq.callers.notifyWaiters(r)
 	all := quorum.All(len(rq.peers))
 	r.byMajority = r.byMajority || d.tree <= rq.now
@@ -45,7 +47,7 @@ func (rq *requester) workHolding(r *request) {
 	late := !rq.cfg.TreeOnly && d.votes < rq.now.Add(rq.timing.voteMargin)
 	switch {
 	case r.targets == all:
-	case r.wantsVotes, r.local.lease.longHold, late, rq.changing(), rq.drainingSince != 0,
+	case r.wantsVotes, r.local.wantsAllGrants(), late, rq.changing(), rq.drainingSince != 0,
 		rq.reliesOnPredecessor(r), rq.now >= r.heldSince.Add(rq.timing.askAll):
 		r.targets = all // R24
 		rq.countRule(24)
@@ -56,6 +58,12 @@ func (rq *requester) workHolding(r *request) {
 	rq.sendRequests(r)
 	rq.tokens.workCommit(r)
 	rq.scheduleHolder(r, until, d.votes)
+}
+
+// wantsAllGrants reports whether the holder requests grants from all members at once. A holder of a
+// watched lock does so because observers hide a holder that a majority has not granted (R63).
+func (l *localLock) wantsAllGrants() bool {
+	return l.req.watched || l.lease.longHold && !l.lease.isTurn()
 }
 
 // reliesOnPredecessor reports whether a request has a grant from a member that has restarted since.
@@ -89,17 +97,17 @@ func (rq *requester) scheduleHolder(r *request, until, votes Instant) {
 }
 
 // announceHolder notifies the granting members when the lock has passed to a different local
-// caller, so that they show the right holder to waiters and operators.
+// caller, so that they show the right holder to waiters and operators. If the lock is watched, it
+// also announces the first holder (R63).
 func (rq *requester) announceHolder(r *request) {
 	info := r.callerInfo()
 	for i := range r.progress {
-		if pr := &r.progress[i]; pr.number != 0 && pr.sentInfo != info {
-			pr.sentInfo, r.announced = info, true
-			rq.sendToMember(&rq.peers[i], &Message{
+		if pr := &r.progress[i]; pr.number != 0 && (pr.sentInfo != info || r.watched && !pr.announced) {
+			pr.sentInfo, pr.announced, r.announced = info, true, true
+			rq.sendToMember(&rq.peers[i], info.describe(&Message{
 				Type: MsgValidateReply, Lock: r.local.name, ID: r.id, RequestTime: r.time,
-				Number: pr.number, State: StateHolding, Label: info.label, PID: info.pid,
-				Since: r.heldFor(rq.now),
-			})
+				Number: pr.number, State: StateHolding, Since: r.heldFor(rq.now),
+			}))
 		}
 	}
 }

@@ -15,8 +15,8 @@ import (
 
 // granted returns the node to which the member has granted "L".
 func (s *solo) granted() string {
-	if l := s.n.locks["L"]; l != nil && l.grant != nil {
-		return l.grant.session.key.name
+	if l := s.n.locks["L"]; l != nil && len(l.grants) > 0 {
+		return l.grants[0].session.key.name
 	}
 	return ""
 }
@@ -117,7 +117,7 @@ func (c *cluster) replay(old []Message, sender string) {
 		n := c.nodes[m.To]
 		n.Step(c.clock(m.To), m)
 		c.collect(m.To)
-		if l := n.locks["L"]; l != nil && (l.grant != nil && l.grant.session.key.name == sender ||
+		if l := n.locks["L"]; l != nil && (len(l.grants) > 0 && l.grants[0].session.key.name == sender ||
 			slices.ContainsFunc(l.queue, func(q *queuedRequest) bool { return q.session.key.name == sender })) {
 			c.tb.Errorf("%s queued %s again because of an old message", m.To, show(&m))
 		}

@@ -7,6 +7,7 @@ import "slices"
 const (
 	MaxReportLocks   = 256 // The number of locks in one report.
 	MaxReportQueue   = 16  // The number of waiting requests listed for one lock.
+	MaxReportHolders = 128 // The number of grants listed for one lock.
 	MaxReportCallers = 8   // The number of local callers listed for one lock.
 	maxReportBytes   = 48 << 10
 )
@@ -36,15 +37,15 @@ type Report struct {
 
 // LockReport is one node's view of one lock.
 type LockReport struct {
-	Name string
+	Name string // The name of the lock, which may be an internal one. See LockName.
 
-	// These fields are the node's view as a member.
-	// The request that has the grant. Its Node is empty if there is none.
-	Granted      WaitReport
-	GrantedHolds bool // The owner of the grant has reported that it holds the lock.
+	// These fields are the node's view as a member. They are zero for a share, because members
+	// list shares under the name of their lock.
+	Grants  []GrantReport // The first granted requests: one exclusive request, or shares.
+	Granted uint32        // The total number of grants, including any left out of Grants.
 	// The highest accepted token, or zero if none is stored for the lock.
 	HighWater          uint64
-	HighWaterFromGrant bool         // The request in Granted proposed the token in HighWater.
+	HighWaterFromGrant bool         // The first request in Grants proposed the token in HighWater.
 	Queue              []WaitReport // The first waiting requests.
 	Queued             uint32       // The total number of waiters, including any left out of Queue.
 
@@ -64,23 +65,39 @@ type LockReport struct {
 
 // WaitReport describes a granted or waiting request at a member.
 type WaitReport struct {
-	Node  string
-	ID    RequestID
-	Label string
-	PID   int
-	Time  Timestamp // The timestamp that orders the request.
-	Since Duration  // How long the request has been granted or queued.
+	Node   string
+	ID     RequestID
+	Label  string
+	PID    int
+	Shared bool      // The request is that of a reader.
+	Limit  int       // The limit of the caller's semaphore, or zero.
+	Slot   int       // The slot of a semaphore that is requested, or zero.
+	Time   Timestamp // The timestamp that orders the request.
+	Since  Duration  // How long the request has been granted or queued.
+}
+
+// sameCaller reports whether both reports describe the same request and the same caller.
+func (w *WaitReport) sameCaller(other *WaitReport) bool {
+	return w.ID == other.ID && w.Label == other.Label && w.PID == other.PID && w.Limit == other.Limit
+}
+
+// GrantReport describes a granted request at a member.
+type GrantReport struct {
+	WaitReport
+	Holds bool // The owner of the grant has reported that it holds the lock.
 }
 
 // CallerReport describes a Lock call that holds or waits on the reporting node.
 type CallerReport struct {
 	Label string
 	PID   int
+	Limit int      // The limit of the caller's semaphore, or zero.
 	Since Duration // How long the caller has held the lock or waited for it.
 }
 
-// Report returns this node's view of one lock. If lock is empty, it returns one page of all locks,
-// starting with the first name that is greater than the argument after.
+// Report returns one page of this node's view of a lock, including its shares and slots. If lock is
+// empty, the page covers all locks. It starts with the first name that is greater than the argument
+// after.
 func (n *Node) Report(now Instant, lock, after string) *Report {
 	n.settle(now)
 	return n.report(lock, after)
@@ -97,33 +114,39 @@ func (n *Node) report(lock, after string) *Report {
 		r.Vote = VoteNone
 		r.QuarantineLeft = max(0, n.quarantine.at.Sub(n.now))
 	}
-	names := []string{lock}
-	if lock == "" {
-		names = firstKeys(n.locks, after, MaxReportLocks+1)
-		names = append(names, firstKeys(n.locals, after, MaxReportLocks+1)...)
-		slices.Sort(names)
-		names = slices.Compact(names)
-	}
 	size := 0
-	for _, name := range names {
+	for _, name := range n.namesToReport(lock, after) {
 		l, used := n.lockReport(name)
 		size += used
 		if len(r.List) == MaxReportLocks || len(r.List) > 0 && size > maxReportBytes {
 			r.More = true
 			break
 		}
-		if l.Granted.Node != "" || l.Queued > 0 || l.State != 0 {
+		if l.Granted > 0 || l.Queued > 0 || l.State != 0 {
 			r.List = append(r.List, l)
 		}
 	}
 	return r
 }
 
+// namesToReport returns the names that a page of a report may cover, in order.
+func (n *Node) namesToReport(lock, after string) []string {
+	var names []string
+	if lock == "" {
+		names = append(firstKeys(n.locks, after, MaxReportLocks+1), firstKeys(n.locals, after, MaxReportLocks+1)...)
+	} else {
+		names = append(n.lockNames.namesOf(lock), n.localNames[lock]...)
+		names = slices.DeleteFunc(names, func(name string) bool { return name <= after })
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
 // These constants are upper bounds on the encoded size of a LockReport and of a WaitReport, without
 // the bytes of their strings.
 const (
 	lockBytes = 210
-	waitBytes = 73
+	waitBytes = 82
 )
 
 // lockReport returns the report for one lock and an upper bound on its encoded size.
@@ -131,17 +154,17 @@ func (n *Node) lockReport(name string) (LockReport, int) {
 	r := LockReport{Name: name}
 	size := lockBytes + len(name)
 	if l := n.locks[name]; l != nil {
-		if l.grant != nil {
-			r.Granted, r.GrantedHolds = n.waitReport(l.grant, l.since), l.holds
+		n.reportGrants(&r, l)
+		for i := range r.Grants {
+			size += waitBytes + len(r.Grants[i].Node) + len(r.Grants[i].Label)
 		}
-		size += len(r.Granted.Node) + len(r.Granted.Label)
 		for _, q := range l.queue[:min(len(l.queue), MaxReportQueue)] {
 			r.Queue = append(r.Queue, n.waitReport(q, q.queuedAt))
 			size += waitBytes + len(q.session.key.name) + len(q.info.label)
 		}
 		r.Queued = uint32(len(l.queue))
 		if f, ok := n.highWater.byLock[name]; ok {
-			r.HighWater, r.HighWaterFromGrant = f.token, l.grant != nil && f.id == l.grant.requestID()
+			r.HighWater, r.HighWaterFromGrant = f.token, len(l.grants) > 0 && f.id == l.grants[0].requestID()
 		}
 	}
 	// A lock whose grants are only kept for the next Lock call has no holder, so it is reported as
@@ -155,11 +178,26 @@ func (n *Node) lockReport(name string) (LockReport, int) {
 	return r, size
 }
 
-func (mb *member) waitReport(q *queuedRequest, since Instant) WaitReport {
-	return WaitReport{
-		Node: q.session.key.name, ID: q.requestID(), Label: q.info.label, PID: q.info.pid,
-		Time: q.time, Since: mb.now.Sub(since),
+// reportGrants adds the grants of a lock to a report, as far as they fit.
+func (mb *member) reportGrants(r *LockReport, l *lockState) {
+	r.Granted += uint32(len(l.grants))
+	for _, q := range l.grants[:min(len(l.grants), MaxReportHolders-len(r.Grants))] {
+		r.Grants = append(r.Grants, GrantReport{mb.waitReport(q, q.since), q.holds})
 	}
+}
+
+func (mb *member) waitReport(q *queuedRequest, since Instant) WaitReport {
+	r := WaitReport{
+		Node: q.session.key.name, ID: q.requestID(), Label: q.info.label, PID: q.info.pid,
+		Shared: q.shared, Limit: q.info.limit, Time: q.time, Since: mb.now.Sub(since),
+	}
+	switch name := parseName(q.name); {
+	case name.Role == RoleSlot:
+		r.Slot = name.Number
+	case name.Role == RoleLock && r.Limit > 0:
+		r.Slot = 1
+	}
+	return r
 }
 
 // reportLocal fills in the requester's view of a lock.
@@ -180,12 +218,12 @@ func (rq *requester) reportLocal(r *LockReport, l *localLock) {
 		}
 		r.CallerCount++
 		r.Callers = append(r.Callers, CallerReport{
-			Label: c.info.label, PID: c.info.pid, Since: rq.now.Sub(c.since),
+			Label: c.info.label, PID: c.info.pid, Limit: c.info.limit, Since: rq.now.Sub(c.since),
 		})
 	}
 	for _, c := range l.queue[:min(len(l.queue), MaxReportCallers-len(r.Callers))] {
 		r.Callers = append(r.Callers, CallerReport{
-			Label: c.info.label, PID: c.info.pid, Since: rq.now.Sub(c.calledAt),
+			Label: c.info.label, PID: c.info.pid, Limit: c.info.limit, Since: rq.now.Sub(c.calledAt),
 		})
 	}
 }

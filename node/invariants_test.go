@@ -3,6 +3,7 @@ package node
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"testing"
 
@@ -11,7 +12,8 @@ import (
 
 // checkInvariants checks the conditions that must hold for a node between any two calls.
 func checkInvariants(n *Node) error {
-	return errors.Join(checkTimers(n), checkLocks(n), checkSessions(n), checkFloors(n), checkRequests(n), checkLayouts(n), checkIdle(n))
+	return errors.Join(checkTimers(n), checkLocks(n), checkSessions(n), checkFloors(n), checkRequests(n), checkLayouts(n),
+		checkNames(n), checkSemaphores(n), checkIdle(n))
 }
 
 // checkLayouts checks that the peers are exactly the voters of the configurations in use.
@@ -35,6 +37,44 @@ func checkLayouts(n *Node) error {
 		return errors.New("a request has not followed the peers")
 	}
 	return nil
+}
+
+// checkNames checks that the indexes list exactly the internal names in use.
+func checkNames(n *Node) error {
+	locks, locals := make(nameIndex), make(nameIndex)
+	for name := range n.locks {
+		locks.add(name)
+	}
+	for name := range n.locals {
+		locals.add(name)
+	}
+	if !maps.EqualFunc(locks, n.lockNames, slices.Equal) || !maps.EqualFunc(locals, n.localNames, slices.Equal) {
+		return fmt.Errorf("the indexes list %q and %q, want %q and %q", n.lockNames, n.localNames, locks, locals)
+	}
+	return nil
+}
+
+// checkSemaphores checks that each waiting call of a semaphore has callers, which wait or hold.
+func checkSemaphores(n *Node) error {
+	for id, s := range n.semaphores.waiting {
+		if s.current() == nil || n.callers.byID[id] != nil {
+			return fmt.Errorf("semaphore call %d requests nothing, or has a slot", id)
+		}
+		for _, c := range append(slices.Clone(s.attempts), s.turn) {
+			if c != nil && (c.semaphore != s || !c.hasLease() && !slices.Contains(c.local.queue, c)) {
+				return fmt.Errorf("semaphore call %d has lost its caller of %q", id, c.local.name)
+			}
+		}
+	}
+	return nil
+}
+
+// isListed reports whether a caller can be found by the ID of its call.
+func isListed(n *Node, c *caller) bool {
+	if s := c.semaphore; s != nil {
+		return n.semaphores.waiting[c.id] == s && (s.turn == c || slices.Contains(s.attempts, c))
+	}
+	return n.callers.byID[c.id] == c
 }
 
 func checkIdle(n *Node) error {
@@ -83,8 +123,8 @@ func checkLocks(n *Node) error {
 // holders counts the granted or queued requests of holders, which are exempt from the queue limit.
 func holders(l *lockState) int {
 	count := 0
-	for _, q := range append([]*queuedRequest{l.grant}, l.queue...) {
-		if q != nil && q.holding {
+	for _, q := range slices.Concat(l.grants, l.queue) {
+		if q.holding {
 			count++
 		}
 	}
@@ -95,25 +135,26 @@ func checkLock(n *Node, name string, l *lockState) error {
 	switch {
 	case l.name != name:
 		return fmt.Errorf("called %q", l.name)
-	case l.grant == nil && (len(l.queue) == 0 || n.nextLive(l) >= 0):
+	case len(l.grants) == 0 && (len(l.queue) == 0 || n.nextLive(l) >= 0):
 		return fmt.Errorf("no grant, though the %d requests in the queue are not all suspected", len(l.queue))
-	case l.grant != nil && (l.number == 0 || l.number > n.grantNumber):
-		return fmt.Errorf("grant number %d of %d", l.number, n.grantNumber)
-	case slices.Contains(l.queue, l.grant):
-		return errors.New("I4: the granted request is in the queue")
+	case len(l.grants) > 1 && slices.ContainsFunc(l.grants, func(q *queuedRequest) bool { return !q.shared }):
+		return fmt.Errorf("R1: an exclusive request is one of %d grants", len(l.grants))
+	case slices.ContainsFunc(l.queue, (*queuedRequest).isGranted):
+		return errors.New("I4: a granted request is in the queue")
 	case len(l.queue)-holders(l) > n.cfg.Limits.Queue:
 		return fmt.Errorf("%d in the queue, %d requests of holders, limit %d", len(l.queue), holders(l), n.cfg.Limits.Queue)
-	case (l.grant != nil && len(l.queue) > 0) != (l.pos > 0):
+	case (len(l.grants) > 0 && len(l.queue) > 0) != (l.pos > 0):
 		return fmt.Errorf("%d wait, timer set: %v", len(l.queue), l.pos > 0)
 	}
-	for i, q := range append([]*queuedRequest{l.grant}, l.queue...) {
-		switch {
-		case q == nil:
+	for i, q := range slices.Concat(l.grants, l.queue) {
+		switch waiter := i - len(l.grants); {
+		case waiter < 0 && (q.number == 0 || q.number > n.grantNumber):
+			return fmt.Errorf("grant number %d of %d", q.number, n.grantNumber)
 		case n.sessions[q.session.key] != q.session || q.session.goodbye:
 			return fmt.Errorf("I4: request %d of %s has no live session", q.id, q.session.key.name)
-		case q.session.requests[name] != q:
+		case q.session.requests[q.name] != q || grantedAs(q.name) != name:
 			return fmt.Errorf("request %d is not that of the session of %s", q.id, q.session.key.name)
-		case i > 1 && q.before(l.queue[i-2]):
+		case waiter > 0 && q.before(l.queue[waiter-1]):
 			return fmt.Errorf("R2: request %d of %s stands behind one that is later", q.id, q.session.key.name)
 		}
 	}
@@ -144,8 +185,8 @@ func checkSessions(n *Node) error {
 		}
 		numbers[s.number] = true
 		for lock, q := range s.requests {
-			l := n.locks[lock]
-			if l == nil || l.grant != q && !slices.Contains(l.queue, q) {
+			l := n.lockOf(q)
+			if l == nil || !slices.Contains(l.grants, q) && !slices.Contains(l.queue, q) {
 				return fmt.Errorf("request %d of %s is not at lock %q", q.id, key.name, lock)
 			}
 		}
@@ -188,9 +229,10 @@ func checkRequests(n *Node) error {
 		if r.index != i || l == nil || l.req != r || n.locals[l.name] != l {
 			return fmt.Errorf("request %d says that it is %d, local %v", i, r.index, l)
 		}
-		calls += len(l.queue)
-		if l.lease != nil {
-			calls++
+		for _, c := range append(slices.Clone(l.queue), l.lease) {
+			if c != nil && c.semaphore == nil {
+				calls++
+			}
 		}
 		if err := checkRequest(n, r); err != nil {
 			return fmt.Errorf("request for %q: %w", l.name, err)
@@ -223,7 +265,7 @@ func checkRequest(n *Node, r *request) error {
 		return errors.New("I2: a lease is kept after its deadline")
 	case l.lease != nil && r.promised < n.earliestDeadline:
 		return fmt.Errorf("R20: the lease ends at %d, but the next check is at %d", r.promised, n.earliestDeadline)
-	case l.lease != nil && n.callers.byID[l.lease.id] != l.lease:
+	case l.lease != nil && !isListed(n, l.lease):
 		return errors.New("the lease is of no call")
 	case r.timer.pos == 0 && (n.pacer.pos == 0 || !slices.Contains(n.pacer.backlog, r)): // R56
 		return errors.New("nothing wakes it")
@@ -231,7 +273,7 @@ func checkRequest(n *Node, r *request) error {
 		return errors.New("withdrawn, not released")
 	}
 	for _, c := range l.queue {
-		if n.callers.byID[c.id] != c || c.local != l {
+		if !isListed(n, c) || c.local != l {
 			return fmt.Errorf("caller %d is lost", c.id)
 		}
 		if c.try && l.lease != nil {
@@ -250,16 +292,18 @@ func checkRequest(n *Node, r *request) error {
 func TestInvariantsAreChecked(t *testing.T) {
 	breaks := map[string]func(n *Node){
 		"timer":    func(n *Node) { n.timers.heap[0].pos = 9 },
-		"grant":    func(n *Node) { l := n.locks["L"]; l.queue = append(l.queue, l.grant) },
+		"grant":    func(n *Node) { l := n.locks["L"]; l.queue = append(l.queue, l.grants[0]) },
 		"order":    func(n *Node) { l := n.locks["L"]; slices.Reverse(l.queue) },
-		"session":  func(n *Node) { delete(n.sessions, n.locks["L"].grant.session.key) },
-		"entries":  func(n *Node) { delete(n.locks["L"].grant.session.requests, "L") },
+		"session":  func(n *Node) { delete(n.sessions, n.locks["L"].grants[0].session.key) },
+		"entries":  func(n *Node) { delete(n.locks["L"].grants[0].session.requests, "L") },
 		"wishes":   func(n *Node) { n.majorityRequests++ },
 		"marks":    func(n *Node) { n.highWater.base = n.highWater.highest + 1 },
 		"position": func(n *Node) { n.requests[0].index = 3 },
 		"lease":    func(n *Node) { n.requests[0].state = requestHolding },
 		"calls":    func(n *Node) { n.callers.byID[99] = &caller{} },
 		"peers":    func(n *Node) { n.peers[0].id = 7 },
+		"names":    func(n *Node) { n.localNames.add(slotName("L", 2)) },
+		"slots":    func(n *Node) { n.semaphores.waiting[99] = new(semaphoreCall) },
 		"inbox":    func(n *Node) { n.inbox = append(n.inbox, Message{}) },
 	}
 	for name, damage := range breaks {

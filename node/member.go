@@ -2,17 +2,19 @@ package node
 
 import "github.com/treequorum/dmutex/node/internal/mutant"
 
-// member is the role that grants locks. It keeps one grant and one queue for each lock, and one
-// session for each node process that requests locks. A node that is only a client also contains
+// member is the role that grants locks. It keeps the grants and one queue for each lock, and
+// one session for each node process that requests locks. A node that is only a client also contains
 // this struct, but refuses every request.
 type member struct {
 	*shared
 	sessionTable
 
 	locks       map[string]*lockState // The locks that have a grant or a queue, by name.
+	lockNames   nameIndex             // The internal names among the keys of locks.
 	queued      int                   // The total length of all queues.
 	grantNumber uint64                // The latest grant number, which is shared by all locks.
 	highWater   highWater             // The fencing tokens that this member has accepted.
+	watchTable  watchTable            // The nodes that watch locks.
 
 	quarantined bool            // The member has just started and must not grant yet (R13).
 	quarantine  quarantineTimer // Fires when the member may begin to grant.
@@ -80,12 +82,13 @@ func (mb *member) serve(p *peer, m *Message) {
 		mb.timers.set(s, mb.now.Add(mb.timing.staleAfter))
 	case MsgGrant, MsgQueued, MsgInquire, MsgValidate, MsgKeepAliveAck, MsgCommitted, MsgHighWater,
 		MsgNotReady, MsgMembership, MsgMembershipReply, MsgValue, MsgValueReply,
-		MsgInspect, MsgInspection, MsgForce, MsgForced, MsgRelay, MsgRelayed, MsgGossip, maxMessageType:
+		MsgInspect, MsgInspection, MsgForce, MsgForced, MsgRelay, MsgRelayed, MsgWatch, MsgWatchReply,
+		MsgGossip, maxMessageType:
 	}
 	if s.skipped { // The requester was passed over while silent, and is back (R2).
 		s.skipped = false
-		for _, lock := range sortedKeys(s.requests) {
-			mb.grantNext(mb.locks[lock])
+		for _, name := range sortedKeys(s.requests) {
+			mb.grantNext(mb.lockOf(s.requests[name]))
 		}
 	}
 }

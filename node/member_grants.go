@@ -10,13 +10,14 @@ import (
 // wait.
 type lockState struct {
 	timer
-	name  string
-	grant *queuedRequest // The request that has the grant (R1), or nil.
-	grantState
-	queue []*queuedRequest // The waiting requests, in the order of R2.
+	name string
+	// The granted requests, oldest first: one exclusive request, or any number of shares (R1).
+	grants []*queuedRequest
+	queue  []*queuedRequest  // The waiting requests, in the order of R2.
+	inline [1]*queuedRequest // The initial storage of grants, which saves an allocation.
 }
 
-// grantState is the state that belongs to the current grant. It is reset for each new grant.
+// grantState is the state that belongs to a grant. It is zero while a request waits.
 type grantState struct {
 	number uint64 // The grant number.
 	// When the granted node's lease began. If that is unknown, when the grant was given.
@@ -26,19 +27,23 @@ type grantState struct {
 	inquired  Instant // When the latest Inquire was sent, or zero.
 }
 
-// lockState returns the state of a lock, and creates it if necessary. It returns nil if the member
-// already has too many locks.
+// isShared reports whether the lock is granted to shares.
+func (l *lockState) isShared() bool { return len(l.grants) > 0 && l.grants[0].shared }
+
+// lockState returns the state of a lock, and creates it if necessary.
 func (mb *member) lockState(name string) *lockState {
 	l := mb.locks[name]
 	if l == nil {
-		if len(mb.locks) >= mb.cfg.Limits.Locks { // R32
-			return nil
-		}
 		l = &lockState{name: name}
+		l.grants = l.inline[:0]
 		mb.locks[name] = l
+		mb.lockNames.add(name)
 	}
 	return l
 }
+
+// lockOf returns the state of the lock at which a request waits or is granted.
+func (mb *member) lockOf(q *queuedRequest) *lockState { return mb.locks[grantedAs(q.name)] }
 
 // handleRequest grants, queues or refuses a request.
 func (mb *member) handleRequest(s *session, m *Message) {
@@ -66,30 +71,38 @@ func (mb *member) handleRequest(s *session, m *Message) {
 		mb.notReady(s, m, ReasonQueueFull)
 		return
 	}
-	l := mb.lockState(m.Lock)
 	if q != nil && m.ID.Counter <= q.id {
-		mb.handleRepeatedRequest(l, q, m)
+		mb.handleRepeatedRequest(mb.lockOf(q), q, m)
 		return
 	}
 	if q != nil { // R5
 		mb.countRule(5)
-		mb.observeEnd(l, q, EndSuperseded)
-		mb.remove(l, q)
+		mb.observeEnd(mb.lockOf(q), q, EndSuperseded)
+		mb.remove(mb.lockOf(q), q)
 	}
-	// R32: a holder is always admitted, because it may need this grant to keep its lease.
-	if l == nil || l.grant != nil && len(l.queue) >= mb.cfg.Limits.Queue && !m.Holding {
+	lock := grantedAs(m.Lock) // R57
+	if !mb.hasRoom(mb.locks[lock], m.Holding) {
 		mb.countRule(32)
 		mb.notReady(s, m, ReasonQueueFull)
 		return
 	}
-	mb.admit(l, s, m)
+	mb.admit(mb.lockState(lock), s, m)
 }
 
-// admit queues a new request, and grants it if the lock is free.
+// hasRoom reports whether a new request fits into a lock's queue, or into the table of locks if l is
+// nil (R32). A holder always fits into a queue, because it may need this grant to keep its lease.
+func (mb *member) hasRoom(l *lockState, holding bool) bool {
+	if l == nil {
+		return len(mb.locks) < mb.cfg.Limits.Locks
+	}
+	return len(l.grants) == 0 || len(l.queue) < mb.cfg.Limits.Queue || holding
+}
+
+// admit queues a new request, and grants it if R1 allows that.
 func (mb *member) admit(l *lockState, s *session, m *Message) {
 	q := &queuedRequest{
-		session: s, id: m.ID.Counter, time: m.RequestTime, holding: m.Holding, info: m.callerInfo(),
-		queuedAt: mb.now,
+		session: s, name: m.Lock, shared: m.Lock != l.name, id: m.ID.Counter, time: m.RequestTime,
+		holding: m.Holding, info: m.callerInfo(), queuedAt: mb.now,
 	}
 	s.requests[m.Lock] = q
 	mb.insert(l, q)
@@ -97,22 +110,22 @@ func (mb *member) admit(l *lockState, s *session, m *Message) {
 		mb.countRule(2)
 	}
 	mb.mutateGrant(l)
-	if l.grant == nil {
-		mb.grantNext(l)
-	} else {
+	taken := len(l.grants) > 0
+	if mb.grantNext(l); q.isGranted() {
+		if m.Holding {
+			mb.noteHolder(l, q, m)
+		}
+		return
+	}
+	if taken {
 		mb.validateSoon(l)
 	}
-	switch {
-	case l.grant != q:
-		mb.observe(Event{
-			Type: EventQueued, Peer: s.key.name, Lock: l.name, ID: q.requestID(),
-			OwnerID: l.grant.requestID(), Owner: l.grant.session.key.name,
-		})
-		mb.sendQueued(l, q)
-		mb.inquire(l, q)
-	case m.Holding:
-		mb.noteHolder(l, m)
-	}
+	mb.observe(Event{
+		Type: EventQueued, Peer: s.key.name, Lock: q.name, ID: q.requestID(),
+		OwnerID: l.grants[0].requestID(), Owner: l.grants[0].session.key.name,
+	})
+	mb.sendQueued(l, q)
+	mb.inquire(l, q)
 }
 
 // handleRepeatedRequest replies to a Request whose ID is the known one (R4) or an older one (R3).
@@ -125,90 +138,117 @@ func (mb *member) handleRepeatedRequest(l *lockState, q *queuedRequest, m *Messa
 		mb.countRule(4)
 		mb.reposition(l, q, m.RequestTime, m.Holding || q.holding && q.time == m.RequestTime)
 	}
-	if l.grant == nil {
-		return // The lock is free because its waiters were silent. member.serve grants it next.
+	switch {
+	case q.isGranted():
+		if m.Holding && m.ID.Counter == q.id {
+			mb.noteHolder(l, q, m)
+		}
+		mb.sendGrant(l, q)
+	case len(l.grants) == 0: // The waiters were silent. member.serve grants the lock next.
+	default:
+		if mb.grantNext(l); !q.isGranted() { // A share may have moved to the head of the queue.
+			mb.sendQueued(l, q)
+			mb.inquire(l, q)
+		}
 	}
-	if l.grant != q {
-		mb.sendQueued(l, q)
-		mb.inquire(l, q)
-		return
-	}
-	if m.Holding && m.ID.Counter == q.id {
-		mb.noteHolder(l, m)
-	}
-	mb.sendGrant(l)
 }
 
 // noteHolder records the label, PID and start time of the Lock call that holds the lock, for
 // display. These can change under one grant, because a node may pass the lock between its own Lock
 // calls.
-func (mb *member) noteHolder(l *lockState, m *Message) {
-	l.holds, l.grant.info, l.since = true, m.callerInfo(), max(0, mb.now.Add(-m.Since))
+func (mb *member) noteHolder(l *lockState, q *queuedRequest, m *Message) {
+	q.holds, q.info, q.since = true, m.callerInfo(), max(0, mb.now.Add(-m.Since))
+	mb.watchTable.changed(l)
 }
 
-// grantNext grants a free lock to the next request in its queue, under a new grant number (R1). If
-// all waiting nodes are silent or disconnected, the lock stays free until one of them is heard or
-// another request arrives (R2). A lock without a grant and without a queue is forgotten.
+// grantNext grants requests from the head of the queue for as long as R1 allows it (R58). A lock
+// without a grant and without a queue is forgotten.
 func (mb *member) grantNext(l *lockState) {
-	if l.grant != nil {
-		return
+	granted := false
+	for next := mb.nextGrant(l); next >= 0; next = mb.nextGrant(l) {
+		mb.grant(l, mb.dequeue(l, next))
+		granted = true
 	}
-	if len(l.queue) == 0 {
+	switch {
+	case len(l.grants) == 0 && len(l.queue) == 0:
 		mb.timers.stop(l)
 		delete(mb.locks, l.name)
-		return
-	}
-	next := mb.nextLive(l)
-	if mb.mutants.Has(mutant.SuspectGranted) {
-		next = max(0, next)
-	}
-	if next < 0 {
+		mb.lockNames.remove(l.name)
+	case len(l.grants) == 0, len(l.queue) == 0:
 		mb.timers.stop(l)
-		l.grantState = grantState{}
+	case granted && l.isShared(): // A steady stream of shares must not postpone the poll.
+		mb.timers.setEarlier(l, mb.now.Add(mb.timing.retry))
+	case granted:
+		mb.timers.set(l, mb.now.Add(mb.timing.retry))
+	}
+}
+
+// nextGrant returns the index of the waiter that can be granted now, or -1 if there is none. If all
+// waiting nodes are silent or disconnected, they wait until one of them is heard (R2).
+func (mb *member) nextGrant(l *lockState) int {
+	exclusive := len(l.grants) > 0 && !l.isShared()
+	mb.mutants.Override(mutant.ShareBesideLock, &exclusive, false)
+	if exclusive || len(l.queue) == 0 { // R1
+		return -1
+	}
+	next := mb.mutateNext(l, mb.nextLive(l))
+	switch {
+	case next < 0:
 		for _, q := range l.queue {
 			q.session.skipped = true
 		}
-		return
+	case len(l.grants) == 0:
+	case l.queue[next].shared:
+		mb.countRule(58)
+	case !l.isShared() || !mb.mutants.Has(mutant.LockBesideShare): // R1
+		return -1
 	}
-	l.grant = mb.dequeue(l, next)
+	return next
+}
+
+// grant grants a request under a new grant number (R1).
+func (mb *member) grant(l *lockState, q *queuedRequest) {
 	mb.grantNumber++
 	mb.countRule(1)
-	l.grantState = grantState{number: mb.grantNumber, since: mb.now, holds: l.grant.holding}
-	mb.sendGrant(l)
-	mb.observe(Event{
-		Type: EventGranted, Peer: l.grant.session.key.name, Lock: l.name, ID: l.grant.requestID(),
-	})
-	if len(l.queue) > 0 {
-		mb.timers.set(l, mb.now.Add(mb.timing.retry))
-	} else {
-		mb.timers.stop(l)
-	}
+	q.grantState = grantState{number: mb.grantNumber, since: mb.now, holds: q.holding}
+	l.grants = append(l.grants, q)
+	mb.sendGrant(l, q)
+	mb.observe(Event{Type: EventGranted, Peer: q.session.key.name, Lock: q.name, ID: q.requestID()})
+	mb.watchTable.changed(l)
 }
 
-// sendGrant sends the current grant to its owner.
-func (mb *member) sendGrant(l *lockState) {
-	mb.reply(l.grant.session, &Message{
-		Type: MsgGrant, Lock: l.name, ID: l.grant.requestID(), Number: l.number,
-		HighWater: mb.highWater.of(l.name),
-	})
+// revoke takes the grant from a request. It does not grant the lock to another request.
+func (mb *member) revoke(l *lockState, q *queuedRequest) {
+	i := slices.Index(l.grants, q)
+	l.grants, q.grantState = slices.Delete(l.grants, i, i+1), grantState{}
+	mb.watchTable.changed(l)
 }
 
-// sendQueued notifies a waiter of its position and of the owner of the grant.
-func (mb *member) sendQueued(l *lockState, q *queuedRequest) {
-	q.ahead = slices.Index(l.queue, q) + 1
+// sendGrant sends a grant to its owner.
+func (mb *member) sendGrant(l *lockState, q *queuedRequest) {
 	mb.reply(q.session, &Message{
-		Type: MsgQueued, Lock: l.name, ID: q.requestID(), Ahead: uint32(q.ahead),
-		Owner: l.grant.session.key.name, RequestTime: l.grant.time, OwnerHolds: l.holds,
-		Label: l.grant.info.label, PID: l.grant.info.pid, Since: mb.now.Sub(l.since),
-		OwnerDisconnected: l.grant.session.disconnected,
+		Type: MsgGrant, Lock: q.name, ID: q.requestID(), Number: q.number,
+		HighWater: mb.highWater.of(l.name), Watched: mb.watchTable.watchOf(l) != nil,
 	})
+}
+
+// sendQueued notifies a waiter of its position and of the owner of a grant. Among several owners it
+// prefers one that has disconnected, so that the waiter tries other members (R21).
+func (mb *member) sendQueued(l *lockState, q *queuedRequest) {
+	owner := l.grants[max(0, slices.IndexFunc(l.grants, func(g *queuedRequest) bool { return g.session.disconnected }))]
+	q.ahead = slices.Index(l.queue, q) + 1
+	mb.reply(q.session, owner.info.describe(&Message{
+		Type: MsgQueued, Lock: q.name, ID: q.requestID(), Ahead: uint32(q.ahead),
+		Owner: owner.session.key.name, RequestTime: owner.time, OwnerHolds: owner.holds,
+		OwnerShares: owner.shared, OwnerDisconnected: owner.session.disconnected, Since: mb.now.Sub(owner.since),
+	}))
 }
 
 // notifyFront notifies a waiter that has just moved up to the front of a long queue (R53). The
 // waiter then sends KeepAlives more often, because it will need recent replies from a majority of
 // members when its turn comes.
 func (mb *member) notifyFront(l *lockState) {
-	if l.grant == nil || len(l.queue) < frontOfQueue {
+	if len(l.grants) == 0 || len(l.queue) < frontOfQueue {
 		return
 	}
 	if q := l.queue[frontOfQueue-1]; q.ahead > frontOfQueue &&
@@ -217,51 +257,65 @@ func (mb *member) notifyFront(l *lockState) {
 	}
 }
 
-// inquire asks the owner to yield the grant if q has priority over the granted request (R6).
-// Without this, two requesters could each keep part of a quorum and wait for each other forever.
+// inquire asks the owners to yield each grant over which q has priority (R6). Without this, two
+// requesters could each keep part of a quorum and wait for each other forever.
 func (mb *member) inquire(l *lockState, q *queuedRequest) {
-	if mb.mutants.Has(mutant.NoInquire) {
+	if q.shared && l.isShared() || mb.mutants.Has(mutant.NoInquire) { // Shares do not conflict.
 		return
 	}
-	if !mb.before(q, l.grant) || l.inquired != 0 && mb.now < l.inquired.Add(mb.timing.retry) {
-		return
+	for _, g := range l.grants {
+		if !mb.before(q, g) || g.inquired != 0 && mb.now < g.inquired.Add(mb.timing.retry) {
+			continue
+		}
+		g.inquired = mb.now
+		mb.countRule(6)
+		mb.reply(g.session, q.info.describe(&Message{
+			Type: MsgInquire, Lock: g.name, ID: g.requestID(), Number: g.number,
+			Contender: q.session.key.name, RequestTime: q.time, Since: mb.now.Sub(q.queuedAt),
+		}))
 	}
-	l.inquired = mb.now
-	mb.countRule(6)
-	mb.reply(l.grant.session, &Message{
-		Type: MsgInquire, Lock: l.name, ID: l.grant.requestID(), Number: l.number,
-		Contender: q.session.key.name, RequestTime: q.time,
-		Label: q.info.label, PID: q.info.pid, Since: mb.now.Sub(q.queuedAt),
-	})
 }
 
-// validateSoon starts to poll the owner of a grant when a request has to wait behind it (R9).
+// validateSoon starts to poll the owners of the grants when a request has to wait behind them (R9).
 // Polling frees a grant whose Release was lost, and it shows the owner that other nodes are
 // waiting.
 func (mb *member) validateSoon(l *lockState) {
-	if l.validated == 0 || mb.now >= l.validated.Add(mb.timing.retry) {
-		mb.validate(l)
-	}
+	mb.validateDue(l)
 	if l.pos == 0 {
 		mb.timers.set(l, mb.now.Add(mb.timing.retry))
 	}
 }
 
-// validate asks the owner of the grant for the state of its request.
-func (mb *member) validate(l *lockState) {
-	l.validated = mb.now
+// validateDue validates the grants that have not been validated recently.
+func (mb *member) validateDue(l *lockState) {
+	for _, g := range l.grants {
+		if g.validated == 0 || mb.now >= g.validated.Add(mb.timing.retry) {
+			mb.validate(l, g)
+		}
+	}
+}
+
+// validate asks the owner of a grant for the state of its request.
+func (mb *member) validate(l *lockState, g *queuedRequest) {
+	g.validated = mb.now
 	mb.countRule(9)
-	mb.reply(l.grant.session, &Message{
-		Type: MsgValidate, Lock: l.name, ID: l.grant.requestID(), Number: l.number,
+	mb.reply(g.session, &Message{
+		Type: MsgValidate, Lock: g.name, ID: g.requestID(), Number: g.number, Watched: mb.watchTable.watchOf(l) != nil,
 	})
 }
 
-// pollOwner repeats Validate and Inquire while requests are waiting.
-func (mb *member) pollOwner(l *lockState) {
+// pollOwners repeats Validate and Inquire while requests are waiting.
+func (mb *member) pollOwners(l *lockState) {
 	if mb.mutateSilence(l) {
 		return
 	}
-	mb.validate(l)
+	// Shares may pass an exclusive request whose node has fallen silent (R2).
+	if mb.grantNext(l); len(l.queue) == 0 {
+		return
+	}
+	for _, g := range l.grants {
+		mb.validate(l, g)
+	}
 	if next := mb.nextLive(l); next >= 0 {
 		mb.inquire(l, l.queue[next])
 	}
@@ -271,23 +325,23 @@ func (mb *member) pollOwner(l *lockState) {
 // handleYield takes a grant back and queues its request again. The Yield must carry the number of
 // the current grant, so that a late duplicate cannot revoke a newer grant (R7).
 func (mb *member) handleYield(s *session, m *Message) {
-	l := mb.locks[m.Lock]
-	if l == nil || l.grant == nil || l.grant.session != s || l.grant.requestID() != m.ID {
+	q := s.requests[m.Lock]
+	if q == nil || !q.isGranted() || q.requestID() != m.ID {
 		return
 	}
-	current := l.number == m.Number
+	current := q.number == m.Number
 	mb.mutants.Override(mutant.NoYieldNumbers, &current, true)
 	if !current {
 		return
 	}
 	mb.countRule(7)
-	q := l.grant
+	l := mb.lockOf(q)
 	mb.observeEnd(l, q, EndYielded)
+	mb.revoke(l, q)
 	mb.insert(l, q)
-	l.grant = nil
 	// Send the yielding node its position and the new owner of the grant, which may differ from the
 	// node that the Inquire named.
-	if mb.grantNext(l); l.grant != q {
+	if mb.grantNext(l); !q.isGranted() {
 		mb.sendQueued(l, q)
 	}
 }
@@ -304,46 +358,48 @@ func (mb *member) handleRelease(s *session, m *Message) {
 	matches := q != nil && q.id == m.ID.Counter
 	mb.mutants.Override(mutant.ReleaseEndsAny, &matches, q != nil)
 	if matches {
-		mb.endQueued(mb.locks[m.Lock], q, EndReleased)
+		mb.endQueued(q, EndReleased)
 	}
 }
 
 // handleValidateReply updates or ends a request according to its requester's report (R9). A missing
 // reply never frees a grant, because the owner may be partitioned and still hold the lock.
 func (mb *member) handleValidateReply(s *session, m *Message) {
-	l, q := mb.locks[m.Lock], s.requests[m.Lock]
+	q := s.requests[m.Lock]
 	if q == nil || q.requestID() != m.ID {
 		return
 	}
 	switch m.State {
 	case StateEnded:
 		s.rememberEnded(mb, m.Lock, q.id)
-		mb.endQueued(l, q, EndStale)
+		mb.endQueued(q, EndStale)
 	case StateHolding:
-		if l.grant == q && l.number == m.Number {
-			mb.noteHolder(l, m)
+		if q.isGranted() && q.number == m.Number {
+			mb.noteHolder(mb.lockOf(q), q, m)
 		}
 	case StateWaiting:
-		mb.reposition(l, q, m.RequestTime, false)
+		mb.reposition(mb.lockOf(q), q, m.RequestTime, false)
 	}
 }
 
 // endQueued removes a granted or waiting request, and grants the lock to the next waiter if it is
 // free.
-func (mb *member) endQueued(l *lockState, q *queuedRequest, end EndReason) {
+func (mb *member) endQueued(q *queuedRequest, end EndReason) {
+	l := mb.lockOf(q)
 	mb.observeEnd(l, q, end)
 	mb.remove(l, q)
 	mb.grantNext(l)
 	mb.notifyFront(l)
-	if len(l.queue) == 0 {
-		mb.timers.stop(l)
-	}
 }
 
-// observeEnd emits EventEnded for a request or a grant that is about to end.
+// observeEnd emits EventEnded for a request or a grant that is about to end. If the request is the
+// holder of a watched lock, it also records the reason for EventNewHolder.
 func (mb *member) observeEnd(l *lockState, q *queuedRequest, end EndReason) {
 	mb.observe(Event{
-		Type: EventEnded, Peer: q.session.key.name, Lock: l.name, ID: q.requestID(), End: end,
-		WasGranted: l.grant == q,
+		Type: EventEnded, Peer: q.session.key.name, Lock: q.name, ID: q.requestID(), End: end,
+		WasGranted: q.isGranted(),
 	})
+	if w := mb.watchTable.watchOf(l); w != nil && w.holder.ID == q.requestID() {
+		w.end = end
+	}
 }

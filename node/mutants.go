@@ -1,6 +1,8 @@
 package node
 
 import (
+	"slices"
+
 	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/quorum"
 )
@@ -65,20 +67,31 @@ func (lc *lockCache) mutateCachedGrants() {
 // mutateGrant injects a bug for tests: it drops the current grant, so that the lock is granted a
 // second time.
 func (mb *member) mutateGrant(l *lockState) {
-	if mb.mutants.Has(mutant.ManyGrants) && l.grant != nil {
-		delete(l.grant.session.requests, l.name)
-		l.grant = nil
+	if mb.mutants.Has(mutant.ManyGrants) && len(l.grants) > 0 {
+		mb.remove(l, l.grants[0])
 	}
+}
+
+// mutateNext normally returns next, the index of the waiter that is served next. With a bug
+// injected for tests, a silent waiter is served, or a share passes the requests ahead of it.
+func (mb *member) mutateNext(l *lockState, next int) int {
+	switch {
+	case mb.mutants.Has(mutant.SuspectGranted):
+		return max(0, next)
+	case mb.mutants.Has(mutant.SharesPassQueue) && l.isShared():
+		return slices.IndexFunc(l.queue, func(q *queuedRequest) bool { return q.shared })
+	}
+	return next
 }
 
 // mutateSilence injects a bug for tests: it ends a grant whose owner has not replied to the latest
 // Validate, and reports whether it did.
 func (mb *member) mutateSilence(l *lockState) bool {
-	if !mb.mutants.Has(mutant.SilenceFrees) || l.validated == 0 ||
-		l.grant.session.lastHeard >= l.validated {
+	g := l.grants[0]
+	if !mb.mutants.Has(mutant.SilenceFrees) || g.validated == 0 || g.session.lastHeard >= g.validated {
 		return false
 	}
-	mb.endQueued(l, l.grant, EndReleased)
+	mb.endQueued(g, EndReleased)
 	return true
 }
 
@@ -96,8 +109,8 @@ func (mb *member) mutateForce(m *Message) {
 	if !mb.mutants.Has(mutant.ForceFrees) {
 		return
 	}
-	if l := mb.locks[m.Lock]; l != nil && l.grant != nil && l.grant.requestID() == m.ID {
-		mb.endQueued(l, l.grant, EndReleased)
+	if l := mb.locks[m.Lock]; l != nil && len(l.grants) > 0 && l.grants[0].requestID() == m.ID {
+		mb.endQueued(l.grants[0], EndReleased)
 	}
 }
 

@@ -17,7 +17,8 @@ type Node struct {
 	shared
 	member
 	requester
-	admin admin
+	observer observer
+	admin    admin
 }
 
 // New returns a node that starts at now with no memory of earlier grants. The argument wall is the
@@ -46,6 +47,9 @@ func newNode(cfg *Config, now Instant, wall int64) (*Node, error) {
 	n := new(Node)
 	n.init(cfg, now, wall)
 	n.locals = make(map[string]*localLock)
+	n.localNames, n.lockNames = make(nameIndex), make(nameIndex)
+	n.semaphores.waiting = make(map[CallID]*semaphoreCall)
+	n.observer.watches, n.watchTable.watched = make(map[string]*watch), make(map[string]*watchedLock)
 	n.callers.byID = make(map[CallID]*caller)
 	n.cache.streaks = make(map[string]uint8)
 	n.sessions = make(map[sessionKey]*session)
@@ -66,6 +70,8 @@ func (n *Node) link() {
 	n.callers.shared, n.callers.table, n.callers.validity = sh, table, validity
 	n.tokens.shared, n.tokens.table, n.tokens.validity = sh, table, validity
 	n.cache.shared, n.cache.table = sh, table
+	n.semaphores.shared, n.semaphores.requester = sh, &n.requester
+	n.watchTable.shared, n.watchTable.member, n.observer.shared = sh, &n.member, sh
 	n.admin.shared, n.admin.node = sh, n
 }
 
@@ -120,10 +126,10 @@ func (n *Node) Unlock(now Instant, call CallID) bool {
 }
 
 // RequestToken requests the fencing token of a call's lease. The result is [EventToken], unless the
-// lease ends first. RequestToken does nothing if the call holds no lease.
+// lease ends first. RequestToken does nothing if the call holds no lease or is a reader.
 func (n *Node) RequestToken(now Instant, call CallID) {
 	n.settle(now)
-	if c := n.callers.lease(call); c != nil {
+	if c := n.callers.lease(call); c != nil && !c.local.isShare() { // R57
 		n.tokens.requestToken(c)
 	}
 	n.settle(now)

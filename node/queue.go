@@ -7,16 +7,21 @@ import (
 	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
-// queuedRequest is a request at a member. It either waits in the queue of a lock or has the grant.
+// queuedRequest is a request at a member. It either waits in the queue of a lock or has a grant.
 type queuedRequest struct {
 	session  *session
+	name     string    // The name in the request's messages. For a share, it differs from that of the lock.
+	shared   bool      // The request is a share (R57).
 	id       uint64    // The counter of the request ID.
 	time     Timestamp // The timestamp that orders the request.
 	holding  bool      // The requester holds the lock and wants an additional grant.
 	info     callerInfo
 	queuedAt Instant // When the request arrived.
 	ahead    int     // The position that the latest Queued reported.
+	grantState
 }
+
+func (q *queuedRequest) isGranted() bool { return q.number != 0 }
 
 func (q *queuedRequest) requestID() RequestID { return RequestID{q.session.key.inc, q.id} }
 
@@ -33,10 +38,12 @@ func (q *queuedRequest) before(other *queuedRequest) bool {
 	) < 0
 }
 
-// tiebreak hashes the request ID with the finalizer of SplitMix64. All members compute the same
-// value.
-func (q *queuedRequest) tiebreak() uint64 {
-	z := q.session.key.inc.Random + q.id*0x9e3779b97f4a7c15
+// tiebreak hashes the request ID. All members compute the same value.
+func (q *queuedRequest) tiebreak() uint64 { return mix(q.session.key.inc.Random, q.id) }
+
+// mix returns the i-th number of the pseudorandom sequence SplitMix64 with the given seed.
+func mix(seed, i uint64) uint64 {
+	z := seed + i*0x9e3779b97f4a7c15
 	z = (z ^ z>>30) * 0xbf58476d1ce4e5b9
 	z = (z ^ z>>27) * 0x94d049bb133111eb
 	return z ^ z>>31
@@ -72,9 +79,9 @@ func (mb *member) dequeue(l *lockState, i int) *queuedRequest {
 
 // remove deletes a granted or waiting request. It does not grant the lock to another request.
 func (mb *member) remove(l *lockState, q *queuedRequest) {
-	delete(q.session.requests, l.name)
-	if l.grant == q {
-		l.grant = nil
+	delete(q.session.requests, q.name)
+	if q.isGranted() {
+		mb.revoke(l, q)
 		return
 	}
 	mb.dequeue(l, slices.Index(l.queue, q))

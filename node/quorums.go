@@ -1,13 +1,19 @@
 package node
 
-import "github.com/treequorum/dmutex/quorum"
+import (
+	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/quorum"
+)
 
 // tree returns the quorum tree of a lock. Each lock name has its own rotation, which spreads the
-// load of being the root over all members.
+// load of being the root over all members. A share has the tree of its lock (R57).
 func (c *Config) tree(l *layout, lock string) *quorum.Tree {
 	rotation := 0
 	if !c.NoRotation {
-		rotation = quorum.Rotation(lock, len(l.Voters))
+		rotation = quorum.Rotation(grantedAs(lock), len(l.Voters))
+		if c.Mutants.Has(mutant.ShareHasOwnTree) {
+			rotation = quorum.Rotation(lock, len(l.Voters))
+		}
 	}
 	return l.rotated(rotation)
 }

@@ -16,11 +16,12 @@ type requester struct {
 	*shared
 	requestTable
 
-	validity  validity  // Decides whether the grants in hand amount to the lock.
-	callers   callTable // Tracks the local callers and notifies them.
-	heartbeat heartbeat // Sends the KeepAlives that renew the grants.
-	tokens    committer // Commits fencing tokens.
-	cache     lockCache // Decides which locks stay with this node between callers.
+	validity   validity   // Decides whether the grants in hand amount to the lock.
+	callers    callTable  // Tracks the local callers and notifies them.
+	heartbeat  heartbeat  // Sends the KeepAlives that renew the grants.
+	tokens     committer  // Commits fencing tokens.
+	cache      lockCache  // Decides which locks stay with this node between callers.
+	semaphores semaphores // Drives the calls that wait for a slot of a semaphore.
 
 	drainingSince Instant // When Drain was called (R48), or zero if it was not.
 }
@@ -76,6 +77,7 @@ type request struct {
 	handoffs       int     // How often the lock has changed local holders since contendedSince.
 	proposed       uint64  // The highest fencing token proposed under this ID.
 	handoffStart   Instant // When a member that had queued the request first granted it.
+	watched        bool    // A member has reported that some node watches the lock (R63).
 
 	// These fields decide whether the lock may be cached (R51).
 	contested   bool    // A member has sent Queued, Inquire or Validate.
@@ -91,6 +93,7 @@ type progress struct {
 	sentInc     Incarnation // The member's incarnation when the Request was sent.
 	sentSession uint64      // The session number when the Request was sent.
 	sentInfo    callerInfo  // The label and PID that were last sent to the member.
+	announced   bool        // The member was notified that the request holds the lock.
 	resend      bool        // The Request must be repeated as soon as the member is ready.
 	deferred    bool        // The next Request waits in the member's backlog (R55).
 	backOff     uint8       // How often the retry interval has doubled (R53).
@@ -107,15 +110,16 @@ type progress struct {
 	staleSince Instant     // Since when the member has repeated only yielded grants, or zero.
 
 	// These fields describe the request's place in the member's queue.
-	queued     bool       // The member's latest reply was Queued or Inquire.
-	full       bool       // The member's queue is full.
-	owner      string     // The node that the member serves first.
-	ownerTime  Timestamp  // The timestamp of the owner's request.
-	ownerInfo  callerInfo // The label and PID of the owner's Lock call.
-	ownerHolds bool       // The owner is known to hold the lock.
-	ownerSince Duration   // How long the owner had held or waited at queuedAt.
-	queuedAt   Instant    // When the latest Queued or Inquire arrived.
-	ahead      int        // The number of requests ahead of this one.
+	queued      bool       // The member's latest reply was Queued or Inquire.
+	full        bool       // The member's queue is full.
+	owner       string     // The node that the member serves first.
+	ownerTime   Timestamp  // The timestamp of the owner's request.
+	ownerInfo   callerInfo // The label and PID of the owner's Lock call.
+	ownerHolds  bool       // The owner is known to hold the lock.
+	ownerShares bool       // The owner is a reader.
+	ownerSince  Duration   // How long the owner had held or waited at queuedAt.
+	queuedAt    Instant    // When the latest Queued or Inquire arrived.
+	ahead       int        // The number of requests ahead of this one.
 
 	commit commitProgress
 }
@@ -200,6 +204,7 @@ func (rq *requester) endRequest(r *request) {
 		rq.newRequest(l)
 	} else {
 		delete(rq.locals, l.name)
+		rq.localNames.remove(l.name)
 	}
 }
 

@@ -23,7 +23,8 @@ func (rq *requester) handleReply(p *peer, m *Message) {
 		rq.handleKeepAliveAck(p, m)
 	case MsgRequest, MsgYield, MsgRelease, MsgValidateReply, MsgKeepAlive, MsgCommit,
 		MsgReadHighWater, MsgHighWater, MsgGoodbye, MsgMembership, MsgMembershipReply, MsgValue, MsgValueReply,
-		MsgInspect, MsgInspection, MsgForce, MsgForced, MsgRelay, MsgRelayed, MsgGossip, maxMessageType:
+		MsgInspect, MsgInspection, MsgForce, MsgForced, MsgRelay, MsgRelayed, MsgWatch, MsgWatchReply,
+		MsgGossip, maxMessageType:
 	}
 }
 
@@ -41,9 +42,10 @@ func (rq *requester) currentOrRelease(p *peer, m *Message) *request {
 // hand.
 func (rq *requester) handleGrant(p *peer, m *Message) {
 	r := rq.currentOrRelease(p, m)
-	if r == nil {
+	if r == nil || m.Watched && !rq.contest(r) {
 		return
 	}
+	rq.noteWatched(r, m)
 	pr := &r.progress[p.id]
 	if rq.repeatYield(p, r, m) || pr.inc == m.FromIncarnation && m.Number < pr.number {
 		return
@@ -55,6 +57,16 @@ func (rq *requester) handleGrant(p *peer, m *Message) {
 	pr.queued, pr.full, pr.staleSince = false, false, 0
 	r.blocked = r.blocked.Without(p.id)
 	rq.mark(r)
+}
+
+// noteWatched records whether a member has reported that some node watches the lock. The holder then
+// makes itself known to all members (R63).
+func (rq *requester) noteWatched(r *request, m *Message) {
+	if m.Watched && !r.watched {
+		rq.countRule(63)
+		r.watched = true
+		rq.mark(r)
+	}
 }
 
 // handleQueued records the request's place in a member's queue. If the member's grant belongs to a
@@ -88,6 +100,7 @@ func (pr *progress) noteQueued(owner string, m *Message, now Instant) {
 	pr.owner = owner
 	pr.ownerTime = m.RequestTime
 	pr.ownerHolds = m.OwnerHolds
+	pr.ownerShares = m.OwnerShares
 	pr.ownerInfo = m.callerInfo()
 	pr.ownerSince = m.Since
 	pr.queuedAt = now
@@ -175,12 +188,11 @@ func (rq *requester) handleValidate(p *peer, m *Message) {
 		if !rq.contest(r) || rq.repeatYield(p, r, m) {
 			return
 		}
+		rq.noteWatched(r, m)
 		reply.State, reply.RequestTime = StateWaiting, r.time
 		if r.state == requestHolding {
-			info := r.callerInfo()
+			r.callerInfo().describe(&reply)
 			reply.State = StateHolding
-			reply.Label = info.label
-			reply.PID = info.pid
 			reply.Since = r.heldFor(rq.now)
 			r.noteContention(rq.now)
 			// The member validates only a request that it has granted, so the Grant was lost. Reset

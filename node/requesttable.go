@@ -4,19 +4,55 @@ package node
 type requestTable struct {
 	*shared
 
-	locals   map[string]*localLock // The locks that this node holds or wants, by name.
-	requests []*request            // All requests, in any state.
-	marked   []*request            // The requests that must be examined before this step ends.
-	free     []*request            // Ended requests whose memory can be reused.
-	counter  uint64                // The counter of the latest request ID.
-	holding  int                   // The number of requests that hold their lock.
-	cached   int                   // The number of cached requests (R51).
-	pacer    pacer                 // Postpones work for held locks when there are many (R56).
+	locals     map[string]*localLock // The locks that this node holds or wants, by name.
+	localNames nameIndex             // The internal names among the keys of locals.
+	requests   []*request            // All requests, in any state.
+	marked     []*request            // The requests that must be examined before this step ends.
+	free       []*request            // Ended requests whose memory can be reused.
+	counter    uint64                // The counter of the latest request ID.
+	holding    int                   // The number of requests that hold their lock.
+	cached     int                   // The number of cached requests (R51).
+	pacer      pacer                 // Postpones work for held locks when there are many (R56).
 
 	// earliestDeadline is a lower bound on the deadlines of all leases. It saves a scan of all
 	// requests in most steps. The bound stays valid because a deadline can move back only in a step
 	// that examines its request.
 	earliestDeadline Instant
+}
+
+// local returns the local state of a lock, and creates it if necessary. The caller must then start
+// a request.
+func (rt *requestTable) local(name string) *localLock {
+	l := rt.locals[name]
+	if l == nil {
+		l = &localLock{name: name}
+		rt.locals[name] = l
+		rt.localNames.add(name)
+	}
+	return l
+}
+
+// withRequest returns the lock, share or slot of a user's lock that has the given request, or nil.
+func (rt *requestTable) withRequest(lock string, id RequestID) *localLock {
+	for _, name := range rt.localNames.namesOf(lock) {
+		if l := rt.locals[name]; l != nil && l.req.id == id {
+			return l
+		}
+	}
+	return nil
+}
+
+// unusedShare returns the name of the first share of a lock that no caller uses (R57). The share
+// may be cached. The second result is false if all shares are in use.
+func (rt *requestTable) unusedShare(lock string) (string, bool) {
+	for number := 1; number <= MaxShares; number++ {
+		name := LockName{lock, RoleShare, number}.Encode()
+		if l := rt.locals[name]; l == nil || l.lease == nil && len(l.queue) == 0 {
+			rt.countRule(57)
+			return name, true
+		}
+	}
+	return "", false
 }
 
 // current returns the request that a reply refers to, or nil if that request has ended.

@@ -55,6 +55,7 @@ func (n *Node) Drained(now Instant) bool {
 func (n *Node) Suspend(now Instant) *Checkpoint {
 	n.settle(now)
 	n.countRule(46)
+	n.semaphores.suspend()
 	var requests []savedRequest
 	for _, r := range n.requests {
 		if saved := n.extractResumable(r); saved.Lease != nil || saved.Queue != nil {
@@ -174,6 +175,11 @@ func (n *Node) Claim(now Instant, call CallID) bool {
 	n.settle(now)
 	defer n.settle(now)
 	c := n.callers.byID[call]
+	if s := n.semaphores.waiting[call]; s != nil {
+		s.call.awaitingClaim = false
+		n.timers.set(s, n.now)
+		return true
+	}
 	if c == nil {
 		return false
 	}

@@ -40,7 +40,8 @@ type session struct {
 	resumed       bool
 	client        bool                      // The requester was not a voter when the session began.
 	wantsMajority bool                      // The requester asks for the majority fallback.
-	requests      map[string]*queuedRequest // The granted or queued requests, by lock name.
+	requests      map[string]*queuedRequest // The granted or queued requests, by their names.
+	watches       map[string]Instant        // When the watch of each watched lock expires (R61).
 	// ended holds the counter of the latest ended request of each lock, so that a delayed Request
 	// is ignored (R3). New entries go into ended[0], which periodically replaces ended[1].
 	ended     [2]map[string]uint64
@@ -213,7 +214,7 @@ func (mb *member) findOrOpenSession(m *Message) *session {
 	}
 	full := len(mb.byName[key.name]) >= maxIncarnations
 	for _, s := range slices.Clone(mb.byName[key.name]) {
-		evict := full && mb.grantedTo(s) == nil
+		evict := full && s.grants() == nil
 		mb.mutants.Override(mutant.GrantsEvicted, &evict, full)
 		if evict {
 			mb.endSession(s, EndSuperseded)
@@ -250,22 +251,24 @@ func (mb *member) checkSession(s *session) {
 // endSession ends all grants and requests of a session, and stops counting its requester as one
 // that needs the majority fallback.
 func (mb *member) endSession(s *session, end EndReason) {
-	for _, lock := range sortedKeys(s.requests) {
-		mb.endQueued(mb.locks[lock], s.requests[lock], end)
+	// A session can have several requests for one lock. Ending one must not grant another.
+	s.disconnected = true
+	for _, name := range sortedKeys(s.requests) {
+		mb.endQueued(s.requests[name], end)
 	}
-	s.ended = [2]map[string]uint64{}
+	s.ended, s.watches = [2]map[string]uint64{}, nil
 	mb.setVoteRequest(s, false)
 }
 
-// grantedTo returns the locks that are granted to a session, sorted by name.
-func (mb *member) grantedTo(s *session) []*lockState {
-	var locks []*lockState
-	for _, lock := range sortedKeys(s.requests) {
-		if l := mb.locks[lock]; l.grant == s.requests[lock] {
-			locks = append(locks, l)
+// grants returns the granted requests of a session, sorted by name.
+func (s *session) grants() []*queuedRequest {
+	var grants []*queuedRequest
+	for _, name := range sortedKeys(s.requests) {
+		if q := s.requests[name]; q.isGranted() {
+			grants = append(grants, q)
 		}
 	}
-	return locks
+	return grants
 }
 
 // handleKeepAlive acknowledges a KeepAlive.
@@ -285,8 +288,8 @@ func (mb *member) handleKeepAlive(s *session, p *peer, m *Message) {
 	})
 	if s.resumed { // R47: a Release may have arrived while this member was restarting.
 		s.resumed = false
-		for _, l := range mb.grantedTo(s) {
-			mb.validate(l)
+		for _, q := range s.grants() {
+			mb.validate(mb.lockOf(q), q)
 		}
 	}
 }
@@ -323,8 +326,8 @@ func (mb *member) unreachableAddr(p *peer) string {
 func (mb *member) handleDisconnect(name string) {
 	for _, s := range mb.byName[name] {
 		s.disconnected = true
-		for _, l := range mb.grantedTo(s) {
-			if len(l.queue) > 0 {
+		for _, q := range s.grants() {
+			if l := mb.lockOf(q); len(l.queue) > 0 {
 				mb.sendQueued(l, l.queue[max(0, mb.nextLive(l))])
 			}
 		}

@@ -83,7 +83,7 @@ func TestR11_MemberDropsMessagesForAStaleIncarnation(t *testing.T) {
 		{Type: MsgGoodbye},
 	} {
 		m.Lock, m.ID.Counter, m.ToIncarnation = "L", 1, former
-		if out := s.ask("x", m); len(out) > 0 || s.n.locks["L"].grant.session.key.name != "x" {
+		if out := s.ask("x", m); len(out) > 0 || s.n.locks["L"].grants[0].session.key.name != "x" {
 			t.Errorf("%v to a former incarnation: want no effect, got %v", m.Type, shows(out))
 		}
 	}
@@ -252,7 +252,7 @@ func TestR12_NewIncarnationDoesNotVoidTheOlderOnesGrants(t *testing.T) {
 		s.keepAlive("x")
 	}
 	s.wait(9)
-	if g := s.n.locks["L"].grant; g.session.key.inc != s.inc("x") {
+	if g := s.n.locks["L"].grants[0]; g.session.key.inc != s.inc("x") {
 		t.Errorf("want the grant with the new incarnation after T(1+d), got %v", g.session.key)
 	}
 }

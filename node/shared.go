@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/treequorum/dmutex/node/internal/mutant"
@@ -167,8 +168,8 @@ func firstKeys[V any](m map[string]V, after string, most int) []string {
 
 // sortedKeys returns the keys of a map in order. The core never ranges over a map directly, because
 // the random order would make runs irreproducible.
-func sortedKeys[V any](m map[string]V) []string {
-	keys := make([]string, 0, len(m))
+func sortedKeys[K cmp.Ordered, V any](m map[K]V) []K {
+	keys := make([]K, 0, len(m))
 	for k := range m {
 		keys = append(keys, k)
 	}

@@ -17,7 +17,7 @@ type Stats struct {
 }
 
 // LastRule is the number of the last rule in the package documentation.
-const LastRule = 56
+const LastRule = 63
 
 // countRule records that one of the numbered rules in the package documentation has applied. The
 // simulator uses the counts to measure its coverage.

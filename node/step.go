@@ -84,7 +84,13 @@ func (hw *highWater) due(n *Node) { n.highWater.queryMembers() }
 
 func (s *session) due(n *Node) { n.checkSession(s) }
 
-func (l *lockState) due(n *Node) { n.pollOwner(l) }
+func (l *lockState) due(n *Node) { n.pollOwners(l) }
+
+func (w *watchedLock) due(n *Node) { n.watchTable.update(w) }
+
+func (w *watch) due(n *Node) { n.observer.update(w) }
+
+func (s *semaphoreCall) due(n *Node) { n.semaphores.advance(s) }
 
 func (r *request) due(n *Node) { n.markPaced(r) }
 

@@ -47,6 +47,9 @@ type timing struct {
 	rememberEnded Duration // The minimum time for which an ended request ID is remembered.
 	drain         Duration // How long a clean stop waits for renewed deadlines (R48).
 	drainNoQuorum Duration // How long a clean stop waits while fewer than a majority are up.
+	watchRenewal  Duration // How often an observer renews its watch at a member (R62).
+	watchRetry    Duration // How often an observer repeats a Watch that got no answer.
+	watchAnswer   Duration // How long an observer uses a member's answer.
 }
 
 const million = 1_000_000
@@ -91,6 +94,9 @@ func newTiming(ttl Duration, drift int64) timing {
 		rememberEnded: ttl / 4,
 		drain:         ttl / 8,
 		drainNoQuorum: ttl / 3,
+		watchRenewal:  ttl / 2,
+		watchRetry:    ttl / 8,
+		watchAnswer:   ttl / 4 * 3,
 	}
 }
 

@@ -18,9 +18,9 @@ type Values struct{ n *Node }
 // Values returns the part of the node's API that concerns values.
 func (n *Node) Values() Values { return Values{n} }
 
-// Read starts to read the value of a call's lock. It returns false if the call holds no lease.
-// Otherwise the result is [EventValue], unless the lease ends first. A call may have one Read or
-// Write in progress.
+// Read starts to read the value of a call's lock. It returns false if the call holds no exclusive
+// lease. Otherwise the result is [EventValue], unless the lease ends first. A call may have one Read
+// or Write in progress.
 //
 // The value in the result is tentative, because it may stem from a write that has failed. It counts
 // as read only after a Write has succeeded, which may write the same value. A failed Read has
@@ -28,7 +28,7 @@ func (n *Node) Values() Values { return Values{n} }
 func (v Values) Read(now Instant, call CallID, space value.Space) bool {
 	v.n.settle(now)
 	defer v.n.settle(now)
-	c := v.n.callers.lease(call)
+	c := v.n.callers.exclusiveLease(call)
 	if c != nil {
 		v.n.valueMachine.Read(uint64(call), value.Key{Space: space, Lock: c.local.name})
 	}
@@ -36,12 +36,13 @@ func (v Values) Read(now Instant, call CallID, space value.Space) bool {
 }
 
 // Write starts to replace the value that the call's latest Read has returned. It returns false if
-// the call holds no lease. Otherwise the result is [EventValue], unless the lease ends first. A
-// Write that fails or gets no result may still have happened, and must be followed by a Read.
+// the call holds no exclusive lease. Otherwise the result is [EventValue], unless the lease ends
+// first. A Write that fails or gets no result may still have happened, and must be followed by a
+// Read.
 func (v Values) Write(now Instant, call CallID, space value.Space, next value.Value) bool {
 	v.n.settle(now)
 	defer v.n.settle(now)
-	c := v.n.callers.lease(call)
+	c := v.n.callers.exclusiveLease(call)
 	if c != nil {
 		v.n.valueMachine.Write(uint64(call), value.Key{Space: space, Lock: c.local.name}, next)
 	}

@@ -144,6 +144,14 @@ const (
 	LogNotSynced           // The driver reports a batch without syncing the log.
 	LogNeverRewritten      // The driver appends to a log whose content may not be synced.
 	DirectoryRestored      // An operator restores the log of values from a backup.
+	ShareBesideLock        // R1: A member grants a share beside an exclusive grant.
+	LockBesideShare        // R1: A member grants an exclusive request beside shares.
+	ShareHasOwnTree        // R57: The tree of a share is derived from the share's own name.
+	SharesPassQueue        // R58: A share passes the requests ahead of it while the lock is shared.
+	SlotBeyondLimit        // R59: A call requests one slot more than its limit.
+	OneSlotOnly            // R59: A call keeps waiting for its first slot.
+	WatchedNotValidated    // R61: A member does not validate the grants of a watched lock.
+	AnswersNeverExpire     // R62: An observer uses a member's answer forever.
 	// The node is given the wall clock in place of the monotonic clock.
 	WallClock
 	endOfMutants

@@ -1,0 +1,128 @@
+package node
+
+import (
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// These constants limit semaphores and shared locks (R32).
+const (
+	MaxSlots  = 256  // The highest limit of a semaphore.
+	MaxShares = 1024 // The number of calls on one node that can share one lock.
+)
+
+// separator precedes the suffix of an internal name. It is a control character, so no user's name
+// contains it, and the internal names of a lock sort directly after the lock's own name.
+const separator = "\x1f"
+
+// MaxNameSuffix is the most bytes by which an internal name is longer than the user's name.
+const MaxNameSuffix = len(separator + "share 1024")
+
+// Role is the purpose of a name in the protocol.
+type Role uint8
+
+// The roles of a name.
+const (
+	RoleLock  Role = iota // The lock itself. It is also the first slot of a semaphore.
+	RoleShare             // One reader's claim on the lock (R57).
+	RoleSlot              // A further slot of a semaphore (R59).
+	RoleQueue             // The lock at which the callers of a semaphore wait for their turn (R59).
+)
+
+// String returns the word that stands for the role in an internal name.
+func (r Role) String() string {
+	return nameOf(r, []string{RoleLock: "lock", RoleShare: "share", RoleSlot: "slot", RoleQueue: "queue"})
+}
+
+// LockName is the structure of a name in a [Message], an [Event] or a [LockReport]. Shared locks
+// and semaphores consist of several locks, whose internal names are derived from the user's name.
+type LockName struct {
+	Lock   string // The name that the user gave.
+	Role   Role
+	Number int // A share's number from 1 to MaxShares, a slot's from 2 to MaxSlots, or else zero.
+}
+
+// Encode returns the name in the form that the protocol uses. For [RoleLock] that is the user's
+// name.
+func (n LockName) Encode() string {
+	if n.Role == RoleLock {
+		return n.Lock
+	}
+	return n.Lock + separator + n.Role.String() + " " + strconv.Itoa(n.Number)
+}
+
+// ParseLockName is the inverse of [LockName.Encode]. It does not check the user's part of the name.
+// If the suffix is malformed, it returns false and treats the whole name as that of a plain lock.
+func ParseLockName(name string) (LockName, bool) {
+	lock, suffix, derived := strings.Cut(name, separator)
+	if !derived {
+		return LockName{Lock: name}, true
+	}
+	role, digits, _ := strings.Cut(suffix, " ")
+	n := LockName{Lock: lock}
+	n.Number, _ = strconv.Atoi(digits)
+	switch {
+	case role == RoleShare.String() && 1 <= n.Number && n.Number <= MaxShares:
+		n.Role = RoleShare
+	case role == RoleSlot.String() && 2 <= n.Number && n.Number <= MaxSlots:
+		n.Role = RoleSlot
+	case role == RoleQueue.String() && n.Number == 0:
+		n.Role = RoleQueue
+	}
+	if n.Role == RoleLock || strconv.Itoa(n.Number) != digits {
+		return LockName{Lock: name}, false
+	}
+	return n, true
+}
+
+// parseName is ParseLockName for the core, in which a malformed name is harmless.
+func parseName(name string) LockName {
+	n, _ := ParseLockName(name)
+	return n
+}
+
+// slotName returns the name of a semaphore's slot. The first slot is the lock itself, so a mutex is
+// a semaphore with a limit of one.
+func slotName(lock string, slot int) string {
+	if slot == 1 {
+		return lock
+	}
+	return LockName{lock, RoleSlot, slot}.Encode()
+}
+
+// grantedAs returns the lock that members grant to a request for the given name. The lock differs
+// from the name only for a share (R57).
+func grantedAs(name string) string {
+	if n := parseName(name); n.Role == RoleShare {
+		return n.Lock
+	}
+	return name
+}
+
+// nameIndex lists the internal names that are in use, in sorted order, by the user's name.
+type nameIndex map[string][]string
+
+// add lists a new name, unless it is a user's name.
+func (x nameIndex) add(name string) {
+	if n := parseName(name); n.Role != RoleLock {
+		i, _ := slices.BinarySearch(x[n.Lock], name)
+		x[n.Lock] = slices.Insert(x[n.Lock], i, name)
+	}
+}
+
+// remove undoes add.
+func (x nameIndex) remove(name string) {
+	n := parseName(name)
+	switch {
+	case n.Role == RoleLock:
+	case len(x[n.Lock]) == 1:
+		delete(x, n.Lock)
+	default:
+		i, _ := slices.BinarySearch(x[n.Lock], name)
+		x[n.Lock] = slices.Delete(x[n.Lock], i, i+1)
+	}
+}
+
+// namesOf returns a user's name, followed by its internal names.
+func (x nameIndex) namesOf(lock string) []string { return append([]string{lock}, x[lock]...) }

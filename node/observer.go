@@ -1,0 +1,212 @@
+package node
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/quorum"
+)
+
+// observer is the role that watches locks. It asks all members for their grants, and derives the
+// holders from their answers (R62). The result is a hint, and gives nobody the right to act.
+type observer struct {
+	*shared
+
+	watches map[string]*watch
+}
+
+// watch is the observer's state for one lock. Its timer renews the watch and expires answers.
+type watch struct {
+	timer
+	lock    string
+	began   Instant
+	answers map[string]answer // The keys are member names.
+
+	reported bool          // An EventHolders has been emitted.
+	holders  []WaitReport  // The holders in the latest EventHolders.
+	failure  FailureReason // The failure in the latest EventHolders.
+	succession
+}
+
+// answer is the latest report of one member on a watched lock.
+type answer struct {
+	asked  Instant // When the member was last sent a Watch, or zero.
+	report *Report // The report, or nil if there is none or it has expired.
+	at     Instant // When the report arrived.
+	time   Timestamp
+}
+
+// Watch starts to watch a lock. The node emits [EventHolders] as soon as a majority of the members
+// has answered, and again at each change. Watching a lock twice has no further effect. Watch returns
+// false if the node already watches [MaxWatches] other locks. A checkpoint contains no watches.
+func (n *Node) Watch(now Instant, lock string) bool {
+	n.settle(now)
+	defer n.settle(now)
+	o := &n.observer
+	if o.watches[lock] == nil && len(o.watches) < MaxWatches {
+		w := &watch{lock: lock, began: n.now, answers: make(map[string]answer)}
+		o.watches[lock] = w
+		n.timers.set(w, n.now)
+	}
+	return o.watches[lock] != nil
+}
+
+// Unwatch stops watching a lock. The members stop their reports within a lease TTL and a quarter.
+func (n *Node) Unwatch(now Instant, lock string) {
+	n.settle(now)
+	if w := n.observer.watches[lock]; w != nil {
+		n.timers.stop(w)
+		delete(n.observer.watches, lock)
+	}
+}
+
+// handleReply records a member's report, unless a later report has overtaken it.
+func (o *observer) handleReply(m *Message) {
+	w := o.watches[m.Lock]
+	if w == nil || m.Report == nil || len(m.Report.List) != 1 {
+		return
+	}
+	a := w.answers[m.From]
+	if a.report != nil && a.report.Incarnation == m.Report.Incarnation && m.Timestamp < a.time {
+		return
+	}
+	a.report, a.at, a.time = m.Report, o.now, m.Timestamp
+	w.answers[m.From] = a
+	o.timers.set(w, o.now)
+}
+
+// update asks the members that are due, expires old answers, and reports any change.
+func (o *observer) update(w *watch) {
+	if o.closed || o.stopped {
+		return
+	}
+	next := o.now.Add(o.timing.watchRetry)
+	answers := make(map[string]answer, len(o.peers)) // Former members are left out.
+	var answered quorum.Set
+	for i := range o.peers {
+		p := &o.peers[i]
+		a := w.answers[p.name]
+		if o.now >= a.at.Add(o.timing.watchAnswer) && !o.mutants.Has(mutant.AnswersNeverExpire) { // R62
+			a.report = nil
+		}
+		if a.report != nil {
+			answered = answered.With(i)
+			next = min(next, max(o.now+1, a.at.Add(o.timing.watchAnswer)))
+		}
+		if o.isDue(&a) && !o.suspected(p) {
+			a.asked = o.now
+			o.send(&Message{Type: MsgWatch, To: p.name, ToIncarnation: p.inc, Lock: w.lock})
+		}
+		answers[p.name] = a
+	}
+	w.answers = answers
+	o.timers.set(w, next)
+	if o.underAny(answered, func(l *layout, up quorum.Set) bool { return up.Len() >= l.majority() }) {
+		o.reportHolders(w, o.holders(w, answered))
+	} else if w.failure == "" && (w.reported || o.now >= w.began.Add(o.timing.retry)) {
+		o.reportNoQuorum(w, answered)
+	}
+}
+
+// isDue reports whether a member must be sent a Watch, either to renew the watch or because the
+// previous Watch got no answer.
+func (o *observer) isDue(a *answer) bool {
+	interval := o.timing.watchRenewal
+	if a.report == nil || a.at < a.asked {
+		interval = o.timing.watchRetry
+	}
+	return a.asked == 0 || o.now >= a.asked.Add(interval)
+}
+
+// reportHolders emits EventHolders if the holders differ from those in the previous event.
+func (o *observer) reportHolders(w *watch, holders []WaitReport) {
+	same := func(a, b WaitReport) bool { return a.sameCaller(&b) }
+	if w.reported && w.failure == "" && slices.EqualFunc(holders, w.holders, same) {
+		return
+	}
+	o.countRule(62)
+	w.reported, w.holders, w.failure = true, holders, ""
+	o.emit(Event{Type: EventHolders, Lock: w.lock, Holders: holders})
+	if len(holders) > 0 && !o.isVoter { // A voter reports failovers as a member.
+		w.noteHolder(&o.outbox, w.lock, &holders[0])
+	}
+}
+
+// reportNoQuorum emits the EventHolders which reports that the holders are unknown.
+func (o *observer) reportNoQuorum(w *watch, answered quorum.Set) {
+	w.reported, w.holders, w.failure = true, nil, FailNoQuorum
+	e := Event{Type: EventHolders, Lock: w.lock, Failure: FailNoQuorum}
+	for i := range o.peers {
+		switch p := &o.peers[i]; {
+		case answered.Has(i), p.client:
+		case o.isStarting(p):
+			e.Wait.Starting = append(e.Wait.Starting, p.name)
+		default:
+			e.Wait.Unreachable = append(e.Wait.Unreachable, p.name)
+		}
+	}
+	o.emit(e)
+}
+
+// candidate is a request that some member has granted.
+type candidate struct {
+	GrantReport
+	granted quorum.Set
+}
+
+// candidates merges the members' grants. The members may name different callers of one request, so
+// it prefers the caller that began to hold the lock last.
+func (o *observer) candidates(w *watch, answered quorum.Set) []*candidate {
+	var all []*candidate
+	byID := make(map[RequestID]*candidate)
+	for i := range answered.All() {
+		a := w.answers[o.peers[i].name]
+		for _, g := range a.report.List[0].Grants {
+			g.Since += o.now.Sub(a.at)
+			c := byID[g.ID]
+			switch {
+			case c == nil:
+				c = &candidate{GrantReport: g}
+				byID[g.ID], all = c, append(all, c)
+			case g.Holds && (!c.Holds || g.Since < c.Since):
+				c.GrantReport = g
+			}
+			c.granted = c.granted.With(i)
+		}
+	}
+	return all
+}
+
+// holders returns the requests that hold a lock according to the members' answers (R62). The result
+// is sorted by slot, then by node and request.
+func (o *observer) holders(w *watch, answered quorum.Set) []WaitReport {
+	var complete quorum.Set // The voters that have listed all of their grants.
+	for i := range answered.Intersect(o.latest().members).All() {
+		if r := &w.answers[o.peers[i].name].report.List[0]; int(r.Granted) <= len(r.Grants) {
+			complete = complete.With(i)
+		}
+	}
+	all := slices.DeleteFunc(o.candidates(w, answered), func(c *candidate) bool {
+		return !c.Holds || complete.Minus(c.granted).Len() >= o.latest().majority()
+	})
+	// While a lock changes hands, members report both holders. The best one of each slot comes first.
+	slices.SortStableFunc(all, func(a, b *candidate) int {
+		return cmp.Or(cmp.Compare(max(1, a.Slot), max(1, b.Slot)), b.granted.Len()-a.granted.Len(), cmp.Compare(a.Since, b.Since))
+	})
+	var holders []WaitReport
+	var best *candidate
+	for _, c := range all {
+		if best == nil || max(1, c.Slot) != max(1, best.Slot) {
+			best = c
+		}
+		if c == best || c.Shared && best.Shared {
+			holders = append(holders, c.WaitReport)
+		}
+	}
+	slices.SortFunc(holders, func(a, b WaitReport) int {
+		return cmp.Or(a.Slot-b.Slot, cmp.Compare(a.Node, b.Node), a.ID.Incarnation.Compare(b.ID.Incarnation),
+			cmp.Compare(a.ID.Counter, b.ID.Counter))
+	})
+	return holders[:min(len(holders), MaxReportHolders)]
+}

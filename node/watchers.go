@@ -1,0 +1,172 @@
+package node
+
+import (
+	"slices"
+
+	"github.com/treequorum/dmutex/node/internal/mutant"
+)
+
+// This file contains the member's half of watching a lock, and observer.go contains the other half.
+// Like the other admin messages, a watch is outside the lock protocol (R36).
+
+// These constants limit watches (R32).
+const (
+	MaxWatches       = 256 // The number of locks that one node can watch.
+	updatesPerSecond = 16  // How often a member reports changes of one lock.
+)
+
+// watchedLock is a member's state for a lock that some node watches. Its timer reports changes, and
+// polls the owners of the grants.
+type watchedLock struct {
+	timer
+	lock     string
+	watchers []*session
+	reported []GrantReport // The grants in the latest report to all watchers.
+	updates  bucket        // Limits the rate of those reports.
+	nextPoll Instant
+	succession
+}
+
+// watchTable serves the nodes that watch locks at this member (R61).
+type watchTable struct {
+	*shared
+	member *member
+
+	watched map[string]*watchedLock // The keys are users' names.
+}
+
+// handleWatch starts or renews a watch, and replies with the grants of the lock. A member in its
+// startup wait does not reply, because it does not know its predecessor's grants.
+func (wt *watchTable) handleWatch(m *Message) {
+	s := wt.member.sessions[sessionKey{m.From, m.FromIncarnation}]
+	if s == nil || s.goodbye || wt.member.quarantined || parseName(m.Lock).Role != RoleLock {
+		return
+	}
+	_, renewed := s.watches[m.Lock]
+	// A node may replace all of its watches before the member has let the old ones expire.
+	if !renewed && len(s.watches) >= 2*MaxWatches || s.limits.watch.full(wt.now) {
+		wt.countRule(32)
+		return
+	}
+	s.limits.watch.add(wt.now, min(wt.timing.ttl, Second)/(4*MaxWatches))
+	w := wt.watched[m.Lock]
+	report := wt.report(m.Lock)
+	if w == nil {
+		w = &watchedLock{lock: m.Lock, reported: report.List[0].Grants}
+		wt.watched[m.Lock] = w
+		wt.timers.set(w, wt.now)
+	}
+	if s.watches == nil {
+		s.watches = make(map[string]Instant)
+	}
+	if s.watches[m.Lock] = wt.now.Add(wt.timing.ttl); !renewed {
+		w.watchers = append(w.watchers, s)
+	}
+	wt.countRule(61)
+	wt.reply(s, m.Lock, report)
+}
+
+func (wt *watchTable) reply(s *session, lock string, report *Report) {
+	wt.send(&Message{Type: MsgWatchReply, To: s.key.name, ToIncarnation: s.key.inc, Lock: lock, Report: report})
+}
+
+// watchOf returns the watch that covers a lock or a slot, or nil.
+func (wt *watchTable) watchOf(l *lockState) *watchedLock {
+	if len(wt.watched) == 0 {
+		return nil
+	}
+	if name := parseName(l.name); name.Role != RoleQueue {
+		return wt.watched[name.Lock]
+	}
+	return nil
+}
+
+// covered returns the member's state for a lock and for its slots.
+func (wt *watchTable) covered(lock string) []*lockState {
+	var locks []*lockState
+	for _, name := range wt.member.lockNames.namesOf(lock) {
+		if l := wt.member.locks[name]; l != nil && parseName(name).Role != RoleQueue {
+			locks = append(locks, l)
+		}
+	}
+	return locks
+}
+
+// report returns the grants of a lock and of its slots, in one list.
+func (wt *watchTable) report(lock string) *Report {
+	r := LockReport{Name: lock}
+	for _, l := range wt.covered(lock) {
+		wt.member.reportGrants(&r, l)
+	}
+	return &Report{Node: wt.cfg.Name, Incarnation: wt.inc, Member: true, List: []LockReport{r}}
+}
+
+// changed schedules a report to the watchers of a lock whose grants may have changed. The report is
+// sent in the current step, unless that would exceed the rate limit.
+func (wt *watchTable) changed(l *lockState) {
+	if w := wt.watchOf(l); w != nil {
+		wt.timers.setEarlier(w, max(wt.now, w.updates.emptyAt.Add(-adminBurst)))
+	}
+}
+
+// update polls a watched lock if that is due, and reports any change to its watchers (R61).
+func (wt *watchTable) update(w *watchedLock) {
+	if wt.now >= w.nextPoll {
+		wt.poll(w)
+	}
+	if len(w.watchers) == 0 {
+		delete(wt.watched, w.lock)
+		return
+	}
+	wt.timers.set(w, w.nextPoll)
+	report := wt.report(w.lock)
+	grants := report.List[0].Grants
+	if len(grants) > 0 && grants[0].Holds {
+		w.noteHolder(&wt.outbox, w.lock, &grants[0].WaitReport)
+	}
+	same := func(a, b GrantReport) bool { return a.Holds == b.Holds && a.sameCaller(&b.WaitReport) }
+	if slices.EqualFunc(grants, w.reported, same) {
+		return
+	}
+	w.reported = grants
+	w.updates.add(wt.now, Second/updatesPerSecond)
+	for _, s := range w.watchers {
+		wt.reply(s, w.lock, report)
+	}
+}
+
+// poll removes the watchers that have not renewed their watch, and validates the grants. Without a
+// waiter, nothing else would reveal a lost Release or a lost announcement of the holder.
+func (wt *watchTable) poll(w *watchedLock) {
+	w.nextPoll = wt.now.Add(wt.timing.retry)
+	w.watchers = slices.DeleteFunc(w.watchers, func(s *session) bool {
+		expired := s.watches[w.lock] <= wt.now
+		if expired {
+			delete(s.watches, w.lock)
+		}
+		return expired
+	})
+	if len(w.watchers) == 0 || wt.mutants.Has(mutant.WatchedNotValidated) {
+		return
+	}
+	for _, l := range wt.covered(w.lock) {
+		wt.member.validateDue(l)
+	}
+}
+
+// succession remembers the latest exclusive holder of a watched lock, in order to report failovers.
+type succession struct {
+	holder WaitReport
+	end    EndReason // Why the holder's grant ended, if that is known.
+}
+
+// noteHolder emits EventNewHolder if the exclusive holder of a lock differs from the previous one.
+func (s *succession) noteHolder(out *outbox, lock string, holder *WaitReport) {
+	if holder.Shared || holder.Limit > 1 {
+		return
+	}
+	if !s.holder.ID.IsZero() && !s.holder.sameCaller(holder) {
+		out.emit(Event{Type: EventNewHolder, Lock: lock, Holders: []WaitReport{s.holder, *holder}, End: s.end})
+	}
+	*s = succession{holder: *holder}
+}
