@@ -16,7 +16,7 @@ type attack struct {
 // Of three members, any two are a tree quorum. Of five, the members 3 and 4 are a tree quorum that
 // does not intersect the majority 0, 1, 2. Of seven, the members 0, 1 and 3 are a tree quorum.
 var lockAttacks = []attack{
-	{"R1: a member grants only after its previous grant has ended", 3, twoHolders, func(c *cluster) {
+	{"R1: a member grants only after its exclusive grant has ended", 3, twoHolders, func(c *cluster) {
 		c.acquire(x, 0, 1)
 		c.acquire(y, 1, 2)
 	}},
@@ -82,13 +82,13 @@ var lockAttacks = []attack{
 	}},
 	{"R18: a grant that was returned never counts again", 3, twoHolders, func(c *cluster) {
 		c.give(x, VoteTree, 0, 1)
-		c.Yield(c.link(1, x), 1, c.number)
+		c.Yield(c.link(1, x).From, x, 1, c.number)
 		c.acquire(y, 1, 2)
 		c.begin(x, c.leaseOn(x, of(0, 1), of(0, 1)))
 	}},
 	{"R18: a holder does not yield", 3, twoHolders, func(c *cluster) {
 		c.acquire(x, 0, 1)
-		c.Yield(c.link(1, x), 1, c.number)
+		c.Yield(c.link(1, x).From, x, 1, c.number)
 		c.acquire(y, 1, 2)
 	}},
 	{"R19, R34: a lease is renewed only with a quorum", 3, twoHolders, func(c *cluster) {
@@ -128,7 +128,7 @@ var lockAttacks = []attack{
 	}},
 	{"the grant was sent", 3, twoHolders, func(c *cluster) {
 		c.give(x, VoteTree, 0)
-		c.evidence[x][1] = Support{Grant: Grant{c.link(1, x), 0, 1, 1}}
+		c.evidence[x][1] = Support{Grant: Grant{c.link(1, x), Exclusive, 0, 1, 1}}
 		c.answer(x, VoteTree, 1)
 		c.begin(x, c.leaseOn(x, of(0, 1), of(0, 1)))
 		c.acquire(y, 1, 2)
@@ -192,7 +192,27 @@ var lockAttacks = []attack{
 	}},
 }
 
-var attacks = slices.Concat(lockAttacks, versionAttacks)
+// These attacks need a reader.
+var shareAttacks = []attack{
+	{"R1: a member grants exclusively only after its grants to readers have ended", 3, twoHolders, func(c *cluster) {
+		c.acquire(readerX, 0, 1)
+		c.acquire(y, 1, 2)
+	}},
+	{"R57: a grant counts only for its own share", 3, twoHolders, func(c *cluster) {
+		c.acquire(readerY, 1, 2)
+		c.give(readerX, VoteTree, 0, 1)
+		c.begin(x, c.leaseOn(readerX, of(0, 1), of(0, 1)))
+	}},
+	{"R57: a reader commits no token", 3, fallingToken, func(c *cluster) {
+		c.acquire(readerX, 0, 1)
+		c.acquire(readerY, 1, 2)
+		c.propose(readerX, 1, 0, 1)
+		c.commit(readerY, 2, 1, 2)
+		c.deliver(readerX, 1, 0, 1)
+	}},
+}
+
+var attacks = slices.Concat(lockAttacks, shareAttacks, versionAttacks)
 
 // overtakeProposal lets a majority accept the token 1 from x. Before x learns that, y acquires the
 // lock, commits the token 2 and releases the lock.

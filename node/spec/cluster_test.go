@@ -8,27 +8,33 @@ import (
 	"github.com/treequorum/dmutex/quorum"
 )
 
-const (
-	ttl, voteTTL Time      = 300, 100
-	x, y         Requester = 1, 2
+const ttl, voteTTL Time = 300, 100
+
+// The owners x and y are exclusive. The readers belong to the same two requesters.
+var (
+	x, y             = Owner{1, Exclusive}, Owner{2, Exclusive}
+	readerX, readerY = Owner{1, 1}, Owner{2, 1}
 )
 
 // cluster runs the specification with the real tree quorums, and watches for violations of its
 // theorems.
 type cluster struct {
 	*Lock
-	evidence map[Requester]map[Member]Support
+	evidence map[Owner]map[Member]Support
 	voters   []Quorum // The voters of each version.
 	number   int      // The latest grant number.
 	tokens   []Token  // The committed tokens, in the order of their commits.
 	under    Version  // The version that new leases and commits rely on.
-	overlap  bool     // A lease began while another lease lasted.
+	overlap  bool     // A lease began while a conflicting lease lasted.
 }
 
 // newCluster returns a cluster whose members have all ended their quarantine.
 func newCluster(t *testing.T, size int) *cluster {
 	t.Helper()
-	c := &cluster{evidence: map[Requester]map[Member]Support{x: {}, y: {}}, voters: []Quorum{1<<size - 1}}
+	c := &cluster{
+		evidence: map[Owner]map[Member]Support{x: {}, y: {}, readerX: {}, readerY: {}},
+		voters:   []Quorum{1<<size - 1},
+	}
 	c.Lock = New(Settings{
 		TTL: ttl, VoteTTL: voteTTL,
 		IsMajority: func(v Version, q Quorum) bool {
@@ -68,10 +74,10 @@ func of(members ...Member) (q Quorum) {
 	return q
 }
 
-func (c *cluster) link(m Member, r Requester) Link { return Link{Process{m, c.running[m]}, r} }
+func (c *cluster) link(m Member, r Owner) Link { return Link{Process{m, c.running[m]}, r.Requester} }
 
 // answer makes each member send a reply with the vote v to the requester.
-func (c *cluster) answer(r Requester, v Vote, members ...Member) {
+func (c *cluster) answer(r Owner, v Vote, members ...Member) {
 	for _, m := range members {
 		reply := Reply{c.link(m, r), c.session[c.link(m, r)], c.now, v, c.named[m]}
 		c.Answer(reply)
@@ -80,10 +86,10 @@ func (c *cluster) answer(r Requester, v Vote, members ...Member) {
 }
 
 // give makes each member grant request 1 of the requester, in a reply with the vote v.
-func (c *cluster) give(r Requester, v Vote, members ...Member) {
+func (c *cluster) give(r Owner, v Vote, members ...Member) {
 	for _, m := range members {
 		c.number++
-		g := Grant{c.link(m, r), c.session[c.link(m, r)], 1, c.number}
+		g := Grant{c.link(m, r), r.Share, c.session[c.link(m, r)], 1, c.number}
 		c.Give(g)
 		c.evidence[r][m] = Support{Grant: g}
 		c.answer(r, v, m)
@@ -91,38 +97,40 @@ func (c *cluster) give(r Requester, v Vote, members ...Member) {
 }
 
 // leaseOn returns a lease that relies on the given quorums, and lasts as long as a new vote.
-func (c *cluster) leaseOn(r Requester, tree, majority Quorum) Lease {
+func (c *cluster) leaseOn(r Owner, tree, majority Quorum) Lease {
 	return Lease{1, c.now + voteTTL, tree, majority, maps.Clone(c.evidence[r]), c.under}
 }
 
-func (c *cluster) begin(r Requester, l Lease) {
-	c.overlap = c.overlap || c.Holds(x) || c.Holds(y)
+func (c *cluster) begin(r Owner, l Lease) {
+	for holder := range c.evidence {
+		c.overlap = c.overlap || c.Holds(holder) && (r.Share == Exclusive || holder.Share == Exclusive)
+	}
 	c.Acquire(r, l)
 }
 
 // acquire collects the grants of members that are both a tree quorum and a majority, and begins a
 // lease with them.
-func (c *cluster) acquire(r Requester, members ...Member) {
+func (c *cluster) acquire(r Owner, members ...Member) {
 	c.give(r, VoteTree, members...)
 	c.begin(r, c.leaseOn(r, of(members...), of(members...)))
 }
 
 // acquireByMajority collects the grants of the members, and begins a lease under the majority rule.
-func (c *cluster) acquireByMajority(r Requester, v Vote, members ...Member) {
+func (c *cluster) acquireByMajority(r Owner, v Vote, members ...Member) {
 	c.give(r, v, members...)
 	c.begin(r, c.leaseOn(r, 0, of(members...)))
 }
 
 // release ends the requester's lease and returns its grants. The request continues.
-func (c *cluster) release(r Requester) {
+func (c *cluster) release(r Owner) {
 	c.Unlock(r)
 	for m := range c.evidence[r] {
-		c.Yield(c.link(m, r), 1, c.number)
+		c.Yield(c.link(m, r).From, r, 1, c.number)
 	}
 }
 
 // propose proposes a token, and makes each member accept it.
-func (c *cluster) propose(r Requester, token Token, members ...Member) {
+func (c *cluster) propose(r Owner, token Token, members ...Member) {
 	c.Propose(Proposal{r, 1, token})
 	for _, m := range members {
 		c.Reserve(m, max(c.ceiling[m], token))
@@ -131,13 +139,13 @@ func (c *cluster) propose(r Requester, token Token, members ...Member) {
 }
 
 // deliver commits a token that the members are supposed to have accepted.
-func (c *cluster) deliver(r Requester, token Token, members ...Member) {
+func (c *cluster) deliver(r Owner, token Token, members ...Member) {
 	c.Commit(Proposal{r, 1, token}, c.under, of(members...))
 	c.tokens = append(c.tokens, token)
 }
 
 // commit takes all steps that give a token to a holder.
-func (c *cluster) commit(r Requester, token Token, members ...Member) {
+func (c *cluster) commit(r Owner, token Token, members ...Member) {
 	c.propose(r, token, members...)
 	c.deliver(r, token, members...)
 }
@@ -199,6 +207,22 @@ func TestLeasesAndTokensAreReachable(t *testing.T) {
 	c.commit(y, 2, 1, 2, 3)
 	if c.Err() != nil || c.outcome() != safe || !c.Holds(y) {
 		t.Errorf("the run ends with %s and the error %v; y holds: %v", c.outcome(), c.Err(), c.Holds(y))
+	}
+}
+
+func TestReadersHoldTogether(t *testing.T) {
+	c := newCluster(t, 3)
+	c.acquire(readerX, 0, 1)
+	c.acquire(readerY, 1, 2)
+	if !c.Holds(readerX) || !c.Holds(readerY) {
+		t.Error("the readers do not hold the lock together")
+	}
+	c.release(readerX)
+	c.release(readerY)
+	c.acquire(x, 0, 1)
+	c.commit(x, 1, 0, 1)
+	if c.Err() != nil || c.outcome() != safe {
+		t.Errorf("the run ends with %s and the error %v", c.outcome(), c.Err())
 	}
 }
 

@@ -1,18 +1,22 @@
 package spec
 
-// This file states the rules that give a lock at most one holder. Members give grants, and a
-// requester holds the lock while it has valid grants from a quorum. The lock is safe because:
+// This file states the rules that give a lock either one exclusive holder or any number of readers.
+// Members give grants, and a requester holds the lock while it has valid grants from a quorum. Two
+// grants or leases conflict unless both belong to readers. The lock is safe because:
 //
-//  1. A member has at most one valid grant. It grants again only after the owner has returned the
-//     grant, or after the grant has expired (Give, EndSession). A member that has lost its state
-//     first waits for one TTL, which is called its quarantine (Start).
+//  1. The valid grants of a member never conflict. It gives a conflicting grant only after the
+//     owner has returned the earlier grant, or after that grant has expired (Give, EndSession). A
+//     member that has lost its state first waits for one TTL, which is called its quarantine
+//     (Start).
 //  2. A lease never outlasts the grants and votes on which it relies (Grants, Votes), and a holder
 //     does not return those grants (Yield, EndRequest).
 //  3. Two tree quorums always share a member, and so do two majorities. That member cannot grant
-//     both requesters, so two leases cannot rely on the same kind of quorum.
+//     both requesters, so conflicting leases cannot rely on the same kind of quorum.
 //  4. A tree quorum can be smaller than a majority, and need not intersect one. Each kind of lease
 //     therefore needs the support of a majority (treeRule, majorityRule). The member that those
-//     majorities share would need two valid grants, or two different valid votes (Answer).
+//     majorities share would need two conflicting grants, or two different valid votes (Answer).
+//
+// Each slot of a semaphore is a lock of its own, so a semaphore needs no further rule.
 //
 // A method of Lock without a result is a step, which may happen whenever each condition that it
 // passes to require is true. The method rule only gives a condition a name. Numbers such as R1
@@ -42,6 +46,19 @@ type Process struct {
 	Incarnation Incarnation
 }
 
+// Share distinguishes the readers of one requester. Each reader has requests of its own.
+type Share int
+
+// Exclusive stands for the callers of a requester that are not readers.
+const Exclusive Share = 0
+
+// Owner is the party that makes requests and has leases: one reader of a requester, or all of the
+// requester's exclusive callers. The owners of one requester use the same sessions and replies.
+type Owner struct {
+	Requester Requester
+	Share     Share
+}
+
 // Link connects a member's process with a requester. The process numbers the sessions on each link,
 // and a grant ends with its session.
 type Link struct {
@@ -49,10 +66,11 @@ type Link struct {
 	To   Requester
 }
 
-// Grant is a member's permission for one request. Request numbers the requests of one requester.
+// Grant is a member's permission for one request. Request numbers the requests of one owner.
 // Number distinguishes the grants that one request receives from one process.
 type Grant struct {
 	Link
+	Share                    Share
 	Session, Request, Number int
 }
 
@@ -106,7 +124,8 @@ type Settings struct {
 // request is one request at one member's process.
 type request struct {
 	Link
-	id int
+	share Share
+	id    int
 }
 
 // Lock is the state of one lock in the whole cluster. Initially, everything except the settings is
@@ -126,9 +145,9 @@ type Lock struct {
 	votedAt   map[Process]Time       // When a reply last carried that vote.
 
 	// This is the state of the requesters.
-	ended   map[Requester]int   // All requests up to this one have ended.
-	yielded map[request]int     // All grants up to this number have been yielded.
-	lease   map[Requester]Lease // The latest lease.
+	ended   map[Owner]int   // All requests up to this one have ended.
+	yielded map[request]int // All grants up to this number have been yielded.
+	lease   map[Owner]Lease // The latest lease.
 
 	// These sets contain every message that was ever sent.
 	grants  map[Grant]bool
@@ -156,7 +175,11 @@ func (s *Lock) Start(p Process, born Time) {
 
 // Give grants a request.
 func (s *Lock) Give(g Grant) {
-	s.require("R1: a member grants only after its previous grant has ended", s.IsFree(g.From))
+	latest := s.grant[g.From]
+	noWriter := latest.Share != Exclusive || !s.IsRival(latest, g)
+	noReader := all(s.grants, func(h Grant) bool { return h.Share == Exclusive || !s.IsRival(h, g) })
+	s.require("R1: a member grants only after its exclusive grant has ended", noWriter)
+	s.require("R1: a member grants exclusively only after its grants to readers have ended", noReader)
 	s.require("R10: a grant belongs to the current session", g.Session == s.session[g.Link])
 	s.grant[g.From] = g
 	s.grants[g] = true
@@ -186,22 +209,28 @@ func (s *Lock) Answer(r Reply) {
 	s.replies[r] = true
 }
 
-// EndSession ends a session together with its grant. A session without a grant may end at any time
+// EndSession ends a session together with its grants. A session without a grant may end at any time
 // (R15, R32).
 func (s *Lock) EndSession(l Link, next int) {
-	hasGrant := !s.IsFree(l.From) && s.grant[l.From].Link == l
+	noGrant := all(s.grants, func(g Grant) bool { return g.Link != l || s.hasEnded(g) })
 	s.require("R10: a session with a grant ends only after one TTL of silence",
-		!hasGrant || s.IsSilent(l))
+		noGrant || s.IsSilent(l))
 	s.require("R10: the next session has a higher number", next > s.session[l])
 	s.session[l] = next
 }
 
-// IsFree reports whether the latest grant of a process has ended. A member never revokes a grant in
-// any other way, not even if an operator forces the lock (R35).
-func (s *Lock) IsFree(p Process) bool {
-	g := s.grant[p]
-	return s.IsReturned(g) || g.Session < s.session[g.Link]
+// IsRival reports whether h is another grant of the same process that conflicts with g and has not
+// ended.
+func (s *Lock) IsRival(h, g Grant) bool {
+	return h.From == g.From && h != g && conflict(h.Share, g.Share) && !s.hasEnded(h)
 }
+
+// conflict reports whether two owners exclude each other, which they do unless both are readers.
+func conflict(a, b Share) bool { return a == Exclusive || b == Exclusive }
+
+// hasEnded reports whether a grant has ended. A member never revokes a grant in any other way, not
+// even if an operator forces the lock (R35).
+func (s *Lock) hasEnded(g Grant) bool { return s.IsReturned(g) || g.Session < s.session[g.Link] }
 
 // IsSilent reports whether all replies on a link have expired.
 func (s *Lock) IsSilent(l Link) bool { return s.echoed[l]+s.TTL <= s.now }
@@ -209,68 +238,69 @@ func (s *Lock) IsSilent(l Link) bool { return s.echoed[l]+s.TTL <= s.now }
 // IsReturned reports whether the owner of a grant has yielded it (R7), or has ended its request
 // (R5, R8, R9).
 func (s *Lock) IsReturned(g Grant) bool {
-	return g.Number <= s.yielded[request{g.Link, g.Request}] || g.Request <= s.ended[g.To]
+	return g.Number <= s.yielded[request{g.Link, g.Share, g.Request}] ||
+		g.Request <= s.ended[Owner{g.To, g.Share}]
 }
 
 // The steps of a requester follow.
 
 // Acquire gives the lock to a local caller. It does not matter whether the grants are new, cached
 // (R51) or inherited from the previous local caller.
-func (s *Lock) Acquire(r Requester, l Lease) {
-	s.require("R19, R34: a lease begins only with a quorum", s.mayAcquire(r, l))
-	s.lease[r] = l
-	s.proposing[r] = false
+func (s *Lock) Acquire(o Owner, l Lease) {
+	s.require("R19, R34: a lease begins only with a quorum", s.mayAcquire(o, l))
+	s.lease[o] = l
+	s.proposing[o] = false
 }
 
-func (s *Lock) mayAcquire(r Requester, l Lease) bool {
-	return s.rule("R25: the callers of one requester take turns", !s.Holds(r)) && s.justifies(r, l)
+func (s *Lock) mayAcquire(o Owner, l Lease) bool {
+	return s.rule("R25: the callers of one requester take turns", !s.Holds(o)) && s.justifies(o, l)
 }
 
 // Renew reports a new deadline to the holder. The holder relies on the highest deadline that was
 // reported, so a lower one changes nothing (R54).
-func (s *Lock) Renew(r Requester, l Lease) {
-	s.require("R20: a lease is not renewed after its deadline", s.Holds(r))
-	s.require("R19, R34: a lease is renewed only with a quorum", s.justifies(r, l))
-	if l.Deadline > s.lease[r].Deadline {
-		s.lease[r] = l
+func (s *Lock) Renew(o Owner, l Lease) {
+	s.require("R20: a lease is not renewed after its deadline", s.Holds(o))
+	s.require("R19, R34: a lease is renewed only with a quorum", s.justifies(o, l))
+	if l.Deadline > s.lease[o].Deadline {
+		s.lease[o] = l
 	}
 }
 
 // Unlock ends a lease before its deadline. This is a step of the caller, which stops relying on the
 // lease. A caller that cannot be notified therefore keeps its lease (R49).
-func (s *Lock) Unlock(r Requester) {
-	s.lease[r] = Lease{Deadline: s.now}
+func (s *Lock) Unlock(o Owner) {
+	s.lease[o] = Lease{Deadline: s.now}
 }
 
 // Yield returns all grants up to a number that one process has given to a request.
-func (s *Lock) Yield(l Link, id, number int) {
-	key := request{l, id}
-	s.require("R18: a holder does not yield", !s.Holds(l.To) || number <= s.yielded[key])
+func (s *Lock) Yield(p Process, o Owner, id, number int) {
+	key := request{Link{p, o.Requester}, o.Share, id}
+	s.require("R18: a holder does not yield", !s.Holds(o) || number <= s.yielded[key])
 	s.yielded[key] = max(s.yielded[key], number)
 }
 
-// EndRequest ends a request and all earlier requests of the same requester.
-func (s *Lock) EndRequest(r Requester, id int) {
-	s.require("R54: a request does not end before its lease", !s.Holds(r) || id < s.lease[r].Request)
-	s.ended[r] = max(s.ended[r], id)
+// EndRequest ends a request and all earlier requests of the same owner.
+func (s *Lock) EndRequest(o Owner, id int) {
+	s.require("R54: a request does not end before its lease", !s.Holds(o) || id < s.lease[o].Request)
+	s.ended[o] = max(s.ended[o], id)
 }
 
-// Holds reports whether a caller of the requester relies on a lease.
-func (s *Lock) Holds(r Requester) bool { return s.now < s.lease[r].Deadline }
+// Holds reports whether a caller of the owner relies on a lease.
+func (s *Lock) Holds(o Owner) bool { return s.now < s.lease[o].Deadline }
 
 // The conditions for holding a lock follow.
 
 // justifies reports whether the evidence of a lease satisfies one of the two rules until the
 // lease's deadline.
-func (s *Lock) justifies(r Requester, l Lease) bool {
-	return s.treeRule(r, l) || !s.TreeOnly && s.majorityRule(r, l)
+func (s *Lock) justifies(o Owner, l Lease) bool {
+	return s.treeRule(o, l) || !s.TreeOnly && s.majorityRule(o, l)
 }
 
 // treeRule is R19: a tree quorum grants, and a majority of members each grant or vote for the tree.
-func (s *Lock) treeRule(r Requester, l Lease) bool {
-	granted := every(l.Tree, func(m Member) bool { return s.Grants(m, r, l) })
+func (s *Lock) treeRule(o Owner, l Lease) bool {
+	granted := every(l.Tree, func(m Member) bool { return s.Grants(m, o, l) })
 	backed := every(l.Majority, func(m Member) bool {
-		return s.Grants(m, r, l) || s.Votes(m, VoteTree, l)
+		return s.Grants(m, o, l) || s.Votes(m, VoteTree, l)
 	})
 	return s.rule("R19: the granting members are a tree quorum", s.IsTreeQuorum(l.Version, l.Tree)) &&
 		s.rule("R19: each member of the tree quorum grants", granted) &&
@@ -279,8 +309,8 @@ func (s *Lock) treeRule(r Requester, l Lease) bool {
 }
 
 // majorityRule is R34: a majority of members each grant and vote for the majority.
-func (s *Lock) majorityRule(r Requester, l Lease) bool {
-	granted := every(l.Majority, func(m Member) bool { return s.Grants(m, r, l) })
+func (s *Lock) majorityRule(o Owner, l Lease) bool {
+	granted := every(l.Majority, func(m Member) bool { return s.Grants(m, o, l) })
 	voted := every(l.Majority, func(m Member) bool { return s.Votes(m, VoteMajority, l) })
 	return s.rule("R34: the granting members are a majority", s.IsMajority(l.Version, l.Majority)) &&
 		s.rule("R34: each member of the majority grants", granted) &&
@@ -288,11 +318,12 @@ func (s *Lock) majorityRule(r Requester, l Lease) bool {
 }
 
 // Grants reports whether the evidence of a lease shows that a member grants the lock to the
-// requester until the lease's deadline.
-func (s *Lock) Grants(m Member, r Requester, l Lease) bool {
+// owner until the lease's deadline.
+func (s *Lock) Grants(m Member, o Owner, l Lease) bool {
 	g, renewal := l.Evidence[m].Grant, l.Evidence[m].Renewal
 	return s.rule("R11: a grant counts only for the member that gave it", g.From.Member == m) &&
-		s.rule("R12: a grant counts only for the requester that received it", g.To == r) &&
+		s.rule("R12: a grant counts only for the requester that received it", g.To == o.Requester) &&
+		s.rule("R57: a grant counts only for its own share", g.Share == o.Share) &&
 		s.rule("R8: a grant counts only for its own request", g.Request == l.Request) &&
 		s.renews(renewal, g) &&
 		s.rule("R38: a grant counts only under the version that renews it", renewal.Version == l.Version) &&
@@ -302,9 +333,9 @@ func (s *Lock) Grants(m Member, r Requester, l Lease) bool {
 // renews reports whether a reply extends the validity of a grant. A reply from an earlier session
 // may do so, because its echo precedes the session of the grant.
 func (s *Lock) renews(r Reply, g Grant) bool {
-	return s.rule("the grant was sent", s.grants[g]) &&
+	return s.rule("R18: a grant that was returned never counts again", !s.IsReturned(g)) &&
+		s.rule("the grant was sent", s.grants[g]) &&
 		s.rule("the renewal was sent", s.replies[r]) &&
-		s.rule("R18: a grant that was returned never counts again", !s.IsReturned(g)) &&
 		s.rule("R17: only the process that gave a grant renews it", r.Link == g.Link) &&
 		s.rule("R11: a later session does not renew a grant", r.Session <= g.Session)
 }

@@ -23,10 +23,11 @@ func (s *Lock) assumeVotesAreShorter() bool { return s.VoteTTL <= s.TTL }
 
 // The theorems follow.
 
-// theoremExclusion is I1 of package node: no lease can begin while any other lease lasts.
-func (s *Lock) theoremExclusion(r Requester, l Lease, holder Requester) bool {
-	begins := s.mayAcquire(r, l) && s.now < l.Deadline
-	return implies(begins, !s.Holds(holder))
+// theoremExclusion is I1 of package node: a lease can begin while another lease lasts only if both
+// belong to readers.
+func (s *Lock) theoremExclusion(o Owner, l Lease, holder Owner) bool {
+	begins := s.mayAcquire(o, l) && s.now < l.Deadline
+	return implies(begins && s.Holds(holder), !conflict(o.Share, holder.Share))
 }
 
 // theoremTokensRise is I3 of package node: a token that can be committed is higher than every token
@@ -58,15 +59,16 @@ func (s *Lock) invariantReplies(r Reply) bool {
 	return implies(s.replies[r], accounted && (current || r.Echo+s.TTL <= s.now))
 }
 
-// invariantGrants states that a member keeps a grant until the grant is returned or its session
-// ends.
+// invariantGrants states that a grant that has not ended is the latest one of its process, unless
+// both of those grants belong to readers.
 func (s *Lock) invariantGrants(g Grant) bool {
-	kept := s.IsReturned(g) || s.grant[g.From] == g
-	return implies(s.grants[g], g.Session < s.session[g.Link] || g.Session == s.session[g.Link] && kept)
+	latest := s.grant[g.From]
+	kept := s.hasEnded(g) || latest == g || !conflict(latest.Share, g.Share)
+	return implies(s.grants[g], g.Session <= s.session[g.Link] && kept)
 }
 
 // invariantValidGrants states that the session of a valid grant has not ended. The member therefore
-// still has that grant, and it has no other valid grant.
+// still has that grant, and it has no conflicting one.
 func (s *Lock) invariantValidGrants(g Grant, r Reply) bool {
 	return implies(s.renews(r, g) && s.now < r.Echo+s.TTL, g.Session == s.session[g.Link])
 }
@@ -111,18 +113,20 @@ func (s *Lock) invariantOldVersions(v Version, q Quorum) bool {
 
 // invariantLeases states that the evidence of a lease remains good for as long as the lease lasts,
 // and that it belongs to one of the latest two versions.
-func (s *Lock) invariantLeases(r Requester) bool {
-	l := s.lease[r]
-	return implies(s.Holds(r), s.justifies(r, l) && s.latest <= l.Version+1 && l.Version <= s.latest)
+func (s *Lock) invariantLeases(o Owner) bool {
+	l := s.lease[o]
+	return implies(s.Holds(o), s.justifies(o, l) && s.latest <= l.Version+1 && l.Version <= s.latest)
 }
 
-// invariantOneHolder is the core of the argument. Two leases under the same rule share a granting
-// member, which has only one valid grant. Two leases under different rules share a member of their
-// majorities. That member would need either two valid grants or two different valid votes.
-// Two leases under different versions also share a member of their majorities. That member would
-// need either two valid grants, or a vote for the tree and a reply under another version.
-func (s *Lock) invariantOneHolder(a, b Requester) bool {
-	return implies(s.Holds(a) && s.Holds(b), a == b)
+// invariantHolders is the core of the argument: an exclusive holder is the only holder. Two leases
+// under the same rule share a granting member, whose valid grants do not conflict. Two leases under
+// different rules share a member of their majorities. That member would need either conflicting
+// grants or two different valid votes. Two leases under different versions also share a member of
+// their majorities. That member would need either conflicting grants, or a vote for the tree and a
+// reply under another version.
+func (s *Lock) invariantHolders(r Requester, other Owner) bool {
+	writer := Owner{r, Exclusive}
+	return implies(s.Holds(writer) && s.Holds(other), other == writer)
 }
 
 // invariantMarks states that a member's mark and its ceiling cover every token that it has
@@ -152,12 +156,13 @@ func (s *Lock) invariantVersionMarks(c commit, v Version) bool {
 	return implies(s.commits[c] && c.version+1 < v && v <= s.latest, c.token <= s.versionMark[v])
 }
 
-// invariantProposals states that a member of an earlier commit accepts the holder's proposal only
-// if that proposal is higher. The proposal was made during the holder's lease, so the member
-// accepted it after every earlier commit.
+// invariantProposals states that a member of an earlier commit accepts the proposal of an exclusive
+// holder only if that proposal is higher. The proposal was made during the holder's lease, so the
+// member accepted it after every earlier commit.
 func (s *Lock) invariantProposals(r Requester, c commit, m Member) bool {
-	p := s.proposal[r]
-	accepted := s.Holds(r) && s.proposing[r] && s.HasAccepted(m, p)
+	o := Owner{r, Exclusive}
+	p := s.proposal[o]
+	accepted := s.Holds(o) && s.proposing[o] && s.HasAccepted(m, p)
 	return implies(accepted && s.commits[c] && c.by.Has(m), p.Token > c.token)
 }
 

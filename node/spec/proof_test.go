@@ -52,7 +52,8 @@ func TestProof(t *testing.T) {
 // solver must not prove them.
 func TestProofIsNotVacuous(t *testing.T) {
 	dir := fstest.MapFS{"false.go": {Data: []byte(`package spec
-func (s *Lock) theoremFalseNoHolder(r Requester) bool { return !s.Holds(r) }
+func (s *Lock) theoremFalseNoHolder(o Owner) bool { return !s.Holds(o) }
+func (s *Lock) theoremFalseOneHolder(a, b Owner) bool { return !s.Holds(a) || !s.Holds(b) || a == b }
 func (s *Lock) theoremFalseNoToken(c commit) bool { return !s.commits[c] }`)}}
 	names, err := filepath.Glob("*.go")
 	if err != nil {

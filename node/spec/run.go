@@ -4,11 +4,12 @@ import (
 	"fmt"
 	"maps"
 	"math/bits"
+	"slices"
 )
 
 // The solvers do not read this file. The translator has its own definitions of Quorum.Has, every,
-// monitor.rule and monitor.require, and it refuses a specification that uses anything else from
-// here.
+// all, monitor.rule and monitor.require, and it refuses a specification that uses anything else
+// from here.
 
 // Quorum is a set of members, with one bit for each. To the solvers it is a name that stands for a
 // set of any size.
@@ -24,6 +25,16 @@ func (q Quorum) With(m Member) Quorum { return q | 1<<m }
 func every(q Quorum, ok func(Member) bool) bool {
 	for ; q != 0; q &= q - 1 {
 		if !ok(Member(bits.TrailingZeros64(uint64(q)))) {
+			return false
+		}
+	}
+	return true
+}
+
+// all reports whether ok is true for each element of a set.
+func all[K comparable](set map[K]bool, ok func(K) bool) bool {
+	for key, contained := range set {
+		if contained && !ok(key) {
 			return false
 		}
 	}
@@ -75,11 +86,11 @@ func New(settings Settings) *Lock {
 		running:  map[Member]Incarnation{}, repliedAt: map[Member]Time{},
 		session: map[Link]int{}, echoed: map[Link]Time{},
 		grant: map[Process]Grant{}, vote: map[Process]Vote{}, votedAt: map[Process]Time{},
-		ended: map[Requester]int{}, yielded: map[request]int{}, lease: map[Requester]Lease{},
+		ended: map[Owner]int{}, yielded: map[request]int{}, lease: map[Owner]Lease{},
 		grants: map[Grant]bool{}, replies: map[Reply]bool{},
 		tokens: tokens{
-			mark: map[Member]Token{}, proposing: map[Requester]bool{},
-			proposal: map[Requester]Proposal{}, proposals: map[Proposal]bool{},
+			mark: map[Member]Token{}, proposing: map[Owner]bool{},
+			proposal: map[Owner]Proposal{}, proposals: map[Proposal]bool{},
 			acceptances: map[acceptance]bool{}, commits: map[commit]bool{},
 			ceiling: map[Member]Token{}, acceptedUnder: map[acceptance]Version{},
 		},
@@ -91,28 +102,47 @@ func New(settings Settings) *Lock {
 	}
 }
 
+// Run gives the code that executes a Lock what the specification itself does not need: a view of
+// the state, and ways to discard parts of it. None of its own methods is a step.
+type Run struct{ *Lock }
+
 // Now returns the current time.
-func (s *Lock) Now() Time { return s.now }
+func (s Run) Now() Time { return s.now }
 
 // Session returns the number of a link's current session.
-func (s *Lock) Session(l Link) int { return s.session[l] }
+func (s Run) Session(l Link) int { return s.session[l] }
 
-// LatestGrant returns the latest grant of a process, which may have ended.
-func (s *Lock) LatestGrant(p Process) Grant { return s.grant[p] }
+// Rivals returns the grants that must end before g may be given, in the order of their numbers.
+func (s Run) Rivals(g Grant) []Grant {
+	var rivals []Grant
+	for h := range s.grants {
+		if s.IsRival(h, g) {
+			rivals = append(rivals, h)
+		}
+	}
+	slices.SortFunc(rivals, func(a, b Grant) int { return a.Number - b.Number })
+	return rivals
+}
+
+// ForgetReturned frees the memory of grants that were returned. Such grants cannot justify a lease
+// or prevent a step, so ForgetReturned does not change which steps are allowed.
+func (s Run) ForgetReturned() {
+	maps.DeleteFunc(s.grants, func(g Grant, _ bool) bool { return s.IsReturned(g) })
+}
 
 // Named returns the version that a member names.
-func (s *Lock) Named(m Member) Version { return s.named[m] }
+func (s Run) Named(m Member) Version { return s.named[m] }
 
 // Latest returns the latest version that was chosen.
-func (s *Lock) Latest() Version { return s.latest }
+func (s Run) Latest() Version { return s.latest }
 
 // Compact frees the memory of replies that have expired. Such replies cannot justify a lease, so
 // Compact does not change which steps are allowed.
-func (s *Lock) Compact() {
+func (s Run) Compact() {
 	maps.DeleteFunc(s.replies, func(r Reply, _ bool) bool { return r.Echo+s.TTL <= s.now })
 }
 
 // ForgetMark erases a member's token high-water mark. It is not a step of the specification, and
 // theoremTokensRise does not apply to a run that calls it. It lets the simulator keep checking the
 // remaining conditions after a member without a state directory has crashed.
-func (s *Lock) ForgetMark(m Member) { delete(s.mark, m) }
+func (s Run) ForgetMark(m Member) { delete(s.mark, m) }

@@ -5,7 +5,7 @@ type Token int64
 
 // Proposal is a token that one request asks the members to accept.
 type Proposal struct {
-	By      Requester
+	By      Owner
 	Request int
 	Token   Token
 }
@@ -29,8 +29,8 @@ type tokens struct {
 	ceiling       map[Member]Token       // The bound in the state directory, which survives a crash.
 	acceptedUnder map[acceptance]Version // The latest version that an acceptance has named.
 
-	proposing map[Requester]bool     // The current lease has a proposal that is not committed yet.
-	proposal  map[Requester]Proposal // The latest proposal.
+	proposing map[Owner]bool     // The current lease has a proposal that is not committed yet.
+	proposal  map[Owner]Proposal // The latest proposal.
 
 	// These sets contain everything that ever happened.
 	proposals   map[Proposal]bool
@@ -86,6 +86,7 @@ func (s *Lock) MayCommit(p Proposal, v Version, q Quorum) bool {
 	knew := every(q, func(m Member) bool { return s.acceptedUnder[acceptance{m, p}] >= v })
 	valid := every(q, func(m Member) bool { return s.now < s.validUntil[naming{m, v}] })
 	return s.rule("R20: only a holder commits a token", s.Holds(p.By)) &&
+		s.rule("R57: a reader commits no token", p.By.Share == Exclusive) &&
 		s.rule("R27: a lease commits only its own latest proposal", current) &&
 		s.rule("R27: the accepting members are a majority", s.IsMajority(v, q)) &&
 		s.rule("R27: each member of the majority has accepted the token", accepted) &&

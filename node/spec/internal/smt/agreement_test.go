@@ -39,7 +39,7 @@ func TestSpecificationAgreesWithGo(t *testing.T) {
 		opening = append(opening, newStep("Give", grant), newStep("Answer", reply),
 			newStep("Reserve", m, spec.Token(1)), newStep("Promise", choice.Evidence[m]))
 	}
-	opening = append(opening, newStep("Acquire", spec.Requester(0), lease), newStep("Propose", proposal),
+	opening = append(opening, newStep("Acquire", spec.Owner{}, lease), newStep("Propose", proposal),
 		newStep("Accept", spec.Member(0), proposal), newStep("Accept", spec.Member(1), proposal))
 
 	openingOf := func(seed int) []step {

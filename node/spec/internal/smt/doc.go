@@ -17,6 +17,7 @@
 //	Quorum            A name that stands for a set of values of the type Member.
 //	q.Has(m)          The member m is in the set q.
 //	every(q, f)       The function literal f is true for each member of q.
+//	all(set, f)       The function literal f is true for each key whose element in the map is true.
 //	monitor           An embedded field of Lock, which provides the two methods below.
 //	s.rule(n, c)      The value of the condition c, or true if the name n is waived.
 //	s.require(n, c)   The current step is allowed only if s.rule(n, c) is true.
@@ -43,8 +44,8 @@
 //
 // The state is accessible only as s.f, where s is the receiver and f is a field, which may be
 // promoted. Maps are references in Go, but values in the translation. The two agree because no
-// alias of a mutable map can exist: if s.f contains a map, it may appear only as s.f[k], and no
-// other map may be written.
+// alias of a mutable map can exist: if s.f contains a map, it may appear only as s.f[k] or as
+// the first argument of all, and no other map may be written.
 //
 // # Functions
 //

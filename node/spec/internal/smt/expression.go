@@ -151,7 +151,9 @@ func (q *query) evalCall(e *ast.CallExpr, vars scope) value {
 	case "rule":
 		return q.condition(e, vars)
 	case "every":
-		return q.every(e, vars)
+		return q.quantify(e, vars, func(m value) term { return q.has(q.eval(e.Args[0], vars), m) })
+	case "all":
+		return q.quantify(e, vars, func(k value) term { return q.container(e.Args[0], vars).(table)(k).(term) })
 	case "Has":
 		return q.has(q.eval(e.Fun.(*ast.SelectorExpr).X, vars), q.eval(e.Args[0], vars))
 	}
@@ -190,17 +192,17 @@ func (q *query) condition(e *ast.CallExpr, vars scope) term {
 	return "true"
 }
 
-// every translates a call of every. The function literal cannot outlive the call, so it sees the
-// current state.
-func (q *query) every(e *ast.CallExpr, vars scope) value {
+// quantify translates a call of every or all, whose first argument contains the values for which
+// contains is true. The function literal cannot outlive the call, so it sees the current state.
+func (q *query) quantify(e *ast.CallExpr, vars scope, contains func(value) term) value {
 	literal, ok := e.Args[len(e.Args)-1].(*ast.FuncLit)
 	if !ok {
 		return nil
 	}
-	quorum, signature := q.eval(e.Args[0], vars), q.info.TypeOf(literal).(*types.Signature)
+	signature := q.info.TypeOf(literal).(*types.Signature)
 	q.checkSignature(literal.Pos(), signature)
 	return q.forall(signature.Params(), func(args record) term {
-		return apply("=>", q.has(quorum, args[0]), q.result(literal.Body, bind(vars, signature, args)).(term))
+		return apply("=>", contains(args[0]), q.result(literal.Body, bind(vars, signature, args)).(term))
 	})
 }
 

@@ -151,7 +151,7 @@ func (s *Spec) primitive(object types.Object) string {
 		return ""
 	}
 	primitives := []string{
-		"Quorum", "(spec.Quorum).Has", "spec.every",
+		"Quorum", "(spec.Quorum).Has", "spec.every", "spec.all",
 		"monitor", "(*spec.monitor).rule", "(*spec.monitor).require",
 	}
 	if s.inRunFile(object.Pos()) && slices.Contains(primitives, name) {

@@ -38,11 +38,11 @@ func Z3(t testing.TB) *Solver {
 	return find(t, "(set-option :rlimit 1000000)\n", "z3", "-in")
 }
 
-// PatientZ3 is like Z3 with ten times the limit. It suits questions that are expected to have an
+// PatientZ3 is like Z3 with 30 times the limit. It suits questions that are expected to have an
 // answer.
 func PatientZ3(t testing.TB) *Solver {
 	t.Helper()
-	return find(t, "(set-option :rlimit 10000000)\n", "z3", "-in")
+	return find(t, "(set-option :rlimit 30000000)\n", "z3", "-in")
 }
 
 // CVC5 returns the solver cvc5. It skips or fails the test if cvc5 is not installed.

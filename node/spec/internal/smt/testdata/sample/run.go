@@ -17,6 +17,15 @@ func every(q Quorum, ok func(Member) bool) bool {
 	return true
 }
 
+func all[K comparable](set map[K]bool, ok func(K) bool) bool {
+	for key, contained := range set {
+		if contained && !ok(key) {
+			return false
+		}
+	}
+	return true
+}
+
 type monitor struct{ err error }
 
 func (m *monitor) rule(_ string, holds bool) bool { return holds }
@@ -33,7 +42,7 @@ func (m *monitor) Err() error { return m.err }
 // New returns the initial state.
 func New(settings Settings) *Lock {
 	return &Lock{
-		Settings: settings, pairs: map[Pair]Pair{}, boxes: map[Member]Box{},
+		Settings: settings, pairs: map[Pair]Pair{}, boxes: map[Member]Box{}, set: map[Pair]bool{},
 		inner: inner{counts: map[Member]int{}},
 	}
 }

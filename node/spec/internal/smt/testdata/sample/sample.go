@@ -25,6 +25,7 @@ type (
 		ratio float64
 		pairs map[Pair]Pair
 		boxes map[Member]Box
+		set   map[Pair]bool
 		inner
 	}
 )
@@ -91,6 +92,15 @@ func (s *Lock) Visit(q Quorum, m Member) {
 	positive := every(q, func(m Member) bool { return s.counts[m] > 0 })
 	s.counts[m] = 1
 	s.require("each count is positive", positive)
+}
+
+// Mark quantifies over a set between two assignments. A key whose element is false is not in the
+// set.
+func (s *Lock) Mark(p Pair, contained bool) {
+	s.set[p] = contained
+	ordered := all(s.set, func(p Pair) bool { return p.A <= p.B })
+	s.set[Pair{p.B, p.A}] = false
+	s.require("each pair is ordered", ordered)
 }
 
 func (s *Lock) Scale(f float64) { s.ratio = f*-0.25 + 1.5 }
