@@ -2,6 +2,7 @@ package sim
 
 import (
 	"cmp"
+	"fmt"
 
 	"github.com/treequorum/dmutex/node"
 )
@@ -22,8 +23,16 @@ type call struct {
 	life       int
 	slot       int
 	lock       string
-	try        bool // The call is a TryLock.
-	canceled   bool // The caller has canceled the call.
+	shared     bool           // The caller is a reader.
+	limit      int            // The limit of the semaphore, or zero.
+	held       string         // The internal name of the lock, share or slot that the call has acquired.
+	request    node.RequestID // The request with which the call has acquired its lock.
+	nested     bool           // The caller made this call while it held an earlier lock.
+	inner      *call          // The call that the caller has made during this lease, or nil.
+	hadTurn    bool           // The call has had its turn at the semaphore.
+	warned     bool           // The core has reported that another caller has another limit.
+	try        bool           // The call is a TryLock.
+	canceled   bool           // The caller has canceled the call.
 	holds      bool
 	started    moment
 	acquired   moment
@@ -90,10 +99,18 @@ func (s *callers) lock(p *process, i int) {
 	if p.slots[i].again = ""; opt.Again > 0 && (p.place == opt.Regular && i == 0 || chance(s.rand, opt.Again)) {
 		p.slots[i].again = c.lock
 	}
-	c.wantsToken = chance(s.rand, opt.Token)
+	s.begin(c)
+}
+
+// begin makes a call with random options.
+func (s *callers) begin(c *call) {
+	p, opt := c.who, &s.opt.Calls
+	s.drawKind(c)
+	c.wantsToken = chance(s.rand, opt.Token) && !c.shared
 	c.resumable = s.opt.Restart.Resumable > 0 && chance(s.rand, s.opt.Restart.Resumable)
 	s.ask(c, node.CallOptions{
 		Try: chance(s.rand, opt.Try), LongHold: chance(s.rand, opt.Spread), Watch: chance(s.rand, 0.1), Label: "x",
+		Shared: c.shared, Limit: c.limit,
 	})
 	if chance(s.rand, opt.Patience) && !s.healed {
 		s.after(upTo(s.rand, 4*s.opt.TTL), func() { p.awake(c.life, func() { s.cancel(c) }) })
@@ -118,12 +135,19 @@ func (s *callers) newCall(p *process, slot int, lock string) *call {
 }
 
 func (s *callers) ask(c *call, options node.CallOptions) {
-	options.Resumable, c.try = c.resumable, options.Try
+	options.Resumable, c.try, c.shared, c.limit = c.resumable, options.Try, options.Shared, options.Limit
 	wants := "wants"
 	if options.Try {
 		wants = "tries"
 	}
-	s.traceCall(c, "%s %s", wants, c.lock)
+	switch {
+	case c.shared:
+		s.traceCall(c, "%s %s as a reader", wants, c.lock)
+	case c.limit > 0:
+		s.traceCall(c, "%s one of %d slots of %s", wants, c.limit, c.lock)
+	default:
+		s.traceCall(c, "%s %s", wants, c.lock)
+	}
 	now := c.who.now()
 	c.who.core.Lock(now, c.id, c.lock, options)
 	c.who.collect(now)
@@ -160,6 +184,9 @@ func (s *callers) scheduleUnlock(c *call) {
 	case c.probe:
 		// The final check holds the lock long enough to request it from all members.
 		d = s.opt.TTL / 4
+		if s.opt.Kinds.Watchers > 0 { // All watchers must show this lease.
+			d += s.watchers.bound()
+		}
 	case s.healed:
 		d = upTo(s.rand, s.opt.TTL/16)
 	}
@@ -168,7 +195,7 @@ func (s *callers) scheduleUnlock(c *call) {
 		s.watchedBy(c, d)
 	}
 	s.values.planUpdates(c, d)
-	if c.wantsToken {
+	if c.wantsToken || c.shared { // The core must ignore the request of a reader.
 		s.after(upTo(s.rand, d/4), func() { c.who.awake(c.life, func() { s.requestToken(c) }) })
 	}
 }
@@ -185,7 +212,7 @@ func (s *callers) requestToken(c *call) {
 
 // unlock ends a lease. After the faults have ended, a holder that wants a fencing token keeps the
 // lock until the token arrives, so that a token that never arrives is detected. Likewise, a holder
-// waits for its updates of values.
+// waits for its updates of values, and for the end of its call for a later lock.
 func (s *callers) unlock(c *call) {
 	if s.calls[c.id] != c || !c.holds || c.unclaimed {
 		return
@@ -195,7 +222,8 @@ func (s *callers) unlock(c *call) {
 		s.after(s.opt.TTL/16, func() { c.who.awake(c.life, func() { s.unlock(c) }) })
 		return
 	}
-	if len(c.updates) > 0 && !c.scripted && (s.healed || !c.impatient) {
+	holdsMore := c.inner != nil && s.calls[c.inner.id] == c.inner
+	if holdsMore || len(c.updates) > 0 && !c.scripted && (s.healed || !c.impatient) {
 		s.after(s.opt.TTL/64, func() { c.who.awake(c.life, func() { s.unlock(c) }) })
 		return
 	}
@@ -225,7 +253,9 @@ func (s *callers) finish(c *call) {
 	s.values.dropUpdates(c)
 	if c.who.life == c.life {
 		c.who.slots[c.slot].call = nil
-		s.think(c.who, c.slot)
+		if !c.nested {
+			s.think(c.who, c.slot)
+		}
 	}
 }
 
@@ -256,6 +286,10 @@ func (s *callers) handleEvent(p *process, e *node.Event) {
 			return
 		}
 		s.callEvent(p, c, e)
+	case node.EventHolders, node.EventNewHolder:
+		s.watchers.handleEvent(p, e)
+	case node.EventLimitMismatch:
+		s.checkMismatch(p, e)
 	case node.EventValue:
 		s.values.handleEvent(p, e)
 	case node.EventReplaced:
@@ -278,11 +312,13 @@ func (s *callers) callEvent(p *process, c *call, e *node.Event) {
 	switch e.Type {
 	case node.EventAcquired:
 		s.stats.Acquired++
-		c.holds, c.acquired = true, s.now
+		c.holds, c.acquired, c.held, c.request = true, s.now, e.Lock, e.ID
+		s.checkKind(c)
 		s.served.acquired(c)
 		s.beginClaim(c, e.Deadline)
-		s.watchOvertaking(c)
+		s.watchOvertaking(c, c.held)
 		s.scheduleUnlock(c)
+		s.acquireNext(c)
 	case node.EventFailed:
 		s.stats.Failed++
 		s.checkFailure(c, e)
@@ -294,11 +330,13 @@ func (s *callers) callEvent(p *process, c *call, e *node.Event) {
 		s.finish(c)
 	case node.EventToken:
 		s.stats.Tokens++
-		c.token = e.Token
+		if c.token = e.Token; c.shared {
+			s.report(&Violation{Kind: "tokens", Text: fmt.Sprintf("%s call %d is a reader, and has a token", p.name, c.id)})
+		}
 		if c.asked != 0 && s.healed {
 			s.stats.LongestToken = max(s.stats.LongestToken, float64(s.now.sub(max(c.asked, s.healedAt)))/float64(s.opt.TTL))
 		}
-		s.report(s.tokens.committed(c.lock, leasedToken{c.lease, c.token, p.name, c.claim.cluster}))
+		s.report(s.tokens.committed(c.held, leasedToken{c.lease, c.token, p.name, c.claim.cluster}))
 	default:
 	}
 }

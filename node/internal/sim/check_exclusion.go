@@ -11,21 +11,25 @@ import (
 // claim is a lease as its holder sees it. It lasts until the core reports its end, or until its
 // deadline passes on the holder's own clock. A pause does not end a claim.
 type claim struct {
-	lock     string
-	who      string
-	call     node.CallID
-	cluster  uint64 // The ID of the cluster that has granted the lease.
-	clock    *clock
-	deadline node.Instant      // The deadline when the core last ran.
-	late     func() bool       // Reports whether the holder was unable to notice the deadline.
-	counts   func() quorum.Set // Returns the members whose grants the holder counts.
+	target
+	name string // The internal name of the lock, share or slot.
+	who  string
+	// The claim is no lease, but the report of a request that it holds the lock.
+	announced bool
+	call      node.CallID
+	cluster   uint64 // The ID of the cluster that has granted the lease.
+	clock     *clock
+	deadline  node.Instant      // The deadline when the core last ran.
+	late      func() bool       // Reports whether the holder was unable to notice the deadline.
+	counts    func() quorum.Set // Returns the members whose grants the holder counts.
 }
 
 // live reports whether the holder may believe at t that it holds.
 func (c *claim) live(t moment) bool { return c.clock.read(t) < c.deadline }
 
-// exclusion checks that no two nodes hold a lock at the same instant (I1), and that a holder is
-// notified of its loss before another node acquires the lock (I2).
+// exclusion checks that no two callers hold a lock at the same instant unless both are readers
+// (I1), and that a holder is notified of its loss before a conflicting lease begins (I2). Each slot
+// of a semaphore is a lock of its own.
 type exclusion struct {
 	claims map[string][]*claim
 	// Reports whether an overlap is outside the failure model. It may be nil.
@@ -73,7 +77,7 @@ func (x *exclusion) check(t moment, c *claim) *Violation {
 	}
 	for _, o := range x.claims[c.lock] {
 		switch {
-		case o == c:
+		case o == c, !o.conflicts(c.target), c.announced && o.who == c.who:
 		case o.cluster != c.cluster && x.excuse(excuseSecondBootstrap):
 		case o.live(t) && x.doubt != nil && x.doubt(c, o) && x.excuse(excuseDuplicateHolders):
 		case o.live(t):
@@ -90,21 +94,40 @@ func (x *exclusion) check(t moment, c *claim) *Violation {
 	return nil
 }
 
+// checkKind checks that a call has acquired what it asked for. No slot exceeds its caller's limit
+// and no slot has two holders, so a semaphore never has more holders than the highest limit.
+func (s *sim) checkKind(c *call) {
+	allowed := targetOf(c.held) == target{c.lock, c.shared}
+	for number := 2; number <= c.limit; number++ {
+		allowed = allowed || c.held == slotName(c.lock, number)
+	}
+	if !allowed {
+		s.report(&Violation{Kind: "exclusion", Text: fmt.Sprintf("%s call %d for %s (shared %v, limit %d) has acquired %q",
+			c.who.name, c.id, c.lock, c.shared, c.limit, c.held)})
+	}
+	if c.shared {
+		s.stats.Shares++
+	} else if c.limit > 0 {
+		s.stats.Slots++
+	}
+}
+
 // beginClaim is called when a core reports that a call has acquired its lock.
 func (s *sim) beginClaim(c *call, deadline node.Instant) {
 	p := c.who
 	c.claim = &claim{
-		lock: c.lock, who: p.name, call: c.id, cluster: p.cluster(), clock: &p.clock, deadline: deadline,
-		late: func() bool { return p.paused }, counts: func() quorum.Set { return p.counts(c.lock) },
+		target: targetOf(c.held), name: c.held, who: p.name, call: c.id, cluster: p.cluster(), clock: &p.clock, deadline: deadline,
+		late: func() bool { return p.paused }, counts: func() quorum.Set { return p.counts(c.held) },
 	}
 	p.claims = append(p.claims, c.claim)
 	p.acquired = true
 	s.report(s.exclusion.begin(s.now, c.claim))
-	c.lease = s.tokens.lease(c.lock)
+	c.lease = s.tokens.lease(c.held)
 }
 
 func (s *sim) endClaim(c *call) {
 	s.exclusion.end(c.claim)
+	s.watchers.noteHeld(c)
 	if i := slices.Index(c.who.claims, c.claim); i >= 0 {
 		c.who.claims = slices.Delete(c.who.claims, i, i+1)
 	}
@@ -114,7 +137,7 @@ func (s *sim) endClaim(c *call) {
 func (s *sim) watchClaims(p *process, now node.Instant) {
 	for _, c := range p.claims {
 		if until, held := p.core.Deadline(now, c.call); held && until != c.deadline {
-			p.participant.renew(c.lock, until)
+			p.participant.renew(c.name, until)
 			p.reportedDeadline(c.call, until)
 			s.report(s.exclusion.renewed(s.now, c, until))
 		}

@@ -23,6 +23,9 @@ import (
 //
 // Each other node therefore acquires the lock at most 18 times while a request waits, apart from
 // the slack at the start of each turn.
+//
+// The bounds apply to each pair of conflicting requests, and each reader counts as a node of its
+// own. For a semaphore they apply to the queue and to each slot.
 type overtaking struct {
 	since   moment // When checking starts, or never.
 	slack   node.Duration
@@ -37,7 +40,7 @@ const (
 	callersPerTurn  = 9
 )
 
-// atLock is a map key that consists of a node's index and a lock's name.
+// atLock is a map key that consists of a node's index and an internal name.
 type atLock struct {
 	who  int
 	lock string
@@ -54,7 +57,7 @@ type waiter struct {
 	time node.Timestamp
 	// When so many members had the request that every quorum includes one of them, or never.
 	known   moment
-	earlier map[int]int    // The number of earlier requests that were served, by node.
+	earlier map[atLock]int // The number of earlier requests that were served, by node and name.
 	callers map[moment]int // The leases granted meanwhile, by when their request got the lock.
 }
 
@@ -83,7 +86,7 @@ func (o *overtaking) waits(who int, lock string, time node.Timestamp) *waiter {
 	at := atLock{who, lock}
 	w := o.waiting[at]
 	if w == nil || w.time != time {
-		w = &waiter{time: time, known: never, earlier: make(map[int]int), callers: make(map[moment]int)}
+		w = &waiter{time: time, known: never, earlier: make(map[atLock]int), callers: make(map[moment]int)}
 		o.waiting[at] = w
 	}
 	return w
@@ -91,7 +94,7 @@ func (o *overtaking) waits(who int, lock string, time node.Timestamp) *waiter {
 
 // passed records that another node acquired the lock while w waited. It describes the bound that
 // this violates, or returns the empty string.
-func (w *waiter) passed(now moment, who int, t turn, slack node.Duration) string {
+func (w *waiter) passed(now moment, who atLock, t turn, slack node.Duration) string {
 	switch {
 	case t.began < now: // The lock passed between two Lock calls of one node.
 	case t.time > w.time && now > w.known.add(slack):
@@ -109,14 +112,15 @@ func (w *waiter) passed(now moment, who int, t turn, slack node.Duration) string
 	return ""
 }
 
-// watchOvertaking is called when a call acquires its lock.
-func (s *sim) watchOvertaking(c *call) {
+// watchOvertaking is called when a call acquires the lock, share or slot with the given internal
+// name, or the turn at a semaphore.
+func (s *sim) watchOvertaking(c *call, name string) {
 	o := &s.overtaking
 	if s.healed { // Each caller makes only one more call, and the checker "served" covers that call.
 		return
 	}
-	_, time := c.who.core.ValidGrants(mutant.Key{}, c.who.now(), c.lock)
-	t := o.takes(s.now, c.who.index, c.lock, time)
+	_, time := c.who.core.ValidGrants(mutant.Key{}, c.who.now(), name)
+	t := o.takes(s.now, c.who.index, name, time)
 	if o.since != never && s.pairsRun() {
 		o.since = s.now.add(settledAfter * s.opt.TTL)
 	}
@@ -124,45 +128,99 @@ func (s *sim) watchOvertaking(c *call) {
 		clear(o.waiting)
 		return
 	}
+	taker := atLock{c.who.index, name}
 	for _, p := range s.procs {
-		if p == c.who {
-			continue
-		}
-		time := p.waitsWith(c.lock)
-		if time == 0 {
-			delete(o.waiting, atLock{p.index, c.lock})
-			continue
-		}
-		w := o.waits(p.index, c.lock, time)
-		if w.known == never {
-			if s.knownToEnough(p.name, c.lock, time) {
-				w.known = s.now
+		s.checkStarvation(p)
+		for _, rival := range p.rivalsOf(targetOf(name)) {
+			if (atLock{p.index, rival}) == taker {
+				continue
 			}
-			continue
-		}
-		if text := w.passed(s.now, c.who.index, t, o.slack); text != "" {
-			s.report(&Violation{Kind: "overtaken", Text: fmt.Sprintf("%s waits for %s since %s, when its request became known, and %s: call %d of %s",
-				p.name, c.lock, seconds(node.Duration(w.known)), text, c.id, c.who.name)})
+			w := s.knownWaiter(p, c.lock, rival)
+			if w == nil {
+				continue
+			}
+			if text := w.passed(s.now, taker, t, o.slack); text != "" {
+				s.report(&Violation{Kind: "overtaken", Text: fmt.Sprintf("%s waits for %s since %s, when its request became known, and %s: call %d of %s",
+					p.name, rival, seconds(node.Duration(w.known)), text, c.id, c.who.name)})
+			}
 		}
 	}
 }
 
-// waitsWith returns the timestamp of the process's waiting request for a lock, or zero if there is
-// none.
-func (p *process) waitsWith(lock string) node.Timestamp {
+// watchTurns notices when a call of a process gets its turn at a semaphore, which no event reports.
+func (s *sim) watchTurns(p *process) {
+	for i := range p.slots {
+		c := p.slots[i].call
+		if c != nil && c.limit > 1 && !c.holds && !c.hadTurn && s.quiet && p.core.Holder(mutant.Key{}, queueName(c.lock)) == c.id {
+			c.hadTurn = true
+			s.watchOvertaking(c, queueName(c.lock))
+		}
+	}
+}
+
+// checkStarvation checks that no call of a process waits for longer than the bounds on overtaking
+// allow. Unlike those bounds, it covers the whole wait of a semaphore's caller.
+func (s *sim) checkStarvation(p *process) {
+	if !s.opt.Kinds.Steady {
+		return
+	}
+	o := &s.opt
+	lease := o.Calls.Hold + 4*(o.Net.Delay+o.Net.Jitter)
+	bound := s.overtaking.slack + node.Duration(earlierRequests*o.nodes()*o.Calls.Slots)*lease
+	for i := range p.slots {
+		if c := p.slots[i].call; c != nil && !c.holds && s.now.sub(max(c.started, s.overtaking.since)) > bound {
+			s.report(&Violation{Kind: "starved", Text: fmt.Sprintf("%s call %d has waited for %s since %s",
+				p.name, c.id, c.lock, seconds(node.Duration(c.started)))})
+		}
+	}
+}
+
+// rivalsOf returns the internal names under which a process may have requests that conflict with
+// the target. A node gives each reader the lowest number that is not in use.
+func (p *process) rivalsOf(t target) []string {
+	names := []string{t.lock}
+	if parsed, _ := node.ParseLockName(t.lock); parsed.Role == node.RoleLock && !t.shared && p.sim.opt.Kinds.Shared > 0 {
+		for i := range p.slots {
+			names = append(names, node.LockName{Lock: t.lock, Role: node.RoleShare, Number: i + 1}.Encode())
+		}
+	}
+	return names
+}
+
+// knownWaiter returns the request with which a process waits under one of a lock's internal names.
+// It returns nil if there is none, or if the request was not known to enough members before.
+func (s *sim) knownWaiter(p *process, lock, name string) *waiter {
+	time := p.waitsWith(lock, name)
+	if time == 0 {
+		delete(s.overtaking.waiting, atLock{p.index, name})
+		return nil
+	}
+	w := s.overtaking.waits(p.index, name, time)
+	if w.known != never {
+		return w
+	}
+	if s.knownToEnough(p.name, targetOf(name).lock, time) {
+		w.known = s.now
+	}
+	return nil
+}
+
+// waitsWith returns the timestamp of the process's waiting request under one of a lock's internal
+// names, or zero if there is none.
+func (p *process) waitsWith(lock, name string) node.Timestamp {
 	waits := false
 	for i := range p.slots {
 		if c := p.slots[i].call; c != nil && c.lock == lock {
-			if c.holds {
+			if c.held == name {
 				return 0
 			}
-			waits = true
+			waits = waits || !c.holds
 		}
 	}
 	if !waits || p.core == nil {
 		return 0
 	}
-	_, time := p.core.ValidGrants(mutant.Key{}, p.now(), lock)
+	_, time := p.core.ValidGrants(mutant.Key{}, p.now(), name)
 	return time
 }
 

@@ -64,6 +64,17 @@ func (s *served) check(now moment) *Violation {
 		worst.who.name, worst.id, worst.lock, seconds(node.Duration(worst.started)), state)}
 }
 
+// checkMismatch checks that only a waiting call is warned of another limit, that it is warned only
+// once by each process, and that the other limit does differ.
+func (s *callers) checkMismatch(p *process, e *node.Event) {
+	c := s.calls[e.Call]
+	if c == nil || c.holds || c.warned || max(c.limit, 1) == max(e.Wait.Limit, 1) {
+		s.fail("%s reports without a reason: %s", p.name, describeEvent(e, p.now()))
+		return
+	}
+	c.warned = true
+}
+
 // checkFailure checks that a call fails only if its caller cancels it, if its node closes, or with
 // an excuse.
 func (s *callers) checkFailure(c *call, e *node.Event) {

@@ -5,7 +5,6 @@ import (
 	"math"
 
 	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/node/membership"
 	"github.com/treequorum/dmutex/node/spec"
 	"github.com/treequorum/dmutex/quorum"
@@ -27,11 +26,10 @@ type conformance struct {
 	compactedAt  moment
 }
 
-// specLock is the specification's state for one lock.
+// specLock is the specification's state for one lock, or for one slot of a semaphore.
 type specLock struct {
-	*spec.Lock
+	spec.Run
 	name  string
-	index int
 	trees map[int]*quorum.Tree // The quorum trees, by their number of voters.
 }
 
@@ -51,8 +49,12 @@ func newConformance(s *sim) *conformance {
 // reset puts all locks into the initial state of the specification.
 func (c *conformance) reset() {
 	c.locks = nil
-	for i := range c.opt.Locks {
-		l := &specLock{name: lockName(i), index: i, trees: make(map[int]*quorum.Tree)}
+	var names []string
+	for _, lock := range c.lockNames() {
+		names = append(names, c.opt.slotNames(lock)...)
+	}
+	for _, name := range names {
+		l := &specLock{name: name, trees: make(map[int]*quorum.Tree)}
 		l.Lock = spec.New(spec.Settings{
 			TTL: spec.Time(c.opt.TTL) - rounding, VoteTTL: spec.Time(c.opt.TTL)/3 - rounding,
 			TreeOnly: c.opt.TreeOnly,
@@ -69,14 +71,19 @@ func (c *conformance) reset() {
 	}
 }
 
-// lock returns the lock with the given name, or nil if the name is empty.
-func (c *conformance) lock(name string) *specLock {
+// lock returns the lock and the share that an internal name stands for. The lock is nil if the name
+// is empty. It is also nil for the queue of a semaphore, on which safety does not depend.
+func (c *conformance) lock(name string) (*specLock, spec.Share) {
+	share := spec.Exclusive
+	if parsed, _ := node.ParseLockName(name); parsed.Role == node.RoleShare {
+		name, share = parsed.Lock, spec.Share(parsed.Number)
+	}
 	for _, l := range c.locks {
 		if l.name == name {
-			return l
+			return l, share
 		}
 	}
-	return nil
+	return nil, share
 }
 
 // stopIf ends the check if something has happened that the specification does not cover.
@@ -96,7 +103,6 @@ func (c *conformance) attach(p *process, cfg *node.Config, inc node.Incarnation)
 		c.participants[inc] = c.newParticipant(p, cfg.Standalone)
 	}
 	p.participant = c.participants[inc]
-	cfg.SetTap(mutant.Key{}, p.participant)
 }
 
 // participant is one incarnation of a node, in the terms of the specification.
@@ -111,15 +117,15 @@ type participant struct {
 
 	sentAt   map[node.Instant]spec.Time // The true time of each send time on the node's clock.
 	received evidence
-	leases   []specLease // The latest lease of each lock.
+	owners   []*specOwner
 }
 
 func (c *conformance) newParticipant(p *process, standalone bool) *participant {
 	number := len(c.participants) + 1
 	pt := &participant{
 		conformance: c, machine: p, requester: spec.Requester(number), born: spec.Time(c.now),
-		process: spec.Process{Member: spec.Member(p.index), Incarnation: spec.Incarnation(number)},
-		sentAt:  make(map[node.Instant]spec.Time), leases: make([]specLease, c.opt.Locks),
+		process:      spec.Process{Member: spec.Member(p.index), Incarnation: spec.Incarnation(number)},
+		sentAt:       make(map[node.Instant]spec.Time),
 		foundCeiling: spec.Token(p.written.Ceiling),
 	}
 	if standalone && (c.stats.Acquired == 0 || !c.opt.Directories && c.excuse(excuseStandalone)) {
@@ -144,10 +150,12 @@ func (pt *participant) advance() bool {
 		if l.Wait(spec.Time(pt.now) - l.Now()); compact {
 			l.Compact()
 		}
+	}
+	for _, o := range pt.owners {
 		// The specification's deadline allows for the slowest clock. The holder's real clock may
 		// reach the deadline sooner.
-		if l.Holds(pt.requester) && pt.machine.now() >= pt.leases[l.index].deadline {
-			l.Unlock(pt.requester)
+		if o.lease.deadline != 0 && pt.machine.now() >= o.lease.deadline && o.lock.Holds(o.Owner) {
+			o.lock.Unlock(o.Owner)
 		}
 	}
 	return true
@@ -160,18 +168,18 @@ func (pt *participant) violate(l *specLock, format string, args ...any) {
 		l.name, l.Err(), pt.stats.Events, pt.machine.name, fmt.Sprintf(format, args...))})
 }
 
-// Sent implements the core's tap. It takes the steps that a message stands for.
-func (pt *participant) Sent(m node.Message) {
+// send takes the steps that a message stands for.
+func (pt *participant) send(m *node.Message) {
 	if !pt.advance() {
 		return
 	}
 	switch {
 	case m.Membership != nil && m.Membership.Kind == membership.Promise:
-		pt.promise(&m)
+		pt.promise(m)
 	case m.Type.FromMember():
-		pt.sendAsMember(&m)
+		pt.sendAsMember(m)
 	default:
-		pt.sendAsRequester(&m)
+		pt.sendAsRequester(m)
 	}
 	for _, l := range pt.locks {
 		if l.Err() != nil {
@@ -184,21 +192,22 @@ func (pt *participant) sendAsRequester(m *node.Message) {
 	if _, known := pt.sentAt[m.Sent]; !known {
 		pt.sentAt[m.Sent] = spec.Time(pt.now)
 	}
-	l, id := pt.lock(m.Lock), int(m.ID.Counter)
+	o, id := pt.owner(m.Lock), int(m.ID.Counter)
 	switch {
 	case m.Type == node.MsgGoodbye: // R15
-		for _, l := range pt.locks {
-			l.EndRequest(pt.requester, math.MaxInt)
+		for _, o := range pt.owners {
+			o.lock.EndRequest(o.Owner, math.MaxInt)
 		}
+	case o == nil:
 	case m.ID.Incarnation != m.FromIncarnation: // Members ignore the IDs of other requesters.
 	case m.Type == node.MsgRequest: // R5
-		l.EndRequest(pt.requester, id-1)
+		o.lock.EndRequest(o.Owner, id-1)
 	case m.Type == node.MsgRelease, m.Type == node.MsgValidateReply && m.State == node.StateEnded:
-		l.EndRequest(pt.requester, id)
+		o.lock.EndRequest(o.Owner, id)
 	case m.Type == node.MsgYield:
-		l.Yield(spec.Link{From: pt.participants[m.ToIncarnation].process, To: pt.requester}, id, int(m.Number))
+		o.lock.Yield(pt.participants[m.ToIncarnation].process, o.Owner, id, int(m.Number))
 	case m.Type == node.MsgCommit:
-		pt.propose(l, spec.Proposal{By: pt.requester, Request: id, Token: spec.Token(m.Token)})
+		o.propose(spec.Proposal{By: o.Owner, Request: id, Token: spec.Token(m.Token)})
 	}
 }
 
@@ -212,34 +221,35 @@ func (pt *participant) sendAsMember(m *node.Message) {
 			l.EndSession(r.Link, r.Session)
 		}
 	}
-	switch l := pt.lock(m.Lock); {
+	switch l, share := pt.lock(m.Lock); {
+	case l == nil:
 	case m.Type == node.MsgGrant:
-		pt.give(l, grantOf(m, r))
+		pt.give(l, grantOf(m, r, share))
 	case m.Accepted:
-		pt.accept(l, proposalOf(m, r))
+		pt.accept(l, proposalOf(m, r, share))
 	}
 	for _, l := range pt.locks {
 		l.Answer(r)
 	}
 }
 
-// give takes the step Give, unless the member only repeats its grant. No message announces that a
-// session has timed out, so give first ends the session of the previous grant if that is allowed.
+// give takes the step Give. No message announces that a session has timed out, so give first ends
+// the sessions of conflicting grants if that is allowed.
 func (pt *participant) give(l *specLock, g spec.Grant) {
-	previous := l.LatestGrant(pt.process)
-	if g == previous {
-		return
+	l.ForgetReturned()
+	for _, rival := range l.Rivals(g) {
+		switch {
+		case !l.IsRival(rival, g): // The grant has ended with the session of another rival.
+		case l.IsSilent(rival.Link):
+			l.EndSession(rival.Link, rival.Session+1)
+		default: // A member revokes a grant silently, so the violation shows only at its next grant.
+			l.Give(g)
+			pt.violate(l, "gives grant n%d, but its grant n%d for request #%d was not yielded (R7), that request "+
+				"has not ended (R5, R8, R9), and the session has not been silent for one TTL (R10)",
+				g.Number, rival.Number, rival.Request)
+		}
 	}
-	if !l.IsFree(pt.process) && l.IsSilent(previous.Link) {
-		l.EndSession(previous.Link, previous.Session+1)
-	}
-	free := l.IsFree(pt.process)
-	// A member revokes a grant silently, so the violation of R1 shows only at its next grant.
-	if l.Give(g); !free {
-		pt.violate(l, "gives grant n%d, but its grant n%d for request #%d was not yielded (R7), that request "+
-			"has not ended (R5, R8, R9), and the session has not been silent for one TTL (R10)",
-			g.Number, previous.Number, previous.Request)
-	}
+	l.Give(g)
 }
 
 // promisesAnything reports whether a member's message is a reply of the specification. Refusals and
@@ -258,10 +268,10 @@ func (c *conformance) reply(m *node.Message) spec.Reply {
 	}
 }
 
-func grantOf(m *node.Message, r spec.Reply) spec.Grant {
-	return spec.Grant{Link: r.Link, Session: r.Session, Request: int(m.ID.Counter), Number: int(m.Number)}
+func grantOf(m *node.Message, r spec.Reply, share spec.Share) spec.Grant {
+	return spec.Grant{Link: r.Link, Share: share, Session: r.Session, Request: int(m.ID.Counter), Number: int(m.Number)}
 }
 
-func proposalOf(m *node.Message, r spec.Reply) spec.Proposal {
-	return spec.Proposal{By: r.To, Request: int(m.ID.Counter), Token: spec.Token(m.Token)}
+func proposalOf(m *node.Message, r spec.Reply, share spec.Share) spec.Proposal {
+	return spec.Proposal{By: spec.Owner{Requester: r.To, Share: share}, Request: int(m.ID.Counter), Token: spec.Token(m.Token)}
 }

@@ -13,7 +13,31 @@ import (
 // This file checks leases and tokens against the specification. The specification demands evidence
 // for each deadline, so the check searches the replies that the requester has received.
 
-// specLease is what the check knows about a requester's latest lease of one lock.
+// specOwner is what a requester does under one internal name.
+type specOwner struct {
+	spec.Owner
+	name  string
+	lock  *specLock
+	lease specLease
+}
+
+// owner returns the owner for an internal name, or nil if the check does not follow that name.
+func (pt *participant) owner(name string) *specOwner {
+	for _, o := range pt.owners {
+		if o.name == name {
+			return o
+		}
+	}
+	l, share := pt.lock(name)
+	if l == nil {
+		return nil
+	}
+	o := &specOwner{Owner: spec.Owner{Requester: pt.requester, Share: share}, name: name, lock: l}
+	pt.owners = append(pt.owners, o)
+	return o
+}
+
+// specLease is what the check knows about an owner's latest lease.
 type specLease struct {
 	call     node.CallID
 	request  int
@@ -39,12 +63,12 @@ type lockGrant struct {
 	lock *specLock
 }
 
-// Received implements the core's tap. It collects the evidence for later deadlines and tokens.
-func (pt *participant) Received(m node.Message) {
-	if !pt.advance() || !m.Type.FromMember() || pt.participants[m.ToIncarnation] != pt || !promisesAnything(&m) {
+// receive collects the evidence for later deadlines and tokens.
+func (pt *participant) receive(m *node.Message) {
+	if !pt.advance() || !m.Type.FromMember() || pt.participants[m.ToIncarnation] != pt || !promisesAnything(m) {
 		return
 	}
-	r := pt.reply(&m)
+	r := pt.reply(m)
 	member := r.From.Member
 	pt.received = append(pt.received, make(evidence, max(0, int(member)+1-len(pt.received)))...)
 	from := &pt.received[member]
@@ -53,34 +77,35 @@ func (pt *participant) Received(m node.Message) {
 		outdated := old.Link == r.Link && old.Session == r.Session && old.Vote == r.Vote && old.Version == r.Version && old.Echo <= r.Echo
 		return outdated || old.Echo+spec.Time(pt.opt.TTL) <= spec.Time(pt.now)
 	}), r)
-	switch l := pt.lock(m.Lock); {
+	switch o := pt.owner(m.Lock); {
+	case o == nil:
 	case m.Type == node.MsgGrant:
-		g := lockGrant{grantOf(&m, r), l}
+		g := lockGrant{grantOf(m, r, o.Share), o.lock}
 		from.grants = append(slices.DeleteFunc(from.grants, func(old lockGrant) bool {
 			return old == g || old.lock.IsReturned(old.Grant)
 		}), g)
-	case m.Accepted && pt.leases[l.index].proposal == proposalOf(&m, r):
-		pt.leases[l.index].accepted[member] = max(pt.leases[l.index].accepted[member], r.Version)
+	case m.Accepted && o.lease.proposal == proposalOf(m, r, o.Share):
+		o.lease.accepted[member] = max(o.lease.accepted[member], r.Version)
 	}
 }
 
-// Emitted implements the core's tap. It takes the steps that an event stands for.
-func (pt *participant) Emitted(e node.Event) {
-	if !pt.advance() {
+// emit takes the steps that an event stands for.
+func (pt *participant) emit(e *node.Event) {
+	if !pt.advance() || pt.owner(e.Lock) == nil {
 		return
 	}
-	switch l := pt.lock(e.Lock); e.Type {
+	switch o := pt.owner(e.Lock); e.Type {
 	case node.EventAcquired:
-		pt.leases[l.index] = specLease{call: e.Call, request: int(e.ID.Counter)}
-		pt.extend(l, e.Deadline, l.Acquire)
+		o.lease = specLease{call: e.Call, request: int(e.ID.Counter)}
+		pt.extend(o, e.Deadline, o.lock.Acquire)
 	case node.EventToken:
-		pt.commit(l, spec.Token(e.Token))
+		pt.commit(o, spec.Token(e.Token))
 	case node.EventLost:
 		// Only a forced unlock and the shutdown of the node end a lease before its deadline, and
 		// only if the caller can be notified.
 		c := pt.callers.calls[e.Call]
-		if pt.machine.mayEndEarly(&e) && !c.unclaimed {
-			l.Unlock(pt.requester)
+		if pt.machine.mayEndEarly(e) && !c.unclaimed {
+			o.lock.Unlock(o.Owner)
 		}
 	default:
 	}
@@ -88,31 +113,35 @@ func (pt *participant) Emitted(e node.Event) {
 
 // unlock is called just before a caller unlocks.
 func (pt *participant) unlock(c *call) {
-	if pt.advance() && pt.leases[pt.lock(c.lock).index].call == c.id {
-		pt.lock(c.lock).Unlock(pt.requester)
+	if !pt.advance() {
+		return
+	}
+	if o := pt.owner(c.held); o != nil && o.lease.call == c.id {
+		o.lock.Unlock(o.Owner)
 	}
 }
 
 // renew is called with each new deadline that the core reports for a lease.
-func (pt *participant) renew(lock string, deadline node.Instant) {
+func (pt *participant) renew(name string, deadline node.Instant) {
 	if !pt.advance() {
 		return
 	}
-	if l := pt.lock(lock); deadline > pt.leases[l.index].deadline {
-		pt.extend(l, deadline, l.Renew)
+	if o := pt.owner(name); o != nil && deadline > o.lease.deadline {
+		pt.extend(o, deadline, o.lock.Renew)
 	}
 }
 
 // extend takes the step Acquire or Renew for a deadline on the holder's clock. The deadline must be
 // safe even if that clock runs as slowly as the drift bound allows from now on.
-func (pt *participant) extend(l *specLock, deadline node.Instant, step func(spec.Requester, spec.Lease)) {
+func (pt *participant) extend(o *specOwner, deadline node.Instant, step func(spec.Owner, spec.Lease)) {
+	l := o.lock
 	pt.stats.SpecDeadlines++
-	pt.leases[l.index].deadline = deadline
+	o.lease.deadline = deadline
 	remaining := spec.Time(deadline.Sub(pt.machine.now()))
 	slowest := spec.Time(float64(remaining) * million / float64(million-pt.opt.Drift))
-	lease, enough := pt.justify(l, l.Latest(), spec.Time(pt.now)+slowest-2*rounding)
+	lease, enough := pt.justify(o, l.Latest(), spec.Time(pt.now)+slowest-2*rounding)
 	if !enough && l.Latest() > 0 { // No lease can rely on a version before the previous one.
-		if previous, enough := pt.justify(l, l.Latest()-1, lease.Deadline); enough {
+		if previous, enough := pt.justify(o, l.Latest()-1, lease.Deadline); enough {
 			lease = previous
 		}
 	}
@@ -120,21 +149,22 @@ func (pt *participant) extend(l *specLock, deadline node.Instant, step func(spec
 		pt.stopped = true
 		return
 	}
-	if step(pt.requester, lease); l.Err() != nil {
+	if step(o.Owner, lease); l.Err() != nil {
 		pt.violate(l, "reports a deadline that may be as late as %s%s",
-			seconds(node.Duration(lease.Deadline)), pt.explain(l, lease))
+			seconds(node.Duration(lease.Deadline)), pt.explain(o, lease))
 	}
 }
 
 // justify returns a lease with the best evidence that the requester has received under a version,
 // and reports whether that evidence seems to suffice. It tries the tree rule first. The
 // specification has the last word.
-func (pt *participant) justify(l *specLock, v spec.Version, deadline spec.Time) (spec.Lease, bool) {
+func (pt *participant) justify(o *specOwner, v spec.Version, deadline spec.Time) (spec.Lease, bool) {
+	l := o.lock
 	lease := spec.Lease{
-		Request: pt.leases[l.index].request, Deadline: deadline, Version: v,
+		Request: o.lease.request, Deadline: deadline, Version: v,
 		Evidence: make(map[spec.Member]spec.Support, len(pt.received)),
 	}
-	lease.Tree = pt.membersWhere(func(m spec.Member) bool { return pt.findGrant(l, m, lease) })
+	lease.Tree = pt.membersWhere(func(m spec.Member) bool { return pt.findGrant(o, m, lease) })
 	lease.Majority = pt.membersWhere(func(m spec.Member) bool {
 		return lease.Tree.Has(m) || pt.findVote(l, m, spec.VoteTree, lease)
 	})
@@ -170,14 +200,14 @@ func (pt *participant) membersWhere(ok func(spec.Member) bool) spec.Quorum {
 
 // findGrant puts a valid grant of a member into the lease's evidence, and reports whether there is
 // one. If there is none, the evidence is left with the most recent grant and reply.
-func (pt *participant) findGrant(l *specLock, m spec.Member, lease spec.Lease) bool {
+func (pt *participant) findGrant(o *specOwner, m spec.Member, lease spec.Lease) bool {
 	for _, g := range pt.received[m].grants {
-		if g.lock != l {
+		if g.lock != o.lock || g.Share != o.Share {
 			continue
 		}
 		for _, r := range pt.received[m].replies {
 			lease.Evidence[m] = spec.Support{Grant: g.Grant, Renewal: r}
-			if l.Grants(m, pt.requester, lease) {
+			if o.lock.Grants(m, o.Owner, lease) {
 				return true
 			}
 		}
@@ -202,7 +232,8 @@ func (pt *participant) findVote(l *specLock, m spec.Member, v spec.Vote, lease s
 }
 
 // explain describes, for each member, the condition that keeps its grant or its vote from counting.
-func (pt *participant) explain(l *specLock, lease spec.Lease) string {
+func (pt *participant) explain(o *specOwner, lease spec.Lease) string {
+	l := o.lock
 	var b strings.Builder
 	for i := range pt.received {
 		m := spec.Member(i)
@@ -214,29 +245,29 @@ func (pt *participant) explain(l *specLock, lease spec.Lease) string {
 				fmt.Fprintf(&b, "\n\tthe %s of %s does not count: %s", what, pt.received[i].name, why)
 			}
 		}
-		describe("grant", support.Grant != spec.Grant{}, func() bool { return l.Grants(m, pt.requester, lease) })
+		describe("grant", support.Grant != spec.Grant{}, func() bool { return l.Grants(m, o.Owner, lease) })
 		describe("vote", support.Voted != spec.Reply{}, func() bool { return l.Votes(m, support.Voted.Vote, lease) })
 	}
 	return b.String()
 }
 
 // propose takes the step Propose, unless the lease only repeats its proposal.
-func (pt *participant) propose(l *specLock, p spec.Proposal) {
-	if lease := &pt.leases[l.index]; lease.proposal != p {
+func (o *specOwner) propose(p spec.Proposal) {
+	if lease := &o.lease; lease.proposal != p {
 		lease.proposal, lease.accepted = p, make(map[spec.Member]spec.Version)
-		l.Propose(p)
+		o.lock.Propose(p)
 	}
 }
 
 // commit takes the step Commit, unless the core only repeats the token of the lease.
-func (pt *participant) commit(l *specLock, token spec.Token) {
-	lease := &pt.leases[l.index]
+func (pt *participant) commit(o *specOwner, token spec.Token) {
+	l, lease := o.lock, &o.lease
 	if lease.committed == token {
 		return
 	}
 	pt.stats.SpecTokens++
 	lease.committed = token
-	p := spec.Proposal{By: pt.requester, Request: lease.request, Token: token}
+	p := spec.Proposal{By: o.Owner, Request: lease.request, Token: token}
 	v := l.Latest()
 	if v > 0 && !l.MayCommit(p, v, pt.acceptedUnder(lease, v)) && l.IsMajority(v-1, pt.acceptedUnder(lease, v-1)) {
 		v--

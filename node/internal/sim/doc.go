@@ -29,6 +29,7 @@
 //	process.go, disk.go      a core, its driver and its state directory
 //	valuelog.go              the log of values in a state directory
 //	callers.go, force.go     the workload
+//	kinds.go, watchers.go    readers, semaphores, callers of several locks, and watchers
 //	values.go                the workload that uses values, and power failures
 //	faults.go, targets.go    fault injection
 //	heal.go                  faults that persist into the final phase

@@ -30,8 +30,10 @@ func (s *callers) watchedBy(c *call, d node.Duration) {
 			now := c.who.now()
 			report := c.who.core.Report(now, c.lock, "")
 			c.who.collect(now)
-			if len(report.List) == 1 && report.List[0].Lease != 0 {
-				s.forceLater(c.lock, c.who.name, report.List[0].ID, report.List[0].Lease)
+			for _, l := range report.List {
+				if l.Name == c.held && l.Lease != 0 {
+					s.forceLater(c.lock, c.who.name, l.ID, l.Lease)
+				}
 			}
 		})
 	})

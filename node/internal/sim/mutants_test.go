@@ -102,6 +102,8 @@ func findings() []finding {
 		{mutant.ConflictIgnored, "values", 100},
 		{mutant.ExpiryByOwnClock, "values", 30},
 		{mutant.LogNotSynced, "values", 50},
+		{mutant.ShareBesideLock, "kinds", 10},
+		{mutant.SharesPassQueue, "steady", 20},
 	}
 }
 
@@ -207,6 +209,7 @@ func profileOf(m mutant.Mutant) string {
 	}
 	for profile, scenarios := range map[string][]Scenario{
 		"membership": membershipScenarios(), "clean": restartScenarios(), "cached": speedScenarios(), "values": valueScenarios(),
+		"kinds": kindScenarios(),
 	} {
 		if slices.ContainsFunc(scenarios, func(sc Scenario) bool { return sc.mutant == m }) {
 			return profile

@@ -30,6 +30,7 @@ type Options struct {
 	Net          NetOptions
 	Disk         DiskOptions
 	Calls        CallOptions
+	Kinds        KindOptions
 	Values       ValueOptions
 	Faults       FaultOptions
 	Change       ChangeOptions
@@ -253,6 +254,9 @@ func (o Options) String() string {
 	}
 	if o.Values.Use > 0 {
 		fmt.Fprintf(&b, "; at most %d values: %+v", o.Limits.Values, o.Values)
+	}
+	if o.Kinds != (KindOptions{}) {
+		fmt.Fprintf(&b, "; kinds: %+v", o.Kinds)
 	}
 	if o.Change.Every > 0 {
 		fmt.Fprintf(&b, "; operators: %+v", o.Change)

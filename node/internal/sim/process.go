@@ -51,6 +51,7 @@ type process struct {
 	participant  *participant // The running incarnation in the check against the specification.
 	claims       []*claim
 	slots        []slot
+	views        []*view // The locks that the process watches.
 }
 
 func (p *process) now() node.Instant { return p.clock.read(p.sim.now) }
@@ -90,6 +91,7 @@ func (p *process) coreConfig() node.Config {
 		Standalone:  s.opt.nodes() == 1, Limits: s.opt.Limits, Mutants: s.opt.Mutants,
 		ClockError: s.opt.Values.ClockError,
 	}
+	cfg.SetTap(mutant.Key{}, tap{p})
 	used := p.disk.directory() != 0 || p.configuration() != nil
 	if p.hasDirectory = p.isHost() && (used || slices.Contains(p.config.peers, p.name)); p.hasDirectory {
 		cfg.PersistentState, cfg.Bootstrap = p.disk.open(), p.bootstrapLine(p.config)
@@ -103,6 +105,24 @@ func (p *process) coreConfig() node.Config {
 	}
 	return cfg
 }
+
+// tap passes what happens inside a step of a core to the checkers that need to see it.
+type tap struct{ p *process }
+
+// Sent is called for each message, including those that the core sends to itself.
+func (t tap) Sent(m node.Message) {
+	t.p.participant.send(&m)
+	t.p.sim.watchers.sent(t.p, &m)
+}
+
+// Received is called for each message that the core handles.
+func (t tap) Received(m node.Message) {
+	t.p.participant.receive(&m)
+	t.p.sim.watchers.received(t.p, &m)
+}
+
+// Emitted is called for each event.
+func (t tap) Emitted(e node.Event) { t.p.participant.emit(&e) }
 
 // bootstrapLine returns the bootstrap line to pass to the core, or nil if the node may not have it.
 func (p *process) bootstrapLine(c settings) []string {
@@ -143,6 +163,7 @@ func (s *sim) launch(p *process) {
 	s.mismatched = s.mismatched || p.runs.ttl != s.opt.TTL
 	s.trace("%s starts, clock %d, %+d ppm", p.name, now, p.clock.ppm)
 	s.callers.start(p)
+	s.watchers.start(p)
 	if left != nil {
 		s.restarter.awaitCallers(p, left.calls)
 	} else {
@@ -172,7 +193,7 @@ func (s *sim) stop(p *process, why string) {
 	for _, c := range p.claims {
 		s.exclusion.end(c)
 	}
-	p.claims = p.claims[:0]
+	p.claims, p.views = p.claims[:0], nil
 	s.callers.dropCalls(p)
 	if p.saved == nil || p.saved.skipped {
 		s.tokens.setRecovered(p.place, false)
@@ -291,6 +312,8 @@ func (p *process) collect(now node.Instant) {
 		s.watchClaims(p, now)
 		p.takeOutput()
 	}
+	s.watchers.checkStep(p, now)
+	s.watchTurns(p)
 	if p.replaced {
 		s.stop(p, "stops: another process runs under its name")
 		s.after(around(s.rand, s.opt.TTL/4), func() { s.start(p) })

@@ -18,6 +18,7 @@ func Profiles() map[string]func(*Options) {
 		"membership": MembershipProfile, "orderly": OrderlyProfile, "fixed": FixedListProfile,
 		"clean": CleanRestartsProfile, "clean-votes": SavedVotesProfile, "cached": CachedProfile, "late": LateMessagesProfile,
 		"drift": DriftProfile, "limits": LimitsProfile, "values": ValuesProfile,
+		"kinds": KindsProfile, "steady": SteadyProfile,
 	}
 }
 
@@ -379,4 +380,45 @@ func ValuesProfile(o *Options) {
 		o.Values.Large, o.Values.Use, o.Values.Job, o.Values.Expiring, o.Values.PeekEvery = true, 1, 0, o.Values.Expiring/8, ttl/2
 		o.Calls.Think, o.Calls.Hold, o.Calls.Again = ttl/8, ttl/32, 0
 	}
+}
+
+// KindsProfile adds readers, semaphores, callers of several locks and watchers to another profile.
+// The members change in about half of the seeds, and nodes restart cleanly in about half.
+func KindsProfile(o *Options) {
+	r, ttl := rand.New(rand.NewPCG(o.Seed, 12)), o.TTL
+	o.Members = min(o.Members, 5)
+	Profiles()[pick(r, "membership", "membership", "membership", "membership", "orderly", "clean", "clean", "clean",
+		"", "cached", "cached", "force", "delays", "restarts")](o)
+	orderly := o.Change.Orderly || o.Restart.Orderly
+	if !orderly && o.Change.Every > 0 && o.Restart.Every == 0 && chance(r, 0.5) {
+		o.Restart = drawRestarts(r, ttl)
+		o.Restart.Every *= 2
+	}
+	o.Profile, o.Locks, o.Faulty = "kinds", pick(r, 1, 1, 2), min(o.Faulty, 12*ttl)
+	o.Kinds = KindOptions{Shared: pick(r, 0, 0.3, 0.6, 0.9), Semaphore: pick(r, 0, 0.5, 1), Watchers: pick(r, 0, 0.2, 0.6)}
+	if o.Kinds.Semaphore > 0 || o.Kinds.Shared == 0 {
+		o.Kinds.Semaphore, o.Kinds.Limit, o.Kinds.Disagree = max(o.Kinds.Semaphore, 0.5), pick(r, 2, 2, 3, 4), pick(r, 0, 0.5)
+	}
+	// With TreeOnly, a partitioned caller could keep an earlier lock while it waits for a later one.
+	if !o.TreeOnly {
+		o.Kinds.Several = pick(r, 0.2, 0.7)
+	}
+	c := &o.Calls
+	c.Slots, c.Think = pick(r, 1, 2, 2), max(c.Think, ttl/4)
+	c.Try, c.Patience = pick(r, 0, 0.2), pick(r, 0, 0.3)
+	if !orderly && chance(r, 0.2) {
+		c.Force = 0.2
+	}
+}
+
+// SteadyProfile makes a steady crowd of readers or of callers of a semaphore compete with a few
+// other callers, without faults. Nobody may starve.
+func SteadyProfile(o *Options) {
+	r, ttl := rand.New(rand.NewPCG(o.Seed, 13)), o.TTL
+	CrowdsProfile(o)
+	o.Profile, o.Busy, o.Calls.Slots, o.Calls.Hold = "steady", 12*ttl, pick(r, 2, 3), ttl/16
+	o.Kinds = pick(r,
+		KindOptions{Shared: 0.95}, KindOptions{Shared: 0.1},
+		KindOptions{Semaphore: 1, Limit: 3}, KindOptions{Shared: 0.3, Semaphore: 0.9, Limit: 3, Disagree: 0.3})
+	o.Kinds.Steady, o.Kinds.Watchers = true, pick(r, 0, 0.2)
 }

@@ -107,7 +107,7 @@ func (s *restarter) suspend(p *process) {
 	for i := range p.slots {
 		if c := p.slots[i].call; c != nil {
 			left.calls = append(left.calls, c)
-			p.participant.renew(c.lock, deadlines[c.id])
+			p.participant.renew(c.held, deadlines[c.id])
 		}
 	}
 	if p.saved = left; p.replaced || p.disk.full || s.mishap() {
@@ -143,7 +143,7 @@ func (s *restarter) outlive(c *call) {
 	if c.holds && !c.unclaimed {
 		orphaned := *c.claim
 		orphaned.late, orphaned.counts = func() bool { return true }, func() quorum.Set { return quorum.Set{} }
-		s.exclusion.claims[c.lock], p.orphaned = append(s.exclusion.claims[c.lock], &orphaned), append(p.orphaned, &orphaned)
+		s.exclusion.claims[c.claim.lock], p.orphaned = append(s.exclusion.claims[c.claim.lock], &orphaned), append(p.orphaned, &orphaned)
 		s.after(2*s.opt.TTL, func() { s.exclusion.end(&orphaned) })
 		c.orphaned = &orphaned
 	}
@@ -189,6 +189,7 @@ func (s *restarter) awaitCallers(p *process, calls []*call) {
 		p.slots[c.slot].call, c.life, s.callers.calls[c.id] = c, life, c
 		p.slots[c.slot].turn++
 		p.slots[c.slot].last = s.healed
+		c.warned = false
 		s.served.waits(c)
 		within := s.opt.TTL / 50
 		if s.mishap() {
@@ -213,7 +214,7 @@ func (s *restarter) claim(c *call) {
 		if c.unclaimed = false; c.holds {
 			s.stats.Claimed++
 			s.exclusion.end(c.orphaned)
-			s.exclusion.claims[c.lock], p.claims = append(s.exclusion.claims[c.lock], c.claim), append(p.claims, c.claim)
+			s.exclusion.claims[c.claim.lock], p.claims = append(s.exclusion.claims[c.claim.lock], c.claim), append(p.claims, c.claim)
 			c.asked = 0
 			s.callers.scheduleUnlock(c)
 		}

@@ -29,6 +29,11 @@ type Stats struct {
 	Lost          uint64
 	Canceled      uint64
 	Tokens        uint64
+	Shares        uint64 // Leases of readers.
+	Slots         uint64 // Leases of callers of semaphores.
+	Nested        uint64 // Calls whose caller held an earlier lock.
+	Views         uint64 // Sets of holders that were reported to watchers.
+	SettledViews  uint64 // Comparisons of a watcher's view with the true holders.
 	Replaced      uint64 // Processes that stopped because of a newer incarnation.
 	Edits         uint64 // Lists that operators gave to nodes.
 	Steps         uint64 // Configurations that were committed after a bootstrap.
@@ -68,6 +73,11 @@ func (s *Stats) Add(o Stats) {
 	s.Lost += o.Lost
 	s.Canceled += o.Canceled
 	s.Tokens += o.Tokens
+	s.Shares += o.Shares
+	s.Slots += o.Slots
+	s.Nested += o.Nested
+	s.Views += o.Views
+	s.SettledViews += o.SettledViews
 	s.SpecDeadlines += o.SpecDeadlines
 	s.SpecTokens += o.SpecTokens
 	s.Resumed += o.Resumed
@@ -161,7 +171,7 @@ func (s *sim) countRules(p *process) {
 	}
 }
 
-// String formats the counters on six lines.
+// String formats the counters on seven lines.
 func (s Stats) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s of cluster time, %d messages (%d lost), %d acquired, %d failed, %d lost, %d canceled, "+
@@ -173,6 +183,8 @@ func (s Stats) String() string {
 		s.Edits, s.Steps, s.Wipes, s.Writes, s.TornWrites)
 	fmt.Fprintf(&b, "values: %d updates (%d more failed), %d peeks (%d full pages), %d writes to logs (%d torn), %d blackouts\n",
 		s.Updates, s.FailedUpdates, s.Peeks, s.FurtherPages, s.Appends, s.TornAppends, s.Blackouts)
+	fmt.Fprintf(&b, "kinds: %d leases of readers, %d of slots, %d calls for a further lock, %d views of watchers (%d comparisons)\n",
+		s.Shares, s.Slots, s.Nested, s.Views, s.SettledViews)
 	fmt.Fprintf(&b, "specification: %d deadlines and %d tokens checked; the check ended early in %d runs "+
 		"because of another lease TTL, a recovery or a second bootstrap, and in %d because a member ran twice\nexcused:",
 		s.SpecDeadlines, s.SpecTokens, s.Excused[excuseNewSettings], s.Excused[excuseMixedDuplicates])

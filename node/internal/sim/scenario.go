@@ -21,9 +21,11 @@ type Scenario struct {
 	fixed      bool          // The members have a fixed list instead of state directories.
 	five       bool          // The cluster has five members instead of three.
 	alone      bool          // The cluster has one member instead of three.
-	membership bool          // The scenario is one of membershipScenarios or valueScenarios.
+	membership bool          // The scenario is long, and it concerns the members or the values.
 	values     bool          // The scenario is one of valueScenarios.
 	locks      int           // The number of locks, if there are several.
+	limit      int           // The limit of the semaphore, if there is one.
+	watched    bool          // Some node watches the lock.
 	plays      func(*script)
 }
 
@@ -68,7 +70,7 @@ func Scenarios() []Scenario {
 			Name: "detour", Shows: "a leaf has granted the lock to a client that crashed; the next waiter uses the other leaf", length: 1,
 			mutant: mutant.NoDetour, kind: "driver", plays: grantedCrashes,
 		},
-	}, membershipScenarios(), restartScenarios(), speedScenarios(), valueScenarios())
+	}, membershipScenarios(), restartScenarios(), speedScenarios(), valueScenarios(), kindScenarios())
 }
 
 // Mutant returns the name of the mutant that the scenario exposes, or the empty string.
@@ -84,6 +86,10 @@ func (sc *Scenario) Options(mutated bool) Options {
 	o := Options{
 		Seed: 1, Members: 3, Clients: 2, Directories: !sc.fixed, Locks: max(1, sc.locks), TTL: node.Second, NoRotation: true, Net: NetOptions{Delay: node.Millisecond},
 		Disk: DiskOptions{Write: node.Millisecond}, Faulty: sc.length * node.Second, Change: ChangeOptions{Spares: sc.spares}, scenario: sc,
+	}
+	o.Kinds.Limit = sc.limit
+	if sc.watched {
+		o.Kinds.Watchers = 1
 	}
 	if sc.five {
 		o.Members = 5

@@ -37,7 +37,7 @@ func TestFresh(t *testing.T) {
 				o := FromSeed(first + i)
 				Profiles()[*profileFlag](&o)
 				if *profileFlag == "" {
-					Profiles()[[...]string{"", "", "membership", "clean", "cached", "limits", "values"}[o.Seed%7]](&o)
+					Profiles()[[...]string{"", "", "membership", "clean", "cached", "limits", "values", "kinds"}[o.Seed%8]](&o)
 				}
 				results[i] = run(t, o)
 			}

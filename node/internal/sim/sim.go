@@ -23,6 +23,7 @@ type sim struct {
 
 	callers   callers
 	values    values
+	watchers  watchers
 	injector  injector
 	operators operators
 	repair    repair
@@ -111,6 +112,7 @@ func newSim(o Options, lines int) *sim {
 	s.served.excuse = s.excuse
 	s.callers = callers{sim: s, calls: make(map[node.CallID]*call), forced: make(map[forcedLease]bool)}
 	s.values = values{sim: s, rand: rand.New(rand.NewPCG(o.Seed, 11)), peeks: make(map[peekID]*peek)}
+	s.watchers = watchers{sim: s, tenures: make(map[node.RequestID]*tenure)}
 	s.registers = registers{sim: s, byKey: make(map[registerKey]*register)}
 	s.injector, s.restarter = injector{s}, restarter{s}
 	s.operators = operators{sim: s, lists: [][]string{o.Names()[:o.Members]}}
@@ -171,6 +173,7 @@ func (s *sim) begin() {
 	s.operators.next()
 	s.restarter.next()
 	s.values.nextPeek()
+	s.watchers.begin()
 	s.after(s.opt.Faulty, s.endFaults)
 }
 
@@ -284,13 +287,20 @@ func (s *sim) checkProgress() {
 	s.after(settleTime*s.opt.TTL, s.probe)
 }
 
-// probe acquires each lock once more from all members. A grant whose Release was lost legitimately
-// remains until another node requests the lock. After the probe, any remaining grant is a bug.
+// probe acquires each lock once more from all members, including the locks of which a semaphore
+// consists. A grant whose Release was lost legitimately remains until another node requests the
+// lock. After the probe, any remaining grant is a bug.
 func (s *sim) probe() {
 	s.checkLeftover(true)
-	for i := range s.opt.Locks {
-		p := s.procs[s.rand.IntN(len(s.procs))].running()
-		s.after(0, func() { p.awake(p.life, func() { s.callers.takeOnce(p, lockName(i)) }) })
+	for _, lock := range s.lockNames() {
+		names := s.opt.slotNames(lock)
+		if s.opt.Kinds.Limit > 0 {
+			names = append(names, queueName(lock))
+		}
+		for _, name := range names {
+			p := s.procs[s.rand.IntN(len(s.procs))].running()
+			s.after(0, func() { p.awake(p.life, func() { s.callers.takeOnce(p, name) }) })
+		}
 	}
 	s.after(s.opt.TTL/4, s.checkProbe)
 }
@@ -316,7 +326,7 @@ func (s *sim) report(v *Violation) {
 	if v == nil || s.violation != nil || s.opt.Values.BrokenLock && v.Kind != "values" {
 		return
 	}
-	v.At = node.Duration(s.now)
+	v.At, v.Text = node.Duration(s.now), printable(v.Text)
 	s.violation = v
 }
 

@@ -50,7 +50,7 @@ func (s *sim) traceEvent(p *process, e *node.Event) {
 // minor reports whether events of this type are frequent and rarely interesting.
 func minor(t node.EventType) bool {
 	switch t {
-	case node.EventWaiting, node.EventPeerUp, node.EventPeerDown, node.EventPeerStarting, node.EventPeers:
+	case node.EventWaiting, node.EventNewHolder, node.EventPeerUp, node.EventPeerDown, node.EventPeerStarting, node.EventPeers:
 		return true
 	default:
 		return false
@@ -96,12 +96,15 @@ func (s *sim) keepLine(text string) {
 	if s.keepLines == 0 {
 		return
 	}
-	line := fmt.Sprintf("%12s %8.3fT  %s", seconds(node.Duration(s.now)), float64(s.now)/float64(s.opt.TTL), text)
+	line := fmt.Sprintf("%12s %8.3fT  %s", seconds(node.Duration(s.now)), float64(s.now)/float64(s.opt.TTL), printable(text))
 	if len(s.lines) >= 2*s.keepLines {
 		s.lines = append(s.lines[:0], s.lines[len(s.lines)-s.keepLines:]...)
 	}
 	s.lines = append(s.lines, line)
 }
+
+// printable replaces the separator in internal names, which is a control character.
+func printable(text string) string { return strings.ReplaceAll(text, "\x1f", "/") }
 
 // describe formats a message with the times that determine its order.
 func describe(m *node.Message) string {
@@ -155,6 +158,12 @@ func describeEvent(e *node.Event, now node.Instant) string {
 		return fmt.Sprintf("TOKEN call %d %s is %d", e.Call, e.Lock, e.Token)
 	case node.EventValue:
 		return describeResult(e)
+	case node.EventLimitMismatch:
+		return fmt.Sprintf("call %d %s waits behind %s with the limit %d", e.Call, e.Lock, e.Wait.Owner, e.Wait.Limit)
+	case node.EventHolders:
+		return fmt.Sprintf("SEES %s held by %s", e.Lock, cmp.Or(string(e.Failure), describeHolders(e.Holders)))
+	case node.EventNewHolder:
+		return fmt.Sprintf("sees %s pass between %s", e.Lock, describeHolders(e.Holders))
 	case node.EventWaiting:
 		return fmt.Sprintf("call %d %s waits behind %d of %s", e.Call, e.Lock, e.Wait.Ahead, e.Wait.Owner)
 	case node.EventPeerMismatch:

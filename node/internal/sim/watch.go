@@ -81,7 +81,7 @@ func (s *sim) mark(m Mark) {
 			}
 		}
 	}
-	m.At = node.Duration(s.now)
+	m.At, m.Text = node.Duration(s.now), printable(m.Text)
 	s.see(m, s.lanes)
 }
 

@@ -53,6 +53,8 @@ func findings() []finds {
 		{mutant: mutant.CachedBlindly, with: mutant.Of(mutant.CachedForever), scenario: "cachedSleep1", kind: TwoHolders, skip: TwoGrants},
 		{mutant: mutant.GrantsOfAnyVersion, scenario: "join2", kind: TwoHolders},
 		{mutant: mutant.CeilingForgotten, scenario: "ceiling3", kind: Tokens},
+		{mutant: mutant.ShareBesideLock, scenario: "orderShared3", kind: TwoHolders, skip: TwoGrants},
+		{mutant: mutant.ShareBesideLock, scenario: "sharedThird1", kind: TwoGrants, skip: TwoHolders},
 		{mutant: mutant.TokenByOne, scenario: "tokens3", kind: Tokens},
 		{mutant: mutant.HighWaterNotRead, scenario: "marks3", kind: Tokens},
 		{mutant: mutant.HighWaterOfOneFewer, scenario: "marks3", kind: Tokens},

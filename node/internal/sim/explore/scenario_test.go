@@ -16,10 +16,10 @@
 //
 // # What is checked
 //
-// In every state, no two nodes hold the lock, no two nodes count a grant of the same member, tokens
-// rise, and nothing panics. Liveness is checked from every state without messages in flight, and
-// from a sample of the others: the faults stop, time advances, and every waiter must acquire the
-// lock.
+// In every state, no two nodes hold the lock or count a grant of the same member unless both are
+// readers, tokens rise, and nothing panics. Liveness is checked from every state without messages
+// in flight, and from a sample of the others: the faults stop, time advances, and every waiter must
+// acquire the lock.
 //
 // # What is left out
 //
@@ -43,6 +43,7 @@ type Scenario struct {
 	Members    int   // All locks have the same root.
 	Clients    int   // The number of clients, which are numbered after the members.
 	Requesters []int // The numbers of the nodes that request the lock.
+	Readers    []int // The requesters that are readers.
 	Locks      int   // How often each requester requests the lock.
 	Depth      int   // The length of a path, unless -depth overrides it.
 
@@ -217,6 +218,10 @@ func Scenarios() []Scenario {
 			Name: "cachedRestart1", Members: 1, Clients: 2, Requesters: []int{1, 2}, Locks: 2, Eager: true, Sleeps: 1, Restarts: 1,
 			Sleepers: []int{-1}, Victims: []int{0}, Always: talk, Depth: 8,
 		},
+		// In these scenarios some requesters are readers.
+		{Name: "orderShared3", Members: 3, Requesters: members, Readers: []int{0}, Locks: 1, Depth: 30},
+		{Name: "sharedFaults3", Members: 3, Requesters: members, Readers: []int{2}, Locks: 1, Lost: 1, Doubled: 1, Cancels: 1, Depth: 6},
+		{Name: "sharedThird1", Members: 1, Clients: 3, Requesters: []int{1, 2, 3}, Readers: []int{1, 2}, Locks: 1, Always: talk, Depth: 12},
 		// These scenarios also reorder heartbeats.
 		{
 			Name: "late1", Members: 1, Clients: 1, Requesters: []int{1}, Locks: 1, KeepAlives: true, Wakes: 3, Sleeps: 1,

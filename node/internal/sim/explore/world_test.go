@@ -288,12 +288,25 @@ func (w *world) traceMessage(what string, m *node.Message) {
 func (w *world) check() {
 	for i := range w.nodes {
 		for j := range i {
-			w.judgePair(&w.places[j], &w.places[i], w.names[j], w.names[i])
+			if !w.reads(i) || !w.reads(j) {
+				w.judgePair(j, i)
+			}
 		}
 	}
 }
 
-func (w *world) judgePair(p, q *place, first, second string) {
+func (w *world) reads(i int) bool { return slices.Contains(w.sc.Readers, i) }
+
+// requestName returns the internal name under which a node requests the lock.
+func (w *world) requestName(i int) string {
+	if w.reads(i) {
+		return node.LockName{Lock: lockName, Role: node.RoleShare, Number: 1}.Encode()
+	}
+	return lockName
+}
+
+func (w *world) judgePair(i, j int) {
+	p, q, first, second := &w.places[i], &w.places[j], w.names[i], w.names[j]
 	if p.core == nil || q.core == nil {
 		return // The cluster is still being started.
 	}
@@ -303,8 +316,8 @@ func (w *world) judgePair(p, q *place, first, second string) {
 	if w.sc.Next != nil { // Nodes with different configurations number the members differently.
 		return
 	}
-	a, _ := p.core.ValidGrants(mutant.Key{}, w.now, lockName)
-	b, _ := q.core.ValidGrants(mutant.Key{}, w.now, lockName)
+	a, _ := p.core.ValidGrants(mutant.Key{}, w.now, w.requestName(i))
+	b, _ := q.core.ValidGrants(mutant.Key{}, w.now, w.requestName(j))
 	if both := a.Minus(a.Minus(b)); !both.Empty() {
 		w.fail(TwoGrants, "%s counts grants of the members %v, and so does %s, of %v", first, a, second, b)
 	}

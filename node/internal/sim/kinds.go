@@ -1,0 +1,109 @@
+package sim
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/treequorum/dmutex/node"
+)
+
+// KindOptions describe the callers that want something other than one exclusive lock. A run without
+// them draws no random number for them.
+type KindOptions struct {
+	Shared    float64 // The share of calls that are readers.
+	Semaphore float64 // The share of the other calls that want a slot of a semaphore.
+	Limit     int     // The highest limit of a semaphore.
+	Disagree  float64 // The share of those calls that use any limit up to the highest one.
+	Several   float64 // The share of callers that go on to acquire the next lock in sorted order.
+	Watchers  float64 // The probability that a node watches a lock at a given time.
+	// Steady states that all leases are short, so that each wait without faults has a bound.
+	Steady bool
+}
+
+// drawKind decides whether a call is a reader, a caller of a semaphore, or neither.
+func (s *callers) drawKind(c *call) {
+	switch opt := &s.opt.Kinds; {
+	case opt.Shared > 0 && chance(s.rand, opt.Shared):
+		c.shared = true
+	case opt.Semaphore > 0 && chance(s.rand, opt.Semaphore):
+		if c.limit = opt.Limit; chance(s.rand, opt.Disagree) {
+			c.limit = 1 + s.rand.IntN(opt.Limit)
+		}
+	}
+}
+
+// acquireNext sometimes makes the caller of a new lease acquire a later lock too. The caller keeps
+// the earlier lease until that call has ended.
+func (s *callers) acquireNext(outer *call) {
+	later := s.lockNames()[1+slices.Index(s.lockNames(), outer.lock):]
+	if s.opt.Kinds.Several == 0 || len(later) == 0 || outer.probe || !chance(s.rand, s.opt.Kinds.Several) {
+		return
+	}
+	p := outer.who
+	s.after(0, func() {
+		p.awake(outer.life, func() {
+			if s.calls[outer.id] != outer || outer.unclaimed {
+				return
+			}
+			s.stats.Nested++
+			outer.inner = s.newCall(p, p.spareSlot(), pick(s.rand, later...))
+			outer.inner.nested = true
+			s.begin(outer.inner)
+		})
+	})
+}
+
+// spareSlot returns a slot that belongs to no simulated application.
+func (p *process) spareSlot() int {
+	for i := p.sim.opt.Calls.Slots; i < len(p.slots); i++ {
+		if p.slots[i].call == nil && !p.slots[i].last {
+			return i
+		}
+	}
+	p.slots = append(p.slots, slot{})
+	return len(p.slots) - 1
+}
+
+// lockNames returns the names that callers use, in the order in which they acquire several locks.
+func (s *sim) lockNames() []string {
+	names := make([]string, s.opt.Locks)
+	for i := range names {
+		names[i] = lockName(i)
+	}
+	return names
+}
+
+// slotName returns the internal name of a semaphore's slot. Slots are numbered from one.
+func slotName(lock string, number int) string {
+	if number == 1 {
+		return lock
+	}
+	return node.LockName{Lock: lock, Role: node.RoleSlot, Number: number}.Encode()
+}
+
+// slotNames returns the internal names of all slots that a run may use, including the lock itself.
+func (o *Options) slotNames(lock string) []string {
+	names := make([]string, cmp.Or(o.Kinds.Limit, 1))
+	for i := range names {
+		names[i] = slotName(lock, i+1)
+	}
+	return names
+}
+
+func queueName(lock string) string { return node.LockName{Lock: lock, Role: node.RoleQueue}.Encode() }
+
+// target is what the request with an internal name competes for.
+type target struct {
+	lock   string // The lock in whose queue the request stands. Each slot is a lock of its own.
+	shared bool
+}
+
+func targetOf(name string) target {
+	if parsed, _ := node.ParseLockName(name); parsed.Role == node.RoleShare {
+		return target{parsed.Lock, true}
+	}
+	return target{name, false}
+}
+
+// conflicts reports whether two requests exclude each other.
+func (t target) conflicts(o target) bool { return t.lock == o.lock && (!t.shared || !o.shared) }
