@@ -233,3 +233,12 @@ func (n *Node) NextExpiry(mutant.Key) Instant {
 	}
 	return end
 }
+
+// Holder returns the local caller to which the lock with an internal name is assigned, or zero. The
+// caller may not have been notified.
+func (n *Node) Holder(_ mutant.Key, name string) CallID {
+	if l := n.locals[name]; l != nil && l.lease != nil {
+		return l.lease.id
+	}
+	return 0
+}

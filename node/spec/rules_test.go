@@ -30,6 +30,12 @@ var notNeededForSafety = map[string]string{
 	"R53": "A later retry has the same effect as a delayed message.",
 	"R55": "Holding back a Request has the same effect as delaying it.",
 	"R56": "Pacing delays only renewals, and a lease without a renewal ends at its deadline.",
+	"R58": "A member may grant any request that R1 allows, so readers and writers may queue freely.",
+	"R59": "Each slot is a lock of its own, and the turn only decides when a slot is requested.",
+	"R60": "A TryLock acquires a slot like any other call, whichever slots it requests.",
+	"R61": "A watch changes no grant, vote or session, except through Validate (R9).",
+	"R62": "An observer's result is a hint, and no lease relies on it.",
+	"R63": "An announcement changes no grant, and additional grants only help to renew a lease.",
 }
 
 // outsideTheProof lists the rules on which safety depends, but whose situations the specification

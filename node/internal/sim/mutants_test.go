@@ -103,7 +103,13 @@ func findings() []finding {
 		{mutant.ExpiryByOwnClock, "values", 30},
 		{mutant.LogNotSynced, "values", 50},
 		{mutant.ShareBesideLock, "kinds", 10},
+		{mutant.LockBesideShare, "kinds", 10},
+		{mutant.ShareHasOwnTree, "kinds", 30},
 		{mutant.SharesPassQueue, "steady", 20},
+		{mutant.SlotBeyondLimit, "kinds", 10},
+		{mutant.OneSlotOnly, "steady", 20},
+		{mutant.WatchedNotValidated, "kinds", 100},
+		{mutant.AnswersNeverExpire, "kinds", 30},
 	}
 }
 
