@@ -15,7 +15,7 @@ import (
 const (
 	MaxFrame    = 64<<10 - 1 // bytes of a frame's payload
 	MaxNodeName = 128        // bytes of a node or cluster name
-	MaxLockName = 255        // bytes of a lock name
+	MaxLockName = 255        // bytes of a lock name, without the suffix of an internal name
 	MaxLabel    = 128        // bytes of a label
 	MaxVersion  = 128        // bytes of a program version
 	MaxStart    = 128        // bytes of the description of how a process started

@@ -22,6 +22,19 @@ func genText(minLen, maxLen int) *rapid.Generator[string] {
 	})
 }
 
+// genLockName generates users' names and internal names.
+func genLockName() *rapid.Generator[string] {
+	return rapid.Custom(func(t *rapid.T) string {
+		name := rapid.SampledFrom([]node.LockName{
+			{}, {Role: node.RoleShare, Number: node.MaxShares}, {Role: node.RoleSlot, Number: 2}, {Role: node.RoleQueue},
+		}).Draw(t, "role")
+		name.Lock = genText(1, MaxLockName).Draw(t, "name")
+		return name.Encode()
+	})
+}
+
+func genLimit() *rapid.Generator[int] { return rapid.IntRange(0, node.MaxSlots) }
+
 func genIncarnation() *rapid.Generator[node.Incarnation] {
 	return rapid.Custom(func(t *rapid.T) node.Incarnation {
 		return node.Incarnation{Start: rapid.Int64Min(0).Draw(t, "start"), Random: rapid.Uint64().Draw(t, "random")}
@@ -40,7 +53,10 @@ func genMessage(typ node.MessageType) *rapid.Generator[node.Message] {
 			Timestamp: node.Timestamp(rapid.Int64Range(0, int64(node.MaxTimestamp)).Draw(t, "timestamp")),
 			Sent:      node.Instant(rapid.Int64Min(0).Draw(t, "sent")), Echo: node.Instant(rapid.Int64Min(0).Draw(t, "echo")),
 			Session: rapid.Uint64().Draw(t, "session"), Vote: node.Vote(rapid.Uint8Max(2).Draw(t, "vote")),
-			Lock:              genText(1, MaxLockName).Draw(t, "lock"),
+			Lock:              genLockName().Draw(t, "lock"),
+			Limit:             genLimit().Draw(t, "limit"),
+			Watched:           rapid.Bool().Draw(t, "watched"),
+			OwnerShares:       rapid.Bool().Draw(t, "owner shares"),
 			ID:                node.RequestID{Incarnation: genIncarnation().Draw(t, "id"), Counter: rapid.Uint64().Draw(t, "counter")},
 			RequestTime:       node.Timestamp(rapid.Int64Range(0, int64(node.MaxTimestamp)).Draw(t, "request time")),
 			Holding:           rapid.Bool().Draw(t, "holding"),
@@ -71,11 +87,14 @@ func genMessage(typ node.MessageType) *rapid.Generator[node.Message] {
 			Wall:              node.Timestamp(rapid.Int64Range(0, int64(node.MaxTimestamp)).Draw(t, "wall")),
 			Round:             rapid.Uint64().Draw(t, "round"),
 			Reason:            node.NotReadyReason(rapid.Uint8Range(1, 7).Draw(t, "reason")),
-			After:             genText(0, MaxLockName).Draw(t, "after"),
+			After:             rapid.OneOf(rapid.Just(""), genLockName()).Draw(t, "after"),
 			Report:            genReport().Draw(t, "report"),
 			Quarantined:       rapid.Bool().Draw(t, "quarantined"),
 			Membership:        rapid.Custom(drawMembership).Draw(t, "membership"),
 			Value:             rapid.Custom(drawValueMessage).Draw(t, "value"),
+		}
+		if typ == node.MsgWatch || typ == node.MsgWatchReply {
+			full.Lock = genText(1, MaxLockName).Draw(t, "watched lock")
 		}
 		return onlyFieldsOf(full)
 	})
@@ -122,6 +141,12 @@ func onlyFieldsOf(m node.Message) node.Message {
 	case node.MsgInspect:
 		out.Lock, out.Round, out.After = m.Lock, m.Round, m.After
 		return out
+	case node.MsgWatch:
+		out.Lock = m.Lock
+		return out
+	case node.MsgWatchReply:
+		out.Lock, out.Report = m.Lock, m.Report
+		return out
 	case node.MsgInspection:
 		out.Round, out.Report = m.Round, m.Report
 		return out
@@ -130,17 +155,23 @@ func onlyFieldsOf(m node.Message) node.Message {
 	switch m.Type {
 	case node.MsgRequest:
 		out.RequestTime, out.Holding, out.Label, out.PID, out.Since = m.RequestTime, m.Holding, m.Label, m.PID, m.Since
+		out.Limit = m.Limit
 	case node.MsgGrant:
-		out.Number, out.HighWater = m.Number, m.HighWater
+		out.Number, out.HighWater, out.Watched = m.Number, m.HighWater, m.Watched
 	case node.MsgQueued:
-		out.Ahead, out.Owner, out.OwnerHolds = m.Ahead, m.Owner, m.OwnerHolds
+		out.Ahead, out.Owner, out.OwnerHolds, out.OwnerShares = m.Ahead, m.Owner, m.OwnerHolds, m.OwnerShares
 		out.RequestTime, out.Label, out.PID, out.Since = m.RequestTime, m.Label, m.PID, m.Since
+		out.Limit = m.Limit
 	case node.MsgInquire:
 		out.Number, out.Contender, out.RequestTime, out.Label, out.PID, out.Since = m.Number, m.Contender, m.RequestTime, m.Label, m.PID, m.Since
-	case node.MsgYield, node.MsgValidate:
+		out.Limit = m.Limit
+	case node.MsgValidate:
+		out.Number, out.Watched = m.Number, m.Watched
+	case node.MsgYield:
 		out.Number = m.Number
 	case node.MsgValidateReply:
 		out.RequestTime, out.Number, out.State, out.Label, out.PID, out.Since = m.RequestTime, m.Number, m.State, m.Label, m.PID, m.Since
+		out.Limit = m.Limit
 	case node.MsgCommit:
 		out.Token = m.Token
 	case node.MsgCommitted:
@@ -173,7 +204,7 @@ func allTypes() []node.MessageType {
 func genWait() *rapid.Generator[node.WaitReport] {
 	return rapid.Custom(func(t *rapid.T) node.WaitReport {
 		return node.WaitReport{
-			PID:  rapid.IntMin(0).Draw(t, "pid"),
+			PID: rapid.IntMin(0).Draw(t, "pid"), Shared: rapid.Bool().Draw(t, "shared"), Limit: genLimit().Draw(t, "limit"), Slot: genLimit().Draw(t, "slot"),
 			Node: genText(1, MaxNodeName).Draw(t, "node"), Label: genText(0, MaxLabel).Draw(t, "label"),
 			ID:    node.RequestID{Incarnation: genIncarnation().Draw(t, "id"), Counter: rapid.Uint64().Draw(t, "counter")},
 			Time:  node.Timestamp(rapid.Int64Range(0, int64(node.MaxTimestamp)).Draw(t, "time")),
@@ -185,7 +216,7 @@ func genWait() *rapid.Generator[node.WaitReport] {
 func genLockReport() *rapid.Generator[node.LockReport] {
 	return rapid.Custom(func(t *rapid.T) node.LockReport {
 		l := node.LockReport{
-			Name: genText(1, MaxLockName).Draw(t, "name"), GrantedHolds: rapid.Bool().Draw(t, "holds"),
+			Name: genLockName().Draw(t, "name"), Granted: rapid.Uint32().Draw(t, "granted"),
 			HighWater: rapid.Uint64().Draw(t, "high-water mark"), HighWaterFromGrant: rapid.Bool().Draw(t, "high-water mark from grant"),
 			Queued: rapid.Uint32().Draw(t, "queued"), State: node.RequestState(rapid.Uint8Max(3).Draw(t, "state")),
 			ID:    node.RequestID{Incarnation: genIncarnation().Draw(t, "id"), Counter: rapid.Uint64().Draw(t, "counter")},
@@ -193,15 +224,15 @@ func genLockReport() *rapid.Generator[node.LockReport] {
 			Remaining: node.Duration(rapid.Int64Min(0).Draw(t, "remaining")), Token: rapid.Uint64().Draw(t, "token"),
 			Granting: [2]uint64{rapid.Uint64().Draw(t, "low"), rapid.Uint64().Draw(t, "high")}, CallerCount: rapid.Uint32().Draw(t, "calling"),
 		}
-		if rapid.Bool().Draw(t, "granted") {
-			l.Granted = genWait().Draw(t, "grant")
+		for range rapid.IntRange(0, 2).Draw(t, "grants") {
+			l.Grants = append(l.Grants, node.GrantReport{WaitReport: genWait().Draw(t, "grant"), Holds: rapid.Bool().Draw(t, "holds")})
 		}
 		for range rapid.IntRange(0, 3).Draw(t, "waiting") {
 			l.Queue = append(l.Queue, genWait().Draw(t, "wait"))
 		}
 		for range rapid.IntRange(0, 2).Draw(t, "callers") {
 			l.Callers = append(l.Callers, node.CallerReport{
-				PID:   rapid.IntMin(0).Draw(t, "pid"),
+				PID: rapid.IntMin(0).Draw(t, "pid"), Limit: genLimit().Draw(t, "limit"),
 				Label: genText(0, MaxLabel).Draw(t, "label"), Since: node.Duration(rapid.Int64Min(0).Draw(t, "since")),
 			})
 		}

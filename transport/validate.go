@@ -7,6 +7,8 @@ import (
 	"unicode/utf8"
 
 	"github.com/vmihailenco/msgpack/v5/msgpcode"
+
+	"github.com/treequorum/dmutex/node"
 )
 
 // checkPayload validates a payload before msgpack decodes it. The library allocates according to
@@ -159,6 +161,19 @@ func CheckText(text string, minLen, maxLen int) string {
 		}
 	}
 	return ""
+}
+
+// checkLockName is CheckText for the name of a lock. It also accepts an internal name, which is a
+// valid name with a well-formed suffix. The suffix does not count toward maxLen.
+func checkLockName(text string, minLen, maxLen int) string {
+	problem := CheckText(text, minLen, maxLen)
+	if problem == "" {
+		return ""
+	}
+	if name, _ := node.ParseLockName(text); name.Role != node.RoleLock {
+		return CheckText(name.Lock, 1, maxLen)
+	}
+	return problem
 }
 
 // isPrintableASCII reports whether text contains only visible ASCII characters and spaces.
