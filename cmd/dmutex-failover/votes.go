@@ -47,7 +47,7 @@ func (st *site) checkLoop(ctx context.Context, s *service, addr netip.Addr) {
 		}
 		if streak++; streak == needed[seen] {
 			st.log.Info("votes "+string(seen), "service", s.Name, "address", addr, "check", why)
-			withdraw = st.vote(ctx, ballot(seen, s, addr), why)
+			withdraw = st.vote(ctx, s, ballot(seen, s, addr), why)
 		}
 		if seen == unknown && streak == 1 && ctx.Err() == nil {
 			st.log.Warn("abstains", "service", s.Name, "address", addr, "error", why,
@@ -63,12 +63,16 @@ func (st *site) checkLoop(ctx context.Context, s *service, addr netip.Addr) {
 // vote publishes a check result to the other sites by holding the lock ballot/SITE in the
 // background. It acquires the lock again after a loss. The returned function withdraws the result
 // by releasing the lock.
-func (st *site) vote(ctx context.Context, ballot, why string) (withdraw func()) {
+func (st *site) vote(ctx context.Context, s *service, ballot, why string) (withdraw func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	// A label must not contain control characters, and ASCII can be truncated at any byte.
 	label := strings.Trim(strconv.QuoteToASCII(why), `"`)
 	hold := func(ctx context.Context) error {
 		st.requestCount()
+		// The vote also counts without this announcement, but only at the other sites' next poll.
+		if reader, err := st.node.Mutex(s.votesLock(), dmutex.Shared()).Lock(ctx); err == nil {
+			defer func() { _ = reader.Unlock() }()
+		}
 		<-ctx.Done()
 		return ctx.Err()
 	}
@@ -82,6 +86,19 @@ func (st *site) vote(ctx context.Context, ballot, why string) (withdraw func()) 
 	return func() {
 		cancel()
 		wg.Wait()
+	}
+}
+
+// votesLock returns the name of a lock that each vote about the service holds as a reader. Its
+// holders therefore change whenever the votes do, and a site needs only one watch for each service.
+func (s *service) votesLock() string { return "votes/" + s.Name }
+
+// watchLoop requests a count whenever a vote about the service begins or ends, until ctx ends. It
+// does not count the holders that Watch yields, because those include dead sites for a while.
+func (st *site) watchLoop(ctx context.Context, s *service) {
+	// Ignore the errors: countLoop still counts once a second, and the node logs missing members.
+	for range st.node.Watch(ctx, s.votesLock()) {
+		st.requestCount()
 	}
 }
 
@@ -99,8 +116,8 @@ func (st *site) count(ctx context.Context) (votes, error) {
 	for _, lock := range cluster.Locks {
 		// Members remember the lock of a dead site until it expires, so count a lock only if the
 		// site that holds it has confirmed that itself.
-		if h := lock.Holder; h != nil && h.Holds && h.Confirmed {
-			if ballot, own := strings.CutSuffix(lock.Name, "/"+h.Node); own {
+		for _, h := range lock.Holders {
+			if ballot, own := strings.CutSuffix(lock.Name, "/"+h.Node); own && h.Holds && h.Confirmed {
 				all[ballot] = append(all[ballot], h.Node)
 			}
 		}
