@@ -17,7 +17,7 @@ const (
 	// removes.
 	checkpointFile = "checkpoint.json"
 	// checkpointFormat increases only when older versions must not use the file.
-	checkpointFormat = 1
+	checkpointFormat = 2
 	// maxSavedGrants bounds the size of a checkpoint, because a restart has to be fast.
 	maxSavedGrants = 10_000
 )
@@ -33,17 +33,20 @@ type checkpoint struct {
 	Calls    []savedCall      `json:"calls"`
 }
 
-// savedCall is a Lock call that survives a restart. A call that was still waiting has only ID, Lock
-// and Ticket. The other fields describe a lease, and mirror those of leaseState.
+// savedCall is a Lock call that survives a restart. A call that was still waiting has only the
+// fields up to Limit. The other fields describe a lease, and mirror those of leaseState.
 type savedCall struct {
 	ID      node.CallID    `json:"id"`
 	Lock    string         `json:"lock"`
 	Ticket  string         `json:"ticket,omitempty"`
+	Shared  bool           `json:"shared,omitempty"`
+	Limit   int            `json:"limit,omitempty"`
+	Slot    int            `json:"slot,omitempty"`
 	Request node.RequestID `json:"request,omitzero"`
 	Label   string         `json:"label,omitempty"`
 	Note    []byte         `json:"note,omitempty"`
 	Since   node.Instant   `json:"since,omitempty"`
-	Limit   node.Instant   `json:"limit,omitempty"`
+	Due     node.Instant   `json:"due,omitempty"`
 }
 
 // coldStart explains why a node cannot resume from a checkpoint.
@@ -128,6 +131,8 @@ func takeCheckpoint(disk statedir.Disk) (*checkpoint, *coldStart) {
 	switch err := json.Unmarshal(text, &saved); {
 	case saved.Format > checkpointFormat:
 		return nil, &coldStart{reason: "its checkpoint is from a later version"}
+	case saved.Format > 0 && saved.Format < checkpointFormat:
+		return nil, &coldStart{reason: "its checkpoint is from an earlier version"}
 	case err != nil || saved.Core == nil:
 		return nil, &coldStart{"its checkpoint is incomplete or damaged", fmt.Errorf("%s: the disk was full, or the node was killed while it stopped", path)}
 	case saved.ClockID != statedir.ClockID():

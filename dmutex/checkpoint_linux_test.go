@@ -138,7 +138,8 @@ func edited(old, with string) checkpointFault {
 func checkpointFaults() map[string]checkpointFault {
 	return map[string]checkpointFault{
 		"":                     edited(`"node":{`, `"later":[1],"node":{"Later":{},`),
-		"later version":        edited(`"format":1`, `"format":2`),
+		"later version":        edited(`"format":2`, `"format":3`),
+		"earlier version":      edited(`"format":2`, `"format":1`),
 		"before the last boot": edited(`"clock":"`, `"clock":"0`),
 		"incomplete":           func(_ *site, path string, text []byte) error { return os.Truncate(path, int64(len(text)/2)) },
 		"too long":             func(s *site, _ string, _ []byte) error { s.do("wait"); return nil },
@@ -198,4 +199,58 @@ func TestStandaloneNodeWaitsOnlyIfLeasesMayRemain(t *testing.T) {
 		start(lanTTL, 0)
 		start(time.Second, quarantine)
 	})
+}
+
+func TestReadersAndSlotsSurviveACleanRestart(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		before := map[string]*Lease{"reader": mustLock(t, s.at("a").Mutex("l", Shared(), withTicket("reader")))}
+		for _, ticket := range letters("123") {
+			before[ticket] = mustLock(t, s.at("a").Semaphore("db", 3, withTicket(ticket)).mutex)
+		}
+		f := follow(t.Context(), s.at("y"), "l")
+		f.want(t, "a(shared)")
+		a := s.run("a").Proxy()
+		if _, err := a.Lock(t.Context(), proxy.Request{Lock: "l", Ticket: "reader", Try: true}); !errors.Is(err, ErrBusy) {
+			t.Errorf("a writer with the ticket of a reader: got %v, want ErrBusy", err)
+		}
+		var after Leases
+		for _, u := range a.Unclaimed() {
+			l, err := a.Claim(t.Context(), u.Lock, u.Ticket)
+			if was := before[u.Ticket]; err != nil || u.Lock != was.Name() || l.ID() != was.ID() || l.Slot() != was.Slot() {
+				t.Fatalf("%+v: got %+v, %v, want %+v", u, l, err, was)
+			}
+			after = append(after, l.(proxyLease).Lease)
+			wantError(t, errorOf(l.(proxyLease).Value(t.Context())), ErrInvalidUse)
+		}
+		s.do("run bc abc, wait")
+		f.want(t, "no new element")
+		s.wantBusy("l", true)
+		wantError(t, errorOf(s.at("x").Semaphore("db", 3).TryLock(t.Context())), ErrBusy)
+		if err := after.Unlock(); err != nil || len(after) != len(before) {
+			t.Errorf("%d of %d leases were claimed, and Unlock returns %v", len(after), len(before), err)
+		}
+		f.want(t, "")
+	})
+}
+
+func TestWaitingReadersAndWorkersKeepTheirPlaces(t *testing.T) {
+	for name, handle := range map[string]func(*Node, ...Option) *Mutex{
+		"a reader": func(n *Node, opts ...Option) *Mutex { return n.Mutex("l", append(opts, Shared())...) },
+		"a worker": func(n *Node, opts ...Option) *Mutex { return n.Semaphore("l", 2, opts...).mutex },
+	} {
+		atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+			held, rival := s.fill("l", "xx"), s.at("y").Semaphore("l", 2).mutex
+			queue(t, handle(s.at("a"), withTicket("t")))
+			later := queue(t, rival)
+			s.stop("a")
+			time.Sleep(time.Millisecond) // See TestWaitersWithTicketsKeepTheirPlaces.
+			again := queue(t, handle(s.run("a"), withTicket("t")))
+			s.do("wait")
+			mustUnlock(t, held[0])
+			if l := acquiredLater(t, again); l.kind != handle(s.at("a")).opts.kind || l.Slot() != min(1, l.limit) {
+				t.Errorf("%s has the lease %+v", name, l.leaseState)
+			}
+			expectWaiting(t, later, name+" came first")
+		})
+	}
 }

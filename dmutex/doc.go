@@ -43,6 +43,19 @@
 // function. To lock through an agent instead of embedding a node, use package client. To test code
 // that locks, use package dmutextest.
 //
+// # Kinds of locks
+//
+// Every kind is acquired by name, and returns the same [Lease]. The linked entries show how to use them.
+//
+//   - A mutex has one holder: [Node.Do], [Node.Mutex].
+//   - A read/write lock has one writer or any number of readers. A reader passes the option
+//     [Shared], and a writer is an ordinary caller.
+//   - A semaphore has up to a given number of holders: [Node.Semaphore].
+//   - [LockAll] acquires several locks without the risk of a deadlock. Nested calls of Do can
+//     deadlock if two callers nest them in opposite orders.
+//   - In a leader election, each candidate calls Do with its address as the label, and is the
+//     leader while its function runs. Followers find the leader with [Node.Watch].
+//
 // # How it works
 //
 // Every node knows the members, and arranges them in a binary tree. To acquire a lock, a node
@@ -52,8 +65,9 @@
 //
 // # Guarantees
 //
-// At most one caller in the cluster holds a lock at a time. This holds through crashes, restarts,
-// pauses and partitions, and when messages are lost, delayed or duplicated. It has two conditions:
+// At most one caller in the cluster holds a mutex or a slot of a semaphore at a time, and no reader
+// holds a lock together with a writer. This holds through crashes, restarts, pauses and partitions,
+// and when messages are lost, delayed or duplicated. It has two conditions:
 //
 //   - The rate of every clock stays within [Config].MaxClockDrift of real time. A virtual machine
 //     whose clock stops while it is paused violates this condition.
@@ -70,6 +84,7 @@
 //
 // A lock cannot stop a process that was paused between checking its lease and writing to a
 // resource. Where that matters, let the resource check the fencing token from [Lease.Token].
+// Readers have no token, and the tokens of different slots of a semaphore are not comparable.
 //
 // # State directories and changing the members
 //
@@ -85,9 +100,9 @@
 // # Values and scheduled jobs
 //
 // If the members have state directories, each lock has a durable [Value] of up to 1 KiB, which only
-// its holder can write ([Node.Update], [Lease.Update]). [Node.DoOnce] builds on that to run a
-// scheduled job on one of many hosts, at least once. A lock that uses no value never waits for a
-// disk.
+// its exclusive holder can write ([Node.Update], [Lease.Update]). [Node.DoOnce] builds on that to
+// run a scheduled job on one of many hosts, at least once. A lock that uses no value never waits
+// for a disk.
 //
 // # Starting and stopping
 //
@@ -105,7 +120,7 @@
 //
 // # Monitoring
 //
-// [Node.Inspect] reports the holder and the waiters of every lock in the cluster, and
+// [Node.Inspect] reports the holders and the waiters of every lock in the cluster, and
 // [Node.ForceUnlock] ends a lease on any node. [Config].OnEvent receives the events of one node.
 // Package metrics exports a node to Prometheus.
 //

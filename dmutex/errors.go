@@ -29,11 +29,12 @@ var (
 	// ErrUnlocked is the cause of a lease's context after Unlock.
 	ErrUnlocked = errors.New("dmutex: lock was unlocked")
 	// ErrDeadlock means that Lock was called with the context of a lease of the same lock on the
-	// same node. Locks are not reentrant, so the call would wait for its own caller.
+	// same node, and would certainly wait for that lease. Locks are not reentrant.
 	ErrDeadlock = errors.New("dmutex: deadlock")
 	// ErrOverloaded means that a limit has been reached, and that the caller should try again
 	// later. At most 10,000 calls of one node can hold or wait for locks, and at most 4,096 nodes
-	// can wait for one lock. The members store at most 100,000 values.
+	// can wait for one lock. One node can have 1,024 readers of one lock, and can watch 256 locks.
+	// The members store at most 100,000 values.
 	ErrOverloaded = errors.New("dmutex: overloaded")
 	// ErrInvalidName means that a name, a label or a lease ID is empty, too long or malformed.
 	ErrInvalidName = errors.New("dmutex: invalid name")

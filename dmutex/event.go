@@ -25,7 +25,8 @@ const callbackTimeout = time.Second
 // EventKind is the kind of an [Event]. Later versions may add kinds.
 type EventKind string
 
-// Events about the Lock calls and leases of this node. They all set Lock.
+// Events about the Lock calls and leases of this node. They all set Lock. The events of a reader set
+// Shared, and the events about the lease of a semaphore set Slot.
 const (
 	// EventAcquired reports a new lease. It sets RequestID, LeaseID, Label and Waited.
 	EventAcquired EventKind = "acquired"
@@ -81,6 +82,7 @@ const (
 
 // Events about the protocol, which require [Config].ProtocolEvents. They all set Lock and
 // RequestID, except for EventStarted. The events at a member also set Node to the requesting node.
+// One call of a semaphore can make several requests. Slot is set for the slots from 2 on.
 const (
 	// EventRequested reports that this node sent a request to the members. If the request replaces
 	// a withdrawn one, it sets Replaces.
@@ -188,11 +190,17 @@ func (e *Event) fields() logrus.Fields {
 	fields := logrus.Fields{
 		logfield.Lock: e.Lock, logfield.RequestID: e.RequestID, logfield.LeaseID: e.LeaseID, logfield.Label: e.Label,
 		logfield.Peer: e.Node, logfield.Addr: e.Addr, logfield.Reason: e.Reason, logfield.Who: e.By,
-		logfield.Replaces: e.Replaces, logfield.Behind: e.Behind,
+		logfield.Replaces: e.Replaces, logfield.Behind: e.Behind, logfield.Previous: e.Previous,
 		logfield.Waited: durationText(e.Waited), logfield.Held: durationText(e.Held),
 		logfield.Unrenewed: durationText(e.Unrenewed), logfield.Remaining: durationText(e.Remaining),
 	}
 	maps.DeleteFunc(fields, func(_ string, value any) bool { return value == "" })
+	if e.Shared {
+		fields[logfield.Shared] = true
+	}
+	if e.Slot != 0 {
+		fields[logfield.Slot] = e.Slot
+	}
 	if e.Token != 0 {
 		fields[logfield.Token] = e.Token
 	}
@@ -274,8 +282,9 @@ func (em *emitter) warn(messages ...string) {
 	}
 }
 
-// forward emits the events of the core that need no further information from the loop.
-func (em *emitter) forward(c *node.Event) {
+// forward emits the events of the core that need no further information from the loop. The name is
+// the part of the lock that the event concerns.
+func (em *emitter) forward(c *node.Event, name node.LockName) {
 	switch c.Type {
 	case node.EventPeerUp:
 		em.emit(Event{Kind: EventMemberUp, Message: "member is up", Node: c.Peer})
@@ -285,26 +294,35 @@ func (em *emitter) forward(c *node.Event) {
 		em.emit(Event{Kind: EventMemberDown, Message: "member is down", Node: c.Peer})
 	case node.EventQuarantineOver:
 		em.emit(Event{Kind: EventStarted, Message: "the startup wait is over"})
+	case node.EventNewHolder:
+		previous, next := &c.Holders[0], &c.Holders[1]
+		em.emit(Event{
+			Kind: EventNewHolder, Message: "a watched lock has a new holder", Lock: c.Lock, Previous: previous.Node,
+			Node: next.Node, RequestID: ident.Request(next.Node, next.ID), Label: next.Label, Reason: string(c.End),
+		})
 	case node.EventRequested:
-		em.emitRequest(c, Event{Kind: EventRequested, Message: "requested the lock", Replaces: ident.Request(em.self, c.Previous)})
+		em.emitRequest(c, name, Event{Kind: EventRequested, Message: "requested the lock", Replaces: ident.Request(em.self, c.Previous)})
 	case node.EventWithdrawn:
-		em.emitRequest(c, Event{Kind: EventWithdrawn, Message: "withdrew the request, because fewer than a majority of the members are up"})
+		em.emitRequest(c, name, Event{Kind: EventWithdrawn, Message: "withdrew the request, because fewer than a majority of the members are up"})
 	case node.EventGranted:
-		em.emitRequest(c, Event{Kind: EventGranted, Message: "granted the request", Node: c.Peer})
+		em.emitRequest(c, name, Event{Kind: EventGranted, Message: "granted the request", Node: c.Peer})
 	case node.EventQueued:
-		em.emitRequest(c, Event{Kind: EventQueued, Message: "queued the request", Node: c.Peer, Behind: ident.Request(c.Owner, c.OwnerID)})
+		em.emitRequest(c, name, Event{Kind: EventQueued, Message: "queued the request", Node: c.Peer, Behind: ident.Request(c.Owner, c.OwnerID)})
 	case node.EventEnded:
-		em.emitRequest(c, Event{Kind: EventEnded, Message: "the request ended at this member", Node: c.Peer, Reason: string(c.End), Granted: c.WasGranted})
+		em.emitRequest(c, name, Event{Kind: EventEnded, Message: "the request ended at this member", Node: c.Peer, Reason: string(c.End), Granted: c.WasGranted})
 	default:
 	}
 }
 
 // emitRequest emits an event about a request of e.Node, or of this node if e.Node is empty.
-func (em *emitter) emitRequest(c *node.Event, e Event) {
+func (em *emitter) emitRequest(c *node.Event, name node.LockName, e Event) {
 	requester := e.Node
 	if requester == "" {
 		requester = em.self
 	}
 	e.Lock, e.RequestID = c.Lock, ident.Request(requester, c.ID)
+	if e.Shared = name.Role == node.RoleShare; name.Role == node.RoleSlot {
+		e.Slot = name.Number
+	}
 	em.emit(e)
 }

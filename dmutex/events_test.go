@@ -195,8 +195,8 @@ func TestListenerMayCloseItsNode(t *testing.T) {
 					return
 				}
 				began := time.Now()
-				if info := inspectLock(t, w.node(1), "x"); info.Holder == nil || info.Holder.LeaseID != e.LeaseID {
-					t.Errorf("seen from the listener: %+v", info.Holder)
+				if info := inspectLock(t, w.node(1), "x"); len(info.Holders) != 1 || info.Holders[0].LeaseID != e.LeaseID {
+					t.Errorf("seen from the listener: %+v", info.Holders)
 				}
 				if err := w.node(1).Close(context.Background()); err != nil {
 					t.Error(err)

@@ -18,7 +18,7 @@ func ExampleNode_Inspect() {
 
 	info, err := n.Inspect(ctx, "")
 	for _, l := range info.Locks {
-		fmt.Printf("%s: %s on node %s, %d wait\n", l.Name, l.Holder.Label, l.Holder.Node, l.Waiting)
+		fmt.Printf("%s: %s on node %s, %d wait\n", l.Name, l.Holders[0].Label, l.Holders[0].Node, l.Waiting)
 	}
 	fmt.Println(err)
 	// Output:
@@ -34,7 +34,7 @@ func ExampleNode_ForceUnlock() {
 	lease, _ := n.Mutex("nightly").Lock(ctx)
 
 	info, _ := n.InspectLock(ctx, "nightly")
-	forced, err := n.ForceUnlock(ctx, "nightly", info.Holder.LeaseID, "ops: it hangs")
+	forced, err := n.ForceUnlock(ctx, "nightly", info.Holders[0].LeaseID, "ops: it hangs")
 	fmt.Println("told node", forced.Node, err)
 
 	<-lease.Context().Done()

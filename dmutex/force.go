@@ -16,8 +16,9 @@ import (
 //
 // The leaseID selects the lease; take it from an inspection. If that lease has already ended, its
 // successor is not affected. If leaseID is empty, ForceUnlock inspects the lock and ends the lease
-// that it finds. The who argument identifies the operator and the motive in 1 to 128 bytes, and is
-// passed to the holder.
+// that it finds. If it finds several readers or several holders of a semaphore, it ends none of them
+// and returns [ErrInvalidUse]. The who argument identifies the operator and the motive in 1 to 128
+// bytes, and is passed to the holder.
 //
 // ForceUnlock blocks until the holder's node has confirmed, or until ctx ends. Repeating a recent
 // successful call with the same leaseID succeeds again, so it is safe to retry.
@@ -57,7 +58,10 @@ func (n *Node) currentLease(ctx context.Context, name string) (string, error) {
 	switch {
 	case err != nil && !errors.Is(err, ErrNoQuorum):
 		return "", err
-	case len(lock.Holders) > 0:
+	case len(lock.Holders) > 1:
+		return "", fmt.Errorf("%w: lock %q has %d holders: inspect the lock, and give the ID of the lease to end, such as %s",
+			ErrInvalidUse, name, len(lock.Holders), lock.Holders[0].LeaseID)
+	case len(lock.Holders) == 1:
 		return lock.Holders[0].LeaseID, nil
 	case !lock.Available:
 		return "", fmt.Errorf("%w: no answer from %s, and no other member knows the holder of %q", ErrHolderSilent, commas(lock.Missing), name)

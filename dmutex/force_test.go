@@ -45,7 +45,7 @@ func TestForceUnlock(t *testing.T) {
 			}
 			waiter := waitInBackground(t, w.hosts.Node(c.waiter).Mutex("L"))
 			time.Sleep(time.Second)
-			seen := inspectLock(t, w.hosts.Node(c.operator), "L").Holder.LeaseID
+			seen := inspectLock(t, w.hosts.Node(c.operator), "L").Holders[0].LeaseID
 			began := time.Now()
 			notified := make(chan time.Duration, 1)
 			go func() {
@@ -102,7 +102,7 @@ func TestForceUnlockSparesTheNextLocalHolder(t *testing.T) {
 		first := mustLock(t, w.node(2).Mutex("L"))
 		local := waitInBackground(t, w.node(2).Mutex("L"))
 		time.Sleep(time.Second)
-		seen := inspectLock(t, w.node(1), "L").Holder.LeaseID
+		seen := inspectLock(t, w.node(1), "L").Holders[0].LeaseID
 		done := make(chan error, 1)
 		go func() { _, err := force(t, w.node(1), seen); done <- err }()
 		time.Sleep(oneWay / 2)
@@ -212,7 +212,7 @@ func TestForceUnlockOfAPreviousProcessReturnsErrNotHeld(t *testing.T) {
 		defer w.close()
 		lease := mustLock(t, w.node(1).Mutex("L"))
 		info, err := w.node(2).InspectLock(t.Context(), "L")
-		if err != nil || info.Holder == nil {
+		if err != nil || len(info.Holders) != 1 {
 			t.Fatalf("inspection: %+v, %v", info, err)
 		}
 		w.crash("n01")
@@ -222,7 +222,7 @@ func TestForceUnlockOfAPreviousProcessReturnsErrNotHeld(t *testing.T) {
 		for i := range w.peers {
 			begin := time.Now()
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-			_, err := w.node(i+1).ForceUnlock(ctx, "L", info.Holder.LeaseID, "ann")
+			_, err := w.node(i+1).ForceUnlock(ctx, "L", info.Holders[0].LeaseID, "ann")
 			cancel()
 			if !errors.Is(err, ErrNotHeld) || time.Since(begin) > time.Second {
 				t.Errorf("through %s: %v after %v, want ErrNotHeld at once", w.node(i+1).Name(), err, time.Since(begin))

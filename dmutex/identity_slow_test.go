@@ -90,7 +90,7 @@ func TestMemberKeepsItsIdentityAtANewAddress(t *testing.T) {
 	// After a third of the lease TTL, the waiter has yielded its grants to the holder.
 	testutil.Eventually(t, "the holder to have the grants of all members", func() bool {
 		l, err := nodes[0].InspectLock(ctx, "x")
-		return err == nil && l.Holder != nil && len(l.Holder.Granted) == len(peers)
+		return err == nil && len(l.Holders) == 1 && len(l.Holders[0].Granted) == len(peers)
 	})
 	old := move()
 	if g := receive(t, waiting); !errors.Is(g.err, ErrClosed) {

@@ -23,7 +23,7 @@ const (
 	availabilityBatch = 64
 )
 
-// Inspect asks all members for their state, and reports the holder and the waiters of every lock.
+// Inspect asks all members for their state, and reports the holders and the waiters of each lock.
 // If lock is not empty, the result also describes that lock and its quorum tree. See also
 // [Node.InspectLock], which is cheaper if only one lock matters.
 //
@@ -67,8 +67,8 @@ func (n *Node) Inspect(ctx context.Context, lock string) (status.Cluster, error)
 }
 
 // InspectLock is like [Node.Inspect], but reports only one lock. The lock need not be in use. If a
-// client holds the lock, InspectLock also asks that client, whereas Inspect only reports what the
-// members know about it.
+// client holds the lock as a mutex, InspectLock also asks that client, whereas Inspect only reports
+// what the members know about it.
 func (n *Node) InspectLock(ctx context.Context, name string) (status.Lock, error) {
 	if err := checkName("lock name", name, MaxLockNameBytes); err != nil {
 		return status.Lock{}, err

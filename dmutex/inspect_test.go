@@ -52,10 +52,10 @@ func TestInspectFromEachNode(t *testing.T) {
 
 func checkHolder(t *testing.T, from string, info status.Lock, lease *Lease, token uint64) {
 	t.Helper()
-	h := info.Holder
-	if h == nil {
+	if len(info.Holders) != 1 {
 		t.Fatalf("from %s: want a holder, got %+v", from, info)
 	}
+	h := info.Holders[0]
 	if h.Node != lease.node.Name() || !h.Holds || h.Label != "backup" || h.PID != 4711 || h.Token != token ||
 		h.Rule != "tree" || !h.Confirmed {
 		t.Errorf("from %s: want %s with label, pid and token %d by the tree, got %+v", from, lease.node.Name(), token, h)
@@ -104,7 +104,7 @@ func TestInspectListsAllLocks(t *testing.T) {
 				t.Errorf("from %s: want %d locks, got %d, truncated %v", n.Name(), locks, len(info.Locks), info.Truncated)
 			}
 			for i := range info.Locks {
-				if h := info.Locks[i].Holder; h == nil || h.Node == "" || !h.Confirmed || !info.Locks[i].Available {
+				if h := info.Locks[i].Holders; len(h) != 1 || h[0].Node == "" || !h[0].Confirmed || !info.Locks[i].Available {
 					t.Fatalf("from %s: want a confirmed holder, got %+v", n.Name(), info.Locks[i])
 				}
 			}
@@ -195,7 +195,7 @@ func TestInspectStandalone(t *testing.T) {
 		n := w.start("n01", func(c *Config) { c.Standalone = true })
 		defer w.close()
 		lease := mustLock(t, n.Mutex("L", WithLabel("x")))
-		if info := inspectLock(t, n, "L"); info.Holder == nil || info.Holder.Label != "x" || !info.Available {
+		if info := inspectLock(t, n, "L"); len(info.Holders) != 1 || info.Holders[0].Label != "x" || !info.Available {
 			t.Errorf("want the holder, got %+v", info)
 		}
 		if _, err := n.ForceUnlock(context.Background(), "L", "", "me"); err != nil {

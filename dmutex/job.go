@@ -53,7 +53,7 @@ const jobClockSlack = time.Minute
 // machine's clock is more than window plus a minute ahead of the members' clocks, or if it is that
 // far behind and the job is due. If ran is true, the error is that of Do, or [ErrNotMarked] if f
 // returned nil but its success was not recorded. A run whose ctx has ended is never recorded,
-// because f may have stopped early.
+// because f may have stopped early. With the option [Shared], DoOnce returns [ErrInvalidUse].
 func (n *Node) DoOnce(ctx context.Context, name string, window time.Duration, f func(ctx context.Context) error, opts ...Option) (ran bool, err error) {
 	if window <= 0 {
 		return false, fmt.Errorf("dmutex: the window of job %q is %v: choose a positive duration, such as half the time between two runs", name, window)
@@ -80,6 +80,9 @@ func (n *Node) DoOnce(ctx context.Context, name string, window time.Duration, f 
 
 // lockForJob is Lock with a warning after the job's window, and with a limit on the wait (O7).
 func (m *Mutex) lockForJob(ctx context.Context, window time.Duration) (*Lease, error) {
+	if err := m.opts.checkValue(m.name, value.SpaceJob); err != nil {
+		return nil, err
+	}
 	if m.opts.maxWait <= 0 || m.opts.maxWait > proxy.MaxJobWait {
 		m.opts.maxWait = proxy.MaxJobWait
 	}

@@ -108,7 +108,15 @@ func (l *Lease) Remaining() time.Duration {
 // If ctx ends first, Token returns a [NoQuorumError]. If the lease ends first, it returns a
 // [LostError], [ErrNotHeld] or [ErrClosed]. Once Token has succeeded, it always returns the same
 // token.
+//
+// Each slot of a [Semaphore] has its own sequence of tokens. The tokens of different slots are not
+// comparable, so a resource must remember the highest token of each [Lease.Slot]. A [Shared] lease
+// has no token, and Token returns [ErrInvalidUse].
 func (l *Lease) Token(ctx context.Context) (uint64, error) {
+	if l.shared {
+		return 0, fmt.Errorf("%w: a reader of lock %q has no fencing token, because readers would fence each other off: "+
+			"acquire the lock exclusively in order to write", ErrInvalidUse, l.name)
+	}
 	issued := l.tokenIssued()
 	if isClosed(issued) {
 		return l.token, nil
@@ -158,8 +166,8 @@ type leaseState struct {
 	name   string
 	label  string
 	ticket string
-	shared bool // whether the holder is a reader
-	slot   int  // the slot of a semaphore, or zero
+	slot   int // the slot of a semaphore, or zero
+	kind
 
 	// These fields are set before the holder receives the lease.
 	values  context.Context //nolint:containedctx // Only its values are passed on to ctx.
@@ -171,7 +179,7 @@ type leaseState struct {
 
 	// These fields belong to the loop.
 	since          node.Instant // when the lock was acquired
-	limit          node.Instant // when the lease ends by itself, or zero
+	due            node.Instant // when the lease ends by itself, or zero
 	tokenRequested node.Instant // when the pending token was first requested, or zero
 	renewal        renewal
 
@@ -184,6 +192,7 @@ type leaseState struct {
 	token    uint64
 	issued   chan struct{} // closed when token is set; created on first use
 	updates  *valueQueue
+	group    *leaseGroup // set if LockAll has acquired the lease, before the holder receives it
 }
 
 // assignTo makes the lease the result of a call.
@@ -215,7 +224,7 @@ func (l *leaseState) lockSite() string {
 // event returns an event about this lease.
 func (l *leaseState) event(kind EventKind, message string) Event {
 	id := l.id.String()
-	return Event{Kind: kind, Message: message, Lock: l.name, LeaseID: id, RequestID: id[:strings.LastIndexByte(id, '.')]}
+	return Event{Kind: kind, Message: message, Lock: l.name, Shared: l.shared, Slot: l.slot, LeaseID: id, RequestID: id[:strings.LastIndexByte(id, '.')]}
 }
 
 // isHeld reports whether the lease is still valid. If its last known deadline has passed, isHeld
@@ -280,6 +289,9 @@ func (l *leaseState) end(cause error) bool {
 	l.cause = cause
 	if l.cancel != nil {
 		l.cancel(cause)
+	}
+	if l.group != nil {
+		l.group.cancel(cause)
 	}
 	close(l.ended)
 	return true

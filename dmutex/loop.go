@@ -34,6 +34,7 @@ type loop struct {
 	lastCall  node.CallID
 	unchecked []node.CallID // the leases that the current round of checkLeases has not reached yet
 
+	watches    map[string]*watch              // the watched locks by name
 	scans      map[uint64]chan<- value.Result // the reads without a lock that are in progress, by round
 	jobs       jobCache
 	membership *membership.Status // the result of membershipStatus in the current flush, or nil
@@ -72,7 +73,7 @@ func newLoop(n *Node, core *node.Node, saved *checkpoint) *loop {
 	l := &loop{
 		node: n, core: core, now: n.now(), timer: time.NewTimer(0),
 		calls: make(map[node.CallID]*call), leases: make(map[node.CallID]*leaseState),
-		unclaimed: make(map[ticket]node.CallID), scans: make(map[uint64]chan<- value.Result),
+		unclaimed: make(map[ticket]node.CallID), scans: make(map[uint64]chan<- value.Result), watches: make(map[string]*watch),
 	}
 	if n.state.resumed() {
 		l.resume(saved)
@@ -153,12 +154,15 @@ func (l *loop) flush() {
 	}
 }
 
-// handle processes one event of the core.
+// handle processes one event of the core. It first replaces the core's internal name of the lock
+// with the user's name, so that no internal name can reach a user.
 func (l *loop) handle(e *node.Event) {
 	n := l.node
+	name, _ := node.ParseLockName(e.Lock)
+	e.Lock = name.Lock
 	switch e.Type {
 	case node.EventAcquired:
-		l.acquired(e)
+		l.acquired(e, name)
 	case node.EventFailed:
 		l.failed(e)
 	case node.EventToken:
@@ -170,8 +174,14 @@ func (l *loop) handle(e *node.Event) {
 		}
 	case node.EventWaiting:
 		if c := l.calls[e.Call]; c != nil {
-			c.waiting.Notify(waitingOf(n.cfg.Name, e))
+			c.waiting.Notify(c.waitingFor(e))
 		}
+	case node.EventLimitMismatch:
+		if c := l.calls[e.Call]; c != nil {
+			l.limitsDiffer(c, e)
+		}
+	case node.EventHolders:
+		l.holdersChanged(e)
 	case node.EventInspection, node.EventForced:
 		n.rounds.deliver(e)
 	case node.EventValue:
@@ -189,7 +199,7 @@ func (l *loop) handle(e *node.Event) {
 			n.monitor.configMismatch(e.Peer, 0)
 		}
 	default:
-		n.events.forward(e)
+		n.events.forward(e, name)
 	}
 }
 
@@ -210,6 +220,7 @@ func (l *loop) lock(c *call, try bool) {
 	}
 	l.core.Lock(l.now, c.id, c.mutex.name, node.CallOptions{
 		Label: o.label, PID: o.pid, Try: try, LongHold: o.longHold, Watch: c.waiting != nil, Resumable: o.ticket != "",
+		Shared: o.shared, Limit: o.limit,
 	})
 }
 
@@ -219,19 +230,22 @@ func (l *loop) cancel(c *call) {
 	l.core.Cancel(l.now, c.id)
 }
 
-// acquired completes a call with a new lease.
-func (l *loop) acquired(e *node.Event) {
+// acquired completes a call with a new lease of the given part of a lock.
+func (l *loop) acquired(e *node.Event, name node.LockName) {
 	c := l.calls[e.Call]
 	if c == nil {
 		return
 	}
 	delete(l.calls, e.Call)
 	lease := l.newLease(c, e.ID, e.Deadline)
+	if lease.limit > 0 {
+		lease.slot = max(1, name.Number) // Slot 1 is the lock itself, whose name has no number.
+	}
 	if c.mutex.opts.maxHold > 0 {
 		l.setLimit(lease, c.mutex.opts.maxHold)
 	}
 	for _, o := range l.observers {
-		o.Acquired(e, l.since(c.began))
+		o.Acquired(e, lease.metered(), l.since(c.began))
 	}
 	if l.node.events.wants(EventAcquired) {
 		event := lease.event(EventAcquired, "acquired the lock")
@@ -263,6 +277,7 @@ func (l *loop) failed(e *node.Event) {
 		l.node.events.emit(Event{
 			Kind: EventFailed, Message: "did not acquire the lock", Lock: e.Lock, RequestID: ident.Request(l.node.cfg.Name, e.ID),
 			Reason: string(reason), Waited: l.since(c.began), Node: e.Wait.Owner, Label: e.Wait.Label, Missing: e.Wait.Unreachable,
+			Shared: c.mutex.opts.shared,
 		})
 	}
 	r := result{failed: &failed}
@@ -277,7 +292,8 @@ func (l *loop) failed(e *node.Event) {
 func (l *loop) newLease(c *call, request node.RequestID, deadline node.Instant) *leaseState {
 	lease := &leaseState{
 		node: l.node, id: ident.Lease{Node: l.node.cfg.Name, Request: request, Call: c.id},
-		name: c.mutex.name, label: c.mutex.opts.label, ticket: c.mutex.opts.ticket, since: l.now, ended: make(chan struct{}),
+		name: c.mutex.name, label: c.mutex.opts.label, ticket: c.mutex.opts.ticket, kind: c.mutex.opts.kind,
+		since: l.now, ended: make(chan struct{}),
 	}
 	lease.assignTo(c)
 	lease.deadline.Store(int64(deadline))
@@ -358,8 +374,8 @@ func (l *loop) ended(lease *leaseState, reason LossReason) {
 
 // setLimit makes a lease end by itself after d.
 func (l *loop) setLimit(lease *leaseState, d time.Duration) {
-	lease.limit = l.after(min(max(d, 0), math.MaxInt64/2))
-	l.enforceLimitsBy(lease.limit)
+	lease.due = l.after(min(max(d, 0), math.MaxInt64/2))
+	l.enforceLimitsBy(lease.due)
 }
 
 // enforceLimitsBy schedules a call of enforceLimits no later than at.
@@ -372,9 +388,9 @@ func (l *loop) enforceLimits() {
 	earliest := l.after(time.Duration(len(l.leases)/100) * time.Millisecond / 2)
 	for _, lease := range l.leases {
 		switch {
-		case lease.limit == 0:
-		case l.now < lease.limit:
-			l.enforceLimitsBy(max(lease.limit, earliest))
+		case lease.due == 0:
+		case l.now < lease.due:
+			l.enforceLimitsBy(max(lease.due, earliest))
 		case lease.hasEnded():
 			l.unlock(lease)
 		default:
@@ -555,7 +571,8 @@ func (l *loop) suspend() *checkpoint {
 	saved := &checkpoint{Core: l.core.Suspend(l.now), LastCall: l.lastCall}
 	l.flush() // This ends all calls and leases that do not survive.
 	for id, c := range l.calls {
-		saved.Calls = append(saved.Calls, savedCall{ID: id, Lock: c.mutex.name, Ticket: c.mutex.opts.ticket})
+		o := &c.mutex.opts
+		saved.Calls = append(saved.Calls, savedCall{ID: id, Lock: c.mutex.name, Ticket: o.ticket, Shared: o.shared, Limit: o.limit})
 	}
 	suspended := fmt.Errorf("%w: %w", ErrClosed, proxy.ErrSuspended)
 	for id, deadline := range saved.Core.Deadlines() {
@@ -565,7 +582,7 @@ func (l *loop) suspend() *checkpoint {
 			lease.mu.Lock()
 			saved.Calls = append(saved.Calls, savedCall{
 				ID: id, Lock: lease.name, Ticket: lease.ticket, Request: lease.id.Request, Label: lease.label, Note: lease.note,
-				Since: lease.since, Limit: lease.limit,
+				Shared: lease.shared, Limit: lease.limit, Slot: lease.slot, Since: lease.since, Due: lease.due,
 			})
 			lease.mu.Unlock()
 		}
@@ -583,24 +600,29 @@ func (l *loop) resume(saved *checkpoint) {
 			l.unclaimed[ticket{s.Lock, s.Ticket}] = s.ID
 		}
 		c := &call{id: s.ID, mutex: l.node.Mutex(s.Lock, withTicket(s.Ticket), WithLabel(s.Label)), result: make(chan result, 1), began: l.now}
+		c.mutex.opts.kind = kind{s.Shared, s.Limit}
 		if deadlines[s.ID] == 0 {
 			l.calls[s.ID] = c
 			continue
 		}
 		lease := l.newLease(c, s.Request, deadlines[s.ID])
-		lease.note, lease.since, lease.limit = s.Note, s.Since, s.Limit
+		lease.slot, lease.note, lease.since, lease.due = s.Slot, s.Note, s.Since, s.Due
 	}
 }
 
 // claim gives a new call the lease or the queue position that the previous process saved under the
-// same ticket, which identifies a call across a restart. It reports whether there was one.
+// same ticket, which identifies a call across a restart. It reports whether there was one. A call
+// of another kind claims nothing, so that a writer never receives the lease of a reader.
 func (l *loop) claim(c *call, try bool) bool {
+	id := l.unclaimed[c.ticket()]
+	if lease := l.leases[id]; lease != nil && lease.kind != c.mutex.opts.kind {
+		return false
+	}
 	if lease := l.claimLease(c); lease != nil {
 		c.result <- result{lease: lease}
 		return true
 	}
-	id := l.unclaimed[c.ticket()]
-	if try || l.calls[id] == nil || !l.core.Claim(l.now, id) {
+	if try || l.calls[id] == nil || l.calls[id].mutex.opts.kind != c.mutex.opts.kind || !l.core.Claim(l.now, id) {
 		return false
 	}
 	delete(l.unclaimed, c.ticket())

@@ -382,7 +382,7 @@ func TestInspectDuringAChange(t *testing.T) {
 		s.do("set cde acde")
 		for range 20 {
 			info, err := s.at("a").Inspect(t.Context(), "")
-			if err != nil || len(info.Members) != 4 || len(info.Locks) != 1 || info.Locks[0].Holder.Node != "e" || len(info.Locks[0].Holder.Granted) < 2 {
+			if err != nil || len(info.Members) != 4 || len(info.Locks) != 1 || info.Locks[0].Holders[0].Node != "e" || len(info.Locks[0].Holders[0].Granted) < 2 {
 				t.Fatalf("got %+v, %v, want 4 members and the lock of e", info, err)
 			}
 			time.Sleep(lanTTL / 8)

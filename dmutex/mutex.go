@@ -40,7 +40,8 @@ func (n *Node) TryDo(ctx context.Context, name string, f func(ctx context.Contex
 }
 
 // Mutex is a handle for a named lock. All Mutex values with the same name refer to the same lock,
-// on every node of the cluster. A Mutex is safe for concurrent use. It is not reentrant.
+// on every node of the cluster. A Mutex is safe for concurrent use. It is not reentrant. With the
+// option [Shared], it is the readers' side of a read/write lock.
 type Mutex struct {
 	node *Node
 	name string
@@ -82,24 +83,14 @@ func (n *Node) Mutex(name string, opts ...Option) *Mutex {
 // any error, the lock is not held and the call has left the queue.
 //
 // Locks are not reentrant. If ctx is derived from the context of a lease that holds this lock on
-// this node, as in a nested call of [Node.Do], Lock returns [ErrDeadlock].
+// this node, as in a nested call of [Node.Do], Lock returns [ErrDeadlock] unless both callers are
+// readers. If ctx belongs to the lease of another lock, the node logs a warning once the call has
+// waited for three lease TTLs. Use [LockAll] to hold several locks without the risk of a deadlock.
 func (m *Mutex) Lock(ctx context.Context) (*Lease, error) {
-	if m.heldIn(ctx) {
-		return nil, fmt.Errorf("%w: the context of this call belongs to a lease that already holds lock %q; "+
-			"locks are not reentrant, so continue without locking again", ErrDeadlock, m.name)
+	if held := enclosingLeases(ctx); len(held) > 0 && m.err == nil {
+		return m.lockNested(ctx, held)
 	}
 	return m.lock(ctx, false)
-}
-
-// heldIn reports whether ctx is derived from the context of a lease that still holds this lock.
-// Each lease keeps the context of its own Lock call, which leads to the enclosing leases.
-func (m *Mutex) heldIn(ctx context.Context) bool {
-	for lease, ok := LeaseFrom(ctx); ok; lease, ok = LeaseFrom(lease.values) {
-		if lease.node == m.node && lease.name == m.name && !lease.hasEnded() {
-			return true
-		}
-	}
-	return false
 }
 
 // TryLock acquires the lock only if it is free. It blocks for at most two round trips to a quorum
@@ -118,7 +109,8 @@ type call struct {
 	// These fields belong to the loop.
 	id       node.CallID
 	began    node.Instant
-	canceled bool // whether the caller's context has ended
+	canceled bool   // whether the caller's context has ended
+	warning  string // set once the call has waited behind a caller with another limit
 }
 
 // result is the outcome of a call. Either lease or failed is set.
@@ -177,7 +169,7 @@ func (m *Mutex) acquire(ctx context.Context, try bool, waiting *async.Notifier[s
 	}
 	switch {
 	case r.lease == nil:
-		return nil, m.failure(r, cause)
+		return nil, c.failure(r, cause)
 	case ctx.Err() != nil:
 		_ = r.lease.unlock() // Ignore the error: a lost lease is released too.
 		return nil, fmt.Errorf("dmutex: lock %q: acquired only after the context ended, and released again: %w", m.name, contextError(ctx))
@@ -187,32 +179,39 @@ func (m *Mutex) acquire(ctx context.Context, try bool, waiting *async.Notifier[s
 
 // failure converts the core's report of a failed call to an error. The cause is the context's
 // error, or nil if the call failed for another reason.
-func (m *Mutex) failure(r result, cause error) error {
-	e := r.failed
+func (c *call) failure(r result, cause error) error {
+	m, e := c.mutex, r.failed
 	switch e.Failure {
 	case node.FailBusy:
-		return &BusyError{Waiting: waitingOf(m.node.cfg.Name, e), cause: cause}
+		return &BusyError{Waiting: c.waitingFor(e), cause: cause}
 	case node.FailNoQuorum:
-		return &NoQuorumError{
-			Lock: m.name, Missing: e.Wait.Unreachable, Starting: e.Wait.Starting, Members: int(m.node.voters.Load()),
-			Joining: joining(r.membership.Version, r.membership.Pending), cause: cause,
-		}
+		return m.node.noQuorum(e, r.membership, cause)
 	case node.FailMismatch:
 		return mismatchError(e.Wait.Mismatched, r.membership.Conflicts, cause)
 	case node.FailOverloaded:
-		return fmt.Errorf("%w: lock %q: this node has reached its limit of %d calls that hold or wait for a lock, "+
-			"or too many nodes wait for this lock; try again later", ErrOverloaded, m.name, node.DefaultLimits().Calls)
+		return fmt.Errorf("%w: lock %q: this node has reached its limit of %d calls that hold or wait for a lock "+
+			"or of %d readers of one lock, or too many nodes wait for this lock; try again later",
+			ErrOverloaded, m.name, node.DefaultLimits().Calls, node.MaxShares)
 	case node.FailClosed:
 		return m.node.closedError()
 	}
 	return errors.New("dmutex: " + string(e.Failure))
 }
 
-// waitingOf converts an event about a call on the named node.
-func waitingOf(self string, e *node.Event) status.Waiting {
+// noQuorum converts an event that reports a missing quorum. The cause may be nil.
+func (n *Node) noQuorum(e *node.Event, m *membership.Status, cause error) *NoQuorumError {
+	return &NoQuorumError{
+		Lock: e.Lock, Missing: e.Wait.Unreachable, Starting: e.Wait.Starting, Members: int(n.voters.Load()),
+		Joining: joining(m.Version, m.Pending), cause: cause,
+	}
+}
+
+// waitingFor converts an event that describes what the call waits for.
+func (c *call) waitingFor(e *node.Event) status.Waiting {
 	w := &e.Wait
 	return status.Waiting{
-		Lock: e.Lock, RequestID: ident.Request(self, e.ID), Ahead: w.Ahead, Holder: w.Owner, Holds: w.OwnerHolds,
-		Label: w.Label, PID: w.PID, Since: status.Duration(w.Since), Missing: w.Unreachable, Starting: w.Starting,
+		Lock: e.Lock, RequestID: ident.Request(c.mutex.node.cfg.Name, e.ID), Ahead: w.Ahead, Holder: w.Owner, Holds: w.OwnerHolds,
+		Label: w.Label, PID: w.PID, Since: status.Duration(w.Since), Shared: w.OwnerShares, Limit: w.Limit, Warning: c.warning,
+		Missing: w.Unreachable, Starting: w.Starting,
 	}
 }

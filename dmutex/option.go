@@ -3,13 +3,33 @@ package dmutex
 import (
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/meter"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // Option configures how a lock is acquired and held.
 type Option func(*lockOptions)
 
+// kind distinguishes mutexes, readers and semaphores. The zero kind is an exclusive mutex.
+type kind struct {
+	shared bool // whether the caller is a reader
+	limit  int  // the number of slots of a semaphore, or zero
+}
+
+// metered returns the kind as the metrics name it.
+func (k kind) metered() meter.Kind {
+	switch {
+	case k.shared:
+		return meter.Shared
+	case k.limit > 0:
+		return meter.Slot
+	}
+	return meter.Exclusive
+}
+
 type lockOptions struct {
+	kind
+
 	label     string
 	longHold  bool
 	maxWait   time.Duration
@@ -20,6 +40,21 @@ type lockOptions struct {
 	pid    int
 	ticket string
 }
+
+// Shared makes the caller a reader. Any number of readers can hold a lock at the same time. A caller
+// without this option is a writer, and excludes all readers and all other writers:
+//
+//	err = node.Do(ctx, "config", read, dmutex.Shared()) // a reader
+//	err = node.Do(ctx, "config", write)                 // a writer
+//
+// Readers and writers wait in one queue, so neither starves: a reader that arrives after a waiting
+// writer is served after that writer. A reader that acquires the same lock a second time can
+// therefore deadlock, as with [sync.RWMutex]. A reader cannot become a writer without unlocking.
+//
+// A shared lease has no fencing token and no [Value]. [Lease.Token], [Lease.Value], [Lease.Update],
+// [Node.Update] and [Node.DoOnce] return [ErrInvalidUse] for a reader. Use [Node.PeekValue] to read
+// the value. At most 1,024 readers on one node can hold or wait for the same lock.
+func Shared() Option { return func(o *lockOptions) { o.shared = true } }
 
 // WithLabel attaches a description of the caller, which waiters and operators see on all nodes. The
 // label has at most 128 bytes.

@@ -28,7 +28,11 @@ var _ meter.Source = proxyNode{}
 func (p proxyNode) Lock(ctx context.Context, r proxy.Request) (proxy.Lease, error) {
 	m := p.node.Mutex(r.Lock, func(o *lockOptions) {
 		*o = lockOptions{label: r.Label, pid: r.PID, ticket: r.Ticket, longHold: r.LongHold, onWaiting: r.OnWaiting}
+		o.shared = r.Shared
 	})
+	if r.Limit != 0 {
+		m.setLimit(r.Limit)
+	}
 	lease, err := m.lock(ctx, r.Try)
 	if err != nil {
 		return nil, err
@@ -86,7 +90,7 @@ func (p proxyNode) Snapshot() (s meter.Snapshot, ok bool) {
 	if !n.step(func(l *loop) {
 		s = meter.Snapshot{
 			Status: l.core.Status(l.now), Core: l.core.Stats(), Leases: len(l.leases), Waiting: len(l.calls),
-			Received: l.received, InvalidMessages: l.invalid,
+			Watches: len(l.watches), Received: l.received, InvalidMessages: l.invalid,
 		}
 		s.DiskFailing, s.Warnings = l.diskProblem(&s.Status) != "", len(l.problems(&s.Status))
 	}) {

@@ -71,6 +71,9 @@ func (v Value) stored() value.Value {
 // [LostError], [ErrNotHeld] or [ErrClosed]. The other errors are [ErrValueTooLarge],
 // [ErrOverloaded] if the members cannot store another value, [ErrNoStateDir], [ErrDiskFailed],
 // [ErrClocksDisagree] and [ErrNoQuorum]. The lock stays held after these errors.
+//
+// Only an exclusive lease has a value. On a [Shared] lease or the slot of a [Semaphore], Update and
+// Value return [ErrInvalidUse]. Use [Node.PeekValue] to read the value without the lock.
 func (l *Lease) Update(ctx context.Context, f func(old Value) Value) error {
 	return l.update(ctx, value.SpaceUser, f)
 }
@@ -83,7 +86,7 @@ func (l *Lease) Value(ctx context.Context) (Value, error) { return l.read(ctx, v
 
 // Update acquires the named lock, calls [Lease.Update], and releases the lock. To leave the value
 // as it is, f returns its argument. Returning the zero Value deletes the value. Update returns the
-// errors of [Mutex.Lock] and of Lease.Update.
+// errors of [Mutex.Lock] and of Lease.Update, and [ErrInvalidUse] with the option [Shared].
 //
 // Inside [Node.Do] or [Node.DoOnce] of the same lock, Update fails with [ErrDeadlock]. Call
 // Lease.Update on the lease from [LeaseFrom] instead.
@@ -139,12 +142,32 @@ func (n *Node) membersTime() (now time.Time, failure value.Failure) {
 
 // update acquires the lock, updates one of its values, and releases the lock.
 func (m *Mutex) update(ctx context.Context, space value.Space, f func(Value) Value) error {
+	if err := m.opts.checkValue(m.name, space); err != nil {
+		return err
+	}
 	lease, err := m.Lock(ctx)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = lease.Unlock() }() // A write that has finished stands, even if the lease is lost.
 	return lease.update(ctx, space, f)
+}
+
+// checkValue returns an error unless a lease of this kind may use the lock's value in the space.
+func (k kind) checkValue(lock string, space value.Space) error {
+	holder := "a reader"
+	switch {
+	case k == kind{}:
+		return nil
+	case k.limit > 0:
+		holder = "the holder of a slot"
+	}
+	if space == value.SpaceJob {
+		return fmt.Errorf("%w: %s of lock %q cannot run a job once, because other holders could run it at the same time: "+
+			"acquire the lock exclusively", ErrInvalidUse, holder, lock)
+	}
+	return fmt.Errorf("%w: %s of lock %q cannot use its value, because only an exclusive lease has one: "+
+		`read the value without the lock (Node.PeekValue, or "dmutex value NAME"), or acquire the lock exclusively`, ErrInvalidUse, holder, lock)
 }
 
 // valueQueue serializes the updates of one lease, because the core accepts one operation at a time.
@@ -177,6 +200,9 @@ func (l *leaseState) read(ctx context.Context, space value.Space) (Value, error)
 
 // update implements [Lease.Update] for either of the lock's values.
 func (l *leaseState) update(ctx context.Context, space value.Space, f func(Value) Value) error {
+	if err := l.checkValue(l.name, space); err != nil {
+		return err
+	}
 	q := l.valueQueue()
 	if !q.turn.acquire(ctx, l.ended) {
 		return l.interrupted(ctx)

@@ -11,6 +11,9 @@ const (
 	RequestID = "request_id" // A node's request for a lock, as NODE.START.RANDOM.COUNTER on all nodes.
 	LeaseID   = "lease_id"   // One lease: the ID of its request, a dot and a number.
 	Label     = "label"      // The label of a caller.
+	Shared    = "shared"     // True if the caller is a reader of a shared lock.
+	Slot      = "slot"       // The slot of a semaphore.
+	Previous  = "previous"   // The node that held a watched lock before the peer.
 
 	Replaces  = "replaces"  // The ID of the withdrawn request that this request replaces.
 	Behind    = "behind"    // The ID of the request that has this member's grant.

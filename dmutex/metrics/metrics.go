@@ -44,6 +44,7 @@ type collector struct {
 
 	outcomes, losses            *prometheus.CounterVec
 	acquisitions, tokens        prometheus.Counter
+	kinds                       [3]prometheus.Counter // the acquisitions by meter.Kind
 	wait, held, handoff, quorum prometheus.Histogram
 }
 
@@ -70,6 +71,11 @@ func newCollector(source meter.Source) *collector {
 		acquired, string(node.FailBusy), string(node.FailNoQuorum), string(node.FailMismatch), string(node.FailOverloaded),
 		string(node.FailClosed), string(meter.Canceled))
 	c.acquisitions = c.outcomes.WithLabelValues(acquired)
+	kinds := c.observedCounter("dmutex_acquired_leases_total", "kind",
+		"Acquired leases by kind: exclusive, shared (a reader) or slot (of a semaphore).")
+	for kind, label := range [...]string{meter.Exclusive: "exclusive", meter.Shared: "shared", meter.Slot: "slot"} {
+		c.kinds[kind] = kinds.WithLabelValues(label)
+	}
 	c.wait = c.histogram("dmutex_acquire_seconds", "Time from a successful call of Lock or TryLock to its lease.", seconds)
 	c.held = c.histogram("dmutex_lease_seconds", "Time from the start of a lease to its release or loss.", seconds)
 	c.handoff = c.histogram("dmutex_handoff_seconds",
@@ -108,7 +114,8 @@ func (c *collector) histogram(name, help string, buckets []float64) prometheus.H
 }
 
 // Acquired implements meter.Observer.
-func (c *collector) Acquired(e *node.Event, waited time.Duration) {
+func (c *collector) Acquired(e *node.Event, kind meter.Kind, waited time.Duration) {
+	c.kinds[kind].Inc()
 	c.acquisitions.Inc()
 	c.wait.Observe(waited.Seconds())
 	c.quorum.Observe(float64(e.Grants))

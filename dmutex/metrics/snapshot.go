@@ -60,7 +60,8 @@ func oneIf(condition bool) int {
 func (c *collector) addLockMetrics() {
 	addValue(c, "dmutex_leases", "Locks that callers of this node hold.", func(s *meter.Snapshot) int { return s.Leases })
 	addValue(c, "dmutex_waiting_callers", "Calls of Lock and TryLock that wait on this node.", func(s *meter.Snapshot) int { return s.Waiting })
-	addValue(c, "dmutex_requests", "Active requests of this node. All callers of one lock share a request.",
+	addValue(c, "dmutex_watches", "Locks that callers of this node watch.", func(s *meter.Snapshot) int { return s.Watches })
+	addValue(c, "dmutex_requests", "Active requests of this node. The callers of one mutex share a request, and each reader has its own.",
 		func(s *meter.Snapshot) int { return s.Status.Requests })
 	addValue(c, "dmutex_substitutions_total", "Times that a member did not answer in time and was replaced in a quorum (rule R21).",
 		func(s *meter.Snapshot) uint64 { return s.Core.Rules[21] })

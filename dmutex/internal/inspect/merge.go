@@ -16,7 +16,7 @@ func (all *Reports) Locks() []status.Lock {
 	names := make(map[string]bool)
 	for _, r := range all.byNode {
 		for i := range r.List {
-			names[r.List[i].Name] = true
+			names[userName(r.List[i].Name)] = true
 		}
 	}
 	locks := []status.Lock{}
@@ -28,76 +28,129 @@ func (all *Reports) Locks() []status.Lock {
 	return locks
 }
 
-// Lock merges the reports about one lock. It does not set the fields that describe availability.
+// Lock merges the reports about one lock, including its readers and the slots of its semaphore. It
+// does not set the fields that describe availability.
+//
+// The caller of a semaphore waits at the semaphore's queue, and may request any number of slots at
+// the same time. Those attempts are not listed as waiters, so that the caller appears only once.
 func (all *Reports) Lock(name string) status.Lock {
-	lock := status.Lock{Name: name, Holders: []status.Holder{}, Waiters: []status.Waiter{}, Waiting: all.unlisted(name)}
-	requests := all.requests(name)
-	var holder *request
-	for _, r := range requests {
-		if r.outranks(holder) {
-			holder = r
+	lock := status.Lock{Name: name, Holders: []status.Holder{}, Waiters: []status.Waiter{}}
+	var attempts []status.Caller
+	for _, part := range all.partsOf(name) {
+		requests := all.requests(part)
+		if part.Role != node.RoleSlot {
+			lock.Waiting += all.unlisted(part, requests)
+		}
+		holders, others := splitHolders(requests)
+		for _, r := range holders {
+			// To hold the queue of a semaphore only makes a caller its first waiter.
+			if part.Role != node.RoleQueue {
+				lock.Holders = append(lock.Holders, all.holder(r))
+			}
+			attempts = append(attempts, r.addWaiters(&lock, part.Role != node.RoleQueue)...)
+		}
+		for _, r := range others {
+			// Another node may also claim to hold the lock. It has then released the lock during the
+			// inspection or is about to lose it, so its first caller is neither holder nor waiter.
+			attempts = append(attempts, r.addWaiters(&lock, r.own != nil && r.own.State == node.StateHolding)...)
 		}
 	}
-	if holder != nil {
-		lock.Holders = append(lock.Holders, *all.holder(holder))
-		holder.addWaiters(&lock, true)
-	}
-	for _, r := range requests {
-		// Another node may also claim to hold the lock. It has then released the lock during the
-		// inspection or is about to lose it, so its first caller is neither holder nor waiter.
-		if r != holder {
-			r.addWaiters(&lock, r.own != nil && r.own.State == node.StateHolding)
+	// A caller joins the queue only after it has found a slot taken, which needs a member's answer.
+	for _, c := range attempts {
+		if !slices.ContainsFunc(lock.Waiters, func(w status.Waiter) bool { return w.Node == c.Node && w.Limit > 0 }) {
+			addWaiter(&lock, c, false)
 		}
 	}
 	return lock
+}
+
+// Watched describes a holder that a watch has reported.
+func Watched(w node.WaitReport) status.Holder {
+	return new(Reports).holder(&request{WaitReport: w, holds: true})
+}
+
+// partsOf returns the names under which members grant a lock: the lock itself, the further slots of
+// its semaphore in their order, and the semaphore's queue.
+func (all *Reports) partsOf(lock string) []node.LockName {
+	parts := map[node.LockName]bool{{Lock: lock}: true}
+	for _, r := range all.byNode {
+		for name := range r.about(lock) {
+			if name.Role != node.RoleShare {
+				parts[name] = true
+			}
+		}
+	}
+	return slices.SortedFunc(maps.Keys(parts), func(a, b node.LockName) int {
+		return cmp.Or(cmp.Compare(a.Role, b.Role), cmp.Compare(a.Number, b.Number))
+	})
+}
+
+// splitHolders separates the requests that hold a lock or are first in line from the others. Both
+// results keep the order of the requests.
+func splitHolders(requests []*request) (holders, others []*request) {
+	var best *request
+	for _, r := range requests {
+		if r.outranks(best) {
+			best = r
+		}
+	}
+	for _, r := range requests {
+		if r == best || best != nil && best.Shared && r.isReading() {
+			holders = append(holders, r)
+		} else {
+			others = append(others, r)
+		}
+	}
+	return holders, others
 }
 
 // request is one node's request for a lock, as far as the reports describe it.
 type request struct {
 	node.WaitReport
 
+	part   node.LockName    // the lock itself, a slot or the queue
+	queued bool             // whether some member has queued the request
 	grants []string         // the members that have granted the request
 	holds  bool             // whether some member knows that the request holds the lock
 	token  uint64           // the fencing token according to the members, or zero
 	own    *node.LockReport // the report of the requesting node itself, or nil
 }
 
-// requests returns the requests for a lock in queue order. It omits requests that have ended
-// according to their own node.
-func (all *Reports) requests(lock string) []*request {
+// requests returns the requests for one part of a lock in queue order. It omits requests that have
+// ended according to their own node.
+func (all *Reports) requests(part node.LockName) []*request {
 	byID := make(map[node.RequestID]*request)
 	add := func(w node.WaitReport) *request {
 		r := byID[w.ID]
 		if r == nil {
-			r = &request{WaitReport: w}
+			r = &request{WaitReport: w, part: part}
 			byID[w.ID] = r
 		}
 		r.Since = max(r.Since, w.Since)
 		return r
 	}
 	for _, member := range all.Members {
-		l := all.lockReport(member, lock)
-		if l == nil {
-			continue
-		}
-		if l.Granted.Node != "" {
-			r := add(l.Granted)
-			r.grants, r.holds = append(r.grants, member), r.holds || l.GrantedHolds
-			if l.HighWaterFromGrant {
+		l := all.lockReport(member, part.Encode())
+		for _, g := range l.Grants {
+			r := add(g.WaitReport)
+			r.grants, r.holds = append(r.grants, member), r.holds || g.Holds
+			if l.HighWaterFromGrant && !g.Shared {
 				r.token = max(r.token, l.HighWater)
 			}
 		}
 		for _, w := range l.Queue {
-			add(w)
+			add(w).queued = true
 		}
 	}
-	for name := range all.byNode {
-		if l := all.lockReport(name, lock); l != nil && l.State != 0 {
-			// A request that no member has reported yet is the newest, so it sorts last.
-			add(node.WaitReport{Node: name, ID: l.ID, Time: node.MaxTimestamp}).own = l
+	for requester, report := range all.byNode {
+		for name, l := range report.about(part.Lock) {
+			if shared := name.Role == node.RoleShare; l.State != 0 && (name == part || shared && part.Role == node.RoleLock) {
+				// A request that no member has reported yet is the newest, so it sorts last.
+				add(node.WaitReport{Node: requester, ID: l.ID, Shared: shared, Time: node.MaxTimestamp}).own = l
+			}
 		}
 	}
-	maps.DeleteFunc(byID, func(_ node.RequestID, r *request) bool { return r.own == nil && all.hasEnded(r, lock) })
+	maps.DeleteFunc(byID, func(_ node.RequestID, r *request) bool { return r.own == nil && all.hasEnded(r) })
 	return slices.SortedFunc(maps.Values(byID), func(a, b *request) int {
 		return cmp.Or(cmp.Compare(a.Time, b.Time), cmp.Compare(a.Node, b.Node), a.ID.Incarnation.Compare(b.ID.Incarnation),
 			cmp.Compare(a.ID.Counter, b.ID.Counter))
@@ -105,7 +158,7 @@ func (all *Reports) requests(lock string) []*request {
 }
 
 // hasEnded reports whether the report of the requesting node shows that the request has ended.
-func (all *Reports) hasEnded(r *request, lock string) bool {
+func (all *Reports) hasEnded(r *request) bool {
 	if !all.Answered(r.Node) {
 		return false
 	}
@@ -113,24 +166,37 @@ func (all *Reports) hasEnded(r *request, lock string) bool {
 	if c := report.Incarnation.Compare(r.ID.Incarnation); c != 0 {
 		return c > 0
 	}
-	l := all.lockReport(r.Node, lock)
-	if l == nil || l.State == 0 {
-		// A lock beyond the last page may just not have been listed.
-		return !report.More || lock <= report.Last()
+	// A lock beyond the last page may just not have been listed.
+	if r.Shared {
+		return !report.More || r.part.Lock < userName(report.Last())
+	}
+	l := all.lockReport(r.Node, r.part.Encode())
+	if l.State == 0 {
+		return !report.More || r.part.Encode() <= report.Last()
 	}
 	return r.ID.Counter < l.ID.Counter
 }
 
 // unlisted returns the number of queued requests that did not fit into the report of the member
-// with the longest queue.
-func (all *Reports) unlisted(lock string) int {
+// with the longest queue, and that their own nodes have not reported either.
+func (all *Reports) unlisted(part node.LockName, requests []*request) int {
 	most := 0
 	for _, member := range all.Members {
-		if l := all.lockReport(member, lock); l != nil {
-			most = max(most, int(l.Queued)-len(l.Queue))
+		l := all.lockReport(member, part.Encode())
+		most = max(most, int(l.Queued)-len(l.Queue))
+	}
+	for _, r := range requests {
+		if !r.queued && len(r.grants) == 0 && !r.confirmed() {
+			most--
 		}
 	}
-	return most
+	return max(0, most)
+}
+
+// isReading reports whether the request is that of a reader which holds the lock, or which no member
+// is known to keep waiting.
+func (r *request) isReading() bool {
+	return r.Shared && r.outranks(nil) && (r.confirmed() || r.holds || !r.queued)
 }
 
 // confirmed reports whether the requesting node itself reported that it holds the lock.
@@ -160,7 +226,7 @@ func (r *request) outranks(other *request) bool {
 // callers returns the Lock calls that share the request. If the requesting node did not answer, the
 // result has only the first call, because members know no others.
 func (r *request) callers() []status.Caller {
-	reports := []node.CallerReport{{Label: r.Label, PID: r.PID, Since: r.Since}}
+	reports := []node.CallerReport{{Label: r.Label, PID: r.PID, Limit: r.Limit, Since: r.Since}}
 	if r.own != nil && len(r.own.Callers) > 0 {
 		reports = r.own.Callers
 	}
@@ -168,32 +234,43 @@ func (r *request) callers() []status.Caller {
 	for _, c := range reports {
 		callers = append(callers, status.Caller{
 			Node: r.Node, Label: c.Label, PID: c.PID, Since: status.Duration(c.Since), RequestID: ident.Request(r.Node, r.ID),
+			Shared: r.Shared, Limit: c.Limit,
 		})
 	}
 	return callers
 }
 
 // addWaiters appends the request's callers to the lock's waiters. If leased is set, it skips the
-// first caller, which has the lease.
-func (r *request) addWaiters(lock *status.Lock, leased bool) {
-	count := 1
-	if r.own != nil {
-		count = int(r.own.CallerCount)
+// first caller, which has the lease. It returns the attempts to acquire a slot instead of adding
+// them.
+func (r *request) addWaiters(lock *status.Lock, leased bool) (attempts []status.Caller) {
+	callers := r.callers()
+	if r.own != nil && r.part.Role != node.RoleSlot {
+		lock.Waiting += max(0, int(r.own.CallerCount)-len(callers))
 	}
-	if leased {
-		count--
-	}
-	lock.Waiting += count
-	for i, c := range r.callers() {
-		if i > 0 || !leased {
-			lock.Waiters = append(lock.Waiters, status.Waiter{Caller: c, Position: len(lock.Waiters) + 1, Local: i > 0})
+	for i, c := range callers {
+		switch {
+		case i == 0 && leased:
+		case c.Limit > 0 && r.part.Role != node.RoleQueue:
+			attempts = append(attempts, c)
+		default:
+			addWaiter(lock, c, i > 0)
 		}
 	}
+	return attempts
+}
+
+func addWaiter(lock *status.Lock, c status.Caller, local bool) {
+	lock.Waiters = append(lock.Waiters, status.Waiter{Caller: c, Position: len(lock.Waiters) + 1, Local: local})
+	lock.Waiting++
 }
 
 // holder describes the request that holds the lock or is first in line.
-func (all *Reports) holder(r *request) *status.Holder {
-	h := &status.Holder{Caller: r.callers()[0], Holds: r.holds || len(r.grants) > len(all.Members)/2, Token: r.token, Granted: r.grants}
+func (all *Reports) holder(r *request) status.Holder {
+	h := status.Holder{Caller: r.callers()[0], Holds: r.holds || len(r.grants) > len(all.Members)/2, Token: r.token, Granted: r.grants}
+	if h.Limit > 0 {
+		h.Slot = max(1, r.Slot, r.part.Number) // Slot 1 is the lock itself, whose name has no number.
+	}
 	id := ident.Lease{Node: r.Node, Request: r.ID}
 	if own := r.own; own != nil {
 		h.Holds, h.Confirmed, h.Token, h.Rule = true, true, own.Token, own.Rule.String()

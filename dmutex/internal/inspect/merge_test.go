@@ -1,6 +1,7 @@
 package inspect
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"testing"
@@ -36,7 +37,7 @@ func answersOf(all ...says) *Reports {
 	g := &Reports{Self: "a", Members: []string{"a", "b", "c"}, byNode: make(map[string]*Report)}
 	for _, s := range all {
 		v := &Report{Pages: 1, Complete: true, Report: node.Report{Node: s.who, Incarnation: incOf(max(1, s.inc)), Member: len(s.who) == 1, More: s.more}}
-		if s.l.Granted.Node != "" || s.l.State != 0 {
+		if s.l.Granted > 0 || s.l.State != 0 {
 			s.l.Name = "L"
 			v.List = append(v.List, s.l)
 		}
@@ -50,7 +51,7 @@ func answersOf(all ...says) *Reports {
 
 // grants returns the report of a member that has granted a request and has queued others.
 func grants(to node.WaitReport, queue ...node.WaitReport) node.LockReport {
-	return node.LockReport{Granted: to, Queue: queue, Queued: uint32(len(queue))}
+	return node.LockReport{Grants: []node.GrantReport{{WaitReport: to}}, Granted: 1, Queue: queue, Queued: uint32(len(queue))}
 }
 
 // holds returns the report of a node that holds the lock.
@@ -74,18 +75,18 @@ func waitsHere(l node.LockReport, counter uint64, callers int) node.LockReport {
 // waiters. The holder is in brackets if it is not known to hold the lock.
 func formatLock(l status.Lock) string {
 	var b strings.Builder
-	source := "members"
-	if l.Holder != nil && l.Holder.Confirmed {
-		source = "holder"
+	var holders []string
+	for _, h := range l.Holders {
+		name, source := h.Node, "members"
+		if !h.Holds {
+			name = "(" + name + ")"
+		}
+		if h.Confirmed {
+			source = "holder"
+		}
+		holders = append(holders, fmt.Sprintf("%s by %s of %s", name, source, strings.Join(h.Granted, "")))
 	}
-	switch h := l.Holder; {
-	case h == nil:
-		b.WriteString("nobody")
-	case h.Holds:
-		fmt.Fprintf(&b, "%s by %s of %s", h.Node, source, strings.Join(h.Granted, ""))
-	default:
-		fmt.Fprintf(&b, "(%s) by %s of %s", h.Node, source, strings.Join(h.Granted, ""))
-	}
+	b.WriteString(cmp.Or(strings.Join(holders, " and "), "nobody"))
 	for _, w := range l.Waiters {
 		fmt.Fprintf(&b, ", %d %s", w.Position, w.Node)
 		if w.Local {
@@ -103,7 +104,7 @@ func TestMergeOfReports(t *testing.T) {
 	restarted := waits("a", 1, 10, 0)
 	restarted.ID.Incarnation = incOf(9)
 	known := grants(x1)
-	known.GrantedHolds = true
+	known.Grants[0].Holds = true
 	long := grants(x1, y2)
 	long.Queued = 40
 	var none node.LockReport
@@ -150,27 +151,27 @@ func TestMergeOfTheHoldersFacts(t *testing.T) {
 	other.HighWater, other.HighWaterFromGrant = 41, true
 	foreign := other
 	foreign.HighWater, foreign.HighWaterFromGrant = 99, false // The mark belongs to another request.
-	h := answersOf(says{who: "a", l: granted}, says{who: "c", l: other}).Lock("L").Holder
+	h := answersOf(says{who: "a", l: granted}, says{who: "c", l: other}).Lock("L").Holders[0]
 	want := status.Holder{
 		Caller: status.Caller{Node: "b", Label: "b", PID: 7, Since: status.Duration(3 * time.Second), RequestID: "b.1.7.2"},
 		Holds:  true, Token: 41, Granted: []string{"a", "c"}, LeaseID: "b.1.7.2.0",
 	}
-	if fmt.Sprint(*h) != fmt.Sprint(want) {
-		t.Errorf("by members: want %+v, got %+v", want, *h)
+	if fmt.Sprint(h) != fmt.Sprint(want) {
+		t.Errorf("by members: want %+v, got %+v", want, h)
 	}
-	h = answersOf(says{who: "a", l: foreign}).Lock("L").Holder
+	h = answersOf(says{who: "a", l: foreign}).Lock("L").Holders[0]
 	if h.Token != 0 {
-		t.Errorf("the token of an earlier request is taken for this one's: %+v", *h)
+		t.Errorf("the token of an earlier request is taken for this one's: %+v", h)
 	}
 	own := holds(node.LockReport{}, 2, time.Second, 5)
 	own.Token = 42
-	h = answersOf(says{who: "a", l: granted}, says{who: "b", l: own}, says{who: "c", l: other}).Lock("L").Holder
+	h = answersOf(says{who: "a", l: granted}, says{who: "b", l: own}, says{who: "c", l: other}).Lock("L").Holders[0]
 	want = status.Holder{
 		Caller: status.Caller{Node: "b", Label: "own", Since: status.Duration(time.Minute), RequestID: "b.1.7.2"},
 		Holds:  true, Token: 42, Granted: []string{"a", "c"}, LeaseID: "b.1.7.2.5", Confirmed: true, Remaining: status.Duration(time.Second), Rule: "tree",
 	}
-	if fmt.Sprint(*h) != fmt.Sprint(want) {
-		t.Errorf("by itself: want %+v, got %+v", want, *h)
+	if fmt.Sprint(h) != fmt.Sprint(want) {
+		t.Errorf("by itself: want %+v, got %+v", want, h)
 	}
 }
 
@@ -178,12 +179,60 @@ func TestMergeOfTheHoldersFacts(t *testing.T) {
 func TestMergeOfLists(t *testing.T) {
 	g := answersOf(says{who: "a", l: grants(waits("x", 1, 10, 0)), last: "zz"}, says{who: "b", l: grants(waits("c", 4, 5, 0))}, says{who: "c"})
 	g.byNode["b"].List[0].Name = "B"
-	g.byNode["c"].List = []node.LockReport{{Name: "C", Granted: waits("x", 9, 5, 0)}}
+	g.byNode["c"].List = []node.LockReport{grants(waits("x", 9, 5, 0))}
+	g.byNode["c"].List[0].Name = "C"
 	var names []string
 	for _, l := range g.Locks() {
 		names = append(names, l.Name)
 	}
 	if got := strings.Join(names, " "); got != "C L" { // Node c has answered, and does not hold B.
 		t.Errorf("got %q", got)
+	}
+}
+
+// Readers and the callers of a semaphore are reported under several names.
+func TestMergeOfReadersAndSlots(t *testing.T) {
+	reader := func(who string, counter uint64) node.WaitReport {
+		w := waits(who, counter, node.Timestamp(counter), 0)
+		w.Shared = true
+		return w
+	}
+	worker := func(who string, counter uint64) node.WaitReport {
+		w := waits(who, counter, node.Timestamp(counter), 0)
+		w.Limit = 3
+		return w
+	}
+	as := func(role node.Role, number int, l node.LockReport) node.LockReport {
+		l.Name = node.LockName{Lock: "L", Role: role, Number: number}.Encode()
+		return l
+	}
+	lock := func(l node.LockReport) node.LockReport { return as(node.RoleLock, 0, l) }
+	both := lock(grants(reader("x", 1)))
+	both.Grants = append(both.Grants, node.GrantReport{WaitReport: reader("y", 3)})
+	long := lock(grants(waits("x", 1, 1, 0)))
+	long.Queued = 2
+	ownReader := func(n int) node.LockReport {
+		return as(node.RoleShare, n, waitsHere(node.LockReport{}, uint64(n+1), 1))
+	}
+	type lists = map[string][]node.LockReport
+	for _, c := range []struct {
+		what  string
+		lists lists
+		want  string
+	}{
+		{"two readers", lists{"a": {both}, "b": {both}}, "x by members of ab and y by members of ab; 0 wait"},
+		{"a reader that one member keeps waiting", lists{"a": {both}, "b": {lock(grants(reader("x", 1), waits("z", 2, 2, 0), reader("y", 3)))}}, "x by members of ab, 1 z, 2 y; 2 wait"},
+		{"a reader that its node no longer has", lists{"a": {lock(grants(reader("b", 5)))}, "b": {lock(waitsHere(node.LockReport{}, 4, 1))}}, "nobody, 1 b; 1 wait"},
+		{"readers that only their own node lists", lists{"a": {long}, "b": {ownReader(1), ownReader(2)}}, "(x) by members of a, 1 b, 2 b; 2 wait"},
+		{"attempts of a caller that is not in the queue", lists{"a": {lock(grants(worker("x", 1), worker("z", 3))), as(node.RoleSlot, 2, grants(worker("y", 2), worker("z", 4)))}}, "(x) by members of a and (y) by members of a, 1 z; 1 wait"},
+		{"slots in the order of their numbers", lists{"a": {as(node.RoleSlot, 10, grants(worker("x", 1))), as(node.RoleSlot, 2, grants(worker("y", 2)))}}, "(y) by members of a and (x) by members of a; 0 wait"},
+	} {
+		all := answersOf()
+		for name, list := range c.lists {
+			all.Add(&node.Report{Node: name, Incarnation: incOf(1), List: list})
+		}
+		if locks := all.Locks(); len(locks) != 1 || locks[0].Name != "L" || formatLock(locks[0]) != c.want {
+			t.Errorf("%s: want only L with %q, got %d locks and %q", c.what, c.want, len(locks), formatLock(all.Lock("L")))
+		}
 	}
 }

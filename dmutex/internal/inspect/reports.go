@@ -4,6 +4,7 @@ package inspect
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 
 	"github.com/treequorum/dmutex/node"
@@ -102,21 +103,43 @@ func (all *Reports) HasQuorum() bool {
 // changing reports whether the inspecting node also uses voters of the previous configuration.
 func (all *Reports) changing() bool { return len(all.Status.Peers) > len(all.Status.Membership.Voters) }
 
-// AwaitsClient reports whether a member has granted the lock to a client that has not answered yet.
-// Members relay an inspection of a single lock to such a client.
+// AwaitsClient reports whether a member has granted the lock exclusively to a client that has not
+// answered yet. Members relay an inspection of a single lock to such a client.
 func (all *Reports) AwaitsClient(lock string) bool {
 	return slices.ContainsFunc(all.Members, func(member string) bool {
-		l := all.lockReport(member, lock)
-		return l != nil && l.Granted.Node != "" && !slices.Contains(all.Members, l.Granted.Node) && !all.Answered(l.Granted.Node)
+		g := all.lockReport(member, lock).Grants
+		return len(g) > 0 && !g[0].Shared && !slices.Contains(all.Members, g[0].Node) && !all.Answered(g[0].Node)
 	})
 }
 
-// lockReport returns what a node reported about a lock, or nil if it did not mention the lock.
-func (all *Reports) lockReport(name, lock string) *node.LockReport {
-	list := all.Of(name).List
-	i, ok := slices.BinarySearchFunc(list, lock, func(l node.LockReport, name string) int { return cmp.Compare(l.Name, name) })
-	if !ok {
-		return nil
+// lockReport returns what a node reported under a name, which may be an internal one. The result is
+// empty if the node did not mention the name.
+func (all *Reports) lockReport(reporter, name string) node.LockReport {
+	if list := all.Of(reporter).from(name); len(list) > 0 && list[0].Name == name {
+		return list[0]
 	}
-	return &list[i]
+	return node.LockReport{}
+}
+
+// from returns the part of the list that does not sort before name.
+func (r *Report) from(name string) []node.LockReport {
+	i, _ := slices.BinarySearchFunc(r.List, name, func(l node.LockReport, name string) int { return cmp.Compare(l.Name, name) })
+	return r.List[i:]
+}
+
+// about yields the entries of a lock and of its internal names, which directly follow it.
+func (r *Report) about(lock string) iter.Seq2[node.LockName, *node.LockReport] {
+	return func(yield func(node.LockName, *node.LockReport) bool) {
+		for list := r.from(lock); len(list) > 0; list = list[1:] {
+			if name, _ := node.ParseLockName(list[0].Name); name.Lock != lock || !yield(name, &list[0]) {
+				return
+			}
+		}
+	}
+}
+
+// userName returns the user's part of a name that may be an internal one.
+func userName(name string) string {
+	parsed, _ := node.ParseLockName(name)
+	return parsed.Lock
 }

@@ -26,7 +26,7 @@ type Source interface {
 // be fast and must not call the node.
 type Observer interface {
 	// Acquired reports a new lease. The event is only valid during the call.
-	Acquired(e *node.Event, waited time.Duration)
+	Acquired(e *node.Event, kind Kind, waited time.Duration)
 	// Failed reports a call that ended without the lock.
 	Failed(reason node.FailureReason)
 	// Ended reports the end of a lease. The reason is empty if the lease was unlocked.
@@ -34,6 +34,16 @@ type Observer interface {
 	// TokenIssued reports that a lease has received its fencing token.
 	TokenIssued()
 }
+
+// Kind is the kind of a lease.
+type Kind uint8
+
+// The kinds of leases.
+const (
+	Exclusive Kind = iota // the lease of a mutex
+	Shared                // the lease of a reader
+	Slot                  // the lease of a semaphore's slot
+)
 
 // Canceled is the failure of a call whose context ended. The core does not distinguish such calls.
 const Canceled node.FailureReason = "canceled"
@@ -45,6 +55,7 @@ type Snapshot struct {
 
 	Leases      int  // number of held locks
 	Waiting     int  // number of waiting calls
+	Watches     int  // number of watched locks
 	Warnings    int  // number of warnings in the status
 	DiskFailing bool // whether the state directory cannot be written
 

@@ -1,0 +1,80 @@
+package dmutex_test
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	"github.com/treequorum/dmutex/dmutex"
+)
+
+// A leader election. Each candidate calls Do with its address as the label, and calls it again if it
+// wants to lead again after a loss. Followers watch the lock, usually on other nodes.
+func ExampleNode_Watch() {
+	ctx, n := context.Background(), startStandalone()
+	defer n.Close(ctx)
+
+	lead := func(ctx context.Context) error { <-ctx.Done(); return nil } // Lead until ctx ends.
+	go n.Do(ctx, "leader", lead, dmutex.WithLabel("10.0.0.1:8080"), dmutex.WithLongHold())
+
+	for holders, err := range n.Watch(ctx, "leader") {
+		if err == nil && len(holders) > 0 { // Otherwise no leader is known.
+			fmt.Println("the leader is at", holders[0].Label)
+			break // A real follower continues, to learn of the next leader.
+		}
+	}
+	// Output: the leader is at 10.0.0.1:8080
+}
+
+// At most 3 of 10 workers run at a time, on whichever nodes they are.
+func ExampleNode_Semaphore() {
+	ctx, n := context.Background(), startStandalone()
+	defer n.Close(ctx)
+	var workers sync.WaitGroup
+	for range 10 {
+		workers.Go(func() {
+			if lease, err := n.Semaphore("db", 3).Lock(ctx); err == nil {
+				defer lease.Unlock()
+				fmt.Print(lease.Slot() <= 3, " ") // Work until lease.Context() ends.
+			}
+		})
+	}
+	workers.Wait()
+	// Output: true true true true true true true true true true
+}
+
+// A transfer needs the locks of both accounts. A transfer in the opposite direction at the same time
+// causes no deadlock.
+func ExampleLockAll() {
+	ctx, n := context.Background(), startStandalone()
+	defer n.Close(ctx)
+
+	held, err := dmutex.LockAll(ctx, n.Mutex("account/bob"), n.Mutex("account/alice"))
+	if err != nil {
+		panic(err) // Neither lock is held.
+	}
+	defer held.Unlock()
+	if held.Context().Err() == nil { // The context ends if either lock is lost.
+		fmt.Println("transfer from", held[0].Name(), "to", held[1].Name())
+	}
+	// Output: transfer from account/bob to account/alice
+}
+
+// Readers hold a lock together. A writer needs no option, and excludes all readers.
+func ExampleShared() {
+	ctx, n := context.Background(), startStandalone()
+	defer n.Close(ctx)
+	work := func(context.Context) error { return nil }
+
+	reader, err := n.Mutex("config", dmutex.Shared()).Lock(ctx)
+	if err != nil {
+		panic(err)
+	}
+	fmt.Println("another reader:", n.TryDo(ctx, "config", work, dmutex.Shared()) == nil)
+	fmt.Println("a writer:", n.TryDo(ctx, "config", work) == nil)
+	fmt.Println("a writer after Unlock:", reader.Unlock() == nil && n.Do(ctx, "config", work) == nil)
+	// Output:
+	// another reader: true
+	// a writer: false
+	// a writer after Unlock: true
+}

@@ -1,0 +1,214 @@
+package dmutex
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/sirupsen/logrus"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+// wantLock checks the holders and the waiters of a lock in both kinds of inspection, on a member and
+// on a client.
+func (s *site) wantLock(name, holders, waiters string) {
+	s.t.Helper()
+	for _, from := range letters("cy") {
+		cluster, err := s.at(from).Inspect(s.t.Context(), name)
+		if err != nil || len(cluster.Locks) != 1 || cluster.Locks[0].Name != name {
+			s.t.Fatalf("%s: got %+v, %v, want only the lock %q", from, cluster.Locks, err, name)
+		}
+		for _, lock := range []status.Lock{cluster.Locks[0], *cluster.Lock} {
+			var waiting []string
+			for _, w := range lock.Waiters {
+				waiting = append(waiting, describe(w.Caller))
+			}
+			if got := describeHolders(lock.Holders); got != holders || strings.Join(waiting, " ") != waiters || lock.Waiting != len(waiting) {
+				s.t.Errorf("%s sees the holders %q and the %d waiters %q, want %q and %q", from, got, lock.Waiting, waiting, holders, waiters)
+			}
+		}
+	}
+}
+
+func TestInspectionShowsReadersUnderTheirLock(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		var readers Leases
+		for _, name := range letters("aax") {
+			readers = append(readers, mustLock(t, s.at(name).Mutex("l", Shared())))
+		}
+		queue(t, s.at("b").Mutex("l"))
+		queue(t, s.at("a").Mutex("l", Shared()))
+		queue(t, s.at("x").Mutex("l", Shared()))
+		s.wantLock("l", "a(shared) a(shared) x(shared)", "b a(shared) x(shared)")
+		if h := inspectLock(t, s.at("y"), "l").Holders[1]; h.LeaseID != readers[1].ID() || !h.Confirmed || h.Token != 0 {
+			t.Errorf("got %+v, want the confirmed lease %s", h, readers[1].ID())
+		}
+	})
+}
+
+func TestInspectionShowsEachCallerOfASemaphoreOnce(t *testing.T) {
+	for _, waiters := range []string{"b", "x", "abbx", "xab"} {
+		atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+			var holders, waiting []string
+			for _, l := range s.fill("db", "aax") {
+				holders = append(holders, fmt.Sprintf("%s(%d/3)", l.node.Name(), l.Slot()))
+			}
+			for _, name := range letters(waiters) {
+				queue(t, s.at(name).Semaphore("db", 3).mutex)
+				waiting = append(waiting, name+"(0/3)")
+			}
+			s.wantLock("db", strings.Join(holders, " "), strings.Join(waiting, " "))
+		})
+	}
+}
+
+func TestInspectionShowsTheWaitersOfASemaphoreOfOne(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		s.fill("db", "a")
+		queue(t, s.at("b").Semaphore("db", 1).mutex)
+		queue(t, s.at("x").Semaphore("db", 1).mutex)
+		s.wantLock("db", "a(1/1)", "b(0/1) x(0/1)")
+	})
+}
+
+func TestForceUnlockEndsOneOfSeveralHolders(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		var readers Leases
+		for _, name := range letters("axx") {
+			readers = append(readers, mustLock(t, s.at(name).Mutex("l", Shared())))
+		}
+		for _, held := range []Leases{readers, s.fill("db", "axx")} {
+			name := held[0].Name()
+			wantError(t, errorOf(s.at("y").ForceUnlock(t.Context(), name, "", "operator")), ErrInvalidUse, "has 3 holders", "give the ID")
+			for left := len(held); left > 0; left-- {
+				id := ""
+				if left > 1 {
+					id = inspectLock(t, s.at("y"), name).Holders[left-1].LeaseID
+				}
+				forced, err := s.at("y").ForceUnlock(t.Context(), name, id, "operator")
+				time.Sleep(quiet)
+				held = slices.DeleteFunc(held, func(l *Lease) bool { return l.hasEnded() && l.RequestID() == forced.RequestID })
+				if err != nil || forced.Lock != name || len(held) != left-1 {
+					t.Fatalf("%s: got %+v, %v, and %d of %d leases remain", name, forced, err, len(held), left)
+				}
+			}
+		}
+	})
+}
+
+func TestEveryKindSurvivesAChangeOfTheMembers(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		x, y := s.at("x"), s.at("y")
+		slots := s.fill("db", "xy")
+		several := receive(t, lockAllLater(t, x.Mutex("leader"), x.Mutex("l", Shared())))
+		reader := mustLock(t, y.Mutex("l", Shared()))
+		writer, worker, f := queue(t, y.Mutex("l")), queue(t, y.Semaphore("db", 2).mutex), follow(t.Context(), y, "leader")
+		f.want(t, "x")
+		s.do("run def def, set abc def, wait, wait, wait, stop abc, wait")
+		s.wantVoters("xy", "def")
+		f.want(t, "no new element")
+		expectWaiting(t, writer, "two readers hold the lock")
+		expectWaiting(t, worker, "both slots are held")
+		if err := slices.Concat(slots, several, Leases{reader}).Unlock(); err != nil {
+			t.Error(err)
+		}
+		f.want(t, "")
+		mustUnlock(t, acquiredLater(t, writer))
+		mustUnlock(t, acquiredLater(t, worker))
+	})
+}
+
+// transcript collects everything that a user can see, as text.
+type transcript struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (tr *transcript) add(values ...any) {
+	tr.mu.Lock()
+	defer tr.mu.Unlock()
+	for _, v := range values {
+		encoded, _ := json.Marshal(v)
+		fmt.Fprintf(&tr.text, "%+v %s\n", v, encoded)
+	}
+}
+
+// useEveryKind acquires, waits for, inspects, watches, forces and loses every kind of lock.
+func useEveryKind(t *testing.T, s *site, name string, tr *transcript) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	opts := []Option{WithMaxWait(lanTTL), OnWaiting(func(w status.Waiting) { tr.add(w, w.Blocker()) })}
+	go func() {
+		for holders, err := range s.at("y").Watch(ctx, name) {
+			tr.add(holders, err)
+		}
+	}()
+	held := append(s.fill(name, "axx"), nil)
+	mustUnlock(t, held[0])
+	held[0], held[3] = mustLock(t, s.at("x").Mutex(name, Shared())), mustLock(t, s.at("a").Mutex(name, Shared()))
+	contend := func(on string) {
+		var wg sync.WaitGroup
+		for _, m := range []*Mutex{s.at(on).Mutex(name, opts...), s.at(on).Semaphore(name, 3, opts...).mutex, s.at(on).Semaphore(name, 2, opts...).mutex} {
+			wg.Go(func() { tr.add(errorOf(m.TryLock(ctx)), errorOf(m.Lock(ctx))) })
+		}
+		time.Sleep(quiet)
+		wg.Go(func() { tr.add(errorOf(s.at(on).Mutex(name, append(opts, Shared())...).Lock(ctx))) })
+		time.Sleep(quiet)
+		cluster, err := s.at(on).Inspect(ctx, name)
+		tr.add(cluster, err)
+		wg.Wait()
+	}
+	contend("b")
+	for _, l := range held[:2] {
+		forced, err := s.at("y").ForceUnlock(ctx, name, l.ID(), "operator")
+		if tr.add(forced); err != nil {
+			t.Error(err)
+		}
+	}
+	s.do("cut abc")
+	contend("y")
+	s.do("wait")
+	for _, l := range held {
+		tr.add(l.Name(), errorOf(l.Token(ctx)), errorOf(l.Value(ctx)), context.Cause(l.Context()), l.Unlock())
+	}
+}
+
+// The name has the maximum length, so that the test also fails if an internal name is too long for
+// the wire.
+func TestInternalNamesNeverReachAUser(t *testing.T) {
+	name := strings.Repeat("n", MaxLockNameBytes)
+	atSite(t, "", func(t *testing.T, s *site) {
+		tr := new(transcript)
+		for _, n := range letters("abcxy") {
+			s.start(n, func(c *Config) {
+				s.settings(map[bool]string{true: "found", false: "client"}[n < "x"], n, "abc")(c)
+				c.Logger.(*logrus.Logger).SetLevel(logrus.TraceLevel)
+				c.ProtocolEvents, c.OnEvent = true, func(e Event) { tr.add(e) }
+			})
+		}
+		s.do("wait")
+		useEveryKind(t, s, name, tr)
+		tr.add(s.log.String())
+		s.close()
+		text := tr.text.String()
+		for line := range strings.Lines(text) {
+			if strings.Contains(line, "\x1f") || strings.Contains(line, `\x1f`) || strings.Contains(line, `\u001f`) {
+				t.Fatalf("an internal name has reached a user: %q", strings.ReplaceAll(line, name, "NAME"))
+			}
+		}
+		for _, want := range []string{
+			"Kind:granted", "Kind:queued", "Kind:ended", "Kind:failed", "Kind:lost", "Kind:losing", "Shared:true", "Slot:3", "shared=true", "slot=3",
+			"is busy", "no quorum for lock", "disagree on the limit", "was lost: forced",
+		} {
+			if !strings.Contains(text, want) {
+				t.Errorf("the transcript lacks %q, so the test misses a case", want)
+			}
+		}
+	})
+}

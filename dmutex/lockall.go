@@ -1,0 +1,174 @@
+package dmutex
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+)
+
+// Leases are the leases that one call of [LockAll] or [TryLockAll] has acquired, in the order of the
+// call's arguments. The methods are safe for concurrent use.
+//
+// Each element is an ordinary lease of one name. An exclusive lease has its own fencing token and
+// its own [Value]. The updates of two values are not atomic: a crash can happen between them.
+type Leases []*Lease
+
+// LockAll blocks until it holds all of the given locks or ctx ends. The caller must call
+// [Leases.Unlock].
+//
+//	held, err := dmutex.LockAll(ctx, node.Mutex(from), node.Mutex(to))
+//	if err != nil {
+//		return err
+//	}
+//	defer held.Unlock()
+//	return transfer(held.Context(), from, to) // The context ends if either lock is lost.
+//
+// LockAll acquires the locks one by one in the order of their names, whatever the order of the
+// arguments. Calls of LockAll therefore never deadlock with each other, as nested calls of [Node.Do]
+// can. While LockAll waits for a lock, it holds the earlier ones. If it loses one of them, it
+// releases the others and starts again.
+//
+// Each lock keeps its options, so some locks may be [Shared]. [WithMaxWait] limits each wait for its
+// own lock, so use ctx to limit the whole call. [WithMaxHold] counts from when LockAll returns.
+//
+// LockAll returns [ErrInvalidUse] if it is given no lock, or the same name twice. Its other errors
+// are those of [Mutex.Lock]. After any error, none of the locks is held.
+func LockAll(ctx context.Context, mutexes ...*Mutex) (Leases, error) {
+	return lockAll(ctx, mutexes, (*Mutex).Lock)
+}
+
+// TryLockAll is like [LockAll], but uses [Mutex.TryLock]. If a lock is busy, TryLockAll releases the
+// locks that it has acquired, and returns a [BusyError] that names the busy lock.
+func TryLockAll(ctx context.Context, mutexes ...*Mutex) (Leases, error) {
+	return lockAll(ctx, mutexes, (*Mutex).TryLock)
+}
+
+// Context returns a context that ends as soon as one of the leases ends. It is otherwise like
+// [Lease.Context], and [LeaseFrom] finds the first lease in it. If the leases do not stem from one
+// call, the context has already ended with the cause [ErrInvalidUse].
+func (ls Leases) Context() context.Context {
+	if len(ls) == 0 || slices.ContainsFunc(ls, func(l *Lease) bool { return l.group == nil || l.group != ls[0].group }) {
+		ctx, cancel := context.WithCancelCause(context.Background())
+		cancel(fmt.Errorf("%w: these leases are not the result of one call of LockAll: use the context of each lease", ErrInvalidUse))
+		return ctx
+	}
+	ls[0].group.isHeld()
+	return context.WithValue(ls[0].group.ctx, leaseKey{}, ls[0])
+}
+
+// Unlock releases all locks. It does not wait for the network. It returns nil if all of them were
+// still held, and otherwise joins the errors of [Lease.Unlock].
+func (ls Leases) Unlock() error {
+	var errs []error
+	for _, l := range ls {
+		errs = append(errs, l.Unlock())
+	}
+	return errors.Join(errs...)
+}
+
+// lockFunc is Mutex.Lock or Mutex.TryLock.
+type lockFunc func(*Mutex, context.Context) (*Lease, error)
+
+// lockAll implements [LockAll] and [TryLockAll].
+func lockAll(ctx context.Context, mutexes []*Mutex, lock lockFunc) (Leases, error) {
+	sorted := slices.SortedFunc(slices.Values(mutexes), func(a, b *Mutex) int { return cmp.Compare(a.name, b.name) })
+	if err := checkDistinct(sorted); err != nil {
+		return nil, err
+	}
+	for {
+		group := newLeaseGroup(ctx)
+		held, err := group.acquire(ctx, sorted, lock)
+		lost := !group.isHeld()
+		if err == nil && !lost {
+			return inOrderOf(mutexes, sorted, held), nil
+		}
+		// To acquire only the lost lock again would break the order.
+		_ = held.Unlock() // Ignore the error: a lost lease is released too.
+		if err != nil && (!lost || ctx.Err() != nil) {
+			return nil, err
+		}
+	}
+}
+
+// checkDistinct returns an error unless there is a lock, and all locks are valid and have different
+// names. The locks must be sorted by name.
+func checkDistinct(sorted []*Mutex) error {
+	if len(sorted) == 0 {
+		return fmt.Errorf("%w: no lock was given: pass at least one", ErrInvalidUse)
+	}
+	for i, m := range sorted {
+		switch {
+		case m.err != nil:
+			return m.err
+		case i > 0 && m.name == sorted[i-1].name:
+			return fmt.Errorf("%w: lock %q was given twice: pass each name once", ErrInvalidUse, m.name)
+		}
+	}
+	return nil
+}
+
+// inOrderOf arranges the leases of the sorted locks in the order of mutexes, and starts their time
+// limits.
+func inOrderOf(mutexes, sorted []*Mutex, held Leases) Leases {
+	arranged := make(Leases, len(held))
+	for i, m := range sorted {
+		arranged[slices.Index(mutexes, m)] = held[i]
+		if m.opts.maxHold > 0 {
+			m.node.step(func(l *loop) { l.setLimit(held[i].leaseState, m.opts.maxHold) })
+		}
+	}
+	return arranged
+}
+
+// leaseGroup joins the leases of one attempt of LockAll. It does not change after LockAll returns.
+type leaseGroup struct {
+	leases []*leaseState
+	ctx    context.Context //nolint:containedctx // It ends with the first of the leases.
+	cancel context.CancelCauseFunc
+}
+
+// newLeaseGroup returns an empty group whose context has the values of ctx.
+func newLeaseGroup(ctx context.Context) *leaseGroup {
+	g := new(leaseGroup)
+	g.ctx, g.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
+	return g
+}
+
+// acquire acquires the locks in turn. It stops waiting when one of the leases ends. It returns the
+// leases that it has acquired, even with an error.
+func (g *leaseGroup) acquire(ctx context.Context, mutexes []*Mutex, lock lockFunc) (held Leases, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(g.ctx, cancel)()
+	for _, m := range mutexes {
+		unlimited := *m
+		unlimited.opts.maxHold = 0 // Otherwise the wait for a later lock would count as holding this one.
+		lease, err := lock(&unlimited, ctx)
+		if err != nil {
+			return held, err
+		}
+		g.add(lease.leaseState)
+		held = append(held, lease)
+	}
+	return held, nil
+}
+
+// add makes the end of a lease end the group's context.
+func (g *leaseGroup) add(l *leaseState) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.group, g.leases = g, append(g.leases, l)
+	if l.cause != nil {
+		g.cancel(l.cause)
+	}
+}
+
+// isHeld reports whether all leases are still valid. If one is not, the group's context has ended.
+func (g *leaseGroup) isHeld() bool {
+	for _, l := range g.leases {
+		l.isHeld()
+	}
+	return g.ctx.Err() == nil
+}

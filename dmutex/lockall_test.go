@@ -1,0 +1,134 @@
+package dmutex
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"time"
+)
+
+// lockAllLater calls LockAll in a new goroutine, and lets it reach the first lock that is busy.
+func lockAllLater(t *testing.T, mutexes ...*Mutex) <-chan Leases {
+	c := make(chan Leases, 1)
+	go func() {
+		held, err := LockAll(t.Context(), mutexes...)
+		if err != nil {
+			t.Error(err)
+		}
+		c <- held
+	}()
+	time.Sleep(quiet)
+	return c
+}
+
+func TestLockAllInOppositeOrdersDoesNotDeadlock(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		var wg sync.WaitGroup
+		for name, locks := range map[string]string{"x": "pq", "y": "qp"} {
+			wg.Go(func() {
+				for range 5 {
+					held, err := LockAll(ctx, s.at(name).Mutex(locks[:1]), s.at(name).Mutex(locks[1:]))
+					if err != nil || held[0].Name()+held[1].Name() != locks || held.Unlock() != nil {
+						t.Errorf("%s: got %v, %v, want %s in that order", name, held, err, locks)
+						return
+					}
+				}
+			})
+		}
+		wg.Wait()
+	})
+}
+
+func TestLockAllHoldsNothingAfterAnError(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		ctx, x := t.Context(), s.at("x")
+		mustLock(t, s.at("y").Mutex("q"))
+		short, cancel := context.WithTimeout(ctx, time.Second)
+		defer cancel()
+		wantError(t, errorOf(LockAll(short, x.Mutex("q"), x.Mutex("p"))), context.DeadlineExceeded, `lock "q" is busy`)
+		wantError(t, errorOf(TryLockAll(ctx, x.Mutex("q"), x.Mutex("p"))), ErrBusy, `lock "q" is busy`)
+		wantError(t, errorOf(LockAll(ctx, x.Mutex("p"), x.Mutex("o"), x.Mutex("p", Shared()))), ErrInvalidUse, `"p" was given twice`)
+		wantError(t, errorOf(LockAll(ctx, x.Mutex("q"), x.Mutex("z\n"))), ErrInvalidName)
+		wantError(t, errorOf(LockAll(ctx)), ErrInvalidUse)
+		if leases := x.Status().Leases; leases != 0 {
+			t.Errorf("x holds %d leases, want none", leases)
+		}
+	})
+}
+
+func TestLockAllStartsAgainIfAnEarlierLockIsLost(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		x, y := s.at("x"), s.at("y")
+		blocker := mustLock(t, y.Mutex("r"))
+		result := lockAllLater(t, x.Mutex("p"), x.Mutex("q"), x.Mutex("r"))
+		rival := lockAllLater(t, y.Mutex("p"), y.Mutex("q"))
+		if _, err := y.ForceUnlock(t.Context(), "p", "", "operator"); err != nil {
+			t.Fatal(err)
+		}
+		// The rival gets q only if x releases it while r is still busy.
+		if err := append(receive(t, rival), blocker).Unlock(); err != nil {
+			t.Fatal(err)
+		}
+		held := receive(t, result)
+		if err := context.Cause(held.Context()); err != nil || held.Unlock() != nil {
+			t.Errorf("the second attempt has ended with %v", err)
+		}
+	})
+}
+
+func TestContextOfLeasesEndsWithTheFirstLease(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		x := s.at("x")
+		held := receive(t, lockAllLater(t, x.Mutex("p"), x.Mutex("q", Shared())))
+		ctx := held.Context()
+		wantError(t, errorOf(x.Mutex("q", WithMaxWait(time.Second)).Lock(ctx)), ErrDeadlock)
+		if err := held[0].Update(ctx, func(Value) Value { return Value{Data: []byte("v")} }); err != nil {
+			t.Errorf("the value of an exclusive lease: %v", err)
+		}
+		for _, mixed := range []Leases{nil, {held[0], mustLock(t, x.Mutex("r"))}} {
+			wantError(t, context.Cause(mixed.Context()), ErrInvalidUse)
+		}
+		if _, err := s.at("a").ForceUnlock(t.Context(), "q", "", "operator"); err != nil {
+			t.Fatal(err)
+		}
+		wantError(t, context.Cause(ctx), ErrLost, `"q" was lost: forced`)
+		wantError(t, held.Unlock(), ErrLost, `"q"`)
+		mustUnlock(t, mustLockWithin(t, s.at("y").Mutex("p"), quiet))
+	})
+}
+
+func TestMaxHoldCountsFromTheEndOfLockAll(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		x, blocker := s.at("x"), mustLock(t, s.at("y").Mutex("q"))
+		result := lockAllLater(t, x.Mutex("p", WithMaxHold(time.Second)), x.Mutex("q"))
+		time.Sleep(lanTTL)
+		mustUnlock(t, blocker)
+		held := receive(t, result)
+		began := time.Now()
+		if after := lostAt(t, held[0], LossOverdue).Sub(began); after != time.Second || x.Status().Counters.Lost != 1 {
+			t.Errorf("the lease ended after %v, and %d were lost; want one after 1s", after, x.Status().Counters.Lost)
+		}
+	})
+}
+
+func TestLongWaitUnderAnotherLockCausesAWarning(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		blocker := mustLock(t, s.at("a").Mutex("q"))
+		nested := lockLater(mustLock(t, s.at("x").Mutex("p")).Context(), s.at("x").Mutex("q", Shared()))
+		outer := mustLock(t, s.at("b").Mutex("released"))
+		formerlyNested := lockLater(context.WithoutCancel(outer.Context()), s.at("b").Mutex("q", Shared()))
+		together := lockAllLater(t, s.at("y").Mutex("o"), s.at("y").Mutex("q", Shared()))
+		mustUnlock(t, outer)
+		time.Sleep(2 * lanTTL)
+		s.wantLogged("x", 0, "warning", "")
+		time.Sleep(5 * lanTTL)
+		s.wantLogged("x", 1, "warning", `holds lock \"p\" has waited for lock \"q\" for 9s`)
+		s.wantLogged("x", 1, "warning", "LockAll")
+		s.wantLogged("y", 0, "warning", "")
+		s.wantLogged("b", 0, "warning", "deadlock")
+		mustUnlock(t, blocker)
+		_ = append(receive(t, together), acquiredLater(t, nested), acquiredLater(t, formerlyNested)).Unlock()
+	})
+}

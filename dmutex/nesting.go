@@ -1,0 +1,66 @@
+package dmutex
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// nestedWaitTTLs is the number of lease TTLs after which a wait under another lock causes a warning.
+// It is well above the time for which a crashed holder blocks a lock.
+const nestedWaitTTLs = 3
+
+// enclosingLeases returns the leases that are still held and to which ctx belongs, innermost first.
+// Each lease keeps the context of its own Lock call, which leads to the leases that enclose it.
+func enclosingLeases(ctx context.Context) []*leaseState {
+	var all []*leaseState
+	for lease, ok := LeaseFrom(ctx); ok; lease, ok = LeaseFrom(lease.values) {
+		if lease.group != nil {
+			all = append(all, lease.group.leases...)
+		} else {
+			all = append(all, lease.leaseState)
+		}
+	}
+	return slices.DeleteFunc(all, (*leaseState).hasEnded)
+}
+
+// lockNested is Lock for a caller that already holds the given leases.
+func (m *Mutex) lockNested(ctx context.Context, held []*leaseState) (*Lease, error) {
+	if m.isBlockedBy(held) {
+		return nil, fmt.Errorf("%w: the context of this call belongs to a lease that already holds lock %q; "+
+			"locks are not reentrant, so continue without locking again", ErrDeadlock, m.name)
+	}
+	patience := nestedWaitTTLs * m.node.cfg.LeaseTTL
+	defer time.AfterFunc(patience, func() {
+		m.node.step(func(*loop) { m.warnOfNestedWait(enclosingLeases(ctx), patience) })
+	}).Stop()
+	return m.lock(ctx, false)
+}
+
+// isBlockedBy reports whether the leases occupy every slot that this handle could acquire. A mutex
+// and a reader use slot 1, and readers do not block each other.
+func (m *Mutex) isBlockedBy(held []*leaseState) bool {
+	var occupied [MaxLimit + 1]bool
+	for _, l := range held {
+		if l.node == m.node && l.name == m.name && (!l.shared || !m.opts.shared) {
+			occupied[max(1, l.slot)] = true
+		}
+	}
+	return !slices.Contains(occupied[1:max(1, m.opts.limit)+1], false)
+}
+
+// warnOfNestedWait warns of a possible deadlock, unless the caller no longer holds any lease.
+func (m *Mutex) warnOfNestedWait(held []*leaseState, waited time.Duration) {
+	if len(held) == 0 {
+		return
+	}
+	advice := "if another caller acquires these locks in the opposite order, both wait forever; acquire them together with dmutex.LockAll"
+	if held[0].name == m.name {
+		advice = "if the callers ahead wait for the first lease to end, all wait forever; do not acquire a lock again while holding it"
+	}
+	m.node.events.emit(Event{
+		Kind: EventWarning, Lock: m.name, Label: m.opts.label, Waited: waited,
+		Message: fmt.Sprintf("possible deadlock: a caller that holds lock %q has waited for lock %q for %v: %s", held[0].name, m.name, waited, advice),
+	})
+}

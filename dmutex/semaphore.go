@@ -1,0 +1,81 @@
+package dmutex
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/treequorum/dmutex/node"
+)
+
+// MaxLimit is the largest limit of a [Semaphore].
+const MaxLimit = node.MaxSlots
+
+// Semaphore is a handle for a named lock that a limited number of callers in the cluster can hold at
+// the same time. Each holder has one of the semaphore's slots; see [Lease.Slot]. A Semaphore is safe
+// for concurrent use, and each call of Lock acquires another slot.
+//
+//	lease, err := node.Semaphore("db", 3).Lock(ctx)
+//	if err != nil {
+//		return err
+//	}
+//	defer lease.Unlock()
+//	return work(lease.Context()) // The context ends if the slot is lost.
+//
+// Each slot has its own sequence of fencing tokens, so the tokens of different slots are not
+// comparable. The lease of a slot has no [Value].
+type Semaphore struct{ mutex *Mutex }
+
+// Semaphore returns a handle for the named semaphore, which admits limit holders at a time. The name
+// and the options are those of [Node.Mutex]. If limit is not between 1 and [MaxLimit], or if the
+// options include [Shared], Lock and TryLock return [ErrInvalidUse].
+//
+// The cluster does not store the limit, so all callers should pass the same one. If their limits
+// differ, the number of holders never exceeds the highest limit, and a node logs a warning when one
+// of its callers waits behind a caller with another limit. A [Mutex] of the same name competes for
+// slot 1 only, so it does not exclude the holders of the other slots.
+func (n *Node) Semaphore(name string, limit int, opts ...Option) *Semaphore {
+	m := n.Mutex(name, opts...)
+	m.setLimit(limit)
+	return &Semaphore{m}
+}
+
+// Lock blocks until it has acquired a slot or ctx ends. The caller must call [Lease.Unlock].
+//
+// Lock first requests one slot at random, which takes one round trip if that slot is free. Otherwise
+// the caller joins a queue. The queue serves callers in the order that [Mutex.Lock] describes, and
+// admits about one caller in two round trips. A semaphore therefore suits jobs and pools, but not
+// the limiting of a high rate of requests.
+//
+// The errors are those of Mutex.Lock. Lock returns [ErrDeadlock] only if the leases to which ctx
+// belongs hold all slots.
+func (s *Semaphore) Lock(ctx context.Context) (*Lease, error) { return s.mutex.Lock(ctx) }
+
+// TryLock acquires a slot only if one is free, and otherwise returns a [BusyError]. It does not join
+// the queue. It tries 1, 3, 7 and more slots in turn, and each attempt blocks like [Mutex.TryLock].
+// Its other errors are those of [Semaphore.Lock].
+func (s *Semaphore) TryLock(ctx context.Context) (*Lease, error) { return s.mutex.TryLock(ctx) }
+
+// setLimit makes a new handle acquire one of limit slots.
+func (m *Mutex) setLimit(limit int) {
+	switch {
+	case m.err != nil:
+	case limit < 1 || limit > MaxLimit:
+		m.err = fmt.Errorf("%w: the limit of semaphore %q is %d: use 1 to %d", ErrInvalidUse, m.name, limit, MaxLimit)
+	case m.opts.shared:
+		m.err = fmt.Errorf("%w: lock %q cannot be both shared and a semaphore: use a limit to admit some holders, "+
+			"or a shared lock to admit all readers", ErrInvalidUse, m.name)
+	default:
+		m.opts.limit = limit
+	}
+}
+
+// limitsDiffer warns that a call waits behind a caller with another limit. The log gets one warning
+// for each lock while that keeps happening, and each call gets its own.
+func (l *loop) limitsDiffer(c *call, e *node.Event) {
+	own, other := max(1, c.mutex.opts.limit), max(1, e.Wait.Limit)
+	c.warning = fmt.Sprintf("callers disagree on the limit of %q: this caller uses %d, and a caller on %s uses %d, "+
+		"so up to %d can hold it at a time: use the same limit everywhere", c.mutex.name, own, e.Wait.Owner, other, max(own, other))
+	l.node.monitor.observe("limit "+c.mutex.name, 0, Event{Message: c.warning, Lock: c.mutex.name, Node: e.Wait.Owner, Label: e.Wait.Label},
+		"no caller has recently waited behind a caller with another limit")
+	c.waiting.Notify(c.waitingFor(e))
+}

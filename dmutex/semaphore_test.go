@@ -1,0 +1,95 @@
+package dmutex
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+func TestSemaphoreAdmitsItsLimit(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		var mu sync.Mutex
+		var wg sync.WaitGroup
+		holding, most, tokens := map[int]bool{}, 0, map[int]uint64{}
+		for _, name := range letters("aabbccxxyy") {
+			wg.Go(func() {
+				l := mustLockWithin(t, s.at(name).Semaphore("db", 3).mutex, time.Minute)
+				token, err := l.Token(t.Context())
+				mu.Lock()
+				if l.Name() != "db" || l.Slot() < 1 || l.Slot() > 3 || holding[l.Slot()] || token <= tokens[l.Slot()] {
+					t.Errorf("got slot %d of %q with token %d, %v; held: %v, tokens: %v", l.Slot(), l.Name(), token, err, holding, tokens)
+				}
+				holding[l.Slot()], tokens[l.Slot()] = true, token
+				most = max(most, len(holding))
+				mu.Unlock()
+				time.Sleep(time.Second)
+				mu.Lock()
+				delete(holding, l.Slot())
+				mu.Unlock()
+				_ = l.Unlock()
+			})
+		}
+		if wg.Wait(); most != 3 {
+			t.Errorf("at most %d workers ran at a time, want 3", most)
+		}
+		time.Sleep(lanTTL)
+		s.expectNoState()
+	})
+}
+
+// fill acquires one slot of a semaphore on each of the named nodes, and returns the leases in the
+// order of their slots.
+func (s *site) fill(lock, names string, opts ...Option) (held Leases) {
+	s.t.Helper()
+	for _, name := range letters(names) {
+		held = append(held, mustLock(s.t, s.at(name).Semaphore(lock, len(names), opts...).mutex))
+	}
+	slices.SortFunc(held, func(a, b *Lease) int { return a.Slot() - b.Slot() })
+	time.Sleep(quiet)
+	return held
+}
+
+func TestFullSemaphoreIsBusyUnderItsOwnName(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		held := s.fill("db", "abx")
+		sem := s.at("y").Semaphore("db", 3, WithMaxWait(lanTTL))
+		wantError(t, errorOf(sem.TryLock(t.Context())), ErrBusy, `lock "db" is busy`)
+		began := time.Now()
+		wantError(t, errorOf(sem.Lock(t.Context())), ErrBusy, `lock "db" is busy`, "one of its 3 slots")
+		if waited := time.Since(began); waited != lanTTL {
+			t.Errorf("Lock waited for %v, want %v", waited, lanTTL)
+		}
+		mustUnlock(t, held[1])
+		time.Sleep(quiet)
+		if l, err := sem.TryLock(t.Context()); err != nil || l.Slot() != 2 {
+			t.Errorf("got %v, want slot 2", err)
+		}
+	})
+}
+
+func TestDifferentLimitsCauseOneWarning(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		const text = "callers disagree on the limit"
+		s.fill("db", "aaa")
+		_, _ = s.at("x").Semaphore("db", 3, WithMaxWait(lanTTL)).Lock(t.Context())
+		s.wantLogged("x", 0, "warning", text)
+		for range 2 {
+			var warned atomic.Bool
+			notice := OnWaiting(func(w status.Waiting) { warned.Store(strings.Contains(w.Warning, text)) })
+			_, err := s.at("y").Semaphore("db", 2, WithMaxWait(lanTTL), notice).Lock(t.Context())
+			busy, ok := errors.AsType[*BusyError](err)
+			if !ok || !strings.Contains(busy.Warning, "this caller uses 2, and a caller on a uses 3") || !warned.Load() {
+				t.Errorf("got %#v, and OnWaiting was warned: %v; want both with the warning", err, warned.Load())
+			}
+		}
+		s.wantLogged("y", 1, "warning", text)
+		_, _ = s.at("b").Mutex("db", WithMaxWait(lanTTL)).Lock(t.Context())
+		s.wantLogged("b", 1, "warning", "this caller uses 1")
+	})
+}

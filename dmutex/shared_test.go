@@ -1,0 +1,154 @@
+package dmutex
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+// threeAndTwo starts the members a, b and c, and the clients x and y.
+const threeAndTwo = "found abc abc, client xy abc, wait"
+
+// quiet is long enough for all messages about a lock to arrive.
+const quiet = 20 * oneWay
+
+// wantError checks that an error matches a sentinel and contains all texts.
+func wantError(t *testing.T, err, sentinel error, texts ...string) {
+	t.Helper()
+	ok := errors.Is(err, sentinel)
+	for _, text := range texts {
+		ok = ok && strings.Contains(err.Error(), text)
+	}
+	if !ok {
+		t.Errorf("got %v, want %v with %q", err, sentinel, texts)
+	}
+}
+
+func errorOf[T any](_ T, err error) error { return err }
+
+// acquiredLater waits for the lease of a call of lockLater.
+func acquiredLater(t *testing.T, c <-chan lockResult) *Lease {
+	t.Helper()
+	r := receive(t, c)
+	if r.err != nil {
+		t.Fatal(r.err)
+	}
+	return r.lease
+}
+
+// queue calls Lock in a new goroutine, and lets the call reach the members.
+func queue(t *testing.T, m *Mutex) <-chan lockResult {
+	c := lockLater(t.Context(), m)
+	time.Sleep(quiet)
+	return c
+}
+
+func TestReadersAndWritersTakeTurns(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		var readers Leases
+		for _, name := range letters("aax") {
+			readers = append(readers, mustLock(t, s.at(name).Mutex("l", Shared())))
+		}
+		time.Sleep(quiet)
+		wantError(t, errorOf(s.at("y").Mutex("l").TryLock(t.Context())), ErrBusy, `lock "l" is busy`)
+		writer := queue(t, s.at("b").Mutex("l"))
+		late := queue(t, s.at("a").Mutex("l", Shared()))
+		for _, reader := range readers {
+			expectWaiting(t, writer, "a reader holds the lock")
+			mustUnlock(t, reader)
+			time.Sleep(quiet)
+		}
+		written := acquiredLater(t, writer)
+		expectWaiting(t, late, "the writer came first")
+		mustUnlock(t, written)
+		if l := acquiredLater(t, late); l.Name() != "l" || l.Slot() != 0 {
+			t.Errorf("the reader holds %q in slot %d, want l without a slot", l.Name(), l.Slot())
+		}
+	})
+}
+
+func TestWriterLearnsThatItWaitsForAReader(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		mustLock(t, s.at("x").Mutex("l", Shared(), WithLabel("report")))
+		_, err := s.at("y").Mutex("l", WithMaxWait(lanTTL)).Lock(t.Context())
+		wantError(t, err, ErrBusy, "a reader on x has held it", "report")
+	})
+}
+
+func TestOnlyAnExclusiveLeaseHasAValue(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		ctx, a := t.Context(), s.at("a")
+		keep := func(old Value) Value { t.Error("the update ran"); return old }
+		reader := mustLock(t, a.Mutex("r", Shared()))
+		for _, l := range []*Lease{reader, mustLock(t, a.Semaphore("one", 1).mutex), mustLock(t, a.Semaphore("many", MaxLimit).mutex)} {
+			wantError(t, errorOf(l.Value(ctx)), ErrInvalidUse, "PeekValue", l.Name())
+			wantError(t, l.Update(ctx, keep), ErrInvalidUse, "PeekValue")
+			wantError(t, errorOf(proxyLease{l}.CheckJob(ctx, time.Hour, time.Now(), time.Now())), ErrInvalidUse, "job")
+			wantError(t, proxyLease{l}.RecordJob(ctx, time.Hour, status.Job{}), ErrInvalidUse, "job")
+		}
+		wantError(t, errorOf(reader.Token(ctx)), ErrInvalidUse, "no fencing token")
+		mustUnlock(t, reader)
+
+		// These calls must fail without waiting for the lock.
+		mustLock(t, s.at("b").Mutex("r"))
+		opts := []Option{Shared(), WithMaxWait(time.Second)}
+		wantError(t, a.Update(ctx, "r", keep, opts...), ErrInvalidUse, "PeekValue")
+		wantError(t, errorOf(a.DoOnce(ctx, "r", time.Hour, nil, opts...)), ErrInvalidUse, "job")
+	})
+}
+
+func TestInvalidKindsAreRefused(t *testing.T) {
+	atSite(t, "found a a, wait", func(t *testing.T, s *site) {
+		ctx, a := t.Context(), s.at("a")
+		for _, limit := range []int{-1, 0, MaxLimit + 1} {
+			wantError(t, errorOf(a.Semaphore("l", limit).Lock(ctx)), ErrInvalidUse, "use 1 to 256")
+		}
+		wantError(t, errorOf(a.Semaphore("l", 2, Shared()).TryLock(ctx)), ErrInvalidUse, "both shared and a semaphore")
+		wantError(t, errorOf(a.Semaphore("", 2).Lock(ctx)), ErrInvalidName)
+		wantError(t, errorOf(a.Mutex("l\x1fs1").Lock(ctx)), ErrInvalidName)
+		wantError(t, errorOf(a.Proxy().Lock(ctx, proxy.Request{Lock: "l", Limit: -1})), ErrInvalidUse)
+		wantError(t, errorOf(a.Proxy().Lock(ctx, proxy.Request{Lock: "l", Limit: 2, Shared: true})), ErrInvalidUse)
+	})
+}
+
+func TestDeadlockIsReportedOnlyIfItIsCertain(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		a := s.at("a")
+		mutex, reader := a.Mutex("l"), a.Mutex("l", Shared())
+		one, two := a.Semaphore("l", 1).mutex, a.Semaphore("l", 2).mutex
+		for name, c := range map[string]struct {
+			outer   []*Mutex
+			inner   *Mutex
+			certain bool
+		}{
+			"a reader in a writer":       {[]*Mutex{mutex}, reader, true},
+			"a writer in a reader":       {[]*Mutex{reader}, mutex, true},
+			"a reader in a reader":       {[]*Mutex{reader}, reader, false},
+			"the second of two slots":    {[]*Mutex{two}, two, false},
+			"the third of two slots":     {[]*Mutex{two, two}, two, true},
+			"the second of one slot":     {[]*Mutex{one}, one, true},
+			"a slot in a mutex":          {[]*Mutex{mutex}, two, false},
+			"a slot in a mutex and slot": {[]*Mutex{mutex, two}, two, true},
+			"a mutex in slot 1":          {[]*Mutex{one}, mutex, true},
+		} {
+			ctx, held := t.Context(), Leases{}
+			for _, m := range c.outer {
+				l := acquiredLater(t, lockLater(ctx, m))
+				ctx, held = l.Context(), append(held, l)
+			}
+			ctx, cancel := context.WithTimeout(ctx, lanTTL)
+			l, err := c.inner.Lock(ctx)
+			if cancel(); errors.Is(err, ErrDeadlock) != c.certain || !c.certain && (err != nil || l.Unlock() != nil) {
+				t.Errorf("%s: got %v, want ErrDeadlock: %v", name, err, c.certain)
+			}
+			if err := held.Unlock(); err != nil {
+				t.Fatal(err)
+			}
+		}
+	})
+}

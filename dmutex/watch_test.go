@@ -1,0 +1,212 @@
+package dmutex
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
+	"github.com/treequorum/dmutex/node"
+)
+
+// describe formats a caller as its node, followed by its label and its kind.
+func describe(c status.Caller) string {
+	text := c.Node + c.Label
+	switch {
+	case c.Shared:
+		text += "(shared)"
+	case c.Limit > 0:
+		text += fmt.Sprintf("(%d/%d)", c.Slot, c.Limit)
+	}
+	return text
+}
+
+func describeHolders(holders []status.Holder) string {
+	var all []string
+	for _, h := range holders {
+		all = append(all, describe(h.Caller))
+	}
+	return strings.Join(all, " ")
+}
+
+// follower receives a description of each element of a watch. It is closed when the watch ends.
+type follower chan string
+
+func follow(ctx context.Context, n *Node, name string) follower {
+	f := make(follower, 64)
+	go func() {
+		defer close(f)
+		for holders, err := range n.Watch(ctx, name) {
+			if err != nil {
+				f <- err.Error()
+			} else {
+				f <- describeHolders(holders)
+			}
+		}
+	}()
+	return f
+}
+
+// want lets messages arrive, and checks that there is a new element and that the latest is text.
+func (f follower) want(t *testing.T, text string) {
+	t.Helper()
+	time.Sleep(quiet)
+	got := "no new element"
+	for len(f) > 0 {
+		got = <-f
+	}
+	if got != text {
+		t.Errorf("the watch yields %q, want %q", got, text)
+	}
+}
+
+func TestWatchYieldsEachKindOfHolder(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		f := follow(t.Context(), s.at("y"), "l")
+		f.want(t, "")
+		leader := mustLock(t, s.at("x").Mutex("l", WithLabel(":80")))
+		f.want(t, "x:80")
+		next := queue(t, s.at("a").Mutex("l", WithLabel(":81")))
+		time.Sleep(2 * lanTTL)
+		f.want(t, "no new element")
+		mustUnlock(t, leader)
+		f.want(t, "a:81")
+		mustUnlock(t, acquiredLater(t, next))
+		f.want(t, "")
+		readers := Leases{mustLock(t, s.at("a").Mutex("l", Shared())), mustLock(t, s.at("x").Mutex("l", Shared()))}
+		f.want(t, "a(shared) x(shared)")
+		_ = readers.Unlock()
+		s.fill("l", "xx")
+		f.want(t, "x(1/2) x(2/2)")
+	})
+}
+
+func TestWatchersOfOneNameShareOneWatch(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		y := s.at("y")
+		mustLock(t, s.at("x").Mutex("l"))
+		sentInOneTTL := func() uint64 {
+			before := snapshot(y).Core.Sent[node.MsgWatch]
+			time.Sleep(lanTTL)
+			return snapshot(y).Core.Sent[node.MsgWatch] - before
+		}
+		firstCtx, endFirst := context.WithCancel(t.Context())
+		follow(firstCtx, y, "l").want(t, "x")
+		alone := sentInOneTTL()
+		for holders := range y.Watch(t.Context(), "l") {
+			if since := time.Duration(holders[0].Since); since < lanTTL {
+				t.Errorf("a later watcher sees a lease that is %v old, want at least %v", since, lanTTL)
+			}
+			holders[0].Node = "changed by the caller"
+			break
+		}
+		secondCtx, endSecond := context.WithCancel(t.Context())
+		second := follow(secondCtx, y, "l")
+		second.want(t, "x")
+		both := sentInOneTTL()
+		endFirst()
+		remaining := sentInOneTTL()
+		endSecond()
+		if text, open := <-second; open {
+			t.Errorf("got %q after the context ended, want the end of the loop", text)
+		}
+		if none := sentInOneTTL(); alone == 0 || both != alone || remaining != alone || none != 0 {
+			t.Errorf("1, 2, 1 and 0 watchers sent %d, %d, %d and %d messages", alone, both, remaining, none)
+		}
+	})
+}
+
+func TestSlowWatcherGetsTheLatestStateAndDelaysNobody(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		fast := follow(t.Context(), s.at("y"), "l")
+		var seen []string
+		for holders := range s.at("y").Watch(t.Context(), "l") {
+			if seen = append(seen, describeHolders(holders)); len(seen) == 2 {
+				break
+			}
+			for _, name := range letters("abc") {
+				l := mustLock(t, s.at(name).Mutex("l"))
+				if fast.want(t, name); name != "c" {
+					mustUnlock(t, l)
+				}
+			}
+		}
+		if !slices.Equal(seen, []string{"", "c"}) {
+			t.Errorf("the slow loop got %q, want nobody and then c", seen)
+		}
+	})
+}
+
+func TestWatchReportsAMissingQuorumOnceAndContinues(t *testing.T) {
+	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
+		mustLock(t, s.at("x").Mutex("l"))
+		f := follow(t.Context(), s.at("y"), "l")
+		f.want(t, "x")
+		s.do("cut y, wait")
+		if got := receive(t, f); !strings.Contains(got, `no quorum for lock "l": no answer from a, b, c`) || len(f) > 0 {
+			t.Errorf("got %q and %d more, want one NoQuorumError", got, len(f))
+		}
+		s.do("heal y, wait")
+		f.want(t, "x")
+		s.stop("y")
+		f.want(t, ErrClosed.Error())
+		if _, open := <-f; open {
+			t.Error("the watch continues after Close")
+		}
+	})
+}
+
+func TestWatchEndsWithAnErrorThatLasts(t *testing.T) {
+	atSite(t, "found a a, wait", func(t *testing.T, s *site) {
+		a := s.at("a")
+		errorsOf := func(name string) (all []error) {
+			ctx, cancel := context.WithTimeout(t.Context(), quiet)
+			defer cancel()
+			for _, err := range a.Watch(ctx, name) {
+				all = append(all, err)
+			}
+			return all
+		}
+		for i := range node.MaxWatches {
+			follow(t.Context(), a, strconv.Itoa(i))
+		}
+		time.Sleep(quiet)
+		for name, want := range map[string]error{"": ErrInvalidName, "one more": ErrOverloaded, "0": nil} {
+			if got := errorsOf(name); len(got) != 1 || !errors.Is(got[0], want) {
+				t.Errorf("%q: got %v, want only %v", name, got, want)
+			}
+		}
+		s.stop("a")
+		wantError(t, errors.Join(errorsOf("0")...), ErrClosed)
+	})
+}
+
+func TestVotersReportTheFailoverOfAWatchedLock(t *testing.T) {
+	atSite(t, "found bc abc, client xyz abc", func(t *testing.T, s *site) {
+		events := make(chan Event, 8)
+		s.start("a", func(c *Config) {
+			s.settings("found", "a", "abc")(c)
+			c.OnEvent = func(e Event) {
+				if e.Kind == EventNewHolder {
+					events <- e
+				}
+			}
+		})
+		s.do("wait")
+		f := follow(t.Context(), s.at("z"), "l")
+		mustLock(t, s.at("x").Mutex("l"))
+		next := queue(t, s.at("y").Mutex("l", WithLabel(":80")))
+		s.do("kill x, wait")
+		f.want(t, "y:80")
+		e := receive(t, events)
+		if e.Lock != "l" || e.Previous != "x" || e.Node != "y" || e.Label != ":80" || e.Reason != "session_expired" ||
+			e.RequestID != acquiredLater(t, next).RequestID() || len(events) > 0 {
+			t.Errorf("got %+v and %d more, want one failover from x to y", e, len(events))
+		}
+	})
+}
