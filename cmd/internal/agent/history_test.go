@@ -159,3 +159,30 @@ func TestFullHistoryAllocatesLittle(t *testing.T) {
 		t.Errorf("a lock allocates %v times in a full log, want at most 12", got)
 	}
 }
+
+func TestHistoryListsFailoversOnceAndKeepsReadersApart(t *testing.T) {
+	h := &history{self: "a"}
+	for _, e := range []dmutex.Event{
+		{Kind: dmutex.EventNewHolder, Lock: "x", Previous: "b", Node: "c", Label: "c:80", Reason: "session_expired"},
+		{Kind: dmutex.EventAcquired, Lock: "x", Label: "a:80"},
+		{Kind: dmutex.EventNewHolder, Lock: "x", Previous: "c", Node: "a", Label: "a:80", Reason: "released"},
+		{Kind: dmutex.EventAcquired, Lock: "x", Label: "a:81"},
+		{Kind: dmutex.EventNewHolder, Lock: "x", Previous: "a", Node: "a", Label: "a:81"},
+		{Kind: dmutex.EventAcquired, Lock: "y", Shared: true, LeaseID: "1", Label: "first"},
+		{Kind: dmutex.EventAcquired, Lock: "y", Shared: true, LeaseID: "2", Label: "second"},
+		{Kind: dmutex.EventReleased, Lock: "y", Shared: true, LeaseID: "1"},
+		{Kind: dmutex.EventAcquired, Lock: "z", Slot: 3},
+	} {
+		e.Time = time.Now()
+		h.record(e)
+	}
+	const want = `z (slot 3) acquired
+y (shared) acquired by first and released
+y (shared) acquired by second
+x acquired by a:81
+x failed over from c to a (a:80); c released it
+x failed over from b to c (c:80); b stopped answering`
+	if got := h.seen(); got != want {
+		t.Errorf("got:\n%s\nwant:\n%s", got, want)
+	}
+}

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
@@ -116,7 +117,8 @@ func TestOpenAPIHasTheRealFields(t *testing.T) {
 	for name, body := range map[string]any{"WriteRequest": &writeRequest{}, "Value": &client.Value{}, "JobList": &client.JobList{}, "Job": &status.Job{}} {
 		checkSchema(t, spec.at("components", "schemas", name), body)
 	}
-	for field, limits := range map[string][2]float64{"wait_ms": {0, maxWaitMS}, "ttl_ms": {minTTLMS, maxTTLMS}} {
+	checkSchema(t, spec.at("components", "schemas", "Holders"), &holdersResponse{})
+	for field, limits := range map[string][2]float64{"limit": {0, dmutex.MaxLimit}, "wait_ms": {0, maxWaitMS}, "ttl_ms": {minTTLMS, maxTTLMS}} {
 		if said := spec.at("components", "schemas", "AcquireRequest", "properties", field); said["minimum"] != limits[0] || said["maximum"] != limits[1] {
 			t.Errorf("%s has the limits %v, but openapi.json has %v", field, limits, said)
 		}

@@ -83,7 +83,7 @@ func TestUsageErrors(t *testing.T) {
 		{[]string{"lock"}, "NAME"},
 		{[]string{"lock", "--", "true"}, "NAME"},
 		{[]string{"lock", "a", "true"}, "--"},
-		{[]string{"lock", "a", "b", "--", "true"}, "--"},
+		{[]string{"unlock", "--force", "--yes", "a", "--all", "--lease", "1"}, "exclude"},
 		{[]string{"lock", "a", "--"}, "no command"},
 		{[]string{"lock", "a", "--", ""}, "no command"},
 		{[]string{"lock", ""}, "is empty: use 1 to 255 bytes"},
@@ -166,8 +166,8 @@ func TestLockNamesThatBeginWithADash(t *testing.T) {
 		{[]string{"-x", "--", "sh", "-c", "--", "x"}, []string{"sh", "-c", "--", "x"}},
 	} {
 		var o lockOptions
-		if err := o.arguments(test.args, 0); err != nil || o.name != "-x" || !slices.Equal(o.command, test.command) {
-			t.Errorf("lock -- %q: name %q, command %q, %v; want -x and %q", test.args, o.name, o.command, err, test.command)
+		if err := o.arguments(test.args, 0); err != nil || o.subject() != "-x" || !slices.Equal(o.command, test.command) {
+			t.Errorf("lock -- %q: name %q, command %q, %v; want -x and %q", test.args, o.names, o.command, err, test.command)
 		}
 	}
 }

@@ -50,8 +50,8 @@ func TestForcedUnlockHandsTheLockToTheWaiter(t *testing.T) {
 			poll.Until(t, patience, "both are seen from "+addr, func() bool {
 				var answer status.Lock
 				err := json.Unmarshal([]byte(shown(t, addr, "locks", "nightly", "--json")), &answer)
-				h, w := answer.Holder, answer.Waiters
-				return err == nil && h != nil && h.Node == "a" && h.Holds && h.PID == victim.cmd.Process.Pid && h.Label == "the victim" &&
+				h, w := answer.Holders, answer.Waiters
+				return err == nil && len(h) == 1 && h[0].Node == "a" && h[0].Holds && h[0].PID == victim.cmd.Process.Pid && h[0].Label == "the victim" &&
 					len(w) == 1 && w[0].Node == "b" && w[0].PID == next.cmd.Process.Pid && w[0].Label == "sh -c echo $DMUTEX_TOKEN; cat"
 			})
 		}
@@ -70,7 +70,7 @@ func TestForcedUnlockHandsTheLockToTheWaiter(t *testing.T) {
 		if err := json.Unmarshal([]byte(shown(t, apis[2], "locks", "nightly", "--json")), &seen); err != nil {
 			t.Fatal(err)
 		}
-		holder := seen.Holder
+		holder := seen.Holders[0]
 		if !strings.HasPrefix(holder.RequestID, "a.") || !strings.HasPrefix(holder.LeaseID, holder.RequestID+".") || !strings.HasPrefix(seen.Waiters[0].RequestID, "b.") {
 			t.Errorf("ids of the holder on a and the waiter on b: %+v", seen)
 		}

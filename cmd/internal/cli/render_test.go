@@ -12,12 +12,12 @@ import (
 func TestLookTexts(t *testing.T) {
 	held := status.Lock{
 		Name: "nightly", Waiting: 3, Missing: []string{"c"}, Available: true,
-		Holder:  &status.Holder{Caller: status.Caller{Node: "a", Label: "x\x1b[2J", PID: 7, Since: 61_400 * ms}, Holds: true, Remaining: 2_400 * ms, Token: 5, Rule: "tree", Confirmed: true, LeaseID: "1.2.3.4", Granted: []string{"a", "b"}},
+		Holders: []status.Holder{{Caller: status.Caller{Node: "a", Label: "x\x1b[2J", PID: 7, Since: 61_400 * ms}, Holds: true, Remaining: 2_400 * ms, Token: 5, Rule: "tree", Confirmed: true, LeaseID: "1.2.3.4", Granted: []string{"a", "b"}}},
 		Waiters: []status.Waiter{{Caller: status.Caller{Node: "b", Since: 1200 * ms, PID: 8}, Position: 1}},
 	}
 	began := time.Date(2026, 3, 4, 3, 0, 7, 0, time.UTC)
 	job := status.Job{Name: "backup", Host: "h2", Began: began, Ended: began.Add(12 * time.Minute)}
-	stuck := status.Lock{Name: "other", Missing: []string{"b", "c"}, Needed: []string{"b"}, Holder: &status.Holder{Caller: status.Caller{Node: "c"}}}
+	stuck := status.Lock{Name: "other", Missing: []string{"b", "c"}, Needed: []string{"b"}, Holders: []status.Holder{{Caller: status.Caller{Node: "c"}}}}
 	for name, test := range map[string]struct{ got, want string }{
 		"locks": {locksText(&status.Cluster{Locks: []status.Lock{held, stuck}, Truncated: true, NoQuorum: false}), `
 LOCK     HOLDER  FOR   WAITING  PID  TOKEN  LABEL
@@ -25,6 +25,15 @@ nightly  a       1m1s  3        7    5      x\x1b[2J
 other    (c)     0s    0        -    -      -
 other cannot be acquired: b, c are missing; it is enough if b comes back
 there are more locks than are shown; name one to see it
+`},
+		"kinds": {locksText(&status.Cluster{Locks: []status.Lock{held, {Name: "db", Holders: []status.Holder{
+			{Caller: status.Caller{Node: "a", Slot: 1, Limit: 5}, Holds: true}, {Caller: status.Caller{Node: "b", Slot: 4, Limit: 5}, Holds: true},
+		}}, {Name: "config", Holders: []status.Holder{{Caller: status.Caller{Node: "c", Shared: true}, Holds: true}}}}}), `
+LOCK     HOLDER  KIND         FOR   WAITING  PID  TOKEN  LABEL
+nightly  a       exclusive    1m1s  3        7    5      x\x1b[2J
+db       a       slot 1 of 5  0s    0        -    -      -
+         b       slot 4 of 5  0s             -    -      -
+config   c       shared       0s    0        -    -      -
 `},
 		"jobs": {jobsText(client.JobList{Jobs: []status.Job{job, {Name: "unreadable"}}, Omitted: 2}, began.Add(7*time.Hour)), `
 JOB         HOST  STARTED               AGO     TOOK

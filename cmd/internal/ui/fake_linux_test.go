@@ -194,12 +194,12 @@ func cluster(n int) *fakeNode {
 		{Name: "free-again", Available: true, Missing: missing, Path: []string{s.Members[n/2].Name, s.Members[0].Name}},
 		{
 			Name: "nightly", Available: true, Missing: missing, Waiting: 5, Path: []string{s.Members[n/2].Name, s.Members[0].Name},
-			Holder:  &status.Holder{Caller: status.Caller{Node: s.Members[0].Name, Label: "backup.sh --all", PID: 4711, Since: 83_000 * ms}, Holds: true, Remaining: 2900 * ms, Token: 42, Rule: "tree", Granted: []string{s.Members[n/2].Name, s.Members[0].Name}, Confirmed: true, LeaseID: "1.2.3.4"},
+			Holders: []status.Holder{{Caller: status.Caller{Node: s.Members[0].Name, Label: "backup.sh --all", PID: 4711, Since: 83_000 * ms}, Holds: true, Remaining: 2900 * ms, Token: 42, Rule: "tree", Granted: []string{s.Members[n/2].Name, s.Members[0].Name}, Confirmed: true, LeaseID: "1.2.3.4"}},
 			Waiters: []status.Waiter{{Caller: status.Caller{Node: n2, Label: "backup.sh", PID: 12, Since: 4000 * ms}, Position: 1}, {Caller: status.Caller{Node: "ops", Since: 1500 * ms}, Position: 2}},
 		},
 		{
 			Name: "stuck", Missing: missing, Needed: missing[:min(2, len(missing))], Waiting: 1, Path: []string{},
-			Holder:  &status.Holder{Caller: status.Caller{Node: n2, Since: 100 * ms}, LeaseID: "2.2.3.4"},
+			Holders: []status.Holder{{Caller: status.Caller{Node: n2, Since: 100 * ms}, LeaseID: "2.2.3.4"}},
 			Waiters: []status.Waiter{{Caller: status.Caller{Node: s.Members[0].Name, Since: 2000 * ms}, Position: 1}},
 		},
 	}
@@ -217,7 +217,7 @@ func (n *fakeNode) manyLocks(count int) {
 	n.change(func(s *status.Cluster) {
 		for i := range count {
 			s.Locks = append(s.Locks, status.Lock{
-				Name: fmt.Sprintf("zone/%04d", i), Available: true, Holder: &status.Holder{Caller: status.Caller{Node: "n2", Since: status.Duration(i) * ms}, Holds: true, LeaseID: "1"},
+				Name: fmt.Sprintf("zone/%04d", i), Available: true, Holders: []status.Holder{{Caller: status.Caller{Node: "n2", Since: status.Duration(i) * ms}, Holds: true, LeaseID: "1"}},
 			})
 		}
 	})

@@ -35,7 +35,7 @@ func TestPage(t *testing.T) {
 	for name, test := range map[string]func(t testing.TB, browser chromium){
 		"words": testWords, "headline": testHeadline, "durations": testDurations, "hostile": testHostile, "login": testLogin,
 		"keyboard": testKeyboard, "many": testMany, "no quorum": testNoQuorum, "events": testEvents,
-		"narrow": testNarrow, "address": testAddress, "accessible": testAccessible, "change": testChange,
+		"narrow": testNarrow, "address": testAddress, "accessible": testAccessible, "change": testChange, "kinds": testKinds,
 	} {
 		t.Run(name, func(t *testing.T) {
 			stall.Try(t, func(t testing.TB) {
@@ -132,7 +132,7 @@ func testHostile(t testing.TB, browser chromium) {
 		s.Members[1].Name, s.Members[1].State = `<svg onload=alert(1)>`, status.StateDown
 		s.Locks = []status.Lock{{
 			Name: hostile, Waiting: 1, Missing: []string{hostile}, Needed: []string{hostile}, Path: []string{hostile},
-			Holder:  &status.Holder{Caller: status.Caller{Node: hostile, Label: hostile + "\u200b\U000e0041"}, Rule: hostile, LeaseID: hostile, Granted: []string{hostile}},
+			Holders: []status.Holder{{Caller: status.Caller{Node: hostile, Label: hostile + "\u200b\U000e0041"}, Rule: hostile, LeaseID: hostile, Granted: []string{hostile}}},
 			Waiters: []status.Waiter{{Caller: status.Caller{Node: hostile, Label: hostile}, Position: 1}},
 		}}
 	})
@@ -262,7 +262,7 @@ func testEvents(t testing.TB, browser chromium) {
 	node.happened(status.HistoryEntry{Text: "n2 is down", Warning: true})
 	node.change(func(s *status.Cluster) {
 		s.Members[1].State = status.StateDown
-		s.Locks[1].Holder = &status.Holder{Caller: status.Caller{Node: "n3"}, Holds: true, LeaseID: "another"}
+		s.Locks[1].Holders = []status.Holder{{Caller: status.Caller{Node: "n3"}, Holds: true, LeaseID: "another"}}
 	})
 	p.shows("#events li:first-child.warning", "n2 is down")
 	if took := time.Since(began); took > 4*time.Second {
@@ -278,6 +278,26 @@ func testEvents(t testing.TB, browser chromium) {
 	p.await("all", `document.querySelectorAll("#events li").length === 26 && document.querySelector("#more").hidden`)
 }
 
+// Readers and slots appear below the name of their lock.
+func testKinds(t testing.TB, browser chromium) {
+	node := cluster(3)
+	node.change(func(s *status.Cluster) {
+		s.Locks[0].Holders = []status.Holder{{Caller: status.Caller{Node: "n3", Shared: true, Label: "cat"}, Holds: true}}
+		s.Locks[1].Holders = nil
+		for slot := 1; slot <= 7; slot++ {
+			holder := status.Holder{Caller: status.Caller{Node: "n2", Slot: slot, Limit: 8}, Holds: true, LeaseID: fmt.Sprint(slot)}
+			s.Locks[1].Holders = append(s.Locks[1].Holders, holder)
+		}
+	})
+	p := open(t, browser, serve(t, node, "")+"#lock=nightly", wide, high)
+	p.shows("#locks tr:nth-child(1) .label", "shared, cat")
+	p.shows("#locks tr:nth-child(6)", "n2 slot 5 of 8; and 2 more holders")
+	p.await("each name appears once", `[...document.querySelectorAll("#locks a")].map((a) => a.innerText).join() === "free-again,nightly,stuck"`)
+	p.shows("#holders tr:nth-child(7)", "slot 7 of 8")
+	p.shows("#spoken", "nightly: held by 7 callers")
+	p.await("the details of a single holder are hidden", `document.querySelector("#holder").hidden`)
+}
+
 // Nothing scrolls sideways on a phone, except for the drawing of a large tree.
 func testNarrow(t testing.TB, browser chromium) {
 	for _, n := range []int{1, 15, 127} {
@@ -286,7 +306,7 @@ func testNarrow(t testing.TB, browser chromium) {
 			for i := range s.Members {
 				s.Members[i].Name += ".example.net"
 			}
-			s.Locks[1].Holder.Node, s.Locks[1].Waiters[0].Node = s.Members[0].Name, s.Members[n/2].Name
+			s.Locks[1].Holders[0].Node, s.Locks[1].Waiters[0].Node = s.Members[0].Name, s.Members[n/2].Name
 		})
 		p := open(t, browser, serve(t, node, "")+"#lock=nightly", phoneWide, phoneHigh)
 		p.await("all members are drawn", fmt.Sprintf(`document.querySelectorAll("#tree g").length === %d`, n))

@@ -3,9 +3,10 @@
 
 import { Drawing } from "./draw.js";
 import { Feed } from "./feed.js";
-import { ago, configurationText, count, detailsText, holderName, hostOf, noticesText, placeOf, printable, some, duration, startsText, stateOf, stateText, utc, whyNot } from "./format.js";
+import { ago, callerText, configurationText, count, detailsText, holderName, hostOf, kindText, noticesText, placeOf, printable, some, duration, startsText, stateOf, stateText, utc, whyNot } from "./format.js";
 
 const MAX_LOCKS = 100; // the number of rows in the tables of locks and jobs
+const FEW_HOLDERS = 5; // the number of readers or slots of one lock in the table of locks
 const FEW_LOCKS = 9; // With fewer locks, the search field is hidden.
 const FEW_EVENTS = 12; // the number of events that are shown at first
 const MAX_EVENTS = 1000;
@@ -126,7 +127,7 @@ function choose() {
 
 function snapshot(s) {
   for (const lock of [s.lock, ...s.locks]) {
-    for (const list of ["waiters", "missing", "needed", "path"]) if (lock) lock[list] ??= [];
+    for (const list of ["holders", "waiters", "missing", "needed", "path"]) if (lock) lock[list] ??= [];
   }
   s.omitted ??= 0;
   for (const place of s.tree) {
@@ -134,7 +135,7 @@ function snapshot(s) {
     place.state = member && stateOf(member);
     place.on_path = s.lock?.path.includes(place.name) ?? false;
   }
-  const changed = shown?.summary !== s.summary || JSON.stringify(shown.locks.map(holderOf)) !== JSON.stringify(s.locks.map(holderOf));
+  const changed = shown?.summary !== s.summary || JSON.stringify(shown.locks.map(leasesOf)) !== JSON.stringify(s.locks.map(leasesOf));
   const first = !shown;
   shown = s;
   $("board").hidden = false;
@@ -150,31 +151,40 @@ function snapshot(s) {
   if (first) fetchJobs();
 }
 
-const holderOf = (lock) => lock.holder?.lease_id;
+const leasesOf = (lock) => lock.holders.map((h) => h.lease_id);
+
+// rowsOf returns the rows of a lock in the table of locks. Its first readers or slots have one each.
+function rowsOf(lock) {
+  const length = Math.min(Math.max(lock.holders.length, 1), FEW_HOLDERS);
+  return Array.from({ length }, (_, i) => ({ lock, i, key: i ? `${lock.name}\n${i}` : lock.name }));
+}
 
 function showLocks(s) {
-  const fresh = (lock) => {
+  const fresh = ({ lock, i }) => {
     const row = cells("td", "", "", "num", "");
+    row.cells[1].append(make("span", "name"), " ", make("span", "label"));
+    if (i > 0) return row;
     const link = make("a", "name", printable(lock.name));
     link.href = addressOf(lock.name);
     row.cells[0].append(link, " ", make("span", "bad"));
-    row.cells[1].append(make("span", "name"), " ", make("span", "label"));
     return row;
   };
-  const update = (row, lock) => {
+  const update = (row, { lock, i }) => {
+    const h = lock.holders[i];
+    const more = i === FEW_HOLDERS - 1 ? lock.holders.length - FEW_HOLDERS : 0;
+    const [node, label] = row.cells[1].children;
+    setText(node, h || lock.available ? holderName(h) : UNKNOWN);
+    setText(label, (h ? callerText(h) : "") + (more > 0 ? `; and ${count(more, "more holder", "more holders")}` : ""));
+    if (h) setClock(row.cells[2], h.since_ms);
+    else setPlain(row.cells[2], "");
+    if (i > 0) return;
     const [link, bad] = row.cells[0].children;
     if (lock.name === selected) link.setAttribute("aria-current", "true");
     else link.removeAttribute("aria-current");
     setText(bad, lock.available ? "" : "cannot be acquired");
-    const h = lock.holder;
-    const [node, label] = row.cells[1].children;
-    setText(node, h || lock.available ? holderName(h) : UNKNOWN);
-    setText(label, h?.label ? printable(h.label) : "");
-    if (h) setClock(row.cells[2], h.since_ms);
-    else setPlain(row.cells[2], "");
     setText(row.cells[3], some(lock.waiters.map((w) => w.node), lock.waiting));
   };
-  sync($("locks").tBodies[0], s.locks, (l) => l.name, fresh, update);
+  sync($("locks").tBodies[0], s.locks.flatMap(rowsOf), (r) => r.key, fresh, update);
   $("locks").hidden = s.locks.length === 0;
   $("search").hidden = s.locks.length + s.omitted < FEW_LOCKS && !$("filter").value;
   setText($("locks-note"), locksNote(s));
@@ -191,7 +201,7 @@ function locksNote(s) {
   const more = s.omitted;
   if (more > 0) notes.push(`${s.truncated ? "At least " : ""}${count(more, "more lock is", "more locks are")} not shown; search for part of a name`);
   else if (s.truncated) notes.push("There are more locks than are shown; search for a name");
-  if (s.locks.some((l) => l.holder && !l.holder.holds)) {
+  if (s.locks.some((l) => l.holders.some((h) => !h.holds))) {
     notes.push("A holder in parentheses is first in line, but may not hold the lock yet");
   }
   return notes.join(". ");
@@ -208,7 +218,7 @@ function showLock(s) {
   setText($("lock-why"), printable(why));
   setText($("lock-note"), lock || refused ? "" : "Querying the members …");
   if (!lock) return;
-  showHolder(lock);
+  showHolders(lock);
   showWaiters(lock);
 }
 
@@ -227,8 +237,12 @@ function terms(list, items) {
   });
 }
 
-function showHolder(lock) {
-  const h = lock.holder;
+// showHolders describes an exclusive holder in full, and lists readers and slots in a table.
+function showHolders(lock) {
+  const listed = lock.holders.length > 1 || lock.holders.some(kindText);
+  showCallers($("holders"), listed ? lock.holders : [], (h) => h.lease_id, holderName);
+  $("holder").hidden = listed;
+  const h = lock.holders[0];
   if (!h) {
     terms($("holder"), [["Held by", lock.available ? "nobody" : UNKNOWN]]);
     return;
@@ -243,15 +257,20 @@ function showHolder(lock) {
   ]);
 }
 
-function showWaiters(lock) {
-  const update = (row, w) => {
+// showCallers fills a table of holders or waiters, and hides it if it is empty.
+function showCallers(table, callers, key, name) {
+  const update = (row, caller) => {
     const [node, label, since] = row.cells;
-    setText(node, printable(w.node));
-    setText(label, w.label ? printable(w.label) : "-");
-    setClock(since, w.since_ms);
+    setText(node, name(caller));
+    setText(label, callerText(caller) || "-");
+    setClock(since, caller.since_ms);
   };
-  sync($("waiters").tBodies[0], lock.waiters, (w) => String(w.position), () => cells("td", "name", "", "num"), update);
-  $("waiters").hidden = lock.waiters.length === 0;
+  sync(table.tBodies[0], callers, key, () => cells("td", "name", "", "num"), update);
+  table.hidden = callers.length === 0;
+}
+
+function showWaiters(lock) {
+  showCallers($("waiters"), lock.waiters, (w) => String(w.position), (w) => printable(w.node));
   const more = lock.waiting - lock.waiters.length;
   setText($("waiters-note"), lock.waiting === 0 && lock.available ? "Nobody waits for it" : more > 0 ? `and ${more} more` : "");
 }
@@ -283,7 +302,9 @@ function showMembers(s) {
 // speak announces the holder of the selected lock to screen readers. It skips rapid handoffs.
 function speak(now) {
   const lock = shown?.lock;
-  const text = lock ? `${printable(lock.name)}: ${lock.holder || lock.available ? "held by " + holderName(lock.holder) : "the holder is " + UNKNOWN}` : "";
+  const number = lock?.holders.length;
+  const holders = number > 1 ? `${number} callers` : holderName(lock?.holders[0]);
+  const text = lock ? `${printable(lock.name)}: ${number || lock.available ? "held by " + holders : "the holder is " + UNKNOWN}` : "";
   if (text === announced || now - announcedAt < ANNOUNCE_INTERVAL) return;
   announced = text;
   announcedAt = now;

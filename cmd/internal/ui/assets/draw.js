@@ -133,7 +133,9 @@ function edges(nodes) {
 function rolesOf(lock) {
   const roles = new Map();
   for (const w of [...(lock?.waiters ?? [])].reverse()) roles.set(w.node, "waits " + w.position);
-  if (lock?.holder) roles.set(lock.holder.node, lock.holder.holds ? "holds" : "first");
+  for (const h of lock?.holders ?? []) {
+    if (roles.get(h.node) !== "holds") roles.set(h.node, h.holds ? "holds" : "first");
+  }
   return roles;
 }
 

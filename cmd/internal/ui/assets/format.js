@@ -44,6 +44,16 @@ export function utc(time) {
   return printable(time).slice(0, 19).replace("T", " ") + " UTC";
 }
 
+/** kindText describes a reader or the caller of a semaphore. It is empty for the caller of a mutex. */
+export function kindText(caller) {
+  if (caller.shared) return "shared";
+  if (caller.slot) return `slot ${caller.slot} of ${caller.limit}`;
+  return caller.limit ? `limit ${caller.limit}` : "";
+}
+
+/** callerText returns the kind and the label of a caller, as far as it has them. */
+export const callerText = (caller) => [kindText(caller), printable(caller.label ?? "")].filter(Boolean).join(", ");
+
 /** holderName puts the name in parentheses unless the holder is known to hold the lock. */
 export function holderName(holder) {
   if (!holder) return "nobody";

@@ -1,0 +1,115 @@
+package cli
+
+import (
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/treequorum/dmutex/cmd/internal/poll"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
+)
+
+// holdWith starts "dmutex lock" with the given arguments. Its command prints the expansion of text,
+// and runs until its standard input is closed.
+func holdWith(t testing.TB, address, args, text string) *process {
+	t.Helper()
+	return launch(t, address, append(strings.Fields("lock "+args), "--", "sh", "-c", "echo "+text+"; exec cat")...)
+}
+
+func TestReadersAndWritersBehaveAsWithFlock(t *testing.T) {
+	t.Parallel()
+	if _, err := exec.LookPath("flock"); err != nil {
+		t.Skip(err)
+	}
+	stall.Try(t, func(t testing.TB) {
+		address, _ := restartable(t)
+		file := filepath.Join(t.TempDir(), "lock")
+		for _, held := range []string{"-s", "-x"} {
+			holder := holdWith(t, address, held+" "+file, "${DMUTEX_TOKEN:+token}")
+			holder.wantLine(map[string]string{"-x": "token"}[held])
+			for _, flags := range []string{"", "-s", "--shared", "--exclusive", "-s -x", "-xs"} {
+				flock := exec.Command("flock", slices.Concat([]string{held, file, "flock", "-n", "-E", "75"}, strings.Fields(flags), []string{file, "true"})...)
+				_ = flock.Run() // Only the status matters.
+				launch(t, address, strings.Fields("lock --try "+flags+" "+file+" -- true")...).want(flock.ProcessState.ExitCode())
+			}
+			_ = holder.stdin.Close()
+			holder.want(0)
+		}
+	})
+}
+
+func TestSemaphoreAdmitsItsLimitAndCanBeForced(t *testing.T) {
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		address, _ := restartable(t)
+		first := holdWith(t, address, "a --limit 1", "$DMUTEX_SLOT")
+		first.wantLine("1")
+		second := holdWith(t, address, "a --limit 2", "$DMUTEX_SLOT")
+		second.wantLine("2")
+		third := holdWith(t, address, "a --limit 2", "$DMUTEX_SLOT")
+		poll.Until(t, patience, "a warning about the limits", func() bool { return strings.Contains(third.stderr.String(), "limit") })
+		text := shown(t, address, "locks", "a")
+		leases := regexp.MustCompile(`lease (\S+),`).FindAllStringSubmatch(text, -1)
+		if !regexp.MustCompile(`\na +dev +slot 1 of 1 .*\n +dev +slot 2 of 2 `).MatchString(text) || len(leases) != 2 {
+			t.Fatalf("locks shows:\n%s", text)
+		}
+		if status, _, text := run(t, "unlock", "--force", "--yes", "a", "--api", address); status != exitFailure || !strings.Contains(text, "--all") {
+			t.Errorf("unlock without a choice: status %d, %s", status, text)
+		}
+		launch(t, address, "unlock", "--force", "--yes", "a", "--lease", leases[1][1]).want(0)
+		second.want(exitLost)
+		third.wantLine("2")
+		launch(t, address, "unlock", "--force", "--yes", "--all", "a").want(0)
+		first.want(exitLost)
+		third.want(exitLost)
+	})
+}
+
+func TestSeveralLocksSurviveARestartAndEndTogether(t *testing.T) {
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		address, restart := restartable(t)
+		const script = `echo $DMUTEX_LOCK $DMUTEX_TOKEN $DMUTEX_TOKEN_1 $DMUTEX_TOKEN_2; echo $$; exec sleep 60`
+		p := launchJob(t, address, "lock", "b", "a", "--", "sh", "-c", script)
+		words, pid := strings.Fields(p.line()), p.number()
+		if len(words) != 4 || words[0] != "b" || words[1] != words[2] ||
+			!strings.Contains(shown(t, address, "locks", "b"), words[2]) || !strings.Contains(shown(t, address, "locks", "a"), words[3]) {
+			t.Errorf("the command got %q, want b and the tokens of b, b and a", words)
+		}
+		restart(func() {})
+		for _, name := range []string{"a", "b"} {
+			launch(t, address, "lock", name, "--try", "--", "true").want(exitBusy)
+		}
+		p.signal(syscall.SIGTSTP) // A suspended job must notice the loss of any of its locks.
+		poll.Until(t, patience, "the job is suspended", func() bool { return stopped(t, p.cmd.Process.Pid) && stopped(t, pid) })
+		launch(t, address, "unlock", "--force", "--yes", "b").want(0)
+		p.want(exitLost)
+		p.wantMessage("lost b (forced")
+		launch(t, address, "lock", "a", "b", "--try", "--", "sh", "-c", "! kill -0 "+strconv.Itoa(pid)).want(0)
+	})
+}
+
+func TestWatchPrintsEachHolder(t *testing.T) {
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		address, _ := restartable(t)
+		text, lines := launch(t, address, "locks", "a", "--watch"), launch(t, address, "locks", "a", "--watch", "--json")
+		want := func(p *process, part string) {
+			t.Helper()
+			if got := p.line(); !strings.Contains(got, part) {
+				t.Errorf("got %q, want %q", got, part)
+			}
+		}
+		want(text, "a is held by nobody")
+		want(lines, `{"name":"a","holders":[]}`)
+		holdWith(t, address, "a --label h1:80", "")
+		want(text, "a is held by dev (h1:80, pid ")
+		want(lines, `"label":"h1:80"`)
+		launch(t, "127.0.0.1:1", "locks", "a", "--watch").want(exitUnavailable)
+	})
+}
