@@ -32,6 +32,7 @@ type harness struct {
 	ignoreWrites bool                         // Writes succeed but have no effect.
 	latency      map[netip.Addr]time.Duration // The duration of each server's check.
 	failure      error                        // The error of a failed check.
+	blind        string                       // The site that cannot read the record.
 	reads        int
 	writes       []string
 	writer       string // The site that is writing now.
@@ -164,9 +165,15 @@ func (b fakeBackend) check(ctx context.Context, addr netip.Addr) (err error) {
 	return err
 }
 
-func (b fakeBackend) read(context.Context) (current state, _ error) {
-	b.locked(func() { b.reads, current.addrs = b.reads+1, slices.Clone(b.addrs) })
-	return current, nil
+func (b fakeBackend) read(context.Context) (current state, err error) {
+	b.locked(func() {
+		if b.name == b.blind {
+			err = errors.New("the DNS server does not answer")
+			return
+		}
+		b.reads, current.addrs = b.reads+1, slices.Clone(b.addrs)
+	})
+	return current, err
 }
 
 func (b fakeBackend) write(ctx context.Context, _ state, c change, _ uint64) error {

@@ -181,3 +181,26 @@ func TestADryRunChangesNothing(t *testing.T) {
 		}
 	})
 }
+
+// The third vote comes from a site that cannot read the record, so another site must notice the vote.
+// The delays spread the vote over the interval between two polls.
+func TestSitesReactToAnotherSitesVoteAtOnce(t *testing.T) {
+	for _, delay := range []time.Duration{0, 300 * time.Millisecond, 600 * time.Millisecond} {
+		withTwoServers(t, testConfig(), func(h *harness) {
+			h.locked(func() { h.blind = "n03" })
+			h.fail(1, 2)
+			h.expectWrites(10*time.Second, "")
+			h.delay(delay, 1)
+			h.fail(1, 3)
+			h.expectWrites(3*time.Second+delay, "") // The third check has just failed.
+			h.locked(func() { h.reads = 0 })
+			time.Sleep(4 * 80 * time.Millisecond) // The vote, its share, the watch and the count take a round trip each.
+			h.locked(func() {
+				if h.reads == 0 {
+					h.t.Errorf("with checks of %v, no site has read the record four round trips after the vote", delay)
+				}
+			})
+			h.expectWrites(time.Second, "remove 1")
+		})
+	}
+}
