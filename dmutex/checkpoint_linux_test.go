@@ -220,12 +220,12 @@ func TestReadersAndSlotsSurviveACleanRestart(t *testing.T) {
 				t.Fatalf("%+v: got %+v, %v, want %+v", u, l, err, was)
 			}
 			after = append(after, l.(proxyLease).Lease)
-			wantErrorText(t, errorOf(l.(proxyLease).Value(t.Context())), ErrInvalidUse)
+			wantError(t, errorOf(l.(proxyLease).Value(t.Context())), ErrInvalidUse)
 		}
 		s.do("run bc abc, wait")
 		f.want(t, "no new element")
 		s.wantBusy("l", true)
-		wantErrorText(t, errorOf(s.at("x").Semaphore("db", 3).TryLock(t.Context())), ErrBusy)
+		wantError(t, errorOf(s.at("x").Semaphore("db", 3).TryLock(t.Context())), ErrBusy)
 		if err := after.Unlock(); err != nil || len(after) != len(before) {
 			t.Errorf("%d of %d leases were claimed, and Unlock returns %v", len(after), len(before), err)
 		}

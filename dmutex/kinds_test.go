@@ -85,7 +85,7 @@ func TestForceUnlockEndsOneOfSeveralHolders(t *testing.T) {
 		}
 		for _, held := range []Leases{readers, s.fill("db", "axx")} {
 			name := held[0].Name()
-			wantErrorText(t, errorOf(s.at("y").ForceUnlock(t.Context(), name, "", "operator")), ErrInvalidUse, "has 3 holders", "give the ID")
+			wantError(t, errorOf(s.at("y").ForceUnlock(t.Context(), name, "", "operator")), ErrInvalidUse, "has 3 holders", "give the ID")
 			for left := len(held); left > 0; left-- {
 				id := ""
 				if left > 1 {

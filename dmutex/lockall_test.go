@@ -47,11 +47,11 @@ func TestLockAllHoldsNothingAfterAnError(t *testing.T) {
 		mustLock(t, s.at("y").Mutex("q"))
 		short, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		wantErrorText(t, errorOf(LockAll(short, x.Mutex("q"), x.Mutex("p"))), context.DeadlineExceeded, `lock "q" is busy`)
-		wantErrorText(t, errorOf(TryLockAll(ctx, x.Mutex("q"), x.Mutex("p"))), ErrBusy, `lock "q" is busy`)
-		wantErrorText(t, errorOf(LockAll(ctx, x.Mutex("p"), x.Mutex("o"), x.Mutex("p", Shared()))), ErrInvalidUse, `"p" was given twice`)
-		wantErrorText(t, errorOf(LockAll(ctx, x.Mutex("q"), x.Mutex("z\n"))), ErrInvalidName)
-		wantErrorText(t, errorOf(LockAll(ctx)), ErrInvalidUse)
+		wantError(t, errorOf(LockAll(short, x.Mutex("q"), x.Mutex("p"))), context.DeadlineExceeded, `lock "q" is busy`)
+		wantError(t, errorOf(TryLockAll(ctx, x.Mutex("q"), x.Mutex("p"))), ErrBusy, `lock "q" is busy`)
+		wantError(t, errorOf(LockAll(ctx, x.Mutex("p"), x.Mutex("o"), x.Mutex("p", Shared()))), ErrInvalidUse, `"p" was given twice`)
+		wantError(t, errorOf(LockAll(ctx, x.Mutex("q"), x.Mutex("z\n"))), ErrInvalidName)
+		wantError(t, errorOf(LockAll(ctx)), ErrInvalidUse)
 		if leases := x.Status().Leases; leases != 0 {
 			t.Errorf("x holds %d leases, want none", leases)
 		}
@@ -83,18 +83,18 @@ func TestContextOfLeasesEndsWithTheFirstLease(t *testing.T) {
 		x := s.at("x")
 		held := receive(t, lockAllLater(t, x.Mutex("p"), x.Mutex("q", Shared())))
 		ctx := held.Context()
-		wantErrorText(t, errorOf(x.Mutex("q", WithMaxWait(time.Second)).Lock(ctx)), ErrDeadlock)
+		wantError(t, errorOf(x.Mutex("q", WithMaxWait(time.Second)).Lock(ctx)), ErrDeadlock)
 		if err := held[0].Update(ctx, func(Value) Value { return Value{Data: []byte("v")} }); err != nil {
 			t.Errorf("the value of an exclusive lease: %v", err)
 		}
 		for _, mixed := range []Leases{nil, {held[0], mustLock(t, x.Mutex("r"))}} {
-			wantErrorText(t, context.Cause(mixed.Context()), ErrInvalidUse)
+			wantError(t, context.Cause(mixed.Context()), ErrInvalidUse)
 		}
 		if _, err := s.at("a").ForceUnlock(t.Context(), "q", "", "operator"); err != nil {
 			t.Fatal(err)
 		}
-		wantErrorText(t, context.Cause(ctx), ErrLost, `"q" was lost: forced`)
-		wantErrorText(t, held.Unlock(), ErrLost, `"q"`)
+		wantError(t, context.Cause(ctx), ErrLost, `"q" was lost: forced`)
+		wantError(t, held.Unlock(), ErrLost, `"q"`)
 		mustUnlock(t, mustLockWithin(t, s.at("y").Mutex("p"), quiet))
 	})
 }

@@ -59,9 +59,9 @@ func TestFullSemaphoreIsBusyUnderItsOwnName(t *testing.T) {
 	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
 		held := s.fill("db", "abx")
 		sem := s.at("y").Semaphore("db", 3, WithMaxWait(lanTTL))
-		wantErrorText(t, errorOf(sem.TryLock(t.Context())), ErrBusy, `lock "db" is busy`)
+		wantError(t, errorOf(sem.TryLock(t.Context())), ErrBusy, `lock "db" is busy`)
 		began := time.Now()
-		wantErrorText(t, errorOf(sem.Lock(t.Context())), ErrBusy, `lock "db" is busy`, "one of its 3 slots")
+		wantError(t, errorOf(sem.Lock(t.Context())), ErrBusy, `lock "db" is busy`, "one of its 3 slots")
 		if waited := time.Since(began); waited != lanTTL {
 			t.Errorf("Lock waited for %v, want %v", waited, lanTTL)
 		}

@@ -17,8 +17,8 @@ const threeAndTwo = "found abc abc, client xy abc, wait"
 // quiet is long enough for all messages about a lock to arrive.
 const quiet = 20 * oneWay
 
-// wantErrorText checks that an error matches a sentinel and contains all texts.
-func wantErrorText(t *testing.T, err, sentinel error, texts ...string) {
+// wantError checks that an error matches a sentinel and contains all texts.
+func wantError(t *testing.T, err, sentinel error, texts ...string) {
 	t.Helper()
 	ok := errors.Is(err, sentinel)
 	for _, text := range texts {
@@ -55,7 +55,7 @@ func TestReadersAndWritersTakeTurns(t *testing.T) {
 			readers = append(readers, mustLock(t, s.at(name).Mutex("l", Shared())))
 		}
 		time.Sleep(quiet)
-		wantErrorText(t, errorOf(s.at("y").Mutex("l").TryLock(t.Context())), ErrBusy, `lock "l" is busy`)
+		wantError(t, errorOf(s.at("y").Mutex("l").TryLock(t.Context())), ErrBusy, `lock "l" is busy`)
 		writer := queue(t, s.at("b").Mutex("l"))
 		late := queue(t, s.at("a").Mutex("l", Shared()))
 		for _, reader := range readers {
@@ -76,7 +76,7 @@ func TestWriterLearnsThatItWaitsForAReader(t *testing.T) {
 	atSite(t, threeAndTwo, func(t *testing.T, s *site) {
 		mustLock(t, s.at("x").Mutex("l", Shared(), WithLabel("report")))
 		_, err := s.at("y").Mutex("l", WithMaxWait(lanTTL)).Lock(t.Context())
-		wantErrorText(t, err, ErrBusy, "a reader on x has held it", "report")
+		wantError(t, err, ErrBusy, "a reader on x has held it", "report")
 	})
 }
 
@@ -86,19 +86,19 @@ func TestOnlyAnExclusiveLeaseHasAValue(t *testing.T) {
 		keep := func(old Value) Value { t.Error("the update ran"); return old }
 		reader := mustLock(t, a.Mutex("r", Shared()))
 		for _, l := range []*Lease{reader, mustLock(t, a.Semaphore("one", 1).mutex), mustLock(t, a.Semaphore("many", MaxLimit).mutex)} {
-			wantErrorText(t, errorOf(l.Value(ctx)), ErrInvalidUse, "PeekValue", l.Name())
-			wantErrorText(t, l.Update(ctx, keep), ErrInvalidUse, "PeekValue")
-			wantErrorText(t, errorOf(proxyLease{l}.CheckJob(ctx, time.Hour, time.Now(), time.Now())), ErrInvalidUse, "job")
-			wantErrorText(t, proxyLease{l}.RecordJob(ctx, time.Hour, status.Job{}), ErrInvalidUse, "job")
+			wantError(t, errorOf(l.Value(ctx)), ErrInvalidUse, "PeekValue", l.Name())
+			wantError(t, l.Update(ctx, keep), ErrInvalidUse, "PeekValue")
+			wantError(t, errorOf(proxyLease{l}.CheckJob(ctx, time.Hour, time.Now(), time.Now())), ErrInvalidUse, "job")
+			wantError(t, proxyLease{l}.RecordJob(ctx, time.Hour, status.Job{}), ErrInvalidUse, "job")
 		}
-		wantErrorText(t, errorOf(reader.Token(ctx)), ErrInvalidUse, "no fencing token")
+		wantError(t, errorOf(reader.Token(ctx)), ErrInvalidUse, "no fencing token")
 		mustUnlock(t, reader)
 
 		// These calls must fail without waiting for the lock.
 		mustLock(t, s.at("b").Mutex("r"))
 		opts := []Option{Shared(), WithMaxWait(time.Second)}
-		wantErrorText(t, a.Update(ctx, "r", keep, opts...), ErrInvalidUse, "PeekValue")
-		wantErrorText(t, errorOf(a.DoOnce(ctx, "r", time.Hour, nil, opts...)), ErrInvalidUse, "job")
+		wantError(t, a.Update(ctx, "r", keep, opts...), ErrInvalidUse, "PeekValue")
+		wantError(t, errorOf(a.DoOnce(ctx, "r", time.Hour, nil, opts...)), ErrInvalidUse, "job")
 	})
 }
 
@@ -106,13 +106,13 @@ func TestInvalidKindsAreRefused(t *testing.T) {
 	atSite(t, "found a a, wait", func(t *testing.T, s *site) {
 		ctx, a := t.Context(), s.at("a")
 		for _, limit := range []int{-1, 0, MaxLimit + 1} {
-			wantErrorText(t, errorOf(a.Semaphore("l", limit).Lock(ctx)), ErrInvalidUse, "use 1 to 256")
+			wantError(t, errorOf(a.Semaphore("l", limit).Lock(ctx)), ErrInvalidUse, "use 1 to 256")
 		}
-		wantErrorText(t, errorOf(a.Semaphore("l", 2, Shared()).TryLock(ctx)), ErrInvalidUse, "both shared and a semaphore")
-		wantErrorText(t, errorOf(a.Semaphore("", 2).Lock(ctx)), ErrInvalidName)
-		wantErrorText(t, errorOf(a.Mutex("l\x1fs1").Lock(ctx)), ErrInvalidName)
-		wantErrorText(t, errorOf(a.Proxy().Lock(ctx, proxy.Request{Lock: "l", Limit: -1})), ErrInvalidUse)
-		wantErrorText(t, errorOf(a.Proxy().Lock(ctx, proxy.Request{Lock: "l", Limit: 2, Shared: true})), ErrInvalidUse)
+		wantError(t, errorOf(a.Semaphore("l", 2, Shared()).TryLock(ctx)), ErrInvalidUse, "both shared and a semaphore")
+		wantError(t, errorOf(a.Semaphore("", 2).Lock(ctx)), ErrInvalidName)
+		wantError(t, errorOf(a.Mutex("l\x1fs1").Lock(ctx)), ErrInvalidName)
+		wantError(t, errorOf(a.Proxy().Lock(ctx, proxy.Request{Lock: "l", Limit: -1})), ErrInvalidUse)
+		wantError(t, errorOf(a.Proxy().Lock(ctx, proxy.Request{Lock: "l", Limit: 2, Shared: true})), ErrInvalidUse)
 	})
 }
 

@@ -25,13 +25,6 @@ func increment(old Value) Value {
 	return Value{Data: strconv.AppendInt(nil, int64(count+1), 10)}
 }
 
-func wantError(t *testing.T, err, want error, text string) {
-	t.Helper()
-	if !errors.Is(err, want) || !strings.Contains(err.Error(), text) {
-		t.Errorf("got %v, want %q with %q", err, want, text)
-	}
-}
-
 // update updates a value through a node, within ten lease TTLs.
 func (s *site) update(name, lock string, f func(Value) Value) error {
 	ctx, cancel := context.WithTimeout(s.t.Context(), 10*s.ttl)

@@ -182,7 +182,7 @@ func TestWatchEndsWithAnErrorThatLasts(t *testing.T) {
 			}
 		}
 		s.stop("a")
-		wantErrorText(t, errors.Join(errorsOf("0")...), ErrClosed)
+		wantError(t, errors.Join(errorsOf("0")...), ErrClosed)
 	})
 }
 

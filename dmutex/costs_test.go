@@ -1,0 +1,141 @@
+package dmutex_test
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
+)
+
+// The tests in this file measure semaphores, shared locks and watches in virtual time, where the
+// results do not depend on the machine. Run them with -v to see the figures.
+
+var observers = flag.Int("observers", 50, "the number of nodes that watch the leader")
+
+// roundTrip is the time that a message and its reply take in these tests.
+const roundTrip = 2 * time.Millisecond
+
+// withClients runs a test on three members and the given number of clients. The lease TTL is 3 s.
+func withClients(t *testing.T, count int, test func(t *testing.T, c *dmutextest.Cluster, clients []*dmutex.Node)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		c := dmutextest.NewMemory(t, dmutextest.Options{Clients: count, Config: func(string) dmutex.Config { return dmutex.DefaultLANConfig() }})
+		c.Links().SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: roundTrip / 2} })
+		time.Sleep(5 * time.Second) // The nodes measure their round trips, and vote for the tree.
+		var clients []*dmutex.Node
+		for _, name := range c.Names()[3:] {
+			clients = append(clients, c.Node(name))
+		}
+		test(t, c, clients)
+	})
+}
+
+// messagesDuring returns the number of messages that all nodes send while f runs, without
+// keep-alives.
+func messagesDuring(c *dmutextest.Cluster, f func()) uint64 {
+	sent := func() (sum uint64) {
+		for _, name := range c.Names() {
+			sum += c.Node(name).Status().Counters.LockMessages
+		}
+		return sum
+	}
+	before := sent()
+	f()
+	return sent() - before
+}
+
+func TestFreeSlotAndFreeShareTakeOneRoundTrip(t *testing.T) {
+	withClients(t, 2, func(t *testing.T, c *dmutextest.Cluster, clients []*dmutex.Node) {
+		n := clients[0]
+		if _, err := clients[1].Mutex("read", dmutex.Shared()).Lock(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		for name, lock := range map[string]func(context.Context) (*dmutex.Lease, error){
+			"one of 3 slots":        n.Semaphore("small", 3).Lock,
+			"one of 50 slots":       n.Semaphore("large", 50).Lock,
+			"a free shared lock":    n.Mutex("free", dmutex.Shared()).Lock,
+			"beside another reader": n.Mutex("read", dmutex.Shared()).Lock,
+		} {
+			var took time.Duration
+			messages := messagesDuring(c, func() {
+				began := time.Now()
+				lease, err := lock(t.Context())
+				if took = time.Since(began); err != nil || lease.Unlock() != nil {
+					t.Fatal(name, err)
+				}
+				time.Sleep(2 * roundTrip)
+			})
+			t.Logf("%s: %v and %d messages", name, took, messages)
+			if took != roundTrip || messages != 6 {
+				t.Errorf("%s: want %v and 6 messages", name, roundTrip)
+			}
+		}
+	})
+}
+
+func TestWaitersForSlotsSendFewMessages(t *testing.T) {
+	const slots, waiters, seconds = 50, 200, 6
+	withClients(t, slots+waiters, func(t *testing.T, c *dmutextest.Cluster, clients []*dmutex.Node) {
+		for _, n := range clients {
+			go func() { _, _ = n.Semaphore("db", slots).Lock(t.Context()) }()
+		}
+		time.Sleep(3 * time.Second)
+		rate := messagesDuring(c, func() { time.Sleep(seconds * time.Second) }) / seconds
+		lock, err := clients[0].InspectLock(t.Context(), "db")
+		t.Logf("%d callers wait for %d slots at %d messages a second", lock.Waiting, len(lock.Holders), rate)
+		if err != nil || len(lock.Holders) != slots || lock.Waiting != waiters || rate >= 1000 {
+			t.Errorf("got %v, want %d waiters for %d slots at under 1,000 messages a second", err, waiters, slots)
+		}
+	})
+}
+
+// The time counts from the moment at which the previous leader resigns, so it includes the handoff.
+func TestObserversLearnOfANewLeaderWithinTwoRoundTrips(t *testing.T) {
+	const terms = 4
+	withClients(t, 2+*observers, func(t *testing.T, _ *dmutextest.Cluster, clients []*dmutex.Node) {
+		var mu sync.Mutex
+		learned := make(map[string][]time.Time) // when each observer learned of a label
+		for _, n := range clients[2:] {
+			go func() {
+				for holders := range n.Watch(t.Context(), "leader") {
+					mu.Lock()
+					for _, h := range holders {
+						learned[h.Label] = append(learned[h.Label], time.Now())
+					}
+					mu.Unlock()
+				}
+			}()
+		}
+		leases := make(chan *dmutex.Lease, terms+1)
+		campaign := func(term int) {
+			lease, _ := clients[term%2].Mutex("leader", dmutex.WithLabel(fmt.Sprint(term)), dmutex.WithLongHold()).Lock(t.Context())
+			leases <- lease
+		}
+		campaign(0)
+		for term := 1; term <= terms; term++ {
+			go campaign(term)
+			time.Sleep(time.Second)
+			resigned := time.Now()
+			if err := (<-leases).Unlock(); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(100 * time.Millisecond)
+			mu.Lock()
+			times := learned[fmt.Sprint(term)]
+			mu.Unlock()
+			if len(times) != *observers {
+				t.Fatalf("term %d: %d of %d observers have learned of the leader", term, len(times), *observers)
+			}
+			took := times[len(times)-1].Sub(resigned)
+			if t.Logf("term %d: all %d observers know the leader after %v", term, *observers, took); took > 2*roundTrip {
+				t.Errorf("term %d: want at most %v", term, 2*roundTrip)
+			}
+		}
+	})
+}
