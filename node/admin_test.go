@@ -186,7 +186,7 @@ func TestR36_AdminMessagesChangeNoSession(t *testing.T) {
 	if m.Session != 0 || m.Echo != 0 || m.Vote != VoteNone || m.Round != 3 || m.Report == nil {
 		t.Errorf("want an answer that renews nothing, got %+v", m)
 	}
-	if l := m.Report.List; len(l) != 1 || l[0].Granted.Node != "x" || l[0].Granted.Since != s.n.timing.sessionTimeout/2 {
+	if l := m.Report.List; len(l) != 1 || l[0].Grants[0].Node != "x" || l[0].Grants[0].Since != s.n.timing.sessionTimeout/2 {
 		t.Errorf("want x granted for half a session, got %+v", l)
 	}
 	if lastHeard := s.n.sessions[sessionKey{"x", inc}].lastHeard; lastHeard != ends {

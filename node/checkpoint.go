@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/treequorum/dmutex/node/membership"
@@ -312,7 +313,8 @@ func (mb *member) loadMember(m *savedMember, stopped Instant) {
 				info: callerInfo{g.Label, g.PID, g.Limit}, queuedAt: g.Since,
 				grantState: grantState{number: g.Number, since: g.Since},
 			}
-			s.requests[g.Lock], l.grants = q, append(l.grants, q)
+			i, _ := slices.BinarySearchFunc(l.grants, q, func(a, b *queuedRequest) int { return cmp.Compare(a.number, b.number) })
+			s.requests[g.Lock], l.grants = q, slices.Insert(l.grants, i, q)
 		}
 	}
 }

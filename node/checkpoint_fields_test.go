@@ -40,6 +40,7 @@ func sharedExemptions() []exemption {
 		{derived, "layout.trees request.tree", "They cache trees that are computed from the configurations."},
 		{dropped, "shared.timers timer.seq timer.owner shared.peerTimer highWater.timer lockState.timer request.timer", "The first step sets these timers again. They repeat messages, and no deadline depends on them."},
 		{dropped, "admin.totalLimits admin.sessionlessLimits session.limits", "A restart allows one more burst of admin messages."},
+		{dropped, "observer.watches", "The driver watches again in the next process."},
 		{dropped, "admin.forced admin.forcedNext", "A repeated Force is then answered as if the lease had ended by itself. It cannot end another lease."},
 	}
 }
@@ -67,6 +68,8 @@ func memberExemptions() []exemption {
 	return []exemption{
 		{dropped, "member.queued lockState.queue", "The requesters repeat the requests that were queued (R16)."},
 		{derived, "member.majorityRequests sessionTable.clients", "They count sessions, and are counted again for the saved ones."},
+		{derived, "member.lockNames lockState.inline", "They index and store the saved grants."},
+		{dropped, "watchTable.watched session.watches", "The observers renew their watches (R62)."},
 		{derived, "member.settling", "It is set again from member.settledAt and member.votedAt (R39)."},
 		{raised, "highWater.base", "It rises to the highest accepted token, which is a safe bound for every lock."},
 		{dropped, "highWater.byLock highWater.order", "The raised base covers the token of each lock."},
@@ -85,7 +88,7 @@ func memberExemptions() []exemption {
 func requesterExemptions() []exemption {
 	return []exemption{
 		{raised, "requestTable.counter", "Each restored request draws an ID, and IDs only have to rise (R5)."},
-		{derived, "requestTable.marked requestTable.free request.marked request.index", "They are the bookkeeping of the request table, which is built again."},
+		{derived, "requestTable.localNames requestTable.marked requestTable.free request.marked request.index", "They are the bookkeeping of the request table, which is built again."},
 		{derived, "requestTable.holding requestTable.cached", "They count requests, and are counted again for the saved ones."},
 		{assigned, "requestTable.earliestDeadline", "It is computed again from the saved leases."},
 		{dropped, "requester.drainingSince", "The restart ends the drain (R48)."},
@@ -104,11 +107,14 @@ func requesterExemptions() []exemption {
 		},
 		{
 			dropped, `progress.queued progress.full progress.owner progress.ownerTime progress.ownerInfo progress.ownerHolds
-			progress.ownerSince progress.queuedAt progress.ahead caller.reported`,
+			progress.ownerShares progress.ownerSince progress.queuedAt progress.ahead caller.reported`,
 			"They describe a member's queue, which the next Queued reports again.",
 		},
 		{dropped, "progress.commit tokenCommit.active", "The caller requests its token again, and gets one above request.proposed, which is saved (R27)."},
 		{dropped, "caller.try caller.tryUntil caller.busyAt", "They matter only while a TryLock waits, and such a call fails at the stop."},
+		{dropped, "request.watched progress.announced", "The next Validate reports the watch again, and its reply announces the holder (R63)."},
+		{dropped, "caller.limitReported", "The program that reconnects is warned again."},
+		{derived, "semaphores.waiting caller.semaphore caller.failure", "A waiting call of a semaphore is saved as a caller of the turn, and built again from it."},
 		{dropped, "caller.pending", "A caller that has not been notified of its lease is saved as a waiter."},
 		{assigned, "caller.awaitingClaim", "The program that made the call must reconnect (R49)."},
 	}

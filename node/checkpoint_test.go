@@ -114,6 +114,24 @@ func sampleStates(t *testing.T, visit func(*Node)) {
 
 	visit(withRemovedYield(c.nodes["c"]))
 	sampleChange(t, visit)
+	sampleKinds(t, visit)
+}
+
+// sampleKinds samples the states of a cluster with readers, a full semaphore and observers.
+func sampleKinds(t *testing.T, visit func(*Node)) {
+	t.Helper()
+	c := readyCluster(t, 3, nil)
+	c.watch("c", "L")
+	for _, name := range []string{"a", "b", "a", "b", "c"} {
+		c.lockWith(name, "L", CallOptions{Resumable: true, Shared: name != "c"})
+		c.lockWith(name, "S", CallOptions{Resumable: true, Limit: 2})
+		c.run(oneT / 20)
+		for _, name := range c.names {
+			c.nodes[name].Tick(c.clock(name))
+			c.collect(name)
+			visit(c.nodes[name])
+		}
+	}
 }
 
 // sampleChange samples the states of a cluster with state directories while it adds a member.
@@ -173,7 +191,9 @@ func (a *audit) roundTrip(original *Node) {
 		n.Deadline(n.now, call) // The deadline of a lease is computed on demand.
 	}
 	n.nextTimestamp(n.now) // The logical clock is capped on demand, too (R31).
-	before := a.flatten(survivingPart(n.Clone(mutant.Key{})))
+	reduced := n.Clone(mutant.Key{})
+	reduced.semaphores.suspend()
+	before := a.flatten(survivingPart(reduced))
 	cp := n.Suspend(n.now)
 	a.flatten(cp)
 	if len(cp.Deadlines()) < len(original.requests) {
@@ -256,10 +276,8 @@ func removeUngranted(n *Node) {
 // wait.
 func removeEndingCalls(n *Node) map[string]Timestamp {
 	places := make(map[string]Timestamp)
-	maps.DeleteFunc(n.callers.byID, func(_ CallID, c *caller) bool {
-		return !c.resumable || c.try && (c.local.lease != c || c.pending)
-	})
-	ends := func(c *caller) bool { return c == nil || n.callers.byID[c.id] == nil }
+	ends := func(c *caller) bool { return c == nil || !c.resumable || c.try && (c.local.lease != c || c.pending) }
+	maps.DeleteFunc(n.callers.byID, func(_ CallID, c *caller) bool { return ends(c) })
 	maps.DeleteFunc(n.locals, func(_ string, l *localLock) bool {
 		if l.lease != nil && l.lease.pending {
 			l.queue, l.lease = slices.Insert(l.queue, 0, l.lease), nil

@@ -409,6 +409,7 @@
 //	    - It reports a request as a holder if some member has been told that the request holds.
 //	    - It hides a request that a majority of the members has not granted.
 //	    - Of two requests that conflict, it prefers the one with more grants, then the younger one.
+//	    - It delays its first report by up to T/4 while an answer is missing or a grant has no holder.
 //	    - It reports once that the holders are unknown if fewer than a majority have replied.
 //	R63 Watched holders
 //	    - Grant and Validate report whether the lock is watched.

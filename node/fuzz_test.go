@@ -139,16 +139,38 @@ func fillAlternatives(m *Message) {
 	m.Lease, m.OriginIncarnation = CallID(m.Number), m.Rival
 }
 
+// lockName returns a plain name, an internal name or a malformed one.
+func (h *hostile) lockName() string {
+	share := func(number int) string { return LockName{"L", RoleShare, number}.Encode() }
+	return h.pick("L", "L", "L", "M", "N", "", share(1), share(2), share(0), slotName("L", 2))
+}
+
+// callOptions returns the options of a call of any kind.
+func (h *hostile) callOptions() CallOptions {
+	opt := CallOptions{Try: h.next(4) == 0, Watch: h.next(2) == 0, LongHold: h.next(4) == 0, Resumable: h.call%4 != 0}
+	switch h.next(4) {
+	case 0:
+		opt.Shared = true
+	case 1:
+		opt.Limit = 1 + h.next(3)
+	}
+	return opt
+}
+
 func (h *hostile) message() Message {
 	m := Message{
 		Type: MessageType(h.next(int(maxMessageType) + 1)), From: h.pick("a", "b", "c", "x", "y", h.n.cfg.Name),
 		To: h.n.cfg.Name, FromIncarnation: h.incarnation(), ToIncarnation: h.n.inc, Fingerprint: h.n.fingerprint,
 		Timestamp: Timestamp(h.next(256)), Sent: h.instant(), Echo: h.instant(), Session: uint64(h.next(4)),
-		Vote: Vote(h.next(4)), Lock: h.pick("L", "L", "M", "N", ""), ID: h.id(), RequestTime: Timestamp(h.next(8)),
+		Vote: Vote(h.next(4)), Lock: h.lockName(), ID: h.id(), RequestTime: Timestamp(h.next(8)),
 		Holding: h.next(4) == 0, Number: h.number(), Token: h.number(), HighWater: h.number(), Accepted: h.next(2) == 0,
 		Ahead: uint32(h.next(256)), Owner: "y", OwnerHolds: h.next(2) == 0, State: RequestState(h.next(5)),
 		NeedMajority: h.next(2) == 0, Round: uint64(h.next(3)), Reason: NotReadyReason(h.next(int(maxNotReadyReason) + 1)),
-		Quarantined: h.next(8) == 0,
+		Quarantined: h.next(8) == 0, Watched: h.next(8) == 0, Limit: h.next(3),
+	}
+	if m.Type == MsgWatchReply {
+		grant := GrantReport{WaitReport{Node: "y", ID: m.ID, Shared: m.Holding, Slot: m.Limit}, m.OwnerHolds}
+		m.Report = &Report{List: []LockReport{{Name: m.Lock, Grants: []GrantReport{grant}, Granted: m.Ahead % 3}}}
 	}
 	fillAlternatives(&m)
 	m.Cluster, m.Version = h.n.latest().Cluster, h.n.latest().Version
@@ -201,7 +223,7 @@ func (h *hostile) grantLast() {
 func (h *hostile) someCall() CallID { return CallID(h.next(int(min(h.call, 200)) + 1)) }
 
 func (h *hostile) do() {
-	switch h.next(24) {
+	switch h.next(25) {
 	case 0:
 		h.wait(Duration(h.next(256)) * 5 * Millisecond)
 	case 1:
@@ -209,9 +231,7 @@ func (h *hostile) do() {
 		h.n.Tick(h.now)
 	case 2, 3, 4:
 		h.call++
-		h.n.Lock(h.now, h.call, h.pick("L", "M", "N"), CallOptions{
-			Try: h.next(4) == 0, Watch: h.next(2) == 0, LongHold: h.next(4) == 0, Resumable: h.call%4 != 0,
-		})
+		h.n.Lock(h.now, h.call, h.pick("L", "M", "N"), h.callOptions())
 	case 5:
 		h.n.Unlock(h.now, h.someCall())
 	case 6:
@@ -234,6 +254,12 @@ func (h *hostile) do() {
 		}
 	case 16, 17:
 		h.write()
+	case 18:
+		if lock := h.pick("L", "M"); h.next(4) == 0 {
+			h.n.Unwatch(h.now, lock)
+		} else {
+			h.n.Watch(h.now, lock)
+		}
 	default:
 		h.n.Step(h.now, h.message())
 	}

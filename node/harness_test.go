@@ -344,7 +344,8 @@ func (c *cluster) checkHolders() {
 	if c.lying {
 		return
 	}
-	holders := map[string]string{}
+	type holder struct{ node, name string }
+	holders := map[string]holder{}
 	for _, name := range c.names {
 		n := c.nodes[name]
 		if n == nil {
@@ -354,10 +355,11 @@ func (c *cluster) checkHolders() {
 			if !holds(n, lock, c.clock(name)) {
 				continue
 			}
-			if other := holders[lock]; other != "" {
-				c.tb.Fatalf("I1: at %d lock %q is held by %s and by %s", c.now, lock, other, name)
+			whole := grantedAs(lock)
+			if other, held := holders[whole]; held && (lock == whole || other.name == whole) {
+				c.tb.Fatalf("I1: at %d %s holds %q and %s holds %q", c.now, other.node, other.name, name, lock)
 			}
-			holders[lock] = name
+			holders[whole] = holder{name, lock}
 		}
 	}
 }

@@ -198,7 +198,7 @@ func (mb *member) nextGrant(l *lockState) int {
 			q.session.skipped = true
 		}
 	case len(l.grants) == 0:
-	case l.queue[next].shared:
+	case l.queue[next].shared: // R58
 		mb.countRule(58)
 	case !l.isShared() || !mb.mutants.Has(mutant.LockBesideShare): // R1
 		return -1

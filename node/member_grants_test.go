@@ -74,7 +74,7 @@ func TestR2_NewRequestIsGrantedAtOnceWhenAllWaitersAreSuspected(t *testing.T) {
 	if got := s.n.Status(s.now).Queued; got != 1 {
 		t.Errorf("%d requests are queued, want that of y", got)
 	}
-	if list := s.n.Report(s.now, "L", "").List; len(list) != 1 || list[0].Granted.Node != "" || list[0].Queued != 1 {
+	if list := s.n.Report(s.now, "L", "").List; len(list) != 1 || list[0].Granted != 0 || list[0].Queued != 1 {
 		t.Errorf("the report has %+v, want one lock without a grant and with one waiter", list)
 	}
 	s.one(s.request("z", 1, 30), "z", MsgGrant)

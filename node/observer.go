@@ -23,7 +23,10 @@ type watch struct {
 	began   Instant
 	answers map[string]answer // The keys are member names.
 
-	reported bool          // An EventHolders has been emitted.
+	// Until this time, the first report of holders may wait for more answers. It is zero until a
+	// majority has answered.
+	settleBy Instant
+	known    bool          // The latest EventHolders has reported holders.
 	holders  []WaitReport  // The holders in the latest EventHolders.
 	failure  FailureReason // The failure in the latest EventHolders.
 	succession
@@ -37,9 +40,9 @@ type answer struct {
 	time   Timestamp
 }
 
-// Watch starts to watch a lock. The node emits [EventHolders] as soon as a majority of the members
-// has answered, and again at each change. Watching a lock twice has no further effect. Watch returns
-// false if the node already watches [MaxWatches] other locks. A checkpoint contains no watches.
+// Watch starts to watch a lock. The node emits [EventHolders] once the members have answered, and
+// again at each change. Watching a lock twice has no further effect. Watch returns false if
+// the node already watches [MaxWatches] other locks. A checkpoint contains no watches.
 func (n *Node) Watch(now Instant, lock string) bool {
 	n.settle(now)
 	defer n.settle(now)
@@ -103,8 +106,8 @@ func (o *observer) update(w *watch) {
 	w.answers = answers
 	o.timers.set(w, next)
 	if o.underAny(answered, func(l *layout, up quorum.Set) bool { return up.Len() >= l.majority() }) {
-		o.reportHolders(w, o.holders(w, answered))
-	} else if w.failure == "" && (w.reported || o.now >= w.began.Add(o.timing.retry)) {
+		o.reportHolders(w, answered)
+	} else if w.failure == "" && (w.known || o.now >= w.began.Add(o.timing.retry)) {
 		o.reportNoQuorum(w, answered)
 	}
 }
@@ -120,13 +123,21 @@ func (o *observer) isDue(a *answer) bool {
 }
 
 // reportHolders emits EventHolders if the holders differ from those in the previous event.
-func (o *observer) reportHolders(w *watch, holders []WaitReport) {
+//
+// A holder makes itself known only once its lock is watched. The first report therefore waits until
+// all members that are up have answered and every grant is accounted for (R62).
+func (o *observer) reportHolders(w *watch, answered quorum.Set) {
+	candidates := o.candidates(w, answered)
+	granted := len(candidates)
+	holders := o.holders(w, answered, candidates)
+	w.settleBy = cmp.Or(w.settleBy, o.now.Add(o.timing.retry))
+	settled := min(granted, MaxReportHolders) == len(holders) && o.upSet().Minus(answered).Empty()
 	same := func(a, b WaitReport) bool { return a.sameCaller(&b) }
-	if w.reported && w.failure == "" && slices.EqualFunc(holders, w.holders, same) {
+	if w.known && slices.EqualFunc(holders, w.holders, same) || !w.known && !settled && o.now < w.settleBy {
 		return
 	}
 	o.countRule(62)
-	w.reported, w.holders, w.failure = true, holders, ""
+	w.known, w.holders, w.failure = true, holders, ""
 	o.emit(Event{Type: EventHolders, Lock: w.lock, Holders: holders})
 	if len(holders) > 0 && !o.isVoter { // A voter reports failovers as a member.
 		w.noteHolder(&o.outbox, w.lock, &holders[0])
@@ -135,7 +146,7 @@ func (o *observer) reportHolders(w *watch, holders []WaitReport) {
 
 // reportNoQuorum emits the EventHolders which reports that the holders are unknown.
 func (o *observer) reportNoQuorum(w *watch, answered quorum.Set) {
-	w.reported, w.holders, w.failure = true, nil, FailNoQuorum
+	w.known, w.settleBy, w.failure = false, 0, FailNoQuorum
 	e := Event{Type: EventHolders, Lock: w.lock, Failure: FailNoQuorum}
 	for i := range o.peers {
 		switch p := &o.peers[i]; {
@@ -178,16 +189,16 @@ func (o *observer) candidates(w *watch, answered quorum.Set) []*candidate {
 	return all
 }
 
-// holders returns the requests that hold a lock according to the members' answers (R62). The result
+// holders returns the candidates that hold a lock according to the members' answers (R62). The result
 // is sorted by slot, then by node and request.
-func (o *observer) holders(w *watch, answered quorum.Set) []WaitReport {
+func (o *observer) holders(w *watch, answered quorum.Set, candidates []*candidate) []WaitReport {
 	var complete quorum.Set // The voters that have listed all of their grants.
 	for i := range answered.Intersect(o.latest().members).All() {
 		if r := &w.answers[o.peers[i].name].report.List[0]; int(r.Granted) <= len(r.Grants) {
 			complete = complete.With(i)
 		}
 	}
-	all := slices.DeleteFunc(o.candidates(w, answered), func(c *candidate) bool {
+	all := slices.DeleteFunc(candidates, func(c *candidate) bool {
 		return !c.Holds || complete.Minus(c.granted).Len() >= o.latest().majority()
 	})
 	// While a lock changes hands, members report both holders. The best one of each slot comes first.

@@ -1,0 +1,216 @@
+package node
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func (c *cluster) watch(name, lock string) {
+	c.tb.Helper()
+	c.nodes[name].Watch(c.clock(name), lock)
+	c.collect(name)
+}
+
+// shown returns what each EventHolders of a node has reported: the labels of the holders, or the
+// failure.
+func (c *cluster) shown(name string) []string {
+	var all []string
+	for _, e := range c.events[name] {
+		if e.Type == EventHolders {
+			var labels []string
+			for _, h := range e.Holders {
+				labels = append(labels, h.Label)
+			}
+			all = append(all, string(e.Failure)+strings.Join(labels, "+"))
+		}
+	}
+	return all
+}
+
+func (c *cluster) mustShow(name string, want ...string) {
+	c.tb.Helper()
+	if got := c.shown(name); !slices.Equal(got, want) {
+		c.tb.Fatalf("node %s has shown %q, want %q", name, got, want)
+	}
+}
+
+// watchedCluster returns a cluster in which the client w watches the lock L, and the client x holds
+// it.
+func watchedCluster(t *testing.T, members int) (*cluster, CallID) {
+	t.Helper()
+	c := readyCluster(t, members, nil)
+	for _, name := range []string{"w", "x", "y"} {
+		c.start(name)
+	}
+	c.run(oneT / 10)
+	c.watch("w", "L")
+	c.run(oneT / 10)
+	call := c.lockWith("x", "L", CallOptions{Label: "x"})
+	c.run(oneT / 10)
+	c.mustShow("w", "", "x")
+	return c, call
+}
+
+func TestR63_ObserverLearnsOfAHandoffInTwoRoundTrips(t *testing.T) {
+	for _, members := range []int{3, 7, 15} {
+		c, first := watchedCluster(t, members)
+		c.lockWith("y", "L", CallOptions{Label: "y"})
+		c.run(oneT / 10)
+		c.unlock("x", first)
+		c.run(4 * c.delay)
+		c.mustShow("w", "", "x", "", "y")
+	}
+}
+
+func TestR63_WatchedLockIsNotCached(t *testing.T) {
+	c, call := watchedCluster(t, 3)
+	for range 2 * cacheAfter {
+		c.unlock("x", call)
+		if c.nodes["x"].cached > 0 {
+			t.Fatal("the lock is cached")
+		}
+		call = c.lock("x", "L")
+		c.run(oneT / 100)
+	}
+}
+
+func TestR61_WatchFindsAnEarlierHolder(t *testing.T) {
+	for _, members := range []int{3, 7} {
+		c := readyCluster(t, members, nil)
+		c.lockWith("a", "L", CallOptions{Label: "a"})
+		c.run(oneT / 10)
+		c.watch("c", "L")
+		c.run(4 * c.delay)
+		c.mustShow("c", "a") // The first report must not say that the lock is free.
+	}
+}
+
+func TestR61_LostReleaseIsNoticed(t *testing.T) {
+	c, call := watchedCluster(t, 3)
+	c.filter = func(m *Message) verdict { return when(m.Type == MsgRelease, drop) }
+	c.unlock("x", call)
+	c.run(oneT/4 + 3*c.delay)
+	c.mustShow("w", "", "x", "")
+}
+
+func TestR61_ReportsAreRateLimited(t *testing.T) {
+	c, call := watchedCluster(t, 3)
+	c.reset()
+	for i := range 200 {
+		c.unlock("x", call)
+		call = c.lockWith("x", "L", CallOptions{Label: fmt.Sprint(i)})
+		c.run(10 * Millisecond)
+	}
+	// Each member may send a burst of one second, two seconds' worth of reports, and four replies.
+	if _, sent := c.count(); sent[MsgWatchReply] > 3*(3*updatesPerSecond+5) {
+		t.Errorf("the members sent %d reports in two seconds", sent[MsgWatchReply])
+	}
+	c.run(Second / updatesPerSecond)
+	if got := c.shown("w"); got[len(got)-1] != "199" {
+		t.Errorf("the last holder shown is %q, want 199", got[len(got)-1])
+	}
+}
+
+func TestR61_MembersForgetAWatch(t *testing.T) {
+	c, _ := watchedCluster(t, 3)
+	c.nodes["w"].Unwatch(c.clock("w"), "L")
+	c.run(oneT + oneT/4)
+	if n := c.nodes["a"]; len(n.watchTable.watched) > 0 || len(n.byName["w"][0].watches) > 0 {
+		t.Errorf("member a still serves the watches %q", sortedKeys(n.watchTable.watched))
+	}
+}
+
+func TestR61_EveryVoterReportsAFailover(t *testing.T) {
+	c, _ := watchedCluster(t, 7)
+	c.lockWith("y", "L", CallOptions{Label: "y"})
+	c.crash("x")
+	c.run(2 * oneT)
+	for _, name := range append(letters(7), "w") {
+		var got []string
+		for _, e := range c.events[name] {
+			if e.Type == EventNewHolder {
+				got = append(got, fmt.Sprint(e.Holders[0].Node, e.Holders[1].Node, " ", e.End))
+			}
+		}
+		want := map[bool]string{true: "xy ", false: "xy session_expired"}[name == "w"]
+		if !slices.Equal(got, []string{want}) {
+			t.Errorf("node %s reported %q, want %q", name, got, want)
+		}
+	}
+}
+
+func TestR62_ObserverShowsReadersAndSlots(t *testing.T) {
+	for _, opt := range []CallOptions{{Shared: true}, {Limit: 2}} {
+		c := readyCluster(t, 3, nil)
+		c.watch("c", "L")
+		for _, name := range c.names {
+			opt.Label = "job"
+			c.lockWith(name, "L", opt)
+			c.run(oneT / 10)
+		}
+		want := map[bool]string{true: "job+job+job", false: "job+job"}[opt.Shared]
+		if got := c.shown("c"); got[len(got)-1] != want {
+			t.Errorf("%+v: got %q, want it to end with %q", opt, got, want)
+		}
+	}
+}
+
+func TestR62_ObserverWithoutAMajorityReportsThatOnce(t *testing.T) {
+	c, _ := watchedCluster(t, 3)
+	c.filter = func(m *Message) verdict { return when(m.To == "w" && m.From != "a", drop) }
+	c.run(oneT * 3 / 4)
+	c.mustShow("w", "", "x", "no_quorum")
+	c.run(2 * oneT)
+	c.filter = nil
+	c.run(oneT)
+	c.mustShow("w", "", "x", "no_quorum", "x")
+}
+
+func TestR62_OneLostReplyChangesNothing(t *testing.T) {
+	c, _ := watchedCluster(t, 3)
+	lost := map[string]bool{}
+	c.filter = func(m *Message) verdict {
+		first := m.Type == MsgWatchReply && !lost[m.From]
+		lost[m.From] = lost[m.From] || first
+		return when(first, drop)
+	}
+	c.run(3 * oneT)
+	c.mustShow("w", "", "x")
+}
+
+func TestR62_LateReportDoesNotBringAHolderBack(t *testing.T) {
+	c, call := watchedCluster(t, 3)
+	c.filter = func(m *Message) verdict { return when(m.Type == MsgWatchReply, hold) }
+	c.run(oneT * 2 / 5)
+	c.filter = nil
+	c.unlock("x", call)
+	c.run(oneT / 100)
+	c.free(func(*Message) bool { return true })
+	c.run(oneT / 100)
+	c.mustShow("w", "", "x", "")
+}
+
+func TestR62_StaleGrantOfAMinorityIsHidden(t *testing.T) {
+	c, call := watchedCluster(t, 3)
+	c.filter = func(m *Message) verdict { return when(m.From == "x" && m.To == "c", drop) }
+	c.unlock("x", call)
+	c.run(2 * c.delay)
+	c.mustShow("w", "", "x", "")
+}
+
+func TestR32_WatchesAreLimited(t *testing.T) {
+	s := newMember(t, nil)
+	s.keepAlive("x")
+	for i := range 3 * MaxWatches {
+		lock := fmt.Sprint(i)
+		s.ask("x", Message{Type: MsgWatch, Lock: lock})
+		if got := s.n.Watch(s.now, lock); got != (i < MaxWatches) {
+			t.Fatalf("watch %d: got %v", i+1, got)
+		}
+	}
+	if got := len(s.n.byName["x"][0].watches); got != 2*MaxWatches {
+		t.Errorf("the member serves %d watches of one node, want %d", got, 2*MaxWatches)
+	}
+}

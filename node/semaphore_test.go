@@ -1,0 +1,169 @@
+package node
+
+import (
+	"slices"
+	"testing"
+)
+
+// slotCall is a call of a semaphore.
+type slotCall struct {
+	node string
+	id   CallID
+}
+
+// askSlot starts a call of the semaphore S, and waits until the call has a slot or a place in line.
+func (c *cluster) askSlot(name string, limit int) slotCall {
+	c.tb.Helper()
+	call := c.lockWith(name, "S", CallOptions{Limit: limit, Resumable: true, Watch: true})
+	c.run(oneT / 50)
+	return slotCall{name, call}
+}
+
+// slotsOf returns the slot of each call, or zero for a call that has not acquired one.
+func (c *cluster) slotsOf(calls []slotCall) []int {
+	slots := make([]int, len(calls))
+	for i, call := range calls {
+		if e := c.event(call.node, EventAcquired, call.id); e != nil {
+			slots[i] = max(1, parseName(e.Lock).Number)
+		}
+	}
+	return slots
+}
+
+// fullSemaphore returns a cluster and calls of a semaphore with three slots, of which the first three
+// hold a slot each.
+func fullSemaphore(t *testing.T, waiters ...string) (*cluster, []slotCall) {
+	t.Helper()
+	c := readyCluster(t, 3, nil)
+	c.start("x")
+	c.start("y")
+	var calls []slotCall
+	for _, name := range append([]string{"a", "a", "b"}, waiters...) {
+		calls = append(calls, c.askSlot(name, 3))
+	}
+	want := append(make([]int, len(waiters)), 1, 2, 3)
+	if got := c.slotsOf(calls); !slices.Equal(slices.Sorted(slices.Values(got)), want) || slices.Contains(got[:3], 0) {
+		t.Fatalf("got the slots %v, want one slot for each of the first three calls", got)
+	}
+	return c, calls
+}
+
+func TestR59_WaitersGetWhicheverSlotIsReleasedInOrder(t *testing.T) {
+	c, calls := fullSemaphore(t, "c", "a", "x", "b", "y")
+	for i := range len(calls) - 3 {
+		c.unlock(calls[i].node, calls[i].id)
+		c.run(oneT / 50)
+		if got := c.slotsOf(calls); got[i+3] != got[i] || slices.Max(append(got[i+4:], 0)) != 0 {
+			t.Fatalf("after %d releases the slots are %v, want call %d alone to get slot %d", i+1, got, i+3, got[i])
+		}
+	}
+	for _, call := range calls[len(calls)-3:] {
+		c.unlock(call.node, call.id)
+	}
+	c.run(oneT / 50)
+	for name, n := range c.nodes {
+		if len(n.locks)+len(n.locals) > 0 {
+			t.Errorf("node %s still has the locks %q and the requests %q", name, sortedKeys(n.locks), sortedKeys(n.locals))
+		}
+	}
+}
+
+func TestR59_FreeSlotCostsAsMuchAsAMutex(t *testing.T) {
+	c := readyCluster(t, 3, nil)
+	var took [2]Duration
+	var messages [2]int
+	for i, limit := range []int{0, MaxSlots} {
+		c.reset()
+		call := c.lockWith("a", "S", CallOptions{Limit: limit})
+		took[i] = until(c, "a", EventAcquired, call)
+		c.unlock("a", call)
+		c.run(oneT / 50)
+		messages[i], _ = c.count()
+	}
+	if took[0] != took[1] || messages[0] != messages[1] {
+		t.Errorf("a mutex and a slot take %v ns and %v messages, want equal numbers", took, messages)
+	}
+}
+
+func TestR59_CallThatLosesTheTurnStillGetsASlot(t *testing.T) {
+	c, calls := fullSemaphore(t, "c")
+	turn := c.nodes["c"].semaphores.waiting[calls[3].id].turn.local.req.id
+	c.nodes["c"].Force(c.clock("c"), 1, "S", "c", turn, 0, "operator")
+	c.collect("c")
+	c.unlock("b", calls[2].id)
+	c.run(oneT / 50)
+	c.mustAcquire("c", calls[3].id)
+	if e := c.event("c", EventLost, calls[3].id); e != nil {
+		t.Errorf("the caller was notified of the loss of the turn: %+v", e)
+	}
+}
+
+func TestR59_CallEndsWithOneEvent(t *testing.T) {
+	for want, end := range map[FailureReason]func(*Node, Instant, CallID){
+		FailBusy:   func(n *Node, now Instant, call CallID) { n.Cancel(now, call) },
+		FailClosed: func(n *Node, now Instant, _ CallID) { n.Shutdown(now) },
+	} {
+		c, calls := fullSemaphore(t, "c")
+		c.events["c"] = nil
+		end(c.nodes["c"], c.clock("c"), calls[3].id)
+		c.collect("c")
+		if got := c.events["c"]; len(got) != 1 || got[0].Failure != want || got[0].Lock != "S" || len(c.nodes["c"].locals) > 0 {
+			t.Errorf("got the events %+v, want one failure of S with the reason %q, and no request", got, want)
+		}
+	}
+}
+
+func TestR59_OtherLimitIsReportedOnce(t *testing.T) {
+	c, calls := fullSemaphore(t, "c")
+	calls = append(calls, c.askSlot("b", 2), c.askSlot("c", 0))
+	c.run(2 * oneT)
+	for i, want := range []int{0, 0, 0, 0, 1, 1} {
+		got := 0
+		for _, e := range c.events[calls[i].node] {
+			if e.Type == EventLimitMismatch && e.Call == calls[i].id && e.Wait.Limit == 3 {
+				got++
+			}
+		}
+		if got != want {
+			t.Errorf("call %d got %d warnings, want %d", i, got, want)
+		}
+	}
+}
+
+func TestR50_WaiterOfASemaphoreKeepsItsPlace(t *testing.T) {
+	c, calls := fullSemaphore(t, "a", "c", "b")
+	if !c.resume("c").Claim(c.clock("c"), calls[4].id) {
+		t.Fatal("the waiting call has not survived")
+	}
+	c.collect("c")
+	for _, call := range calls[:2] {
+		c.run(oneT / 50)
+		c.unlock(call.node, call.id)
+	}
+	c.run(oneT / 50)
+	c.mustAcquire("c", calls[4].id)
+	c.mustWait("b", calls[5].id)
+}
+
+func TestR60_ConcurrentTriesFillAllSlots(t *testing.T) {
+	for _, limit := range []int{3, 20} {
+		c := readyCluster(t, 3, nil)
+		var calls []slotCall
+		for i := range 24 {
+			name := c.names[i%3]
+			calls = append(calls, slotCall{name, c.lockWith(name, "S", CallOptions{Limit: limit, Try: true})})
+		}
+		c.run(oneT / 4)
+		acquired := 0
+		for i, slot := range c.slotsOf(calls) {
+			if e := c.event(calls[i].node, EventFailed, calls[i].id); slot != 0 {
+				acquired++
+			} else if e == nil || e.Failure != FailBusy {
+				t.Errorf("limit %d: call %d ended with %+v, want it to find the semaphore busy", limit, i, e)
+			}
+		}
+		if acquired != limit {
+			t.Errorf("%d of 24 calls acquired a slot, want %d", acquired, limit)
+		}
+	}
+}

@@ -1,0 +1,171 @@
+package node
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/treequorum/dmutex/node/value"
+)
+
+// share starts a reader's call, and waits for the replies of the members.
+func (c *cluster) share(name, lock string) CallID {
+	c.tb.Helper()
+	call := c.lockWith(name, lock, CallOptions{Shared: true, Resumable: true})
+	c.run(oneT / 100)
+	return call
+}
+
+func (c *cluster) mustWait(name string, call CallID) {
+	c.tb.Helper()
+	if c.event(name, EventAcquired, call) != nil || c.event(name, EventFailed, call) != nil {
+		c.tb.Fatalf("call %d of node %s does not wait; its events: %+v", call, name, c.events[name])
+	}
+}
+
+// resume restarts a node cleanly and without downtime.
+func (c *cluster) resume(name string) *Node {
+	c.tb.Helper()
+	old := c.nodes[name]
+	cp := old.Suspend(c.clock(name))
+	c.collect(name)
+	n, err := Resume(testConfig(name, c.members), cp, c.clock(name), int64(c.now))
+	if err != nil {
+		c.tb.Fatal(err)
+	}
+	c.nodes[name] = n
+	c.collect(name)
+	return n
+}
+
+func TestR57_ReadersHoldTogether(t *testing.T) {
+	c := readyCluster(t, 3, nil)
+	for _, name := range []string{"a", "a", "b", "c"} {
+		c.mustAcquire(name, c.share(name, "L"))
+	}
+	writer := c.lock("a", "L")
+	c.run(2 * oneT)
+	c.mustWait("a", writer)
+}
+
+func TestR57_ShareHasTheTreeOfItsLock(t *testing.T) {
+	c := readyCluster(t, 7, func(cfg *Config) { cfg.NoRotation = false })
+	for i := range 10 {
+		lock := fmt.Sprint("L", i)
+		c.lockWith("a", lock, CallOptions{Shared: true})
+		want, _ := c.nodes["a"].Tree(lock)
+		if got := c.nodes["a"].locals[LockName{lock, RoleShare, 1}.Encode()].req.tree; got.Root() != want.Root() {
+			t.Errorf("the share of %s has the root %d, want %d", lock, got.Root(), want.Root())
+		}
+	}
+}
+
+func TestR57_OnlyAnExclusiveLeaseHasAValue(t *testing.T) {
+	c := readyCluster(t, 3, nil)
+	reader, slot := c.share("a", "L"), c.lockWith("a", "S", CallOptions{Limit: 1})
+	if got := c.token("a", reader, oneT/4); got != 0 {
+		t.Errorf("a reader got the token %d", got)
+	}
+	c.mustAcquire("a", slot)
+	for _, call := range []CallID{reader, slot} {
+		values := c.nodes["a"].Values()
+		if values.Read(c.clock("a"), call, value.SpaceUser) || values.Write(c.clock("a"), call, value.SpaceUser, value.Value{}) {
+			t.Errorf("call %d may use the value", call)
+		}
+	}
+}
+
+func TestR58_ReadersAndWritersAreServedInOrder(t *testing.T) {
+	c := readyCluster(t, 3, nil)
+	first := c.share("a", "L")
+	writer := c.lock("b", "L")
+	c.run(oneT / 100)
+	second, third := c.share("a", "L"), c.share("c", "L")
+	c.mustWait("a", second)
+	c.unlock("a", first)
+	c.run(oneT / 100)
+	c.mustAcquire("b", writer)
+	c.mustWait("c", third)
+	c.unlock("b", writer)
+	c.run(oneT / 100)
+	c.mustAcquire("a", second)
+	c.mustAcquire("c", third)
+}
+
+func TestR58_ReadersPassAWriterThatIsGone(t *testing.T) {
+	for name, c2 := range map[string]struct {
+		leave func(c *cluster, call CallID)
+		limit Duration
+	}{
+		"canceled": {func(c *cluster, call CallID) { c.nodes["x"].Cancel(c.clock("x"), call); c.collect("x") }, 5 * Millisecond},
+		"crashed":  {func(c *cluster, _ CallID) { c.crash("x") }, oneT / 2},
+	} {
+		c := readyCluster(t, 3, nil)
+		c.start("x")
+		c.share("a", "L")
+		writer := c.lock("x", "L")
+		c.run(oneT / 100)
+		reader := c.share("b", "L")
+		c.mustWait("b", reader)
+		c2.leave(c, writer)
+		if took := until(c, "b", EventAcquired, reader); took > c2.limit {
+			t.Errorf("%s writer: the reader waited for %d ms, want at most %d", name, took/Millisecond, c2.limit/Millisecond)
+		}
+	}
+}
+
+func TestR6_WriterInquiresOfEachLaterShare(t *testing.T) {
+	s := newMember(t, nil)
+	for i, name := range []string{"x", "y", "z"} {
+		s.ask(name, Message{
+			Type: MsgRequest, Lock: LockName{"L", RoleShare, 1}.Encode(), ID: RequestID{s.inc(name), 1},
+			RequestTime: Timestamp(10 + 20*i),
+		})
+	}
+	out := s.request("w", 1, 20)
+	s.none(out, "x", MsgInquire)
+	s.one(out, "y", MsgInquire)
+	s.one(out, "z", MsgInquire)
+}
+
+func TestR32_SharesOfOneNodeAreLimited(t *testing.T) {
+	n := newClient(t, 3, nil).n
+	for call := range CallID(MaxShares + 1) {
+		n.Lock(n.now, call+1, "L", CallOptions{Shared: true})
+	}
+	events := n.TakeOutput().Events
+	if len(events) != 1 || events[0].Call != MaxShares+1 || events[0].Failure != FailOverloaded {
+		t.Errorf("got the events %+v, want only the last call to fail as overloaded", events)
+	}
+}
+
+func TestR47_SharesSurviveARestart(t *testing.T) {
+	c := readyCluster(t, 3, nil)
+	readers := []CallID{c.share("b", "L"), c.share("b", "L")}
+	c.share("a", "L")
+	n := c.resume("b")
+	for _, call := range readers {
+		if !n.Claim(c.clock("b"), call) {
+			t.Fatalf("call %d has not survived", call)
+		}
+		c.collect("b")
+	}
+	writer := c.lock("c", "L")
+	c.run(3 * oneT)
+	c.mustWait("c", writer)
+	if got := n.Report(c.clock("b"), "L", "").List; len(got) != 3 || got[0].Granted != 3 || got[2].State != StateHolding {
+		t.Errorf("got the report %+v, want three grants and two shares that hold", got)
+	}
+}
+
+func TestR35_ForceEndsOneReader(t *testing.T) {
+	c := readyCluster(t, 3, nil)
+	readers := []CallID{c.share("a", "L"), c.share("a", "L")}
+	c.nodes["c"].Force(c.clock("c"), 1, "L", "a", c.event("a", EventAcquired, readers[1]).ID, 0, "operator")
+	c.collect("c")
+	c.run(oneT / 100)
+	lost := slices.DeleteFunc(slices.Clone(readers), func(call CallID) bool { return c.event("a", EventLost, call) == nil })
+	if !slices.Equal(lost, readers[1:]) {
+		t.Errorf("the calls %v are lost, want %v", lost, readers[1:])
+	}
+}
