@@ -121,7 +121,7 @@ func sampleStates(t *testing.T, visit func(*Node)) {
 func sampleKinds(t *testing.T, visit func(*Node)) {
 	t.Helper()
 	c := readyCluster(t, 3, nil)
-	c.watch("c", "L")
+	c.watch("a", "L")
 	for _, name := range []string{"a", "b", "a", "b", "c"} {
 		c.lockWith(name, "L", CallOptions{Resumable: true, Shared: name != "c"})
 		c.lockWith(name, "S", CallOptions{Resumable: true, Limit: 2})
