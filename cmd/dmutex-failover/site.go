@@ -16,7 +16,7 @@ type site struct {
 	node    *dmutex.Node
 	log     *slog.Logger
 	metrics exporter
-	// Signals that some site has changed its vote, or that this site has changed a record.
+	// Signals that some site has a new vote, or that this site has changed a record.
 	recount chan struct{}
 }
 
@@ -34,11 +34,11 @@ func (st *site) run(ctx context.Context) {
 		for _, addr := range s.all() {
 			wg.Go(func() { st.checkLoop(ctx, s, addr) })
 		}
-		wg.Go(func() { st.watchLoop(ctx, s) })
 		counted := make(chan votes, 1)
 		counts = append(counts, counted)
 		wg.Go(func() { st.reconcileLoop(ctx, s, counted) })
 	}
+	wg.Go(func() { st.watchLoop(ctx) })
 	st.countLoop(ctx, counts)
 	wg.Wait()
 }

@@ -11,6 +11,13 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 )
 
+const (
+	// pollInterval is how often a site counts the votes if no new vote is announced.
+	pollInterval = time.Second
+	// votesLock is the shared lock through which the sites announce their new votes.
+	votesLock = "votes"
+)
+
 // verdict is the result of checking a server.
 //
 // A site publishes its verdict, which is called voting, by holding the lock
@@ -47,7 +54,7 @@ func (st *site) checkLoop(ctx context.Context, s *service, addr netip.Addr) {
 		}
 		if streak++; streak == needed[seen] {
 			st.log.Info("votes "+string(seen), "service", s.Name, "address", addr, "check", why)
-			withdraw = st.vote(ctx, s, ballot(seen, s, addr), why)
+			withdraw = st.vote(ctx, ballot(seen, s, addr), why)
 		}
 		if seen == unknown && streak == 1 && ctx.Err() == nil {
 			st.log.Warn("abstains", "service", s.Name, "address", addr, "error", why,
@@ -63,16 +70,13 @@ func (st *site) checkLoop(ctx context.Context, s *service, addr netip.Addr) {
 // vote publishes a check result to the other sites by holding the lock ballot/SITE in the
 // background. It acquires the lock again after a loss. The returned function withdraws the result
 // by releasing the lock.
-func (st *site) vote(ctx context.Context, s *service, ballot, why string) (withdraw func()) {
+func (st *site) vote(ctx context.Context, ballot, why string) (withdraw func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	// A label must not contain control characters, and ASCII can be truncated at any byte.
 	label := strings.Trim(strconv.QuoteToASCII(why), `"`)
 	hold := func(ctx context.Context) error {
 		st.requestCount()
-		// The vote also counts without this announcement, but only at the other sites' next poll.
-		if reader, err := st.node.Mutex(s.votesLock(), dmutex.Shared()).Lock(ctx); err == nil {
-			defer func() { _ = reader.Unlock() }()
-		}
+		st.announce(ctx)
 		<-ctx.Done()
 		return ctx.Err()
 	}
@@ -89,15 +93,20 @@ func (st *site) vote(ctx context.Context, s *service, ballot, why string) (withd
 	}
 }
 
-// votesLock returns the name of a lock that each vote about the service holds as a reader. Its
-// holders therefore change whenever the votes do, and a site needs only one watch for each service.
-func (s *service) votesLock() string { return "votes/" + s.Name }
+// announce makes the other sites count a new vote at once. It holds votesLock as a reader until
+// their next poll would have found the vote anyway.
+func (st *site) announce(ctx context.Context) {
+	// Ignore the error: without the announcement, the vote only counts a little later.
+	_ = st.node.Do(ctx, votesLock, func(ctx context.Context) error {
+		wait(ctx, time.After(pollInterval))
+		return nil
+	}, dmutex.Shared())
+}
 
-// watchLoop requests a count whenever a vote about the service begins or ends, until ctx ends. It
-// does not count the holders that Watch yields, because those include dead sites for a while.
-func (st *site) watchLoop(ctx context.Context, s *service) {
-	// Ignore the errors: countLoop still counts once a second, and the node logs missing members.
-	for range st.node.Watch(ctx, s.votesLock()) {
+// watchLoop requests a count whenever the readers of votesLock change, until ctx ends.
+func (st *site) watchLoop(ctx context.Context) {
+	// Ignore the errors: countLoop still polls, and the node logs the missing members.
+	for range st.node.Watch(ctx, votesLock) {
 		st.requestCount()
 	}
 }
@@ -129,7 +138,7 @@ func (st *site) count(ctx context.Context) (votes, error) {
 // Each channel holds only the latest count. The channels are closed when ctx ends.
 func (st *site) countLoop(ctx context.Context, counts []chan votes) {
 	for ctx.Err() == nil {
-		next := time.After(time.Second)
+		next := time.After(pollInterval)
 		// Ignore the error: without the sites' check results no record changes, and the node logs
 		// the missing members.
 		all, _ := st.count(ctx)
