@@ -33,6 +33,8 @@ moves and partitions the agents. The seed determines the schedule. chaos require
 A checker outside the cluster passes the run if all of the following hold:
   - No lock ever had two holders, and fencing tokens increased.
   - With --values, the history of each counter was linearizable, so no acknowledged write was lost.
+  - With --mixed, no reader overlapped a writer, the semaphore kept its limit, and after the last
+    fault every kind of call succeeded and every observer found the holder.
   - A lock was held in 90 % of the seconds in which a majority was connected.
   - Every worker acquired a lock soon after the last fault.
   - The longest-running agent used about the same resources as after a restart.
@@ -49,6 +51,7 @@ type chaosCommand struct {
 	options chaos.Options
 	nodes   int
 	faults  string
+	mixed   bool
 	plain   bool
 	netns   bool
 	json    bool
@@ -96,6 +99,7 @@ func (c *chaosCommand) addFlags(flags *pflag.FlagSet) {
 	flags.IntVar(&c.options.Locks, "locks", chaos.DefaultLocks, "number of locks for which the workers compete")
 	flags.BoolVar(&c.options.Cached, "cached", false, "add a lock that one worker acquires constantly, so that its agent caches it")
 	flags.BoolVar(&c.options.Values, "values", false, "add workers that increment counters in the values of locks by compare-and-swap")
+	flags.BoolVar(&c.mixed, "mixed", false, "add readers, writers, a semaphore, calls for several locks, and observers")
 	flags.BoolVar(&c.netns, "netns", false, "run each agent in a network namespace and partition them in the kernel (needs root, ip and nft)")
 	flags.BoolVar(&c.json, "json", false, "print only the report, as one JSON object")
 	flags.BoolVar(&c.plan, "plan", false, "print the fault schedule as one JSON object, and exit")
@@ -217,6 +221,9 @@ func (c *chaosCommand) injectFaults(ctx context.Context) (report *chaos.Report, 
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
+	if c.mixed {
+		c.options.Agent = f.Client
+	}
 	return chaos.Run(ctx, f, c.options)
 }
 

@@ -33,6 +33,7 @@ type Report struct {
 	Reused uint64 `json:"reused,omitempty"` // The number of leases that came from a cached lock.
 
 	Values       Values       `json:"values,omitzero"`
+	Mixed        Mixed        `json:"mixed,omitzero"`
 	Availability Availability `json:"availability,omitzero"` // Demo does not check availability.
 	Healing      Healing      `json:"healing"`
 	Leaks        Leaks        `json:"leaks,omitzero"` // Demo does not check for leaks.
@@ -131,6 +132,10 @@ func (r *Report) Text() string {
 	if v := r.Values; v.Counters > 0 {
 		row("values", "%d swaps acknowledged, %d with an unknown outcome, %d reads; the %d counters add up to %d",
 			v.Swaps, v.Unknown, v.Reads, v.Counters, v.Sum)
+	}
+	if x := r.Mixed; x.Changes > 0 {
+		row("other kinds", "%d readers, up to %d at once; %d writers; %d slots, up to %d at once; %d pairs of locks; %d results of watches",
+			x.Readers, x.MostReaders, x.Writers, x.Slots, x.MostSlots, x.Sets, x.Changes)
 	}
 	a := r.Availability
 	row("availability", "%.1f %%: a connected majority existed in %d of %d seconds; a lock was held in %d of them, and acquired in %d",

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
@@ -47,6 +48,9 @@ type Options struct {
 	// Values adds one worker on each node that increments counters in the values of further locks.
 	// The history of each counter must be linearizable.
 	Values bool
+	// Agent returns the client of a node's agent. If it is not nil, each node gets two further
+	// workers, which use shared locks, a semaphore and LockAll, and an observer.
+	Agent func(node string) *client.Client
 	// Log receives one line for each event, with the time since the start of the fault phase. Calls
 	// never overlap. It may be nil.
 	Log func(at time.Duration, text string)
@@ -88,12 +92,19 @@ func Run(ctx context.Context, target Target, o Options) (*Report, error) {
 		locks = append(locks, fmt.Sprintf("chaos-%d", i+1))
 	}
 	r := newRun(target, o, plan, locks)
+	stopObservers := r.mixed.startObservers(ctx)
+	defer stopObservers()
 	report, err := r.execute(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if r.checkAvailability(report); r.Values {
 		r.counters.check(ctx, report)
+	}
+	if r.Agent != nil {
+		r.mixed.checkRecovery(ctx, report)
+		stopObservers()
+		r.mixed.check(report)
 	}
 	if r.checkLeaks(ctx, report); ctx.Err() != nil {
 		return nil, ErrInterrupted
@@ -110,6 +121,7 @@ type run struct {
 	locks    []string
 	workers  []*worker
 	counters counters
+	mixed    mixed
 	injector *injector
 	// pace is how long workers hold each lock while faults are injected. If it is zero, the lengths
 	// are random and workers sometimes cancel their calls.
@@ -141,6 +153,7 @@ func newRun(target Target, o Options, plan *Plan, locks []string) *run {
 	}
 	r.narrator = faultLog{r}
 	r.counters = counters{run: r, history: make(map[string][]operation)}
+	r.mixed = mixed{run: r, leases: make(map[string][]mixedLease), shown: make(map[string]string)}
 	for _, lock := range locks {
 		r.checkers[lock] = &checker{onEnd: func(in interval) {
 			r.service.record(in.entered, in.ended)
@@ -210,6 +223,10 @@ func (r *run) runWorkload(ctx context.Context) Healing {
 		if r.Values {
 			random := rand.New(rand.NewPCG(r.Seed, uint64(len(r.workers)+i)+1))
 			workers.Go(func() { r.counters.work(ctx, node, random) })
+		}
+		for j := 1; j <= 2 && r.Agent != nil; j++ {
+			random := rand.New(rand.NewPCG(r.Seed, uint64(len(r.workers)+j*len(r.plan.Nodes)+i)+1))
+			workers.Go(func() { r.mixed.work(ctx, node, random) })
 		}
 	}
 	if r.injector.play(ctx); ctx.Err() != nil {
