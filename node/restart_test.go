@@ -205,7 +205,9 @@ func resumeFile(text []byte) (*Node, error) {
 	if err := json.Unmarshal(text, &cp); err != nil {
 		return nil, err
 	}
-	return Resume(testConfig("b", letters(3)), &cp, max(cp.Stopped, 1), 0)
+	cfg := testConfig("b", letters(3))
+	cp.Fingerprint = cfg.fingerprint() // It depends on the protocol version, and the format does not.
+	return Resume(cfg, &cp, max(cp.Stopped, 1), 0)
 }
 
 // The file pins the checkpoint format of version 1. Never regenerate it.
