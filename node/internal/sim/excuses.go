@@ -20,7 +20,7 @@ type Page string
 
 const (
 	guarantees Page = "GUARANTEES.md" // This page admits the exceptions to safety.
-	limits     Page = "LIMITS.md"     // This page admits the limits of liveness and of the tests.
+	limits     Page = "LIMITS.md"     // This page admits the limits of liveness, of fixed lists and of the tests.
 )
 
 // Excuse identifies a situation that a checker tolerates. A checker may tolerate a situation only
@@ -94,7 +94,7 @@ func safetyExcuses() []Exception {
 // fixedListExcuses returns the excuses that never apply to a node with a state directory.
 func fixedListExcuses() []Exception {
 	return []Exception{{
-		guarantees, "forgotten-tokens",
+		limits, "forgotten-tokens",
 		"With a fixed list, a token is lower than an earlier one while wall clocks are wrong, after a " +
 			"majority lost its state.",
 		"When a majority forgets the tokens at the same time, tokens continue from the members' wall " +
@@ -105,32 +105,32 @@ func fixedListExcuses() []Exception {
 			"that starts without a checkpoint. The checker `tokens` covers such restarts.",
 		"They keep tokens in memory.",
 	}, {
-		guarantees, "missing-token",
+		limits, "missing-token",
 		"With a fixed list, a holder gets no token while some members are down or partitioned.",
 		"A majority is not always enough for a token, because a restarted member must first recover the " +
 			"tokens from the others.",
 	}, {
-		guarantees, "duplicate-holders",
+		limits, "duplicate-holders",
 		"With a fixed list, two nodes hold a lock while a member runs twice, or within two lease TTLs " +
 			"afterwards, and no other member has granted both.",
 		"A second process under a member's name can cause two holders.",
 	}, {
-		guarantees, "duplicate-tokens",
+		limits, "duplicate-tokens",
 		"With a fixed list, a token is not higher than that of a lease from before or during the time in " +
 			"which a member ran twice.",
 		"It can also cause a falling token.",
 	}, {
-		guarantees, "duplicate-loss",
+		limits, "duplicate-loss",
 		"A process without a directory that stops because of a duplicate reports its leases as lost " +
 			"before their deadlines. It must not release them.",
 		"The process that stops loses its leases at once.",
 	}, {
-		guarantees, "mixed-duplicates",
+		limits, "mixed-duplicates",
 		"With a fixed list, the check against the specification ends when a lease combines the grant of " +
 			"one process with the vote of another process under the same name. The other checkers continue.",
 		"A second process under a member's name can cause two holders.",
 	}, {
-		guarantees, "standalone",
+		limits, "standalone",
 		"The check against the specification treats each process of a standalone node without a state " +
 			"directory as a new cluster.",
 		"A standalone node without a state directory has no startup wait, because its leases end with its process.",
@@ -232,15 +232,15 @@ func safetyRestraints() []Exception {
 			"node cover wrong messages.",
 		"Nodes trust each other, so a malicious node can break every guarantee.",
 	}, {
-		guarantees, "fixed lists",
+		limits, "fixed lists",
 		"Members without directories never get another list or another lease TTL.",
 		"Stop all members before you change the list, `ttl` or `max-clock-drift`.",
 	}, {
-		guarantees, "lone duplicate",
+		limits, "lone duplicate",
 		"The only member of a fixed list never runs twice, and neither does a standalone node.",
 		"One of the two processes stops only when other members see both.",
 	}, {
-		guarantees, "standalone holders",
+		limits, "standalone holders",
 		"No lease outlives the process of a standalone node without a state directory.",
 		"A standalone node without a state directory has no startup wait, because its leases end with its process.",
 	}}
