@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"net"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -178,6 +179,7 @@ func TestExpiredCertificateClosesConnection(t *testing.T) {
 }
 
 func TestBothEndsReportMismatch(t *testing.T) {
+	this, next := strconv.Itoa(node.ProtocolVersion), strconv.Itoa(node.ProtocolVersion+1)
 	cases := map[string]struct {
 		kind   MismatchKind
 		change func(f *tcpFabric, b *TCP)
@@ -185,7 +187,7 @@ func TestBothEndsReportMismatch(t *testing.T) {
 		other  [2]string
 	}{
 		"cluster": {MismatchCluster, func(_ *tcpFabric, b *TCP) { b.own.cluster = "prod" }, [2]string{"test", "prod"}, [2]string{"prod", "test"}},
-		"version": {MismatchVersion, func(_ *tcpFabric, b *TCP) { b.own.version = 3 }, [2]string{"2", "3"}, [2]string{"3", "2"}},
+		"version": {MismatchVersion, func(_ *tcpFabric, b *TCP) { b.own.version++ }, [2]string{this, next}, [2]string{next, this}},
 		"name":    {MismatchName, func(f *tcpFabric, _ *TCP) { f.list("c", f.addrs["b"]) }, [2]string{"c", "b"}, [2]string{"b", "c"}},
 	}
 	for name, c := range cases {
