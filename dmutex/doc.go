@@ -45,7 +45,8 @@
 //
 // # Kinds of locks
 //
-// Every kind is acquired by name, and returns the same [Lease]. The linked entries show how to use them.
+// Every kind is acquired by name, and returns the same [Lease]. The linked entries show how to use
+// them.
 //
 //   - A mutex has one holder: [Node.Do], [Node.Mutex].
 //   - A read/write lock has one writer or any number of readers. A reader passes the option

@@ -25,8 +25,8 @@ const callbackTimeout = time.Second
 // EventKind is the kind of an [Event]. Later versions may add kinds.
 type EventKind string
 
-// Events about the Lock calls and leases of this node. They all set Lock. The events of a reader set
-// Shared, and the events about the lease of a semaphore set Slot.
+// Events about the Lock calls and leases of this node. They all set Lock. The events of a reader
+// set Shared, and the events about the lease of a semaphore set Slot.
 const (
 	// EventAcquired reports a new lease. It sets RequestID, LeaseID, Label and Waited.
 	EventAcquired EventKind = "acquired"
@@ -54,8 +54,8 @@ const (
 
 // EventNewHolder reports that the exclusive holder of a watched lock has changed; see [Node.Watch].
 // Every voter emits it while any node watches the lock, and so does a client that watches the lock.
-// It sets Lock and Previous. Node, RequestID and Label describe the new holder. On a voter, Reason is
-// how the previous grant ended there, in the words of [EventEnded].
+// It sets Lock and Previous. Node, RequestID and Label describe the new holder. On a voter, Reason
+// is how the previous grant ended there, in the words of [EventEnded].
 const EventNewHolder EventKind = "new_holder"
 
 // Events about the members, as this node sees them. They all set Node.

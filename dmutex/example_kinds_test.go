@@ -8,8 +8,8 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 )
 
-// A leader election. Each candidate calls Do with its address as the label, and calls it again if it
-// wants to lead again after a loss. Followers watch the lock, usually on other nodes.
+// A leader election. Each candidate calls Do with its address as the label, and calls it again if
+// it wants to lead again after a loss. Followers watch the lock, usually on other nodes.
 func ExampleNode_Watch() {
 	ctx, n := context.Background(), startStandalone()
 	defer n.Close(ctx)
@@ -43,8 +43,8 @@ func ExampleNode_Semaphore() {
 	// Output: true true true true true true true true true true
 }
 
-// A transfer needs the locks of both accounts. A transfer in the opposite direction at the same time
-// causes no deadlock.
+// A transfer needs the locks of both accounts. A transfer in the opposite direction at the same
+// time causes no deadlock.
 func ExampleLockAll() {
 	ctx, n := context.Background(), startStandalone()
 	defer n.Close(ctx)

@@ -16,9 +16,9 @@ import (
 //
 // The leaseID selects the lease; take it from an inspection. If that lease has already ended, its
 // successor is not affected. If leaseID is empty, ForceUnlock inspects the lock and ends the lease
-// that it finds. If it finds several readers or several holders of a semaphore, it ends none of them
-// and returns [ErrInvalidUse]. The who argument identifies the operator and the motive in 1 to 128
-// bytes, and is passed to the holder.
+// that it finds. If it finds several readers or several holders of a semaphore, it ends none of
+// them and returns [ErrInvalidUse]. The who argument identifies the operator and the motive in 1 to
+// 128 bytes, and is passed to the holder.
 //
 // ForceUnlock blocks until the holder's node has confirmed, or until ctx ends. Repeating a recent
 // successful call with the same leaseID succeeds again, so it is safe to retry.

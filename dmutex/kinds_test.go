@@ -15,8 +15,8 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// wantLock checks the holders and the waiters of a lock in both kinds of inspection, on a member and
-// on a client.
+// wantLock checks the holders and the waiters of a lock in both kinds of inspection, on a member
+// and on a client.
 func (s *site) wantLock(name, holders, waiters string) {
 	s.t.Helper()
 	for _, from := range letters("cy") {

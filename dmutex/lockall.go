@@ -8,8 +8,8 @@ import (
 	"slices"
 )
 
-// Leases are the leases that one call of [LockAll] or [TryLockAll] has acquired, in the order of the
-// call's arguments. The methods are safe for concurrent use.
+// Leases are the leases that one call of [LockAll] or [TryLockAll] has acquired, in the order of
+// the call's arguments. The methods are safe for concurrent use.
 //
 // Each element is an ordinary lease of one name. An exclusive lease has its own fencing token and
 // its own [Value]. The updates of two values are not atomic: a crash can happen between them.
@@ -26,12 +26,12 @@ type Leases []*Lease
 //	return transfer(held.Context(), from, to) // The context ends if either lock is lost.
 //
 // LockAll acquires the locks one by one in the order of their names, whatever the order of the
-// arguments. Calls of LockAll therefore never deadlock with each other, as nested calls of [Node.Do]
-// can. While LockAll waits for a lock, it holds the earlier ones. If it loses one of them, it
-// releases the others and starts again.
+// arguments. Calls of LockAll therefore never deadlock with each other, as nested calls of
+// [Node.Do] can. While LockAll waits for a lock, it holds the earlier ones. If it loses one of
+// them, it releases the others and starts again.
 //
-// Each lock keeps its options, so some locks may be [Shared]. [WithMaxWait] limits each wait for its
-// own lock, so use ctx to limit the whole call. [WithMaxHold] counts from when LockAll returns.
+// Each lock keeps its options, so some locks may be [Shared]. [WithMaxWait] limits each wait for
+// its own lock, so use ctx to limit the whole call. [WithMaxHold] counts from when LockAll returns.
 //
 // LockAll returns [ErrInvalidUse] if it is given no lock, or the same name twice. Its other errors
 // are those of [Mutex.Lock]. After any error, none of the locks is held.
@@ -39,8 +39,8 @@ func LockAll(ctx context.Context, mutexes ...*Mutex) (Leases, error) {
 	return lockAll(ctx, mutexes, (*Mutex).Lock)
 }
 
-// TryLockAll is like [LockAll], but uses [Mutex.TryLock]. If a lock is busy, TryLockAll releases the
-// locks that it has acquired, and returns a [BusyError] that names the busy lock.
+// TryLockAll is like [LockAll], but uses [Mutex.TryLock]. If a lock is busy, TryLockAll releases
+// the locks that it has acquired, and returns a [BusyError] that names the busy lock.
 func TryLockAll(ctx context.Context, mutexes ...*Mutex) (Leases, error) {
 	return lockAll(ctx, mutexes, (*Mutex).TryLock)
 }

@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// nestedWaitTTLs is the number of lease TTLs after which a wait under another lock causes a warning.
-// It is well above the time for which a crashed holder blocks a lock.
+// nestedWaitTTLs is the number of lease TTLs after which a wait under another lock causes a
+// warning. It is well above the time for which a crashed holder blocks a lock.
 const nestedWaitTTLs = 3
 
 // enclosingLeases returns the leases that are still held and to which ctx belongs, innermost first.
@@ -55,7 +55,8 @@ func (m *Mutex) warnOfNestedWait(held []*leaseState, waited time.Duration) {
 	if len(held) == 0 {
 		return
 	}
-	advice := "if another caller acquires these locks in the opposite order, both wait forever; acquire them together with dmutex.LockAll"
+	advice := "if another caller acquires these locks in the opposite order, both wait forever; " +
+		"acquire them in the same order everywhere, as dmutex.LockAll does"
 	if held[0].name == m.name {
 		advice = "if the callers ahead wait for the first lease to end, all wait forever; do not acquire a lock again while holding it"
 	}

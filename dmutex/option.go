@@ -41,8 +41,8 @@ type lockOptions struct {
 	ticket string
 }
 
-// Shared makes the caller a reader. Any number of readers can hold a lock at the same time. A caller
-// without this option is a writer, and excludes all readers and all other writers:
+// Shared makes the caller a reader. Any number of readers can hold a lock at the same time. A
+// caller without this option is a writer, and excludes all readers and all other writers:
 //
 //	err = node.Do(ctx, "config", read, dmutex.Shared()) // a reader
 //	err = node.Do(ctx, "config", write)                 // a writer

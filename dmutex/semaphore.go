@@ -10,9 +10,9 @@ import (
 // MaxLimit is the largest limit of a [Semaphore].
 const MaxLimit = node.MaxSlots
 
-// Semaphore is a handle for a named lock that a limited number of callers in the cluster can hold at
-// the same time. Each holder has one of the semaphore's slots; see [Lease.Slot]. A Semaphore is safe
-// for concurrent use, and each call of Lock acquires another slot.
+// Semaphore is a handle for a named lock that a limited number of callers in the cluster can hold
+// at the same time. Each holder has one of the semaphore's slots; see [Lease.Slot]. A Semaphore is
+// safe for concurrent use, and each call of Lock acquires another slot.
 //
 //	lease, err := node.Semaphore("db", 3).Lock(ctx)
 //	if err != nil {
@@ -25,9 +25,9 @@ const MaxLimit = node.MaxSlots
 // comparable. The lease of a slot has no [Value].
 type Semaphore struct{ mutex *Mutex }
 
-// Semaphore returns a handle for the named semaphore, which admits limit holders at a time. The name
-// and the options are those of [Node.Mutex]. If limit is not between 1 and [MaxLimit], or if the
-// options include [Shared], Lock and TryLock return [ErrInvalidUse].
+// Semaphore returns a handle for the named semaphore, which admits limit holders at a time. The
+// name and the options are those of [Node.Mutex]. If limit is not between 1 and [MaxLimit], or if
+// the options include [Shared], Lock and TryLock return [ErrInvalidUse].
 //
 // The cluster does not store the limit, so all callers should pass the same one. If their limits
 // differ, the number of holders never exceeds the highest limit, and a node logs a warning when one
@@ -41,18 +41,18 @@ func (n *Node) Semaphore(name string, limit int, opts ...Option) *Semaphore {
 
 // Lock blocks until it has acquired a slot or ctx ends. The caller must call [Lease.Unlock].
 //
-// Lock first requests one slot at random, which takes one round trip if that slot is free. Otherwise
-// the caller joins a queue. The queue serves callers in the order that [Mutex.Lock] describes, and
-// admits about one caller in two round trips. A semaphore therefore suits jobs and pools, but not
-// the limiting of a high rate of requests.
+// Lock first requests one slot at random, which takes one round trip if that slot is free.
+// Otherwise the caller joins a queue. The queue serves callers in the order that [Mutex.Lock]
+// describes, and admits about one caller in two round trips. A semaphore therefore suits jobs and
+// pools, but not the limiting of a high rate of requests.
 //
 // The errors are those of Mutex.Lock. Lock returns [ErrDeadlock] only if the leases to which ctx
 // belongs hold all slots.
 func (s *Semaphore) Lock(ctx context.Context) (*Lease, error) { return s.mutex.Lock(ctx) }
 
-// TryLock acquires a slot only if one is free, and otherwise returns a [BusyError]. It does not join
-// the queue. It tries 1, 3, 7 and more slots in turn, and each attempt blocks like [Mutex.TryLock].
-// Its other errors are those of [Semaphore.Lock].
+// TryLock acquires a slot only if one is free, and otherwise returns a [BusyError]. It does not
+// join the queue. It tries 1, 3, 7 and more slots in turn, and each attempt blocks like
+// [Mutex.TryLock]. Its other errors are those of [Semaphore.Lock].
 func (s *Semaphore) TryLock(ctx context.Context) (*Lease, error) { return s.mutex.TryLock(ctx) }
 
 // setLimit makes a new handle acquire one of limit slots.

@@ -23,21 +23,23 @@ import (
 //		log.Print("the leader is at ", holders[0].Label)
 //	}
 //
-// The holders are nobody, one exclusive holder, up to 128 readers of a [Shared] lock, or the holders
-// of a [Semaphore]'s slots. Their Token and Granted are not set, and Confirmed is false. The caller
-// owns each slice.
+// The holders are nobody, one exclusive holder, up to 128 readers of a [Shared] lock, or the
+// holders of a [Semaphore]'s slots. Their Token and Granted are not set, and Confirmed is false.
+// The caller owns each slice.
 //
-// The result is a hint, and never a right to act: only a [Lease] is that. A connected node learns of
-// a new holder about one round trip after that holder. A holder that has crashed or is partitioned
-// is shown until its lease has expired at the members, which takes 3.3 seconds by default. Short
-// leases may be skipped. A slow loop delays nobody, and continues with the latest state.
+// The result is a hint, and never a right to act: only a [Lease] is that. A connected node learns
+// of a new holder about one round trip after that holder. A holder that has crashed or is
+// partitioned is shown until its lease has expired at the members, which takes 3.3 seconds by
+// default. Short leases may be skipped. A slow loop delays nobody, and continues with the latest
+// state.
 //
-// The loop blocks between changes, and ends without an error when ctx ends. If fewer than a majority
-// of the members answer, Watch yields one [NoQuorumError], and yields the holders again when a
-// majority is back. Any other error is the last element: [ErrInvalidName], [ErrClosed], or
+// The loop blocks between changes, and ends without an error when ctx ends. If fewer than a
+// majority of the members answer, Watch yields one [NoQuorumError], and yields the holders again
+// when a majority is back. Any other error is the last element: [ErrInvalidName], [ErrClosed], or
 // [ErrOverloaded] if the node already watches 256 other names. The holders are nil with any error.
 //
-// Any number of loops on one node can watch a name at the cost of one. A watched lock is not cached.
+// Any number of loops on one node can watch a name at the cost of one. A watched lock is not
+// cached.
 func (n *Node) Watch(ctx context.Context, name string) iter.Seq2[[]status.Holder, error] {
 	return func(yield func([]status.Holder, error) bool) {
 		changes, err := make(watcher, 1), checkName("lock name", name, MaxLockNameBytes)

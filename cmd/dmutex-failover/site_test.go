@@ -182,8 +182,8 @@ func TestADryRunChangesNothing(t *testing.T) {
 	})
 }
 
-// The third vote comes from a site that cannot read the record, so another site must notice the vote.
-// The delays spread the vote over the interval between two polls.
+// The third vote comes from a site that cannot read the record, so another site must notice the
+// vote. The delays spread the vote over the interval between two polls.
 func TestSitesReactToAnotherSitesVoteAtOnce(t *testing.T) {
 	for _, delay := range []time.Duration{0, 300 * time.Millisecond, 600 * time.Millisecond} {
 		withTwoServers(t, testConfig(), func(h *harness) {

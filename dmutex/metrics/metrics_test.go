@@ -53,6 +53,35 @@ func lock(t *testing.T, n *dmutex.Node) *dmutex.Lease {
 	return lease
 }
 
+// One call of a semaphore counts once, however many slots it requests.
+func TestEachKindIsCounted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, collectors := startCluster(t)
+		n := c.Node("n01")
+		lock(t, n)
+		for range 2 {
+			_, _ = n.Mutex("config", dmutex.Shared()).Lock(t.Context())
+		}
+		for range 4 {
+			_, _ = n.Semaphore("db", 3, dmutex.WithMaxWait(time.Second)).Lock(t.Context())
+		}
+		for range n.Watch(t.Context(), "x") {
+			read(t, collectors[0]).want(t, map[string]float64{
+				"dmutex_acquired_leases_total{exclusive}": 1,
+				"dmutex_acquired_leases_total{shared}":    2,
+				"dmutex_acquired_leases_total{slot}":      3,
+				"dmutex_acquisitions_total{acquired}":     6,
+				"dmutex_acquisitions_total{busy}":         0,
+				"dmutex_acquisitions_total{canceled}":     1,
+				"dmutex_lease_seconds_count":              0,
+				"dmutex_leases":                           6,
+				"dmutex_watches":                          1,
+			})
+			break
+		}
+	})
+}
+
 func TestCallsAndLeasesAreCounted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, collectors := startCluster(t)

@@ -69,8 +69,9 @@ type Request struct {
 	LongHold bool
 	// Shared has the effect of dmutex.Shared.
 	Shared bool
-	// Limit acquires one of so many slots, like dmutex.Node.Semaphore. It is zero for a mutex. A limit
-	// outside 0 to dmutex.MaxLimit, or a limit together with Shared, fails with dmutex.ErrInvalidUse.
+	// Limit acquires one of so many slots, like dmutex.Node.Semaphore. It is zero for a mutex. A
+	// limit outside 0 to dmutex.MaxLimit, or a limit together with Shared, fails with
+	// dmutex.ErrInvalidUse.
 	Limit int
 	// OnWaiting has the effect of dmutex.OnWaiting. It may be nil.
 	OnWaiting func(status.Waiting)

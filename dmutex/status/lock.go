@@ -14,9 +14,10 @@ import (
 type Lock struct {
 	Name string `json:"name"`
 
-	// Holders are the callers that hold the lock or are first in line: nobody, one exclusive holder,
-	// the readers of a shared lock, or the holders of a semaphore in the order of their slots. It is
-	// never nil. A member reports at most 128 readers, so the list may omit readers on clients.
+	// Holders are the callers that hold the lock or are first in line: nobody, one exclusive
+	// holder, the readers of a shared lock, or the holders of a semaphore in the order of their
+	// slots. It is never nil. A member reports at most 128 readers, so the list may omit readers on
+	// clients.
 	Holders []Holder `json:"holders"`
 	// Waiters are the first waiting callers, in the order in which they will be served.
 	Waiters []Waiter `json:"waiters"`
@@ -69,16 +70,18 @@ type Caller struct {
 	// Since is how long the caller has held the lock, or how long it has waited for it.
 	Since Duration `json:"since_ms"`
 	// RequestID identifies the node's request to the members. It is the same in the logs and events
-	// of all nodes. The callers of one node share one request for a lock, but each reader has its own.
+	// of all nodes. The callers of one node share one request for a lock, but each reader has its
+	// own.
 	RequestID string `json:"request_id"`
 
-	// Shared reports whether the caller is a reader, which holds the lock together with other readers.
+	// Shared reports whether the caller is a reader, which holds the lock together with other
+	// readers.
 	Shared bool `json:"shared,omitempty"`
-	// Limit is the number of slots that the caller of a semaphore has named. It is zero for all other
-	// callers.
+	// Limit is the number of slots that the caller of a semaphore has named. It is zero for all
+	// other callers.
 	Limit int `json:"limit,omitempty"`
-	// Slot is the slot of a semaphore that the caller holds, from 1 to Limit. It is zero for a waiter,
-	// and for a caller that does not use a semaphore.
+	// Slot is the slot of a semaphore that the caller holds, from 1 to Limit. It is zero for a
+	// waiter, and for a caller that does not use a semaphore.
 	Slot int `json:"slot,omitempty"`
 }
 
@@ -140,8 +143,8 @@ type Waiting struct {
 	Shared bool `json:"shared,omitempty"`
 	// Limit is the limit of the caller on the Holder node, or zero if it does not use a semaphore.
 	Limit int `json:"limit,omitempty"`
-	// Warning is set once the call has waited behind a caller with a different limit. It is a sentence
-	// for a person, and does not change during the rest of the call.
+	// Warning is set once the call has waited behind a caller with a different limit. It is a
+	// sentence for a person, and does not change during the rest of the call.
 	Warning string `json:"warning,omitempty"`
 
 	// Missing lists the members that do not answer, sorted by name.
@@ -155,7 +158,7 @@ type Waiting struct {
 func (w Waiting) String() string {
 	var reasons []string
 	switch {
-	case w.Holds && w.Limit > 1:
+	case w.Holds && w.Limit > 1 && w.Warning == "": // With another limit, some slots may be free.
 		reasons = append(reasons, fmt.Sprintf("none of %d slots is free, one is held by %s%s", w.Limit, w.Holder, w.caller()))
 	case w.Holds && w.Shared:
 		reasons = append(reasons, "held by a reader on "+w.Holder+w.caller())

@@ -34,3 +34,17 @@ func TestDurationIsMillisecondsInJSON(t *testing.T) {
 		}
 	}
 }
+
+func TestWaitingNamesTheKindOfTheHolder(t *testing.T) {
+	for want, w := range map[string]Waiting{
+		"held by a; a has held it for 0s":                                                 {Limit: 1},
+		"held by a reader on a; a reader on a has held it for 0s":                         {Shared: true},
+		"none of 3 slots is free, one is held by a; a has held one of its 3 slots for 0s": {Limit: 3},
+		"held by a; a has held one of its 3 slots for 0s":                                 {Limit: 3, Warning: "the limits differ"},
+	} {
+		w.Holder, w.Holds = "a", true
+		if got := w.String() + "; " + w.Blocker(); got != want {
+			t.Errorf("%q, want %q", got, want)
+		}
+	}
+}

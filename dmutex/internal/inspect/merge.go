@@ -50,8 +50,9 @@ func (all *Reports) Lock(name string) status.Lock {
 			attempts = append(attempts, r.addWaiters(&lock, part.Role != node.RoleQueue)...)
 		}
 		for _, r := range others {
-			// Another node may also claim to hold the lock. It has then released the lock during the
-			// inspection or is about to lose it, so its first caller is neither holder nor waiter.
+			// Another node may also claim to hold the lock. It has then released the lock during
+			// the inspection or is about to lose it, so its first caller is neither holder nor
+			// waiter.
 			attempts = append(attempts, r.addWaiters(&lock, r.own != nil && r.own.State == node.StateHolding)...)
 		}
 	}
@@ -193,8 +194,8 @@ func (all *Reports) unlisted(part node.LockName, requests []*request) int {
 	return max(0, most)
 }
 
-// isReading reports whether the request is that of a reader which holds the lock, or which no member
-// is known to keep waiting.
+// isReading reports whether the request is that of a reader which holds the lock, or which no
+// member is known to keep waiting.
 func (r *request) isReading() bool {
 	return r.Shared && r.outranks(nil) && (r.confirmed() || r.holds || !r.queued)
 }
