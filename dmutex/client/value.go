@@ -9,13 +9,17 @@ import (
 	"time"
 )
 
+// These limits are part of the agent's API.
 const (
-	// storageTTLs is the number of lease TTLs within which an agent answers a call that reads or
+	// StorageTTLs is the number of lease TTLs within which an agent answers a call that reads or
 	// writes a value, once it holds the lock.
-	storageTTLs = 5
-	// maxTTL is the longest lease TTL that a cluster can have.
-	maxTTL = 5 * time.Minute
+	StorageTTLs = 5
+	// MaxRetention is the longest TTL of a value and the longest window of a job: ten years.
+	MaxRetention = 3650 * 24 * time.Hour
 )
+
+// maxTTL is the longest lease TTL that a cluster can have.
+const maxTTL = 5 * time.Minute
 
 // Value is the small durable value of a lock. The zero Value means that the lock has no value.
 type Value struct {
@@ -29,7 +33,7 @@ type Value struct {
 type Write struct {
 	// Data is the new data, at most 1,024 bytes. Empty data deletes the value.
 	Data []byte
-	// TTL is the time after which the value expires, at most ten years. Zero means never.
+	// TTL is the time after which the value expires, at most [MaxRetention]. Zero means never.
 	TTL time.Duration
 	// Compare makes the write a compare-and-swap, which succeeds only if the present data equals If.
 	Compare bool
@@ -103,13 +107,13 @@ func (l *Lease) SetValue(ctx context.Context, w Write) (v Value, err error) {
 	return presentValue(v, err), err
 }
 
-func (l *Lease) storageTimeout() time.Duration { return storageTTLs*l.ttl + responseSlack }
+func (l *Lease) storageTimeout() time.Duration { return StorageTTLs*l.ttl + responseSlack }
 
 // lockWait returns the field wait_ms and the timeout of a call for which the agent acquires a lock.
 // The client does not know the lease TTL, so the timeout allows for the longest one.
 func lockWait(wait time.Duration) (waitMS int64, timeout time.Duration) {
 	wait = min(cmp.Or(max(wait, 0), maxWait), maxWait)
-	return ceilMS(wait), wait + storageTTLs*maxTTL
+	return ceilMS(wait), wait + StorageTTLs*maxTTL
 }
 
 // presentValue returns the value that a failed compare-and-swap has found, and otherwise v.

@@ -24,10 +24,8 @@ const (
 	secretHeader = "Lease-Secret"
 	// defaultWaitMS is how long a call waits for a lock that the agent acquires for that call alone.
 	defaultWaitMS = 5000
-	// storageTTLs limits a read or a write under a lock, in lease TTLs.
-	storageTTLs = 5
-	// maxRetentionMS limits the TTL of a value and the window of a job to ten years.
-	maxRetentionMS = 3650 * maxWaitMS
+	// maxRetentionMS limits the TTL of a value and the window of a job.
+	maxRetentionMS = int64(client.MaxRetention / time.Millisecond)
 )
 
 // writeRequest is the body of PUT /v1/locks/{name}/value. A nil slice means a missing field.
@@ -171,7 +169,7 @@ func (s *Server) underLease(ctx context.Context, name, secret string, work func(
 	if !reported {
 		return errNotAcquired()
 	}
-	ctx, cancel := withStorageTimeout(ctx, storageTTLs*s.cfg.TTL)
+	ctx, cancel := withStorageTimeout(ctx, client.StorageTTLs*s.cfg.TTL)
 	defer cancel()
 	if err = work(ctx, held); err == nil {
 		return nil
@@ -194,7 +192,7 @@ func (s *Server) underLock(ctx context.Context, waitMS int64, work func(context.
 	}
 	defer s.leases.freeConn()
 	wait := milliseconds(cmp.Or(waitMS, defaultWaitMS))
-	ctx, cancel := withStorageTimeout(ctx, wait+storageTTLs*s.cfg.TTL)
+	ctx, cancel := withStorageTimeout(ctx, wait+client.StorageTTLs*s.cfg.TTL)
 	defer cancel()
 	err := work(ctx, dmutex.WithMaxWait(wait), dmutex.WithLabel("value"))
 	if errors.Is(err, dmutex.ErrLost) {

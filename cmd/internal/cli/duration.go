@@ -5,12 +5,14 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/client"
 )
 
 const (
 	day = 24 * time.Hour
-	// maxDays limits --once and --for to the ten years that an agent accepts.
-	maxDays = 3650
+	// maxDays limits --once and --for to what an agent accepts.
+	maxDays = client.MaxRetention / day
 )
 
 // daysValue is a duration flag that also accepts a leading number of days, as in 30d or 1d12h.
