@@ -118,7 +118,7 @@ func TestClientWatchYieldsEachChangeAndEachOutageOnce(t *testing.T) {
 			func() { readers = append(readers, s.hold("n03", "x", dmutex.Shared())) },
 			s.restart,
 			func() { s.cluster.Links().Isolate("n01") },
-			func() { _, _ = readers[0].Unlock(), readers[1].Unlock(); s.cluster.Links().HealAll() },
+			func() { _, _ = readers[0].Unlock(), readers[1].Unlock(); s.cluster.Links().Heal() },
 			cancel,
 		} {
 			step()

@@ -139,8 +139,8 @@ func (r *lockRun) warnOfNesting(ctx context.Context, w *status.Waiting) {
 	ctx, cancel := context.WithTimeout(ctx, nestingCheckTime)
 	defer cancel()
 	if outer := console.Escape(enclosingLock(ctx, r.opts.agent.client(), func(string) bool { return true })); outer != "" {
-		r.printf(`waiting for %[1]s while %[2]s is held: %[3]s; if that caller waits for %[2]s, this is a deadlock. `+
-			`To prevent it, acquire both with "dmutex lock %[2]s %[1]s -- CMD"`, console.Escape(w.Lock), outer, console.Escape(w.Blocker()))
+		r.printf(`waiting for %[1]s under the lock %[2]s: %[3]s; if that caller waits for %[2]s, this is a deadlock. `+
+			`To prevent it, acquire both with "dmutex lock %[2]s %[1]s -- CMD"`, console.Escape(w.Lock), outer, console.Escape(w.String()))
 	}
 }
 

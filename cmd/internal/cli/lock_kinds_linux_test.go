@@ -1,14 +1,21 @@
 package cli
 
 import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
 	"os/exec"
+	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
@@ -91,6 +98,39 @@ func TestSeveralLocksSurviveARestartAndEndTogether(t *testing.T) {
 		p.want(exitLost)
 		p.wantMessage("lost b (forced")
 		launch(t, address, "lock", "a", "b", "--try", "--", "sh", "-c", "! kill -0 "+strconv.Itoa(pid)).want(0)
+	})
+}
+
+// A fake agent renews a and c forever, but never extends the deadline of b.
+func TestCommandEndsByTheEarliestDeadline(t *testing.T) {
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		var registered sync.Map
+		end := sync.OnceValue(func() time.Time { return time.Now().Add(testTTL) })
+		agent := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			name, valid := path.Base(path.Dir(r.URL.Path)), time.Hour
+			body, _ := io.ReadAll(r.Body)
+			switch {
+			case strings.Contains(string(body), "guard"):
+				registered.Store(name, true)
+			case path.Base(r.URL.Path) == "watch":
+				time.Sleep(testTTL / 16)
+			}
+			if name == "b" {
+				valid = max(0, time.Until(end()))
+			}
+			fmt.Fprintf(w, `{"id":"1","ttl_ms":%d,"valid_ms":%d,"token":"1"}`, testTTL.Milliseconds(), valid.Milliseconds())
+		}))
+		defer agent.Close()
+		p := holdWith(t, agent.Listener.Addr().String(), "a b c", "started")
+		p.wantLine("started")
+		for _, name := range []string{"a", "b", "c"} {
+			if _, ok := registered.Load(name); !ok {
+				t.Errorf("the command was not registered for %s", name)
+			}
+		}
+		p.want(exitLost)
+		p.wantMessage("lost b (")
 	})
 }
 

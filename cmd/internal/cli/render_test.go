@@ -26,9 +26,9 @@ other    (c)     0s    0        -    -      -
 other cannot be acquired: b, c are missing; it is enough if b comes back
 there are more locks than are shown; name one to see it
 `},
-		"kinds": {locksText(&status.Cluster{Locks: []status.Lock{held, {Name: "db", Holders: []status.Holder{
+		"kinds": {locksText(&status.Cluster{Locks: []status.Lock{held, {Name: "db", Available: true, Holders: []status.Holder{
 			{Caller: status.Caller{Node: "a", Slot: 1, Limit: 5}, Holds: true}, {Caller: status.Caller{Node: "b", Slot: 4, Limit: 5}, Holds: true},
-		}}, {Name: "config", Holders: []status.Holder{{Caller: status.Caller{Node: "c", Shared: true}, Holds: true}}}}}), `
+		}}, {Name: "config", Available: true, Holders: []status.Holder{{Caller: status.Caller{Node: "c", Shared: true}, Holds: true}}}}}), `
 LOCK     HOLDER  KIND         FOR   WAITING  PID  TOKEN  LABEL
 nightly  a       exclusive    1m1s  3        7    5      x\x1b[2J
 db       a       slot 1 of 5  0s    0        -    -      -
