@@ -88,18 +88,18 @@ func (ls Leases) Context() context.Context {
 		return ls[0].Context()
 	}
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(ls[0].ctx))
-	for _, l := range ls {
-		l.propagateEnd(cancel)
-	}
+	ls.propagateEnd(cancel)
 	return ctx
 }
 
-// propagateEnd calls cancel when the lease ends. If the lease has already ended, it does so before
-// it returns.
-func (l *Lease) propagateEnd(cancel context.CancelCauseFunc) {
-	end := func() { cancel(context.Cause(l.ctx)) }
-	if context.AfterFunc(l.Context(), end); l.ctx.Err() != nil {
-		end()
+// propagateEnd calls cancel when a lease ends. If a lease has already ended, it does so before it
+// returns.
+func (ls Leases) propagateEnd(cancel context.CancelCauseFunc) {
+	for _, l := range ls {
+		end := func() { cancel(context.Cause(l.ctx)) }
+		if context.AfterFunc(l.Context(), end); l.ctx.Err() != nil {
+			end()
+		}
 	}
 }
 
