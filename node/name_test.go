@@ -7,8 +7,13 @@ import (
 
 func TestLockNamesRoundTrip(t *testing.T) {
 	for _, want := range []LockName{
-		{"db", RoleLock, 0}, {"db", RoleQueue, 0}, {"db", RoleShare, 1}, {"db", RoleShare, MaxShares},
-		{"db:slot 2", RoleLock, 0}, {"db", RoleSlot, 2}, {"db", RoleSlot, MaxSlots},
+		{"db", RoleLock, 0},
+		{"db", RoleQueue, 0},
+		{"db", RoleShare, 1},
+		{"db", RoleShare, MaxShares},
+		{"db:slot 2", RoleLock, 0},
+		{"db", RoleSlot, 2},
+		{"db", RoleSlot, MaxSlots},
 	} {
 		text := want.Encode()
 		if got, ok := ParseLockName(text); !ok || got != want || len(text) > len(want.Lock)+MaxNameSuffix {
