@@ -90,12 +90,16 @@ func (o *observer) update(w *watch) {
 	for i := range o.peers {
 		p := &o.peers[i]
 		a := w.answers[p.name]
-		if o.now >= a.at.Add(o.timing.watchAnswer) && !o.mutants.Has(mutant.AnswersNeverExpire) { // R62
+		expires := a.at.Add(o.timing.watchAnswer)
+		if o.mutants.Has(mutant.AnswersNeverExpire) {
+			expires = next
+		}
+		if o.now >= expires { // R62
 			a.report = nil
 		}
 		if a.report != nil {
 			answered = answered.With(i)
-			next = min(next, max(o.now+1, a.at.Add(o.timing.watchAnswer)))
+			next = min(next, expires)
 		}
 		if o.isDue(&a) && !o.suspected(p) {
 			a.asked = o.now
