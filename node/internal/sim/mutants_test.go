@@ -107,8 +107,6 @@ func findings() []finding {
 		{mutant.ShareHasOwnTree, "kinds", 30},
 		{mutant.SharesPassQueue, "steady", 20},
 		{mutant.SlotBeyondLimit, "kinds", 10},
-		{mutant.OneSlotOnly, "steady", 20},
-		{mutant.WatchedNotValidated, "kinds", 100},
 		{mutant.AnswersNeverExpire, "kinds", 30},
 	}
 }

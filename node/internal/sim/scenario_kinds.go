@@ -18,10 +18,14 @@ func kindScenarios() []Scenario {
 		},
 		{
 			Name: "slots", Shows: "four callers want two slots while a holder's node and the waiters' nodes restart; the order is kept",
-			length: 2, limit: 2, plays: semaphoreAcrossRestarts,
+			mutant: mutant.OneSlotOnly, kind: "driver", length: 2, limit: 2, plays: semaphoreAcrossRestarts,
 		},
 		{
 			Name: "leader", Shows: "a watcher sees a handoff, and then the end of a partitioned leader", length: 3, watched: true, plays: leaderIsWatched,
+		},
+		{
+			Name: "resigned", Shows: "all Releases of a leader are lost, and nobody waits; a watcher still sees that the lock is free",
+			mutant: mutant.WatchedNotValidated, kind: "driver", length: 1, watched: true, plays: leaderResignsUnheard,
 		},
 		{
 			Name: "crowdmove", Shows: "all three hosts are replaced; a reader and a slot keep their leases, and a watcher still sees the reader",
@@ -109,6 +113,14 @@ func leaderIsWatched(s *script) {
 	s.shows(610, secondClient, firstClient)
 	s.split(700, 3000, firstClient)
 	s.shows(1900, secondClient)
+}
+
+func leaderResignsUnheard(s *script) {
+	s.watch(0, secondClient)
+	s.lock(100, firstClient)
+	s.lose(290, 310, func(m *node.Message) bool { return m.Type == node.MsgRelease })
+	s.unlock(300, firstClient)
+	s.shows(810, secondClient)
 }
 
 // In kindsAcrossChange, the reader occupies the first slot, which is the lock itself.
