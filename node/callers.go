@@ -306,8 +306,8 @@ func (ct *callTable) fail(l *localLock, why func(*caller) FailureReason) {
 			return false
 		}
 		if c.semaphore != nil {
-			c.failure, c.reported = failure, ct.waitInfo(l)
-			ct.wake(c)
+			c.failure = failure
+			ct.notifyAttempt(c, l.req.id, ct.waitInfo(l))
 			return true
 		}
 		ct.emit(Event{
@@ -445,8 +445,7 @@ func (ct *callTable) notifyWaiters(r *request) {
 		if c.semaphore == nil {
 			ct.notifyWaiter(c, l.name, r.id, &info)
 		} else if !sameWaitInfo(&c.reported, &info) {
-			c.reported = info
-			ct.wake(c)
+			ct.notifyAttempt(c, r.id, info)
 		}
 	}
 }
@@ -467,13 +466,28 @@ func (ct *callTable) notifyWaiter(c *caller, name string, id RequestID, info *Wa
 	if c.awaitingClaim {
 		return
 	}
-	if info.Queued && max(1, info.Limit) != max(1, c.info.limit) && !c.limitReported {
-		c.limitReported = true
-		ct.emit(Event{Type: EventLimitMismatch, Call: c.id, Lock: name, ID: id, Wait: *info})
-	}
+	ct.reportOtherLimit(c, name, id, info)
 	if c.watch && !sameWaitInfo(&c.reported, info) {
 		c.reported = *info
 		ct.emit(Event{Type: EventWaiting, Call: c.id, Lock: name, ID: id, Wait: *info})
+	}
+}
+
+// notifyAttempt passes to a semaphore call what one of its callers waits for. The holder of any slot
+// may have another limit.
+func (ct *callTable) notifyAttempt(c *caller, id RequestID, info WaitInfo) {
+	c.reported = info
+	if !c.semaphore.decided {
+		ct.reportOtherLimit(&c.semaphore.call, c.semaphore.lock, id, &info)
+	}
+	ct.wake(c)
+}
+
+// reportOtherLimit emits EventLimitMismatch once if the owner in info has another limit than the call.
+func (ct *callTable) reportOtherLimit(c *caller, name string, id RequestID, info *WaitInfo) {
+	if info.Queued && max(1, info.Limit) != max(1, c.info.limit) && !c.limitReported && !c.awaitingClaim {
+		c.limitReported = true
+		ct.emit(Event{Type: EventLimitMismatch, Call: c.id, Lock: name, ID: id, Wait: *info})
 	}
 }
 

@@ -25,6 +25,8 @@ type semaphoreCall struct {
 	// it therefore simply waits again.
 	turn *caller
 	wait WaitInfo // The latest reason for waiting.
+	// The call has its slot or has failed, so its remaining callers must emit no event.
+	decided bool
 }
 
 // semaphores drives the calls that wait for a slot. Once a call has its slot, it is an ordinary
@@ -198,6 +200,7 @@ func (st *semaphores) fail(s *semaphoreCall, failure FailureReason) {
 
 // end withdraws everything that a call still requests, and forgets the call.
 func (st *semaphores) end(s *semaphoreCall) {
+	s.decided = true
 	st.withdraw(s, nil)
 	if s.turn != nil {
 		st.requester.abort(s.turn, FailBusy)
@@ -214,6 +217,7 @@ func (st *semaphores) forget(s *semaphoreCall) {
 // turn.
 func (st *semaphores) promote(c *caller) {
 	s := c.semaphore
+	s.decided = true
 	s.attempts = slices.DeleteFunc(s.attempts, func(o *caller) bool { return o == c })
 	c.semaphore, st.requester.callers.byID[c.id] = nil, c
 	delete(st.waiting, c.id)

@@ -130,6 +130,26 @@ func TestR59_OtherLimitIsReportedOnce(t *testing.T) {
 	}
 }
 
+func TestR59_OtherLimitIsReportedForAnySlot(t *testing.T) {
+	c := readyCluster(t, 3, nil)
+	for _, limit := range []int{0, 3, 3} {
+		c.askSlot("a", limit)
+		c.run(oneT / 10)
+	}
+	for i := range 10 { // The calls begin at different slots.
+		id := c.lockWith("b", "S", CallOptions{Limit: 3, Try: true})
+		c.run(oneT / 4)
+		if !slices.ContainsFunc(c.events["b"], func(e Event) bool { return e.Type == EventLimitMismatch && e.Call == id }) {
+			t.Errorf("call %d was not warned of the plain call that holds slot 1", i)
+		}
+	}
+	id := c.askSlot("c", 3).id
+	c.run(oneT / 4)
+	if !slices.ContainsFunc(c.events["c"], func(e Event) bool { return e.Type == EventLimitMismatch && e.Call == id }) {
+		t.Error("the waiting call was not warned")
+	}
+}
+
 func TestR50_WaiterOfASemaphoreKeepsItsPlace(t *testing.T) {
 	c, calls := fullSemaphore(t, "a", "c", "b")
 	if !c.resume("c").Claim(c.clock("c"), calls[4].id) {
