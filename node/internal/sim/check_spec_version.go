@@ -105,7 +105,7 @@ func (pt *participant) actAsMember(m *node.Message) bool {
 		i := slices.Index(pt.versions.directories, m.Directory)
 		if i < 0 {
 			pt.report(&Violation{Kind: "spec", Text: fmt.Sprintf(
-				"R37: %s sends %v to %s, but its directory has never been a voter", m.From, m, m.To)})
+				"R37: %s sends %v to %s, but its directory has never been a voter", m.From, m.String(), m.To)})
 			return false
 		}
 		pt.process.Member = spec.Member(i)
