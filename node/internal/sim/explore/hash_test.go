@@ -249,7 +249,8 @@ func hashRules() map[string]visit {
 		"hybridClock.agreedOffset": days,
 		"timers.heap":              timersOf,
 		"request.local":            nameOf,
-		"lockState.grant":          requestOf,
+		"lockState.grants":         requestsOf,
+		"lockState.queue":          requestsOf,
 		"shared.learnedAt":         ahead,
 		// Packages membership and value keep their instants as plain numbers.
 		"Machine.greetedAt": ahead, "Machine.bootstrapAfter": ahead, "proposer.next": ahead,
@@ -266,8 +267,11 @@ func hashRules() map[string]visit {
 	skip("peer.lastAckSent", "session.sentAt", "session.openedAt", "session.echoed")
 	// This field matters only for the expiry of values, and no world has a value.
 	skip("peer.wallAt")
+	// These fields matter only for semaphores and watches, and no world has either.
+	skip("requester.semaphores", "caller.semaphore", "member.watchTable", "Node.observer")
 	// These fields point to state that is hashed elsewhere.
 	skip("sessionTable.byName", "callTable.byID", "caller.local", "localLock.req", "queuedRequest.session")
+	skip("lockState.inline")
 	skip("member.shared", "sessionTable.shared", "highWater.shared", "admin.shared", "admin.node")
 	skip("Machine.host")
 	skip("requester.shared", "requestTable.shared", "lockCache.shared", "lockCache.table")
@@ -285,12 +289,6 @@ func hashRules() map[string]visit {
 	// Timers are hashed through the heap, where only their order matters.
 	skip("timers.seq", "peerTimer.timer", "highWater.timer", "quarantineTimer.timer")
 	skip("request.timer", "session.timer", "lockState.timer", "pacer.timer", "settlingTimer.timer")
-	rules["lockState.queue"] = func(h *hasher, v reflect.Value) {
-		h.add(uint64(v.Len()))
-		for i := range v.Len() {
-			requestOf(h, v.Index(i))
-		}
-	}
 	return rules
 }
 
@@ -308,15 +306,15 @@ func peersOf(h *hasher, v reflect.Value) {
 	}
 }
 
-// requestOf hashes the identity of a request at a member. The request's content is hashed with its
-// session.
-func requestOf(h *hasher, v reflect.Value) {
-	if v.IsNil() {
-		h.add(0)
-		return
+// requestsOf hashes the identities of requests at a member. The content of a request is hashed with
+// its session.
+func requestsOf(h *hasher, v reflect.Value) {
+	h.add(uint64(v.Len()))
+	for i := range v.Len() {
+		q := v.Index(i).Elem()
+		h.add(q.FieldByName("session").Elem().FieldByName("number").Uint())
+		h.add(q.FieldByName("id").Uint())
 	}
-	h.add(v.Elem().FieldByName("session").Elem().FieldByName("number").Uint())
-	h.add(v.Elem().FieldByName("id").Uint())
 }
 
 // timersOf hashes the pending timers in the order in which they fire.
