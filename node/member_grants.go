@@ -176,8 +176,6 @@ func (mb *member) grantNext(l *lockState) {
 		mb.lockNames.remove(l.name)
 	case len(l.grants) == 0, len(l.queue) == 0:
 		mb.timers.stop(l)
-	case granted && l.isShared(): // A steady stream of shares must not postpone the poll.
-		mb.timers.setEarlier(l, mb.now.Add(mb.timing.retry))
 	case granted:
 		mb.timers.set(l, mb.now.Add(mb.timing.retry))
 	}

@@ -101,9 +101,12 @@ func (o *observer) update(w *watch) {
 			answered = answered.With(i)
 			next = min(next, expires)
 		}
-		if o.isDue(&a) && !o.suspected(p) {
-			a.asked = o.now
-			o.send(&Message{Type: MsgWatch, To: p.name, ToIncarnation: p.inc, Lock: w.lock})
+		if !o.suspected(p) {
+			if a.asked == 0 || o.now >= o.nextWatch(&a) {
+				a.asked = o.now
+				o.send(&Message{Type: MsgWatch, To: p.name, ToIncarnation: p.inc, Lock: w.lock})
+			}
+			next = min(next, o.nextWatch(&a))
 		}
 		answers[p.name] = a
 	}
@@ -116,14 +119,13 @@ func (o *observer) update(w *watch) {
 	}
 }
 
-// isDue reports whether a member must be sent a Watch, either to renew the watch or because the
-// previous Watch got no answer.
-func (o *observer) isDue(a *answer) bool {
-	interval := o.timing.watchRenewal
+// nextWatch returns when a member must be sent the next Watch, either because the previous one got
+// no answer or to renew the watch.
+func (o *observer) nextWatch(a *answer) Instant {
 	if a.report == nil || a.at < a.asked {
-		interval = o.timing.watchRetry
+		return a.asked.Add(o.timing.watchRetry)
 	}
-	return a.asked == 0 || o.now >= a.asked.Add(interval)
+	return a.asked.Add(o.timing.watchRenewal)
 }
 
 // reportHolders emits EventHolders if the holders differ from those in the previous event.

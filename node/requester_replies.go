@@ -42,7 +42,7 @@ func (rq *requester) currentOrRelease(p *peer, m *Message) *request {
 // hand.
 func (rq *requester) handleGrant(p *peer, m *Message) {
 	r := rq.currentOrRelease(p, m)
-	if r == nil || m.Watched && !rq.contest(r) {
+	if r == nil {
 		return
 	}
 	rq.noteWatched(r, m)

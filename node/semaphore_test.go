@@ -187,3 +187,46 @@ func TestR60_ConcurrentTriesFillAllSlots(t *testing.T) {
 		}
 	}
 }
+
+// requested returns the number of locks for which a Request has been sent since the last reset.
+func (c *cluster) requested(which func(*Message) bool) int {
+	locks := make(map[string]bool)
+	for i := range c.sent {
+		if m := &c.sent[i]; m.Type == MsgRequest && which(m) {
+			locks[m.Lock] = true
+		}
+	}
+	return len(locks)
+}
+
+func TestR60_TryDoublesTheSlotsInEachRoundTrip(t *testing.T) {
+	c := readyCluster(t, 3, nil)
+	for range 10 {
+		c.askSlot("a", 10)
+	}
+	c.reset()
+	c.lockWith("c", "S", CallOptions{Limit: 10, Try: true})
+	for _, want := range []int{1, 3, 7, 10} {
+		if got := c.requested(func(m *Message) bool { return m.From == "c" }); got != want {
+			t.Errorf("%d slots were requested, want %d", got, want)
+		}
+		c.run(2 * c.delay)
+	}
+}
+
+// A long hold takes a further round trip, in which the call must not keep other slots from others.
+func TestR59_CallHoldsOnlyOneSlot(t *testing.T) {
+	c := readyCluster(t, 7, nil)
+	holders := []slotCall{c.askSlot("a", 2), c.askSlot("a", 2)}
+	call := c.lockWith("c", "S", CallOptions{Limit: 2, LongHold: true})
+	c.run(oneT / 50)
+	c.reset()
+	for _, h := range holders {
+		c.unlock(h.node, h.id)
+	}
+	c.run(oneT / 50)
+	c.mustAcquire("c", call)
+	if got := c.requested(func(m *Message) bool { return m.Holding }); got != 1 {
+		t.Errorf("the call has held %d slots, want 1", got)
+	}
+}

@@ -93,7 +93,7 @@ func TestR58_ReadersAndWritersAreServedInOrder(t *testing.T) {
 }
 
 func TestR58_ReadersPassAWriterThatIsGone(t *testing.T) {
-	for name, c2 := range map[string]struct {
+	for name, writerThat := range map[string]struct {
 		leave func(c *cluster, call CallID)
 		limit Duration
 	}{
@@ -107,25 +107,46 @@ func TestR58_ReadersPassAWriterThatIsGone(t *testing.T) {
 		c.run(oneT / 100)
 		reader := c.share("b", "L")
 		c.mustWait("b", reader)
-		c2.leave(c, writer)
-		if took := until(c, "b", EventAcquired, reader); took > c2.limit {
-			t.Errorf("%s writer: the reader waited for %d ms, want at most %d", name, took/Millisecond, c2.limit/Millisecond)
+		writerThat.leave(c, writer)
+		if took := until(c, "b", EventAcquired, reader); took > writerThat.limit {
+			t.Errorf("%s writer: the reader waited for %d ms, want at most %d", name, took/Millisecond, writerThat.limit/Millisecond)
 		}
 	}
+}
+
+// requestShare sends the member a Request for the first share of lock L.
+func (s *solo) requestShare(name string, time Timestamp) []Message {
+	share := LockName{"L", RoleShare, 1}.Encode()
+	return s.ask(name, Message{Type: MsgRequest, Lock: share, ID: RequestID{s.inc(name), 1}, RequestTime: time})
 }
 
 func TestR6_WriterInquiresOfEachLaterShare(t *testing.T) {
 	s := newMember(t, nil)
 	for i, name := range []string{"x", "y", "z"} {
-		s.ask(name, Message{
-			Type: MsgRequest, Lock: LockName{"L", RoleShare, 1}.Encode(), ID: RequestID{s.inc(name), 1},
-			RequestTime: Timestamp(10 + 20*i),
-		})
+		s.requestShare(name, Timestamp(10+20*i))
 	}
 	out := s.request("w", 1, 20)
 	s.none(out, "x", MsgInquire)
 	s.one(out, "y", MsgInquire)
 	s.one(out, "z", MsgInquire)
+}
+
+func TestR6_ShareDoesNotInquireOfAnotherShare(t *testing.T) {
+	s := newMember(t, nil)
+	s.requestShare("x", 30)
+	s.request("w", 1, 10)
+	s.waitWith(oneT/4-Millisecond, "x", "w")
+	s.n.locks["L"].grants[0].inquired = 0
+	out := s.requestShare("y", 20)
+	s.one(out, "y", MsgQueued)
+	s.none(out, "x", MsgInquire)
+}
+
+func TestR15_GoodbyeGrantsNothingToItsSender(t *testing.T) {
+	s := newMember(t, nil)
+	s.request("x", 2, 10)
+	s.requestShare("x", 20)
+	s.none(s.ask("x", Message{Type: MsgGoodbye}), "x", MsgGrant)
 }
 
 func TestR32_SharesOfOneNodeAreLimited(t *testing.T) {
