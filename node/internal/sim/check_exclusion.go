@@ -96,7 +96,7 @@ func (x *exclusion) check(t moment, c *claim) *Violation {
 
 // checkKind checks that a call has acquired what it asked for. No slot exceeds its caller's limit
 // and no slot has two holders, so a semaphore never has more holders than the highest limit.
-func (s *sim) checkKind(c *call) {
+func (s *callers) checkKind(c *call) {
 	allowed := targetOf(c.held) == target{c.lock, c.shared}
 	for number := 2; number <= c.limit; number++ {
 		allowed = allowed || c.held == slotName(c.lock, number)

@@ -114,7 +114,7 @@ func (w *waiter) passed(now moment, who atLock, t turn, slack node.Duration) str
 
 // watchOvertaking is called when a call acquires the lock, share or slot with the given internal
 // name, or the turn at a semaphore.
-func (s *sim) watchOvertaking(c *call, name string) {
+func (s *callers) watchOvertaking(c *call, name string) {
 	o := &s.overtaking
 	if s.healed { // Each caller makes only one more call, and the checker "served" covers that call.
 		return
@@ -148,7 +148,7 @@ func (s *sim) watchOvertaking(c *call, name string) {
 }
 
 // watchTurns notices when a call of a process gets its turn at a semaphore, which no event reports.
-func (s *sim) watchTurns(p *process) {
+func (s *callers) watchTurns(p *process) {
 	for i := range p.slots {
 		c := p.slots[i].call
 		if c != nil && c.limit > 1 && !c.holds && !c.hadTurn && s.quiet && p.core.Holder(mutant.Key{}, queueName(c.lock)) == c.id {
@@ -160,7 +160,7 @@ func (s *sim) watchTurns(p *process) {
 
 // checkStarvation checks that no call of a process waits for longer than the bounds on overtaking
 // allow. Unlike those bounds, it covers the whole wait of a semaphore's caller.
-func (s *sim) checkStarvation(p *process) {
+func (s *callers) checkStarvation(p *process) {
 	if !s.opt.Kinds.Steady {
 		return
 	}
@@ -189,7 +189,7 @@ func (p *process) rivalsOf(t target) []string {
 
 // knownWaiter returns the request with which a process waits under one of a lock's internal names.
 // It returns nil if there is none, or if the request was not known to enough members before.
-func (s *sim) knownWaiter(p *process, lock, name string) *waiter {
+func (s *callers) knownWaiter(p *process, lock, name string) *waiter {
 	time := p.waitsWith(lock, name)
 	if time == 0 {
 		delete(s.overtaking.waiting, atLock{p.index, name})
@@ -226,7 +226,7 @@ func (p *process) waitsWith(lock, name string) node.Timestamp {
 
 // knownToEnough reports whether the members that do not have a request are neither a
 // quorum of the tree nor a majority.
-func (s *sim) knownToEnough(name, lock string, time node.Timestamp) bool {
+func (s *callers) knownToEnough(name, lock string, time node.Timestamp) bool {
 	var without quorum.Set
 	for i, p := range s.voters {
 		if p = p.running(); p.core == nil || !p.core.HasRequest(mutant.Key{}, lock, name, time) {

@@ -50,7 +50,7 @@ func newConformance(s *sim) *conformance {
 func (c *conformance) reset() {
 	c.locks = nil
 	var names []string
-	for _, lock := range c.lockNames() {
+	for _, lock := range c.opt.lockNames() {
 		names = append(names, c.opt.slotNames(lock)...)
 	}
 	for _, name := range names {

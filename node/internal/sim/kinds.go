@@ -35,8 +35,12 @@ func (s *callers) drawKind(c *call) {
 // acquireNext sometimes makes the caller of a new lease acquire a later lock too. The caller keeps
 // the earlier lease until that call has ended.
 func (s *callers) acquireNext(outer *call) {
-	later := s.lockNames()[1+slices.Index(s.lockNames(), outer.lock):]
-	if s.opt.Kinds.Several == 0 || len(later) == 0 || outer.probe || !chance(s.rand, s.opt.Kinds.Several) {
+	if s.opt.Kinds.Several == 0 || outer.probe {
+		return
+	}
+	names := s.opt.lockNames()
+	later := names[1+slices.Index(names, outer.lock):]
+	if len(later) == 0 || !chance(s.rand, s.opt.Kinds.Several) {
 		return
 	}
 	p := outer.who
@@ -65,8 +69,8 @@ func (p *process) spareSlot() int {
 }
 
 // lockNames returns the names that callers use, in the order in which they acquire several locks.
-func (s *sim) lockNames() []string {
-	names := make([]string, s.opt.Locks)
+func (o *Options) lockNames() []string {
+	names := make([]string, o.Locks)
 	for i := range names {
 		names[i] = lockName(i)
 	}

@@ -313,7 +313,7 @@ func (p *process) collect(now node.Instant) {
 		p.takeOutput()
 	}
 	s.watchers.checkStep(p, now)
-	s.watchTurns(p)
+	s.callers.watchTurns(p)
 	if p.replaced {
 		s.stop(p, "stops: another process runs under its name")
 		s.after(around(s.rand, s.opt.TTL/4), func() { s.start(p) })

@@ -116,11 +116,11 @@ func leaderIsWatched(s *script) {
 }
 
 func leaderResignsUnheard(s *script) {
-	s.watch(0, secondClient)
+	s.watch(0, leafC)
 	s.lock(100, firstClient)
 	s.lose(290, 310, func(m *node.Message) bool { return m.Type == node.MsgRelease })
 	s.unlock(300, firstClient)
-	s.shows(810, secondClient)
+	s.shows(810, leafC)
 }
 
 // In kindsAcrossChange, the reader occupies the first slot, which is the lock itself.

@@ -292,7 +292,7 @@ func (s *sim) checkProgress() {
 // lock. After the probe, any remaining grant is a bug.
 func (s *sim) probe() {
 	s.checkLeftover(true)
-	for _, lock := range s.lockNames() {
+	for _, lock := range s.opt.lockNames() {
 		names := s.opt.slotNames(lock)
 		if s.opt.Kinds.Limit > 0 {
 			names = append(names, queueName(lock))

@@ -65,7 +65,7 @@ func (s *watchers) start(p *process) {
 	if s.opt.Kinds.Watchers == 0 || s.opt.scenario != nil {
 		return
 	}
-	for _, lock := range s.lockNames() {
+	for _, lock := range s.opt.lockNames() {
 		s.decide(p, lock)
 	}
 }
