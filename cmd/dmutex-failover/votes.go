@@ -105,8 +105,7 @@ func (st *site) announce(ctx context.Context) {
 
 // watchLoop requests a count whenever the readers of votesLock change, until ctx ends.
 func (st *site) watchLoop(ctx context.Context) {
-	// Ignore the errors: countLoop still polls, and the node logs the missing members.
-	for range st.node.Watch(ctx, votesLock) {
+	for range st.node.Watch(ctx, votesLock) { //nolint:errcheck // countLoop still polls, and the node logs the missing members.
 		st.requestCount()
 	}
 }
