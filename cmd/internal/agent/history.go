@@ -181,7 +181,7 @@ func (h *history) record(e dmutex.Event) {
 		h.member(&e)
 	case dmutex.EventNotice, dmutex.EventResolved, dmutex.EventWarning:
 		fields := logrus.Fields{logfield.Error: e.Err, logfield.Missing: strings.Join(e.Missing, ", "), logfield.Addr: e.Addr}
-		h.message(e.Time, e.Lock+e.Node, e.Message, e.Kind == dmutex.EventWarning, fields)
+		h.message(e.Time, cmp.Or(e.Lock, e.Node), e.Message, e.Kind == dmutex.EventWarning, fields)
 	default:
 	}
 }

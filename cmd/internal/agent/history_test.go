@@ -172,11 +172,13 @@ func TestHistoryListsFailoversOnceAndKeepsReadersApart(t *testing.T) {
 		{Kind: dmutex.EventAcquired, Lock: "y", Shared: true, LeaseID: "2", Label: "second"},
 		{Kind: dmutex.EventReleased, Lock: "y", Shared: true, LeaseID: "1"},
 		{Kind: dmutex.EventAcquired, Lock: "z", Slot: 3},
+		{Kind: dmutex.EventWarning, Lock: "z", Node: "b", Message: "callers disagree"},
 	} {
 		e.Time = time.Now()
 		h.record(e)
 	}
-	const want = `z (slot 3) acquired
+	const want = `z: callers disagree
+z (slot 3) acquired
 y (shared) acquired by first and released
 y (shared) acquired by second
 x acquired by a:81

@@ -81,10 +81,11 @@ func TestSeveralLocksSurviveARestartAndEndTogether(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		address, restart := restartable(t)
+		launch(t, address, "lock", "b", "--", "true").want(0) // The two locks then have different tokens.
 		const script = `echo $DMUTEX_LOCK $DMUTEX_TOKEN $DMUTEX_TOKEN_1 $DMUTEX_TOKEN_2; echo $$; exec sleep 60`
 		p := launchJob(t, address, "lock", "b", "a", "--", "sh", "-c", script)
 		words, pid := strings.Fields(p.line()), p.number()
-		if len(words) != 4 || words[0] != "b" || words[1] != words[2] ||
+		if len(words) != 4 || words[0] != "b" || words[1] != words[2] || words[2] == words[3] ||
 			!strings.Contains(shown(t, address, "locks", "b"), words[2]) || !strings.Contains(shown(t, address, "locks", "a"), words[3]) {
 			t.Errorf("the command got %q, want b and the tokens of b, b and a", words)
 		}

@@ -137,7 +137,11 @@ func lockText(l *status.Lock) string {
 	case len(l.Holders) > 0:
 		b.WriteString(holdersTable(*l))
 		for _, h := range l.Holders {
-			b.WriteString(line("lease %s, granted by %s", h.LeaseID, strings.Join(h.Granted, ", ")))
+			whose := ""
+			if len(l.Holders) > 1 {
+				whose = ", held by " + holderText(&h)
+			}
+			b.WriteString(line("lease %s, granted by %s%s", h.LeaseID, strings.Join(h.Granted, ", "), whose))
 		}
 	case !l.Available:
 		b.WriteString(line("the holder of %s is unknown: no quorum", l.Name))
