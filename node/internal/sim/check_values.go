@@ -165,11 +165,7 @@ func (rs *registers) excused(r *register, missed *attempt, chain []*attempt) boo
 func (rs *registers) checkPage(k *peek, page *value.Result) {
 	rs.stats.Peeks++
 	rest := page.Records
-	names := make([]string, rs.opt.Locks)
-	for i := range names {
-		names[i] = lockName(i)
-	}
-	for _, name := range slices.Sorted(slices.Values(names)) {
+	for _, name := range slices.Sorted(slices.Values(rs.opt.lockNames())) {
 		if name <= k.query.After || page.Next != "" && name > page.Next || k.query.Lock != "" && name != k.query.Lock {
 			continue
 		}
