@@ -20,6 +20,9 @@ func (rq *requester) workWaiting(r *request) {
 	if r.state == requestWaiting {
 		if free := up.Minus(r.blocked); !rq.targetsSuffice(r, free) { // R21
 			rq.chooseTargets(r, free)
+			if !rq.votesSuffice(r.targets) { // The other members cannot replace the blocked ones.
+				r.targets = r.targets.Union(r.blocked)
+			}
 		}
 		rq.sendRequests(r)
 		if d := rq.validity.deadlines(r); d.until > rq.now { // R19, R34

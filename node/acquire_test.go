@@ -441,3 +441,17 @@ func TestR53_PartitionedDistantWaiterKeepsRetrying(t *testing.T) {
 		t.Errorf("KeepAlives each %d ns, want T/8", got)
 	}
 }
+
+// The member may forget the request, for example in a restart. If the request needs that member and
+// did not ask it again, the request would keep its other grants and block the lock forever.
+func TestR21_NeededMemberIsNotSubstituted(t *testing.T) {
+	s := newSolo(t, "x", 2, nil)
+	s.votes["a"], s.votes["b"] = VoteMajority, VoteMajority
+	s.ack("a", "b")
+	s.lock(1, CallOptions{})
+	root, members := s.n.Tree("L")
+	blocked, other := members[root.Root()], members[1-root.Root()]
+	s.grant(other, 1)
+	s.answer(blocked, Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y", OwnerDisconnected: true})
+	s.one(s.waitWith(oneT/4, "a", "b"), blocked, MsgRequest)
+}

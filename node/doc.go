@@ -197,7 +197,8 @@
 //	R21 Substitution
 //	    - A requester substitutes a member that misses a reply deadline, refuses the connection or
 //	      is not ready.
-//	    - It also substitutes a member whose grant belongs to a disconnected node.
+//	    - It also substitutes a member whose grant belongs to a disconnected node, unless the
+//	      other members do not suffice.
 //	    - A requester that was itself delayed extends the reply deadline briefly, because it may not
 //	      have read the reply yet.
 //	R22 Suspected members
