@@ -251,10 +251,19 @@ func (mb *member) checkSession(s *session) {
 // endSession ends all grants and requests of a session, and stops counting its requester as one
 // that needs the majority fallback.
 func (mb *member) endSession(s *session, end EndReason) {
-	// A session can have several requests for one lock. Ending one must not grant another.
-	s.disconnected = true
-	for _, name := range sortedKeys(s.requests) {
-		mb.endQueued(s.requests[name], end)
+	// A session can have several requests for one lock. All of them end before any waiter is granted
+	// or notified, so that nothing is sent in the session that is ending.
+	names := sortedKeys(s.requests)
+	for _, name := range names {
+		q := s.requests[name]
+		mb.observeEnd(mb.lockOf(q), q, end)
+		mb.remove(mb.lockOf(q), q)
+	}
+	for _, name := range names {
+		if l := mb.locks[grantedAs(name)]; l != nil {
+			mb.grantNext(l)
+			mb.notifyFront(l)
+		}
 	}
 	s.ended, s.watches = [2]map[string]uint64{}, nil
 	mb.setVoteRequest(s, false)

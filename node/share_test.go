@@ -149,6 +149,23 @@ func TestR15_GoodbyeGrantsNothingToItsSender(t *testing.T) {
 	s.none(s.ask("x", Message{Type: MsgGoodbye}), "x", MsgGrant)
 }
 
+// The share moves up to the front of the queue when the grant of its own session ends (R53).
+func TestR10_NothingIsSentInASessionThatEnds(t *testing.T) {
+	s := newMember(t, nil)
+	s.request("x", 2, 10)
+	var waiters []string
+	for i := range frontOfQueue {
+		waiters = append(waiters, fmt.Sprint("y", i))
+		s.request(waiters[i], 1, Timestamp(11+i))
+	}
+	s.requestShare("x", 100)
+	s.wait(s.n.timing.sessionTimeout - 1)
+	s.keepAlive(waiters...)
+	out := s.wait(1)
+	s.one(out, waiters[0], MsgGrant)
+	s.none(out, "x", MsgQueued)
+}
+
 func TestR32_SharesOfOneNodeAreLimited(t *testing.T) {
 	n := newClient(t, 3, nil).n
 	for call := range CallID(MaxShares + 1) {
