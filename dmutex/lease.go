@@ -174,7 +174,6 @@ type leaseState struct {
 	callers [8]uintptr      // the stack of the Lock call, for the warning about a dropped lease
 
 	deadline atomic.Int64  // the last deadline that the loop read from the core
-	dropped  atomic.Bool   // set when the garbage collector has freed the Lease
 	ended    chan struct{} // closed when cause is set
 
 	// These fields belong to the loop.
@@ -183,11 +182,13 @@ type leaseState struct {
 	tokenRequested node.Instant // when the pending token was first requested, or zero
 	renewal        renewal
 
+	dropped atomic.Bool // set when the garbage collector has freed the Lease
+
 	mu       sync.Mutex
+	unlocked bool            // whether Unlock has been called
 	ctx      context.Context //nolint:containedctx // It is created on first use, to keep Lock cheap.
 	cancel   context.CancelCauseFunc
 	cause    error // why the lease ended, or nil
-	unlocked bool  // whether Unlock has been called
 	note     []byte
 	token    uint64
 	issued   chan struct{} // closed when token is set; created on first use
