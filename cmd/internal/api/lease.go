@@ -29,6 +29,7 @@ type lease struct {
 
 	// These fields describe the wait for the lock.
 	waiting    status.Waiting
+	waitingAt  time.Time // When the node reported waiting.
 	cancelWait context.CancelCauseFunc
 	waitTimer  *time.Timer // It calls cancelWait when wait_ms has passed. It is nil if wait_ms is 0.
 	retriable  bool        // The caller chose the secret, so it can repeat the acquire call.
@@ -92,10 +93,20 @@ func (l *lease) onWaiting(w status.Waiting) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	warns := w.Warning != l.waiting.Warning
-	l.waiting = w
+	l.waiting, l.waitingAt = w, time.Now()
 	if warns {
 		l.notify()
 	}
+}
+
+// stillWaiting returns the response to a poll that ends before the wait does. The caller must hold
+// l.mu.
+func (l *lease) stillWaiting() error {
+	w := l.waiting
+	if w.Holder != "" { // The node reports only changes of the holder, and not of its age.
+		w.Since += status.Duration(time.Since(l.waitingAt))
+	}
+	return &client.Error{Code: codeWaiting, Message: "the request is still queued; repeat the call", Waiting: w}
 }
 
 // onResult handles the end of the wait for the lock, which yields either the node's lease or an

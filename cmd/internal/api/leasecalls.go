@@ -53,7 +53,7 @@ func (s *Server) acquire(ctx context.Context, name string, request *acquireReque
 	}
 	if l.held == nil {
 		l.extend(s.cfg.TTL)
-		return nil, &client.Error{Code: codeWaiting, Message: "the request is still queued; repeat the call", Waiting: l.waiting}
+		return nil, l.stillWaiting()
 	}
 	// An HTTP proxy may accept this response although the caller has disconnected. A long ttl_ms
 	// would then block the lock for nothing, so it takes effect only with the first renewal.

@@ -111,9 +111,11 @@ func TestPollingWaiterKeepsItsPlace(t *testing.T) {
 		}
 		s.want("400 bad_request", "x/renew", "{"+ownSecret+"}")
 		second := s.waiter(t.Context())
-		for range 5 {
+		for began := time.Now(); time.Since(began) < 3*testTTL; {
 			sleep(testTTL / 2)
-			s.want("202 waiting", "x/acquire", pollBody)
+			if got := s.want("202 waiting", "x/acquire", pollBody); time.Duration(got.Since) < time.Since(began) {
+				t.Errorf("the lock is reported as held for %v, want at least %v", time.Duration(got.Since), time.Since(began))
+			}
 		}
 		s.want("200", "x/release", holder.body())
 		s.want("200", "x/release", s.want("200", "x/acquire", pollBody).body())
