@@ -55,10 +55,11 @@ func (n LockName) Encode() string {
 // ParseLockName is the inverse of [LockName.Encode]. It does not check the user's part of the name.
 // If the suffix is malformed, it returns false and treats the whole name as that of a plain lock.
 func ParseLockName(name string) (LockName, bool) {
-	lock, suffix, derived := strings.Cut(name, separator)
-	if !derived {
+	// Every lock passes here several times, and IndexByte costs half as much as Cut.
+	if strings.IndexByte(name, separator[0]) < 0 {
 		return LockName{Lock: name}, true
 	}
+	lock, suffix, _ := strings.Cut(name, separator)
 	role, digits, _ := strings.Cut(suffix, " ")
 	n := LockName{Lock: lock}
 	n.Number, _ = strconv.Atoi(digits)
