@@ -122,43 +122,43 @@ func (v *validity) mutateGrantValidity(pr *progress, p *peer) bool {
 }
 
 // mutateRetry injects a bug for tests: it postpones the next Request indefinitely.
-func (rq *requester) mutateRetry(pr *progress, f mutant.Mutant) {
-	if rq.mutants.Has(f) {
-		pr.sent = rq.now.Add(1000 * rq.timing.ttl)
+func (sh *shared) mutateRetry(pr *progress, f mutant.Mutant) {
+	if sh.mutants.Has(f) {
+		pr.sent = sh.now.Add(1000 * sh.timing.ttl)
 	}
 }
 
 // mutateYield reports whether a bug injected for tests makes the requester fail to remember a
 // yielded grant.
-func (rq *requester) mutateYield(pr *progress, m *Message) bool {
+func (sh *shared) mutateYield(pr *progress, m *Message) bool {
 	mine := pr.inc == m.FromIncarnation && pr.number == m.Number
 	switch {
-	case rq.mutants.Has(mutant.YieldForgotten):
+	case sh.mutants.Has(mutant.YieldForgotten):
 		if pr.inc == m.FromIncarnation && pr.number <= m.Number {
 			pr.number = 0
 		}
 		return true
-	case rq.mutants.Has(mutant.YieldOnlyNamed):
+	case sh.mutants.Has(mutant.YieldOnlyNamed):
 		return !mine
 	}
 	return false
 }
 
 // mutateUnlock injects a bug for tests: it suppresses the Release after an Unlock.
-func (rq *requester) mutateUnlock(r *request) {
-	if rq.mutants.Has(mutant.RenewAfterUnlock) {
+func (sh *shared) mutateUnlock(r *request) {
+	if sh.mutants.Has(mutant.RenewAfterUnlock) {
 		r.contacted = quorum.Set{}
 	}
 }
 
 // mutateLoss injects a bug for tests: it keeps a lease alive for a while after its deadline, and
 // reports whether it does.
-func (rq *requester) mutateLoss(r *request, until Instant) bool {
-	forgivenUntil := r.promised.Add(rq.timing.retry)
-	if !rq.mutants.Has(mutant.LossForgiven) || until > rq.now || forgivenUntil <= rq.now {
+func (sh *shared) mutateLoss(r *request, until Instant) bool {
+	forgivenUntil := r.promised.Add(sh.timing.retry)
+	if !sh.mutants.Has(mutant.LossForgiven) || until > sh.now || forgivenUntil <= sh.now {
 		return false
 	}
-	rq.timers.set(r, forgivenUntil)
+	sh.timers.set(r, forgivenUntil)
 	return true
 }
 
