@@ -20,7 +20,7 @@ func (rq *requester) workWaiting(r *request) {
 	if r.state == requestWaiting {
 		if free := up.Minus(r.blocked); !rq.targetsSuffice(r, free) { // R21
 			rq.chooseTargets(r, free)
-			if !rq.votesSuffice(r.targets) { // The other members cannot replace the blocked ones.
+			if !r.blocked.Empty() && !rq.votesSuffice(r.targets) { // The others cannot replace them.
 				r.targets = r.targets.Union(r.blocked)
 			}
 		}

@@ -65,7 +65,7 @@ func (c *caller) isQueued() bool { return c.reported.Queued }
 // isTurn reports whether the caller only waits for, or holds, the turn at a semaphore.
 func (c *caller) isTurn() bool { return c.semaphore != nil && c.semaphore.turn == c }
 
-func (l *localLock) isShare() bool { return parseName(l.name).Role == RoleShare }
+func (l *localLock) isShare() bool { return l.parsed.Role == RoleShare }
 
 // tryDeadline returns when a TryLock fails.
 func (c *caller) tryDeadline() Instant { return min(c.tryUntil, cmp.Or(c.busyAt, c.tryUntil)) }

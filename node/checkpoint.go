@@ -309,7 +309,7 @@ func (mb *member) loadMember(m *savedMember, stopped Instant) {
 		for _, g := range saved.Grants {
 			l := mb.lockState(grantedAs(g.Lock))
 			q := &queuedRequest{
-				session: s, name: g.Lock, shared: g.Lock != l.name, id: g.ID, time: g.Time, holding: g.Holding,
+				session: s, lock: l, name: g.Lock, shared: g.Lock != l.name, id: g.ID, time: g.Time, holding: g.Holding,
 				info: callerInfo{g.Label, g.PID, g.Limit}, queuedAt: g.Since,
 				grantState: grantState{number: g.Number, since: g.Since},
 			}
@@ -350,7 +350,7 @@ func (rq *requester) loadRequest(saved *savedRequest) {
 	for _, c := range saved.Queue {
 		l.queue = append(l.queue, rq.callers.loadCaller(c, l))
 	}
-	if parseName(l.name).Role == RoleQueue {
+	if l.parsed.Role == RoleQueue {
 		rq.semaphores.resume(l)
 	}
 	rq.newRequest(l)

@@ -94,8 +94,12 @@ func (n *Node) cloneMember(from *Node) {
 	n.locks = cloneMap(from.locks, func(l *lockState) *lockState {
 		d := new(lockState)
 		*d = *l
-		entry := func(q *queuedRequest) *queuedRequest { return n.sessions[q.session.key].requests[q.name] }
-		d.grants, d.queue, d.inline = cloneSlice(l.grants, entry), cloneSlice(l.queue, entry), [1]*queuedRequest{}
+		entry := func(q *queuedRequest) *queuedRequest {
+			c := n.sessions[q.session.key].requests[q.name]
+			c.lock = d
+			return c
+		}
+		d.grants, d.queue, d.inline = cloneSlice(l.grants, entry), cloneSlice(l.queue, entry), [2]*queuedRequest{}
 		n.relinkTimer(d)
 		return d
 	})

@@ -43,10 +43,10 @@ func checkLayouts(n *Node) error {
 func checkNames(n *Node) error {
 	locks, locals := make(nameIndex), make(nameIndex)
 	for name := range n.locks {
-		locks.add(name)
+		locks.add(parseName(name))
 	}
 	for name := range n.locals {
-		locals.add(name)
+		locals.add(parseName(name))
 	}
 	if !maps.EqualFunc(locks, n.lockNames, slices.Equal) || !maps.EqualFunc(locals, n.localNames, slices.Equal) {
 		return fmt.Errorf("the indexes list %q and %q, want %q and %q", n.lockNames, n.localNames, locks, locals)
@@ -152,7 +152,7 @@ func checkLock(n *Node, name string, l *lockState) error {
 			return fmt.Errorf("grant number %d of %d", q.number, n.grantNumber)
 		case n.sessions[q.session.key] != q.session || q.session.goodbye:
 			return fmt.Errorf("I4: request %d of %s has no live session", q.id, q.session.key.name)
-		case q.session.requests[q.name] != q || grantedAs(q.name) != name:
+		case q.session.requests[q.name] != q || q.lock != l || grantedAs(q.name) != name:
 			return fmt.Errorf("request %d is not that of the session of %s", q.id, q.session.key.name)
 		case waiter > 0 && q.before(l.queue[waiter-1]):
 			return fmt.Errorf("R2: request %d of %s stands behind one that is later", q.id, q.session.key.name)
@@ -185,7 +185,7 @@ func checkSessions(n *Node) error {
 		}
 		numbers[s.number] = true
 		for lock, q := range s.requests {
-			l := n.lockOf(q)
+			l := n.locks[grantedAs(lock)]
 			if l == nil || !slices.Contains(l.grants, q) && !slices.Contains(l.queue, q) {
 				return fmt.Errorf("request %d of %s is not at lock %q", q.id, key.name, lock)
 			}
@@ -302,7 +302,7 @@ func TestInvariantsAreChecked(t *testing.T) {
 		"lease":    func(n *Node) { n.requests[0].state = requestHolding },
 		"calls":    func(n *Node) { n.callers.byID[99] = &caller{} },
 		"peers":    func(n *Node) { n.peers[0].id = 7 },
-		"names":    func(n *Node) { n.localNames.add(slotName("L", 2)) },
+		"names":    func(n *Node) { n.localNames.add(LockName{"L", RoleSlot, 2}) },
 		"slots":    func(n *Node) { n.semaphores.waiting[99] = new(semaphoreCall) },
 		"inbox":    func(n *Node) { n.inbox = append(n.inbox, Message{}) },
 	}

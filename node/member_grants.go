@@ -10,11 +10,12 @@ import (
 // wait.
 type lockState struct {
 	timer
-	name string
+	name   string
+	parsed LockName // The structure of name.
 	// The granted requests, oldest first: one exclusive request, or any number of shares (R1).
 	grants []*queuedRequest
 	queue  []*queuedRequest  // The waiting requests, in the order of R2.
-	inline [1]*queuedRequest // The initial storage of grants, which saves an allocation.
+	inline [2]*queuedRequest // The initial storage of grants and queue, which saves two allocations.
 }
 
 // grantState is the state that belongs to a grant. It is zero while a request waits.
@@ -34,16 +35,13 @@ func (l *lockState) isShared() bool { return len(l.grants) > 0 && l.grants[0].sh
 func (mb *member) lockState(name string) *lockState {
 	l := mb.locks[name]
 	if l == nil {
-		l = &lockState{name: name}
-		l.grants = l.inline[:0]
+		l = &lockState{name: name, parsed: parseName(name)}
+		l.grants, l.queue = l.inline[0:0:1], l.inline[1:1:2]
 		mb.locks[name] = l
-		mb.lockNames.add(name)
+		mb.lockNames.add(l.parsed)
 	}
 	return l
 }
-
-// lockOf returns the state of the lock at which a request waits or is granted.
-func (mb *member) lockOf(q *queuedRequest) *lockState { return mb.locks[grantedAs(q.name)] }
 
 // handleRequest grants, queues or refuses a request.
 func (mb *member) handleRequest(s *session, m *Message) {
@@ -72,13 +70,13 @@ func (mb *member) handleRequest(s *session, m *Message) {
 		return
 	}
 	if q != nil && m.ID.Counter <= q.id {
-		mb.handleRepeatedRequest(mb.lockOf(q), q, m)
+		mb.handleRepeatedRequest(q, m)
 		return
 	}
 	if q != nil { // R5
 		mb.countRule(5)
-		mb.observeEnd(mb.lockOf(q), q, EndSuperseded)
-		mb.remove(mb.lockOf(q), q)
+		mb.observeEnd(q, EndSuperseded)
+		mb.remove(q)
 	}
 	lock := grantedAs(m.Lock) // R57
 	if !mb.hasRoom(mb.locks[lock], m.Holding) {
@@ -101,7 +99,7 @@ func (mb *member) hasRoom(l *lockState, holding bool) bool {
 // admit queues a new request, and grants it if R1 allows that.
 func (mb *member) admit(l *lockState, s *session, m *Message) {
 	q := &queuedRequest{
-		session: s, name: m.Lock, shared: m.Lock != l.name, id: m.ID.Counter, time: m.RequestTime,
+		session: s, lock: l, name: m.Lock, shared: m.Lock != l.name, id: m.ID.Counter, time: m.RequestTime,
 		holding: m.Holding, info: m.callerInfo(), queuedAt: mb.now,
 	}
 	s.requests[m.Lock] = q
@@ -113,7 +111,7 @@ func (mb *member) admit(l *lockState, s *session, m *Message) {
 	taken := len(l.grants) > 0
 	if mb.grantNext(l); q.isGranted() {
 		if m.Holding {
-			mb.noteHolder(l, q, m)
+			mb.noteHolder(q, m)
 		}
 		return
 	}
@@ -131,19 +129,20 @@ func (mb *member) admit(l *lockState, s *session, m *Message) {
 // handleRepeatedRequest replies to a Request whose ID is the known one (R4) or an older one (R3).
 // The reply always refers to the known ID. If that request has ended, its requester responds with a
 // Release.
-func (mb *member) handleRepeatedRequest(l *lockState, q *queuedRequest, m *Message) {
+func (mb *member) handleRepeatedRequest(q *queuedRequest, m *Message) {
+	l := q.lock
 	if m.ID.Counter < q.id {
 		mb.countRule(3)
 	} else { // R4
 		mb.countRule(4)
-		mb.reposition(l, q, m.RequestTime, m.Holding || q.holding && q.time == m.RequestTime)
+		mb.reposition(q, m.RequestTime, m.Holding || q.holding && q.time == m.RequestTime)
 	}
 	switch {
 	case q.isGranted():
 		if m.Holding && m.ID.Counter == q.id {
-			mb.noteHolder(l, q, m)
+			mb.noteHolder(q, m)
 		}
-		mb.sendGrant(l, q)
+		mb.sendGrant(q)
 	case len(l.grants) == 0: // The waiters were silent. member.serve grants the lock next.
 	default:
 		if mb.grantNext(l); !q.isGranted() { // A share may have moved to the head of the queue.
@@ -156,9 +155,9 @@ func (mb *member) handleRepeatedRequest(l *lockState, q *queuedRequest, m *Messa
 // noteHolder records the label, PID and start time of the Lock call that holds the lock, for
 // display. These can change under one grant, because a node may pass the lock between its own Lock
 // calls.
-func (mb *member) noteHolder(l *lockState, q *queuedRequest, m *Message) {
+func (mb *member) noteHolder(q *queuedRequest, m *Message) {
 	q.holds, q.info, q.since = true, m.callerInfo(), max(0, mb.now.Add(-m.Since))
-	mb.watchTable.changed(l)
+	mb.watchTable.changed(q.lock)
 }
 
 // grantNext grants requests from the head of the queue for as long as R1 allows it (R58). A lock
@@ -173,7 +172,7 @@ func (mb *member) grantNext(l *lockState) {
 	case len(l.grants) == 0 && len(l.queue) == 0:
 		mb.timers.stop(l)
 		delete(mb.locks, l.name)
-		mb.lockNames.remove(l.name)
+		mb.lockNames.remove(l.parsed)
 	case len(l.grants) == 0, len(l.queue) == 0:
 		mb.timers.stop(l)
 	case granted:
@@ -210,23 +209,24 @@ func (mb *member) grant(l *lockState, q *queuedRequest) {
 	mb.countRule(1)
 	q.grantState = grantState{number: mb.grantNumber, since: mb.now, holds: q.holding}
 	l.grants = append(l.grants, q)
-	mb.sendGrant(l, q)
+	mb.sendGrant(q)
 	mb.observe(Event{Type: EventGranted, Peer: q.session.key.name, Lock: q.name, ID: q.requestID()})
 	mb.watchTable.changed(l)
 }
 
 // revoke takes the grant from a request. It does not grant the lock to another request.
-func (mb *member) revoke(l *lockState, q *queuedRequest) {
+func (mb *member) revoke(q *queuedRequest) {
+	l := q.lock
 	i := slices.Index(l.grants, q)
 	l.grants, q.grantState = slices.Delete(l.grants, i, i+1), grantState{}
 	mb.watchTable.changed(l)
 }
 
 // sendGrant sends a grant to its owner.
-func (mb *member) sendGrant(l *lockState, q *queuedRequest) {
+func (mb *member) sendGrant(q *queuedRequest) {
 	mb.reply(q.session, &Message{
 		Type: MsgGrant, Lock: q.name, ID: q.requestID(), Number: q.number,
-		HighWater: mb.highWater.of(l.name), Watched: mb.watchTable.watchOf(l) != nil,
+		HighWater: mb.highWater.of(q.lock.name), Watched: mb.watchTable.watchOf(q.lock) != nil,
 	})
 }
 
@@ -288,17 +288,17 @@ func (mb *member) validateSoon(l *lockState) {
 func (mb *member) validateDue(l *lockState) {
 	for _, g := range l.grants {
 		if g.validated == 0 || mb.now >= g.validated.Add(mb.timing.retry) {
-			mb.validate(l, g)
+			mb.validate(g)
 		}
 	}
 }
 
 // validate asks the owner of a grant for the state of its request.
-func (mb *member) validate(l *lockState, g *queuedRequest) {
+func (mb *member) validate(g *queuedRequest) {
 	g.validated = mb.now
 	mb.countRule(9)
 	mb.reply(g.session, &Message{
-		Type: MsgValidate, Lock: g.name, ID: g.requestID(), Number: g.number, Watched: mb.watchTable.watchOf(l) != nil,
+		Type: MsgValidate, Lock: g.name, ID: g.requestID(), Number: g.number, Watched: mb.watchTable.watchOf(g.lock) != nil,
 	})
 }
 
@@ -312,7 +312,7 @@ func (mb *member) pollOwners(l *lockState) {
 		return
 	}
 	for _, g := range l.grants {
-		mb.validate(l, g)
+		mb.validate(g)
 	}
 	if next := mb.nextLive(l); next >= 0 {
 		mb.inquire(l, l.queue[next])
@@ -333,9 +333,9 @@ func (mb *member) handleYield(s *session, m *Message) {
 		return
 	}
 	mb.countRule(7)
-	l := mb.lockOf(q)
-	mb.observeEnd(l, q, EndYielded)
-	mb.revoke(l, q)
+	l := q.lock
+	mb.observeEnd(q, EndYielded)
+	mb.revoke(q)
 	mb.insert(l, q)
 	// Send the yielding node its position and the new owner of the grant, which may differ from the
 	// node that the Inquire named.
@@ -373,31 +373,31 @@ func (mb *member) handleValidateReply(s *session, m *Message) {
 		mb.endQueued(q, EndStale)
 	case StateHolding:
 		if q.isGranted() && q.number == m.Number {
-			mb.noteHolder(mb.lockOf(q), q, m)
+			mb.noteHolder(q, m)
 		}
 	case StateWaiting:
-		mb.reposition(mb.lockOf(q), q, m.RequestTime, false)
+		mb.reposition(q, m.RequestTime, false)
 	}
 }
 
 // endQueued removes a granted or waiting request, and grants the lock to the next waiter if it is
 // free.
 func (mb *member) endQueued(q *queuedRequest, end EndReason) {
-	l := mb.lockOf(q)
-	mb.observeEnd(l, q, end)
-	mb.remove(l, q)
+	l := q.lock
+	mb.observeEnd(q, end)
+	mb.remove(q)
 	mb.grantNext(l)
 	mb.notifyFront(l)
 }
 
 // observeEnd emits EventEnded for a request or a grant that is about to end. If the request is the
 // holder of a watched lock, it also records the reason for EventNewHolder.
-func (mb *member) observeEnd(l *lockState, q *queuedRequest, end EndReason) {
+func (mb *member) observeEnd(q *queuedRequest, end EndReason) {
 	mb.observe(Event{
 		Type: EventEnded, Peer: q.session.key.name, Lock: q.name, ID: q.requestID(), End: end,
 		WasGranted: q.isGranted(),
 	})
-	if w := mb.watchTable.watchOf(l); w != nil && w.holder.ID == q.requestID() {
+	if w := mb.watchTable.watchOf(q.lock); w != nil && w.holder.ID == q.requestID() {
 		w.end = end
 	}
 }

@@ -68,7 +68,7 @@ func (lc *lockCache) mutateCachedGrants() {
 // second time.
 func (mb *member) mutateGrant(l *lockState) {
 	if mb.mutants.Has(mutant.ManyGrants) && len(l.grants) > 0 {
-		mb.remove(l, l.grants[0])
+		mb.remove(l.grants[0])
 	}
 }
 

@@ -105,22 +105,22 @@ func grantedAs(name string) string {
 type nameIndex map[string][]string
 
 // add lists a new name, unless it is a user's name.
-func (x nameIndex) add(name string) {
-	if n := parseName(name); n.Role != RoleLock {
+func (x nameIndex) add(n LockName) {
+	if n.Role != RoleLock {
+		name := n.Encode()
 		i, _ := slices.BinarySearch(x[n.Lock], name)
 		x[n.Lock] = slices.Insert(x[n.Lock], i, name)
 	}
 }
 
 // remove undoes add.
-func (x nameIndex) remove(name string) {
-	n := parseName(name)
+func (x nameIndex) remove(n LockName) {
 	switch {
 	case n.Role == RoleLock:
 	case len(x[n.Lock]) == 1:
 		delete(x, n.Lock)
 	default:
-		i, _ := slices.BinarySearch(x[n.Lock], name)
+		i, _ := slices.BinarySearch(x[n.Lock], n.Encode())
 		x[n.Lock] = slices.Delete(x[n.Lock], i, i+1)
 	}
 }

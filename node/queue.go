@@ -10,6 +10,7 @@ import (
 // queuedRequest is a request at a member. It either waits in the queue of a lock or has a grant.
 type queuedRequest struct {
 	session  *session
+	lock     *lockState
 	name     string    // The name in the request's messages. For a share, it differs from that of the lock.
 	shared   bool      // The request is a share (R57).
 	id       uint64    // The counter of the request ID.
@@ -78,19 +79,20 @@ func (mb *member) dequeue(l *lockState, i int) *queuedRequest {
 }
 
 // remove deletes a granted or waiting request. It does not grant the lock to another request.
-func (mb *member) remove(l *lockState, q *queuedRequest) {
+func (mb *member) remove(q *queuedRequest) {
 	delete(q.session.requests, q.name)
 	if q.isGranted() {
-		mb.revoke(l, q)
+		mb.revoke(q)
 		return
 	}
-	mb.dequeue(l, slices.Index(l.queue, q))
+	mb.dequeue(q.lock, slices.Index(q.lock.queue, q))
 }
 
 // reposition updates the priority of a request, either because its requester now holds the lock or
 // because the recorded timestamp was wrong. All members must agree on the order, or requesters
 // could deadlock (R2).
-func (mb *member) reposition(l *lockState, q *queuedRequest, time Timestamp, holding bool) {
+func (mb *member) reposition(q *queuedRequest, time Timestamp, holding bool) {
+	l := q.lock
 	if q.time == time && q.holding == holding {
 		return
 	}

@@ -30,6 +30,7 @@ type requester struct {
 // and take turns.
 type localLock struct {
 	name   string
+	parsed LockName    // The structure of name.
 	queue  []*caller   // The waiting callers, in order of arrival.
 	lease  *caller     // The caller that has the lock, or nil.
 	req    *request    // The current request. It is nil only while it is being replaced.
@@ -204,7 +205,7 @@ func (rq *requester) endRequest(r *request) {
 		rq.newRequest(l)
 	} else {
 		delete(rq.locals, l.name)
-		rq.localNames.remove(l.name)
+		rq.localNames.remove(l.parsed)
 	}
 }
 

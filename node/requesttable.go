@@ -25,9 +25,9 @@ type requestTable struct {
 func (rt *requestTable) local(name string) *localLock {
 	l := rt.locals[name]
 	if l == nil {
-		l = &localLock{name: name}
+		l = &localLock{name: name, parsed: parseName(name)}
 		rt.locals[name] = l
-		rt.localNames.add(name)
+		rt.localNames.add(l.parsed)
 	}
 	return l
 }

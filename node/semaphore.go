@@ -240,7 +240,7 @@ func (st *semaphores) suspend() {
 // resume undoes suspend for the restored callers of a queue lock.
 func (st *semaphores) resume(l *localLock) {
 	for _, c := range l.queue {
-		s := &semaphoreCall{lock: parseName(l.name).Lock, call: *c, turn: c}
+		s := &semaphoreCall{lock: l.parsed.Lock, call: *c, turn: c}
 		s.call.local = nil
 		c.semaphore, st.waiting[c.id] = s, s
 		delete(st.requester.callers.byID, c.id)

@@ -256,8 +256,8 @@ func (mb *member) endSession(s *session, end EndReason) {
 	names := sortedKeys(s.requests)
 	for _, name := range names {
 		q := s.requests[name]
-		mb.observeEnd(mb.lockOf(q), q, end)
-		mb.remove(mb.lockOf(q), q)
+		mb.observeEnd(q, end)
+		mb.remove(q)
 	}
 	for _, name := range names {
 		if l := mb.locks[grantedAs(name)]; l != nil {
@@ -298,7 +298,7 @@ func (mb *member) handleKeepAlive(s *session, p *peer, m *Message) {
 	if s.resumed { // R47: a Release may have arrived while this member was restarting.
 		s.resumed = false
 		for _, q := range s.grants() {
-			mb.validate(mb.lockOf(q), q)
+			mb.validate(q)
 		}
 	}
 }
@@ -336,7 +336,7 @@ func (mb *member) handleDisconnect(name string) {
 	for _, s := range mb.byName[name] {
 		s.disconnected = true
 		for _, q := range s.grants() {
-			if l := mb.lockOf(q); len(l.queue) > 0 {
+			if l := q.lock; len(l.queue) > 0 {
 				mb.sendQueued(l, l.queue[max(0, mb.nextLive(l))])
 			}
 		}

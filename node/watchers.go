@@ -72,20 +72,17 @@ func (wt *watchTable) reply(s *session, lock string, report *Report) {
 
 // watchOf returns the watch that covers a lock or a slot, or nil.
 func (wt *watchTable) watchOf(l *lockState) *watchedLock {
-	if len(wt.watched) == 0 {
+	if len(wt.watched) == 0 || l.parsed.Role == RoleQueue {
 		return nil
 	}
-	if name := parseName(l.name); name.Role != RoleQueue {
-		return wt.watched[name.Lock]
-	}
-	return nil
+	return wt.watched[l.parsed.Lock]
 }
 
 // covered returns the member's state for a lock and for its slots.
 func (wt *watchTable) covered(lock string) []*lockState {
 	var locks []*lockState
 	for _, name := range wt.member.lockNames.namesOf(lock) {
-		if l := wt.member.locks[name]; l != nil && parseName(name).Role != RoleQueue {
+		if l := wt.member.locks[name]; l != nil && l.parsed.Role != RoleQueue {
 			locks = append(locks, l)
 		}
 	}
