@@ -212,6 +212,6 @@ func (c *call) waitingFor(e *node.Event) status.Waiting {
 	return status.Waiting{
 		Lock: e.Lock, RequestID: ident.Request(c.mutex.node.cfg.Name, e.ID), Ahead: w.Ahead, Holder: w.Owner, Holds: w.OwnerHolds,
 		Label: w.Label, PID: w.PID, Since: status.Duration(w.Since), Shared: w.OwnerShares, Limit: w.Limit, Warning: c.warning,
-		Missing: w.Unreachable, Starting: w.Starting,
+		WriterWaits: w.OwnerShares && c.mutex.opts.shared, Missing: w.Unreachable, Starting: w.Starting,
 	}
 }

@@ -3,6 +3,7 @@ package dmutex
 import (
 	"context"
 	"fmt"
+	"strconv"
 
 	"github.com/treequorum/dmutex/node"
 )
@@ -72,10 +73,19 @@ func (m *Mutex) setLimit(limit int) {
 // limitsDiffer warns that a call waits behind a caller with another limit. The log gets one warning
 // for each lock while that keeps happening, and each call gets its own.
 func (l *loop) limitsDiffer(c *call, e *node.Event) {
-	own, other := max(1, c.mutex.opts.limit), max(1, e.Wait.Limit)
-	c.warning = fmt.Sprintf("callers disagree on the limit of %q: this caller uses %d, and a caller on %s uses %d, "+
-		"so up to %d can hold it at a time: use the same limit everywhere", c.mutex.name, own, e.Wait.Owner, other, max(own, other))
+	own, other := c.mutex.opts.limit, e.Wait.Limit
+	c.warning = fmt.Sprintf("callers disagree on the limit of %q: this caller uses %s, and a caller on %s uses %s, "+
+		"so up to %d can hold it at a time: use the same limit everywhere",
+		c.mutex.name, limitText(own), e.Wait.Owner, limitText(other), max(own, other))
 	l.node.monitor.observe("limit "+c.mutex.name, 0, Event{Message: c.warning, Lock: c.mutex.name, Node: e.Wait.Owner, Label: e.Wait.Label},
 		"no caller has recently waited behind a caller with another limit")
 	c.waiting.Notify(c.waitingFor(e))
+}
+
+// limitText formats the limit of a caller, which is zero if the caller uses no semaphore.
+func limitText(limit int) string {
+	if limit == 0 {
+		return "no limit, which counts as 1"
+	}
+	return strconv.Itoa(limit)
 }

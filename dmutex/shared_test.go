@@ -58,6 +58,7 @@ func TestReadersAndWritersTakeTurns(t *testing.T) {
 		wantError(t, errorOf(s.at("y").Mutex("l").TryLock(t.Context())), ErrBusy, `lock "l" is busy`)
 		writer := queue(t, s.at("b").Mutex("l"))
 		late := queue(t, s.at("a").Mutex("l", Shared()))
+		wantError(t, errorOf(s.at("y").Mutex("l", Shared()).TryLock(t.Context())), ErrBusy, "a writer is next in line")
 		for _, reader := range readers {
 			expectWaiting(t, writer, "a reader holds the lock")
 			mustUnlock(t, reader)

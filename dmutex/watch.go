@@ -23,9 +23,9 @@ import (
 //		log.Print("the leader is at ", holders[0].Label)
 //	}
 //
-// The holders are nobody, one exclusive holder, up to 128 readers of a [Shared] lock, or the
-// holders of a [Semaphore]'s slots. Their Token and Granted are not set, and Confirmed is false.
-// The caller owns each slice.
+// The holders are nobody, one exclusive holder, the readers of a [Shared] lock, or the holders of a
+// [Semaphore]'s slots. The list has at most 128 entries. Their Token and Granted are not set, and
+// Confirmed is false. The caller owns each slice.
 //
 // The result is a hint, and never a right to act: only a [Lease] is that. A connected node learns
 // of a new holder about one round trip after that holder. A holder that has crashed or is

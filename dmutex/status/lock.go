@@ -141,6 +141,9 @@ type Waiting struct {
 	Since Duration `json:"since_ms,omitempty"`
 	// Shared reports whether the caller on the Holder node is a reader. There may be more readers.
 	Shared bool `json:"shared,omitempty"`
+	// WriterWaits reports that the waiting call is a reader, which cannot join the other readers
+	// because a writer has asked before it.
+	WriterWaits bool `json:"writer_waits,omitempty"`
 	// Limit is the limit of the caller on the Holder node, or zero if it does not use a semaphore.
 	Limit int `json:"limit,omitempty"`
 	// Warning is set once the call has waited behind a caller with a different limit. It is a
@@ -161,7 +164,7 @@ func (w Waiting) String() string {
 	case w.Holds && w.Limit > 1 && w.Warning == "": // With another limit, some slots may be free.
 		reasons = append(reasons, fmt.Sprintf("none of %d slots is free, one is held by %s%s", w.Limit, w.Holder, w.caller()))
 	case w.Holds && w.Shared:
-		reasons = append(reasons, "held by a reader on "+w.Holder+w.caller())
+		reasons = append(reasons, "held by a reader on "+w.Holder+w.caller()+w.writer())
 	case w.Holds:
 		reasons = append(reasons, "held by "+w.Holder+w.caller())
 	case w.Holder != "":
@@ -190,9 +193,17 @@ func (w Waiting) Blocker() string {
 	case w.Limit > 1:
 		return fmt.Sprintf("%s has held one of its %d slots for %v%s", w.Holder, w.Limit, since, w.caller())
 	case w.Shared:
-		return fmt.Sprintf("a reader on %s has held it for %v%s", w.Holder, since, w.caller())
+		return fmt.Sprintf("a reader on %s has held it for %v%s%s", w.Holder, since, w.caller(), w.writer())
 	}
 	return fmt.Sprintf("%s has held it for %v%s", w.Holder, since, w.caller())
+}
+
+// writer explains why a reader waits although the lock is shared. It is empty for any other call.
+func (w Waiting) writer() string {
+	if w.WriterWaits {
+		return ", and a writer is next in line"
+	}
+	return ""
 }
 
 func (w Waiting) firstInLine() string {

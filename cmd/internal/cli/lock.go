@@ -165,7 +165,7 @@ func newLockCommand(streams Streams) *cobra.Command {
 	flags := cmd.Flags()
 	flags.SortFlags = false
 	flags.BoolVarP(&o.shared, "shared", "s", false, "hold the lock together with other readers")
-	flags.VarPF(negated{&o.shared}, "exclusive", "x", "hold the lock alone; this is the default, and the last of -s and -x applies").NoOptDefVal = "true"
+	flags.VarPF(negated{&o.shared}, "exclusive", "x", "exclude readers and other writers; this is the default, and the last of -s and -x applies").NoOptDefVal = "true"
 	flags.IntVar(&o.limit, "limit", 0, fmt.Sprintf("let up to `N` commands hold the lock at a time, at most %d", dmutex.MaxLimit))
 	flags.DurationVar(&wait, "wait", 0, "give up after this time, such as 30s; the default is to wait forever, "+
 		"but only 2s for an agent that has never responded")

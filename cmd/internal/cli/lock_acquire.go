@@ -107,7 +107,7 @@ func (r *lockRun) checkNotNested(ctx context.Context) error {
 // deadlock.
 func checkNotNested(ctx context.Context, agent *client.Client, locks ...string) error {
 	if lock := enclosingLock(ctx, agent, func(name string) bool { return slices.Contains(locks, name) }); lock != "" {
-		return usageErrorf("this process runs under the lock %s already and would wait for itself; use another name, or do this outside the lock", lock)
+		return usageErrorf("this process runs under the lock %s already and could wait for itself; use another name, or do this outside the lock", lock)
 	}
 	return nil
 }

@@ -39,6 +39,8 @@ func otherFlagAdvice(flag string) string {
 		return "omit it, because lock must keep running to renew the lease"
 	case "--verbose", "-verbose":
 		return `omit it; at a terminal, lock says why it waits, and "dmutex events" shows for how long`
+	case "-limit", "-shared", "-wait":
+		return "write -" + flag
 	case "-name":
 		return "write --label TEXT"
 	case "-child-exit-code", "-pass-stdin", "-monitor-retry":
@@ -93,8 +95,14 @@ func checkOtherSyntax(names, command []string) error {
 		return nil
 	}
 	// "dmutex lock deploy ssh host -- reboot" must not acquire three locks and reboot this machine.
-	if _, _, err := runner.Find(names[1]); err == nil {
-		return usageErrorf("%q is a program: write -- before it if it is the command, or reorder the names so that it is not the second one", names[1])
+	if startsCommand(names[1]) {
+		return usageErrorf("%q looks like a command: write -- before it if it is one, or reorder the names so that it is not the second one", names[1])
 	}
 	return nil
+}
+
+// startsCommand reports whether a word is a program, a relative path or the assignment of a variable.
+func startsCommand(word string) bool {
+	_, _, err := runner.Find(word)
+	return err == nil || strings.HasPrefix(word, "./") || strings.HasPrefix(word, "../") || strings.Contains(word, "=")
 }
