@@ -16,7 +16,7 @@ const (
 // rounds routes the answers to inspections and forced unlocks from the loop to their callers. A
 // round is one such operation, and its number is part of all its messages.
 type rounds struct {
-	inspections, forces slots
+	inspections, forces limiter
 
 	mu     sync.Mutex
 	last   uint64
@@ -27,16 +27,16 @@ type rounds struct {
 type round struct {
 	number  uint64
 	answers chan node.Event
-	slots   slots
+	limiter limiter
 }
 
 func newRounds() *rounds {
-	return &rounds{inspections: make(slots, maxInspections), forces: make(slots, maxForces), active: make(map[uint64]chan node.Event)}
+	return &rounds{inspections: make(limiter, maxInspections), forces: make(limiter, maxForces), active: make(map[uint64]chan node.Event)}
 }
 
 // open waits for a slot, and starts a round that can buffer the given number of answers. It returns
 // nil if ctx ends or the node stops first.
-func (r *rounds) open(ctx context.Context, in slots, stopped <-chan struct{}, buffer int) *round {
+func (r *rounds) open(ctx context.Context, in limiter, stopped <-chan struct{}, buffer int) *round {
 	if !in.acquire(ctx, stopped) {
 		return nil
 	}
@@ -44,14 +44,14 @@ func (r *rounds) open(ctx context.Context, in slots, stopped <-chan struct{}, bu
 	defer r.mu.Unlock()
 	r.last++
 	r.active[r.last] = make(chan node.Event, buffer)
-	return &round{number: r.last, answers: r.active[r.last], slots: in}
+	return &round{number: r.last, answers: r.active[r.last], limiter: in}
 }
 
 func (r *rounds) close(round *round) {
 	r.mu.Lock()
 	delete(r.active, round.number)
 	r.mu.Unlock()
-	round.slots.release()
+	round.limiter.release()
 }
 
 // deliver passes an answer to its round without blocking. If the round has ended or its buffer is

@@ -172,7 +172,7 @@ func (k kind) checkValue(lock string, space value.Space) error {
 
 // valueQueue serializes the updates of one lease, because the core accepts one operation at a time.
 type valueQueue struct {
-	turn    slots             // holds an element while an update runs
+	turn    limiter           // holds an element while an update runs
 	results chan value.Result // receives the result of each operation from the loop
 	// whether a result is still to be received; only the update that has the turn uses this field
 	outstanding bool
@@ -183,7 +183,7 @@ func (l *leaseState) valueQueue() *valueQueue {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.updates == nil {
-		l.updates = &valueQueue{turn: make(slots, 1), results: make(chan value.Result, 1)}
+		l.updates = &valueQueue{turn: make(limiter, 1), results: make(chan value.Result, 1)}
 	}
 	return l.updates
 }

@@ -56,8 +56,8 @@
 // Start with node.go, which has the API, and step.go, which shows how an input passes through a
 // node. The member is in member.go, session.go and member_grants.go. The requester is in
 // requester.go, which lists its other files. validity.go contains the safety rule. A reader who is
-// not interested in changes of the members can skip versions.go, reconfigure.go and disk.go.
-// name.go, semaphore.go, watchers.go and observer.go add the other kinds of locks, and watches.
+// not interested in changes of the members can skip config_versions.go, reconfigure.go and disk.go.
+// name.go and semaphore.go add the other kinds of locks, and the two watch files add watches.
 // Package value keeps a durable value for each lock, and values.go connects it to the node.
 //
 // # Messages

@@ -172,7 +172,7 @@ type WaitInfo struct {
 type Event struct {
 	Type EventType
 	Call CallID
-	Lock string    // The name of the lock, which may be an internal one. See LockName.
+	Lock string    // The name of a lock, a share or a slot. ParseLockName decodes it.
 	ID   RequestID // The request that the event concerns, or zero if there was none.
 	Peer string
 

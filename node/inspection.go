@@ -37,7 +37,7 @@ type Report struct {
 
 // LockReport is one node's view of one lock.
 type LockReport struct {
-	Name string // The name of the lock, which may be an internal one. See LockName.
+	Name string // The name of a lock, a share or a slot. ParseLockName decodes it.
 
 	// These fields are the node's view as a member. They are zero for a share, because members
 	// list shares under the name of their lock.

@@ -96,7 +96,7 @@ func round(ctx context.Context, sets [][]*cluster, d time.Duration, t *table) er
 				figures, err := measure(ctx, set[i].clients, d)
 				cancel()
 				if err != nil {
-					return fmt.Errorf("%s, delay %v: %w", set[i].title, set[i].delay, err)
+					return fmt.Errorf("measure %s with a network delay of %v: %w", set[i].title, set[i].delay, err)
 				}
 				t.add(set[i].title, set[i].delay, figures...)
 			}

@@ -30,7 +30,7 @@ const placeholderAddress = "192.0.2.1:1"
 // escapedName marks a name that joinAddress has escaped. A node name cannot contain this byte.
 const escapedName = "\x00"
 
-var errNameRequired = errors.New("gossip: members are addressed by name")
+var errNameRequired = errors.New("gossip: cannot send to a bare address: the member's name is required")
 
 // joinAddress returns the argument for memberlist's Join. The name is escaped because memberlist
 // reads it only up to the first slash.

@@ -20,8 +20,8 @@
 //
 // # Leader election
 //
-// GET /v1/locks/{name}/holders is a long poll for the holders of a lock (holders.go). GET /leaderz
-// tells a load balancer whether a caller of this agent holds a lock exclusively.
+// GET /v1/locks/{name}/holders is a long poll for the holders of a lock (holderwatch.go).
+// GET /leaderz tells a load balancer whether a caller of this agent holds a lock exclusively.
 //
 // # Inspecting the cluster
 //

@@ -44,7 +44,7 @@ type Stats struct {
 	TornAppends   uint64 // Writes to those logs that failed or were interrupted.
 	Updates       uint64 // Updates of values that were acknowledged, including reads.
 	FailedUpdates uint64
-	Peeks         uint64               // Pages that were read without the lock.
+	Peeks         uint64               // The pages of values that were read without their locks.
 	FurtherPages  uint64               // Pages that were followed by another page.
 	Blackouts     uint64               // Power failures of all hosts.
 	Endings       [endOfEndings]uint64 // How many repairs had each ending.

@@ -268,7 +268,8 @@ func tokenFromMajority(s *script) {
 	s.fence(3700, 'y')
 }
 
-// In allBootBehind, one wall clock is also a day ahead during an earlier start.
+// allBootBehind reboots all hosts with their clocks a day behind, after b has run with its clock a
+// day ahead.
 func allBootBehind(s *script) {
 	s.setWall(0, "b", day)
 	s.switchOn(0, "b")
