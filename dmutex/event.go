@@ -321,8 +321,6 @@ func (em *emitter) emitRequest(c *node.Event, name node.LockName, e Event) {
 		requester = em.self
 	}
 	e.Lock, e.RequestID = c.Lock, ident.Request(requester, c.ID)
-	if e.Shared = name.Role == node.RoleShare; name.Role == node.RoleSlot {
-		e.Slot = name.Number
-	}
+	e.Shared, e.Slot = name.Role == node.RoleShare, name.Slot(0) // The event does not carry the limit.
 	em.emit(e)
 }

@@ -238,9 +238,7 @@ func (l *loop) acquired(e *node.Event, name node.LockName) {
 	}
 	delete(l.calls, e.Call)
 	lease := l.newLease(c, e.ID, e.Deadline)
-	if lease.limit > 0 {
-		lease.slot = max(1, name.Number) // Slot 1 is the lock itself, whose name has no number.
-	}
+	lease.slot = name.Slot(lease.limit)
 	if c.mutex.opts.maxHold > 0 {
 		l.setLimit(lease, c.mutex.opts.maxHold)
 	}

@@ -187,17 +187,11 @@ func (mb *member) reportGrants(r *LockReport, l *lockState) {
 }
 
 func (mb *member) waitReport(q *queuedRequest, since Instant) WaitReport {
-	r := WaitReport{
+	return WaitReport{
 		Node: q.session.key.name, ID: q.requestID(), Label: q.info.label, PID: q.info.pid,
-		Shared: q.shared, Limit: q.info.limit, Time: q.time, Since: mb.now.Sub(since),
+		Shared: q.shared, Limit: q.info.limit, Slot: parseName(q.name).Slot(q.info.limit),
+		Time: q.time, Since: mb.now.Sub(since),
 	}
-	switch name := parseName(q.name); {
-	case name.Role == RoleSlot:
-		r.Slot = name.Number
-	case name.Role == RoleLock && r.Limit > 0:
-		r.Slot = 1
-	}
-	return r
 }
 
 // reportLocal fills in the requester's view of a lock.

@@ -52,6 +52,18 @@ func (n LockName) Encode() string {
 	return n.Lock + separator + n.Role.String() + " " + strconv.Itoa(n.Number)
 }
 
+// Slot returns the slot of a semaphore that the name stands for, or zero if it stands for none. The
+// limit is that of the caller, because the lock itself is slot 1 only for the caller of a semaphore.
+func (n LockName) Slot(limit int) int {
+	switch {
+	case n.Role == RoleSlot:
+		return n.Number
+	case n.Role == RoleLock && limit > 0:
+		return 1
+	}
+	return 0
+}
+
 // ParseLockName is the inverse of [LockName.Encode]. It does not check the user's part of the name.
 // If the suffix is malformed, it returns false and treats the whole name as that of a plain lock.
 func ParseLockName(name string) (LockName, bool) {

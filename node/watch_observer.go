@@ -222,8 +222,7 @@ func (o *observer) holders(w *watch, answered quorum.Set, candidates []*candidat
 		}
 	}
 	slices.SortFunc(holders, func(a, b WaitReport) int {
-		return cmp.Or(a.Slot-b.Slot, cmp.Compare(a.Node, b.Node), a.ID.Incarnation.Compare(b.ID.Incarnation),
-			cmp.Compare(a.ID.Counter, b.ID.Counter))
+		return cmp.Or(a.Slot-b.Slot, cmp.Compare(a.Node, b.Node), a.ID.Compare(b.ID))
 	})
 	return holders[:min(len(holders), MaxReportHolders)]
 }

@@ -67,7 +67,9 @@ func (all *Reports) Lock(name string) status.Lock {
 
 // Watched describes a holder that a watch has reported.
 func Watched(w node.WaitReport) status.Holder {
-	return new(Reports).holder(&request{WaitReport: w, holds: true})
+	h := new(Reports).holder(&request{WaitReport: w, holds: true})
+	h.Slot = w.Slot
+	return h
 }
 
 // partsOf returns the names under which members grant a lock: the lock itself, the further slots of
@@ -153,8 +155,7 @@ func (all *Reports) requests(part node.LockName) []*request {
 	}
 	maps.DeleteFunc(byID, func(_ node.RequestID, r *request) bool { return r.own == nil && all.hasEnded(r) })
 	return slices.SortedFunc(maps.Values(byID), func(a, b *request) int {
-		return cmp.Or(cmp.Compare(a.Time, b.Time), cmp.Compare(a.Node, b.Node), a.ID.Incarnation.Compare(b.ID.Incarnation),
-			cmp.Compare(a.ID.Counter, b.ID.Counter))
+		return cmp.Or(cmp.Compare(a.Time, b.Time), cmp.Compare(a.Node, b.Node), a.ID.Compare(b.ID))
 	})
 }
 
@@ -269,9 +270,7 @@ func addWaiter(lock *status.Lock, c status.Caller, local bool) {
 // holder describes the request that holds the lock or is first in line.
 func (all *Reports) holder(r *request) status.Holder {
 	h := status.Holder{Caller: r.callers()[0], Holds: r.holds || len(r.grants) > len(all.Members)/2, Token: r.token, Granted: r.grants}
-	if h.Limit > 0 {
-		h.Slot = max(1, r.Slot, r.part.Number) // Slot 1 is the lock itself, whose name has no number.
-	}
+	h.Slot = r.part.Slot(h.Limit)
 	id := ident.Lease{Node: r.Node, Request: r.ID}
 	if own := r.own; own != nil {
 		h.Holds, h.Confirmed, h.Token, h.Rule = true, true, own.Token, own.Rule.String()
