@@ -141,7 +141,8 @@ func (cp *Checkpoint) valid() bool {
 			names = c.Names()
 		}
 	}
-	return cp.distinct() && slices.EqualFunc(names, cp.Peers, func(name string, p savedPeer) bool { return name == p.Name })
+	return cp.distinct() && cp.grantsValid() && cp.limitsValid() &&
+		slices.EqualFunc(names, cp.Peers, func(name string, p savedPeer) bool { return name == p.Name })
 }
 
 // membership returns what a client knew about the cluster. A client has no other place to keep it.
@@ -156,36 +157,47 @@ func (cp *Checkpoint) membership() membership.State {
 	return s
 }
 
-// distinct reports whether no session, request or call appears twice, and no lock has conflicting
-// grants.
+// grantsValid reports whether every grant has a number, and no two grants conflict (R1).
+func (cp *Checkpoint) grantsValid() bool {
+	shared := make(map[string]bool) // Whether the grants of each lock are shares.
+	for _, s := range cp.Member.Sessions {
+		for _, g := range s.Grants {
+			lock := grantedAs(g.Lock)
+			isShare := lock != g.Lock
+			if others, taken := shared[lock]; g.Number == 0 || taken && (!others || !isShare) {
+				return false
+			}
+			shared[lock] = isShare
+		}
+	}
+	return true
+}
+
+// limitsValid reports whether every caller that waits for a semaphore's turn has a valid limit.
+func (cp *Checkpoint) limitsValid() bool {
+	invalid := func(c savedCaller) bool { return c.Limit < 2 || c.Limit > MaxSlots }
+	return !slices.ContainsFunc(cp.Requests, func(r savedRequest) bool {
+		return parseName(r.Lock).Role == RoleQueue && slices.ContainsFunc(r.Queue, invalid)
+	})
+}
+
+// distinct reports whether no session, grant, request or call appears twice.
 func (cp *Checkpoint) distinct() bool {
 	type granted struct {
+		session sessionKey
 		name    string
-		session sessionKey // It is zero unless the grant is a share.
 	}
-	shared := make(map[string]bool) // Whether the grants of each lock are shares.
 	seen, count := make(map[any]bool), 0
 	add := func(key any) { seen[key], count = true, count+1 }
 	for _, s := range cp.Member.Sessions {
 		add(sessionKey{s.Name, s.Inc})
 		for _, g := range s.Grants {
-			lock, key := grantedAs(g.Lock), granted{name: g.Lock}
-			if lock != g.Lock {
-				key.session = sessionKey{s.Name, s.Inc}
-			}
-			if wasShared, ok := shared[lock]; g.Number == 0 || ok && wasShared != (lock != g.Lock) {
-				return false
-			}
-			shared[lock] = lock != g.Lock
-			add(key)
+			add(granted{sessionKey{s.Name, s.Inc}, g.Lock})
 		}
 	}
 	for _, r := range cp.Requests {
 		add(r.Lock)
 		for _, c := range r.Queue {
-			if parseName(r.Lock).Role == RoleQueue && (c.Limit < 2 || c.Limit > MaxSlots) {
-				return false
-			}
 			add(c.ID)
 		}
 		if r.Lease != nil {
