@@ -51,18 +51,18 @@ type caller struct {
 	local         *localLock
 	limitReported bool // EventLimitMismatch has been emitted.
 
-	// The semaphore call on whose behalf this caller waits, or nil. Such a caller has the ID of that
-	// call, emits no events and is not in callTable.byID.
+	// The semaphore call on whose behalf this caller waits, or nil. Such a caller has the ID of the
+	// semaphore call, emits no events and is not in callTable.byID.
 	semaphore *semaphoreCall
-	failure   FailureReason // Why a caller with a semaphore has failed, or empty.
+	failure   FailureReason // Why a caller of a semaphore call has failed, or empty.
 }
 
 func (c *caller) hasLease() bool { return c.local.lease == c }
 
-// isQueued reports whether a caller with a semaphore has found its lock taken.
+// isQueued reports whether a caller of a semaphore call has found its lock taken.
 func (c *caller) isQueued() bool { return c.reported.Queued }
 
-// isTurn reports whether the caller only waits for, or holds, the turn at a semaphore.
+// isTurn reports whether the caller is the one that a semaphore call has at the queue lock.
 func (c *caller) isTurn() bool { return c.semaphore != nil && c.semaphore.turn == c }
 
 func (l *localLock) isShare() bool { return l.parsed.Role == RoleShare }
@@ -72,15 +72,15 @@ func (c *caller) tryDeadline() Instant { return min(c.tryUntil, cmp.Or(c.busyAt,
 
 // startCall starts a call of any kind, unless the node is closed or overloaded.
 func (rq *requester) startCall(call CallID, lock string, opt CallOptions) {
-	name, room := lock, true
+	name, hasRoom := lock, true
 	if opt.Shared {
-		name, room = rq.unusedShare(lock)
+		name, hasRoom = rq.unusedShare(lock)
 	}
 	switch {
 	case rq.closed || rq.stopped:
 		rq.emit(Event{Type: EventFailed, Call: call, Lock: lock, Failure: FailClosed})
 		return
-	case !room || len(rq.callers.byID)+len(rq.semaphores.waiting) >= rq.cfg.Limits.Calls: // R32
+	case !hasRoom || len(rq.callers.byID)+len(rq.semaphores.waiting) >= rq.cfg.Limits.Calls: // R32
 		rq.countRule(32)
 		rq.emit(Event{Type: EventFailed, Call: call, Lock: lock, Failure: FailOverloaded})
 		return
@@ -273,7 +273,7 @@ func (ct *callTable) mayNotify(r *request, until Instant, up quorum.Set) bool {
 	return until >= ct.now.Add(margin) || ct.now >= c.since.Add(ct.timing.notifyBy)
 }
 
-// wake makes the semaphore call of a caller, if there is one, take its next step.
+// wake schedules the next step of the semaphore call to which a caller belongs, if there is one.
 func (ct *callTable) wake(c *caller) {
 	if c.semaphore != nil {
 		ct.timers.set(c.semaphore, ct.now)
@@ -433,7 +433,7 @@ func (ct *callTable) waitInfo(l *localLock) WaitInfo {
 	return info
 }
 
-// notifyWaiters reports what a request waits for to the callers that need to know.
+// notifyWaiters notifies the waiting callers of a request of the reason for their wait.
 func (ct *callTable) notifyWaiters(r *request) {
 	l := r.local
 	interested := func(c *caller) bool { return c.watch || c.semaphore != nil }
@@ -460,8 +460,8 @@ func (r *request) behindSemaphore() bool {
 	return r.callerInfo().limit > 1
 }
 
-// notifyWaiter emits EventLimitMismatch if the call waits behind a caller with another limit. It
-// emits EventWaiting if the call set CallOptions.Watch and its WaitInfo has changed.
+// notifyWaiter emits EventLimitMismatch if the call waits behind a caller with a different limit.
+// It emits EventWaiting if the call set CallOptions.Watch and its WaitInfo has changed.
 func (ct *callTable) notifyWaiter(c *caller, name string, id RequestID, info *WaitInfo) {
 	if c.awaitingClaim {
 		return
@@ -473,8 +473,8 @@ func (ct *callTable) notifyWaiter(c *caller, name string, id RequestID, info *Wa
 	}
 }
 
-// notifyAttempt passes to a semaphore call what one of its callers waits for. The holder of any slot
-// may have another limit.
+// notifyAttempt notifies a semaphore call of the reason why one of its callers waits. It compares
+// the limits for every attempt, because the holder of any slot may use a different limit.
 func (ct *callTable) notifyAttempt(c *caller, id RequestID, info WaitInfo) {
 	c.reported = info
 	if !c.semaphore.decided {
@@ -483,7 +483,8 @@ func (ct *callTable) notifyAttempt(c *caller, id RequestID, info WaitInfo) {
 	ct.wake(c)
 }
 
-// reportOtherLimit emits EventLimitMismatch once if the owner in info has another limit than the call.
+// reportOtherLimit emits EventLimitMismatch if the call and the owner in info use different limits.
+// It emits the event at most once for each call.
 func (ct *callTable) reportOtherLimit(c *caller, name string, id RequestID, info *WaitInfo) {
 	if info.Queued && max(1, info.Limit) != max(1, c.info.limit) && !c.limitReported && !c.awaitingClaim {
 		c.limitReported = true

@@ -114,7 +114,7 @@ func requesterExemptions() []exemption {
 		{dropped, "caller.try caller.tryUntil caller.busyAt", "They matter only while a TryLock waits, and such a call fails at the stop."},
 		{dropped, "request.watched progress.announced", "The next Validate reports the watch again, and its reply announces the holder (R63)."},
 		{dropped, "caller.limitReported", "The program that reconnects is warned again."},
-		{derived, "semaphores.waiting caller.semaphore caller.failure", "A waiting call of a semaphore is saved as a caller of the turn, and built again from it."},
+		{derived, "semaphoreTable.waiting caller.semaphore caller.failure", "A waiting call of a semaphore is saved as a caller of the turn, and built again from it."},
 		{dropped, "caller.pending", "A caller that has not been notified of its lease is saved as a waiter."},
 		{assigned, "caller.awaitingClaim", "The program that made the call must reconnect (R49)."},
 	}

@@ -11,9 +11,10 @@
 //
 // # Overview
 //
-// There is no leader and no replicated log. A node has two roles:
+// There is no leader and no replicated log. A node has two roles in the lock protocol:
 //
-//   - A member grants. For each lock it has one exclusive grant to give, and a queue of waiting requests.
+//   - A member grants each lock either to one exclusive request or to readers, and queues the other
+//     requests.
 //   - A requester collects grants from members, and holds the lock while its grants form a quorum.
 //
 // Every node is a requester. A node that is not a voter of the configuration has only that role.
@@ -45,9 +46,9 @@
 //	configuration    One version of the set of voters. See package membership.
 //	voter            A member of a configuration, identified by its name and its directory ID.
 //	ceiling          A written bound on the fencing tokens that a member has accepted.
-//	share            A reader's request. It is a lock of its own, in the queue of the shared lock.
+//	share            A reader's request, which members queue at the shared lock.
 //	slot             One of the locks that make up a semaphore.
-//	turn             The lock at which the callers of a full semaphore wait.
+//	turn             The queue lock, at which the callers of a full semaphore wait.
 //	observer         A node that watches who holds a lock.
 //	named version    The version under which a member's replies count. Each reply carries it.
 //
@@ -67,7 +68,7 @@
 // to a member carries its send time. A reply carries the echo, the session number and the member's
 // vote.
 //
-//	Request        to member     Asks for the grant of a lock.
+//	Request        to member     Asks for a grant of a lock.
 //	Grant          to requester  Gives the grant, under a grant number.
 //	Queued         to requester  Reports the position in the queue and the owner of the grant.
 //	Inquire        to requester  Asks for the grant back, because an earlier request waits.
@@ -395,7 +396,8 @@
 //	    - The turn only orders the calls. A call that loses the turn waits for it again.
 //	R60 TryLock of a semaphore
 //	    - A TryLock does not wait for the turn.
-//	    - It requests 1, 3, 7 and so on of the slots, more whenever all of those are taken.
+//	    - It requests one slot at first.
+//	    - Whenever all requested slots are taken, it extends the request to 3, 7, 15 or more slots.
 //
 // Nodes watch locks by these rules:
 //
@@ -407,21 +409,25 @@
 //	R62 Observers
 //	    - An observer renews its watch at every member after T/2, or after T/8 without a reply.
 //	    - It discards a member's reply after 3T/4.
-//	    - It reports a request as a holder if some member has been told that the request holds.
+//	    - It reports a request as a holder if the request has announced itself to some member.
 //	    - It hides a request that a majority of the members has not granted.
-//	    - Of two requests that conflict, it prefers the one with more grants, then the younger one.
-//	    - It delays its first report by up to T/4 while an answer is missing or a grant has no holder.
+//	    - Of two requests that conflict, it prefers the one with more grants.
+//	    - If both have equally many grants, it prefers the one that has held for the shorter time.
+//	    - It delays its first report while a member that is up has not replied.
+//	    - It also delays that report while a granted request is not known to hold the lock.
+//	    - The delay is at most T/4.
 //	    - It reports once that the holders are unknown if fewer than a majority have replied.
 //	R63 Watched holders
 //	    - Grant and Validate report whether the lock is watched.
 //	    - The holder of a watched lock announces itself to the members that have granted it.
-//	    - It requests grants from all members at once, and does not cache the lock.
+//	    - The holder requests grants from all members at once.
+//	    - The holder does not cache the lock.
 //
 // # Invariants
 //
 //	I1 No two callers hold the same lock at the same instant, unless both are readers.
 //	I2 A holder is notified of its loss before a conflicting caller acquires the lock.
-//	I3 Each fencing token of a lock is higher than the token of every earlier lease.
+//	I3 Each fencing token is higher than the token of every earlier lease of that lock or slot.
 //	I4 A member's grant belongs to a live session, and the granted request is not in the queue.
 //	I5 A lease does not expire, and is not released, before the highest deadline reported for it.
 //	   Only Unlock, a Force and the shutdown of its node release it earlier.

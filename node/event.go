@@ -74,12 +74,13 @@ const (
 	// EventLimitMismatch reports that Call waits behind a caller that uses another limit for Lock.
 	// Wait describes that caller. A mutex has a limit of one. The event occurs once for a call.
 	EventLimitMismatch
-	// EventHolders reports the Holders of a Lock that this node watches. If fewer than a majority of
-	// the members answer, it sets Failure to FailNoQuorum instead, and Wait names the others.
+	// EventHolders reports the Holders of a Lock that this node watches. If fewer than a majority
+	// of the members answer, Failure is FailNoQuorum instead, and Wait names the missing members.
 	EventHolders
-	// EventNewHolder reports that a watched Lock has another exclusive holder. Holders contains the
-	// previous holder and the new one. A voter emits the event if any node watches the lock, and
-	// sets End if it knows how the previous grant ended. A client emits it if it watches the lock.
+	// EventNewHolder reports that a watched Lock has a new exclusive holder. Holders contains the
+	// previous holder and the new one. A voter emits the event if any node watches the lock. The
+	// voter sets End if it knows how the previous grant ended. A client emits the event only for
+	// the locks that the client itself watches.
 	EventNewHolder
 )
 
@@ -202,7 +203,7 @@ type Event struct {
 	Ended   bool
 	Report  *Report
 	Value   *value.Result
-	Holders []WaitReport // It is immutable, and stays valid.
+	Holders []WaitReport // The slice is immutable, so the driver may keep it.
 	Voters  []string
 	Addrs   map[string]string
 }

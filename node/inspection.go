@@ -71,7 +71,7 @@ type WaitReport struct {
 	PID    int
 	Shared bool      // The request is that of a reader.
 	Limit  int       // The limit of the caller's semaphore, or zero.
-	Slot   int       // The slot of a semaphore that is requested, or zero.
+	Slot   int       // The requested slot of a semaphore, or zero.
 	Time   Timestamp // The timestamp that orders the request.
 	Since  Duration  // How long the request has been granted or queued.
 }
@@ -178,7 +178,7 @@ func (n *Node) lockReport(name string) (LockReport, int) {
 	return r, size
 }
 
-// reportGrants adds the grants of a lock to a report, as far as they fit.
+// reportGrants adds the grants of a lock to a report, up to a total of MaxReportHolders.
 func (mb *member) reportGrants(r *LockReport, l *lockState) {
 	r.Granted += uint32(len(l.grants))
 	for _, q := range l.grants[:min(len(l.grants), MaxReportHolders-len(r.Grants))] {

@@ -25,7 +25,7 @@ type Role uint8
 // The roles of a name.
 const (
 	RoleLock  Role = iota // The lock itself. It is also the first slot of a semaphore.
-	RoleShare             // One reader's claim on the lock (R57).
+	RoleShare             // One reader's share of the lock (R57).
 	RoleSlot              // A further slot of a semaphore (R59).
 	RoleQueue             // The lock at which the callers of a semaphore wait for their turn (R59).
 )
@@ -53,7 +53,7 @@ func (n LockName) Encode() string {
 }
 
 // Slot returns the slot of a semaphore that the name stands for, or zero if it stands for none. The
-// limit is that of the caller, because the lock itself is slot 1 only for the caller of a semaphore.
+// lock itself is slot 1 only if its caller has a limit, so the result depends on that limit.
 func (n LockName) Slot(limit int) int {
 	switch {
 	case n.Role == RoleSlot:
@@ -67,7 +67,7 @@ func (n LockName) Slot(limit int) int {
 // ParseLockName is the inverse of [LockName.Encode]. It does not check the user's part of the name.
 // If the suffix is malformed, it returns false and treats the whole name as that of a plain lock.
 func ParseLockName(name string) (LockName, bool) {
-	// Every lock passes here several times, and IndexByte costs half as much as Cut.
+	// Each Lock call parses its name several times, and IndexByte costs half as much as Cut.
 	if strings.IndexByte(name, separator[0]) < 0 {
 		return LockName{Lock: name}, true
 	}
@@ -125,7 +125,7 @@ func (x nameIndex) add(n LockName) {
 	}
 }
 
-// remove undoes add.
+// remove deletes a name that add has listed.
 func (x nameIndex) remove(n LockName) {
 	switch {
 	case n.Role == RoleLock:

@@ -16,12 +16,12 @@ type requester struct {
 	*shared
 	requestTable
 
-	validity   validity   // Decides whether the grants in hand amount to the lock.
-	callers    callTable  // Tracks the local callers and notifies them.
-	heartbeat  heartbeat  // Sends the KeepAlives that renew the grants.
-	tokens     committer  // Commits fencing tokens.
-	cache      lockCache  // Decides which locks stay with this node between callers.
-	semaphores semaphores // Drives the calls that wait for a slot of a semaphore.
+	validity   validity       // Decides whether the grants in hand amount to the lock.
+	callers    callTable      // Tracks the local callers and notifies them.
+	heartbeat  heartbeat      // Sends the KeepAlives that renew the grants.
+	tokens     committer      // Commits fencing tokens.
+	cache      lockCache      // Decides which locks stay with this node between callers.
+	semaphores semaphoreTable // Drives the calls that wait for a slot of a semaphore.
 
 	drainingSince Instant // When Drain was called (R48), or zero if it was not.
 }
@@ -93,7 +93,7 @@ type progress struct {
 	sent        Instant     // When the Request was sent.
 	sentInc     Incarnation // The member's incarnation when the Request was sent.
 	sentSession uint64      // The session number when the Request was sent.
-	sentInfo    callerInfo  // The label and PID that were last sent to the member.
+	sentInfo    callerInfo  // The description of the caller that was last sent to the member.
 	announced   bool        // The member was notified that the request holds the lock.
 	resend      bool        // The Request must be repeated as soon as the member is ready.
 	deferred    bool        // The next Request waits in the member's backlog (R55).
@@ -115,7 +115,7 @@ type progress struct {
 	full        bool       // The member's queue is full.
 	owner       string     // The node that the member serves first.
 	ownerTime   Timestamp  // The timestamp of the owner's request.
-	ownerInfo   callerInfo // The label and PID of the owner's Lock call.
+	ownerInfo   callerInfo // The description of the owner's Lock call.
 	ownerHolds  bool       // The owner is known to hold the lock.
 	ownerShares bool       // The owner is a reader.
 	ownerSince  Duration   // How long the owner had held or waited at queuedAt.

@@ -59,8 +59,8 @@ func (rq *requester) handleGrant(p *peer, m *Message) {
 	rq.mark(r)
 }
 
-// noteWatched records whether a member has reported that some node watches the lock. The holder then
-// makes itself known to all members (R63).
+// noteWatched records whether a member has reported that some node watches the lock. The holder
+// then announces itself to all members (R63).
 func (rq *requester) noteWatched(r *request, m *Message) {
 	if m.Watched && !r.watched {
 		rq.countRule(63)

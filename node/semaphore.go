@@ -6,11 +6,13 @@ import (
 	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
-// A semaphore consists of ordinary locks: one for each slot, and one at which callers wait for their
-// turn. Members know nothing about it, so it needs no safety rule. A call first requests one slot,
-// which is all that it takes while the semaphore is mostly free. If that slot is taken, the call
-// waits for its turn and then requests all slots (R59). Without the turn, every waiter would stand
-// in the queue of every slot.
+// A semaphore consists of ordinary locks: one for each slot, and one queue lock. The holder of the
+// queue lock has the turn. Members treat these locks like any others, so a semaphore needs no
+// safety rule of its own.
+//
+// A call first requests one slot, which usually succeeds while the semaphore is mostly free. If
+// that slot is taken, the call waits for the turn and then requests all slots (R59). Without the
+// turn, every waiter would be in the queue of every slot.
 
 // semaphoreCall is a call of Lock that waits for a slot. Its timer fires in the same step in which
 // one of its callers has made progress.
@@ -19,19 +21,19 @@ type semaphoreCall struct {
 	lock string
 	call caller // The options and the reported state of the call. It is in no queue.
 
-	attempts []*caller // One caller for each slot that is being requested.
-	asked    int       // How many slots have been requested so far.
-	// The caller of the queue lock, or nil. It is never notified of its lease. If it loses the lock,
-	// it therefore simply waits again.
+	attempts  []*caller // One caller for each slot that is being requested.
+	requested int       // How many slots have been requested so far.
+	// The caller of the queue lock, or nil. This caller is never notified of its lease, so it
+	// returns to the queue if it loses the lock.
 	turn *caller
 	wait WaitInfo // The latest reason for waiting.
 	// The call has its slot or has failed, so its remaining callers must emit no event.
 	decided bool
 }
 
-// semaphores drives the calls that wait for a slot. Once a call has its slot, it is an ordinary
-// caller of that slot's lock.
-type semaphores struct {
+// semaphoreTable drives the calls that wait for a slot. Once a call has its slot, the call becomes
+// an ordinary caller of that slot's lock.
+type semaphoreTable struct {
 	*shared
 	requester *requester
 
@@ -39,7 +41,7 @@ type semaphores struct {
 }
 
 // start begins a call with a request for one slot.
-func (st *semaphores) start(lock string, call *caller) {
+func (st *semaphoreTable) start(lock string, call *caller) {
 	s := &semaphoreCall{lock: lock, call: *call}
 	st.waiting[call.id] = s
 	st.requestSlots(s, 1)
@@ -47,11 +49,11 @@ func (st *semaphores) start(lock string, call *caller) {
 
 // requestSlots adds attempts until the given number of slots has been requested. Each call starts
 // at a pseudorandom slot, so that concurrent calls rarely meet.
-func (st *semaphores) requestSlots(s *semaphoreCall, total int) {
+func (st *semaphoreTable) requestSlots(s *semaphoreCall, total int) {
 	limit := s.call.info.limit
 	first := int(mix(st.inc.Random, uint64(s.call.id)) % uint64(limit))
-	for ; s.asked < min(total, limit); s.asked++ {
-		slot := (first+s.asked)%limit + 1
+	for ; s.requested < min(total, limit); s.requested++ {
+		slot := (first+s.requested)%limit + 1
 		if st.mutants.Has(mutant.SlotBeyondLimit) {
 			slot += int(s.call.id % 2)
 		}
@@ -60,14 +62,14 @@ func (st *semaphores) requestSlots(s *semaphoreCall, total int) {
 }
 
 // awaitTurn queues the call at the queue lock, unless it is there already.
-func (st *semaphores) awaitTurn(s *semaphoreCall) {
+func (st *semaphoreTable) awaitTurn(s *semaphoreCall) {
 	if s.turn == nil {
 		s.turn = st.addCaller(s, LockName{Lock: s.lock, Role: RoleQueue}.Encode())
 	}
 }
 
 // addCaller requests one of the semaphore's locks on behalf of a call.
-func (st *semaphores) addCaller(s *semaphoreCall, name string) *caller {
+func (st *semaphoreTable) addCaller(s *semaphoreCall, name string) *caller {
 	c := s.call
 	c.semaphore, c.reported = s, WaitInfo{}
 	st.requester.enqueue(&c, name)
@@ -75,7 +77,7 @@ func (st *semaphores) addCaller(s *semaphoreCall, name string) *caller {
 }
 
 // withdraw ends all attempts of a call except one, which may be nil.
-func (st *semaphores) withdraw(s *semaphoreCall, except *caller) {
+func (st *semaphoreTable) withdraw(s *semaphoreCall, except *caller) {
 	s.attempts = slices.DeleteFunc(s.attempts, func(c *caller) bool {
 		if c != except && c.failure == "" {
 			st.requester.abort(c, FailBusy)
@@ -85,7 +87,7 @@ func (st *semaphores) withdraw(s *semaphoreCall, except *caller) {
 }
 
 // advance decides the next step of a call after one of its callers has made progress.
-func (st *semaphores) advance(s *semaphoreCall) {
+func (st *semaphoreTable) advance(s *semaphoreCall) {
 	if st.waiting[s.call.id] != s { // The call has its slot.
 		st.end(s)
 		return
@@ -104,7 +106,7 @@ func (st *semaphores) advance(s *semaphoreCall) {
 		if len(s.attempts) < s.call.info.limit && !s.call.awaitingClaim { // R59
 			st.countRule(59)
 			st.withdraw(s, nil)
-			s.asked = 0
+			s.requested = 0
 			st.requestSlots(s, s.call.info.limit)
 		}
 	case len(s.attempts) == 1 && s.attempts[0].isQueued() && !st.mutants.Has(mutant.OneSlotOnly): // R59
@@ -115,19 +117,19 @@ func (st *semaphores) advance(s *semaphoreCall) {
 
 // advanceTry requests more slots for a TryLock when all slots requested so far are taken (R60).
 // Requesting all slots at once would make concurrent calls find free slots busy.
-func (st *semaphores) advanceTry(s *semaphoreCall) {
+func (st *semaphoreTable) advanceTry(s *semaphoreCall) {
 	switch {
 	case slices.ContainsFunc(s.attempts, func(c *caller) bool { return !c.isQueued() }):
-	case s.asked < s.call.info.limit:
+	case s.requested < s.call.info.limit:
 		st.countRule(60)
-		st.requestSlots(s, 2*s.asked+1)
+		st.requestSlots(s, 2*s.requested+1)
 	case len(s.attempts) == 0:
 		st.fail(s, FailBusy)
 	}
 }
 
 // collectFailures removes the attempts that have failed. It returns the reason why the whole call
-// must fail, or the empty string. A busy slot is no such reason.
+// must fail, or the empty string. A busy slot does not fail the call.
 func (s *semaphoreCall) collectFailures() FailureReason {
 	var failure FailureReason
 	failed := func(c *caller) bool {
@@ -146,7 +148,7 @@ func (s *semaphoreCall) collectFailures() FailureReason {
 	return failure
 }
 
-// current returns the caller whose request shows best what the call waits for, or nil.
+// current returns the caller whose request best describes what the call waits for, or nil.
 func (s *semaphoreCall) current() *caller {
 	if len(s.attempts) > 0 {
 		return s.attempts[0]
@@ -156,7 +158,7 @@ func (s *semaphoreCall) current() *caller {
 
 // updateWait refreshes the reason for waiting. It keeps the previous owner while a new request has
 // not been queued yet.
-func (st *semaphores) updateWait(s *semaphoreCall) {
+func (st *semaphoreTable) updateWait(s *semaphoreCall) {
 	c := s.current()
 	if c == nil {
 		return
@@ -164,13 +166,13 @@ func (st *semaphores) updateWait(s *semaphoreCall) {
 	info := st.requester.callers.waitInfo(c.local)
 	if info.Queued && !c.hasLease() {
 		s.wait = info
-		s.wait.OwnerHolds = info.OwnerHolds && c != s.turn // The turn only makes it first in line.
+		s.wait.OwnerHolds = info.OwnerHolds && c != s.turn // The owner of the turn holds no slot.
 	}
 	s.wait.Unreachable, s.wait.Starting, s.wait.Mismatched = info.Unreachable, info.Starting, info.Mismatched
 }
 
 // notify emits the events of a waiting call.
-func (st *semaphores) notify(s *semaphoreCall) {
+func (st *semaphoreTable) notify(s *semaphoreCall) {
 	st.updateWait(s)
 	if c := s.current(); c != nil {
 		st.requester.callers.notifyWaiter(&s.call, s.lock, c.local.req.id, &s.wait)
@@ -178,7 +180,7 @@ func (st *semaphores) notify(s *semaphoreCall) {
 }
 
 // cancel fails a call whose caller no longer waits.
-func (st *semaphores) cancel(s *semaphoreCall) {
+func (st *semaphoreTable) cancel(s *semaphoreCall) {
 	st.updateWait(s)
 	r := s.current().local.req
 	failure := st.requester.callers.failureReason(r)
@@ -189,7 +191,7 @@ func (st *semaphores) cancel(s *semaphoreCall) {
 }
 
 // fail ends a call with EventFailed.
-func (st *semaphores) fail(s *semaphoreCall, failure FailureReason) {
+func (st *semaphoreTable) fail(s *semaphoreCall, failure FailureReason) {
 	e := Event{Type: EventFailed, Call: s.call.id, Lock: s.lock, Failure: failure, Wait: s.wait}
 	if c := s.current(); c != nil {
 		e.ID = c.local.req.id
@@ -199,7 +201,7 @@ func (st *semaphores) fail(s *semaphoreCall, failure FailureReason) {
 }
 
 // end withdraws everything that a call still requests, and forgets the call.
-func (st *semaphores) end(s *semaphoreCall) {
+func (st *semaphoreTable) end(s *semaphoreCall) {
 	s.decided = true
 	st.withdraw(s, nil)
 	if s.turn != nil {
@@ -208,14 +210,14 @@ func (st *semaphores) end(s *semaphoreCall) {
 	st.forget(s)
 }
 
-func (st *semaphores) forget(s *semaphoreCall) {
+func (st *semaphoreTable) forget(s *semaphoreCall) {
 	delete(st.waiting, s.call.id)
 	st.timers.stop(s)
 }
 
 // promote turns an attempt that has its slot into the call itself. The call's timer then ends the
 // turn.
-func (st *semaphores) promote(c *caller) {
+func (st *semaphoreTable) promote(c *caller) {
 	s := c.semaphore
 	s.decided = true
 	s.attempts = slices.DeleteFunc(s.attempts, func(o *caller) bool { return o == c })
@@ -226,7 +228,7 @@ func (st *semaphores) promote(c *caller) {
 
 // suspend reduces each resumable call to an ordinary caller of the queue lock. The checkpoint then
 // saves that caller with its place in the queue (R50).
-func (st *semaphores) suspend() {
+func (st *semaphoreTable) suspend() {
 	for _, id := range sortedKeys(st.waiting) {
 		if s := st.waiting[id]; s.call.resumable && !s.call.try {
 			st.withdraw(s, nil)
@@ -238,7 +240,7 @@ func (st *semaphores) suspend() {
 }
 
 // resume undoes suspend for the restored callers of a queue lock.
-func (st *semaphores) resume(l *localLock) {
+func (st *semaphoreTable) resume(l *localLock) {
 	for _, c := range l.queue {
 		s := &semaphoreCall{lock: l.parsed.Lock, call: *c, turn: c}
 		s.call.local = nil

@@ -251,8 +251,8 @@ func (mb *member) checkSession(s *session) {
 // endSession ends all grants and requests of a session, and stops counting its requester as one
 // that needs the majority fallback.
 func (mb *member) endSession(s *session, end EndReason) {
-	// A session can have several requests for one lock. All of them end before any waiter is granted
-	// or notified, so that nothing is sent in the session that is ending.
+	// A session can have several requests for one lock. All of them end before any waiter is
+	// granted or notified, so that nothing is sent in the session that is ending.
 	names := sortedKeys(s.requests)
 	for _, name := range names {
 		q := s.requests[name]

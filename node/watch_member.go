@@ -12,7 +12,7 @@ import (
 // These constants limit watches (R32).
 const (
 	MaxWatches       = 256 // The number of locks that one node can watch.
-	updatesPerSecond = 16  // How often a member reports changes of one lock.
+	updatesPerSecond = 16  // The highest rate at which a member reports changes of one lock.
 )
 
 // watchedLock is a member's state for a lock that some node watches. Its timer reports changes, and
@@ -22,8 +22,8 @@ type watchedLock struct {
 	lock     string
 	watchers []*session
 	reported []GrantReport // The grants in the latest report to all watchers.
-	updates  bucket        // Limits the rate of those reports.
-	nextPoll Instant
+	updates  bucket        // Limits the rate of the reports to all watchers.
+	nextPoll Instant       // When the watchers and the grants are checked next.
 	succession
 }
 
@@ -106,7 +106,7 @@ func (wt *watchTable) changed(l *lockState) {
 	}
 }
 
-// update polls a watched lock if that is due, and reports any change to its watchers (R61).
+// update polls a watched lock if a poll is due, and reports any change to its watchers (R61).
 func (wt *watchTable) update(w *watchedLock) {
 	if wt.now >= w.nextPoll {
 		wt.poll(w)
@@ -154,7 +154,7 @@ func (wt *watchTable) poll(w *watchedLock) {
 // succession remembers the latest exclusive holder of a watched lock, in order to report failovers.
 type succession struct {
 	holder WaitReport
-	end    EndReason // Why the holder's grant ended, if that is known.
+	end    EndReason // Why the holder's grant ended, or empty if the reason is unknown.
 }
 
 // noteHolder emits EventNewHolder if the exclusive holder of a lock differs from the previous one.

@@ -34,10 +34,10 @@ type watch struct {
 
 // answer is the latest report of one member on a watched lock.
 type answer struct {
-	asked  Instant // When the member was last sent a Watch, or zero.
-	report *Report // The report, or nil if there is none or it has expired.
-	at     Instant // When the report arrived.
-	time   Timestamp
+	asked  Instant   // When the member was last sent a Watch, or zero.
+	report *Report   // The report, or nil if there is none or it has expired.
+	at     Instant   // When the report arrived.
+	time   Timestamp // The timestamp of the message that carried the report.
 }
 
 // Watch starts to watch a lock. The node emits [EventHolders] once the members have answered, and
@@ -55,7 +55,7 @@ func (n *Node) Watch(now Instant, lock string) bool {
 	return o.watches[lock] != nil
 }
 
-// Unwatch stops watching a lock. The members stop their reports within a lease TTL and a quarter.
+// Unwatch stops watching a lock. The members stop their reports within 1.25 lease TTLs.
 func (n *Node) Unwatch(now Instant, lock string) {
 	n.settle(now)
 	if w := n.observer.watches[lock]; w != nil {
@@ -64,7 +64,7 @@ func (n *Node) Unwatch(now Instant, lock string) {
 	}
 }
 
-// handleReply records a member's report, unless a later report has overtaken it.
+// handleReply records a member's report, unless a later report has already arrived.
 func (o *observer) handleReply(m *Message) {
 	w := o.watches[m.Lock]
 	if w == nil || m.Report == nil || len(m.Report.List) != 1 {
@@ -130,8 +130,8 @@ func (o *observer) nextWatch(a *answer) Instant {
 
 // reportHolders emits EventHolders if the holders differ from those in the previous event.
 //
-// A holder makes itself known only once its lock is watched. The first report therefore waits until
-// all members that are up have answered and every grant is accounted for (R62).
+// A holder announces itself only once its lock is watched. The first report therefore waits until
+// all members that are up have answered, and every granted request is known to hold the lock (R62).
 func (o *observer) reportHolders(w *watch, answered quorum.Set) {
 	candidates := o.candidates(w, answered)
 	granted := len(candidates)
@@ -139,7 +139,9 @@ func (o *observer) reportHolders(w *watch, answered quorum.Set) {
 	w.settleBy = cmp.Or(w.settleBy, o.now.Add(o.timing.retry))
 	settled := min(granted, MaxReportHolders) == len(holders) && o.upSet().Minus(answered).Empty()
 	same := func(a, b WaitReport) bool { return a.sameCaller(&b) }
-	if w.known && slices.EqualFunc(holders, w.holders, same) || !w.known && !settled && o.now < w.settleBy {
+	unchanged := w.known && slices.EqualFunc(holders, w.holders, same)
+	premature := !w.known && !settled && o.now < w.settleBy
+	if unchanged || premature {
 		return
 	}
 	o.countRule(62)
@@ -172,8 +174,11 @@ type candidate struct {
 	granted quorum.Set
 }
 
-// candidates merges the members' grants. The members may name different callers of one request, so
-// it prefers the caller that began to hold the lock last.
+// slot returns the slot for which the request competes. A mutex and a reader compete for slot 1.
+func (c *candidate) slot() int { return max(1, c.Slot) }
+
+// candidates merges the members' grants. If the members name different callers of one request, the
+// result has the caller that acquired the lock last.
 func (o *observer) candidates(w *watch, answered quorum.Set) []*candidate {
 	var all []*candidate
 	byID := make(map[RequestID]*candidate)
@@ -195,8 +200,8 @@ func (o *observer) candidates(w *watch, answered quorum.Set) []*candidate {
 	return all
 }
 
-// holders returns the candidates that hold a lock according to the members' answers (R62). The result
-// is sorted by slot, then by node and request.
+// holders returns the candidates that hold a lock according to the members' answers (R62). The
+// result is sorted by slot, then by node and request.
 func (o *observer) holders(w *watch, answered quorum.Set, candidates []*candidate) []WaitReport {
 	var complete quorum.Set // The voters that have listed all of their grants.
 	for i := range answered.Intersect(o.latest().members).All() {
@@ -207,22 +212,29 @@ func (o *observer) holders(w *watch, answered quorum.Set, candidates []*candidat
 	all := slices.DeleteFunc(candidates, func(c *candidate) bool {
 		return !c.Holds || complete.Minus(c.granted).Len() >= o.latest().majority()
 	})
-	// While a lock changes hands, members report both holders. The best one of each slot comes first.
-	slices.SortStableFunc(all, func(a, b *candidate) int {
-		return cmp.Or(cmp.Compare(max(1, a.Slot), max(1, b.Slot)), b.granted.Len()-a.granted.Len(), cmp.Compare(a.Since, b.Since))
+	holders := resolveConflicts(all)
+	slices.SortFunc(holders, func(a, b WaitReport) int {
+		return cmp.Or(a.Slot-b.Slot, cmp.Compare(a.Node, b.Node), a.ID.Compare(b.ID))
+	})
+	return holders[:min(len(holders), MaxReportHolders)]
+}
+
+// resolveConflicts returns the most likely holder of each slot, or all readers if that holder is a
+// reader (R62). Conflicts arise during a handoff, when some members still report the previous
+// holder.
+func resolveConflicts(candidates []*candidate) []WaitReport {
+	slices.SortStableFunc(candidates, func(a, b *candidate) int {
+		return cmp.Or(cmp.Compare(a.slot(), b.slot()), b.granted.Len()-a.granted.Len(), cmp.Compare(a.Since, b.Since))
 	})
 	var holders []WaitReport
 	var best *candidate
-	for _, c := range all {
-		if best == nil || max(1, c.Slot) != max(1, best.Slot) {
+	for _, c := range candidates {
+		if best == nil || c.slot() != best.slot() {
 			best = c
 		}
 		if c == best || c.Shared && best.Shared {
 			holders = append(holders, c.WaitReport)
 		}
 	}
-	slices.SortFunc(holders, func(a, b WaitReport) int {
-		return cmp.Or(a.Slot-b.Slot, cmp.Compare(a.Node, b.Node), a.ID.Compare(b.ID))
-	})
-	return holders[:min(len(holders), MaxReportHolders)]
+	return holders
 }
