@@ -116,7 +116,7 @@ func inOrderOf(mutexes, sorted []*Mutex, held Leases) Leases {
 	for i, m := range sorted {
 		arranged[slices.Index(mutexes, m)] = held[i]
 		if m.opts.maxHold > 0 {
-			m.node.step(func(l *loop) { l.setLimit(held[i].leaseState, m.opts.maxHold) })
+			m.node.step(func(l *loop) { l.endAfter(held[i].leaseState, m.opts.maxHold) })
 		}
 	}
 	return arranged

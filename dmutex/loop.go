@@ -240,7 +240,7 @@ func (l *loop) acquired(e *node.Event, name node.LockName) {
 	lease := l.newLease(c, e.ID, e.Deadline)
 	lease.slot = name.Slot(lease.limit)
 	if c.mutex.opts.maxHold > 0 {
-		l.setLimit(lease, c.mutex.opts.maxHold)
+		l.endAfter(lease, c.mutex.opts.maxHold)
 	}
 	for _, o := range l.observers {
 		o.Acquired(e, lease.metered(), l.since(c.began))
@@ -370,8 +370,8 @@ func (l *loop) ended(lease *leaseState, reason LossReason) {
 	}
 }
 
-// setLimit makes a lease end by itself after d.
-func (l *loop) setLimit(lease *leaseState, d time.Duration) {
+// endAfter makes a lease end by itself after d.
+func (l *loop) endAfter(lease *leaseState, d time.Duration) {
 	lease.due = l.after(min(max(d, 0), math.MaxInt64/2))
 	l.enforceLimitsBy(lease.due)
 }
@@ -394,7 +394,7 @@ func (l *loop) enforceLimits() {
 		default:
 			// The holder gets one lease TTL to stop its work before the lock is released.
 			l.lose(lease, LossOverdue, "")
-			l.setLimit(lease, l.node.cfg.LeaseTTL)
+			l.endAfter(lease, l.node.cfg.LeaseTTL)
 		}
 	}
 }
