@@ -27,8 +27,8 @@ type Leases []*Lease
 //
 // LockAll acquires the locks one by one in the order of their names, whatever the order of the
 // arguments. Calls of LockAll therefore never deadlock with each other, as nested calls of
-// [Node.Do] can. While LockAll waits for a lock, it holds the earlier ones. If it loses one of
-// them, it releases the others and starts again.
+// [Node.Do] can. While LockAll waits for a lock, it holds the earlier ones. If it loses an
+// earlier lock, it releases the others and starts again.
 //
 // Each lock keeps its options, so some locks may be [Shared]. [WithMaxWait] limits each wait for
 // its own lock, so use ctx to limit the whole call. [WithMaxHold] counts from when LockAll returns.
@@ -46,7 +46,7 @@ func TryLockAll(ctx context.Context, mutexes ...*Mutex) (Leases, error) {
 }
 
 // Context returns a context that ends as soon as one of the leases ends. It is otherwise like
-// [Lease.Context], and [LeaseFrom] finds the first lease in it. If the leases do not stem from one
+// [Lease.Context], and [LeaseFrom] finds the first lease in it. If the leases are not from one
 // call, the context has already ended with the cause [ErrInvalidUse].
 func (ls Leases) Context() context.Context {
 	if len(ls) == 0 || slices.ContainsFunc(ls, func(l *Lease) bool { return l.group == nil || l.group != ls[0].group }) {
@@ -54,7 +54,7 @@ func (ls Leases) Context() context.Context {
 		cancel(fmt.Errorf("%w: these leases are not the result of one call of LockAll: use the context of each lease", ErrInvalidUse))
 		return ctx
 	}
-	ls[0].group.isHeld()
+	ls[0].group.isHeld() // This ends the context if a deadline has passed.
 	return context.WithValue(ls[0].group.ctx, leaseKey{}, ls[0])
 }
 
@@ -84,7 +84,7 @@ func lockAll(ctx context.Context, mutexes []*Mutex, lock lockFunc) (Leases, erro
 		if err == nil && !lost {
 			return inOrderOf(mutexes, sorted, held), nil
 		}
-		// To acquire only the lost lock again would break the order.
+		// Release all locks, because acquiring only the lost lock again would break the order.
 		_ = held.Unlock() // Ignore the error: a lost lease is released too.
 		if err != nil && (!lost || ctx.Err() != nil) {
 			return nil, err
@@ -92,8 +92,8 @@ func lockAll(ctx context.Context, mutexes []*Mutex, lock lockFunc) (Leases, erro
 	}
 }
 
-// checkDistinct returns an error unless there is a lock, and all locks are valid and have different
-// names. The locks must be sorted by name.
+// checkDistinct returns an error for an empty list, an invalid lock or a repeated name. The locks
+// must be sorted by name.
 func checkDistinct(sorted []*Mutex) error {
 	if len(sorted) == 0 {
 		return fmt.Errorf("%w: no lock was given: pass at least one", ErrInvalidUse)
@@ -165,7 +165,8 @@ func (g *leaseGroup) add(l *leaseState) {
 	}
 }
 
-// isHeld reports whether all leases are still valid. If one is not, the group's context has ended.
+// isHeld reports whether all leases are still valid. It ends any lease whose deadline has passed,
+// and with that lease the group's context.
 func (g *leaseGroup) isHeld() bool {
 	for _, l := range g.leases {
 		l.isHeld()

@@ -27,19 +27,19 @@ import (
 // [Semaphore]'s slots. The list has at most 128 entries. Their Token and Granted are not set, and
 // Confirmed is false. The caller owns each slice.
 //
-// The result is a hint, and never a right to act: only a [Lease] is that. A connected node learns
-// of a new holder about one round trip after that holder. A holder that has crashed or is
-// partitioned is shown until its lease has expired at the members, which takes 3.3 seconds by
-// default. Short leases may be skipped. A slow loop delays nobody, and continues with the latest
-// state.
+// The result is a hint. Only a [Lease] gives the right to act. A connected node learns of a new
+// holder about one round trip after that holder has acquired the lock. A holder that has crashed or
+// is partitioned is shown until its lease has expired at the members, which takes 3.3 seconds by
+// default. Short leases may be skipped. A slow loop does not delay other callers, and continues
+// with the latest state.
 //
 // The loop blocks between changes, and ends without an error when ctx ends. If fewer than a
 // majority of the members answer, Watch yields one [NoQuorumError], and yields the holders again
 // when a majority is back. Any other error is the last element: [ErrInvalidName], [ErrClosed], or
 // [ErrOverloaded] if the node already watches 256 other names. The holders are nil with any error.
 //
-// Any number of loops on one node can watch a name at the cost of one. A watched lock is not
-// cached.
+// All loops on one node that watch the same name share one watch, so further loops cause no further
+// messages. A watched lock is not cached.
 func (n *Node) Watch(ctx context.Context, name string) iter.Seq2[[]status.Holder, error] {
 	return func(yield func([]status.Holder, error) bool) {
 		changes, err := make(watcher, 1), checkName("lock name", name, MaxLockNameBytes)
@@ -76,7 +76,8 @@ type watch struct {
 // watcher holds the latest state that one loop over [Node.Watch] has not received yet.
 type watcher chan *watchState
 
-// put replaces the state that the watcher holds. It never blocks, because only steps call it.
+// put replaces the state that the watcher holds. It never blocks, because calls of put never
+// overlap.
 func (w watcher) put(state *watchState) {
 	select {
 	case <-w:
@@ -116,10 +117,10 @@ func (l *loop) watch(name string, w watcher) error {
 		}
 		l.watches[name] = &watch{watchers: make(map[watcher]bool)}
 	}
-	shared := l.watches[name]
-	shared.watchers[w] = true
-	if shared.latest != nil {
-		w.put(shared.latest)
+	existing := l.watches[name]
+	existing.watchers[w] = true
+	if existing.latest != nil {
+		w.put(existing.latest)
 	}
 	return nil
 }
@@ -135,15 +136,15 @@ func (l *loop) unwatch(name string, w watcher) {
 
 // holdersChanged passes the new state of a lock to its watchers.
 func (l *loop) holdersChanged(e *node.Event) {
-	shared := l.watches[e.Lock]
-	if shared == nil {
+	existing := l.watches[e.Lock]
+	if existing == nil {
 		return
 	}
-	shared.latest = &watchState{at: l.now, holders: e.Holders}
+	existing.latest = &watchState{at: l.now, holders: e.Holders}
 	if e.Failure != "" {
-		shared.latest.noQuorum = l.node.noQuorum(e, l.membershipStatus(), nil)
+		existing.latest.noQuorum = l.node.noQuorum(e, l.membershipStatus(), nil)
 	}
-	for w := range shared.watchers {
-		w.put(shared.latest)
+	for w := range existing.watchers {
+		w.put(existing.latest)
 	}
 }

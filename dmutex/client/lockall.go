@@ -38,22 +38,24 @@ func (c *Client) lockAll(ctx context.Context, locks map[string]Options, try bool
 		return nil, &Error{Code: CodeBadRequest, Message: "LockAll needs at least one lock"}
 	}
 	var held Leases
-	for names, start := slices.Sorted(maps.Keys(locks)), time.Now(); len(held) < len(names); {
+	names, start := slices.Sorted(maps.Keys(locks)), time.Now()
+	for len(held) < len(names) {
 		name := names[len(held)]
 		err := held.add(ctx, &acquisition{client: c, name: name, opts: locks[name], try: try, start: start})
 		if err == nil {
 			continue
 		}
 		_ = held.Unlock(context.WithoutCancel(ctx)) // If this fails, the leases expire.
-		if held = nil; !errors.Is(err, errEarlierLost) {
+		if !errors.Is(err, errEarlierLost) {
 			return nil, err
 		}
+		held = nil
 	}
 	return held, nil
 }
 
-// add acquires one more lock. It returns errEarlierLost if one of the leases ends meanwhile, or if
-// the agent begins to drain and therefore waits for the leases.
+// add acquires one more lock. It returns errEarlierLost if one of the leases ends meanwhile. It
+// also does so if the agent begins to drain, because the agent then waits for those leases.
 func (ls *Leases) add(ctx context.Context, a *acquisition) error {
 	earlier := *ls
 	if len(earlier) > 0 {
@@ -82,7 +84,8 @@ func (ls *Leases) add(ctx context.Context, a *acquisition) error {
 }
 
 // Context returns a context that is canceled when the first of the leases ends, with the cause of
-// that lease's context. Each call creates a context that is in use until then, so keep the result.
+// that lease's context. Each call allocates a context that lives until a lease ends, so call
+// Context once and keep the result.
 func (ls Leases) Context() context.Context {
 	if len(ls) == 1 {
 		return ls[0].Context()
@@ -92,8 +95,8 @@ func (ls Leases) Context() context.Context {
 	return ctx
 }
 
-// propagateEnd calls cancel when a lease ends. If a lease has already ended, it does so before it
-// returns.
+// propagateEnd calls cancel when a lease ends. If a lease has already ended, propagateEnd calls
+// cancel before it returns.
 func (ls Leases) propagateEnd(cancel context.CancelCauseFunc) {
 	for _, l := range ls {
 		end := func() { cancel(context.Cause(l.ctx)) }

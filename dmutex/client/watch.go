@@ -21,8 +21,8 @@ type holdersResponse struct {
 
 // Watch yields the current holders of a lock, and then the holders after each change: nobody, one
 // exclusive holder, all readers, or the holders of a semaphore's slots. It may skip a short lease.
-// The caller owns each slice. The result is a hint, and never a right to act: a holder that has died
-// is shown until its lease has expired.
+// The caller owns each slice. The result is a hint, and only a [Lease] gives the right to act. A
+// holder that has crashed is shown until its lease has expired.
 //
 //	for holders, err := range agent.Watch(ctx, "leader") {
 //		if err == nil && len(holders) > 0 {
@@ -36,13 +36,17 @@ type holdersResponse struct {
 // is done.
 func (c *Client) Watch(ctx context.Context, name string) iter.Seq2[[]status.Holder, error] {
 	return func(yield func([]status.Holder, error) bool) {
-		for index, failed := "", false; ; {
+		index, failed := "", false // The result of the previous poll.
+		for {
 			var response holdersResponse
 			target := fmt.Sprintf("%s/holders?index=%s&wait_ms=%d", lockPath(name), url.QueryEscape(index), pollTime.Milliseconds())
 			err := c.do(ctx, http.MethodGet, target, "", nil, &response, acquireTimeout)
 			final := err != nil && !isTemporary(err) && CodeOf(err) != CodeNoQuorum
 			changed := final || response.Index != index || (err != nil) != failed
-			if ctx.Err() != nil || changed && !yield(response.Holders, err) || final {
+			if ctx.Err() != nil {
+				return
+			}
+			if changed && !yield(response.Holders, err) || final {
 				return
 			}
 			if index, failed = response.Index, err != nil; index == "" {

@@ -69,7 +69,7 @@ type Request struct {
 	LongHold bool
 	// Shared has the effect of dmutex.Shared.
 	Shared bool
-	// Limit acquires one of so many slots, like dmutex.Node.Semaphore. It is zero for a mutex. A
+	// Limit is the number of slots, as in dmutex.Node.Semaphore. It is zero for a mutex. A
 	// limit outside 0 to dmutex.MaxLimit, or a limit together with Shared, fails with
 	// dmutex.ErrInvalidUse.
 	Limit int

@@ -43,7 +43,7 @@ func (all *Reports) Lock(name string) status.Lock {
 		}
 		holders, others := splitHolders(requests)
 		for _, r := range holders {
-			// To hold the queue of a semaphore only makes a caller its first waiter.
+			// The holder of a semaphore's queue lock is only the first waiter.
 			if part.Role != node.RoleQueue {
 				lock.Holders = append(lock.Holders, all.holder(r))
 			}
