@@ -27,12 +27,12 @@ type holdersResponse struct {
 	Holders []status.Holder `json:"holders"`
 }
 
-// watchTable shares one call of Node.Watch for each lock between all polls. The node limits the
-// number of these calls.
+// watchTable shares one call of Node.Watch for each lock between all polls, and keeps that call
+// running between two polls. The node limits the number of watched locks, and thus the table.
 type watchTable struct {
 	node Node
 
-	mu     sync.Mutex // It also guards the fields of each watch.
+	mu     sync.Mutex // It guards byLock and the fields of each watch.
 	byLock map[string]*holderWatch
 }
 
@@ -98,7 +98,7 @@ func (t *watchTable) remove(name string, w *holderWatch, onlyUnused bool) {
 	}
 }
 
-// run publishes the results of Node.Watch until the watch is removed, or fails for good.
+// run publishes the results of Node.Watch until the watch is removed or fails permanently.
 func (t *watchTable) run(ctx context.Context, name string, w *holderWatch) {
 	defer t.remove(name, w, false)
 	for holders, err := range t.node.Watch(ctx, name) {

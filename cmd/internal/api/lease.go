@@ -29,7 +29,7 @@ type lease struct {
 
 	// These fields describe the wait for the lock.
 	waiting    status.Waiting
-	waitingAt  time.Time // When the node reported waiting.
+	waitingAt  time.Time // When the node last updated the field waiting.
 	cancelWait context.CancelCauseFunc
 	waitTimer  *time.Timer // It calls cancelWait when wait_ms has passed. It is nil if wait_ms is 0.
 	retriable  bool        // The caller chose the secret, so it can repeat the acquire call.
@@ -103,7 +103,7 @@ func (l *lease) onWaiting(w status.Waiting) {
 // l.mu.
 func (l *lease) stillWaiting() error {
 	w := l.waiting
-	if w.Holder != "" { // The node reports only changes of the holder, and not of its age.
+	if w.Holder != "" { // The node reports a new holder, but not the passing of time.
 		w.Since += status.Duration(time.Since(l.waitingAt))
 	}
 	return &client.Error{Code: codeWaiting, Message: "the request is still queued; repeat the call", Waiting: w}
@@ -282,7 +282,7 @@ func (l *lease) fetchToken() {
 
 func (l *lease) hasToken() bool { return l.terms.Token != 0 }
 
-// isValid reports whether the caller holds the lock now, and has been told so.
+// isValid reports whether the caller holds the lock now, and has been notified of its lease.
 func (l *lease) isValid() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -13,7 +13,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/client"
 )
 
-// These constants describe the locks of Options.Agent.
+// These constants describe the locks that the workers use if Options.Agent is set.
 const (
 	sharedLock     = "chaos-shared"
 	semaphoreLock  = "chaos-semaphore"

@@ -151,7 +151,7 @@ func (l *holdersLine) text() string {
 }
 
 // followHolders prints a line with the holders of a lock, and another one at each change, until ctx
-// ends. The agent has to respond only at first.
+// ends. It fails if the agent does not respond to the first poll, and retries after later failures.
 func (q *query) followHolders(ctx context.Context, name string) error {
 	var err error
 	responded := false

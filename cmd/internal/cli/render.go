@@ -62,7 +62,6 @@ func locksText(c *status.Cluster) string {
 // holdersTable renders one row for each holder. The name of a lock appears only in its first row.
 // The column KIND appears only if a holder is a reader or holds a slot.
 func holdersTable(locks ...status.Lock) string {
-	const kindColumn = 2
 	rows, hasKinds := [][]string{{"LOCK", "HOLDER", "KIND", "FOR", "WAITING", "PID", "TOKEN", "LABEL"}}, false
 	for _, l := range locks {
 		name, waiting := l.Name, fmt.Sprint(l.Waiting)
@@ -75,23 +74,26 @@ func holdersTable(locks ...status.Lock) string {
 			name, waiting, hasKinds = "", "", hasKinds || kind != ""
 		}
 	}
-	return tableWithOptionalColumn(rows, kindColumn, hasKinds)
+	return kindsTable(rows, hasKinds)
 }
 
 func waitersTable(waiters []status.Waiter) string {
-	const kindColumn = 2
 	rows, hasKinds := [][]string{{"POSITION", "NODE", "KIND", "WAITING", "PID", "LABEL"}}, false
 	for _, w := range waiters {
 		kind := kindText(&w.Caller)
 		rows = append(rows, []string{fmt.Sprint(w.Position), w.Node, cmp.Or(kind, "exclusive"), w.Since.String(), cell(w.PID), cell(w.Label)})
 		hasKinds = hasKinds || kind != ""
 	}
-	return tableWithOptionalColumn(rows, kindColumn, hasKinds)
+	return kindsTable(rows, hasKinds)
 }
 
-func tableWithOptionalColumn(rows [][]string, column int, show bool) string {
-	for i := 0; i < len(rows) && !show; i++ {
-		rows[i] = slices.Delete(rows[i], column, column+1)
+// kindsTable renders rows that have the column KIND. It omits that column unless hasKinds is set.
+func kindsTable(rows [][]string, hasKinds bool) string {
+	if !hasKinds {
+		column := slices.Index(rows[0], "KIND")
+		for i := range rows {
+			rows[i] = slices.Delete(rows[i], column, column+1)
+		}
 	}
 	return console.Table(rows)
 }
@@ -109,7 +111,7 @@ func kindText(c *status.Caller) string {
 	return ""
 }
 
-// holderText describes a holder by its node and, as far as they are known, its kind, label and process.
+// holderText describes a holder by its node, and adds its kind, label and process ID if known.
 func holderText(h *status.Holder) string {
 	details := []string{kindText(&h.Caller), h.Label}
 	if h.PID != 0 {
