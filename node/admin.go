@@ -192,7 +192,8 @@ func (ad *admin) overLimit(m *Message) bool {
 }
 
 // grantedClient returns the request of the client that has the exclusive grant for a lock. It
-// returns nil if the lock is free, shared or granted to a member. Members can be inspected directly.
+// returns nil if the lock is free, shared or granted to a member. Members can be inspected
+// directly.
 func (ad *admin) grantedClient(lock string) *queuedRequest {
 	l := ad.node.locks[lock]
 	if l == nil || len(l.grants) == 0 || l.isShared() || ad.peer(l.grants[0].session.key.name) != nil {

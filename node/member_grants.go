@@ -87,8 +87,9 @@ func (mb *member) handleRequest(s *session, m *Message) {
 	mb.admit(mb.lockState(lock), s, m)
 }
 
-// hasRoom reports whether a new request fits into a lock's queue, or into the table of locks if l is
-// nil (R32). A holder always fits into a queue, because it may need this grant to keep its lease.
+// hasRoom reports whether a new request fits into a lock's queue, or into the table of locks if l
+// is nil (R32). A holder always fits into a queue, because it may need this grant to keep its
+// lease.
 func (mb *member) hasRoom(l *lockState, holding bool) bool {
 	if l == nil {
 		return len(mb.locks) < mb.cfg.Limits.Locks

@@ -30,8 +30,8 @@ func (c *cluster) slotsOf(calls []slotCall) []int {
 	return slots
 }
 
-// fullSemaphore returns a cluster and calls of a semaphore with three slots, of which the first three
-// hold a slot each.
+// fullSemaphore returns a cluster and calls of a semaphore with three slots, of which the first
+// three hold a slot each.
 func fullSemaphore(t *testing.T, waiters ...string) (*cluster, []slotCall) {
 	t.Helper()
 	c := readyCluster(t, 3, nil)

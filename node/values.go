@@ -19,8 +19,8 @@ type Values struct{ n *Node }
 func (n *Node) Values() Values { return Values{n} }
 
 // Read starts to read the value of a call's lock. It returns false if the call holds no exclusive
-// lease. Otherwise the result is [EventValue], unless the lease ends first. A call may have one Read
-// or Write in progress.
+// lease. Otherwise the result is [EventValue], unless the lease ends first. A call may have one
+// Read or Write in progress.
 //
 // The value in the result is tentative, because it may stem from a write that has failed. It counts
 // as read only after a Write has succeeded, which may write the same value. A failed Read has

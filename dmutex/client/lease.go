@@ -67,8 +67,8 @@ func (l *Lease) Name() string { return l.name }
 // ID returns the ID of the lease, as it appears in logs and in "dmutex locks".
 func (l *Lease) ID() string { return l.id }
 
-// Slot returns the slot of the semaphore that the lease holds, from 1 to [Options.Limit]. It returns
-// zero if the lock was acquired without a limit.
+// Slot returns the slot of the semaphore that the lease holds, from 1 to [Options.Limit]. It
+// returns zero if the lock was acquired without a limit.
 func (l *Lease) Slot() int { return l.slot }
 
 // TTL returns the cluster's lease TTL.

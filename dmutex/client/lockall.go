@@ -22,8 +22,8 @@ type Leases []*Lease
 // a lock is lost while LockAll waits for a later one, LockAll releases all locks and begins again.
 // Each MaxWait counts from the call of LockAll.
 //
-// LockAll blocks and fails like [Client.Lock]. After an error, no lock is held. Otherwise the caller
-// must call [Leases.Unlock].
+// LockAll blocks and fails like [Client.Lock]. After an error, no lock is held. Otherwise the
+// caller must call [Leases.Unlock].
 func (c *Client) LockAll(ctx context.Context, locks map[string]Options) (Leases, error) {
 	return c.lockAll(ctx, locks, false)
 }

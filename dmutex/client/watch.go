@@ -30,10 +30,10 @@ type holdersResponse struct {
 //		}
 //	}
 //
-// If the agent is unavailable or has no quorum, Watch yields one error, keeps trying, and yields the
-// holders when they are known again. Any other error, such as an invalid name, ends the sequence.
-// Each error is an [*Error] or an [*UnreachableError]. The sequence ends without an error when ctx
-// is done.
+// If the agent is unavailable or has no quorum, Watch yields one error, keeps trying, and yields
+// the holders when they are known again. Any other error, such as an invalid name, ends the
+// sequence. Each error is an [*Error] or an [*UnreachableError]. The sequence ends without an error
+// when ctx is done.
 func (c *Client) Watch(ctx context.Context, name string) iter.Seq2[[]status.Holder, error] {
 	return func(yield func([]status.Holder, error) bool) {
 		index, failed := "", false // The result of the previous poll.

@@ -33,7 +33,8 @@ func guideBlocks(t testing.TB, document, info string) string {
 }
 
 // TestLeaderGuide runs the commands and the configurations of docs/LEADER.md on the simulated
-// machines of package docs. The script testdata/leader.sh injects the faults and checks the results.
+// machines of package docs. The script testdata/leader.sh injects the faults and checks the
+// results.
 func TestLeaderGuide(t *testing.T) {
 	needsHosts(t)
 	for _, program := range []string{"haproxy", "curl", "jq", "python3", "unshare"} {

@@ -134,7 +134,8 @@ func Variable(setting string) string {
 // unknownVariables returns the variables in environ that have the prefix of dmutex, but no meaning.
 // They are probably misspelled settings.
 func unknownVariables(environ []string) []string {
-	// "dmutex lock" passes LOCK, LOCKS, SLOT and the tokens to its command, which may start an agent.
+	// "dmutex lock" passes LOCK, LOCKS, SLOT and the tokens to its command, which may start an
+	// agent.
 	known := []string{ConfigVariable, TokenVariable, EnvPrefix + "LOCK", EnvPrefix + "LOCKS", EnvPrefix + "SLOT", EnvPrefix + "TOKEN"}
 	settingFlags().VisitAll(func(setting *pflag.Flag) { known = append(known, Variable(setting.Name)) })
 	var unknown []string

@@ -54,8 +54,8 @@ type observation struct {
 	outdated chan struct{} // Closed when the watch has a later observation.
 }
 
-// indexOf returns a digest of the holders. Unlike a counter, it has the same meaning on every agent,
-// and after a restart.
+// indexOf returns a digest of the holders. Unlike a counter, it has the same meaning on every
+// agent, and after a restart.
 func indexOf(holders []status.Holder) string {
 	digest := sha256.New()
 	for i := range holders {

@@ -23,8 +23,8 @@ const (
 	finalTimeout = 3
 )
 
-// mixed runs readers, writers, callers of a semaphore, callers of LockAll and observers, and records
-// their leases.
+// mixed runs readers, writers, callers of a semaphore, callers of LockAll and observers, and
+// records their leases.
 type mixed struct {
 	run *run
 
@@ -127,8 +127,9 @@ func (m *mixed) observe(ctx context.Context, node string) {
 	}
 }
 
-// checkRecovery checks that every kind of call succeeds on every node, and that every observer finds
-// a new holder. The workers and the faults must have stopped, and the observers must still run.
+// checkRecovery checks that every kind of call succeeds on every node, and that every observer
+// finds a new holder. The workers and the faults must have stopped, and the observers must still
+// run.
 func (m *mixed) checkRecovery(ctx context.Context, report *Report) {
 	const label = "the last holder"
 	for _, node := range m.run.plan.Nodes {
@@ -197,8 +198,9 @@ func (m *mixed) check(report *Report) {
 	}
 }
 
-// checkConflicts returns the highest number of simultaneous leases of one lock. It returns an error if
-// two leases of one slot overlap and are not both shared, or if the tokens of a slot do not rise.
+// checkConflicts returns the highest number of simultaneous leases of one lock. It returns an error
+// if two leases of one slot overlap and are not both shared, or if the tokens of a slot do not
+// rise.
 func checkConflicts(leases []mixedLease) (most int, err error) {
 	slices.SortFunc(leases, func(a, b mixedLease) int { return cmp.Compare(a.Acquired, b.Acquired) })
 	var open []mixedLease

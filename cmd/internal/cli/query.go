@@ -35,8 +35,8 @@ type query struct {
 
 	// fetch queries the agent. The name is the command's argument, or empty.
 	fetch func(ctx context.Context, agent *client.Client, name string) (view, error)
-	// follow replaces the repeated queries of --watch if the argument is the name of a lock. It may be
-	// nil.
+	// follow replaces the repeated queries of --watch if the argument is the name of a lock. It may
+	// be nil.
 	follow func(ctx context.Context, name string) error
 }
 

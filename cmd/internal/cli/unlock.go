@@ -172,8 +172,8 @@ func (o *unlockOptions) choose(lock *status.Lock) ([]status.Holder, error) {
 	}
 }
 
-// forceLease ends one lease. If that lease has already ended, forceLease looks up the lock's current
-// holders, because the agent's error does not name them.
+// forceLease ends one lease. If that lease has already ended, forceLease looks up the lock's
+// current holders, because the agent's error does not name them.
 func (o *unlockOptions) forceLease(ctx context.Context, lease string, out io.Writer) error {
 	forced, err := o.agent.client().ForceUnlock(ctx, o.name, lease, o.who)
 	if err == nil {
@@ -215,8 +215,8 @@ func listsAllLeases(l *status.Lock) bool {
 	return h.Confirmed && kindText(&h.Caller) == "" // A list of readers or slots may be incomplete.
 }
 
-// requestOf returns the three numbers in a lease ID that identify its request. Only the holder's node
-// knows which lease of a request is current.
+// requestOf returns the three numbers in a lease ID that identify its request. Only the holder's
+// node knows which lease of a request is current.
 func requestOf(leaseID string) string {
 	parts := strings.Split(leaseID, ".")
 	return strings.Join(parts[max(0, len(parts)-4):len(parts)-1], ".")

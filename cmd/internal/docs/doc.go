@@ -11,7 +11,7 @@
 //	go                is a complete program, which must pass go vet
 //	sh calls          runs against a local agent (only in HTTP.md)
 //	LANGUAGE client   runs against a local agent (only in HTTP.md)
-//	sh leader         runs in package acceptance, as do "sh follower" and "haproxy" (only in LEADER.md)
+//	sh leader         runs in package acceptance, like "sh follower" and "haproxy" (LEADER.md)
 //
 // The "sh run" blocks of a document form one bash script. The comment "# prints: TEXT" requires
 // that the output of the script contains TEXT, and "# prints once: TEXT" that it contains TEXT

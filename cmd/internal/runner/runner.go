@@ -57,9 +57,9 @@ type Config struct {
 	Env                   []string
 	Stdin, Stdout, Stderr *os.File // The command inherits these files.
 	Lease                 Lease
-	// Monitor opens one connection for each lock, at most MaxLocks, which the agent closes when that
-	// lock is lost or the agent stops. A helper process watches the connections while this process is
-	// suspended together with the command. Monitor may be nil.
+	// Monitor opens one connection for each lock, at most MaxLocks, which the agent closes when
+	// that lock is lost or the agent stops. A helper process watches the connections while this
+	// process is suspended together with the command. Monitor may be nil.
 	Monitor func() ([]net.Conn, error)
 	// Grace is the time between SIGTERM and SIGKILL, and between SIGKILL and the deadline.
 	Grace time.Duration

@@ -399,7 +399,8 @@ func KindsProfile(o *Options) {
 	if o.Kinds.Semaphore > 0 || o.Kinds.Shared == 0 {
 		o.Kinds.Semaphore, o.Kinds.Limit, o.Kinds.Disagree = max(o.Kinds.Semaphore, 0.5), pick(r, 2, 2, 3, 4), pick(r, 0, 0.5)
 	}
-	// With TreeOnly, a partitioned caller could keep an earlier lock while it waits for a later one.
+	// With TreeOnly, a partitioned caller could keep an earlier lock while it waits for a later
+	// one.
 	if !o.TreeOnly {
 		o.Kinds.Several = pick(r, 0.2, 0.7)
 	}
