@@ -34,8 +34,8 @@ func newRounds() *rounds {
 	return &rounds{inspections: make(limiter, maxInspections), forces: make(limiter, maxForces), active: make(map[uint64]chan node.Event)}
 }
 
-// open waits for a slot, and starts a round that can buffer the given number of answers. It returns
-// nil if ctx ends or the node stops first.
+// open waits for the limiter, and starts a round that can buffer the given number of answers. It
+// returns nil if ctx ends or the node stops first.
 func (r *rounds) open(ctx context.Context, in limiter, stopped <-chan struct{}, buffer int) *round {
 	if !in.acquire(ctx, stopped) {
 		return nil
