@@ -5,7 +5,8 @@ import "context"
 // limiter bounds the concurrent operations in this process. It holds one element for each of them.
 type limiter chan struct{}
 
-// acquire waits until there is room for an operation. It reports false if ctx ends or stop is closed first.
+// acquire waits until there is room for an operation. It reports false if ctx ends or stop is
+// closed first.
 func (s limiter) acquire(ctx context.Context, stop <-chan struct{}) bool {
 	// Check first, because select might find room although ctx has ended.
 	if ctx.Err() != nil {

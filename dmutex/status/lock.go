@@ -77,7 +77,7 @@ type Caller struct {
 	// Shared reports whether the caller is a reader, which holds the lock together with other
 	// readers.
 	Shared bool `json:"shared,omitempty"`
-	// Limit is the number of slots that the caller of a semaphore has named. It is zero for all
+	// Limit is the number of slots that the caller of a semaphore has passed. It is zero for all
 	// other callers.
 	Limit int `json:"limit,omitempty"`
 	// Slot is the slot of a semaphore that the caller holds, from 1 to Limit. It is zero for a

@@ -180,8 +180,8 @@ func newLockCommand(streams Streams) *cobra.Command {
 	return cmd
 }
 
-// arguments separates the names from CMD. dash is the number of arguments before "--", or -1 if there is
-// no "--".
+// arguments separates the names from CMD. dash is the number of arguments before "--", or -1 if
+// there is no "--".
 func (o *lockOptions) arguments(args []string, dash int) error {
 	if dash == 0 && len(args) > 0 && strings.HasPrefix(args[0], "-") && args[0] != "--" {
 		// NAME begins with a dash, so it follows the first "--". CMD follows a second one.
@@ -254,7 +254,8 @@ func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
 	return checkName("label", o.label, 0, dmutex.MaxLabelBytes)
 }
 
-// checkKind refuses the combinations that a shared lock, a semaphore or several locks do not support.
+// checkKind refuses the combinations that a shared lock, a semaphore or several locks do not
+// support.
 func (o *lockOptions) checkKind(flags *pflag.FlagSet) error {
 	several := len(o.names) > 1
 	switch {

@@ -113,8 +113,8 @@ func checkNotNested(ctx context.Context, agent *client.Client, locks ...string) 
 }
 
 // enclosingLock returns a lock that an enclosing "dmutex lock" holds and whose name matches, or "".
-// A process can inherit DMUTEX_LOCKS and outlive the lease, so the agent must confirm that the lease
-// is still held.
+// A process can inherit DMUTEX_LOCKS and outlive the lease, so the agent must confirm that the
+// lease is still held.
 func enclosingLock(ctx context.Context, agent *client.Client, matches func(name string) bool) string {
 	for line := range strings.Lines(os.Getenv(outerLocks)) {
 		id, name, _ := strings.Cut(strings.TrimSuffix(line, "\n"), " ")
@@ -129,8 +129,8 @@ func enclosingLock(ctx context.Context, agent *client.Client, matches func(name 
 	return ""
 }
 
-// warnOfNesting warns once of a long wait under an enclosing "dmutex lock", because that wait may be
-// a deadlock.
+// warnOfNesting warns once of a long wait under an enclosing "dmutex lock", because that wait may
+// be a deadlock.
 func (r *lockRun) warnOfNesting(ctx context.Context, w *status.Waiting) {
 	if r.checkedNesting || !w.Holds || time.Since(r.asked) < longNestedWait {
 		return

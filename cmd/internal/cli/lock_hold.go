@@ -95,7 +95,8 @@ func tokenText(token uint64) string {
 	return strconv.FormatUint(token, 10)
 }
 
-// holdUntilEOF holds one lock without a command, until standard input is closed or a signal arrives.
+// holdUntilEOF holds one lock without a command, until standard input is closed or a signal
+// arrives.
 func (r *lockRun) holdUntilEOF(ctx context.Context, leases *leaseSet, signals <-chan os.Signal) error {
 	lease, details := leases.each[0], ""
 	if lease.Slot() > 0 {

@@ -116,8 +116,8 @@ func (s *leaseSet) monitor(ctx context.Context) (conns []net.Conn, _ error) {
 	return conns, nil
 }
 
-// giveUp releases the leases after their work was aborted, so that waiters need not wait for them to
-// expire. Only the weakest lease counts as lost. giveUp returns its argument exit unchanged.
+// giveUp releases the leases after their work was aborted, so that waiters need not wait for them
+// to expire. Only the weakest lease counts as lost. giveUp returns its argument exit unchanged.
 func (s *leaseSet) giveUp(ctx context.Context, exit error) error {
 	ctx, cancel := context.WithTimeout(ctx, giveUpTime)
 	defer cancel()

@@ -12,8 +12,8 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 )
 
-// This file tells the users of flock(1) and "consul lock" what to type. The flags are those of flock
-// in util-linux 2.38, and of https://developer.hashicorp.com/consul/commands/lock.
+// This file explains to users of flock(1) and "consul lock" what to type. The flags are those of
+// flock in util-linux 2.38, and of https://developer.hashicorp.com/consul/commands/lock.
 
 // otherFlagAdvice returns what to write in place of a flag of those programs, or "" for any other
 // word.
@@ -101,7 +101,8 @@ func checkOtherSyntax(names, command []string) error {
 	return nil
 }
 
-// startsCommand reports whether a word is a program, a relative path or the assignment of a variable.
+// startsCommand reports whether a word is a program, a relative path or the assignment of a
+// variable.
 func startsCommand(word string) bool {
 	_, _, err := runner.Find(word)
 	return err == nil || strings.HasPrefix(word, "./") || strings.HasPrefix(word, "../") || strings.Contains(word, "=")
