@@ -80,7 +80,7 @@ func memberExemptions() []exemption {
 		{dropped, "session.disconnected session.skipped", "They are hints about the requester, which its next message replaces."},
 		{dropped, "session.goodbye", "A session that said Goodbye has no grant, so it is not saved."},
 		{dropped, "session.ended session.rotatedAt", "A delayed Request may then get a grant that nobody uses, which Validate ends (R3, R9)."},
-		{dropped, "grantState.holds grantState.validated grantState.inquired", "The member validates the grant again, and repeats Inquire if a request waits."},
+		{dropped, "grantState.holds grantState.knowsWatch grantState.validated grantState.inquired", "The member validates the grant again, and repeats Inquire if a request waits."},
 		{dropped, "queuedRequest.queuedAt queuedRequest.ahead", "They describe the time in the queue, and only granted requests are saved."},
 	}
 }
@@ -114,7 +114,7 @@ func requesterExemptions() []exemption {
 		{dropped, "caller.try caller.tryUntil caller.busyAt", "They matter only while a TryLock waits, and such a call fails at the stop."},
 		{dropped, "request.watched progress.announced", "The next Validate reports the watch again, and its reply announces the holder (R63)."},
 		{dropped, "caller.limitReported", "The program that reconnects is warned again."},
-		{derived, "semaphoreTable.waiting caller.semaphore caller.failure", "A waiting call of a semaphore is saved as a caller of the turn, and built again from it."},
+		{derived, "semaphoreTable.waiting semaphoreTable.attempts caller.semaphore caller.failure", "A waiting call of a semaphore is saved as a caller of the turn, and built again from it."},
 		{dropped, "caller.pending", "A caller that has not been notified of its lease is saved as a waiter."},
 		{assigned, "caller.awaitingClaim", "The program that made the call must reconnect (R49)."},
 	}

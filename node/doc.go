@@ -147,6 +147,7 @@
 //	    - A Release ends its own request ID and no other, whatever the grant number is.
 //	R9  Validate
 //	    - A member validates its grants while another request waits.
+//	    - It validates at most 32 shares of a lock at a time, and takes them in turn.
 //	    - The reply "ended" ends the request.
 //	    - A missing reply does not end the request.
 //	R10 Session timeout
@@ -398,13 +399,14 @@
 //	    - A TryLock does not wait for the turn.
 //	    - It requests one slot at first.
 //	    - Whenever all requested slots are taken, it extends the request to 3, 7, 15 or more slots.
+//	    - It fails as overloaded if its node already requests half as many slots as it may have calls.
 //
 // Nodes watch locks by these rules:
 //
 //	R61 Watches
 //	    - A member replies to a Watch with the grants of the lock and of its slots.
 //	    - For T after a Watch, it reports each change of those grants, at most 16 times per second.
-//	    - It validates the grants of a watched lock every T/4.
+//	    - It validates the grants of a watched lock when the watch begins, and then every T/4.
 //	    - A quarantined member does not reply.
 //	R62 Observers
 //	    - An observer renews its watch at every member after T/2, or after T/8 without a reply.

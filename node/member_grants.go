@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/treequorum/dmutex/node/internal/mutant"
@@ -22,10 +23,11 @@ type lockState struct {
 type grantState struct {
 	number uint64 // The grant number.
 	// When the granted node's lease began. If that is unknown, when the grant was given.
-	since     Instant
-	holds     bool    // The granted node has reported that it holds the lock.
-	validated Instant // When the latest Validate was sent, or zero.
-	inquired  Instant // When the latest Inquire was sent, or zero.
+	since      Instant
+	holds      bool    // The granted node has reported that it holds the lock.
+	knowsWatch bool    // The latest Grant or Validate has reported that the lock is watched.
+	validated  Instant // When the latest Validate was sent, or zero.
+	inquired   Instant // When the latest Inquire was sent, or zero.
 }
 
 // isShared reports whether the lock is granted to shares.
@@ -225,9 +227,10 @@ func (mb *member) revoke(q *queuedRequest) {
 
 // sendGrant sends a grant to its owner.
 func (mb *member) sendGrant(q *queuedRequest) {
+	q.knowsWatch = mb.watchTable.watchOf(q.lock) != nil
 	mb.reply(q.session, &Message{
 		Type: MsgGrant, Lock: q.name, ID: q.requestID(), Number: q.number,
-		HighWater: mb.highWater.of(q.lock.name), Watched: mb.watchTable.watchOf(q.lock) != nil,
+		HighWater: mb.highWater.of(q.lock.name), Watched: q.knowsWatch,
 	})
 }
 
@@ -279,28 +282,35 @@ func (mb *member) inquire(l *lockState, q *queuedRequest) {
 // Polling frees a grant whose Release was lost, and it shows the owner that other nodes are
 // waiting.
 func (mb *member) validateSoon(l *lockState) {
-	mb.validateDue(l)
+	if len(l.grants) == 1 || l.pos == 0 { // Only the first waiter starts the poll of many shares.
+		mb.validateOldest(l.grants, maxValidates, mb.timing.retry)
+	}
 	if l.pos == 0 {
 		mb.timers.set(l, mb.now.Add(mb.timing.retry))
 	}
 }
 
-// validateDue validates the grants that have not been validated recently.
-func (mb *member) validateDue(l *lockState) {
-	for _, g := range l.grants {
-		if g.validated == 0 || mb.now >= g.validated.Add(mb.timing.retry) {
-			mb.validate(g)
+// maxValidates bounds the Validates that a member sends for one lock at a time (R9). A lock can have
+// thousands of shares, whose Validates would overflow the send queues.
+const maxValidates = 32
+
+// validateOldest validates at most the given number of grants, starting with the grant whose latest
+// Validate is the oldest. It skips the grants that were validated within the given time.
+func (mb *member) validateOldest(grants []*queuedRequest, most int, within Duration) {
+	for range min(most, len(grants)) {
+		g := slices.MinFunc(grants, func(a, b *queuedRequest) int { return cmp.Compare(a.validated, b.validated) })
+		if g.validated != 0 && mb.now < g.validated.Add(within) {
+			return
 		}
+		mb.validate(g)
 	}
 }
 
 // validate asks the owner of a grant for the state of its request.
 func (mb *member) validate(g *queuedRequest) {
-	g.validated = mb.now
+	g.validated, g.knowsWatch = mb.now, mb.watchTable.watchOf(g.lock) != nil
 	mb.countRule(9)
-	mb.reply(g.session, &Message{
-		Type: MsgValidate, Lock: g.name, ID: g.requestID(), Number: g.number, Watched: mb.watchTable.watchOf(g.lock) != nil,
-	})
+	mb.reply(g.session, &Message{Type: MsgValidate, Lock: g.name, ID: g.requestID(), Number: g.number, Watched: g.knowsWatch})
 }
 
 // pollOwners repeats Validate and Inquire while requests are waiting.
@@ -312,9 +322,7 @@ func (mb *member) pollOwners(l *lockState) {
 	if mb.grantNext(l); len(l.queue) == 0 {
 		return
 	}
-	for _, g := range l.grants {
-		mb.validate(g)
-	}
+	mb.validateOldest(l.grants, maxValidates, 0)
 	if next := mb.nextLive(l); next >= 0 {
 		mb.inquire(l, l.queue[next])
 	}
@@ -372,6 +380,9 @@ func (mb *member) handleValidateReply(s *session, m *Message) {
 	case StateEnded:
 		s.rememberEnded(mb, m.Lock, q.id)
 		mb.endQueued(q, EndStale)
+		if l := q.lock; l.isShared() && len(l.queue) > 0 { // Many Releases may have been lost together.
+			mb.validateOldest(l.grants, 1, mb.timing.retry)
+		}
 	case StateHolding:
 		if q.isGranted() && q.number == m.Number {
 			mb.noteHolder(q, m)

@@ -42,10 +42,13 @@ func (rt *requestTable) withRequest(lock string, id RequestID) *localLock {
 	return nil
 }
 
-// unusedShare returns the name of the first share of a lock that no caller uses (R57). The share
-// may be cached. The second result is false if all shares are in use.
+// unusedShare returns the name of a share of a lock that no caller uses (R57). The share may be
+// cached. The second result is false if all shares are in use.
 func (rt *requestTable) unusedShare(lock string) (string, bool) {
-	for number := 1; number <= MaxShares; number++ {
+	// Try the first share, so that a single reader reuses its cached one. Then start above the
+	// number of shares in use, where the next share is usually unused.
+	used := len(rt.localNames[lock])
+	for i, number := 0, 1; i <= MaxShares; i, number = i+1, (used+i)%MaxShares+1 {
 		name := LockName{lock, RoleShare, number}.Encode()
 		if l := rt.locals[name]; l == nil || l.lease == nil && len(l.queue) == 0 {
 			rt.countRule(57)

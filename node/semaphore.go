@@ -37,7 +37,8 @@ type semaphoreTable struct {
 	*shared
 	requester *requester
 
-	waiting map[CallID]*semaphoreCall
+	waiting  map[CallID]*semaphoreCall
+	attempts int // The number of attempts of all calls.
 }
 
 // start begins a call with a request for one slot.
@@ -57,6 +58,7 @@ func (st *semaphoreTable) requestSlots(s *semaphoreCall, total int) {
 		if st.mutants.Has(mutant.SlotBeyondLimit) {
 			slot += int(s.call.id % 2)
 		}
+		st.attempts++
 		s.attempts = append(s.attempts, st.addCaller(s, slotName(s.lock, slot)))
 	}
 }
@@ -76,9 +78,16 @@ func (st *semaphoreTable) addCaller(s *semaphoreCall, name string) *caller {
 	return &c
 }
 
+// removeAttempts removes the selected attempts from a call.
+func (st *semaphoreTable) removeAttempts(s *semaphoreCall, which func(*caller) bool) {
+	st.attempts -= len(s.attempts)
+	s.attempts = slices.DeleteFunc(s.attempts, which)
+	st.attempts += len(s.attempts)
+}
+
 // withdraw ends all attempts of a call except one, which may be nil.
 func (st *semaphoreTable) withdraw(s *semaphoreCall, except *caller) {
-	s.attempts = slices.DeleteFunc(s.attempts, func(c *caller) bool {
+	st.removeAttempts(s, func(c *caller) bool {
 		if c != except && c.failure == "" {
 			st.requester.abort(c, FailBusy)
 		}
@@ -92,7 +101,7 @@ func (st *semaphoreTable) advance(s *semaphoreCall) {
 		st.end(s)
 		return
 	}
-	if failure := s.collectFailures(); failure != "" {
+	if failure := st.collectFailures(s); failure != "" {
 		st.fail(s, failure)
 		return
 	}
@@ -103,15 +112,24 @@ func (st *semaphoreTable) advance(s *semaphoreCall) {
 	case s.call.try:
 		st.advanceTry(s)
 	case s.turn != nil && s.turn.hasLease():
-		if len(s.attempts) < s.call.info.limit && !s.call.awaitingClaim { // R59
-			st.countRule(59)
-			st.withdraw(s, nil)
-			s.requested = 0
-			st.requestSlots(s, s.call.info.limit)
-		}
+		st.useTurn(s)
 	case len(s.attempts) == 1 && s.attempts[0].isQueued() && !st.mutants.Has(mutant.OneSlotOnly): // R59
 		st.withdraw(s, nil)
 		st.awaitTurn(s)
+	}
+}
+
+// useTurn requests all slots for the call that has the turn (R59).
+func (st *semaphoreTable) useTurn(s *semaphoreCall) {
+	switch {
+	case len(s.attempts) == s.call.info.limit, s.call.awaitingClaim:
+	case st.attempts >= st.cfg.Limits.Calls: // R32
+		st.fail(s, FailOverloaded)
+	default:
+		st.countRule(59)
+		st.withdraw(s, nil)
+		s.requested = 0
+		st.requestSlots(s, s.call.info.limit)
 	}
 }
 
@@ -120,6 +138,9 @@ func (st *semaphoreTable) advance(s *semaphoreCall) {
 func (st *semaphoreTable) advanceTry(s *semaphoreCall) {
 	switch {
 	case slices.ContainsFunc(s.attempts, func(c *caller) bool { return !c.isQueued() }):
+	// R32: TryLocks bypass the turn, so a burst of them could keep the node from renewing its leases.
+	case s.requested < s.call.info.limit && st.attempts >= st.cfg.Limits.Calls/2:
+		st.fail(s, FailOverloaded)
 	case s.requested < s.call.info.limit:
 		st.countRule(60)
 		st.requestSlots(s, 2*s.requested+1)
@@ -130,7 +151,7 @@ func (st *semaphoreTable) advanceTry(s *semaphoreCall) {
 
 // collectFailures removes the attempts that have failed. It returns the reason why the whole call
 // must fail, or the empty string. A busy slot does not fail the call.
-func (s *semaphoreCall) collectFailures() FailureReason {
+func (st *semaphoreTable) collectFailures(s *semaphoreCall) FailureReason {
 	var failure FailureReason
 	failed := func(c *caller) bool {
 		if c.failure != "" && failure == "" {
@@ -141,7 +162,7 @@ func (s *semaphoreCall) collectFailures() FailureReason {
 		}
 		return c.failure != ""
 	}
-	s.attempts = slices.DeleteFunc(s.attempts, failed)
+	st.removeAttempts(s, failed)
 	if s.turn != nil && failed(s.turn) {
 		s.turn = nil
 	}
@@ -220,7 +241,7 @@ func (st *semaphoreTable) forget(s *semaphoreCall) {
 func (st *semaphoreTable) promote(c *caller) {
 	s := c.semaphore
 	s.decided = true
-	s.attempts = slices.DeleteFunc(s.attempts, func(o *caller) bool { return o == c })
+	st.removeAttempts(s, func(o *caller) bool { return o == c })
 	c.semaphore, st.requester.callers.byID[c.id] = nil, c
 	delete(st.waiting, c.id)
 	st.timers.set(s, st.now)

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"fmt"
 	"slices"
 	"testing"
 )
@@ -228,5 +229,34 @@ func TestR59_CallHoldsOnlyOneSlot(t *testing.T) {
 	c.mustAcquire("c", call)
 	if got := c.requested(func(m *Message) bool { return m.Holding }); got != 1 {
 		t.Errorf("the call has held %d slots, want 1", got)
+	}
+}
+
+func TestR32_AttemptsAreLimited(t *testing.T) {
+	for _, try := range []bool{true, false} {
+		c := readyCluster(t, 3, func(cfg *Config) { cfg.Limits.Calls = 40 })
+		var calls []CallID
+		for i := range 5 {
+			for range 12 { // The members limit the requests of each node too.
+				c.lockWith([]string{"a", "b"}[c.calls%2], fmt.Sprint(i), CallOptions{Limit: 12})
+				c.run(oneT / 50)
+			}
+		}
+		for i := range 5 {
+			calls = append(calls, c.lockWith("c", fmt.Sprint(i), CallOptions{Limit: 12, Try: try}))
+		}
+		most := 0
+		for range 20 {
+			c.run(c.delay)
+			most = max(most, c.nodes["c"].semaphores.attempts)
+		}
+		want := map[bool]int{true: 20, false: 40}[try] + 12
+		overloaded := func(call CallID) bool {
+			e := c.event("c", EventFailed, call)
+			return e != nil && e.Failure == FailOverloaded
+		}
+		if most >= want || !slices.ContainsFunc(calls, overloaded) {
+			t.Errorf("try %v: the node had %d attempts, want fewer than %d and an overloaded call", try, most, want)
+		}
 	}
 }

@@ -207,3 +207,26 @@ func TestR35_ForceEndsOneReader(t *testing.T) {
 		t.Errorf("the calls %v are lost, want %v", lost, readers[1:])
 	}
 }
+
+func TestR9_ManySharesAreValidatedInTurn(t *testing.T) {
+	const readers = 4 * maxValidates
+	c := readyCluster(t, 3, nil)
+	var calls []CallID
+	for range readers {
+		calls = append(calls, c.lockWith("a", "L", CallOptions{Shared: true}))
+	}
+	c.run(oneT / 2)
+	c.reset()
+	writer := c.lock("c", "L")
+	c.run(oneT / 8)
+	if _, sent := c.count(); sent[MsgValidate] != 2*maxValidates {
+		t.Errorf("the two members of the quorum sent %d Validates, want %d", sent[MsgValidate], 2*maxValidates)
+	}
+	c.filter = func(m *Message) verdict { return when(m.Type == MsgRelease, drop) }
+	for _, call := range calls {
+		c.unlock("a", call)
+	}
+	if took := until(c, "c", EventAcquired, writer); took > oneT/2 {
+		t.Errorf("after the Releases were lost, the writer waited for %d ms, want at most T/2", took/Millisecond)
+	}
+}

@@ -116,6 +116,7 @@ func (wt *watchTable) update(w *watchedLock) {
 		return
 	}
 	wt.timers.set(w, w.nextPoll)
+	wt.announceWatch(w)
 	report := wt.report(w.lock)
 	grants := report.List[0].Grants
 	if len(grants) > 0 && grants[0].Holds {
@@ -146,9 +147,29 @@ func (wt *watchTable) poll(w *watchedLock) {
 	if len(w.watchers) == 0 || wt.mutants.Has(mutant.WatchedNotValidated) {
 		return
 	}
-	for _, l := range wt.covered(w.lock) {
-		wt.member.validateDue(l)
+	wt.member.validateOldest(wt.listed(w.lock), maxValidates, wt.timing.retry)
+}
+
+// announceWatch validates the grants whose owners do not know yet that the lock is watched, so that
+// they make themselves known (R63).
+func (wt *watchTable) announceWatch(w *watchedLock) {
+	if wt.mutants.Has(mutant.WatchedNotValidated) {
+		return
 	}
+	unaware := slices.DeleteFunc(wt.listed(w.lock), func(g *queuedRequest) bool { return g.knowsWatch })
+	wt.member.validateOldest(unaware, maxValidates, 0)
+	if len(unaware) > maxValidates {
+		wt.timers.setEarlier(w, wt.now.Add(wt.timing.alignment))
+	}
+}
+
+// listed returns the grants that fit into the report on a lock.
+func (wt *watchTable) listed(lock string) []*queuedRequest {
+	var grants []*queuedRequest
+	for _, l := range wt.covered(lock) {
+		grants = append(grants, l.grants[:min(len(l.grants), MaxReportHolders-len(grants))]...)
+	}
+	return grants
 }
 
 // succession remembers the latest exclusive holder of a watched lock, in order to report failovers.

@@ -214,3 +214,32 @@ func TestR32_WatchesAreLimited(t *testing.T) {
 		t.Errorf("the member serves %d watches of one node, want %d", got, 2*MaxWatches)
 	}
 }
+
+func TestR61_WatchFindsAHolderThatWasJustValidated(t *testing.T) {
+	c := readyCluster(t, 7, nil)
+	c.lockWith("a", "L", CallOptions{Label: "a"})
+	c.run(4 * c.delay)
+	c.lock("b", "L")
+	c.run(4 * c.delay)
+	c.watch("c", "L")
+	c.run(6 * c.delay)
+	c.mustShow("c", "a")
+}
+
+func TestR61_ManyReadersAreFoundWithoutAFlood(t *testing.T) {
+	c := readyCluster(t, 3, nil)
+	for range 2 * MaxReportHolders {
+		c.lockWith("a", "L", CallOptions{Shared: true, Label: "r"})
+	}
+	c.run(oneT / 100)
+	c.watch("c", "L")
+	c.run(oneT / 2)
+	if got := c.shown("c"); strings.Count(got[0], "r") != MaxReportHolders {
+		t.Errorf("the first report lists %d readers, want %d", strings.Count(got[0], "r"), MaxReportHolders)
+	}
+	c.reset()
+	c.run(oneT / 4)
+	if _, sent := c.count(); sent[MsgValidate] > 2*maxValidates {
+		t.Errorf("the two other members sent %d Validates in one poll, want at most %d", sent[MsgValidate], 2*maxValidates)
+	}
+}
