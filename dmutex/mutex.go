@@ -190,7 +190,7 @@ func (c *call) failure(r result, cause error) error {
 		return mismatchError(e.Wait.Mismatched, r.membership.Conflicts, cause)
 	case node.FailOverloaded:
 		return fmt.Errorf("%w: lock %q: this node has reached its limit of %d calls that hold or wait for a lock "+
-			"or of %d readers of one lock, or too many nodes wait for this lock; try again later",
+			"or of %d readers of one lock, it requests too many slots of semaphores, or too many nodes wait for this lock; try again later",
 			ErrOverloaded, m.name, node.DefaultLimits().Calls, node.MaxShares)
 	case node.FailClosed:
 		return m.node.closedError()

@@ -53,7 +53,8 @@ func (s *Semaphore) Lock(ctx context.Context) (*Lease, error) { return s.mutex.L
 
 // TryLock acquires a slot only if one is free, and otherwise returns a [BusyError]. It does not
 // join the queue. It tries 1, 3, 7 and more slots in turn, and each attempt blocks like
-// [Mutex.TryLock]. Its other errors are those of [Semaphore.Lock].
+// [Mutex.TryLock]. It returns [ErrOverloaded] if the calls of one node try more than 10,000 slots
+// per second. Its other errors are those of [Semaphore.Lock].
 func (s *Semaphore) TryLock(ctx context.Context) (*Lease, error) { return s.mutex.TryLock(ctx) }
 
 // setLimit makes a new handle acquire one of limit slots.

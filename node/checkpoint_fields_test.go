@@ -39,7 +39,7 @@ func sharedExemptions() []exemption {
 		{derived, "shared.published", "The new process reports its peers again."},
 		{derived, "layout.trees request.tree", "They cache trees that are computed from the configurations."},
 		{dropped, "shared.timers timer.seq timer.owner shared.peerTimer highWater.timer lockState.timer request.timer", "The first step sets these timers again. They repeat messages, and no deadline depends on them."},
-		{dropped, "admin.totalLimits admin.sessionlessLimits session.limits", "A restart allows one more burst of admin messages."},
+		{dropped, "admin.totalLimits admin.sessionlessLimits session.limits semaphoreTable.tries", "A restart allows one more burst within each rate limit."},
 		{dropped, "observer.watches", "The driver watches again in the next process."},
 		{dropped, "admin.forced admin.forcedNext", "A repeated Force is then answered as if the lease had ended by itself. It cannot end another lease."},
 	}
@@ -114,7 +114,7 @@ func requesterExemptions() []exemption {
 		{dropped, "caller.try caller.tryUntil caller.busyAt", "They matter only while a TryLock waits, and such a call fails at the stop."},
 		{dropped, "request.watched progress.announced", "The next Validate reports the watch again, and its reply announces the holder (R63)."},
 		{dropped, "caller.limitReported", "The program that reconnects is warned again."},
-		{derived, "semaphoreTable.waiting semaphoreTable.attempts caller.semaphore caller.failure", "A waiting call of a semaphore is saved as a caller of the turn, and built again from it."},
+		{derived, "semaphoreTable.waiting caller.semaphore caller.failure", "A waiting call of a semaphore is saved as a caller of the turn, and built again from it."},
 		{dropped, "caller.pending", "A caller that has not been notified of its lease is saved as a waiter."},
 		{assigned, "caller.awaitingClaim", "The program that made the call must reconnect (R49)."},
 	}

@@ -399,7 +399,7 @@
 //	    - A TryLock does not wait for the turn.
 //	    - It requests one slot at first.
 //	    - Whenever all requested slots are taken, it extends the request to 3, 7, 15 or more slots.
-//	    - It fails as overloaded if its node already requests half as many slots as it may have calls.
+//	    - It fails as overloaded if the TryLocks of its node request over 10,000 slots per second.
 //
 // Nodes watch locks by these rules:
 //

@@ -56,9 +56,7 @@ func checkNames(n *Node) error {
 
 // checkSemaphores checks that each waiting call of a semaphore has callers, which wait or hold.
 func checkSemaphores(n *Node) error {
-	attempts := 0
 	for id, s := range n.semaphores.waiting {
-		attempts += len(s.attempts)
 		if s.current() == nil || n.callers.byID[id] != nil {
 			return fmt.Errorf("semaphore call %d requests nothing, or has a slot", id)
 		}
@@ -67,9 +65,6 @@ func checkSemaphores(n *Node) error {
 				return fmt.Errorf("semaphore call %d has lost its caller of %q", id, c.local.name)
 			}
 		}
-	}
-	if attempts != n.semaphores.attempts {
-		return fmt.Errorf("%d attempts, counted %d", attempts, n.semaphores.attempts)
 	}
 	return nil
 }

@@ -14,6 +14,9 @@ import (
 // that slot is taken, the call waits for the turn and then requests all slots (R59). Without the
 // turn, every waiter would be in the queue of every slot.
 
+// maxTriedSlots is how many further slots the TryLocks of one node may request per second (R60).
+const maxTriedSlots = 10_000
+
 // semaphoreCall is a call of Lock that waits for a slot. Its timer fires in the same step in which
 // one of its callers has made progress.
 type semaphoreCall struct {
@@ -37,8 +40,8 @@ type semaphoreTable struct {
 	*shared
 	requester *requester
 
-	waiting  map[CallID]*semaphoreCall
-	attempts int // The number of attempts of all calls.
+	waiting map[CallID]*semaphoreCall
+	tries   bucket // Limits the rate at which TryLocks request further slots (R60).
 }
 
 // start begins a call with a request for one slot.
@@ -58,7 +61,6 @@ func (st *semaphoreTable) requestSlots(s *semaphoreCall, total int) {
 		if st.mutants.Has(mutant.SlotBeyondLimit) {
 			slot += int(s.call.id % 2)
 		}
-		st.attempts++
 		s.attempts = append(s.attempts, st.addCaller(s, slotName(s.lock, slot)))
 	}
 }
@@ -78,16 +80,9 @@ func (st *semaphoreTable) addCaller(s *semaphoreCall, name string) *caller {
 	return &c
 }
 
-// removeAttempts removes the selected attempts from a call.
-func (st *semaphoreTable) removeAttempts(s *semaphoreCall, which func(*caller) bool) {
-	st.attempts -= len(s.attempts)
-	s.attempts = slices.DeleteFunc(s.attempts, which)
-	st.attempts += len(s.attempts)
-}
-
 // withdraw ends all attempts of a call except one, which may be nil.
 func (st *semaphoreTable) withdraw(s *semaphoreCall, except *caller) {
-	st.removeAttempts(s, func(c *caller) bool {
+	s.attempts = slices.DeleteFunc(s.attempts, func(c *caller) bool {
 		if c != except && c.failure == "" {
 			st.requester.abort(c, FailBusy)
 		}
@@ -101,7 +96,7 @@ func (st *semaphoreTable) advance(s *semaphoreCall) {
 		st.end(s)
 		return
 	}
-	if failure := st.collectFailures(s); failure != "" {
+	if failure := s.collectFailures(); failure != "" {
 		st.fail(s, failure)
 		return
 	}
@@ -123,7 +118,7 @@ func (st *semaphoreTable) advance(s *semaphoreCall) {
 func (st *semaphoreTable) useTurn(s *semaphoreCall) {
 	switch {
 	case len(s.attempts) == s.call.info.limit, s.call.awaitingClaim:
-	case st.attempts >= st.cfg.Limits.Calls: // R32
+	case len(st.requester.requests) > st.cfg.Limits.Calls: // R32
 		st.fail(s, FailOverloaded)
 	default:
 		st.countRule(59)
@@ -139,11 +134,13 @@ func (st *semaphoreTable) advanceTry(s *semaphoreCall) {
 	switch {
 	case slices.ContainsFunc(s.attempts, func(c *caller) bool { return !c.isQueued() }):
 	// R32: TryLocks bypass the turn, so a burst of them could keep the node from renewing its leases.
-	case s.requested < s.call.info.limit && st.attempts >= st.cfg.Limits.Calls/2:
+	case s.requested < s.call.info.limit && st.tries.full(st.now):
 		st.fail(s, FailOverloaded)
 	case s.requested < s.call.info.limit:
 		st.countRule(60)
-		st.requestSlots(s, 2*s.requested+1)
+		before := s.requested
+		st.requestSlots(s, 2*before+1)
+		st.tries.add(st.now, Duration(s.requested-before)*Second/maxTriedSlots)
 	case len(s.attempts) == 0:
 		st.fail(s, FailBusy)
 	}
@@ -151,7 +148,7 @@ func (st *semaphoreTable) advanceTry(s *semaphoreCall) {
 
 // collectFailures removes the attempts that have failed. It returns the reason why the whole call
 // must fail, or the empty string. A busy slot does not fail the call.
-func (st *semaphoreTable) collectFailures(s *semaphoreCall) FailureReason {
+func (s *semaphoreCall) collectFailures() FailureReason {
 	var failure FailureReason
 	failed := func(c *caller) bool {
 		if c.failure != "" && failure == "" {
@@ -162,7 +159,7 @@ func (st *semaphoreTable) collectFailures(s *semaphoreCall) FailureReason {
 		}
 		return c.failure != ""
 	}
-	st.removeAttempts(s, failed)
+	s.attempts = slices.DeleteFunc(s.attempts, failed)
 	if s.turn != nil && failed(s.turn) {
 		s.turn = nil
 	}
@@ -241,7 +238,7 @@ func (st *semaphoreTable) forget(s *semaphoreCall) {
 func (st *semaphoreTable) promote(c *caller) {
 	s := c.semaphore
 	s.decided = true
-	st.removeAttempts(s, func(o *caller) bool { return o == c })
+	s.attempts = slices.DeleteFunc(s.attempts, func(o *caller) bool { return o == c })
 	c.semaphore, st.requester.callers.byID[c.id] = nil, c
 	delete(st.waiting, c.id)
 	st.timers.set(s, st.now)

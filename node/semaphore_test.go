@@ -232,31 +232,39 @@ func TestR59_CallHoldsOnlyOneSlot(t *testing.T) {
 	}
 }
 
-func TestR32_AttemptsAreLimited(t *testing.T) {
-	for _, try := range []bool{true, false} {
-		c := readyCluster(t, 3, func(cfg *Config) { cfg.Limits.Calls = 40 })
-		var calls []CallID
-		for i := range 5 {
-			for range 12 { // The members limit the requests of each node too.
-				c.lockWith([]string{"a", "b"}[c.calls%2], fmt.Sprint(i), CallOptions{Limit: 12})
-				c.run(oneT / 50)
+// overloadedCalls counts the calls that have failed as overloaded.
+func overloadedCalls(events []Event) int {
+	return len(slices.DeleteFunc(slices.Clone(events), func(e Event) bool { return e.Failure != FailOverloaded }))
+}
+
+func TestR60_BurstOfTriesIsLimited(t *testing.T) {
+	const limit, tries = 101, 120
+	c := readyCluster(t, 1, nil)
+	for range limit {
+		c.lockWith("a", "S", CallOptions{Limit: limit})
+	}
+	for range tries {
+		c.lockWith("a", "S", CallOptions{Limit: limit, Try: true})
+	}
+	if got, want := overloadedCalls(c.events["a"]), tries-maxTriedSlots/(limit-1); got != want {
+		t.Errorf("%d calls failed as overloaded, want %d", got, want)
+	}
+}
+
+func TestR32_RequestsForSlotsAreLimited(t *testing.T) {
+	s := newClient(t, 3, func(cfg *Config) { cfg.Limits.Calls = 10 })
+	for call := range CallID(3) {
+		s.n.Lock(s.now, call+1, fmt.Sprint(call), CallOptions{Limit: 5})
+		// The first slot is taken, and the turn is free.
+		for _, reply := range []MessageType{MsgQueued, MsgGrant} {
+			r := s.n.semaphores.waiting[call+1].current().local.req
+			name, id := r.local.name, r.id
+			for _, member := range []string{"a", "b"} {
+				s.answer(member, Message{Type: reply, Lock: name, ID: id, Number: 1})
 			}
 		}
-		for i := range 5 {
-			calls = append(calls, c.lockWith("c", fmt.Sprint(i), CallOptions{Limit: 12, Try: try}))
-		}
-		most := 0
-		for range 20 {
-			c.run(c.delay)
-			most = max(most, c.nodes["c"].semaphores.attempts)
-		}
-		want := map[bool]int{true: 20, false: 40}[try] + 12
-		overloaded := func(call CallID) bool {
-			e := c.event("c", EventFailed, call)
-			return e != nil && e.Failure == FailOverloaded
-		}
-		if most >= want || !slices.ContainsFunc(calls, overloaded) {
-			t.Errorf("try %v: the node had %d attempts, want fewer than %d and an overloaded call", try, most, want)
-		}
+	}
+	if got := overloadedCalls(s.events); got != 1 {
+		t.Errorf("%d calls failed as overloaded, want only the third, which finds 12 requests", got)
 	}
 }

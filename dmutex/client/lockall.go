@@ -85,9 +85,14 @@ func (ls *Leases) add(ctx context.Context, a *acquisition) error {
 
 // Context returns a context that is canceled when the first of the leases ends, with the cause of
 // that lease's context. Each call allocates a context that lives until a lease ends, so call
-// Context once and keep the result.
+// Context once and keep the result. If there are no leases, the context has already ended.
 func (ls Leases) Context() context.Context {
-	if len(ls) == 1 {
+	switch len(ls) {
+	case 0:
+		ctx, cancel := context.WithCancel(context.Background())
+		cancel()
+		return ctx
+	case 1:
 		return ls[0].Context()
 	}
 	ctx, cancel := context.WithCancelCause(context.WithoutCancel(ls[0].ctx))

@@ -20,9 +20,9 @@ type holdersResponse struct {
 }
 
 // Watch yields the current holders of a lock, and then the holders after each change: nobody, one
-// exclusive holder, all readers, or the holders of a semaphore's slots. It may skip a short lease.
-// The caller owns each slice. The result is a hint, and only a [Lease] gives the right to act. A
-// holder that has crashed is shown until its lease has expired.
+// exclusive holder, the readers, or the holders of a semaphore's slots. It lists at most 128
+// holders, and may skip a short lease. The caller owns each slice. The result is a hint, and only a
+// [Lease] gives the right to act. A holder that has crashed is shown until its lease has expired.
 //
 //	for holders, err := range agent.Watch(ctx, "leader") {
 //		if err == nil && len(holders) > 0 {

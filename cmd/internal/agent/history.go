@@ -215,13 +215,13 @@ func subjectOf(e *dmutex.Event) string {
 }
 
 // failover records that a watched lock has a new holder. If that holder is a caller of this agent,
-// the entry replaces the one about its acquisition. A handoff between two callers of this agent is
-// omitted, because the entries about their leases describe it.
+// the entry replaces the one about its acquisition. A handoff between two callers of one node is
+// no failover.
 func (h *history) failover(e *dmutex.Event) {
-	if e.Node == h.self {
-		if e.Previous == h.self {
-			return
-		}
+	switch e.Node {
+	case e.Previous:
+		return
+	case h.self:
 		h.takeAcquired(e)
 	}
 	failover := entry{last: e.Time, text: fmt.Sprintf("%s failed over from %s to %s", e.Lock, e.Previous, e.Node)}

@@ -168,6 +168,7 @@ func TestHistoryListsFailoversOnceAndKeepsReadersApart(t *testing.T) {
 		{Kind: dmutex.EventNewHolder, Lock: "x", Previous: "c", Node: "a", Label: "a:80", Reason: "released"},
 		{Kind: dmutex.EventAcquired, Lock: "x", Label: "a:81"},
 		{Kind: dmutex.EventNewHolder, Lock: "x", Previous: "a", Node: "a", Label: "a:81"},
+		{Kind: dmutex.EventNewHolder, Lock: "w", Previous: "b", Node: "b"},
 		{Kind: dmutex.EventAcquired, Lock: "y", Shared: true, LeaseID: "1", Label: "first"},
 		{Kind: dmutex.EventAcquired, Lock: "y", Shared: true, LeaseID: "2", Label: "second"},
 		{Kind: dmutex.EventReleased, Lock: "y", Shared: true, LeaseID: "1"},

@@ -129,7 +129,7 @@ func (o *observation) response() *holdersResponse {
 func (s *Server) getHolders(w http.ResponseWriter, r *http.Request, name string) {
 	index, waitMS, err := parseHoldersQuery(r)
 	if err == nil {
-		err = s.leases.takeConn()
+		err = s.leases.takeSpareConn()
 	}
 	if err != nil {
 		writeError(w, err)

@@ -150,8 +150,17 @@ func (t *leaseTable) retire(l *lease, remember bool) {
 }
 
 // takeConn reserves a connection for a blocking call.
-func (t *leaseTable) takeConn() error {
+func (t *leaseTable) takeConn() error { return t.takeConnWithin(t.limits()) }
+
+// takeSpareConn is like takeConn, but leaves half of the connections to other calls. Otherwise the
+// long polls of followers could keep a leader from acquiring its lock.
+func (t *leaseTable) takeSpareConn() error {
 	limits := t.limits()
+	limits.blocked -= limits.blocked / 2
+	return t.takeConnWithin(limits)
+}
+
+func (t *leaseTable) takeConnWithin(limits limits) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.conns >= limits.blocked {

@@ -10,6 +10,7 @@ import (
 	"os/user"
 	"slices"
 	"strings"
+	"time"
 	"unicode"
 
 	"github.com/spf13/cobra"
@@ -124,6 +125,7 @@ func label(words []string) string {
 }
 
 func (o *unlockOptions) run(ctx context.Context, streams Streams) error {
+	began := time.Now()
 	lock, err := o.agent.client().InspectLock(ctx, o.name)
 	if err != nil {
 		return agentError(err)
@@ -144,7 +146,24 @@ func (o *unlockOptions) run(ctx context.Context, streams Streams) error {
 			errs = append(errs, err)
 		}
 	}
-	return errors.Join(errs...)
+	if err := errors.Join(errs...); err != nil || !o.all {
+		return err
+	}
+	return o.checkNoneLeft(ctx, holders, began)
+}
+
+// checkNoneLeft returns an error if the lock has holders that were missing from the list of --all,
+// because an inspection lists only so many readers. It ignores the holders that came later.
+func (o *unlockOptions) checkNoneLeft(ctx context.Context, ended []status.Holder, began time.Time) error {
+	lock, _ := o.agent.client().InspectLock(ctx, o.name) // The leases have ended even if this fails.
+	for i := range lock.Holders {
+		h := &lock.Holders[i]
+		listed := slices.ContainsFunc(ended, func(e status.Holder) bool { return e.RequestID == h.RequestID })
+		if !listed && time.Duration(h.Since) > time.Since(began) {
+			return &exitError{status: exitFailure, err: fmt.Errorf("%s has more holders than one list can show: repeat this command", o.name)}
+		}
+	}
+	return nil
 }
 
 // choose returns the holders whose leases the operator wants to end. With --lease, the result is
