@@ -25,7 +25,7 @@ func hostileFrames(t *testing.T) map[string]string {
 		"a message for a hello":   preamble + string(frame(message)),
 		"hello of 2 KiB":          preamble + header(2<<10),
 		"garbage for a hello":     preamble + string(frame([]byte("garbage"))),
-		"short hello":             preamble + string(frame([]byte("\x92\x00\x02"))),
+		"short hello":             preamble + string(frame([]byte{0x92, 0, node.ProtocolVersion})),
 		"this node's own name":    string(opening(t, clientHello("b", "b"))),
 		"S03 length of 100 MB":    good + "\x06\x40\x00\x00\x00\x00\x00\x00",
 		"S03 length of 4 GiB":     good + "\xff\xff\xff\xff\x00\x00\x00\x00",
