@@ -114,6 +114,11 @@ func checkLocks(n *Node) error {
 		}
 		queued += len(l.queue)
 	}
+	for i, l := range n.freeLocks {
+		if n.locks[l.name] == l || l.pos != 0 || slices.Contains(n.freeLocks[:i], l) {
+			return fmt.Errorf("the state of lock %q is free for reuse, but it is in use or listed twice", l.name)
+		}
+	}
 	if queued != n.queued {
 		return fmt.Errorf("%d requests are queued, counted %d", queued, n.queued)
 	}

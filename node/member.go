@@ -11,6 +11,7 @@ type member struct {
 
 	locks       map[string]*lockState // The locks that have a grant or a queue, by name.
 	lockNames   nameIndex             // The internal names among the keys of locks.
+	freeLocks   []*lockState          // Forgotten locks whose memory can be reused.
 	queued      int                   // The total length of all queues.
 	grantNumber uint64                // The latest grant number, which is shared by all locks.
 	highWater   highWater             // The fencing tokens that this member has accepted.

@@ -37,12 +37,27 @@ func (l *lockState) isShared() bool { return len(l.grants) > 0 && l.grants[0].sh
 func (mb *member) lockState(name string) *lockState {
 	l := mb.locks[name]
 	if l == nil {
-		l = &lockState{name: name, parsed: parseName(name)}
+		if k := len(mb.freeLocks); k > 0 {
+			l, mb.freeLocks = mb.freeLocks[k-1], mb.freeLocks[:k-1]
+		} else {
+			l = new(lockState)
+		}
+		*l = lockState{name: name, parsed: parseName(name)}
 		l.grants, l.queue = l.inline[0:0:1], l.inline[1:1:2]
 		mb.locks[name] = l
 		mb.lockNames.add(l.parsed)
 	}
 	return l
+}
+
+// forgetLock removes the state of a lock that has neither a grant nor a queue.
+func (mb *member) forgetLock(l *lockState) {
+	mb.timers.stop(l)
+	delete(mb.locks, l.name)
+	mb.lockNames.remove(l.parsed)
+	if len(mb.freeLocks) < maxFree {
+		mb.freeLocks = append(mb.freeLocks, l)
+	}
 }
 
 // handleRequest grants, queues or refuses a request.
@@ -173,9 +188,7 @@ func (mb *member) grantNext(l *lockState) {
 	}
 	switch {
 	case len(l.grants) == 0 && len(l.queue) == 0:
-		mb.timers.stop(l)
-		delete(mb.locks, l.name)
-		mb.lockNames.remove(l.parsed)
+		mb.forgetLock(l)
 	case len(l.grants) == 0, len(l.queue) == 0:
 		mb.timers.stop(l)
 	case granted:

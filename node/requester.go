@@ -209,7 +209,7 @@ func (rq *requester) endRequest(r *request) {
 	}
 }
 
-// maxFree bounds the number of ended requests that are retained for reuse.
+// maxFree bounds the numbers of ended requests and of forgotten locks that are retained for reuse.
 const maxFree = 1024
 
 // releaseAll sends a Release to every member that was ever sent the request, including members that
