@@ -55,10 +55,10 @@ func (s *restarter) next() {
 }
 
 // allBack reports whether all nodes are past their first startup wait, and have run for a few round
-// trips.
+// trips. Slow disks can delay the bootstrap, and a node is starting until it has a configuration.
 func (s *restarter) allBack() bool {
 	return s.now > moment(3*s.opt.TTL) && !slices.ContainsFunc(s.procs, func(p *process) bool {
-		return p.core == nil || p.stopping || s.now < p.began.add(s.opt.TTL/16)
+		return p.core == nil || p.core.Configuration() == nil || p.stopping || s.now < p.began.add(s.opt.TTL/16)
 	})
 }
 

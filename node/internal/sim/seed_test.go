@@ -42,6 +42,13 @@ func TestRegressions(t *testing.T) {
 	}
 }
 
+// Slow disks once kept three of seven founders from voting, and an orderly restart stopped a fourth.
+func TestOrderlyRestartsWaitForTheBootstrap(t *testing.T) {
+	o := FromSeed(13006131)
+	Profiles()["kinds"](&o)
+	run(t, o)
+}
+
 // A seed determines the whole run, with or without tracing.
 func TestRunsRepeat(t *testing.T) {
 	digests := make(map[uint64]bool)
