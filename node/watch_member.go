@@ -33,6 +33,9 @@ type watchTable struct {
 	member *member
 
 	watched map[string]*watchedLock // The keys are users' names.
+	// The number of the latest reply. It follows the monotonic clock, so that it keeps rising after a
+	// clean restart. Timestamps cannot order the replies, because wrong wall clocks can lower them.
+	sequence uint64
 }
 
 // handleWatch starts or renews a watch, and replies with the grants of the lock. A member in its
@@ -67,7 +70,10 @@ func (wt *watchTable) handleWatch(m *Message) {
 }
 
 func (wt *watchTable) reply(s *session, lock string, report *Report) {
-	wt.send(&Message{Type: MsgWatchReply, To: s.key.name, ToIncarnation: s.key.inc, Lock: lock, Report: report})
+	wt.sequence = max(wt.sequence+1, uint64(wt.now))
+	wt.send(&Message{
+		Type: MsgWatchReply, To: s.key.name, ToIncarnation: s.key.inc, Round: wt.sequence, Lock: lock, Report: report,
+	})
 }
 
 // watchOf returns the watch that covers a lock or a slot, or nil.

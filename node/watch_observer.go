@@ -34,10 +34,10 @@ type watch struct {
 
 // answer is the latest report of one member on a watched lock.
 type answer struct {
-	asked  Instant   // When the member was last sent a Watch, or zero.
-	report *Report   // The report, or nil if there is none or it has expired.
-	at     Instant   // When the report arrived.
-	time   Timestamp // The timestamp of the message that carried the report.
+	asked  Instant // When the member was last sent a Watch, or zero.
+	report *Report // The report, or nil if there is none or it has expired.
+	at     Instant // When the report arrived.
+	number uint64  // The member's number of that reply.
 }
 
 // Watch starts to watch a lock. The node emits [EventHolders] once the members have answered, and
@@ -71,10 +71,10 @@ func (o *observer) handleReply(m *Message) {
 		return
 	}
 	a := w.answers[m.From]
-	if a.report != nil && a.report.Incarnation == m.Report.Incarnation && m.Timestamp < a.time {
+	if a.report != nil && a.report.Incarnation == m.Report.Incarnation && m.Round < a.number {
 		return
 	}
-	a.report, a.at, a.time = m.Report, o.now, m.Timestamp
+	a.report, a.at, a.number = m.Report, o.now, m.Round
 	w.answers[m.From] = a
 	o.timers.set(w, o.now)
 }

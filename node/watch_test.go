@@ -243,3 +243,17 @@ func TestR61_ManyReadersAreFoundWithoutAFlood(t *testing.T) {
 		t.Errorf("the two other members sent %d Validates in one poll, want at most %d", sent[MsgValidate], 2*maxValidates)
 	}
 }
+
+// A timestamp falls if it is at its upper bound and the agreed time is corrected (R31).
+func TestR62_RepliesAreNotOrderedByTimestamps(t *testing.T) {
+	c, call := watchedCluster(t, 3)
+	c.filter = func(m *Message) verdict {
+		if m.Type == MsgWatchReply {
+			m.Timestamp = 1
+		}
+		return pass
+	}
+	c.unlock("x", call)
+	c.run(2 * c.delay)
+	c.mustShow("w", "", "x", "")
+}

@@ -145,7 +145,7 @@ func onlyFieldsOf(m node.Message) node.Message {
 		out.Lock = m.Lock
 		return out
 	case node.MsgWatchReply:
-		out.Lock, out.Report = m.Lock, m.Report
+		out.Lock, out.Round, out.Report = m.Lock, m.Round, m.Report
 		return out
 	case node.MsgInspection:
 		out.Round, out.Report = m.Round, m.Report
