@@ -1,6 +1,10 @@
 package sim
 
-import "github.com/treequorum/dmutex/quorum"
+import (
+	"slices"
+
+	"github.com/treequorum/dmutex/quorum"
+)
 
 // healHalf applies the fault that persists after the others have ended.
 func (s *injector) healHalf() {
@@ -26,7 +30,11 @@ func (s *injector) healHalf() {
 func (s *injector) keepDown() {
 	up := s.aMajority()
 	for i := range s.opt.Locks {
-		if s.opt.TreeOnly && !s.tree(lockName(i)).Contains(up) {
+		names := s.opt.slotNames(lockName(i))
+		if len(names) > 1 { // Each slot of a semaphore has its own tree, and so has its queue.
+			names = append(names, queueName(lockName(i)))
+		}
+		if s.opt.TreeOnly && slices.ContainsFunc(names, func(name string) bool { return !s.tree(name).Contains(up) }) {
 			s.half = false
 			return
 		}

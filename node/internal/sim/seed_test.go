@@ -42,11 +42,18 @@ func TestRegressions(t *testing.T) {
 	}
 }
 
-// Slow disks once kept three of seven founders from voting, and an orderly restart stopped a fourth.
-func TestOrderlyRestartsWaitForTheBootstrap(t *testing.T) {
-	o := FromSeed(13006131)
-	Profiles()["kinds"](&o)
-	run(t, o)
+// TestRegressionsOfProfiles runs the seeds of profiles that once failed.
+func TestRegressionsOfProfiles(t *testing.T) {
+	for seed, profile := range map[uint64]string{
+		11028236: "membership", // A waiter never asked a blocked member again (R21).
+		13006131: "kinds",      // An orderly restart began before the bootstrap had ended.
+		16000338: "kinds",      // An observer ordered the replies by their timestamps (R62).
+		17002293: "kinds",      // With TreeOnly, the members that stayed up had no quorum for a slot.
+	} {
+		o := FromSeed(seed)
+		Profiles()[profile](&o)
+		run(t, o)
+	}
 }
 
 // A seed determines the whole run, with or without tracing.
