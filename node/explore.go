@@ -56,13 +56,13 @@ func (n *Node) Clone(mutant.Key) *Node {
 }
 
 // relinkTimer puts a cloned timer at the heap position of its original.
-func (n *Node) relinkTimer(owner timerOwner) {
+func (sh *shared) relinkTimer(owner timerOwner) {
 	t := owner.slot()
 	if t.owner != nil { // The timer has been set before.
 		t.owner = owner
 	}
 	if t.pos > 0 {
-		n.timers.heap[t.pos-1] = t
+		sh.timers.heap[t.pos-1] = t
 	}
 }
 
@@ -165,12 +165,12 @@ func (n *Node) cloneRequester(from *Node) {
 }
 
 // cloneCaller copies a caller of the cloned lock l, and puts the copy where its original is listed.
-func (n *Node) cloneCaller(c *caller, l *localLock) *caller {
+func (rq *requester) cloneCaller(c *caller, l *localLock) *caller {
 	d := *c
-	d.local, d.semaphore = l, n.semaphores.waiting[c.id]
+	d.local, d.semaphore = l, rq.semaphores.waiting[c.id]
 	switch s := d.semaphore; {
 	case s == nil:
-		n.callers.byID[d.id] = &d
+		rq.callers.byID[d.id] = &d
 	case s.turn == c:
 		s.turn = &d
 	default:
