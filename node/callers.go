@@ -337,6 +337,9 @@ func (ct *callTable) failExpiredCalls(r *request) {
 		full = full || pr.full
 		held = held || pr.queued && pr.ownerHolds && ct.validity.grantExpiry(r, i) <= ct.now
 	}
+	if !full && r.firstTry() == nil {
+		return
+	}
 	behind := false // Another local caller is ahead of this one.
 	ct.fail(r.local, func(c *caller) FailureReason {
 		if c.try {

@@ -68,7 +68,7 @@ func memberExemptions() []exemption {
 	return []exemption{
 		{dropped, "member.queued lockState.queue", "The requesters repeat the requests that were queued (R16)."},
 		{derived, "member.majorityRequests sessionTable.clients", "They count sessions, and are counted again for the saved ones."},
-		{derived, "member.lockNames member.freeLocks lockState.inline", "They index and store the saved grants."},
+		{derived, "member.lockNames member.freeLocks member.freeRequests lockState.inline", "They index and store the saved grants."},
 		{dropped, "watchTable.sequence", "It follows the monotonic clock, which keeps running."},
 		{dropped, "watchTable.watched session.watches", "The observers renew their watches (R62)."},
 		{derived, "member.settling", "It is set again from member.settledAt and member.votedAt (R39)."},

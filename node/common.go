@@ -142,7 +142,8 @@ func (o *outbox) emit(e Event) {
 	o.out.Events = append(o.out.Events, e)
 }
 
-// observe queues an event only if Node.Observe has enabled tracing.
+// observe queues an event only if Node.Observe has enabled tracing. An Event is large, so code that
+// runs for every lock tests o.observing itself and does not build the event in vain.
 func (o *outbox) observe(e Event) {
 	if o.observing {
 		o.emit(e)

@@ -31,7 +31,7 @@ func (n *Node) Clone(mutant.Key) *Node {
 	*c = *n
 	c.link()
 	c.tap = nil
-	c.out, c.inbox, c.free, c.freeLocks, c.marked = Output{}, nil, nil, nil, nil
+	c.out, c.inbox, c.free, c.freeLocks, c.freeRequests, c.marked = Output{}, nil, nil, nil, nil, nil
 	c.membership = n.membership.Clone(host{c})
 	c.valueMachine = n.valueMachine.Clone(valueHost{host{c}})
 	c.nearest, c.values = slices.Clone(n.nearest), slices.Clone(n.values)

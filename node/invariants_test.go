@@ -114,6 +114,11 @@ func checkLocks(n *Node) error {
 		}
 		queued += len(l.queue)
 	}
+	for i, q := range n.freeRequests {
+		if q.session.requests[q.name] == q || slices.Contains(n.freeRequests[:i], q) {
+			return fmt.Errorf("a request for %q is free for reuse, but it is in use or listed twice", q.name)
+		}
+	}
 	for i, l := range n.freeLocks {
 		if n.locks[l.name] == l || l.pos != 0 || slices.Contains(n.freeLocks[:i], l) {
 			return fmt.Errorf("the state of lock %q is free for reuse, but it is in use or listed twice", l.name)

@@ -11,11 +11,13 @@ type member struct {
 
 	locks       map[string]*lockState // The locks that have a grant or a queue, by name.
 	lockNames   nameIndex             // The internal names among the keys of locks.
-	freeLocks   []*lockState          // Forgotten locks whose memory can be reused.
 	queued      int                   // The total length of all queues.
 	grantNumber uint64                // The latest grant number, which is shared by all locks.
 	highWater   highWater             // The fencing tokens that this member has accepted.
 	watchTable  watchTable            // The nodes that watch locks.
+
+	freeLocks    freeList[lockState]     // Locks that were forgotten.
+	freeRequests freeList[queuedRequest] // Requests that have ended.
 
 	quarantined bool            // The member has just started and must not grant yet (R13).
 	quarantine  quarantineTimer // Fires when the member may begin to grant.

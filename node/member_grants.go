@@ -37,11 +37,7 @@ func (l *lockState) isShared() bool { return len(l.grants) > 0 && l.grants[0].sh
 func (mb *member) lockState(name string) *lockState {
 	l := mb.locks[name]
 	if l == nil {
-		if k := len(mb.freeLocks); k > 0 {
-			l, mb.freeLocks = mb.freeLocks[k-1], mb.freeLocks[:k-1]
-		} else {
-			l = new(lockState)
-		}
+		l = mb.freeLocks.get()
 		*l = lockState{name: name, parsed: parseName(name)}
 		l.grants, l.queue = l.inline[0:0:1], l.inline[1:1:2]
 		mb.locks[name] = l
@@ -55,9 +51,7 @@ func (mb *member) forgetLock(l *lockState) {
 	mb.timers.stop(l)
 	delete(mb.locks, l.name)
 	mb.lockNames.remove(l.parsed)
-	if len(mb.freeLocks) < maxFree {
-		mb.freeLocks = append(mb.freeLocks, l)
-	}
+	mb.freeLocks.put(l)
 }
 
 // handleRequest grants, queues or refuses a request.
@@ -116,7 +110,8 @@ func (mb *member) hasRoom(l *lockState, holding bool) bool {
 
 // admit queues a new request, and grants it if R1 allows that.
 func (mb *member) admit(l *lockState, s *session, m *Message) {
-	q := &queuedRequest{
+	q := mb.freeRequests.get()
+	*q = queuedRequest{
 		session: s, lock: l, name: m.Lock, shared: m.Lock != l.name, id: m.ID.Counter, time: m.RequestTime,
 		holding: m.Holding, info: m.callerInfo(), queuedAt: mb.now,
 	}
@@ -226,7 +221,9 @@ func (mb *member) grant(l *lockState, q *queuedRequest) {
 	q.grantState = grantState{number: mb.grantNumber, since: mb.now, holds: q.holding}
 	l.grants = append(l.grants, q)
 	mb.sendGrant(q)
-	mb.observe(Event{Type: EventGranted, Peer: q.session.key.name, Lock: q.name, ID: q.requestID()})
+	if mb.observing {
+		mb.emit(Event{Type: EventGranted, Peer: q.session.key.name, Lock: q.name, ID: q.requestID()})
+	}
 	mb.watchTable.changed(l)
 }
 
@@ -418,10 +415,12 @@ func (mb *member) endQueued(q *queuedRequest, end EndReason) {
 // observeEnd emits EventEnded for a request or a grant that is about to end. If the request is the
 // holder of a watched lock, it also records the reason for EventNewHolder.
 func (mb *member) observeEnd(q *queuedRequest, end EndReason) {
-	mb.observe(Event{
-		Type: EventEnded, Peer: q.session.key.name, Lock: q.name, ID: q.requestID(), End: end,
-		WasGranted: q.isGranted(),
-	})
+	if mb.observing {
+		mb.emit(Event{
+			Type: EventEnded, Peer: q.session.key.name, Lock: q.name, ID: q.requestID(), End: end,
+			WasGranted: q.isGranted(),
+		})
+	}
 	if w := mb.watchTable.watchOf(q.lock); w != nil && w.holder.ID == q.requestID() {
 		w.end = end
 	}

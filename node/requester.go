@@ -164,11 +164,9 @@ func (rq *requester) work(r *request) {
 
 // newRequest starts a request for a lock, with a new ID and a new timestamp.
 func (rq *requester) newRequest(l *localLock) {
-	var r *request
-	if k := len(rq.free); k > 0 {
-		r, rq.free = rq.free[k-1], rq.free[:k-1]
-	} else {
-		r = &request{progress: make([]progress, len(rq.peers))}
+	r := rq.free.get()
+	if r.progress == nil {
+		r.progress = make([]progress, len(rq.peers))
 	}
 	clear(r.progress)
 	rq.counter++
@@ -177,7 +175,9 @@ func (rq *requester) newRequest(l *localLock) {
 		time: rq.nextTimestamp(rq.now), id: RequestID{rq.inc, rq.counter}, index: len(rq.requests),
 	}
 	l.req = r
-	rq.observe(Event{Type: EventRequested, Lock: l.name, ID: r.id})
+	if rq.observing {
+		rq.emit(Event{Type: EventRequested, Lock: l.name, ID: r.id})
+	}
 	rq.requests = append(rq.requests, r)
 	rq.timers.setEarlier(&rq.peerTimer, rq.heartbeat.lastKeepAlive.Add(rq.timing.keepAliveWaiting))
 	rq.mark(r)
@@ -198,9 +198,7 @@ func (rq *requester) endRequest(r *request) {
 	rq.requests[last] = nil
 	rq.requests = rq.requests[:last]
 	l.req, r.local = nil, nil
-	if len(rq.free) < maxFree {
-		rq.free = append(rq.free, r)
-	}
+	rq.free.put(r)
 	if len(l.queue) > 0 {
 		rq.newRequest(l)
 	} else {
@@ -208,9 +206,6 @@ func (rq *requester) endRequest(r *request) {
 		rq.localNames.remove(l.parsed)
 	}
 }
-
-// maxFree bounds the numbers of ended requests and of forgotten locks that are retained for reuse.
-const maxFree = 1024
 
 // releaseAll sends a Release to every member that was ever sent the request, including members that
 // have been substituted since. A Release is not retried. If it is lost, a Validate or the session

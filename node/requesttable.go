@@ -8,7 +8,7 @@ type requestTable struct {
 	localNames nameIndex             // The internal names among the keys of locals.
 	requests   []*request            // All requests, in any state.
 	marked     []*request            // The requests that must be examined before this step ends.
-	free       []*request            // Ended requests whose memory can be reused.
+	free       freeList[request]     // Ended requests whose memory can be reused.
 	counter    uint64                // The counter of the latest request ID.
 	holding    int                   // The number of requests that hold their lock.
 	cached     int                   // The number of cached requests (R51).

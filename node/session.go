@@ -68,9 +68,14 @@ func (s *session) rememberEnded(n *member, lock string, id uint64) {
 	s.ended[0][lock] = id
 }
 
-// rotateEnded drops the older generation of ended IDs when the newer generation is old or full.
+// rotateEnded drops the older generation of ended IDs when the newer generation is old or full. A
+// busy session reuses the memory of the older generation, and an idle session frees it.
 func (s *session) rotateEnded(n *member) {
-	if len(s.ended[0]) >= maxEnded || n.now >= s.rotatedAt.Add(n.timing.rememberEnded) {
+	switch {
+	case len(s.ended[0]) >= maxEnded:
+		clear(s.ended[1])
+		s.ended[0], s.ended[1], s.rotatedAt = s.ended[1], s.ended[0], n.now
+	case n.now >= s.rotatedAt.Add(n.timing.rememberEnded):
 		s.ended[0], s.ended[1], s.rotatedAt = nil, s.ended[0], n.now
 	}
 }

@@ -39,8 +39,7 @@ func (n *Node) settle(now Instant) {
 	}
 	for {
 		for i := 0; i < len(n.inbox); i++ {
-			m := n.inbox[i]
-			n.receive(&m)
+			n.receive(&n.inbox[i]) // The element stays intact even if receive appends to the inbox.
 		}
 		clear(n.inbox)
 		n.inbox = n.inbox[:0]

@@ -96,6 +96,9 @@ func (v *validity) deadlinesUnder(r *request, l *layout) deadlines {
 			grants[rank], count = int64(v.grantExpiryUnder(r, i, ofGrants)), count+1
 		}
 	}
+	if count == 0 {
+		return deadlines{}
+	}
 	tree := Instant(v.treeOf(r, l).Bottleneck(grants))
 	if v.mutants.Has(mutant.MajorityOfGrants) {
 		tree = max(tree, Instant(kthLargest(slices.Clone(grants), l.majority())))

@@ -271,7 +271,7 @@ func hashRules() map[string]visit {
 	skip("requester.semaphores", "caller.semaphore", "member.watchTable", "Node.observer")
 	// These fields point to state that is hashed elsewhere.
 	skip("sessionTable.byName", "callTable.byID", "caller.local", "localLock.req", "queuedRequest.session")
-	skip("lockState.inline", "member.freeLocks")
+	skip("lockState.inline", "member.freeLocks", "member.freeRequests")
 	skip("member.shared", "sessionTable.shared", "highWater.shared", "admin.shared", "admin.node")
 	skip("Machine.host")
 	skip("requester.shared", "requestTable.shared", "lockCache.shared", "lockCache.table")
