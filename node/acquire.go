@@ -92,7 +92,19 @@ func (rq *requester) reissue(r *request) {
 // form a majority.
 func (rq *requester) targetsSuffice(r *request, up quorum.Set) bool {
 	return !rq.changing() && r.targets.Minus(up).Empty() &&
-		rq.treeOf(r, rq.latest()).Contains(r.targets) && rq.votesSuffice(r.targets)
+		rq.treeOf(r, rq.latest()).Contains(r.targets) && rq.votesSuffice(r.targets) && !rq.lacksMajority(r)
+}
+
+// lacksMajority reports whether the request needs the grants of a majority, and has fewer targets
+// than that (R65).
+func (rq *requester) lacksMajority(r *request) bool {
+	return r.local.wantsMajority() && r.targets.Len() < rq.latest().majority()
+}
+
+// wantsMajority reports whether the next caller will need the grants of a majority: for a long
+// hold's deadline, or for an early token.
+func (l *localLock) wantsMajority() bool {
+	return l.lease == nil && (l.queue[0].longHold || l.queue[0].token) && !l.queue[0].isTurn()
 }
 
 // votesSuffice reports whether a majority of members are either in s or have promised not to
@@ -110,9 +122,18 @@ func (sh *shared) votesSuffice(s quorum.Set) bool {
 
 // chooseTargets selects the members to request grants from. It starts with a tree quorum. A
 // majority of members must also either grant or permit tree quorums (VoteTree), so chooseTargets
-// adds the nearest members until that holds. Grants that are already in hand are not released.
+// adds the nearest members until that holds. Some callers need the grants of a majority anyway
+// (R65). Grants that are already in hand are not released.
 func (rq *requester) chooseTargets(r *request, up quorum.Set) {
-	r.targets = rq.selectQuorum(rq.treeOf(r, rq.latest()), up, rq.values)
+	r.targets = rq.selectQuorum(rq.treeOf(r, rq.latest()), up)
+	if rq.lacksMajority(r) {
+		rq.countRule(65)
+		for _, i := range rq.nearestFirst() {
+			if up.Has(i) && rq.lacksMajority(r) {
+				r.targets = r.targets.With(i)
+			}
+		}
+	}
 	if rq.votesSuffice(r.targets) {
 		return
 	}
@@ -165,7 +186,7 @@ func (rq *requester) sendRequests(r *request) {
 		pr.announced = r.state == requestHolding
 		rq.sendToMember(p, pr.sentInfo.describe(&Message{
 			Type: MsgRequest, Lock: r.local.name, ID: r.id, RequestTime: r.time,
-			Holding: r.state == requestHolding, Since: r.heldFor(rq.now),
+			Holding: r.state == requestHolding, Since: r.heldFor(rq.now), Token: r.early,
 		}))
 	}
 }
@@ -182,7 +203,9 @@ func (rq *requester) scheduleWaiter(r *request) {
 			continue
 		}
 		if c.tryUntil == 0 { // R26
-			c.tryUntil = rq.now.Add(2*rq.maxRoundTrip(r.targets) + rq.timing.replyTimeout)
+			// The TryLock may have to wait for a grant that a far node yields, so the round trips
+			// are not only those to its own quorum.
+			c.tryUntil = rq.now.Add(2*rq.maxRoundTrip(r.targets.Union(rq.upSet())) + rq.timing.replyTimeout)
 		}
 		next = min(next, c.tryDeadline())
 	}

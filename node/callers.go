@@ -16,9 +16,12 @@ type CallOptions struct {
 	PID int
 	// Try makes the call fail instead of waiting in line (R26).
 	Try bool
-	// LongHold requests grants from all members as soon as the lock is held, instead of from one
-	// quorum only. The lease then survives the failure of a member even right after it begins.
+	// LongHold requests grants from a majority at once (R65), and from all members as soon as the
+	// lock is held. The lease then survives the failure of a member even right after it begins.
 	LongHold bool
+	// Token announces a call of [Node.RequestToken]. The fencing token then usually arrives with
+	// the grants of a majority, without a round trip of its own (R66). It has no effect with Shared.
+	Token bool
 	// Watch emits [EventWaiting] whenever the call's [WaitInfo] changes.
 	Watch bool
 	// Resumable declares that the program that wants the lock is a separate process, which survives
@@ -40,6 +43,7 @@ type caller struct {
 	tryUntil  Instant // When a TryLock fails at the latest, or zero if not computed yet.
 	busyAt    Instant // When a TryLock fails because another node holds the lock, or zero.
 	longHold  bool
+	token     bool // The caller has announced that it will request a fencing token.
 	watch     bool
 	resumable bool // The call is saved across a clean restart of this node.
 	// The call was restored after a restart, and its owner has not reconnected yet.
@@ -87,7 +91,8 @@ func (rq *requester) startCall(call CallID, lock string, opt CallOptions) {
 	}
 	c := &caller{
 		id: call, info: callerInfo{opt.Label, max(0, opt.PID), opt.Limit}, try: opt.Try,
-		longHold: opt.LongHold, watch: opt.Watch, resumable: opt.Resumable, calledAt: rq.now,
+		longHold: opt.LongHold, token: opt.Token && !opt.Shared, watch: opt.Watch, resumable: opt.Resumable,
+		calledAt: rq.now,
 	}
 	if opt.Limit > 1 {
 		rq.semaphores.start(lock, c)

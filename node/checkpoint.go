@@ -251,7 +251,7 @@ func (n *Node) loadShared(cp *Checkpoint) {
 		p.session = s.Session
 		p.named = s.Named
 		p.lastMessage = cp.Stopped
-		p.roundTrip = s.RoundTrip
+		p.assumeRoundTrip(s.RoundTrip)
 		p.wallOffset = s.Wall
 		p.grants, p.treeVote, p.majorityVote, p.previous = s.Grants, s.Tree, s.Majority, s.Previous
 	}

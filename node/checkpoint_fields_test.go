@@ -50,6 +50,8 @@ func peerExemptions() []exemption {
 		{raised, "peer.lastMessage", "A later time only delays the acceptance of a lower incarnation (R11)."},
 		{dropped, "peer.client", "It is only displayed, and the next reply sets it again."},
 		{dropped, "peer.wallAt", "Values wait for the next reading of the member's wall clock."},
+		{dropped, "peer.distance", "It only selects the members to ask, and starts again from the saved round-trip time (R64)."},
+		{dropped, "peer.highestToken", "It only guides early proposals, and the next KeepAliveAck reports it again (R66)."},
 		{dropped, "peer.vote", "It only selects the members to ask. The terms of the votes are saved."},
 		{
 			dropped, `peer.unreachableAt peer.lastKeepAlive peer.unreachableFor peer.lastReply peer.lastSent
@@ -82,7 +84,7 @@ func memberExemptions() []exemption {
 		{dropped, "session.goodbye", "A session that said Goodbye has no grant, so it is not saved."},
 		{dropped, "session.ended session.rotatedAt", "A delayed Request may then get a grant that nobody uses, which Validate ends (R3, R9)."},
 		{dropped, "grantState.holds grantState.knowsWatch grantState.validated grantState.inquired", "The member validates the grant again, and repeats Inquire if a request waits."},
-		{dropped, "queuedRequest.queuedAt queuedRequest.ahead", "They describe the time in the queue, and only granted requests are saved."},
+		{dropped, "queuedRequest.queuedAt queuedRequest.ahead queuedRequest.early", "They describe the time in the queue, and only granted requests are saved."},
 	}
 }
 
@@ -111,6 +113,7 @@ func requesterExemptions() []exemption {
 			progress.ownerShares progress.ownerSince progress.queuedAt progress.ahead caller.reported`,
 			"They describe a member's queue, which the next Queued reports again.",
 		},
+		{dropped, "caller.token request.early request.outbid progress.acceptedEarly", "A restored call commits its token with a Commit (R27)."},
 		{dropped, "progress.commit tokenCommit.active", "The caller requests its token again, and gets one above request.proposed, which is saved (R27)."},
 		{dropped, "caller.try caller.tryUntil caller.busyAt", "They matter only while a TryLock waits, and such a call fails at the stop."},
 		{dropped, "request.watched progress.announced", "The next Validate reports the watch again, and its reply announces the holder (R63)."},

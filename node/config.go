@@ -15,7 +15,7 @@ import (
 // ProtocolVersion is the version of the protocol rules. Nodes with different versions refuse each
 // other, so it rises only for incompatible changes. New messages and fields do not need a new
 // version.
-const ProtocolVersion = 3
+const ProtocolVersion = 4
 
 // Limits bound the memory that a node uses. A request that would exceed a limit is refused
 // explicitly, and other requests are not affected.

@@ -179,12 +179,14 @@ func (sh *shared) replacePeers(c *membership.Configuration) numbering {
 	}
 	var was numbering
 	for i, v := range c.Voters {
-		p := peer{name: v.Name, id: -1, lastReply: sh.now, roundTrip: sh.timing.replyTimeout, up: true}
+		p := peer{name: v.Name, id: -1, lastReply: sh.now, up: true}
+		p.assumeRoundTrip(sh.timing.replyTimeout)
 		if known := sh.withDirectory(sh.peer(v.Name), v.Directory); known != nil && (sh.latest().Cluster == c.Cluster || !sh.latest().Committed()) {
 			p = *known
 		}
 		if v == sh.membership.Self() || v.Name == sh.cfg.Name && !c.Committed() {
-			table.self, p.inc, p.roundTrip = i, sh.inc, 0
+			table.self, p.inc = i, sh.inc
+			p.assumeRoundTrip(0)
 		}
 		was = append(was, p.id)
 		p.id, p.directory, table.index[v.Name] = i, v.Directory, i

@@ -40,6 +40,7 @@
 //	caller           One call of Lock. The local callers of one lock share one request.
 //	lease            A caller's possession of a lock, which lasts until a deadline.
 //	high-water mark  The highest fencing token that a member has accepted for a lock.
+//	early proposal   A fencing token that a Request proposes, so that it arrives with the grants.
 //	long hold        A call that wants grants from all members. See CallOptions.LongHold.
 //	cached lock      A request that keeps its grants between two local callers.
 //	unclaimed lease  A lease from a checkpoint whose caller has not reconnected yet.
@@ -221,13 +222,17 @@
 //	    - Once other nodes wait, a node hands the lock to at most 8 more local callers, for at most
 //	      T/4. Then it releases the lock.
 //	R26 TryLock
-//	    - A TryLock takes at most two round trips plus T/24.
+//	    - A TryLock takes at most T/24 plus two round trips to the farthest member that is up.
 //	    - It repeats its Request to learn the current holder, after pauses that double up to T/48.
 //	    - Once a member reports a holder, the call waits only for a Release in flight. That wait is
 //	      10 ms, or T/96 if that is shorter.
 //	R27 Token commit
-//	    - A fencing token is committed when a majority has accepted it and all of those replies are
-//	      still valid.
+//	    - A fencing token is committed only when a majority has accepted it and all of those replies
+//	      are still valid.
+//	    - The accepting members that grant the lock must be a majority, or a tree quorum by which
+//	      the request satisfies R19.
+//	    - A holder requests grants from all members if its granting members cannot accept the token.
+//	    - It also does so if a member refuses a token or a ballot as too low.
 //	R28 High-water recovery
 //	    - A restarted member without a state directory accepts tokens only after it has read the
 //	      high-water marks of enough other members.
@@ -424,6 +429,30 @@
 //	    - The holder of a watched lock announces itself to the members that have granted it.
 //	    - The holder requests grants from all members at once.
 //	    - The holder does not cache the lock.
+//
+// These rules let a free lock and its fencing token take one round trip to nearby members:
+//
+//	R64 The nearest quorum
+//	    - A member's distance is its round-trip time without jitter.
+//	    - The distance falls to a sample that is shorter by more than 1/16.
+//	    - It rises to the shortest of 8 consecutive samples that are longer by more than 1/4.
+//	    - A requester bypasses the members that are farther than the nearest tree quorum by more
+//	      than 1/16 and by more than 5 ms.
+//	R65 Requesting a majority at once
+//	    - For a long hold or an early token, a requester adds the nearest members to its tree quorum
+//	      until they are a majority.
+//	    - If the request is contended, the requester repeats it as soon as it holds the lock.
+//	R66 Early proposals
+//	    - If the first caller has announced a token, its Requests carry an early proposal.
+//	    - A member accepts that proposal only at the moment at which it gives a new grant.
+//	    - The member must be settled, and must be able to accept a Commit of that token.
+//	    - Only the first Grant reports the acceptance, and the member never repeats it.
+//	R67 Early commit
+//	    - An early proposal is committed when the members that accepted it with their valid grants
+//	      are both a tree quorum and a majority of one version.
+//	    - The acceptances must have named that version, and the grants must be valid under it.
+//	    - A request that has delivered a token no longer uses its early proposal.
+//	    - An early proposal is never the ballot of a value.
 //
 // # Invariants
 //

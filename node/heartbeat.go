@@ -151,11 +151,13 @@ func (hb *heartbeat) needsMajority() bool {
 			hb.now < hb.treeLostAt.Add(hb.timing.majorityLinger)
 }
 
-// handleKeepAliveAck records a member's wall clock, whether the member accepts fencing tokens,
-// whether it can reach this node, and whether it sees a newer process under this node's name.
+// handleKeepAliveAck records a member's wall clock and its highest fencing token. It also records
+// whether the member accepts tokens, whether it can reach this node, and whether it sees a newer
+// process under this node's name.
 func (rq *requester) handleKeepAliveAck(p *peer, m *Message) {
 	p.unreachableAt = m.UnreachableAt
 	p.lastAckSent = m.Sent
+	p.highestToken = m.HighWater // This also corrects a wrong value from an earlier reply.
 	// Until its directory ID is written, a node cannot be told apart from another one with its name.
 	p.reportsRival = m.Rival.Compare(rq.inc) > 0 && m.Echo > rq.disk.anonymousUntil
 	// Use the member's wall clock only if the reply was prompt. A delayed reading would make that

@@ -9,8 +9,9 @@ import (
 func (rq *requester) hold(r *request, d deadlines) {
 	// The lease depends on members that permit tree quorums but have not granted the lock, and
 	// their permission expires soon. Repeat the Requests as a holder, which moves them to the front
-	// of the members' queues (R24).
-	if d.votes < rq.now.Add(rq.timing.voteMargin) {
+	// of the members' queues (R24). The same applies if the caller needs the grants of a majority,
+	// and other nodes may have some of them (R65).
+	if d.votes < rq.now.Add(rq.timing.voteMargin) || r.contested && r.local.wantsMajority() {
 		for i := range r.progress {
 			r.progress[i].resend = true
 		}
@@ -48,7 +49,7 @@ func (rq *requester) workHolding(r *request) {
 	switch {
 	case r.targets == all:
 	case r.wantsVotes, r.local.wantsAllGrants(), late, rq.changing(), rq.drainingSince != 0,
-		rq.reliesOnPredecessor(r), rq.now >= r.heldSince.Add(rq.timing.askAll):
+		rq.reliesOnPredecessor(r), rq.tokens.needsGrants(r), rq.now >= r.heldSince.Add(rq.timing.askAll):
 		r.targets = all // R24
 		rq.countRule(24)
 	case !r.targets.Minus(up).Empty():

@@ -113,7 +113,7 @@ func (mb *member) admit(l *lockState, s *session, m *Message) {
 	q := mb.freeRequests.get()
 	*q = queuedRequest{
 		session: s, lock: l, name: m.Lock, shared: m.Lock != l.name, id: m.ID.Counter, time: m.RequestTime,
-		holding: m.Holding, info: m.callerInfo(), queuedAt: mb.now,
+		holding: m.Holding, early: m.Token, info: m.callerInfo(), queuedAt: mb.now,
 	}
 	s.requests[m.Lock] = q
 	mb.insert(l, q)
@@ -155,7 +155,7 @@ func (mb *member) handleRepeatedRequest(q *queuedRequest, m *Message) {
 		if m.Holding && m.ID.Counter == q.id {
 			mb.noteHolder(q, m)
 		}
-		mb.sendGrant(q)
+		mb.sendGrant(q, 0)
 	case len(l.grants) == 0: // The waiters were silent. member.serve grants the lock next.
 	default:
 		if mb.grantNext(l); !q.isGranted() { // A share may have moved to the head of the queue.
@@ -220,7 +220,7 @@ func (mb *member) grant(l *lockState, q *queuedRequest) {
 	mb.countRule(1)
 	q.grantState = grantState{number: mb.grantNumber, since: mb.now, holds: q.holding}
 	l.grants = append(l.grants, q)
-	mb.sendGrant(q)
+	mb.sendGrant(q, mb.acceptEarly(q))
 	if mb.observing {
 		mb.emit(Event{Type: EventGranted, Peer: q.session.key.name, Lock: q.name, ID: q.requestID()})
 	}
@@ -235,12 +235,13 @@ func (mb *member) revoke(q *queuedRequest) {
 	mb.watchTable.changed(l)
 }
 
-// sendGrant sends a grant to its owner.
-func (mb *member) sendGrant(q *queuedRequest) {
+// sendGrant sends a grant to its owner, together with the early proposal that the member has just
+// accepted, or with zero.
+func (mb *member) sendGrant(q *queuedRequest, accepted uint64) {
 	q.knowsWatch = mb.watchTable.watchOf(q.lock) != nil
 	mb.reply(q.session, &Message{
 		Type: MsgGrant, Lock: q.name, ID: q.requestID(), Number: q.number,
-		HighWater: mb.highWater.of(q.lock.name), Watched: q.knowsWatch,
+		HighWater: mb.highWater.of(q.lock.name), Token: accepted, Watched: q.knowsWatch,
 	})
 }
 

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"cmp"
 	"slices"
 
 	"github.com/treequorum/dmutex/node/internal/mutant"
@@ -39,11 +38,14 @@ type peer struct {
 	awaitingSince Instant  // When the oldest unanswered message was sent, or zero.
 	graceUntil    Instant  // The extended deadline of an overdue reply, or zero.
 	roundTrip     Duration // The smoothed round-trip time.
+	distance      distance // The round-trip time without jitter (R64).
 	measured      bool     // The round-trip time is a measurement and not the default.
 	wallOffset    int64    // The member's wall clock minus this node's clock, or zero.
 	wallAt        Instant  // When wallOffset was measured, or zero.
 	lastAckSent   Instant  // The send time of its latest KeepAliveAck, on its clock.
 	reportsRival  bool     // The member sees a newer process under this node's name (R30).
+
+	highestToken uint64 // The highest token that the member has reported for any lock (R66).
 
 	window window // The flow control for the Requests of held locks (R55).
 
@@ -88,19 +90,25 @@ func (p *peer) validUntil(inc Incarnation, session, version uint64) Instant {
 	return 0
 }
 
-// observeRoundTrip updates the round-trip estimate. The estimate rises immediately and falls
-// slowly, so that jitter is not mistaken for a failure. It falls faster after an outlier, which
-// usually means that a process was stalled.
+// assumeRoundTrip sets the round-trip time that applies until it is measured.
+func (p *peer) assumeRoundTrip(d Duration) { p.roundTrip, p.distance = d, distance{trip: d} }
+
+// observeRoundTrip updates the distance and the round-trip estimate. The estimate rises immediately
+// and falls slowly, so that jitter is not mistaken for a failure. It falls faster after an outlier,
+// which usually means that a process was stalled.
 func (p *peer) observeRoundTrip(sample Duration) {
-	if !p.measured || sample > p.roundTrip {
-		p.roundTrip, p.measured = sample, true
-		return
-	}
-	if sample < p.roundTrip/4 {
+	switch {
+	case !p.measured:
+		p.assumeRoundTrip(sample)
+	case sample > p.roundTrip:
+		p.roundTrip = sample
+	case sample < p.roundTrip/4:
 		p.roundTrip /= 2
-		return
+	default:
+		p.roundTrip -= (p.roundTrip - sample) / 8
 	}
-	p.roundTrip -= (p.roundTrip - sample) / 8
+	p.measured = true
+	p.distance.observe(sample)
 }
 
 // peerTable holds what this node knows about each member, including itself if it is one.
@@ -141,18 +149,6 @@ func (pt *peerTable) namesOf(s quorum.Set) []string {
 		names = append(names, pt.peers[i].name)
 	}
 	return names
-}
-
-// nearestFirst returns the numbers of all members, ordered by round-trip time. The result is valid
-// until the next call.
-func (pt *peerTable) nearestFirst() []int {
-	for i := range pt.nearest {
-		pt.nearest[i] = i
-	}
-	slices.SortStableFunc(pt.nearest, func(a, b int) int {
-		return cmp.Compare(pt.peers[a].roundTrip, pt.peers[b].roundTrip)
-	})
-	return pt.nearest
 }
 
 // maxRoundTrip returns the longest round-trip time to any of the given members.

@@ -16,6 +16,7 @@ type queuedRequest struct {
 	id       uint64    // The counter of the request ID.
 	time     Timestamp // The timestamp that orders the request.
 	holding  bool      // The requester holds the lock and wants an additional grant.
+	early    uint64    // The early proposal of a fencing token, or zero (R66).
 	info     callerInfo
 	queuedAt Instant // When the request arrived.
 	ahead    int     // The position that the latest Queued reported.

@@ -66,18 +66,18 @@ func (sh *shared) hasQuorumForAll(up quorum.Set) bool {
 	})
 }
 
-// selectQuorum returns a tree quorum among the members that are up, and prefers this node and the
-// nearest members (R21). It returns all members if there is no such quorum, and while the members
-// change (R40). It uses costs as scratch space.
-func (sh *shared) selectQuorum(tree *quorum.Tree, up quorum.Set, costs []int64) quorum.Set {
+// selectQuorum returns the nearest tree quorum among the members that are up (R21, R64). It returns
+// all members if there is no such quorum, and while the members change (R40).
+func (sh *shared) selectQuorum(tree *quorum.Tree, up quorum.Set) quorum.Set {
 	if sh.changing() {
 		return quorum.All(len(sh.peers))
 	}
-	for i := range costs {
-		costs[i] = int64(sh.peers[i].roundTrip)
+	near := sh.withoutFar(tree, up)
+	for i := range sh.values {
+		sh.values[i] = int64(sh.peers[i].distance.trip)
 	}
-	if path, ok := tree.Select(up, sh.self, costs); ok {
-		return path
+	if selected, ok := tree.Select(near, sh.self, sh.values); ok {
+		return selected
 	}
 	return quorum.All(len(sh.peers))
 }

@@ -77,6 +77,8 @@ type request struct {
 	contendedSince Instant // When other nodes were first known to wait, or zero (R25).
 	handoffs       int     // How often the lock has changed local holders since contendedSince.
 	proposed       uint64  // The highest fencing token proposed under this ID.
+	early          uint64  // The early proposal (R66). It is zero once any token was delivered.
+	outbid         bool    // A member has refused a proposal or a ballot as too low.
 	handoffStart   Instant // When a member that had queued the request first granted it.
 	watched        bool    // A member has reported that some node watches the lock (R63).
 
@@ -104,6 +106,8 @@ type progress struct {
 	inc       Incarnation // The incarnation that gave the grant.
 	session   uint64      // The session in which the grant was given.
 	highWater uint64      // The lock's highest fencing token, as the Grant reported it.
+	// The version under which the member accepted the early proposal with this grant, or zero.
+	acceptedEarly uint64
 
 	// These fields keep a yielded grant from counting again (R18).
 	yielded    uint64      // The highest grant number that was yielded.
@@ -175,6 +179,9 @@ func (rq *requester) newRequest(l *localLock) {
 		time: rq.nextTimestamp(rq.now), id: RequestID{rq.inc, rq.counter}, index: len(rq.requests),
 	}
 	l.req = r
+	if len(l.queue) > 0 && l.queue[0].token && !l.queue[0].isTurn() {
+		r.early = rq.tokens.earlyProposal(r.time)
+	}
 	if rq.observing {
 		rq.emit(Event{Type: EventRequested, Lock: l.name, ID: r.id})
 	}

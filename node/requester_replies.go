@@ -6,6 +6,7 @@ import "github.com/treequorum/dmutex/node/internal/mutant"
 // its session.
 func (rq *requester) handleReply(p *peer, m *Message) {
 	rq.advanceWindow(p, m)
+	p.highestToken = max(p.highestToken, m.HighWater)
 	switch m.Type {
 	case MsgGrant:
 		rq.handleGrant(p, m)
@@ -52,6 +53,12 @@ func (rq *requester) handleGrant(p *peer, m *Message) {
 	}
 	if pr.queued && r.handoffStart == 0 && r.state == requestWaiting {
 		r.handoffStart = rq.now
+	}
+	switch {
+	case m.Token != 0 && m.Token == r.early: // R66
+		pr.acceptedEarly = m.Version
+	case pr.number != m.Number || pr.inc != m.FromIncarnation:
+		pr.acceptedEarly = 0
 	}
 	pr.number, pr.inc, pr.session, pr.highWater = m.Number, m.FromIncarnation, m.Session, m.HighWater
 	pr.queued, pr.full, pr.staleSince = false, false, 0

@@ -17,7 +17,7 @@ type Stats struct {
 }
 
 // LastRule is the number of the last rule in the package documentation.
-const LastRule = 63
+const LastRule = 67
 
 // countRule records that one of the numbered rules in the package documentation has applied. The
 // simulator uses the counts to measure its coverage.
@@ -171,6 +171,7 @@ func (n *Node) Tree(lock string) (*quorum.Tree, []string) {
 // Availability describes whether a set of members can grant a lock.
 type Availability struct {
 	Quorum    []string // The members that this node would contact: a tree quorum, or all members.
+	RoundTrip Duration // The round-trip time without jitter to the farthest member of Quorum.
 	Available bool     // The given members are enough to grant the lock.
 	Needed    []string // A minimal set of further members that would make the lock available.
 }
@@ -184,7 +185,8 @@ func (n *Node) Availability(lock string, reachable []string) Availability {
 		})
 	}
 	tree := n.cfg.tree(n.latest(), lock)
-	o := Availability{Quorum: n.namesOf(n.selectQuorum(tree, up, n.values)), Available: suffice(up)}
+	selected := n.selectQuorum(tree, up)
+	o := Availability{Quorum: n.namesOf(selected), RoundTrip: n.maxDistance(selected), Available: suffice(up)}
 	switch {
 	case o.Available:
 	case n.cfg.TreeOnly:

@@ -11,7 +11,7 @@ const MaxToken = membership.MaxToken
 
 // committer obtains fencing tokens for leases (R27). It proposes a token above every token that
 // members have reported for the lock, and delivers the token once a majority of members has
-// accepted it. The member's side is in highwater.go.
+// accepted it. The member's side is in highwater.go. token_early.go can save that round trip.
 type committer struct {
 	*shared
 	table    *requestTable
@@ -79,23 +79,40 @@ func (tc *committer) propose(r *request, mark uint64) {
 	r.local.commit = tokenCommit{active: true, token: r.proposed}
 }
 
-// workCommit sends the proposal to a majority of members, and delivers the token once it is
-// committed.
-//
-// A tree quorum would not be enough to commit a token, because a later holder may get the lock from
-// a majority that shares no member with that tree quorum. Members that have granted the lock are
-// preferred, but any member can accept a token.
+// workCommit delivers the token that the lease has requested once a proposal is committed. Until
+// then, it sends the proposal to the members.
 func (tc *committer) workCommit(r *request) {
 	c := &r.local.commit
 	if !c.active {
 		return
 	}
-	if tc.isCommitted(r) {
-		c.active, c.done = false, true
+	switch {
+	case tc.isCommittedEarly(r):
+		tc.countRule(67)
+		tc.deliver(r, r.early)
+	case tc.isCommitted(r):
 		tc.countRule(27)
-		tc.emit(Event{Type: EventToken, Call: r.local.lease.id, Lock: r.local.name, Token: c.token})
-		return
+		tc.deliver(r, c.token)
+	default:
+		tc.sendCommits(r)
 	}
+}
+
+// deliver gives a committed token to the lease. A later lease of the same request needs a higher
+// token, so it must not use the early proposal (R67).
+func (tc *committer) deliver(r *request, token uint64) {
+	r.local.commit = tokenCommit{done: true, token: token}
+	if !tc.mutants.Has(mutant.EarlyReused) {
+		r.early = 0
+	}
+	tc.emit(Event{Type: EventToken, Call: r.local.lease.id, Lock: r.local.name, Token: token})
+}
+
+// sendCommits sends the proposal to a majority of members, and prefers those that grant the lock.
+//
+// A tree quorum would not be enough to commit a token, because a later holder may get the lock from
+// a majority that shares no member with that tree quorum.
+func (tc *committer) sendCommits(r *request) {
 	chosen := 0
 	for _, granting := range [2]bool{true, false} {
 		for _, i := range tc.nearestFirst() {
@@ -106,6 +123,22 @@ func (tc *committer) workCommit(r *request) {
 			}
 		}
 	}
+}
+
+// needsGrants reports whether the holder should request grants from all members for the sake of its
+// token or its value. It does if its granting members cannot accept the proposal (R27). It also does
+// after a refusal, because a member that grants other nodes keeps accepting their early proposals.
+func (tc *committer) needsGrants(r *request) bool {
+	if r.outbid || !r.local.commit.active {
+		return r.outbid
+	}
+	var able quorum.Set
+	for i := range r.progress {
+		if tc.canCommit(r, i) {
+			able = able.With(i)
+		}
+	}
+	return !tc.includesGranters(r, tc.latest(), able)
 }
 
 // canCommit reports whether it is worth sending a Commit to member i.
@@ -138,8 +171,8 @@ func (tc *committer) accepted(r *request, i int, version uint64) bool {
 	return c.accepted == r.local.commit.token && knew && tc.peers[i].validUntil(c.inc, c.session, version) > tc.now
 }
 
-// isCommitted reports whether a majority of the voters of one version has accepted the proposal
-// (R27, R42).
+// isCommitted reports whether a majority of the voters of one version has accepted the proposal,
+// including enough members that grant the lock (R27, R42).
 func (tc *committer) isCommitted(r *request) bool {
 	for i := range tc.layouts {
 		l := &tc.layouts[i]
@@ -149,11 +182,29 @@ func (tc *committer) isCommitted(r *request) bool {
 				accepted = accepted.With(i)
 			}
 		}
-		if accepted.Len() >= l.majority() || tc.mutateCommit(r, accepted) {
+		if accepted.Len() >= l.majority() && tc.includesGranters(r, l, accepted) || tc.mutateCommit(r, accepted) {
 			return true
 		}
 	}
 	return false
+}
+
+// includesGranters reports whether the members in s that grant the lock under a configuration are a
+// majority, or a tree quorum by which the request holds the lock (R27). One of those members then
+// refuses the early proposal of any later holder if that proposal is too low.
+func (tc *committer) includesGranters(r *request, l *layout, s quorum.Set) bool {
+	var granting quorum.Set
+	for i := range s.Intersect(l.members).All() {
+		if tc.validity.grantExpiryUnder(r, i, l.Version) > tc.now {
+			granting = granting.With(i)
+		}
+	}
+	if granting.Len() >= l.majority() || tc.mutants.Has(mutant.CommitWithoutGrants) {
+		return true
+	}
+	backed := tc.validity.deadlinesUnder(r, l).tree > tc.now
+	tc.mutants.Override(mutant.CommitWithoutVotes, &backed, true)
+	return backed && tc.treeOf(r, l).Contains(l.ranks(granting))
 }
 
 // handleCommitted records a member's reply to a proposal. If the member has already accepted an
@@ -169,6 +220,7 @@ func (tc *committer) handleCommitted(p *peer, m *Message) {
 	case m.Accepted:
 		c.accepted, c.inc, c.session, c.version = m.Token, m.FromIncarnation, m.Session, m.Version
 	case m.HighWater >= m.Token:
+		r.outbid = true
 		tc.propose(r, m.HighWater)
 	default:
 		// The member has yet to relearn the highest tokens (R28), or to raise its ceiling (R41).

@@ -152,6 +152,12 @@ const (
 	OneSlotOnly            // R59: A call keeps waiting for its first slot.
 	WatchedNotValidated    // R61: A member does not validate the grants of a watched lock.
 	AnswersNeverExpire     // R62: An observer uses a member's answer forever.
+	CommitWithoutGrants    // R27: Any majority commits a token, even if none of its members grants.
+	CommitWithoutVotes     // R27: A granting tree quorum counts under a version whose votes are missing.
+	EarlyUnsettled         // R66: A member accepts an early proposal before it is settled.
+	EarlyWithoutMajority   // R67: A tree quorum commits an early proposal.
+	EarlyWithoutTree       // R67: A majority commits an early proposal.
+	EarlyReused            // R67: A second lease of the same request gets the early proposal.
 	// The node is given the wall clock in place of the monotonic clock.
 	WallClock
 	endOfMutants

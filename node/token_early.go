@@ -1,0 +1,82 @@
+package node
+
+import (
+	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/quorum"
+)
+
+// This file lets a fencing token arrive with the grants, which saves the round trip of a Commit. A
+// request carries an early proposal, and each member accepts that proposal when it gives its grant.
+//
+// An early proposal is made before the lease, so an earlier holder may commit a higher token after
+// some members have accepted the proposal. The proposal is nevertheless higher than that token if
+// one member has granted the lock to both. That member accepted the earlier holder's token first
+// (R27), and gave the later grant only after the earlier one had ended. R67 ensures that there is
+// such a member.
+
+// earlyProposal chooses the number that a request with the given timestamp proposes (R66). It
+// returns zero if no number is left. Safety does not depend on the choice.
+//
+// The number should be above the proposals of all requests that are served earlier, which the
+// requester has never seen. Members serve requests in timestamp order, so the number advances with
+// the timestamp. The number must also stay below the members' ceilings, however long the cluster
+// has been idle, so it follows the timestamp only modulo a fraction of the reserve.
+func (tc *committer) earlyProposal(t Timestamp) uint64 {
+	for i := range tc.peers {
+		tc.values[i] = int64(tc.peers[i].highestToken)
+	}
+	// A majority knows each committed token, and one faulty member cannot raise this value.
+	highest := uint64(kthLargest(tc.values, quorum.Majority(len(tc.peers))))
+	period := uint64(max(1, tc.cfg.Limits.TokenReserve/4))
+	step := (uint64(Duration(t)/Millisecond)%period + period - highest%period) % period
+	// A step of almost a whole period means that the tokens are slightly ahead of the timestamps,
+	// which happens at more than one token per millisecond.
+	if step == 0 || step > period-period/256 {
+		step = 1
+	}
+	if highest+step > MaxToken {
+		return 0
+	}
+	return highest + step
+}
+
+// acceptEarly accepts the early proposal of a request that is being granted (R66). It returns the
+// proposal, or zero if it refuses. A member that is not settled refuses, because a holder under the
+// previous version may still commit a token without this member's grant.
+func (mb *member) acceptEarly(q *queuedRequest) uint64 {
+	if q.early == 0 || q.shared { // R57
+		return 0
+	}
+	settled := mb.settled()
+	mb.mutants.Override(mutant.EarlyUnsettled, &settled, true)
+	if q.early <= mb.highWater.of(q.lock.name) || !settled || !mb.highWater.mayAccept(q.early) {
+		return 0
+	}
+	mb.countRule(66)
+	mb.highWater.reserve(q.early)
+	// The token is recorded without its proposer, so that no Commit passes for a repetition.
+	mb.highWater.accept(q.lock.name, acceptedToken{token: q.early}, mb.cfg.Limits.HighWaterMarks)
+	return q.early
+}
+
+// isCommittedEarly reports whether the early proposal of a request is committed (R67). The granting
+// members of an earlier commit are a tree quorum or a majority, so the members that have accepted
+// the proposal must be both.
+func (tc *committer) isCommittedEarly(r *request) bool {
+	for i := 0; i < len(tc.layouts) && r.early != 0; i++ {
+		l := &tc.layouts[i]
+		var accepted quorum.Set
+		for _, i := range l.peers {
+			if r.progress[i].acceptedEarly == l.Version && tc.validity.grantExpiryUnder(r, i, l.Version) > tc.now {
+				accepted = accepted.With(i)
+			}
+		}
+		tree, majority := tc.treeOf(r, l).Contains(l.ranks(accepted)), accepted.Len() >= l.majority()
+		tc.mutants.Override(mutant.EarlyWithoutTree, &tree, true)
+		tc.mutants.Override(mutant.EarlyWithoutMajority, &majority, true)
+		if tree && majority {
+			return true
+		}
+	}
+	return false
+}
