@@ -49,7 +49,7 @@ func run(args []string, stdout, stderr io.Writer) int {
 		SilenceUsage:  true,
 		SilenceErrors: true,
 	}
-	root.AddCommand(newDemoCommand(&status), newChaosCommand(&status), newSimCommand(&status))
+	root.AddCommand(newDemoCommand(&status), newChaosCommand(&status), newSimCommand(&status), newGeoCommand(&status))
 	root.SetArgs(args)
 	root.SetOut(stdout)
 	root.SetErr(stderr)
