@@ -117,8 +117,8 @@ func TestNewAnswerReplacesSavedAddress(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer closeAll(t, []*Node{n})
-	if n.Addr() != addr {
-		t.Errorf("the member listens on %s, want %s", n.Addr(), addr)
+	if n.Status().Addr != addr {
+		t.Errorf("the member listens on %s, want %s", n.Status().Addr, addr)
 	}
 	awaitSaved(t, &cfg, addr)
 	awaitSaved(t, &cfg, "127.0.0.3:1")
@@ -143,8 +143,8 @@ func TestRestartFollowsAMovedNameAndWarnsOfUnknownHosts(t *testing.T) {
 	cfg.Logger, cfg.Peers = log, append(cfg.Peers, Peer{"b", "typo.example:1"})
 	n = restartNode(t, n, cfg)
 	defer closeAll(t, []*Node{n})
-	if want := "127.0.0.2:" + port; n.Addr() != want {
-		t.Errorf("the member listens on %s, want %s", n.Addr(), want)
+	if want := "127.0.0.2:" + port; n.Status().Addr != want {
+		t.Errorf("the member listens on %s, want %s", n.Status().Addr, want)
 	}
 	var lines string
 	testutil.Eventually(t, "the warning about typo.example", func() bool {

@@ -111,7 +111,7 @@ func TestStartListensOnAllInterfacesIfItsNameIsLoopback(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := n.Addr(); !strings.HasSuffix(got, "]:"+port) && got != "0.0.0.0:"+port {
+	if got := n.Status().Addr; !strings.HasSuffix(got, "]:"+port) && got != "0.0.0.0:"+port {
 		t.Errorf("listens on %s, want all addresses", got)
 	}
 	if err := n.Close(t.Context()); err != nil {

@@ -22,7 +22,7 @@ func TestIncompleteHandshakesAreLimitedAndTimeOut(t *testing.T) {
 		}
 	}()
 	for i := range sockets {
-		conn, err := net.Dial("tcp", g.target().Addr())
+		conn, err := net.Dial("tcp", g.target().Status().Addr)
 		if err != nil {
 			t.Fatal(err)
 		}

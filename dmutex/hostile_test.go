@@ -93,7 +93,7 @@ func rawHello(role byte, name, expected string) []byte {
 // probe connects to the target, sends some bytes, and returns everything that it receives.
 func (g *busyCluster) probe(config *tls.Config, send []byte) []byte {
 	g.t.Helper()
-	conn, err := net.Dial("tcp", g.target().Addr())
+	conn, err := net.Dial("tcp", g.target().Status().Addr)
 	if err != nil {
 		g.t.Fatal(err)
 	}
@@ -238,7 +238,7 @@ func TestConnectionFloodLeavesNothingOpen(t *testing.T) {
 	g := newBusyCluster(t)
 	config := insecureTLS(t, certPair{}, mtls.Protocol)
 	for i := range 2000 {
-		conn, err := net.Dial("tcp", g.target().Addr())
+		conn, err := net.Dial("tcp", g.target().Status().Addr)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -281,7 +281,7 @@ func TestHostileClientWithACertificateStopsNoMember(t *testing.T) {
 	g := newBusyCluster(t)
 	peers := map[string]string{}
 	for _, n := range g.nodes {
-		peers[n.Name()] = n.Addr()
+		peers[n.Name()] = n.Status().Addr
 	}
 	h := inbox{make(chan node.Message, 64)}
 	client := transport.NewTCP(transport.TCPConfig{

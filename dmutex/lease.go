@@ -90,9 +90,11 @@ func (l *Lease) Remaining() time.Duration {
 }
 
 // Token returns the fencing token of this lease, a number that is higher than the tokens of earlier
-// leases of this lock. It blocks until a majority of the members has accepted the token, which
-// usually takes one round trip. Call it early in a separate goroutine to overlap it with other
-// work.
+// leases of this lock. Tokens are not consecutive, and often jump by many thousands.
+//
+// Token blocks until a majority of the members has accepted the token. If the lock was acquired
+// [WithToken], they have usually done so with their grants, and Token returns at once. Otherwise it
+// usually takes one round trip.
 //
 // If the members have state directories ([Config].StateDir), any majority that can write to its
 // directories is enough, and tokens keep rising whatever the wall clocks show.

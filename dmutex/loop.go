@@ -220,7 +220,7 @@ func (l *loop) lock(c *call, try bool) {
 	}
 	l.core.Lock(l.now, c.id, c.mutex.name, node.CallOptions{
 		Label: o.label, PID: o.pid, Try: try, LongHold: o.longHold, Watch: c.waiting != nil, Resumable: o.ticket != "",
-		Shared: o.shared, Limit: o.limit,
+		Shared: o.shared, Limit: o.limit, Token: o.token,
 	})
 }
 

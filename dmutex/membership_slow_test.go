@@ -76,8 +76,8 @@ func TestMembersChangeOverTCP(t *testing.T) {
 
 	closeAll(t, []*Node{a})
 	a = start("n01", peers[1:3], func(cfg *Config) { cfg.StateDir = a.cfg.StateDir })
-	if a.Addr() != peers[0].Addr {
-		t.Errorf("the former member listens on %s, want %s", a.Addr(), peers[0].Addr)
+	if a.Status().Addr != peers[0].Addr {
+		t.Errorf("the former member listens on %s, want %s", a.Status().Addr, peers[0].Addr)
 	}
 	mustUnlock(t, mustLock(t, start("y", peers[:1], asClient).Mutex("l")))
 	mustUnlock(t, lease)

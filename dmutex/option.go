@@ -32,6 +32,7 @@ type lockOptions struct {
 
 	label     string
 	longHold  bool
+	token     bool
 	maxWait   time.Duration
 	maxHold   time.Duration
 	onWaiting func(status.Waiting)
@@ -74,11 +75,21 @@ func WithMaxWait(d time.Duration) Option { return func(o *lockOptions) { o.maxWa
 // protected, except by a resource that checks the fencing token.
 func WithMaxHold(d time.Duration) Option { return func(o *lockOptions) { o.maxHold = d } }
 
-// WithLongHold announces that the lock will be held for a long time. The node then collects grants
-// from all members as soon as it holds the lock, instead of after a third of the lease TTL. That
-// takes more messages, but lets the lease survive member failures from the start. The node never
-// caches such a lock; see [Mutex.Lock].
+// WithLongHold announces that the lock will be held for a long time. The node then requests grants
+// from the nearest majority together with its tree quorum, and from all members as soon as it holds
+// the lock. Without this option, it asks further members only after a third of the lease TTL.
+//
+// A long hold takes more messages, but its lease survives member failures from the start. A free
+// lock still takes one round trip, to the farthest member of the quorum and the majority. The node
+// never caches such a lock; see [Mutex.Lock].
 func WithLongHold() Option { return func(o *lockOptions) { o.longHold = true } }
+
+// WithToken announces that the caller will call [Lease.Token]. The node then proposes the fencing
+// token in its requests for the lock, and sends them to the nearest majority together with its tree
+// quorum. The token usually arrives with the grants, so that it takes no round trip of its own. If
+// the members cannot accept the proposal, Token takes one round trip, as it does without this
+// option. WithToken has no effect on a [Shared] lock.
+func WithToken() Option { return func(o *lockOptions) { o.token = true } }
 
 // OnWaiting calls f whenever the reason for waiting changes while a call waits for its lock.
 //

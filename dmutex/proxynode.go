@@ -28,7 +28,7 @@ var _ meter.Source = proxyNode{}
 func (p proxyNode) Lock(ctx context.Context, r proxy.Request) (proxy.Lease, error) {
 	m := p.node.Mutex(r.Lock, func(o *lockOptions) {
 		*o = lockOptions{label: r.Label, pid: r.PID, ticket: r.Ticket, longHold: r.LongHold, onWaiting: r.OnWaiting}
-		o.shared = r.Shared
+		o.shared, o.token = r.Shared, r.Token
 	})
 	if r.Limit != 0 {
 		m.setLimit(r.Limit)

@@ -75,8 +75,8 @@ func TestStartDoesNotChangeTheConfig(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer n.Close(context.Background())
-	if cfg.Listen != "" || cfg.Logger != nil || n.Addr() != peers[0].Addr {
-		t.Errorf("config %+v, address %s; want the config as it was and %s", cfg, n.Addr(), peers[0].Addr)
+	if cfg.Listen != "" || cfg.Logger != nil || n.Status().Addr != peers[0].Addr {
+		t.Errorf("config %+v, address %s; want the config as it was and %s", cfg, n.Status().Addr, peers[0].Addr)
 	}
 }
 

@@ -92,7 +92,8 @@ func (st *site) reconcile(ctx context.Context, s *service, agreed verdicts) (boo
 	}
 	// Every site that agrees queues for the lock, so another site continues if the holder dies.
 	return false, st.node.Do(ctx, s.lockName(), func(ctx context.Context) error { return st.apply(ctx, s, agreed, c) },
-		dmutex.WithLabel(string(c.action)+" "+c.addr.String()), dmutex.WithMaxWait(opTimeout), dmutex.WithMaxHold(opTimeout), dmutex.WithLongHold())
+		dmutex.WithLabel(string(c.action)+" "+c.addr.String()), dmutex.WithMaxWait(opTimeout), dmutex.WithMaxHold(opTimeout),
+		dmutex.WithLongHold(), dmutex.WithToken())
 }
 
 // apply makes a change, and must be called under the lock. The wait for the lock may have been

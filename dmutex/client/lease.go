@@ -121,9 +121,9 @@ func (l *Lease) lose(cause error) {
 }
 
 // Token returns the fencing token, a number that is higher than the tokens of earlier leases of
-// this lock. Send it with each write to a resource that can reject stale writers. Each slot of a
-// semaphore has its own tokens, so the tokens of different slots are not comparable. For a shared
-// lease, the error has [CodeBadRequest].
+// this lock. Tokens are not consecutive. Send the token with each write to a resource that can
+// reject stale writers. Each slot of a semaphore has its own tokens, so the tokens of different
+// slots are not comparable. For a shared lease, the error has [CodeBadRequest].
 //
 // If the token is already known, Token returns it even if ctx is done. Otherwise it blocks until
 // the members have agreed on a token, the lease ends, or ctx is done. After members have restarted,

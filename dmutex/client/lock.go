@@ -48,8 +48,9 @@ type Options struct {
 	// means a mutex. It cannot be combined with Shared. All callers should use the same limit: if
 	// they differ, the highest applies, and OnWaiting receives a warning.
 	Limit int
-	// PrefetchToken makes the agent return the fencing token together with the lease, which saves
-	// a call in [Lease.Token]. It has no effect with Shared.
+	// PrefetchToken makes the agent request the fencing token together with the lock, and return it
+	// with the lease. That saves a call in [Lease.Token], and usually a round trip between the
+	// members. It has no effect with Shared.
 	PrefetchToken bool
 	// Brief declares that the lock will be held only for a moment. The agent then sends fewer
 	// messages, and may cache the lock for its next caller.

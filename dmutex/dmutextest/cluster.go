@@ -205,8 +205,8 @@ func (c *Cluster) start(name string) (*dmutex.Node, error) {
 	if err != nil {
 		return nil, fmt.Errorf("dmutextest: start %s: %w", name, err)
 	}
-	if c.links != nil && n.Addr() != "" {
-		return n, c.links.SetTarget(name, n.Addr())
+	if addr := n.Status().Addr; c.links != nil && addr != "" {
+		return n, c.links.SetTarget(name, addr)
 	}
 	return n, nil
 }

@@ -67,6 +67,8 @@ type Request struct {
 	PID int
 	// LongHold has the effect of dmutex.WithLongHold.
 	LongHold bool
+	// Token has the effect of dmutex.WithToken.
+	Token bool
 	// Shared has the effect of dmutex.Shared.
 	Shared bool
 	// Limit is the number of slots, as in dmutex.Node.Semaphore. It is zero for a mutex. A

@@ -133,7 +133,7 @@ func (a *agent) serve(ctx context.Context) error {
 	cfg := &a.config.node
 	a.log.WithFields(logrus.Fields{
 		logfield.Members: len(cfg.Peers), logfield.Client: cfg.Client, logfield.TTL: cfg.LeaseTTL.String(),
-		logfield.Addr: a.node.Addr(), logfield.API: a.listener.Addr().String(),
+		logfield.Addr: a.node.Status().Addr, logfield.API: a.listener.Addr().String(),
 		logfield.Page: "http://" + dialAddr(a.listener.Addr()) + ui.Path, logfield.PID: os.Getpid(),
 	}).Info("agent started")
 	select {

@@ -82,7 +82,7 @@ func TestPeerPortDoesNotServeHTTP(t *testing.T) {
 	}
 	defer func() { _ = node.Close(context.Background()) }()
 	for _, path := range []string{"/", "/metrics", "/debug/pprof/", "/debug/vars", "/v1/status", "/v1/locks", "/healthz"} {
-		conn, err := net.Dial("tcp", node.Addr())
+		conn, err := net.Dial("tcp", node.Status().Addr)
 		if err != nil {
 			t.Fatal(err)
 		}
