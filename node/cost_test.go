@@ -113,6 +113,28 @@ func TestCost_TokenIsOneRoundTripToAMajority(t *testing.T) {
 	}
 }
 
+// An announced token takes no round trip of its own, whichever node has had the lock before.
+func TestCost_EarlyTokenArrivesWithTheGrants(t *testing.T) {
+	for _, n := range []int{3, 7, 15} {
+		c := newCluster(t, n, nil)
+		c.delay = 5 * Millisecond
+		c.run(4 * oneT)
+		var last uint64
+		for _, name := range letters(n) {
+			c.reset()
+			call := c.lockWith(name, "L", CallOptions{Token: true, LongHold: true})
+			c.run(2 * c.delay)
+			token := c.token(name, call, 0)
+			if _, by := c.count(); token <= last || by[MsgCommit] > 0 {
+				t.Fatalf("n %d: %s got token %d with %v, want one above %d without a Commit", n, name, token, by, last)
+			}
+			last = token
+			c.unlock(name, call)
+			c.run(20 * Millisecond)
+		}
+	}
+}
+
 // A node causes 2n KeepAlive messages per interval, however many locks it holds.
 func TestCost_KeepAlivesDoNotGrowWithLocks(t *testing.T) {
 	c := readyCluster(t, 3, nil)

@@ -99,7 +99,7 @@ func story(t *testing.T, seed uint64) {
 			c.start(name)
 			seen[name] = len(c.events[name])
 		case c.nodes[name] != nil && x < 60 && len(c.nodes[name].callers.byID) < 3:
-			c.lockWith(name, []string{"L", "M"}[rng.IntN(2)], CallOptions{Try: x < 10})
+			c.lockWith(name, []string{"L", "M"}[rng.IntN(2)], CallOptions{Try: x < 10, Token: x%2 == 0})
 		case x < 80:
 			c.free(func(*Message) bool { return rng.IntN(2) == 0 })
 		}

@@ -110,7 +110,7 @@ func (c *cluster) attack(l *liar, count int) map[string]wanted {
 	for sent := 0; sent < count; {
 		name, lock := pick(l.Rand, c.names...), pick(l.Rand, "L", "M")
 		if w, ok := calls[name]; !ok {
-			calls[name] = wanted{c.lockWith(name, lock, CallOptions{LongHold: l.IntN(2) == 0}), lock}
+			calls[name] = wanted{c.lockWith(name, lock, CallOptions{LongHold: l.IntN(2) == 0, Token: c.calls%2 == 0}), lock}
 		} else if l.IntN(2) == 0 && c.unlock(name, w.call) {
 			delete(calls, name)
 		}

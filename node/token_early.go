@@ -15,7 +15,7 @@ import (
 // such a member.
 
 // earlyProposal chooses the number that a request with the given timestamp proposes (R66). It
-// returns zero if no number is left. Safety does not depend on the choice.
+// returns zero for no proposal. Safety does not depend on the choice.
 //
 // The number should be above the proposals of all requests that are served earlier, which the
 // requester has never seen. Members serve requests in timestamp order, so the number advances with
@@ -27,15 +27,15 @@ func (tc *committer) earlyProposal(t Timestamp) uint64 {
 	}
 	// A majority knows each committed token, and one faulty member cannot raise this value.
 	highest := uint64(kthLargest(tc.values, quorum.Majority(len(tc.peers))))
+	if highest > MaxToken/2 {
+		return 0 // A wrong message has used up one lock's tokens. The other locks must not follow.
+	}
 	period := uint64(max(1, tc.cfg.Limits.TokenReserve/4))
 	step := (uint64(Duration(t)/Millisecond)%period + period - highest%period) % period
 	// A step of almost a whole period means that the tokens are slightly ahead of the timestamps,
 	// which happens at more than one token per millisecond.
 	if step == 0 || step > period-period/256 {
 		step = 1
-	}
-	if highest+step > MaxToken {
-		return 0
 	}
 	return highest + step
 }

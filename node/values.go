@@ -162,7 +162,10 @@ func (h valueHost) Promise(lock string, ballot uint64, from string, round uint64
 
 func (h valueHost) NextBallot(call, mark uint64) uint64 {
 	r := h.n.callers.byID[CallID(call)].local.req
-	r.outbid = r.outbid || mark != 0
+	if mark != 0 { // A member has refused the previous ballot (R27).
+		r.outbid = true
+		h.n.mark(r)
+	}
 	ballot := max(r.highestToken(), mark) + 1
 	r.proposed = min(ballot, MaxToken)
 	return ballot

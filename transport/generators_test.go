@@ -155,9 +155,9 @@ func onlyFieldsOf(m node.Message) node.Message {
 	switch m.Type {
 	case node.MsgRequest:
 		out.RequestTime, out.Holding, out.Label, out.PID, out.Since = m.RequestTime, m.Holding, m.Label, m.PID, m.Since
-		out.Limit = m.Limit
+		out.Limit, out.Token = m.Limit, m.Token
 	case node.MsgGrant:
-		out.Number, out.HighWater, out.Watched = m.Number, m.HighWater, m.Watched
+		out.Number, out.HighWater, out.Watched, out.Token = m.Number, m.HighWater, m.Watched, m.Token
 	case node.MsgQueued:
 		out.Ahead, out.Owner, out.OwnerHolds, out.OwnerShares = m.Ahead, m.Owner, m.OwnerHolds, m.OwnerShares
 		out.RequestTime, out.Label, out.PID, out.Since = m.RequestTime, m.Label, m.PID, m.Since
