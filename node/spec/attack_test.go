@@ -164,6 +164,7 @@ var lockAttacks = []attack{
 	}},
 	{"R20: only a holder commits a token", 3, fallingToken, func(c *cluster) {
 		overtakeProposal(c)
+		c.give(x, VoteTree, 0, 1)
 		c.deliver(x, 1, 0, 1)
 	}},
 	{"R27: a lease commits only its own latest proposal", 3, fallingToken, func(c *cluster) {
@@ -186,9 +187,13 @@ var lockAttacks = []attack{
 		c.propose(y, 1, 2)
 		c.deliver(y, 1, 1, 2)
 	}},
-	{"R27: the accepting members are a majority", 3, fallingToken, func(c *cluster) {
-		handOffAfterToken(c)
-		c.commit(y, 1, 2)
+	{"R27: the accepting members are a majority", 5, fallingToken, func(c *cluster) {
+		c.acquireByMajority(y, VoteMajority, 0, 1, 2)
+		c.commit(y, 2, 0, 1, 2)
+		c.Wait(voteTTL)
+		holdByVote(c)
+		c.propose(x, 1, 3, 4)
+		c.deliverWith(x, 1, of(3, 4), of(3, 4), c.lease[x])
 	}},
 }
 
@@ -212,7 +217,7 @@ var shareAttacks = []attack{
 	}},
 }
 
-var attacks = slices.Concat(lockAttacks, shareAttacks, versionAttacks)
+var attacks = slices.Concat(lockAttacks, shareAttacks, versionAttacks, earlyAttacks)
 
 // overtakeProposal lets a majority accept the token 1 from x. Before x learns that, y acquires the
 // lock, commits the token 2 and releases the lock.
@@ -225,11 +230,16 @@ func overtakeProposal(c *cluster) {
 	c.release(y)
 }
 
-// handOffAfterToken lets x commit the token 2 without member 2, and then gives the lock to y.
-func handOffAfterToken(c *cluster) {
+// releaseAfterToken lets x commit the token 2 without member 2, and release the lock.
+func releaseAfterToken(c *cluster) {
 	c.acquire(x, 0, 1)
 	c.commit(x, 2, 0, 1)
 	c.release(x)
+}
+
+// handOffAfterToken gives the lock to y after releaseAfterToken.
+func handOffAfterToken(c *cluster) {
+	releaseAfterToken(c)
 	c.acquire(y, 1, 2)
 }
 

@@ -102,14 +102,25 @@ var versionAttacks = []attack{
 		c.Accept(1, Proposal{y, 1, 1})
 		c.deliver(y, 1, 0, 1)
 	}},
-	{"R42: each member of the majority has a valid reply under the version", 3, fallingToken, func(c *cluster) {
-		holdUnderFive(c)
-		c.under = 2
-		c.commit(y, 2, 2, 3, 4)
-		c.Unlock(y)
-		c.begin(y, c.leaseOn(y, 0, of(2, 3, 4)))
+	{"R42: each member of the majority has a valid reply under the version", 5, fallingToken, func(c *cluster) {
+		c.choose(of(0, 1, 2, 3), c.promise(0, 1, 2))
+		c.name(0)
+		promised := c.promise(0).Evidence[0]
 		c.under = 0
-		c.commit(y, 1, 0, 1)
+		c.give(x, VoteTree, 3, 4)
+		c.answer(x, VoteTree, 1)
+		c.begin(x, c.leaseOn(x, of(3, 4), of(1, 3, 4)))
+		c.propose(x, 2, 0, 3, 4)
+		c.deliverWith(x, 2, of(0, 3, 4), of(3, 4), c.lease[x])
+		c.Wait(voteTTL)
+		c.name(1, 2)
+		c.Wait(ttl)
+		choice := c.promise(1, 2)
+		choice.Majority, choice.Evidence[0] = of(0, 1, 2), promised
+		c.choose(of(0, 1, 2), choice)
+		c.name(1, 2)
+		c.acquireByMajority(y, VoteMajority, 1, 2)
+		c.commit(y, 1, 1, 2)
 	}},
 }
 

@@ -138,10 +138,46 @@ func (c *cluster) propose(r Owner, token Token, members ...Member) {
 	}
 }
 
-// deliver commits a token that the members are supposed to have accepted.
+// deliver commits a token that the members are supposed to have accepted, and to grant.
 func (c *cluster) deliver(r Owner, token Token, members ...Member) {
-	c.Commit(Proposal{r, 1, token}, c.under, of(members...))
+	c.deliverWith(r, token, of(members...), of(members...), c.leaseOn(r, 0, 0))
+}
+
+// deliverWith commits a token of which only some acceptors are supposed to grant.
+func (c *cluster) deliverWith(r Owner, token Token, accepted, granting Quorum, evidence Lease) {
+	c.Commit(Proposal{r, 1, token}, accepted, granting, evidence)
 	c.tokens = append(c.tokens, token)
+}
+
+// giveEarly makes each member give a grant without a vote, and accept an early proposal with it.
+func (c *cluster) giveEarly(r Owner, token Token, members ...Member) {
+	c.give(r, NoVote, members...)
+	for _, m := range members {
+		c.acceptEarly(c.evidence[r][m].Grant, token)
+	}
+}
+
+func (c *cluster) acceptEarly(g Grant, token Token) {
+	c.Reserve(g.From.Member, max(c.ceiling[g.From.Member], token))
+	c.AcceptEarly(g, token)
+}
+
+// deliverEarly commits an early proposal that the members are supposed to have accepted.
+func (c *cluster) deliverEarly(r Owner, token Token, members ...Member) {
+	c.CommitEarly(r, token, of(members...), c.leaseOn(r, 0, 0))
+	c.tokens = append(c.tokens, token)
+}
+
+// beginEarly begins a lease with the grants in hand, and commits its early proposal.
+func (c *cluster) beginEarly(r Owner, token Token, members ...Member) {
+	c.begin(r, c.leaseOn(r, of(members...), of(members...)))
+	c.deliverEarly(r, token, members...)
+}
+
+// restart replaces the process of a member, and waits for its quarantine.
+func (c *cluster) restart(p Process) {
+	c.Wait(ttl)
+	c.Start(p, c.now-ttl)
 }
 
 // commit takes all steps that give a token to a holder.
@@ -197,7 +233,8 @@ func TestLeasesAndTokensAreReachable(t *testing.T) {
 	c.give(x, VoteTree, 3, 4)
 	c.answer(x, VoteTree, 0)
 	c.begin(x, c.leaseOn(x, of(3, 4), of(0, 3, 4)))
-	c.commit(x, 1, 0, 3, 4)
+	c.propose(x, 1, 0, 3, 4)
+	c.deliverWith(x, 1, of(0, 3, 4), of(3, 4), c.lease[x])
 	c.Wait(voteTTL - 1)
 	c.answer(x, VoteTree, 0, 3, 4)
 	c.Renew(x, c.leaseOn(x, of(3, 4), of(0, 3, 4)))
@@ -207,6 +244,16 @@ func TestLeasesAndTokensAreReachable(t *testing.T) {
 	c.commit(y, 2, 1, 2, 3)
 	if c.Err() != nil || c.outcome() != safe || !c.Holds(y) {
 		t.Errorf("the run ends with %s and the error %v; y holds: %v", c.outcome(), c.Err(), c.Holds(y))
+	}
+}
+
+func TestEarlyTokensAreReachable(t *testing.T) {
+	c := newCluster(t, 3)
+	releaseAfterToken(c)
+	c.giveEarly(y, 3, 1, 2)
+	c.beginEarly(y, 3, 1, 2)
+	if c.Err() != nil || c.outcome() != safe {
+		t.Errorf("the run ends with %s and the error %v", c.outcome(), c.Err())
 	}
 }
 

@@ -137,6 +137,7 @@ type Lock struct {
 
 	// This is the state of the members.
 	running   map[Member]Incarnation // The process that has most recently ended its quarantine.
+	replaced  map[Process]bool       // Another process of the member has started since.
 	repliedAt map[Member]Time        // When any process of the member last replied.
 	session   map[Link]int           // The number of the current session.
 	echoed    map[Link]Time          // The latest echo in any reply.
@@ -170,6 +171,8 @@ func (s *Lock) Wait(d Time) {
 func (s *Lock) Start(p Process, born Time) {
 	s.require("a process is born after its predecessor's last reply", s.repliedAt[p.Member] <= born)
 	s.require("R13: the quarantine lasts for one TTL", born+s.TTL <= s.now)
+	s.replaced[Process{p.Member, s.running[p.Member]}] = true
+	s.require("R47: a process that was replaced never runs again", !s.replaced[p])
 	s.running[p.Member] = p.Incarnation
 }
 

@@ -32,8 +32,9 @@ func (s *Lock) theoremExclusion(o Owner, l Lease, holder Owner) bool {
 
 // theoremTokensRise is I3 of package node: a token that can be committed is higher than every token
 // that has been committed.
-func (s *Lock) theoremTokensRise(p Proposal, v Version, q Quorum, earlier commit) bool {
-	return implies(s.MayCommit(p, v, q) && s.commits[earlier], p.Token > earlier.token)
+func (s *Lock) theoremTokensRise(p Proposal, accepted, granting Quorum, l Lease, earlier commit) bool {
+	committed := s.MayCommit(p, accepted, granting, l) || s.MayCommitEarly(p.By, p.Token, granting, l)
+	return implies(committed && s.commits[earlier], p.Token > earlier.token)
 }
 
 // theoremDrift connects true time to clocks whose rate is wrong by at most the fraction d. The
@@ -164,6 +165,37 @@ func (s *Lock) invariantProposals(r Requester, c commit, m Member) bool {
 	p := s.proposal[o]
 	accepted := s.Holds(o) && s.proposing[o] && s.HasAccepted(m, p)
 	return implies(accepted && s.commits[c] && c.by.Has(m), p.Token > c.token)
+}
+
+// invariantEarlyAcceptances states that a member's mark and its ceiling cover each early proposal
+// that it has accepted, and that its replies under earlier versions have expired for good.
+func (s *Lock) invariantEarlyAcceptances(e earlyAcceptance, v Version) bool {
+	p, m := e.grant.From, e.grant.From.Member
+	covered := e.token <= s.mark[m] && e.token <= s.ceiling[m] && e.token > s.versionMark[e.version]
+	started := s.running[m] == p.Incarnation || s.replaced[p]
+	return implies(s.early[e], s.grants[e.grant] && started && covered && e.version <= s.named[m] &&
+		implies(v < e.version, s.validUntil[naming{m, v}] <= s.now))
+}
+
+// invariantGrantingAcceptors states that the granting acceptors of a commit are a majority, or a
+// tree quorum with the backing of a majority.
+func (s *Lock) invariantGrantingAcceptors(c commit, m Member) bool {
+	backed := s.TreeOnly || s.IsMajority(c.version, c.backing) && implies(c.backing.Has(m), c.version <= s.named[m])
+	return implies(s.commits[c], implies(c.granting.Has(m), c.by.Has(m)) &&
+		(s.IsMajority(c.version, c.granting) || s.IsTreeQuorum(c.version, c.granting) && backed))
+}
+
+// invariantEarlyProposals states when an early acceptance that can still count is above the token
+// of a commit. A granting acceptor of the commit can have made it only after the commit. The same
+// is true of any acceptor that made it under a later version. If a member that backed the commit
+// made it under an earlier version, it no longer counts.
+func (s *Lock) invariantEarlyProposals(e earlyAcceptance, c commit) bool {
+	g, m := e.grant, e.grant.From.Member
+	counts := !s.hasEnded(g) && s.running[m] == g.From.Incarnation && g.Request > s.delivered[Owner{g.To, g.Share}]
+	later := c.granting.Has(m) || c.by.Has(m) && c.version < e.version
+	backed := !s.TreeOnly && !s.IsMajority(c.version, c.granting) && c.backing.Has(m) && e.version < c.version
+	return implies(s.early[e] && s.commits[c] && counts,
+		implies(later, e.token > c.token) && implies(backed, s.validUntil[naming{m, e.version}] <= s.now))
 }
 
 func implies(premise, conclusion bool) bool { return !premise || conclusion }

@@ -83,7 +83,7 @@ func (m *monitor) Why(predicate func() bool) string {
 func New(settings Settings) *Lock {
 	return &Lock{
 		Settings: settings,
-		running:  map[Member]Incarnation{}, repliedAt: map[Member]Time{},
+		running:  map[Member]Incarnation{}, replaced: map[Process]bool{}, repliedAt: map[Member]Time{},
 		session: map[Link]int{}, echoed: map[Link]Time{},
 		grant: map[Process]Grant{}, vote: map[Process]Vote{}, votedAt: map[Process]Time{},
 		ended: map[Owner]int{}, yielded: map[request]int{}, lease: map[Owner]Lease{},
@@ -93,6 +93,7 @@ func New(settings Settings) *Lock {
 			proposal: map[Owner]Proposal{}, proposals: map[Proposal]bool{},
 			acceptances: map[acceptance]bool{}, commits: map[commit]bool{},
 			ceiling: map[Member]Token{}, acceptedUnder: map[acceptance]Version{},
+			early: map[earlyAcceptance]bool{}, delivered: map[Owner]int{},
 		},
 		versions: versions{
 			versionMark: map[Version]Token{}, named: map[Member]Version{},

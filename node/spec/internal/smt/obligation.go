@@ -43,12 +43,24 @@ func (s *Spec) Obligations(waived string) (all []Obligation) {
 		add(invariant, " initially", func(q *query) { q.state = q.withSettings(s.zero(s.lock).(record)) })
 		for _, step := range s.steps {
 			add(invariant, " after "+step.Name(), func(q *query) {
-				q.assume(s.invariants)
+				if s.affects(step, invariant) {
+					q.assume(s.invariants)
+				} else { // Fewer premises make the proof faster, and cannot make it unsound.
+					q.assume([]*function{invariant})
+				}
 				q.callWithUnknowns(step)
 			})
 		}
 	}
 	return all
+}
+
+// affects reports whether a step writes any state that a claim reads.
+func (s *Spec) affects(step, claim *function) bool {
+	before, after := s.newQuery(""), s.newQuery("")
+	after.callWithUnknowns(step)
+	before.symbols = after.symbols
+	return before.callWithUnknowns(claim) != after.callWithUnknowns(claim)
 }
 
 // query is one script under construction, together with the state of the symbolic execution.
