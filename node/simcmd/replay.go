@@ -237,6 +237,8 @@ func smallerThan(o sim.Options) []sim.Options {
 	try(o.Net.Loss > 0, func(s *sim.Options) { s.Net.Loss = 0 })
 	try(o.Net.Duplicate > 0, func(s *sim.Options) { s.Net.Duplicate = 0 })
 	try(o.Net.Late > 0, func(s *sim.Options) { s.Net.Late = 0 })
+	try(o.Geography.Sites > 0, func(s *sim.Options) { s.Geography = sim.GeographyOptions{} })
+	try(o.Announce > 0, func(s *sim.Options) { s.Announce = 0 })
 	try(o.Net.Jitter > 1, func(s *sim.Options) { s.Net.Jitter = 1 })
 	try(o.Disk.Slow+o.Disk.Fail > 0, func(s *sim.Options) { s.Disk.Slow, s.Disk.Fail = 0, 0 })
 	try(o.Change.Wipe > 0, func(s *sim.Options) { s.Change.Wipe = 0 })

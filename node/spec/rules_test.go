@@ -36,6 +36,8 @@ var notNeededForSafety = map[string]string{
 	"R61": "A watch changes no grant, vote or session, except through Validate (R9).",
 	"R62": "An observer's result is a hint, and no lease relies on it.",
 	"R63": "An announcement changes no grant, and additional grants only help to renew a lease.",
+	"R64": "A lease may rely on any tree quorum, however far away its members are.",
+	"R65": "Requesting more grants changes no condition of a lease or of a commit.",
 }
 
 // outsideTheProof lists the rules on which safety depends, but whose situations the specification

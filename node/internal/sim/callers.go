@@ -39,6 +39,7 @@ type call struct {
 	probe      bool // The call is part of the final check that no member has kept a grant.
 	scripted   bool // A scenario decides when the call ends.
 	wantsToken bool // The caller requests a fencing token.
+	announced  bool // The call has announced that request (R66).
 	asked      moment
 	token      uint64
 	lease      int // The number of this lease among those of its lock, from 1.
@@ -107,10 +108,12 @@ func (s *callers) begin(c *call) {
 	p, opt := c.who, &s.opt.Calls
 	s.drawKind(c)
 	c.wantsToken = chance(s.rand, opt.Token) && !c.shared
+	// Some callers announce a token and never request it.
+	c.announced = s.opt.Announce > 0 && chance(s.rand, s.opt.Announce) && (c.wantsToken || chance(s.rand, 0.2))
 	c.resumable = s.opt.Restart.Resumable > 0 && chance(s.rand, s.opt.Restart.Resumable)
 	s.ask(c, node.CallOptions{
 		Try: chance(s.rand, opt.Try), LongHold: chance(s.rand, opt.Spread), Watch: chance(s.rand, 0.1), Label: "x",
-		Shared: c.shared, Limit: c.limit,
+		Shared: c.shared, Limit: c.limit, Token: c.announced,
 	})
 	if chance(s.rand, opt.Patience) && !s.healed {
 		s.after(upTo(s.rand, 4*s.opt.TTL), func() { p.awake(c.life, func() { s.cancel(c) }) })
@@ -196,6 +199,9 @@ func (s *callers) scheduleUnlock(c *call) {
 	}
 	s.values.planUpdates(c, d)
 	if c.wantsToken || c.shared { // The core must ignore the request of a reader.
+		if c.announced && chance(s.rand, 0.5) {
+			d = 0
+		}
 		s.after(upTo(s.rand, d/4), func() { c.who.awake(c.life, func() { s.requestToken(c) }) })
 	}
 }

@@ -67,7 +67,7 @@ func newOvertaking(o Options) overtaking {
 		// Overtaking is tolerated for this long. It covers the time until the first Validate, the
 		// delayed notification of a call with LongHold, a clock that is 20 % slow, and a few
 		// message delays.
-		slack: o.TTL/2 + 4*(o.Net.Delay+o.Net.Jitter),
+		slack: o.TTL/2 + 4*o.longestDelay(),
 	}
 }
 
@@ -165,7 +165,7 @@ func (s *callers) checkStarvation(p *process) {
 		return
 	}
 	o := &s.opt
-	lease := o.Calls.Hold + 4*(o.Net.Delay+o.Net.Jitter)
+	lease := o.Calls.Hold + 4*o.longestDelay()
 	bound := s.overtaking.slack + node.Duration(earlierRequests*o.nodes()*o.Calls.Slots)*lease
 	for i := range p.slots {
 		if c := p.slots[i].call; c != nil && !c.holds && s.now.sub(max(c.started, s.overtaking.since)) > bound {

@@ -224,9 +224,14 @@ func (pt *participant) sendAsMember(m *node.Message) {
 	switch l, share := pt.lock(m.Lock); {
 	case l == nil:
 	case m.Type == node.MsgGrant:
-		pt.give(l, grantOf(m, r, share))
+		g := grantOf(m, r, share)
+		if pt.give(l, g); m.Token != 0 {
+			pt.reserve(l)
+			l.AcceptEarly(g, spec.Token(m.Token))
+		}
 	case m.Accepted:
-		pt.accept(l, proposalOf(m, r, share))
+		pt.reserve(l)
+		l.Accept(pt.process.Member, proposalOf(m, r, share))
 	}
 	for _, l := range pt.locks {
 		l.Answer(r)

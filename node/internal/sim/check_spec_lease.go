@@ -259,24 +259,37 @@ func (o *specOwner) propose(p spec.Proposal) {
 	}
 }
 
-// commit takes the step Commit, unless the core only repeats the token of the lease.
+// commit takes the step Commit or CommitEarly, unless the core only repeats the token of the lease.
+// The core does not report the step or the version, so commit looks for a pair that is allowed.
 func (pt *participant) commit(o *specOwner, token spec.Token) {
-	l, lease := o.lock, &o.lease
-	if lease.committed == token {
+	l := o.lock
+	if o.lease.committed == token {
 		return
 	}
 	pt.stats.SpecTokens++
-	lease.committed = token
-	p := spec.Proposal{By: o.Owner, Request: lease.request, Token: token}
-	v := l.Latest()
-	if v > 0 && !l.MayCommit(p, v, pt.acceptedUnder(lease, v)) && l.IsMajority(v-1, pt.acceptedUnder(lease, v-1)) {
-		v--
+	o.lease.committed = token
+	p := spec.Proposal{By: o.Owner, Request: o.lease.request, Token: token}
+	var reasons strings.Builder
+	for v := l.Latest(); v >= max(0, l.Latest()-1); v-- {
+		held, _ := pt.justify(o, v, spec.Time(pt.now)+1)
+		accepted := pt.acceptedUnder(&o.lease, v)
+		why := l.Why(func() bool { return l.MayCommit(p, accepted, accepted&held.Tree, held) })
+		if why == "" {
+			l.Commit(p, accepted, accepted&held.Tree, held)
+			return
+		}
+		early := pt.membersWhere(func(m spec.Member) bool {
+			return held.Tree.Has(m) && l.HasAcceptedEarly(held.Evidence[m].Grant, token, v)
+		})
+		whyNotEarly := l.Why(func() bool { return l.MayCommitEarly(o.Owner, token, early, held) })
+		if whyNotEarly == "" {
+			l.CommitEarly(o.Owner, token, early, held)
+			return
+		}
+		fmt.Fprintf(&reasons, "\n\tunder version %d, these conditions are false: %q and %q", v+1, why, whyNotEarly)
 	}
-	accepted := pt.acceptedUnder(lease, v)
-	why := l.Why(func() bool { return l.MayCommit(p, v, accepted) })
-	if l.Commit(p, v, accepted); l.Err() != nil {
-		pt.violate(l, "delivers token %d\n\tthis condition is false: %s", token, why)
-	}
+	l.Commit(p, 0, 0, spec.Lease{})
+	pt.violate(l, "delivers token %d%s", token, &reasons)
 }
 
 // acceptedUnder returns the members whose acceptance of a lease's proposal counts under a version.

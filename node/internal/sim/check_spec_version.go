@@ -148,12 +148,11 @@ func (pt *participant) promise(m *node.Message) {
 	}
 }
 
-// accept takes the step Accept, with the ceiling that the member has written.
-func (pt *participant) accept(l *specLock, p spec.Proposal) {
+// reserve takes the step Reserve, with the ceiling that the member has written.
+func (pt *participant) reserve(l *specLock) {
 	ceiling := node.MaxToken
 	if pt.opt.Directories {
 		ceiling = pt.machine.written.Ceiling
 	}
 	l.Reserve(pt.process.Member, spec.Token(ceiling))
-	l.Accept(pt.process.Member, p)
 }

@@ -27,7 +27,7 @@ type tenure struct {
 
 // bound returns by how much a view may lag behind the true holders on a healthy cluster. It covers
 // one renewal of the watch on a slow clock, and the messages from the holder to the watcher.
-func (s *watchers) bound() node.Duration { return 3*s.opt.TTL/4 + 4*(s.opt.Net.Delay+s.opt.Net.Jitter) }
+func (s *watchers) bound() node.Duration { return 3*s.opt.TTL/4 + 4*s.opt.longestDelay() }
 
 func (s *watchers) violate(p *process, format string, args ...any) {
 	s.report(&Violation{Kind: "watch", Text: p.name + " " + fmt.Sprintf(format, args...)})

@@ -26,6 +26,7 @@
 //	options.go, profiles.go  what a seed decides
 //	sim.go, events.go        the event loop and the phases
 //	clock.go, network.go     clocks and message delivery
+//	geography.go             sites with unequal delays
 //	process.go, disk.go      a core, its driver and its state directory
 //	valuelog.go              the log of values in a state directory
 //	callers.go, force.go     the workload

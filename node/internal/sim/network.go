@@ -82,7 +82,7 @@ func (s *sim) send(from *process, m *node.Message) {
 
 func (s *sim) deliverLater(from, to *process, m *node.Message) {
 	opt := &s.net.opt
-	delay := opt.Delay + upTo(s.rand, opt.Jitter) + s.net.slow[from.index] + s.net.slow[to.index]
+	delay := s.delay(from, to) + upTo(s.rand, opt.Jitter) + s.net.slow[from.index] + s.net.slow[to.index]
 	if opt.Late > 0 && chance(s.rand, opt.Late) {
 		// A long delay is a fault too, so a late message must arrive within four lease TTLs of the
 		// end of the faults.
@@ -128,7 +128,7 @@ func (s *sim) disconnect(p *process) {
 			continue
 		}
 		life := other.life
-		s.after(s.net.opt.Delay, func() {
+		s.after(s.delay(p, other), func() {
 			other.hint(life, func(now node.Instant) { other.core.Hint(now, node.Hint{Kind: node.HintDisconnected, Peer: p.name}) })
 		})
 	}
@@ -140,7 +140,7 @@ func (s *sim) refuse(from, to *process) {
 		return
 	}
 	life := from.life
-	s.after(s.net.opt.Delay, func() {
+	s.after(s.delay(to, from), func() {
 		from.hint(life, func(now node.Instant) { from.core.Hint(now, node.Hint{Kind: node.HintRefused, Peer: to.name}) })
 	})
 }

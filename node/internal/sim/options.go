@@ -23,11 +23,13 @@ type Options struct {
 	NoRotation   bool
 	TreeOnly     bool
 	EagerCaching bool          // Nodes cache locks sooner and for longer (R51).
+	Announce     float64       // The share of calls that announce their token request (R66).
 	Limits       node.Limits   // Zero fields take their defaults.
 	Faulty       node.Duration // The length of the fault phase.
 	Busy         node.Duration // How long the workload continues without faults.
 	Half         HalfHealed    // The fault that persists at first when the others end.
 	Net          NetOptions
+	Geography    GeographyOptions
 	Disk         DiskOptions
 	Calls        CallOptions
 	Kinds        KindOptions
@@ -132,6 +134,10 @@ func FromSeed(seed uint64) Options {
 	o.Limits.TokenReserve = pick(r, 0, 1, 4, 32) // A small reserve makes tokens reach the ceiling.
 	if chance(r, 0.3) {
 		o.Faults.Kinds = append(o.Faults.Kinds, FaultFullDisk)
+	}
+	o.Announce = pick(r, 0, 0.5, 0.5, 1)
+	if chance(r, 0.3) && o.Net.Jitter < o.TTL/20 { // Together, they would be too slow for the TTL.
+		o.Geography = drawGeography(r, o.TTL)
 	}
 	return o
 }
@@ -240,9 +246,9 @@ func (o Options) String() string {
 		float64(o.Faults.Lasts)/t, o.Faults.Kinds)
 	fmt.Fprintf(&b, "; delay %.4fT+%.4fT loss %g dup %g late %g by %.2fT", float64(o.Net.Delay)/t, float64(o.Net.Jitter)/t,
 		o.Net.Loss, o.Net.Duplicate, o.Net.Late, float64(o.Net.MostLate)/t)
-	fmt.Fprintf(&b, "; %d callers think %.2fT hold %.2fT long %g try %g give up %g token %g spread %g", o.Calls.Slots,
-		float64(o.Calls.Think)/t, float64(o.Calls.Hold)/t, o.Calls.LongHold, o.Calls.Try, o.Calls.Patience, o.Calls.Token,
-		o.Calls.Spread)
+	fmt.Fprintf(&b, "; %d callers think %.2fT hold %.2fT long %g try %g give up %g token %g announce %g spread %g",
+		o.Calls.Slots, float64(o.Calls.Think)/t, float64(o.Calls.Hold)/t, o.Calls.LongHold, o.Calls.Try, o.Calls.Patience,
+		o.Calls.Token, o.Announce, o.Calls.Spread)
 	if o.Calls.Force > 0 {
 		fmt.Fprintf(&b, " force %g", o.Calls.Force)
 	}
@@ -251,6 +257,9 @@ func (o Options) String() string {
 	}
 	if o.Directories {
 		fmt.Fprintf(&b, "; writes take %.4fT slow %g fail %g", float64(o.Disk.Write)/t, o.Disk.Slow, o.Disk.Fail)
+	}
+	if o.Geography.Sites > 0 {
+		fmt.Fprintf(&b, "; geography: %+v", o.Geography)
 	}
 	if o.Values.Use > 0 {
 		fmt.Fprintf(&b, "; at most %d values: %+v", o.Limits.Values, o.Values)

@@ -18,7 +18,7 @@ func Profiles() map[string]func(*Options) {
 		"membership": MembershipProfile, "orderly": OrderlyProfile, "fixed": FixedListProfile,
 		"clean": CleanRestartsProfile, "clean-votes": SavedVotesProfile, "cached": CachedProfile, "late": LateMessagesProfile,
 		"drift": DriftProfile, "limits": LimitsProfile, "values": ValuesProfile,
-		"kinds": KindsProfile, "steady": SteadyProfile,
+		"kinds": KindsProfile, "steady": SteadyProfile, "geography": GeographyProfile,
 	}
 }
 
@@ -422,4 +422,16 @@ func SteadyProfile(o *Options) {
 		KindOptions{Shared: 0.95}, KindOptions{Shared: 0.1},
 		KindOptions{Semaphore: 1, Limit: 3}, KindOptions{Shared: 0.3, Semaphore: 0.9, Limit: 3, Disagree: 0.3})
 	o.Kinds.Steady, o.Kinds.Watchers = true, pick(r, 0, 0.2)
+}
+
+// GeographyProfile spreads the nodes of another profile over sites with unequal delays, while most
+// callers announce and request fencing tokens. Its runs are short.
+func GeographyProfile(o *Options) {
+	r, ttl := rand.New(rand.NewPCG(o.Seed, 14)), o.TTL
+	o.Members = pick(r, 3, 4, 5, 5, 5, 7)
+	Profiles()[pick(r, "", "", "tokens", "tokens", "fixed", "votes", "votes", "membership", "membership", "membership",
+		"orderly", "values", "values", "kinds", "kinds", "clean", "cached", "delays")](o)
+	o.Profile, o.Geography, o.Announce = "geography", drawGeography(r, ttl), pick(r, 0.5, 1, 1)
+	o.Net.Jitter, o.Calls.Token = min(o.Net.Jitter, ttl/200), max(o.Calls.Token, pick(r, 0.5, 1))
+	o.Faulty = min(o.Faulty, 12*ttl)
 }

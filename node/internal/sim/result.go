@@ -175,10 +175,10 @@ func (s *sim) countRules(p *process) {
 func (s Stats) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%s of cluster time, %d messages (%d lost), %d acquired, %d failed, %d lost, %d canceled, "+
-		"%d tokens, %d replaced, %d clean restarts (%d leases claimed), "+
+		"%d tokens (%d early), %d replaced, %d clean restarts (%d leases claimed), "+
 		"longest wait %.1fT, for a token %.1fT, longest pair %.1fT\n",
 		seconds(s.Virtual), s.Messages, s.LostMessages, s.Acquired, s.Failed, s.Lost, s.Canceled, s.Tokens,
-		s.Replaced, s.Resumed, s.Claimed, s.LongestWait, s.LongestToken, s.LongestPair)
+		s.Rules[67], s.Replaced, s.Resumed, s.Claimed, s.LongestWait, s.LongestToken, s.LongestPair)
 	fmt.Fprintf(&b, "membership: %d edits of the list, %d committed steps, %d wipes, %d writes (%d torn)\n",
 		s.Edits, s.Steps, s.Wipes, s.Writes, s.TornWrites)
 	fmt.Fprintf(&b, "values: %d updates (%d more failed), %d peeks (%d full pages), %d writes to logs (%d torn), %d blackouts\n",

@@ -29,6 +29,7 @@ func TestRegressions(t *testing.T) {
 		o.Faults.Kinds = slices.DeleteFunc(o.Faults.Kinds, func(k FaultKind) bool { return k >= FaultSwizzle })
 		// Force and state directories did not exist either.
 		o.Calls.Force, o.Directories = 0, false
+		o.Announce, o.Geography = 0, GeographyOptions{} // Neither did early tokens and sites.
 		run(t, o)
 	}
 	for name, profile := range Profiles() {

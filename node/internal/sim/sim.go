@@ -21,6 +21,7 @@ type sim struct {
 	voters []*process // The first machine of each member in the latest configuration.
 	active *process   // The process whose core had the latest input.
 
+	geography *geography
 	callers   callers
 	values    values
 	watchers  watchers
@@ -92,7 +93,7 @@ func (s *sim) result() *Result {
 // values and release the lock.
 func servedBound(o Options) node.Duration {
 	callers := node.Duration(o.nodes() * o.Calls.Slots)
-	turn := 4 * (o.Net.Delay + o.Net.Jitter)
+	turn := 4 * o.longestDelay()
 	if o.Values.Use > 0 { // A lease makes up to four updates, and the callers pause in between.
 		turn += 4 * (2*turn + 2*o.Disk.Write + o.TTL/8)
 	}
@@ -101,7 +102,7 @@ func servedBound(o Options) node.Duration {
 
 func newSim(o Options, lines int) *sim {
 	s := &sim{
-		opt: o, rand: rand.New(rand.NewPCG(o.Seed, 2)), net: newNetwork(o.Net),
+		opt: o, rand: rand.New(rand.NewPCG(o.Seed, 2)), net: newNetwork(o.Net), geography: newGeography(o),
 		byName:     make(map[string]*process),
 		served:     served{waiting: make(map[node.CallID]*call), bound: servedBound(o), ttl: o.TTL, since: never},
 		overtaking: newOvertaking(o), insertedAt: never,
@@ -137,6 +138,7 @@ func (s *sim) newMachine(name string, place int) *process {
 	}
 	s.procs = append(s.procs, p)
 	s.net.grow()
+	s.geography.grow()
 	return p
 }
 
@@ -170,6 +172,7 @@ func (s *sim) begin() {
 		s.after(upTo(s.rand, s.opt.TTL/2), func() { s.start(p) })
 	}
 	s.injector.next()
+	s.nextMove()
 	s.operators.next()
 	s.restarter.next()
 	s.values.nextPeek()
