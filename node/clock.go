@@ -76,9 +76,14 @@ func (c *hybridClock) wallTime(now Instant) Timestamp {
 	return min(max(0, Timestamp(int64(now)+c.wallOffset)), MaxTimestamp)
 }
 
+// agreedTime returns the time that the wall clocks of a majority have reached.
+func (c *hybridClock) agreedTime(now Instant) Timestamp {
+	return max(0, Timestamp(int64(now)+c.agreedOffset))
+}
+
 // maxTimestamp returns the highest timestamp that this node may issue now (R31).
 func (c *hybridClock) maxTimestamp(now Instant) Timestamp {
-	return min(max(0, Timestamp(int64(now)+c.agreedOffset))+Timestamp(year), MaxTimestamp)
+	return min(c.agreedTime(now)+Timestamp(year), MaxTimestamp)
 }
 
 // updateAgreedTime computes the time that the wall clocks of a majority have reached. A member that

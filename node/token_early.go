@@ -34,7 +34,10 @@ func (tc *committer) earlyProposal(t Timestamp) uint64 {
 	step := (uint64(Duration(t)/Millisecond)%period + period - highest%period) % period
 	// A step of almost a whole period means that the tokens are slightly ahead of the timestamps,
 	// which happens at more than one token per millisecond.
-	if step == 0 || step > period-period/256 {
+	behind := step == 0 || step > period-period/256
+	// Members that have lost all state continue from their wall clocks in microseconds (R28), so
+	// tokens must not jump beyond that value.
+	if behind || highest+step > uint64(tc.agreedTime(tc.now))/uint64(Microsecond) {
 		step = 1
 	}
 	return highest + step

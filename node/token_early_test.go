@@ -49,12 +49,13 @@ func TestR66_ProposalFollowsTheTimestampAndStaysBelowTheCeiling(t *testing.T) {
 		{"the end of a period", [3]uint64{period - 5, period - 5, 0}, 10, period + 10},
 		{"the same millisecond", [3]uint64{700, 700, 0}, 700, 701},
 		{"tokens that are ahead", [3]uint64{1700, 1700, 0}, 700, 1701},
+		{"tokens near the wall clock", [3]uint64{4 * period, 4 * period, 0}, 5000, 4*period + 1},
 		{"one faulty member", [3]uint64{700, 600, MaxToken}, 750, 750},
 		{"a lock that has used up its tokens", [3]uint64{MaxToken - period, MaxToken - period, 0}, 750, 0},
 	} {
 		s := newClient(t, 3, nil)
 		for i, name := range letters(3) {
-			s.answer(name, Message{Type: MsgKeepAliveAck, HighWater: test.marks[i]})
+			s.answer(name, Message{Type: MsgKeepAliveAck, HighWater: test.marks[i], Wall: Timestamp(1050 * Millisecond)})
 		}
 		if got := s.n.tokens.earlyProposal(Timestamp(test.milliseconds * Millisecond)); got != test.want {
 			t.Errorf("%s: got the proposal %d, want %d", test.what, got, test.want)
@@ -211,11 +212,11 @@ func TestR27_RefusalMakesAHolderRequestAllGrants(t *testing.T) {
 
 	c := valueCluster(t, 3)
 	h := c.acquire("a", "L")
-	c.nodes["c"].highWater.raise(1000)
+	c.nodes["c"].highWater.raise(c.nodes["c"].highWater.highest + 1000)
 	c.filter = func(m *Message) verdict { return when(m.From == "b" && m.Type == MsgValueReply, hold) }
 	c.nodes["a"].Values().Read(c.clock("a"), h.call, value.SpaceUser)
 	c.collect("a")
 	if c.run(3 * c.delay); len(to(c.sent, "c", MsgRequest)) != 1 {
-		t.Error("the holder does not request the grant of c, which has refused its ballot")
+		t.Errorf("got %v, want a Request to c, which has refused the ballot", shows(c.sent))
 	}
 }
