@@ -446,7 +446,9 @@
 //	    - If the first caller has announced a token, its Requests carry an early proposal.
 //	    - A member accepts that proposal only at the moment at which it gives a new grant.
 //	    - The member must be settled, and must be able to accept a Commit of that token.
-//	    - Only the first Grant reports the acceptance, and the member never repeats it.
+//	    - The proposal must be above the lock's high-water mark, unless that mark is the member's
+//	      acceptance of the same proposal with an earlier grant of the same request.
+//	    - Only the first Grant message of a grant reports the acceptance.
 //	R67 Early commit
 //	    - An early proposal is committed when the members that accepted it with their valid grants
 //	      are both a tree quorum and a majority of one version.

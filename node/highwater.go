@@ -35,6 +35,7 @@ type acceptedToken struct {
 	token uint64
 	from  string
 	id    RequestID
+	early bool // The token is an early proposal (R66), so a Commit is no retry of it.
 }
 
 // of returns the high-water mark of a lock: a new fencing token must be above this value.
@@ -106,7 +107,7 @@ func (mb *member) handleCommit(s *session, m *Message) {
 	reply := Message{Type: MsgCommitted, Lock: m.Lock, ID: m.ID, Token: m.Token}
 	if mb.highWater.reserveProposed(m.Token); mb.highWater.mayAccept(m.Token) {
 		base := mb.highWater.base
-		reply.Accepted = mb.highWater.accept(m.Lock, acceptedToken{m.Token, m.From, m.ID}, mb.cfg.Limits.HighWaterMarks)
+		reply.Accepted = mb.highWater.accept(m.Lock, acceptedToken{token: m.Token, from: m.From, id: m.ID}, mb.cfg.Limits.HighWaterMarks)
 		reply.HighWater = mb.highWater.of(m.Lock)
 		if mb.highWater.base > base { // The token table was full, and a lock was evicted (R32).
 			mb.countRule(32)

@@ -46,19 +46,24 @@ func (tc *committer) earlyProposal(t Timestamp) uint64 {
 // acceptEarly accepts the early proposal of a request that is being granted (R66). It returns the
 // proposal, or zero if it refuses. A member that is not settled refuses, because a holder under the
 // previous version may still commit a token without this member's grant.
+//
+// A waiter often yields a grant to the holder and gets a new one later. The member then accepts the
+// proposal again if it has accepted no other token in between.
 func (mb *member) acceptEarly(q *queuedRequest) uint64 {
 	if q.early == 0 || q.shared { // R57
 		return 0
 	}
 	settled := mb.settled()
 	mb.mutants.Override(mutant.EarlyUnsettled, &settled, true)
-	if q.early <= mb.highWater.of(q.lock.name) || !settled || !mb.highWater.mayAccept(q.early) {
+	if !settled || !mb.highWater.mayAccept(q.early) {
+		return 0
+	}
+	proposal := acceptedToken{token: q.early, from: q.session.key.name, id: q.requestID(), early: true}
+	if !mb.highWater.accept(q.lock.name, proposal, mb.cfg.Limits.HighWaterMarks) {
 		return 0
 	}
 	mb.countRule(66)
 	mb.highWater.reserve(q.early)
-	// The token is recorded without its proposer, so that no Commit passes for a repetition.
-	mb.highWater.accept(q.lock.name, acceptedToken{token: q.early}, mb.cfg.Limits.HighWaterMarks)
 	return q.early
 }
 

@@ -83,6 +83,22 @@ func TestR66_MemberAcceptsOnlyWithANewGrant(t *testing.T) {
 	}
 }
 
+func TestR66_MemberAcceptsAgainUnlessAnotherTokenCameBetween(t *testing.T) {
+	for between, want := range map[uint64]uint64{0: 104, 102: 104, 104: 104, 106: 0} {
+		s := newVoter(t)
+		request := Message{Type: MsgRequest, Lock: "L", ID: RequestID{Counter: 1}, RequestTime: 2, Token: 104}
+		first := s.one(s.ask("z", request), "z", MsgGrant)
+		s.proposeEarly("y", 1, between)
+		out := s.ask("z", Message{Type: MsgYield, Lock: "L", ID: request.ID, Number: first.Number})
+		if m := s.one(out, "y", MsgGrant); (m.Token != 0) != (between > 104) {
+			t.Errorf("y proposes %d after z has proposed 104: got %v", between, &m)
+		}
+		if m := s.one(s.release("y", 1), "z", MsgGrant); m.Token != want {
+			t.Errorf("y has proposed %d: got %v, want the token %d", between, &m, want)
+		}
+	}
+}
+
 func TestR66_MemberRefusesButStillGrants(t *testing.T) {
 	for what, test := range map[string]struct {
 		token   uint64

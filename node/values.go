@@ -157,7 +157,8 @@ func (h valueHost) Covers(ballot uint64) bool {
 
 func (h valueHost) Promise(lock string, ballot uint64, from string, round uint64) bool {
 	// No request has an ID without an incarnation, so a ballot never passes for a repeated Commit.
-	return h.n.highWater.accept(lock, acceptedToken{ballot, from, RequestID{Counter: round}}, h.n.cfg.Limits.HighWaterMarks)
+	proposal := acceptedToken{token: ballot, from: from, id: RequestID{Counter: round}}
+	return h.n.highWater.accept(lock, proposal, h.n.cfg.Limits.HighWaterMarks)
 }
 
 func (h valueHost) NextBallot(call, mark uint64) uint64 {
