@@ -61,7 +61,7 @@ var earlyAttacks = []attack{
 		c.evidence[y][1] = Support{Grant: g}
 		completeEarly(c)
 	}},
-	{"R66: an early proposal is above the high-water mark", 3, fallingToken, func(c *cluster) {
+	{"R66: an early proposal is above the high-water mark, or has set it", 3, fallingToken, func(c *cluster) {
 		releaseAfterToken(c)
 		c.giveEarly(y, 1, 1)
 		completeEarly(c)

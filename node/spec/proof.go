@@ -177,6 +177,21 @@ func (s *Lock) invariantEarlyAcceptances(e earlyAcceptance, v Version) bool {
 		implies(v < e.version, s.validUntil[naming{m, v}] <= s.now))
 }
 
+// invariantLatestEarlyIsUnique states that a member has accepted the token of its latest early
+// proposal for no other proposal.
+func (s *Lock) invariantLatestEarlyIsUnique(m Member, other Proposal, e earlyAcceptance) bool {
+	p, g := s.latestEarly[m], e.grant
+	return p.Token <= s.mark[m] && p.Token <= s.ceiling[m] && implies(s.HasAccepted(m, other), other.Token != p.Token) &&
+		implies(s.early[e] && g.From.Member == m && e.token == p.Token, p == Proposal{Owner{g.To, g.Share}, g.Request, e.token})
+}
+
+// invariantLatestEarlyIsUnused states that only its own request can have committed the token of a
+// member's latest early proposal with that member. Accepting the proposal again is therefore safe.
+func (s *Lock) invariantLatestEarlyIsUnused(c commit, m Member) bool {
+	p := s.latestEarly[m]
+	return implies(s.commits[c] && c.by.Has(m) && c.token == p.Token, p.Request <= s.delivered[p.By])
+}
+
 // invariantGrantingAcceptors states that the granting acceptors of a commit are a majority, or a
 // tree quorum with the backing of a majority.
 func (s *Lock) invariantGrantingAcceptors(c commit, m Member) bool {

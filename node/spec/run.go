@@ -93,7 +93,7 @@ func New(settings Settings) *Lock {
 			proposal: map[Owner]Proposal{}, proposals: map[Proposal]bool{},
 			acceptances: map[acceptance]bool{}, commits: map[commit]bool{},
 			ceiling: map[Member]Token{}, acceptedUnder: map[acceptance]Version{},
-			early: map[earlyAcceptance]bool{}, delivered: map[Owner]int{},
+			early: map[earlyAcceptance]bool{}, delivered: map[Owner]int{}, latestEarly: map[Member]Proposal{},
 		},
 		versions: versions{
 			versionMark: map[Version]Token{}, named: map[Member]Version{},

@@ -53,6 +53,7 @@ type tokens struct {
 	mark          map[Member]Token       // No new token up to this one is accepted. A crash erases it.
 	ceiling       map[Member]Token       // The bound in the state directory, which survives a crash.
 	acceptedUnder map[acceptance]Version // The latest version that an acceptance has named.
+	latestEarly   map[Member]Proposal    // The latest early proposal that a member has accepted.
 
 	proposing map[Owner]bool     // The current lease has a proposal that is not committed yet.
 	proposal  map[Owner]Proposal // The latest proposal.
@@ -88,15 +89,18 @@ func (s *Lock) Accept(m Member, p Proposal) {
 }
 
 // AcceptEarly lets a member accept an early proposal for one of its grants. Package node does so
-// only at the moment at which it gives the grant.
+// only at the moment at which it gives the grant. A member may accept the same proposal for a later
+// grant, provided that it has accepted no other token in between.
 func (s *Lock) AcceptEarly(g Grant, t Token) {
-	m := g.From.Member
+	m, p := g.From.Member, Proposal{Owner{g.To, g.Share}, g.Request, t}
+	again := s.latestEarly[m] == p && t == s.mark[m] && t > s.versionMark[s.named[m]]
 	s.require("R66: an early acceptance does not precede its grant", s.grants[g])
 	s.require("R66: only a member's current process accepts early", s.running[m] == g.From.Incarnation)
 	s.require("R66: only a settled member accepts early", s.IsSettled(m))
-	s.require("R66: an early proposal is above the high-water mark", t > s.mark[m])
+	s.require("R66: an early proposal is above the high-water mark, or has set it", t > s.mark[m] || again)
 	s.require("R66: an early proposal is not above the written ceiling", t <= s.ceiling[m])
 	s.mark[m] = max(s.mark[m], t)
+	s.latestEarly[m] = p
 	s.early[earlyAcceptance{g, t, s.named[m]}] = true
 }
 
