@@ -213,7 +213,7 @@ func profileOf(m mutant.Mutant) string {
 	}
 	for profile, scenarios := range map[string][]Scenario{
 		"membership": membershipScenarios(), "clean": restartScenarios(), "cached": speedScenarios(), "values": valueScenarios(),
-		"kinds": kindScenarios(),
+		"kinds": kindScenarios(), "geography": earlyTokenScenarios(),
 	} {
 		if slices.ContainsFunc(scenarios, func(sc Scenario) bool { return sc.mutant == m }) {
 			return profile

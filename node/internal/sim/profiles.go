@@ -434,4 +434,7 @@ func GeographyProfile(o *Options) {
 	o.Profile, o.Geography, o.Announce = "geography", drawGeography(r, ttl), pick(r, 0.5, 1, 1)
 	o.Net.Jitter, o.Calls.Token = min(o.Net.Jitter, ttl/200), max(o.Calls.Token, pick(r, 0.5, 1))
 	o.Faulty = min(o.Faulty, 12*ttl)
+	if chance(r, 0.5) { // With a small reserve, members refuse most early proposals.
+		o.Limits.TokenReserve = 0
+	}
 }

@@ -70,7 +70,8 @@ func Scenarios() []Scenario {
 			Name: "detour", Shows: "a leaf has granted the lock to a client that crashed; the next waiter uses the other leaf", length: 1,
 			mutant: mutant.NoDetour, kind: "driver", plays: grantedCrashes,
 		},
-	}, membershipScenarios(), restartScenarios(), speedScenarios(), valueScenarios(), kindScenarios())
+	}, membershipScenarios(), restartScenarios(), speedScenarios(), valueScenarios(), kindScenarios(),
+		earlyTokenScenarios())
 }
 
 // Mutant returns the name of the mutant that the scenario exposes, or the empty string.

@@ -95,11 +95,17 @@ func (s *script) separate(from, to node.Duration, these, those string) {
 	}
 }
 
-// loseCommits loses the token proposals from some nodes to others for an interval.
-func (s *script) loseCommits(from, to node.Duration, senders, receivers string) {
+// loseMessages loses the messages of one type from some nodes to others for an interval.
+func (s *script) loseMessages(from, to node.Duration, t node.MessageType, senders, receivers string) {
 	s.lose(from, to, func(m *node.Message) bool {
-		return m.Type == node.MsgCommit && slices.Contains(s.list(senders), m.From) && slices.Contains(s.list(receivers), m.To)
+		return m.Type == t && slices.Contains(s.list(senders), m.From) && slices.Contains(s.list(receivers), m.To)
 	})
+}
+
+// keepUnaware loses the membership messages to some nodes for an interval, so that those nodes
+// learn no new configuration.
+func (s *script) keepUnaware(from, to node.Duration, who string) {
+	s.lose(from, to, func(m *node.Message) bool { return m.Membership != nil && slices.Contains(s.list(who), m.To) })
 }
 
 // lose loses the selected messages for an interval.

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"github.com/treequorum/dmutex/node"
 	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
@@ -86,12 +87,12 @@ func tokenFromSuccessor(s *script) {
 // so the mark of version 2 does not cover that token. Then y proposes the same token, which only a
 // and b accept. They are a majority of version 3, whose mark they did not know when they accepted.
 func minorityBecomesMajority(s *script) {
-	s.loseCommits(0, 1500, "x", "ab")
+	s.loseMessages(0, 1500, node.MsgCommit, "x", "ab")
 	s.lock(0, firstClientOfFive)
 	s.give(1000, "abcde", "abcd", byReload)
 	s.token(1030, firstClientOfFive)
 	s.unlock(1300, firstClientOfFive)
-	s.loseCommits(3000, 6000, "y", "cd")
+	s.loseMessages(3000, 6000, node.MsgCommit, "y", "cd")
 	s.lock(3500, secondClientOfFive)
 	s.token(3510, secondClientOfFive)
 	s.give(3600, "abcd", "abc", byReload)

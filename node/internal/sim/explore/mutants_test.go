@@ -55,6 +55,7 @@ func findings() []finds {
 		{mutant: mutant.CeilingForgotten, scenario: "ceiling3", kind: Tokens},
 		{mutant: mutant.ShareBesideLock, scenario: "orderShared3", kind: TwoHolders, skip: TwoGrants},
 		{mutant: mutant.ShareBesideLock, scenario: "sharedThird1", kind: TwoGrants, skip: TwoHolders},
+		{mutant: mutant.EarlyReused, scenario: "earlyCached3", kind: Tokens},
 		{mutant: mutant.TokenByOne, scenario: "tokens3", kind: Tokens},
 		{mutant: mutant.HighWaterNotRead, scenario: "marks3", kind: Tokens},
 		{mutant: mutant.HighWaterOfOneFewer, scenario: "marks3", kind: Tokens},

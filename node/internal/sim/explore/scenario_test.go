@@ -44,6 +44,7 @@ type Scenario struct {
 	Clients    int   // The number of clients, which are numbered after the members.
 	Requesters []int // The numbers of the nodes that request the lock.
 	Readers    []int // The requesters that are readers.
+	Early      []int // The requesters that make early proposals of tokens (R66).
 	Locks      int   // How often each requester requests the lock.
 	Depth      int   // The length of a path, unless -depth overrides it.
 
@@ -217,6 +218,13 @@ func Scenarios() []Scenario {
 		{
 			Name: "cachedRestart1", Members: 1, Clients: 2, Requesters: []int{1, 2}, Locks: 2, Eager: true, Sleeps: 1, Restarts: 1,
 			Sleepers: []int{-1}, Victims: []int{0}, Always: talk, Depth: 8,
+		},
+		// In these scenarios tokens may arrive with the grants.
+		{Name: "orderEarly3", Members: 3, Requesters: members, Early: members, Locks: 1, Tokens: true, Always: talk, Depth: 40},
+		{Name: "earlyCached3", Members: 3, Requesters: members, Early: members, Locks: 2, Eager: true, Tokens: true, Always: talk, Depth: 11},
+		{
+			Name: "earlyFaults3", Members: 3, Directories: true, Requesters: members, Early: members, Locks: 1, Tokens: true,
+			Doubled: 1, Sleeps: 1, Restarts: 1, Sleepers: []int{-1}, Victims: []int{1}, Always: talk, Depth: 4,
 		},
 		// In these scenarios some requesters are readers.
 		{Name: "orderShared3", Members: 3, Requesters: members, Readers: []int{0}, Locks: 1, Depth: 30},

@@ -1,0 +1,29 @@
+package sim
+
+import (
+	"testing"
+
+	"github.com/treequorum/dmutex/node"
+)
+
+// Only unequal delays make requesters bypass members (R64), and only callers that announce their
+// token get it early (R67).
+func TestSitesAndAnnouncementsTakeEffect(t *testing.T) {
+	for _, enabled := range []bool{false, true} {
+		o := Options{
+			Seed: 1, Members: 5, Clients: 2, Directories: true, Locks: 3, TTL: node.Second, Faulty: 8 * node.Second,
+			Net:   NetOptions{Delay: node.Millisecond},
+			Calls: CallOptions{Slots: 1, Think: node.Second / 2, Hold: node.Second / 8, Token: 1},
+		}
+		if enabled {
+			o.Announce, o.Geography = 1, GeographyOptions{Sites: 5, Distance: node.Second / 20, Irregular: true}
+		}
+		stats := run(t, o).Stats
+		bypassed, early := stats.Rules[64], stats.Rules[67]
+		t.Log(bypassed, early, stats.Tokens)
+		if (bypassed > 100) != enabled || (2*early > stats.Tokens) != enabled || stats.SpecTokens != stats.Tokens {
+			t.Errorf("enabled %v: %d members were bypassed; of %d tokens, %d were early and %d were checked",
+				enabled, bypassed, stats.Tokens, early, stats.SpecTokens)
+		}
+	}
+}
