@@ -66,6 +66,33 @@ var earlyAttacks = []attack{
 		c.giveEarly(y, 1, 1)
 		completeEarly(c)
 	}},
+	{"R66: a member repeats only its latest early acceptance", 3, fallingToken, func(c *cluster) {
+		releaseAfterToken(c)
+		c.giveEarly(y, 2, 1, 2)
+		c.beginEarly(y, 2, 1, 2)
+	}},
+	{"R66: a member repeats no early acceptance below its high-water mark", 3, fallingToken, func(c *cluster) {
+		c.giveEarly(y, 1, 1)
+		c.release(y)
+		releaseAfterToken(c)
+		c.giveEarly(y, 1, 1)
+		completeEarly(c)
+	}},
+	{"R42: a member repeats no early acceptance that its configuration's mark covers", 5, fallingToken, func(c *cluster) {
+		c.giveEarly(y, 1, 0, 1)
+		c.release(y)
+		c.choose(of(0, 1, 2, 3), c.promise(0, 1, 2))
+		c.under = 0
+		c.acquireByMajority(x, VoteMajority, 2, 3, 4)
+		c.commit(x, 1, 2, 3, 4)
+		c.name(0, 1, 2)
+		c.Wait(ttl)
+		c.choose(of(0, 1, 2), c.promise(0, 1, 2))
+		c.name(0, 1)
+		c.Wait(ttl)
+		c.giveEarly(y, 1, 0, 1)
+		c.beginEarly(y, 1, 0, 1)
+	}},
 	{"R66: an early proposal is not above the written ceiling", 3, fallingToken, func(c *cluster) {
 		c.giveEarly(x, 2, 0)
 		c.give(x, NoVote, 1)

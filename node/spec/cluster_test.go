@@ -214,14 +214,14 @@ func (c *cluster) choose(voters Quorum, choice Choice) {
 const (
 	safe         = "no violation"
 	twoHolders   = "two holders"
-	fallingToken = "a falling token"
+	fallingToken = "a falling or repeated token"
 )
 
 func (c *cluster) outcome() string {
 	switch {
 	case c.overlap:
 		return twoHolders
-	case !slices.IsSorted(c.tokens):
+	case !slices.IsSorted(c.tokens), len(slices.Compact(slices.Clone(c.tokens))) < len(c.tokens):
 		return fallingToken
 	}
 	return safe

@@ -33,8 +33,13 @@ func (s *Lock) theoremExclusion(o Owner, l Lease, holder Owner) bool {
 // theoremTokensRise is I3 of package node: a token that can be committed is higher than every token
 // that has been committed.
 func (s *Lock) theoremTokensRise(p Proposal, accepted, granting Quorum, l Lease, earlier commit) bool {
-	committed := s.MayCommit(p, accepted, granting, l) || s.MayCommitEarly(p.By, p.Token, granting, l)
-	return implies(committed && s.commits[earlier], p.Token > earlier.token)
+	return implies(s.MayCommit(p, accepted, granting, l) && s.commits[earlier], p.Token > earlier.token)
+}
+
+// theoremEarlyTokensRise states the same for an early proposal. In both theorems, the earlier
+// token may have been committed in either way.
+func (s *Lock) theoremEarlyTokensRise(o Owner, t Token, q Quorum, l Lease, earlier commit) bool {
+	return implies(s.MayCommitEarly(o, t, q, l) && s.commits[earlier], t > earlier.token)
 }
 
 // theoremDrift connects true time to clocks whose rate is wrong by at most the fraction d. The

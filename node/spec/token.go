@@ -93,7 +93,10 @@ func (s *Lock) Accept(m Member, p Proposal) {
 // grant, provided that it has accepted no other token in between.
 func (s *Lock) AcceptEarly(g Grant, t Token) {
 	m, p := g.From.Member, Proposal{Owner{g.To, g.Share}, g.Request, t}
-	again := s.latestEarly[m] == p && t == s.mark[m] && t > s.versionMark[s.named[m]]
+	again := s.rule("R66: a member repeats only its latest early acceptance", s.latestEarly[m] == p) &&
+		s.rule("R66: a member repeats no early acceptance below its high-water mark", t == s.mark[m]) &&
+		s.rule("R42: a member repeats no early acceptance that its configuration's mark covers",
+			t > s.versionMark[s.named[m]])
 	s.require("R66: an early acceptance does not precede its grant", s.grants[g])
 	s.require("R66: only a member's current process accepts early", s.running[m] == g.From.Incarnation)
 	s.require("R66: only a settled member accepts early", s.IsSettled(m))

@@ -20,8 +20,7 @@ func TestSitesAndAnnouncementsTakeEffect(t *testing.T) {
 		}
 		stats := run(t, o).Stats
 		bypassed, early := stats.Rules[64], stats.Rules[67]
-		t.Log(bypassed, early, stats.Tokens)
-		if (bypassed > 100) != enabled || (2*early > stats.Tokens) != enabled || stats.SpecTokens != stats.Tokens {
+		if (bypassed > 0) != enabled || (2*early > stats.Tokens) != enabled || stats.SpecTokens != stats.Tokens {
 			t.Errorf("enabled %v: %d members were bypassed; of %d tokens, %d were early and %d were checked",
 				enabled, bypassed, stats.Tokens, early, stats.SpecTokens)
 		}
