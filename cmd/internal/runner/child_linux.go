@@ -2,21 +2,20 @@ package runner
 
 import (
 	"errors"
-	"os"
 	"runtime"
 	"slices"
-	"strconv"
-	"syscall"
 
 	"golang.org/x/sys/unix"
 )
 
 // child represents the user's command within the guard, the helper process that is its parent.
 type child struct {
-	pid    int
-	start  uint64 // The start time of the process, which distinguishes it from a later one with the same ID.
-	gate   int
-	events chan message // It delivers reportStopped and reportExited, and is then closed.
+	pid   int
+	start uint64 // The start time of the process, which distinguishes it from a later one with the same ID.
+	gate  int
+	// It delivers reportStopped and reportExited. It is closed when the guard has no child left. The
+	// guard is a subreaper, so all of the command's processes have exited by then.
+	events chan message
 }
 
 // startChild creates the command's process in a new process group. The process waits on a pipe,
@@ -44,8 +43,7 @@ func startChild(path string, argv []string) (*child, error) {
 func (c *child) run(gate int, path string, argv []string, started chan<- error) {
 	runtime.LockOSThread()
 	defer close(c.events)
-	pid, err := spawn(append([]string{gateArgument, strconv.Itoa(gate), strconv.Itoa(os.Getpid()), path}, argv...), os.Environ(), [3]uintptr{0, 1, 2}, []int{gate},
-		syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL})
+	pid, err := startGate(gate, path, argv)
 	if err != nil {
 		started <- err
 		return
@@ -54,6 +52,7 @@ func (c *child) run(gate int, path string, argv []string, started chan<- error) 
 	c.start = Processes{}.StartTime(pid)
 	started <- nil
 	c.wait()
+	reapAll()
 }
 
 // wait reports the stops and the exit of the command. It also reaps the orphans that this process

@@ -30,10 +30,10 @@
 // # The gate
 //
 // The agent must know the group and the guard before the command can start any process. Otherwise
-// a crash in between would leave processes that nobody supervises. Therefore the guard's child is at
-// first this program once more, waiting on a pipe. It executes the command after the agent has
-// confirmed the registration. A pipe needs neither ptrace nor stop signals that a shell would notice,
-// and it ends the child automatically if the guard dies.
+// a crash in between would leave processes that nobody supervises. Therefore the guard's child waits
+// on a pipe between fork and exec. It executes the command after the agent has confirmed the
+// registration. A pipe needs neither ptrace nor stop signals that a shell would notice. The kernel
+// kills the waiting child if the guard dies.
 //
 // # Signals
 //

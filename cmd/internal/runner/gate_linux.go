@@ -1,104 +1,123 @@
 package runner
 
 import (
-	"bufio"
 	"errors"
-	"fmt"
-	"io"
 	"os"
+	"os/signal"
 	"runtime"
-	"strconv"
-	"strings"
 	"syscall"
+	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
 
-// As its first argument, one of these makes this program act as a helper process: the gate, which
-// waits and then executes the command, or the guard, which is the command's parent.
-const (
-	gateArgument  = "__gate"
-	guardArgument = "__guard"
-)
-
-// Helper must be called at the start of a program that calls [Run], with the arguments after the
-// program's name. If Run started this process as one of its helpers (the gate or the guard; see the
-// package documentation), Helper performs that role, and returns the exit status and true.
-func Helper(args []string, stderr io.Writer) (status int, is bool) {
-	switch {
-	case len(args) > 0 && args[0] == gateArgument:
-		return runGate(args[1:], stderr), true
-	case len(args) > 0 && args[0] == guardArgument:
-		return runGuard(args[1:], stderr), true
+// gate is the command's process between fork and exec, where it waits for a byte on a pipe.
+// [syscall.ForkExec] cannot wait there, and starting this large program once more in order to wait
+// would add a third to the time of a short command.
+//
+// The forked process has no Go runtime. It can only make system calls, so the gate holds their
+// arguments.
+type gate struct {
+	pipe, parent uintptr
+	// The programs to execute: the command, and then this program in the role of runExec.
+	programs [2]struct {
+		path *byte
+		argv []*byte
 	}
-	return 0, false
+	env           []*byte
+	ignored       uint64    // Bit n-1 is set if signal n stays ignored.
+	blocked, mask uint64    // The set of all signals, and the signal mask of the forking thread.
+	standard      [8]uint64 // A struct sigaction that selects the default action. See setDefault.
+	received      byte
 }
 
-func refuseDirectCall(stderr io.Writer) (status int) {
-	const usage = 64
-	_, _ = fmt.Fprintln(stderr, "dmutex: this is an internal command; use dmutex lock")
-	return usage
-}
-
-// runGate waits until its parent, the guard, writes a byte to a pipe, and then executes the
-// command. It returns only if the guard has died or the command cannot be executed. The arguments
-// are the pipe's descriptor, the guard's process ID, the command's path, and the command's argv.
-func runGate(args []string, stderr io.Writer) int {
-	if len(args) < 4 {
-		return refuseDirectCall(stderr)
+// startGate creates a process in a new process group, which executes a command as soon as it can
+// read a byte from pipe. The process is killed when the calling thread exits, so the caller must be
+// locked to its thread.
+func startGate(pipe int, path string, argv []string) (pid int, err error) {
+	g := &gate{pipe: uintptr(pipe), parent: uintptr(os.Getpid()), blocked: ^uint64(0)}
+	var errs [5]error
+	g.env, errs[0] = syscall.SlicePtrFromStrings(os.Environ())
+	g.programs[0].path, errs[1] = syscall.BytePtrFromString(path)
+	g.programs[0].argv, errs[2] = syscall.SlicePtrFromStrings(argv)
+	g.programs[1].path, errs[3] = syscall.BytePtrFromString(selfPath)
+	g.programs[1].argv, errs[4] = syscall.SlicePtrFromStrings(append([]string{os.Args[0], execArgument, path}, argv...))
+	if err := errors.Join(errs[:]...); err != nil {
+		return 0, err
 	}
-	fd, errFd := strconv.Atoi(args[0])
-	parent, errParent := strconv.Atoi(args[1])
-	if errFd != nil || errParent != nil {
-		return refuseDirectCall(stderr)
-	}
-	// The parent-death signal is a property of a thread, so the same thread must set it and call
-	// exec.
-	runtime.LockOSThread()
-	if err := unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL), 0, 0, 0); err != nil {
-		_, _ = fmt.Fprintf(stderr, "dmutex: cannot tie the command to this process: %v\n", err)
-		return statusCannotExecute
-	}
-	if os.Getppid() != parent || !waitForByte(fd) {
-		return statusSignal + int(unix.SIGKILL) // The parent has died, so nobody reads this status.
-	}
-	return execute(args[2], args[3:], stderr)
-}
-
-// waitForByte blocks until the pipe has a byte or its writer has closed it. It then closes the
-// pipe, which the command must not inherit.
-func waitForByte(fd int) bool {
-	defer func() { _ = unix.Close(fd) }()
-	var b [1]byte
-	for {
-		n, err := unix.Read(fd, b[:])
-		if !errors.Is(err, unix.EINTR) {
-			return n == 1 && err == nil
+	for i := range 8 * signalSetSize {
+		if signal.Ignored(unix.Signal(i + 1)) {
+			g.ignored |= 1 << i
 		}
 	}
+	defer useInheritedFileLimit()()
+	child, errno := g.fork()
+	if errno != 0 {
+		return 0, errno
+	}
+	// The call fails only if the child has been killed. The caller learns that when it waits.
+	_ = unix.Setpgid(int(child), int(child))
+	return int(child), nil
 }
 
-// execute replaces this process with the command. It returns only if that fails.
-func execute(path string, argv []string, stderr io.Writer) int {
-	err := syscall.Exec(path, argv, os.Environ())
-	if errors.Is(err, unix.ENOEXEC) && isText(path) { // Shells run a script without "#!" themselves.
-		err = syscall.Exec("/bin/sh", append([]string{"sh", path}, argv[1:]...), os.Environ())
+// useInheritedFileLimit sets the limit of open files that this process inherited, and returns a
+// function that undoes the change. Go raises the limit at startup, but a command that calls select
+// depends on the original limit. Only Exec restores it, and does so even if it then fails.
+func useInheritedFileLimit() (restore func()) {
+	var raised syscall.Rlimit
+	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &raised) != nil {
+		return func() {}
 	}
-	_, _ = fmt.Fprintf(stderr, "dmutex: %s: %v\n", path, err)
-	if errors.Is(err, unix.ENOENT) {
-		return statusNotFound
-	}
-	return statusCannotExecute
+	_ = syscall.Exec("", nil, nil)
+	return func() { _ = syscall.Setrlimit(syscall.RLIMIT_NOFILE, &raised) }
 }
 
-// isText distinguishes a script from a binary for another architecture. As in shells, a file is
-// text if its first line has no zero byte.
-func isText(path string) bool {
-	file, err := os.Open(path)
-	if err != nil {
-		return false
+// fork creates the process, and returns only in the parent. Signals are blocked meanwhile, because
+// the handlers of the Go runtime must not run in the child.
+//
+//go:nosplit
+//go:norace
+func (g *gate) fork() (pid uintptr, errno syscall.Errno) {
+	_, _, errno = syscall.RawSyscall6(unix.SYS_RT_SIGPROCMASK, unix.SIG_SETMASK,
+		uintptr(unsafe.Pointer(&g.blocked)), uintptr(unsafe.Pointer(&g.mask)), signalSetSize, 0, 0)
+	if errno != 0 {
+		return 0, errno
 	}
-	defer func() { _ = file.Close() }()
-	line, _ := bufio.NewReader(io.LimitReader(file, 256)).ReadString('\n')
-	return !strings.ContainsRune(line, 0)
+	first, second := uintptr(unix.SIGCHLD), uintptr(0) // The flags and the stack.
+	if runtime.GOARCH == "s390x" {
+		first, second = second, first
+	}
+	pid, _, errno = syscall.RawSyscall6(unix.SYS_CLONE, first, second, 0, 0, 0, 0)
+	isChild := pid == 0 && errno == 0
+	for i := uintptr(0); isChild && i < 8*signalSetSize; i++ {
+		if g.ignored&(1<<i) == 0 {
+			_, _, _ = syscall.RawSyscall6(unix.SYS_RT_SIGACTION, i+1, uintptr(unsafe.Pointer(&g.standard)), 0, signalSetSize, 0, 0)
+		}
+	}
+	_, _, _ = syscall.RawSyscall6(unix.SYS_RT_SIGPROCMASK, unix.SIG_SETMASK, uintptr(unsafe.Pointer(&g.mask)), 0, signalSetSize, 0, 0)
+	if isChild {
+		g.waitAndExec()
+		_, _, _ = syscall.RawSyscall(unix.SYS_EXIT_GROUP, statusCannotExecute, 0, 0)
+	}
+	return pid, errno
+}
+
+// waitAndExec runs in the forked process, so it must neither allocate nor grow its stack. It returns
+// only if the guard has died or no program can be executed.
+//
+//go:nosplit
+//go:norace
+func (g *gate) waitAndExec() {
+	_, _, errno := syscall.RawSyscall(unix.SYS_PRCTL, unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL), 0)
+	if parent, _, _ := syscall.RawSyscall(unix.SYS_GETPPID, 0, 0, 0); errno != 0 || parent != g.parent {
+		return
+	}
+	// No signal has a handler, so no signal interrupts the read.
+	if n, _, _ := syscall.RawSyscall(unix.SYS_READ, g.pipe, uintptr(unsafe.Pointer(&g.received)), 1); n != 1 {
+		return
+	}
+	for i := range g.programs {
+		_, _, _ = syscall.RawSyscall(unix.SYS_EXECVE, uintptr(unsafe.Pointer(g.programs[i].path)),
+			uintptr(unsafe.Pointer(&g.programs[i].argv[0])), uintptr(unsafe.Pointer(&g.env[0])))
+	}
 }

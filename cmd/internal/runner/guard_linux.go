@@ -245,7 +245,7 @@ func (g *guard) poll() bool {
 			killAll(g.child.pid, 0) // Kill the processes that were forked meanwhile.
 		}
 	}
-	g.over = g.schedule.ending && g.exited && !reap()
+	g.over = g.schedule.ending && g.child.events == nil
 	return g.over && g.orphaned
 }
 
@@ -299,7 +299,7 @@ func (g *guard) wait() time.Duration {
 		return min(g.Tick, whileSuspended)
 	}
 	wait := g.schedule.wait(Now(), g.Deadline, g.Tick)
-	if g.schedule.ending {
+	if g.schedule.killed { // Nothing announces a process that was forked just before its parent died.
 		wait = min(wait, whileDying)
 	}
 	if g.cleanUpAt != 0 {

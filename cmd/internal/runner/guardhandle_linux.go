@@ -42,7 +42,7 @@ func startGuard(cfg *Config) (*guardHandle, error) {
 			Grace: cfg.Grace, Limit: cfg.Limit, Tick: cfg.Tick, Deadline: cfg.Lease.Deadline(),
 		})
 		pid, err = spawn(append([]string{guardArgument, string(text), cfg.Path}, cfg.Args...), cfg.Env,
-			[3]uintptr{cfg.Stdin.Fd(), cfg.Stdout.Fd(), cfg.Stderr.Fd()}, passed, syscall.SysProcAttr{})
+			[3]uintptr{cfg.Stdin.Fd(), cfg.Stdout.Fd(), cfg.Stderr.Fd()}, passed)
 		closeAll(passed...)
 		if err == nil {
 			g := &guardHandle{

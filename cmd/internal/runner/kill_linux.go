@@ -59,17 +59,12 @@ func isDescendant(pid, ancestor int, parents map[int]int) bool {
 	return false
 }
 
-// reap collects the exit statuses of dead children without blocking, and reports whether any child
+// reapAll collects the exit statuses of the children of this process, and blocks until no child
 // remains. It must not be called while another goroutine waits for the command.
-func reap() bool {
+func reapAll() {
 	for {
-		pid, err := unix.Wait4(-1, nil, unix.WNOHANG, nil)
-		switch {
-		case errors.Is(err, unix.EINTR):
-		case err != nil:
-			return false
-		case pid == 0:
-			return true
+		if _, err := unix.Wait4(-1, nil, 0, nil); err != nil && !errors.Is(err, unix.EINTR) {
+			return
 		}
 	}
 }

@@ -30,11 +30,11 @@ const (
 )
 
 func TestMain(m *testing.M) {
-	if len(os.Args) > 1 && os.Args[1] == gateArgument {
-		// The gate runs on a secondary thread, which does not inherit the parent-death signal.
+	if len(os.Args) > 1 && os.Args[1] == execArgument {
+		// The helper runs on a secondary thread, which does not inherit the parent-death signal.
 		runtime.LockOSThread()
 		status := make(chan int)
-		go func() { status <- runGate(os.Args[2:], os.Stderr) }()
+		go func() { status <- runExec(os.Args[2:], os.Stderr) }()
 		os.Exit(<-status)
 	}
 	if status, is := Helper(os.Args[1:], os.Stderr); is {

@@ -9,6 +9,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// signalSetSize is the size of the kernel's set of signals in bytes.
+const signalSetSize = 8
+
 // Signals catches the signals that terminate a program, and delivers them on the channel until stop
 // is called. Signals that this process inherited as ignored, as with nohup, remain ignored.
 func Signals() (signals chan os.Signal, stop func()) {
@@ -36,10 +39,9 @@ func catchJobControl(signals chan os.Signal) {
 // been caught. It returns a function that undoes the change. The kernel's struct sigaction differs
 // between architectures, but all zeros means the default on each of them.
 func setDefault(sig unix.Signal) (restore func()) {
-	const setSize = 8 // The size of a signal set in bytes.
 	set := func(action, old *[8]uint64) {
 		_, _, _ = unix.RawSyscall6(unix.SYS_RT_SIGACTION, uintptr(sig),
-			uintptr(unsafe.Pointer(action)), uintptr(unsafe.Pointer(old)), setSize, 0, 0)
+			uintptr(unsafe.Pointer(action)), uintptr(unsafe.Pointer(old)), signalSetSize, 0, 0)
 	}
 	var standard, caught [8]uint64
 	set(&standard, &caught)

@@ -13,16 +13,15 @@ const selfPath = "/proc/self/exe"
 // spawn starts this program again in a new process group. The child inherits fds under their
 // current numbers, because fixed numbers could collide with descriptors that the command inherits
 // from our caller. The descriptors are close-on-exec again when spawn returns.
-func spawn(args, env []string, streams [3]uintptr, fds []int, attr syscall.SysProcAttr) (int, error) {
+func spawn(args, env []string, streams [3]uintptr, fds []int) (int, error) {
 	for _, fd := range fds {
 		if _, err := unix.FcntlInt(uintptr(fd), unix.F_SETFD, 0); err != nil {
 			return 0, err
 		}
 		defer unix.CloseOnExec(fd)
 	}
-	attr.Setpgid = true
 	return syscall.ForkExec(selfPath, append([]string{os.Args[0]}, args...), &syscall.ProcAttr{
-		Env: env, Files: streams[:], Sys: &attr,
+		Env: env, Files: streams[:], Sys: &syscall.SysProcAttr{Setpgid: true},
 	})
 }
 

@@ -281,7 +281,7 @@ func TestCommandWaitsForItsRegistration(t *testing.T) {
 		s := start(t, subjectOptions{manual: true}, "sh", "-c", `echo $$`)
 		g := s.group()
 		cmdline, err := os.ReadFile("/proc/" + strconv.Itoa(g.ID) + "/cmdline")
-		if err != nil || !strings.Contains(string(cmdline), gateArgument) {
+		if err != nil || !strings.Contains(string(cmdline), guardArgument) {
 			t.Fatalf("before the announcement the group's leader is %q (%v), want the gate", cmdline, err)
 		}
 		if s := (Processes{}).StartTime(g.ID); s != g.LeaderStart || s == 0 {
@@ -324,10 +324,9 @@ func TestLossBeforeTheRegistrationRunsNothing(t *testing.T) {
 }
 
 func TestHelpersRefuseDirectCalls(t *testing.T) {
-	for _, args := range [][]string{nil, {"3"}, {"x", "1", "/bin/true", "true"}, {"999", "1", "/bin/true", "true"}} {
-		cmd := exec.Command(os.Args[0], append([]string{gateArgument}, args...)...)
-		if err := cmd.Run(); err == nil {
-			t.Errorf("the gate ran with %q", args)
+	for _, args := range [][]string{{execArgument}, {execArgument, "/bin/true"}, {guardArgument}, {guardArgument, "x", "/bin/true", "true"}} {
+		if err := exec.Command(os.Args[0], args...).Run(); err == nil {
+			t.Errorf("the helper ran with %q", args)
 		}
 	}
 }
