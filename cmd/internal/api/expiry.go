@@ -1,6 +1,7 @@
 package api
 
 import (
+	"context"
 	"time"
 
 	"github.com/sirupsen/logrus"
@@ -11,10 +12,20 @@ import (
 
 // One rule decides how long a lease lasts: while it is renewed, or while its command runs. If the
 // agent sees that the caller and its command have exited, it releases the lock without waiting for
-// the TTL. All methods in this file except check require that the caller holds l.mu.
+// the TTL. To see that at once, it waits for the exit of one of the processes that keep the lease,
+// and then checks again. All methods of a lease in this file except check require that the caller
+// holds l.mu.
 
-// processCheckInterval is the time between two checks of the processes of a lease.
-const processCheckInterval = 100 * time.Millisecond
+const (
+	// nextCallTime is how long after a call the agent begins to watch the caller's process. A caller
+	// that renews in a loop has made its next call by then, so it needs no watching.
+	nextCallTime = 2 * time.Millisecond
+	// recheckInterval is the time between two checks while the agent waits for an exit. A process
+	// also stops keeping a lease when it leaves the command's group, which no event announces.
+	recheckInterval = time.Second
+	// blindCheckInterval is the time between two checks if the agent cannot wait for an exit.
+	blindCheckInterval = 100 * time.Millisecond
+)
 
 // Processes reports on the processes of the agent's machine.
 type Processes interface {
@@ -22,10 +33,14 @@ type Processes interface {
 	Alive(pid int, start uint64) bool
 	// StartTime returns the start time of a process, or 0 if the process is not visible.
 	StartTime(pid int) uint64
-	// GroupAlive reports whether any process in the group is running.
-	GroupAlive(group int, leaderStart uint64) bool
-	// HasChild reports whether any child of the process is running.
-	HasChild(pid int) bool
+	// GroupMember reports whether any process in the group is running, and returns one of them. The
+	// process ID is -1 if it is unknown.
+	GroupMember(group int, leaderStart uint64) (pid int, running bool)
+	// Child is like GroupMember, for the children of a process.
+	Child(parent int) (pid int, running bool)
+	// AwaitExit blocks until a process has exited, and then returns nil. It returns an error if ctx
+	// is done, or if it cannot wait for the process.
+	AwaitExit(ctx context.Context, pid int) error
 }
 
 // canSee reports whether the agent can observe a process. In another PID namespace the same ID
@@ -83,17 +98,22 @@ func (l *lease) callerAlive() bool {
 	return l.server.cfg.Processes.Alive(l.terms.Caller.PID, l.terms.Caller.Start)
 }
 
-// commandRuns reports whether any process of the command may be running. Processes that have left
-// the command's group are covered by the guard, the command's parent, which exits after them. If
-// the guard is killed, they become children of the calling process.
-func (l *lease) commandRuns() bool {
+// commandProcess reports whether any process of the command may be running, and returns one of
+// them. Processes that have left the command's group are covered by the guard, the command's
+// parent, which exits after them. If the guard is killed, they become children of the calling
+// process.
+func (l *lease) commandProcess() (pid int, running bool) {
 	if !l.supervisesCommand() {
-		return false
+		return 0, false
 	}
 	processes, guard, group := l.server.cfg.Processes, l.terms.Command.Guard, l.terms.Command.Group
-	return processes.Alive(guard.PID, guard.Start) ||
-		processes.GroupAlive(group.PID, group.Start) ||
-		l.callerAlive() && processes.HasChild(l.terms.Caller.PID)
+	if processes.Alive(guard.PID, guard.Start) {
+		return guard.PID, true
+	}
+	if pid, running = processes.GroupMember(group.PID, group.Start); running || !l.callerAlive() {
+		return pid, running
+	}
+	return processes.Child(l.terms.Caller.PID)
 }
 
 // isAcquiring reports whether an acquire call is still blocked on this lease, which therefore must
@@ -104,28 +124,77 @@ func (l *lease) isAcquiring() bool { return l.calls > 0 && !l.reported }
 // end of each call of the API. While a call is open, the caller is alive and its processes need no
 // checks.
 func (l *lease) scheduleCheck() {
+	delay := l.terms.Expires - l.server.cfg.Clock()
+	if delay <= 0 || l.seesCaller() && l.calls == 0 {
+		delay = nextCallTime
+	}
+	l.checkAfter(delay, 0)
+}
+
+// checkAfter replaces the pending check with one that runs after delay. If pid is not zero, the
+// check runs earlier if that process exits.
+func (l *lease) checkAfter(delay time.Duration, pid int) {
+	l.cancelCheck()
 	if l.ended != nil || l.isAcquiring() {
 		return
 	}
-	now := l.server.cfg.Clock()
-	delay := l.terms.Expires - now
-	if delay <= 0 || l.seesCaller() && l.calls == 0 && delay > processCheckInterval {
-		delay = processCheckInterval
-	}
-	l.checkAt = now + delay
+	l.checkAt = l.server.cfg.Clock() + delay
 	if l.checkTimer == nil {
-		l.checkTimer = time.AfterFunc(delay, l.check)
+		l.checkTimer = time.AfterFunc(delay, func() { l.check(0) })
+	} else {
+		l.checkTimer.Reset(delay)
+	}
+	if pid == 0 {
 		return
 	}
-	l.checkTimer.Reset(delay)
+	ctx, cancel := context.WithCancel(context.Background())
+	l.stopExitWatch = cancel
+	go func() {
+		if l.server.awaitExit(ctx, pid) {
+			l.check(pid)
+		}
+	}()
 }
 
-// check runs on a timer. It ends the lease if the lease has expired, and schedules the next check
-// otherwise.
-func (l *lease) check() {
+func (l *lease) cancelCheck() {
+	if l.checkTimer != nil {
+		l.checkTimer.Stop()
+	}
+	if l.stopExitWatch != nil {
+		l.stopExitWatch()
+		l.stopExitWatch = nil
+	}
+}
+
+// awaitExit blocks until a process may have exited, and reports whether ctx is still active. If the
+// process is unknown or cannot be watched, awaitExit sleeps briefly instead.
+func (s *Server) awaitExit(ctx context.Context, pid int) bool {
+	// Each watch takes a file descriptor from the reserve of the process.
+	canWatch := s.exitWatches.Add(1) <= int64(s.limits().conns/8) && pid > 0
+	exited := canWatch && s.cfg.Processes.AwaitExit(ctx, pid) == nil
+	s.exitWatches.Add(-1)
+	if !exited {
+		select {
+		case <-time.After(blindCheckInterval):
+		case <-ctx.Done():
+		}
+	}
+	return ctx.Err() == nil
+}
+
+// check ends the lease if the lease has expired, and schedules the next check otherwise. exited is
+// the process whose exit has caused the check, or zero.
+func (l *lease) check(exited int) {
 	l.mu.Lock()
-	reason := l.expire()
-	l.scheduleCheck()
+	reason, keeper := l.expire()
+	delay := l.terms.Expires - l.server.cfg.Clock()
+	if keeper != 0 && (delay <= 0 || delay > recheckInterval) {
+		delay = recheckInterval
+	}
+	if keeper != 0 && keeper == exited {
+		keeper = -1 // The process only seems to run, so waiting for it again would be a busy loop.
+	}
+	l.checkAfter(delay, keeper)
 	held := l.held
 	l.mu.Unlock()
 	if reason != "" && held != nil { // The lock is released first, because the log may be slow.
@@ -135,24 +204,29 @@ func (l *lease) check() {
 }
 
 // expire ends the lease if no command runs under it and its caller has either exited or not renewed
-// in time. It returns the reason, or "" if it did not end the lease.
-func (l *lease) expire() client.Reason {
+// in time. It returns the reason, or "" if it did not end the lease. In that case keeper is a
+// process whose exit may end the lease, -1 if that process is unknown, or zero if there is none.
+func (l *lease) expire() (reason client.Reason, keeper int) {
 	if l.ended != nil || l.isAcquiring() {
-		return ""
+		return "", 0
 	}
 	now := l.server.cfg.Clock()
 	if stall := now - l.checkAt; stall > l.server.cfg.TTL/8 {
 		// The agent was paused, so a renewal or a release may be waiting to be read.
 		l.extend(min(stall, l.shortTTL()))
 	}
-	reason := client.ReasonTTL
-	if l.seesCaller() && !l.callerAlive() {
+	switch {
+	case l.seesCaller() && !l.callerAlive():
 		reason = client.ReasonExited
-	} else if now < l.terms.Expires {
-		return ""
+	case now >= l.terms.Expires:
+		reason = client.ReasonTTL
+	case l.calls > 0: // The caller's exit would end its call.
+		return "", 0
+	default:
+		return "", l.terms.Caller.PID
 	}
-	if l.commandRuns() {
-		return ""
+	if pid, running := l.commandProcess(); running {
+		return "", pid
 	}
 	// If a caller stops renewing, the guard process of its command kills the command. The work was
 	// then aborted, so the lease counts as lost.
@@ -162,7 +236,7 @@ func (l *lease) expire() client.Reason {
 		gaveUp = unrenewed > 0
 	}
 	if !l.unlock(reason, gaveUp) {
-		return ""
+		return "", 0
 	}
-	return reason
+	return reason, 0
 }

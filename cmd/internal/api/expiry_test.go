@@ -1,6 +1,8 @@
 package api
 
 import (
+	"context"
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -25,23 +27,75 @@ func TestLeaseLastsWhileAnyProcessOfItsCommandRuns(t *testing.T) {
 					if restart {
 						s.restart()
 					}
-					sleep(5 * testTTL)
+					sleep(5*testTTL + 7*time.Millisecond) // No timer is due at this time.
 					s.wantHeld(true, "while the last process runs")
 					s.processes.kill(test.last)
-					sleep(processCheckInterval)
-					s.wantHeld(false, "after the last process has exited")
+					sleep(0)
+					s.wantHeld(false, "as soon as the last process has exited")
 				})
 			})
 		}
 	}
 }
 
-func TestLeaseOfExitedProcessesEndsBeforeItsTTL(t *testing.T) {
-	atSite(t, 3, false, func(_ *testing.T, s *site) {
+// The agent waits for the exits, so it needs neither time nor frequent checks to notice them.
+func TestLeaseEndsAtTheExitOfItsLastProcess(t *testing.T) {
+	for _, order := range [][]int{{callerPID, groupPID, guardPID}, {callerPID, guardPID, groupPID}, {groupPID, guardPID, callerPID}} {
+		atSite(t, 3, false, func(t *testing.T, s *site) {
+			lease := s.supervised()
+			for _, pid := range order {
+				sleep(nextCallTime)
+				checks := s.processes.checks.Load()
+				sleep(recheckInterval * 2 / 3)
+				if more := s.processes.checks.Load() - checks; more > 4 {
+					t.Errorf("exits in the order %v: %d checks while no process exited, want at most 4", order, more)
+				}
+				s.wantHeld(true, "while a process runs")
+				s.processes.kill(pid)
+			}
+			sleep(0)
+			s.want("409 not_held exited", "x/renew", lease.body())
+		})
+	}
+}
+
+func TestKilledCallerEndsItsLeaseDuringAWatch(t *testing.T) {
+	atSite(t, 3, false, func(t *testing.T, s *site) {
 		lease := s.supervised()
+		connected, disconnect := context.WithCancel(t.Context())
+		inBackground(func() *reply { return s.call(connected, "x/watch", lease.with(`"wait_ms":60000`)) })
+		sleep(testTTL / 7)
 		s.processes.kill(callerPID, guardPID, groupPID)
-		sleep(processCheckInterval)
-		s.want("409 not_held exited", "x/renew", lease.body())
+		disconnect()
+		sleep(5 * time.Millisecond)
+		s.wantHeld(false, "5 ms after the exit")
+	})
+}
+
+func TestAgentPollsIfItCannotWaitForAnExit(t *testing.T) {
+	for name, err := range map[string]error{"an old kernel": errors.ErrUnsupported, "a zombie that seems to run": nil} {
+		t.Run(name, func(t *testing.T) {
+			atSite(t, 3, false, func(_ *testing.T, s *site) {
+				s.processes.awaitExit = func() error { return err }
+				s.supervised()
+				sleep(testTTL / 7) // A busy loop would stop virtual time.
+				s.wantHeld(true, "while the processes run")
+				s.processes.kill(callerPID, guardPID, groupPID)
+				sleep(blindCheckInterval)
+				s.wantHeld(false, "after the processes have exited")
+			})
+		})
+	}
+}
+
+func TestProcessThatLeavesTheGroupStopsKeepingTheLease(t *testing.T) {
+	atSite(t, 3, false, func(_ *testing.T, s *site) {
+		s.supervised()
+		s.processes.kill(callerPID, guardPID)
+		sleep(2 * testTTL)
+		s.processes.starts.Delete(groupPID)
+		sleep(recheckInterval)
+		s.wantHeld(false, "after the group has become empty")
 	})
 }
 

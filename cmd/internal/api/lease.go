@@ -40,8 +40,9 @@ type lease struct {
 	reported      bool        // A response has told the caller that it holds the lock.
 	fetchingToken bool
 
-	checkTimer *time.Timer   // It calls check.
-	checkAt    time.Duration // The time at which checkTimer is due.
+	checkTimer    *time.Timer        // It calls check.
+	checkAt       time.Duration      // The time at which checkTimer is due.
+	stopExitWatch context.CancelFunc // It ends the wait for the exit of a process, or is nil.
 }
 
 // terms is the part of a lease that is saved for the next agent process during a restart. That
@@ -207,9 +208,7 @@ func (l *lease) end(response *client.Error) {
 	}
 	l.ended = response
 	l.stopWaiting()
-	if l.checkTimer != nil {
-		l.checkTimer.Stop()
-	}
+	l.cancelCheck()
 	// Decide whether later calls with the same secret learn why the lease ended. If the caller
 	// never learned that it held the lock, the request is forgotten, so that a retry starts afresh.
 	// A released request is remembered, so that a delayed duplicate does not acquire the lock

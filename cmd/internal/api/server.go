@@ -82,6 +82,8 @@ type Server struct {
 	watches  *watchTable
 	liveness liveness
 
+	exitWatches atomic.Int64 // The number of leases that wait for the exit of a process.
+
 	stop    atomic.Pointer[stopMode] // It is nil until the server begins to stop.
 	closing chan struct{}            // Closed when the server begins to stop.
 }

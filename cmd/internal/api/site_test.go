@@ -205,12 +205,19 @@ const (
 
 // fakeProcesses is a process table. Each start time equals the process ID, until a test changes it.
 // The orphan is a child of the caller that has left the command's group.
-type fakeProcesses struct{ starts sync.Map }
+type fakeProcesses struct {
+	starts sync.Map
+	exits  map[int]chan struct{}
+	checks atomic.Int64 // The number of calls of Alive.
+	// If this is set, AwaitExit returns its result at once.
+	awaitExit func() error
+}
 
 func newFakeProcesses() *fakeProcesses {
-	p := &fakeProcesses{}
+	p := &fakeProcesses{exits: make(map[int]chan struct{})}
 	for _, pid := range []int{initPID, callerPID, guardPID, groupPID, orphanPID} {
 		p.starts.Store(pid, uint64(pid))
+		p.exits[pid] = make(chan struct{})
 	}
 	return p
 }
@@ -221,13 +228,32 @@ func (p *fakeProcesses) StartTime(pid int) uint64 {
 	return ticks
 }
 
-func (p *fakeProcesses) Alive(pid int, start uint64) bool      { return p.StartTime(pid) == start }
-func (p *fakeProcesses) GroupAlive(pid int, start uint64) bool { return p.Alive(pid, start) }
-func (p *fakeProcesses) HasChild(int) bool                     { return p.StartTime(orphanPID) != 0 }
+func (p *fakeProcesses) Alive(pid int, start uint64) bool {
+	p.checks.Add(1)
+	return p.StartTime(pid) == start
+}
+
+func (p *fakeProcesses) GroupMember(pid int, start uint64) (int, bool) {
+	return pid, p.Alive(pid, start)
+}
+func (p *fakeProcesses) Child(int) (int, bool) { return orphanPID, p.StartTime(orphanPID) != 0 }
+
+func (p *fakeProcesses) AwaitExit(ctx context.Context, pid int) error {
+	if p.awaitExit != nil {
+		return p.awaitExit()
+	}
+	select {
+	case <-p.exits[pid]:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
 
 func (p *fakeProcesses) kill(pids ...int) {
 	for _, pid := range pids {
 		p.starts.Delete(pid)
+		close(p.exits[pid])
 	}
 }
 

@@ -71,19 +71,27 @@ func runGuard(args []string, stderr io.Writer) int {
 		g.deadman = d
 	}
 	g.report(message{kind: reportStarted, value: uint64(g.child.pid), extra: g.child.start})
+	g.flush()
+	g.catchSignals() // This takes a millisecond, during which the supervisor registers the command.
 	g.loop()
 	return 0
 }
 
-// setUp makes this process a subreaper that only SIGKILL can terminate.
+// setUp prepares the descriptors, and makes this process a subreaper.
 func (g *guard) setUp() error {
 	unix.CloseOnExec(g.Control)
 	unix.CloseOnExec(g.Events)
 	if err := errors.Join(unix.SetNonblock(g.Control, true), unix.SetNonblock(g.Events, true), becomeSubreaper()); err != nil {
 		return err
 	}
-	// The signals are caught rather than ignored, because the command would inherit an ignored
-	// signal. For the same reason, signals that are already ignored, as with nohup, stay ignored.
+	// With a different name, the guard survives "killall dmutex" and can terminate the command.
+	_ = os.WriteFile("/proc/self/comm", []byte("dmutex-guard"), 0)
+	return nil
+}
+
+// catchSignals ensures that only SIGKILL can terminate this process. It must return before the
+// command executes. Signals that are already ignored, as with nohup, stay ignored.
+func (g *guard) catchSignals() {
 	for _, sig := range []os.Signal{
 		unix.SIGHUP, unix.SIGINT, unix.SIGQUIT, unix.SIGTERM, unix.SIGUSR1, unix.SIGUSR2, unix.SIGALRM, unix.SIGPIPE,
 		unix.SIGTSTP, unix.SIGTTIN, unix.SIGTTOU, unix.SIGVTALRM, unix.SIGIO, unix.SIGPWR, unix.SIGXCPU,
@@ -93,9 +101,6 @@ func (g *guard) setUp() error {
 			signal.Notify(g.signals, sig)
 		}
 	}
-	// With a different name, the guard survives "killall dmutex" and can terminate the command.
-	_ = os.WriteFile("/proc/self/comm", []byte("dmutex-guard"), 0)
-	return nil
 }
 
 // loop handles orders, signals and the lease's deadline until the guard process can exit.

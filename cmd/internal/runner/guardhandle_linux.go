@@ -60,10 +60,7 @@ func startGuard(cfg *Config) (*guardHandle, error) {
 
 // peerClosed reports whether the agent has closed any of the connections.
 func peerClosed(connections []int) bool {
-	return slices.ContainsFunc(connections, func(fd int) bool {
-		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: unix.POLLRDHUP}}, 0)
-		return err == nil && n > 0
-	})
+	return slices.ContainsFunc(connections, func(fd int) bool { return hasEvent(fd, unix.POLLRDHUP) })
 }
 
 // duplicate returns a new descriptor of the connection, or none if it is not a socket.
@@ -102,7 +99,7 @@ func (g *guardHandle) awaitStart() error {
 	case <-time.After(patience):
 		err = fmt.Errorf("it did not begin within %v", patience)
 	}
-	g.dismiss()
+	g.dismiss()()
 	return fmt.Errorf("cannot start the command: %w", err)
 }
 
@@ -158,13 +155,15 @@ func (g *guardHandle) suspend(connections []int) {
 }
 
 // dismiss makes the guard process exit, and leaves the command's remaining processes running. It
-// must be called exactly once.
-func (g *guardHandle) dismiss() {
+// must be called exactly once. The returned function waits for the exit.
+func (g *guardHandle) dismiss() (wait func()) {
 	const patience = time.Second
 	g.send(orderExit, 0)
 	closeAll(g.control)
-	if !async.Wait(patience, g.gone) { // The guard process is probably stopped, so do not wait for it.
-		_ = unix.Kill(g.group.Guard, unix.SIGKILL)
+	return func() {
+		if !async.Wait(patience, g.gone) { // The guard process is probably stopped, so do not wait for it.
+			_ = unix.Kill(g.group.Guard, unix.SIGKILL)
+		}
 	}
 }
 

@@ -23,7 +23,7 @@ func TestChildIsNotOverlookedWithoutFileDescriptors(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit)
-	if !(Processes{}).HasChild(os.Getpid()) {
-		t.Error("HasChild returned false, want true")
+	if _, running := (Processes{}).Child(os.Getpid()); !running {
+		t.Error("Child returned false, want true")
 	}
 }

@@ -2,6 +2,8 @@ package runner
 
 import (
 	"bytes"
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -34,39 +36,84 @@ func (Processes) Alive(pid int, start uint64) bool {
 	return s.start == start && s.running()
 }
 
-// GroupAlive reports whether any process in the group is running. Zombies are not. leaderStart is
-// the start time of the group's leader.
-func (Processes) GroupAlive(group int, leaderStart uint64) bool {
+// GroupMember reports whether any process in the group is running, and returns one of them. Zombies
+// are not running. leaderStart is the start time of the group's leader. The process ID is -1 if the
+// group may have a member that this process cannot see.
+func (Processes) GroupMember(group int, leaderStart uint64) (pid int, running bool) {
 	if errors.Is(unix.Kill(-group, 0), unix.ESRCH) {
-		return false
+		return 0, false
 	}
 	if s, err := readStat(group); err == nil {
 		if s.start != leaderStart {
 			// The ID has been reused, which the kernel does not allow while the group exists.
-			return false
+			return 0, false
 		}
 		if s.pgrp == group && s.running() {
-			return true
+			return group, true
 		}
 	}
-	seen, alive := false, false
-	complete := scanProcesses(func(s procStat) {
-		if s.pgrp == group {
-			seen = true
-			alive = alive || s.running()
-		}
+	seen := false
+	pid, running = findRunning(func(s procStat) bool {
+		seen = seen || s.pgrp == group
+		return s.pgrp == group
 	})
-	// If the scan saw no member although the kernel knows the group, the members are hidden from
-	// this user.
-	return alive || !complete || !seen
+	// If the scan saw no member although the kernel still knows the group, the members are hidden
+	// from this user.
+	if !seen && !errors.Is(unix.Kill(-group, 0), unix.ESRCH) {
+		return -1, true
+	}
+	return pid, running
 }
 
-// HasChild reports whether any child of process pid still runs. Zombies do not. It also returns
-// true if this process lacks the resources to find out.
-func (Processes) HasChild(pid int) bool {
-	found := false
-	complete := scanProcesses(func(s procStat) { found = found || s.ppid == pid && s.running() })
-	return found || !complete
+// Child reports whether any child of a process is running, and returns one of them. Zombies are not
+// running. It returns -1 and true if this process lacks the resources to find out.
+func (Processes) Child(parent int) (pid int, running bool) {
+	return findRunning(func(s procStat) bool { return s.ppid == parent })
+}
+
+// findRunning returns a running process that matches. It returns -1 and true if it may have missed
+// one.
+func findRunning(matches func(procStat) bool) (pid int, found bool) {
+	complete := scanProcesses(func(s procStat) {
+		if matches(s) && s.running() {
+			pid = s.pid
+		}
+	})
+	if pid == 0 && !complete {
+		pid = -1
+	}
+	return pid, pid != 0
+}
+
+// AwaitExit blocks until a process has exited or ctx is done. It returns nil only if the process
+// has exited. It uses one file descriptor. It fails at once before Linux 5.3, and in a sandbox that
+// forbids pidfd_open.
+func (Processes) AwaitExit(ctx context.Context, pid int) error {
+	fd, err := unix.PidfdOpen(pid, 0)
+	if errors.Is(err, unix.ESRCH) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	err = unix.SetNonblock(fd, true) // Package os then waits for the descriptor without a thread.
+	file := os.NewFile(uintptr(fd), "pidfd")
+	defer func() { _ = file.Close() }()
+	conn, connErr := file.SyscallConn()
+	if err := cmp.Or(err, connErr); err != nil {
+		return err
+	}
+	defer context.AfterFunc(ctx, func() { _ = file.Close() })()
+	return conn.Read(func(fd uintptr) bool { return hasEvent(int(fd), unix.POLLIN) })
+}
+
+// hasEvent reports whether poll reports the event for a descriptor now.
+func hasEvent(fd int, event int16) bool {
+	for {
+		n, err := unix.Poll([]unix.PollFd{{Fd: int32(fd), Events: event}}, 0)
+		if !errors.Is(err, unix.EINTR) {
+			return err == nil && n > 0
+		}
+	}
 }
 
 // procStat is the part of /proc/PID/stat that is used here.

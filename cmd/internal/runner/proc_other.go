@@ -2,6 +2,11 @@
 
 package runner
 
+import (
+	"context"
+	"errors"
+)
+
 // Processes cannot observe processes on this system, so a lease lasts only while it is renewed.
 type Processes struct{}
 
@@ -11,8 +16,11 @@ func (Processes) StartTime(int) uint64 { return 0 }
 // Alive returns false.
 func (Processes) Alive(int, uint64) bool { return false }
 
-// GroupAlive returns false.
-func (Processes) GroupAlive(int, uint64) bool { return false }
+// GroupMember returns false.
+func (Processes) GroupMember(int, uint64) (pid int, running bool) { return 0, false }
 
-// HasChild returns false.
-func (Processes) HasChild(int) bool { return false }
+// Child returns false.
+func (Processes) Child(int) (pid int, running bool) { return 0, false }
+
+// AwaitExit returns [errors.ErrUnsupported].
+func (Processes) AwaitExit(context.Context, int) error { return errors.ErrUnsupported }

@@ -59,7 +59,6 @@ func Run(cfg *Config) (Result, error) {
 	if err != nil {
 		return Result{}, err
 	}
-	defer s.guard.dismiss()
 	catchJobControl(cfg.Signals)
 	s.terminal = controllingTerminal(cfg.Stdin)
 	if s.terminal != nil && s.terminal.input && !sharesJob() {
@@ -68,6 +67,7 @@ func Run(cfg *Config) (Result, error) {
 	defer s.terminal.take(s.guard.group.ID)
 	s.register()
 	s.loop()
+	defer s.guard.dismiss()()
 	s.result.stopSignals(cfg.Signals)
 	if s.failure == nil && s.schedule.ending && !s.cleaningUp {
 		s.result.Lost, s.result.Overdue = !s.overdue, s.overdue

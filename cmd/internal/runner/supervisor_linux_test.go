@@ -1,6 +1,8 @@
 package runner
 
 import (
+	"context"
+	"errors"
 	"io"
 	"os"
 	"os/exec"
@@ -137,8 +139,8 @@ func TestGrandchildIsWaitedForWhenTheLockIsLost(t *testing.T) {
 		deadline := Now() + time.Second
 		s.setDeadline(deadline)
 		o := s.want(0, true)
-		if (Processes{}).GroupAlive(g.ID, g.LeaderStart) || o.at < deadline-400*time.Millisecond || o.at >= deadline {
-			t.Errorf("result %v before the deadline, group alive: %v", deadline-o.at, Processes{}.GroupAlive(g.ID, g.LeaderStart))
+		if groupRuns(g.ID, g.LeaderStart) || o.at < deadline-400*time.Millisecond || o.at >= deadline {
+			t.Errorf("result %v before the deadline, group alive: %v", deadline-o.at, groupRuns(g.ID, g.LeaderStart))
 		}
 	})
 }
@@ -331,6 +333,63 @@ func TestHelpersRefuseDirectCalls(t *testing.T) {
 	}
 }
 
+func groupRuns(group int, leaderStart uint64) bool {
+	_, running := Processes{}.GroupMember(group, leaderStart)
+	return running
+}
+
+func TestAwaitExit(t *testing.T) {
+	cmd := exec.Command("sleep", "60")
+	if err := cmd.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _, _ = cmd.Process.Kill(), cmd.Wait() }()
+	await := func(timeout time.Duration) error {
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
+		defer cancel()
+		return Processes{}.AwaitExit(ctx, cmd.Process.Pid)
+	}
+	switch err := await(10 * time.Millisecond); {
+	case errors.Is(err, unix.ENOSYS), errors.Is(err, unix.EPERM):
+		t.Skip("pidfd_open is not available here")
+	case err == nil:
+		t.Error("AwaitExit returned nil while the process runs")
+	}
+	time.AfterFunc(10*time.Millisecond, func() { _ = cmd.Process.Kill() })
+	if err := await(patience); err != nil || runs(cmd.Process.Pid) {
+		t.Errorf("a process that is killed: %v, running: %v", err, runs(cmd.Process.Pid))
+	}
+	if err := await(patience); err != nil {
+		t.Errorf("a zombie: %v", err)
+	}
+	_ = cmd.Wait()
+	if err := await(patience); err != nil {
+		t.Errorf("a reaped process: %v", err)
+	}
+}
+
+// Go raises the limit for itself, but a command that calls select needs the original one.
+func TestCommandInheritsTheLimitOfOpenFiles(t *testing.T) {
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		limited := []string{"sh", "-c", `ulimit -Sn 100; exec "$@"`, "sh"}
+		start(t, subjectOptions{prefix: limited}, "sh", "-c", "ulimit -Sn").wantLine("100")
+	})
+}
+
+// The gate is a copy of the guard. It must not keep the guard's signal handlers, which need the Go
+// runtime.
+func TestGateHasNoSignalHandlers(t *testing.T) {
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		g := start(t, subjectOptions{manual: true}, "true").group()
+		poll.Until(t, patience, "the gate waits without handlers", func() bool {
+			text, _ := os.ReadFile("/proc/" + strconv.Itoa(g.ID) + "/status")
+			return strings.Contains(string(text), "SigCgt:\t0000000000000000")
+		})
+	})
+}
+
 func TestZombiesAreDead(t *testing.T) {
 	cmd := exec.Command("sh", "-c", "read x")
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
@@ -344,10 +403,10 @@ func TestZombiesAreDead(t *testing.T) {
 	pid := cmd.Process.Pid
 	var p Processes
 	begun := p.StartTime(pid)
-	if begun == 0 || !p.Alive(pid, begun) || !p.GroupAlive(pid, begun) {
-		t.Errorf("a process that runs: start %d, alive %v, group alive %v", begun, p.Alive(pid, begun), p.GroupAlive(pid, begun))
+	if begun == 0 || !p.Alive(pid, begun) || !groupRuns(pid, begun) {
+		t.Errorf("a process that runs: start %d, alive %v, group alive %v", begun, p.Alive(pid, begun), groupRuns(pid, begun))
 	}
-	if p.Alive(pid, begun+1) || p.GroupAlive(pid, begun+1) {
+	if p.Alive(pid, begun+1) || groupRuns(pid, begun+1) {
 		t.Error("a process with another start time counts as the same one")
 	}
 	_ = in.Close()
@@ -355,12 +414,12 @@ func TestZombiesAreDead(t *testing.T) {
 	if err := unix.Kill(-pid, 0); err != nil {
 		t.Errorf("a zombie's group cannot be signaled: %v; this test proves nothing", err)
 	}
-	if p.Alive(pid, begun) || p.GroupAlive(pid, begun) {
-		t.Errorf("a zombie: alive %v, group alive %v", p.Alive(pid, begun), p.GroupAlive(pid, begun))
+	if p.Alive(pid, begun) || groupRuns(pid, begun) {
+		t.Errorf("a zombie: alive %v, group alive %v", p.Alive(pid, begun), groupRuns(pid, begun))
 	}
 	_ = cmd.Wait()
-	if p.Alive(pid, begun) || p.GroupAlive(pid, begun) {
-		t.Errorf("a reaped process: alive %v, group alive %v", p.Alive(pid, begun), p.GroupAlive(pid, begun))
+	if p.Alive(pid, begun) || groupRuns(pid, begun) {
+		t.Errorf("a reaped process: alive %v, group alive %v", p.Alive(pid, begun), groupRuns(pid, begun))
 	}
 }
 
@@ -376,11 +435,11 @@ func TestGroupOutlivesItsLeader(t *testing.T) {
 		t.Fatal(err)
 	}
 	group := cmd.Process.Pid
-	if !(Processes{}).GroupAlive(group, 1) {
+	if !groupRuns(group, 1) {
 		t.Error("the group is dead while a member runs")
 	}
 	if err := syscall.Kill(child, syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	poll.Until(t, patience, "the group is dead", func() bool { return !Processes{}.GroupAlive(group, 1) })
+	poll.Until(t, patience, "the group is dead", func() bool { return !groupRuns(group, 1) })
 }

@@ -158,10 +158,11 @@ func serveUntil(t testing.TB, node *fakeNode, token string) (url string, stop fu
 // nobody is a machine without callers.
 type nobody struct{}
 
-func (nobody) Alive(int, uint64) bool      { return false }
-func (nobody) StartTime(int) uint64        { return 0 }
-func (nobody) GroupAlive(int, uint64) bool { return false }
-func (nobody) HasChild(int) bool           { return false }
+func (nobody) Alive(int, uint64) bool               { return false }
+func (nobody) StartTime(int) uint64                 { return 0 }
+func (nobody) GroupMember(int, uint64) (int, bool)  { return 0, false }
+func (nobody) AwaitExit(context.Context, int) error { return nil }
+func (nobody) Child(int) (int, bool)                { return 0, false }
 
 // cluster returns a node with n members and locks of every kind. With at least seven members, they
 // are in every possible state.
