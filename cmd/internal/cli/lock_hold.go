@@ -18,18 +18,17 @@ import (
 	"github.com/treequorum/dmutex/transport/async"
 )
 
-// runCommand runs the command under the leases, and then releases them.
-func (r *lockRun) runCommand(ctx context.Context, leases *leaseSet, signals chan os.Signal) error {
-	began, limit := time.Now(), time.Duration(0)
+// runCommand completes the command's configuration with the leases, runs the command, and then
+// releases the leases.
+func (r *lockRun) runCommand(ctx context.Context, leases *leaseSet, command *runner.Config) error {
+	began := time.Now()
 	if r.opts.maxHold > 0 {
-		limit = runner.Now() + r.opts.maxHold
+		command.Limit = runner.Now() + r.opts.maxHold
 	}
-	result, err := runner.Run(&runner.Config{
-		Path: r.program, Args: r.opts.command, Env: environment(leases), Stdin: r.files.in, Stdout: r.files.out, Stderr: r.files.err,
-		Lease: leases, Grace: leases.grace, Limit: limit, Tick: leases.ttl() / 16, Signals: signals,
-		Register: func(g runner.Group) error { return leases.register(ctx, g) },
-		Monitor:  func() ([]net.Conn, error) { return leases.monitor(ctx) },
-	})
+	command.Env, command.Lease, command.Grace, command.Tick = environment(leases), leases, leases.grace, leases.ttl()/16
+	command.Register = func(g runner.Group) error { return leases.register(ctx, g) }
+	command.Monitor = func() ([]net.Conn, error) { return leases.monitor(ctx) }
+	result, err := runner.Run(command)
 	switch {
 	case result.NotStarted && (result.Lost || errors.Is(err, client.ErrLost)):
 		if result.Interrupt != nil {

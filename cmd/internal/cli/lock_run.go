@@ -55,6 +55,10 @@ func runLock(ctx context.Context, opts *lockOptions, files lockFiles) error {
 
 // attempt acquires each lock once, and works under the leases.
 func (r *lockRun) attempt(ctx context.Context) error {
+	command := &runner.Config{Path: r.program, Args: r.opts.command, Stdin: r.files.in, Stdout: r.files.out, Stderr: r.files.err}
+	if r.program != "" {
+		defer runner.Prepare(command)()
+	}
 	signals, stop := runner.Signals()
 	defer stop()
 	leases := newLeaseSet(r)
@@ -70,7 +74,8 @@ func (r *lockRun) attempt(ctx context.Context) error {
 	case r.program == "":
 		return r.holdUntilEOF(ctx, leases, signals)
 	}
-	return r.runCommand(ctx, leases, signals)
+	command.Signals = signals
+	return r.runCommand(ctx, leases, command)
 }
 
 // cancelOnSignal returns a context that is canceled when a signal arrives. The function stop ends

@@ -30,6 +30,9 @@ func TestMain(m *testing.M) {
 	if os.Getenv(fleet.ProgramVariable) != "" {
 		os.Exit(Main())
 	}
+	if status, is := runner.Helper(os.Args[1:], os.Stderr); is { // A test has called execute in its own process.
+		os.Exit(status)
+	}
 	for _, entry := range os.Environ() { // These variables would configure agents and commands.
 		if name, _, _ := strings.Cut(entry, "="); strings.HasPrefix(name, agent.EnvPrefix) {
 			_ = os.Unsetenv(name)

@@ -21,14 +21,14 @@ type child struct {
 // startChild creates the command's process in a new process group. The process waits on a pipe,
 // called the gate, and executes the command only after open is called. It inherits the standard
 // streams of this process.
-func startChild(path string, argv []string) (*child, error) {
+func startChild(path string, argv, env []string) (*child, error) {
 	var pipe [2]int
 	if err := unix.Pipe2(pipe[:], unix.O_CLOEXEC); err != nil {
 		return nil, err
 	}
 	c := &child{gate: pipe[1], events: make(chan message, 2)}
 	started := make(chan error)
-	go c.run(pipe[0], path, argv, started)
+	go c.run(pipe[0], path, argv, env, started)
 	err := <-started
 	closeAll(pipe[0])
 	if err != nil {
@@ -40,10 +40,10 @@ func startChild(path string, argv []string) (*child, error) {
 
 // run forks and then waits for the command. It stays on one thread, because the kernel sends the
 // parent-death signal when the thread that forked exits.
-func (c *child) run(gate int, path string, argv []string, started chan<- error) {
+func (c *child) run(gate int, path string, argv, env []string, started chan<- error) {
 	runtime.LockOSThread()
 	defer close(c.events)
-	pid, err := startGate(gate, path, argv)
+	pid, err := startGate(gate, path, argv, env)
 	if err != nil {
 		started <- err
 		return

@@ -8,6 +8,9 @@
 // leader of a new process group. The guard also has its own process group, so neither the terminal
 // nor a signal to the job reaches it.
 //
+// The guard is a large program, so [Prepare] starts it while the supervisor still waits for the
+// lock.
+//
 // On other systems there is no guard, and only the command itself is terminated.
 //
 // # Terminating the command

@@ -34,10 +34,10 @@ type gate struct {
 // startGate creates a process in a new process group, which executes a command as soon as it can
 // read a byte from pipe. The process is killed when the calling thread exits, so the caller must be
 // locked to its thread.
-func startGate(pipe int, path string, argv []string) (pid int, err error) {
+func startGate(pipe int, path string, argv, env []string) (pid int, err error) {
 	g := &gate{pipe: uintptr(pipe), parent: uintptr(os.Getpid()), blocked: ^uint64(0)}
 	var errs [5]error
-	g.env, errs[0] = syscall.SlicePtrFromStrings(os.Environ())
+	g.env, errs[0] = syscall.SlicePtrFromStrings(env)
 	g.programs[0].path, errs[1] = syscall.BytePtrFromString(path)
 	g.programs[0].argv, errs[2] = syscall.SlicePtrFromStrings(argv)
 	g.programs[1].path, errs[3] = syscall.BytePtrFromString(selfPath)

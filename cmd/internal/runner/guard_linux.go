@@ -6,26 +6,36 @@ import (
 	"io"
 	"os"
 	"os/signal"
+	"strings"
 	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
 )
 
-// guardConfig is the first argument of the guard process, the command's parent, encoded as JSON.
-// The command's path and argv follow it.
-type guardConfig struct {
-	// The descriptors for receiving orders from, and sending reports to, the process that called
-	// Run.
-	Control, Events              int
+// guardFiles is the first argument of the guard process, the command's parent, encoded as JSON. The
+// command's path and argv follow it. The fields are descriptors that connect the guard with the
+// process that called Run.
+type guardFiles struct {
+	Terms   int // The guard reads its guardTerms from this pipe.
+	Control int // The guard receives orders on this socket.
+	Events  int // The guard sends reports to this pipe.
+}
+
+// guardTerms is what the guard learns only when the lock is held, encoded as JSON.
+type guardTerms struct {
 	Grace, Limit, Tick, Deadline time.Duration
+	// Env holds the command's variables, separated by zero bytes. JSON would alter a string that is
+	// not UTF-8.
+	Env []byte
 }
 
 // guard is the helper process that is the parent of the command. It terminates the command when the
 // lease's deadline approaches on its own clock, or when the supervisor (the process that called
 // Run) dies.
 type guard struct {
-	guardConfig
+	guardFiles
+	guardTerms
 
 	child     *child
 	deadman   *deadman       // It is nil if the kernel does not provide one.
@@ -50,13 +60,14 @@ type guard struct {
 // command have exited.
 func runGuard(args []string, stderr io.Writer) int {
 	g := &guard{relay: newRelay(), signals: make(chan os.Signal, 16)}
-	if len(args) < 3 || json.Unmarshal([]byte(args[0]), &g.guardConfig) != nil {
+	if len(args) < 3 || json.Unmarshal([]byte(args[0]), &g.guardFiles) != nil {
 		return refuseDirectCall(stderr)
 	}
-	g.schedule = schedule{grace: g.Grace, limit: g.Limit}
 	err := g.setUp()
 	if err == nil {
-		g.child, err = startChild(args[1], args[2:])
+		g.schedule = schedule{grace: g.Grace, limit: g.Limit}
+		env := strings.FieldsFunc(string(g.Env), func(r rune) bool { return r == 0 })
+		g.child, err = startChild(args[1], args[2:], env)
 	}
 	if err != nil {
 		var errno syscall.Errno
@@ -77,7 +88,8 @@ func runGuard(args []string, stderr io.Writer) int {
 	return 0
 }
 
-// setUp prepares the descriptors, and makes this process a subreaper.
+// setUp makes this process a subreaper, and then waits for its terms. It fails if the supervisor
+// exits without sending them.
 func (g *guard) setUp() error {
 	unix.CloseOnExec(g.Control)
 	unix.CloseOnExec(g.Events)
@@ -86,7 +98,9 @@ func (g *guard) setUp() error {
 	}
 	// With a different name, the guard survives "killall dmutex" and can terminate the command.
 	_ = os.WriteFile("/proc/self/comm", []byte("dmutex-guard"), 0)
-	return nil
+	terms := os.NewFile(uintptr(g.Terms), "terms")
+	defer func() { _ = terms.Close() }()
+	return json.NewDecoder(terms).Decode(&g.guardTerms)
 }
 
 // catchSignals ensures that only SIGKILL can terminate this process. It must return before the

@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"slices"
+	"strings"
 	"syscall"
 	"time"
 
@@ -19,43 +20,68 @@ import (
 // guardHandle lets the process that called Run control the guard, the helper process that is the
 // command's parent.
 type guardHandle struct {
-	group   Group
-	control int
-	events  chan message  // It is closed when the guard has exited.
-	gone    chan struct{} // It is closed when the guard has been reaped.
+	group  Group
+	files  guardFiles
+	events chan message  // It is closed when the guard has exited.
+	gone   chan struct{} // It is closed when the guard has been reaped.
 }
 
-// startGuard starts the guard, the helper process that becomes the command's parent. The command
-// does not execute until the guard receives orderOpen.
+// startGuard returns a guard whose child waits for orderOpen in order to execute the command.
 func startGuard(cfg *Config) (*guardHandle, error) {
-	control, events, err := pipes()
+	if g := cfg.standby.take(); g != nil && g.start(cfg) == nil {
+		return g, nil
+	}
+	g, err := spawnGuard(cfg) // The prepared guard is missing, or was killed while it waited.
+	if err != nil {
+		return nil, err
+	}
+	return g, g.start(cfg)
+}
+
+// spawnGuard starts the guard, the helper process that becomes the command's parent. The guard does
+// nothing until start is called. The caller must call either start or discard.
+func spawnGuard(cfg *Config) (*guardHandle, error) {
+	ours, theirs, err := channels()
 	if err != nil {
 		return nil, fmt.Errorf("cannot make a pipe for the command: %w", err)
 	}
-	// The guard process may be stopped, and a write to it must not block this process.
-	err = errors.Join(unix.SetNonblock(control[1], true), unix.SetNonblock(events[0], true))
-	if err == nil {
-		var pid int
-		passed := []int{control[0], events[1]}
-		text, _ := json.Marshal(guardConfig{ // Plain fields cannot fail to encode.
-			Control: passed[0], Events: passed[1],
-			Grace: cfg.Grace, Limit: cfg.Limit, Tick: cfg.Tick, Deadline: cfg.Lease.Deadline(),
-		})
-		pid, err = spawn(append([]string{guardArgument, string(text), cfg.Path}, cfg.Args...), cfg.Env,
-			[3]uintptr{cfg.Stdin.Fd(), cfg.Stdout.Fd(), cfg.Stderr.Fd()}, passed)
-		closeAll(passed...)
-		if err == nil {
-			g := &guardHandle{
-				group:   Group{Guard: pid, GuardStart: Processes{}.StartTime(pid)},
-				control: control[1], events: make(chan message, 8), gone: make(chan struct{}),
-			}
-			go g.read(os.NewFile(uintptr(events[0]), "guard"))
-			go g.wait()
-			return g, g.awaitStart()
-		}
+	defer closeAll(theirs.all()...)
+	text, _ := json.Marshal(theirs) // Plain fields cannot fail to encode.
+	pid, err := spawn(append([]string{guardArgument, string(text), cfg.Path}, cfg.Args...),
+		[3]uintptr{cfg.Stdin.Fd(), cfg.Stdout.Fd(), cfg.Stderr.Fd()}, theirs.all())
+	if err != nil {
+		closeAll(ours.all()...)
+		return nil, fmt.Errorf("cannot start this program again to run the command: %w", err)
 	}
-	closeAll(control[1], events[0])
-	return nil, fmt.Errorf("cannot start this program again to run the command: %w", err)
+	return &guardHandle{
+		group: Group{Guard: pid, GuardStart: Processes{}.StartTime(pid)},
+		files: ours, events: make(chan message, 8), gone: make(chan struct{}),
+	}, nil
+}
+
+// discard kills and reaps a guard that has no command yet.
+func (g *guardHandle) discard() {
+	closeAll(g.files.all()...)
+	if process, err := os.FindProcess(g.group.Guard); err == nil {
+		_ = process.Kill()
+		_, _ = process.Wait()
+	}
+}
+
+// start sends the guard its terms, and waits until the command's process exists.
+func (g *guardHandle) start(cfg *Config) error {
+	terms := guardTerms{
+		Grace: cfg.Grace, Limit: cfg.Limit, Tick: cfg.Tick, Deadline: cfg.Lease.Deadline(), Env: []byte(strings.Join(cfg.Env, "\x00")),
+	}
+	go func() { // A large environment does not fit into the pipe.
+		pipe := os.NewFile(uintptr(g.files.Terms), "terms")
+		_ = json.NewEncoder(pipe).Encode(terms) // If the guard has died, awaitStart reports that.
+		_ = pipe.Close()
+	}()
+	g.wake()
+	go g.read(os.NewFile(uintptr(g.files.Events), "guard"))
+	go g.wait()
+	return g.awaitStart()
 }
 
 // peerClosed reports whether the agent has closed any of the connections.
@@ -143,13 +169,13 @@ func wake(pid int) {
 
 // send sends a message to the guard process, and reports whether the message was queued.
 func (g *guardHandle) send(kind messageKind, value time.Duration) bool {
-	return sendMessage(g.control, message{kind: kind, value: uint64(value)}) == nil
+	return sendMessage(g.files.Control, message{kind: kind, value: uint64(value)}) == nil
 }
 
 // suspend notifies the guard process that this process is about to be suspended. It passes on the
 // connections to the agent, which the guard watches meanwhile.
 func (g *guardHandle) suspend(connections []int) {
-	if len(connections) == 0 || unix.Sendmsg(g.control, message{kind: orderSuspend}.bytes(), unix.UnixRights(connections...), nil, 0) != nil {
+	if len(connections) == 0 || unix.Sendmsg(g.files.Control, message{kind: orderSuspend}.bytes(), unix.UnixRights(connections...), nil, 0) != nil {
 		g.send(orderSuspend, 0)
 	}
 }
@@ -159,7 +185,7 @@ func (g *guardHandle) suspend(connections []int) {
 func (g *guardHandle) dismiss() (wait func()) {
 	const patience = time.Second
 	g.send(orderExit, 0)
-	closeAll(g.control)
+	closeAll(g.files.Control)
 	return func() {
 		if !async.Wait(patience, g.gone) { // The guard process is probably stopped, so do not wait for it.
 			_ = unix.Kill(g.group.Guard, unix.SIGKILL)

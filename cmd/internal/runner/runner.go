@@ -74,6 +74,8 @@ type Config struct {
 	Register func(Group) error
 	// Signals delivers the signals to forward to the command. The channel must come from [Signals].
 	Signals chan os.Signal
+
+	standby standby // Prepare sets it.
 }
 
 // Result describes how the command ended.

@@ -1,6 +1,7 @@
 package runner
 
 import (
+	"cmp"
 	"os"
 	"syscall"
 
@@ -13,7 +14,7 @@ const selfPath = "/proc/self/exe"
 // spawn starts this program again in a new process group. The child inherits fds under their
 // current numbers, because fixed numbers could collide with descriptors that the command inherits
 // from our caller. The descriptors are close-on-exec again when spawn returns.
-func spawn(args, env []string, streams [3]uintptr, fds []int) (int, error) {
+func spawn(args []string, streams [3]uintptr, fds []int) (int, error) {
 	for _, fd := range fds {
 		if _, err := unix.FcntlInt(uintptr(fd), unix.F_SETFD, 0); err != nil {
 			return 0, err
@@ -21,21 +22,28 @@ func spawn(args, env []string, streams [3]uintptr, fds []int) (int, error) {
 		defer unix.CloseOnExec(fd)
 	}
 	return syscall.ForkExec(selfPath, append([]string{os.Args[0]}, args...), &syscall.ProcAttr{
-		Env: env, Files: streams[:], Sys: &syscall.SysProcAttr{Setpgid: true},
+		Env: os.Environ(), Files: streams[:], Sys: &syscall.SysProcAttr{Setpgid: true},
 	})
 }
 
-// pipes creates two close-on-exec channels for talking to a child process, and returns their ends.
-// The first is a socket pair, so that it can carry descriptors. The second is a pipe.
-func pipes() (first, second [2]int, err error) {
-	if first, err = unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0); err != nil {
-		return first, second, err
+// channels creates the close-on-exec channels between this process and the guard, and returns the
+// ends of each side. Control is a socket pair, so that it can carry descriptors.
+func channels() (ours, theirs guardFiles, err error) {
+	control, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		return ours, theirs, err
 	}
-	if err = unix.Pipe2(second[:], unix.O_CLOEXEC); err != nil {
-		closeAll(first[:]...)
+	terms, events := [2]int{-1, -1}, [2]int{-1, -1}
+	err = cmp.Or(unix.Pipe2(terms[:], unix.O_CLOEXEC), unix.Pipe2(events[:], unix.O_CLOEXEC))
+	ours, theirs = guardFiles{terms[1], control[1], events[0]}, guardFiles{terms[0], control[0], events[1]}
+	// The guard process may be stopped, and must not block this process then.
+	if err = cmp.Or(err, unix.SetNonblock(ours.Control, true), unix.SetNonblock(ours.Events, true)); err != nil {
+		closeAll(append(ours.all(), theirs.all()...)...)
 	}
-	return first, second, err
+	return ours, theirs, err
 }
+
+func (f guardFiles) all() []int { return []int{f.Terms, f.Control, f.Events} }
 
 func closeAll(fds ...int) {
 	for _, fd := range fds {

@@ -38,8 +38,8 @@ type supervisor struct {
 // command, it blocks until all of the command's processes have exited.
 //
 // Run changes the signal handling of this process, makes it a subreaper, and reaps all of its
-// children. The process must have no other children, and calls must not overlap. Run stops the
-// delivery of cfg.Signals.
+// children. The process must have no children except the one of [Prepare], and calls must not
+// overlap. Run stops the delivery of cfg.Signals.
 //
 // An error explains why the command was not run, or why it was killed although its lease was
 // healthy.

@@ -1,0 +1,9 @@
+//go:build !linux
+
+package runner
+
+// standby is empty, because this system has no guard process.
+type standby struct{}
+
+// Prepare does nothing on this system.
+func Prepare(*Config) (cancel func()) { return func() {} }
