@@ -61,8 +61,8 @@
 //
 // Every node knows the members, and arranges them in a binary tree. To acquire a lock, a node
 // requests grants from the members on one path from the root to a leaf. That takes one round trip
-// and O(log n) messages. A failed member is replaced by the paths below it. If no path is left, a
-// majority of the members grants the lock instead.
+// and O(log n) messages. A member that has failed or is far away is replaced by the paths below it.
+// If no path is left, a majority of the members grants the lock instead.
 //
 // # Guarantees
 //
@@ -85,6 +85,7 @@
 //
 // A lock cannot stop a process that was paused between checking its lease and writing to a
 // resource. Where that matters, let the resource check the fencing token from [Lease.Token].
+// With the option [WithToken], the token usually takes no round trip of its own.
 // Readers have no token, and the tokens of different slots of a semaphore are not comparable.
 //
 // # State directories and changing the members

@@ -166,7 +166,7 @@ func ExampleLease_Token() {
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 
-	m := n.Mutex("report")
+	m := n.Mutex("report", dmutex.WithToken()) // The token usually arrives with the grants.
 	var last uint64
 	for range 2 {
 		lease, _ := m.Lock(ctx)

@@ -175,14 +175,16 @@ func TestLongHoldDoesNotDependOnVotesUnderContention(t *testing.T) {
 	})
 }
 
-// A call that is canceled before that point leaves no state behind.
+// The node asks the majority together with its tree quorum. A call that is canceled between the two
+// leaves no state behind.
 func TestLongHoldReturnsOnceAMajorityHasGranted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 7).startAll()
+		w := newWorld(t, 7)
 		defer w.close()
-		m := w.node(1).Mutex("x", WithLongHold())
-		// This is enough for a tree quorum, but not for a majority.
-		ctx, cancel := context.WithTimeout(t.Context(), 2*oneWay+oneWay/2)
+		// Only the path n04, n02, n01 is near, which is a tree quorum but not a majority.
+		w.setDelays("n01", 3*oneWay, "n03", "n05", "n06", "n07")
+		m := w.startWithSameTree().node(1).Mutex("x", WithLongHold())
+		ctx, cancel := context.WithTimeout(t.Context(), 3*oneWay)
 		defer cancel()
 		if _, err := m.Lock(ctx); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("lock that ends between quorum and majority: %v, want the deadline's error", err)
@@ -191,8 +193,8 @@ func TestLongHoldReturnsOnceAMajorityHasGranted(t *testing.T) {
 		w.expectNoState()
 		begin := time.Now()
 		lease := mustLock(t, m)
-		if took := time.Since(begin); took != 4*oneWay {
-			t.Errorf("the long hold returned after %v, want two round trips of %v", took, 2*oneWay)
+		if took := time.Since(begin); took != 6*oneWay {
+			t.Errorf("the long hold returned after %v, want one round trip of %v", took, 6*oneWay)
 		}
 		mustUnlock(t, lease)
 	})

@@ -136,6 +136,14 @@ func (w *world) link(a, b string, up bool) {
 	w.net.SetCut(b, a, !up)
 }
 
+// setDelays sets the delay in both directions between a node and some others.
+func (w *world) setDelays(name string, delay time.Duration, others ...string) {
+	for _, other := range others {
+		w.net.Set(name, other, testbed.Link{Delay: delay})
+		w.net.Set(other, name, testbed.Link{Delay: delay})
+	}
+}
+
 // restart crashes a node, and starts it again without any state.
 func (w *world) restart(name string) *Node {
 	w.t.Helper()

@@ -4,14 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
@@ -236,6 +239,44 @@ func TestLockAllDoesNotDelayAnAgentThatDrains(t *testing.T) {
 		began := time.Now()
 		if s.stop(); time.Since(began) > testTTL {
 			t.Errorf("the agent stopped after %v", time.Since(began))
+		}
+	})
+}
+
+// "dmutex lock" makes the same calls as the client here.
+func TestTokenTakesNoRoundTripOfItsOwn(t *testing.T) {
+	const roundTrip = 20 * time.Millisecond
+	atSite(t, 5, true, func(t *testing.T, s *site) {
+		s.cluster.Links().SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Delay: roundTrip / 2} })
+		takes := func(roundTrips time.Duration, what string, f func()) {
+			t.Helper()
+			sleep(2 * testTTL)
+			began := time.Now()
+			if f(); time.Since(began) != roundTrips*roundTrip {
+				t.Errorf("%s took %v, want %v", what, time.Since(began), roundTrips*roundTrip)
+			}
+		}
+		for i, body := range []string{`"token":true`, `"token":true,"wait_ms":1000`, `"token_wait_ms":500`, `"token":true,"brief":true`} {
+			takes(1, body, func() {
+				if s.want("200", fmt.Sprint(i, "/acquire"), "{"+body+"}").Token == 0 {
+					t.Errorf("%s: the response has no token", body)
+				}
+			})
+		}
+		mutex, slot := client.Options{PrefetchToken: true}, client.Options{PrefetchToken: true, Limit: 3}
+		for _, locks := range []map[string]client.Options{{"a": mutex}, {"s": slot}, {"a": mutex, "b": mutex}} {
+			for _, lock := range []func(context.Context, map[string]client.Options) (client.Leases, error){s.client.LockAll, s.client.TryLockAll} {
+				takes(time.Duration(len(locks)), fmt.Sprint(slices.Collect(maps.Keys(locks))), func() {
+					leases, err := lock(t.Context(), locks)
+					for _, lease := range leases {
+						_, tokenErr := lease.Token(t.Context())
+						err = errors.Join(err, tokenErr)
+					}
+					if err := errors.Join(err, leases.Unlock(t.Context())); err != nil {
+						t.Error(err)
+					}
+				})
+			}
 		}
 	})
 }

@@ -1,0 +1,82 @@
+package dmutex
+
+import (
+	"fmt"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/treequorum/dmutex/node"
+)
+
+func mustToken(t *testing.T, l *Lease) uint64 {
+	t.Helper()
+	token, err := l.Token(t.Context())
+	if err != nil {
+		t.Fatalf("token of %q: %v", l.Name(), err)
+	}
+	return token
+}
+
+func TestTokenArrivesWithTheGrants(t *testing.T) {
+	for _, members := range []int{3, 7} {
+		t.Run(fmt.Sprint(members), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(t, members).startAll()
+				defer w.close()
+				var commits atomic.Int64
+				w.tap.watch(func(m *node.Message) {
+					if m.Type == node.MsgCommit {
+						commits.Add(1)
+					}
+				})
+				var last uint64
+				for i, n := range []*Node{w.node(1), w.node(2), w.client("c"), w.node(3)} {
+					time.Sleep(lanTTL)
+					began := time.Now()
+					lease, err := n.Mutex("x", WithToken()).lock(t.Context(), i%2 == 1)
+					if err != nil {
+						t.Fatal(err)
+					}
+					token := mustToken(t, lease)
+					if took := time.Since(began); took != 2*oneWay || token <= last || commits.Load() != 0 {
+						t.Errorf("%s: token %d after %v and %d Commits, want more than %d after one round trip and none",
+							n.Name(), token, took, commits.Load(), last)
+					}
+					last = token
+					mustUnlock(t, lease)
+				}
+			})
+		})
+	}
+}
+
+// Members refuse a ballot that equals a token which they accepted with a grant. The update must
+// therefore propose a ballot of its own, which then lies between the tokens of two leases.
+func TestTokenOfTheGrantsIsNotTheBallotOfAValue(t *testing.T) {
+	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
+		var ballot atomic.Uint64
+		s.tap.watch(func(m *node.Message) {
+			if m.Value != nil && m.Value.Ballot != 0 {
+				ballot.Store(m.Value.Ballot)
+			}
+		})
+		for _, name := range letters("abca") {
+			time.Sleep(s.ttl)
+			began := time.Now()
+			lease := mustLock(t, s.at(name).Mutex("l", WithToken()))
+			token := mustToken(t, lease)
+			if took := time.Since(began); took != 2*oneWay || token <= ballot.Load() {
+				t.Errorf("%s: token %d after %v, want more than the last ballot %d after one round trip", name, token, took, ballot.Load())
+			}
+			if err := lease.Update(t.Context(), increment); err != nil || ballot.Load() <= token {
+				t.Errorf("%s: update: %v with ballot %d, want nil and more than the token %d", name, err, ballot.Load(), token)
+			}
+			mustUnlock(t, lease)
+		}
+		if value, err := s.at("b").PeekValue(t.Context(), "l"); err != nil || string(value.Data) != "4" {
+			t.Errorf("got the value %q and %v, want 4", value.Data, err)
+		}
+	})
+}
