@@ -48,7 +48,7 @@ var (
 	awayFor    = flag.Duration("away-for", ttl*6/10, "how long the agent of TestRestartSlowly is stopped")
 	deaths     = flag.Int("deaths", 1, "how often the web server of TestFailoverRemoves fails")
 	flapFor    = flag.Duration("flap-for", time.Minute, "how long the servers of TestFailoverFlaps come and go")
-	older      = flag.String("older", "", "the program that TestUpgrade begins with, and that TestHTTPRate compares with (default this build)")
+	older      = flag.String("older", "", "the program that TestUpgrade begins with, and that TestHTTPRate and TestCommandSpeed compare with (default this build)")
 	ticks      = flag.Int("ticks", 2, "for how many minutes TestCron runs")
 	killAtCall = flag.Int("call", 0, "the only system call after which TestCrashAtEachSystemCall kills (default each)")
 )

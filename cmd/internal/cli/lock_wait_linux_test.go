@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/poll"
+	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 	"github.com/treequorum/dmutex/dmutex"
 )
@@ -160,4 +161,34 @@ func TestLockWaitsForTheAgentToListen(t *testing.T) {
 		p.want(0)
 		q.want(0)
 	})
+}
+
+// A waiter starts its guard in advance. The command must run whatever happens to that guard, and a
+// long wait must not occupy it.
+func TestWaiterDoesNotDependOnItsPreparedGuard(t *testing.T) {
+	for name, sig := range map[string]syscall.Signal{"killed": syscall.SIGKILL, "stopped": syscall.SIGSTOP, "expired": 0} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			stall.Try(t, func(t testing.TB) {
+				_, api := startAgent(t, "--dev")
+				holder := holdWith(t, api, "a", "up")
+				holder.wantLine("up")
+				waiter := launch(t, api, "lock", "a", "--", "echo", "ran")
+				awaitWaiters(t, api, 1)
+				guard, prepared := runner.Processes{}.Child(waiter.cmd.Process.Pid)
+				switch {
+				case !prepared || guard < 0:
+					t.Fatal("the waiter has no guard")
+				case sig == 0:
+					poll.Until(t, patience, "the guard is gone", func() bool { return !runs(guard) })
+				default:
+					_ = syscall.Kill(guard, sig)
+					poll.Until(t, patience, "the guard has the signal", func() bool { return !runs(guard) || stopped(t, guard) })
+				}
+				_ = holder.stdin.Close()
+				waiter.wantLine("ran")
+				waiter.want(0)
+			})
+		})
+	}
 }

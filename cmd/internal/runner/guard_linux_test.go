@@ -1,8 +1,10 @@
 package runner
 
 import (
+	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"syscall"
@@ -229,4 +231,40 @@ func TestStoppedGuardDoesNotDelayTermination(t *testing.T) {
 		}
 		s.want(0, true) // The supervisor has continued the guard.
 	})
+}
+
+// The agent releases the lock of a dead supervisor when the guard exits. The guard must therefore
+// exit with the last process of the command, and must do so without polling. A busy machine can only
+// lower the number of its wakeups.
+func TestGuardSleepsUntilTheLastProcessExits(t *testing.T) {
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		s := start(t, subjectOptions{grace: 10 * time.Minute, env: []string{quietVariable + "=1"}},
+			"sh", "-c", `(trap '' TERM; exec sh -c 'echo $$; exec sleep 60') & wait`)
+		g, last := s.group(), s.number()
+		s.signal(syscall.SIGKILL)
+		poll.Until(t, patience, "the command is dead", func() bool { return !runs(g.ID) })
+		poll.Until(t, patience, "the guard sleeps for 200 ms", func() bool {
+			before := wakeups(g.Guard)
+			time.Sleep(200 * time.Millisecond)
+			return before > 0 && wakeups(g.Guard) == before
+		})
+		if err := unix.Kill(last, unix.SIGKILL); err != nil {
+			t.Fatal(err)
+		}
+		poll.Until(t, patience, "the guard is gone", func() bool { return !runs(g.Guard) })
+	})
+}
+
+// wakeups returns how often the threads of a process have blocked.
+func wakeups(pid int) (sum int) {
+	threads, _ := filepath.Glob("/proc/" + strconv.Itoa(pid) + "/task/*/status")
+	for _, thread := range threads {
+		text, _ := os.ReadFile(thread)
+		_, rest, _ := strings.Cut(string(text), "\nvoluntary_ctxt_switches:")
+		var count int
+		_, _ = fmt.Sscan(rest, &count)
+		sum += count
+	}
+	return sum
 }

@@ -29,6 +29,9 @@ const (
 	modeEscape   = "escape" // Print the process ID, start a new session, and wait.
 )
 
+// If quietVariable is set, the supervisor and the guard do not read the clock periodically.
+const quietVariable = "RUNNER_TEST_QUIET"
+
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == execArgument {
 		// The helper runs on a secondary thread, which does not inherit the parent-death signal.
@@ -135,14 +138,18 @@ func programRun() int {
 		_, _ = fmt.Fprintf(events, "result %d false %d false %v\n", status, Now(), err)
 		return status
 	}
-	result, err := Run(&Config{
+	cfg := &Config{
 		Path: path, Args: os.Args[1:], Env: os.Environ(), Stdin: os.Stdin, Stdout: os.Stdout, Stderr: os.Stderr,
 		Lease: lease, Grace: grace, Limit: limit, Tick: 50 * time.Millisecond, Signals: signals,
 		Register: func(g Group) error {
 			_, _ = fmt.Fprintf(events, "group %d %d %d %d\n", g.ID, g.LeaderStart, g.Guard, g.GuardStart)
 			return <-lease.announce
 		},
-	})
+	}
+	if os.Getenv(quietVariable) != "" {
+		cfg.Tick = time.Hour
+	}
+	result, err := Run(cfg)
 	foreground := controllingTerminal(os.Stdin) != nil && controllingTerminal(os.Stdin).isOurs()
 	_, _ = fmt.Fprintf(events, "result %d %v %d %v %v\n", result.Status, result.Lost, Now(), foreground, err)
 	Die(result.Death)

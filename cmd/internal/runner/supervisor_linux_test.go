@@ -443,3 +443,12 @@ func TestGroupOutlivesItsLeader(t *testing.T) {
 	}
 	poll.Until(t, patience, "the group is dead", func() bool { return !groupRuns(group, 1) })
 }
+
+// The environment reaches the guard through a pipe, which holds only 64 KiB.
+func TestEnvironmentPassesUnchanged(t *testing.T) {
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		env := []string{"BINARY=\xff\xfe", "LARGE=" + strings.Repeat("x", 100_000)}
+		start(t, subjectOptions{env: env}, "sh", "-c", `echo "$BINARY ${#LARGE}"`).wantLine("\xff\xfe 100000")
+	})
+}
