@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 	"github.com/treequorum/dmutex/dmutex/proxy"
 )
 
@@ -78,6 +80,10 @@ func startTCPWith(t testing.TB, members int, change func(*Config)) []*Node {
 	}
 	// Skip the startup wait. That is safe, because no lock is held.
 	ahead.Store(int64(nodes[0].cfg.LeaseTTL) * 5 / 4)
+	// A request that finds no tree quorum would make the members vote for the majority for a while.
+	testutil.Eventually(t, "all members to be up", func() bool {
+		return !slices.ContainsFunc(nodes, func(n *Node) bool { return len(n.absentMembers().Missing)+len(n.absentMembers().Starting) > 0 })
+	})
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	for _, n := range nodes {
