@@ -124,10 +124,8 @@ func (n *Node) addAvailability(reports *inspect.Reports, name string, locks []st
 	for batch := range slices.Chunk(locks, availabilityBatch) {
 		if !n.step(func(l *loop) {
 			for i := range batch {
-				lock := &batch[i]
-				a := l.core.Availability(lock.Name, able)
-				lock.Missing, lock.Starting = missing, starting
-				lock.Available, lock.Needed, lock.Path = a.Available, a.Needed, a.Quorum
+				batch[i].Missing, batch[i].Starting = missing, starting
+				l.describeQuorum(&batch[i], able)
 			}
 		}) {
 			return n.closedError()
@@ -137,6 +135,33 @@ func (n *Node) addAvailability(reports *inspect.Reports, name string, locks []st
 		return nil
 	}
 	return &NoQuorumError{Lock: name, Missing: silent, Starting: starting, Members: len(reports.Members)}
+}
+
+// describeQuorum records how this node would acquire a lock if only the given members were up.
+func (l *loop) describeQuorum(lock *status.Lock, up []string) {
+	a := l.core.Availability(lock.Name, up)
+	lock.Available, lock.Needed, lock.Quorum = a.Available, a.Needed, a.Quorum
+	if slices.ContainsFunc(a.Quorum, func(member string) bool { return !slices.Contains(up, member) }) {
+		return
+	}
+	lock.RoundTrip = status.Duration(a.RoundTrip)
+	tree, members := l.core.Tree(lock.Name)
+	// A quorum leaves out a member above its own members only if that member is down or far.
+	var inQuorum func(subtree int) bool
+	inQuorum = func(subtree int) bool {
+		if subtree < 0 {
+			return false
+		}
+		left, right := tree.Children(subtree)
+		name, usesLeft, usesRight := members[subtree], inQuorum(left), inQuorum(right)
+		selected := slices.Contains(a.Quorum, name)
+		if !selected && (usesLeft || usesRight) && slices.Contains(up, name) {
+			lock.Bypassed = append(lock.Bypassed, name)
+		}
+		return selected || usesLeft || usesRight
+	}
+	inQuorum(tree.Root())
+	slices.Sort(lock.Bypassed)
 }
 
 // collect gathers the reports of this node and of all members. It covers all locks if lock is

@@ -3,6 +3,7 @@ package dmutex
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -66,7 +67,7 @@ func checkHolder(t *testing.T, from string, info status.Lock, lease *Lease, toke
 	if time.Duration(h.Since) < time.Second || time.Duration(h.Since) > 3*time.Second || len(h.Granted) == 0 {
 		t.Errorf("from %s: want a lease that is 1 to 3 seconds old and has grants, got %+v", from, h)
 	}
-	if !info.Available || len(info.Missing)+len(info.Needed) > 0 || len(info.Path) == 0 {
+	if !info.Available || len(info.Missing)+len(info.Needed) > 0 || len(info.Quorum) == 0 {
 		t.Errorf("from %s: want nobody missing, got %+v", from, info)
 	}
 }
@@ -243,5 +244,27 @@ func TestInspectDistinguishesStartingMembers(t *testing.T) {
 		if info, _ := s.at("a").InspectLock(t.Context(), "l"); !info.AwaitsStartup() {
 			t.Errorf("got %+v, want that all missing members are starting", info)
 		}
+	})
+}
+
+func TestInspectionShowsTheNearestQuorum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3)
+		defer w.close()
+		w.setDelays("n01", 9*oneWay, "n02") // n02 is the root.
+		w.startWithSameTree()
+		want := func(from int, quorum, bypassed string, roundTrip time.Duration) {
+			t.Helper()
+			l := inspectLock(t, w.node(from), "x")
+			if fmt.Sprint(l.Quorum) != quorum || fmt.Sprint(l.Bypassed) != bypassed || l.RoundTrip != status.Duration(roundTrip) {
+				t.Errorf("from node %d: got %v without %v in %v, want %s without %s in %v",
+					from, l.Quorum, l.Bypassed, time.Duration(l.RoundTrip), quorum, bypassed, roundTrip)
+			}
+		}
+		want(1, "[n01 n03]", "[n02]", 2*oneWay)
+		want(3, "[n02 n03]", "[]", 2*oneWay)
+		w.crash("n02")
+		time.Sleep(lanTTL)
+		want(1, "[n01 n03]", "[]", 2*oneWay)
 	})
 }

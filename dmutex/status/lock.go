@@ -33,8 +33,16 @@ type Lock struct {
 	// Needed is set if the lock is not available. It is one of the smallest sets of missing members
 	// whose return would make the lock available.
 	Needed []string `json:"needed,omitempty"`
-	// Path lists the members from which the inspecting node would request the lock now.
-	Path []string `json:"path,omitempty"`
+	// Quorum lists the members from which the inspecting node would request the lock now: its
+	// nearest tree quorum, or all members if there is none. A call with a fencing token or a long
+	// hold also asks the nearest majority.
+	Quorum []string `json:"quorum,omitempty"`
+	// RoundTrip is the round-trip time without jitter to the farthest member of Quorum, which is
+	// how long the node takes to acquire the free lock. It is zero if Quorum has a missing member.
+	RoundTrip Duration `json:"round_trip_ms,omitempty"`
+	// Bypassed lists the members that Quorum replaces by the members below them in the tree,
+	// although they are up, because they are far from the inspecting node.
+	Bypassed []string `json:"bypassed,omitempty"`
 }
 
 // AwaitsStartup reports whether the lock is unavailable only because members are in their startup

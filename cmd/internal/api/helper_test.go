@@ -111,7 +111,7 @@ func (n *fakeNode) InspectLock(_ context.Context, name string) (status.Lock, err
 	if name == "bad" {
 		return status.Lock{}, &client.Error{Code: client.CodeInvalidName, Message: "a bad name"}
 	}
-	return status.Lock{Name: name, Path: []string{"a", "b"}, Missing: []string{"c"}, Available: true}, nil
+	return status.Lock{Name: name, Quorum: []string{"a", "b"}, Missing: []string{"c"}, Available: true}, nil
 }
 
 func (n *fakeNode) ForceUnlock(_ context.Context, lock, leaseID, who string) (status.Forced, error) {

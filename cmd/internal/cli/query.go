@@ -256,8 +256,14 @@ func newTreeCommand(streams Streams) *cobra.Command {
 		Use:   "tree [NAME]",
 		Short: "Draw the quorum tree of a lock",
 		Long: `tree draws the quorum tree of the lock NAME. Each member is marked [+] up, [x] down,
-[~] starting or [-] left. The members from which this agent would request the lock now are
-marked with "<- quorum". Without NAME, tree draws an example and marks no quorum.`,
+[~] starting or [-] left, followed by its round-trip time from this agent. The members from
+which this agent would request the lock now are marked with "<- quorum". The agent chooses the
+nearest quorum. It bypasses a member that is far away if the members below it are nearer.
+
+The last line shows how long the quorum takes to grant a free lock. "dmutex lock" also waits
+for the nearest majority, which may be farther away than the quorum.
+
+Without NAME, tree draws an example and marks no quorum.`,
 		Example: `  dmutex tree
   dmutex tree nightly --watch`,
 	}, 1, streams)

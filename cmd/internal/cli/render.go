@@ -215,7 +215,7 @@ func membersText(members []status.Member) string {
 			name += " (this agent)"
 		}
 		if m.RTT > 0 {
-			rtt = fmt.Sprintf("%.1fms", time.Duration(m.RTT).Seconds()*1000)
+			rtt = roundTripText(m.RTT)
 		}
 		rows = append(rows, []string{
 			name, memberStateText(m), cell(m.Addr), cell(m.Vote), cell(m.Session), rtt,
@@ -223,6 +223,10 @@ func membersText(members []status.Member) string {
 		})
 	}
 	return console.Table(rows)
+}
+
+func roundTripText(d status.Duration) string {
+	return fmt.Sprintf("%.1fms", time.Duration(d).Seconds()*1000)
 }
 
 // memberStateText describes the state of a member, including any problem with it.
@@ -285,9 +289,9 @@ func treeText(c *status.Cluster) string {
 	for _, m := range c.Tree {
 		children[m.Parent] = append(children[m.Parent], m.Name)
 	}
-	states := make(map[string]status.MemberState)
+	members := make(map[string]status.Member)
 	for i := range c.Members {
-		states[c.Members[i].Name] = c.Members[i].State
+		members[c.Members[i].Name] = c.Members[i]
 	}
 	var b strings.Builder
 	var draw func(parent, indent string)
@@ -295,21 +299,39 @@ func treeText(c *status.Cluster) string {
 		names := children[parent]
 		delete(children, parent)
 		for i, name := range names {
-			branch, below, mark := "|-- ", "|   ", ""
+			branch, below := "|-- ", "|   "
 			if parent == "" {
 				branch, below = "", ""
 			} else if i == len(names)-1 {
 				branch, below = "`-- ", "    "
 			}
-			if c.Lock != nil && slices.Contains(c.Lock.Path, name) {
-				mark = " <- quorum"
-			}
-			b.WriteString(line("%s%s%s %s%s", indent, branch, name, stateText(states[name]), mark))
+			m := members[name]
+			b.WriteString(line("%s%s%s %s%s", indent, branch, name, stateText(m.State), quorumMark(c.Lock, &m)))
 			draw(name, indent+below)
 		}
 	}
 	draw("", "")
+	if l := c.Lock; l != nil && l.RoundTrip > 0 {
+		b.WriteString(line("a free lock takes %s from %s, the round trip to the farthest member of the quorum", roundTripText(l.RoundTrip), c.Name))
+	}
 	return b.String()
+}
+
+// quorumMark describes a member's distance and its part in the quorum of a lock, which may be nil.
+func quorumMark(l *status.Lock, m *status.Member) (mark string) {
+	if l == nil {
+		return ""
+	}
+	if m.RTT > 0 {
+		mark = ", " + roundTripText(m.RTT)
+	}
+	switch {
+	case slices.Contains(l.Quorum, m.Name):
+		mark += " <- quorum"
+	case slices.Contains(l.Bypassed, m.Name):
+		mark += " (bypassed, because it is far away)"
+	}
+	return mark
 }
 
 func silentText(silent []string) string {

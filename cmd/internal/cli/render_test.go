@@ -96,12 +96,22 @@ last start of b: from scratch (it crashed\x1b)
 		"tree": {treeText(&status.Cluster{
 			Tree: []status.TreeMember{{Name: "a"}, {Name: "b", Parent: "a"}, {Name: "d", Parent: "b"}, {Name: "c\x1b", Parent: "a"}},
 			Node: status.Node{Members: []status.Member{{Name: "a", State: "up"}, {Name: "b", State: "down"}, {Name: "c\x1b", State: "up"}, {Name: "d", State: "starting"}}},
-			Lock: &status.Lock{Path: []string{"a", "c\x1b"}},
+			Lock: &status.Lock{Quorum: []string{"a", "c\x1b"}},
 		}), `
 a [+] up <- quorum
 |-- b [x] down
 |   ` + "`" + `-- d [~] starting
 ` + "`" + `-- c\x1b [+] up <- quorum
+`},
+		"tree with a far root": {treeText(&status.Cluster{
+			Tree: []status.TreeMember{{Name: "a"}, {Name: "b", Parent: "a"}, {Name: "c", Parent: "a"}},
+			Node: status.Node{Name: "b", Members: []status.Member{{Name: "a", State: "up", RTT: 178e6}, {Name: "b", State: "up"}, {Name: "c", State: "up", RTT: 152e5}}},
+			Lock: &status.Lock{Quorum: []string{"b", "c"}, RoundTrip: 15e6, Bypassed: []string{"a"}},
+		}), `
+a [+] up, 178.0ms (bypassed, because it is far away)
+|-- b [+] up <- quorum
+` + "`" + `-- c [+] up, 15.2ms <- quorum
+a free lock takes 15.0ms from b, the round trip to the farthest member of the quorum
 `},
 	} {
 		if got := "\n" + test.got; squeeze(got) != squeeze(test.want) {

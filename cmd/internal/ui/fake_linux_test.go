@@ -66,7 +66,7 @@ func (n *fakeNode) InspectLock(_ context.Context, name string) (status.Lock, err
 			return l, nil
 		}
 	}
-	return status.Lock{Name: name, Available: true, Waiters: []status.Waiter{}, Path: []string{}, Missing: []string{}}, nil
+	return status.Lock{Name: name, Available: true, Waiters: []status.Waiter{}, Quorum: []string{}, Missing: []string{}}, nil
 }
 
 // tree arranges the members in a balanced tree.
@@ -192,14 +192,17 @@ func cluster(n int) *fakeNode {
 	}
 	n2 := s.Members[min(1, n-1)].Name
 	s.Locks = []status.Lock{
-		{Name: "free-again", Available: true, Missing: missing, Path: []string{s.Members[n/2].Name, s.Members[0].Name}},
 		{
-			Name: "nightly", Available: true, Missing: missing, Waiting: 5, Path: []string{s.Members[n/2].Name, s.Members[0].Name},
+			Name: "free-again", Available: true, Missing: missing, Quorum: []string{s.Members[0].Name, s.Members[n-1].Name},
+			RoundTrip: status.Duration(15 * time.Millisecond), Bypassed: []string{s.Members[n/2].Name},
+		},
+		{
+			Name: "nightly", Available: true, Missing: missing, Waiting: 5, Quorum: []string{s.Members[n/2].Name, s.Members[0].Name},
 			Holders: []status.Holder{{Caller: status.Caller{Node: s.Members[0].Name, Label: "backup.sh --all", PID: 4711, Since: 83_000 * ms}, Holds: true, Remaining: 2900 * ms, Token: 42, Rule: "tree", Granted: []string{s.Members[n/2].Name, s.Members[0].Name}, Confirmed: true, LeaseID: "1.2.3.4"}},
 			Waiters: []status.Waiter{{Caller: status.Caller{Node: n2, Label: "backup.sh", PID: 12, Since: 4000 * ms}, Position: 1}, {Caller: status.Caller{Node: "ops", Since: 1500 * ms}, Position: 2}},
 		},
 		{
-			Name: "stuck", Missing: missing, Needed: missing[:min(2, len(missing))], Waiting: 1, Path: []string{},
+			Name: "stuck", Missing: missing, Needed: missing[:min(2, len(missing))], Waiting: 1, Quorum: []string{},
 			Holders: []status.Holder{{Caller: status.Caller{Node: n2, Since: 100 * ms}, LeaseID: "2.2.3.4"}},
 			Waiters: []status.Waiter{{Caller: status.Caller{Node: s.Members[0].Name, Since: 2000 * ms}, Position: 1}},
 		},

@@ -75,7 +75,7 @@ func testWords(t testing.TB, browser chromium) {
 	p.await("the details have their own line", `document.querySelector("#members tr[data-key=n04] td:last-child").clientWidth > 0.9 * document.querySelector("#members").clientWidth`)
 	p.shows("#starts", "Last start of n01, n02: a clean restart. Last start of n03: from scratch (it did not stop cleanly).")
 	for member, want := range map[string]string{"n01": "up true", "n08": "up true", "n05": "down false", "n03": "starting false"} {
-		if got := p.text(fmt.Sprintf(`(({state, path}) => state + " " + path)(document.querySelector("g[data-member=%s]").dataset)`, member)); got != want {
+		if got := p.text(fmt.Sprintf(`(({state, quorum}) => state + " " + quorum)(document.querySelector("g[data-member=%s]").dataset)`, member)); got != want {
 			t.Errorf("%s is drawn as %q, want %q", member, got, want)
 		}
 	}
@@ -84,6 +84,10 @@ func testWords(t testing.TB, browser chromium) {
 		document.querySelector("g[data-state=" + ["up", "starting", "down"][i] + "] text").textContent === "+~×"[i])`)
 	p.shows("#tree", "holds")
 	p.shows("#tree", "waits 1")
+	p.do(chromedp.Click("#locks tr[data-key=free-again] a"))
+	p.shows("#tree-note", "A free lock takes 15.0 ms from this agent. The quorum bypasses n08, because that member is far away.")
+	p.shows("#members tr[data-key=n08]", "root, bypassed")
+	p.shows("g[data-member=n08]", "bypassed")
 }
 
 // The headline summarizes the health of the cluster. The holders and waiters follow, and are visible
@@ -131,7 +135,7 @@ func testHostile(t testing.TB, browser chromium) {
 	node.change(func(s *status.Cluster) {
 		s.Members[1].Name, s.Members[1].State = `<svg onload=alert(1)>`, status.StateDown
 		s.Locks = []status.Lock{{
-			Name: hostile, Waiting: 1, Missing: []string{hostile}, Needed: []string{hostile}, Path: []string{hostile},
+			Name: hostile, Waiting: 1, Missing: []string{hostile}, Needed: []string{hostile}, Quorum: []string{hostile}, Bypassed: []string{hostile}, RoundTrip: 1000,
 			Holders: []status.Holder{{Caller: status.Caller{Node: hostile, Label: hostile + "\u200b\U000e0041"}, Rule: hostile, LeaseID: hostile, Granted: []string{hostile}}},
 			Waiters: []status.Waiter{{Caller: status.Caller{Node: hostile, Label: hostile}, Position: 1}},
 		}}

@@ -3,7 +3,7 @@
 
 import { Drawing } from "./draw.js";
 import { Feed } from "./feed.js";
-import { ago, callerText, configurationText, count, detailsText, holderName, hostOf, kindText, noticesText, placeOf, printable, some, duration, startsText, stateOf, stateText, utc, whyNot } from "./format.js";
+import { ago, callerText, configurationText, count, detailsText, holderName, hostOf, kindText, noticesText, placeOf, printable, quorumText, some, duration, startsText, stateOf, stateText, utc, whyNot } from "./format.js";
 
 const MAX_LOCKS = 100; // the number of rows in the tables of locks and jobs
 const FEW_HOLDERS = 5; // the number of readers or slots of one lock in the table of locks
@@ -127,13 +127,14 @@ function choose() {
 
 function snapshot(s) {
   for (const lock of [s.lock, ...s.locks]) {
-    for (const list of ["holders", "waiters", "missing", "needed", "path"]) if (lock) lock[list] ??= [];
+    for (const list of ["holders", "waiters", "missing", "needed", "quorum", "bypassed"]) if (lock) lock[list] ??= [];
   }
   s.omitted ??= 0;
   for (const place of s.tree) {
     const member = s.members.find((m) => m.name === place.name);
     place.state = member && stateOf(member);
-    place.on_path = s.lock?.path.includes(place.name) ?? false;
+    place.in_quorum = s.lock?.quorum.includes(place.name) ?? false;
+    place.bypassed = s.lock?.bypassed.includes(place.name) ?? false;
   }
   const changed = shown?.summary !== s.summary || JSON.stringify(shown.locks.map(leasesOf)) !== JSON.stringify(s.locks.map(leasesOf));
   const first = !shown;
@@ -142,6 +143,7 @@ function snapshot(s) {
   setText($("node"), printable(s.node));
   setText($("events-title"), `Last hour on ${printable(s.node)}`);
   setText($("tree-title"), s.lock ? `Tree of ${printable(s.lock.name)}` : "Tree of members");
+  setText($("tree-note"), quorumText(s.lock));
   drawing.show(s);
   showLocks(s);
   showLock(s);

@@ -88,9 +88,9 @@ function shape(state, x, y, r) {
 function drawNode(n, r, label, member, role) {
   const { x, y, m } = n;
   const state = m.state || "down";
-  const g = element("g", { "data-member": m.name, "data-state": state, "data-path": String(m.on_path) });
+  const g = element("g", { "data-member": m.name, "data-state": state, "data-quorum": String(m.in_quorum) });
   g.append(element("title", {}, describe(m, member, role)));
-  if (m.on_path) g.append(element("circle", { class: "halo", cx: x, cy: y, r: r + 5 }));
+  if (m.in_quorum) g.append(element("circle", { class: "halo", cx: x, cy: y, r: r + 5 }));
   g.append(shape(state, x, y, r), element("text", { x, y: y + 5 }, signOf(state)));
   const mark = markOf(member);
   if (mark) {
@@ -110,28 +110,26 @@ function markOf(member) {
 function describe(m, member, role) {
   const facts = [printable(m.name) + ": " + (member ? stateText(member) : m.state)];
   if (member?.self) facts.push("the agent of this page");
-  if (m.on_path) facts.push("in the quorum");
+  if (m.in_quorum) facts.push("in the quorum");
   if (role) facts.push(role);
   return facts.join(", ");
 }
 
 // edges classifies the edges of the quorum, keyed by their lower node. An edge is "path" if it joins
-// two members of the quorum, and "via" if it bypasses a failed member.
+// two members of the quorum, and "via" if it bypasses a member that has failed or is far away.
 function edges(nodes) {
   const marks = new Map();
   for (const n of nodes) {
-    if (!n.m.on_path) continue;
-    let above = n.parent;
-    while (above && !above.m.on_path) above = above.parent;
-    if (!above) continue;
-    for (let e = n; e !== above; e = e.parent) marks.set(e, n.parent === above ? "path" : "via");
+    if (!n.m.in_quorum) continue;
+    if (n.parent?.m.in_quorum) marks.set(n, "path");
+    else for (let e = n; e.parent && (e === n || !e.m.in_quorum); e = e.parent) marks.set(e, "via");
   }
   return marks;
 }
 
-// rolesOf labels the members that hold the lock or wait for it.
+// rolesOf labels the members that hold the lock, that wait for it, or that its quorum bypasses.
 function rolesOf(lock) {
-  const roles = new Map();
+  const roles = new Map(lock?.bypassed.map((name) => [name, "bypassed"]));
   for (const w of [...(lock?.waiters ?? [])].reverse()) roles.set(w.node, "waits " + w.position);
   for (const h of lock?.holders ?? []) {
     if (roles.get(h.node) !== "holds") roles.set(h.node, h.holds ? "holds" : "first");
@@ -157,7 +155,7 @@ export class Drawing {
     this.#drawn = key;
     const plan = layout(s.tree ?? [], width);
     const svg = element("svg", { width: plan.width, height: plan.height, viewBox: `0 0 ${plan.width} ${plan.height}`, role: "img" });
-    const asked = s.lock ? `; quorum for ${printable(s.lock.name)}: ${names(s.lock.path).join(", ")}` : "";
+    const asked = s.lock ? `; quorum for ${printable(s.lock.name)}: ${names(s.lock.quorum).join(", ")}` : "";
     svg.setAttribute("aria-label", `Tree of members${asked}. The table of members has the same information.`);
     const r = plan.slot < 50 ? 12 : 15;
     const marks = edges(plan.nodes);

@@ -128,7 +128,16 @@ export function hostOf(all) {
 /** placeOf describes a member's position in the tree, for readers who cannot see the drawing. */
 export function placeOf(place, host) {
   if (!place) return "";
-  return (place.parent ? "below " + host(place.parent) : "root") + (place.on_path ? ", quorum" : "");
+  return (place.parent ? "below " + host(place.parent) : "root") + (place.in_quorum ? ", quorum" : place.bypassed ? ", bypassed" : "");
+}
+
+/** quorumText describes the cost of a lock's quorum, and the members that the quorum bypasses. */
+export function quorumText(lock) {
+  if (!lock?.round_trip_ms) return "";
+  const cost = `A free lock takes ${lock.round_trip_ms.toFixed(1)} ms from this agent.`;
+  if (lock.bypassed.length === 0) return cost;
+  const subject = lock.bypassed.length === 1 ? "that member is" : "those members are";
+  return `${cost} The quorum bypasses ${names(lock.bypassed).join(", ")}, because ${subject} far away.`;
 }
 
 /** some lists the first two names, and counts the rest of a total of all. */
