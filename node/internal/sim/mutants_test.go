@@ -115,11 +115,11 @@ func findings() []finding {
 // longest to find, that is the seed that found them when this table was last updated.
 func knownSeed(m mutant.Mutant) uint64 {
 	return max(1, map[mutant.Mutant]uint64{
-		mutant.HighWaterOfOneFewer: 225, mutant.HighWaterNotRead: 50, mutant.DeadlineRetracted: 31, mutant.LossForgiven: 16,
-		mutant.NoWithdrawal: 34, mutant.InputBeforeTime: 112, mutant.QueuedIsFinal: 34,
-		mutant.AcceptedValueIgnored: 63, mutant.PromiseBroken: 24,
-		mutant.NoWriteBack: 16, mutant.StoredBelowMark: 15, mutant.ConflictIgnored: 19, mutant.StoredBeforeSynced: 6,
-		mutant.LogNotSynced: 6,
+		mutant.HighWaterOfOneFewer: 325, mutant.HighWaterNotRead: 99, mutant.DeadlineRetracted: 68, mutant.LossForgiven: 18,
+		mutant.NoWithdrawal: 34, mutant.InputBeforeTime: 67, mutant.QueuedIsFinal: 34,
+		mutant.AcceptedValueIgnored: 63, mutant.PromiseBroken: 26, mutant.NoSessionNumbers: 6, mutant.VotesOfAnyVersion: 7,
+		mutant.NoWriteBack: 16, mutant.StoredBelowMark: 15, mutant.ConflictIgnored: 19, mutant.StoredBeforeSynced: 10,
+		mutant.LogNotSynced: 6, mutant.ShareHasOwnTree: 3, mutant.YieldNotRepeated: 8,
 	}[m])
 }
 
