@@ -20,8 +20,8 @@ const (
 	wallClock = 1_750_000_000 * int64(time.Second)
 	// drift is the library's default bound on the clock drift, in parts per million.
 	drift = 100_000
-	// patience is how many lease TTLs a call may take before the measurement is given up.
-	patience = 100
+	// patience is how many lease TTLs a workload may wait before the measurement is given up.
+	patience = 1000
 )
 
 // cluster connects the cores of a layout in virtual time.
@@ -30,7 +30,8 @@ type cluster struct {
 	outage
 	Options
 	layout  Layout
-	rand    *rand.Rand
+	rand    *rand.Rand // The choices of the workload, which do not depend on the number of messages.
+	network *rand.Rand // The jitter and the losses.
 	members []*member
 	locks   []*lock // One lock for each rotation of the quorum tree.
 	calls   map[node.CallID]*call
@@ -51,7 +52,8 @@ type member struct {
 // down, the other members have noticed that.
 func newCluster(l Layout, o Options, out outage) (*cluster, error) {
 	c := &cluster{
-		Options: o, outage: out, layout: l, rand: rand.New(rand.NewPCG(o.Seed, uint64(len(l.Sites)))),
+		Options: o, outage: out, layout: l,
+		rand: rand.New(rand.NewPCG(o.Seed, 1)), network: rand.New(rand.NewPCG(o.Seed, 2)),
 		locks: newLocks(len(l.Sites)), calls: make(map[node.CallID]*call),
 	}
 	for site, name := range l.Sites {
@@ -164,8 +166,8 @@ func (c *cluster) send(from *member, msg node.Message) {
 // delay returns how long one message takes. Each loss of its packet adds a retransmission timeout,
 // which doubles from one attempt to the next.
 func (c *cluster) delay(roundTrip time.Duration) time.Duration {
-	d := roundTrip/2 + c.random(time.Duration(c.Jitter*float64(roundTrip/2)))
-	for timeout := roundTrip + minRetransmit; c.rand.Float64() < c.Loss; timeout *= 2 {
+	d := time.Duration(float64(roundTrip/2) * (1 + c.Jitter*c.network.Float64()))
+	for timeout := roundTrip + minRetransmit; c.network.Float64() < c.Loss; timeout *= 2 {
 		d += timeout
 	}
 	return d

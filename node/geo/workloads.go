@@ -9,8 +9,10 @@ import (
 const (
 	// contendedHold is how long each caller holds a lock for which all sites compete.
 	contendedHold = time.Millisecond
-	// raceWindow is the time within which all calls of a race begin, as if cron had started them.
-	raceWindow = 20 * time.Millisecond
+	// contendedRounds is how often each site is measured in one run of contended.
+	contendedRounds = 4
+	// startWindow is the time within which competing calls begin, as if cron had started them.
+	startWindow = 20 * time.Millisecond
 )
 
 // A workload adds at least the cluster's share of the samples to a result. It uses every rotation
@@ -62,31 +64,43 @@ func handoff(c *cluster, options node.CallOptions, r *Result) {
 }
 
 // contended makes all sites acquire the same lock again and again. It measures their waits and the
-// throughput.
+// throughput. The sites keep the order in which they began, and the throughput depends on that
+// order, so contended uses many short runs.
 func contended(c *cluster, options node.CallOptions, r *Result) {
-	turns := max(10*len(c.up), c.repetitions(len(c.locks)))
-	for _, l := range c.locks {
-		began, left := c.now, turns
-		var turn func(*call)
-		turn = func(k *call) {
-			if left--; left >= 0 {
-				r.record(true, c.now-k.began)
-				r.elapsed, began = r.elapsed+c.now-began, c.now
+	for range c.repetitions(len(c.locks) * len(c.up) * contendedRounds) {
+		for _, l := range c.locks {
+			takeTurns(c, l, options, r)
+			c.pause()
+		}
+	}
+}
+
+// takeTurns is one run of contended. The measurement begins when every site has had the lock. Until
+// then, near sites may take many turns before the request of a far site has arrived.
+func takeTurns(c *cluster, l *lock, options node.CallOptions, r *Result) {
+	unserved, left, previous := c.up, len(c.up)*contendedRounds, c.now
+	var turn func(*call)
+	turn = func(k *call) {
+		if len(unserved) == 0 && left > 0 {
+			left--
+			r.record(true, c.now-k.began)
+			r.elapsed += c.now - previous
+		}
+		unserved, previous = without(unserved, k.member.site), c.now
+		c.after(contendedHold, func() {
+			if c.unlock(k); left > 0 {
+				c.start(k.member.site, l, options, turn)
 			}
-			c.after(contendedHold, func() {
-				if c.unlock(k); left > 0 {
-					c.start(k.member.site, l, options, turn)
-				}
-			})
-		}
-		for _, site := range c.up {
-			c.start(site, l, options, turn)
-		}
-		for c.err == nil && len(c.calls) > 0 { // Each turn, and not their sum, has a time limit.
-			before := left
-			c.runUntil(func() bool { return left != before || len(c.calls) == 0 })
-		}
-		c.pause()
+		})
+	}
+	c.startAll(l, options, turn)
+	c.runUntil(func() bool { return left == 0 && len(c.calls) == 0 })
+}
+
+// startAll makes each site that is up begin a call within the start window.
+func (c *cluster) startAll(l *lock, options node.CallOptions, then func(*call)) {
+	for _, site := range c.up {
+		c.after(c.random(startWindow), func() { c.start(site, l, options, then) })
 	}
 }
 
@@ -97,16 +111,12 @@ func race(c *cluster, options node.CallOptions, r *Result) {
 		for _, l := range c.locks {
 			began, running := c.now, len(c.up)
 			var winner *call
-			for _, site := range c.up {
-				c.after(c.random(raceWindow), func() {
-					c.start(site, l, options, func(k *call) {
-						if running--; k.holds() {
-							winner = k
-							r.record(true, c.now-began)
-						}
-					})
-				})
-			}
+			c.startAll(l, options, func(k *call) {
+				if running--; k.holds() {
+					winner = k
+					r.record(true, c.now-began)
+				}
+			})
 			if c.runUntil(func() bool { return running == 0 }); winner != nil {
 				c.unlock(winner)
 			} else {
