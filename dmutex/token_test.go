@@ -56,22 +56,25 @@ func TestTokenArrivesWithTheGrants(t *testing.T) {
 // therefore propose a ballot of its own, which then lies between the tokens of two leases.
 func TestTokenOfTheGrantsIsNotTheBallotOfAValue(t *testing.T) {
 	atSite(t, "found abc abc, wait", func(t *testing.T, s *site) {
-		var ballot atomic.Uint64
+		var token, ballot atomic.Uint64
 		s.tap.watch(func(m *node.Message) {
-			if m.Value != nil && m.Value.Ballot != 0 {
-				ballot.Store(m.Value.Ballot)
+			if m.Type != node.MsgValue || m.Value.Ballot == 0 {
+				return
+			}
+			if ballot.Store(m.Value.Ballot); m.Value.Ballot <= token.Load() {
+				t.Errorf("%s proposes the ballot %d, want more than its token %d", m.From, m.Value.Ballot, token.Load())
 			}
 		})
 		for _, name := range letters("abca") {
 			time.Sleep(s.ttl)
 			began := time.Now()
 			lease := mustLock(t, s.at(name).Mutex("l", WithToken()))
-			token := mustToken(t, lease)
-			if took := time.Since(began); took != 2*oneWay || token <= ballot.Load() {
-				t.Errorf("%s: token %d after %v, want more than the last ballot %d after one round trip", name, token, took, ballot.Load())
+			token.Store(mustToken(t, lease))
+			if took := time.Since(began); took != 2*oneWay || token.Load() <= ballot.Swap(0) {
+				t.Errorf("%s: token %d after %v, want more than the last ballot after one round trip", name, token.Load(), took)
 			}
-			if err := lease.Update(t.Context(), increment); err != nil || ballot.Load() <= token {
-				t.Errorf("%s: update: %v with ballot %d, want nil and more than the token %d", name, err, ballot.Load(), token)
+			if err := lease.Update(t.Context(), increment); err != nil || ballot.Load() == 0 {
+				t.Errorf("%s: update: %v with the ballot %d, want nil and a ballot", name, err, ballot.Load())
 			}
 			mustUnlock(t, lease)
 		}
