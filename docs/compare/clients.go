@@ -22,8 +22,12 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 )
 
-// ttl is the lease TTL in all systems.
-const ttl = 3 * time.Second
+// A view is what a caller knows about a cluster.
+type view struct {
+	addrs []string      // The addresses of all servers.
+	local string        // The server at the caller's site, or empty on localhost.
+	ttl   time.Duration // The lease TTL.
+}
 
 // A client acquires a lock. It has its own connections, which stay open until the program exits.
 type client func(ctx context.Context, name string) (held, error)
@@ -33,17 +37,17 @@ type held struct {
 	renew  func() error // Nil if the library renews by itself.
 }
 
-func dmutexConfig(name string, addrs []string) dmutex.Config {
+func dmutexConfig(name string, v view) dmutex.Config {
 	cfg := dmutex.DefaultLANConfig()
-	cfg.Name, cfg.LeaseTTL = name, ttl
-	for i, addr := range addrs {
+	cfg.Name, cfg.LeaseTTL = name, v.ttl
+	for i, addr := range v.addrs {
 		cfg.Peers = append(cfg.Peers, dmutex.Peer{Name: strconv.Itoa(i), Addr: addr})
 	}
 	return cfg
 }
 
-func dialDmutex(_ context.Context, addrs []string) (client, error) {
-	cfg := dmutexConfig(rand.Text(), addrs)
+func dialDmutex(_ context.Context, v view) (client, error) {
+	cfg := dmutexConfig(rand.Text(), v)
 	cfg.Client = true
 	node, err := dmutex.Start(cfg)
 	return func(ctx context.Context, name string) (held, error) {
@@ -62,19 +66,26 @@ func (fastRetry) NextBackoff() time.Duration {
 	return time.Millisecond + mathrand.N(2*time.Millisecond)
 }
 
-// dialRedis sets the pool's size, because on few cores the default makes goroutines wait for a connection.
-func dialRedis(addr string) *redis.Client {
-	return redis.NewClient(&redis.Options{Addr: addr, PoolSize: goroutines})
+// dialRedis sets the pool's size, because on few cores the default makes goroutines wait for a
+// connection. It opens the connections in advance, because each needs round trips of its own.
+func dialRedis(ctx context.Context, addr string) (*redis.Client, error) {
+	conn := redis.NewClient(&redis.Options{Addr: addr, PoolSize: goroutines})
+	return conn, together(ctx, goroutines, func(ctx context.Context, _ int) error { return conn.Ping(ctx).Err() })
 }
 
-func dialRedsync(_ context.Context, addrs []string) (client, error) {
+func dialRedsync(ctx context.Context, v view) (client, error) {
 	var pools []redsyncredis.Pool
-	for _, addr := range addrs {
-		pools = append(pools, goredis.NewPool(dialRedis(addr)))
+	for _, addr := range v.addrs {
+		conn, err := dialRedis(ctx, addr)
+		if err != nil {
+			return nil, err
+		}
+		pools = append(pools, goredis.NewPool(conn))
 	}
 	locks := redsync.New(pools...)
 	opts := []redsync.Option{
-		redsync.WithExpiry(ttl), redsync.WithTries(math.MaxInt),
+		redsync.WithExpiry(v.ttl), redsync.WithTries(math.MaxInt),
+		redsync.WithFailFast(v.local != ""), // By default, redsync waits for the farthest server.
 		redsync.WithRetryDelayFunc(func(int) time.Duration { return fastRetry{}.NextBackoff() }),
 	}
 	return func(ctx context.Context, name string) (held, error) {
@@ -93,25 +104,37 @@ func agreed(ok bool, err error) error {
 	return err
 }
 
-func dialRedislock(_ context.Context, addrs []string) (client, error) {
-	locks, opts := redislock.New(dialRedis(addrs[0])), &redislock.Options{RetryStrategy: fastRetry{}}
+func dialRedislock(ctx context.Context, v view) (client, error) {
+	conn, err := dialRedis(ctx, v.addrs[0])
+	if err != nil {
+		return nil, err
+	}
+	locks, opts := redislock.New(conn), &redislock.Options{RetryStrategy: fastRetry{}}
 	return func(ctx context.Context, name string) (held, error) {
-		lock, err := locks.Obtain(ctx, name, ttl, opts)
+		lock, err := locks.Obtain(ctx, name, v.ttl, opts)
 		return held{
 			unlock: func() error { return lock.Release(ctx) },
-			renew:  func() error { return lock.Refresh(ctx, ttl, nil) },
+			renew:  func() error { return lock.Refresh(ctx, v.ttl, nil) },
 		}, err
 	}, nil
 }
 
-func dialEtcd(ctx context.Context, addrs []string) (client, error) {
-	conn, err := etcd.New(etcd.Config{Endpoints: addrs, Logger: zap.NewNop()})
+// connectEtcd connects to the member at the caller's site, or to all members on localhost.
+func connectEtcd(v view) (*etcd.Client, error) {
+	if v.local != "" {
+		v.addrs = []string{v.local}
+	}
+	return etcd.New(etcd.Config{Endpoints: v.addrs, Logger: zap.NewNop()})
+}
+
+func dialEtcd(ctx context.Context, v view) (client, error) {
+	conn, err := connectEtcd(v)
 	if err != nil {
 		return nil, err
 	}
 	// Create the etcd lease separately, so that ctx limits the wait for the cluster but not the
 	// lifetime of the session.
-	lease, err := conn.Grant(ctx, int64(ttl/time.Second))
+	lease, err := conn.Grant(ctx, int64(v.ttl/time.Second))
 	if err != nil {
 		return nil, fmt.Errorf("no lease: %w", err)
 	}

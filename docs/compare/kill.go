@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	renewal = ttl / 3 // The client of etcd uses the same interval.
-	kills   = 3       // The number of kills per system and round.
+	renewal = localTTL / 3 // The client of etcd uses the same interval.
+	kills   = 3            // The number of kills per system and round.
 )
 
 // killHolders measures how long a lock stays blocked after its holder is killed. It measures all
@@ -30,14 +30,14 @@ func killHolders(ctx context.Context, set []*cluster, t *table) error {
 		return nil
 	})
 	for i, wait := range waits {
-		t.add(set[i/kills].title, 0, figure{fmt.Sprintf("after kill -9 of the holder, TTL %g s", ttl.Seconds()), wait.Seconds(), showTime})
+		t.add(localhost, set[i/kills].title, figure{labelKill, wait.Seconds(), showTime})
 	}
 	return err
 }
 
 func killHolder(ctx context.Context, c *cluster, after time.Duration) (time.Duration, error) {
 	name := newName()
-	cmd := command(ctx, "", append([]string{"holder", c.title, name}, c.ports.reach...)...)
+	cmd := command(ctx, "", append([]string{"holder", c.title, name}, c.listen...)...)
 	cmd.Stderr = os.Stderr
 	out, err := cmd.StdoutPipe()
 	if err != nil {
@@ -65,7 +65,7 @@ func runHolder(ctx context.Context, title, name string, addrs []string) error {
 	if i < 0 {
 		return fmt.Errorf("no system %q", title)
 	}
-	lock, err := allSystems()[i].dial(ctx, addrs)
+	lock, err := allSystems()[i].dial(ctx, view{addrs: addrs, ttl: localTTL})
 	if err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,11 +10,18 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"slices"
 	"sync"
 	"time"
 )
 
-// A lab owns the servers of a run, with their directories and ports.
+// repository is the root of the repository, relative to the directory of this program.
+const repository = "../.."
+
+// localServers is the size of a cluster on localhost.
+const localServers = 3
+
+// A lab owns the servers of one setting, with their directories and ports.
 type lab struct {
 	dir     string
 	port    int
@@ -24,18 +32,40 @@ type lab struct {
 // A cluster is the running servers of one lock system under comparison.
 type cluster struct {
 	system
-	delay   time.Duration
-	ports   ports // The ports for clients.
-	peers   ports
-	clients []client
-	updater updater // Nil if the system has no dialUpdater.
+	setting
+	listen []string // The address of each server.
+	// reach holds the addresses at which each site reaches the servers. Those of the servers at other
+	// sites belong to proxies.
+	reach    [][]string
+	commands [][]string // For each server, the command line that lacks only a lock and a command.
+	clients  []client   // One client at each site, or several on localhost.
+	updaters []updater  // One updater at each site, if the system has a dialUpdater.
 }
 
-func newLab(fail context.CancelCauseFunc) (*lab, error) {
+// view returns how a caller at a site sees the servers.
+func (c *cluster) view(site int) view {
+	v := view{addrs: c.reach[site%len(c.reach)], ttl: c.ttl}
+	if c.hasSites() {
+		v.local = c.listen[site]
+	}
+	return v
+}
+
+// newLab creates a directory, and builds the dmutex program in it.
+func newLab(ctx context.Context, fail context.CancelCauseFunc) (*lab, error) {
 	dir, err := os.MkdirTemp("", "dmutex-compare-")
+	if err != nil {
+		return nil, err
+	}
+	build := command(ctx, "go", "build", "-o", dir, "./cmd/dmutex")
+	build.Dir, build.Env = repository, append(os.Environ(), "CGO_ENABLED=0") // As in a release.
+	if out, err := build.CombinedOutput(); err != nil {
+		os.RemoveAll(dir)
+		return nil, fmt.Errorf("build dmutex, which works only in docs/compare: %w\n%s", err, out)
+	}
 	// Choose ports below the ephemeral range, where an outgoing connection could take a server's
 	// port.
-	return &lab{dir: dir, fail: fail, port: 20000 + rand.N(10000)}, err
+	return &lab{dir: dir, fail: fail, port: 20000 + rand.N(10000)}, nil
 }
 
 func (l *lab) close() {
@@ -44,25 +74,31 @@ func (l *lab) close() {
 	os.RemoveAll(l.dir)
 }
 
-func (l *lab) startAll(ctx context.Context, systems []system, delay time.Duration) ([]*cluster, error) {
+func (l *lab) startAll(ctx context.Context, systems []system, s setting) ([]*cluster, error) {
 	var set []*cluster
-	for _, s := range systems {
-		clients, err1 := l.ports(ctx, s.servers, delay)
-		peers, err2 := l.ports(ctx, s.servers, delay)
-		if err := errors.Join(err1, err2); err != nil {
+	servers := make(map[*cluster][][]string)
+	for _, system := range systems {
+		if system.single && s.hasSites() {
+			continue
+		}
+		c, err := l.newCluster(ctx, system, s)
+		if err == nil {
+			servers[c], err = c.prepare(ctx, l, c)
+		}
+		if err != nil {
 			return nil, err
 		}
-		set = append(set, &cluster{system: s, delay: delay, ports: clients, peers: peers})
+		set = append(set, c)
 	}
 	// Start the servers last, because a forking child briefly inherits the port that freeAddr is
 	// probing.
-	for _, c := range set {
-		for i := range c.servers {
-			l.servers.Go(func() { l.fail(fmt.Errorf("%s: %w", c.title, l.serve(ctx, c.program, c.args(i, c.ports, c.peers)))) })
+	for c, lines := range servers {
+		for _, line := range lines {
+			l.servers.Go(func() { l.fail(fmt.Errorf("%s: %w", c.title, l.serve(ctx, line[0], line[1:]))) })
 		}
 	}
 	// A new dmutex member grants no locks for 1.1 TTLs. The other servers start meanwhile.
-	if err := sleep(ctx, ttl*3/2); err != nil {
+	if err := sleep(ctx, s.ttl*11/10+time.Second); err != nil {
 		return nil, err
 	}
 	for _, c := range set {
@@ -73,27 +109,57 @@ func (l *lab) startAll(ctx context.Context, systems []system, delay time.Duratio
 	return set, nil
 }
 
-// connect creates the cluster's clients and uses each of them once, so that no measurement pays for
-// a new connection.
+// newCluster chooses the addresses of a system's servers, and starts a proxy from each site to each
+// other site.
+func (l *lab) newCluster(ctx context.Context, system system, s setting) (*cluster, error) {
+	servers := cmp.Or(len(s.roundTrips), localServers)
+	if system.single {
+		servers = 1
+	}
+	c := &cluster{system: system, setting: s, listen: l.freeAddrs(servers)}
+	for from := range servers {
+		reach := slices.Clone(c.listen)
+		for to := range s.roundTrips {
+			if to == from {
+				continue
+			}
+			reach[to] = l.freeAddr()
+			if err := startProxy(ctx, reach[to], c.listen[to], constant(s.roundTrips[from][to])); err != nil {
+				return nil, err
+			}
+		}
+		c.reach = append(c.reach, reach)
+	}
+	return c, nil
+}
+
+// connect creates the cluster's clients and uses each of them, so that no measurement pays for a
+// new connection.
 func (c *cluster) connect(ctx context.Context) error {
+	if c.dial == nil {
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	c.clients = make([]client, fighters)
-	err := together(ctx, fighters, func(ctx context.Context, i int) (err error) {
-		if c.clients[i], err = c.dial(ctx, c.ports.reach); err != nil {
+	c.clients = make([]client, cmp.Or(len(c.roundTrips), fighters))
+	if c.dialUpdater != nil {
+		c.updaters = make([]updater, max(1, len(c.roundTrips)))
+	}
+	return together(ctx, len(c.clients), func(ctx context.Context, i int) (err error) {
+		if c.clients[i], err = c.dial(ctx, c.view(i)); err != nil {
 			return err
 		}
-		return pair(ctx, c.clients[i], newName(), nil)
-	})
-	if err == nil {
-		_, err = manyLocks(ctx, c.clients, 200*time.Millisecond)
-	}
-	if err == nil && c.dialUpdater != nil {
-		if c.updater, err = c.dialUpdater(c.ports.reach); err == nil {
-			_, err = c.updater(ctx, newName())
+		err = pair(ctx, c.clients[i], newName(), nil)
+		if err == nil && i == 0 && !c.hasSites() {
+			_, err = manyLocks(ctx, c.clients, 200*time.Millisecond)
 		}
-	}
-	return err
+		if err == nil && i < len(c.updaters) {
+			if c.updaters[i], err = c.dialUpdater(c.view(i)); err == nil {
+				_, err = c.updaters[i](ctx, newName())
+			}
+		}
+		return err
+	})
 }
 
 // serve runs a server in a new directory, and returns the reason for its exit.
@@ -117,17 +183,12 @@ func command(ctx context.Context, program string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-func (l *lab) ports(ctx context.Context, n int, delay time.Duration) (p ports, err error) {
-	for range n {
-		addr := l.freeAddr()
-		reach := addr
-		if delay > 0 {
-			reach = l.freeAddr()
-			err = errors.Join(err, startProxy(ctx, reach, addr, delay))
-		}
-		p.listen, p.reach = append(p.listen, addr), append(p.reach, reach)
+func (l *lab) freeAddrs(n int) []string {
+	addrs := make([]string, n)
+	for i := range addrs {
+		addrs[i] = l.freeAddr()
 	}
-	return p, err
+	return addrs
 }
 
 // freeAddr returns a free address. If it finds none, it returns the last one that it tried, and the

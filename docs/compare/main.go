@@ -1,5 +1,5 @@
-// Compare measures dmutex, redsync, redislock and etcd side by side, and prints a table.
-// README.md says what the rows mean.
+// Compare measures dmutex, redsync, redislock and etcd side by side, on localhost and between
+// simulated sites. README.md says what the rows mean.
 package main
 
 import (
@@ -12,6 +12,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"os/signal"
+	"slices"
 	"syscall"
 	"time"
 )
@@ -20,15 +21,17 @@ import (
 const patience = time.Minute
 
 type options struct {
-	rounds          int
-	duration, delay time.Duration
+	rounds        int
+	duration      time.Duration
+	sites, update bool
 }
 
 func main() {
 	var o options
-	flag.IntVar(&o.rounds, "rounds", 3, "how often to measure everything; the table shows the medians")
-	flag.DurationVar(&o.duration, "duration", time.Second, "how long one measurement runs")
-	flag.DurationVar(&o.delay, "delay", 20*time.Millisecond, "the round trip to add on all links; 0 leaves those rows out")
+	flag.IntVar(&o.rounds, "rounds", 3, "how often to repeat the measurements on localhost; the table shows the medians")
+	flag.DurationVar(&o.duration, "duration", time.Second, "how long one measurement on localhost runs")
+	flag.BoolVar(&o.sites, "sites", true, "also measure between three and five sites")
+	flag.BoolVar(&o.update, "update", false, "write the results into both README files and chart.svg")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	var err error
@@ -37,9 +40,8 @@ func main() {
 		err = runMember(ctx, args[1], args[2], args[3:])
 	case len(args) > 3 && args[0] == "holder":
 		err = runHolder(ctx, args[1], args[2], args[3:])
-	case len(args) > 0 || o.rounds < 1 || o.duration <= 0 || o.delay < 0 || o.delay > ttl/30:
-		// redsync abandons an attempt after ttl/20.
-		err = fmt.Errorf("give -rounds and -duration above 0, a -delay of 0 to %v, and no arguments", ttl/30)
+	case len(args) > 0 || o.rounds < 1 || o.duration <= 0:
+		err = errors.New("give -rounds and -duration above 0, and no arguments")
 	default:
 		err = compare(ctx, o, os.Stdout, os.Stderr)
 	}
@@ -54,62 +56,68 @@ func main() {
 }
 
 func compare(ctx context.Context, o options, out, progress io.Writer) error {
+	settings := []setting{{name: localhost, ttl: localTTL}}
+	if o.sites {
+		settings = append(settings, siteSettings()...)
+	}
+	systems := installed(progress)
+	if o.update && (!o.sites || len(systems) < len(allSystems())) {
+		return errors.New("-update needs all results: install the missing programs, and remove -sites=false")
+	}
+	var t table
+	for _, s := range settings {
+		fmt.Fprintln(progress, "measuring:", s.name)
+		if err := measure(ctx, s, systems, o, &t); err != nil {
+			return fmt.Errorf("%s: %w", s.name, err)
+		}
+	}
+	full := t.markdown() + footer(o)
+	if _, err := io.WriteString(out, full); err != nil || !o.update {
+		return err
+	}
+	return updateDocuments(&t, full)
+}
+
+// measure starts the servers of one setting, measures them, and stops them again.
+func measure(ctx context.Context, s setting, systems []system, o options, t *table) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	l, err := newLab(cancel)
+	l, err := newLab(ctx, cancel)
 	if err != nil {
 		return err
 	}
 	defer l.close()
-	delays := []time.Duration{0}
-	if o.delay > 0 {
-		delays = append(delays, o.delay)
+	set, err := l.startAll(ctx, systems, s)
+	if s.hasSites() && err == nil {
+		err = measureSites(ctx, set, t)
 	}
-	systems := installed(progress)
-	var sets [][]*cluster
-	for _, delay := range delays {
-		fmt.Fprintf(progress, "starting servers, delay %v\n", delay)
-		set, err := l.startAll(ctx, systems, delay)
-		if err != nil {
-			return cmp.Or(context.Cause(ctx), err)
-		}
-		sets = append(sets, set)
+	for i := 0; !s.hasSites() && err == nil && i < o.rounds; i++ {
+		err = round(ctx, set, o.duration, t)
 	}
-	var t table
-	for i := range o.rounds {
-		fmt.Fprintf(progress, "round %d of %d\n", i+1, o.rounds)
-		if err := round(ctx, sets, o.duration, &t); err != nil {
-			return cmp.Or(context.Cause(ctx), err)
-		}
-	}
-	_, err = fmt.Fprintf(out, "%s\n%s\n", t.markdown(systems), footer(o))
-	return err
+	return cmp.Or(context.Cause(ctx), err)
 }
 
-// round measures each workload once on each system. A set contains the clusters that have the same
-// delay. They run in random order, so that noise on the machine favors none of them.
-func round(ctx context.Context, sets [][]*cluster, d time.Duration, t *table) error {
-	for _, set := range sets {
-		for _, measure := range []workload{freeLock, sameLock, manyLocks, contend, handOver} {
-			for _, i := range rand.Perm(len(set)) {
-				ctx, cancel := context.WithTimeout(ctx, d+patience)
-				figures, err := measure(ctx, set[i].clients, d)
-				cancel()
-				if err != nil {
-					return fmt.Errorf("measure %s with a network delay of %v: %w", set[i].title, set[i].delay, err)
-				}
-				t.add(set[i].title, set[i].delay, figures...)
+// round measures each workload once on each cluster on localhost. The clusters run in random order,
+// so that noise on the machine favors none of them.
+func round(ctx context.Context, set []*cluster, d time.Duration, t *table) error {
+	libraries := slices.DeleteFunc(slices.Clone(set), func(c *cluster) bool { return c.dial == nil })
+	for _, measure := range []workload{freeLock, sameLock, manyLocks, contend, handOver} {
+		for _, i := range rand.Perm(len(libraries)) {
+			c := libraries[i]
+			ctx, cancel := context.WithTimeout(ctx, d+patience)
+			figures, err := measure(ctx, c.clients, d)
+			cancel()
+			if err != nil {
+				return fmt.Errorf("%s: %w", c.title, err)
 			}
-		}
-		if err := measureUpdates(ctx, set, d, t); err != nil {
-			return err
-		}
-		// Measure failover only without a network delay, which is negligible compared with the TTL.
-		if set[0].delay == 0 {
-			if err := killHolders(ctx, set, t); err != nil {
-				return err
-			}
+			t.add(localhost, c.title, figures...)
 		}
 	}
-	return nil
+	if err := measureCommands(ctx, set, d, t); err != nil {
+		return err
+	}
+	if err := measureUpdates(ctx, set, d, t); err != nil {
+		return err
+	}
+	return killHolders(ctx, libraries, t)
 }

@@ -1,8 +1,10 @@
 package main
 
 import (
+	"bufio"
 	"io"
 	"net"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -22,7 +24,7 @@ func TestProxyDelaysBothWays(t *testing.T) {
 		}
 	}()
 	addr := (&lab{port: 20000}).freeAddr()
-	if err := startProxy(t.Context(), addr, echo.Addr().String(), roundTrip); err != nil {
+	if err := startProxy(t.Context(), addr, echo.Addr().String(), constant(roundTrip)); err != nil {
 		t.Fatal(err)
 	}
 	conn, err := net.Dial("tcp", addr)
@@ -42,6 +44,17 @@ func TestProxyDelaysBothWays(t *testing.T) {
 	}
 	if best < roundTrip || best >= roundTrip*3/2 {
 		t.Errorf("a round trip takes %v, want %v", best, roundTrip)
+	}
+}
+
+func TestFirstPacketSelectsTheRoundTrip(t *testing.T) {
+	roundTrip := byMention([]string{"From: a", "From: b"}, []time.Duration{1, 2})
+	for packet, want := range map[string]time.Duration{"GET / From: a": 1, "GET / From: b": 2, "GET /": 0} {
+		r := bufio.NewReader(strings.NewReader(packet))
+		got := roundTrip(r)
+		if rest, _ := io.ReadAll(r); got != want || string(rest) != packet {
+			t.Errorf("%q: got %v with %q left to read, want %v and the whole packet", packet, got, rest, want)
+		}
 	}
 }
 

@@ -2,78 +2,164 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
 )
 
-// A system is one of the lock implementations under comparison, and a column of the table.
+// The titles of the columns.
+const (
+	titleDmutex    = "dmutex"
+	titleRedsync   = "redsync"
+	titleEtcd      = "etcd"
+	titleBestEtcd  = "etcd, best leader"
+	titleRedsync1  = "redsync, 1 Redis"
+	titleRedislock = "redislock, 1 Redis"
+)
+
+// A system is a kind of cluster under comparison. Its functions are nil where they do not apply.
 type system struct {
-	title   string
-	servers int
-	program string // The server program, or empty for this executable.
-	// args returns the arguments of server i. Each server has a port for clients, and may use
-	// another for its peers.
-	args func(i int, clients, peers ports) []string
-	dial func(ctx context.Context, addrs []string) (client, error)
-	// dialUpdater is nil if the system does not store values durably.
-	dialUpdater func(addrs []string) (updater, error)
+	title  string
+	needs  []string // The programs that must be installed.
+	single bool     // The system has only one server, and is measured only on localhost.
+	// prepare returns the command lines of the servers. It sets cluster.commands if the system has
+	// a program that runs a command under a lock.
+	prepare     func(context.Context, *lab, *cluster) ([][]string, error)
+	dial        func(context.Context, view) (client, error)
+	dialUpdater func(view) (updater, error)
+	moveLeader  func(ctx context.Context, addrs []string, to int) error
 }
 
-// ports holds the address on which each server listens, and the address at which others reach it.
-// With a delay, the latter belongs to a proxy.
-type ports struct{ listen, reach []string }
-
+// allSystems lists dmutex twice, because the library needs only members, and the command needs
+// agents.
 func allSystems() []system {
+	redis := []string{"redis-server"}
 	return []system{
-		{"dmutex, 3 members", 3, "", memberArgs, dialDmutex, dialDmutexUpdater},
-		{"redsync, 1 Redis", 1, "redis-server", redisArgs, dialRedsync, nil},
-		{"redsync, 3 Redis", 3, "redis-server", redisArgs, dialRedsync, nil},
-		{"redislock, 1 Redis", 1, "redis-server", redisArgs, dialRedislock, nil},
-		{"etcd, 3 members", 3, "etcd", etcdArgs, dialEtcd, dialEtcdUpdater},
+		{title: titleDmutex, prepare: prepareMembers, dial: dialDmutex, dialUpdater: dialDmutexUpdater},
+		{title: titleDmutex, prepare: prepareAgents},
+		{title: titleRedsync, needs: redis, prepare: prepareRedis, dial: dialRedsync},
+		{
+			title: titleEtcd, needs: []string{"etcd", "etcdctl"}, prepare: prepareEtcd,
+			dial: dialEtcd, dialUpdater: dialEtcdUpdater, moveLeader: moveEtcdLeader,
+		},
+		{title: titleRedsync1, needs: redis, single: true, prepare: prepareRedis, dial: dialRedsync},
+		{title: titleRedislock, needs: redis, single: true, prepare: prepareRedis, dial: dialRedislock},
 	}
 }
 
 // installed returns the systems that can run here, and prints the names of the missing ones to w.
 func installed(w io.Writer) []system {
 	return slices.DeleteFunc(allSystems(), func(s system) bool {
-		if _, err := exec.LookPath(s.program); s.program == "" || err == nil {
-			return false
+		for _, program := range s.needs {
+			if _, err := exec.LookPath(program); err != nil {
+				fmt.Fprintf(w, "leaving out %q: %s is not on PATH; README.md says how to get it\n", s.title, program)
+				return true
+			}
 		}
-		fmt.Fprintf(w, "leaving out %q: %s is not on PATH; README.md says how to get it\n", s.title, s.program)
-		return true
+		return false
 	})
 }
 
-func redisArgs(i int, clients, _ ports) []string {
-	host, port, _ := strings.Cut(clients.listen[i], ":")
-	return []string{"--bind", host, "--port", port, "--save", "", "--appendonly", "no"}
-}
-
-func etcdArgs(i int, clients, peers ports) []string {
-	var all []string
-	for j, addr := range peers.reach {
-		all = append(all, fmt.Sprintf("%d=http://%s", j, addr))
+func prepareRedis(_ context.Context, _ *lab, c *cluster) (servers [][]string, _ error) {
+	for _, addr := range c.listen {
+		host, port, _ := strings.Cut(addr, ":")
+		servers = append(servers, []string{"redis-server", "--bind", host, "--port", port, "--save", "", "--appendonly", "no"})
 	}
-	return []string{
-		"--name", strconv.Itoa(i), "--initial-cluster", strings.Join(all, ","), "--logger", "zap", "--log-level", "error",
-		"--listen-client-urls", "http://" + clients.listen[i], "--advertise-client-urls", "http://" + clients.reach[i],
-		"--listen-peer-urls", "http://" + peers.listen[i], "--initial-advertise-peer-urls", "http://" + peers.reach[i],
+	return servers, nil
+}
+
+// prepareEtcd puts one proxy in front of each member's peer port, because all peers use the same URL
+// for a member. The proxy recognizes a peer by a header of its Raft connections.
+func prepareEtcd(ctx context.Context, l *lab, c *cluster) (servers [][]string, _ error) {
+	listen := l.freeAddrs(len(c.listen))
+	advertise := listen
+	if c.hasSites() {
+		advertise = l.freeAddrs(len(listen))
 	}
+	var members, headers []string
+	for i, addr := range advertise {
+		members = append(members, fmt.Sprintf("%d=http://%s", i, addr))
+		headers = append(headers, "X-Peerurls: http://"+addr)
+	}
+	for i, addr := range c.listen {
+		server := []string{
+			"etcd", "--name", strconv.Itoa(i), "--initial-cluster", strings.Join(members, ","), "--logger", "zap", "--log-level", "error",
+			"--listen-client-urls", "http://" + addr, "--advertise-client-urls", "http://" + addr,
+			"--listen-peer-urls", "http://" + listen[i], "--initial-advertise-peer-urls", "http://" + advertise[i],
+		}
+		if c.hasSites() {
+			// These timeouts follow etcd.io/docs/v3.4/tuning: a round trip, and ten times as much.
+			server = append(server, "--heartbeat-interval", "250", "--election-timeout", "2500")
+			if err := startProxy(ctx, advertise[i], listen[i], byMention(headers, c.roundTrips[i])); err != nil {
+				return nil, err
+			}
+		}
+		servers = append(servers, server)
+		c.commands = append(c.commands, []string{"etcdctl", "--endpoints", addr, "lock"})
+	}
+	return servers, nil
 }
 
-func memberArgs(i int, clients, _ ports) []string {
-	return append([]string{"member", strconv.Itoa(i), clients.listen[i]}, clients.reach...)
+// moveEtcdLeader makes the member at addrs[to] the leader, and waits until that member knows it.
+func moveEtcdLeader(ctx context.Context, addrs []string, to int) error {
+	for ctx.Err() == nil {
+		for _, addr := range addrs {
+			conn, err := connectEtcd(view{local: addr})
+			if err != nil {
+				return err
+			}
+			status, err := conn.Status(ctx, addrs[to])
+			done := err == nil && status.Leader == status.Header.MemberId
+			if err == nil && !done {
+				_, _ = conn.MoveLeader(ctx, status.Header.MemberId) // Only the leader accepts this call.
+			}
+			if err := errors.Join(err, conn.Close()); err != nil || done {
+				return err
+			}
+		}
+		_ = sleep(ctx, 100*time.Millisecond) // The loop ends on the same error.
+	}
+	return ctx.Err()
 }
 
-func runMember(ctx context.Context, name, listen string, addrs []string) error {
-	cfg := dmutexConfig(name, addrs)
-	cfg.Listen, cfg.StateDir = listen, "dmutex" // Each server runs in its own directory.
+func prepareAgents(_ context.Context, l *lab, c *cluster) (servers [][]string, _ error) {
+	program := filepath.Join(l.dir, "dmutex")
+	for i, api := range l.freeAddrs(len(c.listen)) {
+		var peers, names []string
+		for _, p := range dmutexConfig("", c.view(i)).Peers {
+			peers, names = append(peers, p.Name+"="+p.Addr), append(names, p.Name)
+		}
+		servers = append(servers, []string{
+			program, "agent", "--name", names[i], "--peers", strings.Join(peers, ","), "--bootstrap", strings.Join(names, ","),
+			"--state", "state", "--ttl", c.ttl.String(), "--api", api, "--insecure", "--log-level", "error",
+		})
+		c.commands = append(c.commands, []string{program, "lock", "--api", api})
+	}
+	return servers, nil
+}
+
+func prepareMembers(_ context.Context, _ *lab, c *cluster) (servers [][]string, _ error) {
+	for i := range c.listen {
+		servers = append(servers, append([]string{"", "member", strconv.Itoa(i), c.ttl.String()}, c.reach[i]...))
+	}
+	return servers, nil
+}
+
+func runMember(ctx context.Context, name, ttl string, addrs []string) error {
+	leaseTTL, err := time.ParseDuration(ttl)
+	if err != nil {
+		return err
+	}
+	cfg := dmutexConfig(name, view{addrs: addrs, ttl: leaseTTL})
+	cfg.StateDir = "state" // Each server runs in its own directory.
 	for _, p := range cfg.Peers {
 		cfg.Bootstrap = append(cfg.Bootstrap, p.Name)
 	}

@@ -21,49 +21,80 @@ type figure struct {
 }
 
 type row struct {
-	label  string
-	delay  time.Duration
-	show   func(float64) string
-	values map[string][]float64 // by column
+	setting string
+	label   string
+	show    func(float64) string
+	values  map[string][]float64 // by column
 }
 
 // A table holds the results. Its rows are in the order in which they were first measured.
 type table struct{ rows []row }
 
-func (t *table) add(column string, delay time.Duration, figures ...figure) {
+func (t *table) add(setting, column string, figures ...figure) {
 	for _, f := range figures {
-		i := slices.IndexFunc(t.rows, func(r row) bool { return r.label == f.label && r.delay == delay })
-		if i < 0 {
-			i = len(t.rows)
-			t.rows = append(t.rows, row{f.label, delay, f.show, map[string][]float64{}})
+		if t.find(setting, f.label) == nil {
+			t.rows = append(t.rows, row{setting, f.label, f.show, map[string][]float64{}})
 		}
-		t.rows[i].values[column] = append(t.rows[i].values[column], f.value)
+		r := t.find(setting, f.label)
+		r.values[column] = append(r.values[column], f.value)
 	}
 }
 
-func (t *table) markdown(columns []system) string {
+// find returns a row, or nil if it was not measured.
+func (t *table) find(setting, label string) *row {
+	i := slices.IndexFunc(t.rows, func(r row) bool { return r.setting == setting && r.label == label })
+	if i < 0 {
+		return nil
+	}
+	return &t.rows[i]
+}
+
+// cell returns the median in a column, or the empty string if that column has no values.
+func (r *row) cell(column string) string {
+	if len(r.values[column]) == 0 {
+		return ""
+	}
+	return r.show(median(r.values[column]))
+}
+
+// markdown returns one table for each setting.
+func (t *table) markdown() string {
 	var b strings.Builder
-	line := func(first string, cell func(title string) string) {
-		fmt.Fprintf(&b, "| %s |", first)
-		for _, c := range columns {
-			fmt.Fprintf(&b, " %s |", cell(c.title))
+	for rest := t.rows; len(rest) > 0; {
+		n := slices.IndexFunc(rest, func(r row) bool { return r.setting != rest[0].setting })
+		if n < 0 {
+			n = len(rest)
+		}
+		b.WriteString(markdownTable(rest[0].setting, rest[:n],
+			titleDmutex, titleRedsync, titleEtcd, titleBestEtcd, titleRedsync1, titleRedislock) + "\n")
+		rest = rest[n:]
+	}
+	return b.String()
+}
+
+// markdownTable formats rows. It omits the columns that have no values.
+func markdownTable(title string, rows []row, columns ...string) string {
+	columns = slices.DeleteFunc(columns, func(column string) bool {
+		return !slices.ContainsFunc(rows, func(r row) bool { return r.cell(column) != "" })
+	})
+	var b strings.Builder
+	fmt.Fprintf(&b, "| %s | %s |\n|---|%s\n", title, strings.Join(columns, " | "), strings.Repeat("--:|", len(columns)))
+	for _, r := range rows {
+		fmt.Fprintf(&b, "| %s |", r.label)
+		for _, column := range columns {
+			fmt.Fprintf(&b, " %s |", r.cell(column))
 		}
 		b.WriteString("\n")
 	}
-	line("without delay", func(title string) string { return title })
-	line("---", func(string) string { return "--:" })
-	for i, r := range t.rows {
-		if i > 0 && r.delay != t.rows[i-1].delay {
-			line(fmt.Sprintf("**with a round trip of %g ms**", float64(r.delay)/1e6), func(string) string { return "" })
-		}
-		line(r.label, func(title string) string {
-			if len(r.values[title]) == 0 {
-				return ""
-			}
-			return r.show(median(r.values[title]))
-		})
-	}
 	return b.String()
+}
+
+func mean(values []float64) float64 {
+	var sum float64
+	for _, v := range values {
+		sum += v
+	}
+	return sum / float64(len(values))
 }
 
 func median(values []float64) float64 {
@@ -96,6 +127,9 @@ func showTime(seconds float64) string {
 	return twoDigits(seconds*1000) + " ms"
 }
 
+// showMilliseconds suits times that consist of round trips, which repeat to the millisecond.
+func showMilliseconds(seconds float64) string { return fmt.Sprintf("%.0f ms", seconds*1000) }
+
 // footer describes the environment, so that the run can be repeated.
 func footer(o options) string {
 	modules := map[string]string{}
@@ -105,7 +139,8 @@ func footer(o options) string {
 		}
 	}
 	const version = `\d+\.\d+\.\d+`
-	return fmt.Sprintf("%s, %s/%s with %d cores; rounds: %d of %v; %s, dmutex %s, redsync %s, redislock %s, go-redis %s, Redis %s, etcd %s with client %s.",
+	return fmt.Sprintf("%s, %s/%s with %d cores; rounds: %d of %v; %s, dmutex %s,\n"+
+		"redsync %s, redislock %s, go-redis %s, Redis %s, etcd %s with client %s.\n",
 		time.Now().Format(time.DateOnly), runtime.GOOS, runtime.GOARCH, runtime.NumCPU(), o.rounds, o.duration, runtime.Version(),
 		findInOutput(`\S+`, "git", "describe", "--tags", "--always", "--dirty"),
 		modules["github.com/go-redsync/redsync/v4"], modules["github.com/bsm/redislock"], modules["github.com/redis/go-redis/v9"],

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	etcd "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 
 	"github.com/treequorum/dmutex/dmutex"
 )
@@ -32,21 +31,21 @@ func incremented(old []byte) (next []byte, count uint64) {
 	return next, count
 }
 
-func dialDmutexUpdater(addrs []string) (updater, error) {
-	cfg := dmutexConfig(rand.Text(), addrs)
+func dialDmutexUpdater(v view) (updater, error) {
+	cfg := dmutexConfig(rand.Text(), v)
 	cfg.Client = true
 	node, err := dmutex.Start(cfg)
 	return func(ctx context.Context, name string) (count uint64, err error) {
-		err = node.Update(ctx, name, func(v dmutex.Value) dmutex.Value {
-			v.Data, count = incremented(v.Data)
-			return v
+		err = node.Update(ctx, name, func(value dmutex.Value) dmutex.Value {
+			value.Data, count = incremented(value.Data)
+			return value
 		})
 		return count, err
 	}, err
 }
 
-func dialEtcdUpdater(addrs []string) (updater, error) {
-	conn, err := etcd.New(etcd.Config{Endpoints: addrs, Logger: zap.NewNop()})
+func dialEtcdUpdater(v view) (updater, error) {
+	conn, err := connectEtcd(v)
 	return func(ctx context.Context, name string) (uint64, error) {
 		got, err := conn.Get(ctx, name)
 		if err != nil {
@@ -75,14 +74,14 @@ func measureUpdates(ctx context.Context, set []*cluster, d time.Duration, t *tab
 		}
 		for _, i := range mathrand.Perm(len(set)) {
 			c := set[i]
-			if c.updater == nil {
+			if c.updaters == nil {
 				continue
 			}
-			rate, err := updateRate(ctx, c.updater, callers, d)
+			rate, err := updateRate(ctx, c.updaters[0], callers, d)
 			if err != nil {
-				return fmt.Errorf("%s, delay %v: %w", c.title, c.delay, err)
+				return fmt.Errorf("%s: %w", c.title, err)
 			}
-			t.add(c.title, c.delay, figure{label, rate, showRate})
+			t.add(localhost, c.title, figure{label, rate, showRate})
 		}
 	}
 	return nil

@@ -19,6 +19,16 @@ const (
 	fighters   = 8
 )
 
+// The labels of the rows that occur in more than one place.
+const (
+	labelAcquire = "acquire a free lock"
+	labelPair    = "lock and unlock"
+	labelHandoff = "handoff to a waiter"
+	labelCommand = "run a command under a lock"
+	labelKill    = "handoff after kill -9 of the holder"
+	labelUpdate  = "update a new durable value"
+)
+
 var errOverlap = errors.New("two clients held one lock at once")
 
 // A workload runs one benchmark with the given clients for about d.
@@ -33,8 +43,8 @@ func freeLock(ctx context.Context, clients []client, d time.Duration) ([]figure,
 		return pair(ctx, clients[0], newName(), func() { waits = append(waits, time.Since(start).Seconds()) })
 	})
 	return []figure{
-		{"a free lock: time to get it", median(waits), showTime},
-		{"a free lock: lock and unlock (dmutex unlocks without waiting)", pairs / seconds, showRate},
+		{labelAcquire, median(waits), showTime},
+		{labelPair, pairs / seconds, showRate},
 	}, err
 }
 
@@ -101,20 +111,25 @@ func (r *turnRecorder) turn(holder int) error {
 func handOver(ctx context.Context, clients []client, d time.Duration) ([]figure, error) {
 	var waits []float64
 	_, _, err := repeat(ctx, 1, d, func(ctx context.Context, _ int) error {
-		name, start := newName(), time.Now()
-		h, err := clients[0](ctx, name)
-		if err != nil {
-			return err
-		}
-		// The waiter needs time to join the queue. With etcd it makes three calls, and its watch
-		// may then take 100 ms to catch up. The random part avoids running in step with polling
-		// clients.
-		settle := 4*time.Since(start) + 110*time.Millisecond + rand.N(40*time.Millisecond)
-		wait, err := timeWaiter(ctx, clients[1], name, settle, h.unlock)
+		wait, err := timeHandoff(ctx, clients[0], clients[1], newName(), 0)
 		waits = append(waits, wait.Seconds())
 		return err
 	})
-	return []figure{{"from unlock until a waiter has it", median(waits), showTime}}, err
+	return []figure{{labelHandoff, median(waits), showTime}}, err
+}
+
+// timeHandoff returns the time from the holder's call of unlock until the waiter has the lock. The
+// holder keeps the lock for at least the given time.
+func timeHandoff(ctx context.Context, holder, waiter client, name string, hold time.Duration) (time.Duration, error) {
+	start := time.Now()
+	h, err := holder(ctx, name)
+	if err != nil {
+		return 0, err
+	}
+	// The waiter needs time to join the queue. With etcd it makes three calls, and its watch may
+	// then take 100 ms to catch up. The random part avoids running in step with polling clients.
+	hold = max(hold, 4*time.Since(start)+110*time.Millisecond)
+	return timeWaiter(ctx, waiter, name, hold+rand.N(40*time.Millisecond), h.unlock)
 }
 
 // timeWaiter makes c wait for a held lock, and calls free after a delay. It returns how long c

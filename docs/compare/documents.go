@@ -1,0 +1,56 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+)
+
+// These lines enclose the part of a document that -update replaces.
+const (
+	beginResults = "<!-- Begin of the results. Update them with: cd docs/compare && go run . -update -->\n"
+	endResults   = "<!-- End of the results. -->\n"
+)
+
+// updateDocuments writes the results of one run into all files that show them.
+func updateDocuments(t *table, full string) error {
+	return errors.Join(
+		replaceResults("README.md", full),
+		replaceResults(filepath.Join(repository, "README.md"), summary(t)),
+		os.WriteFile("chart.svg", []byte(chart(t)), 0o644),
+	)
+}
+
+// summary returns the table of the main README. Its rows add to the chart, and include those in
+// which dmutex is behind.
+func summary(t *table) string {
+	var rows []row
+	for _, key := range [][2]string{
+		{fiveSites, labelAcquire},
+		{fiveSites, labelUpdate},
+		{localhost, labelAcquire},
+		{localhost, labelHandoff},
+		{localhost, labelCommand},
+		{localhost, labelKill},
+	} {
+		r := *t.find(key[0], key[1])
+		r.label = r.setting + ": " + r.label
+		rows = append(rows, r)
+	}
+	return markdownTable("less is better", rows, titleDmutex, titleRedsync, titleEtcd, titleRedislock)
+}
+
+func replaceResults(path, results string) error {
+	text, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	before, rest, _ := strings.Cut(string(text), beginResults)
+	_, after, ok := strings.Cut(rest, endResults)
+	if !ok {
+		return fmt.Errorf("%s has no place for the results: add the lines %q and %q", path, beginResults, endResults)
+	}
+	return os.WriteFile(path, []byte(before+beginResults+"\n"+results+"\n"+endResults+after), 0o644)
+}
