@@ -193,6 +193,9 @@ func (m *monitor) checkMember(p *node.PeerStatus, delay time.Duration) {
 			Message: "member does not answer; locks keep working while a majority answers: check that it is running at this address",
 			Node:    p.Name, Addr: m.addresses(p.Name),
 		}, "member answers again")
+		if m.noQuorum { // Members do not return all at once, so the delay begins when the quorum is back.
+			m.conditions.Interrupt("silent " + p.Name)
+		}
 	}
 }
 
