@@ -27,7 +27,7 @@ func TestSampleAgreesWithGo(t *testing.T) {
 func TestSpecificationAgreesWithGo(t *testing.T) {
 	// Random steps would hardly ever reach a lease, so each run starts with one.
 	lease := spec.Lease{Request: 1, Deadline: 3, Tree: 1, Majority: 3, Evidence: map[spec.Member]spec.Support{}}
-	proposal := spec.Proposal{Request: 1, Token: 1}
+	proposal := spec.Proposal{Request: 1, Token: 2}
 	choice := spec.Choice{Majority: 3, Evidence: map[spec.Member]spec.Promise{}}
 	opening := []step{newStep("Wait", spec.Time(2))}
 	for m := range spec.Member(members) {
@@ -37,7 +37,8 @@ func TestSpecificationAgreesWithGo(t *testing.T) {
 		lease.Evidence[m] = spec.Support{Grant: grant, Renewal: reply, Voted: reply}
 		choice.Evidence[m] = spec.Promise{By: m}
 		opening = append(opening, newStep("Give", grant), newStep("Answer", reply),
-			newStep("Reserve", m, spec.Token(1)), newStep("Promise", choice.Evidence[m]))
+			newStep("Reserve", m, spec.Token(2)), newStep("Promise", choice.Evidence[m]),
+			newStep("AcceptEarly", grant, spec.Token(1)))
 	}
 	opening = append(opening, newStep("Acquire", spec.Owner{}, lease), newStep("Propose", proposal),
 		newStep("Accept", spec.Member(0), proposal), newStep("Accept", spec.Member(1), proposal))
