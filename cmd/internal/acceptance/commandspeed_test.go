@@ -52,8 +52,8 @@ func TestCommandSpeed(t *testing.T) {
 	}
 }
 
-// timeToFree kills a "dmutex lock", and returns the time until a waiter holds the lock. That includes
-// the termination of the command.
+// timeToFree kills a "dmutex lock", and returns the time until a waiter holds the lock. That
+// includes the termination of the command.
 func (c *cluster) timeToFree() time.Duration {
 	holder := c.On("n1", "lock", "y", "--", "sh", "-c", "echo; exec sleep 60")
 	out, err := holder.StdoutPipe()

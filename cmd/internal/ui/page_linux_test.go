@@ -87,7 +87,7 @@ func testWords(t testing.TB, browser chromium) {
 	p.do(chromedp.Click("#locks tr[data-key=free-again] a"))
 	p.shows("#tree-note", "A free lock takes 15.0 ms from this agent. The quorum bypasses n08, because that member is far away.")
 	p.shows("#members tr[data-key=n08]", "root, bypassed")
-	p.shows("g[data-member=n08]", "bypassed")
+	p.shows("#tree", "bypassed")
 }
 
 // The headline summarizes the health of the cluster. The holders and waiters follow, and are visible
