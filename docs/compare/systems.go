@@ -76,8 +76,8 @@ func prepareRedis(_ context.Context, _ *lab, c *cluster) (servers [][]string, _ 
 	return servers, nil
 }
 
-// prepareEtcd puts one proxy in front of each member's peer port, because all peers use the same URL
-// for a member. The proxy recognizes a peer by a header of its Raft connections.
+// prepareEtcd puts one proxy in front of each member's peer port, because all peers use the same
+// URL for a member. The proxy recognizes a peer by a header of its Raft connections.
 func prepareEtcd(ctx context.Context, l *lab, c *cluster) (servers [][]string, _ error) {
 	listen := l.freeAddrs(len(c.listen))
 	advertise := listen
