@@ -102,6 +102,11 @@ var lockAttacks = []attack{
 		c.acquire(x, 0, 1)
 		c.begin(x, c.leaseOn(x, of(0, 1), of(0, 1)))
 	}},
+	{"R34: each member of the majority grants", 3, twoHolders, func(c *cluster) {
+		c.acquireByMajority(x, VoteMajority, 0, 1)
+		c.answer(y, VoteMajority, 1, 2)
+		c.begin(y, c.leaseOn(y, 0, of(1, 2)))
+	}},
 	{"R34: each member of the majority votes for the majority", 5, twoHolders, func(c *cluster) {
 		c.give(x, VoteTree, 3, 4)
 		c.answer(x, VoteTree, 0)

@@ -30,6 +30,9 @@ type Solver struct {
 	t       testing.TB
 	command []string
 	options string
+	// Each script gets a process of its own. After a reset, cvc5 is slower than a new process, and
+	// its search depends on the earlier scripts.
+	isolated bool
 }
 
 // Z3 returns the solver z3. It skips or fails the test if z3 is not installed.
@@ -50,8 +53,10 @@ func CVC5(t testing.TB) *Solver {
 	t.Helper()
 	// By default cvc5 gives up when no pattern matches a quantifier. It also merges nested
 	// quantifiers, and then fails to find their instances.
-	return find(t, "", "cvc5", "--lang=smt2", "--rlimit-per=1000000",
+	s := find(t, "", "cvc5", "--lang=smt2", "--rlimit-per=1000000",
 		"--full-saturate-quant", "--prenex-quant=none")
+	s.isolated = true
+	return s
 }
 
 func find(t testing.TB, options string, command ...string) *Solver {
@@ -70,7 +75,14 @@ func find(t testing.TB, options string, command ...string) *Solver {
 // other output of the solver, such as an error message, fails the test.
 func (s *Solver) Check(scripts ...string) []string {
 	s.t.Helper()
-	return s.run(strings.Join(scripts, "(reset)\n"+s.options), len(scripts))
+	if !s.isolated {
+		return s.run(strings.Join(scripts, "(reset)\n"+s.options), len(scripts))
+	}
+	var answers []string
+	for _, script := range scripts {
+		answers = append(answers, s.run(script, 1)...)
+	}
+	return answers
 }
 
 // CheckEach reports for each goal whether it can be true together with the assertions of a prefix.
