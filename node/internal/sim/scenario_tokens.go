@@ -71,8 +71,8 @@ func acceptorGrantsWaiter(s *script) {
 	s.finishWithToken(400, 'y')
 }
 
-// In majorityAcceptsEarly, x holds by d and e. Meanwhile a, b and c grant y, which acquires the lock
-// once they vote for the majority.
+// In majorityAcceptsEarly, x holds by d and e. Meanwhile a, b and c grant y, which acquires the
+// lock once they vote for the majority.
 func majorityAcceptsEarly(s *script) {
 	s.loseMessages(0, 1000, node.MsgRequest, "x", "abc")
 	s.separate(0, 1000, "y", "de")
@@ -95,9 +95,9 @@ func treeAcceptsEarly(s *script) {
 	s.finishWithToken(1500, 'y')
 }
 
-// In earlyUnderNextVersion, version 2 removes e. Under version 1, x holds by d and e and by the vote
-// of c. Neither c nor e has learned of the change. Under version 2, a and b grant y and then accept
-// the token of x. Then c learns of the change, and grants y too.
+// In earlyUnderNextVersion, version 2 removes e. Under version 1, x holds by d and e and by the
+// vote of c. Neither c nor e has learned of the change. Under version 2, a and b grant y and then
+// accept the token of x. Then c learns of the change, and grants y too.
 func earlyUnderNextVersion(s *script) {
 	s.loseMessages(0, 2000, node.MsgRequest, "x", "abc")
 	s.loseMessages(0, 2000, node.MsgCommit, "x", "c")
@@ -112,8 +112,8 @@ func earlyUnderNextVersion(s *script) {
 }
 
 // In earlyUnderPreviousVersion, x holds by a, b and e, while c and d grant y. Version 2 removes e,
-// which does not learn of the change. Then a, b and c accept the token of x under version 2, in which
-// a and b are a tree quorum. After x has unlocked, e grants y under version 1.
+// which does not learn of the change. Then a, b and c accept the token of x under version 2, in
+// which a and b are a tree quorum. After x has unlocked, e grants y under version 1.
 func earlyUnderPreviousVersion(s *script) {
 	s.separate(-1000, 2000, "x", "d")
 	s.separate(-1000, 2000, "y", "ab")
