@@ -26,13 +26,17 @@ Name AWS regions, or write your own round trips in milliseconds into a file for 
   dublin   25    0  70
   virginia 95   70   0
 
-Without either, geo reports on six typical layouts. The rows are:
+To combine regions with other sites, write all of them into the file. The round trips between the regions
+are in node/geo/aws.txt. Without regions or a file, geo reports on six typical layouts.
+
+A row covers the callers at all sites, unless it names a site. "Lock" is the call of the Go library, and
+"with token" adds the option WithToken. The rows are:
 
   bound      sums of round trips, which no system of that kind can beat; any site may be etcd's leader
   free       the time to acquire a lock that nobody holds; "dmutex lock" includes its fencing token
-  handoff    the time from an unlock until the waiter at another site has the lock
+  handoff    the time from an unlock until the waiter at another site holds the lock
   contended  the wait and the throughput if all sites take turns, and each holds the lock for 1 ms
-  race       the time until one site has won if all sites try within 20 ms
+  race       the time until one site holds the lock if all sites try within 20 ms
 
 Computation takes no time. A lost packet delays its connection by a round trip plus 200 ms, as TCP does.
 The same arguments always give the same results.
@@ -125,18 +129,25 @@ func reportLayouts(out io.Writer, layouts []geo.Layout, options geo.Options) err
 		fmt.Fprintf(out, "%s: %s\n", layout.Name, strings.Join(layout.Sites, " "))
 		fmt.Fprintf(out, "  %-34s %7s %7s %7s\n", "milliseconds", "mean", "p50", "p99")
 		for _, r := range results {
-			fmt.Fprintf(out, "  %-34s %7.1f %7.1f %7.1f", r.Name,
-				milliseconds(r.Mean()), milliseconds(r.Percentile(50)), milliseconds(r.Percentile(99)))
-			if r.Throughput() > 0 {
-				fmt.Fprintf(out, "  %.2f locks/s", r.Throughput())
+			printRow(out, r.Name, &r)
+			for _, site := range r.Sites {
+				printRow(out, "  at "+site.Name, &site)
 			}
-			if r.Failures > 0 {
-				fmt.Fprintf(out, "  nobody acquired the lock in %d of %d cases", r.Failures, r.Cases())
-			}
-			fmt.Fprintln(out)
 		}
 	}
 	return nil
+}
+
+func printRow(out io.Writer, label string, r *geo.Result) {
+	fmt.Fprintf(out, "  %-34s %7.1f %7.1f %7.1f", label,
+		milliseconds(r.Mean()), milliseconds(r.Percentile(50)), milliseconds(r.Percentile(99)))
+	if r.Throughput() > 0 {
+		fmt.Fprintf(out, "  %.2f locks/s", r.Throughput())
+	}
+	if r.Failures > 0 {
+		fmt.Fprintf(out, "  nobody acquired the lock in %d of %d cases", r.Failures, r.Cases())
+	}
+	fmt.Fprintln(out)
 }
 
 func milliseconds(d time.Duration) float64 { return d.Seconds() * 1000 }

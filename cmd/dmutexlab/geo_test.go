@@ -25,6 +25,8 @@ func TestGeoReportsOnRegionsAndMatrices(t *testing.T) {
 	}{
 		{[]string{"eu-west-1", "eu-west-1", "us-east-1"}, `(?s)eu-west-1/2 .*free: dmutex lock +24.3 +1.0 +71.0\n.* locks/s\n`},
 		{[]string{"--matrix", writeMatrix(t, example)}, `(?s)berlin dublin virginia.*free: dmutex lock +40.0 +25.0 +70.0\n`},
+		{[]string{"--matrix", writeMatrix(t, example)}, `at berlin +25.0 .*\n +at dublin +25.0 .*\n +at virginia +70.0 `},
+		{[]string{"--matrix", writeMatrix(t, example), "--nearest-down"}, `at berlin +95.0 .*\n +at dublin +70.0 .*\n +at virginia +95.0 `},
 	} {
 		status, stdout, stderr := runInProcess(append([]string{"geo", "--samples", "1"}, test.args...)...)
 		if status != 0 || !regexp.MustCompile(test.want).MatchString(stdout) {

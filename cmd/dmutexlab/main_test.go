@@ -47,6 +47,7 @@ func TestUsageErrors(t *testing.T) {
 		"chaos --locks 0":                        "0 locks",
 		"chaos --locks=-1":                       "-1 locks",
 		"geo mars eu-west-1":                     "choose from ap-northeast-1",
+		"geo eu-west-1 oslo":                     "own round trips to --matrix",
 		"geo eu-west-1":                          "2 to 31 sites",
 		"geo eu-west-1 --matrix x":               "remove one",
 		"geo --matrix no-such-file":              "no-such-file",

@@ -63,7 +63,8 @@ func Regions(regions ...string) (Layout, error) {
 	all := aws()
 	for _, region := range regions {
 		if !slices.Contains(all.Sites, region) {
-			return Layout{}, fmt.Errorf("unknown region %q: choose from %s", region, strings.Join(all.Sites, " "))
+			return Layout{}, fmt.Errorf("unknown region %q: choose from %s, or pass your own round trips to --matrix",
+				region, strings.Join(all.Sites, " "))
 		}
 	}
 	return all.subset(fmt.Sprintf("%d sites", len(regions)), regions...), checkSize(len(regions))

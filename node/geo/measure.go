@@ -58,6 +58,9 @@ type Result struct {
 	Name string
 	// Failures counts the tries of a free lock that failed, or the races without a winner.
 	Failures int
+	// Sites divides the samples by the site of the caller, in alphabetical order. Only the row for
+	// "dmutex lock" on a free lock has them.
+	Sites []Result
 
 	times   []time.Duration // The durations of the calls that succeeded. Measure sorts them.
 	elapsed time.Duration   // The time in which the calls took turns, or zero if they did not.
@@ -119,7 +122,7 @@ func rows() []row {
 		{"bound: one write to etcd", leaderBound},
 		{"free: Lock", with(uncontended, plain)},
 		{"free: Lock with token", with(uncontended, node.CallOptions{Token: true})},
-		{"free: dmutex lock", with(uncontended, command)},
+		{"free: dmutex lock", with(bySite, command)},
 		{"free: dmutex lock --try", with(uncontended, try)},
 		{"handoff: Lock", with(handoff, plain)},
 		{"handoff: dmutex lock", with(handoff, command)},
@@ -162,6 +165,9 @@ func (row row) run(l Layout, o Options) (Result, error) {
 		}
 	}
 	slices.Sort(r.times)
+	for i := range r.Sites {
+		slices.Sort(r.Sites[i].times)
+	}
 	return r, nil
 }
 

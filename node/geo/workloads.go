@@ -35,11 +35,24 @@ func uncontended(c *cluster, options node.CallOptions, r *Result) {
 			for _, l := range c.locks {
 				k := c.await(c.start(site, l, options, nil))
 				r.record(k.holds(), c.now-k.began)
+				if r.Sites != nil {
+					r.Sites[site].record(k.holds(), c.now-k.began)
+				}
 				c.unlock(k)
 				c.pause()
 			}
 		}
 	}
+}
+
+// bySite is like uncontended, and also records the samples of each site separately.
+func bySite(c *cluster, options node.CallOptions, r *Result) {
+	if r.Sites == nil {
+		for _, name := range c.layout.Sites {
+			r.Sites = append(r.Sites, Result{Name: name})
+		}
+	}
+	uncontended(c, options, r)
 }
 
 // handoff measures the time from an unlock until the only waiter has the lock. The holder has held
