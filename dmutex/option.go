@@ -77,7 +77,7 @@ func WithMaxHold(d time.Duration) Option { return func(o *lockOptions) { o.maxHo
 
 // WithLongHold announces that the lock will be held for a long time. The node then requests grants
 // from the nearest majority together with its tree quorum, and from all members as soon as it holds
-// the lock. Without this option, it asks further members only after a third of the lease TTL.
+// the lock. Without this option, it contacts further members only after a third of the lease TTL.
 //
 // A long hold takes more messages, but its lease survives member failures from the start. A free
 // lock still takes one round trip, to the farthest member of the quorum and the majority. The node

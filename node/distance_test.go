@@ -6,9 +6,9 @@ import (
 	"testing"
 )
 
-// newDistantClient returns a client that has measured the given round trips, in milliseconds, to the
-// members a, b, c and so on. The root of three members is b. The root of five members is d, and its
-// children are the leaf e and the parent b of a and c.
+// newDistantClient returns a client that has measured the given round trips, in milliseconds, to
+// the members a, b, c and so on. The root of three members is b. The root of five members is d, and
+// its children are the leaf e and the parent b of a and c.
 func newDistantClient(tb testing.TB, trips ...Duration) *solo {
 	tb.Helper()
 	s := newSolo(tb, "x", len(trips), func(cfg *Config) { cfg.LeaseTTL = 10 * Second })

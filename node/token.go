@@ -126,8 +126,9 @@ func (tc *committer) sendCommits(r *request) {
 }
 
 // needsGrants reports whether the holder should request grants from all members for the sake of its
-// token or its value. It does if its granting members cannot accept the proposal (R27). It also does
-// after a refusal, because a member that grants other nodes keeps accepting their early proposals.
+// token or its value. The holder should do so if its granting members cannot accept the proposal
+// (R27). It should also do so after a refusal, because a member that grants other nodes keeps
+// accepting their early proposals.
 func (tc *committer) needsGrants(r *request) bool {
 	if r.outbid || !r.local.commit.active {
 		return r.outbid

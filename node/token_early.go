@@ -71,8 +71,11 @@ func (mb *member) acceptEarly(q *queuedRequest) uint64 {
 // members of an earlier commit are a tree quorum or a majority, so the members that have accepted
 // the proposal must be both.
 func (tc *committer) isCommittedEarly(r *request) bool {
-	for i := 0; i < len(tc.layouts) && r.early != 0; i++ {
-		l := &tc.layouts[i]
+	if r.early == 0 {
+		return false
+	}
+	for k := range tc.layouts {
+		l := &tc.layouts[k]
 		var accepted quorum.Set
 		for _, i := range l.peers {
 			if r.progress[i].acceptedEarly == l.Version && tc.validity.grantExpiryUnder(r, i, l.Version) > tc.now {

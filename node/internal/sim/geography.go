@@ -11,8 +11,8 @@ import (
 type GeographyOptions struct {
 	Sites    int
 	Distance node.Duration // The maximum one-way delay that is added between two sites.
-	// The delays are independent of each other, so they are asymmetric and violate the triangle
-	// inequality. Otherwise the sites lie on a line.
+	// Irregular makes the delays independent of each other, so they are asymmetric and violate the
+	// triangle inequality. Otherwise the sites lie on a line.
 	Irregular bool
 	MoveEvery node.Duration // The mean time until the delays of a site change, or zero for never.
 }
