@@ -13,14 +13,14 @@ type child struct {
 	pid   int
 	start uint64 // The start time of the process, which distinguishes it from a later one with the same ID.
 	gate  int
-	// It delivers reportStopped and reportExited. It is closed when the guard has no child left. The
-	// guard is a subreaper, so all of the command's processes have exited by then.
+	// events delivers reportStopped and reportExited. It is closed when the guard has no child left.
+	// The guard is a subreaper, so all of the command's processes have exited by then.
 	events chan message
 }
 
-// startChild creates the command's process in a new process group. The process waits on a pipe,
-// called the gate, and executes the command only after open is called. It inherits the standard
-// streams of this process.
+// startChild creates the command's process in a new process group. The process waits on a pipe
+// (see gate), and executes the command only after open is called. It inherits the standard streams
+// of this process.
 func startChild(path string, argv, env []string) (*child, error) {
 	var pipe [2]int
 	if err := unix.Pipe2(pipe[:], unix.O_CLOEXEC); err != nil {

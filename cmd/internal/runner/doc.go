@@ -33,10 +33,13 @@
 // # The gate
 //
 // The agent must know the group and the guard before the command can start any process. Otherwise
-// a crash in between would leave processes that nobody supervises. Therefore the guard's child waits
-// on a pipe between fork and exec. It executes the command after the agent has confirmed the
+// a crash in between would leave processes that nobody supervises. Therefore the guard's child
+// waits on a pipe between fork and exec. It executes the command after the agent has confirmed the
 // registration. A pipe needs neither ptrace nor stop signals that a shell would notice. The kernel
 // kills the waiting child if the guard dies.
+//
+// If the kernel refuses to execute the command, the child executes this program as a helper
+// instead. That helper passes a script to sh, or prints the error.
 //
 // # Signals
 //

@@ -102,8 +102,8 @@ func (g *gate) fork() (pid uintptr, errno syscall.Errno) {
 	return pid, errno
 }
 
-// waitAndExec runs in the forked process, so it must neither allocate nor grow its stack. It returns
-// only if the guard has died or no program can be executed.
+// waitAndExec runs in the forked process, so it must neither allocate nor grow its stack. It
+// returns only if the guard has died or no program can be executed.
 //
 //go:nosplit
 //go:norace

@@ -234,8 +234,8 @@ func TestStoppedGuardDoesNotDelayTermination(t *testing.T) {
 }
 
 // The agent releases the lock of a dead supervisor when the guard exits. The guard must therefore
-// exit with the last process of the command, and must do so without polling. A busy machine can only
-// lower the number of its wakeups.
+// exit with the last process of the command, and must do so without polling. A busy machine can
+// only lower the number of its wakeups.
 func TestGuardSleepsUntilTheLastProcessExits(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {

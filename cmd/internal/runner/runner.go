@@ -75,7 +75,7 @@ type Config struct {
 	// Signals delivers the signals to forward to the command. The channel must come from [Signals].
 	Signals chan os.Signal
 
-	standby standby // Prepare sets it.
+	standby standby // The guard process that Prepare has started, if any.
 }
 
 // Result describes how the command ended.
