@@ -101,7 +101,7 @@ func measure(ctx context.Context, s setting, systems []system, o options, t *tab
 // so that noise on the machine favors none of them.
 func round(ctx context.Context, set []*cluster, d time.Duration, t *table) error {
 	libraries := slices.DeleteFunc(slices.Clone(set), func(c *cluster) bool { return c.dial == nil })
-	for _, measure := range []workload{freeLock, sameLock, manyLocks, contend, handOver} {
+	for _, measure := range []workload{freeLock, sameLock, manyLocks, contend, handoff} {
 		for _, i := range rand.Perm(len(libraries)) {
 			c := libraries[i]
 			ctx, cancel := context.WithTimeout(ctx, d+patience)

@@ -48,7 +48,7 @@ func TestProxyDelaysBothWays(t *testing.T) {
 }
 
 func TestFirstPacketSelectsTheRoundTrip(t *testing.T) {
-	roundTrip := byMention([]string{"From: a", "From: b"}, []time.Duration{1, 2})
+	roundTrip := byFirstPacket([]string{"From: a", "From: b"}, []time.Duration{1, 2})
 	for packet, want := range map[string]time.Duration{"GET / From: a": 1, "GET / From: b": 2, "GET /": 0} {
 		r := bufio.NewReader(strings.NewReader(packet))
 		got := roundTrip(r)

@@ -98,7 +98,7 @@ func prepareEtcd(ctx context.Context, l *lab, c *cluster) (servers [][]string, _
 		if c.hasSites() {
 			// These timeouts follow etcd.io/docs/v3.4/tuning: a round trip, and ten times as much.
 			server = append(server, "--heartbeat-interval", "250", "--election-timeout", "2500")
-			if err := startProxy(ctx, advertise[i], listen[i], byMention(headers, c.roundTrips[i])); err != nil {
+			if err := startProxy(ctx, advertise[i], listen[i], byFirstPacket(headers, c.roundTrips[i])); err != nil {
 				return nil, err
 			}
 		}

@@ -108,7 +108,7 @@ func (r *turnRecorder) turn(holder int) error {
 	return nil
 }
 
-func handOver(ctx context.Context, clients []client, d time.Duration) ([]figure, error) {
+func handoff(ctx context.Context, clients []client, d time.Duration) ([]figure, error) {
 	var waits []float64
 	_, _, err := repeat(ctx, 1, d, func(ctx context.Context, _ int) error {
 		wait, err := timeHandoff(ctx, clients[0], clients[1], newName(), 0)

@@ -17,7 +17,7 @@ func brokenLock(n int, unlockErr error) []client {
 }
 
 func TestTwoHoldersFailTheRun(t *testing.T) {
-	for name, measure := range map[string]workload{"fight": contend, "handOver": handOver} {
+	for name, measure := range map[string]workload{"fight": contend, "handoff": handoff} {
 		if _, err := measure(t.Context(), brokenLock(fighters, nil), 2*time.Second); !errors.Is(err, errOverlap) {
 			t.Errorf("%s: got %v, want %v", name, err, errOverlap)
 		}
@@ -25,7 +25,7 @@ func TestTwoHoldersFailTheRun(t *testing.T) {
 }
 
 func TestFailedUnlockFailsTheRun(t *testing.T) {
-	for i, measure := range []workload{freeLock, sameLock, manyLocks, contend, handOver} {
+	for i, measure := range []workload{freeLock, sameLock, manyLocks, contend, handoff} {
 		if _, err := measure(t.Context(), brokenLock(2, io.EOF), time.Millisecond); !errors.Is(err, io.EOF) {
 			t.Errorf("workload %d: got %v, want %v", i, err, io.EOF)
 		}
