@@ -72,12 +72,25 @@ func useInheritedFileLimit() (restore func()) {
 	return func() { _ = syscall.Setrlimit(syscall.RLIMIT_NOFILE, &raised) }
 }
 
-// fork creates the process, and returns only in the parent. Signals are blocked meanwhile, because
-// the handlers of the Go runtime must not run in the child.
+// fork creates the process, and returns only in the parent. The functions that run in the child
+// must neither allocate nor grow the stack. They do not call each other, because the linker limits
+// the sum of their frames, and the frames are large in a build for a debugger.
 //
 //go:nosplit
 //go:norace
 func (g *gate) fork() (pid uintptr, errno syscall.Errno) {
+	if pid, errno = g.clone(); pid == 0 && errno == 0 {
+		g.waitAndExec()
+	}
+	return pid, errno
+}
+
+// clone returns in both processes, with a pid of zero in the child. Signals are blocked meanwhile,
+// because the handlers of the Go runtime must not run in the child.
+//
+//go:nosplit
+//go:norace
+func (g *gate) clone() (pid uintptr, errno syscall.Errno) {
 	_, _, errno = syscall.RawSyscall6(unix.SYS_RT_SIGPROCMASK, unix.SIG_SETMASK,
 		uintptr(unsafe.Pointer(&g.blocked)), uintptr(unsafe.Pointer(&g.mask)), signalSetSize, 0, 0)
 	if errno != 0 {
@@ -95,29 +108,24 @@ func (g *gate) fork() (pid uintptr, errno syscall.Errno) {
 		}
 	}
 	_, _, _ = syscall.RawSyscall6(unix.SYS_RT_SIGPROCMASK, unix.SIG_SETMASK, uintptr(unsafe.Pointer(&g.mask)), 0, signalSetSize, 0, 0)
-	if isChild {
-		g.waitAndExec()
-		_, _, _ = syscall.RawSyscall(unix.SYS_EXIT_GROUP, statusCannotExecute, 0, 0)
-	}
 	return pid, errno
 }
 
-// waitAndExec runs in the forked process, so it must neither allocate nor grow its stack. It
-// returns only if the guard has died or no program can be executed.
+// waitAndExec runs in the forked process, and never returns. It exits if the guard has died or no
+// program can be executed.
 //
 //go:nosplit
 //go:norace
 func (g *gate) waitAndExec() {
-	_, _, errno := syscall.RawSyscall(unix.SYS_PRCTL, unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL), 0)
-	if parent, _, _ := syscall.RawSyscall(unix.SYS_GETPPID, 0, 0, 0); errno != 0 || parent != g.parent {
-		return
+	_, _, errno := syscall.RawSyscall6(unix.SYS_PRCTL, unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL), 0, 0, 0, 0)
+	parent, _, _ := syscall.RawSyscall6(unix.SYS_GETPPID, 0, 0, 0, 0, 0, 0)
+	var n uintptr
+	if errno == 0 && parent == g.parent { // No signal has a handler, so no signal interrupts the read.
+		n, _, _ = syscall.RawSyscall6(unix.SYS_READ, g.pipe, uintptr(unsafe.Pointer(&g.received)), 1, 0, 0, 0)
 	}
-	// No signal has a handler, so no signal interrupts the read.
-	if n, _, _ := syscall.RawSyscall(unix.SYS_READ, g.pipe, uintptr(unsafe.Pointer(&g.received)), 1); n != 1 {
-		return
+	for i := 0; n == 1 && i < len(g.programs); i++ {
+		_, _, _ = syscall.RawSyscall6(unix.SYS_EXECVE, uintptr(unsafe.Pointer(g.programs[i].path)),
+			uintptr(unsafe.Pointer(&g.programs[i].argv[0])), uintptr(unsafe.Pointer(&g.env[0])), 0, 0, 0)
 	}
-	for i := range g.programs {
-		_, _, _ = syscall.RawSyscall(unix.SYS_EXECVE, uintptr(unsafe.Pointer(g.programs[i].path)),
-			uintptr(unsafe.Pointer(&g.programs[i].argv[0])), uintptr(unsafe.Pointer(&g.env[0])))
-	}
+	_, _, _ = syscall.RawSyscall6(unix.SYS_EXIT_GROUP, statusCannotExecute, 0, 0, 0, 0, 0)
 }
