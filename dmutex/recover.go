@@ -49,11 +49,12 @@ func Recover(cfg Config, confirm func(status.Membership) bool) error {
 	if !store.State.Membership.Configuration.Committed() {
 		return inField("StateDir", errEmpty)
 	}
-	state, random := store.State, cfg.hooks.WithDefaults().Seed
+	hooks := cfg.hooks.WithDefaults()
+	state, random := store.State, hooks.Seed
 	if store.Origin == statedir.Copied { // A copy is a new member, but it knows the cluster and its tokens.
 		state.Membership.Directory = random
 	}
-	recovered, err := state.Recover(cfg.Name, random)
+	recovered, err := state.Recover(cfg.Name, hooks.Wall().UnixNano(), random)
 	if err != nil {
 		return inField("StateDir", err)
 	}

@@ -23,16 +23,18 @@ func (s PersistentState) Valid() bool {
 		0 <= s.Quarantine && s.Quarantine <= maxQuarantine
 }
 
-// recoveryGap is how far Recover raises the tokens. It exceeds what the lost voters can plausibly
-// have accepted without this node.
+// recoveryGap is how far Recover raises the tokens. It exceeds the number of tokens that the lost
+// voters can plausibly have accepted without this node.
 const recoveryGap = 1 << 32
 
 // Recover returns the state in which the named node is the only voter of its cluster. It is the
 // remedy for a majority that is lost for good, and it is unsafe if that majority is still running.
-// The node must be stopped, and its checkpoint must be removed. The argument random is any random
-// number. Recover returns an error if s belongs to no cluster.
-func (s PersistentState) Recover(name string, random uint64) (PersistentState, error) {
-	mark := s.Ceiling
+// The node must be stopped, and its checkpoint must be removed. The argument wall is the wall clock
+// in nanoseconds, and random is any random number. Recover returns an error if s belongs to no
+// cluster.
+func (s PersistentState) Recover(name string, wall int64, random uint64) (PersistentState, error) {
+	// Early proposals skip numbers, but never beyond the wall clock in microseconds (R66).
+	mark := max(s.Ceiling, uint64(max(0, wall)/int64(Microsecond)))
 	if c := s.Membership.Configuration; c != nil {
 		mark = max(mark, c.HighWater)
 	}

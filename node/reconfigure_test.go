@@ -397,7 +397,7 @@ func TestM6_SurvivorRecovers(t *testing.T) {
 	call := c.lock("b", "L")
 	c.run(oneT / 8)
 	first := c.token("b", call, oneT/8)
-	recovered, err := c.disks["a"].Recover("a", 5)
+	recovered, err := c.disks["a"].Recover("a", 0, 5)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -411,6 +411,43 @@ func TestM6_SurvivorRecovers(t *testing.T) {
 	c.run(oneT / 8)
 	if token := c.token("c", call, oneT/8); token <= first+recoveryGap {
 		t.Errorf("got token %d after %d, want a jump of 2^32", token, first)
+	}
+}
+
+// Early tokens advance with time, so they leave an old state directory behind by more than
+// recoveryGap within 50 days. A large reserve lets a few tokens cover that time.
+func TestM6_TokensRiseAfterRecoveryFromAnOldDirectory(t *testing.T) {
+	c := durableCluster(t, 3)
+	old := *c.disks["a"]
+	c.crash("a")
+	c.nodes["b"].cfg.Limits.TokenReserve, c.nodes["c"].cfg.Limits.TokenReserve = 1<<30, 1<<30
+	var last uint64
+	var elapsed Duration
+	for last <= old.Ceiling+recoveryGap+1<<20 {
+		if elapsed += year / 128; elapsed > year {
+			t.Fatalf("the tokens have only reached %d after a year", last)
+		}
+		c.setWall("b", elapsed)
+		c.setWall("c", elapsed)
+		call := c.lockWith("b", "L", CallOptions{Token: true})
+		c.run(oneT / 4)
+		last = c.token("b", call, oneT/8)
+		c.unlock("b", call)
+		c.run(oneT) // The cached lock is released.
+	}
+	c.crash("b")
+	c.crash("c")
+	recovered, err := old.Recover("a", int64(c.now.Add(elapsed)), 5)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.disks["a"] = &recovered
+	c.start("a")
+	c.run(5 * oneT)
+	call := c.lock("a", "L")
+	c.run(oneT / 8)
+	if token := c.token("a", call, oneT/8); token <= last {
+		t.Errorf("got token %d after %d", token, last)
 	}
 }
 

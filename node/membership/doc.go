@@ -82,6 +82,7 @@
 //	    - It chooses the step after the promises, and counts only the voters that have promised.
 //	M6  Recovery
 //	    - An operator can make one stopped node the only voter, under a much higher version.
+//	    - Tokens continue far above that node's ceiling, and above its wall clock in microseconds.
 //	    - Recovery is unsafe if a majority of the previous voters is still running.
 //
 // # Why it is safe

@@ -238,7 +238,7 @@ func (r *repair) recover(ending Ending) {
 func (s *operators) recover(p *process) {
 	s.stop(p, "is stopped")
 	s.trace("%s IS RECOVERED", p.name)
-	state, err := p.disk.open().Recover(p.name, s.rand.Uint64())
+	state, err := p.disk.open().Recover(p.name, p.wall(), s.rand.Uint64())
 	if err != nil {
 		s.fail("%s cannot be recovered: %v", p.name, err)
 		return
