@@ -231,6 +231,7 @@
 //	      are still valid.
 //	    - The accepting members that grant the lock must be a majority, or a tree quorum by which
 //	      the request satisfies R19.
+//	    - An accepting member counts as granting only if the same process gave its grant.
 //	    - A holder requests grants from all members if its granting members cannot accept the token.
 //	    - It also does so if a member refuses a token or a ballot as too low.
 //	R28 High-water recovery

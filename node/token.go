@@ -177,13 +177,17 @@ func (tc *committer) accepted(r *request, i int, version uint64) bool {
 func (tc *committer) isCommitted(r *request) bool {
 	for i := range tc.layouts {
 		l := &tc.layouts[i]
-		var accepted quorum.Set
+		var accepted, byGranter quorum.Set
 		for _, i := range l.peers {
-			if tc.accepted(r, i, l.Version) {
-				accepted = accepted.With(i)
+			if !tc.accepted(r, i, l.Version) {
+				continue
+			}
+			accepted = accepted.With(i)
+			if pr := &r.progress[i]; pr.commit.inc == pr.inc { // A member may run twice by mistake.
+				byGranter = byGranter.With(i)
 			}
 		}
-		if accepted.Len() >= l.majority() && tc.includesGranters(r, l, accepted) || tc.mutateCommit(r, accepted) {
+		if accepted.Len() >= l.majority() && tc.includesGranters(r, l, byGranter) || tc.mutateCommit(r, accepted) {
 			return true
 		}
 	}

@@ -236,3 +236,18 @@ func TestR27_RefusalMakesAHolderRequestAllGrants(t *testing.T) {
 		t.Errorf("got %v, want a Request to c, which has refused the ballot", shows(c.sent))
 	}
 }
+
+// If a member runs twice, the process that has granted the lock knows nothing of a token that the
+// other process accepts.
+func TestR27_GrantAndAcceptanceComeFromOneProcess(t *testing.T) {
+	s := newHolder(t)
+	s.requestToken(1)
+	s.committed("a", 1, 1, true)
+	s.incs["b"] = Incarnation{Start: 3}
+	if s.committed("b", 1, 1, true); s.lost(1) || s.token(1) != 0 {
+		t.Fatalf("lost %v with token %d, want a lease without a token", s.lost(1), s.token(1))
+	}
+	if s.grant("b", 1); s.token(1) != 1 {
+		t.Errorf("got token %d after a grant of the accepting process, want 1", s.token(1))
+	}
+}
