@@ -20,7 +20,10 @@ type standby struct {
 // Call cancel when cfg is no longer needed, whether or not it was passed to [Run].
 func Prepare(cfg *Config) (cancel func()) {
 	s := &cfg.standby
-	s.guard, _ = spawnGuard(cfg) // After an error, Run tries again and reports the error.
+	// Before Linux 4.11, a subreaper adopts only the orphans of the children that it starts later.
+	if becomeSubreaper() == nil {
+		s.guard, _ = spawnGuard(cfg) // After either error, Run tries again and reports the error.
+	}
 	expiry := time.AfterFunc(standbyTime, s.discard)
 	return func() {
 		expiry.Stop()
