@@ -36,7 +36,7 @@ type cluster struct {
 	locks   []*lock // One lock for each rotation of the quorum tree.
 	calls   map[node.CallID]*call
 	lastID  node.CallID
-	err     error // The first failure. Time stands still after a failure.
+	err     error // The first failure. Time does not advance after a failure.
 }
 
 // member is a core and the state of its driver.
