@@ -95,8 +95,8 @@ func parseName(name string) LockName {
 	return n
 }
 
-// slotName returns the name of a semaphore's slot. The first slot is the lock itself, so a mutex is
-// a semaphore with a limit of one.
+// slotName returns the name of a semaphore's slot. Slots are numbered from 1. Slot 1 is the lock
+// itself, so a mutex is a semaphore with a limit of one.
 func slotName(lock string, slot int) string {
 	if slot == 1 {
 		return lock

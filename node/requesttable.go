@@ -5,7 +5,7 @@ type requestTable struct {
 	*shared
 
 	locals     map[string]*localLock // The locks that this node holds or wants, by name.
-	localNames nameIndex             // The internal names among the keys of locals.
+	localNames nameIndex             // Indexes the shares, slots and semaphore queues in locals.
 	requests   []*request            // All requests, in any state.
 	marked     []*request            // The requests that must be examined before this step ends.
 	free       freeList[request]     // Ended requests whose memory can be reused.

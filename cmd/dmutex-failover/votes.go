@@ -138,8 +138,8 @@ func (st *site) count(ctx context.Context) (votes, error) {
 func (st *site) countLoop(ctx context.Context, counts []chan votes) {
 	for ctx.Err() == nil {
 		next := time.After(pollInterval)
-		// Ignore the error: without the sites' check results no record changes, and the node logs
-		// the missing members.
+		// Ignore the error: a failed count has no votes, so this site changes no DNS record. The
+		// dmutex node already logs which members are unreachable.
 		all, _ := st.count(ctx)
 		st.metrics.setVotes(st.Services, all)
 		for _, c := range counts {

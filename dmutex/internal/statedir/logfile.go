@@ -32,7 +32,7 @@ const (
 	recordHeader = 45
 )
 
-// The reasons to refuse a log.
+// These errors explain why the log file that stores the values of locks cannot be loaded.
 var (
 	errLogMissing = errors.New("it is missing")
 	errLogForeign = errors.New("it does not belong to the state file")
