@@ -200,6 +200,25 @@ func TestM2_BootstrapSurvivesAWipedFounder(t *testing.T) {
 	c.wantVoters("abc", "a", "b", "c")
 }
 
+// A withdrawal changes a directory ID, which makes every proposal with the previous ID hopeless.
+// Founders that proposed again at once could therefore make each other withdraw without end.
+func TestM2_FounderWaitsAfterAWithdrawal(t *testing.T) {
+	c := emptyCluster(t, 3)
+	c.run(oneT)
+	c.stuck["c"] = true
+	c.run(oneT)
+	c.stuck["c"] = false
+	c.join("c", letters(3))
+	previous := c.disks["a"].Membership.Directory
+	for c.disks["a"].Membership.Directory == previous {
+		c.run(Millisecond)
+	}
+	c.filter = func(m *Message) verdict { return when(m.Membership != nil && m.Membership.Configuration != nil, drop) }
+	if c.run(oneT/4 - 2*Millisecond); c.disks["a"].Membership.Configuration != nil {
+		t.Errorf("a has proposed %v within T/4 of its withdrawal", c.disks["a"].Membership.Configuration)
+	}
+}
+
 // A founder may have committed the proposal although the others have not heard of it. If the others
 // withdrew after a wrong edit of their peers, that cluster would lose its majority for good.
 func TestM2_EditOfThePeersAloneDoesNotWithdrawAProposal(t *testing.T) {

@@ -23,6 +23,9 @@ func (m *Machine) bootstrap() {
 		}
 		m.commit(&first)
 	case m.isHopeless(proposal):
+		// Other founders are about to withdraw too. A proposal with their present directory IDs would
+		// be hopeless again, so this node waits until it has heard of their new ones.
+		m.retryAfter = m.host.Now() + m.cfg.TTL/4
 		m.resetIdentity()
 	}
 }
@@ -33,7 +36,7 @@ func (m *Machine) DelayBootstrap() { m.bootstrapAfter = m.host.Now() + m.cfg.TTL
 
 // proposeFounders writes a proposal if every founder is empty, ready and has the same peers.
 func (m *Machine) proposeFounders() {
-	if !slices.Equal(m.cfg.Peers, m.cfg.Bootstrap) || m.host.Now() < m.bootstrapAfter {
+	if !slices.Equal(m.cfg.Peers, m.cfg.Bootstrap) || m.host.Now() < max(m.bootstrapAfter, m.retryAfter) {
 		return
 	}
 	var founders []Voter

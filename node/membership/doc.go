@@ -57,6 +57,7 @@
 //	    - A node withdraws from an uncommitted proposal only by drawing a new directory ID.
 //	    - It withdraws only to join a committed cluster, or while its peers equal its bootstrap
 //	      list.
+//	    - After it has withdrawn from a hopeless proposal, it makes no proposal for T/4.
 //	M3  Learning
 //	    - A node adopts any higher version of its cluster, and uses that version once it is written.
 //	    - A node takes its first configuration from one of its peers, or from a voter.

@@ -79,6 +79,8 @@ type Machine struct {
 	removed   []removal // The voters that were removed recently.
 	// No bootstrap is proposed before this time, because a cluster with other settings exists.
 	bootstrapAfter int64
+	// The node has withdrawn from a proposal, and makes no new one before this time (M2).
+	retryAfter int64
 
 	// This node is a client whose peers may belong to another cluster. No peer has confirmed yet
 	// that it belongs to the cluster that the client uses (M3).
