@@ -340,6 +340,7 @@ func TestAnySequenceKeepsTheInvariants(t *testing.T) {
 		a, l, k := reach(t, seed)
 		acquired, lost, tokens = acquired+a, lost+l, tokens+k
 	}
+	t.Logf("the sequences reach %d leases, %d losses and %d tokens", acquired, lost, tokens)
 	if acquired == 0 || lost == 0 || tokens == 0 {
 		t.Errorf("the sequences reach %d leases, %d losses, %d tokens: they try too little", acquired, lost, tokens)
 	}
@@ -352,6 +353,7 @@ func reach(t *testing.T, seed uint64) (acquired, lost, tokens int) {
 	h.solo = newSolo(t, "x", 3, nil)
 	for len(h.data) > 0 {
 		h.do()
+		h.n.RequestToken(h.now, h.someCall())
 		h.take()
 		for _, m := range h.out {
 			switch {
