@@ -16,14 +16,21 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// startThree starts agents a, b and c, which log to the directory logs, and waits until all are ready.
+// startThree starts agents a, b and c, which log to the directory logs, and waits until each of them
+// sees all members as up. A ready agent may still consider one member to be starting.
 func startThree(t testing.TB, logs string) (f *fleet.Fleet, apis []string) {
 	t.Helper()
 	f = startMembers(t, fleet.Config{Members: []string{"a", "b", "c"}, Logs: logs})
 	if err := f.AwaitReady(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	return f, []string{f.API("a"), f.API("b"), f.API("c")}
+	apis = []string{f.API("a"), f.API("b"), f.API("c")}
+	for _, addr := range apis {
+		poll.Until(t, patience, "all members are up at "+addr, func() bool {
+			return strings.HasPrefix(shown(t, addr, "status"), "All 3 members are up")
+		})
+	}
+	return f, apis
 }
 
 // shown returns the output of a query command.
