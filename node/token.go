@@ -198,12 +198,7 @@ func (tc *committer) isCommitted(r *request) bool {
 // majority, or a tree quorum by which the request holds the lock (R27). One of those members then
 // refuses the early proposal of any later holder if that proposal is too low.
 func (tc *committer) includesGranters(r *request, l *layout, s quorum.Set) bool {
-	var granting quorum.Set
-	for i := range s.Intersect(l.members).All() {
-		if tc.validity.grantExpiryUnder(r, i, l.Version) > tc.now {
-			granting = granting.With(i)
-		}
-	}
+	granting := tc.validity.grantersUnder(r, l, s)
 	if granting.Len() >= l.majority() || tc.mutants.Has(mutant.CommitWithoutGrants) {
 		return true
 	}

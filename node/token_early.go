@@ -78,10 +78,11 @@ func (tc *committer) isCommittedEarly(r *request) bool {
 		l := &tc.layouts[k]
 		var accepted quorum.Set
 		for _, i := range l.peers {
-			if r.progress[i].acceptedEarly == l.Version && tc.validity.grantExpiryUnder(r, i, l.Version) > tc.now {
+			if r.progress[i].acceptedEarly == l.Version {
 				accepted = accepted.With(i)
 			}
 		}
+		accepted = tc.validity.grantersUnder(r, l, accepted)
 		tree, majority := tc.treeOf(r, l).Contains(l.ranks(accepted)), accepted.Len() >= l.majority()
 		tc.mutants.Override(mutant.EarlyWithoutTree, &tree, true)
 		tc.mutants.Override(mutant.EarlyWithoutMajority, &majority, true)

@@ -159,17 +159,26 @@ func (v *validity) validGrants(r *request, now Instant) quorum.Set {
 	return granting
 }
 
+// grantersUnder returns the voters in s whose grants are valid now under a configuration (R38).
+func (v *validity) grantersUnder(r *request, l *layout, s quorum.Set) quorum.Set {
+	var granting quorum.Set
+	for i := range s.Intersect(l.members).All() {
+		if v.grantExpiryUnder(r, i, l.Version) > v.now {
+			granting = granting.With(i)
+		}
+	}
+	return granting
+}
+
 // holdsByTree reports whether a tree quorum can sustain the lease, so that the holder may stop
 // asking for the majority fallback (R33). It counts only members that are up and that either grant
 // the lock or still support tree quorums. If the lease has come to depend on the fallback, it
 // counts only the members that grant.
 func (v *validity) holdsByTree(r *request, up quorum.Set) bool {
 	l := v.latest()
-	var grants, votes quorum.Set
+	grants := v.grantersUnder(r, l, up)
+	var votes quorum.Set
 	for i := range up.Intersect(l.members).All() {
-		if v.grantExpiryUnder(r, i, l.Version) > v.now {
-			grants = grants.With(i)
-		}
 		if p := &v.peers[i]; !r.byMajority && p.vote == VoteTree && p.treeVote.under(l.Version) > v.now {
 			votes = votes.With(i)
 		}
