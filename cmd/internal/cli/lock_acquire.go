@@ -188,15 +188,19 @@ func (r *lockRun) awaitToken(ctx context.Context, lease *commandLease) error {
 }
 
 // onWaiting reports why the lock is not available. Without a terminal it reports only missing
-// members, because waiting for another holder or for a startup is normal.
+// members, because waiting for another holder or for a startup is normal. Members must be missing
+// in two consecutive polls, because they also appear to be missing for a moment while they learn
+// of a new configuration.
 func (r *lockRun) onWaiting(ctx context.Context, w *status.Waiting) {
 	r.lastContact = time.Now()
 	r.warnOfLimit(w)
 	r.warnOfLongWait(w)
 	r.warnOfNesting(ctx, w)
-	if console.IsTerminal(r.files.err) || w.Holder == "" && len(w.Missing) > 0 && len(w.Starting) == 0 {
+	missing := w.Holder == "" && len(w.Missing) > 0 && len(w.Starting) == 0
+	if console.IsTerminal(r.files.err) || missing && r.wereMissing {
 		r.reportWaiting(cmp.Or(w.Lock, r.opts.subject()), console.Escape(w.String()))
 	}
+	r.wereMissing = missing
 }
 
 func (r *lockRun) onRetry(err error) {

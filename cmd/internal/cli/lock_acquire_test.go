@@ -1,0 +1,37 @@
+package cli
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/console"
+	"github.com/treequorum/dmutex/dmutex/status"
+)
+
+// Cron mails all output, so members that are missing in a single poll must not be reported.
+func TestOnlyLastingOutagesAreReportedWithoutATerminal(t *testing.T) {
+	missing := status.Waiting{Lock: "a", Missing: []string{"n1", "n2"}}
+	starting := status.Waiting{Lock: "a", Starting: []string{"n1", "n2"}}
+	for name, test := range map[string]struct {
+		polls []status.Waiting
+		want  string
+	}{
+		"one poll":          {[]status.Waiting{missing}, ""},
+		"after the startup": {[]status.Waiting{starting, missing}, ""},
+		"interrupted":       {[]status.Waiting{missing, starting, missing}, ""},
+		"lasting":           {[]status.Waiting{missing, missing, missing}, "dmutex: waiting for a: no answer from n1, n2\n"},
+	} {
+		var mail strings.Builder
+		r := &lockRun{
+			opts: &lockOptions{}, messages: console.NewAsyncWriter(&mail), asked: time.Now().Add(-silentWait), checkedNesting: true,
+		}
+		for i := range test.polls {
+			r.onWaiting(t.Context(), &test.polls[i])
+		}
+		r.messages.Close()
+		if got := mail.String(); got != test.want {
+			t.Errorf("%s: printed %q, want %q", name, got, test.want)
+		}
+	}
+}
