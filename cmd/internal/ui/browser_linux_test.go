@@ -28,6 +28,7 @@ import (
 	devlog "github.com/chromedp/cdproto/log"
 	"github.com/chromedp/cdproto/runtime"
 	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
 )
 
 const (
@@ -204,6 +205,15 @@ func (p *tab) await(what, expression string) time.Duration {
 func (p *tab) shows(selector, part string) {
 	p.t.Helper()
 	p.await(selector+" shows "+part, fmt.Sprintf("document.querySelector(%s).innerText.includes(%s)", quote(selector), quote(part)))
+}
+
+// unfold opens the quorum tree and the protocol details.
+func (p *tab) unfold() {
+	p.t.Helper()
+	p.await("it is live", isLive)
+	p.text(`document.querySelector("#protocol summary").focus()`)
+	p.keys(kb.Enter)
+	p.await("the details are open", `document.querySelector("#protocol").open`)
 }
 
 // keys presses keys.

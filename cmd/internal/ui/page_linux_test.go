@@ -49,7 +49,7 @@ func TestPage(t *testing.T) {
 func testWords(t testing.TB, browser chromium) {
 	node := cluster(15)
 	p := open(t, browser, serve(t, node, "")+"#lock=stuck", wide, high)
-	p.await("it is live", isLive)
+	p.unfold()
 	p.shows("#lock-why", "stuck "+node.shows.Locks[2].WhyUnavailable())
 	p.shows("#holder", "(n02) is first in line, and may not hold the lock yet")
 	p.shows("#locks-note", "A holder in parentheses is first in line, but may not hold the lock yet")
@@ -91,14 +91,21 @@ func testWords(t testing.TB, browser chromium) {
 }
 
 // The headline summarizes the health of the cluster. The holders and waiters follow, and are visible
-// on a phone without scrolling. The history and the tree come last.
+// on a phone without scrolling. The members come before the history, and the protocol details are
+// folded away.
 func testHeadline(t testing.TB, browser chromium) {
 	node := cluster(3)
 	p := open(t, browser, serve(t, node, ""), wide, high)
 	p.await("all is well", `document.querySelector("h1").innerText === "All 3 members are up; locks keep working even if one fails" && document.querySelector("#health").dataset.health === "passing"`)
 	p.await("who has it, since when, and who waits", `/^nightly\s+n1 backup.sh --all\s+1m2\ds\s+n2, ops and 3 more$/.test(document.querySelector("#locks tr[data-key=nightly]").innerText)`)
+	if !p.is(`document.querySelector("#members").getBoundingClientRect().top < document.querySelector("#events").getBoundingClientRect().top`) {
+		t.Error("the history comes before the members")
+	}
+	if p.is(`[...document.querySelectorAll("#tree, #configuration, #starts, #members td:nth-child(3)")].some((e) => e.checkVisibility())`) {
+		t.Error("protocol details are visible before anyone has asked for them")
+	}
 	p.do(chromedp.EmulateViewport(phoneWide, phoneHigh))
-	const tops = `["h1", "#locks tr[data-key=nightly]", "#events", "#tree", "#members"].map((e) => document.querySelector(e).getBoundingClientRect().top)`
+	const tops = `["h1", "#locks tr[data-key=nightly]", "#members", "#events", "#protocol"].map((e) => document.querySelector(e).getBoundingClientRect().top)`
 	p.await("the order", tops+`.every((top, i, all) => i === 0 || top > all[i - 1])`)
 	if !p.is(`document.querySelector("#locks tr[data-key=nightly]").getBoundingClientRect().bottom < innerHeight`) {
 		t.Error("on a phone, who has the lock is below the first screen")
@@ -313,6 +320,7 @@ func testNarrow(t testing.TB, browser chromium) {
 			s.Locks[1].Holders[0].Node, s.Locks[1].Waiters[0].Node = s.Members[0].Name, s.Members[n/2].Name
 		})
 		p := open(t, browser, serve(t, node, "")+"#lock=nightly", phoneWide, phoneHigh)
+		p.unfold()
 		p.await("all members are drawn", fmt.Sprintf(`document.querySelectorAll("#tree g").length === %d`, n))
 		if !p.is(noSideways) {
 			t.Errorf("%d members: the page is %s px wide", n, p.text("document.documentElement.scrollWidth"))
@@ -348,6 +356,9 @@ func testAccessible(t testing.TB, browser chromium) {
 	locked := open(t, browser, serve(t, cluster(3), testToken), wide, high)
 	locked.await("it wants the token", `!document.querySelector("#login").hidden`)
 	p := open(t, browser, url+"#lock=stuck", wide, high)
+	p.await("it is live", isLive)
+	p.wantAccessible(source, "folded")
+	p.unfold()
 	var backgrounds []string
 	for _, scheme := range []string{"light", "dark"} {
 		locked.scheme(scheme)
@@ -377,7 +388,7 @@ func testAccessible(t testing.TB, browser chromium) {
 func testChange(t testing.TB, browser chromium) {
 	node := cluster(7)
 	p := open(t, browser, serve(t, node, ""), wide, high)
-	p.await("it is live", isLive)
+	p.unfold()
 	node.change(func(s *status.Cluster) {
 		s.Membership = status.Membership{Version: 4, Voters: []string{"n1", "n2"}, Learners: []string{"n8"}, Pending: []string{"n8 is about to be added"}}
 		s.Warnings = []string{"the disk is full"}
