@@ -4,6 +4,7 @@ package sim
 
 import (
 	"flag"
+	"fmt"
 	"math"
 	"testing"
 	"time"
@@ -11,20 +12,29 @@ import (
 	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
-var allRestartsFlag = flag.Bool("all-restarts", false, "whether TestRestartsAtEveryStep runs every insertion instead of a sample")
+var allRestartsFlag = flag.String("all-restarts", "",
+	"the part of all insertions that TestRestartsAtEveryStep runs instead of a sample, such as 2/4; 1/1 is all of them")
 
-// TestRestartsAtEveryStep runs a new sample of the insertions each time, or all of them with
-// -all-restarts.
+// TestRestartsAtEveryStep runs a new sample of the insertions each time, or one part of all
+// insertions with -all-restarts.
 func TestRestartsAtEveryStep(t *testing.T) {
-	n, seed := 80, uint64(time.Now().UnixMicro())
-	switch {
-	case *allRestartsFlag:
-		n = math.MaxInt
-	case underRace:
-		n = 5
+	if *allRestartsFlag == "" {
+		n, seed := 80, uint64(time.Now().UnixMicro())
+		if underRace {
+			n = 5
+		}
+		t.Logf("the seed of the sample is %d", seed)
+		sweep(t, sampleOf(n, seed))
+		return
 	}
-	t.Logf("the seed of the sample is %d", seed)
-	sweep(t, n, seed)
+	var part, parts int
+	if _, err := fmt.Sscanf(*allRestartsFlag, "%d/%d", &part, &parts); err != nil || part < 1 || part > parts {
+		t.Fatalf("-all-restarts %s: give a part and the number of parts, as in 2/4", *allRestartsFlag)
+	}
+	sweep(t, func(sc *Scenario) []Insertion {
+		all := sample(sc, math.MaxInt, 1) // The parts of a shuffled list take about equally long.
+		return all[len(all)*(part-1)/parts : len(all)*part/parts]
+	})
 }
 
 // Inserted restarts expose an incomplete checkpoint in scenarios that contain no clean restart.

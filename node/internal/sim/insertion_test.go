@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/treequorum/dmutex/node"
@@ -17,19 +18,28 @@ func sample(sc *Scenario, n int, seed uint64) []Insertion {
 	return all[:min(n, len(all))]
 }
 
-// sweep replays each scenario with up to n of its insertions, and stops a scenario at its first
+// sampleOf returns a function that chooses up to n insertions of a scenario.
+func sampleOf(n int, seed uint64) func(*Scenario) []Insertion {
+	return func(sc *Scenario) []Insertion {
+		if sc.membership { // These scenarios take several times as long.
+			return sample(sc, max(1, n/8), seed)
+		}
+		return sample(sc, n, seed)
+	}
+}
+
+// sweep replays each scenario with the chosen insertions, and stops a scenario at its first
 // violation.
-func sweep(t *testing.T, n int, seed uint64) {
+func sweep(t *testing.T, choose func(*Scenario) []Insertion) {
 	t.Helper()
+	var mu sync.Mutex
 	var total Stats
 	runs := 0
+	t.Cleanup(func() { t.Logf("%d runs: %v", runs, total) })
 	for _, sc := range Scenarios() {
 		t.Run(sc.Name, func(t *testing.T) {
-			size := n
-			if sc.membership { // These scenarios take several times as long.
-				size = max(1, n/8)
-			}
-			insertions := sample(&sc, size, seed)
+			t.Parallel()
+			insertions := choose(&sc)
 			if len(insertions) == 0 {
 				t.Skip("the specification does not cover the scenario, or it has no writes or too many")
 			}
@@ -38,17 +48,18 @@ func sweep(t *testing.T, n int, seed uint64) {
 				if t.Failed() {
 					return
 				}
+				mu.Lock()
 				total.Add(r.Stats)
 				runs++
+				mu.Unlock()
 			}
 		})
 	}
-	t.Logf("%d runs: %v", runs, total)
 }
 
 // A restart violates no guarantee, wherever it interrupts a scenario. This test runs a small, fixed
 // sample, and TestRestartsAtEveryStep runs more.
-func TestRestartsAtSomeSteps(t *testing.T) { sweep(t, 3, 1) }
+func TestRestartsAtSomeSteps(t *testing.T) { sweep(t, sampleOf(3, 1)) }
 
 func scenarioNamed(name string) *Scenario {
 	all := Scenarios()
