@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"strings"
 	"sync/atomic"
@@ -21,20 +23,26 @@ const DefaultAddr = "127.0.0.1:7980"
 
 const (
 	maxResponseBytes = 64 << 20
-	maxIdleConns     = 64
-	idleConnTimeout  = 30 * time.Second // The agent closes idle connections after a minute.
+	// probeTimeout is how long one of several agents has to report that it is ready.
+	probeTimeout = time.Second
 )
 
 // Config configures a [Client]. The zero value connects to the agent on this machine.
 type Config struct {
-	// Addr is the host:port of the agent's HTTP API, without "http://". The default is DefaultAddr.
-	// Unlike the dmutex command, this package does not read DMUTEX_API.
+	// Addr is the address of the agent's HTTP API, as host:port or https://host:port. It may list up
+	// to 64 agents of one cluster, separated by commas, and a host name stands for all of its IP
+	// addresses. The default is DefaultAddr. Unlike the dmutex command, this package does not read
+	// DMUTEX_API.
 	Addr string
-	// ResolvedAddr is the IP address and port of Addr, if the caller has already resolved it.
-	ResolvedAddr string
-	// Token is the agent's API token. Leave it empty if the agent does not require one.
+	// TLS configures the connections to the agents, usually only with RootCAs. If it is set, an
+	// address without a scheme uses TLS. If it is nil, https:// uses the CAs of the system. A
+	// certificate must be valid for the host in Addr, unless ServerName is set.
+	TLS *tls.Config
+	// Token is an API token. Leave it empty if the agent does not require one.
 	Token string
-	// Dial opens a connection to the agent. The default uses a [net.Dialer].
+	// Lookup returns the IP addresses of a host name. The default is [net.Resolver.LookupNetIP].
+	Lookup func(ctx context.Context, network, host string) ([]netip.Addr, error)
+	// Dial opens a connection to an IP address and port. The default uses a [net.Dialer].
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 	// Clock is the monotonic clock on which deadlines are measured. The default is the monotonic
 	// clock of package time, which on most systems stops while the machine sleeps.
@@ -45,34 +53,52 @@ type Config struct {
 	BootID string
 }
 
-// Client is a client of one agent. It is safe for concurrent use. It keeps connections open, so a
-// program should reuse it.
+// Client is a client of one or several agents. It is safe for concurrent use. It keeps connections
+// open, so a program should reuse it.
 type Client struct {
 	cfg       Config
-	dialer    *dialer
-	transport *http.Transport
+	agents    agentList
 	responded atomic.Bool // An agent has responded at least once, so the address is correct.
 }
 
-// New returns a client. It does not connect to the agent.
+// New returns a client. It does not connect to an agent. If cfg.Addr is invalid, each call returns
+// an error that says so.
 func New(cfg Config) *Client {
 	cfg.Addr = cmp.Or(cfg.Addr, DefaultAddr)
 	if cfg.Clock == nil {
 		start := time.Now()
 		cfg.Clock = func() time.Duration { return time.Since(start) }
 	}
-	d := newDialer(&cfg)
-	// The transport ignores the proxy settings of the environment, because agents are local.
-	return &Client{cfg: cfg, dialer: d, transport: &http.Transport{
-		DialContext:         d.dial,
-		DisableCompression:  true,
-		MaxIdleConnsPerHost: maxIdleConns,
-		IdleConnTimeout:     idleConnTimeout,
-	}}
+	if cfg.Dial == nil {
+		cfg.Dial = new(net.Dialer).DialContext
+	}
+	if cfg.Lookup == nil {
+		cfg.Lookup = net.DefaultResolver.LookupNetIP
+	}
+	c := &Client{cfg: cfg, agents: agentList{lookup: cfg.Lookup}}
+	c.agents.addresses, c.agents.invalid = parseAddresses(&cfg)
+	c.agents.collect()
+	return c
+}
+
+// Resolve validates [Config.Addr], and returns the IP addresses of the agents. The first call looks
+// up the host names, and blocks for 30 seconds at most. If no name can be resolved, the error is an
+// [*UnreachableError]. Other methods do the same, so Resolve is needed only to fail early.
+func (c *Client) Resolve(ctx context.Context) ([]netip.Addr, error) {
+	_, err := c.agents.choose(ctx, lookupTimeout)
+	var ips []netip.Addr
+	for _, a := range c.agents.known() {
+		ips = append(ips, a.ip)
+	}
+	return ips, err
 }
 
 // Close closes the idle connections. It does not release leases, and the client remains usable.
-func (c *Client) Close() { c.transport.CloseIdleConnections() }
+func (c *Client) Close() {
+	for _, a := range c.agents.addresses {
+		a.transport.CloseIdleConnections()
+	}
+}
 
 // lockPath returns the URL path of a lock.
 func lockPath(name string) string {
@@ -83,57 +109,77 @@ func lockPath(name string) string {
 }
 
 // callLease makes one call of the lease protocol.
-func (c *Client) callLease(ctx context.Context, name, call string, body, result any, timeout time.Duration) error {
-	request, err := c.newRequest(lockPath(name)+"/"+call, body)
+func (c *Client) callLease(ctx context.Context, to agent, name, call string, body, result any, timeout time.Duration) error {
+	request, err := c.newRequest(to, http.MethodPost, lockPath(name)+"/"+call, body)
 	if err != nil {
 		return err
 	}
 	// All lease calls are idempotent. This header is not sent. It lets the transport repeat the
 	// request if the agent has just closed an idle connection.
 	request.Header["Idempotency-Key"] = nil
-	return c.send(ctx, request, result, timeout)
+	return c.send(ctx, to, request, result, timeout)
 }
 
-// do sends one request and decodes the response. If secret is not empty, the request refers to the
-// lease with that secret.
-func (c *Client) do(ctx context.Context, method, target, secret string, body, result any, timeout time.Duration) error {
-	request, err := c.newRequest(target, body)
+// readyAgent returns the agent for a call that belongs to no lease. Such a call is sent only once,
+// because it may be a write. So if there are several agents, readyAgent first looks for one that is
+// ready. If none is ready, it prefers one that responds.
+func (c *Client) readyAgent(ctx context.Context) (agent, error) {
+	to, err := c.agents.choose(ctx, dialTimeout)
+	if err != nil || !c.agents.hasSeveral() {
+		return to, err
+	}
+	to, _ = c.agents.tryEach(ctx, func(to agent) error {
+		return c.doAt(ctx, to, http.MethodGet, "/readyz", "", nil, &struct{}{}, probeTimeout)
+	})
+	return to, nil
+}
+
+// do sends one request that belongs to no lease, and decodes the response.
+func (c *Client) do(ctx context.Context, method, target string, body, result any, timeout time.Duration) error {
+	to, err := c.readyAgent(ctx)
 	if err != nil {
 		return err
 	}
-	request.Method = method
+	return c.doAt(ctx, to, method, target, "", body, result, timeout)
+}
+
+// doAt sends one request to an agent and decodes the response. If secret is not empty, the request
+// refers to the lease with that secret.
+func (c *Client) doAt(ctx context.Context, to agent, method, target, secret string, body, result any, timeout time.Duration) error {
+	request, err := c.newRequest(to, method, target, body)
+	if err != nil {
+		return err
+	}
 	if secret != "" {
 		request.Header.Set("Lease-Secret", secret)
 	}
-	return c.send(ctx, request, result, timeout)
+	return c.send(ctx, to, request, result, timeout)
 }
 
-func (c *Client) newRequest(target string, body any) (*http.Request, error) {
-	method, content := http.MethodGet, io.Reader(nil)
+func (c *Client) newRequest(to agent, method, target string, body any) (*http.Request, error) {
+	var content io.Reader
 	if body != nil {
 		text, err := json.Marshal(body)
 		if err != nil {
 			return nil, err
 		}
-		method, content = http.MethodPost, bytes.NewReader(text)
+		content = bytes.NewReader(text)
 	}
-	if strings.Contains(c.cfg.Addr, "/") {
-		return nil, fmt.Errorf("the agent's address %q must have the form host:port, without http://", c.cfg.Addr)
-	}
-	request, err := http.NewRequest(method, "http://"+c.cfg.Addr+target, content)
+	request, err := http.NewRequest(method, target, content)
 	if err != nil {
-		return nil, fmt.Errorf("the agent's address must have the form host:port: %w", err)
+		return nil, err
 	}
+	request.URL.Scheme, request.URL.Host, request.Host = to.scheme, to.ipPort, to.hostPort
 	if c.cfg.Token != "" {
 		request.Header.Set("Authorization", "Bearer "+c.cfg.Token)
 	}
 	return request, nil
 }
 
-func (c *Client) send(ctx context.Context, request *http.Request, result any, timeout time.Duration) error {
+func (c *Client) send(ctx context.Context, to agent, request *http.Request, result any, timeout time.Duration) error {
 	limited, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	response, err := c.transport.RoundTrip(request.WithContext(limited))
+	response, err := to.transport.RoundTrip(request.WithContext(limited))
 	if err == nil {
 		err = decodeResponse(response, result)
 	}
@@ -145,9 +191,9 @@ func (c *Client) send(ctx context.Context, request *http.Request, result any, ti
 	case ctx.Err() != nil:
 		return context.Cause(ctx)
 	case limited.Err() != nil:
-		return &UnreachableError{Addr: c.cfg.Addr, Timeout: timeout.Round(time.Millisecond)}
+		return &UnreachableError{Addr: to.String(), Timeout: timeout.Round(time.Millisecond)}
 	}
-	return &UnreachableError{Addr: c.cfg.Addr, Err: err}
+	return &UnreachableError{Addr: to.String(), Err: err}
 }
 
 // decodeResponse decodes a successful response into result, or returns the agent's error.
@@ -164,7 +210,10 @@ func decodeResponse(response *http.Response, result any) error {
 	if json.Unmarshal(text, &failure) == nil && failure.Code != "" {
 		return &failure
 	}
-	return fmt.Errorf("the server is not an agent of this version: %s %.80q", response.Status, text)
+	if response.StatusCode == http.StatusBadRequest && bytes.Contains(text, []byte("HTTPS server")) {
+		return &tlsError{errors.New("the agent requires TLS"), "write its address as https://host:port"}
+	}
+	return fmt.Errorf("%w: %s %.80q", errUnexpectedResponse, response.Status, text)
 }
 
 // sleep waits for d and reports whether ctx is still active.

@@ -161,11 +161,3 @@ func TestShortLeaseIsRenewedMoreOften(t *testing.T) {
 		}
 	}
 }
-
-func TestURLAsAddressIsRejectedAtOnce(t *testing.T) {
-	dial := func(context.Context, string, string) (net.Conn, error) { return nil, errors.New("dialed") }
-	_, err := New(Config{Addr: "http://127.0.0.1:7980", Dial: dial}).TryLock(t.Context(), "x", Options{})
-	if err == nil || !strings.Contains(err.Error(), "without http://") {
-		t.Errorf("got %v, want advice on the address", err)
-	}
-}

@@ -37,6 +37,18 @@
 // process can be paused right after such a check. Only a fencing token protects against that: see
 // [Lease.Token].
 //
+// # Several agents
+//
+// [Config.Addr] may list several agents, or a name with several IP addresses. The client uses the
+// first one until it fails, and then the next. An acquisition moves on at once if the agent refuses
+// the connection or is shutting down, after 3 seconds if it is silent, and within 2 seconds after
+// the agent has noticed that it has no quorum. The caller then loses its place in the queue.
+//
+// All calls under a lease go to the IP address and port that granted it. If that agent stays down,
+// the lease ends at its deadline. So each IP address must belong to one agent, not to a load
+// balancer. Any other call first asks the agents whether they are ready, for up to a second each,
+// and is then sent once. A write whose outcome is unknown is never repeated.
+//
 // # Semaphores, readers, several locks and leaders
 //
 // [Options.Limit] admits a number of callers at a time, and [Options.Shared] admits any number of

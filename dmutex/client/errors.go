@@ -1,6 +1,8 @@
 package client
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"strings"
@@ -21,26 +23,30 @@ var (
 	ErrUnlocked = errors.New("dmutex: lock was unlocked")
 )
 
+// errUnexpectedResponse means that a response is neither a result nor an [Error].
+var errUnexpectedResponse = errors.New("the server is not an agent of this version")
+
 // Code classifies an [Error]. Later versions of the agent may add codes.
 type Code string
 
 // These are the codes that an agent returns.
 const (
-	CodeBusy           Code = "busy"            // Another caller holds the lock or is ahead in its queue.
-	CodeNotHeld        Code = "not_held"        // The lease has ended, or nobody holds the lock.
-	CodeMismatch       Code = "value_mismatch"  // A compare-and-swap found other data.
-	CodeNoStorage      Code = "no_storage"      // Too few members have a working state directory.
-	CodeClockSkew      Code = "clock_skew"      // The wall clocks of the caller or the members disagree.
-	CodeNoQuorum       Code = "no_quorum"       // Too few members respond.
-	CodeConfigMismatch Code = "config_mismatch" // The members have incompatible settings.
-	CodeOverloaded     Code = "overloaded"      // The agent has reached a limit.
-	CodeClosed         Code = "closed"          // The agent is stopping or restarting.
-	CodeHolderSilent   Code = "holder_silent"   // The holder's node did not confirm a forced unlock.
-	CodeInvalidName    Code = "invalid_name"    // The lock name or the label is invalid.
-	CodeBadRequest     Code = "bad_request"     // The request is malformed.
-	CodeUnauthorized   Code = "unauthorized"    // The API token is missing or wrong.
-	CodeForbidden      Code = "forbidden"       // The request may have come from a web page.
-	CodeInternal       Code = "internal"        // The agent has a bug.
+	CodeBusy             Code = "busy"              // Another caller holds the lock or is ahead in its queue.
+	CodeNotHeld          Code = "not_held"          // The lease has ended, or nobody holds the lock.
+	CodeMismatch         Code = "value_mismatch"    // A compare-and-swap found other data.
+	CodeNoStorage        Code = "no_storage"        // Too few members have a working state directory.
+	CodeClockSkew        Code = "clock_skew"        // The wall clocks of the caller or the members disagree.
+	CodeNoQuorum         Code = "no_quorum"         // Too few members respond.
+	CodeConfigMismatch   Code = "config_mismatch"   // The members have incompatible settings.
+	CodeOverloaded       Code = "overloaded"        // The agent has reached a limit.
+	CodeClosed           Code = "closed"            // The agent is stopping or restarting.
+	CodeHolderSilent     Code = "holder_silent"     // The holder's node did not confirm a forced unlock.
+	CodeInvalidName      Code = "invalid_name"      // The lock name or the label is invalid.
+	CodeBadRequest       Code = "bad_request"       // The request is malformed.
+	CodeUnauthorized     Code = "unauthorized"      // The API token is missing or wrong.
+	CodePermissionDenied Code = "permission_denied" // The API token lacks the role or the prefix.
+	CodeForbidden        Code = "forbidden"         // The request may have come from a web page.
+	CodeInternal         Code = "internal"          // The agent has a bug.
 )
 
 // Reason explains why a lease has ended. An agent also passes on the loss reasons of package
@@ -69,6 +75,8 @@ type Error struct {
 	By string `json:"by,omitempty"`
 	// Value is the present value of the lock. It is set only with CodeMismatch.
 	Value *Value `json:"value,omitempty"`
+	// NoQuorum reports that the agent at which a request is still queued cannot reach a quorum.
+	NoQuorum bool `json:"no_quorum,omitempty"`
 
 	// Waiting describes the lock, as far as the agent knows it. In an error about the caller's own
 	// lease, Since is the time since the members last renewed that lease.
@@ -85,7 +93,7 @@ func (e *Error) Is(target error) bool {
 
 // UnreachableError means that no agent responded.
 type UnreachableError struct {
-	// Addr is the configured address of the agent.
+	// Addr is the address of the agent. If there are several, it is one of those that failed.
 	Addr string
 	// Err is the network error. It is nil if the request timed out.
 	Err error
@@ -99,11 +107,44 @@ func (e *UnreachableError) Error() string {
 		return fmt.Sprintf("no agent answers at %s within %v: it is stopped or overloaded, "+
 			"or another program listens there (is it the members' port?)", e.Addr, e.Timeout)
 	}
+	if isMisconfigured(e.Err) {
+		return fmt.Sprintf("cannot connect to the agent at %s: %v", e.Addr, e.Err)
+	}
 	return fmt.Sprintf("no agent answers at %s: %v", e.Addr, e.Err)
 }
 
 // Unwrap returns the network error.
 func (e *UnreachableError) Unwrap() error { return e.Err }
+
+// tlsError means that the client and the agent disagree about TLS. A retry would fail in the same
+// way.
+type tlsError struct {
+	err    error
+	remedy string
+}
+
+func (e *tlsError) Error() string { return e.err.Error() + ": " + e.remedy }
+func (e *tlsError) Unwrap() error { return e.err }
+
+// explainHandshake adds a remedy to the error of a TLS handshake, unless the network has caused it.
+func explainHandshake(err error) error {
+	switch {
+	case errors.As(err, new(x509.UnknownAuthorityError)):
+		return &tlsError{err, "pass the certificate of the agent's CA with --api-ca-file, or in Config.TLS in Go"}
+	case errors.As(err, new(x509.HostnameError)):
+		return &tlsError{err, "use a host that the agent's certificate lists, or add this host to that certificate"}
+	case errors.As(err, new(*tls.CertificateVerificationError)):
+		return &tlsError{err, "check the clock of this machine, and replace the agent's api-cert-file if it is invalid"}
+	case errors.As(err, new(tls.RecordHeaderError)):
+		return &tlsError{errors.New("the agent does not use TLS"), "write its address as http://host:port, or set its api-cert-file"}
+	}
+	return err
+}
+
+func isMisconfigured(err error) bool {
+	_, ok := errors.AsType[*tlsError](err)
+	return ok
+}
 
 // CodeOf returns the code of the [Error] in err's chain, or "" if there is none.
 func CodeOf(err error) Code {
@@ -124,5 +165,11 @@ func reasonOf(err error) Reason {
 // isTemporary reports whether the same call may succeed later, possibly with a restarted agent.
 func isTemporary(err error) bool {
 	_, unreachable := errors.AsType[*UnreachableError](err)
-	return unreachable || CodeOf(err) == CodeClosed || CodeOf(err) == CodeOverloaded
+	return unreachable && !isMisconfigured(err) || CodeOf(err) == CodeClosed || CodeOf(err) == CodeOverloaded
+}
+
+// isAgentFault reports whether another agent may succeed with a call that has failed with err.
+func isAgentFault(err error) bool {
+	code := CodeOf(err)
+	return isTemporary(err) || isMisconfigured(err) || code == CodeNoQuorum || code == CodeConfigMismatch || code == codeWaiting
 }

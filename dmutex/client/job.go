@@ -68,5 +68,5 @@ func (c *Client) Jobs(ctx context.Context, prefix string) (JobList, error) {
 // job's lock, and waits and fails like [Client.Value]. It is not an error if there is no record.
 func (c *Client) ForgetJob(ctx context.Context, name string, wait time.Duration) error {
 	waitMS, timeout := lockWait(wait)
-	return c.do(ctx, http.MethodPost, lockPath(name)+"/forget", "", map[string]int64{"wait_ms": waitMS}, &struct{}{}, timeout)
+	return c.do(ctx, http.MethodPost, lockPath(name)+"/forget", map[string]int64{"wait_ms": waitMS}, &struct{}{}, timeout)
 }

@@ -15,6 +15,7 @@ const releaseTimeout = time.Second
 // lost. It is safe for concurrent use.
 type Lease struct {
 	client     *Client
+	agent      agent // The agent that has granted the lease. It receives all calls under the lease.
 	name       string
 	id         string
 	slot       int
@@ -43,7 +44,7 @@ type releaseRequest struct {
 
 func newLease(a *acquisition, response *leaseResponse) *Lease {
 	return &Lease{
-		client: a.client, name: a.name, id: response.ID, slot: response.Slot, secret: a.secret,
+		client: a.client, agent: a.agent, name: a.name, id: response.ID, slot: response.Slot, secret: a.secret,
 		ttl: time.Duration(response.TTLMS) * time.Millisecond, resumable: response.Resumable,
 		supervised: a.opts.Process != Process{}, onRenewal: a.opts.OnRenewal, draining: make(chan struct{}),
 	}
@@ -70,6 +71,9 @@ func (l *Lease) ID() string { return l.id }
 // Slot returns the slot of the semaphore that the lease holds, from 1 to [Options.Limit]. It
 // returns zero if the lock was acquired without a limit.
 func (l *Lease) Slot() int { return l.slot }
+
+// Agent returns the IP address and port of the agent that has granted the lease.
+func (l *Lease) Agent() string { return l.agent.ipPort }
 
 // TTL returns the cluster's lease TTL.
 func (l *Lease) TTL() time.Duration { return l.ttl }
@@ -187,7 +191,7 @@ func (l *Lease) release(ctx context.Context, request releaseRequest) error {
 // callAcrossRestarts repeats a call for as long as a restarted agent could still hold the lease.
 func (l *Lease) callAcrossRestarts(ctx context.Context, call string, request, result any, timeout time.Duration) error {
 	for {
-		err := l.client.callLease(ctx, l.name, call, request, result, timeout)
+		err := l.client.callLease(ctx, l.agent, l.name, call, request, result, timeout)
 		unreachable, _ := errors.AsType[*UnreachableError](err)
 		restarting := CodeOf(err) == CodeClosed || unreachable != nil && unreachable.Timeout == 0
 		if !restarting || !l.resumable || l.untilDeadline() <= 0 || !sleep(ctx, retryPause) {

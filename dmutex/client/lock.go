@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -14,6 +15,8 @@ const (
 	pollTime = 2 * time.Second
 	// acquireTimeout is how long the client waits for the response to one acquire call.
 	acquireTimeout = 5 * time.Second
+	// failoverTimeout replaces acquireTimeout if the client can turn to another agent.
+	failoverTimeout = pollTime + time.Second
 	// responseSlack is how long after the end of a limited wait the agent must have responded.
 	responseSlack = 500 * time.Millisecond
 	// prefetchTime is how long the agent may delay its response to include the lease's fencing
@@ -77,6 +80,9 @@ type Process struct {
 	PID int `json:"pid"`
 	// Start is field 22 of /proc/PID/stat. It distinguishes processes that have the same ID.
 	Start uint64 `json:"start"`
+	// Namespace is the inode number of /proc/self/ns/pid. An agent in another PID namespace does not
+	// watch the process. Only [Options.Process] needs it.
+	Namespace uint64 `json:"namespace,omitempty"`
 }
 
 type acquireRequest struct {
@@ -97,7 +103,8 @@ type acquireRequest struct {
 //
 // Lock retries while the agent is unavailable, and keeps its place in the queue across a clean
 // restart. If no agent has ever responded to this client and MaxWait is zero, Lock gives up after
-// two seconds.
+// two seconds. If there are several agents, Lock turns to the next one with a new request, and
+// tries each of them before it gives up.
 //
 // The error is an [*Error], an [*UnreachableError], or the cause of ctx. It matches [ErrBusy] if
 // MaxWait passed while another caller held the lock.
@@ -120,6 +127,10 @@ type acquisition struct {
 	try    bool
 	secret string
 	start  time.Time // MaxWait counts from this time.
+
+	agent  agent     // The agent that has the request. It is zero until the first call.
+	pinned bool      // Earlier locks of LockAll are held at the agent, so the request cannot leave it.
+	failed []attempt // The failures in the current round through the agents.
 }
 
 func (a *acquisition) run(ctx context.Context) (*Lease, error) {
@@ -131,13 +142,12 @@ func (a *acquisition) run(ctx context.Context) (*Lease, error) {
 			return lease, nil
 		}
 		if err != nil && ctx.Err() == nil {
-			if !a.mayRetry(err) {
+			if err := a.handleFailure(ctx, err); err != nil {
 				return nil, err
 			}
-			a.prepareRetry(ctx, err)
 		}
 		if ctx.Err() != nil {
-			a.withdraw(ctx)
+			a.withdraw(ctx, a.agent, a.secret)
 			return nil, context.Cause(ctx)
 		}
 	}
@@ -146,21 +156,32 @@ func (a *acquisition) run(ctx context.Context) (*Lease, error) {
 // poll makes one acquire call. It returns neither a lease nor an error if the call must be
 // repeated.
 func (a *acquisition) poll(ctx context.Context) (*Lease, error) {
+	if a.agent == (agent{}) {
+		var err error
+		_, timeout := a.request()
+		if a.agent, err = a.client.agents.choose(ctx, timeout); err != nil {
+			return nil, err
+		}
+	}
 	request, timeout := a.request()
 	var response leaseResponse
 	sent := a.client.cfg.Clock()
-	err := a.client.callLease(ctx, a.name, "acquire", request, &response, timeout)
+	err := a.client.callLease(ctx, a.agent, a.name, "acquire", request, &response, timeout)
 	if failure, ok := errors.AsType[*Error](err); ok && failure.Code == codeWaiting {
 		if a.opts.OnWaiting != nil {
 			a.opts.OnWaiting(failure.Waiting)
 		}
+		if failure.NoQuorum && a.client.agents.hasSeveral() {
+			return nil, err
+		}
+		a.failed = nil
 		return nil, nil
 	}
 	if err != nil {
 		return nil, err
 	}
 	if response.ID == "" || response.TTLMS <= 0 {
-		return nil, &UnreachableError{Addr: a.client.cfg.Addr, Err: errors.New("the response is not a lease")}
+		return nil, &UnreachableError{Addr: a.agent.String(), Err: errors.New("the response is not a lease")}
 	}
 	lease := newLease(a, &response)
 	if fresh := lease.update(&response, sent); !fresh {
@@ -176,7 +197,7 @@ func (a *acquisition) poll(ctx context.Context) (*Lease, error) {
 
 // request returns the body and the timeout of the next acquire call.
 func (a *acquisition) request() (acquireRequest, time.Duration) {
-	wait, timeout := maxWait, acquireTimeout
+	wait, timeout := maxWait, a.client.pollTimeout()
 	switch {
 	case a.try:
 		wait = 0
@@ -194,12 +215,61 @@ func (a *acquisition) request() (acquireRequest, time.Duration) {
 	return request, timeout
 }
 
+// pollTimeout returns how long the client waits for the response to a poll.
+func (c *Client) pollTimeout() time.Duration {
+	if c.agents.hasSeveral() {
+		return failoverTimeout
+	}
+	return acquireTimeout
+}
+
+// handleFailure prepares the next acquire call, or returns the error that ends the acquisition. If
+// the agent is at fault, each of the other agents is asked before the acquisition pauses or ends.
+func (a *acquisition) handleFailure(ctx context.Context, err error) error {
+	next := a.agent
+	a.failed = append(a.failed, attempt{a.agent, err})
+	if isAgentFault(err) && a.agent != (agent{}) {
+		next = a.client.agents.next(ctx, a.agent)
+	} else {
+		a.failed = a.failed[len(a.failed)-1:]
+	}
+	if next != a.agent {
+		a.leave(ctx, err)
+	}
+	if endsRound(a.failed, next) {
+		err = mostTelling(a.failed).err
+		if !slices.ContainsFunc(a.failed, func(f attempt) bool { return a.mayRetry(f.err) }) {
+			return err
+		}
+		a.failed = nil
+		a.prepareRetry(ctx, err)
+	}
+	if a.pinned && next != a.agent {
+		return errEarlierLost
+	}
+	a.agent = next
+	return nil
+}
+
+// leave withdraws the request from an agent that is silent or has no quorum. The withdrawal may
+// arrive at any later time, so its secret must never be used again. An agent that has stopped needs
+// no withdrawal. The secret then remains, so that the request keeps its place if the agent is the
+// next one to respond.
+func (a *acquisition) leave(ctx context.Context, err error) {
+	if unreachable, ok := errors.AsType[*UnreachableError](err); ok && unreachable.Timeout > 0 || CodeOf(err) == codeWaiting {
+		go a.withdraw(ctx, a.agent, a.secret)
+		a.secret = rand.Text()
+	}
+}
+
 // mayRetry reports whether the request should be repeated after err.
 func (a *acquisition) mayRetry(err error) bool {
 	elapsed := time.Since(a.start)
 	switch {
 	case errors.Is(err, ErrLost): // A forced unlock is an operator's decision, so it is final.
 		return reasonOf(err) != ReasonForced
+	case CodeOf(err) == codeWaiting:
+		return true
 	case !isTemporary(err):
 		return false
 	case a.try:
@@ -226,10 +296,11 @@ func (a *acquisition) prepareRetry(ctx context.Context, err error) {
 
 // withdraw removes the request from the queue. If that fails, the agent drops the request soon,
 // because nobody polls it.
-func (a *acquisition) withdraw(ctx context.Context) {
+func (a *acquisition) withdraw(ctx context.Context, from agent, secret string) {
 	const timeout = 250 * time.Millisecond
-	_ = a.client.callLease(context.WithoutCancel(ctx), a.name, "release", releaseRequest{Secret: a.secret},
-		&struct{}{}, timeout)
+	if from != (agent{}) {
+		_ = a.client.callLease(context.WithoutCancel(ctx), from, a.name, "release", releaseRequest{Secret: secret}, &struct{}{}, timeout)
+	}
 }
 
 // ceilMS converts d to milliseconds, rounding up so that a positive duration stays positive.

@@ -8,7 +8,8 @@ import (
 	"time"
 )
 
-// errEarlierLost ends the wait for a lock because a lock that was acquired before it has ended.
+// errEarlierLost ends the wait for a lock because a lock that was acquired before it has ended, or
+// because the agent of that lock has failed.
 var errEarlierLost = errors.New("dmutex: an earlier lock was lost")
 
 // Leases are the leases of [Client.LockAll], sorted by the names of their locks.
@@ -20,6 +21,7 @@ type Leases []*Lease
 //
 // It acquires the locks one by one, sorted by name, so that callers cannot deadlock each other. If
 // a lock is lost while LockAll waits for a later one, LockAll releases all locks and begins again.
+// All leases come from one agent, so LockAll also begins again if it has to turn to another agent.
 // Each MaxWait counts from the call of LockAll.
 //
 // LockAll blocks and fails like [Client.Lock]. After an error, no lock is held. Otherwise the
@@ -38,11 +40,13 @@ func (c *Client) lockAll(ctx context.Context, locks map[string]Options, try bool
 		return nil, &Error{Code: CodeBadRequest, Message: "LockAll needs at least one lock"}
 	}
 	var held Leases
+	var failed []attempt // A round through the agents continues when LockAll begins again.
 	names, start := slices.Sorted(maps.Keys(locks)), time.Now()
 	for len(held) < len(names) {
 		name := names[len(held)]
-		err := held.add(ctx, &acquisition{client: c, name: name, opts: locks[name], try: try, start: start})
-		if err == nil {
+		a := &acquisition{client: c, name: name, opts: locks[name], try: try, start: start, failed: failed}
+		err := held.add(ctx, a)
+		if failed = a.failed; err == nil {
 			continue
 		}
 		_ = held.Unlock(context.WithoutCancel(ctx)) // If this fails, the leases expire.
@@ -59,6 +63,7 @@ func (c *Client) lockAll(ctx context.Context, locks map[string]Options, try bool
 func (ls *Leases) add(ctx context.Context, a *acquisition) error {
 	earlier := *ls
 	if len(earlier) > 0 {
+		a.agent, a.pinned = earlier[0].agent, true
 		var cancel context.CancelCauseFunc
 		ctx, cancel = context.WithCancelCause(ctx)
 		defer cancel(nil)

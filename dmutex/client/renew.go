@@ -3,6 +3,7 @@ package client
 import (
 	"bufio"
 	"context"
+	"crypto/tls"
 	"errors"
 	"net"
 	"net/http"
@@ -137,7 +138,7 @@ func (l *Lease) renew(ctx context.Context, request renewRequest) (response *leas
 	request.Secret, response = l.secret, &leaseResponse{}
 	timeout := time.Duration(request.WaitMS)*time.Millisecond + max(l.ttl/2, time.Second)
 	sent := l.client.cfg.Clock()
-	err = l.client.callLease(ctx, l.name, "watch", request, response, timeout)
+	err = l.client.callLease(ctx, l.agent, l.name, "watch", request, response, timeout)
 	l.checkDeadline()
 	if err == nil && response.ID != l.id {
 		// A delayed acquire call has created another lease after the agent forgot this one.
@@ -177,12 +178,13 @@ func (l *Lease) Register(ctx context.Context, command Command) error {
 // caller that is about to be suspended passes it to another process, which wakes the caller when
 // the connection is closed. The caller must not read from the connection, and must close it.
 func (l *Lease) Monitor(ctx context.Context) (net.Conn, error) {
-	request, err := l.client.newRequest(lockPath(l.name)+"/watch", renewRequest{Secret: l.secret, WaitMS: maxWait.Milliseconds()})
+	body := renewRequest{Secret: l.secret, WaitMS: maxWait.Milliseconds()}
+	request, err := l.client.newRequest(l.agent, http.MethodPost, lockPath(l.name)+"/watch", body)
 	if err != nil {
 		return nil, err
 	}
 	request.Close = true
-	conn, err := l.client.dialer.dial(ctx, "tcp", l.client.cfg.Addr)
+	conn, err := l.agent.dial(ctx, "tcp", l.agent.ipPort)
 	if err != nil {
 		return nil, err
 	}
@@ -199,5 +201,8 @@ func (l *Lease) Monitor(ctx context.Context) (net.Conn, error) {
 			l.update(&last, sent)
 		}
 	}()
+	if secure, ok := conn.(*tls.Conn); ok {
+		return secure.NetConn(), nil // The other process needs the socket itself.
+	}
 	return conn, nil
 }

@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"net/http"
 	"net/url"
 	"strconv"
 	"time"
@@ -61,11 +62,19 @@ func (c *Client) ForceUnlock(ctx context.Context, name, leaseID, who string) (st
 // call sends one request and decodes the response. The request is a GET if body is nil, and a POST
 // otherwise.
 func call[T any](ctx context.Context, c *Client, target string, body any) (result T, err error) {
-	request, err := c.newRequest(target, body)
+	method := http.MethodGet
+	if body != nil {
+		method = http.MethodPost
+	}
+	to, err := c.readyAgent(ctx)
+	if err != nil {
+		return result, err
+	}
+	request, err := c.newRequest(to, method, target, body)
 	if err != nil {
 		return result, err
 	}
 	request.Close = true // These calls are too rare to occupy one of the agent's connections.
-	err = c.send(ctx, request, &result, statusTimeout)
+	err = c.send(ctx, to, request, &result, statusTimeout)
 	return result, err
 }

@@ -75,7 +75,7 @@ func (c *Client) PeekValue(ctx context.Context, name string) (Value, error) {
 func (c *Client) Value(ctx context.Context, name string, wait time.Duration) (v Value, err error) {
 	waitMS, timeout := lockWait(wait)
 	target := lockPath(name) + "/value?settled=true&wait_ms=" + strconv.FormatInt(waitMS, 10)
-	err = c.do(ctx, http.MethodGet, target, "", nil, &v, timeout)
+	err = c.do(ctx, http.MethodGet, target, nil, &v, timeout)
 	return v, err
 }
 
@@ -87,7 +87,7 @@ func (c *Client) Value(ctx context.Context, name string, wait time.Duration) (v 
 // write may have happened, and a call of Value shows whether it did.
 func (c *Client) SetValue(ctx context.Context, name string, w Write, wait time.Duration) (v Value, err error) {
 	waitMS, timeout := lockWait(wait)
-	err = c.do(ctx, http.MethodPut, lockPath(name)+"/value", "", w.request(waitMS), &v, timeout)
+	err = c.do(ctx, http.MethodPut, lockPath(name)+"/value", w.request(waitMS), &v, timeout)
 	return presentValue(v, err), err
 }
 
@@ -96,14 +96,14 @@ func (c *Client) SetValue(ctx context.Context, name string, w Write, wait time.D
 // [ErrLost] if the lease has ended. For a shared lease or a slot it has [CodeBadRequest]; use
 // [Client.PeekValue] instead.
 func (l *Lease) Value(ctx context.Context) (v Value, err error) {
-	err = l.client.do(ctx, http.MethodGet, lockPath(l.name)+"/value", l.secret, nil, &v, l.storageTimeout())
+	err = l.client.doAt(ctx, l.agent, http.MethodGet, lockPath(l.name)+"/value", l.secret, nil, &v, l.storageTimeout())
 	return v, err
 }
 
 // SetValue is like [Client.SetValue], but uses this lease and does not release it. It blocks and
 // fails like [Lease.Value].
 func (l *Lease) SetValue(ctx context.Context, w Write) (v Value, err error) {
-	err = l.client.do(ctx, http.MethodPut, lockPath(l.name)+"/value", l.secret, w.request(0), &v, l.storageTimeout())
+	err = l.client.doAt(ctx, l.agent, http.MethodPut, lockPath(l.name)+"/value", l.secret, w.request(0), &v, l.storageTimeout())
 	return presentValue(v, err), err
 }
 

@@ -30,7 +30,7 @@ type holdersResponse struct {
 //		}
 //	}
 //
-// If the agent is unavailable or has no quorum, Watch yields one error, keeps trying, and yields
+// If all agents are unavailable or have no quorum, Watch yields one error, keeps trying, and yields
 // the holders when they are known again. Any other error, such as an invalid name, ends the
 // sequence. Each error is an [*Error] or an [*UnreachableError]. The sequence ends without an error
 // when ctx is done.
@@ -40,7 +40,9 @@ func (c *Client) Watch(ctx context.Context, name string) iter.Seq2[[]status.Hold
 		for {
 			var response holdersResponse
 			target := fmt.Sprintf("%s/holders?index=%s&wait_ms=%d", lockPath(name), url.QueryEscape(index), pollTime.Milliseconds())
-			err := c.do(ctx, http.MethodGet, target, "", nil, &response, acquireTimeout)
+			_, err := c.agents.tryEach(ctx, func(to agent) error {
+				return c.doAt(ctx, to, http.MethodGet, target, "", nil, &response, c.pollTimeout())
+			})
 			final := err != nil && !isTemporary(err) && CodeOf(err) != CodeNoQuorum
 			changed := final || response.Index != index || (err != nil) != failed
 			if ctx.Err() != nil {

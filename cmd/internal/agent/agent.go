@@ -16,7 +16,6 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/api"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
-	"github.com/treequorum/dmutex/cmd/internal/ui"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/logfield"
 	"github.com/treequorum/dmutex/dmutex/proxy"
@@ -101,8 +100,8 @@ func (a *agent) start(ctx context.Context) (err error) {
 	}
 	a.server = api.NewServer(api.ServerConfig{
 		Node: a.node, Locks: locks, TTL: c.node.LeaseTTL, Drift: c.node.MaxClockDrift,
-		Clock: proxy.Now, BootID: runner.BootID(), Processes: runner.Processes{}, Log: a.log,
-		Token: c.token, AnyHost: a.isExposed(), Metrics: metricsHandler(a.node), History: events.entries,
+		Clock: proxy.Now, BootID: runner.BootID(), Processes: runner.Processes{}, PIDNamespace: runner.Processes{}.Namespace(), Log: a.log,
+		Tokens: c.tokens, Certificate: c.apiCert.getter(), AnyHost: a.isExposed(), Metrics: metricsHandler(a.node), History: events.entries,
 	})
 	a.logWarnings()
 	return nil
@@ -113,9 +112,9 @@ func (a *agent) isExposed() bool { return !a.listener.Addr().(*net.TCPAddr).IP.I
 
 // logWarnings logs what is unusual about the configuration.
 func (a *agent) logWarnings() {
-	if a.isExposed() {
+	if a.isExposed() && a.config.apiCert == nil {
 		a.log.WithField(logfield.API, a.listener.Addr().String()).
-			Warn("other machines can reach the API, and its token is not encrypted: use a network that you trust, or a tunnel")
+			Warn("other machines can reach the API, and its token is not encrypted: set --api-cert-file and --api-key-file, or use a network that you trust")
 	}
 	switch {
 	case a.config.Dev:
@@ -134,7 +133,7 @@ func (a *agent) serve(ctx context.Context) error {
 	a.log.WithFields(logrus.Fields{
 		logfield.Members: len(cfg.Peers), logfield.Client: cfg.Client, logfield.TTL: cfg.LeaseTTL.String(),
 		logfield.Addr: a.node.Status().Addr, logfield.API: a.listener.Addr().String(),
-		logfield.Page: "http://" + dialAddr(a.listener.Addr()) + ui.Path, logfield.PID: os.Getpid(),
+		logfield.Page: a.pageURL(), logfield.PID: os.Getpid(),
 	}).Info("agent started")
 	select {
 	case <-ctx.Done():

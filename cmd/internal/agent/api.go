@@ -9,7 +9,9 @@ import (
 	"strings"
 	"syscall"
 
+	"github.com/treequorum/dmutex/cmd/internal/apitoken"
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
+	"github.com/treequorum/dmutex/cmd/internal/ui"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/transport/advice"
 )
@@ -22,35 +24,34 @@ const (
 	TokenVariable = EnvPrefix + "API_TOKEN"
 )
 
-// LoadToken returns the API token in a file. If file is empty, it returns the token in
-// [TokenVariable], or "" if there is none.
-func LoadToken(file string) (string, error) {
+// LoadTokens returns the API tokens in a file. If file is empty, it returns the tokens in
+// [TokenVariable], or nil if that is not set.
+func LoadTokens(file string) ([]string, error) {
 	if file != "" {
-		token, err := keygen.ReadToken(file)
+		tokens, err := keygen.ReadTokens(file)
 		if err != nil {
 			err = fmt.Errorf("--%s: %w", TokenFileFlag, err)
 		}
-		return token, err
+		return tokens, err
 	}
 	if os.Getenv(TokenVariable) == "" {
-		return "", nil
+		return nil, nil
 	}
-	// A variable that is filled from a file, such as a Kubernetes secret, includes the final
-	// newline.
-	token := strings.TrimSpace(os.Getenv(TokenVariable))
-	if err := keygen.CheckToken(token); err != nil {
-		return "", fmt.Errorf("%s: %w", TokenVariable, err)
+	tokens, err := apitoken.ParseList(os.Getenv(TokenVariable))
+	if err != nil {
+		err = fmt.Errorf("%s: %w", TokenVariable, err)
 	}
-	return token, nil
+	return tokens, err
 }
 
-// ResolveAPI resolves the value of --api, and may block while it looks up a host name. Without a
-// token it accepts only loopback addresses. The error is a [*ConfigError], unless this process
-// lacked the resources for the lookup.
-func ResolveAPI(addr string, hasToken bool) (*net.TCPAddr, error) {
+// resolveAPI resolves the agent's setting --api, and may block while it looks up a host name.
+// Without a token it accepts only loopback addresses. The error is a [*ConfigError], unless this
+// process lacked the resources for the lookup.
+func resolveAPI(addr string, hasToken bool) (*net.TCPAddr, error) {
 	host, _, err := net.SplitHostPort(addr)
-	if err != nil || strings.Contains(addr, "/") {
-		return nil, &ConfigError{fmt.Errorf("--api %q: write the address as host:port, without http://, like %s", addr, client.DefaultAddr)}
+	if err != nil || strings.ContainsAny(addr, "/,") {
+		return nil, &ConfigError{fmt.Errorf("--api %q: an agent listens on one address: write it as host:port, without http:// or https://, like %s",
+			addr, client.DefaultAddr)}
 	}
 	resolved, err := net.ResolveTCPAddr("tcp", addr)
 	switch lookup, isLookup := errors.AsType[*net.DNSError](err); {
@@ -67,12 +68,13 @@ func ResolveAPI(addr string, hasToken bool) (*net.TCPAddr, error) {
 	return resolved, nil
 }
 
-// completeAPI loads the API token, and validates the address of the API.
+// completeAPI loads the tokens and the certificate of the API, and validates its address.
 func (c *config) completeAPI(ctx context.Context) error {
-	token, tokenErr := LoadToken(c.tokenFile)
-	c.token = token
-	_, addrErr := ResolveAPI(c.savedAPI(ctx), token != "" || tokenErr != nil) // An invalid token is not also reported as missing.
-	return errors.Join(c.withSources(tokenErr, TokenFileFlag), c.withSources(addrErr, "api"))
+	var tokenErr error
+	c.tokens, tokenErr = LoadTokens(c.tokenFile)
+	_, addrErr := resolveAPI(c.savedAPI(ctx), c.tokens != nil || tokenErr != nil) // An invalid token is not also reported as missing.
+	return errors.Join(c.withSources(tokenErr, TokenFileFlag), c.withSources(addrErr, "api"),
+		c.withSources(c.loadAPICertificate(), certFileFlag, keyFileFlag))
 }
 
 // listenAPI opens the port of the API. It waits for a slow name server only if the IP address that
@@ -87,7 +89,7 @@ func (c *config) listenAPI(ctx context.Context) (*net.TCPListener, error) {
 }
 
 func (c *config) listenAt(addr string) (*net.TCPListener, error) {
-	resolved, err := ResolveAPI(addr, c.token != "")
+	resolved, err := resolveAPI(addr, c.tokens != nil)
 	if err != nil {
 		return nil, err
 	}
@@ -99,6 +101,15 @@ func (c *config) listenAt(addr string) (*net.TCPListener, error) {
 		return nil, fmt.Errorf("cannot listen on the API address %s: %w", addr, err)
 	}
 	return listener, nil
+}
+
+// pageURL returns the URL of the status page for a program on this machine.
+func (a *agent) pageURL() string {
+	scheme := "http://"
+	if a.config.apiCert != nil {
+		scheme = "https://"
+	}
+	return scheme + dialAddr(a.listener.Addr()) + ui.Path
 }
 
 // dialAddr returns the address at which a program on this machine reaches a listener.

@@ -25,7 +25,7 @@ func TestTokenVariableAcceptsTheContentsOfATokenFile(t *testing.T) {
 	want := keygen.NewSecret()
 	for _, newline := range []string{"\n", "\r\n"} {
 		t.Setenv(TokenVariable, want+newline)
-		if got, err := LoadToken(""); got != want || err != nil {
+		if got, err := LoadTokens(""); len(got) != 1 || got[0] != want || err != nil {
 			t.Errorf("with the suffix %q: token %q, error %v, want %q", newline, got, err, want)
 		}
 	}

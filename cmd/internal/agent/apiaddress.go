@@ -26,7 +26,7 @@ func (c *config) savedAPI(ctx context.Context) string {
 	}
 	saved := addrcache.Load(filepath.Join(c.node.StateDir, apiAddressFile))
 	addr := saved.ListenAddr(ctx, c.api, addrcache.SystemLookup, c.node.LeaseTTL/32)
-	if c.token == "" && !addrcache.IsLoopback(addr) {
+	if c.tokens == nil && !addrcache.IsLoopback(addr) {
 		return c.api
 	}
 	return addr

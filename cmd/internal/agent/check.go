@@ -65,6 +65,9 @@ func Check(ctx context.Context, opts Options) *Report {
 			r.Warnings = append(r.Warnings, expiryWarning)
 		}
 	}
+	if c.apiCert != nil && time.Until(c.apiCert.Expires()) < status.ExpiryWarning {
+		r.Warnings = append(r.Warnings, apiExpiryWarning)
+	}
 	for _, name := range unknownVariables(os.Environ()) {
 		r.Warnings = append(r.Warnings, name+" is not a setting, and is ignored"+suggestVariable(name))
 	}
@@ -122,7 +125,7 @@ func (c *config) effective(listen string) []Setting {
 		}
 		all = append(all, s)
 	})
-	if c.token != "" && c.tokenFile == "" {
+	if c.tokens != nil && c.tokenFile == "" {
 		all = append(all, Setting{Name: "api-token", Value: "(hidden)", Source: TokenVariable})
 	}
 	return all

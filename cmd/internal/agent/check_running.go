@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -15,13 +16,14 @@ const runningTimeout = time.Second
 // runningAgent returns the status of this node's agent. It returns nil if no agent responds, or if
 // the agent that responds is another node.
 func (c *config) runningAgent(ctx context.Context) *status.Node {
-	addr, err := ResolveAPI(c.savedAPI(ctx), c.token != "")
+	addr, err := resolveAPI(c.savedAPI(ctx), c.tokens != nil)
 	if err != nil || c.node.Standalone {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, runningTimeout)
 	defer cancel()
-	running, err := client.New(client.Config{Addr: dialAddr(addr), Token: c.token}).Status(ctx)
+	verify := c.apiCert.selfTLS(addr.IP == nil || addr.IP.IsLoopback() || addr.IP.IsUnspecified())
+	running, err := client.New(client.Config{Addr: dialAddr(addr), TLS: verify, Token: cmp.Or(c.tokens...)}).Status(ctx)
 	if err != nil || running.Name != c.node.Name {
 		return nil
 	}

@@ -39,18 +39,21 @@ func (e *ConfigError) Unwrap() error { return e.Err }
 type config struct {
 	Options
 
-	node      dmutex.Config
-	profile   string
-	keysDir   string
-	insecure  bool
-	api       string
-	tokenFile string
-	logLevel  logrus.Level
-	logFormat string
+	node        dmutex.Config
+	profile     string
+	keysDir     string
+	insecure    bool
+	api         string
+	tokenFile   string
+	apiCertFile string
+	apiKeyFile  string
+	logLevel    logrus.Level
+	logFormat   string
 
-	token      string // the API token, or empty
-	keysStamp  string // the fingerprint of the files in keysDir just before they were read
-	unreadable bool   // whether File could not be read, so that a missing setting may be in it
+	tokens     []string        // the API tokens, or nil
+	apiCert    *apiCertificate // the certificate of the API, or nil
+	keysStamp  string          // the fingerprint of the files in keysDir just before they were read
+	unreadable bool            // whether File could not be read, so that a missing setting may be in it
 
 	// The flag, variable or line of the file that set each setting, unless it has its default.
 	sources map[string]string

@@ -43,7 +43,7 @@ func TestMetricsAreServed(t *testing.T) {
 			t.Errorf("status %d, and no %q", status, line)
 		}
 	}
-	server.SetToken("a-token-of-a-test-0123456789")
+	server.SetTokens("a-token-of-a-test-0123456789")
 	if status, text := get(""); status != http.StatusUnauthorized || strings.Contains(text, "dmutex_") {
 		t.Errorf("without the token: status %d: %.200s", status, text)
 	}

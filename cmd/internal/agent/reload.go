@@ -35,26 +35,44 @@ type certificates interface {
 	Expires() time.Time
 }
 
-// reloader applies changed files to a running agent. The configuration file, the certificates and
-// the API token are reloaded independently. If one of them is invalid, its previous value remains.
-type reloader struct {
-	config   *config
-	log      *logrus.Entry
-	certs    certificates // nil if the agent has no certificates
-	setPeers func(peers []dmutex.Peer, bootstrap []string)
-	setToken func(string)
+// watchedCertificates is a set of certificate files that a reloader keeps current.
+type watchedCertificates struct {
+	certificates
 
-	stamp  string    // the fingerprint of the certificate files just before they were last read
-	warned time.Time // the time of the last expiry warning
+	what    string // the name of the set in the log
+	warning string // the log line for a certificate that expires soon
+	files   []string
+	stamp   string    // the fingerprint of the files just before they were last read
+	warned  time.Time // the time of the last expiry warning
+}
+
+// reloader applies changed files to a running agent. The configuration file, the certificates and
+// the API tokens are reloaded independently. If one of them is invalid, its previous value remains.
+type reloader struct {
+	config    *config
+	log       *logrus.Entry
+	certs     []*watchedCertificates // those of the node and of the API, as far as the agent has them
+	setPeers  func(peers []dmutex.Peer, bootstrap []string)
+	setTokens func(...string)
 }
 
 func newReloader(ctx context.Context, a *agent) *reloader {
 	c := a.config
-	r := &reloader{config: c, log: a.log, setPeers: c.reconfigurer(ctx, a.node, a.log), setToken: a.server.SetToken, stamp: c.keysStamp}
+	r := &reloader{config: c, log: a.log, setPeers: c.reconfigurer(ctx, a.node, a.log), setTokens: a.server.SetTokens}
 	if c.node.TLS != nil {
-		r.certs = c.node.TLS
+		r.certs = append(r.certs, c.watchCredentials(c.node.TLS))
+	}
+	if cert := c.apiCert; cert != nil {
+		r.certs = append(r.certs, &watchedCertificates{
+			certificates: cert, what: "certificate of the API", warning: apiExpiryWarning, files: cert.files(), stamp: cert.stamp,
+		})
 	}
 	return r
+}
+
+// watchCredentials describes the files of the node's certificates.
+func (c *config) watchCredentials(certs certificates) *watchedCertificates {
+	return &watchedCertificates{certificates: certs, what: "certificates", warning: expiryWarning, files: mtls.Files(c.keysDir), stamp: c.keysStamp}
 }
 
 // run reloads all files at each SIGHUP, and reloads the certificates when their files change. It
@@ -63,13 +81,17 @@ func (r *reloader) run(ctx context.Context, hangups <-chan os.Signal) {
 	ticker := time.NewTicker(certPollInterval)
 	defer ticker.Stop()
 	for {
-		r.warnOfExpiry()
+		for _, certs := range r.certs {
+			r.warnOfExpiry(certs)
+		}
 		select {
 		case <-hangups:
 			r.reloadAll()
 		case <-ticker.C:
-			if r.certs != nil && fingerprint(mtls.Files(r.config.keysDir)) != r.stamp {
-				r.reloadCertificates()
+			for _, certs := range r.certs {
+				if fingerprint(certs.files) != certs.stamp {
+					r.reloadCertificates(certs)
+				}
 			}
 		case <-ctx.Done():
 			return
@@ -87,11 +109,11 @@ func (r *reloader) reloadAll() {
 			r.report("settings", err, nil)
 		}
 	}
-	if r.certs != nil {
-		r.reloadCertificates()
+	for _, certs := range r.certs {
+		r.reloadCertificates(certs)
 	}
 	if c.tokenFile != "" {
-		r.report("API token", r.reloadToken(), logrus.Fields{logfield.File: c.tokenFile})
+		r.report("API token", r.reloadTokens(), logrus.Fields{logfield.File: c.tokenFile})
 	}
 }
 
@@ -126,23 +148,22 @@ func (r *reloader) reloadSettings() error {
 
 // reloadCertificates reads the certificate files. It takes their fingerprint first, so that the next
 // poll notices a change that happens while they are read.
-func (r *reloader) reloadCertificates() {
-	files := mtls.Files(r.config.keysDir)
-	r.stamp, r.warned = fingerprint(files), time.Time{}
-	err := checkRegular(files...)
+func (r *reloader) reloadCertificates(certs *watchedCertificates) {
+	certs.stamp, certs.warned = fingerprint(certs.files), time.Time{}
+	err := checkRegular(certs.files...)
 	if err == nil {
-		err = r.certs.Reload()
+		err = certs.Reload()
 	}
-	r.report("certificates", err, logrus.Fields{logfield.Expires: r.certs.Expires().UTC().Format(time.RFC3339)})
+	r.report(certs.what, err, logrus.Fields{logfield.Expires: certs.Expires().UTC().Format(time.RFC3339)})
 }
 
-func (r *reloader) reloadToken() error {
+func (r *reloader) reloadTokens() error {
 	if err := checkRegular(r.config.tokenFile); err != nil {
 		return err
 	}
-	token, err := keygen.ReadToken(r.config.tokenFile)
+	tokens, err := keygen.ReadTokens(r.config.tokenFile)
 	if err == nil {
-		r.setToken(token)
+		r.setTokens(tokens...)
 	}
 	return err
 }
@@ -157,18 +178,15 @@ func (r *reloader) report(what string, err error, fields logrus.Fields) {
 }
 
 // warnOfExpiry logs a warning once a day while the certificate is about to expire.
-func (r *reloader) warnOfExpiry() {
-	if r.certs == nil {
+func (r *reloader) warnOfExpiry(certs *watchedCertificates) {
+	expires := certs.Expires()
+	if time.Until(expires) > status.ExpiryWarning || time.Since(certs.warned) < expiryWarningInterval {
 		return
 	}
-	expires := r.certs.Expires()
-	if time.Until(expires) > status.ExpiryWarning || time.Since(r.warned) < expiryWarningInterval {
-		return
-	}
-	r.warned = time.Now()
+	certs.warned = time.Now()
 	r.log.WithFields(logrus.Fields{
 		logfield.Expires: expires.UTC().Format(time.RFC3339), logfield.HoursLeft: int(time.Until(expires).Hours()),
-	}).Warn(expiryWarning)
+	}).Warn(certs.warning)
 }
 
 // checkRegular rejects files that cannot be read twice. A pipe that was read at the start has no

@@ -67,9 +67,10 @@ func runReloadTest(t *testing.T, f func(r *reloadTest)) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		c.keysStamp = fingerprint(mtls.Files(dir))
 		go (&reloader{
-			config: c, log: logrus.NewEntry(r.log), certs: r, stamp: fingerprint(mtls.Files(dir)),
-			setPeers: func([]dmutex.Peer, []string) {}, setToken: func(token string) { r.token = token },
+			config: c, log: logrus.NewEntry(r.log), certs: []*watchedCertificates{c.watchCredentials(r)},
+			setPeers: func([]dmutex.Peer, []string) {}, setTokens: func(tokens ...string) { r.token = tokens[0] },
 		}).run(t.Context(), r.hangups)
 		synctest.Wait()
 		f(r)
@@ -212,7 +213,7 @@ func TestCertificateThatChangesDuringTheStartIsReloaded(t *testing.T) {
 		r := &reloadTest{t: t}
 		log, _ := test.NewNullLogger()
 		reloader := newReloader(t.Context(), &agent{config: c, log: logrus.NewEntry(log)})
-		reloader.certs = r
+		reloader.certs[0].certificates = r
 		go reloader.run(t.Context(), nil)
 		r.wantReloads(3*certPollInterval, 1, "after the start")
 	})

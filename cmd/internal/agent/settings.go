@@ -47,7 +47,9 @@ func (c *config) settings() *pflag.FlagSet {
 	s.StringVar(&c.node.StateDir, "state", c.node.StateDir, "state directory, which every member needs; it also preserves "+
 		"locks across a restart (default: $"+stateVariable+" from systemd)")
 	s.StringVar(&c.api, "api", c.api, "address of the HTTP API, as host:port; must be a loopback address unless there is an API token")
-	s.StringVar(&c.tokenFile, TokenFileFlag, c.tokenFile, "file with the token that requests to the API must carry")
+	s.StringVar(&c.tokenFile, TokenFileFlag, c.tokenFile, "file with the tokens that the API accepts, one on each line")
+	s.StringVar(&c.apiCertFile, certFileFlag, c.apiCertFile, "file with the certificate with which the API serves TLS, in PEM")
+	s.StringVar(&c.apiKeyFile, keyFileFlag, c.apiKeyFile, "file with the private key of --"+certFileFlag+", in PEM")
 	s.TextVar(&c.logLevel, "log-level", c.logLevel, "error, warn, info or debug")
 	s.Var(choice{&c.logFormat, Choices("log-format")}, "log-format", "text or json")
 	return s
@@ -58,7 +60,7 @@ func settingFlags() *pflag.FlagSet { return defaultConfig().settings() }
 
 // appliesToDev reports whether a setting can be combined with --dev.
 func appliesToDev(setting string) bool {
-	return slices.Contains([]string{"profile", "ttl", "api", TokenFileFlag, "log-level", "log-format"}, setting)
+	return slices.Contains([]string{"profile", "ttl", "api", TokenFileFlag, certFileFlag, keyFileFlag, "log-level", "log-format"}, setting)
 }
 
 // Choices returns the usual values of a setting, or nil if the setting has no fixed set of values.
@@ -136,7 +138,7 @@ func Variable(setting string) string {
 func unknownVariables(environ []string) []string {
 	// "dmutex lock" passes LOCK, LOCKS, SLOT and the tokens to its command, which may start an
 	// agent.
-	known := []string{ConfigVariable, TokenVariable, EnvPrefix + "LOCK", EnvPrefix + "LOCKS", EnvPrefix + "SLOT", EnvPrefix + "TOKEN"}
+	known := []string{ConfigVariable, TokenVariable, Variable(CAFileFlag), EnvPrefix + "LOCK", EnvPrefix + "LOCKS", EnvPrefix + "SLOT", EnvPrefix + "TOKEN"}
 	settingFlags().VisitAll(func(setting *pflag.Flag) { known = append(known, Variable(setting.Name)) })
 	var unknown []string
 	for _, entry := range environ {

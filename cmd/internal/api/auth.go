@@ -3,17 +3,16 @@ package api
 import (
 	"context"
 	"crypto/sha256"
-	"crypto/subtle"
+	"fmt"
 	"net/http"
 	"slices"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/sirupsen/logrus"
 
-	"github.com/treequorum/dmutex/cmd/internal/ui"
+	"github.com/treequorum/dmutex/cmd/internal/apitoken"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/logfield"
 )
@@ -26,44 +25,108 @@ const bearerPrefix = "Bearer "
 const firstLogInterval = 10 * time.Second
 
 // maxRetiredTokens is the number of replaced API tokens that remain valid for existing leases.
-const maxRetiredTokens = 16
+const maxRetiredTokens = 4 * apitoken.MaxTokens
 
 type tokenHash = [sha256.Size]byte
 
-// retiredTokenKey is the context key that marks a request with an API token that has since been
-// replaced.
-type retiredTokenKey struct{}
+// caller is what the API token of a request permits. The zero value permits nothing.
+type caller struct {
+	apitoken.Scope
+
+	retired bool // The token has been replaced, so it is valid only for existing leases.
+}
+
+// callerKey is the context key of a request's caller.
+type callerKey struct{}
+
+// unrestricted is the caller that has every permission.
+func unrestricted() caller { return caller{Scope: apitoken.Scope{Role: apitoken.Admin}} }
+
+// isCurrent reports whether the caller has a token that is in the agent's list, or needs none.
+func (c caller) isCurrent() bool { return c.Role != apitoken.None && !c.retired }
+
+// authorize returns an error unless the caller may use a route for the named lock.
+func (c caller) authorize(to *route, name string) error {
+	switch {
+	case to.role == apitoken.None:
+		return nil
+	case c.Role == apitoken.None, c.retired && to.reach != oneLease:
+		return errUnauthorized()
+	case to.reach == oneLock, to.reach == oneLease:
+		return c.require(to.role, name)
+	case to.reach == allLocks && c.Prefix != "":
+		return c.denied(to.role, "without a prefix, because the response can name any lock")
+	}
+	return c.require(to.role, c.Prefix)
+}
+
+// require returns an error unless the caller has a role for the named lock.
+func (c caller) require(role apitoken.Role, name string) error {
+	if c.Role < role || !c.Covers(name) {
+		return c.denied(role, fmt.Sprintf("for the lock %.255q", name))
+	}
+	return nil
+}
+
+func (c caller) denied(role apitoken.Role, where string) error {
+	has := "the role " + c.Role.String()
+	if c.Prefix != "" {
+		has += fmt.Sprintf(" for names that begin with %q", c.Prefix)
+	}
+	return &client.Error{Code: client.CodePermissionDenied, Message: fmt.Sprintf(
+		`this call needs the role %[1]v %[2]s, but the API token has %[3]s: use another token, as created by "dmutex keygen --role %[1]v"`,
+		role, where, has)}
+}
+
+// attach returns a request from whose context callerOf returns c.
+func (c caller) attach(r *http.Request) *http.Request {
+	if c == unrestricted() {
+		return r
+	}
+	return r.WithContext(context.WithValue(r.Context(), callerKey{}, c))
+}
+
+// callerOf returns the caller of the request that has this context.
+func callerOf(ctx context.Context) caller {
+	if c, restricted := ctx.Value(callerKey{}).(caller); restricted {
+		return c
+	}
+	return unrestricted()
+}
 
 // authenticator checks API tokens. It is safe for concurrent use.
 type authenticator struct {
-	log     logrus.FieldLogger
-	current atomic.Pointer[tokenHash] // It is nil if no token is required.
+	log logrus.FieldLogger
 
 	mu       sync.Mutex
-	retired  []tokenHash   // The replaced API tokens, oldest first.
-	refused  int           // The number of refused requests since the last log line.
-	loggedAt time.Time     // The time of the last log line.
-	interval time.Duration // The time until the next log line is allowed.
+	callers  map[tokenHash]caller // The current and the replaced tokens. It is empty if no token is required.
+	retired  []tokenHash          // The replaced tokens, oldest first.
+	refused  int                  // The number of refused requests since the last log line.
+	loggedAt time.Time            // The time of the last log line.
+	interval time.Duration        // The time until the next log line is allowed.
 }
 
-// rotate replaces the API token, and keeps the previous one valid for the leases that already
-// exist.
-func (a *authenticator) rotate(token string) {
+// setTokens replaces the list of API tokens. A token that could acquire locks remains valid for the
+// leases that already exist. If the list is empty, no token is required.
+func (a *authenticator) setTokens(tokens []string) {
+	next := make(map[tokenHash]caller)
+	for _, token := range tokens {
+		scope, _, _ := apitoken.Parse(token) // The scope of a malformed token permits nothing.
+		next[sha256.Sum256([]byte(token))] = caller{Scope: scope}
+	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if previous := a.current.Load(); previous != nil && !slices.Contains(a.retired, *previous) {
-		a.retired = append(a.retired[max(0, len(a.retired)-maxRetiredTokens+1):], *previous)
+	for hash, c := range a.callers {
+		if !c.retired && c.Role >= apitoken.Lock {
+			a.retired = append(a.retired, hash)
+		}
 	}
-	a.setToken(token)
-}
-
-// setToken sets the API token. If it is empty, no token is required.
-func (a *authenticator) setToken(token string) {
-	if token == "" {
-		a.current.Store(nil)
-		return
+	a.retired = slices.DeleteFunc(a.retired, func(hash tokenHash) bool { return len(tokens) == 0 || next[hash].isCurrent() })
+	a.retired = a.retired[max(0, len(a.retired)-maxRetiredTokens):]
+	for _, hash := range a.retired {
+		next[hash] = caller{Scope: a.callers[hash].Scope, retired: true}
 	}
-	a.current.Store(new(sha256.Sum256([]byte(token))))
+	a.callers = next
 }
 
 // hashOf returns the hash of the request's API token. A malformed Authorization header counts as an
@@ -76,59 +139,39 @@ func hashOf(r *http.Request) tokenHash {
 	return sha256.Sum256([]byte(strings.TrimSpace(values[0][len(bearerPrefix):])))
 }
 
-// accepts reports whether the request carries the current token, or no token is required.
-func (a *authenticator) accepts(r *http.Request) bool {
-	want := a.current.Load()
-	if want == nil {
-		return true
+// identify returns what the token of a request permits.
+func (a *authenticator) identify(r *http.Request) caller {
+	if !a.requiresToken() {
+		return unrestricted()
 	}
-	got := hashOf(r)
-	return subtle.ConstantTimeCompare(got[:], want[:]) == 1
-}
-
-// acceptsRetired reports whether the request is a call that the holder of a lease may need, and
-// carries a replaced API token.
-func (a *authenticator) acceptsRetired(r *http.Request) bool {
-	leaseCall := r.Method == http.MethodPost && slices.Contains([]string{"acquire", "renew", "watch", "release", "due", "done"}, callName(r))
-	valueCall := strings.HasPrefix(r.URL.EscapedPath(), locksPath) && callName(r) == "value" && r.Header.Get(secretHeader) != ""
-	if !leaseCall && !valueCall {
-		return false
-	}
+	hash := hashOf(r)
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return slices.Contains(a.retired, hashOf(r))
+	return a.callers[hash]
 }
 
-func (a *authenticator) requiresToken() bool { return a.current.Load() != nil }
-
-// isPublic reports whether a path needs no API token. These paths reveal only whether the agent is
-// running, ready, and the leader for a given lock. The files of the status page contain no data.
-func isPublic(path string) bool {
-	return path == rootPath || path == healthPath || path == readyPath || path == leaderPath || ui.Serves(path)
+func (a *authenticator) requiresToken() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return len(a.callers) > 0
 }
 
-// checkToken refuses unauthenticated requests before their bodies are read.
-func (a *authenticator) checkToken(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		switch {
-		case isPublic(r.URL.Path) || a.accepts(r):
-			next.ServeHTTP(w, r)
-		case a.acceptsRetired(r):
-			next.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), retiredTokenKey{}, true)))
-		default:
-			a.logRefusal(r.RemoteAddr)
-			w.Header().Set("WWW-Authenticate", strings.TrimSpace(bearerPrefix))
-			writeError(w, errUnauthorized())
-		}
-	})
+// refuse responds to a request that reaches no handler.
+func (a *authenticator) refuse(w http.ResponseWriter, r *http.Request, err error) {
+	code := client.CodeOf(err)
+	if code == client.CodeUnauthorized {
+		w.Header().Set("WWW-Authenticate", strings.TrimSpace(bearerPrefix))
+	}
+	if code == client.CodeUnauthorized || code == client.CodePermissionDenied {
+		a.logRefusal(r.RemoteAddr)
+	}
+	writeError(w, err)
 }
-
-func hasRetiredToken(ctx context.Context) bool { return ctx.Value(retiredTokenKey{}) != nil }
 
 func errUnauthorized() error {
 	return &client.Error{
 		Code: client.CodeUnauthorized,
-		Message: "this agent requires its API token: pass --api-token-file or set DMUTEX_API_TOKEN_FILE, " +
+		Message: "this agent requires one of its API tokens: pass --api-token-file or set DMUTEX_API_TOKEN_FILE, " +
 			`or send the header "Authorization: Bearer TOKEN"`,
 	}
 }

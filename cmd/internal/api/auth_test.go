@@ -25,7 +25,7 @@ func get(path string, headers ...string) string {
 // An unauthenticated caller cannot even learn which paths exist.
 func TestNothingIsServedWithoutTheToken(t *testing.T) {
 	inWorld(t, 0, func(t *testing.T, w *world) {
-		w.server.SetToken(testToken)
+		w.server.SetTokens(testToken)
 		paths := []string{
 			"/v1/status", "/v1/locks", "/v1/members", "/metrics", "/debug/pprof/", "/debug/vars", "/ui/..", "/ui/v1/status", "/ui/../v1/status", "/ui%2f..%2fv1/status", "/UI", "/uix", "/v2/locks",
 			"/healthz/../v1/status", "//healthz", "/healthz%2f..", "/HEALTHZ",
@@ -66,7 +66,7 @@ func TestNothingIsServedWithoutTheToken(t *testing.T) {
 // A caller without the token learns whether the agent is ready, but no member's name.
 func TestProbesNeedNoToken(t *testing.T) {
 	inWorld(t, 0, func(t *testing.T, w *world) {
-		w.server.SetToken(testToken)
+		w.server.SetTokens(testToken)
 		w.node.notReady = errors.New("no answer from secret-member")
 		if status, body := w.raw(get("/healthz")); status != 200 || !strings.Contains(body, "ok") {
 			t.Errorf("health: %d %s", status, body)
@@ -82,7 +82,7 @@ func TestProbesNeedNoToken(t *testing.T) {
 
 func TestUnauthenticatedRequestIsRefusedBeforeItsBodyIsRead(t *testing.T) {
 	inWorld(t, 0, func(t *testing.T, w *world) {
-		w.server.SetToken(testToken)
+		w.server.SetTokens(testToken)
 		began := w.clock()
 		request := "POST /v1/locks/nightly/acquire HTTP/1.1\r\nHost: localhost\r\nContent-Length: 100\r\n\r\n"
 		if status, body := w.raw(request); status != 401 || w.clock() != began {
@@ -96,14 +96,14 @@ func TestUnauthenticatedRequestIsRefusedBeforeItsBodyIsRead(t *testing.T) {
 
 func TestReplacedTokenIsValidOnlyForExistingLeases(t *testing.T) {
 	atSite(t, 1, true, func(t *testing.T, s *site) {
-		s.server.SetToken(testToken)
+		s.server.SetTokens(testToken)
 		if _, err := s.client.Lock(t.Context(), "x", client.Options{}); client.CodeOf(err) != client.CodeUnauthorized {
 			t.Errorf("without a token: got %v, want unauthorized", err)
 		}
 		s.client = client.New(client.Config{Dial: s.dial, Token: testToken})
 		holder := s.lock(client.Options{})
 		waiter := inBackground(func() *client.Lease { return s.lock(client.Options{}) })
-		s.server.SetToken("another-token-for-the-next-callers")
+		s.server.SetTokens("another-token-for-the-next-callers")
 		sleep(3 * testTTL)
 		if _, err := s.client.Lock(t.Context(), "y", client.Options{}); client.CodeOf(err) != client.CodeUnauthorized {
 			t.Errorf("a new lease with the replaced token: got %v, want unauthorized", err)
@@ -130,7 +130,7 @@ func TestRefusedRequestsCannotFloodTheLog(t *testing.T) {
 		log := logrus.New()
 		log.SetOutput(&out)
 		w.server.auth.log = log
-		w.server.SetToken(testToken)
+		w.server.SetTokens(testToken)
 		for range 100 {
 			w.raw(get("/v1/status", "Authorization: Bearer guess-number-one"))
 		}
@@ -162,7 +162,7 @@ func TestAnyHostNeedsAToken(t *testing.T) {
 		want("neither", 403)
 		w.server.cfg.AnyHost = true
 		want("no token", 403)
-		w.server.SetToken(testToken)
+		w.server.SetTokens(testToken)
 		want("both", 200)
 		w.server.cfg.AnyHost = false
 		want("the token alone", 403)

@@ -32,8 +32,7 @@
 //
 // # Authentication
 //
-// An agent that has an API token responds with 401, before it reads the body, to a request without
-// the header "Authorization: Bearer TOKEN". GET /healthz and the files of the status page need no
-// token. GET /readyz reveals to a caller without the token only whether the agent is ready.
-// GET /leaderz needs no token either.
+// route.go has the table of all routes, and of the role that each one needs. auth.go checks the API
+// token of a request against that table, before the body is read. The response is 401 without a
+// valid token, and 403 if the token's role or prefix does not permit the call.
 package api

@@ -86,6 +86,10 @@ func errClosing() *client.Error {
 	return &client.Error{Code: client.CodeClosed, Message: "the agent is shutting down"}
 }
 
+func errNoSuchPath() error {
+	return withStatus(http.StatusNotFound, badRequest("this agent has no such path: the calls of the API begin with /v1/, as in GET /v1/status"))
+}
+
 func errBadPath() error {
 	return withStatus(http.StatusNotFound, badRequest("the path must be %s and the name of a lock as one escaped segment "+
 		"(write / as %%2F); in a POST, a call such as /acquire must follow, and in a PUT, /value; to list all locks, use GET /v1/cluster", locksPath))
@@ -113,7 +117,7 @@ func statusOf(err error) int {
 		return http.StatusBadRequest
 	case client.CodeUnauthorized:
 		return http.StatusUnauthorized
-	case client.CodeForbidden:
+	case client.CodeForbidden, client.CodePermissionDenied:
 		return http.StatusForbidden
 	case client.CodeBusy, client.CodeNotHeld, client.CodeMismatch:
 		return http.StatusConflict

@@ -6,6 +6,7 @@ import (
 
 	"github.com/sirupsen/logrus"
 
+	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/logfield"
 )
@@ -34,7 +35,7 @@ type Processes interface {
 	// StartTime returns the start time of a process, or 0 if the process is not visible.
 	StartTime(pid int) uint64
 	// GroupMember reports whether any process in the group is running, and returns one of them. The
-	// process ID is -1 if it is unknown.
+	// process ID is [runner.UnknownPID] if it is unknown.
 	GroupMember(group int, leaderStart uint64) (pid int, running bool)
 	// Child is like GroupMember, for the children of a process.
 	Child(parent int) (pid int, running bool)
@@ -170,7 +171,7 @@ func (l *lease) cancelCheck() {
 // process is unknown or cannot be watched, awaitExit sleeps briefly instead.
 func (s *Server) awaitExit(ctx context.Context, pid int) bool {
 	// Each watch takes a file descriptor from the reserve of the process.
-	canWatch := s.exitWatches.Add(1) <= int64(s.limits().conns/8) && pid > 0
+	canWatch := s.exitWatches.Add(1) <= int64(s.limits().conns/8) && pid != runner.UnknownPID
 	exited := canWatch && s.cfg.Processes.AwaitExit(ctx, pid) == nil
 	s.exitWatches.Add(-1)
 	if !exited {
@@ -192,7 +193,8 @@ func (l *lease) check(exited int) {
 		delay = recheckInterval
 	}
 	if keeper != 0 && keeper == exited {
-		keeper = -1 // The process only seems to run, so waiting for it again would be a busy loop.
+		// The process only seems to run, so waiting for it again would be a busy loop.
+		keeper = runner.UnknownPID
 	}
 	l.checkAfter(delay, keeper)
 	held := l.held
@@ -205,7 +207,8 @@ func (l *lease) check(exited int) {
 
 // expire ends the lease if no command runs under it and its caller has either exited or not renewed
 // in time. It returns the reason, or "" if it did not end the lease. In that case keeper is a
-// process whose exit may end the lease, -1 if that process is unknown, or zero if there is none.
+// process whose exit may end the lease, [runner.UnknownPID] if that process is unknown, or zero if
+// there is none.
 func (l *lease) expire() (reason client.Reason, keeper int) {
 	if l.ended != nil || l.isAcquiring() {
 		return "", 0

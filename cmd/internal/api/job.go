@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/apitoken"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/proxy"
@@ -110,7 +111,7 @@ func (s *Server) forget(ctx context.Context, name string, request *forgetRequest
 }
 
 // getJobs serves GET /v1/jobs.
-func (s *Server) getJobs(w http.ResponseWriter, r *http.Request) {
+func (s *Server) getJobs(w http.ResponseWriter, r *http.Request, _ string) {
 	query := r.URL.Query()
 	limit, err := parseLimit(query)
 	if err != nil {
@@ -124,7 +125,7 @@ func (s *Server) getJobs(w http.ResponseWriter, r *http.Request) {
 		writeError(w, err)
 		return
 	}
-	jobs = slices.DeleteFunc(jobs, func(j status.Job) bool { return !selects(query, j.Name) })
+	jobs = slices.DeleteFunc(jobs, func(j status.Job) bool { return !selects(ctx, query, j.Name) })
 	var list client.JobList
 	list.Jobs, list.Omitted = truncate(jobs, limit)
 	writeJSON(w, http.StatusOK, list)
@@ -134,6 +135,9 @@ func (s *Server) getJobs(w http.ResponseWriter, r *http.Request) {
 func (s *Server) readJobs(ctx context.Context, query url.Values) ([]status.Job, error) {
 	if !query.Has("name") {
 		return s.cfg.Node.Jobs(ctx)
+	}
+	if err := callerOf(ctx).require(apitoken.Read, query.Get("name")); err != nil {
+		return nil, err
 	}
 	job, err := s.cfg.Node.Job(ctx, query.Get("name"))
 	if job.Name == "" {

@@ -115,8 +115,8 @@ func TestOnlyTheAgentOfAValidExclusiveLeaseIsTheLeader(t *testing.T) {
 	atSite(t, 3, true, func(t *testing.T, s *site) {
 		want := func(want int, when string) {
 			t.Helper()
-			s.server.SetToken(testToken)
-			defer s.server.SetToken("")
+			s.server.SetTokens(testToken)
+			defer s.server.SetTokens()
 			if code, body := s.get("/leaderz?lock=x"); code != want || strings.Contains(body, "n0") {
 				t.Errorf("%s: got %d %s, want %d and no names", when, code, body, want)
 			}

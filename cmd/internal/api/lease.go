@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
@@ -107,7 +108,11 @@ func (l *lease) stillWaiting() error {
 	if w.Holder != "" { // The node reports a new holder, but not the passing of time.
 		w.Since += status.Duration(time.Since(l.waitingAt))
 	}
-	return &client.Error{Code: codeWaiting, Message: "the request is still queued; repeat the call", Waiting: w}
+	response := &client.Error{Code: codeWaiting, Message: "the request is still queued; repeat the call", Waiting: w}
+	if len(w.Missing)+len(w.Starting) > 0 && errors.Is(l.server.cfg.Node.Ready(), dmutex.ErrNoQuorum) {
+		response.NoQuorum, response.Message = true, "the agent has no quorum; repeat the call, or ask another agent"
+	}
+	return response
 }
 
 // onResult handles the end of the wait for the lock, which yields either the node's lease or an

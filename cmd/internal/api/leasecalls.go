@@ -4,6 +4,9 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"net"
+	"net/http"
+	"net/netip"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/client"
@@ -24,10 +27,35 @@ const (
 // while the request is still queued.
 const codeWaiting client.Code = "waiting"
 
-// acquire serves POST /v1/locks/{name}/acquire.
+// serveAcquire serves POST /v1/locks/{name}/acquire. It ignores the caller's clock and process
+// unless they mean the same to the agent. Otherwise the exit of an unrelated process with the same
+// ID could release the lock.
+func (s *Server) serveAcquire(w http.ResponseWriter, r *http.Request, name string) {
+	serveCall(w, r, name, &acquireRequest{TTLMS: s.cfg.TTL.Milliseconds()}, func(ctx context.Context, name string, request *acquireRequest) (any, error) {
+		if isRemote(r) { // The clones of a running virtual machine have the same boot ID.
+			request.BootID, request.Process = "", client.Process{}
+		}
+		if request.Process.Namespace != s.cfg.PIDNamespace {
+			request.Process = client.Process{}
+		}
+		return s.acquire(ctx, name, request)
+	})
+}
+
+// isRemote reports whether a request may come from another machine.
+func isRemote(r *http.Request) bool {
+	local, overTCP := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
+	if !overTCP {
+		return false
+	}
+	from, _ := netip.ParseAddrPort(r.RemoteAddr) // An invalid address counts as remote.
+	return !from.Addr().IsLoopback() && from.Addr() != local.AddrPort().Addr().Unmap()
+}
+
+// acquire waits for the lock, and returns the lease.
 func (s *Server) acquire(ctx context.Context, name string, request *acquireRequest) (any, error) {
 	secret := cmp.Or(request.Secret, rand.Text())
-	if hasRetiredToken(ctx) && !s.leases.has(ticketOf(name, secret)) {
+	if callerOf(ctx).retired && !s.leases.has(ticketOf(name, secret)) {
 		return nil, errUnauthorized()
 	}
 	l, err := s.openAndLockLease(name, secret, request)

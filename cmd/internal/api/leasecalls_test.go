@@ -67,7 +67,7 @@ func TestInvalidCallsAreRefused(t *testing.T) {
 		s.want("413 bad_request", "x/acquire", strings.Repeat(" ", maxBodyBytes+1))
 		s.want("400 bad_request", "x/watch", s.supervised().with(strings.ReplaceAll(commandField, "200", "201")))
 		s.processes.kill(callerPID, guardPID, groupPID)
-		s.server.SetToken(testToken)
+		s.server.SetTokens(testToken)
 		s.want("401 unauthorized", "x/acquire", "")
 	})
 }

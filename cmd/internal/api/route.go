@@ -4,69 +4,141 @@ import (
 	"context"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
+
+	"github.com/treequorum/dmutex/cmd/internal/apitoken"
+	"github.com/treequorum/dmutex/cmd/internal/ui"
 )
 
-// locksPath is the URL prefix of all locks. It is followed by the escaped name of a lock, and in a
-// POST by the name of a call, such as acquire.
-const locksPath = "/v1/locks/"
+const (
+	// locksPath is the URL prefix of all locks. It is followed by the escaped name of a lock, and
+	// usually by the name of a call, such as acquire.
+	locksPath = "/v1/locks/"
+	// lockPattern stands for the path of any lock in the table of routes.
+	lockPattern = locksPath + "{name}"
+)
 
-// post routes POST /v1/locks/{name}/{call}.
-func (s *Server) post(w http.ResponseWriter, r *http.Request) {
-	call := callName(r)
-	name, ok := lockName(r, "/"+call)
+// route is one operation of the API, and the permission that it needs.
+type route struct {
+	method, path string
+	role         apitoken.Role
+	reach        reach
+	serve        handler
+}
+
+// handler serves a request that has been authorized. The name is that of the lock in the path.
+type handler func(w http.ResponseWriter, r *http.Request, name string)
+
+// reach describes which locks a route can reveal or change.
+type reach int
+
+const (
+	allLocks reach = iota // The route is refused to a token with a prefix.
+	listing               // The handler omits the names that are outside the token's prefix.
+	oneLock               // The name in the path must be within the token's prefix.
+	oneLease              // Like oneLock, but a replaced token is accepted for an existing lease.
+	noLocks               // The route reveals no name of a lock.
+)
+
+// newRoutes returns all routes. The server calls no handler that is not in this table.
+func (s *Server) newRoutes() []route {
+	const get, post, put = http.MethodGet, http.MethodPost, http.MethodPut
+	return []route{
+		{post, lockPattern + "/acquire", apitoken.Lock, oneLease, s.serveAcquire},
+		{post, lockPattern + "/renew", apitoken.Lock, oneLease, withBody(s.renew)},
+		{post, lockPattern + "/watch", apitoken.Lock, oneLease, withBody(s.watch)},
+		{post, lockPattern + "/release", apitoken.Lock, oneLease, withBody(s.release)},
+		{post, lockPattern + "/due", apitoken.Lock, oneLease, withBody(s.due)},
+		{post, lockPattern + "/done", apitoken.Lock, oneLease, withBody(s.done)},
+		{post, lockPattern + "/forget", apitoken.Lock, oneLock, withBody(s.forget)},
+		{post, lockPattern + "/force", apitoken.Admin, oneLock, s.force},
+		{put, lockPattern + "/value", apitoken.Lock, oneLease, s.putValue},
+		{get, lockPattern + "/value", apitoken.Read, oneLease, s.getValue},
+		{get, lockPattern + "/holders", apitoken.Read, oneLock, s.getHolders},
+		{get, lockPattern, apitoken.Read, oneLock, serveJSON(s.getLock)},
+		{get, "/v1/jobs", apitoken.Read, listing, s.getJobs},
+		{get, "/v1/cluster", apitoken.Read, listing, serveJSON(s.getCluster)},
+		{get, "/v1/status", apitoken.Read, noLocks, serveJSON(s.getStatus)},
+		{get, "/v1/events", apitoken.Read, allLocks, serveJSON(s.getHistory)},
+		{get, metricsPath, apitoken.Read, allLocks, s.metrics},
+		{get, healthPath, apitoken.None, noLocks, s.health},
+		{get, readyPath, apitoken.None, noLocks, s.ready},
+		{get, leaderPath, apitoken.None, noLocks, s.leader},
+		{get, ui.Path, apitoken.None, noLocks, unnamed(ui.Handler())},
+		{get, rootPath, apitoken.None, noLocks, unnamed(http.RedirectHandler(ui.Path, http.StatusFound))},
+	}
+}
+
+// dispatch authorizes a request before its body is read, and passes it to the handler of its route.
+// A caller without a valid token does not learn which paths exist.
+func (s *Server) dispatch(w http.ResponseWriter, r *http.Request) {
+	from := s.auth.identify(r)
+	to, name, err := s.findRoute(r)
 	switch {
-	case !ok:
-		writeError(w, errBadPath())
-	case call == "acquire":
-		serveCall(w, r, name, &acquireRequest{TTLMS: s.cfg.TTL.Milliseconds()}, s.acquire)
-	case call == "renew":
-		serveCall(w, r, name, &renewRequest{}, s.renew)
-	case call == "watch":
-		serveCall(w, r, name, &watchRequest{}, s.watch)
-	case call == "release":
-		serveCall(w, r, name, &releaseRequest{}, s.release)
-	case call == "due":
-		serveCall(w, r, name, &dueRequest{}, s.due)
-	case call == "done":
-		serveCall(w, r, name, &doneRequest{}, s.done)
-	case call == "forget":
-		serveCall(w, r, name, &forgetRequest{}, s.forget)
-	case call == "force":
-		s.force(w, r, name)
-	case call == "value": // curl sends a POST if it has a body but no -X.
-		writeError(w, withStatus(http.StatusNotFound, badRequest("use PUT to write a value, as in curl -X PUT, and GET to read it")))
-	default:
-		writeError(w, errBadPath())
+	case err == nil:
+		err = from.authorize(to, name)
+	case !from.isCurrent() && !ui.Serves(r.URL.Path):
+		err = errUnauthorized()
 	}
-}
-
-// get routes GET /v1/locks/{name}, and the paths /value and /holders below it.
-func (s *Server) get(w http.ResponseWriter, r *http.Request) {
-	call := callName(r)
-	switch name, ok := lockName(r, "/"+call); {
-	case ok && call == "value":
-		s.getValue(w, r, name)
-	case ok && call == "holders":
-		s.getHolders(w, r, name)
-	default:
-		serveJSON(s.getLock)(w, r)
+	if err != nil {
+		s.auth.refuse(w, r, err)
+		return
 	}
+	to.serve(w, from.attach(r), name)
 }
 
-// callName returns the part of the path that follows the name of the lock.
-func callName(r *http.Request) string {
-	_, call, _ := strings.Cut(strings.TrimPrefix(r.URL.EscapedPath(), locksPath), "/")
-	return call
+// findRoute returns the route of a request, and the name of the lock in its path.
+func (s *Server) findRoute(r *http.Request) (*route, string, error) {
+	pattern, name := patternOf(r.URL)
+	method := r.Method
+	if method == http.MethodHead {
+		method = http.MethodGet
+	}
+	if i := slices.IndexFunc(s.routes, func(to route) bool { return to.path == pattern && to.method == method }); i >= 0 {
+		return &s.routes[i], name, nil
+	}
+	switch ofLock := strings.HasPrefix(r.URL.Path+"/", locksPath); {
+	case pattern == lockPattern+"/value" && method == http.MethodPost: // curl sends a POST if it has a body but no -X.
+		return nil, "", withStatus(http.StatusNotFound, badRequest("use PUT to write a value, as in curl -X PUT, and GET to read it"))
+	case ofLock && slices.Contains([]string{http.MethodGet, http.MethodPost, http.MethodPut}, method):
+		return nil, "", errBadPath()
+	case slices.ContainsFunc(s.routes, func(to route) bool { return to.path == pattern }):
+		return nil, "", withStatus(http.StatusMethodNotAllowed, badRequest("this path does not support the method %.20s", method))
+	}
+	return nil, "", errNoSuchPath()
 }
 
-// lockName returns the name of the lock in a path that ends with suffix. It parses the escaped path,
-// because a pattern's wildcard does not distinguish "%2F" from "/".
-func lockName(r *http.Request, suffix string) (string, bool) {
-	segment := strings.TrimSuffix(strings.TrimPrefix(r.URL.EscapedPath(), locksPath), suffix)
+// patternOf returns the path of a URL as the table of routes writes it, and the name of the lock in
+// that path. It parses the escaped path, because a name may contain "/" as "%2F".
+func patternOf(u *url.URL) (pattern, name string) {
+	rest, ofLock := strings.CutPrefix(u.EscapedPath(), locksPath)
+	switch {
+	case ui.Serves(u.Path):
+		return ui.Path, ""
+	case !ofLock:
+		return rest, ""
+	}
+	segment, _, _ := strings.Cut(rest, "/")
 	name, err := url.PathUnescape(segment)
-	return name, err == nil && name != "" && !strings.Contains(segment, "/")
+	if err != nil || name == "" {
+		return "", ""
+	}
+	return lockPattern + rest[len(segment):], name
+}
+
+func unnamed(h http.Handler) handler {
+	return func(w http.ResponseWriter, r *http.Request, _ string) { h.ServeHTTP(w, r) }
+}
+
+// withBody returns the handler of a call whose body has no defaults.
+func withBody[T any, B interface {
+	*T
+	requestBody
+}](call func(context.Context, string, B) (any, error),
+) handler {
+	return func(w http.ResponseWriter, r *http.Request, name string) { serveCall(w, r, name, B(new(T)), call) }
 }
 
 // serveCall decodes the request into body, which holds the defaults, and responds with the result of

@@ -3,6 +3,7 @@ package api
 import (
 	"cmp"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"log"
@@ -14,7 +15,6 @@ import (
 
 	"github.com/sirupsen/logrus"
 
-	"github.com/treequorum/dmutex/cmd/internal/ui"
 	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/transport/fdlimit"
@@ -52,6 +52,8 @@ type ServerConfig struct {
 	// known to read the same Clock. If it is empty, the agent does not watch the processes of
 	// callers.
 	BootID string
+	// PIDNamespace identifies the PID namespace in which Processes looks up process IDs.
+	PIDNamespace uint64
 	// Processes reports whether callers and their commands are still running.
 	Processes Processes
 	// Log receives the server's log.
@@ -60,8 +62,11 @@ type ServerConfig struct {
 	Metrics http.Handler
 	// History returns the agent's recent events, newest first. If it is nil, GET /v1/events fails.
 	History func() []status.HistoryEntry
-	// Token is the API token that requests must carry, unless it is empty.
-	Token string
+	// Tokens lists the API tokens, one of which a request must carry, unless the list is empty.
+	Tokens []string
+	// Certificate returns the current certificate of the API. If it is nil, the API does not use
+	// TLS.
+	Certificate func(*tls.ClientHelloInfo) (*tls.Certificate, error)
 	// AnyHost accepts any Host header, because other machines may use their own names for the agent.
 	// It applies only while a token is set, because web pages do not have the token.
 	AnyHost bool
@@ -76,6 +81,7 @@ type ServerConfig struct {
 type Server struct {
 	cfg      ServerConfig
 	http     *http.Server
+	routes   []route
 	auth     *authenticator
 	leases   *leaseTable
 	cache    *inspectionCache
@@ -99,7 +105,8 @@ func NewServer(cfg ServerConfig) *Server {
 	s.leases = newLeaseTable(s.limits, cfg.Log)
 	s.cache = newInspectionCache(cfg.Node)
 	s.watches = &watchTable{node: cfg.Node, byLock: make(map[string]*holderWatch)}
-	s.auth.setToken(cfg.Token)
+	s.routes = s.newRoutes()
+	s.SetTokens(cfg.Tokens...)
 	s.http = &http.Server{
 		Handler:           s.Handler(),
 		ReadHeaderTimeout: headerTimeout,
@@ -111,44 +118,14 @@ func NewServer(cfg ServerConfig) *Server {
 	return s
 }
 
-// SetToken changes the API token that requests must carry. The previous token remains valid for the
-// callers that already hold a lock or wait for one, because they could not renew otherwise.
-func (s *Server) SetToken(token string) { s.auth.rotate(token) }
+// SetTokens changes the API tokens that the server accepts. A token that is no longer listed remains
+// valid for the callers that already hold a lock or wait for one, because they could not renew
+// otherwise.
+func (s *Server) SetTokens(tokens ...string) { s.auth.setTokens(tokens) }
 
 // Handler returns the handler of all requests.
 func (s *Server) Handler() http.Handler {
-	mux := http.NewServeMux()
-	mux.HandleFunc("POST "+locksPath+"{name...}", s.post)
-	mux.HandleFunc("GET "+locksPath+"{name...}", s.get)
-	mux.HandleFunc("PUT "+locksPath+"{name...}", s.put)
-	mux.HandleFunc("GET /v1/jobs", s.getJobs)
-	mux.HandleFunc("GET /v1/cluster", serveJSON(s.getCluster))
-	mux.HandleFunc("GET /v1/status", serveJSON(s.getStatus))
-	mux.Handle("GET "+ui.Path, ui.Handler())
-	mux.Handle("GET "+ui.Path+"/", ui.Handler())
-	mux.Handle("GET "+rootPath+"{$}", http.RedirectHandler(ui.Path, http.StatusFound))
-	if s.cfg.History != nil {
-		mux.HandleFunc("GET /v1/events", serveJSON(s.getHistory))
-	}
-	if s.cfg.Metrics != nil {
-		mux.HandleFunc("GET "+metricsPath, s.metrics)
-	}
-	mux.HandleFunc("GET "+healthPath, s.health)
-	mux.HandleFunc("GET "+readyPath, s.ready)
-	mux.HandleFunc("GET "+leaderPath, s.leader)
-	return limitBody(checkOrigin(s.auth.checkToken(requireName(mux)), func() bool { return s.cfg.AnyHost && s.auth.requiresToken() }))
-}
-
-// requireName refuses a path that lacks the name of a lock. The mux would otherwise redirect
-// /v1/locks to /v1/locks/, and /v1/locks//acquire to a lock named "acquire".
-func requireName(next http.Handler) http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if path := r.URL.EscapedPath(); path+"/" == locksPath || strings.HasPrefix(path, locksPath+"/") {
-			writeError(w, errBadPath())
-			return
-		}
-		next.ServeHTTP(w, r)
-	})
+	return limitBody(checkOrigin(http.HandlerFunc(s.dispatch), func() bool { return s.cfg.AnyHost && s.auth.requiresToken() }))
 }
 
 // limitBody sets a deadline for reading the body of every request. net/http reads whatever a
@@ -169,7 +146,12 @@ func (s *Server) Serve(listener net.Listener) error {
 	go s.liveness.run(ctx, s.cfg.Node.Ready)
 	limiter := newConnLimiter(listener, func() int { return s.limits().conns }, s.cfg.Log)
 	s.http.ConnState, s.http.Handler = limiter.track, limiter.closeWhenFull(s.http.Handler)
-	err := s.http.Serve(limiter)
+	listener = limiter
+	if s.cfg.Certificate != nil {
+		// HTTP/2 is not offered, because the limits count one connection for each blocking call.
+		listener = tls.NewListener(limiter, &tls.Config{GetCertificate: s.cfg.Certificate, MinVersion: tls.VersionTLS12})
+	}
+	err := s.http.Serve(listener)
 	if errors.Is(err, http.ErrServerClosed) {
 		return nil
 	}
@@ -177,14 +159,18 @@ func (s *Server) Serve(listener net.Listener) error {
 }
 
 // metrics serves GET /metrics with the same write deadline as other responses.
-func (s *Server) metrics(w http.ResponseWriter, r *http.Request) {
+func (s *Server) metrics(w http.ResponseWriter, r *http.Request, _ string) {
+	if s.cfg.Metrics == nil {
+		writeError(w, errNoSuchPath())
+		return
+	}
 	setHeaders(w, "text/plain; charset=utf-8")
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(headerTimeout))
 	s.cfg.Metrics.ServeHTTP(w, r)
 }
 
 // health serves GET /healthz. It responds with 503 if the node hangs and must be restarted.
-func (s *Server) health(w http.ResponseWriter, _ *http.Request) {
+func (s *Server) health(w http.ResponseWriter, _ *http.Request, _ string) {
 	if s.liveness.hangs() {
 		writeJSON(w, http.StatusServiceUnavailable, map[string]string{"status": "the node hangs"})
 		return
@@ -193,8 +179,8 @@ func (s *Server) health(w http.ResponseWriter, _ *http.Request) {
 }
 
 // ready serves GET /readyz. It responds with 503 while [dmutex.Node.Ready] returns an error. The
-// reason names members, so only a request with the API token receives it.
-func (s *Server) ready(w http.ResponseWriter, r *http.Request) {
+// reason names members, so only a request with an API token receives it.
+func (s *Server) ready(w http.ResponseWriter, r *http.Request, _ string) {
 	err := s.cfg.Node.Ready()
 	if s.isClosing() {
 		err = errClosing()
@@ -203,7 +189,7 @@ func (s *Server) ready(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		code, body = http.StatusServiceUnavailable, readiness{Status: "not ready", Reason: err.Error()}
 	}
-	if !s.auth.accepts(r) {
+	if !callerOf(r.Context()).isCurrent() {
 		body.Reason = ""
 	}
 	writeJSON(w, code, body)
@@ -213,7 +199,7 @@ func (s *Server) ready(w http.ResponseWriter, r *http.Request) {
 // lock exclusively, and with 503 otherwise. It needs no API token, because a load balancer should
 // not have the right to unlock. It therefore reveals nothing else, not even whether the lock is in
 // use, and it sends no message to other nodes.
-func (s *Server) leader(w http.ResponseWriter, r *http.Request) {
+func (s *Server) leader(w http.ResponseWriter, r *http.Request, _ string) {
 	name := r.URL.Query().Get("lock")
 	switch l := s.leases.findExclusive(name); {
 	case name == "":

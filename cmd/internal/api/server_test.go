@@ -75,7 +75,7 @@ func TestIncompleteRequestsDoNotKeepTheirConnections(t *testing.T) {
 	const noBody = " HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 1000\r\n\r\n"
 	for _, request := range []string{"", "POST /v1/locks/a/acquire" + noBody, "GET /healthz" + noBody, "GET /v1/status" + noBody} {
 		inWorld(t, 0, func(t *testing.T, w *world) {
-			w.server.SetToken(testToken)
+			w.server.SetTokens(testToken)
 			conn, err := w.listener.dial(t.Context(), "tcp", "")
 			if err != nil {
 				t.Fatal(err)

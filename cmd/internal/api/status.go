@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/apitoken"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
@@ -44,11 +45,11 @@ type Node interface {
 }
 
 // serveJSON returns a handler that responds with the result of get.
-func serveJSON[T any](get func(ctx context.Context, r *http.Request) (T, error)) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
+func serveJSON[T any](get func(ctx context.Context, query url.Values, name string) (T, error)) handler {
+	return func(w http.ResponseWriter, r *http.Request, name string) {
 		ctx, cancel := context.WithTimeout(r.Context(), inspectTimeout)
 		defer cancel()
-		result, err := get(ctx, r)
+		result, err := get(ctx, r.URL.Query(), name)
 		// An inspection without a quorum still has a result, whose fields say what is missing.
 		if err != nil && !errors.Is(err, dmutex.ErrNoQuorum) {
 			writeError(w, err)
@@ -59,23 +60,21 @@ func serveJSON[T any](get func(ctx context.Context, r *http.Request) (T, error))
 }
 
 // getStatus serves GET /v1/status.
-func (s *Server) getStatus(context.Context, *http.Request) (status.Node, error) {
+func (s *Server) getStatus(context.Context, url.Values, string) (status.Node, error) {
 	return s.cfg.Node.Status(), nil
 }
 
 // getLock serves GET /v1/locks/{name}.
-func (s *Server) getLock(ctx context.Context, r *http.Request) (status.Lock, error) {
-	name, ok := lockName(r, "")
-	if !ok {
-		return status.Lock{}, errBadPath()
-	}
+func (s *Server) getLock(ctx context.Context, _ url.Values, name string) (status.Lock, error) {
 	return s.cfg.Node.InspectLock(ctx, name)
 }
 
 // getCluster serves GET /v1/cluster.
-func (s *Server) getCluster(ctx context.Context, r *http.Request) (status.Cluster, error) {
-	query := r.URL.Query()
+func (s *Server) getCluster(ctx context.Context, query url.Values, _ string) (status.Cluster, error) {
 	limit, err := parseLimit(query)
+	if lock := query.Get("lock"); err == nil && lock != "" {
+		err = callerOf(ctx).require(apitoken.Read, lock)
+	}
 	if err != nil {
 		return status.Cluster{}, err
 	}
@@ -85,22 +84,26 @@ func (s *Server) getCluster(ctx context.Context, r *http.Request) (status.Cluste
 	}
 	cluster, err := inspect(ctx, query.Get("lock"))
 	// Copy the locks, because the cache shares them with other requests.
-	cluster.Locks = slices.DeleteFunc(append([]status.Lock{}, cluster.Locks...), func(l status.Lock) bool { return !selects(query, l.Name) })
+	cluster.Locks = slices.DeleteFunc(append([]status.Lock{}, cluster.Locks...), func(l status.Lock) bool { return !selects(ctx, query, l.Name) })
 	cluster.Locks, cluster.Omitted = truncate(cluster.Locks, limit)
 	return cluster, err
 }
 
 // getHistory serves GET /v1/events.
-func (s *Server) getHistory(_ context.Context, r *http.Request) (status.History, error) {
-	limit, err := parseLimit(r.URL.Query())
+func (s *Server) getHistory(_ context.Context, query url.Values, _ string) (status.History, error) {
+	if s.cfg.History == nil {
+		return status.History{}, errNoSuchPath()
+	}
+	limit, err := parseLimit(query)
 	history := status.History{Version: status.Version, Node: s.cfg.Node.Status().Name}
 	history.Entries, history.Omitted = truncate(s.cfg.History(), limit)
 	return history, err
 }
 
-// selects reports whether a name satisfies the parameters prefix and match.
-func selects(query url.Values, name string) bool {
-	return strings.HasPrefix(name, query.Get("prefix")) && strings.Contains(name, query.Get("match"))
+// selects reports whether a name satisfies the parameters prefix and match, and is within the
+// prefix of the caller's token.
+func selects(ctx context.Context, query url.Values, name string) bool {
+	return callerOf(ctx).Covers(name) && strings.HasPrefix(name, query.Get("prefix")) && strings.Contains(name, query.Get("match"))
 }
 
 func parseLimit(query url.Values) (int, error) {

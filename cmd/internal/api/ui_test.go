@@ -13,7 +13,7 @@ import (
 func TestStatusPage(t *testing.T) {
 	const crossSite, link = "Sec-Fetch-Site: cross-site", "Sec-Fetch-Mode: navigate\r\nSec-Fetch-Dest: document"
 	inWorld(t, 0, func(t *testing.T, w *world) {
-		w.server.SetToken(testToken)
+		w.server.SetTokens(testToken)
 		for _, test := range []struct {
 			path, headers string
 			want          int

@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/treequorum/dmutex/cmd/internal/apitoken"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/proxy"
@@ -70,7 +71,7 @@ func (s *Server) getValue(w http.ResponseWriter, r *http.Request, name string) {
 		return
 	}
 	var value dmutex.Value
-	if secret := r.Header.Get(secretHeader); settled || secret != "" {
+	if secret := r.Header.Get(secretHeader); settled || secret != "" || callerOf(r.Context()).retired {
 		_ = http.NewResponseController(w).SetReadDeadline(time.Time{}) // The call may block for longer than limitBody allows.
 		value, err = s.update(r.Context(), name, secret, waitMS, func(old dmutex.Value) dmutex.Value { return old })
 	} else {
@@ -104,13 +105,8 @@ func parseValueQuery(r *http.Request) (settled bool, waitMS int64, err error) {
 	return settled, waitMS, validateWait("wait_ms", waitMS)
 }
 
-// put serves PUT /v1/locks/{name}/value.
-func (s *Server) put(w http.ResponseWriter, r *http.Request) {
-	name, ok := lockName(r, "/value")
-	if !ok || callName(r) != "value" {
-		writeError(w, errBadPath())
-		return
-	}
+// putValue serves PUT /v1/locks/{name}/value.
+func (s *Server) putValue(w http.ResponseWriter, r *http.Request, name string) {
 	secret := r.Header.Get(secretHeader)
 	serveCall(w, r, name, &writeRequest{}, func(ctx context.Context, name string, request *writeRequest) (any, error) {
 		return s.write(ctx, name, secret, request)
@@ -140,8 +136,16 @@ func valueResponse(v dmutex.Value) *client.Value {
 }
 
 // update replaces the value of a lock by the result of f, and returns that result. It uses the
-// lease with the secret. Without a secret, it acquires the lock for this call alone.
+// lease with the secret. Without a secret, it acquires the lock for this call alone. Either way it
+// excludes other callers, so even a read needs the role lock.
 func (s *Server) update(ctx context.Context, name, secret string, waitMS int64, f func(dmutex.Value) dmutex.Value) (next dmutex.Value, err error) {
+	from := callerOf(ctx)
+	if from.retired && secret == "" {
+		return next, errUnauthorized()
+	}
+	if err := from.require(apitoken.Lock, name); err != nil {
+		return next, err
+	}
 	if secret == "" {
 		err = s.underLock(ctx, waitMS, func(ctx context.Context, opts ...dmutex.Option) error {
 			return s.cfg.Node.Update(ctx, name, func(old dmutex.Value) dmutex.Value { next = f(old); return next }, opts...)

@@ -2,52 +2,87 @@ package cli
 
 import (
 	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/netip"
 	"os"
+	"slices"
 
 	"github.com/spf13/pflag"
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/transport/mtls"
 )
 
-// apiAccess holds the address and the token with which a command reaches its agent.
+// apiAccess holds the addresses and the credentials with which a command reaches its agents.
 type apiAccess struct {
 	addr      string
-	resolved  string // the IP address and port of addr, or empty
 	tokenFile string
+	caFile    string
 	token     string
+	tls       *tls.Config // It is nil without caFile.
 
-	shared *client.Client // All requests use this client, because it remembers the agent's IP address.
+	shared *client.Client // All requests use this client, because it remembers the agents' IP addresses.
 }
 
 // define adds the flags.
 func (a *apiAccess) define(flags *pflag.FlagSet) {
-	flags.StringVar(&a.addr, "api", "", "address of the agent's HTTP API; also DMUTEX_API; default "+client.DefaultAddr)
+	flags.StringVar(&a.addr, "api", "", "address of the agent's HTTP API, as host:port or https://host:port; "+
+		"separate several agents by commas; also DMUTEX_API; default "+client.DefaultAddr)
 	flags.StringVar(&a.tokenFile, agent.TokenFileFlag, "",
-		"file with the agent's API token; also DMUTEX_API_TOKEN_FILE, or the token itself in "+agent.TokenVariable)
+		"file with an API token; also DMUTEX_API_TOKEN_FILE, or the token itself in "+agent.TokenVariable)
+	flags.StringVar(&a.caFile, agent.CAFileFlag, "",
+		"file with the CA of the API's certificate, which implies https://; also DMUTEX_API_CA_FILE; default: the CAs of the system")
 }
 
-// complete takes the values that no flag has set from the environment, and validates them.
-func (a *apiAccess) complete() (err error) {
+// complete takes the values that no flag has set from the environment, validates them, and looks up
+// the agents.
+func (a *apiAccess) complete() error {
 	a.addr = cmp.Or(a.addr, os.Getenv(agent.Variable("api")), client.DefaultAddr)
-	a.tokenFile = cmp.Or(a.tokenFile, os.Getenv(agent.Variable(agent.TokenFileFlag)))
-	if a.token, err = agent.LoadToken(a.tokenFile); err != nil {
+	if err := a.loadCredentials(); err != nil {
 		return usageErrorf("%w", err)
 	}
-	resolved, err := agent.ResolveAPI(a.addr, a.token != "")
-	if err == nil && !resolved.IP.IsLoopback() { // A dial of localhost has to try both 127.0.0.1 and ::1.
-		a.resolved = resolved.String()
+	ips, err := a.client().Resolve(context.Background())
+	switch _, unresolved := errors.AsType[*client.UnreachableError](err); {
+	case unresolved:
+		return agentError(err)
+	case err != nil:
+		return usageErrorf("--api: %w", err)
+	case a.token == "" && !slices.ContainsFunc(ips, netip.Addr.IsLoopback):
+		return usageErrorf("--api %s is not a loopback address like %s, so the API needs a token: pass one with --%s",
+			a.addr, client.DefaultAddr, agent.TokenFileFlag)
 	}
-	return err
+	return nil
 }
 
-// client returns the client of the agent.
+// loadCredentials reads the API token and the CA. If the file lists several tokens, as an agent's
+// file may, the first one applies.
+func (a *apiAccess) loadCredentials() error {
+	tokens, err := agent.LoadTokens(cmp.Or(a.tokenFile, os.Getenv(agent.Variable(agent.TokenFileFlag))))
+	a.token = cmp.Or(tokens...)
+	if a.caFile = cmp.Or(a.caFile, os.Getenv(agent.Variable(agent.CAFileFlag))); err != nil || a.caFile == "" {
+		return err
+	}
+	a.tls = &tls.Config{RootCAs: x509.NewCertPool(), MinVersion: tls.VersionTLS12}
+	text, err := mtls.ReadFile(a.caFile)
+	if err == nil && !a.tls.RootCAs.AppendCertsFromPEM(text) {
+		err = errors.New(a.caFile + " has no certificate in PEM: name the file of the CA, such as ca.crt")
+	}
+	if err != nil {
+		return fmt.Errorf("--%s: %w", agent.CAFileFlag, err)
+	}
+	return nil
+}
+
+// client returns the client of the agents.
 func (a *apiAccess) client() *client.Client {
 	if a.shared == nil {
-		a.shared = client.New(client.Config{
-			Addr: a.addr, ResolvedAddr: a.resolved, Token: a.token, Clock: runner.Now, BootID: runner.BootID(),
-		})
+		a.shared = client.New(client.Config{Addr: a.addr, TLS: a.tls, Token: a.token, Clock: runner.Now, BootID: runner.BootID()})
 	}
 	return a.shared
 }

@@ -57,6 +57,7 @@ func completeNames(cmd *cobra.Command, prefix string, list func(context.Context,
 	var access apiAccess
 	access.addr, _ = cmd.Flags().GetString("api")
 	access.tokenFile, _ = cmd.Flags().GetString(agent.TokenFileFlag)
+	access.caFile, _ = cmd.Flags().GetString(agent.CAFileFlag)
 	if access.complete() != nil {
 		return nil, cobra.ShellCompDirectiveNoFileComp
 	}

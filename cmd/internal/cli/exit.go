@@ -22,6 +22,7 @@ const (
 	exitUnavailable = 69  // There is no quorum, or no agent.
 	exitLost        = 70  // The lock was lost while the command ran.
 	exitBusy        = 75  // Another caller holds the lock.
+	exitDenied      = 77  // The role or the prefix of the API token does not permit the call.
 	exitOverdue     = 124 // The command exceeded --max-hold. timeout(1) uses the same status.
 	exitSignal      = 128 // The number of the signal is added.
 )

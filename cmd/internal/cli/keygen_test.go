@@ -20,7 +20,7 @@ func TestKeygenCreatesAToken(t *testing.T) {
 			t.Errorf("run %d: status %d, %q, %q; want status %d", i, status, stdout, stderr, want)
 		}
 	}
-	if _, err := keygen.ReadToken(path); err != nil {
+	if _, err := keygen.ReadTokens(path); err != nil {
 		t.Error(err)
 	}
 }

@@ -8,8 +8,10 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"net"
 	"os"
 	"path/filepath"
+	"regexp"
 	"time"
 
 	"github.com/treequorum/dmutex/transport/mtls"
@@ -149,10 +151,21 @@ func (a *authority) issue(node Node, key crypto.Signer, now time.Time, days int)
 	if err != nil {
 		return nil, err
 	}
+	// With its host as an alternative name, the certificate of a member can also serve the API.
+	if ip := net.ParseIP(node.Name); node.Member && ip != nil {
+		template.IPAddresses = []net.IP{ip}
+	} else if node.Member && isHostName(node.Name) {
+		template.DNSNames = []string{node.Name}
+	}
 	if template.NotAfter.After(a.Cert.NotAfter) {
 		template.NotAfter = a.Cert.NotAfter
 	}
 	return a.Sign(template, key.Public())
+}
+
+// isHostName reports whether a name consists of labels that DNS allows for a host.
+func isHostName(name string) bool {
+	return regexp.MustCompile(`^[a-zA-Z0-9][a-zA-Z0-9-]*(\.[a-zA-Z0-9][a-zA-Z0-9-]*)*$`).MatchString(name)
 }
 
 // newKey generates a private key and writes it to a new file.

@@ -260,14 +260,14 @@ func TestSecretIsNeverOverwritten(t *testing.T) {
 		t.Fatalf("secrets of %d characters, equal: %v", len(one), one == two)
 	}
 	path := filepath.Join(t.TempDir(), "api.token")
-	if err := WriteSecret(path); err != nil {
+	if err := WriteToken(path, one); err != nil {
 		t.Fatal(err)
 	}
-	if token, err := ReadToken(path); err != nil || len(token) != 44 {
+	if token, err := ReadTokens(path); err != nil || token[0] != one {
 		t.Errorf("ReadToken = %q, %v, want the new secret", token, err)
 	}
-	if err := WriteSecret(path); err == nil {
-		t.Error("WriteSecret overwrote an existing file")
+	if err := WriteToken(path, one); err == nil {
+		t.Error("WriteToken overwrote an existing file")
 	}
 }
 
@@ -276,19 +276,19 @@ func TestTokensAreRead(t *testing.T) {
 		{NewSecret() + "\n", ""},
 		{"# for ops\n" + strings.Repeat("t", 16), ""},
 		{"with#inside-is-a-token", ""},
-		{"", "0 lines"},
+		{"", "0 tokens"},
 		{"short", "5 characters"},
 		{strings.Repeat("t", 513), "513 characters"},
 		{"two words are no token", "printable"},
-		{"first-line-of-a-token\nsecond-line-of-a-token", "2 lines"},
+		{"first-line-of-a-token\nsecond-line-of-a-token", ""},
 	} {
 		path := filepath.Join(t.TempDir(), "token")
 		if err := os.WriteFile(path, []byte(test.text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		token, err := ReadToken(path)
+		token, err := ReadTokens(path)
 		switch {
-		case test.want == "" && (err != nil || !strings.HasSuffix(strings.TrimSpace(test.text), token)):
+		case test.want == "" && (err != nil || !strings.HasSuffix(strings.TrimSpace(test.text), token[len(token)-1])):
 			t.Errorf("%q: %q, %v", test.text, token, err)
 		case test.want != "" && (err == nil || !strings.Contains(err.Error(), test.want)):
 			t.Errorf("%q: got %v, want an error about %q", test.text, err, test.want)

@@ -25,6 +25,15 @@ func (Processes) StartTime(pid int) uint64 {
 	return s.start
 }
 
+// Namespace identifies the PID namespace of this process. It returns 0 if that is unknown.
+func (Processes) Namespace() uint64 {
+	var info unix.Stat_t
+	if unix.Stat("/proc/self/ns/pid", &info) != nil {
+		return 0
+	}
+	return info.Ino
+}
+
 // Alive reports whether the process with this ID and start time is running. A zombie is not.
 func (Processes) Alive(pid int, start uint64) bool {
 	s, err := readStat(pid)
@@ -37,8 +46,8 @@ func (Processes) Alive(pid int, start uint64) bool {
 }
 
 // GroupMember reports whether any process in the group is running, and returns one of them. Zombies
-// are not running. leaderStart is the start time of the group's leader. The process ID is -1 if the
-// group may have a member that this process cannot see.
+// are not running. leaderStart is the start time of the group's leader. The process ID is
+// [UnknownPID] if the group may have a member that this process cannot see.
 func (Processes) GroupMember(group int, leaderStart uint64) (pid int, running bool) {
 	if errors.Is(unix.Kill(-group, 0), unix.ESRCH) {
 		return 0, false
@@ -60,19 +69,19 @@ func (Processes) GroupMember(group int, leaderStart uint64) (pid int, running bo
 	// If the scan saw no member although the kernel still knows the group, the members are hidden
 	// from this user.
 	if !seen && !errors.Is(unix.Kill(-group, 0), unix.ESRCH) {
-		return -1, true
+		return UnknownPID, true
 	}
 	return pid, running
 }
 
 // Child reports whether any child of a process is running, and returns one of them. Zombies are not
-// running. It returns -1 and true if this process lacks the resources to find out.
+// running. It returns [UnknownPID] and true if this process lacks the resources to find out.
 func (Processes) Child(parent int) (pid int, running bool) {
 	return findRunning(func(s procStat) bool { return s.ppid == parent })
 }
 
-// findRunning returns a running process that matches. It returns -1 and true if it may have missed
-// one.
+// findRunning returns a running process that matches. It returns [UnknownPID] and true if it may
+// have missed one.
 func findRunning(matches func(procStat) bool) (pid int, found bool) {
 	complete := scanProcesses(func(s procStat) {
 		if matches(s) && s.running() {
@@ -80,7 +89,7 @@ func findRunning(matches func(procStat) bool) (pid int, found bool) {
 		}
 	})
 	if pid == 0 && !complete {
-		pid = -1
+		pid = UnknownPID
 	}
 	return pid, pid != 0
 }

@@ -13,6 +13,9 @@ type Processes struct{}
 // StartTime returns 0, which means that the process is not visible.
 func (Processes) StartTime(int) uint64 { return 0 }
 
+// Namespace returns 0, which means that the PID namespace is unknown.
+func (Processes) Namespace() uint64 { return 0 }
+
 // Alive returns false.
 func (Processes) Alive(int, uint64) bool { return false }
 

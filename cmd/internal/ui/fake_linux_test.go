@@ -9,6 +9,7 @@ import (
 	"io"
 	"net"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -138,7 +139,8 @@ func serveUntil(t testing.TB, node *fakeNode, token string) (url string, stop fu
 	log := logrus.New()
 	log.SetOutput(io.Discard)
 	server := api.NewServer(api.ServerConfig{
-		Node: node, Locks: node, TTL: 3 * time.Second, Clock: func() time.Duration { return 0 }, Processes: nobody{}, Log: log, Token: token, History: node.Events,
+		Node: node, Locks: node, TTL: 3 * time.Second, Clock: func() time.Duration { return 0 }, Processes: nobody{}, Log: log,
+		Tokens: strings.Fields(token), History: node.Events,
 	})
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

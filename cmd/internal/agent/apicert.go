@@ -1,0 +1,99 @@
+package agent
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/treequorum/dmutex/transport/mtls"
+)
+
+const (
+	// CAFileFlag is the flag with which a caller names the CA of the API's certificate.
+	CAFileFlag = "api-ca-file"
+
+	certFileFlag = "api-cert-file"
+	keyFileFlag  = "api-key-file"
+)
+
+const apiExpiryWarning = "the certificate of the API expires soon, and callers will then reject this agent: " +
+	"replace the files of --" + certFileFlag + " and --" + keyFileFlag
+
+// apiCertificate is the certificate with which the API serves TLS. It can be replaced while
+// connections use it.
+type apiCertificate struct {
+	certFile, keyFile string
+	stamp             string // the fingerprint of the files just before they were first read
+	current           atomic.Pointer[tls.Certificate]
+}
+
+// loadAPICertificate reads the certificate of the API, if the settings name one.
+func (c *config) loadAPICertificate() error {
+	switch {
+	case c.apiCertFile == "" && c.apiKeyFile == "":
+		return nil
+	case c.apiCertFile == "" || c.apiKeyFile == "":
+		return errors.New("TLS for the API needs both --" + certFileFlag + " and --" + keyFileFlag)
+	}
+	cert := &apiCertificate{certFile: c.apiCertFile, keyFile: c.apiKeyFile}
+	cert.stamp = fingerprint(cert.files())
+	if err := cert.Reload(); err != nil {
+		return err
+	}
+	c.apiCert = cert
+	return nil
+}
+
+func (c *apiCertificate) files() []string { return []string{c.certFile, c.keyFile} }
+
+// Reload reads the files again. After an error, the previous certificate remains.
+func (c *apiCertificate) Reload() error {
+	certText, certErr := mtls.ReadFile(c.certFile)
+	keyText, keyErr := mtls.ReadSecret(c.keyFile)
+	if err := cmp.Or(certErr, keyErr); err != nil {
+		return fmt.Errorf("cannot read the certificate of the API: %w", err)
+	}
+	pair, err := tls.X509KeyPair(certText, keyText)
+	switch {
+	case err != nil:
+		return fmt.Errorf("%s and %s must be a certificate and its key, in PEM: %w", c.certFile, c.keyFile, err)
+	case len(pair.Leaf.DNSNames)+len(pair.Leaf.IPAddresses) == 0:
+		return fmt.Errorf("%s lists no DNS name or IP address, so no caller could verify it: "+
+			"use a certificate that has the host of the API as a subject alternative name", c.certFile)
+	}
+	c.current.Store(&pair)
+	return nil
+}
+
+// Expires returns the time at which the certificate expires.
+func (c *apiCertificate) Expires() time.Time { return c.current.Load().Leaf.NotAfter }
+
+// getter returns the value for [api.ServerConfig.Certificate]. The receiver may be nil.
+func (c *apiCertificate) getter() func(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+	if c == nil {
+		return nil
+	}
+	return func(*tls.ClientHelloInfo) (*tls.Certificate, error) { return c.current.Load(), nil }
+}
+
+// selfTLS returns the configuration with which --check connects to this node's running agent. The
+// settings name no CA, so an agent at another address than loopback must present the configured
+// key. The receiver may be nil.
+func (c *apiCertificate) selfTLS(loopback bool) *tls.Config {
+	if c == nil {
+		return nil
+	}
+	return &tls.Config{
+		InsecureSkipVerify: true, //nolint:gosec // VerifyConnection replaces the verification.
+		VerifyConnection: func(state tls.ConnectionState) error {
+			if loopback || bytes.Equal(state.PeerCertificates[0].RawSubjectPublicKeyInfo, c.current.Load().Leaf.RawSubjectPublicKeyInfo) {
+				return nil
+			}
+			return errors.New("the agent has another key")
+		},
+	}
+}

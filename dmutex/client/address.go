@@ -1,0 +1,126 @@
+package client
+
+import (
+	"context"
+	"crypto/tls"
+	"fmt"
+	"net"
+	"net/http"
+	"net/netip"
+	"strconv"
+	"strings"
+	"time"
+)
+
+const (
+	dialTimeout     = 5 * time.Second
+	maxIdleConns    = 64
+	idleConnTimeout = 30 * time.Second // The agent closes idle connections after a minute.
+)
+
+// address is one item of [Config.Addr]. Its host may be a name that stands for several agents.
+type address struct {
+	scheme     string // It is "http" or "https".
+	hostPort   string // The item without its scheme.
+	host, port string
+	tls        *tls.Config // It verifies the certificate against host. It is nil without TLS.
+	connect    func(ctx context.Context, network, addr string) (net.Conn, error)
+	transport  *http.Transport
+
+	// The mutex of the agentList guards these fields.
+	agents    []agent
+	isName    bool          // The host needs a lookup.
+	lookingUp chan struct{} // It is closed when the current lookup ends, and nil if there is none.
+	lookedUp  time.Time     // The end of the last lookup.
+	lookupErr error         // The outcome of the last lookup.
+}
+
+// agent is one IP address and port of an address. A lease keeps its agent, so a later answer of the
+// name server cannot redirect its calls.
+type agent struct {
+	*address
+
+	ip     netip.Addr
+	ipPort string
+}
+
+// String names the agent in an error.
+func (a agent) String() string {
+	if a.isName {
+		return a.hostPort + " (" + a.ip.String() + ")"
+	}
+	return a.hostPort
+}
+
+// parseAddresses parses [Config.Addr].
+func parseAddresses(cfg *Config) ([]*address, error) {
+	var all []*address
+	for item := range strings.SplitSeq(cfg.Addr, ",") {
+		a, err := parseAddress(strings.TrimSpace(item), cfg)
+		switch {
+		case err != nil:
+			return nil, err
+		case len(all) == maxAgents:
+			return nil, fmt.Errorf("there are too many addresses of agents: list at most %d", maxAgents)
+		case len(all) > 0 && a.scheme != all[0].scheme:
+			return nil, fmt.Errorf("only some of the addresses %q use TLS, so the API token would be sent unencrypted: "+
+				"write https:// before each one", cfg.Addr)
+		}
+		all = append(all, a)
+	}
+	return all, nil
+}
+
+func parseAddress(item string, cfg *Config) (*address, error) {
+	scheme, hostPort, hasScheme := strings.Cut(strings.TrimSuffix(item, "/"), "://")
+	if !hasScheme {
+		scheme, hostPort = "http", scheme
+		if cfg.TLS != nil {
+			scheme = "https"
+		}
+	}
+	host, port, _ := net.SplitHostPort(hostPort) // After an error, the port is empty.
+	if _, err := strconv.ParseUint(port, 10, 16); err != nil || scheme != "http" && scheme != "https" || strings.ContainsAny(host, "/@?# ") {
+		return nil, fmt.Errorf("the agent's address %q must have the form host:port or https://host:port, like %s", item, DefaultAddr)
+	}
+	if host == "" {
+		host, hostPort = "127.0.0.1", "127.0.0.1"+hostPort
+	}
+	a := &address{scheme: scheme, hostPort: hostPort, host: host, port: port, connect: cfg.Dial, isName: true}
+	if ip, err := netip.ParseAddr(host); err == nil {
+		a.agents, a.isName = []agent{a.agentAt(ip)}, false
+	}
+	if scheme == "https" {
+		if a.tls = cfg.TLS.Clone(); a.tls == nil {
+			a.tls = &tls.Config{MinVersion: tls.VersionTLS12}
+		}
+		if a.tls.NextProtos = nil; a.tls.ServerName == "" {
+			a.tls.ServerName = host
+		}
+	}
+	// The transport ignores the proxy settings of the environment, because a lease needs one agent.
+	a.transport = &http.Transport{
+		DialContext: a.dial, DialTLSContext: a.dial, DisableCompression: true, MaxIdleConnsPerHost: maxIdleConns, IdleConnTimeout: idleConnTimeout,
+	}
+	return a, nil
+}
+
+func (a *address) agentAt(ip netip.Addr) agent {
+	return agent{address: a, ip: ip.Unmap(), ipPort: net.JoinHostPort(ip.Unmap().String(), a.port)}
+}
+
+// dial connects to one agent of the address, and completes the TLS handshake if there is one.
+func (a *address) dial(ctx context.Context, network, ipPort string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	conn, err := a.connect(ctx, network, ipPort)
+	if err != nil || a.tls == nil {
+		return conn, err
+	}
+	secure := tls.Client(conn, a.tls)
+	if err := secure.HandshakeContext(ctx); err != nil {
+		_ = conn.Close()
+		return nil, explainHandshake(err)
+	}
+	return secure, nil
+}
