@@ -77,6 +77,8 @@ func TestFlagsOverrideTheEnvironmentWhichOverridesTheFile(t *testing.T) {
 		{"state", `"x"`, "y", "z", func(c *config) any { return c.node.StateDir }, [4]any{"", "x", "y", "z"}},
 		{"insecure", "true", "false", "true", func(c *config) any { return c.insecure }, [4]any{false, true, false, true}},
 		{"api-token-file", `"x"`, "y", "z", func(c *config) any { return c.tokenFile }, [4]any{"", "x", "y", "z"}},
+		{"api-cert-file", `"x"`, "y", "z", func(c *config) any { return c.apiCertFile }, [4]any{"", "x", "y", "z"}},
+		{"api-key-file", `"x"`, "y", "z", func(c *config) any { return c.apiKeyFile }, [4]any{"", "x", "y", "z"}},
 		{
 			"log-level", `"error"`, "warn", "debug", func(c *config) any { return c.logLevel },
 			[4]any{logrus.InfoLevel, logrus.ErrorLevel, logrus.WarnLevel, logrus.DebugLevel},
