@@ -33,6 +33,9 @@ type Options struct {
 	// members. Otherwise, each member whose Config has no StateDir gets a state directory in
 	// memory, which survives Kill and Restart.
 	NoStateDirs bool
+	// ClockOffsets says how far the wall clock of each named node is ahead. Wall clocks affect only
+	// jobs and the expiry of values. The caller must not change the map while the cluster runs.
+	ClockOffsets map[string]time.Duration
 	// Seed drives the random choices of the network. It does not make a run repeatable, because
 	// goroutines that are runnable at the same time run in any order, even under testing/synctest.
 	Seed uint64
@@ -239,6 +242,9 @@ func (c *Cluster) config(name string, hooks testhook.Hooks) dmutex.Config {
 			}
 			cfg.StateDir, hooks.Disk = statedir.MemoryPath, c.disks[name]
 		}
+	}
+	if offset := c.opts.ClockOffsets[name]; offset != 0 {
+		hooks.Wall = func() time.Time { return time.Now().Add(offset) }
 	}
 	cfg.Hook(hooks)
 	return cfg
