@@ -1,0 +1,163 @@
+package resourcelock
+
+import (
+	"context"
+	"math"
+	"net"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/tools/leaderelection/resourcelock"
+
+	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
+)
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func heldBy(identity string) resourcelock.LeaderElectionRecord {
+	return resourcelock.LeaderElectionRecord{HolderIdentity: identity, LeaseDurationSeconds: 15}
+}
+
+func wantHolder(t *testing.T, l *Lock, want string) (raw string) {
+	t.Helper()
+	r, data, err := l.Get(t.Context())
+	if err != nil || r.HolderIdentity != want {
+		t.Fatalf("Get = %+v, %v, want the holder %q", r, err, want)
+	}
+	return string(data)
+}
+
+// testInterface checks the results and errors on which the elector relies.
+func testInterface(t *testing.T, open func(Config) (*Lock, error)) {
+	ctx := t.Context()
+	check := func(what string, err error, ok func(error) bool) {
+		t.Helper()
+		if !ok(err) {
+			t.Fatalf("%s: %v", what, err)
+		}
+	}
+	succeeded := func(err error) bool { return err == nil }
+	refused := func(err error) bool { return err != nil && apierrors.ReasonForError(err) == "" }
+	a := must(open(Config{Name: "team/operator", Identity: "a", Timeout: time.Minute}))
+	b := must(open(Config{Name: "team/operator", Identity: "b", Timeout: time.Minute}))
+
+	_, _, err := a.Get(ctx)
+	check("Get without a record", err, apierrors.IsNotFound)
+	check("the first Create", a.Create(ctx, heldBy("a")), succeeded)
+	check("the second Create", b.Create(ctx, heldBy("b")), apierrors.IsAlreadyExists)
+	before := wantHolder(t, b, "a")
+	check("a renewal within the same second", a.Update(ctx, heldBy("a")), succeeded)
+	check("a takeover that has missed the renewal", b.Update(ctx, heldBy("b")), apierrors.IsConflict)
+	if wantHolder(t, b, "a") == before {
+		t.Fatal("the renewal is invisible to followers")
+	}
+	check("a takeover", b.Update(ctx, heldBy("b")), succeeded)
+	check("a renewal after the takeover", a.Update(ctx, heldBy("a")), apierrors.IsConflict)
+	wantHolder(t, a, "b")
+	check("a release by the previous leader", a.Update(ctx, heldBy("")), refused)
+	check("a release by the leader", b.Update(ctx, heldBy("")), succeeded)
+	wantHolder(t, a, "")
+
+	long := must(open(Config{Name: "long", Identity: strings.Repeat("x", MaxIdentityBytes-2), Timeout: time.Minute}))
+	check("the largest record", long.Create(ctx, resourcelock.LeaderElectionRecord{
+		HolderIdentity: long.Identity(), LeaseDurationSeconds: math.MaxInt, LeaderTransitions: math.MaxInt,
+		AcquireTime: metav1.Now(), RenewTime: metav1.Now(),
+	}), succeeded)
+
+	for _, data := range []string{"text", "{}"} {
+		foreign := must(open(Config{Name: data, Timeout: time.Minute}))
+		must(foreign.store.swap(ctx, data, nil, []byte(data)))
+		_, _, err = foreign.Get(ctx)
+		check("Get of another program's value", err, refused)
+	}
+}
+
+func TestForNode(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node := dmutextest.NewMemory(t, dmutextest.Options{}).Node("n01")
+		testInterface(t, func(cfg Config) (*Lock, error) { return ForNode(node, cfg) })
+	})
+}
+
+func TestForClient(t *testing.T) {
+	c := startAgent(t)
+	testInterface(t, func(cfg Config) (*Lock, error) { return ForClient(c, cfg) })
+}
+
+// startAgent builds and starts a standalone agent, and waits until it stores values.
+func startAgent(t *testing.T) *client.Client {
+	program := filepath.Join(t.TempDir(), "dmutex")
+	build := exec.CommandContext(t.Context(), "go", "build", "-C", "../../..", "-o", program, "./cmd/dmutex")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("this test needs a clone of the repository: %v\n%s", err, out)
+	}
+	listener := must(net.Listen("tcp", "127.0.0.1:0"))
+	addr := listener.Addr().String()
+	listener.Close()
+	agent := exec.CommandContext(t.Context(), program, "agent", "--dev", "--api", addr, "--state", t.TempDir())
+	agent.Stderr = t.Output()
+	if err := agent.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { agent.Wait() })
+	c := client.New(client.Config{Addr: addr})
+	t.Cleanup(c.Close)
+	for deadline := time.Now().Add(time.Minute); ; time.Sleep(20 * time.Millisecond) {
+		if _, err := c.Value(t.Context(), "ready", time.Second); err == nil {
+			return c
+		} else if time.Now().After(deadline) {
+			t.Fatal(err)
+		}
+	}
+}
+
+// flickeringStore returns an unfinished write and the settled value in turn.
+type flickeringStore struct{ reads []string }
+
+func (s *flickeringStore) peek(context.Context, string) ([]byte, error) {
+	s.reads[0], s.reads[1] = s.reads[1], s.reads[0]
+	return []byte(s.reads[1]), nil
+}
+
+func (*flickeringStore) swap(context.Context, string, []byte, []byte) (bool, error) {
+	return false, nil
+}
+
+func TestUnfinishedWriteIsNotARenewal(t *testing.T) {
+	s := &flickeringStore{[]string{`{"holderIdentity":"unfinished","revision":8}`, `{"holderIdentity":"settled","revision":7}`}}
+	l := must(newLock(s, Config{Name: "operator"}))
+	for range 3 {
+		wantHolder(t, l, "unfinished")
+	}
+	if err := l.Update(t.Context(), heldBy(l.Identity())); !apierrors.IsConflict(err) {
+		t.Fatal(err)
+	}
+	wantHolder(t, l, "settled")
+}
+
+func TestConfig(t *testing.T) {
+	for field, cfg := range map[string]Config{
+		"Name":     {},
+		"Identity": {Name: "operator", Identity: strings.Repeat("<", 100)}, // JSON needs six bytes for each.
+		"Timeout":  {Name: "operator", Timeout: -1},
+	} {
+		if _, err := ForNode(nil, cfg); err == nil || !strings.Contains(err.Error(), "Config."+field) {
+			t.Errorf("an invalid %s: %v", field, err)
+		}
+	}
+	if cfg := (Config{Name: "operator"}); must(ForNode(nil, cfg)).Identity() == must(ForNode(nil, cfg)).Identity() {
+		t.Error("two candidates on one host have the same default identity")
+	}
+}
