@@ -1,0 +1,291 @@
+package gocronlock
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/go-co-op/gocron/v2"
+
+	"github.com/treequorum/dmutex/dmutex"
+	"github.com/treequorum/dmutex/dmutex/dmutextest"
+)
+
+// hosts runs a member and a scheduler on each of three hosts, in virtual time.
+type hosts struct {
+	*dmutextest.Cluster
+	t       *testing.T
+	way     string
+	offsets map[string]time.Duration
+	job     func(ctx context.Context, call int) error
+	stops   map[string]func()
+
+	mu         sync.Mutex
+	executions []execution
+	running    int
+	mostAtOnce int
+}
+
+// simulate runs a test on hosts whose clocks are apart by skew. The job's calls count from 1.
+func simulate(t *testing.T, way string, skew time.Duration, job func(ctx context.Context, call int) error, test func(*hosts)) {
+	synctest.Test(t, func(t *testing.T) {
+		h := &hosts{t: t, way: way, job: job, stops: map[string]func(){}, offsets: map[string]time.Duration{"n01": skew, "n03": -skew}}
+		h.Cluster = dmutextest.NewMemory(t, dmutextest.Options{
+			ClockOffsets: h.offsets, Config: func(string) dmutex.Config { return dmutex.DefaultLANConfig() },
+		})
+		h.heal()
+		sleepUntil(tickAt(time.Now())+1, period/2)
+		for _, name := range h.Names() {
+			h.start(name)
+			defer func() { h.stops[name]() }()
+			time.Sleep(50 * time.Millisecond) // The host with the fastest clock becomes the first leader.
+		}
+		test(h)
+	})
+}
+
+func sleepUntil(tick int64, after time.Duration) {
+	time.Sleep(time.Until(time.Unix(0, tick*int64(period)).Add(after)))
+}
+
+func (h *hosts) heal() {
+	h.Links().SetAll(func(_, _ string) dmutextest.Link { return dmutextest.Link{Delay: time.Millisecond} })
+}
+
+func (h *hosts) start(name string) {
+	clock := skewed(h.offsets[name])
+	h.stops[name] = sync.OnceFunc(startScheduler(h.way, h.Node(name), config(h.t), clock, func(ctx context.Context) error {
+		h.mu.Lock()
+		h.executions, h.running = append(h.executions, execution{name, tickAt(clock.Now())}), h.running+1
+		h.mostAtOnce = max(h.mostAtOnce, h.running)
+		call := len(h.executions)
+		h.mu.Unlock()
+		defer func() { h.mu.Lock(); h.running--; h.mu.Unlock() }()
+		return h.job(ctx, call)
+	}))
+}
+
+func (h *hosts) history() (executions []execution, mostAtOnce int) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	return slices.Clone(h.executions), h.mostAtOnce
+}
+
+// last returns the latest execution.
+func (h *hosts) last() execution {
+	executions, _ := h.history()
+	return executions[len(executions)-1]
+}
+
+// powerOff kills a host without closing its connections.
+func (h *hosts) powerOff(name string) {
+	h.Links().Isolate(name)
+	h.Kill(name)
+	h.stops[name]()
+}
+
+// wantNodes checks the nodes on which the first tick has run, and that the next five ran once.
+func (h *hosts) wantNodes(first int64, want ...string) {
+	h.t.Helper()
+	sleepUntil(first+7, 0)
+	executions, _ := h.history()
+	var nodes []string
+	for _, e := range executions {
+		if e.tick == first {
+			nodes = append(nodes, e.node)
+		}
+	}
+	if !slices.Equal(nodes, want) {
+		h.t.Errorf("the first tick ran on %v, want %v", nodes, want)
+	}
+	if err := checkOncePerTick(h.t, executions, first+1, 5); err != nil {
+		h.t.Error(err)
+	}
+}
+
+func shortJob(context.Context, int) error {
+	time.Sleep(10 * time.Millisecond)
+	return nil
+}
+
+// firstRun returns a job whose first call is f, and whose other calls are short.
+func firstRun(f func(context.Context) error) func(context.Context, int) error {
+	return func(ctx context.Context, call int) error {
+		if call == 1 {
+			return f(ctx)
+		}
+		return shortJob(ctx, call)
+	}
+}
+
+func untilCanceled(ctx context.Context) error {
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+// The job is shorter than the skew. The host that runs the job is killed between two ticks.
+func TestSixtyTicks(t *testing.T) {
+	for _, way := range []string{"Locker", "NewJob", "Elector", "PlainLock"} {
+		for _, skew := range []time.Duration{200 * time.Millisecond, 6 * period} {
+			t.Run(way+"/"+skew.String(), func(t *testing.T) {
+				simulate(t, way, skew, shortJob, func(h *hosts) {
+					first := tickAt(time.Now().Add(skew)) + 1
+					sleepUntil(first+20, period/2)
+					victim := h.last().node
+					h.powerOff(victim)
+					if sleepUntil(first+40, period/2); skew < period { // Otherwise its clock would skip ticks.
+						h.heal()
+						must(h.Restart(victim))
+						h.start(victim)
+					}
+					sleepUntil(first+60, skew)
+					executions, _ := h.history()
+					if err := checkOncePerTick(h.t, executions, first, 60); (err != nil) != (way == "PlainLock") {
+						h.t.Errorf("only a plain lock must fail the check: %v", err)
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestHostDiesDuringRun(t *testing.T) {
+	for way, want := range map[string][]string{"Locker": {"n01", "n02"}, "NewJob": {"n01", "n02"}, "Elector": {"n01"}} {
+		t.Run(way, func(t *testing.T) {
+			simulate(t, way, 200*time.Millisecond, firstRun(untilCanceled), func(h *hosts) {
+				first := tickAt(time.Now()) + 1
+				sleepUntil(first, 500*time.Millisecond)
+				h.powerOff("n01")
+				h.wantNodes(first, want...)
+			})
+		})
+	}
+}
+
+func TestLostLeaseCancelsJob(t *testing.T) {
+	simulate(t, "NewJob", 200*time.Millisecond, firstRun(untilCanceled), func(h *hosts) {
+		first := tickAt(time.Now()) + 1
+		sleepUntil(first, 500*time.Millisecond)
+		h.Links().Isolate("n01")
+		h.wantNodes(first, "n01", "n02")
+		if _, most := h.history(); most != 1 {
+			h.t.Errorf("%d runs overlapped", most)
+		}
+	})
+}
+
+func TestFailedJob(t *testing.T) {
+	for way, want := range map[string][]string{"Locker": {"n01"}, "NewJob": {"n01", "n02"}} {
+		t.Run(way, func(t *testing.T) {
+			fail := func(context.Context) error { return errors.New("no space left") }
+			simulate(t, way, 200*time.Millisecond, firstRun(fail), func(h *hosts) { h.wantNodes(tickAt(time.Now())+1, want...) })
+		})
+	}
+}
+
+// A deployment shuts down a scheduler while its job runs.
+func TestShutdownDuringRun(t *testing.T) {
+	finish := func(context.Context) error { time.Sleep(time.Second); return nil }
+	for name, c := range map[string]struct {
+		way  string
+		job  func(context.Context) error
+		want []string
+	}{
+		"Locker":         {"Locker", finish, []string{"n01"}},
+		"NewJobFinishes": {"NewJob", finish, []string{"n01"}},
+		"NewJobStops":    {"NewJob", untilCanceled, []string{"n01", "n02"}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, c.way, 200*time.Millisecond, firstRun(c.job), func(h *hosts) {
+				first := tickAt(time.Now()) + 1
+				sleepUntil(first, 500*time.Millisecond)
+				h.stops["n01"]()
+				h.wantNodes(first, c.want...)
+			})
+		})
+	}
+}
+
+// The ticks that pass during a long run do not pile up, and no run overlaps with it.
+func TestRunLongerThanPeriod(t *testing.T) {
+	long := func(context.Context) error { time.Sleep(10*period + time.Second); return nil }
+	simulate(t, "Locker", 200*time.Millisecond, firstRun(long), func(h *hosts) {
+		first := tickAt(time.Now()) + 1
+		sleepUntil(first+20, period/2)
+		executions, most := h.history()
+		if err := checkOncePerTick(h.t, executions, first+10, 11); err != nil || most != 1 || len(executions) != 12 {
+			h.t.Errorf("%d runs, up to %d at once: %v", len(executions), most, err)
+		}
+	})
+}
+
+// A clock that is a year ahead must not stop the job for a year.
+func TestLeaderFromTheFuture(t *testing.T) {
+	const year = 365 * 24 * time.Hour
+	simulate(t, "Elector", 0, shortJob, func(h *hosts) {
+		h.stops["n02"]()
+		h.stops["n03"]()
+		h.stops["n01"]()
+		h.offsets = map[string]time.Duration{"n01": year}
+		h.start("n01")
+		time.Sleep(2 * period)
+		h.start("n02")
+		h.powerOff("n01")
+		time.Sleep(maxClockLead + 3*period)
+		if last := h.last(); last.node != "n02" {
+			h.t.Errorf("the last run is %v", last)
+		}
+	})
+}
+
+func TestErrors(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := dmutextest.NewMemory(t, dmutextest.Options{})
+		node, cfg := cluster.Node("n01"), config(t)
+		for field, cfg := range map[string]Config{"Name": {Window: period}, "Window": {Name: "service"}} {
+			_, lockerErr := NewLocker(node, cfg)
+			_, electorErr := NewElector(node, cfg)
+			for _, err := range []error{lockerErr, electorErr} {
+				if err == nil || !strings.Contains(err.Error(), "Config."+field) {
+					t.Errorf("an invalid %s: %v", field, err)
+				}
+			}
+		}
+		var log strings.Builder
+		cfg.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		locker := must(NewLocker(node, cfg))
+		if err := must(locker.Lock(t.Context(), "job")).Unlock(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := locker.Lock(t.Context(), "job"); !errors.Is(err, ErrSkipped) || log.Len() > 0 {
+			t.Errorf("a second call for one tick: %v, with the log %q", err, &log)
+		}
+		lock := must(locker.Lock(t.Context(), "other"))
+		cluster.Links().Isolate("n01")
+		if err := lock.Unlock(t.Context()); !errors.Is(err, dmutex.ErrNotMarked) || !strings.Contains(log.String(), "may repeat") {
+			t.Errorf("Unlock during a partition: %v, with the log %q", err, &log)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		if _, err := locker.Lock(ctx, "other"); err == nil || errors.Is(err, ErrSkipped) {
+			t.Errorf("Lock during a partition: %v", err)
+		}
+	})
+}
+
+func TestNewJobNeedsItsLock(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := must(gocron.NewScheduler())
+		defer s.Shutdown()
+		job := func(context.Context) error { t.Error("the job has run without its lock"); return nil }
+		must(must(NewLocker(nil, config(t))).NewJob(s, "job", schedule(), job, gocron.WithDisabledDistributedJobLocker(true)))
+		s.Start()
+		time.Sleep(2 * period)
+	})
+}

@@ -1,0 +1,33 @@
+// Package gocronlock runs the jobs of gocron schedulers (github.com/go-co-op/gocron/v2) on one of
+// several processes. Each process embeds a [dmutex.Node], and the members need state directories.
+//
+// A plain lock is not enough for that. The schedulers do not fire at the same instant, so a short
+// job has released its lock before the next scheduler requests it, and runs once on each of them.
+// This package therefore stores on the members which tick has been served.
+//
+// # Locker or Elector
+//
+// Most programs need the [Locker]. It runs each tick at least once, and runs of one job wait for
+// each other. The [Elector] runs all jobs on one leader, and each tick at most once.
+//
+//	event                                 Locker                        Elector
+//	a node dies between two runs          the next tick runs once       the next tick runs once
+//	a node dies during a run              another node repeats the run  the run is not repeated
+//	a node is partitioned during a run    another node repeats the run  the run is not repeated
+//	a job takes longer than its period    the next run waits            the runs overlap
+//
+// Another node can act only after the lease TTL has passed. If the leader of an Elector dies less
+// than the lease TTL before a tick, that tick is late. It is lost if it would be later than
+// [Config].Window.
+//
+// # Schedules
+//
+// All schedulers must fire at the same readings of their own clocks. A gocron.CronJob does that if
+// the schedulers use the same time zone. A gocron.DurationJob does that only with a common start
+// time, which gocron.WithStartAt sets. The clocks may differ from the members' time by up to a
+// minute. If they differ by more than a job's period, no tick runs twice, but a scheduler that
+// starts with the fastest clock skips the ticks between the other clocks and its own.
+//
+// Do not let gocron queue runs with LimitModeWait. A run that was queued for longer than the window
+// is taken for a new tick.
+package gocronlock

@@ -1,0 +1,161 @@
+package gocronlock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/go-co-op/gocron/v2"
+
+	"github.com/treequorum/dmutex/dmutex"
+)
+
+const (
+	// maxClockLead is how far the clock of a leader may be ahead of the members' time. A leader
+	// whose clock is further ahead must not stop its successors for that long.
+	maxClockLead = time.Minute
+	// campaignPause is the time between a failure and the next candidacy.
+	campaignPause = time.Second
+)
+
+// Elector implements gocron.Elector with one lock, which the leader holds. Pass it to
+// gocron.WithDistributedElector. It is safe for concurrent use.
+//
+// Before each run, the leader stores the time of the tick as the lock's value. A new leader skips
+// all ticks until [Config].Window after that time, so it does not repeat a tick even if its clock
+// is behind. gocron does not say which job is due, so this skips the ticks of all jobs. If the new
+// leader's clock is ahead, the ticks that it has already passed are lost.
+//
+// gocron does not cancel a running job when the leadership ends. That job can overlap with the next
+// run on the new leader. Use [Locker.NewJob] for jobs that must not overlap.
+type Elector struct {
+	node *dmutex.Node
+	cfg  Config
+	now  func() time.Time // reads the wall clock by which the scheduler fires
+	stop context.CancelFunc
+	done chan struct{} // closed when the campaign has ended
+
+	mu      sync.Mutex
+	term    *term         // nil while this node is not the leader
+	changed chan struct{} // closed and replaced when term changes
+}
+
+var _ gocron.Elector = (*Elector)(nil)
+
+// term is one period of leadership.
+type term struct {
+	lease *dmutex.Lease
+	first time.Time // the earliest tick that no previous leader can have run
+	last  time.Time // the latest tick of this term; only the functions of lease.Update use it
+}
+
+// NewElector starts a goroutine that competes for the leadership. It fails only if cfg is invalid.
+// After the scheduler has shut down, the caller must close the Elector, and then the node.
+func NewElector(node *dmutex.Node, cfg Config) (*Elector, error) {
+	if err := cfg.validate(); err != nil {
+		return nil, err
+	}
+	ctx, stop := context.WithCancel(context.Background())
+	e := &Elector{node: node, cfg: cfg, now: time.Now, stop: stop, done: make(chan struct{}), changed: make(chan struct{})}
+	go e.campaign(ctx)
+	return e, nil
+}
+
+// Close gives up the leadership, and waits until the Elector's goroutine has exited.
+func (e *Elector) Close() {
+	e.stop()
+	<-e.done
+}
+
+// IsLeader returns nil if this scheduler must run the tick that is due now. On the leader, it
+// blocks until a majority of the members has stored the tick. On any other node, it blocks for
+// [Config].Window, in case the leader has died, and then returns [ErrSkipped]. Its other errors are
+// those of ctx and of [dmutex.Lease.Update], and [dmutex.ErrClosed].
+func (e *Elector) IsLeader(ctx context.Context) error {
+	tick := e.now()
+	t, err := e.awaitTerm(ctx)
+	if err != nil {
+		return err
+	}
+	if tick.Before(t.first) {
+		return ErrSkipped
+	}
+	err = t.lease.Update(ctx, func(dmutex.Value) dmutex.Value {
+		if tick.After(t.last) {
+			t.last = tick
+		}
+		return dmutex.Value{Data: t.last.UTC().AppendFormat(nil, time.RFC3339Nano)}
+	})
+	return e.cfg.report("the job did not start", e.cfg.Name, err)
+}
+
+// awaitTerm waits for one window at most until this node is the leader.
+func (e *Elector) awaitTerm(ctx context.Context) (*term, error) {
+	for timeout := time.After(e.cfg.Window); ; {
+		e.mu.Lock()
+		t, changed := e.term, e.changed
+		e.mu.Unlock()
+		if t != nil {
+			return t, nil
+		}
+		select {
+		case <-changed:
+		case <-timeout:
+			return nil, ErrSkipped
+		case <-e.done:
+			return nil, dmutex.ErrClosed
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}
+
+func (e *Elector) setTerm(t *term) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	close(e.changed)
+	e.term, e.changed = t, make(chan struct{})
+}
+
+// campaign leads whenever it can, until ctx ends or the node stops.
+func (e *Elector) campaign(ctx context.Context) {
+	defer close(e.done)
+	opts := slices.Concat(e.cfg.Options, []dmutex.Option{dmutex.WithLongHold()})
+	for {
+		err := e.node.Do(ctx, e.cfg.Name, e.lead, opts...)
+		if ctx.Err() != nil || e.node.Err() != nil {
+			return
+		}
+		_ = e.cfg.report("this node cannot lead", e.cfg.Name, err)
+		select {
+		case <-time.After(campaignPause):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// lead reads the last tick of the previous leader, and then holds the lease until ctx ends.
+func (e *Elector) lead(ctx context.Context) error {
+	lease, _ := dmutex.LeaseFrom(ctx)
+	v, err := lease.Value(ctx)
+	if err != nil {
+		return err
+	}
+	var last time.Time
+	if len(v.Data) > 0 && last.UnmarshalText(v.Data) != nil {
+		return errors.New(`the value of the lock is not a time: choose another name, or delete the value with "dmutex value --delete"`)
+	}
+	if horizon := e.node.Now().Add(maxClockLead); last.After(horizon) {
+		_ = e.cfg.report("ticks may be lost or repeated", e.cfg.Name, fmt.Errorf("%w: the previous leader ran a tick at %s: correct its clock",
+			dmutex.ErrClocksDisagree, last.Format(time.RFC3339)))
+		last = horizon
+	}
+	e.setTerm(&term{lease: lease, first: last.Add(e.cfg.Window)})
+	defer e.setTerm(nil)
+	<-ctx.Done()
+	return context.Cause(ctx)
+}
