@@ -106,7 +106,8 @@ func startAgent(t *testing.T) *client.Client {
 	listener := must(net.Listen("tcp", "127.0.0.1:0"))
 	addr := listener.Addr().String()
 	listener.Close()
-	agent := exec.CommandContext(t.Context(), program, "agent", "--dev", "--api", addr, "--state", t.TempDir())
+	agent := exec.CommandContext(t.Context(), program, "agent", "--dev", "--api", addr)
+	agent.Env = append(agent.Environ(), "TMPDIR="+t.TempDir()) // The state directory is created there.
 	agent.Stderr = t.Output()
 	if err := agent.Start(); err != nil {
 		t.Fatal(err)

@@ -10,6 +10,8 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"flag"
 	"fmt"
 	"os"
@@ -87,6 +89,16 @@ func newClient() (*client.Client, error) {
 			return nil, err
 		}
 		cfg.Token = strings.TrimSpace(string(token))
+	}
+	if file := os.Getenv("DMUTEX_API_CA_FILE"); file != "" {
+		pem, err := os.ReadFile(file)
+		if err != nil {
+			return nil, err
+		}
+		cfg.TLS = &tls.Config{RootCAs: x509.NewCertPool()}
+		if !cfg.TLS.RootCAs.AppendCertsFromPEM(pem) {
+			return nil, fmt.Errorf("%s contains no certificate: set DMUTEX_API_CA_FILE to the CA of the agents", file)
+		}
 	}
 	return client.New(cfg), nil
 }
