@@ -11,6 +11,11 @@
 //	dmutex://CLUSTER/client/NAME    the client NAME
 //	dmutex://CLUSTER/client         a client that may use any name except a member's
 //
+// Some tools, such as Helm, cannot write a URI. A certificate without URIs may therefore have the
+// identity as its common name, if its issuer is dedicated to the cluster. A dedicated issuer is one
+// of the trusted CAs, and has the common name dmutex://CLUSTER. Common names that any other CA has
+// signed are ignored.
+//
 // Host names and IP addresses in a certificate are ignored, so a member can move without a new
 // certificate. A member both dials and accepts connections, so it needs the extended key usages for
 // client and server authentication. A client needs only client authentication.

@@ -94,9 +94,24 @@ func fromURI(u *url.URL) (Identity, error) {
 	return id, id.validate()
 }
 
+// usesCommonName reports whether a certificate has its identity in the common name. That requires
+// an issuer whose own common name is dmutex://CLUSTER, for the cluster of the identity.
+func usesCommonName(cert *x509.Certificate) bool {
+	issuer := cert.Issuer.CommonName
+	cluster, dedicated := strings.CutPrefix(issuer, scheme+"://")
+	return len(cert.URIs) == 0 && dedicated && checkCluster(cluster) == nil && strings.HasPrefix(cert.Subject.CommonName, issuer+"/")
+}
+
 // IdentityOf returns the identity in a certificate. It refuses a certificate with several
-// identities as ambiguous, and it ignores URIs of other schemes.
+// identities as ambiguous, and it ignores URIs of other schemes. It does not verify the certificate.
 func IdentityOf(cert *x509.Certificate) (Identity, error) {
+	if usesCommonName(cert) {
+		u, err := url.Parse(cert.Subject.CommonName)
+		if err != nil {
+			return Identity{}, fmt.Errorf("mtls: the common name %.200q is not a valid URI", cert.Subject.CommonName)
+		}
+		return fromURI(u)
+	}
 	var found *url.URL
 	for _, u := range cert.URIs {
 		if u.Scheme != scheme {

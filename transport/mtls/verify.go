@@ -42,6 +42,11 @@ func (s *state) verify(presented []*x509.Certificate, usage x509.ExtKeyUsage, no
 	if err != nil {
 		return nil, chainError(err, id.String())
 	}
+	// An intermediate CA could give itself a dedicated name, and so evade its name constraints.
+	if usesCommonName(leaf) && !slices.ContainsFunc(chains, func(chain []*x509.Certificate) bool { return len(chain) == 2 }) {
+		return nil, Refusalf(ReasonWrongName, "%s is only in the common name, which requires that the issuer itself is in %s: "+
+			"put the identity into a URI among the subject alternative names", id, CAFile)
+	}
 	// A member's certificate must have both usages, whichever one this connection needs. A client's
 	// certificate lacks one of them, so it cannot pass for a member's at either end.
 	if id.Role == RoleMember && !(slices.Contains(leaf.ExtKeyUsage, x509.ExtKeyUsageServerAuth) &&
