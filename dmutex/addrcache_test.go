@@ -149,6 +149,6 @@ func TestRestartFollowsAMovedNameAndWarnsOfUnknownHosts(t *testing.T) {
 	var lines string
 	testutil.Eventually(t, "the warning about typo.example", func() bool {
 		lines += strings.Join(out.Take(), "\n")
-		return strings.Contains(lines, "typo.example cannot be found")
+		return strings.Contains(lines, "waiting for the host name typo.example")
 	})
 }

@@ -21,6 +21,9 @@ import (
 // lookupTimeout bounds the time that one check waits for name servers.
 const lookupTimeout = 2 * time.Second
 
+// unknownHost ends the warning about a host name whose existence the name server denies.
+const unknownHost = " cannot be found: check its spelling"
+
 // addressFile is the file in the state directory that holds the last known addresses of hosts.
 // A restart has to finish before the leases expire, and a name server can take longer to answer.
 const addressFile = "addresses.json"
@@ -29,7 +32,7 @@ const addressFile = "addresses.json"
 // names of all peers and reads StateDir, but changes nothing. It blocks for 4 seconds at most.
 //
 // The warnings describe problems that do not prevent a start, such as a host name that cannot be
-// resolved. [Start] logs the same warnings.
+// resolved. [Start] logs the same warnings, but it first gives an unknown name 90 seconds to appear.
 //
 // The error is a [FieldError] if this machine has the address of another member and not that of
 // Name. That happens when a configuration was copied from another host. The error is also a
@@ -131,7 +134,7 @@ func (c *Config) checkHosts(ctx context.Context) (warnings []string, err error) 
 	for i, p := range c.Peers {
 		host, _, _ := net.SplitHostPort(p.Addr) // Validate has checked the address.
 		if dnsErr, ok := errors.AsType[*net.DNSError](errs[i]); ok && dnsErr.IsNotFound {
-			warnings = append(warnings, host+" cannot be found: check its spelling")
+			warnings = append(warnings, host+unknownHost)
 		} else if errs[i] != nil {
 			unanswered, cause = append(unanswered, host), errs[i]
 		}

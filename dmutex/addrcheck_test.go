@@ -119,13 +119,37 @@ func TestStartListensOnAllInterfacesIfItsNameIsLoopback(t *testing.T) {
 	}
 	var all string
 	for _, line := range lines.AllEntries() {
-		all += line.Message + "\n"
+		all += line.Level.String() + " " + line.Message + "\n"
 	}
-	for _, want := range []string{"hunt1:" + port + " resolves to a loopback address", "hunt2 cannot be found: check its spelling"} {
+	for _, want := range []string{"hunt1:" + port + " resolves to a loopback address", "info waiting for the host name hunt2"} {
 		if !strings.Contains(all, want) {
 			t.Errorf("no line says %q, but\n%s", want, all)
 		}
 	}
+}
+
+// The name of a new Kubernetes pod appears late, and CoreDNS caches its absence for 30 seconds more.
+func TestUnknownNameCausesAWarningOnlyIfItStaysUnknown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hosts := transport.NewResolver(hostsFile(nil))
+		defer hosts.Close()
+		logger, lines := test.NewNullLogger()
+		cfg := &Config{Logger: logger, Name: "a", Peers: []Peer{{"a", "10.0.0.1:1"}, {"b", "new:1"}}}
+		events := newEmitter(cfg)
+		defer events.queue.Close()
+		defer events.log.Close()
+		m := newMonitor(cfg, events)
+		for minutes, want := range []int{0, 1} {
+			for range 60 {
+				m.checkNames(hosts)
+				time.Sleep(time.Second)
+			}
+			synctest.Wait()
+			if got := len(lines.AllEntries()); got != want {
+				t.Errorf("after %d min: got %d warnings, want %d", minutes+1, got, want)
+			}
+		}
+	})
 }
 
 func TestNameServerOutageIsLoggedOnce(t *testing.T) {

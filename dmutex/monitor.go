@@ -25,6 +25,9 @@ const (
 	// unresolvedTime is how long lookups must fail before they cause a warning. A lookup that gets
 	// no answer takes at least 10 seconds, so one warning can then name all affected hosts.
 	unresolvedTime = 20 * time.Second
+	// unknownNameTime applies instead if the name server denies that a name exists. The name of a
+	// new host may be about to appear, and caches such as CoreDNS repeat a denial for 30 seconds.
+	unknownNameTime = 90 * time.Second
 	// maxNotices bounds the notices that the log gets about one version of the configuration.
 	maxNotices = 256
 )
@@ -205,7 +208,12 @@ func (m *monitor) checkNames(resolver *transport.Resolver) {
 	var cause error
 	addrs := *m.addrs.Load()
 	for _, name := range slices.Sorted(maps.Keys(addrs)) {
-		if since, err := resolver.LookupFailure(addrs[name]); err != nil && m.isOtherMember(name) && time.Since(since) >= unresolvedTime {
+		since, err := resolver.LookupFailure(addrs[name])
+		delay := unresolvedTime
+		if dnsErr, ok := errors.AsType[*net.DNSError](err); ok && dnsErr.IsNotFound {
+			delay = unknownNameTime
+		}
+		if err != nil && m.isOtherMember(name) && time.Since(since) >= delay {
 			names, cause = append(names, name), err
 		}
 	}

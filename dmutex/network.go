@@ -7,6 +7,7 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/treequorum/dmutex/node"
@@ -92,7 +93,7 @@ func (w *network) resolveAndListen() error {
 		if err != nil {
 			return err
 		}
-		w.node.events.warn(warnings...)
+		w.reportHosts(warnings)
 	}
 	listen, warning := cfg.listenAddr(context.Background(), w.ownAddr)
 	w.node.events.warn(warning)
@@ -105,6 +106,18 @@ func (w *network) resolveAndListen() error {
 		w.node.background.Go(func() { w.recheckHosts(cfg, listen) })
 	}
 	return nil
+}
+
+// reportHosts logs the warnings of checkHosts. An unknown name is only a notice, because the names of
+// hosts that start together may appear late. The monitor warns if the name stays unknown.
+func (w *network) reportHosts(warnings []string) {
+	for _, warning := range warnings {
+		if host, unknown := strings.CutSuffix(warning, unknownHost); unknown {
+			w.node.events.emit(Event{Kind: EventNotice, Message: "waiting for the host name " + host + " to appear in DNS"})
+		} else {
+			w.node.events.warn(warning)
+		}
+	}
 }
 
 // listen opens the port. If addr has a saved address, listen waits only briefly for a name server,
@@ -138,7 +151,7 @@ func (w *network) recheckHosts(cfg *Config, listen string) {
 		warnings = append(warnings, advice.TrimPrefixes(err.Error()))
 	}
 	if ctx.Err() == nil {
-		w.node.events.warn(warnings...)
+		w.reportHosts(warnings)
 	}
 	if !addrcache.NeedsLookup(listen) {
 		return
