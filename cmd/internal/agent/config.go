@@ -50,6 +50,9 @@ type config struct {
 	logLevel    logrus.Level
 	logFormat   string
 
+	autoReload  bool
+	reloadStamp string // the fingerprint of File and tokenFile just before they were read
+
 	tokens     []string        // the API tokens, or nil
 	apiCert    *apiCertificate // the certificate of the API, or nil
 	keysStamp  string          // the fingerprint of the files in keysDir just before they were read
@@ -79,6 +82,7 @@ func load(ctx context.Context, opts Options) (*config, error) {
 func read(opts Options) (*config, error) {
 	c := defaultConfig()
 	c.Options = opts
+	c.reloadStamp = fingerprint([]string{opts.File})
 	file, err := readFile(opts.File)
 	c.unreadable = file == nil
 	errs := []error{err}
@@ -88,6 +92,7 @@ func read(opts Options) (*config, error) {
 		}
 		c.parsed[setting.Name] = setting.Value.String()
 	})
+	c.reloadStamp += fingerprint([]string{c.tokenFile})
 	return c, errors.Join(errs...)
 }
 

@@ -22,6 +22,8 @@ import (
 const (
 	// certPollInterval is how often an agent checks whether its certificate files have changed.
 	certPollInterval = time.Minute
+	// autoReloadInterval is how often an agent with the setting "auto-reload" checks its other files.
+	autoReloadInterval = time.Second
 	// expiryWarningInterval is how often an agent warns of a certificate that expires soon.
 	expiryWarningInterval = 24 * time.Hour
 )
@@ -75,11 +77,17 @@ func (c *config) watchCredentials(certs certificates) *watchedCertificates {
 	return &watchedCertificates{certificates: certs, what: "certificates", warning: expiryWarning, files: mtls.Files(c.keysDir), stamp: c.keysStamp}
 }
 
-// run reloads all files at each SIGHUP, and reloads the certificates when their files change. It
-// returns when ctx ends.
+// run reloads all files at each SIGHUP, and reloads the certificates when their files change. With
+// the setting "auto-reload", a change of the configuration file or of the token file acts like
+// SIGHUP. run returns when ctx ends.
 func (r *reloader) run(ctx context.Context, hangups <-chan os.Signal) {
 	ticker := time.NewTicker(certPollInterval)
 	defer ticker.Stop()
+	var polls <-chan time.Time
+	if r.config.autoReload {
+		polls = time.Tick(autoReloadInterval)
+	}
+	stamp := r.config.reloadStamp
 	for {
 		for _, certs := range r.certs {
 			r.warnOfExpiry(certs)
@@ -87,6 +95,11 @@ func (r *reloader) run(ctx context.Context, hangups <-chan os.Signal) {
 		select {
 		case <-hangups:
 			r.reloadAll()
+		case <-polls:
+			if current := fingerprint([]string{r.config.File, r.config.tokenFile}); current != stamp {
+				stamp = current
+				r.reloadAll()
+			}
 		case <-ticker.C:
 			for _, certs := range r.certs {
 				if fingerprint(certs.files) != certs.stamp {

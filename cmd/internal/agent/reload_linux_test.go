@@ -55,7 +55,7 @@ func (r *reloadTest) locked(f func()) {
 	f()
 }
 
-func runReloadTest(t *testing.T, f func(r *reloadTest)) {
+func runReloadTest(t *testing.T, f func(r *reloadTest), flags ...string) {
 	t.Helper()
 	dir := filepath.Join(testKeys(t, 30, keygen.Node{Member: true, Name: "a"}), "a")
 	synctest.Test(t, func(t *testing.T) {
@@ -63,7 +63,8 @@ func runReloadTest(t *testing.T, f func(r *reloadTest)) {
 		r.log, r.lines = test.NewNullLogger()
 		r.write("token", keygen.NewSecret())
 		r.write("agent.toml", `ttl = "2s"`+somePeers)
-		c, err := read(Options{Flags: parsedFlags(t, "--keys", dir, "--api-token-file", r.path("token")), File: r.path("agent.toml")})
+		flags = append(flags, "--keys", dir, "--api-token-file", r.path("token"))
+		c, err := read(Options{Flags: parsedFlags(t, flags...), File: r.path("agent.toml")})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -201,6 +202,23 @@ func TestKubernetesSecretsAreReloaded(t *testing.T) {
 			r.wantReloads(certPollInterval, i+1, "with "+version)
 		}
 	})
+}
+
+func TestAutoReloadActsLikeSIGHUPWhenAFileChanges(t *testing.T) {
+	for flag, reloads := range map[string]int{"--auto-reload": 1, "--auto-reload=false": 0} {
+		runReloadTest(t, func(r *reloadTest) {
+			r.wantReloads(time.Minute, 0, "without a change")
+			r.write("agent.toml", "ttl = \"2s\"\nlog-level = \"debug\""+somePeers)
+			r.wantReloads(autoReloadInterval, reloads, "with new settings")
+			r.wantLines("changed the log level", reloads)
+			r.write("token", "# This file has another size.\n"+keygen.NewSecret())
+			r.wantReloads(autoReloadInterval, 2*reloads, "with a new token")
+			r.wantLines("reloaded the API token", reloads)
+			r.write("agent.toml", "not TOML")
+			r.wantReloads(time.Minute, 3*reloads, "with invalid settings")
+			r.wantLines("cannot reload the settings", reloads)
+		}, flag)
+	}
 }
 
 func TestCertificateThatChangesDuringTheStartIsReloaded(t *testing.T) {

@@ -50,6 +50,7 @@ func (c *config) settings() *pflag.FlagSet {
 	s.StringVar(&c.tokenFile, TokenFileFlag, c.tokenFile, "file with the tokens that the API accepts, one on each line")
 	s.StringVar(&c.apiCertFile, certFileFlag, c.apiCertFile, "file with the certificate with which the API serves TLS, in PEM")
 	s.StringVar(&c.apiKeyFile, keyFileFlag, c.apiKeyFile, "file with the private key of --"+certFileFlag+", in PEM")
+	s.Var(boolValue{&c.autoReload}, "auto-reload", "reload as on SIGHUP within a second after the configuration file or the token file has changed")
 	s.TextVar(&c.logLevel, "log-level", c.logLevel, "error, warn, info or debug")
 	s.Var(choice{&c.logFormat, Choices("log-format")}, "log-format", "text or json")
 	return s

@@ -76,6 +76,7 @@ func TestFlagsOverrideTheEnvironmentWhichOverridesTheFile(t *testing.T) {
 		{"keys", `"x"`, "y", "z", func(c *config) any { return c.keysDir }, [4]any{"", "x", "y", "z"}},
 		{"state", `"x"`, "y", "z", func(c *config) any { return c.node.StateDir }, [4]any{"", "x", "y", "z"}},
 		{"insecure", "true", "false", "true", func(c *config) any { return c.insecure }, [4]any{false, true, false, true}},
+		{"auto-reload", "true", "false", "true", func(c *config) any { return c.autoReload }, [4]any{false, true, false, true}},
 		{"api-token-file", `"x"`, "y", "z", func(c *config) any { return c.tokenFile }, [4]any{"", "x", "y", "z"}},
 		{"api-cert-file", `"x"`, "y", "z", func(c *config) any { return c.apiCertFile }, [4]any{"", "x", "y", "z"}},
 		{"api-key-file", `"x"`, "y", "z", func(c *config) any { return c.apiKeyFile }, [4]any{"", "x", "y", "z"}},

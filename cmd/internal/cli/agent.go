@@ -36,6 +36,7 @@ unless you pass --insecure.
 SIGHUP reloads the certificates, the API token, and peers, bootstrap and log-level in the
 file. The log names any other settings that have changed and need a restart. Changed
 certificates are also noticed within a minute. An invalid file is logged and ignored.
+With --auto-reload, a change of the configuration file or the token file acts like SIGHUP.
 
 To change the members, edit peers on all hosts and send SIGHUP, in any order. A name joins
 when a majority of the voters list it, and leaves when a majority no longer do. Locks stay
