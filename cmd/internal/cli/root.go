@@ -99,6 +99,7 @@ machine runs an agent, and "dmutex lock" runs a command while it holds a lock.`,
 	completeLockNames(lock, locks, unlock, value)
 	completeJobNames(jobs)
 	root.AddCommand(newAgentCommand(streams), lock, locks, unlock, value, jobs, newKeygenCommand(streams), newMembersCommand(streams),
-		newTreeCommand(streams), newStatusCommand(streams), newEventsCommand(streams), newRecoverCommand(streams), newVersionCommand())
+		newTreeCommand(streams), newStatusCommand(streams), newEventsCommand(streams), newRecoverCommand(streams), newVersionCommand(),
+		newInstallCommand())
 	return root
 }

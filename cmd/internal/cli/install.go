@@ -1,0 +1,55 @@
+package cli
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"github.com/spf13/cobra"
+)
+
+const installHelp = `install copies this program to DIR/dmutex, and replaces an existing copy. The container image
+has no shell and no cp, so an init container uses this command to put the program into a volume
+that it shares with an application.`
+
+func newInstallCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:     "install DIR",
+		Short:   "Copy this program into a directory, such as a volume of a Kubernetes pod",
+		Long:    installHelp,
+		Example: "  dmutex install /opt/dmutex",
+		Args:    usageArgs(cobra.ExactArgs(1)),
+		RunE: func(_ *cobra.Command, args []string) error {
+			if err := install(args[0]); err != nil {
+				return fmt.Errorf("cannot copy the program into %s, which must be a writable directory: %w", args[0], err)
+			}
+			return nil
+		},
+	}
+}
+
+// install copies the running program into dir. It renames a complete copy into place, because the
+// previous copy may be running.
+func install(dir string) error {
+	path, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	program, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = program.Close() }() // The file was only read.
+	temporary, err := os.CreateTemp(dir, ".dmutex-*")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(temporary.Name())
+	_, err = io.Copy(temporary, program)
+	if err := errors.Join(err, temporary.Chmod(0o755), temporary.Close()); err != nil {
+		return err
+	}
+	return os.Rename(temporary.Name(), filepath.Join(dir, "dmutex"))
+}
