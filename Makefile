@@ -4,8 +4,11 @@ GOLANGCI_VERSION := v2.15.0
 GOLANGCI := bin/golangci-lint
 NFPM_VERSION := v2.48.0
 NFPM := bin/nfpm
+CRANE_VERSION := v0.22.1
+CRANE := bin/crane
+IMAGE := dmutex:dev
 
-.PHONY: all build test race lint words vet tidy bench fuzz demo release deb clean
+.PHONY: all build test race lint words vet tidy bench fuzz demo release deb image push clean
 
 all: vet test build
 
@@ -63,6 +66,15 @@ release: $(NFPM) ## archives, Debian packages and checksums, in dist/
 
 deb: export SYSTEMS = linux/$(shell go env GOARCH)
 deb: release ## only the Debian package and the archive for machines like this one
+
+image: ## the container image IMAGE, in dist/dmutex-image.tar
+	cmd/dmutex/packaging/image archive $(IMAGE)
+
+$(CRANE): Makefile
+	GOBIN=$(CURDIR)/bin go install github.com/google/go-containerregistry/cmd/crane@$(CRANE_VERSION)
+
+push: $(CRANE) ## the image for amd64 and arm64, in a registry: make push IMAGE=registry.example.net/dmutex:1
+	cmd/dmutex/packaging/image push $(IMAGE)
 
 clean:
 	rm -rf bin dist

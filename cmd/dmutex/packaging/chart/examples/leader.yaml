@@ -1,0 +1,57 @@
+# A Deployment in which one pod at a time runs the application. The other pods wait for their turn.
+# Apply it in the namespace of the release "dmutex". See docs/KUBERNETES.md.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: leader
+spec:
+  replicas: 3
+  selector:
+    matchLabels: {app: leader}
+  template:
+    metadata:
+      labels: {app: leader}
+    spec:
+      containers:
+        - name: app
+          image: busybox:1.37 # Put your image here, and your command into args.
+          command: [/opt/dmutex/dmutex, lock, leader, --]
+          args: [sh, -c, 'while echo "$HOSTNAME is the leader, with the fencing token $DMUTEX_TOKEN"; do sleep 5; done']
+          volumeMounts: [{name: program, mountPath: /opt/dmutex}]
+          securityContext: &restricted
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+      enableServiceLinks: false # The agent would mistake the variables of the Service dmutex for settings.
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 65532
+        fsGroup: 65532 # The agent reads its key through this group.
+        seccompProfile: {type: RuntimeDefault}
+      initContainers:
+        # This container copies the program dmutex into a volume. Omit it if your image has the program.
+        - name: install
+          image: dmutex:dev
+          args: [install, /opt/dmutex]
+          volumeMounts: [{name: program, mountPath: /opt/dmutex}]
+          securityContext: *restricted
+        # This agent is a client of the cluster. Its API listens on 127.0.0.1, so only this pod reaches it.
+        - name: agent
+          image: dmutex:dev
+          restartPolicy: Always # A sidecar starts before the application, and stops after it.
+          args: [agent, --config=/etc/dmutex/config/client.toml, --keys=/etc/dmutex/keys]
+          startupProbe:
+            exec: {command: [dmutex, status]}
+            periodSeconds: 1
+            timeoutSeconds: 5
+            failureThreshold: 300
+          resources:
+            requests: {cpu: 20m, memory: 32Mi}
+          volumeMounts:
+            - {name: config, mountPath: /etc/dmutex/config}
+            - {name: keys, mountPath: /etc/dmutex/keys}
+          securityContext: *restricted
+      volumes:
+        - {name: program, emptyDir: {}}
+        - {name: config, configMap: {name: dmutex}}
+        - {name: keys, secret: {secretName: dmutex-client, defaultMode: 0440}}

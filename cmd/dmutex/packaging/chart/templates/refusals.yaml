@@ -1,0 +1,55 @@
+{{- /* This file renders nothing. It refuses the mistakes that values.schema.json cannot express. */}}
+{{- $name := include "dmutex.name" . }}
+{{- $replicas := int .Values.replicas }}
+
+{{- if gt (len $name) 52 }}
+{{- fail (printf "the name %s has more than 52 characters, which is the limit of a StatefulSet: choose a shorter release name" $name) }}
+{{- end }}
+{{- if and (not .Values.tls.existingSecret) (gt (include "dmutex.identity" . | trimPrefix "dmutex://" | len) 64) }}
+{{- fail "the default cluster name NAME.NAMESPACE has more than 64 characters: add --set tls.cluster=SHORT_NAME" }}
+{{- end }}
+{{- if gt (int .Values.voters) $replicas }}
+{{- fail (printf "voters=%v exceeds replicas=%d: add --set voters=0, which makes all pods voters" .Values.voters $replicas) }}
+{{- end }}
+{{- if and .Values.tls.existingSecret .Values.tls.issuerRef }}
+{{- fail "certificates come from one source: remove either tls.existingSecret or tls.issuerRef" }}
+{{- end }}
+{{- if and .Values.tls.issuerRef (not .Values.tls.issuerRef.name) }}
+{{- fail "tls.issuerRef has no name: add --set tls.issuerRef.name=ISSUER" }}
+{{- end }}
+{{- if hasKey .Values.api.tokens "admin" }}
+{{- fail "api.tokens.admin is reserved for the chart's own admin token: choose another name" }}
+{{- end }}
+{{- if and .Values.serviceMonitor.enabled (not .Values.serviceMonitor.tokenSecret) }}
+{{- if or .Values.api.existingSecret (ne (dig "read" "role" "" .Values.api.tokens) "read") }}
+{{- fail "the ServiceMonitor needs a read token: set serviceMonitor.tokenSecret to a Secret that has one under the key \"token\"" }}
+{{- end }}
+{{- end }}
+
+{{- /* With access to the cluster, even an empty list is an object. */}}
+{{- if not (lookup "policy/v1" "PodDisruptionBudget" .Release.Namespace "") }}
+{{- $needs := list }}
+{{- if not (or .Values.tls.existingSecret .Values.tls.issuerRef) }}
+{{- $needs = append $needs "tls.existingSecret or tls.issuerRef" }}
+{{- end }}
+{{- if not .Values.api.existingSecret }}
+{{- $needs = append $needs "api.existingSecret" }}
+{{- end }}
+{{- if eq (toString .Values.bootstrap) "auto" }}
+{{- $needs = append $needs "bootstrap (true for the first start, and false afterwards)" }}
+{{- end }}
+{{- if $needs }}
+{{- fail (printf "\n\nHelm cannot see the cluster, as with \"helm template\" or Argo CD, so it would treat each update as a new installation.\nTo preview an installation, add --dry-run=server. To deploy in this way, see docs/KUBERNETES.md and set:\n  %s" (join "\n  " $needs)) }}
+{{- end }}
+{{- end }}
+
+{{- /* Kubernetes stops the surplus pods at once, before the members have removed them from the voters. */}}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "metadata" "annotations" dict }}
+{{- $voters := get $running "dmutex/voters" | int }}
+{{- if le (mul 2 $replicas) $voters }}
+{{- $upgrade := printf "helm upgrade %s CHART --namespace %s --reuse-values" .Release.Name .Release.Namespace }}
+{{- fail (printf "\n\nreplicas=%d would stop %d of the %d voters at once, and with them all locks. Remove the voters first:\n\n  %s --set voters=%d\n  kubectl exec --namespace %s %s-0 -- dmutex members   # Repeat until it shows %d voter(s).\n  %s --set replicas=%d,voters=0" $replicas (sub $voters $replicas) $voters $upgrade $replicas .Release.Namespace $name $replicas $upgrade $replicas) }}
+{{- end }}
+{{- if and (lt $replicas $voters) (ne (get $running "dmutex/pod") (include "dmutex.pod" . | sha256sum)) }}
+{{- fail (printf "\n\nThis upgrade would restart pods while it also stops voters, which can take the majority away.\nFirst change only the size, with --reuse-values --set replicas=%d. Change the rest when \"dmutex members\" shows %d voters." $replicas $replicas) }}
+{{- end }}

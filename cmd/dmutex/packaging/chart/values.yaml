@@ -1,0 +1,79 @@
+# docs/KUBERNETES.md explains these values.
+
+# The number of pods. Locks need a majority of them, so choose 3, 5 or 7.
+replicas: 3
+# The number of pods that are voters, or 0 for all. Lower it to prepare a large scale-down.
+voters: 0
+
+image:
+  repository: dmutex
+  tag: "" # The default is the chart's appVersion, which is the tag of "make image".
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# Settings of the agents: profile, ttl, max-clock-drift, log-level and log-format. See "dmutex agent --help".
+settings: {}
+
+# Whether pods with empty volumes found a new cluster. With auto, they do so only during "helm install".
+# With "helm template" or Argo CD, set true for the first start, and false afterwards.
+bootstrap: auto
+
+# By default the chart creates a CA and all certificates.
+tls:
+  # The cluster name in the certificates. The default is NAME.NAMESPACE.
+  cluster: ""
+  # The chart's certificates are valid for five years. Raise this number to renew them. With
+  # existingSecret, raise it after you have changed the Secret. The pods then restart one by one.
+  serial: 1
+  # Your own Secret, with ca.crt, and with POD.crt and POD.key for each pod.
+  existingSecret: ""
+  # An issuer of cert-manager, such as {name: dmutex-ca, kind: Issuer}. This needs cert-manager's CSI driver.
+  issuerRef: {}
+
+api:
+  # Whether the HTTP API uses TLS. The members' certificates then need the DNS name NAME.NAMESPACE.svc.
+  tls: true
+  # Each entry becomes the Secret NAME-token-ENTRY, such as billing: {role: lock, prefix: billing/}.
+  # NAME-token-admin always exists.
+  tokens:
+    lock: {role: lock}
+    read: {role: read}
+  # Your own Secret instead. Its key "tokens" has one token on each line, and the first is an admin token.
+  existingSecret: ""
+
+# A ServiceMonitor for the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  interval: 30s
+  labels: {}
+  # The Secret whose key "token" is a read token. The default is NAME-token-read.
+  tokenSecret: ""
+
+# The volume of each pod holds its state directory. Never restore it from a snapshot.
+persistence:
+  size: 1Gi
+  storageClass: "" # The default is the default class of the cluster.
+
+# How long the cluster's DNS may cache the address of a pod. A new pod is not ready before this time
+# has passed, so that everybody can reach it before an update or a drain stops the next pod.
+dnsCacheSeconds: 30
+
+resources:
+  requests: {cpu: 100m, memory: 64Mi}
+  limits: {memory: 512Mi} # Set no CPU limit, because a throttled agent responds late.
+
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532 # The agent reads its key and writes its state through this group.
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+
+affinity: {} # By default the pods prefer different nodes and different zones.
+topologySpreadConstraints: []
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+podAnnotations: {}
+podLabels: {}
