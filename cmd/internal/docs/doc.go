@@ -1,6 +1,6 @@
 // Package docs contains only tests. They check the links in the documentation, run its examples,
-// and validate the files for systemd and Kubernetes. The tests that start processes need the build
-// tag slow.
+// compare the API with docs/api.txt, and validate the files for systemd and Kubernetes. The tests
+// that start processes need the build tag slow.
 //
 // The info string of a fenced block determines how the block is tested:
 //
