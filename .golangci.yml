@@ -154,7 +154,7 @@ linters:
     rules:
       - path: _test\.go
         linters: [funlen, gochecknoglobals, exhaustive, errcheck, unparam, containedctx, forbidigo]
-      - path: cmd/.*/main\.go
+      - path: (cmd/.*|example)/main\.go
         linters: [forbidigo]
       # Only the solvers use the claims. The translator refuses any other function that is unused.
       - path: node/spec/proof\.go

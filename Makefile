@@ -2,13 +2,15 @@
 
 GOLANGCI_VERSION := v2.15.0
 GOLANGCI := bin/golangci-lint
+ACTIONLINT_VERSION := v1.7.12
+GOVULNCHECK_VERSION := v1.10.0
 NFPM_VERSION := v2.48.0
 NFPM := bin/nfpm
 CRANE_VERSION := v0.22.1
 CRANE := bin/crane
 IMAGE := dmutex:dev
 
-.PHONY: all build test race lint words vet tidy bench fuzz demo release deb image push clean
+.PHONY: all build test race lint words workflows vuln modules vet tidy bench fuzz demo release deb image push clean
 
 all: vet test build
 
@@ -37,6 +39,26 @@ lint: words $(GOLANGCI) ## golangci-lint, built from source the first time (minu
 # of git grep is 1 if nothing matches.
 words: ## fails when a file uses a nonstandard word from the list in .golangci.yml
 	git grep -Iinw $$(sed -n 's/^ *- {typo: \([a-z]*\),.*/-e \1/p' .golangci.yml) -- ':!*.go' ':!.golangci.yml'; test $$? = 1
+
+bin/actionlint: Makefile
+	GOBIN=$(CURDIR)/bin go install github.com/rhysd/actionlint/cmd/actionlint@$(ACTIONLINT_VERSION)
+
+workflows: ## checks .github/workflows with actionlint, which also uses shellcheck if that is installed
+	@PATH="$(CURDIR)/bin:$$PATH"; if command -v actionlint >/dev/null; then actionlint; \
+	else echo 'the workflows are not checked, because actionlint is missing: run "make bin/actionlint"'; fi
+
+bin/govulncheck: Makefile
+	GOBIN=$(CURDIR)/bin go install golang.org/x/vuln/cmd/govulncheck@$(GOVULNCHECK_VERSION)
+
+vuln: bin/govulncheck ## fails when we call code with a known vulnerability; needs the network
+	.ci/vuln
+
+# The pattern ./... does not reach into a nested module.
+MODULES = $(patsubst %/go.mod,%,$(shell git ls-files '*/go.mod'))
+
+modules: $(GOLANGCI) ## vets, lints and tests the nested modules; client-go takes minutes to compile
+	set -e; for module in $(MODULES); do (echo "== $$module"; cd $$module; go mod tidy -diff; go vet ./...; \
+		$(CURDIR)/$(GOLANGCI) run --allow-parallel-runners ./...; go test ./...); done
 
 tidy: ## fails when go.mod is not tidy
 	go mod tidy -diff

@@ -1,0 +1,44 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  schedule:
+    - cron: "17 5 * * 1" # Vulnerabilities are also published while nothing is committed.
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ci-${{ github.event_name }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  check:
+    name: ${{ matrix.name }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        include:
+          # .ci/run skips the linters that are not built, and the tests that need root.
+          - name: tests
+            command: |
+              make bin/golangci-lint bin/actionlint
+              sudo env "PATH=$PATH" "HOME=$HOME" .ci/run
+          - name: nested modules
+            command: make modules
+          - name: vulnerabilities
+            command: REQUIRE_VULNDB=1 make vuln
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version: 1.26.x
+          check-latest: true
+          cache-dependency-path: "**/go.sum"
+      - run: ${{ matrix.command }}
