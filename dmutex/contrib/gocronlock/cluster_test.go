@@ -7,11 +7,13 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/go-co-op/gocron/v2"
+	"github.com/google/uuid"
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
@@ -287,5 +289,20 @@ func TestNewJobNeedsItsLock(t *testing.T) {
 		must(must(NewLocker(nil, config(t))).NewJob(s, "job", schedule(), job, gocron.WithDisabledDistributedJobLocker(true)))
 		s.Start()
 		time.Sleep(2 * period)
+	})
+}
+
+func TestPanicIsNotRecorded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		node, s := dmutextest.NewMemory(t, dmutextest.Options{}).Node("n01"), must(gocron.NewScheduler())
+		defer s.Shutdown()
+		var panics atomic.Int32
+		must(must(NewLocker(node, config(t))).NewJob(s, "job", schedule(), func(context.Context) error { panic("bug") },
+			gocron.WithEventListeners(gocron.AfterJobRunsWithPanic(func(uuid.UUID, string, any) { panics.Add(1) }))))
+		s.Start()
+		time.Sleep(2 * period)
+		if record := must(node.Job(t.Context(), "service/job")); panics.Load() == 0 || !record.Began.IsZero() {
+			t.Errorf("after %d panics, the record is %+v", panics.Load(), record)
+		}
 	})
 }
