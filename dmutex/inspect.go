@@ -147,21 +147,15 @@ func (l *loop) describeQuorum(lock *status.Lock, up []string) {
 	lock.RoundTrip = status.Duration(a.RoundTrip)
 	tree, members := l.core.Tree(lock.Name)
 	// A quorum leaves out a member above its own members only if that member is down or far.
-	var inQuorum func(subtree int) bool
-	inQuorum = func(subtree int) bool {
-		if subtree < 0 {
-			return false
+	for _, selected := range a.Quorum {
+		for i := slices.Index(members, selected); i >= 0; i = tree.Parent(i) {
+			if slices.Contains(up, members[i]) && !slices.Contains(a.Quorum, members[i]) {
+				lock.Bypassed = append(lock.Bypassed, members[i])
+			}
 		}
-		left, right := tree.Children(subtree)
-		name, usesLeft, usesRight := members[subtree], inQuorum(left), inQuorum(right)
-		selected := slices.Contains(a.Quorum, name)
-		if !selected && (usesLeft || usesRight) && slices.Contains(up, name) {
-			lock.Bypassed = append(lock.Bypassed, name)
-		}
-		return selected || usesLeft || usesRight
 	}
-	inQuorum(tree.Root())
 	slices.Sort(lock.Bypassed)
+	lock.Bypassed = slices.Compact(lock.Bypassed)
 }
 
 // collect gathers the reports of this node and of all members. It covers all locks if lock is
