@@ -10,6 +10,7 @@ import (
 	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
@@ -23,6 +24,7 @@ const localServers = 3
 
 // A lab owns the servers of one setting, with their directories and ports.
 type lab struct {
+	program string // The path of the dmutex program.
 	dir     string
 	port    int
 	fail    context.CancelCauseFunc // Ends the run and stops all servers.
@@ -51,21 +53,25 @@ func (c *cluster) view(site int) view {
 	return v
 }
 
-// newLab creates a directory, and builds the dmutex program in it.
-func newLab(ctx context.Context, fail context.CancelCauseFunc) (*lab, error) {
+// buildProgram builds the dmutex program in dir, and returns its path.
+func buildProgram(ctx context.Context, dir string) (string, error) {
+	build := command(ctx, "go", "build", "-o", dir, "./cmd/dmutex")
+	build.Dir, build.Env = repository, append(os.Environ(), "CGO_ENABLED=0") // As in a release.
+	if out, err := build.CombinedOutput(); err != nil {
+		return "", fmt.Errorf("build dmutex, which works only in docs/compare: %w\n%s", err, out)
+	}
+	return filepath.Join(dir, "dmutex"), nil
+}
+
+// newLab creates a lab with an empty directory.
+func newLab(program string, fail context.CancelCauseFunc) (*lab, error) {
 	dir, err := os.MkdirTemp("", "dmutex-compare-")
 	if err != nil {
 		return nil, err
 	}
-	build := command(ctx, "go", "build", "-o", dir, "./cmd/dmutex")
-	build.Dir, build.Env = repository, append(os.Environ(), "CGO_ENABLED=0") // As in a release.
-	if out, err := build.CombinedOutput(); err != nil {
-		os.RemoveAll(dir)
-		return nil, fmt.Errorf("build dmutex, which works only in docs/compare: %w\n%s", err, out)
-	}
 	// Choose ports below the ephemeral range, where an outgoing connection could take a server's
 	// port.
-	return &lab{dir: dir, fail: fail, port: 20000 + rand.N(10000)}, nil
+	return &lab{program: program, dir: dir, fail: fail, port: 20000 + rand.N(10000)}, nil
 }
 
 func (l *lab) close() {

@@ -58,16 +58,29 @@ func main() {
 func compare(ctx context.Context, o options, out, progress io.Writer) error {
 	settings := []setting{{name: localhost, ttl: localTTL}}
 	if o.sites {
-		settings = append(settings, siteSettings()...)
+		sites, err := siteSettings()
+		if err != nil {
+			return err
+		}
+		settings = append(settings, sites...)
 	}
 	systems := installed(progress)
 	if o.update && (!o.sites || len(systems) < len(allSystems())) {
 		return errors.New("-update needs all results: install the missing programs, and remove -sites=false")
 	}
+	dir, err := os.MkdirTemp("", "dmutex-compare-")
+	if err != nil {
+		return err
+	}
+	defer os.RemoveAll(dir)
+	program, err := buildProgram(ctx, dir)
+	if err != nil {
+		return err
+	}
 	var t table
 	for _, s := range settings {
 		fmt.Fprintln(progress, "measuring:", s.name)
-		if err := measure(ctx, s, systems, o, &t); err != nil {
+		if err := measure(ctx, program, s, systems, o, &t); err != nil {
 			return fmt.Errorf("%s: %w", s.name, err)
 		}
 	}
@@ -79,10 +92,10 @@ func compare(ctx context.Context, o options, out, progress io.Writer) error {
 }
 
 // measure starts the servers of one setting, measures them, and stops them again.
-func measure(ctx context.Context, s setting, systems []system, o options, t *table) error {
+func measure(ctx context.Context, program string, s setting, systems []system, o options, t *table) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	l, err := newLab(ctx, cancel)
+	l, err := newLab(program, cancel)
 	if err != nil {
 		return err
 	}

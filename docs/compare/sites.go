@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -43,16 +44,11 @@ type setting struct {
 
 func (s setting) hasSites() bool { return s.roundTrips != nil }
 
-// siteSettings returns two of the layouts of "dmutexlab geo".
-func siteSettings() []setting {
-	names := map[string]string{"EU + 2 US": threeSites, "2 EU, 2 US, Asia": fiveSites}
-	var settings []setting
-	for _, layout := range geo.Layouts() {
-		if name, ok := names[layout.Name]; ok {
-			settings = append(settings, setting{name, sitesTTL, layout.RoundTrips})
-		}
-	}
-	return settings
+// siteSettings returns the settings with several sites. "dmutexlab geo" also shows these layouts.
+func siteSettings() ([]setting, error) {
+	three, err3 := geo.Regions("eu-west-1", "us-east-1", "us-west-2")
+	five, err5 := geo.Regions("ap-southeast-1", "eu-central-1", "eu-west-1", "us-east-1", "us-west-2")
+	return []setting{{threeSites, sitesTTL, three.RoundTrips}, {fiveSites, sitesTTL, five.RoundTrips}}, errors.Join(err3, err5)
 }
 
 // A pass measures a cluster with one placement of the server that matters most. The number of the

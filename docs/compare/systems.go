@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"io"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -131,17 +130,16 @@ func moveEtcdLeader(ctx context.Context, addrs []string, to int) error {
 }
 
 func prepareAgents(_ context.Context, l *lab, c *cluster) (servers [][]string, _ error) {
-	program := filepath.Join(l.dir, "dmutex")
 	for i, api := range l.freeAddrs(len(c.listen)) {
 		var peers, names []string
 		for _, p := range dmutexConfig("", c.view(i)).Peers {
 			peers, names = append(peers, p.Name+"="+p.Addr), append(names, p.Name)
 		}
 		servers = append(servers, []string{
-			program, "agent", "--name", names[i], "--peers", strings.Join(peers, ","), "--bootstrap", strings.Join(names, ","),
+			l.program, "agent", "--name", names[i], "--peers", strings.Join(peers, ","), "--bootstrap", strings.Join(names, ","),
 			"--state", "state", "--ttl", c.ttl.String(), "--api", api, "--insecure", "--log-level", "error",
 		})
-		c.commands = append(c.commands, []string{program, "lock", "--api", api})
+		c.commands = append(c.commands, []string{l.program, "lock", "--api", api})
 	}
 	return servers, nil
 }
