@@ -1,0 +1,207 @@
+//go:build kubernetes
+
+package kubernetes
+
+import (
+	"flag"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+var (
+	cycles     = flag.Int("cycles", 10, "how often TestScaling grows and shrinks the cluster")
+	partitions = flag.Int("partitions", 40, "how often TestManager partitions the leader")
+)
+
+// startBusy starts three nodes with the chart and the workload.
+func startBusy(t *testing.T) *cluster {
+	t.Helper()
+	c := startCluster(t, 3)
+	c.install("")
+	c.startWorkload()
+	return c
+}
+
+// Each candidate takes a lock of its own here, so all of them lead.
+func TestCheckerDetectsTwoLeaders(t *testing.T) {
+	c := startCluster(t, 1)
+	c.install("")
+	c.deploy("candidate", "sh", "-c", `exec /opt/dmutex/dmutex lock "$HOSTNAME" -- sh -c "$0"`, leaderScript)
+	c.await("three pairs of leaders", func() (any, bool) {
+		terms := c.terms("candidate")
+		return terms, len(overlaps(terms)) == 3
+	})
+}
+
+func TestDeletedPod(t *testing.T) {
+	c := startBusy(t)
+	for _, how := range []string{"dmutex-0", "dmutex-1 --force --grace-period=0"} {
+		c.sh("kubectl delete pod %s", how)
+		c.awaitVoters(3)
+	}
+	c.expectUndisturbed()
+	c.sh("kubectl delete pod %s", c.leader("candidate", "").pod)
+	c.expectTerms("candidate", 2)
+}
+
+// The second restart renews the certificates. The sidecars keep their previous one meanwhile.
+func TestRollingRestart(t *testing.T) {
+	c := startBusy(t)
+	expiry := c.status("dmutex-0").CertificateExpiry
+	for _, restart := range []string{"kubectl rollout restart statefulset/dmutex", "helm upgrade dmutex $CHART --reuse-values --set tls.serial=2"} {
+		before, began := c.processes(), time.Now()
+		c.sh("%s && kubectl rollout status statefulset/dmutex --timeout=%v", restart, patience)
+		c.Logf("%s took %.0f s", restart, time.Since(began).Seconds())
+		c.awaitVoters(3)
+		if after := c.processes(); slices.ContainsFunc(after, func(id string) bool { return slices.Contains(before, id) }) {
+			t.Errorf("%s left a pod running: %q, then %q", restart, before, after)
+		}
+	}
+	if renewed := c.status("dmutex-0").CertificateExpiry; !renewed.After(expiry) {
+		t.Errorf("the certificate expires at %v, as before the renewal", renewed)
+	}
+	c.expectUndisturbed()
+}
+
+// The test does nothing to shorten the delays of kubelet and of the DNS cache.
+func TestScaling(t *testing.T) {
+	c := startBusy(t)
+	before := c.processes()
+	for cycle := range *cycles {
+		began := time.Now()
+		c.upgrade("replicas=5")
+		c.awaitVoters(5)
+		grown := time.Now()
+		c.upgrade("replicas=3")
+		c.awaitVoters(3)
+		c.Logf("cycle %d: five voters after %.0f s, and three after %.0f s more", cycle+1, grown.Sub(began).Seconds(), time.Since(grown).Seconds())
+	}
+	if after := c.processes(); !slices.Equal(before, after) {
+		t.Errorf("scaling restarted a pod: %q, then %q", before, after)
+	}
+	c.expectUndisturbed()
+}
+
+// The test runs the commands that the refusal and the notes recommend.
+func TestLargeScaleDown(t *testing.T) {
+	c := startBusy(t)
+	c.refuses("helm upgrade dmutex $CHART --set replicas=2,image.pullPolicy=Never", "First change only the size")
+	var commands []string
+	for line := range strings.Lines(c.refuses("helm upgrade dmutex $CHART --set replicas=1", "would stop 2 of the 3 voters")) {
+		if strings.HasPrefix(line, "  helm ") {
+			commands = append(commands, strings.Replace(line, "CHART", "$CHART", 1))
+		}
+	}
+	if len(commands) != 2 {
+		t.Fatalf("the refusal recommends %q, want two upgrades", commands)
+	}
+	notes, began := c.sh("%s", commands[0]), time.Now()
+	annotate, _, _ := strings.Cut(notes[strings.Index(notes, "kubectl annotate"):], "\n")
+	c.sh("%s", annotate)
+	c.awaitVoters(1)
+	c.Logf("with the annotation, two voters were removed after %.0f s", time.Since(began).Seconds())
+	c.sh("%s", commands[1])
+	c.sh("kubectl wait --for=delete pod/dmutex-1 pod/dmutex-2 --timeout=%v", patience)
+	c.upgrade("replicas=3")
+	c.awaitVoters(3)
+	c.expectUndisturbed()
+}
+
+// loseVolumes replaces the volumes of pods with empty ones.
+func (c *cluster) loseVolumes(pods ...string) {
+	c.Helper()
+	c.sh("kubectl delete --wait=false pvc state-%s", strings.Join(pods, " state-"))
+	c.sh("kubectl delete pod %s", strings.Join(pods, " "))
+}
+
+func TestLostVolume(t *testing.T) {
+	c := startBusy(t)
+	c.sh("kubectl exec dmutex-0 -- dmutex value kept --set precious")
+	before := c.status("dmutex-0").Membership
+	for _, pod := range []string{"dmutex-0", "dmutex-1", "dmutex-2"} {
+		c.loseVolumes(pod)
+		c.awaitVoters(3)
+	}
+	// Each replacement removes a voter and adds one.
+	if after := c.status("dmutex-0").Membership; after.Cluster != before.Cluster || after.Version != before.Version+6 {
+		t.Errorf("the membership went from %+v to %+v, want the same cluster and six changes", before, after)
+	}
+	c.sh("kubectl exec dmutex-0 -- dmutex value kept | grep precious")
+	c.expectUndisturbed()
+}
+
+func TestLossOfAllVolumesFoundsNoSecondCluster(t *testing.T) {
+	c := startCluster(t, 3)
+	c.install("")
+	c.upgrade("settings.log-level=info")
+	c.sh("helm rollback dmutex 1") // This revision was the one that founded the cluster.
+	c.loseVolumes("dmutex-0", "dmutex-1", "dmutex-2")
+	c.await("all pods ask for the bootstrap setting", func() (any, bool) {
+		lines := c.grep("dmutex-?", "agent", "has an empty state directory and finds no cluster")
+		return lines, len(lines) >= 3
+	})
+	c.sh("helm upgrade dmutex $CHART --reuse-values")
+	time.Sleep(2 * time.Minute) // This outlasts the delays of kubelet and of the DNS cache.
+	if s := c.status("dmutex-0"); s.Name == "" || s.Membership.Version != 0 {
+		t.Fatalf("want a running pod without a cluster, got %+v", s.Node)
+	}
+	c.upgrade("bootstrap=true")
+	c.awaitVoters(3)
+}
+
+// Each partition lasts until Kubernetes considers the node dead.
+func TestPartitionedNode(t *testing.T) {
+	c := startBusy(t)
+	first := c.leader("candidate", "")
+	other := "n1"
+	if first.node == other {
+		other = "n2"
+	}
+	for i, node := range []string{other, first.node} {
+		c.sh(".ci/cluster partition %s", node)
+		began := time.Now()
+		if leader := c.leader("candidate", node); i > 0 {
+			c.Logf("the next leader began %.1f s after the partition", leader.first.Sub(began).Seconds())
+		}
+		c.sh("kubectl wait --for=condition=Ready=Unknown node/%s --timeout=%v", node, patience)
+		c.expectProbes(other, node)
+		c.sh(".ci/cluster heal %[1]s && kubectl wait --for=condition=Ready node/%[1]s --timeout=%v", node, patience)
+		c.awaitVoters(3)
+		c.expectTerms("candidate", 1+i)
+	}
+}
+
+func TestFrozenAPIServer(t *testing.T) {
+	c := startBusy(t)
+	c.sh(".ci/cluster freeze")
+	c.refuses("timeout 60 kubectl get nodes --request-timeout=5s", "")
+	time.Sleep(time.Minute)
+	c.expectUndisturbed()
+	c.sh(".ci/cluster thaw")
+	c.awaitVoters(3)
+	time.Sleep(time.Minute) // Kubernetes may react late to the heartbeats that it has missed.
+	c.expectUndisturbed()
+}
+
+// The managers have no sidecar. They use the members' API, with TLS and a token for their lock only.
+func TestManager(t *testing.T) {
+	c := startCluster(t, 3)
+	c.sh("CGO_ENABLED=0 go build -C dmutex/contrib/resourcelock/example -o %[1]s/manager . && .ci/cluster pack manager:test %[1]s/manager", t.TempDir())
+	c.install("--set api.tokens.operator.role=lock,api.tokens.operator.prefix=operator")
+	c.sh("kubectl apply -f cmd/internal/kubernetes/testdata/manager.yaml")
+	var failovers []time.Duration
+	for range *partitions {
+		c.sh("kubectl rollout status deployment/manager --timeout=%v", patience)
+		old := c.leader("manager", "")
+		c.sh(".ci/cluster partition %s", old.node)
+		began := time.Now()
+		failovers = append(failovers, c.leader("manager", old.node).first.Sub(began).Round(100*time.Millisecond))
+		c.sh(".ci/cluster heal %s", old.node)
+		c.awaitVoters(3)
+		c.sh("kubectl delete pod %s", old.pod) // Each restart of its container would be slower than the last.
+	}
+	c.expectTerms("manager", 1+*partitions)
+	c.Logf("%d failovers took %v to %v", len(failovers), slices.Min(failovers), slices.Max(failovers))
+}
