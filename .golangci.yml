@@ -1,6 +1,6 @@
 version: "2"
 run:
-  build-tags: [acceptance, slow]
+  build-tags: [acceptance, kubernetes, slow]
 linters:
   default: none
   # contextcheck is left out: it reports every node, lease and child process that

@@ -116,30 +116,12 @@ func TestReplaceUnderSameName(t *testing.T) {
 	})
 }
 
-// A StatefulSet grows from three pods to five, as docs/kubernetes describes. The rolling update
-// waits for nothing but /readyz.
-func TestStatefulSet(t *testing.T) {
-	alone(t, func(t testing.TB) {
-		s, list := startBusy(t, hosts(3)), hosts(5)
-		for _, pod := range []string{"h3", "h2", "h1"} {
-			s.restart(list, pod)
-			s.serve(pod)
-		}
-		began := time.Now()
-		s.start(list, "h4", "h5")
-		s.serve("h4", "h5")
-		t.Logf("ok   the new pods are ready after %.1f s", time.Since(began).Seconds())
-		s.jobs.expectUndisturbed()
-		s.retire("h1", "h2") // The first three voters would have no majority now.
-		s.lock(clientHost, "last", "--wait", "10s", "--", "true").want(0)
-	})
-}
-
-// During such a rolling update, h3 returns with its volume at a new address, while DNS still has the
-// old one. If h3 were ready before a majority can reach it, the update would stop h2 too early.
+// During a rolling update of a StatefulSet, h3 returns with its volume at a new address, while DNS
+// still has the old one. If h3 were ready before a majority can reach it, the update would stop h2
+// too early.
 func TestSlowDNS(t *testing.T) {
 	// h3 is ready as soon as one other voter reaches it, but each host has a cache of its own. So the
-	// update also waits for minReadySeconds, which must exceed the 5 s for which Go caches /etc/hosts.
+	// update also waits for a time that must exceed the 5 s for which Go caches /etc/hosts.
 	const minReady = 6 * time.Second
 	alone(t, func(t testing.TB) {
 		s, list := startBusy(t, hosts(3)), hosts(5)

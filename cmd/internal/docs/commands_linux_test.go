@@ -31,7 +31,6 @@ func TestExamplesWork(t *testing.T) {
 	t.Run("HTTP clients", func(t *testing.T) { testClients(t, bin) })
 	t.Run("configuration errors", func(t *testing.T) { testConfigurationErrors(t, bin) })
 	t.Run("systemd unit", func(t *testing.T) { testUnit(t, bin) })
-	t.Run("Kubernetes manifest", func(t *testing.T) { testKubernetes(t, bin) })
 }
 
 // run runs a command that must succeed, and returns its output.

@@ -6,7 +6,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -106,71 +105,4 @@ func packagedSettings(t testing.TB, bin string) string {
 		t.Fatal(err)
 	}
 	return config
-}
-
-// testKubernetes checks that each pod receives a valid configuration. It creates the credentials
-// with the manifest's own commands, and gives them the manifest's file modes.
-func testKubernetes(t testing.TB, bin string) {
-	t.Helper()
-	text := read(t, "docs/kubernetes/dmutex.yaml")
-	for _, want := range []string{
-		"podManagementPolicy: Parallel", "clusterIP: None", "publishNotReadyAddresses: true", "kind: PodDisruptionBudget",
-		"path: /healthz", "path: /readyz", "defaultMode: 0440", "terminationGracePeriodSeconds: 43",
-		"volumeClaimTemplates:", "mountPath: /state", `= "/state"`,
-	} {
-		if !strings.Contains(text, want) {
-			t.Errorf("the manifest lacks %q", want)
-		}
-	}
-	if strings.Contains(text, "\t") {
-		t.Error("the manifest contains a tab, which YAML forbids")
-	}
-	dir := t.TempDir()
-	for line := range strings.Lines(text) {
-		if command, ok := strings.CutPrefix(line, "#   dmutex "); ok {
-			run(t, dir, filepath.Join(bin, "dmutex"), strings.Fields(command)...)
-		}
-	}
-	mountSecrets(t, dir, text)
-	_, toml, _ := strings.Cut(text, "agent.toml: |\n")
-	toml, _, _ = strings.Cut(toml, "---")
-	config := filepath.Join(dir, "agent.toml")
-	if err := os.WriteFile(config, []byte(strings.NewReplacer("/keys", dir+"/mounted/keys", "/state", dir+"/state").Replace(toml)), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	_, args, _ := strings.Cut(text, "args:\n")
-	args, _, _ = strings.Cut(args, "env:")
-	for _, pod := range []string{"dmutex-0", "dmutex-1", "dmutex-2"} {
-		given := strings.NewReplacer("$(POD_NAME)", pod, "/config/agent.toml", config, "/keys", dir+"/mounted/keys").Replace(args)
-		call := []string{"agent", "--check"}
-		for line := range strings.Lines(given) {
-			line, _, _ = strings.Cut(line, " #")
-			if arg := strings.TrimPrefix(strings.TrimSpace(line), "- "); arg != "" {
-				call = append(call, arg)
-			}
-		}
-		out := run(t, dir, filepath.Join(bin, "dmutex"), call...)
-		if !strings.Contains(out, "the configuration is valid") || len(call) != 4 {
-			t.Errorf("%q: %s", call, out)
-		}
-	}
-}
-
-// mountSecrets copies the files of the manifest's secrets from dir to their mount paths below
-// dir/mounted.
-func mountSecrets(t testing.TB, dir, text string) {
-	t.Helper()
-	from := make(map[string]string)
-	for _, secret := range regexp.MustCompile(`create secret generic (\S+) --from-file=(\S+)`).FindAllStringSubmatch(text, -1) {
-		from[secret[1]] = filepath.Join(dir, secret[2])
-	}
-	volumes := make(map[string]string)
-	for _, volume := range regexp.MustCompile(`{name: (\S+), secret: {secretName: (\S+), defaultMode: 0440}}`).FindAllStringSubmatch(text, -1) {
-		volumes[volume[1]] = from[volume[2]]
-	}
-	for _, mount := range regexp.MustCompile(`{name: (\S+), mountPath: (/keys/\S+), readOnly: true}`).FindAllStringSubmatch(text, -1) {
-		at := filepath.Join(dir, "mounted", mount[2])
-		run(t, dir, "mkdir", "-p", at)
-		run(t, dir, "sh", "-c", `if [ -d "$0" ]; then cp "$0"/* "$1"; else cp "$0" "$1"; fi && chmod 440 "$1"/*`, volumes[mount[1]], at)
-	}
 }

@@ -1,5 +1,5 @@
 // Package docs contains only tests. They check the links in the documentation, run its examples,
-// compare the API with docs/api.txt, and validate the files for systemd and Kubernetes. The tests
+// compare the API with docs/api.txt, and validate the files for systemd. The tests
 // that start processes need the build tag slow.
 //
 // The info string of a fenced block determines how the block is tested:
@@ -12,6 +12,7 @@
 //	sh calls          runs against a local agent (only in HTTP.md)
 //	LANGUAGE client   runs against a local agent (only in HTTP.md)
 //	sh leader         runs in package acceptance, like "sh follower" and "haproxy" (LEADER.md)
+//	sh kubernetes     runs in package kubernetes, also with "template" or "recover" (KUBERNETES.md)
 //
 // The "sh run" blocks of a document form one bash script. The comment "# prints: TEXT" requires
 // that the output of the script contains TEXT, and "# prints once: TEXT" that it contains TEXT

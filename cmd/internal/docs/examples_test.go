@@ -6,6 +6,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -18,6 +19,7 @@ func TestEveryShellBlockIsRunOrGivesAReason(t *testing.T) {
 		case b.script() != "", b.file == "HTTP.md" && clientNeeds()[b.info] != nil:
 			ran++
 		case b.file == "LEADER.md" && (b.info == "sh leader" || b.info == "sh follower" || b.info == "haproxy"):
+		case b.file == "KUBERNETES.md" && slices.Contains([]string{"sh kubernetes", "sh kubernetes template", "sh kubernetes recover"}, b.info):
 		case b.info == "text", b.info == "go", b.info == "toml", skipped && len(reason) > 5:
 		default:
 			t.Errorf("%v: the info string is %q; want sh run, sh run on MACHINE, sh skip: REASON, go, toml or text", b, b.info)

@@ -113,7 +113,7 @@ func (c *cluster) upgrade(values string) {
 // status returns the view of one member.
 func (c *cluster) status(pod string) (s status.Cluster) {
 	out, _ := c.try("kubectl exec %s -- dmutex status --json 2>/dev/null", pod) // The status is 69 without a quorum.
-	_ = json.Unmarshal([]byte(out), &s)                                        // A pod that does not run has the zero status.
+	_ = json.Unmarshal([]byte(out), &s)                                         // A pod that does not run has the zero status.
 	return s
 }
 

@@ -52,8 +52,9 @@ func (t term) String() string {
 func (c *cluster) terms(deployment string) []term {
 	c.Helper()
 	var terms []term
+	leads := regexp.MustCompile(`^leader \S+ \d`) // The container also prints errors.
 	for _, out := range c.outputs(deployment+"-*", "app") {
-		lines := slices.DeleteFunc(out.lines, func(line string) bool { return !strings.HasPrefix(line, "leader ") })
+		lines := slices.DeleteFunc(out.lines, func(line string) bool { return !leads.MatchString(line) })
 		if len(lines) > 0 {
 			terms = append(terms, term{out.node, out.pod, c.timeOf(lines[0]), c.timeOf(lines[len(lines)-1])})
 		}

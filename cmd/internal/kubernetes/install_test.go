@@ -1,0 +1,129 @@
+//go:build kubernetes
+
+package kubernetes
+
+import (
+	"fmt"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/treequorum/dmutex/cmd/internal/freeport"
+)
+
+// awaitNoBootstrap waits until no running member has the bootstrap setting.
+func (c *cluster) awaitNoBootstrap() {
+	c.Helper()
+	for _, pod := range []string{"dmutex-0", "dmutex-1", "dmutex-2"} {
+		c.await(pod+" has no bootstrap setting", func() (any, bool) {
+			s := c.status(pod)
+			return s.Hints, s.Ready && len(s.Hints) == 0
+		})
+	}
+}
+
+func TestInstallOnThreeNodes(t *testing.T) {
+	c := startBusy(t)
+	nodes := c.field("pods -l app.kubernetes.io/name=dmutex", ".spec.nodeName")
+	if slices.Sort(nodes); !slices.Equal(nodes, []string{"n1", "n2", "n3"}) {
+		t.Errorf("the members run on %q, want one on each node", nodes)
+	}
+	c.expectOnlyOwnKey("dmutex-0")
+	c.expectOnlyOwnKey("dmutex-2")
+	c.awaitNoBootstrap()
+	for _, line := range c.grep("*", "agent", "level=") {
+		// While the DNS cache hides the other members, it is true that no lock can be acquired.
+		if !strings.Contains(line, "level=info") && !strings.Contains(line, "has not joined a cluster yet") {
+			t.Errorf("a healthy first start logs: %s", line)
+		}
+	}
+	const evict = `echo '{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": "POD"}}' |
+		kubectl create --raw /api/v1/namespaces/default/pods/POD/eviction -f -`
+	c.sh("%s", strings.ReplaceAll(evict, "POD", "dmutex-0"))
+	c.eventually("kubectl get pod dmutex-0 | grep '0/1 *Running'")
+	c.refuses(strings.ReplaceAll(evict, "POD", "dmutex-1"), "disruption budget")
+	c.awaitVoters(3)
+	c.expectUndisturbed()
+}
+
+// expectOnlyOwnKey searches all files that a member's process can see for private keys.
+func (c *cluster) expectOnlyOwnKey(pod string) {
+	c.Helper()
+	c.sh(`kubectl debug %s --container search --target agent --image busybox:1.37 --profile restricted -- sh -c \
+		'cd /proc/1/root; find . \( -path ./proc -o -path ./sys -o -path ./dev \) -prune -o -type f -print |
+		xargs grep -l "^-----BEGIN .*PRIVATE KEY" | xargs sha256sum; echo done'`, pod)
+	c.await("the search in "+pod, func() (any, bool) { return c.outputs(pod, "search"), c.grep(pod, "search", "done") != nil })
+	own := c.sh(`kubectl get secret dmutex-members -o jsonpath='{.data.%s\.key}' | base64 -d | sha256sum | cut -c1-64`, pod)
+	if got, want := c.grep(pod, "search", ""), []string{own + "  ./etc/dmutex/keys/tls.key", "done"}; !slices.Equal(got, want) {
+		c.Errorf("%s can read %q, want %q", pod, got, want)
+	}
+}
+
+// The first installation names an image that does not exist. It also has a single member and no TLS
+// for the API.
+func TestUpgradeCompletesAFailedInstallation(t *testing.T) {
+	c := startCluster(t, 1)
+	c.refuses("helm install dmutex $CHART --set image.tag=missing,replicas=1,api.tls=false --timeout 10s", "post-install")
+	c.sh("helm upgrade dmutex $CHART --reuse-values --set image.tag=dev --wait")
+	c.awaitVoters(1)
+	c.refuses("kubectl get configmap dmutex-bootstrap", "not found")
+}
+
+// No Prometheus runs here, so curl follows the ServiceMonitor.
+func TestServiceMonitor(t *testing.T) {
+	c := startCluster(t, 1)
+	c.sh("kubectl apply -f cmd/internal/kubernetes/testdata/servicemonitor-crd.yaml && kubectl wait --for=condition=Established crd --all")
+	c.install("--set serviceMonitor.enabled=true")
+	endpoint := func(path string) string { return c.field("servicemonitor dmutex", ".spec.endpoints[0]."+path)[0] }
+	secret := func(path string) string {
+		return c.sh(`kubectl get secret %s -o 'go-template={{index .data "%s" | base64decode}}'`, endpoint(path+".name"), endpoint(path+".key"))
+	}
+	curl := fmt.Sprintf(`ip netns exec $CLUSTER-control curl -sS --fail-with-body --noproxy '*' --cacert <(echo '%s') --oauth2-bearer %s --connect-to ::%s %s://%s:7980`,
+		secret("tlsConfig.ca.secret"), secret("authorization.credentials"), c.field("pod dmutex-0", ".status.podIP")[0],
+		endpoint("scheme"), endpoint("tlsConfig.serverName"))
+	c.sh("%s/metrics | grep ^dmutex_", curl)
+	c.refuses(curl+"/v1/locks/x/acquire --json '{}'", "403")
+}
+
+func TestBadValuesAreRefused(t *testing.T) {
+	c := startCluster(t, 1)
+	for values, text := range map[string]string{
+		"replicas=0":                 "replicas",
+		"replica=5":                  "replica",
+		"settings.peers=a":           "peers",
+		"api.tokens.a.role=root":     "'read', 'lock', 'admin'",
+		"api.tokens.admin.role=read": "reserved",
+		"voters=4":                   "exceeds replicas=3",
+		"tls.issuerRef.kind=Issuer":  "has no name",
+		"tls.issuerRef.name=a,tls.existingSecret=b":              "one source",
+		"serviceMonitor.enabled=true,api.existingSecret=a":       "needs a read token",
+		"serviceMonitor.enabled=true,api.tokens.read.role=admin": "needs a read token",
+	} {
+		c.refuses("helm install dmutex $CHART --dry-run=server --set "+values, text)
+	}
+	c.sh("helm install other $CHART --namespace new --create-namespace --dry-run=server && helm lint --strict $CHART")
+	c.refuses("helm template dmutex $CHART", "Helm cannot see the cluster")
+	c.refuses("helm template dmutex $CHART --set tls.existingSecret=a,api.existingSecret=b", "bootstrap (true for")
+}
+
+func TestPush(t *testing.T) {
+	c := &cluster{T: t}
+	c.sh("make bin/crane")
+	addresses, err := freeport.Addrs(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	address := addresses[0]
+	registry := exec.CommandContext(t.Context(), root+"/bin/crane", "registry", "serve", "--address", address)
+	if err := registry.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = registry.Wait() }) // The end of the test kills the registry.
+	c.refuses("make push", "name your registry")
+	c.sh("make push IMAGE=%s/dmutex:1 && bin/crane validate --remote %[1]s/dmutex:1 && bin/crane validate --tarball dist/dmutex-image.tar", address)
+	for _, arch := range []string{"amd64", "arm64"} {
+		c.sh(`bin/crane export --platform linux/%s %s/dmutex:1 - | tar -xO usr/local/bin/dmutex >%s/dmutex
+			go version -m %[3]s/dmutex | grep -c -e GOARCH=%[1]s -e CGO_ENABLED=0 | grep -x 2`, arch, address, t.TempDir())
+	}
+}
