@@ -36,6 +36,10 @@ type election struct {
 	changed  time.Time     // when the number of leaders last changed
 	overlap  time.Duration // the longest time with several leaders
 	leastGap time.Duration // the shortest time between the terms of different candidates
+	// lastWrite is when each candidate's last successful write has returned.
+	lastWrite map[string]time.Time
+	// longestStop is the longest time for which a leader has continued after its last write.
+	longestStop time.Duration
 	// onWrite is called at the start of each write, and returns the delay of the response.
 	onWrite func(candidate string) time.Duration
 }
@@ -47,7 +51,7 @@ func elect(t *testing.T, newLock func(*election, string) resourcelock.Interface,
 		seed = rand.Uint64()
 	}
 	t.Logf("replay the faults with: go test -run '^%s$' -seed %d", t.Name(), seed)
-	e := &election{rand: rand.New(rand.NewPCG(seed, 0)), leastGap: time.Hour}
+	e := &election{rand: rand.New(rand.NewPCG(seed, 0)), leastGap: time.Hour, lastWrite: map[string]time.Time{}}
 	synctest.Test(t, func(t *testing.T) {
 		e.t, e.Cluster = t, dmutextest.NewMemory(t, dmutextest.Options{
 			Seed: seed, Config: func(string) dmutex.Config { return dmutex.DefaultWANConfig() },
@@ -97,6 +101,8 @@ func (e *election) count(candidate string, change int) {
 	}
 	if change > 0 {
 		e.leader, e.terms = candidate, e.terms+1
+	} else {
+		e.longestStop = max(e.longestStop, time.Since(e.lastWrite[candidate]))
 	}
 	e.leaders, e.changed = e.leaders+change, time.Now()
 }
@@ -142,7 +148,7 @@ func (e *election) awaitWrite(candidate string, delay time.Duration) {
 	<-started
 }
 
-// observedStore calls the election's onWrite.
+// observedStore calls the election's onWrite, and sets its lastWrite.
 type observedStore struct {
 	nodeStore
 	e *election
@@ -158,6 +164,10 @@ func (s observedStore) swap(ctx context.Context, name string, old, data []byte) 
 	swapped, err := s.nodeStore.swap(ctx, name, old, data)
 	select {
 	case <-time.After(delay):
+		if s.e.mu.Lock(); swapped && err == nil {
+			s.e.lastWrite[s.node.Name()] = time.Now()
+		}
+		s.e.mu.Unlock()
 		return swapped, err
 	case <-ctx.Done():
 		return false, ctx.Err()
@@ -205,6 +215,9 @@ func TestNeverTwoLeaders(t *testing.T) {
 				e := elect(t, adapter, release, faults)
 				if e.overlap > 0 || e.leastGap < time.Second || e.terms <= partitions/2 {
 					t.Error("want a new term after most partitions, and at least a second between two terms")
+				}
+				if e.longestStop > 12*time.Second {
+					t.Errorf("a leader continued for %v after its last renewal, want RetryPeriod + RenewDeadline", e.longestStop)
 				}
 			})
 		}

@@ -39,7 +39,8 @@ func wantHolder(t *testing.T, l *Lock, want string) (raw string) {
 	return string(data)
 }
 
-// testInterface checks the results and errors on which the elector relies.
+// testInterface checks the results and errors on which the elector relies. The caller must hold
+// the lock "busy".
 func testInterface(t *testing.T, open func(Config) (*Lock, error)) {
 	ctx := t.Context()
 	check := func(what string, err error, ok func(error) bool) {
@@ -53,7 +54,9 @@ func testInterface(t *testing.T, open func(Config) (*Lock, error)) {
 	a := must(open(Config{Name: "team/operator", Identity: "a", Timeout: time.Minute}))
 	b := must(open(Config{Name: "team/operator", Identity: "b", Timeout: time.Minute}))
 
-	_, _, err := a.Get(ctx)
+	_, _, err := must(open(Config{Name: "busy", Timeout: time.Minute})).Get(ctx)
+	check("Get while another candidate writes", err, apierrors.IsNotFound)
+	_, _, err = a.Get(ctx)
 	check("Get without a record", err, apierrors.IsNotFound)
 	check("the first Create", a.Create(ctx, heldBy("a")), succeeded)
 	check("the second Create", b.Create(ctx, heldBy("b")), apierrors.IsAlreadyExists)
@@ -87,12 +90,14 @@ func testInterface(t *testing.T, open func(Config) (*Lock, error)) {
 func TestForNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		node := dmutextest.NewMemory(t, dmutextest.Options{}).Node("n01")
+		defer must(node.Mutex("busy").Lock(t.Context())).Unlock()
 		testInterface(t, func(cfg Config) (*Lock, error) { return ForNode(node, cfg) })
 	})
 }
 
 func TestForClient(t *testing.T) {
 	c := startAgent(t)
+	defer must(c.Lock(t.Context(), "busy", client.Options{})).Unlock(t.Context())
 	testInterface(t, func(cfg Config) (*Lock, error) { return ForClient(c, cfg) })
 }
 
