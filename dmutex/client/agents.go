@@ -58,11 +58,18 @@ func (l *agentList) choose(ctx context.Context, timeout time.Duration) (agent, e
 
 // next makes the agent that follows a failed one the current agent. It returns that agent.
 func (l *agentList) next(ctx context.Context, failed agent) agent {
+	l.recheck(ctx)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.current = l.all[(slices.Index(l.all, failed)+1)%len(l.all)]
+	return l.current
+}
+
+// recheck looks up the names again in the background, because an agent has failed.
+func (l *agentList) recheck(ctx context.Context) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.refresh(ctx, minAnswerAge)
-	l.current = l.all[(slices.Index(l.all, failed)+1)%len(l.all)]
-	return l.current
 }
 
 // known returns all agents. The caller must not modify the result.

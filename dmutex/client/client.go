@@ -187,10 +187,11 @@ func (c *Client) send(ctx context.Context, to agent, request *http.Request, resu
 		c.responded.Store(true)
 		return err
 	}
-	switch {
-	case ctx.Err() != nil:
+	if ctx.Err() != nil {
 		return context.Cause(ctx)
-	case limited.Err() != nil:
+	}
+	c.agents.recheck(ctx)
+	if limited.Err() != nil {
 		return &UnreachableError{Addr: to.String(), Timeout: timeout.Round(time.Millisecond)}
 	}
 	return &UnreachableError{Addr: to.String(), Err: err}

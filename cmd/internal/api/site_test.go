@@ -29,6 +29,7 @@ type site struct {
 	stalled   atomic.Int64 // Nanoseconds that are added to the server's clock.
 	cluster   *dmutextest.Cluster
 	stateDir  string
+	tokens    []string // The API tokens of the next server.
 	spec      specPart
 	processes *fakeProcesses
 	server    *Server
@@ -72,7 +73,7 @@ func (s *site) serve() {
 	log, node := logrus.New(), s.cluster.Node("n01")
 	log.SetOutput(io.Discard)
 	server, listener := NewServer(ServerConfig{
-		Node: node, Locks: node.Proxy(), TTL: testTTL, Drift: 0.1, Log: log,
+		Node: node, Locks: node.Proxy(), TTL: testTTL, Drift: 0.1, Log: log, Tokens: s.tokens,
 		Clock: func() time.Duration { return s.clock() + time.Duration(s.stalled.Load()) }, BootID: testBoot, Processes: s.processes,
 	}), newPipeListener()
 	s.server = server

@@ -43,6 +43,13 @@ func TestInvalidTokensAreExplained(t *testing.T) {
 		{[]string{"lock", "a", "--api-token-file", open}, "", "chmod 600"},
 		{[]string{"lock", "a", "--api-token-file", short}, "", "dmutex keygen"},
 		{[]string{"lock", "a"}, "short", "DMUTEX_API_TOKEN"},
+		{[]string{"agent", "--dev", "--api-cert-file", good}, "", "needs both"},
+		{[]string{"agent", "--dev", "--api-cert-file", good, "--api-key-file", good}, "", "in PEM"},
+		{[]string{"agent", "--dev", "--api-cert-file", good, "--api-key-file", open}, "", "chmod 600"},
+		{[]string{"lock", "a", "--api-ca-file", good}, "", "has no certificate"},
+		{[]string{"keygen", "--role", "root"}, "", "read, lock or admin"},
+		{[]string{"keygen", "--prefix", ""}, "", "omit it"},
+		{[]string{"keygen", "--role", "read", "--ca", t.TempDir()}, "", "cannot be combined"},
 		{[]string{"lock", "a", "--api", "192.0.2.1:1"}, "", "--api-token-file"},
 	}
 	for _, test := range tests {

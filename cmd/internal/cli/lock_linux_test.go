@@ -107,7 +107,10 @@ func TestExitStatusesOfLock(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		agent, api := startAgent(t, "--dev")
-		nobody := freeAddresses(t, 1)[0]
+		free := freeAddresses(t, 2)
+		nobody := free[0]
+		reader := secretFile(t, "token", "read:a-secret-of-a-test")
+		_, guarded := startAgent(t, "--dev", "--api", free[1], "--api-token-file", reader)
 		holder := launch(t, api, "lock", "held", "--", "sh", "-c", "echo in; cat")
 		holder.wantLine("in")
 		ends := launch(t, api, "lock", "lost", "--", "sh", "-c", loop)
@@ -119,6 +122,7 @@ func TestExitStatusesOfLock(t *testing.T) {
 			exitUsage:       launch(t, api, "lock", "a", "--try", "--wait", "1s", "--", "true"),
 			exitUnavailable: launch(t, nobody, "lock", "a", "--try", "--", "true"),
 			exitBusy:        launch(t, api, "lock", "held", "--try", "--", "true"),
+			exitDenied:      launch(t, guarded, "lock", "a", "--api-token-file", reader, "--", "true"),
 			exitOverdue:     launch(t, api, "lock", "hangs", "--max-hold", "100ms", "--", "sleep", "60"),
 			// A missing command is reported before the agent is contacted.
 			126: launch(t, nobody, "lock", "a", "--", t.TempDir()),

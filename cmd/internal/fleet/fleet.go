@@ -44,6 +44,8 @@ type Config struct {
 	ProgramOn func(name string) []string
 	// Env is added to the environment of every process that the fleet starts.
 	Env []string
+	// APIToken, if set, is the API token of all agents, commands and clients of the fleet.
+	APIToken string
 	// Lock holds the options that [Fleet.Acquire] uses.
 	Lock client.Options
 	// Tokens makes [Fleet.Acquire] fetch a fencing token for each lease.
@@ -175,6 +177,9 @@ func (f *Fleet) command(line []string) *exec.Cmd {
 	// Drop the inherited DMUTEX_ variables, which may describe a real agent on this machine.
 	settings := func(variable string) bool { return strings.HasPrefix(variable, "DMUTEX_") }
 	cmd.Env = append(slices.DeleteFunc(os.Environ(), settings), f.cfg.Env...)
+	if f.cfg.APIToken != "" {
+		cmd.Env = append(cmd.Env, "DMUTEX_API_TOKEN="+f.cfg.APIToken)
+	}
 	return cmd
 }
 
@@ -193,7 +198,7 @@ func (f *Fleet) Peers(name string) []dmutex.Peer { return f.net.peers(name) }
 
 // Client returns the client of an agent's API. All callers share that client and its connections.
 func (f *Fleet) Client(name string) *client.Client {
-	cfg := client.Config{Addr: f.net.api(name), Dial: f.net.dial(name), Clock: proxy.Now, BootID: runner.BootID()}
+	cfg := client.Config{Addr: f.net.api(name), Token: f.cfg.APIToken, Dial: f.net.dial(name), Clock: proxy.Now, BootID: runner.BootID()}
 	shared, _ := f.clients.LoadOrStore(name+" "+cfg.Addr, client.New(cfg))
 	return shared.(*client.Client)
 }
