@@ -171,7 +171,7 @@ func (a *authenticator) refuse(w http.ResponseWriter, r *http.Request, err error
 func errUnauthorized() error {
 	return &client.Error{
 		Code: client.CodeUnauthorized,
-		Message: "this agent requires one of its API tokens: pass --api-token-file or set DMUTEX_API_TOKEN_FILE, " +
+		Message: "this agent requires its API token: pass --api-token-file or set DMUTEX_API_TOKEN_FILE, " +
 			`or send the header "Authorization: Bearer TOKEN"`,
 	}
 }

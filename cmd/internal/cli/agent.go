@@ -33,7 +33,7 @@ afterwards. An empty member without it waits until an existing cluster adds it.
 agent which node it is. Without certificates, an agent listens only on loopback addresses,
 unless you pass --insecure.
 
-SIGHUP reloads the certificates, the API token, and peers, bootstrap and log-level in the
+SIGHUP reloads the certificates, the API tokens, and peers, bootstrap and log-level in the
 file. The log names any other settings that have changed and need a restart. Changed
 certificates are also noticed within a minute. An invalid file is logged and ignored.
 With --auto-reload, a change of the configuration file or the token file acts like SIGHUP.
@@ -46,8 +46,9 @@ held. "dmutex members" shows what the next step waits for.
 
 The API serves /readyz (200 for a voter or a client that is in contact with a majority of the
 voters, otherwise 503 with the reason), /healthz (503 if the node hangs), /metrics, and a
-status page at /ui. With --api-token-file, requests must carry the token, and the API may
-listen on a public address. The API is not encrypted.
+status page at /ui. With --api-token-file, requests must carry one of the tokens in that file,
+and the API may listen on a public address. "dmutex keygen --help" describes their roles. With
+--api-cert-file and --api-key-file, the API uses TLS.
 
 SIGTERM restarts without interrupting commands, if the agent has a state directory (--state,
 on Linux). Commands keep running and waiters keep their places, provided that the next agent

@@ -107,12 +107,17 @@ TTL). If CMD exits during the restart, lock waits for the agent in order to rele
 but not beyond the deadline. If the agent stops without a successor, CMD receives SIGTERM and
 has about 25 seconds to exit.
 
+With several agents in --api, lock asks the next one if an agent is down. A lease stays with
+the agent that granted it, and is lost if that agent stays down. An agent on another machine or
+in another PID namespace cannot see CMD. It releases the lock when the renewals have stopped for
+the lease TTL, so a suspended job loses its lock.
+
 After the lock is lost, the following may still be running:
 
   - processes that left CMD's process group (setsid, timeout, set -m), if lock and the guard
     are both stopped or killed
   - for up to 2 seconds, a suspended CMD that is continued just after its guard was stopped
-  - processes that this user may not kill (sudo), if the agent is dead too
+  - processes that this user may not kill (sudo), if the agent is dead or cannot see CMD
   - work that CMD has passed to a daemon or to another machine
   - everything, for a moment, after the whole machine was paused or asleep;
     only the fencing token protects against this

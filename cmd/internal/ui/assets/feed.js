@@ -183,7 +183,7 @@ export class Feed {
       const had = this.hasToken;
       this.#keep("");
       this.#set("locked", had ? "The agent rejects this token." : "");
-    } else if (status === 400) {
+    } else if (status === 400 || status === 403) {
       this.#set("invalid", message);
     } else {
       this.#lose("This agent reports: " + message);
