@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -151,11 +152,24 @@ func (p *program) String() string {
 // dmutex starts a dmutex command that uses the named agent. The name may be empty.
 func (c *cluster) dmutex(agent string, args ...string) *program {
 	c.t.Helper()
-	p := &program{t: c.t, args: args, over: make(chan struct{})}
-	cmd := c.Command(args...)
-	if agent != "" {
-		cmd = c.On(agent, args...)
+	if agent == "" {
+		return c.program(c.Command(args...), args)
 	}
+	return c.program(c.On(agent, args...), args)
+}
+
+// job is like dmutex, but starts the command in a process group of its own, as a shell does. Only
+// such a command can be suspended with SIGTSTP.
+func (c *cluster) job(agent string, args ...string) *program {
+	c.t.Helper()
+	cmd := c.On(agent, args...)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
+	return c.program(cmd, args)
+}
+
+func (c *cluster) program(cmd *exec.Cmd, args []string) *program {
+	c.t.Helper()
+	p := &program{t: c.t, args: args, over: make(chan struct{})}
 	cmd.Stdout = &p.out
 	var err error
 	if p.Process, err = c.Run(cmd); err != nil {

@@ -71,7 +71,7 @@ func (s *secureAgent) install(ca string, tokens ...string) {
 // as starts a command that trusts a CA and has a token.
 func (s *secureAgent) as(ca, token, command string, args ...string) *program {
 	access := []string{command, "--api", s.api, "--api-ca-file", s.path(ca + "/ca.crt"), "--api-token-file", s.path(token)}
-	return s.dmutex("", append(access, args...)...)
+	return s.job("n1", append(access, args...)...)
 }
 
 func TestLeastPrivilegeOfEachCommand(t *testing.T) {

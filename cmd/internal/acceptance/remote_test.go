@@ -146,11 +146,11 @@ func TestRemoteLeaseStaysWhenTheNameMoves(t *testing.T) {
 // lease.
 func TestRemoteGuardActsAlone(t *testing.T) {
 	needsHosts(t)
-	for _, sig := range []syscall.Signal{syscall.SIGKILL, syscall.SIGSTOP, syscall.SIGTSTP} {
-		t.Run(sig.String(), func(t *testing.T) {
+	for name, sig := range map[string]syscall.Signal{"killed": syscall.SIGKILL, "stopped": syscall.SIGSTOP, "suspended": syscall.SIGTSTP} {
+		t.Run(name, func(t *testing.T) {
 			check(t, func(t testing.TB) {
 				c, j := startRemote(t), newJournal(t)
-				holder := c.call("lock", "job", "--", "sh", "-c", stubborn(j))
+				holder := c.job("n3", "lock", "job", "--api", "agents:7980", "--", "sh", "-c", stubborn(j))
 				poll.Until(t, patience, "the holder's command", func() bool { return j.has("holder", 0) })
 				waiter := c.call("lock", append([]string{"job"}, j.worker("waiter", 0)...)...)
 				c.awaitCallers("n1", 1, 1)

@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"cmp"
 	"os/exec"
 	"syscall"
 )
@@ -8,5 +9,6 @@ import (
 // dieWithParent makes the kernel kill the process when the thread that started it exits. This works
 // even if the process is paused.
 func dieWithParent(cmd *exec.Cmd) {
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.SysProcAttr = cmp.Or(cmd.SysProcAttr, &syscall.SysProcAttr{})
+	cmd.SysProcAttr.Pdeathsig = syscall.SIGKILL
 }
