@@ -104,7 +104,7 @@ type UnreachableError struct {
 // Error names the address and the likely cause.
 func (e *UnreachableError) Error() string {
 	if e.Timeout > 0 {
-		return fmt.Sprintf("no agent answers at %s within %v: it is stopped or overloaded, "+
+		return fmt.Sprintf("no agent answers at %s within %v: it is stopped, overloaded or partitioned, "+
 			"or another program listens there (is it the members' port?)", e.Addr, e.Timeout)
 	}
 	if isMisconfigured(e.Err) {

@@ -88,7 +88,6 @@ func TestLeastPrivilegeOfEachCommand(t *testing.T) {
 			"lock billing/a other -- true":                                                                     {77, 77, 0},
 			"value billing/v --set 1":                                                                          {77, 0, 0},
 			"value other --set 1":                                                                              {77, 77, 0},
-			"jobs --forget other":                                                                              {77, 77, 0},
 			"jobs":                                                                                             {0, 0, 0},
 			"status":                                                                                           {0, 0, 0},
 			"members":                                                                                          {0, 0, 0},
@@ -105,7 +104,14 @@ func TestLeastPrivilegeOfEachCommand(t *testing.T) {
 				}
 			}
 		}
-		j := newJournal(t)
+		s.as("old", "read", "jobs", "--forget", "billing/j").want(77)
+		s.as("old", "lock", "jobs", "--forget", "billing/j").want(0)
+	})
+}
+
+func TestLeastPrivilegeOfAForcedUnlock(t *testing.T) {
+	check(t, func(t testing.TB) {
+		s, j := startSecure(t), newJournal(t)
 		holder := s.as("old", "lock", "lock", "billing/a", "--", "sh", "-c", stubborn(j))
 		poll.Until(t, patience, "the holder's command", func() bool { return j.has("holder", 0) })
 		s.as("old", "lock", "unlock", "--force", "--yes", "billing/a").want(77)

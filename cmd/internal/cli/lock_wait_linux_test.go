@@ -61,7 +61,7 @@ func TestLockGivesUpOnASilentPort(t *testing.T) {
 		began := time.Now()
 		p := launch(t, l.Addr().String(), "lock", "a", "--try", "--", "true")
 		p.want(exitUnavailable)
-		p.wantMessage("within 5s: it is stopped or overloaded")
+		p.wantMessage("within 5s: it is stopped, overloaded or partitioned")
 		if took := time.Since(began); took > 15*time.Second {
 			t.Errorf("it took %v", took)
 		}

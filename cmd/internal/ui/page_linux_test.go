@@ -26,7 +26,7 @@ const (
 	focused               = `document.activeElement`
 	hasOutline            = `getComputedStyle(document.activeElement).outlineStyle !== "none"`
 	pageBackground        = `getComputedStyle(document.body).backgroundColor`
-	testToken, wrongToken = "a-token-of-a-test-0123456789", "a-wrong-token-0123456789"
+	testToken, wrongToken = "read:a-token-of-a-test-0123456789", "a-wrong-token-0123456789"
 )
 
 // TestPage shows the responses of a fake node. The subtests share one browser.
@@ -35,7 +35,7 @@ func TestPage(t *testing.T) {
 	for name, test := range map[string]func(t testing.TB, browser chromium){
 		"words": testWords, "headline": testHeadline, "durations": testDurations, "hostile": testHostile, "login": testLogin,
 		"keyboard": testKeyboard, "many": testMany, "no quorum": testNoQuorum, "events": testEvents,
-		"narrow": testNarrow, "address": testAddress, "accessible": testAccessible, "change": testChange, "kinds": testKinds,
+		"prefix": testPrefix, "narrow": testNarrow, "address": testAddress, "accessible": testAccessible, "change": testChange, "kinds": testKinds,
 	} {
 		t.Run(name, func(t *testing.T) {
 			stall.Try(t, func(t testing.TB) {
@@ -186,6 +186,17 @@ func testLogin(t testing.TB, browser chromium) {
 	}
 	p.do(chromedp.Reload())
 	p.await("it is live after a reload", isLive)
+}
+
+// A token with a prefix cannot select another lock, but the rest of the page works.
+func testPrefix(t testing.TB, browser chromium) {
+	const token = "read:night:a-token-of-a-test-0123456789"
+	p := open(t, browser, serve(t, cluster(7), token)+"#lock=stuck", wide, high)
+	p.await("it wants the token", `document.activeElement.id === "token"`)
+	p.do(chromedp.SendKeys("#token", token+kb.Enter))
+	p.shows("#lock-why", "needs the role read")
+	p.await("the rest is live", isLive)
+	p.await("it lists only nightly", `[...document.querySelectorAll("#locks tbody tr")].map((row) => row.dataset.key).join() === "nightly"`)
 }
 
 // A lock can be selected with the keyboard alone, and the focus is always visible.
