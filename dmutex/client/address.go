@@ -84,7 +84,7 @@ func parseAddress(item string, cfg *Config) (*address, error) {
 		return nil, fmt.Errorf("the agent's address %q must have the form host:port or https://host:port, like %s", item, DefaultAddr)
 	}
 	if host == "" {
-		host, hostPort = "127.0.0.1", "127.0.0.1"+hostPort
+		host, hostPort = "0.0.0.0", "0.0.0.0"+hostPort
 	}
 	a := &address{scheme: scheme, hostPort: hostPort, host: host, port: port, connect: cfg.Dial, isName: true}
 	if ip, err := netip.ParseAddr(host); err == nil {

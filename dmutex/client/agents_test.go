@@ -19,7 +19,7 @@ func TestAddresses(t *testing.T) {
 	for addr, want := range map[string]string{
 		"a:1, http://b:2/":                 "http a:1, http b:2, ",
 		"https://a:1,https://[::1]:2":      "https a:1, https [::1]:2, ",
-		":1":                               "http 127.0.0.1:1, ",
+		":1":                               "http 0.0.0.0:1, ",
 		"https://a:1,b:2":                  "before each one",
 		"a":                                "host:port",
 		"a:1,":                             "host:port",
