@@ -23,13 +23,13 @@
 //
 // Two electors never lead at the same time, whatever the network does, under these conditions:
 //
-//   - LeaseDuration exceeds the sum of RenewDeadline, RetryPeriod and [Config].Timeout. The defaults
-//     of controller-runtime and of this package leave one second for the leader's work to stop.
+//   - LeaseDuration exceeds the sum of RenewDeadline, RetryPeriod and [Config].Timeout. The
+//     defaults of controller-runtime and of this package leave one second for the work to stop.
 //   - Each candidate has its own identity.
 //   - No leader is paused for longer than that margin. The elector does not notice a pause, and it
 //     provides no fencing token. Use a dmutex lock directly if you need protection from pauses.
-//   - With ReleaseOnCancel, the program stops its work before it cancels the elector. The manager of
-//     controller-runtime does that.
+//   - With ReleaseOnCancel, the program stops its work before it cancels the elector. The manager
+//     of controller-runtime does that.
 //
 // Coordinated leader election is not supported, because its coordinator reads only Leases.
 package resourcelock
