@@ -110,16 +110,19 @@ func TestForgedValidateReplyFreesNothing(t *testing.T) {
 	s.one(s.ask("x", over), "z", MsgGrant) // Only the owner's reply counts.
 }
 
-// replay delivers old messages again, and fails the test if a member serves their sender.
+// replay delivers old messages again. A member that has forgotten an ended request may queue it
+// again, so the test fails if a member still serves the sender one round trip later.
 func (c *cluster) replay(old []Message, sender string) {
 	c.tb.Helper()
 	for _, m := range old {
-		n := c.nodes[m.To]
-		n.Step(c.clock(m.To), m)
+		c.nodes[m.To].Step(c.clock(m.To), m)
 		c.collect(m.To)
+	}
+	c.run(2 * c.delay)
+	for name, n := range c.nodes {
 		if l := n.locks["L"]; l != nil && (len(l.grants) > 0 && l.grants[0].session.key.name == sender ||
 			slices.ContainsFunc(l.queue, func(q *queuedRequest) bool { return q.session.key.name == sender })) {
-			c.tb.Errorf("%s queued %s again because of an old message", m.To, show(&m))
+			c.tb.Errorf("%s still serves %s because of an old message", name, sender)
 		}
 	}
 }

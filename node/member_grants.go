@@ -70,7 +70,7 @@ func (mb *member) handleRequest(s *session, m *Message) {
 	q := s.requests[m.Lock]
 	// Ignore a delayed Request, whose process has been replaced (R12) or whose ID has already been
 	// released (R3).
-	if mb.isSuperseded(s) || m.ID.Incarnation != s.key.inc || s.hasEnded(m.Lock, m.ID.Counter) {
+	if mb.isSuperseded(s) || m.ID.Incarnation != s.key.inc || s.hasEnded(mb, m.Lock, m.ID.Counter) {
 		mb.countRule(3)
 		return
 	}

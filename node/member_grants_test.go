@@ -153,6 +153,23 @@ func TestR3_EndedIDsOfManyLocksAreBounded(t *testing.T) {
 	}
 }
 
+// An ended ID is remembered for at least T/4 and for less than T/2, however quiet the session is. A
+// wrong Release therefore blocks the request that it names for less than T/2.
+func TestR3_EndedIDsAreForgotten(t *testing.T) {
+	for _, pause := range []Duration{0, oneT / 8, oneT/4 - 1, oneT / 4, 3 * oneT / 8, oneT / 2} {
+		for age, remembered := range map[Duration]bool{oneT / 4: true, oneT / 2: false} {
+			s := newMember(t, nil)
+			s.release("x", 8)
+			s.now = s.now.Add(pause)
+			s.release("x", 9)
+			s.now = s.now.Add(age)
+			if out := s.request("x", 9, 10); (len(out) == 0) != remembered {
+				t.Errorf("pause %v, age %v: got %v, want remembered = %v", pause, age, shows(out), remembered)
+			}
+		}
+	}
+}
+
 // A granted request gets the same Grant again, and a queued request gets Queued again.
 func TestR4_RepeatedRequestGetsTheSameAnswer(t *testing.T) {
 	s := newMember(t, nil)

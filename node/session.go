@@ -53,7 +53,8 @@ type session struct {
 const maxEnded = 512
 
 // hasEnded reports whether the session remembers that the given request ID has ended.
-func (s *session) hasEnded(lock string, id uint64) bool {
+func (s *session) hasEnded(n *member, lock string, id uint64) bool {
+	s.rotateEnded(n)
 	return id != 0 && (s.ended[0][lock] == id || s.ended[1][lock] == id)
 }
 
@@ -69,14 +70,17 @@ func (s *session) rememberEnded(n *member, lock string, id uint64) {
 }
 
 // rotateEnded drops the older generation of ended IDs when the newer generation is old or full. A
-// busy session reuses the memory of the older generation, and an idle session frees it.
+// busy session reuses the memory of the older generation, and an idle session frees it. No ID
+// outlasts two periods, so a wrong Release does not block a request for longer than that.
 func (s *session) rotateEnded(n *member) {
-	switch {
+	switch period := n.timing.rememberEnded; {
+	case n.now >= s.rotatedAt.Add(2*period):
+		s.ended[0], s.ended[1], s.rotatedAt = nil, nil, n.now
 	case len(s.ended[0]) >= maxEnded:
 		clear(s.ended[1])
 		s.ended[0], s.ended[1], s.rotatedAt = s.ended[1], s.ended[0], n.now
-	case n.now >= s.rotatedAt.Add(n.timing.rememberEnded):
-		s.ended[0], s.ended[1], s.rotatedAt = nil, s.ended[0], n.now
+	case n.now >= s.rotatedAt.Add(period):
+		s.ended[0], s.ended[1], s.rotatedAt = nil, s.ended[0], s.rotatedAt.Add(period)
 	}
 }
 
