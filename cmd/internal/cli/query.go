@@ -227,7 +227,7 @@ func newMembersCommand(streams Streams) *cobra.Command {
 		cluster, err := agent.Inspect(ctx, client.Query{})
 		return view{response: cluster, text: summaryText(&cluster) + membersText(cluster.Members) + startsText(cluster.Members)}, err
 	}}
-	return q.command(&cobra.Command{
+	cmd := q.command(&cobra.Command{
 		Use:   "members",
 		Short: "Show the voters, which of them are up, and the progress of a change",
 		Long: `members summarizes the health of the cluster, and lists the members as one agent sees them.
@@ -243,8 +243,10 @@ The lines below the summary show the configuration. The voters grant locks. A le
 its own peers, and waits to become a voter. "Pending" says what the next change of the voters
 waits for, and which agents may be switched off. "Warning" reports problems such as a full disk.`,
 		Example: `  dmutex members
-  dmutex members --api 127.0.0.1:7981 --watch`,
+  dmutex members --api 127.0.0.1:7981 --watch
+  dmutex members --wait-for h1,h2,h3 && echo "h4 may be switched off"`,
 	}, 0, streams)
+	return addWaitFor(cmd, &q.agent, streams.Err)
 }
 
 func newTreeCommand(streams Streams) *cobra.Command {

@@ -84,27 +84,21 @@ func TestScaling(t *testing.T) {
 	c.expectUndisturbed()
 }
 
-// The test runs the commands that the refusal and the notes recommend.
-func TestLargeScaleDown(t *testing.T) {
+// Stopping two of three voters at once would stop all locks. The first attempt is cut short.
+func TestScaleDownToOne(t *testing.T) {
 	c := startBusy(t)
-	c.refuses("helm upgrade dmutex $CHART --set replicas=2,image.pullPolicy=Never", "First change only the size")
-	var commands []string
-	for line := range strings.Lines(c.refuses("helm upgrade dmutex $CHART --set replicas=1", "would stop 2 of the 3 voters")) {
-		if strings.HasPrefix(line, "  helm ") {
-			commands = append(commands, strings.Replace(line, "CHART", "$CHART", 1))
-		}
-	}
-	if len(commands) != 2 {
-		t.Fatalf("the refusal recommends %q, want two upgrades", commands)
-	}
-	notes, began := c.sh("%s", commands[0]), time.Now()
-	annotate, _, _ := strings.Cut(notes[strings.Index(notes, "kubectl annotate"):], "\n")
-	c.sh("%s", annotate)
-	c.awaitVoters(1)
-	c.Logf("with the annotation, two voters were removed after %.0f s", time.Since(began).Seconds())
-	c.sh("%s", commands[1])
+	c.refuses("helm upgrade dmutex $CHART --set replicas=1 --timeout 1s", "pre-upgrade")
+	c.sh("helm upgrade dmutex $CHART --set replicas=1")
 	c.sh("kubectl wait --for=delete pod/dmutex-1 pod/dmutex-2 --timeout=%v", patience)
-	c.upgrade("replicas=3")
+	c.awaitVoters(1)
+	notes := c.sh("helm upgrade dmutex $CHART --set replicas=3,voters=2")
+	annotate, _, _ := strings.Cut(notes[strings.Index(notes, "kubectl annotate"):], "\n")
+	began := time.Now()
+	c.sh("%s", annotate)
+	c.await("the new peers", func() (any, bool) { s := c.status("dmutex-0"); return s.Peers, len(s.Peers) == 2 })
+	c.Logf("after the annotation, the pod reloaded its peers within %.0f s", time.Since(began).Seconds())
+	c.awaitVoters(2)
+	c.upgrade("voters=0")
 	c.awaitVoters(3)
 	c.expectUndisturbed()
 }

@@ -2,7 +2,7 @@
 
 # The number of pods. Locks need a majority of them, so choose 3, 5 or 7.
 replicas: 3
-# The number of pods that are voters, or 0 for all. Lower it to prepare a large scale-down.
+# The number of pods that are voters, or 0 for all. With "helm template" or Argo CD, lower it before replicas.
 voters: 0
 
 image:

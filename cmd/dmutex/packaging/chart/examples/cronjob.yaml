@@ -19,6 +19,8 @@ spec:
               image: busybox:1.37 # Put your image here, and your command into args.
               command: [/opt/dmutex/dmutex, lock, nightly, --once=12h, --max-hold=2h, --]
               args: [echo, the backup ran]
+              resources:
+                requests: {cpu: 100m} # If a busy node starves "dmutex lock", the lock is lost.
               volumeMounts: [{name: program, mountPath: /opt/dmutex}]
               securityContext: &restricted
                 allowPrivilegeEscalation: false
@@ -48,7 +50,7 @@ spec:
                 timeoutSeconds: 5
                 failureThreshold: 300
               resources:
-                requests: {cpu: 20m, memory: 32Mi}
+                requests: {cpu: 50m, memory: 32Mi}
               volumeMounts:
                 - {name: config, mountPath: /etc/dmutex/config}
                 - {name: keys, mountPath: /etc/dmutex/keys}

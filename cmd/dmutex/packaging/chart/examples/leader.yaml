@@ -17,6 +17,8 @@ spec:
           image: busybox:1.37 # Put your image here, and your command into args.
           command: [/opt/dmutex/dmutex, lock, leader, --]
           args: [sh, -c, 'while echo "$HOSTNAME is the leader, with the fencing token $DMUTEX_TOKEN"; do sleep 5; done']
+          resources:
+            requests: {cpu: 100m} # If a busy node starves "dmutex lock", the lock is lost.
           volumeMounts: [{name: program, mountPath: /opt/dmutex}]
           securityContext: &restricted
             allowPrivilegeEscalation: false
@@ -46,7 +48,7 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 300
           resources:
-            requests: {cpu: 20m, memory: 32Mi}
+            requests: {cpu: 50m, memory: 32Mi}
           volumeMounts:
             - {name: config, mountPath: /etc/dmutex/config}
             - {name: keys, mountPath: /etc/dmutex/keys}

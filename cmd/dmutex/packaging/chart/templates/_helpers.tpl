@@ -67,7 +67,7 @@ bootstrap = {{ toJson $names }}
 {{- end }}
 {{- end }}
 
-{{/* The part of a pod's specification that the members and the bootstrap Job share. */}}
+{{/* The part of a pod's specification that the members and the Jobs of hooks.yaml share. */}}
 {{- define "dmutex.podSettings" -}}
 automountServiceAccountToken: false
 enableServiceLinks: false # The agent would mistake the variables of a Service named dmutex for settings.
@@ -79,7 +79,7 @@ securityContext: {{ toJson .Values.podSecurityContext }}
 {{- end }}
 {{- end }}
 
-{{/* The part of a container that the members and the bootstrap Job share. */}}
+{{/* The part of a container that the members and the Jobs of hooks.yaml share. */}}
 {{- define "dmutex.containerSettings" -}}
 image: {{ include "dmutex.image" . | quote }}
 imagePullPolicy: {{ .Values.image.pullPolicy }}

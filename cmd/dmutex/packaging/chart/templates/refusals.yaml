@@ -42,14 +42,3 @@
 {{- fail (printf "\n\nHelm cannot see the cluster, as with \"helm template\" or Argo CD, so it would treat each update as a new installation.\nTo preview an installation, add --dry-run=server. To deploy in this way, see docs/KUBERNETES.md and set:\n  %s" (join "\n  " $needs)) }}
 {{- end }}
 {{- end }}
-
-{{- /* Kubernetes stops the surplus pods at once, before the members have removed them from the voters. */}}
-{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "metadata" "annotations" dict }}
-{{- $voters := get $running "dmutex/voters" | int }}
-{{- if le (mul 2 $replicas) $voters }}
-{{- $upgrade := printf "helm upgrade %s CHART --namespace %s --reuse-values" .Release.Name .Release.Namespace }}
-{{- fail (printf "\n\nreplicas=%d would stop %d of the %d voters at once, and with them all locks. Remove the voters first:\n\n  %s --set voters=%d\n  kubectl exec --namespace %s %s-0 -- dmutex members   # Repeat until it shows %d voter(s).\n  %s --set replicas=%d,voters=0" $replicas (sub $voters $replicas) $voters $upgrade $replicas .Release.Namespace $name $replicas $upgrade $replicas) }}
-{{- end }}
-{{- if and (lt $replicas $voters) (ne (get $running "dmutex/pod") (include "dmutex.pod" . | sha256sum)) }}
-{{- fail (printf "\n\nThis upgrade would restart pods while it also stops voters, which can take the majority away.\nFirst change only the size, with --reuse-values --set replicas=%d. Change the rest when \"dmutex members\" shows %d voters." $replicas $replicas) }}
-{{- end }}

@@ -1,19 +1,118 @@
+{{- $name := include "dmutex.name" . }}
+{{- $scheme := ternary "HTTPS" "HTTP" .Values.api.tls -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ include "dmutex.name" . }}
+  name: {{ $name }}
   labels: {{- include "dmutex.labels" . | nindent 4 }}
-  annotations:
-    # The next upgrade compares these values with its own. See refusals.yaml.
-    dmutex/voters: {{ include "dmutex.voters" . | quote }}
-    dmutex/pod: {{ include "dmutex.pod" . | sha256sum | quote }}
 spec:
   replicas: {{ .Values.replicas }}
-  serviceName: {{ include "dmutex.name" . }}
+  serviceName: {{ $name }}
   podManagementPolicy: Parallel # No member becomes ready on its own.
   selector:
     matchLabels: {{- include "dmutex.selector" . | nindent 6 }}
-  template: {{- include "dmutex.pod" . | nindent 4 }}
+  # The template must not depend on replicas or voters, or scaling would restart all pods.
+  template:
+    metadata:
+      labels:
+        {{- include "dmutex.selector" . | nindent 8 }}
+        {{- with .Values.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
+      annotations:
+        {{- /* A running agent does not notice a change of these values. */}}
+        checksum/restart: {{ list (omit .Values.settings "log-level") (int .Values.tls.serial) | toJson | sha256sum }}
+        {{- with .Values.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+    spec:
+      {{- include "dmutex.podSettings" . | nindent 6 }}
+      # Commands inside the pod reach the pod's own agent under the name in its certificate.
+      hostAliases: [{ip: 127.0.0.1, hostnames: [{{ include "dmutex.host" . }}]}]
+      terminationGracePeriodSeconds: 60 # An agent may take the lease TTL and 30 s to drain, and 10 s to close.
+      {{- with .Values.topologySpreadConstraints }}
+      topologySpreadConstraints: {{ toJson . }}
+      {{- end }}
+      {{- with .Values.affinity }}
+      affinity: {{ toJson . }}
+      {{- else }}
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            {{- range list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: {{ . }}
+                labelSelector:
+                  matchLabels: {{- include "dmutex.selector" $ | nindent 20 }}
+            {{- end }}
+      {{- end }}
+      containers:
+        - name: agent
+          {{- include "dmutex.containerSettings" . | nindent 10 }}
+          args:
+            - agent
+            - --config=/etc/dmutex/config/agent.toml
+            - --keys=/etc/dmutex/keys
+            - --name=$(POD_NAME)
+            - --state=/var/lib/dmutex
+            - --api=:7980
+            {{- if .Values.api.tls }}
+            - --api-cert-file=/etc/dmutex/keys/tls.crt
+            - --api-key-file=/etc/dmutex/keys/tls.key
+            {{- end }}
+          env:
+            - {name: POD_NAME, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            {{- include "dmutex.callerEnv" . | nindent 12 }}
+          ports:
+            - {name: member, containerPort: 7946}
+            - {name: api, containerPort: 7980}
+          livenessProbe:
+            httpGet: {path: /healthz, port: api, scheme: {{ $scheme }}}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /readyz, port: api, scheme: {{ $scheme }}}
+            # Unlike minReadySeconds, this delay also applies to the PodDisruptionBudget.
+            initialDelaySeconds: {{ add .Values.dnsCacheSeconds 5 }}
+            periodSeconds: 2
+            timeoutSeconds: 5
+          volumeMounts:
+            - {name: state, mountPath: /var/lib/dmutex}
+            - {name: config, mountPath: /etc/dmutex/config, readOnly: true}
+            - {name: tokens, mountPath: /etc/dmutex/api, readOnly: true}
+            {{- if .Values.tls.issuerRef }}
+            - {name: keys, mountPath: /etc/dmutex/keys, readOnly: true}
+            {{- else }}
+            # The Secret has the keys of all members, but a pod mounts only its own.
+            - {name: keys, mountPath: /etc/dmutex/keys/ca.crt, subPath: ca.crt, readOnly: true}
+            - {name: keys, mountPath: /etc/dmutex/keys/tls.crt, subPathExpr: $(POD_NAME).crt, readOnly: true}
+            - {name: keys, mountPath: /etc/dmutex/keys/tls.key, subPathExpr: $(POD_NAME).key, readOnly: true}
+            {{- end }}
+      volumes:
+        - name: config
+          projected:
+            sources:
+              - configMap: {name: {{ $name }}}
+              # While one of these ConfigMaps exists, its agent.toml replaces the one above. See hooks.yaml.
+              - configMap: {name: {{ $name }}-shrink, optional: true}
+              - configMap: {name: {{ $name }}-bootstrap, optional: true}
+        - name: tokens
+          secret: {secretName: {{ include "dmutex.tokensSecret" . }}, defaultMode: 0440}
+        - name: keys
+          {{- with .Values.tls.issuerRef }}
+          csi:
+            driver: csi.cert-manager.io
+            readOnly: true
+            volumeAttributes:
+              {{- range $key, $value := . }}
+              csi.cert-manager.io/issuer-{{ $key }}: {{ quote $value }}
+              {{- end }}
+              csi.cert-manager.io/uri-sans: {{ include "dmutex.identity" $ }}/member/${POD_NAME}
+              csi.cert-manager.io/dns-names: {{ include "dmutex.host" $ }},${POD_NAME}.{{ include "dmutex.host" $ }}
+              csi.cert-manager.io/key-usages: digital signature,server auth,client auth
+              {{- with $.Values.podSecurityContext.fsGroup }}
+              csi.cert-manager.io/fs-group: {{ int . | quote }}
+              {{- end }}
+          {{- else }}
+          secret: {secretName: {{ .Values.tls.existingSecret | default (printf "%s-members" $name) }}, defaultMode: 0440}
+          {{- end }}
   # The volumes outlive their pods, so scaling up again undoes a scale-down that went too far.
   volumeClaimTemplates:
     - apiVersion: v1
