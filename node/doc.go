@@ -339,6 +339,7 @@
 //	    - The node waits until each resumable lease is claimed, renewed, and valid for T(1-d) -
 //	      T/16.
 //	    - It waits for at most T/8, or for at most T/3 while fewer than a majority are up.
+//	    - It reports no new lease meanwhile, so a waiter remains a waiter.
 //	R49 Unclaimed leases
 //	    - Until its caller claims it, a resumed lease keeps exactly the deadline that it had at the
 //	      stop.

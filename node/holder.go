@@ -38,7 +38,8 @@ func (rq *requester) workHolding(r *request) {
 	rq.earliestDeadline = min(rq.earliestDeadline, until)
 	up := rq.upSet()
 	rq.announceHolder(r)
-	if rq.callers.mayNotify(r, until, up) {
+	// R48: a lease that began during a drain could be too short to survive the restart.
+	if rq.drainingSince == 0 && rq.callers.mayNotify(r, until, up) {
 		rq.notifyAcquired(r, until)
 	}
 	rq.callers.notifyWaiters(r)

@@ -39,7 +39,7 @@ func (n *Node) Drained(now Instant) bool {
 	renewed := max(n.drainingSince, n.now.Add(-n.timing.keepAliveHolding)).Add(n.timing.grantValidity)
 	return !slices.ContainsFunc(n.requests, func(r *request) bool {
 		c := r.local.lease
-		if c == nil || !c.resumable ||
+		if c == nil || c.pending || !c.resumable ||
 			!c.awaitingClaim && n.validity.leaseDeadlines(r).until >= renewed {
 			return false
 		}

@@ -154,6 +154,24 @@ func TestR48_HowLongAStopWaits(t *testing.T) {
 	}
 }
 
+// A lease that began just before the end of a drain would have no time to collect the grants that
+// it needs to survive the restart. Its caller therefore keeps waiting.
+func TestR48_NoLeaseBeginsDuringADrain(t *testing.T) {
+	s := newClient(t, 3, nil)
+	s.lock(1, CallOptions{Resumable: true})
+	s.n.Drain(s.now)
+	s.grant("a", 1)
+	if s.grant("b", 1); s.acquired(1) || !s.n.Drained(s.now) {
+		t.Fatal("want that the caller still waits, and that the node can stop at once")
+	}
+	s.restart(oneT / 8)
+	s.n.Claim(s.now, 1)
+	s.grant("a", 2)
+	if s.grant("b", 2); !s.acquired(1) {
+		t.Error("want that the caller acquires the lock after the restart")
+	}
+}
+
 func TestR49_UnclaimedLeaseEndsAtItsDeadline(t *testing.T) {
 	s := resumableHolder(t)
 	until, _ := s.n.Deadline(s.now, 1)
