@@ -262,18 +262,20 @@ func (ct *callTable) startLease(l *localLock) {
 // stable enough to be useful (R19).
 //
 // Normally the deadline must be far enough away for all members to reply before it. Otherwise a
-// lease that rests on replies that are about to expire might be lost immediately. A call with
-// CallOptions.LongHold waits for a more distant deadline, which only the grants of a majority can
-// give. Without those grants, one late KeepAlive would interrupt the caller's work. The
-// notification is never delayed by more than timing.notifyBy.
+// lease that rests on replies that are about to expire might be lost immediately.
+//
+// In two cases the caller waits for a more distant deadline, which only the grants of a majority can
+// give. A call with CallOptions.LongHold waits because one late KeepAlive would otherwise interrupt
+// its work. During a membership change, every call waits because the members do not renew their
+// votes. The notification is never delayed by more than timing.notifyBy.
 func (ct *callTable) mayNotify(r *request, until Instant, up quorum.Set) bool {
 	c := r.local.lease
 	if !c.pending || c.awaitingClaim || c.isTurn() {
 		return false
 	}
 	margin := ct.timing.replyTimeoutFor(ct.maxRoundTrip(up))
-	if c.longHold {
-		margin = ct.timing.longHoldMargin
+	if c.longHold || ct.changing() {
+		margin = ct.timing.majorityMargin
 	}
 	return until >= ct.now.Add(margin) || ct.now >= c.since.Add(ct.timing.notifyBy)
 }

@@ -168,6 +168,19 @@ func TestR40_OnlyThePreviousVersionStillCounts(t *testing.T) {
 	}
 }
 
+// The members stop renewing their votes during a change. A lease that rests on a vote then expires
+// unless another grant arrives in time.
+func TestR19_CallerWaitsForAMajorityOfGrantsDuringAChange(t *testing.T) {
+	s := newVersionedClient(t, configuration(1, "abcdefg"), configuration(2, "abcdefgh"))
+	s.answer("e", Message{Type: MsgKeepAliveAck, Version: 1, Vote: VoteTree})
+	if s.grantUnder(1, "dba"); s.n.locals["L"].lease == nil || s.acquired(1) {
+		t.Fatal("want that the request holds the lock, and that its caller still waits")
+	}
+	if s.grantUnder(1, "e"); !s.acquired(1) {
+		t.Error("want that the caller acquires the lock with the grants of a majority")
+	}
+}
+
 func TestR41_TokensStayBelowTheWrittenCeiling(t *testing.T) {
 	s := newVoter(t)
 	if m := s.commit(100); m.Accepted || m.HighWater != 100 {

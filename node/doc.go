@@ -195,6 +195,8 @@
 //	      each grant or vote for the tree.
 //	    - The caller is notified once the deadline is further away than a reply takes, or after T/8
 //	      at the latest.
+//	    - During a membership change, the deadline must be T/2 away instead, so that the lease does
+//	      not rest on votes.
 //	R20 Loss is final
 //	    - A holder whose deadline has passed has lost the lock. No later reply revives the lease.
 //	R21 Substitution

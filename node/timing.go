@@ -39,8 +39,8 @@ type timing struct {
 	cache    Duration // How long unused grants are kept for the next Lock call (R51).
 	askAll   Duration // A holder requests grants from all members after this (R24).
 	notifyBy Duration // The longest delay between holding and notifying the caller.
-	// The validity that a lease with CallOptions.LongHold needs before it is reported.
-	longHoldMargin Duration
+	// A lease has this validity only if it rests on the grants of a majority (R19).
+	majorityMargin Duration
 	// A holder requests grants from all members if the members' support for tree quorums expires
 	// within this time (R24).
 	voteMargin    Duration
@@ -87,7 +87,7 @@ func newTiming(ttl Duration, drift int64) timing {
 		cache:          ttl / 24,
 		askAll:         ttl / 3,
 		notifyBy:       ttl / 8,
-		longHoldMargin: ttl / 2,
+		majorityMargin: ttl / 2,
 		// This margin is about half of voteValidity. A holder falls below it only if a KeepAlive is
 		// late.
 		voteMargin:    ttl / 6,

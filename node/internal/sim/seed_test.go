@@ -52,6 +52,7 @@ func TestRegressionsOfProfiles(t *testing.T) {
 		17002293: "kinds",      // With TreeOnly, the members that stayed up had no quorum for a slot.
 		19203932: "geography",  // One process of a member granted, and another accepted the token (R27).
 		19403306: "geography",  // Founders withdrew from each other's proposals without end (M2).
+		20018017: "geography",  // A lease was reported during a change although it rested on a vote (R19).
 	} {
 		o := FromSeed(seed)
 		Profiles()[profile](&o)
