@@ -187,7 +187,8 @@ func (l *agentList) tryEach(ctx context.Context, f func(agent) error) (agent, er
 		}
 		failed = append(failed, attempt{to, err})
 		if to = l.next(ctx, to); endsRound(failed, to) {
-			return mostTelling(failed).agent, mostTelling(failed).err
+			reported := mostTelling(failed)
+			return reported.agent, reported.err
 		}
 	}
 }

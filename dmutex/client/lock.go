@@ -158,24 +158,15 @@ func (a *acquisition) run(ctx context.Context) (*Lease, error) {
 func (a *acquisition) poll(ctx context.Context) (*Lease, error) {
 	if a.agent == (agent{}) {
 		var err error
-		_, timeout := a.request()
-		if a.agent, err = a.client.agents.choose(ctx, timeout); err != nil {
+		if a.agent, err = a.client.agents.choose(ctx, a.timeout()); err != nil {
 			return nil, err
 		}
 	}
-	request, timeout := a.request()
+	request, sent := a.request(), a.client.cfg.Clock()
 	var response leaseResponse
-	sent := a.client.cfg.Clock()
-	err := a.client.callLease(ctx, a.agent, a.name, "acquire", request, &response, timeout)
+	err := a.send(ctx, request, &response)
 	if failure, ok := errors.AsType[*Error](err); ok && failure.Code == codeWaiting {
-		if a.opts.OnWaiting != nil {
-			a.opts.OnWaiting(failure.Waiting)
-		}
-		if failure.NoQuorum && a.client.agents.hasSeveral() {
-			return nil, err
-		}
-		a.failed = nil
-		return nil, nil
+		return nil, a.handleWaiting(request, failure)
 	}
 	if err != nil {
 		return nil, err
@@ -195,24 +186,62 @@ func (a *acquisition) poll(ctx context.Context) (*Lease, error) {
 	return lease, nil
 }
 
-// request returns the body and the timeout of the next acquire call.
-func (a *acquisition) request() (acquireRequest, time.Duration) {
-	wait, timeout := maxWait, a.client.pollTimeout()
+// handleWaiting handles the response that the request is still queued. It returns that response as
+// an error if the acquisition should turn to another agent.
+func (a *acquisition) handleWaiting(request acquireRequest, response *Error) error {
+	if a.opts.OnWaiting != nil {
+		a.opts.OnWaiting(response.Waiting)
+	}
+	switch {
+	case request.WaitMS == 0: // The agent is about to decide, because the request may not wait.
+	case response.NoQuorum && a.client.agents.hasSeveral():
+		return response
+	default: // The agent works, so the round through the agents has ended.
+		a.failed = nil
+	}
+	return nil
+}
+
+// send sends an acquire call. If the connection breaks, send repeats the call once before the
+// acquisition turns to another agent. The agent may have acquired the lock already, and another
+// agent would then find the lock busy.
+func (a *acquisition) send(ctx context.Context, request acquireRequest, response *leaseResponse) error {
+	err := a.client.callLease(ctx, a.agent, a.name, "acquire", request, response, a.timeout())
+	if unreachable, ok := errors.AsType[*UnreachableError](err); ok && unreachable.Timeout == 0 && a.client.agents.hasSeveral() {
+		return a.client.callLease(ctx, a.agent, a.name, "acquire", request, response, a.timeout())
+	}
+	return err
+}
+
+// remainingWait returns how much longer the request may wait in the queue.
+func (a *acquisition) remainingWait() time.Duration {
 	switch {
 	case a.try:
-		wait = 0
+		return 0
 	case a.opts.MaxWait > 0:
-		wait = min(max(a.opts.MaxWait-time.Since(a.start), 0), maxWait)
-		timeout = min(timeout, wait+responseSlack)
+		return min(max(a.opts.MaxWait-time.Since(a.start), 0), maxWait)
 	}
+	return maxWait
+}
+
+// timeout returns how long the next acquire call may take.
+func (a *acquisition) timeout() time.Duration {
+	if a.try {
+		return a.client.pollTimeout()
+	}
+	return min(a.client.pollTimeout(), a.remainingWait()+responseSlack)
+}
+
+// request returns the body of the next acquire call.
+func (a *acquisition) request() acquireRequest {
 	request := acquireRequest{
-		Secret: a.secret, WaitMS: ceilMS(wait), PollMS: pollTime.Milliseconds(), Label: a.opts.Label,
+		Secret: a.secret, WaitMS: ceilMS(a.remainingWait()), PollMS: pollTime.Milliseconds(), Label: a.opts.Label,
 		Shared: a.opts.Shared, Limit: a.opts.Limit, Brief: a.opts.Brief, BootID: a.client.cfg.BootID, Process: a.opts.Process,
 	}
 	if a.opts.PrefetchToken && !a.opts.Shared {
 		request.TokenWaitMS = prefetchTime.Milliseconds()
 	}
-	return request, timeout
+	return request
 }
 
 // pollTimeout returns how long the client waits for the response to a poll.

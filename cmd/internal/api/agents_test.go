@@ -34,11 +34,17 @@ type pair struct {
 	mu      sync.Mutex
 	answer  []string          // The agents that the name stands for.
 	silent  bool              // The network drops what the caller sends to the first agent.
+	resets  int               // So many responses of the first agent are replaced by a reset.
 	onWrite func(text string) // It sees what the caller sends to the first agent.
 	conns   []net.Conn        // The connections to the first agent.
 }
 
 func withPair(t *testing.T, f func(t *testing.T, p *pair)) {
+	t.Helper()
+	withPairAndTTL(t, testTTL, f)
+}
+
+func withPairAndTTL(t *testing.T, ttl time.Duration, f func(t *testing.T, p *pair)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		p := &pair{t: t, servers: map[string]*Server{}, listeners: map[string]*pipeListener{}, answer: []string{firstAgent, secondAgent}}
@@ -46,13 +52,13 @@ func withPair(t *testing.T, f func(t *testing.T, p *pair)) {
 		log.SetOutput(io.Discard)
 		p.cluster = dmutextest.NewMemory(t, dmutextest.Options{Nodes: 3, Config: func(string) dmutex.Config {
 			cfg := dmutex.DefaultLocalConfig()
-			cfg.LeaseTTL = testTTL
+			cfg.LeaseTTL = ttl
 			return cfg
 		}})
 		for addr, name := range map[string]string{firstAgent: "n01", secondAgent: "n02"} {
 			node, listener := p.cluster.Node(name), newPipeListener()
 			server := NewServer(ServerConfig{
-				Node: node, Locks: node.Proxy(), TTL: testTTL, Drift: 0.1, Log: log, Tokens: []string{testToken}, AnyHost: true,
+				Node: node, Locks: node.Proxy(), TTL: ttl, Drift: 0.1, Log: log, Tokens: []string{testToken}, AnyHost: true,
 				Clock: func() time.Duration { return time.Hour + time.Since(began) },
 			})
 			p.servers[addr], p.listeners[addr] = server, listener
@@ -61,7 +67,7 @@ func withPair(t *testing.T, f func(t *testing.T, p *pair)) {
 		}
 		p.client = client.New(client.Config{Addr: "agents.example:7980", Token: testToken, Dial: p.dial, Lookup: p.lookup})
 		f(t, p)
-		sleep(3 * testTTL)
+		sleep(3 * ttl)
 	})
 }
 
@@ -108,6 +114,16 @@ func (c lossyConn) Write(text []byte) (int, error) {
 	if onWrite != nil {
 		onWrite(string(text))
 	}
+	return n, err
+}
+
+func (c lossyConn) Read(text []byte) (n int, err error) {
+	n, err = c.Conn.Read(text)
+	c.pair.set(func() {
+		if c.pair.resets > 0 {
+			c.pair.resets, n, err = c.pair.resets-1, 0, syscall.ECONNRESET
+		}
+	})
 	return n, err
 }
 
@@ -235,6 +251,34 @@ func TestWaiterStaysWithAnAgentThatHasAQuorum(t *testing.T) {
 		lease, err := p.client.Lock(t.Context(), "x", client.Options{})
 		if err != nil || lease.Agent() != firstAgent || lease.Unlock(t.Context()) != nil {
 			t.Errorf("got %v, want a lease of the first agent", err)
+		}
+	})
+}
+
+// With a long lease TTL, an agent needs several polls to decide that a try has failed.
+func TestLimitedWaitEndsIfNoAgentHasAQuorum(t *testing.T) {
+	const ttl = 2 * time.Minute
+	withPairAndTTL(t, ttl, func(t *testing.T, p *pair) {
+		p.cluster.Links().SetAll(func(string, string) dmutextest.Link { return dmutextest.Link{Cut: true} })
+		sleep(ttl)
+		ctx, cancel := context.WithTimeout(t.Context(), ttl)
+		defer cancel()
+		if _, err := p.client.TryLock(ctx, "x", client.Options{}); client.CodeOf(err) != client.CodeNoQuorum {
+			t.Errorf("TryLock: got %v, want no_quorum", err)
+		}
+		if _, err := p.client.Lock(ctx, "x", client.Options{MaxWait: time.Second}); client.CodeOf(err) != client.CodeNoQuorum {
+			t.Errorf("Lock: got %v, want no_quorum", err)
+		}
+	})
+}
+
+// The next agent would report the lock as busy, because the first one has acquired it.
+func TestRequestIsRepeatedAfterABrokenConnection(t *testing.T) {
+	withPair(t, func(t *testing.T, p *pair) {
+		p.resets = 1
+		lease, err := p.client.TryLock(t.Context(), "x", client.Options{})
+		if err != nil || lease.Agent() != firstAgent || lease.Unlock(t.Context()) != nil {
+			t.Errorf("got %v, want the lease that the first agent has acquired", err)
 		}
 	})
 }

@@ -55,10 +55,7 @@ func isRemote(r *http.Request) bool {
 // acquire waits for the lock, and returns the lease.
 func (s *Server) acquire(ctx context.Context, name string, request *acquireRequest) (any, error) {
 	secret := cmp.Or(request.Secret, rand.Text())
-	if callerOf(ctx).retired && !s.leases.has(ticketOf(name, secret)) {
-		return nil, errUnauthorized()
-	}
-	l, err := s.openAndLockLease(name, secret, request)
+	l, err := s.openAndLockLease(callerOf(ctx), name, secret, request)
 	if err != nil {
 		return nil, err
 	}
@@ -96,7 +93,7 @@ func (s *Server) acquire(ctx context.Context, name string, request *acquireReque
 
 // openAndLockLease returns the lease for an acquire call, with its mutex held. It creates the lease unless
 // the call repeats an earlier one.
-func (s *Server) openAndLockLease(name, secret string, request *acquireRequest) (*lease, error) {
+func (s *Server) openAndLockLease(from caller, name, secret string, request *acquireRequest) (*lease, error) {
 	created := s.newLease(name, ticketOf(name, secret), terms{
 		TTL: milliseconds(request.TTLMS), Shared: request.Shared, Polls: request.PollMS > 0,
 		SharedClock: request.BootID != "" && request.BootID == s.cfg.BootID,
@@ -106,7 +103,7 @@ func (s *Server) openAndLockLease(name, secret string, request *acquireRequest) 
 		created.terms.Caller = request.Process
 	}
 	created.mu.Lock() // Other calls must not see the lease before it has started to wait.
-	l, err := s.leases.admit(created)
+	l, err := s.leases.admit(created, from)
 	if l == created {
 		l.extend(s.cfg.TTL)
 		l.startWaiting(request)

@@ -64,21 +64,17 @@ func (t *leaseTable) find(ticket string) (*lease, error) {
 	}
 }
 
-// has reports whether an active lease has this key (see ticketOf).
-func (t *leaseTable) has(ticket string) bool {
-	_, err := t.find(ticket)
-	return err == nil
-}
-
 // admit adds l to the table and returns it. If an active lease has the same lock name and secret,
-// admit returns that lease instead.
-func (t *leaseTable) admit(l *lease) (*lease, error) {
+// admit returns that lease instead. A caller with a retired token cannot add a lease.
+func (t *leaseTable) admit(l *lease, from caller) (*lease, error) {
 	limits := t.limits()
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch {
 	case t.active[l.ticket] != nil:
 		return t.active[l.ticket], nil
+	case from.retired:
+		return nil, errUnauthorized()
 	case t.ended[l.ticket] != nil:
 		response := t.ended[l.ticket]
 		if isWaitFailure(response) {
