@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"fmt"
@@ -20,17 +21,17 @@ const (
 
 // address is one item of [Config.Addr]. Its host may be a name that stands for several agents.
 type address struct {
-	scheme     string // It is "http" or "https".
+	scheme     string // Either "http" or "https".
 	hostPort   string // The item without its scheme.
 	host, port string
-	tls        *tls.Config // It verifies the certificate against host. It is nil without TLS.
+	isName     bool        // The host is a name, which needs a lookup.
+	tls        *tls.Config // The configuration that verifies the certificate, or nil without TLS.
 	connect    func(ctx context.Context, network, addr string) (net.Conn, error)
 	transport  *http.Transport
 
 	// The mutex of the agentList guards these fields.
 	agents    []agent
-	isName    bool          // The host needs a lookup.
-	lookingUp chan struct{} // It is closed when the current lookup ends, and nil if there is none.
+	lookingUp chan struct{} // Closed when the running lookup ends, or nil if no lookup is running.
 	lookedUp  time.Time     // The end of the last lookup.
 	lookupErr error         // The outcome of the last lookup.
 }
@@ -80,7 +81,8 @@ func parseAddress(item string, cfg *Config) (*address, error) {
 		}
 	}
 	host, port, _ := net.SplitHostPort(hostPort) // After an error, the port is empty.
-	if _, err := strconv.ParseUint(port, 10, 16); err != nil || scheme != "http" && scheme != "https" || strings.ContainsAny(host, "/@?# ") {
+	_, portErr := strconv.ParseUint(port, 10, 16)
+	if portErr != nil || scheme != "http" && scheme != "https" || strings.ContainsAny(host, "/@?# ") {
 		return nil, fmt.Errorf("the agent's address %q must have the form host:port or https://host:port, like %s", item, DefaultAddr)
 	}
 	if host == "" {
@@ -91,12 +93,9 @@ func parseAddress(item string, cfg *Config) (*address, error) {
 		a.agents, a.isName = []agent{a.agentAt(ip)}, false
 	}
 	if scheme == "https" {
-		if a.tls = cfg.TLS.Clone(); a.tls == nil {
-			a.tls = &tls.Config{MinVersion: tls.VersionTLS12}
-		}
-		if a.tls.NextProtos = nil; a.tls.ServerName == "" {
-			a.tls.ServerName = host
-		}
+		a.tls = cmp.Or(cfg.TLS.Clone(), &tls.Config{MinVersion: tls.VersionTLS12})
+		a.tls.ServerName = cmp.Or(a.tls.ServerName, host)
+		a.tls.NextProtos = nil // The transport speaks only HTTP/1.1.
 	}
 	// The transport ignores the proxy settings of the environment, because a lease needs one agent.
 	a.transport = &http.Transport{

@@ -14,7 +14,7 @@ import (
 const (
 	// maxAgents limits the number of addresses, and the number of agents that a client uses.
 	maxAgents = 64
-	// lookupTimeout limits a lookup, which takes 5 s longer for each dead name server.
+	// lookupTimeout limits a lookup. Each name server that does not answer delays a lookup by 5 s.
 	lookupTimeout = 30 * time.Second
 	// lookupPatience is how long a slow lookup of one name delays the use of the other addresses.
 	lookupPatience = time.Second
@@ -34,7 +34,7 @@ type agentList struct {
 
 	mu      sync.Mutex
 	all     []agent // The agents of all addresses, in order. The slice is replaced, never modified.
-	current agent   // It is zero until a call has chosen an agent.
+	current agent   // The agent for the next call, or zero before the first call.
 }
 
 // choose returns the agent for the next call. If no agent is known yet, it waits for the lookups,
@@ -45,7 +45,8 @@ func (l *agentList) choose(ctx context.Context, timeout time.Duration) (agent, e
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.refresh(ctx, maxAnswerAge); l.current == (agent{}) {
+	l.refresh(ctx, maxAnswerAge)
+	if l.current == (agent{}) {
 		if err := l.awaitLookups(ctx, timeout); err != nil {
 			return agent{}, err
 		}
@@ -122,6 +123,7 @@ func (l *agentList) refresh(ctx context.Context, age time.Duration) {
 	}
 }
 
+// lookUp resolves the host of an address, and replaces its agents if the lookup succeeds.
 func (l *agentList) lookUp(ctx context.Context, a *address) {
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
@@ -165,29 +167,30 @@ func endsRound(failed []attempt, next agent) bool {
 	return len(failed) >= maxAgents || slices.ContainsFunc(failed, func(a attempt) bool { return a.agent == next })
 }
 
-// mostTelling returns the first attempt to which an agent has responded in any way, or else the
-// first attempt.
-func mostTelling(attempts []attempt) attempt {
+// mostInformative returns the first attempt to which an agent has responded in any way. If no agent
+// has responded, it returns the first attempt.
+func mostInformative(attempts []attempt) attempt {
 	return attempts[max(0, slices.IndexFunc(attempts, func(a attempt) bool {
 		unreachable, ok := errors.AsType[*UnreachableError](a.err)
 		return !ok || errors.Is(unreachable, errUnexpectedResponse) || isMisconfigured(unreachable)
 	}))]
 }
 
-// tryEach calls f for one agent after another, until the outcome is not the fault of the agent. If
-// all agents fail, it returns the most telling attempt.
+// tryEach calls f for one agent after another, until f succeeds or fails for a reason that another
+// agent would share. If all agents fail, tryEach returns the most informative attempt.
 func (l *agentList) tryEach(ctx context.Context, f func(agent) error) (agent, error) {
 	to, err := l.choose(ctx, dialTimeout)
 	if err != nil {
 		return to, err
 	}
-	for failed := []attempt(nil); ; {
+	var failed []attempt
+	for {
 		if err = f(to); !isAgentFault(err) || ctx.Err() != nil {
 			return to, err
 		}
 		failed = append(failed, attempt{to, err})
 		if to = l.next(ctx, to); endsRound(failed, to) {
-			reported := mostTelling(failed)
+			reported := mostInformative(failed)
 			return reported.agent, reported.err
 		}
 	}

@@ -121,13 +121,14 @@ func (c *Client) callLease(ctx context.Context, to agent, name, call string, bod
 }
 
 // readyAgent returns the agent for a call that belongs to no lease. Such a call is sent only once,
-// because it may be a write. So if there are several agents, readyAgent first looks for one that is
-// ready. If none is ready, it prefers one that responds.
+// because it may be a write. If there are several agents, readyAgent therefore probes them until
+// one is ready. If no agent is ready, it prefers one that has responded.
 func (c *Client) readyAgent(ctx context.Context) (agent, error) {
 	to, err := c.agents.choose(ctx, dialTimeout)
 	if err != nil || !c.agents.hasSeveral() {
 		return to, err
 	}
+	// The 503 response of /readyz has no code, so it counts as a fault of the agent.
 	to, _ = c.agents.tryEach(ctx, func(to agent) error {
 		return c.doAt(ctx, to, http.MethodGet, "/readyz", "", nil, &struct{}{}, probeTimeout)
 	})

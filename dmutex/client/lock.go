@@ -128,8 +128,8 @@ type acquisition struct {
 	secret string
 	start  time.Time // MaxWait counts from this time.
 
-	agent  agent     // The agent that has the request. It is zero until the first call.
-	pinned bool      // Earlier locks of LockAll are held at the agent, so the request cannot leave it.
+	agent  agent     // The agent that has the request, or zero before the first call.
+	pinned bool      // LockAll holds earlier locks at this agent, so the request must stay there.
 	failed []attempt // The failures in the current round through the agents.
 }
 
@@ -266,7 +266,7 @@ func (a *acquisition) handleFailure(ctx context.Context, err error) error {
 		a.leave(ctx, err)
 	}
 	if endsRound(a.failed, next) {
-		err = mostTelling(a.failed).err
+		err = mostInformative(a.failed).err
 		if !slices.ContainsFunc(a.failed, func(f attempt) bool { return a.mayRetry(f.err) }) {
 			return err
 		}

@@ -46,7 +46,8 @@ func (c *Client) lockAll(ctx context.Context, locks map[string]Options, try bool
 		name := names[len(held)]
 		a := &acquisition{client: c, name: name, opts: locks[name], try: try, start: start, failed: failed}
 		err := held.add(ctx, a)
-		if failed = a.failed; err == nil {
+		failed = a.failed
+		if err == nil {
 			continue
 		}
 		_ = held.Unlock(context.WithoutCancel(ctx)) // If this fails, the leases expire.
