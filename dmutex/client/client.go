@@ -81,9 +81,10 @@ func New(cfg Config) *Client {
 	return c
 }
 
-// Resolve validates [Config.Addr], and returns the IP addresses of the agents. The first call looks
-// up the host names, and blocks for 30 seconds at most. If no name can be resolved, the error is an
-// [*UnreachableError]. Other methods do the same, so Resolve is needed only to fail early.
+// Resolve validates [Config.Addr], and returns the IP addresses of the agents. The caller owns the
+// result. The first call looks up the host names, and blocks for 30 seconds at most. If no name can
+// be resolved, the error is an [*UnreachableError]. The other methods also validate the address and
+// look up the names, so Resolve is needed only to fail early.
 func (c *Client) Resolve(ctx context.Context) ([]netip.Addr, error) {
 	_, err := c.agents.choose(ctx, lookupTimeout)
 	var ips []netip.Addr

@@ -40,14 +40,18 @@
 // # Several agents
 //
 // [Config.Addr] may list several agents, or a name with several IP addresses. The client uses the
-// first one until it fails, and then the next. An acquisition moves on at once if the agent refuses
-// the connection or is shutting down, after 3 seconds if it is silent, and within 2 seconds after
-// the agent has noticed that it has no quorum. The caller then loses its place in the queue.
+// first agent until that agent fails. An acquisition then turns to the next agent, and loses its
+// place in the queue. That happens:
+//
+//   - at once if the agent refuses the connection or is shutting down
+//   - after 3 seconds if the agent is silent
+//   - within 2 seconds after the agent has noticed that it has no quorum
 //
 // All calls under a lease go to the IP address and port that granted it. If that agent stays down,
-// the lease ends at its deadline. So each IP address must belong to one agent, not to a load
-// balancer. Any other call first asks the agents whether they are ready, for up to a second each,
-// and is then sent once. A write whose outcome is unknown is never repeated.
+// the lease ends at its deadline. Each IP address must therefore belong to one agent, and not to a
+// load balancer. [Client.Watch] turns to the next agent after a failure. Any other call first
+// asks the agents whether they are ready, for up to a second each, and is then sent once. A write
+// whose outcome is unknown is never repeated.
 //
 // # Semaphores, readers, several locks and leaders
 //

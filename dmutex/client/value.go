@@ -61,8 +61,7 @@ func (w *Write) request(waitMS int64) *writeRequest {
 // that was acknowledged before the call. It may also show a failed write that later disappears, so
 // use [Client.Value] or a compare-and-swap before you act on it.
 //
-// PeekValue blocks for 8 seconds at most and does not retry. Its error is an [*Error], an
-// [*UnreachableError], or the cause of ctx.
+// PeekValue blocks and fails like [Client.Status].
 func (c *Client) PeekValue(ctx context.Context, name string) (Value, error) {
 	return call[Value](ctx, c, lockPath(name)+"/value", nil)
 }
