@@ -24,7 +24,8 @@ const bearerPrefix = "Bearer "
 // while the refusals continue, up to an hour.
 const firstLogInterval = 10 * time.Second
 
-// maxRetiredTokens is the number of replaced API tokens that remain valid for existing leases.
+// maxRetiredTokens is the number of retired API tokens that the agent remembers. A retired token
+// has been removed from the agent's list, and remains valid only for existing leases.
 const maxRetiredTokens = 4 * apitoken.MaxTokens
 
 type tokenHash = [sha256.Size]byte
@@ -33,7 +34,7 @@ type tokenHash = [sha256.Size]byte
 type caller struct {
 	apitoken.Scope
 
-	retired bool // The token has been replaced, so it is valid only for existing leases.
+	retired bool // The token is no longer in the list, and is valid only for existing leases.
 }
 
 // callerKey is the context key of a request's caller.
@@ -78,7 +79,7 @@ func (c caller) denied(role apitoken.Role, where string) error {
 		role, where, has)}
 }
 
-// attach returns a request from whose context callerOf returns c.
+// attach stores c in the context of the request, where callerOf finds it.
 func (c caller) attach(r *http.Request) *http.Request {
 	if c == unrestricted() {
 		return r
@@ -86,7 +87,8 @@ func (c caller) attach(r *http.Request) *http.Request {
 	return r.WithContext(context.WithValue(r.Context(), callerKey{}, c))
 }
 
-// callerOf returns the caller of the request that has this context.
+// callerOf returns the caller of the request that has this context. A context without a caller is
+// unrestricted, so a handler must pass on the context of its request.
 func callerOf(ctx context.Context) caller {
 	if c, restricted := ctx.Value(callerKey{}).(caller); restricted {
 		return c
@@ -99,15 +101,15 @@ type authenticator struct {
 	log logrus.FieldLogger
 
 	mu       sync.Mutex
-	callers  map[tokenHash]caller // The current and the replaced tokens. It is empty if no token is required.
-	retired  []tokenHash          // The replaced tokens, oldest first.
+	callers  map[tokenHash]caller // The current and retired tokens, or none if no token is required.
+	retired  []tokenHash          // The retired tokens, oldest first.
 	refused  int                  // The number of refused requests since the last log line.
 	loggedAt time.Time            // The time of the last log line.
 	interval time.Duration        // The time until the next log line is allowed.
 }
 
-// setTokens replaces the list of API tokens. A token that could acquire locks remains valid for the
-// leases that already exist. If the list is empty, no token is required.
+// setTokens replaces the list of API tokens. A removed token is retired if it could acquire locks.
+// If the list is empty, no token is required.
 func (a *authenticator) setTokens(tokens []string) {
 	next := make(map[tokenHash]caller)
 	for _, token := range tokens {

@@ -11,8 +11,8 @@ import (
 	"testing"
 )
 
-// A process of another machine or PID namespace may have the ID and the start time of a process that
-// the agent sees. The exit of that other process must not release the lock.
+// A process of another machine or PID namespace may have the ID and the start time of a process
+// that the agent sees. The exit of that other process must not release the lock.
 func TestOnlyALocalCallerIsWatched(t *testing.T) {
 	const local = "192.0.2.1:7980"
 	for name, test := range map[string]struct {

@@ -27,9 +27,9 @@ const (
 // while the request is still queued.
 const codeWaiting client.Code = "waiting"
 
-// serveAcquire serves POST /v1/locks/{name}/acquire. It ignores the caller's clock and process
-// unless they mean the same to the agent. Otherwise the exit of an unrelated process with the same
-// ID could release the lock.
+// serveAcquire serves POST /v1/locks/{name}/acquire. It ignores the boot ID and the process of a
+// caller on another machine. It also ignores a process in another PID namespace. Otherwise the exit
+// of an unrelated process with the same ID could release the lock.
 func (s *Server) serveAcquire(w http.ResponseWriter, r *http.Request, name string) {
 	serveCall(w, r, name, &acquireRequest{TTLMS: s.cfg.TTL.Milliseconds()}, func(ctx context.Context, name string, request *acquireRequest) (any, error) {
 		if isRemote(r) { // The clones of a running virtual machine have the same boot ID.

@@ -22,7 +22,7 @@ import (
 //
 // Each group of three has one character for the roles read, lock and admin: Y means served, "-"
 // means 403, and "." means 401. The groups are: a token without a prefix, a name inside the token's
-// prefix, a name outside it, and a replaced token for a name inside and outside its prefix. The last
+// prefix, a name outside it, and a retired token for a name inside and outside its prefix. The last
 // character is for a caller without a valid token.
 func permissions() map[string]string {
 	return map[string]string{

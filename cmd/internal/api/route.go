@@ -38,7 +38,7 @@ const (
 	allLocks reach = iota // The route is refused to a token with a prefix.
 	listing               // The handler omits the names that are outside the token's prefix.
 	oneLock               // The name in the path must be within the token's prefix.
-	oneLease              // Like oneLock, but a replaced token is accepted for an existing lease.
+	oneLease              // Like oneLock, but a retired token is accepted for an existing lease.
 	noLocks               // The route reveals no name of a lock.
 )
 

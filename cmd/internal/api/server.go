@@ -118,9 +118,9 @@ func NewServer(cfg ServerConfig) *Server {
 	return s
 }
 
-// SetTokens changes the API tokens that the server accepts. A token that is no longer listed remains
-// valid for the callers that already hold a lock or wait for one, because they could not renew
-// otherwise.
+// SetTokens changes the API tokens that the server accepts. A token that is no longer listed
+// remains valid for the callers that already hold a lock or wait for one, because they could not
+// renew otherwise.
 func (s *Server) SetTokens(tokens ...string) { s.auth.setTokens(tokens) }
 
 // Handler returns the handler of all requests.

@@ -35,9 +35,9 @@ type Role int
 // These are the roles.
 const (
 	None  Role = iota // The role of a caller without a valid token.
-	Read              // It can read the status, locks, values, jobs and metrics.
-	Lock              // It can also acquire locks, and write values and the records of jobs.
-	Admin             // It can also end the leases of other callers.
+	Read              // The role that can read the status, locks, values, jobs and metrics.
+	Lock              // The role that can also acquire locks, and write values and job records.
+	Admin             // The role that can also end the leases of other callers.
 )
 
 // RoleNames returns the names of the roles that a token can have, lowest first.
