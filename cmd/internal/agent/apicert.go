@@ -81,8 +81,8 @@ func (c *apiCertificate) getter() func(*tls.ClientHelloInfo) (*tls.Certificate, 
 }
 
 // selfTLS returns the configuration with which --check connects to this node's running agent. The
-// settings name no CA, so an agent at another address than loopback must present the configured
-// key. The receiver may be nil.
+// settings name no CA, so the agent must present the configured public key instead. An agent at a
+// loopback address may present any key. The receiver may be nil.
 func (c *apiCertificate) selfTLS(loopback bool) *tls.Config {
 	if c == nil {
 		return nil

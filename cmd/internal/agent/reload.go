@@ -41,7 +41,7 @@ type certificates interface {
 type watchedCertificates struct {
 	certificates
 
-	what    string // the name of the set in the log
+	name    string // the name of the set in the log
 	warning string // the log line for a certificate that expires soon
 	files   []string
 	stamp   string    // the fingerprint of the files just before they were last read
@@ -53,7 +53,7 @@ type watchedCertificates struct {
 type reloader struct {
 	config    *config
 	log       *logrus.Entry
-	certs     []*watchedCertificates // those of the node and of the API, as far as the agent has them
+	certs     []*watchedCertificates // the certificates of the node and of the API, if any
 	setPeers  func(peers []dmutex.Peer, bootstrap []string)
 	setTokens func(...string)
 }
@@ -66,7 +66,7 @@ func newReloader(ctx context.Context, a *agent) *reloader {
 	}
 	if cert := c.apiCert; cert != nil {
 		r.certs = append(r.certs, &watchedCertificates{
-			certificates: cert, what: "certificate of the API", warning: apiExpiryWarning, files: cert.files(), stamp: cert.stamp,
+			certificates: cert, name: "certificate of the API", warning: apiExpiryWarning, files: cert.files(), stamp: cert.stamp,
 		})
 	}
 	return r
@@ -74,7 +74,7 @@ func newReloader(ctx context.Context, a *agent) *reloader {
 
 // watchCredentials describes the files of the node's certificates.
 func (c *config) watchCredentials(certs certificates) *watchedCertificates {
-	return &watchedCertificates{certificates: certs, what: "certificates", warning: expiryWarning, files: mtls.Files(c.keysDir), stamp: c.keysStamp}
+	return &watchedCertificates{certificates: certs, name: "certificates", warning: expiryWarning, files: mtls.Files(c.keysDir), stamp: c.keysStamp}
 }
 
 // run reloads all files at each SIGHUP, and reloads the certificates when their files change. With
@@ -167,7 +167,7 @@ func (r *reloader) reloadCertificates(certs *watchedCertificates) {
 	if err == nil {
 		err = certs.Reload()
 	}
-	r.report(certs.what, err, logrus.Fields{logfield.Expires: certs.Expires().UTC().Format(time.RFC3339)})
+	r.report(certs.name, err, logrus.Fields{logfield.Expires: certs.Expires().UTC().Format(time.RFC3339)})
 }
 
 func (r *reloader) reloadTokens() error {

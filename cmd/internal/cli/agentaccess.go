@@ -25,7 +25,7 @@ type apiAccess struct {
 	tokenFile string
 	caFile    string
 	token     string
-	tls       *tls.Config // It is nil without caFile.
+	tls       *tls.Config // The configuration that trusts caFile, or nil without that file.
 
 	shared *client.Client // All requests use this client, because it remembers the agents' IP addresses.
 }
@@ -64,9 +64,13 @@ func (a *apiAccess) complete() error {
 // file may, the first one applies.
 func (a *apiAccess) loadCredentials() error {
 	tokens, err := agent.LoadTokens(cmp.Or(a.tokenFile, os.Getenv(agent.Variable(agent.TokenFileFlag))))
-	a.token = cmp.Or(tokens...)
-	if a.caFile = cmp.Or(a.caFile, os.Getenv(agent.Variable(agent.CAFileFlag))); err != nil || a.caFile == "" {
+	if err != nil {
 		return err
+	}
+	a.token = cmp.Or(tokens...)
+	a.caFile = cmp.Or(a.caFile, os.Getenv(agent.Variable(agent.CAFileFlag)))
+	if a.caFile == "" {
+		return nil
 	}
 	a.tls = &tls.Config{RootCAs: x509.NewCertPool(), MinVersion: tls.VersionTLS12}
 	text, err := mtls.ReadFile(a.caFile)

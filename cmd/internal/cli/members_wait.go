@@ -40,7 +40,8 @@ func addWaitFor(cmd *cobra.Command, access *apiAccess, log io.Writer) *cobra.Com
 func awaitVoters(ctx context.Context, access apiAccess, want []string, log io.Writer) error {
 	ticker := time.NewTicker(watchInterval)
 	defer ticker.Stop()
-	for logged := ""; ; {
+	var logged string
+	for {
 		err := checkVoters(ctx, access, want)
 		if err == nil || exitOf(err).status != exitUnavailable {
 			return err
@@ -57,8 +58,9 @@ func awaitVoters(ctx context.Context, access apiAccess, want []string, log io.Wr
 	}
 }
 
-// checkVoters returns an error with the status exitUnavailable unless the voters are those in want,
-// and no lease relies on a previous voter. It uses its own client, which looks up the agents again.
+// checkVoters returns nil if the voters are those in want and no lease relies on a previous voter.
+// An error with the status exitUnavailable means that the caller should poll again. Each call uses
+// a new client, which looks up the agents again.
 func checkVoters(ctx context.Context, access apiAccess, want []string) error {
 	err := access.complete()
 	defer access.client().Close()
