@@ -32,7 +32,8 @@ const addressFile = "addresses.json"
 // names of all peers and reads StateDir, but changes nothing. It blocks for 4 seconds at most.
 //
 // The warnings describe problems that do not prevent a start, such as a host name that cannot be
-// resolved. [Start] logs the same warnings, but it first gives an unknown name 90 seconds to appear.
+// resolved. [Start] logs the same warnings, but it first gives an unknown name 90 seconds to
+// appear.
 //
 // The error is a [FieldError] if this machine has the address of another member and not that of
 // Name. That happens when a configuration was copied from another host. The error is also a

@@ -128,7 +128,8 @@ func TestStartListensOnAllInterfacesIfItsNameIsLoopback(t *testing.T) {
 	}
 }
 
-// The name of a new Kubernetes pod appears late, and CoreDNS caches its absence for 30 seconds more.
+// The name of a new Kubernetes pod appears late, and CoreDNS caches its absence for another 30
+// seconds.
 func TestUnknownNameCausesAWarningOnlyIfItStaysUnknown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		hosts := transport.NewResolver(hostsFile(nil))

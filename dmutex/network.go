@@ -108,8 +108,8 @@ func (w *network) resolveAndListen() error {
 	return nil
 }
 
-// reportHosts logs the warnings of checkHosts. An unknown name is only a notice, because the names of
-// hosts that start together may appear late. The monitor warns if the name stays unknown.
+// reportHosts logs the warnings of checkHosts. An unknown name is only a notice, because the names
+// of hosts that start together may appear late. The monitor warns if the name stays unknown.
 func (w *network) reportHosts(warnings []string) {
 	for _, warning := range warnings {
 		if host, unknown := strings.CutSuffix(warning, unknownHost); unknown {

@@ -103,7 +103,8 @@ func usesCommonName(cert *x509.Certificate) bool {
 }
 
 // IdentityOf returns the identity in a certificate. It refuses a certificate with several
-// identities as ambiguous, and it ignores URIs of other schemes. It does not verify the certificate.
+// identities as ambiguous, and it ignores URIs of other schemes. It does not verify the
+// certificate.
 func IdentityOf(cert *x509.Certificate) (Identity, error) {
 	if usesCommonName(cert) {
 		u, err := url.Parse(cert.Subject.CommonName)

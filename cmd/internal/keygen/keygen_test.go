@@ -264,7 +264,7 @@ func TestSecretIsNeverOverwritten(t *testing.T) {
 		t.Fatal(err)
 	}
 	if token, err := ReadTokens(path); err != nil || token[0] != one {
-		t.Errorf("ReadToken = %q, %v, want the new secret", token, err)
+		t.Errorf("ReadTokens = %q, %v, want the new secret", token, err)
 	}
 	if err := WriteToken(path, one); err == nil {
 		t.Error("WriteToken overwrote an existing file")

@@ -19,7 +19,8 @@ func NewSecret() string {
 	return base64.StdEncoding.EncodeToString(key[:])
 }
 
-// WriteToken writes a token to a new file that only its owner can read. It fails if the file exists.
+// WriteToken writes a token to a new file that only its owner can read. It fails if the file
+// exists.
 func WriteToken(path, token string) error {
 	return writeNew(path, []byte(token+"\n"), modeSecret)
 }

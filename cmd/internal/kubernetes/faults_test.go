@@ -179,7 +179,8 @@ func TestFrozenAPIServer(t *testing.T) {
 	c.expectUndisturbed()
 }
 
-// The managers have no sidecar. They use the members' API, with TLS and a token for their lock only.
+// The managers have no sidecar. They use the members' API, with TLS and a token for only their
+// lock.
 func TestManager(t *testing.T) {
 	c := startCluster(t, 3)
 	c.sh("CGO_ENABLED=0 go build -C dmutex/contrib/resourcelock/example -o %[1]s/manager . && .ci/cluster pack manager:test %[1]s/manager", t.TempDir())
