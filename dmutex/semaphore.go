@@ -22,6 +22,9 @@ const MaxLimit = node.MaxSlots
 //	defer lease.Unlock()
 //	return work(lease.Context()) // The context ends if the slot is lost.
 //
+// Unlike in [Node.Do], the end of ctx does not end the lease's context. If the work may succeed after
+// a loss, return the error of [Lease.Unlock] too.
+//
 // Each slot has its own sequence of fencing tokens, so the tokens of different slots are not
 // comparable. The lease of a slot has no [Value].
 type Semaphore struct{ mutex *Mutex }

@@ -124,6 +124,7 @@ After the lock is lost, the following may still be running:
   - on macOS and Windows, which have no guard: CMD, if lock was killed, and the descendants
     of CMD in any case
 
+NAME is compared byte by byte. It may look like a path, but it does not refer to a file.
 If NAME begins with -, write another -- before it: dmutex lock -- -x -- CMD
 
 Exit status: that of CMD, or 128 + n if signal n killed CMD. With --once it is also 128 + n if
@@ -183,6 +184,9 @@ func newLockCommand(streams Streams) *cobra.Command {
 	flags.Var((*daysValue)(&o.maxHold), "max-hold", "terminate CMD after this time, such as 2h, and exit with 124; SIGKILL follows SIGTERM after --grace")
 	flags.IntVar(&o.busyStatus, "busy-status", exitBusy, "exit status if another caller holds the lock, in case CMD itself uses 75; 0 also suppresses the message")
 	o.agent.define(flags)
+	cmd.InitDefaultHelpFlag()
+	help := flags.Lookup("help")
+	help.Value = lockHelpFlag{help.Value, flags}
 	return cmd
 }
 
@@ -203,13 +207,12 @@ func (o *lockOptions) arguments(args []string, dash int) error {
 	case len(before) == 0:
 		return usageErrorf("lock needs the NAME of a lock; see dmutex lock --help")
 	case len(before) > 1 && dash < 0:
-		return usageErrorf(`unexpected %q: write -- before the command, as in "dmutex lock NAME -- CMD", `+
-			`or "dmutex lock NAME -- sh -c 'LINE'" for a line of shell code`, before[1])
+		return usageErrorf(`unexpected %q: %s, or "dmutex lock NAME -- sh -c 'LINE'" for a line of shell code`, before[1], dashAdvice)
 	case dash >= 0 && len(o.command) == 0, dash >= 0 && o.command[0] == "":
 		return usageErrorf("there is no command after --")
 	}
 	o.names = before
-	return cmp.Or(o.checkNames(), checkOtherSyntax(o.names, o.command))
+	return cmp.Or(o.checkNames(), o.checkOtherSyntax())
 }
 
 func (o *lockOptions) checkNames() error {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/pflag"
 
@@ -15,6 +16,9 @@ import (
 // This file explains to users of flock(1) and "consul lock" what to type. The flags are those of
 // flock in util-linux 2.38, and of https://developer.hashicorp.com/consul/commands/lock.
 
+// dashAdvice is the advice for a command that follows the name of the lock directly.
+const dashAdvice = `write -- before the command, as in "dmutex lock NAME -- CMD"`
+
 // otherFlagAdvice returns what to write in place of a flag of those programs, or "" for any other
 // word.
 func otherFlagAdvice(flag string) string {
@@ -22,7 +26,7 @@ func otherFlagAdvice(flag string) string {
 	case "-n":
 		return "write --try to fail if the lock is held, as with flock -n, or --limit N to admit N holders, as with consul lock -n"
 	case "--nonblock", "--nonblocking", "--nb":
-		return "write --try"
+		return "write --try, and add --busy-status 1 for the exit status of flock"
 	case "-w", "--timeout", "-timeout", "-try":
 		return "write --wait and a time with its unit, as in --wait 10s"
 	case "-E", "--conflict-exit-code":
@@ -39,6 +43,8 @@ func otherFlagAdvice(flag string) string {
 		return "omit it, because lock must keep running to renew the lease"
 	case "--verbose", "-verbose":
 		return `omit it; at a terminal, lock says why it waits, and "dmutex events" shows for how long`
+	case "-V", "--version":
+		return `write "dmutex version"`
 	case "-limit", "-shared", "-wait":
 		return "write -" + flag
 	case "-name":
@@ -49,6 +55,10 @@ func otherFlagAdvice(flag string) string {
 		return "write --api HOST:PORT"
 	case "-token", "-token-file":
 		return "write --api-token-file FILE"
+	case "-ca-file", "-ca-path":
+		return "write --api-ca-file FILE"
+	case "-datacenter", "-namespace", "-partition", "-stale", "-client-cert", "-client-key", "-tls-server-name":
+		return "omit it, because --api selects the cluster and --api-token-file identifies the caller"
 	}
 	return ""
 }
@@ -56,12 +66,10 @@ func otherFlagAdvice(flag string) string {
 // explainLockFlag adds advice to the error of parsing the flags in args.
 func explainLockFlag(err error, args []string) error {
 	if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
-		if _, notNumber := strconv.ParseFloat(invalid.GetValue(), 64); notNumber == nil && invalid.GetFlag().Name == "wait" {
-			return fmt.Errorf("a time needs its unit: write --wait %ss", invalid.GetValue())
-		}
-		return err
+		return explainLockValue(invalid)
 	}
-	if _, unknown := errors.AsType[*pflag.NotExistError](err); !unknown {
+	unknown, ok := errors.AsType[*pflag.NotExistError](err)
+	if !ok {
 		return err
 	}
 	dash := slices.Index(args, "--")
@@ -69,30 +77,89 @@ func explainLockFlag(err error, args []string) error {
 		args = args[:dash]
 	}
 	for _, arg := range args {
-		flag, _, _ := strings.Cut(arg, "=")
-		if letters, ok := strings.CutPrefix(flag, "-"); ok && otherFlagAdvice(flag) == "" {
-			letters = strings.TrimLeft(letters, "sx") // Short flags can be combined, as in -xn and -w10.
-			flag = "-" + letters[:min(1, len(letters))]
-		}
+		flag := otherFlagOf(arg, unknown)
 		if advice := otherFlagAdvice(flag); advice != "" {
 			err = fmt.Errorf("lock has no flag %s: %s", flag, advice)
 			break
 		}
 	}
 	if dash < 0 {
-		return fmt.Errorf(`%w; write -- before the command, as in "dmutex lock NAME -- CMD"`, err)
+		return fmt.Errorf("%w; %s", err, dashAdvice)
 	}
 	return err
 }
 
-// checkOtherSyntax refuses arguments that are valid here, but mean something else to flock(1).
-func checkOtherSyntax(names, command []string) error {
-	if _, err := strconv.ParseUint(names[0], 10, 8); err == nil && len(command) == 0 {
+// otherFlagOf returns the flag in an argument as otherFlagAdvice spells it.
+func otherFlagOf(arg string, unknown *pflag.NotExistError) string {
+	flag, _, _ := strings.Cut(arg, "=")
+	letters, isFlag := strings.CutPrefix(flag, "-")
+	switch {
+	case !isFlag || otherFlagAdvice(flag) != "":
+		return flag
+	case flag == "--"+unknown.GetSpecifiedName(): // Consul accepts its flags with two dashes too.
+		return letters
+	}
+	letters = strings.TrimLeft(letters, "sx") // Short flags can be combined, as in -xn and -w10.
+	return "-" + letters[:min(1, len(letters))]
+}
+
+// explainLockValue adds advice to the error about the value of a flag.
+func explainLockValue(invalid *pflag.InvalidValueError) error {
+	flag, value := invalid.GetFlag().Name, invalid.GetValue()
+	_, notNumber := strconv.ParseFloat(value, 64)
+	switch {
+	case flag == "wait" && notNumber == nil:
+		return fmt.Errorf("a time needs its unit: write --wait %ss", value)
+	case flag == "try" && isDuration(value):
+		return errTryWithTime(value)
+	case flag == "help":
+		return invalid.Unwrap()
+	}
+	return invalid
+}
+
+func isDuration(word string) bool {
+	d, err := time.ParseDuration(word)
+	return err == nil && d > 0
+}
+
+func errTryWithTime(duration string) error {
+	return fmt.Errorf("--try takes no time: write --wait %s instead", duration)
+}
+
+// lockHelpFlag is the flag --help of the lock command. In "dmutex lock NAME df -h", the flag is meant
+// for the command. Printing the help would then report success although the command has not run.
+type lockHelpFlag struct {
+	pflag.Value
+
+	flags *pflag.FlagSet
+}
+
+// Set implements pflag.Value.
+func (h lockHelpFlag) Set(text string) error {
+	if h.flags.NArg() > 1 {
+		return fmt.Errorf("unexpected %q: %s", h.flags.Arg(1), dashAdvice)
+	}
+	return h.Value.Set(text)
+}
+
+// checkOtherSyntax refuses arguments that are valid here, but mean something else to those
+// programs.
+func (o *lockOptions) checkOtherSyntax() error {
+	names := o.names
+	if _, err := strconv.ParseUint(names[0], 10, 8); err == nil && len(o.command) == 0 {
 		return usageErrorf(`lock cannot hold a lock through the file descriptor %s: write "dmutex lock NAME -- CMD", `+
 			"and move the protected commands into CMD", names[0])
 	}
+	if isRelativePath(names[0]) {
+		return usageErrorf("%s is the name of a lock and not a file, so another path to the same file would be another lock: "+
+			"write a plain name, or the same absolute path everywhere", names[0])
+	}
 	if len(names) == 1 {
 		return nil
+	}
+	if i := slices.IndexFunc(names, isDuration); i >= 0 && o.try {
+		return usageErrorf("%w", errTryWithTime(names[i]))
 	}
 	// "dmutex lock deploy ssh host -- reboot" must not acquire three locks and reboot this machine.
 	if startsCommand(names[1]) {
@@ -105,5 +172,9 @@ func checkOtherSyntax(names, command []string) error {
 // variable.
 func startsCommand(word string) bool {
 	_, _, err := runner.Find(word)
-	return err == nil || strings.HasPrefix(word, "./") || strings.HasPrefix(word, "../") || strings.Contains(word, "=")
+	return err == nil || isRelativePath(word) || strings.Contains(word, "=")
+}
+
+func isRelativePath(word string) bool {
+	return strings.HasPrefix(word, "./") || strings.HasPrefix(word, "../")
 }
