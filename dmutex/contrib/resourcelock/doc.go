@@ -23,8 +23,9 @@
 //
 // Two electors never lead at the same time, whatever the network does, under these conditions:
 //
-//   - LeaseDuration exceeds the sum of RenewDeadline, RetryPeriod and [Config].Timeout. The
-//     defaults of controller-runtime and of this package leave one second for the work to stop.
+//   - LeaseDuration, rounded down to whole seconds, exceeds the sum of RenewDeadline, RetryPeriod
+//     and [Config].Timeout. The defaults of controller-runtime and of this package leave one second
+//     for the work to stop.
 //   - Each candidate has its own identity.
 //   - No leader is paused for longer than that margin. The elector does not notice a pause, and it
 //     provides no fencing token. Use a dmutex lock directly if you need protection from pauses.

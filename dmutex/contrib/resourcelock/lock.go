@@ -63,9 +63,11 @@ var _ resourcelock.Interface = (*Lock)(nil)
 type record struct {
 	resourcelock.LeaderElectionRecord
 
-	// Revision counts the writes. The times of a record have a resolution of one second, so two
-	// renewals could otherwise look the same.
+	// Revision counts the successful writes, so that a reader can recognize an older record.
 	Revision uint64 `json:"revision"`
+	// Nonce makes the data of each attempt to write unique. The elector repeats a failed renewal with
+	// the same record. A follower that has seen only the first attempt must not replace the second.
+	Nonce string `json:"nonce"`
 }
 
 // ForNode returns a lock that uses a node in this process. It fails if cfg is invalid. The caller
@@ -134,7 +136,7 @@ func (l *Lock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []b
 // Create writes the first election record. If a record exists, the error satisfies IsAlreadyExists.
 // After any other error the write may have happened.
 func (l *Lock) Create(ctx context.Context, r resourcelock.LeaderElectionRecord) error {
-	return l.write(ctx, nil, record{r, 1}, apierrors.NewAlreadyExists(resource(), l.cfg.Name))
+	return l.write(ctx, nil, record{r, 1, rand.Text()}, apierrors.NewAlreadyExists(resource(), l.cfg.Name))
 }
 
 // Update replaces the record that this Lock has last read or written. If the record has changed
@@ -151,7 +153,7 @@ func (l *Lock) Update(ctx context.Context, r resourcelock.LeaderElectionRecord) 
 		return fmt.Errorf("resourcelock: not releasing %q, because its holder is now %q", l.cfg.Name, holder)
 	}
 	conflict := apierrors.NewConflict(resource(), l.cfg.Name, errors.New("the record has changed since it was read"))
-	return l.write(ctx, l.seenData, record{r, l.seen.Revision + 1}, conflict)
+	return l.write(ctx, l.seenData, record{r, l.seen.Revision + 1, rand.Text()}, conflict)
 }
 
 // write replaces the value old with the record r. It returns conflict if it finds another value.

@@ -1,6 +1,7 @@
 package resourcelock
 
 import (
+	"bytes"
 	"context"
 	"math"
 	"net"
@@ -84,6 +85,46 @@ func testInterface(t *testing.T, open func(Config) (*Lock, error)) {
 		must(foreign.store.swap(ctx, data, nil, []byte(data)))
 		_, _, err = foreign.Get(ctx)
 		check("Get of another program's value", err, refused)
+	}
+}
+
+// unsettledStore is one value whose writes can fail after readers have seen them, as a write does
+// that reaches only a minority.
+type unsettledStore struct {
+	settled, visible []byte
+	fail             bool
+}
+
+func (s *unsettledStore) peek(context.Context, string) ([]byte, error) { return s.visible, nil }
+
+func (s *unsettledStore) swap(_ context.Context, _ string, old, data []byte) (bool, error) {
+	if !bytes.Equal(s.settled, old) {
+		return false, nil
+	}
+	if s.visible = data; s.fail {
+		return false, context.DeadlineExceeded
+	}
+	s.settled = data
+	return true, nil
+}
+
+// The elector repeats a failed renewal with the same record. A follower that has seen only the first
+// attempt counts the lease from too early a time, so its takeover must fail.
+func TestTakeoverFailsAfterARepeatedRenewal(t *testing.T) {
+	store := new(unsettledStore)
+	a, b := must(newLock(store, Config{Name: "x", Identity: "a"})), must(newLock(store, Config{Name: "x", Identity: "b"}))
+	if err := a.Create(t.Context(), heldBy("a")); err != nil {
+		t.Fatal(err)
+	}
+	store.fail = true
+	_ = a.Update(t.Context(), heldBy("a"))
+	wantHolder(t, b, "a")
+	store.fail = false
+	if err := a.Update(t.Context(), heldBy("a")); err != nil {
+		t.Fatal(err)
+	}
+	if err := b.Update(t.Context(), heldBy("b")); !apierrors.IsConflict(err) {
+		t.Errorf("got %v, want a conflict", err)
 	}
 }
 

@@ -4,8 +4,9 @@
 //	leader operator-5d9c_K3VQ 2026-01-02T15:04:05.123456789Z
 //
 // Like the dmutex command, it finds its agents through DMUTEX_API, DMUTEX_API_TOKEN_FILE and
-// DMUTEX_API_CA_FILE. It needs a kubeconfig or a service account, but no permissions. Like any
-// manager, it exits with status 1 when it loses the leadership.
+// DMUTEX_API_CA_FILE. The token file must contain only one token. The program needs a kubeconfig or
+// a service account, but no permissions. Like any manager, it exits with status 1 when it loses the
+// leadership.
 package main
 
 import (
