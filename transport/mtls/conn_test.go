@@ -111,6 +111,7 @@ func TestServerRefusesInvalidClients(t *testing.T) {
 		"not valid yet":   {ca.Member("c", "a", testca.NotYetValid), alpn, nil, mtls.ReasonExpired},
 		"another cluster": {ca.Member("d", "a"), alpn, nil, mtls.ReasonWrongName},
 		"no identity":     {ca.Member("c", "a", func(c *x509.Certificate) { c.URIs = nil }), alpn, nil, mtls.ReasonWrongName},
+		"a CA":            {ca.Member("c", "a", func(c *x509.Certificate) { c.IsCA, c.BasicConstraintsValid = true, true }), alpn, nil, mtls.ReasonWrongRole},
 		"two identities":  {ca.Member("c", "a", func(c *x509.Certificate) { c.URIs = append(c.URIs, c.URIs[0]) }), alpn, nil, mtls.ReasonWrongName},
 		"client only, for a member": {
 			ca.Member("c", "a", usages(x509.ExtKeyUsageClientAuth)), alpn, nil, mtls.ReasonWrongRole,

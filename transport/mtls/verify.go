@@ -32,6 +32,10 @@ func (s *state) verify(presented []*x509.Certificate, usage x509.ExtKeyUsage, no
 	if err != nil {
 		return nil, Refusalf(ReasonWrongName, "%v", err)
 	}
+	if leaf.IsCA {
+		return nil, Refusalf(ReasonWrongRole, "the certificate of %s is also a CA, so its key could certify other nodes: "+
+			"issue it with the basic constraint CA:FALSE", id)
+	}
 	options := x509.VerifyOptions{
 		Roots: s.roots, Intermediates: x509.NewCertPool(), CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{usage},
 	}
