@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"sync/atomic"
@@ -64,9 +65,18 @@ func (c *apiCertificate) Reload() error {
 	case len(pair.Leaf.DNSNames)+len(pair.Leaf.IPAddresses) == 0:
 		return fmt.Errorf("%s lists no DNS name or IP address, so no caller could verify it: "+
 			"use a certificate that has the host of the API as a subject alternative name", c.certFile)
+	case c.current.Load() != nil && !isValidNow(pair.Leaf):
+		return fmt.Errorf("%s is valid only from %s to %s: install a current certificate, or correct the clock", c.certFile,
+			pair.Leaf.NotBefore.Format(time.RFC3339), pair.Leaf.NotAfter.Format(time.RFC3339))
 	}
 	c.current.Store(&pair)
 	return nil
+}
+
+// isValidNow reports whether callers would accept the dates of a certificate. It allows for an issuer
+// whose clock is a minute fast.
+func isValidNow(cert *x509.Certificate) bool {
+	return time.Until(cert.NotBefore) < time.Minute && time.Until(cert.NotAfter) > 0
 }
 
 // Expires returns the time at which the certificate expires.

@@ -15,10 +15,11 @@ import (
 	"github.com/treequorum/dmutex/transport/mtls"
 )
 
-// installCertificate replaces the certificate and the key in dir by those of a new node.
-func installCertificate(t *testing.T, dir string, node keygen.Node) {
+// installCertificate replaces the certificate and the key in dir by those of a new node. The
+// certificate is valid for one day after the time of issue.
+func installCertificate(t *testing.T, dir string, node keygen.Node, issued time.Time) {
 	t.Helper()
-	made, err := keygen.Make(keygen.Config{Dir: t.TempDir(), Days: 1, Now: time.Now(), Nodes: []keygen.Node{node}})
+	made, err := keygen.Make(keygen.Config{Dir: t.TempDir(), Days: 1, Now: issued, Nodes: []keygen.Node{node}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,18 +36,26 @@ func TestAPICertificateIsReloadedUnlessItIsUseless(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		dir, c := t.TempDir(), defaultConfig()
 		c.apiCertFile, c.apiKeyFile = filepath.Join(dir, mtls.CertFile), filepath.Join(dir, mtls.KeyFile)
-		installCertificate(t, dir, keygen.Node{Member: true, Name: "old.example"})
+		installCertificate(t, dir, keygen.Node{Member: true, Name: "old.example"}, time.Now())
 		if err := c.loadAPICertificate(); err != nil {
 			t.Fatal(err)
 		}
 		log, lines := test.NewNullLogger()
 		go newReloader(t.Context(), &agent{config: c, log: logrus.NewEntry(log)}).run(t.Context(), nil)
-		for _, node := range []keygen.Node{{Member: true, Name: "new.example"}, {Name: "a-client-has-no-host"}} {
+		for _, step := range []struct {
+			node keygen.Node
+			age  time.Duration
+		}{
+			{keygen.Node{Member: true, Name: "new.example"}, 0},
+			{keygen.Node{Name: "a-client-has-no-host"}, 0},
+			{keygen.Node{Member: true, Name: "expired.example"}, 48 * time.Hour},
+			{keygen.Node{Member: true, Name: "future.example"}, -2 * 365 * 24 * time.Hour},
+		} {
 			time.Sleep(time.Second)
-			installCertificate(t, dir, node)
+			installCertificate(t, dir, step.node, time.Now().Add(-step.age))
 			time.Sleep(certPollInterval)
 			if cert, _ := c.apiCert.getter()(nil); cert.Leaf.VerifyHostname("new.example") != nil {
-				t.Errorf("after installing %v: the API serves a certificate for %v, want new.example", node, cert.Leaf.DNSNames)
+				t.Errorf("after installing %v: the API serves a certificate for %v, want new.example", step.node, cert.Leaf.DNSNames)
 			}
 		}
 		var all strings.Builder

@@ -221,7 +221,7 @@ func fingerprint(files []string) string {
 		if info, err := os.Stat(file); err != nil {
 			fmt.Fprintln(&b, err)
 		} else {
-			fmt.Fprintln(&b, info.ModTime().UnixNano(), info.Size())
+			fmt.Fprintln(&b, info.ModTime().UnixNano(), info.Size(), info.Mode())
 		}
 	}
 	return b.String()

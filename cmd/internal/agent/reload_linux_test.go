@@ -171,6 +171,18 @@ func TestSIGHUPAppliesTheLogLevelAndNamesOtherChanges(t *testing.T) {
 	})
 }
 
+func TestTokenFileIsReloadedWhenItsModeIsCorrected(t *testing.T) {
+	runReloadTest(t, func(r *reloadTest) {
+		r.write("token", keygen.NewSecret()+"\n")
+		r.must(os.Chmod(r.path("token"), 0o644))
+		time.Sleep(2 * autoReloadInterval)
+		r.wantLines("cannot reload the API token", 1)
+		r.must(os.Chmod(r.path("token"), 0o600))
+		time.Sleep(2 * autoReloadInterval)
+		r.wantLines("reloaded the API token", 1)
+	}, "--auto-reload")
+}
+
 func TestChangedCertificatesAreReloaded(t *testing.T) {
 	runReloadTest(t, func(r *reloadTest) {
 		r.wantReloads(time.Hour, 0, "without a change")
