@@ -7,14 +7,18 @@
 //
 // # Locker or Elector
 //
-// Most programs need the [Locker]. It runs each tick at least once, and runs of one job wait for
-// each other. The [Elector] runs all jobs on one leader, and each tick at most once.
+// Most programs need the [Locker]. It runs each tick at least once, provided that the previous run
+// has ended by then. Runs of one job wait for each other. The [Elector] runs all jobs on one leader,
+// and each tick at most once.
 //
 //	event                                 Locker                        Elector
 //	a node dies between two runs          the next tick runs once       the next tick runs once
 //	a node dies during a run              another node repeats the run  the run is not repeated
 //	a node is partitioned during a run    another node repeats the run  the run is not repeated
 //	a job takes longer than its period    the next run waits            the runs overlap
+//
+// A scheduler fires no tick while it waits for the Locker. Ticks that pass during a long run can
+// therefore be merged or dropped, and a dropped tick is not repeated.
 //
 // Another node can act only after the lease TTL has passed. If the leader of an Elector dies less
 // than the lease TTL before a tick, that tick is late. It is lost if it would be later than
