@@ -81,19 +81,14 @@ func (c caller) denied(role apitoken.Role, where string) error {
 
 // attach stores c in the context of the request, where callerOf finds it.
 func (c caller) attach(r *http.Request) *http.Request {
-	if c == unrestricted() {
-		return r
-	}
 	return r.WithContext(context.WithValue(r.Context(), callerKey{}, c))
 }
 
-// callerOf returns the caller of the request that has this context. A context without a caller is
-// unrestricted, so a handler must pass on the context of its request.
+// callerOf returns the caller of the request that has this context. A context without a caller
+// permits nothing.
 func callerOf(ctx context.Context) caller {
-	if c, restricted := ctx.Value(callerKey{}).(caller); restricted {
-		return c
-	}
-	return unrestricted()
+	c, _ := ctx.Value(callerKey{}).(caller)
+	return c
 }
 
 // authenticator checks API tokens. It is safe for concurrent use.

@@ -194,7 +194,7 @@ func TestNoSpellingEscapesAPrefix(t *testing.T) {
 			}
 		}
 		secret := token[strings.LastIndex(token, ":")+1:]
-		for _, forged := range []string{secret, "admin:" + secret, "lock:" + secret, "lock:b:" + secret, "admin:billing/:" + secret} {
+		for _, forged := range []string{secret, "admin:*:" + secret, "lock:*:" + secret, "lock:b:" + secret, "admin:billing/:" + secret} {
 			if code, _ := w.raw(post("billing%2Fx/acquire", "{}", "Authorization: Bearer "+forged)); code != 401 {
 				t.Errorf("the edited token %s: got status %d, want 401", forged, code)
 			}

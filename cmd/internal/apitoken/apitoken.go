@@ -2,11 +2,12 @@
 // one of three forms:
 //
 //	SECRET                the role admin, for all locks
-//	ROLE:SECRET           a role, for all locks
+//	ROLE:*:SECRET         a role, for all locks
 //	ROLE:PREFIX:SECRET    a role, for the locks whose names begin with PREFIX
 //
 // PREFIX is percent-encoded. An agent compares the whole token with those in its list, so a caller
-// that edits the role or the prefix has an unknown token.
+// that edits the role or the prefix has an unknown token. No form has exactly two parts, so a token
+// that is cut off before its secret is invalid.
 package apitoken
 
 import (
@@ -22,6 +23,9 @@ import (
 
 // MaxTokens is the number of tokens that an agent accepts at the same time.
 const MaxTokens = 256
+
+// allLocks stands in for the prefix of a token that has none.
+const allLocks = "*"
 
 // These are the limits on the length of a token's secret.
 const (
@@ -77,7 +81,7 @@ func (s Scope) Token(secret string) string {
 		readable := strings.NewReplacer("%2F", "/", "+", "%20")
 		return s.Role.String() + ":" + readable.Replace(url.QueryEscape(s.Prefix)) + ":" + secret
 	case s.Role != Admin:
-		return s.Role.String() + ":" + secret
+		return s.Role.String() + ":" + allLocks + ":" + secret
 	}
 	return secret
 }
@@ -91,7 +95,7 @@ func Parse(token string) (scope Scope, secret string, err error) {
 	}
 	parts := strings.Split(token, ":")
 	if scope, err = parseScope(parts[:len(parts)-1]); err != nil {
-		return Scope{}, "", fmt.Errorf("the token is not SECRET, ROLE:SECRET or ROLE:PREFIX:SECRET: %w; %s", err, remedy)
+		return Scope{}, "", fmt.Errorf("the token is not SECRET, ROLE:*:SECRET or ROLE:PREFIX:SECRET: %w; %s", err, remedy)
 	}
 	secret = parts[len(parts)-1]
 	if n := len(secret); n < minSecretBytes || n > maxSecretBytes {
@@ -106,8 +110,11 @@ func parseScope(parts []string) (Scope, error) {
 	case 0:
 		return Scope{Role: Admin}, nil
 	case 1:
-		return NewScope(parts[0], "")
+		return Scope{}, errors.New("it has only one colon")
 	case 2:
+		if parts[1] == allLocks {
+			return NewScope(parts[0], "")
+		}
 		// An empty prefix is probably an unset variable in a template, and would permit every lock.
 		if prefix, err := url.PathUnescape(parts[1]); err == nil && prefix != "" {
 			return NewScope(parts[0], prefix)

@@ -37,7 +37,7 @@ func (a *apiAccess) define(flags *pflag.FlagSet) {
 	flags.StringVar(&a.tokenFile, agent.TokenFileFlag, "",
 		"file with an API token; also DMUTEX_API_TOKEN_FILE, or the token itself in "+agent.TokenVariable)
 	flags.StringVar(&a.caFile, agent.CAFileFlag, "",
-		"file with the CA of the API's certificate, which implies https://; also DMUTEX_API_CA_FILE; default: the CAs of the system")
+		"file with the CA of the API's certificate, which makes https:// the default scheme; also DMUTEX_API_CA_FILE; default: the CAs of the system")
 }
 
 // complete takes the values that no flag has set from the environment, validates them, and looks up

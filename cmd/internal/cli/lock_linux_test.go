@@ -109,7 +109,7 @@ func TestExitStatusesOfLock(t *testing.T) {
 		agent, api := startAgent(t, "--dev")
 		free := freeAddresses(t, 2)
 		nobody := free[0]
-		reader := secretFile(t, "token", "read:a-secret-of-a-test")
+		reader := secretFile(t, "token", "read:*:a-secret-of-a-test")
 		_, guarded := startAgent(t, "--dev", "--api", free[1], "--api-token-file", reader)
 		holder := launch(t, api, "lock", "held", "--", "sh", "-c", "echo in; cat")
 		holder.wantLine("in")

@@ -70,6 +70,14 @@ func TestUpgradeCompletesAFailedInstallation(t *testing.T) {
 	c.refuses("kubectl get configmap dmutex-bootstrap", "not found")
 }
 
+// Helm gives up before the hooks have finished, but the members still found the cluster.
+func TestUnfinishedInstallationIsNotScaledDown(t *testing.T) {
+	c := startCluster(t, 1)
+	c.refuses("helm install dmutex $CHART --timeout 1s", "post-install")
+	c.sh("kubectl rollout status statefulset/dmutex")
+	c.refuses("helm upgrade dmutex $CHART --reuse-values --set replicas=1", "upgrade with replicas=3 first")
+}
+
 // No Prometheus runs here, so curl follows the ServiceMonitor.
 func TestServiceMonitor(t *testing.T) {
 	c := startCluster(t, 1)
@@ -89,14 +97,15 @@ func TestServiceMonitor(t *testing.T) {
 func TestBadValuesAreRefused(t *testing.T) {
 	c := startCluster(t, 1)
 	for values, text := range map[string]string{
-		"replicas=0":                 "replicas",
-		"replica=5":                  "replica",
-		"settings.peers=a":           "peers",
-		"api.tokens.a.role=root":     "'read', 'lock', 'admin'",
-		"api.tokens.admin.role=read": "reserved",
-		"voters=4":                   "exceeds replicas=3",
-		"tls.issuerRef.kind=Issuer":  "has no name",
-		"tls.issuerRef.name=a,tls.existingSecret=b":              "one source",
+		"replicas=0":                                "replicas",
+		"replica=5":                                 "replica",
+		"settings.peers=a":                          "peers",
+		"api.tokens.a.role=root":                    "'read', 'lock', 'admin'",
+		"api.tokens.admin.role=read":                "reserved",
+		"api.tokens.lock.prefix=":                   "prefix",
+		"voters=4":                                  "exceeds replicas=3",
+		"tls.issuerRef.kind=Issuer":                 "has no name",
+		"tls.issuerRef.name=a,tls.existingSecret=b": "one source",
 		"serviceMonitor.enabled=true,api.existingSecret=a":       "needs a read token",
 		"serviceMonitor.enabled=true,api.tokens.read.role=admin": "needs a read token",
 	} {

@@ -26,7 +26,7 @@ const (
 	focused               = `document.activeElement`
 	hasOutline            = `getComputedStyle(document.activeElement).outlineStyle !== "none"`
 	pageBackground        = `getComputedStyle(document.body).backgroundColor`
-	testToken, wrongToken = "read:a-token-of-a-test-0123456789", "a-wrong-token-0123456789"
+	testToken, wrongToken = "read:*:a-token-of-a-test-0123456789", "a-wrong-token-0123456789"
 )
 
 // TestPage shows the responses of a fake node. The subtests share one browser.

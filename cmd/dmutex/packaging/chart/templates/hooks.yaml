@@ -15,6 +15,9 @@ second is a Job that waits for the voters. The third deletes the ConfigMap.
 {{- $operation := "" }}
 {{- $wait := "" }}
 {{- if and (eq (toString .Values.bootstrap) "auto") (or .Release.IsInstall $unfinished) }}
+{{- if and (lt (int .Values.replicas) $running) (lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "status" "readyReplicas" 0) }}
+{{- fail (printf "the installation is unfinished, but its members already vote: upgrade with replicas=%d first, and then scale down" $running) }}
+{{- end }}
 {{- $operation = "bootstrap" }}
 {{- $wait = "post-install,post-upgrade" }}
 {{- else if lt (int .Values.replicas) $running }}

@@ -5,7 +5,7 @@
 {{- /* The admin token comes first, because commands inside a pod use the first token. */}}
 {{- range $entry := prepend (keys $tokens | sortAlpha) "admin" | uniq }}
 {{- $name := printf "%s-token-%s" (include "dmutex.name" $) $entry }}
-{{- $scope := list (get $tokens $entry).role (get $tokens $entry).prefix | compact | join ":" }}
+{{- $scope := printf "%s:%s" (get $tokens $entry).role ((get $tokens $entry).prefix | default "*") }}
 {{- $token := lookup "v1" "Secret" $.Release.Namespace $name | dig "data" "token" "" | b64dec }}
 {{- if ne $scope (regexReplaceAll ":[^:]*$" $token "") }}
 {{- $token = printf "%s:%s" $scope (randAlphaNum 43) }}
