@@ -298,10 +298,22 @@ func (f *Fleet) AwaitReady(ctx context.Context, names ...string) error {
 
 // await polls an agent until its status satisfies wanted.
 func (f *Fleet) await(ctx context.Context, name string, a *Process, wanted func(status.Node) bool) error {
+	// The exit of the agent also ends a call in progress, which may wait for another process that
+	// has the agent's port.
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	go func() {
+		select {
+		case <-a.done:
+			stop(os.ErrProcessDone)
+		case <-ctx.Done():
+		}
+	}()
+
 	client := f.Client(name)
 	tick := time.NewTicker(pollEvery)
 	defer tick.Stop()
-	for {
+	for ctx.Err() == nil {
 		once, cancel := context.WithTimeout(ctx, answerTime)
 		status, err := client.Status(once)
 		cancel()
@@ -310,12 +322,13 @@ func (f *Fleet) await(ctx context.Context, name string, a *Process, wanted func(
 		}
 		select {
 		case <-tick.C:
-		case <-a.done:
-			return fmt.Errorf("the agent of %s exited during its start: %w", name, a.failure())
 		case <-ctx.Done():
-			return fmt.Errorf("the agent of %s, at %s, did not become ready: %w: %s", name, f.net.api(name), ctx.Err(), a.Stderr())
 		}
 	}
+	if errors.Is(context.Cause(ctx), os.ErrProcessDone) {
+		return fmt.Errorf("the agent of %s exited during its start: %w", name, a.failure())
+	}
+	return fmt.Errorf("the agent of %s, at %s, did not become ready: %w: %s", name, f.net.api(name), ctx.Err(), a.Stderr())
 }
 
 // log opens an agent's log file. It returns nil if Config.Logs is not set.
