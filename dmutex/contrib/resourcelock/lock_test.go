@@ -204,7 +204,8 @@ func TestConfig(t *testing.T) {
 			t.Errorf("an invalid %s: %v", field, err)
 		}
 	}
-	if cfg := (Config{Name: "operator"}); must(ForNode(nil, cfg)).Identity() == must(ForNode(nil, cfg)).Identity() {
+	cfg := Config{Name: "operator"}
+	if a, b := must(ForNode(nil, cfg)), must(ForNode(nil, cfg)); a.Identity() == b.Identity() {
 		t.Error("two candidates on one host have the same default identity")
 	}
 }
