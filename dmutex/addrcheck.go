@@ -21,9 +21,6 @@ import (
 // lookupTimeout bounds the time that one check waits for name servers.
 const lookupTimeout = 2 * time.Second
 
-// unknownHost ends the warning about a host name whose existence the name server denies.
-const unknownHost = " cannot be found: check its spelling"
-
 // addressFile is the file in the state directory that holds the last known addresses of hosts.
 // A restart has to finish before the leases expire, and a name server can take longer to answer.
 const addressFile = "addresses.json"
@@ -40,11 +37,12 @@ const addressFile = "addresses.json"
 // FieldError if the log of values in StateDir is damaged, which [Config.Validate] does not read.
 func (c *Config) Check(ctx context.Context) (warnings []string, err error) {
 	state, stateErr := c.peekState()
-	_, warning := c.listenAddr(ctx, c.ownAddr(state))
-	warnings, err = c.checkHosts(ctx)
-	if warning != "" {
-		warnings = slices.Insert(warnings, 0, warning)
+	_, listenWarning := c.listenAddr(ctx, c.ownAddr(state))
+	hosts, err := c.checkHosts(ctx)
+	for _, host := range hosts.unknown {
+		warnings = append(warnings, host+" cannot be found: check its spelling")
 	}
+	warnings = slices.DeleteFunc(append(warnings, hosts.warning, listenWarning), func(w string) bool { return w == "" })
 	if c.StateDir != "" {
 		err = errors.Join(err, inField("StateDir", statedir.CheckLog(c.disk(), c.Name)))
 	}
@@ -117,10 +115,16 @@ func (c *Config) resolvesToLoopback(ctx context.Context, saved addrcache.Cache, 
 	return len(found) > 0 && found[0].Addr().IsLoopback()
 }
 
-// checkHosts resolves the addresses of all peers, and warns about those that cannot be resolved.
-func (c *Config) checkHosts(ctx context.Context) (warnings []string, err error) {
+// unresolvedHosts describes the host names of peers that could not be resolved.
+type unresolvedHosts struct {
+	unknown []string // The names that do not exist, according to the name server.
+	warning string   // The warning about the names whose lookup failed in another way, or "".
+}
+
+// checkHosts resolves the addresses of all peers, and returns those that cannot be resolved.
+func (c *Config) checkHosts(ctx context.Context) (hosts unresolvedHosts, err error) {
 	if c.Standalone {
-		return nil, nil
+		return hosts, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
@@ -135,16 +139,16 @@ func (c *Config) checkHosts(ctx context.Context) (warnings []string, err error) 
 	for i, p := range c.Peers {
 		host, _, _ := net.SplitHostPort(p.Addr) // Validate has checked the address.
 		if dnsErr, ok := errors.AsType[*net.DNSError](errs[i]); ok && dnsErr.IsNotFound {
-			warnings = append(warnings, host+unknownHost)
+			hosts.unknown = append(hosts.unknown, host)
 		} else if errs[i] != nil {
 			unanswered, cause = append(unanswered, host), errs[i]
 		}
 	}
 	if len(unanswered) > 0 {
 		remedy := cmp.Or(advice.For(cause), "check the spelling and the name server")
-		warnings = append(warnings, fmt.Sprintf("%s cannot be resolved: %s (%v)", commas(unanswered), remedy, cause))
+		hosts.warning = fmt.Sprintf("%s cannot be resolved: %s (%v)", commas(unanswered), remedy, cause)
 	}
-	return warnings, c.checkMachine(found)
+	return hosts, c.checkMachine(found)
 }
 
 // checkMachine returns an error if this machine belongs to another member. Two processes would then

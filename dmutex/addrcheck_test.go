@@ -306,12 +306,12 @@ func TestUnresolvedPeersAreNamedInAWarning(t *testing.T) {
 		} {
 			began := time.Now()
 			cfg.hooks.Lookup = c.lookup
-			warnings, err := cfg.checkHosts(t.Context())
+			warnings, err := cfg.Check(t.Context())
 			if len(warnings) != 1 || warnings[0] != c.want || err != nil {
 				t.Errorf("got %q, %v; want %q", warnings, err, c.want)
 			}
 			if took := time.Since(began); took != c.took {
-				t.Errorf("checkHosts took %v, want %v", took, c.took)
+				t.Errorf("Check took %v, want %v", took, c.took)
 			}
 		}
 	})

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/treequorum/dmutex/node"
@@ -89,11 +88,11 @@ func (w *network) resolveAndListen() error {
 	w.resolver.Restore(saved)
 	w.refreshAddresses()
 	if saved == nil {
-		warnings, err := cfg.checkHosts(context.Background())
+		hosts, err := cfg.checkHosts(context.Background())
 		if err != nil {
 			return err
 		}
-		w.reportHosts(warnings)
+		w.reportHosts(hosts)
 	}
 	listen, warning := cfg.listenAddr(context.Background(), w.ownAddr)
 	w.node.events.warn(warning)
@@ -108,16 +107,13 @@ func (w *network) resolveAndListen() error {
 	return nil
 }
 
-// reportHosts logs the warnings of checkHosts. An unknown name is only a notice, because the names
+// reportHosts logs the result of checkHosts. An unknown name is only a notice, because the names
 // of hosts that start together may appear late. The monitor warns if the name stays unknown.
-func (w *network) reportHosts(warnings []string) {
-	for _, warning := range warnings {
-		if host, unknown := strings.CutSuffix(warning, unknownHost); unknown {
-			w.node.events.emit(Event{Kind: EventNotice, Message: "waiting for the host name " + host + " to appear in DNS"})
-		} else {
-			w.node.events.warn(warning)
-		}
+func (w *network) reportHosts(hosts unresolvedHosts) {
+	for _, host := range hosts.unknown {
+		w.node.events.emit(Event{Kind: EventNotice, Message: "waiting for the host name " + host + " to appear in DNS"})
 	}
+	w.node.events.warn(hosts.warning)
 }
 
 // listen opens the port. If addr has a saved address, listen waits only briefly for a name server,
@@ -146,12 +142,13 @@ func (w *network) recheckHosts(cfg *Config, listen string) {
 		case <-ctx.Done():
 		}
 	}()
-	warnings, err := cfg.checkHosts(ctx)
-	if err != nil {
-		warnings = append(warnings, advice.TrimPrefixes(err.Error()))
+	hosts, err := cfg.checkHosts(ctx)
+	if ctx.Err() != nil {
+		return
 	}
-	if ctx.Err() == nil {
-		w.reportHosts(warnings)
+	w.reportHosts(hosts)
+	if err != nil {
+		w.node.events.warn(advice.TrimPrefixes(err.Error()))
 	}
 	if !addrcache.NeedsLookup(listen) {
 		return

@@ -172,7 +172,7 @@ func endsRound(failed []attempt, next agent) bool {
 func mostInformative(attempts []attempt) attempt {
 	return attempts[max(0, slices.IndexFunc(attempts, func(a attempt) bool {
 		unreachable, ok := errors.AsType[*UnreachableError](a.err)
-		return !ok || errors.Is(unreachable, errUnexpectedResponse) || isMisconfigured(unreachable)
+		return !ok || errors.Is(unreachable, errUnexpectedResponse) || errors.Is(unreachable, ErrTLS)
 	}))]
 }
 

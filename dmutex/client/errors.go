@@ -19,6 +19,9 @@ var (
 	ErrLost = errors.New("dmutex: lock was lost")
 	// ErrMismatch means that a compare-and-swap found other data than it expected.
 	ErrMismatch = errors.New("dmutex: value is not the expected one")
+	// ErrTLS means that the client rejects the agent's certificate, or that only one of the two uses
+	// TLS. A retry fails in the same way until the configuration of the client or the agent changes.
+	ErrTLS = errors.New("dmutex: client and agent disagree about TLS")
 	// ErrUnlocked is the cause of a lease's context after [Lease.Unlock].
 	ErrUnlocked = errors.New("dmutex: lock was unlocked")
 )
@@ -107,7 +110,7 @@ func (e *UnreachableError) Error() string {
 		return fmt.Sprintf("no agent answers at %s within %v: it is stopped, overloaded or partitioned, "+
 			"or another program listens there (is it the members' port?)", e.Addr, e.Timeout)
 	}
-	if isMisconfigured(e.Err) {
+	if errors.Is(e.Err, ErrTLS) {
 		return fmt.Sprintf("cannot connect to the agent at %s: %v", e.Addr, e.Err)
 	}
 	return fmt.Sprintf("no agent answers at %s: %v", e.Addr, e.Err)
@@ -116,15 +119,14 @@ func (e *UnreachableError) Error() string {
 // Unwrap returns the network error.
 func (e *UnreachableError) Unwrap() error { return e.Err }
 
-// tlsError means that the client and the agent disagree about TLS. A retry would fail in the same
-// way.
+// tlsError is an [ErrTLS] with its cause and its remedy.
 type tlsError struct {
 	err    error
 	remedy string
 }
 
-func (e *tlsError) Error() string { return e.err.Error() + ": " + e.remedy }
-func (e *tlsError) Unwrap() error { return e.err }
+func (e *tlsError) Error() string   { return e.err.Error() + ": " + e.remedy }
+func (e *tlsError) Unwrap() []error { return []error{ErrTLS, e.err} }
 
 // explainHandshake adds a remedy to the error of a TLS handshake, unless the network has caused it.
 func explainHandshake(err error) error {
@@ -139,11 +141,6 @@ func explainHandshake(err error) error {
 		return &tlsError{errors.New("the agent does not use TLS"), "write its address as http://host:port, or set its api-cert-file"}
 	}
 	return err
-}
-
-func isMisconfigured(err error) bool {
-	_, ok := errors.AsType[*tlsError](err)
-	return ok
 }
 
 // CodeOf returns the code of the [Error] in err's chain, or "" if there is none.
@@ -165,11 +162,11 @@ func reasonOf(err error) Reason {
 // isTemporary reports whether the same call may succeed later, possibly with a restarted agent.
 func isTemporary(err error) bool {
 	_, unreachable := errors.AsType[*UnreachableError](err)
-	return unreachable && !isMisconfigured(err) || CodeOf(err) == CodeClosed || CodeOf(err) == CodeOverloaded
+	return unreachable && !errors.Is(err, ErrTLS) || CodeOf(err) == CodeClosed || CodeOf(err) == CodeOverloaded
 }
 
 // isAgentFault reports whether another agent may succeed with a call that has failed with err.
 func isAgentFault(err error) bool {
 	code := CodeOf(err)
-	return isTemporary(err) || isMisconfigured(err) || code == CodeNoQuorum || code == CodeConfigMismatch || code == codeWaiting
+	return isTemporary(err) || errors.Is(err, ErrTLS) || code == CodeNoQuorum || code == CodeConfigMismatch || code == codeWaiting
 }

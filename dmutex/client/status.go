@@ -68,15 +68,6 @@ func call[T any](ctx context.Context, c *Client, target string, body any) (resul
 	if body != nil {
 		method = http.MethodPost
 	}
-	to, err := c.readyAgent(ctx)
-	if err != nil {
-		return result, err
-	}
-	request, err := c.newRequest(to, method, target, body)
-	if err != nil {
-		return result, err
-	}
-	request.Close = true // These calls are too rare to occupy one of the agent's connections.
-	err = c.send(ctx, to, request, &result, statusTimeout)
+	err = c.do(ctx, method, target, body, &result, statusTimeout)
 	return result, err
 }

@@ -29,6 +29,9 @@ func agentError(err error) error {
 			status = exitLost
 		}
 	default:
+		if errors.Is(err, client.ErrTLS) {
+			status = exitUsage
+		}
 	}
 	return &exitError{status: status, err: err}
 }

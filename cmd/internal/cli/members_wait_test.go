@@ -41,6 +41,17 @@ func TestWaitForVotersEndsOnlyWhenTheChangeIsComplete(t *testing.T) {
 	}
 }
 
+func TestWaitForVotersDoesNotRetryATLSError(t *testing.T) {
+	server := httptest.NewServer(http.NotFoundHandler())
+	defer server.Close()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	err := awaitVoters(ctx, apiAccess{addr: "https://" + server.Listener.Addr().String()}, []string{"a"}, cancelOnWrite(cancel))
+	if got := exitOf(err).status; got != exitUsage || ctx.Err() != nil {
+		t.Errorf("got the status %d and %q, want the status %d without a wait", got, err, exitUsage)
+	}
+}
+
 // cancelOnWrite ends a wait as soon as it logs its reason.
 type cancelOnWrite context.CancelFunc
 

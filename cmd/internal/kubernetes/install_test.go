@@ -65,6 +65,9 @@ func (c *cluster) expectOnlyOwnKey(pod string) {
 func TestUpgradeCompletesAFailedInstallation(t *testing.T) {
 	c := startCluster(t, 1)
 	c.refuses("helm install dmutex $CHART --set image.tag=missing,replicas=1,api.tls=false --timeout 10s", "post-install")
+	if got, want := c.field("job dmutex-bootstrap", ".spec.template.spec.volumes[0].secret.secretName")[0], "dmutex-token-read"; got != want {
+		c.Errorf("the Job that waits for the voters mounts %s, want %s", got, want)
+	}
 	c.sh("helm upgrade dmutex $CHART --reuse-values --set image.tag=dev --wait")
 	c.awaitVoters(1)
 	c.refuses("kubectl get configmap dmutex-bootstrap", "not found")
@@ -97,17 +100,17 @@ func TestServiceMonitor(t *testing.T) {
 func TestBadValuesAreRefused(t *testing.T) {
 	c := startCluster(t, 1)
 	for values, text := range map[string]string{
-		"replicas=0":                                "replicas",
-		"replica=5":                                 "replica",
-		"settings.peers=a":                          "peers",
-		"api.tokens.a.role=root":                    "'read', 'lock', 'admin'",
-		"api.tokens.admin.role=read":                "reserved",
-		"api.tokens.lock.prefix=":                   "prefix",
-		"voters=4":                                  "exceeds replicas=3",
-		"tls.issuerRef.kind=Issuer":                 "has no name",
-		"tls.issuerRef.name=a,tls.existingSecret=b": "one source",
-		"serviceMonitor.enabled=true,api.existingSecret=a":       "needs a read token",
-		"serviceMonitor.enabled=true,api.tokens.read.role=admin": "needs a read token",
+		"replicas=0":                                       "replicas",
+		"replica=5":                                        "replica",
+		"settings.peers=a":                                 "peers",
+		"api.tokens.a.role=root":                           "'read', 'lock', 'admin'",
+		"api.tokens.admin.role=read":                       "reserved",
+		"api.tokens.read.role=admin":                       "reserved",
+		"api.tokens.lock.prefix=":                          "prefix",
+		"voters=4":                                         "exceeds replicas=3",
+		"tls.issuerRef.kind=Issuer":                        "has no name",
+		"tls.issuerRef.name=a,tls.existingSecret=b":        "one source",
+		"serviceMonitor.enabled=true,api.existingSecret=a": "needs a read token",
 	} {
 		c.refuses("helm install dmutex $CHART --dry-run=server --set "+values, text)
 	}

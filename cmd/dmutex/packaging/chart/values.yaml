@@ -34,10 +34,9 @@ api:
   # Whether the HTTP API uses TLS. The members' certificates then need the DNS name NAME.NAMESPACE.svc.
   tls: true
   # Each entry becomes the Secret NAME-token-ENTRY, such as billing: {role: lock, prefix: billing/}.
-  # NAME-token-admin always exists.
+  # NAME-token-admin and NAME-token-read always exist.
   tokens:
     lock: {role: lock}
-    read: {role: read}
   # Your own Secret instead. Its key "tokens" has one token on each line, and the first is an admin token.
   existingSecret: ""
 

@@ -67,7 +67,11 @@ spec:
             - {name: ca, mountPath: /etc/dmutex/keys, readOnly: true}
       volumes:
         - name: tokens
-          secret: {secretName: {{ include "dmutex.tokensSecret" . }}, defaultMode: 0440}
+          {{- with .Values.api.existingSecret }}
+          secret: {secretName: {{ . }}, defaultMode: 0440}
+          {{- else }}
+          secret: {secretName: {{ $name }}-token-read, items: [{key: token, path: tokens}], defaultMode: 0440}
+          {{- end }}
         - name: ca
           secret: {secretName: {{ include "dmutex.caSecret" . }}, items: [{key: ca.crt, path: ca.crt}]}
 {{- end }}

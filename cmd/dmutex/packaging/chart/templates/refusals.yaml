@@ -17,13 +17,11 @@
 {{- if and .Values.tls.issuerRef (not .Values.tls.issuerRef.name) }}
 {{- fail "tls.issuerRef has no name: add --set tls.issuerRef.name=ISSUER" }}
 {{- end }}
-{{- if hasKey .Values.api.tokens "admin" }}
-{{- fail "api.tokens.admin is reserved for the chart's own admin token: choose another name" }}
+{{- range pick .Values.api.tokens "admin" "read" | keys }}
+{{- fail (printf "api.tokens.%s is reserved for the chart's own token: choose another name" .) }}
 {{- end }}
-{{- if and .Values.serviceMonitor.enabled (not .Values.serviceMonitor.tokenSecret) }}
-{{- if or .Values.api.existingSecret (ne (dig "read" "role" "" .Values.api.tokens) "read") }}
+{{- if and .Values.serviceMonitor.enabled .Values.api.existingSecret (not .Values.serviceMonitor.tokenSecret) }}
 {{- fail "the ServiceMonitor needs a read token: set serviceMonitor.tokenSecret to a Secret that has one under the key \"token\"" }}
-{{- end }}
 {{- end }}
 
 {{- /* With access to the cluster, even an empty list is an object. */}}
