@@ -140,7 +140,9 @@ func TestLeastPrivilegeAcrossRestartAndRotation(t *testing.T) {
 		// Without --state, the check succeeds only if it reaches the running agent.
 		s.dmutex("", append(slices.Clone(s.flags), "--check")...).want(0)
 		s.must(s.agent.Signal(syscall.SIGHUP))
-		poll.Until(t, patience, "the new certificate and tokens", func() bool { return s.as("new", "lock", "status").wait() == 64 })
+		poll.Until(t, patience, "the new certificate and tokens", func() bool {
+			return s.as("new", "read", "status").wait() == 0 && s.as("new", "lock", "status").wait() == 64
+		})
 		s.as("old", "read", "status").want(64)
 		s.as("new", "lock", "lock", "billing/b", "--", "true").want(64)
 		time.Sleep(2 * ttl)

@@ -274,7 +274,8 @@ Without NAME, tree draws an example and marks no quorum.`,
 func newStatusCommand(streams Streams) *cobra.Command {
 	q := &query{fetch: func(ctx context.Context, agent *client.Client, _ string) (view, error) {
 		c, err := agent.Inspect(ctx, client.Query{Limit: statusLocks})
-		text := summaryText(&c) + locksText(&c) + "\n" + membersText(c.Members) + "\n" + treeText(&c) + "\n" + nodeText(&c.Node)
+		text := summaryText(&c) + locksText(&c) + "\n" + membersText(c.Members) +
+			"\nQuorum tree (the root is not a leader):\n" + treeText(&c) + "\n" + nodeText(&c.Node)
 		return view{response: c, text: text, noQuorum: c.NoQuorum || c.Health == status.HealthCritical}, err
 	}}
 	return q.command(&cobra.Command{
@@ -282,7 +283,7 @@ func newStatusCommand(streams Streams) *cobra.Command {
 		Short: "Show the health of the cluster, its locks and its members",
 		Long: fmt.Sprintf(`The first line of status summarizes the health of the cluster, and says how many more
 members can fail before locks stop. It is followed by the first %d locks, the members, their
-tree, and the agent that answered.
+tree, and the agent that answered. "dmutex members --help" explains the columns of the members.
 
 The exit status is 0 if the agent can acquire locks, and 69 if it has no quorum or does not
 answer.`, statusLocks),
