@@ -275,7 +275,7 @@ func newStatusCommand(streams Streams) *cobra.Command {
 	q := &query{fetch: func(ctx context.Context, agent *client.Client, _ string) (view, error) {
 		c, err := agent.Inspect(ctx, client.Query{Limit: statusLocks})
 		text := summaryText(&c) + locksText(&c) + "\n" + membersText(c.Members) +
-			"\nQuorum tree (the root is not a leader):\n" + treeText(&c) + "\n" + nodeText(&c.Node)
+			"\nQuorum tree, in which the members are arranged to grant locks:\n" + treeText(&c) + "\n" + nodeText(&c.Node)
 		return view{response: c, text: text, noQuorum: c.NoQuorum || c.Health == status.HealthCritical}, err
 	}}
 	return q.command(&cobra.Command{

@@ -17,6 +17,7 @@ spec:
           containers:
             - name: app
               image: busybox:1.37 # Put your image here, and your command into args.
+              # The word after "lock" is the name of the lock. Give each job its own name.
               command: [/opt/dmutex/dmutex, lock, nightly, --once=12h, --max-hold=2h, --]
               args: [echo, the backup ran]
               resources:

@@ -15,6 +15,7 @@ spec:
       containers:
         - name: app
           image: busybox:1.37 # Put your image here, and your command into args.
+          # The word after "lock" is the name of the lock. Give each application its own name.
           command: [/opt/dmutex/dmutex, lock, leader, --]
           args: [sh, -c, 'while echo "$HOSTNAME is the leader, with the fencing token $DMUTEX_TOKEN"; do sleep 5; done']
           resources:
