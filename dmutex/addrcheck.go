@@ -37,12 +37,16 @@ const addressFile = "addresses.json"
 // FieldError if the log of values in StateDir is damaged, which [Config.Validate] does not read.
 func (c *Config) Check(ctx context.Context) (warnings []string, err error) {
 	state, stateErr := c.peekState()
-	_, listenWarning := c.listenAddr(ctx, c.ownAddr(state))
+	if _, warning := c.listenAddr(ctx, c.ownAddr(state)); warning != "" {
+		warnings = append(warnings, warning)
+	}
 	hosts, err := c.checkHosts(ctx)
 	for _, host := range hosts.unknown {
 		warnings = append(warnings, host+" cannot be found: check its spelling")
 	}
-	warnings = slices.DeleteFunc(append(warnings, hosts.warning, listenWarning), func(w string) bool { return w == "" })
+	if hosts.warning != "" {
+		warnings = append(warnings, hosts.warning)
+	}
 	if c.StateDir != "" {
 		err = errors.Join(err, inField("StateDir", statedir.CheckLog(c.disk(), c.Name)))
 	}

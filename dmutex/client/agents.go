@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net"
 	"net/netip"
 	"slices"
@@ -168,12 +169,22 @@ func endsRound(failed []attempt, next agent) bool {
 }
 
 // mostInformative returns the first attempt to which an agent has responded in any way. If no agent
-// has responded, it returns the first attempt.
+// has responded, it returns the first attempt. The error matches [ErrTLS] only if the errors of all
+// attempts do, because a retry may succeed with another agent. Otherwise it only mentions a TLS error.
 func mostInformative(attempts []attempt) attempt {
-	return attempts[max(0, slices.IndexFunc(attempts, func(a attempt) bool {
+	failedTLS := func(a attempt) bool { return errors.Is(a.err, ErrTLS) }
+	others := slices.DeleteFunc(slices.Clone(attempts), failedTLS)
+	if len(others) == 0 {
+		return attempts[0]
+	}
+	reported := others[max(0, slices.IndexFunc(others, func(a attempt) bool {
 		unreachable, ok := errors.AsType[*UnreachableError](a.err)
-		return !ok || errors.Is(unreachable, errUnexpectedResponse) || errors.Is(unreachable, ErrTLS)
+		return !ok || errors.Is(unreachable, errUnexpectedResponse)
 	}))]
+	if i := slices.IndexFunc(attempts, failedTLS); i >= 0 {
+		reported.err = fmt.Errorf("%w; %s", reported.err, attempts[i].err.Error())
+	}
+	return reported
 }
 
 // tryEach calls f for one agent after another, until f succeeds or fails for a reason that another

@@ -130,9 +130,12 @@ func (c *Client) readyAgent(ctx context.Context) (agent, error) {
 		return to, err
 	}
 	// The 503 response of /readyz has no code, so it counts as a fault of the agent.
-	to, _ = c.agents.tryEach(ctx, func(to agent) error {
+	to, err = c.agents.tryEach(ctx, func(to agent) error {
 		return c.doAt(ctx, to, http.MethodGet, "/readyz", "", nil, &struct{}{}, probeTimeout)
 	})
+	if failure, ok := errors.AsType[*UnreachableError](err); ok && failure.Timeout == 0 && !errors.Is(err, errUnexpectedResponse) {
+		return to, err // The call would fail in the same way, and its error would describe only one agent.
+	}
 	return to, nil
 }
 

@@ -41,14 +41,26 @@ func TestWaitForVotersEndsOnlyWhenTheChangeIsComplete(t *testing.T) {
 	}
 }
 
-func TestWaitForVotersDoesNotRetryATLSError(t *testing.T) {
-	server := httptest.NewServer(http.NotFoundHandler())
-	defer server.Close()
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	err := awaitVoters(ctx, apiAccess{addr: "https://" + server.Listener.Addr().String()}, []string{"a"}, cancelOnWrite(cancel))
-	if got := exitOf(err).status; got != exitUsage || ctx.Err() != nil {
-		t.Errorf("got the status %d and %q, want the status %d without a wait", got, err, exitUsage)
+func TestWaitForVotersGivesUpOnlyIfTLSFailsWithEveryAgent(t *testing.T) {
+	var plain [2]string
+	for i := range plain {
+		server := httptest.NewServer(http.NotFoundHandler())
+		defer server.Close()
+		plain[i] = "https://" + server.Listener.Addr().String()
+	}
+	const down = "https://127.0.0.1:1"
+	for addr, want := range map[string]int{
+		plain[0]:                  exitUsage,
+		plain[0] + "," + plain[1]: exitUsage,
+		plain[0] + "," + down:     exitUnavailable,
+		down + "," + plain[0]:     exitUnavailable,
+	} {
+		ctx, cancel := context.WithCancel(t.Context())
+		err := awaitVoters(ctx, apiAccess{addr: addr}, []string{"a"}, cancelOnWrite(cancel))
+		got, waited := exitOf(err).status, ctx.Err() != nil
+		if got != want || waited != (want == exitUnavailable) || !strings.Contains(err.Error(), "does not use TLS") {
+			t.Errorf("%s: got the status %d and %q (waited: %v), want the status %d and the TLS error", addr, got, err, waited, want)
+		}
 	}
 }
 

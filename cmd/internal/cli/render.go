@@ -350,7 +350,7 @@ func nodeText(n *status.Node) string {
 	if !n.Ready {
 		state = "not ready: " + n.Reason
 	}
-	return line("node %s%s, lease TTL %v, %s; its own callers: %d holding, %d waiting", n.Name, where, time.Duration(n.LeaseTTL), state, n.Leases, n.Waiting)
+	return line("node %s%s, lease TTL %v, %s; callers of this agent: %d holding, %d waiting", n.Name, where, time.Duration(n.LeaseTTL), state, n.Leases, n.Waiting)
 }
 
 // historyText renders the history with times from the agent's clock, in the local time zone.
