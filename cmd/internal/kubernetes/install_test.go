@@ -119,6 +119,33 @@ func TestBadValuesAreRefused(t *testing.T) {
 	c.refuses("helm template dmutex $CHART --set tls.existingSecret=a,api.existingSecret=b", "bootstrap (true for")
 }
 
+// No cert-manager runs here, so the test reads what the chart would request from it.
+func TestRenderedValues(t *testing.T) {
+	c := startCluster(t, 1)
+	const certManager = "--set tls.issuerRef.name=ca,tls.issuerRef.kind=ClusterIssuer,api.existingSecret=a,bootstrap=false"
+	for flags, lines := range map[string][]string{
+		"--dry-run=server --values <(echo 'image: {tag: 20261227}')": {`image: "dmutex:20261227"`},
+		"--dry-run=server --set api.tokens=null":                     {"name: dmutex-token-read"},
+		certManager: {
+			`csi.cert-manager.io/issuer-name: "ca"`,
+			`csi.cert-manager.io/issuer-kind: "ClusterIssuer"`,
+			"csi.cert-manager.io/uri-sans: dmutex://dmutex.default/member/${POD_NAME}",
+			"csi.cert-manager.io/dns-names: dmutex.default.svc,${POD_NAME}.dmutex.default.svc",
+			`uris: ["dmutex://dmutex.default/client"]`,
+		},
+	} {
+		out := c.sh("helm template dmutex $CHART %s", flags)
+		for _, line := range lines {
+			if !strings.Contains(out, line+"\n") {
+				t.Errorf("%s: the manifests lack the line %s", flags, line)
+			}
+		}
+		if flags == certManager && strings.Contains(out, "tls.key:") {
+			t.Errorf("%s: the chart creates a private key", flags)
+		}
+	}
+}
+
 func TestPush(t *testing.T) {
 	c := &cluster{T: t}
 	c.sh("make bin/crane")

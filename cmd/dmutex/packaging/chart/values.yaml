@@ -38,6 +38,7 @@ api:
   tokens:
     lock: {role: lock}
   # Your own Secret instead. Its key "tokens" has one token on each line, and the first is an admin token.
+  # The members mount this Secret, and so do the Jobs that Helm runs to install and to scale down.
   existingSecret: ""
 
 # A ServiceMonitor for the Prometheus Operator.

@@ -22,8 +22,10 @@ dmutex://{{ .Values.tls.cluster | default (printf "%s.%s" (include "dmutex.name"
 {{ .Values.voters | default .Values.replicas | int }}
 {{- end }}
 
+{{/* Helm reads a tag of digits as a floating-point number, which it would print with an exponent. */}}
 {{- define "dmutex.image" -}}
-{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion | toString }}
+{{- $tag := .Values.image.tag | default .Chart.AppVersion -}}
+{{ .Values.image.repository }}:{{ if kindIs "float64" $tag }}{{ int64 $tag }}{{ else }}{{ $tag }}{{ end }}
 {{- end }}
 
 {{/* The Secret with all tokens that the members accept. */}}

@@ -17,7 +17,7 @@
 {{- if and .Values.tls.issuerRef (not .Values.tls.issuerRef.name) }}
 {{- fail "tls.issuerRef has no name: add --set tls.issuerRef.name=ISSUER" }}
 {{- end }}
-{{- range pick .Values.api.tokens "admin" "read" | keys }}
+{{- range pick (.Values.api.tokens | default dict) "admin" "read" | keys }}
 {{- fail (printf "api.tokens.%s is reserved for the chart's own token: choose another name" .) }}
 {{- end }}
 {{- if and .Values.serviceMonitor.enabled .Values.api.existingSecret (not .Values.serviceMonitor.tokenSecret) }}

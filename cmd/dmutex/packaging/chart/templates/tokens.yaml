@@ -1,7 +1,7 @@
 {{- /* Each token has a Secret of its own for its callers. A token changes only with its role or prefix. */}}
 {{- if not .Values.api.existingSecret }}
 {{- $all := list }}
-{{- $tokens := merge (dict "admin" (dict "role" "admin") "read" (dict "role" "read")) .Values.api.tokens }}
+{{- $tokens := merge (dict "admin" (dict "role" "admin") "read" (dict "role" "read")) (.Values.api.tokens | default dict) }}
 {{- /* The admin token comes first, because commands inside a pod use the first token. */}}
 {{- range $entry := prepend (keys $tokens | sortAlpha) "admin" | uniq }}
 {{- $name := printf "%s-token-%s" (include "dmutex.name" $) $entry }}
