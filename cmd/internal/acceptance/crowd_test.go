@@ -33,8 +33,11 @@ func TestCrowd(t *testing.T) {
 		defer cancel()
 		var served atomic.Int32
 		var wg sync.WaitGroup
+		var nodes []*dmutex.Node
+		defer func() { closeAll(nodes) }()
 		for i := range waiters {
 			n := c.client(fmt.Sprint("w", i))
+			nodes = append(nodes, n)
 			wg.Go(func() {
 				if err := n.Do(ctx, "crowded", func(context.Context) error { served.Add(1); return nil }); err != nil && ctx.Err() == nil {
 					t.Error(err)
@@ -65,6 +68,15 @@ func (c *cluster) client(name string) *dmutex.Node {
 	}
 	c.t.Cleanup(func() { _ = n.Close(context.Background()) })
 	return n
+}
+
+// closeAll closes nodes concurrently. On a starved machine, closing them one by one takes minutes.
+func closeAll(nodes []*dmutex.Node) {
+	var wg sync.WaitGroup
+	for _, n := range nodes {
+		wg.Go(func() { _ = n.Close(context.Background()) })
+	}
+	wg.Wait()
 }
 
 // busy returns the CPU time per second that each member uses during the next d.
