@@ -39,6 +39,9 @@ func TestTokenArrivesWithTheGrants(t *testing.T) {
 					if err != nil {
 						t.Fatal(err)
 					}
+					// The lease needs only a tree quorum. The other grants arrive at the same instant,
+					// and a call of Token that overtakes them sends Commits as well.
+					synctest.Wait()
 					token := mustToken(t, lease)
 					if took := time.Since(began); took != 2*oneWay || token <= last || commits.Load() != 0 {
 						t.Errorf("%s: token %d after %v and %d Commits, want more than %d after one round trip and none",
