@@ -20,7 +20,7 @@ const ProtocolVersion = 4
 // Limits bound the memory that a node uses. A request that would exceed a limit is refused
 // explicitly, and other requests are not affected.
 type Limits struct {
-	Queue   int // The number of waiting requests for one lock at a member.
+	Queue   int // The number of waiting requests for one lock at which a member refuses new ones.
 	Locks   int // The number of locks that have state at a member.
 	Clients int // The number of clients that a member serves, in addition to the members.
 	// The number of locks whose highest fencing token a member stores separately.

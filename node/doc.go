@@ -256,6 +256,7 @@
 //	    - The numbers of queued requests, locks, sessions, high-water marks, callers, shares and
 //	      watches are bounded.
 //	    - A holder is admitted to a queue even if the queue is full.
+//	    - A request that yields its grant returns to the queue even if the queue is full.
 //	    - If a node has too many sessions, those without a grant are ended to make room.
 //	R33 Requesting majority votes
 //	    - While no tree quorum is up, a requester asks the members to vote for majorities.

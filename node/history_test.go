@@ -1,11 +1,23 @@
 package node
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+)
 
 // history checks the conditions that relate one step of a node to the previous step. The zero value
 // is ready for use.
 type history struct {
 	previous map[*Node]quantities // The result of increasing after each node's latest step.
+	// The requests at each member after its latest step. The value is true for a request that waits.
+	requests map[*Node]map[requestKey]bool
+}
+
+// requestKey identifies a request at a member.
+type requestKey struct {
+	session sessionKey
+	name    string
+	id      uint64
 }
 
 type quantities [10]struct {
@@ -41,6 +53,7 @@ func writtenVersion(n *Node) int64 {
 func (h *history) check(n *Node, sent []Message) error {
 	if h.previous == nil {
 		h.previous = make(map[*Node]quantities)
+		h.requests = make(map[*Node]map[requestKey]bool)
 	}
 	before, after := h.previous[n], increasing(n)
 	h.previous[n] = after
@@ -52,6 +65,32 @@ func (h *history) check(n *Node, sent []Message) error {
 	for i := range sent {
 		if problem := misreports(n, &sent[i], uint64(before[0].value)); problem != "" {
 			return fmt.Errorf("%s %s", show(&sent[i]), problem)
+		}
+	}
+	return h.checkAdmissions(n)
+}
+
+// checkAdmissions checks that no new request has entered a full queue, unless its node holds the
+// lock (R32). The length of a queue alone proves nothing, because a request that yields its grant
+// always returns to the queue, and many shares can yield together.
+func (h *history) checkAdmissions(n *Node) error {
+	before, after := h.requests[n], make(map[requestKey]bool)
+	h.requests[n] = after
+	for name, l := range n.locks {
+		stayed, admitted := 0, 0
+		for _, q := range slices.Concat(l.grants, l.queue) {
+			key := requestKey{q.session.key, q.name, q.id}
+			after[key] = !q.isGranted()
+			switch waited, known := before[key]; {
+			case q.isGranted():
+			case waited:
+				stayed++
+			case !known && !q.holding:
+				admitted++
+			}
+		}
+		if limit := n.cfg.Limits.Queue; admitted > 0 && stayed+admitted > limit {
+			return fmt.Errorf("R32: %d requests have joined %d others in the queue of %q, whose limit is %d", admitted, stayed, name, limit)
 		}
 	}
 	return nil

@@ -130,17 +130,6 @@ func checkLocks(n *Node) error {
 	return nil
 }
 
-// holders counts the granted or queued requests of holders, which are exempt from the queue limit.
-func holders(l *lockState) int {
-	count := 0
-	for _, q := range slices.Concat(l.grants, l.queue) {
-		if q.holding {
-			count++
-		}
-	}
-	return count
-}
-
 func checkLock(n *Node, name string, l *lockState) error {
 	switch {
 	case l.name != name:
@@ -151,8 +140,6 @@ func checkLock(n *Node, name string, l *lockState) error {
 		return fmt.Errorf("R1: an exclusive request is one of %d grants", len(l.grants))
 	case slices.ContainsFunc(l.queue, (*queuedRequest).isGranted):
 		return errors.New("I4: a granted request is in the queue")
-	case len(l.queue)-holders(l) > n.cfg.Limits.Queue:
-		return fmt.Errorf("%d in the queue, %d requests of holders, limit %d", len(l.queue), holders(l), n.cfg.Limits.Queue)
 	case (len(l.grants) > 0 && len(l.queue) > 0) != (l.pos > 0):
 		return fmt.Errorf("%d wait, timer set: %v", len(l.queue), l.pos > 0)
 	}

@@ -166,6 +166,29 @@ func TestR10_NothingIsSentInASessionThatEnds(t *testing.T) {
 	s.none(out, "x", MsgQueued)
 }
 
+// Readers that yield keep their requests, even if the queue then exceeds its limit. The member
+// refuses new requests until the queue is below the limit again.
+func TestR32_SharesThatYieldReturnToAFullQueue(t *testing.T) {
+	s := newMember(t, func(c *Config) { c.Limits.Queue = 1 })
+	readers := []string{"x", "y"}
+	var grants []Message
+	for _, reader := range readers {
+		grants = append(grants, s.one(s.requestShare(reader, 50), reader, MsgGrant))
+	}
+	s.request("z", 1, 10)
+	for i, g := range grants {
+		s.one(s.ask(readers[i], Message{Type: MsgYield, Lock: g.Lock, ID: g.ID, Number: g.Number}), readers[i], MsgQueued)
+	}
+	if got := len(s.n.locks["L"].queue); got != 2 {
+		t.Errorf("%d requests wait, want both readers", got)
+	}
+	s.one(s.request("w", 1, 60), "w", MsgNotReady)
+	out := s.release("z", 1)
+	s.one(out, "x", MsgGrant)
+	s.one(out, "y", MsgGrant)
+	s.one(s.request("w", 1, 60), "w", MsgQueued)
+}
+
 func TestR32_SharesOfOneNodeAreLimited(t *testing.T) {
 	n := newClient(t, 3, nil).n
 	for call := range CallID(MaxShares + 1) {
