@@ -169,8 +169,11 @@ func endsRound(failed []attempt, next agent) bool {
 }
 
 // mostInformative returns the first attempt to which an agent has responded in any way. If no agent
-// has responded, it returns the first attempt. The error matches [ErrTLS] only if the errors of all
-// attempts do, because a retry may succeed with another agent. Otherwise it only mentions a TLS error.
+// has responded, it returns the first attempt.
+//
+// An attempt that failed with [ErrTLS] is returned only if all attempts failed with ErrTLS, because
+// a retry may succeed with another agent. If another attempt is returned, the text of the first TLS
+// error is appended to its error.
 func mostInformative(attempts []attempt) attempt {
 	failedTLS := func(a attempt) bool { return errors.Is(a.err, ErrTLS) }
 	others := slices.DeleteFunc(slices.Clone(attempts), failedTLS)

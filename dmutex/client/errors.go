@@ -21,7 +21,7 @@ var (
 	ErrMismatch = errors.New("dmutex: value is not the expected one")
 	// ErrTLS means that the client rejects the agent's certificate, or that only one of the two uses
 	// TLS. A retry fails in the same way until the configuration of the client or the agent changes.
-	// If the client has tried several agents, an error matches ErrTLS only if all of them failed so.
+	// With several agents, an error matches ErrTLS only if TLS has failed with every agent.
 	ErrTLS = errors.New("dmutex: client and agent disagree about TLS")
 	// ErrUnlocked is the cause of a lease's context after [Lease.Unlock].
 	ErrUnlocked = errors.New("dmutex: lock was unlocked")
