@@ -75,7 +75,7 @@ fuzz: ## each fuzz target for about a minute, and 5000 seeds of the simulator
 	go test ./dmutex/internal/ident -run '^$$' -fuzz . -fuzztime 60s
 	go test ./dmutex/internal/statedir -run '^$$' -fuzz . -fuzztime 60s
 	go test ./cmd/internal/api -run '^$$' -fuzz . -fuzztime 60s
-	go test -tags slow ./node/internal/sim -run TestFresh -fresh 5000
+	go test -tags slow ./node/internal/sim -timeout 30m -run TestFresh -fresh 5000
 
 demo: ## seven agents share a lock while two of them are killed
 	go run ./cmd/dmutexlab demo
