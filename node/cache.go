@@ -75,11 +75,11 @@ func (rq *requester) workCached(r *request) {
 	}
 }
 
-// contest records that another node wants the lock, and releases the lock at once if it is cached
-// (R52). It reports whether the request still exists.
+// contest records that another node wants the lock, which limits local handoffs (R25). It releases
+// the lock at once if the lock is cached (R52). It reports whether the request still exists.
 func (rq *requester) contest(r *request) bool {
 	if !r.contested {
-		r.contested = true
+		r.contested, r.contestedAt, r.handoffs = true, rq.now, 0
 		rq.mutants.Override(mutant.CachedUnderContention, &r.contested, false)
 		delete(rq.cache.streaks, r.local.name)
 	}

@@ -194,10 +194,13 @@ const maxHandoffs = 8
 
 // passOn hands an unlocked lock to the next local caller, or releases it. A local handoff needs no
 // messages, but its use is bounded so that other nodes do not starve (R25).
+//
+// The bound also applies if the request was contested before it held the lock. Other nodes may still
+// be queued behind the request, and the members report them only with their next periodic Validate.
 func (rq *requester) passOn(l *localLock) {
 	r := l.req
-	mayHandOff := r.contendedSince == 0 ||
-		r.handoffs < maxHandoffs && rq.now < r.contendedSince.Add(rq.timing.handoff)
+	turnEnds := max(r.heldSince, r.contestedAt).Add(rq.timing.handoff)
+	mayHandOff := !r.contested || r.handoffs < maxHandoffs && rq.now < turnEnds
 	rq.mutants.Override(mutant.HandoffForever, &mayHandOff, true)
 	switch {
 	case len(l.queue) == 0:
@@ -210,14 +213,6 @@ func (rq *requester) passOn(l *localLock) {
 	}
 	rq.mutateUnlock(r)
 	rq.endRequest(r)
-}
-
-// noteContention records that another node waits for the lock. From then on, the lock may pass
-// between Lock calls on this node only a limited number of times (R25).
-func (r *request) noteContention(now Instant) {
-	if r.contendedSince == 0 {
-		r.contendedSince, r.handoffs = now, 0
-	}
 }
 
 // callTable tracks the calls of Lock that wait or hold at this node, and emits the events about

@@ -40,6 +40,35 @@ func TestR25_AtMostEightHandoffsOnceOthersWait(t *testing.T) {
 	}
 }
 
+// A member that grants the head of its queue does not report the other waiters at once. A request
+// that had to wait therefore assumes that others still wait.
+func TestR25_RequestThatWaitedIsLimitedFromTheStart(t *testing.T) {
+	for _, test := range []struct {
+		hold Duration
+		want int // The number of local handoffs.
+	}{{0, 8}, {oneT/4 - 1, 8}, {oneT / 4, 0}} {
+		s := newClient(t, 3, nil)
+		for call := CallID(1); call <= 20; call++ {
+			s.lock(call, CallOptions{LongHold: true})
+		}
+		s.answer("a", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y", OwnerHolds: true, Ahead: 1})
+		s.waitWith(oneT/2, "a", "b", "c") // The wait does not count toward the limit.
+		for _, name := range letters(3) {
+			s.grant(name, 1)
+		}
+		s.waitWith(test.hold, "a", "b", "c")
+		handoffs := -1
+		for call := CallID(1); s.acquired(call); call++ {
+			handoffs++
+			s.n.Unlock(s.now, call)
+			s.take()
+		}
+		if handoffs != test.want {
+			t.Errorf("after a first lease of %d ns: %d local handoffs, want %d", test.hold, handoffs, test.want)
+		}
+	}
+}
+
 func TestR25_HandoffsEndAfterAQuarterOfTheTTL(t *testing.T) {
 	for _, test := range []struct {
 		wait Duration

@@ -95,7 +95,7 @@ func requesterExemptions() []exemption {
 		{derived, "requestTable.holding requestTable.cached", "They count requests, and are counted again for the saved ones."},
 		{assigned, "requestTable.earliestDeadline", "It is computed again from the saved leases."},
 		{dropped, "requester.drainingSince", "The restart ends the drain (R48)."},
-		{dropped, "lockCache.streaks request.contested request.reused request.cachedUntil", "They only decide whether a lock is cached after its lease (R51)."},
+		{dropped, "lockCache.streaks request.reused request.cachedUntil", "They only decide whether a lock is cached after its lease (R51)."},
 		{assigned, "request.announced", "The members may know that the lock is held, so it must not be cached (R51)."},
 		{assigned, "request.contacted request.targets progress.resend", "The holder requests grants from all members again, and later releases all of them."},
 		{
@@ -103,7 +103,7 @@ func requesterExemptions() []exemption {
 			request.byMajority request.treeLostAt request.noQuorumSince request.heldSince request.blocked`,
 			"They only decide which grants and votes the node asks for. The deadline depends on the replies alone.",
 		},
-		{dropped, "request.contendedSince request.handoffs request.handoffStart", "The limit on local handoffs starts again, which delays other nodes once (R25)."},
+		{dropped, "request.contested request.contestedAt request.handoffs request.handoffStart", "The limit on local handoffs starts again, which delays other nodes once (R25)."},
 		{
 			dropped, "progress.sent progress.sentInc progress.sentSession progress.sentInfo progress.deferred progress.backOff progress.staleSince",
 			"They time the repetition of a Request, and the Request is sent again at once.",

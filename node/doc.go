@@ -221,8 +221,9 @@
 //	      expire within T/6.
 //	    - It also does so if a member of its quorum has restarted since it gave its grant.
 //	R25 Bounded handoffs
-//	    - Once other nodes wait, a node hands the lock to at most 8 more local callers, for at most
-//	      T/4. Then it releases the lock.
+//	    - Once a request is contested (R52), its node hands the lock to at most 8 more local callers,
+//	      for at most T/4. Then it releases the lock.
+//	    - If the request was contested while it waited, both limits start when it holds the lock.
 //	R26 TryLock
 //	    - A TryLock takes at most T/24 plus two round trips to the farthest member that is up.
 //	    - It repeats its Request to learn the current holder, after pauses that double up to T/48.
@@ -362,8 +363,8 @@
 //	    - The next caller gets the cached lock at once if R19 or R34 is satisfied at that time.
 //	    - Otherwise, or if the caller wants a long hold, the node starts a new request.
 //	R52 Contention ends caching
-//	    - Queued, Inquire and Validate mark a request as contended.
-//	    - A cached lock that is contended is released at once.
+//	    - Queued, Inquire and Validate mark a request as contested.
+//	    - A cached lock that is contested is released at once.
 //	    - The count of uncontended requests (R51) restarts after contention, and after a cached
 //	      lock expires unused.
 //	R53 Backoff
@@ -446,7 +447,7 @@
 //	R65 Requesting a majority at once
 //	    - For a long hold or an early token, a requester adds the nearest members to its tree quorum
 //	      until they are a majority.
-//	    - If the request is contended, the requester repeats it as soon as it holds the lock.
+//	    - If the request is contested, the requester repeats it as soon as it holds the lock.
 //	R66 Early proposals
 //	    - If the first caller has announced a token, its Requests carry an early proposal.
 //	    - A member accepts that proposal only at the moment at which it gives a new grant.

@@ -18,6 +18,7 @@ func (rq *requester) hold(r *request, d deadlines) {
 	}
 	rq.setState(r, requestHolding)
 	r.heldSince = rq.now
+	rq.mutants.Override(mutant.WaitersForgotten, &r.contested, false)
 	rq.timers.setEarlier(&rq.peerTimer, rq.heartbeat.lastKeepAlive.Add(rq.heartbeat.interval()))
 	rq.callers.startLease(r.local)
 	rq.callers.fail(r.local, failTries) // R26

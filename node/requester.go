@@ -68,19 +68,19 @@ type request struct {
 
 	yields map[string]progress // The grants that were yielded to removed members, by name (R18).
 
-	wantsVotes     bool    // The request needs the majority fallback (R33).
-	byMajority     bool    // At some point, only the majority fallback upheld the lease.
-	treeLostAt     Instant // When the request last found no tree quorum up.
-	noQuorumSince  Instant // When the number of members up fell below a majority, or zero.
-	heldSince      Instant // When the request began to hold the lock.
-	promised       Instant // The highest deadline computed while holding the lock (R54).
-	contendedSince Instant // When other nodes were first known to wait, or zero (R25).
-	handoffs       int     // How often the lock has changed local holders since contendedSince.
-	proposed       uint64  // The highest fencing token proposed under this ID.
-	early          uint64  // The early proposal (R66). It is zero once any token was delivered.
-	outbid         bool    // A member has refused a proposal or a ballot as too low.
-	handoffStart   Instant // When a member that had queued the request first granted it.
-	watched        bool    // A member has reported that some node watches the lock (R63).
+	wantsVotes    bool    // The request needs the majority fallback (R33).
+	byMajority    bool    // At some point, only the majority fallback upheld the lease.
+	treeLostAt    Instant // When the request last found no tree quorum up.
+	noQuorumSince Instant // When the number of members up fell below a majority, or zero.
+	heldSince     Instant // When the request began to hold the lock.
+	promised      Instant // The highest deadline computed while holding the lock (R54).
+	contestedAt   Instant // When the request became contested (R25).
+	handoffs      int     // How often the lock has changed local holders since contestedAt.
+	proposed      uint64  // The highest fencing token proposed under this ID.
+	early         uint64  // The early proposal (R66). It is zero once any token was delivered.
+	outbid        bool    // A member has refused a proposal or a ballot as too low.
+	handoffStart  Instant // When a member that had queued the request first granted it.
+	watched       bool    // A member has reported that some node watches the lock (R63).
 
 	// These fields decide whether the lock may be cached (R51).
 	contested   bool    // A member has sent Queued, Inquire or Validate.

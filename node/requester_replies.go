@@ -121,9 +121,7 @@ func (pr *progress) noteQueued(owner string, m *Message, now Instant) {
 func (rq *requester) handleInquire(p *peer, m *Message) {
 	r := rq.currentOrRelease(p, m)
 	switch {
-	case r == nil, !rq.contest(r):
-	case r.state == requestHolding:
-		r.noteContention(rq.now)
+	case r == nil, !rq.contest(r), r.state == requestHolding:
 	case !r.progress[p.id].canYieldTo(m.FromIncarnation):
 		rq.withdraw(r)
 	default:
@@ -201,7 +199,6 @@ func (rq *requester) handleValidate(p *peer, m *Message) {
 			r.callerInfo().describe(&reply)
 			reply.State = StateHolding
 			reply.Since = r.heldFor(rq.now)
-			r.noteContention(rq.now)
 			// The member validates only a request that it has granted, so the Grant was lost. Reset
 			// the backoff to ask again soon (R53).
 		} else if pr := &r.progress[p.id]; pr.queued {

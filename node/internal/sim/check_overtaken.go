@@ -22,7 +22,7 @@ import (
 //     caller and 8 handoffs (R25).
 //
 // Each other node therefore acquires the lock at most 18 times while a request waits, apart from
-// the slack at the start of each turn.
+// the slack at the start of the wait.
 //
 // The bounds apply to each pair of conflicting requests, and each reader counts as a node of its
 // own. For a semaphore they apply to the queue and to each slot.
@@ -104,7 +104,7 @@ func (w *waiter) passed(now moment, who atLock, t turn, slack node.Duration) str
 			return fmt.Sprintf("the same node has the lock by request %d that is earlier", w.earlier[who])
 		}
 	}
-	if now > max(w.known, t.began).add(slack) {
+	if now > w.known.add(slack) {
 		if w.callers[t.began]++; w.callers[t.began] > callersPerTurn {
 			return fmt.Sprintf("it is handed to caller %d of one node", w.callers[t.began])
 		}

@@ -47,13 +47,22 @@ func TestOvertakenByEarlierRequests(t *testing.T) {
 func TestOvertakenByHandoffs(t *testing.T) {
 	o, w := crowd()
 	// The holder's node need not know of the waiter yet.
-	for now := moment(2000); now <= 2010; now++ {
+	for now := moment(1000); now <= 1010; now++ {
 		wantPassed(t, w.passed(now, atLock{1, "L"}, o.takes(now, 1, "L", 50), o.slack), "")
 	}
 	for i := range moment(callersPerTurn) {
-		wantPassed(t, w.passed(2011+i, atLock{1, "L"}, o.takes(2011+i, 1, "L", 50), o.slack), "")
+		wantPassed(t, w.passed(1011+i, atLock{1, "L"}, o.takes(1011+i, 1, "L", 50), o.slack), "")
 	}
 	wantPassed(t, w.passed(2100, atLock{1, "L"}, o.takes(2100, 1, "L", 50), o.slack), "caller 10")
+}
+
+// A turn that begins long after the waiter became known gets no slack.
+func TestOvertakenByHandoffsOfALaterTurn(t *testing.T) {
+	o, w := crowd()
+	for i := range moment(callersPerTurn) {
+		wantPassed(t, w.passed(2000+i, atLock{1, "L"}, o.takes(2000+i, 1, "L", 50), o.slack), "")
+	}
+	wantPassed(t, w.passed(2009, atLock{1, "L"}, o.takes(2009, 1, "L", 50), o.slack), "caller 10")
 }
 
 // The count restarts when the waiter acquires the lock or makes a new request.

@@ -57,6 +57,7 @@ func findings() []finding {
 		{mutant.LossForgiven, "delays", 50},
 		{mutant.NoWithdrawal, "", 100},
 		{mutant.HandoffForever, "crowds", 5},
+		{mutant.WaitersForgotten, "crowds", 5},
 		{mutant.RenewAfterUnlock, "delays", 5},
 		{mutant.PredecessorIsRival, "tokens", 10},
 		{mutant.OwnTimeOnly, "tokens", 25},

@@ -53,6 +53,7 @@ func TestRegressionsOfProfiles(t *testing.T) {
 		19203932: "geography",  // One process of a member granted, and another accepted the token (R27).
 		19403306: "geography",  // Founders withdrew from each other's proposals without end (M2).
 		20018017: "geography",  // A lease was reported during a change although it rested on a vote (R19).
+		20800939: "steady",     // Holders learned of the queue behind them only after T/4 (R25).
 	} {
 		o := FromSeed(seed)
 		Profiles()[profile](&o)
