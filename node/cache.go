@@ -24,11 +24,12 @@ type lockCache struct {
 // with this node (R51).
 func (lc *lockCache) shouldCache(r *request) bool {
 	name := r.local.name
-	announced, reused := r.announced, r.reused
+	contended, announced, reused := r.contended, r.announced, r.reused
+	lc.mutants.Override(mutant.CachedUnderContention, &contended, false)
 	lc.mutants.Override(mutant.CachedAsHeld, &announced, false)
 	lc.mutants.Override(mutant.EagerCaching, &reused, true)
 	switch {
-	case len(r.local.queue) > 0, r.contested, lc.table.cached >= maxCached:
+	case len(r.local.queue) > 0, contended, lc.table.cached >= maxCached:
 		return false
 	// Members believe that the lock is held, and would fail other nodes' TryLock calls.
 	case announced:
@@ -73,22 +74,4 @@ func (rq *requester) workCached(r *request) {
 		}
 		rq.endRequest(r)
 	}
-}
-
-// contest records that another node wants the lock, which limits local handoffs (R25). It releases
-// the lock at once if the lock is cached (R52). It reports whether the request still exists.
-func (rq *requester) contest(r *request) bool {
-	if !r.contested {
-		r.contested, r.contestedAt, r.handoffs = true, rq.now, 0
-		rq.mutants.Override(mutant.CachedUnderContention, &r.contested, false)
-		delete(rq.cache.streaks, r.local.name)
-	}
-	cached := r.state == requestCached
-	rq.mutants.Override(mutant.CacheNotReleased, &cached, false)
-	if !cached {
-		return true
-	}
-	rq.countRule(52)
-	rq.endRequest(r)
-	return false
 }

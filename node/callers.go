@@ -195,12 +195,13 @@ const maxHandoffs = 8
 // passOn hands an unlocked lock to the next local caller, or releases it. A local handoff needs no
 // messages, but its use is bounded so that other nodes do not starve (R25).
 //
-// The bound also applies if the request was contested before it held the lock. Other nodes may still
-// be queued behind the request, and the members report them only with their next periodic Validate.
+// The bound also applies if the request was contended before it held the lock. Other nodes may
+// still be queued behind the request, and the members report those nodes only with their next
+// periodic Validate.
 func (rq *requester) passOn(l *localLock) {
 	r := l.req
-	turnEnds := max(r.heldSince, r.contestedAt).Add(rq.timing.handoff)
-	mayHandOff := !r.contested || r.handoffs < maxHandoffs && rq.now < turnEnds
+	handoffsEnd := max(r.heldSince, r.contendedAt).Add(rq.timing.handoff)
+	mayHandOff := !r.contended || r.handoffs < maxHandoffs && rq.now < handoffsEnd
 	rq.mutants.Override(mutant.HandoffForever, &mayHandOff, true)
 	switch {
 	case len(l.queue) == 0:

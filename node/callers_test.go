@@ -69,6 +69,30 @@ func TestR25_RequestThatWaitedIsLimitedFromTheStart(t *testing.T) {
 	}
 }
 
+func TestR25_RestoredLeaseIsLimited(t *testing.T) {
+	c := readyCluster(t, 3, nil)
+	c.start("x")
+	c.start("y")
+	c.run(oneT)
+	holder := c.lockWith("x", "L", CallOptions{Resumable: true})
+	c.run(10 * Millisecond)
+	waiter := c.lock("y", "L")
+	c.run(10 * Millisecond)
+	c.resume("x")
+	c.nodes["x"].Claim(c.clock("x"), holder)
+	c.collect("x")
+	leases := 0
+	for ; c.event("y", EventAcquired, waiter) == nil && leases < 100; leases++ {
+		next := c.lock("x", "L")
+		c.unlock("x", holder)
+		c.run(5 * Millisecond)
+		holder = next
+	}
+	if leases != 1+maxHandoffs {
+		t.Errorf("x served %d leases before the waiter, want %d", leases, 1+maxHandoffs)
+	}
+}
+
 func TestR25_HandoffsEndAfterAQuarterOfTheTTL(t *testing.T) {
 	for _, test := range []struct {
 		wait Duration

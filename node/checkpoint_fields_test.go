@@ -83,7 +83,7 @@ func memberExemptions() []exemption {
 		{dropped, "session.disconnected session.skipped", "They are hints about the requester, which its next message replaces."},
 		{dropped, "session.goodbye", "A session that said Goodbye has no grant, so it is not saved."},
 		{dropped, "session.ended session.rotatedAt", "A delayed Request may then get a grant that nobody uses, which Validate ends (R3, R9)."},
-		{dropped, "grantState.holds grantState.knowsWatch grantState.validated grantState.inquired", "The member validates the grant again, and repeats Inquire if a request waits."},
+		{dropped, "grantState.holds grantState.knowsWatch grantState.validated grantState.validating grantState.inquired", "The member validates the grant again, and repeats Inquire if a request waits."},
 		{dropped, "queuedRequest.queuedAt queuedRequest.ahead queuedRequest.early", "They describe the time in the queue, and only granted requests are saved."},
 	}
 }
@@ -103,7 +103,8 @@ func requesterExemptions() []exemption {
 			request.byMajority request.treeLostAt request.noQuorumSince request.heldSince request.blocked`,
 			"They only decide which grants and votes the node asks for. The deadline depends on the replies alone.",
 		},
-		{dropped, "request.contested request.contestedAt request.handoffs request.handoffStart", "The limit on local handoffs starts again, which delays other nodes once (R25)."},
+		{assigned, "request.contended request.contendedAt", "A restored lease counts as contended, and a restored waiter is queued again (R25)."},
+		{dropped, "request.handoffs request.handoffStart", "The limit on local handoffs starts again, which delays other nodes once (R25)."},
 		{
 			dropped, "progress.sent progress.sentInc progress.sentSession progress.sentInfo progress.deferred progress.backOff progress.staleSince",
 			"They time the repetition of a Request, and the Request is sent again at once.",

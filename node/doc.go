@@ -149,6 +149,8 @@
 //	R9  Validate
 //	    - A member validates its grants while another request waits.
 //	    - It validates at most 32 shares of a lock at a time, and takes them in turn.
+//	    - After each reply, it validates one more share whose owner does not know of the waiter.
+//	    - It validates a grant at once if the request has passed a waiter without being queued.
 //	    - The reply "ended" ends the request.
 //	    - A missing reply does not end the request.
 //	R10 Session timeout
@@ -221,9 +223,11 @@
 //	      expire within T/6.
 //	    - It also does so if a member of its quorum has restarted since it gave its grant.
 //	R25 Bounded handoffs
-//	    - Once a request is contested (R52), its node hands the lock to at most 8 more local callers,
-//	      for at most T/4. Then it releases the lock.
-//	    - If the request was contested while it waited, both limits start when it holds the lock.
+//	    - Once a request is contended (R52), its node hands the lock to at most 8 more local
+//	      callers, for at most T/4. Then it releases the lock.
+//	    - If a request becomes contended while it waits, both limits start when the request
+//	      acquires the lock.
+//	    - A lease that is restored after a clean restart counts as contended.
 //	R26 TryLock
 //	    - A TryLock takes at most T/24 plus two round trips to the farthest member that is up.
 //	    - It repeats its Request to learn the current holder, after pauses that double up to T/48.
@@ -363,8 +367,8 @@
 //	    - The next caller gets the cached lock at once if R19 or R34 is satisfied at that time.
 //	    - Otherwise, or if the caller wants a long hold, the node starts a new request.
 //	R52 Contention ends caching
-//	    - Queued, Inquire and Validate mark a request as contested.
-//	    - A cached lock that is contested is released at once.
+//	    - Queued, Inquire and Validate mark a request as contended.
+//	    - A cached lock that is contended is released at once.
 //	    - The count of uncontended requests (R51) restarts after contention, and after a cached
 //	      lock expires unused.
 //	R53 Backoff
@@ -447,7 +451,7 @@
 //	R65 Requesting a majority at once
 //	    - For a long hold or an early token, a requester adds the nearest members to its tree quorum
 //	      until they are a majority.
-//	    - If the request is contested, the requester repeats it as soon as it holds the lock.
+//	    - If the request is contended, the requester repeats it as soon as it holds the lock.
 //	R66 Early proposals
 //	    - If the first caller has announced a token, its Requests carry an early proposal.
 //	    - A member accepts that proposal only at the moment at which it gives a new grant.

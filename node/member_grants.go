@@ -27,6 +27,7 @@ type grantState struct {
 	holds      bool    // The granted node has reported that it holds the lock.
 	knowsWatch bool    // The latest Grant or Validate has reported that the lock is watched.
 	validated  Instant // When the latest Validate was sent, or zero.
+	validating bool    // The owner has not replied to the latest Validate yet.
 	inquired   Instant // When the latest Inquire was sent, or zero.
 }
 
@@ -126,6 +127,7 @@ func (mb *member) admit(l *lockState, s *session, m *Message) {
 		if m.Holding {
 			mb.noteHolder(q, m)
 		}
+		mb.validateUnaware(l)
 		return
 	}
 	if taken {
@@ -317,9 +319,24 @@ func (mb *member) validateOldest(grants []*queuedRequest, most int, within Durat
 	}
 }
 
+// validateUnaware validates one grant whose owner does not know that another request waits (R9).
+// Such an owner could otherwise reuse a cached share until the periodic poll reaches that share.
+// Each reply calls validateUnaware again, so the number of Validates in flight does not grow.
+func (mb *member) validateUnaware(l *lockState) {
+	if len(l.queue) == 0 {
+		return
+	}
+	// A request with a position has been sent Queued, which also reports contention.
+	unaware := func(g *queuedRequest) bool { return g.validated == 0 && g.ahead == 0 }
+	if i := slices.IndexFunc(l.grants, unaware); i >= 0 {
+		mb.validate(l.grants[i])
+	}
+}
+
 // validate asks the owner of a grant for the state of its request.
 func (mb *member) validate(g *queuedRequest) {
-	g.validated, g.knowsWatch = mb.now, mb.watchTable.watchOf(g.lock) != nil
+	g.validated, g.validating = mb.now, true
+	g.knowsWatch = mb.watchTable.watchOf(g.lock) != nil
 	mb.countRule(9)
 	mb.reply(g.session, &Message{Type: MsgValidate, Lock: g.name, ID: g.requestID(), Number: g.number, Watched: g.knowsWatch})
 }
@@ -375,8 +392,14 @@ func (mb *member) handleRelease(s *session, m *Message) {
 	q := s.requests[m.Lock]
 	matches := q != nil && q.id == m.ID.Counter
 	mb.mutants.Override(mutant.ReleaseEndsAny, &matches, q != nil)
-	if matches {
-		mb.endQueued(q, EndReleased)
+	if !matches {
+		return
+	}
+	// The owner of a cached lock replies to a Validate with a Release.
+	l, isReply := q.lock, q.validating
+	mb.endQueued(q, EndReleased)
+	if isReply {
+		mb.validateUnaware(l)
 	}
 }
 
@@ -394,12 +417,17 @@ func (mb *member) handleValidateReply(s *session, m *Message) {
 		if l := q.lock; l.isShared() && len(l.queue) > 0 { // Many Releases may have been lost together.
 			mb.validateOldest(l.grants, 1, mb.timing.retry)
 		}
+		return
 	case StateHolding:
 		if q.isGranted() && q.number == m.Number {
 			mb.noteHolder(q, m)
 		}
 	case StateWaiting:
 		mb.reposition(q, m.RequestTime, false)
+	}
+	if q.validating {
+		q.validating = false
+		mb.validateUnaware(q.lock)
 	}
 }
 

@@ -74,8 +74,9 @@ type request struct {
 	noQuorumSince Instant // When the number of members up fell below a majority, or zero.
 	heldSince     Instant // When the request began to hold the lock.
 	promised      Instant // The highest deadline computed while holding the lock (R54).
-	contestedAt   Instant // When the request became contested (R25).
-	handoffs      int     // How often the lock has changed local holders since contestedAt.
+	contended     bool    // A member has sent Queued, Inquire or Validate (R25, R52).
+	contendedAt   Instant // When the request became contended (R25).
+	handoffs      int     // How often the lock has changed local holders since contendedAt.
 	proposed      uint64  // The highest fencing token proposed under this ID.
 	early         uint64  // The early proposal (R66). It is zero once any token was delivered.
 	outbid        bool    // A member has refused a proposal or a ballot as too low.
@@ -83,7 +84,6 @@ type request struct {
 	watched       bool    // A member has reported that some node watches the lock (R63).
 
 	// These fields decide whether the lock may be cached (R51).
-	contested   bool    // A member has sent Queued, Inquire or Validate.
 	announced   bool    // A member was notified that the request holds the lock.
 	reused      bool    // A Lock call has reused the grants of an earlier call.
 	cachedUntil Instant // When the cached lock is released.

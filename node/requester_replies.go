@@ -76,11 +76,28 @@ func (rq *requester) noteWatched(r *request, m *Message) {
 	}
 }
 
+// noteContention records that another node wants the lock. Contention limits local handoffs (R25),
+// and releases a cached lock at once (R52). The result reports whether the request still exists.
+func (rq *requester) noteContention(r *request) bool {
+	if !r.contended {
+		r.contended, r.contendedAt, r.handoffs = true, rq.now, 0
+		delete(rq.cache.streaks, r.local.name)
+	}
+	cached := r.state == requestCached
+	rq.mutants.Override(mutant.CacheNotReleased, &cached, false)
+	if !cached {
+		return true
+	}
+	rq.countRule(52)
+	rq.endRequest(r)
+	return false
+}
+
 // handleQueued records the request's place in a member's queue. If the member's grant belongs to a
 // node that has disconnected, the request tries to find a quorum without that member (R21).
 func (rq *requester) handleQueued(p *peer, m *Message) {
 	r := rq.currentOrRelease(p, m)
-	if r == nil || !rq.contest(r) {
+	if r == nil || !rq.noteContention(r) {
 		return
 	}
 	pr := &r.progress[p.id]
@@ -121,7 +138,8 @@ func (pr *progress) noteQueued(owner string, m *Message, now Instant) {
 func (rq *requester) handleInquire(p *peer, m *Message) {
 	r := rq.currentOrRelease(p, m)
 	switch {
-	case r == nil, !rq.contest(r), r.state == requestHolding:
+	case r == nil, !rq.noteContention(r):
+	case r.state == requestHolding: // A holder does not yield.
 	case !r.progress[p.id].canYieldTo(m.FromIncarnation):
 		rq.withdraw(r)
 	default:
@@ -190,7 +208,7 @@ func (rq *requester) handleValidate(p *peer, m *Message) {
 		Type: MsgValidateReply, Lock: m.Lock, ID: m.ID, Number: m.Number, State: StateEnded,
 	}
 	if r != nil {
-		if !rq.contest(r) || rq.repeatYield(p, r, m) {
+		if !rq.noteContention(r) || rq.repeatYield(p, r, m) {
 			return
 		}
 		rq.noteWatched(r, m)

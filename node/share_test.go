@@ -231,6 +231,32 @@ func TestR35_ForceEndsOneReader(t *testing.T) {
 	}
 }
 
+// A share that passes a waiting writer gets neither Queued nor Inquire. Without a Validate, its
+// node would cache the share and serve new readers ahead of the writer.
+func TestR9_ShareThatPassesAWriterIsValidated(t *testing.T) {
+	c := readyCluster(t, 3, nil)
+	for _, name := range []string{"x", "y", "z"} {
+		c.start(name)
+	}
+	c.run(oneT)
+	for range cacheAfter - 1 {
+		c.unlock("x", c.share("x", "L"))
+	}
+	first := c.share("z", "L")
+	c.delay = 3 * Millisecond // The share has the earlier timestamp, but arrives after the writer.
+	second := c.lockWith("x", "L", CallOptions{Shared: true})
+	c.delay = Millisecond
+	c.run(Millisecond)
+	writer := c.lock("y", "L")
+	c.run(10 * Millisecond)
+	c.mustAcquire("x", second)
+	c.unlock("z", first)
+	c.unlock("x", second)
+	if took := until(c, "y", EventAcquired, writer); took > 3*Millisecond {
+		t.Errorf("the writer waited for %d ms after the last reader, want at most 3 ms", took/Millisecond)
+	}
+}
+
 func TestR9_ManySharesAreValidatedInTurn(t *testing.T) {
 	const readers = 4 * maxValidates
 	c := readyCluster(t, 3, nil)
@@ -241,10 +267,16 @@ func TestR9_ManySharesAreValidatedInTurn(t *testing.T) {
 	c.run(oneT / 2)
 	c.reset()
 	writer := c.lock("c", "L")
-	c.run(oneT / 8)
-	if _, sent := c.count(); sent[MsgValidate] != 2*maxValidates {
-		t.Errorf("the two members of the quorum sent %d Validates, want %d", sent[MsgValidate], 2*maxValidates)
+	wantValidates := func(when string, within Duration, each int) {
+		t.Helper()
+		c.run(within)
+		if _, sent := c.count(); sent[MsgValidate] != 2*each {
+			t.Errorf("%s, the two members of the quorum had sent %d Validates, want %d", when, sent[MsgValidate], 2*each)
+		}
 	}
+	wantValidates("before the first reply", c.delay*3/2, maxValidates)
+	wantValidates("after all replies", oneT/8, readers)
+	wantValidates("after the next poll", oneT/4, readers+maxValidates)
 	c.filter = func(m *Message) verdict { return when(m.Type == MsgRelease, drop) }
 	for _, call := range calls {
 		c.unlock("a", call)

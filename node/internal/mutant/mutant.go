@@ -53,7 +53,7 @@ const (
 	NoProbes               // R22: A silent member is never contacted again.
 	NoWithdrawal           // R23: A request without a majority is not withdrawn.
 	HandoffForever         // R25: Local handoffs are unbounded.
-	WaitersForgotten       // R25: A holder forgets that its request was contested while it waited.
+	WaitersForgotten       // R25: A holder forgets that its request was contended while it waited.
 	RenewAfterUnlock       // A node keeps its grants after Unlock.
 	PredecessorIsRival     // R30: A dead process is reported as a duplicate.
 	OwnTimeOnly            // R31: Timestamps ignore those of other nodes.

@@ -18,8 +18,7 @@ import (
 //     its grants before the Inquire arrived is tolerated, which is the purpose of slack.
 //   - Each other node acquires the lock with at most two earlier requests. One may exist already. A
 //     node with a slow wall clock may make one more before it learns the waiter's timestamp (R31).
-//   - Each request serves at most 9 local callers once its node knows that others wait: the current
-//     caller and 8 handoffs (R25).
+//   - Each request serves at most 9 local callers: the current caller and 8 handoffs (R25).
 //
 // Each other node therefore acquires the lock at most 18 times while a request waits, apart from
 // the slack at the start of the wait.
@@ -48,6 +47,7 @@ type atLock struct {
 
 // turn is the period during which one request holds the lock.
 type turn struct {
+	atLock
 	time  node.Timestamp
 	began moment
 }
@@ -58,7 +58,7 @@ type waiter struct {
 	// When so many members had the request that every quorum includes one of them, or never.
 	known   moment
 	earlier map[atLock]int // The number of earlier requests that were served, by node and name.
-	callers map[moment]int // The leases granted meanwhile, by when their request got the lock.
+	callers map[turn]int   // The number of leases that each turn has served meanwhile.
 }
 
 func newOvertaking(o Options) overtaking {
@@ -76,7 +76,7 @@ func (o *overtaking) takes(now moment, who int, lock string, time node.Timestamp
 	at := atLock{who, lock}
 	delete(o.waiting, at)
 	if o.turns[at].time != time {
-		o.turns[at] = turn{time, now}
+		o.turns[at] = turn{at, time, now}
 	}
 	return o.turns[at]
 }
@@ -86,7 +86,7 @@ func (o *overtaking) waits(who int, lock string, time node.Timestamp) *waiter {
 	at := atLock{who, lock}
 	w := o.waiting[at]
 	if w == nil || w.time != time {
-		w = &waiter{time: time, known: never, earlier: make(map[atLock]int), callers: make(map[moment]int)}
+		w = &waiter{time: time, known: never, earlier: make(map[atLock]int), callers: make(map[turn]int)}
 		o.waiting[at] = w
 	}
 	return w
@@ -94,19 +94,19 @@ func (o *overtaking) waits(who int, lock string, time node.Timestamp) *waiter {
 
 // passed records that another node acquired the lock while w waited. It describes the bound that
 // this violates, or returns the empty string.
-func (w *waiter) passed(now moment, who atLock, t turn, slack node.Duration) string {
+func (w *waiter) passed(now moment, t turn, slack node.Duration) string {
 	switch {
 	case t.began < now: // The lock passed between two Lock calls of one node.
 	case t.time > w.time && now > w.known.add(slack):
 		return "a later request has the lock"
 	case t.time < w.time:
-		if w.earlier[who]++; w.earlier[who] > earlierRequests {
-			return fmt.Sprintf("the same node has the lock by request %d that is earlier", w.earlier[who])
+		if w.earlier[t.atLock]++; w.earlier[t.atLock] > earlierRequests {
+			return fmt.Sprintf("the same node has the lock by request %d that is earlier", w.earlier[t.atLock])
 		}
 	}
 	if now > w.known.add(slack) {
-		if w.callers[t.began]++; w.callers[t.began] > callersPerTurn {
-			return fmt.Sprintf("it is handed to caller %d of one node", w.callers[t.began])
+		if w.callers[t]++; w.callers[t] > callersPerTurn {
+			return fmt.Sprintf("it is handed to caller %d of one node", w.callers[t])
 		}
 	}
 	return ""
@@ -128,18 +128,17 @@ func (s *callers) watchOvertaking(c *call, name string) {
 		clear(o.waiting)
 		return
 	}
-	taker := atLock{c.who.index, name}
 	for _, p := range s.procs {
 		s.checkStarvation(p)
 		for _, rival := range p.rivalsOf(targetOf(name)) {
-			if (atLock{p.index, rival}) == taker {
+			if (atLock{p.index, rival}) == t.atLock {
 				continue
 			}
 			w := s.knownWaiter(p, c.lock, rival)
 			if w == nil {
 				continue
 			}
-			if text := w.passed(s.now, taker, t, o.slack); text != "" {
+			if text := w.passed(s.now, t, o.slack); text != "" {
 				s.report(&Violation{Kind: "overtaken", Text: fmt.Sprintf("%s waits for %s since %s, when its request became known, and %s: call %d of %s",
 					p.name, rival, seconds(node.Duration(w.known)), text, c.id, c.who.name)})
 			}
