@@ -1,6 +1,7 @@
 package dmutex
 
 import (
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -10,39 +11,43 @@ import (
 	"github.com/treequorum/dmutex/dmutex/internal/testbed"
 )
 
-// Readers that lock in a loop make their node cache more shares than a member validates at a time.
-// A writer must not have to wait for the periodic polls that reach the remaining shares.
+// Readers that lock in a loop make their nodes cache more shares than one poll of a member
+// validates. The members must still notify all of those nodes as soon as a writer arrives.
 func TestCachedSharesDoNotDelayAWriter(t *testing.T) {
-	const readers, hold, delay = 100, 5 * time.Millisecond, time.Millisecond
+	const clients, readersPerClient, hold, delay = 4, 40, 5 * time.Millisecond, 10 * time.Millisecond
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 3)
 		defer w.close()
 		w.net.SetAll(testbed.Link{Delay: delay})
 		w.startAll()
-		var group sync.WaitGroup
+		var readers sync.WaitGroup
 		var stop atomic.Bool
-		for range readers {
-			group.Go(func() {
-				for !stop.Load() {
-					lease, err := w.node(1).Mutex("x", Shared()).Lock(t.Context())
-					if err != nil {
-						t.Error(err)
-						return
-					}
-					time.Sleep(hold)
-					_ = lease.Unlock()
+		read := func(m *Mutex) {
+			for !stop.Load() {
+				lease, err := m.Lock(t.Context())
+				if err != nil {
+					t.Error(err)
+					return
 				}
-			})
+				time.Sleep(hold)
+				_ = lease.Unlock()
+			}
 		}
-		time.Sleep(300 * time.Millisecond)
+		for i := range clients {
+			client := w.start(fmt.Sprint("client", i), func(c *Config) { c.Client = true })
+			for range readersPerClient {
+				readers.Go(func() { read(client.Mutex("x", Shared())) })
+			}
+		}
+		time.Sleep(60 * delay)
 		began := time.Now()
 		writer := mustLock(t, w.node(2).Mutex("x"))
-		// The members need about one round trip for every 32 shares.
-		if waited, want := time.Since(began), hold+20*delay; waited > want {
+		// The Request, the Validate, the Release and the Grant each take one delay.
+		if waited, want := time.Since(began), hold+4*delay; waited > want {
 			t.Errorf("the writer waited for %v, want at most %v", waited, want)
 		}
 		stop.Store(true)
 		mustUnlock(t, writer)
-		group.Wait()
+		readers.Wait()
 	})
 }

@@ -83,7 +83,7 @@ func memberExemptions() []exemption {
 		{dropped, "session.disconnected session.skipped", "They are hints about the requester, which its next message replaces."},
 		{dropped, "session.goodbye", "A session that said Goodbye has no grant, so it is not saved."},
 		{dropped, "session.ended session.rotatedAt", "A delayed Request may then get a grant that nobody uses, which Validate ends (R3, R9)."},
-		{dropped, "grantState.holds grantState.knowsWatch grantState.validated grantState.validating grantState.inquired", "The member validates the grant again, and repeats Inquire if a request waits."},
+		{dropped, "grantState.holds grantState.knowsWatch grantState.validated grantState.inquired", "The member validates the grant again, and repeats Inquire if a request waits."},
 		{dropped, "queuedRequest.queuedAt queuedRequest.ahead queuedRequest.early", "They describe the time in the queue, and only granted requests are saved."},
 	}
 }

@@ -148,9 +148,10 @@
 //	    - A Release ends its own request ID and no other, whatever the grant number is.
 //	R9  Validate
 //	    - A member validates its grants while another request waits.
-//	    - It validates at most 32 shares of a lock at a time, and takes them in turn.
-//	    - After each reply, it validates one more share whose owner does not know of the waiter.
-//	    - It validates a grant at once if the request has passed a waiter without being queued.
+//	    - Each poll validates at most 32 shares of a lock. The polls take the shares in turn.
+//	    - When the first waiter arrives, the member also validates one grant of each owning node.
+//	    - If a member grants a new request while other requests wait, it validates that grant at
+//	      once.
 //	    - The reply "ended" ends the request.
 //	    - A missing reply does not end the request.
 //	R10 Session timeout
@@ -368,6 +369,7 @@
 //	    - Otherwise, or if the caller wants a long hold, the node starts a new request.
 //	R52 Contention ends caching
 //	    - Queued, Inquire and Validate mark a request as contended.
+//	    - A Validate for a share marks all of the node's shares of that lock as contended.
 //	    - A cached lock that is contended is released at once.
 //	    - The count of uncontended requests (R51) restarts after contention, and after a cached
 //	      lock expires unused.

@@ -27,7 +27,6 @@ type grantState struct {
 	holds      bool    // The granted node has reported that it holds the lock.
 	knowsWatch bool    // The latest Grant or Validate has reported that the lock is watched.
 	validated  Instant // When the latest Validate was sent, or zero.
-	validating bool    // The owner has not replied to the latest Validate yet.
 	inquired   Instant // When the latest Inquire was sent, or zero.
 }
 
@@ -127,7 +126,9 @@ func (mb *member) admit(l *lockState, s *session, m *Message) {
 		if m.Holding {
 			mb.noteHolder(q, m)
 		}
-		mb.validateUnaware(l)
+		if len(l.queue) > 0 { // R9: the request has overtaken a waiter, and gets no Queued.
+			mb.validate(q)
+		}
 		return
 	}
 	if taken {
@@ -295,6 +296,9 @@ func (mb *member) inquire(l *lockState, q *queuedRequest) {
 // Polling frees a grant whose Release was lost, and it shows the owner that other nodes are
 // waiting.
 func (mb *member) validateSoon(l *lockState) {
+	if l.pos == 0 {
+		mb.validateEachOwner(l)
+	}
 	if len(l.grants) == 1 || l.pos == 0 { // Only the first waiter starts the poll of many shares.
 		mb.validateOldest(l.grants, maxValidates, mb.timing.retry)
 	}
@@ -303,8 +307,21 @@ func (mb *member) validateSoon(l *lockState) {
 	}
 }
 
-// maxValidates bounds the Validates that a member sends for one lock at a time (R9). A lock can have
-// thousands of shares, whose Validates would overflow the send queues.
+// validateEachOwner validates one grant of each node that may not know of any contention (R9). The
+// node then stops caching all of its shares of the lock, so it admits no more readers (R52).
+func (mb *member) validateEachOwner(l *lockState) {
+	notified := make(map[*session]bool)
+	for _, g := range l.grants {
+		// A request that has a position was sent Queued, so the request is already contended.
+		if g.validated == 0 && g.ahead == 0 && !notified[g.session] {
+			notified[g.session] = true
+			mb.validate(g)
+		}
+	}
+}
+
+// maxValidates bounds the Validates of one poll of a lock (R9). A lock can have thousands of
+// shares, whose Validates would overflow the send queues.
 const maxValidates = 32
 
 // validateOldest validates at most the given number of grants, starting with the grant whose latest
@@ -319,24 +336,9 @@ func (mb *member) validateOldest(grants []*queuedRequest, most int, within Durat
 	}
 }
 
-// validateUnaware validates one grant whose owner does not know that another request waits (R9).
-// Such an owner could otherwise reuse a cached share until the periodic poll reaches that share.
-// Each reply calls validateUnaware again, so the number of Validates in flight does not grow.
-func (mb *member) validateUnaware(l *lockState) {
-	if len(l.queue) == 0 {
-		return
-	}
-	// A request with a position has been sent Queued, which also reports contention.
-	unaware := func(g *queuedRequest) bool { return g.validated == 0 && g.ahead == 0 }
-	if i := slices.IndexFunc(l.grants, unaware); i >= 0 {
-		mb.validate(l.grants[i])
-	}
-}
-
 // validate asks the owner of a grant for the state of its request.
 func (mb *member) validate(g *queuedRequest) {
-	g.validated, g.validating = mb.now, true
-	g.knowsWatch = mb.watchTable.watchOf(g.lock) != nil
+	g.validated, g.knowsWatch = mb.now, mb.watchTable.watchOf(g.lock) != nil
 	mb.countRule(9)
 	mb.reply(g.session, &Message{Type: MsgValidate, Lock: g.name, ID: g.requestID(), Number: g.number, Watched: g.knowsWatch})
 }
@@ -392,14 +394,8 @@ func (mb *member) handleRelease(s *session, m *Message) {
 	q := s.requests[m.Lock]
 	matches := q != nil && q.id == m.ID.Counter
 	mb.mutants.Override(mutant.ReleaseEndsAny, &matches, q != nil)
-	if !matches {
-		return
-	}
-	// The owner of a cached lock replies to a Validate with a Release.
-	l, isReply := q.lock, q.validating
-	mb.endQueued(q, EndReleased)
-	if isReply {
-		mb.validateUnaware(l)
+	if matches {
+		mb.endQueued(q, EndReleased)
 	}
 }
 
@@ -417,17 +413,12 @@ func (mb *member) handleValidateReply(s *session, m *Message) {
 		if l := q.lock; l.isShared() && len(l.queue) > 0 { // Many Releases may have been lost together.
 			mb.validateOldest(l.grants, 1, mb.timing.retry)
 		}
-		return
 	case StateHolding:
 		if q.isGranted() && q.number == m.Number {
 			mb.noteHolder(q, m)
 		}
 	case StateWaiting:
 		mb.reposition(q, m.RequestTime, false)
-	}
-	if q.validating {
-		q.validating = false
-		mb.validateUnaware(q.lock)
 	}
 }
 

@@ -93,6 +93,20 @@ func (rq *requester) noteContention(r *request) bool {
 	return false
 }
 
+// noteContentionOfOtherShares marks this node's other shares of a lock as contended, if name is the
+// name of a share (R52). A member validates only some of a node's shares when a writer arrives.
+func (rq *requester) noteContentionOfOtherShares(name string) {
+	share := parseName(name)
+	if share.Role != RoleShare {
+		return
+	}
+	for _, other := range rq.localNames.namesOf(share.Lock) {
+		if l := rq.locals[other]; l != nil && l.isShare() && other != name {
+			rq.noteContention(l.req)
+		}
+	}
+}
+
 // handleQueued records the request's place in a member's queue. If the member's grant belongs to a
 // node that has disconnected, the request tries to find a quorum without that member (R21).
 func (rq *requester) handleQueued(p *peer, m *Message) {
@@ -203,6 +217,7 @@ func (rq *requester) repeatYield(p *peer, r *request, m *Message) bool {
 // handleValidate reports the state of a request to the member that has granted it (R9). A Validate
 // also shows that another node is waiting.
 func (rq *requester) handleValidate(p *peer, m *Message) {
+	rq.noteContentionOfOtherShares(m.Lock)
 	r := rq.current(m)
 	reply := Message{
 		Type: MsgValidateReply, Lock: m.Lock, ID: m.ID, Number: m.Number, State: StateEnded,

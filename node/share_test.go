@@ -274,9 +274,8 @@ func TestR9_ManySharesAreValidatedInTurn(t *testing.T) {
 			t.Errorf("%s, the two members of the quorum had sent %d Validates, want %d", when, sent[MsgValidate], 2*each)
 		}
 	}
-	wantValidates("before the first reply", c.delay*3/2, maxValidates)
-	wantValidates("after all replies", oneT/8, readers)
-	wantValidates("after the next poll", oneT/4, readers+maxValidates)
+	wantValidates("after the first poll", oneT/8, 1+maxValidates) // One more notifies the node.
+	wantValidates("after the second poll", oneT/4, 1+2*maxValidates)
 	c.filter = func(m *Message) verdict { return when(m.Type == MsgRelease, drop) }
 	for _, call := range calls {
 		c.unlock("a", call)
