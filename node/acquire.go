@@ -17,7 +17,7 @@ func (rq *requester) workWaiting(r *request) {
 		return
 	}
 	rq.heartbeat.updateVoteRequest(r, up)
-	if r.state == requestWaiting {
+	if r.state == requestWaiting && rq.canUseGrants() {
 		if free := up.Minus(r.blocked); !rq.targetsSuffice(r, free) { // R21
 			rq.chooseTargets(r, free)
 			if !r.blocked.Empty() && !rq.votesSuffice(r.targets) { // The others cannot replace them.
@@ -37,6 +37,15 @@ func (rq *requester) workWaiting(r *request) {
 	}
 	rq.callers.notifyWaiters(r)
 	rq.scheduleWaiter(r)
+}
+
+// canUseGrants reports whether this node may request grants (R37). A node drops the members'
+// replies until it has their configuration, so it would neither use a grant nor yield it.
+//
+// A node with a state directory must write its first configuration, which can take arbitrarily
+// long. A node without one adopts the configuration from the reply that precedes its first Grant.
+func (sh *shared) canUseGrants() bool {
+	return sh.latest().Committed() || sh.cfg.PersistentState == nil
 }
 
 // checkQuorum withdraws a request when too few members have been up for some time (R23). Otherwise

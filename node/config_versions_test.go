@@ -103,6 +103,25 @@ func TestR37_OtherClustersAndDirectoriesAreIgnored(t *testing.T) {
 	}
 }
 
+func TestR37_NoRequestBeforeTheFirstConfigurationIsWritten(t *testing.T) {
+	s := &solo{tb: t, now: 1_000_000}
+	cfg := testConfig("x", letters(3))
+	cfg.PersistentState = voterState("x", nil)
+	var err error
+	if s.n, err = New(cfg, s.now, 0); err != nil {
+		t.Fatal(err)
+	}
+	s.lock(1, CallOptions{})
+	s.teach("a", configuration(1, "abc"))
+	s.wait(oneT / 8)
+	if sent := s.n.stats.Sent[MsgRequest]; sent != 0 {
+		t.Errorf("the node sent %d Requests while it would drop the replies, want none", sent)
+	}
+	if s.write(true); s.n.stats.Sent[MsgRequest] == 0 {
+		t.Error("the node sent no Request after it had written the configuration")
+	}
+}
+
 func TestR37_VotesOfAReplacedDirectoryAreForgotten(t *testing.T) {
 	s := newVersionedClient(t, configuration(1, "abc"))
 	s.answer("c", Message{Type: MsgKeepAliveAck, Vote: VoteMajority})

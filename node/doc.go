@@ -292,6 +292,8 @@
 //	    - A message with another cluster ID is dropped.
 //	    - A message is also dropped if its sender has a voter's name but another directory ID.
 //	    - When a name gets another directory ID, a requester forgets its grants and votes.
+//	    - A node with a state directory sends no Request until it has written a committed
+//	      configuration.
 //	R38 One version in each reply
 //	    - A reply names one version, and renews grants and votes for the tree only under it.
 //	    - A vote for the majority counts under any version.

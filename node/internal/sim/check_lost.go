@@ -13,7 +13,7 @@ func (s *callers) checkLost(c *call, e *node.Event) {
 		return // checkLoss covers the other reasons.
 	}
 	orderly := (s.opt.Change.Orderly || s.opt.Restart.Orderly) && !s.quiet
-	// This is case 4 of PROTOCOL.md: a node dies with a grant that a new holder needs.
+	// PROTOCOL.md lists this case: a node dies with a grant that a new holder needs.
 	died := s.operators.died
 	nearDeath := died != 0 && died < c.acquired.add(s.opt.TTL/2) && c.acquired < died.add(s.opt.TTL*3/2)
 	switch {

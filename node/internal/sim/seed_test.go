@@ -54,6 +54,7 @@ func TestRegressionsOfProfiles(t *testing.T) {
 		19403306: "geography",  // Founders withdrew from each other's proposals without end (M2).
 		20018017: "geography",  // A lease was reported during a change although it rested on a vote (R19).
 		20800939: "steady",     // Holders learned of the queue behind them only after T/4 (R25).
+		22429677: "kinds",      // A node without a configuration kept a grant that a holder needed (R37).
 	} {
 		o := FromSeed(seed)
 		Profiles()[profile](&o)
