@@ -17,7 +17,7 @@ func (rq *requester) workWaiting(r *request) {
 		return
 	}
 	rq.heartbeat.updateVoteRequest(r, up)
-	if r.state == requestWaiting && rq.canUseGrants() {
+	if r.state == requestWaiting && rq.mayRequest() {
 		if free := up.Minus(r.blocked); !rq.targetsSuffice(r, free) { // R21
 			rq.chooseTargets(r, free)
 			if !r.blocked.Empty() && !rq.votesSuffice(r.targets) { // The others cannot replace them.
@@ -39,12 +39,12 @@ func (rq *requester) workWaiting(r *request) {
 	rq.scheduleWaiter(r)
 }
 
-// canUseGrants reports whether this node may request grants (R37). A node drops the members'
-// replies until it has their configuration, so it would neither use a grant nor yield it.
+// mayRequest reports whether this node may send Requests (R37). A node drops the members' replies
+// until it has its first configuration, so it would neither use a grant nor yield it.
 //
-// A node with a state directory must write its first configuration, which can take arbitrarily
-// long. A node without one adopts the configuration from the reply that precedes its first Grant.
-func (sh *shared) canUseGrants() bool {
+// A node with a state directory must write that configuration, which can take arbitrarily long. A
+// node without a directory adopts the configuration as soon as a member replies to a KeepAlive.
+func (sh *shared) mayRequest() bool {
 	return sh.latest().Committed() || sh.cfg.PersistentState == nil
 }
 
@@ -52,7 +52,7 @@ func (sh *shared) canUseGrants() bool {
 // a poorly connected node with an early timestamp would collect grants that it can never use, and
 // block all other nodes. The request is reissued when enough members are up again.
 func (rq *requester) checkQuorum(r *request, up quorum.Set) {
-	enough := rq.hasQuorum(r, up)
+	enough := rq.hasQuorum(r, up.Minus(rq.membersAhead()))
 	staysQueued := enough
 	rq.mutants.Override(mutant.NoWithdrawal, &staysQueued, true)
 	switch {

@@ -119,6 +119,19 @@ func (sh *shared) isBehind(p *peer) bool {
 	return p.named != 0 && p.named < sh.latest().Version && p.lastReply >= sh.learnedAt.Add(sh.timing.staleAfter)
 }
 
+// membersAhead returns the members whose grants no longer count at this node, because they name a
+// version that this node has not written. The usual cause is a full disk at this node (R43).
+func (sh *shared) membersAhead() quorum.Set {
+	var ahead quorum.Set
+	version := sh.latest().Version
+	for i := range sh.peers {
+		if p := &sh.peers[i]; p.named > version && p.grants.under(version) <= sh.now {
+			ahead = ahead.With(i)
+		}
+	}
+	return ahead
+}
+
 // useConfiguration makes the requester use a new configuration. The requester keeps the previous
 // one if it is the immediate predecessor. No lock can be held under any older version (R40).
 func (rq *requester) useConfiguration(next *membership.Configuration) {

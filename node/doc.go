@@ -150,6 +150,7 @@
 //	    - A member validates its grants while another request waits.
 //	    - Each poll validates at most 32 shares of a lock. The polls take the shares in turn.
 //	    - When the first waiter arrives, the member also validates one grant of each owning node.
+//	      It skips the grants that have already been sent Queued or Validate.
 //	    - If a member grants a new request while other requests wait, it validates that grant at
 //	      once.
 //	    - The reply "ended" ends the request.
@@ -292,8 +293,7 @@
 //	    - A message with another cluster ID is dropped.
 //	    - A message is also dropped if its sender has a voter's name but another directory ID.
 //	    - When a name gets another directory ID, a requester forgets its grants and votes.
-//	    - A node with a state directory sends no Request until it has written a committed
-//	      configuration.
+//	    - A node with persistent state sends no Request until it has a committed configuration.
 //	R38 One version in each reply
 //	    - A reply names one version, and renews grants and votes for the tree only under it.
 //	    - A vote for the majority counts under any version.
@@ -323,6 +323,8 @@
 //	    - A node uses a configuration or a ceiling only after it is written.
 //	    - A node that cannot write keeps granting under the version that it has.
 //	    - Requesters treat a member as down if it names an old version T/2 after a change.
+//	    - A member does not count for R23 once its replies are valid only under a version that the
+//	      requester has not written.
 //	R44 Fixed lists
 //	    - Members without state directories have one configuration, which never changes.
 //	    - Its cluster ID is a hash of their names.

@@ -307,8 +307,9 @@ func (mb *member) validateSoon(l *lockState) {
 	}
 }
 
-// validateEachOwner validates one grant of each node that may not know of any contention (R9). The
-// node then stops caching all of its shares of the lock, so it admits no more readers (R52).
+// validateEachOwner validates one grant of each node, among the grants that were sent neither
+// Queued nor Validate (R9). The node then stops caching all of its shares of the lock, so its new
+// readers queue behind the writer (R52).
 func (mb *member) validateEachOwner(l *lockState) {
 	notified := make(map[*session]bool)
 	for _, g := range l.grants {

@@ -486,6 +486,25 @@ func TestR43_MemberWithAFullDiskIsSubstituted(t *testing.T) {
 	}
 }
 
+// The members grant under the new version, so a waiter that cannot write that version can never use
+// their grants. Its request has the earlier timestamp, so no Inquire makes it yield them.
+func TestR43_WaiterWithAFullDiskBlocksNobody(t *testing.T) {
+	c := durableCluster(t, 5)
+	c.full["d"] = true
+	c.setPeers(letters(4), letters(5)...)
+	c.run(4 * oneT)
+	c.wantVoters("abcd", "a", "b", "c")
+	stale := c.lock("d", "L")
+	c.run(10 * Millisecond)
+	healthy := c.lock("b", "L")
+	c.run(oneT * 3 / 4) // The request is withdrawn after T/2 (R23).
+	c.mustAcquire("b", healthy)
+	c.unlock("b", healthy)
+	c.full["d"] = false
+	c.run(oneT)
+	c.mustAcquire("d", stale)
+}
+
 func TestR44_FixedListRefusesOthers(t *testing.T) {
 	for want, change := range map[string]func(*Config){
 		"has other peers":       func(cfg *Config) { cfg.Members = letters(4) },
