@@ -263,10 +263,17 @@ func (ct *callTable) startLease(l *localLock) {
 // In two cases the caller waits for a more distant deadline, which only the grants of a majority can
 // give. A call with CallOptions.LongHold waits because one late KeepAlive would otherwise interrupt
 // its work. During a membership change, every call waits because the members do not renew their
-// votes. The notification is never delayed by more than timing.notifyBy.
+// votes. These margins never delay the notification by more than timing.notifyBy.
+//
+// A contended request needs two round trips to replace a vote with a grant, because another waiter
+// must yield that grant first. Its caller therefore also waits while the lease is about to expire
+// with a vote that is no longer renewed. That wait ends within timing.voteMargin.
 func (ct *callTable) mayNotify(r *request, until Instant, up quorum.Set) bool {
 	c := r.local.lease
 	if !c.pending || c.awaitingClaim || c.isTurn() {
+		return false
+	}
+	if r.contended && until < ct.now.Add(ct.timing.voteMargin) && ct.validity.countsLastVote(r) {
 		return false
 	}
 	margin := ct.timing.replyTimeoutFor(ct.maxRoundTrip(up))

@@ -201,6 +201,8 @@
 //	      at the latest.
 //	    - During a membership change, the deadline must be T/2 away instead, so that the lease does
 //	      not rest on votes.
+//	    - The caller of a contended request is not notified while the deadline is less than T/6
+//	      away and the request counts a vote that its member no longer renews.
 //	R20 Loss is final
 //	    - A holder whose deadline has passed has lost the lock. No later reply revives the lease.
 //	R21 Substitution

@@ -3,6 +3,8 @@ package node
 import (
 	"slices"
 	"testing"
+
+	"github.com/treequorum/dmutex/quorum"
 )
 
 // When the deadline passes, the lease is lost and all contacted members get a Release. A later
@@ -181,6 +183,35 @@ func TestR19_ReportedLeaseLastsForARoundTrip(t *testing.T) {
 	}
 	if !s.acquired(1) || s.lost(1) {
 		t.Errorf("once a fourth member has granted it: told %v, lost %v; want it told and held", s.acquired(1), s.lost(1))
+	}
+}
+
+// Another waiter may have the grant that must replace the vote, so one round trip is not enough.
+func TestR19_ContendedLeaseIsNotReportedOnALastVote(t *testing.T) {
+	s := newClient(t, 7, nil)
+	s.waitWith(oneT, s.n.cfg.Members...)
+	s.lock(1, CallOptions{})
+	r := s.n.locals["L"].req
+	path := r.contacted
+	for _, name := range letters(7) {
+		s.answer(name, Message{Type: MsgKeepAliveAck, Echo: s.now, Vote: VoteTree})
+	}
+	s.answer("a", Message{Type: MsgQueued, Lock: "L", ID: s.id(), Owner: "y", Ahead: 1})
+	for _, name := range letters(7) {
+		s.votes[name] = VoteNone
+	}
+	s.waitWith(s.n.timing.voteValidity-oneT/7, s.n.cfg.Members...)
+	for i := range path.All() {
+		s.grant(s.n.peers[i].name, 1)
+	}
+	if r.state != requestHolding || s.acquired(1) {
+		t.Fatalf("state %v, notified %v; want a holding request whose caller still waits", r.state, s.acquired(1))
+	}
+	for i := range quorum.All(7).Minus(path).All() {
+		s.grant(s.n.peers[i].name, 1)
+	}
+	if !s.acquired(1) {
+		t.Error("want that the caller acquires the lock once grants have replaced the votes")
 	}
 }
 

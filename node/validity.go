@@ -67,6 +67,18 @@ func (v *validity) leaseDeadlines(r *request) deadlines {
 	return d
 }
 
+// countsLastVote reports whether a request counts the tree vote of a member that has stopped voting
+// for the tree, and that has not granted the request.
+func (v *validity) countsLastVote(r *request) bool {
+	for i := range v.peers {
+		p := &v.peers[i]
+		if p.vote != VoteTree && p.treeVote.under(anyVersion) > v.now && v.grantExpiry(r, i) <= v.now {
+			return true
+		}
+	}
+	return false
+}
+
 // deadlines computes until when the replies received so far entitle a request to its lock. While
 // the members change, the better of the current and the previous configuration wins (R40).
 func (v *validity) deadlines(r *request) deadlines {

@@ -55,6 +55,7 @@ func TestRegressionsOfProfiles(t *testing.T) {
 		20018017: "geography",  // A lease was reported during a change although it rested on a vote (R19).
 		20800939: "steady",     // Holders learned of the queue behind them only after T/4 (R25).
 		22429677: "kinds",      // A node without a configuration kept a grant that a holder needed (R37).
+		25102914: "orderly",    // A contended lease was reported just before its last vote expired (R19).
 	} {
 		o := FromSeed(seed)
 		Profiles()[profile](&o)
