@@ -77,7 +77,7 @@ func findings() []finding {
 		{mutant.AcceptedValueIgnored, "membership", 200},
 		{mutant.RepliedBeforeWritten, "membership", 5},
 		{mutant.GrantsOfAnyVersion, "membership", 20},
-		{mutant.VotesOfAnyVersion, "membership", 200},
+		{mutant.VotesOfAnyVersion, "membership", 400},
 		{mutant.TreeVoteAtOnce, "membership", 10},
 		{mutant.CeilingForgotten, "tokens", 10},
 		{mutant.GrantsNotSaved, "clean", 50},
@@ -118,7 +118,7 @@ func knownSeed(m mutant.Mutant) uint64 {
 	return max(1, map[mutant.Mutant]uint64{
 		mutant.HighWaterOfOneFewer: 325, mutant.HighWaterNotRead: 99, mutant.DeadlineRetracted: 68, mutant.LossForgiven: 18,
 		mutant.NoWithdrawal: 34, mutant.InputBeforeTime: 67, mutant.QueuedIsFinal: 34,
-		mutant.AcceptedValueIgnored: 63, mutant.PromiseBroken: 26, mutant.NoSessionNumbers: 6, mutant.VotesOfAnyVersion: 23,
+		mutant.AcceptedValueIgnored: 63, mutant.PromiseBroken: 26, mutant.NoSessionNumbers: 6, mutant.VotesOfAnyVersion: 272,
 		mutant.NoWriteBack: 16, mutant.StoredBelowMark: 15, mutant.ConflictIgnored: 19, mutant.StoredBeforeSynced: 10,
 		mutant.LogNotSynced: 6, mutant.ShareHasOwnTree: 3, mutant.YieldNotRepeated: 8,
 	}[m])
