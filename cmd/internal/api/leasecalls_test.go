@@ -148,6 +148,7 @@ func TestAbandonedWaitIsDropped(t *testing.T) {
 			ctx, cancel := context.WithTimeout(s.t.Context(), time.Second/2)
 			defer cancel()
 			s.call(ctx, "x/acquire", pollBody)
+			sleep(0) // An agent that has not noticed the disconnect yet would still grant the lease.
 		}, testTTL / 4},
 	} {
 		t.Run(name, func(t *testing.T) {
