@@ -45,7 +45,7 @@ func (rq *requester) workWaiting(r *request) {
 // A node with a state directory must write that configuration, which can take arbitrarily long. A
 // node without a directory adopts the configuration as soon as a member replies to a KeepAlive.
 func (sh *shared) mayRequest() bool {
-	return sh.latest().Committed() || sh.cfg.PersistentState == nil
+	return sh.latest().Committed() || !sh.disk.present
 }
 
 // checkQuorum withdraws a request when too few members have been up for some time (R23). Otherwise

@@ -24,7 +24,7 @@ type lockCache struct {
 // with this node (R51).
 func (lc *lockCache) shouldCache(r *request) bool {
 	name := r.local.name
-	contended, announced, reused := r.contended, r.announced, r.reused
+	contended, announced, reused := r.contended(), r.announced, r.reused
 	lc.mutants.Override(mutant.CachedUnderContention, &contended, false)
 	lc.mutants.Override(mutant.CachedAsHeld, &announced, false)
 	lc.mutants.Override(mutant.EagerCaching, &reused, true)

@@ -201,7 +201,7 @@ const maxHandoffs = 8
 func (rq *requester) passOn(l *localLock) {
 	r := l.req
 	handoffsEnd := max(r.heldSince, r.contendedAt).Add(rq.timing.handoff)
-	mayHandOff := !r.contended || r.handoffs < maxHandoffs && rq.now < handoffsEnd
+	mayHandOff := !r.contended() || r.handoffs < maxHandoffs && rq.now < handoffsEnd
 	rq.mutants.Override(mutant.HandoffForever, &mayHandOff, true)
 	switch {
 	case len(l.queue) == 0:
@@ -273,7 +273,7 @@ func (ct *callTable) mayNotify(r *request, until Instant, up quorum.Set) bool {
 	if !c.pending || c.awaitingClaim || c.isTurn() {
 		return false
 	}
-	if r.contended && until < ct.now.Add(ct.timing.voteMargin) && ct.validity.countsLastVote(r) {
+	if r.contended() && until < ct.now.Add(ct.timing.voteMargin) && ct.validity.countsLastVote(r) {
 		return false
 	}
 	margin := ct.timing.replyTimeoutFor(ct.maxRoundTrip(up))

@@ -378,7 +378,7 @@ func (rq *requester) loadRequest(saved *savedRequest) {
 	r.promised = lease.Until
 	r.proposed = lease.Proposed
 	r.announced = true
-	r.contended, r.contendedAt = true, rq.now // R25: other nodes may have waited before the restart.
+	r.contendedAt = rq.now // R25: other nodes may have waited before the restart.
 	rq.setState(r, requestHolding)
 	r.yields = make(map[string]progress)
 	for _, name := range sortedKeys(lease.Progress) {

@@ -103,7 +103,7 @@ func requesterExemptions() []exemption {
 			request.byMajority request.treeLostAt request.noQuorumSince request.heldSince request.blocked`,
 			"They only decide which grants and votes the node asks for. The deadline depends on the replies alone.",
 		},
-		{assigned, "request.contended request.contendedAt", "A restored lease counts as contended, and a restored waiter is queued again (R25)."},
+		{assigned, "request.contendedAt", "A restored lease counts as contended, and a restored waiter is queued again (R25)."},
 		{dropped, "request.handoffs request.handoffStart", "The limit on local handoffs starts again, which delays other nodes once (R25)."},
 		{
 			dropped, "progress.sent progress.sentInc progress.sentSession progress.sentInfo progress.deferred progress.backOff progress.staleSince",

@@ -11,14 +11,16 @@ func (rq *requester) hold(r *request, d deadlines) {
 	// their permission expires soon. Repeat the Requests as a holder, which moves them to the front
 	// of the members' queues (R24). The same applies if the caller needs the grants of a majority,
 	// and other nodes may have some of them (R65).
-	if d.votes < rq.now.Add(rq.timing.voteMargin) || r.contended && r.local.wantsMajority() {
+	if d.votes < rq.now.Add(rq.timing.voteMargin) || r.contended() && r.local.wantsMajority() {
 		for i := range r.progress {
 			r.progress[i].resend = true
 		}
 	}
 	rq.setState(r, requestHolding)
 	r.heldSince = rq.now
-	rq.mutants.Override(mutant.WaitersForgotten, &r.contended, false)
+	if rq.mutants.Has(mutant.WaitersForgotten) {
+		r.contendedAt = 0
+	}
 	rq.timers.setEarlier(&rq.peerTimer, rq.heartbeat.lastKeepAlive.Add(rq.heartbeat.interval()))
 	rq.callers.startLease(r.local)
 	rq.callers.fail(r.local, failTries) // R26

@@ -256,7 +256,7 @@ func checkRequest(n *Node, r *request) error {
 		return fmt.Errorf("state %d, lease %v", r.state, l.lease != nil)
 	case (l.lease == nil && len(l.queue) == 0) != (r.state == requestCached):
 		return fmt.Errorf("state %d, %d callers wait", r.state, len(l.queue))
-	case r.state == requestCached && (r.contended || r.announced):
+	case r.state == requestCached && (r.contended() || r.announced):
 		return errors.New("R51: kept from others")
 	case l.lease != nil && !holds(n, l.name, n.now):
 		return errors.New("I2: a lease is kept after its deadline")

@@ -296,14 +296,13 @@ func (mb *member) inquire(l *lockState, q *queuedRequest) {
 // Polling frees a grant whose Release was lost, and it shows the owner that other nodes are
 // waiting.
 func (mb *member) validateSoon(l *lockState) {
-	if l.pos == 0 {
+	switch polling := l.pos != 0; {
+	case !polling:
 		mb.validateEachOwner(l)
-	}
-	if len(l.grants) == 1 || l.pos == 0 { // Only the first waiter starts the poll of many shares.
 		mb.validateOldest(l.grants, maxValidates, mb.timing.retry)
-	}
-	if l.pos == 0 {
 		mb.timers.set(l, mb.now.Add(mb.timing.retry))
+	case len(l.grants) == 1: // Later waiters do not repeat the poll of many shares.
+		mb.validateOldest(l.grants, 1, mb.timing.retry)
 	}
 }
 

@@ -74,8 +74,7 @@ type request struct {
 	noQuorumSince Instant // When the number of members up fell below a majority, or zero.
 	heldSince     Instant // When the request began to hold the lock.
 	promised      Instant // The highest deadline computed while holding the lock (R54).
-	contended     bool    // A member has sent Queued, Inquire or Validate (R25, R52).
-	contendedAt   Instant // When the request became contended (R25).
+	contendedAt   Instant // When the request became contended, or zero (R25).
 	handoffs      int     // How often the lock has changed local holders since contendedAt.
 	proposed      uint64  // The highest fencing token proposed under this ID.
 	early         uint64  // The early proposal (R66). It is zero once any token was delivered.

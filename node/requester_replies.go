@@ -76,11 +76,14 @@ func (rq *requester) noteWatched(r *request, m *Message) {
 	}
 }
 
+// contended reports whether a member has sent Queued, Inquire or Validate for the request (R52).
+func (r *request) contended() bool { return r.contendedAt != 0 }
+
 // noteContention records that another node wants the lock. Contention limits local handoffs (R25),
 // and releases a cached lock at once (R52). The result reports whether the request still exists.
 func (rq *requester) noteContention(r *request) bool {
-	if !r.contended {
-		r.contended, r.contendedAt, r.handoffs = true, rq.now, 0
+	if !r.contended() {
+		r.contendedAt, r.handoffs = rq.now, 0
 		delete(rq.cache.streaks, r.local.name)
 	}
 	cached := r.state == requestCached
