@@ -412,6 +412,22 @@ func TestR53_FarBackAWaiterCostsWhatAnIdleNodeDoes(t *testing.T) {
 	}
 }
 
+// A vote lasts for 300 ms from the time at which its KeepAlive was sent. If a round trip takes
+// 200 ms, a vote would expire between the replies to two KeepAlives that are 125 ms apart.
+func TestR53_WaiterRenewsVotesBeforeTheyExpire(t *testing.T) {
+	for roundTrip, want := range map[Duration]Duration{oneT / 9: oneT / 8, oneT / 5: oneT / 16} {
+		s := newClient(t, 3, nil)
+		for i := range s.n.peers {
+			s.n.peers[i].roundTrip = roundTrip
+		}
+		s.lock(1, CallOptions{})
+		s.wait(want - 1)
+		s.none(s.all, "a", MsgKeepAlive)
+		s.wait(1)
+		s.one(s.all, "a", MsgKeepAlive)
+	}
+}
+
 // With stale votes, each new holder would contact all members (R24), and some would have to wait
 // for the replies.
 func TestR53_DistantWaiterHasFreshVotesByItsTurn(t *testing.T) {

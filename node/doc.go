@@ -388,6 +388,8 @@
 //	      clock, so that a member handles many retries in one wakeup.
 //	    - While a tree quorum is up, such a waiter's node sends KeepAlives as if it were idle.
 //	    - The member notifies that waiter when only 8 requests remain ahead.
+//	    - The node of any other waiter sends KeepAlives every T/8.
+//	    - It sends them every T/16 if a vote could otherwise expire before the next reply arrives.
 //	R54 Deadlines never move back
 //	    - The deadline of a lease is the highest one that R19 or R34 has given it so far, even if
 //	      the requester has since discarded the replies that gave it.

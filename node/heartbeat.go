@@ -62,9 +62,20 @@ func (hb *heartbeat) interval() Duration {
 	case hb.table.holding > 0:
 		return hb.timing.keepAliveHolding
 	case slices.ContainsFunc(hb.table.requests, (*request).needsFreshVotes): // R53
-		return hb.timing.keepAliveWaiting
+		return hb.waitingInterval()
 	}
 	return hb.timing.keepAliveIdle
+}
+
+// waitingInterval returns the time between the KeepAlives of a node that may hold a lock soon
+// (R53). The next reply must arrive before a vote expires. Otherwise a lease could begin and expire
+// before its caller is notified, and the same could happen to every later request.
+func (hb *heartbeat) waitingInterval() Duration {
+	replyTimeout := hb.timing.replyTimeoutFor(hb.maxRoundTrip(hb.upSet()))
+	if hb.timing.keepAliveWaiting+replyTimeout > hb.timing.voteValidity {
+		return hb.timing.keepAliveHolding
+	}
+	return hb.timing.keepAliveWaiting
 }
 
 // sendKeepAlives sends a KeepAlive to every member, which renews all grants of this node.

@@ -18,7 +18,7 @@ func Profiles() map[string]func(*Options) {
 		"membership": MembershipProfile, "orderly": OrderlyProfile, "fixed": FixedListProfile,
 		"clean": CleanRestartsProfile, "clean-votes": SavedVotesProfile, "cached": CachedProfile, "late": LateMessagesProfile,
 		"drift": DriftProfile, "limits": LimitsProfile, "values": ValuesProfile,
-		"kinds": KindsProfile, "steady": SteadyProfile, "geography": GeographyProfile,
+		"kinds": KindsProfile, "steady": SteadyProfile, "geography": GeographyProfile, "distant": DistantProfile,
 	}
 }
 
@@ -93,6 +93,19 @@ func VotesProfile(o *Options) {
 func DriftProfile(o *Options) {
 	VotesProfile(o)
 	o.Profile, o.Drift, o.Faults.Extreme = "drift", 200_000, true
+}
+
+// DistantProfile combines the longest round trips of any profile with the largest drift bound, so
+// that a vote is nearly too old when it arrives. A few nodes compete for one lock, and little
+// jitter keeps their timers in phase.
+func DistantProfile(o *Options) {
+	r, ttl := rand.New(rand.NewPCG(o.Seed, 26)), o.TTL
+	o.Profile, o.Members, o.Clients, o.Locks = "distant", pick(r, 3, 5, 7, 7), r.IntN(3), 1
+	o.Drift, o.Faults.Extreme, o.Faulty = 200_000, true, 10*ttl
+	o.Half, o.Calls.Slots = pick(r, HealAll, KeepDown, KeepDown), 1
+	o.Geography = GeographyOptions{Sites: 9, Distance: ttl / pick[node.Duration](r, 20, 50, 100), Irregular: true}
+	o.Net.Jitter = ttl / pick[node.Duration](r, 200, 10_000)
+	o.Net.Delay = ttl*7/100 - o.Net.Jitter - o.Geography.Distance
 }
 
 // PausesProfile pauses holders for about one lease TTL while other nodes wait.

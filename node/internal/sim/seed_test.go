@@ -56,6 +56,8 @@ func TestRegressionsOfProfiles(t *testing.T) {
 		20800939: "steady",     // Holders learned of the queue behind them only after T/4 (R25).
 		22429677: "kinds",      // A node without a configuration kept a grant that a holder needed (R37).
 		25102914: "orderly",    // A contended lease was reported just before its last vote expired (R19).
+		26315211: "",           // The votes of two waiters expired between their KeepAlives (R53).
+		5:        "distant",    // The same failure occurred with seven members (R53).
 	} {
 		o := FromSeed(seed)
 		Profiles()[profile](&o)
