@@ -17,7 +17,7 @@ func (rq *requester) workWaiting(r *request) {
 		return
 	}
 	rq.heartbeat.updateVoteRequest(r, up)
-	if r.state == requestWaiting && rq.mayRequest() {
+	if r.state == requestWaiting && rq.mayRequest(r) {
 		if free := up.Minus(r.blocked); !rq.targetsSuffice(r, free) { // R21
 			rq.chooseTargets(r, free)
 			if !r.blocked.Empty() && !rq.votesSuffice(r.targets) { // The others cannot replace them.
@@ -39,18 +39,25 @@ func (rq *requester) workWaiting(r *request) {
 	rq.scheduleWaiter(r)
 }
 
-// mayRequest reports whether this node may send Requests (R37). A node drops the members' replies
-// until it has its first configuration, so it would neither use a grant nor yield it.
+// mayRequest reports whether a waiting request may ask for grants. A node must not collect grants
+// that it cannot use until a write completes, because a write can take arbitrarily long.
 //
-// A node with a state directory must write that configuration, which can take arbitrarily long. A
-// node without a directory adopts the configuration as soon as a member replies to a KeepAlive.
-func (sh *shared) mayRequest() bool {
-	return sh.latest().Committed() || !sh.disk.present
+// A node drops the members' replies until it has its first configuration (R37). A node without a
+// state directory adopts that configuration as soon as a member replies to a KeepAlive.
+//
+// A node also cannot use the grants of members that name a version that it has not written (R43).
+func (sh *shared) mayRequest(r *request) bool {
+	if !sh.latest().Committed() {
+		return !sh.disk.present
+	}
+	ahead := sh.membersAhead()
+	return ahead.Empty() || sh.hasQuorum(r, quorum.All(len(sh.peers)).Minus(ahead))
 }
 
 // checkQuorum withdraws a request when too few members have been up for some time (R23). Otherwise
 // a poorly connected node with an early timestamp would collect grants that it can never use, and
-// block all other nodes. The request is reissued when enough members are up again.
+// block all other nodes. The request is reissued when enough members are up again. A member
+// whose grants this node cannot use does not count (R43).
 func (rq *requester) checkQuorum(r *request, up quorum.Set) {
 	enough := rq.hasQuorum(r, up.Minus(rq.membersAhead()))
 	staysQueued := enough

@@ -7,7 +7,8 @@ import (
 )
 
 // Instant is a reading of one machine's monotonic clock (CLOCK_BOOTTIME) in nanoseconds. Instants
-// from different machines must never be compared.
+// from different machines must never be compared. A reading must be positive, because the zero
+// Instant stands for an event that has not occurred.
 type Instant int64
 
 // forever is later than every real instant.

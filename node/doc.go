@@ -202,7 +202,8 @@
 //	    - During a membership change, the deadline must be T/2 away instead, so that the lease does
 //	      not rest on votes.
 //	    - The caller of a contended request is not notified while the deadline is less than T/6
-//	      away and the request counts a vote that its member no longer renews.
+//	      away and the request counts a vote that its member no longer renews. This wait may
+//	      exceed T/8.
 //	R20 Loss is final
 //	    - A holder whose deadline has passed has lost the lock. No later reply revives the lease.
 //	R21 Substitution
@@ -218,6 +219,7 @@
 //	    - A probe renews no session.
 //	R23 Withdrawal
 //	    - A requester withdraws its request if fewer than a majority of members are up for T/2.
+//	    - A member whose grants the requester cannot use does not count as up (R43).
 //	    - When enough members are up again, it reissues the request with the same timestamp and a
 //	      new ID.
 //	R24 Quorum repair
@@ -327,6 +329,7 @@
 //	    - Requesters treat a member as down if it names an old version T/2 after a change.
 //	    - A member does not count for R23 once its replies are valid only under a version that the
 //	      requester has not written.
+//	    - A waiter sends no Request while the remaining members cannot form a quorum.
 //	R44 Fixed lists
 //	    - Members without state directories have one configuration, which never changes.
 //	    - Its cluster ID is a hash of their names.
@@ -388,8 +391,8 @@
 //	      clock, so that a member handles many retries in one wakeup.
 //	    - While a tree quorum is up, such a waiter's node sends KeepAlives as if it were idle.
 //	    - The member notifies that waiter when only 8 requests remain ahead.
-//	    - The node of any other waiter sends KeepAlives every T/8.
-//	    - It sends them every T/16 if a vote could otherwise expire before the next reply arrives.
+//	    - A node with a waiter that is not far back sends KeepAlives every T/8.
+//	    - That interval is T/16 if a vote could otherwise expire before the next reply arrives.
 //	R54 Deadlines never move back
 //	    - The deadline of a lease is the highest one that R19 or R34 has given it so far, even if
 //	      the requester has since discarded the replies that gave it.

@@ -296,12 +296,11 @@ func (mb *member) inquire(l *lockState, q *queuedRequest) {
 // Polling frees a grant whose Release was lost, and it shows the owner that other nodes are
 // waiting.
 func (mb *member) validateSoon(l *lockState) {
-	switch polling := l.pos != 0; {
-	case !polling:
+	if l.pos == 0 { // The timer of the lock is not set, so no poll is running.
 		mb.validateEachOwner(l)
 		mb.validateOldest(l.grants, maxValidates, mb.timing.retry)
 		mb.timers.set(l, mb.now.Add(mb.timing.retry))
-	case len(l.grants) == 1: // Later waiters do not repeat the poll of many shares.
+	} else if len(l.grants) == 1 { // If there are several shares, the next poll validates them.
 		mb.validateOldest(l.grants, 1, mb.timing.retry)
 	}
 }

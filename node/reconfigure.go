@@ -141,15 +141,15 @@ func (sh *shared) admits(p, namesake *peer, m *Message) bool {
 	return !otherDirectory && (!otherCluster || !c.Committed())
 }
 
-// noteVersion records the version that a member's reply names. If that version is unknown, or if
-// the member has fallen behind, the two nodes exchange their configurations.
+// noteVersion records the version that a member's reply names. If that version is unknown, the node
+// asks the member for its configuration. A member that has fallen behind needs no Hello, because
+// that member sends a Hello in response to each KeepAlive.
 func (sh *shared) noteVersion(p *peer, m *Message) {
-	higher := m.Version > p.named
-	if higher {
-		p.named, sh.reexamine = m.Version, sh.reexamine || p.named != 0
+	if m.Version <= p.named {
+		return
 	}
-	if higher && m.Version > sh.latest().Version ||
-		m.Type == MsgKeepAliveAck && sh.isBehind(p) && sh.membership.CanVote() {
+	p.named, sh.reexamine = m.Version, sh.reexamine || p.named != 0
+	if m.Version > sh.latest().Version {
 		sh.membership.Greet(p.name)
 	}
 }

@@ -505,6 +505,20 @@ func TestR43_WaiterWithAFullDiskBlocksNobody(t *testing.T) {
 	c.mustAcquire("d", stale)
 }
 
+// A request that is canceled within T/2 is never withdrawn (R23). A caller that retries after a
+// short timeout would therefore keep the grants of the members almost all the time.
+func TestR43_WaiterWithAFullDiskCollectsNoGrants(t *testing.T) {
+	c := durableCluster(t, 5)
+	c.full["d"] = true
+	c.setPeers(letters(4), letters(5)...)
+	c.run(4 * oneT)
+	c.lock("d", "L")
+	c.run(10 * Millisecond)
+	healthy := c.lock("b", "L")
+	c.run(10 * Millisecond)
+	c.mustAcquire("b", healthy)
+}
+
 func TestR44_FixedListRefusesOthers(t *testing.T) {
 	for want, change := range map[string]func(*Config){
 		"has other peers":       func(cfg *Config) { cfg.Members = letters(4) },

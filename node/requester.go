@@ -185,7 +185,7 @@ func (rq *requester) newRequest(l *localLock) {
 		rq.emit(Event{Type: EventRequested, Lock: l.name, ID: r.id})
 	}
 	rq.requests = append(rq.requests, r)
-	rq.timers.setEarlier(&rq.peerTimer, rq.heartbeat.lastKeepAlive.Add(rq.heartbeat.waitingInterval()))
+	rq.timers.setEarlier(&rq.peerTimer, rq.heartbeat.lastKeepAlive.Add(rq.timing.keepAliveWaiting))
 	rq.mark(r)
 }
 

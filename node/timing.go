@@ -21,8 +21,8 @@ type timing struct {
 	retry             Duration // The retry interval for Request, Validate and Inquire.
 	holderRetry       Duration // The retry interval for the messages of a holder.
 	keepAliveIdle     Duration // The KeepAlive interval of an idle node.
-	keepAliveWaiting  Duration // The KeepAlive interval while a request waits.
-	keepAliveHolding  Duration // The KeepAlive interval while a lock is held.
+	keepAliveWaiting  Duration // The usual KeepAlive interval while a request waits (R53).
+	keepAliveHolding  Duration // The KeepAlive interval of a holder, or of a distant waiter.
 	keepAliveMajority Duration // The KeepAlive interval of a holder in the majority fallback.
 	pacing            Duration // The interval between two batches of work for held locks (R56).
 	// Requests far back in a long queue retry at multiples of this (R53).

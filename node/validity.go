@@ -67,8 +67,8 @@ func (v *validity) leaseDeadlines(r *request) deadlines {
 	return d
 }
 
-// countsLastVote reports whether a request counts the tree vote of a member that has stopped voting
-// for the tree, and that has not granted the request.
+// countsLastVote reports whether a member that has not granted the request has stopped voting for
+// the tree, while its last vote is still valid. The lease may depend on that vote.
 func (v *validity) countsLastVote(r *request) bool {
 	for i := range v.peers {
 		p := &v.peers[i]

@@ -96,7 +96,7 @@ func DriftProfile(o *Options) {
 }
 
 // DistantProfile combines the longest round trips of any profile with the largest drift bound, so
-// that a vote is nearly too old when it arrives. A few nodes compete for one lock, and little
+// that a vote expires soon after it has arrived. A few nodes compete for one lock, and little
 // jitter keeps their timers in phase.
 func DistantProfile(o *Options) {
 	r, ttl := rand.New(rand.NewPCG(o.Seed, 26)), o.TTL

@@ -57,7 +57,8 @@ func TestRegressionsOfProfiles(t *testing.T) {
 		22429677: "kinds",      // A node without a configuration kept a grant that a holder needed (R37).
 		25102914: "orderly",    // A contended lease was reported just before its last vote expired (R19).
 		26315211: "",           // The votes of two waiters expired between their KeepAlives (R53).
-		5:        "distant",    // The same failure occurred with seven members (R53).
+		5:        "distant",    // The votes of a waiter among seven members expired too early (R53).
+		26400939: "membership", // Each KeepAlive to a member with a slow disk caused two Hellos (R43).
 	} {
 		o := FromSeed(seed)
 		Profiles()[profile](&o)
