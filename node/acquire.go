@@ -1,6 +1,8 @@
 package node
 
 import (
+	"cmp"
+
 	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/quorum"
 )
@@ -17,7 +19,7 @@ func (rq *requester) workWaiting(r *request) {
 		return
 	}
 	rq.heartbeat.updateVoteRequest(r, up)
-	if r.state == requestWaiting && rq.mayRequest(r) {
+	if r.state == requestWaiting && rq.mayRequest() {
 		if free := up.Minus(r.blocked); !rq.targetsSuffice(r, free) { // R21
 			rq.chooseTargets(r, free)
 			if !r.blocked.Empty() && !rq.votesSuffice(r.targets) { // The others cannot replace them.
@@ -39,27 +41,24 @@ func (rq *requester) workWaiting(r *request) {
 	rq.scheduleWaiter(r)
 }
 
-// mayRequest reports whether a waiting request may ask for grants. A node must not collect grants
-// that it cannot use until a write completes, because a write can take arbitrarily long.
+// mayRequest reports whether this node may send Requests (R37). A node drops the members' replies
+// until it has its first configuration, so it would neither use a grant nor yield it.
 //
-// A node drops the members' replies until it has its first configuration (R37). A node without a
-// state directory adopts that configuration as soon as a member replies to a KeepAlive.
-//
-// A node also cannot use the grants of members that name a version that it has not written (R43).
-func (sh *shared) mayRequest(r *request) bool {
-	if !sh.latest().Committed() {
-		return !sh.disk.present
-	}
-	ahead := sh.membersAhead()
-	return ahead.Empty() || sh.hasQuorum(r, quorum.All(len(sh.peers)).Minus(ahead))
+// A node with a state directory must write that configuration, which can take arbitrarily long. A
+// node without a directory adopts the configuration as soon as a member replies to a KeepAlive.
+func (sh *shared) mayRequest() bool {
+	return sh.latest().Committed() || !sh.disk.present
 }
 
 // checkQuorum withdraws a request when too few members have been up for some time (R23). Otherwise
 // a poorly connected node with an early timestamp would collect grants that it can never use, and
-// block all other nodes. The request is reissued when enough members are up again. A member
-// whose grants this node cannot use does not count (R43).
+// block all other nodes. The request is reissued when enough members are up again.
+//
+// A member does not count if it grants only under a version that this node has not written. If
+// every quorum contains such a member, the request is withdrawn at once (R43).
 func (rq *requester) checkQuorum(r *request, up quorum.Set) {
-	enough := rq.hasQuorum(r, up.Minus(rq.membersAhead()))
+	ahead := rq.membersAhead()
+	enough := rq.hasQuorum(r, up.Minus(ahead))
 	staysQueued := enough
 	rq.mutants.Override(mutant.NoWithdrawal, &staysQueued, true)
 	switch {
@@ -67,6 +66,9 @@ func (rq *requester) checkQuorum(r *request, up quorum.Set) {
 		rq.callers.fail(r.local, func(*caller) FailureReason { return FailMismatch }) // R29
 	case staysQueued:
 		r.noQuorumSince = 0
+	case !ahead.Empty() && !rq.hasQuorum(r, quorum.All(len(rq.peers)).Minus(ahead)):
+		r.noQuorumSince = cmp.Or(r.noQuorumSince, rq.now)
+		rq.setState(r, requestWithdrawn)
 	case r.noQuorumSince == 0:
 		r.noQuorumSince = rq.now
 	case r.state == requestWaiting && rq.now >= r.noQuorumSince.Add(rq.timing.withdraw):

@@ -329,7 +329,7 @@
 //	    - Requesters treat a member as down if it names an old version T/2 after a change.
 //	    - A member does not count for R23 once its replies are valid only under a version that the
 //	      requester has not written.
-//	    - A waiter sends no Request while the remaining members cannot form a quorum.
+//	    - If every quorum contains such a member, a waiter withdraws its request at once.
 //	R44 Fixed lists
 //	    - Members without state directories have one configuration, which never changes.
 //	    - Its cluster ID is a hash of their names.

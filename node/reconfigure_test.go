@@ -487,7 +487,8 @@ func TestR43_MemberWithAFullDiskIsSubstituted(t *testing.T) {
 }
 
 // The members grant under the new version, so a waiter that cannot write that version can never use
-// their grants. Its request has the earlier timestamp, so no Inquire makes it yield them.
+// their grants. Its request has the earlier timestamp, so no Inquire makes it yield them. The
+// request must be withdrawn at once, or else a caller that retries would block the lock constantly.
 func TestR43_WaiterWithAFullDiskBlocksNobody(t *testing.T) {
 	c := durableCluster(t, 5)
 	c.full["d"] = true
@@ -497,26 +498,12 @@ func TestR43_WaiterWithAFullDiskBlocksNobody(t *testing.T) {
 	stale := c.lock("d", "L")
 	c.run(10 * Millisecond)
 	healthy := c.lock("b", "L")
-	c.run(oneT * 3 / 4) // The request is withdrawn after T/2 (R23).
+	c.run(10 * Millisecond)
 	c.mustAcquire("b", healthy)
 	c.unlock("b", healthy)
 	c.full["d"] = false
 	c.run(oneT)
 	c.mustAcquire("d", stale)
-}
-
-// A request that is canceled within T/2 is never withdrawn (R23). A caller that retries after a
-// short timeout would therefore keep the grants of the members almost all the time.
-func TestR43_WaiterWithAFullDiskCollectsNoGrants(t *testing.T) {
-	c := durableCluster(t, 5)
-	c.full["d"] = true
-	c.setPeers(letters(4), letters(5)...)
-	c.run(4 * oneT)
-	c.lock("d", "L")
-	c.run(10 * Millisecond)
-	healthy := c.lock("b", "L")
-	c.run(10 * Millisecond)
-	c.mustAcquire("b", healthy)
 }
 
 func TestR44_FixedListRefusesOthers(t *testing.T) {
