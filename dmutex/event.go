@@ -87,8 +87,9 @@ const (
 	// EventRequested reports that this node sent a request to the members. If the request replaces
 	// a withdrawn one, it sets Replaces.
 	EventRequested EventKind = "requested"
-	// EventWithdrawn reports that this node withdrew a request, because fewer than a majority of
-	// the members are up. The Lock calls behind the request continue to wait.
+	// EventWithdrawn reports that this node withdrew a request, because too few members are up,
+	// or because this node has not written the members' configuration. The Lock calls behind the
+	// request continue to wait.
 	EventWithdrawn EventKind = "withdrawn"
 	// EventToken reports that a lease has received its fencing token. It sets LeaseID and Token.
 	EventToken EventKind = "token"
@@ -303,7 +304,7 @@ func (em *emitter) forward(c *node.Event, name node.LockName) {
 	case node.EventRequested:
 		em.emitRequest(c, name, Event{Kind: EventRequested, Message: "requested the lock", Replaces: ident.Request(em.self, c.Previous)})
 	case node.EventWithdrawn:
-		em.emitRequest(c, name, Event{Kind: EventWithdrawn, Message: "withdrew the request, because fewer than a majority of the members are up"})
+		em.emitRequest(c, name, Event{Kind: EventWithdrawn, Message: "withdrew the request, because too few members can grant the lock to this node"})
 	case node.EventGranted:
 		em.emitRequest(c, name, Event{Kind: EventGranted, Message: "granted the request", Node: c.Peer})
 	case node.EventQueued:

@@ -56,7 +56,7 @@ const (
 	// replaces a withdrawn one (R23), Previous is the ID of the withdrawn request.
 	EventRequested
 	// EventWithdrawn reports that this node withdrew request ID because fewer than a majority of
-	// members are up (R23).
+	// members are up (R23), or because this node cannot use their grants (R43).
 	EventWithdrawn
 	// EventGranted reports that this member granted Lock to request ID of Peer.
 	EventGranted
