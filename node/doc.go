@@ -267,6 +267,7 @@
 //	    - The numbers of queued requests, locks, sessions, high-water marks, callers, shares and
 //	      watches are bounded.
 //	    - A holder is admitted to a queue even if the queue is full.
+//	    - A holder is admitted to a full table of locks, until the table has twice its limit.
 //	    - A request that yields its grant returns to the queue even if the queue is full.
 //	    - If a node has too many sessions, those without a grant are ended to make room.
 //	R33 Requesting majority votes

@@ -104,8 +104,8 @@ func checkTimers(n *Node) error {
 
 // checkLocks checks I4 and the order of the queues (R2).
 func checkLocks(n *Node) error {
-	if len(n.locks) > n.cfg.Limits.Locks {
-		return fmt.Errorf("%d locks, limit %d", len(n.locks), n.cfg.Limits.Locks)
+	if limit := 2 * n.cfg.Limits.Locks; len(n.locks) > limit {
+		return fmt.Errorf("%d locks, limit %d with the reserve for holders", len(n.locks), limit)
 	}
 	queued := 0
 	for name, l := range n.locks {

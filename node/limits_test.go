@@ -63,6 +63,20 @@ func TestR32_LocksHaveALimit(t *testing.T) {
 	s.one(request("3"), "x", MsgGrant)
 }
 
+// A holder may need another grant to keep its lease, so a full table has a reserve for holders.
+func TestR32_FullLockTableLetsHoldersIn(t *testing.T) {
+	s := newMember(t, func(c *Config) { c.Limits.Locks = 2 })
+	request := func(lock string, holding bool) []Message {
+		return s.ask("x", Message{Type: MsgRequest, Lock: lock, ID: RequestID{Counter: 1}, RequestTime: 1, Holding: holding})
+	}
+	s.one(request("1", false), "x", MsgGrant)
+	s.one(request("2", false), "x", MsgGrant)
+	s.one(request("3", true), "x", MsgGrant)
+	s.one(request("4", false), "x", MsgNotReady)
+	s.one(request("4", true), "x", MsgGrant)
+	s.one(request("5", true), "x", MsgNotReady) // The reserve has a limit too.
+}
+
 // One node cannot fill the lock table: it may request no more locks than it may have callers.
 func TestR32_LocksOfOneNodeHaveALimit(t *testing.T) {
 	s := newMember(t, func(c *Config) { c.Limits.Calls = 2 })

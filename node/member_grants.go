@@ -99,11 +99,11 @@ func (mb *member) handleRequest(s *session, m *Message) {
 }
 
 // hasRoom reports whether a new request fits into a lock's queue, or into the table of locks if l
-// is nil (R32). A holder always fits into a queue, because it may need this grant to keep its
-// lease.
+// is nil (R32). A holder may need this grant to keep its lease. A holder therefore always fits into
+// a queue, and it may use a reserve that is as large as the table.
 func (mb *member) hasRoom(l *lockState, holding bool) bool {
-	if l == nil {
-		return len(mb.locks) < mb.cfg.Limits.Locks
+	if limit := mb.cfg.Limits.Locks; l == nil {
+		return len(mb.locks) < limit || holding && len(mb.locks) < 2*limit
 	}
 	return len(l.grants) == 0 || len(l.queue) < mb.cfg.Limits.Queue || holding
 }

@@ -59,6 +59,7 @@ func TestRegressionsOfProfiles(t *testing.T) {
 		26315211: "",           // The votes of two waiters expired between their KeepAlives (R53).
 		5:        "distant",    // The votes of a waiter among seven members expired too early (R53).
 		26400939: "membership", // Each KeepAlive to a member with a slow disk caused two Hellos (R43).
+		26822853: "limits",     // Members with full lock tables refused a holder that needed them (R32).
 	} {
 		o := FromSeed(seed)
 		Profiles()[profile](&o)
