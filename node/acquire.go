@@ -55,7 +55,7 @@ func (sh *shared) mayRequest() bool {
 // block all other nodes. The request is reissued when enough members are up again.
 //
 // A member does not count if it grants only under a version that this node has not written. If
-// every quorum contains such a member, the request is withdrawn at once (R43).
+// there is such a member, the request is withdrawn as soon as the other members are too few (R43).
 func (rq *requester) checkQuorum(r *request, up quorum.Set) {
 	ahead := rq.membersAhead()
 	enough := rq.hasQuorum(r, up.Minus(ahead))
@@ -66,14 +66,14 @@ func (rq *requester) checkQuorum(r *request, up quorum.Set) {
 		rq.callers.fail(r.local, func(*caller) FailureReason { return FailMismatch }) // R29
 	case staysQueued:
 		r.noQuorumSince = 0
-	case !ahead.Empty() && !rq.hasQuorum(r, quorum.All(len(rq.peers)).Minus(ahead)):
+	default:
 		r.noQuorumSince = cmp.Or(r.noQuorumSince, rq.now)
-		rq.setState(r, requestWithdrawn)
-	case r.noQuorumSince == 0:
-		r.noQuorumSince = rq.now
-	case r.state == requestWaiting && rq.now >= r.noQuorumSince.Add(rq.timing.withdraw):
-		rq.countRule(23)
-		rq.setState(r, requestWithdrawn)
+		overdue := rq.now >= r.noQuorumSince.Add(rq.timing.withdraw)
+		if r.state == requestWaiting && (overdue || !ahead.Empty()) {
+			rq.countRule(23)
+			rq.setState(r, requestWithdrawn)
+			rq.observe(Event{Type: EventWithdrawn, Lock: r.local.name, ID: r.id})
+		}
 	}
 	if r.state != requestWithdrawn {
 		return
@@ -81,9 +81,6 @@ func (rq *requester) checkQuorum(r *request, up quorum.Set) {
 	if !r.targets.Union(r.contacted).Empty() {
 		rq.releaseAll(r)
 		r.targets = quorum.Set{}
-		if !enough {
-			rq.observe(Event{Type: EventWithdrawn, Lock: r.local.name, ID: r.id})
-		}
 	}
 	if enough {
 		rq.reissue(r)

@@ -21,7 +21,7 @@ const ProtocolVersion = 4
 // explicitly, and other requests are not affected.
 type Limits struct {
 	Queue   int // The number of waiting requests for one lock at which a member refuses new ones.
-	Locks   int // The number of locks with state at which a member refuses further locks to waiters.
+	Locks   int // The size of a member's lock table. Holders may use a reserve of the same size.
 	Clients int // The number of clients that a member serves, in addition to the members.
 	// The number of locks whose highest fencing token a member stores separately.
 	HighWaterMarks int

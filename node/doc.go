@@ -267,7 +267,8 @@
 //	    - The numbers of queued requests, locks, sessions, high-water marks, callers, shares and
 //	      watches are bounded.
 //	    - A holder is admitted to a queue even if the queue is full.
-//	    - A holder is admitted to a full table of locks, until the table has twice its limit.
+//	    - A holder is admitted to a full table of locks, until the number of locks is twice the
+//	      limit.
 //	    - A request that yields its grant returns to the queue even if the queue is full.
 //	    - If a node has too many sessions, those without a grant are ended to make room.
 //	R33 Requesting majority votes
@@ -328,9 +329,10 @@
 //	    - A node uses a configuration or a ceiling only after it is written.
 //	    - A node that cannot write keeps granting under the version that it has.
 //	    - Requesters treat a member as down if it names an old version T/2 after a change.
+//	    - A node with a directory sends its configuration to such a member once in each T.
 //	    - A member does not count for R23 once its replies are valid only under a version that the
 //	      requester has not written.
-//	    - If every quorum contains such a member, a waiter withdraws its request at once.
+//	    - While there is such a member, a waiter without a quorum withdraws its request at once.
 //	R44 Fixed lists
 //	    - Members without state directories have one configuration, which never changes.
 //	    - Its cluster ID is a hash of their names.

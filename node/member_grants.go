@@ -102,7 +102,8 @@ func (mb *member) handleRequest(s *session, m *Message) {
 // is nil (R32). A holder may need this grant to keep its lease. A holder therefore always fits into
 // a queue, and it may use a reserve that is as large as the table.
 func (mb *member) hasRoom(l *lockState, holding bool) bool {
-	if limit := mb.cfg.Limits.Locks; l == nil {
+	if l == nil {
+		limit := mb.cfg.Limits.Locks
 		return len(mb.locks) < limit || holding && len(mb.locks) < 2*limit
 	}
 	return len(l.grants) == 0 || len(l.queue) < mb.cfg.Limits.Queue || holding

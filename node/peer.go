@@ -16,6 +16,8 @@ type peer struct {
 	directory uint64 // The member's directory ID, or zero in a fixed list (R37).
 	named     uint64 // The highest version that the member's current process has named (R38).
 	client    bool   // The node reports that it is not a voter.
+	// The earliest time at which the member gets another Hello because it is behind (R43).
+	nextHello Instant
 
 	// These fields decide how long the member's grants, and its support for a kind of quorum (its
 	// vote), remain valid.

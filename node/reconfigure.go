@@ -142,14 +142,21 @@ func (sh *shared) admits(p, namesake *peer, m *Message) bool {
 }
 
 // noteVersion records the version that a member's reply names. If that version is unknown, the node
-// asks the member for its configuration. A member that has fallen behind needs no Hello, because
-// that member sends a Hello in response to each KeepAlive.
+// asks the member for its configuration.
+//
+// A member that has fallen behind asks for the configuration in response to each KeepAlive, but it
+// cannot ask a voter whose address it does not know. This node therefore also sends that member a
+// Hello once in each lease TTL (R43).
 func (sh *shared) noteVersion(p *peer, m *Message) {
-	if m.Version <= p.named {
-		return
+	higher := m.Version > p.named
+	if higher {
+		p.named, sh.reexamine = m.Version, sh.reexamine || p.named != 0
 	}
-	p.named, sh.reexamine = m.Version, sh.reexamine || p.named != 0
-	if m.Version > sh.latest().Version {
+	switch {
+	case higher && m.Version > sh.latest().Version:
+		sh.membership.Greet(p.name)
+	case sh.isBehind(p) && sh.membership.CanVote() && sh.now >= p.nextHello:
+		p.nextHello = sh.now.Add(sh.timing.ttl)
 		sh.membership.Greet(p.name)
 	}
 }

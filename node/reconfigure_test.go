@@ -528,3 +528,55 @@ func TestR44_FixedListRefusesOthers(t *testing.T) {
 		}
 	}
 }
+
+// A voter that was down during several changes has no address of any other current voter, so it
+// cannot ask for the configuration. The other voters must send the configuration to it.
+func TestR43_ReturningVoterLearnsTheConfiguration(t *testing.T) {
+	c := durableCluster(t, 3)
+	c.filter = func(m *Message) verdict { // Only a reply can be sent without an address.
+		from := c.nodes[m.From]
+		if m.Type.FromMember() || from.peer(m.To) != nil || slices.Contains(from.membership.Peers(), m.To) {
+			return pass
+		}
+		return drop
+	}
+	c.crash("c")
+	c.join("d", letters(5))
+	c.join("e", letters(5))
+	c.setPeers(letters(5), "a", "b")
+	c.run(12 * oneT)
+	c.setPeers([]string{"c", "d", "e"}, "a", "b", "d", "e")
+	c.run(12 * oneT)
+	c.wantVoters("cde", "d", "e")
+	c.crash("a")
+	c.crash("b")
+	c.members = letters(3)
+	c.start("c")
+	c.run(4 * oneT)
+	c.wantVoters("cde", "c")
+}
+
+// Member "a" has been removed and switched off, so "c" never hears a later version from it. Node
+// "c" must not keep the grant of "b" while it waits for "a".
+func TestR43_WaiterWithAFullDiskIgnoresARemovedMember(t *testing.T) {
+	c := durableCluster(t, 3)
+	c.full["c"] = true
+	c.join("d", letters(5))
+	c.join("e", letters(5))
+	c.setPeers(letters(5), letters(3)...)
+	c.run(10 * oneT)
+	c.setPeers([]string{"b", "c", "d", "e"}, "b", "c", "d", "e")
+	c.run(6 * oneT)
+	c.wantVoters("bcde", "b")
+	c.crash("a")
+	c.start("c")
+	c.run(4 * oneT)
+	c.lock("c", "L")
+	c.run(10 * Millisecond)
+	healthy := c.lock("b", "L")
+	c.run(10 * Millisecond)
+	c.mustAcquire("b", healthy)
+	if got := c.nodes["c"].stats.Rules[23]; got != 1 {
+		t.Errorf("c has counted %d withdrawals, want 1", got)
+	}
+}

@@ -71,7 +71,7 @@ type request struct {
 	wantsVotes    bool    // The request needs the majority fallback (R33).
 	byMajority    bool    // At some point, only the majority fallback upheld the lease.
 	treeLostAt    Instant // When the request last found no tree quorum up.
-	noQuorumSince Instant // Since when too few members can grant the lock, or zero (R23).
+	noQuorumSince Instant // When the usable members stopped forming a quorum, or zero (R23).
 	heldSince     Instant // When the request began to hold the lock.
 	promised      Instant // The highest deadline computed while holding the lock (R54).
 	contendedAt   Instant // When the request became contended, or zero (R25).

@@ -67,7 +67,7 @@ func (c *collector) addLockMetrics() {
 		func(s *meter.Snapshot) uint64 { return s.Core.Rules[21] })
 	addValue(c, "dmutex_repairs_total", "Times that a holder requested grants from additional members (rule R24).",
 		func(s *meter.Snapshot) uint64 { return s.Core.Rules[24] })
-	addValue(c, "dmutex_withdrawals_total", "Requests that were withdrawn because fewer than a majority were up (rule R23).",
+	addValue(c, "dmutex_withdrawals_total", "Requests that were withdrawn because too few members could grant them (rule R23).",
 		func(s *meter.Snapshot) uint64 { return s.Core.Rules[23] })
 	addValue(c, "dmutex_events_dropped_total", "Events that were dropped because Config.OnEvent was too slow.",
 		func(s *meter.Snapshot) uint64 { return s.EventsDropped })

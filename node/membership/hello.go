@@ -77,7 +77,7 @@ func (m *Machine) silentFor(v Voter, d int64) bool {
 	return !m.within(heard, d)
 }
 
-// Greet sends a Hello to a voter whose replies name a later version.
+// Greet sends a Hello to a voter whose replies name another version.
 func (m *Machine) Greet(name string) { m.sendHello(name, Hello) }
 
 // Inform responds to a requester whose cluster, version or directory ID is unexpected. It sends
