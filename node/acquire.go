@@ -11,8 +11,8 @@ import (
 // any longer, selects the members to contact, sends the Requests that are due, and starts the lease
 // once the grants suffice.
 func (rq *requester) workWaiting(r *request) {
-	up := rq.upSet()
-	rq.checkQuorum(r, up)
+	up, ahead := rq.upSet(), rq.membersAhead()
+	rq.checkQuorum(r, up, ahead)
 	rq.callers.failExpiredCalls(r)
 	if len(r.local.queue) == 0 { // No caller wants the lock any more.
 		rq.endRequest(r)
@@ -20,7 +20,7 @@ func (rq *requester) workWaiting(r *request) {
 	}
 	rq.heartbeat.updateVoteRequest(r, up)
 	if r.state == requestWaiting && rq.mayRequest() {
-		if free := up.Minus(r.blocked); !rq.targetsSuffice(r, free) { // R21
+		if free := up.Minus(ahead).Minus(r.blocked); !rq.targetsSuffice(r, free) { // R21, R43
 			rq.chooseTargets(r, free)
 			if !r.blocked.Empty() && !rq.votesSuffice(r.targets) { // The others cannot replace them.
 				r.targets = r.targets.Union(r.blocked)
@@ -54,10 +54,9 @@ func (sh *shared) mayRequest() bool {
 // a poorly connected node with an early timestamp would collect grants that it can never use, and
 // block all other nodes. The request is reissued when enough members are up again.
 //
-// A member does not count if it grants only under a version that this node has not written. If
-// there is such a member, the request is withdrawn as soon as the other members are too few (R43).
-func (rq *requester) checkQuorum(r *request, up quorum.Set) {
-	ahead := rq.membersAhead()
+// The members in ahead do not count, because they grant only under a version that this node has not
+// written. While there is such a member, the withdrawal is not delayed (R43).
+func (rq *requester) checkQuorum(r *request, up, ahead quorum.Set) {
 	enough := rq.hasQuorum(r, up.Minus(ahead))
 	staysQueued := enough
 	rq.mutants.Override(mutant.NoWithdrawal, &staysQueued, true)

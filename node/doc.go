@@ -332,7 +332,8 @@
 //	    - A node with a directory sends its configuration to such a member once in each T.
 //	    - A member does not count for R23 once its replies are valid only under a version that the
 //	      requester has not written.
-//	    - While there is such a member, a waiter without a quorum withdraws its request at once.
+//	    - A waiter substitutes such a member (R21).
+//	    - While there is such a member, the delay of T/2 in R23 does not apply.
 //	R44 Fixed lists
 //	    - Members without state directories have one configuration, which never changes.
 //	    - Its cluster ID is a hash of their names.

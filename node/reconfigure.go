@@ -152,10 +152,12 @@ func (sh *shared) noteVersion(p *peer, m *Message) {
 	if higher {
 		p.named, sh.reexamine = m.Version, sh.reexamine || p.named != 0
 	}
+	// Unlike isBehind, this condition includes a founder that has not learned any version.
+	behind := m.Version < sh.latest().Version && sh.now >= sh.learnedAt.Add(sh.timing.staleAfter)
 	switch {
 	case higher && m.Version > sh.latest().Version:
 		sh.membership.Greet(p.name)
-	case sh.isBehind(p) && sh.membership.CanVote() && sh.now >= p.nextHello:
+	case behind && sh.membership.CanVote() && sh.now >= p.nextHello:
 		p.nextHello = sh.now.Add(sh.timing.ttl)
 		sh.membership.Greet(p.name)
 	}

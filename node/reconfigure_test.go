@@ -506,6 +506,24 @@ func TestR43_WaiterWithAFullDiskBlocksNobody(t *testing.T) {
 	c.mustAcquire("d", stale)
 }
 
+// The members "b" and "c" are a quorum of version 1, and neither of them can write version 2. Their
+// requests must not wait for "a", which grants only under version 2.
+func TestR43_WaiterBypassesAMemberThatIsAhead(t *testing.T) {
+	c := durableCluster(t, 3)
+	c.full["c"] = true
+	c.join("d", letters(4))
+	c.setPeers(letters(4), letters(3)...)
+	for end := c.now.Add(10 * oneT); c.nodes["a"].latest().Version == 1 && c.now < end; {
+		c.run(Millisecond / 2)
+	}
+	c.full["b"] = true
+	c.run(4 * oneT)
+	c.wantVoters("abc", "b", "c")
+	call := c.lock("b", "L")
+	c.run(oneT)
+	c.mustAcquire("b", call)
+}
+
 func TestR44_FixedListRefusesOthers(t *testing.T) {
 	for want, change := range map[string]func(*Config){
 		"has other peers":       func(cfg *Config) { cfg.Members = letters(4) },
@@ -532,7 +550,26 @@ func TestR44_FixedListRefusesOthers(t *testing.T) {
 // A voter that was down during several changes has no address of any other current voter, so it
 // cannot ask for the configuration. The other voters must send the configuration to it.
 func TestR43_ReturningVoterLearnsTheConfiguration(t *testing.T) {
-	c := durableCluster(t, 3)
+	t.Run("with an old version", func(t *testing.T) { testReturningVoter(durableCluster(t, 3)) })
+	t.Run("with no version", func(t *testing.T) {
+		c := emptyCluster(t, 3)
+		c.filter = func(m *Message) verdict { // The founder "c" misses the commit of version 1.
+			if m.To == "c" && m.Membership != nil &&
+				(m.Membership.Configuration.Committed() || c.disks["c"].Membership.Configuration != nil) {
+				return drop
+			}
+			return pass
+		}
+		c.run(3 * oneT)
+		c.wantVoters("abc", "a", "b")
+		if c.nodes["c"].latest().Committed() {
+			t.Fatal("c has learned version 1")
+		}
+		testReturningVoter(c)
+	})
+}
+
+func testReturningVoter(c *cluster) {
 	c.filter = func(m *Message) verdict { // Only a reply can be sent without an address.
 		from := c.nodes[m.From]
 		if m.Type.FromMember() || from.peer(m.To) != nil || slices.Contains(from.membership.Peers(), m.To) {
