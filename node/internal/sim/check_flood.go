@@ -23,6 +23,13 @@ func (f *flood) count(now moment, o *Options) *Violation {
 	return &Violation{Kind: "flood", Text: fmt.Sprintf("%d membership messages were sent within one lease TTL", f.messages)}
 }
 
+// allowStart makes room for a process that has just started. The process does not remember which
+// nodes its predecessor has greeted, so the process and each other node may greet each other once.
+// Each greeting consists of a Hello and its reply.
+func (f *flood) allowStart(o *Options) {
+	f.messages -= 4 * (o.nodes() - 1)
+}
+
 // allowBacklog makes room for a process that works off its inbox after a pause. Each of those
 // messages may cause one Hello and its reply.
 func (f *flood) allowBacklog(now moment, inbox int) {

@@ -11,3 +11,18 @@ func TestFloodIsDetected(t *testing.T) {
 	}
 	wantKind(t, f.count(21, o), "flood")
 }
+
+func TestStartRaisesTheFloodLimitForOneLeaseTTL(t *testing.T) {
+	o, f := &Options{Members: 3, TTL: 10}, &flood{}
+	wantLimit := func(now moment, limit int) {
+		t.Helper()
+		for range limit {
+			wantKind(t, f.count(now, o), "")
+		}
+		wantKind(t, f.count(now, o), "flood")
+	}
+	f.allowStart(o)
+	wantLimit(0, 368)
+	f.allowStart(o) // The next count must not inherit this unused allowance.
+	wantLimit(11, 360)
+}

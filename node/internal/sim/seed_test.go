@@ -60,6 +60,7 @@ func TestRegressionsOfProfiles(t *testing.T) {
 		5:        "distant",    // The votes of a waiter among seven members expired too early (R53).
 		26400939: "membership", // Each KeepAlive to a member with a slow disk caused two Hellos (R43).
 		26822853: "limits",     // Members with full lock tables refused a holder that needed them (R32).
+		40203003: "limits",     // The checker mistook the Hellos of 129 new processes for a flood.
 	} {
 		o := FromSeed(seed)
 		Profiles()[profile](&o)
