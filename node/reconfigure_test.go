@@ -524,6 +524,27 @@ func TestR43_WaiterBypassesAMemberThatIsAhead(t *testing.T) {
 	c.mustAcquire("b", call)
 }
 
+// A holder gets many replies in each lease TTL from a member that cannot write the latest version.
+// Only one of those replies may cause a Hello.
+func TestR43_MemberThatIsBehindGetsOneHelloInEachTTL(t *testing.T) {
+	c := durableCluster(t, 5)
+	c.full["d"] = true
+	c.setPeers(letters(4), letters(5)...)
+	c.run(4 * oneT)
+	c.lock("a", "L")
+	c.sent = nil
+	c.run(4 * oneT)
+	hellos := 0
+	for _, m := range c.sent {
+		if m.From == "a" && m.To == "d" && m.Type == MsgMembership {
+			hellos++
+		}
+	}
+	if hellos != 4 {
+		t.Errorf("a has sent %d Hellos to d within 4T, want 4", hellos)
+	}
+}
+
 func TestR44_FixedListRefusesOthers(t *testing.T) {
 	for want, change := range map[string]func(*Config){
 		"has other peers":       func(cfg *Config) { cfg.Members = letters(4) },
