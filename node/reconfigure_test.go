@@ -525,7 +525,7 @@ func TestR43_WaiterBypassesAMemberThatIsAhead(t *testing.T) {
 }
 
 // A holder gets many replies in each lease TTL from a member that cannot write the latest version.
-// Only one of those replies may cause a Hello.
+// Exactly one of those replies must cause a Hello.
 func TestR43_MemberThatIsBehindGetsOneHelloInEachTTL(t *testing.T) {
 	c := durableCluster(t, 5)
 	c.full["d"] = true
@@ -541,7 +541,7 @@ func TestR43_MemberThatIsBehindGetsOneHelloInEachTTL(t *testing.T) {
 		}
 	}
 	if hellos != 4 {
-		t.Errorf("a has sent %d Hellos to d within 4T, want 4", hellos)
+		t.Errorf("a has sent %d Hellos to d in four lease TTLs, want 4", hellos)
 	}
 }
 

@@ -21,8 +21,13 @@ func TestStartRaisesTheFloodLimitForOneLeaseTTL(t *testing.T) {
 		}
 		wantKind(t, f.count(now, o), "flood")
 	}
-	f.allowStart(o)
-	wantLimit(0, 368)
-	f.allowStart(o) // The next count must not inherit this unused allowance.
+	f.allowStart()
+	wantLimit(0, 360+8)
+	f.allowStart() // The next lease TTL must not inherit this allowance.
 	wantLimit(11, 360)
+
+	*f = flood{}
+	f.allowStart()
+	f.allowBacklog(1000, 0) // The end of a pause must not renew an unused allowance.
+	wantLimit(1000, 360)
 }

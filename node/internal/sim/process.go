@@ -162,7 +162,7 @@ func (s *sim) launch(p *process) {
 	p.began, p.runs, p.dials = s.now, p.config, cfg.Addrs
 	s.mismatched = s.mismatched || p.runs.ttl != s.opt.TTL
 	s.trace("%s starts, clock %d, %+d ppm", p.name, now, p.clock.ppm)
-	s.flood.allowStart(&s.opt)
+	s.flood.allowStart()
 	s.callers.start(p)
 	s.watchers.start(p)
 	if left != nil {
