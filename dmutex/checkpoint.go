@@ -33,6 +33,9 @@ type checkpoint struct {
 	Calls    []savedCall      `json:"calls"`
 }
 
+// empty reports whether the checkpoint has no grant and no call. A nil checkpoint is empty.
+func (c *checkpoint) empty() bool { return c == nil || c.Core.Grants() == 0 && len(c.Calls) == 0 }
+
 // savedCall is a Lock call that survives a restart. A call that was still waiting has only the
 // fields up to Limit. The other fields describe a lease, and mirror those of leaseState.
 type savedCall struct {
@@ -98,6 +101,8 @@ func (n *Node) findCheckpoint() (*checkpoint, *coldStart) {
 	case cold != nil:
 	case origin == statedir.Empty && (saved == nil || !n.cfg.Client): // A client has no state file.
 		cold = &coldStart{reason: "its state directory is empty"}
+	case saved == nil && n.cfg.Standalone && n.state.store.State.Quarantine == 0:
+		cold = &coldStart{reason: "it had no locks when it stopped"}
 	case saved == nil:
 		cold = &coldStart{reason: "it did not stop cleanly"}
 	}

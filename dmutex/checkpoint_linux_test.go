@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -177,12 +178,21 @@ func TestColdStartReportsItsReason(t *testing.T) {
 	}
 }
 
+// runStandalone starts or restarts a standalone node named a on the given disk.
+func (s *site) runStandalone(disk statedir.Disk) *Node {
+	s.stop("a")
+	return s.start("a", func(c *Config) {
+		s.settings("run", "a", "a")(c)
+		c.Standalone, c.hooks.Disk = true, disk
+	})
+}
+
 func TestStandaloneNodeWaitsOnlyIfLeasesMayRemain(t *testing.T) {
 	atSite(t, "", func(t *testing.T, s *site) {
 		start := func(ttl, want time.Duration) *Node {
 			t.Helper()
-			s.stop("a")
-			n := s.start("a", func(c *Config) { s.settings("run", "a", "a")(c); c.Standalone, c.LeaseTTL = true, ttl })
+			s.ttl = ttl
+			n := s.runStandalone(s.disk("a"))
 			if got := time.Duration(statusOf(n).QuarantineLeft); got != want {
 				t.Errorf("the startup wait is %v, want %v", got, want)
 			}
@@ -198,6 +208,51 @@ func TestStandaloneNodeWaitsOnlyIfLeasesMayRemain(t *testing.T) {
 		mustLock(t, start(lanTTL, quarantine).Mutex("l", withTicket("t")))
 		start(lanTTL, 0)
 		start(time.Second, quarantine)
+	})
+}
+
+// undeletableCheckpoint is a disk from which the checkpoint cannot be removed.
+type undeletableCheckpoint struct{ statedir.Disk }
+
+func (d undeletableCheckpoint) Remove(name string) error {
+	if name == checkpointFile {
+		return syscall.EIO
+	}
+	return d.Disk.Remove(name)
+}
+
+// The second of three processes grants a lock without a startup wait, and crashes. The third process
+// must not resume from a checkpoint of the first one, because that checkpoint lacks the grant.
+func TestStandaloneNodeDoesNotResumeFromAStaleCheckpoint(t *testing.T) {
+	atSite(t, "", func(t *testing.T, s *site) {
+		s.runStandalone(s.disk("a"))
+		second := s.runStandalone(undeletableCheckpoint{s.disk("a")})
+		deadline := time.Now().Add(mustLock(t, second.Mutex("l", withTicket("t"))).Remaining())
+		s.hosts.Kill("a")
+		mustLock(t, s.runStandalone(s.disk("a")).Mutex("l"))
+		if left := time.Until(deadline); left > 0 {
+			t.Errorf("the lock has a second holder %v before the deadline of the first one", left)
+		}
+	})
+}
+
+func TestStandaloneNodeResumesOnlyIfCallsRemain(t *testing.T) {
+	atSite(t, "", func(t *testing.T, s *site) {
+		restart := func(want string) *Node {
+			t.Helper()
+			n := s.runStandalone(s.disk("a"))
+			if got := n.Status().Start; got != want {
+				t.Errorf("the start is %q, want %q", got, want)
+			}
+			return n
+		}
+		restart("its state directory is empty")
+		n := restart("it had no locks when it stopped")
+		mustLock(t, n.Mutex("l")) // This lease ends with the process, so no grant remains.
+		queue(t, n.Mutex("l", withTicket("t")))
+		restart(status.CleanStart)
+		s.hosts.Kill("a")
+		restart("it did not stop cleanly")
 	})
 }
 

@@ -226,15 +226,16 @@ func (n *Node) saveState(core *node.Node, saved *checkpoint) {
 	if n.state.store == nil {
 		return
 	}
-	if saved != nil {
-		n.saveCheckpoint(saved)
-	}
-	n.net.saveAddresses()
-	// The startup wait of a standalone node protects callers that still rely on its locks. If there
-	// is no such caller, the next process does not need to wait.
-	if n.cfg.Standalone && (saved == nil || saved.Core.Grants() == 0) && !core.Status(n.now()).Quarantined {
+	switch {
+	case n.cfg.Standalone && saved.empty() && !core.Status(n.now()).Quarantined:
+		// The startup wait of a standalone node protects callers that still rely on its locks. There
+		// is no such caller, so the next process does not need to wait. That process may grant locks
+		// at once, which would make a checkpoint stale before it expires (R46).
 		state := core.PersistentState()
 		state.Quarantine = 0
 		_ = n.state.store.Write(&state) // After an error, the next process merely waits.
+	case saved != nil:
+		n.saveCheckpoint(saved)
 	}
+	n.net.saveAddresses()
 }

@@ -52,6 +52,10 @@ func (n *Node) Drained(now Instant) bool {
 // Calls without [CallOptions].Resumable end as they would in [Node.Shutdown]. Resumable calls get
 // no further events. Their leases last until [Checkpoint.Deadlines], even if the checkpoint is
 // never used. Only TakeOutput, PersistentState and Status may be called afterwards.
+//
+// The driver of a standalone node must discard the checkpoint if it leaves a [PersistentState]
+// whose Quarantine is zero. The next process could otherwise grant locks that the checkpoint lacks,
+// and a third process could still resume from the checkpoint.
 func (n *Node) Suspend(now Instant) *Checkpoint {
 	n.settle(now)
 	n.countRule(46)
