@@ -98,6 +98,7 @@ const (
 	IDsNotSaved            // R46: Request IDs restart from zero.
 	ProposalNotSaved       // R46: The checkpoint lacks the latest proposed token.
 	ReleasedAndSaved       // R46: A saved lease is also released.
+	CheckpointWithoutWait  // R46: A standalone node saves a checkpoint, but no startup wait.
 	CheckpointUsedTwice    // R47: A used checkpoint is not removed.
 	OtherClock             // R47: A checkpoint is used after a reboot.
 	OldCheckpoint          // R47: A checkpoint of any age is used.

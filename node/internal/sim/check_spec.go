@@ -95,12 +95,12 @@ func (c *conformance) stopIf(uncovered bool) {
 
 // attach makes the check follow the core that is about to start on a machine as the given
 // incarnation. The incarnation is already known if the core resumes from a checkpoint.
-func (c *conformance) attach(p *process, cfg *node.Config, inc node.Incarnation) {
+func (c *conformance) attach(p *process, inc node.Incarnation) {
 	if c.stopIf(p.config.ttl != c.opt.TTL); c.stopped {
 		return
 	}
 	if c.participants[inc] == nil {
-		c.participants[inc] = c.newParticipant(p, cfg.Standalone)
+		c.participants[inc] = c.newParticipant(p)
 	}
 	p.participant = c.participants[inc]
 }
@@ -120,7 +120,7 @@ type participant struct {
 	owners   []*specOwner
 }
 
-func (c *conformance) newParticipant(p *process, standalone bool) *participant {
+func (c *conformance) newParticipant(p *process) *participant {
 	number := len(c.participants) + 1
 	pt := &participant{
 		conformance: c, machine: p, requester: spec.Requester(number), born: spec.Time(c.now),
@@ -128,9 +128,10 @@ func (c *conformance) newParticipant(p *process, standalone bool) *participant {
 		sentAt:       make(map[node.Instant]spec.Time),
 		foundCeiling: spec.Token(p.written.Ceiling),
 	}
-	if standalone && (c.stats.Acquired == 0 || !c.opt.Directories && c.excuse(excuseStandalone)) {
+	if p.skipsStartupWait() && (c.stats.Acquired == 0 || !c.opt.Directories && c.excuse(excuseStandalone)) {
 		// A standalone node that has never granted a lock needs no quarantine. Without a directory,
-		// all its holders die with its process, so each process is a new cluster.
+		// all its holders die with its process, so each process is a new cluster. In both cases, no
+		// earlier process has left a checkpoint (R46), so no participant refers to the old locks.
 		c.reset()
 		pt.process.Incarnation, pt.started = 0, true
 	}

@@ -283,9 +283,12 @@ func (o *Options) isClient(i int) bool { return i >= o.Members && !o.isSpare(i) 
 
 func (o *Options) isSpare(i int) bool { return i >= o.Members+o.Clients }
 
+// standalone reports whether the run has one node, which serves only its own callers.
+func (o *Options) standalone() bool { return o.nodes() == 1 }
+
 // hasMembership reports whether the members commit configurations. Members with a fixed list and a
 // standalone node do not.
-func (o *Options) hasMembership() bool { return o.Directories && o.nodes() > 1 }
+func (o *Options) hasMembership() bool { return o.Directories && !o.standalone() }
 
 // hasTightLimits reports whether the workload can fill a queue or a table.
 func (o *Options) hasTightLimits() bool { return o.Limits.Queue+o.Limits.Locks+o.Limits.Calls > 0 }

@@ -88,7 +88,7 @@ func (p *process) coreConfig() node.Config {
 		Name: p.name, Members: p.config.peers, Addrs: addresses(p.config.peers), Cluster: "sim",
 		LeaseTTL: p.config.ttl, Drift: s.opt.Drift, NoRotation: s.opt.NoRotation, TreeOnly: s.opt.TreeOnly,
 		Incarnation: node.Incarnation{Start: p.wall(), Random: s.rand.Uint64() | 1},
-		Standalone:  s.opt.nodes() == 1, Limits: s.opt.Limits, Mutants: s.opt.Mutants,
+		Standalone:  s.opt.standalone(), Limits: s.opt.Limits, Mutants: s.opt.Mutants,
 		ClockError: s.opt.Values.ClockError,
 	}
 	cfg.SetTap(mutant.Key{}, tap{p})
@@ -104,6 +104,11 @@ func (p *process) coreConfig() node.Config {
 		cfg.Mutants = cfg.Mutants.With(mutant.EagerCaching)
 	}
 	return cfg
+}
+
+// skipsStartupWait reports whether a new process on this machine may grant locks at once (R45).
+func (p *process) skipsStartupWait() bool {
+	return p.sim.opt.standalone() && p.disk.read().Quarantine == 0
 }
 
 // tap passes what happens inside a step of a core to the checkers that need to see it.
@@ -149,7 +154,7 @@ func (s *sim) launch(p *process) {
 	cfg := p.coreConfig()
 	core, left := s.restarter.resume(p, &cfg)
 	if left == nil {
-		s.spec.attach(p, &cfg, cfg.Incarnation)
+		s.spec.attach(p, cfg.Incarnation)
 		var err error
 		if core, err = node.New(cfg, now, p.wall()); err != nil {
 			s.fail("%s does not start: %v", p.name, err)

@@ -110,7 +110,7 @@ func (s *restarter) suspend(p *process) {
 			p.participant.renew(c.held, deadlines[c.id])
 		}
 	}
-	if p.saved = left; p.replaced || p.disk.full || s.mishap() {
+	if p.saved = left; p.replaced || p.disk.full || s.mishap() || !s.maySaveCheckpoint(p) {
 		p.saved = nil
 	}
 	s.stop(p, "STOPS CLEANLY")
@@ -119,6 +119,12 @@ func (s *restarter) suspend(p *process) {
 		// The clock moves forward, so its reading does not reveal the reboot.
 		p.setClock(p.now().Add(upTo(s.rand, s.opt.TTL)))
 	}
+}
+
+// maySaveCheckpoint reports whether the next process would have a startup wait if it ignored the
+// checkpoint. A driver must not save a checkpoint otherwise (R46).
+func (s *restarter) maySaveCheckpoint(p *process) bool {
+	return !p.skipsStartupWait() || s.opt.Mutants.Has(mutant.CheckpointWithoutWait)
 }
 
 // setClock simulates the effects of a reboot: the machine's monotonic clock restarts at the given
@@ -169,7 +175,7 @@ func (s *restarter) resume(p *process, cfg *node.Config) (*node.Node, *saved) {
 	if err := json.Unmarshal(left.checkpoint, &checkpoint); err != nil {
 		s.fail("%s cannot read its checkpoint: %v", p.name, err)
 	}
-	s.spec.attach(p, cfg, checkpoint.Incarnation)
+	s.spec.attach(p, checkpoint.Incarnation)
 	core, err := node.Resume(*cfg, &checkpoint, p.now(), p.wall())
 	if err != nil {
 		s.trace("%s cannot resume: %v", p.name, err)

@@ -7,9 +7,9 @@ import (
 	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
-// Scenario is a scripted run without randomness. It has one, three or five members, two clients,
-// exact clocks, and a lease TTL of one second. A message takes one millisecond, and a write takes
-// at most as long. All checkers apply.
+// Scenario is a scripted run without randomness. It has either a standalone node, or two clients
+// and one, three or five members. The clocks are exact, and the lease TTL is one second. A message
+// takes one millisecond, and a write takes at most as long. All checkers apply.
 type Scenario struct {
 	Name  string
 	Shows string
@@ -21,6 +21,7 @@ type Scenario struct {
 	fixed      bool          // The members have a fixed list instead of state directories.
 	five       bool          // The cluster has five members instead of three.
 	alone      bool          // The cluster has one member instead of three.
+	standalone bool          // The only member is a standalone node, so there are no clients.
 	membership bool          // The scenario is long, and it concerns the members or the values.
 	values     bool          // The scenario is one of valueScenarios.
 	locks      int           // The number of locks, if there are several.
@@ -92,10 +93,13 @@ func (sc *Scenario) Options(mutated bool) Options {
 	if sc.watched {
 		o.Kinds.Watchers = 1
 	}
-	if sc.five {
+	switch {
+	case sc.five:
 		o.Members = 5
-	} else if sc.alone {
+	case sc.alone:
 		o.Members = 1
+	case sc.standalone:
+		o.Members, o.Clients = 1, 0
 	}
 	if sc.values {
 		o.Values = ValueOptions{Use: 1, ClockError: node.Second}

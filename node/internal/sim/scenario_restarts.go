@@ -21,6 +21,10 @@ func restartScenarios() []Scenario {
 			mutant: mutant.OldCheckpoint, kind: "exclusion", plays: rolledBack,
 		},
 		{
+			Name: "standalone", Shows: "a standalone node stops before it has written its startup wait; it saves no checkpoint", length: 3,
+			mutant: mutant.CheckpointWithoutWait, kind: "exclusion", standalone: true, plays: standaloneRolledBack,
+		},
+		{
 			Name: "unclaimed", Shows: "a node shuts down before the holder is back from its restart; the lock stays held", length: 2,
 			mutant: mutant.UnclaimedReleased, kind: "exclusion", plays: stoppedAgain,
 		},
@@ -125,6 +129,22 @@ func rolledBack(s *script) {
 	s.at(101, func() { s.opt.Restart.Mishap = 0 })
 	s.onlyRootKnows(1500)
 	s.restart(1600, root, 0)
+}
+
+// In standaloneRolledBack, the first process cannot write its state, so the second process has no
+// startup wait. The second process ignores checkpoints, grants the lock and crashes. With the
+// deliberate bug, the third process resumes from the checkpoint of the first one.
+func standaloneRolledBack(s *script) {
+	const only = 0
+	disk := &s.procs[only].disk
+	disk.full = true
+	s.at(10, func() { disk.full = false })
+	s.restartCleanly(10, 100, only)
+	s.at(109, func() { s.opt.Restart.Mishap = 1 })
+	s.at(111, func() { s.opt.Restart.Mishap = 0 })
+	s.lock(200, only)
+	s.restart(300, only, 0)
+	s.lock(400, only)
 }
 
 func resumedIntoPartition(s *script) {

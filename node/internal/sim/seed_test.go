@@ -61,6 +61,7 @@ func TestRegressionsOfProfiles(t *testing.T) {
 		26400939: "membership", // Each KeepAlive to a member with a slow disk caused two Hellos (R43).
 		26822853: "limits",     // Members with full lock tables refused a holder that needed them (R32).
 		40203003: "limits",     // The checker mistook the Hellos of 129 new processes for a flood.
+		41115923: "clean",      // The checker forgot a standalone process that later resumed.
 	} {
 		o := FromSeed(seed)
 		Profiles()[profile](&o)
