@@ -162,12 +162,14 @@ func writeCheckpoint(disk statedir.Disk, saved *checkpoint) error {
 	return disk.Write(checkpointFile, text, false)
 }
 
-func (n *Node) saveCheckpoint(saved *checkpoint) {
+func (n *Node) saveCheckpoint(core *node.Node, saved *checkpoint) {
 	var err error
 	disk := n.cfg.disk()
 	_ = disk.Remove(checkpointFile) // Somebody may have restored an old checkpoint.
 	if grants := saved.Core.Grants(); grants > maxSavedGrants {
 		err = fmt.Errorf("this member has granted %d locks, and a checkpoint holds at most %d", grants, maxSavedGrants)
+	} else if !core.MayCheckpoint() {
+		err = errors.New("this member has not written its lease TTL to its state directory: check the disk")
 	} else if err = writeCheckpoint(disk, saved); err != nil {
 		err = advice.Add(err)
 	}

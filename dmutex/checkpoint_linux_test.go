@@ -236,6 +236,31 @@ func TestStandaloneNodeDoesNotResumeFromAStaleCheckpoint(t *testing.T) {
 	})
 }
 
+// unwritableState is a disk on which only the checkpoint can be written.
+type unwritableState struct{ statedir.Disk }
+
+func (d unwritableState) Write(name string, text []byte, sync bool) error {
+	if name != checkpointFile {
+		return syscall.EIO
+	}
+	return d.Disk.Write(name, text, sync)
+}
+
+// A checkpoint with the longer lease TTL would outlast the startup wait that the directory requires.
+func TestMemberSavesNoCheckpointBeforeItsLeaseTTLIsWritten(t *testing.T) {
+	atSite(t, "found a a, wait, stop a", func(t *testing.T, s *site) {
+		s.ttl = 3 * lanTTL
+		s.start("a", func(c *Config) {
+			s.settings("run", "a", "a")(c)
+			c.hooks.Disk = unwritableState{s.disk("a")}
+		})
+		s.stop("a")
+		if _, err := s.disk("a").Stat(checkpointFile); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("got %v, want no checkpoint", err)
+		}
+	})
+}
+
 func TestStandaloneNodeResumesOnlyIfCallsRemain(t *testing.T) {
 	atSite(t, "", func(t *testing.T, s *site) {
 		restart := func(want string) *Node {

@@ -235,7 +235,7 @@ func (n *Node) saveState(core *node.Node, saved *checkpoint) {
 		state.Quarantine = 0
 		_ = n.state.store.Write(&state) // After an error, the next process merely waits.
 	case saved != nil:
-		n.saveCheckpoint(saved)
+		n.saveCheckpoint(core, saved)
 	}
 	n.net.saveAddresses()
 }

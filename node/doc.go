@@ -350,8 +350,8 @@
 //	    - The checkpoint contains its counters, grants, vote, highest mark, named version and
 //	      resumable calls.
 //	    - The leases of resumable calls are not released.
-//	    - A standalone node writes no checkpoint unless its directory makes the next process wait
-//	      (R45).
+//	    - A member writes no checkpoint unless its directory makes the next process wait for its
+//	      own T(1+d) (R45).
 //	R47 Resume
 //	    - At most one process may resume from a checkpoint.
 //	    - That process must have the same settings and the same clock, and it must start within

@@ -51,11 +51,10 @@ func (n *Node) Drained(now Instant) bool {
 //
 // Calls without [CallOptions].Resumable end as they would in [Node.Shutdown]. Resumable calls get
 // no further events. Their leases last until [Checkpoint.Deadlines], even if the checkpoint is
-// never used. Only TakeOutput, PersistentState and Status may be called afterwards.
+// never used. Only TakeOutput, MayCheckpoint, PersistentState and Status may be called afterwards.
 //
-// The driver of a standalone node must discard the checkpoint if it leaves a [PersistentState]
-// whose Quarantine is zero. The next process could otherwise grant locks that the checkpoint lacks,
-// and a third process could still resume from the checkpoint.
+// The driver must discard the checkpoint unless [Node.MayCheckpoint] returns true. It must also
+// discard the checkpoint if it lowers the Quarantine of the [PersistentState] itself.
 func (n *Node) Suspend(now Instant) *Checkpoint {
 	n.settle(now)
 	n.countRule(46)
@@ -73,6 +72,11 @@ func (n *Node) Suspend(now Instant) *Checkpoint {
 	cp.Counter, cp.Requests, cp.Member = n.counter, requests, n.saveMember()
 	return cp
 }
+
+// MayCheckpoint reports whether the written startup wait outlasts a checkpoint (R46). With a shorter
+// wait, the next process could ignore the checkpoint and grant locks, and a third process could
+// still resume without those grants.
+func (n *Node) MayCheckpoint() bool { return n.quarantineIsWritten() }
 
 // extractResumable removes the Lock calls that are to survive a restart from a request, and returns
 // them in their saved form. If one of them has the lease, the members are not sent a Release.
