@@ -81,6 +81,11 @@ func (n *Node) startCore() (core *node.Node, saved *checkpoint, err error) {
 	case n.cfg.StateDir != "" && !n.cfg.Standalone:
 		n.events.emit(Event{Kind: EventNotice, Message: "starting without a checkpoint: " + cold.reason})
 	}
+	if n.cfg.Standalone && n.state.store != nil && (cold.problem != nil || n.state.store.Origin == statedir.Copied) {
+		// A copy may predate the latest grants, and a checkpoint that is still in place must expire.
+		// The node therefore waits even if its state file does not require that.
+		cfg.PersistentState.Quarantine = max(cfg.PersistentState.Quarantine, node.Duration(n.cfg.startupWait()))
+	}
 	core, err = node.New(cfg, n.now(), cfg.Incarnation.Start)
 	return core, saved, err
 }

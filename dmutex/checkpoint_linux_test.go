@@ -221,8 +221,27 @@ func (d undeletableCheckpoint) Remove(name string) error {
 	return d.Disk.Remove(name)
 }
 
-// The second of three processes grants a lock without a startup wait, and crashes. The third process
-// must not resume from a checkpoint of the first one, because that checkpoint lacks the grant.
+func TestStandaloneNodeWaitsIfItsDirectoryMayBeStale(t *testing.T) {
+	for name, stale := range map[string]func(*statedir.Memory) statedir.Disk{
+		"a copy": func(m *statedir.Memory) statedir.Disk { return m.Copy() },
+		"a checkpoint that remains": func(m *statedir.Memory) statedir.Disk {
+			_ = m.Create(checkpointFile, 0o600) // An idle standalone node has left no checkpoint.
+			return undeletableCheckpoint{m}
+		},
+	} {
+		atSite(t, "", func(t *testing.T, s *site) {
+			s.runStandalone(s.disk("a"))
+			s.stop("a")
+			n := s.runStandalone(stale(s.memory("a")))
+			if got, want := time.Duration(statusOf(n).QuarantineLeft), lanTTL*11/10; got != want {
+				t.Errorf("%s: the startup wait is %v, want %v", name, got, want)
+			}
+		})
+	}
+}
+
+// The second of three processes cannot remove a checkpoint, grants a lock, and crashes. The third
+// process must not resume from a checkpoint of the first one, because it would lack the grant.
 func TestStandaloneNodeDoesNotResumeFromAStaleCheckpoint(t *testing.T) {
 	atSite(t, "", func(t *testing.T, s *site) {
 		s.runStandalone(s.disk("a"))
