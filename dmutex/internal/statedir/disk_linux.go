@@ -75,10 +75,19 @@ func (d OS) Stat(name string) (FileInfo, error) {
 	}
 	info := FileInfo{Inode: stat.Ino, Private: int(stat.Uid) == os.Geteuid() && stat.Nlink == 1}
 	var more unix.Statx_t
-	if unix.Statx(unix.AT_FDCWD, path, 0, unix.STATX_BTIME, &more) == nil && more.Mask&unix.STATX_BTIME != 0 {
+	switch err := unix.Statx(unix.AT_FDCWD, path, 0, unix.STATX_BTIME, &more); {
+	case err != nil && !lacksStatx(err):
+		return FileInfo{}, &fs.PathError{Op: "statx", Path: path, Err: err}
+	case err == nil && more.Mask&unix.STATX_BTIME != 0:
 		info.Birth = more.Btime.Sec*1e9 + int64(more.Btime.Nsec)
 	}
 	return info, nil
+}
+
+// lacksStatx reports whether an error of statx means that this process cannot use that system call.
+// A seccomp filter that predates the call returns EPERM.
+func lacksStatx(err error) bool {
+	return errors.Is(err, errors.ErrUnsupported) || errors.Is(err, unix.EPERM)
 }
 
 // ClockID identifies this process's CLOCK_BOOTTIME, or returns an empty string if it cannot. The

@@ -51,6 +51,17 @@ func TestRealDirectoryIsToldFromItsCopy(t *testing.T) {
 	}
 }
 
+func TestOnlyAnUnsupportedStatxMeansNoBirthTime(t *testing.T) {
+	for errno, want := range map[syscall.Errno]bool{
+		syscall.ENOSYS: true, syscall.EOPNOTSUPP: true, syscall.EPERM: true,
+		syscall.EIO: false, syscall.ENOMEM: false, syscall.ESTALE: false, syscall.EINTR: false,
+	} {
+		if got := lacksStatx(errno); got != want {
+			t.Errorf("%v: got %v, want %v", errno, got, want)
+		}
+	}
+}
+
 func TestRealDiskThatIsFullOrReadOnly(t *testing.T) {
 	dir := t.TempDir()
 	if err := unix.Mount("tmpfs", dir, "tmpfs", 0, "size=256k"); err != nil {

@@ -79,12 +79,9 @@ func (s *Store) load() error {
 	if s.Records, err = s.Log.load(f.LogID); err != nil {
 		return err
 	}
-	info, err := s.disk.Stat(IDFile) // After an error the birth time is zero.
-	birth := info.Birth
-	if errors.Is(err, fs.ErrNotExist) { // Only the state file was copied.
-		if birth, err = s.createID(); err != nil {
-			return writeError(err)
-		}
+	birth, err := s.readBirth()
+	if err != nil {
+		return err
 	}
 	s.Origin, s.State, s.hasID, s.idBirth = Original, f.State, true, cmp.Or(birth, f.IDBirth)
 	// Mistaking all directories for copies would stop a cluster, so only birth times are compared.
@@ -95,12 +92,31 @@ func (s *Store) load() error {
 	return nil
 }
 
-// createID creates the ID file durably. It returns the birth time, or zero if that is not readable.
+// readBirth returns the birth time of the ID file, or zero if the system has no birth times. It
+// creates the ID file if that is missing, which happens if only the other files were copied.
+func (s *Store) readBirth() (int64, error) {
+	info, err := s.disk.Stat(IDFile)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		if info.Birth, err = s.createID(); err != nil {
+			return 0, writeError(err)
+		}
+	case err != nil:
+		return 0, fmt.Errorf("cannot check whether the state directory is a copy: %w", advice.Add(err))
+	}
+	return info.Birth, nil
+}
+
+// createID creates the ID file durably. It returns the birth time, or zero if the system has no
+// birth times.
 func (s *Store) createID() (birth int64, err error) {
 	if err := create(s.disk, IDFile, publicPerm, []byte(idText)); err != nil {
 		return 0, err
 	}
-	info, _ := s.disk.Stat(IDFile)
+	info, err := s.disk.Stat(IDFile)
+	if err != nil {
+		return 0, err
+	}
 	return info.Birth, s.disk.Sync()
 }
 

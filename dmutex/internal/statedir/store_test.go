@@ -159,12 +159,11 @@ func TestOnlyTwoDifferentBirthTimesMeanACopy(t *testing.T) {
 		return func(i *FileInfo) error { i.Birth, i.Inode = 0, inode; return nil }
 	}
 	for name, c := range map[string][2]func(*FileInfo) error{
-		"another inode number":        {same, func(i *FileInfo) error { i.Inode++; return nil }},
-		"another owner or a link":     {same, func(i *FileInfo) error { i.Private = false; return nil }},
-		"no birth times":              {noBirth(1), noBirth(2)},
-		"birth times have gone":       {same, noBirth(0)},
-		"birth times have come":       {noBirth(0), same},
-		"the ID file cannot be asked": {same, func(i *FileInfo) error { *i = FileInfo{}; return syscall.EIO }},
+		"another inode number":    {same, func(i *FileInfo) error { i.Inode++; return nil }},
+		"another owner or a link": {same, func(i *FileInfo) error { i.Private = false; return nil }},
+		"no birth times":          {noBirth(1), noBirth(2)},
+		"birth times have gone":   {same, noBirth(0)},
+		"birth times have come":   {noBirth(0), same},
 	} {
 		t.Run(name, func(t *testing.T) {
 			disk := new(Memory)
@@ -174,6 +173,31 @@ func TestOnlyTwoDifferentBirthTimesMeanACopy(t *testing.T) {
 			wantOriginal(t, disk, 2)
 			if got := look(t, disk.Copy()).Origin; (got == Copied) == (name == "no birth times") {
 				t.Errorf("a copy has origin %d, want it recognized if a birth time was ever readable", got)
+			}
+		})
+	}
+}
+
+// A node that continued without the birth time would mistake a copy for the original, either now or
+// at a later start.
+func TestUnreadableBirthTimeIsAnError(t *testing.T) {
+	copied, onlyState := mustSave(t, new(Memory), 1).Copy(), mustSave(t, new(Memory), 1).Copy()
+	_ = onlyState.Remove(IDFile)
+	for name, c := range map[string]struct {
+		disk *Memory
+		want Origin
+	}{
+		"an empty directory":         {new(Memory), Empty},
+		"a copy":                     {copied, Copied},
+		"a copy without the ID file": {onlyState, Copied},
+	} {
+		t.Run(name, func(t *testing.T) {
+			err := save(restated{c.disk, func(*FileInfo) error { return syscall.EIO }}, 2)
+			if !errors.Is(err, syscall.EIO) || !strings.Contains(err.Error(), "check the disk") {
+				t.Errorf("got %v, want EIO with advice", err)
+			}
+			if got := look(t, c.disk).Origin; got != c.want {
+				t.Errorf("the next process finds origin %d, want %d", got, c.want)
 			}
 		})
 	}
