@@ -167,21 +167,16 @@ func writeCheckpoint(disk statedir.Disk, saved *checkpoint) error {
 	return disk.Write(checkpointFile, text, false)
 }
 
-func (n *Node) saveCheckpoint(core *node.Node, saved *checkpoint) {
-	var err error
+// saveCheckpoint writes the checkpoint of a core that has been suspended. The error says why the
+// next process cannot resume.
+func (n *Node) saveCheckpoint(core *node.Node, saved *checkpoint) error {
 	disk := n.cfg.disk()
 	_ = disk.Remove(checkpointFile) // Somebody may have restored an old checkpoint.
 	if grants := saved.Core.Grants(); grants > maxSavedGrants {
-		err = fmt.Errorf("this member has granted %d locks, and a checkpoint holds at most %d", grants, maxSavedGrants)
-	} else if !core.MayCheckpoint() {
-		err = errors.New("this member has not written its lease TTL to its state directory: check the disk")
-	} else if err = writeCheckpoint(disk, saved); err != nil {
-		err = advice.Add(err)
+		return fmt.Errorf("this member has granted %d locks, and a checkpoint holds at most %d", grants, maxSavedGrants)
 	}
-	if err != nil {
-		n.events.emit(Event{
-			Kind: EventWarning, Err: err,
-			Message: "no clean stop: this node's leases end at their deadlines, and its next start has a startup wait",
-		})
+	if !core.MayCheckpoint() {
+		return errors.New("this member has not written its lease TTL to its state directory: check the disk")
 	}
+	return advice.Add(writeCheckpoint(disk, saved))
 }

@@ -235,7 +235,12 @@ func (n *Node) saveState(core *node.Node, saved *checkpoint) {
 		state.Quarantine = 0
 		_ = n.state.store.Write(&state) // After an error, the next process merely waits.
 	case saved != nil:
-		n.saveCheckpoint(core, saved)
+		if err := n.saveCheckpoint(core, saved); err != nil {
+			n.events.emit(Event{
+				Kind: EventWarning, Err: err,
+				Message: "no clean stop: this node's leases end at their deadlines, and its next start has a startup wait",
+			})
+		}
 	}
 	n.net.saveAddresses()
 }

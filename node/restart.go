@@ -73,9 +73,9 @@ func (n *Node) Suspend(now Instant) *Checkpoint {
 	return cp
 }
 
-// MayCheckpoint reports whether the written startup wait outlasts a checkpoint (R46). With a shorter
-// wait, the next process could ignore the checkpoint and grant locks, and a third process could
-// still resume without those grants.
+// MayCheckpoint reports whether the written startup wait outlasts a checkpoint (R46). With a
+// shorter wait, the next process could ignore the checkpoint and grant locks, and a third process
+// could still resume without those grants.
 func (n *Node) MayCheckpoint() bool { return n.quarantineIsWritten() }
 
 // extractResumable removes the Lock calls that are to survive a restart from a request, and returns
