@@ -85,9 +85,9 @@ func (d OS) Stat(name string) (FileInfo, error) {
 }
 
 // lacksStatx reports whether an error of statx means that this process cannot use that system call.
-// A seccomp filter that predates the call returns EPERM.
+// A sandbox that does not know the call may deny it, or may reject its arguments.
 func lacksStatx(err error) bool {
-	return errors.Is(err, errors.ErrUnsupported) || errors.Is(err, unix.EPERM)
+	return errors.Is(err, errors.ErrUnsupported) || errors.Is(err, fs.ErrPermission) || errors.Is(err, unix.EINVAL)
 }
 
 // ClockID identifies this process's CLOCK_BOOTTIME, or returns an empty string if it cannot. The

@@ -53,7 +53,7 @@ func TestRealDirectoryIsToldFromItsCopy(t *testing.T) {
 
 func TestOnlyAnUnsupportedStatxMeansNoBirthTime(t *testing.T) {
 	for errno, want := range map[syscall.Errno]bool{
-		syscall.ENOSYS: true, syscall.EOPNOTSUPP: true, syscall.EPERM: true,
+		syscall.ENOSYS: true, syscall.EOPNOTSUPP: true, syscall.EPERM: true, syscall.EACCES: true, syscall.EINVAL: true,
 		syscall.EIO: false, syscall.ENOMEM: false, syscall.ESTALE: false, syscall.EINTR: false,
 	} {
 		if got := lacksStatx(errno); got != want {

@@ -79,7 +79,7 @@ func (s *Store) load() error {
 	if s.Records, err = s.Log.load(f.LogID); err != nil {
 		return err
 	}
-	birth, err := s.readBirth()
+	birth, err := s.ensureID()
 	if err != nil {
 		return err
 	}
@@ -92,9 +92,9 @@ func (s *Store) load() error {
 	return nil
 }
 
-// readBirth returns the birth time of the ID file, or zero if the system has no birth times. It
-// creates the ID file if that is missing, which happens if only the other files were copied.
-func (s *Store) readBirth() (int64, error) {
+// ensureID returns the birth time of the ID file, or zero if the system has no birth times. It
+// creates the ID file if the file is missing, which happens if only the other files were copied.
+func (s *Store) ensureID() (int64, error) {
 	info, err := s.disk.Stat(IDFile)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
