@@ -81,13 +81,30 @@ func (n *Node) startCore() (core *node.Node, saved *checkpoint, err error) {
 	case n.cfg.StateDir != "" && !n.cfg.Standalone:
 		n.events.emit(Event{Kind: EventNotice, Message: "starting without a checkpoint: " + cold.reason})
 	}
-	if n.cfg.Standalone && n.state.store != nil && (cold.problem != nil || n.state.store.Origin == statedir.Copied) {
-		// A copy may predate the latest grants, and a checkpoint that is still in place must expire.
-		// The node therefore waits even if its state file does not require that.
+	if n.cfg.Standalone && n.mayHaveForgottenGrants(cold) {
+		// The core treats this value as written. That is safe because a new core raises its ceiling,
+		// which causes a write, and a standalone node does not start if that write fails.
 		cfg.PersistentState.Quarantine = max(cfg.PersistentState.Quarantine, node.Duration(n.cfg.startupWait()))
 	}
 	core, err = node.New(cfg, n.now(), cfg.Incarnation.Start)
 	return core, saved, err
+}
+
+// mayHaveForgottenGrants reports whether a standalone node needs a startup wait even if its state
+// file requires none.
+func (n *Node) mayHaveForgottenGrants(cold *coldStart) bool {
+	switch store := n.state.store; {
+	case store == nil:
+		return false
+	case cold.problem != nil:
+		// The directory is a copy, or its checkpoint is unusable. A checkpoint that could not be
+		// removed must expire before this node grants a lock.
+		return true
+	case store.Origin == statedir.Empty: // An ID file shows that a state file may have been removed.
+		_, err := n.cfg.disk().Stat(statedir.IDFile)
+		return !errors.Is(err, fs.ErrNotExist)
+	}
+	return false
 }
 
 // findCheckpoint returns the checkpoint of the previous process, if there is one. It also returns
@@ -101,13 +118,16 @@ func (n *Node) findCheckpoint() (*checkpoint, *coldStart) {
 	}
 	saved, cold := takeCheckpoint(n.cfg.disk())
 	switch origin := n.state.store.Origin; {
+	case origin == statedir.Copied && n.cfg.Standalone:
+		cold = &coldStart{"its state directory is a copy", errors.New("if the original has been used since the copy was made, " +
+			"fencing tokens can fall and values can be outdated: stop this node, and use the original instead")}
 	case origin == statedir.Copied:
 		cold = &coldStart{reason: "its state directory is a copy"}
 	case cold != nil:
 	case origin == statedir.Empty && (saved == nil || !n.cfg.Client): // A client has no state file.
 		cold = &coldStart{reason: "its state directory is empty"}
 	case saved == nil && n.cfg.Standalone && n.state.store.State.Quarantine == 0:
-		cold = &coldStart{reason: "it had no locks when it stopped"}
+		cold = &coldStart{reason: "it held no locks when it stopped"}
 	case saved == nil:
 		cold = &coldStart{reason: "it did not stop cleanly"}
 	}
@@ -176,7 +196,7 @@ func (n *Node) saveCheckpoint(core *node.Node, saved *checkpoint) error {
 		return fmt.Errorf("this member has granted %d locks, and a checkpoint holds at most %d", grants, maxSavedGrants)
 	}
 	if !core.MayCheckpoint() {
-		return errors.New("this member has not written its lease TTL to its state directory: check the disk")
+		return errors.New("this member could not record its lease TTL in its state directory: check the disk")
 	}
 	return advice.Add(writeCheckpoint(disk, saved))
 }

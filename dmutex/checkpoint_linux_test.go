@@ -228,6 +228,10 @@ func TestStandaloneNodeWaitsIfItsDirectoryMayBeStale(t *testing.T) {
 			_ = m.Create(checkpointFile, 0o600) // An idle standalone node has left no checkpoint.
 			return undeletableCheckpoint{m}
 		},
+		"a state file that was removed": func(m *statedir.Memory) statedir.Disk {
+			_ = m.Remove(statedir.StateFile)
+			return m
+		},
 	} {
 		atSite(t, "", func(t *testing.T, s *site) {
 			s.runStandalone(s.disk("a"))
@@ -265,7 +269,7 @@ func (d unwritableState) Write(name string, text []byte, sync bool) error {
 	return d.Disk.Write(name, text, sync)
 }
 
-// A checkpoint with the longer lease TTL would outlast the startup wait that the directory requires.
+// A checkpoint with the longer lease TTL would outlast the startup wait in the state directory.
 func TestMemberSavesNoCheckpointBeforeItsLeaseTTLIsWritten(t *testing.T) {
 	atSite(t, "found a a, wait, stop a", func(t *testing.T, s *site) {
 		s.ttl = 3 * lanTTL
@@ -291,7 +295,7 @@ func TestStandaloneNodeResumesOnlyIfCallsRemain(t *testing.T) {
 			return n
 		}
 		restart("its state directory is empty")
-		n := restart("it had no locks when it stopped")
+		n := restart("it held no locks when it stopped")
 		mustLock(t, n.Mutex("l")) // This lease ends with the process, so no grant remains.
 		queue(t, n.Mutex("l", withTicket("t")))
 		restart(status.CleanStart)

@@ -228,9 +228,9 @@ func (n *Node) saveState(core *node.Node, saved *checkpoint) {
 	}
 	switch {
 	case n.cfg.Standalone && saved.empty() && !core.Status(n.now()).Quarantined:
-		// The startup wait of a standalone node protects callers that still rely on its locks. There
-		// is no such caller, so the next process does not need to wait. That process may grant locks
-		// at once, which would make a checkpoint stale before it expires (R46).
+		// No caller relies on a lock of this node, so the next process needs no startup wait. That
+		// process may grant locks at once. A checkpoint would lack those grants, so this process must
+		// not write one (R46).
 		state := core.PersistentState()
 		state.Quarantine = 0
 		_ = n.state.store.Write(&state) // After an error, the next process merely waits.
@@ -238,7 +238,7 @@ func (n *Node) saveState(core *node.Node, saved *checkpoint) {
 		if err := n.saveCheckpoint(core, saved); err != nil {
 			n.events.emit(Event{
 				Kind: EventWarning, Err: err,
-				Message: "no clean stop: this node's leases end at their deadlines, and its next start has a startup wait",
+				Message: "cannot write a checkpoint: this node's leases end at their deadlines, and its next start has a startup wait",
 			})
 		}
 	}

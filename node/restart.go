@@ -53,8 +53,8 @@ func (n *Node) Drained(now Instant) bool {
 // no further events. Their leases last until [Checkpoint.Deadlines], even if the checkpoint is
 // never used. Only TakeOutput, MayCheckpoint, PersistentState and Status may be called afterwards.
 //
-// The driver must discard the checkpoint unless [Node.MayCheckpoint] returns true. It must also
-// discard the checkpoint if it lowers the Quarantine of the [PersistentState] itself.
+// The driver must discard the checkpoint unless [Node.MayCheckpoint] returns true. A driver that
+// writes a lower [PersistentState].Quarantine must also discard the checkpoint.
 func (n *Node) Suspend(now Instant) *Checkpoint {
 	n.settle(now)
 	n.countRule(46)
@@ -73,9 +73,9 @@ func (n *Node) Suspend(now Instant) *Checkpoint {
 	return cp
 }
 
-// MayCheckpoint reports whether the written startup wait outlasts a checkpoint (R46). With a
-// shorter wait, the next process could ignore the checkpoint and grant locks, and a third process
-// could still resume without those grants.
+// MayCheckpoint reports whether the startup wait in the state directory lasts until a checkpoint
+// has expired (R46). With a shorter wait, the next process could ignore the checkpoint and grant
+// locks, and a third process could still resume without those grants.
 func (n *Node) MayCheckpoint() bool { return n.quarantineIsWritten() }
 
 // extractResumable removes the Lock calls that are to survive a restart from a request, and returns
