@@ -217,6 +217,10 @@ func safetyRestraints() []Exception {
 		"No state directory is rolled back, and every copy of a directory is detected.",
 		"A member cannot detect that its disk was restored from a snapshot or cloned with its virtual machine.",
 	}, {
+		guarantees, "standalone state",
+		"A standalone node keeps its state directory.",
+		"Any guarantee can fail if its state directory is wiped or is replaced by an outdated copy.",
+	}, {
 		guarantees, "damaged logs",
 		"A log of values never loses a record that was synced. Tests in package dmutex cover damaged logs.",
 		"Damage to the last synced batch of the log of values looks like an interrupted write, so it counts as a " +
