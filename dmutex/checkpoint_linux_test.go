@@ -244,6 +244,15 @@ func TestStandaloneNodeWaitsIfItsDirectoryMayBeStale(t *testing.T) {
 	}
 }
 
+func TestStandaloneNodeWarnsAboutACopy(t *testing.T) {
+	atSite(t, "", func(t *testing.T, s *site) {
+		s.runStandalone(s.disk("a"))
+		s.runStandalone(s.memory("a").Copy())
+		s.do("wait")
+		s.wantLogged("a", 1, "warning", "use the original instead")
+	})
+}
+
 // The second of three processes cannot remove a checkpoint, grants a lock, and crashes. The third
 // process must not resume from a checkpoint of the first one, because it would lack the grant.
 func TestStandaloneNodeDoesNotResumeFromAStaleCheckpoint(t *testing.T) {
