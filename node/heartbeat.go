@@ -112,20 +112,25 @@ func (hb *heartbeat) handleProbeReply(p *peer) {
 // A request needs the fallback while no tree quorum is up. Once a tree quorum is back, a holder
 // keeps asking for the fallback until its lease is safe without it. A waiter keeps asking for a
 // fixed time, so that the members do not switch back and forth.
+//
+// A holder also asks if its lease depends on the fallback although a tree quorum is up. Another node
+// has requested those votes, and that node may stop requesting them at any time.
 func (hb *heartbeat) updateVoteRequest(r *request, up quorum.Set) {
 	switch {
 	case hb.cfg.TreeOnly:
 	case !hb.treeOf(r, hb.latest()).Contains(hb.latest().ranks(up)):
 		r.treeLostAt, hb.treeLostAt = hb.now, hb.now
 		hb.requestVotes(r)
-	case !r.wantsVotes:
-	case r.state == requestHolding:
-		if hb.validity.holdsByTree(r, up) {
-			r.byMajority = false
+	case !r.wantsVotes && !r.byMajority:
+	case r.state != requestHolding:
+		if hb.now >= r.treeLostAt.Add(hb.timing.majorityLinger) {
 			hb.endVoteRequest(r)
 		}
-	case hb.now >= r.treeLostAt.Add(hb.timing.majorityLinger):
+	case hb.validity.holdsByTree(r, up):
+		r.byMajority = false
 		hb.endVoteRequest(r)
+	default:
+		hb.requestVotes(r)
 	}
 }
 

@@ -85,6 +85,35 @@ func TestR33_HolderAsksUntilItHoldsByTheTreeAgain(t *testing.T) {
 	}
 }
 
+// A lease can begin with majority votes that another node has requested. That node may stop at any
+// time, so the holder requests the votes too, although it sees a tree quorum up.
+func TestR33_HolderAsksForTheVotesThatItsLeaseDependsOn(t *testing.T) {
+	s := newSolo(t, "x", 7, nil)
+	for _, name := range letters(7) {
+		s.votes[name] = VoteMajority
+		s.ack(name)
+	}
+	s.lock(1, CallOptions{Resumable: true})
+	for i, name := range []string{"c", "e", "f", "g"} { // These members contain no tree quorum.
+		s.grant(name, uint64(i+1))
+	}
+	if !s.acquired(1) {
+		t.Fatal("the grants and votes of a majority did not give the lock")
+	}
+	if need, _ := requestsMajority(s.all, "c"); !need {
+		t.Error("the new holder did not request majority votes at once")
+	}
+	s.restart(0)
+	s.n.Claim(s.now, 1)
+	if !s.n.heartbeat.needsMajority() {
+		t.Error("the holder does not request majority votes after a clean restart")
+	}
+	s.grant("a", 5) // The members a, c and f are a tree quorum.
+	if s.n.heartbeat.needsMajority() {
+		t.Error("the holder still requests majority votes although it satisfies the tree rule")
+	}
+}
+
 // A holder that needs majority votes sends a KeepAlive every T/24, because a vote is valid for only
 // T/3.
 func TestR33_HolderByMajorityKeepsItsVotesFresh(t *testing.T) {
