@@ -273,7 +273,8 @@
 //	    - If a node has too many sessions, those without a grant are ended to make room.
 //	R33 Requesting majority votes
 //	    - While no tree quorum is up, a requester asks the members to vote for majorities.
-//	    - After a tree quorum is back, a holder keeps asking until it satisfies R19 again.
+//	    - A holder also asks whenever its lease does not satisfy R19.
+//	    - A holder keeps asking until a tree quorum is up and its lease satisfies R19 again.
 //	    - After a tree quorum is back, a requester that does not hold the lock keeps asking for 2T.
 //	R34 The majority rule
 //	    - A request also holds the lock if a majority of members each grant and vote for the
@@ -360,8 +361,9 @@
 //	    - It must have the same directory ID, and the same or a later configuration.
 //	R48 Drain
 //	    - Before a clean stop, holders request grants from all members.
-//	    - The node waits until each resumable lease is claimed, renewed, and valid for T(1-d) -
-//	      T/16.
+//	    - The node waits until each resumable lease is claimed and renewed.
+//	    - The echo of that renewal must be at most T/16 old, or at most one reply timeout old if that
+//	      is longer.
 //	    - It waits for at most T/8, or for at most T/3 while fewer than a majority are up.
 //	    - It reports no new lease meanwhile, so a waiter remains a waiter.
 //	R49 Unclaimed leases

@@ -154,6 +154,29 @@ func TestR48_HowLongAStopWaits(t *testing.T) {
 	}
 }
 
+// A reply that took longer than a KeepAlive interval still ends the drain, because no later reply
+// will be more recent when it arrives.
+func TestR48_DrainEndsAfterOneSlowRoundTrip(t *testing.T) {
+	const roundTrip = oneT / 10
+	s := resumableHolder(t)
+	renew := func(sent Instant) {
+		s.now = sent.Add(roundTrip)
+		for _, name := range letters(3) {
+			s.answer(name, Message{Type: MsgKeepAliveAck, Echo: sent})
+		}
+	}
+	for range 20 { // The node measures the round trip.
+		renew(s.now + 1)
+	}
+	s.n.Drain(s.now + 1)
+	if s.n.Drained(s.now.Add(roundTrip)) {
+		t.Error("the drain ended before the lease was renewed")
+	}
+	if renew(s.now + 1); !s.n.Drained(s.now) {
+		t.Error("the drain continues although the lease is renewed")
+	}
+}
+
 // A lease that began just before the end of a drain would have no time to collect the grants that
 // it needs to survive the restart. Its caller therefore keeps waiting.
 func TestR48_NoLeaseBeginsDuringADrain(t *testing.T) {
