@@ -33,9 +33,18 @@ type specLock struct {
 	trees map[int]*quorum.Tree // The quorum trees, by their number of voters.
 }
 
-// rounding is a margin for the simulated clocks, which are rounded to whole nanoseconds at each
-// reading and at each change of their rate.
-const rounding spec.Time = 50
+// rounding returns a margin for the simulated clocks, which are rounded to whole nanoseconds at each
+// reading and at each change of their rate. The check ends each lease slightly early because of
+// this margin, so it would reject a renewal in the lease's last nanoseconds.
+//
+// Without drift, a KeepAlive can be due just a few nanoseconds before a deadline. The clocks are
+// exact in that case, and need no margin.
+func (c *conformance) rounding() spec.Time {
+	if c.opt.Drift == 0 {
+		return 0
+	}
+	return 50
+}
 
 func newConformance(s *sim) *conformance {
 	c := &conformance{
@@ -56,7 +65,7 @@ func (c *conformance) reset() {
 	for _, name := range names {
 		l := &specLock{name: name, trees: make(map[int]*quorum.Tree)}
 		l.Lock = spec.New(spec.Settings{
-			TTL: spec.Time(c.opt.TTL) - rounding, VoteTTL: spec.Time(c.opt.TTL)/3 - rounding,
+			TTL: spec.Time(c.opt.TTL) - c.rounding(), VoteTTL: spec.Time(c.opt.TTL)/3 - c.rounding(),
 			TreeOnly: c.opt.TreeOnly,
 			IsTreeQuorum: func(v spec.Version, q spec.Quorum) bool {
 				n := c.size(v)

@@ -138,8 +138,8 @@ func (pt *participant) extend(o *specOwner, deadline node.Instant, step func(spe
 	pt.stats.SpecDeadlines++
 	o.lease.deadline = deadline
 	remaining := spec.Time(deadline.Sub(pt.machine.now()))
-	slowest := spec.Time(float64(remaining) * million / float64(million-pt.opt.Drift))
-	lease, enough := pt.justify(o, l.Latest(), spec.Time(pt.now)+slowest-2*rounding)
+	slowest := remaining + remaining*spec.Time(pt.opt.Drift)/spec.Time(million-pt.opt.Drift)
+	lease, enough := pt.justify(o, l.Latest(), spec.Time(pt.now)+slowest-2*pt.rounding())
 	if !enough && l.Latest() > 0 { // No lease can rely on a version before the previous one.
 		if previous, enough := pt.justify(o, l.Latest()-1, lease.Deadline); enough {
 			lease = previous
@@ -295,7 +295,7 @@ func (pt *participant) commit(o *specOwner, token spec.Token) {
 // acceptedUnder returns the members whose acceptance of a lease's proposal counts under a version.
 func (pt *participant) acceptedUnder(lease *specLease, v spec.Version) spec.Quorum {
 	valid := func(r spec.Reply) bool {
-		return r.Version == v && spec.Time(pt.now) < r.Echo+spec.Time(pt.opt.TTL)-rounding
+		return r.Version == v && spec.Time(pt.now) < r.Echo+spec.Time(pt.opt.TTL)-pt.rounding()
 	}
 	return pt.membersWhere(func(m spec.Member) bool {
 		named, accepted := lease.accepted[m]

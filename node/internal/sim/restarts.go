@@ -47,18 +47,30 @@ func (s *restarter) next() {
 		}
 		for _, p := range group {
 			if s.injector.allowed() && (!opt.Orderly || s.allBack()) {
-				s.restart(p, upTo(s.rand, opt.Away))
+				s.restart(p, upTo(s.rand, s.longestDowntime()))
 			}
 		}
 		s.next()
 	})
 }
 
+// longestDowntime returns how long a node may stay down in a random restart. An orderly restart
+// stays within the limit that docs/internals/PROTOCOL.md derives, so that every lease must survive.
+func (s *restarter) longestDowntime() node.Duration {
+	o := &s.opt
+	if !o.Restart.Orderly {
+		return o.Restart.Away
+	}
+	validity := o.TTL * node.Duration(million-o.Drift) / node.Duration(million+o.Drift)
+	return min(o.Restart.Away, validity-o.TTL/16-2*o.longestRoundTrip())
+}
+
 // allBack reports whether all nodes are past their first startup wait, and have run for a few round
 // trips. Slow disks can delay the bootstrap, and a node is starting until it has a configuration.
 func (s *restarter) allBack() bool {
+	uptime := max(s.opt.TTL/16, 2*s.opt.longestRoundTrip())
 	return s.now > moment(3*s.opt.TTL) && !slices.ContainsFunc(s.procs, func(p *process) bool {
-		return p.core == nil || p.core.Configuration() == nil || p.stopping || s.now < p.began.add(s.opt.TTL/16)
+		return p.core == nil || p.core.Configuration() == nil || p.stopping || s.now < p.began.add(uptime)
 	})
 }
 
@@ -124,7 +136,7 @@ func (s *restarter) suspend(p *process) {
 // maySaveCheckpoint reports whether the next process would have a startup wait if it ignored the
 // checkpoint. A driver must not save a checkpoint otherwise (R46).
 func (s *restarter) maySaveCheckpoint(p *process) bool {
-	return !p.skipsStartupWait() || s.opt.Mutants.Has(mutant.CheckpointWithoutWait)
+	return p.core.MayCheckpoint() || s.opt.Mutants.Has(mutant.CheckpointWithoutWait)
 }
 
 // setClock simulates the effects of a reboot: the machine's monotonic clock restarts at the given

@@ -62,6 +62,9 @@ func TestRegressionsOfProfiles(t *testing.T) {
 		26822853: "limits",     // Members with full lock tables refused a holder that needed them (R32).
 		40203003: "limits",     // The checker mistook the Hellos of 129 new processes for a flood.
 		41115923: "clean",      // The checker forgot a standalone process that later resumed.
+		41801590: "values",     // The checker rejected a renewal a few nanoseconds before the deadline.
+		42413657: "geography",  // The downtime left no room for the round trips of a restart (R48).
+		42601718: "late",       // A holder relied on majority votes without requesting them (R33).
 	} {
 		o := FromSeed(seed)
 		Profiles()[profile](&o)
