@@ -69,7 +69,7 @@ type request struct {
 	yields map[string]progress // The grants that were yielded to removed members, by name (R18).
 
 	wantsVotes    bool    // The request needs the majority fallback (R33).
-	byMajority    bool    // At some point, only the majority fallback upheld the lease.
+	byMajority    bool    // The lease has depended on the fallback, and may still do so (R33).
 	treeLostAt    Instant // When the request last found no tree quorum up.
 	noQuorumSince Instant // When the usable members stopped forming a quorum, or zero (R23).
 	heldSince     Instant // When the request began to hold the lock.

@@ -165,7 +165,7 @@ func TestR48_DrainEndsAfterOneSlowRoundTrip(t *testing.T) {
 			s.answer(name, Message{Type: MsgKeepAliveAck, Echo: sent})
 		}
 	}
-	for range 20 { // The node measures the round trip.
+	for range 20 { // The node measures the round trip, so that it does not suspect the members.
 		renew(s.now + 1)
 	}
 	s.n.Drain(s.now + 1)

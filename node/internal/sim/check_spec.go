@@ -35,10 +35,10 @@ type specLock struct {
 
 // rounding returns a margin for the simulated clocks, which are rounded to whole nanoseconds at each
 // reading and at each change of their rate. The check ends each lease slightly early because of
-// this margin, so it would reject a renewal in the lease's last nanoseconds.
+// this margin. With drift, it can therefore wrongly reject a renewal in a lease's last 100 ns.
 //
-// Without drift, a KeepAlive can be due just a few nanoseconds before a deadline. The clocks are
-// exact in that case, and need no margin.
+// Without drift, the clocks are exact and need no margin. That matters because a KeepAlive is then
+// regularly due a few nanoseconds before a deadline.
 func (c *conformance) rounding() spec.Time {
 	if c.opt.Drift == 0 {
 		return 0

@@ -29,9 +29,6 @@ func (o *Options) longestDelay() node.Duration {
 	return o.Net.Delay + o.Net.Jitter + o.Geography.Distance
 }
 
-// longestRoundTrip returns the longest time that a message and its reply take without faults.
-func (o *Options) longestRoundTrip() node.Duration { return 2 * o.longestDelay() }
-
 // geography holds the delays between the sites.
 type geography struct {
 	opt       GeographyOptions

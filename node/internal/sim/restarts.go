@@ -62,15 +62,15 @@ func (s *restarter) longestDowntime() node.Duration {
 		return o.Restart.Away
 	}
 	validity := o.TTL * node.Duration(million-o.Drift) / node.Duration(million+o.Drift)
-	return min(o.Restart.Away, validity-o.TTL/16-2*o.longestRoundTrip())
+	roundTrip := 2 * o.longestDelay()
+	return min(o.Restart.Away, validity-o.TTL/16-2*roundTrip)
 }
 
 // allBack reports whether all nodes are past their first startup wait, and have run for a few round
 // trips. Slow disks can delay the bootstrap, and a node is starting until it has a configuration.
 func (s *restarter) allBack() bool {
-	uptime := max(s.opt.TTL/16, 2*s.opt.longestRoundTrip())
 	return s.now > moment(3*s.opt.TTL) && !slices.ContainsFunc(s.procs, func(p *process) bool {
-		return p.core == nil || p.core.Configuration() == nil || p.stopping || s.now < p.began.add(uptime)
+		return p.core == nil || p.core.Configuration() == nil || p.stopping || s.now < p.began.add(s.opt.TTL/16)
 	})
 }
 
