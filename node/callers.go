@@ -268,6 +268,9 @@ func (ct *callTable) startLease(l *localLock) {
 // A contended request needs two round trips to replace a vote with a grant, because another waiter
 // must yield that grant first. Its caller therefore also waits while the lease is about to expire
 // with a vote that is no longer renewed. That wait ends within timing.voteMargin.
+//
+// During a membership change, a caller also waits while its lease may expire before the members
+// agree on a version. That wait ends when the members renew the lease, or when the lease expires.
 func (ct *callTable) mayNotify(r *request, until Instant, up quorum.Set) bool {
 	c := r.local.lease
 	if !c.pending || c.awaitingClaim || c.isTurn() {
@@ -277,6 +280,9 @@ func (ct *callTable) mayNotify(r *request, until Instant, up quorum.Set) bool {
 		return false
 	}
 	margin := ct.timing.replyTimeoutFor(ct.maxRoundTrip(up))
+	if ct.changing() && !ct.outlastsVersionSwitch(until, margin) {
+		return false
+	}
 	if c.longHold || ct.changing() {
 		margin = ct.timing.majorityMargin
 	}

@@ -116,7 +116,20 @@ func (sh *shared) underAny(up quorum.Set, ok func(l *layout, up quorum.Set) bool
 // not count, so it is treated as down. The usual cause is a full disk (R43). Only a recent reply
 // shows that, because an idle requester may not have heard from the member since its pause (R39).
 func (sh *shared) isBehind(p *peer) bool {
-	return p.named != 0 && p.named < sh.latest().Version && p.lastReply >= sh.learnedAt.Add(sh.timing.staleAfter)
+	return p.named != 0 && p.named < sh.latest().Version && p.lastReply >= sh.namingDeadline()
+}
+
+// namingDeadline returns the time from which all replies of healthy members name the current
+// version (R43).
+func (sh *shared) namingDeadline() Instant {
+	return sh.learnedAt.Add(max(sh.timing.staleAfter, sh.timing.versionSwitch+sh.timing.replyTimeout))
+}
+
+// outlastsVersionSwitch reports whether a lease with the given deadline can still be renewed after
+// all members have named the current version (R19). Until then, it is possible that neither version
+// has a quorum of members that name it, so that no reply renews the lease.
+func (sh *shared) outlastsVersionSwitch(until Instant, replyTimeout Duration) bool {
+	return until >= sh.learnedAt.Add(sh.timing.versionSwitch+sh.timing.keepAliveHolding+replyTimeout)
 }
 
 // membersAhead returns the members whose grants no longer count at this node, because they name a

@@ -200,6 +200,55 @@ func TestR19_CallerWaitsForAMajorityOfGrantsDuringAChange(t *testing.T) {
 	}
 }
 
+// newSplitClient returns a client with the largest drift bound that has just learned version 2 and
+// requests "L". Its last replies under version 1 are T/4 old.
+func newSplitClient(tb testing.TB) *solo {
+	tb.Helper()
+	s := newVersionedClient(tb, configuration(1, "abcde"))
+	s.n.timing = newTiming(testTTL, 200_000)
+	for _, name := range letters(5) {
+		s.answer(name, Message{Type: MsgKeepAliveAck, Version: 1})
+	}
+	s.now = s.now.Add(oneT / 4)
+	s.teach("a", configuration(2, "abde"))
+	return s
+}
+
+// While half of the members name each version, a lease rests on earlier replies that nobody renews.
+// Members with slow clocks name the new version only after those replies have expired.
+func TestR19_CallerWaitsWhileMembersNameDifferentVersions(t *testing.T) {
+	s := newSplitClient(t)
+	s.grantUnder(2, "be")
+	s.grantUnder(1, "ad")
+	if s.n.locals["L"].lease == nil {
+		t.Fatal("the request does not hold the lock under version 1")
+	}
+	s.now = s.now.Add(oneT / 4)
+	s.grantUnder(2, "be")
+	if s.grantUnder(1, "ad"); s.acquired(1) {
+		t.Fatal("the caller acquired a lease that may expire before the members agree on a version")
+	}
+	if s.answer("a", Message{Type: MsgKeepAliveAck, Version: 2}); !s.acquired(1) {
+		t.Error("the caller still waits although a majority has renewed the lease under version 2")
+	}
+}
+
+// With a drift bound of 20 %, a member's pause of 0.4T can last for 0.6T on the requester's clock.
+func TestR43_MemberWithASlowClockIsNotBehind(t *testing.T) {
+	s := newSplitClient(t)
+	learned := s.now
+	for _, tt := range []struct {
+		after  Duration
+		behind bool
+	}{{oneT * 6 / 10, false}, {oneT * 65 / 100, true}} {
+		s.now = learned.Add(tt.after)
+		s.answer("a", Message{Type: MsgKeepAliveAck, Version: 1})
+		if got := s.n.isBehind(s.n.peer("a")); got != tt.behind {
+			t.Errorf("%d ns after the change: behind = %v, want %v", tt.after, got, tt.behind)
+		}
+	}
+}
+
 func TestR41_TokensStayBelowTheWrittenCeiling(t *testing.T) {
 	s := newVoter(t)
 	if m := s.commit(100); m.Accepted || m.HighWater != 100 {

@@ -204,6 +204,8 @@
 //	    - The caller of a contended request is not notified while the deadline is less than T/6
 //	      away and the request counts a vote that its member no longer renews. This wait may
 //	      exceed T/8.
+//	    - During a membership change, the caller is not notified of a lease that may expire before
+//	      all members have named the new version (R39) and renewed it. This wait may also exceed T/8.
 //	R20 Loss is final
 //	    - A holder whose deadline has passed has lost the lock. No later reply revives the lease.
 //	R21 Substitution
@@ -273,8 +275,9 @@
 //	    - If a node has too many sessions, those without a grant are ended to make room.
 //	R33 Requesting majority votes
 //	    - While no tree quorum is up, a requester asks the members to vote for majorities.
-//	    - A holder also asks whenever its lease does not satisfy R19.
-//	    - A holder keeps asking until a tree quorum is up and its lease satisfies R19 again.
+//	    - A holder also asks if its lease has depended on R34, even while a tree quorum is up.
+//	    - A holder stops asking when a tree quorum is up and its lease satisfies R19 again.
+//	    - If the lease has depended on R34, it must satisfy R19 by grants alone for that.
 //	    - After a tree quorum is back, a requester that does not hold the lock keeps asking for 2T.
 //	R34 The majority rule
 //	    - A request also holds the lock if a majority of members each grant and vote for the
@@ -330,6 +333,7 @@
 //	    - A node uses a configuration or a ceiling only after it is written.
 //	    - A node that cannot write keeps granting under the version that it has.
 //	    - Requesters treat a member as down if it names an old version T/2 after a change.
+//	    - That limit is longer if the drift bound allows the wait of R39 to take longer.
 //	    - A node with a directory sends its configuration to such a member once in each T.
 //	    - A member does not count for R23 once its replies are valid only under a version that the
 //	      requester has not written.
@@ -362,8 +366,7 @@
 //	R48 Drain
 //	    - Before a clean stop, holders request grants from all members.
 //	    - The node waits until each resumable lease is claimed and renewed.
-//	    - The echo of that renewal must be at most T/16 old, or at most one reply timeout old if that
-//	      is longer.
+//	    - A lease counts as renewed once its deadline rests on messages sent after the drain began.
 //	    - It waits for at most T/8, or for at most T/3 while fewer than a majority are up.
 //	    - It reports no new lease meanwhile, so a waiter remains a waiter.
 //	R49 Unclaimed leases

@@ -50,6 +50,9 @@ type timing struct {
 	watchRenewal  Duration // How often an observer renews its watch at a member (R62).
 	watchRetry    Duration // How often an observer repeats a Watch that got no answer.
 	watchAnswer   Duration // How long an observer uses a member's answer.
+	// How long a member may take to name a version that it has learned (R39), on the clock of
+	// another node.
+	versionSwitch Duration
 }
 
 const million = 1_000_000
@@ -58,12 +61,13 @@ const million = 1_000_000
 func newTiming(ttl Duration, drift int64) timing {
 	t, d := int64(ttl), drift
 	longer := Duration(ceilDiv(t*(million+d), million)) // The TTL plus the drift.
+	voteGap := ceilDiv(t*(million+d), 3*million)
 	return timing{
 		ttl:               ttl,
 		grantValidity:     Duration(t * (million - d) / million),
 		sessionTimeout:    longer,
 		voteValidity:      Duration(t * (million - d) / (3 * million)),
-		voteGap:           Duration(ceilDiv(t*(million+d), 3*million)),
+		voteGap:           Duration(voteGap),
 		quarantine:        longer,
 		staleAfter:        ttl / 2,
 		retry:             ttl / 4,
@@ -97,6 +101,7 @@ func newTiming(ttl Duration, drift int64) timing {
 		watchRenewal:  ttl / 2,
 		watchRetry:    ttl / 8,
 		watchAnswer:   ttl / 4 * 3,
+		versionSwitch: Duration(ceilDiv(voteGap*(million+d), million-d)),
 	}
 }
 

@@ -65,6 +65,7 @@ func TestRegressionsOfProfiles(t *testing.T) {
 		41801590: "values",     // The checker rejected a renewal a few nanoseconds before the deadline.
 		42413657: "geography",  // The downtime left no room for the round trips of a restart (R48).
 		42601718: "late",       // A holder relied on majority votes without requesting them (R33).
+		43006075: "orderly",    // A lease expired while the members named different versions (R19).
 	} {
 		o := FromSeed(seed)
 		Profiles()[profile](&o)
