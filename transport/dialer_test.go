@@ -269,3 +269,63 @@ func TestInboundConnectionSkipsBackoff(t *testing.T) {
 		}
 	})
 }
+
+// relayAfter writes to dst whatever it reads from src, after the given delay. It closes dst when src
+// has ended.
+func relayAfter(dst, src net.Conn, delay time.Duration) {
+	type segment struct {
+		data    []byte
+		arrival time.Time
+	}
+	inFlight := make(chan segment, 64)
+	go func() {
+		defer close(inFlight)
+		for {
+			data := make([]byte, 1<<16)
+			n, err := src.Read(data)
+			if err != nil {
+				return
+			}
+			inFlight <- segment{data[:n], time.Now().Add(delay)}
+		}
+	}()
+	defer dst.Close()
+	for s := range inFlight {
+		time.Sleep(time.Until(s.arrival))
+		_, _ = dst.Write(s.data) // The other direction notices a closed connection.
+	}
+}
+
+// The time that docs/OPERATING.md allows for a restart depends on this number of round trips: one
+// each for TCP, TLS, the hello and the message itself.
+func TestFirstReplyTakesFourRoundTrips(t *testing.T) {
+	const roundTrip = 300 * time.Millisecond
+	synctest.Test(t, func(t *testing.T) {
+		f := newVirtualFabric()
+		f.tls = true
+		pipes := f.dial
+		f.dial = func(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
+			time.Sleep(roundTrip) // A pipe has no TCP handshake of its own.
+			remote, err := pipes(ctx, to)
+			if err != nil {
+				return nil, err
+			}
+			near, far := net.Pipe()
+			go relayAfter(remote, far, roundTrip/2)
+			go relayAfter(far, remote, roundTrip/2)
+			return near, nil
+		}
+		hb, hc := newRecorder(), newRecorder()
+		b, c := f.start(t, "b", false, hb), f.start(t, "c", true, hc)
+		began := time.Now()
+		c.Send(request("c", "b", 1))
+		hb.waitCount(t, 1)
+		b.Send(grant("b", "c", 1))
+		hc.waitCount(t, 1)
+		if took := time.Since(began); took != 4*roundTrip {
+			t.Errorf("the first reply arrived after %v, want %v", took, 4*roundTrip)
+		}
+		f.stop(t, "c")
+		time.Sleep(roundTrip) // The relays deliver what is in flight, and end.
+	})
+}

@@ -52,7 +52,7 @@ and the API may listen on a public address. "dmutex keygen --help" describes the
 
 SIGTERM restarts without interrupting commands, if the agent has a state directory (--state,
 on Linux). Commands keep running and waiters keep their places, provided that the next agent
-starts within about 2 seconds (2/3 of --ttl, less two round trips to the members). Otherwise
+starts within about 2 seconds (2/3 of --ttl, minus five round trips to the members). Otherwise
 "dmutex lock" terminates the commands before their leases expire. While members are down the
 limit can be as short as 1/6 of --ttl, so restart one agent at a time. --dev has a state
 directory for each API address, in /tmp or $TMPDIR, so its values and jobs survive a restart.

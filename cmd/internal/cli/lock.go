@@ -103,9 +103,9 @@ only lock is stopped and CMD keeps running, the lock is lost.
 
 On Linux, CMD survives a quick restart of an agent that has a state directory, and a waiting
 lock command keeps its place. The agent must be back within about 2 seconds (2/3 of the lease
-TTL, less two round trips to the members). If CMD exits during the restart, lock waits for the
-agent in order to release the lock, but not beyond the deadline. If the agent stops without a
-successor, CMD receives SIGTERM and has about 25 seconds to exit.
+TTL, minus five round trips to the members). If CMD exits during the restart, lock waits for
+the agent in order to release the lock, but not beyond the deadline. If the agent stops without
+a successor, CMD receives SIGTERM and has about 25 seconds to exit.
 
 With several agents in --api, lock asks the next one if an agent is down. A lease stays with
 the agent that granted it, and is lost if that agent stays down. An agent on another machine or
