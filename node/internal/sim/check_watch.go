@@ -70,7 +70,7 @@ func (s *watchers) noteHeld(c *call) {
 	}
 }
 
-// checkStep checks a process whose core has just run.
+// checkStep checks a process after an input.
 func (s *watchers) checkStep(p *process, now node.Instant) {
 	for _, c := range s.announced {
 		if parsed, _ := node.ParseLockName(c.lock); parsed.Role != node.RoleQueue {
@@ -79,9 +79,20 @@ func (s *watchers) checkStep(p *process, now node.Instant) {
 		}
 	}
 	s.announced = s.announced[:0]
+	s.checkAnswerAges(p, now)
+}
+
+// checkAnswerAges checks that a recent answer has named each holder that a process shows.
+//
+// The simulator drops inputs that have become obsolete, for example during a pause. The core has not
+// learned the time in that case, so its timers are still due. The check follows when they have run.
+func (s *watchers) checkAnswerAges(p *process, now node.Instant) {
+	if p.closing || p.core.NextTick() <= now {
+		return
+	}
 	for _, v := range p.views {
 		for i := range v.holders {
-			if age := now.Sub(v.heard[v.holders[i].ID]); age > 3*p.runs.ttl/4 && !p.closing {
+			if age := now.Sub(v.heard[v.holders[i].ID]); age > 3*p.runs.ttl/4 {
 				s.violate(p, "shows %v, but no answer of the last %s has named holder %d", v, seconds(age), i+1)
 			}
 		}

@@ -66,6 +66,7 @@ func TestRegressionsOfProfiles(t *testing.T) {
 		42413657: "geography",  // The downtime left no room for the round trips of a restart (R48).
 		42601718: "late",       // A holder relied on majority votes without requesting them (R33).
 		43006075: "orderly",    // A lease expired while the members named different versions (R19).
+		45619607: "kinds",      // The checker examined the view of a resumed process before its core had run.
 	} {
 		o := FromSeed(seed)
 		Profiles()[profile](&o)
