@@ -177,6 +177,16 @@ func TestR48_DrainEndsAfterOneSlowRoundTrip(t *testing.T) {
 	}
 }
 
+// The driver may ask late, because it first waits for the callers whose leases do not survive.
+func TestR48_OldRenewalDoesNotEndADrain(t *testing.T) {
+	s := resumableHolder(t)
+	s.n.Drain(s.now)
+	s.ack("a", "b", "c")
+	if s.wait(oneT / 4); s.n.Drained(s.now) {
+		t.Error("the drain ended although no member has renewed the lease for T/4")
+	}
+}
+
 // A lease that began just before the end of a drain would have no time to collect the grants that
 // it needs to survive the restart. Its caller therefore keeps waiting.
 func TestR48_NoLeaseBeginsDuringADrain(t *testing.T) {
