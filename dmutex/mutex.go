@@ -93,10 +93,13 @@ func (m *Mutex) Lock(ctx context.Context) (*Lease, error) {
 	return m.lock(ctx, false)
 }
 
-// TryLock acquires the lock only if it is free. It blocks for at most two round trips to the
-// farthest member that is up, plus a twenty-fourth of the lease TTL. If another node holds the
-// lock, TryLock waits up to 10 ms for a release that may be in flight, and then returns a
-// [BusyError]. Its other errors are those of [Mutex.Lock].
+// TryLock acquires the lock only if it is free. It decides within two round trips to the farthest
+// member that is up, plus a twenty-fourth of the lease TTL. If another node holds the lock, TryLock
+// waits up to 10 ms for a release that may be in flight, and then returns a [BusyError]. Its other
+// errors are those of [Mutex.Lock].
+//
+// While members fail or change, a new lease can be about to expire. TryLock then also blocks until
+// the members have renewed that lease, and fails if the lease expires first.
 func (m *Mutex) TryLock(ctx context.Context) (*Lease, error) { return m.lock(ctx, true) }
 
 // call is a Lock or TryLock in progress.

@@ -63,6 +63,9 @@ type caller struct {
 
 func (c *caller) hasLease() bool { return c.local.lease == c }
 
+// awaitsNotification reports whether the caller will be notified as soon as its lease is stable.
+func (c *caller) awaitsNotification() bool { return c.pending && !c.awaitingClaim && !c.isTurn() }
+
 // isQueued reports whether a caller of a semaphore call has found its lock taken.
 func (c *caller) isQueued() bool { return c.reported.Queued }
 
@@ -224,6 +227,8 @@ type callTable struct {
 	validity *validity
 
 	byID map[CallID]*caller
+	// The notification of some caller may be waiting for a renewal of its lease (R19).
+	renewalAwaited bool
 }
 
 // lease returns the caller with the given ID if that caller holds a lease and has been notified of
@@ -269,24 +274,36 @@ func (ct *callTable) startLease(l *localLock) {
 // must yield that grant first. Its caller therefore also waits while the lease is about to expire
 // with a vote that is no longer renewed. That wait ends within timing.voteMargin.
 //
-// During a membership change, a caller also waits while its lease may expire before the members
-// agree on a version. That wait ends when the members renew the lease, or when the lease expires.
+// A lease that is valid only under the previous configuration may expire before the members agree on
+// a version. Its caller waits until the members have renewed the lease for long enough, or until the
+// lease expires.
 func (ct *callTable) mayNotify(r *request, until Instant, up quorum.Set) bool {
 	c := r.local.lease
-	if !c.pending || c.awaitingClaim || c.isTurn() {
-		return false
-	}
 	if r.contended() && until < ct.now.Add(ct.timing.voteMargin) && ct.validity.countsLastVote(r) {
 		return false
 	}
 	margin := ct.timing.replyTimeoutFor(ct.maxRoundTrip(up))
-	if ct.changing() && !ct.outlastsVersionSwitch(until, margin) {
+	if ct.changing() && !ct.validity.holdsUnderLatest(r) && !ct.outlastsVersionSwitch(until, margin) {
 		return false
 	}
 	if c.longHold || ct.changing() {
 		margin = ct.timing.majorityMargin
 	}
 	return until >= ct.now.Add(margin) || ct.now >= c.since.Add(ct.timing.notifyBy)
+}
+
+// markUnnotified schedules the requests whose callers await their notification, because a renewal may
+// have made their leases stable (R19).
+func (ct *callTable) markUnnotified() {
+	if !ct.renewalAwaited {
+		return
+	}
+	ct.renewalAwaited = false
+	for _, r := range ct.table.requests {
+		if c := r.local.lease; c != nil && c.awaitsNotification() {
+			ct.table.mark(r)
+		}
+	}
 }
 
 // wake schedules the next step of the semaphore call to which a caller belongs, if there is one.

@@ -116,13 +116,14 @@ func (sh *shared) underAny(up quorum.Set, ok func(l *layout, up quorum.Set) bool
 // not count, so it is treated as down. The usual cause is a full disk (R43). Only a recent reply
 // shows that, because an idle requester may not have heard from the member since its pause (R39).
 func (sh *shared) isBehind(p *peer) bool {
-	return p.named != 0 && p.named < sh.latest().Version && p.lastReply >= sh.namingDeadline()
+	return p.named != 0 && p.named < sh.latest().Version && p.lastReply >= sh.namingDeadline(p)
 }
 
-// namingDeadline returns the time from which all replies of healthy members name the current
-// version (R43).
-func (sh *shared) namingDeadline() Instant {
-	return sh.learnedAt.Add(max(sh.timing.staleAfter, sh.timing.versionSwitch+sh.timing.replyTimeout))
+// namingDeadline returns the time from which a member's replies must name the current version when
+// they arrive (R43).
+func (sh *shared) namingDeadline(p *peer) Instant {
+	switched := sh.timing.versionSwitch + sh.timing.replyTimeoutFor(p.roundTrip)
+	return sh.learnedAt.Add(max(sh.timing.staleAfter, switched))
 }
 
 // outlastsVersionSwitch reports whether a lease with the given deadline can still be renewed after
@@ -171,7 +172,7 @@ func (rq *requester) retirePrevious() {
 		}
 	}
 	if votes >= l.majority() && !slices.ContainsFunc(rq.requests, func(r *request) bool {
-		return r.state == requestHolding && rq.validity.deadlinesUnder(r, l).until <= rq.now
+		return r.state == requestHolding && !rq.validity.holdsUnderLatest(r)
 	}) {
 		rq.setLayouts([]*membership.Configuration{l.Configuration})
 	}

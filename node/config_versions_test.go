@@ -233,6 +233,63 @@ func TestR19_CallerWaitsWhileMembersNameDifferentVersions(t *testing.T) {
 	}
 }
 
+// The members keep naming version 1, so only the renewal can end the caller's wait.
+func TestR19_RenewalEndsTheWaitOfACaller(t *testing.T) {
+	s := newSplitClient(t)
+	s.now = s.now.Add(oneT / 4)
+	for _, name := range letters(5) {
+		s.answer(name, Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, Version: 1, Echo: s.now.Add(-oneT / 2)})
+	}
+	if s.n.locals["L"].lease == nil || s.acquired(1) {
+		t.Fatal("want that the request holds the lock, and that its caller still waits")
+	}
+	for _, name := range letters(5) {
+		s.answer(name, Message{Type: MsgKeepAliveAck, Version: 1})
+	}
+	if !s.acquired(1) {
+		t.Error("the caller still waits although all members have renewed the lease")
+	}
+}
+
+// The members never return to an earlier version, so they can always renew a lease that is valid
+// under the new one.
+func TestR19_LeaseUnderTheNewVersionNeedNotOutlastTheSwitch(t *testing.T) {
+	s := newSplitClient(t)
+	for _, name := range []string{"a", "b", "d", "e"} {
+		s.answer(name, Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, Version: 2, Echo: s.now.Add(-oneT / 8)})
+	}
+	if !s.acquired(1) {
+		t.Error("the caller waits although all members grant the lock under version 2")
+	}
+}
+
+// The request has all grants, so it repeats nothing, and no reply arrives that could wake it.
+func TestR19_MarginDelaysACallerByAtMostAnEighthOfTheTTL(t *testing.T) {
+	s := newClient(t, 3, nil)
+	s.lock(1, CallOptions{LongHold: true})
+	sent := s.now
+	s.now = s.now.Add(oneT * 6 / 10)
+	for _, name := range letters(3) {
+		s.answer(name, Message{Type: MsgGrant, Lock: "L", ID: s.id(), Number: 1, Echo: sent})
+	}
+	if s.wait(oneT/8 - 1); s.acquired(1) {
+		t.Fatal("the caller did not wait for a deadline that is T/2 away")
+	}
+	if s.wait(1); !s.acquired(1) {
+		t.Error("the caller still waits after T/8")
+	}
+}
+
+// A reply that a member sent just before the end of its pause can arrive a round trip later.
+func TestR43_DistantMemberIsNotBehind(t *testing.T) {
+	s := newSplitClient(t)
+	s.now = s.now.Add(oneT*6/10 + oneT/8)
+	s.answer("a", Message{Type: MsgKeepAliveAck, Version: 1, Echo: s.now.Add(-oneT / 8)})
+	if s.n.isBehind(s.n.peer("a")) {
+		t.Error("a healthy member with a round trip of T/8 counts as behind")
+	}
+}
+
 // With a drift bound of 20 %, a member's pause of 0.4T can last for 0.6T on the requester's clock.
 func TestR43_MemberWithASlowClockIsNotBehind(t *testing.T) {
 	s := newSplitClient(t)

@@ -204,8 +204,9 @@
 //	    - The caller of a contended request is not notified while the deadline is less than T/6
 //	      away and the request counts a vote that its member no longer renews. This wait may
 //	      exceed T/8.
-//	    - During a membership change, the caller is not notified of a lease that may expire before
-//	      all members have named the new version (R39) and renewed it. This wait may also exceed T/8.
+//	    - If a lease is valid only under the previous version, its caller is not notified while the
+//	      lease may expire before all members have named the new version (R39) and renewed it. This
+//	      wait may also exceed T/8.
 //	R20 Loss is final
 //	    - A holder whose deadline has passed has lost the lock. No later reply revives the lease.
 //	R21 Substitution
@@ -237,7 +238,9 @@
 //	      acquires the lock.
 //	    - A lease that is restored after a clean restart counts as contended.
 //	R26 TryLock
-//	    - A TryLock takes at most T/24 plus two round trips to the farthest member that is up.
+//	    - A TryLock holds the lock or fails within T/24 plus two round trips to the farthest member
+//	      that is up.
+//	    - If it holds the lock, R19 may still delay the notification of its caller.
 //	    - It repeats its Request to learn the current holder, after pauses that double up to T/48.
 //	    - Once a member reports a holder, the call waits only for a Release in flight. That wait is
 //	      10 ms, or T/96 if that is shorter.
@@ -333,7 +336,8 @@
 //	    - A node uses a configuration or a ceiling only after it is written.
 //	    - A node that cannot write keeps granting under the version that it has.
 //	    - Requesters treat a member as down if it names an old version T/2 after a change.
-//	    - That limit is longer if the drift bound allows the wait of R39 to take longer.
+//	    - That limit is at least T/3(1+d)²/(1-d) plus the member's reply timeout (R21), which is how
+//	      long the wait of R39 and a reply can take on the requester's clock.
 //	    - A node with a directory sends its configuration to such a member once in each T.
 //	    - A member does not count for R23 once its replies are valid only under a version that the
 //	      requester has not written.
@@ -367,6 +371,7 @@
 //	    - Before a clean stop, holders request grants from all members.
 //	    - The node waits until each resumable lease is claimed and renewed.
 //	    - A lease counts as renewed once its deadline rests on messages sent after the drain began.
+//	    - Those messages must be at most T/16 old, or at most one reply timeout old if that is longer.
 //	    - It waits for at most T/8, or for at most T/3 while fewer than a majority are up.
 //	    - It reports no new lease meanwhile, so a waiter remains a waiter.
 //	R49 Unclaimed leases

@@ -188,6 +188,7 @@ func (rq *requester) handleKeepAliveAck(p *peer, m *Message) {
 	if p.reportsRival {
 		rq.timers.setEarlier(&rq.peerTimer, rq.now)
 	}
+	rq.callers.markUnnotified()
 }
 
 // isReplaced reports whether a newer process runs under this node's name (R30). It takes two

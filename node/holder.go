@@ -42,7 +42,7 @@ func (rq *requester) workHolding(r *request) {
 	up := rq.upSet()
 	rq.announceHolder(r)
 	// R48: a lease that began during a drain could be too short to survive the restart.
-	if rq.drainingSince == 0 && rq.callers.mayNotify(r, until, up) {
+	if rq.drainingSince == 0 && r.local.lease.awaitsNotification() && rq.callers.mayNotify(r, until, up) {
 		rq.notifyAcquired(r, until)
 	}
 	rq.callers.notifyWaiters(r)
@@ -83,9 +83,15 @@ func (rq *requester) reliesOnPredecessor(r *request) bool {
 }
 
 // scheduleHolder sets the timer of a holding request. The timer fires at the deadline at the
-// latest.
+// latest. If the caller has not been notified yet, the next renewal wakes the request too.
 func (rq *requester) scheduleHolder(r *request, until, votes Instant) {
 	next := rq.nextRetry(r, until)
+	if c := r.local.lease; c.awaitsNotification() { // R19
+		rq.callers.renewalAwaited = true
+		if by := c.since.Add(rq.timing.notifyBy); by > rq.now {
+			next = min(next, by)
+		}
+	}
 	if r.wantsVotes {
 		next = min(next, rq.now.Add(rq.timing.holderRetry))
 	}

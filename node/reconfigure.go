@@ -153,7 +153,7 @@ func (sh *shared) noteVersion(p *peer, m *Message) {
 		p.named, sh.reexamine = m.Version, sh.reexamine || p.named != 0
 	}
 	// Unlike isBehind, this condition includes a founder that has not learned any version.
-	behind := m.Version < sh.latest().Version && sh.now >= sh.namingDeadline()
+	behind := m.Version < sh.latest().Version && sh.now >= sh.namingDeadline(p)
 	switch {
 	case higher && m.Version > sh.latest().Version:
 		sh.membership.Greet(p.name)

@@ -38,7 +38,7 @@ type timing struct {
 	handoff  Duration
 	cache    Duration // How long unused grants are kept for the next Lock call (R51).
 	askAll   Duration // A holder requests grants from all members after this (R24).
-	notifyBy Duration // The longest delay between holding and notifying the caller.
+	notifyBy Duration // How long a caller waits for the usual margin of its deadline (R19).
 	// A lease has this validity only if it rests on the grants of a majority (R19).
 	majorityMargin Duration
 	// A holder requests grants from all members if the members' support for tree quorums expires
