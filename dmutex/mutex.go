@@ -99,7 +99,7 @@ func (m *Mutex) Lock(ctx context.Context) (*Lease, error) {
 // errors are those of [Mutex.Lock].
 //
 // While members fail or change, a new lease can be about to expire. TryLock then also blocks until
-// the members have renewed that lease, and fails if the lease expires first.
+// the members have renewed that lease, and may fail if the lease expires first.
 func (m *Mutex) TryLock(ctx context.Context) (*Lease, error) { return m.lock(ctx, true) }
 
 // call is a Lock or TryLock in progress.

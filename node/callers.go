@@ -63,7 +63,7 @@ type caller struct {
 
 func (c *caller) hasLease() bool { return c.local.lease == c }
 
-// awaitsNotification reports whether the caller will be notified as soon as its lease is stable.
+// awaitsNotification reports whether the caller has a lease of which it must still be notified.
 func (c *caller) awaitsNotification() bool { return c.pending && !c.awaitingClaim && !c.isTurn() }
 
 // isQueued reports whether a caller of a semaphore call has found its lock taken.
@@ -263,7 +263,8 @@ func (ct *callTable) startLease(l *localLock) {
 // stable enough to be useful (R19).
 //
 // Normally the deadline must be far enough away for all members to reply before it. Otherwise a
-// lease that rests on replies that are about to expire might be lost immediately.
+// lease that rests on replies that are about to expire might be lost immediately. A route can become
+// slower at any time, so the margin is at least timing.longestRoundTrip.
 //
 // In two cases the caller waits for a more distant deadline, which only the grants of a majority can
 // give. A call with CallOptions.LongHold waits because one late KeepAlive would otherwise interrupt
@@ -274,18 +275,19 @@ func (ct *callTable) startLease(l *localLock) {
 // must yield that grant first. Its caller therefore also waits while the lease is about to expire
 // with a vote that is no longer renewed. That wait ends within timing.voteMargin.
 //
-// A lease that is valid only under the previous configuration may expire before the members agree on
-// a version. Its caller waits until the members have renewed the lease for long enough, or until the
-// lease expires.
+// Unless a tree quorum of the current configuration sustains it, a lease may expire before the members
+// agree on a version. Its caller waits until the members have renewed the lease for long enough, or
+// until the lease expires.
 func (ct *callTable) mayNotify(r *request, until Instant, up quorum.Set) bool {
 	c := r.local.lease
 	if r.contended() && until < ct.now.Add(ct.timing.voteMargin) && ct.validity.countsLastVote(r) {
 		return false
 	}
-	margin := ct.timing.replyTimeoutFor(ct.maxRoundTrip(up))
-	if ct.changing() && !ct.validity.holdsUnderLatest(r) && !ct.outlastsVersionSwitch(until, margin) {
+	replyTimeout := ct.timing.replyTimeoutFor(ct.maxRoundTrip(up))
+	if ct.changing() && !ct.validity.holdsByTree(r, up) && !ct.outlastsVersionSwitch(until, replyTimeout) {
 		return false
 	}
+	margin := max(replyTimeout, ct.timing.longestRoundTrip)
 	if c.longHold || ct.changing() {
 		margin = ct.timing.majorityMargin
 	}
@@ -301,7 +303,7 @@ func (ct *callTable) markUnnotified() {
 	ct.renewalAwaited = false
 	for _, r := range ct.table.requests {
 		if c := r.local.lease; c != nil && c.awaitsNotification() {
-			ct.table.mark(r)
+			ct.table.markPaced(r)
 		}
 	}
 }

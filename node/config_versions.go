@@ -172,7 +172,7 @@ func (rq *requester) retirePrevious() {
 		}
 	}
 	if votes >= l.majority() && !slices.ContainsFunc(rq.requests, func(r *request) bool {
-		return r.state == requestHolding && !rq.validity.holdsUnderLatest(r)
+		return r.state == requestHolding && rq.validity.deadlinesUnder(r, l).until <= rq.now
 	}) {
 		rq.setLayouts([]*membership.Configuration{l.Configuration})
 	}

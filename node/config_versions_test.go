@@ -251,8 +251,8 @@ func TestR19_RenewalEndsTheWaitOfACaller(t *testing.T) {
 	}
 }
 
-// The members never return to an earlier version, so they can always renew a lease that is valid
-// under the new one.
+// The members never return to an earlier version, so they keep renewing a lease that satisfies the
+// tree rule under the new one.
 func TestR19_LeaseUnderTheNewVersionNeedNotOutlastTheSwitch(t *testing.T) {
 	s := newSplitClient(t)
 	for _, name := range []string{"a", "b", "d", "e"} {
@@ -260,6 +260,40 @@ func TestR19_LeaseUnderTheNewVersionNeedNotOutlastTheSwitch(t *testing.T) {
 	}
 	if !s.acquired(1) {
 		t.Error("the caller waits although all members grant the lock under version 2")
+	}
+}
+
+// The members that name version 2 contain no tree quorum. Their majority votes are about to expire,
+// so the lease rests on replies under version 1 that nobody renews.
+func TestR19_MajorityVotesUnderTheNewVersionDoNotEndTheWait(t *testing.T) {
+	s := newVersionedClient(t, configuration(1, "abcdefgh"))
+	s.n.timing = newTiming(testTTL, 200_000)
+	for _, name := range letters(8) {
+		s.answer(name, Message{Type: MsgKeepAliveAck, Version: 1, Vote: VoteMajority})
+	}
+	s.now = s.now.Add(oneT / 4)
+	s.teach("a", configuration(2, "abcdefg"))
+	s.grantUnder(2, "cefg")
+	if s.grantUnder(1, "abdh"); s.n.locals["L"].lease == nil || s.acquired(1) {
+		t.Error("want that the request holds the lock, and that its caller still waits")
+	}
+}
+
+// A route can change at any time, so a fast reply in the past does not prove that the next reply
+// arrives before the last vote expires.
+func TestR19_CallerWaitsForADeadlineThatOutlastsTheLongestRoundTrip(t *testing.T) {
+	s := newClient(t, 7, nil)
+	s.answer("e", Message{Type: MsgKeepAliveAck, Vote: VoteTree})
+	s.now = s.now.Add(oneT / 5)
+	s.lock(1, CallOptions{})
+	for _, name := range []string{"a", "b", "d"} {
+		s.grant(name, 1)
+	}
+	if s.n.locals["L"].lease == nil || s.acquired(1) {
+		t.Fatal("want that the request holds the lock, and that its caller still waits")
+	}
+	if s.answer("e", Message{Type: MsgKeepAliveAck, Vote: VoteTree}); !s.acquired(1) {
+		t.Error("the caller still waits although the vote was renewed")
 	}
 }
 

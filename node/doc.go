@@ -197,16 +197,16 @@
 //	R19 The tree rule
 //	    - A request holds the lock if its grants contain a tree quorum, and a majority of members
 //	      each grant or vote for the tree.
-//	    - The caller is notified once the deadline is further away than a reply takes, or after T/8
-//	      at the latest.
+//	    - The caller is notified once the deadline is T/8(1+d) away and further away than a reply
+//	      takes, or after T/8 at the latest.
 //	    - During a membership change, the deadline must be T/2 away instead, so that the lease does
 //	      not rest on votes.
 //	    - The caller of a contended request is not notified while the deadline is less than T/6
 //	      away and the request counts a vote that its member no longer renews. This wait may
 //	      exceed T/8.
-//	    - If a lease is valid only under the previous version, its caller is not notified while the
-//	      lease may expire before all members have named the new version (R39) and renewed it. This
-//	      wait may also exceed T/8.
+//	    - Unless a lease satisfies this rule under the latest version, its caller is not notified
+//	      while the lease may expire before all members have named that version (R39) and renewed
+//	      it. This wait may also exceed T/8.
 //	R20 Loss is final
 //	    - A holder whose deadline has passed has lost the lock. No later reply revives the lease.
 //	R21 Substitution
@@ -336,8 +336,8 @@
 //	    - A node uses a configuration or a ceiling only after it is written.
 //	    - A node that cannot write keeps granting under the version that it has.
 //	    - Requesters treat a member as down if it names an old version T/2 after a change.
-//	    - That limit is at least T/3(1+d)²/(1-d) plus the member's reply timeout (R21), which is how
-//	      long the wait of R39 and a reply can take on the requester's clock.
+//	    - On the requester's clock, the wait of R39 and a reply can take T/3(1+d)²/(1-d) plus the
+//	      member's reply timeout (R21). If that time exceeds T/2, it is the limit instead.
 //	    - A node with a directory sends its configuration to such a member once in each T.
 //	    - A member does not count for R23 once its replies are valid only under a version that the
 //	      requester has not written.

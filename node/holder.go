@@ -83,7 +83,7 @@ func (rq *requester) reliesOnPredecessor(r *request) bool {
 }
 
 // scheduleHolder sets the timer of a holding request. The timer fires at the deadline at the
-// latest. If the caller has not been notified yet, the next renewal wakes the request too.
+// latest. If the caller has not been notified yet, the next KeepAliveAck wakes the request too.
 func (rq *requester) scheduleHolder(r *request, until, votes Instant) {
 	next := rq.nextRetry(r, until)
 	if c := r.local.lease; c.awaitsNotification() { // R19

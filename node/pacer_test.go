@@ -32,6 +32,23 @@ func TestR56_HeldLocksAreReexaminedInBatches(t *testing.T) {
 	}
 }
 
+func TestR56_RenewalWakesUnnotifiedCallersInBatches(t *testing.T) {
+	s := newClient(t, 3, nil)
+	old := s.now
+	s.now = s.now.Add(oneT * 6 / 10)
+	for call := CallID(1); call <= batchSize+10; call++ {
+		lock := fmt.Sprint(call)
+		s.n.Lock(s.now, call, lock, CallOptions{LongHold: true})
+		for _, name := range letters(3) {
+			s.answer(name, Message{Type: MsgGrant, Lock: lock, ID: s.n.locals[lock].req.id, Number: uint64(call), Echo: old})
+		}
+	}
+	s.wait(oneT / 64)
+	if s.ack("a"); len(s.n.pacer.backlog) != 10 {
+		t.Errorf("%d locks are postponed, want 10", len(s.n.pacer.backlog))
+	}
+}
+
 func TestR56_PostponedLocksAreLostExactlyAtTheirDeadline(t *testing.T) {
 	const locks = 4 * batchSize
 	s := holdAtAll(t, locks)

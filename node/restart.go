@@ -34,8 +34,8 @@ func (n *Node) Drain(now Instant) {
 func (n *Node) Drained(now Instant) bool {
 	n.settle(now)
 	waited := n.now.Sub(n.drainingSince)
-	// A lease counts as renewed once its deadline rests on KeepAlives that were sent after Drain
-	// began, and at most one KeepAlive interval ago. On a slow link, every KeepAlive is older than
+	// A lease counts as renewed once its deadline rests on messages that were sent after Drain
+	// began, and at most one KeepAlive interval ago. On a slow link, every message is older than
 	// that when its reply arrives, so the limit is then the time that a reply may take.
 	maxAge := max(n.timing.keepAliveHolding, n.timing.replyTimeoutFor(n.maxRoundTrip(n.upSet())))
 	renewed := max(n.drainingSince, n.now.Add(-maxAge)).Add(n.timing.grantValidity)

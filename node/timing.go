@@ -39,6 +39,8 @@ type timing struct {
 	cache    Duration // How long unused grants are kept for the next Lock call (R51).
 	askAll   Duration // A holder requests grants from all members after this (R24).
 	notifyBy Duration // How long a caller waits for the usual margin of its deadline (R19).
+	// The longest round trip that a new lease is prepared for, on the fastest clock (R19).
+	longestRoundTrip Duration
 	// A lease has this validity only if it rests on the grants of a majority (R19).
 	majorityMargin Duration
 	// A holder requests grants from all members if the members' support for tree quorums expires
@@ -85,13 +87,14 @@ func newTiming(ttl Duration, drift int64) timing {
 		stallGrace: ttl / 96,
 		// A member that others cannot reach is notified after three KeepAlives, which is before its
 		// startup wait ends.
-		unreachable:    ttl / 8 * 5,
-		withdraw:       ttl / 2,
-		handoff:        ttl / 4,
-		cache:          ttl / 24,
-		askAll:         ttl / 3,
-		notifyBy:       ttl / 8,
-		majorityMargin: ttl / 2,
+		unreachable:      ttl / 8 * 5,
+		withdraw:         ttl / 2,
+		handoff:          ttl / 4,
+		cache:            ttl / 24,
+		askAll:           ttl / 3,
+		notifyBy:         ttl / 8,
+		longestRoundTrip: longer / 8,
+		majorityMargin:   ttl / 2,
 		// This margin is about half of voteValidity. A holder falls below it only if a KeepAlive is
 		// late.
 		voteMargin:    ttl / 6,

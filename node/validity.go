@@ -95,11 +95,6 @@ func (v *validity) deadlines(r *request) deadlines {
 	return d
 }
 
-// holdsUnderLatest reports whether a request holds its lock under the current configuration (R40).
-func (v *validity) holdsUnderLatest(r *request) bool {
-	return v.deadlinesUnder(r, v.latest()).until > v.now
-}
-
 // deadlinesUnder computes until when a request holds its lock by a tree quorum (R19) or by a
 // majority (R34) of one configuration. It considers only replies that named its version (R38).
 //

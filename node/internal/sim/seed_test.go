@@ -67,6 +67,7 @@ func TestRegressionsOfProfiles(t *testing.T) {
 		42601718: "late",       // A holder relied on majority votes without requesting them (R33).
 		43006075: "orderly",    // A lease expired while the members named different versions (R19).
 		45619607: "kinds",      // The checker examined the view of a resumed process before its core had run.
+		47004111: "orderly",    // A route became slower just before the last vote of a new lease expired (R19).
 	} {
 		o := FromSeed(seed)
 		Profiles()[profile](&o)
