@@ -74,6 +74,20 @@ func TestR16_KeepAlivesComeMoreOftenWhileWaiting(t *testing.T) {
 	}
 }
 
+// A node that has just used a lock probably wants another one soon, and then needs recent votes.
+func TestR53_KeepAlivesStayFrequentAfterARequest(t *testing.T) {
+	s := newClient(t, 3, nil)
+	s.lock(1, CallOptions{})
+	s.n.Cancel(s.now, 1)
+	for i, want := range []uint64{8, 7, 4} { // At exactly 2T, the node is idle again.
+		before := s.n.Stats().Sent[MsgKeepAlive]
+		s.waitWith(oneT, "a", "b", "c")
+		if got := (s.n.Stats().Sent[MsgKeepAlive] - before) / 3; got != want {
+			t.Errorf("%d KeepAlives to each member in lease TTL %d after the request, want %d", got, i+1, want)
+		}
+	}
+}
+
 // A grant is valid for T(1-d) after the latest echo from the incarnation that gave it.
 func TestR17_GrantCountsFromTheEcho(t *testing.T) {
 	s := newClient(t, 1, nil)

@@ -264,7 +264,7 @@ func (ct *callTable) startLease(l *localLock) {
 //
 // Normally the deadline must be far enough away for all members to reply before it. Otherwise a
 // lease that rests on replies that are about to expire might be lost immediately. A route can become
-// slower at any time, so the margin is at least timing.longestRoundTrip.
+// slower at any time, so the margin is at least timing.minMargin.
 //
 // In two cases the caller waits for a more distant deadline, which only the grants of a majority can
 // give. A call with CallOptions.LongHold waits because one late KeepAlive would otherwise interrupt
@@ -287,7 +287,7 @@ func (ct *callTable) mayNotify(r *request, until Instant, up quorum.Set) bool {
 	if ct.changing() && !ct.validity.holdsByTree(r, up) && !ct.outlastsVersionSwitch(until, replyTimeout) {
 		return false
 	}
-	margin := max(replyTimeout, ct.timing.longestRoundTrip)
+	margin := max(replyTimeout, ct.timing.minMargin)
 	if c.longHold || ct.changing() {
 		margin = ct.timing.majorityMargin
 	}

@@ -197,16 +197,16 @@
 //	R19 The tree rule
 //	    - A request holds the lock if its grants contain a tree quorum, and a majority of members
 //	      each grant or vote for the tree.
-//	    - The caller is notified once the deadline is T/8(1+d) away and further away than a reply
-//	      takes, or after T/8 at the latest.
+//	    - The caller is notified once the deadline is at least (1+d)T/8 away and further away than
+//	      a reply takes, or after T/8 at the latest.
 //	    - During a membership change, the deadline must be T/2 away instead, so that the lease does
 //	      not rest on votes.
 //	    - The caller of a contended request is not notified while the deadline is less than T/6
 //	      away and the request counts a vote that its member no longer renews. This wait may
 //	      exceed T/8.
-//	    - Unless a lease satisfies this rule under the latest version, its caller is not notified
-//	      while the lease may expire before all members have named that version (R39) and renewed
-//	      it. This wait may also exceed T/8.
+//	    - While the requester uses two versions (R40), the caller is not notified of a lease that may
+//	      expire before all members have named the later one (R39) and renewed the lease. This wait
+//	      may also exceed T/8. It does not apply if a tree quorum of that version sustains the lease.
 //	R20 Loss is final
 //	    - A holder whose deadline has passed has lost the lock. No later reply revives the lease.
 //	R21 Substitution
@@ -390,7 +390,7 @@
 //	      the lock for T/24.
 //	    - A node caches at most 64 locks.
 //	    - A long hold is not cached. Neither is a request that a member knows to be holding.
-//	    - The next caller gets the cached lock at once if R19 or R34 is satisfied at that time.
+//	    - The next caller gets the cached lock if R19 or R34 is satisfied at that time.
 //	    - Otherwise, or if the caller wants a long hold, the node starts a new request.
 //	R52 Contention ends caching
 //	    - Queued, Inquire and Validate mark a request as contended.
@@ -406,6 +406,7 @@
 //	    - A waiter that is far back in the queue retries only at multiples of T/64 on its wall
 //	      clock, so that a member handles many retries in one wakeup.
 //	    - While a tree quorum is up, such a waiter's node sends KeepAlives as if it were idle.
+//	    - For 2T after its last request has ended, a node sends KeepAlives as often as a waiter.
 //	    - The member notifies that waiter when only 8 requests remain ahead.
 //	    - A node with a waiter that is not far back sends KeepAlives every T/8.
 //	    - That interval is T/16 if a vote could otherwise expire before the next reply arrives.
@@ -421,6 +422,7 @@
 //	    - Further Requests wait for a reply.
 //	R56 Pacing
 //	    - A timer or a change of a member's state makes a requester re-examine its held locks.
+//	    - A KeepAliveAck does so for the locks whose callers have not been notified (R19).
 //	    - The requester re-examines at most 256 of them in each T/512.
 //	    - Pacing never delays a loss (R20).
 //

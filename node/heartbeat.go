@@ -17,6 +17,7 @@ type heartbeat struct {
 	validity *validity
 
 	lastKeepAlive Instant // When KeepAlives were last sent.
+	activeUntil   Instant // Until this time, the node expects another request (R53).
 	votesWanted   int     // The number of requests that need the majority fallback.
 	treeLostAt    Instant // When a request last found no tree quorum among the members that are up.
 	askedMajority bool    // The latest KeepAlives asked for the majority fallback.
@@ -61,7 +62,8 @@ func (hb *heartbeat) interval() Duration {
 		return hb.timing.keepAliveMajority
 	case hb.table.holding > 0:
 		return hb.timing.keepAliveHolding
-	case slices.ContainsFunc(hb.table.requests, (*request).needsFreshVotes): // R53
+	case slices.ContainsFunc(hb.table.requests, (*request).needsFreshVotes),
+		len(hb.table.requests) == 0 && hb.now < hb.activeUntil: // R53
 		return hb.waitingInterval()
 	}
 	return hb.timing.keepAliveIdle

@@ -197,6 +197,7 @@ func (rq *requester) endRequest(r *request) {
 	rq.timers.stop(r)
 	r.marked, r.postponed = false, false
 	rq.heartbeat.endVoteRequest(r)
+	rq.heartbeat.activeUntil = rq.now.Add(rq.timing.activeLinger)
 	rq.setState(r, requestWithdrawn)
 	last := len(rq.requests) - 1
 	rq.requests[r.index] = rq.requests[last]

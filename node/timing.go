@@ -24,6 +24,7 @@ type timing struct {
 	keepAliveWaiting  Duration // The usual KeepAlive interval while a request waits (R53).
 	keepAliveHolding  Duration // The KeepAlive interval of a holder, or of a distant waiter.
 	keepAliveMajority Duration // The KeepAlive interval of a holder in the majority fallback.
+	activeLinger      Duration // How long KeepAlives stay frequent after the last request (R53).
 	pacing            Duration // The interval between two batches of work for held locks (R56).
 	// Requests far back in a long queue retry at multiples of this (R53).
 	alignment Duration
@@ -39,8 +40,8 @@ type timing struct {
 	cache    Duration // How long unused grants are kept for the next Lock call (R51).
 	askAll   Duration // A holder requests grants from all members after this (R24).
 	notifyBy Duration // How long a caller waits for the usual margin of its deadline (R19).
-	// The longest round trip that a new lease is prepared for, on the fastest clock (R19).
-	longestRoundTrip Duration
+	// A new lease with this validity outlasts a round trip of T/8, even on the fastest clock (R19).
+	minMargin Duration
 	// A lease has this validity only if it rests on the grants of a majority (R19).
 	majorityMargin Duration
 	// A holder requests grants from all members if the members' support for tree quorums expires
@@ -78,6 +79,7 @@ func newTiming(ttl Duration, drift int64) timing {
 		keepAliveWaiting:  ttl / 8,
 		keepAliveHolding:  ttl / 16,
 		keepAliveMajority: ttl / 24,
+		activeLinger:      2 * ttl,
 		pacing:            ttl / 512,
 		alignment:         ttl / 64,
 		majorityLinger:    2 * ttl,
@@ -87,14 +89,14 @@ func newTiming(ttl Duration, drift int64) timing {
 		stallGrace: ttl / 96,
 		// A member that others cannot reach is notified after three KeepAlives, which is before its
 		// startup wait ends.
-		unreachable:      ttl / 8 * 5,
-		withdraw:         ttl / 2,
-		handoff:          ttl / 4,
-		cache:            ttl / 24,
-		askAll:           ttl / 3,
-		notifyBy:         ttl / 8,
-		longestRoundTrip: longer / 8,
-		majorityMargin:   ttl / 2,
+		unreachable:    ttl / 8 * 5,
+		withdraw:       ttl / 2,
+		handoff:        ttl / 4,
+		cache:          ttl / 24,
+		askAll:         ttl / 3,
+		notifyBy:       ttl / 8,
+		minMargin:      longer / 8,
+		majorityMargin: ttl / 2,
 		// This margin is about half of voteValidity. A holder falls below it only if a KeepAlive is
 		// late.
 		voteMargin:    ttl / 6,
