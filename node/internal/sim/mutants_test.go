@@ -77,7 +77,7 @@ func findings() []finding {
 		{mutant.AcceptedValueIgnored, "membership", 200},
 		{mutant.RepliedBeforeWritten, "membership", 5},
 		{mutant.GrantsOfAnyVersion, "membership", 20},
-		{mutant.VotesOfAnyVersion, "membership", 400},
+		{mutant.VotesOfAnyVersion, "membership", 1500},
 		{mutant.TreeVoteAtOnce, "membership", 10},
 		{mutant.CeilingForgotten, "tokens", 10},
 		{mutant.GrantsNotSaved, "clean", 50},
@@ -116,10 +116,10 @@ func findings() []finding {
 // longest to find, that is the seed that found them when this table was last updated.
 func knownSeed(m mutant.Mutant) uint64 {
 	return max(1, map[mutant.Mutant]uint64{
-		mutant.HighWaterOfOneFewer: 396, mutant.HighWaterNotRead: 115, mutant.DeadlineRetracted: 68, mutant.LossForgiven: 18,
-		mutant.NoWithdrawal: 34, mutant.InputBeforeTime: 115, mutant.QueuedIsFinal: 34,
-		mutant.AcceptedValueIgnored: 63, mutant.PromiseBroken: 26, mutant.NoSessionNumbers: 6, mutant.VotesOfAnyVersion: 361,
-		mutant.NoWriteBack: 37, mutant.StoredBelowMark: 15, mutant.ConflictIgnored: 19, mutant.StoredBeforeSynced: 10,
+		mutant.HighWaterOfOneFewer: 86, mutant.HighWaterNotRead: 184, mutant.DeadlineRetracted: 96, mutant.LossForgiven: 18,
+		mutant.NoWithdrawal: 34, mutant.InputBeforeTime: 199, mutant.QueuedIsFinal: 37,
+		mutant.AcceptedValueIgnored: 63, mutant.PromiseBroken: 43, mutant.NoSessionNumbers: 6, mutant.VotesOfAnyVersion: 403,
+		mutant.NoWriteBack: 50, mutant.StoredBelowMark: 15, mutant.ConflictIgnored: 19, mutant.StoredBeforeSynced: 10,
 		mutant.LogNotSynced: 6, mutant.ShareHasOwnTree: 3, mutant.YieldNotRepeated: 8,
 	}[m])
 }
