@@ -79,7 +79,7 @@ func TestR53_KeepAlivesStayFrequentAfterARequest(t *testing.T) {
 	s := newClient(t, 3, nil)
 	s.lock(1, CallOptions{})
 	s.n.Cancel(s.now, 1)
-	for i, want := range []uint64{8, 7, 4} { // At exactly 2T, the node is idle again.
+	for i, want := range []uint64{8, 7, 4} { // The KeepAlive that would be due at 2T is not sent.
 		before := s.n.Stats().Sent[MsgKeepAlive]
 		s.waitWith(oneT, "a", "b", "c")
 		if got := (s.n.Stats().Sent[MsgKeepAlive] - before) / 3; got != want {
@@ -423,6 +423,23 @@ func TestR53_FarBackAWaiterCostsWhatAnIdleNodeDoes(t *testing.T) {
 	}
 	if len(times) != 16 || near != 32 {
 		t.Errorf("in 4 T the ninth speaks %d times, and the eighth sends %d KeepAlives; want 16 and 32", len(times), near)
+	}
+}
+
+// A node that rejoins a long queue after each turn would otherwise send KeepAlives as often as a
+// waiter at the front for 2T after each turn.
+func TestR53_AnEndedRequestDoesNotSpeedUpAWaiterFarBack(t *testing.T) {
+	c, _ := queueUp(t, 3, frontOfQueue+1)
+	c.run(2 * oneT)
+	waiter := fmt.Sprint("w", frontOfQueue)
+	call := c.lock(waiter, "other")
+	c.run(5 * Millisecond)
+	c.unlock(waiter, call)
+	c.run(oneT / 2)
+	before := c.nodes[waiter].Stats().Sent[MsgKeepAlive]
+	c.run(oneT)
+	if got := (c.nodes[waiter].Stats().Sent[MsgKeepAlive] - before) / 3; got != 4 {
+		t.Errorf("%d KeepAlives to each member in one lease TTL, want 4", got)
 	}
 }
 

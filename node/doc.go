@@ -406,10 +406,10 @@
 //	    - A waiter that is far back in the queue retries only at multiples of T/64 on its wall
 //	      clock, so that a member handles many retries in one wakeup.
 //	    - While a tree quorum is up, such a waiter's node sends KeepAlives as if it were idle.
-//	    - For 2T after its last request has ended, a node sends KeepAlives as often as a waiter.
 //	    - The member notifies that waiter when only 8 requests remain ahead.
 //	    - A node with a waiter that is not far back sends KeepAlives every T/8.
 //	    - That interval is T/16 if a vote could otherwise expire before the next reply arrives.
+//	    - A node without requests keeps that interval for 2T after its last request has ended.
 //	R54 Deadlines never move back
 //	    - The deadline of a lease is the highest one that R19 or R34 has given it so far, even if
 //	      the requester has since discarded the replies that gave it.
