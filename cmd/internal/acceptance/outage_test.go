@@ -19,7 +19,8 @@ import (
 )
 
 // All links go down briefly, as when a switch restarts, and every holder keeps its lock. Commands
-// tolerate a shorter outage than plain leases; see docs/internals/PROTOCOL.md.
+// tolerate a shorter outage than plain leases, because they are stopped two grace periods before the
+// deadline. The longer outage exceeds what docs/LIMITS.md promises, and is T/40 below their limit.
 func TestOutageTakesNoLock(t *testing.T) {
 	needsHosts(t)
 	t.Parallel()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
@@ -32,16 +33,19 @@ func (h *hosts) applyChanges(ctx context.Context) {
 	}
 }
 
-// applyRules brings the packet filters up to date. It blocks for a few milliseconds for each host
-// whose rules have changed. The hosts are updated one after another, and each update is atomic.
+// applyRules brings the packet filters up to date, and blocks for tens of milliseconds. The update
+// of each host is atomic. The hosts are updated concurrently, because a fault would otherwise last
+// longer by the time of one update for each host.
 func (h *hosts) applyRules(ctx context.Context) error {
-	var errs []error
+	errs := make([]error, len(h.names))
+	var updates sync.WaitGroup
 	for i, name := range h.names {
 		if rules := h.rules(name); !slices.Equal(h.installed[name], rules) {
 			h.installed[name] = rules
-			errs = append(errs, ip(ctx, script(rules), "netns", "exec", h.namespace(i), "nft", "-f", "-"))
+			updates.Go(func() { errs[i] = ip(ctx, script(rules), "netns", "exec", h.namespace(i), "nft", "-f", "-") })
 		}
 	}
+	updates.Wait()
 	return errors.Join(errs...)
 }
 
