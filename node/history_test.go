@@ -11,6 +11,7 @@ type history struct {
 	previous map[*Node]quantities // The result of increasing after each node's latest step.
 	// The requests at each member after its latest step. The value is true for a request that waits.
 	requests map[*Node]map[requestKey]bool
+	yields   map[*Node]uint64 // The number of grants that each member has taken back so far (R7).
 }
 
 // requestKey identifies a request at a member.
@@ -54,6 +55,7 @@ func (h *history) check(n *Node, sent []Message) error {
 	if h.previous == nil {
 		h.previous = make(map[*Node]quantities)
 		h.requests = make(map[*Node]map[requestKey]bool)
+		h.yields = make(map[*Node]uint64)
 	}
 	before, after := h.previous[n], increasing(n)
 	h.previous[n] = after
@@ -73,11 +75,15 @@ func (h *history) check(n *Node, sent []Message) error {
 // checkAdmissions checks that no new request has entered a full queue, unless its node holds the
 // lock (R32). The length of a queue alone proves nothing, because a request that yields its grant
 // always returns to the queue, and many shares can yield together.
+//
+// A node handles its messages to itself within one step. Its own request can therefore be admitted,
+// be granted and yield before this check runs. Each Yield of the step accounts for one such request.
 func (h *history) checkAdmissions(n *Node) error {
 	before, after := h.requests[n], make(map[requestKey]bool)
-	h.requests[n] = after
+	yields := int(n.stats.Rules[7] - h.yields[n])
+	h.requests[n], h.yields[n] = after, n.stats.Rules[7]
 	for name, l := range n.locks {
-		stayed, admitted := 0, 0
+		stayed, admitted, yielded := 0, 0, 0
 		for _, q := range slices.Concat(l.grants, l.queue) {
 			key := requestKey{q.session.key, q.name, q.id}
 			after[key] = !q.isGranted()
@@ -85,7 +91,10 @@ func (h *history) checkAdmissions(n *Node) error {
 			case q.isGranted():
 			case waited:
 				stayed++
-			case !known && !q.holding:
+			case known || q.holding:
+			case q.session.key.name == n.cfg.Name && yielded < yields:
+				yielded++
+			default:
 				admitted++
 			}
 		}
