@@ -426,8 +426,9 @@ func TestR53_FarBackAWaiterCostsWhatAnIdleNodeDoes(t *testing.T) {
 	}
 }
 
-// A node that rejoins a long queue after each turn would otherwise send KeepAlives as often as a
-// waiter at the front for 2T after each turn.
+// A node that is far back in a queue keeps the idle interval when another of its requests ends.
+// Without this exception, a node that rejoins a long queue would double its KeepAlives for 2T after
+// each turn.
 func TestR53_AnEndedRequestDoesNotSpeedUpAWaiterFarBack(t *testing.T) {
 	c, _ := queueUp(t, 3, frontOfQueue+1)
 	c.run(2 * oneT)

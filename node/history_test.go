@@ -80,10 +80,10 @@ func (h *history) check(n *Node, sent []Message) error {
 // be granted and yield before this check runs. Each Yield of the step accounts for one such request.
 func (h *history) checkAdmissions(n *Node) error {
 	before, after := h.requests[n], make(map[requestKey]bool)
-	yields := int(n.stats.Rules[7] - h.yields[n])
+	yields := n.stats.Rules[7] - h.yields[n]
 	h.requests[n], h.yields[n] = after, n.stats.Rules[7]
 	for name, l := range n.locks {
-		stayed, admitted, yielded := 0, 0, 0
+		stayed, admitted := 0, 0
 		for _, q := range slices.Concat(l.grants, l.queue) {
 			key := requestKey{q.session.key, q.name, q.id}
 			after[key] = !q.isGranted()
@@ -92,8 +92,8 @@ func (h *history) checkAdmissions(n *Node) error {
 			case waited:
 				stayed++
 			case known || q.holding:
-			case q.session.key.name == n.cfg.Name && yielded < yields:
-				yielded++
+			case q.session.key.name == n.cfg.Name && yields > 0:
+				yields--
 			default:
 				admitted++
 			}
