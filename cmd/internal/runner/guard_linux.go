@@ -295,7 +295,7 @@ func (g *guard) paused() bool { return g.suspended && !g.schedule.ending }
 // lock.
 func (g *guard) pollSuspended() {
 	if g.schedule.limit != 0 && Now() >= g.schedule.limit || peerClosed(g.connections) {
-		wake(os.Getppid())
+		g.wakeSupervisor(os.Getppid())
 	}
 	if Now() < g.Deadline-g.schedule.grace {
 		return
@@ -305,6 +305,16 @@ func (g *guard) pollSuspended() {
 			g.schedule.killNow(Now())
 			return // The next poll kills the command.
 		}
+	}
+}
+
+// wakeSupervisor continues the supervisor if it is stopped, and then discards the connections to
+// the agent. The supervisor sends new connections before it stops again. If an old connection woke
+// the supervisor a second time, the supervisor would take that signal for the user's request to
+// continue the job.
+func (g *guard) wakeSupervisor(pid int) {
+	if wake(pid) {
+		g.setSuspended(true, nil)
 	}
 }
 

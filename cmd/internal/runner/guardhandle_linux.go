@@ -160,11 +160,10 @@ func (g *guardHandle) wake() {
 	}
 }
 
-// wake continues a process if a signal has stopped it.
-func wake(pid int) {
-	if s, err := readStat(pid); err == nil && s.state == 'T' {
-		_ = unix.Kill(pid, unix.SIGCONT)
-	}
+// wake continues a process if a signal has stopped it, and reports whether it did so.
+func wake(pid int) bool {
+	s, err := readStat(pid)
+	return err == nil && s.state == 'T' && unix.Kill(pid, unix.SIGCONT) == nil
 }
 
 // send sends a message to the guard process, and reports whether the message was queued.

@@ -204,3 +204,31 @@ func TestContinuedCommandIsContinuedOnce(t *testing.T) {
 		s.want(4, false)
 	})
 }
+
+func TestClosedConnectionWakesTheSupervisorOnce(t *testing.T) {
+	t.Parallel()
+	sockets, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	closeAll(sockets[1])
+	g := &guard{suspended: true, connections: sockets[:1]}
+	defer g.setSuspended(false, nil)
+	supervisor := exec.CommandContext(t.Context(), "sleep", "600")
+	if err := supervisor.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = supervisor.Wait() })
+	pid := supervisor.Process.Pid
+
+	if g.wakeSupervisor(pid); len(g.connections) != 1 {
+		t.Fatal("the guard discarded the connection before the supervisor had stopped")
+	}
+	_ = unix.Kill(pid, unix.SIGSTOP)
+	if _, err := unix.Wait4(pid, nil, unix.WUNTRACED, nil); err != nil {
+		t.Fatal(err)
+	}
+	if g.wakeSupervisor(pid); len(g.connections) != 0 || !g.suspended {
+		t.Errorf("after the wake-up, the guard has %d connections and suspended is %t; want 0 and true", len(g.connections), g.suspended)
+	}
+}
