@@ -94,8 +94,8 @@ func (c *child) signal(sig unix.Signal) {
 	default:
 		return
 	}
-	isStopped := func(s procStat) bool { return s.pgrp == c.pid && s.state == 'T' }
-	if slices.ContainsFunc(descendants(c.pid, 0), isStopped) {
+	isStoppedMember := func(s procStat) bool { return s.pgrp == c.pid && s.state == 'T' }
+	if slices.ContainsFunc(descendants(c.pid, 0), isStoppedMember) {
 		_ = unix.Kill(-c.pid, unix.SIGCONT)
 	}
 }

@@ -294,8 +294,8 @@ func (g *guard) paused() bool { return g.suspended && !g.schedule.ending }
 // its successor, or the lease was forced and a single SIGCONT would run the command without the
 // lock.
 func (g *guard) pollSuspended() {
-	if g.schedule.limit != 0 && Now() >= g.schedule.limit || peerClosed(g.connections) {
-		g.wakeSupervisor(os.Getppid())
+	if g.schedule.limit != 0 && Now() >= g.schedule.limit || g.stoppedWithClosedConnection(os.Getppid()) {
+		wake(os.Getppid())
 	}
 	if Now() < g.Deadline-g.schedule.grace {
 		return
@@ -308,14 +308,14 @@ func (g *guard) pollSuspended() {
 	}
 }
 
-// wakeSupervisor continues the supervisor if it is stopped, and then discards the connections to
-// the agent. The supervisor sends new connections before it stops again. If an old connection woke
-// the supervisor a second time, the supervisor would take that signal for the user's request to
-// continue the job.
-func (g *guard) wakeSupervisor(pid int) {
-	if wake(pid) {
-		g.setSuspended(true, nil)
-	}
+// stoppedWithClosedConnection reports whether the supervisor is stopped although the agent has
+// closed one of the supervisor's current connections.
+//
+// The order of the checks matters. The supervisor sends its connections before it stops. If no order
+// is pending after the stop, g.connections is therefore current. A wake-up for an earlier connection
+// would look like the user's request to continue the job.
+func (g *guard) stoppedWithClosedConnection(supervisor int) bool {
+	return isStopped(supervisor) && !hasEvent(g.Control, unix.POLLIN) && peerClosed(g.connections)
 }
 
 // wait returns the time until the next poll.
@@ -340,6 +340,11 @@ func (g *guard) wait() time.Duration {
 func (g *guard) onChild(r message, open bool) {
 	if !open {
 		g.child.events = nil
+		return
+	}
+	// The command of a suspended job can run and stop again, as a nested "dmutex lock" does when its
+	// agent restarts. The supervisor would read that report only after it had continued the command.
+	if r.kind == reportStopped && g.paused() {
 		return
 	}
 	g.exited = r.kind == reportExited

@@ -160,10 +160,17 @@ func (g *guardHandle) wake() {
 	}
 }
 
-// wake continues a process if a signal has stopped it, and reports whether it did so.
-func wake(pid int) bool {
+// wake continues a process if a signal has stopped it.
+func wake(pid int) {
+	if isStopped(pid) {
+		_ = unix.Kill(pid, unix.SIGCONT)
+	}
+}
+
+// isStopped reports whether a signal has stopped a process.
+func isStopped(pid int) bool {
 	s, err := readStat(pid)
-	return err == nil && s.state == 'T' && unix.Kill(pid, unix.SIGCONT) == nil
+	return err == nil && s.state == 'T'
 }
 
 // send sends a message to the guard process, and reports whether the message was queued.

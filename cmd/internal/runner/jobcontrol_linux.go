@@ -86,10 +86,12 @@ func (s *supervisor) continueStragglers() {
 	if Now() >= s.lentUntil || !s.terminal.isWith(s.guard.group.ID) {
 		return
 	}
+	// The command's state is read last, because Ctrl-Z can stop the whole group during the scan.
+	processes := descendants(s.guard.group.ID, s.guard.group.Guard)
 	if stat, err := readStat(s.guard.group.ID); err != nil || stat.state == 'T' {
 		return // If the command itself has stopped, its parent reports that and onStopped handles it.
 	}
-	for _, stat := range descendants(s.guard.group.ID, s.guard.group.Guard) {
+	for _, stat := range processes {
 		if stat.pgrp == s.guard.group.ID && stat.state == 'T' {
 			_ = unix.Kill(stat.pid, unix.SIGCONT)
 		}
@@ -114,17 +116,7 @@ func (s *supervisor) suspend(target int, sig unix.Signal) {
 	s.lentUntil = 0
 	s.terminal.take(s.guard.group.ID)
 	if hasJobControl() {
-		continued := make(chan os.Signal, 1)
-		signal.Notify(continued, unix.SIGCONT)
-		defer signal.Stop(continued)
-		if sig == unix.SIGTTIN || sig == unix.SIGTTOU {
-			defer setDefault(sig)() // An enclosing "dmutex lock" must see that the terminal is needed.
-		} else {
-			sig = unix.SIGSTOP
-		}
-		for s.sleep(target, sig, continued) {
-			target = os.Getpid() // The rest of the job is still stopped.
-		}
+		s.staySuspended(target, sig)
 	}
 	if async.IsClosed(s.lost) {
 		s.schedule.killNow(Now())
@@ -137,15 +129,42 @@ func (s *supervisor) suspend(target int, sig unix.Signal) {
 	s.guard.send(orderResume, 0)
 }
 
-// sleep stops target until this process is continued. It returns true if the agent has closed a
-// connection. In that case the guard process, not the user, has probably sent SIGCONT, and the
-// command must stay suspended.
-func (s *supervisor) sleep(target int, sig unix.Signal, continued <-chan os.Signal) bool {
-	const stopTime = 250 * time.Millisecond // The stop signal has taken effect by then.
-	conns, ok := s.awaitAgent(continued)
-	if !ok {
-		return false
+// staySuspended stops target, and returns when the user continues the job or the command must be
+// terminated. When the agent closes a connection, the guard process continues this process alone.
+// This process then connects to the agent's successor and stops again.
+func (s *supervisor) staySuspended(target int, sig unix.Signal) {
+	continued := make(chan os.Signal, 1)
+	signal.Notify(continued, unix.SIGCONT)
+	defer signal.Stop(continued)
+	if sig == unix.SIGTTIN || sig == unix.SIGTTOU {
+		defer setDefault(sig)() // An enclosing "dmutex lock" must see that the terminal is needed.
+	} else {
+		sig = unix.SIGSTOP
 	}
+	signaled := func() bool { return len(continued) > 0 }
+	conns, ok := s.awaitAgent(signaled)
+	if !ok {
+		return
+	}
+	// While this process runs, a shell may consider the job to be running. The shell's fg command
+	// then passes the terminal to the job, but sends no SIGCONT.
+	resumed := func() bool { return signaled() || s.terminal.isOurs() }
+	for next := target; s.sleep(next, sig, conns, continued); next = os.Getpid() {
+		if conns, ok = s.awaitAgent(resumed); ok {
+			continue // The rest of the job is still stopped.
+		}
+		if target == 0 && s.terminal.isOurs() {
+			_ = unix.Kill(0, unix.SIGCONT) // Continue the rest of a pipeline.
+		}
+		return
+	}
+}
+
+// sleep stops target until this process is continued, and then closes conns. It returns true if the
+// agent has closed a connection. In that case the guard process, not the user, has probably sent
+// SIGCONT.
+func (s *supervisor) sleep(target int, sig unix.Signal, conns []net.Conn, continued <-chan os.Signal) bool {
+	const stopTime = 250 * time.Millisecond // The stop signal has taken effect by then.
 	var connections []int
 	for _, conn := range conns {
 		defer func() { _ = conn.Close() }()
@@ -161,22 +180,21 @@ func (s *supervisor) sleep(target int, sig unix.Signal, continued <-chan os.Sign
 		case <-time.After(stopTime):
 		}
 	}
-	// The shell's fg command passes the terminal to the job.
-	ended := peerClosed(connections) && !s.terminal.isOurs()
+	closed := peerClosed(connections)
 	closeAll(connections...)
 	s.awaitRenewal()
-	return ended
+	return closed
 }
 
 // awaitAgent returns connections to the agent, which it opens with Config.Monitor. Without them,
-// the suspended job would not notice a forced unlock. awaitAgent gives up if the job is continued
+// the suspended job would not notice a forced unlock. awaitAgent gives up if resumed returns true
 // or the command must be terminated.
-func (s *supervisor) awaitAgent(continued <-chan os.Signal) (conns []net.Conn, ok bool) {
+func (s *supervisor) awaitAgent(resumed func() bool) (conns []net.Conn, ok bool) {
 	const pause = 20 * time.Millisecond
 	if s.cfg.Monitor == nil {
 		return nil, true
 	}
-	for len(continued) == 0 && !async.IsClosed(s.cfg.Lease.Lost()) && Now() < s.schedule.due(s.cfg.Lease.Deadline()) {
+	for !resumed() && !async.IsClosed(s.cfg.Lease.Lost()) && Now() < s.schedule.due(s.cfg.Lease.Deadline()) {
 		s.sendDeadline()
 		if conns, err := s.cfg.Monitor(); err == nil {
 			return conns, true

@@ -2,8 +2,11 @@ package runner
 
 import (
 	"bufio"
+	"fmt"
+	"net"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"syscall"
 	"testing"
 	"time"
@@ -205,30 +208,131 @@ func TestContinuedCommandIsContinuedOnce(t *testing.T) {
 	})
 }
 
-func TestClosedConnectionWakesTheSupervisorOnce(t *testing.T) {
-	t.Parallel()
-	sockets, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+// suspendedJob is a job that Ctrl-Z has suspended. Its command echoes one line from the terminal.
+type suspendedJob struct {
+	*subject
+	person              *os.File
+	shell               *bufio.Reader
+	stopAgent           func()
+	supervisor, command int
+}
+
+// suspendJob starts a pipeline and suspends it. The shell then waits for a line from the terminal,
+// brings the job to the foreground, and prints the status of the job.
+func suspendJob(t testing.TB, pipeline string) *suspendedJob {
+	t.Helper()
+	socket := fmt.Sprintf("@runner-test-%d-%d", os.Getpid(), Now())
+	listener, err := net.Listen("unix", socket)
 	if err != nil {
 		t.Fatal(err)
 	}
-	closeAll(sockets[1])
-	g := &guard{suspended: true, connections: sockets[:1]}
-	defer g.setSuspended(false, nil)
+	j := &suspendedJob{stopAgent: func() { _ = listener.Close() }} // This also closes the pending connections.
+	t.Cleanup(j.stopAgent)
+	j.subject, j.person, j.shell = startJob(t, subjectOptions{env: []string{agentVariable + "=" + socket}},
+		pipeline+`; echo suspended >&5; read x; fg >/dev/null; echo "status $?" >&5`, "sh", "-c", `read x; echo up; read x; echo "got $x"`)
+	write(t, j.person, "\n") // After this line, the command has the terminal.
+	j.wantLine("up")
+	g := j.group()
+	guard, err := readStat(g.Guard)
+	if err != nil {
+		t.Fatal(err)
+	}
+	j.supervisor, j.command = guard.ppid, g.ID
+	write(t, j.person, "\x1a")
+	wantText(t, j.shell, "suspended\n")
+	return j
+}
+
+// finish brings the job to the foreground, and checks that the job runs to its end.
+func (j *suspendedJob) finish() {
+	j.t.Helper()
+	write(j.t, j.person, "\nhello\n")
+	wantText(j.t, j.shell, "status 0\n")
+	j.wantLine("got hello")
+	j.want(0, false)
+}
+
+func TestJobComesToTheForegroundWhileItsAgentIsDown(t *testing.T) {
+	for _, pipeline := range []string{`"$@"`, `"$@" | cat`} {
+		t.Run(pipeline, func(t *testing.T) {
+			t.Parallel()
+			stall.Try(t, func(t testing.TB) {
+				j := suspendJob(t, pipeline)
+				j.stopAgent()
+				poll.Until(t, patience, "the guard has woken the supervisor", func() bool { return !isStopped(j.supervisor) })
+				j.finish()
+			})
+		})
+	}
+}
+
+// A nested "dmutex lock" runs and stops again when its agent restarts.
+func TestStopDuringASuspensionDoesNotSuspendTheJobAgain(t *testing.T) {
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		j := suspendJob(t, `"$@"`)
+		guard := int(j.guard.Load())
+		poll.Until(t, patience, "the guard knows of the suspension", func() bool { return sockets(guard) == 2 })
+		_ = unix.Kill(j.command, unix.SIGCONT)
+		_ = unix.Kill(j.command, unix.SIGSTOP)
+		poll.Until(t, patience, "the command has stopped again", func() bool { return isStopped(j.command) })
+		j.finish()
+	})
+}
+
+// sockets returns the number of sockets that a process has open.
+func sockets(pid int) (count int) {
+	files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
+	for _, file := range files {
+		if info, err := os.Stat(file); err == nil && info.Mode()&os.ModeSocket != 0 {
+			count++
+		}
+	}
+	return count
+}
+
+// Only a supervisor that runs can learn of a forced unlock.
+func TestSupervisorWithoutAConnectionIsWokenAgain(t *testing.T) {
+	t.Parallel()
+	stall.Try(t, func(t testing.TB) {
+		j := suspendJob(t, `"$@"`)
+		j.stopAgent()
+		poll.Until(t, patience, "the guard has woken the supervisor", func() bool { return !isStopped(j.supervisor) })
+		_ = unix.Kill(j.supervisor, unix.SIGSTOP)
+		j.send("lost")
+		j.want(0, true)
+	})
+}
+
+func TestOnlyACurrentConnectionWakesTheSupervisor(t *testing.T) {
+	t.Parallel()
+	ours, theirs, err := channels()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer closeAll(append(ours.all(), theirs.all()...)...)
+	connection, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer closeAll(connection[0])
+	_ = unix.Shutdown(connection[1], unix.SHUT_RDWR)
+	closeAll(connection[1])
 	supervisor := exec.CommandContext(t.Context(), "sleep", "600")
 	if err := supervisor.Start(); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = supervisor.Wait() })
 	pid := supervisor.Process.Pid
-
-	if g.wakeSupervisor(pid); len(g.connections) != 1 {
-		t.Fatal("the guard discarded the connection before the supervisor had stopped")
-	}
 	_ = unix.Kill(pid, unix.SIGSTOP)
-	if _, err := unix.Wait4(pid, nil, unix.WUNTRACED, nil); err != nil {
-		t.Fatal(err)
+	poll.Until(t, patience, "the supervisor has stopped", func() bool { return isStopped(pid) })
+
+	g := &guard{guardFiles: theirs, connections: connection[:1]}
+	if !g.stoppedWithClosedConnection(pid) {
+		t.Error("the guard ignores a closed connection")
 	}
-	if g.wakeSupervisor(pid); len(g.connections) != 0 || !g.suspended {
-		t.Errorf("after the wake-up, the guard has %d connections and suspended is %t; want 0 and true", len(g.connections), g.suspended)
+	(&guardHandle{files: ours}).suspend(nil)
+	if g.stoppedWithClosedConnection(pid) {
+		t.Error("the guard acts on a connection that a pending order replaces")
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"os"
 	"os/signal"
 	"runtime"
@@ -31,6 +32,9 @@ const (
 
 // If quietVariable is set, the supervisor and the guard do not read the clock periodically.
 const quietVariable = "RUNNER_TEST_QUIET"
+
+// agentVariable can name a Unix socket. A suspended supervisor watches a connection to that socket.
+const agentVariable = "RUNNER_TEST_AGENT"
 
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 && os.Args[1] == execArgument {
@@ -148,6 +152,12 @@ func programRun() int {
 	}
 	if os.Getenv(quietVariable) != "" {
 		cfg.Tick = time.Hour
+	}
+	if socket := os.Getenv(agentVariable); socket != "" {
+		cfg.Monitor = func() ([]net.Conn, error) {
+			conn, err := net.Dial("unix", socket)
+			return []net.Conn{conn}, err
+		}
 	}
 	result, err := Run(cfg)
 	foreground := controllingTerminal(os.Stdin) != nil && controllingTerminal(os.Stdin).isOurs()
