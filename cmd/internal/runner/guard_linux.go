@@ -311,9 +311,9 @@ func (g *guard) pollSuspended() {
 // stoppedWithClosedConnection reports whether the supervisor is stopped although the agent has
 // closed one of the supervisor's current connections.
 //
-// The order of the checks matters. The supervisor sends its connections before it stops. If no order
-// is pending after the stop, g.connections is therefore current. A wake-up for an earlier connection
-// would look like the user's request to continue the job.
+// The order of the checks matters. The supervisor sends its connections before it stops. If no
+// message is pending after the stop, g.connections is therefore current. A wake-up for a replaced
+// connection would look like the user's request to continue the job.
 func (g *guard) stoppedWithClosedConnection(supervisor int) bool {
 	return isStopped(supervisor) && !hasEvent(g.Control, unix.POLLIN) && peerClosed(g.connections)
 }

@@ -142,21 +142,13 @@ func (s *supervisor) staySuspended(target int, sig unix.Signal) {
 		sig = unix.SIGSTOP
 	}
 	signaled := func() bool { return len(continued) > 0 }
-	conns, ok := s.awaitAgent(signaled)
-	if !ok {
-		return
-	}
-	// While this process runs, a shell may consider the job to be running. The shell's fg command
+	// After the guard's wake-up, a shell may consider the job to be running. The shell's fg command
 	// then passes the terminal to the job, but sends no SIGCONT.
 	resumed := func() bool { return signaled() || s.terminal.isOurs() }
-	for next := target; s.sleep(next, sig, conns, continued); next = os.Getpid() {
-		if conns, ok = s.awaitAgent(resumed); ok {
-			continue // The rest of the job is still stopped.
-		}
-		if target == 0 && s.terminal.isOurs() {
-			_ = unix.Kill(0, unix.SIGCONT) // Continue the rest of a pipeline.
-		}
-		return
+	conns, ok := s.awaitAgent(signaled)
+	for ok && s.sleep(target, sig, conns, continued) {
+		target = os.Getpid() // The rest of the job is still stopped.
+		conns, ok = s.awaitAgent(resumed)
 	}
 }
 

@@ -272,7 +272,7 @@ func TestStopDuringASuspensionDoesNotSuspendTheJobAgain(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		j := suspendJob(t, `"$@"`)
 		guard := int(j.guard.Load())
-		poll.Until(t, patience, "the guard knows of the suspension", func() bool { return sockets(guard) == 2 })
+		poll.Until(t, patience, "the guard knows of the suspension", func() bool { return countSockets(guard) == 2 })
 		_ = unix.Kill(j.command, unix.SIGCONT)
 		_ = unix.Kill(j.command, unix.SIGSTOP)
 		poll.Until(t, patience, "the command has stopped again", func() bool { return isStopped(j.command) })
@@ -280,8 +280,8 @@ func TestStopDuringASuspensionDoesNotSuspendTheJobAgain(t *testing.T) {
 	})
 }
 
-// sockets returns the number of sockets that a process has open.
-func sockets(pid int) (count int) {
+// countSockets returns the number of sockets that a process has open.
+func countSockets(pid int) (count int) {
 	files, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", pid))
 	for _, file := range files {
 		if info, err := os.Stat(file); err == nil && info.Mode()&os.ModeSocket != 0 {
