@@ -55,6 +55,8 @@ for host in "$second" "$third"; do
 done
 ip link set "port${first#h}" up
 await "the follower on $first finds $second after the partition" follows "$first" "$second"
+# The follower can learn of the leader from other members, before the leader has reached its agent.
+await "the history of $first lists the failover after the partition" lists "$first" "$first" "$second"
 await "only the new leader's agent passes the health check" leads_alone "$second"
 
 kill "$(on "$second" dmutex locks billing --json | jq '.holders[0].pid')"
