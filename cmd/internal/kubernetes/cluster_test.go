@@ -3,6 +3,7 @@
 package kubernetes
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -21,6 +22,8 @@ const (
 	chart = "cmd/dmutex/packaging/chart"
 	// patience limits each wait. It is long, because kubelet and DNS take minutes on a busy machine.
 	patience = 6 * time.Minute
+	// scriptTimeout limits each script. A script can contain several waits, or download Kubernetes.
+	scriptTimeout = 15 * time.Minute
 )
 
 // cluster is a Kubernetes cluster that lasts as long as its test.
@@ -43,12 +46,20 @@ func startCluster(t *testing.T, nodes int) *cluster {
 	return c
 }
 
-// try runs a shell script in the root of the repository, and returns its output.
+// try runs a shell script in the root of the repository, and returns its output. It kills the
+// script after scriptTimeout.
 func (c *cluster) try(format string, args ...any) (string, error) {
-	cmd := exec.Command("bash", "-euo", "pipefail", "-c", fmt.Sprintf(format, args...))
+	// The context of the test is not used, because it ends before the cleanup scripts run.
+	ctx, cancel := context.WithTimeout(context.Background(), scriptTimeout)
+	defer cancel()
+	cmd := exec.CommandContext(ctx, "bash", "-euo", "pipefail", "-c", fmt.Sprintf(format, args...))
+	cmd.WaitDelay = 10 * time.Second // A child of a killed script can keep the output open.
 	cmd.Dir = root
 	cmd.Env = append(os.Environ(), "PATH="+filepath.Join(c.dir, "bin")+":"+os.Getenv("PATH"), "CHART="+chart)
 	out, err := cmd.CombinedOutput()
+	if ctx.Err() != nil {
+		err = fmt.Errorf("the script did not end within %v", scriptTimeout)
+	}
 	return strings.TrimSpace(string(out)), err
 }
 

@@ -35,12 +35,26 @@ func TestCheckerDetectsTwoLeaders(t *testing.T) {
 	})
 }
 
+// deleteMembers deletes pods of the StatefulSet, and waits until those pods are gone. It passes
+// flags to kubectl delete. It compares UIDs, because kubectl 1.34 can wait forever if a new pod
+// takes the name of a deleted pod (https://github.com/kubernetes/kubernetes/issues/135562).
+func (c *cluster) deleteMembers(flags string, pods ...string) {
+	c.Helper()
+	objects := "pods " + strings.Join(pods, " ")
+	deleted := c.field(objects, ".metadata.uid")
+	c.sh("kubectl delete --wait=false %s %s", flags, objects)
+	c.await("the deleted pods are gone", func() (any, bool) {
+		uids := c.field("pods", ".metadata.uid")
+		return uids, !slices.ContainsFunc(uids, func(uid string) bool { return slices.Contains(deleted, uid) })
+	})
+}
+
 func TestDeletedPod(t *testing.T) {
 	c := startBusy(t)
-	for _, how := range []string{"dmutex-0", "dmutex-1 --force --grace-period=0"} {
-		c.sh("kubectl delete pod %s", how)
-		c.awaitVoters(3)
-	}
+	c.deleteMembers("", "dmutex-0")
+	c.awaitVoters(3)
+	c.deleteMembers("--force --grace-period=0", "dmutex-1")
+	c.awaitVoters(3)
 	c.expectUndisturbed()
 	c.sh("kubectl delete pod %s", c.leader("candidate", "").pod)
 	c.expectTerms("candidate", 2)
@@ -107,7 +121,7 @@ func TestScaleDownToOne(t *testing.T) {
 func (c *cluster) loseVolumes(pods ...string) {
 	c.Helper()
 	c.sh("kubectl delete --wait=false pvc state-%s", strings.Join(pods, " state-"))
-	c.sh("kubectl delete pod %s", strings.Join(pods, " "))
+	c.deleteMembers("", pods...)
 }
 
 func TestLostVolume(t *testing.T) {
