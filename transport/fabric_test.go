@@ -64,7 +64,8 @@ type fabric interface {
 // timeout sets its own value.
 func testLimits() Limits {
 	return Limits{
-		Handshake: time.Minute, Read: time.Minute, Write: time.Minute, QueueAge: time.Minute,
+		Dial: time.Minute, Handshake: time.Minute, Read: time.Minute, Write: time.Minute,
+		Silence: time.Minute, QueueAge: time.Minute,
 		BackoffMax: 50 * time.Millisecond, Drain: 200 * time.Millisecond,
 	}
 }
@@ -158,11 +159,23 @@ func (f *tcpFabric) listen(t *testing.T, cfg PortConfig) *Port {
 
 // dialLoopback dials over TCP. Another process may have taken the port of a stopped node, so such
 // a dial goes to a port that always refuses.
+//
+// Some tests block the receiver and send until the queue overflows. A busy machine needs many
+// seconds to fill the default send buffer of several megabytes, and the kernel would abort the
+// stalled connection in the meantime. The connection therefore gets a small send buffer, and a
+// timeout as long as those of testLimits.
 func (f *tcpFabric) dialLoopback(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
 	if _, closed := f.closed.Load(to.String()); closed {
 		to = netip.AddrPortFrom(to.Addr(), 1)
 	}
-	return DialTCP(ctx, to)
+	conn, err := DialTCP(ctx, to)
+	if err != nil {
+		return nil, err
+	}
+	tcp := conn.(*net.TCPConn)
+	setUnackedTimeout(tcp, time.Minute)
+	_ = tcp.SetWriteBuffer(200 << 10) // After an error the default buffer remains, which also works.
+	return tcp, nil
 }
 
 func (f *tcpFabric) stop(t *testing.T, name string) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"net"
 	"net/netip"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -96,26 +97,33 @@ func TestCloseIsPrompt(t *testing.T) {
 	}
 }
 
-// A message sent just before Close must arrive, even if megabytes are still in flight to a slow
-// receiver and the sender has unread input. An immediate close would reset the connection and lose
-// it.
+// A message sent just before Close must arrive, even if earlier messages are still in flight to a
+// slow receiver and the sender has unread input. An immediate close would reset the connection and
+// lose the message.
 func TestCloseDeliversQueuedMessages(t *testing.T) {
+	const (
+		// The requests exceed the receive window of b, and the rest waits in the send buffer of a.
+		requests = 1000
+		// The replies exceed the read buffer of a, and the rest stays unread in its socket.
+		replies = 100
+	)
 	f := newFabric(t)
-	f.lim.Drain = patience
+	f.lim.Drain = time.Minute
 	ha, hb := newRecorder(), newRecorder()
 	a, b := f.start(t, "a", false, ha), f.start(t, "b", false, hb)
-	a.Send(request("a", "b", 1))
+	a.Send(request("a", "b", 0))
 	hb.waitCount(t, 1)
 	releaseA, releaseB := ha.blockDeliver(t), hb.blockDeliver(t)
-	for i := range 500 {
+	for i := range replies {
 		b.Send(grant("b", "a", i))
 	}
-	for i := 0; a.Stats().DroppedFull == 0; i++ {
-		if i > 1_000_000 {
-			t.Fatalf("nothing was dropped after a million messages: %+v", a.Stats())
-		}
-		a.Send(request("a", "b", i))
+	eventually(t, "the replies to be written", func() bool { return b.Stats().FramesOut == replies })
+	for i := 1; i < requests; i++ {
+		m := request("a", "b", i)
+		m.Label = strings.Repeat("x", MaxLabel)
+		a.Send(m)
 	}
+	eventually(t, "the requests to be written", func() bool { return a.Stats().FramesOut == requests })
 	bye := sample(node.MsgGoodbye)
 	bye.From, bye.To = "a", "b"
 	a.Send(bye)
@@ -123,7 +131,9 @@ func TestCloseDeliversQueuedMessages(t *testing.T) {
 	go func() { closed <- a.Close(t.Context()) }()
 	<-f.live["a"].closing
 	releaseB()
-	hb.wait(t, "the goodbye", func(r *recorder) bool { return r.messages[len(r.messages)-1] == bye })
+	if last := hb.waitCount(t, requests+1)[requests]; last != bye {
+		t.Errorf("the last message is %+v, want the goodbye", last)
+	}
 	releaseA()
 	if err := <-closed; err != nil {
 		t.Errorf("Close: %v", err)
