@@ -82,7 +82,6 @@ func TestReconnectNeedsNoNameServer(t *testing.T) {
 			}
 		})
 		defer f.hosts.Close()
-		f.lim.Dial = time.Minute
 		hb := newRecorder()
 		f.start(t, "b", false, hb)
 		f.addrs["b"] = "b.example:7946"

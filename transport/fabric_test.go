@@ -157,13 +157,16 @@ func (f *tcpFabric) listen(t *testing.T, cfg PortConfig) *Port {
 	return p
 }
 
+// testSendBuffer is the send buffer of a dialed socket, in bytes. It is far below the default of
+// several megabytes, so that testDropOldest fills it quickly. It must hold the data that
+// TestCloseDeliversMessagesInFlight sends beyond the receive window.
+const testSendBuffer = 200 << 10
+
 // dialLoopback dials over TCP. Another process may have taken the port of a stopped node, so such
 // a dial goes to a port that always refuses.
 //
-// Some tests block the receiver and send until the queue overflows. A busy machine needs many
-// seconds to fill the default send buffer of several megabytes, and the kernel would abort the
-// stalled connection in the meantime. The connection therefore gets a small send buffer, and a
-// timeout as long as those of testLimits.
+// The connection allows data to remain unacknowledged for one minute. With the usual timeout, the
+// kernel of a busy machine could abort the connection while a test blocks the receiver.
 func (f *tcpFabric) dialLoopback(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
 	if _, closed := f.closed.Load(to.String()); closed {
 		to = netip.AddrPortFrom(to.Addr(), 1)
@@ -174,7 +177,7 @@ func (f *tcpFabric) dialLoopback(ctx context.Context, to netip.AddrPort) (net.Co
 	}
 	tcp := conn.(*net.TCPConn)
 	setUnackedTimeout(tcp, time.Minute)
-	_ = tcp.SetWriteBuffer(200 << 10) // After an error the default buffer remains, which also works.
+	_ = tcp.SetWriteBuffer(testSendBuffer) // After an error the default buffer remains, which also works.
 	return tcp, nil
 }
 

@@ -146,19 +146,30 @@ func TestConnectionsPerNameAreLimited(t *testing.T) {
 
 // This is attack S21 in docs/internals/TESTING.md.
 func TestPeerThatNeverReadsIsDisconnected(t *testing.T) {
-	f := newFabric(t)
-	f.lim.Write = 100 * time.Millisecond
-	b := f.start(t, "b", false, newRecorder())
-	dialPort(t, f.ports["b"], string(opening(t, clientHello("x", "b"))))
-	eventually(t, "the connection", func() bool { return b.Stats().Inbound == 1 })
-	m := grant("b", "x", 1)
-	m.Lock = strings.Repeat("n", MaxLockName)
-	eventually(t, "the connection to be closed", func() bool {
-		for range 1000 {
-			b.Send(m)
+	synctest.Test(t, func(t *testing.T) {
+		f := newVirtualFabric()
+		f.lim.Write = 100 * time.Millisecond
+		b := f.start(t, "b", false, newRecorder())
+		x := pipeTo(f.ports["b"])
+		defer func() { _ = x.Close() }()
+		if _, err := x.Write(opening(t, clientHello("x", "b"))); err != nil {
+			t.Fatal(err)
 		}
-		s := b.Stats()
-		return s.Inbound == 0 && s.DroppedBroken > 0
+		if _, err := readHello(bufio.NewReader(x)); err != nil {
+			t.Fatal(err)
+		}
+		synctest.Wait()
+		b.Send(grant("b", "x", 1))
+		time.Sleep(f.lim.Write - time.Nanosecond)
+		synctest.Wait()
+		if s := b.Stats(); s.Inbound != 1 {
+			t.Fatalf("counted %+v before the timeout, want 1 inbound connection", s)
+		}
+		time.Sleep(time.Nanosecond)
+		synctest.Wait()
+		if s := b.Stats(); s.Inbound != 0 || s.DroppedBroken != 1 {
+			t.Errorf("counted %+v after the timeout, want no connection and 1 dropped message", s)
+		}
 	})
 }
 
@@ -233,7 +244,7 @@ func TestQueuedMessagesAreBatched(t *testing.T) {
 	dialed := make(chan struct{}) // closed once all messages are queued
 	f.dial = func(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
 		<-dialed
-		return DialTCP(ctx, to)
+		return f.dialLoopback(ctx, to)
 	}
 	hb := newRecorder()
 	a := f.start(t, "a", false, newRecorder())

@@ -86,7 +86,7 @@ func TestCloseIsPrompt(t *testing.T) {
 	a.Send(request("a", "b", 3))
 	started := time.Now()
 	closeNow(t, a)
-	if took := time.Since(started); took > f.lim.Handshake/2 { // All limits but Drain are this long.
+	if took := time.Since(started); took >= patience { // The context of closeNow ends after patience.
 		t.Errorf("Close took %v, want about %v", took, f.lim.Drain)
 	}
 	waitClosed(t, silent, patience)
@@ -100,11 +100,13 @@ func TestCloseIsPrompt(t *testing.T) {
 // A message sent just before Close must arrive, even if earlier messages are still in flight to a
 // slow receiver and the sender has unread input. An immediate close would reset the connection and
 // lose the message.
-func TestCloseDeliversQueuedMessages(t *testing.T) {
+func TestCloseDeliversMessagesInFlight(t *testing.T) {
 	const (
-		// The requests exceed the receive window of b, and the rest waits in the send buffer of a.
+		// The requests take about 256 KB. They exceed the receiver's window, and the rest waits in
+		// the sender's socket.
 		requests = 1000
-		// The replies exceed the read buffer of a, and the rest stays unread in its socket.
+		// The replies take about 12 KB. They exceed readBuffer, and the rest stays unread in the
+		// socket.
 		replies = 100
 	)
 	f := newFabric(t)
@@ -138,6 +140,29 @@ func TestCloseDeliversQueuedMessages(t *testing.T) {
 	if err := <-closed; err != nil {
 		t.Errorf("Close: %v", err)
 	}
+}
+
+// Close sends the whole queue, even if the queue holds several batches.
+func TestCloseDeliversQueuedMessages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const queued = 1000
+		f := newVirtualFabric()
+		hb := newRecorder()
+		a := f.start(t, "a", false, newRecorder())
+		f.start(t, "b", false, hb)
+		release := hb.blockDeliver(t)
+		// The first message blocks the receiver, and the second message blocks the writer.
+		for i := range 2 {
+			a.Send(request("a", "b", i))
+			synctest.Wait()
+		}
+		for i := range queued {
+			a.Send(request("a", "b", 2+i))
+		}
+		time.AfterFunc(f.lim.Drain/2, release)
+		closeNow(t, a)
+		hb.hasNow(t, 2+queued)
+	})
 }
 
 func TestNothingIsDeliveredWhileClosing(t *testing.T) {
