@@ -56,6 +56,9 @@ const (
 // Every voter emits it while any node watches the lock, and so does a client that watches the lock.
 // It sets Lock and Previous. Node, RequestID and Label describe the new holder. On a voter, Reason
 // is how the previous grant ended there, in the words of [EventEnded].
+//
+// A voter omits a holder whose lease ends before that holder has reached the voter, for example
+// during a partition.
 const EventNewHolder EventKind = "new_holder"
 
 // Events about the members, as this node sees them. They all set Node.
