@@ -35,7 +35,7 @@ type pair struct {
 	answer  []string          // The agents that the name stands for.
 	silent  bool              // The network drops what the caller sends to the first agent.
 	resets  int               // So many responses of the first agent are replaced by a reset.
-	onWrite func(text string) // It sees what the caller sends to the first agent.
+	onWrite func(text string) // It runs before each write to the first agent.
 	conns   []net.Conn        // The connections to the first agent.
 }
 
@@ -110,11 +110,10 @@ func (c lossyConn) Write(text []byte) (int, error) {
 	if c.pair.set(func() { silent, onWrite = c.pair.silent, c.pair.onWrite }); silent {
 		return len(text), nil
 	}
-	n, err := c.Conn.Write(text)
 	if onWrite != nil {
 		onWrite(string(text))
 	}
-	return n, err
+	return c.Conn.Write(text)
 }
 
 func (c lossyConn) Read(text []byte) (n int, err error) {
@@ -333,16 +332,23 @@ func TestLeaseOfADeadAgentEndsAtItsDeadline(t *testing.T) {
 	})
 }
 
+// The first agent stores the value, but its response is lost and it refuses new connections.
 func TestWriteWithAnUnknownOutcomeIsNotRepeated(t *testing.T) {
 	withPair(t, func(t *testing.T, p *pair) {
 		p.onWrite = func(text string) {
 			if strings.HasPrefix(text, "PUT") {
-				p.kill()
+				p.set(func() { p.resets = 1 })
+				_ = p.listeners[firstAgent].Close()
 			}
 		}
 		_, err := p.client.SetValue(t.Context(), "x", client.Write{Data: []byte("a")}, 0)
-		if _, unknown := errors.AsType[*client.UnreachableError](err); !unknown || p.cluster.Node("n02").Status().Counters.Acquired != 0 {
-			t.Errorf("got %v, want an UnreachableError and no call at the second agent", err)
+		if _, unknown := errors.AsType[*client.UnreachableError](err); !unknown {
+			t.Errorf("got %v, want an UnreachableError", err)
+		}
+		for name, want := range map[string]uint64{"n01": 1, "n02": 0} {
+			if got := p.cluster.Node(name).Status().Counters.Acquired; got != want {
+				t.Errorf("%s acquired the lock %d times, want %d", name, got, want)
+			}
 		}
 	})
 }
