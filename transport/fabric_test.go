@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"bufio"
 	"context"
 	"fmt"
 	"net"
@@ -50,6 +51,21 @@ func pipeTo(p *Port) net.Conn {
 	near, far := net.Pipe()
 	p.admit(far)
 	return near
+}
+
+// connectClient opens an in-memory connection from a client to a member, and exchanges hellos. The
+// connection is closed when the test ends.
+func (f *tcpFabric) connectClient(t *testing.T, client, member string) net.Conn {
+	t.Helper()
+	conn := pipeTo(f.ports[member])
+	t.Cleanup(func() { _ = conn.Close() })
+	if _, err := conn.Write(opening(t, clientHello(client, member))); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := readHello(bufio.NewReader(conn)); err != nil {
+		t.Fatal(err)
+	}
+	return conn
 }
 
 // fabric creates transports of one kind that can reach each other.
@@ -157,9 +173,9 @@ func (f *tcpFabric) listen(t *testing.T, cfg PortConfig) *Port {
 	return p
 }
 
-// testSendBuffer is the send buffer of a dialed socket, in bytes. It is far below the default of
-// several megabytes, so that testDropOldest fills it quickly. It must hold the data that
-// TestCloseDeliversMessagesInFlight sends beyond the receive window.
+// testSendBuffer is the size in bytes of the send buffer of a dialed socket. The size is far below
+// the default of several megabytes, so that testDropOldest fills the buffer quickly. The buffer
+// must hold the data that TestCloseDeliversMessagesInFlight sends beyond the receive window.
 const testSendBuffer = 200 << 10
 
 // dialLoopback dials over TCP. Another process may have taken the port of a stopped node, so such
@@ -177,7 +193,8 @@ func (f *tcpFabric) dialLoopback(ctx context.Context, to netip.AddrPort) (net.Co
 	}
 	tcp := conn.(*net.TCPConn)
 	setUnackedTimeout(tcp, time.Minute)
-	_ = tcp.SetWriteBuffer(testSendBuffer) // After an error the default buffer remains, which also works.
+	// Ignore the error: the default buffer only makes the tests slower.
+	_ = tcp.SetWriteBuffer(testSendBuffer)
 	return tcp, nil
 }
 

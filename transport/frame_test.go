@@ -53,7 +53,7 @@ func TestCorruptFrameCausesReconnect(t *testing.T) {
 	var damage atomic.Bool
 	f := newTCPFabric()
 	f.dial = func(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
-		conn, err := DialTCP(ctx, to)
+		conn, err := f.dialLoopback(ctx, to)
 		return noisyConn{conn, &damage}, err
 	}
 	hb := newRecorder()

@@ -150,14 +150,7 @@ func TestPeerThatNeverReadsIsDisconnected(t *testing.T) {
 		f := newVirtualFabric()
 		f.lim.Write = 100 * time.Millisecond
 		b := f.start(t, "b", false, newRecorder())
-		x := pipeTo(f.ports["b"])
-		defer func() { _ = x.Close() }()
-		if _, err := x.Write(opening(t, clientHello("x", "b"))); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := readHello(bufio.NewReader(x)); err != nil {
-			t.Fatal(err)
-		}
+		f.connectClient(t, "x", "b")
 		synctest.Wait()
 		b.Send(grant("b", "x", 1))
 		time.Sleep(f.lim.Write - time.Nanosecond)
@@ -209,16 +202,11 @@ func TestIdleConnectionStaysOpen(t *testing.T) {
 		b := f.start(t, "b", false, hb)
 		client := f.start(t, "c", true, hc)
 		client.Send(request("c", "b", 1))
-		x := pipeTo(f.ports["b"])
-		defer func() { _ = x.Close() }()
+		x := f.connectClient(t, "x", "b")
 		send := func(bytes []byte) {
 			if _, err := x.Write(bytes); err != nil {
 				t.Fatal(err)
 			}
-		}
-		send(opening(t, clientHello("x", "b")))
-		if _, err := io.ReadFull(x, make([]byte, len(opening(t, b.(*TCP).own))-len(preamble))); err != nil {
-			t.Fatal(err)
 		}
 		m := request("x", "b", 2)
 		p := encode(t, m)

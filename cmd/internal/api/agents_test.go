@@ -35,7 +35,7 @@ type pair struct {
 	answer  []string          // The agents that the name stands for.
 	silent  bool              // The network drops what the caller sends to the first agent.
 	resets  int               // So many responses of the first agent are replaced by a reset.
-	onWrite func(text string) // It runs before each write to the first agent.
+	onWrite func(text string) // onWrite is called before each write to the first agent.
 	conns   []net.Conn        // The connections to the first agent.
 }
 
@@ -332,7 +332,7 @@ func TestLeaseOfADeadAgentEndsAtItsDeadline(t *testing.T) {
 	})
 }
 
-// The first agent stores the value, but its response is lost and it refuses new connections.
+// The first agent stores the value, but the response is lost. The agent then refuses connections.
 func TestWriteWithAnUnknownOutcomeIsNotRepeated(t *testing.T) {
 	withPair(t, func(t *testing.T, p *pair) {
 		p.onWrite = func(text string) {
