@@ -22,6 +22,8 @@
 //			{Name: "b", Addr: "10.0.0.2:7946"},
 //			{Name: "c", Addr: "10.0.0.3:7946"},
 //		}
+//		cfg.StateDir = "/var/lib/app/dmutex"
+//		cfg.Bootstrap = []string{"a", "b", "c"} // Remove this line after the first start.
 //		node, err := dmutex.Start(cfg)
 //		if err != nil {
 //			log.Fatal(err)
@@ -90,11 +92,13 @@
 //
 // # State directories and changing the members
 //
-// The members in the program above have no state directory, so their list is fixed. Give each
-// member a [Config].StateDir to change the members while locks stay held ([Node.SetPeers]). With
-// state directories, a majority of the members is always enough for fencing tokens, and tokens do
-// not depend on wall clocks. The first start of such a cluster needs [Config].Bootstrap. If half or
-// more of the directories are lost, locks stop until an operator calls [Recover].
+// Give each member a [Config].StateDir, as the program above does. The first start of the cluster
+// needs all members, and [Config].Bootstrap. Afterward the members can change while locks stay held
+// ([Node.SetPeers]). If half or more of the directories are lost, locks stop until an operator
+// calls [Recover].
+//
+// Locks also work if no member has a state directory. The list of members is then fixed, and
+// fencing tokens, values and [Node.DoOnce] fail with [ErrNoStateDir].
 //
 // A client needs neither a state directory nor a bootstrap list, and works with both kinds of
 // cluster.

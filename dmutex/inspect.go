@@ -84,7 +84,7 @@ func (n *Node) InspectLock(ctx context.Context, name string) (status.Lock, error
 
 // addReport adds what a member reported about itself.
 func addReport(m *status.Member, r *node.Report) {
-	m.Answered, m.Start, m.StartupWait, m.IssuesTokens = true, r.StartMode, status.Duration(r.QuarantineLeft), r.HighWaterKnown
+	m.Answered, m.Start, m.StartupWait, m.IssuesTokens = true, r.StartMode, status.Duration(r.QuarantineLeft), r.AcceptsTokens
 	m.Vote, m.Version, m.Sessions, m.Locks = r.Vote.String(), cmp.Or(m.Version, r.Version), int(r.Sessions), int(r.Locks)
 	if r.Quarantined && m.State != status.StateLeft && m.State != status.StateMismatch {
 		m.State = status.StateStarting

@@ -364,7 +364,7 @@ func TestReadyMemberAcceptsTokens(t *testing.T) {
 			for began := time.Now(); s.at("a").Ready() != nil && time.Since(began) < 2*lanTTL; {
 				time.Sleep(time.Millisecond)
 			}
-			if !statusOf(s.at("a")).HighWaterKnown {
+			if !statusOf(s.at("a")).AcceptsTokens {
 				t.Errorf("%s: the member does not accept tokens yet", steps)
 			}
 		})

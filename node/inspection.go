@@ -25,7 +25,7 @@ type Report struct {
 
 	Quarantined    bool
 	QuarantineLeft Duration
-	HighWaterKnown bool
+	AcceptsTokens  bool
 	Vote           Vote   // The kind of quorum that the member last supported.
 	Sessions       uint32 // The number of requester processes that the member serves.
 	Locks          uint32 // The number of locks with state at the member.
@@ -106,7 +106,7 @@ func (n *Node) Report(now Instant, lock, after string) *Report {
 func (n *Node) report(lock, after string) *Report {
 	r := &Report{
 		Node: n.cfg.Name, Incarnation: n.inc, Version: n.cfg.Version, Member: n.isVoter,
-		Changing: n.changing(), Quarantined: n.quarantined, HighWaterKnown: n.highWater.acceptsTokens(),
+		Changing: n.changing(), Quarantined: n.quarantined, AcceptsTokens: n.highWater.acceptsTokens(),
 		Vote: n.voted, Sessions: uint32(len(n.sessions)), Locks: uint32(len(n.locks)),
 		Requests: uint32(len(n.requests)), StartMode: n.cfg.StartMode,
 	}

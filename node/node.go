@@ -93,9 +93,8 @@ func (n *Node) NextTick() Instant {
 }
 
 // SetWallClock reports the wall clock in nanoseconds since the Unix epoch. It should be called
-// periodically. The wall clock seeds timestamps, and the fencing tokens of a new cluster or of
-// members without a state directory. It also lets values expire. Mutual exclusion does not depend
-// on it.
+// periodically. The wall clock seeds timestamps, and the fencing tokens of a new cluster. It also
+// lets values expire. Mutual exclusion does not depend on it.
 func (n *Node) SetWallClock(now Instant, wall int64) {
 	n.settle(now)
 	n.wallOffset = wall - int64(n.now)
@@ -126,13 +125,20 @@ func (n *Node) Unlock(now Instant, call CallID) bool {
 }
 
 // RequestToken requests the fencing token of a call's lease. The result is [EventToken], unless the
-// lease ends first. RequestToken does nothing if the call holds no lease or is a reader.
-func (n *Node) RequestToken(now Instant, call CallID) {
+// lease ends first. RequestToken does nothing if the call holds no lease or is a reader. It
+// returns [ErrNoDirectory] if the members cannot issue tokens.
+func (n *Node) RequestToken(now Instant, call CallID) error {
 	n.settle(now)
-	if c := n.callers.lease(call); c != nil && !c.local.isShare() { // R57
-		n.tokens.requestToken(c)
+	defer n.settle(now)
+	c := n.callers.lease(call)
+	if c == nil || c.local.isShare() { // R57
+		return nil
 	}
-	n.settle(now)
+	if !n.membersHaveDirectories() { // R28
+		return ErrNoDirectory
+	}
+	n.tokens.requestToken(c)
+	return nil
 }
 
 // Deadline returns when the call's lease expires if the node receives no further message. The

@@ -51,15 +51,15 @@ type peer struct {
 
 	window window // The flow control for the Requests of held locks (R55).
 
-	failed      bool    // The member missed a reply deadline or refused the connection.
-	notReady    bool    // The member replied with NotReady.
-	starting    bool    // The member refuses requests because it has just started.
-	noHighWater bool    // The member cannot accept tokens yet (R28).
-	mismatch    bool    // The member runs with incompatible settings (R29).
-	behind      bool    // The result of isBehind when it was last evaluated by updateUp.
-	up          bool    // The result of isUp when it was last evaluated by updateUp.
-	upChangedAt Instant // When up last changed.
-	mismatchAt  Instant // When the mismatch was last confirmed.
+	failed        bool    // The member missed a reply deadline or refused the connection.
+	notReady      bool    // The member replied with NotReady.
+	starting      bool    // The member refuses requests because it has just started.
+	refusesTokens bool    // The member cannot accept tokens until it raises its ceiling (R41).
+	mismatch      bool    // The member runs with incompatible settings (R29).
+	behind        bool    // The result of isBehind when it was last evaluated by updateUp.
+	up            bool    // The result of isUp when it was last evaluated by updateUp.
+	upChangedAt   Instant // When up last changed.
+	mismatchAt    Instant // When the mismatch was last confirmed.
 }
 
 // previousIncarnation records an incarnation of a member that has been replaced. Its grants stay

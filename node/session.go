@@ -301,7 +301,7 @@ func (mb *member) handleKeepAlive(s *session, p *peer, m *Message) {
 	}
 	mb.reply(s, &Message{
 		Type: MsgKeepAliveAck, Rival: mb.rival(s), UnreachableAt: mb.unreachableAddr(p),
-		Sent: mb.now, Wall: mb.wallTime(mb.now), HighWaterKnown: mb.highWater.acceptsTokens(),
+		Sent: mb.now, Wall: mb.wallTime(mb.now), AcceptsTokens: mb.highWater.acceptsTokens(),
 		HighWater: mb.highWater.highest,
 	})
 	if s.resumed { // R47: a Release may have arrived while this member was restarting.
