@@ -141,7 +141,7 @@ func TestScenarioIsDrawn(t *testing.T) {
 		{[]string{"scenario", "handoff", "--mutant=Nothing"}, "unknown mutant", 64},
 		{[]string{"scenario", "handoff", "--restart", "m01@100"}, "RESUMES FROM ITS CHECKPOINT", 0},
 		{[]string{"scenario", "handoff", "--crash", "m01@100", "--downtime", "500ms"}, "CRASHES", 0},
-		{[]string{"scenario", "token", "--restart", "m01@100", "--mutant=QuarantineNotSaved"}, "FAIL, as expected", 0},
+		{[]string{"scenario", "token", "--restart", "m00@999", "--mutant=QuarantineNotSaved"}, "FAIL, as expected", 0},
 		{[]string{"scenario", "handoff", "--crash", "m07@100"}, "give one of the nodes m00,", 64},
 		{[]string{"scenario", "handoff", "--crash", "m01@100000"}, "a step from 1 to", 64},
 		{[]string{"scenario", "dead"}, "dmutexlab sim scenario lists them", 64},

@@ -36,7 +36,6 @@
 //     The Spin models in node/model check that within bounds.
 //   - The lease TTL never changes.
 //   - Only one process at a time uses a member's state directory, which is never rolled back.
-//   - Tokens are covered only if the members have state directories.
 //   - Integers do not overflow.
 //
 // The steps use true time. theoremDrift proves that drifting clocks can measure the intervals, but

@@ -20,7 +20,8 @@ type ValueOptions struct {
 	ClockError node.Duration // The error of wall clocks that the nodes tolerate.
 	WrongWalls int           // The most hosts whose wall clocks may exceed that error.
 	Blackout   float64       // The share of acknowledged writes after which all hosts lose power.
-	// Members grant every request, so that only the protocol of values keeps updates in order.
+	// A forged Release follows each Request, so that members grant every request. Only the protocol
+	// of values then keeps updates in order.
 	BrokenLock bool
 }
 
@@ -309,4 +310,19 @@ func (s *values) endPeek(p *process, e *node.Event) {
 		next.After = result.Next
 		s.after(0, func() { s.beginPeek(p, next) })
 	}
+}
+
+// forgeRelease breaks the lock. It makes the member drop a request as soon as the member has
+// granted it, while the requester still counts the grant.
+func (p *process) forgeRelease(request node.Message) {
+	release := request
+	release.Type = node.MsgRelease
+	life := p.life
+	p.sim.after(0, func() {
+		p.awake(life, func() {
+			now := p.now()
+			p.core.Step(now, release)
+			p.collect(now)
+		})
+	})
 }
