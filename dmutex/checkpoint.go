@@ -61,10 +61,7 @@ type coldStart struct {
 // startCore creates the core. It resumes from the checkpoint of the previous process if it can. It
 // returns that checkpoint, or nil if there is none.
 func (n *Node) startCore() (core *node.Node, saved *checkpoint, err error) {
-	cfg, err := n.coreConfig()
-	if err != nil {
-		return nil, nil, err
-	}
+	cfg := n.coreConfig()
 	saved, cold := n.findCheckpoint()
 	if cold == nil {
 		n.state.start, cfg.StartMode = status.CleanStart, status.CleanStart

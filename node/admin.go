@@ -1,10 +1,6 @@
 package node
 
-import (
-	"slices"
-
-	"github.com/treequorum/dmutex/node/internal/mutant"
-)
+import "slices"
 
 // These constants limit the admin messages that a member handles (R36).
 const (
@@ -163,7 +159,6 @@ func (ad *admin) accepts(m *Message) bool {
 		return false
 	}
 	if probe := m.Type == MsgInspect && m.Round == 0; !probe && m.Type != MsgWatch && ad.overLimit(m) {
-		ad.countRule(36)
 		return false
 	}
 	return true
@@ -230,7 +225,6 @@ func (ad *admin) handleForce(m *Message) {
 		return
 	}
 	ad.relay(m, s, m.ID, true)
-	ad.node.mutateForce(m)
 }
 
 // handleRelay replies to a relayed query, through the member that relayed it.
@@ -271,9 +265,6 @@ func (ad *admin) handleRelayed(m *Message) {
 // a restart and its owner has not reconnected, so the owner cannot be notified of a loss (R49). The
 // sender of the Force retries. A negative reply would wrongly suggest that the lease has ended.
 func (ad *admin) defersForce(lock string, id RequestID) bool {
-	if ad.mutants.Has(mutant.UnclaimedForced) {
-		return false
-	}
 	l := ad.node.withRequest(lock, id)
 	return l != nil && l.lease != nil && l.lease.unclaimed()
 }
@@ -291,7 +282,6 @@ func (ad *admin) endForced(lock string, id RequestID, lease CallID, forcedBy str
 	if l == nil || l.lease == nil || lease != 0 && l.lease.id != lease {
 		return false
 	}
-	ad.countRule(35)
 	ad.forced[ad.forcedNext%maxForced] = forcedLease{l.req.id, l.lease.id}
 	ad.forcedNext++
 	ad.node.callers.endLease(l, LossForced, forcedBy)

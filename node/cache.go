@@ -1,10 +1,9 @@
 package node
 
-import "github.com/treequorum/dmutex/node/internal/mutant"
+import "cmp"
 
 // These constants bound lock caching (R51).
 const (
-	cacheAfter = 8 // A lock is cached after this many consecutive uncontended requests.
 	// The most locks that one node caches. It keeps all clients together below Limits.Locks.
 	maxCached  = 64
 	maxStreaks = 1024 // The most locks for which a node counts consecutive uncontended requests.
@@ -17,41 +16,36 @@ type lockCache struct {
 	*shared
 	table *requestTable
 
-	streaks map[string]uint8 // The number of consecutive uncontended requests, by lock name.
+	streaks map[string]int // The number of consecutive uncontended requests, by lock name.
 }
 
 // shouldCache counts a request that was just unlocked, and reports whether its lock should stay
 // with this node (R51).
 func (lc *lockCache) shouldCache(r *request) bool {
 	name := r.local.name
-	contended, announced, reused := r.contended(), r.announced, r.reused
-	lc.mutants.Override(mutant.CachedUnderContention, &contended, false)
-	lc.mutants.Override(mutant.CachedAsHeld, &announced, false)
-	lc.mutants.Override(mutant.EagerCaching, &reused, true)
 	switch {
-	case len(r.local.queue) > 0, contended, lc.table.cached >= maxCached:
+	case len(r.local.queue) > 0, r.contended(), lc.table.cached >= maxCached:
 		return false
 	// Members believe that the lock is held, and would fail other nodes' TryLock calls.
-	case announced:
+	case r.announced:
 		return false
-	case reused:
+	case r.reused:
 		return true
 	}
 	streak := lc.streaks[name]
 	if streak == 0 && len(lc.streaks) >= maxStreaks {
 		clear(lc.streaks)
 	}
-	streak = min(streak+1, cacheAfter)
+	streak = min(streak+1, lc.cfg.Limits.CacheAfter)
 	lc.streaks[name] = streak
-	return streak == cacheAfter
+	return streak == lc.cfg.Limits.CacheAfter
 }
 
 // add keeps the grants of an unlocked request for the next Lock call, and sets the timer that
 // releases them if no call arrives (R51).
 func (lc *lockCache) add(r *request) {
-	lc.countRule(51)
 	lc.table.setState(r, requestCached)
-	r.cachedUntil = lc.now.Add(lc.timing.cache)
+	r.cachedUntil = lc.now.Add(cmp.Or(lc.cfg.Limits.CacheTime, lc.timing.cache))
 	lc.timers.set(r, r.cachedUntil)
 }
 
@@ -61,7 +55,6 @@ func (lc *lockCache) add(r *request) {
 func (rq *requester) workCached(r *request) {
 	switch {
 	case len(r.local.queue) > 0:
-		rq.cache.mutateCachedGrants()
 		if d := rq.validity.deadlines(r); d.until > rq.now && !r.local.queue[0].longHold {
 			r.reused = true
 			rq.hold(r, d)

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -88,7 +87,6 @@ func (rq *requester) startCall(call CallID, lock string, opt CallOptions) {
 		rq.emit(Event{Type: EventFailed, Call: call, Lock: lock, Failure: FailClosed})
 		return
 	case !hasRoom || len(rq.callers.byID)+len(rq.semaphores.waiting) >= rq.cfg.Limits.Calls: // R32
-		rq.countRule(32)
 		rq.emit(Event{Type: EventFailed, Call: call, Lock: lock, Failure: FailOverloaded})
 		return
 	}
@@ -205,17 +203,11 @@ func (rq *requester) passOn(l *localLock) {
 	r := l.req
 	handoffsEnd := max(r.heldSince, r.contendedAt).Add(rq.timing.handoff)
 	mayHandOff := !r.contended() || r.handoffs < maxHandoffs && rq.now < handoffsEnd
-	rq.mutants.Override(mutant.HandoffForever, &mayHandOff, true)
-	switch {
-	case len(l.queue) == 0:
-	case mayHandOff:
+	if len(l.queue) > 0 && mayHandOff {
 		r.handoffs++
 		rq.callers.startLease(l)
 		return
-	default:
-		rq.countRule(25)
 	}
-	rq.mutateUnlock(r)
 	rq.endRequest(r)
 }
 
@@ -382,10 +374,8 @@ func (ct *callTable) failExpiredCalls(r *request) {
 		}
 		switch {
 		case full:
-			ct.countRule(32)
 			return FailOverloaded
 		case c.try && c.tryUntil != 0 && ct.now >= c.tryDeadline():
-			ct.countRule(26)
 			if failure := ct.failureReason(r); failure != FailNoQuorum || !behind && !r.queued() {
 				return failure
 			}
@@ -405,9 +395,6 @@ func (ct *callTable) updateTryGrace(c *caller, held bool) {
 		c.busyAt = 0
 	case c.busyAt == 0:
 		c.busyAt = ct.now.Add(ct.timing.tryGrace)
-	}
-	if held && ct.mutants.Has(mutant.NoGrace) {
-		c.busyAt = ct.now
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/node/membership"
 	"github.com/treequorum/dmutex/node/value"
 )
@@ -44,17 +43,16 @@ type shared struct {
 	valueMachine *value.Machine // Stores, reads and writes the values of locks.
 
 	outbox
-	inbox   []Message // Messages from this node to itself, which are handled in the same step.
-	timers  timers
-	stats   Stats
-	mutants mutant.Set // The deliberate bugs that a test has enabled. It is empty in production.
+	inbox  []Message // Messages from this node to itself, which are handled in the same step.
+	timers timers
+	stats  Stats
 }
 
 // init initializes everything but membership and values. It copies cfg.
 func (sh *shared) init(cfg *Config, now Instant, wall int64) {
 	*sh = shared{
-		cfg: *cfg, mutants: cfg.Mutants, timing: newTiming(cfg.LeaseTTL, cfg.Drift),
-		inc: cfg.Incarnation, now: now, outbox: outbox{tap: cfg.tap},
+		cfg: *cfg, timing: newTiming(cfg.LeaseTTL, cfg.Drift),
+		inc: cfg.Incarnation, now: now, outbox: outbox{tracer: cfg.Tracer},
 		hybridClock: hybridClock{wallOffset: wall - int64(now), agreedOffset: wall - int64(now)},
 	}
 	sh.cfg.Limits, sh.cfg.Records = cfg.Limits.orDefault(), nil
@@ -65,7 +63,6 @@ func (sh *shared) init(cfg *Config, now Instant, wall int64) {
 		}
 	}
 	sh.fingerprint = sh.cfg.fingerprint()
-	sh.timing.mutate(cfg.Mutants)
 }
 
 // send fills in the header of a message and queues the message. A message to this node itself is
@@ -79,8 +76,8 @@ func (sh *shared) send(m *Message) {
 	if m.Type.FromMember() {
 		m.Version = sh.named // R38
 	}
-	if sh.tap != nil {
-		sh.tap.Sent(*m)
+	if sh.tracer != nil {
+		sh.tracer.Sent(*m)
 	}
 	if m.To == sh.cfg.Name {
 		sh.inbox = append(sh.inbox, *m)
@@ -100,7 +97,6 @@ func (sh *shared) grantsTo(name string) bool {
 // handleMismatch refuses a message from a node with incompatible settings (R29). A member with
 // incompatible settings does not count as up.
 func (sh *shared) handleMismatch(p *peer, m *Message) {
-	sh.countRule(29)
 	if m.Cluster != 0 && m.Directory != 0 {
 		sh.membership.DelayBootstrap()
 	}
@@ -130,14 +126,14 @@ func (sh *shared) refuse(m *Message, reason NotReadyReason) {
 // outbox collects the output of a node until Node.TakeOutput is called.
 type outbox struct {
 	out       Output
-	observing bool // Node.Observe has enabled the events that trace requests and grants.
-	tap       tap  // The simulator's observer. It is nil in production.
+	observing bool   // Node.Observe has enabled the events that trace requests and grants.
+	tracer    Tracer // The value of Config.Tracer.
 }
 
 // emit queues an event for Node.TakeOutput.
 func (o *outbox) emit(e Event) {
-	if o.tap != nil {
-		o.tap.Emitted(e)
+	if o.tracer != nil {
+		o.tracer.Emitted(e)
 	}
 	o.out.Events = append(o.out.Events, e)
 }

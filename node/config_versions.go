@@ -3,7 +3,6 @@ package node
 import (
 	"slices"
 
-	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/node/membership"
 	"github.com/treequorum/dmutex/quorum"
 )
@@ -150,7 +149,7 @@ func (sh *shared) membersAhead() quorum.Set {
 // one if it is the immediate predecessor. No lock can be held under any older version (R40).
 func (rq *requester) useConfiguration(next *membership.Configuration) {
 	configs := []*membership.Configuration{next}
-	if previous := rq.latest().Configuration; next.Follows(previous) && !rq.mutants.Has(mutant.PreviousVersionDropped) {
+	if previous := rq.latest().Configuration; next.Follows(previous) {
 		configs = append(configs, previous)
 	}
 	rq.learnedAt = rq.now
@@ -280,13 +279,10 @@ func (mb *member) nameLatestVersion() {
 		return
 	}
 	until := mb.votedAt.Add(mb.timing.voteGap)
-	tooSoon := mb.voted == VoteTree && mb.now < until
-	mb.mutants.Override(mutant.NamedAtOnce, &tooSoon, false)
-	if tooSoon {
+	if mb.voted == VoteTree && mb.now < until {
 		mb.timers.set(&mb.settling, until)
 		return
 	}
-	mb.countRule(38)
 	mb.named, mb.isVoter = version, mb.membership.IsVoter()
 	if version > 1 && mb.membership.CanVote() { // No reply counts under a version before the first.
 		mb.settledAt = mb.now.Add(mb.timing.sessionTimeout)

@@ -1,9 +1,6 @@
 package node
 
-import (
-	"github.com/treequorum/dmutex/node/internal/mutant"
-	"github.com/treequorum/dmutex/quorum"
-)
+import "github.com/treequorum/dmutex/quorum"
 
 // The failure detector decides which members a requester contacts. A wrong decision costs time, but
 // it never violates mutual exclusion: only the unexpired replies that a requester has received
@@ -21,9 +18,6 @@ func (sh *shared) isUp(p *peer) bool {
 // may still receive this node's messages. If this node kept sending KeepAlives, the member would
 // keep grants that this node cannot use and that no other node can get.
 func (sh *shared) suspected(p *peer) bool {
-	if sh.mutants.Has(mutant.NoSilence) {
-		return false
-	}
 	return p.id != sh.self && sh.now >= p.lastReply.Add(sh.timing.ttl)
 }
 
@@ -92,7 +86,7 @@ func (sh *shared) checkReplyTimeout(p *peer) Instant {
 		return p.graceUntil
 	}
 	p.failed = true
-	sh.countRule(21)
+	sh.stats.Substitutions++
 	return forever
 }
 

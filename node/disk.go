@@ -1,9 +1,6 @@
 package node
 
-import (
-	"github.com/treequorum/dmutex/node/internal/mutant"
-	"github.com/treequorum/dmutex/node/membership"
-)
+import "github.com/treequorum/dmutex/node/membership"
 
 // PersistentState is what a node keeps in its state directory. The zero value is an empty
 // directory. The driver stores it as JSON, so the names of its fields must never change.
@@ -74,7 +71,6 @@ func (n *Node) Written(now Instant, ok bool) {
 		return
 	}
 	if d.writing, d.failing = nil, !ok; !ok {
-		n.countRule(43)
 		d.retryAt = n.now.Add(n.timing.retry)
 		return
 	}
@@ -119,6 +115,5 @@ func (mb *member) nextWrite() *PersistentState {
 // quarantineIsWritten reports whether the next process would wait long enough for the replies of
 // this one to expire (R45).
 func (sh *shared) quarantineIsWritten() bool {
-	return !sh.disk.present || sh.disk.written.Quarantine >= sh.timing.quarantine ||
-		sh.mutants.Has(mutant.QuarantineNotWritten)
+	return !sh.disk.present || sh.disk.written.Quarantine >= sh.timing.quarantine
 }

@@ -55,7 +55,6 @@ func (sh *shared) withoutFar(tree *quorum.Tree, up quorum.Set) quorum.Set {
 	nearest := Duration(-tree.Bottleneck(sh.values))
 	for i := range up.All() {
 		if sh.peers[i].distance.trip > nearest+max(nearest/16, minSaving) {
-			sh.countRule(64)
 			up = up.Without(i)
 		}
 	}

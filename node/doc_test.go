@@ -13,7 +13,7 @@ import (
 
 // These are the numbers of the last rule and the last invariant in doc.go.
 const (
-	lastRule      = LastRule
+	lastRule      = 67
 	lastInvariant = 5
 )
 
@@ -59,7 +59,7 @@ func TestRulesAreListedImplementedAndTested(t *testing.T) {
 	files := source(t, ".")
 	doc := func(name string) bool { return name == "doc.go" }
 	test := func(name string) bool { return strings.HasSuffix(name, "_test.go") }
-	code := func(name string) bool { return !doc(name) && !test(name) && name != "mutants.go" }
+	code := func(name string) bool { return !doc(name) && !test(name) }
 	var rules, invariants []string
 	for i := range lastRule {
 		rules = append(rules, fmt.Sprint("R", i+1))

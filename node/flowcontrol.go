@@ -39,7 +39,6 @@ func (rt *requestTable) enterWindow(r *request, p *peer) bool {
 	case len(w.backlog) >= 2*rt.cfg.Limits.Calls:
 		rt.compactBacklog(p)
 	}
-	rt.countRule(55)
 	pr.deferred, w.backlog = true, append(w.backlog, r.local.name)
 	return false
 }

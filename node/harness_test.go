@@ -89,8 +89,8 @@ func newCluster(tb testing.TB, n int, change func(*Config)) *cluster {
 	return c
 }
 
-// readyCluster returns a cluster whose quarantine is over and whose votes and high-water marks are
-// known.
+// readyCluster returns a cluster whose quarantine is over and whose votes are known. Its
+// members have no state directories.
 func readyCluster(tb testing.TB, n int, change func(*Config)) *cluster {
 	tb.Helper()
 	c := newCluster(tb, n, change)
@@ -295,7 +295,9 @@ func (c *cluster) unlock(name string, call CallID) bool {
 // token asks for the fencing token of a lease, waits up to d, and returns it.
 func (c *cluster) token(name string, call CallID, d Duration) uint64 {
 	c.tb.Helper()
-	c.nodes[name].RequestToken(c.clock(name), call)
+	if err := c.nodes[name].RequestToken(c.clock(name), call); err != nil {
+		c.tb.Fatal(err)
+	}
 	c.collect(name)
 	c.run(d)
 	e := c.event(name, EventToken, call)

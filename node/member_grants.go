@@ -3,8 +3,6 @@ package node
 import (
 	"cmp"
 	"slices"
-
-	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
 // lockState is a member's state for one lock. Its timer repeats Validate and Inquire while requests
@@ -56,14 +54,11 @@ func (mb *member) forgetLock(l *lockState) {
 
 // handleRequest grants, queues or refuses a request.
 func (mb *member) handleRequest(s *session, m *Message) {
-	quarantined := mb.quarantined
-	mb.mutants.Override(mutant.QuarantineHolding, &quarantined, quarantined && !m.Holding)
 	switch {
 	case mb.closed:
 		mb.notReady(s, m, ReasonShuttingDown)
 		return
-	case quarantined: // R13
-		mb.countRule(13)
+	case mb.quarantined: // R13
 		mb.notReady(s, m, ReasonQuarantined)
 		return
 	}
@@ -71,12 +66,10 @@ func (mb *member) handleRequest(s *session, m *Message) {
 	// Ignore a delayed Request, whose process has been replaced (R12) or whose ID has already been
 	// released (R3).
 	if mb.isSuperseded(s) || m.ID.Incarnation != s.key.inc || s.hasEnded(mb, m.Lock, m.ID.Counter) {
-		mb.countRule(3)
 		return
 	}
 	// R32: one node must not fill the lock table.
 	if q == nil && !m.Holding && len(s.requests) >= mb.cfg.Limits.Calls {
-		mb.countRule(32)
 		mb.notReady(s, m, ReasonQueueFull)
 		return
 	}
@@ -85,13 +78,11 @@ func (mb *member) handleRequest(s *session, m *Message) {
 		return
 	}
 	if q != nil { // R5
-		mb.countRule(5)
 		mb.observeEnd(q, EndSuperseded)
 		mb.remove(q)
 	}
 	lock := grantedAs(m.Lock) // R57
 	if !mb.hasRoom(mb.locks[lock], m.Holding) {
-		mb.countRule(32)
 		mb.notReady(s, m, ReasonQueueFull)
 		return
 	}
@@ -117,11 +108,7 @@ func (mb *member) admit(l *lockState, s *session, m *Message) {
 		holding: m.Holding, early: m.Token, info: m.callerInfo(), queuedAt: mb.now,
 	}
 	s.requests[m.Lock] = q
-	mb.insert(l, q)
-	if l.queue[len(l.queue)-1] != q { // R2
-		mb.countRule(2)
-	}
-	mb.mutateGrant(l)
+	mb.insert(l, q) // R2
 	taken := len(l.grants) > 0
 	if mb.grantNext(l); q.isGranted() {
 		if m.Holding {
@@ -148,10 +135,7 @@ func (mb *member) admit(l *lockState, s *session, m *Message) {
 // Release.
 func (mb *member) handleRepeatedRequest(q *queuedRequest, m *Message) {
 	l := q.lock
-	if m.ID.Counter < q.id {
-		mb.countRule(3)
-	} else { // R4
-		mb.countRule(4)
+	if m.ID.Counter == q.id { // R4
 		mb.reposition(q, m.RequestTime, m.Holding || q.holding && q.time == m.RequestTime)
 	}
 	switch {
@@ -199,20 +183,17 @@ func (mb *member) grantNext(l *lockState) {
 // waiting nodes are silent or disconnected, they wait until one of them is heard (R2).
 func (mb *member) nextGrant(l *lockState) int {
 	exclusive := len(l.grants) > 0 && !l.isShared()
-	mb.mutants.Override(mutant.ShareBesideLock, &exclusive, false)
 	if exclusive || len(l.queue) == 0 { // R1
 		return -1
 	}
-	next := mb.mutateNext(l, mb.nextLive(l))
-	switch {
-	case next < 0:
+	next := mb.nextLive(l)
+	if next < 0 {
 		for _, q := range l.queue {
 			q.session.skipped = true
 		}
-	case len(l.grants) == 0:
-	case l.queue[next].shared: // R58
-		mb.countRule(58)
-	case !l.isShared() || !mb.mutants.Has(mutant.LockBesideShare): // R1
+		return -1
+	}
+	if l.isShared() && !l.queue[next].shared { // R58: R1 allows only another share.
 		return -1
 	}
 	return next
@@ -221,7 +202,6 @@ func (mb *member) nextGrant(l *lockState) int {
 // grant grants a request under a new grant number (R1).
 func (mb *member) grant(l *lockState, q *queuedRequest) {
 	mb.grantNumber++
-	mb.countRule(1)
 	q.grantState = grantState{number: mb.grantNumber, since: mb.now, holds: q.holding}
 	l.grants = append(l.grants, q)
 	mb.sendGrant(q, mb.acceptEarly(q))
@@ -277,15 +257,14 @@ func (mb *member) notifyFront(l *lockState) {
 // inquire asks the owners to yield each grant over which q has priority (R6). Without this, two
 // requesters could each keep part of a quorum and wait for each other forever.
 func (mb *member) inquire(l *lockState, q *queuedRequest) {
-	if q.shared && l.isShared() || mb.mutants.Has(mutant.NoInquire) { // Shares do not conflict.
+	if q.shared && l.isShared() { // Shares do not conflict.
 		return
 	}
 	for _, g := range l.grants {
-		if !mb.before(q, g) || g.inquired != 0 && mb.now < g.inquired.Add(mb.timing.retry) {
+		if !q.before(g) || g.inquired != 0 && mb.now < g.inquired.Add(mb.timing.retry) {
 			continue
 		}
 		g.inquired = mb.now
-		mb.countRule(6)
 		mb.reply(g.session, q.info.describe(&Message{
 			Type: MsgInquire, Lock: g.name, ID: g.requestID(), Number: g.number,
 			Contender: q.session.key.name, RequestTime: q.time, Since: mb.now.Sub(q.queuedAt),
@@ -339,15 +318,11 @@ func (mb *member) validateOldest(grants []*queuedRequest, most int, within Durat
 // validate asks the owner of a grant for the state of its request.
 func (mb *member) validate(g *queuedRequest) {
 	g.validated, g.knowsWatch = mb.now, mb.watchTable.watchOf(g.lock) != nil
-	mb.countRule(9)
 	mb.reply(g.session, &Message{Type: MsgValidate, Lock: g.name, ID: g.requestID(), Number: g.number, Watched: g.knowsWatch})
 }
 
 // pollOwners repeats Validate and Inquire while requests are waiting.
 func (mb *member) pollOwners(l *lockState) {
-	if mb.mutateSilence(l) {
-		return
-	}
 	// Shares may pass an exclusive request whose node has fallen silent (R2).
 	if mb.grantNext(l); len(l.queue) == 0 {
 		return
@@ -363,15 +338,9 @@ func (mb *member) pollOwners(l *lockState) {
 // the current grant, so that a late duplicate cannot revoke a newer grant (R7).
 func (mb *member) handleYield(s *session, m *Message) {
 	q := s.requests[m.Lock]
-	if q == nil || !q.isGranted() || q.requestID() != m.ID {
+	if q == nil || !q.isGranted() || q.requestID() != m.ID || q.number != m.Number {
 		return
 	}
-	current := q.number == m.Number
-	mb.mutants.Override(mutant.NoYieldNumbers, &current, true)
-	if !current {
-		return
-	}
-	mb.countRule(7)
 	l := q.lock
 	mb.observeEnd(q, EndYielded)
 	mb.revoke(q)
@@ -389,12 +358,8 @@ func (mb *member) handleRelease(s *session, m *Message) {
 	if m.ID.Incarnation != s.key.inc {
 		return
 	}
-	mb.countRule(8)
 	s.rememberEnded(mb, m.Lock, m.ID.Counter)
-	q := s.requests[m.Lock]
-	matches := q != nil && q.id == m.ID.Counter
-	mb.mutants.Override(mutant.ReleaseEndsAny, &matches, q != nil)
-	if matches {
+	if q := s.requests[m.Lock]; q != nil && q.id == m.ID.Counter {
 		mb.endQueued(q, EndReleased)
 	}
 }

@@ -51,7 +51,7 @@ func newNode(cfg *Config, now Instant, wall int64) (*Node, error) {
 	n.semaphores.waiting = make(map[CallID]*semaphoreCall)
 	n.observer.watches, n.watchTable.watched = make(map[string]*watch), make(map[string]*watchedLock)
 	n.callers.byID = make(map[CallID]*caller)
-	n.cache.streaks = make(map[string]uint8)
+	n.cache.streaks = make(map[string]int)
 	n.sessions = make(map[sessionKey]*session)
 	n.byName = make(map[string][]*session)
 	n.locks = make(map[string]*lockState)

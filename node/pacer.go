@@ -25,7 +25,6 @@ func (rt *requestTable) markPaced(r *request) {
 	case r.state != requestHolding || len(p.backlog) == 0 && rt.takeFromBatch():
 		rt.mark(r)
 	default:
-		rt.countRule(56)
 		r.postponed, p.backlog = true, append(p.backlog, r)
 		rt.schedulePacer()
 	}

@@ -3,8 +3,6 @@ package node
 import (
 	"fmt"
 	"testing"
-
-	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
 // holdAtAll returns a client that holds the given number of locks with grants from all members.
@@ -69,20 +67,5 @@ func TestR56_PostponedLocksAreLostExactlyAtTheirDeadline(t *testing.T) {
 	s.n.Tick(deadline)
 	if got := s.n.stats.Lost; got != locks {
 		t.Errorf("%d locks are lost at the deadline, want %d", got, locks)
-	}
-}
-
-func TestR56_CloneHasItsOwnBacklog(t *testing.T) {
-	s := holdAtAll(t, batchSize+10)
-	s.waitWith(oneT/16, "a", "b", "c")
-	s.n.Hint(s.now, Hint{Kind: HintRefused, Peer: "c"})
-	s.take()
-	clone := s.n.Clone(mutant.Key{})
-	clone.Tick(s.now.Add(oneT / 512))
-	if got := len(clone.pacer.backlog); got != 0 {
-		t.Errorf("the clone still has %d postponed locks", got)
-	}
-	if backlog := s.n.pacer.backlog; len(backlog) != 10 || !backlog[0].postponed {
-		t.Error("running the clone changed the backlog of the original")
 	}
 }

@@ -3,7 +3,6 @@ package node
 import (
 	"slices"
 
-	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -177,7 +176,6 @@ func (pt *peerTable) anyMismatch() bool {
 // Release and Goodbye, so that it eventually frees the grants that this node cannot use (R22).
 func (sh *shared) sendToMember(p *peer, m *Message) {
 	if sh.suspected(p) && m.Type != MsgRelease && m.Type != MsgGoodbye {
-		sh.countRule(22)
 		return
 	}
 	m.To, m.Sent = p.name, sh.now
@@ -196,9 +194,7 @@ func (sh *shared) sendToMember(p *peer, m *Message) {
 // sendKeepAlive renews this node's grants at a member. A member that has not replied for a lease
 // TTL gets a probe instead, which asks for a reply but renews nothing (R22).
 func (sh *shared) sendKeepAlive(p *peer, needMajority bool) {
-	probe := sh.suspected(p)
-	sh.mutants.Override(mutant.NoProbes, &probe, false)
-	if probe {
+	if sh.suspected(p) {
 		sh.send(&Message{Type: MsgInspect, To: p.name, ToIncarnation: p.inc, Sent: sh.now})
 	}
 	sh.sendToMember(p, &Message{Type: MsgKeepAlive, Echo: p.lastAckSent, NeedMajority: needMajority})
@@ -248,7 +244,6 @@ func (sh *shared) observeIncarnation(p *peer, inc Incarnation) {
 func (sh *shared) acceptReply(p *peer, m *Message) bool {
 	if m.Session != 0 {
 		if !sh.acceptSession(p, m.Session) { // R11
-			sh.countRule(11)
 			return false
 		}
 		sh.handleEcho(p, m)
@@ -268,10 +263,8 @@ func (sh *shared) acceptReply(p *peer, m *Message) bool {
 // earlier session. A lower number is accepted after the higher one has fallen silent, so that one
 // wrong number cannot exclude the member forever.
 func (sh *shared) acceptSession(p *peer, session uint64) bool {
-	current := session == p.session
-	sh.mutants.Override(mutant.NoSessionNumbers, &current, session <= p.session)
 	switch {
-	case current:
+	case session == p.session:
 		return true
 	case session < p.session:
 		if sh.now < p.lastReply.Add(sh.timing.staleAfter) {
@@ -298,16 +291,12 @@ func (sh *shared) handleEcho(p *peer, m *Message) {
 	if !m.Quarantined { // R13
 		p.grants.renew(m.Version, m.Echo.Add(sh.timing.grantValidity))
 	}
-	if sh.mutants.Has(mutant.FreshFromReceipt) {
-		p.grants.renew(m.Version, sh.now.Add(sh.timing.grantValidity))
-	}
-	vote, echo := sh.mutateVote(p, m)
-	p.vote = vote
-	switch vote { // A reply extends only the kind of quorum that it supports.
+	p.vote = m.Vote
+	switch m.Vote { // A reply extends only the kind of quorum that it supports.
 	case VoteTree:
-		p.treeVote.renew(m.Version, echo.Add(sh.timing.voteValidity))
+		p.treeVote.renew(m.Version, m.Echo.Add(sh.timing.voteValidity))
 	case VoteMajority:
-		p.majorityVote = max(p.majorityVote, echo.Add(sh.timing.voteValidity))
+		p.majorityVote = max(p.majorityVote, m.Echo.Add(sh.timing.voteValidity))
 	case VoteNone:
 	}
 	// A round trip of about a lease TTL or more indicates a stalled process and not a slow network,

@@ -18,7 +18,7 @@ import (
 func allowedImports() []string {
 	return []string{
 		"cmp", "container/heap", "errors", "fmt", "hash/fnv", "encoding/binary", "iter", "maps", "math", "math/bits", "slices", "strconv", "strings",
-		"github.com/treequorum/dmutex/quorum", "github.com/treequorum/dmutex/node/internal/mutant",
+		"github.com/treequorum/dmutex/quorum",
 		"github.com/treequorum/dmutex/node/membership", "github.com/treequorum/dmutex/node/value",
 	}
 }

@@ -3,8 +3,6 @@ package node
 import (
 	"cmp"
 	"slices"
-
-	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
 // queuedRequest is a request at a member. It either waits in the queue of a lock or has a grant.
@@ -51,18 +49,10 @@ func mix(seed, i uint64) uint64 {
 	return z ^ z>>31
 }
 
-// before reports whether this member serves q before other.
-func (mb *member) before(q, other *queuedRequest) bool {
-	if mb.mutants.Has(mutant.LatestFirst) && q.holding == other.holding {
-		return other.before(q)
-	}
-	return q.before(other)
-}
-
 // insert adds a request to the queue of a lock at its sorted position.
 func (mb *member) insert(l *lockState, q *queuedRequest) {
 	i, _ := slices.BinarySearchFunc(l.queue, q, func(a, b *queuedRequest) int {
-		if mb.before(a, b) {
+		if a.before(b) {
 			return -1
 		}
 		return 1
@@ -113,9 +103,6 @@ func (mb *member) reposition(q *queuedRequest, time Timestamp, holding bool) {
 // times out. Waiters near the front send frequent KeepAlives, so a short silence is enough for
 // suspicion.
 func (mb *member) nextLive(l *lockState) int {
-	if mb.mutants.Has(mutant.DeadServed) {
-		return 0
-	}
 	for i, q := range l.queue {
 		if !q.session.disconnected &&
 			mb.now < q.session.lastHeard.Add(mb.timing.retry+mb.timing.replyTimeout) {

@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/node/membership"
 )
 
@@ -49,7 +48,7 @@ func (n *Node) startMembership(cfg *Config, known membership.State) {
 	}
 	n.membership = membership.New(membership.Config{
 		Desired: cfg.desired(), Name: cfg.Name, TTL: int64(cfg.LeaseTTL), Seed: cfg.seed(),
-		Durable: durable, State: known, Mutants: cfg.Mutants,
+		Durable: durable, State: known,
 	}, host{n})
 }
 
@@ -58,10 +57,7 @@ func (n *Node) startMembership(cfg *Config, known membership.State) {
 func (n *Node) followMembership() {
 	if next := n.membership.Configuration(); next != n.latest().Configuration {
 		n.useConfiguration(next)
-		if !n.mutants.Has(mutant.HighWaterNotCarried) {
-			n.countRule(42)
-			n.highWater.raise(next.HighWater) // R42
-		}
+		n.highWater.raise(next.HighWater) // R42
 	}
 	n.nameLatestVersion()
 	n.publishPeers()

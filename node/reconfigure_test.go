@@ -12,7 +12,16 @@ import (
 // emptyCluster starts n nodes with empty state directories, and with themselves as the bootstrap.
 func emptyCluster(tb testing.TB, n int) *cluster {
 	tb.Helper()
-	c := newCluster(tb, 0, func(cfg *Config) { cfg.Bootstrap = letters(n) })
+	return emptyClusterWith(tb, n, func(*Config) {})
+}
+
+// emptyClusterWith is like emptyCluster, and lets change alter the configuration of each node.
+func emptyClusterWith(tb testing.TB, n int, change func(*Config)) *cluster {
+	tb.Helper()
+	c := newCluster(tb, 0, func(cfg *Config) {
+		cfg.Bootstrap = letters(n)
+		change(cfg)
+	})
 	c.disks = map[string]*PersistentState{}
 	for _, name := range letters(n) {
 		c.join(name, letters(n))
@@ -634,7 +643,7 @@ func TestR43_WaiterWithAFullDiskIgnoresARemovedMember(t *testing.T) {
 	healthy := c.lock("b", "L")
 	c.run(10 * Millisecond)
 	c.mustAcquire("b", healthy)
-	if got := c.nodes["c"].stats.Rules[23]; got != 1 {
+	if got := c.nodes["c"].stats.Withdrawals; got != 1 {
 		t.Errorf("c has counted %d withdrawals, want 1", got)
 	}
 }

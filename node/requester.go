@@ -3,7 +3,6 @@ package node
 import (
 	"slices"
 
-	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -174,7 +173,7 @@ func (rq *requester) newRequest(l *localLock) {
 	clear(r.progress)
 	rq.counter++
 	*r = request{
-		progress: r.progress, local: l, tree: rq.cfg.tree(rq.latest(), l.name),
+		progress: r.progress, local: l, tree: rq.tree(rq.latest(), l.name),
 		time: rq.nextTimestamp(rq.now), id: RequestID{rq.inc, rq.counter}, index: len(rq.requests),
 	}
 	l.req = r
@@ -219,9 +218,6 @@ func (rq *requester) endRequest(r *request) {
 // timeout frees the grant.
 func (rq *requester) releaseAll(r *request) {
 	for i := range r.contacted.All() {
-		if rq.mutants.Has(mutant.NoReleaseOfReplaced) && !r.targets.Has(i) {
-			continue
-		}
 		rq.sendToMember(&rq.peers[i], &Message{Type: MsgRelease, Lock: r.local.name, ID: r.id})
 	}
 	r.contacted = quorum.Set{}
@@ -233,11 +229,7 @@ func (rq *requester) releaseAll(r *request) {
 // there is such a lease, the node releases only the other locks and then falls silent. The members
 // keep the remaining grants until they time this node out (R10).
 func (rq *requester) shutdown() {
-	abandoned := rq.abandonGrants(func(c *caller) bool {
-		unclaimed := c.unclaimed()
-		rq.mutants.Override(mutant.UnclaimedReleased, &unclaimed, false)
-		return unclaimed
-	})
+	abandoned := rq.abandonGrants((*caller).unclaimed)
 	rq.endAll(FailClosed, LossClosed)
 	for i := range rq.peers {
 		if i != rq.self && !abandoned {

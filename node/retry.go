@@ -1,7 +1,5 @@
 package node
 
-import "github.com/treequorum/dmutex/node/internal/mutant"
-
 // A Request is repeated until it is granted (R16). Once the request is queued, a retry only
 // recovers a lost Grant and refreshes the queue position. Waiters therefore back off, so that a
 // long queue causes little traffic (R53).
@@ -69,10 +67,7 @@ func (rq *requester) backOff(pr *progress) {
 		pr.backOff = 0
 		return
 	}
-	rq.countRule(53)
-	grow := pr.backOff < maxBackOff
-	rq.mutants.Override(mutant.EndlessBackOff, &grow, true)
-	if grow {
+	if pr.backOff < maxBackOff {
 		pr.backOff++
 	}
 	// Send the KeepAlives together with the retry, to save the members a wakeup.

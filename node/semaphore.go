@@ -1,10 +1,6 @@
 package node
 
-import (
-	"slices"
-
-	"github.com/treequorum/dmutex/node/internal/mutant"
-)
+import "slices"
 
 // A semaphore consists of ordinary locks: one for each slot, and one queue lock. The holder of the
 // queue lock has the turn. Members treat these locks like any others, so a semaphore needs no
@@ -58,9 +54,6 @@ func (st *semaphoreTable) requestSlots(s *semaphoreCall, total int) {
 	first := int(mix(st.inc.Random, uint64(s.call.id)) % uint64(limit))
 	for ; s.requested < min(total, limit); s.requested++ {
 		slot := (first+s.requested)%limit + 1
-		if st.mutants.Has(mutant.SlotBeyondLimit) {
-			slot += int(s.call.id % 2)
-		}
 		s.attempts = append(s.attempts, st.addCaller(s, slotName(s.lock, slot)))
 	}
 }
@@ -108,7 +101,7 @@ func (st *semaphoreTable) advance(s *semaphoreCall) {
 		st.advanceTry(s)
 	case s.turn != nil && s.turn.hasLease():
 		st.useTurn(s)
-	case len(s.attempts) == 1 && s.attempts[0].isQueued() && !st.mutants.Has(mutant.OneSlotOnly): // R59
+	case len(s.attempts) == 1 && s.attempts[0].isQueued(): // R59
 		st.withdraw(s, nil)
 		st.awaitTurn(s)
 	}
@@ -121,7 +114,6 @@ func (st *semaphoreTable) useTurn(s *semaphoreCall) {
 	case len(st.requester.requests) > st.cfg.Limits.Calls: // R32
 		st.fail(s, FailOverloaded)
 	default:
-		st.countRule(59)
 		st.withdraw(s, nil)
 		s.requested = 0
 		st.requestSlots(s, s.call.info.limit)
@@ -137,7 +129,6 @@ func (st *semaphoreTable) advanceTry(s *semaphoreCall) {
 	case s.requested < s.call.info.limit && st.tries.full(st.now):
 		st.fail(s, FailOverloaded)
 	case s.requested < s.call.info.limit:
-		st.countRule(60)
 		before := s.requested
 		st.requestSlots(s, 2*before+1)
 		st.tries.add(st.now, Duration(s.requested-before)*Second/maxTriedSlots)

@@ -3,8 +3,6 @@ package node
 import (
 	"cmp"
 	"slices"
-
-	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
 // sessionKey identifies a requester. Each incarnation of a node is a separate requester (R12).
@@ -142,11 +140,7 @@ func (st *sessionTable) forgetSession(s *session) {
 // confirmed receiving anything that this member sent during the session.
 func (st *sessionTable) isSuperseded(s *session) bool {
 	higher := func(o *session) bool { return o.directory == s.directory && o.key.inc.Compare(s.key.inc) > 0 }
-	if s.echoed >= s.openedAt || !slices.ContainsFunc(st.byName[s.key.name], higher) {
-		return false
-	}
-	st.countRule(12)
-	return true
+	return s.echoed < s.openedAt && slices.ContainsFunc(st.byName[s.key.name], higher)
 }
 
 // rival returns the highest other incarnation that is provably running with the name and the
@@ -160,7 +154,6 @@ func (st *sessionTable) rival(s *session) Incarnation {
 	var highest Incarnation
 	for _, o := range st.byName[s.key.name] {
 		running := o.echoed > s.openedAt
-		st.mutants.Override(mutant.PredecessorIsRival, &running, true)
 		if o != s && o.directory == s.directory && !o.goodbye && running && o.key.inc.Compare(highest) > 0 {
 			highest = o.key.inc
 		}
@@ -182,14 +175,11 @@ func (st *sessionTable) runsTwice(name string) bool {
 // renewSession renews and returns the session of a message's sender. It returns nil if the message
 // is refused or dropped.
 func (mb *member) renewSession(m *Message) *session {
-	stale := !m.Type.opensSession() && !mb.addressed(m)
-	mb.mutants.Override(mutant.StaleIncarnation, &stale, false)
 	switch {
 	case !mb.grantsTo(m.From):
 		mb.refuse(m, ReasonNotMember)
 		return nil
-	case stale: // R11
-		mb.countRule(11)
+	case !m.Type.opensSession() && !mb.addressed(m): // R11
 		return nil
 	}
 	s := mb.findOrOpenSession(m)
@@ -198,7 +188,6 @@ func (mb *member) renewSession(m *Message) *session {
 		return nil
 	}
 	if s.goodbye { // R15
-		mb.countRule(15)
 		return nil
 	}
 	s.lastHeard, s.disconnected, s.directory = mb.now, false, m.Directory
@@ -223,9 +212,7 @@ func (mb *member) findOrOpenSession(m *Message) *session {
 	}
 	full := len(mb.byName[key.name]) >= maxIncarnations
 	for _, s := range slices.Clone(mb.byName[key.name]) {
-		evict := full && s.grants() == nil
-		mb.mutants.Override(mutant.GrantsEvicted, &evict, full)
-		if evict {
+		if full && s.grants() == nil {
 			mb.endSession(s, EndSuperseded)
 			s.goodbye = true
 		}
@@ -235,7 +222,6 @@ func (mb *member) findOrOpenSession(m *Message) *session {
 		}
 	}
 	if !mb.roomFor(key.name) { // R32
-		mb.countRule(32)
 		return nil
 	}
 	mb.sessionNumber++
@@ -251,7 +237,6 @@ func (mb *member) checkSession(s *session) {
 			mb.timers.set(s, until)
 			return
 		}
-		mb.countRule(10)
 		mb.endSession(s, EndExpired)
 	}
 	mb.forgetSession(s)

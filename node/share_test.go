@@ -239,7 +239,7 @@ func TestR9_ShareThatPassesAWriterIsValidated(t *testing.T) {
 		c.start(name)
 	}
 	c.run(oneT)
-	for range cacheAfter - 1 {
+	for range DefaultLimits().CacheAfter - 1 {
 		c.unlock("x", c.share("x", "L"))
 	}
 	first := c.share("z", "L")

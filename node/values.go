@@ -3,7 +3,6 @@ package node
 import (
 	"slices"
 
-	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/node/membership"
 	"github.com/treequorum/dmutex/node/value"
 )
@@ -84,7 +83,7 @@ func (v Values) Records() []*value.Record { return v.n.valueMachine.Records() }
 func (n *Node) startValues(cfg *Config) {
 	n.valueMachine = value.New(value.Config{
 		TTL: int64(cfg.LeaseTTL), ClockError: int64(cfg.clockError()), Limit: n.cfg.Limits.Values,
-		Seed: cfg.seed(), Durable: n.disk.present, Copied: n.disk.written.Copied, Mutants: cfg.Mutants,
+		Seed: cfg.seed(), Durable: n.disk.present, Copied: n.disk.written.Copied,
 	}, cfg.Records, valueHost{host{n}})
 }
 
@@ -98,27 +97,26 @@ func (n *Node) handleValue(m *Message) {
 	}
 }
 
-// valueHost implements value.Host.
-type valueHost struct{ host }
-
-func (h valueHost) WallClocks() (reached, bound int64, ok bool) {
-	n := h.n
-	if n.mutants.Has(mutant.ExpiryByOwnClock) {
-		return int64(n.wallTime(n.now)), int64(n.wallTime(n.now)), true
-	}
+// wallClocks implements the method WallClocks of value.Host.
+func (sh *shared) wallClocks() (reached, bound int64, ok bool) {
 	var clocks []int64
-	for _, i := range n.latest().peers {
-		if p := &n.peers[i]; p.wallAt != 0 && n.now < p.wallAt.Add(n.timing.ttl) {
-			clocks = append(clocks, min(max(0, int64(n.now)+p.wallOffset), value.Never))
+	for _, i := range sh.latest().peers {
+		if p := &sh.peers[i]; p.wallAt != 0 && sh.now < p.wallAt.Add(sh.timing.ttl) {
+			clocks = append(clocks, min(max(0, int64(sh.now)+p.wallOffset), value.Never))
 		}
 	}
-	majority := n.latest().majority()
+	majority := sh.latest().majority()
 	if len(clocks) < majority {
 		return 0, 0, false
 	}
 	slices.Sort(clocks)
 	return clocks[len(clocks)-majority], clocks[majority-1], true
 }
+
+// valueHost implements value.Host.
+type valueHost struct{ host }
+
+func (h valueHost) WallClocks() (reached, bound int64, ok bool) { return h.n.wallClocks() }
 
 func (h valueHost) Configurations() []*membership.Configuration {
 	var configs []*membership.Configuration

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/node/internal/mutant/mutanttest"
 	"github.com/treequorum/dmutex/node/membership"
 	"github.com/treequorum/dmutex/node/value"
 )
@@ -15,16 +16,19 @@ import (
 // clockError is G in these tests.
 const clockError = oneT
 
-// valueCluster returns a cluster of n voters with state directories and the given mutants.
-func valueCluster(tb testing.TB, n int, mutants ...mutant.Mutant) *cluster {
+// valueCluster returns a cluster of n voters with state directories.
+func valueCluster(tb testing.TB, n int) *cluster {
 	tb.Helper()
-	c := newCluster(tb, 0, func(cfg *Config) {
-		cfg.Bootstrap, cfg.ClockError, cfg.Mutants, cfg.Limits.Values = letters(n), clockError, mutant.Of(mutants...), 300
+	return mutatedValueCluster(tb, n, "")
+}
+
+// mutatedValueCluster is like valueCluster, for voters that have the named mutant.
+func mutatedValueCluster(tb testing.TB, n int, bug string) *cluster {
+	tb.Helper()
+	c := emptyClusterWith(tb, n, func(cfg *Config) {
+		cfg.ClockError, cfg.Limits.Values = clockError, 300
+		mutant.Enable(cfg, bug)
 	})
-	c.disks = map[string]*PersistentState{}
-	for _, name := range letters(n) {
-		c.join(name, letters(n))
-	}
 	c.run(2 * oneT)
 	c.reset()
 	return c
@@ -157,18 +161,24 @@ func (c *cluster) setWall(name string, off Duration) {
 	c.collect(name)
 }
 
-// wantStory checks that a story ends as wanted, and that it ends differently with each mutant.
-func wantStory(t *testing.T, members int, want string, story func(*cluster) string, mutants ...mutant.Mutant) {
+// wantStory checks that a story ends as wanted. In the instrumented build, it also checks that the
+// story ends differently with each mutant.
+func wantStory(t *testing.T, members int, want string, story func(*cluster) string, mutants ...string) {
 	t.Helper()
 	if got := story(valueCluster(t, members)); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
+	if !mutant.Instrumented() {
+		return
+	}
 	for _, m := range mutants {
-		if story(valueCluster(t, members, m)) == want {
+		if story(mutatedValueCluster(t, members, m)) == want {
 			t.Errorf("the story does not catch the mutant %v", m)
 		}
 	}
 }
+
+func TestStoriesCatchMutants(t *testing.T) { mutanttest.Run(t, `^TestV\d+_`) }
 
 // outcome describes a result for wantStory.
 func outcome(r *value.Result) string {
@@ -203,7 +213,7 @@ func TestV1_RepliesOfDifferentVersionsDoNotAddUp(t *testing.T) {
 			Value: &value.Message{Kind: value.StoreReply, Round: late[0].Value.Round},
 		}
 		return outcome(c.result("a", oneT/16, func(_ Values, now Instant) { c.nodes["a"].Step(now, reply) }))
-	}, mutant.StoredUnderAnyVersion)
+	}, "StoredUnderAnyVersion")
 }
 
 func TestV2_BallotsAndFencingTokensShareOneSequence(t *testing.T) {
@@ -225,7 +235,7 @@ func TestV3_ReadHidesAnUnfinishedWrite(t *testing.T) {
 		first := c.get("a")
 		c.only("bc")
 		return fmt.Sprintf("%q %q", first, c.get("b"))
-	}, mutant.NoWriteBack, mutant.WriteBackIfDifferent)
+	}, "NoWriteBack", "WriteBackIfDifferent")
 }
 
 func TestV3_ExpiredValueDoesNotReturnWhenTheClocksGoBack(t *testing.T) {
@@ -238,7 +248,7 @@ func TestV3_ExpiredValueDoesNotReturnWhenTheClocksGoBack(t *testing.T) {
 		}
 		c.run(oneT / 2)
 		return fmt.Sprintf("%q %q", first, c.get("b"))
-	}, mutant.ExpiryNotWritten)
+	}, "ExpiryNotWritten")
 }
 
 // The numbers are those in docs/internals/PROTOCOL.md.
@@ -276,7 +286,7 @@ func TestV4_FinishedWriteSurvivesAPowerFailure(t *testing.T) {
 		}
 		c.restart(letters(3)...)
 		return c.get("c")
-	}, mutant.StoredBeforeSynced, mutant.LogIgnored)
+	}, "StoredBeforeSynced", "LogIgnored")
 }
 
 // rivalWrite stores a record at all members, as a second holder with a higher ballot would.
@@ -303,7 +313,7 @@ func TestV5_HolderThatFindsALaterWriteLosesItsLease(t *testing.T) {
 		lost := c.event("a", EventLost, h.call) != nil
 		c.unlock("a", h.call)
 		return fmt.Sprintf("%s, lost %v, %s", result, lost, c.get("b"))
-	}, mutant.StoredBelowMark, mutant.ConflictIgnored)
+	}, "StoredBelowMark", "ConflictIgnored")
 }
 
 func TestV5_HolderKeepsWritingAfterMembersRestart(t *testing.T) {
@@ -315,7 +325,7 @@ func TestV5_HolderKeepsWritingAfterMembersRestart(t *testing.T) {
 		c.restart("b")
 		c.restart("c")
 		return outcome(h.write(value.Value{Data: "second"}, oneT))
-	}, mutant.NoNewBallot)
+	}, "NoNewBallot")
 }
 
 func TestV6_OneWrongClockDoesNotEndAValue(t *testing.T) {
@@ -324,7 +334,7 @@ func TestV6_OneWrongClockDoesNotEndAValue(t *testing.T) {
 		c.setWall("b", 1000*oneT)
 		c.run(oneT)
 		return c.get("b")
-	}, mutant.ExpiryByOwnClock)
+	}, "ExpiryByOwnClock")
 }
 
 // The two members that are up cannot tell which of their clocks is right.
@@ -337,7 +347,7 @@ func TestV6_ReadFailsIfTheClocksLeaveTheExpiryOpen(t *testing.T) {
 		c.setWall("b", -10*oneT)
 		c.run(4 * oneT)
 		return fmt.Sprintf("%s, %s, %s", outcome(c.acquire("a", "L").read()), outcome(c.scan("a", value.Query{Lock: "L"})), outcome(c.acquire("a", "M").read()))
-	}, mutant.LateClockTrusted)
+	}, "LateClockTrusted")
 }
 
 // With one member down, the time that a majority has reached is that of the clock that is behind. A
@@ -388,16 +398,16 @@ func TestV7_OlderValueDoesNotOutliveItsSuccessor(t *testing.T) {
 	wantStory(t, 3, "", func(c *cluster) string {
 		c.set("a", "L", c.expiring("finished", 100*oneT))
 		return replaceAndRead(c)
-	}, mutant.ForgottenAtExpiry)
+	}, "ForgottenAtExpiry")
 	wantStory(t, 3, "", func(c *cluster) string {
 		c.abandon("c", "abc", c.expiring("unfinished", 100*oneT))
 		return replaceAndRead(c)
-	}, mutant.KeepNotExtended)
+	}, "KeepNotExtended")
 	wantStory(t, 3, "", func(c *cluster) string {
 		c.abandon("c", "abc", c.expiring("unfinished", 100*oneT))
 		c.abandon("c", "bc", c.expiring("also unfinished", 100*oneT))
 		return replaceAndRead(c)
-	}, mutant.UnfinishedKeepTrusted)
+	}, "UnfinishedKeepTrusted")
 }
 
 func TestV7_MemberForgetsARecord6GAfterItsKeep(t *testing.T) {
@@ -485,7 +495,7 @@ func TestV9_ValuesSurviveTheReplacementOfAllMembers(t *testing.T) {
 			t.Errorf("a restart causes %d value messages, want none", byType[MsgValue])
 		}
 		return fmt.Sprint(len(c.list("e", value.SpaceUser)), " values")
-	}, mutant.NoTransfer)
+	}, "NoTransfer")
 }
 
 func TestV9_TransferWaitsForTheLog(t *testing.T) {
@@ -501,7 +511,7 @@ func TestV9_TransferWaitsForTheLog(t *testing.T) {
 		}
 		c.finishAppend("d")
 		return fmt.Sprint(before, c.nodes["d"].Status(c.clock("d")).Copying)
-	}, mutant.TransferNotSynced)
+	}, "TransferNotSynced")
 }
 
 // Only the proposer and d can write version 2. The other two voters could still finish a write
@@ -522,7 +532,7 @@ func TestV9_TransferWaitsForSourcesThatNameTheVersion(t *testing.T) {
 		c.run(4 * oneT)
 		c.wantVoters("abcd", "d")
 		return fmt.Sprint(c.nodes["d"].Status(c.clock("d")).Copying)
-	}, mutant.TransferFromAnyVersion)
+	}, "TransferFromAnyVersion")
 }
 
 // Each wrong Store raises the ceilings by one step, until they cover its ballot. A new voter must not

@@ -1,10 +1,6 @@
 package node
 
-import (
-	"slices"
-
-	"github.com/treequorum/dmutex/node/internal/mutant"
-)
+import "slices"
 
 // This file contains the member's half of watching a lock, and watch_observer.go contains the other
 // half. Like the other admin messages, a watch is outside the lock protocol (R36).
@@ -48,7 +44,6 @@ func (wt *watchTable) handleWatch(m *Message) {
 	_, renewed := s.watches[m.Lock]
 	// A node may replace all of its watches before the member has let the old ones expire.
 	if !renewed && len(s.watches) >= 2*MaxWatches || s.limits.watch.full(wt.now) {
-		wt.countRule(32)
 		return
 	}
 	s.limits.watch.add(wt.now, min(wt.timing.ttl, Second)/(4*MaxWatches))
@@ -65,7 +60,6 @@ func (wt *watchTable) handleWatch(m *Message) {
 	if s.watches[m.Lock] = wt.now.Add(wt.timing.ttl); !renewed {
 		w.watchers = append(w.watchers, s)
 	}
-	wt.countRule(61)
 	wt.reply(s, m.Lock, report)
 }
 
@@ -150,7 +144,7 @@ func (wt *watchTable) poll(w *watchedLock) {
 		}
 		return expired
 	})
-	if len(w.watchers) == 0 || wt.mutants.Has(mutant.WatchedNotValidated) {
+	if len(w.watchers) == 0 {
 		return
 	}
 	wt.member.validateOldest(wt.listed(w.lock), maxValidates, wt.timing.retry)
@@ -159,9 +153,6 @@ func (wt *watchTable) poll(w *watchedLock) {
 // announceWatch validates the grants whose owners do not know yet that the lock is watched, so that
 // they make themselves known (R63).
 func (wt *watchTable) announceWatch(w *watchedLock) {
-	if wt.mutants.Has(mutant.WatchedNotValidated) {
-		return
-	}
 	unaware := slices.DeleteFunc(wt.listed(w.lock), func(g *queuedRequest) bool { return g.knowsWatch })
 	wt.member.validateOldest(unaware, maxValidates, 0)
 	if len(unaware) > maxValidates {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -91,9 +90,6 @@ func (o *observer) update(w *watch) {
 		p := &o.peers[i]
 		a := w.answers[p.name]
 		expires := a.at.Add(o.timing.watchAnswer)
-		if o.mutants.Has(mutant.AnswersNeverExpire) {
-			expires = next
-		}
 		if o.now >= expires { // R62
 			a.report = nil
 		}
@@ -144,7 +140,6 @@ func (o *observer) reportHolders(w *watch, answered quorum.Set) {
 	if unchanged || premature {
 		return
 	}
-	o.countRule(62)
 	w.known, w.holders, w.failure = true, holders, ""
 	o.emit(Event{Type: EventHolders, Lock: w.lock, Holders: holders})
 	if len(holders) > 0 && !o.isVoter { // A voter reports failovers as a member.

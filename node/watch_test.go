@@ -66,7 +66,7 @@ func TestR63_ObserverLearnsOfAHandoffInTwoRoundTrips(t *testing.T) {
 
 func TestR63_WatchedLockIsNotCached(t *testing.T) {
 	c, call := watchedCluster(t, 3)
-	for range 2 * cacheAfter {
+	for range 2 * DefaultLimits().CacheAfter {
 		c.unlock("x", call)
 		if c.nodes["x"].cached > 0 {
 			t.Fatal("the lock is cached")

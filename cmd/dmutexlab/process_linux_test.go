@@ -94,13 +94,16 @@ func TestChaosFindsNoViolation(t *testing.T) {
 func TestMutantAgentsFail(t *testing.T) {
 	t.Parallel()
 	program := filepath.Join(t.TempDir(), "dmutexlab")
-	if out, err := exec.CommandContext(t.Context(), "go", "build", "-tags", "mutant", "-o", program, ".").CombinedOutput(); err != nil {
+	overlay, err := exec.CommandContext(t.Context(), "go", "run", "../../node/internal/mutant/overlay", "ManyGrants", t.TempDir()).Output()
+	if err != nil {
+		t.Fatalf("overlay: %v", err)
+	}
+	if out, err := exec.CommandContext(t.Context(), "go", "build", "-overlay", strings.TrimSpace(string(overlay)), "-o", program, ".").CombinedOutput(); err != nil {
 		t.Fatalf("go build: %v\n%s", err, out)
 	}
 	for _, args := range []string{"demo --for 6s", "chaos --for 8s --seed 1 --faults kill,stop,isolate"} {
 		stall.Try(t, func(t testing.TB) {
 			cmd := exec.CommandContext(t.Context(), program, strings.Fields(args+" --nodes 3 --json")...)
-			cmd.Env = append(os.Environ(), "MUTANT=ManyGrants")
 			r, status := runJSON(t, cmd)
 			if r.OK || status != exitFailure || r.Overlaps == 0 || !strings.Contains(strings.Join(r.Failures, " "), "overlaps") {
 				t.Errorf("%s: status %d, %d overlaps, failures %v; want a failure because of overlaps", args, status, r.Overlaps, r.Failures)

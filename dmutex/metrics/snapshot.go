@@ -64,11 +64,11 @@ func (c *collector) addLockMetrics() {
 	addValue(c, "dmutex_requests", "Active requests of this node. The callers of one mutex share a request, and each reader has its own.",
 		func(s *meter.Snapshot) int { return s.Status.Requests })
 	addValue(c, "dmutex_substitutions_total", "Times that a member did not answer in time and was replaced in a quorum (rule R21).",
-		func(s *meter.Snapshot) uint64 { return s.Core.Rules[21] })
+		func(s *meter.Snapshot) uint64 { return s.Core.Substitutions })
 	addValue(c, "dmutex_repairs_total", "Times that a holder requested grants from additional members (rule R24).",
-		func(s *meter.Snapshot) uint64 { return s.Core.Rules[24] })
+		func(s *meter.Snapshot) uint64 { return s.Core.Repairs })
 	addValue(c, "dmutex_withdrawals_total", "Requests that were withdrawn because too few members could grant them (rule R23).",
-		func(s *meter.Snapshot) uint64 { return s.Core.Rules[23] })
+		func(s *meter.Snapshot) uint64 { return s.Core.Withdrawals })
 	addValue(c, "dmutex_events_dropped_total", "Events that were dropped because Config.OnEvent was too slow.",
 		func(s *meter.Snapshot) uint64 { return s.EventsDropped })
 	addValue(c, "dmutex_log_lines_lost_total", "Log lines that were dropped because the logger was too slow.",

@@ -63,7 +63,10 @@ func (c *cluster) observe(e *node.Event) {
 			c.fail("lock %s has two holders", l.name)
 		}
 		if l.holder = k; k.options.Token {
-			c.after(0, func() { c.step(k.member, func(now node.Instant) { k.member.core.RequestToken(now, k.id) }) })
+			requestToken := func(now node.Instant) {
+				_ = k.member.core.RequestToken(now, k.id) // All members have state directories.
+			}
+			c.after(0, func() { c.step(k.member, requestToken) })
 			return
 		}
 	case node.EventToken:

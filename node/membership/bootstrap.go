@@ -1,11 +1,6 @@
 package membership
 
-import (
-	"slices"
-
-	"github.com/treequorum/dmutex/node/internal/mutant"
-	"github.com/treequorum/dmutex/quorum"
-)
+import "slices"
 
 // bootstrap takes the next step toward version 1 (M2).
 func (m *Machine) bootstrap() {
@@ -13,7 +8,7 @@ func (m *Machine) bootstrap() {
 	switch {
 	case proposal == nil:
 		m.proposeFounders()
-	case m.missingFounders(proposal) == nil || m.cfg.Mutants.Has(mutant.FoundersNotAwaited):
+	case m.missingFounders(proposal) == nil:
 		first := *proposal
 		first.Version = 1
 		for _, v := range proposal.Voters {
@@ -45,9 +40,7 @@ func (m *Machine) proposeFounders() {
 			founders = append(founders, c.Voter)
 		}
 	}
-	enough := len(founders) == len(m.cfg.Peers)
-	m.cfg.Mutants.Override(mutant.BootstrapByMajority, &enough, len(founders) >= quorum.Majority(len(m.cfg.Peers)))
-	if enough {
+	if len(founders) == len(m.cfg.Peers) {
 		m.adoptProposal(&Configuration{Cluster: clusterID(founders), Voters: founders})
 	}
 }

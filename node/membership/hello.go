@@ -5,7 +5,6 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -134,7 +133,7 @@ func (m *Machine) learn(from Voter, c *Configuration) {
 		m.resetIdentity()
 		m.commit(c)
 	case m.cfg.Durable:
-	case m.host.Holding() && !m.cfg.Mutants.Has(mutant.LeaseChangesCluster):
+	case m.host.Holding():
 		// Another cluster must not renew a lease of this one.
 	case (m.unconfirmed || m.countHeard(2*m.cfg.TTL) == 0) && m.mostPeersAreIn(c.Cluster):
 		m.unconfirmed = false

@@ -3,8 +3,6 @@ package membership
 import (
 	"errors"
 	"slices"
-
-	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
 // Host is what a [Machine] needs from the node that contains it. All times are nanoseconds on the
@@ -54,8 +52,6 @@ type Config struct {
 	Durable bool
 	// State is the content of the state directory. A client may pass what it knew before a restart.
 	State State
-	// Mutants enables deliberate bugs, to test the checkers.
-	Mutants mutant.Set
 }
 
 // ErrFixedList is the error for a change of the members that needs state directories.
@@ -109,23 +105,11 @@ func New(cfg Config, host Host) *Machine {
 	return m
 }
 
-// Clone returns an independent copy of the machine that uses another host.
-func (m *Machine) Clone(host Host) *Machine {
-	c := *m
-	c.host = host
-	c.contacts, c.removed = slices.Clone(m.contacts), slices.Clone(m.removed)
-	c.proposer.replied = slices.Clone(m.proposer.replied)
-	return &c
-}
-
 // Configuration returns the latest committed configuration that has been written. If there is
 // none, it returns a placeholder with version zero whose voters are the peers. The pointer changes
 // only if the configuration does.
 func (m *Machine) Configuration() *Configuration {
 	c := m.written.Configuration
-	if m.cfg.Mutants.Has(mutant.UsedBeforeWritten) {
-		c = m.state.Configuration
-	}
 	if !c.Committed() {
 		return m.placeholder
 	}
@@ -215,9 +199,6 @@ func (m *Machine) update(modify func(*State)) {
 // bootstrap proposal, because the proposal was made for the previous ID.
 func (m *Machine) resetIdentity() {
 	id := m.draw()
-	if m.cfg.Mutants.Has(mutant.DirectoryIDReused) {
-		id = clusterID([]Voter{{Name: m.cfg.Name}})
-	}
 	m.update(func(s *State) {
 		if s.Directory = id; !s.Configuration.Committed() {
 			s.Configuration = nil

@@ -1,10 +1,6 @@
 package membership
 
-import (
-	"slices"
-
-	"github.com/treequorum/dmutex/node/internal/mutant"
-)
+import "slices"
 
 // proposer is the state of this voter's attempts to choose the next version (M4).
 type proposer struct {
@@ -32,9 +28,7 @@ const maxDoublings = 4
 
 // mayDecide reports whether this node may take part in choosing the next version.
 func (m *Machine) mayDecide() bool {
-	settled := m.host.Settled()
-	m.cfg.Mutants.Override(mutant.UnsettledDecides, &settled, m.IsVoter())
-	return m.cfg.Durable && settled && m.state.Configuration == m.written.Configuration
+	return m.cfg.Durable && m.host.Settled() && m.state.Configuration == m.written.Configuration
 }
 
 // propose starts a ballot if a step is due, or if this voter has accepted a value.
@@ -86,9 +80,7 @@ func (m *Machine) handlePaxos(from Header, msg *Message) {
 
 // handleRequest promises a ballot or accepts a value, unless a higher ballot has been promised.
 func (m *Machine) handleRequest(r request) {
-	superseded := r.Ballot.compare(m.state.Promised) < 0
-	m.cfg.Mutants.Override(mutant.PromiseBroken, &superseded, false)
-	if superseded {
+	if r.Ballot.compare(m.state.Promised) < 0 {
 		m.host.Send(r.from, &Message{Kind: Reject, Ballot: m.state.Promised})
 		return
 	}
@@ -102,15 +94,11 @@ func (m *Machine) handleRequest(r request) {
 	})
 	m.pending = r
 	m.backOff()
-	if m.cfg.Mutants.Has(mutant.RepliedBeforeWritten) {
-		m.reply(m.state)
-	}
 }
 
 // isNextVersion reports whether a value may follow the current configuration.
 func (m *Machine) isNextVersion(value *Configuration) bool {
-	wide := m.cfg.Mutants.Has(mutant.SeveralVotersAtOnce) || m.cfg.Mutants.Has(mutant.DirectorySwapped)
-	return value != nil && (value.Follows(m.state.Configuration) || wide)
+	return value != nil && value.Follows(m.state.Configuration)
 }
 
 // replyIfWritten answers the pending request if the written state contains its effect.
@@ -142,18 +130,15 @@ func (m *Machine) handleReply(from string, msg *Message) {
 		return
 	}
 	p.replied, p.highWater = append(p.replied, from), max(p.highWater, msg.HighWater)
-	newer := m.isNextVersion(msg.Configuration) && msg.Accepted.compare(p.valueFrom) > 0
-	m.cfg.Mutants.Override(mutant.AcceptedValueIgnored, &newer, false)
-	if newer {
+	if m.isNextVersion(msg.Configuration) && msg.Accepted.compare(p.valueFrom) > 0 {
 		p.value, p.valueFrom = msg.Configuration, msg.Accepted
 	}
-	enough := len(p.replied) >= m.state.Configuration.majority()
-	m.cfg.Mutants.Override(mutant.MinorityDecides, &enough, true)
-	switch {
-	case !enough:
-	case msg.Kind == Accepted:
+	if len(p.replied) < m.state.Configuration.majority() {
+		return
+	}
+	if msg.Kind == Accepted {
 		m.commit(p.value)
-	default:
+	} else {
 		m.proposeValue()
 	}
 }

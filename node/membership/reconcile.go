@@ -3,7 +3,6 @@ package membership
 import (
 	"slices"
 
-	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -37,12 +36,12 @@ func (p planner) steps() []*Configuration {
 		_, unlisted := p.countListing(v.Name)
 		switch unwanted := unlisted >= c.majority(); {
 		case p.successor(v) != nil && p.silentFor(v, p.cfg.TTL/2), unwanted && p.silentFor(v, p.cfg.TTL):
-			dead = append(dead, p.mutateRemoval(c.without(v), v))
+			dead = append(dead, c.without(v))
 		case unwanted && (missing == nil || full):
 			live = append(live, c.without(v))
 		}
 	}
-	return slices.Concat(dead, p.mutateAdditions(added), live)
+	return slices.Concat(dead, added, live)
 }
 
 // countListing counts the voters whose peers include a name, and those whose peers do not. It omits
@@ -90,7 +89,6 @@ func (p planner) readyLearner(name string) *contact {
 	return p.contacts.latest(func(c *contact) bool {
 		current := c.Configuration != nil && c.Configuration.Cluster == config.Cluster &&
 			c.Configuration.Version == config.Version
-		p.cfg.Mutants.Override(mutant.EmptyLearnerAdded, &current, c.Directory != 0)
 		return c.Name == name && c.Ready && current && slices.Contains(c.Peers, name) &&
 			p.isDialable(c)
 	})
@@ -129,29 +127,4 @@ func (p planner) isUp(v Voter) bool {
 	other := p.successor(v)
 	own := p.contacts.of(v)
 	return up && (own == nil || own.Ready) && p.within(heard, p.cfg.TTL/2) && (other == nil || other.at < heard)
-}
-
-// mutateRemoval returns next. With a bug injected for tests, the step that removes a voter also
-// adds the voter's successor.
-func (p planner) mutateRemoval(next *Configuration, v Voter) *Configuration {
-	if other := p.successor(v); other != nil && p.cfg.Mutants.Has(mutant.DirectorySwapped) {
-		return next.with(other.Voter)
-	}
-	return next
-}
-
-// mutateAdditions returns steps. With a bug injected for tests, it merges them into one.
-func (p planner) mutateAdditions(steps []*Configuration) []*Configuration {
-	if !p.cfg.Mutants.Has(mutant.SeveralVotersAtOnce) || len(steps) == 0 {
-		return steps
-	}
-	all := steps[0]
-	for _, step := range steps {
-		for _, v := range step.Voters {
-			if !all.Has(v) {
-				all = all.with(v)
-			}
-		}
-	}
-	return []*Configuration{all}
 }

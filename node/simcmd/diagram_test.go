@@ -81,7 +81,8 @@ func TestDrawKeepsItsWidth(t *testing.T) {
 func small() sim.Options {
 	const ttl = node.Second
 	return sim.Options{
-		Seed: 120, Members: 3, Clients: 1, Locks: 2, TTL: ttl, Drift: 100_000, Faulty: 15 * ttl,
+		Seed: 120, Members: 3, Clients: 1, Locks: 2, Directories: true, TTL: ttl, Drift: 100_000, Faulty: 15 * ttl,
+		Disk:   sim.DiskOptions{Write: ms},
 		Net:    sim.NetOptions{Delay: 2 * ms, Jitter: 2 * ms, Loss: 0.1},
 		Calls:  sim.CallOptions{Slots: 1, Think: ttl / 2, Hold: ttl / 2, Token: 0.5},
 		Faults: sim.FaultOptions{Every: 2 * ttl, Lasts: ttl, Kinds: []sim.FaultKind{sim.FaultCrash, sim.FaultPause, sim.FaultCutTwoWay}},

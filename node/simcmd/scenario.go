@@ -14,7 +14,6 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/node/internal/sim"
 )
 
@@ -104,11 +103,10 @@ func (f *scenarioFlags) options(sc *sim.Scenario) (sim.Options, error) {
 			return o, fmt.Errorf("scenario %s has no mutant; leave out --mutant", sc.Name)
 		}
 	}
-	if m, ok := mutant.Named(f.mutant); ok {
-		o.Mutants = mutant.Of(m)
-	} else if f.mutant != "" {
-		return o, fmt.Errorf("unknown mutant %q; node/internal/mutant lists the names", f.mutant)
+	if err := checkMutant(f.mutant); err != nil {
+		return o, err
 	}
+	o.Mutant = f.mutant
 	if f.restart == "" && f.crash == "" {
 		return o, nil
 	}

@@ -22,7 +22,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/node/internal/sim"
 )
 
@@ -40,6 +39,8 @@ func Main(args []string, stdout, stderr io.Writer) int {
 	switch {
 	case err == nil:
 		return 0
+	case errors.Is(err, errNotInstrumented):
+		return runInstrumented(ctx, args, stdout, stderr)
 	case errors.Is(err, errFailed) || ctx.Err() != nil:
 		return 1
 	}
@@ -98,39 +99,21 @@ func (e *excuse) Set(name string) error {
 	return nil
 }
 
-// mutantFlag is the flag that names a deliberate bug.
-type mutantFlag struct {
-	name string
-	set  mutant.Set
-}
-
-func (f *mutantFlag) String() string { return f.name }
-
-func (f *mutantFlag) Type() string { return "name" }
-
-func (f *mutantFlag) Set(name string) error {
-	m, ok := mutant.Named(name)
-	if !ok {
-		return errors.New("unknown mutant; docs/internals/MUTANTS.md lists the names")
-	}
-	f.name, f.set = name, mutant.Of(m)
-	return nil
-}
-
 const noSpecUsage = "do not check the steps against the specification"
 
 // variant holds the flags that modify the run of a seed.
 type variant struct {
 	profile profile
 	without excuse
-	mutant  mutantFlag
+	mutant  string
 	noSpec  bool
 }
 
 func (v *variant) addFlags(cmd *cobra.Command) {
 	cmd.Flags().Var(&v.profile, "profile", profileUsage())
 	cmd.Flags().Var(&v.without, "without", "fail in a situation that the checkers normally excuse, such as duplicate-holders")
-	cmd.Flags().Var(&v.mutant, "mutant", "enable a deliberate bug; docs/internals/MUTANTS.md lists the names")
+	cmd.Flags().StringVar(&v.mutant, "mutant", "", "enable the deliberate bug with this `name`; node/internal/mutant/mutants.txt lists them")
+	cmd.PreRunE = func(*cobra.Command, []string) error { return checkMutant(v.mutant) }
 	cmd.Flags().BoolVar(&v.noSpec, "no-spec", false, noSpecUsage)
 }
 
@@ -138,7 +121,7 @@ func (v *variant) addFlags(cmd *cobra.Command) {
 func (v *variant) draw(seed uint64) sim.Options {
 	o := sim.FromSeed(seed)
 	sim.Profiles()[string(v.profile)](&o)
-	o.Without, o.Mutants, o.NoSpec = v.without.Excuse, v.mutant.set, v.noSpec
+	o.Without, o.Mutant, o.NoSpec = v.without.Excuse, v.mutant, v.noSpec
 	return o
 }
 
@@ -245,17 +228,13 @@ func rate(done uint64, stats sim.Stats, took time.Duration) string {
 
 func summary(ctx context.Context, out io.Writer, t *tally, took time.Duration) error {
 	done, stats, failed := t.snapshot()
-	fmt.Fprintf(out, "%d seeds in %.1f s: %s\n%v\n%s\n%s", done, took.Seconds(), rate(done, stats, took), stats,
-		stats.RuleCounts(), stats.EndingCounts())
+	fmt.Fprintf(out, "%d seeds in %.1f s: %s\n%v\n%s", done, took.Seconds(), rate(done, stats, took), stats, stats.EndingCounts())
 	if failed != nil {
 		return new(replay).showFailure(out, failed)
 	}
 	if err := ctx.Err(); err != nil {
 		fmt.Fprintln(out, "interrupted")
 		return err
-	}
-	if silent := stats.Silent(); len(silent) > 0 {
-		fmt.Fprintf(out, "rules that never applied: %v; try more seeds, or --profile membership, clean or cached\n", silent)
 	}
 	fmt.Fprintln(out, "PASS: no guarantee was violated")
 	return nil

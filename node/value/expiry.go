@@ -1,10 +1,6 @@
 package value
 
-import (
-	"slices"
-
-	"github.com/treequorum/dmutex/node/internal/mutant"
-)
+import "slices"
 
 // This file contains everything that depends on wall clocks. If the clocks of a majority are within
 // G of the true time, then Host.WallClocks returns times with these properties:
@@ -38,7 +34,7 @@ func (m *Machine) liveValue(v Value) (Value, bool) {
 	if ok && v.Expires <= reached {
 		return Value{}, true
 	}
-	return v, ok && (v.Expires > bound-2*m.cfg.ClockError || m.cfg.Mutants.Has(mutant.LateClockTrusted))
+	return v, ok && v.Expires > bound-2*m.cfg.ClockError
 }
 
 // successor returns the record that a writer stores after current, in order to write goal (V7). The
@@ -51,15 +47,10 @@ func (m *Machine) successor(current *Record, goal Value) *Record {
 	}
 	margin := 2 * m.cfg.ClockError
 	r := &Record{Key: current.Key, Value: goal, Keep: max(current.Keep, min(bound+margin, Never)), Secured: current.Secured}
-	if m.cfg.Mutants.Has(mutant.UnfinishedKeepTrusted) {
-		r.Secured = current.Keep
-	}
 	if end := goal.end(); end > max(r.Secured, reached+margin) {
 		// Keep grows by twice the lifetime, so that the next writes need not extend it again.
 		r.Keep = max(r.Keep, end+min(end-reached, Never-end))
-		if !m.cfg.Mutants.Has(mutant.KeepNotExtended) {
-			r.Value = current.Value
-		}
+		r.Value = current.Value
 	}
 	return r
 }
@@ -78,8 +69,6 @@ func (m *Machine) sweep() {
 	}
 	m.sweepAt = m.host.Now() + m.cfg.ClockError/4
 	m.table.entries = slices.DeleteFunc(m.table.entries, func(e entry) bool {
-		outdated := e.Keep <= reached-6*m.cfg.ClockError
-		m.cfg.Mutants.Override(mutant.ForgottenAtExpiry, &outdated, e.end() <= reached)
-		return outdated
+		return e.Keep <= reached-6*m.cfg.ClockError
 	})
 }

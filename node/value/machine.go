@@ -3,7 +3,6 @@ package value
 import (
 	"slices"
 
-	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/node/membership"
 )
 
@@ -69,8 +68,6 @@ type Config struct {
 	Durable bool
 	// Copied is the result of [Machine.Copied] that the state directory contains.
 	Copied uint64
-	// Mutants enables deliberate bugs, to test the checkers.
-	Mutants mutant.Set
 }
 
 // Machine is the value state machine of one node. It has the roles of a member, which stores
@@ -101,34 +98,10 @@ type envelope struct {
 // New returns a machine whose log contains the given records. The records must be valid. They may
 // be in any order, and may include several for one key.
 func New(cfg Config, records []*Record, host Host) *Machine {
-	if cfg.Mutants.Has(mutant.LogIgnored) {
-		records = nil
-	}
 	// Halving the seed keeps the round numbers from wrapping around to zero.
 	return &Machine{
 		host: host, cfg: cfg, table: newTable(records), transfer: transfer{copied: cfg.Copied}, lastRound: cfg.Seed / 2,
 	}
-}
-
-// Clone returns an independent copy of the machine that uses another host.
-func (m *Machine) Clone(host Host) *Machine {
-	c := *m
-	c.host, c.unsynced, c.writers, c.operations, c.scans = host, slices.Clone(m.unsynced), nil, nil, nil
-	c.table.entries, c.table.pending = slices.Clone(m.table.entries), slices.Clone(m.table.pending)
-	c.transfer.round = m.transfer.clone()
-	for _, w := range m.writers {
-		d := *w
-		d.round = w.clone()
-		c.writers = append(c.writers, &d)
-	}
-	for _, w := range m.operations {
-		i, _ := c.findWriter(w.call)
-		c.operations = append(c.operations, c.writers[i])
-	}
-	for _, s := range m.scans {
-		c.scans = append(c.scans, &scan{s.clone()})
-	}
-	return &c
 }
 
 // Step handles a message from a node of the same cluster. The message must be valid, and a request

@@ -1,7 +1,5 @@
 package value
 
-import "github.com/treequorum/dmutex/node/internal/mutant"
-
 // This file contains the member's side of the protocol, which Paxos calls the acceptor.
 
 // maxUnsynced bounds the Stores that wait for a slow disk. A member drops further Stores, and their
@@ -30,15 +28,12 @@ func (m *Machine) handleStore(e envelope) {
 	if len(m.unsynced) >= maxUnsynced || !m.admit(e, r.Key, r.Ballot) {
 		return
 	}
-	superseded := r.Ballot < m.mark(r.Key)
-	m.cfg.Mutants.Override(mutant.StoredBelowMark, &superseded, false)
-	if superseded {
+	if r.Ballot < m.mark(r.Key) {
 		m.reply(e, Message{Refusal: Superseded, Ballot: m.mark(r.Key)})
 		return
 	}
-	durable := m.table.put(r) <= m.table.synced
-	m.cfg.Mutants.Override(mutant.StoredBeforeSynced, &durable, true)
-	if !durable {
+	batch := m.table.put(r)
+	if batch > m.table.synced {
 		m.unsynced = append(m.unsynced, e)
 		return
 	}

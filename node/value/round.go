@@ -3,7 +3,6 @@ package value
 import (
 	"slices"
 
-	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/node/membership"
 	"github.com/treequorum/dmutex/quorum"
 )
@@ -15,8 +14,6 @@ type round struct {
 	began   int64      // When the request was first sent.
 	sent    int64      // When the request was last sent.
 }
-
-func (r *round) clone() round { return round{r.request, slices.Clone(r.replies), r.began, r.sent} }
 
 // awaits reports whether a message is a reply in this round.
 func (r *round) awaits(reply *Message) bool { return r.request != nil && reply.answers(r.request) }
@@ -73,10 +70,6 @@ func (m *Machine) majority(r *round, configs []*membership.Configuration) []enve
 	for _, c := range configs {
 		var replies []envelope
 		for _, e := range r.replies {
-			if m.cfg.Mutants.Has(mutant.StoredUnderAnyVersion) && e.Kind == StoreReply ||
-				m.cfg.Mutants.Has(mutant.TransferFromAnyVersion) && e.Kind == ScanReply {
-				e.from.Version = c.Version
-			}
 			if e.countsUnder(c) {
 				replies = append(replies, e)
 			}

@@ -1,10 +1,6 @@
 package value
 
-import (
-	"slices"
-
-	"github.com/treequorum/dmutex/node/internal/mutant"
-)
+import "slices"
 
 // transfer is the state of a voter that copies all records after a change of the members (V9).
 //
@@ -30,7 +26,7 @@ func (m *Machine) Copied() uint64 { return m.transfer.copied }
 // Copying reports whether this node is a voter that has yet to complete the transfer of the latest
 // version. Such a voter must not help to choose the next version (V9).
 func (m *Machine) Copying() bool {
-	if !m.host.IsVoter() || m.cfg.Mutants.Has(mutant.NoTransfer) {
+	if !m.host.IsVoter() {
 		return false
 	}
 	// No write precedes the first version.
@@ -80,9 +76,6 @@ func (m *Machine) installPage(replies []envelope) bool {
 	t.round, t.more, t.sources = round{}, more, nil
 	for _, r := range records {
 		t.after, t.batch = r.Key, max(t.batch, m.table.put(r))
-	}
-	if m.cfg.Mutants.Has(mutant.TransferNotSynced) {
-		t.batch = 0
 	}
 	for _, e := range replies {
 		t.sources = append(t.sources, e.from.Name)

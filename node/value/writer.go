@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/node/membership"
 )
 
@@ -123,7 +122,7 @@ func (m *Machine) proceed(w *writer) {
 		if v, known := m.liveValue(w.current.Value); known && (failure != NoQuorum || w.finished) { // V6
 			m.succeed(w, v)
 		}
-	case w.finished && w.current.Value == *w.goal, m.mutateWrite(w): // V3
+	case w.finished && w.current.Value == *w.goal: // V3
 		m.succeed(w, *w.goal)
 	default:
 		if r := m.successor(&w.current, *w.goal); r != nil {
@@ -138,9 +137,7 @@ func (m *Machine) proceed(w *writer) {
 // handleWriterReply counts a ReadReply or a StoreReply.
 func (m *Machine) handleWriterReply(w *writer, e envelope) {
 	if e.Refusal == Superseded { // V5
-		if w.request.Kind == Read || !m.cfg.Mutants.Has(mutant.NoNewBallot) {
-			m.prepare(w, e.Ballot)
-		}
+		m.prepare(w, e.Ballot)
 		return
 	}
 	w.add(e)
@@ -177,12 +174,11 @@ func (m *Machine) takeBallot(w *writer, ballot uint64, promises []envelope) bool
 	if previous != 0 {
 		// A refused Store may have reached some members, so only another write settles the value.
 		w.finished = false
-		return records == nil || records[0].Ballot <= previous || m.cfg.Mutants.Has(mutant.ConflictIgnored)
+		return records == nil || records[0].Ballot <= previous
 	}
 	if records != nil { // V3
 		w.current = *records[0]
 	}
-	m.mutateRead(w, promises)
 	return true
 }
 

@@ -7,12 +7,11 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
 // playKinds runs a script on a cluster that counts as healthy from the start. The checkers of the
 // order of waiters and of the views of watchers apply.
-func playKinds(kinds KindOptions, mutants mutant.Set, plays func(*script)) *Violation {
+func playKinds(kinds KindOptions, mutant string, plays func(*script)) *Violation {
 	sc := &Scenario{length: 4, plays: func(s *script) {
 		s.at(0, func() {
 			s.healed, s.quiet, s.overtaking.since = false, true, 0
@@ -21,7 +20,7 @@ func playKinds(kinds KindOptions, mutants mutant.Set, plays func(*script)) *Viol
 		plays(s)
 	}}
 	o := sc.Options(false)
-	o.Kinds, o.Mutants, o.NoSpec = kinds, mutants, true
+	o.Kinds, o.Mutant, o.NoSpec = kinds, mutant, true
 	return Run(o, 0).Violation
 }
 
@@ -44,25 +43,8 @@ func TestExclusionLetsOnlyReadersOverlap(t *testing.T) {
 	}
 }
 
-func TestWriterOvertakenByAReader(t *testing.T) {
-	v := playKinds(KindOptions{Shared: 1}, mutant.Of(mutant.SharesPassQueue), func(s *script) {
-		s.read(0, firstClient)
-		s.lock(100, secondClient)
-		s.read(200, leafA)
-		s.read(800, leafC)
-	})
-	wantViolation(t, v, "overtaken", "a later request")
-}
-
-func TestOvertakenInTheQueueOfASemaphore(t *testing.T) {
-	o := FromSeed(1)
-	SteadyProfile(&o)
-	o.Kinds, o.Mutants = KindOptions{Semaphore: 1, Limit: 2}, mutant.Of(mutant.LatestFirst)
-	wantViolation(t, Run(o, 0).Violation, "overtaken", "lock0/queue")
-}
-
 func TestStarvedSeesALongWait(t *testing.T) {
-	v := playKinds(KindOptions{Shared: 1, Limit: 2, Steady: true}, mutant.Set{}, func(s *script) {
+	v := playKinds(KindOptions{Shared: 1, Limit: 2, Steady: true}, "", func(s *script) {
 		s.read(0, firstClient)
 		s.takeSlot(100, leafA)
 		s.takeSlot(200, secondClient)
@@ -95,7 +77,7 @@ func TestWatchSeesAWrongView(t *testing.T) {
 		},
 		"on a healthy cluster": func(*script, node.WaitReport) node.Event { return node.Event{Failure: node.FailNoQuorum} },
 	} {
-		v := playKinds(KindOptions{Watchers: 1}, mutant.Set{}, func(s *script) {
+		v := playKinds(KindOptions{Watchers: 1}, "", func(s *script) {
 			s.watch(0, secondClient)
 			s.lock(100, firstClient)
 			s.at(2000, func() {
@@ -112,7 +94,7 @@ func TestWatchSeesAWrongView(t *testing.T) {
 // A request that reports a lock as held must not conflict with a lease, even if its own caller is
 // never notified.
 func TestWatchSeesAFalseAnnouncement(t *testing.T) {
-	v := playKinds(KindOptions{Watchers: 1}, mutant.Set{}, func(s *script) {
+	v := playKinds(KindOptions{Watchers: 1}, "", func(s *script) {
 		s.lock(100, firstClient)
 		s.at(200, func() {
 			s.watchers.sent(s.procs[secondClient], &node.Message{Type: node.MsgRequest, Lock: lockName(0), Holding: true})
@@ -122,7 +104,7 @@ func TestWatchSeesAFalseAnnouncement(t *testing.T) {
 }
 
 func TestMismatchSeesAFalseWarning(t *testing.T) {
-	v := playKinds(KindOptions{}, mutant.Set{}, func(s *script) {
+	v := playKinds(KindOptions{}, "", func(s *script) {
 		s.lock(100, firstClient)
 		s.lock(200, secondClient)
 		s.at(300, func() {

@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -119,7 +118,7 @@ func (s *callers) watchOvertaking(c *call, name string) {
 	if s.healed { // Each caller makes only one more call, and the checker "served" covers that call.
 		return
 	}
-	_, time := c.who.core.ValidGrants(mutant.Key{}, c.who.now(), name)
+	time := c.who.core.Request(c.who.now(), name).Time
 	t := o.takes(s.now, c.who.index, name, time)
 	if o.since != never && s.pairsRun() {
 		o.since = s.now.add(settledAfter * s.opt.TTL)
@@ -150,7 +149,7 @@ func (s *callers) watchOvertaking(c *call, name string) {
 func (s *callers) watchTurns(p *process) {
 	for i := range p.slots {
 		c := p.slots[i].call
-		if c != nil && c.limit > 1 && !c.holds && !c.hadTurn && s.quiet && p.core.Holder(mutant.Key{}, queueName(c.lock)) == c.id {
+		if c != nil && c.limit > 1 && !c.holds && !c.hadTurn && s.quiet && p.core.Request(p.now(), queueName(c.lock)).Holder == c.id {
 			c.hadTurn = true
 			s.watchOvertaking(c, queueName(c.lock))
 		}
@@ -219,8 +218,7 @@ func (p *process) waitsWith(lock, name string) node.Timestamp {
 	if !waits || p.core == nil {
 		return 0
 	}
-	_, time := p.core.ValidGrants(mutant.Key{}, p.now(), name)
-	return time
+	return p.core.Request(p.now(), name).Time
 }
 
 // knownToEnough reports whether the members that do not have a request are neither a
@@ -228,7 +226,7 @@ func (p *process) waitsWith(lock, name string) node.Timestamp {
 func (s *callers) knownToEnough(name, lock string, time node.Timestamp) bool {
 	var without quorum.Set
 	for i, p := range s.voters {
-		if p = p.running(); p.core == nil || !p.core.HasRequest(mutant.Key{}, lock, name, time) {
+		if p = p.running(); p.core == nil || !p.core.HasRequest(lock, name, time) {
 			without = without.With(i)
 		}
 	}

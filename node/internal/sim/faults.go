@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
 // FaultKind is a kind of fault.
@@ -343,7 +342,7 @@ func (s *injector) jump(p *process) {
 // mutateClock implements the deliberate bug in which a node is given the wall clock as its
 // monotonic time.
 func (s *injector) mutateClock(p *process, jump node.Duration) {
-	if !s.opt.Mutants.Has(mutant.WallClock) {
+	if s.opt.Mutant != "WallClock" {
 		return
 	}
 	p.clock.jump(s.now, jump)

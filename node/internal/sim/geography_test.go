@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/treequorum/dmutex/node"
@@ -18,11 +19,28 @@ func TestSitesAndAnnouncementsTakeEffect(t *testing.T) {
 		if enabled {
 			o.Announce, o.Geography = 1, GeographyOptions{Sites: 5, Distance: node.Second / 20, Irregular: true}
 		}
-		stats := run(t, o).Stats
-		bypassed, early := stats.Rules[64], stats.Rules[67]
+		s := newSim(o, 0)
+		s.run()
+		wantKind(t, s.violation, "")
+		stats := s.stats
+		bypassed, early := countDetours(s), stats.EarlyTokens
 		if (bypassed > 0) != enabled || (2*early > stats.Tokens) != enabled || stats.SpecTokens != stats.Tokens {
-			t.Errorf("enabled %v: %d members were bypassed; of %d tokens, %d were early and %d were checked",
+			t.Errorf("enabled %v: %d quorums bypass a member; of %d tokens, %d were early and %d were checked",
 				enabled, bypassed, stats.Tokens, early, stats.SpecTokens)
 		}
 	}
+}
+
+// countDetours counts the quorums, over all nodes and locks, that bypass the root of their tree.
+func countDetours(s *sim) int {
+	detours := 0
+	for _, p := range s.procs {
+		for i := range s.opt.Locks {
+			tree, names := p.core.Tree(lockName(i))
+			if !slices.Contains(p.core.Availability(lockName(i), names).Quorum, names[tree.Root()]) {
+				detours++
+			}
+		}
+	}
+	return detours
 }

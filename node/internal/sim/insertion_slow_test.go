@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/node/internal/mutant/mutanttest"
 )
 
 var allRestartsFlag = flag.String("all-restarts", "",
@@ -39,24 +39,27 @@ func TestRestartsAtEveryStep(t *testing.T) {
 
 // Inserted restarts expose an incomplete checkpoint in scenarios that contain no clean restart.
 func TestInsertedRestartsCatchMutants(t *testing.T) {
-	for m, name := range map[mutant.Mutant]string{
-		mutant.GrantsNotSaved:     "handoff",
-		mutant.VotesNotSaved:      "token",
-		mutant.HighWaterNotSaved:  "token",
-		mutant.QuarantineNotSaved: "token",
-		mutant.IDsNotSaved:        "cached",
-		mutant.ReleasedAndSaved:   "handoff",
-		mutant.EchoesFresh:        "deadline",
-		mutant.DowntimeIgnored:    "deadline",
+	if mutanttest.Rerun(t) {
+		return
+	}
+	for m, name := range map[string]string{
+		"GrantsNotSaved":     "handoff",
+		"VotesNotSaved":      "token",
+		"HighWaterNotSaved":  "token",
+		"QuarantineNotSaved": "token",
+		"IDsNotSaved":        "cached",
+		"ReleasedAndSaved":   "handoff",
+		"EchoesFresh":        "deadline",
+		"DowntimeIgnored":    "deadline",
 	} {
-		t.Run(m.String(), func(t *testing.T) {
+		t.Run(m, func(t *testing.T) {
 			sc := scenarioNamed(name)
 			for i, in := range sample(sc, math.MaxInt, 1) {
 				if in.Crash {
 					continue
 				}
 				o := sc.Options(false).With(in)
-				o.Mutants = mutant.Of(m)
+				o.Mutant = m
 				if v := Run(o, 0).Violation; v != nil {
 					t.Logf("insertion %d: %s: %v", i+1, o.ReplayCommand(), v)
 					run(t, sc.Options(false).With(in)) // The correct core must pass the same run.

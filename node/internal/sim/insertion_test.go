@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
 // sample returns up to n of a scenario's insertions, in an order that the seed determines.
@@ -109,7 +108,7 @@ func TestInsertedRestartHappens(t *testing.T) {
 
 func TestReportNamesTheReplayCommand(t *testing.T) {
 	seeded, scripted := FromSeed(7), scenarioNamed("deaf").Options(true)
-	seeded.Mutants, scripted.NoSpec = mutant.Of(mutant.NoVotes), true
+	seeded.Mutant, scripted.NoSpec = "NoVotes", true
 	for want, o := range map[string]Options{
 		"sim replay --seed 7 --mutant=NoVotes --trace\n":   seeded,
 		"sim scenario deaf --mutant=NoSilence --no-spec\n": scripted,

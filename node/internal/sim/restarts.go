@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/quorum"
 )
 
@@ -84,7 +83,7 @@ func (s *restarter) restart(p *process, away node.Duration) bool {
 	}
 	s.trace("%s is ASKED TO STOP", p.name)
 	p.stopping = true
-	life, drains := p.life, !s.opt.Mutants.Has(mutant.NotDrained)
+	life, drains := p.life, s.opt.Mutant != "NotDrained"
 	if drains {
 		p.hint(life, p.core.Drain)
 	}
@@ -136,7 +135,7 @@ func (s *restarter) suspend(p *process) {
 // maySaveCheckpoint reports whether the next process would have a startup wait if it ignored the
 // checkpoint. A driver must not save a checkpoint otherwise (R46).
 func (s *restarter) maySaveCheckpoint(p *process) bool {
-	return p.core.MayCheckpoint() || s.opt.Mutants.Has(mutant.CheckpointWithoutWait)
+	return p.core.MayCheckpoint() || s.opt.Mutant == "CheckpointWithoutWait"
 }
 
 // setClock simulates the effects of a reboot: the machine's monotonic clock restarts at the given
@@ -149,7 +148,7 @@ func (p *process) setClock(reading node.Instant) {
 		s.exclusion.end(c)
 	}
 	p.promises, p.disk.unsynced, p.disk.log.cached = nil, nil, p.disk.log.durable
-	if p.orphaned = nil; !s.opt.Mutants.Has(mutant.OtherClock) {
+	if p.orphaned = nil; s.opt.Mutant != "OtherClock" {
 		p.saved = nil
 	}
 }
@@ -180,7 +179,7 @@ func (s *restarter) resume(p *process, cfg *node.Config) (*node.Node, *saved) {
 		left.skipped = true
 		return nil, nil
 	}
-	if !s.opt.Mutants.Has(mutant.CheckpointUsedTwice) || left.calls != nil {
+	if s.opt.Mutant != "CheckpointUsedTwice" || left.calls != nil {
 		p.saved = nil
 	}
 	var checkpoint node.Checkpoint

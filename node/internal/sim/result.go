@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
 // Violation describes a broken guarantee.
@@ -28,7 +27,9 @@ type Stats struct {
 	Failed        uint64
 	Lost          uint64
 	Canceled      uint64
+	Forced        uint64 // Leases that a Force ended.
 	Tokens        uint64
+	EarlyTokens   uint64 // Tokens that the specification allows only as early proposals (R67).
 	Shares        uint64 // Leases of readers.
 	Slots         uint64 // Leases of callers of semaphores.
 	Nested        uint64 // Calls whose caller held an earlier lock.
@@ -55,11 +56,10 @@ type Stats struct {
 	SpecDeadlines uint64 // Deadlines that were checked against the specification.
 	SpecTokens    uint64 // Tokens that were checked against the specification.
 	Faults        [endOfFaultKinds]uint64
-	Rules         [node.LastRule + 1]uint64 // How often each rule of the core applied.
-	Excused       [endOfExcuses]uint64      // How often each excuse applied.
-	LongestWait   float64                   // The longest wait after the faults, in lease TTLs.
-	LongestToken  float64                   // The longest wait for a fencing token after the faults.
-	LongestPair   float64                   // The longest time that a duplicate process survived.
+	Excused       [endOfExcuses]uint64 // How often each excuse applied.
+	LongestWait   float64              // The longest wait after the faults, in lease TTLs.
+	LongestToken  float64              // The longest wait for a fencing token after the faults.
+	LongestPair   float64              // The longest time that a duplicate process survived.
 }
 
 // Add adds o to s.
@@ -72,7 +72,9 @@ func (s *Stats) Add(o Stats) {
 	s.Failed += o.Failed
 	s.Lost += o.Lost
 	s.Canceled += o.Canceled
+	s.Forced += o.Forced
 	s.Tokens += o.Tokens
+	s.EarlyTokens += o.EarlyTokens
 	s.Shares += o.Shares
 	s.Slots += o.Slots
 	s.Nested += o.Nested
@@ -97,7 +99,6 @@ func (s *Stats) Add(o Stats) {
 	s.Replaced += o.Replaced
 	addCounts(s.Faults[:], o.Faults[:])
 	addCounts(s.Excused[:], o.Excused[:])
-	addCounts(s.Rules[:], o.Rules[:])
 	addCounts(s.Endings[:], o.Endings[:])
 	addCounts(s.Convergence[:], o.Convergence[:])
 	s.LongestWait = max(s.LongestWait, o.LongestWait)
@@ -140,37 +141,6 @@ func (s Stats) convergedIn(n uint64) int {
 	return ttls
 }
 
-// RuleCounts formats how often each rule of package node applied.
-func (s Stats) RuleCounts() string {
-	var b strings.Builder
-	b.WriteString("rules:")
-	for i := 1; i <= node.LastRule; i++ {
-		fmt.Fprintf(&b, " R%d %d", i, s.Rules[i])
-	}
-	return b.String()
-}
-
-// Silent returns the numbers of the rules that never applied.
-func (s Stats) Silent() []int {
-	var silent []int
-	for i := 1; i <= node.LastRule; i++ {
-		if s.Rules[i] == 0 {
-			silent = append(silent, i)
-		}
-	}
-	return silent
-}
-
-// countRules adds the rule counters of a core that is about to be discarded.
-func (s *sim) countRules(p *process) {
-	if p.core == nil {
-		return
-	}
-	for i, n := range p.core.Stats().Rules {
-		s.stats.Rules[i] += n
-	}
-}
-
 // String formats the counters on seven lines.
 func (s Stats) String() string {
 	var b strings.Builder
@@ -178,7 +148,7 @@ func (s Stats) String() string {
 		"%d tokens (%d early), %d replaced, %d clean restarts (%d leases claimed), "+
 		"longest wait %.1fT, for a token %.1fT, longest pair %.1fT\n",
 		seconds(s.Virtual), s.Messages, s.LostMessages, s.Acquired, s.Failed, s.Lost, s.Canceled, s.Tokens,
-		s.Rules[67], s.Replaced, s.Resumed, s.Claimed, s.LongestWait, s.LongestToken, s.LongestPair)
+		s.EarlyTokens, s.Replaced, s.Resumed, s.Claimed, s.LongestWait, s.LongestToken, s.LongestPair)
 	fmt.Fprintf(&b, "membership: %d edits of the list, %d committed steps, %d wipes, %d writes (%d torn)\n",
 		s.Edits, s.Steps, s.Wipes, s.Writes, s.TornWrites)
 	fmt.Fprintf(&b, "values: %d updates (%d more failed), %d peeks (%d full pages), %d writes to logs (%d torn), %d blackouts\n",
@@ -228,10 +198,8 @@ func (o Options) ReplayCommand() string {
 	if o.Profile != "" {
 		command += " --profile " + o.Profile
 	}
-	for _, m := range mutant.All() {
-		if o.Mutants.Has(m) {
-			command += " --mutant=" + m.String()
-		}
+	if o.Mutant != "" {
+		command += " --mutant=" + o.Mutant
 	}
 	if o.Without != 0 {
 		command += " --without " + o.Without.String()

@@ -1,31 +1,28 @@
 package sim
 
-import (
-	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/node/internal/mutant"
-)
+import "github.com/treequorum/dmutex/node"
 
 // kindScenarios returns the scenarios with readers, semaphores and watchers.
 func kindScenarios() []Scenario {
 	return []Scenario{
 		{
 			Name: "readers", Shows: "two readers hold the lock together; a writer waits for both, and a later reader waits for the writer",
-			mutant: mutant.SharesPassQueue, kind: "driver", length: 1, plays: writerBetweenReaders,
+			mutant: "SharesPassQueue", kind: "driver", length: 1, plays: writerBetweenReaders,
 		},
 		{
 			Name: "writer", Shows: "a writer holds the lock while a waiting reader's node and the root restart; the reader is served next",
-			mutant: mutant.ShareBesideLock, kind: "exclusion", length: 1, plays: readerWaitsAcrossRestarts,
+			mutant: "ShareBesideLock", kind: "exclusion", length: 1, plays: readerWaitsAcrossRestarts,
 		},
 		{
 			Name: "slots", Shows: "four callers want two slots while a holder's node and the waiters' nodes restart; the order is kept",
-			mutant: mutant.OneSlotOnly, kind: "driver", length: 2, limit: 2, plays: semaphoreAcrossRestarts,
+			mutant: "OneSlotOnly", kind: "driver", length: 2, limit: 2, plays: semaphoreAcrossRestarts,
 		},
 		{
 			Name: "leader", Shows: "a watcher sees a handoff, and then the end of a partitioned leader", length: 3, watched: true, plays: leaderIsWatched,
 		},
 		{
 			Name: "resigned", Shows: "all Releases of a leader are lost, and nobody waits; a watcher still sees that the lock is free",
-			mutant: mutant.WatchedNotValidated, kind: "driver", length: 1, watched: true, plays: leaderResignsUnheard,
+			mutant: "WatchedNotValidated", kind: "driver", length: 1, watched: true, plays: leaderResignsUnheard,
 		},
 		{
 			Name: "crowdmove", Shows: "all three hosts are replaced; a reader and a slot keep their leases, and a watcher still sees the reader",

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
 // membershipScenarios returns the scenarios in which operators change the members, or in which the
@@ -69,15 +68,15 @@ func carelessScenarios() []Scenario {
 		},
 		{
 			Name: "grow", Shows: "one member grows to three, but the new hosts cannot reach it; they wait",
-			mutant: mutant.BootstrapByMajority, kind: "configurations", length: 9, alone: true, spares: 2, plays: growsWhileUnreachable,
+			mutant: "BootstrapByMajority", kind: "configurations", length: 9, alone: true, spares: 2, plays: growsWhileUnreachable,
 		},
 		{
 			Name: "unaware", Shows: "a learner that has written nothing is not added, so it may found a cluster of its own",
-			mutant: mutant.EmptyLearnerAdded, kind: "configurations", length: 4, spares: 1, plays: emptyLearnerBootstraps,
+			mutant: "EmptyLearnerAdded", kind: "configurations", length: 4, spares: 1, plays: emptyLearnerBootstraps,
 		},
 		{
 			Name: "emigrant", Shows: "a holder is given the peers of another cluster, and stays until it has released its lock",
-			mutant: mutant.LeaseChangesCluster, kind: "exclusion", length: 5, spares: 1, plays: holderGetsOtherPeers,
+			mutant: "LeaseChangesCluster", kind: "exclusion", length: 5, spares: 1, plays: holderGetsOtherPeers,
 		},
 	}
 }
@@ -91,7 +90,7 @@ func directoryScenarios() []Scenario {
 		},
 		{
 			Name: "blackout", Shows: "all members lose power and boot a day behind, and one stays down; the next token is higher",
-			mutant: mutant.CeilingForgotten, kind: "tokens", length: 7, plays: allBootBehind,
+			mutant: "CeilingForgotten", kind: "tokens", length: 7, plays: allBootBehind,
 		},
 		{
 			Name: "copy", Shows: "a copy of a member runs beside the original, which a client cannot reach; the client waits",
@@ -103,19 +102,19 @@ func directoryScenarios() []Scenario {
 		},
 		{
 			Name: "ttl", Shows: "two members restart with a shorter lease TTL; their quarantine follows the longer one",
-			mutant: mutant.OwnTTLOnly, kind: "exclusion", length: 4, plays: shorterTTL,
+			mutant: "OwnTTLOnly", kind: "exclusion", length: 4, plays: shorterTTL,
 		},
 		{
 			Name: "unwritten", Shows: "two members with full disks restart with a longer lease TTL; they grant nothing until it is written",
-			mutant: mutant.QuarantineNotWritten, kind: "exclusion", length: 5, plays: longerTTLOnFullDisk,
+			mutant: "QuarantineNotWritten", kind: "exclusion", length: 5, plays: longerTTLOnFullDisk,
 		},
 		{
 			Name: "ceiling", Shows: "all members crash twice while their disks are full; tokens wait for a higher ceiling",
-			mutant: mutant.CeilingExceeded, kind: "tokens", length: 6, plays: crashesOnFullDisks,
+			mutant: "CeilingExceeded", kind: "tokens", length: 6, plays: crashesOnFullDisks,
 		},
 		{
 			Name: "amnesia", Shows: "one of the two members that know a token is wiped; it no longer counts toward a majority",
-			mutant: mutant.DirectoryIDReused, kind: "tokens", length: 8, plays: witnessIsWiped,
+			mutant: "DirectoryIDReused", kind: "tokens", length: 8, plays: witnessIsWiped,
 		},
 	}
 }

@@ -2,7 +2,6 @@ package sim
 
 import (
 	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
 // restartScenarios returns the scenarios with clean restarts.
@@ -10,51 +9,51 @@ func restartScenarios() []Scenario {
 	return []Scenario{
 		{
 			Name: "upgrade", Shows: "a holder's node restarts just after it got the lock, then all members do; it keeps the lock", length: 3,
-			mutant: mutant.NotDrained, kind: "driver", five: true, plays: allUpgraded,
+			mutant: "NotDrained", kind: "driver", five: true, plays: allUpgraded,
 		},
 		{
 			Name: "place", Shows: "a waiter's node restarts; the waiter is still served first", length: 1,
-			mutant: mutant.PlaceNotSaved, kind: "driver", plays: waiterRestarts,
+			mutant: "PlaceNotSaved", kind: "driver", plays: waiterRestarts,
 		},
 		{
 			Name: "rollback", Shows: "an older version runs between a clean stop and the next start; the checkpoint is too old by then", length: 3,
-			mutant: mutant.OldCheckpoint, kind: "exclusion", plays: rolledBack,
+			mutant: "OldCheckpoint", kind: "exclusion", plays: rolledBack,
 		},
 		{
 			Name: "standalone", Shows: "a standalone node stops before it has written its startup wait; it saves no checkpoint", length: 3,
-			mutant: mutant.CheckpointWithoutWait, kind: "exclusion", standalone: true, plays: standaloneRolledBack,
+			mutant: "CheckpointWithoutWait", kind: "exclusion", standalone: true, plays: standaloneRolledBack,
 		},
 		{
 			Name: "unclaimed", Shows: "a node shuts down before the holder is back from its restart; the lock stays held", length: 2,
-			mutant: mutant.UnclaimedReleased, kind: "exclusion", plays: stoppedAgain,
+			mutant: "UnclaimedReleased", kind: "exclusion", plays: stoppedAgain,
 		},
 		{
 			Name: "forced", Shows: "an operator forces a lease whose holder is not back from a restart; the lock stays held", length: 2,
-			mutant: mutant.UnclaimedForced, kind: "exclusion", plays: forcedWhileUnclaimed,
+			mutant: "UnclaimedForced", kind: "exclusion", plays: forcedWhileUnclaimed,
 		},
 		{
 			Name: "abandoned", Shows: "a holder does not come back after a restart; its lease ends at its deadline", length: 2,
-			mutant: mutant.UnclaimedRenewed, kind: "driver", plays: holderNeverReconnects,
+			mutant: "UnclaimedRenewed", kind: "driver", plays: holderNeverReconnects,
 		},
 		{
 			Name: "twice", Shows: "a member crashes soon after a clean restart; it finds no checkpoint and enters quarantine", length: 3,
-			mutant: mutant.CheckpointUsedTwice, kind: "exclusion", plays: crashAfterRestart,
+			mutant: "CheckpointUsedTwice", kind: "exclusion", plays: crashAfterRestart,
 		},
 		{
 			Name: "quarantined", Shows: "a member restarts cleanly during its quarantine, which continues", length: 3,
-			mutant: mutant.QuarantineNotSaved, kind: "exclusion", plays: restartInQuarantine,
+			mutant: "QuarantineNotSaved", kind: "exclusion", plays: restartInQuarantine,
 		},
 		{
 			Name: "reboot", Shows: "a machine reboots after a clean stop; its checkpoint belongs to another clock", length: 3,
-			mutant: mutant.OtherClock, kind: "exclusion", plays: rebootAfterStop,
+			mutant: "OtherClock", kind: "exclusion", plays: rebootAfterStop,
 		},
 		{
 			Name: "away", Shows: "a holder's node resumes into a partition; its downtime counts against the lease", length: 2,
-			mutant: mutant.EchoesFresh, kind: "exclusion", plays: resumedIntoPartition,
+			mutant: "EchoesFresh", kind: "exclusion", plays: resumedIntoPartition,
 		},
 		{
 			Name: "heir", Shows: "the lock passes to the next caller of a node that has restarted; its token is higher", length: 1,
-			mutant: mutant.ProposalNotSaved, kind: "tokens", plays: tokenAfterRestart,
+			mutant: "ProposalNotSaved", kind: "tokens", plays: tokenAfterRestart,
 		},
 	}
 }

@@ -1,9 +1,6 @@
 package sim
 
-import (
-	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/node/internal/mutant"
-)
+import "github.com/treequorum/dmutex/node"
 
 // speedScenarios returns the scenarios that check that caching and backoff do not delay other nodes
 // for long.
@@ -11,31 +8,31 @@ func speedScenarios() []Scenario {
 	return []Scenario{
 		{
 			Name: "cached", Shows: "a client that locks repeatedly caches the lock until another client requests it", length: 1,
-			mutant: mutant.CacheNotReleased, kind: "driver", plays: cachedUntilRequested,
+			mutant: "CacheNotReleased", kind: "driver", plays: cachedUntilRequested,
 		},
 		{
 			Name: "stale", Shows: "a caller gets a cached lock during a partition; its deadline depends on the last replies", length: 2,
-			mutant: mutant.CachedBlindly, kind: "exclusion", plays: cachedDuringPartition,
+			mutant: "CachedBlindly", kind: "exclusion", plays: cachedDuringPartition,
 		},
 		{
 			Name: "unused", Shows: "an unused cached lock is released", length: 1,
-			mutant: mutant.CachedForever, kind: "leftover", plays: cachedButUnused,
+			mutant: "CachedForever", kind: "leftover", plays: cachedButUnused,
 		},
 		{
 			Name: "wanted", Shows: "a lock is not cached while another node waits", length: 1,
-			mutant: mutant.CachedUnderContention, kind: "driver", plays: wantedWhileHeld,
+			mutant: "CachedUnderContention", kind: "driver", plays: wantedWhileHeld,
 		},
 		{
 			Name: "try", Shows: "a lock that members consider held is not cached, because they would refuse a TryLock", length: 1,
-			mutant: mutant.CachedAsHeld, kind: "driver", plays: triedAfterOtherLabel,
+			mutant: "CachedAsHeld", kind: "driver", plays: triedAfterOtherLabel,
 		},
 		{
 			Name: "grace", Shows: "a TryLock reaches the members just before the holder's Release, and gets the lock", length: 1,
-			mutant: mutant.NoGrace, kind: "driver", plays: triedBeforeRelease,
+			mutant: "NoGrace", kind: "driver", plays: triedBeforeRelease,
 		},
 		{
 			Name: "patient", Shows: "a client has waited a long time, and its Grants are lost; it gets the lock within one lease TTL", length: 6,
-			mutant: mutant.EndlessBackOff, kind: "driver", plays: grantsLostLate,
+			mutant: "EndlessBackOff", kind: "driver", plays: grantsLostLate,
 		},
 	}
 }

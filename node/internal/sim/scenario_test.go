@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/node"
+	"github.com/treequorum/dmutex/node/internal/mutant/mutanttest"
 )
 
 // play runs a script with the correct core and a fixed list, for the given number of lease TTLs.
@@ -14,14 +15,21 @@ func play(length node.Duration, plays func(*script)) *sim {
 	return s
 }
 
-// Each scenario must pass with the correct core and fail with its mutant.
 func TestScenarios(t *testing.T) {
 	for _, sc := range Scenarios() {
+		t.Run(sc.Name, func(t *testing.T) { run(t, sc.Options(false)) })
+	}
+}
+
+func TestScenariosCatchMutants(t *testing.T) {
+	if mutanttest.Rerun(t) {
+		return
+	}
+	for _, sc := range Scenarios() {
+		if sc.mutant == "" {
+			continue
+		}
 		t.Run(sc.Name, func(t *testing.T) {
-			run(t, sc.Options(false))
-			if sc.mutant == 0 {
-				return
-			}
 			// The check against the specification would end the run before the mutant does harm.
 			o := sc.Options(true)
 			o.NoSpec = true

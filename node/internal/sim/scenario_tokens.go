@@ -1,9 +1,6 @@
 package sim
 
-import (
-	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/node/internal/mutant"
-)
+import "github.com/treequorum/dmutex/node"
 
 // earlyTokenScenarios returns the scenarios in which a fencing token arrives with the grants. In
 // most of them, some members accept the early proposal of y before x commits a higher token, and y
@@ -12,27 +9,27 @@ func earlyTokenScenarios() []Scenario {
 	return []Scenario{
 		{
 			Name: "early", Shows: "tokens arrive with the grants; the next lease of a cached lock commits its own", length: 1,
-			mutant: mutant.EarlyReused, kind: "tokens", plays: earlyTokenIsCached,
+			mutant: "EarlyReused", kind: "tokens", plays: earlyTokenIsCached,
 		},
 		{
 			Name: "bystander", Shows: "a member that grants a waiter accepts the holder's token; the holder waits for a granting member", length: 1,
-			mutant: mutant.CommitWithoutGrants, kind: "tokens", plays: acceptorGrantsWaiter,
+			mutant: "CommitWithoutGrants", kind: "tokens", plays: acceptorGrantsWaiter,
 		},
 		{
 			Name: "treeless", Shows: "a majority accepts an early proposal while a tree quorum commits a token; the proposal is not used", length: 1,
-			mutant: mutant.EarlyWithoutTree, kind: "tokens", five: true, plays: majorityAcceptsEarly,
+			mutant: "EarlyWithoutTree", kind: "tokens", five: true, plays: majorityAcceptsEarly,
 		},
 		{
 			Name: "minority", Shows: "a tree quorum accepts an early proposal while a majority commits a token; the proposal is not used", length: 2,
-			mutant: mutant.EarlyWithoutMajority, kind: "tokens", five: true, plays: treeAcceptsEarly,
+			mutant: "EarlyWithoutMajority", kind: "tokens", five: true, plays: treeAcceptsEarly,
 		},
 		{
 			Name: "premature", Shows: "a holder commits a token under the previous version; unsettled voters refuse an early proposal", length: 2,
-			mutant: mutant.EarlyUnsettled, kind: "tokens", five: true, membership: true, plays: earlyUnderNextVersion,
+			mutant: "EarlyUnsettled", kind: "tokens", five: true, membership: true, plays: earlyUnderNextVersion,
 		},
 		{
 			Name: "unbacked", Shows: "a tree quorum of the next version accepts a token, but has no votes yet; the token is not committed", length: 2,
-			mutant: mutant.CommitWithoutVotes, kind: "tokens", five: true, membership: true, plays: earlyUnderPreviousVersion,
+			mutant: "CommitWithoutVotes", kind: "tokens", five: true, membership: true, plays: earlyUnderPreviousVersion,
 		},
 	}
 }

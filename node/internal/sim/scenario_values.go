@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/node/membership"
 	"github.com/treequorum/dmutex/node/value"
 )
@@ -24,23 +23,23 @@ func transferScenarios() []Scenario {
 	return []Scenario{
 		{
 			Name: "migrate", Shows: "all members are replaced one by one while a value is written; two pages of other values survive",
-			mutant: mutant.NoTransfer, length: 15, spares: 3, locks: migratedLocks, plays: valuesMigrate,
+			mutant: "NoTransfer", length: 15, spares: 3, locks: migratedLocks, plays: valuesMigrate,
 		},
 		{
 			Name: "laggards", Shows: "two voters finish a write under the old version; the others copy only once those two name the new one",
-			mutant: mutant.TransferFromAnyVersion, length: 8, spares: 1, plays: writeAtLaggards,
+			mutant: "TransferFromAnyVersion", length: 8, spares: 1, plays: writeAtLaggards,
 		},
 		{
 			Name: "straddle", Shows: "a write reaches one voter before a change and another one after the transfer; it is not finished",
-			mutant: mutant.StoredUnderAnyVersion, length: 7, spares: 1, plays: writeStraddlesChange,
+			mutant: "StoredUnderAnyVersion", length: 7, spares: 1, plays: writeStraddlesChange,
 		},
 		{
 			Name: "unsynced", Shows: "a new member cannot sync the values that it has copied; the old member stays a voter",
-			mutant: mutant.TransferNotSynced, length: 10, alone: true, spares: 1, plays: func(s *script) { successorLosesPower(s, false) },
+			mutant: "TransferNotSynced", length: 10, alone: true, spares: 1, plays: func(s *script) { successorLosesPower(s, false) },
 		},
 		{
 			Name: "pagecache", Shows: "a new member crashes before it has synced the values; it syncs them after its restart",
-			mutant: mutant.LogNeverRewritten, length: 10, alone: true, spares: 1, plays: func(s *script) { successorLosesPower(s, true) },
+			mutant: "LogNeverRewritten", length: 10, alone: true, spares: 1, plays: func(s *script) { successorLosesPower(s, true) },
 		},
 	}
 }
@@ -51,31 +50,31 @@ func registerScenarios() []Scenario {
 	return []Scenario{
 		{
 			Name: "unfinished", Shows: "a write reaches one member; after a read has missed it, no later read finds it",
-			mutant: mutant.WriteBackIfDifferent, length: 1, plays: unfinishedWrite,
+			mutant: "WriteBackIfDifferent", length: 1, plays: unfinishedWrite,
 		},
 		{
 			Name: "expired", Shows: "one holder finds a value expired; the next one, whose time is behind, does too",
-			mutant: mutant.ExpiryNotWritten, length: 2, plays: expiredForOneHolder,
+			mutant: "ExpiryNotWritten", length: 2, plays: expiredForOneHolder,
 		},
 		{
 			Name: "forgotten", Shows: "one member misses a deletion; the others remember it for as long as the deleted value would last",
-			mutant: mutant.ForgottenAtExpiry, length: 2, plays: deletionIsMissed,
+			mutant: "ForgottenAtExpiry", length: 2, plays: deletionIsMissed,
 		},
 		{
 			Name: "outlived", Shows: "a lasting write reaches one member; it does not return when its successor is forgotten",
-			mutant: mutant.KeepNotExtended, length: 10, plays: func(s *script) { lastingWritesFail(s, 1) },
+			mutant: "KeepNotExtended", length: 10, plays: func(s *script) { lastingWritesFail(s, 1) },
 		},
 		{
 			Name: "outlived-twice", Shows: "two lasting writes reach one member; neither returns when their successor is forgotten",
-			mutant: mutant.UnfinishedKeepTrusted, length: 10, plays: func(s *script) { lastingWritesFail(s, 2) },
+			mutant: "UnfinishedKeepTrusted", length: 10, plays: func(s *script) { lastingWritesFail(s, 2) },
 		},
 		{
 			Name: "behind", Shows: "a client reaches only two members, and one of their clocks is a day behind; it finds no expired value",
-			mutant: mutant.LateClockTrusted, length: 7, plays: clockIsBehind,
+			mutant: "LateClockTrusted", length: 7, plays: clockIsBehind,
 		},
 		{
 			Name: "backup", Shows: "one of the two members that have a value reboots; the value survives unless a backup replaces the log",
-			mutant: mutant.DirectoryRestored, length: 3, plays: logIsRestored,
+			mutant: "DirectoryRestored", length: 3, plays: logIsRestored,
 		},
 	}
 }
@@ -264,7 +263,7 @@ func logIsRestored(s *script) {
 	s.avoid(0, 200, "c")
 	s.update(0, 100, 'x', change{kind: writeNew})
 	s.each(200, "b", func(p *process) {
-		if s.values.losePower(p); s.opt.Mutants.Has(mutant.DirectoryRestored) {
+		if s.values.losePower(p); s.opt.Mutant == "DirectoryRestored" {
 			p.disk.log = backup
 		}
 	})

@@ -1,9 +1,6 @@
 package sim
 
-import (
-	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/node/internal/mutant"
-)
+import "github.com/treequorum/dmutex/node"
 
 // versionScenarios returns the scenarios in which a lease or a token meets a change of the version.
 //
@@ -13,27 +10,27 @@ func versionScenarios() []Scenario {
 	return []Scenario{
 		{
 			Name: "seamless", Shows: "a lock is requested just after a commit; it is granted at once under the previous version", length: 3,
-			mutant: mutant.PreviousVersionDropped, kind: "driver", spares: 1, plays: lockDuringChange,
+			mutant: "PreviousVersionDropped", kind: "driver", spares: 1, plays: lockDuringChange,
 		},
 		{
 			Name: "renamed", Shows: "a lease depends on votes under one version; the voters wait before they grant under the next", length: 3,
-			mutant: mutant.NamedAtOnce, kind: "exclusion", five: true, plays: votesOutliveVersion,
+			mutant: "NamedAtOnce", kind: "exclusion", five: true, plays: votesOutliveVersion,
 		},
 		{
 			Name: "unsettled", Shows: "a voter restarts cleanly just after a change; it still waits before it votes for the new tree", length: 4,
-			mutant: mutant.SettlingNotSaved, kind: "exclusion", five: true, plays: restartBeforeSettled,
+			mutant: "SettlingNotSaved", kind: "exclusion", five: true, plays: restartBeforeSettled,
 		},
 		{
 			Name: "hasty", Shows: "the only member is replaced while a holder is partitioned; the second step waits for the lease", length: 6,
-			mutant: mutant.UnsettledDecides, kind: "exclusion", alone: true, spares: 1, plays: replacedUnderHolder,
+			mutant: "UnsettledDecides", kind: "exclusion", alone: true, spares: 1, plays: replacedUnderHolder,
 		},
 		{
 			Name: "successor", Shows: "the only member is replaced; its successor continues from the mark in the configuration", length: 7,
-			mutant: mutant.HighWaterNotCarried, kind: "tokens", alone: true, spares: 1, plays: tokenFromSuccessor,
+			mutant: "HighWaterNotCarried", kind: "tokens", alone: true, spares: 1, plays: tokenFromSuccessor,
 		},
 		{
 			Name: "outvoted", Shows: "a minority accepts a stale token, and then becomes a majority; the token is proposed again", length: 6,
-			mutant: mutant.AcceptanceOfAnyVersion, kind: "tokens", five: true, plays: minorityBecomesMajority,
+			mutant: "AcceptanceOfAnyVersion", kind: "tokens", five: true, plays: minorityBecomesMajority,
 		},
 	}
 }

@@ -68,8 +68,8 @@ func TestForce(t *testing.T) {
 		o.Calls.Force = 0.5
 		total.Add(run(t, o).Stats)
 	}
-	if total.Rules[35] < 50 || total.Tokens == 0 {
-		t.Errorf("only %d forced leases and %d tokens: the test proves too little", total.Rules[35], total.Tokens)
+	if total.Forced < 50 || total.Tokens == 0 {
+		t.Errorf("only %d forced leases and %d tokens: the test proves too little", total.Forced, total.Tokens)
 	}
-	t.Logf("%d of %d leases were forced", total.Rules[35], total.Acquired)
+	t.Logf("%d of %d leases were forced", total.Forced, total.Acquired)
 }

@@ -1,8 +1,6 @@
 package sim
 
-import (
-	"slices"
-)
+import "slices"
 
 // target picks the victim of a fault. It favors holders, waiters and the top of the tree.
 func (s *injector) target() *process {

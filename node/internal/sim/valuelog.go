@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/node/internal/mutant"
 	"github.com/treequorum/dmutex/node/value"
 )
 
@@ -61,7 +60,7 @@ func (p *process) appendBatch(batch *value.Batch) {
 		return
 	}
 	w := &logWrite{records: slices.Clone(batch.Records)}
-	if len(log.cached) >= log.limit && !s.opt.Mutants.Has(mutant.LogNeverRewritten) {
+	if len(log.cached) >= log.limit && s.opt.Mutant != "LogNeverRewritten" {
 		w = &logWrite{records: p.core.Values().Records(), rewrite: true}
 	}
 	s.stats.Appends++
@@ -87,7 +86,7 @@ func (p *process) finishAppend() bool {
 	s.trace("%s has logged", p.name)
 	w := log.writing
 	log.cached, log.writing = w.onto(log.cached, len(w.records)), nil
-	if !s.opt.Mutants.Has(mutant.LogNotSynced) {
+	if s.opt.Mutant != "LogNotSynced" {
 		log.durable = w.onto(log.durable, len(w.records))
 	}
 	if w.rewrite {

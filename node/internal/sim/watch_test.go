@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
 // watched counts what Watch has reported about a run.
@@ -63,17 +62,6 @@ func TestWatchSeesTheRun(t *testing.T) {
 		if w.backwards || w.held == 0 || w.together != 0 {
 			t.Errorf("seed %d: time ran backwards %v, %d marks with a holder, %d with two; want none with two", seed, w.backwards, w.held, w.together)
 		}
-	}
-}
-
-// The last mark of a failing run is the violation.
-func TestWatchSeesTheViolation(t *testing.T) {
-	o := FromSeed(1)
-	Profiles()["restarts"](&o)
-	o.Mutants = mutant.Of(mutant.ManyGrants)
-	w, r := watch(o)
-	if r.Violation == nil || !strings.HasPrefix(w.last.Text, "VIOLATION spec") || w.last.At != r.Violation.At {
-		t.Errorf("violation %v, last mark %+v; want it to be the violation", r.Violation, w.last)
 	}
 }
 

@@ -16,6 +16,9 @@ var (
 
 // TestSearch checks that the correct core has no violation up to each scenario's depth.
 func TestSearch(t *testing.T) {
+	if rerunWithMutant(t) {
+		return
+	}
 	var states, transitions int
 	for _, sc := range Scenarios() {
 		if *scenarioFlag != "" && sc.Name != *scenarioFlag {

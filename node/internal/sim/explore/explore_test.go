@@ -6,16 +6,17 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/node/internal/mutant/mutanttest"
 )
 
 var (
 	scenarioFlag = flag.String("scenario", "", "the one scenario that is searched")
-	mutantFlag   = flag.String("mutant", "", "the comma-separated mutants for TestSearch and TestReplay")
+	mutantFlag   = flag.String("mutant", "", "the mutant for TestSearch and TestReplay")
 	skipFlag     = flag.String("skip", "", "the check that TestSearch and TestReplay do not make")
 	pathFlag     = flag.String("path", "", "the path that TestReplay follows")
 )
 
-// scenario returns the named scenario, with the mutants and the skipped check that the flags
+// scenario returns the named scenario, with the mutant and the skipped check that the flags
 // select.
 func scenario(t *testing.T, name string) Scenario {
 	t.Helper()
@@ -23,25 +24,33 @@ func scenario(t *testing.T, name string) Scenario {
 		if sc.Name != name {
 			continue
 		}
-		var mutants []mutant.Mutant
-		for text := range strings.SplitSeq(*mutantFlag, ",") {
-			if f, ok := mutant.Named(text); ok {
-				mutants = append(mutants, f)
-			} else if text != "" {
-				t.Fatalf("no fault %q", text)
-			}
-		}
-		sc.Mutants, sc.Skip = mutant.Of(mutants...), Kind(*skipFlag)
+		sc.Mutant, sc.Skip = *mutantFlag, Kind(*skipFlag)
 		return sc
 	}
 	t.Fatalf("no scenario %q", name)
 	return Scenario{}
 }
 
+// rerunWithMutant runs the test in the instrumented build if -mutant needs that, and reports whether
+// it did.
+func rerunWithMutant(t *testing.T) bool {
+	t.Helper()
+	if *mutantFlag == "" {
+		return false
+	}
+	if err := mutant.Check(*mutantFlag); err != nil {
+		t.Fatal(err)
+	}
+	return mutanttest.Rerun(t)
+}
+
 // TestReplay follows one path. A failure prints the command that runs it.
 func TestReplay(t *testing.T) {
 	if *pathFlag == "" {
 		t.Skip("no -path")
+	}
+	if rerunWithMutant(t) {
+		return
 	}
 	path, err := ParsePath(*pathFlag)
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/node/internal/mutant"
+	"github.com/treequorum/dmutex/node/internal/deepcopy"
 )
 
 // futures returns the hashes of all states that are reachable within depth steps.
@@ -66,7 +66,7 @@ func compareMerged(sc Scenario, depth, every int, change func(h *hasher)) (compa
 func TestHashIsHonest(t *testing.T) {
 	for _, name := range []string{"order3", "again3", "wakes3", "sleep2", "restart3", "tokens3", "late2", "previous1", "leave2"} {
 		sc := scenario(t, name)
-		compared, differ, paths := compareMerged(sc, min(sc.Depth, 8), 16, nil)
+		compared, differ, paths := compareMerged(sc, min(sc.Depth, 8), 14, nil)
 		if differ > 0 {
 			t.Errorf("%s: %v and %v are taken for one state, and have different futures", name, paths[0], paths[1])
 		}
@@ -104,7 +104,7 @@ func TestHashRulesAreUsed(t *testing.T) {
 func TestCloneSharesNothing(t *testing.T) {
 	for _, name := range []string{"restart3", "replace3"} {
 		sc := scenario(t, name)
-		sc.Tokens = true
+		sc.Directories, sc.Tokens = true, true
 		checkClones(t, begin(sc))
 	}
 }
@@ -119,7 +119,7 @@ func checkClones(t *testing.T, w *world) {
 		w.do(cs[(step*7)%len(cs)])
 		for i := range w.nodes {
 			core := w.places[i].core
-			clone := core.Clone(mutant.Key{})
+			clone := deepcopy.Copy(w.copier, core)
 			a, b := map[uintptr]string{}, map[uintptr]string{}
 			pointers(reflect.ValueOf(core), "Node", a)
 			pointers(reflect.ValueOf(clone), "Node", b)
@@ -151,7 +151,7 @@ func pointers(v reflect.Value, where string, all map[uintptr]string) {
 		}
 		all[v.Pointer()] = where
 	case reflect.Slice:
-		if v.Len() == 0 { // Clone does not preserve spare capacity.
+		if v.Len() == 0 { // A copy does not preserve spare capacity.
 			return
 		}
 		// The offset distinguishes the slice from a pointer to its first element.

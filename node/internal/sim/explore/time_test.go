@@ -3,11 +3,11 @@ package explore
 import (
 	"fmt"
 	"math"
+	"reflect"
 	"slices"
 	"strings"
 
 	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
 // act is a kind of choice.
@@ -163,7 +163,7 @@ func (w *world) lock(i int) {
 	p.call, p.want = w.calls, waiting
 	w.call(i, func(c *node.Node) {
 		c.Lock(w.now, p.call, lockName, node.CallOptions{Shared: w.reads(i), Token: slices.Contains(w.sc.Early, i)})
-		if _, at := c.ValidGrants(mutant.Key{}, w.now, w.requestName(i)); at != 0 {
+		if at := c.Request(w.now, w.requestName(i)).Time; at != 0 {
 			k, _ := slices.BinarySearch(w.times, at)
 			w.times = slices.Insert(w.times, k, at)
 		}
@@ -239,10 +239,28 @@ func (w *world) nextEnd() node.Instant {
 	next := node.Instant(math.MaxInt64)
 	for i := range w.nodes {
 		if i != w.asleep {
-			next = min(next, w.places[i].core.NextExpiry(mutant.Key{}))
+			next = min(next, nextExpiry(w.places[i].core))
 		}
 	}
 	return next
+}
+
+// nextExpiry returns when a member will next end a session or its startup wait, if it receives no
+// further message. Like the hash, it reads the private state of the core.
+func nextExpiry(core *node.Node) node.Instant {
+	n := reflect.ValueOf(core).Elem()
+	member := n.FieldByName("member")
+	end := int64(math.MaxInt64)
+	if member.FieldByName("quarantined").Bool() {
+		end = member.FieldByName("quarantine").FieldByName("at").Int()
+	}
+	timeout := n.FieldByName("shared").FieldByName("timing").FieldByName("sessionTimeout").Int()
+	for _, s := range member.FieldByName("sessionTable").FieldByName("sessions").Seq2() {
+		if !s.Elem().FieldByName("goodbye").Bool() {
+			end = min(end, s.Elem().FieldByName("lastHeard").Int()+timeout)
+		}
+	}
+	return node.Instant(end)
 }
 
 // endBound is the time within which all waiters must be served after the faults end.

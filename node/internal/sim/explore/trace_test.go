@@ -5,7 +5,6 @@ import (
 	"strings"
 
 	"github.com/treequorum/dmutex/node"
-	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
 // Replay follows a path and returns one line for each event. It also returns the violation at the
@@ -34,8 +33,8 @@ func Report(sc Scenario, r *Result) string {
 	if sc.Skip != "" {
 		command += " -skip='" + string(sc.Skip) + "'"
 	}
-	if name := sc.mutantNames(); name != "" {
-		command += " -mutant=" + name
+	if sc.Mutant != "" {
+		command += " -mutant=" + sc.Mutant
 	}
 	return fmt.Sprintf("%s: %s: %s\n%s\nreplay: %s -path=%v", sc.Name, v.Kind, v.Text, strings.Join(lines, "\n"), command, r.Path)
 }
@@ -86,15 +85,4 @@ func describe(m *node.Message) string {
 		return text + fmt.Sprintf("(session %d, echo %v, votes %v)", m.Session, moment(m.Echo), m.Vote)
 	}
 	return text + fmt.Sprintf("(sent %v)", moment(m.Sent))
-}
-
-// mutantNames returns the names of the scenario's mutants, for the flag -mutant.
-func (sc *Scenario) mutantNames() string {
-	var names []string
-	for _, f := range mutant.All() {
-		if sc.Mutants.Has(f) {
-			names = append(names, f.String())
-		}
-	}
-	return strings.Join(names, ",")
 }

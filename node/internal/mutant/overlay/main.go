@@ -1,0 +1,32 @@
+// Command overlay prepares a build in which every node has one mutant. It writes the edited source
+// into a directory, and prints the argument for the flag -overlay of the go command:
+//
+//	go build -overlay "$(go run ./node/internal/mutant/overlay ManyGrants "$(mktemp -d)")" ./cmd/dmutex
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/treequorum/dmutex/node/internal/mutant"
+)
+
+func main() {
+	path, err := write(os.Args[1:])
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "overlay:", err)
+		os.Exit(1)
+	}
+	fmt.Fprintln(os.Stdout, path)
+}
+
+func write(args []string) (string, error) {
+	if len(args) != 2 {
+		return "", errors.New("give the name of a mutant, and a directory")
+	}
+	if err := mutant.Check(args[0]); err != nil {
+		return "", err
+	}
+	return mutant.WriteOverlay(args[1], args[0])
+}
