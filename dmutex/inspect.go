@@ -137,27 +137,6 @@ func (n *Node) addAvailability(reports *inspect.Reports, name string, locks []st
 	return &NoQuorumError{Lock: name, Missing: silent, Starting: starting, Members: len(reports.Members)}
 }
 
-// describeQuorum records how this node would acquire a lock if only the given members were up.
-func (l *loop) describeQuorum(lock *status.Lock, up []string) {
-	a := l.core.Availability(lock.Name, up)
-	lock.Available, lock.Needed, lock.Quorum = a.Available, a.Needed, a.Quorum
-	if slices.ContainsFunc(a.Quorum, func(member string) bool { return !slices.Contains(up, member) }) {
-		return
-	}
-	lock.RoundTrip = status.Duration(a.RoundTrip)
-	tree, members := l.core.Tree(lock.Name)
-	// A quorum leaves out a member above its own members only if that member is down or far.
-	for _, selected := range a.Quorum {
-		for i := slices.Index(members, selected); i >= 0; i = tree.Parent(i) {
-			if slices.Contains(up, members[i]) && !slices.Contains(a.Quorum, members[i]) {
-				lock.Bypassed = append(lock.Bypassed, members[i])
-			}
-		}
-	}
-	slices.Sort(lock.Bypassed)
-	lock.Bypassed = slices.Compact(lock.Bypassed)
-}
-
 // collect gathers the reports of this node and of all members. It covers all locks if lock is
 // empty.
 func (n *Node) collect(ctx context.Context, lock string) (*inspect.Reports, error) {

@@ -119,15 +119,6 @@ func (n *Node) followPeers(e *node.Event) {
 	n.net.setPeers(addrs, e.Voters)
 }
 
-// membershipStatus returns the core's view of the membership. All calls that fail in one flush
-// share the result, because thousands of calls can fail together.
-func (l *loop) membershipStatus() *membership.Status {
-	if l.membership == nil {
-		l.membership = new(l.core.Membership())
-	}
-	return l.membership
-}
-
 // joining describes what a node is waiting for before it can join a cluster. It returns an empty
 // string if the node has joined one, or if it is a founder that only waits for its own startup.
 func joining(version uint64, pending []string) string {

@@ -74,18 +74,6 @@ func (m *Mutex) setLimit(limit int) {
 	}
 }
 
-// limitsDiffer warns that a call waits behind a caller with another limit. The log gets one warning
-// for each lock while that keeps happening, and each call gets its own.
-func (l *loop) limitsDiffer(c *call, e *node.Event) {
-	own, other := c.mutex.opts.limit, e.Wait.Limit
-	c.warning = fmt.Sprintf("callers disagree on the limit of %q: this caller uses %s, and a caller on %s uses %s, "+
-		"so up to %d can hold it at a time: use the same limit everywhere",
-		c.mutex.name, limitText(own), e.Wait.Owner, limitText(other), max(own, other))
-	l.node.monitor.observe("limit "+c.mutex.name, 0, Event{Message: c.warning, Lock: c.mutex.name, Node: e.Wait.Owner, Label: e.Wait.Label},
-		"no caller has recently waited behind a caller with another limit")
-	c.waiting.Notify(c.waitingFor(e))
-}
-
 // limitText formats the limit of a caller, which is zero if the caller uses no semaphore.
 func limitText(limit int) string {
 	if limit == 0 {

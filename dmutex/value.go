@@ -287,17 +287,6 @@ func (n *Node) scan(ctx context.Context, query value.Query) (value.Result, error
 	return value.Result{}, fmt.Errorf("dmutex: the context ended before a majority of the members had answered: %w", contextError(ctx))
 }
 
-// valueResult passes the result of a read, a write or a scan to its caller.
-func (l *loop) valueResult(e *node.Event) {
-	if lease := l.leases[e.Call]; lease != nil {
-		lease.valueQueue().results <- *e.Value
-	} else if results := l.scans[e.Round]; results != nil {
-		delete(l.scans, e.Round)
-		l.node.scans.release()
-		results <- *e.Value
-	}
-}
-
 // valueError converts the failure of an operation on the values of a lock, or of all locks if the
 // name is empty. It returns nil if the operation has succeeded.
 func (n *Node) valueError(lock string, r *value.Result) error {
