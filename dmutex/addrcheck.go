@@ -95,13 +95,14 @@ func (c *Config) listenAddr(ctx context.Context, ownAddr string) (listen, warnin
 			continue
 		}
 		if c.Listen != "" || addrcache.IsLoopback(listen) {
-			return listen, fmt.Sprintf("this member listens on %s, which other machines cannot reach, and %s is at %s: "+
-				"set the listen address to one that they can reach", listen, p.Name, p.Addr)
+			return listen, fmt.Sprintf("this member listens on %s, which other machines cannot reach, "+
+				"and %s is at %s: set the listen address to one that they can reach", listen, p.Name, p.Addr)
 		}
 		// Debian maps a machine's own name to 127.0.1.1. The user chose a host name, and so expects
 		// other machines to reach the member.
-		return ":" + port, fmt.Sprintf("%s resolves to a loopback address on this machine, which other machines cannot reach: "+
-			"listening on all interfaces instead; set the listen address to choose one", listen)
+		return ":" + port, fmt.Sprintf("%s resolves to a loopback address on this machine, "+
+			"which other machines cannot reach: listening on all interfaces instead; "+
+			"set the listen address to choose one", listen)
 	}
 	return listen, ""
 }
@@ -132,7 +133,8 @@ func (c *Config) checkHosts(ctx context.Context) (hosts unresolvedHosts, err err
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
 	defer cancel()
-	found, errs := make([][]netip.AddrPort, len(c.Peers)), make([]error, len(c.Peers))
+	found := make([][]netip.AddrPort, len(c.Peers))
+	errs := make([]error, len(c.Peers))
 	var wg sync.WaitGroup
 	for i, p := range c.Peers {
 		wg.Go(func() { found[i], errs[i] = c.hooks.WithDefaults().Lookup(ctx, p.Addr) })
@@ -145,7 +147,8 @@ func (c *Config) checkHosts(ctx context.Context) (hosts unresolvedHosts, err err
 		if dnsErr, ok := errors.AsType[*net.DNSError](errs[i]); ok && dnsErr.IsNotFound {
 			hosts.unknown = append(hosts.unknown, host)
 		} else if errs[i] != nil {
-			unanswered, cause = append(unanswered, host), errs[i]
+			unanswered = append(unanswered, host)
+			cause = errs[i]
 		}
 	}
 	if len(unanswered) > 0 {
@@ -170,9 +173,11 @@ func (c *Config) checkMachine(found [][]netip.AddrPort) error {
 		switch {
 		case addrcache.IsLoopback(p.Addr), !addr.IsLocal(found[i]): // A loopback address may be a tunnel.
 		case c.TLS != nil:
-			return inField("TLS", fmt.Errorf("these are the credentials of %s, but this machine is %s: install those of %[2]s", c.Name, p.Name))
+			return inField("TLS", fmt.Errorf("these are the credentials of %s, but this machine is %s: "+
+				"install those of %[2]s", c.Name, p.Name))
 		default:
-			return inField("Name", fmt.Errorf("this node is named %s, but this machine is %s: change the name to %[2]s", c.Name, p.Name))
+			return inField("Name", fmt.Errorf("this node is named %s, but this machine is %s: "+
+				"change the name to %[2]s", c.Name, p.Name))
 		}
 	}
 	return nil

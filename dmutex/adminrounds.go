@@ -31,7 +31,11 @@ type round struct {
 }
 
 func newRounds() *rounds {
-	return &rounds{inspections: make(limiter, maxInspections), forces: make(limiter, maxForces), active: make(map[uint64]chan node.Event)}
+	return &rounds{
+		inspections: make(limiter, maxInspections),
+		forces:      make(limiter, maxForces),
+		active:      make(map[uint64]chan node.Event),
+	}
 }
 
 // open waits for the limiter, and starts a round that can buffer the given number of answers. It

@@ -34,7 +34,12 @@ type checkpoint struct {
 }
 
 // empty reports whether the checkpoint has no grant and no call. A nil checkpoint is empty.
-func (c *checkpoint) empty() bool { return c == nil || c.Core.Grants() == 0 && len(c.Calls) == 0 }
+func (c *checkpoint) empty() bool {
+	if c == nil {
+		return true
+	}
+	return c.Core.Grants() == 0 && len(c.Calls) == 0
+}
 
 // savedCall is a Lock call that survives a restart. A call that was still waiting has only the
 // fields up to Limit. The other fields describe a lease, and mirror those of leaseState.
@@ -67,17 +72,23 @@ func (n *Node) startCore() (core *node.Node, saved *checkpoint, err error) {
 	}
 	saved, cold := n.findCheckpoint()
 	if cold == nil {
-		n.state.start, cfg.StartMode = status.CleanStart, status.CleanStart
+		n.state.start = status.CleanStart
+		cfg.StartMode = status.CleanStart
 		if core, err = node.Resume(cfg, saved.Core, n.now(), cfg.Incarnation.Start); err == nil {
 			n.events.emit(Event{Kind: EventNotice, Message: "clean start: this node resumes from its checkpoint"})
 			return core, saved, nil
 		}
 		cold = &coldStart{reason: err.Error()}
 	}
-	n.state.start, cfg.StartMode = cold.reason, cold.reason
+	n.state.start = cold.reason
+	cfg.StartMode = cold.reason
 	switch {
 	case cold.problem != nil:
-		n.events.emit(Event{Kind: EventWarning, Message: "starting without a checkpoint: " + cold.reason, Err: cold.problem})
+		n.events.emit(Event{
+			Kind:    EventWarning,
+			Message: "starting without a checkpoint: " + cold.reason,
+			Err:     cold.problem,
+		})
 	case n.cfg.StateDir != "" && !n.cfg.Standalone:
 		n.events.emit(Event{Kind: EventNotice, Message: "starting without a checkpoint: " + cold.reason})
 	}
@@ -117,14 +128,19 @@ func (n *Node) findCheckpoint() (*checkpoint, *coldStart) {
 		return nil, &coldStart{reason: "clean restarts need Linux with /proc"}
 	}
 	saved, cold := takeCheckpoint(n.cfg.disk())
-	switch origin := n.state.store.Origin; {
+	origin := n.state.store.Origin
+	clientHasCheckpoint := n.cfg.Client && saved != nil
+	switch {
 	case origin == statedir.Copied && n.cfg.Standalone:
-		cold = &coldStart{"its state directory is a copy", errors.New("if the original has been used since the copy was made, " +
-			"fencing tokens can fall and values can be outdated: stop this node, and use the original instead")}
+		cold = &coldStart{
+			reason: "its state directory is a copy",
+			problem: errors.New("if the original has been used since the copy was made, fencing tokens can fall " +
+				"and values can be outdated: stop this node, and use the original instead"),
+		}
 	case origin == statedir.Copied:
 		cold = &coldStart{reason: "its state directory is a copy"}
 	case cold != nil:
-	case origin == statedir.Empty && (saved == nil || !n.cfg.Client): // A client has no state file.
+	case origin == statedir.Empty && !clientHasCheckpoint: // A client has no state file.
 		cold = &coldStart{reason: "its state directory is empty"}
 	case saved == nil && n.cfg.Standalone && n.state.store.State.Quarantine == 0:
 		cold = &coldStart{reason: "it held no locks when it stopped"}
@@ -149,7 +165,8 @@ func checkpointID(disk statedir.Disk) string {
 // (R47). It returns nil, nil if there is no checkpoint. A checkpoint that cannot be removed is
 // harmless, because it becomes too old during this node's startup wait.
 func takeCheckpoint(disk statedir.Disk) (*checkpoint, *coldStart) {
-	path, fileID := disk.Path(checkpointFile), checkpointID(disk)
+	path := disk.Path(checkpointFile)
+	fileID := checkpointID(disk)
 	text, err := statedir.Take(disk, checkpointFile)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
@@ -164,11 +181,17 @@ func takeCheckpoint(disk statedir.Disk) (*checkpoint, *coldStart) {
 	case saved.Format > 0 && saved.Format < checkpointFormat:
 		return nil, &coldStart{reason: "its checkpoint is from an earlier version"}
 	case err != nil || saved.Core == nil:
-		return nil, &coldStart{"its checkpoint is incomplete or damaged", fmt.Errorf("%s: the disk was full, or the node was killed while it stopped", path)}
+		return nil, &coldStart{
+			reason:  "its checkpoint is incomplete or damaged",
+			problem: fmt.Errorf("%s: the disk was full, or the node was killed while it stopped", path),
+		}
 	case saved.ClockID != statedir.ClockID():
 		return nil, &coldStart{reason: "its checkpoint is from before the last boot, or from another machine"}
 	case saved.FileID != fileID || fileID == "":
-		return nil, &coldStart{"its checkpoint is a copy, or belongs to another user", fmt.Errorf("%s: never restore a checkpoint from a backup", path)}
+		return nil, &coldStart{
+			reason:  "its checkpoint is a copy, or belongs to another user",
+			problem: fmt.Errorf("%s: never restore a checkpoint from a backup", path),
+		}
 	}
 	return &saved, nil
 }
@@ -179,7 +202,9 @@ func writeCheckpoint(disk statedir.Disk, saved *checkpoint) error {
 	if err := disk.Create(checkpointFile, 0o600); err != nil {
 		return err
 	}
-	saved.Format, saved.ClockID, saved.FileID = checkpointFormat, statedir.ClockID(), checkpointID(disk)
+	saved.Format = checkpointFormat
+	saved.ClockID = statedir.ClockID()
+	saved.FileID = checkpointID(disk)
 	text, err := json.Marshal(saved)
 	if err != nil {
 		return err

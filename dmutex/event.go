@@ -252,7 +252,10 @@ func (em *emitter) wants(kind EventKind) bool {
 }
 
 func (em *emitter) delivers(kind EventKind) bool {
-	return em.onEvent != nil && (em.protocol || !kind.isProtocol())
+	if em.onEvent == nil {
+		return false
+	}
+	return em.protocol || !kind.isProtocol()
 }
 
 // emit sets the time of an event and delivers it.
@@ -267,7 +270,8 @@ func (em *emitter) emit(e Event) {
 		if e.Kind == EventLost && e.Reason == string(LossForced) {
 			// The agent that forced the unlock logs the same fields, so that an audit finds both
 			// lines.
-			fields[logfield.Audit], fields[logfield.Holder] = true, em.self
+			fields[logfield.Audit] = true
+			fields[logfield.Holder] = em.self
 		}
 		em.log.Log(e.Time, level, e.Message, fields)
 	}
@@ -299,21 +303,40 @@ func (em *emitter) forward(c *node.Event, name node.LockName) {
 	case node.EventQuarantineOver:
 		em.emit(Event{Kind: EventStarted, Message: "the startup wait is over"})
 	case node.EventNewHolder:
-		previous, next := &c.Holders[0], &c.Holders[1]
+		previous := &c.Holders[0]
+		next := &c.Holders[1]
 		em.emit(Event{
 			Kind: EventNewHolder, Message: "a watched lock has a new holder", Lock: c.Lock, Previous: previous.Node,
 			Node: next.Node, RequestID: ident.Request(next.Node, next.ID), Label: next.Label, Reason: string(c.End),
 		})
 	case node.EventRequested:
-		em.emitRequest(c, name, Event{Kind: EventRequested, Message: "requested the lock", Replaces: ident.Request(em.self, c.Previous)})
+		em.emitRequest(c, name, Event{
+			Kind:     EventRequested,
+			Message:  "requested the lock",
+			Replaces: ident.Request(em.self, c.Previous),
+		})
 	case node.EventWithdrawn:
-		em.emitRequest(c, name, Event{Kind: EventWithdrawn, Message: "withdrew the request, because too few members can grant the lock to this node"})
+		em.emitRequest(c, name, Event{
+			Kind:    EventWithdrawn,
+			Message: "withdrew the request, because too few members can grant the lock to this node",
+		})
 	case node.EventGranted:
 		em.emitRequest(c, name, Event{Kind: EventGranted, Message: "granted the request", Node: c.Peer})
 	case node.EventQueued:
-		em.emitRequest(c, name, Event{Kind: EventQueued, Message: "queued the request", Node: c.Peer, Behind: ident.Request(c.Owner, c.OwnerID)})
+		em.emitRequest(c, name, Event{
+			Kind:    EventQueued,
+			Message: "queued the request",
+			Node:    c.Peer,
+			Behind:  ident.Request(c.Owner, c.OwnerID),
+		})
 	case node.EventEnded:
-		em.emitRequest(c, name, Event{Kind: EventEnded, Message: "the request ended at this member", Node: c.Peer, Reason: string(c.End), Granted: c.WasGranted})
+		em.emitRequest(c, name, Event{
+			Kind:    EventEnded,
+			Message: "the request ended at this member",
+			Node:    c.Peer,
+			Reason:  string(c.End),
+			Granted: c.WasGranted,
+		})
 	default:
 	}
 }
@@ -324,7 +347,9 @@ func (em *emitter) emitRequest(c *node.Event, name node.LockName, e Event) {
 	if requester == "" {
 		requester = em.self
 	}
-	e.Lock, e.RequestID = c.Lock, ident.Request(requester, c.ID)
-	e.Shared, e.Slot = name.Role == node.RoleShare, name.Slot(0) // The event does not carry the limit.
+	e.Lock = c.Lock
+	e.RequestID = ident.Request(requester, c.ID)
+	e.Shared = name.Role == node.RoleShare
+	e.Slot = name.Slot(0) // The event does not carry the limit.
 	em.emit(e)
 }

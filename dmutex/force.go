@@ -38,7 +38,8 @@ func (n *Node) ForceUnlock(ctx context.Context, lock, leaseID, who string) (stat
 	}
 	lease, ok := ident.ParseLease(leaseID)
 	if !ok {
-		return status.Forced{}, fmt.Errorf("%w: %q is not a lease ID: take the ID from an inspection of the lock", ErrInvalidName, leaseID)
+		return status.Forced{}, fmt.Errorf("%w: %q is not a lease ID: take the ID from an inspection of the lock",
+			ErrInvalidName, leaseID)
 	}
 	forced := status.Forced{Lock: lock, Node: lease.Node, RequestID: lease.RequestID(), LeaseID: lease.String()}
 	err = n.force(ctx, lock, lease, who)
@@ -59,12 +60,14 @@ func (n *Node) currentLease(ctx context.Context, name string) (string, error) {
 	case err != nil && !errors.Is(err, ErrNoQuorum):
 		return "", err
 	case len(lock.Holders) > 1:
-		return "", fmt.Errorf("%w: lock %q has %d holders: inspect the lock, and give the ID of the lease to end, such as %s",
+		return "", fmt.Errorf("%w: lock %q has %d holders: "+
+			"inspect the lock, and give the ID of the lease to end, such as %s",
 			ErrInvalidUse, name, len(lock.Holders), lock.Holders[0].LeaseID)
 	case len(lock.Holders) == 1:
 		return lock.Holders[0].LeaseID, nil
 	case !lock.Available:
-		return "", fmt.Errorf("%w: no answer from %s, and no other member knows the holder of %q", ErrHolderSilent, commas(lock.Missing), name)
+		return "", fmt.Errorf("%w: no answer from %s, and no other member knows the holder of %q",
+			ErrHolderSilent, commas(lock.Missing), name)
 	}
 	return "", fmt.Errorf("%w: nobody holds %q", ErrNotHeld, name)
 }
@@ -85,14 +88,16 @@ func (n *Node) force(ctx context.Context, lock string, lease ident.Lease, who st
 	for {
 		restarted := false
 		if !n.step(func(l *loop) {
-			if restarted = l.core.Replaced(lease.Node, lease.Request.Incarnation); !restarted {
+			restarted = l.core.Replaced(lease.Node, lease.Request.Incarnation)
+			if !restarted {
 				l.core.Force(l.now, round.number, lock, lease.Node, lease.Request, lease.Call, who)
 			}
 		}) {
 			return n.closedError()
 		}
 		if restarted {
-			return fmt.Errorf("%w: %q has restarted since, so its earlier leases have ended or will expire", ErrNotHeld, lease.Node)
+			return fmt.Errorf("%w: %q has restarted since, so its earlier leases have ended or will expire",
+				ErrNotHeld, lease.Node)
 		}
 		select {
 		case e := <-round.answers:
@@ -110,6 +115,7 @@ func (n *Node) force(ctx context.Context, lock string, lease ident.Lease, who st
 }
 
 func (n *Node) holderSilent(ctx context.Context, lock string) error {
-	return fmt.Errorf("%w: if it is restarting, try again; if it is dead or partitioned, its lease of %q ends by itself %v after "+
-		"the members last heard from it: %w", ErrHolderSilent, lock, n.cfg.startupWait(), contextError(ctx))
+	return fmt.Errorf("%w: if it is restarting, try again; if it is dead or partitioned, "+
+		"its lease of %q ends by itself %v after the members last heard from it: %w",
+		ErrHolderSilent, lock, n.cfg.startupWait(), contextError(ctx))
 }

@@ -43,7 +43,8 @@ func (n *Node) Inspect(ctx context.Context, lock string) (status.Cluster, error)
 	}
 	reports, err := n.collect(ctx, "")
 	wg.Wait()
-	if err != nil || lock != "" && named.Name == "" {
+	namedIsMissing := lock != "" && named.Name == ""
+	if err != nil || namedIsMissing {
 		return status.Cluster{}, cmp.Or(err, namedErr)
 	}
 	c := status.Cluster{
@@ -84,8 +85,14 @@ func (n *Node) InspectLock(ctx context.Context, name string) (status.Lock, error
 
 // addReport adds what a member reported about itself.
 func addReport(m *status.Member, r *node.Report) {
-	m.Answered, m.Start, m.StartupWait, m.IssuesTokens = true, r.StartMode, status.Duration(r.QuarantineLeft), r.AcceptsTokens
-	m.Vote, m.Version, m.Sessions, m.Locks = r.Vote.String(), cmp.Or(m.Version, r.Version), int(r.Sessions), int(r.Locks)
+	m.Answered = true
+	m.Start = r.StartMode
+	m.StartupWait = status.Duration(r.QuarantineLeft)
+	m.IssuesTokens = r.AcceptsTokens
+	m.Vote = r.Vote.String()
+	m.Version = cmp.Or(m.Version, r.Version)
+	m.Sessions = int(r.Sessions)
+	m.Locks = int(r.Locks)
 	if r.Quarantined && m.State != status.StateLeft && m.State != status.StateMismatch {
 		m.State = status.StateStarting
 	}
@@ -124,7 +131,8 @@ func (n *Node) addAvailability(reports *inspect.Reports, name string, locks []st
 	for batch := range slices.Chunk(locks, availabilityBatch) {
 		if !n.step(func(l *loop) {
 			for i := range batch {
-				batch[i].Missing, batch[i].Starting = missing, starting
+				batch[i].Missing = missing
+				batch[i].Starting = starting
 				l.describeQuorum(&batch[i], able)
 			}
 		}) {
@@ -135,6 +143,15 @@ func (n *Node) addAvailability(reports *inspect.Reports, name string, locks []st
 		return nil
 	}
 	return &NoQuorumError{Lock: name, Missing: silent, Starting: starting, Members: len(reports.Members)}
+}
+
+// isAcceptableReport reports whether r is a report that the peer may send. A member may relay the
+// report of a client, but not that of another member.
+func isAcceptableReport(r *node.Report, peer string) bool {
+	if r == nil {
+		return false
+	}
+	return !r.Member || r.Node == peer
 }
 
 // collect gathers the reports of this node and of all members. It covers all locks if lock is
@@ -148,7 +165,13 @@ func (n *Node) collect(ctx context.Context, lock string) (*inspect.Reports, erro
 		return nil, n.closedError()
 	}
 	defer n.rounds.close(round)
-	in := &inspection{Reports: inspect.Reports{Self: n.cfg.Name}, node: n, lock: lock, round: round.number, queries: make(map[string]query)}
+	in := &inspection{
+		Reports: inspect.Reports{Self: n.cfg.Name},
+		node:    n,
+		lock:    lock,
+		round:   round.number,
+		queries: make(map[string]query),
+	}
 	in.begin()
 	timeout := time.NewTimer(min(maxInspectTime, n.cfg.LeaseTTL))
 	defer timeout.Stop()
@@ -157,9 +180,8 @@ func (n *Node) collect(ctx context.Context, lock string) (*inspect.Reports, erro
 	for waiting := true; waiting && in.sendQueries(); {
 		select {
 		case e := <-round.answers:
-			// A member may relay the report of a client, but not that of another member.
-			if r := e.Report; r != nil && (!r.Member || e.Peer == r.Node) {
-				in.Add(r)
+			if isAcceptableReport(e.Report, e.Peer) {
+				in.Add(e.Report)
 			}
 		case <-ticker.C:
 			in.ticks++
@@ -219,7 +241,8 @@ func (in *inspection) sendQueries() (expected bool) {
 		// A member that is considered down gets only a short chance to answer.
 		expected = expected || p.Up || p.Starting || in.ticks <= 1
 		if last, sent := in.queries[p.Name]; !sent || last.page < r.Pages || in.ticks >= last.tick+retryTicks {
-			in.queries[p.Name], due = query{r.Pages, in.ticks}, append(due, p.Name)
+			in.queries[p.Name] = query{r.Pages, in.ticks}
+			due = append(due, p.Name)
 		}
 	}
 	if len(due) > 0 {

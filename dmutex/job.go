@@ -54,9 +54,12 @@ const jobClockSlack = time.Minute
 // far behind and the job is due. If ran is true, the error is that of Do, or [ErrNotMarked] if f
 // returned nil but its success was not recorded. A run whose ctx has ended is never recorded,
 // because f may have stopped early. With the option [Shared], DoOnce returns [ErrInvalidUse].
-func (n *Node) DoOnce(ctx context.Context, name string, window time.Duration, f func(ctx context.Context) error, opts ...Option) (ran bool, err error) {
+func (n *Node) DoOnce(
+	ctx context.Context, name string, window time.Duration, f func(ctx context.Context) error, opts ...Option,
+) (ran bool, err error) {
 	if window <= 0 {
-		return false, fmt.Errorf("dmutex: the window of job %q is %v: choose a positive duration, such as half the time between two runs", name, window)
+		return false, fmt.Errorf("dmutex: the window of job %q is %v: "+
+			"choose a positive duration, such as half the time between two runs", name, window)
 	}
 	wall := n.cfg.hooks.Wall
 	run := status.Job{Asked: wall()} // O1
@@ -68,7 +71,8 @@ func (n *Node) DoOnce(ctx context.Context, name string, window time.Duration, f 
 		if check, err := lease.checkJob(ctx, window, run.Asked, wall()); !check.Due {
 			return err
 		}
-		ran, run.Began = true, wall()
+		ran = true
+		run.Began = wall()
 		if err := f(ctx); err != nil {
 			return err
 		}
@@ -88,19 +92,26 @@ func (m *Mutex) lockForJob(ctx context.Context, window time.Duration) (*Lease, e
 	}
 	defer time.AfterFunc(window, func() {
 		m.node.step(func(*loop) {
-			m.node.events.emit(Event{Kind: EventWarning, Lock: m.name, Message: fmt.Sprintf("a job has waited for its lock for longer than "+
-				"its window of %v: check whether the holder hangs, and limit how long the job may hold the lock", window)})
+			m.node.events.emit(Event{
+				Kind: EventWarning,
+				Lock: m.name,
+				Message: fmt.Sprintf("a job has waited for its lock for longer than its window of %v: "+
+					"check whether the holder hangs, and limit how long the job may hold the lock", window),
+			})
 		})
 	}).Stop()
 	return m.Lock(ctx)
 }
 
 // checkJob implements proxy.Lease.CheckJob.
-func (l *leaseState) checkJob(ctx context.Context, window time.Duration, asked, now time.Time) (status.JobCheck, error) {
+func (l *leaseState) checkJob(
+	ctx context.Context, window time.Duration, asked, now time.Time,
+) (status.JobCheck, error) {
 	var check status.JobCheck
 	if now.Sub(asked) > proxy.MaxJobWait { // O7: the wait is limited, so the clock has jumped.
-		return check, fmt.Errorf("%w: by the clock of this host, job %q was requested more than 7 days ago, so it is unknown whether "+
-			"it has run since: check the clock, and start the job again", ErrClocksDisagree, l.name)
+		return check, fmt.Errorf("%w: by the clock of this host, job %q was requested more than 7 days ago, "+
+			"so it is unknown whether it has run since: check the clock, and start the job again",
+			ErrClocksDisagree, l.name)
 	}
 	record, err := l.read(ctx, value.SpaceJob)
 	if err != nil { // O7
@@ -112,7 +123,8 @@ func (l *leaseState) checkJob(ctx context.Context, window time.Duration, asked, 
 	}
 	horizon := members.Add(window).Add(jobClockSlack)
 	if now.After(horizon) { // O5
-		return check, fmt.Errorf("%w: the clock of this host is %v ahead of the members, so job %q does not run here: correct the clock",
+		return check, fmt.Errorf("%w: the clock of this host is %v ahead of the members, "+
+			"so job %q does not run here: correct the clock",
 			ErrClocksDisagree, now.Sub(members).Round(time.Second), l.name)
 	}
 	last := decodeJob(l.name, record.Data)
@@ -120,20 +132,23 @@ func (l *leaseState) checkJob(ctx context.Context, window time.Duration, asked, 
 	case len(record.Data) == 0:
 		check.Due = true
 	case last.Asked.IsZero(): // O7
-		return check, fmt.Errorf("dmutex: the record of job %q is unreadable: run the same version on all nodes, or forget the job", l.name)
+		return check, fmt.Errorf("dmutex: the record of job %q is unreadable: "+
+			"run the same version on all nodes, or forget the job", l.name)
 	case last.Asked.After(horizon) || last.Began.After(horizon): // O4
-		check.Due, check.Warning = true, fmt.Sprintf("ignoring the last success of the job, because its time %s lies in the future: "+
+		check.Due = true
+		check.Warning = fmt.Sprintf("ignoring the last success of the job, because its time %s lies in the future: "+
 			"check the clock of %s", last.Began.Format(time.RFC3339), last.Host)
 	default:
-		check.Due, check.Last = asked.Sub(last.Asked) >= window && !asked.Before(last.Began), last // O2, O3
+		check.Due = asked.Sub(last.Asked) >= window && !asked.Before(last.Began) // O2, O3
+		check.Last = last
 	}
 	if behind := members.Sub(now); behind-jobClockSlack > window { // O5
 		if check.Due {
-			return status.JobCheck{}, fmt.Errorf("%w: the clock of this host is %v behind the members, so job %q does not run here: "+
-				"correct the clock", ErrClocksDisagree, behind.Round(time.Second), l.name)
+			return status.JobCheck{}, fmt.Errorf("%w: the clock of this host is %v behind the members, "+
+				"so job %q does not run here: correct the clock", ErrClocksDisagree, behind.Round(time.Second), l.name)
 		}
-		check.Warning = fmt.Sprintf("skipping the job, but the clock of this host is %v behind the members, so the job may be due: "+
-			"correct the clock", behind.Round(time.Second))
+		check.Warning = fmt.Sprintf("skipping the job, but the clock of this host is %v behind the members, "+
+			"so the job may be due: correct the clock", behind.Round(time.Second))
 	}
 	if check.Warning != "" {
 		l.node.events.emit(l.event(EventWarning, check.Warning))
@@ -143,7 +158,8 @@ func (l *leaseState) checkJob(ctx context.Context, window time.Duration, asked, 
 
 // recordJob implements proxy.Lease.RecordJob.
 func (l *leaseState) recordJob(ctx context.Context, window time.Duration, run status.Job) error {
-	data, err := json.Marshal(jobRecord{cmp.Or(run.Host, l.node.cfg.Name), run.Asked.UTC(), run.Began.UTC(), run.Ended.UTC()})
+	host := cmp.Or(run.Host, l.node.cfg.Name)
+	data, err := json.Marshal(jobRecord{host, run.Asked.UTC(), run.Began.UTC(), run.Ended.UTC()})
 	if err == nil {
 		err = l.update(ctx, value.SpaceJob, func(Value) Value {
 			return Value{Data: data, Expires: l.node.Now().Add(window).Add(proxy.MaxJobWait)}
@@ -203,7 +219,8 @@ func (n *Node) jobs(ctx context.Context, limit int) ([]status.Job, error) {
 		for _, r := range page.Records {
 			jobs = append(jobs, decodeJob(r.Lock, []byte(r.Data)))
 		}
-		if query.After = page.Next; page.Next == "" || len(jobs) >= limit {
+		query.After = page.Next
+		if page.Next == "" || len(jobs) >= limit {
 			return jobs[:min(len(jobs), limit)], nil
 		}
 	}

@@ -25,7 +25,8 @@ type jobCache struct {
 func (p proxyNode) Jobs() (jobs []status.Job) {
 	n := p.node
 	n.step(func(l *loop) {
-		if jobs = l.jobs.list; !l.jobs.refreshing && l.now >= l.jobs.staleAt {
+		jobs = l.jobs.list
+		if !l.jobs.refreshing && l.now >= l.jobs.staleAt {
 			l.jobs.refreshing = true
 			n.background.Go(n.refreshJobCache)
 		}
@@ -37,7 +38,8 @@ func (p proxyNode) Jobs() (jobs []status.Job) {
 func (n *Node) refreshJobCache() {
 	jobs, err := n.jobs(context.Background(), maxCachedJobs)
 	n.step(func(l *loop) {
-		l.jobs.refreshing, l.jobs.staleAt = false, l.after(jobCacheAge)
+		l.jobs.refreshing = false
+		l.jobs.staleAt = l.after(jobCacheAge)
 		if err == nil {
 			l.jobs.list = jobs
 		}

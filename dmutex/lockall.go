@@ -52,9 +52,11 @@ func TryLockAll(ctx context.Context, mutexes ...*Mutex) (Leases, error) {
 // [Lease.Context], and [LeaseFrom] finds the first lease in it. If the leases are not from one
 // call, the context has already ended with the cause [ErrInvalidUse].
 func (ls Leases) Context() context.Context {
-	if len(ls) == 0 || slices.ContainsFunc(ls, func(l *Lease) bool { return l.group == nil || l.group != ls[0].group }) {
+	isForeign := func(l *Lease) bool { return l.group == nil || l.group != ls[0].group }
+	if len(ls) == 0 || slices.ContainsFunc(ls, isForeign) {
 		ctx, cancel := context.WithCancelCause(context.Background())
-		cancel(fmt.Errorf("%w: these leases are not the result of one call of LockAll: use the context of each lease", ErrInvalidUse))
+		cancel(fmt.Errorf("%w: these leases are not the result of one call of LockAll: use the context of each lease",
+			ErrInvalidUse))
 		return ctx
 	}
 	ls[0].group.isHeld() // This ends the context if a deadline has passed.
@@ -89,7 +91,8 @@ func lockAll(ctx context.Context, mutexes []*Mutex, lock lockFunc) (Leases, erro
 		}
 		// Release all locks, because acquiring only the lost lock again would break the order.
 		_ = held.Unlock() // Ignore the error: a lost lease is released too.
-		if err != nil && (!lost || ctx.Err() != nil) {
+		retry := lost && ctx.Err() == nil
+		if err != nil && !retry {
 			return nil, err
 		}
 	}
@@ -162,7 +165,8 @@ func (g *leaseGroup) acquire(ctx context.Context, mutexes []*Mutex, lock lockFun
 func (g *leaseGroup) add(l *leaseState) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.group, g.leases = g, append(g.leases, l)
+	l.group = g
+	g.leases = append(g.leases, l)
 	if l.cause != nil {
 		g.cancel(l.cause)
 	}

@@ -24,7 +24,8 @@ func (l *loop) write(state *node.PersistentState) {
 
 // written reports the result of a write to the core.
 func (l *loop) written(err error) {
-	l.disk.writeErr, l.disk.writeBegan = err, 0
+	l.disk.writeErr = err
+	l.disk.writeBegan = 0
 	l.core.Written(l.now, err == nil)
 }
 

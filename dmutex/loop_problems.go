@@ -26,26 +26,35 @@ func (l *loop) problems(s *node.Status) []problem {
 	}
 	if limit := node.DefaultLimits().Values; s.Values >= limit/10*9 {
 		all = append(all, problem{
-			"values", fmt.Sprintf("this member stores at least 90%% of the %d values that fit: use fewer names, or give the values an expiry; "+
-				"at the limit, values under new names are refused", limit), "this member has enough room for values again",
+			key: "values",
+			text: fmt.Sprintf("this member stores at least 90%% of the %d values that fit: use fewer names, "+
+				"or give the values an expiry; at the limit, values under new names are refused", limit),
+			resolved: "this member has enough room for values again",
 		})
 	}
 	for _, p := range s.Peers {
 		if p.Behind {
 			all = append(all, problem{
-				"behind " + p.Name, p.Name + " is stuck at an older configuration and counts as down: check whether its disk is full",
-				p.Name + " is no longer stuck at an older configuration",
+				key: "behind " + p.Name,
+				text: p.Name + " is stuck at an older configuration and counts as down: " +
+					"check whether its disk is full",
+				resolved: p.Name + " is no longer stuck at an older configuration",
 			})
 		}
 	}
 	for _, name := range s.Duplicates {
 		all = append(all, problem{
-			"duplicate " + l.node.monitor.keyOf(name), name + " runs twice: stop one of the two processes",
-			"no member runs twice any more",
+			key:      "duplicate " + l.node.monitor.keyOf(name),
+			text:     name + " runs twice: stop one of the two processes",
+			resolved: "no member runs twice any more",
 		})
 	}
 	for _, c := range s.Membership.Conflicts {
-		all = append(all, problem{"conflict " + l.node.monitor.keyOf(c.Name), c.Name + " " + c.Reason, "the conflict with " + c.Name + " is over"})
+		all = append(all, problem{
+			key:      "conflict " + l.node.monitor.keyOf(c.Name),
+			text:     c.Name + " " + c.Reason,
+			resolved: "the conflict with " + c.Name + " is over",
+		})
 	}
 	desired := l.node.desired.Load()
 	if s.Membership.NeedsBootstrap {
@@ -53,8 +62,10 @@ func (l *loop) problems(s *node.Status) []problem {
 	}
 	if s.Membership.Version > 0 && len(desired.bootstrap) == 1 {
 		all = append(all, problem{
-			"bootstrap", "the bootstrap setting is still present: delete it, because " + desired.bootstrap[0] +
-				" alone could found a second cluster if it lost its state directory", "the bootstrap setting has been deleted",
+			key: "bootstrap",
+			text: "the bootstrap setting is still present: delete it, because " + desired.bootstrap[0] +
+				" alone could found a second cluster if it lost its state directory",
+			resolved: "the bootstrap setting has been deleted",
 		})
 	}
 	return all
@@ -62,7 +73,8 @@ func (l *loop) problems(s *node.Status) []problem {
 
 // diskProblem describes why the state directory cannot be written, or returns an empty string.
 func (l *loop) diskProblem(s *node.Status) string {
-	consequence := "; while this lasts, this member cannot follow a change of the voters, reserve more fencing tokens, store values or restart cleanly"
+	consequence := "; while this lasts, this member cannot follow a change of the voters, " +
+		"reserve more fencing tokens, store values or restart cleanly"
 	if l.node.cfg.Client {
 		consequence = "; while this lasts, this client cannot restart cleanly"
 	}
@@ -86,8 +98,9 @@ func firstStartAdvice(d *desired) string {
 	for _, name := range slices.Sorted(maps.Keys(d.peers)) {
 		quoted = append(quoted, strconv.Quote(name))
 	}
-	return fmt.Sprintf("this node has an empty state directory and finds no cluster: for a first start, set bootstrap = [%s] on each of "+
-		"these nodes; to join an existing cluster, check that its members run at the addresses in peers", commas(quoted))
+	return fmt.Sprintf("this node has an empty state directory and finds no cluster: "+
+		"for a first start, set bootstrap = [%s] on each of these nodes; "+
+		"to join an existing cluster, check that its members run at the addresses in peers", commas(quoted))
 }
 
 // bootstrapHint returns the advice to delete a bootstrap list that has served its purpose, or an

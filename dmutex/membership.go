@@ -43,8 +43,10 @@ func (n *Node) SetPeers(peers []Peer) error {
 // and bootstrap list, and passes them to the core.
 func (n *Node) reconfigure(edit func(*Config)) (err error) {
 	if !n.step(func(l *loop) {
-		current, next := n.desired.Load(), n.cfg
-		next.Peers, next.Bootstrap = peerList(current.peers), current.bootstrap
+		current := n.desired.Load()
+		next := n.cfg
+		next.Peers = peerList(current.peers)
+		next.Bootstrap = current.bootstrap
 		edit(&next)
 		if err = errors.Join(next.validateRole(), next.validatePeers(), next.validateBootstrap()); err != nil {
 			return
@@ -64,8 +66,9 @@ func (n *Node) reconfigure(edit func(*Config)) (err error) {
 	return err
 }
 
-var errFixedList = errors.New("a member without a state directory has a fixed list of members, in which only addresses can change: " +
-	"to change the names, stop all members for longer than the lease TTL, and start them with the new peers or with state directories")
+var errFixedList = errors.New("a member without a state directory has a fixed list of members, " +
+	"in which only addresses can change: to change the names, stop all members for longer than the lease TTL, " +
+	"and start them with the new peers or with state directories")
 
 // peerList returns the peers with the given addresses, sorted by name.
 func peerList(addrs map[string]string) []Peer {
@@ -93,13 +96,16 @@ func (c *Config) validateBootstrap() error {
 	switch {
 	case len(c.Bootstrap) == 0:
 	case c.Client:
-		errs = append(errs, errors.New("a client takes no part in the first start of a cluster: remove the bootstrap list"))
+		errs = append(errs, errors.New("a client takes no part in the first start of a cluster: "+
+			"remove the bootstrap list"))
 	case c.Standalone:
 		errs = append(errs, errors.New("a standalone node needs no bootstrap: remove the bootstrap list"))
 	case c.StateDir == "":
-		errs = append(errs, errors.New("only members with a state directory bootstrap a cluster: set the state directory, or remove the bootstrap list"))
+		errs = append(errs, errors.New("only members with a state directory bootstrap a cluster: "+
+			"set the state directory, or remove the bootstrap list"))
 	case len(c.Bootstrap) > MaxMembers:
-		errs = append(errs, fmt.Errorf("the bootstrap list has %d names, but at most %d can be members", len(c.Bootstrap), MaxMembers))
+		errs = append(errs, fmt.Errorf("the bootstrap list has %d names, but at most %d can be members",
+			len(c.Bootstrap), MaxMembers))
 	default:
 		for i, name := range c.Bootstrap {
 			errs = append(errs, checkName("name in the bootstrap list", name, MaxNodeNameBytes))

@@ -53,7 +53,12 @@ type monitor struct {
 }
 
 func newMonitor(cfg *Config, events *emitter) *monitor {
-	m := &monitor{events: events, conditions: warn.NewTracker(events.emit), ttl: cfg.LeaseTTL, notices: make(map[string]node.Instant)}
+	m := &monitor{
+		events:     events,
+		conditions: warn.NewTracker(events.emit),
+		ttl:        cfg.LeaseTTL,
+		notices:    make(map[string]node.Instant),
+	}
 	m.addrs.Store(new(cfg.addresses()))
 	return m
 }
@@ -63,8 +68,13 @@ func newMonitor(cfg *Config, events *emitter) *monitor {
 func (m *monitor) observe(key string, delay time.Duration, warning Event, resolved string) {
 	if m.events.wants(EventWarning) {
 		warning.Kind = EventWarning
-		m.conditions.Observe(key, delay, warning,
-			Event{Kind: EventResolved, Message: resolved, Node: warning.Node, Lock: warning.Lock, RequestID: warning.RequestID})
+		m.conditions.Observe(key, delay, warning, Event{
+			Kind:      EventResolved,
+			Message:   resolved,
+			Node:      warning.Node,
+			Lock:      warning.Lock,
+			RequestID: warning.RequestID,
+		})
 	}
 }
 
@@ -77,16 +87,18 @@ func (m *monitor) check(l *loop) {
 	}
 	m.checkMembership(l, &s)
 	delay := min(m.ttl, restartTime)
-	if m.noQuorum = m.checkQuorum(s, delay); m.noQuorum {
+	m.noQuorum = m.checkQuorum(s, delay)
+	if m.noQuorum {
 		delay = warn.Never // The warning about the quorum already names the missing members.
 	}
 	m.checkMembers(&s, delay)
 	m.checkNames(l.node.net.resolver)
 	if by, at := l.core.UnreachableFrom(l.now); len(by) > 0 {
 		m.observe("unreachable", delay, Event{
-			Message: "other members cannot reach this node, although it reaches them; locks keep working without its grants: " +
-				"check its address, and that firewalls and NAT let TCP through",
-			Node: commas(by), Addr: at,
+			Message: "other members cannot reach this node, although it reaches them; " +
+				"locks keep working without its grants: check its address, and that firewalls and NAT let TCP through",
+			Node: commas(by),
+			Addr: at,
 		}, "the other members reach this node again")
 	}
 	m.conditions.Sweep()
@@ -107,11 +119,14 @@ func silentMembers(s *node.Status) []string {
 // of the membership.
 func (m *monitor) checkMembership(l *loop, s *node.Status) {
 	ms := &s.Membership
-	if (ms.Cluster != m.cluster || ms.Version != m.version) && !ms.Fixed {
-		m.cluster, m.version = ms.Cluster, ms.Version
+	changed := ms.Cluster != m.cluster || ms.Version != m.version
+	if changed && !ms.Fixed {
+		m.cluster = ms.Cluster
+		m.version = ms.Version
 		maps.DeleteFunc(m.notices, func(text string, _ node.Instant) bool { return !slices.Contains(ms.Pending, text) })
 		m.events.emit(Event{
-			Kind: EventNotice, Message: fmt.Sprintf("configuration %d is committed: the voters are %s, and this node is a %s",
+			Kind: EventNotice,
+			Message: fmt.Sprintf("configuration %d is committed: the voters are %s, and this node is a %s",
 				ms.Version, commas(ms.Voters), ms.Role),
 		})
 	}
@@ -143,17 +158,19 @@ func (m *monitor) notice(l *loop, text string) {
 
 // checkMembers warns about the voters that do not take part.
 func (m *monitor) checkMembers(s *node.Status, delay time.Duration) {
+	byName := func(p node.PeerStatus, name string) int { return cmp.Compare(p.Name, name) }
 	for _, name := range m.voters {
-		if _, stays := slices.BinarySearchFunc(s.Peers, name, func(p node.PeerStatus, name string) int { return cmp.Compare(p.Name, name) }); !stays {
+		if _, stays := slices.BinarySearchFunc(s.Peers, name, byName); !stays {
 			m.conditions.Forget("silent " + name) // A former member may be switched off for good.
 		}
 	}
 	m.voters = m.voters[:0]
 	for i := range s.Peers {
-		m.voters = append(m.voters, s.Peers[i].Name)
+		p := &s.Peers[i]
+		m.voters = append(m.voters, p.Name)
 		// A conflict has its own warning, which gives the reason.
-		if !slices.ContainsFunc(s.Membership.Conflicts, func(c membership.Conflict) bool { return c.Name == s.Peers[i].Name }) {
-			m.checkMember(&s.Peers[i], delay)
+		if !slices.ContainsFunc(s.Membership.Conflicts, func(c membership.Conflict) bool { return c.Name == p.Name }) {
+			m.checkMember(p, delay)
 		}
 	}
 }
@@ -193,8 +210,10 @@ func (m *monitor) checkMember(p *node.PeerStatus, delay time.Duration) {
 			delay = max(delay, restartTime) // The member has never answered, and may still be booting.
 		}
 		m.observe("silent "+p.Name, delay, Event{
-			Message: "member does not answer; locks keep working while a majority answers: check that it is running at this address",
-			Node:    p.Name, Addr: m.addresses(p.Name),
+			Message: "member does not answer; locks keep working while a majority answers: " +
+				"check that it is running at this address",
+			Node: p.Name,
+			Addr: m.addresses(p.Name),
 		}, "member answers again")
 		if m.noQuorum { // Members do not return all at once, so the delay begins when the quorum is back.
 			m.conditions.Interrupt("silent " + p.Name)
@@ -214,7 +233,8 @@ func (m *monitor) checkNames(resolver *transport.Resolver) {
 			delay = unknownNameTime
 		}
 		if err != nil && m.isOtherMember(name) && time.Since(since) >= delay {
-			names, cause = append(names, name), err
+			names = append(names, name)
+			cause = err
 		}
 	}
 	if len(names) > 0 {
@@ -229,8 +249,11 @@ func (m *monitor) checkNames(resolver *transport.Resolver) {
 // silent. Without a quorum, the warning about the quorum names those members.
 func (m *monitor) checkToken(waited time.Duration) {
 	if len(m.silent) > 0 && !m.noQuorum && waited >= min(m.ttl, restartTime) {
-		m.observe("no tokens", 0, Event{Message: "no fencing tokens: " + tokenAdvice, Missing: m.silent, Addr: m.addresses(m.silent...)},
-			"no lease waits for its fencing token any more")
+		m.observe("no tokens", 0, Event{
+			Message: "no fencing tokens: " + tokenAdvice,
+			Missing: m.silent,
+			Addr:    m.addresses(m.silent...),
+		}, "no lease waits for its fencing token any more")
 	}
 }
 
@@ -254,7 +277,8 @@ func (m *monitor) configMismatch(name string, delay time.Duration) {
 
 // invalidMessage warns about a message that violates the protocol.
 func (m *monitor) invalidMessage(from, reason string) {
-	m.observe("invalid", 0, Event{Message: "invalid messages are dropped: " + reason, Node: from}, "no more invalid messages arrive")
+	m.observe("invalid", 0, Event{Message: "invalid messages are dropped: " + reason, Node: from},
+		"no more invalid messages arrive")
 }
 
 // handshakeMismatch warns about a node of another cluster, version or name.
@@ -266,21 +290,26 @@ func (m *monitor) handshakeMismatch(e transport.MismatchError) {
 
 // acceptFailed warns that the node cannot accept connections.
 func (m *monitor) acceptFailed(err error) {
-	m.observe("accept", 0, Event{Message: "connections cannot be accepted, so other nodes consider this node down", Err: advice.Add(err)},
-		"connections are accepted again")
+	m.observe("accept", 0, Event{
+		Message: "connections cannot be accepted, so other nodes consider this node down",
+		Err:     advice.Add(err),
+	}, "connections are accepted again")
 }
 
 // tlsRefused warns about a connection that was refused during the TLS handshake.
 func (m *monitor) tlsRefused(e mtls.Error, peer string, addr net.Addr, inbound bool) {
-	key, direction, delay := refusalKey(e.Reason, peer), "outbound", time.Duration(0)
+	key := refusalKey(e.Reason, peer)
+	direction := "outbound"
 	if inbound {
-		key, direction = refusalKey(e.Reason, ""), "inbound" // The dialer can claim any name.
+		key = refusalKey(e.Reason, "") // The dialer can claim any name.
+		direction = "inbound"
 	}
+	var delay time.Duration
 	if e.Reason == mtls.ReasonByPeer {
 		delay = restartTime // A member that is stopping also refuses connections.
 	}
-	m.observe(key, delay, Event{Message: direction + " connection refused: " + e.Error(), Node: peer, Addr: addr.String()},
-		"connections are no longer refused: "+string(e.Reason))
+	warning := Event{Message: direction + " connection refused: " + e.Error(), Node: peer, Addr: addr.String()}
+	m.observe(key, delay, warning, "connections are no longer refused: "+string(e.Reason))
 }
 
 // refusalKey identifies the condition that connections are refused. dialed is the name of the

@@ -151,7 +151,8 @@ func (m *Mutex) lock(ctx context.Context, try bool) (*Lease, error) {
 // acquire makes one call to the loop and waits for its result.
 func (m *Mutex) acquire(ctx context.Context, try bool, waiting *async.Notifier[status.Waiting]) (*leaseState, error) {
 	if ctx.Err() != nil {
-		return nil, fmt.Errorf("dmutex: lock %q: the context ended before the lock was requested: %w", m.name, contextError(ctx))
+		return nil, fmt.Errorf("dmutex: lock %q: the context ended before the lock was requested: %w",
+			m.name, contextError(ctx))
 	}
 	c := &call{mutex: m, values: ctx, result: make(chan result, 1), waiting: waiting}
 	if !m.node.step(func(l *loop) { l.lock(c, try) }) {
@@ -168,14 +169,16 @@ func (m *Mutex) acquire(ctx context.Context, try bool, waiting *async.Notifier[s
 		if !m.node.step(func(l *loop) { l.cancel(c) }) {
 			return nil, m.node.closedError()
 		}
-		r, cause = <-c.result, contextError(ctx)
+		r = <-c.result
+		cause = contextError(ctx)
 	}
 	switch {
 	case r.lease == nil:
 		return nil, c.failure(r, cause)
 	case ctx.Err() != nil:
 		_ = r.lease.unlock() // Ignore the error: a lost lease is released too.
-		return nil, fmt.Errorf("dmutex: lock %q: acquired only after the context ended, and released again: %w", m.name, contextError(ctx))
+		return nil, fmt.Errorf("dmutex: lock %q: acquired only after the context ended, and released again: %w",
+			m.name, contextError(ctx))
 	}
 	return r.lease, nil
 }
@@ -183,7 +186,8 @@ func (m *Mutex) acquire(ctx context.Context, try bool, waiting *async.Notifier[s
 // failure converts the core's report of a failed call to an error. The cause is the context's
 // error, or nil if the call failed for another reason.
 func (c *call) failure(r result, cause error) error {
-	m, e := c.mutex, r.failed
+	m := c.mutex
+	e := r.failed
 	switch e.Failure {
 	case node.FailBusy:
 		return &BusyError{Waiting: c.waitingFor(e), cause: cause}
@@ -193,7 +197,8 @@ func (c *call) failure(r result, cause error) error {
 		return mismatchError(e.Wait.Mismatched, r.membership.Conflicts, cause)
 	case node.FailOverloaded:
 		return fmt.Errorf("%w: lock %q: this node has reached its limit of %d calls that hold or wait for a lock "+
-			"or of %d readers of one lock, it requests too many slots of semaphores, or too many nodes wait for this lock; try again later",
+			"or of %d readers of one lock, it requests too many slots of semaphores, "+
+			"or too many nodes wait for this lock; try again later",
 			ErrOverloaded, m.name, node.DefaultLimits().Calls, node.MaxShares)
 	case node.FailClosed:
 		return m.node.closedError()
@@ -213,8 +218,19 @@ func (n *Node) noQuorum(e *node.Event, m *membership.Status, cause error) *NoQuo
 func (c *call) waitingFor(e *node.Event) status.Waiting {
 	w := &e.Wait
 	return status.Waiting{
-		Lock: e.Lock, RequestID: ident.Request(c.mutex.node.cfg.Name, e.ID), Ahead: w.Ahead, Holder: w.Owner, Holds: w.OwnerHolds,
-		Label: w.Label, PID: w.PID, Since: status.Duration(w.Since), Shared: w.OwnerShares, Limit: w.Limit, Warning: c.warning,
-		WriterWaits: w.OwnerShares && c.mutex.opts.shared, Missing: w.Unreachable, Starting: w.Starting,
+		Lock:        e.Lock,
+		RequestID:   ident.Request(c.mutex.node.cfg.Name, e.ID),
+		Ahead:       w.Ahead,
+		Holder:      w.Owner,
+		Holds:       w.OwnerHolds,
+		Label:       w.Label,
+		PID:         w.PID,
+		Since:       status.Duration(w.Since),
+		Shared:      w.OwnerShares,
+		Limit:       w.Limit,
+		Warning:     c.warning,
+		WriterWaits: w.OwnerShares && c.mutex.opts.shared,
+		Missing:     w.Unreachable,
+		Starting:    w.Starting,
 	}
 }

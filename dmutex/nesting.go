@@ -43,7 +43,8 @@ func (m *Mutex) lockNested(ctx context.Context, held []*leaseState) (*Lease, err
 func (m *Mutex) isBlockedBy(held []*leaseState) bool {
 	var occupied [MaxLimit + 1]bool
 	for _, l := range held {
-		if l.node == m.node && l.name == m.name && (!l.shared || !m.opts.shared) {
+		bothRead := l.shared && m.opts.shared
+		if l.node == m.node && l.name == m.name && !bothRead {
 			occupied[max(1, l.slot)] = true
 		}
 	}
@@ -58,10 +59,12 @@ func (m *Mutex) warnOfNestedWait(held []*leaseState, waited time.Duration) {
 	advice := "if another caller acquires these locks in the opposite order, both wait forever; " +
 		"acquire them in the same order everywhere, as dmutex.LockAll does"
 	if held[0].name == m.name {
-		advice = "if the callers ahead wait for the first lease to end, all wait forever; do not acquire a lock again while holding it"
+		advice = "if the callers ahead wait for the first lease to end, all wait forever; " +
+			"do not acquire a lock again while holding it"
 	}
 	m.node.events.emit(Event{
 		Kind: EventWarning, Lock: m.name, Label: m.opts.label, Waited: waited,
-		Message: fmt.Sprintf("possible deadlock: a caller that holds lock %q has waited for lock %q for %v: %s", held[0].name, m.name, waited, advice),
+		Message: fmt.Sprintf("possible deadlock: a caller that holds lock %q has waited for lock %q for %v: %s",
+			held[0].name, m.name, waited, advice),
 	})
 }

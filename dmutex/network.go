@@ -120,7 +120,12 @@ func (w *network) reportHosts(hosts unresolvedHosts) {
 // because the leases of the previous process are running out.
 func (w *network) listen(addr string, saved addrcache.Cache) (err error) {
 	cfg := &w.node.cfg
-	portConfig := transport.PortConfig{TLS: cfg.credentials(), Watch: w.refused, Failed: w.node.monitor.acceptFailed, Lookup: cfg.hooks.Lookup}
+	portConfig := transport.PortConfig{
+		TLS:    cfg.credentials(),
+		Watch:  w.refused,
+		Failed: w.node.monitor.acceptFailed,
+		Lookup: cfg.hooks.Lookup,
+	}
 	if known := saved.ListenAddr(context.Background(), addr, cfg.hooks.Lookup, cfg.LeaseTTL/32); known != addr {
 		if w.port, err = transport.Listen(known, portConfig); err == nil {
 			return nil
@@ -156,15 +161,16 @@ func (w *network) recheckHosts(cfg *Config, listen string) {
 	found, _ := cfg.hooks.Lookup(ctx, listen) // Without an answer there is nothing to compare.
 	bound, _ := netip.ParseAddrPort(w.addr())
 	if len(found) > 0 && !slices.ContainsFunc(found, func(a netip.AddrPort) bool { return a.Addr() == bound.Addr() }) {
-		w.node.events.warn(fmt.Sprintf("this member listens on the saved address %s, but %s now resolves to %s: restart it to use the new address",
-			bound, listen, found[0]))
+		w.node.events.warn(fmt.Sprintf("this member listens on the saved address %s, but %s now resolves to %s: "+
+			"restart it to use the new address", bound, listen, found[0]))
 	}
 }
 
 // refreshAddresses starts lookups for the host names that are out of date, and returns the last
 // known addresses of all host names that this node uses. It does not wait.
 func (w *network) refreshAddresses() addrcache.Cache {
-	cfg, known := &w.node.cfg, make(addrcache.Cache)
+	cfg := &w.node.cfg
+	known := make(addrcache.Cache)
 	for _, addr := range append(slices.Collect(maps.Values(*w.node.monitor.addrs.Load())), cfg.Listen, w.ownAddr) {
 		if addrcache.NeedsLookup(addr) {
 			known[addr] = w.resolver.Known(addr)
@@ -181,7 +187,8 @@ func (w *network) saveAddresses() {
 	}
 	if err := w.refreshAddresses().Save(path); err != nil {
 		w.node.monitor.observe("address file", 0, Event{
-			Message: "cannot save the addresses of host names; the next start may have to wait for a name server", Err: advice.Add(err),
+			Message: "cannot save the addresses of host names; the next start may have to wait for a name server",
+			Err:     advice.Add(err),
 		}, "the addresses of host names are saved again")
 	}
 }
@@ -194,7 +201,8 @@ func (w *network) startGossip() (err error) {
 		return nil
 	}
 	members, addrs := cfg.members()
-	version, addr := Version(), cmp.Or(addrs[cfg.Name], w.addr())
+	version := Version()
+	addr := cmp.Or(addrs[cfg.Name], w.addr())
 	w.gossip, err = gossip.Start(gossip.Config{
 		Name: cfg.Name, Members: members, TTL: cfg.LeaseTTL,
 		Metadata: func() gossip.Metadata {

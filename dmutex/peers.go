@@ -85,9 +85,11 @@ func (c *Config) validatePeers() error {
 		errs = append(errs, errors.New("there are no peers: list every member, including this node"))
 	}
 	if len(c.Peers) > MaxMembers {
-		errs = append(errs, fmt.Errorf("there are %d peers, but at most %d can be members: make the others clients", len(c.Peers), MaxMembers))
+		errs = append(errs, fmt.Errorf("there are %d peers, but at most %d can be members: make the others clients",
+			len(c.Peers), MaxMembers))
 	}
-	seen, owners := make(map[string]bool), make(map[string]string)
+	seen := make(map[string]bool)
+	owners := make(map[string]string)
 	for _, p := range c.Peers {
 		errs = append(errs, checkName("peer name", p.Name, MaxNodeNameBytes))
 		if err := c.checkPeerAddr(p); err != nil {
@@ -96,10 +98,13 @@ func (c *Config) validatePeers() error {
 		if seen[p.Name] {
 			errs = append(errs, fmt.Errorf("peer %q is listed twice: remove one of the entries", p.Name))
 		}
-		if other, taken := owners[p.Addr]; taken && other != p.Name && p.Addr != "" && !strings.HasSuffix(p.Addr, ":0") {
-			errs = append(errs, fmt.Errorf("peers %q and %q have the same address %s: give each member its own address", other, p.Name, p.Addr))
+		fixedPort := p.Addr != "" && !strings.HasSuffix(p.Addr, ":0")
+		if other, taken := owners[p.Addr]; taken && other != p.Name && fixedPort {
+			errs = append(errs, fmt.Errorf("peers %q and %q have the same address %s: give each member its own address",
+				other, p.Name, p.Addr))
 		}
-		seen[p.Name], owners[p.Addr] = true, p.Name
+		seen[p.Name] = true
+		owners[p.Addr] = p.Name
 	}
 	return inField("Peers", errors.Join(errs...))
 }
@@ -126,24 +131,30 @@ func (c *Config) validateOwnEntry(state *node.PersistentState) error {
 	}
 	for _, p := range c.Peers {
 		host, _, _ := net.SplitHostPort(p.Addr)
-		if p.Name == p.Addr && c.Name == host || p.Name == host && c.Name == p.Addr {
-			return inField("Peers", fmt.Errorf("this node is named %q, but the peer at %s is named %q: a peer is named after its host, "+
-				"or HOST:PORT if several peers share the host; to choose this node's name, write its entry as NAME=ADDRESS, like %q, on all nodes",
+		omitsPort := p.Name == p.Addr && c.Name == host
+		addsPort := p.Name == host && c.Name == p.Addr
+		if omitsPort || addsPort {
+			return inField("Peers", fmt.Errorf("this node is named %q, but the peer at %s is named %q: "+
+				"a peer is named after its host, or HOST:PORT if several peers share the host; "+
+				"to choose this node's name, write its entry as NAME=ADDRESS, like %q, on all nodes",
 				c.Name, p.Addr, p.Name, c.Name+"="+p.Addr))
 		}
 	}
 	if state != nil && !c.Standalone { // The node is a former member.
 		if c.Listen == "" && c.ownAddr(state) == "" {
-			return inField("Listen", fmt.Errorf("%q is no longer one of the peers, and has no saved address: set the listen address", c.Name))
+			return inField("Listen", fmt.Errorf("%q is no longer one of the peers, and has no saved address: "+
+				"set the listen address", c.Name))
 		}
 		return nil
 	}
 	remedy := "add it to them, or run this node as a client"
 	if c.TLS != nil { // The certificate fixes the name and the role, so this node cannot become a client.
-		remedy = fmt.Sprintf("a member must be listed under the name in its certificate; write its entry as %q on all nodes, "+
-			`or create a certificate for the listed name with "dmutex keygen"`, c.Name+"=ADDRESS")
+		remedy = fmt.Sprintf("a member must be listed under the name in its certificate; "+
+			`write its entry as %q on all nodes, or create a certificate for the listed name with "dmutex keygen"`,
+			c.Name+"=ADDRESS")
 	}
-	return inField("Name", fmt.Errorf("%q is not one of the peers (%s): %s", c.Name, commas(slices.Sorted(maps.Keys(c.addresses()))), remedy))
+	names := slices.Sorted(maps.Keys(c.addresses()))
+	return inField("Name", fmt.Errorf("%q is not one of the peers (%s): %s", c.Name, commas(names), remedy))
 }
 
 // addresses returns the addresses of all peers by name.

@@ -31,10 +31,12 @@ func Recover(cfg Config, confirm func(status.Membership) bool) error {
 		return err
 	}
 	if cfg.StateDir == "" || cfg.Client || cfg.Standalone {
-		return inField("StateDir", errors.New("only a member with a state directory can recover a cluster: use the settings of such a member"))
+		return inField("StateDir", errors.New("only a member with a state directory can recover a cluster: "+
+			"use the settings of such a member"))
 	}
 	disk := cfg.disk()
-	errEmpty := fmt.Errorf("%s holds no configuration of a cluster: recover on a member that has kept its state directory", disk.Path(""))
+	errEmpty := fmt.Errorf("%s holds no configuration of a cluster: "+
+		"recover on a member that has kept its state directory", disk.Path(""))
 	if _, err := disk.Stat(statedir.StateFile); errors.Is(err, fs.ErrNotExist) { // Open would create the directory.
 		return inField("StateDir", errEmpty)
 	}
@@ -50,7 +52,8 @@ func Recover(cfg Config, confirm func(status.Membership) bool) error {
 		return inField("StateDir", errEmpty)
 	}
 	hooks := cfg.hooks.WithDefaults()
-	state, random := store.State, hooks.Seed
+	state := store.State
+	random := hooks.Seed
 	if store.Origin == statedir.Copied { // A copy is a new member, but it knows the cluster and its tokens.
 		state.Membership.Directory = random
 	}

@@ -62,11 +62,13 @@ func (c *Config) stateWarnings(state *node.PersistentState, err error) []string 
 		return []string{"a node of this user would not start: " + err.Error()}
 	case state != nil && state.Membership.Configuration != nil: // The node ignores the bootstrap list.
 	case len(c.Bootstrap) > 0 && !slices.Equal(slices.Sorted(slices.Values(c.Bootstrap)), peers):
-		return []string{fmt.Sprintf("the bootstrap list (%s) differs from the names of the peers (%s), so this empty node will not found "+
-			"a cluster: for a first start, make them equal; to join an existing cluster, remove the bootstrap list", commas(c.Bootstrap), commas(peers))}
+		return []string{fmt.Sprintf("the bootstrap list (%s) differs from the names of the peers (%s), "+
+			"so this empty node will not found a cluster: for a first start, make them equal; "+
+			"to join an existing cluster, remove the bootstrap list", commas(c.Bootstrap), commas(peers))}
 	case len(c.Bootstrap) == 0 && c.StateDir != "" && !c.Client && !c.Standalone:
-		return []string{"the state directory is empty and there is no bootstrap list, so this node will wait until a running cluster " +
-			"adds it: for the first start of a new cluster, set the bootstrap list to the names of all peers"}
+		return []string{"the state directory is empty and there is no bootstrap list, " +
+			"so this node will wait until a running cluster adds it: " +
+			"for the first start of a new cluster, set the bootstrap list to the names of all peers"}
 	}
 	return nil
 }
@@ -86,7 +88,8 @@ func (n *Node) startLoop() error {
 		n.state.store.Records = nil // The core has kept those that it needs.
 	}
 	l := newLoop(n, core, saved)
-	n.loop, l.disk.checkErr = l, diskErr
+	n.loop = l
+	l.disk.checkErr = diskErr
 	select {
 	case state := <-n.state.writes:
 		err := n.state.store.Write(state)
@@ -98,8 +101,10 @@ func (n *Node) startLoop() error {
 		l.flush()
 	default:
 	}
-	if s := n.state.store; s != nil && s.Origin == statedir.Copied && s.State.Membership.Configuration != nil && !n.cfg.Client {
-		n.events.warn("the state directory is a copy, so this node joins as a new member, which needs a majority of the voters: " +
+	s := n.state.store
+	if s != nil && s.Origin == statedir.Copied && s.State.Membership.Configuration != nil && !n.cfg.Client {
+		n.events.warn("the state directory is a copy, so this node joins as a new member, " +
+			"which needs a majority of the voters: " +
 			"if the original directory is still in use, stop one of the two nodes")
 	}
 	return nil
@@ -114,9 +119,11 @@ func (n *Node) openStateDir() (diskErr, err error) {
 	if n.state.store, err = statedir.Open(n.cfg.disk(), n.cfg.Name); err != nil {
 		return nil, err
 	}
-	n.state.writes, n.state.checkpoints = make(chan *node.PersistentState, 1), statedir.ClockID() != ""
+	n.state.writes = make(chan *node.PersistentState, 1)
+	n.state.checkpoints = statedir.ClockID() != ""
 	n.state.appends = make(chan logWrite, 1)
-	if diskErr = n.state.store.Check(); diskErr != nil && !n.runsWithoutWriting(diskErr) {
+	diskErr = n.state.store.Check()
+	if diskErr != nil && !n.runsWithoutWriting(diskErr) {
 		return nil, diskErr
 	}
 	return diskErr, n.discardStandaloneValues()
@@ -130,7 +137,8 @@ func (n *Node) discardStandaloneValues() error {
 	if n.cfg.Standalone || n.cfg.Client || len(store.Records) == 0 || store.State.Membership.Configuration.Committed() {
 		return nil
 	}
-	n.events.warn("deleting the values and the records of jobs that this node stored while it ran alone, because it now joins a cluster")
+	n.events.warn("deleting the values and the records of jobs that this node stored while it ran alone, " +
+		"because it now joins a cluster")
 	store.Records = nil
 	return store.Log.Rewrite(nil)
 }
@@ -140,7 +148,10 @@ func (n *Node) discardStandaloneValues() error {
 // needs no state file. A missing permission is a mistake in the setup, which does not end by
 // itself.
 func (n *Node) runsWithoutWriting(err error) bool {
-	return !errors.Is(err, fs.ErrPermission) && !n.cfg.Standalone && (n.cfg.Client || n.state.store.Origin == statedir.Original)
+	if errors.Is(err, fs.ErrPermission) || n.cfg.Standalone {
+		return false
+	}
+	return n.cfg.Client || n.state.store.Origin == statedir.Original
 }
 
 // maintainStateDir writes the state file and checks the disk until the node stops. It has its own
@@ -177,7 +188,8 @@ func (n *Node) maintainLog() {
 			}
 			err := save(write.records)
 			n.step(func(l *loop) {
-				l.disk.appendErr, l.disk.appendBegan = err, 0
+				l.disk.appendErr = err
+				l.disk.appendBegan = 0
 				l.core.Values().Appended(l.now, err == nil)
 			})
 		case <-n.stopped:
@@ -203,8 +215,10 @@ func (n *Node) saveState(core *node.Node, saved *checkpoint) {
 	case saved != nil:
 		if err := n.saveCheckpoint(core, saved); err != nil {
 			n.events.emit(Event{
-				Kind: EventWarning, Err: err,
-				Message: "cannot write a checkpoint: this node's leases end at their deadlines, and its next start has a startup wait",
+				Kind: EventWarning,
+				Err:  err,
+				Message: "cannot write a checkpoint: this node's leases end at their deadlines, " +
+					"and its next start has a startup wait",
 			})
 		}
 	}

@@ -55,8 +55,11 @@ func (c *Config) LoadCredentials(dir string) error {
 	if err != nil {
 		return inField("TLS", err)
 	}
-	id, next := creds.Identity(), *c
-	next.TLS, next.Name, next.Client = &TLS{creds}, cmp.Or(c.Name, id.Name), c.Client || id.Role == mtls.RoleClient
+	id := creds.Identity()
+	next := *c
+	next.TLS = &TLS{creds}
+	next.Name = cmp.Or(c.Name, id.Name)
+	next.Client = c.Client || id.Role == mtls.RoleClient
 	if c.Cluster == "" || c.Cluster == DefaultLANConfig().Cluster {
 		next.Cluster = id.Cluster
 	}
@@ -76,8 +79,8 @@ func checkFiles(dir string, names ...string) error {
 	if len(missing) == 0 {
 		return nil
 	}
-	return fmt.Errorf("the directory %s has no %s: dmutex keygen creates a directory for each node; use that directory, or copy its files here",
-		dir, commas(missing))
+	return fmt.Errorf("the directory %s has no %s: dmutex keygen creates a directory for each node; "+
+		"use that directory, or copy its files here", dir, commas(missing))
 }
 
 // Reload reads the files of [Config.LoadCredentials] again. New connections use the new credentials
@@ -116,15 +119,17 @@ func (c *Config) validateTLS() error {
 		return nil
 	}
 	if c.TLS.creds == nil {
-		return inField("TLS", errors.New("the credentials are empty: load them from a directory, or parse them from PEM"))
+		return inField("TLS",
+			errors.New("the credentials are empty: load them from a directory, or parse them from PEM"))
 	}
-	got, want := c.TLS.creds.Identity(), mtls.Identity{Cluster: c.Cluster, Role: mtls.RoleMember, Name: c.Name}
+	got := c.TLS.creds.Identity()
+	want := mtls.Identity{Cluster: c.Cluster, Role: mtls.RoleMember, Name: c.Name}
 	if c.Client {
 		want.Role = mtls.RoleClient
 	}
 	if got == want || got == (mtls.Identity{Cluster: want.Cluster, Role: want.Role}) {
 		return nil
 	}
-	return inField("TLS", fmt.Errorf("the certificate is for %s, but this node is %s: install this node's own certificate, "+
-		"or use the name, cluster and role from the certificate", got, want))
+	return inField("TLS", fmt.Errorf("the certificate is for %s, but this node is %s: "+
+		"install this node's own certificate, or use the name, cluster and role from the certificate", got, want))
 }

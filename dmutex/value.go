@@ -163,11 +163,13 @@ func (k kind) checkValue(lock string, space value.Space) error {
 		holder = "the holder of a slot"
 	}
 	if space == value.SpaceJob {
-		return fmt.Errorf("%w: %s of lock %q cannot run a job once, because other holders could run it at the same time: "+
-			"acquire the lock exclusively", ErrInvalidUse, holder, lock)
+		return fmt.Errorf("%w: %s of lock %q cannot run a job once, "+
+			"because other holders could run it at the same time: acquire the lock exclusively",
+			ErrInvalidUse, holder, lock)
 	}
 	return fmt.Errorf("%w: %s of lock %q cannot use its value, because only an exclusive lease has one: "+
-		`read the value without the lock (Node.PeekValue, or "dmutex value NAME"), or acquire the lock exclusively`, ErrInvalidUse, holder, lock)
+		`read the value without the lock (Node.PeekValue, or "dmutex value NAME"), or acquire the lock exclusively`,
+		ErrInvalidUse, holder, lock)
 }
 
 // valueQueue serializes the updates of one lease, because the core accepts one operation at a time.
@@ -219,10 +221,12 @@ func (l *leaseState) update(ctx context.Context, space value.Space, f func(Value
 	}
 	next := f(valueOf(old)).stored()
 	if len(next.Data) > MaxValueBytes {
-		return fmt.Errorf("%w: %d bytes for lock %q, but at most %d fit: store the data elsewhere, and a reference to it here",
+		return fmt.Errorf("%w: %d bytes for lock %q, but at most %d fit: "+
+			"store the data elsewhere, and a reference to it here",
 			ErrValueTooLarge, len(next.Data), l.name, MaxValueBytes)
 	}
-	_, err = l.operate(ctx, q, func(loop *loop) bool { return loop.core.Values().Write(loop.now, l.id.Call, space, next) })
+	write := func(loop *loop) bool { return loop.core.Values().Write(loop.now, l.id.Call, space, next) }
+	_, err = l.operate(ctx, q, write)
 	return err
 }
 
@@ -267,13 +271,15 @@ func (l *leaseState) interrupted(ctx context.Context) error {
 	if l.hasCause() {
 		return l.endError()
 	}
-	return fmt.Errorf("dmutex: the context ended before a majority of the members had confirmed the value of lock %q: %w", l.name, contextError(ctx))
+	return fmt.Errorf("dmutex: the context ended before a majority of the members had confirmed "+
+		"the value of lock %q: %w", l.name, contextError(ctx))
 }
 
 // scan reads one page of records from a majority of the members, without any lock.
 func (n *Node) scan(ctx context.Context, query value.Query) (value.Result, error) {
 	results := make(chan value.Result, 1)
-	if n.scans.acquire(ctx, n.stopped) && n.step(func(l *loop) { l.scans[l.core.Values().Scan(l.now, query)] = results }) {
+	startScan := func(l *loop) { l.scans[l.core.Values().Scan(l.now, query)] = results }
+	if n.scans.acquire(ctx, n.stopped) && n.step(startScan) {
 		select {
 		case page := <-results:
 			return page, n.valueError(query.Lock, &page)
@@ -284,7 +290,8 @@ func (n *Node) scan(ctx context.Context, query value.Query) (value.Result, error
 	if err := n.Err(); err != nil {
 		return value.Result{}, err
 	}
-	return value.Result{}, fmt.Errorf("dmutex: the context ended before a majority of the members had answered: %w", contextError(ctx))
+	return value.Result{}, fmt.Errorf("dmutex: the context ended before a majority of the members had answered: %w",
+		contextError(ctx))
 }
 
 // valueError converts the failure of an operation on the values of a lock, or of all locks if the
@@ -300,10 +307,12 @@ func (n *Node) valueError(lock string, r *value.Result) error {
 	case value.DiskFailed:
 		return fmt.Errorf("%w (%s): check the warnings in the status of these members", ErrDiskFailed, members)
 	case value.Full:
-		return fmt.Errorf("%w: the members (%s) have no room for a value of lock %q, because they store at most %d values: "+
-			"use fewer names, or give the values an expiry", ErrOverloaded, members, lock, node.DefaultLimits().Values)
+		return fmt.Errorf("%w: the members (%s) have no room for a value of lock %q, "+
+			"because they store at most %d values: use fewer names, or give the values an expiry",
+			ErrOverloaded, members, lock, node.DefaultLimits().Values)
 	case value.ClocksDisagree:
-		return fmt.Errorf("%w, so the expiry of a value cannot be determined: synchronize the clocks of the members", ErrClocksDisagree)
+		return fmt.Errorf("%w, so the expiry of a value cannot be determined: synchronize the clocks of the members",
+			ErrClocksDisagree)
 	case value.NoQuorum:
 		err := n.absentMembers()
 		err.Lock = lock
