@@ -11,8 +11,8 @@ import (
 
 func ExampleNode_Inspect() {
 	ctx := context.Background()
-	n := startStandalone()
-	defer n.Close(ctx)
+	n, stop := startStandalone()
+	defer stop()
 	lease, _ := n.Mutex("nightly", dmutex.WithLabel("backup of db1")).Lock(ctx)
 	defer lease.Unlock()
 
@@ -29,8 +29,8 @@ func ExampleNode_Inspect() {
 // Passing the lease ID ensures that only the inspected lease ends, and not a later one.
 func ExampleNode_ForceUnlock() {
 	ctx := context.Background()
-	n := startStandalone()
-	defer n.Close(ctx)
+	n, stop := startStandalone()
+	defer stop()
 	lease, _ := n.Mutex("nightly").Lock(ctx)
 
 	info, _ := n.InspectLock(ctx, "nightly")
@@ -49,8 +49,8 @@ func ExampleNode_ForceUnlock() {
 // The callback runs on a separate goroutine while Lock waits.
 func ExampleOnWaiting() {
 	ctx := context.Background()
-	n := startStandalone()
-	defer n.Close(ctx)
+	n, stop := startStandalone()
+	defer stop()
 	first, _ := n.Mutex("report").Lock(ctx)
 
 	second := n.Mutex("report", dmutex.OnWaiting(func(w status.Waiting) {

@@ -11,8 +11,9 @@ import (
 // A leader election. Each candidate calls Do with its address as the label, and calls it again if
 // it wants to lead again after a loss. Followers watch the lock, usually on other nodes.
 func ExampleNode_Watch() {
-	ctx, n := context.Background(), startStandalone()
-	defer n.Close(ctx)
+	ctx := context.Background()
+	n, stop := startStandalone()
+	defer stop()
 
 	lead := func(ctx context.Context) error { <-ctx.Done(); return nil } // Lead until ctx ends.
 	go n.Do(ctx, "leader", lead, dmutex.WithLabel("10.0.0.1:8080"), dmutex.WithLongHold())
@@ -28,8 +29,9 @@ func ExampleNode_Watch() {
 
 // At most 3 of 10 workers run at a time, on whichever nodes they are.
 func ExampleNode_Semaphore() {
-	ctx, n := context.Background(), startStandalone()
-	defer n.Close(ctx)
+	ctx := context.Background()
+	n, stop := startStandalone()
+	defer stop()
 	var workers sync.WaitGroup
 	for range 10 {
 		workers.Go(func() {
@@ -46,8 +48,9 @@ func ExampleNode_Semaphore() {
 // A transfer needs the locks of both accounts. A transfer in the opposite direction at the same
 // time causes no deadlock.
 func ExampleLockAll() {
-	ctx, n := context.Background(), startStandalone()
-	defer n.Close(ctx)
+	ctx := context.Background()
+	n, stop := startStandalone()
+	defer stop()
 
 	held, err := dmutex.LockAll(ctx, n.Mutex("account/bob"), n.Mutex("account/alice"))
 	if err != nil {
@@ -62,8 +65,9 @@ func ExampleLockAll() {
 
 // Readers hold a lock together. A writer needs no option, and excludes all readers.
 func ExampleShared() {
-	ctx, n := context.Background(), startStandalone()
-	defer n.Close(ctx)
+	ctx := context.Background()
+	n, stop := startStandalone()
+	defer stop()
 	work := func(context.Context) error { return nil }
 
 	reader, err := n.Mutex("config", dmutex.Shared()).Lock(ctx)

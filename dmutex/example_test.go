@@ -4,29 +4,52 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex"
 )
 
 // startStandalone starts a cluster of one node, which needs no network. A real cluster lists
-// several Peers and does not set Standalone.
-func startStandalone() *dmutex.Node {
-	cfg := dmutex.DefaultLocalConfig()
-	cfg.Name = "a"
-	cfg.Peers = []dmutex.Peer{{Name: "a"}}
-	cfg.Standalone = true
-	cfg.LeaseTTL = 5 * time.Second // This is longer than any stall of a busy machine.
-	n, err := dmutex.Start(cfg)
+// several Peers and does not set Standalone. The function stop closes the node, and deletes its
+// temporary state directory.
+func startStandalone() (n *dmutex.Node, stop func()) {
+	dir, err := os.MkdirTemp("", "dmutex")
 	if err != nil {
 		panic(err)
 	}
-	return n
+	cfg := dmutex.DefaultWANConfig()
+	cfg.Name = "a"
+	cfg.Peers = []dmutex.Peer{{Name: "a"}}
+	cfg.StateDir = dir
+	cfg.Standalone = true
+	n, err = dmutex.Start(cfg)
+	if err != nil {
+		panic(err)
+	}
+	return n, func() {
+		_ = n.Close(context.Background())
+		os.RemoveAll(dir)
+	}
 }
 
 func Example() {
 	ctx := context.Background()
-	n := startStandalone()
+	dir, err := os.MkdirTemp("", "dmutex") // A real directory must survive a reboot.
+	if err != nil {
+		panic(err)
+	}
+	defer os.RemoveAll(dir)
+
+	cfg := dmutex.DefaultLocalConfig()
+	cfg.Name = "a"
+	cfg.Peers = []dmutex.Peer{{Name: "a", Addr: "127.0.0.1:0"}} // A real cluster lists several.
+	cfg.StateDir = dir
+	cfg.Bootstrap = []string{"a"} // The names of all peers, for the first start only.
+	n, err := dmutex.Start(cfg)
+	if err != nil {
+		panic(err)
+	}
 	defer n.Close(ctx)
 
 	lease, err := n.Mutex("dns/example.com").Lock(ctx)
@@ -43,8 +66,8 @@ func Example() {
 
 func ExampleNode_Do() {
 	ctx := context.Background()
-	n := startStandalone()
-	defer n.Close(ctx)
+	n, stop := startStandalone()
+	defer stop()
 
 	err := n.Do(ctx, "dns/example.com", func(ctx context.Context) error {
 		// Stop the work when ctx ends, because the lock may have been lost.
@@ -60,8 +83,8 @@ func ExampleNode_Do() {
 // A time limit keeps a blocked function from holding the lock forever.
 func ExampleWithMaxHold() {
 	ctx := context.Background()
-	n := startStandalone()
-	defer n.Close(ctx)
+	n, stop := startStandalone()
+	defer stop()
 
 	err := n.Do(ctx, "report", func(ctx context.Context) error {
 		<-ctx.Done()
@@ -75,8 +98,8 @@ func ExampleWithMaxHold() {
 // A periodic task can skip its turn instead of waiting for the lock.
 func ExampleNode_TryDo() {
 	ctx := context.Background()
-	n := startStandalone()
-	defer n.Close(ctx)
+	n, stop := startStandalone()
+	defer stop()
 
 	other, _ := n.Mutex("sweep").Lock(ctx)
 	for range 2 {
@@ -96,8 +119,8 @@ func ExampleNode_TryDo() {
 
 func ExampleWithMaxWait() {
 	ctx := context.Background()
-	n := startStandalone()
-	defer n.Close(ctx)
+	n, stop := startStandalone()
+	defer stop()
 
 	other, _ := n.Mutex("backup").Lock(ctx)
 	defer other.Unlock()
@@ -112,12 +135,12 @@ func ExampleWithMaxWait() {
 // The function that Do calls obtains the fencing token through its context.
 func ExampleLeaseFrom() {
 	ctx := context.Background()
-	n := startStandalone()
-	defer n.Close(ctx)
+	n, stop := startStandalone()
+	defer stop()
 
 	err := n.Do(ctx, "report", func(ctx context.Context) error {
 		lease, _ := dmutex.LeaseFrom(ctx)
-		wait, cancel := context.WithTimeout(ctx, 10*time.Second) // Token can block while a member is down.
+		wait, cancel := context.WithTimeout(ctx, 10*time.Second) // Token waits for a majority.
 		defer cancel()
 		token, err := lease.Token(wait) // Send the token with each write to the resource.
 		fmt.Println(lease.Name(), token > 0)
@@ -131,8 +154,8 @@ func ExampleLeaseFrom() {
 
 func ExampleMutex_TryLock() {
 	ctx := context.Background()
-	n := startStandalone()
-	defer n.Close(ctx)
+	n, stop := startStandalone()
+	defer stop()
 
 	lease, _ := n.Mutex("report").TryLock(ctx)
 	defer lease.Unlock()
@@ -146,8 +169,8 @@ func ExampleMutex_TryLock() {
 }
 
 func ExampleMutex_Lock_timeout() {
-	n := startStandalone()
-	defer n.Close(context.Background())
+	n, stop := startStandalone()
+	defer stop()
 	lease, _ := n.Mutex("report").Lock(context.Background())
 	defer lease.Unlock()
 
@@ -160,9 +183,9 @@ func ExampleMutex_Lock_timeout() {
 }
 
 func ExampleLease_Token() {
-	n := startStandalone()
-	defer n.Close(context.Background())
-	// Token can block while a member is down.
+	n, stop := startStandalone()
+	defer stop()
+	// Token waits for a majority.
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
 
@@ -182,7 +205,8 @@ func ExampleLease_Token() {
 
 func ExampleLease_Context() {
 	ctx := context.Background()
-	n := startStandalone()
+	n, stop := startStandalone()
+	defer stop()
 	lease, _ := n.Mutex("report").Lock(ctx)
 
 	n.Close(ctx) // Closing the node is one way to lose a lock.

@@ -43,26 +43,9 @@ func ExampleNode_DoOnce() {
 	// false <nil>
 }
 
-// startWithStateDir starts a standalone node with a temporary state directory.
-func startWithStateDir() (n *dmutex.Node, stop func()) {
-	dir, err := os.MkdirTemp("", "dmutex")
-	if err != nil {
-		panic(err)
-	}
-	cfg := dmutex.DefaultWANConfig()
-	cfg.Name, cfg.Peers, cfg.Standalone, cfg.StateDir = "a", []dmutex.Peer{{Name: "a"}}, true, dir
-	if n, err = dmutex.Start(cfg); err != nil {
-		panic(err)
-	}
-	return n, func() {
-		_ = n.Close(context.Background())
-		os.RemoveAll(dir)
-	}
-}
-
 func ExampleNode_Jobs() {
 	ctx := context.Background()
-	n, stop := startWithStateDir()
+	n, stop := startStandalone()
 	defer stop()
 
 	_, _ = n.DoOnce(ctx, "nightly", 12*time.Hour, func(context.Context) error { return nil })
@@ -83,7 +66,7 @@ func ExampleNode_Jobs() {
 // value is deleted. The claim outlasts the reboot, because no lock is held in the meantime.
 func ExampleNode_Update() {
 	ctx := context.Background()
-	n, stop := startWithStateDir()
+	n, stop := startStandalone()
 	defer stop()
 
 	for _, host := range []string{"h1", "h2"} {
@@ -107,7 +90,7 @@ func ExampleNode_Update() {
 // A holder saves its progress, so that the next holder continues where it stopped.
 func ExampleLease_Update() {
 	ctx := context.Background()
-	n, stop := startWithStateDir()
+	n, stop := startStandalone()
 	defer stop()
 
 	for _, step := range []string{"v1", "v2"} {
