@@ -55,7 +55,7 @@ func TestLeasesIgnoreWallClocks(t *testing.T) {
 // another node. In this test, the network also returns late after the reboot.
 func TestMemberRejoinsAfterItsWallClockWasSetBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3)
+		w := newWorld(t, 3).withoutStateDirs()
 		defer w.close()
 		w.start("n01", nil)
 		w.start("n03", nil)

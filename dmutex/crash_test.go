@@ -17,7 +17,7 @@ func TestRestartedMemberGrantsNothingDuringItsStartupWait(t *testing.T) {
 	for name, cut := range map[string]bool{"holder is connected": false, "holder is partitioned": true} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, 7).startWithSameTree()
+				w := newWorld(t, 7).withoutStateDirs().startWithSameTree()
 				defer w.close()
 				b := w.client("b")
 				held := w.holdByOnePath()
@@ -65,7 +65,7 @@ func TestRestartedMemberGrantsNothingDuringItsStartupWait(t *testing.T) {
 // are a majority, but must not grant the held lock. The README of minio/dsync describes this case.
 func TestMajorityWithoutStateDoesNotGrantAHeldLock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 7).startWithSameTree()
+		w := newWorld(t, 7).withoutStateDirs().startWithSameTree()
 		defer w.close()
 		b := w.client("b")
 		for _, name := range []string{"n06", "n07"} {

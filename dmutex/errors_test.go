@@ -61,7 +61,7 @@ func TestNoQuorumErrorNamesTheMissingMembers(t *testing.T) {
 
 func TestNoQuorumErrorDistinguishesStartingFromMissingMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3)
+		w := newWorld(t, 3).withoutStateDirs()
 		defer w.close()
 		w.start("n01", nil)
 		w.start("n02", nil)

@@ -3,6 +3,7 @@
 package dmutex
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net"
@@ -12,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
@@ -19,7 +21,8 @@ import (
 
 // moving is a cluster on real sockets with a name server that follows the nodes when they move.
 type moving struct {
-	t *testing.T
+	t     *testing.T
+	disks map[string]statedir.Disk // the state directories, which move with their members
 
 	mu    sync.Mutex
 	addrs map[string]string
@@ -34,6 +37,9 @@ func (m *moving) start(name string, peers []Peer) *Node {
 	// The port is not ephemeral, so no other socket takes it after the member has moved.
 	cfg.Listen = freePeers(m.t, 1)[0].Addr
 	cfg.hooks.Lookup = m.lookup
+	withStateDir(&cfg)
+	cfg.hooks.Disk = cmp.Or(m.disks[name], cfg.hooks.Disk)
+	m.disks[name] = cfg.hooks.Disk
 	m.mu.Lock()
 	m.addrs[name] = cfg.Listen
 	m.mu.Unlock()
@@ -57,7 +63,7 @@ func (m *moving) lookup(_ context.Context, addr string) ([]netip.AddrPort, error
 // was mistaken for a second node with the same name, and was rejected.
 func TestMemberKeepsItsIdentityAtANewAddress(t *testing.T) {
 	t.Parallel()
-	m := &moving{t: t, addrs: make(map[string]string)}
+	m := &moving{t: t, disks: make(map[string]statedir.Disk), addrs: make(map[string]string)}
 	var peers []Peer
 	for _, name := range []string{"n01", "n02", "n03", "n04", "n05", "n06", "n07"} {
 		peers = append(peers, Peer{Name: name, Addr: name + ":1"})

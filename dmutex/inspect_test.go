@@ -192,7 +192,7 @@ func TestInspectWithACanceledContextFails(t *testing.T) {
 
 func TestInspectStandalone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1)
+		w := newWorld(t, 1).withoutStateDirs()
 		n := w.start("n01", func(c *Config) { c.Standalone = true })
 		defer w.close()
 		lease := mustLock(t, n.Mutex("L", WithLabel("x")))

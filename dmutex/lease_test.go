@@ -103,25 +103,44 @@ func TestSlowOnWaitingReceivesOnlyTheLatestState(t *testing.T) {
 	})
 }
 
-// After the whole cluster has started, the first token requires an answer from every member.
 func TestTokenErrorNamesTheMissingMembers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3)
+		w := newWorld(t, 3).startAll()
 		defer w.close()
-		w.start("n01", nil)
-		w.start("n02", nil)
+		w.restartOnFullDisk("n02")
+		w.crash("n03")
 		time.Sleep(2 * lanTTL)
-		lease := mustLock(t, w.node(1).Mutex("x"))
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		_, err := lease.Token(ctx)
-		const want = `dmutex: lock "x" is held, but has no fencing token yet: no answer from n03 (1 of 3 members); ` +
-			tokenAdvice + ": "
-		if !errors.Is(err, ErrNoQuorum) || !errors.Is(err, context.DeadlineExceeded) || !strings.HasPrefix(err.Error(), want) {
-			t.Errorf("token: %v, want %s", err, want)
-		}
-		mustUnlock(t, lease)
+		wantTokenTimeout(t, w.node(1), "no answer from n03 (1 of 3 members); "+tokenAdvice)
 	})
+}
+
+func TestMajorityWithFullDisksDelaysAToken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 3).startAll()
+		defer w.close()
+		w.restartOnFullDisk("n02")
+		w.restartOnFullDisk("n03")
+		wantTokenTimeout(t, w.node(1), "all members are up, but too few accepted the token in time: check the members' logs for disk errors")
+		w.memory("n02").SetFull(false)
+		if _, err := nextToken(t.Context(), w.node(1), 2*lanTTL); err != nil {
+			t.Errorf("after a majority can write again: %v, want a token", err)
+		}
+	})
+}
+
+// wantTokenTimeout checks that a node acquires and keeps a lock, but that its token does not arrive
+// for the given reason.
+func wantTokenTimeout(t *testing.T, n *Node, reason string) {
+	t.Helper()
+	lease := mustLock(t, n.Mutex("x"))
+	ctx, cancel := context.WithTimeout(t.Context(), 2*lanTTL)
+	defer cancel()
+	_, err := lease.Token(ctx)
+	want := `dmutex: lock "x" is held, but has no fencing token yet: ` + reason + ": "
+	if !errors.Is(err, ErrNoQuorum) || !errors.Is(err, context.DeadlineExceeded) || !strings.HasPrefix(err.Error(), want) {
+		t.Errorf("token: %v, want %s", err, want)
+	}
+	mustUnlock(t, lease)
 }
 
 func TestLeaseFromReturnsTheInnermostLease(t *testing.T) {

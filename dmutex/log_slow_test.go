@@ -12,7 +12,7 @@ import (
 // Each time that a condition recurs, it must stay absent for longer before it counts as resolved.
 func TestRecurringConditionIsLoggedRarely(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 1)
+		w := newWorld(t, 1).withoutStateDirs()
 		defer w.close()
 		out := startLogged(w, "n01")
 		for range 24 * 60 {

@@ -53,7 +53,7 @@ func TestStableConfigurationSendsNoMembershipMessage(t *testing.T) {
 		"found abc abc, wait, kill c, client x abc",
 	} {
 		atSite(t, steps+", wait", func(t *testing.T, s *site) {
-			defer takeTurns(t, time.Second, s.at("a"), s.at("x"))()
+			fixed := s.at("a").Status().Membership.Fixed
 			sent := func() (sum uint64) {
 				for _, n := range s.hosts.Running() {
 					counts := snapshot(n).Core.Sent
@@ -62,7 +62,16 @@ func TestStableConfigurationSendsNoMembershipMessage(t *testing.T) {
 				return sum
 			}
 			before := sent()
-			s.do("wait, wait")
+			var token uint64
+			for began := time.Now(); time.Since(began) < 9*s.ttl; time.Sleep(50 * time.Millisecond) {
+				for _, name := range letters("ax") {
+					if fixed {
+						mustUnlock(t, mustLockWithin(t, s.at(name).Mutex("l"), time.Second))
+					} else {
+						token = s.tokenAbove(token, name, time.Second)
+					}
+				}
+			}
 			if before == 0 || sent() != before {
 				t.Errorf("%s: %d messages at first and %d later, want some and then no more", steps, before, sent()-before)
 			}
@@ -113,7 +122,7 @@ func TestFixedListAcceptsOtherAddresses(t *testing.T) {
 		}
 		s.do("stop a, wait") // The client has learned the other members from a.
 		s.wantVoters("x", "abc")
-		s.tokenAbove(0, "x", time.Second)
+		mustUnlock(t, mustLockWithin(t, s.at("x").Mutex("l"), time.Second))
 	})
 }
 
@@ -359,16 +368,14 @@ func TestVoterIsReadyOnlyWhenItIsSettled(t *testing.T) {
 
 // A rolling restart stops the next member at the moment at which this one is ready.
 func TestReadyMemberAcceptsTokens(t *testing.T) {
-	for _, steps := range []string{"fixed abc abc, wait, fixed a abc", "found abc abc, wait, kill a, run a abc"} {
-		atSite(t, steps, func(t *testing.T, s *site) {
-			for began := time.Now(); s.at("a").Ready() != nil && time.Since(began) < 2*lanTTL; {
-				time.Sleep(time.Millisecond)
-			}
-			if !statusOf(s.at("a")).AcceptsTokens {
-				t.Errorf("%s: the member does not accept tokens yet", steps)
-			}
-		})
-	}
+	atSite(t, "found abc abc, wait, kill a, run a abc", func(t *testing.T, s *site) {
+		for began := time.Now(); s.at("a").Ready() != nil && time.Since(began) < 2*lanTTL; {
+			time.Sleep(time.Millisecond)
+		}
+		if !statusOf(s.at("a")).AcceptsTokens {
+			t.Error("the member does not accept tokens yet")
+		}
+	})
 }
 
 // Right after a change, the two nodes number the members differently.

@@ -12,7 +12,7 @@ import (
 
 func TestMismatchedMemberFailsAndTheOthersContinue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 7)
+		w := newWorld(t, 7).withoutStateDirs()
 		defer w.close()
 		for _, p := range w.peers {
 			w.start(p.Name, func(c *Config) {
@@ -43,7 +43,7 @@ func TestAnotherNodeAtAPeersAddressIsNotAMismatch(t *testing.T) {
 		want error
 	}{{transport.MismatchName, ErrNoQuorum}, {transport.MismatchCluster, ErrConfigMismatch}} {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, 3)
+			w := newWorld(t, 3).withoutStateDirs()
 			defer w.close()
 			n := w.start("n01", nil)
 			time.Sleep(2 * n.cfg.LeaseTTL) // Wait until the startup wait is over.
@@ -62,7 +62,7 @@ func TestAnotherNodeAtAPeersAddressIsNotAMismatch(t *testing.T) {
 // long one. In dmutex, nodes with different settings refuse each other.
 func TestNodeWithAShorterTTLCannotTakeALock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3)
+		w := newWorld(t, 3).withoutStateDirs()
 		defer w.close()
 		for i, ttl := range []time.Duration{30 * time.Second, 30 * time.Second, 10 * time.Second} {
 			w.start(w.peers[i].Name, func(c *Config) { c.LeaseTTL = ttl })

@@ -14,7 +14,7 @@ import (
 // That must not be reported as a problem with its address.
 func TestHealedPartitionIsNotReportedAsUnreachable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newWorld(t, 3)
+		w := newWorld(t, 3).withoutStateDirs()
 		defer w.close()
 		w.start("n01", nil)
 		w.start("n02", nil)

@@ -122,6 +122,7 @@ func TestNoLosingEventOnASlowButSteadyNetwork(t *testing.T) {
 			var seen warnings
 			w.startEach(seen.listen)
 			defer w.close()
+			time.Sleep(lanTTL) // The first start takes several round trips.
 			for range 20 {
 				lease := mustLock(t, w.node(1).Mutex("x"))
 				time.Sleep(2 * time.Second)

@@ -24,7 +24,6 @@ type site struct {
 	*world
 	ttl   time.Duration
 	dir   string                   // the parent of the state directories, or empty if they are in memory
-	disks map[string]statedir.Disk // the state directories by name
 	walls map[string]time.Duration // the error of each wall clock, from the node's next start
 	log   testutil.Log
 }
@@ -40,7 +39,7 @@ func atSite(t *testing.T, steps string, test func(*testing.T, *site)) {
 func atSiteWithTTL(t *testing.T, ttl time.Duration, steps string, test func(*testing.T, *site)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
-		s := &site{world: newWorld(t, 0), ttl: ttl, disks: make(map[string]statedir.Disk), walls: make(map[string]time.Duration)}
+		s := &site{world: newWorld(t, 0), ttl: ttl, walls: make(map[string]time.Duration)}
 		defer s.close()
 		s.do(steps)
 		test(t, s)

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 	"github.com/treequorum/dmutex/dmutex/proxy"
 )
@@ -54,13 +55,21 @@ func crash(n *Node) {
 // startTCP starts a cluster on real sockets, and waits until it grants locks.
 func startTCP(t testing.TB, members int) []*Node {
 	t.Helper()
-	return startTCPWith(t, members, func(*Config) {})
+	return startTCPWith(t, members, withStateDir)
+}
+
+// withStateDir gives a member an empty state directory in memory, and the bootstrap list.
+func withStateDir(c *Config) {
+	c.StateDir = statedir.MemoryPath
+	c.hooks.Disk = new(statedir.Memory)
+	c.Bootstrap, _ = c.members()
 }
 
 // realTTL is the lease TTL on real sockets. It is longer than any stall of a busy machine.
 const realTTL = 5 * time.Second
 
-// startTCPWith is like startTCP, but calls change with the configuration of each member.
+// startTCPWith is like startTCP, but calls change with the configuration of each member. The
+// members have no state directories unless change sets them.
 func startTCPWith(t testing.TB, members int, change func(*Config)) []*Node {
 	t.Helper()
 	peers := freePeers(t, members)
@@ -101,7 +110,10 @@ func startTCPWith(t testing.TB, members int, change func(*Config)) []*Node {
 // startTLS starts a cluster with certificates of ca.
 func startTLS(t testing.TB, ca *testCA, members int) []*Node {
 	t.Helper()
-	return startTCPWith(t, members, func(c *Config) { secure(t, ca, c) })
+	return startTCPWith(t, members, func(c *Config) {
+		withStateDir(c)
+		secure(t, ca, c)
+	})
 }
 
 // secure gives a member its certificate.

@@ -1,7 +1,10 @@
 package dmutex
 
 import (
+	"context"
+	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -85,4 +88,52 @@ func TestTokenOfTheGrantsIsNotTheBallotOfAValue(t *testing.T) {
 			t.Errorf("got the value %q and %v, want 4", value.Data, err)
 		}
 	})
+}
+
+func TestTokenNeedsStateDirs(t *testing.T) {
+	atSite(t, "fixed abcde abcde, client x abcde, wait", func(t *testing.T, s *site) {
+		s.start("s", func(c *Config) {
+			s.settings("fixed", "s", "s")(c)
+			c.Standalone = true
+		})
+		s.do("kill e, wait") // The warning about missing tokens needs a silent member.
+		var commits atomic.Int64
+		s.tap.watch(func(m *node.Message) {
+			if m.Type == node.MsgCommit {
+				commits.Add(1)
+			}
+		})
+		for role, name := range map[string]string{"member": "a", "client": "x", "standalone node": "s"} {
+			n := s.at(name)
+			wantNoToken(t, role+", mutex", n.Mutex("l").Lock)
+			wantNoToken(t, role+", mutex WithToken", n.Mutex("l", WithToken()).Lock)
+			wantNoToken(t, role+", slot", n.Semaphore("slots", 2).Lock)
+			wantNoToken(t, role+", slot WithToken", n.Semaphore("slots", 2, WithToken()).Lock)
+			s.wantLogged(name, 0, "warning", "no fencing tokens")
+		}
+		if got := commits.Load(); got != 0 {
+			t.Errorf("the nodes sent %d Commits, want none", got)
+		}
+	})
+}
+
+// wantNoToken acquires a lock, and checks that Token fails at once and that the lock stays held.
+func wantNoToken(t *testing.T, what string, lock func(context.Context) (*Lease, error)) {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), lanTTL)
+	defer cancel()
+	lease, err := lock(ctx)
+	if err != nil {
+		t.Fatalf("%s: %v", what, err)
+	}
+	began := time.Now()
+	token, err := lease.Token(ctx)
+	if token != 0 || !errors.Is(err, ErrNoStateDir) || !strings.Contains(err.Error(), "Config.StateDir") {
+		t.Errorf("%s: got the token %d and %v, want ErrNoStateDir and the name of the setting", what, token, err)
+	}
+	if took := time.Since(began); took != 0 {
+		t.Errorf("%s: Token took %v, want it to return at once", what, took)
+	}
+	time.Sleep(2 * lanTTL) // A lease that waited for its token would cause a warning by now.
+	mustUnlock(t, lease)
 }

@@ -352,8 +352,16 @@ func TestFullDiskCausesAWarning(t *testing.T) {
 func TestMembersWithoutStateDirsHaveAFixedList(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := dmutextest.NewMemory(t, dmutextest.Options{NoStateDirs: true, Clients: 1})
-		if got := c.Node("c01").Status().Membership; !got.Fixed || token(t, c.Node("c01")) == 0 {
-			t.Errorf("got %+v, want a fixed list that issues tokens", got)
+		if got := c.Node("c01").Status().Membership; !got.Fixed {
+			t.Errorf("got %+v, want a fixed list", got)
+		}
+		err := c.Node("c01").Do(t.Context(), "x", func(ctx context.Context) error {
+			lease, _ := dmutex.LeaseFrom(ctx)
+			_, err := lease.Token(ctx)
+			return err
+		})
+		if !errors.Is(err, dmutex.ErrNoStateDir) {
+			t.Errorf("got %v, want the lock and then ErrNoStateDir for its token", err)
 		}
 		defer func() {
 			if recover() == nil {
