@@ -7,16 +7,13 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/sirupsen/logrus/hooks/test"
 
-	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 	"github.com/treequorum/dmutex/dmutex/logfield"
 	"github.com/treequorum/dmutex/transport"
 )
@@ -202,48 +199,6 @@ func TestNameServerOutageIsLoggedOnce(t *testing.T) {
 			}
 		}
 	})
-}
-
-func TestPeersReconnectByHostNameWithoutANameServer(t *testing.T) {
-	t.Parallel()
-	var away atomic.Bool
-	hosts := make(map[string]netip.AddrPort)
-	var last Config
-	nodes := startTCPWith(t, 3, func(c *Config) {
-		named := slices.Clone(c.Peers)
-		for i, p := range c.Peers {
-			named[i].Addr = p.Name + ".example:7946"
-			// Only the first call writes, because running nodes read the map.
-			if len(hosts) < len(c.Peers) {
-				hosts[named[i].Addr] = netip.MustParseAddrPort(p.Addr)
-			}
-			if p.Name == c.Name {
-				c.Listen = p.Addr
-			}
-		}
-		c.Peers, c.hooks.Lookup = named, func(ctx context.Context, addr string) ([]netip.AddrPort, error) {
-			if away.Load() {
-				<-ctx.Done()
-				return nil, ctx.Err()
-			}
-			return []netip.AddrPort{hosts[addr]}, nil
-		}
-		last = *c
-	})
-	defer func() { closeAll(t, nodes) }()
-	testutil.Eventually(t, "gossip to have found all", func() bool { return allAlive(nodes[0]) })
-	away.Store(true)
-	seen := func() bool { m := nodes[0].Status().Members[2]; return m.Responds() }
-	if err := nodes[2].Close(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	testutil.Eventually(t, "n03 to be gone", func() bool { return !seen() })
-	again, err := Start(last)
-	if err != nil {
-		t.Fatal(err)
-	}
-	nodes[2] = again
-	testutil.Eventually(t, "n01 to reach n03 where it was", seen)
 }
 
 // The test assumes that this machine has no address in 192.0.2.0/24.

@@ -208,8 +208,9 @@ func ExampleLease_Context() {
 	n, stop := startStandalone()
 	defer stop()
 	lease, _ := n.Mutex("report").Lock(ctx)
+	defer lease.Unlock()
 
-	n.Close(ctx) // Closing the node is one way to lose a lock.
+	go n.Close(ctx) // Closing the node is one way to lose a lock.
 
 	<-lease.Context().Done()
 	if lost, ok := errors.AsType[*dmutex.LostError](context.Cause(lease.Context())); ok {

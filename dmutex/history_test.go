@@ -100,7 +100,8 @@ func TestHistoryIsLinearizableUnderFaults(t *testing.T) {
 }
 
 func TestHistoryIsLinearizableOverTCP(t *testing.T) {
-	nodes := startTCP(t, 3)
+	t.Parallel()
+	nodes := startTCPWith(t, 3, withStateDir)
 	defer closeAll(t, nodes)
 	h := record{epoch: time.Now()}
 	var wg sync.WaitGroup

@@ -55,10 +55,11 @@ func crash(n *Node) {
 // startTCP starts a cluster on real sockets, and waits until it grants locks.
 func startTCP(t testing.TB, members int) []*Node {
 	t.Helper()
-	return startTCPWith(t, members, withStateDir)
+	return startTCPWith(t, members, func(*Config) {})
 }
 
-// withStateDir gives a member an empty state directory in memory, and the bootstrap list.
+// withStateDir gives a member an empty state directory in memory, and the bootstrap list. On
+// real sockets, the first start then takes about a second longer.
 func withStateDir(c *Config) {
 	c.StateDir = statedir.MemoryPath
 	c.hooks.Disk = new(statedir.Memory)
@@ -68,8 +69,7 @@ func withStateDir(c *Config) {
 // realTTL is the lease TTL on real sockets. It is longer than any stall of a busy machine.
 const realTTL = 5 * time.Second
 
-// startTCPWith is like startTCP, but calls change with the configuration of each member. The
-// members have no state directories unless change sets them.
+// startTCPWith is like startTCP, but calls change with the configuration of each member.
 func startTCPWith(t testing.TB, members int, change func(*Config)) []*Node {
 	t.Helper()
 	peers := freePeers(t, members)
@@ -110,10 +110,7 @@ func startTCPWith(t testing.TB, members int, change func(*Config)) []*Node {
 // startTLS starts a cluster with certificates of ca.
 func startTLS(t testing.TB, ca *testCA, members int) []*Node {
 	t.Helper()
-	return startTCPWith(t, members, func(c *Config) {
-		withStateDir(c)
-		secure(t, ca, c)
-	})
+	return startTCPWith(t, members, func(c *Config) { secure(t, ca, c) })
 }
 
 // secure gives a member its certificate.

@@ -158,7 +158,10 @@ func TestLoadCredentialsSetsTheIdentity(t *testing.T) {
 func TestTLSEndToEnd(t *testing.T) {
 	defer goleak.VerifyNone(t)
 	ca := newTestCA(t)
-	nodes := startTLS(t, ca, 3)
+	nodes := startTCPWith(t, 3, func(c *Config) {
+		withStateDir(c)
+		secure(t, ca, c)
+	})
 	defer closeAll(t, nodes)
 	cfg := DefaultLocalConfig()
 	cfg.Name, cfg.Peers, cfg.Client, cfg.TLS = "client", nodes[0].cfg.Peers, true, newTLS(t, ca, ca.Client(cfg.Cluster, ""))

@@ -26,8 +26,8 @@ func withTestTTL(string) dmutex.Config {
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// onBoth runs a test on an in-memory network in virtual time, and again on real sockets. The socket
-// runs mostly wait, so the tests run in parallel.
+// onBoth runs a test on an in-memory network in virtual time. With the build tag slow, it runs the
+// test again on real sockets. Those runs mostly wait, so the tests run in parallel.
 func onBoth(t *testing.T, opts dmutextest.Options, test func(t *testing.T, c *dmutextest.Cluster)) {
 	t.Helper()
 	t.Parallel()
@@ -35,12 +35,9 @@ func onBoth(t *testing.T, opts dmutextest.Options, test func(t *testing.T, c *dm
 	t.Run("memory", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) { test(t, dmutextest.NewMemory(t, opts)) })
 	})
-	t.Run("sockets", func(t *testing.T) {
-		if testing.Short() {
-			t.Skip("takes seconds of real time")
-		}
-		test(t, dmutextest.New(t, opts))
-	})
+	if onSockets {
+		t.Run("sockets", func(t *testing.T) { test(t, dmutextest.New(t, opts)) })
+	}
 }
 
 // patience limits the wait for an event that must happen.

@@ -1,0 +1,5 @@
+//go:build slow
+
+package dmutextest_test
+
+const onSockets = true
