@@ -56,14 +56,19 @@ func (l *loop) problems(s *node.Status) []problem {
 			resolved: "the conflict with " + c.Name + " is over",
 		})
 	}
-	desired := l.node.desired.Load()
+	return append(all, bootstrapProblems(s, l.node.desired.Load())...)
+}
+
+// bootstrapProblems returns the problems that a missing or obsolete bootstrap list causes.
+func bootstrapProblems(s *node.Status, d *desired) []problem {
+	var all []problem
 	if s.Membership.NeedsBootstrap {
-		all = append(all, problem{"no cluster", firstStartAdvice(desired), "this node has found its cluster"})
+		all = append(all, problem{"no cluster", firstStartAdvice(d), "this node has found its cluster"})
 	}
-	if s.Membership.Version > 0 && len(desired.bootstrap) == 1 {
+	if s.Membership.Version > 0 && len(d.bootstrap) == 1 {
 		all = append(all, problem{
 			key: "bootstrap",
-			text: "the bootstrap setting is still present: delete it, because " + desired.bootstrap[0] +
+			text: "the bootstrap setting is still present: delete it, because " + d.bootstrap[0] +
 				" alone could found a second cluster if it lost its state directory",
 			resolved: "the bootstrap setting has been deleted",
 		})
