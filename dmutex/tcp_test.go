@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/treequorum/dmutex/dmutex/internal/statedir"
 	"github.com/treequorum/dmutex/dmutex/internal/testutil"
 	"github.com/treequorum/dmutex/dmutex/proxy"
 )
@@ -55,6 +56,14 @@ func crash(n *Node) {
 func startTCP(t testing.TB, members int) []*Node {
 	t.Helper()
 	return startTCPWith(t, members, func(*Config) {})
+}
+
+// withStateDir gives a member an empty state directory in memory, and the bootstrap list. On
+// real sockets, the first start then takes about a second longer.
+func withStateDir(c *Config) {
+	c.StateDir = statedir.MemoryPath
+	c.hooks.Disk = new(statedir.Memory)
+	c.Bootstrap, _ = c.members()
 }
 
 // realTTL is the lease TTL on real sockets. It is longer than any stall of a busy machine.
