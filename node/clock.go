@@ -1,10 +1,6 @@
 package node
 
-import (
-	"math"
-
-	"github.com/treequorum/dmutex/quorum"
-)
+import "math"
 
 // Instant is a reading of one machine's monotonic clock (CLOCK_BOOTTIME) in nanoseconds. Instants
 // from different machines must never be compared. A reading must be positive, because the zero
@@ -85,28 +81,4 @@ func (c *hybridClock) agreedTime(now Instant) Timestamp {
 // maxTimestamp returns the highest timestamp that this node may issue now (R31).
 func (c *hybridClock) maxTimestamp(now Instant) Timestamp {
 	return min(c.agreedTime(now)+Timestamp(year), MaxTimestamp)
-}
-
-// updateAgreedTime computes the time that the wall clocks of a majority have reached. A member that
-// has not reported its wall clock yet is assumed to agree with this node.
-//
-// If the agreed time jumps by more than a lease TTL, the waiting requests have timestamps that
-// place them unfairly early or late. They are reissued with new timestamps.
-func (rq *requester) updateAgreedTime() {
-	for i := range rq.peers {
-		if rq.values[i] = rq.peers[i].wallOffset; rq.values[i] == 0 {
-			rq.values[i] = rq.wallOffset
-		}
-	}
-	was := rq.agreedOffset
-	rq.agreedOffset = kthLargest(rq.values, quorum.Majority(len(rq.peers)))
-	if off := Duration(rq.agreedOffset - was); -rq.timing.ttl <= off && off <= rq.timing.ttl {
-		return
-	}
-	for _, r := range rq.requests {
-		if r.state == requestWaiting || r.state == requestWithdrawn {
-			r.time = rq.nextTimestamp(rq.now)
-			rq.withdraw(r)
-		}
-	}
 }

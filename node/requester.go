@@ -9,8 +9,8 @@ import (
 // requester is the role that acquires and holds locks. It drives each request through its states,
 // and delegates everything else to the parts below.
 //
-// The life of a request is spread over these files, in order: callers.go, acquire.go,
-// requester_replies.go, validity.go and holder.go.
+// The life of a request is spread over these files, in order: requester_callers.go,
+// requester_acquire.go, requester_replies.go, validity.go and requester_holder.go.
 type requester struct {
 	*shared
 	requestTable

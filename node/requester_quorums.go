@@ -41,15 +41,3 @@ func (sh *shared) selectQuorum(tree *quorum.Tree, up quorum.Set) quorum.Set {
 	}
 	return quorum.All(len(sh.peers))
 }
-
-// kthLargest returns the k-th largest value, for 1 <= k <= len(values). It reorders values.
-func kthLargest(values []int64, k int) int64 {
-	for i := range k {
-		for j := i + 1; j < len(values); j++ {
-			if values[j] > values[i] {
-				values[i], values[j] = values[j], values[i]
-			}
-		}
-	}
-	return values[k-1]
-}

@@ -24,7 +24,8 @@ func (sh *shared) membersHaveDirectories() bool {
 
 // committer obtains fencing tokens for leases (R27). It proposes a token above every token that
 // members have reported for the lock, and delivers the token once a majority of members has
-// accepted it. The member's side is in highwater.go. token_early.go can save that round trip.
+// accepted it. The member's side is in member_highwater.go. requester_token_early.go can save that
+// round trip.
 type committer struct {
 	*shared
 	table    *requestTable

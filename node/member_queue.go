@@ -41,14 +41,6 @@ func (q *queuedRequest) before(other *queuedRequest) bool {
 // tiebreak hashes the request ID. All members compute the same value.
 func (q *queuedRequest) tiebreak() uint64 { return mix(q.session.key.inc.Random, q.id) }
 
-// mix returns the i-th number of the pseudorandom sequence SplitMix64 with the given seed.
-func mix(seed, i uint64) uint64 {
-	z := seed + i*0x9e3779b97f4a7c15
-	z = (z ^ z>>30) * 0xbf58476d1ce4e5b9
-	z = (z ^ z>>27) * 0x94d049bb133111eb
-	return z ^ z>>31
-}
-
 // insert adds a request to the queue of a lock at its sorted position.
 func (mb *member) insert(l *lockState, q *queuedRequest) {
 	i, _ := slices.BinarySearchFunc(l.queue, q, func(a, b *queuedRequest) int {

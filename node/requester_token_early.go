@@ -40,27 +40,6 @@ func (tc *committer) earlyProposal(t Timestamp) uint64 {
 	return highest + step
 }
 
-// acceptEarly accepts the early proposal of a request that is being granted (R66). It returns the
-// proposal, or zero if it refuses. A member that is not settled refuses, because a holder under the
-// previous version may still commit a token without this member's grant.
-//
-// A waiter often yields a grant to the holder and gets a new one later. The member then accepts the
-// proposal again if it has accepted no other token in between.
-func (mb *member) acceptEarly(q *queuedRequest) uint64 {
-	if q.early == 0 || q.shared { // R57
-		return 0
-	}
-	if !mb.settled() || !mb.highWater.mayAccept(q.early) {
-		return 0
-	}
-	proposal := acceptedToken{token: q.early, from: q.session.key.name, id: q.requestID(), early: true}
-	if !mb.highWater.accept(q.lock.name, proposal, mb.cfg.Limits.HighWaterMarks) {
-		return 0
-	}
-	mb.highWater.reserve(q.early)
-	return q.early
-}
-
 // isCommittedEarly reports whether the early proposal of a request is committed (R67). The granting
 // members of an earlier commit are a tree quorum or a majority, so the members that have accepted
 // the proposal must be both.

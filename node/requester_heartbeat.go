@@ -215,3 +215,27 @@ func (rq *requester) stopReplaced() {
 	rq.endAll(FailClosed, LossReplaced)
 	rq.emit(Event{Type: EventReplaced})
 }
+
+// updateAgreedTime computes the time that the wall clocks of a majority have reached. A member that
+// has not reported its wall clock yet is assumed to agree with this node.
+//
+// If the agreed time jumps by more than a lease TTL, the waiting requests have timestamps that
+// place them unfairly early or late. They are reissued with new timestamps.
+func (rq *requester) updateAgreedTime() {
+	for i := range rq.peers {
+		if rq.values[i] = rq.peers[i].wallOffset; rq.values[i] == 0 {
+			rq.values[i] = rq.wallOffset
+		}
+	}
+	was := rq.agreedOffset
+	rq.agreedOffset = kthLargest(rq.values, quorum.Majority(len(rq.peers)))
+	if off := Duration(rq.agreedOffset - was); -rq.timing.ttl <= off && off <= rq.timing.ttl {
+		return
+	}
+	for _, r := range rq.requests {
+		if r.state == requestWaiting || r.state == requestWithdrawn {
+			r.time = rq.nextTimestamp(rq.now)
+			rq.withdraw(r)
+		}
+	}
+}

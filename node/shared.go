@@ -173,3 +173,11 @@ func sortedKeys[K cmp.Ordered, V any](m map[K]V) []K {
 	slices.Sort(keys)
 	return keys
 }
+
+// mix returns the i-th number of the pseudorandom sequence SplitMix64 with the given seed.
+func mix(seed, i uint64) uint64 {
+	z := seed + i*0x9e3779b97f4a7c15
+	z = (z ^ z>>30) * 0xbf58476d1ce4e5b9
+	z = (z ^ z>>27) * 0x94d049bb133111eb
+	return z ^ z>>31
+}

@@ -2,8 +2,8 @@ package node
 
 import "slices"
 
-// This file contains the member's half of watching a lock, and watch_observer.go contains the other
-// half. Like the other admin messages, a watch is outside the lock protocol (R36).
+// This file contains the member's half of watching a lock, and requester_watch.go contains the
+// other half. Like the other admin messages, a watch is outside the lock protocol (R36).
 
 // These constants limit watches (R32).
 const (
