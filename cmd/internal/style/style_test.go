@@ -1,0 +1,140 @@
+package style
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"go/types"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// root is the root directory of the repository.
+const root = "../../.."
+
+// These are the findings of the linter.
+const (
+	hiddenStatement = "the head of an if or a switch has a side effect: move the statement to its own line"
+	tupleAssignment = "several values are assigned at once: assign each on its own line"
+	mixedCondition  = "a condition mixes && and ||: give one part a name"
+)
+
+func TestOneIdeaOnEachLine(t *testing.T) {
+	fset := token.NewFileSet()
+	err := filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case entry.IsDir() && slices.Contains([]string{".git", "node_modules", "testdata"}, entry.Name()):
+			return filepath.SkipDir
+		case !strings.HasSuffix(path, ".go"), strings.HasSuffix(path, "_test.go"):
+			return nil
+		}
+		file, err := parser.ParseFile(fset, path, nil, parser.ParseComments|parser.SkipObjectResolution)
+		if err != nil || ast.IsGenerated(file) {
+			return err
+		}
+		lint(file, func(n ast.Node, finding string) {
+			t.Errorf("%s: %s", strings.TrimPrefix(fset.Position(n.Pos()).String(), root+"/"), finding)
+		})
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if fset.Base() == 1 {
+		t.Fatalf("no Go file is below %s", root)
+	}
+}
+
+func TestLint(t *testing.T) {
+	for code, want := range map[string]string{
+		"if f(); ok {}":                     hiddenStatement,
+		"if n++; ok {}":                     hiddenStatement,
+		"if n += 2; ok {}":                  hiddenStatement,
+		"if a.b = c; ok {}":                 hiddenStatement,
+		"if a = f(); ok {}":                 hiddenStatement,
+		"switch f(); {}":                    hiddenStatement,
+		"if a := f(); a {}":                 "",
+		"if a.b, err = f(); err != nil {}":  "",
+		"a, b = x, y":                       tupleAssignment,
+		"a, b := x, y":                      tupleAssignment,
+		"if a, b := x, y; a < b {}":         tupleAssignment,
+		"a, b = f()":                        "",
+		"s[i], s[j] = s[j], s[i]":           "",
+		"for i, j := 0, n; i < j; i++ {}":   "",
+		"for ; i < j; i, j = i+1, j-1 {}":   "",
+		"_ = a && b || c":                   mixedCondition,
+		"_ = a && (b || c)":                 mixedCondition,
+		"_ = a && !(b || c)":                mixedCondition,
+		"_ = a && b && c":                   "",
+		"_ = a && f(func() { _ = b || c })": "",
+	} {
+		file, err := parser.ParseFile(token.NewFileSet(), "", "package p; func _() {"+code+"}", 0)
+		if err != nil {
+			t.Fatal(err)
+		}
+		got := ""
+		lint(file, func(_ ast.Node, finding string) { got += finding })
+		if got != want {
+			t.Errorf("%s: found %q, want %q", code, got, want)
+		}
+	}
+}
+
+// lint reports each violation in a file.
+func lint(file *ast.File, report func(n ast.Node, finding string)) {
+	ast.PreorderStack(file, nil, func(n ast.Node, stack []ast.Node) bool {
+		switch n := n.(type) {
+		case *ast.IfStmt:
+			if hasSideEffect(n.Init) {
+				report(n, hiddenStatement)
+			}
+		case *ast.SwitchStmt:
+			if hasSideEffect(n.Init) {
+				report(n, hiddenStatement)
+			}
+		case *ast.AssignStmt:
+			_, inLoopHead := stack[len(stack)-1].(*ast.ForStmt)
+			if len(n.Rhs) > 1 && !inLoopHead && !isSwap(n) {
+				report(n, tupleAssignment)
+			}
+		case *ast.BinaryExpr:
+			if isMixed(n.Op, n.X) || isMixed(n.Op, n.Y) {
+				report(n, mixedCondition)
+			}
+		}
+		return true
+	})
+}
+
+// hasSideEffect reports whether the statement in the head of an if or a switch does more than
+// declare variables or assign an error.
+func hasSideEffect(s ast.Stmt) bool {
+	assignment, ok := s.(*ast.AssignStmt)
+	if !ok {
+		return s != nil
+	}
+	last := assignment.Lhs[len(assignment.Lhs)-1]
+	return assignment.Tok != token.DEFINE && types.ExprString(last) != "err"
+}
+
+// isSwap reports whether an assignment has the form a, b = b, a.
+func isSwap(s *ast.AssignStmt) bool {
+	same := func(a, b ast.Expr) bool { return types.ExprString(a) == types.ExprString(b) }
+	return len(s.Rhs) == 2 && same(s.Lhs[0], s.Rhs[1]) && same(s.Lhs[1], s.Rhs[0])
+}
+
+// isMixed reports whether op is && or ||, and its operand uses the other one.
+func isMixed(op token.Token, operand ast.Expr) bool {
+	switch e := ast.Unparen(operand).(type) {
+	case *ast.UnaryExpr:
+		return isMixed(op, e.X)
+	case *ast.BinaryExpr:
+		return op == token.LAND && e.Op == token.LOR || op == token.LOR && e.Op == token.LAND
+	}
+	return false
+}
