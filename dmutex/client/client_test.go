@@ -13,6 +13,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // The tests with a real agent are in cmd/internal/api.
@@ -144,8 +146,8 @@ func TestAgentsClockIsTrustedOnlyIfItMatchesTheClients(t *testing.T) {
 		"a clock ahead":  {102 * second, 105 * second, 102 * time.Second},
 		"a clock behind": {99 * second, 103 * second, 102 * time.Second},
 	} {
-		response := leaseResponse{ValidMS: 2000, NowNS: test.now, DeadlineNS: test.deadline}
-		if got := response.deadline(sent, received); got != test.want {
+		response := status.LeaseResponse{ValidMS: 2000, NowNS: test.now, DeadlineNS: test.deadline}
+		if got := deadlineOf(&response, sent, received); got != test.want {
 			t.Errorf("%s: got %v, want %v", name, got, test.want)
 		}
 	}

@@ -78,7 +78,7 @@ type Error struct {
 	// By identifies the operator who ended the lease. It is set only with ReasonForced.
 	By string `json:"by,omitempty"`
 	// Value is the present value of the lock. It is set only with CodeMismatch.
-	Value *Value `json:"value,omitempty"`
+	Value *status.Value `json:"value,omitempty"`
 	// NoQuorum reports that the agent at which a request is still queued cannot reach a quorum.
 	NoQuorum bool `json:"no_quorum,omitempty"`
 

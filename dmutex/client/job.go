@@ -9,23 +9,6 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-type jobRequest struct {
-	Secret   string    `json:"secret"`
-	WindowMS int64     `json:"window_ms"`
-	Asked    time.Time `json:"asked"`
-	Now      time.Time `json:"now,omitzero"`
-	Began    time.Time `json:"began,omitzero"`
-	Ended    time.Time `json:"ended,omitzero"`
-}
-
-// JobList is the result of [Client.Jobs], and the JSON body of the agent's response.
-type JobList struct {
-	// Jobs has the last recorded success of each job, sorted by name.
-	Jobs []status.Job `json:"jobs"`
-	// Omitted is the number of further jobs that the limit has left out.
-	Omitted int `json:"omitted,omitempty"`
-}
-
 // CheckJob decides whether the caller should run the job that has the name of this lock. The times
 // are readings of the caller's wall clock: asked is from before it waited for the lock, and now is
 // the current time. The job is not due if its last success was requested less than window before
@@ -35,7 +18,7 @@ type JobList struct {
 // an [*Error], an [*UnreachableError], or the cause of ctx. The error matches [ErrLost] if the
 // lease has ended.
 func (l *Lease) CheckJob(ctx context.Context, window time.Duration, asked, now time.Time) (check status.JobCheck, err error) {
-	request := jobRequest{Secret: l.secret, WindowMS: ceilMS(window), Asked: asked, Now: now}
+	request := status.DueRequest{Secret: l.secret, WindowMS: ceilMS(window), Asked: asked, Now: now}
 	err = l.callAcrossRestarts(ctx, "due", request, &check, l.storageTimeout())
 	return check, err
 }
@@ -44,14 +27,14 @@ func (l *Lease) CheckJob(ctx context.Context, window time.Duration, asked, now t
 // uses only the three times of run. Call it before [Lease.Unlock]. After an error, another caller
 // may run the job again. RecordJob blocks and fails like [Lease.CheckJob].
 func (l *Lease) RecordJob(ctx context.Context, window time.Duration, run status.Job) error {
-	request := jobRequest{Secret: l.secret, WindowMS: ceilMS(window), Asked: run.Asked, Began: run.Began, Ended: run.Ended}
+	request := status.DoneRequest{Secret: l.secret, WindowMS: ceilMS(window), Asked: run.Asked, Began: run.Began, Ended: run.Ended}
 	return l.callAcrossRestarts(ctx, "done", request, &struct{}{}, l.storageTimeout())
 }
 
 // Job returns the last success of the named job, or the zero Job if the job has no record. It
 // acquires no lock, and blocks and fails like [Client.PeekValue].
 func (c *Client) Job(ctx context.Context, name string) (status.Job, error) {
-	list, err := call[JobList](ctx, c, "/v1/jobs?name="+url.QueryEscape(name), nil)
+	list, err := call[status.JobList](ctx, c, "/v1/jobs?name="+url.QueryEscape(name), nil)
 	if err != nil || len(list.Jobs) == 0 {
 		return status.Job{}, err
 	}
@@ -60,13 +43,14 @@ func (c *Client) Job(ctx context.Context, name string) (status.Job, error) {
 
 // Jobs lists the last success of the first 10,000 jobs whose names begin with prefix. It acquires
 // no lock, and blocks and fails like [Client.PeekValue].
-func (c *Client) Jobs(ctx context.Context, prefix string) (JobList, error) {
-	return call[JobList](ctx, c, "/v1/jobs?limit=10000&prefix="+url.QueryEscape(prefix), nil)
+func (c *Client) Jobs(ctx context.Context, prefix string) (status.JobList, error) {
+	return call[status.JobList](ctx, c, "/v1/jobs?limit=10000&prefix="+url.QueryEscape(prefix), nil)
 }
 
 // ForgetJob deletes the record of a job's last success, so that the job is due again. It needs the
 // job's lock, and waits and fails like [Client.Value]. It is not an error if there is no record.
 func (c *Client) ForgetJob(ctx context.Context, name string, wait time.Duration) error {
 	waitMS, timeout := lockWait(wait)
-	return c.do(ctx, http.MethodPost, lockPath(name)+"/forget", map[string]int64{"wait_ms": waitMS}, &struct{}{}, timeout)
+	request := status.ForgetRequest{WaitMS: waitMS}
+	return c.do(ctx, http.MethodPost, lockPath(name)+"/forget", request, &struct{}{}, timeout)
 }

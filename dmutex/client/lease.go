@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"sync"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // releaseTimeout is how long the client waits for the response to one release call.
@@ -37,16 +39,11 @@ type Lease struct {
 	released bool
 }
 
-type releaseRequest struct {
-	Secret string `json:"secret"`
-	GaveUp bool   `json:"gave_up,omitempty"`
-}
-
-func newLease(a *acquisition, response *leaseResponse) *Lease {
+func newLease(a *acquisition, response *status.LeaseResponse) *Lease {
 	return &Lease{
 		client: a.client, agent: a.agent, name: a.name, id: response.ID, slot: response.Slot, secret: a.secret,
 		ttl: time.Duration(response.TTLMS) * time.Millisecond, resumable: response.Resumable,
-		supervised: a.opts.Process != Process{}, onRenewal: a.opts.OnRenewal, draining: make(chan struct{}),
+		supervised: a.opts.Process != status.Process{}, onRenewal: a.opts.OnRenewal, draining: make(chan struct{}),
 	}
 }
 
@@ -140,7 +137,7 @@ func (l *Lease) Token(ctx context.Context) (uint64, error) {
 		if token != 0 {
 			return token, nil
 		}
-		if err := l.renewReliably(ctx, renewRequest{Token: true, WaitMS: pollTime.Milliseconds()}); err != nil {
+		if err := l.renewReliably(ctx, status.WatchRequest{Token: true, WaitMS: pollTime.Milliseconds()}); err != nil {
 			return 0, err
 		}
 	}
@@ -154,16 +151,16 @@ func (l *Lease) Token(ctx context.Context) (uint64, error) {
 // until the deadline of the lease or until ctx is done. If it fails, the lease expires within its
 // TTL.
 func (l *Lease) Unlock(ctx context.Context) error {
-	return l.release(ctx, releaseRequest{})
+	return l.release(ctx, status.ReleaseRequest{})
 }
 
 // GiveUp is like [Lease.Unlock], for a caller that has aborted its work because the deadline was
 // near. The agent's events, metrics and log count the lease as lost.
 func (l *Lease) GiveUp(ctx context.Context) error {
-	return l.release(ctx, releaseRequest{GaveUp: true})
+	return l.release(ctx, status.ReleaseRequest{GaveUp: true})
 }
 
-func (l *Lease) release(ctx context.Context, request releaseRequest) error {
+func (l *Lease) release(ctx context.Context, request status.ReleaseRequest) error {
 	l.checkDeadline()
 	l.mu.Lock()
 	again := l.released

@@ -61,7 +61,7 @@ type Options struct {
 	// Process identifies the calling process to the agent. It requires [Config.BootID]. Because the
 	// agent may keep such a lease without renewals, the lease's context is not canceled when the
 	// deadline passes. The caller must enforce [Lease.Deadline] itself.
-	Process Process
+	Process status.Process
 
 	// OnWaiting is called every two seconds while Lock waits in the queue.
 	OnWaiting func(status.Waiting)
@@ -72,30 +72,6 @@ type Options struct {
 	// CodeNoQuorum means that the agent responds but the members are not extending the lease.
 	// Calls never overlap. The function must not block.
 	OnRenewal func(error)
-}
-
-// Process identifies a process on Linux.
-type Process struct {
-	// PID is the process ID.
-	PID int `json:"pid"`
-	// Start is field 22 of /proc/PID/stat. It distinguishes processes that have the same ID.
-	Start uint64 `json:"start"`
-	// Namespace is the inode number of /proc/self/ns/pid. An agent in another PID namespace does not
-	// watch the process. Only [Options.Process] needs it.
-	Namespace uint64 `json:"namespace,omitempty"`
-}
-
-type acquireRequest struct {
-	Secret      string  `json:"secret"`
-	WaitMS      int64   `json:"wait_ms,omitempty"`
-	PollMS      int64   `json:"poll_ms"`
-	Label       string  `json:"label,omitempty"`
-	Shared      bool    `json:"shared,omitempty"`
-	Limit       int     `json:"limit,omitempty"`
-	TokenWaitMS int64   `json:"token_wait_ms,omitempty"`
-	Brief       bool    `json:"brief,omitempty"`
-	BootID      string  `json:"boot_id,omitempty"`
-	Process     Process `json:"process,omitzero"`
 }
 
 // Lock waits until the caller holds the lock, opts.MaxWait has passed, or ctx is done. The context
@@ -163,7 +139,7 @@ func (a *acquisition) poll(ctx context.Context) (*Lease, error) {
 		}
 	}
 	request, sent := a.request(), a.client.cfg.Clock()
-	var response leaseResponse
+	var response status.LeaseResponse
 	err := a.send(ctx, request, &response)
 	if failure, ok := errors.AsType[*Error](err); ok && failure.Code == codeWaiting {
 		return nil, a.handleWaiting(request, failure)
@@ -188,7 +164,7 @@ func (a *acquisition) poll(ctx context.Context) (*Lease, error) {
 
 // handleWaiting handles the response that the request is still queued. It returns that response as
 // an error if the acquisition should turn to another agent.
-func (a *acquisition) handleWaiting(request acquireRequest, response *Error) error {
+func (a *acquisition) handleWaiting(request status.AcquireRequest, response *Error) error {
 	if a.opts.OnWaiting != nil {
 		a.opts.OnWaiting(response.Waiting)
 	}
@@ -205,7 +181,7 @@ func (a *acquisition) handleWaiting(request acquireRequest, response *Error) err
 // send sends an acquire call. If the connection breaks, send repeats the call once before the
 // acquisition turns to another agent. The agent may have acquired the lock already, and another
 // agent would then find the lock busy.
-func (a *acquisition) send(ctx context.Context, request acquireRequest, response *leaseResponse) error {
+func (a *acquisition) send(ctx context.Context, request status.AcquireRequest, response *status.LeaseResponse) error {
 	err := a.client.callLease(ctx, a.agent, a.name, "acquire", request, response, a.timeout())
 	if unreachable, ok := errors.AsType[*UnreachableError](err); ok && unreachable.Timeout == 0 && a.client.agents.hasSeveral() {
 		return a.client.callLease(ctx, a.agent, a.name, "acquire", request, response, a.timeout())
@@ -233,8 +209,8 @@ func (a *acquisition) timeout() time.Duration {
 }
 
 // request returns the body of the next acquire call.
-func (a *acquisition) request() acquireRequest {
-	request := acquireRequest{
+func (a *acquisition) request() status.AcquireRequest {
+	request := status.AcquireRequest{
 		Secret: a.secret, WaitMS: ceilMS(a.remainingWait()), PollMS: pollTime.Milliseconds(), Label: a.opts.Label,
 		Shared: a.opts.Shared, Limit: a.opts.Limit, Brief: a.opts.Brief, BootID: a.client.cfg.BootID, Process: a.opts.Process,
 	}
@@ -328,7 +304,7 @@ func (a *acquisition) prepareRetry(ctx context.Context, err error) {
 func (a *acquisition) withdraw(ctx context.Context, from agent, secret string) {
 	const timeout = 250 * time.Millisecond
 	if from != (agent{}) {
-		_ = a.client.callLease(context.WithoutCancel(ctx), from, a.name, "release", releaseRequest{Secret: secret}, &struct{}{}, timeout)
+		_ = a.client.callLease(context.WithoutCancel(ctx), from, a.name, "release", status.ReleaseRequest{Secret: secret}, &struct{}{}, timeout)
 	}
 }
 

@@ -20,39 +20,8 @@ const (
 	minRenewInterval = 5 * time.Millisecond
 )
 
-// Command identifies the processes that work under a lease.
-type Command struct {
-	// Group is the leader of the command's process group.
-	Group Process `json:"group"`
-	// Guard is the process that kills the command if the caller cannot.
-	Guard Process `json:"guard"`
-}
-
-// renewRequest is the body of a watch call, which renews the lease and then waits for a change.
-type renewRequest struct {
-	Secret  string  `json:"secret"`
-	WaitMS  int64   `json:"wait_ms,omitempty"`
-	Token   bool    `json:"token,omitempty"`
-	Command Command `json:"command,omitzero"`
-}
-
-// leaseResponse is the response to a successful acquire or watch call.
-type leaseResponse struct {
-	ID         string          `json:"id"`
-	ValidMS    int64           `json:"valid_ms"`
-	TTLMS      int64           `json:"ttl_ms"`
-	Slot       int             `json:"slot"`
-	Token      uint64          `json:"token,string"`
-	Losing     *status.Waiting `json:"losing"`
-	Resumable  bool            `json:"resumable"`
-	Draining   bool            `json:"draining"`
-	Restarting bool            `json:"restarting"`
-	NowNS      int64           `json:"now_ns"`
-	DeadlineNS int64           `json:"deadline_ns"`
-}
-
-// warning returns the problem that a successful response reports, or nil.
-func (r *leaseResponse) warning() error {
+// warningOf returns the problem that a successful response reports, or nil.
+func warningOf(r *status.LeaseResponse) error {
 	switch {
 	case r.Restarting:
 		return &Error{Code: CodeClosed, Message: "the agent is restarting"}
@@ -62,9 +31,9 @@ func (r *leaseResponse) warning() error {
 	return nil
 }
 
-// deadline returns the deadline on the client's clock, given the times at which the request was
+// deadlineOf returns the deadline on the client's clock, given the times at which the request was
 // sent and the response was received.
-func (r *leaseResponse) deadline(sent, received time.Duration) time.Duration {
+func deadlineOf(r *status.LeaseResponse, sent, received time.Duration) time.Duration {
 	// Equal boot IDs do not prove that the clocks are equal, because of time namespaces. The
 	// agent's reading must also lie between the client's two readings.
 	if now := time.Duration(r.NowNS); r.DeadlineNS != 0 && sent <= now && now <= received {
@@ -76,11 +45,11 @@ func (r *leaseResponse) deadline(sent, received time.Duration) time.Duration {
 // update applies the response to a request that was sent at the given time. It reports whether the
 // response is fresh, which means that more than half of the lease time that it reports still
 // remains.
-func (l *Lease) update(r *leaseResponse, sent time.Duration) (fresh bool) {
+func (l *Lease) update(r *status.LeaseResponse, sent time.Duration) (fresh bool) {
 	now := l.client.cfg.Clock()
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.deadline = max(l.deadline, r.deadline(sent, now))
+	l.deadline = max(l.deadline, deadlineOf(r, sent, now))
 	l.token = max(l.token, r.Token)
 	if l.expiry != nil && !l.released {
 		l.expiry.Reset(l.deadline - now)
@@ -100,7 +69,7 @@ func (l *Lease) update(r *leaseResponse, sent time.Duration) (fresh bool) {
 func (l *Lease) keepRenewing(ctx context.Context) {
 	pause, fresh := min(firstWatchDelay, l.ttl/64), true
 	for sleep(ctx, pause) {
-		var request renewRequest
+		var request status.WatchRequest
 		if fresh {
 			request.WaitMS = ceilMS(l.renewInterval())
 		}
@@ -114,7 +83,7 @@ func (l *Lease) keepRenewing(ctx context.Context) {
 			return
 		}
 		if l.onRenewal != nil {
-			l.onRenewal(errors.Join(err, response.warning()))
+			l.onRenewal(errors.Join(err, warningOf(response)))
 		}
 		if reasonOf(err) == ReasonUnknown {
 			// The agent has crashed and forgotten the lease. The members honor the deadline anyway.
@@ -134,8 +103,8 @@ func (l *Lease) renewInterval() time.Duration {
 }
 
 // renew makes one watch call. It ends the lease if the agent reports that the lease has ended.
-func (l *Lease) renew(ctx context.Context, request renewRequest) (response *leaseResponse, fresh bool, err error) {
-	request.Secret, response = l.secret, &leaseResponse{}
+func (l *Lease) renew(ctx context.Context, request status.WatchRequest) (response *status.LeaseResponse, fresh bool, err error) {
+	request.Secret, response = l.secret, &status.LeaseResponse{}
 	timeout := time.Duration(request.WaitMS)*time.Millisecond + max(l.ttl/2, time.Second)
 	sent := l.client.cfg.Clock()
 	err = l.client.callLease(ctx, l.agent, l.name, "watch", request, response, timeout)
@@ -150,11 +119,11 @@ func (l *Lease) renew(ctx context.Context, request renewRequest) (response *leas
 	if errors.Is(err, ErrLost) && reasonOf(err) != ReasonUnknown {
 		l.lose(err)
 	}
-	return &leaseResponse{}, false, err
+	return &status.LeaseResponse{}, false, err
 }
 
 // renewReliably repeats a watch call until the agent responds, the lease ends, or ctx is done.
-func (l *Lease) renewReliably(ctx context.Context, request renewRequest) error {
+func (l *Lease) renewReliably(ctx context.Context, request status.WatchRequest) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(l.ctx, func() { cancel(context.Cause(l.ctx)) })()
@@ -170,15 +139,15 @@ func (l *Lease) renewReliably(ctx context.Context, request renewRequest) error {
 // Register reports the command that is about to run under the lease. The command must not start
 // until Register has returned nil. Otherwise the agent could release the lock when the caller dies,
 // while the command is still running. Register retries until the lease ends or ctx is done.
-func (l *Lease) Register(ctx context.Context, command Command) error {
-	return l.renewReliably(ctx, renewRequest{Command: command})
+func (l *Lease) Register(ctx context.Context, command status.Command) error {
+	return l.renewReliably(ctx, status.WatchRequest{Command: command})
 }
 
 // Monitor returns a connection that the agent closes when the lease ends or the agent stops. A
 // caller that is about to be suspended passes it to another process, which wakes the caller when
 // the connection is closed. The caller must not read from the connection, and must close it.
 func (l *Lease) Monitor(ctx context.Context) (net.Conn, error) {
-	body := renewRequest{Secret: l.secret, WaitMS: maxWait.Milliseconds()}
+	body := status.WatchRequest{Secret: l.secret, WaitMS: maxWait.Milliseconds()}
 	request, err := l.client.newRequest(l.agent, http.MethodPost, lockPath(l.name)+"/watch", body)
 	if err != nil {
 		return nil, err
@@ -196,7 +165,7 @@ func (l *Lease) Monitor(ctx context.Context) (net.Conn, error) {
 	// If the agent stops for a restart, its response carries the lease's final deadline. The
 	// restarted agent must renew the lease before then.
 	go func() {
-		var last leaseResponse
+		var last status.LeaseResponse
 		if response, err := http.ReadResponse(bufio.NewReader(conn), request); err == nil && decodeResponse(response, &last) == nil {
 			l.update(&last, sent)
 		}

@@ -58,7 +58,7 @@ func (c *Client) History(ctx context.Context) (status.History, error) {
 // [CodeNotHeld] if there is no such lease, and [CodeHolderSilent] if the holder's node does not
 // answer.
 func (c *Client) ForceUnlock(ctx context.Context, name, leaseID, who string) (status.Forced, error) {
-	return call[status.Forced](ctx, c, lockPath(name)+"/force", map[string]string{"lease_id": leaseID, "who": who})
+	return call[status.Forced](ctx, c, lockPath(name)+"/force", status.ForceRequest{Who: who, LeaseID: leaseID})
 }
 
 // call sends one request and decodes the response. The request is a GET if body is nil, and a POST

@@ -7,6 +7,8 @@ import (
 	"net/http"
 	"strconv"
 	"time"
+
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // These limits are part of the agent's API.
@@ -21,14 +23,6 @@ const (
 // maxTTL is the longest lease TTL that a cluster can have.
 const maxTTL = 5 * time.Minute
 
-// Value is the small durable value of a lock. The zero Value means that the lock has no value.
-type Value struct {
-	// Data is at most 1,024 arbitrary bytes. Empty data means that the lock has no value.
-	Data []byte `json:"data"`
-	// Expires is when the value disappears, by the clocks of the members. Zero means never.
-	Expires time.Time `json:"expires,omitzero"`
-}
-
 // Write describes a change of a lock's value. The zero Write deletes the value.
 type Write struct {
 	// Data is the new data, at most 1,024 bytes. Empty data deletes the value.
@@ -41,18 +35,11 @@ type Write struct {
 	If []byte
 }
 
-type writeRequest struct {
-	Data   []byte  `json:"data"`
-	TTLMS  int64   `json:"ttl_ms,omitempty"`
-	IfData *[]byte `json:"if_data,omitempty"`
-	WaitMS int64   `json:"wait_ms,omitempty"`
-}
-
-func (w *Write) request(waitMS int64) *writeRequest {
-	// A nil slice would be encoded as null, which the agent treats as a missing field.
-	r := &writeRequest{Data: append([]byte{}, w.Data...), TTLMS: ceilMS(w.TTL), WaitMS: waitMS}
+func (w *Write) request(waitMS int64) *status.WriteRequest {
+	// The slices must not be nil, because nil means a missing field.
+	r := &status.WriteRequest{Data: append([]byte{}, w.Data...), TTLMS: ceilMS(w.TTL), WaitMS: waitMS}
 	if w.Compare {
-		r.IfData = new(append([]byte{}, w.If...))
+		r.IfData = append([]byte{}, w.If...)
 	}
 	return r
 }
@@ -62,8 +49,8 @@ func (w *Write) request(waitMS int64) *writeRequest {
 // use [Client.Value] or a compare-and-swap before you act on it.
 //
 // PeekValue blocks and fails like [Client.Status].
-func (c *Client) PeekValue(ctx context.Context, name string) (Value, error) {
-	return call[Value](ctx, c, lockPath(name)+"/value", nil)
+func (c *Client) PeekValue(ctx context.Context, name string) (status.Value, error) {
+	return call[status.Value](ctx, c, lockPath(name)+"/value", nil)
 }
 
 // Value acquires a lock, reads its value, and releases the lock. It waits for the lock for at most
@@ -71,7 +58,7 @@ func (c *Client) PeekValue(ctx context.Context, name string) (Value, error) {
 //
 // Value does not retry. Its error is an [*Error], an [*UnreachableError], or the cause of ctx. The
 // error matches [ErrBusy] if another caller held the lock for the whole wait.
-func (c *Client) Value(ctx context.Context, name string, wait time.Duration) (v Value, err error) {
+func (c *Client) Value(ctx context.Context, name string, wait time.Duration) (v status.Value, err error) {
 	waitMS, timeout := lockWait(wait)
 	target := lockPath(name) + "/value?settled=true&wait_ms=" + strconv.FormatInt(waitMS, 10)
 	err = c.do(ctx, http.MethodGet, target, nil, &v, timeout)
@@ -84,7 +71,7 @@ func (c *Client) Value(ctx context.Context, name string, wait time.Duration) (v 
 // If a compare-and-swap finds other data, the error matches [ErrMismatch], and SetValue returns the
 // present value. After ErrMismatch or [ErrBusy], nothing has changed. After any other error the
 // write may have happened, and a call of Value shows whether it did.
-func (c *Client) SetValue(ctx context.Context, name string, w Write, wait time.Duration) (v Value, err error) {
+func (c *Client) SetValue(ctx context.Context, name string, w Write, wait time.Duration) (v status.Value, err error) {
 	waitMS, timeout := lockWait(wait)
 	err = c.do(ctx, http.MethodPut, lockPath(name)+"/value", w.request(waitMS), &v, timeout)
 	return presentValue(v, err), err
@@ -94,14 +81,14 @@ func (c *Client) SetValue(ctx context.Context, name string, w Write, wait time.D
 // Its error is an [*Error], an [*UnreachableError], or the cause of ctx. The error matches
 // [ErrLost] if the lease has ended. For a shared lease or a slot it has [CodeBadRequest]; use
 // [Client.PeekValue] instead.
-func (l *Lease) Value(ctx context.Context) (v Value, err error) {
+func (l *Lease) Value(ctx context.Context) (v status.Value, err error) {
 	err = l.client.doAt(ctx, l.agent, http.MethodGet, lockPath(l.name)+"/value", l.secret, nil, &v, l.storageTimeout())
 	return v, err
 }
 
 // SetValue is like [Client.SetValue], but uses this lease and does not release it. It blocks and
 // fails like [Lease.Value].
-func (l *Lease) SetValue(ctx context.Context, w Write) (v Value, err error) {
+func (l *Lease) SetValue(ctx context.Context, w Write) (v status.Value, err error) {
 	err = l.client.doAt(ctx, l.agent, http.MethodPut, lockPath(l.name)+"/value", l.secret, w.request(0), &v, l.storageTimeout())
 	return presentValue(v, err), err
 }
@@ -116,7 +103,7 @@ func lockWait(wait time.Duration) (waitMS int64, timeout time.Duration) {
 }
 
 // presentValue returns the value that a failed compare-and-swap has found, and otherwise v.
-func presentValue(v Value, err error) Value {
+func presentValue(v status.Value, err error) status.Value {
 	if e, ok := errors.AsType[*Error](err); ok && e.Value != nil {
 		return *e.Value
 	}

@@ -14,11 +14,6 @@ import (
 // watchPause is the time between two polls of Watch while the holders are unknown.
 const watchPause = 200 * time.Millisecond
 
-type holdersResponse struct {
-	Index   string          `json:"index"`
-	Holders []status.Holder `json:"holders"`
-}
-
 // Watch yields the current holders of a lock, and then the holders after each change: nobody, one
 // exclusive holder, the readers, or the holders of a semaphore's slots. It lists at most 128
 // holders, and may skip a short lease. The caller owns each slice. The result is a hint, and only a
@@ -38,7 +33,7 @@ func (c *Client) Watch(ctx context.Context, name string) iter.Seq2[[]status.Hold
 	return func(yield func([]status.Holder, error) bool) {
 		index, failed := "", false // The result of the previous poll.
 		for {
-			var response holdersResponse
+			var response status.HoldersResponse
 			target := fmt.Sprintf("%s/holders?index=%s&wait_ms=%d", lockPath(name), url.QueryEscape(index), pollTime.Milliseconds())
 			_, err := c.agents.tryEach(ctx, func(to agent) error {
 				return c.doAt(ctx, to, http.MethodGet, target, "", nil, &response, c.pollTimeout())

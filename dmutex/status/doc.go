@@ -4,6 +4,9 @@
 // as JSON by the agent's HTTP API, and returned by package client. They are plain data, and the
 // caller owns every value that it receives.
 //
+// The package also defines the other bodies of the HTTP API, such as [AcquireRequest] and
+// [LeaseResponse]. The body of an error response is client.Error.
+//
 // Later versions may add fields. A field is only removed or redefined when [Version] changes.
 package status
 

@@ -9,6 +9,8 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // A process of another machine or PID namespace may have the ID and the start time of a process
@@ -33,7 +35,7 @@ func TestOnlyALocalCallerIsWatched(t *testing.T) {
 				r, w := httptest.NewRequestWithContext(ctx, http.MethodPost, "http://localhost/v1/locks/x/acquire", strings.NewReader(body)), httptest.NewRecorder()
 				r.RemoteAddr = test.from
 				s.server.Handler().ServeHTTP(w, r)
-				var lease leaseResponse
+				var lease status.LeaseResponse
 				if err := json.Unmarshal(w.Body.Bytes(), &lease); err != nil || w.Code != 200 || (lease.DeadlineNS != 0) != test.sharesClock {
 					t.Errorf("got %d %s, want a reading of the agent's clock: %v", w.Code, w.Body, test.sharesClock)
 				}

@@ -9,6 +9,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/logfield"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // One rule decides how long a lease lasts: while it is renewed, or while its command runs. If the
@@ -47,7 +48,7 @@ type Processes interface {
 // canSee reports whether the agent can observe a process. In another PID namespace the same ID
 // belongs to another process, so the start time must match. Process 1 is excluded because all
 // orphans are its children.
-func (s *Server) canSee(p client.Process) bool {
+func (s *Server) canSee(p status.Process) bool {
 	return p.PID > 1 && p.Start != 0 && s.cfg.Processes.StartTime(p.PID) == p.Start
 }
 
@@ -68,15 +69,15 @@ func (l *lease) shorten(d time.Duration) {
 func (l *lease) shortTTL() time.Duration { return min(l.terms.TTL, l.server.cfg.TTL) }
 
 // register records the command that will run under the lease.
-func (l *lease) register(command client.Command) error {
+func (l *lease) register(command status.Command) error {
 	switch {
 	case l.terms.Command == command:
-	case l.terms.Command != client.Command{}:
+	case l.terms.Command != status.Command{}:
 		return badRequest("another command is already registered for this lease")
 	default:
 		l.terms.Command = command
 		if !l.server.canSee(command.Group) || !l.server.canSee(command.Guard) {
-			l.terms.Caller = client.Process{}
+			l.terms.Caller = status.Process{}
 		}
 		l.saveIfStopping()
 	}
@@ -89,10 +90,10 @@ func (l *lease) register(command client.Command) error {
 	return nil
 }
 
-func (l *lease) seesCaller() bool { return l.terms.Caller != client.Process{} }
+func (l *lease) seesCaller() bool { return l.terms.Caller != status.Process{} }
 
 func (l *lease) supervisesCommand() bool {
-	return l.seesCaller() && l.terms.Command != client.Command{}
+	return l.seesCaller() && l.terms.Command != status.Command{}
 }
 
 func (l *lease) callerAlive() bool {

@@ -8,29 +8,22 @@ import (
 	"github.com/sirupsen/logrus"
 
 	"github.com/treequorum/dmutex/dmutex/logfield"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-// forceRequest is the body of POST /v1/locks/{name}/force.
-type forceRequest struct {
-	Who     string `json:"who"`
-	LeaseID string `json:"lease_id"`
-}
-
-// validate only checks that the field who names the operator. The node checks the contents of both
-// fields.
-func (r *forceRequest) validate() error {
+// validateForce only checks that the field who names the operator. The node checks the contents of
+// both fields.
+func validateForce(r *status.ForceRequest) error {
 	if r.Who == "" {
 		return badRequest("who is missing: name the person or the program that forces the unlock")
 	}
 	return nil
 }
 
-func (*forceRequest) fields() string { return "who, lease_id" }
-
 // force serves POST /v1/locks/{name}/force. It writes an audit line whether or not it succeeds.
 func (s *Server) force(w http.ResponseWriter, r *http.Request, name string) {
-	var request forceRequest
-	if err := readBody(w, r, &request); err != nil {
+	var request status.ForceRequest
+	if err := readBody(w, r, &request, validateForce); err != nil {
 		writeError(w, err)
 		return
 	}

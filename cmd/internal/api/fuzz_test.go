@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // Any body is either accepted within the size limit or refused as a bad request.
@@ -15,11 +16,18 @@ func FuzzRequestBody(f *testing.F) {
 		f.Add([]byte(seed))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
-		for _, body := range []requestBody{&acquireRequest{TTLMS: minTTLMS}, &watchRequest{}, &releaseRequest{}, &writeRequest{}, &doneRequest{}} {
-			err := readBody(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(text)), body)
-			if err == nil && len(text) > maxBodyBytes || err != nil && client.CodeOf(err) != client.CodeBadRequest {
-				t.Errorf("%T of %d bytes: got %v", body, len(text), err)
-			}
-		}
+		checkBody(t, text, &status.AcquireRequest{TTLMS: minTTLMS}, validateAcquire)
+		checkBody(t, text, &status.WatchRequest{}, validateWatch)
+		checkBody(t, text, &status.ReleaseRequest{}, validateRelease)
+		checkBody(t, text, &status.WriteRequest{}, validateWrite)
+		checkBody(t, text, &status.DoneRequest{}, validateDone)
 	})
+}
+
+func checkBody[B any](t *testing.T, text []byte, body *B, validate func(*B) error) {
+	t.Helper()
+	err := readBody(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/", bytes.NewReader(text)), body, validate)
+	if err == nil && len(text) > maxBodyBytes || err != nil && client.CodeOf(err) != client.CodeBadRequest {
+		t.Errorf("%T of %d bytes: got %v", body, len(text), err)
+	}
 }

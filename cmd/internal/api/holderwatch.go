@@ -21,12 +21,6 @@ const (
 	defaultPollMS = 60_000
 )
 
-// holdersResponse is the response to GET /v1/locks/{name}/holders.
-type holdersResponse struct {
-	Index   string          `json:"index"`
-	Holders []status.Holder `json:"holders"`
-}
-
 // watchTable shares one call of Node.Watch for each lock between all polls, and keeps that call
 // running between two polls. The node limits the number of watched locks, and thus the table.
 type watchTable struct {
@@ -117,12 +111,12 @@ func (t *watchTable) latest(w *holderWatch) *observation {
 }
 
 // response returns the holders, with durations that include the age of the observation.
-func (o *observation) response() *holdersResponse {
+func (o *observation) response() *status.HoldersResponse {
 	holders := append([]status.Holder{}, o.holders...) // A nil slice would be encoded as null.
 	for i := range holders {
 		holders[i].Since += status.Duration(time.Since(o.at))
 	}
-	return &holdersResponse{Index: o.index, Holders: holders}
+	return &status.HoldersResponse{Index: o.index, Holders: holders}
 }
 
 // getHolders serves GET /v1/locks/{name}/holders.
@@ -147,7 +141,7 @@ func (s *Server) getHolders(w http.ResponseWriter, r *http.Request, name string)
 
 // awaitHolders returns the holders of a lock as soon as their index differs from the given one, or
 // when wait has passed.
-func (s *Server) awaitHolders(ctx context.Context, name, index string, wait time.Duration) (*holdersResponse, error) {
+func (s *Server) awaitHolders(ctx context.Context, name, index string, wait time.Duration) (*status.HoldersResponse, error) {
 	watch := s.watches.join(name)
 	defer s.watches.leave(watch)
 	for began := time.Now(); ; {

@@ -16,7 +16,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
-func (s *site) holders(query string) (response holdersResponse) {
+func (s *site) holders(query string) (response status.HoldersResponse) {
 	s.t.Helper()
 	if code, body := s.get("/v1/locks/x/holders" + query); code != http.StatusOK || json.Unmarshal([]byte(body), &response) != nil || response.Holders == nil {
 		s.t.Errorf("holders%s: got %d %s", query, code, body)
@@ -27,7 +27,7 @@ func (s *site) holders(query string) (response holdersResponse) {
 func TestLongPollReturnsAtAChangeAndItsIndexSurvivesARestart(t *testing.T) {
 	atSite(t, 3, true, func(t *testing.T, s *site) {
 		nobody := s.holders("")
-		poll := inBackground(func() holdersResponse { return s.holders("?index=" + nobody.Index) })
+		poll := inBackground(func() status.HoldersResponse { return s.holders("?index=" + nobody.Index) })
 		if sleep(10 * testTTL); len(poll) > 0 {
 			t.Fatal("the poll returned without a change")
 		}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/apitoken"
 	"github.com/treequorum/dmutex/dmutex"
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
@@ -19,53 +18,23 @@ import (
 // because each call carries the times that it needs. A job therefore survives a restart with its
 // lease.
 
-// jobRequest has the fields that the calls due and done share.
-type jobRequest struct {
-	Secret   string    `json:"secret"`
-	WindowMS int64     `json:"window_ms"`
-	Asked    time.Time `json:"asked"`
+func validateDue(r *status.DueRequest) error {
+	return errors.Join(validateJob(r.Secret, r.WindowMS, r.Asked), validateTime("now", r.Now))
 }
 
-// dueRequest is the body of POST /v1/locks/{name}/due.
-type dueRequest struct {
-	jobRequest
-
-	Now time.Time `json:"now"`
+func validateDone(r *status.DoneRequest) error {
+	return errors.Join(validateJob(r.Secret, r.WindowMS, r.Asked), validateTime("began", r.Began), validateTime("ended", r.Ended))
 }
 
-// doneRequest is the body of POST /v1/locks/{name}/done.
-type doneRequest struct {
-	jobRequest
+func validateForget(r *status.ForgetRequest) error { return validateWait("wait_ms", r.WaitMS) }
 
-	Began time.Time `json:"began"`
-	Ended time.Time `json:"ended"`
-}
-
-// forgetRequest is the body of POST /v1/locks/{name}/forget.
-type forgetRequest struct {
-	WaitMS int64 `json:"wait_ms,omitempty"`
-}
-
-func (r *jobRequest) validate() error {
-	if r.WindowMS < 1 || r.WindowMS > maxRetentionMS {
-		return badRequest("window_ms is %d: use 1 to %d milliseconds", r.WindowMS, maxRetentionMS)
+// validateJob validates the fields that the calls due and done share.
+func validateJob(secret string, windowMS int64, asked time.Time) error {
+	if windowMS < 1 || windowMS > maxRetentionMS {
+		return badRequest("window_ms is %d: use 1 to %d milliseconds", windowMS, maxRetentionMS)
 	}
-	return errors.Join(validateSecret(r.Secret), validateTime("asked", r.Asked))
+	return errors.Join(validateSecret(secret), validateTime("asked", asked))
 }
-
-func (r *dueRequest) validate() error {
-	return errors.Join(r.jobRequest.validate(), validateTime("now", r.Now))
-}
-
-func (r *doneRequest) validate() error {
-	return errors.Join(r.jobRequest.validate(), validateTime("began", r.Began), validateTime("ended", r.Ended))
-}
-
-func (r *forgetRequest) validate() error { return validateWait("wait_ms", r.WaitMS) }
-
-func (*dueRequest) fields() string    { return "secret, window_ms, asked, now" }
-func (*doneRequest) fields() string   { return "secret, window_ms, asked, began, ended" }
-func (*forgetRequest) fields() string { return "wait_ms" }
 
 func validateTime(field string, t time.Time) error {
 	if t.IsZero() {
@@ -77,7 +46,7 @@ func validateTime(field string, t time.Time) error {
 // due serves POST /v1/locks/{name}/due. It logs a skipped run, because "dmutex lock" prints
 // nothing under cron. The log line has no field for the lock, because the agent's history omits
 // informational lines that have one.
-func (s *Server) due(ctx context.Context, name string, request *dueRequest) (any, error) {
+func (s *Server) due(ctx context.Context, name string, request *status.DueRequest) (any, error) {
 	var check status.JobCheck
 	err := s.underLease(ctx, name, request.Secret, func(ctx context.Context, held proxy.Lease) (err error) {
 		check, err = held.CheckJob(ctx, milliseconds(request.WindowMS), request.Asked, request.Now)
@@ -93,14 +62,14 @@ func (s *Server) due(ctx context.Context, name string, request *dueRequest) (any
 }
 
 // done serves POST /v1/locks/{name}/done.
-func (s *Server) done(ctx context.Context, name string, request *doneRequest) (any, error) {
+func (s *Server) done(ctx context.Context, name string, request *status.DoneRequest) (any, error) {
 	return struct{}{}, s.underLease(ctx, name, request.Secret, func(ctx context.Context, held proxy.Lease) error {
 		return held.RecordJob(ctx, milliseconds(request.WindowMS), status.Job{Asked: request.Asked, Began: request.Began, Ended: request.Ended})
 	})
 }
 
 // forget serves POST /v1/locks/{name}/forget.
-func (s *Server) forget(ctx context.Context, name string, request *forgetRequest) (any, error) {
+func (s *Server) forget(ctx context.Context, name string, request *status.ForgetRequest) (any, error) {
 	err := s.underLock(ctx, request.WaitMS, func(ctx context.Context, opts ...dmutex.Option) error {
 		return s.cfg.Node.ForgetJob(ctx, name, opts...)
 	})
@@ -126,7 +95,7 @@ func (s *Server) getJobs(w http.ResponseWriter, r *http.Request, _ string) {
 		return
 	}
 	jobs = slices.DeleteFunc(jobs, func(j status.Job) bool { return !selects(ctx, query, j.Name) })
-	var list client.JobList
+	var list status.JobList
 	list.Jobs, list.Omitted = truncate(jobs, limit)
 	writeJSON(w, http.StatusOK, list)
 }

@@ -199,7 +199,7 @@ func TestLockAllBeginsAgainIfAnEarlierLockIsLost(t *testing.T) {
 // The context of a supervised lease does not end if a crashed agent forgets that lease.
 func TestLockAllNeverReturnsAnExpiredSupervisedLease(t *testing.T) {
 	atSite(t, 3, false, func(t *testing.T, s *site) {
-		blocker, opts := s.hold("n02", "y"), client.Options{Process: client.Process{PID: callerPID, Start: callerPID}}
+		blocker, opts := s.hold("n02", "y"), client.Options{Process: status.Process{PID: callerPID, Start: callerPID}}
 		result := s.lockAll(map[string]client.Options{"x": opts, "y": opts})
 		sleep(time.Second)
 		_ = s.server.http.Close()

@@ -62,9 +62,9 @@ type terms struct {
 	// SharedClock is true if the caller reads the same clock as the agent.
 	SharedClock bool `json:"shared_clock,omitempty"`
 	// Caller is the calling process. It is zero if the agent cannot see the caller or its command.
-	Caller client.Process `json:"caller,omitzero"`
+	Caller status.Process `json:"caller,omitzero"`
 	// Command is the command that the caller has registered, or zero.
-	Command client.Command `json:"command,omitzero"`
+	Command status.Command `json:"command,omitzero"`
 	// InitStart is the start time of process 1, which identifies the agent's PID namespace.
 	InitStart uint64 `json:"init_start,omitempty"`
 	// Token is the fencing token, or zero if it has not been fetched.
@@ -72,7 +72,7 @@ type terms struct {
 }
 
 // startWaiting requests the lock in the background. The caller must hold l.mu.
-func (l *lease) startWaiting(request *acquireRequest) {
+func (l *lease) startWaiting(request *status.AcquireRequest) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	l.cancelWait = cancel
 	// Most callers hold their locks for a long time, so LongHold is the default. It collects grants
@@ -295,7 +295,7 @@ func (l *lease) isValid() bool {
 }
 
 // report returns the response that promises the lock to the caller. The caller must hold l.mu.
-func (l *lease) report() *leaseResponse {
+func (l *lease) report() *status.LeaseResponse {
 	cfg := &l.server.cfg
 	l.reported = true
 	deadline := l.held.Deadline()
@@ -305,7 +305,7 @@ func (l *lease) report() *leaseResponse {
 	}
 	deadline = min(deadline, l.terms.Expires)
 	now := cfg.Clock()
-	response := &leaseResponse{
+	response := &status.LeaseResponse{
 		ID: l.held.ID(), Slot: l.held.Slot(), TTLMS: l.terms.TTL.Milliseconds(), Token: l.terms.Token,
 		// The agent's clock may run fast while the caller's clock runs slow.
 		ValidMS:   int64(float64(max(0, deadline-now).Milliseconds()) * (1 - cfg.Drift) / (1 + cfg.Drift)),

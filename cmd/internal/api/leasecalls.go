@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // This file implements the four calls of the lease protocol, which docs/HTTP.md describes.
@@ -31,15 +32,17 @@ const codeWaiting client.Code = "waiting"
 // caller on another machine. It also ignores a process in another PID namespace. Otherwise the exit
 // of an unrelated process with the same ID could release the lock.
 func (s *Server) serveAcquire(w http.ResponseWriter, r *http.Request, name string) {
-	serveCall(w, r, name, &acquireRequest{TTLMS: s.cfg.TTL.Milliseconds()}, func(ctx context.Context, name string, request *acquireRequest) (any, error) {
+	acquire := func(ctx context.Context, name string, request *status.AcquireRequest) (any, error) {
 		if isRemote(r) { // The clones of a running virtual machine have the same boot ID.
-			request.BootID, request.Process = "", client.Process{}
+			request.BootID, request.Process = "", status.Process{}
 		}
 		if request.Process.Namespace != s.cfg.PIDNamespace {
-			request.Process = client.Process{}
+			request.Process = status.Process{}
 		}
 		return s.acquire(ctx, name, request)
-	})
+	}
+	defaults := &status.AcquireRequest{TTLMS: s.cfg.TTL.Milliseconds()}
+	serveCall(w, r, name, defaults, validateAcquire, acquire)
 }
 
 // isRemote reports whether a request may come from another machine.
@@ -53,7 +56,7 @@ func isRemote(r *http.Request) bool {
 }
 
 // acquire waits for the lock, and returns the lease.
-func (s *Server) acquire(ctx context.Context, name string, request *acquireRequest) (any, error) {
+func (s *Server) acquire(ctx context.Context, name string, request *status.AcquireRequest) (any, error) {
 	secret := cmp.Or(request.Secret, rand.Text())
 	l, err := s.openAndLockLease(callerOf(ctx), name, secret, request)
 	if err != nil {
@@ -93,7 +96,7 @@ func (s *Server) acquire(ctx context.Context, name string, request *acquireReque
 
 // openAndLockLease returns the lease for an acquire call, with its mutex held. It creates the lease unless
 // the call repeats an earlier one.
-func (s *Server) openAndLockLease(from caller, name, secret string, request *acquireRequest) (*lease, error) {
+func (s *Server) openAndLockLease(from caller, name, secret string, request *status.AcquireRequest) (*lease, error) {
 	created := s.newLease(name, ticketOf(name, secret), terms{
 		TTL: milliseconds(request.TTLMS), Shared: request.Shared, Polls: request.PollMS > 0,
 		SharedClock: request.BootID != "" && request.BootID == s.cfg.BootID,
@@ -126,7 +129,7 @@ func (s *Server) newLease(name, ticket string, t terms) *lease {
 
 // awaitToken waits for the fencing token if the acquire call asks for one. If a required token does
 // not arrive, awaitToken releases the lock. The caller must hold l.mu.
-func (l *lease) awaitToken(ctx context.Context, request *acquireRequest) error {
+func (l *lease) awaitToken(ctx context.Context, request *status.AcquireRequest) error {
 	timeout := min(milliseconds(request.TokenWaitMS), l.server.cfg.TTL/4)
 	if request.Token {
 		timeout = requiredTokenTime
@@ -171,13 +174,13 @@ func (l *lease) abandon() {
 }
 
 // renew serves POST /v1/locks/{name}/renew.
-func (s *Server) renew(ctx context.Context, name string, request *renewRequest) (any, error) {
-	return s.watch(ctx, name, &watchRequest{Secret: request.Secret})
+func (s *Server) renew(ctx context.Context, name string, request *status.RenewRequest) (any, error) {
+	return s.watch(ctx, name, &status.WatchRequest{Secret: request.Secret})
 }
 
 // watch serves POST /v1/locks/{name}/watch. It renews the lease, and then delays its response until
 // the lease changes or wait_ms has passed.
-func (s *Server) watch(ctx context.Context, name string, request *watchRequest) (any, error) {
+func (s *Server) watch(ctx context.Context, name string, request *status.WatchRequest) (any, error) {
 	l, err := s.leases.find(ticketOf(name, request.Secret))
 	if err != nil {
 		return nil, err
@@ -191,7 +194,7 @@ func (s *Server) watch(ctx context.Context, name string, request *watchRequest) 
 	if err := l.renew(); err != nil {
 		return nil, err
 	}
-	if request.Command != (client.Command{}) {
+	if request.Command != (status.Command{}) {
 		if err := l.register(request.Command); err != nil {
 			return nil, err
 		}
@@ -228,7 +231,7 @@ func (l *lease) renew() error {
 }
 
 // release serves POST /v1/locks/{name}/release.
-func (s *Server) release(_ context.Context, name string, request *releaseRequest) (any, error) {
+func (s *Server) release(_ context.Context, name string, request *status.ReleaseRequest) (any, error) {
 	l, err := s.leases.find(ticketOf(name, request.Secret))
 	if err != nil {
 		return nil, err
@@ -238,5 +241,5 @@ func (s *Server) release(_ context.Context, name string, request *releaseRequest
 	if !l.unlock(client.ReasonReleased, request.GaveUp) {
 		return nil, cmp.Or(l.ended, errClosing())
 	}
-	return &releaseResponse{Released: true}, nil
+	return &status.ReleaseResponse{Released: true}, nil
 }

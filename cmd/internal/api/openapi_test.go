@@ -89,21 +89,21 @@ func checkSchema(t *testing.T, schema specPart, value any) {
 	if len(names) != len(schema.at("properties")) {
 		t.Errorf("%T has %v, but openapi.json has %v", value, names, schema.at("properties"))
 	}
-	if r, ok := value.(requestBody); ok && r.fields() != strings.Join(names, ", ") {
-		t.Errorf("%T has %v, but its errors name %s", value, names, r.fields())
+	if strings.HasSuffix(fmt.Sprintf("%T", value), "Request") && fieldsOf(value) != strings.Join(names, ", ") {
+		t.Errorf("%T has %v, but its errors name %s", value, names, fieldsOf(value))
 	}
 }
 
 func TestOpenAPIHasTheRealFields(t *testing.T) {
 	spec := readSpec(t)
 	for suffix, bodies := range map[string][2]any{
-		"/acquire": {&acquireRequest{}, &leaseResponse{}},
-		"/renew":   {&renewRequest{}, &leaseResponse{}},
-		"/watch":   {&watchRequest{}, &leaseResponse{}},
-		"/release": {&releaseRequest{}, &releaseResponse{}},
-		"/due":     {&dueRequest{}, &status.JobCheck{}},
-		"/done":    {&doneRequest{}, &struct{}{}},
-		"/forget":  {&forgetRequest{}, &struct{}{}},
+		"/acquire": {&status.AcquireRequest{}, &status.LeaseResponse{}},
+		"/renew":   {&status.RenewRequest{}, &status.LeaseResponse{}},
+		"/watch":   {&status.WatchRequest{}, &status.LeaseResponse{}},
+		"/release": {&status.ReleaseRequest{}, &status.ReleaseResponse{}},
+		"/due":     {&status.DueRequest{}, &status.JobCheck{}},
+		"/done":    {&status.DoneRequest{}, &struct{}{}},
+		"/forget":  {&status.ForgetRequest{}, &struct{}{}},
 	} {
 		checkSchema(t, spec.call(suffix, "requestBody", "content", "application/json", "schema"), bodies[0])
 		for status := range spec.call(suffix, "responses") {
@@ -114,10 +114,10 @@ func TestOpenAPIHasTheRealFields(t *testing.T) {
 			checkSchema(t, spec.call(suffix, "responses", status, "content", "application/json", "schema"), body)
 		}
 	}
-	for name, body := range map[string]any{"WriteRequest": &writeRequest{}, "Value": &client.Value{}, "JobList": &client.JobList{}, "Job": &status.Job{}} {
+	for name, body := range map[string]any{"WriteRequest": &status.WriteRequest{}, "Value": &status.Value{}, "JobList": &status.JobList{}, "Job": &status.Job{}} {
 		checkSchema(t, spec.at("components", "schemas", name), body)
 	}
-	checkSchema(t, spec.at("components", "schemas", "Holders"), &holdersResponse{})
+	checkSchema(t, spec.at("components", "schemas", "Holders"), &status.HoldersResponse{})
 	for field, limits := range map[string][2]float64{"limit": {0, dmutex.MaxLimit}, "wait_ms": {0, maxWaitMS}, "ttl_ms": {minTTLMS, maxTTLMS}} {
 		if said := spec.at("components", "schemas", "AcquireRequest", "properties", field); said["minimum"] != limits[0] || said["maximum"] != limits[1] {
 			t.Errorf("%s has the limits %v, but openapi.json has %v", field, limits, said)

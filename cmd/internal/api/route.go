@@ -47,12 +47,12 @@ func (s *Server) newRoutes() []route {
 	const get, post, put = http.MethodGet, http.MethodPost, http.MethodPut
 	return []route{
 		{post, lockPattern + "/acquire", apitoken.Lock, oneLease, s.serveAcquire},
-		{post, lockPattern + "/renew", apitoken.Lock, oneLease, withBody(s.renew)},
-		{post, lockPattern + "/watch", apitoken.Lock, oneLease, withBody(s.watch)},
-		{post, lockPattern + "/release", apitoken.Lock, oneLease, withBody(s.release)},
-		{post, lockPattern + "/due", apitoken.Lock, oneLease, withBody(s.due)},
-		{post, lockPattern + "/done", apitoken.Lock, oneLease, withBody(s.done)},
-		{post, lockPattern + "/forget", apitoken.Lock, oneLock, withBody(s.forget)},
+		{post, lockPattern + "/renew", apitoken.Lock, oneLease, withBody(validateRenew, s.renew)},
+		{post, lockPattern + "/watch", apitoken.Lock, oneLease, withBody(validateWatch, s.watch)},
+		{post, lockPattern + "/release", apitoken.Lock, oneLease, withBody(validateRelease, s.release)},
+		{post, lockPattern + "/due", apitoken.Lock, oneLease, withBody(validateDue, s.due)},
+		{post, lockPattern + "/done", apitoken.Lock, oneLease, withBody(validateDone, s.done)},
+		{post, lockPattern + "/forget", apitoken.Lock, oneLock, withBody(validateForget, s.forget)},
 		{post, lockPattern + "/force", apitoken.Admin, oneLock, s.force},
 		{put, lockPattern + "/value", apitoken.Lock, oneLease, s.putValue},
 		{get, lockPattern + "/value", apitoken.Read, oneLease, s.getValue},
@@ -132,19 +132,20 @@ func unnamed(h http.Handler) handler {
 	return func(w http.ResponseWriter, r *http.Request, _ string) { h.ServeHTTP(w, r) }
 }
 
+// callFunc serves a call whose body is valid, and returns the body of the response.
+type callFunc[B any] func(ctx context.Context, name string, body *B) (any, error)
+
 // withBody returns the handler of a call whose body has no defaults.
-func withBody[T any, B interface {
-	*T
-	requestBody
-}](call func(context.Context, string, B) (any, error),
-) handler {
-	return func(w http.ResponseWriter, r *http.Request, name string) { serveCall(w, r, name, B(new(T)), call) }
+func withBody[B any](validate func(*B) error, call callFunc[B]) handler {
+	return func(w http.ResponseWriter, r *http.Request, name string) {
+		serveCall(w, r, name, new(B), validate, call)
+	}
 }
 
-// serveCall decodes the request into body, which holds the defaults, and responds with the result of
-// call.
-func serveCall[B requestBody](w http.ResponseWriter, r *http.Request, name string, body B, call func(context.Context, string, B) (any, error)) {
-	if err := readBody(w, r, body); err != nil {
+// serveCall decodes the request into body, which holds the defaults, and responds with the result
+// of call.
+func serveCall[B any](w http.ResponseWriter, r *http.Request, name string, body *B, validate func(*B) error, call callFunc[B]) {
+	if err := readBody(w, r, body, validate); err != nil {
 		writeError(w, err)
 		return
 	}

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // An agent stops in one of two ways. If the next agent process can take over, the agent saves its
@@ -123,7 +123,7 @@ func (s *Server) restoreLeases() {
 		}
 		l := s.newLease(saved.Lock, saved.Ticket, t)
 		if l.seesCaller() && t.InitStart != s.cfg.Processes.StartTime(1) {
-			l.terms.Caller = client.Process{} // This agent runs in another PID namespace.
+			l.terms.Caller = status.Process{} // This agent runs in another PID namespace.
 		}
 		l.mu.Lock()
 		l.reported = true

@@ -20,6 +20,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // site is an agent on n01 of a real cluster, in virtual time. Most tests use the lock x.
@@ -106,7 +107,7 @@ func (s *site) restart() {
 
 // reply is the response to any call.
 type reply struct {
-	leaseResponse
+	status.LeaseResponse
 	client.Error
 
 	outcome  string    // The status, the code and the reason.

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -15,6 +14,7 @@ import (
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/proxy"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // This file implements the calls that read and write the value of a lock.
@@ -29,27 +29,7 @@ const (
 	maxRetentionMS = int64(client.MaxRetention / time.Millisecond)
 )
 
-// writeRequest is the body of PUT /v1/locks/{name}/value. A nil slice means a missing field.
-type writeRequest struct {
-	Data   []byte       `json:"data"`
-	TTLMS  int64        `json:"ttl_ms,omitempty"`
-	IfData expectedData `json:"if_data,omitempty"`
-	WaitMS int64        `json:"wait_ms,omitempty"`
-}
-
-// expectedData is the data that a compare-and-swap expects.
-type expectedData []byte
-
-// UnmarshalJSON rejects null. A caller may use null to mean "no value", and must not get an
-// unconditional write instead.
-func (d *expectedData) UnmarshalJSON(text []byte) error {
-	if string(text) == "null" {
-		return errors.New(`if_data is null: send "" to expect no value, or omit it to write in any case`)
-	}
-	return json.Unmarshal(text, (*[]byte)(d))
-}
-
-func (r *writeRequest) validate() error {
+func validateWrite(r *status.WriteRequest) error {
 	switch size := max(len(r.Data), len(r.IfData)); {
 	case r.Data == nil:
 		return badRequest(`data is missing: send the new value in base64, or "" to delete the value`)
@@ -60,8 +40,6 @@ func (r *writeRequest) validate() error {
 	}
 	return validateWait("wait_ms", r.WaitMS)
 }
-
-func (*writeRequest) fields() string { return "data, ttl_ms, if_data, wait_ms" }
 
 // getValue serves GET /v1/locks/{name}/value.
 func (s *Server) getValue(w http.ResponseWriter, r *http.Request, name string) {
@@ -108,12 +86,13 @@ func parseValueQuery(r *http.Request) (settled bool, waitMS int64, err error) {
 // putValue serves PUT /v1/locks/{name}/value.
 func (s *Server) putValue(w http.ResponseWriter, r *http.Request, name string) {
 	secret := r.Header.Get(secretHeader)
-	serveCall(w, r, name, &writeRequest{}, func(ctx context.Context, name string, request *writeRequest) (any, error) {
+	write := func(ctx context.Context, name string, request *status.WriteRequest) (any, error) {
 		return s.write(ctx, name, secret, request)
-	})
+	}
+	serveCall(w, r, name, &status.WriteRequest{}, validateWrite, write)
 }
 
-func (s *Server) write(ctx context.Context, name, secret string, request *writeRequest) (any, error) {
+func (s *Server) write(ctx context.Context, name, secret string, request *status.WriteRequest) (any, error) {
 	var mismatch bool
 	value, err := s.update(ctx, name, secret, request.WaitMS, func(old dmutex.Value) dmutex.Value {
 		if mismatch = request.IfData != nil && !bytes.Equal(old.Data, request.IfData); mismatch {
@@ -131,8 +110,8 @@ func (s *Server) write(ctx context.Context, name, secret string, request *writeR
 	return valueResponse(value), err
 }
 
-func valueResponse(v dmutex.Value) *client.Value {
-	return &client.Value{Data: append([]byte{}, v.Data...), Expires: v.Expires.UTC()} // A nil slice would be encoded as null.
+func valueResponse(v dmutex.Value) *status.Value {
+	return &status.Value{Data: append([]byte{}, v.Data...), Expires: v.Expires.UTC()} // A nil slice would be encoded as null.
 }
 
 // update replaces the value of a lock by the result of f, and returns that result. It uses the

@@ -15,11 +15,12 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // wantValue checks the result of a call that returns a value.
-func (s *site) wantValue(data string, wantErr error) func(client.Value, error) {
-	return func(v client.Value, err error) {
+func (s *site) wantValue(data string, wantErr error) func(status.Value, error) {
+	return func(v status.Value, err error) {
 		s.t.Helper()
 		if string(v.Data) != data || !errors.Is(err, wantErr) {
 			s.t.Errorf("got %.40q and %v, want %.40q and %v", v.Data, err, data, wantErr)
@@ -69,7 +70,7 @@ func TestConcurrentSwapsLoseNoIncrement(t *testing.T) {
 		var wg sync.WaitGroup
 		for range 8 {
 			wg.Go(func() {
-				seen, err := client.Value{}, client.ErrMismatch
+				seen, err := status.Value{}, client.ErrMismatch
 				for errors.Is(err, client.ErrMismatch) {
 					count, _ := strconv.Atoi(string(seen.Data))
 					seen, err = s.client.SetValue(t.Context(), "x", swap(string(seen.Data), strconv.Itoa(count+1)), 0)

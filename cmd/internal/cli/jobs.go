@@ -82,7 +82,7 @@ func forgetJob(ctx context.Context, agent *client.Client, name string, wait time
 	return err
 }
 
-func jobsText(list client.JobList, now time.Time) string {
+func jobsText(list status.JobList, now time.Time) string {
 	if len(list.Jobs) == 0 {
 		return "no job has a recorded success\n"
 	}

@@ -64,7 +64,7 @@ func (r *lockRun) lockAll(ctx context.Context, leases *leaseSet) error {
 	agent := r.opts.agent.client()
 	lock, opts := agent.LockAll, client.Options{
 		Label: r.opts.label, Shared: r.opts.shared, Limit: r.opts.limit, PrefetchToken: true,
-		Process:   client.Process{PID: os.Getpid(), Start: runner.Processes{}.StartTime(os.Getpid()), Namespace: runner.Processes{}.Namespace()},
+		Process:   status.Process{PID: os.Getpid(), Start: runner.Processes{}.StartTime(os.Getpid()), Namespace: runner.Processes{}.Namespace()},
 		OnWaiting: func(w status.Waiting) { r.onWaiting(ctx, &w) }, OnRetry: r.onRetry,
 	}
 	if r.opts.wait != nil {

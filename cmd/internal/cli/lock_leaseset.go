@@ -9,6 +9,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // giveUpTime limits the release calls after a lease was lost. It is short because the agent is
@@ -90,7 +91,7 @@ func (s *leaseSet) awaitUsable(ctx context.Context) error {
 
 // register reports the command to the agent, once for each lease.
 func (s *leaseSet) register(ctx context.Context, g runner.Group) error {
-	command := client.Command{Group: client.Process{PID: g.ID, Start: g.LeaderStart}, Guard: client.Process{PID: g.Guard, Start: g.GuardStart}}
+	command := status.Command{Group: status.Process{PID: g.ID, Start: g.LeaderStart}, Guard: status.Process{PID: g.Guard, Start: g.GuardStart}}
 	for _, lease := range s.held {
 		if err := lease.Register(ctx, command); err != nil {
 			return err

@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
@@ -35,7 +34,7 @@ db       a       slot 1 of 5  0s    0        -    -      -
          b       slot 4 of 5  0s             -    -      -
 config   c       shared       0s    0        -    -      -
 `},
-		"jobs": {jobsText(client.JobList{Jobs: []status.Job{job, {Name: "unreadable"}}, Omitted: 2}, began.Add(7*time.Hour)), `
+		"jobs": {jobsText(status.JobList{Jobs: []status.Job{job, {Name: "unreadable"}}, Omitted: 2}, began.Add(7*time.Hour)), `
 JOB         HOST  STARTED               AGO     TOOK
 backup      h2    2026-03-04T03:00:07Z  7h0m0s  12m0s
 unreadable  -     -                     -       -

@@ -13,6 +13,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // defaultLockWait is how long a command waits for a lock that it needs only for a moment.
@@ -142,7 +143,7 @@ func (o *valueOptions) run(ctx context.Context, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	var value client.Value
+	var value status.Value
 	if writes {
 		write := client.Write{Data: []byte(o.set), TTL: time.Duration(o.ttl), Compare: o.compares, If: []byte(o.expected)}
 		value, err = agent.SetValue(ctx, o.name, write, wait)
@@ -160,7 +161,7 @@ func (o *valueOptions) run(ctx context.Context, out io.Writer) error {
 
 // printValue prints the data of a value and a newline, unless there is no value. It escapes the
 // data only for a terminal, so that a script receives the exact bytes.
-func printValue(out io.Writer, value client.Value) error {
+func printValue(out io.Writer, value status.Value) error {
 	text := string(value.Data)
 	if text == "" {
 		return nil

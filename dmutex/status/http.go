@@ -1,0 +1,227 @@
+package status
+
+import (
+	"encoding/json"
+	"errors"
+	"time"
+)
+
+// This file contains the bodies of the agent's HTTP API, which docs/HTTP.md describes. The agent
+// and package client both use them. A field whose name ends in MS is a number of milliseconds, and
+// one whose name ends in NS is a number of nanoseconds.
+
+// AcquireRequest is the body of POST /v1/locks/{name}/acquire. Every field is optional.
+type AcquireRequest struct {
+	// WaitMS is how long the request may wait in the queue, at most a day. With zero, the call fails
+	// as soon as the lock is known to be busy.
+	WaitMS int64 `json:"wait_ms,omitempty"`
+	// TTLMS is how long each renewal keeps the lease, from 100 milliseconds to an hour. The default
+	// is the cluster's lease TTL.
+	TTLMS int64 `json:"ttl_ms,omitempty"`
+	// Label describes the caller to waiters and operators, in at most 128 bytes.
+	Label string `json:"label,omitempty"`
+	// Shared makes the caller a reader. It cannot be combined with Limit, Token or TokenWaitMS.
+	Shared bool `json:"shared,omitempty"`
+	// Limit makes the lock a semaphore with 1 to 256 slots. Zero means a mutex.
+	Limit int `json:"limit,omitempty"`
+	// Token requires a fencing token in the response. The call fails if the members issue none.
+	Token bool `json:"token,omitempty"`
+	// Secret identifies the request and its lease, in at least 16 random bytes. A caller that
+	// chooses the secret can safely repeat the call. By default the agent chooses it.
+	Secret string `json:"secret,omitempty"`
+	// PollMS is the time after which the agent responds with 202 if the request is still queued.
+	// The caller then repeats the call. It requires Secret.
+	PollMS int64 `json:"poll_ms,omitempty"`
+	// TokenWaitMS is how long the agent may delay its response to include a fencing token. Unlike
+	// Token, it does not make the call fail.
+	TokenWaitMS int64 `json:"token_wait_ms,omitempty"`
+	// Brief declares that the lock will be held only for a moment. The agent then sends fewer
+	// messages, and may cache the lock.
+	Brief bool `json:"brief,omitempty"`
+	// BootID is the content of /proc/sys/kernel/random/boot_id on the caller's machine. If it equals
+	// the agent's, responses include [LeaseResponse.DeadlineNS].
+	BootID string `json:"boot_id,omitempty"`
+	// Process is the calling process, which the agent then observes. It requires BootID.
+	Process Process `json:"process,omitzero"`
+}
+
+// Process identifies a process on Linux.
+type Process struct {
+	// PID is the process ID.
+	PID int `json:"pid"`
+	// Start is field 22 of /proc/PID/stat. It distinguishes processes that have the same ID.
+	Start uint64 `json:"start"`
+	// Namespace is the inode number of /proc/self/ns/pid. An agent in another PID namespace does not
+	// watch the process. Only [AcquireRequest.Process] needs it.
+	Namespace uint64 `json:"namespace,omitempty"`
+}
+
+// RenewRequest is the body of POST /v1/locks/{name}/renew.
+type RenewRequest struct {
+	// Secret identifies the lease.
+	Secret string `json:"secret"`
+}
+
+// WatchRequest is the body of POST /v1/locks/{name}/watch, which renews a lease and then waits for
+// the lease to change.
+type WatchRequest struct {
+	// Secret identifies the lease.
+	Secret string `json:"secret"`
+	// WaitMS is how long the agent delays its response if the lease does not change, at most a day.
+	WaitMS int64 `json:"wait_ms,omitempty"`
+	// Token requests the fencing token. The agent responds as soon as it has the token.
+	Token bool `json:"token,omitempty"`
+	// Command registers the command that is about to run under the lease, unless it is zero.
+	Command Command `json:"command,omitzero"`
+}
+
+// Command identifies the processes that work under a lease.
+type Command struct {
+	// Group is the leader of the command's process group.
+	Group Process `json:"group"`
+	// Guard is the process that kills the command if the caller cannot.
+	Guard Process `json:"guard"`
+}
+
+// LeaseResponse is the response to a successful acquire, renew or watch call.
+type LeaseResponse struct {
+	// Secret identifies the lease in later calls. Only the response to acquire includes it.
+	Secret string `json:"secret,omitempty"`
+	// ID is the ID of the lease, as it appears in logs and in "dmutex locks".
+	ID string `json:"id"`
+	// ValidMS is how long the caller may act, counted from the moment at which it sent the request.
+	ValidMS int64 `json:"valid_ms"`
+	// TTLMS is how long each renewal keeps the lease.
+	TTLMS int64 `json:"ttl_ms"`
+	// Slot is the slot of the semaphore, from 1 to the limit. It is zero without a limit.
+	Slot int `json:"slot,omitempty"`
+	// Token is the fencing token, or zero if the agent has not fetched it. It is a string in JSON,
+	// because JavaScript rounds numbers above 2^53.
+	Token uint64 `json:"token,omitempty,string"`
+	// Losing is nil unless too few members respond to extend the lease. Its Since is the time since
+	// the members last renewed the lease, and its Missing names the members that do not respond.
+	Losing *Waiting `json:"losing,omitempty"`
+	// Resumable reports that the lease survives a clean restart of the agent.
+	Resumable bool `json:"resumable,omitempty"`
+	// Draining reports that the agent is shutting down for good. The caller should finish its work
+	// and release the lock.
+	Draining bool `json:"draining,omitempty"`
+	// Restarting reports that the agent has saved the lease for its next process.
+	Restarting bool `json:"restarting,omitempty"`
+	// NowNS is the agent's reading of CLOCK_BOOTTIME. It is set only together with DeadlineNS.
+	NowNS int64 `json:"now_ns,omitempty"`
+	// DeadlineNS is the reading of CLOCK_BOOTTIME until which the caller may act. It is zero unless
+	// [AcquireRequest.BootID] has shown that the caller reads the same clock as the agent.
+	DeadlineNS int64 `json:"deadline_ns,omitempty"`
+}
+
+// ReleaseRequest is the body of POST /v1/locks/{name}/release.
+type ReleaseRequest struct {
+	// Secret identifies the lease, or the request that is still queued.
+	Secret string `json:"secret"`
+	// GaveUp reports that the caller has aborted its work because the deadline was near. The
+	// agent's events, metrics and log then count the lease as lost.
+	GaveUp bool `json:"gave_up,omitempty"`
+}
+
+// ReleaseResponse is the response to a successful release call.
+type ReleaseResponse struct {
+	// Released is always true. A release that fails receives an error response.
+	Released bool `json:"released"`
+}
+
+// ForceRequest is the body of POST /v1/locks/{name}/force. The response is a [Forced].
+type ForceRequest struct {
+	// Who identifies the operator and the motive, in 1 to 128 bytes.
+	Who string `json:"who"`
+	// LeaseID is the lease to end. If it is empty, the current lease ends.
+	LeaseID string `json:"lease_id"`
+}
+
+// HoldersResponse is the response to GET /v1/locks/{name}/holders.
+type HoldersResponse struct {
+	// Index is a digest of the holders, which the next poll sends to wait for a change. It is valid
+	// on every agent and across restarts. Compare indexes only for equality.
+	Index string `json:"index"`
+	// Holders has at most 128 entries. It is empty, but not nil, if nobody holds the lock.
+	Holders []Holder `json:"holders"`
+}
+
+// Value is the small durable value of a lock, and the response to GET and PUT
+// /v1/locks/{name}/value. The zero Value means that the lock has no value.
+type Value struct {
+	// Data is at most 1,024 arbitrary bytes. Empty data means that the lock has no value.
+	Data []byte `json:"data"`
+	// Expires is when the value disappears, by the clocks of the members. Zero means never.
+	Expires time.Time `json:"expires,omitzero"`
+}
+
+// WriteRequest is the body of PUT /v1/locks/{name}/value.
+type WriteRequest struct {
+	// Data is the new data, at most 1,024 bytes. Empty data deletes the value. The agent rejects
+	// nil as a missing field.
+	Data []byte `json:"data"`
+	// TTLMS is the time after which the value expires, at most ten years. Zero means never.
+	TTLMS int64 `json:"ttl_ms,omitempty"`
+	// IfData makes the write a compare-and-swap, unless it is nil.
+	IfData ExpectedData `json:"if_data,omitzero"`
+	// WaitMS is how long the agent waits for the lock if the call names no lease, at most a day.
+	// The default is 5 seconds.
+	WaitMS int64 `json:"wait_ms,omitempty"`
+}
+
+// ExpectedData is the data that a compare-and-swap expects. An empty slice that is not nil expects
+// that the lock has no value.
+type ExpectedData []byte
+
+// UnmarshalJSON implements [json.Unmarshaler]. It rejects null, because a caller may use null to
+// mean "no value", and must not get an unconditional write instead.
+func (d *ExpectedData) UnmarshalJSON(text []byte) error {
+	if string(text) == "null" {
+		return errors.New(`if_data is null: send "" to expect no value, or omit it to write in any case`)
+	}
+	return json.Unmarshal(text, (*[]byte)(d))
+}
+
+// DueRequest is the body of POST /v1/locks/{name}/due. The response is a [JobCheck]. The times are
+// readings of the caller's wall clock.
+type DueRequest struct {
+	// Secret identifies the lease of the job's lock.
+	Secret string `json:"secret"`
+	// WindowMS is how long a success suppresses further runs, from 1 millisecond to ten years.
+	WindowMS int64 `json:"window_ms"`
+	// Asked is when the run was requested, before it waited for the lock.
+	Asked time.Time `json:"asked"`
+	// Now is when the caller sent this request.
+	Now time.Time `json:"now"`
+}
+
+// DoneRequest is the body of POST /v1/locks/{name}/done, which records a successful run of a job.
+// The times are readings of the caller's wall clock.
+type DoneRequest struct {
+	// Secret identifies the lease of the job's lock.
+	Secret string `json:"secret"`
+	// WindowMS is how long a success suppresses further runs, from 1 millisecond to ten years.
+	WindowMS int64 `json:"window_ms"`
+	// Asked is when the run was requested, before it waited for the lock.
+	Asked time.Time `json:"asked"`
+	// Began is when the run began.
+	Began time.Time `json:"began"`
+	// Ended is when the run ended.
+	Ended time.Time `json:"ended"`
+}
+
+// ForgetRequest is the body of POST /v1/locks/{name}/forget, which deletes the record of a job's
+// last success.
+type ForgetRequest struct {
+	// WaitMS is how long the agent waits for the job's lock, at most a day. The default is 5 seconds.
+	WaitMS int64 `json:"wait_ms,omitempty"`
+}
+
+// JobList is the response to GET /v1/jobs.
+type JobList struct {
+	// Jobs has the last recorded success of each job, sorted by name.
+	Jobs []Job `json:"jobs"`
+	// Omitted is the number of further jobs that the limit has left out.
+	Omitted int `json:"omitted,omitempty"`
+}
