@@ -62,9 +62,10 @@
 //
 // # Values and jobs
 //
-// Each lock has a small durable [Value], which only its holder can change: see [Client.SetValue]
-// and [Lease.SetValue]. For a job that several machines start and only one should run, acquire the
-// lock, call [Lease.CheckJob], do the work, and call [Lease.RecordJob] before you unlock.
+// Each lock has a small durable [status.Value], which only its holder can change: see
+// [Client.SetValue] and [Lease.SetValue]. For a job that several machines start and only one should
+// run, acquire the lock, call [Lease.CheckJob], do the work, and call [Lease.RecordJob] before you
+// unlock.
 //
 // # Supervising a command
 //
