@@ -71,6 +71,11 @@ func (p proxyNode) Unclaimed() []proxy.Unclaimed {
 	return all
 }
 
+// AwaitHolders implements proxy.Node.
+func (p proxyNode) AwaitHolders(ctx context.Context, lock string, wait time.Duration, done func([]status.Holder) bool) ([]status.Holder, error) {
+	return p.node.awaitHolders(ctx, lock, wait, done)
+}
+
 // Reconfigure implements proxy.Node.
 func (p proxyNode) Reconfigure(peers map[string]string, bootstrap []string) error {
 	return p.node.reconfigure(func(c *Config) { c.Peers, c.Bootstrap = peerList(peers), bootstrap })

@@ -5,8 +5,10 @@ import (
 	"fmt"
 	"iter"
 	"slices"
+	"time"
 
 	"github.com/treequorum/dmutex/dmutex/internal/inspect"
+	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
 	"github.com/treequorum/dmutex/node"
 )
@@ -42,10 +44,7 @@ import (
 // messages. A watched lock is not cached.
 func (n *Node) Watch(ctx context.Context, name string) iter.Seq2[[]status.Holder, error] {
 	return func(yield func([]status.Holder, error) bool) {
-		changes, err := make(watcher, 1), checkName("lock name", name, MaxLockNameBytes)
-		if err == nil && !n.step(func(l *loop) { err = l.watch(name, changes) }) {
-			err = n.closedError()
-		}
+		changes, err := n.addWatcher(name)
 		if err != nil {
 			yield(nil, err)
 			return
@@ -67,22 +66,76 @@ func (n *Node) Watch(ctx context.Context, name string) iter.Seq2[[]status.Holder
 	}
 }
 
-// watch is the core's one watch of a lock, which all loops over [Node.Watch] share.
+// awaitHolders implements [proxy.Node.AwaitHolders].
+func (n *Node) awaitHolders(ctx context.Context, name string, wait time.Duration, done func([]status.Holder) bool) ([]status.Holder, error) {
+	changes, err := n.addWatcher(name)
+	if err != nil {
+		return nil, err
+	}
+	defer n.step(func(l *loop) {
+		l.linger(name)
+		l.unwatch(name, changes)
+	})
+	began := time.Now()
+	state := changes.take()
+	for {
+		var timeout <-chan time.Time // It is nil while the holders are unknown.
+		if state != nil {
+			holders, err := state.result(n.now())
+			remaining := wait - time.Since(began)
+			if err != nil || done(holders) || remaining <= 0 {
+				return holders, err
+			}
+			timeout = time.After(remaining)
+		}
+		select {
+		case state = <-changes:
+		case <-timeout:
+		case <-n.stopped:
+			return nil, n.closedError()
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
+}
+
+// addWatcher returns a new watcher of a lock. The caller must remove it with [loop.unwatch].
+func (n *Node) addWatcher(name string) (watcher, error) {
+	if err := checkName("lock name", name, MaxLockNameBytes); err != nil {
+		return nil, err
+	}
+	w := make(watcher, 1)
+	var err error
+	if !n.step(func(l *loop) { err = l.watch(name, w) }) {
+		return nil, n.closedError()
+	}
+	return w, err
+}
+
+// watch is the core's one watch of a lock, which all watchers of the lock share.
 type watch struct {
 	latest   *watchState // nil until the core has reported a state
 	watchers map[watcher]bool
+	linger   *time.Timer // While it is set, the watch continues even without watchers.
 }
 
-// watcher holds the latest state that one loop over [Node.Watch] has not received yet.
+// watcher holds the latest state that one caller has not received yet.
 type watcher chan *watchState
+
+// take removes and returns the state that the watcher holds, or nil if it holds none.
+func (w watcher) take() *watchState {
+	select {
+	case state := <-w:
+		return state
+	default:
+		return nil
+	}
+}
 
 // put replaces the state that the watcher holds. It never blocks, because calls of put never
 // overlap.
 func (w watcher) put(state *watchState) {
-	select {
-	case <-w:
-	default:
-	}
+	w.take()
 	w <- state
 }
 
@@ -97,7 +150,8 @@ type watchState struct {
 func (s *watchState) result(now node.Instant) ([]status.Holder, error) {
 	if s.noQuorum != nil {
 		err := *s.noQuorum
-		err.Missing, err.Starting = slices.Clone(err.Missing), slices.Clone(err.Starting)
+		err.Missing = slices.Clone(err.Missing)
+		err.Starting = slices.Clone(err.Starting)
 		return nil, &err
 	}
 	holders := make([]status.Holder, len(s.holders))
@@ -125,10 +179,33 @@ func (l *loop) watch(name string, w watcher) error {
 	return nil
 }
 
-// unwatch removes a watcher, and ends the core's watch with the last one.
+// unwatch removes a watcher of a lock.
 func (l *loop) unwatch(name string, w watcher) {
-	watchers := l.watches[name].watchers
-	if delete(watchers, w); len(watchers) == 0 {
+	delete(l.watches[name].watchers, w)
+	l.endUnusedWatch(name)
+}
+
+// linger keeps the watch of a lock for [proxy.WatchLinger] from now, even without watchers.
+func (l *loop) linger(name string) {
+	existing := l.watches[name]
+	if existing.linger != nil {
+		existing.linger.Stop()
+	}
+	var timer *time.Timer
+	timer = time.AfterFunc(proxy.WatchLinger, func() {
+		l.node.step(func(l *loop) {
+			if existing.linger == timer { // A timer may fire just before it is replaced.
+				existing.linger = nil
+				l.endUnusedWatch(name)
+			}
+		})
+	})
+	existing.linger = timer
+}
+
+// endUnusedWatch ends the core's watch of a lock, unless it has a watcher or lingers.
+func (l *loop) endUnusedWatch(name string) {
+	if existing := l.watches[name]; len(existing.watchers) == 0 && existing.linger == nil {
 		delete(l.watches, name)
 		l.core.Unwatch(l.now, name)
 	}

@@ -24,6 +24,10 @@ const MaxNoteBytes = 4096
 // window by this time, so a caller that has waited longer might miss a run.
 const MaxJobWait = 7 * 24 * time.Hour
 
+// WatchLinger is how long the node continues to watch a lock after [Node.AwaitHolders] has
+// returned, so that the next call finds the holders without asking the members again.
+const WatchLinger = 5 * time.Second
+
 // ErrSuspended is part of the cause of a lease's context when the node was closed and has saved the
 // lease for its next process. The lock stays held until [Lease.Deadline]. The cause also matches
 // dmutex.ErrClosed.
@@ -44,6 +48,16 @@ type Node interface {
 	// Unclaimed returns the saved leases that Claim can still return, oldest first. An unclaimed
 	// lease is not renewed, and ends at its deadline. The caller owns the result.
 	Unclaimed() []Unclaimed
+
+	// AwaitHolders is dmutex.Node.Watch in the form of a long poll. It blocks until the holders of
+	// the lock are known, and then until done returns true or wait has passed since the call began.
+	// It returns the latest holders, which the caller owns. It calls done with each state of the
+	// holders, in the caller's goroutine.
+	//
+	// The errors are those of dmutex.Node.Watch, and the cause of ctx if ctx ends while the call
+	// blocks. The call shares the watch of the lock with all other callers. That watch counts toward
+	// the node's limit until [WatchLinger] after the last call.
+	AwaitHolders(ctx context.Context, lock string, wait time.Duration, done func([]status.Holder) bool) ([]status.Holder, error)
 
 	// Suspends reports whether closing the node saves the calls that have a ticket. That requires
 	// Linux and a state directory.

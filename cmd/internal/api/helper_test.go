@@ -103,6 +103,10 @@ func (n *fakeNode) Inspect(ctx context.Context, lock string) (status.Cluster, er
 	return n.shows, err
 }
 
+func (n *fakeNode) AwaitHolders(context.Context, string, time.Duration, func([]status.Holder) bool) ([]status.Holder, error) {
+	return nil, errors.ErrUnsupported
+}
+
 func (n *fakeNode) Suspends() bool { return false }
 
 func (n *fakeNode) Reconfigure(map[string]string, []string) error { return errors.ErrUnsupported }

@@ -40,7 +40,7 @@ const (
 type ServerConfig struct {
 	// Node answers the queries about locks and members, and performs forced unlocks.
 	Node Node
-	// Locks acquires the locks on behalf of callers.
+	// Locks acquires and watches the locks on behalf of callers.
 	Locks proxy.Node
 	// TTL is the cluster's lease TTL.
 	TTL time.Duration
@@ -85,7 +85,6 @@ type Server struct {
 	auth     *authenticator
 	leases   *leaseTable
 	cache    *inspectionCache
-	watches  *watchTable
 	liveness liveness
 
 	exitWatches atomic.Int64 // The number of leases that wait for the exit of a process.
@@ -104,7 +103,6 @@ func NewServer(cfg ServerConfig) *Server {
 	s := &Server{cfg: cfg, auth: &authenticator{log: cfg.Log}, closing: make(chan struct{})}
 	s.leases = newLeaseTable(s.limits, cfg.Log)
 	s.cache = newInspectionCache(cfg.Node)
-	s.watches = &watchTable{node: cfg.Node, byLock: make(map[string]*holderWatch)}
 	s.routes = s.newRoutes()
 	s.SetTokens(cfg.Tokens...)
 	s.http = &http.Server{

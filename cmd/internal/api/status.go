@@ -3,7 +3,6 @@ package api
 import (
 	"context"
 	"errors"
-	"iter"
 	"net/http"
 	"net/url"
 	"slices"
@@ -34,7 +33,6 @@ type Node interface {
 	Status() status.Node
 	Inspect(ctx context.Context, lock string) (status.Cluster, error)
 	InspectLock(ctx context.Context, name string) (status.Lock, error)
-	Watch(ctx context.Context, name string) iter.Seq2[[]status.Holder, error]
 	ForceUnlock(ctx context.Context, lock, leaseID, who string) (status.Forced, error)
 	Update(ctx context.Context, name string, f func(dmutex.Value) dmutex.Value, opts ...dmutex.Option) error
 	ForgetJob(ctx context.Context, name string, opts ...dmutex.Option) error

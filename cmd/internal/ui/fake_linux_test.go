@@ -55,6 +55,10 @@ func (n *fakeNode) Inspect(ctx context.Context, name string) (status.Cluster, er
 	return s, nil
 }
 
+func (*fakeNode) AwaitHolders(context.Context, string, time.Duration, func([]status.Holder) bool) ([]status.Holder, error) {
+	return nil, errors.ErrUnsupported
+}
+
 func (n *fakeNode) Suspends() bool { return false }
 
 func (*fakeNode) Reconfigure(map[string]string, []string) error { return errors.ErrUnsupported }

@@ -4,15 +4,17 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"iter"
 	"net/http"
 	"slices"
-	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/metrics"
+	"github.com/treequorum/dmutex/dmutex/proxy"
 	"github.com/treequorum/dmutex/dmutex/status"
 )
 
@@ -53,35 +55,60 @@ func TestLongPollReturnsAtAChangeAndItsIndexSurvivesARestart(t *testing.T) {
 	})
 }
 
-// countingNode counts the calls of Watch that have started, and those that are still running.
-type countingNode struct {
-	Node
-
-	started, running atomic.Int32
-}
-
-func (n *countingNode) Watch(ctx context.Context, name string) iter.Seq2[[]status.Holder, error] {
-	return func(yield func([]status.Holder, error) bool) {
-		n.started.Add(1)
-		n.running.Add(1)
-		defer n.running.Add(-1)
-		n.Node.Watch(ctx, name)(yield)
+// wantWatches checks the number of locks that the agent's node watches.
+func (s *site) wantWatches(when string, want float64) {
+	s.t.Helper()
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(metrics.NewCollector(s.cluster.Node("n01")))
+	families, err := registry.Gather()
+	for _, family := range families {
+		if family.GetName() == "dmutex_watches" {
+			if got := family.GetMetric()[0].GetGauge().GetValue(); got != want {
+				s.t.Errorf("%s: %v watches are running, want %v", when, got, want)
+			}
+			return
+		}
 	}
+	s.t.Fatalf("the metric dmutex_watches is missing: %v", err)
 }
 
 func TestPollsShareOneWatchThatEndsAfterTheLastPoll(t *testing.T) {
 	atSite(t, 3, false, func(t *testing.T, s *site) {
-		node := &countingNode{Node: s.server.watches.node}
-		s.server.watches.node = node
 		query := "?wait_ms=20000&index=" + s.holders("").Index
 		for range 20 {
 			go s.holders(query)
 		}
-		sleep(20*time.Second + watchLinger/2)
+		sleep(10 * time.Second)
+		s.wantWatches("during the polls", 1)
+		sleep(10*time.Second + proxy.WatchLinger/2)
+		s.wantWatches("between two polls", 1)
 		s.holders("")
-		if sleep(2 * watchLinger); node.started.Load() != 1 || node.running.Load() != 0 {
-			t.Errorf("%d watches have started and %d are running, want 1 and 0", node.started.Load(), node.running.Load())
+		sleep(proxy.WatchLinger * 3 / 4)
+		s.wantWatches("soon after the last poll", 1)
+		sleep(proxy.WatchLinger / 2)
+		s.wantWatches("long after the last poll", 0)
+	})
+}
+
+func TestLongPollDoesNotWaitWhileTheAgentDrains(t *testing.T) {
+	atSite(t, 3, false, func(t *testing.T, s *site) {
+		query := "?wait_ms=20000&index=" + s.holders("").Index
+		poll := inBackground(func() int {
+			code, _ := s.get(locksPath + "x/holders" + query)
+			return code
+		})
+		s.want("200", "y/acquire", "") // The lease keeps the agent draining.
+		sleep(time.Second)
+		stopped := inBackground(func() error { return s.server.Shutdown(t.Context(), s.closeNode) })
+		sleep(time.Millisecond)
+		if len(poll) == 0 || <-poll != http.StatusServiceUnavailable {
+			t.Error("the poll did not fail when the agent began to drain")
 		}
+		s.holders("") // Holders that are already known are still reported.
+		if err := <-stopped; err != nil {
+			t.Error(err)
+		}
+		s.start()
 	})
 }
 
@@ -97,7 +124,7 @@ func TestLongPollRefusesBadQueriesAndTooManyLocks(t *testing.T) {
 				t.Fatalf("lock %d: got %d %s", i, code, body)
 			}
 		}
-		sleep(watchLinger)
+		sleep(proxy.WatchLinger)
 		s.holders("")
 	})
 }
@@ -143,6 +170,6 @@ func TestLongPollsLeaveConnectionsForLeases(t *testing.T) {
 		}
 		sleep(time.Second)
 		s.want("200", "y/acquire", "")
-		sleep(5*time.Second + watchLinger)
+		sleep(5*time.Second + proxy.WatchLinger)
 	})
 }
