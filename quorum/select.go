@@ -48,7 +48,8 @@ func (t *Tree) bottleneck(v int, value []int64) int64 {
 func (t *Tree) Missing(s Set) Set { return t.missing(t.root, s) }
 
 func (t *Tree) missing(v int, s Set) Set {
-	n, own := t.nodes[v], bit(v).Minus(s)
+	n := t.nodes[v]
+	own := bit(v).Minus(s)
 	if n.right == none {
 		return own
 	}

@@ -79,7 +79,8 @@ func (d *dialer) run() {
 			continue
 		}
 		for l != nil {
-			since, next := time.Now(), d.replaceIfSilent(l)
+			since := time.Now()
+			next := d.replaceIfSilent(l)
 			stop := context.AfterFunc(d.ctx, l.close)
 			d.t.serve(l)
 			stop()

@@ -146,13 +146,20 @@ func (h *hello) compare(own *hello, dialed string, remote net.Addr) error {
 	switch {
 	case h.version != own.version:
 		m.Kind = MismatchVersion
-		m.Want, m.Got = strconv.FormatUint(uint64(own.version), 10), strconv.FormatUint(uint64(h.version), 10)
+		m.Want = strconv.FormatUint(uint64(own.version), 10)
+		m.Got = strconv.FormatUint(uint64(h.version), 10)
 	case h.cluster != own.cluster:
-		m.Kind, m.Want, m.Got = MismatchCluster, own.cluster, h.cluster
+		m.Kind = MismatchCluster
+		m.Want = own.cluster
+		m.Got = h.cluster
 	case m.Inbound && h.expected != own.name:
-		m.Kind, m.Want, m.Got = MismatchName, own.name, h.expected
+		m.Kind = MismatchName
+		m.Want = own.name
+		m.Got = h.expected
 	case !m.Inbound && h.name != dialed:
-		m.Kind, m.Want, m.Got = MismatchName, dialed, h.name
+		m.Kind = MismatchName
+		m.Want = dialed
+		m.Got = h.name
 	default:
 		return nil
 	}

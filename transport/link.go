@@ -145,14 +145,19 @@ func (l *link) flushReplies() bool {
 func (l *link) deliver(m node.Message) {
 	gossip := m.Type == node.MsgGossip // Only members gossip, and gossip carries no incarnation.
 	membersOnly := gossip || m.Directory != 0
-	if m.From != l.peer || m.To != l.t.cfg.Name || m.Type.FromMember() == l.inbound || membersOnly && l.client {
+	wrongName := m.From != l.peer || m.To != l.t.cfg.Name
+	wrongDirection := m.Type.FromMember() == l.inbound
+	wrongRole := membersOnly && l.client
+	if wrongName || wrongDirection || wrongRole {
 		l.t.count.add(&l.t.count.Misaddressed, 1)
 		return
 	}
 	if async.IsClosed(l.t.closing) {
 		return
 	}
-	if p := l.process.Load(); !gossip && (p == nil || *p != m.FromIncarnation) {
+	last := l.process.Load()
+	sameProcess := last != nil && *last == m.FromIncarnation
+	if !gossip && !sameProcess {
 		process := m.FromIncarnation
 		l.process.Store(&process)
 	}

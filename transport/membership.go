@@ -105,7 +105,8 @@ func rowsOf(m *membership.Message) []row {
 	if m.Configuration != nil {
 		for _, v := range m.Configuration.Voters {
 			r := byName[v.Name]
-			r.voter, r.directory = true, v.Directory
+			r.voter = true
+			r.directory = v.Directory
 			byName[v.Name] = r
 		}
 	}
@@ -119,7 +120,8 @@ func rowsOf(m *membership.Message) []row {
 		if len(r.addr) > room {
 			r.addr = ""
 		}
-		r.name, room = name, room-len(r.addr)
+		r.name = name
+		room -= len(r.addr)
 		rows = append(rows, r)
 	}
 	return rows

@@ -97,8 +97,7 @@ func (q *queue) discard() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	n := len(q.frames) - q.first
-	q.buf, q.frames = nil, nil
-	q.head, q.first = 0, 0
+	q.reset()
 	return n
 }
 
@@ -106,10 +105,19 @@ func (q *queue) discard() int {
 func (q *queue) moveTo(next *queue) *queue {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	next.buf, next.frames, next.lastPut = q.buf[q.head:], q.frames[q.first:], q.lastPut
-	q.buf, q.frames = nil, nil
-	q.head, q.first = 0, 0
+	next.buf = q.buf[q.head:]
+	next.frames = q.frames[q.first:]
+	next.lastPut = q.lastPut
+	q.reset()
 	return next
+}
+
+// reset empties the queue and drops its buffers. q.mu must be held.
+func (q *queue) reset() {
+	q.buf = nil
+	q.frames = nil
+	q.head = 0
+	q.first = 0
 }
 
 // nonEmpty reports whether any frame is queued.
@@ -135,12 +143,13 @@ func (q *queue) dropFirst() {
 // consumed. That keeps the cost per byte constant.
 func (q *queue) compact() {
 	switch {
+	case q.first == len(q.frames) && cap(q.buf) > maxIdleBuffer:
+		q.reset()
 	case q.first == len(q.frames):
-		q.buf, q.frames = q.buf[:0], q.frames[:0]
-		q.head, q.first = 0, 0
-		if cap(q.buf) > maxIdleBuffer {
-			q.buf, q.frames = nil, nil
-		}
+		q.buf = q.buf[:0]
+		q.frames = q.frames[:0]
+		q.head = 0
+		q.first = 0
 	case q.head > len(q.buf)/2:
 		q.buf = q.buf[:copy(q.buf, q.buf[q.head:])]
 		q.head = 0

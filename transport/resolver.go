@@ -113,7 +113,8 @@ func (r *Resolver) Dial(ctx context.Context, addr string, timeout time.Duration,
 		conn net.Conn
 		err  error
 	}
-	ended, over := make(chan result), make(chan struct{})
+	ended := make(chan result)
+	over := make(chan struct{})
 	defer close(over)
 	try := func(to netip.AddrPort) {
 		conn, err := dial(ctx, to)
@@ -131,7 +132,8 @@ func (r *Resolver) Dial(ctx context.Context, addr string, timeout time.Duration,
 	for tries := 0; len(known) > 0; {
 		select {
 		case <-turn.C:
-			if tries++; tries <= maxAddresses {
+			tries++
+			if tries <= maxAddresses {
 				go try(known[0])
 				known = append(known[1:], known[0])
 				turn.Reset(timeout / maxAddresses)
@@ -139,7 +141,8 @@ func (r *Resolver) Dial(ctx context.Context, addr string, timeout time.Duration,
 		case <-answered:
 			answered = nil
 			if fresh := r.Known(addr); len(fresh) > 0 && !slices.Contains(known, fresh[0]) {
-				known, tries = fresh, 0
+				known = fresh
+				tries = 0
 				turn.Reset(0)
 			}
 		case a := <-ended:
@@ -170,7 +173,8 @@ func (r *Resolver) find(ctx context.Context, addr string) (known []netip.AddrPor
 	if restored := h.ended.IsZero() && len(h.known) > 0; restored {
 		return slices.Clone(h.known), h.running, nil
 	}
-	if busy, left := h.running, time.Until(h.began.Add(maxLookupWait)); busy != nil && left > 0 {
+	busy := h.running
+	if left := time.Until(h.began.Add(maxLookupWait)); busy != nil && left > 0 {
 		r.mu.Unlock()
 		select {
 		case <-busy:
@@ -226,10 +230,12 @@ func (r *Resolver) refresh(addr string, age time.Duration) *host {
 	}
 	now := time.Now()
 	h.lastUsed = now
-	if h.running != nil || r.ctx.Err() != nil || !h.ended.IsZero() && now.Sub(h.ended) < age {
+	fresh := !h.ended.IsZero() && now.Sub(h.ended) < age
+	if h.running != nil || r.ctx.Err() != nil || fresh {
 		return h
 	}
-	h.began, h.running = now, make(chan struct{})
+	h.began = now
+	h.running = make(chan struct{})
 	r.wg.Go(func() { r.resolve(addr, h) })
 	return h
 }
@@ -258,7 +264,9 @@ func (r *Resolver) resolve(addr string, h *host) {
 	if err != nil && h.err == nil {
 		h.failingSince = h.began
 	}
-	h.running, h.ended, h.err = nil, time.Now(), err
+	h.running = nil
+	h.ended = time.Now()
+	h.err = err
 	if err != nil {
 		return // Keep the previous addresses.
 	}

@@ -31,7 +31,8 @@ func checkPayload(p []byte) error {
 // valueSize returns the encoded size of the value at the start of p, including nested values.
 func valueSize(p []byte) (int, error) {
 	var open [maxDepth]int // number of values that remain in each open array
-	depth, off := 0, 0
+	depth := 0
+	off := 0
 	for {
 		head, items, err := checkValue(p[off:])
 		if err != nil {

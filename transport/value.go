@@ -46,7 +46,8 @@ func (c *coder) record(record **value.Record) {
 	}
 	r := *record
 	c.key(&r.Key, 1)
-	if c.bytes("data", &r.Data); len(r.Data) > value.MaxData {
+	c.bytes("data", &r.Data)
+	if len(r.Data) > value.MaxData {
 		c.fail("data", fmt.Sprintf("has %d bytes, at most %d are allowed", len(r.Data), value.MaxData))
 	}
 	num(c, "expires", &r.Expires, 0, uint64(value.Never))

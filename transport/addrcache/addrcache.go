@@ -29,8 +29,10 @@ func NeedsLookup(addr string) bool {
 // that counts is localhost, because any other name can resolve differently later.
 func IsLoopback(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr)
-	ip := net.ParseIP(host)
-	return strings.EqualFold(host, "localhost") || ip != nil && ip.IsLoopback()
+	if ip := net.ParseIP(host); ip != nil {
+		return ip.IsLoopback()
+	}
+	return strings.EqualFold(host, "localhost")
 }
 
 // Load reads a cache. It returns nil if the file is missing, unreadable or damaged.

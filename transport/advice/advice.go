@@ -57,8 +57,11 @@ func For(err error) string {
 
 // is reports whether err was caused by errno. A [net.DNSError] keeps only the text of its cause.
 func is(err error, errno syscall.Errno) bool {
+	if errors.Is(err, errno) {
+		return true
+	}
 	lookup, ok := errors.AsType[*net.DNSError](err)
-	return errors.Is(err, errno) || ok && strings.HasSuffix(lookup.Err, errno.Error())
+	return ok && strings.HasSuffix(lookup.Err, errno.Error())
 }
 
 func forExec(err error) string {

@@ -51,7 +51,8 @@ func (n *Notifier[T]) take() *T {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	next := n.next
-	n.next, n.running = nil, next != nil
+	n.next = nil
+	n.running = next != nil
 	return next
 }
 
@@ -63,5 +64,6 @@ func (n *Notifier[T]) Stop() {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.next, n.stopped = nil, true
+	n.next = nil
+	n.stopped = true
 }

@@ -61,7 +61,8 @@ func checkPacket(b []byte) (header, error) {
 	for i, m := range messages {
 		isProbe := m[0] == msgPing || m[0] == msgIndirectPing || m[0] == msgAck || m[0] == msgNack
 		isNews := m[0] == msgSuspect || m[0] == msgAlive || m[0] == msgDead
-		if !isNews && (!isProbe || i > 0) {
+		isLeadingProbe := isProbe && i == 0
+		if !isNews && !isLeadingProbe {
 			return header{}, fmt.Errorf("%w: type %d at position %d", errMalformed, m[0], i)
 		}
 		numbers, err := checkMap(msgpack.NewDecoder(bytes.NewReader(m[1:])))
@@ -87,13 +88,15 @@ func splitPacket(b []byte) ([][]byte, error) {
 		return nil, fmt.Errorf("%w: %d messages in %d bytes", errMalformed, b[1], len(b))
 	}
 	messages := make([][]byte, b[1])
-	lengths, rest := b[2:], b[2+2*len(messages):]
+	lengths := b[2:]
+	rest := b[2+2*len(messages):]
 	for i := range messages {
 		size := int(binary.BigEndian.Uint16(lengths[2*i:]))
 		if size == 0 || size > len(rest) {
 			return nil, fmt.Errorf("%w: message of %d bytes, %d remain", errMalformed, size, len(rest))
 		}
-		messages[i], rest = rest[:size], rest[size:]
+		messages[i] = rest[:size]
+		rest = rest[size:]
 	}
 	return messages, nil
 }
@@ -108,7 +111,8 @@ func checkState(b []byte) error {
 	if err != nil {
 		return err
 	}
-	nodes, userBytes := numbers["Nodes"], numbers["UserStateLen"]
+	nodes := numbers["Nodes"]
+	userBytes := numbers["UserStateLen"]
 	if nodes > maxNodes || userBytes != 0 {
 		return fmt.Errorf("%w: %d nodes and %d bytes of user state", errMalformed, nodes, userBytes)
 	}
@@ -124,7 +128,8 @@ func checkState(b []byte) error {
 // It rejects duplicate keys, so memberlist cannot see a different value than the one checked here.
 func checkMap(dec *msgpack.Decoder) (map[string]uint64, error) {
 	code, err := dec.PeekCode()
-	if err != nil || !msgpcode.IsFixedMap(code) && code != msgpcode.Map16 {
+	isMap := msgpcode.IsFixedMap(code) || code == msgpcode.Map16
+	if err != nil || !isMap {
 		return nil, fmt.Errorf("%w: not a map", errMalformed)
 	}
 	n, err := dec.DecodeMapLen()

@@ -75,7 +75,8 @@ func (t *tunnel) deliver(from, payload string) {
 	if payload == "" {
 		return
 	}
-	switch prefix, data := payload[:1], []byte(payload[1:]); prefix {
+	data := []byte(payload[1:])
+	switch prefix := payload[:1]; prefix {
 	case prefixPacket:
 		first, err := checkPacket(data)
 		if err != nil {

@@ -62,10 +62,8 @@ func (i Identity) validate() error {
 // checkCluster checks that a cluster name is a valid domain name, which X.509 requires of the host
 // in a URI.
 func checkCluster(cluster string) error {
-	bad := func(r rune) bool {
-		return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && (r < '0' || r > '9') && r != '-' && r != '_' && r != '.'
-	}
-	if cluster == "" || len(cluster) > maxCluster || strings.ContainsFunc(cluster, bad) ||
+	const allowed = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-_."
+	if cluster == "" || len(cluster) > maxCluster || strings.Trim(cluster, allowed) != "" ||
 		strings.HasPrefix(cluster, ".") || strings.HasSuffix(cluster, ".") || strings.Contains(cluster, "..") {
 		return fmt.Errorf("mtls: cluster name %.70q: with certificates it must be 1 to %d letters, digits, hyphens and underscores, "+
 			"or several such words with single dots between them", cluster, maxCluster)

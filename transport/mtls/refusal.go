@@ -109,9 +109,11 @@ func chainError(err error, id string) *Error {
 	if invalid, ok := errors.AsType[x509.CertificateInvalidError](err); ok {
 		switch invalid.Reason {
 		case x509.Expired:
-			reason, advice = ReasonExpired, "renew the certificate, or correct the clock"
+			reason = ReasonExpired
+			advice = "renew the certificate, or correct the clock"
 		case x509.IncompatibleUsage:
-			reason, advice = ReasonWrongRole, "it lacks an extended key usage: members need server and client authentication, and clients need client authentication"
+			reason = ReasonWrongRole
+			advice = "it lacks an extended key usage: members need server and client authentication, and clients need client authentication"
 		default:
 		}
 	}
