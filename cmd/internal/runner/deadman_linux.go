@@ -30,7 +30,8 @@ type sigevent struct {
 
 // newDeadman returns a switch for a process group. The switch is not armed yet.
 func newDeadman(group int) (*deadman, error) {
-	d, event := new(deadman), sigevent{signal: int32(unix.SIGKILL)}
+	d := new(deadman)
+	event := sigevent{signal: int32(unix.SIGKILL)}
 	_, _, errno := unix.Syscall(unix.SYS_TIMER_CREATE, unix.CLOCK_BOOTTIME,
 		uintptr(unsafe.Pointer(&event)), uintptr(unsafe.Pointer(&d.timer)))
 	if errno != 0 {

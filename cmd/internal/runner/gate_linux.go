@@ -79,7 +79,8 @@ func useInheritedFileLimit() (restore func()) {
 //go:nosplit
 //go:norace
 func (g *gate) fork() (pid uintptr, errno syscall.Errno) {
-	if pid, errno = g.clone(); pid == 0 && errno == 0 {
+	pid, errno = g.clone()
+	if pid == 0 && errno == 0 {
 		g.waitAndExec()
 	}
 	return pid, errno
@@ -96,7 +97,8 @@ func (g *gate) clone() (pid uintptr, errno syscall.Errno) {
 	if errno != 0 {
 		return 0, errno
 	}
-	first, second := uintptr(unix.SIGCHLD), uintptr(0) // The flags and the stack.
+	first := uintptr(unix.SIGCHLD) // The flags.
+	second := uintptr(0)           // The stack.
 	if runtime.GOARCH == "s390x" {
 		first, second = second, first
 	}

@@ -129,7 +129,8 @@ func (g *guard) loop() {
 		g.readOrders(readable)
 		g.forwardSignals()
 		done := g.poll()
-		if g.deadman.set(g.lastResort()); done {
+		g.deadman.set(g.lastResort())
+		if done {
 			return
 		}
 		// Let the command execute only after the deadline was checked, because this process may
@@ -173,7 +174,8 @@ func (g *guard) readOrders(readable *readiness) {
 // noticing the death of the process that called Run.
 func (g *guard) setSuspended(suspended bool, connections []int) {
 	closeAll(g.connections...)
-	g.suspended, g.connections = suspended, connections
+	g.suspended = suspended
+	g.connections = connections
 }
 
 func (g *guard) onOrder(r message, passed []int) {
@@ -216,7 +218,8 @@ func (g *guard) end(killAt, delay time.Duration) {
 		g.schedule.killAt = min(g.schedule.killAt, killAt)
 		return
 	}
-	g.schedule.ending, g.schedule.killAt = true, killAt
+	g.schedule.ending = true
+	g.schedule.killAt = killAt
 	g.terminate(delay)
 }
 
@@ -247,8 +250,10 @@ func (g *guard) reportTermination() {
 // because the agent keeps the lease while the guard runs.
 func (g *guard) poll() bool {
 	switch {
-	case g.dismissed, g.over:
-		return g.dismissed || g.orphaned || Now() >= g.Deadline && len(g.unsent) == 0
+	case g.dismissed, g.over && g.orphaned:
+		return true
+	case g.over:
+		return Now() >= g.Deadline && len(g.unsent) == 0
 	case g.paused():
 		g.pollSuspended()
 		return false
@@ -294,7 +299,8 @@ func (g *guard) paused() bool { return g.suspended && !g.schedule.ending }
 // its successor, or the lease was forced and a single SIGCONT would run the command without the
 // lock.
 func (g *guard) pollSuspended() {
-	if g.schedule.limit != 0 && Now() >= g.schedule.limit || g.stoppedWithClosedConnection(os.Getppid()) {
+	limitReached := g.schedule.limit != 0 && Now() >= g.schedule.limit
+	if limitReached || g.stoppedWithClosedConnection(os.Getppid()) {
 		wake(os.Getppid())
 	}
 	if Now() < g.Deadline-g.schedule.grace {

@@ -115,7 +115,8 @@ func (g *guardHandle) awaitStart() error {
 	case r := <-g.events:
 		switch r.kind {
 		case reportStarted:
-			g.group.ID, g.group.LeaderStart = int(r.value), r.extra
+			g.group.ID = int(r.value)
+			g.group.LeaderStart = r.extra
 			return nil
 		case reportFailed:
 			err = syscall.Errno(r.value)
@@ -146,7 +147,8 @@ func (g *guardHandle) wait() {
 	defer close(g.gone)
 	for {
 		pid, err := unix.Wait4(-1, nil, 0, nil)
-		if pid == g.group.Guard || err != nil && !errors.Is(err, unix.EINTR) {
+		failed := err != nil && !errors.Is(err, unix.EINTR)
+		if pid == g.group.Guard || failed {
 			return
 		}
 	}

@@ -46,7 +46,8 @@ func runExec(args []string, stderr io.Writer) int {
 	if len(args) < 2 {
 		return refuseDirectCall(stderr)
 	}
-	path, argv := args[0], args[1:]
+	path := args[0]
+	argv := args[1:]
 	// The parent-death signal is a property of a thread, so the same thread must set it and call
 	// exec.
 	runtime.LockOSThread()

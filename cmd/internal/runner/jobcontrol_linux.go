@@ -42,10 +42,11 @@ func (s *supervisor) onSignal(received os.Signal) {
 // itself with the same signal if it had forwarded the signal, or if the signal came from the
 // keyboard.
 func (s *supervisor) deathBy(sig unix.Signal) Death {
+	keyboardSignal := sig == unix.SIGINT || sig == unix.SIGQUIT
 	switch {
 	case s.forwarded&(1<<sig) != 0:
 		return Death{Signal: sig}
-	case (sig == unix.SIGINT || sig == unix.SIGQUIT) && s.terminal.isWith(s.guard.group.ID):
+	case keyboardSignal && s.terminal.isWith(s.guard.group.ID):
 		return Death{Signal: sig, Job: true}
 	}
 	return Death{}
@@ -203,7 +204,8 @@ func (s *supervisor) awaitRenewal() {
 		readLoss = 100 * time.Millisecond
 		catchUp  = time.Second // A renewal can take this long on a busy machine.
 	)
-	loss, late := time.After(readLoss), time.After(catchUp)
+	loss := time.After(readLoss)
+	late := time.After(catchUp)
 	for {
 		select {
 		case <-s.lost:

@@ -39,7 +39,10 @@ func descendants(group, spared int) []procStat {
 	})
 	self := os.Getpid()
 	return slices.DeleteFunc(living, func(s procStat) bool {
-		return s.pid == self || s.pid == spared || s.pgrp != group && !isDescendant(s.pid, self, parents)
+		if s.pid == self || s.pid == spared {
+			return true
+		}
+		return s.pgrp != group && !isDescendant(s.pid, self, parents)
 	})
 }
 

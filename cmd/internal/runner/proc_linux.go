@@ -177,7 +177,8 @@ func readStat(pid int) (procStat, error) {
 // program if a process has 4 GiB of virtual memory. That process would then count as dead.
 func parseStat(text []byte) (procStat, error) {
 	const startField = 22 - 3 // Fields are numbered from 1, and the state is field 3.
-	open, end := bytes.IndexByte(text, '('), bytes.LastIndexByte(text, ')')
+	open := bytes.IndexByte(text, '(')
+	end := bytes.LastIndexByte(text, ')')
 	if open < 1 || end < open {
 		return procStat{}, fmt.Errorf("process status %q has no name in parentheses", text)
 	}

@@ -69,10 +69,12 @@ func (r *relay) enqueue(sig unix.Signal, now, delay, window time.Duration) {
 
 // next returns the earliest signal that is due, or 0 if there is none.
 func (r *relay) next(now time.Duration) unix.Signal {
-	first, at := unix.Signal(0), now+1
+	var first unix.Signal
+	at := now + 1
 	for sig, due := range r.due {
 		if due < at {
-			first, at = sig, due
+			first = sig
+			at = due
 		}
 	}
 	if first != 0 {
@@ -85,7 +87,8 @@ func (r *relay) next(now time.Duration) unix.Signal {
 // process is in the command's group.
 func (r *relay) recentlyTerminated(inGroup bool, now time.Duration) bool {
 	delivered, ok := r.delivered[unix.SIGTERM]
-	return ok && now < delivered.at+repeatWindow && (inGroup || delivered.all)
+	reached := inGroup || delivered.all
+	return ok && reached && now < delivered.at+repeatWindow
 }
 
 // wait returns the time until next must be called again, which is at most tick.

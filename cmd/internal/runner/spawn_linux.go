@@ -33,9 +33,11 @@ func channels() (ours, theirs guardFiles, err error) {
 	if err != nil {
 		return ours, theirs, err
 	}
-	terms, events := [2]int{-1, -1}, [2]int{-1, -1}
+	terms := [2]int{-1, -1}
+	events := [2]int{-1, -1}
 	err = cmp.Or(unix.Pipe2(terms[:], unix.O_CLOEXEC), unix.Pipe2(events[:], unix.O_CLOEXEC))
-	ours, theirs = guardFiles{terms[1], control[1], events[0]}, guardFiles{terms[0], control[0], events[1]}
+	ours = guardFiles{terms[1], control[1], events[0]}
+	theirs = guardFiles{terms[0], control[0], events[1]}
 	// The guard process may be stopped, and must not block this process then.
 	if err = cmp.Or(err, unix.SetNonblock(ours.Control, true), unix.SetNonblock(ours.Events, true)); err != nil {
 		closeAll(append(ours.all(), theirs.all()...)...)

@@ -32,10 +32,11 @@ func Prepare(cfg *Config) (cancel func()) {
 }
 
 // take passes the guard to the caller. It returns nil if there is no guard.
-func (s *standby) take() (g *guardHandle) {
+func (s *standby) take() *guardHandle {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	g, s.guard = s.guard, nil
+	g := s.guard
+	s.guard = nil
 	return g
 }
 

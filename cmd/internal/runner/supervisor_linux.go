@@ -70,7 +70,8 @@ func Run(cfg *Config) (Result, error) {
 	defer s.guard.dismiss()()
 	s.result.stopSignals(cfg.Signals)
 	if s.failure == nil && s.schedule.ending && !s.cleaningUp {
-		s.result.Lost, s.result.Overdue = !s.overdue, s.overdue
+		s.result.Lost = !s.overdue
+		s.result.Overdue = s.overdue
 	}
 	return s.result, s.failure
 }

@@ -32,7 +32,8 @@ func Run(cfg *Config) (Result, error) {
 func supervise(cfg *Config, process *os.Process, exited <-chan int) Result {
 	var result Result
 	w := schedule{grace: cfg.Grace, limit: cfg.Limit}
-	lost, closing := cfg.Lease.Lost(), cfg.Lease.Draining()
+	lost := cfg.Lease.Lost()
+	closing := cfg.Lease.Draining()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	for {
@@ -47,8 +48,11 @@ func supervise(cfg *Config, process *os.Process, exited <-chan int) Result {
 		select {
 		case <-timer.C:
 		case status := <-exited:
-			result.Status, result.Overdue = status, w.overdue
-			result.Lost = !w.overdue && (w.ending || Now() >= cfg.Lease.Deadline())
+			result.Status = status
+			result.Overdue = w.overdue
+			if !w.overdue {
+				result.Lost = w.ending || Now() >= cfg.Lease.Deadline()
+			}
 			result.stopSignals(cfg.Signals)
 			return result
 		case sig := <-cfg.Signals:

@@ -28,7 +28,8 @@ func controllingTerminal(stdin *os.File) *terminal {
 	if err != nil {
 		return nil
 	}
-	t.fd, t.input = fd, false
+	t.fd = fd
+	t.input = false
 	return t
 }
 
@@ -95,14 +96,18 @@ func (t *terminal) take(group int) {
 // stopsJob reports whether the whole job should stop because sig has stopped the command's group.
 // SIGSTOP counts only if the command has the terminal or reads from it.
 func (t *terminal) stopsJob(sig unix.Signal, group int) bool {
-	return t != nil && (sig != unix.SIGSTOP || t.input || t.isWith(group))
+	if t == nil {
+		return false
+	}
+	return sig != unix.SIGSTOP || t.input || t.isWith(group)
 }
 
 // sharesJob reports whether the group of this process contains other processes than this one and
 // its ancestors. For example, the pager in "dmutex lock NAME -- CMD | less" needs the terminal
 // itself.
 func sharesJob() bool {
-	self, group := os.Getpid(), unix.Getpgrp()
+	self := os.Getpid()
+	group := unix.Getpgrp()
 	parents := make(map[int]int)
 	var job []int
 	scanProcesses(func(s procStat) {
