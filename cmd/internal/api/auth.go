@@ -177,14 +177,17 @@ func errUnauthorized() error {
 func (a *authenticator) logRefusal(remote string) {
 	a.mu.Lock()
 	a.refused++
-	now, count := time.Now(), a.refused
+	now := time.Now()
+	count := a.refused
 	elapsed := now.Sub(a.loggedAt)
 	due := elapsed >= a.interval
 	if due {
 		if elapsed >= 2*a.interval { // The refusals had stopped, so the backoff starts again.
 			a.interval = firstLogInterval / 2
 		}
-		a.loggedAt, a.refused, a.interval = now, 0, min(2*a.interval, time.Hour)
+		a.loggedAt = now
+		a.refused = 0
+		a.interval = min(2*a.interval, time.Hour)
 	}
 	a.mu.Unlock()
 	if due {

@@ -27,6 +27,7 @@ const (
 )
 
 func validateAcquire(r *status.AcquireRequest) error {
+	wantsToken := r.Token || r.TokenWaitMS != 0
 	switch {
 	case r.TTLMS < minTTLMS || r.TTLMS > maxTTLMS:
 		return badRequest("ttl_ms is %d: use %d to %d milliseconds, or omit it", r.TTLMS, minTTLMS, maxTTLMS)
@@ -38,7 +39,7 @@ func validateAcquire(r *status.AcquireRequest) error {
 		return badRequest("limit is %d: use 1 to %d slots, or omit it for a mutex", r.Limit, dmutex.MaxLimit)
 	case r.Shared && r.Limit != 0:
 		return badRequest("shared and limit exclude each other: use shared for any number of readers, or limit for a semaphore")
-	case r.Shared && (r.Token || r.TokenWaitMS != 0):
+	case r.Shared && wantsToken:
 		return errSharedToken()
 	}
 	return errors.Join(validateWait("wait_ms", r.WaitMS), validateWait("poll_ms", r.PollMS), validateWait("token_wait_ms", r.TokenWaitMS))

@@ -60,8 +60,10 @@ func codeOf(err error) client.Code {
 func lossOf(cause error) *client.Error {
 	failure := &client.Error{Code: client.CodeNotHeld, Reason: client.ReasonReleased, Message: cause.Error()}
 	if lost, ok := errors.AsType[*dmutex.LostError](cause); ok {
-		failure.Reason, failure.By = client.Reason(lost.Reason), lost.By
-		failure.Since, failure.Missing = status.Duration(lost.Unrenewed), lost.Missing
+		failure.Reason = client.Reason(lost.Reason)
+		failure.By = lost.By
+		failure.Since = status.Duration(lost.Unrenewed)
+		failure.Missing = lost.Missing
 	}
 	return failure
 }

@@ -108,11 +108,14 @@ func (l *lease) commandProcess() (pid int, running bool) {
 	if !l.supervisesCommand() {
 		return 0, false
 	}
-	processes, guard, group := l.server.cfg.Processes, l.terms.Command.Guard, l.terms.Command.Group
+	processes := l.server.cfg.Processes
+	guard := l.terms.Command.Guard
+	group := l.terms.Command.Group
 	if processes.Alive(guard.PID, guard.Start) {
 		return guard.PID, true
 	}
-	if pid, running = processes.GroupMember(group.PID, group.Start); running || !l.callerAlive() {
+	pid, running = processes.GroupMember(group.PID, group.Start)
+	if running || !l.callerAlive() {
 		return pid, running
 	}
 	return processes.Child(l.terms.Caller.PID)
@@ -127,7 +130,8 @@ func (l *lease) isAcquiring() bool { return l.calls > 0 && !l.reported }
 // checks.
 func (l *lease) scheduleCheck() {
 	delay := l.terms.Expires - l.server.cfg.Clock()
-	if delay <= 0 || l.seesCaller() && l.calls == 0 {
+	mayHaveExited := l.seesCaller() && l.calls == 0
+	if delay <= 0 || mayHaveExited {
 		delay = nextCallTime
 	}
 	l.checkAfter(delay, 0)
@@ -190,7 +194,8 @@ func (l *lease) check(exited int) {
 	l.mu.Lock()
 	reason, keeper := l.expire()
 	delay := l.terms.Expires - l.server.cfg.Clock()
-	if keeper != 0 && (delay <= 0 || delay > recheckInterval) {
+	expiresSoon := 0 < delay && delay <= recheckInterval
+	if keeper != 0 && !expiresSoon {
 		delay = recheckInterval
 	}
 	if keeper != 0 && keeper == exited {

@@ -95,7 +95,8 @@ func (l *lease) onWaiting(w status.Waiting) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	warns := w.Warning != l.waiting.Warning
-	l.waiting, l.waitingAt = w, time.Now()
+	l.waiting = w
+	l.waitingAt = time.Now()
 	if warns {
 		l.notify()
 	}
@@ -110,7 +111,8 @@ func (l *lease) stillWaiting() error {
 	}
 	response := &client.Error{Code: codeWaiting, Message: "the request is still queued; repeat the call", Waiting: w}
 	if len(w.Missing)+len(w.Starting) > 0 && errors.Is(l.server.cfg.Node.Ready(), dmutex.ErrNoQuorum) {
-		response.NoQuorum, response.Message = true, "the agent has no quorum; repeat the call, or ask another agent"
+		response.NoQuorum = true
+		response.Message = "the agent has no quorum; repeat the call, or ask another agent"
 	}
 	return response
 }
@@ -174,7 +176,8 @@ func (l *lease) sync() {
 // unlock releases the lock or leaves its queue. If gaveUp is set, the node counts the lease as lost.
 // unlock reports false if the lease had already ended. The caller must hold l.mu.
 func (l *lease) unlock(reason client.Reason, gaveUp bool) bool {
-	if l.sync(); l.ended != nil {
+	l.sync()
+	if l.ended != nil {
 		return false
 	}
 	if l.held != nil {
@@ -260,7 +263,8 @@ func (l *lease) await(ctx context.Context, timeout time.Duration, done func() bo
 		}
 		l.mu.Lock()
 	}
-	if l.calls--; l.calls > 0 || !l.terms.Polls {
+	l.calls--
+	if l.calls > 0 || !l.terms.Polls {
 		l.server.leases.freeConn()
 	}
 	return nil
@@ -312,7 +316,8 @@ func (l *lease) report() *status.LeaseResponse {
 		Resumable: cfg.Locks.Suspends(), Draining: l.server.isDraining(), Restarting: l.suspended,
 	}
 	if l.terms.SharedClock {
-		response.NowNS, response.DeadlineNS = int64(now), int64(deadline)
+		response.NowNS = int64(now)
+		response.DeadlineNS = int64(deadline)
 	}
 	if since, missing := l.held.Renewal(); since > 0 {
 		response.Losing = &status.Waiting{Since: status.Duration(since), Missing: missing}

@@ -34,7 +34,8 @@ const codeWaiting client.Code = "waiting"
 func (s *Server) serveAcquire(w http.ResponseWriter, r *http.Request, name string) {
 	acquire := func(ctx context.Context, name string, request *status.AcquireRequest) (any, error) {
 		if isRemote(r) { // The clones of a running virtual machine have the same boot ID.
-			request.BootID, request.Process = "", status.Process{}
+			request.BootID = ""
+			request.Process = status.Process{}
 		}
 		if request.Process.Namespace != s.cfg.PIDNamespace {
 			request.Process = status.Process{}
@@ -67,12 +68,14 @@ func (s *Server) acquire(ctx context.Context, name string, request *status.Acqui
 	// A poll returns a new warning at once, because the wait may end before the poll does.
 	warning := l.waiting.Warning
 	err = l.await(ctx, cmp.Or(milliseconds(request.PollMS), untilWaitEnds), func() bool {
-		return l.held != nil || request.PollMS > 0 && l.waiting.Warning != warning
+		newWarning := request.PollMS > 0 && l.waiting.Warning != warning
+		return l.held != nil || newWarning
 	})
 	if err == nil && l.held != nil {
 		err = l.awaitToken(ctx, request)
 	}
-	if l.sync(); l.ended != nil {
+	l.sync()
+	if l.ended != nil {
 		return nil, l.ended
 	}
 	if err = cmp.Or(err, ctx.Err()); err != nil {
@@ -94,8 +97,8 @@ func (s *Server) acquire(ctx context.Context, name string, request *status.Acqui
 	return response, nil
 }
 
-// openAndLockLease returns the lease for an acquire call, with its mutex held. It creates the lease unless
-// the call repeats an earlier one.
+// openAndLockLease returns the lease for an acquire call, with its mutex held. It creates the lease
+// unless the call repeats an earlier one.
 func (s *Server) openAndLockLease(from caller, name, secret string, request *status.AcquireRequest) (*lease, error) {
 	created := s.newLease(name, ticketOf(name, secret), terms{
 		TTL: milliseconds(request.TTLMS), Shared: request.Shared, Polls: request.PollMS > 0,
@@ -203,11 +206,15 @@ func (s *Server) watch(ctx context.Context, name string, request *status.WatchRe
 		l.fetchToken()
 	}
 	wasDraining := s.isDraining()
-	changed := func() bool { return request.Token && l.hasToken() || s.isDraining() != wasDraining }
+	changed := func() bool {
+		tokenArrived := request.Token && l.hasToken()
+		return tokenArrived || s.isDraining() != wasDraining
+	}
 	// The error means that too many calls are blocking already. The watch then responds at once,
 	// like a plain renewal.
 	_ = l.await(ctx, milliseconds(request.WaitMS), changed)
-	if l.sync(); l.ended != nil && !l.suspended {
+	l.sync()
+	if l.ended != nil && !l.suspended {
 		return nil, l.ended
 	}
 	return l.report(), nil
@@ -215,7 +222,8 @@ func (s *Server) watch(ctx context.Context, name string, request *status.WatchRe
 
 // renew restarts the TTL of the lease. The caller must hold l.mu.
 func (l *lease) renew() error {
-	switch l.sync(); {
+	l.sync()
+	switch {
 	case l.ended != nil:
 		return l.ended
 	case !l.reported:

@@ -25,7 +25,8 @@ func (l *liveness) hangs() bool { return time.Duration(l.missed.Load())*probeInt
 func (l *liveness) run(ctx context.Context, probe func() error) {
 	ticker := time.NewTicker(probeInterval)
 	defer ticker.Stop()
-	pending, returned := false, make(chan struct{}, 1)
+	pending := false
+	returned := make(chan struct{}, 1)
 	for {
 		select {
 		case <-ticker.C:

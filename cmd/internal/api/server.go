@@ -143,7 +143,8 @@ func (s *Server) Serve(listener net.Listener) error {
 	defer stop()
 	go s.liveness.run(ctx, s.cfg.Node.Ready)
 	limiter := newConnLimiter(listener, func() int { return s.limits().conns }, s.cfg.Log)
-	s.http.ConnState, s.http.Handler = limiter.track, limiter.closeWhenFull(s.http.Handler)
+	s.http.ConnState = limiter.track
+	s.http.Handler = limiter.closeWhenFull(s.http.Handler)
 	listener = limiter
 	if s.cfg.Certificate != nil {
 		// HTTP/2 is not offered, because the limits count one connection for each blocking call.
@@ -183,14 +184,15 @@ func (s *Server) ready(w http.ResponseWriter, r *http.Request, _ string) {
 	if s.isClosing() {
 		err = errClosing()
 	}
-	code, body := http.StatusOK, readiness{Status: "ready"}
-	if err != nil {
-		code, body = http.StatusServiceUnavailable, readiness{Status: "not ready", Reason: err.Error()}
+	if err == nil {
+		writeJSON(w, http.StatusOK, readiness{Status: "ready"})
+		return
 	}
-	if !callerOf(r.Context()).isCurrent() {
-		body.Reason = ""
+	body := readiness{Status: "not ready"}
+	if callerOf(r.Context()).isCurrent() {
+		body.Reason = err.Error()
 	}
-	writeJSON(w, code, body)
+	writeJSON(w, http.StatusServiceUnavailable, body)
 }
 
 // leader serves GET /leaderz?lock=NAME. It responds with 200 if a caller of this agent holds the

@@ -51,9 +51,10 @@ func (s *Server) beginStop(drain bool) {
 func (l *lease) prepareStop(drain bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	canRetry := !drain && l.retriable
 	switch {
 	case l.ended != nil:
-	case !l.reported && (drain || !l.retriable):
+	case !l.reported && !canRetry:
 		// Either no agent follows, or this waiter cannot repeat its acquire call there. Its request
 		// would only block other waiters.
 		l.refuse(errClosing())

@@ -139,7 +139,8 @@ func (t *leaseTable) retire(l *lease, remember bool) {
 		return
 	}
 	t.ended[l.ticket] = l.ended
-	if t.endedOrder = append(t.endedOrder, l.ticket); len(t.endedOrder) > maxEnded {
+	t.endedOrder = append(t.endedOrder, l.ticket)
+	if len(t.endedOrder) > maxEnded {
 		delete(t.ended, t.endedOrder[0])
 		t.endedOrder = t.endedOrder[1:]
 	}

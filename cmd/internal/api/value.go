@@ -95,7 +95,8 @@ func (s *Server) putValue(w http.ResponseWriter, r *http.Request, name string) {
 func (s *Server) write(ctx context.Context, name, secret string, request *status.WriteRequest) (any, error) {
 	var mismatch bool
 	value, err := s.update(ctx, name, secret, request.WaitMS, func(old dmutex.Value) dmutex.Value {
-		if mismatch = request.IfData != nil && !bytes.Equal(old.Data, request.IfData); mismatch {
+		mismatch = request.IfData != nil && !bytes.Equal(old.Data, request.IfData)
+		if mismatch {
 			return old
 		}
 		next := dmutex.Value{Data: request.Data}
@@ -127,7 +128,10 @@ func (s *Server) update(ctx context.Context, name, secret string, waitMS int64, 
 	}
 	if secret == "" {
 		err = s.underLock(ctx, waitMS, func(ctx context.Context, opts ...dmutex.Option) error {
-			return s.cfg.Node.Update(ctx, name, func(old dmutex.Value) dmutex.Value { next = f(old); return next }, opts...)
+			return s.cfg.Node.Update(ctx, name, func(old dmutex.Value) dmutex.Value {
+				next = f(old)
+				return next
+			}, opts...)
 		})
 		return next, err
 	}
@@ -147,7 +151,8 @@ func (s *Server) underLease(ctx context.Context, name, secret string, work func(
 		return err
 	}
 	l.mu.Lock()
-	held, reported := l.held, l.reported
+	held := l.held
+	reported := l.reported
 	l.mu.Unlock()
 	if !reported {
 		return errNotAcquired()
@@ -159,7 +164,8 @@ func (s *Server) underLease(ctx context.Context, name, secret string, work func(
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.sync(); l.ended != nil {
+	l.sync()
+	if l.ended != nil {
 		return l.ended
 	}
 	return err
