@@ -78,7 +78,8 @@ func Run(ctx context.Context, opts Options, stderr io.Writer) error {
 
 // start opens the port of the API, and starts the node.
 func (a *agent) start(ctx context.Context) (err error) {
-	c, events := a.config, new(history)
+	c := a.config
+	events := new(history)
 	events.attach(a.log.Logger, &c.node)
 	for _, name := range unknownVariables(os.Environ()) {
 		a.log.WithField(logfield.Variable, name).Warn("this environment variable is not a setting, and is ignored" + suggestVariable(name))
@@ -171,7 +172,8 @@ func (a *agent) shutdown(ctx context.Context) error {
 		// often delivers two signals at once.
 		debounce = 500 * time.Millisecond
 	)
-	ttl, done := a.config.node.LeaseTTL, make(chan error, 1)
+	ttl := a.config.node.LeaseTTL
+	done := make(chan error, 1)
 	go func() {
 		drainCtx, cancel := context.WithTimeout(ctx, ttl+drainMargin)
 		defer cancel()

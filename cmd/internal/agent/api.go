@@ -115,7 +115,8 @@ func (a *agent) pageURL() string {
 // dialAddr returns the address at which a program on this machine reaches a listener.
 func dialAddr(addr net.Addr) string {
 	host, port, err := net.SplitHostPort(addr.String())
-	if err == nil && (host == "" || net.ParseIP(host).IsUnspecified()) {
+	wildcard := host == "" || net.ParseIP(host).IsUnspecified()
+	if err == nil && wildcard {
 		return net.JoinHostPort("127.0.0.1", port)
 	}
 	return addr.String()

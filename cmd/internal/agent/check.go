@@ -49,7 +49,8 @@ func Check(ctx context.Context, opts Options) *Report {
 	if running != nil && running.StateDir != "" && c.sources["state"] == "" {
 		// systemd passes the state directory to the service, but not to the shell that runs --check.
 		c, err = read(opts)
-		c.node.StateDir, c.sources["state"] = running.StateDir, "running agent"
+		c.node.StateDir = running.StateDir
+		c.sources["state"] = "running agent"
 		err = errors.Join(err, c.complete(ctx))
 	}
 	warnings, hostErr := c.node.Check(ctx)
@@ -61,7 +62,8 @@ func Check(ctx context.Context, opts Options) *Report {
 		r.Warnings = append(r.Warnings, c.timingWarnings(running)...)
 	}
 	if c.node.TLS != nil {
-		if r.Expires = c.node.TLS.Expires(); time.Until(r.Expires) < status.ExpiryWarning {
+		r.Expires = c.node.TLS.Expires()
+		if time.Until(r.Expires) < status.ExpiryWarning {
 			r.Warnings = append(r.Warnings, expiryWarning)
 		}
 	}
@@ -136,7 +138,7 @@ func (c *config) sourceOf(name string) string {
 	switch {
 	case c.sources[name] != "":
 		return shortSource(c.sources[name], name)
-	case c.Dev && (name == "name" || name == "peers"):
+	case c.Dev && name == "name", c.Dev && name == "peers":
 		return "--dev"
 	case name == "ttl":
 		return "profile " + c.profile

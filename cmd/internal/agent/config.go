@@ -104,7 +104,8 @@ func (c *config) apply(setting *pflag.Flag, in input) error {
 		}
 		return nil // The environment may describe a real cluster, and must not prevent --dev.
 	}
-	c.sources[setting.Name], c.invalid[setting.Name] = in.source, in.invalid
+	c.sources[setting.Name] = in.source
+	c.invalid[setting.Name] = in.invalid
 	if in.invalid {
 		return nil
 	}
@@ -124,7 +125,9 @@ func (c *config) apply(setting *pflag.Flag, in input) error {
 // complete derives the values that the settings leave open, and validates the result.
 func (c *config) complete(ctx context.Context) error {
 	if c.Dev {
-		c.node.Name, c.node.Peers, c.node.Standalone = devName, []dmutex.Peer{{Name: devName}}, true
+		c.node.Name = devName
+		c.node.Peers = []dmutex.Peer{{Name: devName}}
+		c.node.Standalone = true
 		return errors.Join(c.validate(), c.completeAPI(ctx))
 	}
 	var errs []error
@@ -136,14 +139,17 @@ func (c *config) complete(ctx context.Context) error {
 	}
 	errs = append(errs, c.loadCredentials(), c.withSources(c.deriveName(), "listen"))
 	var skip []string // Each mistake is reported once, without its consequences.
-	if len(c.node.Peers) == 0 && (c.sources["peers"] == "" || c.invalid["peers"]) {
+	peersReported := c.sources["peers"] == "" || c.invalid["peers"]
+	if len(c.node.Peers) == 0 && peersReported {
 		skip = append(skip, "peers")
 	}
-	if c.invalid["peers"] || c.invalid["name"] || c.node.Name == "" && c.sources["name"] == "" {
+	unnamed := c.node.Name == "" && c.sources["name"] == ""
+	if c.invalid["peers"] || c.invalid["name"] || unnamed {
 		skip = append(skip, "name", "keys", "bootstrap")
 	}
 	if c.lacksStateDir() {
-		errs, skip = append(errs, c.noStateDirError()), append(skip, "bootstrap")
+		errs = append(errs, c.noStateDirError())
+		skip = append(skip, "bootstrap")
 	}
 	return errors.Join(append(errs, c.validate(skip...), c.withSources(c.checkExposed(ctx), "listen", "peers"), c.completeAPI(ctx))...)
 }

@@ -29,13 +29,16 @@ func (c *config) loadCredentials() error {
 	const source = "certificate"
 	c.node.TLS = certified.TLS
 	if c.sources["cluster"] == "" {
-		c.node.Cluster, c.sources["cluster"] = certified.Cluster, source
+		c.node.Cluster = certified.Cluster
+		c.sources["cluster"] = source
 	}
 	if c.sources["client"] == "" {
-		c.node.Client, c.sources["client"] = certified.Client, source
+		c.node.Client = certified.Client
+		c.sources["client"] = source
 	}
 	if c.sources["name"] == "" && certified.Name != "" {
-		c.node.Name, c.sources["name"] = certified.Name, source
+		c.node.Name = certified.Name
+		c.sources["name"] = source
 	}
 	return nil
 }
@@ -52,7 +55,8 @@ func (c *config) deriveName() error {
 		if err != nil || host == "localhost" {
 			return errors.New("this machine has no unique host name: give the client a --name that no other node has")
 		}
-		c.node.Name, c.sources["name"] = host, "host"
+		c.node.Name = host
+		c.sources["name"] = "host"
 		return nil
 	}
 	var names []string

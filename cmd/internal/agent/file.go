@@ -33,7 +33,8 @@ func readFile(path string) (map[string]input, error) {
 		}
 		return nil, fmt.Errorf("configuration %s: %w", path, err)
 	}
-	settings, inputs := settingFlags(), make(map[string]input, len(values))
+	settings := settingFlags()
+	inputs := make(map[string]input, len(values))
 	var errs []error
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		source := fmt.Sprintf("%s:%d: %s", path, lineOf(string(text), key), key)

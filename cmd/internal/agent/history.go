@@ -73,10 +73,13 @@ func (h *history) add(e entry) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.added++
-	e.first, e.count, e.order = e.last, 1, h.added
+	e.first = e.last
+	e.count = 1
+	e.order = h.added
 	if e.lease == "" {
 		if old := h.take(e.key(), e.last); old != nil {
-			e.first, e.count = old.first, old.count+1
+			e.first = old.first
+			e.count = old.count + 1
 		}
 	}
 	if h.latest == nil {
@@ -334,7 +337,9 @@ type nodeLogKey struct{}
 // attach makes the history record the lines of log, and the events of the node that will be started
 // with cfg.
 func (h *history) attach(log *logrus.Logger, cfg *dmutex.Config) {
-	h.self, h.quietUntil = cfg.Name, time.Now().Add(cfg.LeaseTTL*3/2)
+	h.self = cfg.Name
+	h.quietUntil = time.Now().Add(cfg.LeaseTTL * 3 / 2)
 	log.AddHook(h)
-	cfg.Logger, cfg.OnEvent = log.WithContext(context.WithValue(context.Background(), nodeLogKey{}, true)), h.record
+	cfg.Logger = log.WithContext(context.WithValue(context.Background(), nodeLogKey{}, true))
+	cfg.OnEvent = h.record
 }

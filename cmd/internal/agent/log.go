@@ -36,7 +36,8 @@ func newLogger(c *config, w io.Writer) *logrus.Logger {
 // newAsyncLogger is like newLogger, but the logger never waits for w. The returned function waits
 // briefly for the last lines.
 func newAsyncLogger(c *config, w io.Writer) (log *logrus.Logger, closeLog func()) {
-	log, out := newLogger(c, w), console.NewAsyncWriter(w)
+	log = newLogger(c, w)
+	out := console.NewAsyncWriter(w)
 	log.SetFormatter(&asyncFormatter{Formatter: log.Formatter, out: out})
 	log.SetOutput(io.Discard)
 	return log, out.Close

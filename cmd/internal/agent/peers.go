@@ -34,7 +34,8 @@ func (c *config) reconfigurer(ctx context.Context, node *dmutex.Node, log logrus
 	current := *c // This is a copy, because other goroutines read c.
 	return func(peers []dmutex.Peer, bootstrap []string) {
 		next := current
-		next.node.Peers, next.node.Bootstrap = peers, bootstrap
+		next.node.Peers = peers
+		next.node.Bootstrap = bootstrap
 		if maps.Equal(next.addresses(), current.addresses()) && slices.Equal(bootstrap, current.node.Bootstrap) {
 			return
 		}
@@ -48,8 +49,9 @@ func (c *config) reconfigurer(ctx context.Context, node *dmutex.Node, log logrus
 		}
 		current = next
 		log.WithField(logfield.Members, len(peers)).Info("applied the new peers and bootstrap settings")
-		if listens, listen := c.node.ListenAddr(ctx), next.node.ListenAddr(ctx); listen != listens {
-			warnings = append(warnings, "needs a restart: this agent still listens on "+listens+", not on "+listen)
+		actual := c.node.ListenAddr(ctx)
+		if desired := next.node.ListenAddr(ctx); desired != actual {
+			warnings = append(warnings, "needs a restart: this agent still listens on "+actual+", not on "+desired)
 		}
 		for _, warning := range warnings {
 			log.Warn(warning)

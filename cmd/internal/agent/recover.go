@@ -41,12 +41,14 @@ func Recover(ctx context.Context, opts Options, confirm func(Recovery) bool) err
 
 // reachable returns the names whose addresses in the setting "peers" accept a TCP connection.
 func (c *config) reachable(ctx context.Context, names []string) []string {
-	addresses, accepted := c.addresses(), make([]string, len(names))
+	addresses := c.addresses()
+	accepted := make([]string, len(names))
 	var wg sync.WaitGroup
 	for i, name := range names {
 		wg.Go(func() {
 			if conn, err := (&net.Dialer{Timeout: probeTimeout}).DialContext(ctx, "tcp", addresses[name]); err == nil {
-				accepted[i], _ = name, conn.Close()
+				accepted[i] = name
+				_ = conn.Close()
 			}
 		})
 	}

@@ -162,7 +162,8 @@ func (r *reloader) reloadSettings() error {
 // reloadCertificates reads the certificate files. It takes their fingerprint first, so that the next
 // poll notices a change that happens while they are read.
 func (r *reloader) reloadCertificates(certs *watchedCertificates) {
-	certs.stamp, certs.warned = fingerprint(certs.files), time.Time{}
+	certs.stamp = fingerprint(certs.files)
+	certs.warned = time.Time{}
 	err := checkRegular(certs.files...)
 	if err == nil {
 		err = certs.Reload()

@@ -159,7 +159,8 @@ func isNumberedToken(name string) bool {
 func SplitList(lists ...string) []string {
 	var items []string
 	for item := range strings.SplitSeq(strings.Join(lists, ","), ",") {
-		if item = strings.TrimSpace(item); item != "" {
+		item = strings.TrimSpace(item)
+		if item != "" {
 			items = append(items, item)
 		}
 	}

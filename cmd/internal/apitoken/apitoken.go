@@ -130,7 +130,8 @@ func ParseList(text string) ([]string, error) {
 	var tokens []string
 	scopes := make(map[string]Scope) // The key is the secret.
 	for i, line := range strings.Split(text, "\n") {
-		if line = strings.TrimSpace(line); line == "" || strings.HasPrefix(line, "#") {
+		line = strings.TrimSpace(line)
+		if line == "" || strings.HasPrefix(line, "#") {
 			continue
 		}
 		scope, secret, err := Parse(line)
@@ -141,7 +142,8 @@ func ParseList(text string) ([]string, error) {
 			return nil, fmt.Errorf("line %d: an earlier token has the same secret, so the holder of one could derive the other: "+
 				"create each token with dmutex keygen", i+1)
 		}
-		scopes[secret], tokens = scope, append(tokens, line)
+		scopes[secret] = scope
+		tokens = append(tokens, line)
 	}
 	if len(tokens) == 0 || len(tokens) > MaxTokens {
 		return nil, fmt.Errorf("there are %d tokens: list 1 to %d, one on each line, as created by dmutex keygen", len(tokens), MaxTokens)

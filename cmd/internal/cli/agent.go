@@ -93,7 +93,8 @@ func newAgentCommand(streams Streams) *cobra.Command {
 		},
 	}
 	flags := cmd.Flags()
-	flags.SortFlags, opts.Flags = false, flags
+	flags.SortFlags = false
+	opts.Flags = flags
 	agent.DefineFlags(flags)
 	flags.StringVar(&opts.File, "config", "", "TOML file with settings; also "+agent.ConfigVariable)
 	flags.BoolVar(&opts.Dev, "dev", false, "run a single node without a configuration, for development")

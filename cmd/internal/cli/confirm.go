@@ -18,7 +18,8 @@ func confirm(streams Streams, question string) error {
 	const maxReplyBytes = 64
 	fmt.Fprintf(streams.Err, "%s [y/N] ", question)
 	reply, _ := bufio.NewReader(io.LimitReader(streams.In, maxReplyBytes)).ReadString('\n')
-	if reply = strings.ToLower(strings.TrimSpace(reply)); reply != "y" && reply != "yes" {
+	reply = strings.ToLower(strings.TrimSpace(reply))
+	if reply != "y" && reply != "yes" {
 		return &exitError{status: exitFailure, err: errors.New("nothing was changed")}
 	}
 	return nil

@@ -22,13 +22,16 @@ type daysValue time.Duration
 func (v *daysValue) Set(text string) error {
 	days, rest, hasDays := strings.Cut(text, "d")
 	if !hasDays {
-		days, rest = "0", text
+		days = "0"
+		rest = text
 	} else if rest == "" {
 		rest = "0"
 	}
 	count, daysErr := strconv.ParseUint(days, 10, 16)
 	d, err := time.ParseDuration(rest)
-	if daysErr != nil || err != nil || d < 0 || d > (maxDays-time.Duration(count))*day || count == 0 && d == 0 {
+	isZero := count == 0 && d == 0
+	tooLong := d > (maxDays-time.Duration(count))*day
+	if daysErr != nil || err != nil || d < 0 || isZero || tooLong {
 		return errors.New("use a time such as 90s, 12h or 30d, which must be more than 0 and at most 3650d")
 	}
 	*v = daysValue(time.Duration(count)*day + d)

@@ -42,7 +42,8 @@ func newJobsCommand(streams Streams) *cobra.Command {
   dmutex jobs --json | jq -r '.jobs[] | .name + " " + .began'
   dmutex jobs --forget nightly`,
 	}, 1, streams)
-	flags, list := cmd.Flags(), cmd.RunE
+	flags := cmd.Flags()
+	list := cmd.RunE
 	name := flags.String("forget", "", "delete the record of the job with this `NAME`, so that it runs again")
 	wait := defineLockWait(flags)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {

@@ -195,13 +195,15 @@ func newLockCommand(streams Streams) *cobra.Command {
 func (o *lockOptions) arguments(args []string, dash int) error {
 	if dash == 0 && len(args) > 0 && strings.HasPrefix(args[0], "-") && args[0] != "--" {
 		// NAME begins with a dash, so it follows the first "--". CMD follows a second one.
-		if dash = slices.Index(args, "--"); dash > 0 {
+		dash = slices.Index(args, "--")
+		if dash > 0 {
 			args = slices.Delete(slices.Clone(args), dash, dash+1)
 		}
 	}
 	before := args
 	if dash >= 0 {
-		before, o.command = args[:dash], args[dash:]
+		before = args[:dash]
+		o.command = args[dash:]
 	}
 	switch {
 	case len(before) == 0:
@@ -235,6 +237,7 @@ func (o *lockOptions) subject() string { return strings.Join(o.names, ", ") }
 
 // check validates the options and fills in the defaults.
 func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
+	isJob := o.once > 0 || o.maxHold > 0
 	switch {
 	case flags.Changed("wait") && o.try:
 		return usageErrorf("--try and --wait exclude each other")
@@ -242,7 +245,7 @@ func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
 		return usageErrorf("--wait %v: a time cannot be negative", wait)
 	case flags.Changed("grace") && o.grace <= 0:
 		return usageErrorf("--grace %v: it must be more than 0", o.grace)
-	case (o.once > 0 || o.maxHold > 0) && len(o.command) == 0:
+	case isJob && len(o.command) == 0:
 		return usageErrorf("a job with --once or --max-hold needs a command: write -- CMD after the flags")
 	case o.busyStatus < 0 || o.busyStatus > 255:
 		return usageErrorf("--busy-status %d: a status is 0 to 255", o.busyStatus)
@@ -267,15 +270,17 @@ func (o *lockOptions) check(flags *pflag.FlagSet, wait time.Duration) error {
 // support.
 func (o *lockOptions) checkKind(flags *pflag.FlagSet) error {
 	several := len(o.names) > 1
+	validLimit := 1 <= o.limit && o.limit <= dmutex.MaxLimit
+	oneMutex := !o.shared && o.limit <= 0 && !several
 	switch {
-	case flags.Changed("limit") && (o.limit < 1 || o.limit > dmutex.MaxLimit):
+	case flags.Changed("limit") && !validLimit:
 		return usageErrorf("--limit %d: choose 1 to %d", o.limit, dmutex.MaxLimit)
 	case o.limit > 0 && o.shared:
 		return usageErrorf("--shared and --limit exclude each other: use --shared for any number of readers, or --limit for a semaphore")
 	case o.limit > 0 && several:
 		return usageErrorf("--limit applies to one lock: nest the commands in the order of their names, " +
 			`as in "dmutex lock a --limit 5 -- dmutex lock b -- CMD"`)
-	case o.once > 0 && (o.shared || o.limit > 0 || several):
+	case o.once > 0 && !oneMutex:
 		return usageErrorf("--once needs one exclusive lock, so it cannot be combined with --shared, --limit or several names: " +
 			`give the job a lock of its own, as in "dmutex lock JOB --once 12h -- dmutex lock ... -- CMD"`)
 	case o.shared && o.requireToken:

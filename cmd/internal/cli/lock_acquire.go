@@ -62,7 +62,7 @@ func (r *lockRun) acquire(ctx context.Context, leases *leaseSet) error {
 // lockAll acquires the locks, and attaches their leases to the set.
 func (r *lockRun) lockAll(ctx context.Context, leases *leaseSet) error {
 	agent := r.opts.agent.client()
-	lock, opts := agent.LockAll, client.Options{
+	opts := client.Options{
 		Label: r.opts.label, Shared: r.opts.shared, Limit: r.opts.limit, PrefetchToken: true,
 		Process:   status.Process{PID: os.Getpid(), Start: runner.Processes{}.StartTime(os.Getpid()), Namespace: runner.Processes{}.Namespace()},
 		OnWaiting: func(w status.Waiting) { r.onWaiting(ctx, &w) }, OnRetry: r.onRetry,
@@ -70,7 +70,9 @@ func (r *lockRun) lockAll(ctx context.Context, leases *leaseSet) error {
 	if r.opts.wait != nil {
 		opts.MaxWait = r.waitLeft()
 	}
-	if r.opts.try || r.opts.wait != nil && opts.MaxWait == 0 {
+	waitIsOver := r.opts.wait != nil && opts.MaxWait == 0
+	lock := agent.LockAll
+	if r.opts.try || waitIsOver {
 		lock = agent.TryLockAll
 	}
 	locks := make(map[string]client.Options)
@@ -159,7 +161,8 @@ func (r *lockRun) awaitToken(ctx context.Context, lease *commandLease) error {
 		return nil
 	}
 	patience := min(time.Second, lease.TTL()/4)
-	acquired, reported := time.Now(), false
+	acquired := time.Now()
+	reported := false
 	for {
 		limited, cancel := context.WithTimeout(ctx, patience)
 		token, err := lease.Token(limited)
@@ -178,7 +181,7 @@ func (r *lockRun) awaitToken(ctx context.Context, lease *commandLease) error {
 				r.printf("no fencing token for %s yet: %s; DMUTEX_TOKEN is empty (--require-token waits for one)", lease.Name(), tokenAdvice)
 			}
 			return nil
-		case r.opts.try || r.opts.wait != nil && r.waitLeft() == 0:
+		case r.opts.try, r.opts.wait != nil && r.waitLeft() == 0:
 			return &exitError{status: exitUnavailable, err: fmt.Errorf("no fencing token for %s yet: %s", lease.Name(), tokenAdvice)}
 		case !reported && time.Since(acquired) >= silentWait:
 			reported = true
@@ -197,7 +200,8 @@ func (r *lockRun) onWaiting(ctx context.Context, w *status.Waiting) {
 	r.warnOfLongWait(w)
 	r.warnOfNesting(ctx, w)
 	missing := w.Holder == "" && len(w.Missing) > 0 && len(w.Starting) == 0
-	if console.IsTerminal(r.files.err) || missing && r.wereMissing {
+	stillMissing := missing && r.wereMissing
+	if console.IsTerminal(r.files.err) || stillMissing {
 		r.reportWaiting(cmp.Or(w.Lock, r.opts.subject()), console.Escape(w.String()))
 	}
 	r.wereMissing = missing

@@ -25,12 +25,16 @@ func (r *lockRun) runCommand(ctx context.Context, leases *leaseSet, command *run
 	if r.opts.maxHold > 0 {
 		command.Limit = runner.Now() + r.opts.maxHold
 	}
-	command.Env, command.Lease, command.Grace, command.Tick = environment(leases), leases, leases.grace, leases.ttl()/16
+	command.Env = environment(leases)
+	command.Lease = leases
+	command.Grace = leases.grace
+	command.Tick = leases.ttl() / 16
 	command.Register = func(g runner.Group) error { return leases.register(ctx, g) }
 	command.Monitor = func() ([]net.Conn, error) { return leases.monitor(ctx) }
 	result, err := runner.Run(command)
+	lost := result.Lost || errors.Is(err, client.ErrLost)
 	switch {
-	case result.NotStarted && (result.Lost || errors.Is(err, client.ErrLost)):
+	case result.NotStarted && lost:
 		if result.Interrupt != nil {
 			return leases.giveUp(ctx, endedBy(result.Interrupt))
 		}
@@ -73,7 +77,8 @@ func environment(leases *leaseSet) []string {
 		name, _, _ := strings.Cut(v, "=")
 		return slices.Contains([]string{lock, outerLocks, slot, token, token + "_"}, strings.TrimRight(name, "0123456789"))
 	})
-	locks, first := os.Getenv(outerLocks), leases.each[0]
+	locks := os.Getenv(outerLocks)
+	first := leases.each[0]
 	for i, l := range leases.each {
 		locks += "\n" + l.ID() + " " + l.Name()
 		if len(leases.each) > 1 {
@@ -97,7 +102,8 @@ func tokenText(token uint64) string {
 // holdUntilEOF holds one lock without a command, until standard input is closed or a signal
 // arrives.
 func (r *lockRun) holdUntilEOF(ctx context.Context, leases *leaseSet, signals <-chan os.Signal) error {
-	lease, details := leases.each[0], ""
+	lease := leases.each[0]
+	details := ""
 	if lease.Slot() > 0 {
 		details = fmt.Sprintf(", slot %d", lease.Slot())
 	}

@@ -42,13 +42,17 @@ func (l *commandLease) onRenewal(err error) {
 	case err == nil:
 		l.agentStopped = false
 	case code == client.CodeNoQuorum:
-		l.agentStopped, l.warnedDeadline = false, l.Deadline()
+		l.agentStopped = false
+		l.warnedDeadline = l.Deadline()
 		if client.CodeOf(l.lastErr) != client.CodeNoQuorum {
 			l.set.run.printf("%s has not been renewed%s; unless that changes, it is lost in %v",
 				l.Name(), describeStall(failure), l.Remaining().Round(time.Millisecond))
 		}
 	default:
-		l.agentStopped, l.agentAwayAt = l.agentStopped || code == client.CodeClosed, time.Now()
+		if code == client.CodeClosed {
+			l.agentStopped = true
+		}
+		l.agentAwayAt = time.Now()
 	}
 	l.lastErr = err
 	async.Signal(l.set.renewed)

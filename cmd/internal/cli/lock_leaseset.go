@@ -41,7 +41,8 @@ func (s *leaseSet) attach(held client.Leases) {
 	for _, lease := range held {
 		s.each[slices.Index(s.run.opts.names, lease.Name())].Lease = lease
 	}
-	s.held, s.lost = held, held.Context().Done()
+	s.held = held
+	s.lost = held.Context().Done()
 	s.grace = cmp.Or(s.run.opts.grace, s.ttl()/12)
 	close(s.attached)
 }

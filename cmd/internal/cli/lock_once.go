@@ -39,8 +39,9 @@ func (r *lockRun) warnOfLongWait(w *status.Waiting) {
 // checkJob returns nil if the job must run. If the job is skipped, the error has the status exitOK.
 func (r *lockRun) checkJob(ctx context.Context, lease *commandLease) error {
 	check, err := lease.CheckJob(ctx, r.opts.once, r.asked, time.Now())
+	lost := func() bool { return errors.Is(err, client.ErrLost) || lease.mustStop() }
 	switch {
-	case err != nil && ctx.Err() == nil && (errors.Is(err, client.ErrLost) || lease.mustStop()):
+	case err != nil && ctx.Err() == nil && lost():
 		return lease.notStarted()
 	case err != nil:
 		return agentError(fmt.Errorf("%s was not run, because it is unknown whether it is due: %w", r.opts.subject(), err))

@@ -105,7 +105,8 @@ func otherFlagOf(arg string, unknown *pflag.NotExistError) string {
 
 // explainLockValue adds advice to the error about the value of a flag.
 func explainLockValue(invalid *pflag.InvalidValueError) error {
-	flag, value := invalid.GetFlag().Name, invalid.GetValue()
+	flag := invalid.GetFlag().Name
+	value := invalid.GetValue()
 	_, notNumber := strconv.ParseFloat(value, 64)
 	switch {
 	case flag == "wait" && notNumber == nil:

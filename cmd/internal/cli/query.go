@@ -191,7 +191,8 @@ func newLocksCommand(streams Streams) *cobra.Command {
 		}
 		lock, err := agent.InspectLock(ctx, name)
 		text := lockText(&lock)
-		if err == nil && (lock.Available || lock.AwaitsStartup()) { // Starting members already report jobs.
+		canReadJob := lock.Available || lock.AwaitsStartup() // Starting members already report jobs.
+		if err == nil && canReadJob {
 			if job, _ := agent.Job(ctx, name); job.Name != "" { // Members without state directories have no jobs.
 				text += line("%s", lastRunText(&job, time.Now()))
 			}

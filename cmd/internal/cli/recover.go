@@ -59,7 +59,8 @@ func newRecoverCommand(streams Streams) *cobra.Command {
 		},
 	}
 	flags := cmd.Flags()
-	flags.SortFlags, opts.Flags = false, flags
+	flags.SortFlags = false
+	opts.Flags = flags
 	agent.DefineFlags(flags)
 	flags.VisitAll(func(flag *pflag.Flag) {
 		flag.Hidden = !slices.Contains([]string{"name", "peers", "keys", "state"}, flag.Name)

@@ -62,23 +62,29 @@ func locksText(c *status.Cluster) string {
 // holdersTable renders one row for each holder. The name of a lock appears only in its first row.
 // The column KIND appears only if a holder is a reader or holds a slot.
 func holdersTable(locks ...status.Lock) string {
-	rows, hasKinds := [][]string{{"LOCK", "HOLDER", "KIND", "FOR", "WAITING", "PID", "TOKEN", "LABEL"}}, false
+	rows := [][]string{{"LOCK", "HOLDER", "KIND", "FOR", "WAITING", "PID", "TOKEN", "LABEL"}}
+	hasKinds := false
 	for _, l := range locks {
-		name, waiting := l.Name, fmt.Sprint(l.Waiting)
+		name := l.Name
+		waiting := fmt.Sprint(l.Waiting)
 		if len(l.Holders) == 0 {
 			rows = append(rows, []string{name, "-", "-", "-", waiting, "-", "-", "-"})
 		}
 		for _, h := range l.Holders {
 			kind := kindText(&h.Caller)
 			rows = append(rows, []string{name, holderName(&h), cmp.Or(kind, "exclusive"), h.Since.String(), waiting, cell(h.PID), cell(h.Token), cell(h.Label)})
-			name, waiting, hasKinds = "", "", hasKinds || kind != ""
+			hasKinds = hasKinds || kind != ""
+			// Only the first row of a lock shows its name and its waiters.
+			name = ""
+			waiting = ""
 		}
 	}
 	return kindsTable(rows, hasKinds)
 }
 
 func waitersTable(waiters []status.Waiter) string {
-	rows, hasKinds := [][]string{{"POSITION", "NODE", "KIND", "WAITING", "PID", "LABEL"}}, false
+	rows := [][]string{{"POSITION", "NODE", "KIND", "WAITING", "PID", "LABEL"}}
+	hasKinds := false
 	for _, w := range waiters {
 		kind := kindText(&w.Caller)
 		rows = append(rows, []string{fmt.Sprint(w.Position), w.Node, cmp.Or(kind, "exclusive"), w.Since.String(), cell(w.PID), cell(w.Label)})
@@ -117,7 +123,8 @@ func holderText(h *status.Holder) string {
 	if h.PID != 0 {
 		details = append(details, fmt.Sprint("pid ", h.PID))
 	}
-	if details = slices.DeleteFunc(details, func(d string) bool { return d == "" }); len(details) == 0 {
+	details = slices.DeleteFunc(details, func(d string) bool { return d == "" })
+	if len(details) == 0 {
 		return h.Node
 	}
 	return h.Node + " (" + strings.Join(details, ", ") + ")"
@@ -210,7 +217,8 @@ func membersText(members []status.Member) string {
 	rows := [][]string{{"MEMBER", "STATE", "ADDRESS", "VOTE", "SESSION", "ROUND TRIP", "STARTED", "VERSION", "CERT EXPIRES"}}
 	for i := range members {
 		m := &members[i]
-		name, rtt := m.Name, "-"
+		name := m.Name
+		rtt := "-"
 		if m.Self {
 			name += " (this agent)"
 		}
@@ -299,11 +307,14 @@ func treeText(c *status.Cluster) string {
 		names := children[parent]
 		delete(children, parent)
 		for i, name := range names {
-			branch, below := "|-- ", "|   "
+			branch := "|-- "
+			below := "|   "
 			if parent == "" {
-				branch, below = "", ""
+				branch = ""
+				below = ""
 			} else if i == len(names)-1 {
-				branch, below = "`-- ", "    "
+				branch = "`-- "
+				below = "    "
 			}
 			m := members[name]
 			b.WriteString(line("%s%s%s %s%s", indent, branch, name, stateText(m.State), quorumMark(c.Lock, &m)))
@@ -343,7 +354,8 @@ func silentText(silent []string) string {
 
 // nodeText describes the agent that answered.
 func nodeText(n *status.Node) string {
-	where, state := "", "ready"
+	where := ""
+	state := "ready"
 	if n.Addr != "" {
 		where = " at " + n.Addr
 	}

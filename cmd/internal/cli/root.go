@@ -94,8 +94,11 @@ machine runs an agent, and "dmutex lock" runs a command while it holds a lock.`,
 	root.SetIn(streams.In)
 	root.SetOut(streams.Out)
 	root.SetErr(streams.Err)
-	lock, locks, unlock := newLockCommand(streams), newLocksCommand(streams), newUnlockCommand(streams)
-	value, jobs := newValueCommand(streams), newJobsCommand(streams)
+	lock := newLockCommand(streams)
+	locks := newLocksCommand(streams)
+	unlock := newUnlockCommand(streams)
+	value := newValueCommand(streams)
+	jobs := newJobsCommand(streams)
 	completeLockNames(lock, locks, unlock, value)
 	completeJobNames(jobs)
 	root.AddCommand(newAgentCommand(streams), lock, locks, unlock, value, jobs, newKeygenCommand(streams), newMembersCommand(streams),

@@ -75,7 +75,8 @@ func newValueCommand(streams Streams) *cobra.Command {
   dmutex value maintenance --if "$(hostname)" --delete`,
 		Args: usageArgs(checkValueArgs),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			o.name, o.compares = args[0], cmd.Flags().Changed("if")
+			o.name = args[0]
+			o.compares = cmd.Flags().Changed("if")
 			if err := o.check(cmd.Flags()); err != nil {
 				return err
 			}
@@ -131,7 +132,9 @@ func (o *valueOptions) check(flags *pflag.FlagSet) error {
 }
 
 func (o *valueOptions) run(ctx context.Context, out io.Writer) error {
-	agent, wait, writes := o.agent.client(), time.Duration(*o.wait), o.set != "" || o.delete
+	agent := o.agent.client()
+	wait := time.Duration(*o.wait)
+	writes := o.set != "" || o.delete
 	if !writes && !o.compares {
 		value, err := agent.PeekValue(ctx, o.name)
 		if err != nil {

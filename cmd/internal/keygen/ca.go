@@ -30,14 +30,16 @@ func (a *authority) cluster() string {
 
 // openAuthority loads the CA in dir, or creates one if there is none.
 func openAuthority(dir, cluster string, now time.Time) (*authority, Certificate, error) {
-	keyPath, certPath := filepath.Join(dir, caKeyFile), filepath.Join(dir, mtls.CAFile)
+	keyPath := filepath.Join(dir, caKeyFile)
+	certPath := filepath.Join(dir, mtls.CAFile)
 	info := Certificate{Path: keyPath, Action: Existing}
 	certs, key, err := readPair(certPath, keyPath, "because it signs the certificates")
 	switch {
 	case err != nil:
 		return nil, info, err
 	case certs == nil:
-		if info.Action = Renewed; key == nil {
+		info.Action = Renewed
+		if key == nil {
 			info.Action = Created
 		}
 		ca, err := newAuthority(certPath, keyPath, key, cluster, now)
@@ -102,7 +104,8 @@ func (a *authority) ensure(cfg Config, node Node) (Certificate, error) {
 // ensureCertificate creates a node's key and certificate if they are missing, and renews the
 // certificate if cfg asks for that.
 func (a *authority) ensureCertificate(cfg Config, node Node, dir string) (Certificate, error) {
-	keyPath, certPath := filepath.Join(dir, mtls.KeyFile), filepath.Join(dir, mtls.CertFile)
+	keyPath := filepath.Join(dir, mtls.KeyFile)
+	certPath := filepath.Join(dir, mtls.CertFile)
 	keys := Certificate{Node: node, Path: dir, Action: Renewed}
 	certs, key, err := readPair(certPath, keyPath, "or remove the certificate to create a new pair")
 	switch {
@@ -118,7 +121,8 @@ func (a *authority) ensureCertificate(cfg Config, node Node, dir string) (Certif
 			return keys, err
 		}
 		if !cfg.Renew {
-			keys.Action, keys.Expiry = Existing, certs[0].NotAfter
+			keys.Action = Existing
+			keys.Expiry = certs[0].NotAfter
 			return keys, nil
 		}
 	}

@@ -56,10 +56,11 @@ func AllowsBrowserRequest(r *http.Request) bool {
 	if r.Method != http.MethodGet || !Serves(r.URL.Path) {
 		return false
 	}
-	site, origins := r.Header.Get("Sec-Fetch-Site"), r.Header.Values("Origin")
-	if len(origins) > 0 {
+	if origins := r.Header.Values("Origin"); len(origins) > 0 {
 		own := origins[0] == "http://"+r.Host || origins[0] == "https://"+r.Host // A proxy may terminate TLS.
-		return len(origins) == 1 && own && (site == "same-origin" || site == "")
+		site := r.Header.Get("Sec-Fetch-Site")
+		sameOrigin := site == "same-origin" || site == ""
+		return len(origins) == 1 && own && sameOrigin
 	}
 	return r.URL.Path == Path && r.Header.Get("Sec-Fetch-Mode") == "navigate" && r.Header.Get("Sec-Fetch-Dest") == "document"
 }
