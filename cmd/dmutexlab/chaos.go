@@ -184,7 +184,8 @@ func (c *chaosCommand) run(ctx context.Context, cmd *cobra.Command, plan *chaos.
 }
 
 func (c *chaosCommand) introduce(out io.Writer, plan *chaos.Plan) {
-	where, security := "on loopback", "with TLS"
+	where := "on loopback"
+	security := "with TLS"
 	if c.netns {
 		where = "in network namespaces"
 	}

@@ -45,7 +45,8 @@ func newFleet(cfg fleet.Config, cluster string) (*fleet.Fleet, error) {
 	if err != nil {
 		return nil, fmt.Errorf("find the program that runs the agents: %w", err)
 	}
-	cfg.Program, cfg.Tokens = []string{self}, true
+	cfg.Program = []string{self}
+	cfg.Tokens = true
 	cfg.Env = []string{fleet.ProgramVariable + "=1", "DMUTEX_PROFILE=local", "DMUTEX_CLUSTER=" + cluster}
 	return fleet.New(cfg)
 }

@@ -80,7 +80,8 @@ func (c *connectivity) set(node string, from, now time.Duration) {
 // link records the combined effect of all faults on the traffic from one node to another. It needs
 // the combined effect because delays that are harmless separately can add up.
 func (c *connectivity) link(from, to string, l dmutextest.Link, now time.Duration) {
-	i, j := slices.Index(c.nodes, from), slices.Index(c.nodes, to)
+	i := slices.Index(c.nodes, from)
+	j := slices.Index(c.nodes, to)
 	before := c.broken[i][j] || c.broken[j][i]
 	c.broken[i][j] = l.Delay+l.Jitter > c.slow || l.Cut || l.Loss > 0 || l.Flip > 0 || l.BytesPerSecond > 0
 	broken := c.broken[i][j] || c.broken[j][i]
@@ -165,7 +166,8 @@ func newService(start time.Duration) *service {
 
 // record adds a lease that has ended.
 func (s *service) record(entered, over time.Duration) {
-	first, last := s.second(entered), min(s.second(max(entered, over)), maxSeconds-1)
+	first := s.second(entered)
+	last := min(s.second(max(entered, over)), maxSeconds-1)
 	if first <= last {
 		s.acquired[first] = true
 	}

@@ -152,7 +152,8 @@ func (c *checker) expire(now time.Duration) {
 	for i, in := range slices.Backward(c.current) { // Going backward keeps the indexes valid.
 		if in.deadline <= now {
 			take(&c.current, i)
-			in.ended, in.successor = in.deadline, 0
+			in.ended = in.deadline
+			in.successor = 0
 			c.lastEnd = max(c.lastEnd, in.ended)
 			c.counts.Expired++
 			c.expired = append(c.expired, in)

@@ -35,7 +35,8 @@ type counters struct {
 
 // work increments and reads counters through one node until ctx is done.
 func (c *counters) work(ctx context.Context, node string, random *rand.Rand) {
-	ttl, known := c.run.TTL, make(map[string]string)
+	ttl := c.run.TTL
+	known := make(map[string]string)
 	for seq := 1; sleep(ctx, time.Duration(random.Int64N(int64(ttl/4)))); seq++ {
 		lock := fmt.Sprintf("counter-%d-%d", 1+c.run.elapsed()/(counterLifetime*ttl), 1+random.IntN(concurrentCounters))
 		if random.IntN(4) == 0 {
@@ -51,7 +52,8 @@ func (c *counters) work(ctx context.Context, node string, random *rand.Rand) {
 			if op.failed {
 				break
 			}
-			if known[lock] = op.found; op.swapped() {
+			known[lock] = op.found
+			if op.swapped() {
 				known[lock] = next
 				break
 			}
@@ -71,12 +73,14 @@ func (c *counters) perform(ctx context.Context, node, lock string, op operation)
 	ctx, cancel := context.WithTimeout(ctx, operationTimeout*c.run.TTL)
 	defer cancel()
 	var err error
-	if op.called = c.run.target.Now(); op.next == "" {
+	op.called = c.run.target.Now()
+	if op.next == "" {
 		op.found, err = c.run.target.ReadValue(ctx, node, lock)
 	} else {
 		op.found, err = c.run.target.CompareAndSwap(ctx, node, lock, op.expected, op.next)
 	}
-	op.returned, op.failed = c.run.target.Now(), err != nil
+	op.returned = c.run.target.Now()
+	op.failed = err != nil
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.history[lock] = append(c.history[lock], op)
@@ -99,7 +103,8 @@ type Values struct {
 // check reads each counter a last time, and checks that its history is linearizable. The workers
 // and the faults must have stopped.
 func (c *counters) check(ctx context.Context, report *Report) {
-	v, nodes := &report.Values, c.run.plan.Nodes
+	v := &report.Values
+	nodes := c.run.plan.Nodes
 	for _, lock := range slices.Sorted(maps.Keys(c.history)) {
 		last := operation{failed: true}
 		for i := 0; i < finalReadAttempts && last.failed; i++ {

@@ -23,7 +23,8 @@ type DemoOptions struct {
 func (o *DemoOptions) Validate(nodes int) error {
 	// The node that is killed first must be able to grant locks again before the second node is
 	// killed.
-	shortest, longest := 6*o.TTL, 10*time.Minute
+	shortest := 6 * o.TTL
+	longest := 10 * time.Minute
 	err := validateSize(nodes)
 	if o.For < shortest || o.For > longest {
 		err = errors.Join(err, fmt.Errorf("a demo of %v is not supported: choose %v to %v", o.For, shortest, longest))
@@ -72,7 +73,8 @@ func (s *story) started(tree []status.TreeMember) {
 }
 
 func (s *story) injecting(f *Fault) {
-	s.victim, s.killedAt = f.Nodes[0], s.run.elapsed()
+	s.victim = f.Nodes[0]
+	s.killedAt = s.run.elapsed()
 	switch s.victim {
 	case s.run.holder():
 		s.printf("KILL -9 %s, which holds the lock. The others must wait until its lease expires.", s.victim)

@@ -275,7 +275,8 @@ func (i *injector) merged(way route) dmutextest.Link {
 		l.Loss = max(l.Loss, m.Loss)
 		l.Flip = max(l.Flip, m.Flip)
 		l.Cut = l.Cut || m.Cut
-		if m.BytesPerSecond > 0 && (l.BytesPerSecond == 0 || m.BytesPerSecond < l.BytesPerSecond) {
+		slower := l.BytesPerSecond == 0 || m.BytesPerSecond < l.BytesPerSecond
+		if m.BytesPerSecond > 0 && slower {
 			l.BytesPerSecond = m.BytesPerSecond
 		}
 	}

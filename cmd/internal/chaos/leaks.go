@@ -53,7 +53,8 @@ func (r *run) idleUsage(ctx context.Context, node string) (Usage, error) {
 // constant.
 func (r *Report) compareUsage() {
 	const goroutines, descriptors, memory = 20, 20, 32 << 20
-	old, fresh := r.Leaks.Old, r.Leaks.Fresh
+	old := r.Leaks.Old
+	fresh := r.Leaks.Fresh
 	if old.Goroutines > fresh.Goroutines*3/2+goroutines {
 		r.fail("%s had %d goroutines, but only %d after a restart", r.Leaks.Node, old.Goroutines, fresh.Goroutines)
 	}

@@ -35,7 +35,9 @@ func checkLinearizable(history []operation) error {
 		// Values are unique, so a failed swap has happened if another operation found its value.
 		// Any other failed operation cannot have affected a result.
 		if op.failed && op.next != "" && found[op.next] {
-			op.failed, op.found, op.returned = false, op.expected, math.MaxInt64
+			op.failed = false
+			op.found = op.expected
+			op.returned = math.MaxInt64
 		}
 		if !op.failed {
 			ops = append(ops, porcupine.Operation{Input: op, Call: int64(op.called), Return: int64(op.returned)})

@@ -44,7 +44,8 @@ type mixedLease struct {
 
 // mixedCalls returns the calls that the workers choose from, as arguments of LockAll.
 func mixedCalls() []map[string]client.Options {
-	reader, writer := client.Options{Shared: true}, client.Options{PrefetchToken: true}
+	reader := client.Options{Shared: true}
+	writer := client.Options{PrefetchToken: true}
 	return []map[string]client.Options{
 		{sharedLock: reader},
 		{sharedLock: writer},
@@ -55,7 +56,8 @@ func mixedCalls() []map[string]client.Options {
 
 // work makes random calls through one node until ctx is done.
 func (m *mixed) work(ctx context.Context, node string, random *rand.Rand) {
-	ttl, calls := int64(m.run.TTL), mixedCalls()
+	ttl := int64(m.run.TTL)
+	calls := mixedCalls()
 	for sleep(ctx, time.Duration(random.Int64N(ttl/16))) {
 		work := time.Duration(random.Int64N(ttl / 8))
 		if random.IntN(30) == 0 {
@@ -65,7 +67,8 @@ func (m *mixed) work(ctx context.Context, node string, random *rand.Rand) {
 		wait, cancel := context.WithTimeout(ctx, time.Duration(random.Int64N(8*ttl)))
 		call := calls[random.IntN(len(calls))]
 		leases, err := m.run.Agent(node).LockAll(wait, call)
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			m.hold(ctx, call, leases, work)
 		}
 	}
@@ -112,7 +115,10 @@ func (m *mixed) startObservers(ctx context.Context) (stop func()) {
 			observers.Go(func() { m.observe(ctx, node) })
 		}
 	}
-	return func() { cancel(); observers.Wait() }
+	return func() {
+		cancel()
+		observers.Wait()
+	}
 }
 
 // observe watches the shared lock through one node until ctx is done.
@@ -120,7 +126,8 @@ func (m *mixed) observe(ctx context.Context, node string) {
 	for holders, err := range m.run.Agent(node).Watch(ctx, sharedLock) {
 		m.mu.Lock()
 		m.changes++
-		if m.shown[node] = ""; err == nil && len(holders) == 1 {
+		m.shown[node] = ""
+		if err == nil && len(holders) == 1 {
 			m.shown[node] = holders[0].Label
 		}
 		m.mu.Unlock()
@@ -176,7 +183,9 @@ type Mixed struct {
 // check checks the recorded leases. The workers and the observers must have stopped.
 func (m *mixed) check(report *Report) {
 	x := &report.Mixed
-	x.Slots, x.Sets, x.Changes = len(m.leases[semaphoreLock]), m.sets, m.changes
+	x.Slots = len(m.leases[semaphoreLock])
+	x.Sets = m.sets
+	x.Changes = m.changes
 	for _, l := range m.leases[sharedLock] {
 		if l.shared {
 			x.Readers++
@@ -190,12 +199,20 @@ func (m *mixed) check(report *Report) {
 			report.fail("%s: %v", lock, err)
 		}
 	}
-	switch x.MostReaders, x.MostSlots = most[sharedLock], most[semaphoreLock]; {
+	x.MostReaders = most[sharedLock]
+	x.MostSlots = most[semaphoreLock]
+	switch {
 	case x.MostSlots > semaphoreLimit:
 		report.fail("%s had %d holders, but its limit is %d", semaphoreLock, x.MostSlots, semaphoreLimit)
 	case x.MostSlots < semaphoreLimit || x.MostReaders < 2 || x.Writers == 0 || x.Sets == 0:
 		report.fail("there was too little to check: %+v", *x)
 	}
+}
+
+// excludes reports whether two leases of one lock must not overlap.
+func (l mixedLease) excludes(other mixedLease) bool {
+	bothShared := l.shared && other.shared
+	return l.slot == other.slot && !bothShared
 }
 
 // checkConflicts returns the highest number of simultaneous leases of one lock. It returns an error
@@ -207,13 +224,14 @@ func checkConflicts(leases []mixedLease) (most int, err error) {
 	tokens := make(map[int]uint64) // The latest token of each slot.
 	for _, l := range leases {
 		open = slices.DeleteFunc(open, func(o mixedLease) bool { return o.Ended <= l.Acquired })
-		if i := slices.IndexFunc(open, func(o mixedLease) bool { return o.slot == l.slot && (!o.shared || !l.shared) }); i >= 0 {
+		if i := slices.IndexFunc(open, l.excludes); i >= 0 {
 			return most, fmt.Errorf("the leases %+v and %+v overlap", open[i], l)
 		}
 		if l.Token != 0 && l.Token <= tokens[l.slot] {
 			return most, fmt.Errorf("the lease %+v follows the token %d", l, tokens[l.slot])
 		}
-		open, tokens[l.slot] = append(open, l), max(tokens[l.slot], l.Token)
+		open = append(open, l)
+		tokens[l.slot] = max(tokens[l.slot], l.Token)
 		most = max(most, len(open))
 	}
 	return most, nil

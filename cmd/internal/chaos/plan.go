@@ -168,7 +168,8 @@ func (p *planner) placeRolling(at time.Duration) bool {
 		begin := at + time.Duration(i)*p.unit(step)
 		p.add(Fault{Kind: Rolling, At: begin, For: p.unit(down), Nodes: []string{n}})
 	}
-	p.rollingUntil, p.exclusiveUntil = end, end
+	p.rollingUntil = end
+	p.exclusiveUntil = end
 	return true
 }
 
@@ -180,7 +181,8 @@ func (p *planner) placeExclusive(k Kind, at time.Duration) bool {
 		f.At = max(f.At, p.healthyAt[n])
 	}
 	end := p.recovered(k, f.At+f.For)
-	if end >= p.For || k == AllDown && f.At > p.For/2 || f.At > at+p.TTL {
+	lateOutage := k == AllDown && f.At > p.For/2
+	if end >= p.For || lateOutage || f.At > at+p.TTL {
 		return false
 	}
 	order := p.shuffled()
@@ -220,7 +222,8 @@ func (p *planner) impaired(at time.Duration) int {
 // healthy returns the nodes that are healthy at the given time, in random order.
 func (p *planner) healthy(at time.Duration, spareVeteran bool) []string {
 	return slices.DeleteFunc(p.shuffled(), func(n string) bool {
-		return p.healthyAt[n] > at || spareVeteran && n == p.Veteran
+		spared := spareVeteran && n == p.Veteran
+		return p.healthyAt[n] > at || spared
 	})
 }
 

@@ -98,7 +98,8 @@ func Run(ctx context.Context, target Target, o Options) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	if r.checkAvailability(report); r.Values {
+	r.checkAvailability(report)
+	if r.Values {
 		r.counters.check(ctx, report)
 	}
 	if r.Agent != nil {
@@ -106,7 +107,8 @@ func Run(ctx context.Context, target Target, o Options) (*Report, error) {
 		stopObservers()
 		r.mixed.check(report)
 	}
-	if r.checkLeaks(ctx, report); ctx.Err() != nil {
+	r.checkLeaks(ctx, report)
+	if ctx.Err() != nil {
 		return nil, ErrInterrupted
 	}
 	return report, nil
@@ -205,7 +207,8 @@ func (r *run) startCluster(ctx context.Context) error {
 	}
 	r.root = tree[0].Name
 	r.locked(func() { r.narrator.started(tree) })
-	r.service, r.timeline = newService(r.start), newTimeline(r.plan.Nodes, r.locks, r.start, r.For)
+	r.service = newService(r.start)
+	r.timeline = newTimeline(r.plan.Nodes, r.locks, r.start, r.For)
 	r.injector = newInjector(r, base)
 	return nil
 }
@@ -229,7 +232,8 @@ func (r *run) runWorkload(ctx context.Context) Healing {
 			workers.Go(func() { r.mixed.work(ctx, node, random) })
 		}
 	}
-	if r.injector.play(ctx); ctx.Err() != nil {
+	r.injector.play(ctx)
+	if ctx.Err() != nil {
 		return Healing{}
 	}
 	return r.awaitRecovery(ctx)

@@ -86,7 +86,8 @@ func (r *Report) SVG() string {
 
 // shade draws a fault behind the lanes of the nodes that it hit.
 func (t *timeline) shade(b *strings.Builder, f *injection) {
-	from, to := t.x(f.begin), max(t.x(f.end), t.x(f.begin)+2)
+	from := t.x(f.begin)
+	to := max(t.x(f.end), from+2)
 	for _, node := range f.Nodes {
 		fmt.Fprintf(b, `<rect x="%d" y="%d" width="%d" height="%d" fill="%s" fill-opacity="0.35"><title>%s</title></rect>`+"\n",
 			svgLeft+from, svgTop+slices.Index(t.nodes, node)*svgLane+1, to-from, svgLane-2, shadeOf(f.Kind),

@@ -55,11 +55,15 @@ func (w *worker) work(ctx context.Context) {
 // second worker could receive the lock through a local handoff, which would be mistaken for
 // caching.
 func (w *worker) nextLock() string {
-	r, nodes := w.run, time.Duration(len(w.run.plan.Nodes))
+	r := w.run
+	nodes := time.Duration(len(r.plan.Nodes))
 	now := r.target.Now()
-	if r.Cached && w.number < len(r.plan.Nodes) && (int(now/(8*r.TTL)%nodes) == w.number || now >= w.nextVisit) {
-		w.nextVisit = now + w.between(0, 8*r.TTL*nodes)
-		return cachedLock
+	if r.Cached && w.number < len(r.plan.Nodes) {
+		hasTurn := int(now/(8*r.TTL)%nodes) == w.number
+		if hasTurn || now >= w.nextVisit {
+			w.nextVisit = now + w.between(0, 8*r.TTL*nodes)
+			return cachedLock
+		}
 	}
 	return r.locks[len(r.locks)-r.Locks+w.rand.IntN(r.Locks)]
 }
@@ -111,7 +115,8 @@ func (w *worker) hold(ctx context.Context, lock string, called time.Duration, le
 			reported = token
 		}
 		at := now()
-		if at >= w.stopAt(lease) || at >= workEnds && reported != 0 || at >= tokenWaitEnds {
+		finished := at >= workEnds && reported != 0
+		if at >= w.stopAt(lease) || finished || at >= tokenWaitEnds {
 			return
 		}
 		w.run.renew(w, lock, lease.Deadline())

@@ -94,7 +94,8 @@ func newHosts(cfg *Config) (network, error) {
 		quit()
 		return nil, fmt.Errorf("create network namespaces: %w", err)
 	}
-	h.quit, h.file = quit, cfg.HostsFile
+	h.quit = quit
+	h.file = cfg.HostsFile
 	go h.applyChanges(ctx)
 	return h, nil
 }
@@ -139,7 +140,8 @@ func (h *hosts) build(ctx context.Context, delay time.Duration) error {
 		"-n " + center + " link set br0 up",
 	}
 	for i := range h.names {
-		port, ns := fmt.Sprintf("p%d", i), h.namespace(i)
+		port := fmt.Sprintf("p%d", i)
+		ns := h.namespace(i)
 		if err := h.addHost(ctx, ns, port, delay); err != nil {
 			return err
 		}

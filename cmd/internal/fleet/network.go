@@ -75,7 +75,8 @@ func (l *loopback) choose() error {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.apis, l.members = make(map[string]string), make(map[string]string)
+	l.apis = make(map[string]string)
+	l.members = make(map[string]string)
 	for i, name := range all {
 		l.apis[name] = addrs[i]
 	}
