@@ -104,8 +104,10 @@ func checkStatus(ctx context.Context, conn net.Conn, u *url.URL, want int) error
 		return err
 	}
 	defer response.Body.Close()
-	if got := response.StatusCode; got != want && (want != 0 || got >= http.StatusBadRequest) {
+	switch got := response.StatusCode; {
+	case got == want, want == 0 && got < http.StatusBadRequest:
+		return nil
+	default:
 		return fmt.Errorf("status %d", got)
 	}
-	return nil
 }

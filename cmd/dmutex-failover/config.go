@@ -71,7 +71,9 @@ func readConfig(path, name, command string) (*config, error) {
 	c := &config{Interval: 5 * time.Second, Timeout: 3 * time.Second, Failures: 3, Successes: 3}
 	meta, err := toml.DecodeFile(path, c)
 	if command != "" {
-		c.DNS.Server, c.DNS.Provider, c.DNS.Exec = "", "", command
+		c.DNS.Server = ""
+		c.DNS.Provider = ""
+		c.DNS.Exec = command
 	}
 	if unknown := meta.Undecoded(); err == nil && len(unknown) > 0 {
 		err = fmt.Errorf("unknown settings %v: see docs/FAILOVER.md", unknown)
@@ -86,7 +88,10 @@ func readConfig(path, name, command string) (*config, error) {
 func (c *config) initNode(name string) (err error) {
 	n := &c.node
 	*n = dmutex.DefaultWANConfig()
-	n.Name, n.Listen, n.StateDir, n.LeaseTTL = name, c.Listen, c.State, cmp.Or(c.TTL, n.LeaseTTL)
+	n.Name = name
+	n.Listen = c.Listen
+	n.StateDir = c.State
+	n.LeaseTTL = cmp.Or(c.TTL, n.LeaseTTL)
 	n.Bootstrap = c.Bootstrap
 	if n.Peers, err = dmutex.ParsePeers(c.Peers); err == nil && c.Keys != "" {
 		err = n.LoadCredentials(c.Keys)
@@ -107,7 +112,8 @@ func (c *config) initNode(name string) (err error) {
 
 // initServices prepares all services, and validates the settings that they share.
 func (c *config) initServices() error {
-	sites, votes := len(c.node.Peers), 0
+	sites := len(c.node.Peers)
+	votes := 0
 	for i, s := range c.Services {
 		if err := c.initService(s); err != nil {
 			return fmt.Errorf("service %q: %w", s.Name, err)
@@ -117,7 +123,8 @@ func (c *config) initServices() error {
 		}
 		votes += sites * len(s.all())
 	}
-	switch c.Agree = cmp.Or(c.Agree, sites/2+1); {
+	c.Agree = cmp.Or(c.Agree, sites/2+1)
+	switch {
 	case votes == 0 || votes > maxVotes:
 		return fmt.Errorf("list 1 to %d addresses in total under [[service]]", maxVotes/max(1, sites))
 	case c.Agree < 1 || c.Agree > sites:
@@ -132,7 +139,8 @@ func (c *config) initServices() error {
 
 // initService normalizes and validates a service, and creates its check and its backend.
 func (c *config) initService(s *service) (err error) {
-	s.Name, s.Zone = strings.ToLower(strings.TrimSuffix(s.Name, ".")), strings.ToLower(strings.TrimSuffix(s.Zone, "."))
+	s.Name = strings.ToLower(strings.TrimSuffix(s.Name, "."))
+	s.Zone = strings.ToLower(strings.TrimSuffix(s.Zone, "."))
 	if s.Name == "" || len(s.Addresses) == 0 {
 		return errors.New("a service needs a name and addresses")
 	}

@@ -41,7 +41,9 @@ func (r *execRecord) write(ctx context.Context, _ state, c change, token uint64)
 // run runs the command with the given arguments, and returns its standard output.
 func (r *execRecord) run(ctx context.Context, token uint64, args ...string) ([]byte, error) {
 	cmd := exec.CommandContext(ctx, "sh", append([]string{"-c", r.command + ` "$@"`, "sh"}, args...)...)
-	cmd.Env, cmd.Stderr, cmd.WaitDelay = append(os.Environ(), fmt.Sprint("DMUTEX_TOKEN=", token)), os.Stderr, time.Second
+	cmd.Env = append(os.Environ(), fmt.Sprint("DMUTEX_TOKEN=", token))
+	cmd.Stderr = os.Stderr
+	cmd.WaitDelay = time.Second
 	killWithChildren(cmd)
 	out, err := cmd.Output()
 	if errors.Is(err, exec.ErrWaitDelay) {

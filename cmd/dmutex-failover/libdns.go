@@ -44,16 +44,19 @@ func (r *providerRecord) read(ctx context.Context) (current state, err error) {
 	for _, rr := range all {
 		parsed, _ := rr.RR().Parse() // A record that cannot be parsed is not an address.
 		if a, ok := parsed.(libdns.Address); ok && a.RR().Type == r.recordType() && strings.EqualFold(libdns.AbsoluteName(a.Name, r.Zone), r.Name) {
-			current.addrs, current.ttl = append(current.addrs, a.IP), a.TTL
+			current.addrs = append(current.addrs, a.IP)
+			current.ttl = a.TTL
 		}
 	}
 	return current, err
 }
 
 func (r *providerRecord) write(ctx context.Context, previous state, c change, _ uint64) error {
-	address, apply := libdns.Address{Name: libdns.RelativeName(r.Name, r.Zone), IP: c.addr}, r.provider.DeleteRecords
+	address := libdns.Address{Name: libdns.RelativeName(r.Name, r.Zone), IP: c.addr}
+	apply := r.provider.DeleteRecords
 	if c.action == add {
-		address.TTL, apply = previous.ttl, r.provider.AppendRecords
+		address.TTL = previous.ttl
+		apply = r.provider.AppendRecords
 	}
 	_, err := apply(ctx, r.Zone+".", []libdns.Record{address})
 	return err

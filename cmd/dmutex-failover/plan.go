@@ -48,8 +48,8 @@ func (c change) isDue(s *service, agreed verdicts, current state) bool {
 // plan returns the next change to the record, if one is due. Removals come first, so that they do
 // not depend on an addition that may fail.
 func plan(s *service, agreed verdicts, current state) (c change, due bool) {
-	if c, due = planRemoval(s, agreed, current); due {
-		return c, true
+	if removal, ok := planRemoval(s, agreed, current); ok {
+		return removal, true
 	}
 	return planAddition(s, agreed, current)
 }

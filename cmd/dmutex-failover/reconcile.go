@@ -53,13 +53,16 @@ func (st *site) reconcileLoop(ctx context.Context, s *service, counts <-chan vot
 	var backoff time.Duration
 	for all := range counts {
 		agreed := st.agreed(s, all)
-		if len(agreed) == 0 || maps.Equal(agreed, settled) && time.Now().Before(until) {
+		upToDate := maps.Equal(agreed, settled) && time.Now().Before(until)
+		if len(agreed) == 0 || upToDate {
 			settled = agreed
 			continue
 		}
 		done, err := st.reconcile(ctx, s, agreed)
-		if settled = nil; done {
-			settled, until = agreed, time.Now().Add(rereadInterval)
+		settled = nil
+		if done {
+			settled = agreed
+			until = time.Now().Add(rereadInterval)
 		}
 		if err == nil || ctx.Err() != nil {
 			backoff = 0
@@ -125,7 +128,8 @@ func (st *site) apply(ctx context.Context, s *service, agreed verdicts, c change
 	if err != nil {
 		return err
 	}
-	if agreed = st.agreed(s, all); !c.isDue(s, agreed, current) {
+	agreed = st.agreed(s, all)
+	if !c.isDue(s, agreed, current) {
 		return skip("the votes have changed")
 	}
 	// Lease.Context reads the clock, so it detects a lease that expired while this process was

@@ -45,7 +45,8 @@ func (r *rfc2136Record) read(ctx context.Context) (current state, err error) {
 		if err != nil {
 			return current, fmt.Errorf("found %s: configure the name that has the address records, not an alias", rr)
 		}
-		current.addrs, current.ttl = append(current.addrs, addr), time.Duration(rr.Header().Ttl)*time.Second
+		current.addrs = append(current.addrs, addr)
+		current.ttl = time.Duration(rr.Header().Ttl) * time.Second
 	}
 	answer, fenceErr := fence()
 	for _, rr := range answer {
@@ -96,6 +97,11 @@ func (r *rfc2136Record) address(addr netip.Addr, ttl time.Duration) dns.RR {
 	return &dns.AAAA{Hdr: header, AAAA: addr.AsSlice()}
 }
 
+// isDenied reports whether the server has rejected a request as unauthorized.
+func isDenied(answer *dns.Msg) bool {
+	return answer.Rcode == dns.RcodeNotAuth || answer.Rcode == dns.RcodeRefused
+}
+
 // exchange signs and sends a message. It returns the answer section of the response, and rejects a
 // response that is not signed.
 func (r *rfc2136Record) exchange(ctx context.Context, m *dns.Msg) ([]dns.RR, error) {
@@ -108,7 +114,7 @@ func (r *rfc2136Record) exchange(ctx context.Context, m *dns.Msg) ([]dns.RR, err
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })() // The DNS client ignores cancellation.
 	answer, _, err := client.ExchangeWithConnContext(ctx, m.SetTsig(r.key, r.algorithm, 300, time.Now().Unix()), conn)
 	switch {
-	case answer != nil && (answer.Rcode == dns.RcodeNotAuth || answer.Rcode == dns.RcodeRefused):
+	case answer != nil && isDenied(answer):
 		return nil, fmt.Errorf("%s answers %s: check the key, its permissions, the zone and the clocks", r.server, dns.RcodeToString[answer.Rcode])
 	case err != nil:
 		return nil, err

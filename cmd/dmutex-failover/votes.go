@@ -45,14 +45,18 @@ func (st *site) checkLoop(ctx context.Context, s *service, addr netip.Addr) {
 	ticker := time.NewTicker(st.Interval)
 	defer ticker.Stop()
 	needed := map[verdict]int{down: st.Failures, up: st.Successes}
-	last, streak, withdraw := unknown, 0, func() {}
+	last := unknown
+	streak := 0
+	withdraw := func() {}
 	for {
 		seen, why := st.runCheck(ctx, s, addr)
 		if seen != last {
 			withdraw()
-			last, streak = seen, 0
+			last = seen
+			streak = 0
 		}
-		if streak++; streak == needed[seen] {
+		streak++
+		if streak == needed[seen] {
 			st.log.Info("votes "+string(seen), "service", s.Name, "address", addr, "check", why)
 			withdraw = st.vote(ctx, ballot(seen, s, addr), why)
 		}
