@@ -75,22 +75,26 @@ func parseAddresses(cfg *Config) ([]*address, error) {
 func parseAddress(item string, cfg *Config) (*address, error) {
 	scheme, hostPort, hasScheme := strings.Cut(strings.TrimSuffix(item, "/"), "://")
 	if !hasScheme {
-		scheme, hostPort = "http", scheme
+		hostPort = scheme // Without a separator, Cut returns the whole text first.
+		scheme = "http"
 		if cfg.TLS != nil {
 			scheme = "https"
 		}
 	}
 	host, port, _ := net.SplitHostPort(hostPort) // After an error, the port is empty.
 	_, portErr := strconv.ParseUint(port, 10, 16)
-	if portErr != nil || scheme != "http" && scheme != "https" || strings.ContainsAny(host, "/@?# ") {
+	knownScheme := scheme == "http" || scheme == "https"
+	if portErr != nil || !knownScheme || strings.ContainsAny(host, "/@?# ") {
 		return nil, fmt.Errorf("the agent's address %q must have the form host:port or https://host:port, like %s", item, DefaultAddr)
 	}
 	if host == "" {
-		host, hostPort = "0.0.0.0", "0.0.0.0"+hostPort
+		host = "0.0.0.0"
+		hostPort = host + hostPort
 	}
 	a := &address{scheme: scheme, hostPort: hostPort, host: host, port: port, connect: cfg.Dial, isName: true}
 	if ip, err := netip.ParseAddr(host); err == nil {
-		a.agents, a.isName = []agent{a.agentAt(ip)}, false
+		a.agents = []agent{a.agentAt(ip)}
+		a.isName = false
 	}
 	if scheme == "https" {
 		a.tls = cmp.Or(cfg.TLS.Clone(), &tls.Config{MinVersion: tls.VersionTLS12})

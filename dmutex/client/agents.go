@@ -142,7 +142,9 @@ func (l *agentList) lookUp(ctx context.Context, a *address) {
 		l.collect()
 	}
 	close(a.lookingUp)
-	a.lookingUp, a.lookedUp, a.lookupErr = nil, time.Now(), err
+	a.lookingUp = nil
+	a.lookedUp = time.Now()
+	a.lookupErr = err
 }
 
 // collect rebuilds l.all. The caller must hold l.mu.
@@ -203,7 +205,8 @@ func (l *agentList) tryEach(ctx context.Context, f func(agent) error) (agent, er
 			return to, err
 		}
 		failed = append(failed, attempt{to, err})
-		if to = l.next(ctx, to); endsRound(failed, to) {
+		to = l.next(ctx, to)
+		if endsRound(failed, to) {
 			reported := mostInformative(failed)
 			return reported.agent, reported.err
 		}

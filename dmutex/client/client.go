@@ -174,7 +174,9 @@ func (c *Client) newRequest(to agent, method, target string, body any) (*http.Re
 	if err != nil {
 		return nil, err
 	}
-	request.URL.Scheme, request.URL.Host, request.Host = to.scheme, to.ipPort, to.hostPort
+	request.URL.Scheme = to.scheme
+	request.URL.Host = to.ipPort
+	request.Host = to.hostPort
 	if c.cfg.Token != "" {
 		request.Header.Set("Authorization", "Bearer "+c.cfg.Token)
 	}

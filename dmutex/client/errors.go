@@ -92,7 +92,15 @@ func (e *Error) Error() string { return strings.TrimPrefix(e.Message, "dmutex: "
 
 // Is reports whether e matches [ErrBusy], [ErrLost] or [ErrMismatch].
 func (e *Error) Is(target error) bool {
-	return target == ErrBusy && e.Code == CodeBusy || target == ErrLost && e.Reason != "" || target == ErrMismatch && e.Code == CodeMismatch
+	switch target {
+	case ErrBusy:
+		return e.Code == CodeBusy
+	case ErrLost:
+		return e.Reason != ""
+	case ErrMismatch:
+		return e.Code == CodeMismatch
+	}
+	return false
 }
 
 // UnreachableError means that no agent responded.
@@ -162,8 +170,11 @@ func reasonOf(err error) Reason {
 
 // isTemporary reports whether the same call may succeed later, possibly with a restarted agent.
 func isTemporary(err error) bool {
+	if code := CodeOf(err); code == CodeClosed || code == CodeOverloaded {
+		return true
+	}
 	_, unreachable := errors.AsType[*UnreachableError](err)
-	return unreachable && !errors.Is(err, ErrTLS) || CodeOf(err) == CodeClosed || CodeOf(err) == CodeOverloaded
+	return unreachable && !errors.Is(err, ErrTLS)
 }
 
 // isAgentFault reports whether another agent may succeed with a call that has failed with err.

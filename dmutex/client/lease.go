@@ -190,7 +190,8 @@ func (l *Lease) callAcrossRestarts(ctx context.Context, call string, request, re
 	for {
 		err := l.client.callLease(ctx, l.agent, l.name, call, request, result, timeout)
 		unreachable, _ := errors.AsType[*UnreachableError](err)
-		restarting := CodeOf(err) == CodeClosed || unreachable != nil && unreachable.Timeout == 0
+		disconnected := unreachable != nil && unreachable.Timeout == 0
+		restarting := disconnected || CodeOf(err) == CodeClosed
 		if !restarting || !l.resumable || l.untilDeadline() <= 0 || !sleep(ctx, retryPause) {
 			return err
 		}

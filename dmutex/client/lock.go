@@ -138,7 +138,8 @@ func (a *acquisition) poll(ctx context.Context) (*Lease, error) {
 			return nil, err
 		}
 	}
-	request, sent := a.request(), a.client.cfg.Clock()
+	request := a.request()
+	sent := a.client.cfg.Clock()
 	var response status.LeaseResponse
 	err := a.send(ctx, request, &response)
 	if failure, ok := errors.AsType[*Error](err); ok && failure.Code == codeWaiting {
@@ -261,7 +262,9 @@ func (a *acquisition) handleFailure(ctx context.Context, err error) error {
 // no withdrawal. The secret then remains, so that the request keeps its place if the agent is the
 // next one to respond.
 func (a *acquisition) leave(ctx context.Context, err error) {
-	if unreachable, ok := errors.AsType[*UnreachableError](err); ok && unreachable.Timeout > 0 || CodeOf(err) == codeWaiting {
+	unreachable, ok := errors.AsType[*UnreachableError](err)
+	silent := ok && unreachable.Timeout > 0
+	if silent || CodeOf(err) == codeWaiting {
 		go a.withdraw(ctx, a.agent, a.secret)
 		a.secret = rand.Text()
 	}

@@ -41,7 +41,8 @@ func (c *Client) lockAll(ctx context.Context, locks map[string]Options, try bool
 	}
 	var held Leases
 	var failed []attempt // A round through the agents continues when LockAll begins again.
-	names, start := slices.Sorted(maps.Keys(locks)), time.Now()
+	names := slices.Sorted(maps.Keys(locks))
+	start := time.Now()
 	for len(held) < len(names) {
 		name := names[len(held)]
 		a := &acquisition{client: c, name: name, opts: locks[name], try: try, start: start, failed: failed}
@@ -64,7 +65,8 @@ func (c *Client) lockAll(ctx context.Context, locks map[string]Options, try bool
 func (ls *Leases) add(ctx context.Context, a *acquisition) error {
 	earlier := *ls
 	if len(earlier) > 0 {
-		a.agent, a.pinned = earlier[0].agent, true
+		a.agent = earlier[0].agent
+		a.pinned = true
 		var cancel context.CancelCauseFunc
 		ctx, cancel = context.WithCancelCause(ctx)
 		defer cancel(nil)
@@ -111,7 +113,8 @@ func (ls Leases) Context() context.Context {
 func (ls Leases) propagateEnd(cancel context.CancelCauseFunc) {
 	for _, l := range ls {
 		end := func() { cancel(context.Cause(l.ctx)) }
-		if context.AfterFunc(l.Context(), end); l.ctx.Err() != nil {
+		context.AfterFunc(l.Context(), end)
+		if l.ctx.Err() != nil {
 			end()
 		}
 	}

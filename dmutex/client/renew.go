@@ -67,7 +67,8 @@ func (l *Lease) update(r *status.LeaseResponse, sent time.Duration) (fresh bool)
 // keepRenewing makes one watch call after another, so that the lease is renewed and a loss is
 // noticed immediately.
 func (l *Lease) keepRenewing(ctx context.Context) {
-	pause, fresh := min(firstWatchDelay, l.ttl/64), true
+	pause := min(firstWatchDelay, l.ttl/64)
+	fresh := true
 	for sleep(ctx, pause) {
 		var request status.WatchRequest
 		if fresh {
@@ -75,7 +76,8 @@ func (l *Lease) keepRenewing(ctx context.Context) {
 		}
 		began := time.Now()
 		response, isFresh, err := l.renew(ctx, request)
-		fresh, pause = isFresh, minRenewInterval-time.Since(began)
+		fresh = isFresh
+		pause = minRenewInterval - time.Since(began)
 		if err != nil {
 			pause = min(retryPause, l.ttl/16)
 		}
@@ -104,7 +106,8 @@ func (l *Lease) renewInterval() time.Duration {
 
 // renew makes one watch call. It ends the lease if the agent reports that the lease has ended.
 func (l *Lease) renew(ctx context.Context, request status.WatchRequest) (response *status.LeaseResponse, fresh bool, err error) {
-	request.Secret, response = l.secret, &status.LeaseResponse{}
+	request.Secret = l.secret
+	response = &status.LeaseResponse{}
 	timeout := time.Duration(request.WaitMS)*time.Millisecond + max(l.ttl/2, time.Second)
 	sent := l.client.cfg.Clock()
 	err = l.client.callLease(ctx, l.agent, l.name, "watch", request, response, timeout)

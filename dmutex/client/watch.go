@@ -31,7 +31,8 @@ const watchPause = 200 * time.Millisecond
 // when ctx is done.
 func (c *Client) Watch(ctx context.Context, name string) iter.Seq2[[]status.Holder, error] {
 	return func(yield func([]status.Holder, error) bool) {
-		index, failed := "", false // The result of the previous poll.
+		var index string // The index that the previous poll has returned.
+		var failed bool  // The previous poll has failed.
 		for {
 			var response status.HoldersResponse
 			target := fmt.Sprintf("%s/holders?index=%s&wait_ms=%d", lockPath(name), url.QueryEscape(index), pollTime.Milliseconds())
@@ -39,14 +40,20 @@ func (c *Client) Watch(ctx context.Context, name string) iter.Seq2[[]status.Hold
 				return c.doAt(ctx, to, http.MethodGet, target, "", nil, &response, c.pollTimeout())
 			})
 			final := err != nil && !isTemporary(err) && CodeOf(err) != CodeNoQuorum
-			changed := final || response.Index != index || (err != nil) != failed
+			changed := response.Index != index || (err != nil) != failed
 			if ctx.Err() != nil {
 				return
 			}
-			if changed && !yield(response.Holders, err) || final {
+			if final {
+				yield(response.Holders, err)
 				return
 			}
-			if index, failed = response.Index, err != nil; index == "" {
+			if changed && !yield(response.Holders, err) {
+				return
+			}
+			index = response.Index
+			failed = err != nil
+			if index == "" {
 				sleep(ctx, watchPause)
 			}
 		}
