@@ -60,9 +60,11 @@ func chart(t *table) string {
 
 // bar draws one bar between its name and its value. The argument y is the baseline of the text.
 func bar(x, y int, name string, length float64, value string) string {
-	text, fill := textColor, otherColor
+	text := textColor
+	fill := otherColor
 	if name == titleDmutex {
-		text, fill = dmutexColor, dmutexColor
+		text = dmutexColor
+		fill = dmutexColor
 	}
 	return fmt.Sprintf(`<g fill="%s"><text x="%d" y="%d">%s</text><rect x="%d" y="%d" width="%.1f" height="%d" fill="%s"/>`+
 		`<text x="%.0f" y="%d">%s</text></g>`+"\n",

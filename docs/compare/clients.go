@@ -39,7 +39,8 @@ type held struct {
 
 func dmutexConfig(name string, v view) dmutex.Config {
 	cfg := dmutex.DefaultLANConfig()
-	cfg.Name, cfg.LeaseTTL = name, v.ttl
+	cfg.Name = name
+	cfg.LeaseTTL = v.ttl
 	for i, addr := range v.addrs {
 		cfg.Peers = append(cfg.Peers, dmutex.Peer{Name: strconv.Itoa(i), Addr: addr})
 	}
@@ -109,7 +110,8 @@ func dialRedislock(ctx context.Context, v view) (client, error) {
 	if err != nil {
 		return nil, err
 	}
-	locks, opts := redislock.New(conn), &redislock.Options{RetryStrategy: fastRetry{}}
+	locks := redislock.New(conn)
+	opts := &redislock.Options{RetryStrategy: fastRetry{}}
 	return func(ctx context.Context, name string) (held, error) {
 		lock, err := locks.Obtain(ctx, name, v.ttl, opts)
 		return held{

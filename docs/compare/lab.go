@@ -56,7 +56,8 @@ func (c *cluster) view(site int) view {
 // buildProgram builds the dmutex program in dir, and returns its path.
 func buildProgram(ctx context.Context, dir string) (string, error) {
 	build := command(ctx, "go", "build", "-o", dir, "./cmd/dmutex")
-	build.Dir, build.Env = repository, append(os.Environ(), "CGO_ENABLED=0") // As in a release.
+	build.Dir = repository
+	build.Env = append(os.Environ(), "CGO_ENABLED=0") // As in a release.
 	if out, err := build.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("build dmutex, which works only in docs/compare: %w\n%s", err, out)
 	}

@@ -65,7 +65,8 @@ func compare(ctx context.Context, o options, out, progress io.Writer) error {
 		settings = append(settings, sites...)
 	}
 	systems := installed(progress)
-	if o.update && (!o.sites || len(systems) < len(allSystems())) {
+	complete := o.sites && len(systems) >= len(allSystems())
+	if o.update && !complete {
 		return errors.New("-update needs all results: install the missing programs, and remove -sites=false")
 	}
 	dir, err := os.MkdirTemp("", "dmutex-compare-")

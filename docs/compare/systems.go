@@ -133,7 +133,8 @@ func prepareAgents(_ context.Context, l *lab, c *cluster) (servers [][]string, _
 	for i, api := range l.freeAddrs(len(c.listen)) {
 		var peers, names []string
 		for _, p := range dmutexConfig("", c.view(i)).Peers {
-			peers, names = append(peers, p.Name+"="+p.Addr), append(names, p.Name)
+			peers = append(peers, p.Name+"="+p.Addr)
+			names = append(names, p.Name)
 		}
 		servers = append(servers, []string{
 			l.program, "agent", "--name", names[i], "--peers", strings.Join(peers, ","), "--bootstrap", strings.Join(names, ","),

@@ -54,7 +54,8 @@ func dialEtcdUpdater(v view) (updater, error) {
 		var old []byte
 		var revision int64
 		if len(got.Kvs) > 0 {
-			old, revision = got.Kvs[0].Value, got.Kvs[0].ModRevision
+			old = got.Kvs[0].Value
+			revision = got.Kvs[0].ModRevision
 		}
 		next, count := incremented(old)
 		swap, err := conn.Txn(ctx).If(etcd.Compare(etcd.ModRevision(name), "=", revision)).Then(etcd.OpPut(name, string(next))).Commit()
@@ -91,10 +92,12 @@ func measureUpdates(ctx context.Context, set []*cluster, d time.Duration, t *tab
 func updateRate(ctx context.Context, update updater, callers int, d time.Duration) (float64, error) {
 	ctx, cancel := context.WithTimeout(ctx, d+patience)
 	defer cancel()
-	prefix, counts := newName(), make([]uint64, callers)
+	prefix := newName()
+	counts := make([]uint64, callers)
 	updates, seconds, err := repeat(ctx, callers, d, func(ctx context.Context, i int) error {
 		count, err := update(ctx, fmt.Sprint(prefix, "/", i))
-		if counts[i]++; err == nil && count != counts[i] {
+		counts[i]++
+		if err == nil && count != counts[i] {
 			return errLostUpdate
 		}
 		return err

@@ -65,7 +65,8 @@ func manyLocks(ctx context.Context, clients []client, d time.Duration) ([]figure
 // polling clients: clients that start together poll in step, and the last few clients leave the
 // lock idle for longer.
 func contend(ctx context.Context, clients []client, d time.Duration) ([]figure, error) {
-	name, start := newName(), time.Now()
+	name := newName()
+	start := time.Now()
 	if err := pair(ctx, clients[0], name, nil); err != nil {
 		return nil, err
 	}
@@ -101,8 +102,12 @@ func (r *turnRecorder) turn(holder int) error {
 		return errOverlap
 	}
 	defer r.inside.Unlock()
-	if n := len(r.changes); n == 0 || holder != r.holder && (n == 1 || r.changes[n-1].Before(r.end)) {
-		r.holder, r.changes = holder, append(r.changes, time.Now())
+	n := len(r.changes)
+	changed := n == 0 || holder != r.holder
+	recording := n <= 1 || r.changes[n-1].Before(r.end)
+	if changed && recording {
+		r.holder = holder
+		r.changes = append(r.changes, time.Now())
 	}
 	runtime.Gosched() // Give a second holder the chance to appear.
 	return nil

@@ -96,7 +96,8 @@ func (e *Elector) IsLeader(ctx context.Context) error {
 func (e *Elector) awaitTerm(ctx context.Context) (*term, error) {
 	for timeout := time.After(e.cfg.Window); ; {
 		e.mu.Lock()
-		t, changed := e.term, e.changed
+		t := e.term
+		changed := e.changed
 		e.mu.Unlock()
 		if t != nil {
 			return t, nil
@@ -117,7 +118,8 @@ func (e *Elector) setTerm(t *term) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	close(e.changed)
-	e.term, e.changed = t, make(chan struct{})
+	e.term = t
+	e.changed = make(chan struct{})
 }
 
 // campaign leads whenever it can, until ctx ends or the node stops.

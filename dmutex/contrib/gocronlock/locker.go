@@ -81,7 +81,8 @@ func (l *Locker) start(ctx context.Context, job string) (*run, error) {
 	waiting, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	detach := context.AfterFunc(ctx, cancel)
 	r := &run{finish: make(chan error, 1), done: make(chan error, 1)}
-	name, started := l.cfg.Name+"/"+job, make(chan struct{})
+	name := l.cfg.Name + "/" + job
+	started := make(chan struct{})
 	go func() {
 		defer cancel()
 		defer detach()
@@ -90,7 +91,8 @@ func (l *Locker) start(ctx context.Context, job string) (*run, error) {
 			if !detach() {
 				return ctx.Err()
 			}
-			r.held, message = held, "the run was not recorded, so another node may repeat it"
+			r.held = held
+			message = "the run was not recorded, so another node may repeat it"
 			close(started)
 			return <-r.finish
 		}, l.cfg.Options...)

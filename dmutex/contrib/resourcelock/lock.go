@@ -118,14 +118,18 @@ func (l *Lock) Get(ctx context.Context) (*resourcelock.LeaderElectionRecord, []b
 		return nil, nil, fmt.Errorf("resourcelock: reading %q: %w", l.cfg.Name, err)
 	}
 	var r record
-	if len(data) > 0 && (json.Unmarshal(data, &r) != nil || r.Revision == 0) {
-		return nil, nil, fmt.Errorf(`resourcelock: the value of %q is not an election record: choose another name, `+
-			`or delete the value with "dmutex value --delete"`, l.cfg.Name)
+	if len(data) > 0 {
+		if err := json.Unmarshal(data, &r); err != nil || r.Revision == 0 {
+			return nil, nil, fmt.Errorf(`resourcelock: the value of %q is not an election record: choose another name, `+
+				`or delete the value with "dmutex value --delete"`, l.cfg.Name)
+		}
 	}
 	// A write that has reached only a minority appears in some reads and not in others. The elector
 	// would take each change for a renewal, and never replace a dead leader.
 	if r.Revision > l.seen.Revision || l.outdated {
-		l.seen, l.seenData, l.outdated = r, data, false
+		l.seen = r
+		l.seenData = data
+		l.outdated = false
 	}
 	if len(l.seenData) == 0 {
 		return nil, nil, apierrors.NewNotFound(resource(), l.cfg.Name)
@@ -173,7 +177,10 @@ func (l *Lock) write(ctx context.Context, old []byte, r record, conflict error) 
 		l.outdated = true
 		return conflict
 	}
-	l.seen, l.seenData, l.outdated, l.renewDeadline = r, data, false, time.Time{}
+	l.seen = r
+	l.seenData = data
+	l.outdated = false
+	l.renewDeadline = time.Time{}
 	return nil
 }
 

@@ -27,7 +27,8 @@ func (s nodeStore) peek(ctx context.Context, name string) ([]byte, error) {
 
 func (s nodeStore) swap(ctx context.Context, name string, old, data []byte) (swapped bool, err error) {
 	err = s.node.Update(ctx, name, func(v dmutex.Value) dmutex.Value {
-		if swapped = bytes.Equal(v.Data, old); swapped {
+		swapped = bytes.Equal(v.Data, old)
+		if swapped {
 			return dmutex.Value{Data: data}
 		}
 		return v
