@@ -219,14 +219,16 @@ func (c *Cluster) config(name string, hooks testhook.Hooks) dmutex.Config {
 	if c.opts.Config != nil {
 		cfg = c.opts.Config(name)
 	}
-	cfg.Name, cfg.Client = name, slices.Contains(c.clients, name)
+	cfg.Name = name
+	cfg.Client = slices.Contains(c.clients, name)
+	cfg.Listen = ""
 	if c.links != nil {
-		cfg.Peers, cfg.Listen = c.links.Peers(name), ""
+		cfg.Peers = c.links.Peers(name)
 		if !cfg.Client {
 			cfg.Listen = "127.0.0.1:0"
 		}
 	} else {
-		cfg.Peers, cfg.Listen = c.memory.peers(c.members), ""
+		cfg.Peers = c.memory.peers(c.members)
 	}
 	cfg.Bootstrap = nil
 	switch {
@@ -240,7 +242,8 @@ func (c *Cluster) config(name string, hooks testhook.Hooks) dmutex.Config {
 			if c.disks[name] == nil {
 				c.disks[name] = new(statedir.Memory)
 			}
-			cfg.StateDir, hooks.Disk = statedir.MemoryPath, c.disks[name]
+			cfg.StateDir = statedir.MemoryPath
+			hooks.Disk = c.disks[name]
 		}
 	}
 	if offset := c.opts.ClockOffsets[name]; offset != 0 {

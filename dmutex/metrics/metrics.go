@@ -103,13 +103,15 @@ func (c *collector) observedCounter(name, label, help string, values ...string) 
 	for _, value := range values {
 		counter.WithLabelValues(value)
 	}
-	c.families, c.observed = append(c.families, f), append(c.observed, counter)
+	c.families = append(c.families, f)
+	c.observed = append(c.observed, counter)
 	return counter
 }
 
 func (c *collector) histogram(name, help string, buckets []float64) prometheus.Histogram {
 	h := prometheus.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: buckets})
-	c.families, c.observed = append(c.families, family{name: name, kind: "histogram", help: help}), append(c.observed, h)
+	c.families = append(c.families, family{name: name, kind: "histogram", help: help})
+	c.observed = append(c.observed, h)
 	return h
 }
 

@@ -38,7 +38,8 @@ const (
 // the problems in Warnings.
 func (c *Cluster) Assess() {
 	if c.Standalone {
-		c.Health, c.Summary = HealthPassing, "This agent runs alone (--dev): its locks are valid on this machine only"
+		c.Health = HealthPassing
+		c.Summary = "This agent runs alone (--dev): its locks are valid on this machine only"
 		return
 	}
 	var parts []string
@@ -46,7 +47,8 @@ func (c *Cluster) Assess() {
 		parts = append(parts, expiry)
 	}
 	if m := &c.Membership; m.Role == RoleLearner && m.Version == 0 {
-		c.Health, c.Summary = HealthCritical, sentence(slices.Concat(parts, []string{"this agent has not joined a cluster yet"}, m.Pending))
+		c.Health = HealthCritical
+		c.Summary = sentence(slices.Concat(parts, []string{"this agent has not joined a cluster yet"}, m.Pending))
 		return
 	}
 	t := tallyOf(c.voters())
@@ -60,7 +62,8 @@ func (c *Cluster) Assess() {
 	overview, complete := t.overview()
 	health, outlook := c.outlook(&t)
 	if complete {
-		t.down, t.starting = nil, nil
+		t.down = nil
+		t.starting = nil
 	}
 	parts = append(append(parts, overview), t.absences()...)
 	if outlook != "" {
@@ -73,7 +76,8 @@ func (c *Cluster) Assess() {
 	if troubled && health == HealthPassing {
 		health = HealthWarning
 	}
-	c.Health, c.Summary = health, sentence(parts)
+	c.Health = health
+	c.Summary = sentence(parts)
 }
 
 // sentence joins the parts of a summary. It capitalizes the first part, which must therefore not
@@ -89,7 +93,9 @@ func (c *Cluster) change() string {
 	switch m := &c.Membership; {
 	case m.Role == RoleLearner:
 		return "this agent is not a voter yet"
-	case m.Role == RoleVoter && (len(m.Learners) > 0 || !slices.Equal(m.Voters, slices.Sorted(maps.Keys(c.Peers)))):
+	case m.Role != RoleVoter:
+		return ""
+	case len(m.Learners) > 0 || !slices.Equal(m.Voters, slices.Sorted(maps.Keys(c.Peers))):
 		return "a change of the members is in progress"
 	}
 	return ""
@@ -113,9 +119,11 @@ func (c *Cluster) expiry() string {
 // outlook describes the consequence for locks. If its text names the members that are down, it
 // removes them from the tally, so that the summary names them once.
 func (c *Cluster) outlook(t *tally) (Health, string) {
-	health, more := HealthWarning, " more"
+	health := HealthWarning
+	more := " more"
 	if t.up == t.all && len(t.unreaching) == 0 {
-		health, more = HealthPassing, ""
+		health = HealthPassing
+		more = ""
 	}
 	spare := t.spare()
 	if len(t.unreaching) > 0 {
@@ -219,7 +227,8 @@ func (t *tally) absences() []string {
 
 // recovery describes what has to happen before locks can be acquired again.
 func (t *tally) recovery() (Health, string) {
-	down, needed := t.down, -t.spare()-len(t.starting)
+	down := t.down
+	needed := -t.spare() - len(t.starting)
 	switch {
 	case needed <= 0:
 		return HealthWarning, inAMoment

@@ -35,6 +35,9 @@ func Split(addr string, defaultPort int) (host, port string, err error) {
 	return host, port, err
 }
 
+// hostChars lists the characters of a host name.
+const hostChars = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789-._"
+
 // CheckDial returns an error if other nodes cannot dial "host:port".
 func CheckDial(addr string) error {
 	host, port, err := net.SplitHostPort(addr)
@@ -43,10 +46,10 @@ func CheckDial(addr string) error {
 	}
 	ip, notIP := netip.ParseAddr(host)
 	switch {
-	case host == "" || notIP == nil && ip.Unmap().IsUnspecified():
+	case host == "", notIP == nil && ip.Unmap().IsUnspecified():
 		return fmt.Errorf("address %s stands for all addresses of a machine, so other nodes cannot dial it: "+
 			"write the address at which they reach the member, and use this one only to listen on", addr)
-	case notIP != nil && strings.TrimFunc(host, isHostChar) != "":
+	case notIP != nil && strings.Trim(host, hostChars) != "":
 		return fmt.Errorf("%q is not a host: write a name or an IP address, like h1.example.net, and list each peer separately", host)
 	case !validPort(port, 1):
 		return fmt.Errorf("address %s: other nodes cannot dial port %q: write the port on which the member listens, 1 to %d",
@@ -67,16 +70,12 @@ func CheckListen(addr string) error {
 	return nil
 }
 
-func isHostChar(r rune) bool {
-	return r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '-' || r == '.' || r == '_'
-}
-
 // validPort reports whether port is a number from least to 65535, or could be a service name.
 func validPort(port string, least int) bool {
 	if number, err := strconv.Atoi(port); err == nil {
 		return number >= least && number <= math.MaxUint16
 	}
-	return port != "" && strings.TrimFunc(port, isHostChar) == ""
+	return port != "" && strings.Trim(port, hostChars) == ""
 }
 
 // IsLocal reports whether this machine has one of the IP addresses. It tries to bind them, because
@@ -97,6 +96,9 @@ func IsLocal(addrs []netip.AddrPort) bool {
 func IsHostname(addr string) bool {
 	host, _, _ := net.SplitHostPort(addr)
 	own, err := os.Hostname()
+	if err != nil {
+		return false
+	}
 	short, _, _ := strings.Cut(host, ".")
-	return err == nil && (strings.EqualFold(own, host) || strings.EqualFold(own, short))
+	return strings.EqualFold(own, host) || strings.EqualFold(own, short)
 }

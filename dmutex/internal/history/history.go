@@ -100,7 +100,8 @@ func model() porcupine.Model {
 	return porcupine.Model{
 		Init: func() any { return state{} },
 		Step: func(before, input, _ any) (bool, any) {
-			s, op := before.(state), input.(Op)
+			s := before.(state)
+			op := input.(Op)
 			if op.Kind == Unlock {
 				return s.held && s.client == op.Client && s.hold == op.Hold, state{token: s.token}
 			}

@@ -98,7 +98,8 @@ func splitHolders(requests []*request) (holders, others []*request) {
 		}
 	}
 	for _, r := range requests {
-		if r == best || best != nil && best.Shared && r.isReading() {
+		readsWithBest := best != nil && best.Shared && r.isReading()
+		if r == best || readsWithBest {
 			holders = append(holders, r)
 		} else {
 			others = append(others, r)
@@ -136,7 +137,8 @@ func (all *Reports) requests(part node.LockName) []*request {
 		l := all.lockReport(member, part.Encode())
 		for _, g := range l.Grants {
 			r := add(g.WaitReport)
-			r.grants, r.holds = append(r.grants, member), r.holds || g.Holds
+			r.grants = append(r.grants, member)
+			r.holds = r.holds || g.Holds
 			if l.HighWaterFromGrant && !g.Shared {
 				r.token = max(r.token, l.HighWater)
 			}
@@ -147,7 +149,10 @@ func (all *Reports) requests(part node.LockName) []*request {
 	}
 	for requester, report := range all.byNode {
 		for name, l := range report.about(part.Lock) {
-			if shared := name.Role == node.RoleShare; l.State != 0 && (name == part || shared && part.Role == node.RoleLock) {
+			shared := name.Role == node.RoleShare
+			readsPart := shared && part.Role == node.RoleLock
+			wantsPart := name == part || readsPart
+			if l.State != 0 && wantsPart {
 				// A request that no member has reported yet is the newest, so it sorts last.
 				add(node.WaitReport{Node: requester, ID: l.ID, Shared: shared, Time: node.MaxTimestamp}).own = l
 			}
@@ -198,7 +203,8 @@ func (all *Reports) unlisted(part node.LockName, requests []*request) int {
 // isReading reports whether the request is that of a reader which holds the lock, or which no
 // member is known to keep waiting.
 func (r *request) isReading() bool {
-	return r.Shared && r.outranks(nil) && (r.confirmed() || r.holds || !r.queued)
+	waits := r.queued && !r.confirmed() && !r.holds
+	return r.Shared && r.outranks(nil) && !waits
 }
 
 // confirmed reports whether the requesting node itself reported that it holds the lock.
@@ -210,8 +216,9 @@ func (r *request) confirmed() bool {
 // request can be the holder only if its own node confirms that, or if its node did not answer and
 // some member has granted the request.
 func (r *request) outranks(other *request) bool {
+	grantedToSilentNode := r.own == nil && len(r.grants) > 0
 	switch {
-	case !r.confirmed() && (r.own != nil || len(r.grants) == 0):
+	case !r.confirmed() && !grantedToSilentNode:
 		return false
 	case other == nil:
 		return true
@@ -273,8 +280,12 @@ func (all *Reports) holder(r *request) status.Holder {
 	h.Slot = r.part.Slot(h.Limit)
 	id := ident.Lease{Node: r.Node, Request: r.ID}
 	if own := r.own; own != nil {
-		h.Holds, h.Confirmed, h.Token, h.Rule = true, true, own.Token, own.Rule.String()
-		h.Remaining, id.Call = status.Duration(own.Remaining), own.Lease
+		h.Holds = true
+		h.Confirmed = true
+		h.Token = own.Token
+		h.Rule = own.Rule.String()
+		h.Remaining = status.Duration(own.Remaining)
+		id.Call = own.Lease
 		// During a membership change, the two nodes may number the members differently.
 		if !all.Of(r.Node).Changing && !all.Of(all.Self).Changing && !all.changing() {
 			h.Granted = all.membersIn(own.Granting)

@@ -46,8 +46,11 @@ func (r *Report) Last() string {
 // Add adds one page of a node's report. It ignores a duplicate page.
 func (all *Reports) Add(page *node.Report) {
 	r := all.Of(page.Node)
-	if r.Pages > 0 && (r.Complete || len(page.List) > 0 && page.List[0].Name <= r.Last()) {
-		return
+	if r.Pages > 0 {
+		overlaps := len(page.List) > 0 && page.List[0].Name <= r.Last()
+		if r.Complete || overlaps {
+			return
+		}
 	}
 	list := append(r.List, page.List...)
 	r.Report = *page
@@ -96,8 +99,11 @@ func (all *Reports) Granters() (able, missing []string) {
 // HasQuorum reports whether enough members have answered that every holder must appear in some
 // report. During a membership change, that takes a majority of each configuration.
 func (all *Reports) HasQuorum() bool {
+	if all.changing() && !all.Status.HasQuorum {
+		return false
+	}
 	able, _ := all.Granters()
-	return len(able) >= all.Status.Majority && (!all.changing() || all.Status.HasQuorum)
+	return len(able) >= all.Status.Majority
 }
 
 // changing reports whether the inspecting node also uses voters of the previous configuration.

@@ -45,7 +45,9 @@ func (d OS) Check() error {
 			free = stat.Bfree
 		}
 		// A file system without a limit reports a total of zero.
-		if stat.Blocks > 0 && free*uint64(stat.Bsize) < minFreeBytes || stat.Files > 0 && stat.Ffree == 0 {
+		lacksSpace := stat.Blocks > 0 && free*uint64(stat.Bsize) < minFreeBytes
+		lacksInodes := stat.Files > 0 && stat.Ffree == 0
+		if lacksSpace || lacksInodes {
 			err = unix.ENOSPC
 		}
 	}

@@ -97,11 +97,13 @@ func (l *Log) Append(records []*value.Record) error {
 // Rewrite replaces all records durably and atomically. After an error or a crash, the next Open
 // finds either the new records or the previous ones.
 func (l *Log) Rewrite(records []*value.Record) error {
-	l.limit, l.salt = 0, rand.Uint64()
+	l.limit = 0
+	l.salt = rand.Uint64()
 	text := encodeLog(l.id, l.salt, records)
 	if err := replace(l.disk, LogFile, logPerm, text); err != nil {
 		return writeError(err)
 	}
-	l.size, l.limit = len(text), 2*len(text)+logSlack
+	l.size = len(text)
+	l.limit = 2*len(text) + logSlack
 	return nil
 }

@@ -146,7 +146,8 @@ func decodeRecords(records []*value.Record, body []byte) ([]*value.Record, bool)
 		if !r.Valid() {
 			break
 		}
-		records, body = append(records, r), body[end:]
+		records = append(records, r)
+		body = body[end:]
 	}
 	return records, len(body) == 0
 }

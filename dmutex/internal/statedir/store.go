@@ -83,11 +83,15 @@ func (s *Store) load() error {
 	if err != nil {
 		return err
 	}
-	s.Origin, s.State, s.hasID, s.idBirth = Original, f.State, true, cmp.Or(birth, f.IDBirth)
+	s.Origin = Original
+	s.State = f.State
+	s.hasID = true
+	s.idBirth = cmp.Or(birth, f.IDBirth)
 	// Mistaking all directories for copies would stop a cluster, so only birth times are compared.
 	// Device and inode numbers can change at a reboot, and owners and links at any time.
 	if birth != 0 && f.IDBirth != 0 && birth != f.IDBirth {
-		s.Origin, s.State.Membership.Directory = Copied, 0
+		s.Origin = Copied
+		s.State.Membership.Directory = 0
 	}
 	return nil
 }

@@ -100,18 +100,24 @@ func (d *Direction) Chunk(data []byte, now time.Time) (due time.Time, changed <-
 	return now.Add(d.queue(len(data), now) + d.drawDelay() + d.drawRetransmissions(len(data))), d.changed
 }
 
+// draw returns true with the given probability. A probability of zero consumes no random number.
+// The caller must hold d.mu.
+func (d *Direction) draw(probability float64) bool {
+	return probability > 0 && d.rng.Float64() < probability
+}
+
 // message returns the arrival time of each copy of an in-memory message, or nil if the message is
 // lost. Without disorder, messages arrive once and in order, as on one connection.
 func (d *Direction) message(now time.Time, disorder Disorder) []time.Time {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.link.Blocked() || (d.link.Loss > 0 && d.rng.Float64() < d.link.Loss) {
+	if d.link.Blocked() || d.draw(d.link.Loss) {
 		d.dropped.Add(1)
 		return nil
 	}
 	d.packets.Add(1)
 	arrivals := []time.Time{d.drawArrival(now, disorder.Reorder)}
-	if disorder.Duplicate > 0 && d.rng.Float64() < disorder.Duplicate {
+	if d.draw(disorder.Duplicate) {
 		arrivals = append(arrivals, d.drawArrival(now, disorder.Reorder))
 	}
 	return arrivals

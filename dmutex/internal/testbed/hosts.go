@@ -49,7 +49,8 @@ func NewHosts[N Node](net *Network, seed uint64) *Hosts[N] {
 func (h *Hosts[N]) Start(name string, start func(testhook.Hooks) (N, error)) (N, error) {
 	hooks := testhook.Hooks{Seed: h.seed.Add(1), Crash: make(chan struct{})}
 	if h.net != nil {
-		hooks.Transport, hooks.Now = h.net.Join(name), h.now
+		hooks.Transport = h.net.Join(name)
+		hooks.Now = h.now
 	}
 	n, err := start(hooks)
 	if err != nil {

@@ -91,7 +91,8 @@ func (n *Network) SetOffline(name string, offline bool) {
 // schedule returns the arrival time of each copy of a message.
 func (n *Network) schedule(from, to string) []time.Time {
 	n.mu.Lock()
-	offline, disorder := n.offline[from] || n.offline[to], n.disorder
+	offline := n.offline[from] || n.offline[to]
+	disorder := n.disorder
 	n.mu.Unlock()
 	if offline {
 		return nil

@@ -65,6 +65,7 @@ func (r *Resource) Gap() time.Duration {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	longest := max(r.longest, time.Since(r.since))
-	r.longest, r.since = 0, time.Now()
+	r.longest = 0
+	r.since = time.Now()
 	return longest
 }

@@ -60,7 +60,8 @@ func (t *Tracker[T]) Observe(key string, delay time.Duration, warning, resolved 
 	}
 	c.latest = now
 	if !c.reported && now.Sub(c.first) >= delay {
-		c.reported, c.resolved = true, resolved
+		c.reported = true
+		c.resolved = resolved
 		t.report(warning)
 	}
 }
@@ -91,7 +92,8 @@ func (t *Tracker[T]) Sweep() {
 		absent := now.Sub(c.latest)
 		switch {
 		case c.reported && absent >= c.quietPeriod:
-			c.reported, c.quietPeriod = false, min(2*c.quietPeriod, maxQuietPeriod)
+			c.reported = false
+			c.quietPeriod = min(2*c.quietPeriod, maxQuietPeriod)
 			t.report(c.resolved)
 		case !c.reported && absent >= maxQuietPeriod:
 			delete(t.conditions, key)
