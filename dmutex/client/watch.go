@@ -14,11 +14,6 @@ import (
 // watchPause is the time between two polls of Watch while the holders are unknown.
 const watchPause = 200 * time.Millisecond
 
-type holdersResponse struct {
-	Index   string          `json:"index"`
-	Holders []status.Holder `json:"holders"`
-}
-
 // Watch yields the current holders of a lock, and then the holders after each change: nobody, one
 // exclusive holder, the readers, or the holders of a semaphore's slots. It lists at most 128
 // holders, and may skip a short lease. The caller owns each slice. The result is a hint, and only a
@@ -36,22 +31,29 @@ type holdersResponse struct {
 // when ctx is done.
 func (c *Client) Watch(ctx context.Context, name string) iter.Seq2[[]status.Holder, error] {
 	return func(yield func([]status.Holder, error) bool) {
-		index, failed := "", false // The result of the previous poll.
+		var index string // The index that the previous poll has returned.
+		var failed bool  // The previous poll has failed.
 		for {
-			var response holdersResponse
+			var response status.HoldersResponse
 			target := fmt.Sprintf("%s/holders?index=%s&wait_ms=%d", lockPath(name), url.QueryEscape(index), pollTime.Milliseconds())
 			_, err := c.agents.tryEach(ctx, func(to agent) error {
 				return c.doAt(ctx, to, http.MethodGet, target, "", nil, &response, c.pollTimeout())
 			})
 			final := err != nil && !isTemporary(err) && CodeOf(err) != CodeNoQuorum
-			changed := final || response.Index != index || (err != nil) != failed
+			changed := response.Index != index || (err != nil) != failed
 			if ctx.Err() != nil {
 				return
 			}
-			if changed && !yield(response.Holders, err) || final {
+			if final {
+				yield(response.Holders, err)
 				return
 			}
-			if index, failed = response.Index, err != nil; index == "" {
+			if changed && !yield(response.Holders, err) {
+				return
+			}
+			index = response.Index
+			failed = err != nil
+			if index == "" {
 				sleep(ctx, watchPause)
 			}
 		}

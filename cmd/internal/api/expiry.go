@@ -9,6 +9,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/client"
 	"github.com/treequorum/dmutex/dmutex/logfield"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // One rule decides how long a lease lasts: while it is renewed, or while its command runs. If the
@@ -47,7 +48,7 @@ type Processes interface {
 // canSee reports whether the agent can observe a process. In another PID namespace the same ID
 // belongs to another process, so the start time must match. Process 1 is excluded because all
 // orphans are its children.
-func (s *Server) canSee(p client.Process) bool {
+func (s *Server) canSee(p status.Process) bool {
 	return p.PID > 1 && p.Start != 0 && s.cfg.Processes.StartTime(p.PID) == p.Start
 }
 
@@ -68,15 +69,15 @@ func (l *lease) shorten(d time.Duration) {
 func (l *lease) shortTTL() time.Duration { return min(l.terms.TTL, l.server.cfg.TTL) }
 
 // register records the command that will run under the lease.
-func (l *lease) register(command client.Command) error {
+func (l *lease) register(command status.Command) error {
 	switch {
 	case l.terms.Command == command:
-	case l.terms.Command != client.Command{}:
+	case l.terms.Command != status.Command{}:
 		return badRequest("another command is already registered for this lease")
 	default:
 		l.terms.Command = command
 		if !l.server.canSee(command.Group) || !l.server.canSee(command.Guard) {
-			l.terms.Caller = client.Process{}
+			l.terms.Caller = status.Process{}
 		}
 		l.saveIfStopping()
 	}
@@ -89,10 +90,10 @@ func (l *lease) register(command client.Command) error {
 	return nil
 }
 
-func (l *lease) seesCaller() bool { return l.terms.Caller != client.Process{} }
+func (l *lease) seesCaller() bool { return l.terms.Caller != status.Process{} }
 
 func (l *lease) supervisesCommand() bool {
-	return l.seesCaller() && l.terms.Command != client.Command{}
+	return l.seesCaller() && l.terms.Command != status.Command{}
 }
 
 func (l *lease) callerAlive() bool {
@@ -107,11 +108,14 @@ func (l *lease) commandProcess() (pid int, running bool) {
 	if !l.supervisesCommand() {
 		return 0, false
 	}
-	processes, guard, group := l.server.cfg.Processes, l.terms.Command.Guard, l.terms.Command.Group
+	processes := l.server.cfg.Processes
+	guard := l.terms.Command.Guard
+	group := l.terms.Command.Group
 	if processes.Alive(guard.PID, guard.Start) {
 		return guard.PID, true
 	}
-	if pid, running = processes.GroupMember(group.PID, group.Start); running || !l.callerAlive() {
+	pid, running = processes.GroupMember(group.PID, group.Start)
+	if running || !l.callerAlive() {
 		return pid, running
 	}
 	return processes.Child(l.terms.Caller.PID)
@@ -126,7 +130,8 @@ func (l *lease) isAcquiring() bool { return l.calls > 0 && !l.reported }
 // checks.
 func (l *lease) scheduleCheck() {
 	delay := l.terms.Expires - l.server.cfg.Clock()
-	if delay <= 0 || l.seesCaller() && l.calls == 0 {
+	mayHaveExited := l.seesCaller() && l.calls == 0
+	if delay <= 0 || mayHaveExited {
 		delay = nextCallTime
 	}
 	l.checkAfter(delay, 0)
@@ -189,7 +194,8 @@ func (l *lease) check(exited int) {
 	l.mu.Lock()
 	reason, keeper := l.expire()
 	delay := l.terms.Expires - l.server.cfg.Clock()
-	if keeper != 0 && (delay <= 0 || delay > recheckInterval) {
+	expiresSoon := 0 < delay && delay <= recheckInterval
+	if keeper != 0 && !expiresSoon {
 		delay = recheckInterval
 	}
 	if keeper != 0 && keeper == exited {

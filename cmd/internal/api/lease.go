@@ -62,9 +62,9 @@ type terms struct {
 	// SharedClock is true if the caller reads the same clock as the agent.
 	SharedClock bool `json:"shared_clock,omitempty"`
 	// Caller is the calling process. It is zero if the agent cannot see the caller or its command.
-	Caller client.Process `json:"caller,omitzero"`
+	Caller status.Process `json:"caller,omitzero"`
 	// Command is the command that the caller has registered, or zero.
-	Command client.Command `json:"command,omitzero"`
+	Command status.Command `json:"command,omitzero"`
 	// InitStart is the start time of process 1, which identifies the agent's PID namespace.
 	InitStart uint64 `json:"init_start,omitempty"`
 	// Token is the fencing token, or zero if it has not been fetched.
@@ -72,7 +72,7 @@ type terms struct {
 }
 
 // startWaiting requests the lock in the background. The caller must hold l.mu.
-func (l *lease) startWaiting(request *acquireRequest) {
+func (l *lease) startWaiting(request *status.AcquireRequest) {
 	ctx, cancel := context.WithCancelCause(context.Background())
 	l.cancelWait = cancel
 	// Most callers hold their locks for a long time, so LongHold is the default. It collects grants
@@ -95,7 +95,8 @@ func (l *lease) onWaiting(w status.Waiting) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	warns := w.Warning != l.waiting.Warning
-	l.waiting, l.waitingAt = w, time.Now()
+	l.waiting = w
+	l.waitingAt = time.Now()
 	if warns {
 		l.notify()
 	}
@@ -110,7 +111,8 @@ func (l *lease) stillWaiting() error {
 	}
 	response := &client.Error{Code: codeWaiting, Message: "the request is still queued; repeat the call", Waiting: w}
 	if len(w.Missing)+len(w.Starting) > 0 && errors.Is(l.server.cfg.Node.Ready(), dmutex.ErrNoQuorum) {
-		response.NoQuorum, response.Message = true, "the agent has no quorum; repeat the call, or ask another agent"
+		response.NoQuorum = true
+		response.Message = "the agent has no quorum; repeat the call, or ask another agent"
 	}
 	return response
 }
@@ -174,7 +176,8 @@ func (l *lease) sync() {
 // unlock releases the lock or leaves its queue. If gaveUp is set, the node counts the lease as lost.
 // unlock reports false if the lease had already ended. The caller must hold l.mu.
 func (l *lease) unlock(reason client.Reason, gaveUp bool) bool {
-	if l.sync(); l.ended != nil {
+	l.sync()
+	if l.ended != nil {
 		return false
 	}
 	if l.held != nil {
@@ -260,7 +263,8 @@ func (l *lease) await(ctx context.Context, timeout time.Duration, done func() bo
 		}
 		l.mu.Lock()
 	}
-	if l.calls--; l.calls > 0 || !l.terms.Polls {
+	l.calls--
+	if l.calls > 0 || !l.terms.Polls {
 		l.server.leases.freeConn()
 	}
 	return nil
@@ -295,7 +299,7 @@ func (l *lease) isValid() bool {
 }
 
 // report returns the response that promises the lock to the caller. The caller must hold l.mu.
-func (l *lease) report() *leaseResponse {
+func (l *lease) report() *status.LeaseResponse {
 	cfg := &l.server.cfg
 	l.reported = true
 	deadline := l.held.Deadline()
@@ -305,14 +309,15 @@ func (l *lease) report() *leaseResponse {
 	}
 	deadline = min(deadline, l.terms.Expires)
 	now := cfg.Clock()
-	response := &leaseResponse{
+	response := &status.LeaseResponse{
 		ID: l.held.ID(), Slot: l.held.Slot(), TTLMS: l.terms.TTL.Milliseconds(), Token: l.terms.Token,
 		// The agent's clock may run fast while the caller's clock runs slow.
 		ValidMS:   int64(float64(max(0, deadline-now).Milliseconds()) * (1 - cfg.Drift) / (1 + cfg.Drift)),
 		Resumable: cfg.Locks.Suspends(), Draining: l.server.isDraining(), Restarting: l.suspended,
 	}
 	if l.terms.SharedClock {
-		response.NowNS, response.DeadlineNS = int64(now), int64(deadline)
+		response.NowNS = int64(now)
+		response.DeadlineNS = int64(deadline)
 	}
 	if since, missing := l.held.Renewal(); since > 0 {
 		response.Losing = &status.Waiting{Since: status.Duration(since), Missing: missing}

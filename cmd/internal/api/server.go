@@ -40,7 +40,7 @@ const (
 type ServerConfig struct {
 	// Node answers the queries about locks and members, and performs forced unlocks.
 	Node Node
-	// Locks acquires the locks on behalf of callers.
+	// Locks acquires and watches the locks on behalf of callers.
 	Locks proxy.Node
 	// TTL is the cluster's lease TTL.
 	TTL time.Duration
@@ -85,7 +85,6 @@ type Server struct {
 	auth     *authenticator
 	leases   *leaseTable
 	cache    *inspectionCache
-	watches  *watchTable
 	liveness liveness
 
 	exitWatches atomic.Int64 // The number of leases that wait for the exit of a process.
@@ -104,7 +103,6 @@ func NewServer(cfg ServerConfig) *Server {
 	s := &Server{cfg: cfg, auth: &authenticator{log: cfg.Log}, closing: make(chan struct{})}
 	s.leases = newLeaseTable(s.limits, cfg.Log)
 	s.cache = newInspectionCache(cfg.Node)
-	s.watches = &watchTable{node: cfg.Node, byLock: make(map[string]*holderWatch)}
 	s.routes = s.newRoutes()
 	s.SetTokens(cfg.Tokens...)
 	s.http = &http.Server{
@@ -145,7 +143,8 @@ func (s *Server) Serve(listener net.Listener) error {
 	defer stop()
 	go s.liveness.run(ctx, s.cfg.Node.Ready)
 	limiter := newConnLimiter(listener, func() int { return s.limits().conns }, s.cfg.Log)
-	s.http.ConnState, s.http.Handler = limiter.track, limiter.closeWhenFull(s.http.Handler)
+	s.http.ConnState = limiter.track
+	s.http.Handler = limiter.closeWhenFull(s.http.Handler)
 	listener = limiter
 	if s.cfg.Certificate != nil {
 		// HTTP/2 is not offered, because the limits count one connection for each blocking call.
@@ -185,14 +184,15 @@ func (s *Server) ready(w http.ResponseWriter, r *http.Request, _ string) {
 	if s.isClosing() {
 		err = errClosing()
 	}
-	code, body := http.StatusOK, readiness{Status: "ready"}
-	if err != nil {
-		code, body = http.StatusServiceUnavailable, readiness{Status: "not ready", Reason: err.Error()}
+	if err == nil {
+		writeJSON(w, http.StatusOK, readiness{Status: "ready"})
+		return
 	}
-	if !callerOf(r.Context()).isCurrent() {
-		body.Reason = ""
+	body := readiness{Status: "not ready"}
+	if callerOf(r.Context()).isCurrent() {
+		body.Reason = err.Error()
 	}
-	writeJSON(w, code, body)
+	writeJSON(w, http.StatusServiceUnavailable, body)
 }
 
 // leader serves GET /leaderz?lock=NAME. It responds with 200 if a caller of this agent holds the

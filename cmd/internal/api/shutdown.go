@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // An agent stops in one of two ways. If the next agent process can take over, the agent saves its
@@ -51,9 +51,10 @@ func (s *Server) beginStop(drain bool) {
 func (l *lease) prepareStop(drain bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	canRetry := !drain && l.retriable
 	switch {
 	case l.ended != nil:
-	case !l.reported && (drain || !l.retriable):
+	case !l.reported && !canRetry:
 		// Either no agent follows, or this waiter cannot repeat its acquire call there. Its request
 		// would only block other waiters.
 		l.refuse(errClosing())
@@ -123,7 +124,7 @@ func (s *Server) restoreLeases() {
 		}
 		l := s.newLease(saved.Lock, saved.Ticket, t)
 		if l.seesCaller() && t.InitStart != s.cfg.Processes.StartTime(1) {
-			l.terms.Caller = client.Process{} // This agent runs in another PID namespace.
+			l.terms.Caller = status.Process{} // This agent runs in another PID namespace.
 		}
 		l.mu.Lock()
 		l.reported = true

@@ -42,7 +42,8 @@ func newJobsCommand(streams Streams) *cobra.Command {
   dmutex jobs --json | jq -r '.jobs[] | .name + " " + .began'
   dmutex jobs --forget nightly`,
 	}, 1, streams)
-	flags, list := cmd.Flags(), cmd.RunE
+	flags := cmd.Flags()
+	list := cmd.RunE
 	name := flags.String("forget", "", "delete the record of the job with this `NAME`, so that it runs again")
 	wait := defineLockWait(flags)
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
@@ -82,7 +83,7 @@ func forgetJob(ctx context.Context, agent *client.Client, name string, wait time
 	return err
 }
 
-func jobsText(list client.JobList, now time.Time) string {
+func jobsText(list status.JobList, now time.Time) string {
 	if len(list.Jobs) == 0 {
 		return "no job has a recorded success\n"
 	}

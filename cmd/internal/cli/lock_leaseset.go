@@ -9,6 +9,7 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/runner"
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // giveUpTime limits the release calls after a lease was lost. It is short because the agent is
@@ -40,7 +41,8 @@ func (s *leaseSet) attach(held client.Leases) {
 	for _, lease := range held {
 		s.each[slices.Index(s.run.opts.names, lease.Name())].Lease = lease
 	}
-	s.held, s.lost = held, held.Context().Done()
+	s.held = held
+	s.lost = held.Context().Done()
 	s.grace = cmp.Or(s.run.opts.grace, s.ttl()/12)
 	close(s.attached)
 }
@@ -90,7 +92,7 @@ func (s *leaseSet) awaitUsable(ctx context.Context) error {
 
 // register reports the command to the agent, once for each lease.
 func (s *leaseSet) register(ctx context.Context, g runner.Group) error {
-	command := client.Command{Group: client.Process{PID: g.ID, Start: g.LeaderStart}, Guard: client.Process{PID: g.Guard, Start: g.GuardStart}}
+	command := status.Command{Group: status.Process{PID: g.ID, Start: g.LeaderStart}, Guard: status.Process{PID: g.Guard, Start: g.GuardStart}}
 	for _, lease := range s.held {
 		if err := lease.Register(ctx, command); err != nil {
 			return err

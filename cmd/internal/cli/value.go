@@ -13,6 +13,7 @@ import (
 	"github.com/treequorum/dmutex/cmd/internal/console"
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/client"
+	"github.com/treequorum/dmutex/dmutex/status"
 )
 
 // defaultLockWait is how long a command waits for a lock that it needs only for a moment.
@@ -74,7 +75,8 @@ func newValueCommand(streams Streams) *cobra.Command {
   dmutex value maintenance --if "$(hostname)" --delete`,
 		Args: usageArgs(checkValueArgs),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			o.name, o.compares = args[0], cmd.Flags().Changed("if")
+			o.name = args[0]
+			o.compares = cmd.Flags().Changed("if")
 			if err := o.check(cmd.Flags()); err != nil {
 				return err
 			}
@@ -130,7 +132,9 @@ func (o *valueOptions) check(flags *pflag.FlagSet) error {
 }
 
 func (o *valueOptions) run(ctx context.Context, out io.Writer) error {
-	agent, wait, writes := o.agent.client(), time.Duration(*o.wait), o.set != "" || o.delete
+	agent := o.agent.client()
+	wait := time.Duration(*o.wait)
+	writes := o.set != "" || o.delete
 	if !writes && !o.compares {
 		value, err := agent.PeekValue(ctx, o.name)
 		if err != nil {
@@ -142,7 +146,7 @@ func (o *valueOptions) run(ctx context.Context, out io.Writer) error {
 	if err != nil {
 		return err
 	}
-	var value client.Value
+	var value status.Value
 	if writes {
 		write := client.Write{Data: []byte(o.set), TTL: time.Duration(o.ttl), Compare: o.compares, If: []byte(o.expected)}
 		value, err = agent.SetValue(ctx, o.name, write, wait)
@@ -160,7 +164,7 @@ func (o *valueOptions) run(ctx context.Context, out io.Writer) error {
 
 // printValue prints the data of a value and a newline, unless there is no value. It escapes the
 // data only for a terminal, so that a script receives the exact bytes.
-func printValue(out io.Writer, value client.Value) error {
+func printValue(out io.Writer, value status.Value) error {
 	text := string(value.Data)
 	if text == "" {
 		return nil
