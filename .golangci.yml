@@ -133,6 +133,8 @@ linters:
         - {typo: mended, correction: fixed}
         - {typo: outlet, correction: queue}
         - {typo: outlets, correction: queues}
+        - {typo: quarantine, correction: startup}
+        - {typo: quarantined, correction: starting}
         - {typo: scene, correction: scenario}
         - {typo: scenes, correction: scenarios}
         - {typo: stranger, correction: peer}

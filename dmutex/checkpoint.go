@@ -92,7 +92,7 @@ func (n *Node) startCore() (core *node.Node, saved *checkpoint, err error) {
 	if n.cfg.Standalone && n.mayHaveForgottenGrants(cold) {
 		// The core treats this value as written. That is safe because a new core raises its ceiling,
 		// which causes a write, and a standalone node does not start if that write fails.
-		cfg.PersistentState.Quarantine = max(cfg.PersistentState.Quarantine, node.Duration(n.cfg.startupWait()))
+		cfg.PersistentState.StartupWait = max(cfg.PersistentState.StartupWait, node.Duration(n.cfg.startupWait()))
 	}
 	core, err = node.New(cfg, n.now(), cfg.Incarnation.Start)
 	return core, saved, err
@@ -139,7 +139,7 @@ func (n *Node) findCheckpoint() (*checkpoint, *coldStart) {
 	case cold != nil:
 	case origin == statedir.Empty && !clientHasCheckpoint: // A client has no state file.
 		cold = &coldStart{reason: "its state directory is empty"}
-	case saved == nil && n.cfg.Standalone && n.state.store.State.Quarantine == 0:
+	case saved == nil && n.cfg.Standalone && n.state.store.State.StartupWait == 0:
 		cold = &coldStart{reason: "it held no locks when it stopped"}
 	case saved == nil:
 		cold = &coldStart{reason: "it did not stop cleanly"}

@@ -168,8 +168,8 @@ func TestColdStartReportsItsReason(t *testing.T) {
 			}
 			a := s.run("a")
 			got := a.state
-			if got.resumed() != (why == "") || statusOf(a).Quarantined == got.resumed() {
-				t.Errorf("%q: got %+v, quarantined: %v", why, got, statusOf(a).Quarantined)
+			if got.resumed() != (why == "") || statusOf(a).Starting == got.resumed() {
+				t.Errorf("%q: got %+v, starting: %v", why, got, statusOf(a).Starting)
 			}
 			if mustUnlock(t, mustLock(t, a.Mutex("l"))); !strings.Contains(got.start, why) || !strings.Contains(s.log.String(), got.start) {
 				t.Errorf("got %q, want %q, also in the log", got.start, why)
@@ -193,21 +193,21 @@ func TestStandaloneNodeWaitsOnlyIfLeasesMayRemain(t *testing.T) {
 			t.Helper()
 			s.ttl = ttl
 			n := s.runStandalone(s.disk("a"))
-			if got := time.Duration(statusOf(n).QuarantineLeft); got != want {
+			if got := time.Duration(statusOf(n).StartupWaitLeft); got != want {
 				t.Errorf("the startup wait is %v, want %v", got, want)
 			}
 			return n
 		}
-		const quarantine = lanTTL * 11 / 10
+		const startupWait = lanTTL * 11 / 10
 		start(lanTTL, 0)
 		s.do("stop a, wait")
 		start(lanTTL, 0)
 		s.hosts.Kill("a")
-		start(lanTTL, quarantine)
+		start(lanTTL, startupWait)
 		s.do("stop a, wait")
-		mustLock(t, start(lanTTL, quarantine).Mutex("l", withTicket("t")))
+		mustLock(t, start(lanTTL, startupWait).Mutex("l", withTicket("t")))
 		start(lanTTL, 0)
-		start(time.Second, quarantine)
+		start(time.Second, startupWait)
 	})
 }
 
@@ -237,7 +237,7 @@ func TestStandaloneNodeWaitsIfItsDirectoryMayBeStale(t *testing.T) {
 			s.runStandalone(s.disk("a"))
 			s.stop("a")
 			n := s.runStandalone(stale(s.memory("a")))
-			if got, want := time.Duration(statusOf(n).QuarantineLeft), lanTTL*11/10; got != want {
+			if got, want := time.Duration(statusOf(n).StartupWaitLeft), lanTTL*11/10; got != want {
 				t.Errorf("%s: the startup wait is %v, want %v", name, got, want)
 			}
 		})

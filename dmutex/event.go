@@ -300,7 +300,7 @@ func (em *emitter) forward(c *node.Event, name node.LockName) {
 		em.emit(Event{Kind: EventMemberStarting, Message: "member is in its startup wait", Node: c.Peer})
 	case node.EventPeerDown:
 		em.emit(Event{Kind: EventMemberDown, Message: "member is down", Node: c.Peer})
-	case node.EventQuarantineOver:
+	case node.EventStartupWaitOver:
 		em.emit(Event{Kind: EventStarted, Message: "the startup wait is over"})
 	case node.EventNewHolder:
 		previous := &c.Holders[0]

@@ -149,7 +149,7 @@ func TestMemberKeepsItsIdentityAtANewAddress(t *testing.T) {
 // current incarnation and count its vote.
 func allSee(nodes []*Node, moved *Node) bool {
 	self := statusOf(moved)
-	if self.Quarantined {
+	if self.Starting {
 		return false
 	}
 	for _, n := range nodes {

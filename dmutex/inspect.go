@@ -87,13 +87,13 @@ func (n *Node) InspectLock(ctx context.Context, name string) (status.Lock, error
 func addReport(m *status.Member, r *node.Report) {
 	m.Answered = true
 	m.Start = r.StartMode
-	m.StartupWait = status.Duration(r.QuarantineLeft)
+	m.StartupWait = status.Duration(r.StartupWaitLeft)
 	m.IssuesTokens = r.AcceptsTokens
 	m.Vote = r.Vote.String()
 	m.Version = cmp.Or(m.Version, r.Version)
 	m.Sessions = int(r.Sessions)
 	m.Locks = int(r.Locks)
-	if r.Quarantined && m.State != status.StateLeft && m.State != status.StateMismatch {
+	if r.Starting && m.State != status.StateLeft && m.State != status.StateMismatch {
 		m.State = status.StateStarting
 	}
 }
@@ -122,7 +122,7 @@ func (n *Node) addAvailability(reports *inspect.Reports, name string, locks []st
 	able, missing := reports.Granters()
 	var silent, starting []string
 	for _, member := range missing {
-		if reports.Of(member).Quarantined {
+		if reports.Of(member).Starting {
 			starting = append(starting, member)
 		} else {
 			silent = append(silent, member)

@@ -205,12 +205,12 @@ func (n *Node) saveState(core *node.Node, saved *checkpoint) {
 		return
 	}
 	switch {
-	case n.cfg.Standalone && saved.empty() && !core.Status(n.now()).Quarantined:
+	case n.cfg.Standalone && saved.empty() && !core.Status(n.now()).Starting:
 		// No caller relies on a lock of this node, so the next process needs no startup wait. That
 		// process may grant locks at once. A checkpoint would lack those grants, so this process must
 		// not write one (R46).
 		state := core.PersistentState()
-		state.Quarantine = 0
+		state.StartupWait = 0
 		_ = n.state.store.Write(&state) // After an error, the next process merely waits.
 	case saved != nil:
 		if err := n.saveCheckpoint(core, saved); err != nil {

@@ -156,7 +156,7 @@ func TestStateFileKeepsALongerPreviousTTL(t *testing.T) {
 		for i, ttl := range []time.Duration{lanTTL, lanTTL, time.Second} {
 			s.hosts.Kill("a")
 			n := s.start("a", func(c *Config) { s.settings("run", "a", "a")(c); c.LeaseTTL = time.Second })
-			if got, want := time.Duration(statusOf(n).QuarantineLeft), ttl*11/10; got != want {
+			if got, want := time.Duration(statusOf(n).StartupWaitLeft), ttl*11/10; got != want {
 				t.Errorf("start %d waits for %v, want %v", i+1, got, want)
 			}
 			time.Sleep(time.Duration(i+1) * lanTTL * 2 / 3)

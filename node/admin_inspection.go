@@ -23,13 +23,13 @@ type Report struct {
 	Member      bool   // The node is a member and not a client.
 	Changing    bool   // The node uses two configurations, so only it can interpret Granting.
 
-	Quarantined    bool
-	QuarantineLeft Duration
-	AcceptsTokens  bool
-	Vote           Vote   // The kind of quorum that the member last supported.
-	Sessions       uint32 // The number of requester processes that the member serves.
-	Locks          uint32 // The number of locks with state at the member.
-	Requests       uint32 // The number of requests that the node has made.
+	Starting        bool
+	StartupWaitLeft Duration
+	AcceptsTokens   bool
+	Vote            Vote   // The kind of quorum that the member last supported.
+	Sessions        uint32 // The number of requester processes that the member serves.
+	Locks           uint32 // The number of locks with state at the member.
+	Requests        uint32 // The number of requests that the node has made.
 
 	List []LockReport // At most MaxReportLocks locks, sorted by name.
 	More bool         // There are more locks after the last one in List.
@@ -106,13 +106,13 @@ func (n *Node) Report(now Instant, lock, after string) *Report {
 func (n *Node) report(lock, after string) *Report {
 	r := &Report{
 		Node: n.cfg.Name, Incarnation: n.inc, Version: n.cfg.Version, Member: n.isVoter,
-		Changing: n.changing(), Quarantined: n.quarantined, AcceptsTokens: n.highWater.acceptsTokens(),
+		Changing: n.changing(), Starting: n.starting, AcceptsTokens: n.highWater.acceptsTokens(),
 		Vote: n.voted, Sessions: uint32(len(n.sessions)), Locks: uint32(len(n.locks)),
 		Requests: uint32(len(n.requests)), StartMode: n.cfg.StartMode,
 	}
-	if n.quarantined {
+	if n.starting {
 		r.Vote = VoteNone
-		r.QuarantineLeft = max(0, n.quarantine.at.Sub(n.now))
+		r.StartupWaitLeft = max(0, n.startup.at.Sub(n.now))
 	}
 	size := 0
 	for _, name := range n.namesToReport(lock, after) {

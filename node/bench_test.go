@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// loopback connects nodes whose quarantine is over, and delivers messages without delay.
+// loopback connects nodes whose startup wait is over, and delivers messages without delay.
 type loopback struct {
 	nodes map[string]*Node
 	now   Instant
@@ -23,7 +23,7 @@ func newLoopback(b *testing.B, n int) *loopback {
 		}
 		l.nodes[name] = node
 	}
-	for range 64 { // Wait out the quarantine.
+	for range 64 { // Wait out the startup wait.
 		l.now = l.now.Add(testTTL / 32)
 		for _, name := range letters(n) {
 			l.nodes[name].Tick(l.now)

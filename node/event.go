@@ -66,8 +66,8 @@ const (
 	// EventEnded reports that this member ended request ID of Peer for the reason End. WasGranted
 	// reports whether the request had the grant.
 	EventEnded
-	// EventQuarantineOver reports that this member may grant locks from now on.
-	EventQuarantineOver
+	// EventStartupWaitOver reports that this member may grant locks from now on.
+	EventStartupWaitOver
 
 	// The events of this group concern semaphores and watched locks.
 

@@ -89,7 +89,7 @@ func newCluster(tb testing.TB, n int, change func(*Config)) *cluster {
 	return c
 }
 
-// readyCluster returns a cluster whose quarantine is over and whose votes are known. Its
+// readyCluster returns a cluster whose startup wait is over and whose votes are known. Its
 // members have no state directories.
 func readyCluster(tb testing.TB, n int, change func(*Config)) *cluster {
 	tb.Helper()

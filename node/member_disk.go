@@ -8,8 +8,8 @@ type PersistentState struct {
 	Membership membership.State
 	// Ceiling is at least as high as every fencing token that the member has accepted (R41).
 	Ceiling uint64
-	// Quarantine is the longest T(1+d) under which a reply of the member may still be valid (R45).
-	Quarantine Duration
+	// StartupWait is the longest T(1+d) under which a reply of the member may still be valid (R45).
+	StartupWait Duration
 	// Copied is the latest version for which the member has copied all values (V9 of package value).
 	Copied uint64
 }
@@ -17,7 +17,7 @@ type PersistentState struct {
 // Valid reports whether a node could have written s.
 func (s PersistentState) Valid() bool {
 	return s.Membership.Valid() && s.Ceiling <= MaxToken && s.Copied <= membership.MaxVersion &&
-		0 <= s.Quarantine && s.Quarantine <= maxQuarantine
+		0 <= s.StartupWait && s.StartupWait <= maxStartupWait
 }
 
 // recoveryGap is how far Recover raises the tokens. It exceeds the number of tokens that the lost
@@ -39,7 +39,7 @@ func (s PersistentState) Recover(name string, wall int64, random uint64) (Persis
 	if err != nil {
 		return PersistentState{}, err
 	}
-	return PersistentState{Membership: recovered, Ceiling: mark + recoveryGap, Quarantine: s.Quarantine}, nil
+	return PersistentState{Membership: recovered, Ceiling: mark + recoveryGap, StartupWait: s.StartupWait}, nil
 }
 
 // disk tracks the writes to the state directory. A node acts only on what is written (R43).
@@ -82,8 +82,8 @@ func (n *Node) Written(now Instant, ok bool) {
 		n.membership.Written(d.writingMembership)
 		n.followMembership()
 	}
-	if n.quarantined && n.now >= n.quarantine.at { // The quarantine was waiting for this write.
-		n.timers.set(&n.quarantine, n.now)
+	if n.starting && n.now >= n.startup.at { // The startup wait was waiting for this write.
+		n.timers.set(&n.startup, n.now)
 	}
 }
 
@@ -93,27 +93,27 @@ func (mb *member) nextWrite() *PersistentState {
 	if !d.present || d.writing != nil || mb.now < d.retryAt || mb.stopped {
 		return nil
 	}
-	state, quarantine := mb.membership.State(), mb.timing.quarantine
-	if mb.quarantined { // R45: replies of the previous process may still be valid.
-		quarantine = max(quarantine, d.written.Quarantine)
+	state, startupWait := mb.membership.State(), mb.timing.startupWait
+	if mb.starting { // R45: replies of the previous process may still be valid.
+		startupWait = max(startupWait, d.written.StartupWait)
 	}
 	if c := state.Configuration; c.Committed() {
 		mb.highWater.reserve(c.HighWater)
 	}
 	copied := mb.valueMachine.Copied()
 	if mb.membership.IsWritten() && mb.highWater.ceiling == d.written.Ceiling && copied == d.written.Copied &&
-		quarantine == d.written.Quarantine && !d.failing {
+		startupWait == d.written.StartupWait && !d.failing {
 		return nil
 	}
-	d.writing = &PersistentState{Membership: *state, Ceiling: mb.highWater.ceiling, Quarantine: quarantine, Copied: copied}
+	d.writing = &PersistentState{Membership: *state, Ceiling: mb.highWater.ceiling, StartupWait: startupWait, Copied: copied}
 	if d.writingMembership = state; mb.cfg.Standalone { // Preserve what the directory knew of a cluster.
 		d.writing.Membership = d.written.Membership
 	}
 	return d.writing
 }
 
-// quarantineIsWritten reports whether the next process would wait long enough for the replies of
+// startupWaitIsWritten reports whether the next process would wait long enough for the replies of
 // this one to expire (R45).
-func (sh *shared) quarantineIsWritten() bool {
-	return !sh.disk.present || sh.disk.written.Quarantine >= sh.timing.quarantine
+func (sh *shared) startupWaitIsWritten() bool {
+	return !sh.disk.present || sh.disk.written.StartupWait >= sh.timing.startupWait
 }

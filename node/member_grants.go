@@ -58,8 +58,8 @@ func (mb *member) handleRequest(s *session, m *Message) {
 	case mb.closed:
 		mb.notReady(s, m, ReasonShuttingDown)
 		return
-	case mb.quarantined: // R13
-		mb.notReady(s, m, ReasonQuarantined)
+	case mb.starting: // R13
+		mb.notReady(s, m, ReasonStarting)
 		return
 	}
 	q := s.requests[m.Lock]

@@ -81,8 +81,8 @@ func (hw *highWater) wallMark() uint64 { return uint64(hw.wallTime(hw.now) / 100
 // handleCommit replies to a token proposal (R27). If the member cannot accept the token
 // yet, its refusal leaves HighWater at zero.
 func (mb *member) handleCommit(s *session, m *Message) {
-	if mb.quarantined {
-		mb.notReady(s, m, ReasonQuarantined)
+	if mb.starting {
+		mb.notReady(s, m, ReasonStarting)
 		return
 	}
 	reply := Message{Type: MsgCommitted, Lock: m.Lock, ID: m.ID, Token: m.Token}

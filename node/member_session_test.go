@@ -255,21 +255,21 @@ func TestR12_NewIncarnationDoesNotVoidTheOlderOnesGrants(t *testing.T) {
 	}
 }
 
-// A member is in quarantine for T(1+d) after it starts. It acknowledges KeepAlives without a vote,
-// and refuses every Request and Commit, even from a holder.
-func TestR13_QuarantineAfterTheStart(t *testing.T) {
+// A member is in its startup wait for T(1+d) after it starts. It acknowledges KeepAlives without a
+// vote, and refuses every Request and Commit, even from a holder.
+func TestR13_StartupWaitAfterTheStart(t *testing.T) {
 	s := newSolo(t, "b", 3, nil)
 	check := func() {
 		t.Helper()
 		for _, holding := range []bool{false, true} {
 			m := s.one(s.ask("x", Message{Type: MsgRequest, Lock: "L", ID: RequestID{Counter: 1}, Holding: holding}), "x", MsgNotReady)
-			if m.Reason != ReasonQuarantined || m.Vote != VoteNone {
-				t.Errorf("want NotReady, quarantined, without a vote, got %v, vote %v", m.Reason, m.Vote)
+			if m.Reason != ReasonStarting || m.Vote != VoteNone {
+				t.Errorf("want NotReady, starting, without a vote, got %v, vote %v", m.Reason, m.Vote)
 			}
 		}
 		m := s.one(s.ask("x", Message{Type: MsgCommit, Lock: "L", ID: RequestID{Counter: 1}, Token: 1 << 40}), "x", MsgNotReady)
-		if m.Reason != ReasonQuarantined {
-			t.Errorf("want Commit refused as quarantined, got %v", m.Reason)
+		if m.Reason != ReasonStarting {
+			t.Errorf("want Commit refused as starting, got %v", m.Reason)
 		}
 		s.keepAlive("x")
 		if m := s.one(s.all, "x", MsgKeepAliveAck); m.Vote != VoteNone {
@@ -285,7 +285,7 @@ func TestR13_QuarantineAfterTheStart(t *testing.T) {
 	}
 }
 
-// A standalone member serves no clients, so it skips the quarantine.
+// A standalone member serves no clients, so it skips the startup wait.
 func TestR13_StandaloneSkipsTheWaitAndServesNobody(t *testing.T) {
 	s := newSolo(t, "a", 1, func(c *Config) { c.Standalone = true })
 	s.lock(1, CallOptions{})
@@ -297,13 +297,13 @@ func TestR13_StandaloneSkipsTheWaitAndServesNobody(t *testing.T) {
 	}
 	s = newSolo(t, "a", 1, nil)
 	s.lock(1, CallOptions{})
-	s.wait(s.n.timing.quarantine - 1)
+	s.wait(s.n.timing.startupWait - 1)
 	if s.acquired(1) {
 		t.Error("a single member without the setting must wait: it cannot know what it granted before")
 	}
 	s.wait(s.n.timing.retry)
 	if !s.acquired(1) {
-		t.Error("want the lock after the quarantine")
+		t.Error("want the lock after the startup wait")
 	}
 }
 

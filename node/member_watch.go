@@ -38,7 +38,7 @@ type watchTable struct {
 // startup wait does not reply, because it does not know its predecessor's grants.
 func (wt *watchTable) handleWatch(m *Message) {
 	s := wt.member.sessions[sessionKey{m.From, m.FromIncarnation}]
-	if s == nil || s.goodbye || wt.member.quarantined || parseName(m.Lock).Role != RoleLock {
+	if s == nil || s.goodbye || wt.member.starting || parseName(m.Lock).Role != RoleLock {
 		return
 	}
 	_, renewed := s.watches[m.Lock]

@@ -169,5 +169,5 @@ func (n *Node) Shutdown(now Instant) {
 }
 
 // Observe enables or disables the events that trace requests and grants, from [EventRequested] to
-// [EventQuarantineOver]. They are disabled by default, and they do not affect the protocol.
+// [EventStartupWaitOver]. They are disabled by default, and they do not affect the protocol.
 func (n *Node) Observe(on bool) { n.observing = on }

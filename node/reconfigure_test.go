@@ -184,7 +184,7 @@ func TestM2_BootstrapWaitsForEveryFounder(t *testing.T) {
 	c.wantVoters("", "a", "b")
 	c.wantPending("a", "the first start waits for c, which does not answer")
 	c.start("c")
-	c.run(c.nodes["c"].timing.quarantine + 10*Millisecond)
+	c.run(c.nodes["c"].timing.startupWait + 10*Millisecond)
 	c.wantVoters("abc", "a", "b", "c")
 }
 

@@ -45,11 +45,11 @@ func TestR16_RequestIsRepeatedAtOnceToANewSessionOrIncarnation(t *testing.T) {
 	s.none(s.out, "b", MsgRequest)
 }
 
-// A requester repeats its Request at once when a member that refused it leaves quarantine.
-func TestR16_RequestIsRepeatedAtOnceAfterAQuarantine(t *testing.T) {
+// A requester repeats its Request at once when a member that refused it leaves startup wait.
+func TestR16_RequestIsRepeatedAtOnceAfterAStartupWait(t *testing.T) {
 	s := newClient(t, 1, nil)
 	s.lock(1, CallOptions{})
-	s.answer("a", Message{Type: MsgNotReady, Lock: "L", ID: s.id(), Reason: ReasonQuarantined})
+	s.answer("a", Message{Type: MsgNotReady, Lock: "L", ID: s.id(), Reason: ReasonStarting})
 	s.none(s.out, "a", MsgRequest)
 	s.answer("a", Message{Type: MsgKeepAliveAck, Vote: VoteTree})
 	s.one(s.out, "a", MsgRequest)

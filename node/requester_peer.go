@@ -71,7 +71,7 @@ type previousIncarnation struct {
 }
 
 // maxPrevious bounds the previous incarnations that are remembered for one member. An incarnation
-// grants nothing until its quarantine ends, so in practice only one of them has valid grants.
+// grants nothing until its startup wait ends, so in practice only one of them has valid grants.
 const maxPrevious = 4
 
 // validUntil returns when a grant from the given incarnation and session expires (R17), or zero if
@@ -251,8 +251,8 @@ func (sh *shared) acceptReply(p *peer, m *Message) bool {
 	p.lastReply, p.client = sh.now, m.Reason == ReasonNotMember
 	switch {
 	case m.Type == MsgNotReady && m.Reason != ReasonQueueFull:
-		p.notReady, p.starting = true, m.Reason == ReasonQuarantined
-	case m.Session != 0 && !m.Quarantined: // A member acknowledges KeepAlives in its quarantine too.
+		p.notReady, p.starting = true, m.Reason == ReasonStarting
+	case m.Session != 0 && !m.Starting: // A member acknowledges KeepAlives in its startup wait too.
 		p.notReady, p.starting = false, false
 	}
 	sh.updateUp(p)
@@ -288,7 +288,7 @@ func (sh *shared) handleEcho(p *peer, m *Message) {
 	if m.Echo <= 0 || m.Echo > sh.now {
 		return
 	}
-	if !m.Quarantined { // R13
+	if !m.Starting { // R13
 		p.grants.renew(m.Version, m.Echo.Add(sh.timing.grantValidity))
 	}
 	p.vote = m.Vote

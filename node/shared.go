@@ -115,7 +115,7 @@ func (sh *shared) refuse(m *Message, reason NotReadyReason) {
 		return
 	}
 	if reason == ReasonNotMember && sh.membership.CanVote() && !sh.latest().Committed() {
-		reason = ReasonQuarantined // The node waits for the bootstrap, so it is still starting.
+		reason = ReasonStarting // The node waits for the bootstrap, so it is still starting.
 	}
 	sh.send(&Message{
 		Type: MsgNotReady, To: m.From, ToIncarnation: m.FromIncarnation, Echo: m.Sent, Lock: m.Lock,

@@ -14,7 +14,7 @@ type timing struct {
 	sessionTimeout Duration // How long a member keeps the grants of a silent node (R10).
 	voteValidity   Duration // How long a reply's support for a kind of quorum lasts (R14).
 	voteGap        Duration // A member's pause before it supports the other kind of quorum (R14).
-	quarantine     Duration // How long a member must not grant after it starts (R13).
+	startupWait    Duration // How long a member must not grant after it starts (R13).
 
 	// The remaining durations affect only liveness and performance.
 	staleAfter        Duration // After this silence, a lower incarnation or session is accepted.
@@ -71,7 +71,7 @@ func newTiming(ttl Duration, drift int64) timing {
 		sessionTimeout:    longer,
 		voteValidity:      Duration(t * (million - d) / (3 * million)),
 		voteGap:           Duration(voteGap),
-		quarantine:        longer,
+		startupWait:       longer,
 		staleAfter:        ttl / 2,
 		retry:             ttl / 4,
 		holderRetry:       ttl / 8,

@@ -144,7 +144,7 @@ func (h valueHost) HighWater(lock string) uint64 { return h.n.highWater.of(lock)
 
 func (h valueHost) Covers(ballot uint64) bool {
 	hw := &h.n.highWater
-	if hw.reserveProposed(ballot); h.n.quarantined || !hw.mayAccept(ballot) {
+	if hw.reserveProposed(ballot); h.n.starting || !hw.mayAccept(ballot) {
 		return false
 	}
 	// The other voters and the next configuration learn of the ballot in this way. A new voter can

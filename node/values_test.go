@@ -145,7 +145,7 @@ func (c *cluster) expiring(data string, d Duration) value.Value {
 	return value.Value{Data: data, Expires: int64(c.now.Add(d))}
 }
 
-// restart crashes the named nodes at the same time, and waits for the end of their quarantine.
+// restart crashes the named nodes at the same time, and waits for the end of their startup wait.
 func (c *cluster) restart(names ...string) {
 	c.tb.Helper()
 	for _, name := range names {
@@ -462,11 +462,11 @@ func TestV8_ScanMergesThePagesOfAMajority(t *testing.T) {
 	c.must(c.result("a", oneT, func(v Values, now Instant) { v.Read(now, h.call, value.SpaceJob) }))
 	c.must(c.result("a", oneT, func(v Values, now Instant) { v.Write(now, h.call, value.SpaceJob, value.Value{Data: "ran"}) }))
 	c.crash("c")
-	c.start("a") // A scan does not wait for the end of the quarantine.
+	c.start("a") // A scan does not wait for the end of the startup wait.
 	c.start("b")
 	c.start("client")
-	if got := c.list("client", value.SpaceUser); !slices.Equal(got, want[1:]) || !c.nodes["a"].quarantined {
-		t.Errorf("got the values of %v, want those of %v during the quarantine", got, want[1:])
+	if got := c.list("client", value.SpaceUser); !slices.Equal(got, want[1:]) || !c.nodes["a"].starting {
+		t.Errorf("got the values of %v, want those of %v during the startup wait", got, want[1:])
 	}
 	if got := c.list("client", value.SpaceJob); !slices.Equal(got, []string{"job"}) {
 		t.Errorf("got the jobs %v, want only job", got)

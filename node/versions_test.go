@@ -20,7 +20,7 @@ func configuration(version uint64, names string) *membership.Configuration {
 func voterState(name string, c *membership.Configuration) *PersistentState {
 	return &PersistentState{
 		Membership: membership.State{Directory: uint64(name[0]), Configuration: c},
-		Ceiling:    100, Quarantine: newTiming(testTTL, testDrift).quarantine,
+		Ceiling:    100, StartupWait: newTiming(testTTL, testDrift).startupWait,
 	}
 }
 
@@ -43,7 +43,7 @@ func newVoter(tb testing.TB) *solo {
 		cfg.PersistentState, cfg.Limits.TokenReserve = voterState("b", configuration(1, "abc")), 10
 	})
 	s.write(true)
-	s.waitWith(s.n.timing.quarantine, "a", "c")
+	s.waitWith(s.n.timing.startupWait, "a", "c")
 	return s
 }
 
@@ -428,20 +428,20 @@ func TestR43_NothingIsUsedBeforeItIsWritten(t *testing.T) {
 	}
 }
 
-func TestR45_QuarantineUsesTheLongerTTL(t *testing.T) {
+func TestR45_StartupWaitUsesTheLongerTTL(t *testing.T) {
 	s := newSolo(t, "b", 3, func(cfg *Config) {
 		cfg.PersistentState = voterState("b", configuration(1, "abc"))
-		cfg.PersistentState.Quarantine = 5 * oneT
+		cfg.PersistentState.StartupWait = 5 * oneT
 	})
 	s.write(true)
 	s.wait(5*oneT - 1)
 	s.one(s.request("y", 1, 1), "y", MsgNotReady)
-	if got := s.n.PersistentState().Quarantine; got != 5*oneT {
-		t.Errorf("during the quarantine, %d ns is written, want the longer value", got)
+	if got := s.n.PersistentState().StartupWait; got != 5*oneT {
+		t.Errorf("during the startup wait, %d ns is written, want the longer value", got)
 	}
 	s.wait(1)
 	s.one(s.request("y", 1, 1), "y", MsgGrant)
-	if s.write(true); s.n.PersistentState().Quarantine != s.n.timing.quarantine {
+	if s.write(true); s.n.PersistentState().StartupWait != s.n.timing.startupWait {
 		t.Error("the next process would still wait for the longer TTL")
 	}
 }
@@ -449,7 +449,7 @@ func TestR45_QuarantineUsesTheLongerTTL(t *testing.T) {
 func TestR45_LongerTTLIsWrittenBeforeTheFirstGrant(t *testing.T) {
 	s := newSolo(t, "b", 3, func(cfg *Config) {
 		cfg.PersistentState = voterState("b", configuration(1, "abc"))
-		cfg.PersistentState.Quarantine /= 2
+		cfg.PersistentState.StartupWait /= 2
 	})
 	s.wait(3 * oneT)
 	s.one(s.request("y", 1, 1), "y", MsgNotReady)

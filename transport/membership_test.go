@@ -32,7 +32,7 @@ const goldenMembership = "9904c3010203040593060708" + "94" + "95a161a3683a31c2c3
 func TestGoldenTrailer(t *testing.T) {
 	m := sample(node.MsgKeepAliveAck)
 	at := len(encode(t, m)) - 1
-	m.Quarantined = true
+	m.Starting = true
 	if got, want := encode(t, m)[at:], "\x91\xc3"; string(got) != want {
 		t.Errorf("the trailer is %x, want %x", got, want)
 	}

@@ -22,7 +22,7 @@
 //	written        Stored durably. No message depends on a state before that state is written.
 //	settled        A voter is settled when none of its replies counts under an earlier version,
 //	               and it has copied the values of the locks (V9 of package value).
-//	ready          A node is ready when its quarantine is over and its latest write succeeded.
+//	ready          A node is ready when its startup wait is over and its latest write succeeded.
 //	fixed list     The configuration of members that have no state directories. It never changes.
 //
 // T is the lease TTL.

@@ -12,7 +12,7 @@ type Host interface {
 	Now() int64
 	// Send queues a message for the named node, which may be this node. Losing it is safe.
 	Send(to string, m *Message)
-	// Ready reports whether the node's quarantine is over and its latest write succeeded.
+	// Ready reports whether the node's startup wait is over and its latest write succeeded.
 	Ready() bool
 	// Settled reports whether the node is a voter of [Machine.Configuration], and no longer needs
 	// an earlier version. None of its replies counts under one, and it has copied all values.

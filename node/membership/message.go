@@ -39,7 +39,7 @@ type Message struct {
 	Peers []string
 	// Addrs maps the names of the voters and of the sender to their addresses, as far as known.
 	Addrs map[string]string
-	// Ready reports that the sender's quarantine is over and that its latest write succeeded.
+	// Ready reports that the sender's startup wait is over and that its latest write succeeded.
 	Ready bool
 
 	// Configuration is the sender's written configuration in Hello and HelloReply, the proposed

@@ -14,7 +14,7 @@ func TestMutantFlag(t *testing.T) {
 		status     int
 	}{
 		{"scenario deaf --mutant", "FAIL, as expected", 0},
-		{"scenario token --restart m00@999 --mutant=QuarantineNotSaved", "FAIL, as expected", 0},
+		{"scenario token --restart m00@999 --mutant=StartupWaitNotSaved", "FAIL, as expected", 0},
 		{"replay --seed 1 --profile restarts --mutant=ManyGrants", "--mutant=ManyGrants --trace", 1},
 	} {
 		var out strings.Builder

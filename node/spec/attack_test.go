@@ -49,7 +49,7 @@ var lockAttacks = []attack{
 		c.acquire(x, 0, 1)
 		c.begin(y, c.leaseOn(x, of(0, 1), of(0, 1)))
 	}},
-	{"R13: the quarantine lasts for one TTL", 3, twoHolders, func(c *cluster) {
+	{"R13: the startup wait lasts for one TTL", 3, twoHolders, func(c *cluster) {
 		c.acquire(x, 0, 1)
 		c.Start(Process{1, 2}, c.now)
 		c.acquire(y, 1, 2)

@@ -28,7 +28,7 @@ type cluster struct {
 	overlap  bool     // A lease began while a conflicting lease lasted.
 }
 
-// newCluster returns a cluster whose members have all ended their quarantine.
+// newCluster returns a cluster whose members have all ended their startup wait.
 func newCluster(t *testing.T, size int) *cluster {
 	t.Helper()
 	c := &cluster{
@@ -174,7 +174,7 @@ func (c *cluster) beginEarly(r Owner, token Token, members ...Member) {
 	c.deliverEarly(r, token, members...)
 }
 
-// restart replaces the process of a member, and waits for its quarantine.
+// restart replaces the process of a member, and waits for its startup wait.
 func (c *cluster) restart(p Process) {
 	c.Wait(ttl)
 	c.Start(p, c.now-ttl)

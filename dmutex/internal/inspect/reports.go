@@ -87,7 +87,7 @@ func (all *Reports) Truncated() bool {
 // Granters splits the members into those that answered and can grant locks, and all others.
 func (all *Reports) Granters() (able, missing []string) {
 	for _, p := range all.Status.Peers {
-		if all.Answered(p.Name) && !all.Of(p.Name).Quarantined && !p.Mismatch && !p.Client {
+		if all.Answered(p.Name) && !all.Of(p.Name).Starting && !p.Mismatch && !p.Client {
 			able = append(able, p.Name)
 		} else {
 			missing = append(missing, p.Name)

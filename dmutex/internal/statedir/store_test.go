@@ -19,7 +19,7 @@ import (
 // sampleState returns a state in which every field is set. States with different n differ.
 func sampleState(n uint64) *node.PersistentState {
 	a, b := membership.Voter{Name: "a", Directory: 1 << 63}, membership.Voter{Name: "b", Directory: 2}
-	return &node.PersistentState{Ceiling: n, Quarantine: 3, Copied: 5, Membership: membership.State{
+	return &node.PersistentState{Ceiling: n, StartupWait: 3, Copied: 5, Membership: membership.State{
 		Directory:     a.Directory,
 		Configuration: &membership.Configuration{Cluster: 4, Version: 5, Voters: []membership.Voter{a, b}, HighWater: 6},
 		Promised:      membership.Ballot{Round: 9, Proposer: 10}, Accepted: membership.Ballot{Round: 7, Proposer: 8},
@@ -70,7 +70,7 @@ func TestFormatIsStable(t *testing.T) {
 		`"Configuration":{"Cluster":4,"Version":5,"Voters":[{"Name":"a","Directory":9223372036854775808},{"Name":"b","Directory":2}],"HighWater":6},` +
 		`"Promised":{"Round":9,"Proposer":10},"Accepted":{"Round":7,"Proposer":8},` +
 		`"Value":{"Cluster":4,"Version":6,"Voters":[{"Name":"a","Directory":9223372036854775808}],"HighWater":11},` +
-		`"Addrs":{"a":"h:1"}},"Ceiling":1,"Quarantine":3,"Copied":5}}`
+		`"Addrs":{"a":"h:1"}},"Ceiling":1,"StartupWait":3,"Copied":5}}`
 	text, err := (&stateFile{Format: format, Name: "a", IDBirth: 12, LogID: 13, State: *sampleState(1)}).encode()
 	if got := strings.Join(strings.Fields(string(text)), ""); err != nil || got != want {
 		t.Errorf("got %v and\n%s\nwant\n%s", err, got, want)

@@ -29,7 +29,7 @@ func unwritten(m *node.Message, written *node.PersistentState, ttl node.Duration
 		return "that version"
 	case m.Accepted && m.Token > written.Ceiling:
 		return "a ceiling for that token"
-	case (m.Type == node.MsgGrant || m.Vote != node.VoteNone) && written.Quarantine < ttl:
+	case (m.Type == node.MsgGrant || m.Vote != node.VoteNone) && written.StartupWait < ttl:
 		return "its lease TTL"
 	case body != nil && body.Kind == membership.Promise && body.Ballot != state.Promised:
 		return "that promise"

@@ -38,7 +38,7 @@ func (o Options) With(in Insertion) Options {
 func (s *sim) inserted() bool { return s.insertedAt != never }
 
 // finishScenario ends a scenario. A restart that was inserted near the end gets two more lease
-// TTLs, which cover the downtime and the quarantine. The faults then end, and the first list is
+// TTLs, which cover the downtime and the startup wait. The faults then end, and the first list is
 // restored if the members may have changed. The restarted node must then be able to acquire the
 // lock.
 func (s *script) finishScenario() {

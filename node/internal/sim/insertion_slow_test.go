@@ -43,14 +43,14 @@ func TestInsertedRestartsCatchMutants(t *testing.T) {
 		return
 	}
 	for m, name := range map[string]string{
-		"GrantsNotSaved":     "handoff",
-		"VotesNotSaved":      "token",
-		"HighWaterNotSaved":  "token",
-		"QuarantineNotSaved": "token",
-		"IDsNotSaved":        "cached",
-		"ReleasedAndSaved":   "handoff",
-		"EchoesFresh":        "deadline",
-		"DowntimeIgnored":    "deadline",
+		"GrantsNotSaved":      "handoff",
+		"VotesNotSaved":       "token",
+		"HighWaterNotSaved":   "token",
+		"StartupWaitNotSaved": "token",
+		"IDsNotSaved":         "cached",
+		"ReleasedAndSaved":    "handoff",
+		"EchoesFresh":         "deadline",
+		"DowntimeIgnored":     "deadline",
 	} {
 		t.Run(m, func(t *testing.T) {
 			sc := scenarioNamed(name)

@@ -80,7 +80,7 @@ func (s *operators) awaitChange(list []string, deadline moment) {
 	}
 }
 
-// ready reports whether the quarantine of every machine that is switched on has been over for long
+// ready reports whether the startup wait of every machine that is switched on has been over for long
 // enough that the other nodes know it.
 func (s *operators) ready() bool {
 	wait := s.opt.TTL*node.Duration(million+s.opt.Drift)/node.Duration(million-s.opt.Drift) + s.opt.TTL/2

@@ -101,12 +101,12 @@ func directoryScenarios() []Scenario {
 			length: 3, plays: clientWithLongTTL,
 		},
 		{
-			Name: "ttl", Shows: "two members restart with a shorter lease TTL; their quarantine follows the longer one",
+			Name: "ttl", Shows: "two members restart with a shorter lease TTL; their startup wait follows the longer one",
 			mutant: "OwnTTLOnly", kind: "exclusion", length: 4, plays: shorterTTL,
 		},
 		{
 			Name: "unwritten", Shows: "two members with full disks restart with a longer lease TTL; they grant nothing until it is written",
-			mutant: "QuarantineNotWritten", kind: "exclusion", length: 5, plays: longerTTLOnFullDisk,
+			mutant: "StartupWaitNotWritten", kind: "exclusion", length: 5, plays: longerTTLOnFullDisk,
 		},
 		{
 			Name: "ceiling", Shows: "all members crash twice while their disks are full; tokens wait for a higher ceiling",

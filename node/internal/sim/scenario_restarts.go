@@ -36,12 +36,12 @@ func restartScenarios() []Scenario {
 			mutant: "UnclaimedRenewed", kind: "driver", plays: holderNeverReconnects,
 		},
 		{
-			Name: "twice", Shows: "a member crashes soon after a clean restart; it finds no checkpoint and enters quarantine", length: 3,
+			Name: "twice", Shows: "a member crashes soon after a clean restart; it finds no checkpoint and begins a startup wait", length: 3,
 			mutant: "CheckpointUsedTwice", kind: "exclusion", plays: crashAfterRestart,
 		},
 		{
-			Name: "quarantined", Shows: "a member restarts cleanly during its quarantine, which continues", length: 3,
-			mutant: "QuarantineNotSaved", kind: "exclusion", plays: restartInQuarantine,
+			Name: "starting", Shows: "a member restarts cleanly during its startup wait, which continues", length: 3,
+			mutant: "StartupWaitNotSaved", kind: "exclusion", plays: restartInStartupWait,
 		},
 		{
 			Name: "reboot", Shows: "a machine reboots after a clean stop; its checkpoint belongs to another clock", length: 3,
@@ -105,7 +105,7 @@ func crashAfterRestart(s *script) {
 	s.restart(400, root, 0)
 }
 
-func restartInQuarantine(s *script) {
+func restartInStartupWait(s *script) {
 	s.onlyRootKnows(0)
 	s.restart(100, root, 0)
 	s.restartCleanly(150, 10, root)

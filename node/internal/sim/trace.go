@@ -184,7 +184,7 @@ func describeEvent(e *node.Event, now node.Instant) string {
 		return "inspection by " + e.Peer
 	case node.EventForced:
 		return fmt.Sprintf("forced %s: %v, says %s", e.Lock, e.Ended, e.Peer)
-	case node.EventRequested, node.EventWithdrawn, node.EventGranted, node.EventQueued, node.EventEnded, node.EventQuarantineOver:
+	case node.EventRequested, node.EventWithdrawn, node.EventGranted, node.EventQueued, node.EventEnded, node.EventStartupWaitOver:
 	} // The simulator does not enable Observe, because the trace shows the messages.
 	return "unknown event"
 }

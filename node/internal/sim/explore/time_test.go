@@ -18,7 +18,7 @@ const (
 	actLock
 	actUnlock
 	actWake
-	actSleepUntil // Sleep until just before a session or a quarantine ends.
+	actSleepUntil // Sleep until just before a session or a startup wait ends.
 	actSleepPast
 	actOversleep // A holder sleeps until just after its own deadline.
 	actRestart
@@ -211,7 +211,7 @@ func (w *world) runUntil(end node.Instant) {
 	w.now = max(w.now, end)
 }
 
-// sleep pauses a node until a running member ends a session or its quarantine, or for 2T if no
+// sleep pauses a node until a running member ends a session or its startup wait, or for 2T if no
 // member does. New messages between the other nodes arrive at once, and messages already in flight
 // stay in flight.
 func (w *world) sleep(who int, past bool) {
@@ -251,8 +251,8 @@ func nextExpiry(core *node.Node) node.Instant {
 	n := reflect.ValueOf(core).Elem()
 	member := n.FieldByName("member")
 	end := int64(math.MaxInt64)
-	if member.FieldByName("quarantined").Bool() {
-		end = member.FieldByName("quarantine").FieldByName("at").Int()
+	if member.FieldByName("starting").Bool() {
+		end = member.FieldByName("startup").FieldByName("at").Int()
 	}
 	timeout := n.FieldByName("shared").FieldByName("timing").FieldByName("sessionTimeout").Int()
 	for _, s := range member.FieldByName("sessionTable").FieldByName("sessions").Seq2() {

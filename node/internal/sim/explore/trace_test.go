@@ -55,9 +55,9 @@ func (w *world) name(c choice) string {
 	case actWake:
 		return fmt.Sprintf("time goes on to %v", moment(max(w.now, w.nextWake())))
 	case actSleepUntil:
-		return who + " sleeps until just before a session or quarantine ends"
+		return who + " sleeps until just before a session or startup wait ends"
 	case actSleepPast:
-		return who + " sleeps until just after a session or quarantine ends"
+		return who + " sleeps until just after a session or startup wait ends"
 	case actOversleep:
 		return who + " sleeps until its own deadline"
 	case actRestart:
