@@ -28,7 +28,8 @@ var _ meter.Source = proxyNode{}
 func (p proxyNode) Lock(ctx context.Context, r proxy.Request) (proxy.Lease, error) {
 	m := p.node.Mutex(r.Lock, func(o *lockOptions) {
 		*o = lockOptions{label: r.Label, pid: r.PID, ticket: r.Ticket, longHold: r.LongHold, onWaiting: r.OnWaiting}
-		o.shared, o.token = r.Shared, r.Token
+		o.shared = r.Shared
+		o.token = r.Token
 	})
 	if r.Limit != 0 {
 		m.setLimit(r.Limit)
@@ -78,7 +79,10 @@ func (p proxyNode) AwaitHolders(ctx context.Context, lock string, wait time.Dura
 
 // Reconfigure implements proxy.Node.
 func (p proxyNode) Reconfigure(peers map[string]string, bootstrap []string) error {
-	return p.node.reconfigure(func(c *Config) { c.Peers, c.Bootstrap = peerList(peers), bootstrap })
+	return p.node.reconfigure(func(c *Config) {
+		c.Peers = peerList(peers)
+		c.Bootstrap = bootstrap
+	})
 }
 
 // Suspends implements proxy.Node.
@@ -97,12 +101,15 @@ func (p proxyNode) Snapshot() (s meter.Snapshot, ok bool) {
 			Status: l.core.Status(l.now), Core: l.core.Stats(), Leases: len(l.leases), Waiting: len(l.calls),
 			Watches: len(l.watches), Received: l.received, InvalidMessages: l.invalid,
 		}
-		s.DiskFailing, s.Warnings = l.diskProblem(&s.Status) != "", len(l.problems(&s.Status))
+		s.DiskFailing = l.diskProblem(&s.Status) != ""
+		s.Warnings = len(l.problems(&s.Status))
 	}) {
 		return s, false
 	}
 	s.CertificateExpiry = n.cfg.certificateExpiry()
-	s.EventsDropped, s.LinesDropped, s.Refused = n.events.queue.Dropped(), n.events.log.Dropped(), n.net.refused.Stats()
+	s.EventsDropped = n.events.queue.Dropped()
+	s.LinesDropped = n.events.log.Dropped()
+	s.Refused = n.net.refused.Stats()
 	if n.net.transport != nil {
 		s.Transport = n.net.transport.Stats()
 	}
@@ -125,7 +132,8 @@ func (l proxyLease) Deadline() time.Duration {
 func (l proxyLease) Renewal() (since time.Duration, missing []string) {
 	l.node.step(func(loop *loop) {
 		if r := &l.renewal; r.losing {
-			since, missing = time.Duration(loop.now.Sub(r.at)), slices.Clone(r.missing)
+			since = time.Duration(loop.now.Sub(r.at))
+			missing = slices.Clone(r.missing)
 		}
 	})
 	return since, missing

@@ -102,14 +102,20 @@ func (n *Node) Replaced(name string, inc Incarnation) bool {
 	if p := n.peer(name); p != nil && p.inc.Compare(inc) > 0 {
 		return true
 	}
-	return name == n.cfg.Name && n.inc.Compare(inc) > 0 ||
-		slices.ContainsFunc(n.byName[name], func(s *session) bool { return s.key.inc.Compare(inc) > 0 })
+	if name == n.cfg.Name && n.inc.Compare(inc) > 0 {
+		return true
+	}
+	return slices.ContainsFunc(n.byName[name], func(s *session) bool { return s.key.inc.Compare(inc) > 0 })
 }
 
 // handle handles an admin message (R36).
 func (ad *admin) handle(m *Message) {
-	if force := m.Type == MsgForce || m.Type == MsgRelay && m.Force; !ad.accepts(m) ||
-		force && ad.defersForce(m.Lock, m.ID) {
+	if !ad.accepts(m) {
+		return
+	}
+	relayedForce := m.Type == MsgRelay && m.Force
+	isForce := m.Type == MsgForce || relayedForce
+	if isForce && ad.defersForce(m.Lock, m.ID) {
 		return
 	}
 	switch m.Type {
@@ -158,7 +164,7 @@ func (ad *admin) accepts(m *Message) bool {
 		ad.refuse(m, ReasonNotMember)
 		return false
 	}
-	if probe := m.Type == MsgInspect && m.Round == 0; !probe && m.Type != MsgWatch && ad.overLimit(m) {
+	if !m.isProbe() && m.Type != MsgWatch && ad.overLimit(m) {
 		return false
 	}
 	return true
@@ -171,10 +177,14 @@ func (ad *admin) overLimit(m *Message) bool {
 	if s := ad.node.sessions[sessionKey{m.From, m.FromIncarnation}]; s != nil {
 		one = &s.limits
 	}
-	sender, all, cost := &one.inspect, &ad.totalLimits.inspect, Second/inspectsPerSecond
+	sender := &one.inspect
+	all := &ad.totalLimits.inspect
+	cost := Second / inspectsPerSecond
 	switch {
 	case m.Type == MsgForce, m.Type == MsgRelayed && m.Report == nil:
-		sender, all, cost = &one.force, &ad.totalLimits.force, Second/forcesPerSecond
+		sender = &one.force
+		all = &ad.totalLimits.force
+		cost = Second / forcesPerSecond
 	case m.Type == MsgInspect && m.Lock == "":
 		cost *= 1 + Duration((len(ad.node.locks)+len(ad.node.locals))/locksPerInspect)
 	}
@@ -273,13 +283,14 @@ func (ad *admin) defersForce(lock string, id RequestID) bool {
 // It also returns true if the lease was recently ended by force, because the first reply may have
 // been lost.
 func (ad *admin) endForced(lock string, id RequestID, lease CallID, forcedBy string) bool {
+	isNamed := func(call CallID) bool { return lease == 0 || call == lease }
 	for _, f := range ad.forced {
-		if f.id == id && !id.IsZero() && (lease == 0 || f.lease == lease) {
+		if f.id == id && !id.IsZero() && isNamed(f.lease) {
 			return true
 		}
 	}
 	l := ad.node.withRequest(lock, id)
-	if l == nil || l.lease == nil || lease != 0 && l.lease.id != lease {
+	if l == nil || l.lease == nil || !isNamed(l.lease.id) {
 		return false
 	}
 	ad.forced[ad.forcedNext%maxForced] = forcedLease{l.req.id, l.lease.id}

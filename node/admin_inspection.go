@@ -118,7 +118,8 @@ func (n *Node) report(lock, after string) *Report {
 	for _, name := range n.namesToReport(lock, after) {
 		l, used := n.lockReport(name)
 		size += used
-		if len(r.List) == MaxReportLocks || len(r.List) > 0 && size > maxReportBytes {
+		tooLarge := len(r.List) > 0 && size > maxReportBytes
+		if len(r.List) == MaxReportLocks || tooLarge {
 			r.More = true
 			break
 		}
@@ -164,7 +165,8 @@ func (n *Node) lockReport(name string) (LockReport, int) {
 		}
 		r.Queued = uint32(len(l.queue))
 		if f, ok := n.highWater.byLock[name]; ok {
-			r.HighWater, r.HighWaterFromGrant = f.token, len(l.grants) > 0 && f.id == l.grants[0].requestID()
+			r.HighWater = f.token
+			r.HighWaterFromGrant = len(l.grants) > 0 && f.id == l.grants[0].requestID()
 		}
 	}
 	// A lock whose grants are only kept for the next Lock call has no holder, so it is reported as
@@ -196,13 +198,17 @@ func (mb *member) waitReport(q *queuedRequest, since Instant) WaitReport {
 
 // reportLocal fills in the requester's view of a lock.
 func (rq *requester) reportLocal(r *LockReport, l *localLock) {
-	r.State, r.ID, r.CallerCount = StateWaiting, l.req.id, uint32(len(l.queue))
+	r.State = StateWaiting
+	r.ID = l.req.id
+	r.CallerCount = uint32(len(l.queue))
 	for i := range rq.validity.validGrants(l.req, rq.now).All() {
 		r.Granting[i/64] |= 1 << uint(i%64)
 	}
 	if c := l.lease; c != nil {
 		d := rq.validity.leaseDeadlines(l.req)
-		r.State, r.Lease, r.Rule = StateHolding, c.id, VoteTree
+		r.State = StateHolding
+		r.Lease = c.id
+		r.Rule = VoteTree
 		if d.tree <= rq.now {
 			r.Rule = VoteMajority
 		}

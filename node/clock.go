@@ -60,7 +60,8 @@ type hybridClock struct {
 // nextTimestamp issues a timestamp (R31). It ignores the local wall clock if that clock is behind
 // the majority, or ahead of the majority by more than a year.
 func (c *hybridClock) nextTimestamp(now Instant) Timestamp {
-	own, latest := c.wallTime(now), c.maxTimestamp(now)
+	own := c.wallTime(now)
+	latest := c.maxTimestamp(now)
 	if agreed := latest - Timestamp(year); own < agreed || own > latest {
 		own = agreed
 	}

@@ -70,7 +70,9 @@ func (n *Node) Written(now Instant, ok bool) {
 	if state == nil {
 		return
 	}
-	if d.writing, d.failing = nil, !ok; !ok {
+	d.writing = nil
+	d.failing = !ok
+	if !ok {
 		d.retryAt = n.now.Add(n.timing.retry)
 		return
 	}
@@ -93,7 +95,8 @@ func (mb *member) nextWrite() *PersistentState {
 	if !d.present || d.writing != nil || mb.now < d.retryAt || mb.stopped {
 		return nil
 	}
-	state, startupWait := mb.membership.State(), mb.timing.startupWait
+	state := mb.membership.State()
+	startupWait := mb.timing.startupWait
 	if mb.starting { // R45: replies of the previous process may still be valid.
 		startupWait = max(startupWait, d.written.StartupWait)
 	}
@@ -106,7 +109,8 @@ func (mb *member) nextWrite() *PersistentState {
 		return nil
 	}
 	d.writing = &PersistentState{Membership: *state, Ceiling: mb.highWater.ceiling, StartupWait: startupWait, Copied: copied}
-	if d.writingMembership = state; mb.cfg.Standalone { // Preserve what the directory knew of a cluster.
+	d.writingMembership = state
+	if mb.cfg.Standalone { // Preserve what the directory knew of a cluster.
 		d.writing.Membership = d.written.Membership
 	}
 	return d.writing

@@ -37,7 +37,8 @@ func (mb *member) lockState(name string) *lockState {
 	if l == nil {
 		l = mb.freeLocks.get()
 		*l = lockState{name: name, parsed: parseName(name)}
-		l.grants, l.queue = l.inline[0:0:1], l.inline[1:1:2]
+		l.grants = l.inline[0:0:1]
+		l.queue = l.inline[1:1:2]
 		mb.locks[name] = l
 		mb.lockNames.add(l.parsed)
 	}
@@ -95,7 +96,10 @@ func (mb *member) handleRequest(s *session, m *Message) {
 func (mb *member) hasRoom(l *lockState, holding bool) bool {
 	if l == nil {
 		limit := mb.cfg.Limits.Locks
-		return len(mb.locks) < limit || holding && len(mb.locks) < 2*limit
+		if holding {
+			limit *= 2
+		}
+		return len(mb.locks) < limit
 	}
 	return len(l.grants) == 0 || len(l.queue) < mb.cfg.Limits.Queue || holding
 }
@@ -110,7 +114,8 @@ func (mb *member) admit(l *lockState, s *session, m *Message) {
 	s.requests[m.Lock] = q
 	mb.insert(l, q) // R2
 	taken := len(l.grants) > 0
-	if mb.grantNext(l); q.isGranted() {
+	mb.grantNext(l)
+	if q.isGranted() {
 		if m.Holding {
 			mb.noteHolder(q, m)
 		}
@@ -136,7 +141,8 @@ func (mb *member) admit(l *lockState, s *session, m *Message) {
 func (mb *member) handleRepeatedRequest(q *queuedRequest, m *Message) {
 	l := q.lock
 	if m.ID.Counter == q.id { // R4
-		mb.reposition(q, m.RequestTime, m.Holding || q.holding && q.time == m.RequestTime)
+		stillHolding := q.holding && q.time == m.RequestTime
+		mb.reposition(q, m.RequestTime, m.Holding || stillHolding)
 	}
 	switch {
 	case q.isGranted():
@@ -146,7 +152,8 @@ func (mb *member) handleRepeatedRequest(q *queuedRequest, m *Message) {
 		mb.sendGrant(q, 0)
 	case len(l.grants) == 0: // The waiters were silent. member.serve grants the lock next.
 	default:
-		if mb.grantNext(l); !q.isGranted() { // A share may have moved to the head of the queue.
+		mb.grantNext(l)
+		if !q.isGranted() { // A share may have moved to the head of the queue.
 			mb.sendQueued(l, q)
 			mb.inquire(l, q)
 		}
@@ -157,7 +164,9 @@ func (mb *member) handleRepeatedRequest(q *queuedRequest, m *Message) {
 // display. These can change under one grant, because a node may pass the lock between its own Lock
 // calls.
 func (mb *member) noteHolder(q *queuedRequest, m *Message) {
-	q.holds, q.info, q.since = true, m.callerInfo(), max(0, mb.now.Add(-m.Since))
+	q.holds = true
+	q.info = m.callerInfo()
+	q.since = max(0, mb.now.Add(-m.Since))
 	mb.watchTable.changed(q.lock)
 }
 
@@ -215,7 +224,8 @@ func (mb *member) grant(l *lockState, q *queuedRequest) {
 func (mb *member) revoke(q *queuedRequest) {
 	l := q.lock
 	i := slices.Index(l.grants, q)
-	l.grants, q.grantState = slices.Delete(l.grants, i, i+1), grantState{}
+	l.grants = slices.Delete(l.grants, i, i+1)
+	q.grantState = grantState{}
 	mb.watchTable.changed(l)
 }
 
@@ -261,7 +271,8 @@ func (mb *member) inquire(l *lockState, q *queuedRequest) {
 		return
 	}
 	for _, g := range l.grants {
-		if !q.before(g) || g.inquired != 0 && mb.now < g.inquired.Add(mb.timing.retry) {
+		recentlyInquired := g.inquired != 0 && mb.now < g.inquired.Add(mb.timing.retry)
+		if recentlyInquired || !q.before(g) {
 			continue
 		}
 		g.inquired = mb.now
@@ -317,14 +328,16 @@ func (mb *member) validateOldest(grants []*queuedRequest, most int, within Durat
 
 // validate asks the owner of a grant for the state of its request.
 func (mb *member) validate(g *queuedRequest) {
-	g.validated, g.knowsWatch = mb.now, mb.watchTable.watchOf(g.lock) != nil
+	g.validated = mb.now
+	g.knowsWatch = mb.watchTable.watchOf(g.lock) != nil
 	mb.reply(g.session, &Message{Type: MsgValidate, Lock: g.name, ID: g.requestID(), Number: g.number, Watched: g.knowsWatch})
 }
 
 // pollOwners repeats Validate and Inquire while requests are waiting.
 func (mb *member) pollOwners(l *lockState) {
 	// Shares may pass an exclusive request whose node has fallen silent (R2).
-	if mb.grantNext(l); len(l.queue) == 0 {
+	mb.grantNext(l)
+	if len(l.queue) == 0 {
 		return
 	}
 	mb.validateOldest(l.grants, maxValidates, 0)
@@ -347,7 +360,8 @@ func (mb *member) handleYield(s *session, m *Message) {
 	mb.insert(l, q)
 	// Send the yielding node its position and the new owner of the grant, which may differ from the
 	// node that the Inquire named.
-	if mb.grantNext(l); !q.isGranted() {
+	mb.grantNext(l)
+	if !q.isGranted() {
 		mb.sendQueued(l, q)
 	}
 }

@@ -31,7 +31,8 @@ func (hw *highWater) of(lock string) uint64 { return max(hw.base, hw.byLock[lock
 
 // raise makes the member refuse new fencing tokens up to mark, for every lock.
 func (hw *highWater) raise(mark uint64) {
-	hw.base, hw.highest = max(hw.base, mark), max(hw.highest, mark)
+	hw.base = max(hw.base, mark)
+	hw.highest = max(hw.highest, mark)
 }
 
 // start sets the marks of a member that has no checkpoint.
@@ -86,7 +87,8 @@ func (mb *member) handleCommit(s *session, m *Message) {
 		return
 	}
 	reply := Message{Type: MsgCommitted, Lock: m.Lock, ID: m.ID, Token: m.Token}
-	if mb.highWater.reserveProposed(m.Token); mb.highWater.mayAccept(m.Token) {
+	mb.highWater.reserveProposed(m.Token)
+	if mb.highWater.mayAccept(m.Token) {
 		reply.Accepted = mb.highWater.accept(m.Lock, acceptedToken{token: m.Token, from: m.From, id: m.ID}, mb.cfg.Limits.HighWaterMarks)
 		reply.HighWater = mb.highWater.of(m.Lock)
 	}

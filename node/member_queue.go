@@ -84,7 +84,8 @@ func (mb *member) reposition(q *queuedRequest, time Timestamp, holding bool) {
 	if i >= 0 {
 		mb.dequeue(l, i)
 	}
-	q.time, q.holding = time, holding
+	q.time = time
+	q.holding = holding
 	if i >= 0 {
 		mb.insert(l, q)
 	}

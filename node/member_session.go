@@ -53,7 +53,8 @@ const maxEnded = 512
 // hasEnded reports whether the session remembers that the given request ID has ended.
 func (s *session) hasEnded(n *member, lock string, id uint64) bool {
 	s.rotateEnded(n)
-	return id != 0 && (s.ended[0][lock] == id || s.ended[1][lock] == id)
+	remembered := s.ended[0][lock] == id || s.ended[1][lock] == id
+	return id != 0 && remembered
 }
 
 // rememberEnded remembers an ended ID for a while, so that a Request that was overtaken by its own
@@ -73,12 +74,17 @@ func (s *session) rememberEnded(n *member, lock string, id uint64) {
 func (s *session) rotateEnded(n *member) {
 	switch period := n.timing.rememberEnded; {
 	case n.now >= s.rotatedAt.Add(2*period):
-		s.ended[0], s.ended[1], s.rotatedAt = nil, nil, n.now
+		s.ended[0] = nil
+		s.ended[1] = nil
+		s.rotatedAt = n.now
 	case len(s.ended[0]) >= maxEnded:
 		clear(s.ended[1])
-		s.ended[0], s.ended[1], s.rotatedAt = s.ended[1], s.ended[0], n.now
+		s.ended[0], s.ended[1] = s.ended[1], s.ended[0]
+		s.rotatedAt = n.now
 	case n.now >= s.rotatedAt.Add(period):
-		s.ended[0], s.ended[1], s.rotatedAt = nil, s.ended[0], s.rotatedAt.Add(period)
+		s.ended[1] = s.ended[0]
+		s.ended[0] = nil
+		s.rotatedAt = s.rotatedAt.Add(period)
 	}
 }
 
@@ -190,11 +196,14 @@ func (mb *member) renewSession(m *Message) *session {
 	if s.goodbye { // R15
 		return nil
 	}
-	s.lastHeard, s.disconnected, s.directory = mb.now, false, m.Directory
+	s.lastHeard = mb.now
+	s.disconnected = false
+	s.directory = m.Directory
 	// Remember the requester's highest send time, which replies echo. A lower send time is accepted
 	// eventually, so that one wrong value does not persist.
 	if m.Sent >= s.sent || mb.now >= s.sentAt.Add(mb.timing.staleAfter) {
-		s.sent, s.sentAt = m.Sent, mb.now
+		s.sent = m.Sent
+		s.sentAt = mb.now
 	}
 	return s
 }
@@ -259,7 +268,8 @@ func (mb *member) endSession(s *session, end EndReason) {
 			mb.notifyFront(l)
 		}
 	}
-	s.ended, s.watches = [2]map[string]uint64{}, nil
+	s.ended = [2]map[string]uint64{}
+	s.watches = nil
 	mb.setVoteRequest(s, false)
 }
 
@@ -305,10 +315,10 @@ func (mb *member) unreachableAddr(p *peer) string {
 		return ""
 	}
 	since := mb.now.Sub(p.lastKeepAlive)
+	hasReplied := p.lastAckSent != 0 || p.client
 	switch {
 	// On a network without delay, a reply arrives in the same instant as a KeepAlive.
-	case p.lastReply > p.lastKeepAlive,
-		p.lastReply == p.lastKeepAlive && (p.lastAckSent != 0 || p.client):
+	case p.lastReply > p.lastKeepAlive, p.lastReply == p.lastKeepAlive && hasReplied:
 		p.unreachableFor = 0
 	// After a longer gap between KeepAlives, both directions were down.
 	case since <= 2*mb.timing.keepAliveIdle:

@@ -28,7 +28,8 @@ func (mb *member) nameLatestVersion() {
 		mb.timers.set(&mb.settling, until)
 		return
 	}
-	mb.named, mb.isVoter = version, mb.membership.IsVoter()
+	mb.named = version
+	mb.isVoter = mb.membership.IsVoter()
 	if version > 1 && mb.membership.CanVote() { // No reply counts under a version before the first.
 		mb.settledAt = mb.now.Add(mb.timing.sessionTimeout)
 		mb.timers.set(&mb.settling, mb.settledAt)

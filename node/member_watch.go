@@ -43,7 +43,8 @@ func (wt *watchTable) handleWatch(m *Message) {
 	}
 	_, renewed := s.watches[m.Lock]
 	// A node may replace all of its watches before the member has let the old ones expire.
-	if !renewed && len(s.watches) >= 2*MaxWatches || s.limits.watch.full(wt.now) {
+	tooMany := !renewed && len(s.watches) >= 2*MaxWatches
+	if tooMany || s.limits.watch.full(wt.now) { // R32
 		return
 	}
 	s.limits.watch.add(wt.now, min(wt.timing.ttl, Second)/(4*MaxWatches))
@@ -57,7 +58,8 @@ func (wt *watchTable) handleWatch(m *Message) {
 	if s.watches == nil {
 		s.watches = make(map[string]Instant)
 	}
-	if s.watches[m.Lock] = wt.now.Add(wt.timing.ttl); !renewed {
+	s.watches[m.Lock] = wt.now.Add(wt.timing.ttl)
+	if !renewed {
 		w.watchers = append(w.watchers, s)
 	}
 	wt.reply(s, m.Lock, report)

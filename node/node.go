@@ -46,41 +46,46 @@ func newNode(cfg *Config, now Instant, wall int64) (*Node, error) {
 	}
 	n := new(Node)
 	n.init(cfg, now, wall)
-	n.locals = make(map[string]*localLock)
-	n.localNames, n.lockNames = make(nameIndex), make(nameIndex)
-	n.semaphores.waiting = make(map[CallID]*semaphoreCall)
-	n.observer.watches, n.watchTable.watched = make(map[string]*watch), make(map[string]*watchedLock)
-	n.callers.byID = make(map[CallID]*caller)
-	n.cache.streaks = make(map[string]int)
-	n.sessions = make(map[sessionKey]*session)
-	n.byName = make(map[string][]*session)
-	n.locks = make(map[string]*lockState)
-	n.highWater.byLock = make(map[string]acceptedToken)
-	n.highWater.ceiling = n.disk.written.Ceiling
-	n.link()
+	n.initRoles()
 	return n, nil
 }
 
-// link points the parts of the node at each other.
-func (n *Node) link() {
-	sh, table, validity := &n.shared, &n.requestTable, &n.validity
-	n.member.shared, n.sessionTable.shared, n.highWater.shared = sh, sh, sh
-	n.requester.shared, table.shared, validity.shared = sh, sh, sh
-	n.heartbeat.shared, n.heartbeat.table, n.heartbeat.validity = sh, table, validity
-	n.callers.shared, n.callers.table, n.callers.validity = sh, table, validity
-	n.tokens.shared, n.tokens.table, n.tokens.validity = sh, table, validity
-	n.cache.shared, n.cache.table = sh, table
-	n.semaphores.shared, n.semaphores.requester = sh, &n.requester
-	n.watchTable.shared, n.watchTable.member, n.observer.shared = sh, &n.member, sh
-	n.admin.shared, n.admin.node = sh, n
+// initRoles creates the empty roles, and points their parts at each other.
+func (n *Node) initRoles() {
+	sh := &n.shared
+	n.member = member{
+		shared: sh,
+		sessionTable: sessionTable{
+			shared: sh, sessions: make(map[sessionKey]*session), byName: make(map[string][]*session),
+		},
+		locks:      make(map[string]*lockState),
+		lockNames:  make(nameIndex),
+		highWater:  highWater{shared: sh, byLock: make(map[string]acceptedToken), ceiling: n.disk.written.Ceiling},
+		watchTable: watchTable{shared: sh, member: &n.member, watched: make(map[string]*watchedLock)},
+	}
+	table := &n.requestTable
+	n.requester = requester{
+		shared:       sh,
+		requestTable: requestTable{shared: sh, locals: make(map[string]*localLock), localNames: make(nameIndex)},
+		validity:     validity{shared: sh},
+		callers:      callTable{shared: sh, table: table, validity: &n.validity, byID: make(map[CallID]*caller)},
+		heartbeat:    heartbeat{shared: sh, table: table, validity: &n.validity},
+		tokens:       committer{shared: sh, table: table, validity: &n.validity},
+		cache:        lockCache{shared: sh, table: table, streaks: make(map[string]int)},
+		semaphores:   semaphoreTable{shared: sh, requester: &n.requester, waiting: make(map[CallID]*semaphoreCall)},
+	}
+	n.observer = observer{shared: sh, watches: make(map[string]*watch)}
+	n.admin = admin{shared: sh, node: n}
 }
 
 // TakeOutput returns the messages, events and writes produced since the previous call of
 // TakeOutput. The result is valid only until the next call of any method.
 func (n *Node) TakeOutput() Output {
-	messages, events := n.out.Messages, n.out.Events
+	messages := n.out.Messages
+	events := n.out.Events
 	// Reusing the arrays keeps the common path free of allocations.
-	n.out.Messages, n.out.Events = messages[:0], events[:0]
+	n.out.Messages = messages[:0]
+	n.out.Events = events[:0]
 	return Output{Messages: messages, Events: events, Write: n.nextWrite(), Append: n.valueMachine.NextBatch()}
 }
 

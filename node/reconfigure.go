@@ -22,7 +22,9 @@ func (n *Node) SetPeers(now Instant, members []string, addrs map[string]string, 
 	n.settle(now)
 	defer n.settle(now)
 	next := n.cfg
-	next.Members, next.Addrs, next.Bootstrap = members, addrs, bootstrap
+	next.Members = members
+	next.Addrs = addrs
+	next.Bootstrap = bootstrap
 	if err := next.validate(); err != nil {
 		return err
 	}
@@ -75,7 +77,8 @@ func (n *Node) advanceMembership() {
 
 // publishPeers emits EventPeers if the voters or any address have changed.
 func (sh *shared) publishPeers() {
-	peers, last := sh.membership.Peers(), &sh.published
+	peers := sh.membership.Peers()
+	last := &sh.published
 	unchanged := slices.EqualFunc(sh.peers, last.Voters, func(p peer, name string) bool {
 		return p.name == name && p.addr == last.Addrs[name] && cmp.Or(sh.membership.Addr(name), p.addr) == p.addr
 	})
@@ -83,14 +86,17 @@ func (sh *shared) publishPeers() {
 		!slices.ContainsFunc(peers, func(name string) bool { return sh.membership.Addr(name) != last.Addrs[name] }) {
 		return
 	}
-	last.peers, last.Addrs, last.Voters = peers, make(map[string]string), nil
+	last.peers = peers
+	last.Addrs = make(map[string]string)
+	last.Voters = nil
 	for _, name := range peers {
 		last.Addrs[name] = sh.membership.Addr(name)
 	}
 	for i := range sh.peers {
 		p := &sh.peers[i]
 		p.addr = cmp.Or(sh.membership.Addr(p.name), p.addr) // A removed voter keeps its address.
-		last.Addrs[p.name], last.Voters = p.addr, append(last.Voters, p.name)
+		last.Addrs[p.name] = p.addr
+		last.Voters = append(last.Voters, p.name)
 	}
 	maps.DeleteFunc(last.Addrs, func(_, addr string) bool { return addr == "" })
 	sh.emit(Event{Type: EventPeers, Addrs: last.Addrs, Voters: last.Voters})
@@ -129,12 +135,14 @@ func (sh *shared) admits(p, namesake *peer, m *Message) bool {
 		return !otherCluster && p != nil
 	}
 	otherDirectory := p == nil && namesake != nil && c.members.Has(namesake.id)
-	periodic := m.Type == MsgKeepAlive || m.Type == MsgInspect && m.Round == 0
-	if periodic && (otherCluster || otherDirectory || m.Version != c.Version) {
+	periodic := m.Type == MsgKeepAlive || m.isProbe()
+	differs := otherCluster || otherDirectory || m.Version != c.Version
+	if periodic && differs {
 		sh.membership.Inform(m.header())
 	}
 	// A node without a configuration admits requests of any cluster, but only to refuse them.
-	return !otherDirectory && (!otherCluster || !c.Committed())
+	foreign := otherCluster && c.Committed()
+	return !otherDirectory && !foreign
 }
 
 // noteVersion records the version that a member's reply names. If that version is unknown, the node
@@ -146,7 +154,8 @@ func (sh *shared) admits(p, namesake *peer, m *Message) bool {
 func (sh *shared) noteVersion(p *peer, m *Message) {
 	higher := m.Version > p.named
 	if higher {
-		p.named, sh.reexamine = m.Version, sh.reexamine || p.named != 0
+		sh.reexamine = sh.reexamine || p.named != 0
+		p.named = m.Version
 	}
 	// Unlike isBehind, this condition includes a founder that has not learned any version.
 	behind := m.Version < sh.latest().Version && sh.now >= sh.namingDeadline(p)

@@ -36,6 +36,9 @@ type localLock struct {
 	commit tokenCommit // The state of the lease's fencing token.
 }
 
+// hasCaller reports whether a caller holds the lock or waits for it.
+func (l *localLock) hasCaller() bool { return l.lease != nil || len(l.queue) > 0 }
+
 // requestState is the state of a request at its requester.
 type requestState uint8
 
@@ -194,7 +197,8 @@ func (rq *requester) endRequest(r *request) {
 	l := r.local
 	rq.releaseAll(r)
 	rq.timers.stop(r)
-	r.marked, r.postponed = false, false
+	r.marked = false
+	r.postponed = false
 	rq.heartbeat.endVoteRequest(r)
 	rq.heartbeat.activeUntil = rq.now.Add(rq.timing.activeLinger)
 	rq.setState(r, requestWithdrawn)
@@ -203,7 +207,8 @@ func (rq *requester) endRequest(r *request) {
 	rq.requests[r.index].index = r.index
 	rq.requests[last] = nil
 	rq.requests = rq.requests[:last]
-	l.req, r.local = nil, nil
+	l.req = nil
+	r.local = nil
 	rq.free.put(r)
 	if len(l.queue) > 0 {
 		rq.newRequest(l)
@@ -245,7 +250,8 @@ func (rq *requester) abandonGrants(which func(*caller) bool) bool {
 	left := false
 	for _, r := range rq.requests {
 		if c := r.local.lease; c != nil && which(c) {
-			r.contacted, left = quorum.Set{}, true
+			r.contacted = quorum.Set{}
+			left = true
 		}
 	}
 	return left

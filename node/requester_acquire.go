@@ -10,7 +10,8 @@ import (
 // any longer, selects the members to contact, sends the Requests that are due, and starts the lease
 // once the grants suffice.
 func (rq *requester) workWaiting(r *request) {
-	up, ahead := rq.upSet(), rq.membersAhead()
+	up := rq.upSet()
+	ahead := rq.membersAhead()
 	rq.checkQuorum(r, up, ahead)
 	rq.callers.failExpiredCalls(r)
 	if len(r.local.queue) == 0 { // No caller wants the lock any more.
@@ -59,8 +60,8 @@ func (rq *requester) checkQuorum(r *request, up, ahead quorum.Set) {
 		r.noQuorumSince = 0
 	default:
 		r.noQuorumSince = cmp.Or(r.noQuorumSince, rq.now)
-		overdue := rq.now >= r.noQuorumSince.Add(rq.timing.withdraw)
-		if r.state == requestWaiting && (overdue || !ahead.Empty()) {
+		due := rq.now >= r.noQuorumSince.Add(rq.timing.withdraw) || !ahead.Empty()
+		if r.state == requestWaiting && due {
 			rq.stats.Withdrawals++
 			rq.setState(r, requestWithdrawn)
 			rq.observe(Event{Type: EventWithdrawn, Lock: r.local.name, ID: r.id})
@@ -88,7 +89,10 @@ func (rq *requester) reissue(r *request) {
 	r.id = RequestID{rq.inc, rq.counter}
 	clear(r.progress)
 	clear(r.yields)
-	r.noQuorumSince, r.targets, r.blocked, r.handoffStart = 0, quorum.Set{}, quorum.Set{}, 0
+	r.noQuorumSince = 0
+	r.targets = quorum.Set{}
+	r.blocked = quorum.Set{}
+	r.handoffStart = 0
 	rq.observe(Event{Type: EventRequested, Lock: r.local.name, ID: r.id, Previous: previous})
 }
 
@@ -110,7 +114,10 @@ func (rq *requester) lacksMajority(r *request) bool {
 // wantsMajority reports whether the next caller will need the grants of a majority: for a long
 // hold's deadline, or for an early token.
 func (l *localLock) wantsMajority() bool {
-	return l.lease == nil && (l.queue[0].longHold || l.queue[0].token) && !l.queue[0].isTurn()
+	if l.lease != nil || l.queue[0].isTurn() {
+		return false
+	}
+	return l.queue[0].longHold || l.queue[0].token
 }
 
 // votesSuffice reports whether a majority of members are either in s or have promised not to
@@ -155,7 +162,8 @@ func (rq *requester) chooseTargets(r *request, up quorum.Set) {
 func (rq *requester) sendRequests(r *request) {
 	try := r.firstTry()
 	for i := range r.targets.All() {
-		p, pr := &rq.peers[i], &r.progress[i]
+		p := &rq.peers[i]
+		pr := &r.progress[i]
 		// Skip a member that has granted the lock or has long been silent. A silent member gets its
 		// Request as soon as it replies again (R22).
 		if rq.validity.grantExpiry(r, i) > rq.now || rq.suspected(p) {
@@ -170,7 +178,8 @@ func (rq *requester) sendRequests(r *request) {
 		if pr.sentSession == 0 && pr.sentInc == p.inc {
 			pr.sentSession = p.session
 		}
-		due := rq.now >= rq.retryAt(r, i, try) || pr.resend && !p.notReady
+		resend := pr.resend && !p.notReady
+		due := resend || rq.now >= rq.retryAt(r, i, try)
 		if r.contacted.Has(i) && pr.sentInc == p.inc && pr.sentSession == p.session && !due {
 			continue
 		}
@@ -178,7 +187,8 @@ func (rq *requester) sendRequests(r *request) {
 			continue
 		}
 		rq.backOff(pr)
-		r.contacted, r.announced = r.contacted.With(i), r.announced || r.state == requestHolding
+		r.contacted = r.contacted.With(i)
+		r.announced = r.announced || r.state == requestHolding
 		pr.sent = rq.now
 		pr.sentInc = p.inc
 		pr.sentSession = p.session

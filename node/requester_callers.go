@@ -78,7 +78,8 @@ func (c *caller) tryDeadline() Instant { return min(c.tryUntil, cmp.Or(c.busyAt,
 
 // startCall starts a call of any kind, unless the node is closed or overloaded.
 func (rq *requester) startCall(call CallID, lock string, opt CallOptions) {
-	name, hasRoom := lock, true
+	name := lock
+	hasRoom := true
 	if opt.Shared {
 		name, hasRoom = rq.unusedShare(lock)
 	}
@@ -106,7 +107,8 @@ func (rq *requester) startCall(call CallID, lock string, opt CallOptions) {
 // enqueue adds a caller to the local queue of a lock, and starts a request if there is none.
 func (rq *requester) enqueue(c *caller, name string) {
 	l := rq.local(name)
-	c.local, l.queue = l, append(l.queue, c)
+	c.local = l
+	l.queue = append(l.queue, c)
 	switch {
 	case c.try && l.lease != nil: // R26
 		rq.callers.fail(l, failTries)
@@ -125,7 +127,7 @@ func (rq *requester) cancel(call CallID) bool {
 		return true
 	}
 	c := rq.callers.byID[call]
-	if c == nil || c.hasLease() && !c.pending {
+	if c == nil || rq.callers.lease(call) != nil {
 		return false
 	}
 	rq.abort(c, rq.callers.failureReason(c.local.req))
@@ -134,11 +136,13 @@ func (rq *requester) cancel(call CallID) bool {
 
 // abort fails one caller that has not been notified of a lease.
 func (rq *requester) abort(c *caller, failure FailureReason) {
-	l, hasLease := c.local, c.hasLease()
+	l := c.local
+	hasLease := c.hasLease()
 	// The lock was assigned to this call, but EventAcquired has not been emitted yet. Put the call
 	// back into the queue, so that it fails like any other waiter.
 	if hasLease {
-		l.lease, l.queue = nil, slices.Insert(l.queue, 0, c)
+		l.lease = nil
+		l.queue = slices.Insert(l.queue, 0, c)
 	}
 	rq.callers.fail(l, func(o *caller) FailureReason {
 		if o == c {
@@ -166,7 +170,8 @@ func (rq *requester) notifyAcquired(r *request, until Instant) {
 		Grants: rq.validity.validGrants(r, rq.now).Len(),
 	}
 	if r.handoffStart != 0 {
-		e.HandedOff, e.HandoffTime = true, rq.now.Sub(r.handoffStart)
+		e.HandedOff = true
+		e.HandoffTime = rq.now.Sub(r.handoffStart)
 		r.handoffStart = 0
 	}
 	rq.emit(e)
@@ -202,7 +207,8 @@ const maxHandoffs = 8
 func (rq *requester) passOn(l *localLock) {
 	r := l.req
 	handoffsEnd := max(r.heldSince, r.contendedAt).Add(rq.timing.handoff)
-	mayHandOff := !r.contended() || r.handoffs < maxHandoffs && rq.now < handoffsEnd
+	withinBounds := r.handoffs < maxHandoffs && rq.now < handoffsEnd
+	mayHandOff := !r.contended() || withinBounds
 	if len(l.queue) > 0 && mayHandOff {
 		r.handoffs++
 		rq.callers.startLease(l)
@@ -245,7 +251,9 @@ func (ct *callTable) startLease(l *localLock) {
 	c := l.queue[0]
 	l.queue[0] = nil
 	l.queue = l.queue[1:]
-	l.lease, c.since, c.pending = c, ct.now, true
+	l.lease = c
+	c.since = ct.now
+	c.pending = true
 	l.commit = tokenCommit{}
 	ct.table.mark(l.req)
 	ct.wake(c)
@@ -358,11 +366,13 @@ func failTries(c *caller) FailureReason {
 // failExpiredCalls fails the TryLock calls whose time is up. If a member's queue is full, it fails
 // all waiting calls.
 func (ct *callTable) failExpiredCalls(r *request) {
-	full, held := false, false
+	var full, held bool
 	for i := range r.targets.All() {
 		pr := &r.progress[i]
 		full = full || pr.full
-		held = held || pr.queued && pr.ownerHolds && ct.validity.grantExpiry(r, i) <= ct.now
+		if pr.queued && pr.ownerHolds && ct.validity.grantExpiry(r, i) <= ct.now {
+			held = true
+		}
 	}
 	if !full && r.firstTry() == nil {
 		return
@@ -376,10 +386,10 @@ func (ct *callTable) failExpiredCalls(r *request) {
 		case full:
 			return FailOverloaded
 		case c.try && c.tryUntil != 0 && ct.now >= c.tryDeadline():
-			if failure := ct.failureReason(r); failure != FailNoQuorum || !behind && !r.queued() {
-				return failure
+			if behind || r.queued() {
+				return FailBusy
 			}
-			return FailBusy
+			return ct.failureReason(r)
 		}
 		behind = true
 		return ""
@@ -432,7 +442,9 @@ func (ct *callTable) waitInfo(l *localLock) WaitInfo {
 		info.OwnerHolds = true
 		info.Since = ct.now.Sub(l.lease.since)
 		info.Queued = true
-		info.Label, info.PID, info.Limit = l.lease.info.label, l.lease.info.pid, l.lease.info.limit
+		info.Label = l.lease.info.label
+		info.PID = l.lease.info.pid
+		info.Limit = l.lease.info.limit
 		return info
 	}
 	var first Timestamp // The request timestamp of the node in info.Owner.
@@ -443,14 +455,17 @@ func (ct *callTable) waitInfo(l *localLock) WaitInfo {
 		}
 		// Different members may have granted different nodes. Prefer a node that is known to hold
 		// the lock. Otherwise the earliest request is going to win.
-		if !info.Queued || pr.ownerHolds && !info.OwnerHolds ||
-			pr.ownerHolds == info.OwnerHolds && pr.ownerTime < first {
+		onlyHolder := pr.ownerHolds && !info.OwnerHolds
+		earlier := pr.ownerHolds == info.OwnerHolds && pr.ownerTime < first
+		if !info.Queued || onlyHolder || earlier {
 			first = pr.ownerTime
 			info.Owner = pr.owner
 			info.OwnerHolds = pr.ownerHolds
 			info.Since = pr.ownerSince + ct.now.Sub(pr.queuedAt)
 			info.OwnerShares = pr.ownerShares
-			info.Label, info.PID, info.Limit = pr.ownerInfo.label, pr.ownerInfo.pid, pr.ownerInfo.limit
+			info.Label = pr.ownerInfo.label
+			info.PID = pr.ownerInfo.pid
+			info.Limit = pr.ownerInfo.limit
 		}
 		info.Queued = true
 		info.Ahead = max(info.Ahead, pr.ahead)
@@ -462,7 +477,10 @@ func (ct *callTable) waitInfo(l *localLock) WaitInfo {
 func (ct *callTable) notifyWaiters(r *request) {
 	l := r.local
 	interested := func(c *caller) bool { return c.watch || c.semaphore != nil }
-	if len(l.queue) == 0 || !slices.ContainsFunc(l.queue, interested) && !r.behindSemaphore() {
+	if len(l.queue) == 0 {
+		return
+	}
+	if !slices.ContainsFunc(l.queue, interested) && !r.behindSemaphore() {
 		return
 	}
 	info := ct.waitInfo(l)

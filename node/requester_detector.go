@@ -40,7 +40,8 @@ func (sh *shared) updateUp(p *peer) {
 	if up == p.up {
 		return
 	}
-	p.up, p.upChangedAt = up, sh.now
+	p.up = up
+	p.upChangedAt = sh.now
 	sh.reexamine = true
 	if p.id == sh.self {
 		return
@@ -57,7 +58,8 @@ func (sh *shared) updateUp(p *peer) {
 
 // awaitReply starts the reply timeout for a message that was sent at the given time.
 func (sh *shared) awaitReply(p *peer, sent Instant) {
-	p.awaitingSince, p.graceUntil = sent, 0
+	p.awaitingSince = sent
+	p.graceUntil = 0
 	sh.timers.setEarlier(&sh.peerTimer, sh.replyDeadline(p))
 }
 
@@ -98,7 +100,8 @@ func (sh *shared) setMismatch(p *peer, differs bool) {
 	if differs == p.mismatch {
 		return
 	}
-	p.mismatch, sh.reexamine = differs, true
+	p.mismatch = differs
+	sh.reexamine = true
 	if differs {
 		sh.emit(Event{Type: EventPeerMismatch, Peer: p.name})
 	}
@@ -108,5 +111,6 @@ func (sh *shared) setMismatch(p *peer, differs bool) {
 // isStarting reports whether a member responds but must not grant locks yet.
 func (sh *shared) isStarting(p *peer) bool {
 	// Before the bootstrap, nobody acknowledges KeepAlives, so every node counts as failed.
-	return p.starting && (!p.failed || !sh.latest().Committed()) && !sh.suspected(p)
+	failed := p.failed && sh.latest().Committed()
+	return p.starting && !failed && !sh.suspected(p)
 }

@@ -29,7 +29,8 @@ func (d *distance) observe(sample Duration) {
 	case sample <= d.trip+d.trip/4:
 		*d = distance{trip: d.trip}
 	default:
-		d.longer, d.shortest = d.longer+1, min(sample, cmp.Or(d.shortest, sample))
+		d.longer = d.longer + 1
+		d.shortest = min(sample, cmp.Or(d.shortest, sample))
 		if d.longer == samplesToRise {
 			*d = distance{trip: d.shortest}
 		}
@@ -48,7 +49,8 @@ func (sh *shared) withoutFar(tree *quorum.Tree, up quorum.Set) quorum.Set {
 	}
 	// Bottleneck maximizes the lowest value in a quorum, so the distances are negated.
 	for i := range sh.values {
-		if sh.values[i] = -int64(forever); up.Has(i) {
+		sh.values[i] = -int64(forever)
+		if up.Has(i) {
 			sh.values[i] = -int64(sh.peers[i].distance.trip)
 		}
 	}

@@ -29,17 +29,21 @@ func (w *window) size() int { return min(max(int(w.fastest/Millisecond), minWind
 // enterWindow reports whether a held lock may send its Request to a member now. If not, the lock
 // joins the member's backlog, and advanceWindow schedules its request when there is room.
 func (rt *requestTable) enterWindow(r *request, p *peer) bool {
-	w, pr := &p.window, &r.progress[p.id]
+	w := &p.window
+	pr := &r.progress[p.id]
 	switch {
 	case pr.deferred:
 		return false
 	case w.inFlight < w.size():
-		w.inFlight, w.recent, w.lastSent = w.inFlight+1, w.recent+1, rt.now
+		w.inFlight = w.inFlight + 1
+		w.recent = w.recent + 1
+		w.lastSent = rt.now
 		return true
 	case len(w.backlog) >= 2*rt.cfg.Limits.Calls:
 		rt.compactBacklog(p)
 	}
-	pr.deferred, w.backlog = true, append(w.backlog, r.local.name)
+	pr.deferred = true
+	w.backlog = append(w.backlog, r.local.name)
 	return false
 }
 
@@ -69,7 +73,9 @@ func (rt *requestTable) advanceWindow(p *peer, m *Message) {
 		if m.Echo > w.lastSent {
 			w.recent = 0
 		}
-		w.inFlight, w.recent, w.checked = min(w.inFlight, w.recent), 0, rt.now
+		w.inFlight = min(w.inFlight, w.recent)
+		w.recent = 0
+		w.checked = rt.now
 	default:
 		return
 	}

@@ -101,7 +101,9 @@ func (hb *heartbeat) keepAliveSoon() {
 // answered a probe. The reply proves that the link works in both directions again (R22).
 func (hb *heartbeat) handleProbeReply(p *peer) {
 	if hb.suspected(p) && !hb.closed && !hb.stopped {
-		p.lastReply, p.awaitingSince, p.failed = hb.now, 0, false
+		p.lastReply = hb.now
+		p.awaitingSince = 0
+		p.failed = false
 		hb.updateUp(p)
 		hb.sendKeepAlive(p, hb.askedMajority)
 	}
@@ -119,7 +121,8 @@ func (hb *heartbeat) handleProbeReply(p *peer) {
 func (hb *heartbeat) updateVoteRequest(r *request, up quorum.Set) {
 	switch {
 	case !hb.treeOf(r, hb.latest()).Contains(hb.latest().ranks(up)):
-		r.treeLostAt, hb.treeLostAt = hb.now, hb.now
+		r.treeLostAt = hb.now
+		hb.treeLostAt = hb.now
 		hb.requestVotes(r)
 	case !r.wantsVotes && !r.byMajority:
 	case r.state != requestHolding:
@@ -161,9 +164,11 @@ func (hb *heartbeat) endVoteRequest(r *request) {
 // needsMajority reports whether KeepAlives should ask the members for the fallback in which any
 // majority of them can grant a lock.
 func (hb *heartbeat) needsMajority() bool {
-	return hb.votesWanted > 0 ||
-		hb.table.holding == 0 && hb.treeLostAt != 0 &&
-			hb.now < hb.treeLostAt.Add(hb.timing.majorityLinger)
+	if hb.votesWanted > 0 {
+		return true
+	}
+	recentlyLost := hb.treeLostAt != 0 && hb.now < hb.treeLostAt.Add(hb.timing.majorityLinger)
+	return recentlyLost && hb.table.holding == 0
 }
 
 // handleKeepAliveAck records a member's wall clock and its highest fencing token. It also records
@@ -178,11 +183,13 @@ func (rq *requester) handleKeepAliveAck(p *peer, m *Message) {
 	// Use the member's wall clock only if the reply was prompt. A delayed reading would make that
 	// clock appear to be behind.
 	if rq.now < m.Echo.Add(rq.timing.staleAfter) {
-		p.wallOffset, p.wallAt = int64(m.Wall)-int64(rq.now), rq.now
+		p.wallOffset = int64(m.Wall) - int64(rq.now)
+		p.wallAt = rq.now
 		rq.updateAgreedTime()
 	}
 	if p.refusesTokens && m.AcceptsTokens {
-		p.refusesTokens, rq.reexamine = false, true
+		p.refusesTokens = false
+		rq.reexamine = true
 	}
 	if p.reportsRival {
 		rq.timers.setEarlier(&rq.peerTimer, rq.now)
@@ -194,7 +201,8 @@ func (rq *requester) handleKeepAliveAck(p *peer, m *Message) {
 // members to establish that, so that one faulty member cannot stop a node. One member suffices if
 // there is no second one.
 func (rq *requester) isReplaced() bool {
-	reports, others := 0, len(rq.peers)
+	reports := 0
+	others := len(rq.peers)
 	if rq.self >= 0 {
 		others--
 	}
@@ -223,7 +231,8 @@ func (rq *requester) stopReplaced() {
 // place them unfairly early or late. They are reissued with new timestamps.
 func (rq *requester) updateAgreedTime() {
 	for i := range rq.peers {
-		if rq.values[i] = rq.peers[i].wallOffset; rq.values[i] == 0 {
+		rq.values[i] = rq.peers[i].wallOffset
+		if rq.values[i] == 0 {
 			rq.values[i] = rq.wallOffset
 		}
 	}

@@ -8,7 +8,9 @@ func (rq *requester) hold(r *request, d deadlines) {
 	// their permission expires soon. Repeat the Requests as a holder, which moves them to the front
 	// of the members' queues (R24). The same applies if the caller needs the grants of a majority,
 	// and other nodes may have some of them (R65).
-	if d.votes < rq.now.Add(rq.timing.voteMargin) || r.contended() && r.local.wantsMajority() {
+	votesExpire := d.votes < rq.now.Add(rq.timing.voteMargin)
+	competesForMajority := r.contended() && r.local.wantsMajority()
+	if votesExpire || competesForMajority {
 		for i := range r.progress {
 			r.progress[i].resend = true
 		}
@@ -59,7 +61,8 @@ func (rq *requester) workHolding(r *request) {
 // wantsAllGrants reports whether the holder requests grants from all members at once. A holder of a
 // watched lock does so because observers hide a holder that a majority has not granted (R63).
 func (l *localLock) wantsAllGrants() bool {
-	return l.req.watched || l.lease.longHold && !l.lease.isTurn()
+	longHold := l.lease.longHold && !l.lease.isTurn()
+	return l.req.watched || longHold
 }
 
 // reliesOnPredecessor reports whether a request has a grant from a member that has restarted since.
@@ -102,8 +105,13 @@ func (rq *requester) scheduleHolder(r *request, until, votes Instant) {
 func (rq *requester) announceHolder(r *request) {
 	info := r.callerInfo()
 	for i := range r.progress {
-		if pr := &r.progress[i]; pr.number != 0 && (pr.sentInfo != info || r.watched && !pr.announced) {
-			pr.sentInfo, pr.announced, r.announced = info, true, true
+		pr := &r.progress[i]
+		unannounced := r.watched && !pr.announced
+		outdated := pr.sentInfo != info || unannounced
+		if pr.number != 0 && outdated {
+			pr.sentInfo = info
+			pr.announced = true
+			r.announced = true
 			rq.sendToMember(&rq.peers[i], info.describe(&Message{
 				Type: MsgValidateReply, Lock: r.local.name, ID: r.id, RequestTime: r.time,
 				Number: pr.number, State: StateHolding, Since: r.heldFor(rq.now),
@@ -139,7 +147,8 @@ func (rq *requester) expire() {
 // lose ends a lease whose deadline has passed. The loss is final, and no later reply revives the
 // lease (R20). The caller gets EventLost, and the members get a Release.
 func (rq *requester) lose(r *request) {
-	l, loss := r.local, LossExpired
+	l := r.local
+	loss := LossExpired
 	// After a stall this node has not contacted anyone, so it cannot claim to be partitioned.
 	if !rq.stalled && !rq.hasQuorum(rq.upSet()) {
 		loss = LossPartitioned

@@ -22,10 +22,11 @@ func (rt *requestTable) markPaced(r *request) {
 	p := &rt.pacer
 	switch {
 	case r.postponed, r.marked:
-	case r.state != requestHolding || len(p.backlog) == 0 && rt.takeFromBatch():
+	case r.state != requestHolding, len(p.backlog) == 0 && rt.takeFromBatch():
 		rt.mark(r)
 	default:
-		r.postponed, p.backlog = true, append(p.backlog, r)
+		r.postponed = true
+		p.backlog = append(p.backlog, r)
 		rt.schedulePacer()
 	}
 }
@@ -35,7 +36,8 @@ func (rt *requestTable) markPaced(r *request) {
 func (rt *requestTable) takeFromBatch() bool {
 	p := &rt.pacer
 	if rt.now >= p.intervalEnd {
-		p.intervalEnd, p.used = rt.now.Add(rt.timing.pacing), 0
+		p.intervalEnd = rt.now.Add(rt.timing.pacing)
+		p.used = 0
 	}
 	p.used++
 	return p.used <= batchSize

@@ -92,7 +92,10 @@ func (p *peer) validUntil(inc Incarnation, session, version uint64) Instant {
 }
 
 // assumeRoundTrip sets the round-trip time that applies until it is measured.
-func (p *peer) assumeRoundTrip(d Duration) { p.roundTrip, p.distance = d, distance{trip: d} }
+func (p *peer) assumeRoundTrip(d Duration) {
+	p.roundTrip = d
+	p.distance = distance{trip: d}
+}
 
 // observeRoundTrip updates the distance and the round-trip estimate. The estimate rises immediately
 // and falls slowly, so that jitter is not mistaken for a failure. It falls faster after an outlier,
@@ -178,7 +181,8 @@ func (sh *shared) sendToMember(p *peer, m *Message) {
 	if sh.suspected(p) && m.Type != MsgRelease && m.Type != MsgGoodbye {
 		return
 	}
-	m.To, m.Sent = p.name, sh.now
+	m.To = p.name
+	m.Sent = sh.now
 	if m.ToIncarnation.IsZero() {
 		m.ToIncarnation = p.inc
 	}
@@ -224,16 +228,25 @@ func (sh *shared) observeIncarnation(p *peer, inc Incarnation) {
 			p.previous = p.previous[1:]
 		}
 	}
-	p.inc, p.session, p.grants = inc, 0, expiry{}
+	p.inc = inc
+	p.session = 0
+	p.grants = expiry{}
 	// If this incarnation was wrongly taken for replaced, restore its session number and the
 	// validity of its grants.
 	if i := slices.IndexFunc(p.previous, func(f previousIncarnation) bool { return f.Inc == inc }); i >= 0 {
-		p.session, p.grants = p.previous[i].Session, p.previous[i].Grants
+		p.session = p.previous[i].Session
+		p.grants = p.previous[i].Grants
 		p.previous = slices.Delete(p.previous, i, i+1)
 	}
-	p.lastReply, p.awaitingSince, p.lastAckSent, p.unreachableAt = sh.now, 0, 0, ""
-	p.named, p.client = 0, false
-	p.failed, p.notReady, p.starting = false, false, false
+	p.lastReply = sh.now
+	p.awaitingSince = 0
+	p.lastAckSent = 0
+	p.unreachableAt = ""
+	p.named = 0
+	p.client = false
+	p.failed = false
+	p.notReady = false
+	p.starting = false
 	sh.reexamine = true
 	sh.updateUp(p)
 }
@@ -248,12 +261,15 @@ func (sh *shared) acceptReply(p *peer, m *Message) bool {
 		}
 		sh.handleEcho(p, m)
 	}
-	p.lastReply, p.client = sh.now, m.Reason == ReasonNotMember
+	p.lastReply = sh.now
+	p.client = m.Reason == ReasonNotMember
 	switch {
 	case m.Type == MsgNotReady && m.Reason != ReasonQueueFull:
-		p.notReady, p.starting = true, m.Reason == ReasonStarting
+		p.notReady = true
+		p.starting = m.Reason == ReasonStarting
 	case m.Session != 0 && !m.Starting: // A member acknowledges KeepAlives in its startup wait too.
-		p.notReady, p.starting = false, false
+		p.notReady = false
+		p.starting = false
 	}
 	sh.updateUp(p)
 	return true

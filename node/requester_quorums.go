@@ -21,9 +21,23 @@ func (sh *shared) treeOf(r *request, l *layout) *quorum.Tree {
 	return r.tree
 }
 
-// hasQuorum reports whether the given members are enough to grant locks, which takes a majority.
+// hasQuorum reports whether the given members are enough to grant locks, which takes a majority of
+// one configuration in use. For the previous configuration, it leaves out the voters that name a
+// later version, because their replies will never count under the previous one again.
 func (sh *shared) hasQuorum(up quorum.Set) bool {
-	return sh.underAny(up, func(l *layout, up quorum.Set) bool { return up.Len() >= l.majority() })
+	if sh.latest().hasMajority(up) {
+		return true
+	}
+	if !sh.changing() {
+		return false
+	}
+	previous := &sh.layouts[1]
+	for i := range up.All() {
+		if sh.peers[i].named > previous.Version {
+			up = up.Without(i)
+		}
+	}
+	return previous.hasMajority(up)
 }
 
 // selectQuorum returns the nearest tree quorum among the members that are up (R21, R64). It returns

@@ -68,7 +68,8 @@ func (st *semaphoreTable) awaitTurn(s *semaphoreCall) {
 // addCaller requests one of the semaphore's locks on behalf of a call.
 func (st *semaphoreTable) addCaller(s *semaphoreCall, name string) *caller {
 	c := s.call
-	c.semaphore, c.reported = s, WaitInfo{}
+	c.semaphore = s
+	c.reported = WaitInfo{}
 	st.requester.enqueue(&c, name)
 	return &c
 }
@@ -177,7 +178,9 @@ func (st *semaphoreTable) updateWait(s *semaphoreCall) {
 		s.wait = info
 		s.wait.OwnerHolds = info.OwnerHolds && c != s.turn // The owner of the turn holds no slot.
 	}
-	s.wait.Unreachable, s.wait.Starting, s.wait.Mismatched = info.Unreachable, info.Starting, info.Mismatched
+	s.wait.Unreachable = info.Unreachable
+	s.wait.Starting = info.Starting
+	s.wait.Mismatched = info.Mismatched
 }
 
 // notify emits the events of a waiting call.
@@ -230,7 +233,8 @@ func (st *semaphoreTable) promote(c *caller) {
 	s := c.semaphore
 	s.decided = true
 	s.attempts = slices.DeleteFunc(s.attempts, func(o *caller) bool { return o == c })
-	c.semaphore, st.requester.callers.byID[c.id] = nil, c
+	c.semaphore = nil
+	st.requester.callers.byID[c.id] = c
 	delete(st.waiting, c.id)
 	st.timers.set(s, st.now)
 }
@@ -253,7 +257,8 @@ func (st *semaphoreTable) resume(l *localLock) {
 	for _, c := range l.queue {
 		s := &semaphoreCall{lock: l.parsed.Lock, call: *c, turn: c}
 		s.call.local = nil
-		c.semaphore, st.waiting[c.id] = s, s
+		c.semaphore = s
+		st.waiting[c.id] = s
 		delete(st.requester.callers.byID, c.id)
 	}
 }

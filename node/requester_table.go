@@ -50,7 +50,7 @@ func (rt *requestTable) unusedShare(lock string) (string, bool) {
 	used := len(rt.localNames[lock])
 	for i, number := 0, 1; i <= MaxShares; i, number = i+1, (used+i)%MaxShares+1 {
 		name := LockName{lock, RoleShare, number}.Encode()
-		if l := rt.locals[name]; l == nil || l.lease == nil && len(l.queue) == 0 {
+		if l := rt.locals[name]; l == nil || !l.hasCaller() {
 			return name, true
 		}
 	}

@@ -126,8 +126,9 @@ func (tc *committer) sendCommits(r *request) {
 	chosen := 0
 	for _, granting := range [2]bool{true, false} {
 		for _, i := range tc.nearestFirst() {
-			if (tc.changing() || chosen < tc.latest().majority()) &&
-				(tc.validity.grantExpiry(r, i) > tc.now) == granting && tc.canCommit(r, i) {
+			needed := tc.changing() || chosen < tc.latest().majority()
+			grants := tc.validity.grantExpiry(r, i) > tc.now
+			if needed && grants == granting && tc.canCommit(r, i) {
 				chosen++
 				tc.sendCommit(r, i)
 			}
@@ -154,20 +155,25 @@ func (tc *committer) needsGrants(r *request) bool {
 
 // canCommit reports whether it is worth sending a Commit to member i.
 func (tc *committer) canCommit(r *request, i int) bool {
-	p, c := &tc.peers[i], &r.progress[i].commit
-	return tc.isUp(p) && !p.inc.IsZero() &&
-		(c.refusedAt == 0 || !p.refusesTokens || tc.now >= c.refusedAt.Add(tc.timing.retry))
+	p := &tc.peers[i]
+	c := &r.progress[i].commit
+	recentlyRefused := c.refusedAt != 0 && p.refusesTokens && tc.now < c.refusedAt.Add(tc.timing.retry)
+	return tc.isUp(p) && !p.inc.IsZero() && !recentlyRefused
 }
 
 // sendCommit sends the proposal to member i, unless the member has accepted it or was sent it
 // recently.
 func (tc *committer) sendCommit(r *request, i int) {
-	p, c, token := &tc.peers[i], &r.progress[i].commit, r.local.commit.token
-	if tc.accepted(r, i, p.named) ||
-		c.sentToken == token && tc.now < c.sent.Add(tc.timing.holderRetry) {
+	p := &tc.peers[i]
+	c := &r.progress[i].commit
+	token := r.local.commit.token
+	recentlySent := c.sentToken == token && tc.now < c.sent.Add(tc.timing.holderRetry)
+	if recentlySent || tc.accepted(r, i, p.named) {
 		return
 	}
-	c.sent, c.sentToken, c.refusedAt = tc.now, token, 0
+	c.sent = tc.now
+	c.sentToken = token
+	c.refusedAt = 0
 	tc.sendToMember(p, &Message{Type: MsgCommit, Lock: r.local.name, ID: r.id, Token: token})
 }
 
@@ -226,13 +232,18 @@ func (tc *committer) handleCommitted(p *peer, m *Message) {
 	c := &r.progress[p.id].commit
 	switch {
 	case m.Accepted:
-		c.accepted, c.inc, c.session, c.version = m.Token, m.FromIncarnation, m.Session, m.Version
+		c.accepted = m.Token
+		c.inc = m.FromIncarnation
+		c.session = m.Session
+		c.version = m.Version
 	case m.HighWater >= m.Token:
 		r.outbid = true
 		tc.propose(r, m.HighWater)
 	default:
 		// The member has yet to raise its ceiling (R41).
-		c.refusedAt, c.sentToken, p.refusesTokens = tc.now, 0, true
+		c.refusedAt = tc.now
+		c.sentToken = 0
+		p.refusesTokens = true
 	}
 	tc.table.mark(r)
 }

@@ -21,6 +21,11 @@ type layout struct {
 
 func (l *layout) majority() int { return quorum.Majority(len(l.Voters)) }
 
+// hasMajority reports whether a set of peers includes a majority of the voters.
+func (l *layout) hasMajority(peers quorum.Set) bool {
+	return peers.Intersect(l.members).Len() >= l.majority()
+}
+
 // rotated returns the tree with the given rotation.
 func (l *layout) rotated(rotation int) *quorum.Tree {
 	if l.trees[rotation] == nil {
@@ -54,11 +59,13 @@ type expiry [2]struct {
 // renew records a reply that named a version. A third version replaces the one that expires first.
 func (e *expiry) renew(version uint64, until Instant) {
 	slot := &e[0]
-	if e[0].Version != version && (e[1].Version == version || e[1].Until < e[0].Until) {
+	secondFits := e[1].Version == version || e[1].Until < e[0].Until
+	if e[0].Version != version && secondFits {
 		slot = &e[1]
 	}
 	if slot.Version != version || slot.Until < until {
-		slot.Version, slot.Until = version, until
+		slot.Version = version
+		slot.Until = until
 	}
 }
 
@@ -81,26 +88,6 @@ func (sh *shared) latest() *layout { return &sh.layouts[0] }
 
 // changing reports whether the requester still uses the previous configuration too (R40).
 func (sh *shared) changing() bool { return len(sh.layouts) > 1 }
-
-// underAny reports whether ok is true for some configuration in use. It passes ok the ranks of the
-// voters in up. For the previous configuration, it leaves out the voters that name a later version,
-// because their replies will never count under the previous one again.
-func (sh *shared) underAny(up quorum.Set, ok func(l *layout, up quorum.Set) bool) bool {
-	for i := range sh.layouts {
-		l := &sh.layouts[i]
-		if i > 0 {
-			for j := range up.All() {
-				if sh.peers[j].named > l.Version {
-					up = up.Without(j)
-				}
-			}
-		}
-		if ok(l, l.ranks(up)) {
-			return true
-		}
-	}
-	return false
-}
 
 // isBehind reports whether a member should have named the current version by now. Its grants will
 // not count, so it is treated as down. The usual cause is a full disk (R43). Only a recent reply
@@ -154,7 +141,8 @@ func (rq *requester) retirePrevious() {
 	if !rq.changing() {
 		return
 	}
-	l, votes := rq.latest(), 0
+	l := rq.latest()
+	votes := 0
 	for _, i := range l.peers {
 		p := &rq.peers[i]
 		if max(p.treeVote.under(l.Version), min(p.majorityVote, p.grants.under(l.Version))) > rq.now {
@@ -181,7 +169,8 @@ func (rq *requester) setLayouts(configs []*membership.Configuration) {
 		rq.layouts[i] = layout{c, members, slices.Collect(members.All()), make([]*quorum.Tree, len(c.Voters))}
 	}
 	rq.validity.resize(len(rq.peers))
-	rq.free, rq.reexamine = nil, true
+	rq.free = nil
+	rq.reexamine = true
 	for _, r := range rq.requests {
 		r.renumber(was, before, rq.peers)
 	}
@@ -198,28 +187,38 @@ func (sh *shared) replacePeers(c *membership.Configuration) numbering {
 	for i, v := range c.Voters {
 		p := peer{name: v.Name, id: -1, lastReply: sh.now, up: true}
 		p.assumeRoundTrip(sh.timing.replyTimeout)
-		if known := sh.withDirectory(sh.peer(v.Name), v.Directory); known != nil && (sh.latest().Cluster == c.Cluster || !sh.latest().Committed()) {
+		if known := sh.withDirectory(sh.peer(v.Name), v.Directory); known != nil && !sh.belongsToOtherCluster(c) {
 			p = *known
 		}
-		if v == sh.membership.Self() || v.Name == sh.cfg.Name && !c.Committed() {
-			table.self, p.inc = i, sh.inc
+		ownPlaceholder := v.Name == sh.cfg.Name && !c.Committed()
+		if v == sh.membership.Self() || ownPlaceholder {
+			table.self = i
+			p.inc = sh.inc
 			p.assumeRoundTrip(0)
 		}
 		was = append(was, p.id)
-		p.id, p.directory, table.index[v.Name] = i, v.Directory, i
+		p.id = i
+		p.directory = v.Directory
+		table.index[v.Name] = i
 		table.peers = append(table.peers, p)
 	}
 	sh.peerTable = table
 	return was
 }
 
+// belongsToOtherCluster reports whether this node has a committed configuration of another cluster
+// than that of c.
+func (sh *shared) belongsToOtherCluster(c *membership.Configuration) bool {
+	return sh.latest().Committed() && sh.latest().Cluster != c.Cluster
+}
+
 // withDirectory returns p if that peer has the given directory ID, and nil otherwise (R37). While no
 // configuration is known, any ID matches, because no reply counts yet. The argument p may be nil.
 func (sh *shared) withDirectory(p *peer, directory uint64) *peer {
-	if p != nil && (p.directory == directory || !sh.latest().Committed()) {
-		return p
+	if p != nil && p.directory != directory && sh.latest().Committed() {
+		return nil
 	}
-	return nil
+	return p
 }
 
 // numbering maps the number of each peer to its previous number, or to -1 if the peer is new.
@@ -252,9 +251,13 @@ func (r *request) renumber(was numbering, before, peers []peer) {
 	}
 	all := make([]progress, len(peers))
 	for i, j := range was {
-		if all[i] = r.yields[peers[i].name]; j >= 0 {
+		all[i] = r.yields[peers[i].name]
+		if j >= 0 {
 			all[i] = r.progress[j]
 		}
 	}
-	r.progress, r.contacted, r.targets, r.blocked = all, was.of(r.contacted), was.of(r.targets), was.of(r.blocked)
+	r.progress = all
+	r.contacted = was.of(r.contacted)
+	r.targets = was.of(r.targets)
+	r.blocked = was.of(r.blocked)
 }

@@ -73,7 +73,9 @@ func (o *observer) handleReply(m *Message) {
 	if a.report != nil && a.report.Incarnation == m.Report.Incarnation && m.Round < a.number {
 		return
 	}
-	a.report, a.at, a.number = m.Report, o.now, m.Round
+	a.report = m.Report
+	a.at = o.now
+	a.number = m.Round
 	w.answers[m.From] = a
 	o.timers.set(w, o.now)
 }
@@ -108,9 +110,10 @@ func (o *observer) update(w *watch) {
 	}
 	w.answers = answers
 	o.timers.set(w, next)
-	if o.underAny(answered, func(l *layout, up quorum.Set) bool { return up.Len() >= l.majority() }) {
+	overdue := w.known || o.now >= w.began.Add(o.timing.retry)
+	if o.hasQuorum(answered) {
 		o.reportHolders(w, answered)
-	} else if w.failure == "" && (w.known || o.now >= w.began.Add(o.timing.retry)) {
+	} else if w.failure == "" && overdue {
 		o.reportNoQuorum(w, answered)
 	}
 }
@@ -140,7 +143,9 @@ func (o *observer) reportHolders(w *watch, answered quorum.Set) {
 	if unchanged || premature {
 		return
 	}
-	w.known, w.holders, w.failure = true, holders, ""
+	w.known = true
+	w.holders = holders
+	w.failure = ""
 	o.emit(Event{Type: EventHolders, Lock: w.lock, Holders: holders})
 	if len(holders) > 0 && !o.isVoter { // A voter reports failovers as a member.
 		w.noteHolder(&o.outbox, w.lock, &holders[0])
@@ -149,7 +154,9 @@ func (o *observer) reportHolders(w *watch, answered quorum.Set) {
 
 // reportNoQuorum emits the EventHolders which reports that the holders are unknown.
 func (o *observer) reportNoQuorum(w *watch, answered quorum.Set) {
-	w.known, w.settleBy, w.failure = false, 0, FailNoQuorum
+	w.known = false
+	w.settleBy = 0
+	w.failure = FailNoQuorum
 	e := Event{Type: EventHolders, Lock: w.lock, Failure: FailNoQuorum}
 	for i := range o.peers {
 		switch p := &o.peers[i]; {
@@ -185,8 +192,9 @@ func (o *observer) candidates(w *watch, answered quorum.Set) []*candidate {
 			switch {
 			case c == nil:
 				c = &candidate{GrantReport: g}
-				byID[g.ID], all = c, append(all, c)
-			case g.Holds && (!c.Holds || g.Since < c.Since):
+				byID[g.ID] = c
+				all = append(all, c)
+			case g.Holds && !c.Holds, g.Holds && g.Since < c.Since:
 				c.GrantReport = g
 			}
 			c.granted = c.granted.With(i)
@@ -227,7 +235,8 @@ func resolveConflicts(candidates []*candidate) []WaitReport {
 		if best == nil || c.slot() != best.slot() {
 			best = c
 		}
-		if c == best || c.Shared && best.Shared {
+		bothRead := c.Shared && best.Shared
+		if c == best || bothRead {
 			holders = append(holders, c.WaitReport)
 		}
 	}

@@ -55,7 +55,8 @@ func (sh *shared) init(cfg *Config, now Instant, wall int64) {
 		inc: cfg.Incarnation, now: now, outbox: outbox{tracer: cfg.Tracer},
 		hybridClock: hybridClock{wallOffset: wall - int64(now), agreedOffset: wall - int64(now)},
 	}
-	sh.cfg.Limits, sh.cfg.Records = cfg.Limits.orDefault(), nil
+	sh.cfg.Limits = cfg.Limits.orDefault()
+	sh.cfg.Records = nil
 	if cfg.PersistentState != nil {
 		sh.disk = disk{present: true, written: *cfg.PersistentState}
 		if cfg.PersistentState.Membership.Directory == 0 {
@@ -72,7 +73,9 @@ func (sh *shared) send(m *Message) {
 	m.FromIncarnation = sh.inc
 	m.Fingerprint = sh.fingerprint
 	m.Timestamp = sh.nextTimestamp(sh.now)
-	m.Directory, m.Cluster, m.Version = sh.membership.Self().Directory, sh.latest().Cluster, sh.latest().Version
+	m.Directory = sh.membership.Self().Directory
+	m.Cluster = sh.latest().Cluster
+	m.Version = sh.latest().Version
 	if m.Type.FromMember() {
 		m.Version = sh.named // R38
 	}
@@ -91,7 +94,10 @@ func (sh *shared) send(m *Message) {
 // only to itself: it skips the startup wait (R13), which is safe only because all of its lock
 // holders die with its process.
 func (sh *shared) grantsTo(name string) bool {
-	return sh.isVoter && (!sh.cfg.Standalone || name == sh.cfg.Name)
+	if sh.cfg.Standalone && name != sh.cfg.Name {
+		return false
+	}
+	return sh.isVoter
 }
 
 // handleMismatch refuses a message from a node with incompatible settings (R29). A member with
@@ -151,7 +157,8 @@ func (o *outbox) observe(e Event) {
 func firstKeys[V any](m map[string]V, after string, most int) []string {
 	var keys []string
 	for k := range m {
-		if k <= after || len(keys) == most && k >= keys[most-1] {
+		beyond := len(keys) == most && k >= keys[most-1]
+		if k <= after || beyond {
 			continue
 		}
 		if len(keys) == most {

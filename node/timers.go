@@ -33,7 +33,9 @@ func (h *timers) set(owner timerOwner, at Instant) {
 		return
 	}
 	h.seq++
-	t.at, t.seq, t.owner = at, h.seq, owner
+	t.at = at
+	t.seq = h.seq
+	t.owner = owner
 	if t.pos == 0 {
 		heap.Push(&h.heap, t)
 	} else {
@@ -77,12 +79,16 @@ type timerHeap []*timer
 func (h timerHeap) Len() int { return len(h) }
 
 func (h timerHeap) Less(i, j int) bool {
-	return h[i].at < h[j].at || h[i].at == h[j].at && h[i].seq < h[j].seq
+	if h[i].at != h[j].at {
+		return h[i].at < h[j].at
+	}
+	return h[i].seq < h[j].seq
 }
 
 func (h timerHeap) Swap(i, j int) {
 	h[i], h[j] = h[j], h[i]
-	h[i].pos, h[j].pos = i+1, j+1
+	h[i].pos = i + 1
+	h[j].pos = j + 1
 }
 
 // Push is called by container/heap only.

@@ -62,7 +62,8 @@ const million = 1_000_000
 
 // newTiming derives all durations. The drift is in parts per million.
 func newTiming(ttl Duration, drift int64) timing {
-	t, d := int64(ttl), drift
+	t := int64(ttl)
+	d := drift
 	longer := Duration(ceilDiv(t*(million+d), million)) // The TTL plus the drift.
 	voteGap := ceilDiv(t*(million+d), 3*million)
 	return timing{

@@ -92,7 +92,9 @@ func (n *Node) startValues(cfg *Config) {
 func (n *Node) handleValue(m *Message) {
 	ours := n.latest().Committed() && m.Cluster == n.latest().Cluster
 	reply := m.Type.FromMember()
-	if ours && m.Value != nil && m.Value.Kind.IsReply() == reply && (reply || n.grantsTo(m.From)) {
+	wellFormed := m.Value != nil && m.Value.Kind.IsReply() == reply
+	served := reply || n.grantsTo(m.From)
+	if ours && wellFormed && served {
 		n.valueMachine.Step(m.header(), m.Value)
 	}
 }
@@ -144,7 +146,8 @@ func (h valueHost) HighWater(lock string) uint64 { return h.n.highWater.of(lock)
 
 func (h valueHost) Covers(ballot uint64) bool {
 	hw := &h.n.highWater
-	if hw.reserveProposed(ballot); h.n.starting || !hw.mayAccept(ballot) {
+	hw.reserveProposed(ballot)
+	if h.n.starting || !hw.mayAccept(ballot) {
 		return false
 	}
 	// The other voters and the next configuration learn of the ballot in this way. A new voter can

@@ -101,6 +101,9 @@ func (m *Machine) isHopeless(proposal *Configuration) bool {
 	}
 	return slices.ContainsFunc(proposal.Voters, func(v Voter) bool {
 		c := m.contacts.of(v)
-		return c == nil || c.Configuration != nil && c.Configuration.Cluster != proposal.Cluster
+		if c == nil {
+			return true
+		}
+		return c.Configuration != nil && c.Configuration.Cluster != proposal.Cluster
 	})
 }

@@ -44,7 +44,8 @@ type Configuration struct {
 // have different cluster IDs, so their members refuse each other.
 func fixedList(names []string) *Configuration {
 	c := placeholder(names)
-	c.Cluster, c.Version = clusterID(c.Voters), 1
+	c.Cluster = clusterID(c.Voters)
+	c.Version = 1
 	return c
 }
 
@@ -108,7 +109,8 @@ func (c *Configuration) majority() int { return quorum.Majority(len(c.Voters)) }
 // Follows reports whether c is the next version after previous, and differs from it by exactly one
 // voter (M4).
 func (c *Configuration) Follows(previous *Configuration) bool {
-	small, large := previous, c
+	small := previous
+	large := c
 	if len(small.Voters) > len(large.Voters) {
 		small, large = large, small
 	}
@@ -140,8 +142,10 @@ func (c *Configuration) Valid() bool {
 		return false
 	}
 	fixed := c.Voters[0].Directory == 0
-	return (!fixed || c.Version == 1) &&
-		!slices.ContainsFunc(c.Voters, func(v Voter) bool { return (v.Directory == 0) != fixed })
+	if fixed && c.Version != 1 {
+		return false
+	}
+	return !slices.ContainsFunc(c.Voters, func(v Voter) bool { return (v.Directory == 0) != fixed })
 }
 
 // validNames reports whether names are sorted, distinct, not empty and few enough for a cluster.

@@ -27,7 +27,8 @@ const maxContacts = 4 * quorum.MaxMembers
 func (cs *contacts) record(from Voter, msg *Message, now int64) {
 	c := contact{Voter: from, Message: msg, since: now, at: now}
 	if i := slices.IndexFunc(*cs, func(o contact) bool { return o.Voter == from }); i >= 0 {
-		c.since, c.repliedAt = (*cs)[i].since, (*cs)[i].repliedAt
+		c.since = (*cs)[i].since
+		c.repliedAt = (*cs)[i].repliedAt
 		*cs = slices.Delete(*cs, i, i+1)
 	} else if len(*cs) >= maxContacts {
 		*cs = slices.Delete(*cs, 0, 1)

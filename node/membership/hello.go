@@ -21,7 +21,8 @@ func (m *Machine) hello(kind Kind) *Message {
 
 // sendHello sends a Hello or a HelloReply, unless this node has yet to write its directory ID.
 func (m *Machine) sendHello(to string, kind Kind) {
-	if to != m.cfg.Name && (!m.cfg.Durable || m.written.Directory != 0) {
+	anonymous := m.cfg.Durable && m.written.Directory == 0
+	if to != m.cfg.Name && !anonymous {
 		m.host.Send(to, m.hello(kind))
 	}
 }
@@ -83,7 +84,8 @@ func (m *Machine) Greet(name string) { m.sendHello(name, Hello) }
 // this node's configuration, or asks for the requester's if that one is newer.
 func (m *Machine) Inform(from Header) {
 	c := m.Configuration()
-	newer := from.Version > c.Version && (from.Cluster == c.Cluster || !c.Committed())
+	sameCluster := from.Cluster == c.Cluster || !c.Committed()
+	newer := sameCluster && from.Version > c.Version
 	if newer && from.Directory != 0 {
 		m.sendHello(from.Name, Hello)
 	} else {
@@ -117,7 +119,8 @@ func (m *Machine) handleHello(from Voter, msg *Message) {
 
 // learn adopts a committed configuration that another node reports, if M3 allows that.
 func (m *Machine) learn(from Voter, c *Configuration) {
-	own, fromPeer := m.state.Configuration, slices.Contains(m.cfg.Peers, from.Name)
+	own := m.state.Configuration
+	fromPeer := slices.Contains(m.cfg.Peers, from.Name)
 	switch {
 	case m.cfg.Durable && c.Fixed():
 	case own == nil:
@@ -125,7 +128,8 @@ func (m *Machine) learn(from Voter, c *Configuration) {
 			m.commit(c)
 		}
 	case own.Cluster == c.Cluster:
-		if m.unconfirmed = m.unconfirmed && !fromPeer; c.Version > own.Version {
+		m.unconfirmed = m.unconfirmed && !fromPeer
+		if c.Version > own.Version {
 			m.commit(c)
 		}
 	case !fromPeer:
@@ -135,11 +139,14 @@ func (m *Machine) learn(from Voter, c *Configuration) {
 	case m.cfg.Durable:
 	case m.host.Holding():
 		// Another cluster must not renew a lease of this one.
-	case (m.unconfirmed || m.countHeard(2*m.cfg.TTL) == 0) && m.mostPeersAreIn(c.Cluster):
+	case m.mayLeaveCluster() && m.mostPeersAreIn(c.Cluster):
 		m.unconfirmed = false
 		m.commit(c)
 	}
 }
+
+// mayLeaveCluster reports whether a client has no recent sign that its cluster still exists.
+func (m *Machine) mayLeaveCluster() bool { return m.unconfirmed || m.countHeard(2*m.cfg.TTL) == 0 }
 
 // mostPeersAreIn reports whether a majority of this node's peers belongs to the given cluster. One
 // peer is not enough, because the host of a removed member may have been reused.
@@ -157,7 +164,8 @@ func (m *Machine) mostPeersAreIn(cluster uint64) bool {
 func (m *Machine) commit(c *Configuration) {
 	m.noteRemovals(m.state.Configuration, c)
 	m.update(func(s *State) { *s = State{Directory: s.Directory, Configuration: c, Addrs: s.Addrs} })
-	m.proposer, m.pending = proposer{id: m.proposer.id}, request{}
+	m.proposer = proposer{id: m.proposer.id}
+	m.pending = request{}
 	m.updateAddrs(nil)
 }
 
@@ -175,10 +183,13 @@ func (m *Machine) updateAddrs(hints map[string]string) {
 	addrs := make(map[string]string)
 	for _, v := range voters {
 		addr := m.state.Addrs[v.Name]
-		if v.Name != m.cfg.Name && (addr == "" || hints != nil && m.silentFor(v, m.cfg.TTL)) {
+		mayHaveMoved := hints != nil && m.silentFor(v, m.cfg.TTL)
+		needsHint := addr == "" || mayHaveMoved
+		if v.Name != m.cfg.Name && needsHint {
 			addr = cmp.Or(hints[v.Name], addr)
 		}
-		if addr = cmp.Or(m.cfg.Addrs[v.Name], addr); addr != "" {
+		addr = cmp.Or(m.cfg.Addrs[v.Name], addr)
+		if addr != "" {
 			addrs[v.Name] = addr
 		}
 	}

@@ -200,7 +200,8 @@ func (m *Machine) update(modify func(*State)) {
 func (m *Machine) resetIdentity() {
 	id := m.draw()
 	m.update(func(s *State) {
-		if s.Directory = id; !s.Configuration.Committed() {
+		s.Directory = id
+		if !s.Configuration.Committed() {
 			s.Configuration = nil
 		}
 	})
@@ -223,7 +224,8 @@ func (m *Machine) Advance() {
 	m.contacts.forget(m.host.Now() - m.cfg.TTL)
 	wasReady := m.ready
 	m.ready = m.host.Ready()
-	if (m.ready != wasReady || !m.within(m.greetedAt, m.cfg.TTL/4)) && !m.atRest() {
+	helloDue := m.ready != wasReady || !m.within(m.greetedAt, m.cfg.TTL/4)
+	if helloDue && !m.atRest() {
 		m.greet()
 	}
 	if !m.cfg.Durable || m.written.Directory == 0 || !m.IsWritten() || !m.ready {

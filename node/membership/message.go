@@ -65,8 +65,10 @@ type Header struct {
 // Valid reports whether all values of m are in range. A [Machine] ignores an unknown kind, so that
 // later versions can add kinds.
 func (m *Message) Valid() bool {
-	return validNames(m.Peers) && (m.Configuration == nil || m.Configuration.Valid()) &&
-		m.Ballot.Round <= MaxVersion && m.HighWater <= MaxToken
+	if m.Configuration != nil && !m.Configuration.Valid() {
+		return false
+	}
+	return validNames(m.Peers) && m.Ballot.Round <= MaxVersion && m.HighWater <= MaxToken
 }
 
 // String summarizes the message for traces.

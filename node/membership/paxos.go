@@ -44,7 +44,10 @@ func (m *Machine) propose() {
 	if p.ballot.Round == p.round { // Only a faulty voter can use up the rounds.
 		return
 	}
-	p.ballot, p.value, p.valueFrom, p.highWater = Ballot{p.round, p.id}, nil, Ballot{}, 0
+	p.ballot = Ballot{p.round, p.id}
+	p.value = nil
+	p.valueFrom = Ballot{}
+	p.highWater = 0
 	m.backOff()
 	p.attempts++
 	m.broadcast(&Message{Kind: Prepare, Ballot: p.ballot}, Promise)
@@ -58,7 +61,8 @@ func (m *Machine) backOff() {
 
 // broadcast sends a request to every voter, and begins to count the replies of the given kind.
 func (m *Machine) broadcast(msg *Message, awaited Kind) {
-	m.proposer.awaited, m.proposer.replied = awaited, nil
+	m.proposer.awaited = awaited
+	m.proposer.replied = nil
 	for _, v := range m.state.Configuration.Voters {
 		m.host.Send(v.Name, msg)
 	}
@@ -88,8 +92,10 @@ func (m *Machine) handleRequest(r request) {
 		return
 	}
 	m.update(func(s *State) {
-		if s.Promised = r.Ballot; r.Kind == Accept {
-			s.Accepted, s.Value = r.Ballot, r.Configuration
+		s.Promised = r.Ballot
+		if r.Kind == Accept {
+			s.Accepted = r.Ballot
+			s.Value = r.Configuration
 		}
 	})
 	m.pending = r
@@ -103,8 +109,12 @@ func (m *Machine) isNextVersion(value *Configuration) bool {
 
 // replyIfWritten answers the pending request if the written state contains its effect.
 func (m *Machine) replyIfWritten() {
-	r, s := m.pending, m.written
-	if r.Message != nil && s.Promised == r.Ballot && (r.Kind == Prepare || s.Accepted == r.Ballot) {
+	r := m.pending
+	s := m.written
+	if r.Message == nil || s.Promised != r.Ballot {
+		return
+	}
+	if r.Kind == Prepare || s.Accepted == r.Ballot {
 		m.reply(s)
 	}
 }
@@ -129,9 +139,11 @@ func (m *Machine) handleReply(from string, msg *Message) {
 	if slices.Contains(p.replied, from) {
 		return
 	}
-	p.replied, p.highWater = append(p.replied, from), max(p.highWater, msg.HighWater)
+	p.replied = append(p.replied, from)
+	p.highWater = max(p.highWater, msg.HighWater)
 	if m.isNextVersion(msg.Configuration) && msg.Accepted.compare(p.valueFrom) > 0 {
-		p.value, p.valueFrom = msg.Configuration, msg.Accepted
+		p.value = msg.Configuration
+		p.valueFrom = msg.Accepted
 	}
 	if len(p.replied) < m.state.Configuration.majority() {
 		return

@@ -24,8 +24,10 @@ func (p planner) nextStep(among []string) *Configuration {
 
 // steps returns the steps that apply, in the order of their priority.
 func (p planner) steps() []*Configuration {
-	c, missing := p.Configuration(), p.missingNames()
+	c := p.Configuration()
+	missing := p.missingNames()
 	full := len(c.Voters) == quorum.MaxMembers
+	nothingToAdd := missing == nil || full
 	var dead, added, live []*Configuration
 	for _, name := range missing {
 		if learner := p.readyLearner(name); learner != nil && !full {
@@ -37,7 +39,7 @@ func (p planner) steps() []*Configuration {
 		switch unwanted := unlisted >= c.majority(); {
 		case p.successor(v) != nil && p.silentFor(v, p.cfg.TTL/2), unwanted && p.silentFor(v, p.cfg.TTL):
 			dead = append(dead, c.without(v))
-		case unwanted && (missing == nil || full):
+		case unwanted && nothingToAdd:
 			live = append(live, c.without(v))
 		}
 	}
@@ -113,7 +115,9 @@ func (p planner) successor(v Voter) *contact {
 func (p planner) hasMajorityUp(next *Configuration, among []string) bool {
 	count := 0
 	for _, v := range next.Voters {
-		if !p.Configuration().Has(v) || slices.Contains(among, v.Name) && p.isUp(v) {
+		added := !p.Configuration().Has(v)
+		up := slices.Contains(among, v.Name) && p.isUp(v)
+		if added || up {
 			count++
 		}
 	}
@@ -126,5 +130,7 @@ func (p planner) isUp(v Voter) bool {
 	heard, up := p.host.Liveness(v.Name)
 	other := p.successor(v)
 	own := p.contacts.of(v)
-	return up && (own == nil || own.Ready) && p.within(heard, p.cfg.TTL/2) && (other == nil || other.at < heard)
+	ready := own == nil || own.Ready
+	replaced := other != nil && other.at >= heard
+	return up && ready && !replaced && p.within(heard, p.cfg.TTL/2)
 }

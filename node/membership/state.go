@@ -39,8 +39,13 @@ type State struct {
 // Valid reports whether a machine could have written s.
 func (s *State) Valid() bool {
 	c := s.Configuration
-	return (c == nil || c.Valid() && !c.Fixed()) && s.Promised.Round <= MaxVersion &&
-		(s.Value == nil || c.Committed() && s.Value.Valid() && s.Value.Version == c.Version+1)
+	switch {
+	case c != nil && !c.Valid(), c.Fixed(), s.Promised.Round > MaxVersion:
+		return false
+	case s.Value == nil:
+		return true
+	}
+	return c.Committed() && s.Value.Valid() && s.Value.Version == c.Version+1
 }
 
 // Recover returns the state in which the named node is the only voter of its cluster (M6). New

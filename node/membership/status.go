@@ -86,7 +86,9 @@ func (m *Machine) Status() Status {
 	s.Learners = union(s.Learners)
 	switch r := (reporter{planner{m}}); {
 	case c.Committed():
-		s.Voters, s.Duplicates, s.Pending = c.Names(), r.duplicates(), r.pendingSteps()
+		s.Voters = c.Names()
+		s.Duplicates = r.duplicates()
+		s.Pending = r.pendingSteps()
 	case s.Role == RoleLearner:
 		s.NeedsBootstrap = m.state.Configuration == nil && m.cfg.Bootstrap == nil && m.ready && s.Conflicts == nil
 		s.Pending = r.pendingBootstrap()
@@ -111,7 +113,8 @@ func (m *Machine) InConflict(msg *Message) bool { return m.CanVote() && m.confli
 // conflict returns why the sender of a Hello cannot be in one cluster with this node. It returns an
 // empty string if the sender can.
 func (m *Machine) conflict(msg *Message) string {
-	own, theirs := m.state.Configuration, msg.Configuration
+	own := m.state.Configuration
+	theirs := msg.Configuration
 	switch {
 	case msg.Peers == nil:
 	case m.fixed() && !theirs.Fixed():
@@ -175,7 +178,8 @@ func (r reporter) pendingSteps() []string {
 	if !r.cfg.Durable {
 		return nil
 	}
-	c, candidates := r.Configuration(), r.candidates()
+	c := r.Configuration()
+	candidates := r.candidates()
 	if r.listed() && !c.HasName(r.cfg.Name) {
 		candidates = union(candidates, []string{r.cfg.Name})
 	}
@@ -203,7 +207,8 @@ func (r reporter) pendingSteps() []string {
 
 // pendingAddition describes what the addition of a name waits for.
 func (r reporter) pendingAddition(name string) string {
-	c, learner := r.Configuration(), r.contacts.named(name)
+	c := r.Configuration()
+	learner := r.contacts.named(name)
 	listed, _ := r.countListing(name)
 	switch {
 	case listed < c.majority():
@@ -227,7 +232,8 @@ func (r reporter) pendingAddition(name string) string {
 // pendingRemoval describes what the removal of a voter waits for. It returns an empty string if
 // nothing suggests a removal.
 func (r reporter) pendingRemoval(v Voter) string {
-	c, missing := r.Configuration(), r.missingNames()
+	c := r.Configuration()
+	missing := r.missingNames()
 	_, unlisted := r.countListing(v.Name)
 	switch {
 	case v.Name == r.cfg.Name && v != r.Self(), r.successor(v) != nil:

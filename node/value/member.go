@@ -12,7 +12,8 @@ func (m *Machine) handleRead(e envelope) {
 		return
 	}
 	records := m.table.get(e.Key)
-	if records != nil && e.Ballot <= records[0].Ballot || !m.host.Promise(e.Key.Lock, e.Ballot, e.from.Name, e.Round) {
+	belowRecord := records != nil && e.Ballot <= records[0].Ballot
+	if belowRecord || !m.host.Promise(e.Key.Lock, e.Ballot, e.from.Name, e.Round) {
 		m.reply(e, Message{Refusal: Superseded, Ballot: m.mark(e.Key)})
 		return
 	}
@@ -84,6 +85,7 @@ func (m *Machine) mark(key Key) uint64 {
 
 // reply completes a message and sends it as the reply to a request.
 func (m *Machine) reply(request envelope, reply Message) {
-	reply.Kind, reply.Round = request.Kind.reply(), request.Round
+	reply.Kind = request.Kind.reply()
+	reply.Round = request.Round
 	m.host.Send(request.from.Name, &reply)
 }

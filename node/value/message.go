@@ -96,12 +96,16 @@ type Message struct {
 // later versions can add kinds.
 func (m *Message) Valid() bool {
 	for i, r := range m.Records {
-		if !r.Valid() || i > 0 && r.Compare(m.Records[i-1].Key) <= 0 {
+		if !r.Valid() {
+			return false
+		}
+		if i > 0 && r.Compare(m.Records[i-1].Key) <= 0 {
 			return false
 		}
 	}
-	return m.Ballot <= membership.MaxToken && (!m.More || len(m.Records) > 0) &&
-		(m.Kind != Store || len(m.Records) == 1)
+	emptyPage := m.More && len(m.Records) == 0
+	malformedStore := m.Kind == Store && len(m.Records) != 1
+	return m.Ballot <= membership.MaxToken && !emptyPage && !malformedStore
 }
 
 // answers reports whether m is a possible reply to a request.
@@ -115,7 +119,8 @@ func (m *Message) answers(request *Message) bool {
 		return m.Records[0].Compare(request.Key) > 0
 	}
 	r := m.Records[0]
-	return len(m.Records) == 1 && !m.More && r.Key == request.Key && (request.Single || r.Ballot < request.Ballot)
+	ballotFits := request.Single || r.Ballot < request.Ballot
+	return len(m.Records) == 1 && !m.More && r.Key == request.Key && ballotFits
 }
 
 // String summarizes the message for traces.

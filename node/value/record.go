@@ -48,7 +48,10 @@ type Value struct {
 // Valid reports whether the size and the expiry of v are in range. A value without data must have
 // no expiry.
 func (v Value) Valid() bool {
-	return len(v.Data) <= MaxData && 0 <= v.Expires && v.Expires < Never && (v.Data != "" || v.Expires == 0)
+	if v.Data == "" {
+		return v.Expires == 0
+	}
+	return len(v.Data) <= MaxData && 0 <= v.Expires && v.Expires < Never
 }
 
 // end returns the time from which v reads as none.

@@ -89,7 +89,8 @@ func (m *Machine) refusal(r *round) *Result {
 	var result Result
 	for _, e := range r.replies {
 		if e.Refusal != 0 && configs[0].Has(e.from.Voter) {
-			result.Failure, result.Members = e.Refusal, append(result.Members, e.from.Name)
+			result.Failure = e.Refusal
+			result.Members = append(result.Members, e.from.Name)
 		}
 	}
 	if result.Members == nil {
@@ -117,7 +118,8 @@ func merge(replies []envelope) (records []*Record, more bool) {
 	for _, e := range replies {
 		if e.More {
 			last := e.Records[len(e.Records)-1].Key
-			records, more = slices.DeleteFunc(records, func(r *Record) bool { return r.Compare(last) > 0 }), true
+			records = slices.DeleteFunc(records, func(r *Record) bool { return r.Compare(last) > 0 })
+			more = true
 		}
 	}
 	return records, more

@@ -20,7 +20,8 @@ type scan struct{ round }
 func (m *Machine) Scan(q Query) uint64 {
 	request := Message{Kind: Scan, Key: Key{q.Space, q.After}}
 	if q.Lock != "" {
-		request.Key.Lock, request.Single = q.Lock, true
+		request.Key.Lock = q.Lock
+		request.Single = true
 	}
 	s := &scan{m.newRound(request)}
 	m.scans = append(m.scans, s)
@@ -34,7 +35,8 @@ func (m *Machine) handleScanReply(e envelope) {
 		m.transfer.add(e)
 		m.advanceTransfer()
 	} else if i := slices.IndexFunc(m.scans, func(s *scan) bool { return s.awaits(e.Message) }); i >= 0 {
-		if m.scans[i].add(e); m.advanceScan(m.scans[i]) {
+		m.scans[i].add(e)
+		if m.advanceScan(m.scans[i]) {
 			m.scans = slices.Delete(m.scans, i, i+1)
 		}
 	}
@@ -46,7 +48,8 @@ func (m *Machine) advanceScan(s *scan) bool {
 	var result *Result
 	timeout := NoQuorum
 	if replies := m.majority(&s.round, m.host.Configurations()); replies != nil {
-		result, timeout = m.scanResult(s.request.Key.Space, replies), ClocksDisagree
+		result = m.scanResult(s.request.Key.Space, replies)
+		timeout = ClocksDisagree
 	} else {
 		result = m.refusal(&s.round)
 	}

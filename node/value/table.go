@@ -56,7 +56,8 @@ func (t *table) put(r *Record) uint64 {
 		t.entries = slices.Insert(t.entries, i, entry{})
 	}
 	if !found || r.compareAge(t.entries[i].Record) > 0 {
-		t.entries[i], t.pending = entry{r, t.issued + 1}, append(t.pending, r)
+		t.entries[i] = entry{r, t.issued + 1}
+		t.pending = append(t.pending, r)
 	}
 	t.needed = max(t.needed, t.entries[i].batch)
 	return t.entries[i].batch
@@ -71,7 +72,8 @@ func (t *table) page(after Key) (records []*Record, more bool) {
 	}
 	size := 0
 	for _, e := range t.entries[i:] {
-		if size += e.pageSize(); size > PageBytes {
+		size += e.pageSize()
+		if size > PageBytes {
 			return records, true
 		}
 		records = append(records, e.Record)
@@ -86,7 +88,8 @@ func (m *Machine) NextBatch() *Batch {
 	if t.needed <= t.synced || t.writing != nil || m.host.Now() < t.retryAt {
 		return nil
 	}
-	t.writing, t.pending = &Batch{t.pending}, nil
+	t.writing = &Batch{t.pending}
+	t.pending = nil
 	t.issued++
 	return t.writing
 }
@@ -101,9 +104,11 @@ func (m *Machine) Appended(ok bool) {
 	if ok {
 		t.synced = t.issued
 	} else {
-		t.pending, t.retryAt = slices.Concat(t.writing.Records, t.pending), m.host.Now()+m.cfg.TTL/4
+		t.pending = slices.Concat(t.writing.Records, t.pending)
+		t.retryAt = m.host.Now() + m.cfg.TTL/4
 	}
-	t.writing, t.failing = nil, !ok
+	t.writing = nil
+	t.failing = !ok
 	stores := m.unsynced
 	m.unsynced = nil
 	for _, e := range stores {

@@ -73,9 +73,12 @@ func (m *Machine) installPage(replies []envelope) bool {
 		t.replies = nil
 		return false
 	}
-	t.round, t.more, t.sources = round{}, more, nil
+	t.round = round{}
+	t.more = more
+	t.sources = nil
 	for _, r := range records {
-		t.after, t.batch = r.Key, max(t.batch, m.table.put(r))
+		t.after = r.Key
+		t.batch = max(t.batch, m.table.put(r))
 	}
 	for _, e := range replies {
 		t.sources = append(t.sources, e.from.Name)

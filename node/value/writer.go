@@ -73,7 +73,9 @@ func (m *Machine) End(call uint64) {
 
 // addOperation queues a Write of goal, or a Read if goal is nil.
 func (m *Machine) addOperation(w *writer, goal *Value) {
-	w.busy, w.goal, m.operations = true, goal, append(m.operations, w)
+	w.busy = true
+	w.goal = goal
+	m.operations = append(m.operations, w)
 	m.startOperations()
 }
 
@@ -82,7 +84,8 @@ func (m *Machine) startOperations() {
 	for m.started < min(len(m.operations), maxStarted) {
 		w := m.operations[m.started]
 		m.started++
-		if w.busySince = m.host.Now(); w.ballot == 0 {
+		w.busySince = m.host.Now()
+		if w.ballot == 0 {
 			m.prepare(w, 0)
 		} else {
 			m.proceed(w)
@@ -99,7 +102,9 @@ func (m *Machine) removeOperation(w *writer) {
 	if i < m.started {
 		m.started--
 	}
-	w.busy, w.goal, m.operations = false, nil, slices.Delete(m.operations, i, i+1)
+	w.busy = false
+	w.goal = nil
+	m.operations = slices.Delete(m.operations, i, i+1)
 }
 
 // prepare sends a Read under a new ballot that is above mark (V2).
@@ -119,7 +124,8 @@ func (m *Machine) proceed(w *writer) {
 	switch {
 	case w.goal == nil:
 		_, failure := m.Time()
-		if v, known := m.liveValue(w.current.Value); known && (failure != NoQuorum || w.finished) { // V6
+		needsClocks := failure == NoQuorum && !w.finished
+		if v, known := m.liveValue(w.current.Value); known && !needsClocks { // V6
 			m.succeed(w, v)
 		}
 	case w.finished && w.current.Value == *w.goal: // V3
@@ -127,7 +133,8 @@ func (m *Machine) proceed(w *writer) {
 	default:
 		if r := m.successor(&w.current, *w.goal); r != nil {
 			w.sequence++
-			r.Ballot, r.Sequence = w.ballot, w.sequence
+			r.Ballot = w.ballot
+			r.Sequence = w.sequence
 			w.round = m.newRound(Message{Kind: Store, Records: []*Record{r}})
 			m.broadcast(&w.round)
 		}
@@ -154,9 +161,11 @@ func (m *Machine) checkRound(w *writer) {
 		return
 	}
 	request := w.request
-	w.round, w.busySince = round{}, m.host.Now()
+	w.round = round{}
+	w.busySince = m.host.Now()
 	if request.Kind == Store {
-		w.current, w.finished = *request.Records[0], true
+		w.current = *request.Records[0]
+		w.finished = true
 		w.current.Secured = w.current.Keep // V7
 	} else if !m.takeBallot(w, request.Ballot, replies) {
 		m.fail(w, &Result{Failure: Conflict})
