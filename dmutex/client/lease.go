@@ -127,8 +127,8 @@ func (l *Lease) lose(cause error) {
 // slots are not comparable. For a shared lease, the error has [CodeBadRequest].
 //
 // If the token is already known, Token returns it even if ctx is done. Otherwise it blocks until
-// the members have agreed on a token, the lease ends, or ctx is done. After members have restarted,
-// there may be no token until all of them respond, so give ctx a deadline.
+// the members have agreed on a token, the lease ends, or ctx is done. If the members have no state
+// directories, Token fails at once with [CodeNoStorage], and the lock stays held.
 func (l *Lease) Token(ctx context.Context) (uint64, error) {
 	for {
 		l.mu.Lock()

@@ -14,7 +14,7 @@ import (
 // These tests run package client against a real agent.
 
 func TestClientRenewsItsLeaseUntilUnlock(t *testing.T) {
-	atSite(t, 3, false, func(t *testing.T, s *site) {
+	atSite(t, 3, true, func(t *testing.T, s *site) {
 		lease := s.lock(client.Options{Label: "backup"})
 		for range 100 {
 			if sleep(testTTL / 10); lease.Remaining() < testTTL/2 {
@@ -37,7 +37,7 @@ func TestClientRenewsItsLeaseUntilUnlock(t *testing.T) {
 }
 
 func TestShortLeasesWithTokensShareOneConnection(t *testing.T) {
-	atSite(t, 3, false, func(t *testing.T, s *site) {
+	atSite(t, 3, true, func(t *testing.T, s *site) {
 		var dials atomic.Int32
 		s.client = client.New(client.Config{Dial: func(ctx context.Context, network, addr string) (net.Conn, error) {
 			dials.Add(1)

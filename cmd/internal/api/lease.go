@@ -40,6 +40,7 @@ type lease struct {
 	stopNotify    func() bool // It cancels the callback that runs when the node's lease ends.
 	reported      bool        // A response has told the caller that it holds the lock.
 	fetchingToken bool
+	tokenRefusal  *client.Error // The reason why the members issue no fencing token, or nil.
 
 	checkTimer    *time.Timer        // It calls check.
 	checkAt       time.Duration      // The time at which checkTimer is due.
@@ -278,17 +279,24 @@ func (l *lease) fetchToken() {
 	l.fetchingToken = true
 	go func(held proxy.Lease) {
 		token, err := held.Token(held.Context())
-		if err != nil {
-			return // The lease has ended.
-		}
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.terms.Token = token
+		switch {
+		case err == nil:
+			l.terms.Token = token
+		case errors.Is(err, dmutex.ErrNoStateDir):
+			l.tokenRefusal = ErrorOf(err)
+		default: // The lease has ended.
+			return
+		}
 		l.notify()
 	}(l.held)
 }
 
 func (l *lease) hasToken() bool { return l.terms.Token != 0 }
+
+// tokenDecided reports whether the fencing token has arrived or was refused.
+func (l *lease) tokenDecided() bool { return l.hasToken() || l.tokenRefusal != nil }
 
 // isValid reports whether the caller holds the lock now, and has been notified of its lease.
 func (l *lease) isValid() bool {

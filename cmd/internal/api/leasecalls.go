@@ -141,13 +141,13 @@ func (l *lease) awaitToken(ctx context.Context, request *status.AcquireRequest) 
 		return nil
 	}
 	l.fetchToken()
-	if err := l.await(ctx, timeout, l.hasToken); err != nil || l.hasToken() || !request.Token || ctx.Err() != nil {
+	if err := l.await(ctx, timeout, l.tokenDecided); err != nil || l.hasToken() || !request.Token || ctx.Err() != nil {
 		return err
 	}
-	failure := &client.Error{
+	failure := cmp.Or(l.tokenRefusal, &client.Error{
 		Code:    client.CodeNoQuorum,
 		Message: `too few members responded to issue a fencing token; try again, and check "dmutex members"`,
-	}
+	})
 	if l.reported { // The caller may already be working under the lease.
 		return failure
 	}
@@ -207,8 +207,8 @@ func (s *Server) watch(ctx context.Context, name string, request *status.WatchRe
 	}
 	wasDraining := s.isDraining()
 	changed := func() bool {
-		tokenArrived := request.Token && l.hasToken()
-		return tokenArrived || s.isDraining() != wasDraining
+		tokenDecided := request.Token && l.tokenDecided()
+		return tokenDecided || s.isDraining() != wasDraining
 	}
 	// The error means that too many calls are blocking already. The watch then responds at once,
 	// like a plain renewal.
@@ -216,6 +216,9 @@ func (s *Server) watch(ctx context.Context, name string, request *status.WatchRe
 	l.sync()
 	if l.ended != nil && !l.suspended {
 		return nil, l.ended
+	}
+	if request.Token && l.tokenRefusal != nil {
+		return nil, l.tokenRefusal
 	}
 	return l.report(), nil
 }

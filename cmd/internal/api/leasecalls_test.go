@@ -19,7 +19,7 @@ const (
 )
 
 func TestLockPassesFromHolderToWaiter(t *testing.T) {
-	atSite(t, 3, false, func(t *testing.T, s *site) {
+	atSite(t, 3, true, func(t *testing.T, s *site) {
 		first := s.want("200", "x/acquire", "{\n\"label\": \"backup\",\n\"token\": true, \"ttl_ms\": 60000}\n")
 		s.want("200", "x/renew", first.body())
 		for _, body := range []string{"", `{"wait_ms":500}`} {
@@ -164,7 +164,7 @@ func TestAbandonedWaitIsDropped(t *testing.T) {
 }
 
 func TestWatchReturnsAsSoonAsTheLeaseChanges(t *testing.T) {
-	atSite(t, 3, false, func(t *testing.T, s *site) {
+	atSite(t, 3, true, func(t *testing.T, s *site) {
 		lease, began := s.want("200", "x/acquire", ""), time.Now()
 		if s.want("200", "x/watch", lease.with(`"wait_ms":1000`)); time.Since(began) != time.Second {
 			t.Errorf("without a change it returned after %v, want 1s", time.Since(began))
@@ -211,9 +211,14 @@ func TestOnlyRecentlyEndedLeasesAreRemembered(t *testing.T) {
 }
 
 func TestMissingTokenFailsOnlyIfItIsRequired(t *testing.T) {
-	atSite(t, 3, false, func(_ *testing.T, s *site) {
-		s.cluster.Kill("n03")
-		s.restart() // Now no majority remembers the highest token.
+	atSite(t, 3, true, func(t *testing.T, s *site) {
+		for _, name := range []string{"n02", "n03"} { // After a crash, a member must write before it accepts a token.
+			s.cluster.SetDiskFull(name, true)
+			s.cluster.Kill(name)
+			if _, err := s.cluster.Restart(name); err != nil {
+				t.Fatal(err)
+			}
+		}
 		time.Sleep(2 * testTTL)
 		s.want("503 no_quorum", "x/acquire", `{"token":true}`)
 		s.want("200", "x/acquire", `{"token_wait_ms":100}`)
@@ -221,7 +226,7 @@ func TestMissingTokenFailsOnlyIfItIsRequired(t *testing.T) {
 }
 
 func TestIdleLeasesNeedNoGoroutines(t *testing.T) {
-	atSite(t, 1, false, func(t *testing.T, s *site) {
+	atSite(t, 1, true, func(t *testing.T, s *site) {
 		before := runtime.NumGoroutine()
 		for i := range 100 {
 			s.want("200", fmt.Sprint(i, "/acquire"), `{"token":true}`)

@@ -171,3 +171,28 @@ func TestBadValueRequestsChangeNothing(t *testing.T) {
 		}
 	})
 }
+
+// No call waits for a token that cannot come.
+func TestTokensNeedStateDirectories(t *testing.T) {
+	atSite(t, 3, false, func(t *testing.T, s *site) {
+		began := time.Now()
+		wantRefusal := func(call string, err error) {
+			t.Helper()
+			if client.CodeOf(err) != client.CodeNoStorage || !strings.Contains(err.Error(), "set Config.StateDir") {
+				t.Errorf("%s: got %v, want the code %s and what to set", call, err, client.CodeNoStorage)
+			}
+		}
+		_, err := s.server.acquire(t.Context(), "x", &status.AcquireRequest{Token: true, WaitMS: 1000})
+		wantRefusal("acquire", err)
+		lease, err := s.client.TryLock(t.Context(), "x", client.Options{PrefetchToken: true})
+		if err != nil {
+			t.Fatalf("the refused call has not released the lock: %v", err)
+		}
+		_, err = lease.Token(t.Context())
+		wantRefusal("Token", err)
+		s.unlock(lease)
+		if took := time.Since(began); took > testTTL/30 {
+			t.Errorf("the calls took %v, want only the round trips of the locks", took)
+		}
+	})
+}

@@ -173,6 +173,11 @@ func (r *lockRun) awaitToken(ctx context.Context, lease *commandLease) error {
 			return nil
 		case ctx.Err() != nil:
 			return ctx.Err()
+		case client.CodeOf(err) == client.CodeNoStorage: // The members have no state directories.
+			if r.opts.requireToken {
+				return agentError(err)
+			}
+			return nil
 		case !errors.Is(err, context.DeadlineExceeded) || lease.mustStop():
 			return lease.notStarted()
 		case lease.agentWasAwayWithin(patience): // The agent was unavailable, so wait for the token once more.
