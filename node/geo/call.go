@@ -62,7 +62,8 @@ func (c *cluster) observe(e *node.Event) {
 		if l.holder != nil {
 			c.fail("lock %s has two holders", l.name)
 		}
-		if l.holder = k; k.options.Token {
+		l.holder = k
+		if k.options.Token {
 			requestToken := func(now node.Instant) {
 				_ = k.member.core.RequestToken(now, k.id) // All members have state directories.
 			}
@@ -75,7 +76,8 @@ func (c *cluster) observe(e *node.Event) {
 		}
 		l.token = e.Token
 	case node.EventFailed:
-		if delete(c.calls, k.id); !k.options.Try {
+		delete(c.calls, k.id)
+		if !k.options.Try {
 			c.fail("a call for lock %s failed (%s): choose a longer TTL", l.name, e.Failure)
 		}
 	case node.EventLost:
@@ -84,7 +86,8 @@ func (c *cluster) observe(e *node.Event) {
 		return
 	}
 	c.after(0, func() {
-		if k.returned = true; k.then != nil {
+		k.returned = true
+		if k.then != nil {
 			k.then(k)
 		}
 	})

@@ -81,10 +81,12 @@ func (l Layout) subset(name string, sites ...string) Layout {
 				row[j] = max(inRegion, l.RoundTrips[slices.Index(l.Sites, from)][slices.Index(l.Sites, to)])
 			}
 		}
-		if seen[from]++; seen[from] > 1 {
+		seen[from]++
+		if seen[from] > 1 {
 			from += fmt.Sprintf("/%d", seen[from])
 		}
-		sub.Sites, sub.RoundTrips = append(sub.Sites, from), append(sub.RoundTrips, row)
+		sub.Sites = append(sub.Sites, from)
+		sub.RoundTrips = append(sub.RoundTrips, row)
 	}
 	return sub
 }
@@ -106,7 +108,8 @@ func ParseLayout(name, matrix string) (Layout, error) {
 		if err != nil {
 			return Layout{}, fmt.Errorf("site %q: %w", fields[0], err)
 		}
-		l.Sites, l.RoundTrips = append(l.Sites, fields[0]), append(l.RoundTrips, row)
+		l.Sites = append(l.Sites, fields[0])
+		l.RoundTrips = append(l.RoundTrips, row)
 	}
 	for i, row := range l.RoundTrips {
 		if len(row) != len(l.Sites) || row[i] != 0 {
@@ -125,7 +128,8 @@ func parseRoundTrips(fields []string) ([]time.Duration, error) {
 	row := make([]time.Duration, len(fields))
 	for i, field := range fields {
 		ms, err := strconv.ParseFloat(field, 64)
-		if err != nil || !(ms >= 0 && ms <= float64(maxRoundTrip.Milliseconds())) {
+		inRange := ms >= 0 && ms <= float64(maxRoundTrip.Milliseconds()) // NaN is not in range.
+		if err != nil || !inRange {
 			return nil, fmt.Errorf("%q is not a round trip: write milliseconds from 0 to %d", field, maxRoundTrip.Milliseconds())
 		}
 		row[i] = time.Duration(ms * float64(time.Millisecond))
@@ -150,7 +154,8 @@ func (l Layout) sorted() Layout {
 		for _, j := range order {
 			row = append(row, l.RoundTrips[i][j])
 		}
-		s.Sites, s.RoundTrips = append(s.Sites, l.Sites[i]), append(s.RoundTrips, row)
+		s.Sites = append(s.Sites, l.Sites[i])
+		s.RoundTrips = append(s.RoundTrips, row)
 	}
 	return s
 }

@@ -113,7 +113,8 @@ func rows() []row {
 	with := func(w workload, options node.CallOptions) func(*cluster, *Result) {
 		return func(c *cluster, r *Result) { w(c, options, r) }
 	}
-	plain, command := node.CallOptions{}, node.CallOptions{LongHold: true, Token: true}
+	plain := node.CallOptions{}
+	command := node.CallOptions{LongHold: true, Token: true}
 	try := command
 	try.Try = true
 	return []row{

@@ -91,7 +91,9 @@ func contended(c *cluster, options node.CallOptions, r *Result) {
 // takeTurns is one run of contended. The measurement begins when every site has had the lock. Until
 // then, near sites may take many turns before the request of a far site has arrived.
 func takeTurns(c *cluster, l *lock, options node.CallOptions, r *Result) {
-	unserved, left, previous := c.up, len(c.up)*contendedRounds, c.now
+	unserved := c.up
+	left := len(c.up) * contendedRounds
+	previous := c.now
 	var turn func(*call)
 	turn = func(k *call) {
 		if len(unserved) == 0 && left > 0 {
@@ -99,9 +101,11 @@ func takeTurns(c *cluster, l *lock, options node.CallOptions, r *Result) {
 			r.record(true, c.now-k.began)
 			r.elapsed += c.now - previous
 		}
-		unserved, previous = without(unserved, k.member.site), c.now
+		unserved = without(unserved, k.member.site)
+		previous = c.now
 		c.after(contendedHold, func() {
-			if c.unlock(k); left > 0 {
+			c.unlock(k)
+			if left > 0 {
 				c.start(k.member.site, l, options, turn)
 			}
 		})
@@ -122,15 +126,18 @@ func (c *cluster) startAll(l *lock, options node.CallOptions, then func(*call)) 
 func race(c *cluster, options node.CallOptions, r *Result) {
 	for range c.repetitions(len(c.locks)) {
 		for _, l := range c.locks {
-			began, running := c.now, len(c.up)
+			began := c.now
+			running := len(c.up)
 			var winner *call
 			c.startAll(l, options, func(k *call) {
-				if running--; k.holds() {
+				running--
+				if k.holds() {
 					winner = k
 					r.record(true, c.now-began)
 				}
 			})
-			if c.runUntil(func() bool { return running == 0 }); winner != nil {
+			c.runUntil(func() bool { return running == 0 })
+			if winner != nil {
 				c.unlock(winner)
 			} else {
 				r.record(false, 0)
