@@ -17,6 +17,14 @@ type window struct {
 	last     bool   // The last rows are shown instead of the first ones.
 }
 
+// includes reports whether the window selects an event, regardless of the limit on rows.
+func (w *window) includes(m *sim.Mark) bool {
+	inInterval := w.from <= m.At && m.At <= w.to
+	tooMinor := m.Minor && !w.minor
+	otherLock := w.lock != "" && m.Lock != "" && m.Lock != w.lock
+	return inInterval && !tooMinor && !otherLock
+}
+
 // collector converts the events of a simulated run (sim.Mark) to the rows of a diagram.
 type collector struct {
 	window
@@ -31,7 +39,8 @@ func collect(o sim.Options, w window) *collector {
 	c := &collector{window: w, ttl: o.TTL}
 	sim.Watch(o, c.see)
 	if over := len(c.rows) - w.rows; over > 0 {
-		c.rows, c.left = c.rows[over:], c.left+over
+		c.rows = c.rows[over:]
+		c.left += over
 	}
 	return c
 }
@@ -39,7 +48,7 @@ func collect(o sim.Options, w window) *collector {
 func (c *collector) see(m sim.Mark, lanes []sim.Lane) {
 	c.locking = c.locking || m.Lock == c.lock
 	switch {
-	case m.At < c.from || m.At > c.to || m.Minor && !c.minor || c.lock != "" && m.Lock != "" && m.Lock != c.lock:
+	case !c.includes(&m):
 		return
 	case len(c.rows) >= c.window.rows && !c.last:
 		c.left++
@@ -50,7 +59,8 @@ func (c *collector) see(m sim.Mark, lanes []sim.Lane) {
 	}
 	r := row{at: m.At, from: m.From, who: m.Who, label: m.Text, sign: sign(&m), lanes: make([]laneState, len(lanes))}
 	if m.Message != nil {
-		r.arrow, r.lost = true, m.Kind == sim.MarkLost
+		r.arrow = true
+		r.lost = m.Kind == sim.MarkLost
 		r.label = c.message(&m)
 	}
 	for i := range lanes {

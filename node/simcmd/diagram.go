@@ -134,9 +134,13 @@ func (d *diagram) draw(r *row) []string {
 // arrow draws a message from the sender's column to the cell before the receiver's column. It does
 // not overwrite the symbol of a process that holds a lock.
 func (d *diagram) arrow(cells []rune, r *row) {
-	from, to, step, head := d.middle(r.from), d.middle(r.who), 1, '>'
+	from := d.middle(r.from)
+	to := d.middle(r.who)
+	step := 1
+	head := '>'
 	if from > to {
-		step, head = -1, '<'
+		step = -1
+		head = '<'
 	}
 	if r.lost {
 		head = 'x'

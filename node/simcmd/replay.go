@@ -96,10 +96,11 @@ func (r *replay) run(out io.Writer) error {
 }
 
 func (r *replay) check(o sim.Options) error {
+	reversed := r.end != 0 && r.end < r.begin
 	switch least := leastWidth(o.Members + o.Clients); {
 	case r.width < least:
 		return fmt.Errorf("--width %d is too narrow for the %d nodes of this seed: give at least %d", r.width, o.Members+o.Clients, least)
-	case r.begin < 0 || r.end < 0 || r.end != 0 && r.end < r.begin:
+	case r.begin < 0 || r.end < 0 || reversed:
 		return fmt.Errorf("--from %v --to %v: give times of the run, --to after --from", r.begin, r.end)
 	case r.rows < 0 || r.rows > mostRows || r.lines < 0 || r.lines > mostRows:
 		return fmt.Errorf("--rows and --lines go from 0 to %d", mostRows)
@@ -155,7 +156,8 @@ func (r *replay) show(out io.Writer, run *sim.Result) {
 // windowOf selects the part of a run to draw.
 func (r *replay) windowOf(run *sim.Result) window {
 	w := r.window
-	w.from, w.to = node.Duration(r.begin), node.Duration(r.end)
+	w.from = node.Duration(r.begin)
+	w.to = node.Duration(r.end)
 	if r.end == 0 {
 		w.to = run.Stats.Virtual
 	}
@@ -163,7 +165,8 @@ func (r *replay) windowOf(run *sim.Result) window {
 	switch {
 	case !r.everything:
 	case run.Violation != nil:
-		w.from, w.last = max(0, run.Violation.At-2*run.Options.TTL), true
+		w.from = max(0, run.Violation.At-2*run.Options.TTL)
+		w.last = true
 	default:
 		rows = firstRows
 	}
@@ -202,7 +205,8 @@ func shrink(o sim.Options, broken func(sim.Options) bool) (small sim.Options, tr
 			}
 			tries++
 			if broken(smaller) {
-				o, changed = smaller, true
+				o = smaller
+				changed = true
 				break
 			}
 		}
@@ -240,7 +244,10 @@ func smallerThan(o sim.Options) []sim.Options {
 	try(o.Geography.Sites > 0, func(s *sim.Options) { s.Geography = sim.GeographyOptions{} })
 	try(o.Announce > 0, func(s *sim.Options) { s.Announce = 0 })
 	try(o.Net.Jitter > 1, func(s *sim.Options) { s.Net.Jitter = 1 })
-	try(o.Disk.Slow+o.Disk.Fail > 0, func(s *sim.Options) { s.Disk.Slow, s.Disk.Fail = 0, 0 })
+	try(o.Disk.Slow+o.Disk.Fail > 0, func(s *sim.Options) {
+		s.Disk.Slow = 0
+		s.Disk.Fail = 0
+	})
 	try(o.Change.Wipe > 0, func(s *sim.Options) { s.Change.Wipe = 0 })
 	try(o.Change.Retire > 0, func(s *sim.Options) { s.Change.Retire = 0 })
 	try(o.Change.TTL > 0, func(s *sim.Options) { s.Change.TTL = 0 })

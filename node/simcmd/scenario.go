@@ -99,7 +99,8 @@ func (f *scenarioFlags) options(sc *sim.Scenario) (sim.Options, error) {
 	o := sc.Options(false)
 	o.NoSpec = f.noSpec
 	if f.mutant == ownMutant {
-		if f.mutant = sc.Mutant(); f.mutant == "" {
+		f.mutant = sc.Mutant()
+		if f.mutant == "" {
 			return o, fmt.Errorf("scenario %s has no mutant; leave out --mutant", sc.Name)
 		}
 	}
@@ -117,7 +118,8 @@ func (f *scenarioFlags) options(sc *sim.Scenario) (sim.Options, error) {
 
 // insertion returns the restart that --restart or --crash describes.
 func (f *scenarioFlags) insertion(sc *sim.Scenario) (sim.Insertion, error) {
-	o, point := sc.Options(false).With(sim.Insertion{}), cmp.Or(f.restart, f.crash)
+	o := sc.Options(false).With(sim.Insertion{})
+	point := cmp.Or(f.restart, f.crash)
 	name, number, _ := strings.Cut(point, "@")
 	step, err := strconv.ParseUint(number, 10, 64)
 	if steps := sim.Run(o, 0).Stats.Events; err != nil || step == 0 || step > steps || !slices.Contains(o.Names(), name) {

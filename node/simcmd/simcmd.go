@@ -121,7 +121,9 @@ func (v *variant) addFlags(cmd *cobra.Command) {
 func (v *variant) draw(seed uint64) sim.Options {
 	o := sim.FromSeed(seed)
 	sim.Profiles()[string(v.profile)](&o)
-	o.Without, o.Mutant, o.NoSpec = v.without.Excuse, v.mutant, v.noSpec
+	o.Without = v.without.Excuse
+	o.Mutant = v.mutant
+	o.NoSpec = v.noSpec
 	return o
 }
 
@@ -166,7 +168,10 @@ func (t *tally) add(r *sim.Result) {
 	defer t.mu.Unlock()
 	t.done++
 	t.stats.Add(r.Stats)
-	if r.Violation != nil && (t.failed == nil || r.Options.Seed < t.failed.Options.Seed) {
+	if r.Violation == nil {
+		return
+	}
+	if t.failed == nil || r.Options.Seed < t.failed.Options.Seed {
 		t.failed = r
 	}
 }
