@@ -36,10 +36,12 @@ func (s *Spec) checkDeclaration(spec ast.Spec) {
 	case *ast.TypeSpec:
 		t := s.info.Defs[spec.Name].Type()
 		fields, isStruct := t.Underlying().(*types.Struct)
-		switch name := spec.Name.Name; {
+		name := spec.Name.Name
+		holdsState := name == "Lock" || name == "Settings"
+		switch {
 		case spec.TypeParams != nil || spec.Assign.IsValid():
 			panic(s.refuse(spec.Pos(), "generic types and aliases are not supported"))
-		case isStruct && (name == "Lock" || name == "Settings"):
+		case isStruct && holdsState:
 			for field := range fields.Fields() {
 				s.checkStateField(name, field)
 			}
@@ -56,7 +58,8 @@ func (s *Spec) checkDeclaration(spec ast.Spec) {
 func (s *Spec) checkStateField(owner string, field *types.Var) {
 	signature, isFunc := field.Type().(*types.Signature)
 	switch {
-	case owner == "Lock" && (s.isSettings(field) || s.isMonitor(field)):
+	case owner == "Lock" && s.isSettings(field):
+	case owner == "Lock" && s.isMonitor(field):
 	case owner == "Settings" && isFunc && signature.Results().Len() == 1:
 		s.checkSignature(field.Pos(), signature)
 		if containsMap(tupleStruct(signature.Params())) {
@@ -78,7 +81,8 @@ func (s *Spec) isMonitor(field *types.Var) bool {
 
 func (s *Spec) checkSignature(at token.Pos, signature *types.Signature) {
 	results := signature.Results()
-	if signature.TypeParams() != nil || results.Len() > 1 || results.Len() == 1 && results.At(0).Name() != "" {
+	namedResult := results.Len() == 1 && results.At(0).Name() != ""
+	if signature.TypeParams() != nil || results.Len() > 1 || namedResult {
 		panic(s.refuse(at, "type parameters, named results and multiple results are not supported"))
 	}
 	for _, v := range slices.AppendSeq(slices.Collect(results.Variables()), signature.Params().Variables()) {

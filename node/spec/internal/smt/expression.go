@@ -70,7 +70,8 @@ func (q *query) isReceiver(e ast.Expr) bool {
 
 func (q *query) field(e ast.Expr, v value, path []int) value {
 	for _, i := range path {
-		if v = v.(record)[i]; v == nil {
+		v = v.(record)[i]
+		if v == nil {
 			panic(q.refuse(e.Pos(), "an assumption may read only the settings"))
 		}
 	}
@@ -88,7 +89,8 @@ func (q *query) literal(e *ast.CompositeLit, vars scope) value {
 	for i, element := range e.Elts {
 		if keyed, ok := element.(*ast.KeyValueExpr); ok {
 			field := q.info.Uses[keyed.Key.(*ast.Ident)].(*types.Var)
-			i, element = slices.Index(slices.Collect(t.Fields()), field), keyed.Value
+			i = slices.Index(slices.Collect(t.Fields()), field)
+			element = keyed.Value
 		}
 		r[i] = q.eval(element, vars)
 	}
@@ -106,7 +108,8 @@ func (q *query) unary(e *ast.UnaryExpr, vars scope) value {
 }
 
 func (q *query) binary(e *ast.BinaryExpr, vars scope) value {
-	x, y := q.eval(e.X, vars), q.eval(e.Y, vars)
+	x := q.eval(e.X, vars)
+	y := q.eval(e.Y, vars)
 	switch e.Op {
 	case token.EQL:
 		return equal(x, y)
@@ -181,8 +184,9 @@ func (q *query) condition(e *ast.CallExpr, vars scope) term {
 	}
 	name := constant.StringVal(q.info.Types[literal].Value)
 	first, known := q.conditions[name]
+	usedElsewhere := known && first != e.Pos()
 	isAssumption := slices.ContainsFunc(q.assumptions, func(fn *function) bool { return fn.Name() == name })
-	if name == "" || known && first != e.Pos() || isAssumption {
+	if name == "" || usedElsewhere || isAssumption {
 		panic(q.refuse(e.Pos(), "the name %q is empty or already in use", name))
 	}
 	q.conditions[name] = e.Pos()

@@ -48,7 +48,8 @@ func Load(dir fs.FS) (spec *Spec, err error) {
 		switch r := recover().(type) {
 		case nil:
 		case refusal:
-			spec, err = nil, r.error
+			spec = nil
+			err = r.error
 		default:
 			panic(r)
 		}
@@ -184,7 +185,8 @@ func (s *Spec) addFunction(decl *ast.FuncDecl) {
 		panic(s.refuse(fn.Pos(), "a function without a body is not supported"))
 	}
 	s.checkSignature(fn.Pos(), fn.Signature())
-	receiver, results := fn.Signature().Recv(), fn.Signature().Results()
+	receiver := fn.Signature().Recv()
+	results := fn.Signature().Results()
 	if receiver != nil && receiver.Type().String() != "*spec.Lock" {
 		panic(s.refuse(fn.Pos(), "the receiver of a method must be *Lock"))
 	}

@@ -57,7 +57,8 @@ func (s *Spec) Obligations(waived string) (all []Obligation) {
 
 // affects reports whether a step writes any state that a claim reads.
 func (s *Spec) affects(step, claim *function) bool {
-	before, after := s.newQuery(""), s.newQuery("")
+	before := s.newQuery("")
+	after := s.newQuery("")
 	after.callWithUnknowns(step)
 	before.symbols = after.symbols
 	return before.callWithUnknowns(claim) != after.callWithUnknowns(claim)

@@ -98,19 +98,22 @@ func (q *query) assign(stmt *ast.AssignStmt, vars scope, guard term) bool {
 	}
 	path := q.statePath(target)
 	adds := stmt.Tok == token.ADD_ASSIGN && isNumber(q.info.TypeOf(stmt.Lhs[0]))
-	if len(stmt.Lhs) != 1 || path == nil || stmt.Tok != token.ASSIGN && !adds {
+	supported := stmt.Tok == token.ASSIGN || adds
+	if len(stmt.Lhs) != 1 || path == nil || !supported {
 		return false
 	}
 	if q.isSettings(q.lock.Field(path[0])) {
 		panic(q.refuse(stmt.Pos(), "the settings cannot be changed"))
 	}
-	current, next := q.eval(stmt.Lhs[0], vars), q.eval(stmt.Rhs[0], vars)
+	current := q.eval(stmt.Lhs[0], vars)
+	next := q.eval(stmt.Rhs[0], vars)
 	if adds {
 		next = apply("+", current.(term), next.(term))
 	}
 	old := q.field(target, q.state, path)
 	if isElement {
-		key, stored := q.eval(element.Index, vars), next
+		key := q.eval(element.Index, vars)
+		stored := next
 		next = table(func(k value) value { return choose(equal(k, key), stored, old.(table)(k)) })
 	}
 	q.state = replace(q.state, path, choose(guard, next, old)).(record)
