@@ -92,7 +92,8 @@ func (s *Lock) Accept(m Member, p Proposal) {
 // only at the moment at which it gives the grant. A member may accept the same proposal for a later
 // grant, provided that it has accepted no other token in between.
 func (s *Lock) AcceptEarly(g Grant, t Token) {
-	m, p := g.From.Member, Proposal{Owner{g.To, g.Share}, g.Request, t}
+	m := g.From.Member
+	p := Proposal{Owner{g.To, g.Share}, g.Request, t}
 	again := s.rule("R66: a member repeats only its latest early acceptance", s.latestEarly[m] == p) &&
 		s.rule("R66: a member repeats no early acceptance below its high-water mark", t == s.mark[m]) &&
 		s.rule("R42: a member repeats no early acceptance that its configuration's mark covers",
@@ -139,14 +140,16 @@ func (s *Lock) CommitEarly(o Owner, t Token, q Quorum, l Lease) {
 // MayCommit reports whether a proposal is committed under the version of l, which supplies the
 // evidence of grants and votes. The members in granting are the acceptors that grant the lock.
 func (s *Lock) MayCommit(p Proposal, accepted, granting Quorum, l Lease) bool {
-	v, current := l.Version, s.proposing[p.By] && s.proposal[p.By] == p
+	v := l.Version
+	current := s.proposing[p.By] && s.proposal[p.By] == p
 	byTree := s.rule("R27: the granting acceptors are a majority or a tree quorum", s.IsTreeQuorum(v, granting)) &&
 		s.rule("R27: a tree quorum of granting acceptors needs the tree rule", s.treeRule(p.By, l))
+	enough := s.IsMajority(v, granting) || byTree
 	return s.rule("R27: a lease commits only its own latest proposal", current) &&
 		s.acceptedByMajority(p, v, accepted) && s.holdsWith(p.By, granting, l) &&
 		s.rule("R27: the granting members are among the acceptors",
 			every(granting, func(m Member) bool { return accepted.Has(m) })) &&
-		(s.IsMajority(v, granting) || byTree)
+		enough
 }
 
 // acceptedByMajority reports whether q is a majority whose acceptances count under the version v.
