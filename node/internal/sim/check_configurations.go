@@ -50,7 +50,8 @@ func (h *history) observe(p *process, c *membership.Configuration) {
 	h.registers.watchWalls(c)
 	h.versions[version{c.Cluster, c.Version}] = c
 	if !slices.Contains(h.clusters, c.Cluster) {
-		h.clusters, h.latest = append(h.clusters, c.Cluster), c
+		h.clusters = append(h.clusters, c.Cluster)
+		h.latest = c
 		h.mismatched = h.mismatched || len(h.clusters) > 1
 	} else {
 		h.stats.Steps++
@@ -82,7 +83,8 @@ func (h *history) checkNew(c *membership.Configuration) {
 
 // useConfiguration makes faults and liveness checks refer to the voters of c.
 func (h *history) useConfiguration(c *membership.Configuration) {
-	h.latest, h.voters = c, nil
+	h.latest = c
+	h.voters = nil
 	for _, v := range c.Voters {
 		h.voters = append(h.voters, h.byName[v.Name])
 	}

@@ -55,7 +55,8 @@ func (x *exclusion) end(c *claim) {
 // renewed records a new deadline for a lease. It reports a violation if the previous deadline had
 // already passed.
 func (x *exclusion) renewed(t moment, c *claim, deadline node.Instant) *Violation {
-	passed, was := !c.live(t), c.deadline
+	passed := !c.live(t)
+	was := c.deadline
 	c.deadline = deadline
 	if !passed {
 		return nil
@@ -84,7 +85,7 @@ func (x *exclusion) check(t moment, c *claim) *Violation {
 			return &Violation{Kind: "exclusion", At: node.Duration(t), Text: fmt.Sprintf(
 				"%s call %d holds %s, and so does %s call %d, whose clock shows %d and deadline %d",
 				c.who, c.call, c.lock, o.who, o.call, o.clock.read(t), o.deadline)}
-		case (o.late() || t <= o.clock.when(o.deadline).add(x.grace)) && x.excuse(excuseLateNotice):
+		case x.noticeMayBePending(t, o) && x.excuse(excuseLateNotice):
 		default:
 			return &Violation{Kind: "notified", At: node.Duration(t), Text: fmt.Sprintf(
 				"%s call %d holds %s, and %s call %d, whose deadline %d has passed at %d, was not notified",
@@ -92,6 +93,12 @@ func (x *exclusion) check(t moment, c *claim) *Violation {
 		}
 	}
 	return nil
+}
+
+// noticeMayBePending reports whether the holder of an expired claim may still be unaware of the
+// expiry at time t.
+func (x *exclusion) noticeMayBePending(t moment, c *claim) bool {
+	return c.late() || t <= c.clock.when(c.deadline).add(x.grace)
 }
 
 // checkKind checks that a call has acquired what it asked for. No slot exceeds its caller's limit

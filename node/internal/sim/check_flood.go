@@ -24,7 +24,8 @@ func (f *flood) count(now moment, o *Options) *Violation {
 		*f = flood{since: now}
 	}
 	n := o.nodes()
-	if f.messages++; f.messages <= floodLimit*n*n+messagesPerStart*(n-1)*f.starts {
+	f.messages++
+	if f.messages <= floodLimit*n*n+messagesPerStart*(n-1)*f.starts {
 		return nil
 	}
 	return &Violation{Kind: "flood", Text: fmt.Sprintf("%d membership messages were sent within one lease TTL", f.messages)}

@@ -12,7 +12,8 @@ func (s *callers) checkLost(c *call, e *node.Event) {
 	if e.Loss != node.LossExpired && e.Loss != node.LossPartitioned {
 		return // checkLoss covers the other reasons.
 	}
-	orderly := (s.opt.Change.Orderly || s.opt.Restart.Orderly) && !s.quiet
+	orderlyRun := s.opt.Change.Orderly || s.opt.Restart.Orderly
+	orderly := orderlyRun && !s.quiet
 	// PROTOCOL.md lists this case: a node dies with a grant that a new holder needs.
 	died := s.operators.died
 	nearDeath := died != 0 && died < c.acquired.add(s.opt.TTL/2) && c.acquired < died.add(s.opt.TTL*3/2)

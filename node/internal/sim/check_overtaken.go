@@ -99,12 +99,14 @@ func (w *waiter) passed(now moment, t turn, slack node.Duration) string {
 	case t.time > w.time && now > w.known.add(slack):
 		return "a later request has the lock"
 	case t.time < w.time:
-		if w.earlier[t.atLock]++; w.earlier[t.atLock] > earlierRequests {
+		w.earlier[t.atLock]++
+		if w.earlier[t.atLock] > earlierRequests {
 			return fmt.Sprintf("the same node has the lock by request %d that is earlier", w.earlier[t.atLock])
 		}
 	}
 	if now > w.known.add(slack) {
-		if w.callers[t]++; w.callers[t] > callersPerTurn {
+		w.callers[t]++
+		if w.callers[t] > callersPerTurn {
 			return fmt.Sprintf("it is handed to caller %d of one node", w.callers[t])
 		}
 	}
@@ -226,7 +228,8 @@ func (p *process) waitsWith(lock, name string) node.Timestamp {
 func (s *callers) knownToEnough(name, lock string, time node.Timestamp) bool {
 	var without quorum.Set
 	for i, p := range s.voters {
-		if p = p.running(); p.core == nil || !p.core.HasRequest(lock, name, time) {
+		p = p.running()
+		if p.core == nil || !p.core.HasRequest(lock, name, time) {
 			without = without.With(i)
 		}
 	}

@@ -45,7 +45,10 @@ func (s *served) check(now moment) *Violation {
 	var worst *call
 	for _, c := range s.waiting {
 		late := now.sub(max(c.started, s.since)) > s.bound
-		if !late || c.who == s.exempt && s.excuse(excusePartitionedWaiter) {
+		if !late {
+			continue
+		}
+		if c.who == s.exempt && s.excuse(excusePartitionedWaiter) {
 			continue
 		}
 		if worst == nil || c.id < worst.id {

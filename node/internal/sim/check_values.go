@@ -73,7 +73,8 @@ func (rs *registers) begin(c *call, u *update, found, wrote value.Value) *attemp
 		register: r, key: u.key, who: fmt.Sprintf("%s call %d", c.who.name, c.id), found: found, wrote: wrote,
 		began: u.began, sent: rs.now, ended: never, superseded: never,
 	}
-	r.attempts, r.expiring = append(r.attempts, a), r.expiring || wrote.Expires != 0
+	r.attempts = append(r.attempts, a)
+	r.expiring = r.expiring || wrote.Expires != 0
 	return a
 }
 
@@ -93,14 +94,18 @@ func (rs *registers) acknowledge(a *attempt) {
 		return
 	}
 	rs.stats.Updates++
-	a.ended, a.acknowledged = rs.now, true
+	a.ended = rs.now
+	a.acknowledged = true
 	for _, other := range r.attempts {
 		if other == a || !other.acknowledged || other.superseded < a.began {
 			continue
 		}
 		before := rs.predecessors(a, other.began)
-		ordered := slices.Contains(before, other) || other.ended >= a.began && slices.Contains(rs.predecessors(other, a.began), a)
-		if !ordered && !rs.excused(r, other, before) {
+		if slices.Contains(before, other) {
+			continue
+		}
+		precedesOther := other.ended >= a.began && slices.Contains(rs.predecessors(other, a.began), a)
+		if !precedesOther && !rs.excused(r, other, before) {
 			rs.violate("%s of %s: %v does not follow %v", describeKey(a.key), a.who, a, other)
 		}
 	}
@@ -130,35 +135,52 @@ func (rs *registers) predecessors(a *attempt, since moment) []*attempt {
 
 // explains reports whether a read that ended at the given time may find v after attempt p.
 func (rs *registers) explains(p *attempt, v value.Value, ended moment) bool {
+	if p.wrote == v {
+		return true
+	}
 	expired := p.wrote.Expires != 0 && p.wrote.Expires <= trueWall(ended)+int64(rs.opt.Values.ClockError)
-	return p.wrote == v || v == value.Value{} && expired
+	return expired && v == value.Value{}
 }
 
 // checkNotExpired checks that a read does not find a value long after its expiry (V6).
 func (rs *registers) checkNotExpired(key value.Key, found value.Value, began moment) {
 	late := found.Expires != 0 && found.Expires+3*int64(rs.opt.Values.ClockError) < trueWall(began)
-	if late && (!rs.wallsWrong || !rs.excuse(excuseWrongExpiry)) {
+	if late && !rs.excusedByWallClocks() {
 		rs.violate("%s is %s for a read that began at %s", describeKey(key), describeValue(found), seconds(node.Duration(began)))
 	}
 }
 
 // checkTime checks the members' time, from which a caller counts the lifetime of a value (V6).
 func (rs *registers) checkTime(p *process, wall int64) {
-	off, g := node.Duration(wall-trueWall(rs.now)), rs.opt.Values.ClockError
-	if (off > g || off < -3*g) && (!rs.wallsWrong || !rs.excuse(excuseWrongExpiry)) {
+	off := node.Duration(wall - trueWall(rs.now))
+	clockError := rs.opt.Values.ClockError
+	wrong := off > clockError || off < -3*clockError
+	if wrong && !rs.excusedByWallClocks() {
 		rs.violate("the members' time at %s is wrong by %s", p.name, seconds(off))
 	}
+}
+
+// excusedByWallClocks reports whether wrong wall clocks excuse an error in the expiry of a value.
+// It counts the excuse, so call it only after finding such an error.
+func (rs *registers) excusedByWallClocks() bool {
+	return rs.wallsWrong && rs.excuse(excuseWrongExpiry)
 }
 
 // excused reports whether an operation may have missed an acknowledged attempt. The argument chain
 // holds the operation and its predecessors.
 func (rs *registers) excused(r *register, missed *attempt, chain []*attempt) bool {
 	old := func(p *attempt) bool {
-		return p.sent < rs.recoveredAt && (p == missed || p.wrote.Data != "" &&
-			slices.ContainsFunc(chain, func(a *attempt) bool { return a.found == p.wrote }))
+		if p.sent >= rs.recoveredAt {
+			return false
+		}
+		foundByChain := p.wrote.Data != "" &&
+			slices.ContainsFunc(chain, func(a *attempt) bool { return a.found == p.wrote })
+		return p == missed || foundByChain
 	}
-	return slices.ContainsFunc(r.attempts, old) && rs.excuse(excuseRecoveredValues) ||
-		rs.wallsWrong && r.expiring && rs.excuse(excuseWrongExpiry)
+	if slices.ContainsFunc(r.attempts, old) && rs.excuse(excuseRecoveredValues) {
+		return true
+	}
+	return r.expiring && rs.excusedByWallClocks()
 }
 
 // checkPage checks that a page includes every write that was acknowledged before the peek began.
@@ -166,12 +188,17 @@ func (rs *registers) checkPage(k *peek, page *value.Result) {
 	rs.stats.Peeks++
 	rest := page.Records
 	for _, name := range slices.Sorted(slices.Values(rs.opt.lockNames())) {
-		if name <= k.query.After || page.Next != "" && name > page.Next || k.query.Lock != "" && name != k.query.Lock {
+		beforePage := name <= k.query.After
+		afterPage := page.Next != "" && name > page.Next
+		otherLock := k.query.Lock != "" && name != k.query.Lock
+		if beforePage || afterPage || otherLock {
 			continue
 		}
-		key, found := value.Key{Space: k.query.Space, Lock: name}, value.Value{}
+		key := value.Key{Space: k.query.Space, Lock: name}
+		var found value.Value
 		if len(rest) > 0 && rest[0].Key == key {
-			found, rest = rest[0].Value, rest[1:]
+			found = rest[0].Value
+			rest = rest[1:]
 		}
 		rs.checkPeeked(k, key, found)
 	}
@@ -217,11 +244,12 @@ func (a *attempt) String() string {
 
 // checkValueFailure checks that an operation on a value fails only with an excuse.
 func (s *values) checkValueFailure(p *process, began moment, failure value.Failure) {
-	faulty := (s.opt.hasFaults() || s.opt.Disk.Fail+s.opt.Disk.Slow > 0) && began < s.callers.healthySince()
+	runHasFaults := s.opt.hasFaults() || s.opt.Disk.Fail+s.opt.Disk.Slow > 0
+	faulty := runHasFaults && began < s.callers.healthySince()
 	switch {
 	case failure == value.Full && s.opt.Limits.Values > 0 && s.excuse(excuseFullStore):
 	case failure == value.Conflict && s.opt.Values.BrokenLock:
-	case failure == value.ClocksDisagree && s.registers.wallsWrong && s.excuse(excuseWrongExpiry):
+	case failure == value.ClocksDisagree && s.registers.excusedByWallClocks():
 	case slices.Contains([]value.Failure{value.DiskFailed, value.NoQuorum, value.ClocksDisagree}, failure) &&
 		faulty && s.excuse(excuseValueInFaults):
 	default:
@@ -237,7 +265,8 @@ func (s *values) checkPeekEnded(id peekID) {
 		return
 	}
 	k.who.awake(k.life, func() {
-		if k.who.tick(); s.peeks[id] != nil && k.who.life == k.life && !k.who.stopping {
+		k.who.tick()
+		if s.peeks[id] != nil && k.who.life == k.life && !k.who.stopping {
 			s.report(&Violation{Kind: "served", Text: fmt.Sprintf(
 				"the peek that %s began at %s has not ended", k.who.name, seconds(node.Duration(k.began)))})
 		}

@@ -35,8 +35,7 @@ func (s *watchers) violate(p *process, format string, args ...any) {
 
 // sent records a message in which a request reports that it holds its lock.
 func (s *watchers) sent(p *process, m *node.Message) {
-	holds := m.Type == node.MsgRequest && m.Holding || m.Type == node.MsgValidateReply && m.State == node.StateHolding
-	if !holds || s.opt.Kinds.Watchers == 0 {
+	if !reportsHolding(m) || s.opt.Kinds.Watchers == 0 {
 		return
 	}
 	if t := s.tenures[m.ID]; t != nil {
@@ -49,6 +48,14 @@ func (s *watchers) sent(p *process, m *node.Message) {
 		target: targetOf(name), who: p.name, clock: &p.clock, deadline: math.MaxInt64, announced: true,
 		counts: func() quorum.Set { return p.counts(name) },
 	})
+}
+
+// reportsHolding reports whether a message states that its request holds the lock.
+func reportsHolding(m *node.Message) bool {
+	if m.Type == node.MsgRequest {
+		return m.Holding
+	}
+	return m.Type == node.MsgValidateReply && m.State == node.StateHolding
 }
 
 // received records the holders in a member's answer.
@@ -103,7 +110,8 @@ func (s *watchers) checkAnswerAges(p *process, now node.Instant) {
 func (s *watchers) checkHolders(p *process, e *node.Event) {
 	var shown []target
 	for _, h := range e.Holders {
-		t, claimed := s.tenures[h.ID], target{slotName(e.Lock, max(1, h.Slot)), h.Shared}
+		t := s.tenures[h.ID]
+		claimed := target{slotName(e.Lock, max(1, h.Slot)), h.Shared}
 		switch {
 		case t == nil || t.node != h.Node || targetOf(t.name) != claimed:
 			s.violate(p, "shows %s#%d as a holder of %q, which that request has never held", h.Node, h.ID.Counter, claimed.lock)

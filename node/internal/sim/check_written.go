@@ -23,13 +23,16 @@ func (p *process) checkWritten(m *node.Message) {
 // unwritten names what a message depends on and the written state lacks. It returns the empty
 // string if there is nothing.
 func unwritten(m *node.Message, written *node.PersistentState, ttl node.Duration) string {
-	state, body := &written.Membership, m.Membership
+	state := &written.Membership
+	body := m.Membership
+	versionWritten := state.Configuration != nil && m.Version <= state.Configuration.Version
+	grantsOrVotes := m.Type == node.MsgGrant || m.Vote != node.VoteNone
 	switch {
-	case m.Version > 0 && (state.Configuration == nil || m.Version > state.Configuration.Version):
+	case m.Version > 0 && !versionWritten:
 		return "that version"
 	case m.Accepted && m.Token > written.Ceiling:
 		return "a ceiling for that token"
-	case (m.Type == node.MsgGrant || m.Vote != node.VoteNone) && written.StartupWait < ttl:
+	case grantsOrVotes && written.StartupWait < ttl:
 		return "its lease TTL"
 	case body != nil && body.Kind == membership.Promise && body.Ballot != state.Promised:
 		return "that promise"
