@@ -46,11 +46,14 @@ func (c *clock) when(at node.Instant) moment {
 
 // setRate makes the clock run at another rate from t on.
 func (c *clock) setRate(t moment, ppm int64) {
-	c.local, c.base, c.ppm = c.read(t), t, ppm
+	c.local = c.read(t)
+	c.base = t
+	c.ppm = ppm
 }
 
 // jump steps the clock. Only a deliberately injected bug does this, because the core requires a
 // monotonic clock.
 func (c *clock) jump(t moment, d node.Duration) {
-	c.local, c.base = max(c.read(t).Add(d), 1), t
+	c.local = max(c.read(t).Add(d), 1)
+	c.base = t
 }

@@ -40,7 +40,8 @@ func (d *disk) directory() uint64 { return d.read().Membership.Directory }
 // treats the state that it starts with as written.
 func (d *disk) open() *node.PersistentState {
 	state := d.read()
-	d.state, d.unsynced = state, nil
+	d.state = state
+	d.unsynced = nil
 	return &state
 }
 
@@ -48,7 +49,8 @@ func (d *disk) open() *node.PersistentState {
 // reports it to the core as a state without a directory ID.
 func (d *disk) copy() disk {
 	state := d.read()
-	state.Membership.Directory, state.Membership.Addrs = 0, maps.Clone(state.Membership.Addrs)
+	state.Membership.Directory = 0
+	state.Membership.Addrs = maps.Clone(state.Membership.Addrs)
 	return disk{state: state, log: valueLog{durable: d.log.cached, cached: d.log.cached}}
 }
 
@@ -57,7 +59,8 @@ func (p *process) isHost() bool { return p.sim.opt.Directories && !p.sim.opt.isC
 
 // write begins a write that the core has asked for, and schedules its end.
 func (p *process) write(state node.PersistentState) {
-	s, life := p.sim, p.life
+	s := p.sim
+	life := p.life
 	if !p.hasDirectory || p.disk.writing != nil || !state.Valid() {
 		s.fail("%s writes without a directory, during another write, or an invalid state: %+v", p.name, state)
 		return
@@ -88,23 +91,35 @@ func (s *sim) writeTime(r *rand.Rand) node.Duration {
 	return d
 }
 
+// writeFails decides whether a write to the disk fails.
+func (p *process) writeFails(r *rand.Rand) bool {
+	if p.disk.full {
+		return true
+	}
+	return !p.sim.quiet && chance(r, p.sim.opt.Disk.Fail)
+}
+
 // finishWrite ends the outstanding write, and reports whether it has succeeded.
 func (p *process) finishWrite() bool {
-	s, d := p.sim, &p.disk
-	if d.full || !s.quiet && chance(s.rand, s.opt.Disk.Fail) {
+	s := p.sim
+	d := &p.disk
+	if p.writeFails(s.rand) {
 		s.trace("%s FAILS TO WRITE", p.name)
 		p.tearWrite()
 		return false
 	}
 	s.trace("%s has written", p.name)
-	d.state, d.unsynced, d.writing = *d.writing, nil, nil
+	d.state = *d.writing
+	d.unsynced = nil
+	d.writing = nil
 	return true
 }
 
 // tearWrite ends the outstanding write, if there is one, with an outcome that the core never
 // learns.
 func (p *process) tearWrite() {
-	s, d := p.sim, &p.disk
+	s := p.sim
+	d := &p.disk
 	if d.writing == nil {
 		return
 	}
@@ -114,7 +129,8 @@ func (p *process) tearWrite() {
 	case outcome == 1:
 		d.unsynced = d.writing
 	default:
-		d.state, d.unsynced = *d.writing, nil
+		d.state = *d.writing
+		d.unsynced = nil
 	}
 	d.writing = nil
 }

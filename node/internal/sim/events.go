@@ -42,7 +42,12 @@ func (q *events) put(e event) {
 	h[i] = e
 }
 
-func (e *event) before(o *event) bool { return e.at < o.at || e.at == o.at && e.seq < o.seq }
+func (e *event) before(o *event) bool {
+	if e.at != o.at {
+		return e.at < o.at
+	}
+	return e.seq < o.seq
+}
 
 // take removes and returns the first event. It returns false if there is none.
 func (q *events) take() (event, bool) {
@@ -50,10 +55,12 @@ func (q *events) take() (event, bool) {
 		return event{}, false
 	}
 	h := q.heap
-	first, last := h[0], len(h)-1
+	first := h[0]
+	last := len(h) - 1
 	e := h[last]
 	h[last] = event{}
-	q.heap, h = h[:last], h[:last]
+	h = h[:last]
+	q.heap = h
 	i := 0
 	for {
 		child := 2*i + 1

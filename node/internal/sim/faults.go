@@ -135,12 +135,13 @@ func (s *injector) inject(kind FaultKind) {
 }
 
 func (s *injector) injectPartition(kind FaultKind) {
-	a, b := s.target(), s.aMember()
+	a := s.target()
+	b := s.aMember()
 	switch kind {
 	case FaultCutOneWay:
-		s.partition(func(from, to *process) bool { return from == a && to == b })
+		s.partition(oneWay(a, b))
 	case FaultCutTwoWay:
-		s.partition(func(from, to *process) bool { return from == a && to == b || from == b && to == a })
+		s.partition(bothWays(a, b))
 	case FaultIsolate:
 		s.partition(func(from, to *process) bool { return from == a || to == a })
 	case FaultForget:
@@ -151,7 +152,8 @@ func (s *injector) injectPartition(kind FaultKind) {
 		s.partition(func(from, _ *process) bool { return from == a })
 	default:
 		side := make([]bool, len(s.procs))
-		group, d := s.group(), s.lasts()
+		group := s.group()
+		d := s.lasts()
 		if kind == FaultPath {
 			group = s.path()
 			s.after(d, func() {
@@ -164,10 +166,22 @@ func (s *injector) injectPartition(kind FaultKind) {
 			side[p.index] = true
 		}
 		s.partitionFor(d, func(from, to *process) bool {
-			bridge := kind == FaultBridge && (from == b || to == b)
+			touchesB := from == b || to == b
+			bridge := kind == FaultBridge && touchesB
 			return side[from.index] != side[to.index] && !bridge
 		})
 	}
+}
+
+// oneWay selects the link from a to b.
+func oneWay(a, b *process) func(from, to *process) bool {
+	return func(from, to *process) bool { return from == a && to == b }
+}
+
+// bothWays selects the links between a and b, in both directions.
+func bothWays(a, b *process) func(from, to *process) bool {
+	forward := oneWay(a, b)
+	return func(from, to *process) bool { return forward(from, to) || forward(to, from) }
 }
 
 // swizzle fails each link of a node at a different time, and restores the links in a different
@@ -178,10 +192,11 @@ func (s *injector) swizzle(a *process) {
 		if a == b {
 			continue
 		}
-		from, to := upTo(s.rand, spread), spread+upTo(s.rand, spread)
+		from := upTo(s.rand, spread)
+		to := spread + upTo(s.rand, spread)
 		s.after(from, func() {
 			if !s.quiet {
-				s.partitionFor(to-from, func(x, y *process) bool { return x == a && y == b || x == b && y == a })
+				s.partitionFor(to-from, bothWays(a, b))
 			}
 		})
 	}
@@ -225,7 +240,8 @@ func (s *injector) stall(a *process) {
 	until := s.now.add(upTo(s.rand, s.opt.TTL/2))
 	s.trace("%s is STALLED for %s", a.name, seconds(until.sub(s.now)))
 	for _, b := range s.procs {
-		s.net.stalled[a.index][b.index], s.net.stalled[b.index][a.index] = until, until
+		s.net.stalled[a.index][b.index] = until
+		s.net.stalled[b.index][a.index] = until
 	}
 }
 
@@ -252,9 +268,12 @@ func (s *injector) crash(p *process) {
 
 // loop crashes a process repeatedly, shortly after each start.
 func (s *injector) loop(p *process) {
-	d, crashes, gap := node.Duration(0), 2+s.rand.IntN(10), s.opt.TTL/4
+	var d node.Duration
+	crashes := 2 + s.rand.IntN(10)
+	gap := s.opt.TTL / 4
 	if s.opt.Faults.FastLoops {
-		crashes, gap = 10*crashes, gap/16
+		crashes *= 10
+		gap /= 16
 	}
 	for range crashes {
 		d += upTo(s.rand, gap)
@@ -304,7 +323,8 @@ func (s *injector) storm() {
 	s.trace("STORM")
 	s.net.opt.Loss = max(s.net.opt.Loss, pick(s.rand, 0, 0.2, 0.5))
 	s.net.opt.Duplicate = max(s.net.opt.Duplicate, pick(s.rand, 0, 0.2))
-	s.net.opt.Late, s.net.opt.MostLate = 0.3, upTo(s.rand, 2*s.opt.TTL)
+	s.net.opt.Late = 0.3
+	s.net.opt.MostLate = upTo(s.rand, 2*s.opt.TTL)
 	s.after(s.lasts(), func() {
 		if !s.quiet {
 			s.net.opt = s.opt.Net
@@ -366,7 +386,8 @@ func (s *injector) wallOffset(p *process) node.Duration {
 // it delivers a message from an impostor instead.
 func (s *injector) mislead(p *process) {
 	hints := []node.HintKind{node.HintDead, node.HintRefused, node.HintDisconnected}
-	about, choice := s.aMember(), s.rand.IntN(len(hints)+1)
+	about := s.aMember()
+	choice := s.rand.IntN(len(hints) + 1)
 	s.trace("%s gets a false hint about %s (kind %d)", p.name, about.name, choice)
 	p.hint(p.life, func(now node.Instant) {
 		if choice < len(hints) {

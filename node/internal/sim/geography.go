@@ -60,9 +60,11 @@ func (g *geography) move(site int) {
 		there := max(position-g.positions[site], g.positions[site]-position)
 		back := there
 		if g.opt.Irregular && other != site {
-			there, back = upTo(g.rand, g.opt.Distance), upTo(g.rand, g.opt.Distance)
+			there = upTo(g.rand, g.opt.Distance)
+			back = upTo(g.rand, g.opt.Distance)
 		}
-		g.delays[site][other], g.delays[other][site] = there, back
+		g.delays[site][other] = there
+		g.delays[other][site] = back
 	}
 }
 

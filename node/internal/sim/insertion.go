@@ -30,7 +30,8 @@ func (in Insertion) String() string {
 // With returns the options of a scenario with an inserted restart. All callers outlive their node's
 // process. They reconnect after a clean restart, and they rely on their deadlines after a crash.
 func (o Options) With(in Insertion) Options {
-	o.insertion, o.Restart.Resumable = in, 1
+	o.insertion = in
+	o.Restart.Resumable = 1
 	return o
 }
 
@@ -48,7 +49,8 @@ func (s *script) finishScenario() {
 	}
 	s.after(max(0, s.insertedAt.add(2*s.opt.TTL).sub(s.now)), func() {
 		s.trace("ALL FAULTS END")
-		s.quiet, s.quietAt = true, s.now
+		s.quiet = true
+		s.quietAt = s.now
 		s.injector.clear()
 		for _, p := range s.procs {
 			p.down = false
@@ -132,13 +134,18 @@ func (sc *Scenario) insertions() []Insertion {
 		if s.stats.Excused[excuseNewSettings] > 0 {
 			return nil
 		}
-		if s.active == nil || sc.membership && (s.now < moment(ScenarioStart) || s.restarter.writeEvents() == before) {
+		if s.active == nil {
+			continue
+		}
+		writeInScript := s.now >= moment(ScenarioStart) && s.restarter.writeEvents() != before
+		if sc.membership && !writeInScript {
 			continue
 		}
 		covered[s.active] = false
 		for _, p := range s.procs {
 			if p.core != nil && p.index == p.place && !covered[p] {
-				all, covered[p] = append(all, s.restarter.insertionsAt(p)...), true
+				all = append(all, s.restarter.insertionsAt(p)...)
+				covered[p] = true
 			}
 		}
 	}

@@ -26,7 +26,8 @@ func (s *callers) drawKind(c *call) {
 	case opt.Shared > 0 && chance(s.rand, opt.Shared):
 		c.shared = true
 	case opt.Semaphore > 0 && chance(s.rand, opt.Semaphore):
-		if c.limit = opt.Limit; chance(s.rand, opt.Disagree) {
+		c.limit = opt.Limit
+		if chance(s.rand, opt.Disagree) {
 			c.limit = 1 + s.rand.IntN(opt.Limit)
 		}
 	}
@@ -110,4 +111,7 @@ func targetOf(name string) target {
 }
 
 // conflicts reports whether two requests exclude each other.
-func (t target) conflicts(o target) bool { return t.lock == o.lock && (!t.shared || !o.shared) }
+func (t target) conflicts(o target) bool {
+	bothShared := t.shared && o.shared
+	return t.lock == o.lock && !bothShared
+}

@@ -21,9 +21,11 @@ func newNetwork(opt NetOptions) *network { return &network{opt: opt} }
 func (n *network) grow() {
 	n.slow = append(n.slow, 0)
 	for i := range n.partitions {
-		n.partitions[i], n.stalled[i] = append(n.partitions[i], 0), append(n.stalled[i], 0)
+		n.partitions[i] = append(n.partitions[i], 0)
+		n.stalled[i] = append(n.stalled[i], 0)
 	}
-	n.partitions, n.stalled = append(n.partitions, make([]int, len(n.slow))), append(n.stalled, make([]moment, len(n.slow)))
+	n.partitions = append(n.partitions, make([]int, len(n.slow)))
+	n.stalled = append(n.stalled, make([]moment, len(n.slow)))
 }
 
 // reset ends all network faults and leaves only the normal delay.
@@ -42,10 +44,12 @@ func (n *network) slot(m *node.Message, now moment) int32 {
 	if k := len(n.free); k > 0 {
 		i := n.free[k-1]
 		n.free = n.free[:k-1]
-		n.slots[i], n.sent[i] = *m, now
+		n.slots[i] = *m
+		n.sent[i] = now
 		return i
 	}
-	n.slots, n.sent = append(n.slots, *m), append(n.sent, now)
+	n.slots = append(n.slots, *m)
+	n.sent = append(n.sent, now)
 	return int32(len(n.slots) - 1)
 }
 
@@ -67,8 +71,7 @@ func (s *sim) send(from *process, m *node.Message) {
 		s.traceLost(from, to, m, "no address")
 		return
 	}
-	blocked := s.net.partitions[from.index][to.index] > 0 || s.net.loses != nil && s.net.loses(m)
-	if blocked || s.net.opt.Loss > 0 && chance(s.rand, s.net.opt.Loss) {
+	if s.drops(from, to, m) {
 		s.stats.LostMessages++
 		s.traceLost(from, to, m, "on its way")
 		s.refuse(from, to)
@@ -78,6 +81,17 @@ func (s *sim) send(from *process, m *node.Message) {
 	if s.net.opt.Duplicate > 0 && chance(s.rand, s.net.opt.Duplicate) {
 		s.deliverLater(from, to, m)
 	}
+}
+
+// drops decides whether a message is lost to a partition, to a scenario's script, or at random.
+func (s *sim) drops(from, to *process, m *node.Message) bool {
+	if s.net.partitions[from.index][to.index] > 0 {
+		return true
+	}
+	if s.net.loses != nil && s.net.loses(m) {
+		return true
+	}
+	return s.net.opt.Loss > 0 && chance(s.rand, s.net.opt.Loss)
 }
 
 func (s *sim) deliverLater(from, to *process, m *node.Message) {

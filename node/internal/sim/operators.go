@@ -103,7 +103,8 @@ func (s *operators) drawList() []string {
 
 // edit gives new settings to some nodes, at once or over a long time.
 func (s *operators) edit() {
-	opt, ttl := &s.opt.Change, s.opt.TTL
+	opt := &s.opt.Change
+	ttl := s.opt.TTL
 	next := settings{peers: s.drawList(), ttl: ttl}
 	if chance(s.rand, opt.TTL) {
 		next.ttl = ttl / 3
@@ -114,9 +115,11 @@ func (s *operators) edit() {
 	}
 	s.stats.Edits++
 	s.trace("NEW LIST %v", next.peers)
-	share, spread := pick(s.rand, 0.2, 0.6, 0.8, 1, 1, 1), pick(s.rand, 0, ttl/4, ttl/4, 3*ttl)
+	share := pick(s.rand, 0.2, 0.6, 0.8, 1, 1, 1)
+	spread := pick(s.rand, 0, ttl/4, ttl/4, 3*ttl)
 	for _, p := range s.procs {
-		if !chance(s.rand, share) || p.down && !slices.Contains(next.peers, p.name) {
+		staysOff := p.down && !slices.Contains(next.peers, p.name)
+		if !chance(s.rand, share) || staysOff {
 			continue
 		}
 		s.after(upTo(s.rand, spread), func() {
@@ -136,23 +139,27 @@ func (s *operators) edit() {
 }
 
 func (s *operators) drawMethod() method {
+	canRestartCleanly := s.opt.Restart.Away > 0
 	switch {
 	case !chance(s.rand, s.opt.Change.Restart):
 		return byReload
-	case s.opt.Restart.Away > 0 && (s.opt.Change.Orderly || chance(s.rand, 0.7)):
+	case s.opt.Change.Orderly && canRestartCleanly:
 		return byCleanRestart
 	case s.opt.Change.Orderly:
 		return byShutdown
+	case canRestartCleanly && chance(s.rand, 0.7):
+		return byCleanRestart
 	}
 	return pick(s.rand, byCrash, byShutdown)
 }
 
 // give makes a node run with the given settings. It switches the machine on if it is off.
 func (s *operators) give(p *process, c settings, how method) {
-	p.config, p.down = c, false
+	p.config = c
+	p.down = false
 	switch {
 	case p.core == nil:
-	case how == byReload && c.ttl == p.runs.ttl && (p.hasDirectory || !slices.Contains(c.peers, p.name)):
+	case how == byReload && p.canReload(c):
 		p.hint(p.life, func(now node.Instant) {
 			s.trace("%s RELOADS with %v", p.name, c.peers)
 			if err := p.core.SetPeers(now, c.peers, addresses(c.peers), p.bootstrapLine(c)); err != nil {
@@ -170,12 +177,20 @@ func (s *operators) give(p *process, c settings, how method) {
 	s.start(p)
 }
 
+// canReload reports whether a running process can adopt the given settings. It needs a restart to
+// change its lease TTL, or to open a state directory and become a member.
+func (p *process) canReload(c settings) bool {
+	lacksDirectory := !p.hasDirectory && slices.Contains(c.peers, p.name)
+	return c.ttl == p.runs.ttl && !lacksDirectory
+}
+
 // damage may wipe the directory of a host, replace the directory by a copy, or retire the host. A
 // retired host returns later with its old settings.
 func (s *operators) damage(p *process) {
-	opt, ttl := &s.opt.Change, s.opt.TTL
+	opt := &s.opt.Change
+	ttl := s.opt.TTL
 	switch {
-	case chance(s.rand, opt.Wipe) && (opt.Reckless || s.canLose(p)):
+	case chance(s.rand, opt.Wipe) && s.mayWipe(p):
 		if chance(s.rand, 0.3) {
 			s.replaceDisk(p, p.disk.copy(), "IS MOVED to a copy of its directory")
 		} else {
@@ -192,6 +207,9 @@ func (s *operators) damage(p *process) {
 		})
 	}
 }
+
+// mayWipe reports whether the operators of this run are willing to wipe the directory of a host.
+func (s *operators) mayWipe(p *process) bool { return s.opt.Change.Reckless || s.canLose(p) }
 
 // canLose reports whether a majority of the voters keeps its directories if p is wiped.
 func (s *operators) canLose(p *process) bool {
@@ -212,7 +230,8 @@ func (s *operators) replaceDisk(p *process, d disk, how string) {
 	s.stop(p, "is stopped")
 	s.trace("%s %s", p.name, how)
 	s.stats.Wipes++
-	p.disk, p.saved = d, nil
+	p.disk = d
+	p.saved = nil
 }
 
 // ambush is called when p is the first node to know of a commit. It may hide the commit by
@@ -221,7 +240,8 @@ func (s *operators) ambush(p *process) {
 	if s.quiet || s.history.latest.Version == 1 || !chance(s.rand, s.opt.Change.Ambush) {
 		return
 	}
-	ttl, side := s.opt.TTL, []*process{p}
+	ttl := s.opt.TTL
+	side := []*process{p}
 	delay := pick(s.rand, 0, 0, upTo(s.rand, ttl/50), upTo(s.rand, ttl/2), upTo(s.rand, 2*ttl))
 	s.after(delay, func() {
 		if s.quiet {

@@ -13,9 +13,11 @@ import (
 
 // changeInOrder makes one change, and then schedules the next one.
 func (s *operators) changeInOrder() {
-	list, opt := s.drawList(), &s.opt.Change
+	list := s.drawList()
+	opt := &s.opt.Change
 	// Fewer than three members cannot grant locks while one of them restarts.
-	if s.history.latest == nil || !s.ready() || opt.Restart > 0 && len(list) < 3 {
+	tooFew := opt.Restart > 0 && len(list) < 3
+	if s.history.latest == nil || !s.ready() || tooFew {
 		s.next()
 		return
 	}
@@ -50,7 +52,9 @@ func (s *operators) rollOut(next settings, names []string) {
 		return
 	}
 	s.after(upTo(s.rand, s.opt.TTL/4), func() {
-		if how := s.drawMethod(); !s.quiet && (how == byReload || s.ready()) {
+		how := s.drawMethod()
+		safe := how == byReload || s.ready()
+		if !s.quiet && safe {
 			s.give(s.byName[names[0]], next, how)
 			names = names[1:]
 		}
@@ -85,6 +89,7 @@ func (s *operators) awaitChange(list []string, deadline moment) {
 func (s *operators) ready() bool {
 	wait := s.opt.TTL*node.Duration(million+s.opt.Drift)/node.Duration(million-s.opt.Drift) + s.opt.TTL/2
 	return !slices.ContainsFunc(s.procs, func(p *process) bool {
-		return !p.down && (p.core == nil || p.stopping || s.now < p.began.add(wait))
+		settled := p.core != nil && !p.stopping && s.now >= p.began.add(wait)
+		return !p.down && !settled
 	})
 }

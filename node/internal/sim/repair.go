@@ -72,14 +72,18 @@ func (r *repair) mayHaveLostDirectory() bool {
 
 // begin gives the final list to every node, and calls finished when the cluster has reached it.
 func (r *repair) begin(finished func()) {
-	r.active, r.finished, r.began, r.seenAt = true, finished, r.now, r.now
+	r.active = true
+	r.finished = finished
+	r.began = r.now
+	r.seenAt = r.now
 	r.final = settings{peers: r.operators.lists[0], ttl: r.opt.TTL}
 	if r.opt.Change.Every > 0 {
 		r.final.peers = r.operators.drawList()
 	}
 	r.trace("THE FINAL LIST is %v", r.final.peers)
 	if r.history.latest == nil {
-		r.ending, r.final.bootstrap = endedLateBootstrap, r.final.peers
+		r.ending = endedLateBootstrap
+		r.final.bootstrap = r.final.peers
 	}
 	r.removeTwins()
 	r.giveFinalList()
@@ -110,7 +114,8 @@ func (r *repair) giveFinalList() {
 func (r *repair) poll() {
 	known := r.wipeOtherClusters()
 	if known != r.seen {
-		r.seen, r.seenAt = known, r.now
+		r.seen = known
+		r.seenAt = r.now
 	}
 	switch {
 	case r.reached(r.final.peers):
@@ -134,7 +139,8 @@ func (r *repair) finish() {
 	if r.ending == endedByItself {
 		r.stats.Convergence[r.now.sub(r.began)/r.opt.TTL]++
 	}
-	r.active, r.quietAt = false, r.now
+	r.active = false
+	r.quietAt = r.now
 	r.finished()
 }
 
@@ -181,10 +187,18 @@ func (p *process) configuration() *membership.Configuration {
 func (r *repair) wipeOtherClusters() *membership.Configuration {
 	var known *membership.Configuration
 	age := func(c *membership.Configuration) int { return -slices.Index(r.history.clusters, c.Cluster) }
+	isNewest := func(c *membership.Configuration) bool {
+		switch {
+		case known == nil:
+			return true
+		case c.Cluster == known.Cluster:
+			return c.Version > known.Version
+		}
+		return age(c) < age(known)
+	}
 	hosts := r.operators.hosts()
 	for _, p := range hosts {
-		c := p.configuration()
-		if c != nil && (known == nil || age(c) < age(known) || c.Cluster == known.Cluster && c.Version > known.Version) {
+		if c := p.configuration(); c != nil && isNewest(c) {
 			known = c
 		}
 	}
@@ -207,7 +221,8 @@ func (r *repair) help(known *membership.Configuration) {
 	case r.history.latest != nil && !r.mayHaveLostDirectory() && len(r.history.founders) == 1:
 		r.violate("the change has stalled, although no host was wiped")
 	case known == nil && r.final.bootstrap == nil:
-		r.ending, r.final.bootstrap = endedClusterLost, r.final.peers
+		r.ending = endedClusterLost
+		r.final.bootstrap = r.final.peers
 		r.giveFinalList()
 	case known == nil:
 		r.violate("the bootstrap has stalled")
@@ -243,7 +258,9 @@ func (s *operators) recover(p *process) {
 		s.fail("%s cannot be recovered: %v", p.name, err)
 		return
 	}
-	p.disk.state, p.saved, s.registers.recoveredAt = state, nil, s.now
+	p.disk.state = state
+	p.saved = nil
+	s.registers.recoveredAt = s.now
 	s.history.observe(p, state.Membership.Configuration)
 	s.start(p)
 }

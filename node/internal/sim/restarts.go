@@ -45,7 +45,10 @@ func (s *restarter) next() {
 			group = s.injector.group()
 		}
 		for _, p := range group {
-			if s.injector.allowed() && (!opt.Orderly || s.allBack()) {
+			if !s.injector.allowed() {
+				continue
+			}
+			if !opt.Orderly || s.allBack() {
 				s.restart(p, upTo(s.rand, s.longestDowntime()))
 			}
 		}
@@ -78,12 +81,14 @@ func (s *restarter) mishap() bool { return chance(s.rand, s.opt.Restart.Mishap) 
 // restart stops a process cleanly and starts it again after the given downtime. It reports whether
 // a restart is in progress.
 func (s *restarter) restart(p *process, away node.Duration) bool {
-	if p.core == nil || p.paused || p.stopping || p.saved != nil && p.saved.skipped {
+	skippedCheckpoint := p.saved != nil && p.saved.skipped
+	if p.core == nil || p.paused || p.stopping || skippedCheckpoint {
 		return p.stopping
 	}
 	s.trace("%s is ASKED TO STOP", p.name)
 	p.stopping = true
-	life, drains := p.life, s.opt.Mutant != "NotDrained"
+	life := p.life
+	drains := s.opt.Mutant != "NotDrained"
 	if drains {
 		p.hint(life, p.core.Drain)
 	}
@@ -114,14 +119,16 @@ func (s *restarter) suspend(p *process) {
 	if err != nil {
 		s.fail("%s cannot write its checkpoint: %v", p.name, err)
 	}
-	left, deadlines := &saved{checkpoint: text}, checkpoint.Deadlines()
+	left := &saved{checkpoint: text}
+	deadlines := checkpoint.Deadlines()
 	for i := range p.slots {
 		if c := p.slots[i].call; c != nil {
 			left.calls = append(left.calls, c)
 			p.participant.renew(c.held, deadlines[c.id])
 		}
 	}
-	if p.saved = left; p.replaced || p.disk.full || s.mishap() || !s.maySaveCheckpoint(p) {
+	p.saved = left
+	if p.replaced || p.disk.full || s.mishap() || !s.maySaveCheckpoint(p) {
 		p.saved = nil
 	}
 	s.stop(p, "STOPS CLEANLY")
@@ -147,8 +154,11 @@ func (p *process) setClock(reading node.Instant) {
 	for _, c := range p.orphaned {
 		s.exclusion.end(c)
 	}
-	p.promises, p.disk.unsynced, p.disk.log.cached = nil, nil, p.disk.log.durable
-	if p.orphaned = nil; s.opt.Mutant != "OtherClock" {
+	p.promises = nil
+	p.disk.unsynced = nil
+	p.disk.log.cached = p.disk.log.durable
+	p.orphaned = nil
+	if s.opt.Mutant != "OtherClock" {
 		p.saved = nil
 	}
 }
@@ -159,8 +169,10 @@ func (s *restarter) outlive(c *call) {
 	p := c.who
 	if c.holds && !c.unclaimed {
 		orphaned := *c.claim
-		orphaned.late, orphaned.counts = func() bool { return true }, func() quorum.Set { return quorum.Set{} }
-		s.exclusion.claims[c.claim.lock], p.orphaned = append(s.exclusion.claims[c.claim.lock], &orphaned), append(p.orphaned, &orphaned)
+		orphaned.late = func() bool { return true }
+		orphaned.counts = func() quorum.Set { return quorum.Set{} }
+		s.exclusion.claims[c.claim.lock] = append(s.exclusion.claims[c.claim.lock], &orphaned)
+		p.orphaned = append(p.orphaned, &orphaned)
 		s.after(2*s.opt.TTL, func() { s.exclusion.end(&orphaned) })
 		c.orphaned = &orphaned
 	}
@@ -203,7 +215,9 @@ func (s *restarter) awaitCallers(p *process, calls []*call) {
 	life := p.life
 	for _, c := range calls {
 		p.slots = append(p.slots, make([]slot, max(0, c.slot+1-len(p.slots)))...)
-		p.slots[c.slot].call, c.life, s.callers.calls[c.id] = c, life, c
+		p.slots[c.slot].call = c
+		c.life = life
+		s.callers.calls[c.id] = c
 		p.slots[c.slot].turn++
 		p.slots[c.slot].last = s.healed
 		c.warned = false
@@ -225,13 +239,16 @@ func (s *restarter) awaitCallers(p *process, calls []*call) {
 
 // claim reconnects a simulated application to its restarted node, and resumes its Lock call.
 func (s *restarter) claim(c *call) {
-	p, now := c.who, c.who.now()
+	p := c.who
+	now := p.now()
 	if s.callers.calls[c.id] == c && p.core.Claim(now, c.id) {
 		s.traceCall(c, "is back for %s", c.lock)
-		if c.unclaimed = false; c.holds {
+		c.unclaimed = false
+		if c.holds {
 			s.stats.Claimed++
 			s.exclusion.end(c.orphaned)
-			s.exclusion.claims[c.claim.lock], p.claims = append(s.exclusion.claims[c.claim.lock], c.claim), append(p.claims, c.claim)
+			s.exclusion.claims[c.claim.lock] = append(s.exclusion.claims[c.claim.lock], c.claim)
+			p.claims = append(p.claims, c.claim)
 			c.asked = 0
 			s.callers.scheduleUnlock(c)
 		}

@@ -110,8 +110,14 @@ func (s *script) keepUnaware(from, to node.Duration, who string) {
 
 // lose loses the selected messages for an interval.
 func (s *script) lose(from, to node.Duration, selects func(*node.Message) bool) {
-	active, others := false, s.net.loses
-	s.net.loses = func(m *node.Message) bool { return active && selects(m) || others != nil && others(m) }
+	active := false
+	others := s.net.loses
+	s.net.loses = func(m *node.Message) bool {
+		if active && selects(m) {
+			return true
+		}
+		return others != nil && others(m)
+	}
 	s.at(from, func() { active = true })
 	s.at(to, func() { active = false })
 }

@@ -284,10 +284,12 @@ func copyRunsBeside(s *script, duplicate func(*disk) disk) {
 	s.isolate(0, 3900, "cy")
 	s.lock(100, firstClient)
 	s.each(200, "b", func(b *process) {
-		if s.startDuplicate(b); b.pair == nil { // An inserted restart may have stopped b.
+		s.startDuplicate(b)
+		if b.pair == nil { // An inserted restart may have stopped b.
 			return
 		}
-		b.pair.routing, b.pair.senders = bySender, 1<<leafC|1<<secondClient
+		b.pair.routing = bySender
+		b.pair.senders = 1<<leafC | 1<<secondClient
 		s.operators.replaceDisk(b.twin(), duplicate(&b.disk), "gets a COPY of the directory")
 		s.launch(b.twin())
 		s.injector.split(4*s.opt.TTL, append(s.named("cy"), b.twin()))

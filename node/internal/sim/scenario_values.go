@@ -13,7 +13,9 @@ import (
 func valueScenarios() []Scenario {
 	all := slices.Concat(transferScenarios(), registerScenarios())
 	for i := range all {
-		all[i].values, all[i].membership, all[i].kind = true, true, "values"
+		all[i].values = true
+		all[i].membership = true
+		all[i].kind = "values"
 	}
 	return all
 }
@@ -161,8 +163,12 @@ func writeAtLaggards(s *script) {
 	laggards := s.list("abx")
 	s.give(0, "d", "abcd", byReload)
 	s.lose(0, 3000, func(m *node.Message) bool {
-		return m.Membership != nil && (s.history.latest.Version > 1 && slices.Contains(laggards, m.To) ||
-			m.Membership.Kind == membership.Prepare && slices.Contains(laggards, m.From))
+		if m.Membership == nil {
+			return false
+		}
+		informsLaggard := s.history.latest.Version > 1 && slices.Contains(laggards, m.To)
+		laggardPrepares := m.Membership.Kind == membership.Prepare && slices.Contains(laggards, m.From)
+		return informsLaggard || laggardPrepares
 	})
 	s.give(1400, "abc", "abcd", byReload)
 	s.loseRequests(0, 2700, "ab", value.Store)
@@ -263,7 +269,8 @@ func logIsRestored(s *script) {
 	s.avoid(0, 200, "c")
 	s.update(0, 100, 'x', change{kind: writeNew})
 	s.each(200, "b", func(p *process) {
-		if s.values.losePower(p); s.opt.Mutant == "DirectoryRestored" {
+		s.values.losePower(p)
+		if s.opt.Mutant == "DirectoryRestored" {
 			p.disk.log = backup
 		}
 	})

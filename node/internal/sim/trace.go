@@ -20,7 +20,8 @@ func (s *sim) trace(format string, args ...any) {
 	s.keepLine(text)
 	m := Mark{Kind: MarkNote, Who: -1, Text: text}
 	if name, rest, ok := strings.Cut(text, " "); ok && s.byName[name] != nil {
-		m.Who, m.Text = s.byName[name].index, rest
+		m.Who = s.byName[name].index
+		m.Text = rest
 	}
 	s.mark(m)
 }
@@ -59,8 +60,14 @@ func minor(t node.EventType) bool {
 
 // routine reports whether a message is a heartbeat, a Hello or a HelloReply.
 func routine(m *node.Message) bool {
+	if m.Type.IsHeartbeat() {
+		return true
+	}
 	body := m.Membership
-	return m.Type.IsHeartbeat() || body != nil && (body.Kind == membership.Hello || body.Kind == membership.HelloReply)
+	if body == nil {
+		return false
+	}
+	return body.Kind == membership.Hello || body.Kind == membership.HelloReply
 }
 
 func (s *sim) traceSent(from *process, m *node.Message) {

@@ -46,7 +46,8 @@ func (w *logWrite) onto(log []*value.Record, n int) []*value.Record {
 func (p *process) openLog() []*value.Record {
 	log := &p.disk.log
 	if p.sim.opt.hasMembership() && p.configuration() == nil {
-		log.cached, log.durable = nil, nil
+		log.cached = nil
+		log.durable = nil
 	}
 	log.limit = 0
 	return slices.Clone(log.cached)
@@ -54,7 +55,9 @@ func (p *process) openLog() []*value.Record {
 
 // appendBatch begins to store a batch that the core has issued, and schedules the end of the write.
 func (p *process) appendBatch(batch *value.Batch) {
-	s, log, life := p.sim, &p.disk.log, p.life
+	s := p.sim
+	log := &p.disk.log
+	life := p.life
 	if !p.hasDirectory || log.writing != nil || slices.ContainsFunc(batch.Records, func(r *value.Record) bool { return !r.Valid() }) {
 		s.fail("%s appends without a directory, during another append, or an invalid record", p.name)
 		return
@@ -77,15 +80,17 @@ func (p *process) appendBatch(batch *value.Batch) {
 // finishAppend ends the outstanding write to the log, and reports whether it has succeeded. A sync
 // covers only the records of its own write, because the kernel drops those of a failed sync.
 func (p *process) finishAppend() bool {
-	s, log := p.sim, &p.disk.log
-	if p.disk.full || !s.quiet && chance(s.values.rand, s.opt.Disk.Fail) {
+	s := p.sim
+	log := &p.disk.log
+	if p.writeFails(s.values.rand) {
 		s.trace("%s FAILS TO LOG", p.name)
 		p.tearAppend()
 		return false
 	}
 	s.trace("%s has logged", p.name)
 	w := log.writing
-	log.cached, log.writing = w.onto(log.cached, len(w.records)), nil
+	log.cached = w.onto(log.cached, len(w.records))
+	log.writing = nil
 	if s.opt.Mutant != "LogNotSynced" {
 		log.durable = w.onto(log.durable, len(w.records))
 	}
@@ -98,7 +103,8 @@ func (p *process) finishAppend() bool {
 // tearAppend ends the outstanding write to the log, if there is one. Any prefix of the write
 // reaches the page cache, and any prefix of that reaches the disk.
 func (p *process) tearAppend() {
-	log, r := &p.disk.log, p.sim.values.rand
+	log := &p.disk.log
+	r := p.sim.values.rand
 	w := log.writing
 	if w == nil {
 		return
@@ -107,8 +113,11 @@ func (p *process) tearAppend() {
 	cached := pick(r, r.IntN(len(w.records)+1), len(w.records))
 	durable := pick(r, 0, r.IntN(cached+1), cached)
 	if log.hangs {
-		cached, durable = len(w.records), 0
+		cached = len(w.records)
+		durable = 0
 	}
-	log.cached, log.durable = w.onto(log.cached, cached), w.onto(log.durable, durable)
-	log.writing, log.limit = nil, 0
+	log.cached = w.onto(log.cached, cached)
+	log.durable = w.onto(log.durable, durable)
+	log.writing = nil
+	log.limit = 0
 }

@@ -109,7 +109,8 @@ func (s *values) later(c *call, d node.Duration, f func(u *update, now node.Inst
 	if len(c.updates) == 0 {
 		return
 	}
-	u, life := c.updates[0], c.life
+	u := c.updates[0]
+	life := c.life
 	s.after(d, func() {
 		c.who.hint(life, func(now node.Instant) {
 			if s.callers.calls[c.id] == c && len(c.updates) > 0 && c.updates[0] == u {
@@ -176,7 +177,8 @@ func (s *values) handleEvent(p *process, e *node.Event) {
 		s.fail("%s reports a result for call %d, which expects none", p.name, e.Call)
 		return
 	}
-	u, result := c.updates[0], *e.Value
+	u := c.updates[0]
+	result := *e.Value
 	switch {
 	case result.Failure != 0:
 		s.retry(c, u, result.Failure)
@@ -199,19 +201,27 @@ func (s *values) acknowledge(c *call, u *update) {
 	s.nextUpdate(c)
 }
 
-// retry repeats an update that has failed. A caller gives up if the store is full, and sometimes
-// during the faults. Afterwards it keeps its lock, so that an update that never succeeds is
-// detected.
+// retry repeats an update that has failed, unless the caller gives up.
 func (s *values) retry(c *call, u *update, failure value.Failure) {
 	s.stats.FailedUpdates++
 	s.checkValueFailure(c.who, u.began, failure)
 	s.registers.abandon(u.attempt)
-	if failure == value.Full || !s.healed && chance(s.rand, 0.5) {
+	if s.givesUp(failure) {
 		s.nextUpdate(c)
 		return
 	}
 	c.updates[0] = s.newUpdate(c, u.key.Space, u.change)
 	s.readLater(c, s.opt.TTL/16)
+}
+
+// givesUp decides whether a caller abandons a failed update. A caller gives up if the store is
+// full, and sometimes during the faults. After the faults it keeps its lock and retries, so that an
+// update that never succeeds is detected.
+func (s *values) givesUp(failure value.Failure) bool {
+	if failure == value.Full {
+		return true
+	}
+	return !s.healed && chance(s.rand, 0.5)
 }
 
 func (s *values) nextUpdate(c *call) {
@@ -256,7 +266,8 @@ func (s *values) losePower(p *process) {
 // correctWalls corrects the wrong wall clocks when the liveness phase begins, unless every node
 // reaches a majority of correct ones anyway.
 func (s *values) correctWalls() {
-	if s.opt.Values.Use == 0 || !s.half && !s.registers.wallsWrong {
+	majorityReachable := !s.half && !s.registers.wallsWrong
+	if s.opt.Values.Use == 0 || majorityReachable {
 		return
 	}
 	for _, p := range s.operators.hosts() {
@@ -295,12 +306,14 @@ func (s *values) beginPeek(p *process, query value.Query) {
 // endPeek checks the result of a peek, and reads the next page if there is one.
 func (s *values) endPeek(p *process, e *node.Event) {
 	id := peekID{p.index, p.life, e.Round}
-	k, result := s.peeks[id], e.Value
+	k := s.peeks[id]
+	result := e.Value
 	if k == nil {
 		s.fail("%s reports a result for round %d, which no peek has", p.name, e.Round)
 		return
 	}
-	if delete(s.peeks, id); result.Failure != 0 {
+	delete(s.peeks, id)
+	if result.Failure != 0 {
 		s.checkValueFailure(p, k.began, result.Failure)
 		return
 	}

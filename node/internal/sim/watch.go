@@ -43,7 +43,9 @@ type Lane struct {
 // processes just before the mark. The lanes are valid only during the call.
 func Watch(o Options, see func(m Mark, lanes []Lane)) *Result {
 	s := newSim(o, 0)
-	s.tracing, s.see, s.lanes = true, see, make([]Lane, len(s.procs))
+	s.tracing = true
+	s.see = see
+	s.lanes = make([]Lane, len(s.procs))
 	s.run()
 	return s.result()
 }
@@ -72,16 +74,20 @@ func (s *sim) mark(m Mark) {
 	for _, p := range s.procs {
 		l := &s.lanes[p.place]
 		if p.index == p.place {
-			l.Up, l.Paused, l.Holds = false, false, l.Holds[:0]
+			l.Up = false
+			l.Paused = false
+			l.Holds = l.Holds[:0]
 		}
-		l.Up, l.Paused = l.Up || p.core != nil, l.Paused || p.paused
+		l.Up = l.Up || p.core != nil
+		l.Paused = l.Paused || p.paused
 		for _, c := range p.claims {
 			if c.live(s.now) {
 				l.Holds = append(l.Holds, c.lock)
 			}
 		}
 	}
-	m.At, m.Text = node.Duration(s.now), printable(m.Text)
+	m.At = node.Duration(s.now)
+	m.Text = printable(m.Text)
 	s.see(m, s.lanes)
 }
 

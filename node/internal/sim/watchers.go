@@ -82,7 +82,8 @@ func (s *watchers) changeLater() {
 
 // decide makes a process either watch a lock or stop watching it.
 func (s *watchers) decide(p *process, lock string) {
-	life, act := p.life, s.unwatch
+	life := p.life
+	act := s.unwatch
 	if chance(s.rand, s.opt.Kinds.Watchers) {
 		act = s.watch
 	}
@@ -125,5 +126,6 @@ func (s *watchers) handleEvent(p *process, e *node.Event) {
 		return
 	}
 	s.stats.Views++
-	v.known, v.holders = e.Failure == "", e.Holders
+	v.known = e.Failure == ""
+	v.holders = e.Holders
 }
