@@ -31,11 +31,11 @@ func TestSitesAndAnnouncementsTakeEffect(t *testing.T) {
 	}
 }
 
-// countDetours counts the quorums, over all nodes and locks, that bypass the root of their tree.
+// countDetours counts the quorums, over all nodes and trees, that bypass the root of their tree.
 func countDetours(s *sim) int {
 	detours := 0
 	for _, p := range s.procs {
-		for i := range s.opt.Locks {
+		for i := range 20 { // So many names have every rotation.
 			tree, names := p.core.Tree(lockName(i))
 			if !slices.Contains(p.core.Availability(lockName(i), names).Quorum, names[tree.Root()]) {
 				detours++
