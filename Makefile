@@ -10,12 +10,12 @@ CRANE_VERSION := v0.22.1
 CRANE := bin/crane
 IMAGE := dmutex:dev
 
-.PHONY: all build test race lint words workflows vuln modules vet tidy bench fuzz demo release deb image push clean
+.PHONY: all build test race lint words style workflows vuln modules vet tidy bench fuzz demo release deb image push clean
 
 all: vet test build
 
-build: ## the programs, in bin/
-	go build -o bin/ ./cmd/dmutex ./cmd/dmutex-failover
+build: ## the programs, in bin/, statically linked like the release
+	CGO_ENABLED=0 go build -o bin/ ./cmd/dmutex ./cmd/dmutex-failover
 
 test: ## the fast tests; .ci/run adds those with the build tag slow
 	go test ./...
@@ -31,7 +31,7 @@ vet:
 $(GOLANGCI): Makefile
 	GOBIN=$(CURDIR)/bin go install github.com/golangci/golangci-lint/v2/cmd/golangci-lint@$(GOLANGCI_VERSION)
 
-lint: words $(GOLANGCI) ## golangci-lint, built from source the first time (minutes)
+lint: words style $(GOLANGCI) ## golangci-lint, built from source the first time (minutes)
 	$(GOLANGCI) run --allow-parallel-runners ./...
 	$(GOLANGCI) fmt --diff ./...
 
@@ -39,6 +39,9 @@ lint: words $(GOLANGCI) ## golangci-lint, built from source the first time (minu
 # of git grep is 1 if nothing matches.
 words: ## fails when a file uses a nonstandard word from the list in .golangci.yml
 	git grep -Iinw $$(sed -n 's/^ *- {typo: \([a-z]*\),.*/-e \1/p' .golangci.yml) -- ':!*.go' ':!.golangci.yml'; test $$? = 1
+
+style: ## fails when a line of production code has more than one idea
+	go test ./cmd/internal/style
 
 bin/actionlint: Makefile
 	GOBIN=$(CURDIR)/bin go install github.com/rhysd/actionlint/cmd/actionlint@$(ACTIONLINT_VERSION)
