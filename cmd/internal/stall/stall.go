@@ -14,6 +14,15 @@ const (
 	slack  = time.Millisecond      // A tick that is late by less than this counts as punctual.
 )
 
+// Sleep sleeps for at least d, in short steps. A pause of the machine counts as only one step, so
+// other processes have had about d in which to run when Sleep returns. An assertion that they have
+// acted by then therefore needs no retry.
+func Sleep(d time.Duration) {
+	for left := d; left > 0; left -= tick {
+		time.Sleep(min(left, tick))
+	}
+}
+
 // monitor measures how late the machine wakes a goroutine that sleeps periodically, as the renewal
 // of a lease does.
 type monitor struct {

@@ -1,7 +1,12 @@
 package stall
 
 import (
+	"os"
+	"path/filepath"
 	"runtime"
+	"slices"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -50,64 +55,177 @@ func TestNoStallInVirtualTime(t *testing.T) {
 	})
 }
 
-// A failed attempt does not fail t. Its cleanups run in reverse order.
-func TestAttemptRecordsItsOutcomeWithoutFailingTheTest(t *testing.T) {
-	var cleaned []int
-	good := run(t, func(t testing.TB) {
-		t.Cleanup(func() { cleaned = append(cleaned, 1) })
-		t.Cleanup(func() { cleaned = append(cleaned, 2); runtime.Goexit() })
-	})
-	if good.failed || len(cleaned) != 2 || cleaned[0] != 2 {
-		t.Errorf("failed %v, cleaned up %v", good.failed, cleaned)
-	}
-	for name, f := range map[string]func(t testing.TB){
-		"Error":  func(t testing.TB) { t.Error("logged") },
-		"Errorf": func(t testing.TB) { t.Errorf("logged %d", 1) },
-		"Fail":   func(t testing.TB) { t.Fail() },
-		"Fatal":  func(t testing.TB) { t.Fatal("logged"); panic("unreachable") },
-		"Fatalf": func(t testing.TB) { t.Fatalf("logged %d", 1); panic("unreachable") },
-		"late":   func(t testing.TB) { t.Cleanup(func() { t.Error("logged") }) },
-	} {
-		if r := run(t, f); !r.failed || !r.Failed() || r.skipped {
-			t.Errorf("%s: failed %v, skipped %v", name, r.failed, r.skipped)
+func TestSleepLastsItsDurationWithoutAStall(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const want = 5*tick + tick/2
+		began := time.Now()
+		Sleep(want)
+		if took := time.Since(began); took != want {
+			t.Errorf("slept for %v, want %v", took, want)
 		}
+	})
+}
+
+func TestRepeatOverlapsItsRuns(t *testing.T) {
+	var started atomic.Int32
+	all := make(chan struct{})
+	Repeat(t, func(t *testing.T) {
+		if started.Add(1) == lanes {
+			close(all)
+		}
+		select {
+		case <-all:
+		case <-time.After(time.Minute):
+			t.Errorf("%d runs have started, want %d", started.Load(), lanes)
+		}
+	})
+	if started.Load() != Runs {
+		t.Errorf("%d runs, want %d", started.Load(), Runs)
 	}
-	if r := run(t, func(t testing.TB) { Excuse(t, "logged"); panic("unreachable") }); !r.failed || !r.excused {
-		t.Errorf("Excuse: failed %v, excused %v", r.failed, r.excused)
+}
+
+func TestCleanupsRunInReverseOrder(t *testing.T) {
+	var cleaned []int
+	result := run(t, func(t testing.TB) {
+		t.Cleanup(func() { cleaned = append(cleaned, 1) })
+		Timing(t).Cleanup(func() {
+			cleaned = append(cleaned, 2)
+			runtime.Goexit()
+		})
+	})
+	if result.failed() || !slices.Equal(cleaned, []int{2, 1}) {
+		t.Errorf("outcome %+v, cleaned up %v", result, cleaned)
 	}
-	if r := run(t, func(t testing.TB) { Broken(t, "logged") }); !r.failed || !r.broken {
-		t.Errorf("Broken: failed %v, broken %v", r.failed, r.broken)
-	}
-	for name, f := range map[string]func(t testing.TB){
-		"Skip": func(t testing.TB) { t.Skip("logged") }, "Skipf": func(t testing.TB) { t.Skipf("logged") }, "SkipNow": func(t testing.TB) { t.SkipNow() },
+}
+
+func TestAttemptDistinguishesMarkedFailures(t *testing.T) {
+	for name, fail := range map[string]func(t testing.TB){
+		"Error":   func(t testing.TB) { t.Error("logged") },
+		"Errorf":  func(t testing.TB) { t.Errorf("logged %d", 1) },
+		"Fail":    func(t testing.TB) { t.Fail() },
+		"FailNow": func(t testing.TB) { t.FailNow(); panic("unreachable") },
+		"Fatal":   func(t testing.TB) { t.Fatal("logged"); panic("unreachable") },
+		"Fatalf":  func(t testing.TB) { t.Fatalf("logged %d", 1); panic("unreachable") },
 	} {
-		if r := run(t, f); r.failed || !r.Skipped() {
-			t.Errorf("%s: failed %v, skipped %v", name, r.failed, r.skipped)
+		unmarked := run(t, fail)
+		if !unmarked.final || unmarked.timing {
+			t.Errorf("%s: %+v, want only a final failure", name, unmarked)
+		}
+		marked := run(t, func(t testing.TB) { fail(Timing(t)) })
+		if marked.final || !marked.timing {
+			t.Errorf("%s through Timing: %+v, want only a timing failure", name, marked)
 		}
 	}
 }
 
-func TestVerdict(t *testing.T) {
+func TestFailuresOutsideOfAnAttemptAreFinal(t *testing.T) {
+	if Timing(t) != t {
+		t.Error("Timing has wrapped a test that Try does not run")
+	}
+	result := run(t, func(t testing.TB) {
+		var ended testing.TB
+		run(t, func(t testing.TB) { ended = t })
+		ended.Error("logged")
+	})
+	if !result.final {
+		t.Errorf("a failure after the end of its attempt: %+v, want a final failure", result)
+	}
+}
+
+// tryStalled runs f in Try on a machine with the given stalls. It returns the outcome of the test,
+// the number of attempts, and the lines of the retry log.
+func tryStalled(t *testing.T, late lateness, f func(t testing.TB, number int)) (result outcome, attempts int, lines []string) {
+	t.Helper()
+	log := filepath.Join(t.TempDir(), "retries")
+	t.Setenv(logVariable, log)
+	measure := func() func() lateness {
+		return func() lateness { return late }
+	}
+	result = run(t, func(t testing.TB) {
+		try(t, func(t testing.TB) {
+			attempts++
+			f(t, attempts)
+		}, measure)
+	})
+	text, _ := os.ReadFile(log) // Without a retry, the file does not exist.
+	return result, attempts, slices.Collect(strings.Lines(string(text)))
+}
+
+func TestOnlyMarkedFailuresAreRetried(t *testing.T) {
+	quiet := lateness{second: stallThreshold - 1}
+	busy := lateness{second: stallThreshold, pause: longPause - 1}
+	paused := lateness{second: time.Hour, pause: longPause}
+	unmarked := func(t testing.TB) { t.Error("two holders") }
+	marked := func(t testing.TB) { Timing(t).Error("too late") }
+	excuse := func(t testing.TB) { Excuse(t, "a port is taken") }
+	skip := func(t testing.TB) { t.Skip("a program is missing") }
+	inCleanup := func(t testing.TB) { t.Cleanup(func() { unmarked(t) }) }
+	type steps = []func(t testing.TB)
 	for name, test := range map[string]struct {
-		r           *attempt
-		late, least time.Duration
-		try         int
-		want        verdict
+		late     lateness
+		steps    steps
+		failing  int // The steps run in this many attempts. Later attempts pass.
+		want     verdict
+		attempts int
+		lines    int
 	}{
-		"passed":                      {&attempt{}, time.Hour, time.Hour, 1, passed},
-		"skipped":                     {&attempt{skipped: true}, 0, 0, 1, skipped},
-		"failed on a quiet machine":   {&attempt{failed: true}, stallThreshold - 1, stallThreshold - 1, 1, failed},
-		"failed and stalled":          {&attempt{failed: true}, stallThreshold, stallThreshold, maxAttempts - 1, retry},
-		"excused":                     {&attempt{failed: true, excused: true}, 0, 0, 1, retry},
-		"excused too often":           {&attempt{failed: true, excused: true}, 0, 0, maxAttempts, failed},
-		"broken on any machine":       {&attempt{failed: true, broken: true, excused: true}, time.Hour, time.Hour, 1, failed},
-		"the last time":               {&attempt{failed: true}, time.Hour, longPause - 1, maxAttempts, failed},
-		"stalled each time":           {&attempt{failed: true}, longPause, longPause, maxAttempts, inconclusive},
-		"quiet after it stalled":      {&attempt{failed: true}, stallThreshold - 1, stallThreshold - 1, 2, failed},
-		"failed, then skipped itself": {&attempt{failed: true, skipped: true}, stallThreshold - 1, 0, 1, failed},
+		"no failure":                {paused, nil, 0, passed, 1, 0},
+		"skipped":                   {paused, steps{skip}, 1, skipped, 1, 0},
+		"unmarked":                  {paused, steps{unmarked}, 1, failed, 1, 0},
+		"unmarked, then marked":     {paused, steps{unmarked, marked}, 1, failed, 1, 0},
+		"marked, then unmarked":     {paused, steps{marked, unmarked}, 1, failed, 1, 0},
+		"marked, and in a cleanup":  {paused, steps{inCleanup, marked}, 1, failed, 1, 0},
+		"unmarked, then excused":    {paused, steps{unmarked, excuse}, 1, failed, 1, 0},
+		"excused, and in a cleanup": {paused, steps{inCleanup, excuse}, 1, failed, 1, 0},
+		"unmarked, then skipped":    {paused, steps{unmarked, skip}, 1, failed, 1, 0},
+		"marked without a stall":    {quiet, steps{marked}, 1, failed, 1, 0},
+		"marked, then excused":      {quiet, steps{marked, excuse}, 1, failed, 1, 0},
+		"marked during a stall":     {busy, steps{marked}, 2, passed, 3, 2},
+		"marked in every attempt":   {busy, steps{marked}, maxAttempts, failed, maxAttempts, maxAttempts - 1},
+		"paused in every attempt":   {paused, steps{marked}, maxAttempts, skipped, maxAttempts, maxAttempts},
+		"excused without a stall":   {quiet, steps{excuse}, 1, passed, 2, 1},
+		"excused in every attempt":  {quiet, steps{excuse}, maxAttempts, failed, maxAttempts, maxAttempts - 1},
 	} {
-		if got := decide(test.r, test.late, test.least, test.try); got != test.want {
-			t.Errorf("%s: verdict %d, want %d", name, got, test.want)
+		result, attempts, lines := tryStalled(t, test.late, func(t testing.TB, number int) {
+			if number > test.failing {
+				return
+			}
+			for _, step := range test.steps {
+				step(t)
+			}
+		})
+		got := decide(result, 0, 0, maxAttempts)
+		if got != test.want || attempts != test.attempts || len(lines) != test.lines {
+			t.Errorf("%s: verdict %d after %d attempts with the log %q, want %d after %d with %d lines",
+				name, got, attempts, lines, test.want, test.attempts, test.lines)
+		}
+	}
+}
+
+func TestUnmarkedFailureInTheLastAttemptIsAVerdict(t *testing.T) {
+	result, _, _ := tryStalled(t, lateness{second: time.Hour, pause: time.Hour}, func(t testing.TB, number int) {
+		Timing(t).Error("too late")
+		if number == maxAttempts {
+			t.Error("two holders")
+		}
+	})
+	if !result.final || result.skipped {
+		t.Errorf("%+v, want a final failure", result)
+	}
+}
+
+func TestLogNamesTheTestTheAssertionAndTheStall(t *testing.T) {
+	_, _, lines := tryStalled(t, lateness{second: 3 * time.Second, pause: time.Second}, func(t testing.TB, _ int) {
+		Timing(t).Fatalf("too\n%s", "late")
+	})
+	if len(lines) != maxAttempts {
+		t.Fatalf("the log is %q, want %d lines", lines, maxAttempts)
+	}
+	for event, line := range map[string]string{"retry: ": lines[0], "no verdict: ": lines[maxAttempts-1]} {
+		for _, want := range []string{event, t.Name(), `"too\nlate"`, "up to 3s"} {
+			if !strings.Contains(line, want) {
+				t.Errorf("the line %q does not contain %q", line, want)
+			}
 		}
 	}
 }

@@ -1,0 +1,194 @@
+package stall
+
+import (
+	"fmt"
+	"runtime"
+	"strings"
+	"sync"
+	"testing"
+)
+
+// Timing marks an assertion as one about timing: [Try] may retry a failure that is reported through
+// the result. Outside of Try, Timing returns t.
+//
+// Mark only what a stalled machine can do to a correct program: exceed an upper bound on elapsed
+// time, lose a lease, or let a call time out. Never mark a check of safety, such as one for two
+// holders or for a command that runs without its lock. A marked failure must not prevent such a
+// check either, if the same bug could cause both.
+func Timing(t testing.TB) testing.TB {
+	a, ok := t.(*attempt)
+	if !ok {
+		return t
+	}
+	return &attempt{TB: a.TB, record: a.record, marked: true}
+}
+
+// Excuse ends an attempt of [Try] that failed because of its environment, for example because
+// another process took a port. Try then makes another attempt, unless another failure forbids that.
+func Excuse(t testing.TB, format string, args ...any) {
+	t.Helper()
+	a, ok := t.(*attempt)
+	if !ok {
+		t.Fatalf(format, args...)
+		return
+	}
+	message := fmt.Sprintf(format, args...)
+	a.Log(message)
+	a.mu.Lock()
+	a.excused = true
+	a.messages = append(a.messages, message)
+	a.mu.Unlock()
+	runtime.Goexit()
+}
+
+// outcome describes how an attempt has ended.
+type outcome struct {
+	final    bool // An unmarked assertion has failed.
+	timing   bool // An assertion that is marked with Timing has failed.
+	excused  bool
+	skipped  bool
+	messages []string // The messages of the failures.
+}
+
+func (o outcome) failed() bool { return o.final || o.timing || o.excused }
+
+// describe returns the beginning of each message, on one line.
+func (o outcome) describe() string { return fmt.Sprintf("%.300q", o.messages) }
+
+// record is the state that the marked and the unmarked view of an attempt share.
+type record struct {
+	mu sync.Mutex
+	outcome
+	cleanups []func()
+	ended    bool
+}
+
+// attempt is the testing.TB that Try passes to one run of the test function. It records failures
+// instead of failing the test.
+type attempt struct {
+	testing.TB
+	*record
+
+	marked bool // Timing has returned this view of the attempt.
+}
+
+// run makes one attempt. It uses a new goroutine, because FailNow and SkipNow exit the goroutine.
+func run(t testing.TB, f func(t testing.TB)) outcome {
+	a := &attempt{TB: t, record: new(record)}
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		defer a.cleanUp()
+		f(a)
+	}()
+	<-done
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.ended = true
+	return a.outcome
+}
+
+// cleanUp runs all cleanups, even if one of them exits the goroutine.
+func (a *attempt) cleanUp() {
+	a.mu.Lock()
+	n := len(a.cleanups)
+	if n == 0 {
+		a.mu.Unlock()
+		return
+	}
+	f := a.cleanups[n-1]
+	a.cleanups = a.cleanups[:n-1]
+	a.mu.Unlock()
+	defer a.cleanUp()
+	f()
+}
+
+// Cleanup implements [testing.TB].
+func (a *attempt) Cleanup(f func()) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.cleanups = append(a.cleanups, f)
+}
+
+// Fail implements [testing.TB].
+func (a *attempt) Fail() {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	switch {
+	case a.marked:
+		a.timing = true
+	case a.ended: // A goroutine has outlived its attempt, and Try no longer reads the outcome.
+		a.TB.Fail()
+	default:
+		a.final = true
+	}
+}
+
+// Failed implements [testing.TB].
+func (a *attempt) Failed() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.failed()
+}
+
+// FailNow implements [testing.TB].
+func (a *attempt) FailNow() {
+	a.Fail()
+	runtime.Goexit()
+}
+
+// Error implements [testing.TB].
+func (a *attempt) Error(args ...any) {
+	a.Helper()
+	message := strings.TrimSuffix(fmt.Sprintln(args...), "\n")
+	a.Log(message)
+	a.mu.Lock()
+	a.messages = append(a.messages, message)
+	a.mu.Unlock()
+	a.Fail()
+}
+
+// Errorf implements [testing.TB].
+func (a *attempt) Errorf(format string, args ...any) {
+	a.Helper()
+	a.Error(fmt.Sprintf(format, args...))
+}
+
+// Fatal implements [testing.TB].
+func (a *attempt) Fatal(args ...any) {
+	a.Helper()
+	a.Error(args...)
+	runtime.Goexit()
+}
+
+// Fatalf implements [testing.TB].
+func (a *attempt) Fatalf(format string, args ...any) {
+	a.Helper()
+	a.Errorf(format, args...)
+	runtime.Goexit()
+}
+
+// SkipNow implements [testing.TB].
+func (a *attempt) SkipNow() {
+	a.mu.Lock()
+	a.skipped = true
+	a.mu.Unlock()
+	runtime.Goexit()
+}
+
+// Skip implements [testing.TB].
+func (a *attempt) Skip(args ...any) { a.Helper(); a.Log(args...); a.SkipNow() }
+
+// Skipf implements [testing.TB].
+func (a *attempt) Skipf(format string, args ...any) {
+	a.Helper()
+	a.Logf(format, args...)
+	a.SkipNow()
+}
+
+// Skipped implements [testing.TB].
+func (a *attempt) Skipped() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.skipped
+}
