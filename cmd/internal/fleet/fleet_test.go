@@ -41,7 +41,7 @@ func TestKilledMemberRestartsAtItsAddress(t *testing.T) {
 				t.Fatal(err)
 			}
 			if status := p.Status(); status != 0 {
-				t.Errorf("lock at %s: status %d: %s", agent, status, p.Stderr())
+				fleet.Reporter(t, status).Errorf("lock at %s: status %d: %s", agent, status, p.Stderr())
 			}
 		}
 		must := func(err error) {

@@ -3,6 +3,8 @@ package fleet
 import (
 	"os"
 	"testing"
+
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 // ProgramVariable is the environment variable that makes a test binary or dmutexlab behave as the
@@ -36,4 +38,20 @@ func NewForTest(t testing.TB, cfg Config) *Fleet {
 		}
 	})
 	return f
+}
+
+// Reporter returns the t through which a test reports an unexpected exit status of dmutex. A stall
+// can cause a lost lease or a call without an answer, so those are marked with [stall.Timing].
+func Reporter(t testing.TB, status int) testing.TB {
+	if TimedOut(status) {
+		return stall.Timing(t)
+	}
+	return t
+}
+
+// TimedOut reports whether an exit status of dmutex means that a lease was lost, or that the agent
+// or a quorum did not answer.
+func TimedOut(status int) bool {
+	const unavailable, lost = 69, 70
+	return status == unavailable || status == lost
 }
