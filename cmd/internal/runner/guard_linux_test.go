@@ -21,26 +21,25 @@ import (
 // supervisor must report a loss, even if Config.Limit has passed in the meantime.
 func TestGuardKillsTheCommandOfAStoppedSupervisor(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		limit := Now() + 1500*time.Millisecond
-		s := start(t, subjectOptions{limit: limit}, "sh", "-c", `trap '' TERM; echo $$; while :; do sleep 0.01; done`)
-		g := s.group()
-		pid := s.number()
-		deadline := limit + testGrace
-		s.setDeadline(deadline)
-		poll.Until(t, patience, "the deadline was told", func() bool { return Now() > deadline-900*time.Millisecond })
-		s.signal(syscall.SIGSTOP)
-		poll.Until(t, patience, "the program has stopped", func() bool { return stateOf(s.cmd.Process.Pid) == 'T' })
-		poll.Until(t, patience, "the command is dead", func() bool { return !runs(pid) })
-		if at := Now(); at < deadline-2*testGrace || at >= deadline {
-			t.Errorf("the command was killed %v before the deadline, want G = %v", deadline-at, testGrace)
-		}
-		poll.Until(t, patience, "the guard is gone", func() bool { return !(Processes{}).Alive(g.Guard, g.GuardStart) })
-		if at := Now(); at < deadline {
-			t.Errorf("the guard went %v before the deadline", deadline-at)
-		}
-		s.signal(syscall.SIGCONT)
-		s.want(0, true)
+	stall.Repeat(t, func(t *testing.T) {
+		stall.Try(t, func(t testing.TB) {
+			limit := Now() + 2*time.Second
+			deadline := limit + longGrace
+			s := start(t, subjectOptions{grace: longGrace, limit: limit}, "sh", "-c", `trap '' TERM; echo $$; exec sleep 1000`)
+			s.expiring = true // The limit is as close as the deadline.
+			g := s.group()
+			pid := s.number()
+			s.expireAt(deadline, pid)
+			s.stopBefore(deadline)
+			poll.Until(t, patience, "the command is dead", func() bool { return !runs(pid) })
+			s.wantNotBefore(Now(), deadline-2*s.grace)
+			poll.Until(t, patience, "the guard is gone", func() bool { return !(Processes{}).Alive(g.Guard, g.GuardStart) })
+			if at := Now(); at < deadline {
+				t.Errorf("the guard went %v before the deadline", deadline-at)
+			}
+			s.signal(syscall.SIGCONT)
+			s.want(0, true)
+		})
 	})
 }
 
@@ -49,29 +48,29 @@ const stubbornGroup = `trap '' TERM; sleep 1000 & echo $!; echo $$; wait`
 
 func TestKernelKillsTheGroupIfSupervisorAndGuardAreStopped(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		deadline := Now() + 2*time.Second
-		s := start(t, subjectOptions{}, "sh", "-c", stubbornGroup)
-		g, child, command := s.group(), s.number(), s.number()
-		s.setDeadline(deadline)
-		poll.Until(t, patience, "the guard knows the deadline", func() bool { return Now() > deadline-time.Second })
-		s.signal(syscall.SIGSTOP)
-		poll.Until(t, patience, "the supervisor has stopped", func() bool { return stateOf(s.cmd.Process.Pid) == 'T' })
-		if err := unix.Kill(g.Guard, unix.SIGSTOP); err != nil {
-			t.Fatal(err)
-		}
-		poll.Until(t, patience, "the group is dead", func() bool { return !runs(child) && !runs(command) })
-		if at := Now(); at < deadline-testGrace || at >= deadline {
-			t.Errorf("the group was killed %v before the deadline, want %v", deadline-at, testGrace/2)
-		}
-		s.signal(syscall.SIGCONT)
-		s.want(0, true)
+	stall.Repeat(t, func(t *testing.T) {
+		stall.Try(t, func(t testing.TB) {
+			s := start(t, subjectOptions{grace: longGrace}, "sh", "-c", stubbornGroup)
+			g := s.group()
+			child := s.number()
+			command := s.number()
+			deadline := Now() + 1700*time.Millisecond
+			s.expireAt(deadline, child, command)
+			s.stopBefore(deadline)
+			if err := unix.Kill(g.Guard, unix.SIGSTOP); err != nil {
+				t.Fatal(err)
+			}
+			poll.Until(t, patience, "the group is dead", func() bool { return !runs(child) && !runs(command) })
+			s.wantNotBefore(Now(), deadline-s.grace)
+			s.signal(syscall.SIGCONT)
+			s.want(0, true)
+		})
 	})
 }
 
 func TestKernelKillsTheGroupIfTheGuardDiesBesideAStoppedSupervisor(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
+	stall.Repeat(t, func(t *testing.T) {
 		s := start(t, subjectOptions{}, "sh", "-c", stubbornGroup)
 		g, child := s.group(), s.number()
 		s.signal(syscall.SIGSTOP)
@@ -86,27 +85,26 @@ func TestKernelKillsTheGroupIfTheGuardDiesBesideAStoppedSupervisor(t *testing.T)
 // A stopped guard could not report that the command has exited.
 func TestStoppedGuardIsWoken(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		s := start(t, subjectOptions{}, "sh", "-c", `echo up; read line; exit 3`)
-		g := s.group()
-		s.wantLine("up")
-		if err := unix.Kill(g.Guard, unix.SIGSTOP); err != nil {
-			t.Fatal(err)
-		}
-		if _, err := io.WriteString(s.stdin, "go on\n"); err != nil {
-			t.Fatal(err)
-		}
-		s.want(3, false)
-	})
+	s := start(t, subjectOptions{}, "sh", "-c", `echo up; read line; exit 3`)
+	g := s.group()
+	s.wantLine("up")
+	if err := unix.Kill(g.Guard, unix.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := io.WriteString(s.stdin, "go on\n"); err != nil {
+		t.Fatal(err)
+	}
+	s.want(3, false)
 }
 
 // The command dies even if it is still waiting at its gate.
 func TestCommandDiesWithItsSupervisor(t *testing.T) {
+	t.Parallel()
 	for _, behind := range []bool{false, true} {
 		t.Run("behind the gate "+strconv.FormatBool(behind), func(t *testing.T) {
 			t.Parallel()
-			stall.Try(t, func(t testing.TB) {
-				s := start(t, subjectOptions{manual: behind}, "sh", "-c", `echo up; while :; do sleep 0.05; done`)
+			stall.Repeat(t, func(t *testing.T) {
+				s := start(t, subjectOptions{manual: behind}, "sh", "-c", `echo up; while :; do sleep 1000; done`)
 				g := s.group()
 				if !behind {
 					s.wantLine("up")
@@ -126,70 +124,68 @@ func TestCommandDiesWithItsSupervisor(t *testing.T) {
 // in other groups and sessions. It exits last.
 func TestGuardKillsAllProcessesOfADeadSupervisor(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		exe, err := os.Executable()
-		if err != nil {
-			t.Fatal(err)
-		}
-		const grace = time.Second
-		script := `trap 'echo TERM' TERM
-(trap '' TERM; exec sh -c 'echo $$; while :; do sleep 0.05; done') &
+	stall.Repeat(t, func(t *testing.T) {
+		stall.Try(t, func(t testing.TB) {
+			exe, err := os.Executable()
+			if err != nil {
+				t.Fatal(err)
+			}
+			const grace = time.Second
+			script := `trap 'echo TERM' TERM
+(trap '' TERM; exec sh -c 'echo $$; exec sleep 1000') &
 ` + modeVariable + `=` + modeEscape + ` ` + exe + ` &
 echo $$
-while :; do sleep 0.05; done`
-		s := start(t, subjectOptions{grace: grace}, "sh", "-c", script)
-		pids := []int{s.number(), s.number(), s.number()}
-		g := s.group()
-		if p := (Processes{}); !p.Alive(g.Guard, g.GuardStart) {
-			t.Fatalf("the guard, process %d, does not run", g.Guard)
-		}
-		began := Now()
-		s.signal(syscall.SIGKILL)
-		s.wantLine("TERM")
-		for _, pid := range pids {
-			if !runs(pid) {
-				t.Fatalf("process %d of %v was not given its grace", pid, pids)
+while :; do sleep 1000 & wait $!; done`
+			s := start(t, subjectOptions{grace: grace}, "sh", "-c", script)
+			pids := []int{s.number(), s.number(), s.number()}
+			g := s.group()
+			if p := (Processes{}); !p.Alive(g.Guard, g.GuardStart) {
+				t.Fatalf("the guard, process %d, does not run", g.Guard)
 			}
-		}
-		poll.Until(t, patience, "the guard is gone", func() bool { return !runs(g.Guard) })
-		for _, pid := range pids {
-			if runs(pid) {
-				t.Errorf("process %d of %v still runs after the guard", pid, pids)
+			began := Now()
+			s.signal(syscall.SIGKILL)
+			if line := s.line(); line != "TERM" {
+				stall.Timing(t).Errorf("the command printed %q within its grace period, want TERM", line)
 			}
-		}
-		if took := Now() - began; took < grace {
-			t.Errorf("all was over within %v, want the grace of %v", took, grace)
-		}
+			for _, pid := range pids {
+				if !runs(pid) && Now()-began < grace {
+					t.Fatalf("process %d of %v was not given its grace", pid, pids)
+				}
+			}
+			poll.Until(t, patience, "the guard is gone", func() bool { return !runs(g.Guard) })
+			s.wantDead("the guard", pids...)
+			if took := Now() - began; took < grace {
+				t.Errorf("all was over within %v, want the grace of %v", took, grace)
+			}
+		})
 	})
 }
 
 // Signals to the job or to all processes do not terminate the guard.
 func TestGuardOutlivesSignals(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		s := startCatcher(t, subjectOptions{}, "WINCH:4")
-		g := s.group()
-		for _, sig := range []syscall.Signal{
-			syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2,
-			syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU, syscall.SIGPIPE, syscall.SIGALRM,
-		} {
-			if err := syscall.Kill(g.Guard, sig); err != nil {
-				t.Fatal(err)
-			}
+	s := startCatcher(t, subjectOptions{}, "WINCH:4")
+	g := s.group()
+	for _, sig := range []syscall.Signal{
+		syscall.SIGHUP, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGUSR1, syscall.SIGUSR2,
+		syscall.SIGTSTP, syscall.SIGTTIN, syscall.SIGTTOU, syscall.SIGPIPE, syscall.SIGALRM,
+	} {
+		if err := syscall.Kill(g.Guard, sig); err != nil {
+			t.Fatal(err)
 		}
-		if own, err := unix.Getpgid(g.Guard); err != nil || own != g.Guard {
-			t.Errorf("the guard is in group %d (%v), want one of its own", own, err)
-		}
-		s.signal(syscall.SIGWINCH)
-		s.want(4, false)
-		poll.Until(t, patience, "the guard is gone", func() bool { return !runs(g.Guard) })
-	})
+	}
+	if own, err := unix.Getpgid(g.Guard); err != nil || own != g.Guard {
+		t.Errorf("the guard is in group %d (%v), want one of its own", own, err)
+	}
+	s.signal(syscall.SIGWINCH)
+	s.want(4, false)
+	poll.Until(t, patience, "the guard is gone", func() bool { return !runs(g.Guard) })
 }
 
 // The kernel kills the command, and the supervisor kills the remaining processes.
 func TestSupervisorKillsAllProcessesOfADeadGuard(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
+	stall.Repeat(t, func(t *testing.T) {
 		exe, err := os.Executable()
 		if err != nil {
 			t.Fatal(err)
@@ -197,7 +193,7 @@ func TestSupervisorKillsAllProcessesOfADeadGuard(t *testing.T) {
 		s := start(t, subjectOptions{}, "sh", "-c", `trap '' TERM
 `+modeVariable+`=`+modeEscape+` `+exe+` &
 echo $$
-while :; do sleep 0.05; done`)
+while :; do sleep 1000; done`)
 		pids := []int{s.number(), s.number()}
 		if err := syscall.Kill(s.group().Guard, syscall.SIGKILL); err != nil {
 			t.Fatal(err)
@@ -206,29 +202,23 @@ while :; do sleep 0.05; done`)
 		if !strings.Contains(o.err, ErrGuardGone.Error()) {
 			t.Errorf("got %+v, want %q", o, ErrGuardGone)
 		}
-		for _, pid := range pids {
-			if runs(pid) {
-				t.Errorf("process %d of %v still runs after the result", pid, pids)
-			}
-		}
+		s.wantDead("the result", pids...)
 	})
 }
 
 func TestStoppedGuardDoesNotDelayTermination(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		s := start(t, subjectOptions{}, "sh", "-c", `echo $$; while :; do sleep 0.05; done`)
+	stall.Repeat(t, func(t *testing.T) {
+		s := start(t, subjectOptions{grace: longGrace}, "sh", "-c", `echo $$; while :; do sleep 1000; done`)
 		pid := s.number()
 		guard := s.group().Guard
 		if err := syscall.Kill(guard, syscall.SIGSTOP); err != nil {
 			t.Fatal(err)
 		}
-		deadline := Now() + 1500*time.Millisecond
-		s.setDeadline(deadline)
+		deadline := Now() + time.Second
+		s.expireAt(deadline, pid)
 		poll.Until(t, patience, "the command is dead", func() bool { return !runs(pid) })
-		if at := Now(); at >= deadline {
-			t.Errorf("killed %v after the deadline", at-deadline)
-		}
+		s.wantNotBefore(Now(), deadline-2*s.grace)
 		s.want(0, true) // The supervisor has continued the guard.
 	})
 }
@@ -238,22 +228,20 @@ func TestStoppedGuardDoesNotDelayTermination(t *testing.T) {
 // only lower the number of its wakeups.
 func TestGuardSleepsUntilTheLastProcessExits(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		s := start(t, subjectOptions{grace: 10 * time.Minute, env: []string{quietVariable + "=1"}},
-			"sh", "-c", `(trap '' TERM; exec sh -c 'echo $$; exec sleep 60') & wait`)
-		g, last := s.group(), s.number()
-		s.signal(syscall.SIGKILL)
-		poll.Until(t, patience, "the command is dead", func() bool { return !runs(g.ID) })
-		poll.Until(t, patience, "the guard sleeps for 200 ms", func() bool {
-			before := wakeups(g.Guard)
-			time.Sleep(200 * time.Millisecond)
-			return before > 0 && wakeups(g.Guard) == before
-		})
-		if err := unix.Kill(last, unix.SIGKILL); err != nil {
-			t.Fatal(err)
-		}
-		poll.Until(t, patience, "the guard is gone", func() bool { return !runs(g.Guard) })
+	s := start(t, subjectOptions{grace: 10 * time.Minute, env: []string{quietVariable + "=1"}},
+		"sh", "-c", stubbornChild)
+	g, last := s.group(), s.number()
+	s.signal(syscall.SIGKILL)
+	poll.Until(t, patience, "the command is dead", func() bool { return !runs(g.ID) })
+	poll.Until(t, patience, "the guard sleeps for 200 ms", func() bool {
+		before := wakeups(g.Guard)
+		time.Sleep(200 * time.Millisecond)
+		return before > 0 && wakeups(g.Guard) == before
 	})
+	if err := unix.Kill(last, unix.SIGKILL); err != nil {
+		t.Fatal(err)
+	}
+	poll.Until(t, patience, "the guard is gone", func() bool { return !runs(g.Guard) })
 }
 
 // wakeups returns how often the threads of a process have blocked.

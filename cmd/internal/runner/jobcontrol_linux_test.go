@@ -62,14 +62,12 @@ func wantText(t testing.TB, r *bufio.Reader, want string) {
 // Programs prompt on /dev/tty if standard input is not a terminal.
 func TestCommandPromptsOnTheTerminalBehindAPipe(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		s, person := startBehindAPipe(t, "sh", "-c", `read x </dev/tty; echo "got $x"; exit 3`)
-		write(t, person, "hello\n")
-		s.wantLine("got hello")
-		if o := s.want(3, false); !o.foreground {
-			t.Error("the program is not in the foreground again")
-		}
-	})
+	s, person := startBehindAPipe(t, "sh", "-c", `read x </dev/tty; echo "got $x"; exit 3`)
+	write(t, person, "hello\n")
+	s.wantLine("got hello")
+	if o := s.want(3, false); !o.foreground {
+		t.Error("the program is not in the foreground again")
+	}
 }
 
 // ssh and sudo stop themselves for the terminal a moment after their group has stopped.
@@ -78,22 +76,21 @@ func TestLateStopForTheTerminalIsSeen(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		s, person := startBehindAPipe(t, "sh", "-c", `read x </dev/tty; sh -c 'kill -TTIN $$; echo on'; exit 3`)
 		write(t, person, "hello\n")
-		s.wantLine("on")
+		wantText(stall.Timing(t), s.stdout, "on\n") // The supervisor watches for only a second.
 		s.want(3, false)
 	})
 }
 
 func TestSignalsEndAStoppedCommand(t *testing.T) {
+	t.Parallel()
 	for _, sig := range []syscall.Signal{unix.SIGTERM, unix.SIGHUP, unix.SIGINT, unix.SIGQUIT} {
 		t.Run(unix.SignalName(sig), func(t *testing.T) {
 			t.Parallel()
-			stall.Try(t, func(t testing.TB) {
-				s := start(t, subjectOptions{}, "sh", "-c", `echo $$; kill -STOP $$; read x`)
-				pid := s.number()
-				poll.Until(t, patience, "the command has stopped", func() bool { return stateOf(pid) == 'T' })
-				s.signal(sig)
-				s.want(statusSignal+int(sig), false)
-			})
+			s := start(t, subjectOptions{}, "sh", "-c", `echo $$; kill -STOP $$; read x`)
+			pid := s.number()
+			poll.Until(t, patience, "the command has stopped", func() bool { return stateOf(pid) == 'T' })
+			s.signal(sig)
+			s.want(statusSignal+int(sig), false)
 		})
 	}
 }
@@ -102,23 +99,22 @@ const waitForFile = `while ! [ -e "$0" ]; do sleep 0.01; done; exit 3`
 
 // A pager that reads the command's output gets the terminal, even if the command had it before.
 func TestPagerHasTheTerminal(t *testing.T) {
+	t.Parallel()
 	for name, ask := range map[string]string{"from the start": "", "after the command": "read x </dev/tty; "} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			stall.Try(t, func(t testing.TB) {
-				end := t.TempDir() + "/end"
-				s, person, pager := startJob(t, subjectOptions{}, `"$@" | { read up; read key </dev/tty; echo "pager got $key" >&5; cat; }`,
-					"sh", "-c", ask+"echo up; "+waitForFile, end)
-				if ask != "" {
-					write(t, person, "for the command\n")
-				}
-				write(t, person, "key\n")
-				wantText(t, pager, "pager got key\n")
-				if err := os.WriteFile(end, nil, 0o600); err != nil {
-					t.Fatal(err)
-				}
-				s.want(3, false)
-			})
+			end := t.TempDir() + "/end"
+			s, person, pager := startJob(t, subjectOptions{}, `"$@" | { read up; read key </dev/tty; echo "pager got $key" >&5; cat; }`,
+				"sh", "-c", ask+"echo up; "+waitForFile, end)
+			if ask != "" {
+				write(t, person, "for the command\n")
+			}
+			write(t, person, "key\n")
+			wantText(t, pager, "pager got key\n")
+			if err := os.WriteFile(end, nil, 0o600); err != nil {
+				t.Fatal(err)
+			}
+			s.want(3, false)
 		})
 	}
 }
@@ -126,32 +122,29 @@ func TestPagerHasTheTerminal(t *testing.T) {
 // Ctrl-C also reaches a command that does not have the terminal.
 func TestInterruptKeyReachesAPipeline(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		s, person, _ := startJob(t, subjectOptions{}.catcher(t), `"$@" | (trap "" INT; cat)`, os.Args[0], "INT:7")
-		s.wantLine("up")
-		write(t, person, "\x03")
-		s.wantLine("INT")
-		s.want(7, false)
-	})
+	s, person, _ := startJob(t, subjectOptions{}.catcher(t), `"$@" | (trap "" INT; cat)`, os.Args[0], "INT:7")
+	s.wantLine("up")
+	write(t, person, "\x03")
+	s.wantLine("INT")
+	s.want(7, false)
 }
 
 // No shell can bring an orphaned job to the foreground, so the job must not wait for that while it
 // holds the lock.
 func TestOrphanedJobThatWantsTheTerminalEnds(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		for _, command := range []string{`read x </dev/tty`, `trap "" HUP; while :; do read x </dev/tty; done`} {
-			s, _, _ := startJob(t, subjectOptions{}, `("$@" &); read y`, "sh", "-c", command)
-			if o := s.result(); o.status != 129 && o.status != 137 {
-				t.Errorf("%s: got %+v, want an end by HUP or KILL", command, o)
-			}
+	for _, command := range []string{`read x </dev/tty`, `trap "" HUP; while :; do read x </dev/tty; done`} {
+		s, _, _ := startJob(t, subjectOptions{}, `("$@" &); read y`, "sh", "-c", command)
+		if o := s.result(); o.status != 129 && o.status != 137 {
+			t.Errorf("%s: got %+v, want an end by HUP or KILL", command, o)
 		}
-	})
+	}
 }
 
 // Ctrl-C aborts the calling script, as it does without a lock. If the command handles the signal,
 // the script continues.
 func TestInterruptKeyEndsAScript(t *testing.T) {
+	t.Parallel()
 	for _, shell := range []string{"sh", "bash"} {
 		for _, test := range []struct{ name, input, command, want string }{
 			{"has the terminal", "", `echo up; read x`, ""},
@@ -160,16 +153,14 @@ func TestInterruptKeyEndsAScript(t *testing.T) {
 		} {
 			t.Run(shell+" "+test.name, func(t *testing.T) {
 				t.Parallel()
-				stall.Try(t, func(t testing.TB) {
-					r, w := pipe(t)
-					s, person := startAtTerminal(t, subjectOptions{
-						prefix: []string{shell, "-c", `"$@" ` + test.input + `; echo "status $?" >&5`, shell}, extra: []*os.File{w},
-					}, "sh", "-c", test.command)
-					_ = w.Close()
-					s.wantLine("up")
-					write(t, person, "\x03")
-					wantText(t, bufio.NewReader(r), test.want)
-				})
+				r, w := pipe(t)
+				s, person := startAtTerminal(t, subjectOptions{
+					prefix: []string{shell, "-c", `"$@" ` + test.input + `; echo "status $?" >&5`, shell}, extra: []*os.File{w},
+				}, "sh", "-c", test.command)
+				_ = w.Close()
+				s.wantLine("up")
+				write(t, person, "\x03")
+				wantText(t, bufio.NewReader(r), test.want)
 			})
 		}
 	}
@@ -179,7 +170,7 @@ func TestInterruptKeyEndsAScript(t *testing.T) {
 // last deadline has not passed.
 func TestLossWhileSuspendedIsSeenFirst(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
+	stall.Repeat(t, func(t *testing.T) {
 		s := startCatcher(t, subjectOptions{attr: &syscall.SysProcAttr{Setpgid: true}}, "CONT")
 		s.signal(unix.SIGTSTP)
 		poll.Until(t, patience, "the program has stopped", func() bool { return stateOf(s.cmd.Process.Pid) == 'T' })
@@ -203,7 +194,7 @@ func TestContinuedCommandIsContinuedOnce(t *testing.T) {
 		s.signal(unix.SIGCONT)
 		s.wantLine("CONT")
 		s.signal(unix.SIGWINCH) // A second SIGCONT would arrive before this signal.
-		s.wantLine("WINCH")
+		s.wantLineAfterSignal("CONT", "WINCH")
 		s.want(4, false)
 	})
 }
@@ -253,15 +244,14 @@ func (j *suspendedJob) finish() {
 }
 
 func TestJobComesToTheForegroundWhileItsAgentIsDown(t *testing.T) {
+	t.Parallel()
 	for _, pipeline := range []string{`"$@"`, `"$@" | cat`} {
 		t.Run(pipeline, func(t *testing.T) {
 			t.Parallel()
-			stall.Try(t, func(t testing.TB) {
-				j := suspendJob(t, pipeline)
-				j.stopAgent()
-				poll.Until(t, patience, "the guard has woken the supervisor", func() bool { return !isStopped(j.supervisor) })
-				j.finish()
-			})
+			j := suspendJob(t, pipeline)
+			j.stopAgent()
+			poll.Until(t, patience, "the guard has woken the supervisor", func() bool { return !isStopped(j.supervisor) })
+			j.finish()
 		})
 	}
 }
@@ -269,15 +259,13 @@ func TestJobComesToTheForegroundWhileItsAgentIsDown(t *testing.T) {
 // A nested "dmutex lock" runs and stops again when its agent restarts.
 func TestStopDuringASuspensionDoesNotSuspendTheJobAgain(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		j := suspendJob(t, `"$@"`)
-		guard := int(j.guard.Load())
-		poll.Until(t, patience, "the guard knows of the suspension", func() bool { return countSockets(guard) == 2 })
-		_ = unix.Kill(j.command, unix.SIGCONT)
-		_ = unix.Kill(j.command, unix.SIGSTOP)
-		poll.Until(t, patience, "the command has stopped again", func() bool { return isStopped(j.command) })
-		j.finish()
-	})
+	j := suspendJob(t, `"$@"`)
+	guard := int(j.guard.Load())
+	poll.Until(t, patience, "the guard knows of the suspension", func() bool { return countSockets(guard) == 2 })
+	_ = unix.Kill(j.command, unix.SIGCONT)
+	_ = unix.Kill(j.command, unix.SIGSTOP)
+	poll.Until(t, patience, "the command has stopped again", func() bool { return isStopped(j.command) })
+	j.finish()
 }
 
 // countSockets returns the number of sockets that a process has open.
@@ -294,13 +282,14 @@ func countSockets(pid int) (count int) {
 // Only a supervisor that runs can learn of a forced unlock.
 func TestSupervisorWithoutAConnectionIsWokenAgain(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
+	stall.Repeat(t, func(t *testing.T) {
 		j := suspendJob(t, `"$@"`)
 		j.stopAgent()
 		poll.Until(t, patience, "the guard has woken the supervisor", func() bool { return !isStopped(j.supervisor) })
 		_ = unix.Kill(j.supervisor, unix.SIGSTOP)
 		j.send("lost")
 		j.want(0, true)
+		j.wantDead("the result", j.command)
 	})
 }
 

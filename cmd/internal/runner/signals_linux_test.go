@@ -11,18 +11,17 @@ import (
 )
 
 func TestSignalsReachTheCommand(t *testing.T) {
+	t.Parallel()
 	for name, sig := range map[string]syscall.Signal{
 		"INT": syscall.SIGINT, "TERM": syscall.SIGTERM, "HUP": syscall.SIGHUP,
 		"QUIT": syscall.SIGQUIT, "USR1": syscall.SIGUSR1, "USR2": syscall.SIGUSR2, "WINCH": syscall.SIGWINCH,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			stall.Try(t, func(t testing.TB) {
-				s := startCatcher(t, subjectOptions{}, name+":9")
-				s.signal(sig)
-				s.wantLine(name)
-				s.want(9, false)
-			})
+			s := startCatcher(t, subjectOptions{}, name+":9")
+			s.signal(sig)
+			s.wantLine(name)
+			s.want(9, false)
 		})
 	}
 }
@@ -30,6 +29,7 @@ func TestSignalsReachTheCommand(t *testing.T) {
 // systemd stops a service by signaling each of its processes. A command that treats a second signal
 // as a request to exit immediately must not receive one.
 func TestSignalToAllArrivesOnce(t *testing.T) {
+	t.Parallel()
 	for name, args := range map[string][]string{
 		"the command": {os.Args[0], "TERM", "WINCH:4"},
 		"its child":   {"sh", "-c", `"$0" TERM WINCH:4 & wait`, os.Args[0]},
@@ -49,7 +49,7 @@ func TestSignalToAllArrivesOnce(t *testing.T) {
 				sent := Now()
 				poll.Until(t, patience, "the grace is over", func() bool { return Now() > sent+2*broadcastSpread+testGrace })
 				s.signal(syscall.SIGWINCH)
-				s.wantLine("WINCH")
+				s.wantLineAfterSignal("TERM", "WINCH")
 				if o := s.result(); o.lost || o.status != 4 && o.status != statusSignal+int(syscall.SIGTERM) {
 					t.Errorf("got %+v", o)
 				}
@@ -62,10 +62,8 @@ func TestSignalToAllArrivesOnce(t *testing.T) {
 // startup, and so forgets that they were ignored.
 func TestIgnoredSignalsStayIgnored(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		ignoring := []string{"sh", "-c", `trap "" HUP INT; exec "$@"`, "sh"}
-		start(t, subjectOptions{prefix: ignoring}, "grep", "SigIgn", "/proc/self/status").wantLine("SigIgn:\t0000000000000003")
-	})
+	ignoring := []string{"sh", "-c", `trap "" HUP INT; exec "$@"`, "sh"}
+	start(t, subjectOptions{prefix: ignoring}, "grep", "SigIgn", "/proc/self/status").wantLine("SigIgn:\t0000000000000003")
 }
 
 func TestBlockedSignalStaysBlocked(t *testing.T) {
@@ -74,17 +72,13 @@ func TestBlockedSignalStaysBlocked(t *testing.T) {
 	if err := exec.Command(block[0], block[1], "true").Run(); err != nil {
 		t.Skip("env cannot block signals here")
 	}
-	stall.Try(t, func(t testing.TB) {
-		start(t, subjectOptions{prefix: block}, "grep", "SigBlk", "/proc/self/status").wantLine("SigBlk:\t0000000000000200")
-	})
+	start(t, subjectOptions{prefix: block}, "grep", "SigBlk", "/proc/self/status").wantLine("SigBlk:\t0000000000000200")
 }
 
 func TestIgnoredHangupStaysIgnored(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		s := startCatcher(t, subjectOptions{prefix: []string{"nohup"}}, "WINCH:4")
-		s.signal(syscall.SIGHUP)
-		s.signal(syscall.SIGWINCH) // A forwarded SIGHUP would arrive before this signal.
-		s.want(4, false)
-	})
+	s := startCatcher(t, subjectOptions{prefix: []string{"nohup"}}, "WINCH:4")
+	s.signal(syscall.SIGHUP)
+	s.signal(syscall.SIGWINCH) // A forwarded SIGHUP would arrive before this signal.
+	s.want(4, false)
 }

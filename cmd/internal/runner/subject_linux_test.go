@@ -9,6 +9,7 @@ import (
 	"os/exec"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -17,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/treequorum/dmutex/cmd/internal/poll"
+	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 // subject is a running supervisor.
@@ -30,6 +32,9 @@ type subject struct {
 	stderr  bytes.Buffer
 	seen    atomic.Int64 // The command's group, once it is known.
 	guard   atomic.Int64
+	grace   time.Duration
+	// expiring is set if a deadline is so close that a stall can end the command prematurely.
+	expiring bool
 }
 
 type subjectOptions struct {
@@ -46,7 +51,8 @@ type subjectOptions struct {
 
 const (
 	testGrace = 200 * time.Millisecond
-	patience  = 20 * time.Second // It limits waits for certain events, and measures nothing.
+	longGrace = 400 * time.Millisecond // It leaves a busy machine time to kill several processes.
+	patience  = 20 * time.Second       // It limits waits for certain events, and measures nothing.
 )
 
 // start runs a command under a lease in a new supervisor process.
@@ -63,7 +69,7 @@ func start(t testing.TB, o subjectOptions, args ...string) *subject {
 		o.lease = time.Hour
 	}
 	argv := append(append(o.prefix, exe), args...)
-	s := &subject{t: t, cmd: exec.Command(argv[0], argv[1:]...), events: make(chan string, 16)}
+	s := &subject{t: t, cmd: exec.Command(argv[0], argv[1:]...), events: make(chan string, 16), grace: o.grace}
 	s.cmd.Env = append(os.Environ(), modeVariable+"="+modeRun, "RUNNER_TEST_GRACE="+o.grace.String(), "RUNNER_TEST_LIMIT="+o.limit.String(),
 		"GORACE=atexit_sleep_ms=0") // Otherwise the race detector delays each exit by a second.
 	s.cmd.Env = append(s.cmd.Env, o.env...)
@@ -140,7 +146,62 @@ func (s *subject) end() {
 
 func (s *subject) send(line string) { _, _ = fmt.Fprintln(s.control, line) }
 
-func (s *subject) setDeadline(d time.Duration) { s.send(fmt.Sprintf("deadline %d", d)) }
+func (s *subject) setDeadline(d time.Duration) {
+	s.expiring = s.expiring || d < Now()+patience
+	s.send(fmt.Sprintf("deadline %d", d))
+}
+
+// expireAt sets the deadline, and checks in the background that the processes are dead by then. The
+// check is final, and it takes place even if the test ends earlier.
+func (s *subject) expireAt(deadline time.Duration, pids ...int) {
+	s.setDeadline(deadline)
+	var check sync.WaitGroup
+	check.Go(func() {
+		time.Sleep(deadline - s.grace - Now())
+		stall.Sleep(s.grace) // SIGKILL is due now, and has one grace period to take effect.
+		s.wantDead("the deadline", pids...)
+	})
+	s.t.Cleanup(check.Wait)
+}
+
+// wantDead checks that no process has outlived an event. It kills those that have.
+func (s *subject) wantDead(event string, pids ...int) {
+	s.t.Helper()
+	for _, pid := range pids {
+		if runs(pid) {
+			s.t.Errorf("process %d of %v still runs after %s", pid, pids, event)
+			_ = unix.Kill(pid, unix.SIGKILL)
+		}
+	}
+}
+
+// wantNotBefore checks that the command has not ended too early.
+func (s *subject) wantNotBefore(ended, earliest time.Duration) {
+	s.t.Helper()
+	if ended < earliest {
+		s.t.Errorf("the command ended %v too early", earliest-ended)
+	}
+}
+
+// stopBefore stops the supervisor, after it has had time to pass the deadline to the guard.
+func (s *subject) stopBefore(deadline time.Duration) {
+	s.t.Helper()
+	stall.Sleep(300 * time.Millisecond)
+	s.signal(syscall.SIGSTOP)
+	if Now() >= deadline-2*s.grace {
+		stall.Timing(s.t).Fatal("the termination began before the test had stopped the supervisor")
+	}
+	poll.Until(s.t, patience, "the supervisor has stopped", func() bool { return stateOf(s.cmd.Process.Pid) == 'T' })
+}
+
+// reporter returns the t for a failure. The failure is one of timing if the command has ended
+// prematurely under a short lease.
+func (s *subject) reporter(premature bool) testing.TB {
+	if premature && s.expiring {
+		return stall.Timing(s.t)
+	}
+	return s.t
+}
 
 func (s *subject) event() string {
 	s.t.Helper()
@@ -195,7 +256,7 @@ func (s *subject) want(status int, lost bool) outcome {
 	s.t.Helper()
 	o := s.result()
 	if o.status != status && !lost || o.lost != lost {
-		s.t.Errorf("got status %d, lost %v (%s); want status %d, lost %v", o.status, o.lost, o.err, status, lost)
+		s.reporter(o.lost).Errorf("got status %d, lost %v (%s); want status %d, lost %v", o.status, o.lost, o.err, status, lost)
 	}
 	return o
 }
@@ -220,6 +281,19 @@ func (s *subject) line() string {
 func (s *subject) wantLine(want string) {
 	s.t.Helper()
 	if got := s.line(); got != want {
+		s.reporter(got == "").Fatalf("the command printed %q, want %q", got, want)
+	}
+}
+
+// wantLineAfterSignal is like wantLine, after the command has printed a signal that it must receive
+// only once. The guard recognizes a duplicate by its time, so a stall can let one through.
+func (s *subject) wantLineAfterSignal(signal, want string) {
+	s.t.Helper()
+	switch got := s.line(); got {
+	case want:
+	case signal:
+		stall.Timing(s.t).Fatalf("the command received %s twice", signal)
+	default:
 		s.t.Fatalf("the command printed %q, want %q", got, want)
 	}
 }
@@ -229,7 +303,7 @@ func (s *subject) number() int {
 	line := s.line()
 	n, err := strconv.Atoi(line)
 	if err != nil {
-		s.t.Fatalf("the command printed %q, want a number", line)
+		s.reporter(line == "").Fatalf("the command printed %q, want a number", line)
 	}
 	return n
 }

@@ -45,37 +45,33 @@ func TestStatusIsThatOfTheCommand(t *testing.T) {
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			stall.Try(t, func(t testing.TB) {
-				start(t, subjectOptions{}, test.args...).want(test.want, false)
-			})
+			start(t, subjectOptions{}, test.args...).want(test.want, false)
 		})
 	}
 }
 
 func TestStreamsAndDescriptorsPass(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		r, w := pipe(t)
-		s := start(t, subjectOptions{extra: []*os.File{w}}, "sh", "-c", `read x; echo "got $x"; echo fd >&5; ls /proc/self/fd | wc -l`)
-		_ = w.Close()
-		if _, err := io.WriteString(s.stdin, "hello\n"); err != nil {
-			t.Fatal(err)
-		}
-		s.wantLine("got hello")
-		plain := exec.Command("sh", "-c", "ls /proc/self/fd | wc -l")
-		plain.ExtraFiles = []*os.File{os.Stdin} // It takes the place of descriptor 5.
-		out, err := plain.Output()
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got, want := s.line(), strings.TrimSpace(string(out)); got != want {
-			t.Errorf("the command has %s descriptors, want %s as without a lease", got, want)
-		}
-		s.want(0, false)
-		if text, err := io.ReadAll(r); err != nil || string(text) != "fd\n" {
-			t.Errorf("descriptor 5 got %q (%v), want %q", text, err, "fd\n")
-		}
-	})
+	r, w := pipe(t)
+	s := start(t, subjectOptions{extra: []*os.File{w}}, "sh", "-c", `read x; echo "got $x"; echo fd >&5; ls /proc/self/fd | wc -l`)
+	_ = w.Close()
+	if _, err := io.WriteString(s.stdin, "hello\n"); err != nil {
+		t.Fatal(err)
+	}
+	s.wantLine("got hello")
+	plain := exec.Command("sh", "-c", "ls /proc/self/fd | wc -l")
+	plain.ExtraFiles = []*os.File{os.Stdin} // It takes the place of descriptor 5.
+	out, err := plain.Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, want := s.line(), strings.TrimSpace(string(out)); got != want {
+		t.Errorf("the command has %s descriptors, want %s as without a lease", got, want)
+	}
+	s.want(0, false)
+	if text, err := io.ReadAll(r); err != nil || string(text) != "fd\n" {
+		t.Errorf("descriptor 5 got %q (%v), want %q", text, err, "fd\n")
+	}
 }
 
 // The command receives SIGTERM two grace periods before the deadline, and no SIGKILL if it exits.
@@ -84,11 +80,12 @@ func TestCommandGetsTermInTime(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		s := startCatcher(t, subjectOptions{grace: 500 * time.Millisecond}, "TERM:0")
 		deadline := Now() + 1500*time.Millisecond
-		s.setDeadline(deadline)
+		s.expireAt(deadline, s.group().ID)
 		s.wantLine("TERM")
 		o := s.want(0, true)
-		if o.at < deadline-2*500*time.Millisecond || o.at >= deadline {
-			t.Errorf("the command was over %v before the deadline, want at most 2G = 1s", deadline-o.at)
+		s.wantNotBefore(o.at, deadline-2*s.grace)
+		if o.at >= deadline {
+			stall.Timing(t).Errorf("the result came %v after the deadline", o.at-deadline)
 		}
 	})
 }
@@ -97,17 +94,17 @@ func TestCommandGetsTermInTime(t *testing.T) {
 // outside its group.
 func TestStubbornCommandIsKilledBeforeTheDeadline(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
+	stall.Repeat(t, func(t *testing.T) {
 		exe, err := os.Executable()
 		if err != nil {
 			t.Fatal(err)
 		}
 		const grace = 500 * time.Millisecond
 		script := `trap '' TERM
-(while :; do sleep 0.05; done) & echo $!
+(while :; do sleep 1000; done) & echo $!
 ` + modeVariable + `=` + modeEscape + ` ` + exe + ` &
 echo $$
-while :; do sleep 0.05; done`
+while :; do sleep 1000; done`
 		s := start(t, subjectOptions{grace: grace}, "sh", "-c", script)
 		pids := []int{s.number(), s.number(), s.number()} // The last two arrive in either order.
 		for _, pid := range pids {
@@ -115,69 +112,60 @@ while :; do sleep 0.05; done`
 				t.Fatalf("process %d of %v does not run", pid, pids)
 			}
 		}
-		deadline := Now() + 2*time.Second
-		s.setDeadline(deadline)
-		o := s.want(0, true)
-		if o.at < deadline-grace || o.at >= deadline {
-			t.Errorf("all was over %v before the deadline, want a little less than G = %v", deadline-o.at, grace)
-		}
-		for _, pid := range pids {
-			if runs(pid) {
-				t.Errorf("process %d of %v still runs after the result", pid, pids)
-			}
-		}
+		deadline := Now() + 2*grace + 100*time.Millisecond
+		s.expireAt(deadline, pids...)
+		s.wantNotBefore(s.want(0, true).at, deadline-grace)
+		s.wantDead("the result", pids...)
 	})
 }
+
+// stubbornChild is a command whose child ignores SIGTERM and prints its own ID.
+const stubbornChild = `(trap '' TERM; exec sh -c 'echo $$; exec sleep 1000') & wait`
 
 // The supervisor waits for a grandchild that outlives the command.
 func TestGrandchildIsWaitedForWhenTheLockIsLost(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		s := start(t, subjectOptions{grace: 400 * time.Millisecond}, "sh", "-c", `(trap '' TERM; echo up; while :; do sleep 0.05; done) & wait`)
-		s.wantLine("up")
+	stall.Repeat(t, func(t *testing.T) {
+		s := start(t, subjectOptions{grace: 400 * time.Millisecond}, "sh", "-c", stubbornChild)
+		child := s.number()
 		g := s.group()
 		deadline := Now() + time.Second
-		s.setDeadline(deadline)
-		o := s.want(0, true)
-		if groupRuns(g.ID, g.LeaderStart) || o.at < deadline-400*time.Millisecond || o.at >= deadline {
-			t.Errorf("result %v before the deadline, group alive: %v", deadline-o.at, groupRuns(g.ID, g.LeaderStart))
-		}
+		s.expireAt(deadline, g.ID, child)
+		s.wantNotBefore(s.want(0, true).at, deadline-s.grace)
+		s.wantDead("the result", g.ID, child)
 	})
 }
 
 func TestBackgroundProcessesOutliveANormalExit(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		s := start(t, subjectOptions{}, "sh", "-c", `sleep 100 >/dev/null 2>&1 & echo $!; exit 6`)
-		pid := s.number()
-		s.want(6, false)
-		if !runs(pid) {
-			t.Error("the background process was ended")
-		}
-		_ = syscall.Kill(pid, syscall.SIGKILL)
-	})
+	s := start(t, subjectOptions{}, "sh", "-c", `sleep 100 >/dev/null 2>&1 & echo $!; exit 6`)
+	pid := s.number()
+	s.want(6, false)
+	if !runs(pid) {
+		t.Error("the background process was ended")
+	}
+	_ = syscall.Kill(pid, syscall.SIGKILL)
 }
 
 // If a signal kills the command, its descendants are terminated, even those outside its group.
 func TestSignaledCommandLeavesNothing(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		exe, err := os.Executable()
-		if err != nil {
-			t.Fatal(err)
-		}
-		s := start(t, subjectOptions{}, "sh", "-c", `(trap '' TERM; while :; do sleep 0.05; done) & echo $!
-`+modeVariable+`=`+modeEscape+` `+exe+` &
-while :; do sleep 0.05; done`)
-		pids := []int{s.number(), s.number()}
-		s.signal(syscall.SIGTERM)
-		s.setDeadline(Now() + 2*time.Second) // This shortens the wait for the process that ignores SIGTERM.
-		s.want(143, false)
-		for _, pid := range pids {
-			if runs(pid) {
-				t.Errorf("process %d of %v still runs after the result", pid, pids)
+	stall.Repeat(t, func(t *testing.T) {
+		stall.Try(t, func(t testing.TB) {
+			exe, err := os.Executable()
+			if err != nil {
+				t.Fatal(err)
 			}
-		}
+			s := start(t, subjectOptions{grace: longGrace}, "sh", "-c", `(trap '' TERM; while :; do sleep 1000; done) & echo $!
+`+modeVariable+`=`+modeEscape+` `+exe+` &
+while :; do sleep 1000; done`)
+			pids := []int{s.number(), s.number()}
+			s.signal(syscall.SIGTERM)
+			// The deadline shortens the wait for the process that ignores SIGTERM.
+			s.expireAt(Now()+1500*time.Millisecond, pids...)
+			s.want(143, false)
+			s.wantDead("the result", pids...)
+		})
 	})
 }
 
@@ -201,85 +189,81 @@ func TestRenewalsKeepTheCommandRunning(t *testing.T) {
 // A renewal does not cancel a termination that has begun.
 func TestRenewalAfterTermComesTooLate(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		const grace = 500 * time.Millisecond
-		s := startCatcher(t, subjectOptions{grace: grace}, "TERM")
-		deadline := Now() + 1500*time.Millisecond
-		s.setDeadline(deadline)
-		s.wantLine("TERM")
-		s.setDeadline(deadline + time.Hour)
-		if o := s.want(0, true); o.at >= deadline {
-			t.Errorf("killed %v after the deadline at which it was told to end", o.at-deadline)
-		}
+	stall.Repeat(t, func(t *testing.T) {
+		stall.Try(t, func(t testing.TB) {
+			const grace = 500 * time.Millisecond
+			s := startCatcher(t, subjectOptions{grace: grace}, "TERM")
+			deadline := Now() + 2*grace + 100*time.Millisecond
+			s.expireAt(deadline, s.group().ID)
+			s.wantLine("TERM")
+			s.setDeadline(deadline + time.Hour)
+			s.wantNotBefore(s.want(0, true).at, deadline-grace)
+		})
 	})
 }
 
 func TestLossKillsAtOnce(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
+	stall.Repeat(t, func(t *testing.T) {
 		s := startCatcher(t, subjectOptions{}, "TERM")
+		g := s.group()
 		s.send("lost")
 		s.want(0, true)
+		s.wantDead("the result", g.ID)
 	})
 }
 
 func TestDrainSendsTermFirst(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		s := startCatcher(t, subjectOptions{}, "TERM:3")
-		s.send("closing")
-		s.wantLine("TERM")
-		s.want(0, true)
-	})
+	s := startCatcher(t, subjectOptions{}, "TERM:3")
+	s.send("closing")
+	s.wantLine("TERM")
+	s.want(0, true)
 }
 
 func TestDrainKillsByTheDeadline(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		s := startCatcher(t, subjectOptions{}, "TERM")
-		deadline := Now() + 1500*time.Millisecond
-		s.setDeadline(deadline)
-		s.send("closing")
-		s.wantLine("TERM")
-		if o := s.want(0, true); o.at < deadline-testGrace || o.at >= deadline {
-			t.Errorf("killed %v before the deadline, want G = %v", deadline-o.at, testGrace)
-		}
+	stall.Repeat(t, func(t *testing.T) {
+		stall.Try(t, func(t testing.TB) {
+			s := startCatcher(t, subjectOptions{grace: longGrace}, "TERM")
+			deadline := Now() + 1200*time.Millisecond
+			s.expireAt(deadline, s.group().ID)
+			s.send("closing")
+			s.wantLine("TERM")
+			s.wantNotBefore(s.want(0, true).at, deadline-s.grace)
+		})
 	})
 }
 
 func TestStoppedCommandIsKilled(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
+	stall.Repeat(t, func(t *testing.T) {
 		s := start(t, subjectOptions{}, "sh", "-c", `echo $$; kill -STOP $$; exit 1`)
 		pid := s.number()
 		poll.Until(t, patience, "the command has stopped itself", func() bool { return stateOf(pid) == 'T' })
 		deadline := Now() + 600*time.Millisecond
-		s.setDeadline(deadline)
-		if o := s.want(0, true); o.at >= deadline {
-			t.Errorf("killed %v after the deadline", o.at-deadline)
-		}
+		s.expireAt(deadline, pid)
+		s.wantNotBefore(s.want(0, true).at, deadline-2*s.grace)
 	})
 }
 
 // A stopped command is continued, so that it can handle SIGTERM.
 func TestStoppedCommandSeesTerm(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		s := startCatcher(t, subjectOptions{}, "TERM:0")
-		g := s.group()
-		if err := syscall.Kill(g.ID, syscall.SIGSTOP); err != nil {
-			t.Fatal(err)
-		}
-		poll.Until(t, patience, "the command has stopped", func() bool { return stateOf(g.ID) == 'T' })
-		s.send("closing")
-		s.wantLine("TERM")
-		s.want(0, true)
-	})
+	s := startCatcher(t, subjectOptions{}, "TERM:0")
+	g := s.group()
+	if err := syscall.Kill(g.ID, syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	poll.Until(t, patience, "the command has stopped", func() bool { return stateOf(g.ID) == 'T' })
+	s.send("closing")
+	s.wantLine("TERM")
+	s.want(0, true)
 }
 
 func TestCommandWaitsForItsRegistration(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
+	stall.Repeat(t, func(t *testing.T) {
 		s := start(t, subjectOptions{manual: true}, "sh", "-c", `echo $$`)
 		g := s.group()
 		cmdline, err := os.ReadFile("/proc/" + strconv.Itoa(g.ID) + "/cmdline")
@@ -299,7 +283,7 @@ func TestCommandWaitsForItsRegistration(t *testing.T) {
 
 func TestFailedRegistrationRunsNothing(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
+	stall.Repeat(t, func(t *testing.T) {
 		s := start(t, subjectOptions{manual: true}, "echo", "ran")
 		s.group()
 		s.send("refuse")
@@ -315,9 +299,10 @@ func TestFailedRegistrationRunsNothing(t *testing.T) {
 // An unresponsive agent must not delay the termination.
 func TestLossBeforeTheRegistrationRunsNothing(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		s := start(t, subjectOptions{manual: true, lease: 3 * time.Second}, "echo", "ran")
+	stall.Repeat(t, func(t *testing.T) {
+		s := start(t, subjectOptions{manual: true}, "echo", "ran")
 		s.group()
+		s.setDeadline(Now() + 3*testGrace)
 		s.want(0, true)
 		if text, _ := io.ReadAll(s.stdout); len(text) != 0 {
 			t.Errorf("the command ran and printed %q", text)
@@ -371,22 +356,18 @@ func TestAwaitExit(t *testing.T) {
 // Go raises the limit for itself, but a command that calls select needs the original one.
 func TestCommandInheritsTheLimitOfOpenFiles(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		limited := []string{"sh", "-c", `ulimit -Sn 100; exec "$@"`, "sh"}
-		start(t, subjectOptions{prefix: limited}, "sh", "-c", "ulimit -Sn").wantLine("100")
-	})
+	limited := []string{"sh", "-c", `ulimit -Sn 100; exec "$@"`, "sh"}
+	start(t, subjectOptions{prefix: limited}, "sh", "-c", "ulimit -Sn").wantLine("100")
 }
 
 // The gate is a copy of the guard. It must not keep the guard's signal handlers, which need the Go
 // runtime.
 func TestGateHasNoSignalHandlers(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		g := start(t, subjectOptions{manual: true}, "true").group()
-		poll.Until(t, patience, "the gate waits without handlers", func() bool {
-			text, _ := os.ReadFile("/proc/" + strconv.Itoa(g.ID) + "/status")
-			return strings.Contains(string(text), "SigCgt:\t0000000000000000")
-		})
+	g := start(t, subjectOptions{manual: true}, "true").group()
+	poll.Until(t, patience, "the gate waits without handlers", func() bool {
+		text, _ := os.ReadFile("/proc/" + strconv.Itoa(g.ID) + "/status")
+		return strings.Contains(string(text), "SigCgt:\t0000000000000000")
 	})
 }
 
@@ -447,8 +428,6 @@ func TestGroupOutlivesItsLeader(t *testing.T) {
 // The environment reaches the guard through a pipe, which holds only 64 KiB.
 func TestEnvironmentPassesUnchanged(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		env := []string{"BINARY=\xff\xfe", "LARGE=" + strings.Repeat("x", 100_000)}
-		start(t, subjectOptions{env: env}, "sh", "-c", `echo "$BINARY ${#LARGE}"`).wantLine("\xff\xfe 100000")
-	})
+	env := []string{"BINARY=\xff\xfe", "LARGE=" + strings.Repeat("x", 100_000)}
+	start(t, subjectOptions{env: env}, "sh", "-c", `echo "$BINARY ${#LARGE}"`).wantLine("\xff\xfe 100000")
 }
