@@ -8,7 +8,6 @@ import (
 
 	"github.com/treequorum/dmutex/cmd/internal/agent"
 	"github.com/treequorum/dmutex/cmd/internal/keygen"
-	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 // secretFile writes a file that only this user can read.
@@ -65,7 +64,7 @@ func TestInvalidTokensAreExplained(t *testing.T) {
 func TestTokenOpensTheAPI(t *testing.T) {
 	token := keygen.NewSecret()
 	file, other := secretFile(t, "token", token+"\n"), secretFile(t, "other", keygen.NewSecret())
-	agent, api := startAgent(t, "--dev", "--api", "0.0.0.0:0", "--api-token-file", file)
+	agent, api := startAgent(t, "--dev", "--ttl", longTTL, "--api", "0.0.0.0:0", "--api-token-file", file)
 	_, port, _ := strings.Cut(api, "]:")
 	api = "127.0.0.1:" + port
 	tests := []struct {
@@ -82,16 +81,14 @@ func TestTokenOpensTheAPI(t *testing.T) {
 	}
 	for _, test := range tests {
 		t.Run(test.name, func(t *testing.T) {
-			stall.Try(t, func(t testing.TB) {
-				for key, value := range test.env {
-					t.Setenv(key, value)
-				}
-				p := launch(t, api, append(append([]string{"lock", "nightly"}, test.args...), "--", "true")...)
-				p.want(test.status)
-				if test.status != exitOK {
-					p.wantMessage("--api-token-file")
-				}
-			})
+			for key, value := range test.env {
+				t.Setenv(key, value)
+			}
+			p := launch(t, api, append(append([]string{"lock", "nightly"}, test.args...), "--", "true")...)
+			p.want(test.status)
+			if test.status != exitOK {
+				p.wantMessage("--api-token-file")
+			}
 		})
 	}
 	if strings.Contains(agent.stderr.String(), token) {

@@ -17,7 +17,6 @@ import (
 	"time"
 	"unicode"
 
-	"github.com/treequorum/dmutex/cmd/internal/stall"
 	"github.com/treequorum/dmutex/dmutex"
 )
 
@@ -32,43 +31,41 @@ func hostileTexts() map[string]string {
 
 // Names and labels that would corrupt a log are rejected, and never reach the log unescaped.
 func TestHostileNamesAreRejected(t *testing.T) {
-	stall.Try(t, func(t testing.TB) {
-		p, addr := startAgent(t, "--dev", "--log-level", "debug")
-		out := &p.stderr
-		for what, text := range hostileTexts() {
-			label, err := json.Marshal(map[string]any{"label": text})
+	p, addr := startAgent(t, "--dev", "--log-level", "debug")
+	out := &p.stderr
+	for what, text := range hostileTexts() {
+		label, err := json.Marshal(map[string]any{"label": text})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, try := range []struct{ name, body string }{{text, `{}`}, {"nightly", string(label)}} {
+			if strings.Contains(what, "UTF-8") || strings.Contains(what, "half") {
+				try.body = `{}` // JSON cannot carry invalid UTF-8.
+				try.name = text
+			}
+			resp, err := http.Post("http://"+addr+"/v1/locks/"+url.PathEscape(try.name)+"/acquire", "application/json", strings.NewReader(try.body+"\n"))
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, try := range []struct{ name, body string }{{text, `{}`}, {"nightly", string(label)}} {
-				if strings.Contains(what, "UTF-8") || strings.Contains(what, "half") {
-					try.body = `{}` // JSON cannot carry invalid UTF-8.
-					try.name = text
-				}
-				resp, err := http.Post("http://"+addr+"/v1/locks/"+url.PathEscape(try.name)+"/acquire", "application/json", strings.NewReader(try.body+"\n"))
-				if err != nil {
-					t.Fatal(err)
-				}
-				answer, _ := io.ReadAll(resp.Body)
-				_ = resp.Body.Close()
-				if !bytes.Contains(answer, []byte(`"code":"invalid_name"`)) || bytes.Contains(answer, []byte(text)) {
-					t.Errorf("%s as %q with %s: answered %s, want invalid_name, without the raw text", what, try.name, try.body, answer)
-				}
-			}
-		}
-		resp, err := http.Post("http://"+addr+"/v1/locks/"+strings.Repeat("x", 1<<20), "application/json", strings.NewReader("{}\n"))
-		if err != nil || resp.StatusCode != http.StatusRequestHeaderFieldsTooLarge {
-			t.Errorf("a name of 1 MiB: %v, %v, want status 431", resp, err)
-		} else {
+			answer, _ := io.ReadAll(resp.Body)
 			_ = resp.Body.Close()
-		}
-		for _, r := range strings.ReplaceAll(out.String(), "\n", "") {
-			if !unicode.IsPrint(r) {
-				t.Errorf("the log contains an unescaped %U:\n%q", r, out.String())
-				break
+			if !bytes.Contains(answer, []byte(`"code":"invalid_name"`)) || bytes.Contains(answer, []byte(text)) {
+				t.Errorf("%s as %q with %s: answered %s, want invalid_name, without the raw text", what, try.name, try.body, answer)
 			}
 		}
-	})
+	}
+	resp, err := http.Post("http://"+addr+"/v1/locks/"+strings.Repeat("x", 1<<20), "application/json", strings.NewReader("{}\n"))
+	if err != nil || resp.StatusCode != http.StatusRequestHeaderFieldsTooLarge {
+		t.Errorf("a name of 1 MiB: %v, %v, want status 431", resp, err)
+	} else {
+		_ = resp.Body.Close()
+	}
+	for _, r := range strings.ReplaceAll(out.String(), "\n", "") {
+		if !unicode.IsPrint(r) {
+			t.Errorf("the log contains an unescaped %U:\n%q", r, out.String())
+			break
+		}
+	}
 }
 
 // The port for peers speaks only the lock protocol. It serves no status and no debug information.

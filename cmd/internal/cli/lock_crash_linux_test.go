@@ -1,35 +1,114 @@
 package cli
 
 import (
-	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/treequorum/dmutex/cmd/internal/poll"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
+	"github.com/treequorum/dmutex/dmutex/client"
 )
+
+const (
+	sleeper  = `echo $$; exec sleep 600` // It prints its process ID. Unlike loop, it does not fork.
+	stubborn = `trap '' TERM; ` + sleeper
+	// crashGrace leaves a busy machine time to kill many commands at once.
+	crashGrace = testTTL / 5
+)
+
+// holder is a "dmutex lock" whose command runs.
+type holder struct {
+	*process
+
+	lock     string
+	pid      int // The process that the command has printed.
+	launched time.Time
+}
+
+// startHolders runs a script under each of the n locks a, aa, aaa and so on. The script must print
+// a process ID. Sharing an agent is the cheapest way to repeat a scenario.
+func startHolders(t testing.TB, api string, n int, script string) []holder {
+	t.Helper()
+	var holders []holder
+	for i := range n {
+		h := holder{lock: strings.Repeat("a", i+1), launched: time.Now()}
+		h.process = launchJob(t, api, "lock", h.lock, "--grace", crashGrace.String(), "--", "sh", "-c", script)
+		h.pid = h.number()
+		holders = append(holders, h)
+	}
+	return holders
+}
+
+// wantDead checks that the command has not outlived an event, and kills it otherwise.
+func (h holder) wantDead(event string) {
+	h.t.Helper()
+	if runs(h.pid) {
+		h.t.Errorf("the command of %s still runs after %s", h.lock, event)
+		_ = syscall.Kill(h.pid, syscall.SIGKILL)
+	}
+}
+
+// wantLost checks that "dmutex lock" reports a loss, and that its command is dead by then.
+func (h holder) wantLost() {
+	h.t.Helper()
+	h.status()
+	h.wantDead("dmutex lock has exited")
+	h.want(exitLost)
+}
+
+// suspend suspends the job, as Ctrl-Z does.
+func (h holder) suspend() {
+	h.t.Helper()
+	h.signal(syscall.SIGTSTP)
+	poll.Until(h.t, patience, "the job is suspended", h.suspended)
+}
+
+func (h holder) suspended() bool { return stopped(h.t, h.cmd.Process.Pid) && stopped(h.t, h.pid) }
+
+// force forces the unlock of the holder's lock.
+func (h holder) force(api string) {
+	h.t.Helper()
+	status, _, text := run(h.t, "unlock", "--force", "--yes", h.lock, "--api", api)
+	if status != exitOK {
+		h.t.Fatalf("unlock --force %s: status %d: %s", h.lock, status, text)
+	}
+}
+
+// wantDeadAfterTTL checks that the commands are dead when their leases have expired. The renewals
+// must have stopped at the given time.
+func wantDeadAfterTTL(t testing.TB, holders []holder, since time.Time) {
+	t.Helper()
+	time.Sleep(testTTL - crashGrace - time.Since(since))
+	stall.Sleep(crashGrace) // SIGKILL is due by now, and has one grace period to take effect.
+	for _, h := range holders {
+		h.wantDead("its lease has expired")
+	}
+}
 
 // The command is terminated by the local clock, whether the agent is killed or stopped.
 func TestCommandEndsWithoutItsAgent(t *testing.T) {
+	t.Parallel()
 	for name, sig := range map[string]syscall.Signal{"killed": syscall.SIGKILL, "stopped": syscall.SIGSTOP} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			stall.Try(t, func(t testing.TB) {
 				agent, api := startAgent(t, "--dev")
-				p := launch(t, api, "lock", "a", "--", "sh", "-c", "trap '' TERM; "+loop)
-				pid := p.number()
+				holders := startHolders(t, api, stall.Runs, stubborn)
 				agent.signal(sig)
-				began := time.Now()
-				p.want(exitLost)
-				if took := time.Since(began); took > testTTL || took < testTTL/4 {
-					t.Errorf("the command was ended after %v, want a little before the lease's end", took)
+				failed := time.Now()
+				last := holders[len(holders)-1]
+				time.Sleep(testTTL / 4)
+				if !runs(last.pid) && time.Since(last.launched) < testTTL/2 {
+					t.Error("the command was killed early, want a little before the lease's end")
 				}
-				if runs(pid) {
-					t.Error("the command still runs")
+				wantDeadAfterTTL(t, holders, failed)
+				for _, h := range holders {
+					h.wantLost()
+					h.wantMessage("lost " + h.lock)
 				}
-				p.wantMessage("lost a")
 			})
 		})
 	}
@@ -38,37 +117,54 @@ func TestCommandEndsWithoutItsAgent(t *testing.T) {
 // After kill -9 of "dmutex lock", all descendants of the command are dead before the next caller
 // acquires the lock. A draining agent waits for them too.
 func TestKilledLockIsReleasedOnlyAfterAllProcessesAreDead(t *testing.T) {
-	for name, command := range map[string][]string{
-		"command":       {"sh", "-c", loop},
-		"stubborn":      {"sh", "-c", "trap '' TERM; " + loop},
-		"child":         {"sh", "-c", "sh -c 'trap \"\" TERM; " + loop + "' & wait"},
-		"another group": {"sh", "-c", "timeout 30 sh -c 'trap \"\" TERM; " + loop + "'; true"},
+	t.Parallel()
+	const child = `sh -c 'trap "" TERM; ` + sleeper + `'`
+	for name, test := range map[string]struct {
+		script string
+		runs   int
+	}{
+		"command":  {sleeper, 1},
+		"stubborn": {stubborn, 1},
+		"child":    {child + " & wait", 1},
+		// This process outlives SIGTERM, its parent and its group, so it is the hardest case.
+		"another group": {"timeout 600 " + child + "; true", stall.Runs},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			stall.Try(t, func(t testing.TB) {
-				agent, api := startAgent(t, "--dev")
-				for _, sig := range []syscall.Signal{0, syscall.SIGTERM} {
-					p := launch(t, api, append([]string{"lock", "a", "--"}, command...)...)
-					pid := p.number()
-					next := launch(t, api, "lock", "a", "--wait", "20s", "--", "sh", "-c",
-						"cut -d' ' -f3 /proc/"+strconv.Itoa(pid)+"/stat 2>/dev/null || echo gone")
-					p.signal(syscall.SIGKILL)
-					if sig == 0 {
-						if line := next.line(); line != "Z" && line != "gone" {
-							t.Errorf("the next holder sees the process in state %q", line)
-						}
-						next.want(0)
-						continue
-					}
-					agent.signal(sig)
-					agent.want(0)
-					if runs(pid) {
-						t.Error("the process still runs after the agent has released its lock")
-					}
-				}
-			})
+			agent, api := startAgent(t, "--dev", "--ttl", longTTL)
+			var waiters sync.WaitGroup
+			for _, h := range startHolders(t, api, test.runs, test.script) {
+				waiters.Go(func() { h.killAndSucceed(api) })
+				time.Sleep(crashGrace / 4) // Simultaneous kills would stall the machine.
+			}
+			waiters.Wait()
+
+			holders := startHolders(t, api, test.runs, test.script)
+			for _, h := range holders {
+				h.signal(syscall.SIGKILL)
+			}
+			agent.signal(syscall.SIGTERM)
+			agent.want(0)
+			for _, h := range holders {
+				h.wantDead("the agent has released its lock")
+			}
 		})
+	}
+}
+
+// killAndSucceed kills "dmutex lock", and checks that its command is dead when the next caller has
+// acquired the lock.
+func (h holder) killAndSucceed(api string) {
+	_ = h.cmd.Process.Kill()
+	lease, err := (&apiAccess{addr: api}).client().Lock(h.t.Context(), h.lock, client.Options{MaxWait: patience})
+	if err != nil {
+		h.t.Errorf("the next caller of %s: %v", h.lock, err)
+		return
+	}
+	h.wantDead("the next caller has acquired the lock")
+	err = lease.Unlock(h.t.Context())
+	if err != nil {
+		h.t.Errorf("the next holder of %s: %v", h.lock, err)
 	}
 }
 
@@ -77,37 +173,42 @@ func TestStoppedLockKillsItsCommand(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		agent, api := startAgent(t, "--dev")
-		p := launch(t, api, "lock", "a", "--", "sh", "-c", "trap '' TERM; "+loop)
-		pid := p.number()
-		p.signal(syscall.SIGSTOP)
-		poll.Until(t, patience, "lock has stopped", func() bool { return stopped(t, p.cmd.Process.Pid) })
-		agent.signal(syscall.SIGKILL)
-		began := time.Now()
-		poll.Until(t, patience, "the command is dead", func() bool { return !runs(pid) })
-		if took := time.Since(began); took > testTTL {
-			t.Errorf("the command was killed %v after the last renewal, want less than %v", took, testTTL)
+		holders := startHolders(t, api, stall.Runs, stubborn)
+		for _, h := range holders {
+			_ = h.cmd.Process.Signal(syscall.SIGSTOP) // After a stall, it may have lost its lock and exited.
 		}
-		p.signal(syscall.SIGCONT)
-		p.want(exitLost)
+		agent.signal(syscall.SIGKILL)
+		wantDeadAfterTTL(t, holders, time.Now())
+		for _, h := range holders {
+			_ = h.cmd.Process.Signal(syscall.SIGCONT)
+			h.wantLost()
+		}
 	})
+}
+
+func TestForcedUnlockEndsTheCommand(t *testing.T) {
+	t.Parallel()
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	for _, h := range startHolders(t, api, stall.Runs, stubborn) {
+		h.force(api)
+		h.wantLost()
+	}
 }
 
 // A suspended job that has lost its lock must be killed. Otherwise a SIGCONT would run it alongside
 // the next holder.
 func TestForcedUnlockEndsASuspendedJob(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		_, address := startAgent(t, "--dev")
-		// The command uses exec, because a shell that is forking cannot be stopped until its child
-		// runs.
-		p := launchJob(t, address, "lock", "a", "--", "sh", "-c", "echo $$; exec sleep 60")
-		pid := p.number()
-		p.signal(syscall.SIGTSTP)
-		poll.Until(t, patience, "the job is suspended", func() bool { return stopped(t, p.cmd.Process.Pid) && stopped(t, pid) })
-		launch(t, address, "unlock", "--force", "--yes", "a").want(0)
-		poll.Until(t, patience, "the command is dead", func() bool { return !runs(pid) })
-		p.want(exitLost)
-	})
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	// A shell that is forking cannot be stopped until its child runs, so the command must not fork.
+	holders := startHolders(t, api, stall.Runs, sleeper)
+	for _, h := range holders {
+		h.suspend()
+		h.force(api)
+	}
+	for _, h := range holders {
+		h.wantLost()
+	}
 }
 
 // An agent without a state directory asks the commands to exit, and its waiters move to the next
@@ -115,16 +216,14 @@ func TestForcedUnlockEndsASuspendedJob(t *testing.T) {
 func TestAgentWithoutStateTerminatesItsCommands(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		agent, api := startAgent(t, "--dev")
-		p := launch(t, api, "lock", "a", "--", "sh", "-c", `echo $$; read x`)
-		pid := p.number()
+		agent, api := startAgent(t, "--dev", "--ttl", longTTL)
+		holders := startHolders(t, api, stall.Runs, sleeper)
 		waiter := launch(t, api, "lock", "a", "--", "echo", "ran")
 		awaitWaiters(t, api, 1)
 		agent.signal(syscall.SIGTERM)
-		p.want(exitLost)
-		p.wantMessage("shutting down")
-		if runs(pid) {
-			t.Error("the command still runs")
+		for _, h := range holders {
+			h.wantLost()
+			h.wantMessage("shutting down")
 		}
 		agent.want(0)
 		startAgent(t, "--dev", "--api", api)
@@ -145,8 +244,8 @@ func TestSecondSignalEndsTheAgentAtOnce(t *testing.T) {
 		agent.signal(syscall.SIGTERM) // This signal counts as part of the first one.
 		poll.Until(t, patience, "a while", func() bool { return time.Since(first) > 600*time.Millisecond })
 		select {
-		case status := <-agent.exit:
-			t.Fatalf("the agent has ended with status %d by a signal that came together with the first", status)
+		case status := <-agent.exit: // A stall can separate the two signals.
+			stall.Timing(t).Fatalf("the agent has ended with status %d by a signal that came together with the first", status)
 		default:
 		}
 		agent.signal(syscall.SIGTERM)

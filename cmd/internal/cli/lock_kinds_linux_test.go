@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -105,33 +106,38 @@ func TestSeveralLocksSurviveARestartAndEndTogether(t *testing.T) {
 // A fake agent renews a and c forever, but never extends the deadline of b.
 func TestCommandEndsByTheEarliestDeadline(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		var registered sync.Map
-		end := sync.OnceValue(func() time.Time { return time.Now().Add(testTTL) })
-		agent := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			name, valid := path.Base(path.Dir(r.URL.Path)), time.Hour
-			body, _ := io.ReadAll(r.Body)
-			switch {
-			case strings.Contains(string(body), "guard"):
-				registered.Store(name, true)
-			case path.Base(r.URL.Path) == "watch":
-				time.Sleep(testTTL / 16)
+	stall.Repeat(t, func(t *testing.T) {
+		stall.Try(t, func(t testing.TB) {
+			var registered sync.Map
+			var acquired atomic.Value // When b was last acquired. After a stall, the caller acquires it again.
+			agent := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				name, valid := path.Base(path.Dir(r.URL.Path)), time.Hour
+				body, _ := io.ReadAll(r.Body)
+				switch {
+				case r.URL.Path == "/v1/locks/b/acquire":
+					acquired.Store(time.Now())
+				case strings.Contains(string(body), "guard"):
+					registered.Store(name, true)
+				case path.Base(r.URL.Path) == "watch":
+					time.Sleep(testTTL / 16)
+				}
+				if name == "b" {
+					valid = max(0, testTTL-time.Since(acquired.Load().(time.Time)))
+				}
+				fmt.Fprintf(w, `{"id":"1","ttl_ms":%d,"valid_ms":%d,"token":"1"}`, testTTL.Milliseconds(), valid.Milliseconds())
+			}))
+			defer agent.Close()
+			p := holdWith(t, agent.Listener.Addr().String(), "a b c --grace "+crashGrace.String(), "$$")
+			h := holder{process: p, lock: "b", pid: p.number()}
+			for _, name := range []string{"a", "b", "c"} {
+				if _, ok := registered.Load(name); !ok {
+					t.Errorf("the command was not registered for %s", name)
+				}
 			}
-			if name == "b" {
-				valid = max(0, time.Until(end()))
-			}
-			fmt.Fprintf(w, `{"id":"1","ttl_ms":%d,"valid_ms":%d,"token":"1"}`, testTTL.Milliseconds(), valid.Milliseconds())
-		}))
-		defer agent.Close()
-		p := holdWith(t, agent.Listener.Addr().String(), "a b c", "started")
-		p.wantLine("started")
-		for _, name := range []string{"a", "b", "c"} {
-			if _, ok := registered.Load(name); !ok {
-				t.Errorf("the command was not registered for %s", name)
-			}
-		}
-		p.want(exitLost)
-		p.wantMessage("lost b (")
+			wantDeadAfterTTL(t, []holder{h}, acquired.Load().(time.Time))
+			h.wantLost()
+			p.wantMessage("lost b (")
+		})
 	})
 }
 

@@ -8,7 +8,6 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -23,37 +22,35 @@ import (
 const loop = `echo $$; while :; do sleep 0.02; done` // It prints its process ID and keeps running.
 
 func TestLockRunsACommand(t *testing.T) {
-	stall.Try(t, func(t testing.TB) {
-		_, api := startAgent(t, "--dev")
-		t.Setenv("DMUTEX_TOKEN", "of an outer lock")
-		p := launch(t, api, "lock", "dns/example.com", "--", "sh", "-c", `echo "$DMUTEX_LOCK $DMUTEX_TOKEN"; cat; exit 7`)
-		name, token, _ := strings.Cut(p.line(), " ")
-		first, err := strconv.ParseUint(token, 10, 64)
-		if name != "dns/example.com" || err != nil || first == 0 {
-			t.Errorf("the command got lock %q and token %q", name, token)
-		}
-		if _, err := io.WriteString(p.stdin, "through standard input\n"); err != nil {
-			t.Fatal(err)
-		}
-		_ = p.stdin.Close()
-		p.wantLine("through standard input")
-		p.want(7)
-		if text := p.stderr.String(); text != "" {
-			t.Errorf("it wrote %q, want nothing", text)
-		}
-		p = launch(t, api, "lock", "dns/example.com", "--require-token", "--", "sh", "-c", `echo "$DMUTEX_TOKEN"`)
-		if second, err := strconv.ParseUint(p.line(), 10, 64); err != nil || second <= first {
-			t.Errorf("the second token is %d (%v), the first was %d", second, err, first)
-		}
-		p.want(0)
-		launch(t, api, "lock", "a", "--try", "--", "true").want(0)
-	})
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	t.Setenv("DMUTEX_TOKEN", "of an outer lock")
+	p := launch(t, api, "lock", "dns/example.com", "--", "sh", "-c", `echo "$DMUTEX_LOCK $DMUTEX_TOKEN"; cat; exit 7`)
+	name, token, _ := strings.Cut(p.line(), " ")
+	first, err := strconv.ParseUint(token, 10, 64)
+	if name != "dns/example.com" || err != nil || first == 0 {
+		t.Errorf("the command got lock %q and token %q", name, token)
+	}
+	if _, err := io.WriteString(p.stdin, "through standard input\n"); err != nil {
+		t.Fatal(err)
+	}
+	_ = p.stdin.Close()
+	p.wantLine("through standard input")
+	p.want(7)
+	if text := p.stderr.String(); text != "" {
+		t.Errorf("it wrote %q, want nothing", text)
+	}
+	p = launch(t, api, "lock", "dns/example.com", "--require-token", "--", "sh", "-c", `echo "$DMUTEX_TOKEN"`)
+	if second, err := strconv.ParseUint(p.line(), 10, 64); err != nil || second <= first {
+		t.Errorf("the second token is %d (%v), the first was %d", second, err, first)
+	}
+	p.want(0)
+	launch(t, api, "lock", "a", "--try", "--", "true").want(0)
 }
 
 func TestBusyLockFailsOrWaitsAsRequested(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		_, api := startAgent(t, "--dev")
+		_, api := startAgent(t, "--dev", "--ttl", longTTL)
 		holder := launch(t, api, "lock", "a", "--", "sh", "-c", `echo in; cat`)
 		holder.wantLine("in")
 		for _, args := range [][]string{{"--try"}, {"--wait", "0s"}, {"--wait", "200ms"}} {
@@ -87,19 +84,17 @@ func TestBusyLockFailsOrWaitsAsRequested(t *testing.T) {
 // must die of the same signal as its command.
 func TestLockDiesAsItsCommand(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		_, api := startAgent(t, "--dev")
-		for _, sig := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT} {
-			p := launch(t, api, "lock", "a", "--try", "--", "sh", "-c", loop)
-			p.number()
-			p.signal(sig)
-			p.want(-int(sig))
-		}
-		p := launch(t, api, "lock", "a", "--try", "--", "sh", "-c", "trap 'exit 3' TERM; "+loop)
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	for _, sig := range []syscall.Signal{syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT} {
+		p := launch(t, api, "lock", "a", "--try", "--", "sh", "-c", loop)
 		p.number()
-		p.signal(syscall.SIGTERM)
-		p.want(3)
-	})
+		p.signal(sig)
+		p.want(-int(sig))
+	}
+	p := launch(t, api, "lock", "a", "--try", "--", "sh", "-c", "trap 'exit 3' TERM; "+loop)
+	p.number()
+	p.signal(syscall.SIGTERM)
+	p.want(3)
 }
 
 // This test must produce every exit status that the help text lists.
@@ -111,7 +106,8 @@ func TestExitStatusesOfLock(t *testing.T) {
 		nobody := free[0]
 		reader := secretFile(t, "token", "read:*:a-secret-of-a-test")
 		_, guarded := startAgent(t, "--dev", "--api", free[1], "--api-token-file", reader)
-		holder := launch(t, api, "lock", "held", "--", "sh", "-c", "echo in; cat")
+		_, steady := startAgent(t, "--dev", "--ttl", longTTL)
+		holder := launch(t, steady, "lock", "held", "--", "sh", "-c", "echo in; cat")
 		holder.wantLine("in")
 		ends := launch(t, api, "lock", "lost", "--", "sh", "-c", loop)
 		ends.number()
@@ -121,7 +117,7 @@ func TestExitStatusesOfLock(t *testing.T) {
 			143:             launch(t, api, "lock", "a", "--", "sh", "-c", "kill -TERM $$"),
 			exitUsage:       launch(t, api, "lock", "a", "--try", "--wait", "1s", "--", "true"),
 			exitUnavailable: launch(t, nobody, "lock", "a", "--try", "--", "true"),
-			exitBusy:        launch(t, api, "lock", "held", "--try", "--", "true"),
+			exitBusy:        launch(t, steady, "lock", "held", "--try", "--", "true"),
 			exitDenied:      launch(t, guarded, "lock", "a", "--api-token-file", reader, "--", "true"),
 			exitOverdue:     launch(t, api, "lock", "hangs", "--max-hold", "100ms", "--", "sleep", "60"),
 			// A missing command is reported before the agent is contacted.
@@ -134,7 +130,6 @@ func TestExitStatusesOfLock(t *testing.T) {
 		agent.signal(syscall.SIGKILL)
 		want[exitLost] = ends
 		ends.want(exitLost)
-		holder.want(exitLost)
 		var help bytes.Buffer
 		Run(t.Context(), []string{"lock", "--help"}, Streams{Out: &help, Err: &help})
 		for _, row := range regexp.MustCompile(`(?m)^  (\d+) `).FindAllStringSubmatch(help.String(), -1) {
@@ -147,36 +142,34 @@ func TestExitStatusesOfLock(t *testing.T) {
 
 func TestLocksNeverOverlap(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		_, api := startAgent(t, "--dev")
-		inside := filepath.Join(t.TempDir(), "inside")
-		var all sync.WaitGroup
-		for range 10 {
-			p := launch(t, api, "lock", "nightly", "--wait", "25s", "--", "sh", "-c",
-				`mkdir "$0" || exit 9; sleep 0.02; rmdir "$0"`, inside)
-			all.Go(func() { p.want(0) })
-		}
-		all.Wait()
-	})
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	inside := filepath.Join(t.TempDir(), "inside")
+	var all []*process
+	for range stall.Runs + 1 {
+		p := launch(t, api, "lock", "nightly", "--wait", "25s", "--", "sh", "-c",
+			`mkdir "$0" || exit 9; sleep 0.02; rmdir "$0"`, inside)
+		all = append(all, p)
+	}
+	for _, p := range all {
+		p.want(0)
+	}
 }
 
 func TestLockWithoutACommand(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		_, api := startAgent(t, "--dev")
-		for name, end := range map[string]func(p *process){
-			"standard input": func(p *process) { _ = p.stdin.Close() },
-			"signal":         func(p *process) { p.signal(syscall.SIGTERM) },
-		} {
-			p := launch(t, api, "lock", "a")
-			poll.Until(t, patience, "it says that it holds the lock", func() bool { return strings.Contains(p.stderr.String(), "dmutex: holding a, token ") })
-			launch(t, api, "lock", "a", "--try", "--", "true").want(exitBusy)
-			end(p)
-			p.want(0)
-			launch(t, api, "lock", "a", "--try", "--", "true").want(0)
-			t.Log(name, "ends the hold")
-		}
-	})
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	for name, end := range map[string]func(p *process){
+		"standard input": func(p *process) { _ = p.stdin.Close() },
+		"signal":         func(p *process) { p.signal(syscall.SIGTERM) },
+	} {
+		p := launch(t, api, "lock", "a")
+		poll.Until(t, patience, "it says that it holds the lock", func() bool { return strings.Contains(p.stderr.String(), "dmutex: holding a, token ") })
+		launch(t, api, "lock", "a", "--try", "--", "true").want(exitBusy)
+		end(p)
+		p.want(0)
+		launch(t, api, "lock", "a", "--try", "--", "true").want(0)
+		t.Log(name, "ends the hold")
+	}
 }
 
 func TestLockWithoutAQuorumNamesTheMissingMembers(t *testing.T) {
@@ -206,45 +199,41 @@ func TestGraceMustFitTheLease(t *testing.T) {
 
 func TestNestedLockIsRefused(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		_, address := startAgent(t, "--dev")
-		exe, err := os.Executable()
-		if err != nil {
-			t.Fatal(err)
-		}
-		p := launch(t, address, "lock", "a", "--", exe, "lock", "a", "--", "echo", "ran")
-		p.want(exitUsage)
-		p.wantMessage("under the lock a already")
-		p = launch(t, address, "lock", "a", "--", exe, "lock", "b", "--", exe, "lock", "a", "--wait", "1s", "--", "echo", "ran")
-		p.want(exitUsage)
-		p.wantMessage("under the lock a already")
-		p = launch(t, address, "lock", "a", "--", exe, "lock", "b", "--", "echo", "ran")
-		p.wantLine("ran")
-		p.want(0)
-		_, other := startAgent(t, "--dev") // This agent is another cluster.
-		p = launch(t, address, "lock", "a", "--", exe, "lock", "a", "--api", other, "--", "echo", "ran")
-		p.wantLine("ran")
-		p.want(0)
-	})
+	_, address := startAgent(t, "--dev", "--ttl", longTTL)
+	exe, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	p := launch(t, address, "lock", "a", "--", exe, "lock", "a", "--", "echo", "ran")
+	p.want(exitUsage)
+	p.wantMessage("under the lock a already")
+	p = launch(t, address, "lock", "a", "--", exe, "lock", "b", "--", exe, "lock", "a", "--wait", "1s", "--", "echo", "ran")
+	p.want(exitUsage)
+	p.wantMessage("under the lock a already")
+	p = launch(t, address, "lock", "a", "--", exe, "lock", "b", "--", "echo", "ran")
+	p.wantLine("ran")
+	p.want(0)
+	_, other := startAgent(t, "--dev", "--ttl", longTTL) // This agent is another cluster.
+	p = launch(t, address, "lock", "a", "--", exe, "lock", "a", "--api", other, "--", "echo", "ran")
+	p.wantLine("ran")
+	p.want(0)
 }
 
 // A background process inherits DMUTEX_LOCKS, but may acquire the lock once that lease has ended.
 func TestBackgroundProcessMayLockAfterTheLeaseHasEnded(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		_, address := startAgent(t, "--dev")
-		exe, err := os.Executable()
-		if err != nil {
-			t.Fatal(err)
-		}
-		// Some shells give a background job /dev/null as its input, so the job reads descriptor 3.
-		p := launch(t, address, "lock", "a", "--", "sh", "-c", `exec 3<&0; (read line; "$0" lock a --try -- echo again) <&3 & echo held`, exe)
-		p.wantLine("held")
-		launch(t, address, "lock", "a", "--", "true").want(0) // The first lease has ended.
-		_ = p.stdin.Close()
-		p.wantLine("again")
-		p.want(0)
-	})
+	_, address := startAgent(t, "--dev", "--ttl", longTTL)
+	exe, err := os.Executable()
+	if err != nil {
+		t.Fatal(err)
+	}
+	// Some shells give a background job /dev/null as its input, so the job reads descriptor 3.
+	p := launch(t, address, "lock", "a", "--", "sh", "-c", `exec 3<&0; (read line; "$0" lock a --try -- echo again) <&3 & echo held`, exe)
+	p.wantLine("held")
+	launch(t, address, "lock", "a", "--", "true").want(0) // The first lease has ended.
+	_ = p.stdin.Close()
+	p.wantLine("again")
+	p.want(0)
 }
 
 // freeAddresses returns n addresses on which nothing listens.
@@ -260,17 +249,15 @@ func freeAddresses(t testing.TB, n int) []string {
 // A late renewal explains a loss only until the deadline that it threatened has passed.
 func TestLateRenewalIsForgotten(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		_, address := startAgent(t, "--dev", "--ttl", "1m")
-		lease, err := (&apiAccess{addr: address}).client().Lock(t.Context(), "a", client.Options{})
-		if err != nil {
-			t.Fatal(err)
+	_, address := startAgent(t, "--dev", "--ttl", "1m")
+	lease, err := (&apiAccess{addr: address}).client().Lock(t.Context(), "a", client.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer func() { _ = lease.Unlock(t.Context()) }()
+	for offset, want := range map[time.Duration]string{time.Hour: "the members answered too late", 0: "the agent did not answer"} {
+		if got := (&commandLease{Lease: lease, warnedDeadline: runner.Now() + offset}).lossReason(); !strings.Contains(got, want) {
+			t.Errorf("%v before the deadline: got %q, want %q", offset, got, want)
 		}
-		defer func() { _ = lease.Unlock(t.Context()) }()
-		for offset, want := range map[time.Duration]string{time.Hour: "the members answered too late", 0: "the agent did not answer"} {
-			if got := (&commandLease{Lease: lease, warnedDeadline: runner.Now() + offset}).lossReason(); !strings.Contains(got, want) {
-				t.Errorf("%v before the deadline: got %q, want %q", offset, got, want)
-			}
-		}
-	})
+	}
 }

@@ -22,6 +22,7 @@ import (
 
 // The agent fails after it has granted the lock, while the command is being registered.
 func TestLockIsAcquiredAgainIfItWasLostBeforeTheCommandStarted(t *testing.T) {
+	t.Parallel()
 	for name, sig := range map[string]syscall.Signal{"stopped": syscall.SIGSTOP, "killed": syscall.SIGKILL} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -92,7 +93,7 @@ func TestLossMessageNamesTheCause(t *testing.T) {
 		p.want(exitLost)
 		p.wantMessage("has not been renewed")
 		// The second reason appears if the agent reports the loss before the command has exited.
-		if text := p.stderr.String(); !strings.Contains(text, "(not renewed: too few members answered)") && !strings.Contains(text, "(cut off") {
+		if text := p.stderr.String(); !strings.Contains(text, "(not renewed: too few members answered)") && !strings.Contains(text, "(partitioned") {
 			t.Errorf("it wrote %q, want the reason", text)
 		}
 	})

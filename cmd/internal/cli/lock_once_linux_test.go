@@ -5,89 +5,81 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-
-	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 func TestOnceRunsUntilItHasSucceeded(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		_, api := startAgent(t, "--dev")
-		for _, status := range []int{exitBusy, 3} { // A failed run is not recorded.
-			p := launch(t, api, "lock", "a", "--once", "1h", "--", "sh", "-c", fmt.Sprintf("echo ran; exit %d", status))
-			p.wantLine("ran")
-			p.want(status)
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	for _, status := range []int{exitBusy, 3} { // A failed run is not recorded.
+		p := launch(t, api, "lock", "a", "--once", "1h", "--", "sh", "-c", fmt.Sprintf("echo ran; exit %d", status))
+		p.wantLine("ran")
+		p.want(status)
+	}
+	once := func(want string) {
+		t.Helper()
+		p := launch(t, api, "lock", "a", "--once", "1d", "--", "echo", "ran")
+		p.wantLine(want)
+		p.want(0)
+		if text := p.stderr.String(); text != "" {
+			t.Errorf("cron would mail %q", text)
 		}
-		once := func(want string) {
-			t.Helper()
-			p := launch(t, api, "lock", "a", "--once", "1d", "--", "echo", "ran")
-			p.wantLine(want)
-			p.want(0)
-			if text := p.stderr.String(); text != "" {
-				t.Errorf("cron would mail %q", text)
-			}
+	}
+	once("ran")
+	launch(t, api, "value", "a", "--set", "this is not the record").want(0)
+	once("")
+	if text := atTerminal(t, api, "lock", "a", "--once", "1h", "--", "echo", "ran"); !strings.HasPrefix(text, "dmutex: skipped: a last succeeded on dev") {
+		t.Errorf("at a terminal it wrote %q, want why nothing ran", text)
+	}
+	for command, want := range map[string]string{
+		"locks a": "a last succeeded on dev", "jobs": "\na    dev ", "jobs b": "no job whose name begins with b has",
+		"events": "a was skipped, because dev ran it at ",
+	} {
+		if text := shown(t, api, strings.Fields(command)...); !strings.Contains(text, want) {
+			t.Errorf("dmutex %s prints %q, want %q", command, text, want)
 		}
-		once("ran")
-		launch(t, api, "value", "a", "--set", "this is not the record").want(0)
-		once("")
-		if text := atTerminal(t, api, "lock", "a", "--once", "1h", "--", "echo", "ran"); !strings.HasPrefix(text, "dmutex: skipped: a last succeeded on dev") {
-			t.Errorf("at a terminal it wrote %q, want why nothing ran", text)
-		}
-		for command, want := range map[string]string{
-			"locks a": "a last succeeded on dev", "jobs": "\na    dev ", "jobs b": "no job whose name begins with b has",
-			"events": "a was skipped, because dev ran it at ",
-		} {
-			if text := shown(t, api, strings.Fields(command)...); !strings.Contains(text, want) {
-				t.Errorf("dmutex %s prints %q, want %q", command, text, want)
-			}
-		}
-		launch(t, api, "__complete", "jobs", "--forget", "").wantLine("a")
-		launch(t, api, "jobs", "--forget", "b").want(exitFailure)
-		launch(t, api, "jobs", "--forget", "a").want(0)
-		once("ran")
-	})
+	}
+	launch(t, api, "__complete", "jobs", "--forget", "").wantLine("a")
+	launch(t, api, "jobs", "--forget", "b").want(exitFailure)
+	launch(t, api, "jobs", "--forget", "a").want(0)
+	once("ran")
 }
 
 func TestBusyStatus(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		_, api := startAgent(t, "--dev")
-		holder := launch(t, api, "lock", "b", "--", "sh", "-c", "echo in; cat")
-		holder.wantLine("in")
-		p := launch(t, api, "lock", "b", "--try", "--busy-status", "200", "--", "true")
-		p.want(200)
-		p.wantMessage("busy")
-		p = launch(t, api, "lock", "b", "--try", "--busy-status", "0", "--", "true")
-		p.want(0)
-		if text := p.stderr.String(); text != "" {
-			t.Errorf("--busy-status 0 wrote %q", text)
-		}
-	})
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	holder := launch(t, api, "lock", "b", "--", "sh", "-c", "echo in; cat")
+	holder.wantLine("in")
+	p := launch(t, api, "lock", "b", "--try", "--busy-status", "200", "--", "true")
+	p.want(200)
+	p.wantMessage("busy")
+	p = launch(t, api, "lock", "b", "--try", "--busy-status", "0", "--", "true")
+	p.want(0)
+	if text := p.stderr.String(); text != "" {
+		t.Errorf("--busy-status 0 wrote %q", text)
+	}
 }
 
 // A job that handles a signal can exit with 0 before its work is complete (hashicorp/nomad#3691).
 func TestInterruptedJobIsNotRecorded(t *testing.T) {
 	t.Parallel()
-	stall.Try(t, func(t testing.TB) {
-		_, api := startAgent(t, "--dev")
-		const job = "trap 'exit 0' TERM INT HUP USR1; echo started; while :; do sleep 0.05; done"
-		for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP} {
-			p := launch(t, api, "lock", "a", "--once", "1h", "--", "sh", "-c", job)
-			p.wantLine("started")
-			p.signal(sig)
-			p.want(-int(sig))
-			p.wantMessage("no success is recorded")
-		}
+	_, api := startAgent(t, "--dev", "--ttl", longTTL)
+	const job = "trap 'exit 0' TERM INT HUP USR1; echo started; while :; do sleep 0.05; done"
+	for _, sig := range []syscall.Signal{syscall.SIGTERM, syscall.SIGINT, syscall.SIGHUP} {
 		p := launch(t, api, "lock", "a", "--once", "1h", "--", "sh", "-c", job)
 		p.wantLine("started")
-		p.signal(syscall.SIGUSR1) // SIGUSR1 is not a request to terminate.
-		p.want(0)
+		p.signal(sig)
+		p.want(-int(sig))
+		p.wantMessage("no success is recorded")
+	}
+	p := launch(t, api, "lock", "a", "--once", "1h", "--", "sh", "-c", job)
+	p.wantLine("started")
+	p.signal(syscall.SIGUSR1) // SIGUSR1 is not a request to terminate.
+	p.want(0)
 
-		service := launch(t, api, "lock", "a", "--", "sh", "-c", job)
-		service.wantLine("started")
-		service.signal(syscall.SIGTERM)
-		service.want(0) // Without --once, the exit status is that of the command.
-	})
+	service := launch(t, api, "lock", "a", "--", "sh", "-c", job)
+	service.wantLine("started")
+	service.signal(syscall.SIGTERM)
+	service.want(0) // Without --once, the exit status is that of the command.
 }
 
 func TestInvalidJobFlags(t *testing.T) {

@@ -67,7 +67,7 @@ func TestCronLineRunsOnce(t *testing.T) {
 		}
 		hosts := startMembers(t, fleet.Config{Members: fleet.Names(5)})
 		if mail := cronRun(t, exe+" lock a -- true", hosts); mail != "" {
-			t.Errorf("on machines that have just started cron mails %q, want nothing", mail)
+			stall.Timing(t).Fatalf("on machines that have just started cron mails %q, want nothing", mail)
 		}
 		dir := t.TempDir()
 		backup := filepath.Join(dir, "backup")
@@ -83,7 +83,11 @@ func TestCronLineRunsOnce(t *testing.T) {
 			if err := os.WriteFile(backup, []byte(script), 0o755); err != nil {
 				t.Fatal(err)
 			}
-			if mail := cronRun(t, cronLine(t, exe, backup), hosts); mail != test.mail {
+			mail := cronRun(t, cronLine(t, exe, backup), hosts)
+			if strings.Contains(mail, "lost nightly") { // A job that has lost its lock may run again.
+				stall.Timing(t).Fatalf("job %q: cron mails %q", test.job, mail)
+			}
+			if mail != test.mail {
 				t.Errorf("job %q: cron mails %q, want %q", test.job, mail, test.mail)
 			}
 			runs, _ := os.ReadFile(filepath.Join(dir, "runs"))

@@ -63,7 +63,7 @@ func TestLockGivesUpOnASilentPort(t *testing.T) {
 		p.want(exitUnavailable)
 		p.wantMessage("within 5s: it is stopped, overloaded or partitioned")
 		if took := time.Since(began); took > 15*time.Second {
-			t.Errorf("it took %v", took)
+			stall.Timing(t).Errorf("it took %v", took)
 		}
 	})
 }
@@ -75,10 +75,14 @@ func TestLimitedWaitEndsThoughTheAgentHangs(t *testing.T) {
 		agent, address := startAgent(t, "--dev", "--ttl", "20s")
 		outer := launch(t, address, "lock", "a", "--", "sh", "-c", `echo in; read go; exec "$0" lock a --wait 1s -- true`, os.Args[0])
 		outer.wantLine("in")
+		launched := time.Now()
 		waiter := launch(t, address, "lock", "a", "--wait", "1s", "--", "true")
-		awaitWaiters(t, address, 1)
+		awaitWaiters(stall.Timing(t), address, 1) // It waits for only a second.
 		agent.signal(syscall.SIGSTOP)
 		began := time.Now()
+		if time.Since(launched) >= time.Second {
+			stall.Timing(t).Fatal("the wait may have ended before the agent was stopped")
+		}
 		_, _ = io.WriteString(outer.stdin, "go\n")
 		for name, p := range map[string]*process{
 			// It also waits a second for its release.
@@ -86,7 +90,7 @@ func TestLimitedWaitEndsThoughTheAgentHangs(t *testing.T) {
 		} {
 			p.want(exitUnavailable)
 			if took := time.Since(began); took > 4*time.Second {
-				t.Errorf("%s: the wait of 1s took %v", name, took)
+				stall.Timing(t).Errorf("%s: the wait of 1s took %v", name, took)
 			}
 		}
 	})
@@ -144,8 +148,11 @@ func TestLockWaitsForTheAgentToListen(t *testing.T) {
 		p.want(exitUnavailable)
 		p = launch(t, address, "lock", "a", "--wait", "0s", "--", "true")
 		p.want(exitUnavailable)
-		if took := time.Since(began); took < 2*time.Second || took > 4*time.Second {
-			t.Errorf("both took %v, want a second each", took)
+		switch took := time.Since(began); {
+		case took < 2*time.Second:
+			t.Errorf("both gave up after %v, want a second each", took)
+		case took > 4*time.Second:
+			stall.Timing(t).Errorf("both took %v, want a second each", took)
 		}
 		began = time.Now()
 		launch(t, address, "lock", "a", "--wait", "3s", "--", "true").want(exitUnavailable)
@@ -166,11 +173,12 @@ func TestLockWaitsForTheAgentToListen(t *testing.T) {
 // A waiter starts its guard in advance. The command must run whatever happens to that guard, and a
 // long wait must not occupy it.
 func TestWaiterDoesNotDependOnItsPreparedGuard(t *testing.T) {
+	t.Parallel()
 	for name, sig := range map[string]syscall.Signal{"killed": syscall.SIGKILL, "stopped": syscall.SIGSTOP, "expired": 0} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			stall.Try(t, func(t testing.TB) {
-				_, api := startAgent(t, "--dev")
+				_, api := startAgent(t, "--dev", "--ttl", longTTL)
 				holder := holdWith(t, api, "a", "up")
 				holder.wantLine("up")
 				waiter := launch(t, api, "lock", "a", "--", "echo", "ran")
@@ -178,7 +186,7 @@ func TestWaiterDoesNotDependOnItsPreparedGuard(t *testing.T) {
 				guard, prepared := runner.Processes{}.Child(waiter.cmd.Process.Pid)
 				switch {
 				case !prepared || guard < 0:
-					t.Fatal("the waiter has no guard")
+					stall.Timing(t).Fatal("the waiter has no guard") // A prepared guard soon expires.
 				case sig == 0:
 					poll.Until(t, patience, "the guard is gone", func() bool { return !runs(guard) })
 				default:

@@ -15,6 +15,7 @@ import (
 )
 
 func TestMembersShowsTheClusterWideView(t *testing.T) {
+	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		addrs := freeAddresses(t, 4)
 		keys := testKeys(t, 30, keygen.Node{Member: true, Name: "a"}, keygen.Node{Member: true, Name: "b"}, keygen.Node{Member: true, Name: "c"})

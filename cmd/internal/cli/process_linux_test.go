@@ -39,11 +39,13 @@ func TestMain(m *testing.M) {
 		}
 	}
 	stall.CatchIgnored()
+	stall.RaiseParallel()
 	os.Exit(m.Run())
 }
 
 const (
 	testTTL  = 2 * time.Second
+	longTTL  = "1m"             // No stall ends a lease with this TTL.
 	patience = 30 * time.Second // It limits waits for certain events, and measures nothing.
 )
 
@@ -173,9 +175,25 @@ func (p *process) status() int {
 
 func (p *process) want(status int) {
 	p.t.Helper()
-	if got := p.status(); got != status {
-		p.t.Errorf("dmutex %q: status %d, want %d; it wrote: %s", p.cmd.Args[1:], got, status, p.stderr.String())
+	got := p.status()
+	if got == status {
+		return
 	}
+	message := fmt.Sprintf("dmutex %q: status %d, want %d; it wrote: %s", p.cmd.Args[1:], got, status, p.stderr.String())
+	if fleet.TimedOut(got) {
+		stall.Timing(p.t).Fatal(message) // The rest of the test would fail as a consequence.
+	}
+	p.t.Error(message)
+}
+
+// reporter returns the t for an unexpected line of output. The failure is one of timing if the
+// output has ended because the process timed out.
+func (p *process) reporter(line string) testing.TB {
+	p.t.Helper()
+	if line != "" {
+		return p.t
+	}
+	return fleet.Reporter(p.t, p.status())
 }
 
 // line returns the next line of standard output.
@@ -198,15 +216,16 @@ func (p *process) line() string {
 func (p *process) wantLine(want string) {
 	p.t.Helper()
 	if got := p.line(); got != want {
-		p.t.Fatalf("dmutex %q printed %q, want %q; it wrote: %s", p.cmd.Args[1:], got, want, p.stderr.String())
+		p.reporter(got).Fatalf("dmutex %q printed %q, want %q; it wrote: %s", p.cmd.Args[1:], got, want, p.stderr.String())
 	}
 }
 
 func (p *process) number() int {
 	p.t.Helper()
-	n, err := strconv.Atoi(p.line())
+	line := p.line()
+	n, err := strconv.Atoi(line)
 	if err != nil {
-		p.t.Fatal(err)
+		p.reporter(line).Fatalf("dmutex %q printed %q, want a number; it wrote: %s", p.cmd.Args[1:], line, p.stderr.String())
 	}
 	return n
 }

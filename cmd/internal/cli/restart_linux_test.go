@@ -15,7 +15,7 @@ import (
 func restartable(t testing.TB) (address string, restart func(meanwhile func())) {
 	t.Helper()
 	address = freeAddresses(t, 1)[0]
-	args := []string{"--dev", "--api", address, "--ttl", "1m"}
+	args := []string{"--dev", "--api", address, "--ttl", longTTL}
 	agent, _ := startAgent(t, args...)
 	return address, func(meanwhile func()) {
 		agent.signal(syscall.SIGTERM)
@@ -56,17 +56,21 @@ func TestSuspendedJobOutlivesARestart(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		address, restart := restartable(t)
-		p := launchJob(t, address, "lock", "a", "--", "sh", "-c", "echo $$; exec sleep 60")
-		pid := p.number()
-		suspended := func() bool { return stopped(t, p.cmd.Process.Pid) && stopped(t, pid) }
-		p.signal(syscall.SIGTSTP)
-		poll.Until(t, patience, "the job is suspended", suspended)
-		restart(func() { poll.Until(t, patience, "lock looks for its agent", func() bool { return !suspended() }) })
-		poll.Until(t, patience, "the job is suspended again", suspended)
-		launch(t, address, "unlock", "--force", "--yes", "a").want(0)
-		p.want(exitLost)
-		if runs(pid) {
-			t.Error("the command has outlived its lock")
+		holders := startHolders(t, address, stall.Runs, sleeper)
+		for _, h := range holders {
+			h.suspend()
+		}
+		restart(func() {
+			for _, h := range holders {
+				poll.Until(t, patience, "lock looks for its agent", func() bool { return !h.suspended() })
+			}
+		})
+		for _, h := range holders {
+			poll.Until(t, patience, "the job is suspended again", h.suspended)
+			h.force(address)
+		}
+		for _, h := range holders {
+			h.wantLost()
 		}
 	})
 }
@@ -76,13 +80,22 @@ func TestJobCleansUpBeforeACrashedDevAgentGrantsAgain(t *testing.T) {
 	stall.Try(t, func(t testing.TB) {
 		agent, address := startAgent(t, "--dev", "--api", freeAddresses(t, 1)[0])
 		mark := filepath.Join(t.TempDir(), "clean")
-		p := launch(t, address, "lock", "a", "--grace", "400ms", "--", "sh", "-c", `trap ': > "$0"; exit' TERM; echo in; read x`, mark)
-		p.wantLine("in")
+		p := launch(t, address, "lock", "a", "--grace", "400ms", "--", "sh", "-c", `trap ': > "$0"; exit' TERM; echo $$; read x`, mark)
+		pid := p.number()
 		agent.signal(syscall.SIGKILL)
 		agent.status()
 		startAgent(t, "--dev", "--api", address)
-		launch(t, address, "lock", "a", "--", "test", "-e", mark).want(0)
+		next := launch(t, address, "lock", "a", "--", "test", "-e", mark)
+		next.status()
+		if runs(pid) {
+			t.Error("the job still runs after the next holder has finished")
+		}
 		p.want(exitLost)
+		_, err := os.Stat(mark)
+		if err != nil { // After a stall, SIGKILL follows SIGTERM at once.
+			stall.Timing(t).Fatalf("the job was killed before it had cleaned up: %v", err)
+		}
+		next.want(0)
 	})
 }
 

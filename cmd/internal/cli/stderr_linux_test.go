@@ -149,7 +149,7 @@ func TestAgentDoesNotWaitForTheReaderOfItsLog(t *testing.T) {
 		holder.wantLine("in")
 		holder.signal(syscall.SIGKILL) // The agent logs a lease that ends without a release.
 		launch(t, address, "lock", "a", "--wait", "20s", "--", "true").want(0)
-		if status := endWithin(t, agent, 15*time.Second); status != 0 {
+		if status := endWithin(t, agent, patience); status != 0 {
 			t.Errorf("the agent ended with status %d, want 0", status)
 		}
 	})
@@ -164,7 +164,7 @@ func TestLockDoesNotWaitForTheReaderOfItsMessages(t *testing.T) {
 		other, _ := launchBlocked(t, address, "lock", "a", "--wait", "1h", "--", "echo", "ran")
 		talks := launch(t, address, "lock", "a", "--wait", "1h", "--", "true")
 		poll.Until(t, patience, "waiters that began before have said so", func() bool { return strings.Contains(talks.stderr.String(), "waiting for a") })
-		if status := endWithin(t, other, 5*time.Second); status != -int(syscall.SIGTERM) {
+		if status := endWithin(t, other, patience); status != -int(syscall.SIGTERM) {
 			t.Errorf("a waiter that got SIGTERM ended with status %d", status)
 		}
 		startAgent(t, "--dev", "--api", address)

@@ -92,14 +92,14 @@ func (c *tlsCluster) lockAll(when string) {
 	c.t.Helper()
 	for i, api := range c.apis {
 		p := launch(c.t, api, "lock", "other", "--wait", "20s", "--", "true")
-		if p.status() != exitOK {
-			c.t.Errorf("%s: no lock through agent %d: %s", when, i, p.stderr.String())
-		}
+		c.t.Logf("%s: a lock through agent %d", when, i)
+		p.want(exitOK)
 	}
 }
 
 // The certificates are renewed and the CA is replaced while a command holds a lock.
 func TestCredentialsRotateWhileALockIsHeld(t *testing.T) {
+	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		c := startTLSCluster(t)
 		holder := launch(t, c.apis[0], "lock", "held", "--", "sh", "-c", "echo in; read x; echo out")
@@ -131,9 +131,7 @@ func TestCredentialsRotateWhileALockIsHeld(t *testing.T) {
 		poll.Until(t, patience, "the agent says that key and certificate differ", func() bool {
 			return strings.Contains(c.agents[0].stderr.String(), "cannot reload the certificates")
 		})
-		if _, err := fmt.Fprintln(holder.stdin); err != nil {
-			t.Fatal(err)
-		}
+		_, _ = fmt.Fprintln(holder.stdin) // If the holder has exited, wantLine reports why.
 		holder.wantLine("out")
 		holder.want(exitOK)
 	})
@@ -141,6 +139,7 @@ func TestCredentialsRotateWhileALockIsHeld(t *testing.T) {
 
 // A client needs a certificate from the cluster's CA. Rejected clients do not disturb the members.
 func TestOnlyAuthenticatedClientsAcquireLocks(t *testing.T) {
+	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
 		c := startTLSCluster(t)
 		_, api := startAgent(t, "--keys", filepath.Join(c.dir, "ops"), "--peers", c.peers)

@@ -5,16 +5,20 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/treequorum/dmutex/cmd/internal/fleet"
 	"github.com/treequorum/dmutex/cmd/internal/stall"
 )
 
 func TestValue(t *testing.T) {
 	t.Parallel()
 	stall.Try(t, func(t testing.TB) {
-		_, api := startAgent(t, "--dev")
+		_, api := startAgent(t, "--dev", "--ttl", longTTL)
 		expect := func(want int, wantOut string, args ...string) {
 			t.Helper()
 			status, out, stderr := run(t, append([]string{"value", "a", "--api", api}, args...)...)
+			if fleet.TimedOut(status) {
+				stall.Timing(t).Fatalf("%q: status %d, %q", args, status, stderr)
+			}
 			if status != want || out != wantOut || (stderr == "") != (want <= exitFailure) {
 				t.Errorf("%q: status %d, %q, %q; want %d and %q", args, status, out, stderr, want, wantOut)
 			}
