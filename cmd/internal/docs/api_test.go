@@ -122,7 +122,7 @@ func importablePackages(t *testing.T) map[string][]*ast.File {
 	packages, sources := map[string][]*ast.File{}, texts(t, ".go")
 	for _, path := range slices.Sorted(maps.Keys(sources)) {
 		dir := strings.TrimPrefix(filepath.ToSlash(filepath.Dir(path)), root+"/")
-		if strings.HasSuffix(path, "_test.go") || strings.Contains(dir+"/", "/internal/") || strings.Contains(dir+"/", "/testdata/") {
+		if strings.HasSuffix(path, "_test.go") || strings.Contains("/"+dir+"/", "/internal/") || strings.Contains(dir+"/", "/testdata/") {
 			continue
 		}
 		file, err := parser.ParseFile(token.NewFileSet(), path, sources[path], parser.SkipObjectResolution)

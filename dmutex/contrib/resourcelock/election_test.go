@@ -16,9 +16,10 @@ import (
 
 	"github.com/treequorum/dmutex/dmutex"
 	"github.com/treequorum/dmutex/dmutex/dmutextest"
+	"github.com/treequorum/dmutex/internal/testseed"
 )
 
-var seedFlag = flag.Uint64("seed", 0, "the seed of the faults; 0 selects a random one")
+var seedFlag = flag.Uint64("seed", 0, "the seed of the faults; 0 selects TEST_SEED, or the time")
 
 const partitions = 40
 
@@ -48,7 +49,7 @@ type election struct {
 func elect(t *testing.T, newLock func(*election, string) resourcelock.Interface, release bool, faults func(*election)) *election {
 	seed := *seedFlag
 	if seed == 0 {
-		seed = rand.Uint64()
+		seed = testseed.New(t)
 	}
 	t.Logf("replay the faults with: go test -run '^%s$' -seed %d", t.Name(), seed)
 	e := &election{rand: rand.New(rand.NewPCG(seed, 0)), leastGap: time.Hour, lastWrite: map[string]time.Time{}}

@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"math"
 	"testing"
-	"time"
 
+	"github.com/treequorum/dmutex/internal/testseed"
 	"github.com/treequorum/dmutex/node/internal/mutant"
 )
 
@@ -19,11 +19,11 @@ var allRestartsFlag = flag.String("all-restarts", "",
 // insertions with -all-restarts.
 func TestRestartsAtEveryStep(t *testing.T) {
 	if *allRestartsFlag == "" {
-		n, seed := 80, uint64(time.Now().UnixMicro())
+		n, seed := 80, testseed.New(t)
 		if underRace {
 			n = 5
 		}
-		t.Logf("the seed of the sample is %d", seed)
+		t.Logf("replay: TEST_SEED=%d go test -tags slow ./node/internal/sim -run TestRestartsAtEveryStep", seed)
 		sweep(t, sampleOf(n, seed))
 		return
 	}

@@ -9,24 +9,26 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/treequorum/dmutex/internal/testseed"
 )
 
 var (
 	freshFlag   = flag.Uint64("fresh", 300, "how many seeds TestFresh runs")
 	profileFlag = flag.String("profile", "", "the profile of TestFresh and TestSurvey")
-	firstFlag   = flag.Uint64("first", 0, "the first seed of TestFresh (default: derived from the time)")
+	firstFlag   = flag.Uint64("first", 0, "the first seed of TestFresh (default: TEST_SEED, or the time)")
 )
 
-// TestFresh runs new seeds, which it derives from the current time.
+// TestFresh runs new seeds, which start at TEST_SEED or at a number that it derives from the time.
 func TestFresh(t *testing.T) {
 	first, count := *firstFlag, *freshFlag
 	if first == 0 {
-		first = uint64(time.Now().UnixMicro())
+		first = testseed.New(t)
 	}
 	if underRace {
 		count = min(count, 20)
 	}
-	t.Logf("seeds %d to %d", first, first+count-1)
+	t.Logf("replay: go test -tags slow ./node/internal/sim -run 'TestFresh$' -first %d -fresh %d -profile=%s", first, count, *profileFlag)
 	start := time.Now()
 	results := make([]*Result, count)
 	var next atomic.Uint64
